@@ -103,7 +103,7 @@ linters:
     rules:
       - path: _test\.go
         linters: [godot]
-      - path: ^(bench|compat)/go\.mod # it measures or tests the module that it lies in
+      - path: ^(bench|test)/go\.mod # it measures or tests the module that it lies in
         linters: [gomoddirectives]
 formatters:
   enable: [gofumpt, goimports]

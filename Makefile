@@ -23,8 +23,8 @@ compat: ## run the Postgres guard on every driver and ORM, a module of its own
 	cd compat && go test -shuffle=on ./...
 
 model: ## explore the protocols exhaustively, in Go and in spin; what is wrong is shown step by step
-	go test -count=1 -v ./internal/model
-	docs/protocol/check.sh
+	go test -count=1 -v ./test/model
+	test/model/spin/check.sh
 
 faults: ## harm the whole system at random for FAULTS=60s a stack, from SEED if given
 	export FENCED_TEST_FAULTS=$(FAULTS) FENCED_TEST_SEED=$(SEED); \

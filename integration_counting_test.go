@@ -8,13 +8,12 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
 // count adds 1 to the counter n times, each time under a lock of its own. It
@@ -38,11 +37,11 @@ func (h *holder) countOnce(op string) error {
 		err := h.locker.Do(ctx, resource, nil, func(ctx context.Context, f fencedstore.Fence) error {
 			return h.add(ctx, f, op)
 		})
-		if isDuplicate(err) {
+		if testdb.IsDuplicate(err) {
 			fmt.Fprintln(os.Stderr, wasDone)
 			return nil
 		}
-		if err == nil || !pause(ctx) {
+		if err == nil || !testenv.Backoff(ctx) {
 			return err
 		}
 	}
@@ -73,26 +72,9 @@ func (h *holder) add(ctx context.Context, f fencedstore.Fence, op string) error 
 		if errors.Is(err, fencedstore.ErrUnknownOutcome) {
 			fmt.Fprintln(os.Stderr, isUnknown)
 		}
-		if err == nil || isDuplicate(err) || errors.Is(err, fencedstore.ErrStale) || !pause(ctx) {
+		if err == nil || testdb.IsDuplicate(err) || errors.Is(err, fencedstore.ErrStale) || !testenv.Backoff(ctx) {
 			return err
 		}
-	}
-}
-
-func isDuplicate(err error) bool {
-	pg, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && pg.Code == "23505"
-}
-
-// pause gives a server time to come back; false when ctx ended.
-func pause(ctx context.Context) bool {
-	t := time.NewTimer(20 * time.Millisecond)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 

@@ -2,10 +2,7 @@ package fenced_test
 
 import (
 	"context"
-	"crypto/rand"
-	"database/sql"
 	"errors"
-	"net/url"
 	"os"
 	"strconv"
 	"strings"
@@ -13,20 +10,14 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
-	_ "github.com/jackc/pgx/v5/stdlib" // the driver of migrations
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/testenv"
-	_ "github.com/fenced-go/fenced/internal/testenv/docker" // servers in containers
-	"github.com/fenced-go/fenced/migrations/migrate"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
 func TestMain(m *testing.M) {
-	if spec := os.Getenv(faultWorkerEnv); spec != "" {
-		runFaultWorker(spec)
-		return
-	}
 	if spec := os.Getenv(workerEnv); spec != "" {
 		runWorker(spec)
 		return
@@ -37,12 +28,8 @@ func TestMain(m *testing.M) {
 // patience bounds every wait: long, because the machine may be busy.
 const patience = 2 * time.Minute
 
-// ttl is short enough to be waited for, and long against what a busy machine
-// makes of a renewal.
-const ttl = 1500 * time.Millisecond
-
-// lease is that of a holder that also has to write before its lease may end.
-const lease = 2 * ttl
+// lease is short enough to wait for, and long enough to write in on a busy machine.
+const lease = 3 * time.Second
 
 // env is what the workers of one test share.
 type env struct {
@@ -54,42 +41,16 @@ type env struct {
 // newEnv is a Redis of the test's own and a database on the shared Postgres.
 func newEnv(t *testing.T) env {
 	t.Helper()
-	u, err := url.Parse(testenv.Database(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return prepare(t, testenv.NewRedis(t), testenv.SharedPostgres(t), u.Path[1:])
+	return newEnvOn(t, testenv.NewRedis(t), testenv.SharedPostgres(t))
 }
 
-// newEnvOn is a database on servers of the test's own, which it may harm.
+// newEnvOn makes a database with the workers' tables on the given servers.
 func newEnvOn(t *testing.T, r *testenv.Redis, p *testenv.Postgres) env {
 	t.Helper()
-	db := "fenced_test_" + strings.ToLower(rand.Text()[:12])
-	p.Do(t, "", "CREATE DATABASE "+db)
-	t.Cleanup(func() { p.Do(t, "", "DROP DATABASE "+db+" WITH (FORCE)") })
-	return prepare(t, r, p, db)
-}
-
-// prepare migrates a database and makes the tables of the workers.
-func prepare(t *testing.T, r *testenv.Redis, p *testenv.Postgres, db string) env {
-	t.Helper()
-	e := env{r, p, db}
-	migrateUp(t, p.DirectURL(db))
+	e := env{r, p, testdb.New(t, p)}
 	p.Do(t, e.db, "CREATE TABLE counter (n int NOT NULL); INSERT INTO counter VALUES (0);"+
 		"CREATE TABLE entry (op text PRIMARY KEY, fence_id bigint NOT NULL)")
 	return e
-}
-
-func migrateUp(t *testing.T, url string) {
-	t.Helper()
-	db, err := sql.Open("pgx", url)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = db.Close() }()
-	if _, err := migrate.Up(t.Context(), db); err != nil {
-		t.Fatal(err)
-	}
 }
 
 // worker starts a worker that reaches its servers directly and whose lease outlasts the
@@ -232,6 +193,30 @@ func (e env) succeedKilled(t *testing.T, n int) time.Duration {
 	return took
 }
 
+func TestCountGoesOnAfterRedisWasPaused(t *testing.T) {
+	t.Parallel()
+	e := newEnv(t)
+	a, b := e.worker(t, "a", brief), e.worker(t, "b", nil)
+	first := a.must(t, "acquire", 0)
+	a.must(t, "set", 1)
+	e.redis.Pause(t)
+	if r := a.ask(t, "wait", 0); !r.is("lost") {
+		t.Errorf("the context ends with %+v, want *LostError", r)
+	}
+	b.tell(t, "acquire", 0)
+	e.redis.Resume(t)
+	second := b.hear(t)
+	if second.Err != "" { // Redis answered too late: it is up to the caller to ask again
+		second = b.must(t, "acquire", 0)
+	}
+	newer(t, first, second)
+	b.must(t, "set", 3)
+	refused(t, a, a.ask(t, "set", 4))
+	if n := e.count(t); n != 3 {
+		t.Errorf("the counter is %d, want 3", n)
+	}
+}
+
 // flush has Redis lose everything while a works.
 func flush(t *testing.T, e env) {
 	t.Helper()
@@ -300,7 +285,7 @@ func TestContextEndsBeforeTheLeaseWhenRedisIsUnreachable(t *testing.T) {
 func TestReadmeExampleBills(t *testing.T) {
 	t.Parallel()
 	db, r := testenv.Database(t), testenv.NewRedis(t)
-	migrateUp(t, db)
+	testdb.Migrate(t, db)
 	pool, err := pgxpool.New(t.Context(), db)
 	if err != nil {
 		t.Fatal(err)

@@ -94,8 +94,8 @@ func startWorker(tb testing.TB, s setup) *worker {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	in, orders := pipe(tb)
-	results, out := pipe(tb)
+	in, orders := testenv.Pipe(tb)
+	results, out := testenv.Pipe(tb)
 	cmd := exec.CommandContext(tb.Context(), self)
 	cmd.Env = append(os.Environ(), workerEnv+"="+string(b))
 	cmd.Stdin, cmd.Stdout = in, out
@@ -113,16 +113,6 @@ func startWorker(tb testing.TB, s setup) *worker {
 		}
 	}()
 	return w
-}
-
-func pipe(tb testing.TB) (r, w *os.File) {
-	tb.Helper()
-	r, w, err := os.Pipe()
-	if err != nil {
-		tb.Fatal(err)
-	}
-	tb.Cleanup(func() { _, _ = r.Close(), w.Close() })
-	return r, w
 }
 
 // tell gives an order. A worker that is paused finds it when it wakes up.
@@ -228,7 +218,7 @@ func (h *holder) renewed(end time.Time) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	for !h.leaseEnds().After(end) {
-		if h.lock.Err() != nil || !pause(ctx) {
+		if h.lock.Err() != nil || !testenv.Backoff(ctx) {
 			return false
 		}
 	}

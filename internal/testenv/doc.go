@@ -6,7 +6,7 @@
 //	url     the address in FENCED_TEST_REDIS_URL, FENCED_TEST_POSTGRES_URL or
 //	        FENCED_TEST_S3_URL
 //	local   a server binary of this machine, run as a child process
-//	docker  a container; only in a test binary that imports testenv/docker
+//	docker  a container; only in a test binary that imports test/containers
 //
 // FENCED_TEST_MODE pins one of them. Where none can serve, the test is skipped
 // and the skip says what to set or install; FENCED_TEST_REQUIRE turns that into

@@ -189,3 +189,14 @@ func (t *tail) String() string {
 	defer t.mu.Unlock()
 	return string(t.b)
 }
+
+// Pipe returns a pipe to or from a child process. Both ends are closed when the test ends.
+func Pipe(tb testing.TB) (r, w *os.File) {
+	tb.Helper()
+	r, w, err := os.Pipe()
+	if err != nil {
+		tb.Fatal(err)
+	}
+	tb.Cleanup(func() { _, _ = r.Close(), w.Close() })
+	return r, w
+}

@@ -89,6 +89,14 @@ func Database(tb testing.TB) string {
 	return databaseOf(tb, SharedPostgres(tb), "template1")
 }
 
+// NewDatabase makes an empty database and returns its name. It is dropped when the test ends.
+func (p *Postgres) NewDatabase(tb testing.TB) string {
+	tb.Helper()
+	name := createDatabase(tb, p, "template1")
+	tb.Cleanup(func() { p.dropDatabase(tb, name) })
+	return name
+}
+
 func databaseOf(tb testing.TB, p *Postgres, template string) string {
 	tb.Helper()
 	name := createDatabase(tb, p, template)

@@ -5,7 +5,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 here=internal/testenv
-# shellcheck source=internal/testenv/engine.sh
+# shellcheck source=test/containers/engine.sh
 . "$here/engine.sh"
 
 # Linux can share the CPU evenly between sessions. Each backend of Postgres is one, so

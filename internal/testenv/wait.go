@@ -1,6 +1,7 @@
 package testenv
 
 import (
+	"context"
 	"fmt"
 	"testing"
 	"time"
@@ -18,6 +19,16 @@ func Eventually(tb testing.TB, within time.Duration, what string, ok func() bool
 	tb.Helper()
 	if !poll(within, ok) {
 		tb.Fatalf("not within %v: %s", within, what)
+	}
+}
+
+// Backoff waits briefly before a retry. It returns false if ctx ends first.
+func Backoff(ctx context.Context) bool {
+	select {
+	case <-time.After(20 * time.Millisecond):
+		return true
+	case <-ctx.Done():
+		return false
 	}
 }
 

@@ -1,0 +1,81 @@
+package faults_test
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/test/faults"
+)
+
+// failOver has a run end with a new primary: the first of a group is harmed, in one of
+// some ways by the seed, until the others have elected another and everybody has gone on
+// with that. Then the old one comes back. primary is the address that clients are sent
+// to, "" while there is none. The test fails if nobody else is elected; it does nothing
+// if somebody was before.
+func (r *faultRun) failOver(group []*testenv.Redis, primary func() string, ways ...faults.Fault) {
+	first := group[0]
+	way := ways[r.seed%uint64(len(ways))]
+	begun := false
+	r.last = &faults.Fault{
+		Name: way.Name + " until another is elected", Longest: electionTime / 2,
+		Begin: func() {
+			testenv.Eventually(r, patience, "there is a primary", func() bool { return primary() != "" })
+			over := func() bool { // also by an election that an earlier fault has begun
+				now := primary()
+				return now != "" && now != first.Addr()
+			}
+			for _, s := range group[1:] {
+				testenv.Eventually(r, patience, "the replica follows", func() bool {
+					reply, _ := s.TryDo("INFO", "replication")
+					return strings.Contains(fmt.Sprint(reply), "master_link_status:up") || over()
+				})
+			}
+			if over() {
+				return
+			}
+			begun = true
+			way.Begin()
+			testenv.Eventually(r, patience, "another primary is elected", over)
+			r.wantLife(time.Now(), "the election")
+		},
+		End: func() {
+			if begun {
+				way.End()
+			}
+		},
+	}
+}
+
+// masterOf is the master that all sentinels name, "" while they differ.
+func masterOf(g *testenv.Sentinels) string {
+	var master string
+	for i, s := range g.Sentinels {
+		reply, err := s.TryDo("SENTINEL", "GET-MASTER-ADDR-BY-NAME", testenv.SentinelMaster)
+		addr, ok := reply.([]any)
+		if err != nil || !ok || len(addr) != 2 {
+			return ""
+		}
+		named := fmt.Sprint(addr[0], ":", addr[1])
+		if i > 0 && named != master {
+			return ""
+		}
+		master = named
+	}
+	return master
+}
+
+// sentTo is the node to which another one sends the clients of a resource, "" while
+// there is none.
+func sentTo(other *testenv.Redis, resource string) string {
+	_, err := other.TryDo("GET", "{"+resource+"}")
+	if err == nil {
+		return ""
+	}
+	moved := strings.Fields(err.Error())
+	if len(moved) != 3 || moved[0] != "MOVED" {
+		return ""
+	}
+	return moved[2]
+}
