@@ -23,10 +23,10 @@ type redisChannel struct {
 // wakes depends on the client. A Cluster publishes to all nodes but counts the listeners
 // of one; a Ring publishes to one server, which need not be the listener's.
 func (b *redisBackend) wakes() hearing {
-	switch b.rdb.(type) {
+	switch b.pools.(type) {
 	case *redis.Client:
 		return sure
-	case *redis.Ring:
+	case *redis.Ring, nil:
 		return deaf
 	default:
 		return unsure
@@ -34,7 +34,7 @@ func (b *redisBackend) wakes() hearing {
 }
 
 func (b *redisBackend) listen(ctx context.Context, name string) (channel, error) {
-	sub := b.rdb.Subscribe(ctx)
+	sub := b.pools.Subscribe(ctx)
 	err := sub.Subscribe(ctx, name)
 	if err == nil {
 		_, err = sub.ReceiveTimeout(ctx, callTimeout)

@@ -173,13 +173,13 @@ func (b *redisBackend) runBatch(ctx context.Context, batch []*rider) {
 	p := b.rdb.Pipeline()
 	cmds := make([]*redis.StringCmd, len(batch))
 	for i, r := range batch {
-		cmds[i] = redis.NewStringCmd(ctx, r.command(false)...)
+		cmds[i] = b.newCmd(ctx, &r.call, false)
 		_ = p.Process(ctx, cmds[i])
 	}
 	if len(batch) == 1 {
 		_ = b.rdb.Process(ctx, cmds[0])
 	} else {
-		_, _ = p.Exec(ctx)
+		execPipeline(ctx, p)
 	}
 	for i, r := range batch {
 		r.reply, r.err = cmds[i].Result()

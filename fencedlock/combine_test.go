@@ -270,3 +270,16 @@ func TestSilentNodeHoldsUpNobodyElse(t *testing.T) {
 	silent.Proxy.Heal()
 	testenv.Eventually(t, time.Minute, "the slots are free again", func() bool { return busy(b) == 0 })
 }
+
+// go-redis 9.14.0 copies the first command's error to all others, which sets our minimum version.
+func TestRefusedCommandDoesNotFailItsPipeline(t *testing.T) {
+	t.Parallel()
+	srv := testenv.NewRedis(t)
+	b, _ := sharing(t, srv)
+	refused, next := question(1), question(2)
+	srv.Do(t, "RPUSH", refused.keys.lock, "not a lock")
+	b.batch(bounded(t.Context(), time.Minute), []*call{refused, next})
+	if refused.err == nil || next.err != nil || next.answer.verdict != granted {
+		t.Errorf("got %v, then %+v, %v; want an error, then a grant", refused.err, next.answer, next.err)
+	}
+}

@@ -14,6 +14,7 @@ import (
 // hold up a lock. Both are options of a whole client, hence the copy.
 func copyOf(c *redis.Client) *redis.Client {
 	own := c.WithTimeout(callTimeout)
+	restoreHooks(own, c)
 	o := own.Options() // the copy's own
 	o.ContextTimeoutEnabled = true
 	o.MaxRetries = 0
@@ -138,10 +139,10 @@ func finished(ctx context.Context, f func()) bool {
 }
 
 // runAside runs a command, but leaves it behind when ctx ends.
-func runAside(ctx context.Context, rdb redis.UniversalClient, c *call, source bool) (string, error) {
+func (b *redisBackend) runAside(ctx context.Context, c *call, source bool) (string, error) {
 	aside := *c // c may be asked again while this one is still under way
-	cmd := redis.NewStringCmd(ctx, aside.command(source)...)
-	if !finished(ctx, func() { _ = rdb.Process(ctx, cmd) }) {
+	cmd := b.newCmd(ctx, &aside, source)
+	if !finished(ctx, func() { _ = b.rdb.Process(ctx, cmd) }) {
 		return "", ctx.Err()
 	}
 	return cmd.Result()

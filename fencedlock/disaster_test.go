@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"os/exec"
+	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
@@ -221,9 +222,7 @@ func TestManyConnectionsToADemotedPrimaryCostNoTries(t *testing.T) {
 	target := make(chan string, 1)
 	target <- old.DirectAddr()
 	const many = 64
-	rdb := client(t, old.DirectAddr(), switched(target), func(o *redis.Options) {
-		o.PoolSize, o.PipelinePoolSize = many, -1 // renewals are pipelines
-	})
+	rdb := client(t, old.DirectAddr(), switched(target), singlePool(many)) // renewals are pipelines
 	l := locker(t, rdb, &fencedlock.Options{TTL: 20 * time.Second, RenewEvery: time.Second})
 	held := acquire(t, l, "held")
 	key := "fenced:{held}:lock"
@@ -251,7 +250,7 @@ func TestDurableAcquireFindsTheNewPrimaryBehindManyOldConnections(t *testing.T) 
 	target := make(chan string, 1)
 	target <- old.DirectAddr()
 	const many = 16
-	rdb := client(t, old.DirectAddr(), switched(target), func(o *redis.Options) { o.PoolSize, o.PipelinePoolSize = many, -1 })
+	rdb := client(t, old.DirectAddr(), switched(target), singlePool(many))
 	l := locker(t, rdb, &fencedlock.Options{Durability: fencedlock.Durability{Replicas: 1, Timeout: 10 * time.Millisecond}})
 	fill(t, rdb, many)
 	<-target
@@ -259,6 +258,21 @@ func TestDurableAcquireFindsTheNewPrimaryBehindManyOldConnections(t *testing.T) 
 	old.Do(t, "REPLICAOF", "127.0.0.1", "1")
 	if _, err := l.Acquire(t.Context(), "r", nil); !errors.Is(err, fencedlock.ErrNotReplicated) {
 		t.Errorf("got %v, want the new primary's answer, that it has no replica", err)
+	}
+}
+
+// singlePool gives a client one pool of n connections, for pipelines too.
+func singlePool(n int) func(*redis.Options) {
+	return func(o *redis.Options) {
+		o.PoolSize = n
+		setOption(o, "PipelinePoolSize", -1)
+	}
+}
+
+// setOption sets an option of go-redis, if the version under test has it.
+func setOption[T redis.Options | redis.FailoverOptions](opts *T, name string, value int64) {
+	if field := reflect.ValueOf(opts).Elem().FieldByName(name); field.IsValid() {
+		field.SetInt(value)
 	}
 }
 

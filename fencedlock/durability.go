@@ -161,11 +161,11 @@ func (b *redisBackend) doOnNode(ctx context.Context, c *call) {
 
 func (b *redisBackend) runOnNode(ctx context.Context, node redis.UniversalClient, c *call, want int, source bool) (*redis.StringCmd, *redis.Cmd) {
 	p := node.Pipeline() // goes out on one connection
-	reply := redis.NewStringCmd(ctx, c.command(source)...)
+	reply := b.newCmd(ctx, c, source)
 	_ = p.Process(ctx, reply)
 	wait := redis.NewCmd(ctx, c.durable.command(want)...)
 	_ = p.Process(ctx, wait)
-	_, _ = p.Exec(ctx)
+	execPipeline(ctx, p)
 	return reply, wait
 }
 

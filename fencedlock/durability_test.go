@@ -107,7 +107,7 @@ func TestLockIsOnTheDiskWhenAcquireReturns(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t, "--appendonly", "yes", "--appendfsync", "always")
 	if _, err := srv.TryDo("WAITAOF", "0", "0", "0"); err != nil {
-		t.Skipf("it takes Redis 7.2 or Valkey, see FENCED_TEST_REDIS_SERVER; make test runs this on both: %v", err)
+		t.Skipf("it takes Redis 7.2 or Valkey, see FENCED_TEST_REDIS_SERVER; make test-full runs this on both: %v", err)
 	}
 	l := locker(t, client(t, srv.Addr()), &fencedlock.Options{Durability: fencedlock.Durability{Local: true}})
 	for round := range 5 {

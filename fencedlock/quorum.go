@@ -46,6 +46,9 @@ func NewQuorum(nodes []redis.UniversalClient, opts *Options) (*Locker, error) {
 		n.quarantine.dials = countDials(c).Load
 		n.quarantine.who = ask.whoIs
 		n.quarantine.dial = func(ctx context.Context) error {
+			if !hasAllPools(c) {
+				return nil // a clone, which the caller refuses because no dial was counted
+			}
 			sub := c.Subscribe(ctx) // has a connection of its own
 			defer func() { _ = sub.Close() }()
 			return sub.Ping(ctx)

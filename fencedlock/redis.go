@@ -21,6 +21,8 @@ type redisBackend struct {
 	// own says that rdb is a copy of the caller's client, see copyOf. It does not
 	// retry by itself, so that an error of dialling means that nothing was sent.
 	own bool
+	// pools is the client for Subscribe and PoolStats, or nil. See withAllPools.
+	pools redis.UniversalClient
 	// well says that Redis answered the last command. Then a connection is free, or soon
 	// will be; otherwise one may have to be dialled, which is worth the cost of a context
 	// that fires for certain.
@@ -37,9 +39,10 @@ type redisBackend struct {
 
 func newRedisBackend(rdb redis.UniversalClient) *redisBackend {
 	if c, ok := rdb.(*redis.Client); ok {
-		return &redisBackend{rdb: copyOf(c), own: true}
+		clone := copyOf(c)
+		return &redisBackend{rdb: clone, own: true, pools: withAllPools(clone, c)}
 	}
-	return &redisBackend{rdb: rdb}
+	return &redisBackend{rdb: rdb, pools: rdb}
 }
 
 func (b *redisBackend) do(ctx context.Context, c *call) {
@@ -71,24 +74,20 @@ func (b *redisBackend) do(ctx context.Context, c *call) {
 
 // stale is how many more connections may lead to a demoted primary, if err is the refusal
 // of one: a new primary may have taken over its address since they were made. go-redis
-// drops a connection with each refusal. It has a separate pool for pipelines.
+// drops a connection with each refusal.
 func (b *redisBackend) stale(err error, pipelined bool) uint32 {
-	c, ok := b.rdb.(*redis.Client)
+	c, ok := b.pools.(*redis.Client)
 	if !ok || err == nil || !strings.HasPrefix(err.Error(), "READONLY") {
 		return 0
 	}
-	s := c.PoolStats()
-	if pipelined && s.PipelineStats != nil {
-		return s.PipelineStats.IdleConns
-	}
-	return s.IdleConns
+	return idleConns(c, pipelined)
 }
 
 func (b *redisBackend) run(ctx context.Context, c *call, source bool) (string, error) {
 	if !b.own {
-		return runAside(ctx, b.rdb, c, source)
+		return b.runAside(ctx, c, source)
 	}
-	cmd := redis.NewStringCmd(ctx, c.command(source)...)
+	cmd := b.newCmd(ctx, c, source)
 	_ = b.rdb.Process(ctx, cmd)
 	return cmd.Result()
 }
@@ -119,10 +118,10 @@ func (b *redisBackend) pipeline(ctx context.Context, cs []*call, source bool) (m
 	p := b.rdb.Pipeline()
 	cmds := make([]*redis.StringCmd, len(cs))
 	for i, c := range cs {
-		cmds[i] = redis.NewStringCmd(ctx, c.command(source)...)
+		cmds[i] = b.newCmd(ctx, c, source)
 		_ = p.Process(ctx, cmds[i])
 	}
-	_, _ = p.Exec(ctx)
+	execPipeline(ctx, p)
 	for i, c := range cs {
 		reply, err := cmds[i].Result()
 		if noScript(err) && !source {
@@ -190,7 +189,7 @@ func (b *redisBackend) explain(err error) error {
 // of a context: the socket has its deadline from there. Of the errors of a pool, only
 // these three reach callers. redis.Nil is from a sentinel that does not know the primary.
 func unsent(err error) bool {
-	if errors.Is(err, redis.Nil) || refusedTLS(err) {
+	if errors.Is(err, redis.Nil) || noSentinel(err) || refusedTLS(err) {
 		return true
 	}
 	if op, ok := errors.AsType[*net.OpError](err); ok {

@@ -25,10 +25,10 @@ import (
 const holderEnv = "FENCEDLOCK_TEST_HOLD"
 
 func TestMain(m *testing.M) {
+	redis.SetLogger(quiet{}) // it reports every connection that a test refuses
 	if addr := os.Getenv(holderEnv); addr != "" {
 		hold(addr)
 	}
-	redis.SetLogger(quiet{}) // it reports every connection that a test refuses
 	testenv.Main(m)
 }
 
@@ -757,9 +757,7 @@ func TestLimiterThatRefusesHasSentNothing(t *testing.T) {
 func TestExhaustedPoolHasSentNothing(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
-	rdb := client(t, srv.Addr(), func(o *redis.Options) {
-		o.PoolSize, o.MaxActiveConns, o.PipelinePoolSize = 2, 1, -1
-	})
+	rdb := client(t, srv.Addr(), singlePool(2), func(o *redis.Options) { o.MaxActiveConns = 1 })
 	l := locker(t, rdb, nil)
 	defer occupy(t, rdb)()
 	if _, err := l.TryAcquire(t.Context(), "r", nil); !errors.Is(err, fencedlock.ErrUnavailable) || errors.Is(err, fencedstore.ErrUnknownOutcome) {

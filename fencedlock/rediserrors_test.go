@@ -39,6 +39,7 @@ func TestOnlyWhatNeverReachedASocketWasNotSent(t *testing.T) {
 		{expired{timeout("read")}, true},
 		{expired{os.ErrDeadlineExceeded}, true}, // of a connection that is no socket
 		{net.ErrClosed, true},
+		{fmt.Errorf("redis: all sentinels specified in configuration are unreachable: %w", timeout("read")), false},
 		{fmt.Errorf("asking the sentinels: %w", redis.Nil), false},
 		{&tls.CertificateVerificationError{Err: x509.UnknownAuthorityError{}}, false},
 		{tls.RecordHeaderError{Msg: "this is no TLS", Conn: &net.TCPConn{}}, false},

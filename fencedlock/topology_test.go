@@ -53,7 +53,9 @@ func TestSentinelThatDoesNotKnowThePrimaryYet(t *testing.T) {
 		}
 		return "*-1\r\n"
 	})
-	rdb := redis.NewFailoverClient(&redis.FailoverOptions{MasterName: "m", SentinelAddrs: []string{f.addr}, DialerRetries: 1})
+	opts := &redis.FailoverOptions{MasterName: "m", SentinelAddrs: []string{f.addr}}
+	setOption(opts, "DialerRetries", 1)
+	rdb := redis.NewFailoverClient(opts)
 	t.Cleanup(func() { _ = rdb.Close() })
 	l := locker(t, rdb, &fencedlock.Options{Hooks: &fencedlock.Hooks{
 		AcquireFailed: func(context.Context, string, error) { knows.Store(true) },

@@ -135,7 +135,7 @@ func TestPipelineOfFailedCommandsIsNotSent(t *testing.T) {
 		p.Incr(t.Context(), "n")
 		return nil
 	})
-	if !redis.IsLoadingError(err) || value(t, rdb, "n") != "" {
+	if !redis.HasErrorPrefix(err, "LOADING ") || value(t, rdb, "n") != "" {
 		t.Errorf("got %v, n is %q, want LOADING and nothing", err, value(t, rdb, "n"))
 	}
 }

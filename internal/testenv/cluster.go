@@ -61,7 +61,7 @@ var replication = []string{"--repl-diskless-sync-delay", "0", "--repl-ping-repli
 const meetAgain = 10 * time.Second
 
 // AddReplica starts a replica of nodes[master] and waits until it follows and
-// every node knows it.
+// all nodes know each other.
 func AddReplica(tb testing.TB, nodes []*Redis, master int) *Redis {
 	tb.Helper()
 	r := newNode(tb, nil, func(port, proxy int) []string { return clusterArgs(proxy, port+busOffset) })
@@ -85,6 +85,10 @@ func AddReplica(tb testing.TB, nodes []*Redis, master int) *Redis {
 			return strings.Contains(fmt.Sprint(n.Do(tb, "CLUSTER", "REPLICAS", id)), me)
 		})
 	}
+	// Gossip tells it of the other primaries. Promoted before that, it answers CLUSTERDOWN.
+	Eventually(tb, readyWithin, "the replica knows every slot", func() bool {
+		return strings.Contains(fmt.Sprint(r.Do(tb, "CLUSTER", "INFO")), "cluster_state:ok")
+	})
 	return r
 }
 

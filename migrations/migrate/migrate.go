@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/pressly/goose/v3"
+	"github.com/pressly/goose/v3/database"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/migrations"
@@ -135,9 +136,12 @@ func step(s *goose.Source, at time.Time) Step {
 // provider is goose with nothing of the application's in it: neither its Go
 // migrations nor its version table. The steps lock by themselves.
 func provider(db *sql.DB, files fs.FS) (*goose.Provider, error) {
-	return goose.NewProvider(goose.DialectPostgres, db, locked{files},
-		goose.WithTableName(migrations.TableName),
+	versions, err := database.NewStore(database.DialectPostgres, migrations.TableName)
+	if err != nil {
+		return nil, err
+	}
+	return goose.NewProvider("", db, locked{files}, // the store has the dialect
+		goose.WithStore(versions),
 		goose.WithDisableGlobalRegistry(true),
-		goose.WithLogger(goose.NopLogger()),
 	)
 }

@@ -14,6 +14,7 @@ import (
 
 	_ "github.com/jackc/pgx/v5/stdlib"
 	"github.com/pressly/goose/v3"
+	"github.com/pressly/goose/v3/database"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/testenv"
@@ -61,8 +62,11 @@ func holdLock(tb testing.TB, db *sql.DB) {
 // down undoes all migrations.
 func down(tb testing.TB, db *sql.DB) {
 	tb.Helper()
-	p, err := goose.NewProvider(goose.DialectPostgres, db, migrations.FS,
-		goose.WithTableName(migrations.TableName), goose.WithLogger(goose.NopLogger()))
+	versions, err := database.NewStore(database.DialectPostgres, migrations.TableName)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	p, err := goose.NewProvider("", db, migrations.FS, goose.WithStore(versions))
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -209,8 +213,7 @@ func TestApplicationsVersionsStayApart(t *testing.T) {
 	t.Parallel()
 	db := open(t, testenv.Database(t))
 	app, err := goose.NewProvider(goose.DialectPostgres, db,
-		fstest.MapFS{"00001_app.sql": step("CREATE TABLE app ();"), "00007_app.sql": step("SELECT 1;")},
-		goose.WithLogger(goose.NopLogger()))
+		fstest.MapFS{"00001_app.sql": step("CREATE TABLE app ();"), "00007_app.sql": step("SELECT 1;")})
 	if err != nil {
 		t.Fatal(err)
 	}
