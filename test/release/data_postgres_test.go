@@ -1,0 +1,92 @@
+package release_test
+
+import (
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
+)
+
+func checkPostgres(t *testing.T, w writer) {
+	t.Helper()
+	ctx, server := t.Context(), testenv.SharedPostgres(t)
+	db := server.NewDatabase(t)
+	url := server.DirectURL(db)
+	fences := w.write(t, "postgres", url)
+	testdb.Migrate(t, url)
+	checkSchema(t, server, db)
+
+	pool, err := pgxpool.New(ctx, url)
+	check(t, err)
+	defer pool.Close()
+	store, err := postgres.New(pool, nil)
+	check(t, err)
+	check(t, store.Check(ctx))
+	for _, table := range []string{"stock", "invoice", "trial", "account"} {
+		if rows := server.Do(t, db, "SELECT n FROM "+table); len(rows) != 1 || rows[0][0] != "7" {
+			t.Errorf("%s has %v, want one row with 7", table, rows)
+		}
+	}
+	if rows := server.Do(t, db, "SELECT * FROM fencedstore.warnings"); len(rows) != 1 {
+		t.Errorf("got the warnings %v, want one", rows)
+	}
+	if ran, err := postgres.RunOnce(ctx, pool, "done", func(pgx.Tx) error { return nil }); ran || err != nil {
+		t.Errorf("RunOnce of a finished key: ran %v, %v", ran, err)
+	}
+	wantError(t, "claim below the floor", store.Claim(ctx, fences["forgotten"]), fencedstore.ErrStale)
+	checkProtection(t, pool, store, fences)
+}
+
+func checkProtection(t *testing.T, pool *pgxpool.Pool, store *postgres.Store, fences map[string]fencedstore.Fence) {
+	t.Helper()
+	for _, table := range []string{"stock", "invoice"} {
+		update := "UPDATE " + table + " SET n = 8"
+		_, err := pool.Exec(t.Context(), update)
+		if pg, ok := errors.AsType[*pgconn.PgError](err); !ok || pg.Code != "ZF004" {
+			t.Errorf("unguarded write to %s: got %v, want ZF004", table, err)
+		}
+		checkMark(t, store, fences["stale "+table], fences[table], func(f fencedstore.Fence) error {
+			_, err := store.Exec(t.Context(), f, update)
+			return err
+		})
+	}
+	accounts, err := store.Rows(pgx.Identifier{"account"}, "id")
+	check(t, err)
+	checkMark(t, store, fences["stale account"], fences["account"], func(f fencedstore.Fence) error {
+		_, err := accounts.Update(t.Context(), f, map[string]any{"n": 8}, 1)
+		return err
+	})
+}
+
+// schemaSQL defines each object that the migrations create. The functions rows_by_… come
+// from ProtectBy instead.
+const schemaSQL = `
+SELECT concat(pg_get_functiondef(oid), proacl) FROM pg_proc
+ WHERE pronamespace = 'fencedstore'::regnamespace AND proname NOT LIKE 'rows\_by\_%'
+UNION ALL SELECT concat_ws(' ', relname, relpersistence, relacl, reloptions, pg_get_viewdef(oid), pg_get_indexdef(oid))
+  FROM pg_class WHERE relnamespace = 'fencedstore'::regnamespace
+UNION ALL SELECT concat_ws(' ', table_name, column_name, udt_name, collation_name, is_nullable, column_default)
+  FROM information_schema.columns WHERE table_schema = 'fencedstore'
+UNION ALL SELECT concat_ws(' ', conname, pg_get_constraintdef(oid))
+  FROM pg_constraint WHERE connamespace = 'fencedstore'::regnamespace`
+
+// checkSchema compares an upgraded database with a new one. They differ if a released
+// migration was edited.
+func checkSchema(t *testing.T, server *testenv.Postgres, db string) {
+	t.Helper()
+	upgraded := slices.Concat(server.Do(t, db, schemaSQL)...)
+	fresh := slices.Concat(server.Do(t, testdb.New(t, server), schemaSQL)...)
+	for _, object := range slices.Concat(upgraded, fresh) {
+		if inUpgraded, inFresh := slices.Contains(upgraded, object), slices.Contains(fresh, object); inUpgraded != inFresh {
+			t.Errorf("in the upgraded database: %v, in a new one: %v\n%s", inUpgraded, inFresh, object)
+		}
+	}
+}

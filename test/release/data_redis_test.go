@@ -1,0 +1,47 @@
+package release_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+func checkRedis(t *testing.T, w writer) {
+	t.Helper()
+	addr := testenv.NewRedis(t).DirectAddr()
+	fences := w.write(t, "redis", addr)
+	rdb := redis.NewClient(&redis.Options{Addr: addr})
+	defer func() { _ = rdb.Close() }()
+	locker, err := fencedlock.New(rdb, nil)
+	check(t, err)
+	defer func() { _ = locker.Close() }()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+
+	listed := make(map[string]fencedlock.Status)
+	for status, err := range locker.List(ctx, "") {
+		check(t, err)
+		listed[status.Resource] = status
+	}
+	for name, want := range map[string]fencedlock.Status{"held": {Queued: 1}, "kept": {Kept: true}} {
+		f := fences[name]
+		if got := listed[f.Resource]; got.FenceID != f.ID || got.Label != "released" || got.Queued != want.Queued || got.Kept != want.Kept {
+			t.Errorf("%s lock: got %v, want fence %d, %d queued", name, got, f.ID, want.Queued)
+		}
+		_, err := locker.TryAcquire(ctx, f.Resource, nil)
+		wantError(t, "acquire of the "+name+" lock", err, fencedlock.ErrHeld)
+		check(t, locker.ForceRelease(ctx, f.Resource, f.ID))
+	}
+	for _, name := range []string{"held", "kept", "free", "forced"} {
+		lock, err := locker.Acquire(ctx, fences[name].Resource, nil)
+		check(t, err)
+		if got, old := lock.Fence().ID, fences[name].ID; got <= old {
+			t.Errorf("%s lock: got fence %d after %d", name, got, old)
+		}
+	}
+}

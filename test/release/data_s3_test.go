@@ -1,0 +1,72 @@
+package release_test
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+func checkS3(t *testing.T, w writer) {
+	t.Helper()
+	server := testenv.NewS3(t)
+	fences := w.write(t, "s3", server.DirectURL(), server.Bucket, server.AccessKey, server.SecretKey)
+	client := s3.New(s3.Options{
+		BaseEndpoint: new(server.DirectURL()), Region: "us-east-1", UsePathStyle: true,
+		Credentials: aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
+			return aws.Credentials{AccessKeyID: server.AccessKey, SecretAccessKey: server.SecretKey}, nil
+		}),
+	})
+	store, err := s3compat.Open(t.Context(), client, server.Bucket, nil)
+	check(t, err)
+	for version, entries := range map[string]int{"1": 3, "2": 6500} {
+		key := "fenced/tenant%2F%7B%C3%BC%7D%3A%20100%25%20%5C" + version + "/register"
+		register, err := client.GetObject(t.Context(), &s3.GetObjectInput{Bucket: &server.Bucket, Key: &key})
+		check(t, err)
+		if got := readAll(t, register.Body); !strings.HasPrefix(got, "fenced-register "+version+" ") {
+			t.Fatalf("the release wrote %.20q, want version %s", got, version)
+		}
+		checkObjects(t, store, fences[version], entries)
+		checkMark(t, store, fences["stale "+version], fences[version], func(f fencedstore.Fence) error {
+			return store.Put(t.Context(), f, "new", strings.NewReader("new"), nil)
+		})
+		checkObjects(t, store, fences[version], entries) // rewriting the register lost nothing
+	}
+}
+
+func checkObjects(t *testing.T, store *s3compat.Store, f fencedstore.Fence, entries int) {
+	t.Helper()
+	for key, want := range map[string]string{"inline": "value", "large": strings.Repeat("value", 20_000)} {
+		o, err := store.Get(t.Context(), f.Resource, key, nil)
+		check(t, err)
+		if got := readAll(t, o.Body); got != want || o.FenceID != f.ID || o.ContentType != "text/plain" || o.Metadata["by"] != "released" {
+			t.Errorf("%s: got %.20q with %+v", key, got, o.Info)
+		}
+	}
+	list, err := store.List(t.Context(), f.Resource, "entry/")
+	if err != nil || len(list) != entries {
+		t.Fatalf("got %d entries, %v, want %d", len(list), err, entries)
+	}
+	for _, info := range list {
+		if want := fmt.Sprintf("%x", sha256.Sum256([]byte(info.Key))); info.SHA256 != want {
+			t.Fatalf("%s: got checksum %s, want %s", info.Key, info.SHA256, want)
+		}
+	}
+}
+
+func readAll(t *testing.T, body io.ReadCloser) string {
+	t.Helper()
+	data, err := io.ReadAll(body)
+	check(t, err)
+	check(t, body.Close())
+	return string(data)
+}

@@ -1,0 +1,85 @@
+package release_test
+
+import (
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+// linkedModules returns the versions of the modules that the program in dir is built from.
+func linkedModules(t *testing.T, dir string) map[string]string {
+	t.Helper()
+	versions := make(map[string]string)
+	for line := range strings.Lines(run(t, dir, "go", "list", "-deps", "-f", "{{with .Module}}{{.Path}} {{.Version}}{{end}}")) {
+		path, version, _ := strings.Cut(strings.TrimSpace(line), " ")
+		versions[path] = version
+	}
+	return versions
+}
+
+func TestServiceKeepsItsVersions(t *testing.T) {
+	for _, pkg := range []string{"fencedlock", "fencedstore/postgres", "fencedstore/s3compat", "migrations/migrate"} {
+		t.Run(pkg, func(t *testing.T) {
+			dir := t.TempDir()
+			check(t, os.CopyFS(dir, os.DirFS("testdata/service")))
+			run(t, dir, "go", "mod", "tidy")
+			before := linkedModules(t, dir)
+			if before["github.com/redis/go-redis/v9"] != "v9.14.1" || before["go.opentelemetry.io/otel"] != "v1.30.0" {
+				t.Fatalf("the service starts with %v", before)
+			}
+
+			writeFile(t, dir, "fenced.go", "package main\n\nimport _ \""+module+"/"+pkg+"\"\n")
+			run(t, dir, "go", "mod", "edit", "-require="+module+"@v0.0.0", "-replace="+module+"="+absRoot(t))
+			run(t, dir, "go", "mod", "tidy")
+			run(t, dir, "go", "build")
+
+			after := linkedModules(t, dir)
+			delete(after, module)
+			if pkg != "fencedlock" { // the others bring their driver
+				maps.DeleteFunc(after, func(path, _ string) bool { _, had := before[path]; return !had })
+			}
+			if !maps.Equal(before, after) {
+				t.Errorf("the service's modules changed:\nbefore %v\nafter  %v", before, after)
+			}
+		})
+	}
+}
+
+// publish commits the working tree to a new repository, and makes the go command fetch the
+// module from there.
+func publish(t *testing.T) {
+	t.Helper()
+	repo, config := t.TempDir(), t.TempDir()
+	writeFile(t, config, "git", "[user]\nname = test\nemail = test@example.com\n"+
+		"[url \"file://"+repo+"\"]\ninsteadOf = https://"+module+"\n")
+	t.Setenv("GIT_CONFIG_GLOBAL", filepath.Join(config, "git"))
+	t.Setenv("GIT_ALLOW_PROTOCOL", "file")
+	run(t, repo, "git", "init", "--quiet", "--initial-branch=main")
+	run(t, repo, "git", "--work-tree="+absRoot(t), "add", "--all")
+	run(t, repo, "git", "commit", "--quiet", "--message=snapshot")
+
+	// The snapshot stays out of the user's module cache, which only serves the dependencies.
+	downloads := filepath.Join(run(t, ".", "go", "env", "GOMODCACHE"), "cache", "download")
+	t.Setenv("GOPROXY", "file://"+downloads+","+run(t, ".", "go", "env", "GOPROXY"))
+	t.Setenv("GOMODCACHE", t.TempDir())
+	t.Setenv("GONOPROXY", module)
+	t.Setenv("GONOSUMDB", module)
+}
+
+func TestBillingRunsWhenInstalledFromGit(t *testing.T) {
+	redis, database := testenv.NewRedis(t), testenv.Database(t)
+	publish(t)
+	bin := t.TempDir()
+	t.Setenv("GOBIN", bin)
+	// -trimpath lets the build cache serve the next run, whose module cache is elsewhere.
+	run(t, bin, "go", "install", "-modcacherw", "-trimpath", module+"/examples/billing@main")
+
+	out := run(t, bin, "./billing", "-redis", "redis://"+redis.DirectAddr(), "-postgres", database)
+	if want := "12 accounts, 12 invoices, 0 duplicates, 1 stale writes refused"; !strings.HasSuffix(out, want) {
+		t.Errorf("want %q at the end of:\n%s", want, out)
+	}
+}
