@@ -1,7 +1,8 @@
 # Targets with a text after ## are listed by `make help`.
 .DEFAULT_GOAL := help
-.PHONY: help demo test compat model lint linter cross fmt bench bench-lock bench-quorum bench-postgres bench-s3 compare load faults sabotage soak cover fuzz
+.PHONY: help demo test test-full compat model lint linter cross fmt bench bench-lock bench-quorum bench-postgres bench-s3 compare load faults sabotage soak cover fuzz
 
+SUITES ?= packages
 SOAK ?= 60s
 FUZZTIME ?= 30s
 SABOTAGE ?= Sabotage
@@ -9,6 +10,8 @@ FAULTS ?= 60s
 SEED ?=
 LINT_VERSION := v2.15.0
 LINT := bin/golangci-lint-$(LINT_VERSION)
+GOTESTSUM_VERSION := v1.13.0
+GOTESTSUM := bin/gotestsum-$(GOTESTSUM_VERSION)
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "%-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -16,29 +19,36 @@ help: ## list the targets
 demo: ## run the billing example: a stalled worker wakes up and is refused
 	go run ./examples/billing
 
-test: ## install what is missing where possible, run every test, say what was not run
-	internal/testenv/test.sh
+test: $(GOTESTSUM) ## test every package on real servers, installing them where possible; RACE=1, SUITES=...
+	@GOTESTSUM=$(CURDIR)/$(GOTESTSUM) test/run.sh $(SUITES)
 
-compat: ## run the Postgres guard on every driver and ORM, a module of its own
-	cd compat && go test -shuffle=on ./...
+test-full: export FENCED_TEST_REQUIRE = all
+test-full: ## all of .ci/run, then other versions, more seeds, sabotage, fuzzing, spin and bench smoke runs
+	.ci/run
+	$(MAKE) test SUITES='postgres17 debian13 client_versions seeds sabotage bench'
+	$(MAKE) fuzz
+	test/model/spin/check.sh
+	QUICK=1 ONCE=1 $(MAKE) bench compare
+	QUICK=1 $(MAKE) load
+
+compat: ## run the Postgres guard on every driver and ORM
+	go test -C test -shuffle=on ./drivers
 
 model: ## explore the protocols exhaustively, in Go and in spin; what is wrong is shown step by step
-	go test -count=1 -v ./test/model
+	go test -C test -count=1 -v ./model
 	test/model/spin/check.sh
 
 faults: ## harm the whole system at random for FAULTS=60s a stack, from SEED if given
-	export FENCED_TEST_FAULTS=$(FAULTS) FENCED_TEST_SEED=$(SEED); \
-	FENCED_TEST_MODE=local go test -count=1 -timeout 0 -v -run '^TestFaults' . && \
-	FENCED_TEST_MODE=docker go test -count=1 -timeout 0 -v -run '^TestContainerFaults' .
+	FENCED_TEST_FAULTS=$(FAULTS) FENCED_TEST_SEED=$(SEED) go test -C test -count=1 -timeout 0 -v -run '^Test(Container)?Faults' ./faults
 
 sabotage: ## remove each piece that protects, and see that a test fails
-	FENCED_TEST_SABOTAGE=1 go test -count=1 -parallel 2 -timeout 60m -v -run '$(SABOTAGE)' .
+	FENCED_TEST_SABOTAGE=1 go test -C test -count=1 -parallel 2 -timeout 60m -v -run '$(SABOTAGE)' ./sabotage
 
 lint: $(LINT) ## run the linters, pinned; the first time builds them (3 min)
 	$(LINT) run --allow-parallel-runners ./...
 	$(LINT) fmt --diff ./...
 	cd bench && ../$(LINT) run --allow-parallel-runners ./...
-	cd compat && ../$(LINT) run --allow-parallel-runners ./...
+	cd test && ../$(LINT) run --allow-parallel-runners ./...
 
 fmt: $(LINT) ## format the code
 	$(LINT) fmt ./...
@@ -52,6 +62,10 @@ cross: ## vet every package for Windows and macOS
 $(LINT):
 	GOBIN=$(CURDIR)/bin go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(LINT_VERSION)
 	mv bin/golangci-lint $(LINT)
+
+$(GOTESTSUM):
+	GOBIN=$(CURDIR)/bin go install gotest.tools/gotestsum@$(GOTESTSUM_VERSION)
+	mv bin/gotestsum $(GOTESTSUM)
 
 bench: bench-lock bench-quorum bench-postgres bench-s3 ## compare with peers and with bare Redis, Postgres and S3; QUICK=1 for a look
 
@@ -76,7 +90,7 @@ load: ## keep the machine busy for a minute: latencies, no error, nothing that g
 soak: ## run every test in a stress_test.go for SOAK=60s
 	@set -e; for file in $$(find . -name '*stress_test.go'); do \
 		tests=$$(sed -n 's/^func \(Test[A-Za-z0-9_]*\)(.*/\1/p' $$file | paste -sd '|'); \
-		FENCED_TEST_SOAK=$(SOAK) go test -race -count=1 -timeout 60m -v -run "^($$tests)\$$" $$(dirname $$file); \
+		FENCED_TEST_SOAK=$(SOAK) go test -C $$(dirname $$file) -race -count=1 -timeout 60m -v -run "^($$tests)\$$"; \
 	done
 
 cover: ## measure the coverage of the public packages

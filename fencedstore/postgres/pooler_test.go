@@ -36,7 +36,7 @@ func TestGuardedWorkThroughATransactionPooler(t *testing.T) {
 			bouncer, direct := pooled(t, 3)
 			if mode == pgx.QueryExecModeCacheStatement {
 				if !keepsStatements(bouncer) {
-					t.Skip("it takes PgBouncer 1.21, see FENCED_TEST_PGBOUNCER; make test runs this on one. " +
+					t.Skip("it takes PgBouncer 1.21, see FENCED_TEST_PGBOUNCER; make test-full runs this on one. " +
 						"On older ones TestPreparedStatementsBehindAnOldPoolerFailSafely shows what happens")
 				}
 				bouncer, direct = pooled(t, 3, "max_prepared_statements = 100")

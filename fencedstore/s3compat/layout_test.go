@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // recipe is the script of docs/s3-layout.md, with a stand-in for the AWS command
@@ -50,7 +51,7 @@ func TestAShellReadsAValue(t *testing.T) {
 	t.Parallel()
 	for _, tool := range []string{"bash", "jq", "head", "tail", "sed", "grep", "sha256sum", "cut"} {
 		if _, err := exec.LookPath(tool); err != nil {
-			t.Skipf("needs a shell with its usual tools and jq: %v", err)
+			testenv.Missing(t, tool, err.Error())
 		}
 	}
 	values := map[string][]byte{"a": []byte("12345"), "b": []byte("line\nline\x00\xff\n\n"), "c": []byte("more"), "large": pattern(20_000)}

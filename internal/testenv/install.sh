@@ -3,6 +3,8 @@
 # the S3 server with go install, the rest with apt-get, as root. Otherwise it
 # says what is missing. It never fails: the tests skip what they cannot run, or
 # fail if FENCED_TEST_REQUIRE says so.
+#
+# usage: install.sh [docker]      with docker, also an engine and what its images need
 set -euo pipefail
 cd "$(dirname "$0")"
 
@@ -20,8 +22,8 @@ s3() {
 	bin=$cache/fenced-testenv/versitygw-$version
 	! has versitygw && ! [ -x "$bin/versitygw" ] || return 0
 	echo "install: versitygw $version"
-	(cd / && GOBIN=$bin GOFLAGS='' go install "github.com/versity/versitygw/cmd/versitygw@$version") ||
-		echo "install: versitygw $version could not be built"
+	(cd / && GOBIN=$bin GOFLAGS='' go install "github.com/versity/versitygw/cmd/versitygw@$version") 2>&1 |
+		sed '/^go: downloading /d' || echo "install: versitygw $version could not be built"
 }
 [ -n "${FENCED_TEST_S3_SERVER:-}${FENCED_TEST_S3_URL:-}" ] || s3
 
@@ -30,8 +32,9 @@ has redis-server || packages+=(redis-server)
 compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || has initdb || packages+=(postgresql)
 has pgbouncer || [ -x /usr/sbin/pgbouncer ] || [ -n "${FENCED_TEST_PGBOUNCER:-}" ] || packages+=(pgbouncer)
 has cc || packages+=(gcc libc6-dev) # the race detector, and clocks that tests step
+has jq || packages+=(jq)
 has make || packages+=(make)
-if [ "$(id -u)" = 0 ]; then # others cannot build images or start an engine
+if [ "${1:-}" = docker ] && [ "$(id -u)" = 0 ]; then # others cannot build images or start an engine
 	has docker || packages+=(docker.io)
 	has docker || has iptables || packages+=(iptables)
 	has busybox || packages+=(busybox-static)

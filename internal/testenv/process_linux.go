@@ -33,7 +33,9 @@ func startChild(cmd *exec.Cmd) error {
 		cmd.SysProcAttr = &syscall.SysProcAttr{}
 	}
 	cmd.SysProcAttr.Pdeathsig = syscall.SIGKILL
-	cmd.SysProcAttr.Setpgid = true // an interrupt from the terminal is the test's, not the server's
+	// In a session of its own a child gets no interrupt from the terminal. Where Linux shares
+	// the CPU between sessions, it also gets as much as a Postgres backend, which is one too.
+	cmd.SysProcAttr.Setsid = true
 	result := make(chan error, 1)
 	starter() <- func() { result <- cmd.Start() }
 	return <-result

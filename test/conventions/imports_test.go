@@ -81,6 +81,7 @@ var layers = []layer{
 		why: "every package's tests import it, and what tests import gets into the go.sum of users",
 	},
 	{pkg: "internal/testenv/testdb", deny: []string{goRedis, aws}, testing: true, why: "it prepares databases only"},
+	{pkg: "internal/testenv/hasservers", only: []string{module + "/internal/testenv"}, testing: true, why: "it only asks testenv"},
 	{pkg: "test/faults", only: []string{}, why: "what judges the lock and the stores uses neither"},
 	{
 		pkg: "test/containers", deny: []string{goRedis, pgxModule, aws}, testing: true,

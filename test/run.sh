@@ -1,0 +1,172 @@
+#!/usr/bin/env bash
+# Runs test suites with one line per package, and details only on failure. It installs and
+# starts what they need, as far as it may. The Makefile groups the suites into tiers.
+#
+# usage: [RACE=1] run.sh SUITE...      each suite is a function suite_NAME below
+set -euo pipefail
+cd "$(dirname "$0")/.."
+# shellcheck source=test/containers/engine.sh
+. test/containers/engine.sh
+
+gotestsum=${GOTESTSUM:?run this through make}
+module=github.com/fenced-go/fenced
+go_redis=github.com/redis/go-redis/v9
+status=0
+engine_wanted=
+tmp=$(mktemp -d)
+trap '[ -z "$engine_wanted" ] || { engine_sweep; engine_stop; }; rm -rf "$tmp"' EXIT
+
+step() { printf '== %s (%s s)\n' "$*" "$SECONDS"; }
+
+# go_test DIR ARG...: one package at a time. Linux may share the CPU between sessions, and
+# each Postgres backend is one: a package that keeps many busy would starve its neighbours
+# until their leases ran out.
+go_test() {
+	local dir=$1
+	shift
+	(cd "$dir" && "$gotestsum" --format pkgname --format-icons text --format-hide-empty-pkg --hide-summary skipped \
+		--jsonfile "$(mktemp "$tmp/events.XXXXXX")" -- ${RACE:+-race} -p 1 -shuffle=on -count=1 -timeout 60m "$@") || status=1
+}
+
+# go_test_with 'MODULE@VERSION...' ARG...: tests the root module with other dependencies.
+go_test_with() {
+	step "$1"
+	cp go.mod go.sum "$tmp"
+	# shellcheck disable=SC2086 # several modules
+	go get -modfile "$tmp/go.mod" -t $1 ./... 2>"$tmp/log" || { cat "$tmp/log"; exit 1; }
+	shift
+	GOFLAGS="$(go env GOFLAGS) -modfile=$tmp/go.mod" go_test . "$@"
+}
+
+# missing SERVICE WHY: a failure if FENCED_TEST_REQUIRE demands the service.
+missing() {
+	echo "test: no $1: $2"
+	case ,${FENCED_TEST_REQUIRE:-}, in *,all,* | *,"$1",*) status=1 ;; esac
+}
+
+# need_engine prepares Docker and the images. If it cannot, the tests say what they miss.
+need_engine() {
+	[ -z "$engine_wanted" ] || return 0
+	engine_wanted=1
+	internal/testenv/install.sh docker
+	engine_start || return 0
+	if [ "$(id -u)" = 0 ] && test/containers/images/build.sh; then
+		export FENCED_TEST_NO_PULL=1
+	fi
+}
+
+# integration_with_containers builds integration_test.go in the module test, where it can
+# get servers from testcontainers-go.
+integration_with_containers() {
+	need_engine
+	go_test test -overlay containers/overlay.json "$module"
+}
+
+# Every package of the root module. If that finds no Redis or Postgres, containers stand in
+# for the integration test.
+suite_packages() {
+	if go run ./internal/testenv/hasservers 2>/dev/null; then
+		go_test . ./...
+		return
+	fi
+	echo 'test: no local Redis or Postgres: the integration test uses containers'
+	integration_with_containers
+	# shellcheck disable=SC2046 # several packages
+	go_test . $(go list ./... | grep -vx "$module")
+}
+
+# The module test, with one seed of the fault suite.
+suite_system() {
+	need_engine
+	FENCED_TEST_MODE=docker integration_with_containers
+	FENCED_TEST_SEED=${FENCED_TEST_SEED:-1} go_test test ./...
+}
+
+# go.mod has the oldest supported clients, test/go.mod the newest.
+suite_newest_clients() {
+	local client packages newest
+	while read -r client packages; do
+		newest=$(go list -C test -m "$client")
+		if [ "$newest" = "$(go list -m "$client")" ]; then
+			echo "test: $newest is both the oldest and the newest"
+		else
+			# shellcheck disable=SC2086 # several packages
+			go_test_with "${newest/ /@}" $packages </dev/null
+		fi
+	done <<-EOF
+		$go_redis ./fencedlock/...
+		github.com/jackc/pgx/v5 ./fencedstore/postgres ./migrations/...
+		github.com/pressly/goose/v3 ./migrations/...
+	EOF
+	# Neither end needs the workarounds for the clones of the versions between them.
+	go_test_with "$go_redis@v9.17.3" -run 'Hook|Clone|Cop(y|ies)|Demoted' ./fencedlock
+}
+
+# The versions of go-redis between the ends, and the latest of every client.
+suite_client_versions() {
+	local version
+	for version in v9.{16..23} latest; do
+		go_test_with "$go_redis@$version" ./fencedlock/...
+	done
+	go_test_with 'github.com/jackc/pgx/v5@latest github.com/pressly/goose/v3@latest' ./fencedstore/postgres ./migrations/...
+	go_test_with github.com/aws/aws-sdk-go-v2/service/s3@latest ./fencedstore/s3compat
+}
+
+suite_postgres17() {
+	local url
+	need_engine
+	if ! test/containers/images/build.sh postgres17 || ! url=$(engine_postgres fenced-test/postgres17:local); then
+		missing postgres17 'it takes root and a Docker engine'
+		return
+	fi
+	# Tests that kill or configure their server take a local one. Two cannot run: the local
+	# pg_dump is older, and the server cannot reach itself by its published port.
+	FENCED_TEST_POSTGRES_URL=$url go_test . -skip '^(TestDumpAndRestoreKeepTheProtection|TestSubscriberReceivesWhatAHolderWrote)$' \
+		./fencedstore/postgres ./migrations/...
+}
+
+# Valkey 8, Redis 8 and PgBouncer 1.24.
+suite_debian13() {
+	local dir=${XDG_CACHE_HOME:-$HOME/.cache}/fenced-testenv/debian13
+	[ "$(id -u)" != 0 ] || dir=/var/cache/fenced-testenv/debian13 # which the users of servers can read
+	if ! [ -x "$dir/bin/pgbouncer" ] && # made last
+		! internal/testenv/debian13.sh -p valkey-server -p redis-server -p pgbouncer "$dir" valkey-{server,tools} redis-{server,tools} pgbouncer; then
+		missing debian13 'its packages cannot be unpacked'
+		return
+	fi
+	FENCED_TEST_REDIS_SERVER=$dir/bin/valkey-server go_test . ./fencedlock
+	FENCED_TEST_REDIS_SERVER=$dir/bin/redis-server go_test . -run 'Disk|Script|Cluster|Sentinel|Failover|Replica|Wake|Check' ./fencedlock
+	FENCED_TEST_PGBOUNCER=$dir/bin/pgbouncer go_test . -run Pooler ./fencedstore/postgres ./migrations/...
+}
+
+# The fault suite with random seeds, on the newest go-redis and on the oldest.
+suite_seeds() {
+	need_engine
+	go_test test ./faults
+	cp test/go.mod test/go.sum "$tmp"
+	go mod edit -replace "$go_redis=$(go list -m -f '{{.Path}}@{{.Version}}' "$go_redis")" "$tmp/go.mod"
+	go_test test -modfile "$tmp/go.mod" -mod=mod ./faults ./linearizability
+}
+
+# The other suites show that the same tests pass without sabotage.
+suite_sabotage() { FENCED_TEST_SABOTAGE=1 go_test test -parallel 2 -run '^TestSabotageIsCaught$' ./sabotage; }
+
+suite_bench() { go_test bench ./...; }
+
+# report_skips counts the skipped cases of each test, or says which servers were missing.
+report_skips() {
+	grep -ahoE 'testenv: no ([^\]|\\[^n])*' "$tmp"/events.* | sed 's/\\"/"/g' | sort | uniq -c ||
+		sed -nE 's|.*"Action":"skip".*"Test":"([^/"]+).*|skipped in \1|p' "$tmp"/events.* | sort | uniq -c
+}
+
+for suite; do
+	declare -F "suite_$suite" >/dev/null || { echo "test: there is no suite $suite" >&2; exit 2; }
+done
+internal/testenv/install.sh
+for suite; do
+	step "$suite"
+	"suite_$suite"
+done
+report_skips
+if [ "$status" = 0 ]; then step passed; else step FAILED; fi
+exit "$status"
