@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -107,17 +108,17 @@ func TestReleaseInsideItsHookReturns(t *testing.T) {
 func TestCallbackThatEndsItsGoroutineHarmsNobody(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		renewed := 0
+		var renewed atomic.Int64
 		l := testLocker(t, newMemory(), newSkewed(), &Options{Hooks: &Hooks{
 			Renewed: func(context.Context, fencedstore.Fence, time.Duration) {
-				renewed++
+				renewed.Add(1)
 				runtime.Goexit()
 			},
 		}})
 		k := mustAcquire(t, l, "r")
 		pass(20 * DefaultTTL / 3)
-		if renewed < 15 {
-			t.Errorf("the hook was called %d times", renewed)
+		if n := renewed.Load(); n < 15 {
+			t.Errorf("the hook was called %d times", n)
 		}
 		if err := k.Release(t.Context()); err != nil {
 			t.Error(err)
