@@ -38,9 +38,7 @@ func TestRingSendsEveryCommandToTheServerOfItsKey(t *testing.T) {
 func TestClusterRedirectsNoCommand(t *testing.T) {
 	t.Parallel()
 	nodes := testenv.NewRedisCluster(t, 3)
-	cluster := redis.NewClusterClient(&redis.ClusterOptions{Addrs: testenv.Addrs(nodes...)})
-	t.Cleanup(func() { _ = cluster.Close() })
-	l := locker(t, cluster, nil)
+	l := locker(t, cluster(t, nodes), nil)
 	for i := range 30 {
 		k := acquire(t, l, strconv.Itoa(i))
 		if err := errors.Join(k.Renew(t.Context()), k.Release(t.Context())); err != nil {
