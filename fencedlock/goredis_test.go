@@ -80,3 +80,19 @@ func TestPipelineWithoutAConnectionReportsTheCause(t *testing.T) {
 		t.Errorf("got %v, want ErrConfig", err)
 	}
 }
+
+// In go-redis 9.14 clones share the spare capacity of the list of hooks.
+func TestNewKeepsTheHooksOfOtherClones(t *testing.T) {
+	t.Parallel()
+	rdb := client(t, testenv.NewRedis(t).Addr())
+	for range 3 { // leaves room for a fourth
+		rdb.AddHook(&seen{})
+	}
+	clone, hook := rdb.WithTimeout(time.Minute), &seen{}
+	clone.AddHook(hook)
+	locker(t, rdb, nil)
+	clone.AddHook(&seen{}) // rebuilds the chain from the list
+	if err := clone.Ping(t.Context()).Err(); err != nil || hook.single == 0 {
+		t.Errorf("the hook saw %d commands, %v; want the ping", hook.single, err)
+	}
+}

@@ -2,6 +2,7 @@ package fencedlock
 
 import (
 	"context"
+	"sync"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -13,7 +14,7 @@ import (
 // Conn whose last hook hands them back to clone. That Conn never takes a connection, and
 // original, which other goroutines may be using, does not change.
 func restoreHooks(clone, original *redis.Client) {
-	if clonesKeepHooks(original) {
+	if clonesKeepHooks() {
 		return
 	}
 	clone.AddHook(processWrapper(func(next redis.ProcessHook) redis.ProcessHook {
@@ -33,10 +34,12 @@ func restoreHooks(clone, original *redis.Client) {
 	}))
 }
 
-// clonesKeepHooks reports whether WithTimeout installs a client's hooks in the clone.
-func clonesKeepHooks(c *redis.Client) bool {
+// clonesKeepHooks reports whether WithTimeout installs a client's hooks in the clone. It
+// probes a client of its own, because a clone may share its list of hooks with the original.
+var clonesKeepHooks = sync.OnceValue(func() bool {
+	probe := redis.NewClient(&redis.Options{Addr: "127.0.0.1:0", Protocol: 2}) // never connects
+	defer func() { _ = probe.Close() }()
 	installs := 0
-	probe := c.WithTimeout(callTimeout)
 	probe.AddHook(processWrapper(func(next redis.ProcessHook) redis.ProcessHook {
 		installs++
 		return next
@@ -44,7 +47,7 @@ func clonesKeepHooks(c *redis.Client) bool {
 	before := installs
 	probe.WithTimeout(callTimeout)
 	return installs > before
-}
+})
 
 // processWrapper is a [redis.Hook] for single commands only.
 type processWrapper func(next redis.ProcessHook) redis.ProcessHook
