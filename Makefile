@@ -1,6 +1,6 @@
 # Targets with a text after ## are listed by `make help`.
 .DEFAULT_GOAL := help
-.PHONY: help demo test test-full compat model lint linter cross fmt bench bench-lock bench-quorum bench-postgres bench-s3 compare load faults sabotage soak cover fuzz
+.PHONY: help demo test test-full compat model lint cross fmt bench bench-lock bench-quorum bench-postgres bench-s3 compare load faults sabotage soak cover fuzz
 
 SUITES ?= packages
 SOAK ?= 60s
@@ -52,8 +52,6 @@ lint: $(LINT) ## run the linters, pinned; the first time builds them (3 min)
 
 fmt: $(LINT) ## format the code
 	$(LINT) fmt ./...
-
-linter: $(LINT)
 
 cross: ## vet every package for Windows and macOS
 	GOOS=windows go vet ./...

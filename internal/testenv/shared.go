@@ -86,22 +86,22 @@ func SharedPostgres(tb testing.TB) *Postgres {
 // connected to it.
 func Database(tb testing.TB) string {
 	tb.Helper()
-	return databaseOf(tb, SharedPostgres(tb), "template1")
+	p := SharedPostgres(tb)
+	return p.DirectURL(p.NewDatabase(tb))
 }
 
 // NewDatabase makes an empty database and returns its name. It is dropped when the test ends.
 func (p *Postgres) NewDatabase(tb testing.TB) string {
 	tb.Helper()
-	name := createDatabase(tb, p, "template1")
-	tb.Cleanup(func() { p.dropDatabase(tb, name) })
-	return name
+	return p.copyDatabase(tb, "template1")
 }
 
-func databaseOf(tb testing.TB, p *Postgres, template string) string {
+// copyDatabase is NewDatabase from a template.
+func (p *Postgres) copyDatabase(tb testing.TB, template string) string {
 	tb.Helper()
 	name := createDatabase(tb, p, template)
 	tb.Cleanup(func() { p.dropDatabase(tb, name) })
-	return p.DirectURL(name)
+	return name
 }
 
 func createDatabase(tb testing.TB, p *Postgres, template string) string {

@@ -21,7 +21,7 @@ type Template struct {
 func (t *Template) Database(tb testing.TB) string {
 	tb.Helper()
 	p := SharedPostgres(tb)
-	return databaseOf(tb, p, t.prepared(tb, p))
+	return p.DirectURL(p.copyDatabase(tb, t.prepared(tb, p)))
 }
 
 func (t *Template) prepared(tb testing.TB, p *Postgres) string {
