@@ -34,7 +34,7 @@ const (
 // may stay locked for one TTL. Other errors: [ErrInvalidArgument], [ErrConfig],
 // [ErrClosed], [ErrUnexpectedReply], [ErrNotReplicated], [ErrLost] when the lease ended
 // before the stores had claimed, and the errors of the stores. With an error the lock is
-// nil and nothing is held.
+// nil and nothing is held. If ctx itself holds resource, the error is an [ErrReentrant].
 func (l *Locker) Acquire(ctx context.Context, resource string, opts *AcquireOptions) (*Lock, error) {
 	return l.acquire(ctx, resource, opts, true)
 }
@@ -55,6 +55,11 @@ func (l *Locker) acquire(ctx context.Context, resource string, opts *AcquireOpti
 	k, err := l.prepare(ctx, resource, opts)
 	if err != nil {
 		return nil, err
+	}
+	if wait {
+		if err := l.checkReentry(ctx, k); err != nil {
+			return nil, err
+		}
 	}
 	settled := false
 	defer l.unlessSettled(k, &settled)

@@ -64,11 +64,22 @@ func (t *tenure) err() error {
 	return fmt.Errorf("%w; %w", t.work, t.release)
 }
 
-func (l *Locker) hold(ctx context.Context, resource string, opts *AcquireOptions, wait bool, fn func(ctx context.Context, f fencedstore.Fence) error) (t tenure) {
+func (l *Locker) hold(ctx context.Context, resource string, opts *AcquireOptions, wait bool, fn func(ctx context.Context, f fencedstore.Fence) error) tenure {
 	k, err := l.acquire(ctx, resource, opts, wait)
 	if err != nil {
 		return tenure{acquire: err}
 	}
+	return l.workUnder(ctx, k, k.fence, func(ctx context.Context) error { return fn(ctx, k.fence) })
+}
+
+// releasable is a Lock or a LockSet.
+type releasable interface {
+	Context(parent context.Context) (context.Context, context.CancelFunc)
+	Release(ctx context.Context) error
+}
+
+// workUnder calls fn and then releases k, also after a panic. f names k in the log.
+func (l *Locker) workUnder(ctx context.Context, k releasable, f fencedstore.Fence, fn func(ctx context.Context) error) (t tenure) {
 	t.held = true
 	work, cancel := k.Context(ctx)
 	defer cancel()
@@ -76,10 +87,10 @@ func (l *Locker) hold(ctx context.Context, resource string, opts *AcquireOptions
 	defer func() {
 		t.release = k.Release(ctx)
 		if !returned && t.release != nil {
-			l.opts.Logger.WarnContext(ctx, "fencedlock: lock not released after a panic", "fence", k.fence, "err", t.release)
+			l.opts.Logger.WarnContext(ctx, "fencedlock: lock not released after a panic", "fence", f, "err", t.release)
 		}
 	}()
-	t.work = fn(work, k.fence)
+	t.work = fn(work)
 	returned = true
 	return t
 }

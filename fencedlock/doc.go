@@ -93,10 +93,16 @@
 // function whose lock was lost; it ends its context. An evicting maxmemory-policy
 // of Redis evicts locks as well.
 //
-// Locks are not reentrant: a holder that acquires its own resource again waits for
-// itself. Nobody looks for deadlocks: two callers that each hold what the other waits
-// for go on waiting until a context ends. If you hold several locks at a time, acquire
-// them in the same order everywhere.
+// # Several locks
+//
+// [Locker.DoMany] and [Locker.AcquireMany] take several locks, all or none, in an order
+// that cannot deadlock. Calls of Do can also be nested: the inner context carries the
+// fences of both. Nest them in the byte order of their names, as DoMany does, because
+// deadlocks are not detected: two callers that each hold what the other waits for go on
+// waiting until a context ends.
+//
+// Locks are not reentrant. Waiting for a resource that the call's own context holds is an
+// [ErrReentrant].
 //
 // # Keys and rights
 //

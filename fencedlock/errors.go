@@ -33,6 +33,9 @@ var (
 	// ErrInvalidArgument says that an argument or an option is not usable.
 	// Nothing was sent. Facts: *ArgumentError.
 	ErrInvalidArgument = fencedstore.ErrInvalidArgument
+	// ErrReentrant says that a call would wait for a lock that its own context holds. It
+	// is an ErrInvalidArgument. Facts: *ReentrantError.
+	ErrReentrant = errors.New("fencedlock: locks are not reentrant")
 	// ErrClosed says that the Locker was closed.
 	ErrClosed = errors.New("fencedlock: Locker closed")
 )
@@ -66,6 +69,22 @@ func (e *HeldError) Error() string {
 
 // Is makes errors.Is(e, ErrHeld) true.
 func (e *HeldError) Is(target error) bool { return target == ErrHeld }
+
+// ReentrantError is an [ErrReentrant]. A goroutine that is meant to wait until its parent
+// releases the lock passes [fencedstore.WithoutFences] of the context.
+type ReentrantError struct {
+	// Fence is that of the lock that the context holds.
+	Fence fencedstore.Fence
+}
+
+func (e *ReentrantError) Error() string {
+	return fmt.Sprintf("%v: the context already holds %v", ErrReentrant, e.Fence)
+}
+
+// Is makes errors.Is(e, ErrReentrant) and errors.Is(e, ErrInvalidArgument) true.
+func (e *ReentrantError) Is(target error) bool {
+	return target == ErrReentrant || target == ErrInvalidArgument
+}
 
 // LostError is an [ErrLost], and the cause of the contexts of the lost lock.
 type LostError struct {

@@ -17,6 +17,9 @@ func (k *Lock) part(c *call) {
 	s := &k.l.scheduler
 	s.Lock()
 	defer s.Unlock()
+	if !k.public {
+		return // its acquire failed, so no work was done
+	}
 	if lost, ok := errors.AsType[*LostError](k.err); ok && lost.Reason != HeldTooLong && lost.Reason != Closed {
 		return
 	}

@@ -135,52 +135,12 @@ func (k *Lock) refresh() (time.Duration, error) {
 	return left, nil
 }
 
-// Context returns a context for work under the lock: a child of parent that
-// carries the fence (see [fencedstore.FromContext]) and ends with the lock. Its
-// cause is then the *[LostError], or [ErrReleased]. When parent ends first, the
-// cause is parent's. Call cancel when the work is done, to free what the
-// context holds; the lock stays. A lock can have any number of contexts.
-func (k *Lock) Context(parent context.Context) (context.Context, context.CancelFunc) {
-	_, _ = k.refresh()
-	ctx, cancel := context.WithCancelCause(fencedstore.NewLeaseContext(parent, k.fence, k.Remaining))
-	s := &k.l.scheduler
-	s.Lock()
-	defer s.Unlock()
-	if k.err != nil {
-		cancel(k.err)
-		return ctx, func() { cancel(nil) }
-	}
-	if k.contexts == nil {
-		k.contexts = make(map[uint64]context.CancelCauseFunc, 1)
-	}
-	k.contextN++
-	id := k.contextN
-	k.contexts[id] = cancel
-	return ctx, func() {
-		cancel(nil)
-		s.Lock()
-		delete(k.contexts, id)
-		s.Unlock()
-	}
-}
-
 // end marks the lock as ended. The mutex is held; call cancelContexts after unlocking it.
 func (k *Lock) end(err error) {
 	k.err = err
 	k.l.scheduler.forget(k)
 	if k.done != nil {
 		close(k.done)
-	}
-}
-
-func (k *Lock) cancelContexts() {
-	s := &k.l.scheduler
-	s.Lock()
-	contexts := k.contexts
-	k.contexts = nil // none is added after the end
-	s.Unlock()
-	for _, cancel := range contexts {
-		cancel(k.err)
 	}
 }
 

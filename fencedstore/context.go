@@ -3,28 +3,52 @@ package fencedstore
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 )
 
-type contextKey struct{}
-
-// carried is what a context carries of a tenure.
-type carried struct {
-	fence     Fence
-	remaining func() time.Duration // nil: not known
+// Lease is what a lock tells stores about a fence in a context. Its methods are called
+// from any goroutine.
+type Lease interface {
+	// Remaining returns how long the lease lasts if it is not renewed, 0 when it is over.
+	Remaining() time.Duration
+	// Released reports whether the holder gave the lock back. It is false for a lost lock.
+	Released() bool
+	// Stores returns the stores at which the lock claimed the fence. The holder may have
+	// claimed it at others. The caller must not modify the slice.
+	Stores() []Claimer
 }
 
-// NewContext returns a context that carries f. A store that takes its fence
-// from the context, such as a repository layer, finds it with [FromContext].
-// A fence put into a child context hides that of the parent: a context
-// carries one fence. If it is the same, what is known of its lease is kept.
+// Tenure is a fence that a context carries.
+type Tenure struct {
+	// Fence is the holder's fence.
+	Fence Fence
+	// Lease is the lease behind it, or nil if that is not known.
+	Lease Lease
+}
+
+func (t Tenure) released() bool { return t.Lease != nil && t.Lease.Released() }
+
+type contextKey struct{}
+
+// tenures is the value of contextKey. It is immutable, and no resource is in both lists.
+type tenures struct {
+	inner []Tenure // added last; never empty
+	outer []Tenure // outermost first
+}
+
+// NewContext returns a context that carries f, and the fences of ctx for other resources.
+// f replaces a fence for its own resource; if that is the same fence, its lease is kept.
 // NewContext panics on a nil parent, as package context does.
 func NewContext(ctx context.Context, f Fence) context.Context {
-	c, _ := fromContext(ctx)
-	if c.fence != f {
-		c.remaining = nil
+	if ts := fromContext(ctx); ts != nil {
+		for _, t := range slices.Concat(ts.inner, ts.outer) {
+			if t.Fence == f {
+				return WithTenures(ctx, t)
+			}
+		}
 	}
-	return NewLeaseContext(ctx, f, c.remaining)
+	return WithTenures(ctx, Tenure{Fence: f})
 }
 
 // NewLeaseContext is [NewContext] for a fence whose lease is known. remaining returns how
@@ -32,28 +56,101 @@ func NewContext(ctx context.Context, f Fence) context.Context {
 // any goroutine. Locks provide it, and stores use it to bound how long a paused holder
 // can block others. A nil remaining means that the lease is not known.
 func NewLeaseContext(ctx context.Context, f Fence, remaining func() time.Duration) context.Context {
-	return context.WithValue(ctx, contextKey{}, carried{f, remaining})
+	t := Tenure{Fence: f}
+	if remaining != nil {
+		t.Lease = leaseFunc(remaining)
+	}
+	return WithTenures(ctx, t)
 }
 
-// FromContext returns the fence that ctx carries. Without one it returns
-// [ErrNoFence], with a malformed one [ErrInvalidFence]; a nil ctx carries none.
+// leaseFunc is a Lease of which only the remaining time is known.
+type leaseFunc func() time.Duration
+
+// Remaining implements Lease.
+func (l leaseFunc) Remaining() time.Duration { return l() }
+
+// Released implements Lease.
+func (leaseFunc) Released() bool { return false }
+
+// Stores implements Lease.
+func (leaseFunc) Stores() []Claimer { return nil }
+
+// WithTenures is [NewContext] for the fences of locks that were acquired together: all of
+// them become the inner ones of [Tenures]. With no tenure it returns ctx.
+func WithTenures(ctx context.Context, added ...Tenure) context.Context {
+	if len(added) == 0 {
+		return ctx
+	}
+	ts := &tenures{inner: slices.Clone(added)}
+	if parent := fromContext(ctx); parent != nil {
+		replaced := make(map[string]bool, len(added))
+		for _, t := range added {
+			replaced[t.Fence.Resource] = true
+		}
+		ts.outer = slices.DeleteFunc(slices.Concat(parent.outer, parent.inner), func(t Tenure) bool {
+			return replaced[t.Fence.Resource] || t.Fence.Validate() != nil // no store has claimed a malformed fence
+		})
+	}
+	return context.WithValue(ctx, contextKey{}, ts)
+}
+
+// WithoutFences returns a child of ctx that carries no fence. Use it for work that starts
+// under a lock but does not belong to it, such as a read from a replica.
+func WithoutFences(ctx context.Context) context.Context {
+	return context.WithValue(ctx, contextKey{}, (*tenures)(nil))
+}
+
+// FromContext returns the innermost fence of ctx; of several that were added together, the
+// last. Without one it returns [ErrNoFence], with a malformed one [ErrInvalidFence]; a nil
+// ctx carries none. A store that guards calls by their context uses [Tenures] instead.
 func FromContext(ctx context.Context) (Fence, error) {
-	c, ok := fromContext(ctx)
-	if !ok {
+	ts := fromContext(ctx)
+	if ts == nil {
 		return Fence{}, ErrNoFence
 	}
-	return c.fence, c.fence.Validate()
+	f := ts.inner[len(ts.inner)-1].Fence
+	return f, f.Validate()
 }
 
-// Remaining returns how long the lease behind the fence in ctx lasts if it is
-// not renewed, and whether that is known. It is an estimate for bounding waits,
-// never a permission to write: only the store can give that.
+// Tenures returns the fences that a call with ctx runs under, in new slices. Both are
+// empty if it carries none.
+//
+// inner are those of the innermost lock, or set of locks. A store guards all of them.
+// outer are those of the enclosing locks, outermost first. A store guards each that was
+// claimed there, and refuses each for which it knows a newer claim. It skips the others:
+// a leader's lock, for example, may have nothing to do with this store.
+//
+// An enclosing lock that was released is left out until the inner one is released too, so
+// that work under the inner lock can outlive it. One that was lost always stays.
+func Tenures(ctx context.Context) (inner, outer []Tenure) {
+	ts := fromContext(ctx)
+	if ts == nil {
+		return nil, nil
+	}
+	inner = slices.Clone(ts.inner)
+	outer = slices.DeleteFunc(slices.Clone(ts.outer), func(t Tenure) bool {
+		return t.released() && !inner[0].released()
+	})
+	return inner, outer
+}
+
+// Remaining returns how long the lease behind the innermost fence of ctx lasts if it is
+// not renewed, and whether that is known. For a set of locks it is the shortest. It is an
+// estimate for bounding waits, never a permission to write: only the store can give that.
 func Remaining(ctx context.Context) (left time.Duration, known bool) {
-	c, ok := fromContext(ctx)
-	if !ok || c.remaining == nil {
+	ts := fromContext(ctx)
+	if ts == nil {
 		return 0, false
 	}
-	return c.remaining(), true
+	for _, t := range ts.inner {
+		if t.Lease == nil {
+			continue
+		}
+		if d := t.Lease.Remaining(); !known || d < left {
+			left, known = d, true
+		}
+	}
+	return left, known
 }
 
 // Cause is [context.Cause] for the errors of stores and locks. If the cause is a verdict
@@ -74,10 +171,10 @@ type hearsay string
 
 func (e hearsay) Error() string { return string(e) }
 
-func fromContext(ctx context.Context) (carried, bool) {
+func fromContext(ctx context.Context) *tenures {
 	if ctx == nil {
-		return carried{}, false
+		return nil
 	}
-	c, ok := ctx.Value(contextKey{}).(carried)
-	return c, ok
+	ts, _ := ctx.Value(contextKey{}).(*tenures)
+	return ts
 }

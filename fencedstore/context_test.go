@@ -112,3 +112,73 @@ func TestPrintingAContextDoesNotShowTheHolder(t *testing.T) {
 		t.Errorf("got %s, which shows the holder", got)
 	}
 }
+
+type fakeLease struct {
+	left     time.Duration
+	released bool
+}
+
+func (l *fakeLease) Remaining() time.Duration      { return l.left }
+func (l *fakeLease) Released() bool                { return l.released }
+func (l *fakeLease) Stores() []fencedstore.Claimer { return nil }
+
+func tenure(resource string, id int64, lease fencedstore.Lease) fencedstore.Tenure {
+	return fencedstore.Tenure{Fence: fencedstore.Fence{Resource: resource, ID: id, Holder: "h"}, Lease: lease}
+}
+
+// carried writes the fences of ctx as "outer | inner".
+func carried(ctx context.Context) string {
+	inner, outer := fencedstore.Tenures(ctx)
+	var b strings.Builder
+	for _, t := range outer {
+		fmt.Fprintf(&b, "%s%d ", t.Fence.Resource, t.Fence.ID)
+	}
+	b.WriteString("|")
+	for _, t := range inner {
+		fmt.Fprintf(&b, " %s%d", t.Fence.Resource, t.Fence.ID)
+	}
+	return b.String()
+}
+
+func TestContextCarriesEveryFenceOfItsCallChain(t *testing.T) {
+	t.Parallel()
+	a, b, c := tenure("a", 1, nil), tenure("b", 1, &fakeLease{left: time.Second}), tenure("c", 1, &fakeLease{left: time.Hour})
+	first := fencedstore.NewContext(t.Context(), a.Fence)
+	all := fencedstore.WithTenures(first, b, c)
+	for want, ctx := range map[string]context.Context{
+		"| a1":       fencedstore.WithTenures(first),
+		"a1 | b1 c1": all,
+		"b1 c1 | a2": fencedstore.WithTenures(all, tenure("a", 2, nil)),
+		"a1 c1 | b1": fencedstore.NewContext(all, b.Fence),
+		"|":          fencedstore.WithoutFences(all),
+		"| c1":       fencedstore.WithTenures(fencedstore.WithoutFences(all), c),
+		"a1 | c1":    fencedstore.WithTenures(fencedstore.NewContext(first, fencedstore.Fence{}), c),
+	} {
+		if got := carried(ctx); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+	if f, err := fencedstore.FromContext(all); f != c.Fence || err != nil {
+		t.Errorf("FromContext: got %v, %v, want %v", f, err, c.Fence)
+	}
+	if left, _ := fencedstore.Remaining(all); left != time.Second {
+		t.Errorf("Remaining: got %v, want the shortest lease", left)
+	}
+}
+
+func TestReleasedOuterFenceIsLeftOutWhileTheInnerIsHeld(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		outer, inner fakeLease
+		want         string
+	}{
+		{fakeLease{}, fakeLease{left: time.Second}, "a1 | b1"}, // lost
+		{fakeLease{released: true}, fakeLease{left: time.Second}, "| b1"},
+		{fakeLease{released: true}, fakeLease{released: true}, "a1 | b1"},
+	} {
+		ctx := fencedstore.WithTenures(fencedstore.WithTenures(t.Context(), tenure("a", 1, &c.outer)), tenure("b", 1, &c.inner))
+		if got := carried(ctx); got != c.want {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+}

@@ -1,0 +1,100 @@
+package fencedlock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// LockSet is the locks of one [Locker.AcquireMany]. Each is renewed until it is lost or the
+// set is released, so call [LockSet.Release] also after a loss. It is safe for concurrent
+// use.
+type LockSet struct {
+	locks []*Lock // sorted by resource
+}
+
+// Fences returns the fences of the locks, sorted by resource, in a new slice.
+func (s *LockSet) Fences() []fencedstore.Fence {
+	fences := make([]fencedstore.Fence, len(s.locks))
+	for i, k := range s.locks {
+		fences[i] = k.fence
+	}
+	return fences
+}
+
+// Err returns nil while all locks are held, a *[LostError] if any was lost, and otherwise
+// [ErrReleased]. It sends nothing.
+func (s *LockSet) Err() error {
+	var released error
+	for _, k := range s.locks {
+		switch err := k.Err(); {
+		case errors.Is(err, ErrLost):
+			return err
+		case err != nil:
+			released = err
+		}
+	}
+	return released
+}
+
+// Context is [Lock.Context] for the set: the context carries all fences, and ends when any
+// lock does.
+func (s *LockSet) Context(parent context.Context) (context.Context, context.CancelFunc) {
+	tenures := make([]fencedstore.Tenure, len(s.locks))
+	for i, k := range s.locks {
+		tenures[i] = k.asTenure()
+	}
+	ctx, cancel := context.WithCancelCause(fencedstore.WithTenures(parent, tenures...))
+	ids := make([]uint64, len(s.locks))
+	for i, k := range s.locks {
+		ids[i] = k.addCancel(cancel)
+	}
+	return ctx, func() {
+		cancel(nil)
+		for i, k := range s.locks {
+			k.removeCancel(ids[i])
+		}
+	}
+}
+
+// Release releases every lock as [Lock.Release] does, and joins their errors. It may be
+// called again, and then retries the releases that failed.
+func (s *LockSet) Release(ctx context.Context) error {
+	if err := checkContext(ctx); err != nil {
+		return err
+	}
+	ended, errs := make([]bool, len(s.locks)), make([]error, len(s.locks))
+	concurrently(s.locks, func(i int, k *Lock) { ended[i], errs[i] = k.release(ctx) })
+	for i, k := range s.locks {
+		if ended[i] {
+			k.tellEnd(errs[i]) // hooks run on the caller's goroutine
+		}
+	}
+	if errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil }); len(errs) == 1 {
+		return errs[0]
+	}
+	return errors.Join(errs...)
+}
+
+// Format implements [fmt.Formatter]: every verb prints the fences, without their holders.
+func (s *LockSet) Format(w fmt.State, _ rune) { _, _ = fmt.Fprintf(w, "locks with %v", s.Fences()) }
+
+// maxConcurrentReleases lets the releases of a set share round trips and timeouts.
+const maxConcurrentReleases = 128
+
+// concurrently calls release for every lock, and waits for all calls.
+func concurrently(locks []*Lock, release func(i int, k *Lock)) {
+	var wg sync.WaitGroup
+	for first := range min(len(locks), maxConcurrentReleases) {
+		wg.Go(func() {
+			for i := first; i < len(locks); i += maxConcurrentReleases {
+				release(i, locks[i])
+			}
+		})
+	}
+	wg.Wait()
+}

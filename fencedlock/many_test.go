@@ -1,0 +1,165 @@
+package fencedlock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+type claimerFunc func(f fencedstore.Fence) error
+
+func (c claimerFunc) Claim(_ context.Context, f fencedstore.Fence) error { return c(f) }
+
+var errCalled = errors.New("fn was called")
+
+func calledMany(context.Context, []fencedstore.Fence) error { return errCalled }
+
+func TestManyRefusesBadArgumentsBeforeSendingAnything(t *testing.T) {
+	t.Parallel()
+	m := newMemory()
+	l := testLocker(t, m, newSkewed(), nil)
+	tooMany := make([]string, MaxResources+1)
+	for i := range tooMany {
+		tooMany[i] = fmt.Sprint(i)
+	}
+	var none context.Context
+	for name, err := range map[string]error{
+		"empty":    l.DoMany(t.Context(), nil, nil, calledMany),
+		"too many": l.DoMany(t.Context(), tooMany, nil, calledMany),
+		"bad name": l.DoMany(t.Context(), []string{"a", strings.Repeat("z", 513)}, nil, calledMany),
+		"nil fn":   l.DoMany(t.Context(), []string{"a"}, nil, nil),
+		"nil ctx":  l.DoMany(none, []string{"a"}, nil, calledMany),
+	} {
+		if !errors.Is(err, ErrInvalidArgument) || m.roundTrips() != 0 {
+			t.Errorf("%s: got %v after %d round trips", name, err, m.roundTrips())
+		}
+	}
+}
+
+func TestManyThatFindsOneHeldLeavesNoTrace(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newMemory()
+		if _, err := testLocker(t, m, newSkewed(), nil).Acquire(t.Context(), "c", nil); err != nil {
+			t.Fatal(err)
+		}
+		var events []string
+		l := testLocker(t, m, newSkewed(), &Options{
+			Stores: []fencedstore.Claimer{claimerFunc(func(fencedstore.Fence) error { events = append(events, "claim"); return nil })},
+			Hooks: &Hooks{
+				AcquireFailed: func(_ context.Context, resource string, _ error) { events = append(events, resource) },
+				Released:      func(context.Context, fencedstore.Fence, time.Duration) { events = append(events, "released") },
+			},
+		})
+		names, keep := []string{"d", "c", "b", "a"}, &AcquireOptions{KeepFor: time.Hour}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		for _, err := range []error{l.TryDoMany(ctx, names, keep, calledMany), l.DoMany(ctx, names, keep, calledMany)} {
+			if held, ok := errors.AsType[*HeldError](err); !ok || held.Resource != "c" {
+				t.Errorf("got %v, want c held", err)
+			}
+		}
+		if got := fmt.Sprint(events); m.live() != 1 || got != "[c c]" {
+			t.Errorf("got %d locks and the events %s, want the other holder's lock and two failures", m.live(), got)
+		}
+	})
+}
+
+func TestManyReleasesAllAfterAFailureOrPanic(t *testing.T) {
+	t.Parallel()
+	for _, fault := range []string{"claim fails", "claim panics", "fn panics"} {
+		synctest.Test(t, func(t *testing.T) {
+			m := newMemory()
+			l := testLocker(t, m, newSkewed(), &Options{Stores: []fencedstore.Claimer{claimerFunc(func(f fencedstore.Fence) error {
+				switch {
+				case f.Resource != "b" || fault == "fn panics":
+					return nil
+				case fault == "claim panics":
+					panic(fault)
+				}
+				return errors.New(fault)
+			})}})
+			var err error
+			defer func() {
+				if got := fmt.Sprint(recover(), err); !strings.Contains(got, fault) || m.live() != 0 {
+					t.Errorf("%s: got %s, and %d locks are left", fault, got, m.live())
+				}
+			}()
+			err = l.DoMany(t.Context(), []string{"a", "b", "c"}, nil, func(context.Context, []fencedstore.Fence) error { panic("fn panics") })
+		})
+	}
+}
+
+func TestContextOfManyEndsWhenAnyLockIsLost(t *testing.T) {
+	t.Parallel()
+	names := []string{"a", "b", "c"}
+	for _, name := range names {
+		synctest.Test(t, func(t *testing.T) {
+			m := newMemory()
+			err := testLocker(t, m, newSkewed(), nil).DoMany(t.Context(), names, nil, func(ctx context.Context, _ []fencedstore.Fence) error {
+				if inner, _ := fencedstore.Tenures(ctx); len(inner) != len(names) {
+					t.Errorf("the context carries %v", inner)
+				}
+				m.steal(name)
+				<-ctx.Done()
+				return context.Cause(ctx)
+			})
+			if lost, ok := errors.AsType[*LostError](err); !ok || lost.Fence.Resource != name || m.live() != 1 {
+				t.Errorf("got %v and %d locks, want %s lost and the others released", err, m.live(), name)
+			}
+		})
+	}
+}
+
+func TestManyStopsWaitingWhenAnEarlierLockIsLost(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newMemory()
+		if _, err := testLocker(t, m, newSkewed(), nil).Acquire(t.Context(), "b", nil); err != nil {
+			t.Fatal(err)
+		}
+		time.AfterFunc(time.Second, func() { m.steal("a") })
+		err := testLocker(t, m, newSkewed(), nil).DoMany(t.Context(), []string{"a", "b"}, nil, calledMany)
+		if !errors.Is(err, ErrLost) || errors.Is(err, context.Canceled) {
+			t.Errorf("got %v, want ErrLost alone", err)
+		}
+	})
+}
+
+func TestWaitingForALockOfTheOwnContextIsRefused(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newMemory()
+		l := testLocker(t, m, newSkewed(), nil)
+		fn := func(context.Context, fencedstore.Fence) error { return errCalled }
+		k, err := l.Acquire(t.Context(), "r", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := k.Context(t.Context())
+		defer cancel()
+		ctx, stop := context.WithTimeout(ctx, time.Minute)
+		defer stop()
+		for name, c := range map[string]struct{ got, want error }{
+			"Do":             {l.Do(ctx, "r", nil, fn), ErrReentrant},
+			"Elect":          {l.Elect(ctx, "r", nil, fn), ErrReentrant},
+			"DoMany":         {l.DoMany(ctx, []string{"a", "r"}, nil, calledMany), ErrReentrant},
+			"two deep":       {l.Do(ctx, "s", nil, func(ctx context.Context, _ fencedstore.Fence) error { return l.Do(ctx, "r", nil, fn) }), ErrReentrant},
+			"TryDo":          {l.TryDo(ctx, "r", nil, fn), ErrHeld},
+			"another prefix": {testLocker(t, m, newSkewed(), &Options{Prefix: "other:"}).Do(ctx, "r", nil, fn), errCalled},
+			"another Redis":  {testLocker(t, newMemory(), newSkewed(), nil).Do(ctx, "r", nil, fn), errCalled},
+			"WithoutFences":  {l.Do(fencedstore.WithoutFences(ctx), "r", nil, fn), context.DeadlineExceeded},
+			"after release":  {errors.Join(k.Release(ctx), l.Do(context.WithoutCancel(ctx), "r", nil, fn)), errCalled},
+		} {
+			if !errors.Is(c.got, c.want) {
+				t.Errorf("%s: got %v, want %v", name, c.got, c.want)
+			}
+		}
+	})
+}
