@@ -87,26 +87,26 @@ func heldBy(ctx context.Context, resource string) *Lock {
 
 // checkReentry returns a *ReentrantError if ctx holds the lock that k is about to wait for.
 func (l *Locker) checkReentry(ctx context.Context, k *Lock) error {
-	own := heldBy(ctx, k.fence.Resource)
-	if own == nil || own.l != l && !l.sharesLock(ctx, own) {
-		return nil
+	if own := heldBy(ctx, k.fence.Resource); own != nil && l.blockedBy(ctx, own) {
+		return &ReentrantError{Fence: own.fence}
 	}
-	return &ReentrantError{Fence: own.fence}
+	return nil
 }
 
-// sharesLock reports whether k, a lock of another Locker, is held in this Locker's Redis.
-// Only Redis can tell: the two may reach it through different clients.
-func (l *Locker) sharesLock(ctx context.Context, k *Lock) bool {
-	if k.l.opts.Prefix != l.opts.Prefix {
-		return false
-	}
-	info, err := l.Inspect(ctx, k.fence.Resource)
+// blockedBy reports whether k holds its resource in this Locker's Redis. Only Redis can
+// tell: k may be another Locker's, or lost without its holder knowing yet.
+func (l *Locker) blockedBy(ctx context.Context, k *Lock) bool {
+	status, err := l.Inspect(ctx, k.fence.Resource)
 	if err != nil {
-		return false // the acquire reports the outage
+		return k.l == l
 	}
 	s := &k.l.scheduler
 	s.Lock()
 	defer s.Unlock()
 	// After a hand-off within a Locker, Redis still has the fence of the first holder.
-	return k.inRedis() == lockValue(k.ask.holder, info.FenceID, k.ask.label)
+	isK := func(id int64) bool { return k.inRedis() == lockValue(k.ask.holder, id, k.ask.label) }
+	if status.Held {
+		return isK(status.FenceID)
+	}
+	return slices.ContainsFunc(status.Nodes, func(n NodeStatus) bool { return isK(n.FenceID) })
 }
