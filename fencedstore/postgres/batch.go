@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -8,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
 )
 
 // SendBatch runs b under the guard of f: guard and batch are one transaction
@@ -35,15 +37,30 @@ import (
 // Two things go unnoticed: names of statements that the application has prepared, and
 // query rewriters that substitute another statement. b is copied and left unchanged.
 func (s *Store) SendBatch(ctx context.Context, f fencedstore.Fence, b *pgx.Batch) error {
-	return s.sendBatch(ctx, fences{f}, b).Close()
+	return s.sendBatch(ctx, oneFence(f), b).Close()
 }
 
 // Exec runs one statement under the guard of f: one transaction, one round
 // trip. The tag is that of the statement; no rows affected is a success. Errors
-// are those of [Store.SendBatch]. Of pgx's option arguments only query
-// rewriters, such as pgx.NamedArgs, are understood.
+// are those of [Store.SendBatch]. A text of several statements, and option arguments of
+// pgx other than query rewriters, take three round trips.
 func (s *Store) Exec(ctx context.Context, f fencedstore.Fence, sql string, args ...any) (pgconn.CommandTag, error) {
-	r := s.send(ctx, "exec", fences{f}, []*pgx.QueuedQuery{{SQL: sql, Arguments: args}})
+	if err := begun(ctx, "exec", f); err != nil {
+		return pgconn.CommandTag{}, err
+	}
+	text := sqlscan.Scan(sql)
+	if err := cmp.Or(checkQueued(text), refuseMayCommit(text.Find(sqlscan.MayCommit))); err != nil {
+		return pgconn.CommandTag{}, err
+	}
+	return s.exec(ctx, oneFence(f), text, sql, args)
+}
+
+// exec runs a text that checkAutocommit accepts.
+func (s *Store) exec(ctx context.Context, fs fences, text sqlscan.Text, sql string, args []any) (pgconn.CommandTag, error) {
+	if !fitsBatch(text, args) {
+		return resultInTx(ctx, s, fs, func(tx pgx.Tx) (pgconn.CommandTag, error) { return tx.Exec(ctx, sql, args...) })
+	}
+	r := s.send(ctx, "exec", fs, []*pgx.QueuedQuery{{SQL: sql, Arguments: args}})
 	defer r.abandon()
 	tag, _ := r.Exec()
 	if err := r.Close(); err != nil {
@@ -59,45 +76,48 @@ func (s *Store) sendBatch(ctx context.Context, fs fences, b *pgx.Batch) *results
 	if b == nil {
 		b = &pgx.Batch{}
 	}
-	// pgx shows in no other way that a batch begins a transaction
-	if pgx.FailedBatchResults(b, errBegins).Tx() != nil {
-		return &results{closed: true, err: failed(ctx, "batch", fs[0], errBegins)}
+	if beginsTx(b) {
+		return &results{closed: true, err: failed(ctx, "batch", fs.first(), errBegins)}
+	}
+	mayCommit, err := checkBatch(b.QueuedQueries)
+	if err := cmp.Or(fs.begun(ctx, "batch"), err, refuseMayCommit(mayCommit)); err != nil {
+		return &results{closed: true, err: err}
 	}
 	return s.send(ctx, "batch", fs, b.QueuedQueries)
 }
 
-// send sends the guard and queries together and waits for the guard's verdict. If that is
-// a refusal, the results are closed already.
+// beginsTx reports whether Batch.BeginTx was called, which pgx shows in no other way.
+func beginsTx(b *pgx.Batch) bool { return pgx.FailedBatchResults(b, errBegins).Tx() != nil }
+
+// send sends the guard and queries, both checked, together, and waits for the guard's
+// verdict. If that is a refusal, the results are closed already.
 func (s *Store) send(ctx context.Context, op string, fs fences, queries []*pgx.QueuedQuery) (sent *results) {
-	if err := fs.begun(ctx, op); err != nil {
-		return &results{closed: true, err: err}
-	}
-	if err := holdable(queries); err != nil {
-		return &results{closed: true, err: err}
-	}
 	ss, err := s.session(ctx)
 	if err != nil {
-		return &results{closed: true, err: failed(ctx, op, fs[0], err)}
+		return &results{closed: true, err: failed(ctx, op, fs.first(), err)}
 	}
 	defer func() {
 		if sent == nil { // code of the caller's panicked: a query rewriter, a tracer
 			ss.release()
 		}
 	}()
-	r := &results{ctx: ctx, op: op, fence: fs[0], session: ss, queries: queries}
+	r := &results{ctx: ctx, op: op, fence: fs.first(), session: ss, queries: queries}
+	guard := fs.guard(0) // no idle time inside a batch
 	err = retried(func() error {
-		r.inner = ss.SendBatch(ctx, guarded(fs, queries))
-		_, err := r.inner.Exec()
-		if err != nil {
-			_ = r.inner.Close()
+		r.inner = ss.SendBatch(ctx, newBatch(guard, queries))
+		for range guard {
+			if _, err := r.inner.Exec(); err != nil {
+				_ = r.inner.Close()
+				return err
+			}
 		}
-		return err
+		return nil
 	})
 	if err != nil {
 		if !behindGuard(err) {
 			err = fs.refused(err)
 		}
-		r.end(outcome(ctx, op, fs[0], err, ss.sent()))
+		r.end(outcome(ctx, op, fs.first(), err, ss.sent()))
 	}
 	return r
 }
@@ -109,12 +129,11 @@ func behindGuard(err error) bool {
 	return ok && early.SQL() != guardSQL && early.SQL() != guardManySQL
 }
 
-// guarded is a batch of the guard and copies of queries, without callbacks:
+// newBatch is a batch of guard and copies of queries, without callbacks:
 // pgx writes to what it sends, and results runs the callbacks.
-func guarded(fs fences, queries []*pgx.QueuedQuery) *pgx.Batch {
+func newBatch(guard []statement, queries []*pgx.QueuedQuery) *pgx.Batch {
 	b := &pgx.Batch{}
-	query, args := fs.guard(0) // no idle time inside a batch
-	b.Queue(query, args...)
+	queueAll(b, guard)
 	for _, q := range queries {
 		b.Queue(q.SQL, q.Arguments...)
 	}

@@ -78,8 +78,8 @@ select format('%I', current_user),
        current_setting('transaction_read_only') = 'on',
        n.oid is not null,
        coalesce(has_schema_privilege(n.oid, 'usage'), false),
-       array(select proname::text from pg_proc where pronamespace = n.oid),
-       array(select proname::text from pg_proc where pronamespace = n.oid and has_function_privilege(oid, 'execute'))
+       array_to_string(array(select proname from pg_proc where pronamespace = n.oid), chr(10)),
+       array_to_string(array(select proname from pg_proc where pronamespace = n.oid and has_function_privilege(oid, 'execute')), chr(10))
   from (select to_regnamespace('fencedstore')::oid) n(oid)`
 
 type catalogue struct {
@@ -93,19 +93,21 @@ type catalogue struct {
 // session can write ([ErrReadOnly]). The error texts name the command to run. Check
 // changes nothing; call it at start-up. The other methods report what is missing less
 // clearly.
-func (s *Store) Check(ctx context.Context) error {
+func (s *Store) Check(ctx context.Context) error { return check(ctx, pgxScan(s.db)) }
+
+func check(ctx context.Context, scan scanFunc) error {
 	if err := live(ctx); err != nil {
 		return call{ctx, "check"}.failed(err)
 	}
 	var c catalogue
-	if err := c.read(ctx, s.db); err != nil {
+	if err := c.read(ctx, scan); err != nil {
 		return fmt.Errorf("postgres: check: %w", err)
 	}
 	if err := c.verdict(); err != nil {
 		return err
 	}
 	var version int
-	if err := ask(ctx, s.db, "select fencedstore.version()", &version); err != nil {
+	if err := scan(ctx, "select fencedstore.version()", &version); err != nil {
 		return fmt.Errorf("postgres: check: %w", err)
 	}
 	if version < schemaVersion {
@@ -114,19 +116,27 @@ func (s *Store) Check(ctx context.Context) error {
 	return nil
 }
 
-func (c *catalogue) read(ctx context.Context, db sender) error {
-	return ask(ctx, db, checkSQL, &c.role, &c.readOnly, &c.schema, &c.usage, &c.functions, &c.executable)
+func (c *catalogue) read(ctx context.Context, scan scanFunc) error {
+	var functions, executable string
+	err := scan(ctx, checkSQL, &c.role, &c.readOnly, &c.schema, &c.usage, &functions, &executable)
+	c.functions, c.executable = strings.Split(functions, "\n"), strings.Split(executable, "\n")
+	return err
 }
 
-func ask(ctx context.Context, db sender, sql string, dest ...any) error {
-	b := &pgx.Batch{}
-	b.Queue(sql)
-	br := db.SendBatch(ctx, b)
-	err := br.QueryRow().Scan(dest...)
-	if closeErr := br.Close(); err == nil {
-		err = closeErr
+// scanFunc reads the one row of a query, with any client.
+type scanFunc func(ctx context.Context, sql string, dest ...any) error
+
+func pgxScan(db sender) scanFunc {
+	return func(ctx context.Context, sql string, dest ...any) error {
+		b := &pgx.Batch{}
+		b.Queue(sql)
+		br := db.SendBatch(ctx, b)
+		err := br.QueryRow().Scan(dest...)
+		if closeErr := br.Close(); err == nil {
+			err = closeErr
+		}
+		return err
 	}
-	return err
 }
 
 func (c *catalogue) verdict() error {

@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"context"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -57,13 +58,18 @@ func (s *Store) claim(ctx context.Context, ss *session, f fencedstore.Fence) err
 }
 
 func (s *Store) claimIn(ctx context.Context, db sender, f fencedstore.Fence) error {
-	wait := remainder(ctx, s.opts.LockTimeout)
-	if wait < s.opts.LockTimeout {
+	b := &pgx.Batch{}
+	b.Queue(claimSQL, claimArgs(ctx, f, s.opts.LockTimeout)...)
+	return db.SendBatch(ctx, b).Close()
+}
+
+// claimArgs are the parameters of claimSQL.
+func claimArgs(ctx context.Context, f fencedstore.Fence, lockTimeout time.Duration) []any {
+	wait := remainder(ctx, lockTimeout)
+	if wait < lockTimeout {
 		wait -= wait / 8 // so that the server's answer arrives before ctx ends
 	}
-	b := &pgx.Batch{}
-	b.Queue(claimSQL, guardArgs(f, wait)...)
-	return db.SendBatch(ctx, b).Close()
+	return guardArgs(f, wait)
 }
 
 func (s *Store) claimReadCommitted(ctx context.Context, ss *session, f fencedstore.Fence) error {

@@ -9,23 +9,25 @@ import (
 )
 
 // CommitOutcome classifies an error of COMMIT where the caller ends the transaction:
-// after [Guard] and [GuardSQL], with pgx's driver, lib/pq or an ORM above them. An error
+// after [Guard] and [GuardSQL], with any of their drivers or an ORM above them. An error
 // that may hide a commit becomes an [fencedstore.ErrUnknownOutcome]. Any other is
 // returned as it is, and nothing was committed; nil stays nil.
 //
 // Give it the error of Commit, or what an ORM returns from a transaction whose function
 // returned nil. An error from before COMMIT would look like an unknown outcome.
 func CommitOutcome(err error) error {
-	if err == nil || errors.Is(err, sql.ErrTxDone) || notDone(err, true) || refusedByServer(err) || failedBefore(err) {
+	if err == nil || errors.Is(err, fencedstore.ErrUnknownOutcome) || notCommitted(err) {
 		return err
 	}
 	return &fencedstore.UnknownOutcomeError{Op: "commit", Err: err}
 }
 
-// refusedByServer reports whether a driver other than pgx brought the server's answer that
-// nothing was committed.
-func refusedByServer(err error) bool {
-	return field(err, 'S') == "ERROR" && field(err, 'C') != codeCompletionUnknown && !lostServer(field(err, 'C'))
+// errNotCommitted is about a Commit that rolled back instead.
+var errNotCommitted = errors.New("postgres: the transaction was rolled back")
+
+// notCommitted reports whether an error of any driver's Commit rules a commit out.
+func notCommitted(err error) bool {
+	return errors.Is(err, errNotCommitted) || errors.Is(err, sql.ErrTxDone) || notDone(err, true) || failedBefore(err)
 }
 
 // failedBefore reports whether lib/pq rolled back instead, because a statement of the

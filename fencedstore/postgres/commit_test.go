@@ -38,6 +38,9 @@ func TestOnlyTheServersRefusalSaysThatNothingWasCommitted(t *testing.T) {
 		{pgx.ErrTxCommitRollback, false},
 		{otherDriver{"ERROR", "23505"}, false},
 		{otherDriver{"ERROR", "40003"}, true},
+		{otherDriver{"FEHLER", "23505"}, false}, // lc_messages
+		{otherDriver{"ВАЖНО", "57P01"}, true},
+		{otherDriver{"FATAL", "25P03"}, false},
 		{otherDriver{"FATAL", "57P01"}, true},
 		{errors.New("pq: Could not complete operation in a failed transaction"), false}, // as lib/pq 1.10 writes it
 		{sql.ErrTxDone, false},

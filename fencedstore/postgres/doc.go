@@ -1,13 +1,15 @@
 // Package postgres guards work in a Postgres database with fences: the database itself
-// refuses a lock holder that was paused for too long. It is built on pgx; [GuardSQL]
-// serves database/sql. Import it as fencedpg where the name collides. The SQL functions
-// it calls are in package migrations.
+// refuses a lock holder that was paused for too long. It serves pgx and database/sql.
+// Import it as fencedpg where the name collides. The SQL functions it calls are in package
+// migrations.
 //
 // Which one do I need?
 //
-//   - Work under a lock is guarded: a transaction by [Store.InTx], a statement by
-//     [Store.Exec], a batch by [Store.SendBatch], a repository or the code that sqlc
-//     generates by [Store.Repo], a transaction of your own by [Guard] or [GuardSQL].
+//   - An existing repository is guarded by the fences of its context: on pgx by a [Repo],
+//     on database/sql or an ORM by [OpenSQL] and [NewSQL].
+//   - With the fence as an argument: a transaction by [Store.InTx], a statement by
+//     [Store.Exec], a batch by [Store.SendBatch], a transaction of your own by [Guard] or
+//     [GuardSQL].
 //   - A table that refuses all other writes: [Protect], or [ProtectBy] row by row.
 //   - Every row is a resource of its own: [FenceRows] and [Store.Rows].
 //   - Work that needs no lock: [RunOnce] for a known key, [Queue] for a table of jobs.
@@ -172,7 +174,8 @@
 // whole call.
 //
 // Claims run at read committed whatever default_transaction_isolation says. At a higher
-// level a guard locks a row, so that its transaction cannot be read-only.
+// level a guard locks a row, so that its transaction cannot begin read-only; [Repo] and
+// [NewConnector] make it so after the guard.
 //
 // # Paused holders
 //

@@ -91,15 +91,15 @@ func (e *UnfencedError) Is(target error) bool { return target == fencedstore.Err
 // Unwrap returns the server's error.
 func (e *UnfencedError) Unwrap() error { return e.Err }
 
-// CallbackError says that a guarded batch was committed, and then a callback of
-// it, or reading its result, failed. Repeating the batch would do it twice.
+// CallbackError says that a batch or transaction was committed, and then a callback of
+// it, or reading its result, failed. Repeating the call would do its work twice.
 type CallbackError struct {
 	// Err is what the callback returned.
 	Err error
 }
 
 func (e *CallbackError) Error() string {
-	return "postgres: the batch was committed, but a callback failed: " + e.Err.Error()
+	return "postgres: the work was committed, but a callback failed: " + e.Err.Error()
 }
 
 // Unwrap returns what the callback returned.
@@ -157,37 +157,6 @@ func unfenced(err error) error {
 	return err
 }
 
-// sqlState reads code and detail from the error of any driver that has them:
-// pgx, its database/sql driver, or lib/pq.
-func sqlState(err error) (code, detail string) {
-	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
-		return pg.Code, pg.Detail
-	}
-	var other interface{ SQLState() string }
-	if !errors.As(err, &other) {
-		return "", ""
-	}
-	return other.SQLState(), field(err, 'D')
-}
-
-// field returns a field of the server's error from a driver other than pgx, such as
-// lib/pq, by its letter in the protocol; "" if there is none.
-func field(err error, letter byte) string {
-	other, ok := errors.AsType[interface {
-		error
-		Get(field byte) string
-	}](err)
-	if !ok {
-		return ""
-	}
-	return other.Get(letter)
-}
-
-func hasCode(err error, code string) bool {
-	got, _ := sqlState(err)
-	return got == code
-}
-
 // failed wraps err of a call that certainly had no effect.
 func failed(ctx context.Context, op string, f fencedstore.Fence, err error) error {
 	if r, ok := errors.AsType[*refusal](unfenced(err)); ok {
@@ -236,8 +205,8 @@ func notDone(err error, sent bool) bool {
 	if errors.Is(err, ErrNotReplicated) {
 		return false
 	}
-	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
-		return !ended(pg) && pg.Code != codeCompletionUnknown && (!sent || !lostServer(pg.Code))
+	if code, _ := sqlState(err); code != "" {
+		return !endedSession(err) && code != codeCompletionUnknown && (!sent || !lostServer(code))
 	}
 	var before pgx.ErrPreprocessingBatch
 	var connect *pgconn.ConnectError
@@ -255,16 +224,6 @@ func live(ctx context.Context) error {
 		return invalid("ctx", "is nil")
 	}
 	return ctx.Err()
-}
-
-// ended reports whether the server ended the session with this error. It may have
-// committed before, unless it was idle inside a transaction.
-func ended(pg *pgconn.PgError) bool {
-	severity := pg.SeverityUnlocalized
-	if severity == "" {
-		severity = pg.Severity
-	}
-	return severity != "ERROR" && pg.Code != codeIdleTimeout
 }
 
 // withCause adds why ctx ended, when it did and err does not say so.

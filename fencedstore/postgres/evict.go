@@ -58,7 +58,7 @@ func (ss *session) evictRights(ctx context.Context, err error) error {
 	var rights *RightsError
 	if _, owner := sqlState(err); owner != "" {
 		rights = &RightsError{Role: owner, Missing: []string{"pg_signal_backend"}}
-	} else if c.read(ctx, ss) == nil {
+	} else if c.read(ctx, pgxScan(ss)) == nil {
 		rights = c.missing("evict")
 	}
 	if rights == nil {

@@ -2,7 +2,6 @@ package postgres
 
 var (
 	EncodeResource = encodeResource
-	Ender          = ender
 	Refused        = refused
 	Outcome        = outcome
 )

@@ -129,7 +129,7 @@ func TestStandbyLetsNobodyIn(t *testing.T) {
 	}
 }
 
-func errorOf(_ pgconn.CommandTag, err error) error { return err }
+func errorOf[T any](_ T, err error) error { return err }
 
 // Somebody cancels commits that wait for the standby. The server says success,
 // with a warning; a connection that watches knows better.

@@ -5,10 +5,12 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -34,35 +36,67 @@ func (e *FencesError) Unwrap() error {
 	return &fencedstore.InvalidFenceError{Field: "Resource", Reason: reason}
 }
 
-// fences guard one transaction. They are in the caller's order, each for another
-// resource.
-type fences []fencedstore.Fence
+// fences guard one transaction.
+type fences struct {
+	// all is empty for a call that has no fence. The first names the call in errors.
+	all []fencedstore.Fence
+	// optional counts the last fences of all that apply only if they were claimed here.
+	optional int
+}
+
+func oneFence(f fencedstore.Fence) fences { return fences{all: []fencedstore.Fence{f}} }
+
+func (fs fences) none() bool { return len(fs.all) == 0 }
+
+func (fs fences) first() fencedstore.Fence { return fs.all[0] }
+
+// required counts the fences that must have been claimed.
+func (fs fences) required() int { return len(fs.all) - fs.optional }
+
+// contextFences returns the fences of ctx, unvalidated. isHere reports whether a store is
+// known to be this database. An outer fence that was claimed there is required: the loss
+// of its claim must not pass for a fence that does not apply.
+func contextFences(ctx context.Context, isHere func(fencedstore.Claimer) bool) fences {
+	inner, outer := fencedstore.Tenures(ctx)
+	var required, optional []fencedstore.Fence
+	for _, t := range inner {
+		required = append(required, t.Fence)
+	}
+	for _, t := range outer {
+		if t.Lease != nil && slices.ContainsFunc(t.Lease.Stores(), isHere) {
+			required = append(required, t.Fence)
+		} else {
+			optional = append(optional, t.Fence)
+		}
+	}
+	return fences{all: append(required, optional...), optional: len(optional)}
+}
 
 // newFences copies and checks what a caller gave.
 func newFences(given []fencedstore.Fence) (fences, error) {
 	if len(given) == 0 {
-		return nil, &FencesError{Reason: "the list is empty"}
+		return fences{}, &FencesError{Reason: "the list is empty"}
 	}
 	seen := make(map[string]fencedstore.Fence, len(given))
 	for _, f := range given {
 		if err := f.Validate(); err != nil {
-			return nil, err
+			return fences{}, err
 		}
 		if other, twice := seen[f.Resource]; twice {
 			reason := fmt.Sprintf("%v is named twice", f)
 			if other != f {
 				reason = fmt.Sprintf("%v and %v have the same resource", other, f)
 			}
-			return nil, &FencesError{Resource: f.Resource, Reason: reason}
+			return fences{}, &FencesError{Resource: f.Resource, Reason: reason}
 		}
 		seen[f.Resource] = f
 	}
-	return append(fences(nil), given...), nil
+	return fences{all: slices.Clone(given)}, nil
 }
 
 // begun is what every call checks before it sends anything.
 func (fs fences) begun(ctx context.Context, op string) error {
-	for _, f := range fs {
+	for _, f := range fs.all {
 		if err := begun(ctx, op, f); err != nil {
 			return err
 		}
@@ -74,12 +108,12 @@ func (fs fences) begun(ctx context.Context, op string) error {
 func (fs fences) refused(err error) error {
 	resource := refusedResource(err)
 	err = unready(err)
-	for _, f := range fs {
+	for _, f := range fs.all {
 		if encodeResource(f.Resource) == resource {
 			return refused(f, err)
 		}
 	}
-	return refused(fs[0], err)
+	return refused(fs.first(), err)
 }
 
 // refusedResource is the resource that guard_many names in the error's field
@@ -91,19 +125,35 @@ func refusedResource(err error) string {
 	return field(err, 'n')
 }
 
-// guard returns the statement that guards a transaction by all of fs. A left of 0 means
-// no bound on how long the transaction may be idle.
-func (fs fences) guard(left time.Duration) (sql string, args []any) {
-	if len(fs) == 1 {
-		return guardSQL, guardArgs(fs[0], left)
+// statement is SQL of this package with its arguments.
+type statement struct {
+	sql  string
+	args []any
+}
+
+// guard returns the statements that guard a transaction by fs. The first is a SELECT. A
+// left of 0 means no bound on how long the transaction may be idle.
+func (fs fences) guard(left time.Duration) []statement {
+	if len(fs.all) == 1 {
+		return []statement{{guardSQL, guardArgs(fs.first(), left)}}
 	}
 	var resources, ids, holders []string
-	for _, f := range fs {
+	for _, f := range fs.all {
 		resources = append(resources, encodeResource(f.Resource))
 		ids = append(ids, strconv.FormatInt(f.ID, 10))
 		holders = append(holders, `\x`+hex.EncodeToString([]byte(f.Holder)))
 	}
-	return guardManySQL, []any{arrayLiteral(resources), arrayLiteral(ids), secret{arrayLiteral(holders)}, milliseconds(left)}
+	args := []any{arrayLiteral(resources), arrayLiteral(ids), secret{arrayLiteral(holders)}, milliseconds(left)}
+	if fs.optional == 0 {
+		return []statement{{guardManySQL, args}}
+	}
+	return []statement{{guardOptionalArgsSQL, append(args, int64(fs.required()))}, {sql: guardOptionalSQL}}
+}
+
+func queueAll(b *pgx.Batch, statements []statement) {
+	for _, st := range statements {
+		b.Queue(st.sql, st.args...)
+	}
 }
 
 var inArray = strings.NewReplacer(`\`, `\\`, `"`, `\"`)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -45,13 +46,13 @@ var ErrSavepoint = errors.New("postgres: a guard inside a savepoint would be los
 // either: they go on reading, and hold their row locks, until they are refused. That is
 // why guards come first elsewhere in this package.
 func Guard(ctx context.Context, tx pgx.Tx, f fencedstore.Fence) error {
-	return guardTx(ctx, tx, fences{f})
+	return guardTx(ctx, tx, oneFence(f))
 }
 
-// GuardSQL is [Guard] for database/sql, with pgx's driver or any other whose
-// errors have an SQLState method, such as lib/pq.
+// GuardSQL is [Guard] for database/sql, with pgx's driver, lib/pq or bun's pgdriver.
+// [NewConnector] guards transactions without a call in each.
 func GuardSQL(ctx context.Context, tx *sql.Tx, f fencedstore.Fence) error {
-	return guardSQLTx(ctx, tx, fences{f})
+	return guardSQLTx(ctx, tx, oneFence(f))
 }
 
 var errNilTx = errors.New("the transaction is nil")
@@ -61,11 +62,9 @@ func guardTx(ctx context.Context, tx pgx.Tx, fs fences) error {
 		return err
 	}
 	if missing(tx) {
-		return failed(ctx, "guard", fs[0], errNilTx)
+		return failed(ctx, "guard", fs.first(), errNilTx)
 	}
-	query, args := fs.guard(remainder(ctx, 0))
-	_, err := tx.Exec(ctx, outsideSavepoints(query), args...)
-	return guardFailed(ctx, fs, err)
+	return guardOpenTx(ctx, pgxExec(tx), fs, remainder(ctx, 0))
 }
 
 func guardSQLTx(ctx context.Context, tx *sql.Tx, fs fences) error {
@@ -73,11 +72,42 @@ func guardSQLTx(ctx context.Context, tx *sql.Tx, fs fences) error {
 		return err
 	}
 	if tx == nil {
-		return failed(ctx, "guard", fs[0], errNilTx)
+		return failed(ctx, "guard", fs.first(), errNilTx)
 	}
-	query, args := fs.guard(remainder(ctx, 0))
-	_, err := tx.ExecContext(ctx, outsideSavepoints(query), args...)
-	return guardFailed(ctx, fs, err)
+	return guardOpenTx(ctx, sqlExec(tx), fs, remainder(ctx, 0))
+}
+
+// execFunc runs a statement in a transaction of any client.
+type execFunc func(ctx context.Context, sql string, args ...any) error
+
+func pgxExec(tx pgx.Tx) execFunc {
+	return func(ctx context.Context, sql string, args ...any) error {
+		_, err := tx.Exec(ctx, sql, args...)
+		return err
+	}
+}
+
+func sqlExec(tx *sql.Tx) execFunc {
+	return func(ctx context.Context, sql string, args ...any) error {
+		_, err := tx.ExecContext(ctx, sql, args...)
+		return err
+	}
+}
+
+func (exec execFunc) all(ctx context.Context, statements []statement) error {
+	for _, st := range statements {
+		if err := exec(ctx, st.sql, st.args...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// guardOpenTx guards a transaction that may have run statements, and set savepoints.
+func guardOpenTx(ctx context.Context, exec execFunc, fs fences, left time.Duration) error {
+	statements := fs.guard(left)
+	statements[0].sql = outsideSavepoints(statements[0].sql)
+	return guardFailed(ctx, fs, exec.all(ctx, statements))
 }
 
 // outsideSavepoints is a guard that the server refuses inside a savepoint.
@@ -90,7 +120,7 @@ func guardFailed(ctx context.Context, fs fences, err error) error {
 		return nil
 	}
 	if hasCode(err, codeActiveTransaction) {
-		return fmt.Errorf("%w: guard with %v: %w", ErrSavepoint, fs[0], err)
+		return fmt.Errorf("%w: guard with %v: %w", ErrSavepoint, fs.first(), err)
 	}
-	return failed(ctx, "guard", fs[0], fs.refused(err))
+	return failed(ctx, "guard", fs.first(), fs.refused(err))
 }

@@ -17,8 +17,7 @@ import (
 //
 // An empty list and a resource that is named twice are a *[FencesError], before anything
 // is sent. A refusal names the first fence in fs that was refused; an ErrUnknownOutcome
-// names the first of fs. ctx carries at most one lease: pass the context of the lock
-// whose lease ends first.
+// names the first of fs. The lease of the innermost locks of ctx bounds the idle time.
 func (s *Store) InTxMany(ctx context.Context, fs []fencedstore.Fence, fn func(tx pgx.Tx) error) error {
 	return s.InTxManyOptions(ctx, fs, pgx.TxOptions{}, fn)
 }

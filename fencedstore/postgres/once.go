@@ -29,11 +29,11 @@ const onceSQL = "select fencedstore.once($1::text, $2::int8, $3::int8)"
 // takes over. The server ends the transaction of a paused caller after
 // [DefaultIdleTimeout], or what ctx has left if that is less, as in [Store.InTx].
 //
-// fn must not end the transaction, not even with AND CHAIN, and must send all its work
+// fn may end the transaction only as [Store.InTx] says, and must send all its work
 // through tx: what it does elsewhere may happen more than once. An error of fn is returned
 // as it is. An ErrUnknownOutcome means that the answer to COMMIT did not arrive: call
 // again with the same key, and ran is false if fn's work was committed after all. Every
-// other error means that nothing was done. A bad argument is an
+// other error but a *[CallbackError] means that nothing was done. A bad argument is an
 // [fencedstore.ErrInvalidArgument]; a key has from 1 to 512 bytes. [ErrSchema] means that
 // the database lacks the function fencedstore.once, [ErrRights] that the role may not use
 // it.
@@ -54,22 +54,15 @@ func RunOnce(ctx context.Context, db DB, key string, fn func(tx pgx.Tx) error) (
 	if err != nil {
 		return false, c.asked(err)
 	}
-	defer func() { // also when fn panics
-		if !ran {
-			rollback(ctx, tx)
-		}
-	}()
-	if !first { // the question has written, so that this waits for a standby, too
-		return false, c.settled(ss.tryCommit(ctx, tx))
+	t := &transaction{session: ss, tx: tx, settle: func(_ context.Context, sent bool, err error) error { return c.settled(sent, err) }}
+	if !first { // the question has written, so that the commit waits for a standby, too
+		fn = noWork
 	}
-	if err := fn(tx); err != nil {
-		return false, unfenced(err)
-	}
-	if err := c.settled(ss.tryCommit(ctx, tx)); err != nil {
-		return false, err
-	}
-	return true, nil
+	err = t.run(ctx, fn)
+	return first && t.committed(), err
 }
+
+func noWork(pgx.Tx) error { return nil }
 
 // Once is [RunOnce] inside a transaction of the caller's, which may also be one of
 // [Store.InTx]: first says whether this transaction, if it commits, is the only one for
@@ -109,6 +102,7 @@ func (ss *session) beginOnce(ctx context.Context, key string) (tx pgx.Tx, first 
 		b := &pgx.Batch{}
 		b.BeginTx(pgx.TxOptions{})
 		b.Queue(onceSQL, onceArgs(ctx, key, DefaultIdleTimeout)...).QueryRow(func(row pgx.Row) error { return row.Scan(&first) })
+		b.Queue(markTxSQL)
 		tx, err = ss.begin(ctx, b)
 		return err
 	})

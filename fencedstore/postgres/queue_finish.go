@@ -47,27 +47,19 @@ func (q *Queue) Finish(ctx context.Context, j Job, fn func(tx pgx.Tx) error) err
 	if err != nil {
 		return failed(ctx, op, f, err)
 	}
-	committed := false
-	defer func() { // also when fn panics
-		if !committed {
-			rollback(ctx, tx.Tx)
-		}
-	}()
+	t := &transaction{session: ss, tx: tx.Tx, settle: settleAs(op, f)}
 	err = tx.verdict(f)
 	if errors.Is(err, ErrJobDone) {
 		fn, err = q.lock(ctx, j), nil
 	}
 	if err != nil {
+		t.end(ctx, err)
 		return err
 	}
-	if fn != nil {
-		if err := fn(tx.Tx); err != nil {
-			return unfenced(err)
-		}
+	if fn == nil {
+		fn = noWork
 	}
-	err = ss.commit(ctx, tx.Tx, op, f)
-	committed = err == nil
-	return err
+	return t.run(ctx, fn)
 }
 
 // Postpone makes a job due d from now, if the attempt is the latest and has not finished
@@ -173,6 +165,7 @@ func (q *Queue) beginFinish(ctx context.Context, ss *session, j Job) (tx finishi
 	err = retried(func() error {
 		b := &pgx.Batch{}
 		b.BeginTx(pgx.TxOptions{})
+		b.Queue(markTxSQL)
 		b.Queue(idleSQL, milliseconds(remainder(ctx, DefaultIdleTimeout)))
 		b.Queue("update "+q.table+" set done_at = clock_timestamp()"+
 			" where id = $1::int8 and attempt = $2::int8 and done_at is null", j.ID, j.Attempt)

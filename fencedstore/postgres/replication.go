@@ -23,7 +23,8 @@ var ErrNotReplicated = errors.New("postgres: the commit's wait for a standby was
 // Call it before connecting; for a pool with its ConnConfig. An OnNotice that cfg already
 // has is still called. WatchReplication has no effect where client_min_messages is error,
 // which suppresses the warning, or where a wrapper hides the connection from the Store:
-// its DB has to be a pgx pool or connection. It changes nothing where replication is
+// its DB has to be a pgx pool or connection. An [SQLStore] and [NewConnector] honour it on
+// pgx's driver. It changes nothing where replication is
 // asynchronous.
 func WatchReplication(cfg *pgx.ConnConfig) {
 	next := cfg.OnNotice
@@ -55,6 +56,17 @@ func forgetUnreplicated(conn *pgx.Conn) {
 func replicated(conn *pgx.Conn) error {
 	if conn != nil && conn.PgConn().CustomData()[unreplicatedKey] != nil {
 		return ErrNotReplicated
+	}
+	return nil
+}
+
+// pgxConnOf returns the pgx connection below one of database/sql; nil for other drivers.
+func pgxConnOf(driverConn any) *pgx.Conn {
+	if c, ok := driverConn.(*sqlConn); ok {
+		driverConn = c.Unwrap()
+	}
+	if c, ok := driverConn.(interface{ Conn() *pgx.Conn }); ok {
+		return c.Conn()
 	}
 	return nil
 }

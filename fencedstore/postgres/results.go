@@ -17,7 +17,8 @@ type results struct {
 	ctx     context.Context
 	op      string
 	fence   fencedstore.Fence // the first of those that guard it
-	session *session
+	session *session          // of a batch that is its own transaction
+	block   *transaction      // instead of session: the transaction block around the batch
 	inner   pgx.BatchResults
 	queries []*pgx.QueuedQuery
 	next    int // the query whose result comes next
@@ -77,18 +78,25 @@ func (r *results) Close() error {
 	}
 	defer r.abandon()
 	failure := r.callbacks()
-	// The guard's answer has arrived, so an error that is not the server's comes
-	// from after the batch was sent.
-	err := r.inner.Close()
-	if err == nil {
-		err = replicated(r.session.conn)
-	}
-	err = outcome(r.ctx, r.op, r.fence, err, true)
+	err := r.settle(r.inner.Close())
 	if err == nil && failure != nil {
 		err = &CallbackError{Err: failure}
 	}
 	r.end(err)
 	return r.err
+}
+
+// settle returns the outcome of a batch that ended with err.
+func (r *results) settle(err error) error {
+	if r.block != nil {
+		return r.block.finish(r.ctx, err)
+	}
+	if err == nil {
+		err = replicated(r.session.conn)
+	}
+	// The guard's answer has arrived, so an error that is not the server's comes
+	// from after the batch was sent.
+	return outcome(r.ctx, r.op, r.fence, err, true)
 }
 
 // callbacks runs what is left until one fails.
@@ -120,5 +128,9 @@ func (r *results) abandon() {
 
 func (r *results) end(err error) {
 	r.closed, r.err = true, err
+	if r.block != nil {
+		r.block.end(r.ctx, err)
+		return
+	}
 	r.session.release()
 }

@@ -23,6 +23,35 @@ const (
 	holdersSQL   = "select array_remove(array_agg(pid), null), array_remove(array_agg(prepared), null) from fencedstore.holders($1::text)"
 	evictSQL     = "select fencedstore.evict($1::text)"
 
+	// guardOptionalSQL guards fences of which only the first few must have been claimed. It
+	// skips another one if the mark is lower or missing. It locks in the order of guard_many.
+	// As a DO block it needs no migration and no grant, but it can have no parameters:
+	// guardOptionalArgsSQL passes them in settings of the transaction.
+	guardOptionalArgsSQL = "select set_config('fencedstore.resources', $1::text, true), set_config('fencedstore.ids', $2::text, true)," +
+		" set_config('fencedstore.holders', $3::text, true) is null, set_config('fencedstore.left_ms', $4::int8::text, true)," +
+		" set_config('fencedstore.required', $5::int8::text, true)"
+	guardOptionalSQL = `do $$ declare f record; begin
+  for f in select * from unnest(current_setting('fencedstore.resources')::text[], current_setting('fencedstore.ids')::int8[],
+                                current_setting('fencedstore.holders')::bytea[]) with ordinality a(resource, id, holder, n)
+            order by hashtext(resource collate "C") loop
+    begin
+      perform fencedstore.guard(f.resource, f.id, f.holder, nullif(current_setting('fencedstore.left_ms'), '')::int8);
+    exception when sqlstate 'ZF001' or sqlstate 'ZF002' or sqlstate 'ZF003' then
+      if f.n <= current_setting('fencedstore.required')::int8 or not (sqlstate = 'ZF003' or sqlerrm like '%below the floor') then
+        declare mark text; begin
+          get stacked diagnostics mark = pg_exception_detail;
+          raise using errcode = sqlstate, message = sqlerrm, detail = mark, constraint = f.resource;
+        end;
+      end if;
+    end;
+  end loop;
+end $$`
+
+	// markTxSQL marks a transaction that has no guard; a guard leaves fencedstore.shown.
+	// sameTxSQL is false once a marked or guarded transaction has been replaced by another.
+	markTxSQL = "select set_config('fencedstore.marked', 'on', true)"
+	sameTxSQL = "select concat(current_setting('fencedstore.shown', true), current_setting('fencedstore.marked', true)) <> ''"
+
 	// durable is a condition that is always true. It makes the transaction's commit wait
 	// for the disk even where the session does not, as fencedstore.claim does.
 	durable = "set_config('synchronous_commit', case when current_setting('synchronous_commit') in ('off', 'local', 'remote_write')" +

@@ -69,26 +69,35 @@ func New(db DB, opts *Options) (*Store, error) {
 	if missing(db) {
 		return nil, invalid("db", "is nil")
 	}
-	s := &Store{db: db}
+	o, err := opts.complete()
+	if err != nil {
+		return nil, err
+	}
+	return &Store{db: db, opts: o}, nil
+}
+
+// complete returns opts with the defaults filled in, or what is wrong with them.
+func (opts *Options) complete() (Options, error) {
+	var c Options
 	if opts != nil {
-		s.opts = *opts
+		c = *opts
 	}
 	for _, o := range []struct {
 		name  string
 		value *time.Duration
 		zero  time.Duration
 	}{
-		{"LockTimeout", &s.opts.LockTimeout, DefaultLockTimeout},
-		{"IdleTimeout", &s.opts.IdleTimeout, DefaultIdleTimeout},
+		{"LockTimeout", &c.LockTimeout, DefaultLockTimeout},
+		{"IdleTimeout", &c.IdleTimeout, DefaultIdleTimeout},
 	} {
 		if *o.value == 0 {
 			*o.value = o.zero
 		}
 		if *o.value < time.Millisecond {
-			return nil, invalid(o.name, fmt.Sprintf("is %v, less than a millisecond", *o.value))
+			return Options{}, invalid(o.name, fmt.Sprintf("is %v, less than a millisecond", *o.value))
 		}
 	}
-	return s, nil
+	return c, nil
 }
 
 // missing reports whether a database or a transaction is nil, or a nil pointer of any type.

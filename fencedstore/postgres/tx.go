@@ -2,7 +2,6 @@ package postgres
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -17,9 +16,6 @@ const (
 	maxAttempts = 3
 )
 
-// errEnded is about a callback that sent COMMIT or ROLLBACK.
-var errEnded = fmt.Errorf("the callback ended the transaction itself: %w", pgx.ErrTxClosed)
-
 // InTx runs fn in a transaction guarded by f: f is the newest claim of its
 // resource from before fn begins until the transaction has ended. It commits
 // when fn returns nil, and returns nil only when the server has acknowledged
@@ -27,10 +23,14 @@ var errEnded = fmt.Errorf("the callback ended the transaction itself: %w", pgx.E
 // has ended. It uses one connection and as many round trips as an unguarded
 // transaction: BEGIN and the guard travel together.
 //
-// fn must not end the transaction itself, and must send what belongs to it
-// through tx: anything else is not guarded. A COMMIT AND CHAIN in fn is not noticed, and
-// what follows is not guarded either. Savepoints (tx.Begin) are fine: the guard is outside
-// them.
+// Only f guards it, whatever ctx carries: for all fences of ctx, use [Repo.Begin].
+//
+// fn must send what belongs to the transaction through tx: anything else is not guarded.
+// Savepoints (tx.Begin) are fine. fn may end the transaction with tx.Commit, whose result
+// InTx then returns, or with tx.Rollback, after which it returns fn's error or
+// pgx.ErrTxClosed. COMMIT, ROLLBACK and their like as SQL text are refused with an
+// [fencedstore.ErrInvalidArgument], and roll the transaction back. Sent through tx.Conn(),
+// they are noticed only afterwards, as an ErrUnknownOutcome.
 //
 // If f is refused, fn is not called. The error is a *[fencedstore.StaleError] if f is
 // stale, a *[fencedstore.FenceReusedError] if another holder claimed its ID, and a
@@ -39,7 +39,8 @@ var errEnded = fmt.Errorf("the callback ended the transaction itself: %w", pgx.E
 // An error of fn is returned as it is; that of a protected table is wrapped in an
 // *[UnfencedError]. If a statement of fn is refused for a row's fence or another
 // resource's, the error stays the server's and is no ErrStale. If the answer to COMMIT
-// does not arrive, the error is an ErrUnknownOutcome; every other error means that
+// does not arrive, the error is an ErrUnknownOutcome. An error of fn after a successful
+// tx.Commit is wrapped in a *[CallbackError]. Every other error means that
 // nothing was committed. [errors.As] finds the server's error as a *pgconn.PgError. After
 // a 40001 fn is not run again: the error is returned. A nil fn is an
 // [fencedstore.ErrInvalidArgument].
@@ -51,7 +52,7 @@ func (s *Store) InTx(ctx context.Context, f fencedstore.Fence, fn func(tx pgx.Tx
 // level is guarded. At repeatable read and serializable the guard locks the row
 // of the fence, which a read-only transaction may not do (SQLSTATE 25006).
 func (s *Store) InTxOptions(ctx context.Context, f fencedstore.Fence, opts pgx.TxOptions, fn func(tx pgx.Tx) error) error {
-	return s.inTx(ctx, fences{f}, opts, fn)
+	return s.inTx(ctx, oneFence(f), opts, fn)
 }
 
 func (s *Store) inTx(ctx context.Context, fs fences, opts pgx.TxOptions, fn func(tx pgx.Tx) error) error {
@@ -61,46 +62,31 @@ func (s *Store) inTx(ctx context.Context, fs fences, opts pgx.TxOptions, fn func
 	if fn == nil {
 		return invalid("fn", "is nil")
 	}
-	ss, err := s.session(ctx)
+	t, err := s.begin(ctx, fs, opts, func() []statement { return fs.guard(remainder(ctx, s.opts.IdleTimeout)) })
 	if err != nil {
-		return failed(ctx, "begin", fs[0], err)
+		return err
 	}
-	defer ss.release()
-	tx, err := s.begin(ctx, ss, fs, opts)
-	if err != nil {
-		return failed(ctx, "begin", fs[0], fs.refused(err))
-	}
-	committed := false
-	defer func() { // also when fn panics
-		if !committed {
-			rollback(ctx, tx)
-		}
-	}()
-	if err := fn(tx); err != nil {
-		return unfenced(err)
-	}
-	err = ss.commit(ctx, tx, "commit", fs[0])
-	committed = err == nil
-	return err
+	return t.run(ctx, fn)
 }
 
-// commit ends the transaction of a call, which op names in errors.
-func (ss *session) commit(ctx context.Context, tx pgx.Tx, op string, f fencedstore.Fence) error {
-	sent, err := ss.tryCommit(ctx, tx)
-	if err != nil && !sent {
-		return failed(ctx, op, f, err)
+// resultInTx returns the result of one call in a guarded transaction of its own.
+func resultInTx[T any](ctx context.Context, s *Store, fs fences, call func(tx pgx.Tx) (T, error)) (T, error) {
+	var result, zero T
+	err := s.inTx(ctx, fs, pgx.TxOptions{}, func(tx pgx.Tx) (err error) {
+		result, err = call(tx)
+		return err
+	})
+	if err != nil {
+		return zero, withCause(ctx, err)
 	}
-	return outcome(ctx, op, f, err, true)
+	return result, nil
 }
 
-// tryCommit commits unless ctx or the transaction has ended. sent says that an error may
+// tryCommit commits unless ctx has ended. sent says that an error may
 // hide a commit.
 func (ss *session) tryCommit(ctx context.Context, tx pgx.Tx) (sent bool, err error) {
 	if ctx.Err() != nil {
 		return false, ctx.Err()
-	}
-	if tx.Conn().PgConn().TxStatus() == 'I' {
-		return false, errEnded
 	}
 	if err := tx.Commit(ctx); err != nil {
 		return true, err
@@ -108,17 +94,30 @@ func (ss *session) tryCommit(ctx context.Context, tx pgx.Tx) (sent bool, err err
 	return true, replicated(ss.conn)
 }
 
-// begin sends BEGIN and the guard together.
-func (s *Store) begin(ctx context.Context, ss *session, fs fences, opts pgx.TxOptions) (tx pgx.Tx, err error) {
+// begin takes a connection, which the transaction gives back, and sends BEGIN together with
+// the guard of fs.
+func (s *Store) begin(ctx context.Context, fs fences, opts pgx.TxOptions, guard func() []statement) (t *transaction, err error) {
+	ss, err := s.session(ctx)
+	if err != nil {
+		return nil, failed(ctx, "begin", fs.first(), err)
+	}
+	defer func() { // also when a tracer panics
+		if t == nil {
+			ss.release()
+		}
+	}()
+	var tx pgx.Tx
 	err = retried(func() error {
 		b := &pgx.Batch{}
 		b.BeginTx(opts)
-		query, args := fs.guard(remainder(ctx, s.opts.IdleTimeout))
-		b.Queue(query, args...)
+		queueAll(b, guard())
 		tx, err = ss.begin(ctx, b)
 		return err
 	})
-	return tx, err
+	if err != nil {
+		return nil, failed(ctx, "begin", fs.first(), fs.refused(err))
+	}
+	return &transaction{session: ss, tx: tx, settle: settleAs("commit", fs.first()), ownsSession: true}, nil
 }
 
 // retried repeats try, with a new snapshot, while the server reports 40001: another

@@ -105,7 +105,6 @@ func TestCallbackMustNotEndTheTransaction(t *testing.T) {
 	f := claimed(t, s, "r", 1)
 	ctx := t.Context()
 	for name, end := range map[string]func(tx pgx.Tx) error{
-		"Commit":   func(tx pgx.Tx) error { return tx.Commit(ctx) },
 		"Rollback": func(tx pgx.Tx) error { return tx.Rollback(ctx) },
 		"COMMIT":   func(tx pgx.Tx) error { _, err := tx.Exec(ctx, "commit"); return err },
 	} {

@@ -1,0 +1,146 @@
+// Package sqldriver has what a wrapper of a database/sql driver needs: connections and
+// statements with the optional interfaces filled in, and rows that can be read ahead. It
+// knows nothing of fences.
+package sqldriver
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+)
+
+// OpenConnector returns the connector that sql.Open(driverName, dsn) would use.
+func OpenConnector(driverName, dsn string) (driver.Connector, error) {
+	db, err := sql.Open(driverName, dsn) // the only way to a registered driver
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = db.Close() }()
+	if d, ok := db.Driver().(driver.DriverContext); ok {
+		return d.OpenConnector(dsn)
+	}
+	return dsnConnector{db.Driver(), dsn}, nil
+}
+
+type dsnConnector struct {
+	driver driver.Driver
+	dsn    string
+}
+
+// Connect implements driver.Connector.
+func (c dsnConnector) Connect(context.Context) (driver.Conn, error) { return c.driver.Open(c.dsn) }
+
+// Driver implements driver.Connector.
+func (c dsnConnector) Driver() driver.Driver { return c.driver }
+
+// Conn forwards to a driver's connection. Where that lacks an optional interface, it does
+// what database/sql would.
+type Conn struct{ driver.Conn }
+
+// BeginTx implements driver.ConnBeginTx, which the driver must have.
+func (c Conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
+	if b, ok := c.Conn.(driver.ConnBeginTx); ok {
+		return b.BeginTx(ctx, opts)
+	}
+	return nil, fmt.Errorf("%T has no BeginTx: %w", c.Conn, errors.ErrUnsupported)
+}
+
+// PrepareContext implements driver.ConnPrepareContext.
+func (c Conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
+	if p, ok := c.Conn.(driver.ConnPrepareContext); ok {
+		return p.PrepareContext(ctx, query)
+	}
+	return c.Prepare(query)
+}
+
+// ExecContext implements driver.ExecerContext.
+func (c Conn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
+	if e, ok := c.Conn.(driver.ExecerContext); ok {
+		return e.ExecContext(ctx, query, args)
+	}
+	return nil, driver.ErrSkip
+}
+
+// QueryContext implements driver.QueryerContext.
+func (c Conn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
+	if q, ok := c.Conn.(driver.QueryerContext); ok {
+		return q.QueryContext(ctx, query, args)
+	}
+	return nil, driver.ErrSkip
+}
+
+// CheckNamedValue implements driver.NamedValueChecker.
+func (c Conn) CheckNamedValue(v *driver.NamedValue) error {
+	if n, ok := c.Conn.(driver.NamedValueChecker); ok {
+		return n.CheckNamedValue(v)
+	}
+	return driver.ErrSkip
+}
+
+// Ping implements driver.Pinger.
+func (c Conn) Ping(ctx context.Context) error {
+	if p, ok := c.Conn.(driver.Pinger); ok {
+		return p.Ping(ctx)
+	}
+	return nil
+}
+
+// ResetSession implements driver.SessionResetter.
+func (c Conn) ResetSession(ctx context.Context) error {
+	if r, ok := c.Conn.(driver.SessionResetter); ok {
+		return r.ResetSession(ctx)
+	}
+	return nil
+}
+
+// IsValid implements driver.Validator.
+func (c Conn) IsValid() bool {
+	v, ok := c.Conn.(driver.Validator)
+	return !ok || v.IsValid()
+}
+
+// Run executes a statement of the wrapper's own, converting args as database/sql would.
+func (c Conn) Run(ctx context.Context, query string, args ...any) error {
+	named := make([]driver.NamedValue, len(args))
+	for i, arg := range args {
+		named[i] = driver.NamedValue{Ordinal: i + 1, Value: arg}
+		err := c.CheckNamedValue(&named[i])
+		if errors.Is(err, driver.ErrSkip) {
+			named[i].Value, err = driver.DefaultParameterConverter.ConvertValue(arg)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if _, err := c.ExecContext(ctx, query, named); !errors.Is(err, driver.ErrSkip) {
+		return err
+	}
+	stmt, err := c.PrepareContext(ctx, query)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = stmt.Close() }()
+	_, err = Stmt{stmt, c}.ExecContext(ctx, named)
+	return err
+}
+
+// NoRetry returns an error that matches all that err does, except driver.ErrBadConn, on
+// which database/sql would repeat the call.
+func NoRetry(err error) error {
+	if errors.Is(err, driver.ErrBadConn) {
+		return noRetryError{err}
+	}
+	return err
+}
+
+type noRetryError struct{ error }
+
+// Is implements errors.Is.
+func (e noRetryError) Is(target error) bool {
+	return target != driver.ErrBadConn && errors.Is(e.error, target)
+}
+
+// As implements errors.As.
+func (e noRetryError) As(target any) bool { return errors.As(e.error, target) }

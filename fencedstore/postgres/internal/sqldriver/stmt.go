@@ -1,0 +1,45 @@
+package sqldriver
+
+import (
+	"context"
+	"database/sql/driver"
+)
+
+// Stmt is to a prepared statement what Conn is to a connection.
+type Stmt struct {
+	driver.Stmt
+	// Conn is the statement's connection.
+	Conn Conn
+}
+
+// ExecContext implements driver.StmtExecContext.
+func (s Stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
+	if e, ok := s.Stmt.(driver.StmtExecContext); ok {
+		return e.ExecContext(ctx, args)
+	}
+	return s.Exec(positional(args)) // lib/pq's COPY has no other
+}
+
+// QueryContext implements driver.StmtQueryContext.
+func (s Stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
+	if q, ok := s.Stmt.(driver.StmtQueryContext); ok {
+		return q.QueryContext(ctx, args)
+	}
+	return s.Query(positional(args))
+}
+
+// CheckNamedValue implements driver.NamedValueChecker.
+func (s Stmt) CheckNamedValue(v *driver.NamedValue) error {
+	if n, ok := s.Stmt.(driver.NamedValueChecker); ok {
+		return n.CheckNamedValue(v)
+	}
+	return s.Conn.CheckNamedValue(v)
+}
+
+func positional(args []driver.NamedValue) []driver.Value {
+	values := make([]driver.Value, len(args))
+	for i, arg := range args {
+		values[i] = arg.Value
+	}
+	return values
+}

@@ -1,0 +1,175 @@
+package sqlscan_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
+)
+
+const anyKind = ^sqlscan.Kind(0)
+
+func ender(sql string) (command string, unterminated bool) {
+	text := sqlscan.Scan(sql)
+	return text.Find(anyKind), text.Unterminated
+}
+
+// enders are texts and what they begin a statement with that may end a transaction.
+var enders = map[string]string{
+	"":                            "",
+	" ; ;":                        "",
+	"select 1":                    "",
+	"insert into kv values (1)":   "",
+	"commit":                      "COMMIT",
+	"CoMmIt AND CHAIN":            "COMMIT",
+	"commit;":                     "COMMIT",
+	";; \t\r\n\f\vbegin":          "BEGIN",
+	"start transaction":           "START",
+	"end":                         "END",
+	"rollback to savepoint s":     "ROLLBACK",
+	"abort":                       "ABORT",
+	"savepoint s":                 "SAVEPOINT",
+	"release s":                   "RELEASE",
+	"call work()":                 "CALL",
+	"do $$begin end$$":            "DO",
+	"do$$begin end$$":             "", // one word, and an error
+	"do 'begin end'":              "DO",
+	"prepare transaction 'x'":     "PREPARE TRANSACTION",
+	"prepare/**/TRANSACTION 'x'":  "PREPARE TRANSACTION",
+	"prepare q as select 1":       "",
+	"prepare":                     "",
+	"execute q":                   "",
+	"-- note\ncommit":             "COMMIT",
+	"-- note\rcommit":             "COMMIT",
+	"-- commit":                   "",
+	"--\n--x\n  /* a */ call p()": "CALL",
+	"/* a /* b */ commit */ end":  "END",
+	"/*/ commit */ select 1":      "",
+	"select 1; commit":            "COMMIT",
+	"select ';commit'":            "",
+	"select 'it''s;commit'":       "",
+	`select '\';commit`:           "COMMIT",
+	`select e'\';commit'`:         "",
+	`select E'\\';commit`:         "COMMIT",
+	"select e'a'\n'\\'';commit--": "COMMIT",
+	"select e'a', '\\';commit":    "COMMIT",
+	`select ";commit"`:            "",
+	`select "a"";commit"`:         "",
+	"select $$;commit$$":          "",
+	"select $a$;commit$$;end$a$":  "",
+	"select $a$ $b$ $a$;commit":   "COMMIT",
+	"select $1;commit":            "COMMIT",
+	"select a$b$;commit;a$b$":     "COMMIT",
+	"select $;commit":             "COMMIT",
+	"select 1$a$;commit$a$":       "",
+	"vacuum":                      "VACUUM",
+	"ANALYZE kv":                  "ANALYZE",
+	"reindex table kv":            "REINDEX",
+	"discard all":                 "DISCARD",
+	"create database x":           "CREATE DATABASE",
+	"alter system set a = 1":      "ALTER SYSTEM",
+	"drop /**/ subscription x":    "DROP SUBSCRIPTION",
+	"create database_of (i int)":  "",
+	"create table database ()":    "",
+	"drop table x; drop database": "DROP DATABASE",
+	"create unique index concurrently i on kv (v)":         "CREATE CONCURRENTLY",
+	"alter table p detach partition q concurrently":        "ALTER CONCURRENTLY",
+	"refresh materialized view concurrently v":             "",
+	"create index concurrent on kv (v); select 1; vacuum;": "VACUUM",
+	"commit_all()":       "",
+	"copy kv from stdin": "COPY",
+	"COPY kv (key) FROM STDIN WITH (FORMAT csv)": "COPY",
+	"copy (select key from kv) to stdout":        "COPY",
+	"copy kv to stdin":                           "COPY", // the server takes either word
+	"copy binary kv from stdout":                 "COPY",
+	"select 1; copy kv to/**/stdout":             "COPY",
+	"copy kv from '/stdin'":                      "",
+	"copy kv to program 'cat'":                   "",
+	"copy stdin from '/file'":                    "",
+	"select stdin from stdin":                    "",
+	"do_it":                                      "",
+	"ending":                                     "",
+	`"commit"`:                                   "",
+	"explain analyze call p()":                   "",
+	"with a as (select) select":                  "",
+}
+
+func TestStatementsThatMayEndATransactionAreFound(t *testing.T) {
+	t.Parallel()
+	for text, want := range enders {
+		if got, open := ender(text); got != want || open {
+			t.Errorf("%q: got %q, want %q; open %v", text, got, want, open)
+		}
+	}
+}
+
+func TestTextsThatEndInTheMiddleOfSomethingAreFound(t *testing.T) {
+	t.Parallel()
+	for _, text := range []string{
+		"select 'open", "select '", "select 'it''s", "select 'a''", `select e'\`, `select e'a\'`, "select e'a'\n'\\'", `select "open`, `select "a""`,
+		"select $a$open", "select $$", "select $a$ $A$", "select $a$ $a", "select $1$a$", "select 1$a$", "/* open", "select 1 /* a /* b */", "/*/", "select 1; --\n'",
+	} {
+		if got, open := ender(text); got != "" || !open {
+			t.Errorf("%q: got %q, open %v", text, got, open)
+		}
+	}
+}
+
+func TestStatementsAreCountedAndClassified(t *testing.T) {
+	t.Parallel()
+	const routine = "create or replace function f() returns int begin atomic select case when true then 1 end; select 2; end"
+	for _, c := range []struct {
+		sql        string
+		statements int
+		kinds      sqlscan.Kind
+		inBlock    bool
+	}{
+		{"; -- nothing", 0, 0, false},
+		{"delete from a; update b set c = ';';", 2, 0, false},
+		{"commit and chain", 1, sqlscan.End, true},
+		{"rollback and no chain", 1, sqlscan.End, false},
+		{"commit; begin", 2, sqlscan.End | sqlscan.Begin, true},
+		{"begin; select; end", 3, sqlscan.End | sqlscan.Begin, false},
+		{"rollback work to s", 1, sqlscan.Savepoint, false},
+		{"rollback; to", 2, sqlscan.End, false},
+		{"commit prepared 'x'", 1, sqlscan.Standalone, false},
+		{"reindex table t", 1, sqlscan.MayCommit, false},
+		{"reindex table concurrently t", 1, sqlscan.Standalone, false},
+		{"SET TRANSACTION READ ONLY", 1, sqlscan.SetTransaction, false},
+		{routine, 1, 0, false},
+		{routine + "; end", 2, sqlscan.End, false},
+		{"create procedure p() begin atomic end; commit", 2, sqlscan.End, false},
+		{"create function f(begin atomic) return 1; commit", 2, sqlscan.End, false},
+		{"select begin atomic from t; commit", 2, sqlscan.End, false},
+		{`select 'it\'s'; commit`, 2, sqlscan.End, false},
+	} {
+		text := sqlscan.Scan(c.sql)
+		var kinds sqlscan.Kind
+		for kind := sqlscan.Kind(1); kind != 0; kind <<= 1 {
+			if text.Has(kind) {
+				kinds |= kind
+			}
+		}
+		if text.Statements != c.statements || kinds != c.kinds || text.InBlock != c.inBlock {
+			t.Errorf("got %+v, want %+v", text, c)
+		}
+	}
+}
+
+func FuzzScan(f *testing.F) {
+	for sql := range enders {
+		f.Add(sql)
+	}
+	f.Fuzz(func(t *testing.T, sql string) {
+		text := sqlscan.Scan(sql)
+		if quick := sqlscan.Classify(sql); quick.Statements != text.Statements || quick.Find(anyKind) != text.Find(anyKind) {
+			t.Errorf("Classify got %+v, Scan %+v", quick, text)
+		}
+		if quoted := sqlscan.Scan("select '" + strings.ReplaceAll(sql, "'", "''") + "'"); quoted.Statements != 1 || quoted.Has(anyKind) || quoted.Unterminated {
+			t.Errorf("as a string: got %+v", quoted)
+		}
+		if !text.Unterminated && !strings.Contains(strings.ToLower(sql), "atomic") && !sqlscan.Scan(sql+"\n;commit").Has(sqlscan.End) {
+			t.Error("a COMMIT after it is not found")
+		}
+	})
+}

@@ -1,0 +1,103 @@
+package postgres_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+)
+
+// poolCalls makes calls that do not fit into a batch with the guard, and prints their results.
+func poolCalls(ctx context.Context, db postgres.DBTX) (results []string, errs []error) {
+	note := func(result any, err error) { results, errs = append(results, fmt.Sprint(result)), append(errs, err) }
+	for _, sql := range []string{"delete from kv; insert into kv values ('a'), ('b')", "call add('c')", "do 'begin end'", "analyze kv", "reindex table kv", "-- nothing"} {
+		note(db.Exec(ctx, sql))
+	}
+	var text string
+	for _, mode := range execModes {
+		note(db.Exec(ctx, "update kv set value = $1", mode, []byte("v")))
+		err := db.QueryRow(ctx, "insert into kv values ($1::text::bytea) returning key::text", mode, mode.String()).Scan(&text)
+		note(text, err)
+	}
+	err := db.QueryRow(ctx, "call add($1)", pgx.QueryResultFormats{0}, "d").Scan(&text)
+	note(text, err)
+	b := batchOf("call add('e')")
+	b.Queue("select count(*)::text from kv").QueryRow(func(row pgx.Row) error { return row.Scan(&text) })
+	err = db.SendBatch(ctx, b).Close()
+	note(text, err)
+	b = &pgx.Batch{}
+	b.BeginTx(pgx.TxOptions{IsoLevel: pgx.Serializable})
+	b.Queue("insert into kv values ('f') returning current_setting('transaction_isolation')").QueryRow(func(row pgx.Row) error { return row.Scan(&text) })
+	br := db.SendBatch(ctx, b)
+	err = errors.Join(br.Close(), br.Tx().Commit(ctx))
+	note(text, err)
+	note(db.CopyFrom(ctx, pgx.Identifier{"kv"}, []string{"key"}, pgx.CopyFromRows([][]any{{[]byte("g")}})))
+	note(db.Exec(ctx, "delete from kv")) // counts what was committed
+	return results, errs
+}
+
+func TestRepoAcceptsWhatThePoolAccepts(t *testing.T) {
+	t.Parallel()
+	url := database(t)
+	for _, mode := range execModes {
+		pool := openPool(t, url, execMode(mode), maxConns(1))
+		s := newStore(t, pool, nil)
+		if _, err := pool.Exec(t.Context(), "create or replace procedure add(inout k text) language plpgsql as 'begin insert into kv values (k::bytea); end'"); err != nil {
+			t.Fatal(err)
+		}
+		want, _ := poolCalls(t.Context(), pool)
+		held := fencedstore.NewContext(t.Context(), claimed(t, s, mode.String(), 1))
+		inner := claimed(t, s, "inner "+mode.String(), 1)
+		nested := fencedstore.NewContext(held, inner)
+		repo := s.RepoWith(&postgres.RepoOptions{AllowUnfenced: true})
+		for name, ctx := range map[string]context.Context{"unfenced": t.Context(), "fenced": held, "nested": nested} {
+			if got, errs := poolCalls(ctx, repo); errors.Join(errs...) != nil || fmt.Sprint(got) != fmt.Sprint(want) {
+				t.Errorf("%v, %s: got %q, %v, want %q", mode, name, got, errs, want)
+			}
+		}
+		claimed(t, s, mode.String(), 2)
+		_, errs := poolCalls(nested, repo)
+		for i, err := range errs {
+			if !errors.Is(err, fencedstore.ErrStale) {
+				t.Errorf("%v, call %d with a stale outer fence: got %v", mode, i, err)
+			}
+		}
+	}
+}
+
+func TestFallbackReportsAFailedCommit(t *testing.T) {
+	t.Parallel()
+	s, pool := setUp(t)
+	deferred(t, pool)
+	ctx := fencedstore.NewContext(t.Context(), claimed(t, s, "r", 1))
+	const orphan = "insert into child values (1) returning id"
+	for name, err := range map[string]error{
+		"Exec":      errorOf(s.Repo().Exec(ctx, "select; "+orphan)),
+		"QueryRow":  s.Repo().QueryRow(ctx, orphan, pgx.QueryExecModeExec).Scan(new(int)),
+		"SendBatch": s.Repo().SendBatch(ctx, batchOf("analyze kv", orphan)).Close(),
+	} {
+		if !isCode(err, "23503") || errors.Is(err, fencedstore.ErrUnknownOutcome) {
+			t.Errorf("%s: got %v, want the constraint's error", name, err)
+		}
+	}
+}
+
+func TestBadOptionsOfWrappersAreRefused(t *testing.T) {
+	t.Parallel()
+	repo := newStore(t, unused{t}, nil).RepoWith(&postgres.RepoOptions{AllowUnfenced: true})
+	for name, err := range map[string]error{
+		"AllowUnfenced": errorOf(repo.Exec(t.Context(), "select")),
+		"inner":         errorOf(postgres.NewConnector(nil, nil)),
+		"IdleTimeout":   errorOf(postgres.OpenSQL("pgx", "", &postgres.ConnectorOptions{IdleTimeout: -1})),
+		"db":            errorOf(postgres.NewSQL(nil, nil)),
+	} {
+		if !isOption(err, name) {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
