@@ -1,5 +1,20 @@
 -- +goose Up
 
+-- Each part is one statement, so that it is atomic under any tool. Up does nothing if it has
+-- been applied. Down runs only in a transaction that has not run Up, and so not under psql -f.
+SELECT FROM set_config('fencedstore.migration', 'up', true);
+
+-- +goose StatementBegin
+DO $up$ DECLARE
+  v_have int := (SELECT substring(prosrc FROM '[0-9]+') FROM pg_catalog.pg_proc
+                  WHERE oid = to_regprocedure('fencedstore.version()') AND pg_catalog.pg_get_userbyid(proowner) = current_user);
+BEGIN
+IF v_have >= 2 THEN
+  RETURN;
+ELSIF v_have IS DISTINCT FROM 1 THEN
+  RAISE EXCEPTION 'the role % has not applied migration 1', current_user USING ERRCODE = 'object_not_in_prerequisite_state';
+END IF;
+
 -- Triggers that make a table refuse every statement whose transaction shows no
 -- valid fence, whoever sends it. What a transaction shows is in the setting
 -- fencedstore.shown, where guard puts it. It is no more than a claim: the triggers
@@ -20,7 +35,6 @@ LANGUAGE sql IMMUTABLE PARALLEL SAFE AS 'SELECT 2';
 
 -- enter is guard for whoever has a fence as text, ID:holder:resource with every
 -- unusual byte as %XX. Names that are not UTF-8 have to go through guard.
--- +goose StatementBegin
 CREATE FUNCTION fencedstore.enter(p_fence text, p_left_ms bigint DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -37,11 +51,9 @@ BEGIN
   PERFORM fencedstore.guard(replace(convert_from(decode(v_part[3], 'hex'), 'UTF8'), E'\\', E'\\\\'),
     split_part(p_fence, ':', 1)::bigint, decode(v_part[2], 'hex'), p_left_ms);
 END $$;
--- +goose StatementEnd
 
 -- shown returns what the transaction shows for a resource, ID:holder, and NULL
 -- when that is nothing or no fence.
--- +goose StatementBegin
 CREATE FUNCTION fencedstore.shown(p_resource text) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -50,12 +62,10 @@ DECLARE
 BEGIN
   RETURN CASE WHEN v ~ '^[0-9]{1,19}:([0-9a-f][0-9a-f])+$' THEN v END;
 END $$;
--- +goose StatementEnd
 
 -- admits is the guard of a statement: what is shown for the resource must be
 -- its newest fence, and remains so until the transaction ends. It never raises
 -- the mark: the statement's snapshot is older than that would be.
--- +goose StatementBegin
 CREATE FUNCTION fencedstore.admits(p_resource text, p_shown text) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -74,12 +84,10 @@ BEGIN
   END IF;
   RETURN FOUND;
 END $$;
--- +goose StatementEnd
 
 -- refuse raises why a statement is refused:
 --   ZF004  nothing was shown for the resource; DETAIL is the resource
 -- and what reject raises.
--- +goose StatementBegin
 CREATE FUNCTION fencedstore.refuse(p_table regclass, p_operation text, p_resource text, p_shown text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -89,7 +97,6 @@ BEGIN
   RAISE EXCEPTION '% on % is refused: it is fenced by "%", and this transaction shows no fence for that', p_operation, p_table, p_resource
     USING ERRCODE = 'ZF004', DETAIL = p_resource, HINT = 'Call fencedstore.guard first, in the same transaction.';
 END $$;
--- +goose StatementEnd
 
 -- What warn-only protection let through. A counter is not shared by transactions
 -- that run at the same time, because they would wait for each other: one that
@@ -119,7 +126,6 @@ CREATE VIEW fencedstore.warnings AS
 -- warn records what refuse would have raised, once for a transaction, and for
 -- the first hundred or so different ones of it. Of a long name it records the first
 -- 500 characters: an index has no room for more.
--- +goose StatementBegin
 CREATE FUNCTION fencedstore.warn(p_table regclass, p_operation text, p_resource text, p_shown text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -155,11 +161,9 @@ BEGIN
   INSERT INTO fencedstore.warned (role, application_name, table_name, operation, resource, code, transactions, first_at, last_at, last_pid)
   VALUES (v_role, v_app, p_table::text, p_operation, v_resource, v_code, 1, clock_timestamp(), clock_timestamp(), pg_backend_pid());
 END $$;
--- +goose StatementEnd
 
 -- enforce is the trigger of a table that is one resource: enforce(resource,
 -- mode). As a statement trigger it comes before the statement.
--- +goose StatementBegin
 CREATE FUNCTION fencedstore.enforce() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -176,12 +180,10 @@ BEGIN
   END IF;
   RETURN NEW;
 END $$;
--- +goose StatementEnd
 
 -- enforce_values is the guard of a statement on a table whose rows belong to
 -- different resources: to the prefix and one of the values. A value that is NULL
 -- stands for rows that are not known.
--- +goose StatementBegin
 CREATE FUNCTION fencedstore.enforce_values(p_table regclass, p_operation text, p_prefix text, p_mode text, p_values text[]) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -203,7 +205,6 @@ BEGIN
     END IF;
   END LOOP;
 END $$;
--- +goose StatementEnd
 
 -- by_column makes the trigger function of tables whose rows belong to the
 -- resources that a column of this name tells, rows_by_<column>(prefix, mode), and
@@ -223,7 +224,6 @@ END $$;
 -- function. It does not write row.column either: where there is no such column, that
 -- calls a function of this name, and some of those cast. Tables of the catalog have
 -- their schema with them, for a transition table may have any name.
--- +goose StatementBegin
 CREATE FUNCTION fencedstore.by_column(p_column name, p_role name) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -261,7 +261,6 @@ END $f$, p_column, p_column::text));
   END IF;
   RETURN v_function;
 END $$;
--- +goose StatementEnd
 
 -- What the functions that by_column makes find under these names where a trigger has
 -- no transition tables: nothing. A temporary view of whoever makes such a trigger
@@ -271,7 +270,6 @@ CREATE VIEW fencedstore.old_rows AS SELECT WHERE false;
 
 -- guards lists the triggers of these functions on a table and on what is below
 -- it: its partitions, and the tables that inherit from it.
--- +goose StatementBegin
 CREATE FUNCTION fencedstore.guards(p_table regclass)
 RETURNS TABLE (table_name regclass, trigger_name name, is_clone boolean)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -282,13 +280,11 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
    WHERE t.tgfoid IN (SELECT oid FROM pg_proc WHERE pronamespace = 'fencedstore'::regnamespace
                          AND (proname = 'enforce' OR proname ~ '^rows_byh?_') AND prorettype = 'trigger'::regtype)
 $$;
--- +goose StatementEnd
 
 -- take locks a table and what is below it, so that nothing is added to it
 -- meanwhile. It waits at most p_wait_ms for the transactions that use it
 -- (55P03), and less where lock_timeout is less. An older snapshot would not show what
 -- it waited for: it needs READ COMMITTED (ZF005).
--- +goose StatementBegin
 CREATE FUNCTION fencedstore.take(p_table regclass, p_mode text, p_wait_ms bigint) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -309,11 +305,9 @@ BEGIN
   EXECUTE format('LOCK TABLE %s IN %s MODE', p_table, p_mode);
   PERFORM set_config('lock_timeout', v_wait, true);
 END $$;
--- +goose StatementEnd
 
 -- unprotect removes all triggers of these functions from a table and from what
 -- is below it. It waits as take does.
--- +goose StatementBegin
 CREATE FUNCTION fencedstore.unprotect(p_table regclass, p_wait_ms bigint DEFAULT 5000) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -324,7 +318,6 @@ BEGIN
     EXECUTE format('DROP TRIGGER %I ON %s', v.trigger_name, v.table_name);
   END LOOP;
 END $$;
--- +goose StatementEnd
 
 -- install gives a table and what is below it statement triggers, and a
 -- partitioned table a row trigger as well, which PostgreSQL clones to each
@@ -333,7 +326,6 @@ END $$;
 -- unprotected is refused: statement triggers are those of the table that the
 -- statement names. install warns of roles that may replace the triggers: GRANT ALL
 -- contains that right.
--- +goose StatementBegin
 CREATE FUNCTION fencedstore.install(p_table regclass, p_statement text[], p_row text, p_call text, p_always boolean, p_wait_ms bigint) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -383,7 +375,6 @@ BEGIN
       USING HINT = format('REVOKE TRIGGER ON %s FROM %s;', v.table_name, v.role);
   END LOOP;
 END $$;
--- +goose StatementEnd
 
 -- protect makes a table refuse every INSERT, UPDATE, DELETE and TRUNCATE, of
 -- COPY, MERGE and foreign keys too, whose transaction shows no valid fence of
@@ -392,7 +383,6 @@ END $$;
 -- through and record in fencedstore.warned what would be refused. p_always:
 -- also where session_replication_role is replica; not on a table that receives
 -- logical replication. It waits as take does.
--- +goose StatementBegin
 CREATE FUNCTION fencedstore.protect(p_table regclass, p_resource text, p_warn boolean DEFAULT false, p_always boolean DEFAULT false, p_wait_ms bigint DEFAULT 5000) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -405,7 +395,6 @@ BEGIN
     format('fencedstore.enforce(%L, %L)', p_resource, CASE WHEN p_warn THEN 'warn' ELSE 'refuse' END),
     p_always, p_wait_ms);
 END $$;
--- +goose StatementEnd
 
 -- protect_by is protect for a table whose rows belong to different resources:
 -- each to the prefix followed by the row's value of the column, NULL counting as
@@ -421,7 +410,6 @@ END $$;
 -- for. A generated column has no value yet before a row is changed. Rows of such a
 -- table are asked for one by one afterwards, when one that moves is deleted here and
 -- inserted there.
--- +goose StatementBegin
 CREATE FUNCTION fencedstore.protect_by(p_table regclass, p_column name, p_prefix text, p_warn boolean DEFAULT false, p_always boolean DEFAULT false, p_wait_ms bigint DEFAULT 5000) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -478,13 +466,24 @@ BEGIN
     EXECUTE format('CREATE OR REPLACE TRIGGER zz_fence_move BEFORE UPDATE ON %s FOR EACH ROW WHEN (%s) EXECUTE FUNCTION %s', p_table, v_moves, v_call);
   END IF;
 END $$;
--- +goose StatementEnd
 
-SELECT fencedstore.seal();
+PERFORM fencedstore.seal();
 REVOKE ALL ON ALL TABLES IN SCHEMA fencedstore FROM PUBLIC;
 REVOKE ALL ON ALL FUNCTIONS IN SCHEMA fencedstore FROM PUBLIC;
 
+END $up$;
+-- +goose StatementEnd
+
 -- +goose Down
+
+SELECT FROM set_config('fencedstore.migration', concat(current_setting('fencedstore.migration', true), 'down'), true);
+
+-- +goose StatementBegin
+DO $down$ BEGIN
+IF current_setting('fencedstore.migration') !~ '^(down)+$' THEN
+  RAISE NOTICE 'skipping the Down part: it runs only by itself, in a transaction';
+  RETURN;
+END IF;
 
 -- Every table is left unprotected.
 DROP FUNCTION fencedstore.protect_by(regclass, name, text, boolean, boolean, bigint);
@@ -493,7 +492,6 @@ DROP FUNCTION fencedstore.install(regclass, text[], text, text, boolean, bigint)
 DROP FUNCTION fencedstore.unprotect(regclass, bigint);
 DROP FUNCTION fencedstore.take(regclass, text, bigint);
 DROP FUNCTION fencedstore.guards(regclass);
--- +goose StatementBegin
 DO $$
 DECLARE
   v regprocedure;
@@ -502,7 +500,6 @@ BEGIN
     EXECUTE format('DROP FUNCTION %s CASCADE', v);
   END LOOP;
 END $$;
--- +goose StatementEnd
 DROP VIEW fencedstore.old_rows;
 DROP VIEW fencedstore.new_rows;
 DROP FUNCTION fencedstore.by_column(name, name);
@@ -518,3 +515,6 @@ DROP FUNCTION fencedstore.enter(text, bigint);
 
 CREATE OR REPLACE FUNCTION fencedstore.version() RETURNS int
 LANGUAGE sql IMMUTABLE PARALLEL SAFE AS 'SELECT 1';
+
+END $down$;
+-- +goose StatementEnd

@@ -1,5 +1,20 @@
 -- +goose Up
 
+-- Each part is one statement, so that it is atomic under any tool. Up does nothing if it has
+-- been applied. Down runs only in a transaction that has not run Up, and so not under psql -f.
+SELECT FROM set_config('fencedstore.migration', 'up', true);
+
+-- +goose StatementBegin
+DO $up$ DECLARE
+  v_have int := (SELECT substring(prosrc FROM '[0-9]+') FROM pg_catalog.pg_proc
+                  WHERE oid = to_regprocedure('fencedstore.version()') AND pg_catalog.pg_get_userbyid(proowner) = current_user);
+BEGIN
+IF v_have >= 3 THEN
+  RETURN;
+ELSIF v_have IS DISTINCT FROM 2 THEN
+  RAISE EXCEPTION 'the role % has not applied migration 2', current_user USING ERRCODE = 'object_not_in_prerequisite_state';
+END IF;
+
 -- Row mode: the row is the resource and carries its own mark.
 
 CREATE OR REPLACE FUNCTION fencedstore.version() RETURNS int
@@ -10,7 +25,6 @@ LANGUAGE sql IMMUTABLE PARALLEL SAFE AS 'SELECT 3';
 -- statement that writes. It raises because zero rows would also mean that there
 -- is no such row, and would not stop what follows in a batch. Its cost makes
 -- the planner look for the row first.
--- +goose StatementBegin
 CREATE FUNCTION fencedstore.row_guard(p_mark bigint, p_mark_hash bytea, p_fence bigint, p_hash bytea) RETURNS boolean
 LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE COST 10000 SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -23,12 +37,10 @@ BEGIN
   END IF;
   RAISE EXCEPTION 'the row or the statement has no fence' USING ERRCODE = 'ZF004', DETAIL = '';
 END $$;
--- +goose StatementEnd
 
 -- fence_row is the trigger of a table in row mode. The mark of a row never
 -- falls, whoever writes it, and does not vanish with the row. It is called for
 -- what it refuses only, and runs with the rights of whoever writes.
--- +goose StatementBegin
 CREATE FUNCTION fencedstore.fence_row() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -44,14 +56,12 @@ BEGIN
   RAISE EXCEPTION '% of %: rows keep their fences, set fence_deleted instead', TG_OP, TG_RELID::regclass
     USING ERRCODE = 'restrict_violation', HINT = 'Where nobody can be at work on them any more: SET LOCAL fencedstore.purge = on.';
 END $$;
--- +goose StatementEnd
 
 -- fence_rows makes a table fit for row mode: columns fence_id (the mark, 0 for
 -- none), fence_holder (SHA-256 of its holder) and fence_deleted, a constraint,
 -- and triggers. It may be called again. It waits as take does, and reads no
 -- row: existing ones have no mark. A table with heirs is refused: its triggers do
 -- not hold for their rows.
--- +goose StatementBegin
 CREATE FUNCTION fencedstore.fence_rows(p_table regclass, p_wait_ms bigint DEFAULT 5000) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $$
 DECLARE
@@ -90,12 +100,23 @@ BEGIN
       ' EXECUTE FUNCTION fencedstore.fence_row()', v);
   END LOOP;
 END $$;
--- +goose StatementEnd
 
-SELECT fencedstore.seal();
+PERFORM fencedstore.seal();
 REVOKE ALL ON FUNCTION fencedstore.row_guard, fencedstore.fence_row, fencedstore.fence_rows FROM PUBLIC;
 
+END $up$;
+-- +goose StatementEnd
+
 -- +goose Down
+
+SELECT FROM set_config('fencedstore.migration', concat(current_setting('fencedstore.migration', true), 'down'), true);
+
+-- +goose StatementBegin
+DO $down$ BEGIN
+IF current_setting('fencedstore.migration') !~ '^(down)+$' THEN
+  RAISE NOTICE 'skipping the Down part: it runs only by itself, in a transaction';
+  RETURN;
+END IF;
 
 -- The columns stay, and nobody looks at them any more.
 DROP FUNCTION fencedstore.fence_rows(regclass, bigint);
@@ -104,3 +125,6 @@ DROP FUNCTION fencedstore.row_guard(bigint, bytea, bigint, bytea);
 
 CREATE OR REPLACE FUNCTION fencedstore.version() RETURNS int
 LANGUAGE sql IMMUTABLE PARALLEL SAFE AS 'SELECT 2';
+
+END $down$;
+-- +goose StatementEnd

@@ -1,5 +1,20 @@
 -- +goose Up
 
+-- Each part is one statement, so that it is atomic under any tool. Up does nothing if it has
+-- been applied. Down runs only in a transaction that has not run Up, and so not under psql -f.
+SELECT FROM set_config('fencedstore.migration', 'up', true);
+
+-- +goose StatementBegin
+DO $up$ DECLARE
+  v_have int := (SELECT substring(prosrc FROM '[0-9]+') FROM pg_catalog.pg_proc
+                  WHERE oid = to_regprocedure('fencedstore.version()') AND pg_catalog.pg_get_userbyid(proowner) = current_user);
+BEGIN
+IF v_have >= 4 THEN
+  RETURN;
+ELSIF v_have IS DISTINCT FROM 3 THEN
+  RAISE EXCEPTION 'the role % has not applied migration 3', current_user USING ERRCODE = 'object_not_in_prerequisite_state';
+END IF;
+
 -- Work that is done once, without a lock.
 
 CREATE OR REPLACE FUNCTION fencedstore.version() RETURNS int
@@ -21,7 +36,6 @@ CREATE INDEX once_done_at ON fencedstore.once (done_at); -- for forget_once
 --
 -- Rolling back to a savepoint takes the key with it. That is right for work that was
 -- done since that savepoint, and for no other: so it is not refused, as a guard is.
--- +goose StatementBegin
 CREATE FUNCTION fencedstore.once(p_key text, p_wait_ms bigint DEFAULT NULL, p_left_ms bigint DEFAULT NULL) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -42,11 +56,9 @@ BEGIN
   PERFORM set_config('lock_timeout', v_lock_timeout, true); -- the caller's own statements wait as before
   RETURN v_first;
 END $$;
--- +goose StatementEnd
 
 -- forget_once deletes at most p_max keys that were done before p_before, the
 -- oldest first, and returns how many. The work of a forgotten key may run again.
--- +goose StatementBegin
 CREATE FUNCTION fencedstore.forget_once(p_before timestamptz, p_max int) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -62,13 +74,24 @@ BEGIN
   GET DIAGNOSTICS v_count = ROW_COUNT;
   RETURN v_count;
 END $$;
--- +goose StatementEnd
 
-SELECT fencedstore.seal();
+PERFORM fencedstore.seal();
 REVOKE ALL ON TABLE fencedstore.once FROM PUBLIC;
 REVOKE ALL ON FUNCTION fencedstore.once, fencedstore.forget_once FROM PUBLIC;
 
+END $up$;
+-- +goose StatementEnd
+
 -- +goose Down
+
+SELECT FROM set_config('fencedstore.migration', concat(current_setting('fencedstore.migration', true), 'down'), true);
+
+-- +goose StatementBegin
+DO $down$ BEGIN
+IF current_setting('fencedstore.migration') !~ '^(down)+$' THEN
+  RAISE NOTICE 'skipping the Down part: it runs only by itself, in a transaction';
+  RETURN;
+END IF;
 
 -- What was done once is forgotten, and may be done again.
 DROP FUNCTION fencedstore.forget_once(timestamptz, int);
@@ -77,3 +100,6 @@ DROP TABLE fencedstore.once;
 
 CREATE OR REPLACE FUNCTION fencedstore.version() RETURNS int
 LANGUAGE sql IMMUTABLE PARALLEL SAFE AS 'SELECT 3';
+
+END $down$;
+-- +goose StatementEnd

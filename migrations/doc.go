@@ -1,17 +1,21 @@
 // Package migrations holds the SQL that package fencedstore/postgres needs in a
 // database: the schema fencedstore with its functions and the table of fences.
-// It imports nothing but the standard library, so that any migration tool can
-// be fed from [FS].
+// It imports nothing but the standard library.
 //
-// Package migrations/migrate applies them with goose, safely from many
-// processes at once. By hand, in the folder of these files:
+// Package migrations/migrate applies it with goose, safely from many processes at once.
+// Other tools take plain SQL without the Down parts from [UpFS] or [UpSQL]. All ways give
+// the same schema, and each can continue where another stopped.
+//
+// With psql, in the folder of these files (it skips the Down parts, and what is applied):
+//
+//	cat *.sql | psql "$URL" -v ON_ERROR_STOP=1
+//
+// With the goose command, which needs the schema for its version table:
 //
 //	psql "$URL" -c 'CREATE SCHEMA fencedstore'
 //	goose -table fencedstore.goose_version postgres "$URL" up
 //
-// The schema comes first because goose creates its version table before it
-// runs a migration. If it exists before the first migration, somebody else made it: do not
-// use it.
+// If the schema exists before you create it, somebody else made it: do not use it.
 //
 // # Rights
 //
@@ -61,6 +65,7 @@
 //
 // # Going down
 //
+// A Down part runs only by itself and in a transaction, as with goose down.
 // The first migration's Down part drops the table of fences and with it every high-water
 // mark: older holders would be let in again. Stop all holders first. Going down from
 // 00002_protect leaves every table unprotected; from 00003_rows, the columns stay; from

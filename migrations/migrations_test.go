@@ -24,7 +24,7 @@ func TestFilesAreWhatGooseReads(t *testing.T) {
 		if !named.MatchString(e.Name()) {
 			t.Errorf("%s: want NNNNN_name.sql", e.Name())
 		}
-		for _, part := range []string{"-- +goose Up\n", "-- +goose Down\n"} {
+		for _, part := range []string{"-- +goose Up\n", "-- +goose Down\n", "StatementBegin\nDO $up$", "END $up$;\n-- +goose StatementEnd\n\n-- +goose Down", "DO $down$"} {
 			if strings.Count(string(data), part) != 1 {
 				t.Errorf("%s: want %q once", e.Name(), part)
 			}

@@ -23,7 +23,7 @@
 // the statement that it was running has ended. If a migrator is paused between two
 // statements, the server ends its transaction after a minute, or after the session's own
 // idle_in_transaction_session_timeout. For a busy one [Up] waits [LockTimeout], or as
-// long as the context lasts. The files of package migrations do not take the lock:
+// long as the context lasts. The files of migrations.FS do not take the lock:
 // another tool that runs them has to bring its own.
 //
 // # Poolers

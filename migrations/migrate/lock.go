@@ -111,6 +111,12 @@ func whileBusy(ctx context.Context, until time.Time, up func() ([]*goose.Migrati
 }
 
 func isCode(err error, code string) bool {
+	if pgdriver, ok := errors.AsType[interface {
+		error
+		Field(letter byte) string
+	}](err); ok {
+		return pgdriver.Field('C') == code
+	}
 	state, ok := errors.AsType[interface {
 		error
 		SQLState() string

@@ -45,9 +45,12 @@ type Step struct {
 // earlier ones stay, and are returned with the error. Without a ctx or a db it is an
 // [fencedstore.ErrInvalidArgument].
 //
-// db may be limited to one connection. Its driver is the caller's choice, if its
-// errors have an SQLState method: pgx's (import _
-// "github.com/jackc/pgx/v5/stdlib") and lib/pq do.
+// A schema that another tool installed, or that was restored without its data, is kept: Up
+// records its versions and applies only later ones. Until then [Status] may list them as
+// pending.
+//
+// db may be limited to one connection. Its driver may be pgx's (import _
+// "github.com/jackc/pgx/v5/stdlib"), lib/pq or bun's pgdriver.
 func Up(ctx context.Context, db *sql.DB) ([]Step, error) {
 	return up(ctx, db, migrations.FS)
 }
@@ -82,6 +85,9 @@ func apply(ctx context.Context, db *sql.DB, files fs.FS) ([]Step, error) {
 	}
 	if err := errors.Join(checkOwner(ctx, db), checkTable(ctx, db)); err != nil {
 		return nil, err
+	}
+	if err := adopt(ctx, db); err != nil {
+		return nil, fmt.Errorf("record installed versions: %w", err)
 	}
 	p, err := provider(db, files)
 	if err != nil {

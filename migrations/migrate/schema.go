@@ -59,6 +59,32 @@ SELECT EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n 
                 WHERE c.oid = to_regclass($1)
                   AND (c.relkind <> 'r' OR c.relowner <> n.nspowner OR c.relrowsecurity OR c.relhastriggers OR c.relhasrules))`
 
+// adopt records the versions that are installed but missing from goose's table, as after
+// psql -f or a schema-only dump. It writes only if there are any.
+func adopt(ctx context.Context, db *sql.DB) error {
+	there, err := exists(ctx, db, "SELECT to_regclass($1) IS NOT NULL", migrations.TableName)
+	if err != nil || !there {
+		return err
+	}
+	var missing bool
+	if err := db.QueryRowContext(ctx, "SELECT EXISTS ("+unrecordedSQL+")").Scan(&missing); err != nil || !missing {
+		return err
+	}
+	_, err = db.ExecContext(ctx, fmt.Sprintf(adoptSQL, LockID, migrations.TableName, unrecordedSQL))
+	return err
+}
+
+const (
+	// unrecordedSQL reads the version from the catalogue, as the migrations do: in the same
+	// snapshot as the table, and without calling a function that another role may have made.
+	unrecordedSQL = `
+SELECT v, true FROM pg_catalog.pg_proc, generate_series(0, substring(prosrc FROM '[0-9]+')::int) v
+ WHERE oid = to_regprocedure('fencedstore.version()') AND pg_catalog.pg_get_userbyid(proowner) = current_user
+   AND NOT EXISTS (SELECT FROM ` + migrations.TableName + ` WHERE version_id = v AND is_applied)
+ ORDER BY v`
+	adoptSQL = `DO $$ BEGIN PERFORM pg_advisory_xact_lock(%d); INSERT INTO %s (version_id, is_applied) %s; END $$`
+)
+
 // appliedVersions reads goose's version table itself, because goose would create the
 // table and take the lock to answer.
 func appliedVersions(ctx context.Context, db *sql.DB) (map[int64]time.Time, error) {

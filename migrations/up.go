@@ -1,0 +1,58 @@
+package migrations
+
+import (
+	"fmt"
+	"io/fs"
+	"iter"
+	"strings"
+	"testing/fstest"
+)
+
+// UpFS returns the migrations without their Down parts, as files NNNNN_name.up.sql for
+// tools such as golang-migrate. Each is one atomic statement of plain SQL that may be run
+// again. It records itself in [TableName], so goose can continue from there.
+func UpFS() fs.FS {
+	files := fstest.MapFS{}
+	for name, sql := range upOnly() {
+		files[name] = &fstest.MapFile{Data: []byte(sql), Mode: 0o444}
+	}
+	return files
+}
+
+// UpSQL returns the files of [UpFS] as one script. It brings a database of any earlier
+// version, or none, up to date.
+func UpSQL() string {
+	var script strings.Builder
+	for _, sql := range upOnly() {
+		script.WriteString(sql)
+	}
+	return script.String()
+}
+
+// upTemplate takes a name, an Up statement and a version. The lock is migrate.LockID.
+const upTemplate = `-- fenced: %[1]s
+DO $step$ BEGIN
+PERFORM pg_advisory_xact_lock(x'66656e636564'::bigint);
+
+%[2]s
+INSERT INTO ` + TableName + ` (version_id, is_applied) SELECT %[3]s, true
+ WHERE NOT EXISTS (SELECT FROM ` + TableName + ` WHERE version_id = %[3]s AND is_applied);
+END $step$;
+`
+
+// upOnly yields the name and text of each up-only file, oldest first.
+func upOnly() iter.Seq2[string, string] {
+	return func(yield func(name, sql string) bool) {
+		entries, _ := FS.ReadDir(".") // embedded files can always be read
+		for _, entry := range entries {
+			data, _ := FS.ReadFile(entry.Name())
+			_, up, _ := strings.Cut(string(data), "-- +goose StatementBegin\n")
+			up, _, _ = strings.Cut(up, "-- +goose StatementEnd\n")
+			name := strings.TrimSuffix(entry.Name(), ".sql")
+			version, _, _ := strings.Cut(strings.TrimLeft(name, "0"), "_")
+			if !yield(name+".up.sql", fmt.Sprintf(upTemplate, name, up, version)) {
+				return
+			}
+		}
+	}
+}
