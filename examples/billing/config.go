@@ -86,7 +86,7 @@ func (c *config) checkLockless() error {
 }
 
 // checkObjects checks the flags that go with -s3. It allows fewer accounts, because the
-// statements of a night are one resource, and each commit to it sends the list of all of
+// statements are one resource, and each commit to it sends the list of all of
 // them.
 func (c *config) checkObjects() error {
 	switch {
@@ -136,7 +136,7 @@ invoice; another takes over and finishes; then the first wakes up.
 
 On real servers it adds fenced's own schema (fencedstore) if that is missing, and
 makes the schema billing_example anew. It touches nothing else in the database
-but the mark of its night in fencedstore (with -mode once, the key),
+but the mark of its ledger in fencedstore (with -mode once, the key),
 in Redis only keys that begin with "billing-example:", and in the bucket only
 those that begin with "billing-example/".
 

@@ -78,7 +78,7 @@ func (f fencedFiles) write(ctx context.Context, account int64, text string) erro
 }
 
 func (f fencedFiles) read(ctx context.Context, account int64) (string, error) {
-	o, err := f.store.Get(ctx, nightly.Resource(night), statementKey(account), nil)
+	o, err := f.store.Get(ctx, nightly.Resource, statementKey(account), nil)
 	if err != nil {
 		return "", err
 	}

@@ -117,7 +117,7 @@ func (s *servers) install(ctx context.Context) error {
 		return unusable("another run of this example is using the database")
 	}
 	if s.cfg.mode == modeOnce { // another run may have billed the night
-		if _, err := s.admin.Exec(ctx, "DELETE FROM fencedstore.once WHERE key = $1", nightly.Resource(night)); err != nil {
+		if _, err := s.admin.Exec(ctx, "DELETE FROM fencedstore.once WHERE key = $1", nightly.OnceKey(night)); err != nil {
 			return unusable("%w", err)
 		}
 	}

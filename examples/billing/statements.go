@@ -40,7 +40,9 @@ func (w withStatements) Bill(ctx context.Context, inv ledger.Invoice, balance in
 	return w.Ledger.Bill(ctx, inv, balance)
 }
 
-func statementKey(account int64) string { return fmt.Sprintf("statements/%05d.csv", account) }
+func statementKey(account int64) string {
+	return fmt.Sprintf("statements/%s/%05d.csv", night.Format(time.DateOnly), account)
+}
 
 func statement(inv ledger.Invoice) string {
 	return fmt.Sprintf("account,night,cents\n%d,%s,%d\n", inv.AccountID, inv.Night.Format(time.DateOnly), inv.Amount)

@@ -75,6 +75,12 @@ var layers = []layer{
 		pkg: "examples/billing", deny: []string{testcontainers, module + "/internal/testenv"},
 		why: "the example shows what a user can write",
 	},
+	{
+		pkg: "examples/transfer", deny: []string{testcontainers, module + "/internal/testenv"},
+		why: "the example shows what a user can write",
+	},
+	{pkg: "fencedstore/postgres/internal/sqlscan", only: []string{}, why: "it reads text, and knows no client"},
+	{pkg: "fencedstore/postgres/internal/sqldriver", only: []string{}, why: "it knows database/sql, and no fence"},
 	{pkg: "test/model", only: []string{}, why: "it knows the protocols and no code that follows them"},
 	{
 		pkg: "internal/testenv", only: []string{}, testing: true,

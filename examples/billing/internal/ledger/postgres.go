@@ -7,7 +7,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/fenced-go/fenced/fencedstore"
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
@@ -19,27 +18,22 @@ type Postgres struct {
 
 // NewPostgres returns the ledger of a guarded store: each call carries the fence
 // of its context to the database, which refuses it unless it is the newest.
-func NewPostgres(store *fencedpg.Store) *Postgres {
-	return &Postgres{
-		queries: New(store.Repo()),
-		inTx: func(ctx context.Context, fn func(tx pgx.Tx) error) error {
-			f, err := fencedstore.FromContext(ctx)
-			if err != nil {
-				return err
-			}
-			return store.InTx(ctx, f, fn)
-		},
-	}
-}
+func NewPostgres(store *fencedpg.Store) *Postgres { return onPool(store.RepoWith(nil)) }
 
 // NewUnguarded returns the same ledger with nothing that checks a fence. It is
 // here to show what happens then.
-func NewUnguarded(pool *pgxpool.Pool) *Postgres {
+func NewUnguarded(pool *pgxpool.Pool) *Postgres { return onPool(pool) }
+
+// pool is a pgx pool, or the guarded Repo that stands in for it.
+type pool interface {
+	DBTX
+	Begin(ctx context.Context) (pgx.Tx, error)
+}
+
+func onPool(db pool) *Postgres {
 	return &Postgres{
-		queries: New(pool),
-		inTx: func(ctx context.Context, fn func(tx pgx.Tx) error) error {
-			return pgx.BeginFunc(ctx, pool, fn)
-		},
+		queries: New(db),
+		inTx:    func(ctx context.Context, fn func(tx pgx.Tx) error) error { return pgx.BeginFunc(ctx, db, fn) },
 	}
 }
 

@@ -28,3 +28,6 @@ INSERT INTO jobs (id) SELECT id FROM accounts;
 
 -- name: JobsLeft :one
 SELECT count(*) FROM jobs WHERE done_at IS NULL;
+
+-- name: LockAccounts :exec
+SELECT id FROM accounts ORDER BY id FOR UPDATE;

@@ -112,3 +112,13 @@ func (q *Queries) JobsLeft(ctx context.Context) (int64, error) {
 	err := row.Scan(&count)
 	return count, err
 }
+
+const lockAccounts = `-- name: LockAccounts :exec
+SELECT id FROM accounts ORDER BY id FOR UPDATE
+`
+
+// LockAccounts keeps other writers from the accounts until the transaction ends.
+func (q *Queries) LockAccounts(ctx context.Context) error {
+	_, err := q.db.Exec(ctx, lockAccounts)
+	return err
+}

@@ -41,11 +41,10 @@ type Job struct {
 // writeTimeout bounds the write of one account, which goes on after ctx has ended.
 const writeTimeout = 10 * time.Second
 
-// Resource is what the lock protects: the invoices of one night, and the
-// balances that they change.
-func Resource(night time.Time) string {
-	return "examples/billing/" + night.Format(time.DateOnly)
-}
+// Resource is what the lock protects: the whole ledger. A resource has to cover all data
+// that its holder writes, and every night changes the same balances. With a lock for each
+// night, two nights could read the same balance, and one update would be lost.
+const Resource = "examples/billing/ledger"
 
 // Run waits for the lock and bills all accounts that have no invoice for night.
 // It ends early, with the account at hand finished, when ctx ends or when the
@@ -53,7 +52,7 @@ func Resource(night time.Time) string {
 func (j *Job) Run(ctx context.Context, night time.Time) error {
 	step := Event{Kind: Waiting}
 	j.Observe(step)
-	err := j.Locks.Do(ctx, Resource(night), nil, func(ctx context.Context, f fencedstore.Fence) error {
+	err := j.Locks.Do(ctx, Resource, nil, func(ctx context.Context, f fencedstore.Fence) error {
 		step.Kind, step.Fence = Acquired, f.ID
 		j.Observe(step)
 		return j.billAll(ctx, night, &step)

@@ -65,7 +65,7 @@ func TestRunBillsWhatIsLeft(t *testing.T) {
 		}
 		told(t, *steps, left, nightly.Waiting, nightly.Acquired, nightly.Finished)
 	}
-	if server.Held(nightly.Resource(night)) {
+	if server.Held(nightly.Resource) {
 		t.Error("the lock is still held")
 	}
 }
@@ -85,7 +85,7 @@ func TestRunStopsWithTheAccountAtHandBilled(t *testing.T) {
 		t.Errorf("got %v, want context.Canceled", err)
 	}
 	told(t, *steps, 3, nightly.Waiting, nightly.Acquired, nightly.Failed)
-	if server.Held(nightly.Resource(night)) {
+	if server.Held(nightly.Resource) {
 		t.Error("the lock is still held")
 	}
 	*steps = nil
@@ -102,7 +102,7 @@ func TestRunIsRefusedAfterASuccessorClaimed(t *testing.T) {
 	job.Price = func(ctx context.Context, a ledger.Account) (int64, error) {
 		if a.ID == 2 {
 			job.Price = price
-			server.Expire(nightly.Resource(night)) // it stalled here, say
+			server.Expire(nightly.Resource) // it stalled here, say
 			if err := job.Run(ctx, night); err != nil {
 				t.Errorf("the successor: %v", err)
 			}

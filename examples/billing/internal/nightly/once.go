@@ -22,13 +22,20 @@ type Once struct {
 	Observe func(Event)
 }
 
+// OnceKey records that a night is billed.
+func OnceKey(night time.Time) string { return "examples/billing/" + night.Format(time.DateOnly) }
+
 // Run bills the night, unless another worker has, or is doing so and succeeds.
 func (o *Once) Run(ctx context.Context, night time.Time) error {
 	step := Event{Kind: Asked}
 	o.Observe(step)
-	ran, err := fencedpg.RunOnce(ctx, o.DB, Resource(night), func(tx pgx.Tx) error {
+	ran, err := fencedpg.RunOnce(ctx, o.DB, OnceKey(night), func(tx pgx.Tx) error {
 		step.Kind = Began
 		o.Observe(step)
+		// The key excludes only workers of this night; other nights change the same balances.
+		if err := ledger.New(tx).LockAccounts(ctx); err != nil {
+			return err
+		}
 		j := &Job{Ledger: ledger.NewWithin(tx), Price: o.Price}
 		return j.billAll(ctx, night, &step)
 	})
