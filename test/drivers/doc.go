@@ -1,5 +1,5 @@
 // Package drivers proves fencedstore/postgres on the drivers and ORMs that
-// people use: pgx, database/sql with pgx and with lib/pq, sqlc, GORM, bun, ent.
+// people use: pgx, database/sql with pgx, lib/pq and pgdriver, sqlc, sqlx, GORM, bun, ent.
 // It has tests only. docs/postgres.md shows the code to copy; a test finds each of its
 // blocks here, where it runs. generate.sh regenerates the code of sqlc and ent.
 package drivers

@@ -56,12 +56,7 @@ func payGORM(tx *gorm.DB, amount int64) error {
 
 func gormWay(tb testing.TB, db *sql.DB, prepare bool) way {
 	tb.Helper()
-	g, err := gorm.Open(postgres.New(postgres.Config{Conn: db}), &gorm.Config{
-		PrepareStmt: prepare, Logger: logger.Discard,
-	})
-	if err != nil {
-		tb.Fatal(err)
-	}
+	g := openGORM(tb, db, prepare)
 	return way{
 		pay: func(ctx context.Context, f fencedstore.Fence, amount int64) error {
 			return withdrawGORM(ctx, g, f, 7, amount)

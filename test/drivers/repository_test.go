@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
@@ -26,8 +25,8 @@ func (r *InvoiceRepo) Find(ctx context.Context, id int64) (amount int64, err err
 	return amount, err
 }
 
-func invoiceRepos(pool *pgxpool.Pool, store *fencedpg.Store) (guarded, plain *InvoiceRepo) {
-	return &InvoiceRepo{db: store.Repo()}, &InvoiceRepo{db: pool}
+func newInvoiceRepo(store *fencedpg.Store) *InvoiceRepo {
+	return &InvoiceRepo{db: store.RepoWith(&fencedpg.RepoOptions{AllowUnfenced: true})}
 }
 
 func TestRepositoryIsGuardedByItsDB(t *testing.T) {
@@ -37,7 +36,7 @@ func TestRepositoryIsGuardedByItsDB(t *testing.T) {
 		t.Fatal(err)
 	}
 	store := newStore(t, pool, nil)
-	guarded, plain := invoiceRepos(pool, store)
+	guarded, shared := &InvoiceRepo{db: store.Repo()}, newInvoiceRepo(store)
 	f := claimed(t, store, 5)
 	held := fencedstore.NewContext(t.Context(), f)
 	if err := guarded.Save(held, 1, 10); err != nil {
@@ -45,7 +44,7 @@ func TestRepositoryIsGuardedByItsDB(t *testing.T) {
 	}
 	for name, find := range map[string]func() (int64, error){
 		"guarded, under the lock": func() (int64, error) { return guarded.Find(held, 1) },
-		"plain, outside of it":    func() (int64, error) { return plain.Find(t.Context(), 1) },
+		"shared, outside of it":   func() (int64, error) { return shared.Find(t.Context(), 1) },
 	} {
 		if amount, err := find(); amount != 10 || err != nil {
 			t.Errorf("%s: got %d, %v, want 10", name, amount, err)

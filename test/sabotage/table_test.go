@@ -19,6 +19,7 @@ const (
 	postgresPkg = "./fencedstore/postgres"
 	s3Pkg       = "./fencedstore/s3compat"
 	faultsPkg   = "./test/faults"
+	driversPkg  = "./test/drivers"
 	everySQL    = "migrations/*.sql" // a later migration may define a function anew
 )
 
@@ -198,6 +199,41 @@ var sabotages = []sabotage{
 		text:   "SET search_path = pg_catalog, fencedstore, pg_temp AS %L",
 		by:     "SET search_path = pg_catalog, pg_temp AS %L",
 		caught: []catch{{postgresPkg, "TestTriggersOfOthersRunNoCode"}},
+	},
+	{
+		name:   "the fences of outer locks guard too",
+		file:   "fencedstore/postgres/fences.go",
+		text:   "range outer {",
+		by:     "range outer[:0] {",
+		caught: []catch{{driversPkg, "TestLostOuterLockRefusesTheInnerWrite"}},
+	},
+	{
+		name:   "SQL text cannot end a guarded transaction",
+		file:   "fencedstore/postgres/statement.go",
+		text:   "text.Find(sqlscan.End)",
+		by:     "text.Find(0)",
+		caught: []catch{{postgresPkg, "TestNoStatementOutlivesTheGuard"}},
+	},
+	{
+		name:   "a fence that joins an open transaction guards it",
+		file:   "fencedstore/postgres/txguard.go",
+		text:   "if g.covers(fs) {",
+		by:     "if g.used {",
+		caught: []catch{{driversPkg, "TestFenceThatJoinsAnOpenTransactionGuardsIt"}},
+	},
+	{
+		name:   "a lost commit is not retried",
+		file:   "fencedstore/postgres/internal/sqldriver/conn.go",
+		text:   "return noRetryError{err}",
+		by:     "return err",
+		caught: []catch{{driversPkg, "TestLostCommitIsUnknownAndNeverRetried"}},
+	},
+	{
+		name:   "psql does not run a Down part",
+		file:   everySQL,
+		text:   "!~ '^(down)+$'",
+		by:     "IS NULL",
+		caught: []catch{{"./migrations/migrate", "TestPsqlOnALiveDatabaseChangesNothing"}},
 	},
 	{
 		name:   "an answer that did not arrive is no failure",

@@ -1,0 +1,139 @@
+package drivers_test
+
+import (
+	"bytes"
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"encoding/binary"
+	"errors"
+	"io"
+	"net"
+	"net/url"
+	"sync/atomic"
+	"testing"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/storetest"
+)
+
+// lossyRelay returns a URL for database that loses one reply: the first in which a command
+// completes and leaves no transaction open. It closes the connection instead.
+func lossyRelay(tb testing.TB, database string) string {
+	tb.Helper()
+	u, err := url.Parse(database)
+	check(tb, err)
+	listener, err := new(net.ListenConfig).Listen(tb.Context(), "tcp", "127.0.0.1:0")
+	check(tb, err)
+	tb.Cleanup(func() { _ = listener.Close() })
+	upstream, lost := u.Host, new(atomic.Bool)
+	go func() {
+		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
+			go relay(tb.Context(), client, upstream, lost)
+		}
+	}()
+	u.Host = listener.Addr().String()
+	return u.String()
+}
+
+func relay(ctx context.Context, client net.Conn, upstream string, lost *atomic.Bool) {
+	defer func() { _ = client.Close() }()
+	server, err := new(net.Dialer).DialContext(ctx, "tcp", upstream)
+	if err != nil {
+		return
+	}
+	go func() { _, _ = io.Copy(server, client); _ = server.Close() }()
+	var pending bytes.Buffer // starts with a CommandComplete while that is held back
+	for head := make([]byte, 5); errorOf(io.ReadFull(server, head)) == nil; {
+		pending.Write(head)
+		_, _ = io.CopyN(&pending, server, int64(binary.BigEndian.Uint32(head[1:]))-4)
+		if head[0] == 'C' {
+			continue
+		}
+		if pending.Bytes()[0] == 'C' && head[0] == 'Z' && bytes.HasSuffix(pending.Bytes(), []byte("I")) && !lost.Swap(true) {
+			return
+		}
+		_, _ = pending.WriteTo(client)
+	}
+}
+
+func TestLostCommitIsUnknownAndNeverRetried(t *testing.T) {
+	t.Parallel()
+	forClients(t, allClients, func(w wrapped) {
+		ctx := w.hold(t.Context(), "r", 1)
+		calls := []func(lossy wrapped) error{
+			func(lossy wrapped) error { return lossy.exec(ctx, payOne) },
+			func(lossy wrapped) error { return lossy.exec(ctx, "SELECT 1; "+payOne) },
+			func(lossy wrapped) error { return lossy.scan(ctx, payOne+" RETURNING id", new(int64)) },
+			func(lossy wrapped) error {
+				return lossy.inTx(ctx, func(tx handle) error { return tx.exec(ctx, payOne) })
+			},
+		}
+		if w.db != nil {
+			calls = append(calls, func(lossy wrapped) error { return payPrepared(ctx, lossy.db) })
+		}
+		for i, call := range calls {
+			lossy := wrap(w.t, w.client, lossyRelay(w.t, w.url), false)
+			if err := call(lossy); !errors.Is(err, fencedstore.ErrUnknownOutcome) || errors.Is(err, driver.ErrBadConn) {
+				w.t.Errorf("call %d: got %v, want an unknown outcome that is not retried", i, err)
+			}
+			lossy.wantBalance(int64(99 - i))
+		}
+	})
+}
+
+// sqlKV is a plain database/sql repository as a fencedstore.Store.
+type sqlKV struct {
+	*fencedpg.SQLStore
+	db  *sql.DB
+	url string
+}
+
+func (k *sqlKV) Write(ctx context.Context, f fencedstore.Fence, key string, value []byte) error {
+	ctx = fencedstore.NewContext(ctx, f)
+	if value == nil {
+		return inTx(ctx, k.db, func(tx *sql.Tx) error {
+			return errorOf(tx.ExecContext(ctx, "DELETE FROM kv WHERE key = $1", []byte(key)))
+		})
+	}
+	return errorOf(k.db.ExecContext(ctx, "INSERT INTO kv VALUES ($1, $2) ON CONFLICT (key) DO UPDATE SET value = excluded.value", []byte(key), value))
+}
+
+func (k *sqlKV) Read(ctx context.Context, key string) (value []byte, err error) {
+	err = k.db.QueryRowContext(ctx, "SELECT value FROM kv WHERE key = $1", []byte(key)).Scan(&value)
+	if errors.Is(err, sql.ErrNoRows) {
+		err = fencedstore.ErrNotFound
+	}
+	return value, err
+}
+
+func TestConnectorKeepsTheContract(t *testing.T) {
+	t.Parallel()
+	for _, name := range sqlDrivers {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			open := func(tb testing.TB, url string) *sqlKV {
+				tb.Helper()
+				db, store := openWrapped(tb, name, url, false)
+				db.SetMaxOpenConns(4)
+				db.SetMaxIdleConns(4)
+				return &sqlKV{store, db, url}
+			}
+			urlOf := func(s fencedstore.Store) string { k, _ := s.(*sqlKV); return k.url }
+			storetest.Run(t, storetest.Harness{
+				New: func(tb testing.TB) fencedstore.Store {
+					tb.Helper()
+					k := open(tb, database(tb))
+					check(tb, errorOf(k.db.ExecContext(tb.Context(), "CREATE TABLE kv (key bytea PRIMARY KEY, value bytea)")))
+					return k
+				},
+				Reopen: func(tb testing.TB, s fencedstore.Store) fencedstore.Store { tb.Helper(); return open(tb, urlOf(s)) },
+				LoseReply: func(tb testing.TB, s fencedstore.Store) fencedstore.Store {
+					tb.Helper()
+					return open(tb, lossyRelay(tb, urlOf(s)))
+				},
+			})
+		})
+	}
+}

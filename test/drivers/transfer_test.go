@@ -1,0 +1,202 @@
+package drivers_test
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+const (
+	tellerEnv    = "FENCED_TEST_TELLER"
+	bankAccounts = 3 // so any two transfers share an account
+	bankTotal    = 3_000_000
+	tellerTTL    = 300 * time.Millisecond
+)
+
+// tellerConfig tells a child process how to make transfers.
+type tellerConfig struct {
+	Client, Postgres, Redis string
+	Wrapped                 bool
+	Seed                    uint64
+}
+
+// bankRepo reads balances, and writes several in one transaction.
+type bankRepo struct {
+	load func(ctx context.Context, a *Account) error
+	save func(ctx context.Context, from, to Account) error
+}
+
+func handleRepo(h handle) bankRepo {
+	return bankRepo{
+		load: func(ctx context.Context, a *Account) error {
+			return h.scan(ctx, fmt.Sprint("SELECT balance FROM account WHERE id = ", a.ID), &a.Balance)
+		},
+		save: func(ctx context.Context, from, to Account) error {
+			const set = "UPDATE account SET balance = $2 WHERE id = $1"
+			return h.inTx(ctx, func(tx handle) error {
+				return errors.Join(tx.exec(ctx, set, from.ID, from.Balance), tx.exec(ctx, set, to.ID, to.Balance))
+			})
+		},
+	}
+}
+
+func openBank(t *testing.T, c tellerConfig) (bankRepo, fencedstore.Claimer) {
+	t.Helper()
+	w := wrap(t, map[string]string{"pgx": "Repo", "database/sql": "postgres", "GORM": "pgx"}[c.Client], c.Postgres, false)
+	switch {
+	case c.Wrapped:
+	case w.db == nil:
+		w.handle = pgxHandle(openPool(t, w.url))
+	default:
+		w.db = openSQL(t, w.client, w.url)
+		w.handle = sqlHandle(w.db)
+	}
+	if c.Client != "GORM" {
+		return handleRepo(w.handle), w.store
+	}
+	g := openGORM(t, w.db, false)
+	return bankRepo{
+		load: func(ctx context.Context, a *Account) error { return g.WithContext(ctx).First(a).Error },
+		save: func(ctx context.Context, from, to Account) error {
+			return g.WithContext(ctx).Save([]Account{from, to}).Error
+		},
+	}, w.store
+}
+
+// runTeller makes one random transfer for each line of its input. Between reading and
+// writing it reports "read" and waits for another line.
+func runTeller(t *testing.T, c tellerConfig) {
+	t.Helper()
+	repo, store := openBank(t, c)
+	locker, err := fencedlock.New(redis.NewClient(&redis.Options{Addr: c.Redis}), &fencedlock.Options{TTL: tellerTTL, Stores: []fencedstore.Claimer{store}})
+	check(t, err)
+	random, in := rand.New(rand.NewPCG(c.Seed, 0)), bufio.NewScanner(os.Stdin)
+	for in.Scan() {
+		ids, amount := random.Perm(bankAccounts), 1+random.Int64N(1000)
+		from, to := Account{ID: int64(1 + ids[0])}, Account{ID: int64(1 + ids[1])}
+		result := "failed"
+		_ = locker.DoMany(t.Context(), []string{fmt.Sprint(from.ID), fmt.Sprint(to.ID)}, nil, func(ctx context.Context, _ []fencedstore.Fence) error {
+			ctx = context.WithoutCancel(ctx) // only the database may stop the write
+			if err := errors.Join(repo.load(ctx, &from), repo.load(ctx, &to)); err != nil {
+				return err
+			}
+			_, _ = fmt.Fprintln(os.Stdout, "read")
+			in.Scan()
+			from.Balance, to.Balance = from.Balance-amount, to.Balance+amount
+			switch err := repo.save(ctx, from, to); {
+			case err == nil:
+				result = "saved"
+			case errors.Is(err, fencedstore.ErrStale):
+				result = "stale"
+			}
+			return nil
+		})
+		_, _ = fmt.Fprintln(os.Stdout, result)
+	}
+}
+
+type teller struct {
+	*testenv.Process
+	orders  *os.File
+	reports *bufio.Scanner
+}
+
+func startTeller(t *testing.T, c tellerConfig) *teller {
+	t.Helper()
+	config, err := json.Marshal(c)
+	check(t, err)
+	stdin, orders := testenv.Pipe(t)
+	reports, stdout := testenv.Pipe(t)
+	check(t, reports.SetReadDeadline(time.Now().Add(2*time.Minute)))
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestPausedTransfersKeepTheTotal$")
+	cmd.Env, cmd.Stdin, cmd.Stdout = append(os.Environ(), tellerEnv+"="+string(config)), stdin, stdout
+	return &teller{testenv.Start(t, cmd), orders, bufio.NewScanner(reports)}
+}
+
+// step lets the teller go on, and returns its next report; "" if it does not answer.
+func (p *teller) step() string {
+	_, _ = fmt.Fprintln(p.orders)
+	p.reports.Scan()
+	return p.reports.Text()
+}
+
+// until repeats step. A busy machine may cost a healthy teller its short lease.
+func (p *teller) until(t *testing.T, want string) {
+	t.Helper()
+	for range 50 {
+		if p.step() == want {
+			return
+		}
+	}
+	t.Errorf("the teller never reported %q\n%s", want, p.Output())
+}
+
+// pausedTransfers stops each teller in turn between its read and its write, until the
+// others have taken its locks over. It counts the refusals, and the wrong totals.
+func pausedTransfers(t *testing.T, c tellerConfig, rounds int) (refused, wrong int) {
+	t.Helper()
+	c.Postgres, c.Redis = database(t), testenv.NewRedis(t).Addr()
+	audit := pgxHandle(openPool(t, c.Postgres))
+	check(t, audit.exec(t.Context(), fmt.Sprintf("DELETE FROM account; INSERT INTO account SELECT generate_series(1, %d), %d", bankAccounts, bankTotal/bankAccounts)))
+	tellers := make([]*teller, 3)
+	for i := range tellers {
+		c.Seed++
+		tellers[i] = startTeller(t, c)
+	}
+	for round := range rounds {
+		paused := tellers[round%len(tellers)]
+		paused.until(t, "read")
+		paused.Pause(t)
+		var others sync.WaitGroup
+		for _, p := range tellers {
+			if p != paused {
+				others.Go(func() { p.until(t, "saved"); p.until(t, "saved") })
+			}
+		}
+		others.Wait()
+		paused.Resume(t)
+		if paused.step() == "stale" {
+			refused++
+		}
+		var total int64
+		if check(t, audit.scan(t.Context(), "SELECT sum(balance)::bigint FROM account", &total)); total != bankTotal {
+			wrong++
+		}
+	}
+	return refused, wrong
+}
+
+// Not parallel: other tests would starve the short leases.
+func TestPausedTransfersKeepTheTotal(t *testing.T) {
+	if config := os.Getenv(tellerEnv); config != "" {
+		var c tellerConfig
+		check(t, json.Unmarshal([]byte(config), &c))
+		runTeller(t, c)
+		return
+	}
+	const rounds = 6
+	for _, client := range []string{"pgx", "database/sql", "GORM"} {
+		t.Run(client, func(t *testing.T) {
+			if refused, wrong := pausedTransfers(t, tellerConfig{Client: client, Wrapped: true}, rounds); refused != rounds || wrong != 0 {
+				t.Errorf("%d of %d stale transfers were refused, and %d totals are wrong", refused, rounds, wrong)
+			}
+			if _, wrong := pausedTransfers(t, tellerConfig{Client: client}, rounds); wrong == 0 {
+				t.Error("the total is right without the wrapper too: the test shows nothing")
+			}
+		})
+	}
+}
