@@ -31,4 +31,13 @@
 // millisecond; and once more for the log bytes, row versions and multixacts that
 // they leave behind. What triggers add to a guarded statement is measured on
 // tables of their own, where no commit waits for the disk.
+//
+// So is database/sql, on pgx's driver:
+//
+//	driver    one UPDATE on the bare driver
+//	unfenced  the same through OpenSQL, without a fence
+//	single    the same with a fence
+//	guardsql  BEGIN, GuardSQL, UPDATE, COMMIT on the bare driver
+//	wrapped   BEGIN, UPDATE, COMMIT through OpenSQL, with a fence
+//	nested    the same inside an outer fence that was not claimed here
 package main

@@ -54,6 +54,9 @@ func run(ctx context.Context, p *rounds.Program) (err error) {
 	if err := triggers(ctx, p, server); err != nil {
 		return err
 	}
+	if err := connector(ctx, p, server); err != nil {
+		return err
+	}
 	return latency(ctx, p, server)
 }
 
