@@ -6,9 +6,12 @@ import (
 	"fmt"
 	"testing"
 
+	goredis "github.com/redis/go-redis/v9"
+
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedlock/locktest"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 func (w wrapped) locker(redis *locktest.Server) *fencedlock.Locker {
@@ -52,7 +55,11 @@ func TestLostOuterLockRefusesTheInnerWrite(t *testing.T) {
 func TestAllLocksOfAContextOpenAProtectedTable(t *testing.T) {
 	t.Parallel()
 	forClients(t, allClients, func(w wrapped) {
-		l := w.locker(locktest.Start(w.t))
+		// A real Redis: under the race detector, locktest is too slow to renew the largest set.
+		rdb := goredis.NewClient(&goredis.Options{Addr: testenv.NewRedis(w.t).Addr()})
+		l, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{w.store}})
+		check(w.t, err)
+		defer func() { _, _ = l.Close(), rdb.Close() }()
 		check(w.t, w.exec(t.Context(), "INSERT INTO account VALUES (8, 100); SELECT fencedstore.protect_by('account', 'id', 'acct/')"))
 		both := func(ctx context.Context, _ fencedstore.Fence) error {
 			return w.exec(ctx, "UPDATE account SET balance = balance - 1")
