@@ -78,7 +78,21 @@ func (c *checkedTx) Prepare(ctx context.Context, name, sql string) (*pgconn.Stat
 // Conn implements pgx.Tx.
 func (c *checkedTx) Conn() *pgx.Conn {
 	c.state.unchecked = true
+	c.markUsed()
 	return c.Tx.Conn()
+}
+
+// LargeObjects implements pgx.Tx.
+func (c *checkedTx) LargeObjects() pgx.LargeObjects {
+	c.markUsed()
+	return c.Tx.LargeObjects()
+}
+
+// markUsed rules out txGuard.restart, which would undo writes that admit has not seen.
+func (c *checkedTx) markUsed() {
+	if g := c.state.guard; g != nil {
+		g.used = true
+	}
 }
 
 // rootTx is the outermost checkedTx, whose Commit and Rollback end the transaction.

@@ -25,7 +25,12 @@ type sqlConn struct {
 }
 
 // Unwrap returns the driver's connection.
-func (c *sqlConn) Unwrap() driver.Conn { return c.Conn.Conn }
+func (c *sqlConn) Unwrap() driver.Conn {
+	if c.tx != nil {
+		c.tx.guard.used = true // a restart would undo what the caller writes through it
+	}
+	return c.Conn.Conn
+}
 
 // IsValid implements driver.Validator.
 func (c *sqlConn) IsValid() bool { return !c.bad && c.tx == nil && c.Conn.IsValid() }

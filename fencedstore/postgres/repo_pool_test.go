@@ -101,3 +101,21 @@ func TestBadOptionsOfWrappersAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestSetTransactionKeepsWritesThatBypassedTheWrapper(t *testing.T) {
+	t.Parallel()
+	s, pool := setUp(t)
+	ctx := fencedstore.NewContext(t.Context(), claimed(t, s, "r", 1))
+	for table, write := range map[string]func(tx pgx.Tx) error{
+		"kv":                      func(tx pgx.Tx) error { return errorOf(tx.Conn().Exec(ctx, "insert into kv values ('k')")) },
+		"pg_largeobject_metadata": func(tx pgx.Tx) error { objects := tx.LargeObjects(); return errorOf(objects.Create(ctx, 0)) },
+	} {
+		err := pgx.BeginFunc(ctx, s.RepoWith(nil), func(tx pgx.Tx) error {
+			return errors.Join(write(tx), errorOf(tx.Exec(ctx, "set transaction read only")))
+		})
+		var n int
+		if err := errors.Join(err, pool.QueryRow(ctx, "select count(*) from "+table).Scan(&n)); err != nil || n != 1 {
+			t.Errorf("%s: got %d rows, %v, want 1", table, n, err)
+		}
+	}
+}

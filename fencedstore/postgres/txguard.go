@@ -22,7 +22,7 @@ type txGuard struct {
 
 	initial fences                     // of the first guard
 	covered map[fencedstore.Fence]bool // true if it was guarded as required
-	used    bool                       // the caller has sent a statement
+	used    bool                       // the caller may have sent a statement
 }
 
 // active reports whether any fence guards the transaction.
