@@ -95,8 +95,8 @@ func (l *Locker) take(ctx context.Context, k *Lock, wait bool) error {
 	if err := l.secure(ctx, k); err != nil {
 		return err
 	}
-	if err := k.announce(); err != nil {
-		return l.discard(ctx, k, err)
+	if l.enableHooks(k) != nil {
+		return l.discard(ctx, k, k.Err())
 	}
 	return nil
 }

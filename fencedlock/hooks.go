@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -82,15 +83,19 @@ func (k *Lock) log(level slog.Level, text string, f fencedstore.Fence, more ...a
 	k.l.opts.Logger.Log(k.values(), level, "fencedlock: "+text, attrs...)
 }
 
-// announce has hooks told of the end of k from now on, unless k has ended already.
-func (k *Lock) announce() error {
-	s := &k.l.scheduler
+// enableHooks makes the Released and Lost hooks fire for all locks. If one has ended, it
+// returns that one and enables none.
+func (l *Locker) enableHooks(locks ...*Lock) (lost *Lock) {
+	s := &l.scheduler
 	s.Lock()
 	defer s.Unlock()
-	if k.err == nil {
+	if i := slices.IndexFunc(locks, func(k *Lock) bool { return k.err != nil }); i >= 0 {
+		return locks[i]
+	}
+	for _, k := range locks {
 		k.public = true
 	}
-	return k.err
+	return nil
 }
 
 func (k *Lock) tellAcquired(a Acquisition) {

@@ -126,25 +126,10 @@ func (a *setAcquisition) take(ctx context.Context, wait bool) (failed *Lock, err
 			return k, err
 		}
 	}
-	if lost := a.enableHooks(); lost != nil {
+	if lost := l.enableHooks(a.locks...); lost != nil {
 		return lost, l.discard(ctx, lost, lost.Err())
 	}
 	return nil, nil
-}
-
-// enableHooks makes the Released and Lost hooks fire for all locks. If one has ended, it
-// returns that one and enables none.
-func (a *setAcquisition) enableHooks() (lost *Lock) {
-	s := &a.locker.scheduler
-	s.Lock()
-	defer s.Unlock()
-	if i := slices.IndexFunc(a.locks, func(k *Lock) bool { return k.err != nil }); i >= 0 {
-		return a.locks[i]
-	}
-	for _, k := range a.locks {
-		k.public = true
-	}
-	return nil
 }
 
 // undo gives back the other locks after failed has failed with err, and returns the
