@@ -215,6 +215,7 @@ func TestProcessesShareFairly(t *testing.T) {
 	defer cancel()
 	var inside, last, all atomic.Int64
 	turns := make([]atomic.Int64, 8)
+	gate := acquire(t, locker(t, client(t, srv.DirectAddr()), nil), "r")
 	var wg sync.WaitGroup
 	for i := range turns {
 		l := locker(t, client(t, srv.DirectAddr()), nil)
@@ -244,6 +245,8 @@ func TestProcessesShareFairly(t *testing.T) {
 			})
 		}
 	}
+	testenv.Eventually(t, patience, "every Locker has queued", func() bool { return queued(t, srv) == 8 })
+	release(t, gate)
 	wg.Wait()
 	var sum, squares float64
 	for i := range turns {
