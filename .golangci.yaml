@@ -97,7 +97,7 @@ linters:
             - github.com/johannesboyne/gofakes3
         lock:
           list-mode: strict
-          files: ["**/fencedlock/*.go", "**/fencedlock/locktest/*.go"]
+          files: ["**/fencedlock/**"]
           allow: [$gostd, github.com/fenced-go/fenced, github.com/redis/go-redis/v9, github.com/alicebob/miniredis/v2]
   exclusions:
     rules:

@@ -2,7 +2,6 @@ package fencedlock
 
 import (
 	"context"
-	"encoding/hex"
 	"errors"
 	"strings"
 	"sync"
@@ -10,13 +9,18 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
+	"github.com/fenced-go/fenced/fencedlock/internal/lease"
+	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
 func TestHeldResourceIsRefusedAtOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := testLocker(t, newMemory(), newSkewed(), &Options{TTL: ttl, Label: "host a"})
+		l := testLocker(t, backendtest.NewMemory(), newSkewed(), &Options{TTL: ttl, Label: "host a"})
 		k := mustAcquire(t, l, "r")
 		start := time.Now()
 		_, err := l.TryAcquire(t.Context(), "r", nil)
@@ -36,7 +40,7 @@ func TestHeldResourceIsRefusedAtOnce(t *testing.T) {
 func TestWaiterGetsTheLockAfterItsRelease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: 30 * time.Second})
 		first := mustAcquire(t, l, "r")
 		var wg sync.WaitGroup
@@ -47,7 +51,7 @@ func TestWaiterGetsTheLockAfterItsRelease(t *testing.T) {
 			}
 		})
 		pass(10 * time.Second)
-		if tries := m.count(opAcquire); tries < 20 || tries > 100 {
+		if tries := m.Count(backendtest.Acquire); tries < 20 || tries > 100 {
 			t.Errorf("%d tries in ten seconds, want about 40", tries)
 		}
 		if err := first.Release(t.Context()); err != nil {
@@ -55,7 +59,7 @@ func TestWaiterGetsTheLockAfterItsRelease(t *testing.T) {
 		}
 		start := time.Now()
 		wg.Wait()
-		if waited := time.Since(start); waited > maxPoll+time.Millisecond {
+		if waited := time.Since(start); waited > waitqueue.MaxPoll+time.Millisecond {
 			t.Errorf("the waiter needed %v, want one poll", waited)
 		}
 	})
@@ -64,15 +68,13 @@ func TestWaiterGetsTheLockAfterItsRelease(t *testing.T) {
 func TestAbandonedLockIsFreeAfterItsTTL(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		dead := testLocker(t, m, newSkewed(), &Options{TTL: ttl})
 		k := mustAcquire(t, dead, "r")
-		dead.scheduler.Lock()
-		dead.scheduler.forget(k) // as if its process had been killed
-		dead.scheduler.Unlock()
+		crash(k)
 		start := time.Now()
 		next := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
-		if waited := time.Since(start); waited < ttl || waited > ttl+maxPoll+time.Millisecond {
+		if waited := time.Since(start); waited < ttl || waited > ttl+waitqueue.MaxPoll+time.Millisecond {
 			t.Errorf("waited %v, want the TTL of %v and one poll at most", waited, ttl)
 		}
 		if next.Fence().ID <= k.Fence().ID {
@@ -112,7 +114,7 @@ func TestEndOfTheWaitTellsWhoHeldAndWhy(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				l := testLocker(t, newMemory(), newSkewed(), nil)
+				l := testLocker(t, backendtest.NewMemory(), newSkewed(), nil)
 				k := mustAcquire(t, l, "r")
 				ctx, cancel := c.ctx(t.Context())
 				defer cancel()
@@ -145,16 +147,18 @@ func TestEndOfACallTellsWhy(t *testing.T) {
 			return ctx.Err()
 		}
 		store := &claims{claim: func(ctx context.Context, _ fencedstore.Fence) error { return interrupted(ctx) }}
-		m, nodes := newMemory(), fakeQuorum(3)
-		m.fault(func(ctx context.Context, _ *call) error { return &faultError{err: interrupted(ctx)} })
+		m, nodes := backendtest.NewMemory(), fakeQuorum(3)
+		m.Fault(func(ctx context.Context, _ *backendtest.Call) error {
+			return &backend.TransientError{Err: interrupted(ctx)}
+		})
 		for _, f := range nodes {
-			f.fault(func(ctx context.Context, _ *call) error { return hang(ctx) })
+			f.Fault(func(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) })
 		}
 		stop := errors.New("shutting down")
 		for name, l := range map[string]*Locker{
 			"Redis":  testLocker(t, m, newSkewed(), nil),
 			"quorum": quorumLocker(t, nodes, newSkewed(), nil),
-			"store":  testLocker(t, newMemory(), newSkewed(), &Options{Stores: []fencedstore.Claimer{store}}),
+			"store":  testLocker(t, backendtest.NewMemory(), newSkewed(), &Options{Stores: []fencedstore.Claimer{store}}),
 		} {
 			ctx, cancel := context.WithTimeoutCause(t.Context(), 300*time.Millisecond, stop)
 			if _, err := l.Acquire(ctx, "r", nil); !errors.Is(err, stop) || !errors.Is(err, context.DeadlineExceeded) {
@@ -173,11 +177,11 @@ func TestEndOfACallTellsWhy(t *testing.T) {
 func TestWaitDoesNotChangeTheLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := testLocker(t, newMemory(), newSkewed(), &Options{TTL: 5 * time.Second})
+		l := testLocker(t, backendtest.NewMemory(), newSkewed(), &Options{TTL: 5 * time.Second})
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		k, err := l.Acquire(ctx, "r", nil)
 		cancel()
-		if err != nil || k.Remaining() != 5*time.Second-margin(5*time.Second) {
+		if err != nil || k.Remaining() != 5*time.Second-lease.Margin(5*time.Second) {
 			t.Fatalf("%v, Remaining %v", err, k.Remaining())
 		}
 		pass(time.Minute)
@@ -189,7 +193,7 @@ func TestWaitDoesNotChangeTheLease(t *testing.T) {
 
 func TestEndedContextSendsNothing(t *testing.T) {
 	t.Parallel()
-	m := newMemory()
+	m := backendtest.NewMemory()
 	l := testLocker(t, m, newSkewed(), nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -201,7 +205,7 @@ func TestEndedContextSendsNothing(t *testing.T) {
 			t.Errorf("TryAcquire: %v", err)
 		}
 	}
-	if n := m.count(opAcquire); n != 0 {
+	if n := m.Count(backendtest.Acquire); n != 0 {
 		t.Errorf("%d questions asked", n)
 	}
 }
@@ -209,11 +213,11 @@ func TestEndedContextSendsNothing(t *testing.T) {
 func TestTinyWaitTriesOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
-		m.fault(func(ctx context.Context, _ *call) error {
+		m := backendtest.NewMemory()
+		m.Fault(func(ctx context.Context, _ *backendtest.Call) error {
 			const slow = 20 * time.Millisecond // slower than the wait is long
 			if end, ok := ctx.Deadline(); ok && time.Until(end) < slow {
-				return hang(ctx)
+				return backendtest.Hang(ctx)
 			}
 			pass(slow)
 			return nil
@@ -223,8 +227,8 @@ func TestTinyWaitTriesOnce(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), wait)
 			k, err := l.Acquire(ctx, "r", nil)
 			cancel()
-			if err != nil || m.count(opAcquire) != i+1 {
-				t.Fatalf("a wait of %v: %v after %d tries", wait, err, m.count(opAcquire))
+			if err != nil || m.Count(backendtest.Acquire) != i+1 {
+				t.Fatalf("a wait of %v: %v after %d tries", wait, err, m.Count(backendtest.Acquire))
 			}
 			if err := k.Release(ctx); err != nil {
 				t.Fatal(err)
@@ -236,18 +240,18 @@ func TestTinyWaitTriesOnce(t *testing.T) {
 func TestLostAnswerOfAnAcquireIsAskedForAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		lose := 2
-		m.after = func(_ context.Context, c *call) error {
-			if lose--; c.op == opAcquire && lose >= 0 {
-				return &faultError{err: errors.New("connection reset"), ran: true}
+		m.After = func(_ context.Context, c *backendtest.Call) error {
+			if lose--; c.Op == backendtest.Acquire && lose >= 0 {
+				return backend.NoReply(errors.New("connection reset"))
 			}
 			return nil
 		}
 		l := testLocker(t, m, newSkewed(), nil)
 		k, err := l.TryAcquire(t.Context(), "r", nil)
-		if err != nil || m.count(opAcquire) != 3 || m.live() != 1 {
-			t.Fatalf("%v after %d tries, %d locks", err, m.count(opAcquire), m.live())
+		if err != nil || m.Count(backendtest.Acquire) != 3 || m.Live() != 1 {
+			t.Fatalf("%v after %d tries, %d locks", err, m.Count(backendtest.Acquire), m.Live())
 		}
 		if err := k.Release(t.Context()); err != nil {
 			t.Error(err)
@@ -258,19 +262,19 @@ func TestLostAnswerOfAnAcquireIsAskedForAgain(t *testing.T) {
 func TestAcquireThatGivesUpGivesBack(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		down    op // whose answers are lost
+		down    backendtest.Op // whose answers are lost
 		unknown bool
 	}{
-		"released":     {opAcquire, false},
-		"not released": {opRelease, true},
+		"released":     {backendtest.Acquire, false},
+		"not released": {backendtest.Release, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				m := newMemory()
-				m.after = func(ctx context.Context, asked *call) error {
-					if asked.op <= c.down || asked.op == opAcquire {
-						return hang(ctx)
+				m := backendtest.NewMemory()
+				m.After = func(ctx context.Context, asked *backendtest.Call) error {
+					if asked.Op == c.down || asked.Op == backendtest.Acquire {
+						return backendtest.Hang(ctx)
 					}
 					return nil
 				}
@@ -279,7 +283,7 @@ func TestAcquireThatGivesUpGivesBack(t *testing.T) {
 				defer cancel()
 				start := time.Now()
 				_, err := l.Acquire(ctx, "r", nil)
-				if waited := time.Since(start); waited > 200*time.Millisecond+releaseGrace {
+				if waited := time.Since(start); waited > 200*time.Millisecond+cleanup.Grace {
 					t.Errorf("returned after %v", waited)
 				}
 				if !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, ErrUnavailable) || errors.Is(err, ErrHeld) {
@@ -289,7 +293,7 @@ func TestAcquireThatGivesUpGivesBack(t *testing.T) {
 					t.Errorf("unknown outcome %v, want %v: %v", got, c.unknown, err)
 				}
 				pass(closeTimeout)
-				if m.live() != 0 {
+				if m.Live() != 0 {
 					t.Error("the resource stays locked")
 				}
 			})
@@ -300,17 +304,17 @@ func TestAcquireThatGivesUpGivesBack(t *testing.T) {
 func TestUnreachableRedisIsReportedSoon(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		asked := 0
-		m.fault(func(context.Context, *call) error { asked++; return errDown })
+		m.Fault(func(context.Context, *backendtest.Call) error { asked++; return backendtest.ErrDown })
 		l := testLocker(t, m, newSkewed(), nil)
 		start := time.Now()
 		_, err := l.Acquire(t.Context(), "r", nil)
 		var u *UnavailableError
-		if !errors.As(err, &u) || !errors.Is(err, ErrUnavailable) || !errors.Is(err, errDown.err) || errors.Is(err, fencedstore.ErrUnknownOutcome) {
+		if !errors.As(err, &u) || !errors.Is(err, ErrUnavailable) || !errors.Is(err, backendtest.ErrDown.Err) || errors.Is(err, fencedstore.ErrUnknownOutcome) {
 			t.Fatalf("error %v", err)
 		}
-		if asked != acquireTries || time.Since(start) > 2*time.Second {
+		if asked != maxAttempts || time.Since(start) > 2*time.Second {
 			t.Errorf("%d tries in %v", asked, time.Since(start))
 		}
 	})
@@ -324,7 +328,7 @@ func TestWaiterOutlivesARestartOfRedis(t *testing.T) {
 		gives error
 	}{{12 * time.Second, nil}, {time.Hour, ErrUnavailable}} {
 		synctest.Test(t, func(t *testing.T) {
-			m := newMemory()
+			m := backendtest.NewMemory()
 			held := mustAcquire(t, testLocker(t, m, newSkewed(), &Options{TTL: time.Hour}), "r")
 			got := make(chan error)
 			go func() {
@@ -332,10 +336,10 @@ func TestWaiterOutlivesARestartOfRedis(t *testing.T) {
 				got <- err
 			}()
 			pass(time.Second)
-			m.fault(func(context.Context, *call) error { return errDown })
+			m.Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
 			pass(c.down)
 			if c.gives == nil {
-				m.fault(nil)
+				m.Fault(nil)
 				if err := held.Release(t.Context()); err != nil {
 					t.Error(err)
 				}
@@ -349,11 +353,11 @@ func TestWaiterOutlivesARestartOfRedis(t *testing.T) {
 
 func TestConfigurationErrorIsNotRetried(t *testing.T) {
 	t.Parallel()
-	m := newMemory()
+	m := backendtest.NewMemory()
 	asked := 0
-	m.fault(func(context.Context, *call) error {
+	m.Fault(func(context.Context, *backendtest.Call) error {
 		asked++
-		return &ConfigError{Need: "something is needed", Err: errors.New("NOPERM")}
+		return &backend.ConfigError{Need: "something is needed", Err: errors.New("NOPERM")}
 	})
 	l := testLocker(t, m, newSkewed(), nil)
 	_, err := l.Acquire(t.Context(), "r", nil)
@@ -366,9 +370,9 @@ func TestConfigurationErrorIsNotRetried(t *testing.T) {
 func TestLeaseThatEndedOnItsWayIsNotReturned(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
-		m.after = func(_ context.Context, c *call) error {
-			if c.op == opAcquire {
+		m := backendtest.NewMemory()
+		m.After = func(_ context.Context, c *backendtest.Call) error {
+			if c.Op == backendtest.Acquire {
 				pass(20 * time.Millisecond)
 			}
 			return nil
@@ -383,7 +387,7 @@ func TestLeaseThatEndedOnItsWayIsNotReturned(t *testing.T) {
 
 func TestBadInputSendsNothing(t *testing.T) {
 	t.Parallel()
-	m := newMemory()
+	m := backendtest.NewMemory()
 	l := testLocker(t, m, newSkewed(), &Options{TTL: time.Second, RenewEvery: 500 * time.Millisecond})
 	long := strings.Repeat("x", 1000)
 	for name, c := range map[string]struct {
@@ -421,7 +425,7 @@ func TestBadInputSendsNothing(t *testing.T) {
 			if !errors.Is(err, ErrInvalidArgument) {
 				t.Errorf("Do: %v", err)
 			}
-			if n := m.count(opAcquire); n != 0 {
+			if n := m.Count(backendtest.Acquire); n != 0 {
 				t.Errorf("%d questions asked", n)
 			}
 		})
@@ -430,7 +434,7 @@ func TestBadInputSendsNothing(t *testing.T) {
 
 func TestNilContextIsRefused(t *testing.T) {
 	t.Parallel()
-	m := newMemory()
+	m := backendtest.NewMemory()
 	l := testLocker(t, m, newSkewed(), nil)
 	var none context.Context
 	k := mustAcquire(t, l, "held")
@@ -442,8 +446,8 @@ func TestNilContextIsRefused(t *testing.T) {
 			t.Errorf("error %v", err)
 		}
 	}
-	if m.count(opAcquire) != 1 || k.Err() != nil {
-		t.Errorf("%d questions asked, lock %v", m.count(opAcquire), k.Err())
+	if m.Count(backendtest.Acquire) != 1 || k.Err() != nil {
+		t.Errorf("%d questions asked, lock %v", m.Count(backendtest.Acquire), k.Err())
 	}
 	if err := l.Do(t.Context(), "r", nil, nil); !errors.Is(err, ErrInvalidArgument) {
 		t.Errorf("Do without a function: %v", err)
@@ -488,37 +492,9 @@ func TestBadOptionsAreRefused(t *testing.T) {
 	}
 }
 
-func TestKeysNeverCollide(t *testing.T) {
-	t.Parallel()
-	seen := map[string]string{}
-	for _, prefix := range []string{"prod", "prod2", "prod:", "p"} {
-		for _, resource := range []string{
-			"x", "2x", "{x}", "x}", "}x{", "%7Bx%7D", "%", "a b", "é✓", "x}:lock", ":lock", "x:fence", "\x00", "%25", "rod{x", "x\n",
-		} {
-			for _, key := range []string{newKeys(prefix, resource).lock, newKeys(prefix, resource).counter, newKeys(prefix, resource).queue} {
-				id := prefix + " / " + resource
-				if other, ok := seen[key]; ok {
-					t.Errorf("%q and %q share the key %q", id, other, key)
-				}
-				seen[key] = id
-				if !strings.HasPrefix(key, prefix+"{") || strings.Count(key, "{") != 1 || strings.Count(key, "}") != 1 {
-					t.Errorf("key %q of %q", key, id)
-				}
-			}
-		}
-	}
-	if got, want := newKeys("fenced:", "invoice/42"), (keys{"fenced:{invoice/42}:lock", "fenced:{invoice/42}:fence", "fenced:{invoice/42}:queue"}); got != want {
-		t.Errorf("got %v, want %v", got, want)
-	}
-	names, holder := newTenure("p:", "{r}")
-	if b, err := hex.DecodeString(holder); names != newKeys("p:", "{r}") || err != nil || len(b) != 16 {
-		t.Errorf("got %v and the holder %q", names, holder)
-	}
-}
-
 func TestHoldersAreFresh(t *testing.T) {
 	t.Parallel()
-	m := newMemory()
+	m := backendtest.NewMemory()
 	seen := map[string]bool{}
 	for range 2 { // two Lockers with the same identity: host, process and start
 		l := testLocker(t, m, newSkewed(), &Options{Label: "host:1"})
@@ -537,14 +513,14 @@ func TestHoldersAreFresh(t *testing.T) {
 
 func TestRefusedTryWhoseFirstQuestionComesLateLeavesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		holder := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 		l := testLocker(t, m, newSkewed(), &Options{TTL: time.Hour})
-		var late *call
-		m.fault(func(_ context.Context, c *call) error {
-			if c.op == opAcquire && late == nil {
+		var late *backendtest.Call
+		m.Fault(func(_ context.Context, c *backendtest.Call) error {
+			if c.Op == backendtest.Acquire && late == nil {
 				late = new(*c)
-				return &faultError{err: errors.New("i/o timeout"), ran: true}
+				return backend.NoReply(errors.New("i/o timeout"))
 			}
 			return nil
 		})
@@ -554,10 +530,10 @@ func TestRefusedTryWhoseFirstQuestionComesLateLeavesNothing(t *testing.T) {
 		if err := holder.Release(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		m.do(t.Context(), late)
-		pass(10 * secondLook)
-		if m.live() != 0 {
-			t.Errorf("nobody holds the resource, and it is locked for %v", m.entry().until-time.Duration(time.Now().UnixNano()))
+		m.Do(t.Context(), late)
+		pass(10 * backend.RecheckAfter)
+		if m.Live() != 0 {
+			t.Errorf("nobody holds the resource, and it is locked for %v", m.Current().Until-time.Duration(time.Now().UnixNano()))
 		}
 	})
 }

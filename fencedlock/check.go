@@ -5,8 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/health"
 )
 
 // Severity is how bad a [Finding] is.
@@ -128,26 +129,24 @@ func (l *Locker) Check(ctx context.Context) (Report, error) {
 	if err := checkContext(ctx); err != nil {
 		return Report{}, err
 	}
-	if l.isClosed() {
+	if l.tasks.Stopped() {
 		return Report{}, ErrClosed
 	}
-	var r Report
-	unavailable, err := l.checkNodes(ctx, &r)
-	if err != nil {
-		return r, err
-	}
-	if ctx.Err() != nil {
-		return r, &abandonedError{op: "check", errs: []error{ended(ctx)}}
-	}
-	slices.SortStableFunc(r.Findings, func(a, b Finding) int { return cmp.Compare(b.Severity, a.Severity) })
-	if unavailable != nil {
+	var found health.Report
+	var unavailable error
+	err := l.checker.Check(ctx, &found, func(resource, node string) {
+		unavailable = cmp.Or(unavailable, reportSelfTest(&found, node, l.selfTest(ctx, resource)))
+	})
+	r := publicReport(found)
+	switch {
+	case err != nil:
+		return r, errors.Join(unavailable, publicError("check", "", err))
+	case ctx.Err() != nil:
+		return r, joinErrors("check", "", contextError(ctx))
+	case unavailable != nil:
 		return r, unavailable
 	}
 	return r, r.err(l.opts.Strict)
-}
-
-func (r *Report) add(s Severity, name, node, text, advice string) {
-	r.Findings = append(r.Findings, Finding{Severity: s, Name: name, Node: node, Text: text, Advice: advice})
 }
 
 // err returns a *CheckError with the findings of at least the given severity, or nil.
@@ -162,36 +161,4 @@ func (r Report) err(strict Severity) error {
 		}
 	}
 	return e
-}
-
-// checkNodes looks at every server. unavailable is the first error of a server that could
-// not serve a lock.
-func (l *Locker) checkNodes(ctx context.Context, r *Report) (unavailable, err error) {
-	b, ok := l.backend.(*redisBackend)
-	if !ok {
-		unavailable = l.checkRights(ctx, r, checkResource, "")
-		if l.quorum != nil {
-			l.checkQuorum(ctx, l.quorum, r)
-		}
-		return unavailable, nil
-	}
-	nodes, err := b.masters(ctx)
-	if err != nil {
-		return nil, errors.Join(l.checkRights(ctx, r, checkResource, ""), l.failure("check", "", b.explain(err)))
-	}
-	r.Nodes = len(nodes)
-	resources := b.resourceOn(ctx, nodes, l.opts.Prefix)
-	for _, n := range nodes {
-		p := l.probe(ctx, n)
-		p.into(r)
-		if l.opts.Durability.Local && p.silent == nil {
-			p.syncs(r)
-		}
-		if resource := resources[n]; resource != "" {
-			unavailable = cmp.Or(unavailable, l.checkRights(ctx, r, resource, p.node))
-		} else {
-			r.add(Unknown, "rights", p.node, "no name was found that this server has the lock of", "see that it has slots")
-		}
-	}
-	return unavailable, nil
 }

@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/lease"
+	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -22,38 +25,45 @@ var errLateClaim = errors.New("it has not claimed within Options.ClaimTimeout")
 // errUnclaimed is of a store that ended the goroutine instead of returning.
 var errUnclaimed = errors.New("it has not returned")
 
-// claim has every store claim the fence. If a store knows a newer fence, Redis has lost
-// data: the fence is then replaced by one above that, and every store claims again. The
-// lease is watched and renewed meanwhile.
-func (l *Locker) claim(ctx context.Context, k *Lock) error {
-	for round := 0; ; round++ {
-		mark, err := k.claimAll(ctx)
-		if err == nil {
-			return nil
+// claim has every store claim the fence, while the lease is renewed. If a store knows a
+// newer fence, Redis has lost data: the fence is replaced, and all stores claim again. It
+// fails if the lease has ended by then.
+func (a *acquisition) claim(ctx context.Context) error {
+	var err error
+	for round := 0; len(a.lock.stores) > 0 && err == nil; round++ {
+		var mark int64
+		if mark, err = a.claimAll(ctx); mark == 0 || round == claimRounds {
+			break
 		}
-		if mark == 0 || round == claimRounds {
-			return err
-		}
-		if err := l.refence(ctx, k, mark); err != nil {
-			return err
-		}
+		err = a.refence(ctx, mark)
+	}
+	switch lost := a.lock.Err(); {
+	case lost == nil || errors.Is(err, lost):
+		return err
+	case err == nil:
+		return lost
+	case ctx.Err() == nil && errors.Is(err, context.Canceled) && !errors.Is(err, fencedstore.ErrUnknownOutcome):
+		return lost // which cancelled the claims
+	default:
+		return a.join(lost, err)
 	}
 }
 
 // claimAll has all stores claim in parallel. mark is the greatest high-water mark of
 // those that refused, 0 if a store failed for any other reason.
-func (k *Lock) claimAll(ctx context.Context) (mark int64, err error) {
+func (a *acquisition) claimAll(ctx context.Context) (mark int64, err error) {
+	k := a.lock
 	ctx, cancel := k.Context(ctx)
 	defer cancel()
-	ctx, stop := context.WithTimeoutCause(ctx, k.l.opts.ClaimTimeout, errLateClaim)
+	ctx, stop := context.WithTimeoutCause(ctx, k.locker.opts.ClaimTimeout, errLateClaim)
 	defer stop()
-	errs := make([]error, len(k.terms.stores))
+	errs := make([]error, len(k.stores))
 	var wg sync.WaitGroup
-	for i, s := range k.terms.stores[1:] {
+	for i, s := range k.stores[1:] {
 		errs[i+1] = errUnclaimed
-		wg.Go(func() { errs[i+1] = k.claimOne(ctx, i+1, s) })
+		wg.Go(func() { errs[i+1] = claimOne(ctx, k, i+1, s) })
 	}
-	errs[0] = k.claimOne(ctx, 0, k.terms.stores[0])
+	errs[0] = claimOne(ctx, k, 0, k.stores[0])
 	wg.Wait()
 	for i, e := range errs {
 		if e == nil {
@@ -64,29 +74,29 @@ func (k *Lock) claimAll(ctx context.Context) (mark int64, err error) {
 		}
 		m := markOf(e)
 		if err == nil || m == 0 {
-			err = fmt.Errorf("fencedlock: acquire %q: store %d (%T): %w", k.fence.Resource, i, k.terms.stores[i], e)
+			err = fmt.Errorf("fencedlock: acquire %q: store %d (%T): %w", k.fence.Resource, i, k.stores[i], e)
 		}
 		if m == 0 {
 			return 0, err
 		}
-		k.tellRefused(i, e)
+		k.events().refused(i, e)
 		mark = max(mark, m)
 	}
 	return mark, err
 }
 
-func (k *Lock) claimOne(ctx context.Context, i int, s fencedstore.Claimer) error {
-	began := k.l.now().mono
+func claimOne(ctx context.Context, k *Lock, i int, s fencedstore.Claimer) error {
+	began := k.locker.now().Mono
 	for try := 1; ; try++ {
 		err := s.Claim(ctx, k.fence)
 		if err == nil {
-			k.tellClaimed(i, k.l.now().mono-began)
+			k.events().claimed(i, k.locker.now().Mono-began)
 			return nil
 		}
 		if !errors.Is(err, fencedstore.ErrUnknownOutcome) || try == claimTries {
 			return err
 		}
-		if err2 := sleep(ctx, k.l.stop, backoff(try)); err2 != nil {
+		if err2 := k.locker.sleep(ctx, retry.Backoff(try)); err2 != nil {
 			return errors.Join(err, err2)
 		}
 	}
@@ -105,33 +115,20 @@ func markOf(err error) int64 {
 	return 0
 }
 
-// maxFence bounds fence IDs: a store with an absurd mark must not use them up.
-const maxFence = 1 << 62
-
 // refence replaces the fence by one above mark, without letting go of the lock.
-func (l *Locker) refence(ctx context.Context, k *Lock, mark int64) error {
-	if mark >= maxFence-1 {
-		return l.failure("acquire", k.fence.Resource, &ConfigError{Need: needFence})
+func (a *acquisition) refence(ctx context.Context, mark int64) error {
+	k := a.lock
+	if mark >= backend.MaxFence-1 {
+		return publicError("acquire", k.fence.Resource, backend.ErrFenceOverflow)
 	}
-	s := &l.scheduler
-	s.Lock()
-	k.paused, k.answerBy = true, 0 // renewals of the old fence would find it taken
-	k.attempt++
-	k.value = "" // nor does the answer to one that is under way count
-	s.ready.remove(k)
-	s.Unlock()
-	k.ask.least = mark + 1
-	held, err := l.obtain(ctx, k)
-	if held == nil {
-		if err == nil {
-			k.tellHealed(mark)
-		}
-		return err
+	k.lease.BeginRefence()
+	a.req.MinFence = mark + 1
+	err := a.try(ctx)
+	if a.isHeld(err) {
+		return k.lease.Lose(lease.Taken)
 	}
-	s.Lock()
-	defer s.Unlock()
-	if k.err == nil {
-		k.end(k.lost(Taken))
+	if err == nil {
+		k.events().healed(mark)
 	}
-	return k.err
+	return err
 }

@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+	"github.com/fenced-go/fenced/fencedlock/internal/lease"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -54,7 +56,7 @@ func TestEveryStoreHasClaimedWhenAcquireReturns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := func(context.Context, fencedstore.Fence) error { pass(time.Second); return nil }
 		a, b, c := &claims{claim: slow}, &claims{claim: slow}, &claims{claim: slow}
-		l := testLocker(t, newMemory(), newSkewed(), &Options{Stores: []fencedstore.Claimer{a, b, c}})
+		l := testLocker(t, backendtest.NewMemory(), newSkewed(), &Options{Stores: []fencedstore.Claimer{a, b, c}})
 		start := time.Now()
 		k := mustAcquire(t, l, "r")
 		for _, s := range []*claims{a, b, c} {
@@ -81,7 +83,7 @@ func TestStoreThatKnowsANewerFenceHealsTheLock(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				m := newMemory()
+				m := backendtest.NewMemory()
 				ahead, behind, between := &claims{}, &claims{}, &claims{}
 				ahead.mark, ahead.owner = mark(time.Now().UnixMicro())
 				between.mark, between.owner = ahead.mark-1, "older"
@@ -91,15 +93,15 @@ func TestStoreThatKnowsANewerFenceHealsTheLock(t *testing.T) {
 				if k.Fence().ID != before+1 || ahead.mark != k.Fence().ID || behind.mark != k.Fence().ID {
 					t.Errorf("fence %d above the mark %d; stores at %d and %d", k.Fence().ID, before, ahead.mark, behind.mark)
 				}
-				if m.count(opAcquire) != 2 || len(behind.claimed()) != 2 {
-					t.Errorf("%d questions, %d claims", m.count(opAcquire), len(behind.claimed()))
+				if m.Count(backendtest.Acquire) != 2 || len(behind.claimed()) != 2 {
+					t.Errorf("%d questions, %d claims", m.Count(backendtest.Acquire), len(behind.claimed()))
 				}
 				pass(10 * ttl)
 				if k.Err() != nil {
 					t.Errorf("the healed lock was not renewed: %v", k.Err())
 				}
-				if err := k.Release(t.Context()); err != nil || m.live() != 0 {
-					t.Errorf("Release: %v, %d locks left", err, m.live())
+				if err := k.Release(t.Context()); err != nil || m.Live() != 0 {
+					t.Errorf("Release: %v, %d locks left", err, m.Live())
 				}
 			})
 		})
@@ -132,7 +134,7 @@ func TestFailedClaimReleases(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				m := newMemory()
+				m := backendtest.NewMemory()
 				s := &claims{claim: c.claim}
 				l := testLocker(t, m, newSkewed(), nil)
 				k, err := l.Acquire(t.Context(), "r", &AcquireOptions{Stores: []fencedstore.Claimer{&claims{}, s}})
@@ -142,8 +144,8 @@ func TestFailedClaimReleases(t *testing.T) {
 				if !errors.Is(c.want, ErrConfig) && !strings.Contains(err.Error(), "store 1 (*fencedlock.claims)") {
 					t.Errorf("the error does not tell which store: %v", err)
 				}
-				if len(s.claimed()) != c.claims || m.live() != 0 {
-					t.Errorf("%d claims, want %d; %d locks left", len(s.claimed()), c.claims, m.live())
+				if len(s.claimed()) != c.claims || m.Live() != 0 {
+					t.Errorf("%d claims, want %d; %d locks left", len(s.claimed()), c.claims, m.Live())
 				}
 			})
 		})
@@ -160,7 +162,7 @@ func TestClaimOfUnknownOutcomeIsRepeated(t *testing.T) {
 			}
 			return nil
 		}}
-		l := testLocker(t, newMemory(), newSkewed(), &Options{Stores: []fencedstore.Claimer{s}})
+		l := testLocker(t, backendtest.NewMemory(), newSkewed(), &Options{Stores: []fencedstore.Claimer{s}})
 		k := mustAcquire(t, l, "r")
 		for _, id := range s.claimed() {
 			if id != k.Fence().ID {
@@ -173,12 +175,12 @@ func TestClaimOfUnknownOutcomeIsRepeated(t *testing.T) {
 func TestLeaseIsRenewedWhileTheStoresClaim(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		s := &claims{claim: func(context.Context, fencedstore.Fence) error { pass(10 * ttl); return nil }}
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl, Stores: []fencedstore.Claimer{s}})
 		k := mustAcquire(t, l, "r")
-		if k.Err() != nil || m.count(opRenew) < 20 {
-			t.Errorf("%v after %d renewals", k.Err(), m.count(opRenew))
+		if k.Err() != nil || m.Count(backendtest.Renew) < 20 {
+			t.Errorf("%v after %d renewals", k.Err(), m.Count(backendtest.Renew))
 		}
 	})
 }
@@ -186,10 +188,10 @@ func TestLeaseIsRenewedWhileTheStoresClaim(t *testing.T) {
 func TestLeaseThatEndsWhileTheStoresClaimIsNotReturned(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		var cause error
 		s := &claims{claim: func(ctx context.Context, _ fencedstore.Fence) error {
-			m.steal("r")
+			m.Steal("r")
 			<-ctx.Done()
 			cause = context.Cause(ctx)
 			return nil // too late, but the store said yes
@@ -199,7 +201,7 @@ func TestLeaseThatEndsWhileTheStoresClaimIsNotReturned(t *testing.T) {
 		if k != nil || lostReason(t, err) != Taken || lostReason(t, cause) != Taken {
 			t.Errorf("got %v, %v; the store's context ended with %v", k, err, cause)
 		}
-		if m.live() != 1 {
+		if m.Live() != 1 {
 			t.Error("the successor's lock is gone")
 		}
 	})
@@ -208,7 +210,7 @@ func TestLeaseThatEndsWhileTheStoresClaimIsNotReturned(t *testing.T) {
 func TestEndOfTheContextEndsTheClaims(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		s := &claims{claim: func(ctx context.Context, _ fencedstore.Fence) error {
 			<-ctx.Done()
 			return ctx.Err()
@@ -216,8 +218,8 @@ func TestEndOfTheContextEndsTheClaims(t *testing.T) {
 		l := testLocker(t, m, newSkewed(), &Options{Stores: []fencedstore.Claimer{s}})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if _, err := l.Acquire(ctx, "r", nil); !errors.Is(err, context.DeadlineExceeded) || m.live() != 0 {
-			t.Errorf("%v, %d locks left", err, m.live())
+		if _, err := l.Acquire(ctx, "r", nil); !errors.Is(err, context.DeadlineExceeded) || m.Live() != 0 {
+			t.Errorf("%v, %d locks left", err, m.Live())
 		}
 	})
 }
@@ -225,11 +227,11 @@ func TestEndOfTheContextEndsTheClaims(t *testing.T) {
 func TestRenewalOfTheReplacedFenceDoesNotEndTheLock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		var stuck sync.Once
 		var late atomic.Bool
-		m.fault(func(_ context.Context, c *call) error {
-			if c.op == opRenew {
+		m.Fault(func(_ context.Context, c *backendtest.Call) error {
+			if c.Op == backendtest.Renew {
 				stuck.Do(func() {
 					pass(ttl / 8)
 					late.Store(true)
@@ -248,7 +250,7 @@ func TestRenewalOfTheReplacedFenceDoesNotEndTheLock(t *testing.T) {
 		}}
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl, Stores: []fencedstore.Claimer{s}})
 		k := mustAcquire(t, l, "r")
-		if late.Load() || m.count(opAcquire) != 2 {
+		if late.Load() || m.Count(backendtest.Acquire) != 2 {
 			t.Fatal("the fence was not replaced while a renewal was on its way; the test shows nothing")
 		}
 		pass(5 * ttl)
@@ -261,10 +263,10 @@ func TestRenewalOfTheReplacedFenceDoesNotEndTheLock(t *testing.T) {
 func TestFenceIsNotRenewedWhileItIsReplaced(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		asked := 0
-		m.after = func(_ context.Context, c *call) error {
-			if c.op != opAcquire {
+		m.After = func(_ context.Context, c *backendtest.Call) error {
+			if c.Op != backendtest.Acquire {
 				return nil
 			}
 			if asked++; asked == 2 {
@@ -276,7 +278,7 @@ func TestFenceIsNotRenewedWhileItIsReplaced(t *testing.T) {
 		s.mark, s.owner = time.Now().Add(time.Hour).UnixMicro(), "older"
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl, Stores: []fencedstore.Claimer{s}})
 		k := mustAcquire(t, l, "r")
-		if left := k.Remaining(); left != ttl-margin(ttl)-ttl*3/4 {
+		if left := k.Remaining(); left != ttl-lease.Margin(ttl)-ttl*3/4 {
 			t.Errorf("Remaining %v", left)
 		}
 		pass(5 * ttl)
@@ -291,11 +293,11 @@ func TestFenceIsNotRenewedWhileItIsReplaced(t *testing.T) {
 func TestLeaseThatEndsDuringAClaimIsALoss(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		refused := errors.New("the store has a reason of its own")
 		for _, own := range []error{nil, refused} {
 			store := &claims{claim: func(ctx context.Context, _ fencedstore.Fence) error {
-				m.steal("r")
+				m.Steal("r")
 				<-ctx.Done()
 				return cmp.Or(own, ctx.Err())
 			}}
@@ -304,7 +306,7 @@ func TestLeaseThatEndsDuringAClaimIsALoss(t *testing.T) {
 			if lostReason(t, err) != Taken || errors.Is(err, context.Canceled) || own != nil && !errors.Is(err, own) {
 				t.Errorf("got %v", err)
 			}
-			m.wipe()
+			m.Wipe()
 		}
 	})
 }
@@ -313,9 +315,9 @@ func TestLeaseThatEndsDuringAClaimIsALoss(t *testing.T) {
 func TestForcedReleaseThatLosesItsOwnLockSaysSo(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		slow := &claims{claim: func(ctx context.Context, _ fencedstore.Fence) error {
-			m.steal("r")
+			m.Steal("r")
 			<-ctx.Done()
 			return ctx.Err()
 		}}
@@ -330,17 +332,17 @@ func TestForcedReleaseThatLosesItsOwnLockSaysSo(t *testing.T) {
 
 func TestRenewalMayMeetTheNewFenceBeforeItsHolderDoes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		var stuck sync.Once
-		m.fault(func(_ context.Context, c *call) error {
-			if c.op == opRenew {
+		m.Fault(func(_ context.Context, c *backendtest.Call) error {
+			if c.Op == backendtest.Renew {
 				stuck.Do(func() { pass(ttl / 8) })
 			}
 			return nil
 		})
 		asked := 0
-		m.after = func(_ context.Context, c *call) error {
-			if c.op == opAcquire {
+		m.After = func(_ context.Context, c *backendtest.Call) error {
+			if c.Op == backendtest.Acquire {
 				if asked++; asked == 2 {
 					pass(ttl / 8) // granted, and the answer is slow
 				}
@@ -365,7 +367,7 @@ func TestRenewalMayMeetTheNewFenceBeforeItsHolderDoes(t *testing.T) {
 
 func TestForcedReleaseWithAStoreThatPanicsLeavesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		k := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 		store := &claims{claim: func(context.Context, fencedstore.Fence) error { panic("nil pool") }}
 		l := testLocker(t, m, newSkewed(), &Options{Stores: []fencedstore.Claimer{store}})
@@ -374,7 +376,7 @@ func TestForcedReleaseWithAStoreThatPanicsLeavesNothing(t *testing.T) {
 			_ = l.ForceRelease(t.Context(), "r", k.Fence().ID)
 		}()
 		pass(time.Hour)
-		if m.live() != 0 {
+		if m.Live() != 0 {
 			t.Error("locked for an hour by nobody")
 		}
 	})
@@ -382,16 +384,16 @@ func TestForcedReleaseWithAStoreThatPanicsLeavesNothing(t *testing.T) {
 
 func TestForcedReleaseWhoseAnswerIsLostIsRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		store := &claims{}
 		victim := testLocker(t, m, newSkewed(), &Options{Stores: []fencedstore.Claimer{store}})
 		k := mustAcquire(t, victim, "r")
 		l := testLocker(t, m, newSkewed(), &Options{TTL: time.Second, Stores: []fencedstore.Claimer{store}})
 		var once sync.Once
-		m.after = func(ctx context.Context, c *call) error {
+		m.After = func(ctx context.Context, c *backendtest.Call) error {
 			var err error
-			if c.op == opForce {
-				once.Do(func() { err = hang(ctx) })
+			if c.Op == backendtest.Force {
+				once.Do(func() { err = backendtest.Hang(ctx) })
 			}
 			return err
 		}

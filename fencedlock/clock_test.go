@@ -1,30 +1,70 @@
 package fencedlock
 
 import (
+	"context"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// Figures, not the function that makes them: without the margin a holder whose
-// clock is slow believes in a lock that Redis has given to another.
-func TestLeaseEndsEarlierHereThanInARedisWhoseClockIsFast(t *testing.T) {
+// TestClocksOfClientsNeverMatter has clients whose clocks are minutes apart and
+// jump while they contend for one lock.
+func TestClocksOfClientsNeverMatter(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct{ ttl, ends time.Duration }{
-		{10 * time.Millisecond, 7900 * time.Microsecond},
-		{time.Second, 988 * time.Millisecond},
-		{30 * time.Second, 29698 * time.Millisecond},
-	} {
-		e := lease{ttl: c.ttl}
-		for _, clock := range []func(time.Duration) instant{
-			func(d time.Duration) instant { return instant{mono: d} },
-			func(d time.Duration) instant { return instant{wall: d} },
-		} {
-			if left := e.left(clock(c.ends)); left != 0 {
-				t.Errorf("a lease of %v has %v left after %v, want 0", c.ttl, left, c.ends)
+	const enough = 100
+	srv := testenv.NewRedis(t)
+	rdb := redis.NewClient(&redis.Options{Addr: srv.Addr()})
+	defer func() { _ = rdb.Close() }()
+	var inside, last, turns atomic.Int64
+	var wg sync.WaitGroup
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for i, ahead := range []time.Duration{-3 * time.Minute, 0, 3 * time.Minute} {
+		s := newSkewed()
+		s.step(ahead)
+		l := testLocker(t, redisnode.New(rdb, redisnode.Durability{}), s, &Options{TTL: 20 * time.Second})
+		wg.Go(func() {
+			defer func() { _ = l.Close() }()
+			for turn := 1; ctx.Err() == nil; turn++ {
+				k, err := l.Acquire(ctx, "r", nil)
+				if err != nil {
+					continue
+				}
+				if k.Renew(context.WithoutCancel(ctx)) != nil { // a busy machine may need longer than a first lease
+					_ = k.Release(context.WithoutCancel(ctx))
+					continue
+				}
+				if inside.Add(1) != 1 {
+					t.Error("two holders at once")
+				}
+				if prev := last.Swap(k.Fence().ID); prev >= k.Fence().ID {
+					t.Errorf("fence %d after %d", k.Fence().ID, prev)
+				}
+				turns.Add(1)
+				if turn%10 == i {
+					s.step([]time.Duration{10 * time.Minute, -10 * time.Minute}[turn%2])
+				}
+				if err := k.Renew(context.WithoutCancel(ctx)); err != nil {
+					t.Errorf("Renew: %v", err)
+				}
+				inside.Add(-1)
+				if err := k.Release(context.WithoutCancel(ctx)); err != nil {
+					t.Errorf("Release: %v", err)
+				}
+				if turns.Load() >= enough {
+					cancel()
+				}
 			}
-			if fast := c.ends * 1009 / 1000; e.ttl-fast < 0 {
-				t.Errorf("a lease of %v ends after %v here, and after less in a Redis that is 0.9 %% faster", c.ttl, c.ends)
-			}
-		}
+		})
+	}
+	wg.Wait()
+	if turns.Load() < enough {
+		t.Errorf("only %d turns", turns.Load())
 	}
 }

@@ -16,46 +16,10 @@ import (
 // context holds; the lock stays. A lock can have any number of contexts.
 func (k *Lock) Context(parent context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(fencedstore.WithTenures(parent, k.asTenure()))
-	id := k.addCancel(cancel)
+	id := k.lease.AddCancel(cancel)
 	return ctx, func() {
 		cancel(nil)
-		k.removeCancel(id)
-	}
-}
-
-// addCancel has cancel called when the lock ends, at once if it has ended.
-func (k *Lock) addCancel(cancel context.CancelCauseFunc) (id uint64) {
-	_, _ = k.refresh()
-	s := &k.l.scheduler
-	s.Lock()
-	defer s.Unlock()
-	if k.err != nil {
-		cancel(k.err)
-		return 0
-	}
-	if k.contexts == nil {
-		k.contexts = make(map[uint64]context.CancelCauseFunc, 1)
-	}
-	k.contextN++
-	k.contexts[k.contextN] = cancel
-	return k.contextN
-}
-
-func (k *Lock) removeCancel(id uint64) {
-	s := &k.l.scheduler
-	s.Lock()
-	defer s.Unlock()
-	delete(k.contexts, id)
-}
-
-func (k *Lock) cancelContexts() {
-	s := &k.l.scheduler
-	s.Lock()
-	contexts := k.contexts
-	k.contexts = nil // none is added after the end
-	s.Unlock()
-	for _, cancel := range contexts {
-		cancel(k.err)
+		k.lease.RemoveCancel(id)
 	}
 }
 
@@ -73,22 +37,16 @@ func (l lockLease) Remaining() time.Duration { return l.lock.Remaining() }
 func (l lockLease) Released() bool { return errors.Is(l.lock.Err(), ErrReleased) }
 
 // Stores implements fencedstore.Lease.
-func (l lockLease) Stores() []fencedstore.Claimer { return l.lock.terms.stores }
+func (l lockLease) Stores() []fencedstore.Claimer { return l.lock.stores }
 
-// heldBy returns the lock on resource that ctx carries, or nil if none is held.
-func heldBy(ctx context.Context, resource string) *Lock {
+// checkReentry returns a *ReentrantError if ctx holds any of the sorted resources.
+func (l *Locker) checkReentry(ctx context.Context, resources ...string) error {
 	for _, t := range slices.Concat(fencedstore.Tenures(ctx)) {
-		if l, ok := t.Lease.(lockLease); ok && t.Fence.Resource == resource && l.lock.Err() == nil {
-			return l.lock
+		own, isLock := t.Lease.(lockLease)
+		_, wanted := slices.BinarySearch(resources, t.Fence.Resource)
+		if isLock && wanted && own.lock.Err() == nil && l.blockedBy(ctx, own.lock) {
+			return &ReentrantError{Fence: own.lock.fence}
 		}
-	}
-	return nil
-}
-
-// checkReentry returns a *ReentrantError if ctx holds the lock that k is about to wait for.
-func (l *Locker) checkReentry(ctx context.Context, k *Lock) error {
-	if own := heldBy(ctx, k.fence.Resource); own != nil && l.blockedBy(ctx, own) {
-		return &ReentrantError{Fence: own.fence}
 	}
 	return nil
 }
@@ -98,15 +56,11 @@ func (l *Locker) checkReentry(ctx context.Context, k *Lock) error {
 func (l *Locker) blockedBy(ctx context.Context, k *Lock) bool {
 	status, err := l.Inspect(ctx, k.fence.Resource)
 	if err != nil {
-		return k.l == l
+		return k.locker == l
 	}
-	s := &k.l.scheduler
-	s.Lock()
-	defer s.Unlock()
-	// After a hand-off within a Locker, Redis still has the fence of the first holder.
-	isK := func(id int64) bool { return k.inRedis() == lockValue(k.ask.holder, id, k.ask.label) }
+	id := k.lease.Ref().FenceID
 	if status.Held {
-		return isK(status.FenceID)
+		return status.FenceID == id
 	}
-	return slices.ContainsFunc(status.Nodes, func(n NodeStatus) bool { return isK(n.FenceID) })
+	return slices.ContainsFunc(status.Nodes, func(n NodeStatus) bool { return n.FenceID == id })
 }

@@ -10,13 +10,15 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+	"github.com/fenced-go/fenced/fencedlock/internal/lease"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
 func TestDoHoldsTheLockUntilTheFunctionReturns(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl})
 		ctx, cancel := context.WithCancel(t.Context())
 		err := l.Do(ctx, "r", nil, func(ctx context.Context, f fencedstore.Fence) error {
@@ -26,13 +28,13 @@ func TestDoHoldsTheLockUntilTheFunctionReturns(t *testing.T) {
 			cancel()
 			<-ctx.Done()
 			pass(5 * ttl) // shutting down takes a while
-			if m.live() != 1 {
+			if m.Live() != 1 {
 				t.Error("the lock was given up while the work went on")
 			}
 			return nil
 		})
-		if err != nil || m.live() != 0 {
-			t.Errorf("Do: %v, %d locks left", err, m.live())
+		if err != nil || m.Live() != 0 {
+			t.Errorf("Do: %v, %d locks left", err, m.Live())
 		}
 	})
 }
@@ -44,22 +46,22 @@ func TestDoReportsALockLostUnderTheFunction(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				m := newMemory()
+				m := backendtest.NewMemory()
 				l := testLocker(t, m, newSkewed(), &Options{TTL: 900 * time.Millisecond})
 				start := time.Now()
 				var noticed time.Duration
 				err := l.Do(t.Context(), "r", nil, func(ctx context.Context, _ fencedstore.Fence) error {
-					m.fault(func(ctx context.Context, _ *call) error { return hang(ctx) })
+					m.Fault(func(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) })
 					<-ctx.Done()
 					noticed = time.Since(start)
 					pass(time.Second) // does not listen
-					m.fault(nil)
+					m.Fault(nil)
 					return result
 				})
 				if lostReason(t, err) != RenewFailed || result != nil && !errors.Is(err, result) {
 					t.Errorf("Do: %v", err)
 				}
-				if want := 900*time.Millisecond - margin(900*time.Millisecond); noticed > want {
+				if want := 900*time.Millisecond - lease.Margin(900*time.Millisecond); noticed > want {
 					t.Errorf("noticed after %v, want %v", noticed, want)
 				}
 			})
@@ -70,11 +72,11 @@ func TestDoReportsALockLostUnderTheFunction(t *testing.T) {
 func TestDoDoesNotRepeatTheLossThatTheFunctionReturned(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl})
 		var lost error
 		err := l.Do(t.Context(), "r", nil, func(ctx context.Context, _ fencedstore.Fence) error {
-			m.wipe()
+			m.Wipe()
 			<-ctx.Done()
 			lost = fmt.Errorf("stopped: %w", context.Cause(ctx))
 			return lost
@@ -88,7 +90,7 @@ func TestDoDoesNotRepeatTheLossThatTheFunctionReturned(t *testing.T) {
 func TestDoReleasesAfterPanicAndGoexit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), nil)
 		for name, leave := range map[string]func(){
 			"panic":  func() { panic("boom") },
@@ -104,8 +106,8 @@ func TestDoReleasesAfterPanicAndGoexit(t *testing.T) {
 				})
 			})
 			wg.Wait()
-			if m.live() != 0 || name == "panic" && recovered != "boom" {
-				t.Errorf("%s: %d locks left, recovered %v", name, m.live(), recovered)
+			if m.Live() != 0 || name == "panic" && recovered != "boom" {
+				t.Errorf("%s: %d locks left, recovered %v", name, m.Live(), recovered)
 			}
 		}
 	})
@@ -115,7 +117,7 @@ func TestDoReleasesAfterPanicAndGoexit(t *testing.T) {
 func TestStoreThatPanicsLeavesNoLock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		store := &claims{claim: func(context.Context, fencedstore.Fence) error { panic("boom") }}
 		l := testLocker(t, m, newSkewed(), &Options{Stores: []fencedstore.Claimer{store}})
 		func() {
@@ -126,7 +128,7 @@ func TestStoreThatPanicsLeavesNoLock(t *testing.T) {
 			}()
 			_, _ = l.Acquire(t.Context(), "r", nil)
 		}()
-		if m.live() != 0 {
+		if m.Live() != 0 {
 			t.Error("the lock is there")
 		}
 		store.claim = nil
@@ -140,7 +142,7 @@ func TestStoreThatPanicsLeavesNoLock(t *testing.T) {
 func TestDoCallsNothingWithoutALock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		refuse := &claims{claim: func(context.Context, fencedstore.Fence) error { return errors.New("no") }}
 		l := testLocker(t, m, newSkewed(), nil)
 		fn := func(context.Context, fencedstore.Fence) error {
@@ -155,7 +157,7 @@ func TestDoCallsNothingWithoutALock(t *testing.T) {
 				t.Errorf("no function: %v", err)
 			}
 		}
-		m.fault(func(ctx context.Context, _ *call) error { return hang(ctx) })
+		m.Fault(func(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) })
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := l.Do(ctx, "r", nil, fn); !errors.Is(err, ErrUnavailable) {
@@ -167,7 +169,7 @@ func TestDoCallsNothingWithoutALock(t *testing.T) {
 func TestTryDoRunsAJobOnOneReplicaOfMany(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		var ran int
 		job := func(context.Context, fencedstore.Fence) error { ran++; return nil }
 		opts := &AcquireOptions{KeepFor: time.Minute}

@@ -1,14 +1,13 @@
 package fencedlock
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
 )
 
 // Defaults and limits of [Durability].
@@ -73,14 +72,6 @@ func (e *NotReplicatedError) Error() string {
 // Is makes errors.Is(e, ErrNotReplicated) true.
 func (e *NotReplicatedError) Is(target error) bool { return target == ErrNotReplicated }
 
-// copies tells where else a lock is.
-type copies struct {
-	want, replicas int
-	local          bool
-}
-
-func (d *Durability) wanted() bool { return d != nil && (d.Replicas > 0 || d.AllReplicas || d.Local) }
-
 func (d *Durability) complete(rdb redis.UniversalClient) error {
 	if d.Timeout == 0 {
 		d.Timeout = DefaultReplicationTimeout
@@ -90,7 +81,7 @@ func (d *Durability) complete(rdb redis.UniversalClient) error {
 		return invalid("Options.Durability.Replicas", "must not be negative")
 	case d.Timeout < time.Millisecond || d.Timeout > MaxReplicationTimeout:
 		return invalid("Options.Durability.Timeout", fmt.Sprintf("is %v, it must be from 1ms to %v", d.Timeout, MaxReplicationTimeout))
-	case !d.wanted():
+	case !redisnode.Durability(*d).Enabled():
 		return nil
 	}
 	switch rdb.(type) {
@@ -98,129 +89,4 @@ func (d *Durability) complete(rdb redis.UniversalClient) error {
 		return nil
 	}
 	return invalid("Options.Durability", fmt.Sprintf("needs a *redis.Client or a *redis.ClusterClient, not a %T", rdb))
-}
-
-// shortfall returns a *NotReplicatedError if copies are missing, and nil otherwise.
-func (d *Durability) shortfall(resource string, c copies) error {
-	if !d.wanted() || c.replicas >= c.want && (c.local || !d.Local) {
-		return nil
-	}
-	return &NotReplicatedError{Resource: resource, Want: c.want, Got: c.replicas, WantLocal: d.Local, GotLocal: c.local}
-}
-
-// command returns the WAIT or WAITAOF for the earlier writes of its connection.
-func (d *Durability) command(want int) []any {
-	ms := d.Timeout.Milliseconds()
-	if d.Local {
-		return []any{"waitaof", 1, want, ms}
-	}
-	return []any{"wait", want, ms}
-}
-
-// doDurably sends c, and then WAIT on the same connection: on another one it would have
-// nothing to wait for, and would report success.
-func (b *redisBackend) doDurably(ctx context.Context, c *call) {
-	ctx, cancel := firing(ctx)
-	defer cancel()
-	aside := *c // c may be asked again while this one is still under way
-	if finished(ctx, func() { b.doOnNode(ctx, &aside) }) {
-		c.take(&aside)
-	} else {
-		c.leave(ctx.Err())
-	}
-}
-
-func (b *redisBackend) doOnNode(ctx context.Context, c *call) {
-	node, err := b.nodeOf(ctx, c.keys.lock)
-	if err != nil {
-		b.settle(c, "", err)
-		return
-	}
-	want, err := c.durable.want(ctx, node)
-	if err != nil {
-		b.settle(c, "", err)
-		return
-	}
-	reply, wait := b.runOnNode(ctx, node, c, want, false)
-	for left := b.stale(reply.Err(), true); left > 0 && b.stale(reply.Err(), true) > 0 && ctx.Err() == nil; left-- {
-		reply, wait = b.runOnNode(ctx, node, c, want, false)
-	}
-	if noScript(reply.Err()) {
-		reply, wait = b.runOnNode(ctx, node, c, want, true)
-	}
-	b.settle(c, reply.Val(), reply.Err())
-	b.followMove(ctx, reply.Err())
-	if c.err != nil || c.answer.verdict != granted {
-		return
-	}
-	c.answer.copies, err = c.durable.read(wait, want)
-	if err != nil {
-		c.wrote, c.err = true, b.explainWait(err)
-	}
-}
-
-func (b *redisBackend) runOnNode(ctx context.Context, node redis.UniversalClient, c *call, want int, source bool) (*redis.StringCmd, *redis.Cmd) {
-	p := node.Pipeline() // goes out on one connection
-	reply := b.newCmd(ctx, c, source)
-	_ = p.Process(ctx, reply)
-	wait := redis.NewCmd(ctx, c.durable.command(want)...)
-	_ = p.Process(ctx, wait)
-	execPipeline(ctx, p)
-	return reply, wait
-}
-
-// followMove has a Cluster's client look anew which node has which key: the
-// client of one node does not tell it.
-func (b *redisBackend) followMove(ctx context.Context, err error) {
-	if c, ok := b.rdb.(*redis.ClusterClient); ok && err != nil && strings.HasPrefix(err.Error(), "MOVED ") {
-		c.ReloadState(ctx)
-	}
-}
-
-// want is how many replicas are to have a lock.
-func (d *Durability) want(ctx context.Context, node redis.UniversalClient) (int, error) {
-	if !d.AllReplicas {
-		return d.Replicas, nil
-	}
-	info, err := node.Info(ctx, "replication").Result()
-	if err != nil {
-		return 0, err
-	}
-	n, _ := strconv.Atoi(infoField(info, "connected_slaves"))
-	return max(n, d.Replicas, 1), nil
-}
-
-// read decodes the reply to WAIT or WAITAOF.
-func (d *Durability) read(cmd *redis.Cmd, want int) (copies, error) {
-	reply, err := cmd.Result()
-	if err != nil {
-		return copies{}, err
-	}
-	if n, ok := reply.(int64); ok && !d.Local {
-		return copies{want: want, replicas: int(n)}, nil
-	}
-	if list, ok := reply.([]any); ok && d.Local && len(list) == 2 {
-		local, ok1 := list[0].(int64)
-		n, ok2 := list[1].(int64)
-		if ok1 && ok2 {
-			return copies{want: want, replicas: int(n), local: local > 0}, nil
-		}
-	}
-	return copies{}, &ReplyError{Reply: describe(fmt.Sprint(reply))}
-}
-
-const needWait = "Options.Durability needs the command wait, for Local waitaof (Redis 7.2) with appendonly on, and for AllReplicas info"
-
-func (b *redisBackend) explainWait(err error) error {
-	if reply, ok := errors.AsType[*ReplyError](err); ok {
-		return reply
-	}
-	err = b.explain(err)
-	if config, ok := errors.AsType[*ConfigError](err); ok {
-		config.Need = needWait
-	}
-	if fault := asFault(err); fault != nil {
-		fault.ran = true
-	}
-	return err
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -36,8 +37,8 @@ func (l *Locker) Elect(ctx context.Context, resource string, opts *AcquireOption
 		default:
 			l.opts.Logger.WarnContext(ctx, "fencedlock: campaign failed, trying again", "resource", resource, "err", err)
 		}
-		if stopped := sleep(ctx, l.stop, backoff(try)); stopped != nil {
-			return &abandonedError{op: "elect", resource: resource, errs: []error{stopped, err}}
+		if stopped := l.sleep(ctx, retry.Backoff(try)); stopped != nil {
+			return joinErrors("elect", resource, stopped, err)
 		}
 	}
 }

@@ -11,13 +11,15 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
 func TestLeaderCampaignsAgainAfterALoss(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl})
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -26,16 +28,16 @@ func TestLeaderCampaignsAgainAfterALoss(t *testing.T) {
 			terms = append(terms, f.ID)
 			switch len(terms) {
 			case 1: // another takes over and goes away later
-				m.steal("r")
+				m.Steal("r")
 				<-ctx.Done()
-				m.wipe()
+				m.Wipe()
 				return ctx.Err()
 			case 2: // Redis is away for a while
-				m.fault(func(context.Context, *call) error { return errDown })
+				m.Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
 				<-ctx.Done()
 				go func() {
 					pass(time.Minute)
-					m.fault(nil)
+					m.Fault(nil)
 				}()
 				return nil
 			}
@@ -51,7 +53,7 @@ func TestLeaderCampaignsAgainAfterALoss(t *testing.T) {
 				t.Errorf("terms %v", terms)
 			}
 		}
-		if m.live() != 0 {
+		if m.Live() != 0 {
 			t.Error("the last term was not released")
 		}
 	})
@@ -60,7 +62,7 @@ func TestLeaderCampaignsAgainAfterALoss(t *testing.T) {
 func TestElectEndsWhenTheLeaderResignsOrNothingHelps(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl})
 		resigned := errors.New("resigned")
 		for _, want := range []error{nil, resigned} {
@@ -72,17 +74,17 @@ func TestElectEndsWhenTheLeaderResignsOrNothingHelps(t *testing.T) {
 			t.Error("led")
 			return nil
 		}
-		m.fault(func(context.Context, *call) error { return &ConfigError{Need: "everything"} })
+		m.Fault(func(context.Context, *backendtest.Call) error { return &backend.ConfigError{Need: "everything"} })
 		if err := l.Elect(t.Context(), "r", nil, never); !errors.Is(err, ErrConfig) {
 			t.Errorf("got %v", err)
 		}
-		m.fault(func(context.Context, *call) error { return errDown })
+		m.Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		if err := l.Elect(ctx, "r", nil, never); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("got %v", err)
 		}
-		m.fault(nil)
+		m.Fault(nil)
 		if err := l.Elect(t.Context(), "r", nil, nil); !errors.Is(err, ErrInvalidArgument) {
 			t.Errorf("got %v", err)
 		}
@@ -93,16 +95,16 @@ func TestElectEndsWhenTheLeaderResignsOrNothingHelps(t *testing.T) {
 // others can bear, and another is away for a while.
 func TestElectWaitsForAMajorityOfNodes(t *testing.T) {
 	t.Parallel()
-	for _, refusal := range []error{&ConfigError{Need: "everything"}, &ReplyError{Reply: "nil"}} {
+	for _, refusal := range []error{&backend.ConfigError{Need: "everything"}, &backend.ReplyError{Reply: "nil"}} {
 		synctest.Test(t, func(t *testing.T) {
 			nodes := fakeQuorum(3)
 			l := quorumLocker(t, nodes, newSkewed(), nil)
-			nodes[0].fault(func(context.Context, *call) error { return refusal })
-			nodes[1].fault(func(context.Context, *call) error { return errDown })
+			nodes[0].Fault(func(context.Context, *backendtest.Call) error { return refusal })
+			nodes[1].Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
 			if _, err := l.TryAcquire(t.Context(), "r", nil); !errors.Is(err, ErrUnavailable) || final(err) {
 				t.Errorf("TryAcquire: %v", err)
 			}
-			time.AfterFunc(time.Minute, func() { nodes[1].fault(nil) })
+			time.AfterFunc(time.Minute, func() { nodes[1].Fault(nil) })
 			led := false
 			err := l.Elect(t.Context(), "r", nil, func(context.Context, fencedstore.Fence) error {
 				led = true
@@ -119,8 +121,8 @@ func TestElectWaitsForAMajorityOfNodes(t *testing.T) {
 func TestElectTellsWhyItDoesNotLead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
-		m.fault(func(context.Context, *call) error { return errDown })
+		m := backendtest.NewMemory()
+		m.Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
 		var log strings.Builder
 		failed := 0
 		l := testLocker(t, m, newSkewed(), &Options{Logger: slog.New(slog.NewTextHandler(&log, nil)), Hooks: &Hooks{
@@ -129,7 +131,7 @@ func TestElectTellsWhyItDoesNotLead(t *testing.T) {
 					t.Errorf("%q not acquired: %v", resource, err)
 				}
 				if failed++; failed == 3 {
-					m.fault(nil)
+					m.Fault(nil)
 				}
 			},
 		}})
@@ -145,12 +147,12 @@ func TestElectTellsWhyItDoesNotLead(t *testing.T) {
 func TestElectThatEndsAfterALossMatchesTheContext(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl})
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		err := l.Elect(ctx, "r", nil, func(led context.Context, _ fencedstore.Fence) error {
-			m.steal("r")
+			m.Steal("r")
 			<-led.Done()
 			cancel() // the program is to end, while another leads
 			return nil
@@ -164,7 +166,7 @@ func TestElectThatEndsAfterALossMatchesTheContext(t *testing.T) {
 func TestNameIsKeptForAMinimumTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl})
 		opts := &AcquireOptions{KeepFor: 10 * ttl}
 		job := func() {
@@ -191,12 +193,12 @@ func TestNameIsKeptForAMinimumTime(t *testing.T) {
 			t.Fatalf("after %v: %v", waited, err)
 		}
 		pass(20 * ttl) // a long job is not kept for longer
-		if err := k.Release(t.Context()); err != nil || m.live() != 0 {
-			t.Errorf("%v, %d locks", err, m.live())
+		if err := k.Release(t.Context()); err != nil || m.Live() != 0 {
+			t.Errorf("%v, %d locks", err, m.Live())
 		}
 		job2 := mustAcquire(t, l, "plain")
-		if err := job2.Release(t.Context()); err != nil || m.live() != 0 {
-			t.Errorf("without KeepFor: %v, %d locks", err, m.live())
+		if err := job2.Release(t.Context()); err != nil || m.Live() != 0 {
+			t.Errorf("without KeepFor: %v, %d locks", err, m.Live())
 		}
 		if _, err := l.TryAcquire(t.Context(), "r", &AcquireOptions{KeepFor: -1}); !errors.Is(err, ErrInvalidArgument) {
 			t.Errorf("a negative time: %v", err)
@@ -207,7 +209,7 @@ func TestNameIsKeptForAMinimumTime(t *testing.T) {
 func TestNameIsKeptWhenTheLockerCloses(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl})
 		for _, keep := range []time.Duration{0, 10 * ttl} {
 			if _, err := l.Acquire(t.Context(), keep.String(), &AcquireOptions{KeepFor: keep}); err != nil {
@@ -218,8 +220,8 @@ func TestNameIsKeptWhenTheLockerCloses(t *testing.T) {
 			t.Fatal(err)
 		}
 		pass(9 * ttl)
-		if m.live() != 1 {
-			t.Errorf("%d locks, want 1", m.live())
+		if m.Live() != 1 {
+			t.Errorf("%d locks, want 1", m.Live())
 		}
 	})
 }
@@ -228,7 +230,7 @@ func TestNameIsKeptWhenTheLockerCloses(t *testing.T) {
 func TestElectTellsItsOwnErrorsFromThoseOfTheLeader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl})
 		terms := 0
 		err := l.Elect(t.Context(), "leader", nil, func(ctx context.Context, _ fencedstore.Fence) error {
@@ -236,7 +238,7 @@ func TestElectTellsItsOwnErrorsFromThoseOfTheLeader(t *testing.T) {
 				return nil
 			}
 			return l.Do(ctx, "item", nil, func(context.Context, fencedstore.Fence) error {
-				m.steal("item")
+				m.Steal("item")
 				return nil
 			})
 		})
@@ -249,7 +251,7 @@ func TestElectTellsItsOwnErrorsFromThoseOfTheLeader(t *testing.T) {
 				if terms++; terms > 1 {
 					return nil
 				}
-				m.wipe()
+				m.Wipe()
 				return own
 			})
 			if terms != 2 || err != nil {
@@ -262,34 +264,34 @@ func TestElectTellsItsOwnErrorsFromThoseOfTheLeader(t *testing.T) {
 func TestLateRenewalDoesNotKeepTheNameForLonger(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), nil)
 		k, err := l.Acquire(t.Context(), "r", &AcquireOptions{KeepFor: 5 * time.Second, Label: "nightly"})
 		if err != nil {
 			t.Fatal(err)
 		}
-		var late call
-		m.fault(func(_ context.Context, c *call) error {
+		var late backendtest.Call
+		m.Fault(func(_ context.Context, c *backendtest.Call) error {
 			late = *c
-			return &faultError{err: errors.New("i/o timeout"), ran: true}
+			return backend.NoReply(errors.New("i/o timeout"))
 		})
 		if err := k.Renew(t.Context()); !errors.Is(err, ErrUnavailable) {
 			t.Fatal(err)
 		}
-		m.fault(nil)
+		m.Fault(nil)
 		if err := k.Release(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		m.do(t.Context(), &late)
-		if left := m.entry().until - time.Duration(time.Now().UnixNano()); left > 5*time.Second {
+		m.Do(t.Context(), &late)
+		if left := m.Current().Until - time.Duration(time.Now().UnixNano()); left > 5*time.Second {
 			t.Errorf("the name is kept for %v", left)
 		}
 		s, err := l.Inspect(t.Context(), "r")
 		if err != nil || s.Label != "nightly" || s.FenceID != k.Fence().ID {
 			t.Errorf("Inspect: %+v, %v", s, err)
 		}
-		if err := l.ForceRelease(t.Context(), "r", s.FenceID); err != nil || m.live() != 0 {
-			t.Errorf("ForceRelease: %v, %d locks", err, m.live())
+		if err := l.ForceRelease(t.Context(), "r", s.FenceID); err != nil || m.Live() != 0 {
+			t.Errorf("ForceRelease: %v, %d locks", err, m.Live())
 		}
 	})
 }
@@ -298,10 +300,10 @@ func TestLateRenewalDoesNotKeepTheNameForLonger(t *testing.T) {
 func TestFailedReleaseSaysForHowLongTheNameIsKept(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
-		m.after = func(_ context.Context, c *call) error {
-			if c.op == opKeep {
-				return &faultError{err: errors.New("reply lost"), ran: true}
+		m := backendtest.NewMemory()
+		m.After = func(_ context.Context, c *backendtest.Call) error {
+			if c.Op == backendtest.Keep {
+				return backend.NoReply(errors.New("reply lost"))
 			}
 			return nil
 		}
@@ -314,7 +316,7 @@ func TestFailedReleaseSaysForHowLongTheNameIsKept(t *testing.T) {
 		if err := k.Release(t.Context()); !errors.As(err, &u) {
 			t.Fatal(err)
 		}
-		if left := m.entry().until - time.Duration(time.Now().UnixNano()); u.ExpiresIn < left {
+		if left := m.Current().Until - time.Duration(time.Now().UnixNano()); u.ExpiresIn < left {
 			t.Errorf("it ends in %v or less, says the error; Redis says %v", u.ExpiresIn, left)
 		}
 	})
@@ -322,7 +324,7 @@ func TestFailedReleaseSaysForHowLongTheNameIsKept(t *testing.T) {
 
 func TestRenewalAndReleaseThatKeepsMeet(t *testing.T) {
 	t.Parallel()
-	l := testLocker(t, newMemory(), newSkewed(), nil)
+	l := testLocker(t, backendtest.NewMemory(), newSkewed(), nil)
 	for i := range 200 {
 		k, err := l.Acquire(t.Context(), fmt.Sprint(i), &AcquireOptions{KeepFor: time.Minute})
 		if err != nil {

@@ -225,14 +225,18 @@ func invalid(name, reason string) error {
 	return &ArgumentError{Package: "fencedlock", Name: name, Reason: reason}
 }
 
-// abandonedError joins the errors of a call that failed for more than one reason, or
+// joinedError joins the errors of a call that failed for more than one reason, or
 // because its context or the Locker ended.
-type abandonedError struct {
+type joinedError struct {
 	op, resource string
 	errs         []error
 }
 
-func (e *abandonedError) Error() string {
+func joinErrors(op, resource string, errs ...error) error {
+	return &joinedError{op: op, resource: resource, errs: errs}
+}
+
+func (e *joinedError) Error() string {
 	start := prefix(e.op, e.resource)
 	texts := make([]string, len(e.errs))
 	for i, err := range e.errs {
@@ -241,7 +245,7 @@ func (e *abandonedError) Error() string {
 	return start + strings.Join(texts, "; ")
 }
 
-func (e *abandonedError) Unwrap() []error { return e.errs }
+func (e *joinedError) Unwrap() []error { return e.errs }
 
 func prefix(op, resource string) string {
 	if resource == "" {
@@ -250,8 +254,8 @@ func prefix(op, resource string) string {
 	return fmt.Sprintf("fencedlock: %s %q: ", op, resource)
 }
 
-// ended is why ctx ended, as an error that matches both ctx.Err and its cause.
-func ended(ctx context.Context) error {
+// contextError is why ctx ended, as an error that matches both ctx.Err and its cause.
+func contextError(ctx context.Context) error {
 	err, cause := ctx.Err(), fencedstore.Cause(ctx)
 	if errors.Is(cause, err) {
 		return cause
@@ -259,8 +263,16 @@ func ended(ctx context.Context) error {
 	return fmt.Errorf("%w: %w", err, cause)
 }
 
-// tellsEnd reports whether err matches all that [ended] does: the error of a backend or a
+// matchesContext reports whether err matches all that [contextError] does: the error of a backend or a
 // store whose context ended mostly lacks the cause.
-func tellsEnd(ctx context.Context, err error) bool {
+func matchesContext(ctx context.Context, err error) bool {
 	return errors.Is(err, ctx.Err()) && errors.Is(err, fencedstore.Cause(ctx))
+}
+
+// interruption is why a wait ended early: ctx ended, or else the Locker was closed.
+func interruption(ctx context.Context) error {
+	if ctx.Err() != nil {
+		return contextError(ctx)
+	}
+	return ErrClosed
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 )
 
 // ErrFenceMismatch says that a forced release named another tenure than the
@@ -54,52 +56,51 @@ func (e *FenceMismatchError) Is(target error) bool { return target == ErrFenceMi
 // is given back in Redis, at once or soon after, but the store may go on to accept the
 // old holder: acquire and release the resource once when the store is back.
 func (l *Locker) ForceRelease(ctx context.Context, resource string, fenceID int64) error {
-	if fenceID <= 0 || fenceID >= maxFence-1 {
+	if fenceID <= 0 || fenceID >= backend.MaxFence-1 {
 		return invalid("fenceID", fmt.Sprintf("is %d, which is no fence of a lock", fenceID))
 	}
-	k, err := l.prepare(ctx, resource, nil)
+	a, err := l.newAcquisition(ctx, resource, nil)
 	if err != nil {
 		return err
 	}
-	settled := false
-	defer l.unlessSettled(k, &settled)
-	err = l.takeOver(ctx, k, fenceID)
-	if err == nil {
-		err = l.secure(ctx, k)
-	}
-	settled = true
-	if err != nil {
+	defer a.releaseOnPanic()
+	if err := a.takeOver(ctx, fenceID); err != nil {
 		return err
 	}
-	err = k.Release(ctx)
-	l.opts.Logger.WarnContext(ctx, "fencedlock: released by force", "fence", k.fence, "label", k.terms.label, "ended", fenceID)
+	if err := a.claim(ctx); err != nil {
+		return a.abort(ctx, err)
+	}
+	a.finished = true
+	err = a.lock.Release(ctx)
+	l.opts.Logger.WarnContext(ctx, "fencedlock: released by force", "fence", a.lock.fence, "label", a.lock.label, "ended", fenceID)
 	return err
 }
 
-// takeOver puts k in the place of the tenure with the given fence ID.
-func (l *Locker) takeOver(ctx context.Context, k *Lock, fenceID int64) error {
-	resource := k.fence.Resource
-	c := call{
-		op: opForce, keys: k.ask.keys, forced: forcedKey(k.ask.keys.lock),
-		holder: k.ask.holder, label: k.ask.label, ttl: k.ask.ttl, fence: fenceID, ballot: k.ask.ballot,
+// takeOver replaces the tenure with the given fence ID. An error finishes the acquisition.
+func (a *acquisition) takeOver(ctx context.Context, fenceID int64) error {
+	l, resource := a.locker, a.lock.fence.Resource
+	var reply backend.AcquireReply
+	replyLost := false
+	err := l.withRetries(ctx, "force the release of", resource, func(ctx context.Context) (err error) {
+		reply, err = l.backend.Force(ctx, backend.ForceRequest{Owner: a.req.Owner, TTL: a.req.TTL, FenceID: fenceID})
+		replyLost = replyLost || backend.MaybeApplied(err)
+		return err
+	})
+	a.maybeGranted = err != nil || reply.Status == backend.Granted
+	if err != nil {
+		return a.abort(ctx, err)
 	}
-	if err := l.question(ctx, &c, resource); err != nil {
-		k.ran = true
-		return l.giveUp(ctx, k, err)
+	// After a lost reply, Absent may mean that the earlier attempt worked and has expired.
+	if reply.Status == backend.Held || reply.Status == backend.Absent && !replyLost {
+		a.finished = true
+		return &FenceMismatchError{Resource: resource, Want: fenceID, Got: reply.Current.FenceID, Label: reply.Current.Label}
 	}
-	switch {
-	case c.answer.verdict == absent && c.unheard: // an earlier try may have ended it, and its lease is over
-	case c.answer.verdict == absent:
-		return &FenceMismatchError{Resource: resource, Want: fenceID}
-	case c.answer.verdict == granted:
-		k.ran = true // from here on it is to be given back
-	default:
-		return &FenceMismatchError{Resource: resource, Want: fenceID, Got: c.answer.fence, Label: c.answer.label}
+	a.req.MinFence = fenceID + 1 // the lock still has the old fence
+	if err = a.try(ctx); err != nil {
+		err = a.abort(ctx, err)
 	}
-	k.ask.least = fenceID + 1 // the lock still has the old fence
-	err := l.obtainNow(ctx, k)
-	if held, ok := errors.AsType[*HeldError](err); ok {
-		return &FenceMismatchError{Resource: resource, Want: fenceID, Got: held.FenceID, Label: held.Label}
+	if a.isHeld(err) {
+		return &FenceMismatchError{Resource: resource, Want: fenceID, Got: a.lastHeld.FenceID, Label: a.lastHeld.Label}
 	}
 	return err
 }

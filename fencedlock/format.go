@@ -26,7 +26,7 @@ func (k *Lock) LogValue() slog.Value {
 	if k == nil {
 		return slog.Value{}
 	}
-	return slog.GroupValue(slog.Any("fence", k.fence), slog.String("label", k.terms.label))
+	return slog.GroupValue(slog.Any("fence", k.fence), slog.String("label", k.label))
 }
 
 // String names the Locker by its prefix.

@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/lease"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -67,140 +67,113 @@ type Acquisition struct {
 	Attempts int
 }
 
-// values are those of the context that k was acquired with.
-func (k *Lock) values() context.Context { return context.WithoutCancel(k.parent) }
+// events reports the events of one lock to the hooks and the log.
+type events struct{ lock *Lock }
 
-// logs reports whether lines of level are wanted. Frequent events check it before they
-// build a line, which would cost allocations.
-func (k *Lock) logs(level slog.Level) bool { return k.l.opts.Logger.Enabled(k.parent, level) }
+func (k *Lock) events() events { return events{k} }
 
-// log writes a line about k. Every line names its fence and label.
-func (k *Lock) log(level slog.Level, text string, f fencedstore.Fence, more ...any) {
-	if !k.logs(level) {
+func (e events) hooks() *Hooks { return e.lock.locker.opts.Hooks }
+
+// values returns the acquire's context without its cancellation.
+func (e events) values() context.Context { return context.WithoutCancel(e.lock.parent) }
+
+// fence does not read the lock's own ID, which the acquiring goroutine may be writing.
+func (e events) fence(id int64) fencedstore.Fence {
+	return fencedstore.Fence{Resource: e.lock.fence.Resource, Holder: e.lock.fence.Holder, ID: id}
+}
+
+func (e events) log(level slog.Level, text string, fenceID int64, attrs ...slog.Attr) {
+	if logger := e.lock.locker.opts.Logger; logger.Enabled(e.lock.parent, level) {
+		all := append([]slog.Attr{slog.Any("fence", e.fence(fenceID)), slog.String("label", e.lock.label)}, attrs...)
+		logger.LogAttrs(e.values(), level, "fencedlock: "+text, all...)
+	}
+}
+
+func (e events) acquired(a Acquisition) {
+	e.log(slog.LevelDebug, "acquired", e.lock.fence.ID, slog.Duration("waited", a.Waited), slog.Int("attempts", a.Attempts))
+	if h := e.hooks().Acquired; h != nil {
+		h(e.values(), e.lock.fence, a)
+	}
+}
+
+func (e events) acquireFailed(err error) {
+	e.log(slog.LevelDebug, "not acquired", 0, slog.Any("err", err))
+	if h := e.hooks().AcquireFailed; h != nil {
+		h(e.values(), e.lock.fence.Resource, err)
+	}
+}
+
+func (e events) contended(err *HeldError) {
+	e.log(slog.LevelDebug, "contended", 0, slog.Int64("by", err.FenceID), slog.String("holder", err.Label), slog.Duration("ttl", err.TTL))
+	if h := e.hooks().Contended; h != nil {
+		h(e.values(), err)
+	}
+}
+
+func (e events) claimed(store int, took time.Duration) {
+	e.log(slog.LevelDebug, "claimed", e.lock.fence.ID, slog.Int("store", store), slog.Duration("took", took))
+	if h := e.hooks().Claimed; h != nil {
+		h(e.values(), e.lock.fence, store, took)
+	}
+}
+
+func (e events) refused(store int, err error) {
+	e.log(slog.LevelWarn, "a store refused to claim", e.lock.fence.ID, slog.Int("store", store), slog.Any("err", err))
+	if h := e.hooks().Refused; h != nil {
+		h(e.values(), e.lock.fence, store, err)
+	}
+}
+
+func (e events) healed(mark int64) {
+	e.log(slog.LevelWarn, "took a fence above that of a store: Redis has lost data, or the mark was raised", e.lock.fence.ID, slog.Int64("mark", mark))
+	if h := e.hooks().Healed; h != nil {
+		h(e.values(), e.lock.fence, mark)
+	}
+}
+
+// released reports the first release of a lock, which returned err.
+func (e events) released(err error) {
+	if e.lock.lease.State() != lease.Released {
+		return // never reported as acquired, or already reported as lost
+	}
+	if errors.Is(err, ErrLost) {
+		go e.Lost(err)
 		return
 	}
-	attrs := append([]any{"fence", f, "label", k.terms.label}, more...)
-	k.l.opts.Logger.Log(k.values(), level, "fencedlock: "+text, attrs...)
-}
-
-// enableHooks makes the Released and Lost hooks fire for all locks. If one has ended, it
-// returns that one and enables none.
-func (l *Locker) enableHooks(locks ...*Lock) (lost *Lock) {
-	s := &l.scheduler
-	s.Lock()
-	defer s.Unlock()
-	if i := slices.IndexFunc(locks, func(k *Lock) bool { return k.err != nil }); i >= 0 {
-		return locks[i]
-	}
-	for _, k := range locks {
-		k.public = true
-	}
-	return nil
-}
-
-func (k *Lock) tellAcquired(a Acquisition) {
-	if k.logs(slog.LevelDebug) {
-		k.log(slog.LevelDebug, "acquired", k.fence, "waited", a.Waited, "attempts", a.Attempts)
-	}
-	if h := k.l.opts.Hooks.Acquired; h != nil {
-		h(k.values(), k.fence, a)
+	held := e.lock.lease.Age()
+	e.log(slog.LevelDebug, "released", e.lock.fence.ID, slog.Duration("held", held))
+	if h := e.hooks().Released; h != nil {
+		h(e.values(), e.lock.fence, held)
 	}
 }
 
-func (k *Lock) tellAcquireFailed(err error) {
-	if k.logs(slog.LevelDebug) {
-		k.log(slog.LevelDebug, "not acquired", k.asker(), "err", err)
-	}
-	if h := k.l.opts.Hooks.AcquireFailed; h != nil {
-		h(k.values(), k.fence.Resource, err)
+// LossError implements [lease.Observer].
+func (e events) LossError(fenceID int64, reason lease.Reason, renewErr error) error {
+	return &LostError{Fence: e.fence(fenceID), Reason: publicReasons[reason], Err: publicCause("renew", e.lock.fence.Resource, renewErr)}
+}
+
+// Lost implements [lease.Observer].
+func (e events) Lost(err error) {
+	lost, _ := errors.AsType[*LostError](err)
+	e.log(slog.LevelWarn, "lost", lost.Fence.ID, slog.String("reason", lost.Reason.String()), slog.Any("err", lost.Err))
+	if h := e.hooks().Lost; h != nil {
+		h(e.values(), lost)
 	}
 }
 
-// asker is the fence of k without its ID, which may be set at any moment while k waits.
-func (k *Lock) asker() fencedstore.Fence {
-	return fencedstore.Fence{Resource: k.fence.Resource, Holder: k.fence.Holder}
-}
-
-func (k *Lock) tellContended(err *HeldError) {
-	k.log(slog.LevelDebug, "contended", k.asker(), "by", err.FenceID, "holder", err.Label, "ttl", err.TTL)
-	if h := k.l.opts.Hooks.Contended; h != nil {
-		h(k.values(), err)
+// Renewed implements [lease.Observer].
+func (e events) Renewed(fenceID int64, remaining time.Duration) {
+	e.log(slog.LevelDebug, "renewed", fenceID, slog.Duration("remaining", remaining))
+	if h := e.hooks().Renewed; h != nil {
+		h(e.values(), e.fence(fenceID), remaining)
 	}
 }
 
-func (k *Lock) tellClaimed(store int, took time.Duration) {
-	k.log(slog.LevelDebug, "claimed", k.fence, "store", store, "took", took)
-	if h := k.l.opts.Hooks.Claimed; h != nil {
-		h(k.values(), k.fence, store, took)
-	}
-}
-
-func (k *Lock) tellRefused(store int, err error) {
-	k.log(slog.LevelWarn, "a store refused to claim", k.fence, "store", store, "err", err)
-	if h := k.l.opts.Hooks.Refused; h != nil {
-		h(k.values(), k.fence, store, err)
-	}
-}
-
-func (k *Lock) tellHealed(mark int64) {
-	k.log(slog.LevelWarn, "took a fence above that of a store: Redis has lost data, or the mark was raised", k.fence, "mark", mark)
-	if h := k.l.opts.Hooks.Healed; h != nil {
-		h(k.values(), k.fence, mark)
-	}
-}
-
-// tellEnd tells how a lock ended when its holder released it with err: released or lost.
-func (k *Lock) tellEnd(err error) {
-	if lost, ok := errors.AsType[*LostError](err); ok {
-		go k.tellLost(lost)
-		return
-	}
-	k.tellReleased(k.l.now().mono - k.since.mono)
-}
-
-func (k *Lock) tellReleased(held time.Duration) {
-	if !k.public {
-		return
-	}
-	if k.logs(slog.LevelDebug) {
-		k.log(slog.LevelDebug, "released", k.fence, "held", held)
-	}
-	if h := k.l.opts.Hooks.Released; h != nil {
-		h(k.values(), k.fence, held)
-	}
-}
-
-func (k *Lock) tellLost(err *LostError) {
-	if !k.public {
-		return // the error of Acquire says so
-	}
-	k.log(slog.LevelWarn, "lost", err.Fence, "reason", err.Reason.String(), "err", err.Err)
-	if h := k.l.opts.Hooks.Lost; h != nil {
-		h(k.values(), err)
-	}
-}
-
-// observe tells of renewals.
-func (l *Locker) observe(batch []*renewal) {
-	for _, r := range batch {
-		switch {
-		case r.err != nil && r.lock.Err() != nil: // its loss was reported
-		case r.err != nil:
-			r.lock.log(slog.LevelWarn, "renewal failed", r.of, "err", r.err)
-			if h := l.opts.Hooks.RenewFailed; h != nil {
-				h(r.lock.values(), r.of, r.err)
-			}
-		case r.answer.verdict == renewed && r.left > 0:
-			r.tellRenewed()
-		}
-	}
-}
-
-func (r *renewal) tellRenewed() {
-	if r.lock.logs(slog.LevelDebug) {
-		r.lock.log(slog.LevelDebug, "renewed", r.of, "remaining", r.left)
-	}
-	if h := r.lock.l.opts.Hooks.Renewed; h != nil {
-		h(r.lock.values(), r.of, r.left)
+// RenewFailed implements [lease.Observer].
+func (e events) RenewFailed(fenceID int64, err error) {
+	err = publicCause("renew", e.lock.fence.Resource, err)
+	e.log(slog.LevelWarn, "renewal failed", fenceID, slog.Any("err", err))
+	if h := e.hooks().RenewFailed; h != nil {
+		h(e.values(), e.fence(fenceID), err)
 	}
 }

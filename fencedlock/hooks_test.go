@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -26,7 +28,7 @@ func TestHooksSeeTheLifeOfALock(t *testing.T) {
 			seen[what]++
 		}
 		var k *Lock
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl, Hooks: &Hooks{
 			Acquired: func(_ context.Context, f fencedstore.Fence, a Acquisition) {
 				if f.Validate() != nil || a != (Acquisition{Attempts: 1}) {
@@ -55,9 +57,9 @@ func TestHooksSeeTheLifeOfALock(t *testing.T) {
 			t.Fatal(err)
 		}
 		k = mustAcquire(t, l, "r")
-		m.fault(func(_ context.Context, c *call) error {
-			if c.op == opRenew {
-				return errDown
+		m.Fault(func(_ context.Context, c *backendtest.Call) error {
+			if c.Op == backendtest.Renew {
+				return backendtest.ErrDown
 			}
 			return nil
 		})
@@ -89,11 +91,11 @@ func TestHooksBalanceHoweverALockEnds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var g gauge
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl, Hooks: g.hooks()})
 		release := func(k *Lock) { _ = k.Release(t.Context()) }
 		slow := &claims{claim: func(context.Context, fencedstore.Fence) error {
-			m.steal("r")
+			m.Steal("r")
 			pass(2 * ttl)
 			return nil
 		}}
@@ -105,12 +107,12 @@ func TestHooksBalanceHoweverALockEnds(t *testing.T) {
 			{"released", func() { release(mustAcquire(t, l, "r")) }, 0, 0},
 			{"found lost by the release", func() {
 				k := mustAcquire(t, l, "r")
-				m.steal("r")
+				m.Steal("r")
 				release(k)
 			}, 0, 1},
 			{"found lost by a renewal", func() {
 				k := mustAcquire(t, l, "r")
-				m.steal("r")
+				m.Steal("r")
 				<-k.Done()
 				release(k)
 			}, 0, 1},
@@ -121,10 +123,10 @@ func TestHooksBalanceHoweverALockEnds(t *testing.T) {
 			}, 0, 0},
 			{"released without an answer, twice", func() {
 				k := mustAcquire(t, l, "r")
-				m.fault(func(context.Context, *call) error { return errDown })
+				m.Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
 				release(k)
 				release(k)
-				m.fault(nil)
+				m.Fault(nil)
 				release(k)
 			}, 0, 0},
 			{"ended by force", func() {
@@ -134,7 +136,7 @@ func TestHooksBalanceHoweverALockEnds(t *testing.T) {
 				}
 			}, 1, 0},
 		} {
-			m.wipe()
+			m.Wipe()
 			g.lost.Store(0)
 			c.end()
 			synctest.Wait()
@@ -150,8 +152,8 @@ func TestHooksBalanceHoweverALockEnds(t *testing.T) {
 func TestEveryAcquireThatWaitsIsContendedOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
-		m.fault(func(context.Context, *call) error { pass(time.Millisecond); return nil })
+		m := backendtest.NewMemory()
+		m.Fault(func(context.Context, *backendtest.Call) error { pass(time.Millisecond); return nil })
 		var contended atomic.Int64
 		l := testLocker(t, m, newSkewed(), &Options{Hooks: &Hooks{Contended: func(_ context.Context, err *HeldError) {
 			if err.FenceID == 0 || err.Label == "" {
@@ -188,13 +190,13 @@ func TestEveryAcquireThatWaitsIsContendedOnce(t *testing.T) {
 func TestSlowHookDelaysNoLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl, Hooks: &Hooks{
 			Lost:    func(context.Context, *LostError) { pass(time.Minute) },
 			Renewed: func(context.Context, fencedstore.Fence, time.Duration) { pass(time.Second) },
 		}})
 		kept, taken := mustAcquire(t, l, "kept"), mustAcquire(t, l, "taken")
-		m.steal("taken")
+		m.Steal("taken")
 		start := time.Now()
 		<-taken.Done()
 		if waited := time.Since(start); waited > ttl/2 {
@@ -215,7 +217,7 @@ func TestCloseDoesNotWaitForHooks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		free := make(chan struct{})
-		l := testLocker(t, newMemory(), newSkewed(), &Options{TTL: ttl, Hooks: &Hooks{
+		l := testLocker(t, backendtest.NewMemory(), newSkewed(), &Options{TTL: ttl, Hooks: &Hooks{
 			Renewed: func(context.Context, fencedstore.Fence, time.Duration) { <-free },
 		}})
 		mustAcquire(t, l, "r")
@@ -237,7 +239,7 @@ func TestCloseDoesNotWaitForHooks(t *testing.T) {
 func TestHookMayCloseTheLocker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		var l *Locker
 		var once sync.Once
 		closed := make(chan error, 1)
@@ -245,9 +247,9 @@ func TestHookMayCloseTheLocker(t *testing.T) {
 			RenewFailed: func(context.Context, fencedstore.Fence, error) { once.Do(func() { closed <- l.Close() }) },
 		}})
 		mustAcquire(t, l, "r")
-		m.fault(func(_ context.Context, c *call) error {
-			if c.op == opRenew {
-				return errDown
+		m.Fault(func(_ context.Context, c *backendtest.Call) error {
+			if c.Op == backendtest.Renew {
+				return backendtest.ErrDown
 			}
 			return nil
 		})
@@ -261,15 +263,15 @@ func TestHolderIsInNoTextOrLog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		k := mustAcquire(t, l, "r")
 		_, held := l.TryAcquire(t.Context(), "r", nil)
-		m.fault(func(context.Context, *call) error { return errDown })
+		m.Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
 		released := k.Release(t.Context())
-		m.fault(nil)
+		m.Fault(nil)
 		k2 := mustAcquire(t, l, "r2")
-		m.steal("r2")
+		m.Steal("r2")
 		<-k2.Done()
 		synctest.Wait()
 		for _, err := range []error{held, released, k2.Err()} {
@@ -288,12 +290,12 @@ func TestOrphanThatCannotBeReleasedIsLogged(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl, Logger: slog.New(slog.NewTextHandler(&log, nil))})
-		m.after = func(context.Context, *call) error { return &faultError{err: errors.New("reset"), ran: true} }
-		m.fault(func(_ context.Context, c *call) error {
-			if c.op == opRelease {
-				return errDown
+		m.After = func(context.Context, *backendtest.Call) error { return backend.NoReply(errors.New("reset")) }
+		m.Fault(func(_ context.Context, c *backendtest.Call) error {
+			if c.Op == backendtest.Release {
+				return backendtest.ErrDown
 			}
 			return nil
 		})
@@ -313,12 +315,12 @@ func TestOrphanThatCannotBeReleasedIsLogged(t *testing.T) {
 func TestAcquireThatArrivesAfterItsReleaseIsFound(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
-		var late []call
-		m.fault(func(_ context.Context, c *call) error {
-			if c.op == opAcquire { // on its way, and overtaken
+		m := backendtest.NewMemory()
+		var late []backendtest.Call
+		m.Fault(func(_ context.Context, c *backendtest.Call) error {
+			if c.Op == backendtest.Acquire { // on its way, and overtaken
 				late = append(late, *c)
-				return &faultError{err: errors.New("i/o timeout"), ran: true}
+				return backend.NoReply(errors.New("i/o timeout"))
 			}
 			return nil
 		})
@@ -327,15 +329,15 @@ func TestAcquireThatArrivesAfterItsReleaseIsFound(t *testing.T) {
 		if !errors.Is(err, ErrUnavailable) || errors.Is(err, fencedstore.ErrUnknownOutcome) {
 			t.Errorf("TryAcquire: %v", err)
 		}
-		m.fault(nil)
+		m.Fault(nil)
 		for i := range late {
-			m.do(t.Context(), &late[i])
+			m.Do(t.Context(), &late[i])
 		}
-		if m.live() != 1 {
+		if m.Live() != 1 {
 			t.Fatal("the late acquire took nothing; the test shows nothing")
 		}
-		pass(2 * secondLook)
-		if m.live() != 0 {
+		pass(2 * backend.RecheckAfter)
+		if m.Live() != 0 {
 			t.Error("the late acquire locks the resource")
 		}
 	})
@@ -346,14 +348,14 @@ func TestAcquireThatArrivesAfterItsReleaseIsFound(t *testing.T) {
 func TestAcquireThatArrivesAfterItsLockWasKeptIsFound(t *testing.T) {
 	t.Parallel()
 	const keep = 5 * time.Second
-	for _, takes := range []time.Duration{0, keep / 2, keep + secondLook/2} {
+	for _, takes := range []time.Duration{0, keep / 2, keep + backend.RecheckAfter/2} {
 		synctest.Test(t, func(t *testing.T) {
-			m := newMemory()
-			var late *call
-			m.fault(func(_ context.Context, c *call) error {
-				if c.op == opAcquire && late == nil {
+			m := backendtest.NewMemory()
+			var late *backendtest.Call
+			m.Fault(func(_ context.Context, c *backendtest.Call) error {
+				if c.Op == backendtest.Acquire && late == nil {
 					late = new(*c)
-					return &faultError{err: errors.New("i/o timeout"), ran: true}
+					return backend.NoReply(errors.New("i/o timeout"))
 				}
 				return nil
 			})
@@ -366,16 +368,16 @@ func TestAcquireThatArrivesAfterItsLockWasKeptIsFound(t *testing.T) {
 				t.Fatal(err)
 			}
 			pass(takes)
-			m.do(t.Context(), late)
-			if m.live() != 1 {
+			m.Do(t.Context(), late)
+			if m.Live() != 1 {
 				t.Fatal("the late acquire took nothing; the test shows nothing")
 			}
 			pass(keep - min(takes, keep) - 1)
-			if m.live() != 1 {
+			if m.Live() != 1 {
 				t.Errorf("late by %v: the name was not kept", takes)
 			}
-			pass(2 * secondLook)
-			if m.live() != 0 {
+			pass(2 * backend.RecheckAfter)
+			if m.Live() != 0 {
 				t.Errorf("late by %v: it locks the resource", takes)
 			}
 		})

@@ -4,11 +4,10 @@ import (
 	"context"
 	"fmt"
 	"iter"
-	"strconv"
-	"strings"
 	"time"
 
-	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 )
 
 // Status is what Redis knows about one resource at one instant.
@@ -48,6 +47,22 @@ type Status struct {
 	Nodes []NodeStatus
 }
 
+// NodeStatus is what one node of a quorum knows about one resource.
+type NodeStatus struct {
+	// Node is its address.
+	Node string
+	// Err is why it says nothing; the rest is zero then.
+	Err error
+	// Held, FenceID, Label, Kept and TTL are as in Status.
+	Held    bool
+	FenceID int64
+	Label   string
+	Kept    bool
+	TTL     time.Duration
+	// Newest is the newest fence ID that it has accepted or that was reserved.
+	Newest int64
+}
+
 // String is one line for a person.
 func (s Status) String() string {
 	if !s.Held {
@@ -67,15 +82,18 @@ func (s Status) String() string {
 // Inspect returns who holds resource and how long the queue is. It changes nothing. Its
 // errors are those of [Locker.Acquire] without ErrHeld.
 func (l *Locker) Inspect(ctx context.Context, resource string) (Status, error) {
-	if err := l.admit(ctx, opInspect, resource); err != nil {
+	if err := l.checkCall(ctx, "inspect", resource); err != nil {
 		return Status{}, err
 	}
-	s := Status{Resource: resource}
-	c := call{op: opInspect, keys: newKeys(l.opts.Prefix, resource), status: &s}
-	if err := l.question(ctx, &c, resource); err != nil {
+	var result backend.Result[backend.Snapshot]
+	err := l.withRetries(ctx, "inspect", resource, func(ctx context.Context) error {
+		result = l.backend.Inspect(ctx, []backend.Keys{backend.NewKeys(l.opts.Prefix, resource)})[0]
+		return result.Err
+	})
+	if err != nil {
 		return Status{}, err
 	}
-	return s, nil
+	return publicStatus(resource, result.Reply), nil
 }
 
 // List yields, in no particular order, the status of every held resource whose
@@ -95,12 +113,12 @@ func (l *Locker) list(ctx context.Context, start string, yield func(Status) bool
 	if err := checkContext(ctx); err != nil {
 		return err
 	}
-	if l.isClosed() {
+	if l.tasks.Stopped() {
 		return ErrClosed
 	}
 	seen := map[string]struct{}{}
 	var failed error
-	err := l.backend.scan(ctx, lockPattern(l.opts.Prefix, start), func(names []string) bool {
+	err := l.backend.Scan(ctx, backend.LockPattern(l.opts.Prefix, start), func(names []string) bool {
 		found, err := l.inspectAll(ctx, names, seen)
 		if failed = err; err != nil {
 			return false
@@ -113,76 +131,31 @@ func (l *Locker) list(ctx context.Context, start string, yield func(Status) bool
 		return true
 	})
 	if failed == nil {
-		failed = l.failure("list", "", err)
+		failed = publicError("list", "", err)
 	}
 	if failed != nil && ctx.Err() != nil {
-		return &abandonedError{op: "list", errs: []error{ended(ctx), failed}}
+		return joinErrors("list", "", contextError(ctx), failed)
 	}
 	return failed
 }
 
-// inspectAll asks for the locks with the given keys in one round trip.
+// inspectAll inspects the lock keys that are not in seen, in one round trip.
 func (l *Locker) inspectAll(ctx context.Context, names []string, seen map[string]struct{}) ([]Status, error) {
-	found := make([]Status, 0, len(names))
-	calls := make([]*call, 0, len(names))
+	var resources []string
+	var keys []backend.Keys
 	for _, name := range names {
-		resource, ok := resourceOf(l.opts.Prefix, name)
-		if _, twice := seen[name]; !ok || twice {
-			continue
+		resource, ok := backend.ResourceOf(l.opts.Prefix, name)
+		if _, twice := seen[name]; ok && !twice {
+			seen[name] = struct{}{}
+			resources, keys = append(resources, resource), append(keys, backend.NewKeys(l.opts.Prefix, resource))
 		}
-		seen[name] = struct{}{}
-		found = append(found, Status{Resource: resource}) // has room: pointers stay valid
-		calls = append(calls, &call{op: opInspect, keys: newKeys(l.opts.Prefix, resource), status: &found[len(found)-1]})
 	}
-	if len(calls) == 0 {
-		return nil, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	l.backend.batch(ctx, calls)
-	for i, c := range calls {
-		if c.err != nil {
-			return nil, l.failure("inspect", found[i].Resource, c.err)
+	found := make([]Status, len(keys))
+	for i, result := range l.backend.Inspect(deadline.Within(ctx, backend.Timeout), keys) {
+		if result.Err != nil {
+			return nil, publicError("inspect", resources[i], result.Err)
 		}
+		found[i] = publicStatus(resources[i], result.Reply)
 	}
 	return found, nil
-}
-
-func (c *call) decodeStatus(word, rest string) bool {
-	switch word {
-	case "free":
-		return c.status.decodeCounts(rest)
-	case "broken":
-		c.err = c.broken(rest)
-		return c.err != nil
-	case "held":
-		return c.status.decodeHeld(rest)
-	}
-	return false
-}
-
-// decodeCounts reads <queued> <newest>. A counter that holds something else is
-// shown as 0: acquiring tells what is wrong with it.
-func (s *Status) decodeCounts(text string) bool {
-	queued, newest, ok := strings.Cut(text, " ")
-	n, err := strconv.Atoi(queued)
-	if !ok || err != nil || n < 0 {
-		return false
-	}
-	s.Queued = n
-	s.Newest, _ = fencedstore.ParseID(newest)
-	return true
-}
-
-// decodeHeld reads <fence> <ms left> <queued> <newest> <label>.
-func (s *Status) decodeHeld(text string) bool {
-	id, left, rest, ok := decodeTenure(text)
-	f := strings.SplitN(rest, " ", 3)
-	if !ok || len(f) < 3 || !s.decodeCounts(f[0]+" "+f[1]) {
-		return false
-	}
-	s.Held, s.FenceID, s.TTL = true, id, left
-	s.Label, s.Kept = splitLabel(f[2])
-	s.Since = fencedstore.Fence{ID: id}.Time()
-	return true
 }

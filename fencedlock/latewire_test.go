@@ -9,6 +9,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 )
 
 // lateWire loses answers, and delivers some of the questions long after their caller has
@@ -28,26 +31,24 @@ func (w *lateWire) draw() (takes, heard time.Duration) {
 	if time.Now().After(w.ends) || w.rand.IntN(3) > 0 {
 		return 0, 0
 	}
-	takes = 1 + time.Duration(w.rand.Int64N(int64(secondLook*9/10)))
+	takes = 1 + time.Duration(w.rand.Int64N(int64(backend.RecheckAfter*9/10)))
 	return takes, 1 + time.Duration(w.rand.Int64N(int64(100*time.Millisecond)))
 }
 
 // between puts the wire before a lock service.
-func (w *lateWire) between(m *memory) {
-	m.before = func(_ context.Context, c *call) error {
+func (w *lateWire) between(m *backendtest.Memory) {
+	m.Fault(func(_ context.Context, c *backendtest.Call) error {
 		takes, heard := w.draw()
 		if takes == 0 {
 			return nil
 		}
 		sent := *c
 		time.AfterFunc(takes, func() {
-			m.mu.Lock()
-			defer m.mu.Unlock()
-			_, _ = m.shelf.ask(time.Duration(time.Now().UnixNano()), &sent)
+			m.Edit(func(model *backendtest.Model) { _, _ = model.Apply(backendtest.Now(), &sent) })
 		})
 		pass(heard)
-		return &faultError{err: errors.New("i/o timeout"), ran: true}
-	}
+		return backend.NoReply(errors.New("i/o timeout"))
+	})
 }
 
 // TestNothingIsLeftByQuestionsThatArriveLate: whatever an acquire or a release came to, the
@@ -69,11 +70,11 @@ func leaveNothing(t *testing.T, n int, seed uint64) {
 	wire := &lateWire{rand: rand.New(rand.NewPCG(seed, 0)), ends: time.Now().Add(5 * time.Second)}
 	nodes := fakeQuorum(n)
 	for _, f := range nodes {
-		wire.between(f.memory)
+		wire.between(f)
 	}
 	newLocker := func() *Locker {
 		if n == 1 {
-			return testLocker(t, nodes[0].memory, newSkewed(), nil)
+			return testLocker(t, nodes[0], newSkewed(), nil)
 		}
 		return quorumLocker(t, nodes, newSkewed(), nil)
 	}
@@ -97,8 +98,8 @@ func leaveNothing(t *testing.T, n int, seed uint64) {
 	callers.Wait()
 	pass(5 * time.Second)
 	for i, f := range nodes {
-		if e := f.entry(); f.live() != 0 {
-			t.Errorf("seed %d: node %d of %d still has fence %d of %s", seed, i, n, e.fence, e.holder)
+		if e := f.Current(); f.Live() != 0 {
+			t.Errorf("seed %d: node %d of %d still has fence %d of %s", seed, i, n, e.FenceID, e.Holder)
 		}
 	}
 }

@@ -9,6 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -17,7 +20,7 @@ import (
 func TestTurnsOfOneProcessArePassedInMemory(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		s := &claims{claim: func(context.Context, fencedstore.Fence) error { return nil }}
 		first := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 		var mu sync.Mutex
@@ -55,15 +58,15 @@ func TestTurnsOfOneProcessArePassedInMemory(t *testing.T) {
 			}
 			synctest.Wait()
 		}
-		if m.queued() != 8 {
-			t.Errorf("%d in the queue, want one of each Locker", m.queued())
+		if m.Queued() != 8 {
+			t.Errorf("%d in the queue, want one of each Locker", m.Queued())
 		}
-		m.forgetAsked()
+		m.ResetCounts()
 		if err := first.Release(t.Context()); err != nil {
 			t.Error(err)
 		}
 		wg.Wait()
-		if n := m.count(opAcquire) + m.count(opRelease) + m.count(opRenew); n > 32 {
+		if n := m.Count(backendtest.Acquire) + m.Count(backendtest.Release) + m.Count(backendtest.Renew); n > 32 {
 			t.Errorf("%d questions for 64 turns", n)
 		}
 		for i := range order {
@@ -71,15 +74,15 @@ func TestTurnsOfOneProcessArePassedInMemory(t *testing.T) {
 				t.Fatalf("turn %d went to another process", i)
 			}
 		}
-		if len(s.claimed()) != 64 || m.live() != 0 || m.queued() != 0 {
-			t.Errorf("%d claims, %d locks and %d waiters left", len(s.claimed()), m.live(), m.queued())
+		if len(s.claimed()) != 64 || m.Live() != 0 || m.Queued() != 0 {
+			t.Errorf("%d claims, %d locks and %d waiters left", len(s.claimed()), m.Live(), m.Queued())
 		}
 	})
 }
 
 // waitInLine has n callers of l wait for "r", which somebody else has, and returns
 // what they are told.
-func waitInLine(t *testing.T, m *memory, l *Locker, n int) <-chan error {
+func waitInLine(t *testing.T, m *backendtest.Memory, l *Locker, n int) <-chan error {
 	t.Helper()
 	mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 	told := make(chan error, n)
@@ -96,9 +99,9 @@ func waitInLine(t *testing.T, m *memory, l *Locker, n int) <-chan error {
 func TestWaitersLearnTogetherThatRedisIsDown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		told := waitInLine(t, m, testLocker(t, m, newSkewed(), nil), 50)
-		m.fault(func(context.Context, *call) error { return errDown })
+		m.Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
 		var first time.Time
 		for i := range 50 {
 			if err := <-told; !errors.Is(err, ErrUnavailable) {
@@ -111,17 +114,17 @@ func TestWaitersLearnTogetherThatRedisIsDown(t *testing.T) {
 		if later := time.Since(first); later > 0 {
 			t.Errorf("the last of 50 was told %v after the first", later)
 		}
-		m.fault(nil)
+		m.Fault(nil)
 	})
 }
 
 func TestWaiterOfARedisThatIsDownIsNotToldWhoHeldBefore(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), nil)
 		told := waitInLine(t, m, l, 1)
-		m.fault(func(context.Context, *call) error { return errDown })
+		m.Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		_, err := l.Acquire(ctx, "r", nil)
@@ -131,7 +134,7 @@ func TestWaiterOfARedisThatIsDownIsNotToldWhoHeldBefore(t *testing.T) {
 		if err := <-told; !errors.Is(err, ErrUnavailable) {
 			t.Errorf("the first in the line got %v", err)
 		}
-		m.fault(nil)
+		m.Fault(nil)
 	})
 }
 
@@ -139,24 +142,24 @@ func TestWaiterOfARedisThatIsDownIsNotToldWhoHeldBefore(t *testing.T) {
 func TestFirstWaiterOfARedisThatIsDownIsNotToldWhoHeldBefore(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), nil)
 		mustAcquire(t, l, "r")
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
-		time.AfterFunc(time.Second, func() { m.fault(func(context.Context, *call) error { return errDown }) })
+		time.AfterFunc(time.Second, func() { m.Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown }) })
 		_, err := l.Acquire(ctx, "r", nil)
 		if !errors.Is(err, ErrUnavailable) || !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrHeld) {
 			t.Errorf("got %v", err)
 		}
-		m.fault(nil)
+		m.Fault(nil)
 	})
 }
 
 func TestProcessHasAtMostEightTurnsInARow(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		turns := map[*Locker]int{}
@@ -198,8 +201,8 @@ func TestProcessHasAtMostEightTurnsInARow(t *testing.T) {
 				t.Errorf("a Locker had %d turns", n)
 			}
 		}
-		if m.live() != 0 || m.queued() != 0 {
-			t.Errorf("%d locks and %d waiters left", m.live(), m.queued())
+		if m.Live() != 0 || m.Queued() != 0 {
+			t.Errorf("%d locks and %d waiters left", m.Live(), m.Queued())
 		}
 	})
 }
@@ -207,7 +210,7 @@ func TestProcessHasAtMostEightTurnsInARow(t *testing.T) {
 func TestLongWorkDoesNotKeepTheOthersOutOfTheQueue(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		first := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 		l := testLocker(t, m, newSkewed(), nil)
 		got, other := make(chan *Lock, 2), make(chan *Lock, 1)
@@ -219,8 +222,8 @@ func TestLongWorkDoesNotKeepTheOthersOutOfTheQueue(t *testing.T) {
 		k := <-got
 		pass(time.Minute) // the second has queued by then
 		queueUp(t, testLocker(t, m, newSkewed(), nil), t.Context(), other)
-		if m.queued() != 2 {
-			t.Errorf("%d in the queue", m.queued())
+		if m.Queued() != 2 {
+			t.Errorf("%d in the queue", m.Queued())
 		}
 		if err := k.Release(t.Context()); err != nil {
 			t.Error(err)
@@ -239,7 +242,7 @@ func TestLongWorkDoesNotKeepTheOthersOutOfTheQueue(t *testing.T) {
 func TestNoTurnBeginsLongAfterRedisWasAsked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		first := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 		l, operator := testLocker(t, m, newSkewed(), nil), testLocker(t, m, newSkewed(), nil)
 		got := make(chan *Lock, 1)
@@ -281,7 +284,7 @@ func TestNoTurnBeginsLongAfterRedisWasAsked(t *testing.T) {
 func TestTurnDoesNotInheritALongerLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		first := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 		l := testLocker(t, m, newSkewed(), nil)
 		got := make(chan *Lock, 2)
@@ -306,7 +309,7 @@ func TestTurnDoesNotInheritALongerLease(t *testing.T) {
 			t.Error(err)
 		}
 		<-got
-		if left := m.entry().until - time.Duration(time.Now().UnixNano()); left > time.Second {
+		if left := m.Current().Until - time.Duration(time.Now().UnixNano()); left > time.Second {
 			t.Errorf("with a TTL of a second, the lock ends in %v", left)
 		}
 	})
@@ -316,7 +319,7 @@ func TestTurnDoesNotInheritALongerLease(t *testing.T) {
 func TestCancelsLeaveNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		seed := uint64(time.Now().UnixNano())
 		rnd := rand.New(rand.NewPCG(seed, 2))
 		var served, cancelled int
@@ -355,8 +358,8 @@ func TestCancelsLeaveNothing(t *testing.T) {
 		}
 		wg.Wait()
 		synctest.Wait()
-		if served < 100 || cancelled < 100 || m.live() != 0 || m.queued() != 0 {
-			t.Errorf("%d served, %d cancelled; %d locks and %d waiters left", served, cancelled, m.live(), m.queued())
+		if served < 100 || cancelled < 100 || m.Live() != 0 || m.Queued() != 0 {
+			t.Errorf("%d served, %d cancelled; %d locks and %d waiters left", served, cancelled, m.Live(), m.Queued())
 		}
 		start := time.Now()
 		if k := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r"); time.Since(start) != 0 || k.Release(t.Context()) != nil {
@@ -368,7 +371,7 @@ func TestCancelsLeaveNothing(t *testing.T) {
 func TestProcessThatDiesInItsBlockCostsAFirstLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		first := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 		dies := testLocker(t, m, newSkewed(), nil)
 		got, next := make(chan *Lock, 3), make(chan *Lock, 1)
@@ -384,11 +387,9 @@ func TestProcessThatDiesInItsBlockCostsAFirstLease(t *testing.T) {
 			t.Error(err)
 		}
 		k = <-got
-		dies.scheduler.Lock()
-		dies.scheduler.forget(k) // as if the process had been killed
-		dies.scheduler.Unlock()
+		crash(k)
 		start := time.Now()
-		if n := <-next; n.Fence().ID <= k.Fence().ID || time.Since(start) > firstLease+firstPoll {
+		if n := <-next; n.Fence().ID <= k.Fence().ID || time.Since(start) > backend.FirstLease+waitqueue.FirstPoll {
 			t.Errorf("fence %d after %d, after %v", n.Fence().ID, k.Fence().ID, time.Since(start))
 		}
 	})
@@ -399,7 +400,7 @@ func TestProcessThatDiesInItsBlockCostsAFirstLease(t *testing.T) {
 func TestCallersOfOneLockerMeetAtAnyMoment(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := testLocker(t, newMemory(), newSkewed(), nil)
+		l := testLocker(t, backendtest.NewMemory(), newSkewed(), nil)
 		var wg sync.WaitGroup
 		for range 4 {
 			wg.Go(func() {

@@ -3,29 +3,37 @@ package fencedlock
 import (
 	"context"
 	"errors"
-	"log/slog"
-	"slices"
 	"sync"
+	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
+	"github.com/fenced-go/fenced/fencedlock/internal/clock"
+	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
+	"github.com/fenced-go/fenced/fencedlock/internal/health"
+	"github.com/fenced-go/fenced/fencedlock/internal/lease"
+	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
+	"github.com/fenced-go/fenced/fencedlock/internal/retry"
+	"github.com/fenced-go/fenced/fencedlock/internal/task"
+	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
+	"github.com/fenced-go/fenced/fencedstore"
 )
 
 // Locker acquires locks in one Redis. It is safe for concurrent use. A process
 // needs one per Redis and set of options; locks of several Lockers with the
 // same prefix exclude each other.
 type Locker struct {
-	opts      Options
-	backend   backend
-	now       clock
-	scheduler scheduler
-	inFlight  inFlight
-	orphans   orphans
-	wakeups   wakeups
-	shards    shards
-	lines     lines
-	quorum    *quorumBackend // the backend, if it is one
-	stop      chan struct{}  // closed by Close
-	closed    chan struct{}  // closed when it has returned
+	opts    Options
+	now     clock.Clock
+	backend backend.Backend
+	checker health.Checker
+	leases  *lease.Scheduler
+	waiters *waitqueue.Queues
+	orphans *cleanup.Releaser
+	tasks   *task.Group   // stopped when Close begins
+	closed  chan struct{} // closed when Close is done
 }
 
 // New returns a Locker that keeps its locks in the Redis of rdb. It sends
@@ -48,47 +56,28 @@ func New(rdb redis.UniversalClient, opts *Options) (*Locker, error) {
 		return nil, invalid("rdb", "is nil")
 	}
 	o, err := opts.complete()
-	if err != nil {
+	switch {
+	case err != nil:
+		return nil, err
+	case o.Lossy != 0:
+		return nil, invalid("Options.Lossy", "is for NewQuorum")
+	case o.NodesPersist:
+		return nil, invalid("Options.NodesPersist", "is for NewQuorum")
+	}
+	if err := o.Durability.complete(rdb); err != nil {
 		return nil, err
 	}
-	if err := o.single(rdb); err != nil {
-		return nil, err
-	}
-	return newLocker(newRedisBackend(rdb), o, newClock()), nil
+	node := redisnode.New(rdb, redisnode.Durability(o.Durability))
+	return newLocker(node, health.Deployment{Node: node, Prefix: o.Prefix, NeedsFsync: o.Durability.Local}, o, clock.New()), nil
 }
 
-func newLocker(b backend, o Options, now clock) *Locker {
-	l := &Locker{opts: o, backend: b, now: now, stop: make(chan struct{}), closed: make(chan struct{})}
-	l.scheduler.init(now)
-	l.quorum, _ = b.(*quorumBackend)
-	l.scheduler.send = l.renewBatch
-	l.scheduler.told = l.observe
-	l.scheduler.gone = l.gone
-	l.wakeups.init(l)
-	l.shards.init(l)
+func newLocker(b backend.Backend, checker health.Checker, o Options, now clock.Clock) *Locker {
+	l := &Locker{opts: o, now: now, backend: b, checker: checker, tasks: task.NewGroup(), closed: make(chan struct{})}
+	l.waiters = waitqueue.New(b, o.Prefix, now, l.tasks)
+	l.leases = lease.NewScheduler(b, now, l.waiters.Forget)
+	l.orphans = cleanup.NewReleaser(b, now, l.tasks, o.Logger)
 	return l
 }
-
-// gone cancels the contexts of lost locks and tells the hooks. No mutex is held.
-func (l *Locker) gone(lost []*Lock) {
-	for _, k := range lost {
-		k.cancelContexts()
-		l.lines.freed(k)
-	}
-	if len(lost) > 0 && (l.opts.Hooks.Lost != nil || l.opts.Logger.Enabled(lost[0].parent, slog.LevelWarn)) {
-		go l.tellLost(lost)
-	}
-}
-
-func (l *Locker) tellLost(lost []*Lock) {
-	for _, k := range lost {
-		if e, ok := errors.AsType[*LostError](k.err); ok {
-			k.tellLost(e)
-		}
-	}
-}
-
-func (l *Locker) isClosed() bool { return isClosed(l.stop) }
 
 // Close ends every lock that is still held, with reason [Closed], and then
 // releases them in Redis: others may get them while functions under [Locker.Do] still
@@ -100,75 +89,60 @@ func (l *Locker) isClosed() bool { return isClosed(l.stop) }
 // Further calls wait for the first one and return nil. Close the client when calls of
 // Acquire and Release have returned as well: they give back what they hold themselves.
 func (l *Locker) Close() error {
-	s := &l.scheduler
-	s.Lock()
-	if s.closed {
-		s.Unlock()
+	if !l.tasks.Stop() {
 		<-l.closed
 		return nil
 	}
 	defer close(l.closed)
-	watched := s.close()
-	close(l.stop)
-	var ended []*Lock
-	for _, k := range watched {
-		if k.err == nil {
-			k.end(k.lost(Closed))
-			ended = append(ended, k)
-		}
+	var releases []backend.ReleaseRequest
+	for _, ended := range l.leases.Close() {
+		releases = append(releases, ended.ReleaseRequest())
 	}
-	s.Unlock()
-	l.gone(ended)
-	var channels sync.WaitGroup // may be about to connect again
-	channels.Go(l.wakeups.shut)
-	channels.Go(l.shards.shut)
-	err := l.releaseAll(ended)
-	channels.Wait()
-	s.work.Wait()
-	if l.quorum != nil {
-		l.quorum.close()
-	}
-	return err
+	var wg sync.WaitGroup
+	wg.Go(l.waiters.Close) // may block on a reconnect
+	err := l.orphans.ReleaseAll(releases)
+	wg.Wait()
+	l.leases.Wait()
+	l.tasks.Wait()
+	l.backend.Close()
+	return publicError("close", "", err)
 }
 
-// releaseAll gives back the locks of a Locker that closes.
-func (l *Locker) releaseAll(locks []*Lock) error {
-	calls := make([]*call, len(locks))
-	for i, k := range locks {
-		calls[i] = &call{keys: k.ask.keys, holder: k.ask.holder, ttl: k.terms.ttl.Milliseconds(), proposal: l.now().proposal(), ballot: k.ask.ballot}
-		k.part(calls[i])
+// checkCall refuses bad arguments, a closed Locker and a context that has ended.
+func (l *Locker) checkCall(ctx context.Context, op, resource string) error {
+	if err := checkContext(ctx); err != nil {
+		return err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
-	defer cancel()
-	var mu sync.Mutex
-	var failed error
-	atEach(l, calls, (*call).lockKey, func(_ string, calls []*call) {
-		for some := range slices.Chunk(calls, maxBatch) {
-			if err := l.releaseBatch(ctx, some); err != nil {
-				mu.Lock()
-				failed = l.failure("close", "", err)
-				mu.Unlock()
-			}
-		}
-	})
-	return failed
+	if e, ok := errors.AsType[*fencedstore.InvalidFenceError](fencedstore.ValidateResource(resource)); ok {
+		return &ArgumentError{Package: "fencedlock", Name: "resource", Reason: e.Reason, Err: e}
+	}
+	if l.tasks.Stopped() {
+		return ErrClosed
+	}
+	if ctx.Err() != nil {
+		return joinErrors(op, resource, contextError(ctx))
+	}
+	return nil
 }
 
-// releaseBatch tries until each of calls is answered, or as often as a single
-// release does.
-func (l *Locker) releaseBatch(ctx context.Context, calls []*call) error {
-	for try := 1; ; try++ {
-		l.backend.batch(ctx, calls)
-		var again []*call
-		var err error
-		for _, c := range calls {
-			if c.err != nil {
-				again, err = append(again, c), c.err
-			}
-		}
-		if err == nil || try == releaseTries || sleep(ctx, nil, backoff(try)) != nil {
+// sleep waits for d, or returns the error of ctx or ErrClosed.
+func (l *Locker) sleep(ctx context.Context, d time.Duration) error {
+	if retry.Sleep(d, ctx.Done(), l.tasks.Done()) {
+		return nil
+	}
+	return interruption(ctx)
+}
+
+// withRetries calls send up to maxAttempts times while it fails transiently.
+func (l *Locker) withRetries(ctx context.Context, op, resource string, send func(ctx context.Context) error) error {
+	for attempt := 1; ; attempt++ {
+		failure := send(deadline.Within(ctx, backend.Timeout))
+		err := publicError(op, resource, failure)
+		if !backend.IsTransient(failure) || attempt == maxAttempts && ctx.Err() == nil {
 			return err
 		}
-		calls = again
+		if stopped := l.sleep(ctx, retry.Backoff(attempt)); stopped != nil {
+			return joinErrors(op, resource, stopped, err)
+		}
 	}
 }

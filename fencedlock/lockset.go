@@ -51,12 +51,12 @@ func (s *LockSet) Context(parent context.Context) (context.Context, context.Canc
 	ctx, cancel := context.WithCancelCause(fencedstore.WithTenures(parent, tenures...))
 	ids := make([]uint64, len(s.locks))
 	for i, k := range s.locks {
-		ids[i] = k.addCancel(cancel)
+		ids[i] = k.lease.AddCancel(cancel)
 	}
 	return ctx, func() {
 		cancel(nil)
 		for i, k := range s.locks {
-			k.removeCancel(ids[i])
+			k.lease.RemoveCancel(ids[i])
 		}
 	}
 }
@@ -67,11 +67,11 @@ func (s *LockSet) Release(ctx context.Context) error {
 	if err := checkContext(ctx); err != nil {
 		return err
 	}
-	ended, errs := make([]bool, len(s.locks)), make([]error, len(s.locks))
-	concurrently(s.locks, func(i int, k *Lock) { ended[i], errs[i] = k.release(ctx) })
+	first, errs := make([]bool, len(s.locks)), make([]error, len(s.locks))
+	concurrently(s.locks, func(i int, k *Lock) { first[i], errs[i] = k.release(ctx) })
 	for i, k := range s.locks {
-		if ended[i] {
-			k.tellEnd(errs[i]) // hooks run on the caller's goroutine
+		if first[i] {
+			k.events().released(errs[i]) // hooks run on the caller's goroutine
 		}
 	}
 	if errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil }); len(errs) == 1 {

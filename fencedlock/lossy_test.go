@@ -10,18 +10,21 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/clock"
+	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // lossy is a Redis of whose wake-ups every nth is lost.
 type lossy struct {
-	backend
+	*redisnode.Node
 	every int64
 	sent  *atomic.Int64
 }
 
-func (b lossy) listen(ctx context.Context, name string) (channel, error) {
-	c, err := b.backend.listen(ctx, name)
+func (b lossy) Subscribe(ctx context.Context, name string) (backend.Subscription, error) {
+	c, err := b.Node.Subscribe(ctx, name)
 	if err != nil {
 		return nil, err
 	}
@@ -29,16 +32,16 @@ func (b lossy) listen(ctx context.Context, name string) (channel, error) {
 }
 
 type lossyChannel struct {
-	channel
+	backend.Subscription
 	b lossy
 }
 
-func (c lossyChannel) receive() (string, error) {
-	text, err := c.channel.receive()
-	if text != "" && c.b.sent.Add(1)%c.b.every == 0 {
-		return "", err
+func (c lossyChannel) Receive() (backend.Event, error) {
+	event, err := c.Subscription.Receive()
+	if event.Payload != "" && c.b.sent.Add(1)%c.b.every == 0 {
+		return backend.Event{}, err
 	}
-	return text, err
+	return event, err
 }
 
 // TestLockGoesAroundWhenWakeUpsAreLost has eight processes hand the lock around with
@@ -57,7 +60,7 @@ func TestLockGoesAroundWhenWakeUpsAreLost(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			l := newLocker(lossy{newRedisBackend(rdb), every, &sent}, o, newClock())
+			l := newLocker(lossy{redisnode.New(rdb, redisnode.Durability{}), every, &sent}, nil, o, clock.New())
 			wg.Go(func() {
 				defer func() { _ = rdb.Close() }()
 				defer func() { _ = l.Close() }()

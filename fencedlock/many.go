@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/lease"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -52,33 +53,32 @@ func (l *Locker) runMany(ctx context.Context, resources []string, opts *AcquireO
 }
 
 func (l *Locker) acquireMany(ctx context.Context, resources []string, opts *AcquireOptions, wait bool) (*LockSet, error) {
-	locks, err := l.prepareMany(ctx, resources, opts, wait)
+	s, err := l.newSetAcquisition(ctx, resources, opts, wait)
 	if err != nil {
 		return nil, err
 	}
-	a := &setAcquisition{locker: l, locks: locks}
-	settled := false
-	defer func() { // a hook or a store may panic
-		for _, k := range locks[:a.started] {
-			l.unlessSettled(k, &settled)
-		}
-	}()
-	began := l.now()
-	if failed, err := a.take(ctx, wait); err != nil {
-		settled = true
-		err = a.undo(ctx, failed, err)
-		failed.tellAcquireFailed(err)
+	defer s.releaseOnPanic()
+	began := l.now().Mono
+	if failed, err := s.run(ctx, wait); err != nil {
+		err = s.abort(ctx, failed, err)
+		failed.lock.events().acquireFailed(err)
 		return nil, err
 	}
-	for _, k := range locks {
-		k.tellAcquired(Acquisition{Waited: l.now().mono - began.mono, Attempts: k.attempts})
+	for _, a := range s.all {
+		a.lock.events().acquired(Acquisition{Waited: l.now().Mono - began, Attempts: a.attempts})
 	}
-	settled = true
-	return &LockSet{locks}, nil
+	return &LockSet{s.finish()}, nil
 }
 
-// prepareMany checks the arguments, and returns the locks in the order to take them in.
-func (l *Locker) prepareMany(ctx context.Context, resources []string, opts *AcquireOptions, wait bool) ([]*Lock, error) {
+// setAcquisition is an AcquireMany in progress.
+type setAcquisition struct {
+	locker  *Locker
+	all     []*acquisition // sorted by resource
+	started int            // how many of all were requested
+}
+
+// newSetAcquisition checks the arguments.
+func (l *Locker) newSetAcquisition(ctx context.Context, resources []string, opts *AcquireOptions, wait bool) (*setAcquisition, error) {
 	if len(resources) == 0 {
 		return nil, invalid("resources", "is empty")
 	}
@@ -88,54 +88,70 @@ func (l *Locker) prepareMany(ctx context.Context, resources []string, opts *Acqu
 			return nil, invalid("resources", fmt.Sprintf("has more than %d distinct names", MaxResources))
 		}
 	}
-	locks := make([]*Lock, 0, len(distinct))
-	for _, resource := range slices.Sorted(maps.Keys(distinct)) {
-		k, err := l.prepare(ctx, resource, opts)
-		if err == nil && wait {
-			err = l.checkReentry(ctx, k)
-		}
+	s := &setAcquisition{locker: l}
+	resources = slices.Sorted(maps.Keys(distinct))
+	for _, resource := range resources {
+		a, err := l.newAcquisition(ctx, resource, opts)
 		if err != nil {
 			return nil, err
 		}
-		locks = append(locks, k)
+		s.all = append(s.all, &a)
 	}
-	return locks, nil
+	if wait {
+		return s, l.checkReentry(ctx, resources...)
+	}
+	return s, nil
 }
 
-// setAcquisition is an AcquireMany in progress.
-type setAcquisition struct {
-	locker  *Locker
-	locks   []*Lock
-	started int // how many of locks were requested
-}
-
-// take obtains and claims all locks. With an error, only failed has been given back.
-func (a *setAcquisition) take(ctx context.Context, wait bool) (failed *Lock, err error) {
-	l := a.locker
-	ctx, cancel := context.WithCancelCause(ctx) // ends when an obtained lock is lost
+// run takes all locks, and then has the stores claim them.
+func (s *setAcquisition) run(ctx context.Context, wait bool) (failed *acquisition, err error) {
+	ctx, cancel := context.WithCancelCause(ctx) // ends when a lock is lost
 	defer cancel(nil)
-	for _, k := range a.locks {
-		a.started++
-		if err := l.obtainWaiting(ctx, k, wait); err != nil {
-			return k, err
-		}
-		k.addCancel(cancel)
+	take := (*acquisition).try
+	if wait {
+		take = (*acquisition).wait
 	}
-	for _, k := range a.locks {
-		if err := l.secure(ctx, k); err != nil {
-			return k, err
+	leases := make([]*lease.Lease, len(s.all))
+	for i, a := range s.all {
+		s.started++
+		if err := take(a, ctx); err != nil {
+			return a, err
+		}
+		leases[i] = a.lock.lease
+		leases[i].AddCancel(cancel)
+	}
+	for _, a := range s.all {
+		if err := a.claim(ctx); err != nil {
+			return a, err
 		}
 	}
-	if lost := l.enableHooks(a.locks...); lost != nil {
-		return lost, l.discard(ctx, lost, lost.Err())
+	if i, err := s.locker.leases.Hold(leases...); err != nil {
+		return s.all[i], err
 	}
 	return nil, nil
 }
 
-// undo gives back the other locks after failed has failed with err, and returns the
-// call's error.
-func (a *setAcquisition) undo(ctx context.Context, failed *Lock, err error) error {
-	held := slices.DeleteFunc(slices.Clone(a.locks[:a.started]), func(k *Lock) bool { return k == failed })
+// finish returns the locks that were not aborted. The caller has to release them.
+func (s *setAcquisition) finish() (locks []*Lock) {
+	for _, a := range s.all[:s.started] {
+		if !a.finished {
+			a.finished = true
+			locks = append(locks, a.lock)
+		}
+	}
+	return locks
+}
+
+func (s *setAcquisition) releaseOnPanic() {
+	for _, a := range s.all[:s.started] {
+		a.releaseOnPanic()
+	}
+}
+
+// abort gives back all locks after one has failed with err, and returns the call's error.
+func (s *setAcquisition) abort(ctx context.Context, failed *acquisition, err error) error {
+	err = failed.abort(ctx, err)
+	held := s.finish()
 	if lost := (&LockSet{held}).Err(); lost != nil && ctx.Err() == nil && !errors.Is(err, fencedstore.ErrUnknownOutcome) {
 		err = lost // not the cancellation that it caused
 	}
@@ -145,7 +161,7 @@ func (a *setAcquisition) undo(ctx context.Context, failed *Lock, err error) erro
 	})
 	for i, e := range errs {
 		if e != nil && !errors.Is(e, ErrLost) {
-			return fmt.Errorf("%w; %q may stay locked for %v: %w", err, held[i].fence.Resource, held[i].terms.ttl, fencedstore.ErrUnknownOutcome)
+			return fmt.Errorf("%w; %q may stay locked for %v: %w", err, held[i].fence.Resource, held[i].lease.Terms().TTL, fencedstore.ErrUnknownOutcome)
 		}
 	}
 	return err

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -22,7 +23,7 @@ func calledMany(context.Context, []fencedstore.Fence) error { return errCalled }
 
 func TestManyRefusesBadArgumentsBeforeSendingAnything(t *testing.T) {
 	t.Parallel()
-	m := newMemory()
+	m := backendtest.NewMemory()
 	l := testLocker(t, m, newSkewed(), nil)
 	tooMany := make([]string, MaxResources+1)
 	for i := range tooMany {
@@ -36,8 +37,8 @@ func TestManyRefusesBadArgumentsBeforeSendingAnything(t *testing.T) {
 		"nil fn":   l.DoMany(t.Context(), []string{"a"}, nil, nil),
 		"nil ctx":  l.DoMany(none, []string{"a"}, nil, calledMany),
 	} {
-		if !errors.Is(err, ErrInvalidArgument) || m.roundTrips() != 0 {
-			t.Errorf("%s: got %v after %d round trips", name, err, m.roundTrips())
+		if !errors.Is(err, ErrInvalidArgument) || m.Count(backendtest.Acquire) != 0 {
+			t.Errorf("%s: got %v after %d round trips", name, err, m.Count(backendtest.Acquire))
 		}
 	}
 }
@@ -45,7 +46,7 @@ func TestManyRefusesBadArgumentsBeforeSendingAnything(t *testing.T) {
 func TestManyThatFindsOneHeldLeavesNoTrace(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		if _, err := testLocker(t, m, newSkewed(), nil).Acquire(t.Context(), "c", nil); err != nil {
 			t.Fatal(err)
 		}
@@ -65,8 +66,8 @@ func TestManyThatFindsOneHeldLeavesNoTrace(t *testing.T) {
 				t.Errorf("got %v, want c held", err)
 			}
 		}
-		if got := fmt.Sprint(events); m.live() != 1 || got != "[c c]" {
-			t.Errorf("got %d locks and the events %s, want the other holder's lock and two failures", m.live(), got)
+		if got := fmt.Sprint(events); m.Live() != 1 || got != "[c c]" {
+			t.Errorf("got %d locks and the events %s, want the other holder's lock and two failures", m.Live(), got)
 		}
 	})
 }
@@ -75,7 +76,7 @@ func TestManyReleasesAllAfterAFailureOrPanic(t *testing.T) {
 	t.Parallel()
 	for _, fault := range []string{"claim fails", "claim panics", "fn panics"} {
 		synctest.Test(t, func(t *testing.T) {
-			m := newMemory()
+			m := backendtest.NewMemory()
 			l := testLocker(t, m, newSkewed(), &Options{Stores: []fencedstore.Claimer{claimerFunc(func(f fencedstore.Fence) error {
 				switch {
 				case f.Resource != "b" || fault == "fn panics":
@@ -87,8 +88,8 @@ func TestManyReleasesAllAfterAFailureOrPanic(t *testing.T) {
 			})}})
 			var err error
 			defer func() {
-				if got := fmt.Sprint(recover(), err); !strings.Contains(got, fault) || m.live() != 0 {
-					t.Errorf("%s: got %s, and %d locks are left", fault, got, m.live())
+				if got := fmt.Sprint(recover(), err); !strings.Contains(got, fault) || m.Live() != 0 {
+					t.Errorf("%s: got %s, and %d locks are left", fault, got, m.Live())
 				}
 			}()
 			err = l.DoMany(t.Context(), []string{"a", "b", "c"}, nil, func(context.Context, []fencedstore.Fence) error { panic("fn panics") })
@@ -101,17 +102,17 @@ func TestContextOfManyEndsWhenAnyLockIsLost(t *testing.T) {
 	names := []string{"a", "b", "c"}
 	for _, name := range names {
 		synctest.Test(t, func(t *testing.T) {
-			m := newMemory()
+			m := backendtest.NewMemory()
 			err := testLocker(t, m, newSkewed(), nil).DoMany(t.Context(), names, nil, func(ctx context.Context, _ []fencedstore.Fence) error {
 				if inner, _ := fencedstore.Tenures(ctx); len(inner) != len(names) {
 					t.Errorf("the context carries %v", inner)
 				}
-				m.steal(name)
+				m.Steal(name)
 				<-ctx.Done()
 				return context.Cause(ctx)
 			})
-			if lost, ok := errors.AsType[*LostError](err); !ok || lost.Fence.Resource != name || m.live() != 1 {
-				t.Errorf("got %v and %d locks, want %s lost and the others released", err, m.live(), name)
+			if lost, ok := errors.AsType[*LostError](err); !ok || lost.Fence.Resource != name || m.Live() != 1 {
+				t.Errorf("got %v and %d locks, want %s lost and the others released", err, m.Live(), name)
 			}
 		})
 	}
@@ -120,11 +121,11 @@ func TestContextOfManyEndsWhenAnyLockIsLost(t *testing.T) {
 func TestManyStopsWaitingWhenAnEarlierLockIsLost(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		if _, err := testLocker(t, m, newSkewed(), nil).Acquire(t.Context(), "b", nil); err != nil {
 			t.Fatal(err)
 		}
-		time.AfterFunc(time.Second, func() { m.steal("a") })
+		time.AfterFunc(time.Second, func() { m.Steal("a") })
 		err := testLocker(t, m, newSkewed(), nil).DoMany(t.Context(), []string{"a", "b"}, nil, calledMany)
 		if !errors.Is(err, ErrLost) || errors.Is(err, context.Canceled) {
 			t.Errorf("got %v, want ErrLost alone", err)
@@ -135,7 +136,7 @@ func TestManyStopsWaitingWhenAnEarlierLockIsLost(t *testing.T) {
 func TestWaitingForALockOfTheOwnContextIsRefused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), nil)
 		fn := func(context.Context, fencedstore.Fence) error { return errCalled }
 		k, err := l.Acquire(t.Context(), "r", nil)
@@ -153,7 +154,7 @@ func TestWaitingForALockOfTheOwnContextIsRefused(t *testing.T) {
 			"two deep":       {l.Do(ctx, "s", nil, func(ctx context.Context, _ fencedstore.Fence) error { return l.Do(ctx, "r", nil, fn) }), ErrReentrant},
 			"TryDo":          {l.TryDo(ctx, "r", nil, fn), ErrHeld},
 			"another prefix": {testLocker(t, m, newSkewed(), &Options{Prefix: "other:"}).Do(ctx, "r", nil, fn), errCalled},
-			"another Redis":  {testLocker(t, newMemory(), newSkewed(), nil).Do(ctx, "r", nil, fn), errCalled},
+			"another Redis":  {testLocker(t, backendtest.NewMemory(), newSkewed(), nil).Do(ctx, "r", nil, fn), errCalled},
 			"WithoutFences":  {l.Do(fencedstore.WithoutFences(ctx), "r", nil, fn), context.DeadlineExceeded},
 			"after release":  {errors.Join(k.Release(ctx), l.Do(context.WithoutCancel(ctx), "r", nil, fn)), errCalled},
 		} {

@@ -4,13 +4,17 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"os"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
+	"sync"
 	"time"
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/lease"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -113,10 +117,9 @@ type AcquireOptions struct {
 
 // terms are the options of one acquisition, checked and complete.
 type terms struct {
-	ttl, renewEvery time.Duration
-	keepFor         time.Duration
-	label           string
-	stores          []fencedstore.Claimer
+	lease.Terms
+	label  string
+	stores []fencedstore.Claimer
 }
 
 // complete returns o with defaults filled in, or what is wrong with it.
@@ -182,14 +185,14 @@ func (o *Options) validate() error {
 
 // terms merges the options of one call into those of the Locker.
 func (o *Options) terms(a *AcquireOptions) (terms, error) {
-	t := terms{ttl: o.TTL, renewEvery: o.RenewEvery, label: o.Label, stores: o.Stores}
+	t := terms{Terms: lease.Terms{TTL: o.TTL, RenewEvery: o.RenewEvery, MaxHold: o.MaxHold}, label: o.Label, stores: o.Stores}
 	if a != nil {
 		if err := t.merge(a); err != nil {
 			return terms{}, err
 		}
 	}
-	if t.renewEvery == 0 {
-		t.renewEvery = t.ttl / 3
+	if t.RenewEvery == 0 {
+		t.RenewEvery = t.TTL / 3
 	}
 	return t, nil
 }
@@ -199,15 +202,15 @@ func (t *terms) merge(a *AcquireOptions) error {
 		if err := checkTTL("AcquireOptions.TTL", a.TTL); err != nil {
 			return err
 		}
-		t.ttl = a.TTL.Truncate(time.Millisecond)
-		if err := checkRenewEvery(t.renewEvery, t.ttl); err != nil {
+		t.TTL = a.TTL.Truncate(time.Millisecond)
+		if err := checkRenewEvery(t.RenewEvery, t.TTL); err != nil {
 			return err
 		}
 	}
 	if a.KeepFor < 0 || a.KeepFor > MaxTTL {
 		return invalid("AcquireOptions.KeepFor", fmt.Sprintf("is %v, it must be from 0 to %v", a.KeepFor, MaxTTL))
 	}
-	t.keepFor = a.KeepFor
+	t.KeepFor = a.KeepFor
 	if label := strings.TrimRight(a.Label, " "); label != "" {
 		t.label = label
 		if err := checkLabel("AcquireOptions.Label", t.label); err != nil {
@@ -232,7 +235,7 @@ func checkRenewEvery(every, ttl time.Duration) error {
 	if every < 0 || every > 0 && every < time.Millisecond {
 		return invalid("Options.RenewEvery", "must be at least 1ms")
 	}
-	if every >= ttl-margin(ttl) {
+	if every >= ttl-lease.Margin(ttl) {
 		return invalid("Options.RenewEvery", fmt.Sprintf("is %v, too late for a TTL of %v", every, ttl))
 	}
 	return nil
@@ -269,3 +272,19 @@ func checkContext(ctx context.Context) error {
 	}
 	return nil
 }
+
+// defaultLabel is host/pid, in characters that a label may have.
+var defaultLabel = sync.OnceValue(func() string {
+	host, _ := os.Hostname()
+	host = strings.Map(func(r rune) rune {
+		if r == unicode.ReplacementChar || !unicode.IsPrint(r) {
+			return -1
+		}
+		return r
+	}, host)
+	pid := "/" + strconv.Itoa(os.Getpid())
+	for len(host)+len(pid) > MaxLabel {
+		host = host[:strings.LastIndexFunc(host, func(rune) bool { return true })]
+	}
+	return host + pid
+})

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -34,7 +35,7 @@ func TestHookThatPanicsLeavesNoLock(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				m := newMemory()
+				m := backendtest.NewMemory()
 				l := testLocker(t, m, newSkewed(), &Options{Hooks: hooks})
 				other := testLocker(t, m, newSkewed(), nil)
 				held := mustAcquire(t, other, "r")
@@ -60,7 +61,7 @@ func TestHookThatPanicsLeavesNoLock(t *testing.T) {
 				if err := other.Do(t.Context(), "r", nil, work); err != nil {
 					t.Error(err)
 				}
-				if m.live() != 0 {
+				if m.Live() != 0 {
 					t.Error("nobody holds the lock, and it is there")
 				}
 			})
@@ -77,13 +78,13 @@ func (boomer) Handle(context.Context, slog.Record) error { panic("boom") }
 func TestForcedReleaseWithALogThatPanicsLeavesNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		k := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 		l := testLocker(t, m, newSkewed(), &Options{Logger: slog.New(boomer{slog.DiscardHandler})})
 		if !recovers(func() { _ = l.ForceRelease(t.Context(), "r", k.Fence().ID) }) {
 			t.Error("the log has not panicked")
 		}
-		if m.live() != 0 {
+		if m.Live() != 0 {
 			t.Error("the operator holds the lock")
 		}
 	})
@@ -94,7 +95,7 @@ func TestReleaseInsideItsHookReturns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var k *Lock
 		again := errors.New("not called")
-		l := testLocker(t, newMemory(), newSkewed(), &Options{Hooks: &Hooks{
+		l := testLocker(t, backendtest.NewMemory(), newSkewed(), &Options{Hooks: &Hooks{
 			Released: func(ctx context.Context, _ fencedstore.Fence, _ time.Duration) { again = k.Release(ctx) },
 		}})
 		k = mustAcquire(t, l, "r")
@@ -109,7 +110,7 @@ func TestCallbackThatEndsItsGoroutineHarmsNobody(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var renewed atomic.Int64
-		l := testLocker(t, newMemory(), newSkewed(), &Options{Hooks: &Hooks{
+		l := testLocker(t, backendtest.NewMemory(), newSkewed(), &Options{Hooks: &Hooks{
 			Renewed: func(context.Context, fencedstore.Fence, time.Duration) {
 				renewed.Add(1)
 				runtime.Goexit()
@@ -139,7 +140,7 @@ func TestCallbackThatEndsItsGoroutineHarmsNobody(t *testing.T) {
 func TestClaimThatHangsEndsTheAcquire(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		silent := &claims{claim: func(ctx context.Context, _ fencedstore.Fence) error {
 			<-ctx.Done()
 			return ctx.Err()
@@ -153,7 +154,7 @@ func TestClaimThatHangsEndsTheAcquire(t *testing.T) {
 		if took := time.Since(began); took != DefaultClaimTimeout {
 			t.Errorf("after %v", took)
 		}
-		if m.live() != 0 {
+		if m.Live() != 0 {
 			t.Error("nobody holds the lock, and it is there")
 		}
 	})
@@ -164,15 +165,15 @@ func TestClaimThatHangsEndsTheAcquire(t *testing.T) {
 func TestSecondCloseWaitsForTheFirst(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), nil)
 		mustAcquire(t, l, "r")
-		m.fault(func(context.Context, *call) error { pass(time.Second); return nil })
+		m.Fault(func(context.Context, *backendtest.Call) error { pass(time.Second); return nil })
 		first := make(chan error)
 		go func() { first <- l.Close() }()
 		synctest.Wait()
-		if err := l.Close(); err != nil || m.live() != 0 {
-			t.Errorf("got %v, %d locks left", err, m.live())
+		if err := l.Close(); err != nil || m.Live() != 0 {
+			t.Errorf("got %v, %d locks left", err, m.Live())
 		}
 		if err := <-first; err != nil {
 			t.Error(err)

@@ -1,13 +1,21 @@
 package fencedlock
 
 import (
-	"context"
+	"errors"
 	"fmt"
-	"log/slog"
-	"sync"
-	"time"
+	"strings"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/clock"
+	"github.com/fenced-go/fenced/fencedlock/internal/health"
+	"github.com/fenced-go/fenced/fencedlock/internal/quorum"
+	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
+)
+
+const (
+	minNodes = 3
+	maxNodes = 64
 )
 
 // NewQuorum returns a Locker that keeps its locks at a majority of independent
@@ -31,166 +39,116 @@ func NewQuorum(nodes []redis.UniversalClient, opts *Options) (*Locker, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := o.among(len(nodes)); err != nil {
+	if err := o.validateQuorum(len(nodes)); err != nil {
 		return nil, err
 	}
 	clients, err := quorumClients(nodes)
 	if err != nil {
 		return nil, err
 	}
-	b := newQuorumBackend(&o, newClock())
+	checker := health.Quorum{Prefix: o.Prefix, Label: o.Label, NodesPersist: o.NodesPersist}
+	var members []quorum.Member
 	for _, c := range clients {
-		ask := newRedisBackend(c)
-		n := b.add(c.Options().Addr, ask)
-		n.rdb = ask.rdb
-		n.quarantine.dials = countDials(c).Load
-		n.quarantine.who = ask.whoIs
-		n.quarantine.dial = func(ctx context.Context) error {
-			if !hasAllPools(c) {
-				return nil // a clone, which the caller refuses because no dial was counted
-			}
-			sub := c.Subscribe(ctx) // has a connection of its own
-			defer func() { _ = sub.Close() }()
-			return sub.Ping(ctx)
-		}
+		voter := redisnode.NewVoter(c)
+		members = append(members, quorum.Member{Addr: c.Options().Addr, Voter: voter})
+		checker.Clients = append(checker.Clients, voter.Client())
 	}
-	return newLocker(b, o, b.now), nil
+	now := clock.New()
+	q := quorum.New(members, o.quorumConfig(now))
+	checker.Quorum = q
+	return newLocker(q, checker, o, now), nil
 }
 
-// quorumBackend asks a majority of several nodes.
-type quorumBackend struct {
-	nodes []*node
-	need  int // how many are a majority
-	keep  int // how many a lock needs to go on
-	lossy int
-	wait  time.Duration // of a node that has restarted
-	ttl   time.Duration // the longest lease
-	now   clock
-	log   *slog.Logger
-	known known
-
-	// The goroutines that go on when a call has its answer.
-	mu     sync.Mutex
-	closed bool
-	stop   chan struct{}
-	work   sync.WaitGroup
+func (o *Options) quorumConfig(now clock.Clock) quorum.Config {
+	return quorum.Config{TTL: o.TTL, Lossy: o.Lossy, NodesPersist: o.NodesPersist, Clock: now, Logger: o.Logger}
 }
 
-func newQuorumBackend(o *Options, now clock) *quorumBackend {
-	return &quorumBackend{lossy: o.Lossy, wait: o.quarantine(), ttl: o.TTL, now: now, log: o.Logger, stop: make(chan struct{})}
-}
-
-func (b *quorumBackend) add(name string, ask backend) *node {
-	n := &node{b: b, index: len(b.nodes), name: name, ask: ask}
-	n.quarantine = quarantine{wait: b.wait, now: b.now, told: b.compare, asking: make(chan struct{}, 1), dials: func() uint64 { return 0 }}
-	n.withdrawals.more = make(chan struct{}, 1)
-	b.nodes = append(b.nodes, n)
-	b.need = majority(len(b.nodes), b.lossy)
-	b.keep = enough(len(b.nodes), b.lossy)
-	return n
-}
-
-// spare is how many nodes may be missing.
-func (b *quorumBackend) spare() int { return len(b.nodes) - b.need }
-
-// accepts refuses terms that a quorum cannot keep.
-func (b *quorumBackend) accepts(t *terms) error {
-	if b.wait > 0 && t.ttl > b.ttl {
-		return invalid("AcquireOptions.TTL", fmt.Sprintf(
-			"is %v, above the %v of Options.TTL, for which a node that restarts does not vote", t.ttl, b.ttl))
+// validateQuorum refuses the options of one Redis, for a quorum of n nodes.
+func (o *Options) validateQuorum(n int) error {
+	switch {
+	case n < minNodes || n > maxNodes:
+		return invalid("nodes", fmt.Sprintf("has %d nodes, it must have from %d to %d", n, minNodes, maxNodes))
+	case o.Lossy < 0 || o.Lossy >= n:
+		return invalid("Options.Lossy", fmt.Sprintf("is %d, it must be from 0 to %d for %d nodes", o.Lossy, n-1, n))
+	case o.Lossy > 0 && o.NodesPersist:
+		return invalid("Options.Lossy", "contradicts Options.NodesPersist")
+	case o.Durability != Durability{}:
+		return invalid("Options.Durability", "is for one Redis: a quorum keeps a lock at a majority of its nodes")
 	}
 	return nil
 }
 
-// listen implements [backend]: nobody is told of anything.
-func (*quorumBackend) listen(context.Context, string) (channel, error) {
-	return nil, &ConfigError{Need: "a quorum has no channels"}
-}
-
-func (*quorumBackend) wakes() hearing { return deaf }
-
-// start registers a goroutine that close waits for. After close it returns false: the
-// caller then does the work itself.
-func (b *quorumBackend) start() bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.closed {
-		return false
-	}
-	b.work.Add(1)
-	return true
-}
-
-func (b *quorumBackend) spawn(f func()) {
-	if !b.start() {
-		f()
-		return
-	}
-	go func() {
-		defer b.work.Done()
-		f()
-	}()
-}
-
-// close ends what goes on in the background, within the time of some commands.
-func (b *quorumBackend) close() {
-	b.mu.Lock()
-	b.closed = true
-	close(b.stop)
-	b.mu.Unlock()
-	b.work.Wait()
-}
-
-// compare finds nodes that are one server under two names. It runs whenever a node has
-// told its identity.
-func (b *quorumBackend) compare() {
-	first := map[string]*node{}
-	for _, n := range b.nodes {
-		id := n.quarantine.identity()
-		if id == "" {
-			continue
+// quorumClients returns nodes as clients of single servers, which they must be.
+func quorumClients(nodes []redis.UniversalClient) ([]*redis.Client, error) {
+	clients := make([]*redis.Client, len(nodes))
+	addrs := map[string]int{}
+	for i, n := range nodes {
+		name := fmt.Sprintf("nodes[%d]", i)
+		if isNil(n) {
+			return nil, invalid(name, "is nil")
 		}
-		n.double.Store(nil)
-		if o := first[id]; o != nil {
-			need := fmt.Sprintf("the nodes of a quorum must be different servers; nodes %d and %d, %s and %s, are one", o.index, n.index, o.name, n.name)
-			o.double.Store(&need)
-			n.double.Store(&need)
+		c, ok := n.(*redis.Client)
+		if !ok {
+			return nil, invalid(name, fmt.Sprintf("is a %T; a node is one server, a *redis.Client", n))
 		}
-		first[id] = n
+		addr := c.Options().Addr
+		if redisnode.UsesSentinel(c) {
+			return nil, invalid(name, "follows sentinels: a node must not be replaced by its replica, which may lack what it has promised")
+		}
+		if first, twice := addrs[addr]; twice {
+			return nil, invalid(name, fmt.Sprintf("is the same server as nodes[%d], %s", first, addr))
+		}
+		addrs[addr], clients[i] = i, c
 	}
+	return clients, nil
 }
 
-// known are the newest fences of resources for which this host's clock was
-// behind, so that the next proposal is high enough at once.
-type known struct {
-	mu sync.Mutex
-	by map[string]int64 // by counter
+// QuorumError is what an [ErrUnavailable] of a Locker made by [NewQuorum] wraps:
+// fewer nodes have answered than are needed.
+type QuorumError struct {
+	// Need is how many nodes have to agree, and Of how many there are.
+	Need, Of int
+	// Nodes are those that could not, and why.
+	Nodes []NodeError
 }
 
-const maxKnown = 1000
-
-func (k *known) of(key string) int64 {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.by[key]
+// NodeError is what was wrong with one node of a quorum.
+type NodeError struct {
+	// Node is its address.
+	Node string
+	// Err is why it did not vote.
+	Err error
 }
 
-// learn remembers fence. Only resources for which the clock was behind are
-// worth it.
-func (k *known) learn(key string, fence int64, wasBehind bool) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	old, ok := k.by[key]
-	switch {
-	case fence <= old || !ok && !wasBehind:
-		return
-	case k.by == nil:
-		k.by = make(map[string]int64)
-	case !ok && len(k.by) >= maxKnown:
-		for other := range k.by {
-			delete(k.by, other)
-			break
+func (e *QuorumError) Error() string {
+	texts := make([]string, len(e.Nodes))
+	for i, n := range e.Nodes {
+		texts[i] = n.Error()
+	}
+	return fmt.Sprintf("%d of %d nodes are needed; %s", e.Need, e.Of, strings.Join(texts, "; "))
+}
+
+// Unwrap returns the errors of the nodes that may answer again. The others are only in
+// Nodes: they match errors such as [ErrConfig], which say that trying again is of no use.
+// Too few nodes refuse for that to be true of the quorum.
+func (e *QuorumError) Unwrap() []error {
+	var errs []error
+	for _, n := range e.Nodes {
+		if !n.final() {
+			errs = append(errs, n)
 		}
 	}
-	k.by[key] = fence
+	return errs
+}
+
+func (e NodeError) Error() string {
+	return e.Node + ": " + strings.TrimPrefix(e.Err.Error(), "fencedlock: ")
+}
+
+// Unwrap returns Err.
+func (e NodeError) Unwrap() error { return e.Err }
+
+// final reports whether the node will go on refusing until somebody changes its set-up.
+func (e NodeError) final() bool {
+	return errors.Is(e.Err, ErrConfig) || errors.Is(e.Err, ErrUnexpectedReply)
 }

@@ -9,13 +9,16 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+	"github.com/fenced-go/fenced/fencedlock/internal/clock"
+	"github.com/fenced-go/fenced/fencedlock/internal/quorum"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
 // at is how many of the nodes have the lock.
-func (k *Lock) at(nodes []*fakeNode) (n int) {
+func (k *Lock) at(nodes []*backendtest.Memory) (n int) {
 	for _, f := range nodes {
-		if e := f.entry(); e.holder == k.ask.holder && e.until > time.Duration(time.Now().UnixNano()) {
+		if e := f.Current(); e.Holder == k.lease.Ref().Holder && e.Until > time.Duration(time.Now().UnixNano()) {
 			n++
 		}
 	}
@@ -38,7 +41,7 @@ func TestNodesThatRestartGetTheLockBackWhileOthersWait(t *testing.T) {
 			}
 		})
 		for i, f := range nodes {
-			f.restart()
+			f.Restart()
 			pass(5 * time.Minute)
 			if k.Err() != nil || k.at(nodes) != 3 {
 				t.Errorf("5 minutes after node %d has restarted, %d have the lock: %v", i, k.at(nodes), k.Err())
@@ -51,11 +54,11 @@ func TestNodesThatRestartGetTheLockBackWhileOthersWait(t *testing.T) {
 
 // twoCallers share the nodes: the first few answer the caller near sooner, the others the
 // caller far, whose clock is ahead.
-func twoCallers(t *testing.T, nodes []*fakeNode, first int) (near, far *Locker) {
+func twoCallers(t *testing.T, nodes []*backendtest.Memory, first int) (near, far *Locker) {
 	t.Helper()
 	for i, f := range nodes {
-		f.late(func(c *call) time.Duration {
-			if c.op == opPropose && (c.label == "near") == (i < first) {
+		f.Delay(func(c *backendtest.Call) time.Duration {
+			if c.Op == backendtest.Propose && (c.Label == "near") == (i < first) {
 				return time.Millisecond
 			}
 			return 2 * time.Millisecond
@@ -83,7 +86,7 @@ func TestNodesThatVotedForAnotherGetTheLock(t *testing.T) {
 		if n := k.at(nodes); n != 5 {
 			t.Errorf("%d of 5 nodes have the lock", n)
 		}
-		nodes[0].fault(func(context.Context, *call) error { return errDown })
+		nodes[0].Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
 		pass(5 * time.Minute)
 		if k.Err() != nil {
 			t.Errorf("one of five nodes is down: %v", k.Err())
@@ -107,7 +110,7 @@ func TestKeptNameOutlivesRestartsAfterAContest(t *testing.T) {
 	}
 }
 
-func keepAfterAContest(t *testing.T, nodes []*fakeNode, took time.Duration, closes bool) {
+func keepAfterAContest(t *testing.T, nodes []*backendtest.Memory, took time.Duration, closes bool) {
 	t.Helper()
 	most := len(nodes)/2 + 1
 	near, far := twoCallers(t, nodes, most)
@@ -135,15 +138,15 @@ func keepAfterAContest(t *testing.T, nodes []*fakeNode, took time.Duration, clos
 	meets.Wait()
 	pass(time.Minute)
 	for i, f := range nodes {
-		if e := f.entry(); e.label != "near " || (e.until-hour).Abs() > time.Second {
-			t.Errorf("node %d keeps %q until %v after the hour", i, e.label, e.until-hour)
+		if e := f.Current(); e.Label != "near " || (e.Until-hour).Abs() > time.Second {
+			t.Errorf("node %d keeps %q until %v after the hour", i, e.Label, e.Until-hour)
 		}
 	}
 	for i, f := range nodes[:most] {
 		if err := job(far); !errors.Is(err, ErrHeld) || runs != 1 {
 			t.Errorf("%d nodes have restarted, and the job has run %d times: %v", i, runs, err)
 		}
-		f.restart()
+		f.Restart()
 		pass(2 * DefaultTTL)
 	}
 	if err := job(far); err != nil || runs != 2 {
@@ -154,19 +157,19 @@ func keepAfterAContest(t *testing.T, nodes []*fakeNode, took time.Duration, clos
 func TestKeptNameComesToNodesThatLackItOnly(t *testing.T) {
 	t.Parallel()
 	const high = 1 << 60
-	down := func(context.Context, *call) error { return errDown }
+	down := func(context.Context, *backendtest.Call) error { return backendtest.ErrDown }
 	for name, c := range map[string]struct {
-		before, during func(f *fakeNode)
+		before, during func(f *backendtest.Memory)
 		at, asked      int // how many nodes keep it, and how often the one is asked to
 	}{
 		"nothing happens":            {at: 3},
-		"it restarts during the job": {during: (*fakeNode).restart, at: 3, asked: 1},
-		"and has a higher counter":   {during: func(f *fakeNode) { f.restart(); f.setCounter(high) }, at: 3, asked: 1},
-		"somebody else has it there": {before: func(f *fakeNode) { f.steal("r") }, at: 2, asked: standTries},
-		"it is down for good":        {before: func(f *fakeNode) { f.fault(down) }, at: 2},
+		"it restarts during the job": {during: (*backendtest.Memory).Restart, at: 3, asked: 1},
+		"and has a higher counter":   {during: func(f *backendtest.Memory) { f.Restart(); f.SetCounter(high) }, at: 3, asked: 1},
+		"somebody else has it there": {before: func(f *backendtest.Memory) { f.Steal("r") }, at: 2, asked: quorum.KeepAttempts},
+		"it is down for good":        {before: func(f *backendtest.Memory) { f.Fault(down) }, at: 2},
 		"it is back soon": {
-			before: func(f *fakeNode) { f.fault(down) },
-			during: func(f *fakeNode) { time.AfterFunc(time.Second/2, func() { f.fault(nil) }) },
+			before: func(f *backendtest.Memory) { f.Fault(down) },
+			during: func(f *backendtest.Memory) { time.AfterFunc(time.Second/2, func() { f.Fault(nil) }) },
 			at:     3, asked: 1,
 		},
 	} {
@@ -189,40 +192,14 @@ func TestKeptNameComesToNodesThatLackItOnly(t *testing.T) {
 				t.Error(err)
 			}
 			pass(time.Minute)
-			if at, asked := k.at(nodes), one.count(opMend); at != c.at || asked != c.asked {
+			if at, asked := k.at(nodes), one.Count(backendtest.Repair); at != c.at || asked != c.asked {
 				t.Errorf("%s: %d nodes keep the name, want %d; asked %d times, want %d", name, at, c.at, asked, c.asked)
 			}
-			one.mu.Lock()
-			defer one.mu.Unlock()
-			if n := one.shelf.counters[newKeys(DefaultPrefix, "r").counter]; name == "and has a higher counter" && n != high {
+			if n := one.Counter(); name == "and has a higher counter" && n != high {
 				t.Errorf("the counter is now %d", n)
 			}
 		})
 	}
-}
-
-// What is to be looked at again in a second, since an answer was lost, holds up nothing
-// else: others may need the node's vote to get a free lock at all.
-func TestVoteIsTakenBackAtOnceWhateverElseIsToBe(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		nodes := fakeQuorum(3)
-		n := quorumLocker(t, nodes, newSkewed(), nil).quorum.nodes[0]
-		n.withdraw(&call{keys: newKeys(DefaultPrefix, "other"), holder: "x", ttl: 30000}, 5, true)
-		n.startWithdrawals()
-		synctest.Wait()
-		vote := &call{op: opPropose, keys: newKeys(DefaultPrefix, "r"), holder: "y", ttl: 30000, proposal: 9, newest: 9}
-		nodes[0].do(t.Context(), vote)
-		if nodes[0].live() != 1 {
-			t.Fatalf("the node has not voted: %v", vote.err)
-		}
-		n.withdraw(vote, 9, false)
-		n.startWithdrawals()
-		pass(50 * time.Millisecond)
-		if nodes[0].live() != 0 {
-			t.Error("the vote is still there")
-		}
-	})
 }
 
 // As docs/operations.md says how to restart them, on servers that come back empty.
@@ -233,8 +210,8 @@ func TestRollingRestartLosesNoLock(t *testing.T) {
 		k := mustAcquire(t, quorumLocker(t, nodes, newSkewed(), nil), "r")
 		pass(time.Minute)
 		for i, f := range nodes {
-			f.restart()
-			pass(DefaultTTL + 2*maxClockOff)
+			f.Restart()
+			pass(DefaultTTL + 2*clock.MaxSkew)
 			if k.Err() != nil || k.at(nodes) != 3 {
 				t.Errorf("node %d has restarted, %d have the lock: %v", i, k.at(nodes), k.Err())
 			}
@@ -247,17 +224,17 @@ func TestNodeWithAnEarlierProposalIsMended(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := fakeQuorum(3)
 		for _, f := range nodes[1:] {
-			f.setCounter(1 << 60)
+			f.SetCounter(1 << 60)
 		}
-		nodes[0].fault(func(_ context.Context, c *call) error {
-			if c.op == opPropose && c.proposal > 1<<60 {
-				return errDown
+		nodes[0].Fault(func(_ context.Context, c *backendtest.Call) error {
+			if c.Op == backendtest.Propose && c.Proposal > 1<<60 {
+				return backendtest.ErrDown
 			}
 			return nil
 		})
 		k := mustAcquire(t, quorumLocker(t, nodes, newSkewed(), nil), "r")
 		pass(5 * time.Second)
-		nodes[1].fault(func(context.Context, *call) error { return errDown })
+		nodes[1].Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
 		pass(time.Minute)
 		if k.Err() != nil {
 			t.Errorf("one of three nodes is down: %v", k.Err())
@@ -275,13 +252,13 @@ func TestLostLockIsNotKept(t *testing.T) {
 		}
 		synctest.Wait()
 		for _, f := range nodes[1:] {
-			f.wipe()
+			f.Wipe()
 		}
 		if err := errors.Join(k.Renew(t.Context()), k.Release(t.Context())); !errors.Is(err, ErrLost) {
 			t.Errorf("got %v", err)
 		}
 		pass(2 * DefaultTTL)
-		if n := nodes[0].live(); n != 0 {
+		if n := nodes[0].Live(); n != 0 {
 			t.Error("a node keeps what was lost")
 		}
 	})
@@ -294,8 +271,8 @@ func TestInspectOfALossyQuorumSeesWhatIsHeld(t *testing.T) {
 		l := quorumLocker(t, nodes, newSkewed(), &Options{Lossy: 1})
 		mustAcquire(t, l, "r")
 		synctest.Wait()
-		nodes[4].fault(func(context.Context, *call) error { return errDown })
-		nodes[0].wipe()
+		nodes[4].Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
+		nodes[0].Wipe()
 		if s, err := l.Inspect(t.Context(), "r"); err != nil || !s.Held {
 			t.Errorf("got %+v, %v, want it held", s, err)
 		}

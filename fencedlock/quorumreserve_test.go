@@ -6,6 +6,10 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+	"github.com/fenced-go/fenced/fencedlock/internal/quorum"
 )
 
 // TestACallerIsNotOvertakenByWhatItReservedItself has a waiter, which reserves
@@ -29,25 +33,25 @@ func TestACallerIsNotOvertakenByWhatItReservedItself(t *testing.T) {
 			got <- result{k, err}
 		}()
 		synctest.Wait()
-		for i, ahead := range []int64{0, turnsReserved / 2, 0} {
-			nodes[i].setCounter(high + ahead)
+		for i, ahead := range []int64{0, quorum.ReservedFences / 2, 0} {
+			nodes[i].SetCounter(high + ahead)
 		}
 		asked := 0
-		nodes[1].late(func(*call) time.Duration { return time.Millisecond })
-		nodes[2].fault(func(_ context.Context, c *call) error {
-			if c.op == opPropose {
+		nodes[1].Delay(func(*backendtest.Call) time.Duration { return time.Millisecond })
+		nodes[2].Fault(func(_ context.Context, c *backendtest.Call) error {
+			if c.Op == backendtest.Propose {
 				if asked++; asked > 1 { // it says where its counter is, and then nothing any more
-					return &faultError{err: errors.New("down")}
+					return &backend.TransientError{Err: errors.New("down")}
 				}
 			}
 			return nil
 		})
-		before := nodes[0].count(opPropose)
+		before := nodes[0].Count(backendtest.Propose)
 		if err := first.Release(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		r := <-got
-		if rounds := nodes[0].count(opPropose) - before; r.err != nil || rounds > 4 {
+		if rounds := nodes[0].Count(backendtest.Propose) - before; r.err != nil || rounds > 4 {
 			t.Fatalf("%d rounds, want 4 at most: %v", rounds, r.err)
 		}
 		if id := r.k.Fence().ID; id <= high {

@@ -8,17 +8,10 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-)
 
-// late has a node answer after d, which is different for every caller.
-func (f *fakeNode) late(d func(c *call) time.Duration) {
-	f.fault(func(ctx context.Context, c *call) error {
-		if d := d(c); d > 0 {
-			pass(d)
-		}
-		return nil
-	})
-}
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+	"github.com/fenced-go/fenced/fencedlock/internal/retry"
+)
 
 // TestSplitVotesHaveAWinner has two callers propose at the same instant, each
 // nearer to its own half of four nodes, so that each gets two.
@@ -27,8 +20,8 @@ func TestSplitVotesHaveAWinner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := fakeQuorum(4)
 		for i, f := range nodes {
-			f.late(func(c *call) time.Duration {
-				if (c.label == "near") == (i < 2) {
+			f.Delay(func(c *backendtest.Call) time.Duration {
+				if (c.Label == "near") == (i < 2) {
 					return time.Millisecond
 				}
 				return 2 * time.Millisecond
@@ -74,14 +67,14 @@ func TestThreeWhoSplitVotesHaveAWinner(t *testing.T) {
 		nodes := fakeQuorum(3)
 		const ms = time.Millisecond
 		for i, takes := range []map[string]time.Duration{{"a": ms, "b": 2 * ms, "c": ms}, {"a": 2 * ms, "b": ms, "c": 3 * ms}} {
-			nodes[i].late(func(c *call) time.Duration {
-				if c.op == opWithdraw {
+			nodes[i].Delay(func(c *backendtest.Call) time.Duration {
+				if c.Op == backendtest.Withdraw {
 					return 3500 * time.Microsecond
 				}
-				return takes[c.label]
+				return takes[c.Label]
 			})
 		}
-		nodes[2].fault(func(context.Context, *call) error { return errDown })
+		nodes[2].Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
 		var all sync.WaitGroup
 		var got atomic.Int64
 		for _, label := range []string{"a", "b", "c"} {
@@ -115,7 +108,7 @@ func TestManyWhoSplitVotesAllGetTheirTurn(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			nodes := fakeQuorum(size)
 			for _, f := range nodes {
-				f.late(func(*call) time.Duration { return jitter(2 * time.Millisecond) })
+				f.Delay(func(*backendtest.Call) time.Duration { return retry.Jitter(2 * time.Millisecond) })
 			}
 			var mu sync.Mutex
 			var inside int
@@ -141,7 +134,7 @@ func TestManyWhoSplitVotesAllGetTheirTurn(t *testing.T) {
 						}
 						last = k.Fence().ID
 						mu.Unlock()
-						pass(jitter(5 * time.Millisecond))
+						pass(retry.Jitter(5 * time.Millisecond))
 						mu.Lock()
 						inside--
 						mu.Unlock()
@@ -165,8 +158,8 @@ func TestSplitVotesOfDistantRegionsHaveAWinner(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			nodes := fakeQuorum(3)
 			for i, f := range nodes {
-				f.late(func(c *call) time.Duration {
-					if c.label == "" || c.label == string(rune('0'+i)) {
+				f.Delay(func(c *backendtest.Call) time.Duration {
+					if c.Label == "" || c.Label == string(rune('0'+i)) {
 						return 0
 					}
 					return far
@@ -213,9 +206,9 @@ func TestCallerThatReachesAMinorityKeepsNobodyOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := fakeQuorum(3)
 		for i, f := range nodes {
-			f.fault(func(_ context.Context, c *call) error {
-				if i == 2 || i == 1 && c.label == "cut off" {
-					return errDown
+			f.Fault(func(_ context.Context, c *backendtest.Call) error {
+				if i == 2 || i == 1 && c.Label == "cut off" {
+					return backendtest.ErrDown
 				}
 				return nil
 			})
@@ -256,20 +249,11 @@ func TestForcedReleaseNamesTheHolderThatLostNodes(t *testing.T) {
 		}
 		k := mustAcquire(t, l, "r")
 		synctest.Wait() // all five have it
-		nodes[0].wipe()
-		nodes[1].wipe()
+		nodes[0].Wipe()
+		nodes[1].Wipe()
 		err := quorumLocker(t, nodes, newSkewed(), &Options{Lossy: 1}).ForceRelease(t.Context(), "r", old.Fence().ID)
 		if e, ok := errors.AsType[*FenceMismatchError](err); !ok || e.Got != k.Fence().ID {
 			t.Errorf("got %v, want that fence %d is in the way", err, k.Fence().ID)
 		}
 	})
-}
-
-// Inspect must not count the votes of two callers for one holder either.
-func TestEqualProposalsAreNotOneHolder(t *testing.T) {
-	t.Parallel()
-	s := &Status{Nodes: []NodeStatus{{Held: true, FenceID: 7, Label: "a"}, {Held: true, FenceID: 7, Label: "b"}}}
-	if s.holder(s.Nodes[0], 2); s.Held {
-		t.Errorf("%q holds, with one vote of two", s.Label)
-	}
 }

@@ -11,13 +11,18 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+	"github.com/fenced-go/fenced/fencedlock/internal/clock"
+	"github.com/fenced-go/fenced/fencedlock/internal/lease"
+	"github.com/fenced-go/fenced/fencedlock/internal/quorum"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
 // proposals counts what all nodes were asked.
-func proposals(nodes []*fakeNode, o op) (n int) {
+func proposals(nodes []*backendtest.Memory, o backendtest.Op) (n int) {
 	for _, f := range nodes {
-		n += f.count(o)
+		n += f.Count(o)
 	}
 	return n
 }
@@ -32,13 +37,13 @@ func TestAQuorumNeedsOneRoundTripUnlessTheClockIsBehind(t *testing.T) {
 		rounds := func(l *Locker) int {
 			t.Helper()
 			pass(time.Second)
-			before := proposals(nodes, opPropose)
+			before := proposals(nodes, backendtest.Propose)
 			k := mustAcquire(t, l, "r")
 			if err := k.Release(t.Context()); err != nil {
 				t.Errorf("Release: %v", err)
 			}
 			synctest.Wait()
-			return (proposals(nodes, opPropose) - before + 4) / 5
+			return (proposals(nodes, backendtest.Propose) - before + 4) / 5
 		}
 		for i, c := range []struct {
 			l    *Locker
@@ -59,15 +64,15 @@ func TestAProposalIsCountedForItselfAlone(t *testing.T) {
 		nodes := fakeQuorum(3)
 		l := quorumLocker(t, nodes, newSkewed(), nil)
 		const high = 1 << 60
-		nodes[1].setCounter(high)
-		nodes[2].setCounter(high + 5)
+		nodes[1].SetCounter(high)
+		nodes[2].SetCounter(high + 5)
 		k := mustAcquire(t, l, "r")
 		if k.Fence().ID <= high {
 			t.Errorf("fence %d, a node of every majority had %d", k.Fence().ID, int64(high))
 		}
 		have := 0
 		for _, f := range nodes {
-			if f.entry().fence == k.Fence().ID {
+			if f.Current().FenceID == k.Fence().ID {
 				have++
 			}
 		}
@@ -83,7 +88,7 @@ func TestOneNodeCannotUseUpTheFences(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := fakeQuorum(3)
 		l := quorumLocker(t, nodes, newSkewed(), nil)
-		nodes[0].setCounter(maxFence - 1)
+		nodes[0].SetCounter(backend.MaxFence - 1)
 		for range 3 {
 			if k := mustAcquire(t, l, "r"); k.Fence().ID > 1<<60 {
 				t.Errorf("fence %d", k.Fence().ID)
@@ -92,7 +97,7 @@ func TestOneNodeCannotUseUpTheFences(t *testing.T) {
 			}
 			pass(time.Millisecond)
 		}
-		nodes[1].setCounter(maxFence - 1)
+		nodes[1].SetCounter(backend.MaxFence - 1)
 		if _, err := l.Acquire(t.Context(), "r", nil); !errors.Is(err, ErrConfig) {
 			t.Errorf("two nodes at the bound: %v", err)
 		}
@@ -108,10 +113,10 @@ func TestALeaseCountsFromBeforeTheFirstQuestion(t *testing.T) {
 			nodes := fakeQuorum(3)
 			l := quorumLocker(t, nodes, newSkewed(), &Options{TTL: time.Second})
 			for _, f := range nodes {
-				f.late(func(*call) time.Duration { return took })
+				f.Delay(func(*backendtest.Call) time.Duration { return took })
 			}
 			k := mustAcquire(t, l, "r")
-			if want := time.Second - margin(time.Second) - took; k.Remaining() != want {
+			if want := time.Second - lease.Margin(time.Second) - took; k.Remaining() != want {
 				t.Errorf("answered after %v: %v remain, want %v", took, k.Remaining(), want)
 			}
 		}
@@ -120,8 +125,8 @@ func TestALeaseCountsFromBeforeTheFirstQuestion(t *testing.T) {
 		var stuck atomic.Bool
 		stuck.Store(true)
 		for _, f := range nodes { // they do not keep the deadline, as a machine that was stopped
-			f.late(func(c *call) time.Duration {
-				if c.op == opPropose && stuck.Load() {
+			f.Delay(func(c *backendtest.Call) time.Duration {
+				if c.Op == backendtest.Propose && stuck.Load() {
 					return 990 * time.Millisecond
 				}
 				return 0
@@ -133,7 +138,7 @@ func TestALeaseCountsFromBeforeTheFirstQuestion(t *testing.T) {
 		stuck.Store(false)
 		pass(5 * time.Second)
 		for i, f := range nodes {
-			if f.live() != 0 {
+			if f.Live() != 0 {
 				t.Errorf("node %d still has the lock", i)
 			}
 		}
@@ -148,9 +153,9 @@ func TestAFrozenNodeIsLeftAlone(t *testing.T) {
 		nodes := fakeQuorum(3)
 		l := quorumLocker(t, nodes, newSkewed(), nil)
 		var asked atomic.Int64
-		nodes[0].fault(func(ctx context.Context, _ *call) error {
+		nodes[0].Fault(func(ctx context.Context, _ *backendtest.Call) error {
 			asked.Add(1)
-			return hang(ctx)
+			return backendtest.Hang(ctx)
 		})
 		start := time.Now()
 		for i := range 1000 {
@@ -166,11 +171,11 @@ func TestAFrozenNodeIsLeftAlone(t *testing.T) {
 		if n := asked.Load(); n < 3 || n > 150 {
 			t.Errorf("the frozen node was asked %d times in 1000 acquisitions", n)
 		}
-		nodes[0].fault(nil)
-		pass(callTimeout + maxAvoid*5/4) // a question that hangs, and the longest time that it is avoided after it
+		nodes[0].Fault(nil)
+		pass(backend.Timeout + quorum.MaxCooldown*5/4) // a question that hangs, and the longest time that it is avoided after it
 		k := mustAcquire(t, l, "after")
 		pass(100 * time.Millisecond)
-		if nodes[0].live() != 1 {
+		if nodes[0].Live() != 1 {
 			t.Error("the node is not asked again")
 		}
 		if err := k.Release(t.Context()); err != nil {
@@ -190,7 +195,7 @@ func TestNothingOfAQuorumIsLeftAfterClose(t *testing.T) {
 			mustAcquire(t, l, fmt.Sprint("held ", i))
 		}
 		other := quorumLocker(t, nodes, newSkewed(), nil)
-		nodes[2].fault(func(ctx context.Context, _ *call) error { return hang(ctx) })
+		nodes[2].Fault(func(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) })
 		waiting := make(chan error, 1)
 		go func() {
 			_, err := other.Acquire(t.Context(), "held 0", nil)
@@ -209,8 +214,8 @@ func TestNothingOfAQuorumIsLeftAfterClose(t *testing.T) {
 			t.Errorf("Close took %v: %v", time.Since(start), err)
 		}
 		for i, f := range nodes[:2] {
-			if f.live() != 0 {
-				t.Errorf("node %d has %d locks", i, f.live())
+			if f.Live() != 0 {
+				t.Errorf("node %d has %d locks", i, f.Live())
 			}
 		}
 		synctest.Wait()
@@ -222,15 +227,15 @@ func TestRenewalsBringBackTheSlowestNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := fakeQuorum(3)
-		nodes[0].late(func(*call) time.Duration { return 5 * time.Millisecond })
+		nodes[0].Delay(func(*backendtest.Call) time.Duration { return 5 * time.Millisecond })
 		l := quorumLocker(t, nodes, newSkewed(), nil)
 		k := mustAcquire(t, l, "r")
 		for i, f := range nodes { // in time for each to vote again
 			pass(2 * DefaultTTL)
-			f.restart()
+			f.Restart()
 			pass(2 * DefaultTTL)
-			if f.live() != 1 || k.Err() != nil {
-				t.Errorf("node %d has %d locks after its restart: %v", i, f.live(), k.Err())
+			if f.Live() != 1 || k.Err() != nil {
+				t.Errorf("node %d has %d locks after its restart: %v", i, f.Live(), k.Err())
 			}
 		}
 	})
@@ -244,7 +249,7 @@ func TestASlowNodeKeepsTheNameToo(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			nodes := fakeQuorum(3)
 			l := quorumLocker(t, nodes, newSkewed(), nil)
-			nodes[0].late(func(*call) time.Duration { return time.Duration(slow) * time.Millisecond })
+			nodes[0].Delay(func(*backendtest.Call) time.Duration { return time.Duration(slow) * time.Millisecond })
 			runs := 0
 			job := func() error {
 				return l.TryDo(t.Context(), "r", &AcquireOptions{KeepFor: time.Hour}, func(context.Context, fencedstore.Fence) error {
@@ -256,7 +261,7 @@ func TestASlowNodeKeepsTheNameToo(t *testing.T) {
 				t.Fatal(err)
 			}
 			pass(time.Second)
-			nodes[1].restart()
+			nodes[1].Restart()
 			pass(2 * DefaultTTL)
 			if err := job(); !errors.Is(err, ErrHeld) || runs != 1 {
 				t.Errorf("with a node that takes %d ms the job has run %d times: %v", slow, runs, err)
@@ -273,39 +278,21 @@ func TestANodeThatMissesTheReleaseIsFreeAfterKeepFor(t *testing.T) {
 		l := quorumLocker(t, nodes, newSkewed(), nil)
 		err := l.TryDo(t.Context(), "r", &AcquireOptions{KeepFor: 100 * time.Millisecond}, func(context.Context, fencedstore.Fence) error {
 			synctest.Wait()
-			nodes[0].fault(func(context.Context, *call) error { return errDown })
+			nodes[0].Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
 			return nil
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		pass(time.Second)
-		nodes[0].fault(nil)
-		pass(2 * maxAvoid)
+		nodes[0].Fault(nil)
+		pass(2 * quorum.MaxCooldown)
 		for i, f := range nodes {
-			if n := f.live(); n != 0 {
+			if n := f.Live(); n != 0 {
 				t.Errorf("node %d still has %d locks", i, n)
 			}
 		}
 	})
-}
-
-// TestOneFrozenNodeFailsNoCall whose answer needs what every node says: the time of a node
-// is over before that of the call.
-func TestOneFrozenNodeFailsNoCall(t *testing.T) {
-	t.Parallel()
-	for range 20 { // it was a matter of chance
-		synctest.Test(t, func(t *testing.T) {
-			nodes := fakeQuorum(3)
-			b := quorumLocker(t, nodes, newSkewed(), nil).quorum
-			nodes[0].fault(func(ctx context.Context, _ *call) error { return hang(ctx) })
-			c := call{op: opInspect, keys: newKeys(DefaultPrefix, "r"), status: &Status{}}
-			b.do(detached(t.Context(), callTimeout), &c)
-			if c.err != nil || len(c.status.Nodes) != len(nodes) {
-				t.Errorf("%+v, %v", c.status, c.err)
-			}
-		})
-	}
 }
 
 // TestNothingIsLeftAtANodeThatMixesUpTheOrder has one node get a forced release, the
@@ -313,17 +300,19 @@ func TestOneFrozenNodeFailsNoCall(t *testing.T) {
 func TestNothingIsLeftAtANodeThatMixesUpTheOrder(t *testing.T) {
 	t.Parallel()
 	const soon, late = 20 * time.Millisecond, 50 * time.Millisecond
-	for name, takes := range map[string]struct{ there, back map[op]time.Duration }{
-		"the proposal comes after the release": {map[op]time.Duration{opPropose: soon}, map[op]time.Duration{opRelease: late}},
-		"the proposal comes before the force":  {map[op]time.Duration{opForce: soon}, map[op]time.Duration{opPropose: late}},
+	for name, takes := range map[string]struct {
+		there, back map[backendtest.Op]time.Duration
+	}{
+		"the proposal comes after the release": {map[backendtest.Op]time.Duration{backendtest.Propose: soon}, map[backendtest.Op]time.Duration{backendtest.Release: late}},
+		"the proposal comes before the force":  {map[backendtest.Op]time.Duration{backendtest.Force: soon}, map[backendtest.Op]time.Duration{backendtest.Propose: late}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			nodes := fakeQuorum(3)
 			victim := mustAcquire(t, quorumLocker(t, nodes, newSkewed(), nil), "r")
 			synctest.Wait()
-			nodes[0].late(func(c *call) time.Duration { return takes.there[c.op] })
-			nodes[0].after = func(_ context.Context, c *call) error {
-				pass(takes.back[c.op])
+			nodes[0].Delay(func(c *backendtest.Call) time.Duration { return takes.there[c.Op] })
+			nodes[0].After = func(_ context.Context, c *backendtest.Call) error {
+				pass(takes.back[c.Op])
 				return nil
 			}
 			l := quorumLocker(t, nodes, newSkewed(), nil)
@@ -331,7 +320,7 @@ func TestNothingIsLeftAtANodeThatMixesUpTheOrder(t *testing.T) {
 				t.Errorf("%s: %v", name, err)
 			}
 			pass(5 * time.Second)
-			if n := nodes[0].live(); n != 0 {
+			if n := nodes[0].Live(); n != 0 {
 				t.Errorf("%s: the node has %d locks", name, n)
 			}
 		})
@@ -349,9 +338,9 @@ func TestCloseAsksANodeAgainThatDidNotAnswer(t *testing.T) {
 			k := mustAcquire(t, l, "r")
 			synctest.Wait()
 			var asked atomic.Int64
-			nodes[0].fault(func(context.Context, *call) error {
+			nodes[0].Fault(func(context.Context, *backendtest.Call) error {
 				if asked.Add(1) == 1 {
-					return errDown
+					return backendtest.ErrDown
 				}
 				return nil
 			})
@@ -360,8 +349,8 @@ func TestCloseAsksANodeAgainThatDidNotAnswer(t *testing.T) {
 					t.Errorf("Release: %v", err)
 				}
 			}
-			if err := l.Close(); err != nil || nodes[0].live() != 0 {
-				t.Errorf("released before %v: Close: %v, the node has %d locks", release, err, nodes[0].live())
+			if err := l.Close(); err != nil || nodes[0].Live() != 0 {
+				t.Errorf("released before %v: Close: %v, the node has %d locks", release, err, nodes[0].Live())
 			}
 		})
 	}
@@ -374,17 +363,17 @@ func TestWhatADeadNodeOwesCostsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, s, looks := fakeQuorum(3), newSkewed(), atomic.Int64{}
 		own := s.clock
-		s.clock = func() instant {
+		s.clock = func() clock.Instant {
 			looks.Add(1)
 			return own()
 		}
 		l := quorumLocker(t, nodes, s, nil)
-		locks := make([]*Lock, 20*maxBatch)
+		locks := make([]*Lock, 20*backend.MaxBatch)
 		for i := range locks {
 			locks[i] = mustAcquire(t, l, fmt.Sprint(i))
 		}
 		synctest.Wait()
-		nodes[0].fault(func(context.Context, *call) error { return errDown })
+		nodes[0].Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
 		for _, k := range locks {
 			if err := k.Release(t.Context()); err != nil {
 				t.Errorf("Release: %v", err)
@@ -395,9 +384,9 @@ func TestWhatADeadNodeOwesCostsNothing(t *testing.T) {
 		if n := looks.Load(); n > 2000 {
 			t.Errorf("%d looks at the clock in 10 s", n)
 		}
-		nodes[0].fault(nil)
-		pass(2 * maxAvoid)
-		if n := nodes[0].live(); n != 0 {
+		nodes[0].Fault(nil)
+		pass(2 * quorum.MaxCooldown)
+		if n := nodes[0].Live(); n != 0 {
 			t.Errorf("the node is back, and still has %d locks", n)
 		}
 	})
@@ -409,12 +398,12 @@ func TestCloseWaitsForAFrozenNodeOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := fakeQuorum(3)
 		l := quorumLocker(t, nodes, newSkewed(), nil)
-		locks := make([]*Lock, 10*maxBatch)
+		locks := make([]*Lock, 10*backend.MaxBatch)
 		for i := range locks {
 			locks[i] = mustAcquire(t, l, fmt.Sprint(i))
 		}
 		synctest.Wait()
-		nodes[0].fault(func(ctx context.Context, _ *call) error { return hang(ctx) })
+		nodes[0].Fault(func(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) })
 		for _, k := range locks[:len(locks)/2] {
 			if err := k.Release(t.Context()); err != nil {
 				t.Errorf("Release: %v", err)
@@ -434,8 +423,8 @@ func TestLateProposalsAreTakenBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := fakeQuorum(3)
 		l := quorumLocker(t, nodes, newSkewed(), nil)
-		nodes[0].late(func(c *call) time.Duration {
-			if c.op == opPropose {
+		nodes[0].Delay(func(c *backendtest.Call) time.Duration {
+			if c.Op == backendtest.Propose {
 				return 500 * time.Millisecond
 			}
 			return 0
@@ -444,59 +433,12 @@ func TestLateProposalsAreTakenBack(t *testing.T) {
 		if err := k.Release(t.Context()); err != nil {
 			t.Errorf("Release: %v", err)
 		}
-		if n := nodes[0].count(opPropose); n != 0 {
+		if n := nodes[0].Count(backendtest.Propose); n != 0 {
 			t.Errorf("the late node has answered %d proposals", n)
 		}
 		pass(600 * time.Millisecond)
-		if n := nodes[0].count(opPropose); n != 1 || nodes[0].live() != 0 {
-			t.Errorf("the late node has answered %d proposals, and has %d locks", n, nodes[0].live())
-		}
-	})
-}
-
-func TestQuarantineTellsRestartsWhateverTheServersClockSays(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		const wait = 10 * time.Second
-		f := fakeQuorum(1)[0]
-		now := newClock()
-		newQuarantine := func() *quarantine {
-			return &quarantine{wait: wait, now: now, asking: make(chan struct{}, 1), dials: f.dials, who: f.who}
-		}
-		votes := func(g *quarantine) bool {
-			t.Helper()
-			err := g.open(t.Context(), now().mono)
-			if _, waits := errors.AsType[*quarantineError](err); err != nil && !waits {
-				t.Fatal(err)
-			}
-			return err == nil
-		}
-		old := newQuarantine()
-		if !votes(old) {
-			t.Error("a server that has been up for a day does not vote")
-		}
-		f.restart()
-		fresh := newQuarantine()
-		if votes(old) || votes(fresh) {
-			t.Error("a server that has just restarted votes")
-		}
-		f.ahead = time.Hour // its clock is set after it has started
-		f.conns++           // and a connection is made
-		if votes(old) {
-			t.Error("a clock that was set lets a server vote that was known before")
-		}
-		pass(wait - time.Second)
-		if votes(old) || votes(fresh) {
-			t.Error("it votes a second too early")
-		}
-		pass(time.Second)
-		if !votes(old) {
-			t.Error("it does not vote when it may")
-		}
-		old.hear()
-		f.restart()
-		if votes(old) {
-			t.Error("a clock that is wrong when the server starts lets it vote, although its predecessor was heard")
+		if n := nodes[0].Count(backendtest.Propose); n != 1 || nodes[0].Live() != 0 {
+			t.Errorf("the late node has answered %d proposals, and has %d locks", n, nodes[0].Live())
 		}
 	})
 }
@@ -510,14 +452,14 @@ func TestAReleaseThatNobodyAnswersCanBeRepeated(t *testing.T) {
 		k := mustAcquire(t, l, "r")
 		pass(2 * time.Second) // all have it
 		for _, f := range nodes[2:] {
-			f.fault(func(ctx context.Context, _ *call) error { return hang(ctx) })
+			f.Fault(func(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) })
 		}
 		err := k.Release(t.Context())
 		if u, ok := errors.AsType[*UnavailableError](err); !ok || u.ExpiresIn <= 0 {
 			t.Errorf("Release with three of five nodes frozen: %v", err)
 		}
 		for _, f := range nodes[2:] {
-			f.fault(nil)
+			f.Fault(nil)
 		}
 		pass(5 * time.Second)
 		if err := k.Release(t.Context()); err != nil {
@@ -525,7 +467,7 @@ func TestAReleaseThatNobodyAnswersCanBeRepeated(t *testing.T) {
 		}
 		pass(5 * time.Second)
 		for i, f := range nodes {
-			if f.live() != 0 {
+			if f.Live() != 0 {
 				t.Errorf("node %d still has the lock", i)
 			}
 		}
@@ -544,20 +486,20 @@ func TestNoHolderProposesAFenceTwice(t *testing.T) {
 		l, waiter := quorumLocker(t, nodes, newSkewed(), nil), quorumLocker(t, nodes, slow, nil)
 		k := mustAcquire(t, l, "r")
 		pass(2 * time.Second)
-		nodes[0].wipe() // one node accepts whatever the waiter proposes, and takes it back
+		nodes[0].Wipe() // one node accepts whatever the waiter proposes, and takes it back
 		var mu sync.Mutex
 		type fences struct{ first, last int64 } // a proposal, and what it reserves
 		var seen []fences                       // in any order: one may overtake another
-		nodes[0].fault(func(_ context.Context, c *call) error {
+		nodes[0].Fault(func(_ context.Context, c *backendtest.Call) error {
 			mu.Lock()
 			defer mu.Unlock()
-			if c.op == opPropose {
+			if c.Op == backendtest.Propose {
 				for _, f := range seen {
-					if c.proposal <= f.last && c.newest >= f.first {
-						t.Errorf("proposal %d to %d after %v", c.proposal, c.newest, f)
+					if c.Proposal <= f.last && c.LastID >= f.first {
+						t.Errorf("proposal %d to %d after %v", c.Proposal, c.LastID, f)
 					}
 				}
-				seen = append(seen, fences{c.proposal, c.newest})
+				seen = append(seen, fences{c.Proposal, c.LastID})
 			}
 			return nil
 		})
@@ -572,32 +514,17 @@ func TestNoHolderProposesAFenceTwice(t *testing.T) {
 	})
 }
 
-func TestFirstQuestionToAServerThatHasBeenUpForLongCounts(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		f, now := fakeQuorum(1)[0], newClock()
-		slow := func(ctx context.Context) (identity, error) {
-			pass(time.Millisecond)
-			return f.who(ctx)
-		}
-		g := &quarantine{wait: 10 * time.Second, now: now, asking: make(chan struct{}, 1), dials: f.dials, who: slow}
-		if err := g.open(t.Context(), now().mono); err != nil {
-			t.Error(err)
-		}
-	})
-}
-
 func TestNothingIsLeftWhenTheNextRoundCannotBeSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := fakeQuorum(3)
 		opts := &Options{TTL: time.Hour}
 		l, other := quorumLocker(t, nodes, newSkewed(), opts), quorumLocker(t, nodes, newSkewed(), opts)
-		nodes[0].setCounter(1 << 60)
+		nodes[0].SetCounter(1 << 60)
 		var asked [3]atomic.Int64
 		for i, f := range nodes {
-			f.fault(func(_ context.Context, c *call) error {
-				if c.op == opPropose && asked[i].Add(1) > 1 {
-					return errDown // no connection: nothing was sent
+			f.Fault(func(_ context.Context, c *backendtest.Call) error {
+				if c.Op == backendtest.Propose && asked[i].Add(1) > 1 {
+					return backendtest.ErrDown // no connection: nothing was sent
 				}
 				if i == 2 {
 					pass(time.Millisecond)
@@ -609,7 +536,7 @@ func TestNothingIsLeftWhenTheNextRoundCannotBeSent(t *testing.T) {
 			t.Fatal("acquired without a majority")
 		}
 		for _, f := range nodes {
-			f.fault(nil)
+			f.Fault(nil)
 		}
 		pass(2 * time.Minute)
 		if _, err := other.TryAcquire(t.Context(), "r", nil); err != nil {
@@ -618,26 +545,27 @@ func TestNothingIsLeftWhenTheNextRoundCannotBeSent(t *testing.T) {
 	})
 }
 
+// lazyDialer reconnects only when it is used, as go-redis does.
+type lazyDialer struct {
+	*backendtest.Memory
+	dials atomic.Uint64
+}
+
+func (d *lazyDialer) use()          { d.dials.Store(d.Memory.Dials()) }
+func (d *lazyDialer) Dials() uint64 { return d.dials.Load() }
+
+func (d *lazyDialer) Identify(ctx context.Context) (backend.Identity, error) {
+	d.use()
+	return d.Memory.Identify(ctx)
+}
+
 // Locks are short, so that nothing but proposals is sent.
 func TestNodeThatRestartsTwiceVotesWhenItHasBeenUpForLongEnough(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := fakeQuorum(3)
-		l := quorumLocker(t, nodes, newSkewed(), nil)
-		f := nodes[0]
-		// go-redis notices a broken connection when it uses it, and then makes another.
-		var conns, seen atomic.Int64
-		use := func() {
-			f.own.Lock()
-			now := int64(f.restarts)
-			f.own.Unlock()
-			if seen.Swap(now) != now {
-				conns.Add(1)
-			}
-		}
-		q := &l.quorum.nodes[0].quarantine
-		q.dials = func() uint64 { return uint64(conns.Load()) + 1 }
-		q.who = func(ctx context.Context) (identity, error) { use(); return f.who(ctx) }
-		f.fault(func(context.Context, *call) error { use(); return nil })
+		f := &lazyDialer{Memory: nodes[0]}
+		l := quorumLocker(t, []backend.Voter{f, nodes[1], nodes[2]}, newSkewed(), nil)
+		f.Fault(func(context.Context, *backendtest.Call) error { f.use(); return nil })
 		start := time.Now()
 		work := func(until time.Duration) {
 			for time.Since(start) < until {
@@ -653,11 +581,11 @@ func TestNodeThatRestartsTwiceVotesWhenItHasBeenUpForLongEnough(t *testing.T) {
 			}
 		}
 		work(time.Second)
-		f.restart()
+		f.Restart()
 		work(11 * time.Second)
-		f.restart()
+		f.Restart()
 		work(50 * time.Second)
-		nodes[1].fault(func(context.Context, *call) error { return errDown }) // the next one of a rolling restart
+		nodes[1].Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown }) // the next one of a rolling restart
 		if _, err := l.TryAcquire(t.Context(), "r", nil); err != nil {
 			t.Error(err)
 		}
@@ -673,13 +601,13 @@ func TestRepeatedReleaseDoesNotTakeItsOwnWithdrawalForALoss(t *testing.T) {
 			var over atomic.Bool
 			for _, f := range nodes[1:] {
 				var asked atomic.Int64
-				f.fault(func(context.Context, *call) error {
+				f.Fault(func(context.Context, *backendtest.Call) error {
 					if over.Load() && asked.Add(1) <= 2 {
-						return errDown
+						return backendtest.ErrDown
 					}
 					return nil
 				})
-				f.after = func(context.Context, *call) error {
+				f.After = func(context.Context, *backendtest.Call) error {
 					if over.Load() {
 						pass(20 * time.Millisecond)
 					}
@@ -694,27 +622,6 @@ func TestRepeatedReleaseDoesNotTakeItsOwnWithdrawalForALoss(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestASecondLookIsNotForgottenForALaterWithdrawal(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		nodes := fakeQuorum(3)
-		n := quorumLocker(t, nodes, newSkewed(), nil).quorum.nodes[0]
-		c := call{op: opPropose, keys: newKeys("", "r"), holder: "h", proposal: 5, newest: 5, ttl: time.Hour.Milliseconds()}
-		for _, unsure := range []bool{true, false} {
-			n.withdraw(&c, c.newest, unsure)
-			n.startWithdrawals()
-			pass(secondLook / 10)
-		}
-		nodes[0].do(t.Context(), &c) // what the first was unsure about
-		if c.answer.verdict != granted {
-			t.Fatalf("the proposal was answered by %v", c.answer)
-		}
-		pass(2 * secondLook)
-		if nodes[0].live() != 0 {
-			t.Error("a lock that nobody holds is still there")
-		}
-	})
 }
 
 // Requests and answers are delayed, lost or not sent, while five want one lock.
@@ -736,21 +643,21 @@ func faultsLeaveNothing(t *testing.T, seed uint64) {
 	var calm atomic.Bool
 	nodes := fakeQuorum(3 + int(seed%3))
 	for _, f := range nodes {
-		f.fault(func(ctx context.Context, _ *call) error {
+		f.Fault(func(ctx context.Context, _ *backendtest.Call) error {
 			switch {
 			case calm.Load():
 				return nil
 			case roll(14) == 0:
-				return errDown
+				return backendtest.ErrDown
 			case roll(14) == 0:
-				return hang(ctx)
+				return backendtest.Hang(ctx)
 			}
 			pass(time.Duration(max(1, roll(80)-60)) * time.Millisecond)
 			return nil
 		})
-		f.after = func(context.Context, *call) error {
+		f.After = func(context.Context, *backendtest.Call) error {
 			if !calm.Load() && roll(14) == 0 {
-				return &faultError{err: errors.New("the answer is lost"), ran: true}
+				return backend.NoReply(errors.New("the answer is lost"))
 			}
 			return nil
 		}
@@ -780,8 +687,8 @@ func faultsLeaveNothing(t *testing.T, seed uint64) {
 	calm.Store(true)
 	pass(20 * time.Second)
 	for i, f := range nodes {
-		if f.live() != 0 {
-			t.Errorf("seed %d: node %d of %d still has %v", seed, i, len(nodes), f.entry())
+		if f.Live() != 0 {
+			t.Errorf("seed %d: node %d of %d still has %v", seed, i, len(nodes), f.Current())
 		}
 	}
 }

@@ -1,16 +1,24 @@
 package fencedlock
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
+	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
+	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 )
 
+// releaseState is how far the removal of a lock from Redis has come. It only rises.
+type releaseState uint8
+
 const (
-	// releaseTries is how often a release is sent at most if Redis cannot answer.
-	releaseTries = 3
-	// closeTimeout bounds the releases of Close, with all tries.
-	closeTimeout = releaseTries * callTimeout
+	releaseNotStarted releaseState = iota
+	releaseStarted                 // no attempt has had an effect
+	releaseUncertain               // an attempt may have removed the key
+	releaseDone
 )
 
 // Release ends the lock: first its contexts, then the key in Redis. It works even
@@ -27,124 +35,62 @@ func (k *Lock) Release(ctx context.Context) error {
 	if err := checkContext(ctx); err != nil {
 		return err
 	}
-	ends, err := k.release(ctx)
-	if ends {
-		k.tellEnd(err)
+	first, err := k.release(ctx)
+	if first {
+		k.events().released(err)
 	}
 	return err
 }
 
-// release is Release without the hooks, which may call it again. ends says that they are to
-// be told of the end now.
-func (k *Lock) release(ctx context.Context) (ends bool, err error) {
-	k.releasing.Lock()
-	defer k.releasing.Unlock()
-	if k.cleared {
-		return false, k.result
+// release is Release without the hooks, which may call it again.
+func (k *Lock) release(ctx context.Context) (first bool, err error) {
+	k.releaseMu.Lock()
+	defer k.releaseMu.Unlock()
+	switch k.releaseState {
+	case releaseDone:
+		return false, k.releaseErr
+	case releaseNotStarted:
+		first, k.releaseState = true, releaseStarted
+	case releaseStarted, releaseUncertain:
 	}
-	lost := k.leave()
-	if lost != nil || !k.pass() {
-		err = k.giveBack(ctx)
-		k.l.lines.freed(k)
+	lost := k.lease.Release(ErrReleased)
+	if lost != nil || k.lateAcquire != nil || !k.locker.waiters.HandOver(k.lease) {
+		err = k.releaseInRedis(ctx)
+		k.locker.waiters.Forget(k.lease)
 	}
-	ends = lost == nil && !k.endTold
-	k.endTold = true
-	switch {
-	case lost != nil:
-		k.result = lost
-	case err != nil:
-		return ends, err
+	if err = cmp.Or(lost, err); err == nil || errors.Is(err, ErrLost) {
+		k.releaseState, k.releaseErr = releaseDone, err
 	}
-	k.cleared = true
-	return ends, k.result
+	return first, err
 }
 
-// leave ends the lock in this process, and returns the *LostError if it was lost before.
-func (k *Lock) leave() error {
-	_, _ = k.refresh()
-	s := &k.l.scheduler
-	s.Lock()
-	if k.err == nil {
-		k.end(ErrReleased)
-		s.Unlock()
-		k.cancelContexts()
-		return nil
+// releaseInRedis removes the key, and returns a *LostError if it was not this lock's.
+func (k *Lock) releaseInRedis(ctx context.Context) error {
+	l := k.locker
+	var req backend.ReleaseRequest
+	var result backend.Result[backend.Status]
+	for attempt := 1; ; attempt++ {
+		req = k.lease.ReleaseRequest()
+		result = l.backend.Release(deadline.Detach(ctx, backend.Timeout), []backend.ReleaseRequest{req})[0]
+		if backend.MaybeApplied(result.Err) {
+			k.releaseState = releaseUncertain
+		}
+		if !backend.IsTransient(result.Err) || attempt == cleanup.ReleaseAttempts {
+			break
+		}
+		retry.Sleep(retry.Backoff(attempt), nil, nil)
 	}
-	defer s.Unlock()
-	if errors.Is(k.err, ErrReleased) {
-		return nil // an earlier call could not reach Redis
-	}
-	return k.err
-}
-
-// giveBack removes the key. It sets k.result when the key was not the lock's
-// any more.
-func (k *Lock) giveBack(ctx context.Context) error {
-	c := &k.ask
-	k.part(c)
-	sure, err := k.clear(ctx)
-	k.unsure = k.unsure || !sure
-	if err != nil {
-		err = k.l.failure("release", k.fence.Resource, err)
+	if err := publicError("release", k.fence.Resource, result.Err); err != nil {
 		if u, ok := errors.AsType[*UnavailableError](err); ok {
-			u.ExpiresIn = max(k.expiresIn(), c.stands())
+			u.ExpiresIn = max(k.lease.ExpiresIn(), req.KeepFor)
 		}
 		return err
 	}
-	k.l.lookAgain(k, c.stands())
-	if k.unsure || c.answer.verdict == released {
-		return nil // unsure: an earlier try may have been the one that released it
+	if k.lateAcquire != nil {
+		l.orphans.Recheck(*k.lateAcquire, req.KeepFor)
 	}
-	k.result = k.lost(k.whyGone(ctx, c))
-	return nil
-}
-
-// whyGone is the reason why c, a release, found the lock gone.
-func (k *Lock) whyGone(ctx context.Context, c *call) Reason {
-	s := &k.l.scheduler
-	s.Lock()
-	c.value = k.inRedis()
-	s.Unlock()
-	k.l.askWhy(detached(ctx, callTimeout), []*call{c})
-	switch c.answer.verdict {
-	case forced:
-		return Forced
-	case taken:
-		return Taken
-	default:
-		return Expired
+	if result.Reply == backend.Released || k.releaseState == releaseUncertain {
+		return nil
 	}
-}
-
-// clear removes the key if it is the lock's. When sure is false an earlier try may have
-// done so already.
-func (k *Lock) clear(ctx context.Context) (sure bool, err error) {
-	sure = true
-	c := &k.ask
-	for try := 1; ; try++ {
-		within := &k.last
-		if !within.at.IsZero() {
-			within = new(callContext)
-		}
-		c.proposal = k.l.now().proposal()
-		k.l.backend.do(within.detach(ctx, callTimeout), c)
-		fault := asFault(c.err)
-		if fault == nil {
-			return sure, c.err
-		}
-		sure = sure && !fault.ran
-		if try == releaseTries {
-			return sure, c.err
-		}
-		_ = sleep(context.WithoutCancel(ctx), nil, backoff(try))
-	}
-}
-
-// expiresIn is the time after which the key has expired if nothing more is sent. A
-// renewal without an answer may have extended it.
-func (k *Lock) expiresIn() time.Duration {
-	if k.answerBy > 0 || k.failing != nil {
-		return k.terms.ttl
-	}
-	return max(time.Millisecond, k.terms.ttl-(k.l.now().mono-k.lease.start.mono))
+	return k.lease.ExplainLoss(ctx, result.Reply)
 }

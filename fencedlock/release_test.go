@@ -11,24 +11,26 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
 func TestReleaseDoesNotNeedALiveContext(t *testing.T) {
 	t.Parallel()
-	m := newMemory()
+	m := backendtest.NewMemory()
 	l := testLocker(t, m, newSkewed(), nil)
 	k := mustAcquire(t, l, "r")
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := k.Release(ctx); err != nil || m.live() != 0 {
-		t.Errorf("Release: %v, %d locks left", err, m.live())
+	if err := k.Release(ctx); err != nil || m.Live() != 0 {
+		t.Errorf("Release: %v, %d locks left", err, m.Live())
 	}
 }
 
 func TestReleaseIsIdempotent(t *testing.T) {
 	t.Parallel()
-	m := newMemory()
+	m := backendtest.NewMemory()
 	released := 0
 	l := testLocker(t, m, newSkewed(), &Options{Hooks: &Hooks{
 		Released: func(context.Context, fencedstore.Fence, time.Duration) { released++ },
@@ -43,44 +45,44 @@ func TestReleaseIsIdempotent(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if m.count(opRelease) != 1 || released != 1 {
-		t.Errorf("%d questions, %d hooks", m.count(opRelease), released)
+	if m.Count(backendtest.Release) != 1 || released != 1 {
+		t.Errorf("%d questions, %d hooks", m.Count(backendtest.Release), released)
 	}
 }
 
 func TestLateReleaseSaysSoInOneRoundTrip(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		harm func(*memory)
+		harm func(*backendtest.Memory)
 		want Reason
 	}{
-		"expired":  {func(m *memory) { pass(500 * time.Millisecond) }, RenewFailed},
-		"absent":   {(*memory).wipe, Expired},
-		"overtake": {func(m *memory) { m.steal("r") }, Taken},
+		"expired":  {func(m *backendtest.Memory) { pass(500 * time.Millisecond) }, RenewFailed},
+		"absent":   {(*backendtest.Memory).Wipe, Expired},
+		"overtake": {func(m *backendtest.Memory) { m.Steal("r") }, Taken},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				m := newMemory()
-				m.fault(func(_ context.Context, asked *call) error {
-					if asked.op == opRenew {
-						return errDown
+				m := backendtest.NewMemory()
+				m.Fault(func(_ context.Context, asked *backendtest.Call) error {
+					if asked.Op == backendtest.Renew {
+						return backendtest.ErrDown
 					}
 					return nil
 				})
 				l := testLocker(t, m, newSkewed(), &Options{TTL: 100 * time.Millisecond})
 				k := mustAcquire(t, l, "r")
 				c.harm(m)
-				before := m.live()
+				before := m.Live()
 				start := time.Now()
 				err := k.Release(t.Context())
-				if lostReason(t, err) != c.want || time.Since(start) != 0 || m.count(opRelease) != 1 {
-					t.Errorf("%v after %v and %d questions", err, time.Since(start), m.count(opRelease))
+				if lostReason(t, err) != c.want || time.Since(start) != 0 || m.Count(backendtest.Release) != 1 {
+					t.Errorf("%v after %v and %d questions", err, time.Since(start), m.Count(backendtest.Release))
 				}
-				if m.live() != before {
-					t.Errorf("%d locks, %d before the release", m.live(), before)
+				if m.Live() != before {
+					t.Errorf("%d locks, %d before the release", m.Live(), before)
 				}
-				if again := k.Release(t.Context()); !errors.Is(again, err) || m.count(opRelease) != 1 {
+				if again := k.Release(t.Context()); !errors.Is(again, err) || m.Count(backendtest.Release) != 1 {
 					t.Errorf("second release: %v", again)
 				}
 			})
@@ -91,12 +93,12 @@ func TestLateReleaseSaysSoInOneRoundTrip(t *testing.T) {
 func TestReleaseThatRedisCannotAnswerSaysWhenTheLockExpires(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: time.Minute})
 		k := mustAcquire(t, l, "r")
 		ctx, cancel := k.Context(t.Context())
 		defer cancel()
-		m.fault(func(ctx context.Context, _ *call) error { return hang(ctx) })
+		m.Fault(func(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) })
 		start := time.Now()
 		err := k.Release(t.Context())
 		var u *UnavailableError
@@ -109,9 +111,9 @@ func TestReleaseThatRedisCannotAnswerSaysWhenTheLockExpires(t *testing.T) {
 		if !errors.Is(context.Cause(ctx), ErrReleased) || !errors.Is(k.Err(), ErrReleased) {
 			t.Errorf("cause %v, Err %v", context.Cause(ctx), k.Err())
 		}
-		m.fault(nil)
-		if err := k.Release(t.Context()); err != nil || m.live() != 0 {
-			t.Errorf("second release: %v, %d locks left", err, m.live())
+		m.Fault(nil)
+		if err := k.Release(t.Context()); err != nil || m.Live() != 0 {
+			t.Errorf("second release: %v, %d locks left", err, m.Live())
 		}
 	})
 }
@@ -119,19 +121,19 @@ func TestReleaseThatRedisCannotAnswerSaysWhenTheLockExpires(t *testing.T) {
 func TestLostAnswerOfAReleaseIsNotALostLock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		lose := true
-		m.after = func(_ context.Context, c *call) error {
-			if c.op == opRelease && lose {
+		m.After = func(_ context.Context, c *backendtest.Call) error {
+			if c.Op == backendtest.Release && lose {
 				lose = false
-				return &faultError{err: errors.New("connection reset"), ran: true}
+				return backend.NoReply(errors.New("connection reset"))
 			}
 			return nil
 		}
 		l := testLocker(t, m, newSkewed(), nil)
 		k := mustAcquire(t, l, "r")
-		if err := k.Release(t.Context()); err != nil || m.count(opRelease) != 2 {
-			t.Errorf("Release: %v after %d questions", err, m.count(opRelease))
+		if err := k.Release(t.Context()); err != nil || m.Count(backendtest.Release) != 2 {
+			t.Errorf("Release: %v after %d questions", err, m.Count(backendtest.Release))
 		}
 	})
 }
@@ -139,14 +141,14 @@ func TestLostAnswerOfAReleaseIsNotALostLock(t *testing.T) {
 func TestReleaseAfterALostAnswerIsNotALostLock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), nil)
 		k := mustAcquire(t, l, "r")
-		m.after = func(context.Context, *call) error { return &faultError{err: errors.New("reset"), ran: true} }
+		m.After = func(context.Context, *backendtest.Call) error { return backend.NoReply(errors.New("reset")) }
 		if err := k.Release(t.Context()); !errors.Is(err, ErrUnavailable) {
 			t.Errorf("without an answer: %v", err)
 		}
-		m.after = nil
+		m.After = nil
 		if err := k.Release(t.Context()); err != nil {
 			t.Errorf("asked again: %v", err)
 		}
@@ -156,15 +158,15 @@ func TestReleaseAfterALostAnswerIsNotALostLock(t *testing.T) {
 func TestSecondReleaseOfALostLockSendsNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl})
 		k := mustAcquire(t, l, "r")
 		var sent atomic.Int32
-		m.fault(func(_ context.Context, c *call) error {
-			if c.op == opRelease {
+		m.Fault(func(_ context.Context, c *backendtest.Call) error {
+			if c.Op == backendtest.Release {
 				sent.Add(1)
 			}
-			return errDown
+			return backendtest.ErrDown
 		})
 		<-k.Done()
 		first := k.Release(t.Context())
@@ -178,7 +180,7 @@ func TestSecondReleaseOfALostLockSendsNothing(t *testing.T) {
 func TestCloseEndsAndReleasesEveryLock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl})
 		var locks []*Lock
 		for _, r := range []string{"a", "b", "c"} {
@@ -192,8 +194,8 @@ func TestCloseEndsAndReleasesEveryLock(t *testing.T) {
 			waiting <- err
 		}()
 		synctest.Wait()
-		if err := l.Close(); err != nil || m.live() != 0 {
-			t.Errorf("Close: %v, %d locks left", err, m.live())
+		if err := l.Close(); err != nil || m.Live() != 0 {
+			t.Errorf("Close: %v, %d locks left", err, m.Live())
 		}
 		if err := <-waiting; !errors.Is(err, ErrClosed) {
 			t.Errorf("waiting Acquire: %v", err)
@@ -224,7 +226,7 @@ func TestCloseWhileLocksAreReleased(t *testing.T) {
 	t.Parallel()
 	for _, keep := range []time.Duration{0, time.Minute} {
 		for range 50 {
-			l := testLocker(t, newMemory(), newSkewed(), nil)
+			l := testLocker(t, backendtest.NewMemory(), newSkewed(), nil)
 			var began, work sync.WaitGroup
 			for i := range 10 {
 				began.Add(1)
@@ -251,16 +253,16 @@ func TestCloseWhileLocksAreReleased(t *testing.T) {
 func TestAcquireUnderWayAtCloseLeavesNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), nil)
-		m.after = func(_ context.Context, c *call) error {
-			if c.op == opAcquire {
+		m.After = func(_ context.Context, c *backendtest.Call) error {
+			if c.Op == backendtest.Acquire {
 				_ = l.Close()
 			}
 			return nil
 		}
-		if _, err := l.Acquire(t.Context(), "r", nil); !errors.Is(err, ErrClosed) || m.live() != 0 {
-			t.Errorf("%v, %d locks left", err, m.live())
+		if _, err := l.Acquire(t.Context(), "r", nil); !errors.Is(err, ErrClosed) || m.Live() != 0 {
+			t.Errorf("%v, %d locks left", err, m.Live())
 		}
 	})
 }
@@ -268,12 +270,12 @@ func TestAcquireUnderWayAtCloseLeavesNothing(t *testing.T) {
 func TestCloseWithoutRedisIsBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), nil)
 		for _, r := range []string{"a", "b"} {
 			mustAcquire(t, l, r)
 		}
-		m.fault(func(ctx context.Context, _ *call) error { return hang(ctx) })
+		m.Fault(func(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) })
 		start := time.Now()
 		if err := l.Close(); !errors.Is(err, ErrUnavailable) {
 			t.Errorf("Close: %v", err)
@@ -288,15 +290,15 @@ func TestCloseWithoutRedisIsBounded(t *testing.T) {
 // get a fence.
 func TestForcedReleaseThatFailsHalfWayGivesTheLockBack(t *testing.T) {
 	t.Parallel()
-	for want, fault := range map[error]error{ErrUnavailable: errDown, ErrConfig: &ConfigError{Need: "everything"}} {
+	for want, fault := range map[error]error{ErrUnavailable: backendtest.ErrDown, ErrConfig: &backend.ConfigError{Need: "everything"}} {
 		t.Run(want.Error(), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				m := newMemory()
+				m := backendtest.NewMemory()
 				k := mustAcquire(t, testLocker(t, m, newSkewed(), &Options{TTL: time.Hour}), "r")
 				operator := testLocker(t, m, newSkewed(), &Options{TTL: time.Hour})
-				m.fault(func(_ context.Context, c *call) error {
-					if c.op == opAcquire {
+				m.Fault(func(_ context.Context, c *backendtest.Call) error {
+					if c.Op == backendtest.Acquire {
 						return fault
 					}
 					return nil
@@ -304,8 +306,8 @@ func TestForcedReleaseThatFailsHalfWayGivesTheLockBack(t *testing.T) {
 				if err := operator.ForceRelease(t.Context(), "r", k.Fence().ID); !errors.Is(err, want) {
 					t.Errorf("ForceRelease: %v", err)
 				}
-				pass(secondLook)
-				if m.live() != 0 {
+				pass(backend.RecheckAfter)
+				if m.Live() != 0 {
 					t.Error("nobody holds the resource, and it is locked")
 				}
 			})
@@ -315,18 +317,18 @@ func TestForcedReleaseThatFailsHalfWayGivesTheLockBack(t *testing.T) {
 
 func TestFailedReleaseKnowsOfARenewWithoutAnAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: 30 * time.Second})
 		k := mustAcquire(t, l, "r")
 		pass(8 * time.Second)
-		m.after = func(context.Context, *call) error { return &faultError{err: errors.New("reset"), ran: true} }
+		m.After = func(context.Context, *backendtest.Call) error { return backend.NoReply(errors.New("reset")) }
 		if err := k.Renew(t.Context()); !errors.Is(err, ErrUnavailable) {
 			t.Fatal(err)
 		}
-		m.fault(func(context.Context, *call) error { return errDown })
+		m.Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
 		err := k.Release(t.Context())
 		u, _ := errors.AsType[*UnavailableError](err)
-		if left := m.entry().until - time.Duration(time.Now().UnixNano()); u == nil || left > u.ExpiresIn {
+		if left := m.Current().Until - time.Duration(time.Now().UnixNano()); u == nil || left > u.ExpiresIn {
 			t.Errorf("the lock lasts for %v, the error says %v", left, u)
 		}
 	})
@@ -335,18 +337,41 @@ func TestFailedReleaseKnowsOfARenewWithoutAnAnswer(t *testing.T) {
 // It may be about to connect to a server that is gone.
 func TestCloseReleasesBesideAChannelThatIsSlowToClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), nil)
 		mustAcquire(t, l, "r")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, _ = l.Acquire(ctx, "r", nil) // it listens from here on
-		m.slow.Store(true)
+		m.SlowClose.Store(true)
 		var closing sync.WaitGroup
 		closing.Go(func() { _ = l.Close() })
-		if pass(time.Second); m.live() != 0 {
+		if pass(time.Second); m.Live() != 0 {
 			t.Error("the lock is still there")
 		}
 		closing.Wait()
+	})
+}
+
+func TestCloseReleasesAtOtherNodesBesideAFrozenOne(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b, frozen := backendtest.NewHalfFrozen()
+		l := testLocker(t, b, newSkewed(), &Options{TTL: time.Minute})
+		for i := range 2 * backend.MaxBatch {
+			mustAcquire(t, l, fmt.Sprint("r", i))
+			mustAcquire(t, l, fmt.Sprint("ice", i))
+		}
+		frozen.Store(true)
+		if err := l.Close(); !errors.Is(err, ErrUnavailable) {
+			t.Errorf("Close: %v", err)
+		}
+		b.Edit(func(model *backendtest.Model) {
+			for key := range model.Locks {
+				if b.ServerOf(key) == "well" {
+					t.Fatalf("%s was not released, nor maybe others of %d", key, len(model.Locks))
+				}
+			}
+		})
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"reflect"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -12,6 +13,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+	"github.com/fenced-go/fenced/fencedlock/internal/lease"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -38,7 +42,7 @@ func lostReason(t *testing.T, err error) Reason {
 func TestLockIsRenewedUntilItsRelease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl})
 		k := mustAcquire(t, l, "r")
 		for range 50 {
@@ -50,13 +54,13 @@ func TestLockIsRenewedUntilItsRelease(t *testing.T) {
 		if err := k.Release(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		renewals := m.count(opRenew)
+		renewals := m.Count(backendtest.Renew)
 		if renewals < 25 || renewals > 45 {
 			t.Errorf("%d renewals in ten TTLs, want about 30", renewals)
 		}
 		pass(10 * ttl)
-		if got := m.count(opRenew); got != renewals || m.live() != 0 {
-			t.Errorf("%d renewals after the release, %d locks", got-renewals, m.live())
+		if got := m.Count(backendtest.Renew); got != renewals || m.Live() != 0 {
+			t.Errorf("%d renewals after the release, %d locks", got-renewals, m.Live())
 		}
 	})
 }
@@ -64,15 +68,15 @@ func TestLockIsRenewedUntilItsRelease(t *testing.T) {
 func TestLeaseEndsInTimeWhileTheRenewalIsStuck(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl})
 		k := mustAcquire(t, l, "r")
 		start := time.Now()
 		ctx, cancel := k.Context(t.Context())
 		defer cancel()
-		m.fault(func(ctx context.Context, c *call) error { return hang(ctx) })
+		m.Fault(func(ctx context.Context, c *backendtest.Call) error { return backendtest.Hang(ctx) })
 		<-k.Done()
-		if got, want := time.Since(start), ttl-margin(ttl); got != want {
+		if got, want := time.Since(start), ttl-lease.Margin(ttl); got != want {
 			t.Errorf("lost after %v, want %v", got, want)
 		}
 		if got := lostReason(t, k.Err()); got != RenewFailed {
@@ -91,13 +95,13 @@ func TestLeaseEndsInTimeWhileTheRenewalIsStuck(t *testing.T) {
 func TestRenewalIsRetriedUntilTheDeadline(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl})
 		k := mustAcquire(t, l, "r")
 		var tries atomic.Int64
-		m.fault(func(_ context.Context, c *call) error {
-			if c.op == opRenew && tries.Add(1) < 6 {
-				return errDown
+		m.Fault(func(_ context.Context, c *backendtest.Call) error {
+			if c.Op == backendtest.Renew && tries.Add(1) < 6 {
+				return backendtest.ErrDown
 			}
 			return nil
 		})
@@ -111,16 +115,16 @@ func TestRenewalIsRetriedUntilTheDeadline(t *testing.T) {
 func TestTerminalAnswersEndTheLockAtOnce(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		harm func(*memory)
+		harm func(*backendtest.Memory)
 		want Reason
 	}{
-		"absent": {(*memory).wipe, Expired},
-		"taken":  {func(m *memory) { m.steal("r") }, Taken},
+		"absent": {(*backendtest.Memory).Wipe, Expired},
+		"taken":  {func(m *backendtest.Memory) { m.Steal("r") }, Taken},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				m := newMemory()
+				m := backendtest.NewMemory()
 				l := testLocker(t, m, newSkewed(), &Options{TTL: ttl})
 				k := mustAcquire(t, l, "r")
 				c.harm(m)
@@ -132,9 +136,9 @@ func TestTerminalAnswersEndTheLockAtOnce(t *testing.T) {
 				if got := lostReason(t, k.Err()); got != c.want {
 					t.Errorf("reason %v, want %v", got, c.want)
 				}
-				renewals := m.count(opRenew)
+				renewals := m.Count(backendtest.Renew)
 				pass(5 * ttl)
-				if m.count(opRenew) != renewals {
+				if m.Count(backendtest.Renew) != renewals {
 					t.Error("renewed after the loss")
 				}
 				if got := lostReason(t, k.Release(t.Context())); got != c.want {
@@ -148,19 +152,19 @@ func TestTerminalAnswersEndTheLockAtOnce(t *testing.T) {
 func TestLossIsSignalledOnceWithTheFirstCause(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		var signals atomic.Int64
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl, Hooks: &Hooks{
 			Lost: func(context.Context, *LostError) { signals.Add(1) },
 		}})
 		k := mustAcquire(t, l, "r")
 		var tries atomic.Int64
-		m.fault(func(_ context.Context, c *call) error {
+		m.Fault(func(_ context.Context, c *backendtest.Call) error {
 			switch tries.Add(1) {
 			case 1, 2:
-				return errDown
+				return backendtest.ErrDown
 			case 3:
-				m.steal("r")
+				m.Steal("r")
 			}
 			return nil
 		})
@@ -179,14 +183,14 @@ func TestLossIsSignalledOnceWithTheFirstCause(t *testing.T) {
 func TestLostLockStaysLost(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl})
 		k := mustAcquire(t, l, "r")
-		m.fault(func(context.Context, *call) error { return errDown })
+		m.Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
 		<-k.Done()
-		m.fault(nil)
+		m.Fault(nil)
 		err := k.Renew(t.Context())
-		if lostReason(t, err) != RenewFailed || !errors.Is(err, errDown.err) || k.Remaining() != 0 {
+		if lostReason(t, err) != RenewFailed || !errors.Is(err, backendtest.ErrDown.Err) || k.Remaining() != 0 {
 			t.Errorf("Renew after the loss: %v", err)
 		}
 	})
@@ -195,15 +199,15 @@ func TestLostLockStaysLost(t *testing.T) {
 func TestRenewalWorksAgainAfterAnOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl})
 		first := mustAcquire(t, l, "r")
-		m.fault(func(context.Context, *call) error { return errDown })
+		m.Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
 		pass(2 * ttl)
 		if first.Err() == nil {
 			t.Fatal("held through an outage of two TTLs")
 		}
-		m.fault(nil)
+		m.Fault(nil)
 		second := mustAcquire(t, l, "r")
 		pass(3 * ttl)
 		if second.Err() != nil || second.Remaining() < ttl/2 {
@@ -218,13 +222,13 @@ func TestSuspendedMachineConfirmsItsLeasesOrLosesThem(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				m, s := newMemory(), newSkewed()
+				m, s := backendtest.NewMemory(), newSkewed()
 				l := testLocker(t, m, s, &Options{TTL: 10 * time.Second})
 				k := mustAcquire(t, l, "r")
 				if down {
-					m.fault(func(ctx context.Context, _ *call) error { return hang(ctx) })
+					m.Fault(func(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) })
 				}
-				renewals := m.count(opRenew)
+				renewals := m.Count(backendtest.Renew)
 				s.step(time.Minute)
 				if left := k.Remaining(); left != 0 {
 					t.Errorf("Remaining %v right after the jump", left)
@@ -232,8 +236,8 @@ func TestSuspendedMachineConfirmsItsLeasesOrLosesThem(t *testing.T) {
 				start := time.Now()
 				synctest.Wait()
 				if !down {
-					if k.Err() != nil || k.Remaining() < 9*time.Second || m.count(opRenew) != renewals+1 {
-						t.Errorf("after %d renewals: %v, Remaining %v", m.count(opRenew)-renewals, k.Err(), k.Remaining())
+					if k.Err() != nil || k.Remaining() < 9*time.Second || m.Count(backendtest.Renew) != renewals+1 {
+						t.Errorf("after %d renewals: %v, Remaining %v", m.Count(backendtest.Renew)-renewals, k.Err(), k.Remaining())
 					}
 					return
 				}
@@ -252,16 +256,16 @@ func TestSuspendedMachineConfirmsItsLeasesOrLosesThem(t *testing.T) {
 func TestSuspendIsNoticedWithoutBeingAsked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m, s := newMemory(), newSkewed()
+		m, s := backendtest.NewMemory(), newSkewed()
 		l := testLocker(t, m, s, &Options{TTL: time.Hour})
 		k := mustAcquire(t, l, "r")
 		done := k.Done()
-		m.wipe()
+		m.Wipe()
 		s.step(2 * time.Hour)
 		start := time.Now()
 		<-done
-		if waited := time.Since(start); waited > maxSleep {
-			t.Errorf("noticed after %v, want at most %v", waited, maxSleep)
+		if waited := time.Since(start); waited > lease.MaxSleep {
+			t.Errorf("noticed after %v, want at most %v", waited, lease.MaxSleep)
 		}
 	})
 }
@@ -272,7 +276,7 @@ func TestStepsOfTheWallClockDoNotEndAHealthyLease(t *testing.T) {
 		t.Run(step.String(), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				m, s := newMemory(), newSkewed()
+				m, s := backendtest.NewMemory(), newSkewed()
 				l := testLocker(t, m, s, &Options{TTL: ttl})
 				k := mustAcquire(t, l, "r")
 				fence := k.Fence().ID
@@ -292,44 +296,17 @@ func TestStepsOfTheWallClockDoNotEndAHealthyLease(t *testing.T) {
 	}
 }
 
-func TestTheFurtherClockCounts(t *testing.T) {
-	t.Parallel()
-	start := instant{mono: time.Minute, wall: time.Hour}
-	e := lease{start: start, ttl: 10 * time.Second}
-	whole := e.ttl - margin(e.ttl)
-	for _, c := range []struct {
-		mono, wall time.Duration
-		left       time.Duration
-		doubtful   bool
-	}{
-		{0, 0, whole, false},
-		{time.Second, time.Second, whole - time.Second, false},
-		{time.Second, time.Second + 50*time.Millisecond, whole - time.Second - 50*time.Millisecond, false},
-		{time.Second, -time.Hour, whole - time.Second, false},
-		{time.Second, 2 * time.Second, whole - 2*time.Second, true},
-		{20 * time.Second, 0, whole - 20*time.Second, false},
-	} {
-		now := instant{mono: start.mono + c.mono, wall: start.wall + c.wall}
-		if got := e.left(now); got != c.left {
-			t.Errorf("after %v and %v: left %v, want %v", c.mono, c.wall, got, c.left)
-		}
-		if got := e.doubtful(now); got != c.doubtful {
-			t.Errorf("after %v and %v: doubtful %v", c.mono, c.wall, got)
-		}
-	}
-}
-
 func TestLeaseCountsFromBeforeTheSend(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
-		m.after = func(context.Context, *call) error {
+		m := backendtest.NewMemory()
+		m.After = func(context.Context, *backendtest.Call) error {
 			pass(ttl / 6)
 			return nil
 		}
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl})
 		k := mustAcquire(t, l, "r")
-		if got, want := k.Remaining(), ttl-margin(ttl)-ttl/6; got != want {
+		if got, want := k.Remaining(), ttl-lease.Margin(ttl)-ttl/6; got != want {
 			t.Errorf("Remaining %v after a slow reply, want %v", got, want)
 		}
 	})
@@ -338,7 +315,7 @@ func TestLeaseCountsFromBeforeTheSend(t *testing.T) {
 func TestMaxHoldEndsTheLock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl, MaxHold: 5 * ttl})
 		start := time.Now()
 		k := mustAcquire(t, l, "r")
@@ -356,7 +333,7 @@ func TestMaxHoldEndsTheLock(t *testing.T) {
 func TestTenThousandLocksNeedFewRoundTripsAndGoroutines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n = 10_000
-		m := newMemory()
+		m := backendtest.NewMemory()
 		var lost atomic.Int64
 		l := testLocker(t, m, newSkewed(), &Options{TTL: 10 * time.Second, Hooks: &Hooks{
 			Lost: func(context.Context, *LostError) { lost.Add(1) },
@@ -376,12 +353,12 @@ func TestTenThousandLocksNeedFewRoundTripsAndGoroutines(t *testing.T) {
 				t.Fatal(k.Err())
 			}
 		}
-		renewals := m.count(opRenew)
+		renewals := m.Count(backendtest.Renew)
 		if lost.Load() != 0 || renewals < 8*n {
 			t.Errorf("%d lost, %d renewals", lost.Load(), renewals)
 		}
-		if renewals < 20*m.roundTrips() {
-			t.Errorf("%d renewals in %d round trips", renewals, m.roundTrips())
+		if renewals < 20*m.Batches() {
+			t.Errorf("%d renewals in %d round trips", renewals, m.Batches())
 		}
 		if most > 50 {
 			t.Errorf("%d goroutines more", most)
@@ -389,67 +366,10 @@ func TestTenThousandLocksNeedFewRoundTripsAndGoroutines(t *testing.T) {
 	})
 }
 
-func TestSchedulerEndsByItselfAndStartsAgain(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		l := testLocker(t, newMemory(), newSkewed(), &Options{TTL: time.Hour})
-		for range 3 {
-			k := mustAcquire(t, l, "r")
-			if err := k.Release(t.Context()); err != nil {
-				t.Fatal(err)
-			}
-			pass(maxSleep)
-			synctest.Wait()
-			l.scheduler.Lock()
-			running := l.scheduler.running
-			l.scheduler.Unlock()
-			if running {
-				t.Error("the goroutine sleeps on without a lock")
-			}
-		}
-	})
-}
-
-// Setting a timer to an earlier time wakes a thread, which costs more than the
-// rest of a hand-off.
-func TestShortTenuresDoNotHurryTheScheduler(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		l := testLocker(t, newMemory(), newSkewed(), &Options{TTL: 600 * time.Millisecond})
-		s, hurries := &l.scheduler, 0
-		for range 1000 {
-			s.Lock()
-			before := s.wake
-			s.Unlock()
-			k := mustAcquire(t, l, "r")
-			s.Lock()
-			if s.wake < before || before < s.now().mono {
-				hurries++
-			}
-			s.Unlock()
-			pass(2 * time.Millisecond)
-			if err := k.Release(t.Context()); err != nil {
-				t.Fatal(err)
-			}
-			pass(11 * time.Millisecond)
-		}
-		if hurries > 5 {
-			t.Errorf("the timer was hurried by %d of 1000 tenures", hurries)
-		}
-		pass(4 * time.Second)
-		synctest.Wait()
-		s.Lock()
-		defer s.Unlock()
-		if s.running {
-			t.Error("the goroutine does not end")
-		}
-	})
-}
-
 func TestReleasesRacingTheFirstRenewalLeaveNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: 300 * time.Millisecond})
 		var wg sync.WaitGroup
 		for i := range 1000 {
@@ -463,10 +383,10 @@ func TestReleasesRacingTheFirstRenewalLeaveNothing(t *testing.T) {
 		}
 		wg.Wait()
 		synctest.Wait()
-		renewals := m.count(opRenew)
+		renewals := m.Count(backendtest.Renew)
 		pass(time.Minute)
-		if m.live() != 0 || m.count(opRenew) != renewals {
-			t.Errorf("%d locks left, %d renewals after the releases", m.live(), m.count(opRenew)-renewals)
+		if m.Live() != 0 || m.Count(backendtest.Renew) != renewals {
+			t.Errorf("%d locks left, %d renewals after the releases", m.Live(), m.Count(backendtest.Renew)-renewals)
 		}
 	})
 }
@@ -474,16 +394,16 @@ func TestReleasesRacingTheFirstRenewalLeaveNothing(t *testing.T) {
 func TestRenewConfirmsTheLock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl})
 		k := mustAcquire(t, l, "r")
 		pass(ttl / 4)
-		if err := k.Renew(t.Context()); err != nil || k.Remaining() != ttl-margin(ttl) {
+		if err := k.Renew(t.Context()); err != nil || k.Remaining() != ttl-lease.Margin(ttl) {
 			t.Errorf("Renew: %v, Remaining %v", err, k.Remaining())
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), ttl/15)
 		defer cancel()
-		m.fault(func(ctx context.Context, _ *call) error { return hang(ctx) })
+		m.Fault(func(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) })
 		start := time.Now()
 		if err := k.Renew(ctx); !errors.Is(err, ErrUnavailable) || time.Since(start) > ttl/15 {
 			t.Errorf("Renew of a stuck Redis: %v after %v", err, time.Since(start))
@@ -491,12 +411,12 @@ func TestRenewConfirmsTheLock(t *testing.T) {
 		if k.Err() != nil {
 			t.Errorf("one failed renewal ended the lock: %v", k.Err())
 		}
-		m.fault(nil)
-		m.wipe()
+		m.Fault(nil)
+		m.Wipe()
 		if err := k.Renew(t.Context()); lostReason(t, err) != Expired {
 			t.Errorf("Renew of an absent key: %v", err)
 		}
-		if m.live() != 0 {
+		if m.Live() != 0 {
 			t.Error("Renew created the key again")
 		}
 	})
@@ -505,7 +425,7 @@ func TestRenewConfirmsTheLock(t *testing.T) {
 func TestContextCarriesTheFenceAndEndsWithTheLock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := testLocker(t, newMemory(), newSkewed(), &Options{TTL: ttl})
+		l := testLocker(t, backendtest.NewMemory(), newSkewed(), &Options{TTL: ttl})
 		k := mustAcquire(t, l, "r")
 		stop := errors.New("stop")
 		parent, cancelParent := context.WithCancelCause(t.Context())
@@ -524,8 +444,9 @@ func TestContextCarriesTheFenceAndEndsWithTheLock(t *testing.T) {
 		if !errors.Is(context.Cause(child), stop) || k.Err() != nil || other.Err() != nil {
 			t.Errorf("parent's end: cause %v, lock %v, other context %v", context.Cause(child), k.Err(), other.Err())
 		}
-		if len(k.contexts) != 2 || !errors.Is(freed.Err(), context.Canceled) {
-			t.Errorf("%d contexts kept after one was cancelled", len(k.contexts))
+		kept := reflect.ValueOf(k.lease).Elem().FieldByName("end").FieldByName("cancels").Len()
+		if kept != 2 || !errors.Is(freed.Err(), context.Canceled) {
+			t.Errorf("%d contexts kept after one was cancelled", kept)
 		}
 		done := k.Done()
 		if err := k.Release(t.Context()); err != nil {
@@ -547,23 +468,50 @@ func TestContextCarriesTheFenceAndEndsWithTheLock(t *testing.T) {
 func TestMaxHoldMayBeForEver(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl, MaxHold: math.MaxInt64})
 		pass(time.Second) // so that the sum with this instant is too large
 		k := mustAcquire(t, l, "r")
 		pass(10 * ttl)
-		if err := k.Err(); err != nil || m.live() != 1 {
-			t.Errorf("after ten leases: %v, %d locks in Redis", err, m.live())
+		if err := k.Err(); err != nil || m.Live() != 1 {
+			t.Errorf("after ten leases: %v, %d locks in Redis", err, m.Live())
 		}
 	})
 }
 
 func TestRemainingKnowsMaxHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := testLocker(t, newMemory(), newSkewed(), &Options{TTL: 30 * time.Second, MaxHold: time.Second})
+		l := testLocker(t, backendtest.NewMemory(), newSkewed(), &Options{TTL: 30 * time.Second, MaxHold: time.Second})
 		k := mustAcquire(t, l, "r")
 		if left := k.Remaining(); left > time.Second {
 			t.Errorf("Remaining %v of a lock that ends in a second", left)
+		}
+	})
+}
+
+// TestLockThatWasNotRenewedForASilentServerSaysSo tells it from one that had no time.
+func TestLockThatWasNotRenewedForASilentServerSaysSo(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b, frozen := backendtest.NewHalfFrozen()
+		l := testLocker(t, b, newSkewed(), &Options{TTL: time.Minute})
+		locks := make([]*Lock, 4*backend.MaxBatch)
+		for i := range locks {
+			locks[i] = mustAcquire(t, l, fmt.Sprint("ice", i))
+		}
+		well := mustAcquire(t, l, "r")
+		frozen.Store(true)
+		for _, k := range locks {
+			<-k.Done()
+			if lostReason(t, k.Err()) != RenewFailed {
+				t.Fatalf("%v", k.Err())
+			}
+		}
+		if err := well.Err(); err != nil {
+			t.Errorf("the one at the other node: %v", err)
+		}
+		if err := l.Close(); err != nil {
+			t.Error(err)
 		}
 	})
 }

@@ -66,7 +66,10 @@ func TestHooksOfTheClientSeeTheCommands(t *testing.T) {
 			t.Fatal(err)
 		}
 		<-renewed
-		if err := k.Release(t.Context()); err != nil {
+		release(t, k)
+		acquire(t, l, "a")
+		acquire(t, l, "b")
+		if err := l.Close(); err != nil { // releases both in a pipeline
 			t.Fatal(err)
 		}
 	}

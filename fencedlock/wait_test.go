@@ -9,6 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -28,23 +31,10 @@ func queueUp(t *testing.T, l *Locker, ctx context.Context, got chan<- *Lock) { /
 	synctest.Wait()
 }
 
-// forgetAsked begins to count questions anew.
-func (m *memory) forgetAsked() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	clear(m.asked)
-}
-
-func (m *memory) queued() int {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return len(m.shelf.queues[newKeys(DefaultPrefix, "r").queue])
-}
-
 func TestWaitersAreServedInTheOrderOfArrival(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		first := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 		var lockers []*Locker
 		var order []chan *Lock
@@ -55,26 +45,26 @@ func TestWaitersAreServedInTheOrderOfArrival(t *testing.T) {
 			lockers, order = append(lockers, l), append(order, c)
 		}
 		pass(time.Minute)
-		if m.queued() != 10 {
-			t.Errorf("%d in the queue", m.queued())
+		if m.Queued() != 10 {
+			t.Errorf("%d in the queue", m.Queued())
 		}
 		last := first
 		for i, c := range order {
-			start, asked := time.Now(), m.count(opAcquire)
+			start, asked := time.Now(), m.Count(backendtest.Acquire)
 			if err := last.Release(t.Context()); err != nil {
 				t.Error(err)
 			}
 			k := <-c
-			if k == nil || k.l != lockers[i] || k.Fence().ID <= last.Fence().ID || time.Since(start) != 0 {
+			if k == nil || k.locker != lockers[i] || k.Fence().ID <= last.Fence().ID || time.Since(start) != 0 {
 				t.Fatalf("waiter %d: %v after %v", i, k, time.Since(start))
 			}
-			if n := m.count(opAcquire) - asked; n > 1 {
+			if n := m.Count(backendtest.Acquire) - asked; n > 1 {
 				t.Errorf("waiter %d asked %d times after it was woken", i, n)
 			}
 			last = k
 		}
-		if err := last.Release(t.Context()); err != nil || m.live() != 0 {
-			t.Errorf("%v, %d locks left", err, m.live())
+		if err := last.Release(t.Context()); err != nil || m.Live() != 0 {
+			t.Errorf("%v, %d locks left", err, m.Live())
 		}
 	})
 }
@@ -82,14 +72,14 @@ func TestWaitersAreServedInTheOrderOfArrival(t *testing.T) {
 func TestTryAcquireDoesNotOvertake(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		dead, waits, tries := testLocker(t, m, newSkewed(), &Options{TTL: ttl}), testLocker(t, m, newSkewed(), nil), testLocker(t, m, newSkewed(), nil)
 		k := mustAcquire(t, dead, "r")
 		got := make(chan *Lock, 1)
 		queueUp(t, waits, t.Context(), got)
-		m.mu.Lock()
-		delete(m.shelf.locks, k.ask.keys.lock) // the lease ends; nobody has noticed
-		m.mu.Unlock()
+		m.Edit(func(model *backendtest.Model) {
+			delete(model.Locks, k.lease.Key()) // the lease ends; nobody has noticed
+		})
 		if _, err := tries.TryAcquire(t.Context(), "r", nil); !errors.Is(err, ErrHeld) {
 			t.Errorf("TryAcquire: %v", err)
 		}
@@ -97,7 +87,7 @@ func TestTryAcquireDoesNotOvertake(t *testing.T) {
 		if next := <-got; next == nil || time.Since(start) != 0 {
 			t.Errorf("the waiter got %v after %v", next, time.Since(start))
 		}
-		if m.queued() != 0 {
+		if m.Queued() != 0 {
 			t.Error("TryAcquire queued")
 		}
 	})
@@ -108,7 +98,7 @@ func TestTryAcquireDoesNotOvertake(t *testing.T) {
 func TestShortWorkAfterAWaitIsTwoQuestions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		last := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 		lockers := []*Locker{testLocker(t, m, newSkewed(), nil), testLocker(t, m, newSkewed(), nil)}
 		got := make(chan *Lock, 1)
@@ -119,12 +109,12 @@ func TestShortWorkAfterAWaitIsTwoQuestions(t *testing.T) {
 			}
 			last = <-got
 			if i == 10 {
-				m.forgetAsked() // both Lockers listen now
+				m.ResetCounts() // both Lockers listen now
 			}
 			pass(time.Millisecond)
 			queueUp(t, lockers[(i+1)%2], t.Context(), got)
 		}
-		if n := m.count(opAcquire) + m.count(opRelease) + m.count(opRenew); n > 2*9+1 {
+		if n := m.Count(backendtest.Acquire) + m.Count(backendtest.Release) + m.Count(backendtest.Renew); n > 2*9+1 {
 			t.Errorf("%d questions for 9 turns", n)
 		}
 		if err := last.Release(t.Context()); err != nil {
@@ -139,7 +129,7 @@ func TestShortWorkAfterAWaitIsTwoQuestions(t *testing.T) {
 func TestFirstLeaseIsExtendedByWorkThatLasts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		first := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 		got := make(chan *Lock, 1)
 		queueUp(t, testLocker(t, m, newSkewed(), &Options{TTL: 10 * time.Second}), t.Context(), got)
@@ -147,12 +137,12 @@ func TestFirstLeaseIsExtendedByWorkThatLasts(t *testing.T) {
 			t.Error(err)
 		}
 		k := <-got
-		if left := k.Remaining(); left > firstLease || left < firstLease/2 {
+		if left := k.Remaining(); left > backend.FirstLease || left < backend.FirstLease/2 {
 			t.Errorf("%v left of the first lease", left)
 		}
-		pass(firstLease / 2)
-		if left := k.Remaining(); left < 9*time.Second || m.count(opRenew) != 1 {
-			t.Errorf("%v left after %d renewals", left, m.count(opRenew))
+		pass(backend.FirstLease / 2)
+		if left := k.Remaining(); left < 9*time.Second || m.Count(backendtest.Renew) != 1 {
+			t.Errorf("%v left after %d renewals", left, m.Count(backendtest.Renew))
 		}
 		pass(time.Minute)
 		if k.Err() != nil {
@@ -168,8 +158,8 @@ func TestLeaseAfterAWaitNeverEndsLaterThanRedisSays(t *testing.T) {
 	t.Parallel()
 	for wait := time.Millisecond; wait < 3*time.Second; wait += 37 * time.Millisecond {
 		synctest.Test(t, func(t *testing.T) {
-			m := newMemory()
-			m.after = func(context.Context, *call) error { pass(3 * time.Millisecond); return nil }
+			m := backendtest.NewMemory()
+			m.After = func(context.Context, *backendtest.Call) error { pass(3 * time.Millisecond); return nil }
 			first := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 			got := make(chan *Lock, 1)
 			queueUp(t, testLocker(t, m, newSkewed(), nil), t.Context(), got)
@@ -178,8 +168,8 @@ func TestLeaseAfterAWaitNeverEndsLaterThanRedisSays(t *testing.T) {
 				t.Error(err)
 			}
 			k := <-got
-			end := m.entry().until
-			if believed := time.Duration(time.Now().Add(k.Remaining()).UnixNano()); believed > end || k.Remaining() < firstLease/3 {
+			end := m.Current().Until
+			if believed := time.Duration(time.Now().Add(k.Remaining()).UnixNano()); believed > end || k.Remaining() < backend.FirstLease/3 {
 				t.Errorf("after a wait of %v: believed until %v, ends %v", wait, believed, end)
 			}
 		})
@@ -189,7 +179,7 @@ func TestLeaseAfterAWaitNeverEndsLaterThanRedisSays(t *testing.T) {
 func TestStoresFindTheFullLeaseAfterAWait(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		first := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 		s := &claims{claim: func(ctx context.Context, _ fencedstore.Fence) error {
 			if left, _ := fencedstore.Remaining(ctx); left < ttl/2 {
@@ -211,8 +201,8 @@ func TestStoresFindTheFullLeaseAfterAWait(t *testing.T) {
 func TestLostWakeUpCostsLessThanAFirstLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
-		m.drop.Store(true)
+		m := backendtest.NewMemory()
+		m.DropMessages.Store(true)
 		k := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 		got := make(chan *Lock, 1)
 		for range 20 {
@@ -222,7 +212,7 @@ func TestLostWakeUpCostsLessThanAFirstLease(t *testing.T) {
 			if err := k.Release(t.Context()); err != nil {
 				t.Error(err)
 			}
-			if k = <-got; time.Since(start) > 2*firstPoll {
+			if k = <-got; time.Since(start) > 2*waitqueue.FirstPoll {
 				t.Errorf("the waiter noticed after %v", time.Since(start))
 			}
 		}
@@ -232,20 +222,20 @@ func TestLostWakeUpCostsLessThanAFirstLease(t *testing.T) {
 func TestWaiterThatNobodyCanTellAsks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
-		m.mute = true
+		m := backendtest.NewMemory()
+		m.RefuseSubscribe.Store(true)
 		k := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 		got := make(chan *Lock, 1)
 		queueUp(t, testLocker(t, m, newSkewed(), nil), t.Context(), got)
 		pass(10 * time.Second)
-		if m.queued() != 1 || m.count(opAcquire) < 20 {
-			t.Errorf("%d in the queue, asked %d times", m.queued(), m.count(opAcquire))
+		if m.Queued() != 1 || m.Count(backendtest.Acquire) < 20 {
+			t.Errorf("%d in the queue, asked %d times", m.Queued(), m.Count(backendtest.Acquire))
 		}
 		start := time.Now()
 		if err := k.Release(t.Context()); err != nil {
 			t.Error(err)
 		}
-		if k := <-got; k == nil || time.Since(start) > firstLease {
+		if k := <-got; k == nil || time.Since(start) > backend.FirstLease {
 			t.Errorf("%v after %v", k, time.Since(start))
 		}
 	})
@@ -254,15 +244,15 @@ func TestWaiterThatNobodyCanTellAsks(t *testing.T) {
 func TestFrozenWaiterAheadCostsOneFirstLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		k := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
-		c := &call{ // of a process that is stopped: it has a channel and does not read it
-			op: opAcquire, keys: k.ask.keys, holder: "frozen", waits: true, waker: "!frozen", ttl: time.Hour.Milliseconds(),
+		c := &backendtest.Call{ // of a process that is stopped: it has a channel and does not read it
+			Op: backendtest.Acquire, Keys: backendtest.Keys("r"), Holder: "frozen", TTL: time.Hour, Entry: &backend.QueueEntry{Waker: "!frozen", TTL: time.Hour},
 		}
-		m.mu.Lock()
-		m.shelf.listeners[DefaultPrefix+"wake:frozen"] = make(chan string, 10)
-		m.mu.Unlock()
-		m.do(t.Context(), c)
+		m.Edit(func(model *backendtest.Model) {
+			model.Listeners[DefaultPrefix+"wake:frozen"] = make(chan string, 10)
+		})
+		m.Do(t.Context(), c)
 		got := make(chan *Lock, 1)
 		queueUp(t, testLocker(t, m, newSkewed(), nil), t.Context(), got)
 		pass(time.Minute)
@@ -270,7 +260,7 @@ func TestFrozenWaiterAheadCostsOneFirstLease(t *testing.T) {
 		if err := k.Release(t.Context()); err != nil {
 			t.Error(err)
 		}
-		if k := <-got; k == nil || time.Since(start) > firstLease+firstLease/2 {
+		if k := <-got; k == nil || time.Since(start) > backend.FirstLease+backend.FirstLease/2 {
 			t.Errorf("%v after %v", k, time.Since(start))
 		}
 	})
@@ -279,11 +269,11 @@ func TestFrozenWaiterAheadCostsOneFirstLease(t *testing.T) {
 func TestDeadWaiterAheadCostsNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		k := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 		for i := range 5 {
-			m.do(t.Context(), &call{
-				op: opAcquire, keys: k.ask.keys, holder: fmt.Sprint("dead", i), waits: true, waker: "!dead", ttl: 1e6,
+			m.Do(t.Context(), &backendtest.Call{
+				Op: backendtest.Acquire, Keys: backendtest.Keys("r"), Holder: fmt.Sprint("dead", i), TTL: time.Hour, Entry: &backend.QueueEntry{Waker: "!dead", TTL: time.Hour},
 			})
 		}
 		got := make(chan *Lock, 1)
@@ -301,7 +291,7 @@ func TestDeadWaiterAheadCostsNothing(t *testing.T) {
 func TestWaiterThatGivesUpLeavesTheQueue(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		k := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 		l := testLocker(t, m, newSkewed(), nil)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -326,22 +316,22 @@ func TestWaiterThatGivesUpLeavesTheQueue(t *testing.T) {
 func TestGrantToAWaiterThatGivesUpIsPassedOn(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		k := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 		ctx, cancel := context.WithCancel(t.Context())
 		gone, got := make(chan *Lock, 1), make(chan *Lock, 1)
 		leaver := testLocker(t, m, newSkewed(), nil)
 		queueUp(t, leaver, ctx, gone)
 		queueUp(t, testLocker(t, m, newSkewed(), nil), t.Context(), got)
-		m.drop.Store(true) // it does not hear of it
+		m.DropMessages.Store(true) // it does not hear of it
 		if err := k.Release(t.Context()); err != nil {
 			t.Error(err)
 		}
 		cancel()
 		<-gone
-		m.drop.Store(false)
+		m.DropMessages.Store(false)
 		start := time.Now()
-		if k := <-got; k == nil || time.Since(start) > 2*firstPoll {
+		if k := <-got; k == nil || time.Since(start) > 2*waitqueue.FirstPoll {
 			t.Errorf("%v after %v", k.Fence(), time.Since(start))
 		}
 	})
@@ -350,7 +340,7 @@ func TestGrantToAWaiterThatGivesUpIsPassedOn(t *testing.T) {
 func TestCloseEndsWaitsAndLeavesTheQueue(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 		l := testLocker(t, m, newSkewed(), nil)
 		var wg sync.WaitGroup
@@ -362,15 +352,15 @@ func TestCloseEndsWaitsAndLeavesTheQueue(t *testing.T) {
 			})
 		}
 		synctest.Wait()
-		if m.queued() == 0 {
+		if m.Queued() == 0 {
 			t.Error("nobody queued")
 		}
 		if err := l.Close(); err != nil {
 			t.Error(err)
 		}
 		wg.Wait()
-		if m.queued() != 0 {
-			t.Errorf("%d in the queue", m.queued())
+		if m.Queued() != 0 {
+			t.Errorf("%d in the queue", m.Queued())
 		}
 	})
 }
@@ -378,24 +368,21 @@ func TestCloseEndsWaitsAndLeavesTheQueue(t *testing.T) {
 func TestListeningEndsAWhileAfterTheLastWait(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		k := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 		got := make(chan *Lock, 1)
 		l := testLocker(t, m, newSkewed(), nil)
 		queueUp(t, l, t.Context(), got)
-		pass(2 * listenIdle)
-		if !l.wakeups.hears() {
+		pass(2 * waitqueue.IdleTimeout)
+		if !l.waiters.Active("") {
 			t.Error("it does not listen while it waits")
 		}
 		if err := k.Release(t.Context()); err != nil {
 			t.Error(err)
 		}
 		k = <-got
-		pass(listenIdle + 2*quiet)
-		m.mu.Lock()
-		listeners := len(m.shelf.listeners)
-		m.mu.Unlock()
-		if l.wakeups.hears() || listeners != 0 {
+		pass(waitqueue.IdleTimeout + 2*backend.PingInterval)
+		if l.waiters.Active("") || m.Subscribers() != 0 {
 			t.Error("it listens without waiters")
 		}
 		queueUp(t, l, t.Context(), got)
@@ -412,14 +399,14 @@ func TestListeningEndsAWhileAfterTheLastWait(t *testing.T) {
 func TestUnfairWaitersNeverQueue(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{Unfair: true})
 		k := mustAcquire(t, l, "r")
 		got := make(chan *Lock, 1)
 		queueUp(t, l, t.Context(), got)
 		pass(10 * time.Second)
-		if m.queued() != 0 || l.wakeups.hears() || m.count(opAcquire) < 20 {
-			t.Errorf("%d in the queue, asked %d times", m.queued(), m.count(opAcquire))
+		if m.Queued() != 0 || l.waiters.Active("") || m.Count(backendtest.Acquire) < 20 {
+			t.Errorf("%d in the queue, asked %d times", m.Queued(), m.Count(backendtest.Acquire))
 		}
 		if err := k.Release(t.Context()); err != nil {
 			t.Error(err)
@@ -432,16 +419,16 @@ func TestUnfairWaitersNeverQueue(t *testing.T) {
 
 func TestLateQuestionOfAWaiterLeavesNoPlaceInTheQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		holder := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 		l := testLocker(t, m, newSkewed(), nil)
 		got := make(chan *Lock, 1)
 		queueUp(t, l, t.Context(), got)
-		var late *call
-		m.fault(func(_ context.Context, c *call) error {
-			if c.op == opAcquire && c.waits && late == nil {
+		var late *backendtest.Call
+		m.Fault(func(_ context.Context, c *backendtest.Call) error {
+			if c.Op == backendtest.Acquire && c.Entry != nil && late == nil {
 				late = new(*c)
-				return &faultError{err: errors.New("i/o timeout"), ran: true}
+				return backend.NoReply(errors.New("i/o timeout"))
 			}
 			return nil
 		})
@@ -458,10 +445,10 @@ func TestLateQuestionOfAWaiterLeavesNoPlaceInTheQueue(t *testing.T) {
 		}
 		other := testLocker(t, m, newSkewed(), nil)
 		next := mustAcquire(t, other, "r")
-		m.do(t.Context(), late)
+		m.Do(t.Context(), late)
 		pass(5 * time.Second)
-		if m.queued() != 0 {
-			t.Errorf("%d in the queue, and nobody waits", m.queued())
+		if m.Queued() != 0 {
+			t.Errorf("%d in the queue, and nobody waits", m.Queued())
 		}
 		if err := next.Release(t.Context()); err != nil {
 			t.Fatal(err)
@@ -472,35 +459,27 @@ func TestLateQuestionOfAWaiterLeavesNoPlaceInTheQueue(t *testing.T) {
 	})
 }
 
-// deafen closes the channel of l, which can be opened again once m is not mute.
-func deafen(m *memory, l *Locker) {
-	m.setMute(true)
-	l.wakeups.mu.Lock()
-	c := l.wakeups.heard
-	l.wakeups.mu.Unlock()
-	c.close()
-}
-
-func (m *memory) setMute(mute bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.mute = mute
+// deafen breaks sub, and refuses new subscriptions.
+func deafen(m *backendtest.Memory, sub backend.Subscription) {
+	m.RefuseSubscribe.Store(true)
+	sub.Close()
 }
 
 func TestWaiterKeepsItsPlaceWhenItsChannelClosesAndOpens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		holder := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 		l, next := testLocker(t, m, newSkewed(), nil), testLocker(t, m, newSkewed(), nil)
 		first, second := make(chan *Lock, 1), make(chan *Lock, 1)
 		queueUp(t, l, t.Context(), first)
+		sub := m.LastSubscription()
 		queueUp(t, next, t.Context(), second)
-		deafen(m, l)
+		deafen(m, sub)
 		pass(time.Second)
-		m.setMute(false)
+		m.RefuseSubscribe.Store(false)
 		pass(3 * time.Second)
-		if m.queued() != 2 {
-			t.Errorf("%d are queued, want 2", m.queued())
+		if m.Queued() != 2 {
+			t.Errorf("%d are queued, want 2", m.Queued())
 		}
 		for _, turn := range []chan *Lock{first, second} {
 			if err := holder.Release(t.Context()); err != nil {
@@ -520,25 +499,25 @@ func TestWaiterKeepsItsPlaceWhenItsChannelClosesAndOpens(t *testing.T) {
 // The next holder would otherwise be one that has gone, for half a second.
 func TestWaiterThatGivesUpAfterItsChannelHasClosedLeavesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		holder := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 		l := testLocker(t, m, newSkewed(), nil)
 		ctx, giveUp := context.WithCancel(t.Context())
 		queueUp(t, l, ctx, make(chan *Lock, 1))
-		m.fault(func(_ context.Context, c *call) error {
-			if c.op == opAcquire {
-				return errDown
+		m.Fault(func(_ context.Context, c *backendtest.Call) error {
+			if c.Op == backendtest.Acquire {
+				return backendtest.ErrDown
 			}
 			return nil
 		})
-		deafen(m, l)
+		deafen(m, m.LastSubscription())
 		pass(time.Second)
 		giveUp()
 		pass(time.Second)
-		if n := m.queued(); n != 0 {
+		if n := m.Queued(); n != 0 {
 			t.Errorf("%d are queued, want none", n)
 		}
-		m.fault(nil)
+		m.Fault(nil)
 		if err := holder.Release(t.Context()); err != nil {
 			t.Error(err)
 		}
@@ -547,7 +526,7 @@ func TestWaiterThatGivesUpAfterItsChannelHasClosedLeavesNothing(t *testing.T) {
 
 func TestWaiterWhoseChannelStaysClosedIsServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMemory()
+		m := backendtest.NewMemory()
 		busy, rest := context.WithCancel(t.Context())
 		var others sync.WaitGroup
 		for range 3 {
@@ -558,6 +537,7 @@ func TestWaiterWhoseChannelStaysClosedIsServed(t *testing.T) {
 				}
 			})
 		}
+		pass(time.Second) // until the others have subscribed
 		l := testLocker(t, m, newSkewed(), nil)
 		mustAcquire(t, l, "other")
 		short, end := context.WithTimeout(t.Context(), time.Second)
@@ -565,7 +545,7 @@ func TestWaiterWhoseChannelStaysClosedIsServed(t *testing.T) {
 		end()
 		got := make(chan *Lock, 1)
 		queueUp(t, l, t.Context(), got)
-		deafen(m, l)
+		deafen(m, m.LastSubscription())
 		select {
 		case k := <-got:
 			if err := k.Release(t.Context()); err != nil {
@@ -579,23 +559,40 @@ func TestWaiterWhoseChannelStaysClosedIsServed(t *testing.T) {
 	})
 }
 
-func TestOneGoroutineListensThoughAWaiterComesWhenItIsAboutToEnd(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		l := testLocker(t, newMemory(), newSkewed(), nil)
-		e := &l.wakeups
-		ready := make(chan struct{})
-		close(ready)
-		e.ready, e.left = ready, l.now().mono-listenIdle // as after an idle minute
-		if e.needed() {
-			t.Fatal("it is still needed")
-		}
-		k, err := l.prepare(t.Context(), "r", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		e.enter(t.Context(), &waiter{k: k})
-		if !e.wanted() || e.ready != ready {
-			t.Error("another goroutine has been started")
-		}
-	})
+// TestWaiterThatCannotListenPollsNoFaster than one that is not woken: it may not connect,
+// or each connection breaks at once.
+func TestWaiterThatCannotListenPollsNoFaster(t *testing.T) {
+	t.Parallel()
+	for name, harm := range map[string]func(*backendtest.Sharded){
+		"refused": func(b *backendtest.Sharded) { b.ConnectErr = backendtest.ErrDown },
+		"broken":  func(b *backendtest.Sharded) { b.Fragile = true },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				b := &backendtest.Sharded{Memory: backendtest.NewMemory(), Server: "one"}
+				harm(b)
+				mustAcquire(t, testLocker(t, b.Memory, newSkewed(), nil), "r")
+				l := testLocker(t, b, newSkewed(), nil)
+				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+				defer cancel()
+				const most = 10 * 8 // four times a second, and for each try to listen
+				b.Fault(func(context.Context, *backendtest.Call) error {
+					if b.Count(backendtest.Acquire) > most {
+						cancel() // else no time passes
+					}
+					return nil
+				})
+				if _, err := l.Acquire(ctx, "r", nil); !errors.Is(err, ErrHeld) {
+					t.Errorf("Acquire: %v", err)
+				}
+				if n := b.Count(backendtest.Acquire); n > most {
+					t.Errorf("it has asked %d times within 10 s", n)
+				}
+				if err := l.Close(); err != nil {
+					t.Errorf("Close: %v", err)
+				}
+			})
+		})
+	}
 }

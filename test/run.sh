@@ -99,7 +99,7 @@ suite_newest_clients() {
 		github.com/pressly/goose/v3 ./migrations/...
 	EOF
 	# Neither end needs the workarounds for the clones of the versions between them.
-	go_test_with "$go_redis@v9.17.3" -run 'Hook|Clone|Cop(y|ies)|Demoted' ./fencedlock
+	go_test_with "$go_redis@v9.17.3" -run 'Hook|Clone|Cop(y|ies)|Demoted' ./fencedlock/...
 }
 
 # The versions of go-redis between the ends, and the latest of every client.
@@ -134,8 +134,8 @@ suite_debian13() {
 		missing debian13 'its packages cannot be unpacked'
 		return
 	fi
-	FENCED_TEST_REDIS_SERVER=$dir/bin/valkey-server go_test . ./fencedlock
-	FENCED_TEST_REDIS_SERVER=$dir/bin/redis-server go_test . -run 'Disk|Script|Cluster|Sentinel|Failover|Replica|Wake|Check' ./fencedlock
+	FENCED_TEST_REDIS_SERVER=$dir/bin/valkey-server go_test . ./fencedlock/...
+	FENCED_TEST_REDIS_SERVER=$dir/bin/redis-server go_test . -run 'Disk|Script|Cluster|Sentinel|Failover|Replica|Wake|Check' ./fencedlock/...
 	FENCED_TEST_PGBOUNCER=$dir/bin/pgbouncer go_test . -run Pooler ./fencedstore/postgres ./migrations/...
 }
 

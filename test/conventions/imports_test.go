@@ -35,11 +35,24 @@ type layer struct {
 	pkg string // below the module's path
 	// only: these and the standard library, nothing else; nil means no limit.
 	only []string
+	// ours: like only, but other modules are not limited.
+	ours []string
 	// deny: none of these, directly or through others.
 	deny []string
 	// testing: the package is made for tests and may import "testing".
 	testing bool
 	why     string
+}
+
+const lockParts = "fencedlock/internal/"
+
+// parts returns the named internal packages of fencedlock, and the leaves that all may use.
+func parts(names ...string) []string {
+	paths := []string{module + "/fencedstore"}
+	for _, name := range append(names, "clock", "deadline", "retry", "task") {
+		paths = append(paths, module+"/"+lockParts+name)
+	}
+	return paths
 }
 
 // layers are all packages of the root module and the helpers in test/: a new one states its rule here.
@@ -62,6 +75,18 @@ var layers = []layer{
 		pkg: "fencedlock", deny: []string{pgxModule, goose, aws, testcontainers, miniredis},
 		why: "users of the lock may have another store",
 	},
+	{pkg: lockParts + "clock", only: []string{}, why: "it is a leaf"},
+	{pkg: lockParts + "deadline", only: []string{}, why: "it is a leaf"},
+	{pkg: lockParts + "retry", only: []string{}, why: "it is a leaf"},
+	{pkg: lockParts + "task", only: []string{}, why: "it is a leaf"},
+	{pkg: lockParts + "backend", only: parts(), why: "the interface knows no implementation"},
+	{pkg: lockParts + "backendtest", only: parts("backend"), why: "the fake shares no code with what it is compared to"},
+	{pkg: lockParts + "quorum", only: parts("backend"), why: "it knows its nodes by their interface"},
+	{pkg: lockParts + "lease", only: parts("backend"), why: "it works with any backend"},
+	{pkg: lockParts + "cleanup", only: parts("backend"), why: "it works with any backend"},
+	{pkg: lockParts + "waitqueue", only: parts("backend", "lease"), why: "it works with any backend"},
+	{pkg: lockParts + "redisnode", ours: parts("backend"), why: "a backend knows nothing of its callers"},
+	{pkg: lockParts + "health", ours: parts("backend", "redisnode", "quorum"), why: "it looks at servers, not at holders"},
 	{
 		pkg: "fencedlock/locktest", deny: []string{pgxModule, goose, aws, testcontainers}, testing: true,
 		why: "a fake Redis is all that unit tests of users need",
@@ -189,7 +214,7 @@ func TestEveryPackageHasARule(t *testing.T) {
 	}
 	for _, path := range found {
 		owner, _, _ := strings.Cut(path[len(module):], "/internal/") // only the owner can import it
-		if !slices.Contains(known, path) && (owner == "" || !slices.Contains(known, module+owner)) {
+		if !slices.Contains(known, path) && (owner == "" || owner == "/fencedlock" || !slices.Contains(known, module+owner)) {
 			t.Errorf("package %s has no rule: what may it import?", path)
 		}
 	}
@@ -204,7 +229,7 @@ func TestImportsPointDownwards(t *testing.T) {
 			if g[dep].Standard {
 				continue
 			}
-			if l.only != nil && !slices.Contains(l.only, dep) {
+			if l.only != nil && !slices.Contains(l.only, dep) || l.ours != nil && within(dep, module) && !slices.Contains(l.ours, dep) {
 				t.Errorf("%s imports %s: %s", path, dep, l.why)
 			}
 			if slices.ContainsFunc(l.deny, func(d string) bool { return within(dep, d) }) {

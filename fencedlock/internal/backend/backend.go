@@ -1,0 +1,110 @@
+// Package backend defines the lock service: its operations, keys, replies and errors.
+// Packages redisnode and quorum implement it.
+//
+// Implementations are safe for concurrent use. Requests need a context with a deadline, and
+// are idempotent, so a caller may repeat one whose reply was lost. A method that takes a
+// slice uses one round trip and returns one result for each element, in order.
+package backend
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+const (
+	// Timeout bounds one round trip.
+	Timeout = time.Second
+	// MaxBatch is the most requests to put into one round trip.
+	MaxBatch = 256
+	// MaxFence bounds fence IDs, so that a store with an absurd mark cannot use them up.
+	MaxFence = 1 << 62
+	// FirstLease is how long a lock granted from the queue lasts until its waiter extends
+	// it. The scripts have the same value.
+	FirstLease = 500 * time.Millisecond
+	// RecheckAfter is when to repeat a release that may have overtaken a delayed acquire.
+	RecheckAfter = time.Second
+	// MaxCleanup bounds the background retries of a release.
+	MaxCleanup = time.Minute
+)
+
+// Backend is a lock service: one Redis deployment, or a quorum of servers.
+type Backend interface {
+	Locks
+	// Acquire replies Granted, Held or Queued. If the owner has the lock already, it
+	// extends the lease.
+	Acquire(ctx context.Context, req AcquireRequest) (AcquireReply, error)
+	// NewSession returns the value for the Session field of a new Owner.
+	NewSession() Session
+	// ServerOf names the server of key without a round trip. It returns "" if there is
+	// only one, or it is unknown.
+	ServerOf(key string) string
+	// Capabilities never change.
+	Capabilities() Capabilities
+	// Close waits for background work. Later requests are still served.
+	Close()
+}
+
+// Locks are the operations on existing locks.
+type Locks interface {
+	// Renew replies Renewed, Absent or Taken. It never creates a lock or shortens a lease.
+	Renew(ctx context.Context, reqs []RenewRequest) []Result[Status]
+	// Release replies Released, Absent or Taken, and grants the lock to the first waiter.
+	Release(ctx context.Context, reqs []ReleaseRequest) []Result[Status]
+	// Force replaces a lock's owner and keeps its fence. It replies Granted, Held or Absent.
+	Force(ctx context.Context, req ForceRequest) (AcquireReply, error)
+	// WasForced replies Forced for locks that Force ended, otherwise Absent. It is not part
+	// of Renew because a Cluster refuses scripts with two keys while their slot migrates.
+	WasForced(ctx context.Context, locks []LockRef) []Result[Status]
+	// Inspect reads the state of resources.
+	Inspect(ctx context.Context, keys []Keys) []Result[Snapshot]
+	// Scan yields batches of matching keys, some twice, until yield returns false. It
+	// needs no deadline.
+	Scan(ctx context.Context, pattern string, yield func(keys []string) bool) error
+}
+
+// Voter is one server of a quorum.
+type Voter interface {
+	Locks
+	// Propose replies Granted, Held or Behind.
+	Propose(ctx context.Context, req ProposeRequest) (AcquireReply, error)
+	// Withdraw replies Released, Absent or Taken.
+	Withdraw(ctx context.Context, reqs []WithdrawRequest) []Result[Status]
+	// Repair replies Renewed if it created the lock, otherwise Taken.
+	Repair(ctx context.Context, reqs []RepairRequest) []Result[Status]
+	// Identify asks which server process answers.
+	Identify(ctx context.Context) (Identity, error)
+	// Dials counts the connections made so far. It rises before a new one is used.
+	Dials() uint64
+}
+
+// Capabilities are the differences between backends that matter to their callers.
+type Capabilities struct {
+	// MaxTTL is the longest lease allowed, or 0 for any.
+	MaxTTL time.Duration
+	// Queue says that waiters are served in order. Otherwise they poll.
+	Queue bool
+	// RepairsOnRenew says that a renewal copies the lock to servers that lack it.
+	RepairsOnRenew bool
+	// UndoesLateGrants says that the backend itself removes locks that delayed requests take.
+	UndoesLateGrants bool
+}
+
+// ForEachServer groups items by the server of their key, and calls f for the groups in
+// parallel, so that a silent server delays no other.
+func ForEachServer[T any](b Backend, items []T, key func(T) string, f func(server string, items []T)) {
+	groups := make(map[string][]T, 1)
+	for _, item := range items {
+		server := b.ServerOf(key(item))
+		groups[server] = append(groups[server], item)
+	}
+	var wg sync.WaitGroup
+	for server, group := range groups {
+		if len(groups) == 1 {
+			f(server, group)
+		} else {
+			wg.Go(func() { f(server, group) })
+		}
+	}
+	wg.Wait()
+}

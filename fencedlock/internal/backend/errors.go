@@ -1,0 +1,115 @@
+package backend
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+// TransientError is a failure that a retry may cure.
+type TransientError struct {
+	Err          error
+	MaybeApplied bool // the request may have been executed
+	Replied      bool // the server is reachable, and refused
+}
+
+func (e *TransientError) Error() string { return e.Err.Error() }
+func (e *TransientError) Unwrap() error { return e.Err }
+
+// ConfigError is a refusal that lasts until somebody changes the set-up.
+type ConfigError struct {
+	Need         string // what is missing, as a sentence
+	Err          error  // the server's error, or nil
+	MaybeApplied bool
+}
+
+func (e *ConfigError) Error() string {
+	if e.Err == nil {
+		return e.Need
+	}
+	return e.Need + ": " + e.Err.Error()
+}
+
+func (e *ConfigError) Unwrap() error { return e.Err }
+
+// ErrFenceOverflow refuses a fence of MaxFence or more.
+var ErrFenceOverflow error = &ConfigError{Need: "the fence to issue must be below 2^62; a clock or a store is far ahead"}
+
+// BadCounter is the error for a counter that cannot issue a fence.
+func BadCounter(keys Keys) error {
+	return &ConfigError{Need: "the key " + strconv.Quote(keys.Counter) + " must hold a fence ID below 2^62, it holds something else"}
+}
+
+// ReplyError is a reply that no script returns.
+type ReplyError struct{ Reply string }
+
+func (e *ReplyError) Error() string { return "unexpected reply: " + e.Reply }
+
+// NotReplicatedError says that a lock was granted, but has too few copies.
+type NotReplicatedError struct {
+	Want, Got           int
+	WantLocal, GotLocal bool
+}
+
+func (e *NotReplicatedError) Error() string {
+	return fmt.Sprintf("the lock reached %d of %d replicas", e.Got, e.Want)
+}
+
+// QuorumError is the cause of a TransientError when too few nodes answered.
+type QuorumError struct {
+	Need, Of int
+	Nodes    []NodeError
+}
+
+// NodeError is the failure of one node.
+type NodeError struct {
+	Addr string
+	Err  error
+}
+
+func (e *QuorumError) Error() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "%d of %d nodes are needed", e.Need, e.Of)
+	for _, n := range e.Nodes {
+		fmt.Fprintf(&b, "; %s: %v", n.Addr, n.Err)
+	}
+	return b.String()
+}
+
+// IsTransient reports whether err is a *TransientError.
+func IsTransient(err error) bool {
+	_, ok := errors.AsType[*TransientError](err)
+	return ok
+}
+
+// Replied reports whether the server answered, if only with err.
+func Replied(err error) bool {
+	e, ok := errors.AsType[*TransientError](err)
+	return !ok || e.Replied
+}
+
+// MaybeApplied reports whether a request may have been executed although it failed with err.
+func MaybeApplied(err error) bool {
+	if e, ok := errors.AsType[*TransientError](err); ok {
+		return e.MaybeApplied
+	}
+	if e, ok := errors.AsType[*ConfigError](err); ok {
+		return e.MaybeApplied
+	}
+	return err != nil
+}
+
+// MarkApplied returns a copy of err for which MaybeApplied is true.
+func MarkApplied(err error) error {
+	if e, ok := errors.AsType[*TransientError](err); ok {
+		return &TransientError{Err: e.Err, Replied: e.Replied, MaybeApplied: true}
+	}
+	if e, ok := errors.AsType[*ConfigError](err); ok {
+		return &ConfigError{Need: e.Need, Err: e.Err, MaybeApplied: true}
+	}
+	return err
+}
+
+// NoReply is the error of a request that was sent and then abandoned because of err.
+func NoReply(err error) error { return &TransientError{Err: err, MaybeApplied: true} }

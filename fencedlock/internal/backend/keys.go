@@ -1,0 +1,63 @@
+package backend
+
+import (
+	"crypto/rand"
+	"encoding/hex"
+	"strings"
+)
+
+// Keys are the Redis keys of one resource: <prefix>{<resource>}:lock, :fence and :queue.
+// The braces put them into one Cluster slot.
+type Keys struct {
+	Lock, Counter, Queue string
+}
+
+// Braces and percent signs in a name are escaped, so that two resources never share a key.
+var (
+	tagEscaper   = strings.NewReplacer("%", "%25", "{", "%7B", "}", "%7D")
+	tagUnescaper = strings.NewReplacer("%25", "%", "%7B", "{", "%7D", "}")
+	globEscaper  = strings.NewReplacer(`\`, `\\`, "*", `\*`, "?", `\?`, "[", `\[`, "]", `\]`)
+)
+
+// NewKeys returns the keys of resource.
+func NewKeys(prefix, resource string) Keys { return newOwner(prefix, resource, "").Keys }
+
+// NewOwner returns an Owner with the keys of resource and a random holder, in the format of
+// fencedstore.NewHolder.
+func NewOwner(prefix, resource string) Owner {
+	var id [16]byte
+	var text [2 * len(id)]byte
+	_, _ = rand.Read(id[:]) // never fails
+	hex.Encode(text[:], id[:])
+	return newOwner(prefix, resource, string(text[:]))
+}
+
+// newOwner slices all four strings from one allocation.
+func newOwner(prefix, resource, holder string) Owner {
+	if strings.ContainsAny(resource, "%{}") {
+		resource = tagEscaper.Replace(resource)
+	}
+	all := prefix + "{" + resource + "}:lock" + prefix + "{" + resource + "}:fence" + prefix + "{" + resource + "}:queue" + holder
+	lockEnd := len(prefix) + len(resource) + len("{}:lock")
+	counterEnd := lockEnd + len(prefix) + len(resource) + len("{}:fence")
+	queueEnd := len(all) - len(holder)
+	return Owner{
+		Keys:   Keys{Lock: all[:lockEnd], Counter: all[lockEnd:counterEnd], Queue: all[counterEnd:queueEnd]},
+		Holder: all[queueEnd:],
+	}
+}
+
+// Forced is the key that records a forced release.
+func (k Keys) Forced() string { return strings.TrimSuffix(k.Lock, "lock") + "forced" }
+
+// LockPattern is a glob for the lock keys of the resources that begin with start.
+func LockPattern(prefix, start string) string {
+	return globEscaper.Replace(prefix+"{"+tagEscaper.Replace(start)) + "*}:lock"
+}
+
+// ResourceOf returns the resource of a lock key.
+func ResourceOf(prefix, key string) (string, bool) {
+	name, hasPrefix := strings.CutPrefix(key, prefix+"{")
+	name, hasSuffix := strings.CutSuffix(name, "}:lock")
+	return tagUnescaper.Replace(name), hasPrefix && hasSuffix
+}

@@ -1,0 +1,77 @@
+package backend
+
+import (
+	"context"
+	"time"
+)
+
+const (
+	// Probe is what grant.lua publishes before a grant, to count the subscribers.
+	Probe = "?"
+	// PingInterval is how long a subscription may be silent before it is pinged, and how
+	// long the reply may take.
+	PingInterval = 3 * time.Second
+)
+
+// PubSubMode says how messages reach subscribers.
+type PubSubMode uint8
+
+const (
+	// Disabled means that messages may not arrive at all.
+	Disabled PubSubMode = iota
+	// Broadcast means that they reach all servers, so the publisher cannot count subscribers.
+	Broadcast
+	// Direct means that the publisher sees every subscriber, and can skip dead waiters.
+	Direct
+)
+
+// PubSub is a Backend that can wake waiters.
+type PubSub interface {
+	PubSubMode() PubSubMode
+	// Subscribe returns once the server has confirmed the subscription.
+	Subscribe(ctx context.Context, channel string) (Subscription, error)
+}
+
+// ShardedPubSub is a Backend that may keep a channel on the server of a key, which makes
+// it Direct in a Cluster.
+type ShardedPubSub interface {
+	// ShardOf names the server of key. It returns false if channels cannot be sharded.
+	ShardOf(ctx context.Context, key string) (server string, ok bool)
+	// ConnectShard connects to the server of key.
+	ConnectShard(ctx context.Context, key string) (ShardConn, error)
+	// ReloadTopology refreshes the slot map in the background.
+	ReloadTopology(ctx context.Context)
+}
+
+// Subscription is a Pub/Sub connection.
+type Subscription interface {
+	// Receive returns the next event, or the zero Event after PingInterval. An error is final.
+	Receive() (Event, error)
+	// Close also interrupts Receive.
+	Close()
+}
+
+// ShardConn is a Subscription to any number of channels of one server. Receive confirms
+// each change.
+type ShardConn interface {
+	Subscription
+	Subscribe(ctx context.Context, channel string) error
+	Unsubscribe(ctx context.Context, channel string) error
+}
+
+// Event is what a Subscription receives.
+type Event struct {
+	Kind             EventKind
+	Channel, Payload string
+}
+
+// EventKind is the type of an Event.
+type EventKind uint8
+
+// The kinds of Event.
+const (
+	Message EventKind = iota + 1
+	Subscribed
+	Unsubscribed // on request, or because the slot moved
+	Redirected   // a Subscribe was refused; the server does not name the channel
+)

@@ -1,0 +1,105 @@
+package backend
+
+import (
+	"strconv"
+	"time"
+)
+
+// Session is a backend's private state for one Owner. Callers only pass it on.
+type Session any
+
+// Owner is one contender for one resource.
+type Owner struct {
+	Keys    Keys
+	Holder  string // secret
+	Label   string
+	Session Session
+}
+
+// LockRef identifies a granted lock as the backend stores it.
+type LockRef struct {
+	Owner
+	FenceID int64
+}
+
+// Value is the content of the lock's key.
+func (r LockRef) Value() string {
+	return r.Holder + ":" + strconv.FormatInt(r.FenceID, 10) + ":" + r.Label
+}
+
+// QueueEntry is an owner's place in the queue. It is immutable.
+type QueueEntry struct {
+	// Waker names the channel for its wake-up, and is empty if it polls. See grant.lua.
+	Waker string
+	// TTL is that of the request.
+	TTL time.Duration
+	// Replaces is the owner's previous entry, whose position this one takes. It may be nil.
+	Replaces *QueueEntry
+}
+
+// Update returns the entry that follows e, which may be nil.
+func (e *QueueEntry) Update(waker string, ttl time.Duration) *QueueEntry {
+	next := &QueueEntry{Waker: waker, TTL: ttl}
+	if e != nil && (e.Waker != waker || e.TTL != ttl) {
+		next.Replaces = &QueueEntry{Waker: e.Waker, TTL: e.TTL}
+	}
+	return next
+}
+
+// Value is the element in the queue's list.
+func (e *QueueEntry) Value(o Owner) string {
+	return o.Holder + ":" + e.Waker + ":" + strconv.FormatInt(e.TTL.Milliseconds(), 10) + ":" + o.Label
+}
+
+// AcquireRequest asks for a lock.
+type AcquireRequest struct {
+	Owner
+	TTL      time.Duration
+	Proposal int64       // the fence to issue unless the counter is ahead
+	MinFence int64       // the lowest fence that the stores accept, or 0
+	Entry    *QueueEntry // joins the queue if the lock is held; may be nil
+}
+
+// RenewRequest extends a lease to TTL.
+type RenewRequest struct {
+	LockRef
+	TTL time.Duration
+}
+
+// ReleaseRequest ends the owner's lock, whatever its fence.
+type ReleaseRequest struct {
+	LockRef
+	TTL      time.Duration // of the lease
+	Proposal int64         // the fence for the next waiter
+	KeepFor  time.Duration // if positive, the resource stays locked that long
+	Entry    *QueueEntry   // leaves the queue; may be nil
+}
+
+// ForceRequest takes over the lock with the given fence.
+type ForceRequest struct {
+	Owner
+	TTL     time.Duration
+	FenceID int64
+}
+
+// ProposeRequest asks a Voter to accept exactly FenceID, and to reserve IDs up to LastID.
+type ProposeRequest struct {
+	Owner
+	TTL             time.Duration
+	FenceID, LastID int64
+}
+
+// WithdrawRequest removes the owner's lock from a Voter if its fence is at most UpTo.
+type WithdrawRequest struct {
+	Owner
+	UpTo    int64
+	KeepFor time.Duration // as in ReleaseRequest
+}
+
+// RepairRequest copies a lock that a majority has to a Voter.
+type RepairRequest struct {
+	LockRef
+	TTL    time.Duration
+	LastID int64 // the highest reserved fence
+	Kept   bool  // as in LockInfo
+}

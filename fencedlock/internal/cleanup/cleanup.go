@@ -1,0 +1,106 @@
+// Package cleanup releases locks and queue entries that have no holder to do it: those of
+// failed acquires, and those left at shutdown.
+package cleanup
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/clock"
+	"github.com/fenced-go/fenced/fencedlock/internal/retry"
+	"github.com/fenced-go/fenced/fencedlock/internal/task"
+)
+
+const (
+	// Grace is how long ReleaseAndWait waits for the backend.
+	Grace = 100 * time.Millisecond
+	// ReleaseAttempts is how often a release is sent while somebody waits for it.
+	ReleaseAttempts = 3
+	// maxJobs bounds the memory that an outage can take.
+	maxJobs = 10_000
+)
+
+// Orphan is a lock or queue entry that the backend may have, and that nobody wants.
+type Orphan struct {
+	Resource string
+	Request  backend.ReleaseRequest
+	// Duplicated says that several requests may each take the lock, so one release is not enough.
+	Duplicated bool
+}
+
+// Releaser releases orphans in the background, with one goroutine for each server that has
+// any. It is safe for concurrent use.
+type Releaser struct {
+	backend backend.Backend
+	now     clock.Clock
+	tasks   *task.Group
+	log     *slog.Logger
+
+	mu      sync.Mutex
+	workers map[string]*worker // by server
+	jobs    int
+}
+
+// NewReleaser returns a Releaser whose goroutines run in tasks.
+func NewReleaser(b backend.Backend, now clock.Clock, tasks *task.Group, log *slog.Logger) *Releaser {
+	return &Releaser{backend: b, now: now, tasks: tasks, log: log, workers: map[string]*worker{}}
+}
+
+// ReleaseAndWait releases o, and reports whether the backend confirmed that within Grace.
+// If not, it keeps trying.
+func (r *Releaser) ReleaseAndWait(o Orphan) bool {
+	j := r.newJob(o, releaseAndRecheck)
+	return r.submit(j) && !retry.Sleep(Grace, j.confirmed, nil)
+}
+
+// Release releases o, for which no acquire can still be in flight.
+func (r *Releaser) Release(o Orphan) { r.submit(r.newJob(o, releaseOnce)) }
+
+// Recheck releases o shortly after delay, in case an unanswered acquire arrives late.
+func (r *Releaser) Recheck(o Orphan, delay time.Duration) {
+	if r.backend.Capabilities().UndoesLateGrants {
+		return
+	}
+	j := r.newJob(o, recheck)
+	j.due = r.now().Mono + delay + backend.RecheckAfter
+	j.expires += delay
+	r.submit(j)
+}
+
+// ReleaseAll sends reqs now, each up to ReleaseAttempts times, and returns the error of one
+// that failed.
+func (r *Releaser) ReleaseAll(reqs []backend.ReleaseRequest) error {
+	ctx, cancel := context.WithTimeout(context.Background(), ReleaseAttempts*backend.Timeout)
+	defer cancel()
+	var once sync.Once
+	var failed error
+	key := func(req backend.ReleaseRequest) string { return req.Keys.Lock }
+	backend.ForEachServer(r.backend, reqs, key, func(_ string, reqs []backend.ReleaseRequest) {
+		for batch := range slices.Chunk(reqs, backend.MaxBatch) {
+			if err := r.releaseBatch(ctx, batch); err != nil {
+				once.Do(func() { failed = err })
+			}
+		}
+	})
+	return failed
+}
+
+func (r *Releaser) releaseBatch(ctx context.Context, reqs []backend.ReleaseRequest) error {
+	for attempt := 1; ; attempt++ {
+		var failed []backend.ReleaseRequest
+		var err error
+		for i, result := range r.backend.Release(ctx, reqs) {
+			if result.Err != nil {
+				failed, err = append(failed, reqs[i]), result.Err
+			}
+		}
+		if err == nil || attempt == ReleaseAttempts || !retry.Sleep(retry.Backoff(attempt), nil, ctx.Done()) {
+			return err
+		}
+		reqs = failed
+	}
+}

@@ -1,0 +1,174 @@
+package cleanup
+
+import (
+	"context"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/retry"
+	"github.com/fenced-go/fenced/fencedlock/internal/task"
+)
+
+// step is what a job has yet to do.
+type step uint8
+
+const (
+	releaseAndRecheck step = iota
+	releaseOnce
+	recheck
+	finished
+)
+
+// job is the release of one orphan. After submit only its worker touches it.
+type job struct {
+	Orphan
+	step         step
+	due, expires time.Duration
+	lastErr      error
+	confirmed    chan struct{} // closed by the first reply
+}
+
+// worker runs the jobs of one server, and stops with the last.
+type worker struct {
+	*Releaser
+	server string
+	queue  []*job // guarded by the Releaser's mutex
+	added  chan struct{}
+}
+
+func (r *Releaser) newJob(o Orphan, first step) *job {
+	now := r.now()
+	o.Request.Proposal = now.Proposal()
+	return &job{Orphan: o, step: first, expires: now.Mono + min(o.Request.TTL, backend.MaxCleanup), confirmed: make(chan struct{})}
+}
+
+// submit returns false if there are too many jobs.
+func (r *Releaser) submit(j *job) bool {
+	server := r.backend.ServerOf(j.Request.Keys.Lock)
+	r.mu.Lock()
+	if r.jobs >= maxJobs {
+		r.mu.Unlock()
+		r.warn(j)
+		return false
+	}
+	r.jobs++
+	w, running := r.workers[server]
+	if !running {
+		w = &worker{Releaser: r, server: server, added: make(chan struct{}, 1)}
+		r.workers[server] = w
+	}
+	w.queue = append(w.queue, j)
+	r.mu.Unlock()
+	if running {
+		task.Notify(w.added)
+	} else {
+		r.tasks.Go(w.run)
+	}
+	return true
+}
+
+// warn logs jobs that are given up. A log may be slow, so the mutex is not held.
+func (r *Releaser) warn(jobs ...*job) {
+	for _, j := range jobs {
+		r.log.Warn("fencedlock: a lock that nobody holds could not be released; it expires by itself",
+			"resource", j.Resource, "err", j.lastErr)
+	}
+}
+
+func (w *worker) run() {
+	for failures := 0; ; {
+		batch, expired, wait := w.next()
+		w.warn(expired...)
+		switch {
+		case len(batch) == 0 && wait == 0:
+			return
+		case len(batch) == 0:
+			failures = 0
+			retry.Sleep(wait, w.added, w.tasks.Done())
+		case w.send(batch):
+			failures = 0
+		default:
+			if failures++; failures >= ReleaseAttempts && w.tasks.Stopped() {
+				w.warn(w.dropAll()...)
+				return
+			}
+			retry.Sleep(retry.Backoff(failures), nil, nil)
+		}
+	}
+}
+
+// next returns the jobs to send, in rotation, or else how long to wait. If both are zero,
+// the worker has been removed.
+func (w *worker) next() (batch, expired []*job, wait time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	now, stopped := w.now().Mono, w.tasks.Stopped()
+	var later []*job
+	for _, j := range w.queue {
+		switch {
+		case j.step == finished, j.step == recheck && (stopped || now >= j.expires):
+		case now >= j.expires:
+			expired = append(expired, j)
+		case j.due <= now && len(batch) < backend.MaxBatch:
+			batch = append(batch, j)
+		default:
+			later = append(later, j)
+			if left := j.due - now; left > 0 && (wait == 0 || left < wait) {
+				wait = left
+			}
+		}
+	}
+	w.setQueue(append(later, batch...))
+	return batch, expired, wait
+}
+
+func (w *worker) dropAll() []*job {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	dropped := w.queue
+	w.setQueue(nil)
+	return dropped
+}
+
+func (w *worker) setQueue(queue []*job) {
+	w.jobs += len(queue) - len(w.queue)
+	if w.queue = queue; len(queue) == 0 {
+		delete(w.workers, w.server)
+	}
+}
+
+// send returns false if any job has to be retried.
+func (w *worker) send(batch []*job) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), backend.Timeout)
+	defer cancel()
+	reqs := make([]backend.ReleaseRequest, len(batch))
+	for i, j := range batch {
+		reqs[i] = j.Request
+	}
+	ok := true
+	for i, result := range w.backend.Release(ctx, reqs) {
+		j := batch[i]
+		switch j.lastErr = result.Err; {
+		case backend.IsTransient(result.Err):
+			ok = false
+		case result.Err != nil:
+			j.step = finished
+			w.warn(j)
+		default:
+			j.advance(result.Reply, w.now().Mono)
+		}
+	}
+	return ok
+}
+
+// advance moves j on after a reply. If the lock was not there, its acquire may still arrive.
+func (j *job) advance(status backend.Status, now time.Duration) {
+	if j.step != recheck {
+		close(j.confirmed)
+	}
+	if j.step == releaseAndRecheck && (status != backend.Released || j.Duplicated) {
+		j.step, j.due = recheck, now+backend.RecheckAfter
+	} else {
+		j.step = finished
+	}
+}

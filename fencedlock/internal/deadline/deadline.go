@@ -1,0 +1,99 @@
+// Package deadline bounds Redis commands without a timer for each.
+//
+// go-redis copies a context's deadline to the socket, so Done matters only while it waits
+// for a connection. It calls Done once before it takes an idle connection, and again before
+// it waits. The contexts here start their timer on that second call.
+package deadline
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+type lazyContext struct {
+	context.Context
+	deadline time.Time
+	detached bool // ignores the parent's cancellation
+
+	mu     sync.Mutex
+	polled bool            // Done was called
+	timer  context.Context // made by the second call of Done
+}
+
+// Within returns ctx with a deadline at most d from now.
+func Within(ctx context.Context, d time.Duration) context.Context {
+	at := time.Now().Add(d)
+	if end, ok := ctx.Deadline(); ok && end.Before(at) {
+		at = end
+	}
+	return &lazyContext{Context: ctx, deadline: at}
+}
+
+// Detach returns a context with the values of ctx that ends only d from now.
+func Detach(ctx context.Context, d time.Duration) context.Context {
+	return DetachUntil(ctx, time.Now().Add(d))
+}
+
+// DetachUntil is Detach with an absolute deadline.
+func DetachUntil(ctx context.Context, at time.Time) context.Context {
+	return &lazyContext{Context: ctx, deadline: at, detached: true}
+}
+
+// Arm returns ctx with its timer running, for code that selects on Done.
+func Arm(ctx context.Context) (context.Context, context.CancelFunc) {
+	if c, ok := ctx.(*lazyContext); ok {
+		return context.WithDeadline(c, c.deadline.Add(-1)) // an equal deadline would rely on c to fire
+	}
+	return ctx, func() {}
+}
+
+// Run calls f on a new goroutine and reports whether it returned before ctx ended. If not,
+// f keeps running, and what it writes must not be read.
+func Run(ctx context.Context, f func()) bool {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		f()
+	}()
+	select {
+	case <-done:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// Deadline implements [context.Context].
+func (c *lazyContext) Deadline() (time.Time, bool) { return c.deadline, true }
+
+// Done implements [context.Context].
+func (c *lazyContext) Done() <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.polled && c.timer == nil {
+		ctx, cancel := context.WithDeadline(c.source(), c.deadline.Add(-1))
+		_ = cancel // the deadline frees it
+		c.timer = ctx
+	}
+	c.polled = true
+	return c.source().Done()
+}
+
+// Err implements [context.Context].
+func (c *lazyContext) Err() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.source().Err()
+}
+
+// source is the context whose end counts now. The mutex is held.
+func (c *lazyContext) source() context.Context {
+	switch {
+	case c.timer != nil:
+		return c.timer
+	case c.detached:
+		return context.Background()
+	}
+	return c.Context
+}

@@ -1,0 +1,68 @@
+package health
+
+import (
+	"context"
+	"strconv"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
+)
+
+// maxTestNames is how many names are tried to find one on every server.
+const maxTestNames = 10_000
+
+// Deployment checks the primaries of one Redis deployment.
+type Deployment struct {
+	Node   *redisnode.Node
+	Prefix string
+	// NeedsFsync says that acquires wait for the append-only file.
+	NeedsFsync bool
+}
+
+// Check implements [Checker].
+func (d Deployment) Check(ctx context.Context, r *Report, selfTest func(resource, node string)) error {
+	primaries, err := d.Node.Primaries(ctx)
+	if err != nil {
+		selfTest(testResource, "")
+		return err
+	}
+	r.Nodes = len(primaries)
+	resources := d.testResources(ctx, primaries)
+	for _, primary := range primaries {
+		p := probeServer(ctx, primary)
+		p.report(r)
+		if d.NeedsFsync && p.unreachable == nil {
+			p.checkFsync(r)
+		}
+		if resource := resources[p.node]; resource != "" {
+			selfTest(resource, p.node)
+		} else {
+			r.Add(Unknown, "rights", p.node, "no name was found that this server has the lock of", "see that it has slots")
+		}
+	}
+	return nil
+}
+
+// testResources finds a resource on each primary, by address.
+func (d Deployment) testResources(ctx context.Context, primaries []redis.UniversalClient) map[string]string {
+	if len(primaries) == 1 {
+		return map[string]string{redisnode.Addr(primaries[0]): testResource}
+	}
+	found := make(map[string]string, len(primaries))
+	for i := 0; i < maxTestNames && len(found) < len(primaries); i++ {
+		resource := testResource
+		if i > 0 {
+			resource += "." + strconv.Itoa(i)
+		}
+		primary, err := d.Node.PrimaryFor(ctx, backend.NewKeys(d.Prefix, resource).Lock)
+		if err != nil {
+			break
+		}
+		if addr := redisnode.Addr(primary); found[addr] == "" {
+			found[addr] = resource
+		}
+	}
+	return found
+}

@@ -1,0 +1,47 @@
+// Package health probes Redis servers for settings and states that lose or refuse locks.
+package health
+
+import "context"
+
+// Severity has the values of the public type of the same name.
+type Severity int
+
+// The severities, from the least.
+const (
+	Unknown Severity = iota + 1
+	Notice
+	Warning
+	Critical
+)
+
+// Finding is one result of a check.
+type Finding struct {
+	Severity                 Severity
+	Name, Node, Text, Advice string
+}
+
+// Report collects findings.
+type Report struct {
+	Findings []Finding
+	Nodes    int
+}
+
+// Add appends a finding.
+func (r *Report) Add(s Severity, name, node, text, advice string) {
+	r.Findings = append(r.Findings, Finding{Severity: s, Name: name, Node: node, Text: text, Advice: advice})
+}
+
+// AddRefusal appends the finding for a server that permanently refuses locks.
+func (r *Report) AddRefusal(node, text string) {
+	r.Add(Critical, "rights", node, text, "see docs/operations.md for the rights that are needed")
+}
+
+// Checker checks one kind of backend.
+type Checker interface {
+	// Check adds its findings to r. It calls selfTest for each server that grants locks, with
+	// a resource on that server. An error says that the servers could not be listed.
+	Check(ctx context.Context, r *Report, selfTest func(resource, node string)) error
+}
+
+// testResource begins the names that checks lock.
+const testResource = "fencedlock.check"

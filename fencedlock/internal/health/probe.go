@@ -1,0 +1,208 @@
+package health
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/clock"
+	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
+)
+
+// minVersion is the oldest Redis that the scripts support.
+const minVersion = "6.2"
+
+// probe is what is known about one server.
+type probe struct {
+	node        string
+	unreachable error             // why it does not answer at all
+	info        map[string]string // nil when INFO is denied
+	config      map[string]string // what CONFIG GET told
+	slots       string            // the reply to CLUSTER INFO, of a Cluster
+	skew        time.Duration     // the server's clock less ours
+	timeErr     error
+}
+
+var settings = []string{"maxmemory", "maxmemory-policy", "save", "appendonly", "appendfsync", "min-replicas-to-write"}
+
+// probeServer reads what the user may read.
+func probeServer(ctx context.Context, node redis.UniversalClient) *probe {
+	ctx, cancel := context.WithTimeout(ctx, 3*backend.Timeout)
+	defer cancel()
+	p := &probe{node: redisnode.Addr(node), config: map[string]string{}}
+	text, err := node.Info(ctx).Result()
+	if _, answered := errors.AsType[redis.Error](err); err != nil && !answered {
+		p.unreachable = err
+		return p
+	}
+	if err == nil {
+		p.info = map[string]string{}
+		for line := range strings.Lines(text) {
+			name, value, _ := strings.Cut(strings.TrimSpace(line), ":")
+			p.info[name] = value
+		}
+	}
+	for _, name := range settings {
+		if c, err := node.ConfigGet(ctx, name).Result(); err == nil {
+			maps.Copy(p.config, c)
+		}
+	}
+	if p.info["redis_mode"] == "cluster" || p.info["cluster_enabled"] == "1" {
+		p.slots, _ = node.ClusterInfo(ctx).Result()
+	}
+	sent := time.Now()
+	server, err := node.Time(ctx).Result()
+	p.skew, p.timeErr = server.Sub(sent.Add(time.Since(sent)/2)), err
+	return p
+}
+
+// report adds findings about the server to r.
+func (p *probe) report(r *Report) {
+	if p.unreachable != nil {
+		r.Add(Unknown, "server", p.node, "it does not answer: "+p.unreachable.Error(), "see that it runs, and can be reached from here")
+		return
+	}
+	p.checkVersion(r)
+	p.checkEviction(r)
+	p.checkPersistence(r)
+	p.checkReplicas(r)
+	p.checkCluster(r)
+	p.checkClock(r)
+}
+
+func (p *probe) checkVersion(r *Report) {
+	if p.info == nil {
+		r.Add(Unknown, "version", p.node, "INFO is denied", "grant info, or check version and role by hand")
+		return
+	}
+	version := p.info["redis_version"]
+	switch {
+	case version == "":
+		r.Add(Unknown, "version", p.node, "the server does not tell its version", "")
+	case older(version, minVersion):
+		r.Add(Critical, "version", p.node, "Redis "+version+" is too old", "use "+minVersion+" or newer")
+	}
+	for name, field := range map[string]string{"Dragonfly": "dragonfly_version", "KeyDB": "keydb_version", "Kvrocks": "kvrocks_version"} {
+		if v := p.info[field]; v != "" {
+			r.Add(Notice, "version", p.node, "this is "+name+" "+v+", which the project is not tested with", "")
+		}
+	}
+	if p.info["role"] == "slave" {
+		r.Add(Critical, "role", p.node, "this is a replica, which refuses locks", "connect to the primary, or to sentinels")
+	}
+}
+
+// setting is a value that CONFIG or, for some, INFO knows.
+func (p *probe) setting(config, info string) (string, bool) {
+	if v, ok := p.config[config]; ok {
+		return v, true
+	}
+	v, ok := p.info[info]
+	return v, ok
+}
+
+func (p *probe) checkEviction(r *Report) {
+	policy, ok1 := p.setting("maxmemory-policy", "maxmemory_policy")
+	limit, ok2 := p.setting("maxmemory", "maxmemory")
+	switch {
+	case !ok1 || !ok2:
+		r.Add(Unknown, "eviction", p.node, "CONFIG and INFO are denied", "make sure that maxmemory-policy is noeviction")
+	case policy == "noeviction":
+	case limit == "0":
+		r.Add(Notice, "eviction", p.node, "maxmemory-policy is "+policy+", without effect as there is no maxmemory", "set it to noeviction")
+	default:
+		r.Add(Critical, "eviction", p.node, "maxmemory-policy is "+policy+", which evicts locks and counters", "set it to noeviction, or give locks a server of their own")
+	}
+}
+
+func (p *probe) checkPersistence(r *Report) {
+	aof, ok := p.setting("appendonly", "aof_enabled")
+	save, known := p.config["save"]
+	const advice = "set appendonly yes, or be sure that every store claims"
+	switch {
+	case !ok:
+		r.Add(Unknown, "persistence", p.node, "CONFIG and INFO are denied", advice)
+	case aof == "yes" || aof == "1":
+		if p.config["appendfsync"] == "no" {
+			r.Add(Notice, "persistence", p.node, "appendfsync is no: a power failure forgets the last half minute", "set it to everysec")
+		}
+	case !known:
+		r.Add(Unknown, "persistence", p.node, "appendonly is off, and CONFIG is denied", advice)
+	case save == "":
+		r.Add(Warning, "persistence", p.node, "persistence is off: a restart forgets all locks", advice)
+	default:
+		r.Add(Warning, "persistence", p.node, "there are snapshots only: a restart forgets the locks since the last", advice)
+	}
+}
+
+// checkFsync checks what Durability.Local waits for.
+func (p *probe) checkFsync(r *Report) {
+	const advice = "set appendfsync always, or do without Durability.Local"
+	switch fsync, ok := p.config["appendfsync"]; {
+	case !ok:
+		r.Add(Unknown, "persistence", p.node, "CONFIG is denied", advice)
+	case fsync != "always":
+		r.Add(Warning, "persistence", p.node, "appendfsync is "+fsync+", for which Durability.Local waits too long, or in vain", advice)
+	}
+}
+
+func (p *probe) checkReplicas(r *Report) {
+	n, err := strconv.Atoi(p.info["connected_slaves"])
+	least, ok := p.config["min-replicas-to-write"]
+	switch {
+	case err != nil && !ok:
+		r.Add(Unknown, "replicas", p.node, "CONFIG and INFO are denied", "with replicas, set min-replicas-to-write")
+	case n == 0:
+	case !ok:
+		r.Add(Unknown, "replicas", p.node, fmt.Sprintf("there are %d replicas, and CONFIG is denied", n), "set min-replicas-to-write to 1 or more")
+	case least == "0":
+		r.Add(Warning, "replicas", p.node, fmt.Sprintf("there are %d replicas and min-replicas-to-write is 0: a primary that was cut off goes on granting locks", n),
+			"set it to 1 or more, with min-replicas-max-lag below the TTL")
+	}
+}
+
+func (p *probe) checkCluster(r *Report) {
+	if p.info["cluster_enabled"] != "1" {
+		return
+	}
+	state, assigned := redisnode.InfoField(p.slots, "cluster_state"), redisnode.InfoField(p.slots, "cluster_slots_ok")
+	switch {
+	case p.slots == "":
+		r.Add(Unknown, "cluster", p.node, "CLUSTER INFO is denied", "make sure that every slot is served")
+	case state != "ok" || assigned != "16384":
+		r.Add(Critical, "cluster", p.node, fmt.Sprintf("the state is %s, %s of 16384 slots are served", state, assigned), "bring back the nodes that have the others")
+	}
+}
+
+func (p *probe) checkClock(r *Report) {
+	switch {
+	case p.timeErr != nil:
+		r.Add(Unknown, "clock", p.node, "TIME is denied", "keep all clocks right, by NTP")
+	case p.skew.Abs() > clock.MaxSkew:
+		r.Add(Warning, "clock", p.node, fmt.Sprintf("the clock of this host is off the server's by %v", p.skew.Round(time.Millisecond)),
+			"set it right: a fence is proposed from it when Redis has lost its counter")
+	}
+}
+
+// older compares dotted versions by their first two numbers.
+func older(version, than string) bool {
+	a, b := strings.Split(version, "."), strings.Split(than, ".")
+	for i := range b {
+		if i >= len(a) {
+			return true
+		}
+		x, err := strconv.Atoi(a[i])
+		y, _ := strconv.Atoi(b[i])
+		if err != nil || x != y {
+			return err == nil && x < y
+		}
+	}
+	return false
+}

@@ -1,0 +1,63 @@
+package health
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/quorum"
+	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
+)
+
+// Quorum checks each node by itself, because a majority hides the faults of the others.
+type Quorum struct {
+	Quorum        *quorum.Quorum
+	Clients       []redis.UniversalClient // in the order of its members
+	Prefix, Label string
+	NodesPersist  bool
+}
+
+// Check implements [Checker].
+func (q Quorum) Check(ctx context.Context, r *Report, selfTest func(resource, node string)) error {
+	selfTest(testResource, "")
+	r.Nodes = len(q.Clients)
+	if r.Nodes%2 == 0 {
+		r.Add(Notice, "quorum", "", fmt.Sprintf("of %d nodes only %d may be down, as of %d", r.Nodes, q.Quorum.Tolerance(), r.Nodes-1), "take an odd number")
+	}
+	reports := make([]Report, r.Nodes)
+	var wg sync.WaitGroup
+	for i := range reports {
+		wg.Go(func() { q.checkNode(ctx, i, &reports[i]) })
+	}
+	wg.Wait()
+	for _, node := range reports {
+		r.Findings = append(r.Findings, node.Findings...)
+	}
+	return nil
+}
+
+func (q Quorum) checkNode(ctx context.Context, index int, r *Report) {
+	addr := redisnode.Addr(q.Clients[index])
+	owner := backend.NewOwner(q.Prefix, testResource)
+	owner.Label = q.Label
+	err := q.Quorum.TryNode(ctx, index, owner)
+	switch _, quarantined := errors.AsType[*quorum.QuarantineError](err); {
+	case quarantined:
+		r.Add(Warning, "quorum", addr, err.Error(), "set Options.NodesPersist if it keeps what it has acknowledged")
+	case backend.IsTransient(err):
+		r.Add(Warning, "quorum", addr, "it does not answer: "+err.Error(), "bring it back: the others bear one failure less")
+		return
+	case err != nil:
+		r.AddRefusal(addr, err.Error())
+	}
+	p := probeServer(ctx, q.Clients[index])
+	p.report(r)
+	if aof, fsync := p.config["appendonly"], p.config["appendfsync"]; q.NodesPersist && p.unreachable == nil && (aof != "yes" || fsync != "always") {
+		r.Add(Critical, "persistence", addr, fmt.Sprintf("Options.NodesPersist is set, and appendonly is %q, appendfsync %q", aof, fsync),
+			"set them to yes and always, or do without the option")
+	}
+}

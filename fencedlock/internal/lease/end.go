@@ -1,0 +1,180 @@
+package lease
+
+import (
+	"context"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/clock"
+	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
+)
+
+// ending is how a lease ended, and who waits for that.
+type ending struct {
+	err     error         // nil until the end
+	reason  Reason        // 0 unless it was lost
+	done    chan struct{} // made on demand
+	cancels map[uint64]context.CancelCauseFunc
+	lastID  uint64
+}
+
+// Done returns a channel that is closed when the lease ends.
+func (l *Lease) Done() <-chan struct{} {
+	_ = l.Err()
+	l.scheduler.mu.Lock()
+	defer l.scheduler.mu.Unlock()
+	if l.end.done == nil {
+		l.end.done = make(chan struct{})
+		if l.end.err != nil {
+			close(l.end.done)
+		}
+	}
+	return l.end.done
+}
+
+// AddCancel calls cancel when the lease ends, or at once if it has ended.
+func (l *Lease) AddCancel(cancel context.CancelCauseFunc) (id uint64) {
+	_ = l.Err()
+	l.scheduler.mu.Lock()
+	defer l.scheduler.mu.Unlock()
+	if l.end.err != nil {
+		cancel(l.end.err)
+		return 0
+	}
+	if l.end.cancels == nil {
+		l.end.cancels = make(map[uint64]context.CancelCauseFunc, 1)
+	}
+	l.end.lastID++
+	l.end.cancels[l.end.lastID] = cancel
+	return l.end.lastID
+}
+
+// RemoveCancel undoes AddCancel.
+func (l *Lease) RemoveCancel(id uint64) {
+	l.scheduler.mu.Lock()
+	defer l.scheduler.mu.Unlock()
+	delete(l.end.cancels, id)
+}
+
+// Release ends the lease in this process with cause. If it was lost before, Release returns
+// that error.
+func (l *Lease) Release(cause error) (lost error) {
+	s := l.scheduler
+	s.mu.Lock()
+	defer s.unlock()
+	if l.state.accepts(onLoss) {
+		l.expire(s.now())
+	}
+	if l.state.apply(onRelease) {
+		l.finish(cause)
+	}
+	if l.end.reason != 0 {
+		return l.end.err
+	}
+	return nil
+}
+
+// Lose ends the lease for reason unless it has ended, and returns its error.
+func (l *Lease) Lose(reason Reason) error {
+	l.scheduler.mu.Lock()
+	defer l.scheduler.unlock()
+	l.lose(reason)
+	return l.end.err
+}
+
+func (l *Lease) lose(reason Reason) {
+	if l.state.apply(onLoss) {
+		l.end.reason = reason
+		l.finish(l.observer.LossError(l.grant.FenceID, reason, l.renewal.lastErr))
+	}
+}
+
+// finish stops the renewals. The caller must leave through Scheduler.unlock.
+func (l *Lease) finish(err error) {
+	s := l.scheduler
+	l.end.err = err
+	s.timers.remove(l)
+	s.ready.remove(l)
+	if l.end.done != nil {
+		close(l.end.done)
+	}
+	if l.end.reason != 0 || len(l.end.cancels) > 0 {
+		s.ended = append(s.ended, endedLease{l, l.end.cancels})
+	}
+	l.end.cancels = nil
+}
+
+// endedLease is a lease whose end has yet to be announced.
+type endedLease struct {
+	*Lease
+	cancels map[uint64]context.CancelCauseFunc
+}
+
+// unlock releases the mutex, and then announces the leases that ended while it was held.
+func (s *Scheduler) unlock() {
+	ended := s.ended
+	s.ended = nil
+	s.mu.Unlock()
+	var lost []*Lease
+	for _, e := range ended {
+		for _, cancel := range e.cancels {
+			cancel(e.end.err)
+		}
+		if e.end.reason != 0 {
+			s.onLoss(e.Lease)
+		}
+		if e.state == Lost {
+			lost = append(lost, e.Lease)
+		}
+	}
+	if len(lost) > 0 {
+		go notifyLost(lost)
+	}
+}
+
+func notifyLost(leases []*Lease) {
+	for _, l := range leases {
+		l.observer.Lost(l.end.err)
+	}
+}
+
+// ReleaseRequest returns the request that removes an ended lease from the backend. KeepFor
+// does not apply if no work was done, or if others may have had the lock since.
+func (l *Lease) ReleaseRequest() backend.ReleaseRequest {
+	l.scheduler.mu.Lock()
+	defer l.scheduler.mu.Unlock()
+	now := l.scheduler.now()
+	req := backend.ReleaseRequest{LockRef: l.ref, TTL: l.terms.TTL, Proposal: now.Proposal()}
+	if l.state == Released || l.state == Lost && (l.end.reason == HeldTooLong || l.end.reason == Closed) {
+		req.KeepFor = l.keepRemaining(now)
+	}
+	return req
+}
+
+// keepRemaining is the rest of KeepFor, rounded up to a millisecond.
+func (l *Lease) keepRemaining(now clock.Instant) time.Duration {
+	left := max(l.terms.KeepFor-(now.Mono-l.grantedAt), 0)
+	return (left + time.Millisecond - 1).Truncate(time.Millisecond)
+}
+
+// ExpiresIn is the latest time at which the backend drops the lock if nothing more is sent.
+func (l *Lease) ExpiresIn() time.Duration {
+	l.scheduler.mu.Lock()
+	defer l.scheduler.mu.Unlock()
+	if l.renewal.replyBy > 0 || l.renewal.lastErr != nil {
+		return l.terms.TTL // an unanswered renewal may have extended it
+	}
+	return max(time.Millisecond, l.terms.TTL-(l.scheduler.now().Mono-l.validity.Start.Mono))
+}
+
+// ExplainLoss returns the error for a release that found the lock Absent or Taken. It takes
+// a round trip.
+func (l *Lease) ExplainLoss(ctx context.Context, status backend.Status) error {
+	s := l.scheduler
+	if s.backend.WasForced(deadline.Detach(ctx, backend.Timeout), []backend.LockRef{l.Ref()})[0].Reply == backend.Forced {
+		status = backend.Forced
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return l.observer.LossError(l.grant.FenceID, reasonFor(status), l.renewal.lastErr)
+}

@@ -1,0 +1,199 @@
+// Package lease tracks how long locks are valid, renews them in batches, and ends each at
+// the instant it runs out.
+//
+// One mutex, the Scheduler's, guards all its leases. It is never held during a round trip.
+// Unexported methods of Lease expect it to be held unless they say otherwise.
+package lease
+
+import (
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/clock"
+)
+
+// Terms are the durations of a Lease. MaxHold and KeepFor may be 0.
+type Terms struct {
+	TTL, RenewEvery, MaxHold, KeepFor time.Duration
+}
+
+// Observer receives the events of one Lease.
+type Observer interface {
+	// LossError builds the error of a lost lease. The mutex is held.
+	LossError(fenceID int64, reason Reason, renewErr error) error
+	// Lost is called in the background for a lease that was Held.
+	Lost(err error)
+	// Renewed and RenewFailed are called in the background after scheduled renewals.
+	Renewed(fenceID int64, remaining time.Duration)
+	RenewFailed(fenceID int64, err error)
+}
+
+// Lease is one lock from its request to its end. It is safe for concurrent use.
+type Lease struct {
+	scheduler *Scheduler
+	observer  Observer
+	terms     Terms
+
+	state     State
+	grant     backend.Grant
+	ref       backend.LockRef // after Inherit, still that of the first holder
+	grantedAt time.Duration
+	validity  Validity
+	renewal   renewalState
+	end       ending
+
+	timerSlot, readySlot heapSlot
+}
+
+// NewLease returns a Pending lease for owner.
+func (s *Scheduler) NewLease(owner backend.Owner, terms Terms, observer Observer) *Lease {
+	return &Lease{
+		scheduler: s, observer: observer, terms: terms, ref: backend.LockRef{Owner: owner},
+		timerSlot: noSlot, readySlot: noSlot,
+	}
+}
+
+// Terms returns the lease's terms.
+func (l *Lease) Terms() Terms { return l.terms }
+
+// Key returns the lock's key, which never changes.
+func (l *Lease) Key() string { return l.ref.Keys.Lock }
+
+// State returns the current state, without looking at the clock.
+func (l *Lease) State() State {
+	l.scheduler.mu.Lock()
+	defer l.scheduler.mu.Unlock()
+	return l.state
+}
+
+// Grant returns the lease's fence, or zero if it was never granted.
+func (l *Lease) Grant() backend.Grant {
+	l.scheduler.mu.Lock()
+	defer l.scheduler.mu.Unlock()
+	return l.grant
+}
+
+// Ref returns the lock as the backend stores it.
+func (l *Lease) Ref() backend.LockRef {
+	l.scheduler.mu.Lock()
+	defer l.scheduler.mu.Unlock()
+	return l.ref
+}
+
+// Age returns the time since the first grant.
+func (l *Lease) Age() time.Duration {
+	l.scheduler.mu.Lock()
+	defer l.scheduler.mu.Unlock()
+	return l.scheduler.now().Mono - l.grantedAt
+}
+
+// Start records a grant and schedules its renewal. It returns false if the lease has ended
+// or the Scheduler is closed.
+func (l *Lease) Start(grant backend.Grant, v Validity) bool {
+	l.scheduler.mu.Lock()
+	defer l.scheduler.mu.Unlock()
+	if !l.start(grant, v, l.scheduler.now()) {
+		return false
+	}
+	l.ref.FenceID = grant.FenceID
+	return true
+}
+
+func (l *Lease) start(grant backend.Grant, v Validity, now clock.Instant) bool {
+	s := l.scheduler
+	if l.state == Pending {
+		l.grantedAt = now.Mono
+	}
+	if s.closed || !l.state.apply(onGrant) {
+		return false
+	}
+	l.grant, l.validity = grant, v
+	l.renewal = renewalState{due: l.firstRenewal(now), attempt: l.renewal.attempt + 1}
+	s.ready.remove(l)
+	s.schedule(l, now)
+	return true
+}
+
+// maxInheritAge is how long after the backend's last confirmation a lock may change hands in
+// memory. A forced release would go unnoticed for that long.
+const maxInheritAge = backend.FirstLease
+
+// Inherit starts l with the lock and the next reserved fence of prev, which was just
+// released, without telling the backend. It returns false if that is not safe.
+func (l *Lease) Inherit(prev *Lease) bool {
+	l.scheduler.mu.Lock()
+	defer l.scheduler.mu.Unlock()
+	now, v := l.scheduler.now(), prev.validity
+	if prev.grant.Reserved < 1 || prev.keepRemaining(now) > 0 || prev.renewal.lastErr != nil || prev.terms.TTL > l.terms.TTL {
+		return false
+	}
+	if v.ClockJumped(now) || v.Remaining(now) < v.TTL/4 || now.Mono-v.Start.Mono > maxInheritAge {
+		return false
+	}
+	if !l.start(backend.Grant{FenceID: prev.grant.FenceID + 1, Reserved: prev.grant.Reserved - 1}, v, now) {
+		return false
+	}
+	// Keys is equal, and Key reads it without the mutex.
+	l.ref.Holder, l.ref.Label, l.ref.Session, l.ref.FenceID = prev.ref.Holder, prev.ref.Label, prev.ref.Session, prev.ref.FenceID
+	return true
+}
+
+// BeginRefence stops renewals until the next Start: they would find the lock taken.
+func (l *Lease) BeginRefence() {
+	l.scheduler.mu.Lock()
+	defer l.scheduler.mu.Unlock()
+	if l.state.apply(onRefence) {
+		l.renewal.replyBy = 0
+		l.renewal.attempt++
+		l.scheduler.ready.remove(l)
+	}
+}
+
+// Hold moves all leases from Granted to Held. If one has ended, it moves none, and returns
+// that one's index and error.
+func (s *Scheduler) Hold(leases ...*Lease) (int, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i, l := range leases {
+		if l.end.err != nil {
+			return i, l.end.err
+		}
+	}
+	for _, l := range leases {
+		l.state.apply(onHold)
+	}
+	return 0, nil
+}
+
+// Remaining returns how long the lease is certainly valid, or the error that ended it. It
+// ends a lease that has run out, so a holder that was paused finds out as soon as it asks.
+func (l *Lease) Remaining() (time.Duration, error) {
+	s := l.scheduler
+	s.mu.Lock()
+	defer s.unlock()
+	if !l.state.accepts(onLoss) {
+		return 0, l.end.err
+	}
+	now := s.now()
+	if l.expire(now) {
+		return 0, l.end.err
+	}
+	if l.renewal.confirmBy > 0 {
+		s.schedule(l, now)
+		return 0, nil
+	}
+	return l.capByMaxHold(l.validity.Remaining(now), now), nil
+}
+
+// Err is the error of Remaining.
+func (l *Lease) Err() error {
+	_, err := l.Remaining()
+	return err
+}
+
+func (l *Lease) capByMaxHold(d time.Duration, now clock.Instant) time.Duration {
+	if l.terms.MaxHold == 0 {
+		return d
+	}
+	return min(d, l.terms.MaxHold-(now.Mono-l.grantedAt))
+}

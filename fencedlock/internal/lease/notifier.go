@@ -1,0 +1,49 @@
+package lease
+
+import (
+	"sync"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+)
+
+// maxNotifiers bounds the goroutines that report renewals to observers.
+const maxNotifiers = 8
+
+// notifier reports renewals on the goroutines of finished senders.
+type notifier struct {
+	mu      sync.Mutex
+	workers int
+	backlog [][]*attempt
+}
+
+// notify queues batch, and drains the backlog unless enough others do.
+func (n *notifier) notify(batch []*attempt) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.backlog = append(n.backlog, batch)
+	if n.workers == maxNotifiers {
+		return
+	}
+	n.workers++
+	defer func() { n.workers-- }()
+	for len(n.backlog) > 0 {
+		next := n.backlog[0]
+		n.backlog[0] = nil
+		n.backlog = n.backlog[1:]
+		n.report(next)
+	}
+}
+
+// report calls the observers without the mutex, and retakes it even after runtime.Goexit.
+func (n *notifier) report(batch []*attempt) {
+	n.mu.Unlock()
+	defer n.mu.Lock()
+	for _, a := range batch {
+		switch {
+		case a.result.Err != nil && a.lease.Err() == nil:
+			a.lease.observer.RenewFailed(a.fenceID, a.result.Err)
+		case a.result.Reply == backend.Renewed && a.remaining > 0:
+			a.lease.observer.Renewed(a.fenceID, a.remaining)
+		}
+	}
+}

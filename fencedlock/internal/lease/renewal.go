@@ -1,0 +1,189 @@
+package lease
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/clock"
+	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
+	"github.com/fenced-go/fenced/fencedlock/internal/retry"
+)
+
+// renewalState is the renewal plan of one lease. Times are by the monotonic clock.
+type renewalState struct {
+	due       time.Duration
+	attempt   uint32        // so that an overtaken attempt cannot fail a newer one
+	replyBy   time.Duration // when to give up on the attempt in flight; 0 if there is none
+	confirmBy time.Duration // after a clock jump: when the lease ends unless renewed; else 0
+	lastErr   error
+	failures  int // in a row
+}
+
+// attempt is one request to renew a lease.
+type attempt struct {
+	lease   *Lease
+	number  uint32 // 0 for Lease.Renew
+	fenceID int64
+	req     backend.RenewRequest
+
+	result    backend.Result[backend.Status]
+	remaining time.Duration // of the lease after the reply; 0 if it had ended
+}
+
+func (l *Lease) newAttempt(number uint32) *attempt {
+	return &attempt{lease: l, number: number, fenceID: l.grant.FenceID, req: backend.RenewRequest{LockRef: l.ref, TTL: l.terms.TTL}}
+}
+
+// Renew sends one renewal now. It returns the error that ended the lease, or else the
+// backend's.
+func (l *Lease) Renew(ctx context.Context) (ended, failed error) {
+	s := l.scheduler
+	left, _ := l.Remaining()
+	if left == 0 {
+		left = l.terms.TTL / 3 // as long as expire allows after a clock jump
+	}
+	s.mu.Lock()
+	a, ended := l.newAttempt(0), l.end.err
+	s.mu.Unlock()
+	if ended != nil {
+		return ended, nil
+	}
+	s.renew(deadline.Within(ctx, min(left, backend.Timeout)), []*attempt{a})
+	return l.Err(), a.result.Err
+}
+
+// tick ends the lease or queues its renewal, whichever is due.
+func (l *Lease) tick(now clock.Instant) {
+	if l.expire(now) {
+		return
+	}
+	r := &l.renewal
+	if r.replyBy > 0 && now.Mono >= r.replyBy {
+		l.backOff(context.DeadlineExceeded, now)
+	}
+	if r.replyBy == 0 && l.state != Refencing && now.Mono+l.slack() >= r.due {
+		l.scheduler.ready.put(l, l.expiresAt(now))
+	}
+	l.scheduler.schedule(l, now)
+}
+
+// expire ends the lease if its time is up, and reports that. After a clock jump it makes a
+// renewal due at once.
+func (l *Lease) expire(now clock.Instant) bool {
+	r := &l.renewal
+	var over bool
+	switch {
+	case l.terms.MaxHold > 0 && now.Mono-l.grantedAt >= l.terms.MaxHold:
+		l.lose(HeldTooLong)
+		return true
+	case l.validity.ClockJumped(now):
+		if r.confirmBy == 0 {
+			r.confirmBy = now.Mono + min(l.terms.TTL/3, l.validity.remainingMono(now))
+			r.due, r.replyBy = now.Mono, 0
+		}
+		over = now.Mono >= r.confirmBy
+	default:
+		r.confirmBy = 0
+		over = l.validity.Remaining(now) <= 0
+	}
+	switch {
+	case over && r.lastErr != nil:
+		l.lose(RenewFailed)
+	case over:
+		l.lose(Expired)
+	}
+	return over
+}
+
+// expiresAt is when the lease ends unless a renewal succeeds.
+func (l *Lease) expiresAt(now clock.Instant) time.Duration {
+	if l.renewal.confirmBy > 0 {
+		return l.renewal.confirmBy
+	}
+	return now.Mono + l.validity.Remaining(now)
+}
+
+// nextTick is when tick next has something to do.
+func (l *Lease) nextTick(now clock.Instant) time.Duration {
+	end := now.Mono + l.capByMaxHold(l.expiresAt(now)-now.Mono, now)
+	switch {
+	case l.state == Refencing, l.readySlot.index >= 0:
+		return end
+	case l.renewal.replyBy > 0:
+		return min(end, l.renewal.replyBy)
+	default:
+		return min(end, l.renewal.due)
+	}
+}
+
+// applyResult updates the lease after an attempt.
+func (l *Lease) applyResult(a *attempt, sent, now clock.Instant) {
+	current := (l.state == Granted || l.state == Held) && a.req.FenceID == l.ref.FenceID
+	if !current || l.expire(now) {
+		return
+	}
+	switch err := a.result.Err; {
+	case err != nil && a.number == l.renewal.attempt:
+		l.backOff(err, now)
+	case err != nil:
+		if sent.Mono > l.validity.Start.Mono { // it may have extended the lock, see ExpiresIn
+			l.renewal.lastErr = cmp.Or(l.renewal.lastErr, err)
+		}
+	case a.result.Reply == backend.Renewed:
+		l.extend(sent, now)
+	default:
+		l.lose(reasonFor(a.result.Reply))
+		return
+	}
+	a.remaining = l.validity.Remaining(now)
+	l.scheduler.schedule(l, now)
+}
+
+func (l *Lease) extend(sent, now clock.Instant) {
+	if sent.Mono < l.validity.Start.Mono {
+		return // overtaken by a later renewal
+	}
+	l.validity = Validity{Start: sent, TTL: l.terms.TTL}
+	if l.validity.ClockJumped(now) {
+		return // sent before the jump
+	}
+	l.renewal = renewalState{due: l.nextRenewal(), attempt: l.renewal.attempt}
+	l.scheduler.ready.remove(l)
+}
+
+// backOff plans the retry of a failed renewal.
+func (l *Lease) backOff(err error, now clock.Instant) {
+	r, ttl := &l.renewal, l.validity.TTL
+	wait := min(ttl/60<<min(r.failures, 5), ttl/6)
+	r.failures++
+	r.lastErr, r.replyBy, r.due = err, 0, now.Mono+wait/2+retry.Jitter(wait/2)
+}
+
+// postpone plans the retry of a renewal that was not sent.
+func (l *Lease) postpone(now clock.Instant) {
+	r := &l.renewal
+	wait := min(l.validity.TTL/12, backend.Timeout/2)
+	r.lastErr, r.replyBy, r.due = cmp.Or(r.lastErr, errThrottled), 0, now.Mono+wait/2+retry.Jitter(wait/2)
+}
+
+// firstRenewal is when to renew after a grant.
+func (l *Lease) firstRenewal(now clock.Instant) time.Duration {
+	due := l.nextRenewal()
+	if l.validity.TTL < l.terms.TTL { // soon, but short work finishes first
+		due = min(due, now.Mono+l.validity.Remaining(now)/4)
+	}
+	if l.scheduler.renewEarly {
+		due = min(due, now.Mono+min(l.terms.TTL/20, time.Second))
+	}
+	return due
+}
+
+// nextRenewal has jitter to spread the renewals of locks acquired together.
+func (l *Lease) nextRenewal() time.Duration {
+	return l.validity.Start.Mono + l.terms.RenewEvery - retry.Jitter(l.terms.RenewEvery/10)
+}
+
+// slack is how early a renewal may be sent in order to share a batch.
+func (l *Lease) slack() time.Duration { return l.terms.RenewEvery / 64 }

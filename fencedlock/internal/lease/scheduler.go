@@ -1,0 +1,150 @@
+package lease
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/clock"
+)
+
+const (
+	// MaxSleep is how often the Scheduler compares the clocks, to notice a suspend.
+	MaxSleep = time.Second
+	// minStride is its shortest sleep when nothing is due.
+	minStride = 50 * time.Millisecond
+	// maxDrift is how far the clocks may drift apart between two passes.
+	maxDrift = 2 * time.Millisecond
+)
+
+// Scheduler renews and expires any number of leases with one goroutine and one timer. The
+// goroutine starts with the first lease and stops a while after the last.
+type Scheduler struct {
+	backend backend.Backend
+	now     clock.Clock
+	onLoss  func(*Lease)
+	// renewEarly is for backends that repair on renewal: a new lock may be missing on
+	// servers that still had its predecessor.
+	renewEarly bool
+	throttle   throttle
+	notifier   notifier
+	wg         sync.WaitGroup // the goroutine and the senders
+
+	mu       sync.Mutex
+	closed   bool
+	timers   leaseHeap    // all running leases, by nextTick
+	ready    leaseHeap    // those that wait for a sender, by expiry
+	ended    []endedLease // for unlock
+	senders  int
+	starting int // senders that have not taken their batch yet
+
+	running bool
+	timer   *time.Timer
+	wakeAt  time.Duration // when timer fires
+	stride  time.Duration // the longest sleep
+	busy    bool          // since the last pass, something was due within a longer stride
+	offset  time.Duration // between the clocks at the last pass
+}
+
+// NewScheduler returns a Scheduler that renews at b. It calls onLoss for every lost lease,
+// without the mutex; onLoss must not block.
+func NewScheduler(b backend.Backend, now clock.Clock, onLoss func(*Lease)) *Scheduler {
+	return &Scheduler{
+		backend: b, now: now, onLoss: onLoss, renewEarly: b.Capabilities().RepairsOnRenew,
+		timers: leaseHeap{slot: func(l *Lease) *heapSlot { return &l.timerSlot }},
+		ready:  leaseHeap{slot: func(l *Lease) *heapSlot { return &l.readySlot }},
+	}
+}
+
+// Close ends all running leases with reason Closed and returns them.
+func (s *Scheduler) Close() []*Lease {
+	s.mu.Lock()
+	defer s.unlock()
+	s.closed = true
+	leases := slices.Clone(s.timers.leases)
+	for _, l := range leases {
+		l.lose(Closed)
+	}
+	if s.running {
+		s.timer.Reset(0)
+	}
+	return leases
+}
+
+// Wait waits, after Close, for renewals in flight. It does not wait for observers, which may
+// be the ones that close.
+func (s *Scheduler) Wait() { s.wg.Wait() }
+
+// schedule sets the next tick of l. The mutex is held.
+func (s *Scheduler) schedule(l *Lease, now clock.Instant) {
+	due := l.nextTick(now)
+	s.timers.put(l, due)
+	switch {
+	case !s.running:
+		s.start(due, now)
+	case due < s.wakeAt:
+		// Advancing a timer wakes the network poller's thread. With many short leases,
+		// short strides cost less than a reset for each.
+		s.wakeAt, s.busy = due, true
+		s.stride = min(s.stride, max(due-now.Mono, minStride))
+		s.timer.Reset(due - now.Mono)
+	case due < s.wakeAt+s.stride:
+		s.busy = true
+	}
+}
+
+func (s *Scheduler) start(due time.Duration, now clock.Instant) {
+	s.running, s.offset = true, now.Wall-now.Mono
+	s.stride = min(max(due-now.Mono, minStride), MaxSleep)
+	s.busy = s.stride < MaxSleep
+	s.wakeAt = min(due, now.Mono+MaxSleep)
+	timer := time.NewTimer(s.wakeAt - now.Mono)
+	s.timer = timer
+	s.wg.Go(func() {
+		for more := true; more; more = s.pass() {
+			<-timer.C
+		}
+	})
+}
+
+// pass ticks the leases that are due and resets the timer. It returns false when the
+// goroutine is to stop.
+func (s *Scheduler) pass() bool {
+	s.mu.Lock()
+	defer s.unlock()
+	now := s.now()
+	for _, l := range s.popDue(now) {
+		l.tick(now)
+	}
+	s.startSenders()
+	idle := s.timers.Len() == 0
+	if s.closed || idle && s.stride == MaxSleep {
+		s.running = false
+		return false
+	}
+	if !s.busy {
+		s.stride = min(2*s.stride, MaxSleep)
+	}
+	s.busy = false
+	s.wakeAt = now.Mono + s.stride
+	if !idle {
+		s.wakeAt = min(s.wakeAt, s.timers.leases[0].timerSlot.key)
+	}
+	s.timer.Reset(s.wakeAt - now.Mono)
+	return true
+}
+
+// popDue removes the leases that are due: all of them if the wall clock jumped ahead.
+func (s *Scheduler) popDue(now clock.Instant) (due []*Lease) {
+	offset := now.Wall - now.Mono
+	jumped := offset-s.offset > maxDrift
+	s.offset = offset
+	for s.timers.Len() > 0 {
+		if first := s.timers.leases[0]; !jumped && first.timerSlot.key > now.Mono+first.slack() {
+			break
+		}
+		due = append(due, s.timers.popMin())
+	}
+	return due
+}

@@ -1,0 +1,82 @@
+package lease
+
+import "github.com/fenced-go/fenced/fencedlock/internal/backend"
+
+// State is a stage in the life of a Lease:
+//
+//	Pending ──▶ Granted ──▶ Held ──▶ Released
+//	             │   ▲        └────▶ Lost
+//	             ▼   │
+//	           Refencing
+//
+// A lease that ends before it is Held is Aborted.
+type State uint8
+
+// The states of a Lease.
+const (
+	Pending   State = iota // not granted yet
+	Granted                // renewed, while the stores claim
+	Refencing              // not renewed, because its fence is being replaced
+	Held                   // renewed, and in the application's hands
+	Released
+	Lost
+	Aborted
+)
+
+type event uint8
+
+const (
+	onGrant event = iota
+	onRefence
+	onHold
+	onRelease
+	onLoss
+	numEvents
+)
+
+// transitions gives the state after each event. An event without an entry is refused.
+var transitions = [...][numEvents]State{
+	Pending:   {onGrant: Granted, onRelease: Aborted},
+	Granted:   {onGrant: Granted, onRefence: Refencing, onHold: Held, onRelease: Aborted, onLoss: Aborted},
+	Refencing: {onGrant: Granted, onRelease: Aborted, onLoss: Aborted},
+	Held:      {onRelease: Released, onLoss: Lost},
+	Released:  {},
+	Lost:      {},
+	Aborted:   {},
+}
+
+func (s State) accepts(e event) bool { return transitions[s][e] != Pending }
+
+// apply moves to the state after e, or returns false.
+func (s *State) apply(e event) bool {
+	if !s.accepts(e) {
+		return false
+	}
+	*s = transitions[*s][e]
+	return true
+}
+
+// Reason is why a lease was lost.
+type Reason uint8
+
+// The reasons, as the public type of the same name documents them.
+const (
+	Expired Reason = iota + 1
+	Taken
+	RenewFailed
+	HeldTooLong
+	Forced
+	Closed
+)
+
+// reasonFor explains a reply that did not find the lock.
+func reasonFor(s backend.Status) Reason {
+	switch s {
+	case backend.Taken:
+		return Taken
+	case backend.Forced:
+		return Forced
+	default:
+		return Expired
+	}
+}

@@ -1,0 +1,35 @@
+package lease
+
+import (
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/clock"
+)
+
+// Margin is how much earlier than the server a holder considers its lease ended: 1 % for
+// clock drift, and 2 ms for clock resolution.
+func Margin(ttl time.Duration) time.Duration { return ttl/100 + 2*time.Millisecond }
+
+// Validity is the time for which a holder may rely on its lock: TTL, counted from just
+// before the request was sent.
+type Validity struct {
+	Start clock.Instant
+	TTL   time.Duration
+}
+
+// Remaining is the time left by the clock that advanced further. It may be negative.
+func (v Validity) Remaining(now clock.Instant) time.Duration {
+	elapsed := max(now.Mono-v.Start.Mono, now.Wall-v.Start.Wall)
+	return v.TTL - Margin(v.TTL) - elapsed
+}
+
+// remainingMono is the time left by the monotonic clock alone.
+func (v Validity) remainingMono(now clock.Instant) time.Duration {
+	return v.TTL - Margin(v.TTL) - (now.Mono - v.Start.Mono)
+}
+
+// ClockJumped reports whether the wall clock ran ahead of the monotonic one by more than
+// drift explains: the machine slept, or the clock was set.
+func (v Validity) ClockJumped(now clock.Instant) bool {
+	return (now.Wall-v.Start.Wall)-(now.Mono-v.Start.Mono) > Margin(v.TTL)
+}

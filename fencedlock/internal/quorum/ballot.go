@@ -1,0 +1,239 @@
+package quorum
+
+import (
+	"math"
+	"sync"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+)
+
+// allFences as an upper bound matches every fence.
+const allFences = math.MaxInt64
+
+// ballot records what each node may have of one owner. A write is a request that may put
+// the lock on a node. Replies may come late, out of order, or never.
+type ballot struct {
+	mu        sync.Mutex
+	votes     []vote        // by node
+	proposed  int64         // the highest fence proposed or reserved
+	seen      int64         // the highest fence in any reply
+	granted   int64         // the highest fence that a majority granted or reserved
+	void      int64         // fences up to this one are unwanted
+	keepUntil time.Duration // for KeepFor
+}
+
+// vote is the state of one node.
+type vote struct {
+	fence       int64 // the highest that it may have accepted, or 0
+	writes      int   // in flight
+	unordered   bool  // writes overlapped, and may arrive in any order
+	replyLost   bool  // so a write may still arrive
+	withdrawing bool  // an earlier fence is being withdrawn, and may still be there
+	released    bool  // it confirmed the release
+
+	// For releases that overlap with writes.
+	releases       int  // in flight
+	severalWrites  bool // one release may not undo them all
+	writeDuring    bool // a write finished while a release was in flight
+	writeCancelled bool // a release has undone the one write in flight
+}
+
+// undo says what to withdraw from a node.
+type undo struct {
+	upTo    int64
+	recheck bool // a write may still arrive, so withdraw twice
+}
+
+// effect is what a write did to a node.
+type effect uint8
+
+const (
+	accepted effect = iota + 1
+	unknown
+	refused // nothing changed
+	foreign // nothing changed, and the node has nothing of this owner
+)
+
+func effectOf(status backend.Status, err error) effect {
+	switch {
+	case backend.MaybeApplied(err):
+		return unknown
+	case err != nil, status == backend.Behind:
+		return refused
+	case status == backend.Granted, status == backend.Renewed:
+		return accepted
+	}
+	return foreign
+}
+
+// ballotOf returns the value that Quorum.NewSession made for o.
+func ballotOf(o backend.Owner) *ballot {
+	b, _ := o.Session.(*ballot)
+	return b
+}
+
+// nextProposal returns a fence of at least floor, and reserves more after it. It is above
+// all earlier proposals, so that their late withdrawals cannot touch it.
+func (b *ballot) nextProposal(floor, reserve int64) int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	id := max(floor, b.proposed+1, b.seen+1)
+	b.proposed = id + reserve
+	return id
+}
+
+func (b *ballot) observe(id int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.seen = max(b.seen, id)
+}
+
+func (b *ballot) highestSeen() int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.seen
+}
+
+func (b *ballot) setWon(lastID int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.granted = max(b.granted, lastID)
+}
+
+// won returns the highest granted fence, and whether it is still wanted.
+func (b *ballot) won() (lastID int64, held bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.granted, b.granted > b.void
+}
+
+func (b *ballot) beginWrite(node int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	v := &b.votes[node]
+	v.unordered = v.writes > 0
+	v.writes++
+	v.severalWrites = v.severalWrites || v.releases > 0
+}
+
+// finishWrite returns true if the node may now have an unwanted lock.
+func (b *ballot) finishWrite(node int, fence int64, e effect) (undo, bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	v := &b.votes[node]
+	v.writes--
+	switch {
+	case e == accepted:
+		v.fence = max(v.fence, fence)
+	case e == unknown:
+		v.fence, v.replyLost = max(v.fence, fence), true
+	case e == foreign && fence > v.fence && !v.replyLost && !v.unordered:
+		v.fence = 0
+	}
+	switch {
+	case !v.unwanted(b.void):
+	case v.releases > 0:
+		v.writeDuring = true // finishRelease decides
+	case v.writeCancelled && e == accepted:
+		v.clear()
+	default:
+		v.withdrawing = true
+		return undo{upTo: b.void, recheck: v.clear()}, true
+	}
+	return undo{}, false
+}
+
+func (v *vote) unwanted(void int64) bool { return v.writes == 0 && v.fence != 0 && v.fence <= void }
+
+func (v *vote) clear() (replyLost bool) {
+	replyLost = v.replyLost
+	v.fence, v.replyLost = 0, false
+	return replyLost
+}
+
+// voidUpTo makes fences up to id unwanted, and returns what to withdraw, by node. Nodes
+// with writes in flight follow in finishWrite.
+func (b *ballot) voidUpTo(id int64) (undos map[int]undo) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.void = max(b.void, id)
+	for i := range b.votes {
+		if v := &b.votes[i]; v.unwanted(b.void) {
+			if undos == nil {
+				undos = make(map[int]undo)
+			}
+			v.withdrawing = true
+			undos[i] = undo{upTo: id, recheck: v.clear()}
+		}
+	}
+	return undos
+}
+
+// voidAll starts a release, and returns how many nodes have confirmed an earlier one.
+func (b *ballot) voidAll(keepUntil time.Duration) (released int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.void, b.keepUntil = allFences, keepUntil
+	for _, v := range b.votes {
+		if v.released {
+			released++
+		}
+	}
+	return released
+}
+
+func (b *ballot) keepRemaining(now time.Duration) time.Duration {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return max(b.keepUntil-now, 0)
+}
+
+func (b *ballot) mayHave(node int) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.votes[node].writes > 0 || b.votes[node].fence > 0
+}
+
+func (b *ballot) beginRelease(node int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	v := &b.votes[node]
+	if v.releases == 0 {
+		v.severalWrites = v.writes > 1 || v.writes == 1 && (v.fence > 0 || v.withdrawing)
+	}
+	v.releases++
+}
+
+// finishRelease returns true if the node may still have the lock: a reply was lost, or a
+// write may have come after the release.
+func (b *ballot) finishRelease(node int, result backend.Result[backend.Status]) (undo, bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	v := &b.votes[node]
+	v.releases--
+	if result.Err != nil {
+		return undo{upTo: allFences, recheck: true}, true // the vote stays, so a retry asks this node again
+	}
+	found := result.Reply == backend.Released
+	overtaken := (!found || v.severalWrites) && v.writeDuring && v.writes == 0
+	v.released = v.released || found
+	v.writeCancelled = found && v.writes == 1 && v.fence == 0 && !v.severalWrites
+	v.writeDuring = false
+	replyLost := v.writes == 0 && v.clear() // otherwise the last write decides
+	return undo{upTo: allFences, recheck: replyLost}, overtaken || replyLost
+}
+
+// setReleased records that a node has dropped the lock, or keeps it until it expires.
+func (b *ballot) setReleased(node int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.votes[node].clear()
+	b.votes[node].released = true
+}
+
+func (b *ballot) isReleased(node int) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.votes[node].released
+}

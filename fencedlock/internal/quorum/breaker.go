@@ -1,0 +1,89 @@
+package quorum
+
+import (
+	"sync"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/retry"
+)
+
+const (
+	// minCooldown is how long a node is skipped after its first failure.
+	minCooldown = 50 * time.Millisecond
+	// MaxCooldown is how long it is skipped after many, before jitter.
+	MaxCooldown = 2 * time.Second
+	// stallAfter is how long a node may leave all requests unanswered before it is skipped,
+	// even if none has failed yet.
+	stallAfter = 100 * time.Millisecond
+	// maxInFlight bounds the requests that wait for one node.
+	maxInFlight = 4096
+)
+
+// breaker is a circuit breaker: a node that does not answer gets only an occasional request.
+type breaker struct {
+	mu          sync.Mutex
+	failures    int // in a row
+	lastFailure time.Duration
+	retryAt     time.Duration
+	inFlight    int
+	silentSince time.Duration
+}
+
+func (b *breaker) healthy(now time.Duration) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.failures == 0 && !b.stalled(now)
+}
+
+func (b *breaker) stalled(now time.Duration) bool {
+	return b.inFlight > 0 && now-b.silentSince > stallAfter
+}
+
+// allow reports whether a request may be sent, with force even while the breaker is open.
+// If so, call record or cancel afterwards.
+func (b *breaker) allow(now time.Duration, force bool) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	open := b.stalled(now) || b.failures > 0 && now < b.retryAt
+	if b.inFlight >= maxInFlight || open && !force {
+		return false
+	}
+	if b.failures > 0 {
+		b.retryAt = now + b.cooldown()
+	}
+	if b.inFlight == 0 {
+		b.silentSince = now
+	}
+	b.inFlight++
+	return true
+}
+
+func (b *breaker) cooldown() time.Duration {
+	d := min(minCooldown<<min(b.failures-1, 10), MaxCooldown)
+	return d*3/4 + retry.Jitter(d/2)
+}
+
+// cancel is for a request that was not sent. The next one may try the node instead.
+func (b *breaker) cancel() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.inFlight--
+	b.retryAt = 0
+}
+
+// record reports whether the breaker opened or closed. Requests that fail together count once.
+func (b *breaker) record(replied bool, began, now time.Duration) (changed bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.inFlight--
+	switch {
+	case replied:
+		changed = b.failures > 0
+		b.failures, b.silentSince = 0, now
+	case b.failures == 0 || began >= b.lastFailure:
+		changed = b.failures == 0
+		b.failures++
+		b.lastFailure, b.retryAt = now, now+b.cooldown()
+	}
+	return changed
+}

@@ -1,0 +1,151 @@
+package quorum
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
+	"github.com/fenced-go/fenced/fencedlock/internal/task"
+)
+
+// operation says how to send one kind of request to a node. Only send is required.
+type operation[Request, Reply any] struct {
+	// relevant filters the requests for a node. The others get a zero result.
+	relevant func(n *node, req Request) bool
+	// begin runs before broadcast returns, for each request that will be sent.
+	begin func(n *node, req Request)
+	// skipped runs instead if the node's breaker is open.
+	skipped func(n *node, req Request)
+	send    func(ctx context.Context, n *node, reqs []Request) []backend.Result[Reply]
+}
+
+// response has one node's result for each request.
+type response[Reply any] struct {
+	node    *node
+	results []backend.Result[Reply]
+}
+
+// responses are those of all nodes to one broadcast. Nobody has to read them all.
+type responses[Reply any] struct {
+	incoming chan response[Reply]
+	received []response[Reply]
+}
+
+// nodeTimeout is how long one node may take: far less than the lease that runs meanwhile.
+func nodeTimeout(ttl time.Duration) time.Duration {
+	return min(backend.Timeout, max(ttl/5, time.Millisecond))
+}
+
+// broadcast sends reqs to all nodes at once. The requests outlive ctx, because the ballot
+// needs late replies too.
+func (op *operation[Request, Reply]) broadcast(ctx context.Context, q *Quorum, timeout time.Duration, reqs ...Request) *responses[Reply] {
+	if end, ok := ctx.Deadline(); ok {
+		timeout = min(timeout, time.Until(end)*9/10) // silent nodes fail before the caller gives up
+	}
+	end, force, all := time.Now().Add(timeout), q.tooFewHealthy(), slices.Clone(reqs)
+	incoming := make(chan response[Reply], len(q.nodes))
+	for _, n := range q.nodes {
+		subset, omitted := op.filter(n, all)
+		switch {
+		case len(subset) == 0:
+			incoming <- newResponse[Reply](n, nil, omitted)
+		case !n.breaker.allow(q.now(), force):
+			forEach(n, subset, op.skipped)
+			n.withdrawer.start()
+			incoming <- newResponse(n, backend.FailAll[Reply](len(subset), errSkipped), omitted)
+		default:
+			forEach(n, subset, op.begin)
+			q.tasks.Go(func() {
+				ctx := deadline.DetachUntil(ctx, end)
+				results := track(ctx, n, func() []backend.Result[Reply] { return op.send(ctx, n, subset) })
+				incoming <- newResponse(n, results, omitted)
+			})
+		}
+	}
+	return &responses[Reply]{incoming: incoming, received: make([]response[Reply], 0, len(q.nodes))}
+}
+
+// filter returns the requests for n, and the indexes of the others.
+func (op *operation[Request, Reply]) filter(n *node, reqs []Request) (subset []Request, omitted []int) {
+	if op.relevant == nil {
+		return reqs, nil
+	}
+	for i, req := range reqs {
+		if op.relevant(n, req) {
+			subset = append(subset, req)
+		} else {
+			omitted = append(omitted, i)
+		}
+	}
+	return subset, omitted
+}
+
+func newResponse[Reply any](n *node, results []backend.Result[Reply], omitted []int) response[Reply] {
+	for _, i := range omitted {
+		results = slices.Insert(results, i, backend.Result[Reply]{})
+	}
+	return response[Reply]{n, results}
+}
+
+func forEach[Request any](n *node, reqs []Request, f func(*node, Request)) {
+	if f == nil {
+		return
+	}
+	for _, req := range reqs {
+		f(n, req)
+	}
+}
+
+// tooFewHealthy reports whether a majority needs nodes whose breaker is open.
+func (q *Quorum) tooFewHealthy() bool {
+	healthy, now := 0, q.now()
+	for _, n := range q.nodes {
+		if n.breaker.healthy(now) && !n.refusing.Load() {
+			healthy++
+		}
+	}
+	return healthy < q.majority
+}
+
+func (rs *responses[Reply]) pending() int { return cap(rs.incoming) - len(rs.received) }
+
+// collect feeds the responses to polls, one for each request, until all are decided.
+func (rs *responses[Reply]) collect(ctx context.Context, polls ...poll[Reply]) []backend.Result[Reply] {
+	results, decided := make([]backend.Result[Reply], len(polls)), make([]bool, len(polls))
+	for slices.Contains(decided, false) {
+		select {
+		case r := <-rs.incoming:
+			rs.received = append(rs.received, r)
+			for i, p := range polls {
+				if !decided[i] {
+					p.add(r.node, r.results[i])
+					results[i], decided[i] = p.decide(rs.pending())
+				}
+			}
+		case <-ctx.Done():
+			for i := range results {
+				if !decided[i] {
+					results[i] = backend.Result[Reply]{Err: backend.NoReply(ctx.Err())}
+				}
+			}
+			return results
+		}
+	}
+	return results
+}
+
+// visit calls f for every response, in the background for those that collect did not need.
+func (rs *responses[Reply]) visit(tasks *task.Group, f func(response[Reply])) {
+	for _, r := range rs.received {
+		f(r)
+	}
+	if pending := rs.pending(); pending > 0 {
+		tasks.Go(func() {
+			for range pending {
+				f(<-rs.incoming)
+			}
+		})
+	}
+}

@@ -1,0 +1,37 @@
+package quorum
+
+import "sync"
+
+const maxCachedCounters = 1000
+
+// counterCache remembers counters that are ahead of this host's clock, so that the next
+// proposal is high enough at once.
+type counterCache struct {
+	mu    sync.Mutex
+	byKey map[string]int64
+}
+
+func (c *counterCache) get(key string) int64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.byKey[key]
+}
+
+// update raises the entry for key. It adds one only if the clock was behind.
+func (c *counterCache) update(key string, id int64, wasBehind bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	old, cached := c.byKey[key]
+	switch {
+	case id <= old || !cached && !wasBehind:
+		return
+	case c.byKey == nil:
+		c.byKey = make(map[string]int64)
+	case !cached && len(c.byKey) >= maxCachedCounters:
+		for victim := range c.byKey {
+			delete(c.byKey, victim)
+			break
+		}
+	}
+	c.byKey[key] = id
+}

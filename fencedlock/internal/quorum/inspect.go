@@ -1,0 +1,88 @@
+package quorum
+
+import (
+	"context"
+	"slices"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+)
+
+var inspectOp = operation[backend.Keys, backend.Snapshot]{
+	send: func(ctx context.Context, n *node, keys []backend.Keys) []backend.Result[backend.Snapshot] {
+		return n.Voter.Inspect(ctx, keys)
+	},
+}
+
+// Inspect implements [backend.Locks]. It waits for all nodes.
+func (q *Quorum) Inspect(ctx context.Context, keys []backend.Keys) []backend.Result[backend.Snapshot] {
+	polls := make([]poll[backend.Snapshot], len(keys))
+	for i := range polls {
+		polls[i] = &inspectPoll{tally: tally{quorum: q}, nodes: make([]backend.NodeSnapshot, len(q.nodes))}
+	}
+	return inspectOp.broadcast(ctx, q, backend.Timeout, keys...).collect(ctx, polls...)
+}
+
+type inspectPoll struct {
+	tally
+	nodes []backend.NodeSnapshot
+}
+
+func (p *inspectPoll) add(n *node, result backend.Result[backend.Snapshot]) {
+	p.nodes[n.index] = backend.NodeSnapshot{Addr: n.Addr, Result: result}
+	if result.Err != nil {
+		p.fail(n, result.Err)
+	}
+}
+
+func (p *inspectPoll) decide(pending int) (result backend.Result[backend.Snapshot], ok bool) {
+	switch {
+	case pending > 0:
+		return result, false
+	case len(p.errs) > p.quorum.Tolerance():
+		result.Err = p.failure()
+	default:
+		result.Reply = merge(p.nodes, p.quorum.toKeep)
+	}
+	return result, true
+}
+
+// merge reports the lock that at least need nodes have. Its TTL is the time until fewer do.
+func merge(nodes []backend.NodeSnapshot, need int) backend.Snapshot {
+	s := backend.Snapshot{Nodes: nodes}
+	var locks []backend.LockInfo
+	for _, n := range nodes {
+		s.Counter = max(s.Counter, n.Reply.Counter)
+		if n.Reply.Held {
+			locks = append(locks, n.Reply.LockInfo)
+		}
+	}
+	if top, votes := mostCommon(locks); votes >= need {
+		locks = slices.DeleteFunc(locks, func(l backend.LockInfo) bool { return compareLocks(l, top) != 0 })
+		slices.SortFunc(locks, compareTTLs)
+		top.TTL = locks[votes-need].TTL
+		s.Held, s.LockInfo = true, top
+	}
+	return s
+}
+
+// Scan implements [backend.Locks]. It fails only if the silent nodes could hide a held lock.
+func (q *Quorum) Scan(ctx context.Context, pattern string, yield func(keys []string) bool) error {
+	t := tally{quorum: q}
+	for _, n := range q.nodes {
+		more := true
+		err := n.Voter.Scan(ctx, pattern, func(keys []string) bool {
+			more = yield(keys)
+			return more
+		})
+		if !more {
+			return nil
+		}
+		if err != nil {
+			t.fail(n, err)
+		}
+		if len(t.errs) >= q.toKeep {
+			return t.failure()
+		}
+	}
+	return nil
+}

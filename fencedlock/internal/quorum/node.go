@@ -1,0 +1,111 @@
+package quorum
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
+)
+
+// node is a Member with its state.
+type node struct {
+	Member
+	quorum     *Quorum
+	index      int
+	quarantine *quarantine
+	withdrawer *withdrawer
+	breaker    breaker
+	duplicate  atomic.Pointer[backend.ConfigError] // set if another node is the same server
+	refusing   atomic.Bool                         // its last result was an error
+}
+
+var errSkipped = &backend.TransientError{Err: errors.New("not asked, because it has just failed to answer")}
+
+// track calls send, and records whether n replied. The breaker must have allowed it.
+func track[Reply any](ctx context.Context, n *node, send func() []backend.Result[Reply]) []backend.Result[Reply] {
+	began := n.quorum.now()
+	results := send()
+	n.withdrawer.start()
+	err := results[0].Err
+	n.refusing.Store(err != nil)
+	if _, ok := errors.AsType[*QuarantineError](err); ok && !n.quarantine.seenSince(began) {
+		n.breaker.cancel() // nothing was sent
+		return results
+	}
+	replied := slices.ContainsFunc(results, func(r backend.Result[Reply]) bool { return backend.Replied(r.Err) })
+	if replied {
+		n.quarantine.markSeen()
+	}
+	if n.breaker.record(replied, began, n.quorum.now()) {
+		level, text := slog.LevelWarn, "fencedlock: a node of the quorum does not answer"
+		if replied {
+			level, text = slog.LevelDebug, "fencedlock: a node of the quorum answers again"
+		}
+		n.quorum.config.Logger.Log(context.WithoutCancel(ctx), level, text, "node", n.Addr, "err", err)
+	}
+	return results
+}
+
+func single[Reply any](reply Reply, err error) []backend.Result[Reply] {
+	return []backend.Result[Reply]{{Reply: reply, Err: err}}
+}
+
+// propose asks for the node's vote. Eligibility is checked again afterwards, because the
+// request may have gone over a new connection to a restarted server.
+func (n *node) propose(ctx context.Context, req backend.ProposeRequest) (none backend.AcquireReply, _ error) {
+	began := n.quorum.now()
+	if err := n.checkEligible(ctx, began); err != nil {
+		return none, err
+	}
+	reply, err := n.Voter.Propose(ctx, req)
+	ineligible := n.checkEligible(ctx, began)
+	switch {
+	case err != nil || ineligible == nil:
+		return reply, err
+	case reply.Status == backend.Granted:
+		return none, backend.MarkApplied(ineligible)
+	}
+	return none, ineligible
+}
+
+func (n *node) checkEligible(ctx context.Context, at time.Duration) error {
+	if err := n.quarantine.check(ctx, at); err != nil {
+		return err
+	}
+	if err := n.duplicate.Load(); err != nil {
+		return err
+	}
+	return nil
+}
+
+// finishWrite records the result of a request that may have put the owner's lock on n, and
+// withdraws the lock if it is unwanted by now.
+func (n *node) finishWrite(o backend.Owner, ttl time.Duration, lastID int64, status backend.Status, err error) {
+	if u, unwanted := ballotOf(o).finishWrite(n.index, lastID, effectOf(status, err)); unwanted {
+		n.withdrawer.add(o, ttl, u)
+	}
+}
+
+// TryNode makes the member with the given index accept, renew and withdraw a lock of o.
+func (q *Quorum) TryNode(ctx context.Context, index int, o backend.Owner) error {
+	n, id, ttl := q.nodes[index], q.config.Clock().Proposal(), q.config.TTL
+	if !n.breaker.allow(q.now(), true) {
+		return errSkipped
+	}
+	return track(ctx, n, func() []backend.Result[backend.Status] {
+		reply, err := n.propose(deadline.Within(ctx, backend.Timeout), backend.ProposeRequest{Owner: o, TTL: ttl, FenceID: id, LastID: id})
+		if reply.Status != backend.Granted { // without an error, somebody else is checking
+			return single(reply.Status, err)
+		}
+		renew := backend.RenewRequest{LockRef: backend.LockRef{Owner: o, FenceID: id}, TTL: ttl}
+		if results := n.Voter.Renew(deadline.Within(ctx, backend.Timeout), []backend.RenewRequest{renew}); results[0].Err != nil {
+			return results
+		}
+		return n.Voter.Withdraw(deadline.Within(ctx, backend.Timeout), []backend.WithdrawRequest{{Owner: o, UpTo: allFences}})
+	})[0].Err
+}

@@ -1,0 +1,119 @@
+// Package quorum implements the backend on a majority of independent servers.
+//
+// Each operation goes to all nodes (broadcast) and returns as soon as its result is certain
+// (poll). A ballot records what each node may have of an owner, so that late votes are
+// withdrawn in the background. A breaker skips nodes that do not answer, and a quarantine
+// keeps a restarted node from voting.
+package quorum
+
+import (
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/clock"
+	"github.com/fenced-go/fenced/fencedlock/internal/task"
+)
+
+// Member is one server of a Quorum.
+type Member struct {
+	Addr  string
+	Voter backend.Voter
+}
+
+// Config configures a Quorum. The public Options document TTL, Lossy and NodesPersist.
+type Config struct {
+	TTL          time.Duration
+	Lossy        int
+	NodesPersist bool
+	Clock        clock.Clock
+	Logger       *slog.Logger
+}
+
+// Quorum is a [backend.Backend].
+type Quorum struct {
+	config   Config
+	nodes    []*node
+	majority int // nodes needed to acquire
+	toKeep   int // nodes needed to keep a lock
+	counters counterCache
+	tasks    *task.Group
+}
+
+// New returns a Quorum of members. It sends nothing.
+func New(members []Member, config Config) *Quorum {
+	q := &Quorum{
+		config: config, tasks: task.NewGroup(),
+		majority: majority(len(members), config.Lossy), toKeep: toKeep(len(members), config.Lossy),
+	}
+	for i, m := range members {
+		n := &node{Member: m, quorum: q, index: i}
+		n.quarantine = newQuarantine(m.Voter, config.quarantinePeriod(), config.Clock, q.findDuplicates)
+		n.withdrawer = newWithdrawer(n)
+		q.nodes = append(q.nodes, n)
+	}
+	return q
+}
+
+// majority is how many of n nodes must agree, so that two majorities still share a node
+// when lossy nodes lose their data in between.
+func majority(n, lossy int) int { return (n + lossy + 2) / 2 }
+
+// toKeep is how many of n nodes must have a lock to deny everybody else a majority, even if
+// lossy of them lose it next. With lossy 0 it is the majority.
+func toKeep(n, lossy int) int { return max(majority(n, 0), n-majority(n, lossy)+1+lossy) }
+
+// quarantinePeriod is how long after its start a node does not vote. By then the locks that
+// it lost have expired, and so has every acquire that counted one of its lost votes.
+func (c Config) quarantinePeriod() time.Duration {
+	if c.Lossy > 0 || c.NodesPersist {
+		return 0
+	}
+	return max(c.TTL, time.Second) + 2*clock.MaxSkew
+}
+
+// Tolerance is how many nodes may be down.
+func (q *Quorum) Tolerance() int { return len(q.nodes) - q.majority }
+
+// NewSession implements [backend.Backend].
+func (q *Quorum) NewSession() backend.Session { return &ballot{votes: make([]vote, len(q.nodes))} }
+
+// ServerOf implements [backend.Backend]. Every key is on all nodes.
+func (*Quorum) ServerOf(string) string { return "" }
+
+// Capabilities implements [backend.Backend].
+func (q *Quorum) Capabilities() backend.Capabilities {
+	c := backend.Capabilities{RepairsOnRenew: true, UndoesLateGrants: true}
+	if q.config.quarantinePeriod() > 0 {
+		c.MaxTTL = q.config.TTL
+	}
+	return c
+}
+
+// Close implements [backend.Backend].
+func (q *Quorum) Close() {
+	q.tasks.Stop()
+	q.tasks.Wait()
+}
+
+func (q *Quorum) now() time.Duration { return q.config.Clock().Mono }
+
+// findDuplicates marks nodes that are one server under two addresses.
+func (q *Quorum) findDuplicates() {
+	byRunID := map[string]*node{}
+	for _, n := range q.nodes {
+		id := n.quarantine.currentRunID()
+		if id == "" {
+			continue
+		}
+		var duplicate *backend.ConfigError
+		if other := byRunID[id]; other != nil {
+			duplicate = &backend.ConfigError{Need: fmt.Sprintf(
+				"the nodes of a quorum must be different servers; nodes %d and %d, %s and %s, are one", other.index, n.index, other.Addr, n.Addr)}
+			other.duplicate.Store(duplicate)
+		}
+		n.duplicate.Store(duplicate)
+		byRunID[id] = n
+	}
+}

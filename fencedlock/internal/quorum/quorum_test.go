@@ -1,0 +1,98 @@
+package quorum
+
+import (
+	"context"
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+	"github.com/fenced-go/fenced/fencedlock/internal/clock"
+	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
+)
+
+func newTestQuorum(t *testing.T) (*Quorum, []*backendtest.Memory) {
+	t.Helper()
+	nodes := []*backendtest.Memory{backendtest.NewMemory(), backendtest.NewMemory(), backendtest.NewMemory()}
+	members := []Member{{"a", nodes[0]}, {"b", nodes[1]}, {"c", nodes[2]}}
+	q := New(members, Config{TTL: 30 * time.Second, Clock: clock.New(), Logger: slog.New(slog.DiscardHandler)})
+	t.Cleanup(q.Close)
+	return q, nodes
+}
+
+func withdrawAtFirst(q *Quorum, c *backendtest.Call, upTo int64, recheck bool) {
+	owner := c.Ref().Owner
+	owner.Session = q.NewSession()
+	q.nodes[0].withdrawer.add(owner, c.TTL, undo{upTo, recheck})
+	q.nodes[0].withdrawer.start()
+}
+
+// What is to be looked at again in a second, since an answer was lost, holds up nothing
+// else: others may need the node's vote to get a free lock at all.
+func TestVoteIsTakenBackAtOnceWhateverElseIsToBe(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		q, nodes := newTestQuorum(t)
+		withdrawAtFirst(q, &backendtest.Call{Keys: backendtest.Keys("other"), Holder: "x", TTL: 30 * time.Second}, 5, true)
+		synctest.Wait()
+		vote := &backendtest.Call{Op: backendtest.Propose, Keys: backendtest.Keys("r"), Holder: "y", TTL: 30 * time.Second, Proposal: 9, LastID: 9}
+		nodes[0].Do(t.Context(), vote)
+		if nodes[0].Live() != 1 {
+			t.Fatalf("the node has not voted: %v", vote.Err)
+		}
+		withdrawAtFirst(q, vote, 9, false)
+		<-time.After(50 * time.Millisecond)
+		if nodes[0].Live() != 0 {
+			t.Error("the vote is still there")
+		}
+	})
+}
+
+func TestASecondLookIsNotForgottenForALaterWithdrawal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q, nodes := newTestQuorum(t)
+		c := backendtest.Call{Op: backendtest.Propose, Keys: backend.NewKeys("", "r"), Holder: "h", Proposal: 5, LastID: 5, TTL: time.Hour}
+		for _, unsure := range []bool{true, false} {
+			withdrawAtFirst(q, &c, c.LastID, unsure)
+			<-time.After(backend.RecheckAfter / 10)
+		}
+		nodes[0].Do(t.Context(), &c) // what the first was unsure about
+		if c.Reply.Status != backend.Granted {
+			t.Fatalf("the proposal was answered by %v", c.Reply)
+		}
+		<-time.After(2 * backend.RecheckAfter)
+		if nodes[0].Live() != 0 {
+			t.Error("a lock that nobody holds is still there")
+		}
+	})
+}
+
+// TestOneFrozenNodeFailsNoCall whose answer needs what every node says: the time of a node
+// is over before that of the call.
+func TestOneFrozenNodeFailsNoCall(t *testing.T) {
+	t.Parallel()
+	for range 20 { // it was a matter of chance
+		synctest.Test(t, func(t *testing.T) {
+			q, nodes := newTestQuorum(t)
+			nodes[0].Fault(func(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) })
+			r := q.Inspect(deadline.Detach(t.Context(), backend.Timeout), []backend.Keys{backendtest.Keys("r")})[0]
+			if r.Err != nil || len(r.Reply.Nodes) != len(nodes) {
+				t.Errorf("%+v, %v", r.Reply, r.Err)
+			}
+		})
+	}
+}
+
+// Inspect must not count the votes of two callers for one holder.
+func TestEqualProposalsAreNotOneHolder(t *testing.T) {
+	t.Parallel()
+	nodes := make([]backend.NodeSnapshot, 2)
+	for i, label := range []string{"a", "b"} {
+		nodes[i].Reply = backend.Snapshot{Held: true, LockInfo: backend.LockInfo{FenceID: 7, Label: label}}
+	}
+	if s := merge(nodes, 2); s.Held {
+		t.Errorf("%q holds, with one vote of two", s.Label)
+	}
+}

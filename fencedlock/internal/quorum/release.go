@@ -1,0 +1,108 @@
+package quorum
+
+import (
+	"context"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
+	"github.com/fenced-go/fenced/fencedlock/internal/retry"
+)
+
+// KeepAttempts is how often a node is asked to take a kept lock: for one to two seconds.
+const KeepAttempts = 6
+
+var releaseOp = operation[backend.ReleaseRequest, backend.Status]{
+	relevant: func(n *node, req backend.ReleaseRequest) bool { return ballotOf(req.Owner).mayHave(n.index) },
+	begin:    func(n *node, req backend.ReleaseRequest) { ballotOf(req.Owner).beginRelease(n.index) },
+	skipped: func(n *node, req backend.ReleaseRequest) {
+		n.withdrawer.add(req.Owner, max(req.TTL, req.KeepFor), undo{upTo: allFences, recheck: true})
+	},
+	send: func(ctx context.Context, n *node, reqs []backend.ReleaseRequest) []backend.Result[backend.Status] {
+		results := n.Voter.Release(ctx, reqs)
+		for i, req := range reqs {
+			if u, needed := ballotOf(req.Owner).finishRelease(n.index, results[i]); needed {
+				n.withdrawer.add(req.Owner, max(req.TTL, req.KeepFor), u)
+			}
+		}
+		return results
+	},
+}
+
+// Release implements [backend.Locks]. It copies kept locks to all nodes: with a bare
+// majority, one restart would free the resource.
+func (q *Quorum) Release(ctx context.Context, reqs []backend.ReleaseRequest) []backend.Result[backend.Status] {
+	polls := make([]poll[backend.Status], len(reqs))
+	for i, req := range reqs {
+		var keepUntil time.Duration
+		if req.KeepFor > 0 {
+			keepUntil = q.now() + req.KeepFor
+		}
+		polls[i] = &releasePoll{tally{quorum: q, yes: ballotOf(req.Owner).voidAll(keepUntil)}}
+	}
+	rs := releaseOp.broadcast(ctx, q, backend.Timeout, reqs...)
+	results := rs.collect(ctx, polls...)
+	var kept []backend.LockRef
+	for i, req := range reqs {
+		if req.KeepFor > 0 && results[i].Reply == backend.Released {
+			kept = append(kept, req.LockRef)
+		}
+	}
+	if len(kept) > 0 {
+		rs.visit(q.tasks, func(r response[backend.Status]) {
+			for _, ref := range kept {
+				if !ballotOf(ref.Owner).isReleased(r.node.index) {
+					q.tasks.Go(func() { r.node.copyKeptLock(ctx, ref) })
+				}
+			}
+		})
+	}
+	return results
+}
+
+type releasePoll struct{ tally }
+
+// decide also counts a lock as released with fewer confirmations than a majority, if others
+// can now get one, and the lock may have been on enough nodes until now.
+func (p *releasePoll) decide(pending int) (result backend.Result[backend.Status], ok bool) {
+	switch q := p.quorum; {
+	case p.yes >= q.majority:
+		result.Reply = backend.Released
+	case pending > 0:
+		return result, false
+	case len(p.errs) > q.Tolerance():
+		result.Err = backend.MarkApplied(p.failure()) // the withdrawers keep trying
+	case p.yes+len(p.errs) >= q.toKeep:
+		result.Reply = backend.Released
+	default:
+		result.Reply = p.lossStatus()
+	}
+	return result, true
+}
+
+// copyKeptLock retries while n is silent, or has the vote of a caller that has yet to withdraw.
+func (n *node) copyKeptLock(ctx context.Context, ref backend.LockRef) {
+	b := ballotOf(ref.Owner)
+	req := backend.RepairRequest{LockRef: ref, Kept: true}
+	req.LastID, _ = b.won()
+	for attempt := 1; ; attempt++ {
+		now := n.quorum.now()
+		if req.TTL = b.keepRemaining(now); b.isReleased(n.index) || req.TTL < time.Millisecond {
+			return
+		}
+		result := backend.Result[backend.Status]{Err: errSkipped}
+		if n.breaker.allow(now, false) {
+			result = track(ctx, n, func() []backend.Result[backend.Status] {
+				return n.Voter.Repair(deadline.Detach(ctx, backend.Timeout), []backend.RepairRequest{req})
+			})[0]
+		}
+		switch {
+		case result.Reply == backend.Renewed:
+			b.setReleased(n.index)
+			return
+		case attempt == KeepAttempts, result.Err != nil && n.quorum.tasks.Stopped():
+			return
+		}
+		retry.Sleep(retry.Backoff(attempt), nil, nil)
+	}
+}

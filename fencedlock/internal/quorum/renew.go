@@ -1,0 +1,78 @@
+package quorum
+
+import (
+	"context"
+	"slices"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
+)
+
+var renewOp = operation[backend.RenewRequest, backend.Status]{
+	send: func(ctx context.Context, n *node, reqs []backend.RenewRequest) []backend.Result[backend.Status] {
+		return n.Voter.Renew(ctx, reqs)
+	},
+}
+
+// Renew implements [backend.Locks]. It also copies renewed locks to the nodes that lack
+// them, or a long-held lock would lose its nodes one restart after another. A repaired node
+// counts from the next renewal.
+func (q *Quorum) Renew(ctx context.Context, reqs []backend.RenewRequest) []backend.Result[backend.Status] {
+	timeout := backend.Timeout
+	polls := make([]poll[backend.Status], len(reqs))
+	for i, req := range reqs {
+		polls[i] = &renewPoll{tally{quorum: q}}
+		timeout = min(timeout, nodeTimeout(req.TTL))
+	}
+	rs := renewOp.broadcast(ctx, q, timeout, reqs...)
+	results := rs.collect(ctx, polls...)
+	reqs, decided := slices.Clone(reqs), slices.Clone(results) // visit outlives the call
+	rs.visit(q.tasks, func(r response[backend.Status]) {
+		var repairs []backend.RepairRequest
+		for i, req := range reqs {
+			if decided[i].Reply != backend.Renewed || r.results[i].Reply != backend.Absent {
+				continue
+			}
+			if lastID, held := ballotOf(req.Owner).won(); held {
+				repairs = append(repairs, backend.RepairRequest{LockRef: req.LockRef, TTL: req.TTL, LastID: lastID})
+			}
+		}
+		r.node.repair(ctx, repairs)
+	})
+	return results
+}
+
+type renewPoll struct{ tally }
+
+func (p *renewPoll) decide(pending int) (result backend.Result[backend.Status], ok bool) {
+	switch {
+	case p.yes >= p.quorum.toKeep:
+		result.Reply = backend.Renewed
+	case p.gone():
+		result.Reply = p.lossStatus()
+	case pending > 0:
+		return result, false
+	default:
+		result.Err = p.failure()
+	}
+	return result, true
+}
+
+// repair sends reqs in the background. A repair is no vote, so a node in quarantine gets it.
+func (n *node) repair(ctx context.Context, reqs []backend.RepairRequest) {
+	if len(reqs) == 0 || n.duplicate.Load() != nil || !n.breaker.allow(n.quorum.now(), false) {
+		return
+	}
+	for _, req := range reqs {
+		ballotOf(req.Owner).beginWrite(n.index)
+	}
+	n.quorum.tasks.Go(func() {
+		track(ctx, n, func() []backend.Result[backend.Status] {
+			results := n.Voter.Repair(deadline.Detach(ctx, nodeTimeout(reqs[0].TTL)), reqs)
+			for i, req := range reqs {
+				n.finishWrite(req.Owner, req.TTL, req.LastID, results[i].Reply, results[i].Err)
+			}
+			return results
+		})
+	})
+}

@@ -1,0 +1,291 @@
+package redisnode
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+func TestMain(m *testing.M) { testenv.Main(m) }
+
+// trips counts the round trips of a client.
+type trips struct{ single, shared atomic.Int64 }
+
+func (c *trips) DialHook(next redis.DialHook) redis.DialHook { return next }
+
+func (c *trips) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+	return func(ctx context.Context, cmd redis.Cmder) error { c.single.Add(1); return next(ctx, cmd) }
+}
+
+func (c *trips) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []redis.Cmder) error { c.shared.Add(1); return next(ctx, cmds) }
+}
+
+func sharing(t *testing.T, srv *testenv.Redis) (*Node, *trips) {
+	t.Helper()
+	rdb := redis.NewClient(&redis.Options{Addr: srv.Addr()})
+	t.Cleanup(func() { _ = rdb.Close() })
+	hook := &trips{}
+	rdb.AddHook(hook)
+	return answering(t, rdb), hook
+}
+
+// answering returns a backend that knows that its Redis answers.
+func answering(t *testing.T, rdb redis.UniversalClient) *Node {
+	t.Helper()
+	b := New(rdb, Durability{})
+	c := acquireCall(-1)
+	c.Send(deadline.Within(t.Context(), time.Minute), &Voter{Node: b})
+	if c.Err != nil {
+		t.Fatal(c.Err)
+	}
+	return b
+}
+
+func acquireCall(i int) *backendtest.Call {
+	return &backendtest.Call{Op: backendtest.Acquire, Keys: backend.NewKeys("t:", fmt.Sprint(i)), Holder: fmt.Sprint("holder", i), TTL: time.Minute, Proposal: 100}
+}
+
+func TestManyCallersShareRoundTrips(t *testing.T) {
+	t.Parallel()
+	srv := testenv.NewRedis(t)
+	b, n := sharing(t, srv)
+	srv.Do(t, "SCRIPT", "FLUSH") // each finds that its script is missing
+	var wg sync.WaitGroup
+	for i := range 500 {
+		wg.Go(func() {
+			c := acquireCall(i)
+			c.Send(deadline.Within(t.Context(), time.Minute), &Voter{Node: b})
+			if want := (backend.AcquireReply{Status: backend.Granted, Grant: backend.Grant{FenceID: 100}}); c.Err != nil || c.Reply != want {
+				t.Errorf("%d: got %+v, %v", i, c.Reply, c.Err)
+			}
+			c.Op = backendtest.Release
+			c.Send(deadline.Within(t.Context(), time.Minute), &Voter{Node: b})
+			if c.Err != nil || c.Reply.Status != backend.Released {
+				t.Errorf("%d: got %+v, %v", i, c.Reply, c.Err)
+			}
+		})
+	}
+	wg.Wait()
+	if n.shared.Load() == 0 || b.batcher.inFlight != 0 || len(b.batcher.waiting) != 0 {
+		t.Errorf("%d shared round trips, %d alone; %d slots busy", n.shared.Load(), n.single.Load(), b.batcher.inFlight)
+	}
+	before := n.shared.Load()
+	for i := range 100 {
+		acquireCall(i).Send(deadline.Within(t.Context(), time.Minute), &Voter{Node: b})
+	}
+	if n.shared.Load() != before {
+		t.Error("a lone caller shared a round trip")
+	}
+}
+
+// TestDeadlineOfOneDoesNotFailOthers has callers with all kinds of patience meet
+// a server that stops for a while.
+func TestDeadlineOfOneDoesNotFailOthers(t *testing.T) {
+	t.Parallel()
+	srv := testenv.NewRedis(t)
+	b, _ := sharing(t, srv)
+	b.rdb = b.rdb.(*redis.Client).WithTimeout(time.Minute) //nolint:errcheck,forcetypeassert // sharing made it
+	srv.Proxy.Cut()
+	var wg sync.WaitGroup
+	cancelled, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	left := make(chan error, 60)
+	for i := range 30 {
+		wg.Go(func() {
+			c := acquireCall(i)
+			c.Send(deadline.Within(t.Context(), time.Minute), &Voter{Node: b})
+			if c.Err != nil {
+				t.Errorf("patient %d: %v", i, c.Err)
+			}
+		})
+	}
+	testenv.Eventually(t, time.Minute, "the slots are busy", func() bool {
+		b.batcher.mu.Lock()
+		defer b.batcher.mu.Unlock()
+		return len(b.batcher.waiting) > 20
+	})
+	for i := range 30 {
+		wg.Go(func() {
+			c := acquireCall(100 + i)
+			c.Send(deadline.Within(t.Context(), 50*time.Millisecond), &Voter{Node: b})
+			left <- c.Err
+		})
+		wg.Go(func() {
+			c := acquireCall(200 + i)
+			c.Send(deadline.Within(cancelled, time.Minute), &Voter{Node: b})
+			left <- c.Err
+		})
+	}
+	for i := range 60 {
+		if i == 30 { // the impatient have left by themselves
+			cancel()
+		}
+		err := <-left
+		if !backend.IsTransient(err) || backend.MaybeApplied(err) || !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) {
+			t.Errorf("%v, want one that was not sent", err)
+		}
+	}
+	srv.Proxy.Heal()
+	wg.Wait()
+	if b.batcher.inFlight != 0 || len(b.batcher.waiting) != 0 {
+		t.Errorf("%d slots busy, %d waiting", b.batcher.inFlight, len(b.batcher.waiting))
+	}
+}
+
+// TestSenderWhoseTimeIsOverLeavesNoSignalBehind has callers become leaders in the
+// instant in which their time is over: whoever reuses the pending would take a signal
+// that is left for an answer.
+func TestSenderWhoseTimeIsOverLeavesNoSignalBehind(t *testing.T) {
+	t.Parallel()
+	for range 100 { // either may be noticed first
+		r, _ := pendingPool.Get().(*pending)
+		m := &batcher{inFlight: 1, waiting: []*pending{r}}
+		m.releaseSlot()
+		err := m.wait(t.Context(), r) // its time has been over for long
+		if err != nil || r.batch == nil || len(r.ready) > 0 {
+			t.Fatalf("%v, batch %v, %d signals left", err, r.batch, len(r.ready))
+		}
+	}
+}
+
+// TestSlotsComeBackFromASilentServer has every round trip end by its deadline.
+func TestSlotsComeBackFromASilentServer(t *testing.T) {
+	t.Parallel()
+	srv := testenv.NewRedis(t)
+	b, _ := sharing(t, srv)
+	srv.Proxy.Cut()
+	var wg sync.WaitGroup
+	for i := range 50 {
+		wg.Go(func() {
+			c := acquireCall(i)
+			c.Send(deadline.Within(t.Context(), 300*time.Millisecond), &Voter{Node: b})
+			if !backend.IsTransient(c.Err) {
+				t.Errorf("%d: %v", i, c.Err)
+			}
+		})
+	}
+	wg.Wait()
+	srv.Proxy.Heal()
+	c := acquireCall(1000)
+	c.Send(deadline.Within(t.Context(), time.Minute), &Voter{Node: b})
+	if c.Err != nil || b.batcher.inFlight != 0 {
+		t.Errorf("%v; %d slots busy", c.Err, b.batcher.inFlight)
+	}
+}
+
+// inCluster is a backend over three nodes, and the trips of its client.
+func inCluster(t *testing.T) (*Node, []*testenv.Redis, *trips) {
+	t.Helper()
+	nodes := testenv.NewRedisCluster(t, 3)
+	rdb := redis.NewClusterClient(&redis.ClusterOptions{Addrs: testenv.Addrs(nodes...)})
+	t.Cleanup(func() { _ = rdb.Close() })
+	hook := &trips{}
+	rdb.AddHook(hook)
+	return answering(t, rdb), nodes, hook
+}
+
+// busy are the slots of all nodes that are taken, and those who wait for one.
+func busy(b *Node) (slots int) {
+	b.nodeBatchers.Range(func(_, v any) bool {
+		m, _ := v.(*batcher)
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		slots += m.inFlight + len(m.waiting)
+		return true
+	})
+	return slots
+}
+
+func TestManyCallersShareRoundTripsToEachNode(t *testing.T) {
+	t.Parallel()
+	b, _, n := inCluster(t)
+	var wg sync.WaitGroup
+	for i := range 500 {
+		wg.Go(func() {
+			for _, o := range []backendtest.Op{backendtest.Acquire, backendtest.Release} {
+				c := acquireCall(i)
+				c.Op = o
+				c.Send(deadline.Within(t.Context(), time.Minute), &Voter{Node: b})
+				if c.Err != nil || c.Reply.Status != backend.Granted && c.Reply.Status != backend.Released {
+					t.Errorf("%d: %v: got %+v, %v", i, o, c.Reply, c.Err)
+				}
+			}
+		})
+	}
+	wg.Wait()
+	if n.shared.Load() == 0 || n.single.Load()+n.shared.Load() > 700 {
+		t.Errorf("%d shared round trips, %d alone, for 1000 commands", n.shared.Load(), n.single.Load())
+	}
+	if busy(b) != 0 {
+		t.Errorf("%d slots busy or waited for", busy(b))
+	}
+}
+
+// TestSilentNodeHoldsUpNobodyElse has one node of three answer nothing.
+func TestSilentNodeHoldsUpNobodyElse(t *testing.T) {
+	t.Parallel()
+	b, nodes, _ := inCluster(t)
+	silent := nodes[0]
+	for _, n := range nodes {
+		n.Do(t, "CONFIG", "SET", "cluster-require-full-coverage", "no")
+	}
+	silent.Proxy.Cut()
+	var wg sync.WaitGroup
+	var served, failed atomic.Int64
+	for i := range 300 {
+		c := acquireCall(i)
+		server, ok := b.ShardOf(t.Context(), c.Keys.Lock)
+		if !ok {
+			t.Fatal("nobody knows who has the key")
+		}
+		wg.Go(func() {
+			patience := time.Minute
+			if server == silent.Addr() {
+				patience = 300 * time.Millisecond
+			}
+			c.Send(deadline.Within(t.Context(), patience), &Voter{Node: b})
+			switch {
+			case server == silent.Addr() && backend.IsTransient(c.Err):
+				failed.Add(1)
+			case server != silent.Addr() && c.Err == nil:
+				served.Add(1)
+			default:
+				t.Errorf("%d at %s: %+v, %v", i, server, c.Reply, c.Err)
+			}
+		})
+	}
+	wg.Wait()
+	if served.Load() < 100 || failed.Load() < 50 {
+		t.Errorf("%d served, %d failed", served.Load(), failed.Load())
+	}
+	silent.Proxy.Heal()
+	testenv.Eventually(t, time.Minute, "the slots are free again", func() bool { return busy(b) == 0 })
+}
+
+// go-redis 9.14.0 copies the first command's error to all others, which sets our minimum version.
+func TestRefusedCommandDoesNotFailItsPipeline(t *testing.T) {
+	t.Parallel()
+	srv := testenv.NewRedis(t)
+	b, _ := sharing(t, srv)
+	refused, next := acquireCall(1), acquireCall(2)
+	srv.Do(t, "RPUSH", refused.Keys.Lock, "not a lock")
+	var commands []command
+	for _, c := range []*backendtest.Call{refused, next} {
+		commands = append(commands, acquireCommand(backend.AcquireRequest{Owner: c.Ref().Owner, TTL: c.TTL, Proposal: c.Proposal}))
+	}
+	if got := b.execAll(deadline.Within(t.Context(), time.Minute), commands); got[0].Err == nil || got[1].Err != nil || got[1].Reply != "granted 100" {
+		t.Errorf("got %+v, want an error, then a grant", got)
+	}
+}

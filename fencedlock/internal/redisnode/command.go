@@ -1,0 +1,104 @@
+package redisnode
+
+import (
+	"slices"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+)
+
+// command is one call of a script. It shares no memory with the request, so it can outlive
+// a caller that gave up.
+type command struct {
+	script *script
+	key    string // selects the server
+	args   []any  // EVALSHA digest numkeys keys... arguments...
+}
+
+// call returns the command that runs s. args begin with the keys after the first.
+func (s *script) call(numKeys int, key string, args ...any) command {
+	return command{s, key, slices.Concat([]any{"evalsha", s.sha, numKeys, key}, args)}
+}
+
+// withSource returns c as an EVAL, for a server that does not know the digest.
+func (c command) withSource() command {
+	c.args = slices.Concat([]any{"eval", c.script.source}, c.args[2:])
+	return c
+}
+
+// buffer lets the frequent commands allocate once: their arguments point into it, and
+// go-redis follows the pointers.
+type buffer[Request any] struct {
+	req  Request
+	ttl  int64
+	args [12]any
+}
+
+func acquireCommand(req backend.AcquireRequest) command {
+	b := &buffer[backend.AcquireRequest]{req: req, ttl: req.TTL.Milliseconds()}
+	r := &b.req
+	args := append(b.args[:0], "evalsha", acquireScript.sha, 3, &r.Keys.Lock, &r.Keys.Counter, &r.Keys.Queue,
+		&r.Holder, &r.Label, &b.ttl, &r.Proposal, &r.MinFence)
+	if e := r.Entry; e != nil {
+		args = append(args, &e.Waker)
+		if e.Replaces != nil {
+			args = append(args, e.Replaces.Value(r.Owner))
+		}
+	}
+	return command{acquireScript, r.Keys.Lock, args}
+}
+
+func releaseCommand(req backend.ReleaseRequest) command {
+	if req.KeepFor > 0 {
+		return keepCommand(req.Owner, req.KeepFor)
+	}
+	b := &buffer[backend.ReleaseRequest]{req: req}
+	r := &b.req
+	args := append(b.args[:0], "evalsha", releaseScript.sha, 3, &r.Keys.Lock, &r.Keys.Counter, &r.Keys.Queue, &r.Holder, &r.Proposal)
+	for e := r.Entry; e != nil; e = e.Replaces { // the replacement may have failed
+		args = append(args, e.Value(r.Owner))
+	}
+	return command{releaseScript, r.Keys.Lock, args}
+}
+
+func proposeCommand(req backend.ProposeRequest) command {
+	b := &buffer[backend.ProposeRequest]{req: req, ttl: req.TTL.Milliseconds()}
+	r := &b.req
+	args := append(b.args[:0], "evalsha", proposeScript.sha, 2, &r.Keys.Lock, &r.Keys.Counter, &r.Holder, &r.Label, &b.ttl, &r.FenceID, &r.LastID)
+	return command{proposeScript, r.Keys.Lock, args}
+}
+
+func keepCommand(o backend.Owner, d time.Duration) command {
+	return keepScript.call(1, o.Keys.Lock, o.Holder, (d + time.Millisecond - 1).Milliseconds())
+}
+
+func renewCommand(r backend.RenewRequest) command {
+	return renewScript.call(1, r.Keys.Lock, r.Value(), r.TTL.Milliseconds())
+}
+
+func forceCommand(r backend.ForceRequest) command {
+	return forceScript.call(2, r.Keys.Lock, r.Keys.Forced(), r.Holder, r.Label, r.TTL.Milliseconds(), r.FenceID)
+}
+
+func wasForcedCommand(r backend.LockRef) command {
+	return whyScript.call(1, r.Keys.Forced(), r.Value())
+}
+
+func inspectCommand(keys backend.Keys) command {
+	return inspectScript.call(3, keys.Lock, keys.Counter, keys.Queue)
+}
+
+func withdrawCommand(r backend.WithdrawRequest) command {
+	if r.KeepFor > 0 {
+		return keepCommand(r.Owner, r.KeepFor)
+	}
+	return withdrawScript.call(1, r.Keys.Lock, r.Holder, r.UpTo)
+}
+
+func repairCommand(r backend.RepairRequest) command {
+	value := r.Value()
+	if r.Kept {
+		value += " " // as keep.lua marks it
+	}
+	return mendScript.call(2, r.Keys.Lock, r.Keys.Counter, value, r.TTL.Milliseconds(), r.LastID)
+}

@@ -1,0 +1,105 @@
+package redisnode
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+)
+
+// classify turns an error of go-redis into one of package backend.
+func (n *Node) classify(err error) error {
+	if transient, ok := errors.AsType[*backend.TransientError](err); ok {
+		return transient
+	}
+	_, isReply := errors.AsType[redis.Error](err)
+	switch {
+	case err == redis.Nil: //nolint:errorlint // a wrapped one is from a sentinel, see notSent
+		return &backend.ReplyError{Reply: "nil"}
+	case isReply && !errors.Is(err, redis.Nil):
+		return classifyReply(err)
+	case strings.HasPrefix(err.Error(), "redis: can't parse"):
+		return &backend.ReplyError{Reply: "not a string"}
+	}
+	// A client that retries may have sent the command before its last attempt.
+	return &backend.TransientError{Err: err, MaybeApplied: !n.cloned || !notSent(err)}
+}
+
+// notSent reports whether err came up before the command was sent, while a connection was
+// waited for or dialled. An error of an open socket did not, even if it matches the end
+// of a context: the socket has its deadline from there. Of the errors of a pool, only
+// these three reach callers. redis.Nil is from a sentinel that does not know the primary.
+func notSent(err error) bool {
+	if errors.Is(err, redis.Nil) || noSentinel(err) || refusedTLS(err) {
+		return true
+	}
+	if op, ok := errors.AsType[*net.OpError](err); ok {
+		return op.Op == "dial"
+	}
+	return !errors.Is(err, os.ErrDeadlineExceeded) &&
+		(errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) ||
+			errors.Is(err, redis.ErrPoolTimeout) || errors.Is(err, redis.ErrPoolExhausted) || errors.Is(err, redis.ErrClosed))
+}
+
+// refusedTLS reports whether one side does not accept the other, or does not speak TLS.
+// That comes up before the first command; the refusal of a client's certificate comes
+// with the answer to the greeting of go-redis.
+func refusedTLS(err error) bool {
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" {
+		return true
+	}
+	plain, ok := errors.AsType[tls.RecordHeaderError](err)
+	_, refused := errors.AsType[*tls.CertificateVerificationError](err)
+	return refused || ok && plain.Conn != nil
+}
+
+// transientCodes mark temporary refusals, with which the script was not
+// executed. The last two are from a WAIT at a primary that is being demoted.
+var transientCodes = []string{
+	"LOADING", "READONLY", "MOVED", "ASK", "CLUSTERDOWN", "MISCONF", "OOM", "BUSY",
+	"MASTERDOWN", "TRYAGAIN", "NOREPLICAS", "max number of clients reached",
+	"UNBLOCKED", "cannot be used with replica instances",
+}
+
+const needRights = "the Redis user needs the commands evalsha, eval, get, set, incr, incrby, del, pttl, pexpire, " +
+	"llen, lpop, lpos, lrem, lset, rpush, publish, subscribe and ping on the keys and channels <prefix>*"
+
+// permanentCodes mark refusals that only a change of configuration cures.
+var permanentCodes = []struct{ code, need string }{
+	{"NOPERM", needRights},
+	{"user executing the script", needRights},
+	{"NOAUTH", "the Redis client needs a password"},
+	{"WRONGPASS", "the Redis client needs the right user name and password"},
+	{"WRONGTYPE", "a key of the lock must hold a string, it holds another type"},
+	{"unknown command", "Redis needs the commands evalsha and eval"},
+	{"CROSSSLOT", "the keys of one resource must be in one Cluster slot"},
+}
+
+// classifyReply looks for codes anywhere in an error reply. Before Redis 7, errors within a
+// script carry them at the end, and some services put ERR in front.
+func classifyReply(err error) error {
+	words := strings.FieldsFunc(err.Error(), func(r rune) bool { return !unicode.IsLetter(r) })
+	text := " " + strings.Join(words, " ") + " "
+	hasCode := func(code string) bool { return strings.Contains(text, " "+code+" ") }
+	for _, c := range permanentCodes {
+		if hasCode(c.code) {
+			return &backend.ConfigError{Need: c.need, Err: err}
+		}
+	}
+	if slices.ContainsFunc(transientCodes, hasCode) {
+		return &backend.TransientError{Err: err, Replied: true}
+	}
+	return &backend.ConfigError{Need: "Redis must run the scripts, it refuses", Err: err}
+}
+
+func isNoScript(err error) bool { return err != nil && strings.Contains(err.Error(), "NOSCRIPT") }
+
+func isReadOnly(err error) bool { return err != nil && strings.HasPrefix(err.Error(), "READONLY") }

@@ -1,0 +1,90 @@
+// Package redisnode implements the backend on one Redis deployment: a server, a Sentinel
+// group, a Cluster or a Ring. Each operation is a Lua script in the folder scripts.
+package redisnode
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+)
+
+// Node is a [backend.Backend] on one go-redis client.
+type Node struct {
+	rdb redis.UniversalClient
+	// cloned says that rdb came from cloneClient: it honours deadlines and never retries.
+	cloned bool
+	// pools is the client for Subscribe and PoolStats, or nil. See withAllPools.
+	pools      redis.UniversalClient
+	durability Durability
+
+	healthy   atomic.Bool // the last command got a reply, so the next will hardly have to dial
+	connected atomic.Bool // some command got a reply
+	unsharded atomic.Bool // the servers refuse sharded Pub/Sub
+
+	batcher      batcher  // of a cloned client
+	nodeBatchers sync.Map // of a Cluster: address to *batcher
+}
+
+// New returns a Node on rdb. It sends nothing.
+func New(rdb redis.UniversalClient, durability Durability) *Node {
+	n := &Node{rdb: rdb, pools: rdb, durability: durability}
+	if c, ok := rdb.(*redis.Client); ok {
+		clone := cloneClient(c)
+		n.rdb, n.cloned, n.pools = clone, true, withAllPools(clone, c)
+	}
+	return n
+}
+
+// Acquire implements [backend.Backend].
+func (n *Node) Acquire(ctx context.Context, req backend.AcquireRequest) (backend.AcquireReply, error) {
+	if n.durability.Enabled() {
+		return n.acquireDurably(ctx, req)
+	}
+	text, err := n.exec(ctx, acquireCommand(req))
+	if err != nil {
+		return backend.AcquireReply{}, err
+	}
+	return parseAcquire(req, text)
+}
+
+// Renew implements [backend.Locks].
+func (n *Node) Renew(ctx context.Context, reqs []backend.RenewRequest) []backend.Result[backend.Status] {
+	return execEach(ctx, n, reqs, renewCommand, parseRenewed)
+}
+
+// Release implements [backend.Locks].
+func (n *Node) Release(ctx context.Context, reqs []backend.ReleaseRequest) []backend.Result[backend.Status] {
+	return execEach(ctx, n, reqs, releaseCommand, parseReleased)
+}
+
+// Force implements [backend.Locks].
+func (n *Node) Force(ctx context.Context, req backend.ForceRequest) (backend.AcquireReply, error) {
+	text, err := n.exec(ctx, forceCommand(req))
+	if err != nil {
+		return backend.AcquireReply{}, err
+	}
+	return parseForce(req, text)
+}
+
+// WasForced implements [backend.Locks].
+func (n *Node) WasForced(ctx context.Context, locks []backend.LockRef) []backend.Result[backend.Status] {
+	return execEach(ctx, n, locks, wasForcedCommand, parseWasForced)
+}
+
+// Inspect implements [backend.Locks].
+func (n *Node) Inspect(ctx context.Context, keys []backend.Keys) []backend.Result[backend.Snapshot] {
+	return execEach(ctx, n, keys, inspectCommand, parseSnapshot)
+}
+
+// NewSession implements [backend.Backend]. A Node keeps no state for an owner.
+func (*Node) NewSession() backend.Session { return nil }
+
+// Capabilities implements [backend.Backend].
+func (*Node) Capabilities() backend.Capabilities { return backend.Capabilities{Queue: true} }
+
+// Close implements [backend.Backend]. The client stays open.
+func (*Node) Close() {}

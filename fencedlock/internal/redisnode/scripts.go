@@ -1,0 +1,46 @@
+package redisnode
+
+import (
+	"embed"
+	"strings"
+
+	"github.com/redis/go-redis/v9"
+)
+
+//go:embed scripts/*.lua
+var scriptFiles embed.FS
+
+// script is a Lua script and its digest, boxed once for use as arguments.
+type script struct {
+	sha, source any
+}
+
+var (
+	acquireScript  = loadScript("acquire")
+	renewScript    = loadScript("renew")
+	releaseScript  = loadScript("release")
+	keepScript     = loadScript("keep")
+	forceScript    = loadScript("force")
+	whyScript      = loadScript("why")
+	inspectScript  = loadScript("inspect")
+	proposeScript  = loadScript("propose")
+	withdrawScript = loadScript("withdraw")
+	mendScript     = loadScript("mend")
+)
+
+// loadScript reads a script and expands its includes.
+func loadScript(name string) *script {
+	source := readScript(name)
+	for _, include := range []string{"grant", "below"} {
+		source = strings.Replace(source, "-- include "+include+".lua\n", readScript(include), 1)
+	}
+	return &script{sha: redis.NewScript(source).Hash(), source: source}
+}
+
+func readScript(name string) string {
+	source, err := scriptFiles.ReadFile("scripts/" + name + ".lua")
+	if err != nil {
+		panic(err) // the files are embedded
+	}
+	return string(source)
+}

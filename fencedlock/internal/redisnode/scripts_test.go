@@ -1,0 +1,54 @@
+package redisnode
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+var scriptNames = []string{"acquire", "renew", "release", "force", "inspect", "keep", "why", "propose", "withdraw", "mend"}
+
+func TestScriptsUseDeclaredKeysOnly(t *testing.T) {
+	t.Parallel()
+	calls := regexp.MustCompile(`redis\.p?call\(([^)]*)`)
+	operand := regexp.MustCompile(`^'[A-Z]+', (KEYS\[[123]\]|(channel|shard) \.\. waker)(,|$)`)
+	for _, name := range append(slices.Clone(scriptNames), "grant") {
+		source := readScript(name)
+		found := calls.FindAllStringSubmatch(source, -1)
+		if len(found) == 0 || len(found) != strings.Count(source, "redis.") {
+			t.Errorf("%s: %d calls read of %d uses of redis", name, len(found), strings.Count(source, "redis."))
+		}
+		for _, m := range found {
+			if !operand.MatchString(m[1]) {
+				t.Errorf("%s: the key of %q is not literally KEYS[n]", name, m[0])
+			}
+			for _, banned := range []string{"TIME", "CONFIG", "CLIENT", "EVAL", "RANDOMKEY"} {
+				if strings.Contains(m[1], "'"+banned+"'") {
+					t.Errorf("%s: %s, which some servers refuse in scripts", name, m[0])
+				}
+			}
+		}
+	}
+}
+
+// TestFreeze makes a folder of testdata if it is told to. One that exists is never changed.
+func TestFreeze(t *testing.T) {
+	t.Parallel()
+	version := os.Getenv("FENCED_TEST_FREEZE")
+	if version == "" {
+		return
+	}
+	dir := filepath.Join("..", "..", "testdata", version)
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range scriptNames {
+		if err := os.WriteFile(filepath.Join(dir, name+".lua"), fmt.Append(nil, loadScript(name).source), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+}

@@ -1,0 +1,108 @@
+package redisnode
+
+import (
+	"context"
+	"sync"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
+)
+
+// ServerOf implements [backend.Backend].
+func (n *Node) ServerOf(key string) string {
+	if n.cloned || !n.connected.Load() {
+		return "" // before the first reply, the client may have to load its slot map
+	}
+	primary, err := n.PrimaryFor(context.Background(), key)
+	if err != nil {
+		return ""
+	}
+	return Addr(primary)
+}
+
+// PrimaryFor returns the client of the server that has key.
+func (n *Node) PrimaryFor(ctx context.Context, key string) (redis.UniversalClient, error) {
+	switch c := n.rdb.(type) {
+	case *redis.ClusterClient:
+		return c.MasterForKey(ctx, key)
+	case *redis.Ring:
+		return c.GetShardClientForKey(key)
+	}
+	return n.rdb, nil
+}
+
+// clusterPrimary returns the address of the Cluster node that has key.
+func (n *Node) clusterPrimary(ctx context.Context, key string) (string, bool) {
+	if _, ok := n.rdb.(*redis.ClusterClient); !ok {
+		return "", false
+	}
+	primary, err := n.PrimaryFor(ctx, key)
+	if err != nil {
+		return "", false
+	}
+	return Addr(primary), true
+}
+
+// ReloadTopology implements [backend.ShardedPubSub].
+func (n *Node) ReloadTopology(ctx context.Context) {
+	if c, ok := n.rdb.(*redis.ClusterClient); ok {
+		c.ReloadState(ctx)
+	}
+}
+
+// Primaries returns a client for every server that holds locks. They honour deadlines.
+func (n *Node) Primaries(ctx context.Context) ([]redis.UniversalClient, error) {
+	var forEach func(context.Context, func(context.Context, *redis.Client) error) error
+	switch c := n.rdb.(type) {
+	case *redis.ClusterClient:
+		forEach = c.ForEachMaster
+	case *redis.Ring:
+		forEach = c.ForEachShard
+	default:
+		return []redis.UniversalClient{n.rdb}, nil
+	}
+	var mu sync.Mutex
+	var primaries []redis.UniversalClient
+	add := func(_ context.Context, c *redis.Client) error {
+		mu.Lock()
+		defer mu.Unlock()
+		primaries = append(primaries, cloneClient(c))
+		return nil
+	}
+	var err error
+	if !deadline.Run(ctx, func() { err = forEach(ctx, add) }) {
+		return nil, n.classify(ctx.Err())
+	}
+	if err != nil {
+		return nil, n.classify(err)
+	}
+	return primaries, nil
+}
+
+// scanCount is the COUNT of each SCAN.
+const scanCount = 1000
+
+// Scan implements [backend.Locks].
+func (n *Node) Scan(ctx context.Context, pattern string, yield func(keys []string) bool) error {
+	primaries, err := n.Primaries(ctx)
+	if err != nil {
+		return err
+	}
+	for _, primary := range primaries {
+		for cursor, more := uint64(0), true; more; more = cursor != 0 {
+			var keys []string
+			step, cancel := context.WithTimeout(ctx, backend.Timeout)
+			keys, cursor, err = primary.Scan(step, cursor, pattern, scanCount).Result()
+			cancel()
+			if err != nil {
+				return n.classify(err)
+			}
+			if len(keys) > 0 && !yield(keys) {
+				return nil
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,281 @@
+package redisnode_test
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
+	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+// fencedlock/testdata/v1 has the scripts of the first release as it sends them. Here they and those of
+// today are asked about the same lock, as during a rolling update.
+//
+// Scripts may change. What a release has sent may not: leave its folder alone, and if a
+// test fails now, have the new script work together with the old one, or make a new format
+// (docs/formats.md). A release whose scripts differ from those in the newest folder gets one
+// of its own, from FENCED_TEST_FREEZE=v2 go test -run TestFreeze, and a type like version1.
+
+// release asks Redis about the resource r as one release does, and tells the answer: a word
+// and the fence that it names, or 0.
+type release interface {
+	ask(t *testing.T, c backendtest.Call) (word string, fence int64)
+}
+
+// today is the code as it is.
+type today struct{ *redisnode.Voter }
+
+func (r today) ask(t *testing.T, c backendtest.Call) (string, int64) {
+	t.Helper()
+	c.Keys = backendtest.Keys("r")
+	c.Send(deadline.Within(t.Context(), time.Minute), r)
+	if c.Err != nil {
+		t.Fatal(c.Err)
+	}
+	if c.Snapshot.Held {
+		return "held", c.Snapshot.FenceID
+	}
+	return string(c.Reply.Status), max(c.Reply.Grant.FenceID, c.Reply.Current.FenceID, c.Reply.Counter)
+}
+
+// version1 is the first release. It uses nothing that may change: keys, values and arguments
+// are written out.
+type version1 struct{ srv *testenv.Redis }
+
+func (r version1) ask(t *testing.T, c backendtest.Call) (string, int64) {
+	t.Helper()
+	const lock, counter, queue, mark = "fenced:{r}:lock", "fenced:{r}:fence", "fenced:{r}:queue", "fenced:{r}:forced"
+	value := fmt.Sprint(c.Holder, ":", c.FenceID, ":", c.Label)
+	ttl := fmt.Sprint(c.TTL.Milliseconds())
+	var keys, args []string
+	switch c.Op {
+	case backendtest.Acquire:
+		keys, args = []string{lock, counter, queue}, []string{c.Holder, c.Label, ttl, fmt.Sprint(c.Proposal), fmt.Sprint(c.MinFence)}
+		if c.Entry != nil {
+			args = append(args, c.Entry.Waker)
+		}
+	case backendtest.Renew:
+		keys, args = []string{lock}, []string{value, ttl}
+	case backendtest.Release:
+		keys, args = []string{lock, counter, queue}, []string{c.Holder, fmt.Sprint(c.Proposal)}
+	case backendtest.Force:
+		keys, args = []string{lock, mark}, []string{c.Holder, c.Label, ttl, fmt.Sprint(c.FenceID)}
+	case backendtest.Inspect:
+		keys = []string{lock, counter, queue}
+	case backendtest.Keep:
+		keys, args = []string{lock}, []string{c.Holder, ttl}
+	case backendtest.WasForced:
+		keys, args = []string{mark}, []string{value}
+	case backendtest.Propose:
+		keys, args = []string{lock, counter}, []string{c.Holder, c.Label, ttl, fmt.Sprint(c.Proposal), fmt.Sprint(c.LastID)}
+	case backendtest.Withdraw:
+		keys, args = []string{lock}, []string{c.Holder, fmt.Sprint(c.LastID)}
+	case backendtest.Repair:
+		keys, args = []string{lock, counter}, []string{value, ttl, fmt.Sprint(c.LastID)}
+	}
+	text, err := os.ReadFile(filepath.Join("..", "..", "testdata", "v1", string(c.Op)+".lua"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	reply := r.srv.Do(t, slices.Concat([]string{"EVAL", string(text), fmt.Sprint(len(keys))}, keys, args)...)
+	words := append(strings.Fields(fmt.Sprint(reply)), "")
+	fence, _ := strconv.ParseInt(words[1], 10, 64)
+	return words[0], fence
+}
+
+// meeting is of two releases at one lock.
+type meeting struct {
+	*testing.T
+	srv   *testenv.Redis
+	rdb   *redis.Client
+	fence int64 // the newest
+}
+
+// meet plays a scene twice: either release is the one and the other.
+func meet(t *testing.T, scene func(m *meeting, one, other release)) {
+	t.Helper()
+	srv := testenv.NewRedis(t)
+	rdb := redis.NewClient(&redis.Options{Addr: srv.Addr()})
+	defer func() { _ = rdb.Close() }()
+	old, now := version1{srv}, today{redisnode.NewVoter(rdb)}
+	for name, who := range map[string][2]release{"old and new": {old, now}, "new and old": {now, old}} {
+		t.Run(name, func(t *testing.T) {
+			srv.Do(t, "FLUSHALL")
+			scene(&meeting{T: t, srv: srv, rdb: rdb}, who[0], who[1])
+		})
+	}
+}
+
+// want asks, and compares the answer. A grant has a fence above all others, except "granted
+// again"; any other answer that names a fence names the newest.
+func (m *meeting) want(answer string, r release, c backendtest.Call) {
+	m.Helper()
+	c.TTL, c.Label, c.FenceID = time.Minute, "job of "+c.Holder, m.fence
+	switch {
+	case c.Op == backendtest.Propose && c.Proposal == 0:
+		c.Proposal = m.fence + 1
+		c.LastID = c.Proposal
+	case c.Op == backendtest.Withdraw, c.Op == backendtest.Repair:
+		c.LastID = m.fence
+	case c.Proposal == 0:
+		c.Proposal = 100 // a clock that stands still
+	}
+	word, fence := r.ask(m.T, c)
+	if word == "granted" && fence == m.fence {
+		word = "granted again"
+	}
+	if word != answer || fence != 0 && fence != m.fence && (answer != "granted" || fence < m.fence) {
+		m.Fatalf("%T, %s by %q: got %q with fence %d, want %q; the newest fence was %d. "+
+			"The scripts of a release do not change: see the top of upgrade_test.go", r, string(c.Op), c.Holder, word, fence, answer, m.fence)
+	}
+	m.fence = max(m.fence, fence)
+}
+
+func TestReleasesTakeTurnsWithALock(t *testing.T) {
+	t.Parallel()
+	meet(t, func(m *meeting, one, other release) {
+		for range 2 { // without a counter, and with one
+			m.want("granted", one, backendtest.Call{Op: backendtest.Acquire, Holder: "a"})
+			m.want("held", other, backendtest.Call{Op: backendtest.Acquire, Holder: "b"})
+			m.want("held", other, backendtest.Call{Op: backendtest.Inspect})
+			m.want("taken", other, backendtest.Call{Op: backendtest.Release, Holder: "b"})
+			m.want("renewed", other, backendtest.Call{Op: backendtest.Renew, Holder: "a"})
+			m.want("released", other, backendtest.Call{Op: backendtest.Release, Holder: "a"})
+			m.want("granted", other, backendtest.Call{Op: backendtest.Acquire, Holder: "b"})
+			m.want("granted again", one, backendtest.Call{Op: backendtest.Acquire, Holder: "b"})
+			m.want("held", one, backendtest.Call{Op: backendtest.Acquire, Holder: "a"})
+			m.want("renewed", one, backendtest.Call{Op: backendtest.Renew, Holder: "b"})
+			m.want("released", one, backendtest.Call{Op: backendtest.Release, Holder: "b"})
+		}
+	})
+}
+
+func TestForcedAndKeptLocksAreUnderstoodByOtherReleases(t *testing.T) {
+	t.Parallel()
+	meet(t, func(m *meeting, one, other release) {
+		m.want("granted", one, backendtest.Call{Op: backendtest.Acquire, Holder: "victim"})
+		m.want("granted again", other, backendtest.Call{Op: backendtest.Force, Holder: "operator"})
+		m.want("taken", one, backendtest.Call{Op: backendtest.Renew, Holder: "victim"})
+		m.want("forced", one, backendtest.Call{Op: backendtest.WasForced, Holder: "victim"})
+		m.want("granted", other, backendtest.Call{Op: backendtest.Acquire, Holder: "operator", MinFence: m.fence + 1})
+		m.want("released", other, backendtest.Call{Op: backendtest.Keep, Holder: "operator"})
+		m.want("taken", one, backendtest.Call{Op: backendtest.Renew, Holder: "operator"}) // it was on its way
+		m.want("held", one, backendtest.Call{Op: backendtest.Acquire, Holder: "next"})
+	})
+}
+
+func TestWaiterIsWokenByAnotherRelease(t *testing.T) {
+	t.Parallel()
+	wakeUp := regexp.MustCompile(`^waiter ([0-9]+) 7$`)
+	meet(t, func(m *meeting, one, other release) {
+		sub := m.rdb.Subscribe(m.Context(), "fenced:wake:ear")
+		defer func() { _ = sub.Close() }()
+		_, err1 := sub.Receive(m.Context())
+		err2 := sub.SSubscribe(m.Context(), "fenced:{r}:wake:ear")
+		_, err3 := sub.Receive(m.Context())
+		if err := errors.Join(err1, err2, err3); err != nil {
+			m.Fatal(err)
+		}
+		for _, waker := range []string{"ear", "!ear", "#ear"} {
+			m.srv.Do(m, "DEL", "fenced:{r}:lock")
+			m.want("granted", one, backendtest.Call{Op: backendtest.Acquire, Holder: "a"})
+			m.want("queued", other, backendtest.Call{Op: backendtest.Acquire, Holder: "waiter", Entry: &backend.QueueEntry{Waker: waker, TTL: time.Minute}})
+			m.want("released", one, backendtest.Call{Op: backendtest.Release, Holder: "a"})
+			var told string
+			for told == "" || told == "?" { // which asks whether anybody listens
+				msg, err := sub.ReceiveMessage(m.Context())
+				if err != nil {
+					m.Fatal(err)
+				}
+				told = msg.Payload
+			}
+			found := wakeUp.FindStringSubmatch(told)
+			if found == nil {
+				m.Fatalf("%T told the waiter %q, want its name, its fence and 7 spare ones", one, told)
+			}
+			fence, err := strconv.ParseInt(found[1], 10, 64)
+			if err != nil || fence <= m.fence {
+				m.Errorf("%T granted fence %s after %d", one, found[1], m.fence)
+			}
+			m.fence = fence + 7
+		}
+	})
+}
+
+func TestNodeOfAQuorumServesTwoReleases(t *testing.T) {
+	t.Parallel()
+	meet(t, func(m *meeting, one, other release) {
+		m.want("granted", one, backendtest.Call{Op: backendtest.Propose, Holder: "a"})
+		m.want("held", other, backendtest.Call{Op: backendtest.Propose, Holder: "b"})
+		m.want("released", other, backendtest.Call{Op: backendtest.Withdraw, Holder: "a"})
+		m.want("behind", other, backendtest.Call{Op: backendtest.Propose, Holder: "b", Proposal: m.fence, LastID: m.fence})
+		m.want("granted", other, backendtest.Call{Op: backendtest.Propose, Holder: "b"})
+		m.srv.Do(m, "FLUSHALL") // it was restarted
+		m.want("renewed", one, backendtest.Call{Op: backendtest.Repair, Holder: "b"})
+		m.want("held", one, backendtest.Call{Op: backendtest.Propose, Holder: "a"})
+		m.want("renewed", other, backendtest.Call{Op: backendtest.Renew, Holder: "b"})
+	})
+}
+
+// The steps above are single questions. This is a Locker, with all it does besides.
+func TestLockerAndTheFirstReleaseExcludeEachOther(t *testing.T) {
+	t.Parallel()
+	srv := testenv.NewRedis(t)
+	rdb := redis.NewClient(&redis.Options{Addr: srv.Addr()})
+	defer func() { _ = rdb.Close() }()
+	l, err := fencedlock.New(rdb, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = l.Close() }()
+	old := version1{srv}
+	acquire := backendtest.Call{Op: backendtest.Acquire, Holder: "old", Label: "old job", TTL: time.Minute, Proposal: time.Now().UnixMicro()}
+	k, err := l.TryAcquire(t.Context(), "r", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if word, fence := old.ask(t, acquire); word != "held" || fence != k.Fence().ID {
+		t.Errorf("the old release is told %q and fence %d, want %v held", word, fence, k.Fence())
+	}
+	if err := k.Release(t.Context()); err != nil {
+		t.Error(err)
+	}
+	word, fence := old.ask(t, acquire)
+	if word != "granted" || fence <= k.Fence().ID {
+		t.Errorf("the old release is told %q and fence %d after %v", word, fence, k.Fence())
+	}
+	var held *fencedlock.HeldError
+	if _, err := l.TryAcquire(t.Context(), "r", nil); !errors.As(err, &held) || held.FenceID != fence || held.Label != "old job" {
+		t.Errorf("the new release is told %v, want fence %d of the old job", err, fence)
+	}
+	next := make(chan int64, 1)
+	go func() {
+		k, err := l.Acquire(t.Context(), "r", nil)
+		if err != nil {
+			next <- 0
+			return
+		}
+		next <- k.Fence().ID
+	}()
+	testenv.Eventually(t, time.Minute, "the new release waits", func() bool { return srv.Do(t, "LLEN", "fenced:{r}:queue") == int64(1) })
+	if word, _ := old.ask(t, backendtest.Call{Op: backendtest.Release, Holder: "old", Proposal: 1}); word != "released" {
+		t.Errorf("the old release is told %q", word)
+	}
+	if id := <-next; id <= fence {
+		t.Errorf("the new release got fence %d after %d", id, fence)
+	}
+}

@@ -1,0 +1,84 @@
+package redisnode
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+)
+
+// Voter is a [backend.Voter] on one server.
+type Voter struct {
+	*Node
+	original *redis.Client
+	dials    *atomic.Uint64
+}
+
+// NewVoter returns a Voter on c, and adds a hook to c that counts its connections.
+func NewVoter(c *redis.Client) *Voter {
+	return &Voter{Node: New(c, Durability{}), original: c, dials: countDials(c)}
+}
+
+// Client returns a client of the server that honours deadlines.
+func (v *Voter) Client() redis.UniversalClient { return v.rdb }
+
+// Propose implements [backend.Voter].
+func (v *Voter) Propose(ctx context.Context, req backend.ProposeRequest) (backend.AcquireReply, error) {
+	text, err := v.exec(ctx, proposeCommand(req))
+	if err != nil {
+		return backend.AcquireReply{}, err
+	}
+	return parsePropose(req, text)
+}
+
+// Withdraw implements [backend.Voter].
+func (v *Voter) Withdraw(ctx context.Context, reqs []backend.WithdrawRequest) []backend.Result[backend.Status] {
+	return execEach(ctx, v.Node, reqs, withdrawCommand, parseReleased)
+}
+
+// Repair implements [backend.Voter].
+func (v *Voter) Repair(ctx context.Context, reqs []backend.RepairRequest) []backend.Result[backend.Status] {
+	return execEach(ctx, v.Node, reqs, repairCommand, parseRenewed)
+}
+
+// Dials implements [backend.Voter].
+func (v *Voter) Dials() uint64 { return v.dials.Load() }
+
+const (
+	needInfo      = "a quorum needs the command info, which tells whether a node has restarted"
+	needOwnClient = "the nodes of a quorum must be clients from redis.NewClient: a copy, such as WithTimeout makes, does not tell that its server has restarted"
+)
+
+// Identify implements [backend.Voter].
+func (v *Voter) Identify(ctx context.Context) (backend.Identity, error) {
+	info, err := v.rdb.Info(ctx, "server").Result()
+	if err != nil {
+		if err = v.classify(err); !backend.IsTransient(err) {
+			err = &backend.ConfigError{Need: needInfo, Err: err}
+		}
+		return backend.Identity{}, err
+	}
+	id, err := parseIdentity(info)
+	if err == nil && v.Dials() == 0 {
+		err = v.verifyDialHook(ctx)
+	}
+	return id, err
+}
+
+// verifyDialHook opens a connection to see whether it is counted. A clone dials through the
+// hooks of its original, and so would hide restarts.
+func (v *Voter) verifyDialHook(ctx context.Context) error {
+	if hasAllPools(v.original) {
+		sub := v.original.Subscribe(ctx) // has its own connection
+		defer func() { _ = sub.Close() }()
+		if err := sub.Ping(ctx); err != nil {
+			return &backend.TransientError{Err: err}
+		}
+	}
+	if v.Dials() == 0 {
+		return &backend.ConfigError{Need: needOwnClient}
+	}
+	return nil
+}

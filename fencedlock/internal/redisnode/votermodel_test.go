@@ -1,0 +1,107 @@
+package redisnode
+
+import (
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+// TestNodeScriptsAgreeWithTheModel takes random steps on a real server and on the
+// model that the tests of quorums in synthetic time use.
+func TestNodeScriptsAgreeWithTheModel(t *testing.T) {
+	t.Parallel()
+	srv := testenv.NewRedis(t)
+	rdb := redis.NewClient(&redis.Options{Addr: srv.DirectAddr(), ReadTimeout: time.Minute})
+	defer func() { _ = rdb.Close() }()
+	seed := uint64(time.Now().UnixNano())
+	t.Logf("seed %d", seed)
+	w := &nodeWalk{walk: walk{
+		t: t, rnd: rand.New(rand.NewPCG(seed, 1)), rdb: rdb, model: backendtest.NewModel(),
+	}}
+	for step := range 5_000 {
+		if w.step(step); t.Failed() {
+			return
+		}
+	}
+	t.Logf("answers %v", w.answers)
+	for o, verdicts := range map[backendtest.Op][]backend.Status{
+		backendtest.Propose: {backend.Granted, backend.Held, backend.Behind}, backendtest.Withdraw: {backend.Released, backend.Absent, backend.Taken}, backendtest.Repair: {backend.Renewed, backend.Taken},
+	} {
+		for _, v := range verdicts {
+			if w.answers[nodeAnswer{o, v}] < 50 {
+				t.Errorf("only %d answers of kind %s to %s", w.answers[nodeAnswer{o, v}], v, o)
+			}
+		}
+	}
+	if w.broken < 20 {
+		t.Errorf("only %d fences refused at the bound", w.broken)
+	}
+}
+
+type nodeAnswer struct {
+	kind   backendtest.Op
+	status backend.Status
+}
+
+type nodeWalk struct {
+	walk
+	answers map[nodeAnswer]int
+	broken  int
+}
+
+func (w *nodeWalk) step(n int) {
+	key := backend.NewKeys("walk:", fmt.Sprint(w.rnd.IntN(3)))
+	if w.rnd.IntN(10) == 0 {
+		w.harm(key)
+	}
+	c := w.last
+	if c == nil || w.rnd.IntN(10) > 0 { // else its answer was lost, and it comes again
+		c = w.proposal(key)
+	}
+	w.last, key = c, c.Keys
+	w.compareReply(n, c)
+	if w.answers == nil {
+		w.answers = map[nodeAnswer]int{}
+	}
+	w.answers[nodeAnswer{c.Op, c.Reply.Status}]++
+	if c.Err != nil {
+		w.broken++
+	}
+	w.compare(n, key)
+}
+
+// proposal draws a question, near what the node has.
+func (w *nodeWalk) proposal(key backend.Keys) *backendtest.Call {
+	holder := string("abc"[w.rnd.IntN(3)])
+	c := &backendtest.Call{Op: backendtest.Propose, Keys: key, Holder: holder, Label: "x:y", TTL: 100 * time.Second * time.Duration(1+holder[0]%3)}
+	e, held := w.model.Locks[key.Lock]
+	if held && w.rnd.IntN(2) == 0 {
+		c.Holder = e.Holder
+	}
+	near := []int64{w.model.Counters[key.Counter], e.FenceID, w.number()}[w.rnd.IntN(3)]
+	c.Proposal = max(near+w.rnd.Int64N(5)-2, 1)
+	c.LastID = c.Proposal + 7*w.rnd.Int64N(2)
+	if w.rnd.IntN(30) == 0 {
+		c.Proposal = backend.MaxFence - 3 + w.rnd.Int64N(5)
+		c.LastID = c.Proposal + 7*w.rnd.Int64N(2)
+	}
+	switch w.rnd.IntN(4) {
+	case 0:
+		c.Op, c.LastID = backendtest.Withdraw, max(e.FenceID+w.rnd.Int64N(3)-1, 1)
+		if w.rnd.IntN(3) == 0 {
+			c.LastID = math.MaxInt64
+		}
+	case 1:
+		c.Op, c.FenceID = backendtest.Repair, c.Proposal
+		c.LastID = min(c.LastID, backend.MaxFence-1)
+	}
+	return c
+}

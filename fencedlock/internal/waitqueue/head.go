@@ -1,0 +1,103 @@
+package waitqueue
+
+import (
+	"context"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/retry"
+)
+
+const (
+	// MaxPoll is the longest pause between two requests of a waiter.
+	MaxPoll = 500 * time.Millisecond
+	// FirstPoll is when a waiter near the front checks for a lost wake-up.
+	FirstPoll = 25 * time.Millisecond
+)
+
+// Subscribe registers the head for wake-ups. Call it before the request that queues, because
+// a wake-up can overtake that reply. It waits briefly for the subscription; without one the
+// head only polls.
+func (w *Waiter) Subscribe(ctx context.Context) {
+	if w.queues.sharded.register(ctx, w.inbox) {
+		w.source = w.queues.sharded
+		return
+	}
+	w.source = w.queues.listener
+	w.queues.listener.register(ctx, w.inbox)
+}
+
+// Waker is the value for the head's queue entry. It is empty while there is no subscription,
+// because the backend would take the waiter for dead.
+func (w *Waiter) Waker() string { return w.source.waker(w.inbox) }
+
+// AwaitWakeUp shares the head's reply with the other waiters, and sleeps until it is time to
+// ask again. It returns the grant if a wake-up named one, and false if it was interrupted.
+func (w *Waiter) AwaitWakeUp(ctx context.Context, reply backend.AcquireReply) (backend.Grant, bool) {
+	qs := w.queues
+	qs.mu.Lock()
+	if w.queue.current == nil {
+		w.queue.notifyAll()
+	}
+	w.queue.current, w.queue.outage = new(reply.Current), nil
+	qs.mu.Unlock()
+	qs.sharded.resubscribe(ctx, w.inbox)
+
+	t := time.NewTimer(w.pollInterval(reply))
+	defer t.Stop()
+	w.polls++
+	select {
+	case grant := <-w.inbox.wakeUps:
+		return grant, true
+	case <-t.C:
+		return backend.Grant{}, true
+	case <-ctx.Done():
+	case <-qs.tasks.Done():
+	}
+	return backend.Grant{}, false
+}
+
+// pollInterval grows with the position and with the time waited. A lost wake-up delays
+// everybody behind, so the first two poll faster, and also when the current lease ends.
+func (w *Waiter) pollInterval(reply backend.AcquireReply) time.Duration {
+	polls, ttl := w.polls, reply.Current.TTL
+	if ttl >= 0 && ttl <= backend.FirstLease {
+		polls = min(polls, 1) // the lock changes hands quickly, or a wake-up was lost
+	}
+	d := min(FirstPoll*time.Duration(min(reply.Position, 1000)/8+1)<<min(polls, 5), MaxPoll)
+	if reply.Position <= 1 {
+		d = min(d, backend.FirstLease/2)
+		if ttl >= 0 {
+			d = min(d, ttl)
+		}
+	}
+	if !w.queues.ordered {
+		return time.Millisecond + retry.Jitter(d) // chance decides who is next
+	}
+	return time.Millisecond + d*7/8 + retry.Jitter(d/8)
+}
+
+// UnfairPollInterval is the pause of a caller that does not queue, behind a lock with ttl left.
+func UnfairPollInterval(ttl time.Duration) time.Duration {
+	if ttl < 0 {
+		ttl = MaxPoll
+	}
+	return time.Millisecond + retry.Jitter(min(ttl, MaxPoll))
+}
+
+// ReportOutage tells the other waiters that the head's request failed with err.
+func (w *Waiter) ReportOutage(err error) {
+	w.queues.mu.Lock()
+	defer w.queues.mu.Unlock()
+	w.queue.outage = err
+}
+
+// DismissAll fails the other waiters with err, so that they need not time out one by one.
+func (w *Waiter) DismissAll(err error) {
+	w.queues.mu.Lock()
+	defer w.queues.mu.Unlock()
+	for _, other := range w.queue.waiters {
+		other.dismissal = err
+	}
+	w.queue.notifyAll()
+}

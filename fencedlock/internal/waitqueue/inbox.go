@@ -1,0 +1,90 @@
+package waitqueue
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/task"
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// IdleTimeout is how long a subscription stays open without waiters.
+const IdleTimeout = time.Minute
+
+// wakeSource is a listener or a shardedListener.
+type wakeSource interface {
+	waker(in *inbox) string
+	unregister(in *inbox)
+}
+
+// inbox receives the wake-ups of one waiter.
+type inbox struct {
+	key, holder string
+	wakeUps     chan backend.Grant // a zero Grant is a hint to ask again
+	topic       *topic             // guarded by the shardedListener's mutex
+}
+
+func newInbox(key, holder string) *inbox {
+	return &inbox{key: key, holder: holder, wakeUps: make(chan backend.Grant, 1)}
+}
+
+// wake never blocks. A grant replaces an unread wake-up; a hint does not.
+func (in *inbox) wake(grant backend.Grant) {
+	if grant.FenceID != 0 {
+		select {
+		case <-in.wakeUps:
+		default:
+		}
+	}
+	select {
+	case in.wakeUps <- grant:
+	default:
+	}
+}
+
+// inboxes are the waiters on one channel, by holder.
+type inboxes map[string]*inbox
+
+// deliver wakes the waiter named in "<holder> <fence> [<reserved>]". An untrusted grant is
+// only a hint: without a probe before it, the script may have skipped the waiter.
+func (all inboxes) deliver(message string, trusted bool) {
+	holder, rest, _ := strings.Cut(message, " ")
+	grant, ok := backend.ParseGrant(rest)
+	if !trusted {
+		grant = backend.Grant{}
+	}
+	if in := all[holder]; in != nil && ok {
+		in.wake(grant)
+	}
+}
+
+// hintAll makes all waiters ask, because a message may have been lost.
+func (all inboxes) hintAll() {
+	for _, in := range all {
+		in.wake(backend.Grant{})
+	}
+}
+
+// newChannelID returns the part of a channel's name that is unique to its subscriber.
+func newChannelID() string { return fencedstore.NewHolder()[:16] }
+
+// awaitSubscription waits for settled, at most for the time of a round trip.
+func awaitSubscription(ctx context.Context, tasks *task.Group, settled <-chan struct{}) {
+	select {
+	case <-settled:
+	case <-time.After(backend.Timeout):
+	case <-ctx.Done():
+	case <-tasks.Done():
+	}
+}
+
+// closeOnce closes c unless it is closed. The caller holds the mutex that guards c.
+func closeOnce(c chan struct{}) {
+	select {
+	case <-c:
+	default:
+		close(c)
+	}
+}

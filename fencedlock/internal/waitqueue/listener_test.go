@@ -1,0 +1,49 @@
+package waitqueue
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+	"github.com/fenced-go/fenced/fencedlock/internal/clock"
+	"github.com/fenced-go/fenced/fencedlock/internal/task"
+)
+
+// A wake-up comes from whoever may publish: it wakes the waiter that it names,
+// with a fence that can be one, or nobody.
+func FuzzWakeUp(f *testing.F) {
+	for _, s := range []string{
+		"", " ", "h", "h ", "h 0", "h 1", "h -1", "h 1 7", "h 1 1001", "h 1 -1", "h 9223372036854775807", "other 5", "h 5 ", "h  5", "hh 5",
+	} {
+		f.Add(s)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		w := newInbox("", "h")
+		inboxes{"h": w}.deliver(text, true)
+		select {
+		case g := <-w.wakeUps:
+			if !strings.HasPrefix(text, "h ") || g.FenceID < 1 || g.Reserved < 0 || g.Reserved > backend.MaxReserved {
+				t.Fatalf("%q became %+v", text, g)
+			}
+		default:
+		}
+	})
+}
+
+func TestOneGoroutineListensThoughAWaiterComesWhenItIsAboutToEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := newListener(backendtest.NewMemory(), "", clock.New(), task.NewGroup())
+		ready := make(chan struct{})
+		close(ready)
+		e.settled, e.lastUsed = ready, e.now().Mono-IdleTimeout // as after an idle minute
+		if e.needed() {
+			t.Fatal("it is still needed")
+		}
+		e.register(t.Context(), newInbox("", "h"))
+		if !e.keepRunning() || e.settled != ready {
+			t.Error("another goroutine has been started")
+		}
+	})
+}

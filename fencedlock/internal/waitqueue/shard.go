@@ -1,0 +1,154 @@
+package waitqueue
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+)
+
+// shard is the connection to one server. The listener's mutex guards it.
+type shard struct {
+	*shardedListener
+	server    string
+	conn      backend.ShardConn // nil until connected
+	lastSweep time.Duration
+}
+
+// run connects to the server of key, and receives until the connection breaks or is idle.
+func (s *shard) run(key string) {
+	defer s.detachAll()
+	ctx, cancel := context.WithTimeout(context.Background(), backend.Timeout)
+	defer cancel()
+	conn, err := s.pubsub.ConnectShard(ctx, key)
+	if err != nil {
+		return
+	}
+	defer conn.Close()
+	for _, channel := range s.attach(conn) {
+		if conn.Subscribe(ctx, channel) != nil {
+			return
+		}
+	}
+	for {
+		idle, needed := s.sweep()
+		if !needed || !s.unsubscribe(idle) {
+			return
+		}
+		event, err := conn.Receive()
+		if err != nil || !s.unsubscribe(s.handle(event)) {
+			return
+		}
+	}
+}
+
+// attach sets the connection, and returns the channels that waited for it.
+func (s *shard) attach(conn backend.ShardConn) (channels []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.conn = conn
+	for _, t := range s.topics {
+		if t.shard == s {
+			channels = append(channels, t.channel)
+		}
+	}
+	return channels
+}
+
+func (s *shard) unsubscribe(channels []string) (ok bool) {
+	for _, channel := range channels {
+		if s.conn.Unsubscribe(context.Background(), channel) != nil {
+			return false
+		}
+	}
+	return true
+}
+
+// sweep drops idle topics now and then, and reports whether any are left.
+func (s *shard) sweep() (idle []string, needed bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := s.now().Mono
+	if stopped := s.tasks.Stopped(); stopped || now-s.lastSweep < backend.PingInterval {
+		return nil, !stopped
+	}
+	s.lastSweep = now
+	for _, t := range s.topics {
+		switch {
+		case t.shard != s:
+		case len(t.inboxes) == 0 && now-t.lastUsed >= IdleTimeout:
+			idle = append(idle, t.channel)
+			t.shard = nil
+			s.dropIfUnused(t)
+		default:
+			needed = true
+		}
+	}
+	if !needed {
+		delete(s.shards, s.server) // before a new topic can attach
+	}
+	return idle, needed
+}
+
+// handle applies an event, and returns the channels to unsubscribe from.
+func (s *shard) handle(event backend.Event) []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch t := s.topics[strings.TrimSuffix(event.Channel, "wake:"+s.id)+"lock"]; {
+	case event.Kind == backend.Redirected:
+		for _, t := range s.topics {
+			if t.shard == s && !t.confirmed {
+				s.moved(t)
+			}
+		}
+	case t == nil || t.shard != s: // late, after the topic moved
+	case event.Kind == backend.Subscribed:
+		if t.missed {
+			t.inboxes.hintAll()
+		}
+		t.confirmed, t.missed = true, false
+		closeOnce(t.settled)
+	case event.Kind == backend.Unsubscribed:
+		if t.confirmed {
+			s.moved(t)
+		}
+	case event.Payload == backend.Probe && t.probed: // see listener.receive
+		s.moved(t)
+		return []string{t.channel}
+	case event.Payload == backend.Probe:
+		t.probed = true
+	default:
+		t.inboxes.deliver(event.Payload, t.probed)
+		t.probed = false
+	}
+	return nil
+}
+
+// moved detaches a topic that now belongs to another server. The mutex is held.
+func (s *shard) moved(t *topic) {
+	t.lastServer, t.lastTried = s.server, s.now().Mono
+	s.pubsub.ReloadTopology(context.Background())
+	s.detach(t)
+}
+
+// detach wakes the waiters of t, which then resubscribe. The mutex is held.
+func (s *shard) detach(t *topic) {
+	t.shard, t.confirmed, t.missed, t.probed = nil, false, true, false
+	closeOnce(t.settled)
+	t.inboxes.hintAll()
+	s.dropIfUnused(t)
+}
+
+func (s *shard) detachAll() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.shards[s.server] == s {
+		delete(s.shards, s.server)
+	}
+	for _, t := range s.topics {
+		if t.shard == s {
+			s.detach(t)
+		}
+	}
+}

@@ -1,0 +1,171 @@
+package waitqueue
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/clock"
+	"github.com/fenced-go/fenced/fencedlock/internal/task"
+)
+
+// resubscribeDelay is the pause before a channel is tried again on the same server. The
+// client may take that long to learn that its slot moved.
+const resubscribeDelay = time.Second
+
+// shardedListener receives wake-ups in a Cluster: a channel for each resource with waiters,
+// and a connection and a goroutine for each server.
+type shardedListener struct {
+	pubsub backend.ShardedPubSub // may be nil
+	now    clock.Clock
+	tasks  *task.Group
+	id     string
+
+	mu     sync.Mutex
+	topics map[string]*topic // by lock key
+	shards map[string]*shard // by server
+}
+
+// topic is the channel of one resource.
+type topic struct {
+	channel, key string
+	inboxes      inboxes
+	lastUsed     time.Duration
+
+	shard     *shard        // nil unless subscribed or subscribing
+	settled   chan struct{} // closed when the attempt to subscribe has ended
+	confirmed bool
+	missed    bool // messages may have been lost
+	probed    bool // the last message was a probe
+
+	lastServer string
+	lastTried  time.Duration
+}
+
+func newShardedListener(b backend.Backend, now clock.Clock, tasks *task.Group) *shardedListener {
+	pubsub, _ := b.(backend.ShardedPubSub)
+	return &shardedListener{pubsub: pubsub, now: now, tasks: tasks, id: newChannelID(), topics: map[string]*topic{}, shards: map[string]*shard{}}
+}
+
+func (l *shardedListener) subscribed(key string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	t := l.topics[key]
+	return t != nil && t.confirmed
+}
+
+func (l *shardedListener) waker(in *inbox) string {
+	if !l.subscribed(in.key) {
+		return ""
+	}
+	return "#" + l.id
+}
+
+// register returns false if channels cannot be sharded.
+func (l *shardedListener) register(ctx context.Context, in *inbox) bool {
+	if l.pubsub == nil || l.tasks.Stopped() {
+		return false
+	}
+	server, ok := l.pubsub.ShardOf(ctx, in.key)
+	if !ok {
+		return false
+	}
+	l.mu.Lock()
+	t := l.topics[in.key]
+	if t == nil {
+		t = &topic{key: in.key, channel: strings.TrimSuffix(in.key, "lock") + "wake:" + l.id, inboxes: inboxes{}}
+		l.topics[in.key] = t
+	}
+	in.topic, t.inboxes[in.holder] = t, in
+	l.mu.Unlock()
+
+	awaitSubscription(ctx, l.tasks, l.subscribe(t, server))
+	if l.subscribed(in.key) {
+		return true
+	}
+	if _, ok = l.pubsub.ShardOf(ctx, in.key); !ok { // the server has just refused
+		l.unregister(in)
+	}
+	return ok
+}
+
+// unregister leaves the channel subscribed until it is idle.
+func (l *shardedListener) unregister(in *inbox) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if t := in.topic; t != nil {
+		in.topic, t.lastUsed = nil, l.now().Mono
+		delete(t.inboxes, in.holder)
+		l.dropIfUnused(t)
+	}
+}
+
+// resubscribe restores a lost subscription in the background. Call it after a request, from
+// which the client learns of topology changes.
+func (l *shardedListener) resubscribe(ctx context.Context, in *inbox) {
+	l.mu.Lock()
+	t := in.topic
+	if t == nil || t.shard != nil {
+		l.mu.Unlock()
+		return
+	}
+	lastServer, lastTried := t.lastServer, t.lastTried
+	l.mu.Unlock()
+	// Each loss wakes the waiters, so without the delay they would spin.
+	if server, ok := l.pubsub.ShardOf(ctx, t.key); ok && (server != lastServer || l.now().Mono-lastTried >= resubscribeDelay) {
+		l.subscribe(t, server)
+	}
+}
+
+// subscribe starts to subscribe to t unless that has been done, and returns t.settled.
+func (l *shardedListener) subscribe(t *topic, server string) <-chan struct{} {
+	l.mu.Lock()
+	if t.shard != nil || l.tasks.Stopped() {
+		defer l.mu.Unlock()
+		return t.settled
+	}
+	now := l.now().Mono
+	s, running := l.shards[server]
+	if !running {
+		s = &shard{shardedListener: l, server: server, lastSweep: now}
+		l.shards[server] = s
+	}
+	settled, conn := make(chan struct{}), s.conn
+	t.shard, t.settled, t.lastServer, t.lastTried = s, settled, server, now
+	l.mu.Unlock()
+	switch {
+	case !running:
+		l.tasks.Go(func() { s.run(t.key) })
+	case conn != nil:
+		l.tasks.Go(func() {
+			// Not the caller's deadline: its expiry would break the shared connection.
+			ctx, cancel := context.WithTimeout(context.Background(), backend.Timeout)
+			defer cancel()
+			if conn.Subscribe(ctx, t.channel) != nil {
+				conn.Close()
+			}
+		})
+	}
+	return settled
+}
+
+// dropIfUnused expects the mutex to be held.
+func (l *shardedListener) dropIfUnused(t *topic) {
+	if len(t.inboxes) == 0 && t.shard == nil && l.topics[t.key] == t {
+		delete(l.topics, t.key)
+	}
+}
+
+func (l *shardedListener) close() {
+	var wg sync.WaitGroup
+	l.mu.Lock()
+	for _, s := range l.shards {
+		if s.conn != nil {
+			wg.Go(s.conn.Close)
+		}
+	}
+	l.mu.Unlock()
+	wg.Wait()
+}

@@ -1,0 +1,149 @@
+package waitqueue
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/lease"
+)
+
+// handOverWait is how long the head waits for a local holder before it queues in the backend.
+const handOverWait = backend.FirstLease / 2
+
+// Waiter is one waiting call. Its methods are for that call's goroutine.
+type Waiter struct {
+	queues    *Queues
+	queue     *localQueue
+	lease     *lease.Lease
+	changed   chan struct{}         // its position or the queue's knowledge changed
+	inherited chan backend.LockInfo // the predecessor, after HandOver
+
+	// Guarded by the mutex of queues.
+	canInherit bool  // false once it talks to the backend
+	dismissal  error // set by DismissAll
+
+	// Used by the head.
+	inbox  *inbox
+	source wakeSource // nil until Subscribe
+	polls  int
+}
+
+// Outcome is how AwaitTurn ended.
+type Outcome uint8
+
+// The outcomes of AwaitTurn. After all but Head the waiter has left the queue.
+const (
+	Head        Outcome = iota + 1 // it is to ask the backend
+	Inherited                      // its lease was started by HandOver
+	Interrupted                    // ctx ended, or the task group stopped
+	Dismissed                      // the head gave up
+)
+
+// AwaitTurn waits in the local queue. It calls onHeld with the lock that is in the way, when
+// it learns of one and when it gives up. outage is set if it gives up while the head gets no
+// reply.
+func (w *Waiter) AwaitTurn(ctx context.Context, onHeld func(backend.LockInfo)) (_ Outcome, outage error) {
+	var timeout <-chan time.Time
+	for reported, timedOut := false, false; ; {
+		if !reported {
+			if current, _ := w.obstacle(); current != nil {
+				reported = true
+				onHeld(*current)
+			}
+		}
+		first, mayAsk, dismissal := w.position(timedOut)
+		switch {
+		case dismissal != nil:
+			outcome, _ := w.giveUp(Dismissed, onHeld)
+			return outcome, dismissal
+		case mayAsk:
+			return Head, nil
+		case first && timeout == nil:
+			timeout = time.After(handOverWait)
+		}
+		select {
+		case previous := <-w.inherited:
+			onHeld(previous)
+			return Inherited, nil
+		case <-w.changed:
+		case <-timeout:
+			timedOut = true
+		case <-ctx.Done():
+			return w.giveUp(Interrupted, onHeld)
+		case <-w.queues.tasks.Done():
+			return w.giveUp(Interrupted, onHeld)
+		}
+	}
+}
+
+// position reports whether w is first, and whether it is done waiting for a HandOver.
+func (w *Waiter) position(timedOut bool) (first, mayAsk bool, dismissal error) {
+	w.queues.mu.Lock()
+	defer w.queues.mu.Unlock()
+	q := w.queue
+	if w.dismissal != nil || len(q.waiters) == 0 || q.waiters[0] != w {
+		return false, false, w.dismissal
+	}
+	if mayAsk = timedOut || q.holder == nil; mayAsk {
+		w.canInherit = false
+	}
+	return true, mayAsk, nil
+}
+
+// obstacle returns the lock that is in the way, or the outage that hides it, or neither.
+func (w *Waiter) obstacle() (*backend.LockInfo, error) {
+	w.queues.mu.Lock()
+	holder, current, outage := w.queue.holder, w.queue.current, w.queue.outage
+	w.queues.mu.Unlock()
+	switch {
+	case holder != nil:
+		remaining, _ := holder.Remaining() // may call Forget
+		return &backend.LockInfo{FenceID: holder.Grant().FenceID, Label: holder.Ref().Label, TTL: remaining}, nil
+	case outage != nil:
+		return nil, outage
+	}
+	return current, nil
+}
+
+// giveUp leaves the queue, unless HandOver came first.
+func (w *Waiter) giveUp(outcome Outcome, onHeld func(backend.LockInfo)) (Outcome, error) {
+	current, outage := w.obstacle()
+	if !w.remove() {
+		onHeld(<-w.inherited)
+		return Inherited, nil
+	}
+	if current != nil {
+		onHeld(*current)
+	}
+	return outcome, outage
+}
+
+// Leave ends the wait. If the lease was granted with reserved fences, it can be handed over.
+func (w *Waiter) Leave() {
+	if w.source != nil {
+		w.source.unregister(w.inbox)
+	}
+	w.remove()
+}
+
+func (w *Waiter) remove() bool {
+	w.queues.mu.Lock()
+	defer w.queues.mu.Unlock()
+	q := w.queue
+	i := slices.Index(q.waiters, w)
+	if i < 0 {
+		return false
+	}
+	q.waiters = slices.Delete(q.waiters, i, i+1)
+	grant := w.lease.Grant()
+	if grant.FenceID != 0 {
+		q.outage = nil
+	}
+	if grant.Reserved > 0 {
+		q.holder = w.lease
+	}
+	w.queues.advance(w.lease.Key(), q)
+	return true
+}
