@@ -3,34 +3,26 @@ package fencedlock
 import (
 	"cmp"
 	"context"
-	"time"
+	"errors"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
-	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
-	"github.com/fenced-go/fenced/fencedlock/internal/lease"
-	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 )
 
-const (
-	// maxAttempts is how often a request is sent while Redis is unavailable.
-	maxAttempts = 4
-	// maxOutage is how long a caller that has begun to wait keeps trying instead.
-	maxOutage = 15 * time.Second
-	// minAttempt is the time for the first attempt if the context leaves less.
-	minAttempt = 50 * time.Millisecond
-)
-
 // Acquire waits until resource is free, takes it, and has every store claim it. ctx
 // bounds the wait and nothing else: the lock outlives it. opts may be nil. Waiters are
-// served in the order of arrival, unless Options.Unfair is set.
+// served in the order of arrival, unless Options.Unfair is set. A lock with less than half
+// of its TTL left is renewed before Acquire returns it.
 //
 // If ctx ends first, the error matches ctx.Err, its [fencedstore.Cause] and, if the
 // resource was held when Redis last answered, [ErrHeld] with a *[HeldError]. With a
 // context that has already ended, nothing is sent; with one that is about to end, Acquire
-// tries once. [ErrUnavailable] is returned after four tries within a few seconds, or, once
-// Acquire has begun to wait, when Redis has not answered for some 15 seconds. If Redis may
+// tries once.
+//
+// Acquire also waits while Redis is unavailable, and logs that. It returns [ErrUnavailable]
+// after Options.MaxOutage, or after up to four tries if Redis has never answered an acquire
+// of this Locker. If Redis may
 // have granted the lock but its answer was lost, the lock is released; if that could not
 // be confirmed, the error also matches [fencedstore.ErrUnknownOutcome] and the resource
 // may stay locked for one TTL. Other errors: [ErrInvalidArgument], [ErrConfig],
@@ -38,19 +30,20 @@ const (
 // before the stores had claimed, and the errors of the stores. With an error the lock is
 // nil and nothing is held. If ctx itself holds resource, the error is an [ErrReentrant].
 func (l *Locker) Acquire(ctx context.Context, resource string, opts *AcquireOptions) (*Lock, error) {
-	return l.acquire(ctx, resource, opts, true)
+	return l.acquire(ctx, resource, opts, waitForLock)
 }
 
 // TryAcquire is Acquire without the wait: when somebody holds the resource it
 // returns a *[HeldError] at once. It does not overtake: if the resource is free
-// but others are waiting for it, the first of them gets it.
+// but others are waiting for it, the first of them gets it. In an outage it returns
+// [ErrUnavailable] after up to four tries.
 func (l *Locker) TryAcquire(ctx context.Context, resource string, opts *AcquireOptions) (*Lock, error) {
-	return l.acquire(ctx, resource, opts, false)
+	return l.acquire(ctx, resource, opts, noWait)
 }
 
-func (l *Locker) acquire(ctx context.Context, resource string, opts *AcquireOptions, wait bool) (*Lock, error) {
-	a, err := l.newAcquisition(ctx, resource, opts)
-	if err == nil && wait {
+func (l *Locker) acquire(ctx context.Context, resource string, opts *AcquireOptions, mode waitMode) (*Lock, error) {
+	a, err := l.newAcquisition(ctx, resource, opts, mode)
+	if err == nil && mode != noWait {
 		err = l.checkReentry(ctx, resource)
 	}
 	if err != nil {
@@ -59,13 +52,16 @@ func (l *Locker) acquire(ctx context.Context, resource string, opts *AcquireOpti
 	defer a.releaseOnPanic()
 	began := l.now().Mono
 
-	if wait {
+	if mode != noWait {
 		err = a.wait(ctx)
 	} else {
 		err = a.try(ctx)
 	}
 	if err == nil {
 		err = a.claim(ctx)
+	}
+	if err == nil {
+		err = a.topUp(ctx)
 	}
 	if err == nil {
 		_, err = l.leases.Hold(a.lock.lease)
@@ -90,7 +86,7 @@ func (a *acquisition) try(ctx context.Context) error {
 		a.setHeld(reply.Current)
 		return a.lastHeld
 	}
-	return a.start(reply.Grant, lease.Validity{Start: reply.SentAt, TTL: a.req.TTL})
+	return a.start(reply)
 }
 
 // wait returns when the lease has started.
@@ -114,7 +110,12 @@ func (a *acquisition) wait(ctx context.Context) error {
 	defer w.Leave()
 	switch outcome, outage := w.AwaitTurn(ctx, a.setHeld); {
 	case outcome == waitqueue.Head:
-		return a.waitInRedis(ctx, w)
+		a.takePlace(w)
+		err := a.waitInRedis(ctx, w)
+		if err != nil && ctx.Err() != nil {
+			a.passPlace(w)
+		}
+		return err
 	case outcome == waitqueue.Inherited:
 		a.req.Owner, a.lock.fence.ID = a.lock.lease.Ref().Owner, a.lock.lease.Grant().FenceID
 		a.maybeGranted = true
@@ -130,83 +131,69 @@ func (a *acquisition) wait(ctx context.Context) error {
 	}
 }
 
-// waitInRedis holds the process's place in the Redis queue until the lock is granted.
+// waitInRedis holds the process's place in the Redis queue until the lock is granted. A
+// wake-up only prompts the next request, which extends the short first lease to the TTL.
 func (a *acquisition) waitInRedis(ctx context.Context, w *waitqueue.Waiter) error {
 	w.Subscribe(ctx)
 	var announced backend.Grant // by a wake-up
 	for {
 		a.req.Entry = a.req.Entry.Update(w.Waker(), a.req.TTL)
 		reply, err := a.send(ctx, w)
-		if err != nil {
+		switch {
+		case err != nil:
 			return err
-		}
-		if reply.Status == backend.Granted {
+		case reply.Status != backend.Granted:
+			a.setHeld(reply.Current)
+			var ok bool
+			if announced, ok = w.AwaitWakeUp(ctx, reply); !ok {
+				return interruption(ctx)
+			}
+		case a.req.Label != a.lock.label: // of an inherited place; a new fence rewrites it
+			a.req.Label, a.req.MinFence = a.lock.label, reply.Grant.FenceID+1
+			a.lock.lease.SetOwner(a.req.Owner)
+		default:
 			if reply.Grant.FenceID == announced.FenceID {
 				reply.Grant = announced // only the wake-up names the reserved fences
 			}
-			return a.start(reply.Grant, lease.Validity{Start: reply.SentAt, TTL: a.req.TTL})
-		}
-		a.setHeld(reply.Current)
-		grant, ok := w.AwaitWakeUp(ctx, reply)
-		if !ok {
-			return interruption(ctx)
-		}
-		if grant.FenceID <= reply.Current.FenceID {
-			continue // a poll, or an old wake-up
-		}
-		announced = grant
-		// The grant came after the last request, so its short lease counts from there. If
-		// that is too little, the next request extends it.
-		first := lease.Validity{Start: reply.SentAt, TTL: min(a.req.TTL, backend.FirstLease)}
-		needsTime := len(a.lock.stores) > 0 || redisnode.Durability(a.locker.opts.Durability).Enabled()
-		if now := a.locker.now(); !needsTime && !first.ClockJumped(now) && first.Remaining(now) >= first.TTL/2 {
-			return a.start(grant, first)
+			return a.start(reply)
 		}
 	}
 }
 
-// send repeats the request until Redis answers. If w is not nil, the waiters behind it learn
-// of an outage.
+// send repeats the request until Redis answers, or backOff gives up.
 func (a *acquisition) send(ctx context.Context, w *waitqueue.Waiter) (backend.AcquireReply, error) {
 	l := a.locker
-	began := l.now().Mono
-	for attempt := 1; ; attempt++ {
-		sent := l.now()
+	sent := l.now()
+	for run := (failureRun{began: sent.Mono}); ; sent = l.now() {
 		a.attempts++
 		a.req.Proposal = sent.Proposal()
-		reply, failure := l.backend.Acquire(attemptContext(ctx, attempt), a.req)
+		reply, failure := l.backend.Acquire(l.attemptContext(ctx, run.failures == 0), a.req)
 		reply.SentAt = cmp.Or(reply.SentAt, sent)
 		a.maybeGranted = a.maybeGranted || reply.Status == backend.Granted || backend.MaybeApplied(failure)
-		err := publicError("acquire", a.lock.fence.Resource, failure)
 		if !backend.IsTransient(failure) {
-			return reply, err
+			l.served.Store(true)
+			return reply, publicError("acquire", a.lock.fence.Resource, failure)
 		}
 		if backend.MaybeApplied(failure) {
 			a.unanswered++
 		}
-		if ctx.Err() != nil && attempt == 1 {
-			return reply, err // cut short, which is no sign of an outage
-		}
-		a.lastHeld = nil
-		if a.contended && l.now().Mono-began >= maxOutage || !a.contended && attempt >= maxAttempts {
-			if w != nil && ctx.Err() == nil {
-				w.DismissAll(err)
-			}
+		if err := a.backOff(ctx, w, &run, failure); err != nil {
 			return reply, err
-		}
-		if w != nil {
-			w.ReportOutage(err)
-		}
-		if stopped := l.sleep(ctx, retry.Backoff(attempt)); stopped != nil {
-			return reply, a.join(stopped, err)
 		}
 	}
 }
 
-// attemptContext bounds one attempt. A very short wait means one attempt, not none.
-func attemptContext(ctx context.Context, attempt int) context.Context {
-	if end, ok := ctx.Deadline(); ok && attempt == 1 && time.Until(end) < minAttempt {
-		return deadline.Detach(ctx, minAttempt)
+// topUp renews a lease that slow replies or claims have shortened. It retries until the lease
+// or ctx ends.
+func (a *acquisition) topUp(ctx context.Context) error {
+	for attempt := 1; a.lock.lease.IsShort(); attempt++ {
+		err := a.lock.Renew(ctx)
+		if !errors.Is(err, ErrUnavailable) {
+			return err
+		}
+		if stopped := a.locker.sleep(ctx, retry.Backoff(attempt)); stopped != nil {
+			return a.join(stopped, err)
+		}
 	}
-	return deadline.Within(ctx, backend.Timeout)
+	return nil
 }

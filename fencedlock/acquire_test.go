@@ -332,7 +332,7 @@ func TestWaiterOutlivesARestartOfRedis(t *testing.T) {
 			held := mustAcquire(t, testLocker(t, m, newSkewed(), &Options{TTL: time.Hour}), "r")
 			got := make(chan error)
 			go func() {
-				_, err := testLocker(t, m, newSkewed(), nil).Acquire(t.Context(), "r", nil)
+				_, err := testLocker(t, m, newSkewed(), &Options{MaxOutage: 15 * time.Second}).Acquire(t.Context(), "r", nil)
 				got <- err
 			}()
 			pass(time.Second)
@@ -402,6 +402,7 @@ func TestBadInputSendsNothing(t *testing.T) {
 		"TTL below the floor": {"r", &AcquireOptions{TTL: MinTTL - 1}},
 		"TTL above the limit": {"r", &AcquireOptions{TTL: MaxTTL + time.Millisecond}},
 		"TTL before renewal":  {"r", &AcquireOptions{TTL: 500 * time.Millisecond}},
+		"negative MaxHold":    {"r", &AcquireOptions{MaxHold: -1}},
 		"long label":          {"r", &AcquireOptions{Label: long}},
 		"label with a break":  {"r", &AcquireOptions{Label: "a\nb"}},
 		"label not UTF-8":     {"r", &AcquireOptions{Label: "\xff"}},
@@ -462,16 +463,19 @@ func TestBadOptionsAreRefused(t *testing.T) {
 		"Options.TTL  ":      {TTL: MaxTTL + time.Millisecond},
 		"Options.RenewEvery": {RenewEvery: -1},
 		// Too late for an answer.
-		"Options.RenewEvery ":  {TTL: time.Second, RenewEvery: time.Second},
-		"Options.RenewEvery  ": {RenewEvery: time.Microsecond},
-		"Options.MaxHold":      {MaxHold: -1},
-		"Options.ClaimTimeout": {ClaimTimeout: -1},
-		"Options.Prefix":       {Prefix: "a{b"},
-		"Options.Prefix ":      {Prefix: strings.Repeat("x", 129)},
-		"Options.Label":        {Label: "\x00"},
-		"Options.Stores[0]":    {Stores: []fencedstore.Claimer{nil}},
-		"Options.Stores[1]":    {Stores: []fencedstore.Claimer{&claims{}, (*claims)(nil)}},
-		"Options.Strict":       {Strict: Critical + 1},
+		"Options.RenewEvery ":    {TTL: time.Second, RenewEvery: time.Second},
+		"Options.RenewEvery  ":   {RenewEvery: time.Microsecond},
+		"Options.MaxOutage":      {MaxOutage: -1},
+		"Options.CommandTimeout": {CommandTimeout: 5},
+		"Options.ConnectTimeout": {ConnectTimeout: time.Hour},
+		"Options.MaxHold":        {MaxHold: -1},
+		"Options.ClaimTimeout":   {ClaimTimeout: -1},
+		"Options.Prefix":         {Prefix: "a{b"},
+		"Options.Prefix ":        {Prefix: strings.Repeat("x", 129)},
+		"Options.Label":          {Label: "\x00"},
+		"Options.Stores[0]":      {Stores: []fencedstore.Claimer{nil}},
+		"Options.Stores[1]":      {Stores: []fencedstore.Claimer{&claims{}, (*claims)(nil)}},
+		"Options.Strict":         {Strict: Critical + 1},
 	} {
 		_, err := o.complete()
 		var arg *ArgumentError

@@ -8,6 +8,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
 	"github.com/fenced-go/fenced/fencedlock/internal/lease"
+	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -16,6 +17,7 @@ import (
 type acquisition struct {
 	locker *Locker
 	lock   *Lock
+	mode   waitMode
 	req    backend.AcquireRequest
 
 	attempts     int
@@ -27,7 +29,7 @@ type acquisition struct {
 }
 
 // newAcquisition checks the arguments and sends nothing.
-func (l *Locker) newAcquisition(ctx context.Context, resource string, opts *AcquireOptions) (acquisition, error) {
+func (l *Locker) newAcquisition(ctx context.Context, resource string, opts *AcquireOptions, mode waitMode) (acquisition, error) {
 	t, err := l.opts.terms(opts)
 	if err == nil {
 		err = l.checkCall(ctx, "acquire", resource)
@@ -43,7 +45,7 @@ func (l *Locker) newAcquisition(ctx context.Context, resource string, opts *Acqu
 	owner.Label, owner.Session = t.label, l.backend.NewSession()
 	k := &Lock{locker: l, fence: fencedstore.Fence{Resource: resource, Holder: owner.Holder}, label: t.label, stores: t.stores, parent: ctx}
 	k.lease = l.leases.NewLease(owner, t.Terms, k.events())
-	return acquisition{locker: l, lock: k, req: backend.AcquireRequest{Owner: owner, TTL: t.TTL}}, nil
+	return acquisition{locker: l, lock: k, mode: mode, req: backend.AcquireRequest{Owner: owner, TTL: t.TTL}}, nil
 }
 
 // setHeld records who is in the way, and calls the Contended hook the first time.
@@ -62,17 +64,46 @@ func (a *acquisition) isHeld(err error) bool {
 }
 
 // start starts the lease of a granted lock.
-func (a *acquisition) start(grant backend.Grant, v lease.Validity) error {
+func (a *acquisition) start(reply backend.AcquireReply) error {
 	k := a.lock
-	a.maybeGranted = true
 	if a.unanswered > 0 && k.lateAcquire == nil {
 		k.lateAcquire = new(a.orphan())
 	}
-	if !k.lease.Start(grant, v) {
+	if !k.lease.Start(reply.Grant, lease.Validity{Start: reply.SentAt, TTL: a.req.TTL}) {
 		return cmp.Or(k.lease.Err(), ErrClosed)
 	}
-	k.fence.ID, a.req.Entry = grant.FenceID, nil
+	k.fence.ID, a.req.Entry = reply.Grant.FenceID, nil
 	return nil
+}
+
+// passPlace leaves the queue entry, and a lock that may have been granted to it, to the next
+// local waiter if there is one.
+func (a *acquisition) passPlace(w *waitqueue.Waiter) {
+	orphans, o := a.locker.orphans, a.orphan()
+	p := &waitqueue.Place{Request: a.req, Unanswered: a.unanswered}
+	p.Release = func() {
+		orphans.Release(o)
+		if p.Unanswered > 0 {
+			orphans.Recheck(o, 0)
+		}
+	}
+	if w.PassPlace(p) {
+		a.req.Entry, a.maybeGranted = nil, false
+	}
+}
+
+// takePlace continues where the previous head gave up, if it did.
+func (a *acquisition) takePlace(w *waitqueue.Waiter) {
+	p := w.TakePlace()
+	if p == nil {
+		return
+	}
+	if a.unanswered > 0 {
+		a.locker.orphans.Recheck(a.orphan(), 0)
+	}
+	p.Request.TTL = a.req.TTL
+	a.req, a.unanswered, a.maybeGranted = p.Request, p.Unanswered, p.Unanswered > 0
+	a.lock.lease.SetOwner(a.req.Owner)
 }
 
 // orphan describes what Redis may have of this acquire.
@@ -81,7 +112,7 @@ func (a *acquisition) orphan() cleanup.Orphan {
 	if late := a.lock.lateAcquire; late != nil {
 		req.Entry = late.Request.Entry // a late request would queue again
 	}
-	return cleanup.Orphan{Resource: a.lock.fence.Resource, Request: req, Duplicated: a.unanswered > 0 && a.attempts > 1}
+	return cleanup.Orphan{Resource: a.lock.fence.Resource, Request: req, Duplicated: a.unanswered > 0 && (a.attempts > 1 || req.Holder != a.lock.fence.Holder)}
 }
 
 // abort gives back whatever the acquire may have taken, and returns the caller's error.

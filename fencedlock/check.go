@@ -48,7 +48,7 @@ func (s Severity) MarshalText() ([]byte, error) { return []byte(s.String()), nil
 type Finding struct {
 	Severity Severity
 	// Name is what was looked at, in a word or two that never change: eviction,
-	// persistence, replicas, role, rights, server, version, clock, cluster, quorum.
+	// persistence, replicas, role, rights, server, version, clock, cluster, quorum, client.
 	Name string
 	// Node is the address of the server, empty when it is about all of them.
 	Node string
@@ -116,7 +116,9 @@ func (e *CheckError) Is(target error) bool { return target == ErrConfig }
 // Check looks for what makes Redis lose locks or refuse them: eviction, persistence that
 // is off, replicas without min-replicas-to-write, missing rights, a server that is too
 // old or a replica, clocks that differ by more than a second, slots of a Cluster that no
-// node serves. On every server that has locks it takes one of its own, as a holder and as a
+// node serves, client settings that can block renewals.
+//
+// On every server that has locks it takes one of its own, as a holder and as a
 // waiter do, and otherwise only reads. It reports as [Unknown] what it may not read. In a
 // quorum it looks at each node, and reports nodes that do not answer, do not vote yet, or
 // are one server under two names. Call it when the program starts, and log the report.

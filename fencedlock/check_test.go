@@ -194,3 +194,11 @@ func TestCheckNoticesEveryMissingRight(t *testing.T) {
 		t.Errorf("with all rights: %v", got)
 	}
 }
+
+func TestCheckWarnsOfAPlainClientOnAClusterNode(t *testing.T) {
+	t.Parallel()
+	node := testenv.NewRedisCluster(t, 1)[0]
+	if got := worst(t, locker(t, client(t, node.Addr()), nil), "client"); got != fencedlock.Warning {
+		t.Errorf("got %v, want a warning", got)
+	}
+}

@@ -278,7 +278,7 @@ func TestFenceIsNotRenewedWhileItIsReplaced(t *testing.T) {
 		s.mark, s.owner = time.Now().Add(time.Hour).UnixMicro(), "older"
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl, Stores: []fencedstore.Claimer{s}})
 		k := mustAcquire(t, l, "r")
-		if left := k.Remaining(); left != ttl-lease.Margin(ttl)-ttl*3/4 {
+		if left := k.Remaining(); left != ttl-lease.Margin(ttl) || m.Count(backendtest.Renew) != 1 { // the one before Acquire returns
 			t.Errorf("Remaining %v", left)
 		}
 		pass(5 * ttl)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
@@ -28,16 +29,12 @@ func TestClocksOfClientsNeverMatter(t *testing.T) {
 	for i, ahead := range []time.Duration{-3 * time.Minute, 0, 3 * time.Minute} {
 		s := newSkewed()
 		s.step(ahead)
-		l := testLocker(t, redisnode.New(rdb, redisnode.Durability{}), s, &Options{TTL: 20 * time.Second})
+		l := testLocker(t, redisnode.New(rdb, backendtest.Timeouts, redisnode.Durability{}), s, &Options{TTL: 20 * time.Second})
 		wg.Go(func() {
 			defer func() { _ = l.Close() }()
 			for turn := 1; ctx.Err() == nil; turn++ {
 				k, err := l.Acquire(ctx, "r", nil)
 				if err != nil {
-					continue
-				}
-				if k.Renew(context.WithoutCancel(ctx)) != nil { // a busy machine may need longer than a first lease
-					_ = k.Release(context.WithoutCancel(ctx))
 					continue
 				}
 				if inside.Add(1) != 1 {

@@ -15,12 +15,22 @@ import (
 // cause is parent's. Call cancel when the work is done, to free what the
 // context holds; the lock stays. A lock can have any number of contexts.
 func (k *Lock) Context(parent context.Context) (context.Context, context.CancelFunc) {
+	if k.check() != nil {
+		return noLockContext(parent)
+	}
 	ctx, cancel := context.WithCancelCause(fencedstore.WithTenures(parent, k.asTenure()))
 	id := k.lease.AddCancel(cancel)
 	return ctx, func() {
 		cancel(nil)
 		k.lease.RemoveCancel(id)
 	}
+}
+
+// noLockContext is the context of a lock that was never acquired.
+func noLockContext(parent context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(parent)
+	cancel(errNoLock)
+	return ctx, func() {}
 }
 
 func (k *Lock) asTenure() fencedstore.Tenure {

@@ -25,7 +25,7 @@ import (
 // meanwhile, or could not be released, Do returns that [ErrLost] or
 // [ErrUnavailable].
 func (l *Locker) Do(ctx context.Context, resource string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
-	return l.run(ctx, resource, opts, true, fn)
+	return l.run(ctx, resource, opts, waitForLock, fn)
 }
 
 // TryDo is Do without the wait: when somebody else holds the resource it returns a
@@ -35,14 +35,14 @@ func (l *Locker) Do(ctx context.Context, resource string, opts *AcquireOptions, 
 // the replica that got the lock fails or dies, no other does the job: where it must be
 // done, use Do, and have fn skip what is done already.
 func (l *Locker) TryDo(ctx context.Context, resource string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
-	return l.run(ctx, resource, opts, false, fn)
+	return l.run(ctx, resource, opts, noWait, fn)
 }
 
-func (l *Locker) run(ctx context.Context, resource string, opts *AcquireOptions, wait bool, fn func(ctx context.Context, f fencedstore.Fence) error) error {
+func (l *Locker) run(ctx context.Context, resource string, opts *AcquireOptions, mode waitMode, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	if fn == nil {
 		return invalid("fn", "is nil")
 	}
-	t := l.hold(ctx, resource, opts, wait, fn)
+	t := l.hold(ctx, resource, opts, mode, fn)
 	return t.err()
 }
 
@@ -64,8 +64,8 @@ func (t *tenure) err() error {
 	return fmt.Errorf("%w; %w", t.work, t.release)
 }
 
-func (l *Locker) hold(ctx context.Context, resource string, opts *AcquireOptions, wait bool, fn func(ctx context.Context, f fencedstore.Fence) error) tenure {
-	k, err := l.acquire(ctx, resource, opts, wait)
+func (l *Locker) hold(ctx context.Context, resource string, opts *AcquireOptions, mode waitMode, fn func(ctx context.Context, f fencedstore.Fence) error) tenure {
+	k, err := l.acquire(ctx, resource, opts, mode)
 	if err != nil {
 		return tenure{acquire: err}
 	}

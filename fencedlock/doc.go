@@ -50,12 +50,11 @@
 //	holder A            Redis                    waiter B             waiter C
 //	                    A, queue B C
 //	release ──────────▶ B for half a second ───▶ wake-up
-//	                    B                 ◀───── renew, if it works that long
+//	                    B for its TTL     ◀───── confirm
 //	                    C for half a second ◀─── release
 //	                                        ─────────────────────────▶ wake-up
 //
-// The lease of B counts from when it last asked and was told to wait, not from the
-// wake-up, which may have been under way for long. A waiter whose process has died is
+// B confirms the grant before its work begins. A waiter whose process has died is
 // skipped; one that does not answer, because it is stopped or its wake-up was lost,
 // delays the others by half a second at most, or by its TTL if that is shorter. Waiters
 // also ask now and then, so that nothing depends on wake-ups alone.
@@ -63,8 +62,14 @@
 // The queue is kept in Redis: if Redis loses its data, the order is lost, too. A
 // waiter that Redis took for dead, because its connection broke, rejoins at the
 // end of the queue. Waiters of one Locker share a place: when the one that took it gives
-// up, the next of them queues anew, at the end. TryAcquire never queues and never overtakes: a free resource
-// that others wait for goes to the first of them.
+// up, the next of them keeps it. TryAcquire never queues and never overtakes: a free
+// resource that others wait for goes to the first of them.
+//
+// # Outages
+//
+// Renewals are retried until the lease ends, on a new connection if the client's pool gives
+// no reply. Waiters wait until their context ends, or for [Options.MaxOutage]. A release
+// that fails continues in the background.
 //
 // # Quorum
 //

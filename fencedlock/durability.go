@@ -72,7 +72,7 @@ func (e *NotReplicatedError) Error() string {
 // Is makes errors.Is(e, ErrNotReplicated) true.
 func (e *NotReplicatedError) Is(target error) bool { return target == ErrNotReplicated }
 
-func (d *Durability) complete(rdb redis.UniversalClient) error {
+func (d *Durability) complete(rdb redis.UniversalClient, commandTimeout time.Duration) error {
 	if d.Timeout == 0 {
 		d.Timeout = DefaultReplicationTimeout
 	}
@@ -83,6 +83,8 @@ func (d *Durability) complete(rdb redis.UniversalClient) error {
 		return invalid("Options.Durability.Timeout", fmt.Sprintf("is %v, it must be from 1ms to %v", d.Timeout, MaxReplicationTimeout))
 	case !redisnode.Durability(*d).Enabled():
 		return nil
+	case d.Timeout >= commandTimeout:
+		return invalid("Options.Durability.Timeout", fmt.Sprintf("is %v, it must be below the %v of Options.CommandTimeout", d.Timeout, commandTimeout))
 	}
 	switch rdb.(type) {
 	case *redis.Client, *redis.ClusterClient:

@@ -26,7 +26,7 @@ func (l *Locker) Elect(ctx context.Context, resource string, opts *AcquireOption
 		return invalid("fn", "is nil")
 	}
 	for try := 1; ; try++ {
-		t := l.hold(ctx, resource, opts, true, fn)
+		t := l.hold(ctx, resource, opts, waitForElection, fn)
 		lost := errors.Is(t.release, ErrLost) && !errors.Is(t.release, ErrClosed)
 		err := t.err()
 		switch {

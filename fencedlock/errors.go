@@ -20,7 +20,8 @@ var (
 	// ErrReleased says that a lock was released by its holder.
 	ErrReleased = errors.New("fencedlock: released")
 	// ErrUnavailable says that Redis could not answer: unreachable, loading,
-	// failing over, out of memory. It says nothing about who holds the resource.
+	// failing over, out of memory, or any error that is not known to be permanent.
+	// It says nothing about who holds the resource.
 	// Facts: *UnavailableError.
 	ErrUnavailable = errors.New("fencedlock: Redis unavailable")
 	// ErrConfig says that Redis refuses what a Locker needs, so that trying
@@ -36,7 +37,8 @@ var (
 	// ErrReentrant says that a call would wait for a lock that its own context holds. It
 	// is an ErrInvalidArgument. Facts: *ReentrantError.
 	ErrReentrant = errors.New("fencedlock: locks are not reentrant")
-	// ErrClosed says that the Locker was closed.
+	// ErrClosed says that the Locker was closed. An acquire also returns it, together with
+	// ErrUnavailable, when the Redis client was closed.
 	ErrClosed = errors.New("fencedlock: Locker closed")
 )
 
@@ -123,7 +125,7 @@ const (
 	Taken
 	// RenewFailed says that the lease ran out while renewals failed.
 	RenewFailed
-	// HeldTooLong says that Options.MaxHold was reached.
+	// HeldTooLong says that MaxHold was reached.
 	HeldTooLong
 	// Forced says that an operator released the lock.
 	Forced

@@ -59,7 +59,7 @@ func (l *Locker) ForceRelease(ctx context.Context, resource string, fenceID int6
 	if fenceID <= 0 || fenceID >= backend.MaxFence-1 {
 		return invalid("fenceID", fmt.Sprintf("is %d, which is no fence of a lock", fenceID))
 	}
-	a, err := l.newAcquisition(ctx, resource, nil)
+	a, err := l.newAcquisition(ctx, resource, nil, noWait)
 	if err != nil {
 		return err
 	}

@@ -10,7 +10,7 @@ import (
 // methods, so the outermost type has to hide them.
 
 // String names the lock's tenure, without its holder.
-func (k *Lock) String() string { return fmt.Sprintf("lock with %v", k.fence) }
+func (k *Lock) String() string { return fmt.Sprintf("lock with %v", k.Fence()) }
 
 // Format implements [fmt.Formatter]: every verb prints what String returns.
 func (k *Lock) Format(s fmt.State, _ rune) {

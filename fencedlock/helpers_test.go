@@ -13,6 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
 	"github.com/fenced-go/fenced/fencedlock/internal/quorum"
+	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 )
 
 // skewed is a clock whose wall part a test can move.
@@ -48,11 +49,12 @@ func testLocker(t *testing.T, m backend.Backend, s *skewed, opts *Options) *Lock
 	return l
 }
 
-// pass lets time pass in a bubble of package synctest.
-func pass(d time.Duration) { <-time.After(d) }
+// pass lets time pass in a bubble of package synctest. It makes no timer for 0: in a bubble,
+// expired timers that fire on two goroutines at once crash the race detector.
+func pass(d time.Duration) { retry.Sleep(d, nil, nil) }
 
 // closeTimeout is how long the releases of Close may take.
-const closeTimeout = cleanup.ReleaseAttempts * backend.Timeout
+const closeTimeout = cleanup.ReleaseAttempts * DefaultCommandTimeout
 
 func fakeQuorum(n int) []*backendtest.Memory {
 	nodes := make([]*backendtest.Memory, n)

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
-	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 )
 
 // Status is what Redis knows about one resource at one instant.
@@ -151,7 +150,7 @@ func (l *Locker) inspectAll(ctx context.Context, names []string, seen map[string
 		}
 	}
 	found := make([]Status, len(keys))
-	for i, result := range l.backend.Inspect(deadline.Within(ctx, backend.Timeout), keys) {
+	for i, result := range l.backend.Inspect(l.requestContext(ctx), keys) {
 		if result.Err != nil {
 			return nil, publicError("inspect", resources[i], result.Err)
 		}

@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 	"github.com/fenced-go/fenced/fencedstore"
@@ -100,7 +99,7 @@ func TestWaitersLearnTogetherThatRedisIsDown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := backendtest.NewMemory()
-		told := waitInLine(t, m, testLocker(t, m, newSkewed(), nil), 50)
+		told := waitInLine(t, m, testLocker(t, m, newSkewed(), &Options{MaxOutage: 15 * time.Second}), 50)
 		m.Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
 		var first time.Time
 		for i := range 50 {
@@ -122,7 +121,7 @@ func TestWaiterOfARedisThatIsDownIsNotToldWhoHeldBefore(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := backendtest.NewMemory()
-		l := testLocker(t, m, newSkewed(), nil)
+		l := testLocker(t, m, newSkewed(), &Options{MaxOutage: 15 * time.Second})
 		told := waitInLine(t, m, l, 1)
 		m.Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
@@ -368,7 +367,7 @@ func TestCancelsLeaveNothing(t *testing.T) {
 	})
 }
 
-func TestProcessThatDiesInItsBlockCostsAFirstLease(t *testing.T) {
+func TestProcessThatDiesInItsBlockCostsOneTTL(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := backendtest.NewMemory()
@@ -389,7 +388,7 @@ func TestProcessThatDiesInItsBlockCostsAFirstLease(t *testing.T) {
 		k = <-got
 		crash(k)
 		start := time.Now()
-		if n := <-next; n.Fence().ID <= k.Fence().ID || time.Since(start) > backend.FirstLease+waitqueue.FirstPoll {
+		if n := <-next; n.Fence().ID <= k.Fence().ID || time.Since(start) > DefaultTTL+waitqueue.FirstPoll {
 			t.Errorf("fence %d after %d, after %v", n.Fence().ID, k.Fence().ID, time.Since(start))
 		}
 	})

@@ -15,6 +15,9 @@ import (
 // lost: one that is dropped without [Lock.Release] is held for as long as the
 // process runs, unless [Options.MaxHold] says otherwise. It is safe for
 // concurrent use.
+//
+// A nil or zero Lock, such as a failed Acquire returns, acts as one that has ended with an
+// [ErrInvalidArgument].
 type Lock struct {
 	locker *Locker
 	lease  *lease.Lease
@@ -30,21 +33,51 @@ type Lock struct {
 	releaseErr   error // the result, once releaseDone
 }
 
+var errNoLock = invalid("lock", "is nil or was not acquired")
+
+// check refuses a nil or zero Lock.
+func (k *Lock) check() error {
+	if k == nil || k.lease == nil {
+		return errNoLock
+	}
+	return nil
+}
+
 // Fence returns the lock's fence. It stays the same after the lock has ended;
 // stores decide what it is still good for.
-func (k *Lock) Fence() fencedstore.Fence { return k.fence }
+func (k *Lock) Fence() fencedstore.Fence {
+	if k == nil {
+		return fencedstore.Fence{}
+	}
+	return k.fence
+}
 
 // Done returns a channel that is closed when the lock ends: lost or released.
-func (k *Lock) Done() <-chan struct{} { return k.lease.Done() }
+func (k *Lock) Done() <-chan struct{} {
+	if k.check() != nil {
+		done := make(chan struct{})
+		close(done)
+		return done
+	}
+	return k.lease.Done()
+}
 
 // Err returns nil while the lock is held, a *[LostError] when it was lost, and
 // [ErrReleased] when it was released. It looks at the clock and sends nothing.
-func (k *Lock) Err() error { return k.lease.Err() }
+func (k *Lock) Err() error {
+	if err := k.check(); err != nil {
+		return err
+	}
+	return k.lease.Err()
+}
 
 // Remaining returns for how long the lock is certainly still held if no
 // renewal succeeds: 0 when it ended, or when a jump of the clock put it in
 // doubt. It looks at the clock and sends nothing.
 func (k *Lock) Remaining() time.Duration {
+	if k.check() != nil {
+		return 0
+	}
 	left, _ := k.lease.Remaining()
 	return left
 }
@@ -54,7 +87,7 @@ func (k *Lock) Remaining() time.Duration {
 // long or expensive. It returns nil when Redis confirmed the lock, a *[LostError]
 // when the lock has ended, an [ErrUnavailable] when Redis did not answer, and
 // ErrReleased after Release; when ctx ended the error matches that as well. It
-// tries once, until ctx or the lease ends, and for a second at most.
+// tries once, until ctx or the lease ends, within the timeouts of [Options].
 func (k *Lock) Renew(ctx context.Context) error {
 	if err := cmp.Or(checkContext(ctx), k.Err()); err != nil {
 		return err

@@ -4,18 +4,16 @@ import (
 	"context"
 	"errors"
 	"sync"
-	"time"
+	"sync/atomic"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
-	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 	"github.com/fenced-go/fenced/fencedlock/internal/health"
 	"github.com/fenced-go/fenced/fencedlock/internal/lease"
 	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
-	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedlock/internal/task"
 	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 	"github.com/fenced-go/fenced/fencedstore"
@@ -34,6 +32,9 @@ type Locker struct {
 	orphans *cleanup.Releaser
 	tasks   *task.Group   // stopped when Close begins
 	closed  chan struct{} // closed when Close is done
+	// served says that Redis has answered an acquire. Until then a failure is more likely a
+	// wrong address than an outage.
+	served atomic.Bool
 }
 
 // New returns a Locker that keeps its locks in the Redis of rdb. It sends
@@ -43,7 +44,10 @@ type Locker struct {
 // that were added before; a hook must not return before the command has that it passes on.
 // The copy honours deadlines while a command is in flight, whatever the client's
 // ContextTimeoutEnabled says, and leaves retries to the Locker. The caller keeps the
-// client and closes it after the Locker.
+// client and closes it after the Locker. A renewal that gets no reply through the client's
+// pool is repeated on a short-lived connection with the same Dialer, TLSConfig and
+// credentials, but without dial hooks; setting MaxActiveConns rules that out. A
+// Sentinel client of go-redis 9.22 or newer gets a dial hook that replaces a silent sentinel.
 //
 // A *[redis.Ring] moves names to other servers while it cannot reach theirs. If another
 // client can, two holders have one lock for as long as that lasts, although all servers
@@ -64,19 +68,28 @@ func New(rdb redis.UniversalClient, opts *Options) (*Locker, error) {
 	case o.NodesPersist:
 		return nil, invalid("Options.NodesPersist", "is for NewQuorum")
 	}
-	if err := o.Durability.complete(rdb); err != nil {
+	if err := o.Durability.complete(rdb, o.CommandTimeout); err != nil {
 		return nil, err
 	}
-	node := redisnode.New(rdb, redisnode.Durability(o.Durability))
-	return newLocker(node, health.Deployment{Node: node, Prefix: o.Prefix, NeedsFsync: o.Durability.Local}, o, clock.New()), nil
+	node := redisnode.New(rdb, o.timeouts(), redisnode.Durability(o.Durability))
+	checker := health.Deployment{Node: node, Client: rdb, Prefix: o.Prefix, TTL: o.TTL, NeedsFsync: o.Durability.Local}
+	return newLocker(node, checker, o, clock.New()), nil
 }
 
 func newLocker(b backend.Backend, checker health.Checker, o Options, now clock.Clock) *Locker {
 	l := &Locker{opts: o, now: now, backend: b, checker: checker, tasks: task.NewGroup(), closed: make(chan struct{})}
 	l.waiters = waitqueue.New(b, o.Prefix, now, l.tasks)
-	l.leases = lease.NewScheduler(b, now, l.waiters.Forget)
+	l.leases = lease.NewScheduler(b, now, l.onLoss)
 	l.orphans = cleanup.NewReleaser(b, now, l.tasks, o.Logger)
 	return l
+}
+
+func (l *Locker) onLoss(lost *lease.Lease, reason lease.Reason) {
+	if reason == lease.HeldTooLong && lost.Terms().FreeAtMaxHold {
+		resource, _ := backend.ResourceOf(l.opts.Prefix, lost.Key())
+		l.orphans.Release(cleanup.Orphan{Resource: resource, Request: lost.ReleaseRequest()})
+	}
+	l.waiters.Forget(lost)
 }
 
 // Close ends every lock that is still held, with reason [Closed], and then
@@ -123,26 +136,4 @@ func (l *Locker) checkCall(ctx context.Context, op, resource string) error {
 		return joinErrors(op, resource, contextError(ctx))
 	}
 	return nil
-}
-
-// sleep waits for d, or returns the error of ctx or ErrClosed.
-func (l *Locker) sleep(ctx context.Context, d time.Duration) error {
-	if retry.Sleep(d, ctx.Done(), l.tasks.Done()) {
-		return nil
-	}
-	return interruption(ctx)
-}
-
-// withRetries calls send up to maxAttempts times while it fails transiently.
-func (l *Locker) withRetries(ctx context.Context, op, resource string, send func(ctx context.Context) error) error {
-	for attempt := 1; ; attempt++ {
-		failure := send(deadline.Within(ctx, backend.Timeout))
-		err := publicError(op, resource, failure)
-		if !backend.IsTransient(failure) || attempt == maxAttempts && ctx.Err() == nil {
-			return err
-		}
-		if stopped := l.sleep(ctx, retry.Backoff(attempt)); stopped != nil {
-			return joinErrors(op, resource, stopped, err)
-		}
-	}
 }

@@ -1,6 +1,7 @@
 package fencedlock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,13 +13,23 @@ import (
 
 // LockSet is the locks of one [Locker.AcquireMany]. Each is renewed until it is lost or the
 // set is released, so call [LockSet.Release] also after a loss. It is safe for concurrent
-// use.
+// use. A nil or zero LockSet acts as a nil [Lock] does.
 type LockSet struct {
 	locks []*Lock // sorted by resource
 }
 
+func (s *LockSet) check() error {
+	if s == nil || len(s.locks) == 0 {
+		return errNoLock
+	}
+	return nil
+}
+
 // Fences returns the fences of the locks, sorted by resource, in a new slice.
 func (s *LockSet) Fences() []fencedstore.Fence {
+	if s == nil {
+		return nil
+	}
 	fences := make([]fencedstore.Fence, len(s.locks))
 	for i, k := range s.locks {
 		fences[i] = k.fence
@@ -29,6 +40,9 @@ func (s *LockSet) Fences() []fencedstore.Fence {
 // Err returns nil while all locks are held, a *[LostError] if any was lost, and otherwise
 // [ErrReleased]. It sends nothing.
 func (s *LockSet) Err() error {
+	if err := s.check(); err != nil {
+		return err
+	}
 	var released error
 	for _, k := range s.locks {
 		switch err := k.Err(); {
@@ -44,6 +58,9 @@ func (s *LockSet) Err() error {
 // Context is [Lock.Context] for the set: the context carries all fences, and ends when any
 // lock does.
 func (s *LockSet) Context(parent context.Context) (context.Context, context.CancelFunc) {
+	if s.check() != nil {
+		return noLockContext(parent)
+	}
 	tenures := make([]fencedstore.Tenure, len(s.locks))
 	for i, k := range s.locks {
 		tenures[i] = k.asTenure()
@@ -64,7 +81,7 @@ func (s *LockSet) Context(parent context.Context) (context.Context, context.Canc
 // Release releases every lock as [Lock.Release] does, and joins their errors. It may be
 // called again, and then retries the releases that failed.
 func (s *LockSet) Release(ctx context.Context) error {
-	if err := checkContext(ctx); err != nil {
+	if err := cmp.Or(checkContext(ctx), s.check()); err != nil {
 		return err
 	}
 	first, errs := make([]bool, len(s.locks)), make([]error, len(s.locks))

@@ -11,6 +11,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
 	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
 	"github.com/fenced-go/fenced/internal/testenv"
@@ -60,7 +61,7 @@ func TestLockGoesAroundWhenWakeUpsAreLost(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			l := newLocker(lossy{redisnode.New(rdb, redisnode.Durability{}), every, &sent}, nil, o, clock.New())
+			l := newLocker(lossy{redisnode.New(rdb, backendtest.Timeouts, redisnode.Durability{}), every, &sent}, nil, o, clock.New())
 			wg.Go(func() {
 				defer func() { _ = rdb.Close() }()
 				defer func() { _ = l.Close() }()
@@ -75,12 +76,11 @@ func TestLockGoesAroundWhenWakeUpsAreLost(t *testing.T) {
 					if prev := last.Swap(k.Fence().ID); prev >= k.Fence().ID {
 						t.Errorf("fence %d after %d", k.Fence().ID, prev)
 					}
-					if turns.Add(1) == enough {
+					if sent.Load() >= every && turns.Add(1) == enough { // not while the others still connect
 						cancel()
 					}
 					pass(time.Millisecond)
-					// a busy machine may need longer than a first lease
-					if err := k.Release(t.Context()); err != nil && !errors.Is(err, ErrLost) {
+					if err := k.Release(t.Context()); err != nil {
 						t.Errorf("Release: %v", err)
 					}
 				}

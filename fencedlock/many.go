@@ -24,27 +24,27 @@ const MaxResources = 1000
 // claim only when all are held. opts apply to each lock, but KeepFor not to those of a
 // failed call. Hooks are called for each lock, AcquireFailed for the one that failed.
 func (l *Locker) AcquireMany(ctx context.Context, resources []string, opts *AcquireOptions) (*LockSet, error) {
-	return l.acquireMany(ctx, resources, opts, true)
+	return l.acquireMany(ctx, resources, opts, waitForLock)
 }
 
 // DoMany is [Locker.Do] for several resources, which it acquires as [Locker.AcquireMany]
 // does. fn gets their fences, sorted by resource, and a context that carries all of them
 // and ends when any lock is lost.
 func (l *Locker) DoMany(ctx context.Context, resources []string, opts *AcquireOptions, fn func(ctx context.Context, fences []fencedstore.Fence) error) error {
-	return l.runMany(ctx, resources, opts, true, fn)
+	return l.runMany(ctx, resources, opts, waitForLock, fn)
 }
 
 // TryDoMany is DoMany without the wait: if any resource is held, it gives back the others
 // and returns that one's *[HeldError], and fn is not called.
 func (l *Locker) TryDoMany(ctx context.Context, resources []string, opts *AcquireOptions, fn func(ctx context.Context, fences []fencedstore.Fence) error) error {
-	return l.runMany(ctx, resources, opts, false, fn)
+	return l.runMany(ctx, resources, opts, noWait, fn)
 }
 
-func (l *Locker) runMany(ctx context.Context, resources []string, opts *AcquireOptions, wait bool, fn func(ctx context.Context, fences []fencedstore.Fence) error) error {
+func (l *Locker) runMany(ctx context.Context, resources []string, opts *AcquireOptions, mode waitMode, fn func(ctx context.Context, fences []fencedstore.Fence) error) error {
 	if fn == nil {
 		return invalid("fn", "is nil")
 	}
-	set, err := l.acquireMany(ctx, resources, opts, wait)
+	set, err := l.acquireMany(ctx, resources, opts, mode)
 	if err != nil {
 		return err
 	}
@@ -52,14 +52,14 @@ func (l *Locker) runMany(ctx context.Context, resources []string, opts *AcquireO
 	return t.err()
 }
 
-func (l *Locker) acquireMany(ctx context.Context, resources []string, opts *AcquireOptions, wait bool) (*LockSet, error) {
-	s, err := l.newSetAcquisition(ctx, resources, opts, wait)
+func (l *Locker) acquireMany(ctx context.Context, resources []string, opts *AcquireOptions, mode waitMode) (*LockSet, error) {
+	s, err := l.newSetAcquisition(ctx, resources, opts, mode)
 	if err != nil {
 		return nil, err
 	}
 	defer s.releaseOnPanic()
 	began := l.now().Mono
-	if failed, err := s.run(ctx, wait); err != nil {
+	if failed, err := s.run(ctx, mode); err != nil {
 		err = s.abort(ctx, failed, err)
 		failed.lock.events().acquireFailed(err)
 		return nil, err
@@ -78,7 +78,7 @@ type setAcquisition struct {
 }
 
 // newSetAcquisition checks the arguments.
-func (l *Locker) newSetAcquisition(ctx context.Context, resources []string, opts *AcquireOptions, wait bool) (*setAcquisition, error) {
+func (l *Locker) newSetAcquisition(ctx context.Context, resources []string, opts *AcquireOptions, mode waitMode) (*setAcquisition, error) {
 	if len(resources) == 0 {
 		return nil, invalid("resources", "is empty")
 	}
@@ -91,24 +91,24 @@ func (l *Locker) newSetAcquisition(ctx context.Context, resources []string, opts
 	s := &setAcquisition{locker: l}
 	resources = slices.Sorted(maps.Keys(distinct))
 	for _, resource := range resources {
-		a, err := l.newAcquisition(ctx, resource, opts)
+		a, err := l.newAcquisition(ctx, resource, opts, mode)
 		if err != nil {
 			return nil, err
 		}
 		s.all = append(s.all, &a)
 	}
-	if wait {
+	if mode != noWait {
 		return s, l.checkReentry(ctx, resources...)
 	}
 	return s, nil
 }
 
 // run takes all locks, and then has the stores claim them.
-func (s *setAcquisition) run(ctx context.Context, wait bool) (failed *acquisition, err error) {
+func (s *setAcquisition) run(ctx context.Context, mode waitMode) (failed *acquisition, err error) {
 	ctx, cancel := context.WithCancelCause(ctx) // ends when a lock is lost
 	defer cancel(nil)
 	take := (*acquisition).try
-	if wait {
+	if mode != noWait {
 		take = (*acquisition).wait
 	}
 	leases := make([]*lease.Lease, len(s.all))
@@ -122,6 +122,11 @@ func (s *setAcquisition) run(ctx context.Context, wait bool) (failed *acquisitio
 	}
 	for _, a := range s.all {
 		if err := a.claim(ctx); err != nil {
+			return a, err
+		}
+	}
+	for _, a := range s.all {
+		if err := a.topUp(ctx); err != nil {
 			return a, err
 		}
 	}

@@ -1,6 +1,7 @@
 package fencedlock
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -14,19 +15,22 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/lease"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
 // Defaults and limits of [Options].
 const (
-	DefaultTTL          = 30 * time.Second
-	DefaultClaimTimeout = time.Minute
-	DefaultPrefix       = "fenced:"
-	MinTTL              = 10 * time.Millisecond
-	MaxTTL              = 24 * time.Hour
-	MaxLabel            = 128 // bytes
-	maxPrefix           = 128
+	DefaultTTL            = 30 * time.Second
+	DefaultClaimTimeout   = time.Minute
+	DefaultCommandTimeout = time.Second
+	DefaultConnectTimeout = 5 * time.Second
+	DefaultPrefix         = "fenced:"
+	MinTTL                = 10 * time.Millisecond
+	MaxTTL                = 24 * time.Hour
+	MaxLabel              = 128 // bytes
+	maxPrefix             = 128
 )
 
 // Options configure a [Locker]. A nil *Options and every zero field mean the
@@ -40,7 +44,8 @@ type Options struct {
 	// time for the answer within the TTL. The default is a third of the TTL.
 	RenewEvery time.Duration
 	// MaxHold is how long a lock can be held before it is given up, whatever its
-	// holder does. By default there is no limit.
+	// holder does. Others get the resource when it is released, or one TTL later at most.
+	// By default there is no limit.
 	MaxHold time.Duration
 	// Prefix begins every key and channel in Redis; end it with a delimiter.
 	// It has at most 128 bytes, none of them a brace. The default is
@@ -90,6 +95,17 @@ type Options struct {
 	// the rest at debug level. Holders are never logged. A handler must not call the Locker.
 	// By default nothing is logged.
 	Logger *slog.Logger
+	// CommandTimeout is how long Redis may take to answer one command, from 1 ms to a minute.
+	// After it, the command is sent again. A Cluster or a Ring first looks for a new primary,
+	// for up to ConnectTimeout. The default is DefaultCommandTimeout.
+	CommandTimeout time.Duration
+	// ConnectTimeout is the further time that an attempt may take to get a connection: the
+	// wait for the pool, dialling, TLS and login. It is from 1 ms to a minute. The default is
+	// DefaultConnectTimeout.
+	ConnectTimeout time.Duration
+	// MaxOutage is how long Acquire and Do keep trying while Redis is unavailable, before they
+	// return ErrUnavailable. By default they wait until their context ends.
+	MaxOutage time.Duration
 }
 
 // AcquireOptions are for one call. A nil *AcquireOptions and every zero field
@@ -113,6 +129,10 @@ type AcquireOptions struct {
 	KeepFor time.Duration
 	// Stores replace those of Options; to have none, pass an empty slice.
 	Stores []fencedstore.Claimer
+	// MaxHold makes this a plain expiring lock: that long after the acquisition it ends with
+	// reason HeldTooLong, and the resource is freed without a call of Release. It replaces
+	// Options.MaxHold.
+	MaxHold time.Duration
 }
 
 // terms are the options of one acquisition, checked and complete.
@@ -134,6 +154,8 @@ func (o *Options) complete() (Options, error) {
 	if c.ClaimTimeout == 0 {
 		c.ClaimTimeout = DefaultClaimTimeout
 	}
+	c.CommandTimeout = cmp.Or(c.CommandTimeout, DefaultCommandTimeout)
+	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, DefaultConnectTimeout)
 	if c.Prefix == "" {
 		c.Prefix = DefaultPrefix
 	}
@@ -165,6 +187,12 @@ func (o *Options) validate() error {
 	if o.MaxHold < 0 {
 		return invalid("Options.MaxHold", "must not be negative")
 	}
+	if o.MaxOutage < 0 {
+		return invalid("Options.MaxOutage", "must not be negative")
+	}
+	if err := cmp.Or(checkTimeout("Options.CommandTimeout", o.CommandTimeout), checkTimeout("Options.ConnectTimeout", o.ConnectTimeout)); err != nil {
+		return err
+	}
 	if o.ClaimTimeout < 0 {
 		return invalid("Options.ClaimTimeout", "must not be negative")
 	}
@@ -181,6 +209,10 @@ func (o *Options) validate() error {
 		return err
 	}
 	return checkStores("Options.Stores", o.Stores)
+}
+
+func (o *Options) timeouts() backend.Timeouts {
+	return backend.Timeouts{Command: o.CommandTimeout, Connect: o.ConnectTimeout}
 }
 
 // terms merges the options of one call into those of the Locker.
@@ -211,6 +243,12 @@ func (t *terms) merge(a *AcquireOptions) error {
 		return invalid("AcquireOptions.KeepFor", fmt.Sprintf("is %v, it must be from 0 to %v", a.KeepFor, MaxTTL))
 	}
 	t.KeepFor = a.KeepFor
+	if a.MaxHold < 0 {
+		return invalid("AcquireOptions.MaxHold", "must not be negative")
+	}
+	if a.MaxHold > 0 {
+		t.MaxHold, t.FreeAtMaxHold = a.MaxHold, true
+	}
 	if label := strings.TrimRight(a.Label, " "); label != "" {
 		t.label = label
 		if err := checkLabel("AcquireOptions.Label", t.label); err != nil {
@@ -227,6 +265,13 @@ func (t *terms) merge(a *AcquireOptions) error {
 func checkTTL(name string, ttl time.Duration) error {
 	if ttl < MinTTL || ttl > MaxTTL {
 		return invalid(name, fmt.Sprintf("is %v, it must be from %v to %v", ttl, MinTTL, MaxTTL))
+	}
+	return nil
+}
+
+func checkTimeout(name string, d time.Duration) error {
+	if d < time.Millisecond || d > time.Minute {
+		return invalid(name, fmt.Sprintf("is %v, it must be from 1ms to 1m", d))
 	}
 	return nil
 }

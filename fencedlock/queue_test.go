@@ -37,11 +37,7 @@ func wait(t *testing.T, srv *testenv.Redis, l *fencedlock.Locker) <-chan acquire
 	got := make(chan acquired, 1)
 	go func() {
 		k, err := l.Acquire(t.Context(), "r", nil)
-		at := time.Now()
-		if k != nil { // the first lease is short, and tests take their time
-			_ = k.Renew(t.Context()) // if that fails, the release says so
-		}
-		got <- acquired{k, err, at}
+		got <- acquired{k, err, time.Now()}
 	}()
 	testenv.Eventually(t, patience, "it queues", func() bool { return queued(t, srv) > before })
 	return got
@@ -90,8 +86,7 @@ func serve(t *testing.T, last *fencedlock.Lock, waits ...<-chan acquired) {
 			t.Errorf("fence %d after %d", a.lock.Fence().ID, last.Fence().ID)
 		}
 		last = a.lock
-		// a busy machine may need longer than a first lease
-		if err := last.Release(t.Context()); err != nil && !errors.Is(err, fencedlock.ErrLost) {
+		if err := last.Release(t.Context()); err != nil {
 			t.Errorf("Release: %v", err)
 		}
 	}
@@ -234,8 +229,7 @@ func TestProcessesShareFairly(t *testing.T) {
 					}
 					turns[i].Add(1)
 					inside.Add(-1)
-					// a busy machine may need longer than a first lease
-					if err := k.Release(t.Context()); err != nil && !errors.Is(err, fencedlock.ErrLost) {
+					if err := k.Release(t.Context()); err != nil {
 						t.Errorf("Release: %v", err)
 					}
 					if all.Add(1) == enough {

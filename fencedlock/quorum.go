@@ -46,10 +46,10 @@ func NewQuorum(nodes []redis.UniversalClient, opts *Options) (*Locker, error) {
 	if err != nil {
 		return nil, err
 	}
-	checker := health.Quorum{Prefix: o.Prefix, Label: o.Label, NodesPersist: o.NodesPersist}
+	checker := health.Quorum{Prefix: o.Prefix, Label: o.Label, TTL: o.TTL, NodesPersist: o.NodesPersist}
 	var members []quorum.Member
 	for _, c := range clients {
-		voter := redisnode.NewVoter(c)
+		voter := redisnode.NewVoter(c, o.timeouts())
 		members = append(members, quorum.Member{Addr: c.Options().Addr, Voter: voter})
 		checker.Clients = append(checker.Clients, voter.Client())
 	}
@@ -60,7 +60,7 @@ func NewQuorum(nodes []redis.UniversalClient, opts *Options) (*Locker, error) {
 }
 
 func (o *Options) quorumConfig(now clock.Clock) quorum.Config {
-	return quorum.Config{TTL: o.TTL, Lossy: o.Lossy, NodesPersist: o.NodesPersist, Clock: now, Logger: o.Logger}
+	return quorum.Config{TTL: o.TTL, Lossy: o.Lossy, NodesPersist: o.NodesPersist, Timeouts: o.timeouts(), Clock: now, Logger: o.Logger}
 }
 
 // validateQuorum refuses the options of one Redis, for a quorum of n nodes.

@@ -179,7 +179,7 @@ func TestMajorityIsOfTheConfiguredNodes(t *testing.T) {
 		}
 		release(t, k)
 		servers[c.need-1].Proxy.Refuse()
-		k, err = l.Acquire(t.Context(), "r", nil)
+		k, err = l.TryAcquire(t.Context(), "r", nil)
 		e, ok := errors.AsType[*fencedlock.QuorumError](err)
 		if k != nil || !errors.Is(err, fencedlock.ErrUnavailable) || !ok || e.Need != c.need || e.Of != c.nodes || len(e.Nodes) != c.nodes-c.need+1 {
 			t.Errorf("%d of %d nodes, %d lossy: got %v, %v", c.need-1, c.nodes, c.lossy, k, err)

@@ -172,7 +172,7 @@ func TestAFrozenNodeIsLeftAlone(t *testing.T) {
 			t.Errorf("the frozen node was asked %d times in 1000 acquisitions", n)
 		}
 		nodes[0].Fault(nil)
-		pass(backend.Timeout + quorum.MaxCooldown*5/4) // a question that hangs, and the longest time that it is avoided after it
+		pass(DefaultCommandTimeout + quorum.MaxCooldown*5/4) // a question that hangs, and the longest time that it is avoided after it
 		k := mustAcquire(t, l, "after")
 		pass(100 * time.Millisecond)
 		if nodes[0].Live() != 1 {
@@ -668,7 +668,7 @@ func faultsLeaveNothing(t *testing.T, seed uint64) {
 		all.Go(func() {
 			for range 12 {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Duration(1+roll(2000))*time.Millisecond)
-				k, err := l.acquire(ctx, "r", nil, roll(2) == 0)
+				k, err := l.acquire(ctx, "r", nil, waitMode(roll(2)))
 				cancel()
 				if err != nil {
 					continue

@@ -416,7 +416,7 @@ func TestRedisThatRefusesConnectionsIsUnavailable(t *testing.T) {
 	l := locker(t, client(t, srv.Addr()), nil)
 	k := acquire(t, l, "r")
 	srv.Proxy.Refuse()
-	_, err := l.Acquire(t.Context(), "other", nil)
+	_, err := l.TryAcquire(t.Context(), "other", nil)
 	if !errors.Is(err, fencedlock.ErrUnavailable) || strings.Count(err.Error(), "acquire") != 1 {
 		t.Errorf("Acquire: %v", err)
 	}
@@ -443,7 +443,7 @@ func TestServersThatRefuseForAWhileAreUnavailable(t *testing.T) {
 			k := acquire(t, l, "r")
 			srv.Do(t, c.harm...)
 			before := dump(t, srv)
-			_, err := l.Acquire(t.Context(), "other", nil)
+			_, err := l.TryAcquire(t.Context(), "other", nil)
 			if !errors.Is(err, fencedlock.ErrUnavailable) || errors.Is(err, fencedstore.ErrUnknownOutcome) {
 				t.Errorf("Acquire: %v", err)
 			}
@@ -656,8 +656,8 @@ func TestCallsEndInTimeWhileThePoolIsFull(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			rdb := client(t, srv.Addr(), func(o *redis.Options) { o.PoolSize, o.PoolTimeout = 1, time.Hour })
-			l := locker(t, rdb, nil)
+			rdb := client(t, srv.Addr(), func(o *redis.Options) { o.PoolSize, o.MaxActiveConns, o.PoolTimeout = 1, 1, time.Hour })
+			l := locker(t, rdb, &fencedlock.Options{ConnectTimeout: time.Second})
 			k := acquire(t, l, name)
 			free := occupy(t, rdb)
 			defer free()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
@@ -18,21 +19,23 @@ const (
 	releaseNotStarted releaseState = iota
 	releaseStarted                 // no attempt has had an effect
 	releaseUncertain               // an attempt may have removed the key
+	releaseRetrying                // also, and attempts continue in the background
 	releaseDone
 )
 
 // Release ends the lock: first its contexts, then the key in Redis. It works even
-// if ctx has ended, since it uses only the values of ctx, and gives up after three
-// tries of at most a second each.
+// if ctx has ended, since it uses only the values of ctx, and returns after three
+// tries at most: with default options, within six seconds.
 //
 // It returns nil when Redis confirmed the release or the lock was passed on to a waiter
 // of the same Locker, and a *[LostError] when the lock had ended before: another holder
-// may have had the resource in between. An [ErrUnavailable] says by when the lock expires
-// by itself. After any error but a LostError, Release may be called again; otherwise it is
+// may have had the resource in between. After an [ErrUnavailable], which says by when the
+// lock expires by itself, the Locker keeps trying in the background until then, or until it
+// is closed. After any error but a LostError, Release may be called again; otherwise it is
 // done, and further calls return the same and send nothing. Release never ends the lock of
 // a successor.
 func (k *Lock) Release(ctx context.Context) error {
-	if err := checkContext(ctx); err != nil {
+	if err := cmp.Or(checkContext(ctx), k.check()); err != nil {
 		return err
 	}
 	first, err := k.release(ctx)
@@ -51,7 +54,7 @@ func (k *Lock) release(ctx context.Context) (first bool, err error) {
 		return false, k.releaseErr
 	case releaseNotStarted:
 		first, k.releaseState = true, releaseStarted
-	case releaseStarted, releaseUncertain:
+	case releaseStarted, releaseUncertain, releaseRetrying:
 	}
 	lost := k.lease.Release(ErrReleased)
 	if lost != nil || k.lateAcquire != nil || !k.locker.waiters.HandOver(k.lease) {
@@ -69,28 +72,32 @@ func (k *Lock) releaseInRedis(ctx context.Context) error {
 	l := k.locker
 	var req backend.ReleaseRequest
 	var result backend.Result[backend.Status]
+	end := time.Now().Add(cleanup.ReleaseTimeout(l.backend.Timeouts()))
 	for attempt := 1; ; attempt++ {
 		req = k.lease.ReleaseRequest()
-		result = l.backend.Release(deadline.Detach(ctx, backend.Timeout), []backend.ReleaseRequest{req})[0]
+		result = l.backend.Release(deadline.DetachUntil(ctx, end), []backend.ReleaseRequest{req})[0]
 		if backend.MaybeApplied(result.Err) {
-			k.releaseState = releaseUncertain
+			k.releaseState = max(k.releaseState, releaseUncertain)
 		}
-		if !backend.IsTransient(result.Err) || attempt == cleanup.ReleaseAttempts {
+		pause := retry.Backoff(attempt)
+		if !backend.IsTransient(result.Err) || attempt == cleanup.ReleaseAttempts || time.Until(end) <= pause {
 			break
 		}
-		retry.Sleep(retry.Backoff(attempt), nil, nil)
-	}
-	if err := publicError("release", k.fence.Resource, result.Err); err != nil {
-		if u, ok := errors.AsType[*UnavailableError](err); ok {
-			u.ExpiresIn = max(k.lease.ExpiresIn(), req.KeepFor)
-		}
-		return err
+		retry.Sleep(pause, nil, nil)
 	}
 	if k.lateAcquire != nil {
 		l.orphans.Recheck(*k.lateAcquire, req.KeepFor)
 	}
-	if result.Reply == backend.Released || k.releaseState == releaseUncertain {
-		return nil
+	err := publicError("release", k.fence.Resource, result.Err)
+	if u, ok := errors.AsType[*UnavailableError](err); ok {
+		u.ExpiresIn = max(k.lease.ExpiresIn(), req.KeepFor)
+		if k.releaseState != releaseRetrying && !l.tasks.Stopped() {
+			k.releaseState = releaseRetrying
+			l.orphans.Retry(cleanup.Orphan{Resource: k.fence.Resource, Request: k.lease.ReleaseRequest()}, k.lease.ExpiresIn())
+		}
+	}
+	if err != nil || result.Reply == backend.Released || k.releaseState >= releaseUncertain {
+		return err
 	}
 	return k.lease.ExplainLoss(ctx, result.Reply)
 }

@@ -375,3 +375,30 @@ func TestCloseReleasesAtOtherNodesBesideAFrozenOne(t *testing.T) {
 		})
 	})
 }
+
+func TestNilAndZeroLocksReturnErrors(t *testing.T) {
+	t.Parallel()
+	var errs []error
+	for _, k := range []*Lock{nil, {}} {
+		<-k.Done()
+		ctx, cancel := k.Context(t.Context())
+		errs = append(errs, k.Err(), k.Renew(t.Context()), k.Release(t.Context()), context.Cause(ctx))
+		cancel()
+		if k.Remaining() != 0 || k.Fence().Validate() == nil || k.String() == "" {
+			t.Errorf("%v has %v left", k, k.Remaining())
+		}
+	}
+	for _, s := range []*LockSet{nil, {}} {
+		ctx, cancel := s.Context(t.Context())
+		errs = append(errs, s.Err(), s.Release(t.Context()), context.Cause(ctx))
+		cancel()
+		if len(s.Fences()) != 0 {
+			t.Errorf("got %v", s)
+		}
+	}
+	for i, err := range errs {
+		if !errors.Is(err, ErrInvalidArgument) {
+			t.Errorf("call %d: got %v", i, err)
+		}
+	}
+}

@@ -515,3 +515,21 @@ func TestLockThatWasNotRenewedForASilentServerSaysSo(t *testing.T) {
 		}
 	})
 }
+
+func TestMaxHoldOfOneCallFreesTheResource(t *testing.T) {
+	t.Parallel()
+	for _, hold := range []time.Duration{time.Second, DefaultTTL, 3 * DefaultTTL} {
+		synctest.Test(t, func(t *testing.T) {
+			l := testLocker(t, backendtest.NewMemory(), newSkewed(), nil)
+			start := time.Now()
+			k, _ := l.Acquire(t.Context(), "r", &AcquireOptions{MaxHold: hold})
+			next := mustAcquire(t, l, "r")
+			if time.Since(start) != hold || lostReason(t, k.Err()) != HeldTooLong {
+				t.Errorf("MaxHold %v: free after %v, with %v", hold, time.Since(start), k.Err())
+			}
+			if pass(2 * hold); lostReason(t, k.Release(t.Context())) != HeldTooLong || next.Renew(t.Context()) != nil {
+				t.Errorf("the next lock has ended too: %v", next.Err())
+			}
+		})
+	}
+}

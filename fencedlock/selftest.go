@@ -7,15 +7,14 @@ import (
 	"strings"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
-	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 	"github.com/fenced-go/fenced/fencedlock/internal/health"
 )
 
 // selfTest takes resource as a holder and as a waiter do, so that every command of the
 // scripts runs once. No store claims.
 func (l *Locker) selfTest(ctx context.Context, resource string) error {
-	holder, holderErr := l.newAcquisition(ctx, resource, nil)
-	waiter, waiterErr := l.newAcquisition(ctx, resource, nil)
+	holder, holderErr := l.newAcquisition(ctx, resource, nil, noWait)
+	waiter, waiterErr := l.newAcquisition(ctx, resource, nil, noWait)
 	if err := cmp.Or(holderErr, waiterErr); err != nil {
 		return err
 	}
@@ -44,12 +43,12 @@ func (a *acquisition) finishSelfTest(ctx context.Context) error {
 	}
 	refence := a.req
 	refence.Proposal, refence.MinFence = 1, a.lock.fence.ID+1 // so that the counter issues it
-	_, err := b.Acquire(deadline.Within(ctx, backend.Timeout), refence)
+	_, err := b.Acquire(a.locker.requestContext(ctx), refence)
 	releaseErr := a.lock.Release(ctx)
 	if err == nil {
 		leave := a.lock.lease.ReleaseRequest()
 		leave.Entry = entry
-		err = b.Release(deadline.Within(ctx, backend.Timeout), []backend.ReleaseRequest{leave})[0].Err
+		err = b.Release(a.locker.requestContext(ctx), []backend.ReleaseRequest{leave})[0].Err
 	}
 	return errors.Join(publicError("check", a.lock.fence.Resource, err), releaseErr)
 }

@@ -247,7 +247,7 @@ func TestTemporaryRefusalsAreUnavailable(t *testing.T) {
 			refusing = true
 			mu.Unlock()
 			before := f.scripts()
-			_, err := l.Acquire(t.Context(), "other", nil)
+			_, err := l.TryAcquire(t.Context(), "other", nil)
 			if !errors.Is(err, fencedlock.ErrUnavailable) || errors.Is(err, fencedlock.ErrHeld) || errors.Is(err, fencedlock.ErrConfig) {
 				t.Errorf("Acquire: %v", err)
 			}
@@ -278,7 +278,8 @@ func TestPermanentRefusalsFailAtOnce(t *testing.T) {
 		"ERR unknown command 'EVALSHA', with args beginning with:":                                                "evalsha",
 		"ERR The user executing the script can't run this command or subcommand script: abc, on @user_script:32.": "set",
 		"CROSSSLOT Keys in request don't hash to the same slot":                                                   "slot",
-		"ERR something that nobody has ever seen":                                                                 "refuses",
+		"DENIED Redis is running in protected mode because protected mode is enabled":                             "refuses",
+		"ERR DB index is out of range":                                                                            "refuses",
 	} {
 		f := newFakeServer(t, func([]string) string { return "-" + text + "\r\n" })
 		l := locker(t, client(t, f.addr), nil)

@@ -79,8 +79,6 @@ func TestKeptNameIsNotPassedOn(t *testing.T) {
 			k, err := l.Acquire(t.Context(), "r", &fencedlock.AcquireOptions{KeepFor: keep})
 			if err != nil {
 				t.Errorf("Acquire: %v", err)
-			} else {
-				_ = k.Renew(t.Context()) // the first lease is short
 			}
 			got <- k
 		}()

@@ -93,9 +93,9 @@ func TestTryAcquireDoesNotOvertake(t *testing.T) {
 	})
 }
 
-// TestShortWorkAfterAWaitIsTwoQuestions has one waiter at a time: it queues,
+// TestShortWorkAfterAWaitIsThreeQuestions has one waiter at a time: it queues, confirms,
 // works for an instant and releases.
-func TestShortWorkAfterAWaitIsTwoQuestions(t *testing.T) {
+func TestShortWorkAfterAWaitIsThreeQuestions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := backendtest.NewMemory()
@@ -114,7 +114,7 @@ func TestShortWorkAfterAWaitIsTwoQuestions(t *testing.T) {
 			pass(time.Millisecond)
 			queueUp(t, lockers[(i+1)%2], t.Context(), got)
 		}
-		if n := m.Count(backendtest.Acquire) + m.Count(backendtest.Release) + m.Count(backendtest.Renew); n > 2*9+1 {
+		if n := m.Count(backendtest.Acquire) + m.Count(backendtest.Release) + m.Count(backendtest.Renew); n > 3*9+1 {
 			t.Errorf("%d questions for 9 turns", n)
 		}
 		if err := last.Release(t.Context()); err != nil {
@@ -126,7 +126,7 @@ func TestShortWorkAfterAWaitIsTwoQuestions(t *testing.T) {
 	})
 }
 
-func TestFirstLeaseIsExtendedByWorkThatLasts(t *testing.T) {
+func TestFirstLeaseIsExtendedBeforeWorkBegins(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := backendtest.NewMemory()
@@ -137,11 +137,7 @@ func TestFirstLeaseIsExtendedByWorkThatLasts(t *testing.T) {
 			t.Error(err)
 		}
 		k := <-got
-		if left := k.Remaining(); left > backend.FirstLease || left < backend.FirstLease/2 {
-			t.Errorf("%v left of the first lease", left)
-		}
-		pass(backend.FirstLease / 2)
-		if left := k.Remaining(); left < 9*time.Second || m.Count(backendtest.Renew) != 1 {
+		if left := k.Remaining(); left < 9*time.Second || m.Count(backendtest.Renew) != 0 {
 			t.Errorf("%v left after %d renewals", left, m.Count(backendtest.Renew))
 		}
 		pass(time.Minute)
@@ -169,7 +165,7 @@ func TestLeaseAfterAWaitNeverEndsLaterThanRedisSays(t *testing.T) {
 			}
 			k := <-got
 			end := m.Current().Until
-			if believed := time.Duration(time.Now().Add(k.Remaining()).UnixNano()); believed > end || k.Remaining() < backend.FirstLease/3 {
+			if believed := time.Duration(time.Now().Add(k.Remaining()).UnixNano()); believed > end || k.Remaining() < DefaultTTL/2 {
 				t.Errorf("after a wait of %v: believed until %v, ends %v", wait, believed, end)
 			}
 		})

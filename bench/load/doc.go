@@ -15,10 +15,6 @@
 // that are fixed before, and a latency counts from its instant: work that
 // comes late because the machine stood still is slow, not absent.
 //
-// A waiter that is granted the lock has half a second to say that it is there. A
-// machine that gives it no CPU for as long takes its lock away, rightly: such
-// locks are counted apart. One that is lost sooner is an error.
-//
 // Every tenure is checked: nobody else is inside, and its fence is above the last
 // one. At the end every acknowledged write is in the database, and all held locks
 // are still held. One error, or a late third that needs more of something than

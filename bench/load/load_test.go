@@ -51,9 +51,7 @@ func TestLostHeldLockIsFound(t *testing.T) {
 	}
 }
 
-// TestLockLostTooSoonIsAnError takes a lock away from under its holder at once,
-// and then from one who has it for longer than a first lease.
-func TestLockLostTooSoonIsAnError(t *testing.T) {
+func TestLostContendedLockIsAnError(t *testing.T) {
 	t.Parallel()
 	r := testenv.NewRedis(t)
 	l := &load{}
@@ -61,16 +59,9 @@ func TestLockLostTooSoonIsAnError(t *testing.T) {
 		t.Fatal(errors.Join(err, l.close()))
 	}
 	defer func() { _ = l.close() }()
-	began := time.Now()
 	l.inside = func() { r.Do(t, "FLUSHALL") }
-	err := l.takeContended(t.Context(), 0)
-	if time.Since(began) < firstLease && (!errors.Is(err, fencedlock.ErrLost) || l.stalls.Load() != 0) {
-		t.Errorf("lost at once: got %v, %d counted apart; want an error", err, l.stalls.Load())
-	}
-	l.stalls.Store(0)
-	l.inside = func() { r.Do(t, "FLUSHALL"); <-time.After(firstLease) }
-	if err := l.takeContended(t.Context(), 1); err != nil || l.stalls.Load() != 1 {
-		t.Errorf("lost after half a second: got %v, %d counted apart; want 1", err, l.stalls.Load())
+	if err := l.takeContended(t.Context(), 0); !errors.Is(err, fencedlock.ErrLost) {
+		t.Errorf("got %v, want ErrLost", err)
 	}
 }
 

@@ -99,7 +99,6 @@ func run(ctx context.Context, out io.Writer, redisAddr, url string, d time.Durat
 	if err := writeTallies(out, kinds, rates, tallies); err != nil {
 		return err
 	}
-	_, _ = fmt.Fprintf(out, "locks lost to standstills of the machine: %d\n\n", l.stalls.Load())
 	grown, err := writeGrowth(out, list, series)
 	if err == nil && len(grown) > 0 {
 		err = fmt.Errorf("%w: %s", errGrown, strings.Join(grown, ", "))

@@ -42,8 +42,7 @@ type load struct {
 	places  [contended]place
 	free    [freeWorkers]int // the next name of a worker
 	commits atomic.Int64
-	stalls  atomic.Int64 // locks that were lost because the machine stood still
-	inside  func()       // is called within every contended tenure, unless it is nil
+	inside  func() // is called within every contended tenure, unless it is nil
 	closers []func() error
 }
 
@@ -148,23 +147,7 @@ func (l *load) takeGuarded(ctx context.Context, worker int) error {
 	})
 }
 
-// firstLease is what a waiter has that was granted the lock, until it has said
-// that it is there; a little is taken off for the margin of a lease.
-const firstLease = 490 * time.Millisecond
-
-// takeContended does not count a lock as an error that ended because its holder
-// got no CPU for as long as a first lease. One that ended sooner is an error.
 func (l *load) takeContended(ctx context.Context, worker int) error {
-	began := time.Now()
-	err := l.tenure(ctx, worker)
-	if errors.Is(err, fencedlock.ErrLost) && !errors.Is(err, errOrder) && time.Since(began) >= firstLease {
-		l.stalls.Add(1)
-		return nil
-	}
-	return err
-}
-
-func (l *load) tenure(ctx context.Context, worker int) error {
 	n := worker / len(l.crowd) % contended
 	k, err := l.crowd[worker%len(l.crowd)].Acquire(ctx, fmt.Sprintf("waiting/%d", n), nil)
 	if err != nil {

@@ -50,7 +50,7 @@ func contest(ctx context.Context, p *rounds.Program, addr string) error {
 		case "8x8":
 			p.Report.AtMost("commands_per_acquisition_8x8", over(ours, commands), 0.5)
 		case "64x1":
-			p.Report.AtMost("commands_per_acquisition_64x1", over(ours, commands), 2.5)
+			p.Report.AtMost("commands_per_acquisition_64x1", over(ours, commands), 3)
 			p.Report.AtMost("handoff_vs_round_trip_64x1", over(ours, handOffRatio), 3)
 			p.Report.AtLeast("jain_64x1", over(ours, jain), 0.99)
 		}

@@ -108,6 +108,27 @@ var sabotages = []sabotage{
 		caught: []catch{{lockPkg, "TestGrantToAWaiterIsAFirstLease"}},
 	},
 	{
+		name:   "renewals bypass a silent pool",
+		file:   "fencedlock/internal/redisnode/renew.go",
+		text:   "c.Options().MaxActiveConns > 0",
+		by:     "c.Options().MaxActiveConns >= 0",
+		caught: []catch{{lockPkg, "TestOutageOfAllIdleConnectionsLosesNoLock"}},
+	},
+	{
+		name:   "failures reload the slot map",
+		file:   "fencedlock/internal/redisnode/failover.go",
+		text:   "maxReloads = 16",
+		by:     "maxReloads = 0",
+		caught: []catch{{lockPkg, "TestClusterClientLeavesAnIsolatedPrimary"}},
+	},
+	{
+		name:   "a waiter leaves its place to the next",
+		file:   "fencedlock/internal/waitqueue/place.go",
+		text:   "len(w.queue.waiters) < 2",
+		by:     "len(w.queue.waiters) > 0",
+		caught: []catch{{lockPkg, "TestProcessWhoseWaitersExpireKeepsItsPlace"}},
+	},
+	{
 		name:   "what may have been acquired is given back",
 		file:   "fencedlock/acquisition.go",
 		text:   "if a.maybeGranted && !l.orphans.ReleaseAndWait(a.orphan()) {",

@@ -13,8 +13,6 @@ import (
 )
 
 const (
-	// Timeout bounds one round trip.
-	Timeout = time.Second
 	// MaxBatch is the most requests to put into one round trip.
 	MaxBatch = 256
 	// MaxFence bounds fence IDs, so that a store with an absurd mark cannot use them up.
@@ -24,8 +22,6 @@ const (
 	FirstLease = 500 * time.Millisecond
 	// RecheckAfter is when to repeat a release that may have overtaken a delayed acquire.
 	RecheckAfter = time.Second
-	// MaxCleanup bounds the background retries of a release.
-	MaxCleanup = time.Minute
 )
 
 // Backend is a lock service: one Redis deployment, or a quorum of servers.
@@ -41,6 +37,8 @@ type Backend interface {
 	ServerOf(key string) string
 	// Capabilities never change.
 	Capabilities() Capabilities
+	// Timeouts never change.
+	Timeouts() Timeouts
 	// Close waits for background work. Later requests are still served.
 	Close()
 }
@@ -77,6 +75,14 @@ type Voter interface {
 	// Dials counts the connections made so far. It rises before a new one is used.
 	Dials() uint64
 }
+
+// Timeouts are the CommandTimeout and ConnectTimeout of the public Options.
+type Timeouts struct {
+	Command, Connect time.Duration
+}
+
+// Request is the deadline to give a request, which may have to connect first.
+func (t Timeouts) Request() time.Duration { return t.Connect + t.Command }
 
 // Capabilities are the differences between backends that matter to their callers.
 type Capabilities struct {

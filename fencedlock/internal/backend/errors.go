@@ -12,6 +12,8 @@ type TransientError struct {
 	Err          error
 	MaybeApplied bool // the request may have been executed
 	Replied      bool // the server is reachable, and refused
+	// ClientClosed is final if it repeats. A client also closes parts of itself in a failover.
+	ClientClosed bool
 }
 
 func (e *TransientError) Error() string { return e.Err.Error() }
@@ -89,6 +91,12 @@ func Replied(err error) bool {
 	return !ok || e.Replied
 }
 
+// ClientClosed reports whether err is a *TransientError with that flag.
+func ClientClosed(err error) bool {
+	e, ok := errors.AsType[*TransientError](err)
+	return ok && e.ClientClosed
+}
+
 // MaybeApplied reports whether a request may have been executed although it failed with err.
 func MaybeApplied(err error) bool {
 	if e, ok := errors.AsType[*TransientError](err); ok {
@@ -103,7 +111,9 @@ func MaybeApplied(err error) bool {
 // MarkApplied returns a copy of err for which MaybeApplied is true.
 func MarkApplied(err error) error {
 	if e, ok := errors.AsType[*TransientError](err); ok {
-		return &TransientError{Err: e.Err, Replied: e.Replied, MaybeApplied: true}
+		marked := *e
+		marked.MaybeApplied = true
+		return &marked
 	}
 	if e, ok := errors.AsType[*ConfigError](err); ok {
 		return &ConfigError{Need: e.Need, Err: e.Err, MaybeApplied: true}

@@ -39,11 +39,13 @@ type QueueEntry struct {
 
 // Update returns the entry that follows e, which may be nil.
 func (e *QueueEntry) Update(waker string, ttl time.Duration) *QueueEntry {
-	next := &QueueEntry{Waker: waker, TTL: ttl}
-	if e != nil && (e.Waker != waker || e.TTL != ttl) {
-		next.Replaces = &QueueEntry{Waker: e.Waker, TTL: e.TTL}
+	switch {
+	case e == nil:
+		return &QueueEntry{Waker: waker, TTL: ttl}
+	case e.Waker == waker && e.TTL == ttl:
+		return e
 	}
-	return next
+	return &QueueEntry{Waker: waker, TTL: ttl, Replaces: &QueueEntry{Waker: e.Waker, TTL: e.TTL}}
 }
 
 // Value is the element in the queue's list.

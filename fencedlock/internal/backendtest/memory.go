@@ -50,10 +50,13 @@ func NewMemory() *Memory {
 // ErrDown is the failure of a request that was not sent.
 var ErrDown = &backend.TransientError{Err: errors.New("connection refused")}
 
-// Hang blocks until the deadline of ctx, as a socket does.
+// Timeouts are the defaults of a Locker.
+var Timeouts = backend.Timeouts{Command: time.Second, Connect: 5 * time.Second}
+
+// Hang blocks as a socket does: until its read timeout, or the deadline of ctx.
 func Hang(ctx context.Context) error {
 	end, _ := ctx.Deadline()
-	retry.Sleep(time.Until(end), nil, ctx.Done())
+	retry.Sleep(min(time.Until(end), Timeouts.Command), nil, ctx.Done())
 	return backend.NoReply(errors.New("i/o timeout"))
 }
 
@@ -177,7 +180,7 @@ func (m *Memory) Live() (n int) {
 
 // NewHalfFrozen returns a Memory of two servers, "frozen" for resources that begin with
 // "ice" and "well" for the others. While the flag is set, a batch with a key of the first
-// hangs, as a Cluster's pipeline does.
+// hangs until its deadline, as a Cluster's pipeline does.
 func NewHalfFrozen() (*Memory, *atomic.Bool) {
 	m, frozen := NewMemory(), new(atomic.Bool)
 	m.Router = func(key string) string {
@@ -188,7 +191,9 @@ func NewHalfFrozen() (*Memory, *atomic.Bool) {
 	}
 	m.BeforeBatch = func(ctx context.Context, calls []*Call) error {
 		if frozen.Load() && slices.ContainsFunc(calls, func(c *Call) bool { return m.Router(c.Keys.Lock) == "frozen" }) {
-			return Hang(ctx)
+			end, _ := ctx.Deadline()
+			retry.Sleep(time.Until(end), nil, ctx.Done())
+			return backend.NoReply(context.DeadlineExceeded)
 		}
 		return nil
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 )
 
 // This file turns the typed requests of a Server into calls.
@@ -34,6 +35,7 @@ func batch[Request, Reply any](ctx context.Context, m *Memory, reqs []Request, r
 		}
 	}
 	m.Edit(func(*Model) { m.batches++ })
+	ctx = deadline.Within(ctx, Timeouts.Command) // one read timeout for the whole pipeline
 	results := make([]backend.Result[Reply], len(reqs))
 	for i, c := range calls {
 		m.Do(ctx, c)
@@ -134,3 +136,6 @@ func (*Memory) Capabilities() backend.Capabilities { return backend.Capabilities
 
 // Close implements [backend.Backend].
 func (*Memory) Close() {}
+
+// Timeouts implements [backend.Backend].
+func (*Memory) Timeouts() backend.Timeouts { return Timeouts }

@@ -1,5 +1,5 @@
 // Package cleanup releases locks and queue entries that have no holder to do it: those of
-// failed acquires, and those left at shutdown.
+// failed acquires and releases, and those left at shutdown.
 package cleanup
 
 import (
@@ -23,6 +23,11 @@ const (
 	// maxJobs bounds the memory that an outage can take.
 	maxJobs = 10_000
 )
+
+// ReleaseTimeout bounds all attempts of a release that somebody waits for.
+func ReleaseTimeout(t backend.Timeouts) time.Duration {
+	return max(t.Request(), ReleaseAttempts*t.Command)
+}
 
 // Orphan is a lock or queue entry that the backend may have, and that nobody wants.
 type Orphan struct {
@@ -60,6 +65,13 @@ func (r *Releaser) ReleaseAndWait(o Orphan) bool {
 // Release releases o, for which no acquire can still be in flight.
 func (r *Releaser) Release(o Orphan) { r.submit(r.newJob(o, releaseOnce)) }
 
+// Retry continues a release that has just failed, until the lock has expired.
+func (r *Releaser) Retry(o Orphan, expiresIn time.Duration) {
+	j, now := r.newJob(o, releaseOnce), r.now().Mono
+	j.due, j.expires = now+min(retry.Backoff(1), expiresIn/2), now+expiresIn
+	r.submit(j)
+}
+
 // Recheck releases o shortly after delay, in case an unanswered acquire arrives late.
 func (r *Releaser) Recheck(o Orphan, delay time.Duration) {
 	if r.backend.Capabilities().UndoesLateGrants {
@@ -74,7 +86,7 @@ func (r *Releaser) Recheck(o Orphan, delay time.Duration) {
 // ReleaseAll sends reqs now, each up to ReleaseAttempts times, and returns the error of one
 // that failed.
 func (r *Releaser) ReleaseAll(reqs []backend.ReleaseRequest) error {
-	ctx, cancel := context.WithTimeout(context.Background(), ReleaseAttempts*backend.Timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), ReleaseTimeout(r.backend.Timeouts()))
 	defer cancel()
 	var once sync.Once
 	var failed error

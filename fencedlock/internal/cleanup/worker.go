@@ -24,6 +24,7 @@ type job struct {
 	Orphan
 	step         step
 	due, expires time.Duration
+	keepUntil    time.Duration // the end of Request.KeepFor
 	lastErr      error
 	confirmed    chan struct{} // closed by the first reply
 }
@@ -37,9 +38,8 @@ type worker struct {
 }
 
 func (r *Releaser) newJob(o Orphan, first step) *job {
-	now := r.now()
-	o.Request.Proposal = now.Proposal()
-	return &job{Orphan: o, step: first, expires: now.Mono + min(o.Request.TTL, backend.MaxCleanup), confirmed: make(chan struct{})}
+	now := r.now().Mono
+	return &job{Orphan: o, step: first, expires: now + o.Request.TTL, keepUntil: now + o.Request.KeepFor, confirmed: make(chan struct{})}
 }
 
 // submit returns false if there are too many jobs.
@@ -79,6 +79,7 @@ func (w *worker) run() {
 	for failures := 0; ; {
 		batch, expired, wait := w.next()
 		w.warn(expired...)
+		began := w.now().Mono
 		switch {
 		case len(batch) == 0 && wait == 0:
 			return
@@ -88,7 +89,8 @@ func (w *worker) run() {
 		case w.send(batch):
 			failures = 0
 		default:
-			if failures++; failures >= ReleaseAttempts && w.tasks.Stopped() {
+			timedOut := w.now().Mono-began >= w.backend.Timeouts().Command
+			if failures++; w.tasks.Stopped() && (failures >= ReleaseAttempts || timedOut) {
 				w.warn(w.dropAll()...)
 				return
 			}
@@ -109,7 +111,7 @@ func (w *worker) next() (batch, expired []*job, wait time.Duration) {
 		case j.step == finished, j.step == recheck && (stopped || now >= j.expires):
 		case now >= j.expires:
 			expired = append(expired, j)
-		case j.due <= now && len(batch) < backend.MaxBatch:
+		case (j.due <= now || stopped) && len(batch) < backend.MaxBatch:
 			batch = append(batch, j)
 		default:
 			later = append(later, j)
@@ -139,11 +141,13 @@ func (w *worker) setQueue(queue []*job) {
 
 // send returns false if any job has to be retried.
 func (w *worker) send(batch []*job) bool {
-	ctx, cancel := context.WithTimeout(context.Background(), backend.Timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), w.backend.Timeouts().Request())
 	defer cancel()
 	reqs := make([]backend.ReleaseRequest, len(batch))
+	now := w.now()
 	for i, j := range batch {
 		reqs[i] = j.Request
+		reqs[i].Proposal, reqs[i].KeepFor = now.Proposal(), max(j.keepUntil-now.Mono, 0)
 	}
 	ok := true
 	for i, result := range w.backend.Release(ctx, reqs) {

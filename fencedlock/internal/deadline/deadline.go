@@ -42,10 +42,14 @@ func DetachUntil(ctx context.Context, at time.Time) context.Context {
 
 // Arm returns ctx with its timer running, for code that selects on Done.
 func Arm(ctx context.Context) (context.Context, context.CancelFunc) {
-	if c, ok := ctx.(*lazyContext); ok {
-		return context.WithDeadline(c, c.deadline.Add(-1)) // an equal deadline would rely on c to fire
+	c, lazy := ctx.(*lazyContext)
+	switch {
+	case !lazy:
+		return context.WithCancel(ctx)
+	case c.detached:
+		return context.WithDeadline(context.WithoutCancel(c.Context), c.deadline)
 	}
-	return ctx, func() {}
+	return context.WithDeadline(c.Context, c.deadline)
 }
 
 // Run calls f on a new goroutine and reports whether it returned before ctx ended. If not,

@@ -3,6 +3,7 @@ package health
 import (
 	"context"
 	"strconv"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -16,13 +17,16 @@ const maxTestNames = 10_000
 // Deployment checks the primaries of one Redis deployment.
 type Deployment struct {
 	Node   *redisnode.Node
+	Client redis.UniversalClient // as the application configured it
 	Prefix string
+	TTL    time.Duration
 	// NeedsFsync says that acquires wait for the append-only file.
 	NeedsFsync bool
 }
 
 // Check implements [Checker].
 func (d Deployment) Check(ctx context.Context, r *Report, selfTest func(resource, node string)) error {
+	checkClient(r, d.Client, d.TTL)
 	primaries, err := d.Node.Primaries(ctx)
 	if err != nil {
 		selfTest(testResource, "")
@@ -31,8 +35,11 @@ func (d Deployment) Check(ctx context.Context, r *Report, selfTest func(resource
 	r.Nodes = len(primaries)
 	resources := d.testResources(ctx, primaries)
 	for _, primary := range primaries {
-		p := probeServer(ctx, primary)
+		p := probeServer(ctx, primary, d.Node.Timeouts())
 		p.report(r)
+		if _, single := d.Client.(*redis.Client); single && p.info["cluster_enabled"] == "1" {
+			r.Add(Warning, "client", p.node, "this is a Cluster node, and the client follows neither redirects nor failovers", "use redis.NewClusterClient")
+		}
 		if d.NeedsFsync && p.unreachable == nil {
 			p.checkFsync(r)
 		}

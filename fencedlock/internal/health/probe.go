@@ -33,8 +33,8 @@ type probe struct {
 var settings = []string{"maxmemory", "maxmemory-policy", "save", "appendonly", "appendfsync", "min-replicas-to-write"}
 
 // probeServer reads what the user may read.
-func probeServer(ctx context.Context, node redis.UniversalClient) *probe {
-	ctx, cancel := context.WithTimeout(ctx, 3*backend.Timeout)
+func probeServer(ctx context.Context, node redis.UniversalClient, t backend.Timeouts) *probe {
+	ctx, cancel := context.WithTimeout(ctx, t.Request()+time.Duration(len(settings)+2)*t.Command)
 	defer cancel()
 	p := &probe{node: redisnode.Addr(node), config: map[string]string{}}
 	text, err := node.Info(ctx).Result()

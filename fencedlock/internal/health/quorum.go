@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -18,6 +19,7 @@ type Quorum struct {
 	Quorum        *quorum.Quorum
 	Clients       []redis.UniversalClient // in the order of its members
 	Prefix, Label string
+	TTL           time.Duration
 	NodesPersist  bool
 }
 
@@ -42,6 +44,7 @@ func (q Quorum) Check(ctx context.Context, r *Report, selfTest func(resource, no
 
 func (q Quorum) checkNode(ctx context.Context, index int, r *Report) {
 	addr := redisnode.Addr(q.Clients[index])
+	checkClient(r, q.Clients[index], q.TTL)
 	owner := backend.NewOwner(q.Prefix, testResource)
 	owner.Label = q.Label
 	err := q.Quorum.TryNode(ctx, index, owner)
@@ -54,7 +57,7 @@ func (q Quorum) checkNode(ctx context.Context, index int, r *Report) {
 	case err != nil:
 		r.AddRefusal(addr, err.Error())
 	}
-	p := probeServer(ctx, q.Clients[index])
+	p := probeServer(ctx, q.Clients[index], q.Quorum.Timeouts())
 	p.report(r)
 	if aof, fsync := p.config["appendonly"], p.config["appendfsync"]; q.NodesPersist && p.unreachable == nil && (aof != "yes" || fsync != "always") {
 		r.Add(Critical, "persistence", addr, fmt.Sprintf("Options.NodesPersist is set, and appendonly is %q, appendfsync %q", aof, fsync),

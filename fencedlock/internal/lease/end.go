@@ -121,7 +121,7 @@ func (s *Scheduler) unlock() {
 			cancel(e.end.err)
 		}
 		if e.end.reason != 0 {
-			s.onLoss(e.Lease)
+			s.onLoss(e.Lease, e.end.reason)
 		}
 		if e.state == Lost {
 			lost = append(lost, e.Lease)
@@ -171,7 +171,7 @@ func (l *Lease) ExpiresIn() time.Duration {
 // a round trip.
 func (l *Lease) ExplainLoss(ctx context.Context, status backend.Status) error {
 	s := l.scheduler
-	if s.backend.WasForced(deadline.Detach(ctx, backend.Timeout), []backend.LockRef{l.Ref()})[0].Reply == backend.Forced {
+	if s.backend.WasForced(deadline.Detach(ctx, s.timeouts.Request()), []backend.LockRef{l.Ref()})[0].Reply == backend.Forced {
 		status = backend.Forced
 	}
 	s.mu.Lock()

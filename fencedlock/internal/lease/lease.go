@@ -15,6 +15,8 @@ import (
 // Terms are the durations of a Lease. MaxHold and KeepFor may be 0.
 type Terms struct {
 	TTL, RenewEvery, MaxHold, KeepFor time.Duration
+	// FreeAtMaxHold asks the Scheduler's owner to release the lock when MaxHold ends the lease.
+	FreeAtMaxHold bool
 }
 
 // Observer receives the events of one Lease.
@@ -127,15 +129,38 @@ func (l *Lease) Inherit(prev *Lease) bool {
 	if prev.grant.Reserved < 1 || prev.keepRemaining(now) > 0 || prev.renewal.lastErr != nil || prev.terms.TTL > l.terms.TTL {
 		return false
 	}
-	if v.ClockJumped(now) || v.Remaining(now) < v.TTL/4 || now.Mono-v.Start.Mono > maxInheritAge {
+	if l.isShort(v, now) || now.Mono-v.Start.Mono > maxInheritAge {
 		return false
 	}
 	if !l.start(backend.Grant{FenceID: prev.grant.FenceID + 1, Reserved: prev.grant.Reserved - 1}, v, now) {
 		return false
 	}
-	// Keys is equal, and Key reads it without the mutex.
-	l.ref.Holder, l.ref.Label, l.ref.Session, l.ref.FenceID = prev.ref.Holder, prev.ref.Label, prev.ref.Session, prev.ref.FenceID
+	l.setOwner(prev.ref.Owner)
+	l.ref.FenceID = prev.ref.FenceID
 	return true
+}
+
+// SetOwner changes the identity under which a Pending lease is requested.
+func (l *Lease) SetOwner(o backend.Owner) {
+	l.scheduler.mu.Lock()
+	defer l.scheduler.mu.Unlock()
+	l.setOwner(o)
+}
+
+// setOwner leaves Keys alone: it is equal, and Key reads it without the mutex.
+func (l *Lease) setOwner(o backend.Owner) {
+	l.ref.Holder, l.ref.Label, l.ref.Session = o.Holder, o.Label, o.Session
+}
+
+// IsShort reports whether too little of the TTL is left to begin work.
+func (l *Lease) IsShort() bool {
+	l.scheduler.mu.Lock()
+	defer l.scheduler.mu.Unlock()
+	return l.isShort(l.validity, l.scheduler.now())
+}
+
+func (l *Lease) isShort(v Validity, now clock.Instant) bool {
+	return v.ClockJumped(now) || v.Remaining(now) < l.terms.TTL/2
 }
 
 // BeginRefence stops renewals until the next Start: they would find the lock taken.

@@ -28,7 +28,7 @@ func (silentObserver) RenewFailed(int64, error)                   {}
 func newTestScheduler(t *testing.T) (*Scheduler, *backendtest.Memory) {
 	t.Helper()
 	m := backendtest.NewMemory()
-	s := NewScheduler(m, clock.New(), func(*Lease) {})
+	s := NewScheduler(m, clock.New(), func(*Lease, Reason) {})
 	t.Cleanup(func() {
 		s.Close()
 		s.Wait()

@@ -50,7 +50,7 @@ func (l *Lease) Renew(ctx context.Context) (ended, failed error) {
 	if ended != nil {
 		return ended, nil
 	}
-	s.renew(deadline.Within(ctx, min(left, backend.Timeout)), []*attempt{a})
+	s.renew(deadline.Within(ctx, min(left, s.timeouts.Request())), []*attempt{a})
 	return l.Err(), a.result.Err
 }
 
@@ -153,10 +153,11 @@ func (l *Lease) extend(sent, now clock.Instant) {
 	l.scheduler.ready.remove(l)
 }
 
-// backOff plans the retry of a failed renewal.
+// backOff plans the retry of a failed renewal. The pauses grow, and shrink again towards the
+// end of the lease, so that a server that returns late is still reached.
 func (l *Lease) backOff(err error, now clock.Instant) {
 	r, ttl := &l.renewal, l.validity.TTL
-	wait := min(ttl/60<<min(r.failures, 5), ttl/6)
+	wait := min(ttl/60<<min(r.failures, 5), ttl/15, max((l.expiresAt(now)-now.Mono)/4, ttl/300))
 	r.failures++
 	r.lastErr, r.replyBy, r.due = err, 0, now.Mono+wait/2+retry.Jitter(wait/2)
 }
@@ -164,14 +165,14 @@ func (l *Lease) backOff(err error, now clock.Instant) {
 // postpone plans the retry of a renewal that was not sent.
 func (l *Lease) postpone(now clock.Instant) {
 	r := &l.renewal
-	wait := min(l.validity.TTL/12, backend.Timeout/2)
+	wait := min(l.validity.TTL/12, l.scheduler.timeouts.Command/2)
 	r.lastErr, r.replyBy, r.due = cmp.Or(r.lastErr, errThrottled), 0, now.Mono+wait/2+retry.Jitter(wait/2)
 }
 
 // firstRenewal is when to renew after a grant.
 func (l *Lease) firstRenewal(now clock.Instant) time.Duration {
 	due := l.nextRenewal()
-	if l.validity.TTL < l.terms.TTL { // soon, but short work finishes first
+	if l.validity.TTL < l.terms.TTL { // inherited from a shorter lease
 		due = min(due, now.Mono+l.validity.Remaining(now)/4)
 	}
 	if l.scheduler.renewEarly {

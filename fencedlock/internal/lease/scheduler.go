@@ -21,9 +21,10 @@ const (
 // Scheduler renews and expires any number of leases with one goroutine and one timer. The
 // goroutine starts with the first lease and stops a while after the last.
 type Scheduler struct {
-	backend backend.Backend
-	now     clock.Clock
-	onLoss  func(*Lease)
+	backend  backend.Backend
+	timeouts backend.Timeouts
+	now      clock.Clock
+	onLoss   func(*Lease, Reason)
 	// renewEarly is for backends that repair on renewal: a new lock may be missing on
 	// servers that still had its predecessor.
 	renewEarly bool
@@ -49,9 +50,9 @@ type Scheduler struct {
 
 // NewScheduler returns a Scheduler that renews at b. It calls onLoss for every lost lease,
 // without the mutex; onLoss must not block.
-func NewScheduler(b backend.Backend, now clock.Clock, onLoss func(*Lease)) *Scheduler {
+func NewScheduler(b backend.Backend, now clock.Clock, onLoss func(*Lease, Reason)) *Scheduler {
 	return &Scheduler{
-		backend: b, now: now, onLoss: onLoss, renewEarly: b.Capabilities().RepairsOnRenew,
+		backend: b, timeouts: b.Timeouts(), now: now, onLoss: onLoss, renewEarly: b.Capabilities().RepairsOnRenew,
 		timers: leaseHeap{slot: func(l *Lease) *heapSlot { return &l.timerSlot }},
 		ready:  leaseHeap{slot: func(l *Lease) *heapSlot { return &l.readySlot }},
 	}

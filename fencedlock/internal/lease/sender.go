@@ -3,11 +3,12 @@ package lease
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 )
 
-// maxSenders bounds the batches in flight, and so the goroutines during an outage.
+// maxSenders bounds the batches in flight that are younger than the command timeout.
 const maxSenders = 8
 
 // startSenders starts a goroutine for each batch that is ready. The mutex is held.
@@ -20,17 +21,24 @@ func (s *Scheduler) startSenders() {
 	}
 }
 
-// runSender sends one batch. It frees its place before it calls observers, so that no
-// renewal waits for them.
+// runSender sends one batch. It frees its place when the reply is overdue, and before it
+// calls observers, so that neither holds up other renewals.
 func (s *Scheduler) runSender() {
 	batch := s.takeBatch()
+	overdue := time.AfterFunc(s.timeouts.Command, s.freeSender)
 	backend.ForEachServer(s.backend, batch, func(a *attempt) string { return a.req.Keys.Lock }, s.sendTo)
-	s.mu.Lock()
-	s.senders--
-	s.startSenders()
-	s.mu.Unlock()
+	if overdue.Stop() {
+		s.freeSender()
+	}
 	s.wg.Done()
 	s.notifier.notify(batch)
+}
+
+func (s *Scheduler) freeSender() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.senders--
+	s.startSenders()
 }
 
 // takeBatch takes the leases that expire first. Under overload all leases then get shorter,
@@ -44,7 +52,7 @@ func (s *Scheduler) takeBatch() []*attempt {
 	for i := range batch {
 		l := s.ready.popMin()
 		l.renewal.attempt++
-		l.renewal.replyBy = now.Mono + min(l.validity.TTL/6, backend.Timeout)
+		l.renewal.replyBy = now.Mono + min(l.validity.TTL/6, s.timeouts.Command)
 		batch[i] = l.newAttempt(l.renewal.attempt)
 		s.schedule(l, now)
 	}
@@ -63,7 +71,7 @@ func (s *Scheduler) sendTo(server string, batch []*attempt) {
 			s.throttle.finish(server, replied, s.now().Mono)
 		}()
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), backend.Timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), s.timeouts.Request())
 	defer cancel()
 	s.renew(ctx, batch)
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 )
 
 func TestBatchesOfAServerThatAnswersAreNotBounded(t *testing.T) {
@@ -36,7 +36,7 @@ func TestBatchesOfASilentServerStayFewUntilItAnswers(t *testing.T) {
 		s.begin("silent", now)
 	}
 	for range 3 {
-		now += backend.Timeout
+		now += backendtest.Timeouts.Command
 		for range maxSilentBatches {
 			s.finish("silent", false, now)
 		}

@@ -105,7 +105,7 @@ func (r *round) run(ctx context.Context) (backend.AcquireReply, error) {
 	if r.req.LastID >= backend.MaxFence {
 		return backend.AcquireReply{}, backend.ErrFenceOverflow
 	}
-	result := proposeOp.broadcast(ctx, r.quorum, nodeTimeout(r.req.TTL), r.req).collect(ctx, r)[0]
+	result := proposeOp.broadcast(ctx, r.quorum, r.quorum.nodeTimeout(r.req.TTL), r.req).collect(ctx, r)[0]
 	r.took = r.quorum.now() - r.sentAt.Mono
 	return result.Reply, result.Err
 }

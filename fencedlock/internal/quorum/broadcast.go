@@ -2,12 +2,12 @@ package quorum
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
-	"github.com/fenced-go/fenced/fencedlock/internal/task"
 )
 
 // operation says how to send one kind of request to a node. Only send is required.
@@ -29,13 +29,14 @@ type response[Reply any] struct {
 
 // responses are those of all nodes to one broadcast. Nobody has to read them all.
 type responses[Reply any] struct {
+	quorum   *Quorum
 	incoming chan response[Reply]
 	received []response[Reply]
 }
 
 // nodeTimeout is how long one node may take: far less than the lease that runs meanwhile.
-func nodeTimeout(ttl time.Duration) time.Duration {
-	return min(backend.Timeout, max(ttl/5, time.Millisecond))
+func (q *Quorum) nodeTimeout(ttl time.Duration) time.Duration {
+	return min(q.Timeouts().Request(), max(ttl/5, time.Millisecond))
 }
 
 // broadcast sends reqs to all nodes at once. The requests outlive ctx, because the ballot
@@ -64,7 +65,7 @@ func (op *operation[Request, Reply]) broadcast(ctx context.Context, q *Quorum, t
 			})
 		}
 	}
-	return &responses[Reply]{incoming: incoming, received: make([]response[Reply], 0, len(q.nodes))}
+	return &responses[Reply]{quorum: q, incoming: incoming, received: make([]response[Reply], 0, len(q.nodes))}
 }
 
 // filter returns the requests for n, and the indexes of the others.
@@ -111,17 +112,39 @@ func (q *Quorum) tooFewHealthy() bool {
 
 func (rs *responses[Reply]) pending() int { return cap(rs.incoming) - len(rs.received) }
 
-// collect feeds the responses to polls, one for each request, until all are decided.
+var errStraggler = backend.NoReply(errors.New("no reply in time after a majority had answered"))
+
+// collect feeds the responses to polls, one for each request, until all are decided. Once a
+// majority has answered, the others get one command timeout, and no time to connect.
 func (rs *responses[Reply]) collect(ctx context.Context, polls ...poll[Reply]) []backend.Result[Reply] {
+	ctx, cancel := deadline.Arm(ctx)
+	defer cancel()
 	results, decided := make([]backend.Result[Reply], len(polls)), make([]bool, len(polls))
+	pending, answered := rs.pending(), 0
+	feed := func(r response[Reply]) {
+		pending--
+		for i, p := range polls {
+			if !decided[i] {
+				p.add(r.node, r.results[i])
+				results[i], decided[i] = p.decide(pending)
+			}
+		}
+	}
+	var grace <-chan time.Time
 	for slices.Contains(decided, false) {
+		if grace == nil && answered >= rs.quorum.majority {
+			grace = time.After(rs.quorum.Timeouts().Command)
+		}
 		select {
 		case r := <-rs.incoming:
 			rs.received = append(rs.received, r)
-			for i, p := range polls {
-				if !decided[i] {
-					p.add(r.node, r.results[i])
-					results[i], decided[i] = p.decide(rs.pending())
+			if feed(r); r.results[0].Err == nil {
+				answered++
+			}
+		case <-grace:
+			for _, n := range rs.quorum.nodes {
+				if !slices.ContainsFunc(rs.received, func(r response[Reply]) bool { return r.node == n }) {
+					feed(response[Reply]{n, backend.FailAll[Reply](len(polls), errStraggler)})
 				}
 			}
 		case <-ctx.Done():
@@ -137,12 +160,12 @@ func (rs *responses[Reply]) collect(ctx context.Context, polls ...poll[Reply]) [
 }
 
 // visit calls f for every response, in the background for those that collect did not need.
-func (rs *responses[Reply]) visit(tasks *task.Group, f func(response[Reply])) {
+func (rs *responses[Reply]) visit(f func(response[Reply])) {
 	for _, r := range rs.received {
 		f(r)
 	}
 	if pending := rs.pending(); pending > 0 {
-		tasks.Go(func() {
+		rs.quorum.tasks.Go(func() {
 			for range pending {
 				f(<-rs.incoming)
 			}

@@ -18,7 +18,7 @@ var forceOp = operation[backend.ForceRequest, backend.AcquireReply]{
 
 // Force implements [backend.Locks].
 func (q *Quorum) Force(ctx context.Context, req backend.ForceRequest) (backend.AcquireReply, error) {
-	result := forceOp.broadcast(ctx, q, backend.Timeout, req).collect(ctx, &forcePoll{tally: tally{quorum: q}})[0]
+	result := forceOp.broadcast(ctx, q, q.Timeouts().Request(), req).collect(ctx, &forcePoll{tally: tally{quorum: q}})[0]
 	if result.Reply.Status == backend.Granted {
 		result.Reply.Grant.FenceID = req.FenceID
 	} else if result.Err == nil {
@@ -69,7 +69,7 @@ func (q *Quorum) WasForced(ctx context.Context, locks []backend.LockRef) []backe
 	for i := range polls {
 		polls[i] = &wasForcedPoll{tally{quorum: q}}
 	}
-	return wasForcedOp.broadcast(ctx, q, backend.Timeout, locks...).collect(ctx, polls...)
+	return wasForcedOp.broadcast(ctx, q, q.Timeouts().Request(), locks...).collect(ctx, polls...)
 }
 
 type wasForcedPoll struct{ tally }

@@ -19,7 +19,7 @@ func (q *Quorum) Inspect(ctx context.Context, keys []backend.Keys) []backend.Res
 	for i := range polls {
 		polls[i] = &inspectPoll{tally: tally{quorum: q}, nodes: make([]backend.NodeSnapshot, len(q.nodes))}
 	}
-	return inspectOp.broadcast(ctx, q, backend.Timeout, keys...).collect(ctx, polls...)
+	return inspectOp.broadcast(ctx, q, q.Timeouts().Request(), keys...).collect(ctx, polls...)
 }
 
 type inspectPoll struct {

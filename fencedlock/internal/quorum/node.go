@@ -98,14 +98,14 @@ func (q *Quorum) TryNode(ctx context.Context, index int, o backend.Owner) error 
 		return errSkipped
 	}
 	return track(ctx, n, func() []backend.Result[backend.Status] {
-		reply, err := n.propose(deadline.Within(ctx, backend.Timeout), backend.ProposeRequest{Owner: o, TTL: ttl, FenceID: id, LastID: id})
+		reply, err := n.propose(deadline.Within(ctx, q.Timeouts().Request()), backend.ProposeRequest{Owner: o, TTL: ttl, FenceID: id, LastID: id})
 		if reply.Status != backend.Granted { // without an error, somebody else is checking
 			return single(reply.Status, err)
 		}
 		renew := backend.RenewRequest{LockRef: backend.LockRef{Owner: o, FenceID: id}, TTL: ttl}
-		if results := n.Voter.Renew(deadline.Within(ctx, backend.Timeout), []backend.RenewRequest{renew}); results[0].Err != nil {
+		if results := n.Voter.Renew(deadline.Within(ctx, q.Timeouts().Request()), []backend.RenewRequest{renew}); results[0].Err != nil {
 			return results
 		}
-		return n.Voter.Withdraw(deadline.Within(ctx, backend.Timeout), []backend.WithdrawRequest{{Owner: o, UpTo: allFences}})
+		return n.Voter.Withdraw(deadline.Within(ctx, q.Timeouts().Request()), []backend.WithdrawRequest{{Owner: o, UpTo: allFences}})
 	})[0].Err
 }

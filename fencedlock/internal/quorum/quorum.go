@@ -7,12 +7,14 @@
 package quorum
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
+	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 	"github.com/fenced-go/fenced/fencedlock/internal/task"
 )
 
@@ -27,6 +29,7 @@ type Config struct {
 	TTL          time.Duration
 	Lossy        int
 	NodesPersist bool
+	Timeouts     backend.Timeouts
 	Clock        clock.Clock
 	Logger       *slog.Logger
 }
@@ -91,10 +94,16 @@ func (q *Quorum) Capabilities() backend.Capabilities {
 	return c
 }
 
-// Close implements [backend.Backend].
+// Timeouts implements [backend.Backend].
+func (q *Quorum) Timeouts() backend.Timeouts { return q.config.Timeouts }
+
+// Close implements [backend.Backend]. It waits for a few commands, but not for a dial to a
+// dead host to time out.
 func (q *Quorum) Close() {
 	q.tasks.Stop()
-	q.tasks.Wait()
+	ctx, cancel := context.WithTimeout(context.Background(), 3*q.Timeouts().Command)
+	defer cancel()
+	deadline.Run(ctx, q.tasks.Wait)
 }
 
 func (q *Quorum) now() time.Duration { return q.config.Clock().Mono }

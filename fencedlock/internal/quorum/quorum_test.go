@@ -17,7 +17,7 @@ func newTestQuorum(t *testing.T) (*Quorum, []*backendtest.Memory) {
 	t.Helper()
 	nodes := []*backendtest.Memory{backendtest.NewMemory(), backendtest.NewMemory(), backendtest.NewMemory()}
 	members := []Member{{"a", nodes[0]}, {"b", nodes[1]}, {"c", nodes[2]}}
-	q := New(members, Config{TTL: 30 * time.Second, Clock: clock.New(), Logger: slog.New(slog.DiscardHandler)})
+	q := New(members, Config{Timeouts: backendtest.Timeouts, TTL: 30 * time.Second, Clock: clock.New(), Logger: slog.New(slog.DiscardHandler)})
 	t.Cleanup(q.Close)
 	return q, nodes
 }
@@ -77,7 +77,7 @@ func TestOneFrozenNodeFailsNoCall(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			q, nodes := newTestQuorum(t)
 			nodes[0].Fault(func(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) })
-			r := q.Inspect(deadline.Detach(t.Context(), backend.Timeout), []backend.Keys{backendtest.Keys("r")})[0]
+			r := q.Inspect(deadline.Detach(t.Context(), backendtest.Timeouts.Command), []backend.Keys{backendtest.Keys("r")})[0]
 			if r.Err != nil || len(r.Reply.Nodes) != len(nodes) {
 				t.Errorf("%+v, %v", r.Reply, r.Err)
 			}
@@ -95,4 +95,21 @@ func TestEqualProposalsAreNotOneHolder(t *testing.T) {
 	if s := merge(nodes, 2); s.Held {
 		t.Errorf("%q holds, with one vote of two", s.Label)
 	}
+}
+
+func TestDialToADeadHostDelaysNeitherCallsNorClose(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		q, nodes := newTestQuorum(t)
+		timeouts := q.Timeouts()
+		nodes[0].Delay(func(*backendtest.Call) time.Duration { return timeouts.Connect })
+		start := time.Now()
+		r := q.Inspect(deadline.Within(t.Context(), timeouts.Request()), []backend.Keys{backendtest.Keys("r")})[0]
+		if r.Err != nil || r.Reply.Nodes[0].Err == nil || time.Since(start) > timeouts.Command {
+			t.Errorf("got %+v after %v", r, time.Since(start))
+		}
+		if q.Close(); time.Since(start) >= timeouts.Connect {
+			t.Error("Close waited for the dial")
+		}
+	})
 }

@@ -40,7 +40,7 @@ func (q *Quorum) Release(ctx context.Context, reqs []backend.ReleaseRequest) []b
 		}
 		polls[i] = &releasePoll{tally{quorum: q, yes: ballotOf(req.Owner).voidAll(keepUntil)}}
 	}
-	rs := releaseOp.broadcast(ctx, q, backend.Timeout, reqs...)
+	rs := releaseOp.broadcast(ctx, q, q.Timeouts().Request(), reqs...)
 	results := rs.collect(ctx, polls...)
 	var kept []backend.LockRef
 	for i, req := range reqs {
@@ -49,7 +49,7 @@ func (q *Quorum) Release(ctx context.Context, reqs []backend.ReleaseRequest) []b
 		}
 	}
 	if len(kept) > 0 {
-		rs.visit(q.tasks, func(r response[backend.Status]) {
+		rs.visit(func(r response[backend.Status]) {
 			for _, ref := range kept {
 				if !ballotOf(ref.Owner).isReleased(r.node.index) {
 					q.tasks.Go(func() { r.node.copyKeptLock(ctx, ref) })
@@ -93,7 +93,7 @@ func (n *node) copyKeptLock(ctx context.Context, ref backend.LockRef) {
 		result := backend.Result[backend.Status]{Err: errSkipped}
 		if n.breaker.allow(now, false) {
 			result = track(ctx, n, func() []backend.Result[backend.Status] {
-				return n.Voter.Repair(deadline.Detach(ctx, backend.Timeout), []backend.RepairRequest{req})
+				return n.Voter.Repair(deadline.Detach(ctx, n.quorum.Timeouts().Request()), []backend.RepairRequest{req})
 			})[0]
 		}
 		switch {

@@ -18,16 +18,16 @@ var renewOp = operation[backend.RenewRequest, backend.Status]{
 // them, or a long-held lock would lose its nodes one restart after another. A repaired node
 // counts from the next renewal.
 func (q *Quorum) Renew(ctx context.Context, reqs []backend.RenewRequest) []backend.Result[backend.Status] {
-	timeout := backend.Timeout
+	timeout := q.Timeouts().Request()
 	polls := make([]poll[backend.Status], len(reqs))
 	for i, req := range reqs {
 		polls[i] = &renewPoll{tally{quorum: q}}
-		timeout = min(timeout, nodeTimeout(req.TTL))
+		timeout = min(timeout, q.nodeTimeout(req.TTL))
 	}
 	rs := renewOp.broadcast(ctx, q, timeout, reqs...)
 	results := rs.collect(ctx, polls...)
 	reqs, decided := slices.Clone(reqs), slices.Clone(results) // visit outlives the call
-	rs.visit(q.tasks, func(r response[backend.Status]) {
+	rs.visit(func(r response[backend.Status]) {
 		var repairs []backend.RepairRequest
 		for i, req := range reqs {
 			if decided[i].Reply != backend.Renewed || r.results[i].Reply != backend.Absent {
@@ -68,7 +68,7 @@ func (n *node) repair(ctx context.Context, reqs []backend.RepairRequest) {
 	}
 	n.quorum.tasks.Go(func() {
 		track(ctx, n, func() []backend.Result[backend.Status] {
-			results := n.Voter.Repair(deadline.Detach(ctx, nodeTimeout(reqs[0].TTL)), reqs)
+			results := n.Voter.Repair(deadline.Detach(ctx, n.quorum.nodeTimeout(reqs[0].TTL)), reqs)
 			for i, req := range reqs {
 				n.finishWrite(req.Owner, req.TTL, req.LastID, results[i].Reply, results[i].Err)
 			}

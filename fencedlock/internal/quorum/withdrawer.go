@@ -11,7 +11,11 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/task"
 )
 
-const maxWithdrawals = 10_000 // for each node
+// Limits for each node. If a majority misses a release, the caller retries for longer.
+const (
+	maxWithdrawals   = 10_000
+	maxWithdrawalAge = time.Minute
+)
 
 // withdrawer removes unwanted locks from one node, or has it keep them for KeepFor. Its
 // goroutine stops with the last withdrawal.
@@ -49,7 +53,7 @@ func (q *Quorum) withdraw(o backend.Owner, ttl time.Duration, upTo int64) {
 func (w *withdrawer) add(o backend.Owner, ttl time.Duration, u undo) {
 	q := w.node.quorum
 	now := q.now()
-	d := &withdrawal{undo: u, owner: o, due: now, expires: now + min(max(ttl, q.config.TTL), backend.MaxCleanup)}
+	d := &withdrawal{undo: u, owner: o, due: now, expires: now + min(max(ttl, q.config.TTL), maxWithdrawalAge)}
 	w.mu.Lock()
 	if old := w.pending[d.key()]; old != nil {
 		d.upTo, d.recheck = max(d.upTo, old.upTo), d.recheck || old.recheck
@@ -128,7 +132,7 @@ func (w *withdrawer) send(batch []*withdrawal) (answered bool) {
 	for i, d := range batch {
 		reqs[i] = backend.WithdrawRequest{Owner: d.owner, UpTo: d.upTo, KeepFor: ballotOf(d.owner).keepRemaining(now)}
 	}
-	ctx := deadline.Within(context.Background(), backend.Timeout)
+	ctx := deadline.Within(context.Background(), n.quorum.Timeouts().Request())
 	results := track(ctx, n, func() []backend.Result[backend.Status] { return n.Voter.Withdraw(ctx, reqs) })
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -43,8 +43,11 @@ var pendingPool = sync.Pool{New: func() any {
 	return &pending{ready: make(chan struct{}, 1), timer: t}
 }}
 
-// batcherFor returns the batcher of the server of key, or nil if that is unknown.
+// batcherFor returns the batcher of the server of key, or nil if that is unknown or failing.
 func (n *Node) batcherFor(ctx context.Context, key string) *batcher {
+	if !n.healthy.Load() {
+		return nil
+	}
 	if n.cloned {
 		return &n.batcher
 	}

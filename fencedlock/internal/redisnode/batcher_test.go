@@ -44,7 +44,7 @@ func sharing(t *testing.T, srv *testenv.Redis) (*Node, *trips) {
 // answering returns a backend that knows that its Redis answers.
 func answering(t *testing.T, rdb redis.UniversalClient) *Node {
 	t.Helper()
-	b := New(rdb, Durability{})
+	b := New(rdb, backendtest.Timeouts, Durability{})
 	c := acquireCall(-1)
 	c.Send(deadline.Within(t.Context(), time.Minute), &Voter{Node: b})
 	if c.Err != nil {

@@ -1,6 +1,8 @@
 package redisnode
 
 import (
+	"time"
+
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
@@ -8,10 +10,12 @@ import (
 
 // cloneClient returns a client on the connections and hooks of c that honours deadlines and
 // never retries. By default go-redis ignores a deadline once the command is sent, and both
-// are options of a whole client.
-func cloneClient(c *redis.Client) *redis.Client {
-	clone := c.WithTimeout(backend.Timeout)
-	restoreHooks(clone, c)
+// are options of a whole client. timeout bounds each read and write.
+func cloneClient(c *redis.Client, timeout time.Duration) *redis.Client {
+	clone := c.WithTimeout(timeout)
+	if !clonesKeepHooks() {
+		borrowHooks(clone, c)
+	}
 	o := clone.Options() // the clone's own copy
 	o.ContextTimeoutEnabled = true
 	o.MaxRetries = 0
@@ -19,6 +23,22 @@ func cloneClient(c *redis.Client) *redis.Client {
 		o.Limiter = limiter{o.Limiter}
 	}
 	return clone
+}
+
+// newDirectClient is like cloneClient, but has a pool of its own. The caller closes it. It
+// copies only the options that reach the server and log in; others hold per-client state.
+func newDirectClient(c *redis.Client, timeout time.Duration) *redis.Client {
+	o := c.Options()
+	direct := redis.NewClient(&redis.Options{
+		Network: o.Network, Addr: o.Addr, Dialer: o.Dialer, DialTimeout: o.DialTimeout, TLSConfig: o.TLSConfig,
+		Username: o.Username, Password: o.Password, CredentialsProvider: o.CredentialsProvider,
+		CredentialsProviderContext: o.CredentialsProviderContext, StreamingCredentialsProvider: o.StreamingCredentialsProvider,
+		DB: o.DB, ClientName: o.ClientName, OnConnect: o.OnConnect, Limiter: o.Limiter,
+		Protocol: 2, DisableIdentity: true, PoolSize: 1, MaxRetries: -1,
+		ReadTimeout: timeout, WriteTimeout: timeout, ContextTimeoutEnabled: true,
+	})
+	borrowHooks(direct, c)
+	return direct
 }
 
 // limiter marks the commands that a Limiter refuses as not sent.

@@ -11,40 +11,50 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// dialCounter is a hook that counts the connections of a client. The count is raised before a
-// new one is used.
-type dialCounter struct{ n *atomic.Uint64 }
+// perClient keeps one value for each live client. Hooks cannot be removed, so the state of a
+// hook is shared by all Nodes on its client.
+type perClient[T any] struct{ values sync.Map }
 
-// dialCounts are the counts by client. Hooks cannot be removed, so the hook of a client's
-// first Voter serves later ones, too.
-var dialCounts sync.Map // of weak.Pointer[redis.Client] to *atomic.Uint64
-
-func countDials(c *redis.Client) *atomic.Uint64 {
-	key, n := weak.Make(c), new(atomic.Uint64)
-	if known, ok := dialCounts.LoadOrStore(key, n); ok {
-		n, _ = known.(*atomic.Uint64)
-		return n
+func (p *perClient[T]) get(c *redis.Client) (value *T, first bool) {
+	key := weak.Make(c)
+	stored, loaded := p.values.LoadOrStore(key, new(T))
+	if !loaded {
+		runtime.AddCleanup(c, func(key weak.Pointer[redis.Client]) { p.values.Delete(key) }, key)
 	}
-	runtime.AddCleanup(c, func(key weak.Pointer[redis.Client]) { dialCounts.Delete(key) }, key)
-	c.AddHook(dialCounter{n})
-	return n
+	value, _ = stored.(*T)
+	return value, !loaded
 }
+
+var dialCounts perClient[atomic.Uint64]
+
+// countDials counts the connections of c. The count rises before a new one is used.
+func countDials(c *redis.Client) *atomic.Uint64 {
+	count, first := dialCounts.get(c)
+	if !first {
+		return count
+	}
+	c.AddHook(dialWrapper(func(next redis.DialHook) redis.DialHook {
+		return func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := next(ctx, network, addr)
+			if err == nil {
+				count.Add(1)
+			}
+			return conn, err
+		}
+	}))
+	return count
+}
+
+// dialWrapper is a [redis.Hook] for dials only.
+type dialWrapper func(next redis.DialHook) redis.DialHook
 
 // DialHook implements [redis.Hook].
-func (d dialCounter) DialHook(next redis.DialHook) redis.DialHook {
-	return func(ctx context.Context, network, addr string) (net.Conn, error) {
-		conn, err := next(ctx, network, addr)
-		if err == nil {
-			d.n.Add(1)
-		}
-		return conn, err
-	}
-}
+func (w dialWrapper) DialHook(next redis.DialHook) redis.DialHook { return w(next) }
 
 // ProcessHook implements [redis.Hook].
-func (dialCounter) ProcessHook(next redis.ProcessHook) redis.ProcessHook { return next }
+func (dialWrapper) ProcessHook(next redis.ProcessHook) redis.ProcessHook { return next }
 
 // ProcessPipelineHook implements [redis.Hook].
-func (dialCounter) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+func (dialWrapper) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
 	return next
 }

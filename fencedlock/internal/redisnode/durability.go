@@ -11,7 +11,6 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
-	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 )
 
 // Durability says where a new lock must be stored before Acquire grants it. The public type
@@ -29,11 +28,9 @@ func (d Durability) Enabled() bool { return d.Replicas > 0 || d.AllReplicas || d
 const needWait = "Options.Durability needs the command wait, for Local waitaof (Redis 7.2) with appendonly on, and for AllReplicas info"
 
 func (n *Node) acquireDurably(ctx context.Context, req backend.AcquireRequest) (backend.AcquireReply, error) {
-	ctx, cancel := deadline.Arm(ctx)
-	defer cancel()
 	var r backend.Result[backend.AcquireReply]
-	if !deadline.Run(ctx, func() { r.Reply, r.Err = n.acquireAndWait(ctx, req) }) {
-		return backend.AcquireReply{}, backend.NoReply(ctx.Err())
+	if err := n.await(ctx, req.Keys.Lock, func(ctx context.Context) { r.Reply, r.Err = n.acquireAndWait(ctx, req) }); err != nil {
+		return backend.AcquireReply{}, n.observe(err)
 	}
 	return r.Reply, r.Err
 }
@@ -53,7 +50,8 @@ func (n *Node) acquireAndWait(ctx context.Context, req backend.AcquireRequest) (
 	var acquire *redis.StringCmd
 	var wait *redis.Cmd
 	send := func() error {
-		p := primary.Pipeline()
+		p, done := newPipeline(primary)
+		defer done()
 		acquire, wait = n.newCmd(ctx, c), n.durability.waitCmd(ctx, replicas)
 		_ = p.BatchProcess(ctx, acquire, wait)
 		execPipeline(ctx, p)

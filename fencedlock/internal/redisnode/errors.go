@@ -30,7 +30,7 @@ func (n *Node) classify(err error) error {
 		return &backend.ReplyError{Reply: "not a string"}
 	}
 	// A client that retries may have sent the command before its last attempt.
-	return &backend.TransientError{Err: err, MaybeApplied: !n.cloned || !notSent(err)}
+	return &backend.TransientError{Err: err, MaybeApplied: !n.cloned || !notSent(err), ClientClosed: errors.Is(err, redis.ErrClosed)}
 }
 
 // notSent reports whether err came up before the command was sent, while a connection was
@@ -83,6 +83,14 @@ var permanentCodes = []struct{ code, need string }{
 	{"CROSSSLOT", "the keys of one resource must be in one Cluster slot"},
 }
 
+// permanentPhrases are in further permanent refusals, which have no code of their own.
+var permanentPhrases = []string{
+	"protected mode", "invalid password", "without any password configured", "no password is set",
+	"db index is out of range", "select is not allowed", "client names cannot contain",
+	"acl failure", "unknown redis command", "unknown subcommand", "unsupported command", "command is not allowed",
+	"error compiling script", "appendonly is disabled",
+}
+
 // classifyReply looks for codes anywhere in an error reply. Before Redis 7, errors within a
 // script carry them at the end, and some services put ERR in front.
 func classifyReply(err error) error {
@@ -97,9 +105,19 @@ func classifyReply(err error) error {
 	if slices.ContainsFunc(transientCodes, hasCode) {
 		return &backend.TransientError{Err: err, Replied: true}
 	}
-	return &backend.ConfigError{Need: "Redis must run the scripts, it refuses", Err: err}
+	if slices.ContainsFunc(permanentPhrases, func(p string) bool { return strings.Contains(strings.ToLower(err.Error()), p) }) {
+		return &backend.ConfigError{Need: "Redis must run the scripts, it refuses", Err: err}
+	}
+	// A proxy may fail in its own words, even after it has forwarded the command.
+	return &backend.TransientError{Err: err, Replied: true, MaybeApplied: true}
 }
 
 func isNoScript(err error) bool { return err != nil && strings.Contains(err.Error(), "NOSCRIPT") }
 
 func isReadOnly(err error) bool { return err != nil && strings.HasPrefix(err.Error(), "READONLY") }
+
+// isTimeout reports whether err is from waiting too long for a connection or a reply.
+func isTimeout(err error) bool {
+	e, ok := errors.AsType[net.Error](err)
+	return ok && e.Timeout() || errors.Is(err, redis.ErrPoolTimeout)
+}

@@ -2,6 +2,7 @@ package redisnode
 
 import (
 	"context"
+	"errors"
 
 	"github.com/redis/go-redis/v9"
 
@@ -36,13 +37,12 @@ func execEach[Request, Reply any](ctx context.Context, n *Node, reqs []Request, 
 
 // exec runs one command. Concurrent calls may share a pipeline.
 func (n *Node) exec(ctx context.Context, c command) (text string, err error) {
-	healthy := n.healthy.Load()
-	if !n.cloned || !healthy {
+	if !n.cloned || !n.healthy.Load() {
 		var cancel context.CancelFunc
 		ctx, cancel = deadline.Arm(ctx)
 		defer cancel()
 	}
-	if b := n.batcherFor(ctx, c.key); b != nil && healthy {
+	if b := n.batcherFor(ctx, c.key); b != nil {
 		text, err = n.processBatched(ctx, b, c)
 	} else {
 		text, err = n.process(ctx, c)
@@ -84,13 +84,16 @@ func (n *Node) execAll(ctx context.Context, commands []command) []backend.Result
 	return results
 }
 
-// process sends c once. A client that ignores deadlines is abandoned when ctx ends.
+// process sends c once.
 func (n *Node) process(ctx context.Context, c command) (string, error) {
+	if err := n.awaitSentinel(ctx); err != nil {
+		return "", err
+	}
 	cmd := n.newCmd(ctx, c)
 	if n.cloned {
 		_ = n.rdb.Process(ctx, cmd)
-	} else if !deadline.Run(ctx, func() { _ = n.rdb.Process(ctx, cmd) }) {
-		return "", backend.NoReply(ctx.Err())
+	} else if err := n.await(ctx, c.key, func(ctx context.Context) { _ = n.rdb.Process(ctx, cmd) }); err != nil {
+		return "", err
 	}
 	return cmd.Result()
 }
@@ -102,7 +105,11 @@ func (n *Node) processAll(ctx context.Context, commands []command) []backend.Res
 		results[0].Reply, results[0].Err = n.process(ctx, commands[0])
 		return results
 	}
-	p := n.rdb.Pipeline()
+	if err := n.awaitSentinel(ctx); err != nil {
+		return backend.FailAll[string](len(commands), err)
+	}
+	p, done := newPipeline(n.rdb)
+	defer done()
 	cmds := make([]*redis.StringCmd, len(commands))
 	for i, c := range commands {
 		cmds[i] = n.newCmd(ctx, c)
@@ -110,8 +117,8 @@ func (n *Node) processAll(ctx context.Context, commands []command) []backend.Res
 	}
 	if n.cloned {
 		execPipeline(ctx, p)
-	} else if !deadline.Run(ctx, func() { execPipeline(ctx, p) }) {
-		return backend.FailAll[string](len(commands), backend.NoReply(ctx.Err()))
+	} else if err := n.await(ctx, commands[0].key, func(ctx context.Context) { execPipeline(ctx, p) }); err != nil {
+		return backend.FailAll[string](len(commands), err)
 	}
 	for i, cmd := range cmds {
 		results[i].Reply, results[i].Err = cmd.Result()
@@ -126,6 +133,7 @@ func (n *Node) retryReadOnly(ctx context.Context, err error, pipelined bool, res
 	if !ok || !isReadOnly(err) {
 		return
 	}
+	pipelined = pipelined && n.sentinel == nil // see newPipeline
 	for left := idleConns(c, pipelined); left > 0 && ctx.Err() == nil; left-- {
 		if !isReadOnly(resend()) || idleConns(c, pipelined) == 0 {
 			return
@@ -137,6 +145,9 @@ func (n *Node) retryReadOnly(ctx context.Context, err error, pipelined bool, res
 func (n *Node) observe(err error) error {
 	if err != nil {
 		err = n.classify(err)
+	}
+	if backend.IsTransient(err) && !backend.ClientClosed(err) && !errors.Is(err, context.Canceled) {
+		n.rediscover()
 	}
 	if healthy := !backend.IsTransient(err); healthy != n.healthy.Load() {
 		n.healthy.Store(healthy)

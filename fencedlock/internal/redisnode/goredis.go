@@ -2,6 +2,7 @@ package redisnode
 
 import (
 	"context"
+	"fmt"
 	"reflect"
 	"slices"
 	"strings"
@@ -19,6 +20,17 @@ func (n *Node) newCmd(ctx context.Context, c command) *redis.StringCmd {
 		c.args[firstKey] = c.key
 	}
 	return redis.NewStringCmd(ctx, c.args...)
+}
+
+// newPipeline returns a pipeline, and a function to call after it has run. Newer versions dial
+// separate connections for pipelines. A failover client cannot dial while its sentinel is
+// silent, so it stays with the main pool.
+func newPipeline(rdb redis.UniversalClient) (p redis.Pipeliner, done func()) {
+	if c, ok := rdb.(*redis.Client); ok && UsesSentinel(c) {
+		conn := c.Conn()
+		return conn.Pipeline(), func() { _ = conn.Close() }
+	}
+	return rdb.Pipeline(), func() {}
 }
 
 // execPipeline runs p and leaves the outcome in its commands. If they get no connection,
@@ -68,4 +80,17 @@ func withAllPools(clients ...*redis.Client) redis.UniversalClient {
 		return clients[i]
 	}
 	return nil
+}
+
+var (
+	// CanHookLiveClients says that AddHook is safe while other goroutines use the client.
+	CanHookLiveClients = minorVersion() >= 22
+	// HangsOnSilentSentinel says that closing a pool waits for its reads, with their deadlines
+	// removed. Such a client cannot leave a silent sentinel.
+	HangsOnSilentSentinel = minorVersion() == 19
+)
+
+func minorVersion() (minor int) {
+	_, _ = fmt.Sscanf(redis.Version(), "9.%d", &minor)
+	return minor
 }

@@ -3,22 +3,18 @@ package redisnode
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/redis/go-redis/v9"
-
-	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 )
 
-// restoreHooks makes the commands of clone pass through the hooks of original. In go-redis
+// borrowHooks makes the commands of clone pass through the hooks of original. In go-redis
 // 9.16 to 9.23 WithTimeout drops them, and with them the caller's traces and metrics.
 //
 // Hooks cannot be read from a client, but its Conn inherits them. So commands go through a
 // Conn whose last hook hands them back to clone. That Conn never takes a connection, and
 // original, which other goroutines may be using, does not change.
-func restoreHooks(clone, original *redis.Client) {
-	if clonesKeepHooks() {
-		return
-	}
+func borrowHooks(clone, original *redis.Client) {
 	clone.AddHook(processWrapper(func(next redis.ProcessHook) redis.ProcessHook {
 		hooked := original.Conn()
 		hooked.AddHook(processWrapper(func(redis.ProcessHook) redis.ProcessHook { return next }))
@@ -47,7 +43,7 @@ var clonesKeepHooks = sync.OnceValue(func() bool {
 		return next
 	}))
 	before := installs
-	probe.WithTimeout(backend.Timeout)
+	probe.WithTimeout(time.Second)
 	return installs > before
 })
 

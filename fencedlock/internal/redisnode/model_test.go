@@ -100,7 +100,7 @@ func (w *walk) step(n int) {
 // compareReply runs c on the model and on the server.
 func (w *walk) compareReply(n int, c *backendtest.Call) {
 	want, wantErr := w.model.Apply(0, c)
-	c.Send(deadline.Within(w.t.Context(), time.Minute), &Voter{Node: &Node{rdb: pausingClient{w.rdb, c.Keys.Lock, &w.left}, cloned: true}})
+	c.Send(deadline.Within(w.t.Context(), time.Minute), &Voter{Node: &Node{rdb: pausingClient{w.rdb, c.Keys.Lock, &w.left}, timeouts: backendtest.Timeouts, cloned: true}})
 	got := c.Reply
 	if (got.Current.TTL - want.Current.TTL).Abs() < 5*time.Second {
 		got.Current.TTL = want.Current.TTL // real time passes

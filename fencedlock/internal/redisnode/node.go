@@ -18,8 +18,11 @@ type Node struct {
 	// cloned says that rdb came from cloneClient: it honours deadlines and never retries.
 	cloned bool
 	// pools is the client for Subscribe and PoolStats, or nil. See withAllPools.
-	pools      redis.UniversalClient
-	durability Durability
+	pools       redis.UniversalClient
+	sentinel    *sentinelGuard // nil unless rdb is a failover client
+	timeouts    backend.Timeouts
+	durability  Durability
+	rediscovery rediscovery
 
 	healthy   atomic.Bool // the last command got a reply, so the next will hardly have to dial
 	connected atomic.Bool // some command got a reply
@@ -30,11 +33,14 @@ type Node struct {
 }
 
 // New returns a Node on rdb. It sends nothing.
-func New(rdb redis.UniversalClient, durability Durability) *Node {
-	n := &Node{rdb: rdb, pools: rdb, durability: durability}
+func New(rdb redis.UniversalClient, timeouts backend.Timeouts, durability Durability) *Node {
+	n := &Node{rdb: rdb, pools: rdb, timeouts: timeouts, durability: durability}
 	if c, ok := rdb.(*redis.Client); ok {
-		clone := cloneClient(c)
+		clone := cloneClient(c, timeouts.Command)
 		n.rdb, n.cloned, n.pools = clone, true, withAllPools(clone, c)
+		if UsesSentinel(c) {
+			n.sentinel = guardSentinel(c)
+		}
 	}
 	return n
 }
@@ -49,11 +55,6 @@ func (n *Node) Acquire(ctx context.Context, req backend.AcquireRequest) (backend
 		return backend.AcquireReply{}, err
 	}
 	return parseAcquire(req, text)
-}
-
-// Renew implements [backend.Locks].
-func (n *Node) Renew(ctx context.Context, reqs []backend.RenewRequest) []backend.Result[backend.Status] {
-	return execEach(ctx, n, reqs, renewCommand, parseRenewed)
 }
 
 // Release implements [backend.Locks].
@@ -85,6 +86,9 @@ func (*Node) NewSession() backend.Session { return nil }
 
 // Capabilities implements [backend.Backend].
 func (*Node) Capabilities() backend.Capabilities { return backend.Capabilities{Queue: true} }
+
+// Timeouts implements [backend.Backend].
+func (n *Node) Timeouts() backend.Timeouts { return n.timeouts }
 
 // Close implements [backend.Backend]. The client stays open.
 func (*Node) Close() {}

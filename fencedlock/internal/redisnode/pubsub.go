@@ -29,9 +29,12 @@ func (n *Node) Subscribe(ctx context.Context, channel string) (backend.Subscript
 	sub := n.pools.Subscribe(ctx)
 	err := sub.Subscribe(ctx, channel)
 	if err == nil {
-		_, err = sub.ReceiveTimeout(ctx, backend.Timeout)
+		_, err = sub.ReceiveTimeout(ctx, n.timeouts.Command)
 	}
 	if err != nil {
+		if isTimeout(err) {
+			n.rediscover()
+		}
 		_ = sub.Close()
 		return nil, err
 	}
@@ -65,7 +68,7 @@ type subscription struct {
 
 // Receive implements [backend.Subscription].
 func (s *subscription) Receive() (backend.Event, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), backend.PingInterval+backend.Timeout) // it may reconnect
+	ctx, cancel := context.WithTimeout(context.Background(), backend.PingInterval+s.node.timeouts.Request()) // it may reconnect
 	defer cancel()
 	received, err := s.sub.ReceiveTimeout(ctx, backend.PingInterval)
 	if e, ok := errors.AsType[net.Error](err); ok && e.Timeout() && !s.pinged {

@@ -6,7 +6,6 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 )
 
@@ -68,7 +67,7 @@ func (n *Node) Primaries(ctx context.Context) ([]redis.UniversalClient, error) {
 	add := func(_ context.Context, c *redis.Client) error {
 		mu.Lock()
 		defer mu.Unlock()
-		primaries = append(primaries, cloneClient(c))
+		primaries = append(primaries, cloneClient(c, n.timeouts.Command))
 		return nil
 	}
 	var err error
@@ -93,7 +92,7 @@ func (n *Node) Scan(ctx context.Context, pattern string, yield func(keys []strin
 	for _, primary := range primaries {
 		for cursor, more := uint64(0), true; more; more = cursor != 0 {
 			var keys []string
-			step, cancel := context.WithTimeout(ctx, backend.Timeout)
+			step, cancel := context.WithTimeout(ctx, n.timeouts.Request())
 			keys, cursor, err = primary.Scan(step, cursor, pattern, scanCount).Result()
 			cancel()
 			if err != nil {

@@ -111,7 +111,7 @@ func meet(t *testing.T, scene func(m *meeting, one, other release)) {
 	srv := testenv.NewRedis(t)
 	rdb := redis.NewClient(&redis.Options{Addr: srv.Addr()})
 	defer func() { _ = rdb.Close() }()
-	old, now := version1{srv}, today{redisnode.NewVoter(rdb)}
+	old, now := version1{srv}, today{redisnode.NewVoter(rdb, backendtest.Timeouts)}
 	for name, who := range map[string][2]release{"old and new": {old, now}, "new and old": {now, old}} {
 		t.Run(name, func(t *testing.T) {
 			srv.Do(t, "FLUSHALL")

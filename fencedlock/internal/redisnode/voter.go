@@ -17,8 +17,8 @@ type Voter struct {
 }
 
 // NewVoter returns a Voter on c, and adds a hook to c that counts its connections.
-func NewVoter(c *redis.Client) *Voter {
-	return &Voter{Node: New(c, Durability{}), original: c, dials: countDials(c)}
+func NewVoter(c *redis.Client, timeouts backend.Timeouts) *Voter {
+	return &Voter{Node: New(c, timeouts, Durability{}), original: c, dials: countDials(c)}
 }
 
 // Client returns a client of the server that honours deadlines.

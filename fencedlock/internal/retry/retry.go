@@ -25,6 +25,9 @@ func Jitter(d time.Duration) time.Duration {
 // Sleep waits for d. It returns false early if it receives from either channel. Both may
 // be nil.
 func Sleep(d time.Duration, wake, stop <-chan struct{}) bool {
+	if d <= 0 {
+		return true
+	}
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {

@@ -19,6 +19,7 @@ const (
 // a wake-up can overtake that reply. It waits briefly for the subscription; without one the
 // head only polls.
 func (w *Waiter) Subscribe(ctx context.Context) {
+	w.inbox = newInbox(w.lease.Key(), w.lease.Ref().Holder)
 	if w.queues.sharded.register(ctx, w.inbox) {
 		w.source = w.queues.sharded
 		return

@@ -13,6 +13,9 @@ import (
 // IdleTimeout is how long a subscription stays open without waiters.
 const IdleTimeout = time.Minute
 
+// subscribeWait is how long a waiter puts off queueing for its subscription.
+const subscribeWait = time.Second
+
 // wakeSource is a listener or a shardedListener.
 type wakeSource interface {
 	waker(in *inbox) string
@@ -70,11 +73,11 @@ func (all inboxes) hintAll() {
 // newChannelID returns the part of a channel's name that is unique to its subscriber.
 func newChannelID() string { return fencedstore.NewHolder()[:16] }
 
-// awaitSubscription waits for settled, at most for the time of a round trip.
+// awaitSubscription waits for settled, at most for subscribeWait.
 func awaitSubscription(ctx context.Context, tasks *task.Group, settled <-chan struct{}) {
 	select {
 	case <-settled:
-	case <-time.After(backend.Timeout):
+	case <-time.After(subscribeWait):
 	case <-ctx.Done():
 	case <-tasks.Done():
 	}

@@ -17,6 +17,7 @@ import (
 type listener struct {
 	pubsub  backend.PubSub
 	mode    backend.PubSubMode
+	timeout time.Duration
 	now     clock.Clock
 	tasks   *task.Group
 	channel string
@@ -31,7 +32,7 @@ type listener struct {
 
 func newListener(b backend.Backend, prefix string, now clock.Clock, tasks *task.Group) *listener {
 	id := newChannelID()
-	l := &listener{now: now, tasks: tasks, channel: prefix + "wake:" + id, id: id, inboxes: inboxes{}}
+	l := &listener{timeout: b.Timeouts().Request(), now: now, tasks: tasks, channel: prefix + "wake:" + id, id: id, inboxes: inboxes{}}
 	if pubsub, ok := b.(backend.PubSub); ok {
 		l.pubsub, l.mode = pubsub, pubsub.PubSubMode()
 	}
@@ -82,7 +83,7 @@ func (l *listener) unregister(in *inbox) {
 func (l *listener) run() {
 	reconnect := false
 	for attempt := 1; l.keepRunning(); attempt++ {
-		ctx, cancel := context.WithTimeout(context.Background(), backend.Timeout)
+		ctx, cancel := context.WithTimeout(context.Background(), l.timeout)
 		sub, err := l.pubsub.Subscribe(ctx, l.channel)
 		cancel()
 		l.setSubscription(sub, reconnect)

@@ -1,8 +1,9 @@
 // Package waitqueue orders the waiters of one process, and wakes them.
 //
 // The waiters for a resource form a local queue. Only its head talks to the backend, and
-// has an entry in the backend's queue. A grant to the head reserves further fences, so the
-// lock can be handed over in memory a few times before the next process gets it.
+// has an entry in the backend's queue, which passes to the next waiter if the head gives up.
+// A grant to the head reserves further fences, so the lock
+// can be handed over in memory a few times before the next process gets it.
 package waitqueue
 
 import (
@@ -66,7 +67,7 @@ func (qs *Queues) Active(key string) bool {
 // allows HandOver to start l.
 func (qs *Queues) Join(l *lease.Lease, canInherit bool) *Waiter {
 	w := &Waiter{
-		queues: qs, lease: l, canInherit: canInherit, inbox: newInbox(l.Key(), l.Ref().Holder),
+		queues: qs, lease: l, canInherit: canInherit,
 		changed: make(chan struct{}, 1), inherited: make(chan backend.LockInfo, 1),
 	}
 	qs.mu.Lock()

@@ -19,7 +19,7 @@ type shard struct {
 // run connects to the server of key, and receives until the connection breaks or is idle.
 func (s *shard) run(key string) {
 	defer s.detachAll()
-	ctx, cancel := context.WithTimeout(context.Background(), backend.Timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), s.timeout)
 	defer cancel()
 	conn, err := s.pubsub.ConnectShard(ctx, key)
 	if err != nil {

@@ -18,10 +18,11 @@ const resubscribeDelay = time.Second
 // shardedListener receives wake-ups in a Cluster: a channel for each resource with waiters,
 // and a connection and a goroutine for each server.
 type shardedListener struct {
-	pubsub backend.ShardedPubSub // may be nil
-	now    clock.Clock
-	tasks  *task.Group
-	id     string
+	pubsub  backend.ShardedPubSub // may be nil
+	timeout time.Duration
+	now     clock.Clock
+	tasks   *task.Group
+	id      string
 
 	mu     sync.Mutex
 	topics map[string]*topic // by lock key
@@ -46,7 +47,10 @@ type topic struct {
 
 func newShardedListener(b backend.Backend, now clock.Clock, tasks *task.Group) *shardedListener {
 	pubsub, _ := b.(backend.ShardedPubSub)
-	return &shardedListener{pubsub: pubsub, now: now, tasks: tasks, id: newChannelID(), topics: map[string]*topic{}, shards: map[string]*shard{}}
+	return &shardedListener{
+		pubsub: pubsub, timeout: b.Timeouts().Request(), now: now, tasks: tasks, id: newChannelID(),
+		topics: map[string]*topic{}, shards: map[string]*shard{},
+	}
 }
 
 func (l *shardedListener) subscribed(key string) bool {
@@ -141,7 +145,7 @@ func (l *shardedListener) subscribe(t *topic, server string) <-chan struct{} {
 	case conn != nil:
 		l.tasks.Go(func() {
 			// Not the caller's deadline: its expiry would break the shared connection.
-			ctx, cancel := context.WithTimeout(context.Background(), backend.Timeout)
+			ctx, cancel := context.WithTimeout(context.Background(), l.timeout)
 			defer cancel()
 			if conn.Subscribe(ctx, t.channel) != nil {
 				conn.Close()

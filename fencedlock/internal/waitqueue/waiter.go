@@ -21,8 +21,9 @@ type Waiter struct {
 	inherited chan backend.LockInfo // the predecessor, after HandOver
 
 	// Guarded by the mutex of queues.
-	canInherit bool  // false once it talks to the backend
-	dismissal  error // set by DismissAll
+	canInherit bool   // false once it talks to the backend
+	dismissal  error  // set by DismissAll
+	place      *Place // while it is being passed on
 
 	// Used by the head.
 	inbox  *inbox
@@ -86,7 +87,7 @@ func (w *Waiter) position(timedOut bool) (first, mayAsk bool, dismissal error) {
 	if w.dismissal != nil || len(q.waiters) == 0 || q.waiters[0] != w {
 		return false, false, w.dismissal
 	}
-	if mayAsk = timedOut || q.holder == nil; mayAsk {
+	if mayAsk = timedOut || q.holder == nil || w.place != nil; mayAsk {
 		w.canInherit = false
 	}
 	return true, mayAsk, nil
@@ -126,6 +127,9 @@ func (w *Waiter) Leave() {
 		w.source.unregister(w.inbox)
 	}
 	w.remove()
+	if p := w.TakePlace(); p != nil {
+		p.Release()
+	}
 }
 
 func (w *Waiter) remove() bool {
@@ -137,6 +141,10 @@ func (w *Waiter) remove() bool {
 		return false
 	}
 	q.waiters = slices.Delete(q.waiters, i, i+1)
+	if w.place != nil && len(q.waiters) > 0 {
+		next := q.waiters[0]
+		next.place, next.canInherit, w.place = w.place, false, nil
+	}
 	grant := w.lease.Grant()
 	if grant.FenceID != 0 {
 		q.outage = nil

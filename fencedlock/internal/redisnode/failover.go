@@ -1,0 +1,96 @@
+package redisnode
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
+)
+
+const (
+	// rediscoverEvery bounds how often failures make the client look for a new primary.
+	rediscoverEvery = 500 * time.Millisecond
+	// maxReloads bounds the concurrent reloads of a slot map.
+	maxReloads = 16
+)
+
+// rediscovery limits the background searches for a new primary.
+type rediscovery struct {
+	mu      sync.Mutex
+	last    time.Time
+	running int
+}
+
+// start runs search in the background, unless one began recently or limit are running.
+func (r *rediscovery) start(limit int, search func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.running >= limit || time.Since(r.last) < rediscoverEvery {
+		return
+	}
+	r.last = time.Now()
+	r.running++
+	go func() {
+		search()
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.running--
+	}()
+}
+
+// rediscover makes the client look for a new primary. go-redis does so on redirects, but not
+// when a server falls silent or refuses.
+func (n *Node) rediscover() {
+	if !n.connected.Load() {
+		return // the client is still making its first search
+	}
+	switch c := n.rdb.(type) {
+	case *redis.ClusterClient:
+		n.rediscovery.start(maxReloads, func() { reloadSlots(c, n.timeouts) })
+	case *redis.Client:
+		if n.sentinel != nil {
+			n.rediscovery.start(1, func() { _ = n.sentinel.probe(context.Background(), c.Options()) })
+		}
+	}
+}
+
+// reloadSlots uses ForEachMaster, which reloads first. A reload may ask the silent node and
+// hang; ReloadState would let that block all further ones.
+func reloadSlots(c *redis.ClusterClient, t backend.Timeouts) {
+	ctx, cancel := context.WithTimeout(context.Background(), t.Request())
+	defer cancel()
+	_ = c.ForEachMaster(ctx, func(context.Context, *redis.Client) error { return nil })
+}
+
+var errPrimaryChanged = errors.New("no reply, and the key has a new primary")
+
+// await runs send for a client that ignores deadlines. It abandons send when ctx ends, or
+// when the reply is overdue and key has moved to another server.
+func (n *Node) await(ctx context.Context, key string, send func(context.Context)) error {
+	ctx, cancel := deadline.Arm(ctx)
+	defer cancel() // stops the client's own retries
+	server := n.ServerOf(key)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		send(ctx)
+	}()
+	for wait := n.timeouts.Command; ; wait = rediscoverEvery / 4 {
+		select {
+		case <-done:
+			return nil
+		case <-ctx.Done():
+			return backend.NoReply(ctx.Err())
+		case <-time.After(wait):
+		}
+		if server != "" && n.ServerOf(key) != server {
+			return backend.NoReply(errPrimaryChanged)
+		}
+		n.rediscover()
+	}
+}

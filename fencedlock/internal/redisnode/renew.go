@@ -1,0 +1,88 @@
+package redisnode
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
+)
+
+// minHedgeDelay keeps short leases from opening connections on every hiccup.
+const minHedgeDelay = 100 * time.Millisecond
+
+var errPoolSilent = errors.New("no reply through the client's connection pool")
+
+type statusResults = []backend.Result[backend.Status]
+
+// Renew implements [backend.Locks]. If the pool gives no reply in time, it also sends the
+// renewals on a new connection: the application may have taken all pooled ones, or they may
+// have died silently, which costs a timeout for each.
+func (n *Node) Renew(ctx context.Context, reqs []backend.RenewRequest) []backend.Result[backend.Status] {
+	if len(reqs) == 0 {
+		return nil
+	}
+	ctx, cancel := deadline.Arm(ctx)
+	defer cancel()
+	reqs = slices.Clone(reqs) // the slower attempt outlives the call
+	results := backend.FailAll[backend.Status](len(reqs), backend.NoReply(errPoolSilent))
+	pooled := make(chan statusResults, 1)
+	go func(done chan<- statusResults) { done <- execEach(ctx, n, reqs, renewCommand, parseRenewed) }(pooled)
+	select {
+	case results = <-pooled:
+		if pooled = nil; !isTimeout(results[0].Err) || ctx.Err() != nil {
+			return results
+		}
+	case <-time.After(min(n.timeouts.Command, max(reqs[0].TTL/6, minHedgeDelay))):
+	}
+
+	n.rediscover()
+	direct := make(chan statusResults, 1)
+	go func(done chan<- statusResults) { done <- n.renewDirectly(ctx, reqs) }(direct)
+	for pooled != nil || direct != nil {
+		select {
+		case results = <-pooled:
+			if pooled = nil; results[0].Err == nil {
+				return results
+			}
+		case second := <-direct:
+			if direct = nil; copyRenewed(results, second) {
+				return results
+			}
+		case <-ctx.Done():
+			return results
+		}
+	}
+	return results
+}
+
+// copyRenewed copies only confirmations, and reports whether there were any. A direct
+// connection bypasses the client's routing, so a lock that it misses may be elsewhere.
+func copyRenewed(dst, src statusResults) (copied bool) {
+	for i, r := range src {
+		if r.Reply == backend.Renewed {
+			dst[i], copied = r, true
+		}
+	}
+	return copied
+}
+
+// renewDirectly renews on a connection outside the pool, or returns nil. The connection is
+// not kept, because the client could not close it in a failover.
+func (n *Node) renewDirectly(ctx context.Context, reqs []backend.RenewRequest) statusResults {
+	primary, err := n.PrimaryFor(ctx, reqs[0].Keys.Lock)
+	c, ok := primary.(*redis.Client)
+	if err != nil || !ok || c.Options().MaxActiveConns > 0 {
+		return nil
+	}
+	direct := newDirectClient(c, n.timeouts.Command)
+	defer func() { _ = direct.Close() }()
+	if n.sentinel != nil {
+		direct.AddHook(dialWrapper(n.sentinel.wrap))
+	}
+	return execEach(ctx, &Node{rdb: direct, cloned: true, timeouts: n.timeouts}, reqs, renewCommand, parseRenewed)
+}
