@@ -15,6 +15,9 @@
 // accepted, tells what went wrong without any trust in the lock or in the
 // adapter: see [Rules]. Each rule has a test with a history that breaks it.
 //
+// Availability is judged by one healthy holder: it must not lose a lock that, by
+// [RenewableFor], it could have renewed.
+//
 // # Time
 //
 // All workers run on one machine, so that their wall clocks can be compared. Only

@@ -38,7 +38,9 @@ func (r *faultRun) failOver(group []*testenv.Redis, primary func() string, ways 
 			begun = true
 			way.Begin()
 			testenv.Eventually(r, patience, "another primary is elected", over)
-			r.wantLife(time.Now(), "the election")
+			promoted := time.Now()
+			r.Logf("%s: first success %v after the promotion", way.Name, r.witness.awaitSuccess(promoted).Round(time.Millisecond))
+			r.wantLife(promoted, "the election")
 		},
 		End: func() {
 			if begun {

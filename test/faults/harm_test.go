@@ -142,6 +142,7 @@ func anHourAhead(t *testing.T, r *testenv.Redis, resources []string) {
 // fault that ends it.
 func (r *faultRun) harmTogether(lane string, group []*testenv.Redis) {
 	r.Helper()
+	r.dataNodes = testenv.Addrs(group...)
 	for i, s := range group {
 		for _, f := range slices.Concat(processFaults(r.T, lane, s), networkFaults(lane, s.Proxy)) {
 			f.Name += fmt.Sprint(" ", i)

@@ -19,7 +19,7 @@ import (
 
 // recoverWithin bounds the time from the last fault to the next write of every
 // worker. It takes about a lease, and longer on a busy machine.
-const recoverWithin = patience
+const recoverWithin = 30 * time.Second
 
 // faultRun is one run of workers, faults and judgement.
 type faultRun struct {
@@ -31,7 +31,9 @@ type faultRun struct {
 	faults    []faults.Fault
 	last      *faults.Fault // comes after the plan, in its own time, if it is not nil
 	setup     faultSetup    // of every worker but for its name
+	dataNodes []string      // of Sentinel or a Cluster, including replicas
 
+	witness *witness
 	workers map[string]*faultProcess
 }
 
@@ -112,9 +114,15 @@ func (r *faultRun) start(name string, change func(*faultSetup)) *faultProcess {
 // waits while one holds and one is stopped.
 const crewSize = 3
 
-// crew starts the workers, which may be paused and killed. change may be nil.
+// crew starts the witness, and the workers, which may be paused and killed.
+// change may be nil.
 func (r *faultRun) crew(change func(i int, s *faultSetup)) {
 	r.Helper()
+	first := r.setup
+	if change != nil {
+		change(0, &first)
+	}
+	r.startWitness(first)
 	for i := range crewSize {
 		lane := fmt.Sprint("w", i)
 		life := 0
@@ -164,6 +172,7 @@ func (r *faultRun) run() {
 	healed := time.Now()
 	r.wantLife(healed, "the last fault")
 	r.Logf("seed %d: %d faults, %v until everybody wrote again; %s", r.seed, len(steps), time.Since(healed).Round(time.Millisecond), r.counts())
+	r.witness.awaitSuccess(healed)
 	if missing := r.history.Unused(r.faults); len(missing) > 0 {
 		r.Logf("there was no time for %q", missing)
 	}

@@ -10,6 +10,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -118,27 +119,29 @@ func (w *faultWorker) open(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	w.locker, err = w.newLocker(&fencedlock.Options{
+	w.locker, err = w.newLocker(w.clients(), &fencedlock.Options{
 		TTL: faultTTL, Label: w.Name, Stores: []fencedstore.Claimer{w.store},
 	})
 	return err
 }
 
-func (w *faultWorker) newLocker(opts *fencedlock.Options) (*fencedlock.Locker, error) {
-	client := func(addrs []string) redis.UniversalClient {
-		return redis.NewUniversalClient(&redis.UniversalOptions{
-			Addrs: addrs, MasterName: w.Master, IsClusterMode: w.Cluster,
-			DialTimeout: time.Second, ReadTimeout: time.Second, WriteTimeout: time.Second,
-		})
+// clients returns one client with default options, or one for each node of a quorum.
+func (s faultSetup) clients() (clients []redis.UniversalClient) {
+	perClient := len(s.Redis)
+	if s.Quorum {
+		perClient = 1
 	}
-	if !w.Quorum {
-		return fencedlock.New(client(w.Redis), opts)
+	for addrs := range slices.Chunk(s.Redis, perClient) {
+		clients = append(clients, redis.NewUniversalClient(&redis.UniversalOptions{Addrs: addrs, MasterName: s.Master, IsClusterMode: s.Cluster}))
 	}
-	var nodes []redis.UniversalClient
-	for _, addr := range w.Redis {
-		nodes = append(nodes, client([]string{addr}))
+	return clients
+}
+
+func (s faultSetup) newLocker(clients []redis.UniversalClient, opts *fencedlock.Options) (*fencedlock.Locker, error) {
+	if s.Quorum {
+		return fencedlock.NewQuorum(clients, opts)
 	}
-	return fencedlock.NewQuorum(nodes, opts)
+	return fencedlock.New(clients[0], opts)
 }
 
 // begin records that an operation begins; end, that it has ended.
