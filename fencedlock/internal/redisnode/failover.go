@@ -60,7 +60,8 @@ func (n *Node) rediscover() {
 }
 
 // reloadSlots uses ForEachMaster, which reloads first. A reload may ask the silent node and
-// hang; ReloadState would let that block all further ones.
+// hang; ReloadState would let that block all further ones. go-redis 9.24 shares one reload
+// among all callers, so there it still does, for one ReadTimeout.
 func reloadSlots(c *redis.ClusterClient, t backend.Timeouts) {
 	ctx, cancel := context.WithTimeout(context.Background(), t.Request())
 	defer cancel()
