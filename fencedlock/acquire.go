@@ -52,11 +52,7 @@ func (l *Locker) acquire(ctx context.Context, resource string, opts *AcquireOpti
 	defer a.releaseOnPanic()
 	began := l.now().Mono
 
-	if mode != noWait {
-		err = a.wait(ctx)
-	} else {
-		err = a.try(ctx)
-	}
+	err = a.take(ctx)
 	if err == nil {
 		err = a.claim(ctx)
 	}
@@ -74,6 +70,14 @@ func (l *Locker) acquire(ctx context.Context, resource string, opts *AcquireOpti
 	a.lock.events().acquired(Acquisition{Waited: l.now().Mono - began, Attempts: a.attempts})
 	a.finished = true
 	return a.lock, nil
+}
+
+// take gets the lock from Redis or from a local holder.
+func (a *acquisition) take(ctx context.Context) error {
+	if a.mode == noWait {
+		return a.try(ctx)
+	}
+	return a.wait(ctx)
 }
 
 // try asks for the lock once, and starts its lease or returns a *HeldError.

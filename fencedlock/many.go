@@ -59,7 +59,7 @@ func (l *Locker) acquireMany(ctx context.Context, resources []string, opts *Acqu
 	}
 	defer s.releaseOnPanic()
 	began := l.now().Mono
-	if failed, err := s.run(ctx, mode); err != nil {
+	if failed, err := s.run(ctx); err != nil {
 		err = s.abort(ctx, failed, err)
 		failed.lock.events().acquireFailed(err)
 		return nil, err
@@ -104,17 +104,13 @@ func (l *Locker) newSetAcquisition(ctx context.Context, resources []string, opts
 }
 
 // run takes all locks, and then has the stores claim them.
-func (s *setAcquisition) run(ctx context.Context, mode waitMode) (failed *acquisition, err error) {
+func (s *setAcquisition) run(ctx context.Context) (failed *acquisition, err error) {
 	ctx, cancel := context.WithCancelCause(ctx) // ends when a lock is lost
 	defer cancel(nil)
-	take := (*acquisition).try
-	if mode != noWait {
-		take = (*acquisition).wait
-	}
 	leases := make([]*lease.Lease, len(s.all))
 	for i, a := range s.all {
 		s.started++
-		if err := take(a, ctx); err != nil {
+		if err := a.take(ctx); err != nil {
 			return a, err
 		}
 		leases[i] = a.lock.lease

@@ -19,7 +19,7 @@ const (
 	releaseNotStarted releaseState = iota
 	releaseStarted                 // no attempt has had an effect
 	releaseUncertain               // an attempt may have removed the key
-	releaseRetrying                // also, and attempts continue in the background
+	releaseRetrying                // the background retry may have removed it
 	releaseDone
 )
 
