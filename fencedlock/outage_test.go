@@ -319,3 +319,34 @@ func TestClusterClientLeavesAnIsolatedPrimary(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// A reload of the slot map asks a random node. Among so many clients, some ask the frozen one.
+func TestOutageOfAClusterPrimaryDoesNotStallSlotReloads(t *testing.T) {
+	t.Parallel()
+	nodes := testenv.NewRedisCluster(t, 3)
+	acquire(t, locker(t, cluster(t, nodes), &fencedlock.Options{TTL: time.Hour}), "r")
+	i := ownerOfR(t, nodes)
+	replica := testenv.AddReplica(t, nodes, i)
+	lockers := make([]*fencedlock.Locker, 12)
+	for n := range lockers {
+		lockers[n] = locker(t, cluster(t, nodes, func(o *redis.ClusterOptions) { o.ReadTimeout = time.Hour }), nil)
+		release(t, acquire(t, lockers[n], "warm"))
+	}
+	awaitCopies(t, nodes[i], replica)
+	nodes[i].Pause(t)
+	defer nodes[i].Resume(t)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	var wg sync.WaitGroup
+	for _, l := range lockers {
+		wg.Go(func() {
+			for testenv.Backoff(ctx) {
+				if _, err := l.TryAcquire(ctx, "r", nil); errors.Is(err, fencedlock.ErrHeld) {
+					return
+				}
+			}
+			t.Error("a client did not find the new primary")
+		})
+	}
+	wg.Wait()
+}

@@ -60,8 +60,7 @@ func (n *Node) rediscover() {
 }
 
 // reloadSlots uses ForEachMaster, which reloads first. A reload may ask the silent node and
-// hang; ReloadState would let that block all further ones. go-redis 9.24 shares one reload
-// among all callers, so there it still does, for one ReadTimeout.
+// hang; ReloadState would let that block all further ones. See also slotsGuard.
 func reloadSlots(c *redis.ClusterClient, t backend.Timeouts) {
 	ctx, cancel := context.WithTimeout(context.Background(), t.Request())
 	defer cancel()
@@ -75,7 +74,7 @@ var errPrimaryChanged = errors.New("no reply, and the key has a new primary")
 func (n *Node) await(ctx context.Context, key string, send func(context.Context)) error {
 	ctx, cancel := deadline.Arm(ctx)
 	defer cancel() // stops the client's own retries
-	server := n.ServerOf(key)
+	server, guard := n.ServerOf(key), n.guardSlots(ctx, key)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -86,8 +85,12 @@ func (n *Node) await(ctx context.Context, key string, send func(context.Context)
 		case <-done:
 			return nil
 		case <-ctx.Done():
+			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+				guard.markSilent()
+			}
 			return backend.NoReply(ctx.Err())
 		case <-time.After(wait):
+			guard.markSilent()
 		}
 		if server != "" && n.ServerOf(key) != server {
 			return backend.NoReply(errPrimaryChanged)

@@ -85,6 +85,8 @@ func withAllPools(clients ...*redis.Client) redis.UniversalClient {
 var (
 	// CanHookLiveClients says that AddHook is safe while other goroutines use the client.
 	CanHookLiveClients = minorVersion() >= 22
+	// sharesSlotReloads says that concurrent reloads of a slot map wait for one query.
+	sharesSlotReloads = minorVersion() >= 24
 	// HangsOnSilentSentinel says that closing a pool waits for its reads, with their deadlines
 	// removed. Such a client cannot leave a silent sentinel.
 	HangsOnSilentSentinel = minorVersion() == 19

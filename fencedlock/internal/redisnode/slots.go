@@ -1,0 +1,72 @@
+package redisnode
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+var errNodeSilent = fmt.Errorf("fencedlock: this Cluster node does not answer: %w", os.ErrDeadlineExceeded)
+
+// slotsGuard keeps a silent Cluster node from stalling reloads of the slot map.
+//
+// go-redis asks a random node, and from 9.24 on all callers share that one query. While a
+// reply to a Locker is overdue, the guard fails the query, so that another node is asked.
+type slotsGuard struct{ lastSilent atomic.Pointer[time.Time] }
+
+var slotsGuards perClient[slotsGuard]
+
+// guardSlots returns the guard of the Cluster node that has key; nil if it needs none.
+func (n *Node) guardSlots(ctx context.Context, key string) *slotsGuard {
+	cluster, ok := n.rdb.(*redis.ClusterClient)
+	if !ok || !sharesSlotReloads || !n.connected.Load() {
+		return nil
+	}
+	node, err := cluster.MasterForKey(ctx, key)
+	if err != nil {
+		return nil
+	}
+	g, first := slotsGuards.get(node)
+	if first {
+		node.AddHook(processWrapper(g.wrap))
+	}
+	return g
+}
+
+func (g *slotsGuard) markSilent() {
+	if g != nil {
+		g.lastSilent.Store(new(time.Now()))
+	}
+}
+
+func (g *slotsGuard) silent() bool {
+	at := g.lastSilent.Load()
+	return at != nil && time.Since(*at) < rediscoverEvery
+}
+
+func (g *slotsGuard) wrap(next redis.ProcessHook) redis.ProcessHook {
+	return func(ctx context.Context, cmd redis.Cmder) error {
+		shards, ok := cmd.(*redis.ClusterShardsCmd)
+		if !ok {
+			return next(ctx, cmd)
+		}
+		query := redis.NewClusterShardsCmd(ctx, cmd.Args()...) // may outlive the call
+		done := make(chan error, 1)
+		go func() { done <- next(ctx, query) }()
+		for {
+			select {
+			case err := <-done:
+				shards.SetVal(query.Val())
+				return err
+			case <-time.After(rediscoverEvery / 2):
+				if g.silent() {
+					return errNodeSilent
+				}
+			}
+		}
+	}
+}
