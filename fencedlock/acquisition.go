@@ -12,8 +12,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// acquisition is the state of one acquire, up to its success or clean-up. Only the calling
-// goroutine uses it.
+// acquisition is the state of one acquire, up to its success or clean-up. One goroutine
+// uses it at a time.
 type acquisition struct {
 	locker *Locker
 	lock   *Lock

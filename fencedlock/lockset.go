@@ -100,16 +100,16 @@ func (s *LockSet) Release(ctx context.Context) error {
 // Format implements [fmt.Formatter]: every verb prints the fences, without their holders.
 func (s *LockSet) Format(w fmt.State, _ rune) { _, _ = fmt.Fprintf(w, "locks with %v", s.Fences()) }
 
-// maxConcurrentReleases lets the releases of a set share round trips and timeouts.
-const maxConcurrentReleases = 128
+// maxConcurrent lets the claims and releases of a set share round trips and timeouts.
+const maxConcurrent = 128
 
-// concurrently calls release for every lock, and waits for all calls.
-func concurrently(locks []*Lock, release func(i int, k *Lock)) {
+// concurrently calls fn for every item, and waits for all calls.
+func concurrently[T any](items []T, fn func(i int, item T)) {
 	var wg sync.WaitGroup
-	for first := range min(len(locks), maxConcurrentReleases) {
+	for first := range min(len(items), maxConcurrent) {
 		wg.Go(func() {
-			for i := first; i < len(locks); i += maxConcurrentReleases {
-				release(i, locks[i])
+			for i := first; i < len(items); i += maxConcurrent {
+				fn(i, items[i])
 			}
 		})
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/lease"
 	"github.com/fenced-go/fenced/fencedstore"
@@ -21,7 +22,8 @@ const MaxResources = 1000
 // The locks are taken one by one in the byte order of their names, so two calls never
 // deadlock, and the resources may be on different servers. While the call waits for one
 // lock it holds the earlier ones; if it loses one of those, it returns [ErrLost]. Stores
-// claim only when all are held. opts apply to each lock, but KeepFor not to those of a
+// claim only when all are held, up to 128 fences at once.
+// opts apply to each lock, but KeepFor not to those of a
 // failed call. Hooks are called for each lock, AcquireFailed for the one that failed.
 func (l *Locker) AcquireMany(ctx context.Context, resources []string, opts *AcquireOptions) (*LockSet, error) {
 	return l.acquireMany(ctx, resources, opts, waitForLock)
@@ -116,10 +118,8 @@ func (s *setAcquisition) run(ctx context.Context) (failed *acquisition, err erro
 		leases[i] = a.lock.lease
 		leases[i].AddCancel(cancel)
 	}
-	for _, a := range s.all {
-		if err := a.claim(ctx); err != nil {
-			return a, err
-		}
+	if failed, err := s.claim(ctx); err != nil {
+		return failed, err
 	}
 	for _, a := range s.all {
 		if err := a.topUp(ctx); err != nil {
@@ -130,6 +130,34 @@ func (s *setAcquisition) run(ctx context.Context) (failed *acquisition, err erro
 		return s.all[i], err
 	}
 	return nil, nil
+}
+
+// claim runs the claims concurrently, so that a store can commit them together. The first
+// failure cancels the others. A panic continues on the caller's goroutine.
+func (s *setAcquisition) claim(ctx context.Context) (failed *acquisition, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var mu sync.Mutex
+	var panicked any
+	concurrently(s.all, func(_ int, a *acquisition) {
+		result := errUnclaimed
+		defer func() {
+			mu.Lock()
+			defer mu.Unlock()
+			if p := recover(); p != nil {
+				panicked = p
+			}
+			if result != nil && err == nil {
+				failed, err = a, result
+				cancel()
+			}
+		}()
+		result = a.claim(ctx)
+	})
+	if panicked != nil {
+		panic(panicked)
+	}
+	return failed, err
 }
 
 // finish returns the locks that were not aborted. The caller has to release them.

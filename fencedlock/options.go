@@ -64,8 +64,8 @@ type Options struct {
 	// ClaimTimeout is how long the stores may take to claim a new lock, which is renewed
 	// meanwhile. If one takes longer, the lock is released, and Acquire returns the error of
 	// that store. It has to be longer than a claim may have to wait for the writes of an
-	// older holder, such as postgres.Options.LockTimeout. The default is
-	// DefaultClaimTimeout.
+	// older holder, such as postgres.Options.IdleTimeout where it cannot evict. The default
+	// is DefaultClaimTimeout.
 	ClaimTimeout time.Duration
 	// Unfair makes waiters ask at random instants instead of queueing: no lock is
 	// granted to a waiter that may be gone, and any waiter may overtake any other.
