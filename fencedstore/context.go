@@ -53,8 +53,8 @@ func NewContext(ctx context.Context, f Fence) context.Context {
 
 // NewLeaseContext is [NewContext] for a fence whose lease is known. remaining returns how
 // long the lease still lasts if it is not renewed, 0 when it is over; it is called from
-// any goroutine. Locks provide it, and stores use it to bound how long a paused holder
-// can block others. A nil remaining means that the lease is not known.
+// any goroutine. Locks provide it, and a store may evict older holders for a claim
+// whose lease lasts. A nil remaining means that the lease is not known.
 func NewLeaseContext(ctx context.Context, f Fence, remaining func() time.Duration) context.Context {
 	t := Tenure{Fence: f}
 	if remaining != nil {

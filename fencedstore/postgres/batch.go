@@ -60,6 +60,14 @@ func (s *Store) exec(ctx context.Context, fs fences, text sqlscan.Text, sql stri
 	if !fitsBatch(text, args) {
 		return resultInTx(ctx, s, fs, func(tx pgx.Tx) (pgconn.CommandTag, error) { return tx.Exec(ctx, sql, args...) })
 	}
+	tag, err := s.execBatched(ctx, fs, sql, args)
+	if errors.Is(err, ErrReadOnly) { // a guard passes where only the default is read-only
+		return s.execBatched(ctx, fs, sql, args)
+	}
+	return tag, err
+}
+
+func (s *Store) execBatched(ctx context.Context, fs fences, sql string, args []any) (pgconn.CommandTag, error) {
 	r := s.send(ctx, "exec", fs, []*pgx.QueuedQuery{{SQL: sql, Arguments: args}})
 	defer r.abandon()
 	tag, _ := r.Exec()
@@ -103,7 +111,7 @@ func (s *Store) send(ctx context.Context, op string, fs fences, queries []*pgx.Q
 	}()
 	r := &results{ctx: ctx, op: op, fence: fs.first(), session: ss, queries: queries}
 	guard := fs.guard(0) // no idle time inside a batch
-	err = retried(func() error {
+	err = ss.retried(ctx, func() error {
 		r.inner = ss.SendBatch(ctx, newBatch(guard, queries))
 		for range guard {
 			if _, err := r.inner.Exec(); err != nil {

@@ -14,7 +14,7 @@ import (
 // migration. Newer ones stay compatible.
 const schemaVersion = 4
 
-// What [Store.Check] can find; claims and guards return the first two as well. Facts:
+// What [Store.Check] can find; claims and guards return them as well. Facts:
 // *SchemaError and *RightsError.
 var (
 	// ErrSchema says that the schema is missing or older than this code.
@@ -23,7 +23,7 @@ var (
 	// facts, and only if a GRANT would help.
 	ErrRights = errors.New("postgres: rights missing")
 	// ErrReadOnly says that the session cannot write: the server is a standby,
-	// or default_transaction_read_only is on.
+	// or default_transaction_read_only is on. Nothing was done, and a pool reconnects.
 	ErrReadOnly = errors.New("postgres: the session is read-only")
 )
 
@@ -92,8 +92,19 @@ type catalogue struct {
 // this code ([ErrSchema]), the role has the rights it needs ([ErrRights]), and the
 // session can write ([ErrReadOnly]). The error texts name the command to run. Check
 // changes nothing; call it at start-up. The other methods report what is missing less
-// clearly.
-func (s *Store) Check(ctx context.Context) error { return check(ctx, pgxScan(s.db)) }
+// clearly. What [Store.CheckEviction] finds goes to Options.Logger.
+func (s *Store) Check(ctx context.Context) error {
+	if err := check(ctx, pgxScan(s.db)); err != nil {
+		return err
+	}
+	if s.opts.ClaimDB != nil {
+		if err := check(ctx, pgxScan(s.opts.ClaimDB)); err != nil {
+			return fmt.Errorf("in Options.ClaimDB: %w", err)
+		}
+	}
+	s.opts.warnOfEviction(ctx, s.CheckEviction)
+	return nil
+}
 
 func check(ctx context.Context, scan scanFunc) error {
 	if err := live(ctx); err != nil {

@@ -30,7 +30,11 @@ func (c *checkedTx) Exec(ctx context.Context, sql string, args ...any) (pgconn.C
 	if err := c.state.admit(ctx, sql, args); err != nil {
 		return pgconn.CommandTag{}, err
 	}
-	return c.Tx.Exec(ctx, sql, args...)
+	tag, err := c.Tx.Exec(ctx, sql, args...)
+	if c.state.execErr == nil {
+		c.state.execErr = err
+	}
+	return tag, err
 }
 
 // Query implements pgx.Tx.

@@ -1,99 +1,126 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
+	"errors"
+	"sync/atomic"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/group"
 )
 
 // Claim implements [fencedstore.Claimer]: it makes f the newest fence of its
-// resource in a committed transaction of its own. When it returns nil, every
+// resource in a committed transaction. When it returns nil, every
 // transaction guarded by an older fence has ended, committed or not, and none
 // can begin. Claim before the first read.
 //
-// It waits for such transactions at most Options.LockTimeout and then fails with a
+// If ctx carries the lease of f, as it does in a Locker's claim, such transactions are ended
+// after Options.EvictAfter, and the claim is retried until the deadline of ctx. Otherwise it
+// waits for at most Options.LockTimeout. If they are still there, it fails with a
 // *[BusyError]. Other errors are a *[fencedstore.StaleError], a
-// *[fencedstore.FenceReusedError], an ErrInvalidFence, an [ErrSchema], an [ErrRights], or
-// an ErrUnknownOutcome when the answer did not arrive. Repeating a claim is safe, and
-// waits for no transaction. A claim takes one round trip, or three where
-// default_transaction_isolation is not read committed.
+// *[fencedstore.FenceReusedError], an ErrInvalidFence, an [ErrSchema], an [ErrRights], an
+// [ErrReadOnly], an [ErrPoolExhausted], or an ErrUnknownOutcome when the answer did not
+// arrive. Repeating a claim is safe, and waits for no transaction.
+//
+// A claim takes one round trip, or three where default_transaction_isolation is not read
+// committed. Concurrent claims on a *pgxpool.Pool share theirs; its hooks and tracers then see
+// the context values of one of them.
 //
 // The claim is durable as the server understands synchronous_commit = on, even
-// where the session has it off. A holder that claims while it still has a
-// transaction of its own open under an older fence waits for itself.
-func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error {
+// where the session has it off. A transaction that the same caller has left open
+// under an older fence is in the way like any other.
+func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error { return s.claimer.claim(ctx, f) }
+
+// claimer makes the claims of a Store or an SQLStore.
+type claimer struct {
+	pool claimPool
+	opts Options
+	// explicit is set once a claim was told that the session's default
+	// isolation level is not read committed.
+	explicit atomic.Bool
+
+	groups        group.Queue[fencedstore.Fence, groupResult]
+	groupsMissing atomic.Pointer[time.Time] // when claim_many, or the right to it, last was
+}
+
+func newClaimer(pool claimPool, opts Options) *claimer {
+	c := &claimer{pool: pool, opts: opts}
+	c.groups.MaxSize, c.groups.MaxDelay, c.groups.Send = maxGroupSize, maxGroupDelay, c.sendGroup
+	return c
+}
+
+func (c *claimer) claim(ctx context.Context, f fencedstore.Fence) error {
 	if err := begun(ctx, "claim", f); err != nil {
 		return err
 	}
-	ss, err := s.session(ctx)
-	if err != nil {
-		return failed(ctx, "claim", f, err)
+	if !c.canGroup() {
+		return c.claimAlone(ctx, f)
 	}
-	defer ss.release()
-	err = s.claim(ctx, ss, f)
-	if hasCode(err, codeLockTimeout) {
-		busy := &BusyError{Fence: f, Err: err}
-		busy.PIDs, busy.Prepared = ss.holders(ctx, f)
-		return busy
+	if !c.pool.exhausted() { // otherwise claims that wait may have the other spare connection, too
+		if done, ok := c.groups.TryAlone(); ok {
+			defer done()
+			return c.claimAlone(ctx, f)
+		}
 	}
-	if err == nil {
-		err = replicated(ss.conn)
+	if claimed, err := c.claimInGroup(ctx, f); claimed || err != nil {
+		return err
 	}
-	return outcome(ctx, "claim", f, refused(f, unready(err)), ss.sent())
+	return c.claimAlone(ctx, f)
 }
 
-// claim is one statement where the session's default isolation level allows it.
-func (s *Store) claim(ctx context.Context, ss *session, f fencedstore.Fence) error {
-	if !s.explicit.Load() {
-		err := s.claimIn(ctx, ss, f)
-		if !hasCode(err, codeIsolation) {
+// busyPause separates the attempts of a busy claim, whose waits a session may keep very short.
+const busyPause = 20 * time.Millisecond
+
+// claimAlone waits for older transactions, and gives the server's verdict.
+func (c *claimer) claimAlone(ctx context.Context, f fencedstore.Fence) error {
+	t := newTakeover(ctx, f, c.opts)
+	for {
+		err := c.attempt(ctx, &t)
+		if !errors.Is(err, ErrBusy) || t.lease == nil || time.Until(t.giveUpAt) < busyPause {
 			return err
 		}
-		s.explicit.Store(true)
+		select {
+		case <-time.After(busyPause):
+		case <-ctx.Done():
+			return withCause(ctx, err)
+		}
 	}
-	return s.claimReadCommitted(ctx, ss, f)
 }
 
-func (s *Store) claimIn(ctx context.Context, db sender, f fencedstore.Fence) error {
-	b := &pgx.Batch{}
-	b.Queue(claimSQL, claimArgs(ctx, f, s.opts.LockTimeout)...)
-	return db.SendBatch(ctx, b).Close()
-}
-
-// claimArgs are the parameters of claimSQL.
-func claimArgs(ctx context.Context, f fencedstore.Fence, lockTimeout time.Duration) []any {
-	wait := remainder(ctx, lockTimeout)
-	if wait < lockTimeout {
-		wait -= wait / 8 // so that the server's answer arrives before ctx ends
-	}
-	return guardArgs(f, wait)
-}
-
-func (s *Store) claimReadCommitted(ctx context.Context, ss *session, f fencedstore.Fence) error {
-	tx, err := ss.beginOwn(ctx)
+func (c *claimer) attempt(ctx context.Context, t *takeover) error {
+	f := t.fence
+	conn, err := acquireOrSpare(ctx, c.pool, singleLane)
 	if err != nil {
-		return err
+		return failed(ctx, "claim", f, c.noConnection(ctx, err))
 	}
-	defer rollback(ctx, tx)
-	if err := s.claimIn(ctx, tx, f); err != nil {
-		return err
+	defer t.report(ctx) // hooks may need the connection
+	defer conn.release()
+	err = c.commit(ctx, conn, statement{claimSQL, guardArgs(f, t.wait())}, nil)
+	if hasCode(err, codeLockTimeout) && t.due() {
+		err = c.takeOver(ctx, conn, t, err)
 	}
-	return tx.Commit(ctx)
+	if hasCode(err, codeLockTimeout) {
+		busy := &BusyError{Fence: f, Err: err, EvictErr: t.evictErr}
+		// only informative, so errors are ignored
+		_ = c.commit(ctx, conn, statement{holdersSQL, []any{encodeResource(f.Resource)}}, busy)
+		return busy
+	}
+	return outcome(ctx, "claim", f, refused(f, unready(err)), conn.sent())
 }
 
-// sender is a connection or a transaction.
-type sender interface {
-	SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
-}
-
-// holders returns what kept the claim of f waiting. That is only informative, so errors
-// are ignored.
-func (ss *session) holders(ctx context.Context, f fencedstore.Fence) (pids []int32, prepared []string) {
-	b := &pgx.Batch{}
-	b.Queue(holdersSQL, encodeResource(f.Resource)).QueryRow(func(row pgx.Row) error { return row.Scan(&pids, &prepared) })
-	_ = ss.SendBatch(ctx, b).Close()
-	return pids, prepared
+// commit runs st at read committed, as one statement where the session's default allows it.
+// Unless result is nil, st returns one value in JSON.
+func (c *claimer) commit(ctx context.Context, conn claimConn, st statement, result any) error {
+	text, err := conn.commit(ctx, st, c.explicit.Load())
+	if hasCode(err, codeIsolation) {
+		c.explicit.Store(true)
+		text, err = conn.commit(ctx, st, true)
+	}
+	if result != nil && (err == nil || text != "") {
+		err = cmp.Or(err, json.Unmarshal([]byte(text), result))
+	}
+	return err
 }

@@ -5,7 +5,10 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"io"
+	"runtime"
+	"sync"
 	"time"
+	"weak"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqldriver"
@@ -33,7 +36,20 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 	if err != nil {
 		return nil, err
 	}
-	return sql.OpenDB(c), nil
+	db := sql.OpenDB(c)
+	key := weak.Make(db)
+	opened.Store(key, c)
+	runtime.AddCleanup(db, func(key weak.Pointer[sql.DB]) { opened.Delete(key) }, key)
+	return db, nil
+}
+
+var opened sync.Map // weak.Pointer[sql.DB] to *connector
+
+// connectorOf returns nil unless db is from OpenSQL.
+func connectorOf(db *sql.DB) *connector {
+	entry, _ := opened.Load(weak.Make(db))
+	c, _ := entry.(*connector)
+	return c
 }
 
 // NewConnector wraps the connector of a Postgres driver, such as pgx's, lib/pq or bun's

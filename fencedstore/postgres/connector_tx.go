@@ -41,7 +41,7 @@ func (c *sqlConn) begin(ctx context.Context, fs fences, opts driver.TxOptions) e
 		t := &sqlTx{conn: c, inner: inner, ctx: ctx, guard: guard, lastSent: time.Now()}
 		c.tx, c.textTx = t, false
 		if !fs.none() {
-			if err = guard.exec.all(ctx, t.guard.opening(ctx, fs)); err != nil {
+			if err = guard.exec.all(ctx, t.guard.opening(fs)); err != nil {
 				_ = t.Rollback()
 			}
 		}
@@ -50,7 +50,7 @@ func (c *sqlConn) begin(ctx context.Context, fs fences, opts driver.TxOptions) e
 	if err == nil || fs.none() {
 		return err
 	}
-	return failed(ctx, "begin", fs.first(), fs.refused(err))
+	return failed(ctx, "begin", fs.first(), fs.refused(c.dropIfReadOnly(ctx, err)))
 }
 
 // admit returns nil if a statement may be sent. Otherwise the transaction is rolled back.
@@ -84,6 +84,9 @@ func (t *sqlTx) statementEnded(ctx context.Context, err error) error {
 	t.maybeFailed = true
 	if t.implicit {
 		_ = t.Rollback() // so database/sql may retry an ErrBadConn
+		err = t.conn.dropIfReadOnly(ctx, err)
+	} else if hasCode(err, codeReadOnly) && !t.guard.readOnly {
+		t.conn.bad, err = true, readOnly(err)
 	}
 	return withCause(ctx, unfenced(err))
 }
@@ -121,9 +124,9 @@ func (t *sqlTx) committable() error {
 		return t.err
 	case t.ctx.Err() != nil:
 		return t.ctx.Err()
-	case t.maybeFailed || time.Since(t.lastSent) > t.guard.idle/2:
+	case t.maybeFailed || leaseOver(t.ctx) || time.Since(t.lastSent) > t.guard.idle/2:
 		// Ask first. pgdriver reports the COMMIT of a failed transaction as a success, and
-		// to lib/pq an idle timeout looks like a lost reply.
+		// an eviction looks like a lost reply, as does an idle timeout to lib/pq.
 		return t.conn.Run(t.ctx, "select 1")
 	}
 	return nil

@@ -25,6 +25,8 @@ const (
 	codeSerialization     = "40001"
 	codeCompletionUnknown = "40003"
 	codeActiveTransaction = "25001"
+	codeReadOnly          = "25006"
+	codeUnsupported       = "0A000"
 	codeIdleTimeout       = "25P03"
 	codePrivilege         = "42501"
 	codeLockTimeout       = "55P03"
@@ -50,12 +52,17 @@ type BusyError struct {
 	Prepared []string
 	// Err is the server's error.
 	Err error
+	// EvictErr is the [ErrRights] or [ErrSchema] that kept the claim from evicting, or nil.
+	EvictErr error
 }
 
 func (e *BusyError) Error() string {
 	text := fmt.Sprintf("postgres: claim of %v: older guarded transactions did not end, server processes %v", e.Fence, e.PIDs)
 	if len(e.Prepared) > 0 {
 		text += fmt.Sprintf(", prepared transactions %q", e.Prepared)
+	}
+	if e.EvictErr != nil {
+		text += "; cannot evict: " + e.EvictErr.Error()
 	}
 	return text
 }

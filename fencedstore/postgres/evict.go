@@ -9,16 +9,15 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Evict ends the server sessions whose open guarded transactions make a claim of the
-// resource wait, those that [BusyError] names. It returns their process IDs, which may be
+// Evict ends the server sessions that have a guarded transaction open on the
+// resource. It returns their process IDs, which may be
 // none. Their transactions are rolled back, or, where COMMIT is under way already, have
 // an unknown outcome. Other sessions are left alone; so are claims that wait, and
 // prepared transactions, which have no session: see BusyError.Prepared.
 //
-// Use it to succeed a holder that hangs: claim, and on a [BusyError] evict and claim
-// again. It evicts any holder, so never call it while the current one is healthy. If a
-// session ends its transaction at the same moment, Evict may hit its next one, which
-// behind a pooler may be another client's.
+// A lock holder's claim evicts by itself: see [Options].EvictAfter. Evict is for operators,
+// and for claims without a lease: on a [BusyError], evict and claim again. It evicts any
+// holder, so never call it while the current one is healthy.
 //
 // It needs more rights than the other methods: the role needs EXECUTE on
 // fencedstore.evict, and the owner of the schema must be a member of pg_signal_backend,

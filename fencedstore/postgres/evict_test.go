@@ -219,3 +219,15 @@ func TestPreparedTransactionInTheWayIsNamed(t *testing.T) {
 	run(t, pool, "rollback prepared 'left behind'")
 	claimed(t, newStore(t, pool, nil), "r", 2)
 }
+
+func TestEvictSparesAResourceWithTheSameHash(t *testing.T) {
+	t.Parallel()
+	s, pool := setUp(t)
+	names := findTwins(t, pool, 1)[0]
+	f, other := claimed(t, s, names[0], 1), claimed(t, s, names[1], 1)
+	holder, bystander := stuck(t, pool, f), stuck(t, pool, other)
+	if pids, err := s.Evict(t.Context(), f.Resource); err != nil || !slices.Equal(pids, []int32{pid(holder)}) {
+		t.Errorf("evicted %v (%v), want only %d", pids, err, pid(holder))
+	}
+	must(t, bystander.Commit(t.Context()))
+}

@@ -137,17 +137,22 @@ func (fs fences) guard(left time.Duration) []statement {
 	if len(fs.all) == 1 {
 		return []statement{{guardSQL, guardArgs(fs.first(), left)}}
 	}
-	var resources, ids, holders []string
-	for _, f := range fs.all {
-		resources = append(resources, encodeResource(f.Resource))
-		ids = append(ids, strconv.FormatInt(f.ID, 10))
-		holders = append(holders, `\x`+hex.EncodeToString([]byte(f.Holder)))
-	}
-	args := []any{arrayLiteral(resources), arrayLiteral(ids), secret{arrayLiteral(holders)}, milliseconds(left)}
+	args := append(arrayArgs(fs.all), milliseconds(left))
 	if fs.optional == 0 {
 		return []statement{{guardManySQL, args}}
 	}
 	return []statement{{guardOptionalArgsSQL, append(args, int64(fs.required()))}, {sql: guardOptionalSQL}}
+}
+
+// arrayArgs are the resources, IDs and holders of fs as three parameters.
+func arrayArgs(fs []fencedstore.Fence) []any {
+	resources, ids, holders := make([]string, len(fs)), make([]string, len(fs)), make([]string, len(fs))
+	for i, f := range fs {
+		resources[i] = encodeResource(f.Resource)
+		ids[i] = strconv.FormatInt(f.ID, 10)
+		holders[i] = `\x` + hex.EncodeToString([]byte(f.Holder))
+	}
+	return []any{arrayLiteral(resources), arrayLiteral(ids), secret{arrayLiteral(holders)}}
 }
 
 func queueAll(b *pgx.Batch, statements []statement) {

@@ -30,7 +30,8 @@ const forgetSQL = "select fencedstore.forget(now() - make_interval(secs => $1::f
 // Forget deletes the marks of resources whose newest fence was first claimed more than
 // age ago, and returns how many it deleted. age is at least an hour. Forget keeps the
 // table of fences as small as what is in use: call it now and then, until it returns less
-// than Max.
+// than Max. Each call resumes where the last one stopped, so such a round reads the table
+// at most twice.
 //
 // Older holders stay locked out. All forgotten resources share one mark, the floor: the
 // highest fence that was forgotten. On a resource without a mark of its own, a fence that

@@ -32,8 +32,9 @@ var ErrSavepoint = errors.New("postgres: a guard inside a savepoint would be los
 // TRANSACTION is refused.
 //
 // Refusals are those of [Store.InTx]. After any error the transaction can only be rolled
-// back. The time that ctx or its lease has left becomes the transaction's
-// idle_in_transaction_session_timeout, unless that is shorter already. The caller
+// back. The time that ctx has left becomes the transaction's
+// idle_in_transaction_session_timeout, unless that is shorter already. Under a lease it is at
+// most [DefaultIdleTimeout] or the rest of the lease, whichever is longer. The caller
 // commits: if the answer to COMMIT does not arrive, the outcome is unknown, see
 // [CommitOutcome].
 //
@@ -64,7 +65,7 @@ func guardTx(ctx context.Context, tx pgx.Tx, fs fences) error {
 	if missing(tx) {
 		return failed(ctx, "guard", fs.first(), errNilTx)
 	}
-	return guardOpenTx(ctx, pgxExec(tx), fs, remainder(ctx, 0))
+	return guardOpenTx(ctx, pgxExec(tx), fs, callerIdle(ctx))
 }
 
 func guardSQLTx(ctx context.Context, tx *sql.Tx, fs fences) error {
@@ -74,7 +75,7 @@ func guardSQLTx(ctx context.Context, tx *sql.Tx, fs fences) error {
 	if tx == nil {
 		return failed(ctx, "guard", fs.first(), errNilTx)
 	}
-	return guardOpenTx(ctx, sqlExec(tx), fs, remainder(ctx, 0))
+	return guardOpenTx(ctx, sqlExec(tx), fs, callerIdle(ctx))
 }
 
 // execFunc runs a statement in a transaction of any client.

@@ -2,6 +2,7 @@ package postgres_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -12,27 +13,33 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// A holder that is paused inside a transaction occupies the resource for no
-// longer than its lease lasts.
-func TestTransactionIsIdleForNoLongerThanTheLease(t *testing.T) {
+// leased returns the context of a holder whose lease is always renewed.
+func leased(ctx context.Context, f fencedstore.Fence) context.Context {
+	return fencedstore.NewLeaseContext(ctx, f, func() time.Duration { return 20 * time.Millisecond })
+}
+
+func TestRenewingHolderMayBeIdleForLongerThanItsLease(t *testing.T) {
 	t.Parallel()
-	s, _ := setUp(t)
-	f := claimed(t, s, "accounts", 7)
-	for name, c := range map[string]struct {
-		lease time.Duration
-		most  float64 // seconds
-	}{
-		"short lease": {3 * time.Second, 3},
-		"long lease":  {time.Hour, 30}, // the default of Options.IdleTimeout
+	s, pool := setUp(t)
+	f := claimed(t, s, "r", 1)
+	ctx := leased(t.Context(), f)
+	slow := func(tx pgx.Tx) error {
+		pause(ctx, 100*time.Millisecond)
+		var backstop string
+		if err := tx.QueryRow(ctx, "show idle_in_transaction_session_timeout").Scan(&backstop); err != nil || backstop == "30s" {
+			return err
+		}
+		return errors.New("the idle timeout is " + backstop)
+	}
+	for name, err := range map[string]error{
+		"InTx":    s.InTx(ctx, f, slow),
+		"Repo":    pgx.BeginFunc(ctx, s.RepoWith(nil), slow),
+		"Guard":   pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return errors.Join(postgres.Guard(ctx, tx, f), slow(tx)) }),
+		"Once":    pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return errors.Join(errorOf(postgres.Once(ctx, tx, "a")), slow(tx)) }),
+		"RunOnce": errorOf(postgres.RunOnce(ctx, pool, "b", slow)),
 	} {
-		ctx := fencedstore.NewLeaseContext(t.Context(), f, func() time.Duration { return c.lease })
-		var got float64
-		err := s.InTx(ctx, f, func(tx pgx.Tx) error {
-			return tx.QueryRow(t.Context(),
-				"select extract(epoch from current_setting('idle_in_transaction_session_timeout')::interval)::float8").Scan(&got)
-		})
-		if err != nil || got <= 0 || got > c.most {
-			t.Errorf("%s: got an idle timeout of %v s, %v, want at most %v s", name, got, err, c.most)
+		if err != nil {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
 }

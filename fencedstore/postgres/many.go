@@ -17,7 +17,7 @@ import (
 //
 // An empty list and a resource that is named twice are a *[FencesError], before anything
 // is sent. A refusal names the first fence in fs that was refused; an ErrUnknownOutcome
-// names the first of fs. The lease of the innermost locks of ctx bounds the idle time.
+// names the first of fs.
 func (s *Store) InTxMany(ctx context.Context, fs []fencedstore.Fence, fn func(tx pgx.Tx) error) error {
 	return s.InTxManyOptions(ctx, fs, pgx.TxOptions{}, fn)
 }

@@ -84,7 +84,7 @@ func Once(ctx context.Context, tx pgx.Tx, key string) (first bool, err error) {
 	if err := live(ctx); err != nil {
 		return false, c.failed(err)
 	}
-	if err := tx.QueryRow(ctx, onceSQL, onceArgs(ctx, key, 0)...).Scan(&first); err != nil {
+	if err := tx.QueryRow(ctx, onceSQL, onceArgs(ctx, key, callerIdle(ctx))...).Scan(&first); err != nil {
 		return false, c.asked(err)
 	}
 	return first, nil
@@ -98,7 +98,7 @@ func onceArgs(ctx context.Context, key string, idle time.Duration) []any {
 
 // beginOnce sends BEGIN and the question together.
 func (ss *session) beginOnce(ctx context.Context, key string) (tx pgx.Tx, first bool, err error) {
-	err = retried(func() error {
+	err = ss.retried(ctx, func() error {
 		b := &pgx.Batch{}
 		b.BeginTx(pgx.TxOptions{})
 		b.Queue(onceSQL, onceArgs(ctx, key, DefaultIdleTimeout)...).QueryRow(func(row pgx.Row) error { return row.Scan(&first) })

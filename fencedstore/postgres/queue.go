@@ -134,7 +134,10 @@ func (q *Queue) Take(ctx context.Context, n int, lease time.Duration) ([]Job, er
 // sent says that an error may hide a commit.
 func (q *Queue) take(ctx context.Context, ss *session, n int, lease time.Duration) (jobs []Job, sent bool, err error) {
 	if !q.explicit.Load() {
-		jobs, err = q.takeIn(ctx, ss, n, lease)
+		err = ss.writable(ctx, func() error {
+			jobs, err = q.takeIn(ctx, ss, n, lease)
+			return err
+		})
 		if err == nil {
 			return jobs, true, replicated(ss.conn)
 		}

@@ -80,7 +80,7 @@ func (q *Queue) Postpone(ctx context.Context, j Job, d time.Duration) error {
 	}
 	defer ss.release()
 	var s jobState
-	err = retried(func() error {
+	err = ss.retried(ctx, func() error {
 		b := &pgx.Batch{}
 		b.Queue("update "+q.table+" set due = clock_timestamp() + $3::int8 * interval '1 microsecond'"+
 			" where id = $1::int8 and attempt = $2::int8 and done_at is null", j.ID, j.Attempt, d.Microseconds())
@@ -162,7 +162,7 @@ type finishing struct {
 
 // beginFinish sends BEGIN and the UPDATE that finishes the job together.
 func (q *Queue) beginFinish(ctx context.Context, ss *session, j Job) (tx finishing, err error) {
-	err = retried(func() error {
+	err = ss.retried(ctx, func() error {
 		b := &pgx.Batch{}
 		b.BeginTx(pgx.TxOptions{})
 		b.Queue(markTxSQL)

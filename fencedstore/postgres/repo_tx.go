@@ -36,7 +36,7 @@ func (r *Repo) begin(ctx context.Context, fs fences, opts pgx.TxOptions) (t *tra
 		if g.readOnly {
 			opts.AccessMode = "" // see readOnlySQL
 		}
-		t, err = r.store.begin(ctx, fs, opts, func() []statement { return g.opening(ctx, fs) })
+		t, err = r.store.begin(ctx, fs, opts, func() []statement { return g.opening(fs) })
 	}
 	if err != nil {
 		return nil, err

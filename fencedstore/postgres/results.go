@@ -96,7 +96,7 @@ func (r *results) settle(err error) error {
 	}
 	// The guard's answer has arrived, so an error that is not the server's comes
 	// from after the batch was sent.
-	return outcome(r.ctx, r.op, r.fence, err, true)
+	return outcome(r.ctx, r.op, r.fence, r.session.dropIfReadOnly(r.ctx, err), true)
 }
 
 // callbacks runs what is left until one fails.

@@ -144,7 +144,7 @@ func (t *RowTable) run(ctx context.Context, op string, f fencedstore.Fence, sql 
 	defer ss.release()
 	var r found
 	var scan error
-	err = retried(func() error {
+	err = ss.retried(ctx, func() error {
 		b := &pgx.Batch{}
 		b.Queue(sql, args...)
 		br := ss.SendBatch(ctx, b)

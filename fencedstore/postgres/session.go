@@ -13,8 +13,25 @@ import (
 // its last: guarded work never takes a second one.
 type session struct {
 	DB
-	conn    *pgx.Conn // nil when DB does not show it
-	release func()
+	conn *pgx.Conn     // nil when DB does not show it
+	pool *pgxpool.Pool // nil unless DB was taken from it
+}
+
+// sender is a connection or a transaction.
+type sender interface {
+	SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
+}
+
+// release gives a pool its connection back. Only the first call counts.
+func (ss *session) release() {
+	if c, ok := ss.DB.(*pgxpool.Conn); ok && ss.pool != nil {
+		c.Release()
+	}
+}
+
+// retried is the function of that name on a writable session.
+func (ss *session) retried(ctx context.Context, try func() error) error {
+	return ss.writable(ctx, func() error { return retried(try) })
 }
 
 // session takes a connection. An error means that nothing was sent.
@@ -51,13 +68,13 @@ func connected(ctx context.Context, db DB) (*session, error) {
 		if err != nil {
 			return nil, err
 		}
-		return &session{DB: c, conn: c.Conn(), release: c.Release}, nil
+		return &session{DB: c, conn: c.Conn(), pool: db}, nil
 	case *pgxpool.Conn:
-		return &session{DB: db, conn: db.Conn(), release: func() {}}, nil
+		return &session{DB: db, conn: db.Conn()}, nil
 	case *pgx.Conn:
-		return &session{DB: db, conn: db, release: func() {}}, nil
+		return &session{DB: db, conn: db}, nil
 	default:
-		return &session{DB: db, release: func() {}}, nil
+		return &session{DB: db}, nil
 	}
 }
 
@@ -93,9 +110,13 @@ const ownIdle = 5 * time.Second
 // beginOwn begins a READ COMMITTED transaction for statements of this package. If the
 // client is paused, even right before COMMIT, the server ends the transaction after
 // ownIdle, and so frees its locks.
-func (ss *session) beginOwn(ctx context.Context) (pgx.Tx, error) {
-	b := &pgx.Batch{}
-	b.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite})
-	b.Queue(idleSQL, milliseconds(remainder(ctx, ownIdle)))
-	return ss.begin(ctx, b)
+func (ss *session) beginOwn(ctx context.Context) (tx pgx.Tx, err error) {
+	err = ss.writable(ctx, func() error {
+		b := &pgx.Batch{}
+		b.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite})
+		b.Queue(idleSQL, milliseconds(remainder(ctx, ownIdle)))
+		tx, err = ss.begin(ctx, b)
+		return err
+	})
+	return tx, err
 }

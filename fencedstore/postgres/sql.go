@@ -20,8 +20,12 @@ const (
 	guardSQL = "select fencedstore.guard($1::text, $2::int8, $3::bytea, $4::int8)"
 	// The arrays are text, which drivers of database/sql can send.
 	guardManySQL = "select fencedstore.guard_many($1::text[], $2::int8[], $3::bytea[], $4::int8)"
-	holdersSQL   = "select array_remove(array_agg(pid), null), array_remove(array_agg(prepared), null) from fencedstore.holders($1::text)"
-	evictSQL     = "select fencedstore.evict($1::text)"
+	claimManySQL = "select to_json(fencedstore.claim_many($1::text[], $2::int8[], $3::bytea[]))::text"
+	takeOverSQL  = "select to_json(fencedstore.take_over($1::text, $2::int8, $3::bytea, $4::int8, $5::int8))::text"
+	// The keys are fields of BusyError.
+	holdersSQL = "select json_build_object('PIDs', array_remove(array_agg(pid), null), 'Prepared', array_remove(array_agg(prepared), null))::text" +
+		" from fencedstore.holders($1::text)"
+	evictSQL = "select fencedstore.evict($1::text)"
 
 	// guardOptionalSQL guards fences of which only the first few must have been claimed. It
 	// skips another one if the mark is lower or missing. It locks in the order of guard_many.
@@ -52,6 +56,9 @@ end $$`
 	markTxSQL = "select set_config('fencedstore.marked', 'on', true)"
 	sameTxSQL = "select concat(current_setting('fencedstore.shown', true), current_setting('fencedstore.marked', true)) <> ''"
 
+	// requireWritableSQL fails if the session is read-only.
+	requireWritableSQL = "do $$ begin if current_setting('transaction_read_only')::bool then raise read_only_sql_transaction; end if; end $$"
+
 	// durable is a condition that is always true. It makes the transaction's commit wait
 	// for the disk even where the session does not, as fencedstore.claim does.
 	durable = "set_config('synchronous_commit', case when current_setting('synchronous_commit') in ('off', 'local', 'remote_write')" +
@@ -75,17 +82,27 @@ func milliseconds(left time.Duration) any {
 	return max(left.Milliseconds(), 1)
 }
 
-// remainder is the least of limit, the time until ctx ends, and the rest of the lease
-// that ctx carries; 0 when there is no bound.
+// remainder is the lesser of limit and the time until ctx ends; 0 when there is no bound. The
+// rest of a lease is no bound, because a healthy holder renews it.
 func remainder(ctx context.Context, limit time.Duration) time.Duration {
-	left := limit
 	if deadline, ok := ctx.Deadline(); ok {
-		left = sooner(left, time.Until(deadline))
+		return sooner(limit, time.Until(deadline))
 	}
+	return limit
+}
+
+// callerIdle is the idle timeout for a transaction of the caller's, which has no Options.
+func callerIdle(ctx context.Context) time.Duration {
 	if lease, known := fencedstore.Remaining(ctx); known {
-		left = sooner(left, lease)
+		return remainder(ctx, max(lease, DefaultIdleTimeout))
 	}
-	return left
+	return remainder(ctx, 0)
+}
+
+// leaseOver reports whether a successor may have evicted the holder.
+func leaseOver(ctx context.Context) bool {
+	left, known := fencedstore.Remaining(ctx)
+	return known && left <= 0
 }
 
 // sooner is the lesser of two bounds, of which left may be 0 for none.

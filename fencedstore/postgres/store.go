@@ -1,10 +1,11 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"reflect"
-	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -27,22 +28,48 @@ type DB interface {
 const (
 	DefaultLockTimeout = 5 * time.Second
 	DefaultIdleTimeout = 30 * time.Second
+	DefaultEvictAfter  = time.Second
 )
 
 // Options change a [Store]. A nil *Options and the zero value mean the defaults.
 type Options struct {
 	// LockTimeout is how long a claim waits for the guarded transactions of
-	// older holders to end before it fails with a *[BusyError]. The context's
-	// deadline, the session's lock_timeout and three quarters of its statement_timeout
-	// shorten it. Zero means DefaultLockTimeout; the least is a millisecond.
+	// older holders to end before it fails with a *[BusyError], or, if it has a lease, tries
+	// again. The context's deadline, the session's lock_timeout and three quarters of its
+	// statement_timeout shorten it. Zero means DefaultLockTimeout; the least is a millisecond.
 	LockTimeout time.Duration
 	// IdleTimeout is how long a transaction of InTx may wait for its holder's
-	// next statement before the server ends it, so that a paused holder does
-	// not keep its successor waiting. The rest of the lease, the context's
-	// deadline and the session's idle_in_transaction_session_timeout shorten it.
-	// Zero means DefaultIdleTimeout; the least is a millisecond.
+	// next statement before the server ends it. It is the backstop for a paused holder that
+	// nobody evicts. The context's deadline and the session's
+	// idle_in_transaction_session_timeout shorten it. Zero means DefaultIdleTimeout; the least
+	// is a millisecond.
 	IdleTimeout time.Duration
+	// EvictAfter is how long a lock holder's claim waits for the transactions of older
+	// holders before it ends their sessions. A claim whose deadline comes sooner evicts just
+	// in time, if the older claim is at least this old. Zero means DefaultEvictAfter; the least
+	// is a millisecond.
+	EvictAfter time.Duration
+	// DisableEviction makes claims end no session.
+	DisableEviction bool
+	// ClaimDB is a pool for claims, on the same database; it stays the caller's. By default
+	// claims use the Store's DB. If that is a *pgxpool.Pool and stays exhausted for 100 ms,
+	// they open up to two spare connections, and close them after a second without use. To
+	// forbid that, set ClaimDB to the same pool.
+	ClaimDB DB
+	// Logger gets a warning for each eviction, and when one is not possible. Nil means
+	// slog.Default().
+	Logger *slog.Logger
+	// Hooks are called on events. The default is none.
+	Hooks *Hooks
 }
+
+// Hooks observe a store, for metrics and traces. Every field may be nil.
+type Hooks struct {
+	// Evicted is called by Claim, with its context, after it has ended sessions.
+	Evicted func(ctx context.Context, e Eviction)
+}
+
+func (opts *Options) logger() *slog.Logger { return cmp.Or(opts.Logger, slog.Default()) }
 
 // invalid returns the error for an argument, for a field of [Options], or for sql, a
 // statement that could end the guard: see [Store.SendBatch].
@@ -50,15 +77,13 @@ func invalid(name, reason string) error {
 	return &fencedstore.ArgumentError{Package: "postgres", Name: name, Reason: reason}
 }
 
-// Store guards work in one Postgres database. It opens and keeps nothing: there
-// is nothing to close. It is safe for concurrent use if the DB is: a pool is, a
+// Store guards work in one Postgres database. There is nothing to close.
+// It is safe for concurrent use if the DB is: a pool is, a
 // connection is not.
 type Store struct {
-	db   DB
-	opts Options
-	// explicit is set once a claim was told that the session's default
-	// isolation level is not read committed.
-	explicit atomic.Bool
+	db      DB
+	opts    Options
+	claimer *claimer
 }
 
 var _ fencedstore.Claimer = (*Store)(nil)
@@ -73,7 +98,7 @@ func New(db DB, opts *Options) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Store{db: db, opts: o}, nil
+	return &Store{db: db, opts: o, claimer: newClaimer(newPgxClaimPool(db, o.ClaimDB), o)}, nil
 }
 
 // complete returns opts with the defaults filled in, or what is wrong with them.
@@ -89,6 +114,7 @@ func (opts *Options) complete() (Options, error) {
 	}{
 		{"LockTimeout", &c.LockTimeout, DefaultLockTimeout},
 		{"IdleTimeout", &c.IdleTimeout, DefaultIdleTimeout},
+		{"EvictAfter", &c.EvictAfter, DefaultEvictAfter},
 	} {
 		if *o.value == 0 {
 			*o.value = o.zero
@@ -96,6 +122,9 @@ func (opts *Options) complete() (Options, error) {
 		if *o.value < time.Millisecond {
 			return Options{}, invalid(o.name, fmt.Sprintf("is %v, less than a millisecond", *o.value))
 		}
+	}
+	if c.ClaimDB != nil && missing(c.ClaimDB) {
+		return Options{}, invalid("ClaimDB", "is a nil pointer")
 	}
 	return c, nil
 }

@@ -26,7 +26,8 @@ type transaction struct {
 	ownsSession bool     // its end releases the session
 	guard       *txGuard // nil unless it takes fences from the contexts of its statements
 
-	unchecked bool // SQL may have been sent whose text was not seen
+	unchecked bool  // SQL may have been sent whose text was not seen
+	execErr   error // of the first Exec that failed
 	ended     bool
 	result    error // once ended: nil if it was committed
 	reported  bool  // the caller has called Commit or Rollback
@@ -59,6 +60,8 @@ func (t *transaction) run(ctx context.Context, fn func(tx pgx.Tx) error) error {
 		return &CallbackError{Err: err}
 	case errors.Is(t.result, fencedstore.ErrUnknownOutcome) && !errors.Is(err, fencedstore.ErrUnknownOutcome):
 		return fmt.Errorf("%w; %w", err, t.result)
+	case errors.Is(t.result, ErrReadOnly) && !errors.Is(err, ErrReadOnly):
+		return readOnly(err)
 	}
 	return err
 }
@@ -118,13 +121,14 @@ func hidesText(sql string, args []any) bool {
 }
 
 // verify returns errEscaped if the connection is no longer in the transaction that was
-// begun. It asks the server only after unchecked SQL.
+// begun. It asks the server only after unchecked SQL, and when the lease is over: at COMMIT
+// an eviction would be an unknown outcome.
 func (t *transaction) verify(ctx context.Context) error {
 	if t.plain() {
 		return nil
 	}
 	same := t.status() != 'I'
-	if t.unchecked && t.status() == 'T' {
+	if (t.unchecked || leaseOver(ctx)) && t.status() == 'T' {
 		if err := t.tx.QueryRow(ctx, sameTxSQL).Scan(&same); err != nil {
 			return err
 		}
@@ -171,6 +175,18 @@ func (t *transaction) end(ctx context.Context, result error) {
 	}
 	if result != nil {
 		rollback(ctx, t.tx)
+		if !t.plain() {
+			t.dropIfReadOnly(ctx)
+		}
+	}
+}
+
+// dropIfReadOnly follows a rollback, whose caller may have kept a statement's error to itself.
+func (t *transaction) dropIfReadOnly(ctx context.Context) {
+	if refusesWrites(t.result) {
+		t.result = t.session.dropIfReadOnly(ctx, t.result)
+	} else {
+		_ = t.session.dropIfReadOnly(ctx, t.execErr)
 	}
 }
 

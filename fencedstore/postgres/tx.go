@@ -37,7 +37,8 @@ const (
 // *[fencedstore.NotClaimedError] if f was never claimed here.
 //
 // An error of fn is returned as it is; that of a protected table is wrapped in an
-// *[UnfencedError]. If a statement of fn is refused for a row's fence or another
+// *[UnfencedError], and that of a read-only session in an [ErrReadOnly].
+// If a statement of fn is refused for a row's fence or another
 // resource's, the error stays the server's and is no ErrStale. If the answer to COMMIT
 // does not arrive, the error is an ErrUnknownOutcome. An error of fn after a successful
 // tx.Commit is wrapped in a *[CallbackError]. Every other error means that
@@ -107,7 +108,7 @@ func (s *Store) begin(ctx context.Context, fs fences, opts pgx.TxOptions, guard 
 		}
 	}()
 	var tx pgx.Tx
-	err = retried(func() error {
+	err = ss.retried(ctx, func() error {
 		b := &pgx.Batch{}
 		b.BeginTx(opts)
 		queueAll(b, guard())

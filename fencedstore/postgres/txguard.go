@@ -17,7 +17,7 @@ const readOnlySQL = "set transaction read only"
 type txGuard struct {
 	exec     execFunc
 	isHere   func(fencedstore.Claimer) bool // see contextFences
-	idle     time.Duration                  // the idle timeout, which each guard may lower
+	idle     time.Duration                  // the idle timeout; the deadline of a context is only that of one call
 	readOnly bool
 
 	initial fences                     // of the first guard
@@ -28,17 +28,10 @@ type txGuard struct {
 // active reports whether any fence guards the transaction.
 func (g *txGuard) active() bool { return !g.initial.none() }
 
-// left lowers the idle timeout to the lease of ctx, and returns it. The deadline of ctx is
-// only that of one call.
-func (g *txGuard) left(ctx context.Context) time.Duration {
-	g.idle = remainder(context.WithoutCancel(ctx), g.idle)
-	return g.idle
-}
-
 // opening returns the statements that follow BEGIN, and records fs as guarded.
-func (g *txGuard) opening(ctx context.Context, fs fences) []statement {
+func (g *txGuard) opening(fs fences) []statement {
 	g.record(fs)
-	statements := fs.guard(g.left(ctx))
+	statements := fs.guard(g.idle)
 	if g.readOnly {
 		statements = append(statements, statement{sql: readOnlySQL})
 	}
@@ -81,7 +74,7 @@ func (g *txGuard) before(ctx context.Context, sql string, text sqlscan.Text) err
 	if err := fs.begun(ctx, "guard"); err != nil {
 		return err
 	}
-	if err := guardOpenTx(ctx, g.exec, fs, g.left(ctx)); err != nil {
+	if err := guardOpenTx(ctx, g.exec, fs, g.idle); err != nil {
 		return err
 	}
 	g.record(fs)
@@ -92,6 +85,6 @@ func (g *txGuard) before(ctx context.Context, sql string, text sqlscan.Text) err
 // query the server accepts only the isolation level that the transaction already has.
 func (g *txGuard) restart(ctx context.Context, set string) error {
 	statements := []statement{{sql: "rollback and chain"}, {sql: set}, {sql: "set transaction read write"}}
-	err := g.exec.all(ctx, append(statements, g.opening(ctx, g.initial)...))
+	err := g.exec.all(ctx, append(statements, g.opening(g.initial)...))
 	return guardFailed(ctx, g.initial, err)
 }

@@ -290,9 +290,10 @@ func TestUpgradeKeepsGrantsAndMarks(t *testing.T) {
 	if _, err := migrate.Up(t.Context(), db); err != nil {
 		t.Fatal(err)
 	}
-	const granted = "SELECT count(*) FROM pg_proc WHERE pronamespace = 'fencedstore'::regnamespace AND has_function_privilege('pg_monitor', oid, 'EXECUTE')"
-	if got := count(t, db, granted); got != 2 {
-		t.Errorf("%d functions are granted, want the 2 from before", got)
+	const differing = `SELECT count(*) FROM pg_proc WHERE pronamespace = 'fencedstore'::regnamespace
+		AND has_function_privilege('pg_monitor', oid, 'EXECUTE') <> (proname IN ('claim', 'guard', 'claim_many', 'take_over', 'evict_older', 'terminate'))`
+	if got := count(t, db, differing); got != 0 {
+		t.Errorf("%d functions have the wrong grant, want those from before and those that go with claim", got)
 	}
 	if _, err := db.ExecContext(t.Context(), "SELECT fencedstore.guard('r', 5, 'A')"); err != nil {
 		t.Errorf("the mark from before: %v", err)

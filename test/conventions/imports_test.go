@@ -106,6 +106,7 @@ var layers = []layer{
 	},
 	{pkg: "fencedstore/postgres/internal/sqlscan", only: []string{}, why: "it reads text, and knows no client"},
 	{pkg: "fencedstore/postgres/internal/sqldriver", only: []string{}, why: "it knows database/sql, and no fence"},
+	{pkg: "fencedstore/postgres/internal/group", only: []string{}, why: "it schedules calls of any kind"},
 	{pkg: "test/model", only: []string{}, why: "it knows the protocols and no code that follows them"},
 	{
 		pkg: "internal/testenv", only: []string{}, testing: true,

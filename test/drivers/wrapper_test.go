@@ -132,13 +132,19 @@ func TestCommitSaysWhetherTheTransactionHadFailed(t *testing.T) {
 	})
 }
 
-func TestPausedTransactionOfAWrapperEndsWithItsLease(t *testing.T) {
+func TestPausedTransactionOfAWrapperEndsAfterIdleTimeout(t *testing.T) {
 	t.Parallel()
 	forClients(t, allClients, func(w wrapped) {
-		f, err := fencedstore.FromContext(w.hold(t.Context(), "r", 1))
-		check(w.t, err)
-		ctx := fencedstore.NewLeaseContext(w.hold(t.Context(), "outer", 1), f, func() time.Duration { return 200 * time.Millisecond })
-		err = w.inTx(ctx, func(tx handle) error {
+		const idle = 200 * time.Millisecond
+		hasty := pgxHandle(newStore(w.t, openPool(w.t, w.url), &fencedpg.Options{IdleTimeout: idle}).RepoWith(nil))
+		if w.db != nil {
+			db, err := fencedpg.OpenSQL(w.client, w.url, &fencedpg.ConnectorOptions{IdleTimeout: idle})
+			check(w.t, err)
+			defer func() { _ = db.Close() }()
+			hasty = sqlHandle(db)
+		}
+		ctx := w.hold(w.hold(t.Context(), "outer", 1), "r", 1)
+		err := hasty.inTx(ctx, func(tx handle) error {
 			defer w.hold(t.Context(), "r", 2) // returns when the server has ended the transaction
 			return tx.exec(ctx, payOne)
 		})

@@ -1,0 +1,71 @@
+package postgres_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+func TestTransactionsThatFillThePoolCanAcquireLocks(t *testing.T) {
+	t.Parallel()
+	_, admin := setUp(t)
+	addr := testenv.NewRedis(t).Addr()
+	for _, opts := range []*postgres.Options{nil, {ClaimDB: admin}} {
+		pool := openPool(t, admin.Config().ConnString(), maxConns(4), setting("application_name", "service"))
+		var begun, acquired, done sync.WaitGroup
+		begun.Add(4)
+		acquired.Add(4)
+		for i := range 4 {
+			l := newLocker(t, addr, newStore(t, pool, opts), fencedlock.Options{ClaimTimeout: within})
+			tx, err := pool.Begin(t.Context())
+			must(t, err)
+			begun.Done()
+			done.Go(func() {
+				begun.Wait()
+				k, err := l.Acquire(t.Context(), fmt.Sprint(i), nil)
+				acquired.Done()
+				acquired.Wait()
+				if err := errors.Join(err, postgres.Guard(t.Context(), tx, k.Fence()), tx.Commit(t.Context()), k.Release(t.Context())); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		done.Wait()
+		testenv.Eventually(t, within, "the spare is closed", func() bool {
+			var n int
+			const query = "select count(*) from pg_stat_activity where datname = current_database() and application_name = 'service'"
+			must(t, admin.QueryRow(t.Context(), query).Scan(&n))
+			if n > 5 {
+				t.Fatalf("four stores on a pool of four have %d connections", n)
+			}
+			pool.Close()
+			return n == 0
+		})
+	}
+}
+
+func TestClaimNamesAnExhaustedPool(t *testing.T) {
+	t.Parallel()
+	url := database(t)
+	pool, db := exhaustedPool(t, url), openSQL(t, url)
+	db.SetMaxOpenConns(1)
+	must(t, errorOf(db.BeginTx(t.Context(), nil)))
+	plain, err := postgres.NewSQL(db, nil)
+	must(t, err)
+	for _, s := range []fencedstore.Claimer{newStore(t, pool, &postgres.Options{ClaimDB: pool}), plain} {
+		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+		err := s.Claim(ctx, fence("r", 1))
+		cancel()
+		if !errors.Is(err, postgres.ErrPoolExhausted) || !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, fencedstore.ErrUnknownOutcome) {
+			t.Errorf("%T: got %v", s, err)
+		}
+	}
+}

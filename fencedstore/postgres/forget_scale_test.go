@@ -1,0 +1,56 @@
+package postgres_test
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+)
+
+// pagesPerForgottenMark cleans up a table of total marks, of which half match old.
+func pagesPerForgottenMark(t *testing.T, total int, old string) float64 {
+	t.Helper()
+	const batch = 100
+	_, pool := setUp(t)
+	run(t, pool, fmt.Sprintf(`insert into fencedstore.fence select md5(i::text), i, sha256(''), now() - (%s)::int * interval '1 day'
+		from (values (%d)) t(total), generate_series(1, total) i`, old, total))
+	var pages float64
+	for range total/2/batch + 1 {
+		var plan []struct {
+			Plan struct {
+				Hit  float64 `json:"Shared Hit Blocks"`
+				Read float64 `json:"Shared Read Blocks"`
+			}
+		}
+		query := fmt.Sprintf("explain (analyze, buffers, format json) select fencedstore.forget(now() - interval '2 hours', %d, true)", batch)
+		must(t, pool.QueryRow(t.Context(), query).Scan(&plan))
+		pages += plan[0].Plan.Hit + plan[0].Plan.Read
+	}
+	if left := marks(t, pool); left != total/2 {
+		t.Errorf("%d of %d marks are left, want half", left, total)
+	}
+	return pages / float64(total/2)
+}
+
+func TestForgettingEverythingTakesLinearWork(t *testing.T) {
+	t.Parallel()
+	for _, old := range []string{"i > total / 2", "i % 2 = 0"} {
+		if small, large := pagesPerForgottenMark(t, 2000, old), pagesPerForgottenMark(t, 20000, old); large > 1.3*small {
+			t.Errorf("%s: %.1f pages for each mark, and %.1f among ten times as many", old, small, large)
+		}
+	}
+}
+
+func TestForgetReturnsToMarksThatItHasPassed(t *testing.T) {
+	t.Parallel()
+	s, pool := setUp(t)
+	opts := &postgres.ForgetOptions{OneCounter: true}
+	inUse := stuck(t, pool, claimed(t, s, "first", 1))
+	claimed(t, s, "second", 2)
+	age(t, pool)
+	before := forget(t, s, opts)
+	must(t, inUse.Commit(t.Context()))
+	if after := forget(t, s, opts); before != 1 || after != 1 {
+		t.Errorf("forgot %d and then %d, want one each time", before, after)
+	}
+}

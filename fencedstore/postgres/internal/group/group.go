@@ -1,0 +1,131 @@
+// Package group implements group commit: calls that arrive while a request is in flight share
+// the next one.
+package group
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// Queue forms groups of items T, each with one result R. Set its fields before use. It is safe
+// for concurrent use, and has no goroutine while it is idle.
+type Queue[T, R any] struct {
+	// MaxSize is the most items in a group.
+	MaxSize int
+	// MaxDelay is how long a request in flight holds back the next one.
+	MaxDelay time.Duration
+	// Send runs one group, on a goroutine of its own. The group grows until Send calls seal,
+	// which returns the items whose callers still wait. ctx has the values of the first
+	// caller, and ends when all have left.
+	Send func(ctx context.Context, seal func() []T) R
+
+	mu   sync.Mutex
+	last flight       // the newest request
+	open *group[T, R] // nil if no group takes items
+}
+
+type flight struct {
+	due  time.Time // from when it holds back nothing
+	done chan struct{}
+}
+
+func (f flight) active() bool {
+	select {
+	case <-f.done:
+		return false
+	default:
+		return time.Now().Before(f.due)
+	}
+}
+
+type group[T, R any] struct {
+	items   []*T // nil for a caller that has left
+	waiting int
+	sealed  bool
+	cancel  context.CancelFunc
+	done    chan struct{}
+	result  R
+}
+
+// TryAlone reports whether nothing is in flight or queued. If so, the caller sends its own
+// request, and then calls done.
+func (q *Queue[T, R]) TryAlone() (done func(), ok bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.open != nil || q.last.active() {
+		return nil, false
+	}
+	finished := make(chan struct{})
+	q.last = flight{time.Now().Add(q.MaxDelay), finished}
+	return func() { close(finished) }, true
+}
+
+// Do adds item to a group and returns its result, or the error of ctx. sealed says that Send
+// has received the item.
+func (q *Queue[T, R]) Do(ctx context.Context, item T) (result R, sealed bool, err error) {
+	g, i := q.join(ctx, item)
+	select {
+	case <-g.done:
+		return g.result, g.sealed, nil
+	case <-ctx.Done():
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	g.items[i] = nil
+	if g.waiting--; g.waiting == 0 {
+		q.closeLocked(g)
+		g.cancel()
+	}
+	return result, g.sealed, ctx.Err()
+}
+
+func (q *Queue[T, R]) join(ctx context.Context, item T) (g *group[T, R], index int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.open == nil || len(q.open.items) == q.MaxSize {
+		ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+		q.open = &group[T, R]{cancel: cancel, done: make(chan struct{})}
+		go q.run(ctx, q.open, q.last)
+	}
+	g = q.open
+	g.items = append(g.items, &item)
+	g.waiting++
+	return g, len(g.items) - 1
+}
+
+func (q *Queue[T, R]) run(ctx context.Context, g *group[T, R], previous flight) {
+	defer g.cancel()
+	if previous.active() {
+		select {
+		case <-previous.done:
+		case <-time.After(time.Until(previous.due)):
+		}
+	}
+	g.result = q.Send(ctx, func() []T { return q.seal(g) })
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.closeLocked(g)
+	close(g.done)
+}
+
+func (q *Queue[T, R]) seal(g *group[T, R]) []T {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.closeLocked(g)
+	g.sealed, q.last = true, flight{time.Now().Add(q.MaxDelay), g.done}
+	items := make([]T, 0, g.waiting)
+	for _, item := range g.items {
+		if item != nil {
+			items = append(items, *item)
+		}
+	}
+	return items
+}
+
+// closeLocked makes later callers start a new group.
+func (q *Queue[T, R]) closeLocked(g *group[T, R]) {
+	if q.open == g {
+		q.open = nil
+	}
+}

@@ -1,0 +1,97 @@
+package group_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/group"
+)
+
+type queue = group.Queue[int, []int]
+
+// echo gives every caller the items of its group.
+func echo() *queue {
+	return &queue{MaxSize: 3, MaxDelay: time.Second, Send: func(_ context.Context, seal func() []int) []int { return seal() }}
+}
+
+type call struct {
+	result []int
+	sealed bool
+	err    error
+}
+
+// start returns once the call has blocked or ended.
+func start(ctx context.Context, q *queue, item int) <-chan call {
+	done := make(chan call, 1)
+	go func() {
+		result, sealed, err := q.Do(ctx, item)
+		done <- call{result, sealed, err}
+	}()
+	synctest.Wait()
+	return done
+}
+
+func TestCallsDuringAFlightShareTheNext(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		q, began := echo(), time.Now()
+		done, _ := q.TryAlone()
+		if _, ok := q.TryAlone(); ok {
+			t.Error("a second caller went alone")
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		first, second, _, fourth := start(ctx, q, 1), start(t.Context(), q, 2), start(t.Context(), q, 3), start(t.Context(), q, 4)
+		cancel()
+		if c := <-first; c.sealed || !errors.Is(c.err, context.Canceled) {
+			t.Errorf("the cancelled call: %+v", c)
+		}
+		done()
+		if a, b := <-second, <-fourth; !slices.Equal(a.result, []int{2, 3}) || !slices.Equal(b.result, []int{4}) {
+			t.Errorf("got the groups %v and %v", a.result, b.result)
+		}
+		if _, ok := q.TryAlone(); !ok || time.Since(began) > 0 {
+			t.Errorf("idle again: %v, after %v", ok, time.Since(began))
+		}
+	})
+}
+
+func TestStuckFlightDelaysOthersOnlyOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		q, began := echo(), time.Now()
+		q.TryAlone()
+		<-start(t.Context(), q, 1)
+		<-start(t.Context(), q, 2)
+		if took := time.Since(began); took != q.MaxDelay {
+			t.Errorf("two calls took %v, want %v", took, q.MaxDelay)
+		}
+	})
+}
+
+func TestGroupIsCancelledWhenItsLastCallerLeaves(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		q, sending := echo(), make(chan context.Context)
+		q.Send = func(ctx context.Context, seal func() []int) []int {
+			seal()
+			sending <- ctx
+			<-ctx.Done()
+			return nil
+		}
+		q.TryAlone()
+		short, cancelShort := context.WithCancel(t.Context())
+		long, cancelLong := context.WithCancel(t.Context())
+		first, second := start(short, q, 1), start(long, q, 2)
+		ctx := <-sending
+		if cancelShort(); !(<-first).sealed || ctx.Err() != nil {
+			t.Errorf("after one has left, the group has %v", ctx.Err())
+		}
+		if cancelLong(); !(<-second).sealed || ctx.Err() == nil {
+			t.Error("the group goes on without callers")
+		}
+	})
+}
