@@ -1,6 +1,6 @@
 # Targets with a text after ## are listed by `make help`.
 .DEFAULT_GOAL := help
-.PHONY: help demo test test-full compat model lint cross fmt bench bench-lock bench-quorum bench-postgres bench-s3 compare load faults sabotage soak cover fuzz
+.PHONY: help demo test test-full compat model lint cross fmt bench bench-job bench-lock bench-quorum bench-postgres bench-s3 compare load faults sabotage soak cover fuzz
 
 SUITES ?= packages
 SOAK ?= 60s
@@ -65,7 +65,10 @@ $(GOTESTSUM):
 	GOBIN=$(CURDIR)/bin go install gotest.tools/gotestsum@$(GOTESTSUM_VERSION)
 	mv bin/gotestsum $(GOTESTSUM)
 
-bench: bench-lock bench-quorum bench-postgres bench-s3 ## compare with peers and with bare Redis, Postgres and S3; QUICK=1 for a look
+bench: bench-job bench-lock bench-quorum bench-postgres bench-s3 ## compare with peers and with bare Redis, Postgres and S3; QUICK=1 for a look
+
+bench-job: ## acquire, claim, one guarded UPDATE and release, against plain and advisory locks
+	cd bench && go run ./job
 
 bench-lock: ## free names, one name that many want, and many held, against bare scripts and other libraries
 	cd bench && go run ./lock

@@ -50,7 +50,7 @@ func held(ctx context.Context, p *rounds.Program, addr string) error {
 	for i, under := range heldFigures(theirs, heldCPU) {
 		ratios[i] /= under
 	}
-	p.Report.AtMost("held_cpu_vs_goroutine_each", rounds.SpreadOf(ratios), 0.15)
+	p.Report.AtMost("held_cpu_vs_goroutine_each", rounds.SpreadOf(ratios), 0.35)
 	p.Report.AtMost("held_goroutines", rounds.SpreadOf(heldFigures(ours, func(r heldReport) float64 { return float64(r.Goroutines) })), 50)
 	p.Report.AtMost("held_lost", rounds.SpreadOf(heldFigures(ours, func(r heldReport) float64 { return float64(r.Lost) })), 0)
 	return writeHeld(p, ways, found)

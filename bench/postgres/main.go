@@ -2,42 +2,28 @@ package main
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
-	_ "github.com/jackc/pgx/v5/stdlib" // the driver "pgx", for migrations
+	_ "github.com/jackc/pgx/v5/stdlib" // the driver "pgx"
 
+	"github.com/fenced-go/fenced/bench/internal/database"
 	"github.com/fenced-go/fenced/bench/internal/rounds"
 	"github.com/fenced-go/fenced/internal/testenv"
-	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
 func main() { rounds.Main(run) }
 
-// defaults undo what testenv chooses for tests.
-func defaults() []string {
-	var args []string
-	for _, setting := range []string{
-		"fsync=on", "full_page_writes=on", "synchronous_commit=on", "wal_level=replica",
-		"max_connections=100", "shared_buffers=128MB", "jit=on",
-	} {
-		args = append(args, "-c", setting)
-	}
-	return args
-}
+var tables = fmt.Sprintf(accounts, most*rowsEach-1) + naiveTables + shieldedTables + protectTables + policyTables
 
 func run(ctx context.Context, p *rounds.Program) (err error) {
-	server, err := testenv.StartPostgres(defaults()...)
+	server, err := database.Start(ctx, tables)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, server.Stop()) }()
-	if err := prepare(ctx, server.DirectURL("postgres")); err != nil {
-		return err
-	}
 	for _, conns := range []int{1, 8, most} {
 		if err := throughput(ctx, p, server, conns); err != nil {
 			return err
@@ -58,20 +44,6 @@ func run(ctx context.Context, p *rounds.Program) (err error) {
 		return err
 	}
 	return latency(ctx, p, server)
-}
-
-// prepare makes the tables.
-func prepare(ctx context.Context, url string) (err error) {
-	db, err := sql.Open("pgx", url)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, db.Close()) }()
-	if _, err := migrate.Up(ctx, db); err != nil {
-		return err
-	}
-	_, err = db.ExecContext(ctx, fmt.Sprintf(accounts, most*rowsEach-1)+naiveTables+shieldedTables+protectTables+policyTables)
-	return err
 }
 
 // connect makes the variants over a pool of its own.

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/fenced-go/fenced/bench/internal/database"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -11,7 +12,7 @@ import (
 func TestPolicyRefusesAnOlderFence(t *testing.T) {
 	server := testenv.NewPostgres(t)
 	url := server.DirectURL("postgres")
-	if err := prepare(t.Context(), url); err != nil {
+	if err := database.Prepare(t.Context(), url, tables); err != nil {
 		t.Fatal(err)
 	}
 	b, err := connect(t.Context(), url, 1, false)

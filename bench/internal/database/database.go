@@ -1,0 +1,47 @@
+// Package database starts the Postgres of a benchmark.
+package database
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+
+	_ "github.com/jackc/pgx/v5/stdlib" // the driver "pgx"
+
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/migrations/migrate"
+)
+
+// Start starts a server with the default settings of Postgres, not those of the tests. Its
+// database postgres is migrated, and has run script.
+func Start(ctx context.Context, script string) (*testenv.Postgres, error) {
+	var args []string
+	for _, setting := range []string{
+		"fsync=on", "full_page_writes=on", "synchronous_commit=on", "wal_level=replica",
+		"max_connections=100", "shared_buffers=128MB", "jit=on",
+	} {
+		args = append(args, "-c", setting)
+	}
+	server, err := testenv.StartPostgres(args...)
+	if err != nil {
+		return nil, err
+	}
+	if err := Prepare(ctx, server.DirectURL("postgres"), script); err != nil {
+		return nil, errors.Join(err, server.Stop())
+	}
+	return server, nil
+}
+
+// Prepare migrates a database and runs script.
+func Prepare(ctx context.Context, url, script string) (err error) {
+	db, err := sql.Open("pgx", url)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, db.Close()) }()
+	if _, err := migrate.Up(ctx, db); err != nil {
+		return err
+	}
+	_, err = db.ExecContext(ctx, script)
+	return err
+}

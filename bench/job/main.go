@@ -1,0 +1,88 @@
+// Command job measures a whole job: take a lock, update one row, give the lock back. Each row
+// has a lock of its own, and nobody waits for one. Clients have default options, the pool has
+// 16 connections, and every commit is synced to the disk.
+//
+//	setnx     SET NX, a bare UPDATE, and a script that releases
+//	fenced    Locker.Do with a Store: acquire, claim, Store.Exec, release
+//	redsync   as setnx, through redsync
+//	advisory  BEGIN, pg_advisory_xact_lock, UPDATE, COMMIT
+//	batched   pg_advisory_xact_lock and UPDATE in one batch
+//
+// setnx and redsync do not stop a paused holder. An advisory lock covers one transaction.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/bench/internal/database"
+	"github.com/fenced-go/fenced/bench/internal/rounds"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+const (
+	poolSize   = 16
+	maxWorkers = 64
+	rowsEach   = 100
+
+	tables = `CREATE TABLE account (id int PRIMARY KEY, balance bigint NOT NULL) WITH (fillfactor = 50);
+		INSERT INTO account SELECT n, 0 FROM generate_series(0, %d) n`
+)
+
+func main() { rounds.Main(run) }
+
+func run(ctx context.Context, p *rounds.Program) (err error) {
+	pg, err := database.Start(ctx, fmt.Sprintf(tables, maxWorkers*rowsEach-1))
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, pg.Stop()) }()
+	server, err := testenv.StartRedis("--save", "", "--appendonly", "no")
+	if err != nil {
+		return err
+	}
+	rdb := redis.NewClient(&redis.Options{Addr: server.DirectAddr()})
+	defer func() { err = errors.Join(err, rdb.Close(), server.Stop()) }()
+	config, err := pgxpool.ParseConfig(pg.DirectURL("postgres"))
+	if err != nil {
+		return err
+	}
+	config.MaxConns, config.MinConns = poolSize, poolSize
+	pool, err := pgxpool.NewWithConfig(ctx, config)
+	if err != nil {
+		return err
+	}
+	defer pool.Close()
+	j, err := newJobs(rdb, pool)
+	if err != nil {
+		return err
+	}
+	return errors.Join(compare(ctx, p, j), j.verify(ctx), j.locker.Close())
+}
+
+func compare(ctx context.Context, p *rounds.Program, j *jobs) error {
+	for _, workers := range []int{1, maxWorkers} {
+		r, err := p.Compare(ctx, rounds.Plan{
+			Name:   fmt.Sprintf("lock, update one row, unlock; goroutines: %d", workers),
+			Rounds: rounds.Pick(p, 40, 10), Slice: 250 * time.Millisecond, Workers: workers,
+		}, j.variants()...)
+		if err != nil {
+			return err
+		}
+		versus := func(base string) rounds.Spread { return r.Ratio(rounds.PerSecond, "fenced", base) }
+		p.Printf("throughput of fenced: %.2f of redsync, %.2f of advisory, %.2f of batched\n",
+			versus("redsync").Mid, versus("advisory").Mid, versus("batched").Mid)
+		if workers == 1 {
+			p.Report.AtLeast("job_vs_setnx_1", versus("setnx"), 0.5)
+		} else {
+			p.Report.AtLeast("job_vs_setnx_64", versus("setnx"), 0.8)
+			p.Report.AtLeast("job_vs_advisory_64", versus("advisory"), 1)
+		}
+	}
+	return nil
+}
