@@ -54,6 +54,29 @@ func TestGrantHeardAtAReplicaOnlyIsNone(t *testing.T) {
 	serve(t, third.lock, deaf)
 }
 
+// Waiters of the first release work on a fence that they hear, without asking again.
+func TestListenerAtAReplicaHearsNoFence(t *testing.T) {
+	t.Parallel()
+	const channel = "fenced:wake:w"
+	primary, replica := testenv.NewRedis(t), testenv.NewRedis(t)
+	host, port, _ := net.SplitHostPort(primary.DirectAddr())
+	replica.Do(t, "REPLICAOF", host, port)
+	sub := client(t, replica.DirectAddr()).Subscribe(t.Context(), channel)
+	defer func() { _ = sub.Close() }()
+	testenv.Eventually(t, patience, "it listens at a replica", func() bool {
+		return passedOn(t, replica, primary) && strings.Contains(fmt.Sprint(replica.Do(t, "PUBSUB", "CHANNELS")), channel)
+	})
+	k := acquire(t, locker(t, client(t, primary.DirectAddr()), nil), "r")
+	primary.Do(t, "RPUSH", queueKey, "h:!w:1000:label")
+	release(t, k)
+	primary.Do(t, "PUBLISH", channel, "end")
+	for _, want := range []string{"?", "end"} {
+		if got, err := sub.ReceiveMessage(t.Context()); err != nil || got.Payload != want {
+			t.Fatalf("heard %v (%v), want %q", got, err, want)
+		}
+	}
+}
+
 // TestGrantWithoutAQuestionIsAReasonToAsk has a grant come from a release of an older
 // kind, which did not ask first whether anybody listens.
 func TestGrantWithoutAQuestionIsAReasonToAsk(t *testing.T) {

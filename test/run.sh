@@ -112,12 +112,14 @@ suite_client_versions() {
 	go_test_with github.com/aws/aws-sdk-go-v2/service/s3@latest ./fencedstore/s3compat
 }
 
-# The outage tests with default renewal and failover times, on both ends of go-redis.
+# The outage tests with default renewal and failover times, on both ends of go-redis, and a
+# takeover with the default TTL.
 suite_real_timeouts() {
 	local newest args=(-parallel 8 -run '^TestOutage|NoOutage$' ./fencedlock)
 	newest=$(go list -C test -m "$go_redis")
 	FENCED_TEST_REAL_TIMEOUTS=1 go_test . "${args[@]}"
 	FENCED_TEST_REAL_TIMEOUTS=1 go_test_with "${newest/ /@}" "${args[@]}"
+	FENCED_TEST_REAL_TIMEOUTS=1 go_test . -parallel 8 -run 'StoppedProcess$' ./fencedstore/postgres
 }
 
 suite_postgres17() {

@@ -50,7 +50,10 @@ func newPostgresRegister(ctx context.Context, url string) (register, error) {
 	if err != nil {
 		return nil, err
 	}
-	s, err := postgres.New(pool, &postgres.Options{LockTimeout: 2 * time.Second})
+	s, err := postgres.New(pool, &postgres.Options{
+		LockTimeout: 2 * time.Second,
+		EvictAfter:  50 * time.Millisecond, // scaled down with the leases and pauses
+	})
 	return postgresRegister{s}, err
 }
 

@@ -51,7 +51,7 @@ var sabotages = []sabotage{
 		file:   "fencedlock/internal/redisnode/scripts/grant.lua",
 		text:   "tell(sure, waker, '?')",
 		by:     "tell(sure, waker, holder .. ' ' .. fence .. spare)",
-		caught: []catch{{lockPkg, "TestGrantHeardAtAReplicaOnlyIsNone"}},
+		caught: []catch{{lockPkg, "TestListenerAtAReplicaHearsNoFence"}},
 	},
 	{
 		name:   "a fence is above the counter, not level with it",
@@ -195,6 +195,31 @@ var sabotages = []sabotage{
 		file:   everySQL,
 		text:   "ELSIF set_config('idle_in_transaction_session_timeout',\n                   least(greatest(p_left_ms, 1), 2147483647)::text, true) IS NULL THEN\n",
 		caught: []catch{{postgresPkg, "TestPausedHolderIsEndedByTheServer"}},
+	},
+	{
+		name:   "a group claims only what it has locked",
+		file:   everySQL,
+		text:   "WHERE a.locked AND",
+		by:     "WHERE",
+		caught: []catch{{postgresPkg, "TestEachClaimOfAGroupGetsItsOwnVerdict"}},
+	},
+	{
+		name:   "a group respects the floor",
+		file:   everySQL,
+		text:   " AND a.fence_id > coalesce((SELECT fence_id FROM fencedstore.floor), 0)",
+		caught: []catch{{postgresPkg, "TestEachClaimOfAGroupGetsItsOwnVerdict"}},
+	},
+	{
+		name:   "a stale claim evicts nobody",
+		file:   everySQL,
+		text:   " AND fence_id < p_fence",
+		caught: []catch{{postgresPkg, "TestOnlyANewerLockHolderEvicts"}},
+	},
+	{
+		name:   "eviction spares a session that moved on",
+		file:   everySQL,
+		text:   " AND virtualtransaction = p_vxid",
+		caught: []catch{{postgresPkg, "TestTakeoverBehindAPoolerSparesASessionThatMovedOn"}},
 	},
 	{
 		name:   "a claim survives a crash",
