@@ -98,7 +98,7 @@ func (c *claimer) attempt(ctx context.Context, t *takeover) error {
 	}
 	defer t.report(ctx) // hooks may need the connection
 	defer conn.release()
-	err = c.commit(ctx, conn, statement{claimSQL, guardArgs(f, t.wait())}, nil)
+	err = c.commit(ctx, conn, statement{claimSQL, guardArgs(f, t.wait(c.pool.exhausted()))}, nil)
 	if hasCode(err, codeLockTimeout) && t.due() {
 		err = c.takeOver(ctx, conn, t, err)
 	}

@@ -105,6 +105,22 @@ func TestBusyClaimsOnEveryConnectionBlockNoOther(t *testing.T) {
 	must(t, errors.Join(<-busy...))
 }
 
+func TestClaimInItsGracePeriodSharesTheOnlyConnection(t *testing.T) {
+	t.Parallel()
+	first, admin := setUp(t)
+	own := openPool(t, admin.Config().ConnString(), maxConns(1))
+	s := newStore(t, admin, &postgres.Options{ClaimDB: own, LockTimeout: time.Hour, EvictAfter: time.Hour})
+	holder, newer := stuck(t, admin, claimed(t, first, "busy", 1)), fence("busy", 2)
+	busy := make(chan error, 1)
+	go func() { busy <- s.Claim(leased(t.Context(), newer), newer) }()
+	untilQueued(t, admin, 1)
+	ctx, cancel := context.WithTimeout(t.Context(), within)
+	defer cancel()
+	must(t, s.Claim(ctx, fence("free", 1)))
+	must(t, holder.Commit(ctx))
+	must(t, <-busy)
+}
+
 func TestGroupThatIsNotKnownToBeDurableHasAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	url := newSynchronousServer(t).DirectURL("postgres") // sessions wait for no standby by default

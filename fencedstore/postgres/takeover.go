@@ -73,14 +73,18 @@ func (t *takeover) evicts() bool { return !t.evictAt.IsZero() && t.lease.Remaini
 // due allows for a lock_timeout that was rounded down to milliseconds.
 func (t *takeover) due() bool { return t.evicts() && time.Until(t.evictAt) < time.Millisecond }
 
-// wait is the lock_timeout of the next claim.
-func (t *takeover) wait() time.Duration {
+// wait is the lock_timeout of the next claim. lastConn says that other claims have no connection
+// meanwhile. A claim that will evict need not keep its place in the queue, and takes turns.
+func (t *takeover) wait(lastConn bool) time.Duration {
 	wait := t.opts.LockTimeout
 	if !t.giveUpAt.IsZero() {
 		wait = sooner(wait, time.Until(t.giveUpAt))
 	}
 	if t.evicts() && t.evictErr == nil {
 		wait = sooner(wait, time.Until(t.evictAt))
+		if lastConn {
+			wait = min(wait, busyPause)
+		}
 	}
 	return wait
 }
