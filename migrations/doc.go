@@ -25,7 +25,12 @@
 //
 //	GRANT USAGE ON SCHEMA fencedstore TO app;
 //	GRANT EXECUTE ON FUNCTION fencedstore.version, fencedstore.claim,
-//	  fencedstore.guard, fencedstore.guard_many, fencedstore.holders TO app;
+//	  fencedstore.guard, fencedstore.guard_many, fencedstore.holders,
+//	  fencedstore.claim_many, fencedstore.take_over, fencedstore.evict_older,
+//	  fencedstore.terminate TO app;
+//
+// The last four serve group claims and eviction; claims work without them. Migration 5
+// grants them to the roles that may claim at that time.
 //
 // fencedstore.evict ends other sessions: it is for operators, and needs its
 // owner to be a member of pg_signal_backend.
@@ -69,5 +74,5 @@
 // The first migration's Down part drops the table of fences and with it every high-water
 // mark: older holders would be let in again. Stop all holders first. Going down from
 // 00002_protect leaves every table unprotected; from 00003_rows, the columns stay; from
-// 00004_once, the record of the keys that are done is lost.
+// 00004_once, the record of the keys that are done is lost; from 00005_takeover, nothing.
 package migrations

@@ -180,14 +180,15 @@
 // # Paused holders
 //
 // A holder that is paused inside a transaction keeps its successor's claim waiting.
-// [Store.InTx] therefore sets idle_in_transaction_session_timeout, for that transaction
-// only, to Options.IdleTimeout or to what the context has left if that is less: its
-// deadline, or the rest of the lease, which the context of a lock carries (see
-// [fencedstore.Remaining]). Transactions that run only statements of this package are
-// bounded as well, to 5 s at most. A server is not idle while it runs the holder's
-// statement, sends rows that the holder does not read, or waits for the rest of a COPY or
-// a large batch: on Postgres 17 and later, transaction_timeout bounds that too. [BusyError]
-// names the server processes, and [Store.Evict] ends them.
+// After Options.EvictAfter, the claim of a lock holder ends that session. See
+// [Store.CheckEviction] for the rights. A claim without a lease returns a [BusyError] instead,
+// which names the server processes; [Store.Evict] ends them.
+//
+// As a backstop, [Store.InTx] sets idle_in_transaction_session_timeout, for that transaction
+// only, to Options.IdleTimeout or to what the context has left if that is less. Transactions
+// that run only statements of this package are bounded to 5 s. A server is not idle while it
+// runs the holder's statement, sends rows that the holder does not read, or waits for the rest
+// of a COPY or a large batch: on Postgres 17 and later, transaction_timeout bounds that too.
 //
 // A claim waits for the transactions that have the guard when it is queued, and
 // for none that begins later: with 16 connections at work, for 16 transactions
@@ -195,13 +196,16 @@
 //
 // # Rights
 //
-// A role needs USAGE on the schema fencedstore and EXECUTE on five of its
+// A role needs USAGE on the schema fencedstore and EXECUTE on some of its
 // functions, nothing on its table:
 //
 //	GRANT USAGE ON SCHEMA fencedstore TO app;
 //	GRANT EXECUTE ON FUNCTION fencedstore.version, fencedstore.claim,
-//	  fencedstore.guard, fencedstore.guard_many, fencedstore.holders TO app;
+//	  fencedstore.guard, fencedstore.guard_many, fencedstore.holders,
+//	  fencedstore.claim_many, fencedstore.take_over, fencedstore.evict_older,
+//	  fencedstore.terminate TO app;
 //
+// The last four serve group claims and eviction; claims work without them.
 // [Store.Check] says which are missing. [Store.Evict] needs more and says what.
 // [Store.Rows] needs EXECUTE on fencedstore.row_guard.
 // [RunOnce] needs USAGE on the schema, and EXECUTE on fencedstore.once only; raise and
@@ -236,11 +240,13 @@
 //
 // The locks are advisory locks with the class 1179538243 and a hash of the name.
 // Two names with the same hash wait for each other but are otherwise independent.
-// Do not use that class for advisory locks of your own: they would get in the way.
+// Do not use that class for advisory locks of your own: they would get in the way. A guard
+// also takes a shared lock on a 64-bit hash, by which eviction tells such names apart.
 //
 // # Concurrency
 //
 // A [Store] on a pool is safe for concurrent use. Each call uses one connection
 // from beginning to end and never waits for a second one while it holds the
-// first: a pool of one works.
+// first: a pool of one works. For locks that are acquired inside transactions, see
+// [Options].ClaimDB.
 package postgres
