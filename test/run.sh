@@ -119,7 +119,7 @@ suite_real_timeouts() {
 	newest=$(go list -C test -m "$go_redis")
 	FENCED_TEST_REAL_TIMEOUTS=1 go_test . "${args[@]}"
 	FENCED_TEST_REAL_TIMEOUTS=1 go_test_with "${newest/ /@}" "${args[@]}"
-	FENCED_TEST_REAL_TIMEOUTS=1 go_test . -parallel 8 -run 'StoppedProcess$' ./fencedstore/postgres
+	FENCED_TEST_REAL_TIMEOUTS=1 go_test test -parallel 8 ./takeover
 }
 
 suite_postgres17() {

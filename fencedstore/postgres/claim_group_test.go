@@ -9,13 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
-	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 func numbered(prefix string, n int, id int64) (fs []fencedstore.Fence) {
@@ -137,27 +134,5 @@ func TestGroupThatIsNotKnownToBeDurableHasAnUnknownOutcome(t *testing.T) {
 	cancel()
 	if err := <-done; !errors.Is(err, fencedstore.ErrUnknownOutcome) || !errors.Is(err, context.Canceled) {
 		t.Errorf("the caller left: got %v", err)
-	}
-}
-
-func TestDoManyClaimsInAFewCommits(t *testing.T) {
-	t.Parallel()
-	pooled, pool := setUp(t)
-	conn, err := pgx.Connect(t.Context(), pool.Config().ConnString())
-	must(t, err)
-	defer func() { _ = conn.Close(t.Context()) }()
-	var names []string
-	for i := range 100 {
-		names = append(names, fmt.Sprint(i))
-	}
-	addr := testenv.NewRedis(t).Addr()
-	for _, s := range []*postgres.Store{newStore(t, conn, nil), pooled} { // one connection takes turns instead
-		must(t, newLocker(t, addr, s, fencedlock.Options{}).DoMany(t.Context(), names, nil, func(ctx context.Context, fs []fencedstore.Fence) error {
-			return s.InTxMany(ctx, fs, noop)
-		}))
-	}
-	n := commitsOfMarks(t, pool)
-	if t.Logf("%d commits", n); n > 10 {
-		t.Errorf("100 names took %d commits", n)
 	}
 }

@@ -8,32 +8,32 @@ import (
 	"testing"
 	"time"
 
-	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-func TestTransactionsThatFillThePoolCanAcquireLocks(t *testing.T) {
+func TestTransactionsThatFillThePoolCanClaim(t *testing.T) {
 	t.Parallel()
 	_, admin := setUp(t)
-	addr := testenv.NewRedis(t).Addr()
-	for _, opts := range []*postgres.Options{nil, {ClaimDB: admin}} {
+	ctx, cancel := context.WithTimeout(t.Context(), within)
+	defer cancel()
+	for round, opts := range []*postgres.Options{nil, {ClaimDB: admin}} {
 		pool := openPool(t, admin.Config().ConnString(), maxConns(4), setting("application_name", "service"))
 		var begun, acquired, done sync.WaitGroup
 		begun.Add(4)
 		acquired.Add(4)
 		for i := range 4 {
-			l := newLocker(t, addr, newStore(t, pool, opts), fencedlock.Options{ClaimTimeout: within})
+			s, f := newStore(t, pool, opts), fence(fmt.Sprint(round, i), 1)
 			tx, err := pool.Begin(t.Context())
 			must(t, err)
 			begun.Done()
 			done.Go(func() {
 				begun.Wait()
-				k, err := l.Acquire(t.Context(), fmt.Sprint(i), nil)
+				err := s.Claim(ctx, f)
 				acquired.Done()
 				acquired.Wait()
-				if err := errors.Join(err, postgres.Guard(t.Context(), tx, k.Fence()), tx.Commit(t.Context()), k.Release(t.Context())); err != nil {
+				if err := errors.Join(err, postgres.Guard(t.Context(), tx, f), tx.Commit(t.Context())); err != nil {
 					t.Error(err)
 				}
 			})

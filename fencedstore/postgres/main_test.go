@@ -156,3 +156,10 @@ func value(tb testing.TB, pool *pgxpool.Pool, key string) string {
 }
 
 const upsert = "insert into kv values ($1, $2) on conflict (key) do update set value = excluded.value"
+
+func must(tb testing.TB, err error) {
+	tb.Helper()
+	if err != nil {
+		tb.Fatal(err)
+	}
+}

@@ -14,7 +14,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
@@ -250,15 +249,14 @@ func TestWithoutTheRightToEvictTheIdleTimeoutLetsASuccessorIn(t *testing.T) {
 	}
 	holder := stuck(t, other, claimed(t, s.Store, "r", 1))
 	s.wantBusy(t, fence("r", 2), postgres.ErrRights)
-	l := newLocker(t, testenv.NewRedis(t).Addr(), s, fencedlock.Options{})
+	second := fence("r", 2)
 	must(t, errorOf(holder.Exec(t.Context(), "set local idle_in_transaction_session_timeout = '2s'")))
-	k, err := l.Acquire(t.Context(), "r", nil)
-	if err != nil || len(s.evictions) > 0 {
+	if err := s.takeOver(t.Context(), second); err != nil || len(s.evictions) > 0 {
 		t.Fatalf("got %v and the evictions %v", err, s.evictions)
 	}
 
 	_, grant, _ := strings.Cut(rights.Error(), "run ")
 	run(t, admin, grant)
-	stuck(t, other, k.Fence())
-	must(t, errors.Join(s.CheckEviction(t.Context()), s.takeOver(t.Context(), fence("r", k.Fence().ID+1))))
+	stuck(t, other, second)
+	must(t, errors.Join(s.CheckEviction(t.Context()), s.takeOver(t.Context(), fence("r", 3))))
 }

@@ -1,4 +1,5 @@
-package postgres_test
+// Package takeover_test runs a Locker and a Postgres store together, with default clients.
+package takeover_test
 
 import (
 	"context"
@@ -11,13 +12,40 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
+
+func TestMain(m *testing.M) { testenv.Main(m) }
+
+const (
+	within = 30 * time.Second
+	upsert = "insert into kv values ($1, $2) on conflict (key) do update set value = excluded.value"
+)
+
+func open(tb testing.TB, url string) (*postgres.Store, *pgxpool.Pool) {
+	tb.Helper()
+	pool, err := pgxpool.New(tb.Context(), url)
+	must(tb, err)
+	tb.Cleanup(pool.Close)
+	s, err := postgres.New(pool, nil)
+	must(tb, err)
+	return s, pool
+}
+
+func setUp(tb testing.TB) (*postgres.Store, *pgxpool.Pool) {
+	tb.Helper()
+	server := testenv.SharedPostgres(tb)
+	db := testdb.New(tb, server)
+	server.Do(tb, db, "create table kv (key text primary key, value text)")
+	return open(tb, server.DirectURL(db))
+}
 
 func newLocker(tb testing.TB, addr string, store fencedstore.Claimer, opts fencedlock.Options) *fencedlock.Locker {
 	tb.Helper()
@@ -54,14 +82,15 @@ var stalls = map[string]func(ctx context.Context, tx pgx.Tx, stall func()) error
 // stalledHolder is the child process. It stalls until its standard input is closed.
 func stalledHolder(t *testing.T, where, redisAddr, url string) {
 	t.Helper()
-	s, opts := newStore(t, openPool(t, url), nil), fencedlock.Options{TTL: 2 * time.Second}
+	s, _ := open(t, url)
+	opts := fencedlock.Options{TTL: 2 * time.Second}
 	if os.Getenv("FENCED_TEST_REAL_TIMEOUTS") != "" {
 		opts.TTL = 0
 	}
 	err := newLocker(t, redisAddr, s, opts).Do(t.Context(), "r", nil, func(ctx context.Context, f fencedstore.Fence) error {
 		ctx = context.WithoutCancel(ctx)
 		return s.InTx(ctx, f, func(tx pgx.Tx) error {
-			_, err := tx.Exec(ctx, upsert, []byte("k"), []byte("stale"))
+			_, err := tx.Exec(ctx, upsert, "k", "stale")
 			must(t, err)
 			return stalls[where](ctx, tx, func() {
 				_, _ = fmt.Fprintln(os.Stdout, "stalled")
@@ -100,14 +129,42 @@ func TestSuccessorTakesOverFromAStoppedProcess(t *testing.T) {
 			stopped := time.Now()
 			l := newLocker(t, addr, s, fencedlock.Options{ClaimTimeout: postgres.DefaultIdleTimeout / 2})
 			must(t, l.Do(t.Context(), "r", nil, func(ctx context.Context, f fencedstore.Fence) error {
-				return errorOf(s.Exec(ctx, f, upsert, []byte("k"), []byte("successor")))
+				_, err := s.Exec(ctx, f, upsert, "k", "successor")
+				return err
 			}))
 			t.Logf("done %v after the stop", time.Since(stopped).Round(time.Millisecond))
 			holder.Resume(t)
 			must(t, wake.Close())
-			if err, got := holder.Wait(t, within), value(t, pool, "k"); err != nil || got != "successor" {
+			err := holder.Wait(t, within)
+			var got string
+			if must(t, pool.QueryRow(t.Context(), "select value from kv").Scan(&got)); err != nil || got != "successor" {
 				t.Errorf("got %q, and from the holder %v\n%s", got, err, holder.Output())
 			}
 		})
+	}
+}
+
+func TestDoManyClaimsInAFewCommits(t *testing.T) {
+	t.Parallel()
+	pooled, pool := setUp(t)
+	conn, err := pgx.Connect(t.Context(), pool.Config().ConnString())
+	must(t, err)
+	defer func() { _ = conn.Close(t.Context()) }()
+	single, err := postgres.New(conn, nil)
+	must(t, err)
+	var names []string
+	for i := range 100 {
+		names = append(names, fmt.Sprint(i))
+	}
+	addr := testenv.NewRedis(t).Addr()
+	for _, s := range []*postgres.Store{single, pooled} { // one connection takes turns instead
+		must(t, newLocker(t, addr, s, fencedlock.Options{}).DoMany(t.Context(), names, nil, func(ctx context.Context, fs []fencedstore.Fence) error {
+			return s.InTxMany(ctx, fs, func(pgx.Tx) error { return nil })
+		}))
+	}
+	var n int
+	must(t, pool.QueryRow(t.Context(), "select count(distinct xmin::text) from fencedstore.fence").Scan(&n))
+	if t.Logf("%d commits", n); n > 10 {
+		t.Errorf("100 names took %d commits", n)
 	}
 }
