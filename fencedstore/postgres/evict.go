@@ -17,7 +17,8 @@ import (
 //
 // A lock holder's claim evicts by itself: see [Options].EvictAfter. Evict is for operators,
 // and for claims without a lease: on a [BusyError], evict and claim again. It evicts any
-// holder, so never call it while the current one is healthy.
+// holder, so never call it while the current one is healthy. A session that ends its
+// transaction between the last check and the signal is hit in its next one.
 //
 // It needs more rights than the other methods: the role needs EXECUTE on
 // fencedstore.evict, and the owner of the schema must be a member of pg_signal_backend,
