@@ -14,13 +14,13 @@ import (
 // migration. Newer ones stay compatible.
 const schemaVersion = 4
 
-// What [Store.Check] can find; claims and guards return them as well. Facts:
+// What [Store.Check] can find; the other methods return them as well. Facts:
 // *SchemaError and *RightsError.
 var (
 	// ErrSchema says that the schema is missing or older than this code.
 	ErrSchema = errors.New("postgres: schema missing or too old")
-	// ErrRights says that the role lacks a right. Only Check and [Store.Evict] return the
-	// facts, and only if a GRANT would help.
+	// ErrRights says that the role lacks a right. Only Check, CheckEviction and Evict return
+	// the facts, and only if a GRANT would help.
 	ErrRights = errors.New("postgres: rights missing")
 	// ErrReadOnly says that the session cannot write: the server is a standby,
 	// or default_transaction_read_only is on. Nothing was done, and a pool reconnects.
@@ -102,7 +102,7 @@ func (s *Store) Check(ctx context.Context) error {
 			return fmt.Errorf("in Options.ClaimDB: %w", err)
 		}
 	}
-	s.opts.warnOfEviction(ctx, s.CheckEviction)
+	s.opts.warnIfCannotEvict(ctx, s.CheckEviction)
 	return nil
 }
 

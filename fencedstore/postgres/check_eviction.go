@@ -69,8 +69,8 @@ func checkEviction(ctx context.Context, scan scanFunc) error {
 	return fmt.Errorf("sessions of %s cannot be evicted: %w", unreachable, rights)
 }
 
-// warnOfEviction logs the error of check, unless eviction is off.
-func (opts *Options) warnOfEviction(ctx context.Context, check func(context.Context) error) {
+// warnIfCannotEvict logs the error of check, unless eviction is off.
+func (opts *Options) warnIfCannotEvict(ctx context.Context, check func(context.Context) error) {
 	if opts.DisableEviction {
 		return
 	}

@@ -43,7 +43,7 @@ type claimer struct {
 	explicit atomic.Bool
 
 	groups        group.Queue[fencedstore.Fence, groupResult]
-	groupsMissing atomic.Pointer[time.Time] // when claim_many, or the right to it, last was
+	groupsMissing atomic.Pointer[time.Time] // when claim_many was last found missing or not granted
 }
 
 func newClaimer(pool claimPool, opts Options) *claimer {
@@ -59,7 +59,8 @@ func (c *claimer) claim(ctx context.Context, f fencedstore.Fence) error {
 	if !c.canGroup() {
 		return c.claimAlone(ctx, f)
 	}
-	if !c.pool.exhausted() { // otherwise claims that wait may have the other spare connection, too
+	// On an exhausted pool, join a group: no busy claim can occupy its spare connection.
+	if !c.pool.exhausted() {
 		if done, ok := c.groups.TryAlone(); ok {
 			defer done()
 			return c.claimAlone(ctx, f)
@@ -71,7 +72,7 @@ func (c *claimer) claim(ctx context.Context, f fencedstore.Fence) error {
 	return c.claimAlone(ctx, f)
 }
 
-// busyPause separates the attempts of a busy claim, whose waits a session may keep very short.
+// busyPause separates the attempts of a busy claim, so that a short lock_timeout cannot make it spin.
 const busyPause = 20 * time.Millisecond
 
 // claimAlone waits for older transactions, and gives the server's verdict.
@@ -98,26 +99,26 @@ func (c *claimer) attempt(ctx context.Context, t *takeover) error {
 	}
 	defer t.report(ctx) // hooks may need the connection
 	defer conn.release()
-	err = c.commit(ctx, conn, statement{claimSQL, guardArgs(f, t.wait(c.pool.exhausted()))}, nil)
+	err = c.query(ctx, conn, statement{claimSQL, guardArgs(f, t.wait(c.pool.exhausted()))}, nil)
 	if hasCode(err, codeLockTimeout) && t.due() {
 		err = c.takeOver(ctx, conn, t, err)
 	}
 	if hasCode(err, codeLockTimeout) {
 		busy := &BusyError{Fence: f, Err: err, EvictErr: t.evictErr}
 		// only informative, so errors are ignored
-		_ = c.commit(ctx, conn, statement{holdersSQL, []any{encodeResource(f.Resource)}}, busy)
+		_ = c.query(ctx, conn, statement{holdersSQL, []any{encodeResource(f.Resource)}}, busy)
 		return busy
 	}
 	return outcome(ctx, "claim", f, refused(f, unready(err)), conn.sent())
 }
 
-// commit runs st at read committed, as one statement where the session's default allows it.
+// query runs st at read committed, as one statement where the session's default allows it.
 // Unless result is nil, st returns one value in JSON.
-func (c *claimer) commit(ctx context.Context, conn claimConn, st statement, result any) error {
-	text, err := conn.commit(ctx, st, c.explicit.Load())
+func (c *claimer) query(ctx context.Context, conn claimConn, st statement, result any) error {
+	text, err := conn.query(ctx, st, c.explicit.Load())
 	if hasCode(err, codeIsolation) {
 		c.explicit.Store(true)
-		text, err = conn.commit(ctx, st, true)
+		text, err = conn.query(ctx, st, true)
 	}
 	if result != nil && (err == nil || text != "") {
 		err = cmp.Or(err, json.Unmarshal([]byte(text), result))

@@ -61,7 +61,7 @@ func (c *claimer) sendGroup(ctx context.Context, seal func() []fencedstore.Fence
 		return groupResult{}
 	}
 	var skipped []int
-	err = unready(c.commit(ctx, conn, statement{claimManySQL, arrayArgs(fs)}, &skipped))
+	err = unready(c.query(ctx, conn, statement{claimManySQL, arrayArgs(fs)}, &skipped))
 	switch {
 	case err == nil:
 		for _, position := range skipped {

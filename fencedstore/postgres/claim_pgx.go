@@ -8,14 +8,14 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// newPgxClaimPool returns the claimPool of a Store on db, whose Options.ClaimDB is own.
-func newPgxClaimPool(db, own DB) claimPool {
-	if own != nil {
-		db = own
+// newPgxClaimPool uses claimDB if it is set, and otherwise db.
+func newPgxClaimPool(db, claimDB DB) claimPool {
+	if claimDB != nil {
+		db = claimDB
 	}
 	switch db := db.(type) {
 	case *pgxpool.Pool:
-		return pgxClaimPool{pool: db, spare: own == nil}
+		return pgxClaimPool{pool: db, spare: claimDB == nil}
 	case interface{ PgConn() *pgconn.PgConn }, interface{ Conn() *pgx.Conn }:
 		return &pgxClaimDB{db: db, turn: make(chan struct{}, 1)}
 	}
@@ -55,7 +55,7 @@ func (p pgxClaimPool) openSpare() (claimPool, func(), error) {
 // pgxClaimDB is a single connection, or a wrapper of which nothing is known.
 type pgxClaimDB struct {
 	db   DB
-	turn chan struct{} // of a single connection: a set of locks claims concurrently
+	turn chan struct{} // serializes claims on a single connection; nil for a wrapper
 }
 
 func (p *pgxClaimDB) acquire(ctx context.Context) (claimConn, error) {
@@ -79,8 +79,8 @@ func (*pgxClaimDB) shared() bool             { return false }
 func (*pgxClaimDB) exhausted() bool          { return false }
 func (*pgxClaimDB) spareSource() spareSource { return nil }
 
-// commit implements claimConn.
-func (ss *session) commit(ctx context.Context, st statement, explicit bool) (value string, err error) {
+// query implements claimConn.
+func (ss *session) query(ctx context.Context, st statement, explicit bool) (value string, err error) {
 	query := func(db sender) error {
 		b := &pgx.Batch{}
 		b.Queue(st.sql, st.args...).QueryRow(func(row pgx.Row) error { return row.Scan(&value) })
@@ -89,7 +89,7 @@ func (ss *session) commit(ctx context.Context, st statement, explicit bool) (val
 	if explicit {
 		err = ss.inOwnTx(ctx, query)
 	} else {
-		err = ss.writable(ctx, func() error { return query(ss) })
+		err = ss.retryIfReadOnly(ctx, func() error { return query(ss) })
 	}
 	if err == nil {
 		err = replicated(ss.conn)

@@ -25,10 +25,10 @@ type claimPool interface {
 
 // claimConn is a connection of a claimPool.
 type claimConn interface {
-	// commit runs a query for one value as a transaction; if explicit, with BEGIN at read
+	// query runs st, commits, and returns its one value; if explicit, after BEGIN at read
 	// committed. It replaces a session that has become read-only.
-	commit(ctx context.Context, st statement, explicit bool) (string, error)
-	// sent reports whether a failed commit may have reached the server.
+	query(ctx context.Context, st statement, explicit bool) (string, error)
+	// sent reports whether a failed query may have reached the server.
 	sent() bool
 	release()
 }

@@ -77,10 +77,10 @@ func (*sqlClaimConn) sent() bool { return true }
 
 func (c *sqlClaimConn) release() { _ = c.conn.Close() }
 
-func (c *sqlClaimConn) commit(ctx context.Context, st statement, explicit bool) (string, error) {
+func (c *sqlClaimConn) query(ctx context.Context, st statement, explicit bool) (string, error) {
 	ctx = c.pool.store.unguarded(ctx)
 	for others := c.pool.store.db.Stats().OpenConnections; ; others-- {
-		value, err := c.commitOnce(ctx, st, explicit)
+		value, err := c.queryOnce(ctx, st, explicit)
 		if err != nil && !notDone(err, true) {
 			c.pool.lostReply.Store(new(time.Now()))
 		}
@@ -99,7 +99,7 @@ func (c *sqlClaimConn) commit(ctx context.Context, st statement, explicit bool) 
 	}
 }
 
-func (c *sqlClaimConn) commitOnce(ctx context.Context, st statement, explicit bool) (value string, err error) {
+func (c *sqlClaimConn) queryOnce(ctx context.Context, st statement, explicit bool) (value string, err error) {
 	_ = withPgxConn(c.conn, func(conn *pgx.Conn) error { forgetUnreplicated(conn); return nil })
 	if explicit {
 		value, err = c.queryInTx(ctx, st)

@@ -134,7 +134,7 @@ func (q *Queue) Take(ctx context.Context, n int, lease time.Duration) ([]Job, er
 // sent says that an error may hide a commit.
 func (q *Queue) take(ctx context.Context, ss *session, n int, lease time.Duration) (jobs []Job, sent bool, err error) {
 	if !q.explicit.Load() {
-		err = ss.writable(ctx, func() error {
+		err = ss.retryIfReadOnly(ctx, func() error {
 			jobs, err = q.takeIn(ctx, ss, n, lease)
 			return err
 		})

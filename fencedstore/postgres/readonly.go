@@ -23,9 +23,9 @@ func refusesWrites(err error) bool {
 
 func readOnly(err error) error { return fmt.Errorf("%w: %w", ErrReadOnly, err) }
 
-// writable runs try, which has no effect if it fails. If the session is read-only, it does so
-// once more on a new connection.
-func (ss *session) writable(ctx context.Context, try func() error) error {
+// retryIfReadOnly runs try, which has no effect if it fails. If the session is read-only, it
+// does so once more on a new connection.
+func (ss *session) retryIfReadOnly(ctx context.Context, try func() error) error {
 	err := ss.dropIfReadOnly(ctx, try())
 	if ss.pool == nil || !errors.Is(err, ErrReadOnly) {
 		return err
@@ -72,7 +72,7 @@ func resetPool(pool *pgxpool.Pool) {
 	})
 }
 
-// dropIfReadOnly is that of a session, for a connector. database/sql repeats a call that
+// dropIfReadOnly marks a read-only connection as bad. database/sql repeats a call that
 // returns driver.ErrBadConn on other connections, the last time on a new one.
 func (c *sqlConn) dropIfReadOnly(ctx context.Context, err error) error {
 	if !refusesWrites(err) || !hasCode(c.Run(ctx, requireWritableSQL), codeReadOnly) {

@@ -29,9 +29,9 @@ func (ss *session) release() {
 	}
 }
 
-// retried is the function of that name on a writable session.
+// retried repeats try after a serialization failure, and after replacing a read-only session.
 func (ss *session) retried(ctx context.Context, try func() error) error {
-	return ss.writable(ctx, func() error { return retried(try) })
+	return ss.retryIfReadOnly(ctx, func() error { return retried(try) })
 }
 
 // session takes a connection. An error means that nothing was sent.
@@ -111,7 +111,7 @@ const ownIdle = 5 * time.Second
 // client is paused, even right before COMMIT, the server ends the transaction after
 // ownIdle, and so frees its locks.
 func (ss *session) beginOwn(ctx context.Context) (tx pgx.Tx, err error) {
-	err = ss.writable(ctx, func() error {
+	err = ss.retryIfReadOnly(ctx, func() error {
 		b := &pgx.Batch{}
 		b.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite})
 		b.Queue(idleSQL, milliseconds(remainder(ctx, ownIdle)))

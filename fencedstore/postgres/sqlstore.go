@@ -58,7 +58,7 @@ func (s *SQLStore) Check(ctx context.Context) error {
 	if err := check(ctx, s.scan); err != nil {
 		return err
 	}
-	s.opts.warnOfEviction(ctx, s.CheckEviction)
+	s.opts.warnIfCannotEvict(ctx, s.CheckEviction)
 	return nil
 }
 

@@ -70,7 +70,7 @@ func leaseOf(ctx context.Context, f fencedstore.Fence) fencedstore.Lease {
 // evicts is false once the lease is over or in doubt: only the lock's holder may evict.
 func (t *takeover) evicts() bool { return !t.evictAt.IsZero() && t.lease.Remaining() > 0 }
 
-// due allows for a lock_timeout that was rounded down to milliseconds.
+// due reports whether it is time to evict, allowing for a lock_timeout that was rounded down.
 func (t *takeover) due() bool { return t.evicts() && time.Until(t.evictAt) < time.Millisecond }
 
 // wait is the lock_timeout of the next claim. lastConn says that other claims have no connection
@@ -97,7 +97,7 @@ func (c *claimer) takeOver(ctx context.Context, conn claimConn, t *takeover, bus
 		Evicted, Denied []int32
 	}
 	args := append(guardArgs(t.fence, sooner(exitWait, time.Until(t.giveUpAt))), milliseconds(t.minAge))
-	err := c.commit(ctx, conn, statement{takeOverSQL, args}, &result)
+	err := c.query(ctx, conn, statement{takeOverSQL, args}, &result)
 	t.eviction = Eviction{Fence: t.fence, OlderID: result.Older, PIDs: result.Evicted}
 	switch {
 	case hasCode(err, codeNoFunction):
