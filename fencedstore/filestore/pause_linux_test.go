@@ -1,0 +1,149 @@
+package filestore
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+// pauseAt runs call on a second handle until it reaches step. resume returns its result.
+func pauseAt(t *testing.T, s *Store, step string, call func(*Store) error) (resume func() error) {
+	t.Helper()
+	reached, resumed, done := make(chan struct{}), make(chan struct{}), make(chan error, 1)
+	pause := sync.OnceFunc(func() { close(reached); <-resumed })
+	other := open(t, s.root)
+	other.step = func(name string) {
+		if name == step {
+			pause()
+		}
+	}
+	go func() { done <- call(other) }()
+	select {
+	case <-reached:
+	case err := <-done:
+		t.Fatalf("returned before %s: %v", step, err)
+	}
+	return func() error { close(resumed); return <-done }
+}
+
+func TestPausedChangeIsRefusedAfterANewerClaim(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	claim := func(id int64) func(*Store) error { return func(s *Store) error { return s.Claim(ctx, fence(id)) } }
+	for _, change := range []func(*Store) error{
+		func(s *Store) error { return s.WriteFile(ctx, fence(2), "file", []byte("stale")) },
+		func(s *Store) error { return s.Remove(ctx, fence(2), "file") },
+	} {
+		for _, step := range []string{"checked", "staged"} {
+			for _, successor := range []int64{3, 4} { // repeats the unfinished claim, or overtakes it
+				s := seeded(t, t.TempDir())
+				must(t, s.Claim(ctx, fence(2)))
+				resumeChange := pauseAt(t, s, step, change)
+				resumeClaim := pauseAt(t, s, "marked", claim(3))
+				must(t, s.Claim(ctx, fence(successor)))
+				wantErr(t, resumeChange(), fencedstore.ErrStale)
+				wantErr(t, resumeClaim(), map[int64]error{4: fencedstore.ErrStale}[successor])
+				wantFile(t, s, "file", "old")
+				must(t, s.WriteFile(ctx, fence(successor), "file", nil))
+			}
+		}
+	}
+}
+
+func TestLateCopyOfAClaimDoesNotReviveItsStaging(t *testing.T) {
+	t.Parallel()
+	s, ctx := seeded(t, t.TempDir()), t.Context()
+	var resumeWrite func() error
+	late := open(t, s.root)
+	late.step = func(step string) {
+		switch step {
+		case "read":
+			must(t, s.Claim(ctx, fence(2)))
+			resumeWrite = pauseAt(t, s, "checked", func(s *Store) error { return s.WriteFile(ctx, fence(2), "file", nil) })
+			must(t, s.Claim(ctx, fence(3)))
+		case "prepared":
+			wantErr(t, resumeWrite(), fencedstore.ErrStale)
+		}
+	}
+	wantErr(t, late.Claim(ctx, fence(2)), fencedstore.ErrStale)
+	wantFile(t, s, "file", "old")
+}
+
+// An open descriptor stands for a rename that the kernel has resolved but not yet made.
+func TestClaimStopsARenameThatHasResolvedItsPath(t *testing.T) {
+	t.Parallel()
+	s := seeded(t, t.TempDir())
+	m, err := s.records("r").read()
+	must(t, err)
+	staging, err := openDir(nil, s.records("r").staging(m))
+	must(t, err)
+	defer release(staging)
+	must(t, os.WriteFile(staging.Name()+"/temp", nil, 0o600))
+	must(t, s.Claim(t.Context(), fence(2)))
+	wantErr(t, renameAt(staging, "temp", s.root+"/file"), fs.ErrNotExist)
+	wantErr(t, renameAt(staging, s.root+"/file", "temp"), fs.ErrNotExist)
+}
+
+func TestInterruptedClaimIsUnknownAndCanBeRepeated(t *testing.T) {
+	t.Parallel()
+	s := seeded(t, t.TempDir())
+	ctx, cancel := context.WithCancel(t.Context())
+	resume := pauseAt(t, s, "marked", func(s *Store) error { return s.Claim(ctx, fence(2)) })
+	cancel()
+	wantErr(t, resume(), fencedstore.ErrUnknownOutcome)
+	must(t, s.Claim(t.Context(), fence(2)))
+}
+
+func TestStaleStreamCreatesNoDirectory(t *testing.T) {
+	t.Parallel()
+	s, ctx := seeded(t, t.TempDir()), t.Context()
+	wantErr(t, s.WriteStream(ctx, fence(1), "dir/file", func(io.Writer) error { return s.Claim(ctx, fence(2)) }), fencedstore.ErrStale)
+	_, err := os.Stat(s.root + "/dir")
+	wantErr(t, err, fs.ErrNotExist)
+}
+
+func TestKilledHolderLeavesTheOldFileOrTheNew(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	if at, dir, isChild := strings.Cut(os.Getenv("FENCED_TEST_DIE"), " "); isChild {
+		s := open(t, dir)
+		s.step = func(step string) {
+			if step == at {
+				os.Exit(9)
+			}
+		}
+		t.Fatal("survived:", errors.Join(s.Claim(ctx, fence(2)), s.WriteStream(ctx, fence(2), "file", func(w io.Writer) error {
+			_, _ = io.WriteString(w, "ne")
+			s.step("halfway")
+			_, err := io.WriteString(w, "w")
+			return err
+		})))
+	}
+	for step, want := range map[string]string{
+		"read": "old", "prepared": "old", "marked": "old", "revoked": "old",
+		"checked": "old", "halfway": "old", "staged": "old", "renamed": "new",
+	} {
+		s := seeded(t, t.TempDir())
+		cmd := exec.CommandContext(ctx, os.Args[0], "-test.run=^"+t.Name()+"$")
+		cmd.Env = append(os.Environ(), "FENCED_TEST_DIE="+step+" "+s.root)
+		child := testenv.Start(t, cmd)
+		if err := child.Wait(t, time.Minute); child.ExitCode() != 9 {
+			t.Fatalf("%s: %v: %s", step, err, child.Output())
+		}
+		wantFile(t, s, "file", want)
+		must(t, s.Claim(ctx, fence(3)))
+		if names, err := listDir(string(s.records("r"))); err != nil || len(names) != 2 {
+			t.Errorf("%s: got %q, %v, want the mark and one staging directory", step, names, err)
+		}
+	}
+}

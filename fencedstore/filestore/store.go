@@ -1,0 +1,108 @@
+package filestore
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// ErrCorrupt says that a resource's records are damaged, or were written by a later release.
+// Facts: *[CorruptError].
+var ErrCorrupt = errors.New("filestore: damaged records")
+
+// CorruptError is an [ErrCorrupt].
+type CorruptError struct {
+	// Path is the directory that holds the resource's records.
+	Path string
+	// Reason says what is wrong there.
+	Reason string
+}
+
+func (e *CorruptError) Error() string {
+	return fmt.Sprintf("%v in %q: %s", ErrCorrupt, e.Path, e.Reason)
+}
+
+// Is makes errors.Is(e, ErrCorrupt) true.
+func (e *CorruptError) Is(target error) bool { return target == ErrCorrupt }
+
+// Options configure a [Store]. The umask applies to both modes.
+type Options struct {
+	// FileMode is the permission of new files; the default is 0o666. A replaced file keeps its own.
+	FileMode fs.FileMode
+	// DirMode is the permission of new directories; the default is 0o777.
+	DirMode fs.FileMode
+}
+
+// Store fences the files below one directory. There is nothing to close. It is safe for
+// concurrent use by several goroutines and processes.
+//
+// File names are relative to that directory, and separated by slashes. A name that leaves it,
+// passes through a symbolic link or has the element .fenced is a [fencedstore.ErrInvalidArgument].
+type Store struct {
+	root              string
+	fileMode, dirMode fs.FileMode
+	// step marks the points between system calls at which tests stop a caller.
+	step func(name string)
+}
+
+// Open returns a store for dir, which must exist. It writes nothing. opts may be nil.
+//
+// The error matches [errors.ErrUnsupported] on systems other than Linux, and on file systems
+// that are not known to be local, such as NFS, SMB and FUSE.
+func Open(dir string, opts *Options) (*Store, error) {
+	opts = cmp.Or(opts, &Options{})
+	if dir == "" {
+		return nil, invalid("dir", "is empty")
+	}
+	if (opts.FileMode|opts.DirMode)&^fs.ModePerm != 0 {
+		return nil, invalid("Options", "has a mode with other than permission bits")
+	}
+	root, err := filepath.Abs(dir)
+	if err == nil {
+		root, err = filepath.EvalSymlinks(root)
+	}
+	if err == nil {
+		err = checkFileSystem(root)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("filestore: open %q: %w", dir, err)
+	}
+	return &Store{
+		root: root, step: func(string) {},
+		fileMode: cmp.Or(opts.FileMode, 0o666), dirMode: cmp.Or(opts.DirMode, 0o777),
+	}, nil
+}
+
+func invalid(name, reason string) error {
+	return &fencedstore.ArgumentError{Package: "filestore", Name: name, Reason: reason, Err: fs.ErrInvalid}
+}
+
+func syncDirs(paths ...string) error {
+	for _, path := range paths {
+		dir, err := openDir(nil, path)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(dir.Sync(), dir.Close()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func listDir(path string) ([]string, error) {
+	dir, err := openDir(nil, path)
+	if err != nil {
+		return nil, err
+	}
+	defer release(dir)
+	return dir.Readdirnames(-1)
+}
+
+// release closes a file that was not written to. f may be nil.
+func release(f *os.File) { _ = f.Close() }

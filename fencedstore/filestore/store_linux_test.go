@@ -1,0 +1,231 @@
+package filestore
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/fstest"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/storetest"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+func fence(id int64) fencedstore.Fence { return fencedstore.Fence{Resource: "r", ID: id, Holder: "h"} }
+
+func must(tb testing.TB, err error) {
+	tb.Helper()
+	wantErr(tb, err, nil)
+}
+
+func wantErr(tb testing.TB, got, want error) {
+	tb.Helper()
+	if !errors.Is(got, want) {
+		tb.Fatalf("got %v, want %v", got, want)
+	}
+}
+
+func open(tb testing.TB, dir string) *Store {
+	tb.Helper()
+	s, err := Open(dir, nil)
+	must(tb, err)
+	return s
+}
+
+// seeded returns a store in which fence 1 has written "old" to "file".
+func seeded(t *testing.T, dir string) *Store {
+	t.Helper()
+	s := open(t, dir)
+	must(t, s.Claim(t.Context(), fence(1)))
+	must(t, s.WriteFile(t.Context(), fence(1), "file", []byte("old")))
+	return s
+}
+
+// wantFile reads as another program would.
+func wantFile(t *testing.T, s *Store, name, want string) {
+	t.Helper()
+	if got, err := os.ReadFile(filepath.Join(s.root, name)); err != nil || string(got) != want {
+		t.Fatalf("%s: got %.40q, %v, want %q", name, got, err, want)
+	}
+}
+
+// keyed escapes keys, because storetest uses both k and k/k.
+type keyed struct{ *Store }
+
+func (k keyed) Write(ctx context.Context, f fencedstore.Fence, key string, value []byte) error {
+	if value == nil {
+		return k.Remove(ctx, f, "keys/"+url.PathEscape(key))
+	}
+	return k.WriteFile(ctx, f, "keys/"+url.PathEscape(key), value)
+}
+
+func (k keyed) Read(ctx context.Context, key string) ([]byte, error) {
+	return k.ReadFile(ctx, "keys/"+url.PathEscape(key))
+}
+
+func TestConformance(t *testing.T) {
+	t.Parallel()
+	storetest.Run(t, storetest.Harness{
+		Parallel: true,
+		New:      func(tb testing.TB) fencedstore.Store { tb.Helper(); return keyed{open(tb, tb.TempDir())} },
+		Reopen: func(tb testing.TB, s fencedstore.Store) fencedstore.Store {
+			tb.Helper()
+			k, _ := s.(keyed)
+			return keyed{open(tb, k.root)}
+		},
+	})
+}
+
+func TestOpenRefusesWhatItCannotFence(t *testing.T) {
+	t.Parallel()
+	root := seeded(t, t.TempDir()).root
+	for dir, want := range map[string]error{
+		"": fencedstore.ErrInvalidArgument, "/proc": errors.ErrUnsupported,
+		root + "/missing": fs.ErrNotExist, root + "/file": syscall.ENOTDIR,
+	} {
+		_, err := Open(dir, nil)
+		wantErr(t, err, want)
+	}
+	_, err := Open(root, &Options{FileMode: 644})
+	wantErr(t, err, fencedstore.ErrInvalidArgument)
+}
+
+func TestNamesStayInsideTheRootAndOutOfTheRecords(t *testing.T) {
+	t.Parallel()
+	outer := seeded(t, t.TempDir())
+	must(t, os.Mkdir(outer.root+"/root", 0o700))
+	s, ctx := seeded(t, outer.root+"/root"), t.Context()
+	for link, to := range map[string]string{"up": "..", "abs": outer.root, "records": recordsName, "link": "../file"} {
+		must(t, os.Symlink(to, filepath.Join(s.root, link)))
+	}
+	must(t, syscall.Mkfifo(s.root+"/pipe", 0o600))
+	for _, name := range []string{
+		"", "..", "../file", "a/../../file", outer.root + "/file", "up/file", "abs/file", "up/new/file", "link", "pipe",
+		".fenced", "./.fenced/x", ".FENCED/x", "a/.fenced/x", "records/x", "file/x", "a/", "a\x00", "\xff",
+		strings.Repeat("n", 256), strings.Repeat("n/", 2048) + "n",
+	} {
+		_, readErr := s.ReadFile(ctx, name)
+		for _, err := range []error{s.WriteFile(ctx, fence(1), name, nil), s.Remove(ctx, fence(1), name), readErr} {
+			wantErr(t, err, fencedstore.ErrInvalidArgument)
+		}
+		if _, err := fs.Stat(s.FS(), name); err == nil {
+			t.Errorf("FS opens %q", name)
+		}
+	}
+	wantFile(t, outer, "file", "old")
+
+	must(t, s.WriteFile(ctx, fence(1), "./dir//März 2026/a.csv", []byte("typed")))
+	wantErr(t, s.Remove(ctx, fence(1), "dir"), fencedstore.ErrInvalidArgument)
+	wantFile(t, s, "dir/März 2026/a.csv", "typed")
+	must(t, fstest.TestFS(s.FS(), "file", "dir/März 2026/a.csv"))
+	if names, _ := fs.Glob(s.FS(), "*"); strings.Join(names, " ") != "dir file" {
+		t.Errorf("FS lists %q", names)
+	}
+}
+
+func TestFailedWriteLeavesTheOldFileAndNoLitter(t *testing.T) {
+	t.Parallel()
+	s := seeded(t, t.TempDir())
+	ctx, cancel := context.WithCancel(t.Context())
+	write := func(then func() error) error {
+		return s.WriteStream(ctx, fence(1), "file", func(w io.Writer) error { _, _ = io.WriteString(w, "new"); return then() })
+	}
+	wantErr(t, write(func() error { return fs.ErrNotExist }), fs.ErrNotExist)
+	func() {
+		defer func() { _ = recover() }()
+		t.Error("no panic:", write(func() error { panic("fn") }))
+	}()
+	wantErr(t, write(func() error { cancel(); return nil }), context.Canceled)
+	wantFile(t, s, "file", "old")
+	if left, _ := filepath.Glob(string(s.records("r")) + "/1.*/*"); len(left) > 0 {
+		t.Errorf("left behind: %q", left)
+	}
+}
+
+func TestFullDiskKeepsTheOldFile(t *testing.T) {
+	t.Parallel()
+	disk := testenv.NewDisk(t, 1<<20)
+	s, ctx := seeded(t, disk.Path), t.Context()
+	disk.Fill(t)
+	wantErr(t, s.WriteStream(ctx, fence(1), "file", func(w io.Writer) error {
+		_, _ = w.Write(make([]byte, 1<<16)) // as callers of Fprintf do
+		return nil
+	}), syscall.ENOSPC)
+	wantFile(t, s, "file", "old")
+	must(t, s.Remove(ctx, fence(1), "file"))
+	must(t, s.WriteFile(ctx, fence(1), "file", []byte("new")))
+}
+
+func TestReplacedFileKeepsItsMode(t *testing.T) {
+	t.Parallel()
+	s, err := Open(seeded(t, t.TempDir()).root, &Options{FileMode: 0o600})
+	must(t, err)
+	must(t, os.Chmod(s.root+"/file", 0o770))
+	for name, want := range map[string]fs.FileMode{"file": 0o770, "new": 0o600} {
+		must(t, s.WriteFile(t.Context(), fence(1), name, nil))
+		info, err := fs.Stat(s.FS(), name)
+		if must(t, err); info.Mode() != want {
+			t.Errorf("%s: got %v, want %v", name, info.Mode(), want)
+		}
+	}
+}
+
+func TestDamagedMarkRefusesWritesAndClaims(t *testing.T) {
+	t.Parallel()
+	rename := func(to string) func(string) error {
+		return func(file string) error { return os.Rename(file, strings.Replace(file, "/mark/1.1.", "/mark/"+to, 1)) }
+	}
+	for name, damage := range map[string]func(markFile string) error{
+		"deleted":      os.Remove,
+		"no directory": func(file string) error { return os.RemoveAll(filepath.Dir(file)) },
+		"doubled":      func(file string) error { return os.Link(file, filepath.Dir(file)+"/"+mark{}.name()) },
+		"lowered":      rename("1.0."),
+		"later format": rename("2.1."),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, ctx := seeded(t, t.TempDir()), t.Context()
+			m, err := s.records("r").read()
+			must(t, errors.Join(err, damage(s.records("r").markFile(m))))
+			wantErr(t, s.WriteFile(ctx, fence(1), "file", nil), ErrCorrupt)
+			wantErr(t, s.Remove(ctx, fence(1), "file"), ErrCorrupt)
+			wantErr(t, s.Claim(ctx, fence(2)), ErrCorrupt)
+			wantFile(t, s, "file", "old")
+		})
+	}
+}
+
+// The records are restored from a backup that dropped the empty staging directory.
+func TestFormat1Opens(t *testing.T) {
+	t.Parallel()
+	s, ctx := open(t, t.TempDir()), t.Context()
+	must(t, os.CopyFS(s.root, fstest.MapFS{
+		".fenced/454349e422f05297191ead13e21d3db520e5abef52055e4964b82fb213f593a1/mark/1.41.aaa9402664f1a41f40ebbc52c9993eb6.NONCE.e6a7a7a6": {},
+	}))
+	wantErr(t, s.Claim(ctx, fence(40)), fencedstore.ErrStale)
+	wantErr(t, s.WriteFile(ctx, fence(41), "file", nil), ErrCorrupt)
+	must(t, s.Claim(ctx, fence(42)))
+	must(t, s.WriteFile(ctx, fence(42), "file", nil))
+}
+
+func FuzzNames(f *testing.F) {
+	f.Add(mark{id: 5, holder: "ab", nonce: "N"}.name())
+	f.Add("a/../.fenced/b")
+	f.Fuzz(func(t *testing.T, name string) {
+		if m, ok := parseMark(name); ok && (m.id < 0 || m.name() != name) {
+			t.Errorf("%q is read as %v", name, m)
+		}
+		dirs, base, err := splitName(name)
+		path := strings.Join(append(dirs, base), "/")
+		if err == nil && (!filepath.IsLocal(path) || strings.Contains("/"+path+"/", "/.fenced/")) {
+			t.Errorf("%q leads to %q", name, path)
+		}
+	})
+}

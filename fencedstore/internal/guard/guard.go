@@ -1,0 +1,99 @@
+// Package guard has the parts of the store contract that adapters share.
+package guard
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// Ready returns why a call with ctx and f must not start, or nil.
+func Ready(ctx context.Context, f fencedstore.Fence) error {
+	if err := f.Validate(); err != nil {
+		return err
+	}
+	return ContextErr(ctx)
+}
+
+// ContextErr is ctx.Err together with its cause, such as a lost lock.
+func ContextErr(ctx context.Context) error {
+	err := ctx.Err()
+	if err == nil {
+		return nil
+	}
+	cause := fencedstore.Cause(ctx)
+	if errors.Is(cause, err) {
+		return cause
+	}
+	return fmt.Errorf("%w: %w", err, cause)
+}
+
+// HolderHash identifies f's holder in stored marks: the first 128 bits of its SHA-256, in hex.
+func HolderHash(f fencedstore.Fence) string {
+	sum := sha256.Sum256([]byte(f.Holder))
+	return hex.EncodeToString(sum[:16])
+}
+
+// Refusal returns the error for a fence that is not the newest claim. newest is that claim's ID.
+func Refusal(f fencedstore.Fence, newest int64) error {
+	switch {
+	case newest > f.ID:
+		return &fencedstore.StaleError{Fence: f, Newest: newest}
+	case newest == f.ID:
+		return &fencedstore.FenceReusedError{Fence: f}
+	default:
+		return &fencedstore.NotClaimedError{Fence: f, Newest: newest}
+	}
+}
+
+// AsRefusal is the inverse of [Refusal]. An unknown outcome is no refusal, whatever it wraps.
+func AsRefusal(err error) (f fencedstore.Fence, newest int64, ok bool) {
+	if errors.Is(err, fencedstore.ErrUnknownOutcome) {
+		return f, 0, false
+	}
+	if e, ok := errors.AsType[*fencedstore.StaleError](err); ok {
+		return e.Fence, e.Newest, true
+	}
+	if e, ok := errors.AsType[*fencedstore.FenceReusedError](err); ok {
+		return e.Fence, e.Fence.ID, true
+	}
+	if e, ok := errors.AsType[*fencedstore.NotClaimedError](err); ok {
+		return e.Fence, e.Newest, true
+	}
+	return f, 0, false
+}
+
+// ClaimAll claims f at each store in turn. It goes on after a refusal and reports the highest
+// mark, so that one new fence satisfies all stores.
+func ClaimAll(ctx context.Context, stores []fencedstore.Claimer, f fencedstore.Fence) error {
+	var highest int64
+	for i, s := range stores {
+		err := s.Claim(ctx, f)
+		if _, newest, ok := AsRefusal(err); ok && newest >= f.ID {
+			highest = max(highest, newest)
+		} else if err != nil {
+			return fmt.Errorf("store %d (%T): %w", i, s, err)
+		}
+	}
+	if highest > 0 {
+		return Refusal(f, highest)
+	}
+	return nil
+}
+
+// LeaseUntilDone adds f to ctx with a lease that lasts as long as ctx, which must have a
+// deadline. A claim needs a lease to evict older holders.
+func LeaseUntilDone(ctx context.Context, f fencedstore.Fence) context.Context {
+	deadline, _ := ctx.Deadline()
+	return fencedstore.NewLeaseContext(ctx, f, func() time.Duration {
+		if ctx.Err() != nil {
+			return 0
+		}
+		return max(time.Until(deadline), 0)
+	})
+}
