@@ -4,7 +4,7 @@
 // from a state; [Model.Explore] visits every state there is and gives, for each
 // [Rule] that can be broken, a shortest way to break it.
 //
-// There are three of them:
+// There are four of them:
 //
 //	Quorum   a majority of independent nodes agrees on a fence. Besides the way
 //	         that fencedlock goes there are the ones that look as good and are
@@ -12,6 +12,7 @@
 //	Restart  the same with nodes that come back empty, clocks that are off, and
 //	         time, which tells how long such a node has to keep from voting.
 //	Store    holders claim their fences at a store, whatever the lock hands out.
+//	Leader   leaders of any election choose their own fences.
 //
 // [Check] applies the rules about fences to a history of the real thing.
 //

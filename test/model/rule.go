@@ -23,9 +23,11 @@ const (
 	// Served: whoever is alone, and nothing fails any more, gets through at the
 	// second try.
 	Served
+	// Undisturbed: a deposed leader's claim never replaces that of a successor.
+	Undisturbed
 )
 
-var ruleNames = []string{"Unique", "Rising", "NoStaleWrite", "NoLostUpdate", "Served"}
+var ruleNames = []string{"Unique", "Rising", "NoStaleWrite", "NoLostUpdate", "Served", "Undisturbed"}
 
 // String names the rules of the set.
 func (r Rule) String() string {

@@ -1,0 +1,163 @@
+// Package leader gives fences to a leader that was elected elsewhere: by etcd, ZooKeeper or a
+// Kubernetes Lease. It needs no Redis, and of the elector only one callback.
+//
+// The leader chooses an ID from its clock, confirms that it still leads, claims the fence at
+// every store, and confirms again. The first confirmation keeps a deposed leader from choosing
+// an ID above its successor's. If a fast clock gives it one anyway, the second keeps it from
+// working. So safety does not depend on clocks.
+//
+// docs/leader.md has a recipe for each elector.
+package leader
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+)
+
+// ErrDeposed says that the elector did not confirm the leader.
+var ErrDeposed = errors.New("leader: no longer the leader")
+
+// DefaultClaimTimeout is the default of [Options.ClaimTimeout].
+const DefaultClaimTimeout = time.Minute
+
+const (
+	// maxTries bounds each kind of retry. A predecessor can get in the way only once.
+	maxTries   = 4
+	retryDelay = 100 * time.Millisecond
+)
+
+// ConfirmFunc reports whether this term of leadership has lasted until now without a gap. It
+// must ask the elector in a linearizable request. A cached answer is unsafe.
+type ConfirmFunc func(ctx context.Context) (leading bool, err error)
+
+// Options configure a [Fencer].
+type Options struct {
+	// ClaimTimeout bounds getting a fence, with all confirmations. The default is DefaultClaimTimeout.
+	ClaimTimeout time.Duration
+}
+
+// Fencer issues the fences of one resource. It is safe for concurrent use, but each new fence
+// makes the earlier ones stale: get one for a term, and share it.
+type Fencer struct {
+	resource string
+	stores   []fencedstore.Claimer
+	timeout  time.Duration
+}
+
+// New returns a Fencer that claims at all stores. opts may be nil. Only one election or lock
+// may govern a resource.
+func New(resource string, stores []fencedstore.Claimer, opts *Options) (*Fencer, error) {
+	opts = cmp.Or(opts, &Options{})
+	if err := fencedstore.ValidateResource(resource); err != nil {
+		return nil, err
+	}
+	if len(stores) == 0 || slices.Contains(stores, nil) {
+		return nil, invalid("stores", "must have at least one store, and no nil")
+	}
+	if opts.ClaimTimeout < 0 {
+		return nil, invalid("Options.ClaimTimeout", "must not be negative")
+	}
+	return &Fencer{resource: resource, stores: slices.Clone(stores), timeout: cmp.Or(opts.ClaimTimeout, DefaultClaimTimeout)}, nil
+}
+
+// Do gets a fence as [Fencer.Claim] does, and calls fn with a context that carries it. ctx
+// should end with the leadership.
+//
+// If fn returns a store's refusal of that fence and the elector still confirms the leader, Do
+// calls fn again with a new fence, up to three times. fn must then read its data anew. If the
+// leader was deposed, the error matches both the refusal and [ErrDeposed]. Resign when Do returns.
+func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx context.Context, f fencedstore.Fence) error) error {
+	if fn == nil {
+		return invalid("fn", "is nil")
+	}
+	var result error
+	var floor int64
+	for range maxTries {
+		f, err := l.claimAbove(ctx, confirm, floor)
+		if err != nil {
+			return errors.Join(result, err)
+		}
+		result = fn(fencedstore.NewContext(ctx, f), f)
+		refused, newest, _ := guard.AsRefusal(result)
+		if refused != f || newest < f.ID { // a new fence cannot help at a store that is not in l.stores
+			break
+		}
+		floor = newest
+	}
+	return result
+}
+
+// Claim returns a new fence that all stores have claimed, or [ErrDeposed], or the error of
+// confirm or of a store. Stores may evict older holders for it. A leader whose fence turns
+// stale must claim again or resign, which [Fencer.Do] takes care of.
+func (l *Fencer) Claim(ctx context.Context, confirm ConfirmFunc) (fencedstore.Fence, error) {
+	return l.claimAbove(ctx, confirm, 0)
+}
+
+func (l *Fencer) claimAbove(ctx context.Context, confirm ConfirmFunc, floor int64) (fencedstore.Fence, error) {
+	if confirm == nil {
+		return fencedstore.Fence{}, invalid("confirm", "is nil")
+	}
+	ctx, cancel := context.WithTimeout(ctx, l.timeout)
+	defer cancel()
+	for try := 1; ; try++ {
+		id := max(time.Now().UnixMicro(), min(floor, math.MaxInt64-1)+1)
+		f := fencedstore.Fence{Resource: l.resource, ID: id, Holder: fencedstore.NewHolder()}
+		err := l.claim(ctx, confirm, f)
+		if err == nil {
+			return f, nil
+		}
+		_, newest, refused := guard.AsRefusal(err)
+		if !refused || try == maxTries {
+			return fencedstore.Fence{}, fmt.Errorf("leader: claim %q: %w", l.resource, err)
+		}
+		floor = newest
+	}
+}
+
+// claim confirms, claims f and confirms again. It repeats a claim whose outcome is unknown.
+func (l *Fencer) claim(ctx context.Context, confirm ConfirmFunc, f fencedstore.Fence) error {
+	for try := 1; ; try++ {
+		if err := confirm.check(ctx); err != nil {
+			return err
+		}
+		err := guard.ClaimAll(guard.LeaseUntilDone(ctx, f), l.stores, f)
+		if err == nil {
+			return confirm.check(ctx)
+		}
+		if !errors.Is(err, fencedstore.ErrUnknownOutcome) || try == maxTries {
+			return err
+		}
+		select {
+		case <-time.After(time.Duration(try) * retryDelay):
+		case <-ctx.Done():
+			return errors.Join(err, guard.ContextErr(ctx))
+		}
+	}
+}
+
+func (c ConfirmFunc) check(ctx context.Context) error {
+	if err := guard.ContextErr(ctx); err != nil {
+		return err
+	}
+	leading, err := c(ctx)
+	if err != nil {
+		return fmt.Errorf("confirm: %w", err)
+	}
+	if !leading {
+		return ErrDeposed
+	}
+	return nil
+}
+
+func invalid(name, reason string) error {
+	return &fencedstore.ArgumentError{Package: "leader", Name: name, Reason: reason}
+}
