@@ -1,0 +1,76 @@
+package redisstore_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/alicebob/miniredis/v2"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/redisstore"
+)
+
+// fetch returns the unacknowledged orders, oldest first. Every holder reads as the same consumer,
+// so it also gets what was delivered to a stalled predecessor.
+func fetch(ctx context.Context, rdb redis.Cmdable) ([]redis.XMessage, error) {
+	read := func(from string) ([]redis.XStream, error) {
+		args := &redis.XReadGroupArgs{Group: "billing", Consumer: "holder", Streams: []string{"orders", from}, Count: 100, Block: -1}
+		return rdb.XReadGroup(ctx, args).Result()
+	}
+	if _, err := read(">"); err != nil && !errors.Is(err, redis.Nil) { // makes new orders pending
+		return nil, err
+	}
+	pending, err := read("0")
+	if err != nil {
+		return nil, err
+	}
+	return pending[0].Messages, nil
+}
+
+// bill counts an order and acknowledges it in one guarded step.
+func bill(ctx context.Context, store *redisstore.Store, f fencedstore.Fence, order redis.XMessage) error {
+	return store.Pipelined(ctx, f, func(p redis.Pipeliner) error {
+		p.Incr(ctx, "{orders}:billed")
+		p.XAck(ctx, "orders", "billing", order.ID)
+		return nil
+	})
+}
+
+// A stalled consumer of a stream can neither write nor acknowledge.
+func Example_consumerGroup() {
+	check := func(err error) {
+		if err != nil {
+			panic(err)
+		}
+	}
+	server, err := miniredis.Run()
+	check(err)
+	defer server.Close()
+	ctx, rdb := context.Background(), redis.NewClient(&redis.Options{Addr: server.Addr()})
+	defer func() { _ = rdb.Close() }()
+	store, err := redisstore.New(rdb, nil)
+	check(err)
+	check(rdb.XGroupCreateMkStream(ctx, "orders", "billing", "0").Err())
+	check(rdb.XAdd(ctx, &redis.XAddArgs{Stream: "orders", Values: []string{"item", "tea"}}).Err())
+
+	// A Locker issues and claims the fences if its Options.Stores has the store.
+	stalled := fencedstore.Fence{Resource: "orders", ID: 41, Holder: fencedstore.NewHolder()}
+	successor := fencedstore.Fence{Resource: "orders", ID: 42, Holder: fencedstore.NewHolder()}
+	check(store.Claim(ctx, stalled))
+	orders, err := fetch(ctx, rdb)
+	check(err)
+	check(store.Claim(ctx, successor))
+	fmt.Println(bill(ctx, store, stalled, orders[0]))
+
+	orders, err = fetch(ctx, rdb)
+	check(err)
+	fmt.Println("still pending:", len(orders))
+	check(bill(ctx, store, successor, orders[0]))
+	fmt.Println("billed:", rdb.Get(ctx, "{orders}:billed").Val())
+	// Output:
+	// fencedstore: fence 41 on "orders" is stale: 42 was claimed
+	// still pending: 1
+	// billed: 1
+}
