@@ -43,5 +43,6 @@
 //
 // An adapter has the methods that suit its store. In its tests, wrap it as a [Store] and
 // run package storetest against that: each of its cases is one sentence of this contract.
-// There are adapters in postgres, s3compat and memstore.
+// There are adapters in postgres, s3compat, filestore, redisstore and memstore. httpfence
+// carries fences to other services, and leader issues them without Redis.
 package fencedstore

@@ -3,6 +3,7 @@ package fencedstore
 import (
 	"strconv"
 	"strings"
+	"unicode/utf8"
 )
 
 // maxText is the length of the longest text a valid fence can have: an int64,
@@ -117,6 +118,9 @@ func appendEscaped(b []byte, s string) []byte {
 
 // unescape inverts appendEscaped and refuses every other spelling.
 func unescape(s string) (string, bool) {
+	if !strings.ContainsFunc(s, func(r rune) bool { return r >= utf8.RuneSelf || !plain(byte(r)) }) {
+		return s, true
+	}
 	var b strings.Builder
 	for i := 0; i < len(s); i++ {
 		c := s[i]

@@ -1,0 +1,134 @@
+package httpfence_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"math"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"sync/atomic"
+	"testing"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/httpfence"
+	"github.com/fenced-go/fenced/fencedstore/memstore"
+	"github.com/fenced-go/fenced/fencedstore/remote"
+	"github.com/fenced-go/fenced/fencedstore/storetest"
+)
+
+func wantErr(tb testing.TB, got, want error) {
+	tb.Helper()
+	if !errors.Is(got, want) {
+		tb.Fatalf("got %v, want %v", got, want)
+	}
+}
+
+func serve(tb testing.TB, h http.HandlerFunc) string {
+	tb.Helper()
+	server := httptest.NewServer(h)
+	tb.Cleanup(server.Close)
+	return server.URL
+}
+
+// newClient has connections of its own: closing a test server closes the default transport's.
+func newClient(tb testing.TB, origins ...string) *http.Client {
+	tb.Helper()
+	transport, err := httpfence.NewTransport(&http.Transport{MaxIdleConnsPerHost: 16}, origins...)
+	wantErr(tb, err, nil)
+	tb.Cleanup(transport.CloseIdleConnections)
+	return &http.Client{Transport: transport}
+}
+
+func send(ctx context.Context, client *http.Client, method, url string, body []byte) (status int, err error) {
+	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
+	if err != nil {
+		return 0, err
+	}
+	if method == http.MethodPatch {
+		req.Header.Set("Idempotency-Key", "1") // net/http may replay it
+	}
+	resp, err := client.Do(req)
+	if err != nil {
+		return 0, err
+	}
+	return resp.StatusCode, resp.Body.Close()
+}
+
+func allowAll(*http.Request, string) error { return nil }
+
+// replica is one server over a store. Claims and writes go over HTTP.
+type replica struct {
+	*httpfence.Claimer
+	store     fencedstore.Store
+	client    *http.Client
+	url       string
+	loseReply atomic.Bool
+}
+
+func newReplica(tb testing.TB, store fencedstore.Store, loseReply bool) *replica {
+	tb.Helper()
+	if other, ok := store.(*replica); ok {
+		store = other.store
+	}
+	opts := &remote.Options{MaxID: func() int64 { return math.MaxInt64 }}
+	claims, err := httpfence.NewClaimHandler([]fencedstore.Claimer{store}, opts, allowAll)
+	wantErr(tb, err, nil)
+	p, mux := &replica{store: store}, http.NewServeMux()
+	p.loseReply.Store(loseReply)
+	mux.Handle("/claim", claims)
+	mux.Handle("/", httpfence.Require(nil, p))
+	p.url = serve(tb, func(w http.ResponseWriter, r *http.Request) {
+		if mux.ServeHTTP(w, r); p.loseReply.Swap(false) {
+			panic(http.ErrAbortHandler)
+		}
+	})
+	p.client = newClient(tb, p.url)
+	p.Claimer, err = httpfence.NewClaimer(p.client, p.url+"/claim", opts)
+	wantErr(tb, err, nil)
+	return p
+}
+
+func (p *replica) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	value, err := io.ReadAll(r.Body)
+	if r.Method == http.MethodDelete {
+		value = nil
+	}
+	if f, _ := fencedstore.FromContext(r.Context()); err == nil {
+		err = p.store.Write(r.Context(), f, r.URL.Query().Get("key"), value)
+	}
+	if err != nil && !httpfence.WriteError(w, err) {
+		w.WriteHeader(http.StatusInternalServerError)
+	}
+}
+
+func (p *replica) Write(ctx context.Context, f fencedstore.Fence, key string, value []byte) error {
+	method := http.MethodPut
+	if value == nil {
+		method = http.MethodDelete
+	}
+	_, err := send(fencedstore.NewContext(ctx, f), p.client, method, p.url+"/?key="+url.QueryEscape(key), value)
+	return err
+}
+
+func (p *replica) Read(ctx context.Context, key string) ([]byte, error) {
+	return p.store.Read(ctx, key)
+}
+
+func TestConformance(t *testing.T) {
+	t.Parallel()
+	storetest.Run(t, storetest.Harness{
+		Parallel: true,
+		New:      func(tb testing.TB) fencedstore.Store { tb.Helper(); return newReplica(tb, memstore.New(), false) },
+		Reopen: func(tb testing.TB, s fencedstore.Store) fencedstore.Store {
+			tb.Helper()
+			return newReplica(tb, s, false)
+		},
+		LoseReply: func(tb testing.TB, s fencedstore.Store) fencedstore.Store {
+			tb.Helper()
+			return newReplica(tb, s, true)
+		},
+	})
+}

@@ -1,0 +1,104 @@
+package httpfence
+
+import (
+	"context"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/remote"
+)
+
+const (
+	claimedHeader = "Fence-Claimed" // the ID that was claimed
+	timeoutHeader = "Fence-Timeout" // how long the claimer waits, in milliseconds
+)
+
+// Require runs next with the request's fences in its context. resource names what the request
+// changes; the fence for it is the one that [fencedstore.FromContext] returns. Without that fence
+// the answer is 428, with a malformed, ambiguous or oversized header 400, and next does not run.
+//
+// If the resource depends on the body, pass a nil resource and call [remote.For] in next.
+func Require(resource func(*http.Request) string, next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ctx, err := remote.NewContext(r.Context(), r.Header[remote.FenceHeader])
+		if err == nil && resource != nil {
+			ctx, err = remote.For(ctx, resource(r))
+		}
+		if err != nil {
+			WriteError(w, err)
+			return
+		}
+		next.ServeHTTP(w, r.WithContext(ctx))
+	})
+}
+
+var statusOf = map[remote.Reason]int{
+	remote.Stale:          http.StatusPreconditionFailed,
+	remote.Reused:         http.StatusPreconditionFailed,
+	remote.NotClaimed:     http.StatusPreconditionFailed,
+	remote.NoFence:        http.StatusPreconditionRequired,
+	remote.InvalidFence:   http.StatusBadRequest,
+	remote.Forbidden:      http.StatusForbidden,
+	remote.UnknownOutcome: http.StatusServiceUnavailable,
+}
+
+// WriteError answers with err if it is a refusal, an unknown outcome, or a missing or invalid
+// fence, and reports whether it did. For nil and for other errors it writes nothing.
+func WriteError(w http.ResponseWriter, err error) bool {
+	reason, header := remote.EncodeError(err)
+	if reason == "" {
+		return false
+	}
+	w.Header().Set(remote.ErrorHeader, header)
+	w.Header().Set("Cache-Control", "no-store")
+	http.Error(w, "fence: "+string(reason), statusOf[reason])
+	return true
+}
+
+// NewClaimHandler returns the endpoint at which a [Claimer] claims fences at all stores.
+// authorize is required, because a claim shuts out the resource's current holder. Any error from
+// it is answered with 403. opts may be nil.
+func NewClaimHandler(stores []fencedstore.Claimer, opts *remote.Options, authorize func(r *http.Request, resource string) error) (http.Handler, error) {
+	if authorize == nil {
+		return nil, invalid("authorize", "is nil")
+	}
+	endpoint, err := remote.NewEndpoint(stores, opts)
+	if err != nil {
+		return nil, err
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodPost {
+			w.Header().Set("Allow", http.MethodPost)
+			http.Error(w, "a claim is a POST", http.StatusMethodNotAllowed)
+			return
+		}
+		timeout, ok := claimTimeout(r.Header.Get(timeoutHeader))
+		if !ok {
+			http.Error(w, timeoutHeader+" must be a positive number of milliseconds", http.StatusBadRequest)
+			return
+		}
+		ctx, cancel := context.WithTimeout(r.Context(), timeout)
+		defer cancel()
+		id, err := endpoint.Claim(ctx, r.Header[remote.FenceHeader], func(resource string) error { return authorize(r, resource) })
+		if err != nil {
+			WriteError(w, err)
+			return
+		}
+		w.Header().Set(claimedHeader, strconv.FormatInt(id, 10))
+		w.WriteHeader(http.StatusNoContent)
+	}), nil
+}
+
+func claimTimeout(header string) (time.Duration, bool) {
+	if header == "" {
+		return remote.MaxClaimTime, true
+	}
+	ms, err := strconv.ParseInt(header, 10, 64)
+	return time.Duration(min(ms, remote.MaxClaimTime.Milliseconds())) * time.Millisecond, err == nil && ms > 0
+}
+
+func invalid(name, reason string) error {
+	return &fencedstore.ArgumentError{Package: "httpfence", Name: name, Reason: reason}
+}

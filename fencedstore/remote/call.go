@@ -1,0 +1,107 @@
+package remote
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+)
+
+// Call is the client's side of one request.
+type Call struct {
+	op     string
+	header string
+	fences []fencedstore.Fence // the innermost last
+	maxID  int64
+}
+
+// NewCall prepares a request with the fences of ctx, which may have none. isThere reports whether
+// a Claimer claims at the called service. An enclosing lock that claimed there is sent as an
+// inner one, so that the loss of its claim is noticed.
+func NewCall(ctx context.Context, isThere func(fencedstore.Claimer) bool) (Call, error) {
+	c := Call{op: "request", maxID: math.MaxInt64}
+	inner, outer := fencedstore.Tenures(ctx)
+	var items []string
+	for i, t := range append(outer, inner...) {
+		if err := guard.Ready(ctx, t.Fence); err != nil {
+			return Call{}, err
+		}
+		item := t.Fence.String()
+		if i < len(outer) && (t.Lease == nil || !slices.ContainsFunc(t.Lease.Stores(), isThere)) {
+			item += outerFlag
+		}
+		items, c.fences = append(items, item), append(c.fences, t.Fence)
+	}
+	if c.header = strings.Join(items, ","); len(c.header) > MaxHeader {
+		return Call{}, tooLong(len(c.header))
+	}
+	return c, nil
+}
+
+// NewClaim prepares a request to an [Endpoint]. opts may be nil.
+func NewClaim(ctx context.Context, f fencedstore.Fence, opts *Options) (Call, error) {
+	if err := guard.Ready(ctx, f); err != nil {
+		return Call{}, err
+	}
+	c := Call{op: "claim", header: f.String(), fences: []fencedstore.Fence{f}, maxID: opts.maxID()}
+	for _, t := range slices.Concat(fencedstore.Tenures(ctx)) {
+		if t.Fence == f && t.Lease != nil && t.Lease.Remaining() > 0 {
+			c.header += leasedFlag
+			break
+		}
+	}
+	return c, nil
+}
+
+// Header returns the value of [FenceHeader], which is empty if the call has no fence.
+func (c Call) Header() string { return c.header }
+
+// Unknown returns a *[fencedstore.UnknownOutcomeError] for the call.
+func (c Call) Unknown(cause error) error {
+	e := &fencedstore.UnknownOutcomeError{Op: c.op, Err: cause}
+	if len(c.fences) > 0 {
+		e.Fence = c.fences[len(c.fences)-1]
+	}
+	return e
+}
+
+// DecodeError returns the error that a value of [ErrorHeader] stands for. An answer that does not
+// fit the call is an unknown outcome. It returns nil if header is empty, or if the call had no
+// fence and that is not the complaint.
+func (c Call) DecodeError(header string) error {
+	if header == "" {
+		return nil
+	}
+	facts, _ := url.ParseQuery(header) // what cannot be read is missing below
+	switch reason := Reason(facts.Get("reason")); {
+	case reason == NoFence:
+		return &missingError{resource: facts.Get("resource")}
+	case len(c.fences) == 0:
+		return nil
+	case reason == Forbidden:
+		return ErrForbidden
+	case reason == InvalidFence:
+		return invalidHeader(fmt.Sprintf("was refused by the service: %.200q", facts.Get("detail")))
+	case reason == UnknownOutcome:
+		return c.Unknown(errors.New("the service could not confirm it"))
+	}
+	newest, err := strconv.ParseInt(facts.Get("newest"), 10, 64)
+	i := slices.IndexFunc(c.fences, func(f fencedstore.Fence) bool {
+		return f.Resource == facts.Get("resource") && strconv.FormatInt(f.ID, 10) == facts.Get("id") &&
+			refusalReason(f.ID, newest) == Reason(facts.Get("reason"))
+	})
+	if err != nil || newest < 0 || i < 0 {
+		return c.Unknown(fmt.Errorf("the answer %.200q is not about a fence that was sent", header))
+	}
+	if newest > c.maxID { // a lock would carry it to all its other stores
+		return c.Unknown(fmt.Errorf("the service reports mark %d, which is above Options.MaxID", newest))
+	}
+	return guard.Refusal(c.fences[i], newest)
+}

@@ -1,0 +1,86 @@
+package remote
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+)
+
+// MaxClaimTime bounds a claim at an [Endpoint]. It is below the minute that proxies usually wait.
+const MaxClaimTime = 50 * time.Second
+
+// Options configure both ends of a remote claim.
+type Options struct {
+	// MaxID returns the highest ID that an endpoint accepts, and the highest mark that a client
+	// believes. Marks never fall, so one huge ID would use up a resource. The default is the
+	// time in 24 hours, in microseconds since 1970.
+	MaxID func() int64
+	// Logger receives the errors of an endpoint's stores and authorizer, which are not sent to
+	// the caller. The default is slog.Default.
+	Logger *slog.Logger
+}
+
+func (o *Options) maxID() int64 {
+	if o == nil || o.MaxID == nil {
+		return time.Now().Add(24 * time.Hour).UnixMicro()
+	}
+	return o.MaxID()
+}
+
+// Endpoint is the service's side of claims. It is safe for concurrent use.
+type Endpoint struct {
+	stores []fencedstore.Claimer
+	opts   Options
+}
+
+// NewEndpoint returns an Endpoint that claims at all stores. opts may be nil.
+func NewEndpoint(stores []fencedstore.Claimer, opts *Options) (*Endpoint, error) {
+	if len(stores) == 0 || slices.Contains(stores, nil) {
+		return nil, &fencedstore.ArgumentError{Package: "remote", Name: "stores", Reason: "must have at least one store, and no nil"}
+	}
+	return &Endpoint{stores: slices.Clone(stores), opts: *cmp.Or(opts, &Options{})}, nil
+}
+
+// Claim claims the fence in values, which are all values of a request's [FenceHeader], if
+// authorize returns nil. It returns the ID that the response must repeat, or an error that
+// [EncodeError] knows. ctx must end when the caller gives up.
+func (e *Endpoint) Claim(ctx context.Context, values []string, authorize func(resource string) error) (int64, error) {
+	header, err := single(values)
+	if err != nil {
+		return 0, err
+	}
+	text, leased := strings.CutSuffix(header, leasedFlag)
+	f, err := fencedstore.ParseFence(text)
+	if err != nil {
+		return 0, err
+	}
+	logger := cmp.Or(e.opts.Logger, slog.Default())
+	if err := authorize(f.Resource); err != nil {
+		logger.WarnContext(ctx, "remote claim forbidden", "fence", f, "error", err)
+		return 0, ErrForbidden
+	}
+	if limit := e.opts.maxID(); f.ID > limit {
+		return 0, &fencedstore.InvalidFenceError{Field: "ID", Reason: fmt.Sprintf("is above the ceiling %d", limit)}
+	}
+	ctx, cancel := context.WithTimeout(ctx, MaxClaimTime)
+	defer cancel()
+	if leased {
+		// The caller renews while it waits, so the time left when it sent the claim says nothing.
+		ctx = guard.LeaseUntilDone(ctx, f)
+	}
+	if err = guard.ClaimAll(ctx, e.stores, f); err == nil {
+		return f.ID, nil
+	}
+	if _, _, refused := guard.AsRefusal(err); refused {
+		return 0, err
+	}
+	logger.ErrorContext(ctx, "remote claim failed", "fence", f, "error", err)
+	return 0, &fencedstore.UnknownOutcomeError{Op: "claim", Fence: f, Err: err}
+}

@@ -1,0 +1,88 @@
+package remote
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"strconv"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+)
+
+// ErrForbidden says that the service does not let the caller claim the resource.
+var ErrForbidden = errors.New("remote: the caller may not claim this resource")
+
+// missingError is an ErrNoFence. resource is empty if any fence would have done.
+type missingError struct{ resource string }
+
+func (e *missingError) Error() string {
+	if e.resource == "" {
+		return "remote: the request has no fence"
+	}
+	return fmt.Sprintf("remote: the request has no fence for %q", e.resource)
+}
+
+func (*missingError) Unwrap() error { return fencedstore.ErrNoFence }
+
+// Reason is the class of an error on the wire.
+type Reason string
+
+// The reasons, each named after its error.
+const (
+	Stale          Reason = "stale"
+	Reused         Reason = "reused"
+	NotClaimed     Reason = "not-claimed"
+	NoFence        Reason = "no-fence"
+	InvalidFence   Reason = "invalid-fence"
+	Forbidden      Reason = "forbidden"
+	UnknownOutcome Reason = "unknown-outcome"
+)
+
+// EncodeError returns the class of err and the value of [ErrorHeader] for it. Both are empty
+// for an error that has nothing to do with fences. No holder and no store's message is included.
+func EncodeError(err error) (Reason, string) {
+	facts := url.Values{}
+	reason := classify(err, facts)
+	if reason == "" {
+		return "", ""
+	}
+	facts.Set("reason", string(reason))
+	return reason, facts.Encode()
+}
+
+func classify(err error, facts url.Values) Reason {
+	if f, newest, ok := guard.AsRefusal(err); ok {
+		facts.Set("resource", f.Resource)
+		facts.Set("id", strconv.FormatInt(f.ID, 10))
+		facts.Set("newest", strconv.FormatInt(newest, 10))
+		return refusalReason(f.ID, newest)
+	}
+	switch {
+	case errors.Is(err, fencedstore.ErrUnknownOutcome):
+		return UnknownOutcome
+	case errors.Is(err, ErrForbidden):
+		return Forbidden
+	case errors.Is(err, fencedstore.ErrNoFence):
+		if e, ok := errors.AsType[*missingError](err); ok && fencedstore.ValidateResource(e.resource) == nil {
+			facts.Set("resource", e.resource)
+		}
+		return NoFence
+	}
+	if e, ok := errors.AsType[*fencedstore.InvalidFenceError](err); ok {
+		facts.Set("detail", e.Field+" "+e.Reason)
+		return InvalidFence
+	}
+	return ""
+}
+
+func refusalReason(id, newest int64) Reason {
+	switch {
+	case newest > id:
+		return Stale
+	case newest == id:
+		return Reused
+	default:
+		return NotClaimed
+	}
+}
