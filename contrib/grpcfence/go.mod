@@ -1,0 +1,19 @@
+module github.com/fenced-go/fenced/contrib/grpcfence
+
+go 1.26.0
+
+require (
+	github.com/fenced-go/fenced v0.0.0-20261225133348-19475853cc64
+	google.golang.org/grpc v1.83.2
+	google.golang.org/protobuf v1.36.11
+)
+
+require (
+	golang.org/x/net v0.58.0 // indirect
+	golang.org/x/sys v0.47.0 // indirect
+	golang.org/x/text v0.41.0 // indirect
+	google.golang.org/genproto/googleapis/rpc v0.0.0-20260526163538-3dc84a4a5aaa // indirect
+)
+
+// Importers ignore this, and get the version above. contrib/pin.sh sets it.
+replace github.com/fenced-go/fenced => ../..
