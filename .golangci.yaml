@@ -103,7 +103,7 @@ linters:
     rules:
       - path: _test\.go
         linters: [godot]
-      - path: ^(bench|test)/go\.mod # it measures or tests the module that it lies in
+      - path: ^(bench|test|contrib/\w+)/go\.mod # it is built with the module that it lies in
         linters: [gomoddirectives]
 formatters:
   enable: [gofumpt, goimports]

@@ -1,6 +1,6 @@
 # Targets with a text after ## are listed by `make help`.
 .DEFAULT_GOAL := help
-.PHONY: help demo test test-full compat model lint cross fmt bench bench-job bench-lock bench-quorum bench-postgres bench-s3 compare load faults sabotage soak cover fuzz
+.PHONY: help demo test test-full compat model lint cross fmt bench bench-job bench-lock bench-quorum bench-postgres bench-s3 bench-stores compare load faults sabotage soak cover fuzz
 
 SUITES ?= packages
 SOAK ?= 60s
@@ -47,8 +47,7 @@ sabotage: ## remove each piece that protects, and see that a test fails
 lint: $(LINT) ## run the linters, pinned; the first time builds them (3 min)
 	$(LINT) run --allow-parallel-runners ./...
 	$(LINT) fmt --diff ./...
-	cd bench && ../$(LINT) run --allow-parallel-runners ./...
-	cd test && ../$(LINT) run --allow-parallel-runners ./...
+	set -e; for module in bench test contrib/*/; do (cd $$module && $(CURDIR)/$(LINT) run --allow-parallel-runners ./...); done
 
 fmt: $(LINT) ## format the code
 	$(LINT) fmt ./...
@@ -65,7 +64,7 @@ $(GOTESTSUM):
 	GOBIN=$(CURDIR)/bin go install gotest.tools/gotestsum@$(GOTESTSUM_VERSION)
 	mv bin/gotestsum $(GOTESTSUM)
 
-bench: bench-job bench-lock bench-quorum bench-postgres bench-s3 ## compare with peers and with bare Redis, Postgres and S3; QUICK=1 for a look
+bench: bench-job bench-lock bench-quorum bench-postgres bench-s3 bench-stores ## compare with peers and with bare Redis, Postgres and S3; QUICK=1 for a look
 
 bench-job: ## acquire, claim, one guarded UPDATE and release, against plain and advisory locks
 	cd bench && go run ./job
@@ -81,6 +80,9 @@ bench-postgres: ## guarded writes against bare ones
 
 bench-s3: ## fenced objects against bare ones
 	cd bench && go run ./s3
+
+bench-stores: ## fenced files, HTTP requests and Redis writes against bare ones
+	cd bench && go run ./stores
 
 compare: ## count what is lost under each lock when holders are paused; QUICK=1 for a look, UPDATE=1 writes the README
 	cd bench && go run ./compare -svg $(if $(UPDATE),../docs/compare.svg -readme ../README.md,compare.svg)

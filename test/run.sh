@@ -75,8 +75,17 @@ suite_packages() {
 	go_test . $(go list ./... | grep -vx "$module")
 }
 
+suite_contrib() {
+	local dir
+	internal/testenv/install.sh services
+	for dir in contrib/*/; do
+		go_test "$dir" ./...
+	done
+}
+
 # The module test, with one seed of the fault suite.
 suite_system() {
+	internal/testenv/install.sh services
 	need_engine
 	FENCED_TEST_MODE=docker integration_with_containers
 	FENCED_TEST_SEED=${FENCED_TEST_SEED:-1} go_test test ./...
@@ -94,7 +103,7 @@ suite_newest_clients() {
 			go_test_with "${newest/ /@}" $packages </dev/null
 		fi
 	done <<-EOF
-		$go_redis ./fencedlock/...
+		$go_redis ./fencedlock/... ./fencedstore/redisstore
 		github.com/jackc/pgx/v5 ./fencedstore/postgres ./migrations/...
 		github.com/pressly/goose/v3 ./migrations/...
 	EOF
@@ -106,7 +115,7 @@ suite_newest_clients() {
 suite_client_versions() {
 	local version
 	for version in v9.{16..23} latest; do
-		go_test_with "$go_redis@$version" ./fencedlock/...
+		go_test_with "$go_redis@$version" ./fencedlock/... ./fencedstore/redisstore
 	done
 	go_test_with 'github.com/jackc/pgx/v5@latest github.com/pressly/goose/v3@latest' ./fencedstore/postgres ./migrations/...
 	go_test_with github.com/aws/aws-sdk-go-v2/service/s3@latest ./fencedstore/s3compat
@@ -119,7 +128,7 @@ suite_real_timeouts() {
 	newest=$(go list -C test -m "$go_redis")
 	FENCED_TEST_REAL_TIMEOUTS=1 go_test . "${args[@]}"
 	FENCED_TEST_REAL_TIMEOUTS=1 go_test_with "${newest/ /@}" "${args[@]}"
-	FENCED_TEST_REAL_TIMEOUTS=1 go_test test -parallel 8 ./takeover
+	FENCED_TEST_REAL_TIMEOUTS=1 go_test test -parallel 8 -run StoppedProcess ./takeover
 }
 
 suite_postgres17() {
@@ -144,7 +153,7 @@ suite_debian13() {
 		missing debian13 'its packages cannot be unpacked'
 		return
 	fi
-	FENCED_TEST_REDIS_SERVER=$dir/bin/valkey-server go_test . ./fencedlock/...
+	FENCED_TEST_REDIS_SERVER=$dir/bin/valkey-server go_test . ./fencedlock/... ./fencedstore/redisstore
 	FENCED_TEST_REDIS_SERVER=$dir/bin/redis-server go_test . -run 'Disk|Script|Cluster|Sentinel|Failover|Replica|Wake|Check' ./fencedlock/...
 	FENCED_TEST_PGBOUNCER=$dir/bin/pgbouncer go_test . -run Pooler ./fencedstore/postgres ./migrations/...
 }

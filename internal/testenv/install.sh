@@ -4,7 +4,9 @@
 # says what is missing. It never fails: the tests skip what they cannot run, or
 # fail if FENCED_TEST_REQUIRE says so.
 #
-# usage: install.sh [docker]      with docker, also an engine and what its images need
+# usage: install.sh [docker | services]
+#   docker    also an engine and what its images need
+#   services  also nginx, curl, etcd and ZooKeeper, for the module test
 set -euo pipefail
 cd "$(dirname "$0")"
 
@@ -38,6 +40,12 @@ if [ "${1:-}" = docker ] && [ "$(id -u)" = 0 ]; then # others cannot build image
 	has docker || packages+=(docker.io)
 	has docker || has iptables || packages+=(iptables)
 	has busybox || packages+=(busybox-static)
+fi
+if [ "${1:-}" = services ]; then
+	has nginx || [ -x /usr/sbin/nginx ] || packages+=(nginx)
+	has curl || packages+=(curl)
+	has etcd || packages+=(etcd-server)
+	[ -f /usr/share/java/zookeeper.jar ] || packages+=(zookeeper)
 fi
 [ ${#packages[@]} -gt 0 ] || exit 0
 

@@ -55,6 +55,15 @@ func parts(names ...string) []string {
 	return paths
 }
 
+// overContract returns fencedstore, the code that its adapters share, and the named ones.
+func overContract(names ...string) []string {
+	paths := []string{module + "/fencedstore"}
+	for _, name := range append(names, "internal/guard") {
+		paths = append(paths, module+"/fencedstore/"+name)
+	}
+	return paths
+}
+
 // layers are all packages of the root module and the helpers in test/: a new one states its rule here.
 var layers = []layer{
 	{pkg: "fencedstore", only: []string{}, why: "a service that only checks fences links neither Redis nor a database"},
@@ -71,6 +80,12 @@ var layers = []layer{
 		pkg: "fencedstore/s3compat", deny: []string{goRedis, miniredis, pgxModule, goose, testcontainers, gofakes3, module + "/fencedlock"},
 		why: "users of an object store have no database, and may have another lock",
 	},
+	{pkg: "fencedstore/internal/guard", only: overContract(), why: "every adapter may import it"},
+	{pkg: "fencedstore/filestore", only: overContract(), why: "it needs only the kernel"},
+	{pkg: "fencedstore/leader", only: overContract(), why: "it knows electors by one callback"},
+	{pkg: "fencedstore/remote", only: overContract(), why: "it knows no transport"},
+	{pkg: "fencedstore/httpfence", only: overContract("remote"), why: "a service may have any store, a caller any lock"},
+	{pkg: "fencedstore/redisstore", ours: overContract(), deny: []string{miniredis, pgxModule, aws}, why: "its users may have another lock"},
 	{
 		pkg: "fencedlock", deny: []string{pgxModule, goose, aws, testcontainers, miniredis},
 		why: "users of the lock may have another store",

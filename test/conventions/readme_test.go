@@ -4,20 +4,26 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
 
-func TestReadmeShowsCodeThatCompiles(t *testing.T) {
+func TestPagesShowCodeThatCompiles(t *testing.T) {
 	t.Parallel()
-	example := text(t, "example_test.go")
-	blocks := regexp.MustCompile("(?s)\n```go\n(.*?)```").FindAllStringSubmatch(text(t, "README.md"), -1)
-	if len(blocks) == 0 {
-		t.Fatal("README.md has no Go block")
-	}
-	for _, block := range blocks {
-		if !strings.Contains(example, block[1]) {
-			t.Errorf("a Go block of README.md is not in example_test.go:\n%s", block[1])
+	for page, sources := range map[string][]string{
+		"README.md":          {"example_test.go"},
+		"docs/redis-data.md": {"fencedstore/redisstore/example_test.go"},
+		"docs/leader.md":     {"test/electors/etcd_test.go", "test/electors/zookeeper_test.go", "test/electors/kubernetes_test.go"},
+	} {
+		blocks := regexp.MustCompile("(?s)\n```go\n(.*?)```").FindAllStringSubmatch(text(t, page), -1)
+		if len(blocks) == 0 {
+			t.Errorf("%s has no Go block", page)
+		}
+		for _, block := range blocks {
+			if !slices.ContainsFunc(sources, func(name string) bool { return strings.Contains(text(t, name), block[1]) }) {
+				t.Errorf("a Go block of %s is not in %v:\n%s", page, sources, block[1])
+			}
 		}
 	}
 }

@@ -49,18 +49,19 @@ func TestServiceKeepsItsVersions(t *testing.T) {
 	}
 }
 
-// publish commits the working tree to a new repository, and makes the go command fetch the
+// publish commits the working tree to a clone, and makes the go command fetch the
 // module from there.
 func publish(t *testing.T) {
 	t.Helper()
 	repo, config := t.TempDir(), t.TempDir()
+	run(t, root, "git", "clone", "--quiet", ".", repo)
+	run(t, repo, "git", "checkout", "--quiet", "-B", "main")
 	writeFile(t, config, "git", "[user]\nname = test\nemail = test@example.com\n"+
 		"[url \"file://"+repo+"\"]\ninsteadOf = https://"+module+"\n")
 	t.Setenv("GIT_CONFIG_GLOBAL", filepath.Join(config, "git"))
 	t.Setenv("GIT_ALLOW_PROTOCOL", "file")
-	run(t, repo, "git", "init", "--quiet", "--initial-branch=main")
 	run(t, repo, "git", "--work-tree="+absRoot(t), "add", "--all")
-	run(t, repo, "git", "commit", "--quiet", "--message=snapshot")
+	run(t, repo, "git", "commit", "--quiet", "--allow-empty", "--message=snapshot")
 
 	// The snapshot stays out of the user's module cache, which only serves the dependencies.
 	downloads := filepath.Join(run(t, ".", "go", "env", "GOMODCACHE"), "cache", "download")
@@ -81,5 +82,22 @@ func TestBillingRunsWhenInstalledFromGit(t *testing.T) {
 	out := run(t, bin, "./billing", "-redis", "redis://"+redis.DirectAddr(), "-postgres", database)
 	if want := "12 accounts, 12 invoices, 0 duplicates, 1 stale writes refused"; !strings.HasSuffix(out, want) {
 		t.Errorf("want %q at the end of:\n%s", want, out)
+	}
+}
+
+// Importers ignore a module's replace directive, so the root version that it requires must exist
+// and be new enough.
+func TestContribModulesInstallFromGit(t *testing.T) {
+	files, err := filepath.Glob(root + "/contrib/*/go.mod")
+	if err != nil || len(files) == 0 {
+		t.Fatalf("%d modules: %v", len(files), err)
+	}
+	publish(t)
+	for _, file := range files {
+		dir, path := t.TempDir(), module+"/contrib/"+filepath.Base(filepath.Dir(file))
+		writeFile(t, dir, "main.go", "package main\n\nimport _ \""+path+"\"\n\nfunc main() {}\n")
+		run(t, dir, "go", "mod", "init", "example.com/service")
+		run(t, dir, "go", "get", "-modcacherw", path+"@main")
+		run(t, dir, "go", "run", "-modcacherw", "-trimpath", ".")
 	}
 }

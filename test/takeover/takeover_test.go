@@ -1,4 +1,4 @@
-// Package takeover_test runs a Locker and a Postgres store together, with default clients.
+// Package takeover_test runs a Locker and each store together, with default clients.
 package takeover_test
 
 import (
@@ -62,6 +62,12 @@ func must(tb testing.TB, err error) {
 	if err != nil {
 		tb.Fatal(err)
 	}
+}
+
+func storedValue(tb testing.TB, pool *pgxpool.Pool) (value string) {
+	tb.Helper()
+	must(tb, pool.QueryRow(tb.Context(), "select value from kv").Scan(&value))
+	return value
 }
 
 // stalls are the places in a transaction where a holder is stopped, by the server's wait event.
@@ -136,8 +142,7 @@ func TestSuccessorTakesOverFromAStoppedProcess(t *testing.T) {
 			holder.Resume(t)
 			must(t, wake.Close())
 			err := holder.Wait(t, within)
-			var got string
-			if must(t, pool.QueryRow(t.Context(), "select value from kv").Scan(&got)); err != nil || got != "successor" {
+			if got := storedValue(t, pool); err != nil || got != "successor" {
 				t.Errorf("got %q, and from the holder %v\n%s", got, err, holder.Output())
 			}
 		})
