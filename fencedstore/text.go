@@ -3,6 +3,7 @@ package fencedstore
 import (
 	"strconv"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 )
 
@@ -52,6 +53,9 @@ func (f *Fence) UnmarshalText(text []byte) error {
 func ParseFence(s string) (Fence, error) {
 	if len(s) > maxText {
 		return Fence{}, &InvalidFenceError{Field: "text", Reason: "is longer than any fence"}
+	}
+	if strings.ContainsFunc(s, unicode.IsSpace) {
+		return Fence{}, &InvalidFenceError{Field: "text", Reason: "contains whitespace, such as a line ending: trim it"}
 	}
 	id, rest, ok := strings.Cut(s, ":")
 	if !ok {

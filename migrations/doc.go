@@ -32,6 +32,9 @@
 // The last four serve group claims and eviction; claims work without them. Migration 5
 // grants them to the roles that may claim at that time.
 //
+// The commands fenced status, list and evict need fencedstore.marks. Migration 6 grants it to
+// the roles that may call holders at that time.
+//
 // fencedstore.evict ends other sessions: it is for operators, and needs its
 // owner to be a member of pg_signal_backend.
 //
@@ -74,5 +77,5 @@
 // The first migration's Down part drops the table of fences and with it every high-water
 // mark: older holders would be let in again. Stop all holders first. Going down from
 // 00002_protect leaves every table unprotected; from 00003_rows, the columns stay; from
-// 00004_once, the record of the keys that are done is lost; from 00005_takeover, nothing.
+// 00004_once, the record of the keys that are done is lost; from later ones, nothing.
 package migrations

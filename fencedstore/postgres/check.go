@@ -40,7 +40,7 @@ func (e *SchemaError) Error() string {
 		is = "is missing or too old"
 	}
 	return "postgres: schema fencedstore " + is +
-		": run migrate.Up of github.com/fenced-go/fenced/migrations/migrate," +
+		": run `fenced migrate up`, or migrate.Up of github.com/fenced-go/fenced/migrations/migrate," +
 		` or, as package migrations says, goose -table fencedstore.goose_version postgres "$URL" up`
 }
 

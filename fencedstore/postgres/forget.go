@@ -64,18 +64,23 @@ func (s *Store) Forget(ctx context.Context, age time.Duration, opts *ForgetOptio
 	case o.Max < 0 || o.Max > DefaultForgetMax:
 		return 0, invalid("Max", fmt.Sprintf("is %d, not between 1 and %d", o.Max, DefaultForgetMax))
 	}
-	n, sent, err := s.forget(ctx, age, o)
+	return s.changeMarks(ctx, "forget", statement{forgetSQL, []any{age.Seconds(), o.Max, o.OneCounter}})
+}
+
+// changeMarks commits a statement that returns how many marks it changed.
+func (s *Store) changeMarks(ctx context.Context, op string, st statement) (int64, error) {
+	n, sent, err := s.commitCount(ctx, st)
 	if hasCode(err, codeNumbering) {
 		return 0, fmt.Errorf("%w: %w", ErrNumbering, err)
 	}
-	if err := (call{ctx, "forget"}).settled(sent, err); err != nil {
+	if err := (call{ctx, op}).settled(sent, err); err != nil {
 		return 0, err
 	}
 	return n, nil
 }
 
-// forget runs the statement. sent says that COMMIT was.
-func (s *Store) forget(ctx context.Context, age time.Duration, o ForgetOptions) (n int64, sent bool, err error) {
+// commitCount runs the statement. sent says that COMMIT was.
+func (s *Store) commitCount(ctx context.Context, st statement) (n int64, sent bool, err error) {
 	ss, err := s.session(ctx)
 	if err != nil {
 		return 0, false, err
@@ -86,7 +91,7 @@ func (s *Store) forget(ctx context.Context, age time.Duration, o ForgetOptions) 
 		return 0, false, err
 	}
 	defer rollback(ctx, tx) // after COMMIT: nothing
-	if err := tx.QueryRow(ctx, forgetSQL, age.Seconds(), o.Max, o.OneCounter).Scan(&n); err != nil {
+	if err := tx.QueryRow(ctx, st.sql, st.args...).Scan(&n); err != nil {
 		return 0, false, unready(err)
 	}
 	if err := tx.Commit(ctx); err != nil {
