@@ -49,6 +49,7 @@ func (l *Locker) acquire(ctx context.Context, resource string, opts *AcquireOpti
 	if err != nil {
 		return nil, err
 	}
+	a.lock.events().acquiring()
 	defer a.releaseOnPanic()
 	began := l.now().Mono
 

@@ -18,8 +18,8 @@ import (
 // ctx has the values of the context that the lock was acquired with, such as a
 // trace or a tenant, and never ends; it is kept for as long as the lock.
 //
-// Acquired, AcquireFailed, Contended, Claimed, Healed, Refused and Released run on the
-// goroutine of the caller, or on one that it waits for, and delay it. The others run on
+// Acquiring, Acquired, AcquireFailed, Contended, Claimed, Healed, Refused and Released run on
+// the goroutine of the caller, or on one that it waits for, and delay it. The others run on
 // goroutines of the Locker, several at once and in no order, and delay neither
 // renewals nor the end of a lease; a call may still be under way when Close
 // returns. The hooks for renewals run on eight goroutines at most: while all of
@@ -57,6 +57,10 @@ type Hooks struct {
 	// RenewFailed is called for every renewal that failed; the lock is not
 	// lost yet.
 	RenewFailed func(ctx context.Context, f fencedstore.Fence, err error)
+	// Acquiring is called first, for each resource. It returns ctx or a child of it, whose values
+	// the other hooks of that lock get. When a set of locks fails, AcquireFailed follows for
+	// only one of them.
+	Acquiring func(ctx context.Context, resource string) context.Context
 }
 
 // Acquisition is how a lock was acquired.
@@ -86,6 +90,14 @@ func (e events) log(level slog.Level, text string, fenceID int64, attrs ...slog.
 	if logger := e.lock.locker.opts.Logger; logger.Enabled(e.lock.parent, level) {
 		all := append([]slog.Attr{slog.Any("fence", e.fence(fenceID)), slog.String("label", e.lock.label)}, attrs...)
 		logger.LogAttrs(e.values(), level, "fencedlock: "+text, all...)
+	}
+}
+
+func (e events) acquiring() {
+	if h := e.hooks().Acquiring; h != nil {
+		if ctx := h(e.values(), e.lock.fence.Resource); ctx != nil {
+			e.lock.parent = ctx
+		}
 	}
 }
 

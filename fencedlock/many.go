@@ -59,6 +59,9 @@ func (l *Locker) acquireMany(ctx context.Context, resources []string, opts *Acqu
 	if err != nil {
 		return nil, err
 	}
+	for _, a := range s.all {
+		a.lock.events().acquiring()
+	}
 	defer s.releaseOnPanic()
 	began := l.now().Mono
 	if failed, err := s.run(ctx); err != nil {

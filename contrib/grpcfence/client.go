@@ -31,7 +31,7 @@ func sendUnary(ctx context.Context, method string, req, reply any, conn *grpc.Cl
 	}
 	var trailer metadata.MD
 	err = next(outgoing(ctx, call), method, req, reply, conn, append(slices.Clip(opts), grpc.Trailer(&trailer))...)
-	return fromStatus(call, err, trailer)
+	return remote.ReportUnknown(ctx, fromStatus(call, err, trailer))
 }
 
 func openStream(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
@@ -115,5 +115,5 @@ func (s clientStream) RecvMsg(m any) error {
 	if err == nil || errors.Is(err, io.EOF) {
 		return err
 	}
-	return fromStatus(s.call, err, s.Trailer())
+	return remote.ReportUnknown(s.Context(), fromStatus(s.call, err, s.Trailer()))
 }

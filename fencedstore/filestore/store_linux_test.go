@@ -73,6 +73,7 @@ func (k keyed) Read(ctx context.Context, key string) ([]byte, error) {
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	storetest.Run(t, storetest.Harness{
+		Reports:  true,
 		Parallel: true,
 		New:      func(tb testing.TB) fencedstore.Store { tb.Helper(); return keyed{open(tb, tb.TempDir())} },
 		Reopen: func(tb testing.TB, s fencedstore.Store) fencedstore.Store {

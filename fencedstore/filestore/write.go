@@ -47,7 +47,7 @@ func (s *Store) WriteStream(ctx context.Context, f fencedstore.Fence, name strin
 			return err
 		}
 		if err := s.createParents(f, t); err != nil {
-			return err
+			return fencedstore.ReportWrite(ctx, err)
 		}
 		s.step("staged")
 		return renameAt(t.dir, temp.Name(), t.base)
@@ -75,7 +75,7 @@ func (s *Store) Remove(ctx context.Context, f fencedstore.Fence, name string) er
 		s.step("staged")
 		err := renameAt(t.dir, t.base, temp.Name()) // onto a file, so a directory cannot move
 		if errors.Is(err, fs.ErrNotExist) {
-			return s.records(f.Resource).checkStaging(f)
+			return fencedstore.ReportWrite(ctx, s.records(f.Resource).checkStaging(f))
 		}
 		return err
 	})
@@ -95,7 +95,7 @@ func (s *Store) change(ctx context.Context, f fencedstore.Fence, op, name string
 	r := s.records(f.Resource)
 	m, err := r.check(f)
 	if err != nil {
-		return err
+		return fencedstore.ReportWrite(ctx, err)
 	}
 	s.step("checked")
 	perm := s.fileMode
@@ -108,14 +108,14 @@ func (s *Store) change(ctx context.Context, f fencedstore.Fence, op, name string
 		err = rename(t, temp)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		return cmp.Or(r.checkStaging(f), err)
+		return cmp.Or(fencedstore.ReportWrite(ctx, r.checkStaging(f)), err)
 	}
 	if err != nil || t.dir == nil {
 		return err
 	}
 	s.step("renamed")
 	if err := t.dir.Sync(); err != nil {
-		return &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: err}
+		return fencedstore.ReportWrite(ctx, &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: err})
 	}
 	return nil
 }

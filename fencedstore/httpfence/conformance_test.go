@@ -120,6 +120,7 @@ func (p *replica) Read(ctx context.Context, key string) ([]byte, error) {
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	storetest.Run(t, storetest.Harness{
+		Reports:  true,
 		Parallel: true,
 		New:      func(tb testing.TB) fencedstore.Store { tb.Helper(); return newReplica(tb, memstore.New(), false) },
 		Reopen: func(tb testing.TB, s fencedstore.Store) fencedstore.Store {

@@ -61,7 +61,8 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		}
 		return nil, err
 	}
-	return exchange(call, req, t.base.RoundTrip)
+	resp, err := exchange(call, req, t.base.RoundTrip)
+	return resp, remote.ReportUnknown(req.Context(), err)
 }
 
 // CloseIdleConnections lets [http.Client.CloseIdleConnections] reach the base transport.

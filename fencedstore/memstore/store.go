@@ -100,7 +100,7 @@ func (s *Store) Write(ctx context.Context, f fencedstore.Fence, key string, val 
 	s.st.mu.Lock()
 	defer s.st.mu.Unlock()
 	if err := s.st.guard(f); err != nil {
-		return err
+		return fencedstore.ReportWrite(ctx, err)
 	}
 	s.st.set(key, val)
 	return nil

@@ -15,7 +15,8 @@ import (
 )
 
 var harness = storetest.Harness{
-	New: func(testing.TB) fencedstore.Store { return memstore.New() },
+	Reports: true,
+	New:     func(testing.TB) fencedstore.Store { return memstore.New() },
 	Reopen: func(tb testing.TB, s fencedstore.Store) fencedstore.Store {
 		tb.Helper()
 		return another(tb, s)

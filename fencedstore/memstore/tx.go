@@ -38,12 +38,12 @@ func (s *Store) InTx(ctx context.Context, f fencedstore.Fence, fn func(tx *Tx) e
 	tx := &Tx{st: s.st, fence: &f, reads: map[string]*value{}, writes: map[string][]byte{}}
 	defer func() { tx.done = true }()
 	if err := tx.begin(); err != nil {
-		return err
+		return fencedstore.ReportWrite(ctx, err)
 	}
 	if err := fn(tx); err != nil {
 		return err
 	}
-	return tx.commit(ctx)
+	return fencedstore.ReportWrite(ctx, tx.commit(ctx))
 }
 
 func (tx *Tx) begin() error {

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"context"
 	"database/sql"
 	"errors"
 	"strings"
@@ -19,7 +20,7 @@ func CommitOutcome(err error) error {
 	if err == nil || errors.Is(err, fencedstore.ErrUnknownOutcome) || notCommitted(err) {
 		return err
 	}
-	return &fencedstore.UnknownOutcomeError{Op: "commit", Err: err}
+	return fencedstore.ReportWrite(context.Background(), &fencedstore.UnknownOutcomeError{Op: "commit", Err: err})
 }
 
 // errNotCommitted is about a Commit that rolled back instead.

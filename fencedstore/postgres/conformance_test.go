@@ -67,6 +67,7 @@ func conform(t *testing.T, v variant, dbs *databases) {
 	t.Helper()
 	lent := &stores{tb: t, variant: v, dbs: dbs}
 	h := storetest.Harness{
+		Reports: true,
 		New: func(tb testing.TB) fencedstore.Store {
 			tb.Helper()
 			return lent.get(tb)

@@ -114,7 +114,8 @@ func (t *sqlTx) Commit() error {
 		return withCause(t.ctx, unfenced(err))
 	}
 	t.conn.bad = true
-	return &fencedstore.UnknownOutcomeError{Op: "commit", Fence: t.guard.initial.first(), Err: sqldriver.NoRetry(withCause(t.ctx, err))}
+	unknown := &fencedstore.UnknownOutcomeError{Op: "commit", Fence: t.guard.initial.first(), Err: sqldriver.NoRetry(withCause(t.ctx, err))}
+	return fencedstore.ReportWrite(t.ctx, unknown)
 }
 
 // committable returns why COMMIT must not be sent, or nil.

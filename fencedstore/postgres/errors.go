@@ -167,7 +167,7 @@ func unfenced(err error) error {
 // failed wraps err of a call that certainly had no effect.
 func failed(ctx context.Context, op string, f fencedstore.Fence, err error) error {
 	if r, ok := errors.AsType[*refusal](unfenced(err)); ok {
-		return r
+		return observed(ctx, op, r)
 	}
 	return fmt.Errorf("postgres: %s with %v: %w", op, f, withCause(ctx, err))
 }
@@ -181,7 +181,15 @@ func outcome(ctx context.Context, op string, f fencedstore.Fence, err error, sen
 	case notDone(err, sent):
 		return failed(ctx, op, f, err)
 	}
-	return &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: withCause(ctx, err)}
+	return observed(ctx, op, &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: withCause(ctx, err)})
+}
+
+// observed reports the error of a write to the observers, and returns it.
+func observed(ctx context.Context, op string, err error) error {
+	if op == "claim" {
+		return err
+	}
+	return fencedstore.ReportWrite(ctx, err)
 }
 
 // call makes the errors of calls without a fence, as failed and outcome do for the
@@ -204,7 +212,7 @@ func (c call) settled(sent bool, err error) error {
 	case !sent || notDone(err, true):
 		return c.failed(err)
 	}
-	return c.failed(&fencedstore.UnknownOutcomeError{Op: "commit", Err: err})
+	return c.failed(fencedstore.ReportWrite(c.ctx, &fencedstore.UnknownOutcomeError{Op: "commit", Err: err}))
 }
 
 // notDone reports whether nothing was committed after err; sent is that of outcome.

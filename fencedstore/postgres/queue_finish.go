@@ -48,7 +48,7 @@ func (q *Queue) Finish(ctx context.Context, j Job, fn func(tx pgx.Tx) error) err
 		return failed(ctx, op, f, err)
 	}
 	t := &transaction{session: ss, tx: tx.Tx, settle: settleAs(op, f)}
-	err = tx.verdict(f)
+	err = fencedstore.ReportWrite(ctx, tx.verdict(f))
 	if errors.Is(err, ErrJobDone) {
 		fn, err = q.lock(ctx, j), nil
 	}
@@ -93,7 +93,7 @@ func (q *Queue) Postpone(ctx context.Context, j Job, d time.Duration) error {
 	if err := outcome(ctx, op, f, err, ss.sent()); err != nil {
 		return err
 	}
-	return s.verdict(f)
+	return fencedstore.ReportWrite(ctx, s.verdict(f))
 }
 
 // lock is the work of a Finish whose job is done already. It locks the row, which counts

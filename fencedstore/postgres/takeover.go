@@ -125,6 +125,7 @@ func (t *takeover) report(ctx context.Context) {
 		return
 	}
 	t.opts.logger().WarnContext(ctx, "postgres: evicted an older holder", slog.Any("fence", e.Fence), slog.Int64("older", e.OlderID), slog.Any("pids", e.PIDs))
+	fencedstore.ReportEviction(ctx, e.Fence, len(e.PIDs))
 	if hooks := t.opts.Hooks; hooks != nil && hooks.Evicted != nil {
 		hooks.Evicted(ctx, e)
 	}

@@ -56,6 +56,7 @@ func (s *Store) Pipelined(ctx context.Context, f fencedstore.Fence, fn func(p re
 	err := fn(q)
 	if err = cmp.Or(err, q.err); err == nil {
 		replies, err = s.exec(ctx, f, q.Cmds())
+		err = fencedstore.ReportWrite(ctx, err)
 	}
 	for i, cmd := range q.Cmds() {
 		if err == nil {

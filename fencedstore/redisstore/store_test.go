@@ -88,7 +88,8 @@ func TestConformance(t *testing.T) {
 		return keyed{open(tb, redis.NewClient(opts), prefix)}
 	}
 	storetest.Run(t, storetest.Harness{
-		New: func(tb testing.TB) fencedstore.Store { tb.Helper(); return connect(tb, nil, &redis.Options{}) },
+		Reports: true,
+		New:     func(tb testing.TB) fencedstore.Store { tb.Helper(); return connect(tb, nil, &redis.Options{}) },
 		Reopen: func(tb testing.TB, s fencedstore.Store) fencedstore.Store {
 			tb.Helper()
 			return connect(tb, s, &redis.Options{})

@@ -1,6 +1,7 @@
 package remote
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/url"
@@ -85,4 +86,13 @@ func refusalReason(id, newest int64) Reason {
 	default:
 		return NotClaimed
 	}
+}
+
+// ReportUnknown passes a request's unknown outcome to [fencedstore.ReportWrite], and returns err.
+// Refusals are left out, because the service's store has reported them.
+func ReportUnknown(ctx context.Context, err error) error {
+	if errors.Is(err, fencedstore.ErrUnknownOutcome) {
+		return fencedstore.ReportWrite(ctx, err)
+	}
+	return err
 }

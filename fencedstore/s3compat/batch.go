@@ -47,7 +47,7 @@ func (s *Store) update(ctx context.Context, op string, f fencedstore.Fence, fn f
 	}
 	st, err := s.peek(ctx, f)
 	if err != nil {
-		return s.failed(op, f, withCause(ctx, err))
+		return fencedstore.ReportWrite(ctx, s.failed(op, f, withCause(ctx, err)))
 	}
 	b := &Batch{s: s, f: f, env: st.env, room: inlineTotal - st.env.inlineSize()}
 	settled := true // nothing was sent that would refer to what is staged
@@ -63,7 +63,7 @@ func (s *Store) update(ctx context.Context, op string, f fencedstore.Fence, fn f
 	settled = false // if a hook of the client panics, the commit may have taken effect
 	err = s.commit(ctx, op, f, b.changes)
 	settled = err != nil && !errors.Is(err, fencedstore.ErrUnknownOutcome)
-	return s.failed(op, f, err)
+	return fencedstore.ReportWrite(ctx, s.failed(op, f, err))
 }
 
 // failed is why the batch cannot be committed: err, which its function has

@@ -90,6 +90,7 @@ func (v *values) at(tb testing.TB, srv server) *values {
 // harness makes stores at the front ends of one server.
 func harness(opts s3compat.Options, servers ...server) storetest.Harness {
 	return storetest.Harness{
+		Reports: true,
 		New: func(tb testing.TB) fencedstore.Store {
 			tb.Helper()
 			mine := opts

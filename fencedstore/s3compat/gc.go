@@ -44,7 +44,7 @@ func (s *Store) GC(ctx context.Context, f fencedstore.Fence) (Collected, error) 
 	}
 	g := &collector{s: s, f: f, folder: s.folder(f.Resource), settled: map[string]bool{}}
 	err := g.run(ctx)
-	return g.got, s.failed(op, f, err)
+	return g.got, fencedstore.ReportWrite(ctx, s.failed(op, f, err))
 }
 
 // collector is one GC.

@@ -67,7 +67,7 @@ func (s *Store) PresignPut(ctx context.Context, f fencedstore.Fence, expires tim
 	}
 	st, err := s.peek(ctx, f)
 	if err != nil {
-		return Upload{}, s.failed(op, f, withCause(ctx, err))
+		return Upload{}, fencedstore.ReportWrite(ctx, s.failed(op, f, withCause(ctx, err)))
 	}
 	name := dataName(f.ID, st.env.Seq)
 	req, err := s.presign(ctx, f, name, expires)

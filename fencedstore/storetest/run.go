@@ -30,6 +30,9 @@ type Harness struct {
 	Skip map[string]string
 	// Parallel lets the cases run side by side.
 	Parallel bool
+	// Reports also tests that the store calls [fencedstore.ReportWrite] once for each refused
+	// or lost write, and never for a claim.
+	Reports bool
 }
 
 // Env is what a [Case] needs of the world. [Run] makes it of a Harness.
@@ -63,6 +66,9 @@ func Run(t *testing.T, h Harness) {
 		if !slices.ContainsFunc(cases, func(c Case) bool { return c.Name == name }) {
 			t.Errorf("storetest: Skip names %q, which is no case", name)
 		}
+	}
+	if h.Reports {
+		t.Run("reports", func(t *testing.T) { testReports(t, h) })
 	}
 	for _, c := range cases {
 		t.Run(c.Name, func(t *testing.T) {

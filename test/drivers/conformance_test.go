@@ -122,6 +122,7 @@ func TestConnectorKeepsTheContract(t *testing.T) {
 			}
 			urlOf := func(s fencedstore.Store) string { k, _ := s.(*sqlKV); return k.url }
 			storetest.Run(t, storetest.Harness{
+				Reports: true,
 				New: func(tb testing.TB) fencedstore.Store {
 					tb.Helper()
 					k := open(tb, database(tb))

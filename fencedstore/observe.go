@@ -1,0 +1,72 @@
+package fencedstore
+
+import (
+	"context"
+	"errors"
+	"sync"
+)
+
+// Observer has hooks for what happens in stores. Every field may be nil. Hooks run on the
+// goroutine of the store's caller, with its context. They must be quick, and call no store.
+type Observer struct {
+	// WriteRefused is called when a store refuses a write or a guarded transaction. err matches
+	// [ErrStale], [ErrFenceReused] or [ErrNotClaimed]. Refused claims are not reported.
+	WriteRefused func(ctx context.Context, f Fence, err error)
+	// OutcomeUnknown is called when the answer to a write is lost.
+	OutcomeUnknown func(ctx context.Context, err *UnknownOutcomeError)
+	// Evicted is called when the claim of f has ended sessions of an older holder.
+	Evicted func(ctx context.Context, f Fence, sessions int)
+}
+
+var observers sync.Map // a set of *Observer
+
+// Observe reports the events of all stores in this process to o, until stop is called. It is
+// process-wide so that it also sees guards that have no options, and writes under any context.
+func Observe(o Observer) (stop func()) {
+	observers.Store(&o, nil)
+	return func() { observers.Delete(&o) }
+}
+
+func eachObserver(yield func(*Observer) bool) {
+	observers.Range(func(key, _ any) bool {
+		o, _ := key.(*Observer)
+		return yield(o)
+	})
+}
+
+// ReportWrite is for adapters. It tells the observers if err, the result of one write, is a
+// refusal or an unknown outcome. It returns err.
+func ReportWrite(ctx context.Context, err error) error {
+	if err == nil {
+		return nil
+	}
+	unknown, isUnknown := errors.AsType[*UnknownOutcomeError](err)
+	refused, isRefusal := errors.AsType[refusal](err)
+	for o := range eachObserver {
+		switch {
+		case isUnknown && o.OutcomeUnknown != nil:
+			o.OutcomeUnknown(ctx, unknown)
+		case !isUnknown && isRefusal && o.WriteRefused != nil:
+			o.WriteRefused(ctx, refused.fence(), refused)
+		}
+	}
+	return err
+}
+
+// ReportEviction is for adapters. It tells the observers that the claim of f has ended sessions.
+func ReportEviction(ctx context.Context, f Fence, sessions int) {
+	for o := range eachObserver {
+		if o.Evicted != nil {
+			o.Evicted(ctx, f, sessions)
+		}
+	}
+}
+
+type refusal interface {
+	error
+	fence() Fence
+}
+
+func (e *StaleError) fence() Fence       { return e.Fence }
+func (e *FenceReusedError) fence() Fence { return e.Fence }
+func (e *NotClaimedError) fence() Fence  { return e.Fence }
