@@ -7,6 +7,8 @@ import (
 	"io"
 	"strings"
 	"time"
+
+	"github.com/fenced-go/fenced/internal/userinput"
 )
 
 // config is what the flags say.
@@ -28,11 +30,12 @@ func (c *config) flags() *flag.FlagSet {
 	fs.SetOutput(io.Discard) // errors are printed once, by complain
 	fs.IntVar(&c.accounts, "accounts", 12, "accounts to bill, 2 to 10000")
 	fs.IntVar(&c.workers, "workers", 2, "workers that want to bill them, 2 to 32")
-	fs.DurationVar(&c.ttl, "ttl", time.Second, "lease of the lock, 100ms to 1m")
+	c.ttl = time.Second
+	fs.Var((*userinput.Duration)(&c.ttl), "ttl", "`duration` of the lease, 100ms to 1m")
 	fs.BoolVar(&c.unsafe, "unsafe", false, "lock with GET, then SET, and check no fence")
 	fs.StringVar(&c.mode, "mode", modeLock, "what keeps workers apart: `lock`, once or queue; the latter two need -postgres and no -redis")
-	fs.StringVar(&c.redis, "redis", "", "URL of a real Redis; needs -postgres")
-	fs.StringVar(&c.postgres, "postgres", "", "URL of a real Postgres; needs -redis, or -mode")
+	fs.StringVar(&c.redis, "redis", "", "URL or host:port of a real Redis; needs -postgres")
+	fs.StringVar(&c.postgres, "postgres", "", "URL or key=value pairs of a real Postgres; needs -redis, or -mode")
 	fs.StringVar(&c.s3, "s3", "", "URL of a bucket for statement files; needs -redis and -postgres")
 	return fs
 }

@@ -181,6 +181,7 @@ func TestBadFlagsAndServersAreOneLine(t *testing.T) {
 	}{
 		{[]string{"-wrong"}, "-wrong"},
 		{[]string{"-ttl", "soon"}, "-ttl"},
+		{[]string{"-ttl", "5"}, "unit is missing"},
 		{[]string{"-ttl", "99ms"}, "from 100ms"},
 		{[]string{"-ttl", "-1s"}, "from 100ms"},
 		{[]string{"-ttl", "61s"}, "to 1m"},

@@ -15,6 +15,7 @@ import (
 
 	"github.com/fenced-go/fenced/examples/billing/internal/ledger"
 	"github.com/fenced-go/fenced/examples/billing/internal/nightly"
+	"github.com/fenced-go/fenced/internal/userinput"
 	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
@@ -58,25 +59,25 @@ func newServers(ctx context.Context, cfg config) (_ *servers, err error) {
 }
 
 func reachRedis(ctx context.Context, addr string) (string, error) {
-	opts, err := redis.ParseURL(addr)
+	opts, err := userinput.Redis(addr, redis.ParseURL)
 	if err != nil {
-		return "", unusable("-redis: %w", withoutURL(err))
+		return "", unusable("-redis: %w", err)
 	}
 	rdb := redis.NewClient(opts)
 	defer func() { _ = rdb.Close() }()
 	ctx, cancel := context.WithTimeout(ctx, reachWithin)
 	defer cancel()
 	if err := rdb.Ping(ctx).Err(); err != nil {
-		return "", unusable("Redis at %s cannot be used: %w", opts.Addr, err)
+		return "", unusable("Redis at %s cannot be used: %w", opts.Addr, userinput.ExplainTLS(err, opts.TLSConfig != nil))
 	}
 	return opts.Addr, nil
 }
 
 // poolConfig is how workers connect: into the schema of the example.
 func poolConfig(addr string) (*pgxpool.Config, error) {
-	c, err := pgxpool.ParseConfig(addr)
+	c, err := userinput.Postgres(addr, pgxpool.ParseConfig)
 	if err != nil {
-		return nil, unusable("-postgres: %w", withoutURL(err))
+		return nil, unusable("-postgres: %w", err)
 	}
 	c.ConnConfig.RuntimeParams["search_path"] = ledger.Schema
 	c.ConnConfig.ConnectTimeout = 3 * reachWithin // a busy server answers, but slowly

@@ -22,7 +22,7 @@ func real(tb testing.TB) (redis *testenv.Redis, db string, flags []string) {
 	tb.Helper()
 	db = testenv.Database(tb)
 	redis = testenv.NewRedis(tb)
-	return redis, db, []string{"-redis", "redis://" + redis.DirectAddr(), "-postgres", db}
+	return redis, db, []string{"-redis", " " + redis.DirectAddr(), "-postgres", db + "\r\n"} // as typed and pasted
 }
 
 // name is the database in a URL.

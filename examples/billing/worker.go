@@ -18,6 +18,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/userinput"
 )
 
 const (
@@ -34,7 +35,7 @@ func work(ctx context.Context, j job, observe func(nightly.Event), price priceFu
 	if j.Mode != modeLock {
 		return workLockless(ctx, j, observe, price)
 	}
-	opts, err := redis.ParseURL(j.Redis)
+	opts, err := userinput.Redis(j.Redis, redis.ParseURL)
 	if err != nil {
 		return err
 	}
