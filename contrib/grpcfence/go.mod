@@ -3,7 +3,7 @@ module github.com/fenced-go/fenced/contrib/grpcfence
 go 1.26.0
 
 require (
-	github.com/fenced-go/fenced v0.0.0-20261225133348-19475853cc64
+	github.com/fenced-go/fenced v0.0.0-20261225134502-345d58f781aa
 	google.golang.org/grpc v1.83.2
 	google.golang.org/protobuf v1.36.11
 )

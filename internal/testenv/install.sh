@@ -6,7 +6,7 @@
 #
 # usage: install.sh [docker | services]
 #   docker    also an engine and what its images need
-#   services  also nginx, curl, etcd and ZooKeeper, for the module test
+#   services  also nginx, curl, etcd, ZooKeeper and promtool, for the nested modules
 set -euo pipefail
 cd "$(dirname "$0")"
 
@@ -35,6 +35,7 @@ compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || has initdb || packag
 has pgbouncer || [ -x /usr/sbin/pgbouncer ] || [ -n "${FENCED_TEST_PGBOUNCER:-}" ] || packages+=(pgbouncer)
 has cc || packages+=(gcc libc6-dev) # the race detector, and clocks that tests step
 has jq || packages+=(jq)
+has openssl || packages+=(openssl)
 has make || packages+=(make)
 if [ "${1:-}" = docker ] && [ "$(id -u)" = 0 ]; then # others cannot build images or start an engine
 	has docker || packages+=(docker.io)
@@ -43,6 +44,7 @@ if [ "${1:-}" = docker ] && [ "$(id -u)" = 0 ]; then # others cannot build image
 fi
 if [ "${1:-}" = services ]; then
 	has nginx || [ -x /usr/sbin/nginx ] || packages+=(nginx)
+	has promtool || packages+=(prometheus)
 	has curl || packages+=(curl)
 	has etcd || packages+=(etcd-server)
 	[ -f /usr/share/java/zookeeper.jar ] || packages+=(zookeeper)
