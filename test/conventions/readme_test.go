@@ -13,6 +13,7 @@ func TestPagesShowCodeThatCompiles(t *testing.T) {
 	t.Parallel()
 	for page, sources := range map[string][]string{
 		"README.md":          {"example_test.go"},
+		"docs/monitoring.md": {"contrib/otelfence/example_test.go"},
 		"docs/redis-data.md": {"fencedstore/redisstore/example_test.go"},
 		"docs/leader.md":     {"test/electors/etcd_test.go", "test/electors/zookeeper_test.go", "test/electors/kubernetes_test.go"},
 	} {

@@ -1,0 +1,161 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+)
+
+// finding is a fencedlock.Finding with the names of the JSON output.
+type finding struct {
+	Severity fencedlock.Severity `json:"severity"`
+	Name     string              `json:"name"`
+	Node     string              `json:"server,omitempty"`
+	Text     string              `json:"text"`
+	Advice   string              `json:"remedy,omitempty"`
+}
+
+type report struct {
+	Findings []finding `json:"findings"`
+}
+
+func (r *report) add(server string, severity fencedlock.Severity, name, text, remedy string) {
+	r.Findings = append(r.Findings, finding{severity, name, server, oneLine(text), remedy})
+}
+
+func newCheck(s *servers) *cobra.Command {
+	cmd := &cobra.Command{Use: "check", Short: "Check the servers' settings, rights and schema; exit 1 on a critical finding", Args: cobra.NoArgs}
+	asJSON := cmd.Flags().Bool("json", false, "print JSON")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		r := &report{Findings: []finding{}}
+		const remedy = "check the address, the credentials, and that the server runs"
+		if len(s.redis.addresses()) > 0 || s.postgresURL == "" {
+			if err := r.checkRedis(cmd.Context(), s); err != nil {
+				r.add("Redis", fencedlock.Critical, "connection", err.Error(), remedy)
+			}
+		}
+		if s.postgresURL != "" {
+			if err := r.checkPostgres(cmd.Context(), s); err != nil {
+				r.add(inPostgres, fencedlock.Critical, "connection", err.Error(), remedy)
+			}
+		}
+		slices.SortStableFunc(r.Findings, func(a, b finding) int { return cmp.Compare(b.Severity, a.Severity) })
+		if err := r.print(*asJSON); err != nil || len(r.Findings) == 0 || r.Findings[0].Severity < fencedlock.Critical {
+			return err
+		}
+		return &exitError{code: exitFailure}
+	}
+	return cmd
+}
+
+func (r *report) print(asJSON bool) error {
+	if asJSON {
+		return printJSON(r)
+	}
+	var lines []string
+	for _, f := range r.Findings {
+		lines = append(lines, field(f.Severity.String(), fmt.Sprintf("%s (%s): %s", f.Name, cmp.Or(f.Node, "Redis"), f.Text)))
+		if f.Advice != "" {
+			lines = append(lines, field("", "remedy: "+f.Advice))
+		}
+	}
+	return printLines(append(lines, fmt.Sprintf("findings: %d", len(r.Findings)))...)
+}
+
+func (r *report) checkRedis(ctx context.Context, s *servers) error {
+	if err := s.connectRedis(ctx); err != nil {
+		return err
+	}
+	found, err := s.locker.Check(ctx)
+	for _, f := range found.Findings {
+		if f.Name != "client" { // about this command's client, not the service's
+			r.Findings = append(r.Findings, finding(f))
+		}
+	}
+	return err
+}
+
+const (
+	inPostgres = "Postgres"
+	runMigrate = "run fenced migrate up as the schema's owner"
+	runGrant   = "run the GRANT as an administrator"
+)
+
+func (r *report) checkPostgres(ctx context.Context, s *servers) error {
+	if err := s.connectPostgres(ctx); err != nil {
+		return err
+	}
+	store, err := postgres.New(s.pool, &postgres.Options{DisableEviction: true}) // or Check logs what we report
+	if err != nil {
+		return err
+	}
+	switch err = store.Check(ctx); {
+	case errors.Is(err, postgres.ErrSchema):
+		r.add(inPostgres, fencedlock.Critical, "schema", "schema fencedstore is missing or too old", runMigrate)
+	case errors.Is(err, postgres.ErrRights):
+		r.add(inPostgres, fencedlock.Critical, "rights", err.Error(), runGrant)
+	case errors.Is(err, postgres.ErrReadOnly):
+		r.add(inPostgres, fencedlock.Critical, "role", "the session is read-only", "connect to the primary")
+	case err != nil:
+		return err
+	default:
+		r.checkOptionalFunctions(ctx, store)
+	}
+	return errors.Join(r.checkDurability(ctx, s), r.checkTables(ctx, store))
+}
+
+func (r *report) checkOptionalFunctions(ctx context.Context, store *postgres.Store) {
+	switch _, err := store.Inspect(ctx); {
+	case errors.Is(err, postgres.ErrSchema):
+		r.add(inPostgres, fencedlock.Warning, "schema", "migrations are pending", runMigrate)
+	case errors.Is(err, postgres.ErrRights):
+		r.add(inPostgres, fencedlock.Notice, "rights", "this role cannot list marks", "GRANT EXECUTE ON FUNCTION fencedstore.marks to it")
+	}
+	if err := store.CheckEviction(ctx); errors.Is(err, postgres.ErrRights) {
+		r.add(inPostgres, fencedlock.Warning, "rights", "a paused holder can delay its successor: "+err.Error(), runGrant)
+	}
+}
+
+func (r *report) checkDurability(ctx context.Context, s *servers) error {
+	const query = `select current_setting('fsync') = 'off', current_setting('synchronous_standby_names') = '' and exists (select from pg_stat_replication)`
+	var noFsync, async bool
+	err := s.pool.QueryRow(ctx, query).Scan(&noFsync, &async)
+	if noFsync {
+		r.add(inPostgres, fencedlock.Warning, "persistence", "fsync is off, so a power loss can lose claims", "set fsync = on")
+	}
+	if async {
+		r.add(inPostgres, fencedlock.Warning, "replicas", "replication is asynchronous, so a failover can lose claims",
+			"set synchronous_standby_names, or run fenced raise after each failover")
+	}
+	return err
+}
+
+func (r *report) checkTables(ctx context.Context, store *postgres.Store) error {
+	add := func(severity fencedlock.Severity, text, remedy string) {
+		r.add(inPostgres, severity, "tables", text, remedy)
+	}
+	tables, err := store.ProtectedTables(ctx)
+	if err == nil && len(tables) == 0 {
+		add(fencedlock.Notice, "no table is protected, so only code that guards itself is fenced", "SELECT fencedstore.protect('TABLE', 'NAME')")
+	}
+	for _, t := range tables {
+		switch {
+		case t.Disabled:
+			add(fencedlock.Critical, t.Name+" has a disabled fence trigger", "protect it again")
+		case t.OnTrial:
+			add(fencedlock.Warning, t.Name+" is on trial, and accepts stale writes", "read fencedstore.warnings, then protect it without p_warn")
+		case t.Removable:
+			add(fencedlock.Notice, t.Name+" is protected, but this role can undo that", "run jobs as a role that does not own it and lacks TRIGGER on it")
+		default:
+			add(fencedlock.Notice, t.Name+" is protected", "")
+		}
+	}
+	return err
+}

@@ -1,0 +1,170 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+)
+
+type lockState string
+
+const (
+	stateFree lockState = "free"
+	stateHeld lockState = "held"
+	stateKept lockState = "kept" // released, but within its KeepFor
+)
+
+// lockView is one resource in Redis and in the store. It is the JSON of list and status.
+type lockView struct {
+	Name    string         `json:"name"`
+	State   lockState      `json:"state"`
+	Fence   int64          `json:"fence,omitempty"`
+	Holder  string         `json:"holder,omitempty"` // the label
+	Age     milliseconds   `json:"age_ms"`
+	TTL     milliseconds   `json:"ttl_ms"`
+	Waiters int            `json:"waiters"`
+	Mark    *postgres.Mark `json:"mark,omitempty"`
+	Notes   []string       `json:"notes,omitempty"`
+}
+
+type milliseconds int64
+
+// String rounds to what people care about.
+func (ms milliseconds) String() string {
+	if ms < 0 {
+		return "forever"
+	}
+	return (time.Duration(ms) * time.Millisecond).Round(100 * time.Millisecond).String()
+}
+
+func (s *servers) inspect(ctx context.Context, name string) (lockView, error) {
+	status, err := s.locker.Inspect(ctx, name)
+	if err != nil {
+		return lockView{}, err
+	}
+	views, err := s.withMarks(ctx, []fencedlock.Status{status})
+	if err != nil {
+		return lockView{}, err
+	}
+	return views[0], nil
+}
+
+func (s *servers) withMarks(ctx context.Context, statuses []fencedlock.Status) ([]lockView, error) {
+	views, names := make([]lockView, len(statuses)), make([]string, len(statuses))
+	for i, status := range statuses {
+		views[i], names[i] = newLockView(status), status.Resource
+	}
+	if s.store == nil {
+		return views, nil
+	}
+	marks, err := s.store.Inspect(ctx, names...)
+	for i, mark := range marks {
+		v := &views[i]
+		v.Mark = &mark
+		if note := disagreement(statuses[i], mark); note != "" {
+			v.Notes = append(v.Notes, note)
+		}
+		if mark.ID == v.Fence && !mark.ClaimedAt.IsZero() { // after a raise, IDs do not tell the time
+			v.Age = max(v.Age, age(mark.ClaimedAt))
+		}
+	}
+	return views, err
+}
+
+func age(since time.Time) milliseconds { return milliseconds(max(time.Since(since).Milliseconds(), 0)) }
+
+func newLockView(s fencedlock.Status) lockView {
+	v := lockView{Name: s.Resource, State: stateFree, Fence: s.FenceID, Holder: s.Label, TTL: milliseconds(s.TTL.Milliseconds()), Waiters: s.Queued}
+	if s.Held {
+		v.State, v.Age = stateHeld, age(s.Since)
+	}
+	if s.Kept {
+		v.State = stateKept
+	}
+	for _, n := range s.Nodes {
+		if n.Err != nil {
+			v.Notes = append(v.Notes, fmt.Sprintf("Server %s of the quorum does not answer.", n.Node))
+		} else if n.Held && n.FenceID != s.FenceID {
+			v.Notes = append(v.Notes, fmt.Sprintf("Server %s has fence %d of %s, without a majority.", n.Node, n.FenceID, n.Label))
+		}
+	}
+	return v
+}
+
+// disagreement explains how Redis and the store differ, or returns "". Redis was read first.
+func disagreement(s fencedlock.Status, m postgres.Mark) string {
+	working := s.Held && !s.Kept
+	switch {
+	case slices.ContainsFunc(m.Sessions, func(s postgres.Session) bool { return s.PID == 0 }):
+		return "A prepared transaction blocks every claim until COMMIT PREPARED or ROLLBACK PREPARED."
+	case working && m.ID < s.FenceID && len(m.Sessions) > 0:
+		return "The holder's claim waits for an older transaction. If this lasts, run fenced evict."
+	case s.Held && m.ID < s.FenceID:
+		return "The holder has not claimed here: it is just starting, does not use this database, or the database was restored (fenced raise)."
+	case working && m.ID > max(s.FenceID, s.Newest): // Newest covers the fences reserved for local waiters
+		return "The database refuses this holder: the lock has just changed hands, marks were raised, or another Redis or prefix locks this name."
+	case !working && len(m.Sessions) > 0:
+		return "A former holder has a transaction open. The next claim ends it, or fenced evict."
+	case !s.Held && m.ID > s.Newest:
+		return "Redis has no fence as high as the mark: its counter expired or was lost, or marks were raised. The next holder takes a higher one."
+	}
+	return ""
+}
+
+const rowFormat = "%-5v  %-16v  %9v  %7v  %7v  %-16v  %8v  %-24v  %v"
+
+var tableHeader = fmt.Sprintf(rowFormat, "STATE", "FENCE", "AGE", "TTL", "WAITERS", "MARK", "SESSIONS", "HOLDER", "NAME")
+
+// row has fixed columns and the name last, so that a list can stream.
+func (v lockView) row() []string {
+	mark, sessions := "-", "-"
+	if v.Mark != nil {
+		mark, sessions = fmt.Sprint(v.Mark.ID), fmt.Sprint(len(v.Mark.Sessions))
+	}
+	lines := []string{fmt.Sprintf(rowFormat, v.State, v.Fence, v.Age, v.TTL, v.Waiters, mark, sessions, cmp.Or(v.Holder, "-"), v.Name)}
+	for _, note := range v.Notes {
+		lines = append(lines, "       "+note)
+	}
+	return lines
+}
+
+func field(name string, value any) string { return fmt.Sprintf("%-8s %v", name, value) }
+
+func (v lockView) details() []string {
+	lines := []string{field("name", v.Name), field("state", v.State)}
+	if v.State != stateFree {
+		lines = append(lines, field("holder", v.Holder), field("fence", v.Fence), field("age", v.Age), field("ttl", v.TTL))
+	}
+	lines = append(lines, field("waiters", v.Waiters))
+	if v.Mark != nil {
+		lines = append(lines, markDetails(*v.Mark)...)
+	}
+	for _, note := range v.Notes {
+		lines = append(lines, field("note", note))
+	}
+	return lines
+}
+
+func markDetails(m postgres.Mark) []string {
+	claimed := "no claim on record"
+	if !m.ClaimedAt.IsZero() {
+		claimed = "claimed " + m.ClaimedAt.UTC().Format(time.RFC3339)
+	}
+	lines := []string{field("mark", fmt.Sprintf("%d, %s", m.ID, claimed))}
+	for _, s := range m.Sessions {
+		text := fmt.Sprintf("pid %d, application %q, %s", s.PID, s.Application, cmp.Or(s.State, "state hidden"))
+		if s.PID == 0 {
+			text = fmt.Sprintf("prepared transaction %q", s.Prepared)
+		}
+		if !s.Since.IsZero() {
+			text += ", open for " + age(s.Since).String()
+		}
+		lines = append(lines, field("session", text))
+	}
+	return lines
+}

@@ -1,0 +1,172 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
+)
+
+const within = time.Minute
+
+// TestMain is the command itself when it is called by that name.
+func TestMain(m *testing.M) {
+	if filepath.Base(os.Args[0]) == "fenced" {
+		main()
+	}
+	testenv.Main(m)
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// shell runs command lines in a folder of its own, with fenced on the PATH.
+type shell struct {
+	t     *testing.T
+	dir   string
+	env   []string
+	redis *testenv.Redis
+	db    string
+}
+
+func newShell(t *testing.T) *shell {
+	t.Helper()
+	s := &shell{t: t, dir: t.TempDir(), redis: testenv.NewRedis(t)}
+	self, err := os.Executable()
+	must(t, err)
+	must(t, os.Symlink(self, filepath.Join(s.dir, "fenced")))
+	s.env = []string{"PATH=" + s.dir + ":" + os.Getenv("PATH"), "GORACE=atexit_sleep_ms=0", "FENCED_REDIS=" + s.redis.DirectAddr()}
+	return s
+}
+
+// withPostgres adds a database whose table t is protected by the resource job.
+func (s *shell) withPostgres() *shell {
+	server := testenv.SharedPostgres(s.t)
+	s.db = testdb.New(s.t, server)
+	s.env = append(s.env, "FENCED_POSTGRES="+server.DirectURL(s.db))
+	s.sql("create table t (v text); select fencedstore.protect('t', 'job')")
+	return s
+}
+
+func (s *shell) sql(query string) string {
+	s.t.Helper()
+	return fmt.Sprint(testenv.SharedPostgres(s.t).Do(s.t, s.db, query))
+}
+
+func (s *shell) command(line string) *exec.Cmd {
+	cmd := exec.CommandContext(s.t.Context(), "bash", "-o", "pipefail", "-c", line)
+	cmd.Dir, cmd.Env = s.dir, s.env
+	return cmd
+}
+
+// start returns once the command has printed ready.
+func (s *shell) start(line, ready string) *testenv.Process {
+	s.t.Helper()
+	p := testenv.Start(s.t, s.command("exec "+line))
+	s.await(p, ready)
+	return p
+}
+
+func (s *shell) await(p *testenv.Process, text string) {
+	s.t.Helper()
+	defer func() {
+		if s.t.Failed() {
+			s.t.Logf("output: %q", p.Output())
+		}
+	}()
+	testenv.Eventually(s.t, within, "the output has "+text, func() bool { return strings.Contains(p.Output(), text) })
+}
+
+// wantExit also checks that no password or terminal escape was printed.
+func (s *shell) wantExit(p *testenv.Process, code int, pattern string) {
+	s.t.Helper()
+	_ = p.Wait(s.t, 2*within)
+	out := p.Output()
+	if p.ExitCode() != code || !regexp.MustCompile("(?s)"+pattern).MatchString(out) || strings.Contains(out, "sesame") || strings.ContainsAny(out, "\x1b\u009b") {
+		s.t.Errorf("got exit %d and %.2000q, want %d and %s", p.ExitCode(), out, code, pattern)
+	}
+}
+
+func (s *shell) want(line string, code int, pattern string) {
+	s.t.Helper()
+	s.wantExit(testenv.Start(s.t, s.command(line)), code, pattern)
+}
+
+func TestInputAsTyped(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	_, port, _ := strings.Cut(s.redis.DirectAddr(), ":")
+	c, err := pgconn.ParseConfig(testenv.SharedPostgres(t).DirectURL(s.db))
+	must(t, err)
+	s.want(fmt.Sprintf(`fenced status job --redis $' localhost:%s\r\n' --postgres " host=%s port=%d user=%s password='%s' dbname=%s "`,
+		port, c.Host, c.Port, c.User, c.Password, s.db), 0, "free.*mark")
+	s.want("fenced run job --ttl 5 -- true", 125, "unit is missing")
+	s.want("FENCED_TTL=5 fenced list", 1, "FENCED_TTL: the unit is missing")
+	s.want("fenced run job true", 125, "NAME -- COMMAND")
+	s.want("fenced run '' -- true", 125, "resource is empty")
+	s.want("fenced list --redis rediss://$FENCED_REDIS?dial_timeout=1s", 1, "(?i)TLS")
+	s.want("FENCED_REDIS= fenced list", 1, "--redis or FENCED_REDIS")
+	s.want("fenced list --redis $FENCED_REDIS,$FENCED_REDIS", 1, "need --quorum")
+	s.want("fenced migrate", 1, "usage")
+	s.want("fenced migrate down", 1, "unknown command")
+	s.want("fenced --version && fenced completion bash | bash -n", 0, "^fenced version")
+}
+
+func TestPasswordsAreNotPrinted(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	s.want("FENCED_REDIS=:sesame@$FENCED_REDIS fenced list --help", 0, "--redis")
+	for _, args := range []string{
+		"list --redis u:sesame@$FENCED_REDIS", "list --redis u:sesame/x@$FENCED_REDIS", "check --json --redis u:sesame@$FENCED_REDIS",
+		"list -redis=:sesame@$FENCED_REDIS", "check redis://:sesame@$FENCED_REDIS", "check 'password = sesame'",
+		"raise --postgres 'password=open sesame'", "raise --postgres u:sesame@127.0.0.1:port",
+	} {
+		s.want("fenced "+args, 1, ".")
+	}
+}
+
+func TestDeployments(t *testing.T) {
+	t.Parallel()
+	for name, env := range map[string]func(s *shell) string{
+		"cluster": func(s *shell) string { return "FENCED_REDIS=" + testenv.NewRedisCluster(s.t, 3)[0].Addr() },
+		"cluster seeds": func(s *shell) string {
+			return "FENCED_REDIS=" + strings.Join(testenv.Addrs(testenv.NewRedisCluster(s.t, 3)[:2]...), "?addr=")
+		},
+		"sentinel": func(s *shell) string {
+			return "FENCED_REDIS=" + testenv.NewSentinels(s.t, 1, 1).Sentinels[0].Addr() + "?master_name=" + testenv.SentinelMaster
+		},
+		"quorum": func(s *shell) string {
+			s.redis.Kill(s.t)
+			return "FENCED_QUORUM=1 FENCED_QUORUM_PERSIST=1 FENCED_REDIS+=," + testenv.NewRedis(s.t).Addr() + "," + testenv.NewRedis(s.t).Addr()
+		},
+		"mutual TLS": func(s *shell) string {
+			port, err := testenv.NewPort()
+			must(s.t, err)
+			s.t.Cleanup(port.Release)
+			s.want("openssl req -x509 -newkey rsa:2048 -nodes -keyout key -out cert -subj /CN=test -addext subjectAltName=IP:127.0.0.1", 0, "")
+			testenv.NewRedis(s.t, "--tls-port", fmt.Sprint(port.Number), "--tls-cert-file", s.dir+"/cert", "--tls-key-file", s.dir+"/key", "--tls-ca-cert-file", s.dir+"/cert")
+			s.want("fenced list --redis "+port.Addr(), 1, "write rediss://")
+			s.want("fenced list --redis rediss://"+port.Addr(), 1, "unknown authority")
+			return "FENCED_REDIS_CA=cert FENCED_REDIS_CERT=cert FENCED_REDIS_KEY=key FENCED_REDIS=rediss://" + port.Addr()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newShell(t)
+			s.want(env(s)+" fenced run a -- fenced run b -- fenced run c --prefix other: -- fenced list --json | jq -r .name | sort", 0, "(^|\n)a\nb\n$")
+		})
+	}
+}

@@ -1,0 +1,125 @@
+package main
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+func TestStatusShowsHolderWaitersAndSessions(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	holder := s.start("fenced run job --label first -- "+openTransaction, "ready")
+	waiter := s.start("fenced run job -- true", "waiting")
+	s.want("until fenced status job --json | jq -e '.waiters == 1 and .fence == .mark.id and .ttl_ms > 0'; do sleep .05; done", 0, "true")
+	s.want("fenced status job", 0, `holder +first.*waiters +1.*session +pid \d+, application "psql", idle in transaction, open for \S+\n$`)
+	s.want("fenced list j; fenced list x", 0, "^STATE.*\nheld .* 1  first +job\nSTATE[^\n]*\n$")
+	s.want("{ fenced list --json; fenced status job; } | grep -cE '[0-9a-f]{32}'", 1, "^0\n$")
+	s.want("fenced __complete status j; fenced __complete status --redis $FENCED_REDIS j", 0, "^job\n.*\njob\n")
+
+	for _, line := range []string{"fenced evict job", "echo n | " + releaseJob, "fenced raise", "echo | fenced forget"} {
+		s.want(line, 1, `This .*Go ahead.*nothing was changed`)
+	}
+	s.want("fenced release job --fence 1 --yes", 1, "not held by fence 1,")
+	s.want("echo ' Yes' | fenced evict job && fenced evict other", 0, "psql.*Sessions ended: 1 .*No transaction")
+	s.want(releaseJob+" -y && touch go", 0, "first.*Released")
+	s.wantExit(waiter, 0, "")
+	s.wantExit(holder, 76, "released by force")
+}
+
+func TestDisagreementsAreExplained(t *testing.T) {
+	t.Parallel()
+	held, free := fencedlock.Status{Held: true, FenceID: 10, Newest: 17}, fencedlock.Status{Newest: 17}
+	open := []postgres.Session{{PID: 1}}
+	for _, c := range []struct {
+		status fencedlock.Status
+		mark   postgres.Mark
+		want   string
+	}{
+		{held, postgres.Mark{ID: 10, Sessions: open}, ""},
+		{held, postgres.Mark{ID: 17}, ""},
+		{free, postgres.Mark{ID: 17}, ""},
+		{held, postgres.Mark{ID: 9}, "has not claimed"},
+		{held, postgres.Mark{ID: 9, Sessions: open}, "claim waits"},
+		{held, postgres.Mark{ID: 18}, "refuses this holder"},
+		{free, postgres.Mark{ID: 18}, "no fence as high"},
+		{free, postgres.Mark{ID: 9, Sessions: open}, "former holder"},
+		{free, postgres.Mark{Sessions: []postgres.Session{{Prepared: "p"}}}, "ROLLBACK PREPARED"},
+	} {
+		if got := disagreement(c.status, c.mark); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
+			t.Errorf("%v: got %q", c, got)
+		}
+	}
+}
+
+func TestControlCharactersAreEscaped(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.redis.Do(t, "SET", "fenced:{a\x1b[2J\n\u009bü}:lock", "sesame:5:\x1b]0;label")
+	const name = ` $'a\e[2J\n\xc2\x9bü'`
+	s.want("fenced list", 0, `\\x1b\]0;label +a\\x1b\[2J\\n\\u009bü\n.*has not claimed`)
+	s.want("fenced list --json", 0, `"a\\u001b\[2J\\n\\u009bü"`)
+	s.want("fenced status"+name, 0, "forever")
+	s.want("fenced run -n"+name+" -- true", 75, "label")
+	s.want("fenced __complete status a", 0, "^:")
+}
+
+func TestListStreamsAHundredThousandLocks(t *testing.T) {
+	s := newShell(t).withPostgres()
+	s.redis.Do(t, "EVAL", "for i = 1, 100000 do redis.call('SET', 'fenced:{' .. i .. '}:lock', 'h:' .. i .. ':l') end", "0")
+	s.sql("insert into fencedstore.fence select n, n, sha256(''), now() from generate_series(1, 100000) n")
+	// The first line comes before the scan is over.
+	s.want("fenced list --json | head -1", 141, `"held"`)
+	if stats, _ := s.redis.Do(t, "INFO", "commandstats").(string); !regexp.MustCompile(`cmdstat_pttl:calls=\d{4},`).MatchString(stats) {
+		t.Errorf("too many locks were read first: %s", stats)
+	}
+	s.want("fenced list --json | jq 'select(.fence == .mark.id).fence' | sort -u | wc -l", 0, "^100000\n$")
+}
+
+func TestWatchOutlastsAnOutage(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	p := s.start("fenced list --watch --interval 100ms", "NAME\n\n")
+	s.redis.Kill(t)
+	s.await(p, "fenced: ")
+	s.redis.Start(t)
+	s.start(holdJob, "ready")
+	s.await(p, "first")
+}
+
+func TestRaiseAndForget(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.sql("insert into fencedstore.fence select n, n, sha256(''), now() - interval '9 days' from generate_series(1, 2500) n")
+	s.want("fenced raise -y", 1, "pass --to")
+	s.want("fenced raise -y --to 11", 0, "raised: 10\n")
+	s.want("fenced forget -y --one-counter", 0, "deleted: 0\n")
+	s.want("fenced forget -y --one-counter --older-than 7d", 0, "deleted: 2490\n")
+	s.want("fenced status 99", 0, "2500, no claim on record")
+}
+
+func TestMigrateAndCheck(t *testing.T) {
+	t.Parallel()
+	s, server := newShell(t), testenv.SharedPostgres(t)
+	s.db = server.NewDatabase(t)
+	s.env = append(s.env, "FENCED_POSTGRES="+server.DirectURL(s.db))
+	s.want("fenced check", 1, "^critical schema.*remedy: run fenced migrate up")
+	s.want("fenced run job -- echo ran", 125, "fenced migrate up")
+	s.want("fenced migrate sql | sed '/^-- fenced: 00005/,$d' | "+psql+"-q && fenced migrate status --json", 0, `00004[^}]*applied.*00005[^}]*pending`)
+	s.want("fenced check", 0, "migrations are pending")
+	s.want("fenced migrate up && fenced migrate up", 0, "^applied +00005.*up to date")
+	s.want("fenced check --json", 0, `"name":"persistence".*"remedy".*no table is protected`)
+
+	s.sql(`create table a (v int) partition by list (v); create table a1 partition of a default; create table b (v int);
+		select fencedstore.protect('a', 'warn'), fencedstore.protect_by('b', 'v', 'b/', p_warn => true)`)
+	s.want("fenced check", 0, "b is on trial.*a is protected.*a1 is protected")
+	s.sql("alter table a1 disable trigger all")
+	s.redis.Do(t, "CONFIG", "SET", "maxmemory", "1gb", "maxmemory-policy", "allkeys-lru")
+	s.want("fenced check", 1, "critical eviction.*critical tables .Postgres.: a1 has a disabled")
+	s.redis.Kill(t)
+	s.want("fenced check", 1, "critical connection .Redis.*b is on trial")
+}

@@ -1,0 +1,162 @@
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/userinput"
+)
+
+// addConfirmation gives cmd the flag --yes. confirm shows a plan, and returns nil if it may go ahead.
+func addConfirmation(cmd *cobra.Command) (confirm func(plan ...string) error) {
+	yes := cmd.Flags().BoolP("yes", "y", false, "do not ask")
+	return func(plan ...string) error {
+		if err := printLines(plan...); err != nil || *yes {
+			return err
+		}
+		_, _ = os.Stderr.WriteString("Go ahead? [y/N] ")
+		answer, _ := bufio.NewReader(os.Stdin).ReadString('\n')
+		if !slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(answer))) {
+			return errors.New("nothing was changed: answer y, or pass --yes")
+		}
+		return nil
+	}
+}
+
+func (s *servers) database() string {
+	c := s.pool.Config().ConnConfig
+	return fmt.Sprintf("database %q at %s:%d", cmp.Or(c.Database, c.User), c.Host, c.Port)
+}
+
+func newRelease(s *servers) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "release NAME --fence ID", Short: "Take a lock away from a holder that hangs",
+		Args: cobra.ExactArgs(1), ValidArgsFunction: s.completeName,
+	}
+	id, confirm := cmd.Flags().Int64("fence", 0, "the holder's fence `ID`, from fenced status"), addConfirmation(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		ctx, name := cmd.Context(), args[0]
+		if *id <= 0 {
+			return errors.New("--fence needs the ID that fenced status shows")
+		}
+		if err := s.connect(ctx); err != nil {
+			return err
+		}
+		status, err := s.locker.Inspect(ctx, name)
+		if err != nil {
+			return err
+		}
+		if status.FenceID != *id {
+			return &fencedlock.FenceMismatchError{Resource: name, Want: *id, Got: status.FenceID, Label: status.Label}
+		}
+		effect := "Without --postgres, the holder can still write until its successor has claimed."
+		if s.store != nil {
+			effect = "The holder's transactions will be ended, and its writes refused, in " + s.database() + "."
+		}
+		if err := confirm(append(newLockView(status).details(), "This frees the lock. "+effect)...); err != nil {
+			return err
+		}
+		if err := s.locker.ForceRelease(ctx, name, *id); err != nil {
+			return err
+		}
+		return printLines("Released.")
+	}
+	return cmd
+}
+
+func newEvict(s *servers) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "evict NAME", Short: "End the database sessions that block a claim",
+		Args: cobra.ExactArgs(1), ValidArgsFunction: s.completeName,
+	}
+	confirm := addConfirmation(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		ctx, name := cmd.Context(), args[0]
+		if err := s.connectPostgres(ctx); err != nil {
+			return err
+		}
+		shown, err := s.store.Inspect(ctx, name)
+		if err != nil {
+			return err
+		}
+		if len(shown[0].Sessions) == 0 {
+			return printLines("No transaction is open on " + name + ".")
+		}
+		const effect = "This ends the sessions of that fence and rolls them back, even if their holder is healthy. Prepared transactions stay."
+		if err := confirm(append(markDetails(shown[0]), effect)...); err != nil {
+			return err
+		}
+		if now, err := s.store.Inspect(ctx, name); err != nil || now[0].ID != shown[0].ID {
+			return cmp.Or(err, errors.New("nothing was changed: another holder has claimed meanwhile"))
+		}
+		pids, err := s.store.Evict(ctx, name)
+		if err != nil {
+			return err
+		}
+		return printLines(fmt.Sprintf("Sessions ended: %d %v", len(pids), pids))
+	}
+	return cmd
+}
+
+func newRaise(s *servers) *cobra.Command {
+	cmd := &cobra.Command{Use: "raise", Short: "Make all issued fences stale, after Postgres was restored", Args: cobra.NoArgs}
+	to, confirm := cmd.Flags().Int64("to", 0, "the new mark, as an `ID`, for fences that do not come from a clock"), addConfirmation(cmd)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if err := s.connectPostgres(cmd.Context()); err != nil {
+			return err
+		}
+		target := "an hour above the clock and the newest mark"
+		if *to != 0 {
+			target = fmt.Sprint(*to)
+		}
+		if err := confirm("This lifts every mark in "+s.database()+" to "+target+", and cannot be undone.",
+			"All current holders will be refused. Guarded writes pause for up to a minute. Tables in row mode are not changed."); err != nil {
+			return err
+		}
+		n, err := s.store.Raise(cmd.Context(), *to)
+		if errors.Is(err, postgres.ErrNumbering) {
+			return fmt.Errorf("%w; pass --to with an ID above all that were issued", err)
+		}
+		if err != nil {
+			return err
+		}
+		return printLines(fmt.Sprintf("Marks raised: %d", n))
+	}
+	return cmd
+}
+
+func newForget(s *servers) *cobra.Command {
+	cmd := &cobra.Command{Use: "forget", Short: "Delete the marks of names that are no longer used", Args: cobra.NoArgs}
+	olderThan, opts, confirm := 30*24*time.Hour, &postgres.ForgetOptions{}, addConfirmation(cmd)
+	cmd.Flags().Var((*userinput.Duration)(&olderThan), "older-than", "age of the last claim, at least 1h")
+	cmd.Flags().BoolVar(&opts.OneCounter, "one-counter", false, "all fences come from one counter, not from clocks")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if olderThan < time.Hour {
+			return errors.New("--older-than must be at least 1h")
+		}
+		if err := s.connectPostgres(cmd.Context()); err != nil {
+			return err
+		}
+		if err := confirm(fmt.Sprintf("This deletes the marks in %s that were last claimed more than %v ago.", s.database(), olderThan),
+			"Older holders stay locked out. A holder that has worked for that long will be refused too."); err != nil {
+			return err
+		}
+		for total := int64(0); ; {
+			n, err := s.store.Forget(cmd.Context(), olderThan, opts)
+			if total += n; err != nil || n < postgres.DefaultForgetMax {
+				return errors.Join(printLines(fmt.Sprintf("Marks deleted: %d", total)), err)
+			}
+		}
+	}
+	return cmd
+}

@@ -1,0 +1,137 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"strings"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/internal/userinput"
+)
+
+type redisFlags struct {
+	addrs         []string
+	quorum        bool
+	ca, cert, key string
+}
+
+// addresses splits the flags at white space, and at commas that cannot be part of a password.
+func (f *redisFlags) addresses() []string {
+	all := strings.NewReplacer(",redis://", " redis://", ",rediss://", " rediss://", ", ", " ").Replace(strings.Join(f.addrs, " "))
+	if !strings.ContainsAny(all, "@?") {
+		all = strings.ReplaceAll(all, ",", " ")
+	}
+	return strings.Fields(all)
+}
+
+// open returns one client, or one for each server of a quorum.
+func (f *redisFlags) open(ctx context.Context) (clients []redis.UniversalClient, _ error) {
+	addrs := f.addresses()
+	switch {
+	case len(addrs) == 0:
+		return nil, errors.New("name the server with --redis or FENCED_REDIS")
+	case len(addrs) > 1 && !f.quorum:
+		return nil, errors.New("several --redis addresses need --quorum; for more nodes of a Cluster or Sentinel, add addr=HOST:PORT to one URL's query")
+	}
+	for _, addr := range addrs {
+		d, err := userinput.Redis(addr, parseDeployment)
+		if err == nil {
+			err = f.configureTLS(d.tls)
+		}
+		if err != nil {
+			return clients, fmt.Errorf("--redis: %w", err)
+		}
+		if !f.quorum { // a quorum works while some servers are down
+			client, err := d.probe(ctx)
+			return append(clients, client), err
+		}
+		clients = append(clients, d.newClient())
+	}
+	return clients, nil
+}
+
+// deployment is a parsed Redis URL.
+type deployment struct {
+	url       *url.URL
+	tls       *tls.Config // of the client's options; nil without TLS
+	newClient func() redis.UniversalClient
+}
+
+func parseDeployment(address string) (*deployment, error) {
+	u, err := url.Parse(address)
+	if err != nil {
+		return nil, err
+	}
+	switch query := u.Query(); {
+	case query.Has("master_name"):
+		o, err := redis.ParseFailoverURL(address)
+		if err != nil {
+			return nil, err
+		}
+		return &deployment{u, o.TLSConfig, func() redis.UniversalClient { return redis.NewFailoverClient(o) }}, nil
+	case query.Has("addr"):
+		o, err := redis.ParseClusterURL(address)
+		if err != nil {
+			return nil, err
+		}
+		return &deployment{u, o.TLSConfig, func() redis.UniversalClient { return redis.NewClusterClient(o) }}, nil
+	default:
+		o, err := redis.ParseURL(address)
+		if err != nil {
+			return nil, err
+		}
+		return &deployment{u, o.TLSConfig, func() redis.UniversalClient { return redis.NewClient(o) }}, nil
+	}
+}
+
+// probe returns a client, also with an error. For a node of a Cluster it is a Cluster client.
+func (d *deployment) probe(ctx context.Context) (redis.UniversalClient, error) {
+	client := d.newClient()
+	if d.url.Query().Has("addr") { // the Locker knows best how to get past a node that is down
+		return client, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	err := client.ClusterSlots(ctx).Err()
+	if single, ok := client.(*redis.Client); ok && err == nil {
+		o := single.Options()
+		return redis.NewClusterClient(&redis.ClusterOptions{
+			Addrs: []string{o.Addr}, Username: o.Username, Password: o.Password, TLSConfig: o.TLSConfig, Protocol: o.Protocol,
+			ClientName: o.ClientName, DialTimeout: o.DialTimeout, ReadTimeout: o.ReadTimeout, WriteTimeout: o.WriteTimeout,
+		}), single.Close()
+	}
+	if _, answered := errors.AsType[redis.Error](err); answered {
+		return client, nil
+	}
+	return client, fmt.Errorf("cannot use Redis at %s: %w", cmp.Or(d.url.Host, d.url.Path), userinput.ExplainTLS(err, d.tls != nil))
+}
+
+func (f *redisFlags) configureTLS(config *tls.Config) error {
+	if config == nil && f.ca+f.cert+f.key != "" {
+		return errors.New("TLS certificates need a rediss:// URL")
+	}
+	if f.ca != "" {
+		pem, err := os.ReadFile(f.ca)
+		if err != nil {
+			return err
+		}
+		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(pem) {
+			return fmt.Errorf("%s has no PEM certificate", f.ca)
+		}
+	}
+	if f.cert+f.key != "" {
+		pair, err := tls.LoadX509KeyPair(cmp.Or(f.cert, f.key), cmp.Or(f.key, f.cert)) // one file may have both
+		if err != nil {
+			return err
+		}
+		config.Certificates = []tls.Certificate{pair}
+	}
+	return nil
+}

@@ -1,0 +1,115 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/spf13/pflag"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/userinput"
+)
+
+const connectTimeout = 5 * time.Second
+
+// servers has the global flags, and the connections made from them.
+type servers struct {
+	redis       redisFlags
+	postgresURL string
+	lockOptions fencedlock.Options
+
+	locker  *fencedlock.Locker
+	pool    *pgxpool.Pool
+	store   *postgres.Store // nil without --postgres
+	closers []io.Closer
+}
+
+func (s *servers) addFlags(flags *pflag.FlagSet) {
+	s.lockOptions.TTL = fencedlock.DefaultTTL
+	flags.StringArrayVar(&s.redis.addrs, "redis", nil, "Redis `address`: host:port, or a redis:// or rediss:// URL; for Sentinel add ?master_name=NAME")
+	flags.StringVar(&s.redis.ca, "redis-ca", "", "PEM `file` of the CA that signed Redis's certificate")
+	flags.StringVar(&s.redis.cert, "redis-cert", "", "PEM `file` of the client certificate")
+	flags.StringVar(&s.redis.key, "redis-key", "", "PEM `file` of the client key")
+	flags.BoolVar(&s.redis.quorum, "quorum", false, "the --redis addresses are independent servers of a quorum")
+	flags.BoolVar(&s.lockOptions.NodesPersist, "quorum-persist", false, "all servers of the quorum sync every write")
+	flags.IntVar(&s.lockOptions.Lossy, "quorum-lossy", 0, "how many servers of the quorum may restart empty")
+	flags.StringVar(&s.lockOptions.Prefix, "prefix", fencedlock.DefaultPrefix, "prefix of the Redis keys")
+	flags.Var((*userinput.Duration)(&s.lockOptions.TTL), "ttl", "how long a lock outlives a holder that has vanished")
+	flags.StringVar(&s.postgresURL, "postgres", "", "Postgres `address`: a URL, or key=value pairs")
+}
+
+func warnings() *slog.Logger {
+	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
+}
+
+// connect connects to Redis, and to Postgres if it was named.
+func (s *servers) connect(ctx context.Context) error {
+	if s.postgresURL != "" {
+		if err := s.connectPostgres(ctx); err != nil {
+			return err
+		}
+		s.lockOptions.Stores = []fencedstore.Claimer{s.store}
+	}
+	return s.connectRedis(ctx)
+}
+
+func (s *servers) connectRedis(ctx context.Context) error {
+	clients, err := s.redis.open(ctx)
+	for _, c := range clients {
+		s.closers = append(s.closers, c)
+	}
+	switch {
+	case err != nil:
+	case s.redis.quorum:
+		s.locker, err = fencedlock.NewQuorum(clients, &s.lockOptions)
+	default:
+		s.locker, err = fencedlock.New(clients[0], &s.lockOptions)
+	}
+	if err == nil {
+		s.closers = append(s.closers, s.locker)
+	}
+	return err
+}
+
+func (s *servers) connectPostgres(ctx context.Context) error {
+	if s.postgresURL == "" {
+		return errors.New("name the database with --postgres or FENCED_POSTGRES")
+	}
+	config, err := userinput.Postgres(s.postgresURL, pgxpool.ParseConfig)
+	if err != nil {
+		return fmt.Errorf("--postgres: %w", err)
+	}
+	conn := config.ConnConfig
+	conn.ConnectTimeout = cmp.Or(conn.ConnectTimeout, connectTimeout)
+	conn.RuntimeParams["application_name"] = cmp.Or(conn.RuntimeParams["application_name"], "fenced")
+	conn.DefaultQueryExecMode = pgx.QueryExecModeExec // works behind any pooler
+	postgres.WatchReplication(conn)
+	if s.pool, err = pgxpool.NewWithConfig(context.WithoutCancel(ctx), config); err != nil {
+		return err
+	}
+	if err := s.pool.Ping(ctx); err != nil {
+		return fmt.Errorf("cannot use Postgres: %w", err)
+	}
+	s.store, err = postgres.New(s.pool, &postgres.Options{Logger: warnings()})
+	return err
+}
+
+func (s *servers) close() {
+	for _, c := range slices.Backward(s.closers) {
+		_ = c.Close()
+	}
+	if s.pool != nil {
+		s.pool.Close()
+	}
+}
