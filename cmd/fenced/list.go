@@ -24,17 +24,16 @@ func newStatus(s *servers) *cobra.Command {
 	}
 	asJSON := cmd.Flags().Bool("json", false, "print JSON")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := s.connect(cmd.Context()); err != nil {
-			return err
-		}
-		view, err := s.inspect(cmd.Context(), args[0])
-		if err != nil {
-			return err
-		}
-		if *asJSON {
-			return printJSON(view)
-		}
-		return printLines(view.details()...)
+		return s.readWith(cmd.Context(), func() error {
+			view, err := s.inspect(cmd.Context(), args[0])
+			if err != nil {
+				return err
+			}
+			if *asJSON {
+				return printJSON(view)
+			}
+			return printLines(view.details()...)
+		})
 	}
 	return cmd
 }
@@ -58,19 +57,18 @@ func newList(s *servers) *cobra.Command {
 		if interval < 100*time.Millisecond {
 			return errors.New("--interval must be at least 100ms")
 		}
-		if err := s.connect(cmd.Context()); err != nil {
-			return err
-		}
 		l.prefix = strings.Join(args, "")
-		err := l.list(cmd.Context())
-		for *watch && err == nil {
-			err = printLines("")
-			<-time.After(interval)
-			if err := l.list(cmd.Context()); err != nil { // a watch outlasts an outage
-				warnf("%v", err)
+		return s.readWith(cmd.Context(), func() error {
+			err := l.list(cmd.Context())
+			for *watch && err == nil {
+				err = printLines("")
+				<-time.After(interval)
+				if err := l.list(cmd.Context()); err != nil { // a watch outlasts an outage
+					warnf("%v", err)
+				}
 			}
-		}
-		return err
+			return err
+		})
 	}
 	return cmd
 }

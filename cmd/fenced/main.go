@@ -38,19 +38,25 @@ func main() {
 	var s servers
 	cmd, err := newRoot(&s).ExecuteC()
 	s.close()
+	os.Exit(reportError(cmd, err))
+}
+
+// reportError prints the error of cmd, if any, and returns the exit code.
+func reportError(cmd *cobra.Command, err error) int {
 	if err == nil {
-		os.Exit(0)
+		return 0
 	}
-	code := exitFailure
 	if exit, ok := errors.AsType[*exitError](err); ok {
-		code, err = exit.code, exit.err
-	} else if cmd.Name() == "run" {
-		code = exitOwnError
+		if exit.err != nil {
+			warnf("%v", exit.err)
+		}
+		return exit.code
 	}
-	if err != nil {
-		warnf("%v", err)
+	warnf("%s", redact(err.Error()))
+	if cmd.Name() == "run" {
+		return exitOwnError
 	}
-	os.Exit(code)
+	return exitFailure
 }
 
 func newRoot(s *servers) *cobra.Command {

@@ -65,10 +65,9 @@ var (
 	lineBreaks = regexp.MustCompile(`\s*\n\s*`)
 )
 
-// oneLine prepares an error's text for printing.
-func oneLine(text string) string {
-	return passwords.ReplaceAllString(lineBreaks.ReplaceAllString(strings.TrimSpace(text), " "), "${1}${3}***${2}")
-}
+func redact(text string) string { return passwords.ReplaceAllString(text, "${1}${3}***${2}") }
+
+func oneLine(text string) string { return lineBreaks.ReplaceAllString(strings.TrimSpace(text), " ") }
 
 // warnf writes one line to standard error.
 func warnf(format string, args ...any) {

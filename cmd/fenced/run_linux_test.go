@@ -24,6 +24,7 @@ func TestRunPassesStreamsFenceAndStatus(t *testing.T) {
 	s.want("fenced run job --keep-for 1h -- no-such-program", 127, "not found")
 	s.want("echo text >bad; chmod +x bad; fenced run job -n -- ./bad", 126, "exec format")
 	s.want("fenced run job -n -- fenced run other -- fenced run job -- true", 125, "not reentrant")
+	s.want("fenced run user:a@b --keep-for 1h -- true && fenced run user:a@b -n -- true", 75, "user:a@b")
 	s.want("fenced run job -n --keep-for 1h -- true && fenced status job && fenced run job -n -- true", 75, "state +kept")
 }
 

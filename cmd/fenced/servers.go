@@ -64,6 +64,27 @@ func (s *servers) connect(ctx context.Context) error {
 	return s.connectRedis(ctx)
 }
 
+// readWith connects and calls read. During an incident Redis alone is worth showing, so a database
+// whose marks cannot be read is left out, and fails the command only afterwards.
+func (s *servers) readWith(ctx context.Context, read func() error) error {
+	if err := s.connectRedis(ctx); err != nil {
+		return err
+	}
+	if s.postgresURL == "" {
+		return read()
+	}
+	err := s.connectPostgres(ctx)
+	if err == nil {
+		_, err = s.store.Inspect(ctx)
+	}
+	if err == nil {
+		return read()
+	}
+	warnf("marks are not shown: %v", err)
+	s.store = nil
+	return &exitError{exitFailure, read()}
+}
+
 func (s *servers) connectRedis(ctx context.Context) error {
 	clients, err := s.redis.open(ctx)
 	for _, c := range clients {
