@@ -52,7 +52,7 @@ func (s *lossy) Claim(ctx context.Context, f fencedstore.Fence) error {
 
 func (s *lossy) Write(ctx context.Context, f fencedstore.Fence, key string, value []byte) error {
 	err := s.Store.Write(ctx, f, key, value)
-	s.once.Do(func() { err = &fencedstore.UnknownOutcomeError{Op: "write", Fence: f} })
+	s.once.Do(func() { err = fencedstore.ReportWrite(ctx, &fencedstore.UnknownOutcomeError{Op: "write", Fence: f}) })
 	return err
 }
 

@@ -286,7 +286,7 @@ var sabotages = []sabotage{
 	{
 		name:   "an answer that did not arrive is no failure",
 		file:   "fencedstore/postgres/errors.go",
-		text:   "return &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: withCause(ctx, err)}",
+		text:   "return observed(ctx, op, &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: withCause(ctx, err)})",
 		by:     "return failed(ctx, op, f, err)",
 		caught: []catch{{postgresPkg, "TestCallWhoseAnswerIsLostHasAnUnknownOutcome"}},
 	},
