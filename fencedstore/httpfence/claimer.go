@@ -28,7 +28,7 @@ func NewClaimer(client *http.Client, claimURL string, opts *remote.Options) (*Cl
 		return nil, err
 	}
 	c := &Claimer{client: *cmp.Or(client, http.DefaultClient), url: u, opts: *cmp.Or(opts, &remote.Options{})}
-	c.client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	c.client.CheckRedirect = noRedirect
 	return c, nil
 }
 
@@ -43,7 +43,7 @@ func (c *Claimer) Claim(ctx context.Context, f fencedstore.Fence) error {
 	if err != nil {
 		return err
 	}
-	timeout := cmp.Or(max(c.client.Timeout, 0), remote.MaxClaimTime)
+	timeout := cmp.Or(timeoutOf(&c.client), remote.MaxClaimTime)
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(deadline))
 	}

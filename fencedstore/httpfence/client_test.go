@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/httpfence"
@@ -155,4 +156,20 @@ func TestRefusedReplayIsAnUnknownOutcome(t *testing.T) {
 	if wantErr(t, err, fencedstore.ErrUnknownOutcome); errors.Is(err, fencedstore.ErrStale) || requests.Load() != 3 {
 		t.Errorf("got %v after %d requests", err, requests.Load())
 	}
+}
+
+func TestClientTimeoutIsAnUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	url := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/slow" {
+			http.Redirect(w, r, "/slow", http.StatusTemporaryRedirect)
+		} else if r.Header.Get("Fence") != "" {
+			<-r.Context().Done()
+		}
+	})
+	client, err := httpfence.NewClient(&http.Client{Transport: &http.Transport{}, Timeout: time.Second}, url)
+	wantErr(t, err, nil)
+	_, err = send(fenced(t), client, http.MethodPost, url, nil)
+	wantErr(t, err, fencedstore.ErrUnknownOutcome)
+	wantErr(t, err, context.DeadlineExceeded)
 }

@@ -1,7 +1,7 @@
 // Package httpfence carries fences over HTTP, so that an API refuses a caller that has lost its lock.
 //
-// The caller puts a [Claimer] among its lock's stores, and sends its requests through a
-// [Transport]. The service mounts [NewClaimHandler], wraps its handlers in [Require], and answers
+// The caller puts a [Claimer] among its lock's stores, and sends its requests through
+// [NewClient]. The service mounts [NewClaimHandler], wraps its handlers in [Require], and answers
 // errors with [WriteError]. The service's own store checks the fence.
 //
 // A fence is a secret but no authentication: use TLS, and authenticate callers as usual.

@@ -39,11 +39,10 @@ func Example() {
 	ledger := httptest.NewServer(newLedger(memstore.New()))
 	defer ledger.Close()
 
-	transport, err := httpfence.NewTransport(nil, ledger.URL)
+	client, err := httpfence.NewClient(ledger.Client(), ledger.URL)
 	if err != nil {
 		panic(err)
 	}
-	client := &http.Client{Transport: transport}
 	claimer, err := httpfence.NewClaimer(client, ledger.URL+"/fence/claim", nil)
 	if err != nil {
 		panic(err)

@@ -108,13 +108,14 @@ func TestOnlyALeasedClaimHasALeaseAtTheStore(t *testing.T) {
 	})}, nil, allowAll)
 	wantErr(t, err, nil)
 	url := serve(t, h.ServeHTTP)
-	client := newClient(t, url)
-	client.Timeout = 20 * time.Second
+	const timeout = 20 * time.Second
+	client, err := httpfence.NewClient(&http.Client{Transport: &http.Transport{}, Timeout: timeout}, url)
+	wantErr(t, err, nil)
 	c, err := httpfence.NewClaimer(client, url, nil)
 	wantErr(t, err, nil)
 	for _, left := range []time.Duration{0, time.Nanosecond, time.Hour} {
 		wantErr(t, c.Claim(fencedstore.NewLeaseContext(t.Context(), fence, func() time.Duration { return left }), fence), nil)
-		if got := <-leases; (got > 0) != (left > 0) || got > client.Timeout {
+		if got := <-leases; (got > 0) != (left > 0) || got > timeout {
 			t.Errorf("with %v left the store sees %v", left, got)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/remote"
@@ -21,10 +22,14 @@ import (
 type Transport struct {
 	base    http.RoundTripper
 	origins []origin
+	timeout time.Duration // set by NewClient
 }
 
 // NewTransport wraps base, or [http.DefaultTransport] if that is nil. Each origin is a scheme, a
 // host and an optional port, such as https://ledger.example. Requests to others pass unchanged.
+//
+// Prefer [NewClient]. When the Timeout of an http.Client passes, net/http keeps only the text of
+// its transport's error, which then no longer matches ErrUnknownOutcome.
 func NewTransport(base http.RoundTripper, origins ...string) (*Transport, error) {
 	if len(origins) == 0 {
 		return nil, invalid("origins", "is empty")
@@ -49,7 +54,7 @@ func NewTransport(base http.RoundTripper, origins ...string) (*Transport, error)
 // RoundTrip implements [http.RoundTripper].
 func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if !t.trusts(req) {
-		return t.base.RoundTrip(req)
+		return t.send(req)
 	}
 	call, err := remote.NewCall(req.Context(), func(s fencedstore.Claimer) bool {
 		c, ok := s.(*Claimer)
@@ -61,7 +66,7 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		}
 		return nil, err
 	}
-	resp, err := exchange(call, req, t.base.RoundTrip)
+	resp, err := exchange(call, req, t.send)
 	return resp, remote.ReportUnknown(req.Context(), err)
 }
 

@@ -1,0 +1,40 @@
+package httpfence
+
+import (
+	"cmp"
+	"errors"
+	"net/http"
+	"time"
+)
+
+// NewClient returns a copy of client that sends fences to origins through a [Transport]. client
+// may be nil. Its Timeout moves into the Transport, and applies to each redirect anew.
+func NewClient(client *http.Client, origins ...string) (*http.Client, error) {
+	c := *cmp.Or(client, http.DefaultClient)
+	t, err := NewTransport(c.Transport, origins...)
+	if err != nil {
+		return nil, err
+	}
+	t.timeout = c.Timeout
+	c.Transport, c.Timeout = t, 0
+	return &c, nil
+}
+
+// send sends req once. An inner client keeps the timeout running while the body is read.
+func (t *Transport) send(req *http.Request) (*http.Response, error) {
+	if t.timeout <= 0 {
+		return t.base.RoundTrip(req)
+	}
+	resp, err := (&http.Client{Transport: t.base, Timeout: t.timeout, CheckRedirect: noRedirect}).Do(req)
+	return resp, cmp.Or(errors.Unwrap(err), err) // the outer client adds its own url.Error
+}
+
+func noRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+
+// timeoutOf returns how long c waits for a response, or 0 for no limit.
+func timeoutOf(c *http.Client) time.Duration {
+	if t, ok := c.Transport.(*Transport); ok && c.Timeout <= 0 {
+		return max(t.timeout, 0)
+	}
+	return max(c.Timeout, 0)
+}
