@@ -109,6 +109,7 @@ func TestClaimEndsWithItsContext(t *testing.T) {
 	server := testenv.NewRedis(t)
 	s := open(t, redis.NewClient(&redis.Options{Addr: server.Addr(), ReadTimeout: -1}), "")
 	server.Proxy.CutReplies()
+	defer server.Proxy.Heal() // closing a go-redis 9.19 client waits for its handshake
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	wantErr(t, s.Claim(ctx, fence(1)), context.DeadlineExceeded)
