@@ -247,6 +247,7 @@ func TestForcedReleaseNamesTheHolderThatLostNodes(t *testing.T) {
 		if err := old.Release(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+		synctest.Wait() // a node that still had the old lock would refuse the new one
 		k := mustAcquire(t, l, "r")
 		synctest.Wait() // all five have it
 		nodes[0].Wipe()
