@@ -54,9 +54,14 @@ func ParseFence(s string) (Fence, error) {
 	if len(s) > maxText {
 		return Fence{}, &InvalidFenceError{Field: "text", Reason: "is longer than any fence"}
 	}
-	if strings.ContainsFunc(s, unicode.IsSpace) {
+	f, err := parseFields(s)
+	if err != nil && strings.ContainsFunc(s, unicode.IsSpace) {
 		return Fence{}, &InvalidFenceError{Field: "text", Reason: "contains whitespace, such as a line ending: trim it"}
 	}
+	return f, err
+}
+
+func parseFields(s string) (Fence, error) {
 	id, rest, ok := strings.Cut(s, ":")
 	if !ok {
 		return Fence{}, &InvalidFenceError{Field: "text", Reason: "is not ID:holder:resource"}
