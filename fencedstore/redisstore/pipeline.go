@@ -52,21 +52,27 @@ func (s *Store) Pipelined(ctx context.Context, f fencedstore.Fence, fn func(p re
 		return err
 	}
 	q := &queue{Pipeliner: s.client.Pipeline()}
-	var replies []any
 	err := fn(q)
-	if err = cmp.Or(err, q.err); err == nil {
-		replies, err = s.exec(ctx, f, q.Cmds())
-		err = fencedstore.ReportWrite(ctx, err)
+	cmds := q.Cmds()
+	if err = cmp.Or(err, q.err); err != nil {
+		return failAll(cmds, err)
 	}
-	for i, cmd := range q.Cmds() {
-		if err == nil {
-			if failure, failed := replies[i].(error); failed {
-				err = &CommandError{Index: i, Err: failure}
-			} else {
-				cmd.SetErr(resultSetter(cmd)(replies[i]))
-				continue
-			}
+	replies, err := s.exec(ctx, f, cmds)
+	if err != nil {
+		return failAll(cmds, fencedstore.ReportWrite(ctx, err))
+	}
+	for i, cmd := range cmds {
+		if err, failed := replies[i].(error); failed {
+			return failAll(cmds[i:], &CommandError{Index: i, Err: err})
 		}
+		cmd.SetErr(resultSetter(cmd)(replies[i]))
+	}
+	return nil
+}
+
+// failAll sets err on each command, and returns it.
+func failAll(cmds []redis.Cmder, err error) error {
+	for _, cmd := range cmds {
 		cmd.SetErr(err)
 	}
 	return err
