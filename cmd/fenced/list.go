@@ -24,7 +24,7 @@ func newStatus(s *servers) *cobra.Command {
 	}
 	asJSON := cmd.Flags().Bool("json", false, "print JSON")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return s.readWith(cmd.Context(), func() error {
+		return s.connectAndRead(cmd.Context(), func() error {
 			view, err := s.inspect(cmd.Context(), args[0])
 			if err != nil {
 				return err
@@ -58,7 +58,7 @@ func newList(s *servers) *cobra.Command {
 			return errors.New("--interval must be at least 100ms")
 		}
 		l.prefix = strings.Join(args, "")
-		return s.readWith(cmd.Context(), func() error {
+		return s.connectAndRead(cmd.Context(), func() error {
 			err := l.list(cmd.Context())
 			for *watch && err == nil {
 				err = printLines("")

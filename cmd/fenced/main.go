@@ -34,7 +34,7 @@ type exitError struct {
 func (e *exitError) Error() string { return fmt.Sprintf("exit status %d: %v", e.code, e.err) }
 
 func main() {
-	redis.SetLogger(quiet{})
+	redis.SetLogger(discardLogger{})
 	var s servers
 	cmd, err := newRoot(&s).ExecuteC()
 	s.close()
@@ -99,8 +99,8 @@ func version() string {
 	return "(devel)"
 }
 
-// quiet drops go-redis's log. Its failures also come back as errors.
-type quiet struct{}
+// discardLogger drops go-redis's log. Its failures also come back as errors.
+type discardLogger struct{}
 
 // Printf implements go-redis's logger.
-func (quiet) Printf(context.Context, string, ...any) {}
+func (discardLogger) Printf(context.Context, string, ...any) {}

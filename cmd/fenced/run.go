@@ -126,7 +126,7 @@ func (r *runner) acquireUntilSignal(ctx context.Context, name string, signals <-
 }
 
 func (r *runner) acquire(ctx context.Context, name string) (*fencedlock.Lock, error) {
-	r.lockOptions.Logger = warnings()
+	r.lockOptions.Logger = stderrLogger()
 	if !r.noWait {
 		r.lockOptions.Hooks = &fencedlock.Hooks{Contended: func(_ context.Context, held *fencedlock.HeldError) {
 			warnf("waiting for %q, held by %s with fence %d", name, held.Label, held.FenceID)

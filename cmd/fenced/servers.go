@@ -49,7 +49,7 @@ func (s *servers) addFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&s.postgresURL, "postgres", "", "Postgres `address`: a URL, or key=value pairs")
 }
 
-func warnings() *slog.Logger {
+func stderrLogger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 }
 
@@ -64,9 +64,9 @@ func (s *servers) connect(ctx context.Context) error {
 	return s.connectRedis(ctx)
 }
 
-// readWith connects and calls read. During an incident Redis alone is worth showing, so a database
+// connectAndRead connects and calls read. During an incident Redis alone is worth showing, so a database
 // whose marks cannot be read is left out, and fails the command only afterwards.
-func (s *servers) readWith(ctx context.Context, read func() error) error {
+func (s *servers) connectAndRead(ctx context.Context, read func() error) error {
 	if err := s.connectRedis(ctx); err != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func (s *servers) connectPostgres(ctx context.Context) error {
 	if err := s.pool.Ping(ctx); err != nil {
 		return fmt.Errorf("cannot use Postgres: %w", err)
 	}
-	s.store, err = postgres.New(s.pool, &postgres.Options{Logger: warnings()})
+	s.store, err = postgres.New(s.pool, &postgres.Options{Logger: stderrLogger()})
 	return err
 }
 
