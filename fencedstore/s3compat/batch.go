@@ -42,7 +42,7 @@ func (s *Store) Update(ctx context.Context, f fencedstore.Fence, fn func(b *Batc
 }
 
 func (s *Store) update(ctx context.Context, op string, f fencedstore.Fence, fn func(b *Batch) error) error {
-	if err := begun(ctx, f); err != nil {
+	if err := s.writable(ctx, f); err != nil {
 		return s.failed(op, f, err)
 	}
 	st, err := s.peek(ctx, f)

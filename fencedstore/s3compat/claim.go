@@ -19,7 +19,7 @@ const maxLosses = 1000
 // [ErrRegisterGone].
 func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error {
 	const op = "claim"
-	if err := begun(ctx, f); err != nil {
+	if err := s.writable(ctx, f); err != nil {
 		return s.failed(op, f, err)
 	}
 	sess, err := s.begin(ctx, f.Resource)
@@ -78,10 +78,13 @@ func guard(f fencedstore.Fence, env *envelope) error {
 	return claimable(f, env)
 }
 
-// begun is what every fenced call checks before it sends anything.
-func begun(ctx context.Context, f fencedstore.Fence) error {
+// writable is what every fenced call checks before it sends anything.
+func (s *Store) writable(ctx context.Context, f fencedstore.Fence) error {
 	if err := f.Validate(); err != nil {
 		return err
+	}
+	if s.opts.ReadOnly {
+		return ErrReadOnly
 	}
 	return live(ctx)
 }

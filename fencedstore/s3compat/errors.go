@@ -36,6 +36,9 @@ var (
 	// ErrInvalidKey says that a key is malformed. It is an [fencedstore.ErrInvalidArgument].
 	// Facts: *InvalidKeyError.
 	ErrInvalidKey = errors.New("s3compat: invalid key")
+	// ErrReadOnly says that a call needs to write, and the Store was opened with
+	// Options.ReadOnly. Nothing was sent.
+	ErrReadOnly = errors.New("s3compat: the store was opened read-only")
 	// ErrRange says that a range begins behind the end of the value.
 	ErrRange = errors.New("s3compat: the range lies outside the value")
 )

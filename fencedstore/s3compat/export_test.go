@@ -26,7 +26,7 @@ const CleanUpWithin = cleanUpWithin
 const MaxTries = maxTries
 
 // MaxReads bounds the reads of a register and of its entries.
-const MaxReads = maxReads
+const MaxReads = maxTries
 
 // SetNow sets the clock of a Store.
 func SetNow(s *Store, now func() time.Time) { s.now = now }

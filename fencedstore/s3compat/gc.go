@@ -39,7 +39,7 @@ type Collected struct {
 // removed nevertheless, and the next one goes on.
 func (s *Store) GC(ctx context.Context, f fencedstore.Fence) (Collected, error) {
 	const op = "gc"
-	if err := begun(ctx, f); err != nil {
+	if err := s.writable(ctx, f); err != nil {
 		return Collected{}, s.failed(op, f, err)
 	}
 	g := &collector{s: s, f: f, folder: s.folder(f.Resource), settled: map[string]bool{}}

@@ -11,9 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
-	"github.com/aws/aws-sdk-go-v2/service/s3"
-
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -42,7 +39,7 @@ type Object struct {
 	// Body is the value, or the range that was asked for. It ends with an [ErrCorrupt]
 	// instead of [io.EOF] if its length is wrong or, for a value read from the first byte
 	// to the last, its checksum. The last bytes are then withheld, so that [io.ReadFull]
-	// fails as well. Of a range of an object, position, size and ETag are checked, not
+	// fails as well. Of a range, position and size are checked, not
 	// the bytes. If the connection is cut, the error is an [io.ErrUnexpectedEOF] or the
 	// transport's own, and the data may be intact. Reading lasts as long as the context of
 	// Get allows, even if the connection is silent.
@@ -73,7 +70,7 @@ func (s *Store) Get(ctx context.Context, resource, key string, opts *GetOptions)
 	}
 	var gone error
 	name := ""
-	for range maxReads {
+	for range maxTries {
 		en, err := s.find(ctx, resource, key)
 		if err != nil {
 			return nil, s.fail("get", s.registerKey(resource), fencedstore.Fence{}, err)
@@ -149,68 +146,8 @@ func (s *Store) open(ctx context.Context, resource, key string, en *entry, opts 
 	if err != nil {
 		return nil, withCause(ctx, err)
 	}
-	sum := en.SHA256
-	if n < en.Size {
-		sum = ""
-	}
-	o.Body = newVerifier(body, n, sum)
+	o.Body = body
 	return o, nil
-}
-
-func (s *Store) openData(ctx context.Context, key string, en *entry, offset, n int64) (io.ReadCloser, error) {
-	in := &s3.GetObjectInput{Bucket: &s.bucket, Key: &key}
-	if n < en.Size {
-		in.Range = aws.String(fmt.Sprintf("bytes=%d-%d", offset, offset+n-1))
-	}
-	out, err := s.download(ctx, in)
-	if err != nil {
-		return nil, err
-	}
-	fence, ranged := out.Metadata[metaFence], aws.ToString(out.ContentRange)
-	etag, err := strong(out.ETag)
-	if in.Range == nil && en.SHA256 != "" {
-		etag, err = en.ETag, nil // the bytes tell; another ETag may come from a copy of the bucket
-	}
-	switch {
-	case err != nil, etag != en.ETag, fence != "" && fence != fmt.Sprint(dataFence(en.Data)):
-		return nil, errors.Join(corrupt("the data is not what was written"), out.Body.Close())
-	case in.Range != nil && ranged != fmt.Sprintf("bytes %d-%d/%d", offset, offset+n-1, en.Size):
-		return nil, errors.Join(corrupt(fmt.Sprintf("another range of the data came back: %q", ranged)), out.Body.Close())
-	}
-	return out.Body, nil
-}
-
-// download requests data. The answer has to begin in time; its body may then be read for
-// as long as ctx lasts.
-func (s *Store) download(ctx context.Context, in *s3.GetObjectInput) (out *s3.GetObjectOutput, err error) {
-	err = s.repeat(ctx, 0, func(within context.Context) error {
-		lasting, cancel := context.WithCancel(ctx)
-		stop := context.AfterFunc(within, cancel)
-		out, err = s.api.GetObject(lasting, in, s.tune, noRetries)
-		if err == nil && !stop() {
-			err = errors.Join(within.Err(), out.Body.Close())
-		}
-		if err != nil {
-			cancel()
-			return err
-		}
-		out.Body = &lastingBody{out.Body, cancel}
-		return nil
-	})
-	return out, err
-}
-
-// lastingBody is a body whose request ends when it is closed.
-type lastingBody struct {
-	io.ReadCloser
-
-	cancel context.CancelFunc
-}
-
-// Close implements [io.Closer].
-func (b *lastingBody) Close() error {
-	defer b.cancel()
-	return b.ReadCloser.Close()
 }
 
 func (en *entry) info(key string) Info {

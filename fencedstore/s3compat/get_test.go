@@ -268,23 +268,6 @@ func TestDataThatIsMissingOrChangedIsCorrupt(t *testing.T) {
 	}
 }
 
-// A bucket that was copied has the same bytes, and other ETags where another tool has
-// chosen the parts.
-func TestValueInACopiedBucketIsReadAsAWhole(t *testing.T) {
-	t.Parallel()
-	s, p, _ := wired(t, nil)
-	claim(t, s, by(alice, 5))
-	put(t, s, by(alice, 5), "k", pattern(50_000))
-	p.alter(func(r *request, resp *response) {
-		if r.method == http.MethodGet && strings.Contains(r.path, "/d/") {
-			resp.header.Set("ETag", `"0123"`)
-		}
-	})
-	wantValue(t, s, "k", pattern(50_000))
-	_, err := s.Get(t.Context(), resource, "k", &s3compat.GetOptions{Length: 10})
-	wantErr(t, "a range, which has no checksum", err, s3compat.ErrCorrupt)
-}
-
 // Whoever knows the size of a value reads so many bytes and stops: then no end
 // tells that they are wrong.
 func TestWrongBytesAreNoticedBeforeTheEndIsRead(t *testing.T) {

@@ -114,7 +114,7 @@ func (s *Store) spill(ctx context.Context, f fencedstore.Fence, next *envelope) 
 func (s *Store) load(ctx context.Context, resource string, st state) (state, error) {
 	var err error
 	gone := ""
-	for i := range maxReads {
+	for i := range maxTries {
 		if st.env.loaded() {
 			return st, nil
 		}
@@ -135,7 +135,7 @@ func (s *Store) load(ctx context.Context, resource string, st state) (state, err
 			if st, failed = s.read(ctx, resource); failed != nil {
 				return state{}, failed
 			}
-		case !passing(err):
+		case !repeatable(err):
 			return state{}, err
 		}
 	}

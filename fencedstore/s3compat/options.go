@@ -2,9 +2,12 @@ package s3compat
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"github.com/fenced-go/fenced/fencedstore"
 )
@@ -55,9 +58,9 @@ type Options struct {
 	// where data moves slower. Zero means DefaultAttemptTimeout; the least is a
 	// millisecond.
 	AttemptTimeout time.Duration
-	// SettleTimeout bounds how long a request for a claim or a commit is repeated until
-	// its outcome is known. After that it is not repeated: the error is an
-	// ErrUnknownOutcome, or the last one if nothing can have happened. Zero means
+	// SettleTimeout bounds how long a request is repeated while the store is down or
+	// overloaded, or while the outcome of a claim or a commit is open. After that the error
+	// is an ErrUnknownOutcome, or the last one if nothing can have happened. Zero means
 	// DefaultSettleTimeout; the least is a millisecond.
 	SettleTimeout time.Duration
 	// Grace is how long GC keeps data that nothing refers to any more, for readers that
@@ -67,6 +70,19 @@ type Options struct {
 	Grace time.Duration
 	// Presigner signs uploads. Without one [Store.PresignPut] fails.
 	Presigner Presigner
+	// ReadOnly opens a Store for credentials that cannot write. Open does not probe the
+	// store, and claims and writes fail with [ErrReadOnly].
+	ReadOnly bool
+	// ServerSideEncryption is requested for every object, for bucket policies that demand
+	// the header. Empty means aws:kms if SSEKMSKeyID is set, else the bucket's default.
+	ServerSideEncryption types.ServerSideEncryption
+	// SSEKMSKeyID is the ID, alias or ARN of a KMS key. Empty means the store's default.
+	SSEKMSKeyID string
+	// BucketKeyEnabled asks for an S3 Bucket Key with aws:kms, which saves requests to KMS.
+	BucketKeyEnabled bool
+	// ACL is the canned ACL of every object, for bucket policies that demand one, such as
+	// bucket-owner-full-control. Empty means none.
+	ACL types.ObjectCannedACL
 }
 
 func invalid(name, reason string) error {
@@ -87,6 +103,9 @@ func (o *Options) withDefaults() (Options, error) {
 	fill(&full.AttemptTimeout, DefaultAttemptTimeout)
 	fill(&full.SettleTimeout, DefaultSettleTimeout)
 	fill(&full.Grace, DefaultGrace)
+	if full.SSEKMSKeyID = strings.TrimSpace(full.SSEKMSKeyID); full.SSEKMSKeyID != "" {
+		fill(&full.ServerSideEncryption, types.ServerSideEncryptionAwsKms)
+	}
 	full.InlineLimit, full.Grace = max(full.InlineLimit, -1), max(full.Grace, 0)
 	return full, full.validate()
 }
@@ -113,5 +132,25 @@ func (o *Options) validate() error {
 	case o.SettleTimeout < time.Millisecond:
 		return invalid("SettleTimeout", fmt.Sprintf("is %v, less than a millisecond", o.SettleTimeout))
 	}
+	return o.validateHeaders()
+}
+
+func (o *Options) validateHeaders() error {
+	sse := o.ServerSideEncryption
+	switch {
+	case sse != "" && !slices.Contains(sse.Values(), sse):
+		return invalid("ServerSideEncryption", fmt.Sprintf("is %q, not one of %q", sse, sse.Values()))
+	case !printable(o.SSEKMSKeyID):
+		return invalid("SSEKMSKeyID", "is not printable ASCII")
+	case o.SSEKMSKeyID != "" && !strings.HasPrefix(string(sse), "aws:kms"):
+		return invalid("SSEKMSKeyID", fmt.Sprintf("is set, but ServerSideEncryption is %q", sse))
+	case o.ACL != "" && !slices.Contains(o.ACL.Values(), o.ACL):
+		return invalid("ACL", fmt.Sprintf("is %q, not one of %q", o.ACL, o.ACL.Values()))
+	}
 	return nil
+}
+
+// printable reports whether s is safe as the value of a header.
+func printable(s string) bool {
+	return !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r > '~' })
 }

@@ -53,7 +53,7 @@ type Upload struct {
 // with temporary credentials ends with them at the latest.
 func (s *Store) PresignPut(ctx context.Context, f fencedstore.Fence, expires time.Duration) (Upload, error) {
 	const op = "presign"
-	if err := begun(ctx, f); err != nil {
+	if err := s.writable(ctx, f); err != nil {
 		return Upload{}, s.failed(op, f, err)
 	}
 	if s.opts.Presigner == nil {
@@ -80,10 +80,9 @@ func (s *Store) PresignPut(ctx context.Context, f fencedstore.Fence, expires tim
 }
 
 func (s *Store) presign(ctx context.Context, f fencedstore.Fence, name string, expires time.Duration) (*v4.PresignedHTTPRequest, error) {
-	return s.opts.Presigner.PresignPutObject(ctx, &s3.PutObjectInput{
-		Bucket: &s.bucket, Key: aws.String(s.folder(f.Resource) + name), IfNoneMatch: aws.String("*"),
-		Metadata: map[string]string{metaFence: strconv.FormatInt(f.ID, 10)},
-	}, func(o *s3.PresignOptions) {
+	in := s.newObject(s.folder(f.Resource)+name, map[string]string{metaFence: strconv.FormatInt(f.ID, 10)})
+	in.IfNoneMatch = aws.String("*")
+	return s.opts.Presigner.PresignPutObject(ctx, in, func(o *s3.PresignOptions) {
 		o.Expires = expires
 		o.ClientOptions = append(o.ClientOptions, s.tune)
 	})
@@ -96,7 +95,7 @@ type UploadOptions struct {
 	ContentType string
 	Metadata    map[string]string
 	// SHA256 is the checksum that the value must have, 64 hexadecimal digits;
-	// readers verify it. Empty means not known: readers verify size and ETag.
+	// readers verify it. Empty means not known: readers verify the size.
 	SHA256 string
 }
 

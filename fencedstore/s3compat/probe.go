@@ -6,14 +6,10 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"strings"
 	"sync/atomic"
-	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
-	"github.com/aws/aws-sdk-go-v2/service/s3"
 )
 
 // prober tests with a scratch object whether a store honours conditional writes. The name
@@ -32,11 +28,21 @@ type prober struct {
 func (s *Store) probe(ctx context.Context) error {
 	p := &prober{s: s, ctx: ctx, key: s.opts.Prefix + "/~probe/" + rand.Text(), requests: new(atomic.Int64)}
 	s.report.Key = p.key
-	err := p.run()
-	p.remove()
+	var err error
+	if s.opts.ReadOnly {
+		err = p.run([]probeStep{{"the bucket answers reads", p.readable}})
+	} else {
+		err = p.run(p.writeSteps())
+		p.remove()
+	}
 	s.report.PlainChecksums = s.foreign.Load()
 	s.report.Requests = int(p.requests.Load())
 	return err
+}
+
+// sibling returns a prober with a scratch object of its own.
+func (p *prober) sibling(suffix string) *prober {
+	return &prober{s: p.s, ctx: p.ctx, key: p.key + suffix, requests: p.requests}
 }
 
 // remove deletes the scratch object. One that is left is harmless: no name is
@@ -48,11 +54,14 @@ func (p *prober) remove() {
 	_ = p.s.deleteObject(ctx, p.key)
 }
 
-func (p *prober) run() error {
-	for _, step := range []struct {
-		name string
-		ask  func() (detail string, err error)
-	}{
+// probeStep is one question to the store.
+type probeStep struct {
+	name string
+	ask  func() (detail string, err error)
+}
+
+func (p *prober) writeSteps() []probeStep {
+	return []probeStep{
 		{"a write with If-Match to an absent key is refused", p.matchAbsent},
 		{"a write with If-None-Match: * creates", p.create},
 		{"a second one is refused", p.createAgain},
@@ -62,11 +71,12 @@ func (p *prober) run() error {
 		{"of two writers that create a key at once, one does", p.createRace},
 		{"of two writes with If-Match at once, one is accepted", p.matchRace},
 		{"a write that is half-sent while another one is accepted is refused", p.halfSent},
-	} {
+	}
+}
+
+func (p *prober) run(steps []probeStep) error {
+	for _, step := range steps {
 		detail, err := step.ask()
-		if _, code := statusOf(err); code == "AccessDenied" && p.stored == nil {
-			err = fmt.Errorf("%w: is the right s3:ListBucket missing? Then AWS says so of a key that does not exist", err)
-		}
 		if err != nil {
 			detail = err.Error()
 		}
@@ -74,31 +84,9 @@ func (p *prober) run() error {
 		if err != nil {
 			return fmt.Errorf("%w (expected: %s)", err, step.name)
 		}
+		p.s.reached.Store(true)
 	}
 	return nil
-}
-
-// put writes body under a condition. The SDK does not repeat the request; put does if the
-// store asks for it.
-func (p *prober) put(etag string, body []byte) (string, error) {
-	var err error
-	end := time.Now().Add(p.s.opts.SettleTimeout)
-	for i := 0; i < maxReads || throttled(err) && time.Now().Before(end); i++ {
-		if err := p.s.pause(p.ctx, i); err != nil {
-			return "", err
-		}
-		ctx, cancel := context.WithTimeout(p.ctx, p.s.opts.AttemptTimeout)
-		p.requests.Add(1)
-		var got string
-		got, err = p.s.putIf(ctx, &s3.PutObjectInput{
-			Bucket: &p.s.bucket, Key: &p.key, Body: bytes.NewReader(body), Metadata: map[string]string{metaFence: "1"},
-		}, etag)
-		cancel()
-		if classify(err) != again {
-			return got, err
-		}
-	}
-	return "", err
 }
 
 func fresh() []byte { return []byte("fenced probe " + rand.Text() + "\n") }
@@ -111,22 +99,15 @@ func (p *prober) wrote(body []byte, etag string) (string, error) {
 
 // intact wants the object to be what was written last.
 func (p *prober) intact() error {
-	p.requests.Add(1)
-	ctx, cancel := context.WithTimeout(p.ctx, p.s.opts.AttemptTimeout)
-	defer cancel()
-	out, err := p.s.api.GetObject(ctx, &s3.GetObjectInput{Bucket: &p.s.bucket, Key: &p.key}, p.s.tune)
-	if p.stored == nil && isAbsent(err) {
+	got, out, err := p.get()
+	switch {
+	case p.stored == nil && isAbsent(err):
 		return nil
-	}
-	if isAbsent(err) {
+	case p.stored == nil && denied(err):
+		return fmt.Errorf("%w: %s", err, hintRead)
+	case isAbsent(err):
 		return fmt.Errorf("%w: an object is not there", ErrStaleReads)
-	}
-	if err != nil {
-		return err
-	}
-	defer func() { _ = out.Body.Close() }()
-	got, err := io.ReadAll(io.LimitReader(out.Body, 1<<10))
-	if err != nil {
+	case err != nil:
 		return err
 	}
 	p.s.report.Versioned = p.s.report.Versioned || aws.ToString(out.VersionId) != "" && aws.ToString(out.VersionId) != "null"
@@ -160,13 +141,14 @@ func (p *prober) wantRefused(etag string) (string, error) {
 	return "", p.unclear(err)
 }
 
-// unclear is the error of an answer that is neither yes nor no.
-func (p *prober) unclear(err error) error {
-	switch status, code := statusOf(err); {
-	case status == http.StatusNotImplemented, status == http.StatusBadRequest, code == "NotImplemented":
-		return errors.Join(ErrConditionsUnsupported, err)
+// readable wants the endpoint, the bucket and the credentials to be valid. A reader without
+// s3:ListBucket is denied a key that does not exist, and can still read those that do.
+func (p *prober) readable() (string, error) {
+	_, _, err := p.get()
+	if isAbsent(err) || denied(err) {
+		return "a key that does not exist: " + heard(err), nil
 	}
-	return err
+	return "", err
 }
 
 func (p *prober) matchAbsent() (string, error) {

@@ -30,10 +30,8 @@ type PutOptions struct {
 const maxMetadata = 2 << 10
 
 func (o *PutOptions) validate() error {
-	for i := range len(o.ContentType) {
-		if c := o.ContentType[i]; c < ' ' || c > '~' {
-			return invalid("ContentType", "is not printable ASCII")
-		}
+	if !printable(o.ContentType) {
+		return invalid("ContentType", "is not printable ASCII")
 	}
 	size := len(o.ContentType)
 	for k, v := range o.Metadata {

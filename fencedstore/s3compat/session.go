@@ -2,8 +2,6 @@ package s3compat
 
 import (
 	"context"
-	"math/rand/v2"
-	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
 )
@@ -126,36 +124,4 @@ func (sess *session) known(f fencedstore.Fence) (state, bool) {
 		return state{}, false
 	}
 	return sess.state, true
-}
-
-// Pauses before a repetition are random, up to a bound that doubles.
-const (
-	firstPause = 4 * time.Millisecond
-	longPause  = 500 * time.Millisecond
-)
-
-// pause waits before attempt i; the first comes at once, and none after ctx.
-func (s *Store) pause(ctx context.Context, i int) error {
-	if i > 0 {
-		bound := min(firstPause<<min(i, 10), longPause)
-		timer := time.NewTimer(bound/2 + rand.N(bound/2))
-		defer timer.Stop()
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-		}
-	}
-	if err := ended(ctx); err != nil {
-		return withCause(ctx, err)
-	}
-	return nil
-}
-
-// ended is the error of a context whose time is over, also when its timer has not fired
-// yet.
-func ended(ctx context.Context) error {
-	if deadline, ok := ctx.Deadline(); ok && ctx.Err() == nil && !time.Now().Before(deadline) {
-		return context.DeadlineExceeded
-	}
-	return ctx.Err()
 }

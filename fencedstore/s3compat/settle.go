@@ -121,6 +121,8 @@ func (s *Store) lookUp(ctx context.Context, a *attempt) (st state, final bool, e
 		return state{}, true, a.refused(err)
 	case err != nil, st.env == nil, st.etag == a.base.etag:
 		return state{}, false, nil //nolint:nilerr // the attempt keeps it; the next one finds out
+	case st.seq() == a.base.seq(): // the same version under a new ETag, as after re-encryption
+		return st, true, errLost
 	}
 	write, ok := st.env.writeAt(a.base.seq() + 1)
 	switch {

@@ -4,7 +4,9 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"strings"
 
+	"github.com/aws/aws-sdk-go-v2/aws/retry"
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/smithy-go"
@@ -51,7 +53,9 @@ func classify(err error) answer {
 		return again
 	case code == "RequestTimeTooSkewed": // the SDK signs with the store's time from now on
 		return again
-	case status == http.StatusRequestTimeout, code == "RequestTimeout":
+	case status < http.StatusInternalServerError && (damaged[code] || throttling(code)):
+		return again
+	case interrupted(status, code):
 		return ambiguous
 	case status == http.StatusNotImplemented:
 		return refused
@@ -61,11 +65,34 @@ func classify(err error) answer {
 	return ambiguous
 }
 
-// throttled reports whether the store asks for patience: some take one write a second of a
-// key.
-func throttled(err error) bool {
-	status, _ := statusOf(err)
-	return status == http.StatusTooManyRequests
+// statusClientClosed is how MinIO and nginx say that they lost sight of the client.
+const statusClientClosed = 499
+
+// interrupted reports whether the store stopped waiting for the client, at an unknown point.
+func interrupted(status int, code string) bool {
+	return status == http.StatusRequestTimeout || status == statusClientClosed || code == "RequestTimeout" || code == "ClientDisconnect"
+}
+
+// overloaded reports whether an answer asks for patience. R2, for one, takes one write of a
+// key a second.
+func overloaded(status int, code string) bool {
+	if status >= http.StatusInternalServerError {
+		return status != http.StatusInsufficientStorage
+	}
+	return status == http.StatusTooManyRequests || conflicts[code] || throttling(code) || interrupted(status, code)
+}
+
+// throttling reports whether code is that of a rate limit. S3 passes on those of KMS as a 400.
+func throttling(code string) bool {
+	_, ok := retry.DefaultThrottleErrorCodes[strings.TrimPrefix(code, "KMS.")]
+	return ok
+}
+
+// damaged are the codes of a body that did not arrive as it was sent.
+var damaged = map[string]bool{
+	"BadDigest":                 true,
+	"IncompleteBody":            true,
+	"XAmzContentSHA256Mismatch": true,
 }
 
 // conflicts are the codes of a 409 that says "another conditional operation
@@ -144,4 +171,9 @@ func unsupported(err error) error {
 		return errors.Join(ErrConditionsUnsupported, err)
 	}
 	return err
+}
+
+func denied(err error) bool {
+	_, code := statusOf(err)
+	return code == "AccessDenied"
 }

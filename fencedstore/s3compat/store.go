@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/lru"
 )
 
 // Store fences objects in one bucket. It remembers the registers that it has
@@ -21,9 +22,11 @@ type Store struct {
 	clock   clock
 	now     func() time.Time // the clock's, but in tests
 	foreign atomic.Bool      // an endpoint that is not AWS's own was called
+	reached atomic.Bool      // the endpoint has answered
 	// toldETags says that an answer to CompleteMultipartUpload was once seen to have the
 	// object's real ETag.
 	toldETags atomic.Bool
+	verified  *lru.Cache[objectVersion, struct{}] // data that was intact under a new ETag
 
 	mu         sync.Mutex
 	sessions   map[string]*session
@@ -37,7 +40,7 @@ var _ fencedstore.Claimer = (*Store)(nil)
 // scratch objects, whether the store honours conditional writes; [Store.Report] has the
 // results. If nothing can be fenced there, Open fails with [ErrConditionsIgnored],
 // [ErrConditionsUnsupported] or [ErrStaleReads]. A bad argument is an
-// [fencedstore.ErrInvalidArgument].
+// [fencedstore.ErrInvalidArgument]. With Options.ReadOnly it sends one read, and writes nothing.
 //
 // Open a Store once per process, not per call. api stays the caller's.
 func Open(ctx context.Context, api API, bucket string, opts *Options) (*Store, error) {
@@ -69,6 +72,7 @@ func newStore(api API, bucket string, opts *Options) (*Store, error) {
 		api: api, bucket: bucket, opts: full,
 		report: &Report{Bucket: bucket}, sessions: map[string]*session{}, seen: map[string]int64{},
 	}
+	s.verified = lru.New[objectVersion, struct{}](maxVerified)
 	s.clock.began = time.Now()
 	s.now = s.clock.now
 	return s, nil

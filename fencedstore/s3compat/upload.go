@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"strconv"
 	"sync"
 	"time"
@@ -59,7 +58,7 @@ func (b *Batch) upload(ctx context.Context, en *entry, first []byte, src *source
 // repetition, and some stores give equal bytes another ETag each time: under the same
 // name, readers would then find another ETag than the register has.
 func (s *Store) single(ctx context.Context, f fencedstore.Fence, seq int64, data *bytes.Buffer, opts *PutOptions) (names []string, etag string, err error) {
-	err = s.transfer(ctx, data, func(ctx context.Context, body io.Reader) (err error) {
+	err = s.transfer(ctx, data, func(ctx context.Context, body []byte) (err error) {
 		name := dataName(f.ID, seq)
 		names = append(names, name)
 		etag, err = s.newUpload(f, name, opts).single(ctx, body)
@@ -94,18 +93,11 @@ func (s *Store) newUpload(f fencedstore.Fence, name string, opts *PutOptions) *u
 	}}
 }
 
-func (u *upload) contentType() *string {
-	if u.opts.ContentType == "" {
-		return nil
-	}
-	return &u.opts.ContentType
-}
-
 // single sends the data once.
-func (u *upload) single(ctx context.Context, body io.Reader) (string, error) {
-	out, err := u.s.api.PutObject(ctx, &s3.PutObjectInput{
-		Bucket: &u.s.bucket, Key: &u.key, Body: body, ContentType: u.contentType(), Metadata: u.meta,
-	}, u.s.tune, noRetries)
+func (u *upload) single(ctx context.Context, body []byte) (string, error) {
+	in := u.s.newPut(u.key, u.meta, body)
+	in.ContentType = optional(u.opts.ContentType)
+	out, err := u.s.api.PutObject(ctx, in, u.s.tune, noRetries)
 	if err != nil {
 		return "", err
 	}
@@ -113,9 +105,11 @@ func (u *upload) single(ctx context.Context, body io.Reader) (string, error) {
 }
 
 func (u *upload) create(ctx context.Context) error {
+	o := u.s.newObject(u.key, u.meta)
 	return u.s.repeat(ctx, 0, func(ctx context.Context) error {
 		out, err := u.s.api.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{
-			Bucket: &u.s.bucket, Key: &u.key, ContentType: u.contentType(), Metadata: u.meta,
+			Bucket: o.Bucket, Key: o.Key, ContentType: optional(u.opts.ContentType), Metadata: o.Metadata, ACL: o.ACL,
+			ServerSideEncryption: o.ServerSideEncryption, SSEKMSKeyId: o.SSEKMSKeyId, BucketKeyEnabled: o.BucketKeyEnabled,
 		}, u.s.tune, noRetries)
 		if err == nil {
 			u.id = out.UploadId
@@ -147,9 +141,10 @@ func (u *upload) parts(ctx context.Context, buf *bytes.Buffer, src *source, size
 // part sends one part. A copy that arrives late with another ETag makes the upload fail,
 // or finds it ended.
 func (u *upload) part(ctx context.Context, part *types.CompletedPart, data *bytes.Buffer) error {
-	return u.s.transfer(ctx, data, func(ctx context.Context, body io.Reader) error {
+	return u.s.transfer(ctx, data, func(ctx context.Context, body []byte) error {
 		out, err := u.s.api.UploadPart(ctx, &s3.UploadPartInput{
-			Bucket: &u.s.bucket, Key: &u.key, UploadId: u.id, PartNumber: part.PartNumber, Body: body,
+			Bucket: &u.s.bucket, Key: &u.key, UploadId: u.id, PartNumber: part.PartNumber,
+			Body: bytes.NewReader(body), ContentMD5: u.s.contentMD5(body),
 		}, u.s.tune, noRetries)
 		if err == nil {
 			part.ETag = out.ETag

@@ -150,7 +150,7 @@ func TestDataThatArrivesLateIsNotTheData(t *testing.T) {
 // failed are removed, and it ends.
 func TestDataIsSentOnceUnderAName(t *testing.T) {
 	t.Parallel()
-	s, p, srv := wired(t, nil)
+	s, p, srv := wired(t, &s3compat.Options{SettleTimeout: 100 * time.Millisecond})
 	f := by(alice, 5)
 	claim(t, s, f)
 	names := func() map[string]int {

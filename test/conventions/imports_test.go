@@ -80,6 +80,7 @@ var layers = []layer{
 		pkg: "fencedstore/s3compat", deny: []string{goRedis, miniredis, pgxModule, goose, testcontainers, gofakes3, module + "/fencedlock"},
 		why: "users of an object store have no database, and may have another lock",
 	},
+	{pkg: "fencedstore/s3compat/internal/lru", only: []string{}, why: "it is a leaf"},
 	{pkg: "fencedstore/internal/guard", only: overContract(), why: "every adapter may import it"},
 	{pkg: "fencedstore/filestore", only: overContract(), why: "it needs only the kernel"},
 	{pkg: "fencedstore/leader", only: overContract(), why: "it knows electors by one callback"},

@@ -62,9 +62,9 @@ func TestDataThatFailedOnceIsNotWrittenOver(t *testing.T) {
 	t.Parallel()
 	s, data := remembering(t), bytes.NewBufferString("part 1")
 	var abandoned io.Reader
-	err := s.transfer(t.Context(), data, func(_ context.Context, body io.Reader) error {
+	err := s.transfer(t.Context(), data, func(_ context.Context, body []byte) error {
 		if abandoned == nil {
-			abandoned = body
+			abandoned = bytes.NewReader(body)
 			return errors.New("the connection is gone")
 		}
 		return nil
