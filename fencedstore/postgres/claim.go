@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/postgres/internal/group"
+	"github.com/fenced-go/fenced/fencedstore/internal/group"
 )
 
 // Claim implements [fencedstore.Claimer]: it makes f the newest fence of its

@@ -122,7 +122,7 @@ var layers = []layer{
 	},
 	{pkg: "fencedstore/postgres/internal/sqlscan", only: []string{}, why: "it reads text, and knows no client"},
 	{pkg: "fencedstore/postgres/internal/sqldriver", only: []string{}, why: "it knows database/sql, and no fence"},
-	{pkg: "fencedstore/postgres/internal/group", only: []string{}, why: "it schedules calls of any kind"},
+	{pkg: "fencedstore/internal/group", only: []string{}, why: "it schedules calls of any kind"},
 	{pkg: "cmd/fenced", deny: []string{aws, miniredis, module + "/internal/testenv"}, why: "it talks to Redis and Postgres only"},
 	{pkg: "internal/userinput", only: []string{}, why: "its callers bring their parsers"},
 	{pkg: "test/model", only: []string{}, why: "it knows the protocols and no code that follows them"},

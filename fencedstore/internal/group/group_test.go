@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/fenced-go/fenced/fencedstore/postgres/internal/group"
+	"github.com/fenced-go/fenced/fencedstore/internal/group"
 )
 
 type queue = group.Queue[int, []int]
