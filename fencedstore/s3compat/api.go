@@ -23,6 +23,12 @@ type API interface {
 	ListMultipartUploads(ctx context.Context, in *s3.ListMultipartUploadsInput, opts ...func(*s3.Options)) (*s3.ListMultipartUploadsOutput, error)
 }
 
+// GetPresigner is a [Presigner] that also signs downloads; *s3.PresignClient implements it.
+type GetPresigner interface {
+	Presigner
+	PresignGetObject(ctx context.Context, in *s3.GetObjectInput, opts ...func(*s3.PresignOptions)) (*v4.PresignedHTTPRequest, error)
+}
+
 // Presigner signs uploads that others make; *s3.PresignClient implements it.
 type Presigner interface {
 	PresignPutObject(ctx context.Context, in *s3.PutObjectInput, opts ...func(*s3.PresignOptions)) (*v4.PresignedHTTPRequest, error)

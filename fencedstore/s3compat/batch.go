@@ -1,12 +1,13 @@
 package s3compat
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
-	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
 // errBatchDone is what a Batch says outside its Update.
@@ -17,12 +18,10 @@ var errBatchDone = errors.New("s3compat: the batch has ended")
 type Batch struct {
 	s       *Store
 	f       fencedstore.Fence
-	env     *envelope // as it was when the batch began
-	room    int64     // for inline values
+	room    int64 // for inline values
 	changes []change
-	staged  []string  // names of data that was uploaded
-	broken  []*upload // those that were begun and not completed
-	err     error     // a misuse: the batch cannot be committed
+	uploads *uploads
+	err     error // a misuse or a failed upload: the batch cannot be committed
 	done    bool
 }
 
@@ -45,19 +44,24 @@ func (s *Store) update(ctx context.Context, op string, f fencedstore.Fence, fn f
 	if err := s.writable(ctx, f); err != nil {
 		return s.failed(op, f, err)
 	}
+	var room int64
 	st, err := s.peek(ctx, f)
+	if err == nil {
+		room, err = s.inlineRoom(ctx, f.Resource, st)
+	}
 	if err != nil {
 		return fencedstore.ReportWrite(ctx, s.failed(op, f, withCause(ctx, err)))
 	}
-	b := &Batch{s: s, f: f, env: st.env, room: inlineTotal - st.env.inlineSize()}
-	settled := true // nothing was sent that would refer to what is staged
+	b := &Batch{s: s, f: f, room: room, uploads: s.newUploads(ctx, f, st.seq())}
+	settled := true // nothing was sent that would refer to what is uploaded
 	defer func() {
 		b.done = true
-		if settled {
-			s.discard(ctx, f.Resource, b.staged, b.broken...)
-		}
+		b.uploads.close(settled)
 	}()
-	if err := b.failed(fn(b)); err != nil {
+	if err = b.failed(fn(b)); err == nil {
+		err = withCause(ctx, b.uploads.wait())
+	}
+	if err != nil {
 		return s.failed(op, f, err)
 	}
 	settled = false // if a hook of the client panics, the commit may have taken effect
@@ -89,9 +93,11 @@ func (b *Batch) usable(keys ...string) error {
 	return nil
 }
 
-// Put sets key to what body holds, read to its end now. Large values are
-// uploaded now and become visible with the batch. Errors of body are returned
+// Put sets key to what body holds, read to its end now. Errors of body are returned
 // as they are; a nil body is an [fencedstore.ErrInvalidArgument].
+//
+// Up to 16 values smaller than Options.PartSize are uploaded at once, under the context of
+// Update. If one fails, a later Put or Update itself returns the error.
 func (b *Batch) Put(ctx context.Context, key string, body io.Reader, opts *PutOptions) error {
 	if err := b.usable(key); err != nil {
 		return err
@@ -101,10 +107,8 @@ func (b *Batch) Put(ctx context.Context, key string, body io.Reader, opts *PutOp
 		b.err = err
 		return err
 	}
-	b.changes = append(b.changes, func(next *envelope) error {
-		entry := *en
-		entry.At = next.At
-		next.set(key, &entry)
+	b.changes = append(b.changes, func(_ context.Context, d *register.Draft) error {
+		d.Put(key, en)
 		return nil
 	})
 	return nil
@@ -115,8 +119,8 @@ func (b *Batch) Delete(key string) error {
 	if err := b.usable(key); err != nil {
 		return err
 	}
-	b.changes = append(b.changes, func(next *envelope) error {
-		next.set(key, nil)
+	b.changes = append(b.changes, func(_ context.Context, d *register.Draft) error {
+		d.Delete(key)
 		return nil
 	})
 	return nil
@@ -127,12 +131,7 @@ func (b *Batch) Clear() error {
 	if err := b.usable(); err != nil {
 		return err
 	}
-	b.changes = append(b.changes, func(next *envelope) error {
-		for key := range next.Entries {
-			next.set(key, nil)
-		}
-		return nil
-	})
+	b.changes = append(b.changes, func(ctx context.Context, d *register.Draft) error { return d.Clear(ctx) })
 	return nil
 }
 
@@ -143,45 +142,13 @@ func (b *Batch) Copy(from, to string) error {
 	if err := b.usable(from, to); err != nil {
 		return err
 	}
-	b.changes = append(b.changes, func(next *envelope) error {
-		source := next.Entries[from]
+	b.changes = append(b.changes, func(ctx context.Context, d *register.Draft) error {
+		source, err := d.Get(ctx, from)
 		if source == nil {
-			return fencedstore.ErrNotFound
+			return cmp.Or(err, fencedstore.ErrNotFound)
 		}
-		en := *source
-		en.Fence, en.At = b.f.ID, next.At
-		next.set(to, &en)
+		d.Put(to, source)
 		return nil
 	})
 	return nil
-}
-
-// How long the clean-up after a failure may take: in all, and after the caller's context
-// has ended.
-const (
-	cleanUpWithin = 10 * time.Second
-	cleanUpAfter  = time.Second
-)
-
-// cleaningUp returns the context of such a clean-up, which outlives ctx a little.
-func cleaningUp(ctx context.Context) (context.Context, context.CancelFunc) {
-	longer, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanUpWithin)
-	stop := context.AfterFunc(ctx, func() { time.AfterFunc(cleanUpAfter, cancel) })
-	return longer, func() { stop(); cancel() }
-}
-
-// discard deletes data that certainly never becomes visible, and the parts of uploads
-// that failed. What it cannot delete is left to GC.
-func (s *Store) discard(ctx context.Context, resource string, names []string, broken ...*upload) {
-	if len(names) == 0 {
-		return
-	}
-	ctx, cancel := cleaningUp(ctx)
-	defer cancel()
-	for _, u := range broken {
-		_ = s.abortUpload(ctx, &u.key, u.id)
-	}
-	for _, name := range names {
-		_ = s.deleteObject(ctx, s.folder(resource)+name)
-	}
 }

@@ -3,8 +3,11 @@ package s3compat
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
 // maxLosses bounds how often a claim or a commit may lose to others.
@@ -12,8 +15,9 @@ const maxLosses = 1000
 
 // Claim implements [fencedstore.Claimer]. It reads the register and writes it again under
 // f. Commits of older holders are conditional on an earlier version, so that none
-// succeeds once Claim has returned. If older holders keep committing first, Claim tries
-// again until it succeeds, ctx ends, or it has lost a thousand times: an [ErrContended].
+// succeeds once Claim has returned. If older holders keep committing first, Claim asks them
+// to pause, and tries again until it succeeds, ctx ends, or it has lost a thousand times: an
+// [ErrContended].
 //
 // Claim creates a missing register, unless this Store has seen it before: that is an
 // [ErrRegisterGone].
@@ -27,16 +31,21 @@ func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error {
 		return s.failed(op, f, err)
 	}
 	defer s.end(sess)
-	sess.state = state{}
+	s.keep(sess, state{})
+	var noticed time.Time
 	st, err := s.read(ctx, f.Resource)
 	for i := 0; err == nil && i < maxLosses; i++ {
-		if err = claimable(f, st.env); err != nil {
+		if err = checkClaim(f, st.reg); err != nil {
 			return s.failed(op, f, err)
 		}
-		st, err = s.swap(ctx, op, f, st, st.env.next(f, s.now()))
+		if i >= noticeAfter && time.Since(noticed) >= noticeInterval {
+			s.leaveNotice(ctx, f)
+			noticed = time.Now()
+		}
+		st, err = s.swap(ctx, op, f, st, s.newDraft(st, f))
 		if err == nil {
 			s.keep(sess, st)
-			return s.failed(op, f, claimable(f, st.env))
+			return s.failed(op, f, checkClaim(f, st.reg))
 		}
 		if errors.Is(err, errLost) {
 			err = nil
@@ -54,28 +63,23 @@ func givenUp(ctx context.Context, err error) error {
 	return withCause(ctx, err)
 }
 
-// claimable refuses a claim of f over env.
-func claimable(f fencedstore.Fence, env *envelope) error {
-	switch {
-	case env == nil || env.Fence < f.ID:
+// checkClaim refuses a claim of f over reg.
+func checkClaim(f fencedstore.Fence, reg *register.Register) error {
+	if reg == nil || reg.Fence < f.ID {
 		return nil
-	case env.Fence > f.ID:
-		return &fencedstore.StaleError{Fence: f, Newest: env.Fence}
-	case env.Holder != hashed(f):
-		return &fencedstore.FenceReusedError{Fence: f}
 	}
-	return nil
+	return checkWrite(f, reg)
 }
 
-// guard refuses a commit of f over env.
-func guard(f fencedstore.Fence, env *envelope) error {
+// checkWrite refuses a commit of f over reg.
+func checkWrite(f fencedstore.Fence, reg *register.Register) error {
 	switch {
-	case env == nil:
-		return &fencedstore.NotClaimedError{Fence: f}
-	case env.Fence < f.ID:
-		return &fencedstore.NotClaimedError{Fence: f, Newest: env.Fence}
+	case reg == nil:
+		return guard.Refusal(f, 0)
+	case reg.Fence != f.ID || reg.Holder != register.HolderHash(f):
+		return guard.Refusal(f, reg.Fence)
 	}
-	return claimable(f, env)
+	return nil
 }
 
 // writable is what every fenced call checks before it sends anything.

@@ -10,6 +10,8 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
 const (
@@ -23,7 +25,7 @@ const (
 type objectVersion struct{ key, etag string }
 
 // openData opens n bytes of the data of an entry, from offset on.
-func (s *Store) openData(ctx context.Context, key string, en *entry, offset, n int64) (io.ReadCloser, error) {
+func (s *Store) openData(ctx context.Context, key string, en *register.Entry, offset, n int64) (io.ReadCloser, error) {
 	in := &s3.GetObjectInput{Bucket: &s.bucket, Key: &key}
 	if n < en.Size {
 		in.Range = aws.String(fmt.Sprintf("bytes=%d-%d", offset, offset+n-1))
@@ -34,7 +36,7 @@ func (s *Store) openData(ctx context.Context, key string, en *entry, offset, n i
 	}
 	sum := ""
 	switch fence, ranged := out.Metadata[metaFence], aws.ToString(out.ContentRange); {
-	case fence != "" && fence != fmt.Sprint(dataFence(en.Data)):
+	case fence != "" && fence != fmt.Sprint(register.DataFence(en.Data)):
 		err = corrupt("the data is not what was written")
 	case in.Range == nil:
 		sum = en.SHA256
@@ -52,7 +54,7 @@ func (s *Store) openData(ctx context.Context, key string, en *entry, offset, n i
 // checkETag accepts the ETag that came with a range. It differs from the entry's if the bucket
 // was copied or re-encrypted, or if the object was overwritten. The checksum of the whole value
 // tells which, once.
-func (s *Store) checkETag(ctx context.Context, got objectVersion, en *entry) error {
+func (s *Store) checkETag(ctx context.Context, got objectVersion, en *register.Entry) error {
 	if got.etag == en.ETag || en.SHA256 == "" || en.Size > maxVerifySize {
 		return nil
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
 // The classes of error that this package adds to those of package fencedstore.
@@ -23,13 +24,13 @@ var (
 	// anew, since that would let every older holder in.
 	ErrRegisterGone = errors.New("s3compat: the register is missing, or older than before")
 	// ErrCorrupt says that what was read is not what was written.
-	ErrCorrupt = errors.New("s3compat: corrupt")
+	ErrCorrupt = register.ErrCorrupt
 	// ErrVersion says that a register was written by a later release in a
 	// format that this one cannot read. Facts: *VersionError.
 	ErrVersion = errors.New("s3compat: the register's format is newer")
 	// ErrTooLarge says that a value has too many parts, or that the entries of
-	// a resource would take more than MaxManifest.
-	ErrTooLarge = errors.New("s3compat: too large")
+	// a resource would take more than MaxManifest under Options.MaxVersion 2.
+	ErrTooLarge = register.ErrTooLarge
 	// ErrContended says that a claim or a commit lost to other writers too
 	// often. It had no effect.
 	ErrContended = errors.New("s3compat: other writers came first too often")
@@ -83,13 +84,13 @@ type VersionError struct {
 }
 
 func (e *VersionError) Error() string {
-	return fmt.Sprintf("s3compat: the register has format version %d, the greatest known is %d", e.Version, formatVersion)
+	return fmt.Sprintf("s3compat: the register has format version %d, the greatest known is %d", e.Version, register.VersionPaged)
 }
 
 // Is makes errors.Is(e, ErrVersion) true.
 func (e *VersionError) Is(target error) bool { return target == ErrVersion }
 
-func corrupt(why string) error { return fmt.Errorf("%w: %s", ErrCorrupt, why) }
+func corrupt(why string) error { return register.Corrupt(why) }
 
 // fail says where err happened; a resource's name is in the key.
 func (s *Store) fail(op, key string, f fencedstore.Fence, err error) error {

@@ -5,16 +5,18 @@ import (
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
 // MaxHistory is how many writes a register remembers.
-const MaxHistory = maxHistory
+const MaxHistory = register.MaxHistory
 
 // MaxSessions bounds the registers that a Store remembers.
 const MaxSessions = maxSessions
 
 // MaxDropped is how much dropped data a register lists.
-const MaxDropped = maxDropped
+const MaxDropped = register.MaxDropped
 
 // MaxLosses bounds how often a claim or a commit may lose to others.
 const MaxLosses = maxLosses
@@ -25,8 +27,15 @@ const CleanUpWithin = cleanUpWithin
 // MaxTries bounds how often data is sent.
 const MaxTries = maxTries
 
-// MaxReads bounds the reads of a register and of its entries.
-const MaxReads = maxTries
+// MaxParallel bounds the requests that one call has in flight.
+const MaxParallel = maxParallel
+
+// Queued is how many writes wait for the next commit of a resource.
+func Queued(s *Store, resource string) int {
+	sess := s.enter(resource)
+	defer s.leave(sess)
+	return sess.queue.Waiting()
+}
 
 // SetNow sets the clock of a Store.
 func SetNow(s *Store, now func() time.Time) { s.now = now }
@@ -52,22 +61,22 @@ type Register struct {
 // ReadRegister reads a register.
 func ReadRegister(ctx context.Context, s *Store, resource string) (Register, error) {
 	st, err := s.read(ctx, resource)
-	if err != nil || st.env == nil {
+	if err != nil || st.reg == nil {
 		return Register{}, err
 	}
-	return Register{st.env.Fence, st.env.Seq, st.env.Write, len(st.env.Dropped)}, nil
+	return Register{st.reg.Fence, st.reg.Seq, st.reg.Write, len(st.reg.Dropped)}, nil
 }
 
 // DecodeRegister decodes the bytes of a register, with its inline values.
 func DecodeRegister(b []byte) (r Register, values map[string]string, err error) {
-	e, err := decode(b)
+	e, err := register.Decode(b)
 	if err != nil {
 		return Register{}, nil, err
 	}
 	values = map[string]string{}
 	for key, en := range e.Entries {
-		if en.inline() {
-			values[key] = string(en.value)
+		if en != nil && en.Inline() {
+			values[key] = string(en.Value)
 		}
 	}
 	return Register{e.Fence, e.Seq, e.Write, len(e.Dropped)}, values, nil

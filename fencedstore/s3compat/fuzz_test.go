@@ -3,6 +3,8 @@ package s3compat
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
+	"fmt"
 	"io"
 	"net/http"
 	"strings"
@@ -11,7 +13,36 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
+
+var testFence = fencedstore.Fence{Resource: "invoices/2026", ID: 1<<53 + 1, Holder: "h"}
+
+func inlineEntry(value string) *register.Entry {
+	return &register.Entry{Size: int64(len(value)), SHA256: fmt.Sprintf("%x", sha256.Sum256([]byte(value))), Value: []byte(value)}
+}
+
+func commitOf(tb testing.TB, d *register.Draft, maxVersion int) *register.Commit {
+	tb.Helper()
+	c, err := d.Finish(tb.Context(), maxVersion)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return c
+}
+
+// sample is a register with one object and some inline values.
+func sample(tb testing.TB, inline, maxVersion int) *register.Commit {
+	tb.Helper()
+	d := register.NewDraft(nil, testFence, time.Unix(1, 0), nil)
+	d.Put("data", &register.Entry{Size: 1 << 40, ETag: "x-3", Data: register.DataName(5, 1)})
+	for i := range inline {
+		d.Put(fmt.Sprint(i), inlineEntry("bytes\x00\n\xff"))
+	}
+	return commitOf(tb, d, maxVersion)
+}
 
 // liar answers every request with the same status, headers and body.
 type liar struct {
@@ -42,11 +73,11 @@ func (l *liar) RoundTrip(req *http.Request) (*http.Response, error) {
 // Whatever a store answers: no panic, and no value that is not what the answer
 // itself proves.
 func FuzzReplies(f *testing.F) {
-	e := sample()
-	register := mustEncode(f, e)
-	f.Add(uint16(200), `"e"`, e.Write, "1", "", register)
-	f.Add(uint16(200), `W/"e"`, "", "", "", register)
-	f.Add(uint16(200), `"e"`, "", "", "", mustEncode(f, spilled()))
+	small := sample(f, 3, 3)
+	f.Add(uint16(200), `"e"`, small.Register.Write, "1", "", small.Body)
+	f.Add(uint16(200), `W/"e"`, "", "", "", small.Body)
+	f.Add(uint16(200), `"e"`, "", "", "", sample(f, 7000, 2).Body)
+	f.Add(uint16(200), `"e"`, "", "", "", sample(f, 1000, 3).Body)
 	f.Add(uint16(206), `"x-3"`, "", "5", "bytes 1-2/1099511627776", []byte("ab"))
 	f.Add(uint16(412), "", "", "", "", []byte("<Error><Code>PreconditionFailed</Code></Error>"))
 	f.Add(uint16(409), "", "", "", "", []byte("<Error><Code>ConditionalRequestConflict</Code></Error>"))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -11,6 +12,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/parallel"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
 // Collected is what a [Store.GC] has removed.
@@ -30,10 +33,11 @@ type Collected struct {
 // are kept for Options.Grace, for readers. Uncommitted uploads of f's own tenure stay,
 // since one of its writers may be about to commit them.
 //
-// A register lists 256 objects that lost their last key. If more do so within Grace,
-// those that do not fit look like uncommitted uploads: a later tenure collects them, once
-// Grace has passed since the last of them was dropped, so not while the list keeps
-// overflowing. Choose a shorter Grace for a resource that is written so often.
+// GC reads all pages of the resource. It also rewrites those that still hold a replaced or
+// deleted small value, so that a later GC removes it from the bucket.
+//
+// Under Options.MaxVersion 2 a register lists only 256 objects that lost their last key. If more
+// do so, a later tenure collects the rest, once the list has not overflowed for Grace.
 //
 // Any holder may collect, at any time. When GC fails, the counts tell what it has
 // removed nevertheless, and the next one goes on.
@@ -42,117 +46,71 @@ func (s *Store) GC(ctx context.Context, f fencedstore.Fence) (Collected, error) 
 	if err := s.writable(ctx, f); err != nil {
 		return Collected{}, s.failed(op, f, err)
 	}
-	g := &collector{s: s, f: f, folder: s.folder(f.Resource), settled: map[string]bool{}}
+	g := &collector{s: s, f: f, folder: s.folder(f.Resource)}
 	err := g.run(ctx)
 	return g.got, fencedstore.ReportWrite(ctx, s.failed(op, f, err))
 }
 
 // collector is one GC.
 type collector struct {
-	s       *Store
-	f       fencedstore.Fence
-	folder  string
-	limit   time.Time // what is younger stays
-	env     *envelope
-	used    map[string]bool // data that env refers to
-	settled map[string]bool // dropped data by name: whether it is old enough
-	removed []string        // dropped data that is gone
-	got     Collected
+	s      *Store
+	f      fencedstore.Fence
+	folder string
+	limit  time.Time // what is younger stays
+	sweep  *register.Sweep
+	got    Collected
 }
 
 func (g *collector) run(ctx context.Context) error {
-	st, err := g.s.read(ctx, g.f.Resource)
+	compact := false
+	err := g.s.view(ctx, g.f.Resource, func(st state) (err error) {
+		if err := checkWrite(g.f, st.reg); err != nil {
+			return err
+		}
+		v := g.s.viewOf(g.f.Resource, st)
+		g.limit, compact = g.s.now().Add(-g.s.opts.Grace), v.CanCompact()
+		g.sweep, err = v.NewSweep(ctx, g.limit)
+		return err
+	})
 	if err != nil {
-		return withCause(ctx, err)
-	}
-	if st, err = g.s.ready(ctx, g.f, st); err != nil {
-		return withCause(ctx, err)
-	}
-	g.limit = g.s.now().Add(-g.s.opts.Grace)
-	g.env, g.used = st.env, st.env.references()
-	for _, d := range g.env.Dropped {
-		at := instant(d.At)
-		g.settled[d.Data] = !at.IsZero() && at.Before(g.limit)
-	}
-	err = errors.Join(g.objects(ctx), g.uploads(ctx))
-	return withCause(ctx, errors.Join(err, g.forget(ctx))) // what is gone is gone
-}
-
-var errSamePage = errors.New("s3compat: the store lists the same page again and again")
-
-// objects removes the garbage among the data objects.
-func (g *collector) objects(ctx context.Context) error {
-	in := &s3.ListObjectsV2Input{Bucket: &g.s.bucket, Prefix: aws.String(g.folder + "d/")}
-	listed := map[string]bool{}
-	for {
-		var page *s3.ListObjectsV2Output
-		err := g.s.repeat(ctx, 0, func(ctx context.Context) (err error) {
-			page, err = g.s.api.ListObjectsV2(ctx, in, g.s.tune, noRetries)
-			return err
-		})
-		if err != nil {
-			return err
-		}
-		for _, o := range page.Contents {
-			name := strings.TrimPrefix(aws.ToString(o.Key), g.folder)
-			if _, ok := g.settled[name]; ok {
-				listed[name] = true
-			}
-			if err := g.object(ctx, name, o); err != nil {
-				return err
-			}
-		}
-		next := aws.ToString(page.NextContinuationToken)
-		if !aws.ToBool(page.IsTruncated) || next == "" {
-			break
-		}
-		if next == aws.ToString(in.ContinuationToken) {
-			return errSamePage
-		}
-		in.ContinuationToken = page.NextContinuationToken
-	}
-	for name, old := range g.settled {
-		if !old || listed[name] {
-			continue
-		}
-		if err := g.s.deleteObject(ctx, g.folder+name); err != nil { // unless a GC did that could not finish
-			return err
-		}
-		g.removed = append(g.removed, name)
-	}
-	return nil
-}
-
-func (g *collector) object(ctx context.Context, name string, o types.Object) error {
-	old, dropped := g.settled[name]
-	if !dropped {
-		df := dataFence(name)
-		if df == 0 || df > g.f.ID || g.used[name] {
-			return nil
-		}
-		// Never referred to, or fallen off the list. Only data of older tenures can
-		// certainly not be committed any more.
-		if df == g.f.ID {
-			if g.env.mayHaveLapsed(o.LastModified) {
-				g.got.Waiting++
-			}
-			return nil
-		}
-		old = o.LastModified != nil && o.LastModified.Before(g.limit) && g.env.lapsedBefore(g.limit)
-	}
-	if !old {
-		g.got.Waiting++
-		return nil
-	}
-	if err := g.s.deleteObject(ctx, g.folder+name); err != nil {
 		return err
 	}
-	g.got.Objects++
-	g.got.Bytes += aws.ToInt64(o.Size)
-	if dropped {
-		g.removed = append(g.removed, name)
+	err = g.s.listObjects(ctx, &s3.ListObjectsV2Input{Prefix: aws.String(g.folder + "d/")}, func(page *s3.ListObjectsV2Output) error {
+		return g.objects(ctx, page.Contents)
+	})
+	if err == nil && (compact || g.sweep.Finished()) {
+		err = g.s.commit(ctx, "gc", g.f, []change{func(_ context.Context, d *register.Draft) error {
+			d.Forget(g.sweep)
+			d.Compact()
+			return nil
+		}})
 	}
-	return nil
+	return withCause(ctx, errors.Join(err, g.uploads(ctx)))
+}
+
+// objects removes the garbage among some data objects.
+func (g *collector) objects(ctx context.Context, listed []types.Object) error {
+	var garbage []types.Object
+	for _, o := range listed {
+		switch g.sweep.Judge(strings.TrimPrefix(aws.ToString(o.Key), g.folder), o.LastModified) {
+		case register.Remove:
+			garbage = append(garbage, o)
+		case register.Wait:
+			g.got.Waiting++
+		case register.Keep:
+		}
+	}
+	var mu sync.Mutex
+	return parallel.Each(ctx, len(garbage), maxParallel, func(i int) error {
+		if err := g.s.deleteObject(ctx, aws.ToString(garbage[i].Key)); err != nil {
+			return err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		g.got.Objects++
+		g.got.Bytes += aws.ToInt64(garbage[i].Size)
+		return nil
+	})
 }
 
 // uploads aborts what older tenures left half-uploaded.
@@ -187,7 +145,7 @@ func (g *collector) uploads(ctx context.Context) error {
 
 func (g *collector) upload(ctx context.Context, u types.MultipartUpload) error {
 	name, ok := strings.CutPrefix(aws.ToString(u.Key), g.folder)
-	if df := dataFence(name); !ok || df == 0 || df >= g.f.ID {
+	if df := register.DataFence(name); !ok || df == 0 || df >= g.f.ID {
 		return nil
 	}
 	if u.Initiated == nil || !u.Initiated.Before(g.limit) {
@@ -199,19 +157,4 @@ func (g *collector) upload(ctx context.Context, u types.MultipartUpload) error {
 	}
 	g.got.Uploads++
 	return nil
-}
-
-// forget takes removed data off the register's list.
-func (g *collector) forget(ctx context.Context) error {
-	if len(g.removed) == 0 {
-		return nil
-	}
-	removed := map[string]bool{}
-	for _, name := range g.removed {
-		removed[name] = true
-	}
-	return g.s.commit(ctx, "gc", g.f, []change{func(next *envelope) error {
-		next.forget(removed)
-		return nil
-	}})
 }

@@ -239,7 +239,7 @@ func TestGCNeverOpensTheDoorToAStalledWriter(t *testing.T) {
 // Entries have a bound, and what exceeds it is refused before anything is sent.
 func TestEntriesBeyondTheBoundAreRefusedBeforeTheyAreSent(t *testing.T) {
 	t.Parallel()
-	s, p, _ := wired(t, nil)
+	s, p, _ := wired(t, &s3compat.Options{MaxVersion: 2})
 	f := by(alice, 5)
 	claim(t, s, f)
 	p.take()
@@ -271,7 +271,7 @@ func overflow(t *testing.T, s *s3compat.Store, f fencedstore.Fence) {
 func TestDataThatFellOffTheListHasItsGrace(t *testing.T) {
 	t.Parallel()
 	srv := newFake(t)
-	s, a, b := open(t, srv, &s3compat.Options{InlineLimit: -1}), by(alice, 5), by(bob, 6)
+	s, a, b := open(t, srv, &s3compat.Options{MaxVersion: 2, InlineLimit: -1}), by(alice, 5), by(bob, 6)
 	claim(t, s, a)
 	put(t, s, a, "old", []byte("precious"))
 	put(t, s, a, "kept", []byte("in use"))
@@ -302,7 +302,7 @@ func TestDataThatFellOffTheListHasItsGrace(t *testing.T) {
 func TestOwnDataThatFellOffTheListWaitsForTheNextTenure(t *testing.T) {
 	t.Parallel()
 	srv := newFake(t)
-	s, a, b := open(t, srv, &s3compat.Options{InlineLimit: -1}), by(alice, 5), by(bob, 6)
+	s, a, b := open(t, srv, &s3compat.Options{MaxVersion: 2, InlineLimit: -1}), by(alice, 5), by(bob, 6)
 	late := time.Now()
 	s3compat.SetNow(s, func() time.Time { return late })
 	claim(t, s, a)

@@ -3,15 +3,14 @@ package s3compat
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
 // Info describes a value.
@@ -59,8 +58,8 @@ type GetOptions struct {
 
 // Get reads a key of a resource, or returns [fencedstore.ErrNotFound]. It needs
 // no fence: after its claim a holder reads what no older holder can change any
-// more. A small value takes one request, a larger one two; where the entries do not fit
-// the register ([MaxRegister]), it is one more.
+// more. A small value takes one request, a larger one two. In a resource of more than some
+// hundred keys, up to four pages are read besides, unless they are cached.
 func (s *Store) Get(ctx context.Context, resource, key string, opts *GetOptions) (*Object, error) {
 	if opts == nil {
 		opts = new(GetOptions)
@@ -68,64 +67,60 @@ func (s *Store) Get(ctx context.Context, resource, key string, opts *GetOptions)
 	if opts.Offset < 0 || opts.Length < 0 {
 		return nil, invalid("GetOptions", "has a negative field")
 	}
-	var gone error
-	name := ""
-	for range maxTries {
-		en, err := s.find(ctx, resource, key)
-		if err != nil {
-			return nil, s.fail("get", s.registerKey(resource), fencedstore.Fence{}, err)
-		}
-		if gone != nil && en.Data == name {
-			break // nobody replaced it: the data itself is missing
-		}
-		o, err := s.open(ctx, resource, key, en, opts)
-		name = en.Data
-		if err == nil || !isAbsent(err) {
-			return o, s.fail("get", s.folder(resource)+name, fencedstore.Fence{}, err)
-		}
-		gone = err // replaced and collected since: look again
-	}
-	return nil, s.fail("get", s.folder(resource)+name, fencedstore.Fence{}, errors.Join(corrupt("the data is missing"), gone))
+	var o *Object
+	where := s.registerKey(resource)
+	err := s.find(ctx, resource, key, func(_ register.View, en *register.Entry) (err error) {
+		where = s.folder(resource) + en.Data
+		o, err = s.open(ctx, resource, key, en, opts)
+		return err
+	})
+	return o, s.fail("get", where, fencedstore.Fence{}, err)
 }
 
-// find returns the entry of a key.
-func (s *Store) find(ctx context.Context, resource, key string) (*entry, error) {
+// find is view for the entry of one key.
+func (s *Store) find(ctx context.Context, resource, key string, fn func(register.View, *register.Entry) error) error {
 	if err := validateKey(key); err != nil {
-		return nil, err
+		return err
 	}
-	env, err := s.entries(ctx, resource)
-	if err != nil {
-		return nil, err
-	}
-	if en := env.Entries[key]; en != nil {
-		return en, nil
-	}
-	return nil, fencedstore.ErrNotFound
+	return s.view(ctx, resource, func(st state) error {
+		v := s.viewOf(resource, st)
+		en, err := v.Get(ctx, key)
+		switch {
+		case err != nil:
+			return err
+		case en == nil:
+			return fencedstore.ErrNotFound
+		}
+		return fn(v, en)
+	})
 }
 
-// entries reads a register for a caller that needs no fence. A missing register has no
-// entries.
-func (s *Store) entries(ctx context.Context, resource string) (*envelope, error) {
+// view calls fn with the current register, and again if fn misses an object that may have been
+// replaced since.
+func (s *Store) view(ctx context.Context, resource string, fn func(state) error) error {
 	if err := fencedstore.ValidateResource(resource); err != nil {
-		return nil, err
+		return err
 	}
 	if err := live(ctx); err != nil {
-		return nil, err
+		return err
 	}
-	st, err := s.read(ctx, resource)
-	if err == nil {
-		st, err = s.load(ctx, resource, st)
+	var missing missingObjects
+	for {
+		st, err := s.read(ctx, resource)
+		if err == nil {
+			err = fn(st)
+		}
+		if !missing.mayBeReplaced(err) {
+			return withCause(ctx, err)
+		}
 	}
-	if err != nil {
-		return nil, withCause(ctx, err)
-	}
-	if st.env == nil {
-		return new(envelope), nil
-	}
-	return st.env, nil
 }
 
-func (s *Store) open(ctx context.Context, resource, key string, en *entry, opts *GetOptions) (*Object, error) {
+func (s *Store) viewOf(resource string, st state) register.View {
+	return register.NewView(st.reg, pageLoader{s, resource})
+}
+
+func (s *Store) open(ctx context.Context, resource, key string, en *register.Entry, opts *GetOptions) (*Object, error) {
 	if opts.Offset > en.Size {
 		return nil, fmt.Errorf("%w: it begins at %d, the value has %d bytes", ErrRange, opts.Offset, en.Size)
 	}
@@ -133,53 +128,52 @@ func (s *Store) open(ctx context.Context, resource, key string, en *entry, opts 
 	if opts.Length > 0 {
 		n = min(n, opts.Length)
 	}
-	o := &Object{Info: en.info(key)}
-	if en.inline() {
-		o.Body = io.NopCloser(bytes.NewReader(bytes.Clone(en.value[opts.Offset : opts.Offset+n])))
-		return o, nil
-	}
-	if n == 0 {
+	o := &Object{Info: infoOf(key, en)}
+	switch {
+	case en.Inline():
+		o.Body = io.NopCloser(bytes.NewReader(bytes.Clone(en.Value[opts.Offset : opts.Offset+n])))
+	case n == 0:
 		o.Body = io.NopCloser(strings.NewReader(""))
-		return o, nil
+	default:
+		var err error
+		if o.Body, err = s.openData(ctx, s.folder(resource)+en.Data, en, opts.Offset, n); err != nil {
+			return nil, asMissing(en.Data, err)
+		}
 	}
-	body, err := s.openData(ctx, s.folder(resource)+en.Data, en, opts.Offset, n)
-	if err != nil {
-		return nil, withCause(ctx, err)
-	}
-	o.Body = body
 	return o, nil
 }
 
-func (en *entry) info(key string) Info {
-	at, _ := time.Parse(time.RFC3339Nano, en.At)
+func infoOf(key string, en *register.Entry) Info {
 	return Info{
 		Key: key, Size: en.Size, SHA256: en.SHA256, ContentType: en.Type,
-		Metadata: maps.Clone(en.Metadata), FenceID: en.Fence, Modified: at,
+		Metadata: maps.Clone(en.Metadata), FenceID: en.Fence, Modified: en.Modified(),
 	}
 }
 
 // Head describes a key of a resource, or returns [fencedstore.ErrNotFound]. It
 // takes as many requests as [Store.Get] does for a small value.
 func (s *Store) Head(ctx context.Context, resource, key string) (Info, error) {
-	en, err := s.find(ctx, resource, key)
-	if err != nil {
-		return Info{}, s.fail("head", s.registerKey(resource), fencedstore.Fence{}, err)
-	}
-	return en.info(key), nil
+	var info Info
+	err := s.find(ctx, resource, key, func(_ register.View, en *register.Entry) error {
+		info = infoOf(key, en)
+		return nil
+	})
+	return info, s.fail("head", s.registerKey(resource), fencedstore.Fence{}, err)
 }
 
 // List describes the keys of a resource that begin with prefix, sorted, as of
-// one moment. It takes as many requests as [Store.Head].
+// one moment. It reads only the pages that hold such keys.
 func (s *Store) List(ctx context.Context, resource, prefix string) ([]Info, error) {
-	env, err := s.entries(ctx, resource)
+	var list []Info
+	err := s.view(ctx, resource, func(st state) error {
+		list = nil
+		return s.viewOf(resource, st).Range(ctx, prefix, "", func(key string, en *register.Entry) bool {
+			list = append(list, infoOf(key, en))
+			return true
+		})
+	})
 	if err != nil {
 		return nil, s.fail("list", s.registerKey(resource), fencedstore.Fence{}, err)
-	}
-	var list []Info
-	for _, key := range slices.Sorted(maps.Keys(env.Entries)) {
-		if strings.HasPrefix(key, prefix) {
-			list = append(list, env.Entries[key].info(key))
-		}
 	}
 	return list, nil
 }

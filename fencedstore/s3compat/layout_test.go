@@ -54,19 +54,21 @@ func TestAShellReadsAValue(t *testing.T) {
 			testenv.Missing(t, tool, err.Error())
 		}
 	}
-	values := map[string][]byte{"a": []byte("12345"), "b": []byte("line\nline\x00\xff\n\n"), "c": []byte("more"), "large": pattern(20_000)}
-	for name, version := range map[string]int{"entries in the register": 1, "entries elsewhere": 2} {
+	values := map[string][]byte{"a": []byte("12345"), "b": []byte("line\nline\x00\xff\n\n"), "c": []byte("more"), "z": []byte("last"), "large": pattern(20_000)}
+	for name, version := range map[string]int{"entries in the register": 1, "entries elsewhere": 2, "entries in pages": 3} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			srv := newFake(t)
-			s := open(t, srv, nil)
+			s := open(t, srv, &s3compat.Options{MaxVersion: max(version, 2)})
 			claim(t, s, by(alice, 5))
-			if version == 2 {
+			put(t, s, by(alice, 5), "c", []byte("replaced"))
+			for _, key := range []string{"a", "b", "large", "z"} {
+				put(t, s, by(alice, 5), key, values[key])
+			}
+			if version > 1 {
 				fill(t, s, by(alice, 5))
 			}
-			for key, value := range values {
-				put(t, s, by(alice, 5), key, value)
-			}
+			put(t, s, by(alice, 5), "c", values["c"])
 			wantFormat(t, srv, s3compat.DefaultPrefix+"/invoices/", version)
 			dir := t.TempDir()
 			mirror(t, srv, filepath.Join(dir, "store"))

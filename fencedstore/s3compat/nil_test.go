@@ -31,6 +31,8 @@ func TestNilContextAndFunctionAreRefused(t *testing.T) {
 		"Get":          second(s.Get(none, f.Resource, "k", nil)),
 		"Head":         second(s.Head(none, f.Resource, "k")),
 		"List":         second(s.List(none, f.Resource, "")),
+		"FS":           second(s.FS(none, f.Resource)),
+		"Resources":    second(s.Resources(none, "")),
 		"GC":           second(s.GC(none, f)),
 		"PresignPut":   second(s.PresignPut(none, f, time.Minute)),
 		"CommitUpload": s.CommitUpload(none, f, "k", "name", nil),

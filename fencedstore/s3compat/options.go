@@ -10,6 +10,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
 // Defaults and limits of [Options].
@@ -22,21 +23,24 @@ const (
 	MaxAttemptTimeout     = 24 * time.Hour
 	DefaultSettleTimeout  = 30 * time.Second
 	DefaultGrace          = time.Hour
-	// MaxRegister is the size of the largest register, in bytes. Entries and
-	// inline values that do not fit it go to an object of their own, which
-	// costs a request for each commit and each read. An entry takes about 200
-	// bytes.
+	DefaultCacheSize      = 32 << 20
+	// MaxRegister is the size of the largest register, in bytes.
 	MaxRegister = 1 << 20
-	// MaxManifest is how much the entries and inline values of a resource may
-	// take, in bytes. Each commit sends all of them.
+	// MaxManifest is how much the entries and inline values of a resource may take under
+	// Options.MaxVersion 2, in bytes. An entry takes about 300.
 	MaxManifest = 16 << 20
 	// MaxKey is the length of the longest key, in bytes.
 	MaxKey = 1024
 )
 
-// inlineTotal bounds the inline values of one register: each commit sends all
-// of them again.
-const inlineTotal = 256 << 10
+const (
+	// inlineTotal bounds the inline values of one register: each commit sends all
+	// of them again.
+	inlineTotal = 256 << 10
+	// tinyValue is the size up to which a value is inline in a resource of any size. Larger
+	// ones would make the pages that List and GC read much longer.
+	tinyValue = 512
+)
 
 // Options change a [Store]. A nil *Options and the zero value mean the defaults.
 type Options struct {
@@ -45,11 +49,12 @@ type Options struct {
 	Prefix string
 	// InlineLimit is the size of the largest value that is kept in the
 	// register itself, in bytes, 256 KiB at most. Zero means DefaultInlineLimit;
-	// negative means none. When the inline values of a resource take 256 KiB,
-	// further ones become objects of their own.
+	// negative means none. When the inline values of a resource take 256 KiB, or its entries
+	// are in pages, further ones of more than 512 bytes become objects of their own.
 	InlineLimit int
 	// PartSize is the size of a part of a multipart upload, in bytes, and about
-	// what a Put needs of memory. S3 allows 10 000 parts, so it bounds the size
+	// what a Put needs of memory; an Update needs five times as much.
+	// S3 allows 10 000 parts, so it bounds the size
 	// of a value of unknown length. Zero means DefaultPartSize; the least is
 	// MinPartSize.
 	PartSize int
@@ -65,11 +70,19 @@ type Options struct {
 	SettleTimeout time.Duration
 	// Grace is how long GC keeps data that nothing refers to any more, for readers that
 	// are still reading it, by the clock of the store. It should not be less than the
-	// expires given to [Store.PresignPut].
+	// expires given to [Store.PresignPut] and [Store.PresignGet].
 	// Zero means DefaultGrace; negative means none.
 	Grace time.Duration
-	// Presigner signs uploads. Without one [Store.PresignPut] fails.
+	// Presigner signs uploads and, if it is a [GetPresigner], downloads. Without one,
+	// [Store.PresignPut] and [Store.PresignGet] fail.
 	Presigner Presigner
+	// CacheSize bounds the cache of manifest pages, in bytes as they are stored; in memory they
+	// take about twice as much. Zero means DefaultCacheSize; negative means none.
+	CacheSize int
+	// MaxVersion is the newest register format that is written: 2 or 3. Zero means 3. Set 2
+	// while programs built with the first release use the same resources, since they refuse 3.
+	// Each commit then sends all entries, and a write to a register of format 3 converts it back.
+	MaxVersion int
 	// ReadOnly opens a Store for credentials that cannot write. Open does not probe the
 	// store, and claims and writes fail with [ErrReadOnly].
 	ReadOnly bool
@@ -103,6 +116,8 @@ func (o *Options) withDefaults() (Options, error) {
 	fill(&full.AttemptTimeout, DefaultAttemptTimeout)
 	fill(&full.SettleTimeout, DefaultSettleTimeout)
 	fill(&full.Grace, DefaultGrace)
+	fill(&full.CacheSize, DefaultCacheSize)
+	fill(&full.MaxVersion, register.VersionPaged)
 	if full.SSEKMSKeyID = strings.TrimSpace(full.SSEKMSKeyID); full.SSEKMSKeyID != "" {
 		fill(&full.ServerSideEncryption, types.ServerSideEncryptionAwsKms)
 	}
@@ -131,6 +146,8 @@ func (o *Options) validate() error {
 		return invalid("AttemptTimeout", fmt.Sprintf("is %v, more than %v", o.AttemptTimeout, MaxAttemptTimeout))
 	case o.SettleTimeout < time.Millisecond:
 		return invalid("SettleTimeout", fmt.Sprintf("is %v, less than a millisecond", o.SettleTimeout))
+	case o.MaxVersion != register.VersionManifest && o.MaxVersion != register.VersionPaged:
+		return invalid("MaxVersion", fmt.Sprintf("is %d, not 2 or 3", o.MaxVersion))
 	}
 	return o.validateHeaders()
 }

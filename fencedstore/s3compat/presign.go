@@ -1,6 +1,7 @@
 package s3compat
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -8,7 +9,6 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"strconv"
 	"strings"
 	"time"
 
@@ -18,9 +18,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// ErrNoPresigner says that [Options] have no Presigner.
+// ErrNoPresigner says that [Options] have no Presigner, or for a download no [GetPresigner].
 var ErrNoPresigner = errors.New("s3compat: no presigner in the options")
 
 // maxExpires is the longest that a presigned request may live, in version 4 of AWS's
@@ -59,17 +60,14 @@ func (s *Store) PresignPut(ctx context.Context, f fencedstore.Fence, expires tim
 	if s.opts.Presigner == nil {
 		return Upload{}, s.failed(op, f, ErrNoPresigner)
 	}
-	if expires < time.Second {
-		return Upload{}, invalid("expires", fmt.Sprintf("is %v, less than a second", expires))
-	}
-	if expires > maxExpires {
-		return Upload{}, invalid("expires", fmt.Sprintf("is %v, more than %v", expires, maxExpires))
+	if err := validateExpires(expires); err != nil {
+		return Upload{}, err
 	}
 	st, err := s.peek(ctx, f)
 	if err != nil {
 		return Upload{}, fencedstore.ReportWrite(ctx, s.failed(op, f, withCause(ctx, err)))
 	}
-	name := dataName(f.ID, st.env.Seq)
+	name := register.DataName(f.ID, st.seq())
 	req, err := s.presign(ctx, f, name, expires)
 	if err != nil {
 		return Upload{}, s.failed(op, f, err)
@@ -79,13 +77,27 @@ func (s *Store) PresignPut(ctx context.Context, f fencedstore.Fence, expires tim
 	return Upload{Method: req.Method, URL: req.URL, Header: header, Name: name}, nil
 }
 
+func validateExpires(expires time.Duration) error {
+	if expires < time.Second {
+		return invalid("expires", fmt.Sprintf("is %v, less than a second", expires))
+	}
+	if expires > maxExpires {
+		return invalid("expires", fmt.Sprintf("is %v, more than %v", expires, maxExpires))
+	}
+	return nil
+}
+
 func (s *Store) presign(ctx context.Context, f fencedstore.Fence, name string, expires time.Duration) (*v4.PresignedHTTPRequest, error) {
-	in := s.newObject(s.folder(f.Resource)+name, map[string]string{metaFence: strconv.FormatInt(f.ID, 10)})
+	in := s.newObject(s.folder(f.Resource)+name, fenceMetadata(f))
 	in.IfNoneMatch = aws.String("*")
-	return s.opts.Presigner.PresignPutObject(ctx, in, func(o *s3.PresignOptions) {
+	return s.opts.Presigner.PresignPutObject(ctx, in, s.presignOptions(expires))
+}
+
+func (s *Store) presignOptions(expires time.Duration) func(*s3.PresignOptions) {
+	return func(o *s3.PresignOptions) {
 		o.Expires = expires
 		o.ClientOptions = append(o.ClientOptions, s.tune)
-	})
+	}
 }
 
 // UploadOptions describe an uploaded value. A nil *UploadOptions and the zero
@@ -111,8 +123,8 @@ func (o *UploadOptions) validate() error {
 // come from [Store.PresignPut] with the same fence ID; a successor cannot adopt what an
 // older holder let upload. The error is a [fencedstore.ErrNotFound] if nothing was
 // uploaded, or if the upload was committed before and its key has been put anew or
-// deleted since. An uncommitted upload is also not found once 256 other objects have lost
-// their last key since, because it can no longer be told from them: presign another one.
+// deleted since. Under Options.MaxVersion 2, an uncommitted upload is also not found once 256
+// other objects have lost their last key since: presign another one.
 // Other errors are those of [Store.Update].
 func (s *Store) CommitUpload(ctx context.Context, f fencedstore.Fence, key, name string, opts *UploadOptions) error {
 	const op = "commit upload"
@@ -126,11 +138,11 @@ func (s *Store) CommitUpload(ctx context.Context, f fencedstore.Fence, key, name
 		return s.failed(op, f, err)
 	}
 	return s.update(ctx, op, f, func(b *Batch) error {
-		if dataFence(name) != f.ID {
+		if register.DataFence(name) != f.ID {
 			return invalid("name", "is not an upload of this fence")
 		}
-		b.changes = append(b.changes, func(next *envelope) error {
-			return s.adopt(ctx, f, next, key, name, opts)
+		b.changes = append(b.changes, func(ctx context.Context, d *register.Draft) error {
+			return s.adopt(ctx, f, d, key, name, opts)
 		})
 		return nil
 	})
@@ -138,33 +150,20 @@ func (s *Store) CommitUpload(ctx context.Context, f fencedstore.Fence, key, name
 
 // adopt sets key to an upload. It checks the upload for each version that is tried: the
 // one before may have dropped it and let GC remove it.
-func (s *Store) adopt(ctx context.Context, f fencedstore.Fence, next *envelope, key, name string, opts *UploadOptions) error {
-	head, err := s.uploaded(ctx, f, next, name)
-	if err != nil {
-		return err
+func (s *Store) adopt(ctx context.Context, f fencedstore.Fence, d *register.Draft, key, name string, opts *UploadOptions) error {
+	head, err := s.head(ctx, s.folder(f.Resource)+name)
+	if isAbsentHead(err) {
+		return fencedstore.ErrNotFound
 	}
-	next.set(key, &entry{
-		Fence: f.ID, At: next.At, Size: head.size, SHA256: strings.ToLower(opts.SHA256), Type: opts.ContentType,
+	if err != nil {
+		return withCause(ctx, err)
+	}
+	if doomed, err := d.Doomed(ctx, name, head.modified); err != nil || doomed {
+		return cmp.Or(err, fencedstore.ErrNotFound)
+	}
+	d.Put(key, &register.Entry{
+		Size: head.size, SHA256: strings.ToLower(opts.SHA256), Type: opts.ContentType,
 		Metadata: maps.Clone(opts.Metadata), Data: name, ETag: head.etag,
 	})
 	return nil
-}
-
-// uploaded describes an upload. It returns [fencedstore.ErrNotFound] if there is none, or
-// if GC may be removing it: because it was dropped, or because no key refers to it and it
-// is as old as what fell off the list of dropped data.
-func (s *Store) uploaded(ctx context.Context, f fencedstore.Fence, env *envelope, name string) (headed, error) {
-	if env.hasDropped(name) {
-		return headed{}, fencedstore.ErrNotFound
-	}
-	head, err := s.head(ctx, s.folder(f.Resource)+name)
-	switch {
-	case isAbsentHead(err):
-		return headed{}, fencedstore.ErrNotFound
-	case err != nil:
-		return headed{}, withCause(ctx, err)
-	case env.mayHaveLapsed(&head.modified) && !env.references()[name]:
-		return headed{}, fencedstore.ErrNotFound
-	}
-	return head, nil
 }

@@ -224,7 +224,7 @@ func TestUploadThatFellOffTheListIsNotCommitted(t *testing.T) {
 func TestUploadIsCommittedWhenItIsYoungerThanWhatFellOffTheList(t *testing.T) {
 	t.Parallel()
 	srv, f := newFake(t), by(alice, 5)
-	s := open(t, srv, &s3compat.Options{InlineLimit: -1, Presigner: s3.NewPresignClient(srv.client())})
+	s := open(t, srv, &s3compat.Options{MaxVersion: 2, InlineLimit: -1, Presigner: s3.NewPresignClient(srv.client())})
 	claim(t, s, f)
 	s3compat.SetNow(s, func() time.Time { return time.Now().Add(-time.Hour) })
 	overflow(t, s, f)
@@ -263,4 +263,15 @@ func TestPresignedUploadThatOutlivesItsObject(t *testing.T) {
 	if list, err := s.List(t.Context(), resource, ""); err != nil || len(list) != 0 {
 		t.Errorf("got %+v, %v, want no keys", list, err)
 	}
+}
+
+func TestUploadIsCommittedHoweverMuchWasDroppedMeanwhile(t *testing.T) {
+	t.Parallel()
+	srv, f := newFake(t), by(alice, 5)
+	s := open(t, srv, &s3compat.Options{InlineLimit: -1, Presigner: s3.NewPresignClient(srv.client())})
+	claim(t, s, f)
+	u := uploaded(t, s)
+	overflow(t, s, f)
+	wantErr(t, "commit", s.CommitUpload(t.Context(), f, "late", u.Name, nil), nil)
+	wantValue(t, s, "late", pattern(30_000))
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"hash"
 	"io"
@@ -12,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
 // PutOptions describe a value. A nil *PutOptions and the zero value mean the
@@ -52,8 +54,8 @@ func (o *PutOptions) validate() error {
 // Put sets a key of f's resource to what body holds, which may be of any size: a small
 // value is written into the register, a larger one goes to an object of its own, in parts
 // when it is large, and becomes visible with the register. Both obey the same rules. A
-// Put needs about Options.PartSize of memory. It sends one request for the register,
-// besides those for the data.
+// Put needs about Options.PartSize of memory. Concurrent calls on one resource share a commit,
+// and each succeeds or fails by itself.
 //
 // Errors are those of [Store.Update]. After a refusal nothing has changed, and
 // what was uploaded is removed. After a [fencedstore.ErrUnknownOutcome] nothing
@@ -76,7 +78,7 @@ func (s *Store) Copy(ctx context.Context, f fencedstore.Fence, from, to string) 
 
 // stage reads body to its end and makes an entry of it, uploading what does not
 // belong into the register.
-func (b *Batch) stage(ctx context.Context, body io.Reader, opts *PutOptions) (*entry, error) {
+func (b *Batch) stage(ctx context.Context, body io.Reader, opts *PutOptions) (*register.Entry, error) {
 	if opts == nil {
 		opts = new(PutOptions)
 	}
@@ -89,21 +91,49 @@ func (b *Batch) stage(ctx context.Context, body io.Reader, opts *PutOptions) (*e
 	if err := live(ctx); err != nil {
 		return nil, err
 	}
-	en := &entry{Fence: b.f.ID, Type: opts.ContentType, Metadata: maps.Clone(opts.Metadata)}
-	limit := min(int64(b.s.opts.InlineLimit), b.room)
+	en := &register.Entry{Type: opts.ContentType, Metadata: maps.Clone(opts.Metadata)}
+	limit := b.inlineLimit()
 	src := &source{r: body, sum: sha256.New()}
 	first, err := src.take(limit + 1)
 	if err != nil {
 		return nil, err
 	}
 	if int64(len(first)) <= limit {
-		en.value = first
+		en.Value = first
 		b.room -= src.size
-	} else if err := b.upload(ctx, en, first, src, opts); err != nil {
+	} else if err := b.uploads.add(ctx, en, first, src, opts); err != nil {
 		return nil, err
 	}
 	en.Size, en.SHA256 = src.size, hex.EncodeToString(src.sum.Sum(nil))
 	return en, nil
+}
+
+// inlineRoom is how many more bytes of values every commit of the resource may carry.
+func (s *Store) inlineRoom(ctx context.Context, resource string, st state) (int64, error) {
+	if st.reg.Manifest == nil {
+		return inlineTotal - st.reg.InlineSize(), nil
+	}
+	if s.opts.MaxVersion >= register.VersionPaged {
+		return 0, nil
+	}
+	room := int64(inlineTotal)
+	err := s.viewOf(resource, st).Range(ctx, "", "", func(_ string, en *register.Entry) bool {
+		room -= int64(len(en.Value))
+		return true
+	})
+	if _, missing := errors.AsType[*missingError](err); missing {
+		return 0, nil // the commit reads the register again
+	}
+	return room, err
+}
+
+// inlineLimit is the size of the largest value that the batch can still keep inline.
+func (b *Batch) inlineLimit() int64 {
+	room := b.room
+	if b.s.opts.MaxVersion >= register.VersionPaged {
+		room = max(room, tinyValue)
+	}
+	return min(int64(b.s.opts.InlineLimit), room)
 }
 
 // source reads a body piece by piece, and counts and hashes what it reads.

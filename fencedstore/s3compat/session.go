@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/group"
 )
 
 const (
@@ -21,10 +22,14 @@ const (
 // session is what a Store remembers of one resource.
 type session struct {
 	resource string
+	queue    *group.Queue[*write, groupResult]
 	turn     chan struct{} // held by the one commit or claim that is in flight
-	state    state         // as last seen by the owner of turn; zero: not known
-	users    int           // who have the turn or wait for it; the Store's mu guards it
-	size     int64         // of state, as of when it was last used; guarded as well
+	streak   streak
+
+	// The Store's mu guards these.
+	state state // as last seen by the owner of turn; zero: not known
+	users int   // who have entered
+	size  int64 // of state, as of when it was last used
 }
 
 // begin waits for a resource's turn; end gives it back.
@@ -50,7 +55,7 @@ func (s *Store) enter(resource string) *session {
 	defer s.mu.Unlock()
 	sess, ok := s.sessions[resource]
 	if !ok {
-		sess = &session{resource: resource, turn: make(chan struct{}, 1)}
+		sess = &session{resource: resource, queue: s.newQueue(resource), turn: make(chan struct{}, 1)}
 		s.sessions[resource] = sess
 	}
 	sess.users++
@@ -64,10 +69,10 @@ func (s *Store) leave(sess *session) {
 	if sess.users > 0 {
 		return
 	}
-	size := sess.state.env.size()
+	size := sess.state.reg.Size()
 	s.remembered += size - sess.size
 	sess.size = size
-	if sess.state.env == nil {
+	if sess.state.reg == nil {
 		delete(s.sessions, sess.resource)
 	}
 	s.makeRoom()
@@ -89,7 +94,9 @@ func (s *Store) makeRoom() {
 
 // keep remembers the register for the next commit.
 func (s *Store) keep(sess *session, st state) {
+	s.mu.Lock()
 	sess.state = st
+	s.mu.Unlock()
 	s.saw(sess.resource, st.seq())
 }
 
@@ -117,11 +124,10 @@ func (s *Store) saw(resource string, seq int64) {
 	s.seen[resource] = seq
 }
 
-// known is the register if f was its newest claim when last seen.
-func (sess *session) known(f fencedstore.Fence) (state, bool) {
-	env := sess.state.env
-	if env == nil || env.Fence != f.ID || env.Holder != hashed(f) {
-		return state{}, false
-	}
-	return sess.state, true
+// known is the register if f was its newest claim when last seen, and the store's time is known.
+func (s *Store) known(sess *session, f fencedstore.Fence) (state, bool) {
+	s.mu.Lock()
+	st := sess.state
+	s.mu.Unlock()
+	return st, checkWrite(f, st.reg) == nil && !s.clock.stepped()
 }

@@ -3,6 +3,7 @@ package s3compat
 import (
 	"context"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/aws/aws-sdk-go-v2/service/s3"
@@ -29,7 +30,7 @@ func turn(t *testing.T, s *Store, resource string) (end func()) {
 	}
 	return func() {
 		f := fencedstore.Fence{Resource: resource, ID: 5, Holder: "h"}
-		s.keep(sess, state{env: (*envelope)(nil).next(f, s.now())})
+		s.keep(sess, state{reg: commitOf(t, s.newDraft(state{}, f), 3).Register})
 		s.end(sess)
 	}
 }
@@ -76,18 +77,21 @@ func TestSessionsThatAllAreInUseAreAllKept(t *testing.T) {
 func TestSessionsAreBoundedInBytes(t *testing.T) {
 	t.Parallel()
 	s := remembering(t)
+	d := s.newDraft(state{}, testFence)
+	d.Put("k", inlineEntry(strings.Repeat("v", MaxRegister*9/10)))
+	full := commitOf(t, d, 2).Register
 	large := func(resource string) (end func()) {
 		t.Helper()
 		sess, err := s.begin(t.Context(), resource)
 		if err != nil {
 			t.Fatal(err)
 		}
-		sess.state.env = &envelope{bytes: MaxRegister, Manifest: &manifest{Size: MaxManifest}, Entries: map[string]*entry{}}
+		sess.state.reg = full
 		return func() { s.end(sess) }
 	}
 	end := large("used")
-	for n := range 100 {
-		large(fmt.Sprint(n % 10))()
+	for n := range 1000 {
+		large(fmt.Sprint(n % 100))()
 	}
 	if s.sessions["used"] == nil {
 		t.Error("the one in use was forgotten")
@@ -95,7 +99,7 @@ func TestSessionsAreBoundedInBytes(t *testing.T) {
 	end()
 	var size int64
 	for _, sess := range s.sessions {
-		size += sess.state.env.size()
+		size += sess.state.reg.Size()
 	}
 	if size > maxRemembered || size < maxRemembered/2 || size != s.remembered {
 		t.Errorf("%d bytes in %d sessions, counted as %d, want at most %d", size, len(s.sessions), s.remembered, maxRemembered)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
 // errLost says that a conditional write certainly had no effect, because
@@ -19,7 +20,7 @@ type attempt struct {
 	key  string
 	f    fencedstore.Fence
 	base state
-	next *envelope
+	next *register.Register
 	body []byte
 
 	// open says that an earlier sending of it may have taken effect or may
@@ -38,16 +39,25 @@ type attempt struct {
 // ID in its bytes. So the same request is sent again until some write, this or another,
 // has changed the ETag: then no copy of it can succeed any more, and the IDs in the bytes
 // tell whether one did.
-func (s *Store) swap(ctx context.Context, op string, f fencedstore.Fence, base state, next *envelope) (state, error) {
-	body, staged, err := s.spill(ctx, f, next)
+func (s *Store) swap(ctx context.Context, op string, f fencedstore.Fence, base state, next *register.Draft) (state, error) {
+	c, err := next.Finish(ctx, s.opts.MaxVersion)
+	if err != nil {
+		return base, err
+	}
 	st := base
-	if err == nil {
-		a := &attempt{op: op, key: s.registerKey(f.Resource), f: f, base: base, next: next, body: body}
-		st, err = s.settle(ctx, a)
+	if err = s.storePages(ctx, f, c.Pages); err == nil {
+		st, err = s.settle(ctx, &attempt{op: op, key: s.registerKey(f.Resource), f: f, base: base, next: c.Register, body: c.Body})
 	}
-	if err != nil && !errors.Is(err, fencedstore.ErrUnknownOutcome) {
-		s.discard(ctx, f.Resource, staged)
+	var unused []string
+	for _, p := range c.Pages {
+		switch {
+		case err == nil:
+			s.pages.Add(p.Ref, p.Page, p.Ref.Size)
+		case !errors.Is(err, fencedstore.ErrUnknownOutcome):
+			unused = append(unused, p.Ref.Data)
+		}
 	}
+	s.discard(ctx, f.Resource, unused)
 	return st, err
 }
 
@@ -73,7 +83,7 @@ func (s *Store) try(ctx, within context.Context, a *attempt) (afterwards state, 
 	etag, got := s.send(ctx, a)
 	switch got {
 	case done:
-		return state{env: a.next, etag: etag}, true, nil
+		return state{reg: a.next, etag: etag}, true, nil
 	case lost:
 		look, cancel := s.looking(ctx, within)
 		defer cancel()
@@ -114,21 +124,22 @@ func (s *Store) lookUp(ctx context.Context, a *attempt) (st state, final bool, e
 	st, err = s.read(ctx, a.f.Resource)
 	a.note(err)
 	switch {
-	case errors.Is(err, ErrRegisterGone), err == nil && st.env == nil && a.base.env != nil:
+	case errors.Is(err, ErrRegisterGone), err == nil && st.reg == nil && a.base.reg != nil:
 		a.open = wasOpen
 		return state{}, true, a.refused(gone(err))
 	case errors.Is(err, ErrVersion), errors.Is(err, ErrCorrupt):
 		return state{}, true, a.refused(err)
-	case err != nil, st.env == nil, st.etag == a.base.etag:
+	case err != nil, st.reg == nil, st.etag == a.base.etag:
 		return state{}, false, nil //nolint:nilerr // the attempt keeps it; the next one finds out
 	case st.seq() == a.base.seq(): // the same version under a new ETag, as after re-encryption
 		return st, true, errLost
 	}
-	write, ok := st.env.writeAt(a.base.seq() + 1)
+	write, ok := st.reg.WriteAt(a.base.seq() + 1)
 	switch {
 	case !ok && !wasOpen:
-		// The attempt was sent once, when its base was already outdated: see "A 412 older
-		// than the history" in docs/design.md.
+		// The only copy met another ETag, so it did not apply. Without this rule, a holder that
+		// slept through 64 commits would hear "unknown" where the truth is "stale". It would be
+		// wrong only if a proxy ran one PUT twice with 64 commits of others in between.
 		return st, true, errLost
 	case !ok:
 		return state{}, true, a.refused(errors.New("s3compat: more writes came since than the register remembers"))

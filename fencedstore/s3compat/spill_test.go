@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +13,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 )
+
+// The tests here write format 2, as the first release does.
 
 // many is more keys than a register has room for.
 const many = 6500
@@ -56,7 +59,7 @@ func TestEntriesThatDoNotFitTheRegisterObeyTheSameRules(t *testing.T) {
 	bothServers(t, func(t *testing.T, srv server) {
 		t.Helper()
 		prefix := freshPrefix()
-		opts := &s3compat.Options{Prefix: prefix}
+		opts := &s3compat.Options{MaxVersion: 2, Prefix: prefix}
 		a, b := open(t, srv, opts), open(t, srv, opts)
 		dir := prefix + "/invoices/"
 		claim(t, a, by(alice, 5))
@@ -95,7 +98,7 @@ func TestEntriesThatDoNotFitTheRegisterObeyTheSameRules(t *testing.T) {
 
 func TestRequestsWithEntriesThatDoNotFitTheRegister(t *testing.T) {
 	t.Parallel()
-	s, p, srv := wired(t, nil)
+	s, p, srv := wired(t, &s3compat.Options{MaxVersion: 2})
 	const read, entries, swap = "GET invoices/register GetObject", "PUT invoices/d PutObject", "PUT invoices/register PutObject If-Match"
 	claim(t, s, by(alice, 5))
 	p.take()
@@ -104,10 +107,10 @@ func TestRequestsWithEntriesThatDoNotFitTheRegister(t *testing.T) {
 	put(t, s, by(alice, 5), "k", []byte("v"))
 	wantLines(t, "put", p, entries, swap)
 	wantValue(t, s, "k", []byte("v"))
-	wantLines(t, "get", p, read, "GET invoices/d GetObject")
-	claim(t, s, by(bob, 6)) // needs no entries
+	wantLines(t, "get", p, read) // the entries are cached
+	claim(t, s, by(bob, 6))      // needs no entries
 	wantLines(t, "claim", p, read, swap)
-	fresh := open(t, srv.via(p.URL), &s3compat.Options{Prefix: "p"})
+	fresh := open(t, srv.via(p.URL), &s3compat.Options{MaxVersion: 2, Prefix: "p"})
 	p.take()
 	put(t, fresh, by(bob, 6), "k", []byte("w"))
 	wantLines(t, "put of another process", p, read, "GET invoices/d GetObject", entries, swap)
@@ -118,7 +121,7 @@ func TestRequestsWithEntriesThatDoNotFitTheRegister(t *testing.T) {
 // A claim writes a register that is a little larger than the one before.
 func TestRegisterThatIsFullIsClaimed(t *testing.T) {
 	t.Parallel()
-	s, _, srv := wired(t, nil)
+	s, _, srv := wired(t, &s3compat.Options{MaxVersion: 2})
 	claim(t, s, by(alice, 5))
 	n := naive{t, srv.client(), srv, "p/invoices/"}
 	room := func() int { register, _ := n.get("register"); return s3compat.MaxRegister - len(register) }
@@ -170,11 +173,11 @@ func TestEntriesOfACommitThatFailed(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			s, p, srv := wired(t, nil)
+			s, p, srv := wired(t, &s3compat.Options{MaxVersion: 2})
 			f := by(alice, 5)
 			claim(t, s, f)
 			fill(t, s, f)
-			hasty := open(t, srv.via(p.URL), &s3compat.Options{Prefix: "p", SettleTimeout: briefly})
+			hasty := open(t, srv.via(p.URL), &s3compat.Options{MaxVersion: 2, Prefix: "p", SettleTimeout: briefly})
 			_, err := hasty.List(t.Context(), resource, "")
 			wantErr(t, "list", err, nil)
 			sent := false
@@ -203,8 +206,8 @@ func TestEntriesOfACommitThatFailed(t *testing.T) {
 // The reader has the old register in hand when the entries go.
 func TestReaderFollowsEntriesThatWereReplaced(t *testing.T) {
 	t.Parallel()
-	s, p, srv := wired(t, &s3compat.Options{AttemptTimeout: time.Hour})
-	writer := open(t, srv, &s3compat.Options{Prefix: "p", Grace: -1})
+	s, p, srv := wired(t, &s3compat.Options{MaxVersion: 2, AttemptTimeout: time.Hour})
+	writer := open(t, srv, &s3compat.Options{MaxVersion: 2, Prefix: "p", Grace: -1})
 	f := by(alice, 5)
 	claim(t, writer, f)
 	fill(t, writer, f)
@@ -221,34 +224,25 @@ func TestReaderFollowsEntriesThatWereReplaced(t *testing.T) {
 // The entries cannot be read, and at the last try they have just been replaced.
 func TestEntriesThatCannotBeReadAreNotMissing(t *testing.T) {
 	t.Parallel()
-	s, p, srv := wired(t, nil)
-	writer := open(t, srv, &s3compat.Options{Prefix: "p", Grace: -1})
+	s, p, srv := wired(t, &s3compat.Options{MaxVersion: 2, CacheSize: -1, SettleTimeout: briefly})
+	writer := open(t, srv, &s3compat.Options{MaxVersion: 2, Prefix: "p", Grace: -1})
 	f := by(alice, 5)
 	claim(t, writer, f)
 	fill(t, writer, f)
+	isPage := func(r *request) bool { return r.method == http.MethodGet && strings.Contains(r.path, "/d/") }
 	for name, read := range map[string]func() error{
 		"get":  func() error { _, err := s.Get(t.Context(), resource, manyKey(1), nil); return err },
 		"list": func() error { _, err := s.List(t.Context(), resource, ""); return err },
 		"put":  func() error { return s.Put(t.Context(), f, "k", strings.NewReader("v"), nil) },
 	} {
-		tries := 0
-		p.set(func(r *request) fault {
-			if r.method != http.MethodGet || !strings.Contains(r.path, "/d/") {
-				return pass
-			}
-			if tries++; tries < s3compat.MaxReads {
-				return say500
-			}
+		p.next(isPage, slices.Repeat([]fault{say500}, 100)...)
+		noVerdict(t, name, read())
+		p.next(isPage, append(slices.Repeat([]fault{say500}, s3compat.MaxTries-1), hold)...)
+		p.after(func() {
 			put(t, writer, f, "k", []byte(name))
-			if _, err := writer.GC(t.Context(), f); err != nil {
-				t.Error(err)
-			}
-			return pass
+			wantErr(t, "gc", second(writer.GC(t.Context(), f)), nil)
 		})
-		err := read()
-		if err == nil || errors.Is(err, fencedstore.ErrNotFound) || errors.Is(err, fencedstore.ErrNotClaimed) || tries != s3compat.MaxReads {
-			t.Errorf("%s: got %v after %d tries, want an error that says that the entries cannot be read", name, err, tries)
-		}
+		wantErr(t, name, read(), nil)
 	}
 }
 
@@ -269,10 +263,10 @@ func TestEntriesThatAreMissingOrChangedAreCorrupt(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s, p, srv := wired(t, nil)
+			s, p, srv := wired(t, &s3compat.Options{MaxVersion: 2})
 			claim(t, s, by(alice, 5))
 			fill(t, s, by(alice, 5))
-			fresh := open(t, srv.via(p.URL), &s3compat.Options{Prefix: "p"})
+			fresh := open(t, srv.via(p.URL), &s3compat.Options{MaxVersion: 2, Prefix: "p"})
 			p.alter(func(r *request, resp *response) {
 				if r.method == http.MethodGet && strings.Contains(r.path, "/d/") {
 					change(resp)

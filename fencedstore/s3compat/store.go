@@ -9,11 +9,12 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/lru"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
 // Store fences objects in one bucket. It remembers the registers that it has
 // claimed or written, which saves a request each, and is safe for concurrent
-// use by several goroutines. Writes to one resource take turns.
+// use by several goroutines. Concurrent writes to one resource share commits.
 type Store struct {
 	api     API
 	bucket  string
@@ -26,6 +27,7 @@ type Store struct {
 	// toldETags says that an answer to CompleteMultipartUpload was once seen to have the
 	// object's real ETag.
 	toldETags atomic.Bool
+	pages     *lru.Cache[register.Ref, *register.Page]
 	verified  *lru.Cache[objectVersion, struct{}] // data that was intact under a new ETag
 
 	mu         sync.Mutex
@@ -72,6 +74,7 @@ func newStore(api API, bucket string, opts *Options) (*Store, error) {
 		api: api, bucket: bucket, opts: full,
 		report: &Report{Bucket: bucket}, sessions: map[string]*session{}, seen: map[string]int64{},
 	}
+	s.pages = lru.New[register.Ref, *register.Page](int64(full.CacheSize))
 	s.verified = lru.New[objectVersion, struct{}](maxVerified)
 	s.clock.began = time.Now()
 	s.now = s.clock.now

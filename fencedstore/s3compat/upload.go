@@ -6,8 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
-	"sync"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -15,41 +13,11 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
 // maxParts is how many parts S3 allows.
 const maxParts = 10_000
-
-// upload puts a value under a new name, in one request when it fits a part.
-func (b *Batch) upload(ctx context.Context, en *entry, first []byte, src *source, opts *PutOptions) error {
-	size := b.partSize(opts)
-	buf := partBuffers.Get().(*bytes.Buffer) //nolint:errcheck,forcetypeassert // New makes no other
-	defer partBuffers.Put(buf)
-	buf.Reset()
-	buf.Write(first)
-	if err := src.fill(buf, size); err != nil {
-		return err
-	}
-	if int64(buf.Len()) < size {
-		names, etag, err := b.s.single(ctx, b.f, b.env.Seq, buf, opts)
-		b.staged = append(b.staged, names...)
-		if err == nil {
-			en.Data, en.ETag = names[len(names)-1], etag
-		}
-		return err
-	}
-	en.Data = dataName(b.f.ID, b.env.Seq)
-	b.staged = append(b.staged, en.Data)
-	u := b.s.newUpload(b.f, en.Data, opts)
-	if err := u.create(ctx); err != nil {
-		return err
-	}
-	var err error
-	if en.ETag, err = u.parts(ctx, buf, src, size); err != nil {
-		b.broken = append(b.broken, u)
-	}
-	return err
-}
 
 // single uploads data in one request, and returns the names that it has tried.
 // The last one has the data, with that ETag.
@@ -57,11 +25,11 @@ func (b *Batch) upload(ctx context.Context, en *entry, first []byte, src *source
 // Each name is used for one request. A request whose reply was lost may arrive after its
 // repetition, and some stores give equal bytes another ETag each time: under the same
 // name, readers would then find another ETag than the register has.
-func (s *Store) single(ctx context.Context, f fencedstore.Fence, seq int64, data *bytes.Buffer, opts *PutOptions) (names []string, etag string, err error) {
+func (s *Store) single(ctx context.Context, f fencedstore.Fence, seq int64, data *bytes.Buffer, contentType string) (names []string, etag string, err error) {
 	err = s.transfer(ctx, data, func(ctx context.Context, body []byte) (err error) {
-		name := dataName(f.ID, seq)
+		name := register.DataName(f.ID, seq)
 		names = append(names, name)
-		etag, err = s.newUpload(f, name, opts).single(ctx, body)
+		etag, err = s.newUpload(f, name, contentType).single(ctx, body)
 		return err
 	})
 	if err == nil {
@@ -70,33 +38,23 @@ func (s *Store) single(ctx context.Context, f fencedstore.Fence, seq int64, data
 	return names, etag, err
 }
 
-// partBuffers holds buffers as large as the parts that they were used for.
-var partBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
-
-// partSize is Options.PartSize, or more when the size is known and needs it.
-func (b *Batch) partSize(opts *PutOptions) int64 {
-	return max(int64(b.s.opts.PartSize), (opts.Size+maxParts-1)/maxParts)
-}
-
 // upload is one object on its way.
 type upload struct {
-	s    *Store
-	key  string
-	opts *PutOptions
-	meta map[string]string
-	id   *string
+	s           *Store
+	key         string
+	contentType string
+	meta        map[string]string
+	id          *string
 }
 
-func (s *Store) newUpload(f fencedstore.Fence, name string, opts *PutOptions) *upload {
-	return &upload{s: s, key: s.folder(f.Resource) + name, opts: opts, meta: map[string]string{
-		metaFence: strconv.FormatInt(f.ID, 10),
-	}}
+func (s *Store) newUpload(f fencedstore.Fence, name, contentType string) *upload {
+	return &upload{s: s, key: s.folder(f.Resource) + name, contentType: contentType, meta: fenceMetadata(f)}
 }
 
 // single sends the data once.
 func (u *upload) single(ctx context.Context, body []byte) (string, error) {
 	in := u.s.newPut(u.key, u.meta, body)
-	in.ContentType = optional(u.opts.ContentType)
+	in.ContentType = optional(u.contentType)
 	out, err := u.s.api.PutObject(ctx, in, u.s.tune, noRetries)
 	if err != nil {
 		return "", err
@@ -108,7 +66,7 @@ func (u *upload) create(ctx context.Context) error {
 	o := u.s.newObject(u.key, u.meta)
 	return u.s.repeat(ctx, 0, func(ctx context.Context) error {
 		out, err := u.s.api.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{
-			Bucket: o.Bucket, Key: o.Key, ContentType: optional(u.opts.ContentType), Metadata: o.Metadata, ACL: o.ACL,
+			Bucket: o.Bucket, Key: o.Key, ContentType: optional(u.contentType), Metadata: o.Metadata, ACL: o.ACL,
 			ServerSideEncryption: o.ServerSideEncryption, SSEKMSKeyId: o.SSEKMSKeyId, BucketKeyEnabled: o.BucketKeyEnabled,
 		}, u.s.tune, noRetries)
 		if err == nil {

@@ -146,7 +146,7 @@ func TestDataThatArrivesLateIsNotTheData(t *testing.T) {
 	}
 }
 
-// Each sending of data and of entries has a name of its own. Those that have
+// Each sending of data has a name of its own. Those that have
 // failed are removed, and it ends.
 func TestDataIsSentOnceUnderAName(t *testing.T) {
 	t.Parallel()
@@ -176,11 +176,8 @@ func TestDataIsSentOnceUnderAName(t *testing.T) {
 	p.next(isData, say500, sayReset, say409, do500)
 	put(t, s, f, "k", pattern(20_000))
 	wantOnce("data", names(), 5)
-	p.next(isData, say500, do500)
-	fill(t, s, f)
-	wantOnce("entries", names(), 3)
-	if left := objects(t, srv, "p/invoices/d/"); len(left) != 2 {
-		t.Errorf("left: %v, want data and entries", left)
+	if left := objects(t, srv, "p/invoices/d/"); len(left) != 1 {
+		t.Errorf("left: %v, want the data alone", left)
 	}
 	for name, c := range map[string]struct {
 		f    fault
@@ -197,8 +194,8 @@ func TestDataIsSentOnceUnderAName(t *testing.T) {
 		}
 		wantOnce(name, names(), c.want)
 	}
-	if left := objects(t, srv, "p/invoices/d/"); len(left) != 2 {
-		t.Errorf("left: %v, want data and entries", left)
+	if left := objects(t, srv, "p/invoices/d/"); len(left) != 1 {
+		t.Errorf("left: %v, want the data alone", left)
 	}
 }
 

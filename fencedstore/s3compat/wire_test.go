@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 
@@ -44,9 +45,13 @@ func line(r *request) string {
 	return strings.TrimSpace(fmt.Sprint(r.method, " ", path, " ", strings.TrimSuffix(strings.ReplaceAll(query, "x-id=", ""), "&"), condition))
 }
 
+func isNoticeLook(r *request) bool {
+	return r.method == http.MethodHead && strings.HasSuffix(r.path, "/claim")
+}
+
 func wantLines(t *testing.T, what string, p *proxy, want ...string) {
 	t.Helper()
-	seen := p.take()
+	seen := slices.DeleteFunc(p.take(), isNoticeLook) // whether a busy writer looks depends on time
 	got := make([]string, len(seen))
 	for i, r := range seen {
 		got[i] = line(r)

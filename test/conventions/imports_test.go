@@ -81,6 +81,8 @@ var layers = []layer{
 		why: "users of an object store have no database, and may have another lock",
 	},
 	{pkg: "fencedstore/s3compat/internal/lru", only: []string{}, why: "it is a leaf"},
+	{pkg: "fencedstore/s3compat/internal/parallel", only: []string{}, why: "it is a leaf"},
+	{pkg: "fencedstore/s3compat/internal/register", only: []string{module + "/fencedstore"}, why: "it is a format, and does no I/O"},
 	{pkg: "fencedstore/internal/guard", only: overContract(), why: "every adapter may import it"},
 	{pkg: "fencedstore/filestore", only: overContract(), why: "it needs only the kernel"},
 	{pkg: "fencedstore/leader", only: overContract(), why: "it knows electors by one callback"},

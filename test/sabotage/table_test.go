@@ -293,7 +293,7 @@ var sabotages = []sabotage{
 
 	{
 		name:   "S3 writes on condition",
-		file:   "fencedstore/s3compat/register.go",
+		file:   "fencedstore/s3compat/state.go",
 		text:   "in.IfMatch = aws.String(s.quote(etag))",
 		by:     "if !strings.HasSuffix(*in.Key, \"/register\") { in.IfMatch = aws.String(s.quote(etag)) }", // the probe of Open passes
 		caught: []catch{{s3Pkg, "TestConditionsOnTheWire"}},
@@ -301,8 +301,8 @@ var sabotages = []sabotage{
 	{
 		name:   "the claim writes before the holder reads",
 		file:   "fencedstore/s3compat/claim.go",
-		text:   "st, err = s.swap(ctx, op, f, st, st.env.next(f, s.now()))\n",
-		by:     "st.env = st.env.next(f, s.now())\n",
+		text:   "st, err = s.swap(ctx, op, f, st, s.newDraft(st, f))\n",
+		by:     "c, _ := s.newDraft(st, f).Finish(ctx, 3)\nst.reg = c.Register\n",
 		caught: []catch{{s3Pkg, "TestWriteInFlightDuringAClaim"}},
 	},
 	{
@@ -322,9 +322,37 @@ var sabotages = []sabotage{
 	{
 		name:   "a commit that lost looks who came first",
 		file:   "fencedstore/s3compat/commit.go",
-		text:   "st, err = s.ready(ctx, f, st)\n\t\t}\n",
-		by:     "st, err = s.load(ctx, f.Resource, st)\n\t\t}\n",
+		text:   "err = checkWrite(c.f, c.base.reg)\n",
+		by:     "err = nil\n",
 		caught: []catch{{s3Pkg, "TestWriteInFlightDuringAClaim"}},
+	},
+	{
+		name:   "writes of different fences do not share an S3 commit",
+		file:   "fencedstore/s3compat/group.go",
+		text:   "slices.DeleteFunc(slices.Clone(writes), func(w *write) bool { return w.f != f }))",
+		by:     "writes)",
+		caught: []catch{{s3Pkg, "TestWriteOfAnOlderFenceDoesNotRideWithAGroup"}},
+	},
+	{
+		name:   "GC spares dropped data that a copy uses",
+		file:   "fencedstore/s3compat/internal/register/sweep.go",
+		text:   "fence > s.reg.Fence || s.used[name] {",
+		by:     "fence > s.reg.Fence {",
+		caught: []catch{{s3Pkg, "TestDataStaysWhileACopyInAPageRefersToIt"}},
+	},
+	{
+		name:   "an upload that GC may be deleting is not committed",
+		file:   "fencedstore/s3compat/internal/register/dropped.go",
+		text:   "dropped = dropped || slices.ContainsFunc(list, isName)",
+		by:     "_ = list",
+		caught: []catch{{s3Pkg, "TestUploadThatFellOffTheListIsNotCommitted"}},
+	},
+	{
+		name:   "a busy holder pauses for a claim",
+		file:   "fencedstore/s3compat/takeover.go",
+		text:   "return k.waiting.Swap(0) > f.ID",
+		by:     "return false",
+		caught: []catch{{s3Pkg, "TestBusyHolderGivesWayToAClaim"}},
 	},
 	{
 		name:   "the probe of a store that is opened",

@@ -61,6 +61,16 @@ func (q *Queue[T, R]) TryAlone() (done func(), ok bool) {
 	return func() { close(finished) }, true
 }
 
+// Waiting returns how many callers wait in the group that takes items.
+func (q *Queue[T, R]) Waiting() int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.open == nil {
+		return 0
+	}
+	return q.open.waiting
+}
+
 // Do adds item to a group and returns its result, or the error of ctx. sealed says that Send
 // has received the item.
 func (q *Queue[T, R]) Do(ctx context.Context, item T) (result R, sealed bool, err error) {

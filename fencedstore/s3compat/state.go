@@ -2,26 +2,29 @@ package s3compat
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
 // state is a register as it was read or written.
 type state struct {
-	env  *envelope // nil: there is none
-	etag string    // without quotes
+	reg  *register.Register // nil: there is none
+	etag string             // without quotes
 }
 
 // seq is the version, 0 when there is no register.
 func (st state) seq() int64 {
-	if st.env == nil {
+	if st.reg == nil {
 		return 0
 	}
-	return st.env.Seq
+	return st.reg.Seq
 }
 
 // read gets the register of a resource. It reads again after a failure that may pass, and
@@ -43,14 +46,26 @@ func (s *Store) read(ctx context.Context, resource string) (state, error) {
 }
 
 func (s *Store) readOnce(ctx context.Context, resource string) (state, error) {
-	b, out, err := s.getObject(ctx, s.registerKey(resource), MaxRegister)
+	st, err := s.readKey(ctx, s.registerKey(resource))
+	if st.reg != nil && st.reg.Resource != register.Escape(resource) {
+		return state{}, corrupt("it belongs to another resource")
+	}
+	return st, err
+}
+
+// readKey gets the register at key with one request.
+func (s *Store) readKey(ctx context.Context, key string) (state, error) {
+	b, out, err := s.getObject(ctx, key, MaxRegister)
 	if isAbsent(err) {
 		return state{}, nil
 	}
 	if err != nil {
 		return state{}, err
 	}
-	env, err := decode(b)
+	reg, err := register.Decode(b)
+	if later, ok := errors.AsType[*register.VersionError](err); ok {
+		return state{}, &VersionError{Version: later.Version}
+	}
 	if err != nil {
 		return state{}, err
 	}
@@ -58,13 +73,10 @@ func (s *Store) readOnce(ctx context.Context, resource string) (state, error) {
 	if err != nil {
 		return state{}, err
 	}
-	switch written := out.Metadata[metaWrite]; {
-	case env.Resource != escape(resource):
-		return state{}, corrupt("it belongs to another resource")
-	case written != "" && written != env.Write:
+	if written := out.Metadata[metaWrite]; written != "" && written != reg.Write {
 		return state{}, corrupt("its headers are those of another version")
 	}
-	return state{env: env, etag: etag}, nil
+	return state{reg: reg, etag: etag}, nil
 }
 
 // metaFence and metaWrite are metadata that mirror what the bytes say, for
@@ -77,10 +89,10 @@ const (
 // put sends one conditional write of a register: over base, or where nothing is. The SDK
 // must not repeat it: the effect of the first write would make the store refuse the
 // second, which would hide the success.
-func (s *Store) put(ctx context.Context, key string, base state, env *envelope, body []byte) (etag string, err error) {
+func (s *Store) put(ctx context.Context, key string, base state, reg *register.Register, body []byte) (etag string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, s.opts.AttemptTimeout)
 	defer cancel()
-	in := s.newPut(key, map[string]string{metaFence: strconv.FormatInt(env.Fence, 10), metaWrite: env.Write}, body)
+	in := s.newPut(key, map[string]string{metaFence: strconv.FormatInt(reg.Fence, 10), metaWrite: reg.Write}, body)
 	in.ContentType = aws.String("application/octet-stream")
 	return s.putIf(ctx, in, base.etag)
 }

@@ -1,4 +1,4 @@
-package s3compat
+package register
 
 import (
 	"bytes"
@@ -12,42 +12,46 @@ import (
 	"testing"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/service/s3/types"
-
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
 var testFence = fencedstore.Fence{Resource: "invoices/2026", ID: 1<<53 + 1, Holder: "h"}
 
-func inlineEntry(value string) *entry {
-	sum := sha256.Sum256([]byte(value))
-	return &entry{Fence: 1, Size: int64(len(value)), SHA256: hex.EncodeToString(sum[:]), At: "t", value: []byte(value)}
+func inlineEntry(value string) *Entry {
+	return &Entry{Fence: 1, Size: int64(len(value)), SHA256: checksum([]byte(value)), At: "t", Value: []byte(value)}
 }
 
-func sample() *envelope {
-	var e *envelope
-	for range maxHistory + 3 {
+func sample() *Register {
+	var e *Register
+	for range MaxHistory + 3 {
 		e = e.next(testFence, time.Unix(1, 0))
 	}
-	e.set("b", inlineEntry("bytes\x00\n\xff"))
-	e.set("a", inlineEntry(""))
-	e.set("c <&> é", inlineEntry("third"))
-	e.set("data", &entry{Fence: 5, Size: 1 << 40, ETag: "x-3", At: "t", Data: "d/00000000000000000005/000000000001-A", Type: "text/csv", Metadata: map[string]string{"k": "v"}})
-	e.set("gone", &entry{Fence: 4, Size: 1, ETag: "x", At: "t", Data: "d/00000000000000000004/000000000001-A"})
-	e.set("gone", nil)
-	e.dropReleased()
+	e.Entries = map[string]*Entry{
+		"b": inlineEntry("bytes\x00\n\xff"), "a": inlineEntry(""), "c <&> é": inlineEntry("third"),
+		"data": {Fence: 5, Size: 1 << 40, ETag: "x-3", At: "t", Data: "d/00000000000000000005/000000000001-A", Type: "text/csv", Metadata: map[string]string{"k": "v"}},
+	}
+	e.Dropped = []Dropped{{Data: "d/00000000000000000004/000000000001-A", At: e.At}}
 	return e
 }
+
+var sampleRef = Ref{Data: "d/00000000000000000005/000000000001-M", Size: 5, SHA256: strings.Repeat("0", 64)}
 
 // spilled is a register whose entries are elsewhere.
-func spilled() *envelope {
+func spilled() *Register {
 	e := sample()
-	e.Entries = nil
-	e.Manifest = &manifest{Data: "d/00000000000000000005/000000000001-M", Size: 5, SHA256: strings.Repeat("0", 64), ETag: "x"}
+	e.Entries, e.Manifest, e.version = nil, new(sampleRef), VersionManifest
 	return e
 }
 
-func mustEncode(tb testing.TB, e *envelope) []byte {
+// paged is a register with everything that version 3 adds.
+func paged() *Register {
+	e := sample()
+	e.Entries["deleted"] = nil
+	e.Manifest, e.Log, e.Collected, e.version = new(sampleRef), &LogRef{sampleRef, 60}, 7, VersionPaged
+	return e
+}
+
+func mustEncode(tb testing.TB, e *Register) []byte {
 	tb.Helper()
 	b, err := e.encode()
 	if err != nil {
@@ -58,17 +62,18 @@ func mustEncode(tb testing.TB, e *envelope) []byte {
 
 func TestRegisterComesBackAsItWas(t *testing.T) {
 	t.Parallel()
-	want := sample()
-	b := mustEncode(t, want)
-	got, err := decode(b)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !reflect.DeepEqual(got, want) {
-		t.Errorf("got %+v, want %+v", got, want)
-	}
-	if again := mustEncode(t, got); !bytes.Equal(again, b) {
-		t.Error("the bytes are others when written again")
+	for _, want := range []*Register{sample(), spilled(), paged()} {
+		b := mustEncode(t, want)
+		got, err := Decode(b)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !reflect.DeepEqual(got, want) {
+			t.Errorf("got %+v, want %+v", got, want)
+		}
+		if again := mustEncode(t, got); !bytes.Equal(again, b) {
+			t.Error("the bytes are others when written again")
+		}
 	}
 }
 
@@ -99,21 +104,21 @@ func TestRegisterIsReadableByOthers(t *testing.T) {
 
 func TestHistoryIsARing(t *testing.T) {
 	t.Parallel()
-	var e *envelope
+	var e *Register
 	writes := map[int64]string{}
-	for seq := int64(1); seq <= 3*maxHistory; seq++ {
+	for seq := int64(1); seq <= 3*MaxHistory; seq++ {
 		e = e.next(testFence, time.Unix(1, 0))
 		writes[seq] = e.Write
 		if e.Seq != seq {
 			t.Fatalf("got version %d, want %d", e.Seq, seq)
 		}
-		for back := range int64(maxHistory + 2) {
-			got, ok := e.writeAt(seq - back)
-			if want := back <= maxHistory && seq-back >= 1; ok != want || ok && got != writes[seq-back] {
+		for back := range int64(MaxHistory + 2) {
+			got, ok := e.WriteAt(seq - back)
+			if want := back <= MaxHistory && seq-back >= 1; ok != want || ok && got != writes[seq-back] {
 				t.Fatalf("version %d, %d back: got %s, %t", seq, back, got, ok)
 			}
 		}
-		if _, ok := e.writeAt(seq + 1); ok {
+		if _, ok := e.WriteAt(seq + 1); ok {
 			t.Fatal("the history knows the future")
 		}
 	}
@@ -122,10 +127,8 @@ func TestHistoryIsARing(t *testing.T) {
 // resigned is a register with its second line changed and its checksum right.
 func resigned(b []byte, old, with string) []byte {
 	head, rest, _ := bytes.Cut(b, []byte("\n"))
-	version := formatInline
-	if bytes.HasPrefix(head, []byte(magic+" 2 ")) {
-		version = formatSpilled
-	}
+	version := VersionInline
+	_, _ = fmt.Sscanf(string(head), magic+" %d", &version)
 	rest = bytes.Replace(rest, []byte(old), []byte(with), 1)
 	sum := sha256.Sum256(rest)
 	return append(fmt.Appendf(nil, "%s %d sha256=%x\n", magic, version, sum), rest...)
@@ -134,7 +137,7 @@ func resigned(b []byte, old, with string) []byte {
 func TestRegisterThatContradictsItselfIsCorrupt(t *testing.T) {
 	t.Parallel()
 	good := mustEncode(t, sample())
-	if _, err := decode(resigned(good, "seq", "seq")); err != nil {
+	if _, err := Decode(resigned(good, "seq", "seq")); err != nil {
 		t.Fatal(err)
 	}
 	for name, c := range map[string][2]string{
@@ -156,7 +159,7 @@ func TestRegisterThatContradictsItselfIsCorrupt(t *testing.T) {
 		"not JSON":                 {`{`, `[`},
 		"other payload":            {"third", "fifth"},
 	} {
-		if _, err := decode(resigned(good, c[0], c[1])); !errors.Is(err, ErrCorrupt) {
+		if _, err := Decode(resigned(good, c[0], c[1])); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("%s: got %v, want ErrCorrupt", name, err)
 		}
 	}
@@ -171,18 +174,24 @@ func TestRegisterThatContradictsItselfIsCorrupt(t *testing.T) {
 		"no manifest":                {`"manifest":`, `"manifold":`},
 		"two lines":                  {`"manifest":{`, "\"manifest\":{\n"},
 	} {
-		if _, err := decode(resigned(elsewhere, c[0], c[1])); !errors.Is(err, ErrCorrupt) {
+		if _, err := Decode(resigned(elsewhere, c[0], c[1])); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("%s: got %v, want ErrCorrupt", name, err)
 		}
 	}
-	if _, err := decode(bytes.Replace(elsewhere, []byte(magic+" 2"), []byte(magic+" 1"), 1)); !errors.Is(err, ErrCorrupt) {
-		t.Errorf("version 1 with a manifest: got %v, want ErrCorrupt", err)
+}
+
+func TestWrongFirstLineIsCorrupt(t *testing.T) {
+	t.Parallel()
+	as := func(version int, e *Register) string {
+		e.version = version
+		return string(mustEncode(t, e))
 	}
 	for name, b := range map[string]string{
+		"version 1 with a manifest": as(1, spilled()), "version 2 with a log": as(2, paged()), "version 3 without pages": as(3, sample()),
 		"nothing": "", "one line": "fenced-register 1 sha256=0", "no checksum": "fenced-register 1\n{}\n", "version 0": "fenced-register 0 sha256=0\n{}\n",
 		"something else": "hello\n", "version x": "fenced-register x sha256=0\n{}\n", "more on the first line": "fenced-register 1 more sha256=0\n{}\n",
 	} {
-		if _, err := decode([]byte(b)); !errors.Is(err, ErrCorrupt) {
+		if _, err := Decode([]byte(b)); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("%s: got %v, want ErrCorrupt", name, err)
 		}
 	}
@@ -195,7 +204,7 @@ func TestNamesAreOneSafeSegment(t *testing.T) {
 	for _, name := range []string{
 		"invoices", "a/b", "a%2Fb", "..", ".", "...", ".hidden", "a.b", "~", "é", "\x00\xff", "A", "a", " ", long, long + "y", strings.Repeat("/", 512), "register", "d",
 	} {
-		got := segment(name)
+		got := Segment(name)
 		if strings.ContainsAny(got, "/\\ \x00") || strings.HasPrefix(got, ".") || got == "" || len(got) > 200 {
 			t.Errorf("%q: got %q", name, got)
 		}
@@ -203,62 +212,8 @@ func TestNamesAreOneSafeSegment(t *testing.T) {
 			t.Errorf("%q and %q are both %q", name, other, got)
 		}
 		seen[got] = name
-	}
-}
-
-func TestDroppedDataIsBounded(t *testing.T) {
-	t.Parallel()
-	e := sample()
-	for i := range 2 * maxDropped {
-		e.set("k", &entry{Fence: 5, Data: fmt.Sprintf("d/00000000000000000005/%012d-A", i)})
-	}
-	e.dropReleased()
-	if len(e.Dropped) != maxDropped {
-		t.Errorf("got %d, want %d", len(e.Dropped), maxDropped)
-	}
-	if got, want := e.Dropped[maxDropped-1].Data, fmt.Sprintf("d/00000000000000000005/%012d-A", 2*maxDropped-2); got != want {
-		t.Errorf("newest: got %s, want %s", got, want)
-	}
-}
-
-// Work that looks at all entries for each of them takes far longer than to encode
-// them.
-func TestWorkOnAllEntriesGrowsWithTheirNumber(t *testing.T) {
-	const keys = 10_000
-	e := (*envelope)(nil).next(testFence, time.Unix(1, 0))
-	for i := range keys {
-		e.Entries[fmt.Sprint(i)] = &entry{Fence: 5, Size: 1, Data: dataName(5, int64(i))}
-	}
-	timed := func(fn func()) time.Duration {
-		began := time.Now()
-		fn()
-		return time.Since(began)
-	}
-	for try := 1; ; try++ { // a busy machine may stand still in any of them
-		most := 10 * timed(func() { _, _ = encodeManifest(e.Entries) })
-		g := &collector{f: testFence, env: e, used: e.references()}
-		looked := timed(func() {
-			for _, en := range e.Entries {
-				if err := g.object(t.Context(), en.Data, types.Object{}); err != nil || g.got != (Collected{}) {
-					t.Fatalf("%s is in use: got %+v, %v", en.Data, g.got, err)
-				}
-			}
-		})
-		next := e.next(testFence, time.Unix(2, 0))
-		cleared := timed(func() {
-			for key := range next.Entries {
-				next.set(key, nil)
-			}
-			next.dropReleased()
-		})
-		if len(next.Dropped) != maxDropped {
-			t.Fatalf("%d are listed as dropped", len(next.Dropped))
-		}
-		if looked <= most && cleared <= most {
-			return
-		}
-		if try == 5 {
-			t.Fatalf("gc took %v, clear %v, want less than %v each", looked, cleared, most)
+		if back, ok := Unescape(Escape(name)); !ok || back != name || !strings.HasPrefix(got, SegmentPrefix(name)) {
+			t.Errorf("%q comes back as %q, or is not listed under %q", name, back, SegmentPrefix(name))
 		}
 	}
 }
@@ -266,15 +221,16 @@ func TestWorkOnAllEntriesGrowsWithTheirNumber(t *testing.T) {
 func FuzzDecode(f *testing.F) {
 	good := mustEncode(f, sample())
 	f.Add(good)
-	f.Add(mustEncode(f, (*envelope)(nil).next(testFence, time.Unix(1, 0))))
+	f.Add(mustEncode(f, (*Register)(nil).next(testFence, time.Unix(1, 0))))
 	f.Add(mustEncode(f, spilled()))
-	f.Add([]byte("fenced-register 3 \n"))
+	f.Add(mustEncode(f, paged()))
+	f.Add([]byte("fenced-register 4 \n"))
 	f.Add([]byte("fenced-register 1 sha256=\n{}\n"))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		for _, b := range [][]byte{b, resigned(b, "", "")} {
-			e, err := decode(b)
+			e, err := Decode(b)
 			if err != nil {
-				if e != nil || !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrVersion) {
+				if _, later := errors.AsType[*VersionError](err); e != nil || !errors.Is(err, ErrCorrupt) && !later {
 					t.Fatalf("got %v, %v", e, err)
 				}
 				continue
@@ -283,59 +239,91 @@ func FuzzDecode(f *testing.F) {
 			if errors.Is(err, ErrTooLarge) {
 				continue
 			}
-			back, err := decode(again)
+			back, err := Decode(again)
 			if err != nil {
 				t.Fatalf("written again it is %v", err)
 			}
-			if back.Fence != e.Fence || back.Seq != e.Seq || !maps.EqualFunc(back.Entries, e.Entries, func(a, b *entry) bool { return bytes.Equal(a.value, b.value) }) {
+			if back.Fence != e.Fence || back.Seq != e.Seq || !maps.EqualFunc(back.Entries, e.Entries, func(a, b *Entry) bool { return a == b || bytes.Equal(a.Value, b.Value) }) {
 				t.Fatalf("got %+v, want %+v", back, e)
 			}
 		}
 	})
 }
 
-func TestManifestComesBackAsItWas(t *testing.T) {
-	t.Parallel()
-	want := sample().Entries
-	b, err := encodeManifest(want)
-	if err != nil {
-		t.Fatal(err)
-	}
-	sum := sha256.Sum256(b)
-	m := &manifest{Size: int64(len(b)), SHA256: hex.EncodeToString(sum[:])}
-	got, err := m.decode(b, testFence.ID)
-	if err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("got %+v, %v, want %+v", got, err, want)
+func refOf(b []byte) Ref {
+	return Ref{Data: DataName(testFence.ID, 1), Size: int64(len(b)), SHA256: checksum(b)}
+}
+
+func samplePages() []*Page {
+	return []*Page{
+		{items: itemsOf(sample().Entries)},
+		{items: []item{{key: "a", child: new(sampleRef)}, {key: "é", child: new(sampleRef)}}},
+		{log: &logPage{Dropped: sample().Dropped, Prev: &LogRef{sampleRef, 3}}},
 	}
 }
 
-func FuzzDecodeManifest(f *testing.F) {
-	good, err := encodeManifest(sample().Entries)
-	if err != nil {
-		f.Fatal(err)
+func TestPageComesBackAsItWas(t *testing.T) {
+	t.Parallel()
+	for _, want := range samplePages() {
+		b := want.encode()
+		if got, err := DecodePage(refOf(b), b); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("got %+v, %v, want %+v", got, err, want)
+		}
 	}
-	f.Add(good)
+}
+
+func TestPageThatContradictsItselfIsCorrupt(t *testing.T) {
+	t.Parallel()
+	pages := samplePages()
+	for name, c := range map[string]struct {
+		page      int
+		old, with string
+	}{
+		"tombstone in a leaf":     {0, `{"a":`, `{"n":null,"a":`},
+		"keys out of order":       {1, `"key":"a"`, `"key":"ü"`},
+		"child elsewhere":         {1, `"data":"d/`, `"data":"../`},
+		"child of a later tenure": {1, `"data":"d/00`, `"data":"d/09`},
+		"dropped data elsewhere":  {2, `[{"data":"d/`, `[{"data":"e/`},
+		"previous page elsewhere": {2, `"prev":{"data":"d/`, `"prev":{"data":"e/`},
+	} {
+		b := bytes.Replace(pages[c.page].encode(), []byte(c.old), []byte(c.with), 1)
+		if _, err := DecodePage(refOf(b), b); !errors.Is(err, ErrCorrupt) {
+			t.Errorf("%s: got %v, want ErrCorrupt", name, err)
+		}
+	}
+}
+
+func FuzzDecodePage(f *testing.F) {
+	for _, p := range samplePages() {
+		f.Add(p.encode())
+	}
 	f.Add([]byte("null\n"))
 	f.Add([]byte("{}\n"))
 	f.Add([]byte(`{"k":null}` + "\n"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		sum := sha256.Sum256(b)
-		m := &manifest{Size: int64(len(b)), SHA256: hex.EncodeToString(sum[:])}
-		got, err := m.decode(b, testFence.ID)
+		got, err := DecodePage(refOf(b), b)
 		if err != nil {
 			if !errors.Is(err, ErrCorrupt) {
 				t.Fatalf("got %v", err)
 			}
 			return
 		}
-		again, err := encodeManifest(got)
-		if err != nil {
-			t.Fatal(err)
-		}
-		sum = sha256.Sum256(again)
-		m = &manifest{Size: int64(len(again)), SHA256: hex.EncodeToString(sum[:])}
-		if back, err := m.decode(again, testFence.ID); err != nil || len(back) != len(got) {
+		again := got.encode()
+		if back, err := DecodePage(refOf(again), again); err != nil || len(back.items) != len(got.items) {
 			t.Fatalf("written again it is %v, %v", back, err)
+		}
+	})
+}
+
+func FuzzNames(f *testing.F) {
+	f.Add("billing%2F2026-12")
+	f.Add(DataName(5, 7))
+	f.Fuzz(func(t *testing.T, s string) {
+		if back, ok := Unescape(Escape(s)); !ok || back != s {
+			t.Fatalf("%q comes back as %q", s, back)
+		}
+		if dataSeq(s); DataFence(s) != 0 && (!strings.HasPrefix(s, "d/") || strings.Count(s, "/") != 2) {
+			t.Fatalf("%q passes as the name of data", s)
 		}
 	})
 }

@@ -1,0 +1,113 @@
+package s3compat
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/group"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+)
+
+// maxGroup bounds the writes that share one commit.
+const maxGroup = 1024
+
+// write is the changes of one call, which take effect together or not at all.
+type write struct {
+	ctx     context.Context //nolint:containedctx // the caller's; its group has another
+	op      string
+	f       fencedstore.Fence
+	changes []change
+	err     error
+}
+
+func (w *write) apply(ctx context.Context, d *register.Draft) error {
+	if err := ended(w.ctx); err != nil {
+		return withCause(w.ctx, err)
+	}
+	for _, c := range w.changes {
+		if err := c(ctx, d); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// groupResult is what writes share besides their own errors.
+type groupResult struct {
+	err      error // the group did not get its turn
+	panicked any   // in the client; each caller raises it
+}
+
+// newQueue returns the queue in which writes to a resource gather while a commit is in flight.
+func (s *Store) newQueue(resource string) *group.Queue[*write, groupResult] {
+	return &group.Queue[*write, groupResult]{
+		MaxSize: maxGroup, MaxDelay: time.Minute,
+		Send: func(ctx context.Context, seal func() []*write) (r groupResult) {
+			defer func() { r.panicked = recover() }()
+			return groupResult{err: s.commitGroup(ctx, resource, seal)}
+		},
+	}
+}
+
+// commit applies changes in one version of the register, which concurrent calls may share.
+func (s *Store) commit(ctx context.Context, op string, f fencedstore.Fence, changes []change) error {
+	sess := s.enter(f.Resource)
+	defer s.leave(sess)
+	w := &write{ctx: ctx, op: op, f: f, changes: changes}
+	if done, ok := sess.queue.TryAlone(); ok {
+		defer done()
+		if err := s.commitGroup(ctx, f.Resource, func() []*write { return []*write{w} }); err != nil {
+			return err
+		}
+		return w.err
+	}
+	r, sealed, err := sess.queue.Do(ctx, w)
+	switch {
+	case err != nil && sealed: // the group goes on without this caller
+		return &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: withCause(ctx, err)}
+	case err != nil:
+		return withCause(ctx, err)
+	case r.panicked != nil:
+		panic(r.panicked)
+	case r.err != nil:
+		return r.err
+	}
+	return w.err
+}
+
+// commitGroup waits for the turn, and commits the writes that have gathered by then, fence by fence.
+func (s *Store) commitGroup(ctx context.Context, resource string, seal func() []*write) error {
+	sess, err := s.begin(ctx, resource)
+	if err != nil {
+		return err
+	}
+	defer s.end(sess)
+	for writes := seal(); len(writes) > 0; {
+		f := writes[0].f
+		s.commitAll(ctx, sess, slices.DeleteFunc(slices.Clone(writes), func(w *write) bool { return w.f != f }))
+		writes = slices.DeleteFunc(writes, func(w *write) bool { return w.f == f })
+	}
+	return nil
+}
+
+// commitAll commits writes with one fence, and sets their errors.
+func (s *Store) commitAll(ctx context.Context, sess *session, writes []*write) {
+	c := &committer{s: s, sess: sess, op: writes[0].op, f: writes[0].f, writes: writes}
+	if len(writes) > 1 {
+		c.op = "commit"
+	}
+	err := c.run(ctx)
+	for _, w := range writes {
+		switch {
+		case err == nil, w.err != nil && !errors.Is(w.err, fencedstore.ErrNotFound):
+		case len(writes) > 1 && errors.Is(err, ErrTooLarge): // some may fit
+			w.err = nil
+			s.commitAll(ctx, sess, []*write{w})
+		default: // also for a key that was missed: a write of the group may have deleted it
+			w.err = err
+		}
+	}
+}

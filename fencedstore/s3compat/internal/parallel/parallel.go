@@ -1,0 +1,98 @@
+// Package parallel runs a bounded number of tasks at once. Unlike errgroup, it weighs tasks,
+// and raises a task's panic on the goroutine that waits.
+package parallel
+
+import (
+	"context"
+	"sync"
+)
+
+// Group is a set of tasks. One goroutine calls its methods.
+type Group struct {
+	slots chan struct{}
+	wg    sync.WaitGroup
+
+	mu       sync.Mutex
+	err      error
+	panicked any
+}
+
+// New returns a Group whose running tasks weigh at most limit in all.
+func New(limit int) *Group { return &Group{slots: make(chan struct{}, limit)} }
+
+// Go starts task once there is room for it. It does not, and says why, if ctx ends first or
+// an earlier task has failed.
+func (g *Group) Go(ctx context.Context, weight int, task func() error) error {
+	weight = min(weight, cap(g.slots))
+	for taken := range weight {
+		select {
+		case g.slots <- struct{}{}:
+		case <-ctx.Done():
+			g.release(taken)
+			return ctx.Err()
+		}
+	}
+	if err := g.result(); err != nil {
+		g.release(weight)
+		return err
+	}
+	g.wg.Go(func() {
+		defer g.release(weight)
+		var err error
+		defer func() { g.record(err, recover()) }()
+		err = task()
+	})
+	return nil
+}
+
+func (g *Group) release(weight int) {
+	for range weight {
+		<-g.slots
+	}
+}
+
+func (g *Group) record(err error, panicked any) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.err == nil {
+		g.err = err
+	}
+	if g.panicked == nil {
+		g.panicked = panicked
+	}
+}
+
+func (g *Group) result() error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.err
+}
+
+// Wait waits for all tasks and returns the first error. It raises the first panic, once.
+func (g *Group) Wait() error {
+	g.wg.Wait()
+	if p := g.panicked; p != nil {
+		g.panicked = nil
+		panic(p)
+	}
+	return g.err
+}
+
+// Each calls task for 0 to n-1, at most limit at once. It starts none after one has failed.
+func Each(ctx context.Context, n, limit int, task func(i int) error) error {
+	switch n {
+	case 0:
+		return nil
+	case 1:
+		return task(0)
+	}
+	g := New(limit)
+	var stopped error
+	for i := 0; i < n && stopped == nil; i++ {
+		stopped = g.Go(ctx, 1, func() error { return task(i) })
+	}
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	return stopped
+}

@@ -1,0 +1,225 @@
+package register
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// When entries move from the register to pages, in bytes.
+const (
+	// A resource without a manifest stays so, and takes one request, up to these bounds.
+	smallEntries = 64 << 10
+	smallValues  = 512 << 10
+	// maxRecent bounds the changes in a register that has a manifest. They let most commits
+	// write no page.
+	maxRecent = 32 << 10
+)
+
+// Draft is the next version of a register while it is changed. Its View shows the changes.
+type Draft struct {
+	View
+
+	shadowing map[string]*Entry // keys that the manifest alone decided until this draft
+	released  []string          // data and pages that lost a reference
+	changed   bool
+	compact   bool
+	written   map[Ref]NewPage
+}
+
+// NewPage is a page that has to be stored before the register that refers to it.
+type NewPage struct {
+	Ref  Ref
+	Body []byte
+	Page *Page
+}
+
+// Commit is a finished draft.
+type Commit struct {
+	Register *Register
+	Body     []byte
+	Pages    []NewPage
+}
+
+// NewDraft begins the version that f writes after base, which is nil if there is no register.
+func NewDraft(base *Register, f fencedstore.Fence, now time.Time, pages Loader) *Draft {
+	return &Draft{View: View{base.next(f, now), pages}, shadowing: map[string]*Entry{}, written: map[Ref]NewPage{}}
+}
+
+// Put sets key to a copy of en that bears the draft's fence and time.
+func (d *Draft) Put(key string, en *Entry) {
+	stamped := *en
+	stamped.Fence, stamped.At = d.reg.Fence, d.reg.At
+	d.set(key, &stamped)
+}
+
+// Delete removes key.
+func (d *Draft) Delete(key string) { d.set(key, nil) }
+
+func (d *Draft) set(key string, en *Entry) {
+	if old, ok := d.reg.Entries[key]; ok {
+		d.release(old)
+	} else {
+		d.shadowing[key] = nil
+	}
+	d.reg.Entries[key], d.changed = en, true
+}
+
+func (d *Draft) release(en *Entry) {
+	if en != nil && !en.Inline() {
+		d.released = append(d.released, en.Data)
+	}
+}
+
+// releaseShadowed releases what the changes hide in the manifest, and removes the tombstones
+// that hide nothing.
+func (d *Draft) releaseShadowed(ctx context.Context) error {
+	if len(d.shadowing) == 0 && d.reg.Manifest != nil {
+		return nil
+	}
+	err := d.lookUp(ctx, d.root(), itemsOf(d.shadowing), func(it item) {
+		d.release(it.entry)
+		delete(d.shadowing, it.key)
+	})
+	maps.DeleteFunc(d.reg.Entries, func(key string, en *Entry) bool {
+		_, absent := d.shadowing[key]
+		return en == nil && (absent || d.reg.Manifest == nil)
+	})
+	clear(d.shadowing)
+	return err
+}
+
+// Clear removes every key.
+func (d *Draft) Clear(ctx context.Context) error {
+	if err := d.unpage(ctx); err != nil {
+		return err
+	}
+	for _, en := range d.reg.Entries {
+		d.release(en)
+	}
+	clear(d.reg.Entries)
+	d.changed = true
+	return nil
+}
+
+// unpage moves all entries into the register, however many they are.
+func (d *Draft) unpage(ctx context.Context) error {
+	if err := d.releaseShadowed(ctx); err != nil {
+		return err
+	}
+	all := map[string]*Entry{}
+	s := &scan{View: d.View, page: d.replace, yield: func(key string, en *Entry) bool {
+		all[key] = en
+		return true
+	}}
+	if err := s.run(ctx); err != nil {
+		return err
+	}
+	d.reg.Entries, d.reg.Manifest = all, nil
+	return nil
+}
+
+// CanCompact reports whether the manifest may hold entries that were replaced or deleted.
+func (v View) CanCompact() bool { return v.reg.Manifest != nil && len(v.reg.Entries) > 0 }
+
+// Compact makes the draft move recent changes into the manifest.
+func (d *Draft) Compact() {
+	if d.CanCompact() {
+		d.changed, d.compact = true, true
+	}
+}
+
+// Finish ends the draft. A draft that changes no key, such as a claim, loads no page and keeps
+// the layout if it fits. Otherwise the result has no format above maxVersion; below
+// [VersionPaged], too many entries are an [ErrTooLarge].
+func (d *Draft) Finish(ctx context.Context, maxVersion int) (*Commit, error) {
+	if !d.changed {
+		if c, err := d.commit(maxVersion); !errors.Is(err, ErrTooLarge) {
+			return c, err
+		}
+	}
+	if maxVersion < VersionPaged {
+		return d.finishUnpaged(ctx)
+	}
+	if err := d.releaseShadowed(ctx); err != nil {
+		return nil, err
+	}
+	if d.needsFlush() {
+		if err := d.flush(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return d.commit(maxVersion)
+}
+
+func (d *Draft) needsFlush() bool {
+	r, weight := d.reg, 0
+	for key, en := range r.Entries {
+		weight += item{key: key, entry: en}.weight()
+	}
+	if r.Manifest != nil {
+		return d.compact || r.version == VersionManifest || weight > maxRecent
+	}
+	values := int(r.InlineSize())
+	return weight-values > smallEntries || values > smallValues || !d.changed
+}
+
+// finishUnpaged writes version 1 if it fits, or else version 2.
+func (d *Draft) finishUnpaged(ctx context.Context) (*Commit, error) {
+	if err := d.unpage(ctx); err != nil {
+		return nil, err
+	}
+	if d.reg.Log != nil {
+		d.reg.lapse(d.reg.At)
+		d.reg.Log = nil
+	}
+	c, err := d.commit(VersionManifest)
+	if !errors.Is(err, ErrTooLarge) {
+		return c, err
+	}
+	ref := d.write(&Page{items: itemsOf(d.reg.Entries)})
+	if ref.Size > MaxPageSize {
+		return nil, fmt.Errorf("%w: the entries would have %d bytes, at most %d are allowed", ErrTooLarge, ref.Size, MaxPageSize)
+	}
+	d.reg.Entries, d.reg.Manifest, d.reg.version = nil, &ref, VersionManifest
+	return d.commit(VersionManifest)
+}
+
+// commit encodes the draft as it is laid out, in the lowest version that holds it.
+func (d *Draft) commit(maxVersion int) (*Commit, error) {
+	r := d.reg
+	d.dropReleased(maxVersion)
+	switch {
+	case r.Log != nil:
+		r.version = VersionPaged
+	case r.Manifest == nil:
+		r.version = VersionInline
+	}
+	body, err := r.encode()
+	if err != nil {
+		return nil, err
+	}
+	return &Commit{Register: r, Body: body, Pages: slices.Collect(maps.Values(d.written))}, nil
+}
+
+// write adds a page to the draft.
+func (d *Draft) write(p *Page) Ref {
+	body := p.encode()
+	ref := Ref{Data: DataName(d.reg.Fence, d.reg.Seq), Size: int64(len(body)), SHA256: checksum(body)}
+	d.written[ref] = NewPage{Ref: ref, Body: body, Page: p}
+	return ref
+}
+
+// replace takes a page out of the draft.
+func (d *Draft) replace(ref Ref) {
+	if _, ok := d.written[ref]; ok {
+		delete(d.written, ref)
+	} else {
+		d.released = append(d.released, ref.Data)
+	}
+}

@@ -1,0 +1,141 @@
+package register
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+)
+
+const (
+	// MaxDropped is how much dropped data a register lists itself. One that has the paged
+	// format anyway lists half as much, to stay small.
+	MaxDropped = 256
+	// maxLogged is how much one page of the log lists.
+	maxLogged = 1024
+)
+
+// Dropped says that Data lost a reference at At. In versions 1 and 2 it was the last one. In
+// version 3 a copy under another key may remain, since only a scan could tell.
+type Dropped struct {
+	Data string `json:"data"`
+	At   string `json:"at"`
+}
+
+// Before reports whether the data was dropped before limit.
+func (d Dropped) Before(limit time.Time) bool {
+	at := instant(d.At)
+	return !at.IsZero() && at.Before(limit)
+}
+
+func checkDropped(list []Dropped) error {
+	if slices.ContainsFunc(list, func(d Dropped) bool { return DataFence(d.Data) == 0 }) {
+		return Corrupt("dropped data has no name")
+	}
+	return nil
+}
+
+// LogRef names a page of the log, and the version of the register that added it.
+type LogRef struct {
+	Ref
+	Seq int64 `json:"seq,string"`
+}
+
+type logPage struct {
+	Dropped []Dropped `json:"dropped"`
+	Prev    *LogRef   `json:"prev,omitempty"`
+}
+
+func decodeLog(b []byte, fence int64) (*Page, error) {
+	p := new(logPage)
+	if err := json.Unmarshal(b, p); err != nil || p.Prev != nil && !p.Prev.valid(fence) {
+		return nil, Corrupt("a page of the log is not valid")
+	}
+	if err := checkDropped(p.Dropped); err != nil {
+		return nil, err
+	}
+	return &Page{log: p}, nil
+}
+
+// dropReleased lists what the draft has released, and keeps the list within its bound.
+func (d *Draft) dropReleased(maxVersion int) {
+	r := d.reg
+	slices.Sort(d.released)
+	for _, name := range slices.Compact(d.released) {
+		r.Dropped = append(r.Dropped, Dropped{Data: name, At: r.At})
+	}
+	d.released = nil
+	if r.Manifest == nil && len(r.Dropped) > 0 {
+		r.keepReferenced()
+	}
+	paged := r.Log != nil || r.Manifest != nil && r.version == VersionPaged
+	switch {
+	case paged && len(r.Dropped) > MaxDropped/2, maxVersion >= VersionPaged && d.changed && len(r.Dropped) > MaxDropped:
+		for chunk := range slices.Chunk(r.Dropped, maxLogged) {
+			r.Log = &LogRef{d.write(&Page{log: &logPage{Dropped: slices.Clone(chunk), Prev: r.Log}}), r.Seq}
+		}
+		r.Dropped = nil
+	default:
+		for ; len(r.Dropped) > MaxDropped; r.Dropped = r.Dropped[1:] {
+			r.lapse(r.Dropped[0].At)
+		}
+	}
+	if r.Log == nil {
+		r.Collected = 0
+	}
+}
+
+// keepReferenced takes data off the list that an entry refers to: the first release deletes
+// whatever is listed.
+func (r *Register) keepReferenced() {
+	used := make(map[string]bool, len(r.Entries))
+	for _, en := range r.Entries {
+		used[en.Data] = true
+	}
+	r.Dropped = slices.DeleteFunc(r.Dropped, func(d Dropped) bool { return used[d.Data] })
+}
+
+// lapse notes that data dropped at that time fell off the list.
+func (r *Register) lapse(at string) {
+	if !instant(r.Lapsed).After(instant(at)) {
+		r.Lapsed = at
+	}
+}
+
+// mayHaveLapsed reports whether an object of that age may have fallen off the list.
+func (r *Register) mayHaveLapsed(modified time.Time) bool {
+	at := instant(r.Lapsed)
+	return r.Lapsed != "" && (at.IsZero() || !modified.After(at))
+}
+
+// walkLog visits the pages of the log that were added after version since, newest first.
+func (v View) walkLog(ctx context.Context, since int64, visit func(LogRef, []Dropped)) error {
+	for ref := v.reg.Log; ref != nil && ref.Seq > max(since, v.reg.Collected); {
+		pages, err := v.pages.Load(ctx, []Ref{ref.Ref})
+		if err != nil {
+			return err
+		}
+		p := pages[0].log
+		if p == nil {
+			return Corrupt("a page is in the wrong place")
+		}
+		visit(*ref, p.Dropped)
+		ref = p.Prev
+	}
+	return nil
+}
+
+// Doomed reports whether a GC may be deleting the object name, which was written at modified.
+// Such an object must not get a new reference.
+func (v View) Doomed(ctx context.Context, name string, modified time.Time) (bool, error) {
+	isName := func(d Dropped) bool { return d.Data == name }
+	dropped := v.reg.mayHaveLapsed(modified) || slices.ContainsFunc(v.reg.Dropped, isName)
+	err := v.walkLog(ctx, dataSeq(name), func(_ LogRef, list []Dropped) {
+		dropped = dropped || slices.ContainsFunc(list, isName)
+	})
+	if err != nil || !dropped {
+		return false, err
+	}
+	used, err := v.References(ctx)
+	return !used[name], err
+}

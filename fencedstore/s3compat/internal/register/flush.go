@@ -1,0 +1,111 @@
+package register
+
+import (
+	"context"
+	"slices"
+)
+
+const (
+	// pageSize is about the most bytes in a page of the tree, unless one entry is larger.
+	pageSize = 16 << 10
+	// minPageSize is the size below which a rewritten page is joined with the next one.
+	minPageSize = pageSize / 4
+)
+
+// flush moves the register's entries into the manifest, a copy-on-write B+ tree. It writes only
+// the pages on the way to changed keys. What fits one page moves back into the register.
+func (d *Draft) flush(ctx context.Context) error {
+	r := d.reg
+	items, err := d.merge(ctx, d.root(), itemsOf(r.Entries))
+	for err == nil && len(items) == 1 && isBranch(items) {
+		items, err = d.take(ctx, items[0])
+	}
+	if err != nil {
+		return err
+	}
+	if !isBranch(items) && weigh(items) <= pageSize {
+		r.Entries, r.Manifest = entriesOf(items), nil
+		return nil
+	}
+	for items = d.split(items); len(items) > 1; {
+		items = d.split(items)
+	}
+	r.Entries, r.Manifest, r.version = map[string]*Entry{}, items[0].child, VersionPaged
+	return nil
+}
+
+// merge returns the items of a page with sorted changes applied. They may be too many for a page.
+func (d *Draft) merge(ctx context.Context, items, changes []item) ([]item, error) {
+	if !isBranch(items) {
+		return mergeLeaf(items, changes), nil
+	}
+	shares, err := d.distribute(ctx, items, changes)
+	if err != nil {
+		return nil, err
+	}
+	var out, run []item // run holds the items of neighbouring children that are rewritten
+	for i, child := range items {
+		var sub []item
+		switch {
+		case len(shares[i].keys) > 0:
+			d.replace(*child.child)
+			sub, err = d.merge(ctx, shares[i].items, shares[i].keys)
+		case len(run) > 0 && weigh(run) < minPageSize:
+			sub, err = d.take(ctx, child)
+		default:
+			out, run = append(append(out, d.split(run)...), child), nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		run = append(run, sub...)
+	}
+	return append(out, d.split(run)...), nil
+}
+
+func mergeLeaf(items, changes []item) []item {
+	out := make([]item, 0, len(items)+len(changes))
+	for _, c := range changes {
+		i, found := search(items, c.key)
+		out = append(out, items[:i]...)
+		if items = items[i:]; found {
+			items = items[1:]
+		}
+		if c.entry != nil {
+			out = append(out, c)
+		}
+	}
+	return append(out, items...)
+}
+
+// take returns the items of a child, which is no longer part of the tree.
+func (d *Draft) take(ctx context.Context, child item) ([]item, error) {
+	defer d.replace(*child.child)
+	if p, ok := d.written[*child.child]; ok {
+		return p.Page.items, nil
+	}
+	opened, err := d.open(ctx, []item{child})
+	if err != nil {
+		return nil, err
+	}
+	return opened[0], nil
+}
+
+// split writes items to pages of even size, and returns the items of a branch over them.
+func (d *Draft) split(items []item) (children []item) {
+	least := 1
+	if isBranch(items) {
+		least = 2 // so that each level is smaller than the one below
+	}
+	for left := weigh(items); len(items) > 0; {
+		target := left / ((left + pageSize - 1) / pageSize)
+		n, weight := 0, 0
+		for ; n < len(items) && (n < least || weight < target); n++ {
+			weight += items[n].weight()
+		}
+		ref := d.write(&Page{items: slices.Clone(items[:n])})
+		children = append(children, item{key: items[0].key, child: &ref})
+		items, left = items[n:], left-weight
+	}
+	return children
+}

@@ -1,0 +1,225 @@
+package register
+
+import (
+	"bytes"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// The versions of the format. The lowest that can hold a register is written.
+const (
+	// VersionInline has all entries in the register.
+	VersionInline = 1
+	// VersionManifest has all entries in one page.
+	VersionManifest = 2
+	// VersionPaged has a tree of pages with recent changes in the register, or a log of
+	// dropped data, or both.
+	VersionPaged = 3
+)
+
+// Limits of the format.
+const (
+	// MaxSize is the size of the largest register, in bytes.
+	MaxSize = 1 << 20
+	// MaxPageSize is the size of the largest page, in bytes.
+	MaxPageSize = 16 << 20
+	// MaxHistory is how many write IDs before the current one a register remembers. After
+	// more commits of others, the outcome of a write can no longer be found out.
+	MaxHistory = 64
+)
+
+// magic begins a register; version and checksum follow on the same line.
+const magic = "fenced-register"
+
+// Register is one version of a register. It is not changed once it is shared.
+type Register struct {
+	Resource string `json:"resource"` // escaped
+	Fence    int64  `json:"fence,string"`
+	Holder   string `json:"holder"` // see HolderHash
+	Seq      int64  `json:"seq,string"`
+	Write    string `json:"write"` // ID of the write that made this version
+	At       string `json:"at"`
+	// History holds the IDs of the writes before, oldest first and without
+	// gaps: the last one made version Seq-1.
+	History []string `json:"history"`
+	// Entries take precedence over those in the Manifest. A nil one hides a key there.
+	Entries  map[string]*Entry `json:"entries,omitzero"`
+	Manifest *Ref              `json:"manifest,omitempty"`
+	Dropped  []Dropped         `json:"dropped,omitempty"`
+	// Log is the newest page of what did not fit Dropped.
+	Log *LogRef `json:"log,omitempty"`
+	// Collected is the Seq up to which the pages of Log have been worked off.
+	Collected int64 `json:"collected,omitempty,string"`
+	// Lapsed is the greatest time of what fell off Dropped in a version without a log.
+	Lapsed string `json:"lapsed,omitempty"`
+
+	version int
+	size    int64
+}
+
+// Size is the number of bytes of r as it is stored, 0 if r is nil.
+func (r *Register) Size() int64 {
+	if r == nil {
+		return 0
+	}
+	return r.size
+}
+
+// next is the version that f writes after r, with nothing else changed; r is
+// nil when there is no register.
+func (r *Register) next(f fencedstore.Fence, now time.Time) *Register {
+	n := &Register{History: []string{}, version: VersionInline}
+	if r != nil {
+		*n = *r
+		n.History = append(slices.Clone(r.History), r.Write)
+		n.History = n.History[max(0, len(n.History)-MaxHistory):]
+		n.Entries, n.Dropped = maps.Clone(r.Entries), slices.Clone(r.Dropped)
+	}
+	if n.Entries == nil {
+		n.Entries = map[string]*Entry{}
+	}
+	n.Resource, n.Fence, n.Holder = Escape(f.Resource), f.ID, HolderHash(f)
+	n.Seq, n.Write, n.At = n.Seq+1, rand.Text(), now.UTC().Format(time.RFC3339Nano)
+	return n
+}
+
+// WriteAt is the ID of the write that made version seq, and false when the
+// history does not go back that far.
+func (r *Register) WriteAt(seq int64) (string, bool) {
+	if seq == r.Seq {
+		return r.Write, true
+	}
+	i := int64(len(r.History)) - (r.Seq - seq)
+	if seq > r.Seq || i < 0 {
+		return "", false
+	}
+	return r.History[i], true
+}
+
+// InlineSize is the size of the values in the register itself.
+func (r *Register) InlineSize() int64 {
+	var n int64
+	for _, en := range r.Entries {
+		if en != nil {
+			n += int64(len(en.Value))
+		}
+	}
+	return n
+}
+
+// encode returns the bytes of the register.
+func (r *Register) encode() ([]byte, error) {
+	out := *r
+	var payload []byte
+	if out.Entries, payload = pack(r.Entries); r.version == VersionManifest {
+		out.Entries = nil
+	}
+	b := append(jsonLine(&out), payload...)
+	b = append(fmt.Appendf(nil, "%s %d sha256=%s\n", magic, r.version, checksum(b)), b...)
+	if len(b) > MaxSize {
+		return nil, fmt.Errorf("%w: the register would have %d bytes, at most %d are allowed", ErrTooLarge, len(b), MaxSize)
+	}
+	r.size = int64(len(b))
+	return b, nil
+}
+
+// jsonLine is v as JSON, with a line feed at its end. The types of this package always encode.
+func jsonLine(v any) []byte {
+	var b bytes.Buffer
+	enc := json.NewEncoder(&b)
+	enc.SetEscapeHTML(false)
+	if err := enc.Encode(v); err != nil {
+		panic(err)
+	}
+	return b.Bytes()
+}
+
+func checksum(b []byte) string {
+	sum := sha256.Sum256(b)
+	return hex.EncodeToString(sum[:])
+}
+
+// Decode reads a register and checks all that can be checked without its pages. It fails with
+// an [ErrCorrupt] or a *[VersionError].
+func Decode(b []byte) (*Register, error) {
+	head, rest, ok := bytes.Cut(b, []byte("\n"))
+	if !ok {
+		return nil, Corrupt("it has no first line")
+	}
+	version, sum, err := parseHead(string(head))
+	if err != nil {
+		return nil, err
+	}
+	if checksum(rest) != sum {
+		return nil, Corrupt("its checksum does not match")
+	}
+	line, payload, ok := bytes.Cut(rest, []byte("\n"))
+	if !ok {
+		return nil, Corrupt("it has no second line")
+	}
+	r := &Register{version: version, size: int64(len(b))}
+	if err := json.Unmarshal(line, r); err != nil {
+		return nil, Corrupt("its second line is not JSON of a register")
+	}
+	if err := r.check(payload); err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+func parseHead(head string) (version int, sum string, err error) {
+	fields := strings.Split(head, " ")
+	if fields[0] != magic || len(fields) < 2 {
+		return 0, "", Corrupt("it does not begin with " + magic)
+	}
+	version, err = strconv.Atoi(fields[1])
+	switch {
+	case err != nil || version < 1:
+		return 0, "", Corrupt("it has no version")
+	case version > VersionPaged:
+		return 0, "", &VersionError{Version: version}
+	}
+	sum, ok := strings.CutPrefix(fields[len(fields)-1], "sha256=")
+	if !ok || len(fields) != 3 {
+		return 0, "", Corrupt("it has no checksum")
+	}
+	return version, sum, nil
+}
+
+// check validates what was decoded, and cuts the inline values out of payload.
+func (r *Register) check(payload []byte) error {
+	switch {
+	case r.Fence < 1 || r.Seq < 1 || r.Holder == "" || r.Write == "" || r.Resource == "":
+		return Corrupt("a field is missing")
+	case len(r.History) > MaxHistory || int64(len(r.History)) >= r.Seq:
+		return Corrupt("its history is too long")
+	case !r.fitsVersion(payload):
+		return Corrupt("its version is not that of its content")
+	case r.Manifest != nil && !r.Manifest.valid(r.Fence), r.Log != nil && !r.Log.valid(r.Fence):
+		return Corrupt("it refers to a page by a wrong name or size")
+	}
+	if err := checkDropped(r.Dropped); err != nil {
+		return err
+	}
+	return unpack(r.Entries, r.Fence, payload, r.Manifest != nil)
+}
+
+func (r *Register) fitsVersion(payload []byte) bool {
+	switch r.version {
+	case VersionInline:
+		return r.Manifest == nil && r.Log == nil
+	case VersionManifest:
+		return r.Manifest != nil && r.Log == nil && r.Entries == nil && len(payload) == 0
+	}
+	return r.Manifest != nil || r.Log != nil
+}

@@ -1,0 +1,98 @@
+package register
+
+import (
+	"context"
+	"slices"
+	"strings"
+)
+
+// maxReadAhead is how many pages a scan loads at once. It starts with one, since its caller
+// may stop early.
+const maxReadAhead = 32
+
+// Range calls yield, until it returns false, for the keys that have prefix and are not below
+// from, in order.
+func (v View) Range(ctx context.Context, prefix, from string, yield func(key string, en *Entry) bool) error {
+	return (&scan{View: v, prefix: prefix, from: max(prefix, from), yield: yield}).run(ctx)
+}
+
+// scan merges the entries of the register with those of the manifest.
+type scan struct {
+	View
+
+	prefix, from string
+	yield        func(key string, en *Entry) bool
+	page         func(Ref) // if not nil, it is told of each page
+
+	recent  []item // entries of the register that are still to come
+	ahead   int
+	stopped bool
+}
+
+func (s *scan) run(ctx context.Context) error {
+	s.recent, s.ahead = s.within(itemsOf(s.reg.Entries)), 1
+	if err := s.walk(ctx, s.root()); err != nil {
+		return err
+	}
+	for _, it := range s.recent {
+		s.emit(it)
+	}
+	return nil
+}
+
+// within returns the items that are in the range, or lead into it.
+func (s *scan) within(items []item) []item {
+	i, found := search(items, s.from)
+	if isBranch(items) && !found {
+		i = max(i-1, 0)
+	}
+	items = items[i:]
+	end := slices.IndexFunc(items, func(it item) bool { return it.key > s.prefix && !strings.HasPrefix(it.key, s.prefix) })
+	if end >= 0 {
+		items = items[:end]
+	}
+	return items
+}
+
+func (s *scan) walk(ctx context.Context, items []item) error {
+	items = s.within(items)
+	if !isBranch(items) {
+		s.leaf(items)
+		return nil
+	}
+	for len(items) > 0 && !s.stopped {
+		n := min(s.ahead, len(items))
+		opened, err := s.open(ctx, items[:n])
+		for i := 0; err == nil && i < n && !s.stopped; i++ {
+			if s.page != nil {
+				s.page(*items[i].child)
+			}
+			err = s.walk(ctx, opened[i])
+		}
+		if err != nil {
+			return err
+		}
+		items, s.ahead = items[n:], min(2*s.ahead, maxReadAhead)
+	}
+	return nil
+}
+
+func (s *scan) leaf(items []item) {
+	for _, it := range items {
+		for len(s.recent) > 0 && s.recent[0].key <= it.key {
+			if s.recent[0].key == it.key {
+				it = s.recent[0]
+			} else {
+				s.emit(s.recent[0])
+			}
+			s.recent = s.recent[1:]
+		}
+		s.emit(it)
+	}
+}
+
+func (s *scan) emit(it item) {
+	if it.entry != nil && !s.stopped {
+		s.stopped = !s.yield(it.key, it.entry)
+	}
+}

@@ -1,0 +1,126 @@
+package register
+
+import (
+	"context"
+	"slices"
+	"strings"
+)
+
+// View reads one version of a resource. It is safe for concurrent use if its Loader is.
+type View struct {
+	reg   *Register
+	pages Loader
+}
+
+// NewView returns a View of r. A nil r has no keys.
+func NewView(r *Register, pages Loader) View {
+	if r == nil {
+		r = new(Register)
+	}
+	return View{r, pages}
+}
+
+// Fence is the ID of the newest claim.
+func (v View) Fence() int64 { return v.reg.Fence }
+
+// Get returns the entry of key, or nil.
+func (v View) Get(ctx context.Context, key string) (found *Entry, err error) {
+	if en, ok := v.reg.Entries[key]; ok {
+		return en, nil
+	}
+	err = v.lookUp(ctx, v.root(), []item{{key: key}}, func(it item) { found = it.entry })
+	return found, err
+}
+
+// root is a branch whose only child is the manifest, under the empty key.
+func (v View) root() []item {
+	if v.reg.Manifest == nil {
+		return nil
+	}
+	return []item{{child: v.reg.Manifest}}
+}
+
+// open loads the items of some children of a branch.
+func (v View) open(ctx context.Context, children []item) ([][]item, error) {
+	refs := make([]Ref, len(children))
+	for i, c := range children {
+		refs[i] = *c.child
+	}
+	pages, err := v.pages.Load(ctx, refs)
+	if err != nil {
+		return nil, err
+	}
+	opened := make([][]item, len(pages))
+	for i, p := range pages {
+		if len(p.items) == 0 || children[i].key != "" && children[i].key != p.items[0].key {
+			return nil, Corrupt("a page is in the wrong place")
+		}
+		opened[i] = p.items
+	}
+	return opened, nil
+}
+
+// search returns the index of the first item whose key is not below key.
+func search(items []item, key string) (i int, found bool) {
+	return slices.BinarySearchFunc(items, key, func(it item, key string) int { return strings.Compare(it.key, key) })
+}
+
+// share is the part of some sorted keys that belongs to one child of a branch.
+type share struct {
+	keys  []item
+	items []item // of the child; loaded only if there are keys
+}
+
+// distribute splits sorted keys among the children of a branch, and loads those that get any.
+func (v View) distribute(ctx context.Context, branch, keys []item) ([]share, error) {
+	shares := make([]share, len(branch))
+	var wanted []item
+	for i, child := range branch {
+		n := len(keys)
+		if i+1 < len(branch) {
+			n, _ = search(keys, branch[i+1].key)
+		}
+		if shares[i].keys, keys = keys[:n], keys[n:]; n > 0 {
+			wanted = append(wanted, child)
+		}
+	}
+	opened, err := v.open(ctx, wanted)
+	if err != nil {
+		return nil, err
+	}
+	for i := range shares {
+		if len(shares[i].keys) > 0 {
+			shares[i].items, opened = opened[0], opened[1:]
+		}
+	}
+	return shares, nil
+}
+
+// lookUp calls found for each of the sorted keys that is in the subtree with these items.
+func (v View) lookUp(ctx context.Context, items, keys []item, found func(item)) error {
+	if !isBranch(items) {
+		for _, k := range keys {
+			if i, ok := search(items, k.key); ok {
+				found(items[i])
+			}
+		}
+		return nil
+	}
+	shares, err := v.distribute(ctx, items, keys)
+	for i := 0; err == nil && i < len(shares); i++ {
+		err = v.lookUp(ctx, shares[i].items, shares[i].keys, found)
+	}
+	return err
+}
+
+// References returns the names of all data and manifest pages that the version refers to.
+func (v View) References(ctx context.Context) (map[string]bool, error) {
+	names := map[string]bool{}
+	s := &scan{View: v, page: func(ref Ref) { names[ref.Data] = true }, yield: func(_ string, en *Entry) bool {
+		if !en.Inline() {
+			names[en.Data] = true
+		}
+		return true
+	}}
+	return names, s.run(ctx)
+}

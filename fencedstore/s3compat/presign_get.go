@@ -1,0 +1,88 @@
+package s3compat
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"mime"
+	"path"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+)
+
+// Download lets a client without credentials read one value.
+type Download struct {
+	Info
+	// URL answers a plain GET with the value. The client can compare it with Info.SHA256.
+	URL string
+}
+
+// DownloadOptions change the answer to a [Download]. A nil *DownloadOptions and the zero value
+// mean the defaults.
+type DownloadOptions struct {
+	// ContentDisposition is the header of that name, printable ASCII. Empty means an attachment
+	// that is named like the last element of the key.
+	ContentDisposition string
+}
+
+// PresignGet makes a [Download] of the current value of a key, or returns
+// [fencedstore.ErrNotFound]. It needs no fence. expires is between a second and seven days. If
+// the key is put anew or deleted, the URL shows the old value until GC removes it, for at least
+// Options.Grace.
+//
+// A value that is inline has no object, so PresignGet first uploads a copy, which GC removes
+// under a later fence. With Options.ReadOnly that is an [ErrReadOnly]: give the writers a
+// negative Options.InlineLimit.
+func (s *Store) PresignGet(ctx context.Context, resource, key string, expires time.Duration, opts *DownloadOptions) (Download, error) {
+	opts = cmp.Or(opts, new(DownloadOptions))
+	if !printable(opts.ContentDisposition) {
+		return Download{}, invalid("ContentDisposition", "is not printable ASCII")
+	}
+	if err := validateExpires(expires); err != nil {
+		return Download{}, err
+	}
+	fail := func(err error) error { return s.fail("presign", s.registerKey(resource), fencedstore.Fence{}, err) }
+	presigner, ok := s.opts.Presigner.(GetPresigner)
+	if !ok {
+		return Download{}, fail(ErrNoPresigner)
+	}
+	disposition := cmp.Or(opts.ContentDisposition, mime.FormatMediaType("attachment", map[string]string{"filename": path.Base(key)}))
+	var d Download
+	err := s.find(ctx, resource, key, func(v register.View, en *register.Entry) error {
+		object, err := s.objectOf(ctx, fencedstore.Fence{Resource: resource, ID: v.Fence()}, en)
+		if err != nil {
+			return err
+		}
+		req, err := presigner.PresignGetObject(ctx, &s3.GetObjectInput{
+			Bucket: &s.bucket, Key: &object, ResponseContentType: optional(en.Type), ResponseContentDisposition: &disposition,
+		}, s.presignOptions(expires), s3.WithPresignClientFromClientOptions(func(o *s3.Options) {
+			o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired // a browser asks for none
+		}))
+		if err == nil {
+			d = Download{Info: infoOf(key, en), URL: req.URL}
+		}
+		return err
+	})
+	return d, fail(err)
+}
+
+// objectOf returns the key of an object that holds the value of en. newest is the resource's
+// newest claim.
+func (s *Store) objectOf(ctx context.Context, newest fencedstore.Fence, en *register.Entry) (string, error) {
+	switch {
+	case !en.Inline():
+		return s.folder(newest.Resource) + en.Data, nil
+	case s.opts.ReadOnly:
+		return "", fmt.Errorf("%w, and the value is inline: it has no object to sign", ErrReadOnly)
+	}
+	u := s.newUpload(newest, register.CopyName(newest.ID, en), en.Type)
+	return u.key, s.repeat(ctx, en.Size, func(ctx context.Context) error {
+		_, err := u.single(ctx, en.Value)
+		return err
+	})
+}
