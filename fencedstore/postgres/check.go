@@ -32,16 +32,19 @@ type SchemaError struct {
 	// Have is the schema's version, 0 when there is none or it is not known, and Want
 	// the oldest that will do.
 	Have, Want int
+
+	absent bool // the database is known to have no schema fencedstore
 }
 
 func (e *SchemaError) Error() string {
 	is := fmt.Sprintf("has version %d, older than %d", e.Have, e.Want)
-	if e.Have == 0 {
+	switch {
+	case e.absent:
+		is = "is not installed"
+	case e.Have == 0:
 		is = "is missing or too old"
 	}
-	return "postgres: schema fencedstore " + is +
-		": run `fenced migrate up`, or migrate.Up of github.com/fenced-go/fenced/migrations/migrate," +
-		` or, as package migrations says, goose -table fencedstore.goose_version postgres "$URL" up`
+	return "postgres: schema fencedstore " + is + ": run migrate.Up or `fenced migrate up`"
 }
 
 // Is makes errors.Is(e, ErrSchema) true.
@@ -152,7 +155,7 @@ func pgxScan(db sender) scanFunc {
 
 func (c *catalogue) verdict() error {
 	if !c.schema || !slices.Contains(c.functions, "version") {
-		return &SchemaError{Want: schemaVersion}
+		return &SchemaError{Want: schemaVersion, absent: !c.schema}
 	}
 	if rights := c.missing(needed...); rights != nil {
 		return rights

@@ -49,7 +49,7 @@ func checkEviction(ctx context.Context, scan scanFunc) error {
 		return call.failed(err)
 	}
 	if !slices.Contains(c.functions, "take_over") {
-		return &SchemaError{Want: takeoverVersion}
+		return &SchemaError{Want: takeoverVersion, absent: !c.schema}
 	}
 	if rights := c.missing(takeoverFunctions...); rights != nil {
 		return rights

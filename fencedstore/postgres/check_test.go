@@ -233,3 +233,24 @@ func TestCheckReportsAnUnreachableServer(t *testing.T) {
 		t.Error("no error")
 	}
 }
+
+func TestFirstRunErrorIsShortAndNamesTheRemedy(t *testing.T) {
+	t.Parallel()
+	const want = "postgres: schema fencedstore is not installed: run migrate.Up or `fenced migrate up`"
+	pool := openPool(t, testenv.Database(t))
+	s := newStore(t, pool, nil)
+	calls := guardedCalls(t, s, pool, fence("r", 1))
+	calls["check"] = func() error { return s.Check(t.Context()) }
+	calls["check eviction"] = func() error { return s.CheckEviction(t.Context()) }
+	for name, call := range calls {
+		if err := call(); err == nil || !strings.HasSuffix(err.Error(), want) || len(err.Error()) > 150 {
+			t.Errorf("%s: got %v, want at most 150 bytes that end with %q", name, err, want)
+		}
+	}
+	run(t, pool, "create schema fencedstore")
+	for name, call := range calls {
+		if err := call(); err == nil || !strings.Contains(err.Error(), "is missing or too old") {
+			t.Errorf("%s on a schema without its functions: got %v", name, err)
+		}
+	}
+}

@@ -147,7 +147,9 @@ func refused(f fencedstore.Fence, err error) error {
 // schema, the function or a right is missing, it becomes an ErrSchema or ErrRights.
 func unready(err error) error {
 	switch code, _ := sqlState(err); code {
-	case codeNoSchema, codeNoFunction:
+	case codeNoSchema: // the server's text adds nothing: %.0w wraps its error without printing it
+		return fmt.Errorf("%w%.0w", &SchemaError{Want: schemaVersion, absent: true}, err)
+	case codeNoFunction:
 		return fmt.Errorf("%w (%w)", &SchemaError{Want: schemaVersion}, err)
 	case codePrivilege:
 		return fmt.Errorf("%w: %w", ErrRights, err)

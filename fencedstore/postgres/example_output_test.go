@@ -24,7 +24,7 @@ func ExampleSchemaError() {
 	_, _ = fmt.Fprintln(os.Stdout, err)
 	// Output:
 	// true
-	// postgres: schema fencedstore has version 1, older than 2: run `fenced migrate up`, or migrate.Up of github.com/fenced-go/fenced/migrations/migrate, or, as package migrations says, goose -table fencedstore.goose_version postgres "$URL" up
+	// postgres: schema fencedstore has version 1, older than 2: run migrate.Up or `fenced migrate up`
 }
 
 func ExampleRightsError() {
