@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 
@@ -99,6 +100,9 @@ func (s *LockSet) Release(ctx context.Context) error {
 
 // Format implements [fmt.Formatter]: every verb prints the fences, without their holders.
 func (s *LockSet) Format(w fmt.State, _ rune) { _, _ = fmt.Fprintf(w, "locks with %v", s.Fences()) }
+
+// LogValue implements [slog.LogValuer] by [fencedstore.LogFences].
+func (s *LockSet) LogValue() slog.Value { return fencedstore.LogFences(s.Fences()...) }
 
 // maxConcurrent lets the claims and releases of a set share round trips and timeouts.
 const maxConcurrent = 128

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -163,4 +164,14 @@ func TestWaitingForALockOfTheOwnContextIsRefused(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestLoggedSetListsItsFencesWithoutHolders(t *testing.T) {
+	t.Parallel()
+	set := &LockSet{[]*Lock{{fence: fencedstore.Fence{Resource: "a", ID: 1, Holder: "secret"}}}}
+	var out strings.Builder
+	slog.New(slog.NewJSONHandler(&out, nil)).Info("m", "set", set, "none", (*LockSet)(nil))
+	if want := `"set":[{"resource":"a","id":1}],"none":[]}`; !strings.Contains(out.String(), want) {
+		t.Errorf("got %s, want %s", &out, want)
+	}
 }

@@ -3,6 +3,7 @@ package fencedstore
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"time"
 )
@@ -26,6 +27,9 @@ type Tenure struct {
 	// Lease is the lease behind it, or nil if that is not known.
 	Lease Lease
 }
+
+// LogValue implements [slog.LogValuer] as [Fence.LogValue] does.
+func (t Tenure) LogValue() slog.Value { return t.Fence.LogValue() }
 
 func (t Tenure) released() bool { return t.Lease != nil && t.Lease.Released() }
 

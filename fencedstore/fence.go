@@ -77,14 +77,38 @@ func ValidateResource(resource string) error {
 func (f Fence) Time() time.Time { return time.UnixMicro(f.ID) }
 
 // LogValue implements [slog.LogValuer]. The holder is left out.
+//
+// Package slog calls it only for a Fence that is an attribute's own value. Inside a slice, a
+// map or a struct, the JSON handler calls [Fence.MarshalText] and so prints the holder. Log
+// several fences with [LogFences], and give a struct that has one a LogValue method.
 func (f Fence) LogValue() slog.Value {
 	return slog.GroupValue(slog.String("resource", f.Resource), slog.Int64("id", f.ID))
 }
 
+// LogFences returns a log value that lists the resource and ID of each fence, and no holder.
+// It is safe with any handler.
+func LogFences(fences ...Fence) slog.Value {
+	list := make([]loggedFence, len(fences))
+	for i, f := range fences {
+		list[i] = loggedFence{f.Resource, f.ID}
+	}
+	return slog.AnyValue(list)
+}
+
+// loggedFence is a Fence without its holder.
+type loggedFence struct {
+	Resource string `json:"resource"`
+	ID       int64  `json:"id"`
+}
+
+// String is for text handlers.
+func (f loggedFence) String() string { return fmt.Sprint(Fence{Resource: f.Resource, ID: f.ID}) }
+
 // Format implements [fmt.Formatter]: every verb prints
 // fence 42 on "invoices", without the holder, so that a fence in a log line or
 // an error text gives no secret away. Only [Fence.String] and
-// [Fence.MarshalText] carry the holder.
+// [Fence.MarshalText] carry the holder. Package fmt cannot call Format on an unexported
+// field of a struct, and prints such a Fence whole.
 func (f Fence) Format(s fmt.State, _ rune) {
 	_, _ = fmt.Fprintf(s, "fence %d on %q", f.ID, f.Resource)
 }

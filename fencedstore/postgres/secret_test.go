@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"log/slog"
 	"strings"
 	"sync"
 	"testing"
@@ -90,4 +91,14 @@ func inSQL(ctx context.Context, db *sql.DB, fn func(tx *sql.Tx) error) error {
 	}
 	defer func() { _ = tx.Rollback() }()
 	return fn(tx)
+}
+
+func TestLoggedEvictionShowsNoHolder(t *testing.T) {
+	t.Parallel()
+	f := fence("r", 2)
+	var out strings.Builder
+	slog.New(slog.NewJSONHandler(&out, nil)).Info("evicted", "e", postgres.Eviction{Fence: f, OlderID: 1, PIDs: []int32{7}})
+	if want := `{"fence":{"resource":"r","id":2},"older_id":1,"pids":[7]}`; !strings.Contains(out.String(), want) || strings.Contains(out.String(), f.Holder) {
+		t.Errorf("got %s, want %s and no holder", &out, want)
+	}
 }

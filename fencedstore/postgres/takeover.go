@@ -20,6 +20,11 @@ type Eviction struct {
 	PIDs []int32
 }
 
+// LogValue implements [slog.LogValuer]. The fence's holder is left out.
+func (e Eviction) LogValue() slog.Value {
+	return slog.GroupValue(slog.Any("fence", e.Fence), slog.Int64("older_id", e.OlderID), slog.Any("pids", e.PIDs))
+}
+
 // exitWait is how long a takeover waits for the evicted sessions to roll back.
 const exitWait = time.Second
 
