@@ -73,12 +73,17 @@ func (l *Locker) acquire(ctx context.Context, resource string, opts *AcquireOpti
 	return a.lock, nil
 }
 
-// take gets the lock from Redis or from a local holder.
-func (a *acquisition) take(ctx context.Context) error {
+// take gets the lock from Redis or from a local holder, and then its legacy key.
+func (a *acquisition) take(ctx context.Context) (err error) {
 	if a.mode == noWait {
-		return a.try(ctx)
+		err = a.try(ctx)
+	} else {
+		err = a.wait(ctx)
 	}
-	return a.wait(ctx)
+	if err != nil || a.locker.legacy == nil {
+		return err
+	}
+	return a.takeLegacy(ctx)
 }
 
 // try asks for the lock once, and starts its lease or returns a *HeldError.

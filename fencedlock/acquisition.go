@@ -50,7 +50,11 @@ func (l *Locker) newAcquisition(ctx context.Context, resource string, opts *Acqu
 
 // setHeld records who is in the way, and calls the Contended hook the first time.
 func (a *acquisition) setHeld(by backend.LockInfo) {
-	a.lastHeld = &HeldError{Resource: a.lock.fence.Resource, Label: by.Label, TTL: by.TTL, FenceID: by.FenceID, Kept: by.Kept}
+	a.setHeldError(&HeldError{Resource: a.lock.fence.Resource, Label: by.Label, TTL: by.TTL, FenceID: by.FenceID, Kept: by.Kept})
+}
+
+func (a *acquisition) setHeldError(held *HeldError) {
+	a.lastHeld = held
 	if !a.contended {
 		a.contended = true
 		a.lock.events().contended(a.lastHeld)

@@ -109,6 +109,11 @@
 // Locks are not reentrant. Waiting for a resource that the call's own context holds is an
 // [ErrReentrant].
 //
+// # Moving from another library
+//
+// redsync and redislock use other keys, so their holders and a Locker's do not exclude each
+// other. Set [Options.Legacy] while both run.
+//
 // # Keys and rights
 //
 // The keys of a resource are <prefix>{<resource>}:lock, :fence and :queue, with % and

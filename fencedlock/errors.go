@@ -56,9 +56,15 @@ type HeldError struct {
 	// Kept is true when the holder has released the lock, and AcquireOptions.KeepFor
 	// keeps others out for TTL.
 	Kept bool
+	// Legacy is true when the holder uses the old lock of Options.Legacy. It has no Label and
+	// no FenceID.
+	Legacy bool
 }
 
 func (e *HeldError) Error() string {
+	if e.Legacy {
+		return fmt.Sprintf("fencedlock: %q is held by the lock of Options.Legacy", e.Resource)
+	}
 	s := fmt.Sprintf("fencedlock: %q is held by fence %d", e.Resource, e.FenceID)
 	if e.Label != "" {
 		s += fmt.Sprintf(" (%s)", e.Label)

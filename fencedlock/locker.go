@@ -26,6 +26,7 @@ type Locker struct {
 	opts    Options
 	now     clock.Clock
 	backend backend.Backend
+	legacy  *redisnode.Legacy // the backend if Options.Legacy is set, otherwise nil
 	checker health.Checker
 	leases  *lease.Scheduler
 	waiters *waitqueue.Queues
@@ -79,8 +80,12 @@ func New(rdb redis.UniversalClient, opts *Options) (*Locker, error) {
 func newLocker(b backend.Backend, checker health.Checker, o Options, now clock.Clock) *Locker {
 	l := &Locker{opts: o, now: now, backend: b, checker: checker, tasks: task.NewGroup(), closed: make(chan struct{})}
 	l.waiters = waitqueue.New(b, o.Prefix, now, l.tasks)
-	l.leases = lease.NewScheduler(b, now, l.onLoss)
-	l.orphans = cleanup.NewReleaser(b, now, l.tasks, o.Logger)
+	if o.Legacy != nil {
+		l.legacy = o.withLegacy(b)
+		l.backend = l.legacy
+	}
+	l.leases = lease.NewScheduler(l.backend, now, l.onLoss)
+	l.orphans = cleanup.NewReleaser(l.backend, now, l.tasks, o.Logger)
 	return l
 }
 

@@ -106,6 +106,9 @@ type Options struct {
 	// MaxOutage is how long Acquire and Do keep trying while Redis is unavailable, before they
 	// return ErrUnavailable. By default they wait until their context ends.
 	MaxOutage time.Duration
+	// Legacy makes every lock exclude the holders of redsync, redislock or a like library, while
+	// a service moves from it. The default is to ignore them.
+	Legacy *Legacy
 }
 
 // AcquireOptions are for one call. A nil *AcquireOptions and every zero field
@@ -208,7 +211,7 @@ func (o *Options) validate() error {
 	if err := checkLabel("Options.Label", o.Label); err != nil {
 		return err
 	}
-	return checkStores("Options.Stores", o.Stores)
+	return cmp.Or(checkStores("Options.Stores", o.Stores), o.Legacy.validate())
 }
 
 func (o *Options) timeouts() backend.Timeouts {

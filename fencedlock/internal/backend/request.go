@@ -20,7 +20,18 @@ type Owner struct {
 type LockRef struct {
 	Owner
 	FenceID int64
+	Legacy  LegacyState
 }
+
+// LegacyState says whether a lock also has the key of another lock library.
+type LegacyState uint8
+
+// The values of LegacyState.
+const (
+	LegacyNone      LegacyState = iota
+	LegacyRequested             // it may have the key, so a release removes it
+	LegacyHeld                  // it needs the key, so renewals include it
+)
 
 // Value is the content of the lock's key.
 func (r LockRef) Value() string {

@@ -94,6 +94,9 @@ func (l *Lease) Age() time.Duration {
 func (l *Lease) Start(grant backend.Grant, v Validity) bool {
 	l.scheduler.mu.Lock()
 	defer l.scheduler.mu.Unlock()
+	if l.ref.Legacy == backend.LegacyHeld {
+		v = l.validity // a new fence does not extend the legacy key
+	}
 	if !l.start(grant, v, l.scheduler.now()) {
 		return false
 	}
@@ -136,7 +139,7 @@ func (l *Lease) Inherit(prev *Lease) bool {
 		return false
 	}
 	l.setOwner(prev.ref.Owner)
-	l.ref.FenceID = prev.ref.FenceID
+	l.ref.FenceID, l.ref.Legacy = prev.ref.FenceID, min(prev.ref.Legacy, backend.LegacyRequested)
 	return true
 }
 

@@ -120,7 +120,8 @@ func (l *Lease) nextTick(now clock.Instant) time.Duration {
 
 // applyResult updates the lease after an attempt.
 func (l *Lease) applyResult(a *attempt, sent, now clock.Instant) {
-	current := (l.state == Granted || l.state == Held) && a.req.FenceID == l.ref.FenceID
+	current := (l.state == Granted || l.state == Held) && a.req.FenceID == l.ref.FenceID &&
+		(a.req.Legacy == backend.LegacyHeld) == (l.ref.Legacy == backend.LegacyHeld)
 	if !current || l.expire(now) {
 		return
 	}

@@ -55,6 +55,8 @@ func FuzzDecode(f *testing.F) {
 		check(parseAcquire(backend.AcquireRequest{}, text))
 		check(parseAcquire(backend.AcquireRequest{Entry: new(backend.QueueEntry)}, text))
 		check(parseForce(backend.ForceRequest{}, text))
+		_, err := parseLegacy(text)
+		accepted(err)
 		check(parsePropose(backend.ProposeRequest{FenceID: 1}, text))
 		for _, success := range []backend.Status{backend.Renewed, backend.Released, backend.Forced} {
 			if status, err := parseStatus(text, success); accepted(err) && (status == "" || string(status) != text) {

@@ -26,6 +26,7 @@ var (
 	proposeScript  = loadScript("propose")
 	withdrawScript = loadScript("withdraw")
 	mendScript     = loadScript("mend")
+	legacyScript   = loadScript("legacy")
 )
 
 // loadScript reads a script and expands its includes.

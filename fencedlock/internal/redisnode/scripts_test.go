@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-var scriptNames = []string{"acquire", "renew", "release", "force", "inspect", "keep", "why", "propose", "withdraw", "mend"}
+var scriptNames = []string{"acquire", "renew", "release", "force", "inspect", "keep", "why", "propose", "withdraw", "mend", "legacy"}
 
 func TestScriptsUseDeclaredKeysOnly(t *testing.T) {
 	t.Parallel()

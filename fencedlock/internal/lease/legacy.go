@@ -1,0 +1,35 @@
+package lease
+
+import (
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/clock"
+)
+
+// RequestLegacy is called before each request for the legacy key. From then on a release
+// removes that key. MaxHold and KeepFor start anew, since the wait for the key is not part
+// of the tenure. It returns the lock, or the error that ended the lease.
+func (l *Lease) RequestLegacy() (backend.LockRef, error) {
+	s := l.scheduler
+	s.mu.Lock()
+	defer s.unlock()
+	if l.state.accepts(onLoss) {
+		now := s.now()
+		l.grantedAt, l.ref.Legacy = now.Mono, backend.LegacyRequested
+		l.expire(now)
+	}
+	return l.ref, l.end.err
+}
+
+// HoldLegacy records that the request sent at that time got the legacy key. From then on
+// renewals include the key, and the lease does not outlast it.
+func (l *Lease) HoldLegacy(sent clock.Instant) {
+	s := l.scheduler
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	l.ref.Legacy = backend.LegacyHeld
+	if l.end.err == nil && sent.Mono < l.validity.Start.Mono { // renewed meanwhile, without the key
+		l.validity.Start = sent
+		l.renewal.due = min(l.renewal.due, l.nextRenewal())
+		s.schedule(l, s.now())
+	}
+}

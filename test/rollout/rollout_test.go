@@ -1,0 +1,254 @@
+// Package rollout_test runs the steps of docs/migrating.md with the real redsync, redislock
+// and gocron.
+package rollout_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/bsm/redislock"
+	"github.com/go-redsync/redsync/v4"
+	redsyncredis "github.com/go-redsync/redsync/v4/redis"
+	"github.com/go-redsync/redsync/v4/redis/goredis/v9"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/memstore"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+const (
+	name     = "billing"
+	patience = 30 * time.Second
+)
+
+// tryLock takes the old lock without waiting. It returns nil if the lock is held.
+type tryLock func(ctx context.Context) (unlock func() error, err error)
+
+func viaRedsync(servers []redis.UniversalClient) tryLock {
+	var pools []redsyncredis.Pool
+	for _, rdb := range servers {
+		pools = append(pools, goredis.NewPool(rdb))
+	}
+	return func(ctx context.Context) (func() error, error) {
+		mutex := redsync.New(pools...).NewMutex(name, redsync.WithExpiry(time.Minute))
+		err := mutex.TryLockContext(ctx)
+		if _, taken := errors.AsType[*redsync.ErrTaken](err); taken {
+			return nil, nil
+		}
+		return func() error { _, err := mutex.UnlockContext(ctx); return err }, err
+	}
+}
+
+func viaRedislock(servers []redis.UniversalClient) tryLock {
+	return func(ctx context.Context) (func() error, error) {
+		lock, err := redislock.Obtain(ctx, servers[0], name, time.Minute, nil)
+		if errors.Is(err, redislock.ErrNotObtained) {
+			return nil, nil
+		}
+		return func() error { return lock.Release(ctx) }, err
+	}
+}
+
+// forEachLibrary runs test with each old lock on new servers.
+func forEachLibrary(t *testing.T, test func(t *testing.T, servers []redis.UniversalClient, old tryLock)) {
+	t.Helper()
+	for _, c := range []struct {
+		name    string
+		servers int
+		open    func([]redis.UniversalClient) tryLock
+	}{{"redislock", 1, viaRedislock}, {"redsync", 1, viaRedsync}, {"redsync on three servers", 3, viaRedsync}} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			servers := make([]redis.UniversalClient, c.servers)
+			for i := range servers {
+				servers[i] = newRedis(t)
+			}
+			test(t, servers, c.open(servers))
+		})
+	}
+}
+
+func newRedis(t *testing.T) *redis.Client {
+	t.Helper()
+	rdb := redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).DirectAddr()})
+	t.Cleanup(func() { _ = rdb.Close() })
+	return rdb
+}
+
+func newLocker(t *testing.T, rdb redis.UniversalClient, opts *fencedlock.Options) *fencedlock.Locker {
+	t.Helper()
+	locker, err := fencedlock.New(rdb, opts)
+	must(t, err)
+	t.Cleanup(func() { _ = locker.Close() })
+	return locker
+}
+
+// bridgingLocker is the Locker of the first step of the rollout.
+func bridgingLocker(t *testing.T, oldServers []redis.UniversalClient, store fencedstore.Claimer) *fencedlock.Locker {
+	t.Helper()
+	rdb := oldServers[0]
+	locker, err := fencedlock.New(rdb, &fencedlock.Options{
+		Stores: []fencedstore.Claimer{store},
+		Legacy: &fencedlock.Legacy{Servers: oldServers}, // one client for each pool of redsync
+	})
+	must(t, err)
+	t.Cleanup(func() { _ = locker.Close() })
+	return locker
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func isFree(t *testing.T, old tryLock) bool {
+	t.Helper()
+	unlock, err := old(t.Context())
+	must(t, err)
+	if unlock != nil {
+		must(t, unlock())
+	}
+	return unlock != nil
+}
+
+func TestWithoutLegacyBothLibrariesHoldOneName(t *testing.T) {
+	t.Parallel()
+	forEachLibrary(t, func(t *testing.T, servers []redis.UniversalClient, old tryLock) { //nolint:thelper // it is the test
+		if unlock, err := old(t.Context()); unlock == nil || err != nil {
+			t.Fatalf("the old lock was not taken: %v", err)
+		}
+		if _, err := newLocker(t, servers[0], nil).TryAcquire(t.Context(), name, nil); err != nil {
+			t.Errorf("got %v: docs/migrating.md says that both hold the name", err)
+		}
+	})
+}
+
+func TestNewHolderWaitsForAnOldOne(t *testing.T) {
+	t.Parallel()
+	forEachLibrary(t, func(t *testing.T, servers []redis.UniversalClient, old tryLock) { //nolint:thelper // it is the test
+		unlock, err := old(t.Context())
+		must(t, err)
+		locker := bridgingLocker(t, servers, memstore.New())
+		if _, err := locker.TryAcquire(t.Context(), name, nil); !errors.Is(err, fencedlock.ErrHeld) {
+			t.Fatalf("beside an old holder: got %v, want ErrHeld", err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+		defer cancel()
+		if _, err := locker.Acquire(ctx, name, nil); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("beside an old holder: got %v, want to wait until the deadline", err)
+		}
+		must(t, unlock())
+		_, err = locker.Acquire(t.Context(), name, nil)
+		must(t, err)
+	})
+}
+
+// Taking the old lock inside Do fails here: neither library renews it.
+func TestOldHolderStaysOutOfWorkThatOutlastsTheTTL(t *testing.T) {
+	t.Parallel()
+	forEachLibrary(t, func(t *testing.T, servers []redis.UniversalClient, old tryLock) { //nolint:thelper // it is the test
+		opts := &fencedlock.AcquireOptions{TTL: 2 * time.Second}
+		must(t, bridgingLocker(t, servers, memstore.New()).Do(t.Context(), name, opts, func(ctx context.Context, _ fencedstore.Fence) error {
+			for end := time.Now().Add(2 * opts.TTL); time.Now().Before(end) && testenv.Backoff(ctx); {
+				if isFree(t, old) {
+					return errors.New("an old holder got the lock")
+				}
+			}
+			return nil
+		}))
+		testenv.Eventually(t, time.Second, "an old holder gets the released lock", func() bool { return isFree(t, old) })
+	})
+}
+
+// counter loses an update if two workers are inside at once.
+type counter struct{ value, inside, overlaps atomic.Int64 }
+
+func (c *counter) increment(ctx context.Context) {
+	if c.inside.Add(1) > 1 {
+		c.overlaps.Add(1)
+	}
+	read := c.value.Load()
+	testenv.Backoff(ctx)
+	c.value.Store(read + 1)
+	c.inside.Add(-1)
+}
+
+type worker func(ctx context.Context, c *counter) error
+
+func oldWorker(old tryLock) worker {
+	return func(ctx context.Context, c *counter) error {
+		for {
+			if unlock, err := old(ctx); unlock != nil && err == nil { // redsync also fails when votes are split
+				c.increment(ctx)
+				return unlock()
+			}
+			if !testenv.Backoff(ctx) {
+				return ctx.Err()
+			}
+		}
+	}
+}
+
+func newWorker(locker *fencedlock.Locker) worker {
+	return func(ctx context.Context, c *counter) error {
+		return locker.Do(ctx, name, nil, func(ctx context.Context, _ fencedstore.Fence) error {
+			c.increment(ctx)
+			return nil
+		})
+	}
+}
+
+// compete runs two goroutines for each worker, so that those of a Locker also take turns in
+// memory.
+func compete(t *testing.T, step string, workers ...worker) {
+	t.Helper()
+	const goroutines, rounds = 2, 10
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	var c counter
+	var wg sync.WaitGroup
+	for i := range goroutines * len(workers) {
+		wg.Go(func() {
+			for range rounds {
+				if err := workers[i%len(workers)](ctx, &c); err != nil {
+					t.Errorf("%s, worker %d: %v", step, i, err)
+				}
+				testenv.Backoff(ctx)
+			}
+		})
+	}
+	wg.Wait()
+	got, want := fmt.Sprint(c.value.Load(), c.overlaps.Load()), fmt.Sprint(goroutines*rounds*len(workers), 0)
+	if got != want {
+		t.Errorf("%s: the counter and the overlaps are %s, want %s", step, got, want)
+	}
+}
+
+func TestEachStepOfTheRolloutHasOneHolder(t *testing.T) {
+	t.Parallel()
+	forEachLibrary(t, func(t *testing.T, servers []redis.UniversalClient, old tryLock) { //nolint:thelper // it is the test
+		store := memstore.New()
+		first, second := newWorker(bridgingLocker(t, servers, store)), newWorker(bridgingLocker(t, servers, store))
+		final := newWorker(newLocker(t, servers[0], &fencedlock.Options{Stores: []fencedstore.Claimer{store}}))
+		compete(t, "old and bridging", oldWorker(old), first, second)
+		compete(t, "bridging and final", first, second, final)
+	})
+}
+
+func TestQuorumOnTheServersOfRedsync(t *testing.T) {
+	t.Parallel()
+	servers := []redis.UniversalClient{newRedis(t), newRedis(t), newRedis(t)}
+	locker, err := fencedlock.NewQuorum(servers, &fencedlock.Options{NodesPersist: true, Legacy: &fencedlock.Legacy{Servers: servers}})
+	must(t, err)
+	t.Cleanup(func() { _ = locker.Close() })
+	compete(t, "old and bridging", oldWorker(viaRedsync(servers)), newWorker(locker))
+}
