@@ -27,9 +27,13 @@ func (l *Lease) HoldLegacy(sent clock.Instant) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	l.ref.Legacy = backend.LegacyHeld
-	if l.end.err == nil && sent.Mono < l.validity.Start.Mono { // renewed meanwhile, without the key
+	if l.end.err != nil {
+		return
+	}
+	if sent.Mono < l.validity.Start.Mono { // renewed meanwhile, without the key
 		l.validity.Start = sent
 		l.renewal.due = min(l.renewal.due, l.nextRenewal())
-		s.schedule(l, s.now())
 	}
+	l.renewal.replyBy = 0 // a renewal in flight lacks the key too, and will not count
+	s.schedule(l, s.now())
 }

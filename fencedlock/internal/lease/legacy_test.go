@@ -1,9 +1,13 @@
 package lease
 
 import (
+	"context"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 )
 
 func TestRenewalWithoutTheLegacyKeyDoesNotLetTheLeaseOutlastIt(t *testing.T) {
@@ -31,4 +35,22 @@ func TestRenewalWithoutTheLegacyKeyDoesNotLetTheLeaseOutlastIt(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestRenewalInFlightWithoutTheLegacyKeyIsRepeatedAtOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const every, trip = time.Minute, 100 * time.Millisecond
+		s, b := newTestScheduler(t)
+		l := grant(t, s, Terms{TTL: time.Hour, RenewEvery: every})
+		var first sync.Once
+		b.BeforeBatch = func(context.Context, []*backendtest.Call) error {
+			first.Do(func() { l.HoldLegacy(s.now()) })
+			return nil
+		}
+		<-time.After(every + trip)
+		if left, _ := l.Remaining(); left < time.Hour-Margin(time.Hour)-every/2 {
+			t.Errorf("the lease lasts %v, so it was not renewed", left)
+		}
+	})
 }
