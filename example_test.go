@@ -8,14 +8,22 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
-// The README shows these functions, and the integration tests run them.
+// The README and docs/unit-tests.md show these functions, and the integration tests run them.
+
+func installSchema(ctx context.Context, pool *pgxpool.Pool) error {
+	db := stdlib.OpenDBFromPool(pool)
+	_, err := migrate.Up(ctx, db)
+	return errors.Join(err, db.Close())
+}
 
 // start is called once, when the service starts; Close the Locker when it ends.
 func start(rdb redis.UniversalClient, pool *pgxpool.Pool) (*fencedlock.Locker, *postgres.Store, error) {

@@ -285,12 +285,14 @@ func TestContextEndsBeforeTheLeaseWhenRedisIsUnreachable(t *testing.T) {
 func TestReadmeExampleBills(t *testing.T) {
 	t.Parallel()
 	db, r := testenv.Database(t), testenv.NewRedis(t)
-	testdb.Migrate(t, db)
 	pool, err := pgxpool.New(t.Context(), db)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer pool.Close()
+	if err := installSchema(t.Context(), pool); err != nil {
+		t.Fatal(err)
+	}
 	for statement := range strings.SplitSeq("CREATE TABLE accounts (id int, usage int);CREATE TABLE invoices (month text, account int, amount int, UNIQUE (month, account));INSERT INTO accounts VALUES (1, 10), (2, 20)", ";") {
 		if _, err := pool.Exec(t.Context(), statement); err != nil {
 			t.Fatal(err)

@@ -182,7 +182,7 @@ func TestCheckNoticesEveryMissingRight(t *testing.T) {
 	for _, right := range rights {
 		command, ok := strings.CutPrefix(right, "+")
 		if !ok || command == "publish" || command == "subscribe" || command == "ping" || command == "eval" {
-			continue // without these locks work: see docs/operations.md
+			continue // without these locks work: see docs/redis.md
 		}
 		prefix := "no-" + command + ":"
 		l := locker(t, client(t, srv.Addr(), minimal(t, srv, prefix, prefix+"*", command)), &fencedlock.Options{Prefix: prefix})

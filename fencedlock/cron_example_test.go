@@ -10,7 +10,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// unlocker and jobLocker have the shape that schedulers such as gocron ask for.
+// unlocker and jobLocker have the shape that schedulers such as gocron ask for. It cannot pass
+// the fence to the job: for a job that writes to a store, see docs/migrating.md.
 type unlocker interface {
 	Unlock(ctx context.Context) error
 }

@@ -4,10 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
-	"os/exec"
 	"reflect"
-	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -127,10 +124,10 @@ func TestRestoredRedisIssuesHigherFences(t *testing.T) {
 	}
 }
 
-// line is the line of docs/operations.md that begins like this.
+// line is the line of docs/recovery.md that begins like this.
 func line(t *testing.T, start string) string {
 	t.Helper()
-	text, err := os.ReadFile("../docs/operations.md")
+	text, err := os.ReadFile("../docs/recovery.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -327,56 +324,5 @@ func (r refusals) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 			*r.n++
 		}
 		return err
-	}
-}
-
-// TestGuaranteesNameTestsThatExist keeps the documents honest that name tests.
-func TestGuaranteesNameTestsThatExist(t *testing.T) {
-	t.Parallel()
-	var text []byte
-	for _, name := range []string{"guarantees", "security", "formats"} {
-		b, err := os.ReadFile("../docs/" + name + ".md")
-		if err != nil {
-			t.Fatal(err)
-		}
-		text = append(text, b...)
-	}
-	out, err := exec.CommandContext(t.Context(), "grep", "-rhoE", `^func (Test|Fuzz)[A-Za-z0-9_]+\(`, "--include=*_test.go", "..").Output()
-	if err != nil {
-		t.Skip("no grep here: ", err)
-	}
-	names := regexp.MustCompile("`((?:Test|Fuzz)[A-Z][A-Za-z0-9]+)`").FindAllStringSubmatch(string(text), -1)
-	if len(names) < 20 {
-		t.Errorf("only %d tests are named", len(names))
-	}
-	have := strings.Split(string(out), "\n")
-	for _, m := range names {
-		if !slices.Contains(have, "func "+m[1]+"(") {
-			t.Errorf("there is no %s", m[1])
-		}
-	}
-}
-
-// TestEveryFaultInTheGuaranteesHasATest reads the rows of the table of faults.
-func TestEveryFaultInTheGuaranteesHasATest(t *testing.T) {
-	t.Parallel()
-	text, err := os.ReadFile("../docs/guarantees.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, table, _ := strings.Cut(string(text), "## Fault by fault")
-	table, _, _ = strings.Cut(table, "\n## ")
-	rows := 0
-	for l := range strings.Lines(table) {
-		if !strings.HasPrefix(l, "| ") || strings.HasPrefix(l, "| fault") {
-			continue
-		}
-		rows++
-		if !strings.Contains(l, "`Test") {
-			t.Errorf("no test in: %s", l)
-		}
-	}
-	if rows < 10 {
-		t.Errorf("%d rows", rows)
 	}
 }

@@ -3,19 +3,7 @@
 //
 // A lock says who should work. It cannot stop a holder that is paused for longer
 // than its lease, then wakes up and carries on. The store can, if it knows the
-// fence:
-//
-//	holder A                  Redis               store              holder B
-//	acquire ────────────────▶ A, fence 41
-//	claim 41 ──────────────────────────────────▶ mark 41
-//	renew ──────────────────▶ A, fence 41
-//	~ paused ~                lease ends
-//	                          B, fence 42 ◀──────────────────────── acquire
-//	                                             mark 42 ◀───────── claim 42
-//	                                             balance 70 ◀────── write, fence 42
-//	~ wakes up ~
-//	its context has ended
-//	and should it write anyway: 41 ────────────▶ refused: 42 was claimed
+// fence: docs/guarantees.md shows how.
 //
 // [Locker.Do] is the short way: it acquires, has every store of [Options.Stores]
 // claim, calls a function with a context that carries the fence and ends when the
@@ -120,15 +108,8 @@
 // braces in its name escaped as %XX, so that all are in one Cluster slot. The lock holds
 // holder:fence:label. After a forced release, the key :forced tells the old holder why it
 // lost the lock. The channel of a Locker that has waiters is <prefix>wake:<id>; in a
-// Cluster from Redis 7 on, <prefix>{<resource>}:wake:<id>. A user with exactly these
-// rights will do; docs/operations.md has those for other cases:
-//
-//	ACL SETUSER worker on >… resetkeys ~fenced:* resetchannels &fenced:* -@all
-//	  +evalsha +eval +get +set +incr +incrby +del +pttl +pexpire
-//	  +llen +lpop +lpos +lrem +lset +rpush +publish +subscribe +ping
-//
-// A quorum needs +info as well. Without the right to use the channels, waiters are
-// not woken up and ask at least twice a second instead.
+// Cluster from Redis 7 on, <prefix>{<resource>}:wake:<id>. docs/redis.md has the ACL
+// rights.
 //
 // # Errors
 //

@@ -202,7 +202,7 @@ func TestKeptNameComesToNodesThatLackItOnly(t *testing.T) {
 	}
 }
 
-// As docs/operations.md says how to restart them, on servers that come back empty.
+// As docs/quorum.md says how to restart them, on servers that come back empty.
 func TestRollingRestartLosesNoLock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -380,11 +380,11 @@ func TestLocksWorkOverTLS(t *testing.T) {
 	}
 }
 
-// documented is the line of docs/operations.md that makes a user, with what its
+// documented is the line of docs/redis.md that makes a user, with what its
 // placeholders stand for put in.
 func documented(t *testing.T, user, name, password, pattern string) []string {
 	t.Helper()
-	text, err := os.ReadFile("../docs/operations.md")
+	text, err := os.ReadFile("../docs/redis.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -409,6 +409,7 @@ func documented(t *testing.T, user, name, password, pattern string) []string {
 func TestDocumentedOperatorMayInspectListForceAndCheck(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t, "--appendonly", "yes")
+	srv.Do(t, documented(t, "worker", "operator", "secret", "fenced:*")...)
 	srv.Do(t, documented(t, "operator", "operator", "secret", "fenced:*")...)
 	login := func(o *redis.Options) { o.Username, o.Password = "operator", "secret" }
 	l := locker(t, client(t, srv.Addr(), login), nil)

@@ -2,18 +2,7 @@
 // refuses the writes of a holder that has lost its lock.
 //
 // A lock cannot do that. Its holder may be paused for longer than the lease
-// lasts and wake up believing that it still holds:
-//
-//	holder A                 lock            store               holder B
-//	acquire ────────────────▶ A, fence 41
-//	claim 41 ──────────────────────────────▶ mark 41
-//	read balance 100 ◀─────────────────────
-//	~ paused ~                lease ends
-//	                          B, fence 42 ◀─────────────────────── acquire
-//	                                         mark 42 ◀──────────── claim 42
-//	                                         balance 70 ◀───────── write, fence 42
-//	~ wakes up ~
-//	write 90, fence 41 ────────────────────▶ refused: 42 was claimed
+// lasts and wake up believing that it still holds; docs/guarantees.md shows the sequence.
 //
 // Every tenure has a [Fence]. Its holder claims the fence at the store before reading
 // anything, and shows it with every write. The store keeps one high-water mark per

@@ -20,43 +20,12 @@
 // # Rights
 //
 // The role that migrates owns the schema. Nothing is granted to PUBLIC, and what ALTER
-// DEFAULT PRIVILEGES gives away is taken back. A role that runs guarded work needs no more
-// than
+// DEFAULT PRIVILEGES gives away is taken back. docs/postgres-setup.md lists the grants for
+// each feature.
 //
-//	GRANT USAGE ON SCHEMA fencedstore TO app;
-//	GRANT EXECUTE ON FUNCTION fencedstore.version, fencedstore.claim,
-//	  fencedstore.guard, fencedstore.guard_many, fencedstore.holders,
-//	  fencedstore.claim_many, fencedstore.take_over, fencedstore.evict_older,
-//	  fencedstore.terminate TO app;
-//
-// The last four serve group claims and eviction; claims work without them. Migration 5
-// grants them to the roles that may claim at that time.
-//
-// The commands fenced status, list and evict need fencedstore.marks. Migration 6 grants it to
-// the roles that may call holders at that time.
-//
-// fencedstore.evict ends other sessions: it is for operators, and needs its
-// owner to be a member of pg_signal_backend.
-//
-// Whoever may execute claim can lock everybody else out of a resource by
-// claiming a huge fence: grant it to the fenced services only. Do not let their
-// role own the schema.
-//
-// The owner of a table that is to be protected by fencedstore.protect needs
-//
-//	GRANT USAGE ON SCHEMA fencedstore TO owner;
-//	GRANT EXECUTE ON FUNCTION fencedstore.protect, fencedstore.protect_by,
-//	  fencedstore.unprotect, fencedstore.install, fencedstore.take,
-//	  fencedstore.guards, fencedstore.cap, fencedstore.enforce,
-//	  fencedstore.by_column TO owner;
-//
-// Clients that guard their work with a fence as text need EXECUTE on fencedstore.enter
-// and guard.
-//
-// For row mode, owners of tables need EXECUTE on fencedstore.fence_rows, take, guards,
-// cap and fence_row, and clients on fencedstore.row_guard. For work that is done once,
-// clients need it on fencedstore.once. The role that cleans up needs it on
-// fencedstore.forget and fencedstore.forget_once. All of them need USAGE on the schema.
+// Migration 5 grants its functions to the roles that may claim at that time, and migration 6
+// grants fencedstore.marks to those that may call holders. fencedstore.evict needs the
+// schema's owner to be a member of pg_signal_backend.
 //
 // # Protecting tables in a migration
 //

@@ -35,7 +35,7 @@ func (r result) markdown() string {
 		r.when.Format("2006-01-02"), r.machine, r.versions)
 }
 
-// The lines of the README between which the result is written.
+// The lines of docs/benchmarks.md between which the result is written.
 const (
 	begins = "<!-- written by make compare -->\n"
 	ends   = "<!-- until here -->\n"
@@ -44,25 +44,25 @@ const (
 var errMarkers = errors.New("the file has no markers for the result")
 
 // save writes the result where it was asked for.
-func (r result) save(readme, svg string) error {
+func (r result) save(page, svg string) error {
 	if svg != "" {
 		if err := os.WriteFile(svg, []byte(chart(r.rows)), 0o644); err != nil {
 			return err
 		}
 	}
-	if readme == "" {
+	if page == "" {
 		return nil
 	}
-	b, err := os.ReadFile(readme)
+	b, err := os.ReadFile(page)
 	if err != nil {
 		return err
 	}
 	before, rest, found := strings.Cut(string(b), begins)
 	_, after, closed := strings.Cut(rest, ends)
 	if !found || !closed {
-		return fmt.Errorf("%s: %w", readme, errMarkers)
+		return fmt.Errorf("%s: %w", page, errMarkers)
 	}
-	return os.WriteFile(readme, []byte(before+begins+r.markdown()+ends+after), 0o644)
+	return os.WriteFile(page, []byte(before+begins+r.markdown()+ends+after), 0o644)
 }
 
 // machine describes this one, and how busy it is already.

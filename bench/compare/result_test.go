@@ -97,13 +97,13 @@ func TestHarmUnderFencedIsAnError(t *testing.T) {
 	}
 }
 
-// TestReadmeShowsOneRun compares the table of the README with the chart beside
+// TestPageShowsOneRun compares the table of docs/benchmarks.md with the chart beside
 // it, which are written together.
-func TestReadmeShowsOneRun(t *testing.T) {
+func TestPageShowsOneRun(t *testing.T) {
 	t.Parallel()
 	rows := published(t)
 	if len(rows) != len(contenders()) {
-		t.Fatalf("the README has %d rows, want %d", len(rows), len(contenders()))
+		t.Fatalf("the page has %d rows, want %d", len(rows), len(contenders()))
 	}
 	for i, c := range contenders() {
 		if rows[i].Lock != c.name {
@@ -115,7 +115,7 @@ func TestReadmeShowsOneRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	if string(svg) != chart(rows) {
-		t.Error("docs/compare.svg is not the chart of the README's table: run make compare")
+		t.Error("docs/compare.svg is not the chart of the page's table: run make compare")
 	}
 	if err := (result{rows: rows}).check(); err != nil {
 		t.Error(err)
@@ -124,10 +124,10 @@ func TestReadmeShowsOneRun(t *testing.T) {
 
 var rowOf = regexp.MustCompile(`^\| ([^|:]+): ([^|]+) \| (\d+) \| (\d+) \((\d+)\) \| (\d+) \| (\d+) \| (\d+) \| (\d+) \| \*\*(\d+)\*\* \|$`)
 
-// published reads the table of the README back.
+// published reads the table of docs/benchmarks.md back.
 func published(t *testing.T) (rows []row) {
 	t.Helper()
-	b, err := os.ReadFile("../../README.md")
+	b, err := os.ReadFile("../../docs/benchmarks.md")
 	if err != nil {
 		t.Fatal(err)
 	}

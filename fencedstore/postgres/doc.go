@@ -14,19 +14,6 @@
 //   - Every row is a resource of its own: [FenceRows] and [Store.Rows].
 //   - Work that needs no lock: [RunOnce] for a known key, [Queue] for a table of jobs.
 //
-// This is what a guard does:
-//
-//	holder A                      Postgres                     holder B
-//	claim 41 ───────────────────▶ mark 41
-//	BEGIN; guard 41 ────────────▶ ok, until A's COMMIT
-//	UPDATE … ; COMMIT ──────────▶ done
-//	~ paused, the lease ends ~
-//	                              mark 42 ◀─────────────────── claim 42
-//	                              ok ◀──────────────────────── BEGIN; guard 42
-//	~ wakes up ~
-//	BEGIN; guard 41 ────────────▶ ZF001: 42 was claimed
-//	                              done ◀────────────────────── UPDATE … ; COMMIT
-//
 // # Two steps
 //
 // [Store.Claim] raises the resource's high-water mark in a transaction of its own. A
@@ -71,7 +58,7 @@
 // ahead of the clock, so that every fence issued before is stale. If your fences
 // count from 1 instead of coming from a clock, it fails and asks for a fence above
 // all that were issued. The marks of rows in row mode (below) are raised by an UPDATE,
-// which docs/operations.md has.
+// which docs/recovery.md has.
 //
 // # Protected tables
 //
@@ -102,7 +89,7 @@
 // one by one, every role can send statements that match no row. Until Protect is called
 // again, TRUNCATE of a partition that was attached later also passes, and so does
 // everything on a table that was made later and inherits from the protected one.
-// docs/guarantees.md lists all these gaps, and how to close each.
+// docs/protected-tables.md lists all these gaps, and how to close each.
 //
 // BEFORE STATEMENT triggers whose names sort before a_fence run before the check.
 // They must not have effects outside the database, which a refusal could not roll
@@ -197,20 +184,8 @@
 // # Rights
 //
 // A role needs USAGE on the schema fencedstore and EXECUTE on some of its
-// functions, nothing on its table:
-//
-//	GRANT USAGE ON SCHEMA fencedstore TO app;
-//	GRANT EXECUTE ON FUNCTION fencedstore.version, fencedstore.claim,
-//	  fencedstore.guard, fencedstore.guard_many, fencedstore.holders,
-//	  fencedstore.claim_many, fencedstore.take_over, fencedstore.evict_older,
-//	  fencedstore.terminate TO app;
-//
-// The last four serve group claims and eviction; claims work without them.
-// [Store.Check] says which are missing. [Store.Evict] needs more and says what.
-// [Store.Rows] needs EXECUTE on fencedstore.row_guard.
-// [RunOnce] needs USAGE on the schema, and EXECUTE on fencedstore.once only; raise and
-// forget_once are for operators. The name of the schema is fixed. Whoever may execute
-// claim can lock others out of a resource by claiming a huge fence.
+// functions, nothing on its table. docs/postgres-setup.md lists the grants, and
+// [Store.Check] says which are missing. The name of the schema is fixed.
 //
 // # Poolers
 //

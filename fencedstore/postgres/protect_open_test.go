@@ -8,7 +8,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// What docs/guarantees.md lists as still possible, and that what it says closes
+// What docs/protected-tables.md lists as still possible, and that what it says closes
 // it does.
 func TestWhatProtectionLeavesOpen(t *testing.T) {
 	t.Parallel()

@@ -37,7 +37,7 @@ func TestProtectRefusesATableThatIsReachedThroughItsParent(t *testing.T) {
 	}
 }
 
-// What docs/guarantees.md lists as still possible.
+// What docs/protected-tables.md lists as still possible.
 func TestTableThatIsAttachedToAnUnprotectedOneIsReachedThroughIt(t *testing.T) {
 	t.Parallel()
 	_, pool := setUp(t)
@@ -200,7 +200,7 @@ func TestPartitionsByATypeOfTheOwner(t *testing.T) {
 	}
 }
 
-// What docs/guarantees.md lists as still possible.
+// What docs/protected-tables.md lists as still possible.
 func TestMergeMovesRowsWhereATriggerComesAfterOurs(t *testing.T) {
 	t.Parallel()
 	_, pool := setUp(t)

@@ -3,31 +3,9 @@ package conventions_test
 import (
 	"os"
 	"path/filepath"
-	"regexp"
-	"slices"
 	"strings"
 	"testing"
 )
-
-func TestPagesShowCodeThatCompiles(t *testing.T) {
-	t.Parallel()
-	for page, sources := range map[string][]string{
-		"README.md":          {"example_test.go"},
-		"docs/monitoring.md": {"contrib/otelfence/example_test.go"},
-		"docs/redis-data.md": {"fencedstore/redisstore/example_test.go"},
-		"docs/leader.md":     {"test/electors/etcd_test.go", "test/electors/zookeeper_test.go", "test/electors/kubernetes_test.go"},
-	} {
-		blocks := regexp.MustCompile("(?s)\n```go\n(.*?)```").FindAllStringSubmatch(text(t, page), -1)
-		if len(blocks) == 0 {
-			t.Errorf("%s has no Go block", page)
-		}
-		for _, block := range blocks {
-			if !slices.ContainsFunc(sources, func(name string) bool { return strings.Contains(text(t, name), block[1]) }) {
-				t.Errorf("a Go block of %s is not in %v:\n%s", page, sources, block[1])
-			}
-		}
-	}
-}
 
 func TestContributingListsTheFilesOfLargePackages(t *testing.T) {
 	t.Parallel()

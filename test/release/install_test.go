@@ -3,12 +3,9 @@ package release_test
 import (
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/fenced-go/fenced/internal/testenv"
 )
@@ -105,28 +102,12 @@ func TestContribModulesInstallFromGit(t *testing.T) {
 	}
 }
 
-// The comments in the runbook's shell blocks are the expected output, in order.
 func TestRehearsalWithTheInstalledCommand(t *testing.T) {
-	page, err := os.ReadFile(root + "/docs/runbook.md")
-	check(t, err)
-	var script, want []string
-	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
-		script = append(script, block[1])
-		for _, comment := range regexp.MustCompile("(?m)^# (.*)").FindAllStringSubmatch(block[1], -1) {
-			want = append(want, regexp.QuoteMeta(comment[1]))
-		}
-	}
 	publish(t)
 	dir := t.TempDir()
 	t.Setenv("GOBIN", dir)
 	run(t, dir, "go", "install", "-modcacherw", "-trimpath", module+"/cmd/fenced@main")
 
-	cmd := exec.CommandContext(t.Context(), "bash", "-ec", strings.Join(script, ""))
-	cmd.Dir = dir
-	cmd.Env = []string{"PATH=" + dir + ":" + os.Getenv("PATH"), "FENCED_REDIS=" + testenv.NewRedis(t).Addr(), "FENCED_POSTGRES=" + testenv.Database(t)}
-	p := testenv.Start(t, cmd)
-	err = p.Wait(t, 2*time.Minute)
-	if err != nil || len(want) == 0 || !regexp.MustCompile("(?s)"+strings.Join(want, ".*")).MatchString(p.Output()) {
-		t.Errorf("%v: want %q in:\n%s", err, want, p.Output())
-	}
+	env := []string{"PATH=" + dir + ":" + os.Getenv("PATH"), "FENCED_REDIS=" + testenv.NewRedis(t).Addr(), "FENCED_POSTGRES=" + testenv.Database(t)}
+	follow(t, dir, env, readPage(t, "docs/runbook.md"))
 }

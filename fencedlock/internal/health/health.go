@@ -33,7 +33,7 @@ func (r *Report) Add(s Severity, name, node, text, advice string) {
 
 // AddRefusal appends the finding for a server that permanently refuses locks.
 func (r *Report) AddRefusal(node, text string) {
-	r.Add(Critical, "rights", node, text, "see docs/operations.md for the rights that are needed")
+	r.Add(Critical, "rights", node, text, "see docs/redis.md for the rights that are needed")
 }
 
 // Checker checks one kind of backend.

@@ -1,0 +1,188 @@
+package conventions_test
+
+import (
+	"go/scanner"
+	"go/token"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// filesWith returns the repository's files that end with one of the suffixes, outside testdata.
+func filesWith(t *testing.T, suffixes ...string) (names []string) {
+	t.Helper()
+	err := fs.WalkDir(os.DirFS(root), ".", func(name string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && (d.Name() == "testdata" || name != "." && strings.HasPrefix(d.Name(), ".")):
+			return fs.SkipDir
+		case slices.Contains(suffixes, path.Ext(name)):
+			names = append(names, name)
+		}
+		return nil
+	})
+	if err != nil || len(names) == 0 {
+		t.Fatalf("%d files: %v", len(names), err)
+	}
+	return names
+}
+
+// tokens returns Go source without its comments and layout.
+func tokens(source string) string {
+	var s scanner.Scanner
+	s.Init(token.NewFileSet().AddFile("", -1, len(source)), []byte(source), nil, 0)
+	var b strings.Builder
+	for {
+		_, tok, literal := s.Scan()
+		if tok == token.EOF {
+			return b.String() + "\x00"
+		}
+		if tok != token.SEMICOLON {
+			b.WriteString("\x00" + tok.String() + literal)
+		}
+	}
+}
+
+var (
+	goBlock   = regexp.MustCompile("(?ms)^ *```go\n(.*?)^ *```")
+	codeBlock = regexp.MustCompile("(?ms)^ *```.*?^ *```")
+	program   = regexp.MustCompile(`(?m)^package \w+$`)
+)
+
+// A sample is a whole file, which is vetted here, or an excerpt of a file that the suites compile.
+func TestGoSamplesCompile(t *testing.T) {
+	t.Parallel()
+	var sources []string
+	for _, name := range filesWith(t, ".go") {
+		sources = append(sources, tokens(text(t, name)))
+	}
+	samples := 0
+	for _, page := range filesWith(t, ".md") {
+		for _, m := range goBlock.FindAllStringSubmatch(text(t, page), -1) {
+			samples++
+			sample, excerpt := m[1], tokens(m[1])
+			if program.MatchString(sample) {
+				vet(t, page, sample)
+			} else if !slices.ContainsFunc(sources, func(s string) bool { return strings.Contains(s, excerpt) }) {
+				t.Errorf("%s: no Go file has this sample; add it to an example or a test:\n%s", page, sample)
+			}
+		}
+	}
+	if samples < 10 {
+		t.Errorf("only %d samples were found", samples)
+	}
+}
+
+// vet checks source with the dependencies of the root module.
+func vet(t *testing.T, page, source string) {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "main.go")
+	if err := os.WriteFile(file, []byte(source), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := exec.CommandContext(t.Context(), "go", "vet", "-C", root, file).CombinedOutput(); err != nil {
+		t.Errorf("%s: %v\n%s", page, err, out)
+	}
+}
+
+func prose(t *testing.T, page string) string {
+	t.Helper()
+	return codeBlock.ReplaceAllString(text(t, page), "")
+}
+
+// anchors returns those that GitHub gives the headings of page.
+func anchors(t *testing.T, page string) (all []string) {
+	t.Helper()
+	punctuation := regexp.MustCompile(`[^\pL\pN _-]`)
+	for _, m := range regexp.MustCompile(`(?m)^#+ (.*)`).FindAllStringSubmatch(prose(t, page), -1) {
+		all = append(all, strings.ReplaceAll(punctuation.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-"))
+	}
+	return all
+}
+
+func exists(name string) bool {
+	_, err := os.Stat(filepath.Join(root, name))
+	return err == nil
+}
+
+func TestLinksLeadSomewhere(t *testing.T) {
+	t.Parallel()
+	link := regexp.MustCompile(`\]\(([^):#]*)(?:#([^)]*))?\)`)
+	for _, page := range filesWith(t, ".md") {
+		for _, m := range link.FindAllStringSubmatch(prose(t, page), -1) {
+			target := page
+			if m[1] != "" {
+				target = path.Join(path.Dir(page), m[1])
+			}
+			if !exists(target) || m[2] != "" && !slices.Contains(anchors(t, target), m[2]) {
+				t.Errorf("%s: broken link %s", page, m[0][1:])
+			}
+		}
+	}
+}
+
+func TestCodeNamesPagesThatExist(t *testing.T) {
+	t.Parallel()
+	page := regexp.MustCompile(`\bdocs/[\w-]+\.md`)
+	for _, name := range append(filesWith(t, ".go", ".sh", ".yaml", ".mod", ".lua"), "Makefile") {
+		for _, target := range page.FindAllString(text(t, name), -1) {
+			if !exists(target) {
+				t.Errorf("%s names %s, which does not exist", name, target)
+			}
+		}
+	}
+}
+
+func TestReadmeListsEveryPage(t *testing.T) {
+	t.Parallel()
+	_, table, _ := strings.Cut(text(t, "README.md"), "## Documentation")
+	for _, page := range filesWith(t, ".md") {
+		if strings.HasPrefix(page, "docs/") && !strings.Contains(table, "("+page+")") {
+			t.Errorf("the README's table lacks %s", page)
+		}
+	}
+}
+
+func TestPagesNameTestsThatExist(t *testing.T) {
+	t.Parallel()
+	declared := map[string]bool{}
+	declaration := regexp.MustCompile(`(?m)^func ((?:Test|Fuzz)\w+)\(`)
+	for _, name := range filesWith(t, ".go") {
+		for _, m := range declaration.FindAllStringSubmatch(text(t, name), -1) {
+			declared[m[1]] = true
+		}
+	}
+	named := 0
+	mention := regexp.MustCompile("`((?:Test|Fuzz)[A-Z]\\w+)`")
+	for _, page := range filesWith(t, ".md") {
+		for _, m := range mention.FindAllStringSubmatch(text(t, page), -1) {
+			if named++; !declared[m[1]] {
+				t.Errorf("%s: there is no %s", page, m[1])
+			}
+		}
+	}
+	if named < 20 {
+		t.Errorf("only %d tests are named", named)
+	}
+}
+
+func TestEveryFaultInTheGuaranteesHasATest(t *testing.T) {
+	t.Parallel()
+	evidence := text(t, "docs/evidence.md")
+	rows := regexp.MustCompile(`(?m)^\| (.*?) \|`).FindAllStringSubmatch(text(t, "docs/guarantees.md"), -1)
+	for _, m := range rows {
+		if fault := m[1]; fault != "fault" && !strings.Contains(evidence, "\n- "+fault+": `Test") {
+			t.Errorf("docs/evidence.md names no test for %q", fault)
+		}
+	}
+	if len(rows) < 10 {
+		t.Errorf("only %d faults were found", len(rows))
+	}
+}
