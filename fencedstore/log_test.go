@@ -9,7 +9,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-const loggedHolder = "0123456789abcdef"
+const loggedHolder = "fedcba9876543210"
 
 var loggedFences = []fencedstore.Fence{
 	{Resource: "account/1", ID: 41, Holder: loggedHolder},
