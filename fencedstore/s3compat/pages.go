@@ -10,8 +10,12 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// maxParallel bounds the requests that one call has in flight.
-const maxParallel = 16
+const (
+	// maxParallel bounds the requests that one call has in flight.
+	maxParallel = 16
+	// maxParallelPages does so for pages, which are small and hold up a commit.
+	maxParallelPages = 48
+)
 
 // pageLoader reads the pages of a resource through the Store's cache.
 type pageLoader struct {
@@ -29,7 +33,7 @@ func (l pageLoader) Load(ctx context.Context, refs []register.Ref) ([]*register.
 			uncached = append(uncached, i)
 		}
 	}
-	return pages, parallel.Each(ctx, len(uncached), maxParallel, func(n int) (err error) {
+	return pages, parallel.Each(ctx, len(uncached), maxParallelPages, func(n int) (err error) {
 		i := uncached[n]
 		pages[i], err = l.fetch(ctx, refs[i])
 		return err
@@ -54,7 +58,7 @@ func (l pageLoader) fetch(ctx context.Context, ref register.Ref) (page *register
 // storePages uploads new pages. Readers know a page by its checksum, not its ETag, so a retry
 // may use the same name.
 func (s *Store) storePages(ctx context.Context, f fencedstore.Fence, pages []register.NewPage) error {
-	return parallel.Each(ctx, len(pages), maxParallel, func(i int) error {
+	return parallel.Each(ctx, len(pages), maxParallelPages, func(i int) error {
 		p := pages[i]
 		return s.repeat(ctx, p.Ref.Size, func(ctx context.Context) error {
 			_, err := s.newUpload(f, p.Ref.Data, "").single(ctx, p.Body)

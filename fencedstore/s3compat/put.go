@@ -10,6 +10,7 @@ import (
 	"hash"
 	"io"
 	"maps"
+	"sync"
 	"unicode/utf8"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -99,13 +100,13 @@ func (b *Batch) stage(ctx context.Context, body io.Reader, opts *PutOptions) (*r
 		return nil, err
 	}
 	if int64(len(first)) <= limit {
-		en.Value = first
+		en.Value = bytes.Clone(first) // without the buffer's spare room
 		b.room -= src.size
-	} else if err := b.uploads.add(ctx, en, first, src, opts); err != nil {
-		return nil, err
+		src.sum.Write(first)
+		src.describe(en)
+		return en, nil
 	}
-	en.Size, en.SHA256 = src.size, hex.EncodeToString(src.sum.Sum(nil))
-	return en, nil
+	return en, withCause(ctx, b.uploads.add(ctx, en, first, src, opts))
 }
 
 // inlineRoom is how many more bytes of values every commit of the resource may carry.
@@ -136,12 +137,25 @@ func (b *Batch) inlineLimit() int64 {
 	return min(int64(b.s.opts.InlineLimit), room)
 }
 
-// source reads a body piece by piece, and counts and hashes what it reads.
+// source reads a body piece by piece, and counts what it reads.
 type source struct {
 	r    io.Reader
 	sum  hash.Hash
 	size int64
 	end  bool
+}
+
+// hashWhile adds the next piece to the checksum while send runs.
+func (src *source) hashWhile(piece []byte, send func() error) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { src.sum.Write(piece) })
+	return send()
+}
+
+// describe gives en the size and checksum of the whole body.
+func (src *source) describe(en *register.Entry) {
+	en.Size, en.SHA256 = src.size, hex.EncodeToString(src.sum.Sum(nil))
 }
 
 // take reads the next n bytes, or fewer at the end of the body.
@@ -157,7 +171,7 @@ func (src *source) fill(buf *bytes.Buffer, n int64) error {
 	if src.end || missing <= 0 {
 		return nil
 	}
-	got, err := io.CopyN(io.MultiWriter(buf, src.sum), src.r, missing)
+	got, err := io.CopyN(buf, src.r, missing)
 	src.size += got
 	if err == io.EOF { //nolint:errorlint // what wraps it is the error of a body that broke
 		src.end = true

@@ -55,12 +55,15 @@ func (u *uploads) add(ctx context.Context, en *register.Entry, first []byte, src
 	weight := 1 + buf.Len()/(u.s.opts.PartSize/(maxParallel/partsInFlight))
 	return u.running.Go(ctx, weight, func() error {
 		defer partBuffers.Put(buf)
-		names, etag, err := u.s.single(u.background, u.f, u.seq, buf, en.Type)
-		u.record(names...)
-		if err == nil {
-			en.Data, en.ETag = names[len(names)-1], etag
-		}
-		return err
+		defer src.describe(en)
+		return src.hashWhile(buf.Bytes(), func() error {
+			names, etag, err := u.s.single(u.background, u.f, u.seq, buf, en.Type)
+			u.record(names...)
+			if err == nil {
+				en.Data, en.ETag = names[len(names)-1], etag
+			}
+			return err
+		})
 	})
 }
 
@@ -74,6 +77,7 @@ func (u *uploads) inParts(ctx context.Context, en *register.Entry, buf *bytes.Bu
 	if en.ETag, err = multipart.parts(ctx, buf, src, partSize); err != nil {
 		u.broken = append(u.broken, multipart)
 	}
+	src.describe(en)
 	return err
 }
 

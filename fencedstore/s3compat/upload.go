@@ -85,7 +85,7 @@ func (u *upload) parts(ctx context.Context, buf *bytes.Buffer, src *source, size
 			return "", fmt.Errorf("%w: more than %d parts of %d bytes; say PutOptions.Size or raise Options.PartSize", ErrTooLarge, maxParts, size)
 		}
 		part := types.CompletedPart{PartNumber: aws.Int32(int32(len(sent) + 1))} //nolint:gosec // at most maxParts
-		if err := u.part(ctx, &part, buf); err != nil {
+		if err := src.hashWhile(buf.Bytes(), func() error { return u.part(ctx, &part, buf) }); err != nil {
 			return "", err
 		}
 		sent = append(sent, part)
