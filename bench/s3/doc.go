@@ -15,4 +15,8 @@
 //
 // of which the one in as many requests is what to compare with.
 // The requests of each operation are counted, on the way to the server.
+//
+// With values of 10 KiB under random keys, it counts the bytes of a call in resources of 100 to
+// 100,000 keys. With 20 ms added to each round trip, it compares 32 writers of one resource with
+// bare PUTs, and times claims against a holder that writes in a loop.
 package main

@@ -25,7 +25,16 @@ func run(ctx context.Context, p *rounds.Program) (err error) {
 	if err := small(ctx, p, b); err != nil {
 		return err
 	}
-	return large(ctx, p, b)
+	if err := large(ctx, p, b); err != nil {
+		return err
+	}
+	if err := growth(ctx, p, server); err != nil {
+		return err
+	}
+	if err := concurrent(ctx, p, server); err != nil {
+		return err
+	}
+	return takeover(ctx, p, server)
 }
 
 func small(ctx context.Context, p *rounds.Program, b *bucket) error {

@@ -6,9 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -27,10 +25,10 @@ const registerSize = 2700
 
 // bucket is the variants on one server.
 type bucket struct {
-	name     string
-	api      *s3.Client
-	store    *s3compat.Store
-	requests atomic.Int64
+	name  string
+	api   *s3.Client
+	store *s3compat.Store
+	wire  *wire
 
 	value, register []byte
 	fence, claimed  fencedstore.Fence
@@ -38,26 +36,12 @@ type bucket struct {
 	writes          int
 }
 
-// RoundTrip implements [http.RoundTripper] and counts.
-func (b *bucket) RoundTrip(req *http.Request) (*http.Response, error) {
-	b.requests.Add(1)
-	return http.DefaultTransport.RoundTrip(req)
-}
-
 func newBucket(ctx context.Context, server *testenv.S3) (*bucket, error) {
 	b := &bucket{
 		name: server.Bucket, value: bytes.Repeat([]byte("v"), 100), register: bytes.Repeat([]byte("r"), registerSize),
 		fence: fence("bench"), claimed: fence("claims"),
 	}
-	b.api = s3.New(s3.Options{
-		BaseEndpoint: aws.String(server.DirectURL()), Region: "us-east-1", UsePathStyle: true,
-		HTTPClient:                 &http.Client{Transport: b},
-		RequestChecksumCalculation: aws.RequestChecksumCalculationWhenRequired,
-		ResponseChecksumValidation: aws.ResponseChecksumValidationWhenRequired,
-		Credentials: aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
-			return aws.Credentials{AccessKeyID: server.AccessKey, SecretAccessKey: server.SecretKey}, nil
-		}),
-	})
+	b.api, b.wire = connect(server, 0)
 	var err error
 	// Data that is no longer referred to would fill the disk: collect it at once.
 	if b.store, err = s3compat.Open(ctx, b.api, b.name, &s3compat.Options{Grace: -1}); err != nil {
@@ -186,11 +170,11 @@ func (b *bucket) count(ctx context.Context, p *rounds.Program, suffix string, go
 		if !ok {
 			continue
 		}
-		before := b.requests.Load()
+		before := b.wire.requests.Load()
 		if err := v.Do(ctx, 0); err != nil {
 			return err
 		}
-		n := float64(b.requests.Load() - before)
+		n := float64(b.wire.requests.Load() - before)
 		p.Report.AtMost(v.Name+suffix+"_requests", rounds.Spread{Low: n, Mid: n, High: n}, goal)
 	}
 	_, err := b.store.GC(ctx, b.fence)
