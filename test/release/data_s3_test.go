@@ -3,6 +3,7 @@ package release_test
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/json"
 	"fmt"
 	"io"
 	"strings"
@@ -40,6 +41,43 @@ func checkS3(t *testing.T, w writer) {
 			return store.Put(t.Context(), f, "new", strings.NewReader("new"), nil)
 		})
 		checkObjects(t, store, fences[version], entries) // rewriting the register lost nothing
+	}
+	checkReleaseOnLaterFormat(t, w, server, client, fences["2"])
+}
+
+// checkReleaseOnLaterFormat runs the release on a resource that was converted to format 3, and
+// again after MaxVersion has converted it back.
+func checkReleaseOnLaterFormat(t *testing.T, w writer, server *testenv.S3, client *s3.Client, written fencedstore.Fence) {
+	t.Helper()
+	f := fencedstore.Fence{Resource: written.Resource, ID: written.ID + 10, Holder: fencedstore.NewHolder()}
+	text, err := f.MarshalText()
+	check(t, err)
+	count := func() int {
+		out, err := client.ListObjectsV2(t.Context(), &s3.ListObjectsV2Input{Bucket: &server.Bucket})
+		check(t, err)
+		return len(out.Contents)
+	}
+	for _, c := range []struct {
+		maxVersion int
+		want       string
+	}{{3, "the register has format version 3, the greatest known is 2"}, {2, "<nil>"}} {
+		store, err := s3compat.Open(t.Context(), client, server.Bucket, &s3compat.Options{MaxVersion: c.maxVersion})
+		check(t, err)
+		check(t, store.Claim(t.Context(), f))
+		check(t, store.Put(t.Context(), f, "new", strings.NewReader("new"), nil))
+		before := count()
+		var results map[string]string
+		out := run(t, ".", string(w), "use-s3", server.DirectURL(), server.Bucket, server.AccessKey, server.SecretKey, string(text))
+		check(t, json.Unmarshal([]byte(out), &results))
+		for _, call := range []string{"list", "gc", "claim", "put"} {
+			if !strings.HasSuffix(results[call], c.want) {
+				t.Errorf("format %d: the release's %s: got %s, want %s", c.maxVersion, call, results[call], c.want)
+			}
+		}
+		if after := count(); c.maxVersion == 3 && after != before {
+			t.Errorf("the release left %d of %d objects", after, before)
+		}
+		checkObjects(t, store, written, 6500)
 	}
 }
 

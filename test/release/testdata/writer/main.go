@@ -26,6 +26,9 @@ func main() {
 		writePostgres(args[0])
 	case "s3":
 		writeS3(args[0], args[1], args[2], args[3])
+	case "use-s3":
+		useS3(args[0], args[1], args[2], args[3], args[4])
+		return
 	}
 	check(json.NewEncoder(os.Stdout).Encode(fences))
 }

@@ -2,23 +2,42 @@ package main
 
 import (
 	"context"
+	"encoding/json"
+	"fmt"
+	"os"
 	"strconv"
 	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 )
 
-// writeS3 leaves a register of each version. Both have an inline value and a large one.
-func writeS3(url, bucket, accessKey, secretKey string) {
-	store := must(s3compat.Open(ctx, s3.New(s3.Options{
+func openS3(url, bucket, accessKey, secretKey string, opts *s3compat.Options) *s3compat.Store {
+	return must(s3compat.Open(ctx, s3.New(s3.Options{
 		BaseEndpoint: &url, Region: "us-east-1", UsePathStyle: true,
 		Credentials: aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
 			return aws.Credentials{AccessKeyID: accessKey, SecretAccessKey: secretKey}, nil
 		}),
-	}), bucket, nil))
+	}), bucket, opts))
+}
+
+// useS3 makes a call of each kind with the fence, and prints their errors by name, as JSON.
+func useS3(url, bucket, accessKey, secretKey, fence string) {
+	store, f := openS3(url, bucket, accessKey, secretKey, &s3compat.Options{Grace: -1}), must(fencedstore.ParseFence(fence))
+	_, listErr := store.List(ctx, f.Resource, "")
+	_, gcErr := store.GC(ctx, f)
+	check(json.NewEncoder(os.Stdout).Encode(map[string]string{
+		"list": fmt.Sprint(listErr), "gc": fmt.Sprint(gcErr), "claim": fmt.Sprint(store.Claim(ctx, f)),
+		"put": fmt.Sprint(store.Put(ctx, f, "released", strings.NewReader("v"), nil)),
+	}))
+}
+
+// writeS3 leaves a register of each version. Both have an inline value and a large one.
+func writeS3(url, bucket, accessKey, secretKey string) {
+	store := openS3(url, bucket, accessKey, secretKey, nil)
 	opts := &s3compat.PutOptions{ContentType: "text/plain", Metadata: map[string]string{"by": "released"}}
 	for version, entries := range map[string]int{"1": 3, "2": 6500} {
 		f := claim(store, version, resource+version)
