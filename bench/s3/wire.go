@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -21,7 +22,9 @@ type wire struct {
 
 // RoundTrip implements [http.RoundTripper].
 func (w *wire) RoundTrip(req *http.Request) (*http.Response, error) {
-	w.requests.Add(1)
+	if !strings.HasSuffix(req.URL.Path, "/claim") { // a busy writer looks there by the clock, and no call waits for it
+		w.requests.Add(1)
+	}
 	w.travel()
 	resp, err := w.next.RoundTrip(req)
 	w.travel()
