@@ -6,20 +6,10 @@
 // each resource has one register, an object with the fence and a random write ID in its
 // bytes. It is changed only by small conditional PUTs, and never deleted.
 //
-//	holder A                      register                      holder B
-//	claim 41 ───────────────────▶ fence 41, ETag e1
-//	read statement ◀────────────
-//	~ paused ~
-//	                              fence 42, ETag e2 ◀────────── claim 42
-//	                              ────────────────────────────▶ read statement
-//	~ wakes up ~
-//	upload d/41/… ──────────────▶ an object that nobody refers to
-//	PUT If-Match: e1 ───────────▶ 412: *StaleError
-//	                              new statement, e3 ◀────────── PUT If-Match: e2
-//
 // Small values live in the register itself. Larger ones are uploaded to names
 // that are used once, in parts when they are large, and become visible when the
-// register refers to them. docs/s3-layout.md describes all that is stored.
+// register refers to them. So values are not stored under their own names. docs/s3.md is the
+// manual, and docs/s3-layout.md describes all that is stored.
 //
 // # Guarantees
 //
@@ -34,20 +24,18 @@
 // a write is lost or inconclusive, the same request is sent again until some write has
 // changed the ETag. From then on no copy of it can succeed, and the write IDs in the
 // register, the current one and the 64 before it, tell whether one did. Data that fits
-// one request is not repeated by the SDK either: it is sent again under another name, a
-// few times, whatever the client's Retryer says.
+// one request is not repeated by the SDK either: it is sent again under another name,
+// whatever the client's Retryer says.
 //
 // # What it does not do
 //
 // It protects only against writers that use this package. Restrict the credentials
 // of holders so that they cannot bypass it: on AWS a bucket policy can demand
-// s3:if-match or s3:if-none-match for the registers, see docs/s3-layout.md.
+// s3:if-match or s3:if-none-match for the registers, see docs/s3.md.
 //
-// The unit of atomicity is one resource; two of them are two registers. Each
-// commit writes all entries of the resource again, in one round trip, and commits to
-// a resource run one after another. A register has room for some thousand keys. What
-// does not fit its [MaxRegister] bytes goes to an object of its own, at the cost of a
-// request for each commit and read, up to [MaxManifest]; the object that a commit
+// The unit of atomicity is one resource; two of them are two registers. Commits to a resource
+// run one after another, and concurrent calls of one Store share them. Beyond some hundred keys
+// the entries move to a tree of immutable pages, which a Store caches. A page that a commit
 // replaces is garbage until a GC.
 //
 // A store that loses a register, or brings an older one back, loses the fence with
@@ -57,8 +45,9 @@
 // most of the time, or only on one of its front ends, passes the probe: run
 // package storetest against it.
 //
-// A ranged read is checked by position, size and the ETag of the whole object. Only
-// values that are inline, or read from end to end, are compared with their checksum.
+// A ranged read is checked by position and size. Only values that are inline, or read from end
+// to end, are compared with their checksum; so is, once, a value of up to 64 MiB whose ETag has
+// changed. Every write carries a digest, so that the store refuses one that was damaged.
 //
 // # Errors
 //

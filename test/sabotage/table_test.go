@@ -292,6 +292,13 @@ var sabotages = []sabotage{
 	},
 
 	{
+		name:   "a lock takes the key of the old library",
+		file:   "fencedlock/acquire.go",
+		text:   "a.locker.legacy == nil",
+		by:     "true",
+		caught: []catch{{"./test/rollout", "TestNewHolderWaitsForAnOldOne"}},
+	},
+	{
 		name:   "S3 writes on condition",
 		file:   "fencedstore/s3compat/state.go",
 		text:   "in.IfMatch = aws.String(s.quote(etag))",
