@@ -42,12 +42,14 @@ func TestRenewalInFlightWithoutTheLegacyKeyIsRepeatedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const every, trip = time.Minute, 100 * time.Millisecond
 		s, b := newTestScheduler(t)
-		l := grant(t, s, Terms{TTL: time.Hour, RenewEvery: every})
+		granted := make(chan *Lease, 1)
 		var first sync.Once
 		b.BeforeBatch = func(context.Context, []*backendtest.Call) error {
-			first.Do(func() { l.HoldLegacy(s.now()) })
+			first.Do(func() { (<-granted).HoldLegacy(s.now()) })
 			return nil
 		}
+		l := grant(t, s, Terms{TTL: time.Hour, RenewEvery: every})
+		granted <- l
 		<-time.After(every + trip)
 		if left, _ := l.Remaining(); left < time.Hour-Margin(time.Hour)-every/2 {
 			t.Errorf("the lease lasts %v, so it was not renewed", left)
