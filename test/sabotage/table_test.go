@@ -302,7 +302,7 @@ var sabotages = []sabotage{
 		name:   "S3 writes on condition",
 		file:   "fencedstore/s3compat/state.go",
 		text:   "in.IfMatch = aws.String(s.quote(etag))",
-		by:     "if !strings.HasSuffix(*in.Key, \"/register\") { in.IfMatch = aws.String(s.quote(etag)) }", // the probe of Open passes
+		by:     "if in.Metadata[metaWrite] == \"\" { in.IfMatch = aws.String(s.quote(etag)) }", // the probe of Open passes
 		caught: []catch{{s3Pkg, "TestConditionsOnTheWire"}},
 	},
 	{
