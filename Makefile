@@ -85,7 +85,7 @@ bench-stores: ## fenced files, HTTP requests and Redis writes against bare ones
 	cd bench && go run ./stores
 
 compare: ## count what is lost under each lock when holders are paused; QUICK=1 for a look, UPDATE=1 writes docs/benchmarks.md
-	cd bench && go run ./compare -svg $(if $(UPDATE),../docs/compare.svg -page ../docs/benchmarks.md,compare.svg)
+	cd bench && go run ./compare -svg $(if $(UPDATE),../docs/compare.svg -readme ../docs/benchmarks.md,compare.svg)
 
 load: ## keep the machine busy for a minute: latencies, no error, nothing that grows; QUICK=1 for ten seconds
 	cd bench && go run ./load

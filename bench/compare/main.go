@@ -45,7 +45,7 @@ func compare(ctx context.Context, out io.Writer, args []string) error {
 	flags.Uint64Var(&p.Seed, "seed", rand.Uint64(), "draws the pauses")
 	flags.IntVar(&p.Pauses, "pauses", p.Pauses, "how often each lock is paused")
 	flags.DurationVar(&p.Within, "within", p.Within, "how long one lock is tried at most")
-	page := flags.String("page", "", "write the result into this `file`, between its markers")
+	page := flags.String("readme", "", "write the result into this `file`, between its markers")
 	svg := flags.String("svg", "", "write the chart to this `file`")
 	_ = flags.Parse(args[1:])
 	_, _ = fmt.Fprintf(out, "seed %d, %d pauses\n\n", p.Seed, p.Pauses)
