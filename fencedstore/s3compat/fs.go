@@ -66,9 +66,12 @@ func (snap *snapshot) stat(name string) (fileInfo, error) {
 	if !fs.ValidPath(name) {
 		return fileInfo{}, fs.ErrInvalid
 	}
-	isDir := name == "."
+	if name == "." {
+		return fileInfo{path: name}, nil
+	}
+	isDir := false
 	err := snap.view.Range(snap.ctx, name+"/", "", func(key string, _ *register.Entry) bool {
-		isDir = isDir || isFileName(key)
+		isDir = isFileName(key)
 		return !isDir
 	})
 	if err != nil || isDir {

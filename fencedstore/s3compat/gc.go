@@ -33,8 +33,8 @@ type Collected struct {
 // are kept for Options.Grace, for readers. Uncommitted uploads of f's own tenure stay,
 // since one of its writers may be about to commit them.
 //
-// GC reads all pages of the resource. It also rewrites those that still hold a replaced or
-// deleted small value, so that a later GC removes it from the bucket.
+// GC reads all pages of the resource. It also moves recent changes into them, so that a later
+// GC removes replaced and deleted small values from the bucket.
 //
 // Under Options.MaxVersion 2 a register lists only 256 objects that lost their last key. If more
 // do so, a later tenure collects the rest, once the list has not overflowed for Grace.
@@ -78,7 +78,7 @@ func (g *collector) run(ctx context.Context) error {
 	err = g.s.listObjects(ctx, &s3.ListObjectsV2Input{Prefix: aws.String(g.folder + "d/")}, func(page *s3.ListObjectsV2Output) error {
 		return g.objects(ctx, page.Contents)
 	})
-	if err == nil && (compact || g.sweep.Finished()) {
+	if err == nil && (compact || g.sweep.HasExpired()) {
 		err = g.s.commit(ctx, "gc", g.f, []change{func(_ context.Context, d *register.Draft) error {
 			d.Forget(g.sweep)
 			d.Compact()

@@ -59,7 +59,7 @@ type GetOptions struct {
 // Get reads a key of a resource, or returns [fencedstore.ErrNotFound]. It needs
 // no fence: after its claim a holder reads what no older holder can change any
 // more. A small value takes one request, a larger one two. In a resource of more than some
-// hundred keys, up to four pages are read besides, unless they are cached.
+// hundred keys, a few pages are read besides, unless they are cached.
 func (s *Store) Get(ctx context.Context, resource, key string, opts *GetOptions) (*Object, error) {
 	if opts == nil {
 		opts = new(GetOptions)

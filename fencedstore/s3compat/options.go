@@ -24,13 +24,13 @@ const (
 	DefaultSettleTimeout  = 30 * time.Second
 	DefaultGrace          = time.Hour
 	DefaultCacheSize      = 32 << 20
-	// MaxRegister is the size of the largest register, in bytes.
-	MaxRegister = 1 << 20
+	// MaxRegister is the size of the largest register: 1 MiB.
+	MaxRegister = register.MaxSize
 	// MaxManifest is how much the entries and inline values of a resource may take under
-	// Options.MaxVersion 2, in bytes. An entry takes about 300.
-	MaxManifest = 16 << 20
-	// MaxKey is the length of the longest key, in bytes.
-	MaxKey = 1024
+	// Options.MaxVersion 2: 16 MiB. An entry takes about 300 bytes.
+	MaxManifest = register.MaxPageSize
+	// MaxKey is the length of the longest key: 1,024 bytes.
+	MaxKey = register.MaxKey
 )
 
 const (
@@ -77,7 +77,7 @@ type Options struct {
 	// [Store.PresignPut] and [Store.PresignGet] fail.
 	Presigner Presigner
 	// CacheSize bounds the cache of manifest pages, in bytes as they are stored; in memory they
-	// take about twice as much. Zero means DefaultCacheSize; negative means none.
+	// take more. Zero means DefaultCacheSize; negative means none.
 	CacheSize int
 	// MaxVersion is the newest register format that is written: 2 or 3. Zero means 3. Set 2
 	// while programs built with the first release use the same resources, since they refuse 3.

@@ -79,8 +79,8 @@ func (s *Sweep) Judge(name string, modified *time.Time) Verdict {
 	return Wait
 }
 
-// Finished reports whether [Draft.Forget] has something to forget.
-func (s *Sweep) Finished() bool {
+// HasExpired reports whether [Draft.Forget] has something to forget.
+func (s *Sweep) HasExpired() bool {
 	return len(s.log) > 0 || slices.ContainsFunc(s.reg.Dropped, func(d Dropped) bool { return d.Before(s.limit) })
 }
 
