@@ -177,7 +177,8 @@ func (a *acquisition) send(ctx context.Context, w *waitqueue.Waiter) (backend.Ac
 	for run := (failureRun{began: sent.Mono}); ; sent = l.now() {
 		a.attempts++
 		a.req.Proposal = sent.Proposal()
-		reply, failure := l.backend.Acquire(l.attemptContext(ctx, run.failures == 0), a.req)
+		result := l.backend.Acquire(l.attemptContext(ctx, run.failures == 0), []backend.AcquireRequest{a.req})[0]
+		reply, failure := result.Reply, result.Err
 		reply.SentAt = cmp.Or(reply.SentAt, sent)
 		a.maybeGranted = a.maybeGranted || reply.Status == backend.Granted || backend.MaybeApplied(failure)
 		if !backend.IsTransient(failure) {

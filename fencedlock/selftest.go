@@ -43,7 +43,7 @@ func (a *acquisition) finishSelfTest(ctx context.Context) error {
 	}
 	refence := a.req
 	refence.Proposal, refence.MinFence = 1, a.lock.fence.ID+1 // so that the counter issues it
-	_, err := b.Acquire(a.locker.requestContext(ctx), refence)
+	err := b.Acquire(a.locker.requestContext(ctx), []backend.AcquireRequest{refence})[0].Err
 	releaseErr := a.lock.Release(ctx)
 	if err == nil {
 		leave := a.lock.lease.ReleaseRequest()

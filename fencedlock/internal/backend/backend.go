@@ -29,7 +29,7 @@ type Backend interface {
 	Locks
 	// Acquire replies Granted, Held or Queued. If the owner has the lock already, it
 	// extends the lease.
-	Acquire(ctx context.Context, req AcquireRequest) (AcquireReply, error)
+	Acquire(ctx context.Context, reqs []AcquireRequest) []Result[AcquireReply]
 	// NewSession returns the value for the Session field of a new Owner.
 	NewSession() Session
 	// ServerOf names the server of key without a round trip. It returns "" if there is
@@ -65,7 +65,7 @@ type Locks interface {
 type Voter interface {
 	Locks
 	// Propose replies Granted, Held or Behind.
-	Propose(ctx context.Context, req ProposeRequest) (AcquireReply, error)
+	Propose(ctx context.Context, reqs []ProposeRequest) []Result[AcquireReply]
 	// Withdraw replies Released, Absent or Taken.
 	Withdraw(ctx context.Context, reqs []WithdrawRequest) []Result[Status]
 	// Repair replies Renewed if it created the lock, otherwise Taken.
@@ -99,6 +99,10 @@ type Capabilities struct {
 // ForEachServer groups items by the server of their key, and calls f for the groups in
 // parallel, so that a silent server delays no other.
 func ForEachServer[T any](b Backend, items []T, key func(T) string, f func(server string, items []T)) {
+	if len(items) == 1 {
+		f(b.ServerOf(key(items[0])), items)
+		return
+	}
 	groups := make(map[string][]T, 1)
 	for _, item := range items {
 		server := b.ServerOf(key(item))

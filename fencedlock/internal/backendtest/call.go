@@ -59,13 +59,14 @@ func (c *Call) Send(ctx context.Context, s Server) {
 	set := func(r []backend.Result[backend.Status]) {
 		c.Reply, c.Err = backend.AcquireReply{Status: r[0].Reply}, r[0].Err
 	}
+	grant := func(r []backend.Result[backend.AcquireReply]) { c.Reply, c.Err = r[0].Reply, r[0].Err }
 	switch c.Op {
 	case Acquire:
-		c.Reply, c.Err = s.Acquire(ctx, backend.AcquireRequest{Owner: ref.Owner, TTL: c.TTL, Proposal: c.Proposal, MinFence: c.MinFence, Entry: c.Entry})
+		grant(s.Acquire(ctx, []backend.AcquireRequest{{Owner: ref.Owner, TTL: c.TTL, Proposal: c.Proposal, MinFence: c.MinFence, Entry: c.Entry}}))
 	case Force:
 		c.Reply, c.Err = s.Force(ctx, backend.ForceRequest{Owner: ref.Owner, TTL: c.TTL, FenceID: c.FenceID})
 	case Propose:
-		c.Reply, c.Err = s.Propose(ctx, backend.ProposeRequest{Owner: ref.Owner, TTL: c.TTL, FenceID: c.Proposal, LastID: c.LastID})
+		grant(s.Propose(ctx, []backend.ProposeRequest{{Owner: ref.Owner, TTL: c.TTL, FenceID: c.Proposal, LastID: c.LastID}}))
 	case Renew:
 		set(s.Renew(ctx, []backend.RenewRequest{{LockRef: ref, TTL: c.TTL}}))
 	case Release:

@@ -45,8 +45,19 @@ func batch[Request, Reply any](ctx context.Context, m *Memory, reqs []Request, r
 }
 
 // Acquire implements [backend.Backend].
-func (m *Memory) Acquire(ctx context.Context, r backend.AcquireRequest) (backend.AcquireReply, error) {
-	return m.one(ctx, Call{Op: Acquire, TTL: r.TTL, Proposal: r.Proposal, MinFence: r.MinFence, Entry: r.Entry}.by(r.Owner))
+func (m *Memory) Acquire(ctx context.Context, reqs []backend.AcquireRequest) []backend.Result[backend.AcquireReply] {
+	return grants(ctx, m, reqs, func(r backend.AcquireRequest) *Call {
+		return Call{Op: Acquire, TTL: r.TTL, Proposal: r.Proposal, MinFence: r.MinFence, Entry: r.Entry}.by(r.Owner)
+	})
+}
+
+// grants is batch for requests that may grant a lock. A single one is not counted as a batch.
+func grants[Request any](ctx context.Context, m *Memory, reqs []Request, call func(Request) *Call) []backend.Result[backend.AcquireReply] {
+	if len(reqs) == 1 {
+		reply, err := m.one(ctx, call(reqs[0]))
+		return []backend.Result[backend.AcquireReply]{{Reply: reply, Err: err}}
+	}
+	return batch(ctx, m, reqs, func(c *Call) backend.AcquireReply { return c.Reply }, call)
 }
 
 // Force implements [backend.Locks].
@@ -55,8 +66,10 @@ func (m *Memory) Force(ctx context.Context, r backend.ForceRequest) (backend.Acq
 }
 
 // Propose implements [backend.Voter].
-func (m *Memory) Propose(ctx context.Context, r backend.ProposeRequest) (backend.AcquireReply, error) {
-	return m.one(ctx, Call{Op: Propose, TTL: r.TTL, Proposal: r.FenceID, LastID: r.LastID}.by(r.Owner))
+func (m *Memory) Propose(ctx context.Context, reqs []backend.ProposeRequest) []backend.Result[backend.AcquireReply] {
+	return grants(ctx, m, reqs, func(r backend.ProposeRequest) *Call {
+		return Call{Op: Propose, TTL: r.TTL, Proposal: r.FenceID, LastID: r.LastID}.by(r.Owner)
+	})
 }
 
 // Renew implements [backend.Locks].

@@ -42,7 +42,8 @@ func termsFor(ttl time.Duration) Terms { return Terms{TTL: ttl, RenewEvery: ttl 
 func grant(t *testing.T, s *Scheduler, terms Terms) *Lease {
 	t.Helper()
 	owner := backend.NewOwner("", fencedstore.NewHolder())
-	reply, err := s.backend.Acquire(t.Context(), backend.AcquireRequest{Owner: owner, TTL: terms.TTL, Proposal: 1})
+	result := s.backend.Acquire(t.Context(), []backend.AcquireRequest{{Owner: owner, TTL: terms.TTL, Proposal: 1}})[0]
+	reply, err := result.Reply, result.Err
 	l := s.NewLease(owner, terms, silentObserver{})
 	if err != nil || !l.Start(reply.Grant, Validity{Start: s.now(), TTL: terms.TTL}) {
 		t.Fatalf("got %+v, %v", reply, err)

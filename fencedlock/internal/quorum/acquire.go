@@ -29,59 +29,49 @@ var errOvertaken = &backend.TransientError{Err: fmt.Errorf("overtaken by others 
 var proposeOp = operation[backend.ProposeRequest, backend.AcquireReply]{
 	begin: func(n *node, req backend.ProposeRequest) { ballotOf(req.Owner).beginWrite(n.index) },
 	send: func(ctx context.Context, n *node, reqs []backend.ProposeRequest) []backend.Result[backend.AcquireReply] {
-		req := reqs[0]
-		reply, err := n.propose(ctx, req)
-		n.finishWrite(req.Owner, req.TTL, req.LastID, reply.Status, err)
-		return single(reply, err)
+		results := n.propose(ctx, reqs)
+		for i, req := range reqs {
+			n.finishWrite(req.Owner, req.TTL, req.LastID, results[i].Reply.Status, results[i].Err)
+		}
+		return results
 	},
 }
 
 // Acquire implements [backend.Backend]. It proposes one fence to all nodes. A node accepts if
 // the lock is free and the fence is above all that it accepted before. Two majorities share a
 // node, so a fence that a majority accepted is unique. After a refusal Acquire proposes a
-// higher fence, and counts from zero.
-func (q *Quorum) Acquire(ctx context.Context, req backend.AcquireRequest) (backend.AcquireReply, error) {
-	for number := 1; ; number++ {
-		r := q.newRound(req)
-		reply, err := r.run(ctx)
-		more := number < maxRounds
-		switch reply.Status {
-		case backend.Granted:
-			r.ballot.setWon(r.req.LastID)
-			q.withdraw(req.Owner, req.TTL, r.req.FenceID-1) // so that those nodes can be repaired
-			q.counters.update(req.Keys.Counter, r.req.LastID, r.behind > 0)
-			return reply, nil
-		case backend.Behind:
-			q.counters.update(req.Keys.Counter, r.ballot.highestSeen(), true)
-			if more {
-				continue
-			}
-			err = errOvertaken
-		case backend.Held:
-			if more && r.leads() && r.pause(ctx, number) {
-				continue
-			}
-			q.withdraw(req.Owner, req.TTL, r.req.LastID)
-			if more && r.split() && r.pause(ctx, number+1) {
-				continue // the others may have withdrawn too
-			}
-			return reply, nil
-		default:
-		}
-		// Others may reach more nodes. But an owner that replaces its fence has a lock to lose.
-		if req.MinFence == 0 {
-			q.withdraw(req.Owner, req.TTL, r.req.LastID)
-		}
-		if number > 1 { // an earlier round may have left votes
-			err = backend.MarkApplied(err)
-		}
-		return backend.AcquireReply{}, err
+// higher fence, and counts from zero. The requests share the round trip of each round.
+func (q *Quorum) Acquire(ctx context.Context, reqs []backend.AcquireRequest) []backend.Result[backend.AcquireReply] {
+	results := make([]backend.Result[backend.AcquireReply], len(reqs))
+	open := make([]*round, len(reqs))
+	for i, req := range reqs {
+		open[i] = q.newRound(req, 1, &results[i])
 	}
+	for len(open) > 0 {
+		q.poll(ctx, open)
+		var pause time.Duration
+		open = slices.DeleteFunc(open, func(r *round) bool {
+			d, again := r.conclude(ctx)
+			pause = max(pause, d)
+			return !again
+		})
+		if !retry.Sleep(pause, ctx.Done(), q.tasks.Done()) {
+			open = slices.DeleteFunc(open, (*round).stopIfHeld)
+		}
+		for i, r := range open {
+			open[i] = q.newRound(r.request, r.number+1, r.result)
+		}
+	}
+	return results
 }
 
 // round is the poll of one proposal.
 type round struct {
 	tally
+	request backend.AcquireRequest
+	number  int
+	result  *backend.Result[backend.AcquireReply]
+
 	req    backend.ProposeRequest
 	ballot *ballot
 	sentAt clock.Instant
@@ -90,8 +80,8 @@ type round struct {
 	others []backend.LockInfo
 }
 
-func (q *Quorum) newRound(req backend.AcquireRequest) *round {
-	r := &round{tally: tally{quorum: q}, ballot: ballotOf(req.Owner), sentAt: q.config.Clock()}
+func (q *Quorum) newRound(req backend.AcquireRequest, number int, result *backend.Result[backend.AcquireReply]) *round {
+	r := &round{tally: tally{quorum: q}, request: req, number: number, result: result, ballot: ballotOf(req.Owner), sentAt: q.config.Clock()}
 	var reserve int64
 	if req.Entry != nil {
 		reserve = ReservedFences
@@ -101,13 +91,69 @@ func (q *Quorum) newRound(req backend.AcquireRequest) *round {
 	return r
 }
 
-func (r *round) run(ctx context.Context) (backend.AcquireReply, error) {
-	if r.req.LastID >= backend.MaxFence {
-		return backend.AcquireReply{}, backend.ErrFenceOverflow
+// poll sends the proposals of rounds, and sets their results.
+func (q *Quorum) poll(ctx context.Context, rounds []*round) {
+	var reqs []backend.ProposeRequest
+	var polls []poll[backend.AcquireReply]
+	var results []*backend.Result[backend.AcquireReply]
+	timeout := q.Timeouts().Request()
+	for _, r := range rounds {
+		if r.req.LastID >= backend.MaxFence {
+			*r.result = backend.Result[backend.AcquireReply]{Err: backend.ErrFenceOverflow}
+			continue
+		}
+		reqs, polls, results = append(reqs, r.req), append(polls, r), append(results, r.result)
+		timeout = min(timeout, q.nodeTimeout(r.req.TTL))
 	}
-	result := proposeOp.broadcast(ctx, r.quorum, r.quorum.nodeTimeout(r.req.TTL), r.req).collect(ctx, r)[0]
-	r.took = r.quorum.now() - r.sentAt.Mono
-	return result.Reply, result.Err
+	for i, result := range proposeOp.broadcast(ctx, q, timeout, reqs...).collect(ctx, polls...) {
+		*results[i] = result
+	}
+}
+
+// conclude acts on the round's result. It reports whether another round follows, and after
+// what pause.
+func (r *round) conclude(ctx context.Context) (pause time.Duration, again bool) {
+	q, req, more := r.quorum, r.request, r.number < maxRounds
+	switch r.result.Reply.Status {
+	case backend.Granted:
+		r.ballot.setWon(r.req.LastID)
+		q.withdraw(req.Owner, req.TTL, r.req.FenceID-1) // so that those nodes can be repaired
+		q.counters.update(req.Keys.Counter, r.req.LastID, r.behind > 0)
+		return 0, false
+	case backend.Behind:
+		q.counters.update(req.Keys.Counter, r.ballot.highestSeen(), true)
+		if more {
+			return 0, true
+		}
+		*r.result = backend.Result[backend.AcquireReply]{Err: errOvertaken}
+	case backend.Held:
+		if pause, ok := r.pause(ctx, r.number); ok && more && r.leads() {
+			return pause, true
+		}
+		q.withdraw(req.Owner, req.TTL, r.req.LastID)
+		if pause, ok := r.pause(ctx, r.number+1); ok && more && r.split() {
+			return pause, true // the others may have withdrawn too
+		}
+		return 0, false
+	default:
+	}
+	// Others may reach more nodes. But an owner that replaces its fence has a lock to lose.
+	if req.MinFence == 0 {
+		q.withdraw(req.Owner, req.TTL, r.req.LastID)
+	}
+	if r.number > 1 { // an earlier round may have left votes
+		r.result.Err = backend.MarkApplied(r.result.Err)
+	}
+	return 0, false
+}
+
+// stopIfHeld makes Held the final result, and reports whether the round had that result.
+func (r *round) stopIfHeld() bool {
+	held := r.result.Reply.Status == backend.Held
+	if held {
+		r.quorum.withdraw(r.req.Owner, r.req.TTL, r.req.LastID)
+	}
+	return held
 }
 
 func (r *round) add(n *node, result backend.Result[backend.AcquireReply]) {
@@ -132,6 +178,7 @@ func (r *round) add(n *node, result backend.Result[backend.AcquireReply]) {
 
 func (r *round) decide(pending int) (result backend.Result[backend.AcquireReply], ok bool) {
 	q := r.quorum
+	r.took = q.now() - r.sentAt.Mono
 	top, topVotes := mostCommon(r.others)
 	voted := r.yes + r.behind + len(r.others)
 	mustRetry := r.behind > 0 && voted >= q.majority && (r.behind > q.Tolerance() || pending <= q.Tolerance())
@@ -167,13 +214,11 @@ func (r *round) leads() bool {
 	return order < 0 || order == 0 && rand.N(2) == 0
 }
 
-// pause gives the others some round trips to withdraw. It returns false if ctx leaves no
-// time for another round.
-func (r *round) pause(ctx context.Context, number int) bool {
+// pause is the time for the others to withdraw, some round trips. It returns false if ctx
+// leaves no time for another round.
+func (r *round) pause(ctx context.Context, number int) (time.Duration, bool) {
 	d := min(max(r.took, minPause)<<min(number, 6), maxPause)
 	d = d/2 + retry.Jitter(d/2)
-	if end, ok := ctx.Deadline(); ok && time.Until(end) < d+max(d, r.took) {
-		return false
-	}
-	return retry.Sleep(d, ctx.Done(), r.quorum.tasks.Done())
+	end, limited := ctx.Deadline()
+	return d, !limited || time.Until(end) >= d+max(d, r.took)
 }

@@ -55,22 +55,25 @@ func single[Reply any](reply Reply, err error) []backend.Result[Reply] {
 	return []backend.Result[Reply]{{Reply: reply, Err: err}}
 }
 
-// propose asks for the node's vote. Eligibility is checked again afterwards, because the
-// request may have gone over a new connection to a restarted server.
-func (n *node) propose(ctx context.Context, req backend.ProposeRequest) (none backend.AcquireReply, _ error) {
+// propose asks for the node's votes. Eligibility is checked again afterwards, because the
+// requests may have gone over a new connection to a restarted server.
+func (n *node) propose(ctx context.Context, reqs []backend.ProposeRequest) []backend.Result[backend.AcquireReply] {
 	began := n.quorum.now()
 	if err := n.checkEligible(ctx, began); err != nil {
-		return none, err
+		return backend.FailAll[backend.AcquireReply](len(reqs), err)
 	}
-	reply, err := n.Voter.Propose(ctx, req)
+	results := n.Voter.Propose(ctx, reqs)
 	ineligible := n.checkEligible(ctx, began)
-	switch {
-	case err != nil || ineligible == nil:
-		return reply, err
-	case reply.Status == backend.Granted:
-		return none, backend.MarkApplied(ineligible)
+	for i, r := range results {
+		switch {
+		case r.Err != nil || ineligible == nil:
+		case r.Reply.Status == backend.Granted:
+			results[i] = backend.Result[backend.AcquireReply]{Err: backend.MarkApplied(ineligible)}
+		default:
+			results[i] = backend.Result[backend.AcquireReply]{Err: ineligible}
+		}
 	}
-	return none, ineligible
+	return results
 }
 
 func (n *node) checkEligible(ctx context.Context, at time.Duration) error {
@@ -98,9 +101,9 @@ func (q *Quorum) TryNode(ctx context.Context, index int, o backend.Owner) error 
 		return errSkipped
 	}
 	return track(ctx, n, func() []backend.Result[backend.Status] {
-		reply, err := n.propose(deadline.Within(ctx, q.Timeouts().Request()), backend.ProposeRequest{Owner: o, TTL: ttl, FenceID: id, LastID: id})
-		if reply.Status != backend.Granted { // without an error, somebody else is checking
-			return single(reply.Status, err)
+		vote := n.propose(deadline.Within(ctx, q.Timeouts().Request()), []backend.ProposeRequest{{Owner: o, TTL: ttl, FenceID: id, LastID: id}})[0]
+		if vote.Reply.Status != backend.Granted { // without an error, somebody else is checking
+			return single(vote.Reply.Status, vote.Err)
 		}
 		renew := backend.RenewRequest{LockRef: backend.LockRef{Owner: o, FenceID: id}, TTL: ttl}
 		if results := n.Voter.Renew(deadline.Within(ctx, q.Timeouts().Request()), []backend.RenewRequest{renew}); results[0].Err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -27,55 +28,81 @@ func (d Durability) Enabled() bool { return d.Replicas > 0 || d.AllReplicas || d
 
 const needWait = "Options.Durability needs the command wait, for Local waitaof (Redis 7.2) with appendonly on, and for AllReplicas info"
 
-func (n *Node) acquireDurably(ctx context.Context, req backend.AcquireRequest) (backend.AcquireReply, error) {
-	var r backend.Result[backend.AcquireReply]
-	if err := n.await(ctx, req.Keys.Lock, func(ctx context.Context) { r.Reply, r.Err = n.acquireAndWait(ctx, req) }); err != nil {
-		return backend.AcquireReply{}, n.observe(err)
+func (n *Node) acquireDurably(ctx context.Context, reqs []backend.AcquireRequest) acquireResults {
+	reqs = slices.Clone(reqs) // may outlive the call
+	var results acquireResults
+	if err := n.await(ctx, reqs[0].Keys.Lock, func(ctx context.Context) { results = n.acquireAtPrimaries(ctx, reqs) }); err != nil {
+		return backend.FailAll[backend.AcquireReply](len(reqs), n.observe(err))
 	}
-	return r.Reply, r.Err
+	return results
 }
 
-// acquireAndWait pipelines the script and WAIT on one connection. On another connection
-// WAIT would have nothing to wait for, and would report success.
-func (n *Node) acquireAndWait(ctx context.Context, req backend.AcquireRequest) (none backend.AcquireReply, _ error) {
-	primary, err := n.PrimaryFor(ctx, req.Keys.Lock)
-	if err != nil {
-		return none, n.observe(err)
+// acquireAtPrimaries sends the requests of each primary together.
+func (n *Node) acquireAtPrimaries(ctx context.Context, reqs []backend.AcquireRequest) acquireResults {
+	indexes := map[redis.UniversalClient][]int{}
+	for i, req := range reqs {
+		primary, err := n.PrimaryFor(ctx, req.Keys.Lock)
+		if err != nil {
+			return backend.FailAll[backend.AcquireReply](len(reqs), n.observe(err))
+		}
+		indexes[primary] = append(indexes[primary], i)
 	}
+	results := make(acquireResults, len(reqs))
+	for primary, group := range indexes {
+		subset := make([]backend.AcquireRequest, len(group))
+		for j, i := range group {
+			subset[j] = reqs[i]
+		}
+		for j, result := range n.acquireAndWait(ctx, primary, subset) {
+			results[group[j]] = result
+		}
+	}
+	return results
+}
+
+// acquireAndWait pipelines the scripts and WAIT on one connection. On another connection
+// WAIT would have nothing to wait for, and would report success.
+func (n *Node) acquireAndWait(ctx context.Context, primary redis.UniversalClient, reqs []backend.AcquireRequest) acquireResults {
 	replicas, err := n.durability.replicasWanted(ctx, primary)
 	if err != nil {
-		return none, n.observe(err)
+		return backend.FailAll[backend.AcquireReply](len(reqs), n.observe(err))
 	}
-	c := acquireCommand(req)
-	var acquire *redis.StringCmd
+	acquires := make([]*redis.StringCmd, len(reqs))
 	var wait *redis.Cmd
+	withSource := false
 	send := func() error {
 		p, done := newPipeline(primary)
 		defer done()
-		acquire, wait = n.newCmd(ctx, c), n.durability.waitCmd(ctx, replicas)
-		_ = p.BatchProcess(ctx, acquire, wait)
+		for i, req := range reqs {
+			c := acquireCommand(req)
+			if withSource {
+				c = c.withSource()
+			}
+			acquires[i] = n.newCmd(ctx, c)
+			_ = p.Process(ctx, acquires[i])
+		}
+		wait = n.durability.waitCmd(ctx, replicas)
+		_ = p.Process(ctx, wait)
 		execPipeline(ctx, p)
-		return acquire.Err()
+		return acquires[0].Err()
 	}
 	n.retryReadOnly(ctx, send(), true, send)
-	if isNoScript(acquire.Err()) {
-		c = c.withSource()
+	if withSource = slices.ContainsFunc(acquires, func(c *redis.StringCmd) bool { return isNoScript(c.Err()) }); withSource {
 		_ = send()
 	}
-	if err := n.observe(acquire.Err()); err != nil {
-		if strings.HasPrefix(err.Error(), "MOVED ") {
+	results, shortfall := make(acquireResults, len(reqs)), n.checkWait(wait, replicas)
+	for i, req := range reqs {
+		r := &results[i]
+		if r.Err = n.observe(acquires[i].Err()); r.Err == nil {
+			r.Reply, r.Err = parseAcquire(req, acquires[i].Val())
+		} else if strings.HasPrefix(r.Err.Error(), "MOVED ") {
 			n.ReloadTopology(ctx) // a node's client does not tell the Cluster's
 		}
-		return none, err
+		if r.Reply.Status == backend.Granted && shortfall != nil {
+			r.Reply, r.Err = backend.AcquireReply{}, backend.MarkApplied(shortfall)
+		}
 	}
-	reply, err := parseAcquire(req, acquire.Val())
-	if reply.Status != backend.Granted {
-		return reply, err
-	}
-	if err := n.checkWait(wait, replicas); err != nil {
-		return none, backend.MarkApplied(err)
-	}
-	return reply, nil
+	return results
 }
 
 func (d Durability) replicasWanted(ctx context.Context, primary redis.UniversalClient) (int, error) {

@@ -46,16 +46,14 @@ func New(rdb redis.UniversalClient, timeouts backend.Timeouts, durability Durabi
 }
 
 // Acquire implements [backend.Backend].
-func (n *Node) Acquire(ctx context.Context, req backend.AcquireRequest) (backend.AcquireReply, error) {
+func (n *Node) Acquire(ctx context.Context, reqs []backend.AcquireRequest) acquireResults {
 	if n.durability.Enabled() {
-		return n.acquireDurably(ctx, req)
+		return n.acquireDurably(ctx, reqs)
 	}
-	text, err := n.exec(ctx, acquireCommand(req))
-	if err != nil {
-		return backend.AcquireReply{}, err
-	}
-	return parseAcquire(req, text)
+	return execEach(ctx, n, reqs, acquireCommand, parseAcquire)
 }
+
+type acquireResults = []backend.Result[backend.AcquireReply]
 
 // Release implements [backend.Locks].
 func (n *Node) Release(ctx context.Context, reqs []backend.ReleaseRequest) []backend.Result[backend.Status] {

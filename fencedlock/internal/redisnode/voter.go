@@ -25,12 +25,8 @@ func NewVoter(c *redis.Client, timeouts backend.Timeouts) *Voter {
 func (v *Voter) Client() redis.UniversalClient { return v.rdb }
 
 // Propose implements [backend.Voter].
-func (v *Voter) Propose(ctx context.Context, req backend.ProposeRequest) (backend.AcquireReply, error) {
-	text, err := v.exec(ctx, proposeCommand(req))
-	if err != nil {
-		return backend.AcquireReply{}, err
-	}
-	return parsePropose(req, text)
+func (v *Voter) Propose(ctx context.Context, reqs []backend.ProposeRequest) acquireResults {
+	return execEach(ctx, v.Node, reqs, proposeCommand, parsePropose)
 }
 
 // Withdraw implements [backend.Voter].
