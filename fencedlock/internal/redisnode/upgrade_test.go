@@ -3,8 +3,6 @@ package redisnode_test
 import (
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -22,13 +20,14 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// fencedlock/testdata/v1 has the scripts of the first release as it sends them. Here they and those of
+// fencedlock/testdata has the scripts of each release as it sends them. Here they and those of
 // today are asked about the same lock, as during a rolling update.
 //
 // Scripts may change. What a release has sent may not: leave its folder alone, and if a
 // test fails now, have the new script work together with the old one, or make a new format
-// (docs/formats.md). A release whose scripts differ from those in the newest folder gets one
-// of its own, from FENCED_TEST_FREEZE=v2 go test -run TestFreeze, and a type like version1.
+// (docs/formats.md, which also says how to add a release).
+
+const testdata = "../../testdata"
 
 // release asks Redis about the resource r as one release does, and tells the answer: a word
 // and the fence that it names, or 0.
@@ -52,11 +51,14 @@ func (r today) ask(t *testing.T, c backendtest.Call) (string, int64) {
 	return string(c.Reply.Status), max(c.Reply.Grant.FenceID, c.Reply.Current.FenceID, c.Reply.Counter)
 }
 
-// version1 is the first release. It uses nothing that may change: keys, values and arguments
+// frozen is a past release. It uses nothing that may change: keys, values and arguments
 // are written out.
-type version1 struct{ srv *testenv.Redis }
+type frozen struct {
+	testenv.Release
+	srv *testenv.Redis
+}
 
-func (r version1) ask(t *testing.T, c backendtest.Call) (string, int64) {
+func (r frozen) ask(t *testing.T, c backendtest.Call) (string, int64) {
 	t.Helper()
 	const lock, counter, queue, mark = "fenced:{r}:lock", "fenced:{r}:fence", "fenced:{r}:queue", "fenced:{r}:forced"
 	value := fmt.Sprint(c.Holder, ":", c.FenceID, ":", c.Label)
@@ -87,11 +89,7 @@ func (r version1) ask(t *testing.T, c backendtest.Call) (string, int64) {
 	case backendtest.Repair:
 		keys, args = []string{lock, counter}, []string{value, ttl, fmt.Sprint(c.LastID)}
 	}
-	text, err := os.ReadFile(filepath.Join("..", "..", "testdata", "v1", string(c.Op)+".lua"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	reply := r.srv.Do(t, slices.Concat([]string{"EVAL", string(text), fmt.Sprint(len(keys))}, keys, args)...)
+	reply := r.srv.Do(t, slices.Concat([]string{"EVAL", r.Text(t, string(c.Op)), fmt.Sprint(len(keys))}, keys, args)...)
 	words := append(strings.Fields(fmt.Sprint(reply)), "")
 	fence, _ := strconv.ParseInt(words[1], 10, 64)
 	return words[0], fence
@@ -105,18 +103,21 @@ type meeting struct {
 	fence int64 // the newest
 }
 
-// meet plays a scene twice: either release is the one and the other.
+// meet plays a scene twice for each past release: either release is the one and the other.
 func meet(t *testing.T, scene func(m *meeting, one, other release)) {
 	t.Helper()
 	srv := testenv.NewRedis(t)
 	rdb := redis.NewClient(&redis.Options{Addr: srv.Addr()})
 	defer func() { _ = rdb.Close() }()
-	old, now := version1{srv}, today{redisnode.NewVoter(rdb, backendtest.Timeouts)}
-	for name, who := range map[string][2]release{"old and new": {old, now}, "new and old": {now, old}} {
-		t.Run(name, func(t *testing.T) {
-			srv.Do(t, "FLUSHALL")
-			scene(&meeting{T: t, srv: srv, rdb: rdb}, who[0], who[1])
-		})
+	now := today{redisnode.NewVoter(rdb, backendtest.Timeouts)}
+	for _, r := range testenv.Releases(t, testdata) {
+		old := frozen{r, srv}
+		for name, who := range map[string][2]release{r.String() + " and today": {old, now}, "today and " + r.String(): {now, old}} {
+			t.Run(name, func(t *testing.T) {
+				srv.Do(t, "FLUSHALL")
+				scene(&meeting{T: t, srv: srv, rdb: rdb}, who[0], who[1])
+			})
+		}
 	}
 }
 
@@ -232,8 +233,21 @@ func TestNodeOfAQuorumServesTwoReleases(t *testing.T) {
 }
 
 // The steps above are single questions. This is a Locker, with all it does besides.
-func TestLockerAndTheFirstReleaseExcludeEachOther(t *testing.T) {
+func TestLockerAndEachReleaseExcludeEachOther(t *testing.T) {
 	t.Parallel()
+	for _, r := range testenv.Releases(t, testdata) {
+		t.Run(r.String(), func(t *testing.T) {
+			t.Parallel()
+			shareLock(t, r)
+			if r.Has("legacy") {
+				shareLegacyKey(t, r)
+			}
+		})
+	}
+}
+
+func shareLock(t *testing.T, r testenv.Release) {
+	t.Helper()
 	srv := testenv.NewRedis(t)
 	rdb := redis.NewClient(&redis.Options{Addr: srv.Addr()})
 	defer func() { _ = rdb.Close() }()
@@ -242,7 +256,7 @@ func TestLockerAndTheFirstReleaseExcludeEachOther(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = l.Close() }()
-	old := version1{srv}
+	old := frozen{r, srv}
 	acquire := backendtest.Call{Op: backendtest.Acquire, Holder: "old", Label: "old job", TTL: time.Minute, Proposal: time.Now().UnixMicro()}
 	k, err := l.TryAcquire(t.Context(), "r", nil)
 	if err != nil {
@@ -277,5 +291,38 @@ func TestLockerAndTheFirstReleaseExcludeEachOther(t *testing.T) {
 	}
 	if id := <-next; id <= fence {
 		t.Errorf("the new release got fence %d after %d", id, fence)
+	}
+}
+
+// shareLegacyKey lets a Locker and r compete for the key of another lock library.
+func shareLegacyKey(t *testing.T, r testenv.Release) {
+	t.Helper()
+	srv := testenv.NewRedis(t)
+	rdb := redis.NewClient(&redis.Options{Addr: srv.Addr()})
+	defer func() { _ = rdb.Close() }()
+	l, err := fencedlock.New(rdb, &fencedlock.Options{Legacy: &fencedlock.Legacy{Servers: []redis.UniversalClient{rdb}, Prefix: "old:"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = l.Close() }()
+	take := func() string {
+		return fmt.Sprint(srv.Do(t, "EVAL", r.Text(t, "legacy"), "1", "old:r", "0123456789abcdef0123456789abcdef:1:fenced", "60000"))
+	}
+	k, err := l.TryAcquire(t.Context(), "r", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := take(); !strings.HasPrefix(got, "held ") {
+		t.Errorf("the old release is told %q, want that the legacy key is held", got)
+	}
+	if err := k.Release(t.Context()); err != nil {
+		t.Error(err)
+	}
+	if got := take(); got != "granted" {
+		t.Errorf("the old release is told %q, want the legacy key", got)
+	}
+	var held *fencedlock.HeldError
+	if _, err := l.TryAcquire(t.Context(), "r", nil); !errors.As(err, &held) || !held.Legacy {
+		t.Errorf("the new release is told %v, want that the legacy key is held", err)
 	}
 }
