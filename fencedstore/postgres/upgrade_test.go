@@ -2,12 +2,14 @@ package postgres_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -17,15 +19,15 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// testdata/v1 has the statements of the first release. Here they and those of today use
+// testdata has the statements of each release. Here they and those of today use
 // one database with the schema of today, as after a migration while old processes run.
 //
 // Statements and functions may change. What a release has sent may not: leave its folder
 // alone, and if a test fails now, give the schema a new function beside the old one
-// (docs/formats.md). A release whose statements differ from those in the newest folder gets
-// one of its own, from FENCED_TEST_FREEZE=v2 go test -run TestFreeze, and a type like version1.
+// (docs/formats.md, which also says how to add a release).
 
 // TestFreeze makes a folder of testdata if it is told to. One that exists is never changed.
 func TestFreeze(t *testing.T) {
@@ -61,29 +63,51 @@ func (r today) work(ctx context.Context, f fencedstore.Fence, fn func(tx pgx.Tx)
 	return r.InTx(ctx, f, fn)
 }
 
-// version1 is the first release. It uses nothing that may change: arguments, SQLSTATEs and
+// frozen is a past release. It uses nothing that may change: arguments, SQLSTATEs and
 // details are written out.
-type version1 struct {
+type frozen struct {
 	testing.TB
 	*pgxpool.Pool
+	texts testenv.Release
 	guard string // the statement that it guards with
 }
 
-func (r version1) text(name string) string {
+func (r frozen) text(name string) string {
 	r.Helper()
-	text, err := os.ReadFile(filepath.Join("testdata", "v1", name+".sql"))
-	if err != nil {
-		r.Fatal(err)
-	}
-	return string(text)
+	return r.texts.Text(r, name)
 }
 
-func (r version1) claim(ctx context.Context, f fencedstore.Fence) error {
+// eachRelease runs test for each past release that has the statements named in needs.
+func eachRelease(t *testing.T, test func(*testing.T, testenv.Release), needs ...string) {
+	t.Helper()
+	releases := slices.DeleteFunc(testenv.Releases(t, "testdata"), func(r testenv.Release) bool {
+		return slices.ContainsFunc(needs, func(name string) bool { return !r.Has(name) })
+	})
+	if len(releases) == 0 {
+		t.Fatalf("no release has %v", needs)
+	}
+	for _, r := range releases {
+		t.Run(r.String(), func(t *testing.T) {
+			t.Parallel()
+			test(t, r)
+		})
+	}
+}
+
+// scan runs a statement that returns one row. An error ends the test.
+func (r frozen) scan(name string, args []any, dest ...any) {
+	r.Helper()
+	if err := r.QueryRow(r.Context(), r.text(name), args...).Scan(dest...); err != nil {
+		r.Fatalf("%s: %v", name, err)
+	}
+}
+
+func (r frozen) claim(ctx context.Context, f fencedstore.Fence) error {
 	_, err := r.Exec(ctx, r.text("claim"), f.Resource, f.ID, []byte(f.Holder), within.Milliseconds())
 	return r.refused(f, err)
 }
 
-func (r version1) work(ctx context.Context, f fencedstore.Fence, fn func(tx pgx.Tx) error) error {
+func (r frozen) work(ctx context.Context, f fencedstore.Fence, fn func(tx pgx.Tx) error) error {
 	args := []any{f.Resource, f.ID, []byte(f.Holder), within.Milliseconds()}
 	if r.guard == "guard_many" {
 		args = []any{`{"` + f.Resource + `"}`, fmt.Sprintf(`{"%d"}`, f.ID), fmt.Sprintf(`{"\\x%x"}`, f.Holder), nil}
@@ -96,7 +120,7 @@ func (r version1) work(ctx context.Context, f fencedstore.Fence, fn func(tx pgx.
 	})
 }
 
-func (r version1) refused(f fencedstore.Fence, err error) error {
+func (r frozen) refused(f fencedstore.Fence, err error) error {
 	var pg *pgconn.PgError
 	if !errors.As(err, &pg) {
 		return err
@@ -115,11 +139,16 @@ func (r version1) refused(f fencedstore.Fence, err error) error {
 
 func TestReleasesExcludeEachOthersHolders(t *testing.T) {
 	t.Parallel()
+	eachRelease(t, excludeHolders)
+}
+
+func excludeHolders(t *testing.T, texts testenv.Release) {
+	t.Helper()
 	s, pool := setUp(t)
 	now := today{newStore(t, pool, &postgres.Options{LockTimeout: within})}
 	id := int64(0)
 	for _, guard := range []string{"guard", "guard_caller", "guard_many"} {
-		old := version1{t, pool, guard}
+		old := frozen{t, pool, texts, guard}
 		for _, who := range [][2]release{{old, now}, {now, old}} {
 			one, other := who[0], who[1]
 			id += 2
@@ -170,8 +199,13 @@ func refuses(t *testing.T, what string, r release, old, next fencedstore.Fence) 
 
 func TestRowsAreSharedByReleases(t *testing.T) {
 	t.Parallel()
+	eachRelease(t, shareRows)
+}
+
+func shareRows(t *testing.T, texts testenv.Release) {
+	t.Helper()
 	rows, pool := accounts(t)
-	old := version1{t, pool, ""}
+	old := frozen{t, pool, texts, ""}
 	for i, name := range []string{"row_claim", "row_update", "row_upsert", "row_delete"} {
 		first, next, last := fence("account/1", int64(3*i+1)), fence("account/1", int64(3*i+2)), fence("account/1", int64(3*i+3))
 		write := func(f fencedstore.Fence) error {
@@ -202,8 +236,13 @@ func TestRowsAreSharedByReleases(t *testing.T) {
 
 func TestTableProtectedByAnotherReleaseLetsInWhoShowsAFence(t *testing.T) {
 	t.Parallel()
+	eachRelease(t, shareProtectedTable)
+}
+
+func shareProtectedTable(t *testing.T, texts testenv.Release) {
+	t.Helper()
 	s, pool := setUp(t)
-	old := version1{t, pool, "guard"}
+	old := frozen{t, pool, texts, "guard"}
 	f := claimed(t, s, "r/a", 1)
 	mustScript(t, pool, "create table stock (shelf text, n int); insert into stock values ('a', 0)")
 	protections := map[string][]any{
@@ -237,9 +276,14 @@ func TestTableProtectedByAnotherReleaseLetsInWhoShowsAFence(t *testing.T) {
 
 func TestWorkDoneOnceIsDoneForEveryRelease(t *testing.T) {
 	t.Parallel()
+	eachRelease(t, shareOnce)
+}
+
+func shareOnce(t *testing.T, texts testenv.Release) {
+	t.Helper()
 	_, pool := setUp(t)
 	old := func(key string) (first bool, err error) {
-		err = pool.QueryRow(t.Context(), version1{t, pool, ""}.text("once"), key, nil, nil).Scan(&first)
+		err = pool.QueryRow(t.Context(), frozen{t, pool, texts, ""}.text("once"), key, nil, nil).Scan(&first)
 		return first, err
 	}
 	now := func(key string) (bool, error) { return postgres.RunOnce(t.Context(), pool, key, noop) }
@@ -253,13 +297,18 @@ func TestWorkDoneOnceIsDoneForEveryRelease(t *testing.T) {
 }
 
 // What operators call, and what a process asks when it starts.
-func TestOtherStatementsOfTheFirstReleaseWork(t *testing.T) {
+func TestOtherStatementsOfEachReleaseWork(t *testing.T) {
 	t.Parallel()
+	eachRelease(t, runOtherStatements)
+}
+
+func runOtherStatements(t *testing.T, texts testenv.Release) {
+	t.Helper()
 	s, pool := setUp(t)
 	claimed(t, s, "r", 1)
 	mustScript(t, pool, "create table account (id int primary key, balance int)")
 	mustScript(t, pool, "update fencedstore.fence set claimed_at = now() - interval '1 day'")
-	old := version1{t, pool, ""}
+	old := frozen{t, pool, texts, ""}
 	one := func(name string, args ...any) any {
 		rows, err := pool.Query(t.Context(), old.text(name), args...)
 		if err != nil {
@@ -283,13 +332,173 @@ func TestOtherStatementsOfTheFirstReleaseWork(t *testing.T) {
 	var role string
 	var readOnly, schema, usage bool
 	var functions, executable []string
-	err := pool.QueryRow(t.Context(), old.text("check")).Scan(&role, &readOnly, &schema, &usage, &functions, &executable)
-	if err != nil {
-		t.Fatal(err)
+	needed := []string{"version", "claim", "guard", "guard_many", "holders"}
+	if texts.Number == 1 {
+		old.scan("check", nil, &role, &readOnly, &schema, &usage, &functions, &executable)
+	} else { // lines in place of arrays
+		var all, granted string
+		old.scan("check", nil, &role, &readOnly, &schema, &usage, &all, &granted)
+		functions, executable = strings.Fields(all), strings.Fields(granted)
+		needed = append(needed, "claim_many", "take_over", "evict_older", "terminate")
 	}
-	for _, name := range []string{"version", "claim", "guard", "guard_many", "holders"} {
+	for _, name := range needed {
 		if !slices.Contains(executable, name) {
-			t.Errorf("the first release misses the function %s in %v", name, functions)
+			t.Errorf("the release misses the function %s in %v", name, functions)
 		}
+	}
+}
+
+// decode runs a statement that returns JSON.
+func (r frozen) decode(name string, result any, args ...any) {
+	r.Helper()
+	var text string
+	r.scan(name, args, &text)
+	if err := json.Unmarshal([]byte(text), result); err != nil {
+		r.Fatalf("%s: %v", name, err)
+	}
+}
+
+// frozenArrays returns the resources, IDs and holders of fs as a release sends them.
+func frozenArrays(fs ...fencedstore.Fence) []any {
+	var resources, ids, holders []string
+	for _, f := range fs {
+		resources = append(resources, `"`+f.Resource+`"`)
+		ids = append(ids, fmt.Sprintf(`"%d"`, f.ID))
+		holders = append(holders, fmt.Sprintf(`"\\x%x"`, f.Holder))
+	}
+	literal := func(items []string) string { return "{" + strings.Join(items, ",") + "}" }
+	return []any{literal(resources), literal(ids), literal(holders)}
+}
+
+func TestGroupClaimOfEachReleaseCounts(t *testing.T) {
+	t.Parallel()
+	eachRelease(t, claimGroup, "claim_many")
+}
+
+func claimGroup(t *testing.T, texts testenv.Release) {
+	t.Helper()
+	s, pool := setUp(t)
+	first, newer, next := claimed(t, s, "r", 1), claimed(t, s, "other", 5), fence("r", 2)
+	var skipped []int
+	frozen{t, pool, texts, ""}.decode("claim_many", &skipped, frozenArrays(next, fence("other", 4))...)
+	if !slices.Equal(skipped, []int{2}) {
+		t.Errorf("got the skipped positions %v, want 2", skipped)
+	}
+	refuses(t, "after a group claim", today{s}, first, next)
+	if err := s.InTx(t.Context(), newer, noop); err != nil {
+		t.Errorf("after a skipped claim: %v", err)
+	}
+}
+
+func TestEachReleaseSeesAndEvictsAHolderOfToday(t *testing.T) {
+	t.Parallel()
+	eachRelease(t, seeAndEvict, "take_over")
+}
+
+func seeAndEvict(t *testing.T, texts testenv.Release) {
+	t.Helper()
+	s, pool := setUp(t)
+	old, first, next := frozen{t, pool, texts, ""}, claimed(t, s, "r", 1), fence("r", 2)
+	err := s.InTx(t.Context(), first, func(tx pgx.Tx) error {
+		pids := []uint32{tx.Conn().PgConn().PID()}
+		var busy struct{ PIDs []uint32 }
+		if old.decode("holders", &busy, "r"); !slices.Equal(busy.PIDs, pids) {
+			t.Errorf("holders: got %v, want %v", busy.PIDs, pids)
+		}
+		var mark struct {
+			ID        int64
+			ClaimedAt time.Time `json:"claimed_at"`
+			Sessions  []struct{ PID uint32 }
+		}
+		old.decode("marks", &mark, `{"r"}`)
+		if mark.ID != first.ID || mark.ClaimedAt.IsZero() || len(mark.Sessions) != 1 || mark.Sessions[0].PID != pids[0] {
+			t.Errorf("marks: got %+v, want fence %d with the session %v", mark, first.ID, pids)
+		}
+		var result struct {
+			Claimed bool
+			Older   int64
+			Evicted []uint32
+		}
+		old.decode("take_over", &result, next.Resource, next.ID, []byte(next.Holder), within.Milliseconds(), nil)
+		if !result.Claimed || result.Older != first.ID || !slices.Equal(result.Evicted, pids) {
+			t.Errorf("take_over: got %+v, want a claim that evicts %v of fence %d", result, pids, first.ID)
+		}
+		return nil
+	})
+	if err == nil {
+		t.Error("the evicted transaction committed")
+	}
+	refuses(t, "after a takeover", today{s}, first, next)
+}
+
+// The release's DO block depends on the SQLSTATEs of fencedstore.guard, and on one of its messages.
+func TestOptionalGuardOfEachReleaseSkipsOnlyUnclaimedFences(t *testing.T) {
+	t.Parallel()
+	eachRelease(t, guardOptional, "guard_optional")
+}
+
+func guardOptional(t *testing.T, texts testenv.Release) {
+	t.Helper()
+	s, pool := setUp(t)
+	old := frozen{t, pool, texts, ""}
+	var raised int64
+	old.scan("raise", []any{10}, &raised) // leaves a floor
+	inner, outer := claimed(t, s, "inner", 20), claimed(t, s, "outer", 20)
+	for name, c := range map[string]struct {
+		required, optional fencedstore.Fence
+		want               error
+	}{
+		"claimed":             {inner, outer, nil},
+		"not claimed":         {inner, fence("unknown", 20), nil},
+		"below the floor":     {inner, fence("unknown", 5), nil},
+		"stale":               {inner, fence("outer", 19), fencedstore.ErrStale},
+		"required, unclaimed": {fence("unknown", 20), outer, fencedstore.ErrNotClaimed},
+		"required, too low":   {fence("unknown", 5), outer, fencedstore.ErrStale},
+	} {
+		var guarded bool
+		err := pgx.BeginFunc(t.Context(), pool, func(tx pgx.Tx) error {
+			b := &pgx.Batch{}
+			b.Queue(old.text("guard_optional_args"), append(frozenArrays(c.required, c.optional), nil, 1)...)
+			b.Queue(old.text("guard_optional"))
+			b.Queue(old.text("same_tx")).QueryRow(func(row pgx.Row) error { return row.Scan(&guarded) })
+			return tx.SendBatch(t.Context(), b).Close()
+		})
+		if err = old.refused(c.optional, err); !errors.Is(err, c.want) || guarded != (c.want == nil) {
+			t.Errorf("%s: got %v, guarded: %v, want %v", name, err, guarded, c.want)
+		}
+	}
+}
+
+func TestChecksOfEachReleaseUnderstandTheSchema(t *testing.T) {
+	t.Parallel()
+	eachRelease(t, checkSchemaAsRelease, "protected")
+}
+
+func checkSchemaAsRelease(t *testing.T, texts testenv.Release) {
+	t.Helper()
+	_, pool := setUp(t)
+	old := frozen{t, pool, texts, ""}
+	var version int
+	if old.scan("version", nil, &version); version < 6 {
+		t.Errorf("got schema %d, want at least 6", version)
+	}
+	var owner, unreachable string
+	var mayTerminate bool
+	if old.scan("signal", nil, &owner, &mayTerminate, &unreachable); owner == "" || !mayTerminate {
+		t.Errorf("signal: got the owner %q, who may end sessions: %v", owner, mayTerminate)
+	}
+	mustScript(t, pool, "create table stock (shelf text)")
+	for statement, wantTrial := range map[string]bool{
+		"select fencedstore.protect('stock', 'r')":                 false,
+		"select fencedstore.protect('stock', 'r', p_warn => true)": true,
+		"select fencedstore.protect_by('stock', 'shelf', 'r/')":    false,
+	} {
+		mustScript(t, pool, statement)
+		var name string
+		var onTrial, disabled, removable bool
+		if old.scan("protected", nil, &name, &onTrial, &disabled, &removable); name != "stock" || onTrial != wantTrial || disabled {
+			t.Errorf("after %s: got %s, on trial: %v, disabled: %v", statement, name, onTrial, disabled)
+		}
+		mustScript(t, pool, "select fencedstore.unprotect('stock')")
 	}
 }

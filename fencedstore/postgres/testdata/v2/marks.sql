@@ -1,0 +1,1 @@
+select to_json(m) from fencedstore.marks($1::text::text[]) m

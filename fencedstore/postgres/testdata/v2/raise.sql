@@ -1,0 +1,1 @@
+select fencedstore.raise(nullif($1::int8, 0))
