@@ -1,0 +1,67 @@
+package redisstore
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"strconv"
+	"testing"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+// testdata has the scripts of each release. Here they and those of today use one resource, as
+// during a rolling update. The scripts of a release never change: see docs/formats.md.
+
+// frozen is a past release. Its keys, marks and arguments are written out.
+type frozen struct {
+	testenv.Release
+	server *testenv.Redis
+}
+
+func frozenMark(f fencedstore.Fence) string {
+	hash := sha256.Sum256([]byte(f.Holder))
+	return fmt.Sprintf("%019d:%x", f.ID, hash[:16])
+}
+
+// wantClaim claims f, and compares the mark afterwards with that of newest.
+func (r frozen) wantClaim(t *testing.T, f, newest fencedstore.Fence) {
+	t.Helper()
+	if got := r.server.Do(t, "EVAL", r.Text(t, "claim"), "1", "fencedstore:{r}:r", frozenMark(f), ""); got != frozenMark(newest) {
+		t.Fatalf("claim of fence %d: got the mark %v, want %s", f.ID, got, frozenMark(newest))
+	}
+}
+
+// wantIncr increments n as call seq of a lane. The reply is a list of results, or the mark that refuses f.
+func (r frozen) wantIncr(t *testing.T, f fencedstore.Fence, seq int, want string) {
+	t.Helper()
+	reply := r.server.Do(t, "EVAL", r.Text(t, "exec"), "2", "fencedstore:{r}:r", "n", frozenMark(f), "LANE", strconv.Itoa(seq), "2", "incr", "n", "")
+	if got := fmt.Sprint(reply); got != want {
+		t.Fatalf("call %d with fence %d: got %s, want %s", seq, f.ID, got, want)
+	}
+}
+
+func TestReleasesShareAMark(t *testing.T) {
+	t.Parallel()
+	for _, r := range testenv.Releases(t, "testdata") {
+		t.Run(r.String(), func(t *testing.T) {
+			t.Parallel()
+			server, ctx := testenv.NewRedis(t), t.Context()
+			s, old := claimed(t, server), frozen{r, server}
+			old.wantIncr(t, fence(1), 1, "[1]")
+			wantErr(t, s.Claim(ctx, fence(1)), nil)
+			wantErr(t, incr(ctx, s, fence(1), "n"), nil)
+			old.wantIncr(t, fence(1), 1, "[1]") // a retry still finds its receipt
+
+			old.wantClaim(t, fence(2), fence(2))
+			wantErr(t, s.Claim(ctx, fence(1)), fencedstore.ErrStale)
+			wantErr(t, incr(ctx, s, fence(1), "n"), fencedstore.ErrStale)
+			wantErr(t, incr(ctx, s, fence(2), "n"), nil)
+
+			wantErr(t, s.Claim(ctx, fence(3)), nil)
+			old.wantClaim(t, fence(2), fence(3))
+			old.wantIncr(t, fence(2), 2, frozenMark(fence(3)))
+			wantValue(t, s, "n", "3")
+		})
+	}
+}
