@@ -15,7 +15,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # the release checks build the released commit
+          fetch-depth: 0 # the release checks build the released commits
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:

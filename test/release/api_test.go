@@ -1,38 +1,98 @@
 package release_test
 
 import (
+	"path"
 	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 )
 
-// incompatibleChanges returns what apidiff finds between the module in oldDir and the
-// working tree. apidiff exits with 0 either way.
-func incompatibleChanges(t *testing.T, oldDir string) string {
+// limitChange matches the one constant that may change, and only upwards.
+var limitChange = regexp.MustCompile(`^- \./fencedlock\.MaxResources: value changed from (\d+) to (\d+)$`)
+
+func isRaisedLimit(change string) bool {
+	m := limitChange.FindStringSubmatch(change)
+	if m == nil {
+		return false
+	}
+	from, errFrom := strconv.Atoi(m[1])
+	to, errTo := strconv.Atoi(m[2])
+	return errFrom == nil && errTo == nil && to > from
+}
+
+// apidiff is the path of that tool.
+type apidiff string
+
+// export writes the API of the module in the folder sub of tree, and returns the file.
+func (a apidiff) export(t *testing.T, tree, sub string) string {
 	t.Helper()
-	apidiff := run(t, ".", "go", "tool", "-n", "apidiff")
-	oldAPI := filepath.Join(t.TempDir(), "api")
-	run(t, oldDir, apidiff, "-m", "-w", oldAPI, module)
-	return run(t, root, apidiff, "-m", "-incompatible", oldAPI, module)
+	file := filepath.Join(t.TempDir(), "api")
+	run(t, filepath.Join(tree, sub), string(a), "-m", "-w", file, path.Join(module, sub))
+	return file
 }
 
-func TestAPIIsCompatibleWithTheRelease(t *testing.T) {
-	dir := checkoutRelease(t)
-	if changes := incompatibleChanges(t, dir); changes != "" {
-		t.Errorf("incompatible changes:\n%s", changes)
-	}
-
-	// The check must be able to fail.
-	writeFile(t, dir, "migrations/extra.go", "package migrations\n\nfunc Extra() {}\n")
-	if changes := incompatibleChanges(t, dir); !strings.Contains(changes, "Extra: removed") {
-		t.Errorf("a removed function is reported as %q", changes)
-	}
+// breaks returns the incompatible changes between two exports. apidiff exits with 0 either way.
+func (a apidiff) breaks(t *testing.T, oldAPI, newAPI string) string {
+	t.Helper()
+	changes := strings.Split(run(t, ".", string(a), "-m", "-incompatible", oldAPI, newAPI), "\n")
+	return strings.Join(slices.DeleteFunc(changes, isRaisedLimit), "\n")
 }
 
-func TestReleasedTestdataIsFrozen(t *testing.T) {
-	for _, dir := range []string{"fencedlock/testdata/v1", "fencedstore/postgres/testdata/v1"} {
-		if diff := run(t, root, "git", "diff", released, "--", dir); diff != "" {
-			t.Errorf("%s differs from the release:\n%s", dir, diff)
+// modules returns the folders of the release's importable modules.
+func (r release) modules(t *testing.T) []string {
+	t.Helper()
+	dirs := []string{"."}
+	for _, file := range r.files(t, "contrib") {
+		if path.Base(file) == "go.mod" {
+			dirs = append(dirs, path.Dir(file))
+		}
+	}
+	return dirs
+}
+
+func TestAPIIsCompatibleWithEachRelease(t *testing.T) {
+	tool := apidiff(run(t, ".", "go", "tool", "-n", "apidiff"))
+	t.Setenv("GOFLAGS", run(t, ".", "go", "env", "GOFLAGS")+" -trimpath") // all checkouts share the build cache
+	today := make(map[string]string)
+	for _, r := range releases {
+		for _, sub := range r.modules(t) {
+			if today[sub] == "" {
+				today[sub] = tool.export(t, root, sub)
+			}
+		}
+	}
+	eachRelease(t, "go.mod", func(t *testing.T, r release, dir string) {
+		t.Helper()
+		for _, sub := range r.modules(t) {
+			// The check must be able to fail: this function is the only break that it may find.
+			pkg := sub
+			if sub == "." {
+				pkg = "migrations"
+			}
+			writeFile(t, dir, pkg+"/extra.go", "package "+path.Base(pkg)+"\n\nfunc Extra() {}\n")
+			got := tool.breaks(t, tool.export(t, dir, sub), today[sub])
+			if !regexp.MustCompile(`^- (\./migrations\.)?Extra: removed$`).MatchString(got) {
+				t.Errorf("module %s: want no incompatible change but the test's own Extra, got:\n%s", sub, got)
+			}
+		}
+	})
+}
+
+func TestOnlyAHigherMaxResourcesIsCompatible(t *testing.T) {
+	for change, want := range map[string]bool{
+		"- ./fencedlock.MaxResources: value changed from 1000 to 10000":   true,
+		"- ./fencedlock.MaxResources: value changed from 1000 to 999":     false,
+		"- ./fencedlock.MaxResources: value changed from 1000 to 10000.5": false,
+		"- ./fencedlock.MaxResources: changed from untyped int to int":    false,
+		"- ./fencedlock.MaxResources: removed":                            false,
+		"- ./fencedlock.MaxLabel: value changed from 1000 to 10000":       false,
+		"- ./fencedstore.MaxResources: value changed from 1000 to 10000":  false,
+	} {
+		if got := isRaisedLimit(change); got != want {
+			t.Errorf("%s: got %v, want %v", change, got, want)
 		}
 	}
 }

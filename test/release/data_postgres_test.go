@@ -3,6 +3,7 @@ package release_test
 import (
 	"errors"
 	"slices"
+	"strconv"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -21,6 +22,9 @@ func checkPostgres(t *testing.T, w writer) {
 	db := server.NewDatabase(t)
 	url := server.DirectURL(db)
 	fences := w.write(t, "postgres", url)
+	if got := server.Do(t, db, "SELECT fencedstore.version()")[0][0]; got != strconv.Itoa(w.schema) {
+		t.Fatalf("the release installed schema %s, want %d", got, w.schema)
+	}
 	testdb.Migrate(t, url)
 	checkSchema(t, server, db)
 

@@ -8,6 +8,8 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/redisstore"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -42,6 +44,24 @@ func checkRedis(t *testing.T, w writer) {
 		check(t, err)
 		if got, old := lock.Fence().ID, fences[name].ID; got <= old {
 			t.Errorf("%s lock: got fence %d after %d", name, got, old)
+		}
+	}
+}
+
+func checkRedisData(t *testing.T, w writer) {
+	t.Helper()
+	ctx, addr := t.Context(), testenv.NewRedis(t).DirectAddr()
+	fences := w.write(t, "redisstore", addr)
+	rdb := redis.NewClient(&redis.Options{Addr: addr})
+	defer func() { _ = rdb.Close() }()
+	store, err := redisstore.New(rdb, nil)
+	check(t, err)
+	for _, name := range []string{"plain", "tagged", "stray brace"} {
+		checkMark(t, store, fences["stale "+name], fences[name], func(f fencedstore.Fence) error {
+			return store.Pipelined(ctx, f, func(p redis.Pipeliner) error { return p.Incr(ctx, name).Err() })
+		})
+		if got, err := rdb.Get(ctx, name).Result(); got != "9" {
+			t.Errorf("%s: got %q, %v, want the release's 7 and two accepted increments", name, got, err)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -29,12 +30,17 @@ func checkS3(t *testing.T, w writer) {
 	})
 	store, err := s3compat.Open(t.Context(), client, server.Bucket, nil)
 	check(t, err)
-	for version, entries := range map[string]int{"1": 3, "2": 6500} {
+	for i, entries := range []int{3, 6500, 6500}[:w.register] {
+		version := strconv.Itoa(i + 1)
 		key := "fenced/tenant%2F%7B%C3%BC%7D%3A%20100%25%20%5C" + version + "/register"
 		register, err := client.GetObject(t.Context(), &s3.GetObjectInput{Bucket: &server.Bucket, Key: &key})
 		check(t, err)
-		if got := readAll(t, register.Body); !strings.HasPrefix(got, "fenced-register "+version+" ") {
-			t.Fatalf("the release wrote %.20q, want version %s", got, version)
+		got := readAll(t, register.Body)
+		if !strings.HasPrefix(got, "fenced-register "+version+" ") || strings.Contains(got, `"log":`) != (version == "3") {
+			t.Fatalf("the release wrote %.200q, want version %s, and a log only in 3", got, version)
+		}
+		if version == "3" {
+			checkLog(t, client, server.Bucket, fences[version])
 		}
 		checkObjects(t, store, fences[version], entries)
 		checkMark(t, store, fences["stale "+version], fences[version], func(f fencedstore.Fence) error {
@@ -43,6 +49,17 @@ func checkS3(t *testing.T, w writer) {
 		checkObjects(t, store, fences[version], entries) // rewriting the register lost nothing
 	}
 	checkReleaseOnLaterFormat(t, w, server, client, fences["2"])
+}
+
+// checkLog collects the 300 objects that the release has dropped, more than a register lists.
+// Within their own tenure, only the log tells that they are garbage.
+func checkLog(t *testing.T, client *s3.Client, bucket string, f fencedstore.Fence) {
+	t.Helper()
+	store, err := s3compat.Open(t.Context(), client, bucket, &s3compat.Options{Grace: -1})
+	check(t, err)
+	if collected, err := store.GC(t.Context(), f); err != nil || collected.Objects < 300 || collected.Waiting > 0 {
+		t.Errorf("GC: got %+v, %v, want at least 300 objects, and none waiting", collected, err)
+	}
 }
 
 // checkReleaseOnLaterFormat runs the release on a resource that was converted to format 3, and
@@ -57,24 +74,25 @@ func checkReleaseOnLaterFormat(t *testing.T, w writer, server *testenv.S3, clien
 		check(t, err)
 		return len(out.Contents)
 	}
-	for _, c := range []struct {
-		maxVersion int
-		want       string
-	}{{3, "the register has format version 3, the greatest known is 2"}, {2, "<nil>"}} {
-		store, err := s3compat.Open(t.Context(), client, server.Bucket, &s3compat.Options{MaxVersion: c.maxVersion})
+	for _, maxVersion := range []int{3, 2} {
+		refuses, want := maxVersion > w.register, "<nil>"
+		if refuses {
+			want = fmt.Sprintf("the register has format version %d, the greatest known is %d", maxVersion, w.register)
+		}
+		store, err := s3compat.Open(t.Context(), client, server.Bucket, &s3compat.Options{MaxVersion: maxVersion})
 		check(t, err)
 		check(t, store.Claim(t.Context(), f))
 		check(t, store.Put(t.Context(), f, "new", strings.NewReader("new"), nil))
 		before := count()
 		var results map[string]string
-		out := run(t, ".", string(w), "use-s3", server.DirectURL(), server.Bucket, server.AccessKey, server.SecretKey, string(text))
+		out := run(t, ".", w.path, "use-s3", server.DirectURL(), server.Bucket, server.AccessKey, server.SecretKey, string(text))
 		check(t, json.Unmarshal([]byte(out), &results))
 		for _, call := range []string{"list", "gc", "claim", "put"} {
-			if !strings.HasSuffix(results[call], c.want) {
-				t.Errorf("format %d: the release's %s: got %s, want %s", c.maxVersion, call, results[call], c.want)
+			if !strings.HasSuffix(results[call], want) {
+				t.Errorf("format %d: the release's %s: got %s, want %s", maxVersion, call, results[call], want)
 			}
 		}
-		if after := count(); c.maxVersion == 3 && after != before {
+		if after := count(); refuses && after != before {
 			t.Errorf("the release left %d of %d objects", after, before)
 		}
 		checkObjects(t, store, written, 6500)

@@ -3,32 +3,54 @@ package release_test
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// writer is the path of testdata/writer, built against the release.
-type writer string
+// writer is testdata/writer, built against a release.
+type writer struct {
+	release
+	path string
+}
+
+func buildWriter(t *testing.T, r release, dir string) writer {
+	t.Helper()
+	check(t, os.CopyFS(filepath.Join(dir, "writer"), os.DirFS("testdata/writer")))
+	var tags []string
+	for _, earlier := range releases[:slices.Index(releases, r)+1] {
+		tags = append(tags, fmt.Sprint("v", earlier.number))
+	}
+	return writer{r, build(t, dir, "writer", "-tags="+strings.Join(tags, ","), "./writer")}
+}
 
 // write fills a server and returns the fences used, parsed from the release's fence text.
 func (w writer) write(t *testing.T, args ...string) map[string]fencedstore.Fence {
 	t.Helper()
 	var fences map[string]fencedstore.Fence
-	check(t, json.Unmarshal([]byte(run(t, ".", string(w), args...)), &fences))
+	check(t, json.Unmarshal([]byte(run(t, ".", w.path, args...)), &fences))
 	return fences
 }
 
-func TestDataOfTheReleaseOpens(t *testing.T) {
-	dir := filepath.Join(checkoutRelease(t), "writer")
-	check(t, os.CopyFS(dir, os.DirFS("testdata/writer")))
-	run(t, dir, "go", "build")
-	w := writer(filepath.Join(dir, "writer"))
-	t.Run("redis", func(t *testing.T) { checkRedis(t, w) })
-	t.Run("postgres", func(t *testing.T) { checkPostgres(t, w) })
-	t.Run("s3", func(t *testing.T) { checkS3(t, w) })
+func TestDataOfEachReleaseOpens(t *testing.T) {
+	eachRelease(t, "fencedstore", func(t *testing.T, r release, dir string) {
+		t.Helper()
+		w := buildWriter(t, r, dir)
+		t.Run("redis", func(t *testing.T) { checkRedis(t, w) })
+		t.Run("postgres", func(t *testing.T) { checkPostgres(t, w) })
+		t.Run("s3", func(t *testing.T) { checkS3(t, w) })
+		if r.has(t, "fencedstore/filestore") {
+			t.Run("filestore", func(t *testing.T) { checkFiles(t, w) })
+		}
+		if r.has(t, "fencedstore/redisstore") {
+			t.Run("redisstore", func(t *testing.T) { checkRedisData(t, w) })
+		}
+	})
 }
 
 // checkMark checks a mark left by the release: it refuses the stale fence, and accepts the

@@ -1,11 +1,13 @@
-// Package release_test checks what users of a release rely on: its API still compiles, its
-// data still opens, and the module installs without changing their other dependencies.
+// Package release_test checks what users of a release rely on: its API still compiles, its data
+// still opens, its command and wire formats are kept, and the module installs without changing
+// their other dependencies.
 package release_test
 
 import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -15,9 +17,24 @@ import (
 const (
 	module = "github.com/fenced-go/fenced"
 	root   = "../.."
-	// released is the commit of the first release. A shallow clone does not have it.
-	released = "e5cb35d5b1c949ccb6194d1e372a13d9eedd9f3f"
 )
+
+// release is a version that users may still run.
+type release struct {
+	version string
+	// commit is missing from a shallow clone.
+	commit string
+	// number is N of its folders testdata/vN, and of its build tag vN in testdata/writer.
+	number int
+	// schema and register are the newest database schema and S3 register that it writes.
+	schema, register int
+}
+
+// releases are all releases, oldest first.
+var releases = []release{
+	{version: "0.1.0", commit: "e5cb35d5b1c949ccb6194d1e372a13d9eedd9f3f", number: 1, schema: 4, register: 2},
+	{version: "0.2.0", commit: "e6e725c12f4cff59e8100b533f710fd91e3959a4", number: 2, schema: 6, register: 3},
+}
 
 func TestMain(m *testing.M) { testenv.Main(m) }
 
@@ -34,12 +51,43 @@ func run(t *testing.T, dir, program string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// checkoutRelease returns a temporary folder with the files of the release.
-func checkoutRelease(t *testing.T) string {
+// files returns the release's files at or below path.
+func (r release) files(t *testing.T, path string) []string {
+	t.Helper()
+	return strings.Fields(run(t, root, "git", "ls-tree", "-r", "--name-only", r.commit, "--", path))
+}
+
+func (r release) has(t *testing.T, path string) bool {
+	t.Helper()
+	return len(r.files(t, path)) > 0
+}
+
+// eachRelease runs test for each release that has path, with a temporary folder of its files.
+func eachRelease(t *testing.T, path string, test func(t *testing.T, r release, dir string)) {
+	t.Helper()
+	matching := slices.DeleteFunc(slices.Clone(releases), func(r release) bool { return !r.has(t, path) })
+	if len(matching) == 0 {
+		t.Fatalf("no release has %s", path)
+	}
+	for _, r := range matching {
+		t.Run(r.version, func(t *testing.T) { test(t, r, r.checkout(t)) })
+	}
+}
+
+// build builds a package or a file with the module in dir, and returns the path of the program.
+// With -trimpath, all checkouts share the build cache.
+func build(t *testing.T, dir, name string, args ...string) string {
+	t.Helper()
+	program := filepath.Join(t.TempDir(), name)
+	run(t, dir, "go", append([]string{"build", "-trimpath", "-ldflags=-s", "-o", program}, args...)...)
+	return program
+}
+
+func (r release) checkout(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	run(t, root, "git", "clone", "--quiet", "--no-checkout", ".", dir)
-	run(t, dir, "git", "checkout", "--quiet", released)
+	run(t, dir, "git", "checkout", "--quiet", r.commit)
 	return dir
 }
 

@@ -1,5 +1,6 @@
-// Writer is built against the release. It fills one server with data of every kind, and
-// prints the fences that it used, by name, as JSON.
+// Writer is built against each release. It fills one server with data of every kind, and
+// prints the fences that it used, by name, as JSON. A file with the build tag vN adds what
+// release N introduced.
 package main
 
 import (
@@ -18,6 +19,9 @@ var (
 // resource needs escaping in every format.
 const resource = `tenant/{ü}: 100% \`
 
+// later has the writers that files with a build tag add, by name.
+var later = map[string]func(location string){}
+
 func main() {
 	switch args := os.Args[2:]; os.Args[1] {
 	case "redis":
@@ -29,6 +33,8 @@ func main() {
 	case "use-s3":
 		useS3(args[0], args[1], args[2], args[3], args[4])
 		return
+	default:
+		later[os.Args[1]](args[0])
 	}
 	check(json.NewEncoder(os.Stdout).Encode(fences))
 }

@@ -35,20 +35,41 @@ func useS3(url, bucket, accessKey, secretKey, fence string) {
 	}))
 }
 
-// writeS3 leaves a register of each version. Both have an inline value and a large one.
+// register says how to get a register of some version.
+type register struct {
+	entries int
+	dropped int // objects to put and delete
+	opts    *s3compat.Options
+}
+
+var registers = map[string]register{"1": {entries: 3}, "2": {entries: 6500}}
+
+// writeS3 leaves a register of each version. All have an inline value and a large one.
 func writeS3(url, bucket, accessKey, secretKey string) {
-	store := openS3(url, bucket, accessKey, secretKey, nil)
 	opts := &s3compat.PutOptions{ContentType: "text/plain", Metadata: map[string]string{"by": "released"}}
-	for version, entries := range map[string]int{"1": 3, "2": 6500} {
+	for version, r := range registers {
+		store := openS3(url, bucket, accessKey, secretKey, r.opts)
 		f := claim(store, version, resource+version)
 		check(store.Put(ctx, f, "inline", strings.NewReader("value"), opts))
 		check(store.Put(ctx, f, "large", strings.NewReader(strings.Repeat("value", 20_000)), opts))
 		check(store.Update(ctx, f, func(b *s3compat.Batch) error {
-			for i := range entries {
+			for i := range r.entries {
 				key := "entry/" + strconv.Itoa(i)
 				check(b.Put(ctx, key, strings.NewReader(key), nil))
 			}
+			for i := range r.dropped {
+				key := "dropped/" + strconv.Itoa(i)
+				check(b.Put(ctx, key, strings.NewReader(key+strings.Repeat(" ", s3compat.DefaultInlineLimit)), nil))
+			}
 			return nil
 		}))
+		if r.dropped > 0 {
+			check(store.Update(ctx, f, func(b *s3compat.Batch) error {
+				for i := range r.dropped {
+					check(b.Delete("dropped/" + strconv.Itoa(i)))
+				}
+				return nil
+			}))
+		}
 	}
 }
