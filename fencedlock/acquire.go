@@ -1,13 +1,16 @@
 package fencedlock
 
 import (
-	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
+	"github.com/fenced-go/fenced/fencedlock/internal/lease"
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
-	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
+	"github.com/fenced-go/fenced/fencedstore"
 )
 
 // Acquire waits until resource is free, takes it, and has every store claim it. ctx
@@ -30,7 +33,7 @@ import (
 // before the stores had claimed, and the errors of the stores. With an error the lock is
 // nil and nothing is held. If ctx itself holds resource, the error is an [ErrReentrant].
 func (l *Locker) Acquire(ctx context.Context, resource string, opts *AcquireOptions) (*Lock, error) {
-	return l.acquire(ctx, resource, opts, waitForLock)
+	return l.acquireOne(ctx, resource, opts, waitForLock)
 }
 
 // TryAcquire is Acquire without the wait: when somebody holds the resource it
@@ -38,173 +41,208 @@ func (l *Locker) Acquire(ctx context.Context, resource string, opts *AcquireOpti
 // but others are waiting for it, the first of them gets it. In an outage it returns
 // [ErrUnavailable] after up to four tries.
 func (l *Locker) TryAcquire(ctx context.Context, resource string, opts *AcquireOptions) (*Lock, error) {
-	return l.acquire(ctx, resource, opts, noWait)
+	return l.acquireOne(ctx, resource, opts, noWait)
 }
 
-func (l *Locker) acquire(ctx context.Context, resource string, opts *AcquireOptions, mode waitMode) (*Lock, error) {
-	a, err := l.newAcquisition(ctx, resource, opts, mode)
-	if err == nil && mode != noWait {
-		err = l.checkReentry(ctx, resource)
+// acquireOne acquires a set of one.
+func (l *Locker) acquireOne(ctx context.Context, resource string, opts *AcquireOptions, mode waitMode) (*Lock, error) {
+	s, err := l.newSetAcquisition(ctx, []string{resource}, opts, mode)
+	if err == nil {
+		err = s.run(ctx)
 	}
 	if err != nil {
 		return nil, err
 	}
-	a.lock.events().acquiring()
-	defer a.releaseOnPanic()
-	began := l.now().Mono
+	return s.members[0].lock, nil
+}
 
-	err = a.take(ctx)
-	if err == nil {
-		err = a.claim(ctx)
-	}
-	if err == nil {
-		err = a.topUp(ctx)
-	}
-	if err == nil {
-		_, err = l.leases.Hold(a.lock.lease)
-	}
+// setAcquisition is the state of one call that acquires, up to its success or clean-up. Methods
+// that can fail also return the member at fault.
+type setAcquisition struct {
+	locker   *Locker
+	mode     waitMode
+	members  []*acquisition  // sorted by resource
+	releases cleanup.Receipt // of what was given back
+	finished bool            // the caller has the locks, or abort has run
+}
+
+// newSetAcquisition checks the arguments, and takes no lock. resources are sorted and distinct.
+func (l *Locker) newSetAcquisition(ctx context.Context, resources []string, opts *AcquireOptions, mode waitMode) (*setAcquisition, error) {
+	t, err := l.opts.terms(opts)
 	if err != nil {
-		err = a.abort(ctx, err)
-		a.lock.events().acquireFailed(err)
 		return nil, err
 	}
-	a.lock.events().acquired(Acquisition{Waited: l.now().Mono - began, Attempts: a.attempts})
-	a.finished = true
-	return a.lock, nil
+	if err := l.checkCall(ctx, "acquire", resources...); err != nil {
+		return nil, err
+	}
+	if limit := l.backend.Capabilities().MaxTTL; limit > 0 && t.TTL > limit {
+		return nil, invalid("AcquireOptions.TTL", fmt.Sprintf(
+			"is %v, above the %v of Options.TTL, for which a node that restarts does not vote", t.TTL, limit))
+	}
+	if mode != noWait {
+		if err := l.checkReentry(ctx, resources...); err != nil {
+			return nil, err
+		}
+	}
+	s := &setAcquisition{locker: l, mode: mode, members: make([]*acquisition, len(resources))}
+	for i, resource := range resources {
+		s.members[i] = l.newAcquisition(ctx, resource, t, mode)
+	}
+	return s, nil
 }
 
-// take gets the lock from Redis or from a local holder, and then its legacy key.
-func (a *acquisition) take(ctx context.Context) (err error) {
-	if a.mode == noWait {
-		err = a.try(ctx)
-	} else {
-		err = a.wait(ctx)
+// run acquires all locks or none, and reports that to the hooks.
+func (s *setAcquisition) run(ctx context.Context) error {
+	for _, a := range s.members {
+		a.lock.events().acquiring()
 	}
-	if err != nil || a.locker.legacy == nil {
+	defer s.releaseOnPanic()
+	began := s.locker.now().Mono
+	if failed, err := s.acquire(ctx); err != nil {
+		err = s.abort(ctx, failed, err)
+		failed.lock.events().acquireFailed(err)
 		return err
 	}
-	return a.takeLegacy(ctx)
-}
-
-// try asks for the lock once, and starts its lease or returns a *HeldError.
-func (a *acquisition) try(ctx context.Context) error {
-	reply, err := a.send(ctx, nil)
-	switch {
-	case err != nil:
-		return err
-	case reply.Status != backend.Granted:
-		a.setHeld(reply.Current)
-		return a.lastHeld
+	waited := s.locker.now().Mono - began
+	for _, a := range s.members {
+		a.lock.events().acquired(Acquisition{Waited: waited, Attempts: a.attempts})
 	}
-	return a.start(reply)
-}
-
-// wait returns when the lease has started.
-func (a *acquisition) wait(ctx context.Context) error {
-	l := a.locker
-	for l.opts.Unfair {
-		if err := a.try(ctx); !a.isHeld(err) {
-			return err
-		}
-		if err := l.sleep(ctx, waitqueue.UnfairPollInterval(a.lastHeld.TTL)); err != nil {
-			return err
-		}
-	}
-	if !l.waiters.Active(a.req.Keys.Lock) { // a free resource needs no subscription
-		if err := a.try(ctx); !a.isHeld(err) {
-			return err
-		}
-	}
-
-	w := l.waiters.Join(a.lock.lease, a.unanswered == 0)
-	defer w.Leave()
-	switch outcome, outage := w.AwaitTurn(ctx, a.setHeld); {
-	case outcome == waitqueue.Head:
-		a.takePlace(w)
-		err := a.waitInRedis(ctx, w)
-		if err != nil && ctx.Err() != nil {
-			a.passPlace(w)
-		}
-		return err
-	case outcome == waitqueue.Inherited:
-		a.req.Owner, a.lock.fence.ID = a.lock.lease.Ref().Owner, a.lock.lease.Grant().FenceID
-		a.maybeGranted = true
-		return nil
-	case outage == nil:
-		return interruption(ctx)
-	case outcome == waitqueue.Dismissed:
-		a.lastHeld = nil
-		return outage
-	default:
-		a.lastHeld = nil
-		return a.join(interruption(ctx), outage)
-	}
-}
-
-// waitInRedis holds the process's place in the Redis queue until the lock is granted. A
-// wake-up only prompts the next request, which extends the short first lease to the TTL.
-func (a *acquisition) waitInRedis(ctx context.Context, w *waitqueue.Waiter) error {
-	w.Subscribe(ctx)
-	var announced backend.Grant // by a wake-up
-	for {
-		a.req.Entry = a.req.Entry.Update(w.Waker(), a.req.TTL)
-		reply, err := a.send(ctx, w)
-		switch {
-		case err != nil:
-			return err
-		case reply.Status != backend.Granted:
-			a.setHeld(reply.Current)
-			var ok bool
-			if announced, ok = w.AwaitWakeUp(ctx, reply); !ok {
-				return interruption(ctx)
-			}
-		case a.req.Label != a.lock.label: // of an inherited place; a new fence rewrites it
-			a.req.Label, a.req.MinFence = a.lock.label, reply.Grant.FenceID+1
-			a.lock.lease.SetOwner(a.req.Owner)
-		default:
-			if reply.Grant.FenceID == announced.FenceID {
-				reply.Grant = announced // only the wake-up names the reserved fences
-			}
-			return a.start(reply)
-		}
-	}
-}
-
-// send repeats the request until Redis answers, or backOff gives up.
-func (a *acquisition) send(ctx context.Context, w *waitqueue.Waiter) (backend.AcquireReply, error) {
-	l := a.locker
-	sent := l.now()
-	for run := (failureRun{began: sent.Mono}); ; sent = l.now() {
-		a.attempts++
-		a.req.Proposal = sent.Proposal()
-		result := l.backend.Acquire(l.attemptContext(ctx, run.failures == 0), []backend.AcquireRequest{a.req})[0]
-		reply, failure := result.Reply, result.Err
-		reply.SentAt = cmp.Or(reply.SentAt, sent)
-		a.maybeGranted = a.maybeGranted || reply.Status == backend.Granted || backend.MaybeApplied(failure)
-		if !backend.IsTransient(failure) {
-			l.served.Store(true)
-			return reply, publicError("acquire", a.lock.fence.Resource, failure)
-		}
-		if backend.MaybeApplied(failure) {
-			a.unanswered++
-		}
-		if err := a.backOff(ctx, w, &run, failure); err != nil {
-			return reply, err
-		}
-	}
-}
-
-// topUp renews a lease that slow replies or claims have shortened. It retries until the lease
-// or ctx ends.
-func (a *acquisition) topUp(ctx context.Context) error {
-	for attempt := 1; a.lock.lease.IsShort(); attempt++ {
-		err := a.lock.Renew(ctx)
-		if !errors.Is(err, ErrUnavailable) {
-			return err
-		}
-		if stopped := a.locker.sleep(ctx, retry.Backoff(attempt)); stopped != nil {
-			return a.join(stopped, err)
-		}
-	}
+	s.finished = true
 	return nil
+}
+
+func (s *setAcquisition) acquire(ctx context.Context) (*acquisition, error) {
+	if failed, err := s.take(ctx); err != nil {
+		return failed, err
+	}
+	leases := leasesOf(s.members)
+	s.locker.leases.Begin(leases...)
+	if failed, err := s.claim(ctx); err != nil {
+		return failed, err
+	}
+	if failed, err := s.topUp(ctx); err != nil {
+		return failed, err
+	}
+	i, err := s.locker.leases.Hold(leases...)
+	return s.members[i], err
+}
+
+// topUp renews the leases that slow replies or claims have shortened.
+func (s *setAcquisition) topUp(ctx context.Context) (*acquisition, error) {
+	return s.renew(ctx, filter(s.members, func(a *acquisition) bool { return a.lock.lease.IsShort() }))
+}
+
+// renew retries until each lease is renewed or has ended. The end of a lease is no error here.
+func (s *setAcquisition) renew(ctx context.Context, members []*acquisition) (*acquisition, error) {
+	for batch := range slices.Chunk(members, backend.MaxBatch) {
+		for attempt := 1; ; attempt++ {
+			if ctx.Err() != nil {
+				return batch[0], batch[0].join(contextError(ctx))
+			}
+			var again []*acquisition
+			var outage error
+			for i, failure := range s.locker.leases.Renew(ctx, leasesOf(batch)...) {
+				switch err := batch[i].lock.renewError(ctx, failure); {
+				case err == nil, errors.Is(err, ErrLost):
+				case errors.Is(err, ErrUnavailable):
+					again, outage = append(again, batch[i]), err
+				default:
+					return batch[i], err
+				}
+			}
+			if batch = again; len(batch) == 0 {
+				break
+			}
+			if stopped := s.locker.sleep(ctx, retry.Backoff(attempt)); stopped != nil {
+				last := batch[len(batch)-1]
+				return last, last.join(stopped, outage)
+			}
+		}
+	}
+	return nil, nil
+}
+
+// abort gives back whatever the call may have taken, and returns the caller's error.
+func (s *setAcquisition) abort(ctx context.Context, failed *acquisition, err error) error {
+	s.finished = true
+	errs, patience := []error{err}, cleanup.Grace
+	switch {
+	case failed.isHeld(err) && ctx.Err() == nil:
+		patience = s.locker.opts.CommandTimeout // Redis has just answered
+	case failed.isHeld(err), ctx.Err() == nil:
+	default:
+		if !matchesContext(ctx, err) {
+			errs = []error{contextError(ctx), err}
+		}
+		if failed.lastHeld != nil {
+			errs = append(errs, failed.lastHeld)
+		}
+	}
+	s.abandon(s.members)
+	if left := s.releases.Wait(patience, nil); left != nil {
+		subject := "it"
+		if left.Resource != failed.lock.fence.Resource {
+			subject = fmt.Sprintf("%q", left.Resource)
+		}
+		errs = append(errs, fmt.Errorf("%s may be locked for %v now: %w", subject, left.Request.TTL, fencedstore.ErrUnknownOutcome))
+	}
+	if len(errs) == 1 {
+		return err
+	}
+	return failed.join(errs...)
+}
+
+// abandon has Redis drop whatever it may have of members. It does not wait.
+func (s *setAcquisition) abandon(members []*acquisition) {
+	var locked []cleanup.Orphan
+	for _, a := range members {
+		if a.abandon() {
+			locked = append(locked, a.orphan())
+		}
+	}
+	s.locker.orphans.Submit(&s.releases, locked...)
+	for _, a := range members {
+		if a.granted {
+			s.locker.waiters.Forget(a.lock.lease)
+		}
+	}
+}
+
+// releaseOnPanic is deferred. If a hook or a store panics or ends the goroutine, the caller
+// has no lock to release.
+func (s *setAcquisition) releaseOnPanic() {
+	if s.finished {
+		return
+	}
+	for _, a := range s.members {
+		a.maybeGranted = a.maybeGranted || a.attempts > 0 || a.lock.lease.State() != lease.Pending
+	}
+	_ = s.abort(context.Background(), s.members[0], nil)
+	for _, a := range s.members {
+		s.locker.waiters.Forget(a.lock.lease)
+		a.lock.events().released(nil)
+	}
+}
+
+func leasesOf(members []*acquisition) []*lease.Lease {
+	leases := make([]*lease.Lease, len(members))
+	for i, a := range members {
+		leases[i] = a.lock.lease
+	}
+	return leases
+}
+
+// filter returns the members for which keep is true. It does not allocate if those are all.
+func filter(members []*acquisition, keep func(*acquisition) bool) []*acquisition {
+	first := slices.IndexFunc(members, func(a *acquisition) bool { return !keep(a) })
+	if first < 0 {
+		return members
+	}
+	kept := slices.Clip(members[:first])
+	for _, a := range members[first+1:] {
+		if keep(a) {
+			kept = append(kept, a)
+		}
+	}
+	return kept
 }

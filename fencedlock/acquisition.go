@@ -3,49 +3,52 @@ package fencedlock
 import (
 	"cmp"
 	"context"
-	"fmt"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
 	"github.com/fenced-go/fenced/fencedlock/internal/lease"
-	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// acquisition is the state of one acquire, up to its success or clean-up. One goroutine
-// uses it at a time.
+// acquisition is one resource of a setAcquisition. One goroutine uses it at a time.
 type acquisition struct {
 	locker *Locker
 	lock   *Lock
 	mode   waitMode
 	req    backend.AcquireRequest
 
+	reply   backend.AcquireReply // to the last request
+	failure error                // of the last request
+
 	attempts     int
 	unanswered   int        // requests that may still reach Redis
 	maybeGranted bool       // Redis may have the lock, so a failure must release it
+	granted      bool       // the lease has started
+	hasLegacy    bool       // the legacy key is held too
+	unconfirmed  bool       // granted before a wait, and not renewed since
 	contended    bool       // the resource was found held
 	lastHeld     *HeldError // nil if the holder is not known
-	finished     bool       // the caller has the lock, or abort has run
 }
 
-// newAcquisition checks the arguments and sends nothing.
-func (l *Locker) newAcquisition(ctx context.Context, resource string, opts *AcquireOptions, mode waitMode) (acquisition, error) {
-	t, err := l.opts.terms(opts)
-	if err == nil {
-		err = l.checkCall(ctx, "acquire", resource)
-	}
-	if err != nil {
-		return acquisition{}, err
-	}
-	if limit := l.backend.Capabilities().MaxTTL; limit > 0 && t.TTL > limit {
-		return acquisition{}, invalid("AcquireOptions.TTL", fmt.Sprintf(
-			"is %v, above the %v of Options.TTL, for which a node that restarts does not vote", t.TTL, limit))
-	}
+func (l *Locker) newAcquisition(ctx context.Context, resource string, t terms, mode waitMode) *acquisition {
 	owner := backend.NewOwner(l.opts.Prefix, resource)
-	owner.Label, owner.Session = t.label, l.backend.NewSession()
+	owner.Label, owner.Session, owner.CounterTTL = t.label, l.backend.NewSession(), l.opts.CounterTTL
 	k := &Lock{locker: l, fence: fencedstore.Fence{Resource: resource, Holder: owner.Holder}, label: t.label, stores: t.stores, parent: ctx}
 	k.lease = l.leases.NewLease(owner, t.Terms, k.events())
-	return acquisition{locker: l, lock: k, mode: mode, req: backend.AcquireRequest{Owner: owner, TTL: t.TTL}}, nil
+	return &acquisition{locker: l, lock: k, mode: mode, req: backend.AcquireRequest{Owner: owner, TTL: t.TTL}}
+}
+
+// restart continues an abandoned acquisition with a new holder.
+func (a *acquisition) restart() {
+	k := a.lock
+	next := a.locker.newAcquisition(k.parent, k.fence.Resource, terms{k.lease.Terms(), k.label, k.stores}, a.mode)
+	next.attempts, next.contended = a.attempts, a.contended
+	*a = *next
+}
+
+// isMissing reports whether the lock or its legacy key has yet to be requested.
+func (a *acquisition) isMissing() bool {
+	return !a.granted || a.locker.legacy != nil && !a.hasLegacy && a.lock.Err() == nil
 }
 
 // setHeld records who is in the way, and calls the Contended hook the first time.
@@ -77,37 +80,8 @@ func (a *acquisition) start(reply backend.AcquireReply) error {
 		return cmp.Or(k.lease.Err(), ErrClosed)
 	}
 	k.fence.ID, a.req.Entry = reply.Grant.FenceID, nil
+	a.granted, a.lastHeld = true, nil
 	return nil
-}
-
-// passPlace leaves the queue entry, and a lock that may have been granted to it, to the next
-// local waiter if there is one.
-func (a *acquisition) passPlace(w *waitqueue.Waiter) {
-	orphans, o := a.locker.orphans, a.orphan()
-	p := &waitqueue.Place{Request: a.req, Unanswered: a.unanswered}
-	p.Release = func() {
-		orphans.Release(o)
-		if p.Unanswered > 0 {
-			orphans.Recheck(o, 0)
-		}
-	}
-	if w.PassPlace(p) {
-		a.req.Entry, a.maybeGranted = nil, false
-	}
-}
-
-// takePlace continues where the previous head gave up, if it did.
-func (a *acquisition) takePlace(w *waitqueue.Waiter) {
-	p := w.TakePlace()
-	if p == nil {
-		return
-	}
-	if a.unanswered > 0 {
-		a.locker.orphans.Recheck(a.orphan(), 0)
-	}
-	p.Request.TTL = a.req.TTL
-	a.req, a.unanswered, a.maybeGranted = p.Request, p.Unanswered, p.Unanswered > 0
-	a.lock.lease.SetOwner(a.req.Owner)
 }
 
 // orphan describes what Redis may have of this acquire.
@@ -116,49 +90,26 @@ func (a *acquisition) orphan() cleanup.Orphan {
 	if late := a.lock.lateAcquire; late != nil {
 		req.Entry = late.Request.Entry // a late request would queue again
 	}
-	return cleanup.Orphan{Resource: a.lock.fence.Resource, Request: req, Duplicated: a.unanswered > 0 && (a.attempts > 1 || req.Holder != a.lock.fence.Holder)}
+	return cleanup.Orphan{
+		Resource: a.lock.fence.Resource, Request: req,
+		Answered: a.unanswered == 0, Duplicated: a.unanswered > 0 && (a.attempts > 1 || req.Holder != a.lock.fence.Holder),
+	}
 }
 
-// abort gives back whatever the acquire may have taken, and returns the caller's error.
-func (a *acquisition) abort(ctx context.Context, err error) error {
-	l := a.locker
-	a.finished = true
-	if a.isHeld(err) && a.req.Entry == nil {
-		if a.unanswered > 0 {
-			l.orphans.Recheck(a.orphan(), 0)
-		}
-		return err
-	}
+// abandon ends the lease, and leaves the queue. It returns true if the lock itself may have to
+// be released; the caller does that.
+func (a *acquisition) abandon() (locked bool) {
 	_ = a.lock.lease.Release(ErrReleased)
-	defer l.waiters.Forget(a.lock.lease)
-	errs := []error{err}
-	if ctx.Err() != nil && !matchesContext(ctx, err) {
-		errs = []error{contextError(ctx), err}
+	if a.maybeGranted {
+		return true
 	}
-	if ctx.Err() != nil && a.lastHeld != nil {
-		errs = append(errs, a.lastHeld)
+	if a.req.Entry != nil {
+		a.locker.orphans.Release(a.orphan())
 	}
-	if a.req.Entry != nil && !a.maybeGranted {
-		l.orphans.Release(a.orphan())
+	if a.unanswered > 0 {
+		a.locker.orphans.Recheck(a.orphan(), 0)
 	}
-	if a.maybeGranted && !l.orphans.ReleaseAndWait(a.orphan()) {
-		errs = append(errs, fmt.Errorf("it may be locked for %v now: %w", a.req.TTL, fencedstore.ErrUnknownOutcome))
-	}
-	if len(errs) == 1 {
-		return err
-	}
-	return a.join(errs...)
-}
-
-// releaseOnPanic is deferred. If a hook or a store panics or ends the goroutine, the caller
-// has no lock to release.
-func (a *acquisition) releaseOnPanic() {
-	if a.finished {
-		return
-	}
-	a.maybeGranted = true
-	_ = a.abort(context.Background(), nil)
-	a.lock.events().released(nil)
+	return false
 }
 
 func (a *acquisition) join(errs ...error) error {

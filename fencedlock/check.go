@@ -48,7 +48,7 @@ func (s Severity) MarshalText() ([]byte, error) { return []byte(s.String()), nil
 type Finding struct {
 	Severity Severity
 	// Name is what was looked at, in a word or two that never change: eviction,
-	// persistence, replicas, role, rights, server, version, clock, cluster, quorum, client.
+	// persistence, replicas, role, rights, server, version, clock, cluster, quorum, client, legacy.
 	Name string
 	// Node is the address of the server, empty when it is about all of them.
 	Node string
@@ -72,7 +72,7 @@ func (f Finding) String() string {
 // Report is what [Locker.Check] found, the worst first.
 type Report struct {
 	Findings []Finding
-	// Nodes is how many servers were looked at.
+	// Nodes is how many servers were looked at, without those of Options.Legacy.
 	Nodes int
 }
 
@@ -119,9 +119,9 @@ func (e *CheckError) Is(target error) bool { return target == ErrConfig }
 // node serves, client settings that can block renewals.
 //
 // On every server that has locks it takes one of its own, as a holder and as a
-// waiter do, and otherwise only reads. It reports as [Unknown] what it may not read. In a
-// quorum it looks at each node, and reports nodes that do not answer, do not vote yet, or
-// are one server under two names. Call it when the program starts, and log the report.
+// waiter do, and records a quorum's nodes; otherwise it only reads. It reports as [Unknown] what it may not read. In a
+// quorum it looks at each node, and reports nodes that do not answer, do not vote yet, are
+// one server under two names, or have served a quorum with other nodes in the last hour. Call it when the program starts, and log the report.
 //
 // Findings are not an error unless Options.Strict says so; Check then returns a
 // *[CheckError] along with the report. Other errors say that Redis cannot be used

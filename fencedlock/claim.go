@@ -18,12 +18,68 @@ const (
 	claimRounds = 3
 	// claimTries is how often a claim is sent at most while its outcome is unknown.
 	claimTries = 3
+	// maxConcurrentClaims lets the claims of a set share round trips and commits.
+	maxConcurrentClaims = 128
 )
 
 var errLateClaim = errors.New("it has not claimed within Options.ClaimTimeout")
 
 // errUnclaimed is of a store that ended the goroutine instead of returning.
 var errUnclaimed = errors.New("it has not returned")
+
+// claim runs the claims of a set concurrently. The first failure or loss cancels the others.
+// A panic continues on the caller's goroutine.
+func (s *setAcquisition) claim(ctx context.Context) (failed *acquisition, err error) {
+	if first := s.members[0]; len(s.members) == 1 || len(first.lock.stores) == 0 {
+		return first, first.claim(ctx)
+	}
+	claims, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	for _, a := range s.members {
+		defer a.lock.lease.RemoveCancel(a.lock.lease.AddCancel(cancel))
+	}
+	var mu sync.Mutex
+	var panicked any
+	concurrently(s.members, func(a *acquisition) {
+		result := errUnclaimed
+		defer func() {
+			mu.Lock()
+			defer mu.Unlock()
+			if p := recover(); p != nil {
+				panicked = p
+			}
+			if result != nil && err == nil {
+				failed, err = a, result
+				cancel(nil)
+			}
+		}()
+		if claims.Err() != nil {
+			result = a.join(contextError(claims))
+			return
+		}
+		result = a.claim(claims)
+	})
+	if panicked != nil {
+		panic(panicked)
+	}
+	if cause := context.Cause(claims); err != nil && ctx.Err() == nil && errors.Is(cause, ErrLost) && !errors.Is(err, fencedstore.ErrUnknownOutcome) {
+		err = cause // not the cancellation that it caused
+	}
+	return failed, err
+}
+
+// concurrently calls fn for every member, and waits for all calls.
+func concurrently(members []*acquisition, fn func(*acquisition)) {
+	var wg sync.WaitGroup
+	for first := range min(len(members), maxConcurrentClaims) {
+		wg.Go(func() {
+			for i := first; i < len(members); i += maxConcurrentClaims {
+				fn(members[i])
+			}
+		})
+	}
+	wg.Wait()
+}
 
 // claim has every store claim the fence, while the lease is renewed. If a store knows a
 // newer fence, Redis has lost data: the fence is replaced, and all stores claim again. It

@@ -65,7 +65,7 @@ func (t *tenure) err() error {
 }
 
 func (l *Locker) hold(ctx context.Context, resource string, opts *AcquireOptions, mode waitMode, fn func(ctx context.Context, f fencedstore.Fence) error) tenure {
-	k, err := l.acquire(ctx, resource, opts, mode)
+	k, err := l.acquireOne(ctx, resource, opts, mode)
 	if err != nil {
 		return tenure{acquire: err}
 	}

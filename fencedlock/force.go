@@ -59,48 +59,52 @@ func (l *Locker) ForceRelease(ctx context.Context, resource string, fenceID int6
 	if fenceID <= 0 || fenceID >= backend.MaxFence-1 {
 		return invalid("fenceID", fmt.Sprintf("is %d, which is no fence of a lock", fenceID))
 	}
-	a, err := l.newAcquisition(ctx, resource, nil, noWait)
+	s, err := l.newSetAcquisition(ctx, []string{resource}, nil, noWait)
 	if err != nil {
 		return err
 	}
-	defer a.releaseOnPanic()
-	if err := a.takeOver(ctx, fenceID); err != nil {
-		return err
+	defer s.releaseOnPanic()
+	a := s.members[0]
+	if err = a.takeOver(ctx, fenceID); err == nil {
+		err = a.claim(ctx)
 	}
-	if err := a.claim(ctx); err != nil {
-		return a.abort(ctx, err)
+	if a.isHeld(err) {
+		_ = s.abort(ctx, a, err)
+		return &FenceMismatchError{Resource: resource, Want: fenceID, Got: a.lastHeld.FenceID, Label: a.lastHeld.Label}
 	}
-	a.finished = true
+	if err != nil {
+		return s.abort(ctx, a, err)
+	}
+	s.finished = true
 	err = a.lock.Release(ctx)
 	l.opts.Logger.WarnContext(ctx, "fencedlock: released by force", "fence", a.lock.fence, "label", a.lock.label, "ended", fenceID)
 	return err
 }
 
-// takeOver replaces the tenure with the given fence ID. An error finishes the acquisition.
+// takeOver replaces the tenure with the given fence ID. It returns a *HeldError if there is
+// another tenure, or none.
 func (a *acquisition) takeOver(ctx context.Context, fenceID int64) error {
 	l, resource := a.locker, a.lock.fence.Resource
+	a.attempts++
 	var reply backend.AcquireReply
 	replyLost := false
 	err := l.withRetries(ctx, "force the release of", resource, func(ctx context.Context) (err error) {
 		reply, err = l.backend.Force(ctx, backend.ForceRequest{Owner: a.req.Owner, TTL: a.req.TTL, FenceID: fenceID})
-		replyLost = replyLost || backend.MaybeApplied(err)
+		if backend.MaybeApplied(err) {
+			replyLost = true
+			a.unanswered++
+		}
 		return err
 	})
 	a.maybeGranted = err != nil || reply.Status == backend.Granted
 	if err != nil {
-		return a.abort(ctx, err)
+		return err
 	}
 	// After a lost reply, Absent may mean that the earlier attempt worked and has expired.
 	if reply.Status == backend.Held || reply.Status == backend.Absent && !replyLost {
-		a.finished = true
-		return &FenceMismatchError{Resource: resource, Want: fenceID, Got: reply.Current.FenceID, Label: reply.Current.Label}
+		a.lastHeld = &HeldError{Resource: resource, FenceID: reply.Current.FenceID, Label: reply.Current.Label}
+		return a.lastHeld
 	}
 	a.req.MinFence = fenceID + 1 // the lock still has the old fence
-	if err = a.try(ctx); err != nil {
-		err = a.abort(ctx, err)
-	}
-	if a.isHeld(err) {
-		return &FenceMismatchError{Resource: resource, Want: fenceID, Got: a.lastHeld.FenceID, Label: a.lastHeld.Label}
-	}
-	return err
+	return a.try(ctx)
 }

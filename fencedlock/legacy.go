@@ -9,6 +9,10 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/clock"
+	"github.com/fenced-go/fenced/fencedlock/internal/health"
+	"github.com/fenced-go/fenced/fencedlock/internal/legacy"
+	"github.com/fenced-go/fenced/fencedlock/internal/quorum"
 	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 )
@@ -23,8 +27,10 @@ const legacyPoll = 25 * time.Millisecond
 //
 // With Options.Legacy every lock also takes the old key, before the stores claim, and renews,
 // keeps and releases it with its own. Acquire waits for an old holder, and TryAcquire returns
-// a *[HeldError] whose Legacy is true. A lock that loses its old key is lost. Set the option
-// for as long as a program with the old lock may run, and remove it in a later release.
+// a *[HeldError] whose Legacy is true. A lock that loses its old key is lost. Renewals copy the
+// key back to a server that has restarted, and [Locker.Check] looks at the old servers too.
+// Old callers poll, so a busy resource is left free for a third of the time, up to 250 ms at
+// once. Set the option for as long as a program with the old lock may run, and remove it in a later release.
 //
 // An old holder has no fence and claims none. So between an old holder and a new one, a pause
 // beyond the lease can do the same harm as between two old ones. docs/migrating.md has the
@@ -50,44 +56,77 @@ func (o *Legacy) validate() error {
 	return nil
 }
 
-// withLegacy wraps b as o.Legacy asks.
-func (o *Options) withLegacy(b backend.Backend) *redisnode.Legacy {
-	nodes := make([]*redisnode.Node, len(o.Legacy.Servers))
+// withLegacy wraps b and its checker as o.Legacy asks.
+func (o *Options) withLegacy(b backend.Backend, checker health.Checker, now clock.Clock) (*legacy.Backend, health.Checker) {
+	check := health.Legacy{Checker: checker, Prefix: o.Legacy.Prefix}
+	var members []quorum.Member
 	for i, rdb := range o.Legacy.Servers {
-		nodes[i] = redisnode.New(rdb, o.timeouts(), redisnode.Durability{})
+		voter := redisnode.NewLegacyVoter(rdb, o.timeouts())
+		addr := redisnode.Addr(rdb)
+		if addr == "" || redisnode.UsesSentinel(rdb) {
+			addr = fmt.Sprintf("Legacy.Servers[%d]", i)
+		}
+		members = append(members, quorum.Member{Addr: addr, Voter: voter})
+		check.Servers = append(check.Servers, health.LegacyServer{Addr: addr, Node: voter.Node})
 	}
-	return redisnode.NewLegacy(b, o.Prefix, nodes, o.Legacy.Prefix)
+	// The old library lets a restarted server vote at once.
+	check.Quorum = quorum.New(members, quorum.Config{TTL: o.TTL, NodesPersist: true, Timeouts: o.timeouts(), Clock: now, Logger: o.Logger})
+	return legacy.New(b, o.Prefix, check.Quorum, o.Legacy.Prefix, now), check
 }
 
-// takeLegacy takes the legacy key for a lock that was granted. The lock comes first, so that
-// waiters keep their order and only one of them polls.
-func (a *acquisition) takeLegacy(ctx context.Context) error {
-	l, k := a.locker, a.lock
-	run := failureRun{began: l.now().Mono}
-	for first := true; ; first = false {
-		ref, err := k.lease.RequestLegacy()
-		if err != nil {
-			return err
+// requestLegacy asks once for the legacy keys of granted locks, and sets each member's failure.
+// The lock comes first, so that waiters keep their order and only one of them polls.
+func (l *Locker) requestLegacy(ctx context.Context, batch []*acquisition) {
+	var asked []*acquisition
+	var refs []backend.LockRef
+	for _, a := range batch {
+		a.failure = nil
+		if ref, ended := a.lock.lease.RequestLegacy(l.legacy.NewKeySession); ended == nil {
+			asked, refs = append(asked, a), append(refs, ref)
 		}
-		sent := l.now()
-		reply, failure := l.legacy.Take(l.attemptContext(ctx, first), ref, a.req.TTL)
-		switch {
-		case backend.IsTransient(failure):
-			err = a.backOff(ctx, nil, &run, failure)
-		case failure != nil:
-			err = publicError("acquire", k.fence.Resource, failure)
+	}
+	for i, result := range l.legacy.Take(ctx, refs, batch[0].req.TTL) {
+		switch a, reply := asked[i], result.Reply; {
+		case result.Err != nil:
+			a.failure = result.Err
 		case reply.Status == backend.Granted:
-			k.lease.HoldLegacy(sent)
-			return nil
+			a.lock.lease.HoldLegacy(reply.Grant.FenceID, reply.SentAt)
+			a.hasLegacy, a.lastHeld = true, nil
 		default:
-			a.setHeldError(&HeldError{Resource: k.fence.Resource, TTL: reply.Current.TTL, Legacy: true})
-			if a.mode == noWait {
-				return new(*a.lastHeld) // a copy: abort takes lastHeld itself to mean that nothing is held
-			}
+			a.setHeldError(&HeldError{Resource: a.lock.fence.Resource, TTL: reply.Current.TTL, Legacy: true})
+			a.failure = a.lastHeld
+		}
+	}
+}
+
+// yieldToLegacy leaves the legacy key of a busy resource free for a while. Old callers only
+// poll, and would never find it free between the turns of a queue.
+func (a *acquisition) yieldToLegacy(ctx context.Context) error {
+	if !a.contended {
+		return nil
+	}
+	return a.locker.sleep(ctx, a.locker.legacy.Gap(a.req.Keys))
+}
+
+// waitForLegacy polls until the legacy key is taken, or the lock is lost.
+func (a *acquisition) waitForLegacy(ctx context.Context) error {
+	l := a.locker
+	for run, first := (failureRun{began: l.now().Mono}), true; ; first = false {
+		l.requestLegacy(l.attemptContext(ctx, first), []*acquisition{a})
+		var err error
+		switch {
+		case a.failure == nil:
+			a.unconfirmed = a.unconfirmed || !a.hasLegacy
+			return nil
+		case a.isHeld(a.failure):
 			err = l.sleep(ctx, legacyPoll/2+retry.Jitter(legacyPoll))
 			run = failureRun{began: l.now().Mono}
+		case backend.IsTransient(a.failure):
+			err = a.backOff(ctx, nil, &run, a.failure)
+		default:
+			err = publicError("acquire", a.lock.fence.Resource, a.failure)
 		}
-		if err != nil {
+		if a.unconfirmed = true; err != nil {
 			return err
 		}
 	}

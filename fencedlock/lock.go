@@ -28,7 +28,7 @@ type Lock struct {
 	// lateAcquire is set if an unanswered request may take the lock again after its release.
 	lateAcquire *cleanup.Orphan
 
-	releaseMu    sync.Mutex // held during a release; guards the fields below
+	releaseMu    sync.Mutex // held during a release; guards the fields below, also those of the rest of a set
 	releaseState releaseState
 	releaseErr   error // the result, once releaseDone
 }
@@ -95,8 +95,12 @@ func (k *Lock) Renew(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return joinErrors("renew", k.fence.Resource, contextError(ctx))
 	}
-	ended, failure := k.lease.Renew(ctx)
-	if ended != nil {
+	return k.renewError(ctx, k.locker.leases.Renew(ctx, k.lease)[0])
+}
+
+// renewError is the result of a renewal for which the backend returned failure, or nil.
+func (k *Lock) renewError(ctx context.Context, failure error) error {
+	if ended := k.Err(); ended != nil {
 		return ended
 	}
 	err := publicError("renew", k.fence.Resource, failure)

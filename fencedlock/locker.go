@@ -1,6 +1,7 @@
 package fencedlock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -13,6 +14,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
 	"github.com/fenced-go/fenced/fencedlock/internal/health"
 	"github.com/fenced-go/fenced/fencedlock/internal/lease"
+	"github.com/fenced-go/fenced/fencedlock/internal/legacy"
 	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
 	"github.com/fenced-go/fenced/fencedlock/internal/task"
 	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
@@ -26,7 +28,7 @@ type Locker struct {
 	opts    Options
 	now     clock.Clock
 	backend backend.Backend
-	legacy  *redisnode.Legacy // the backend if Options.Legacy is set, otherwise nil
+	legacy  *legacy.Backend // the backend if Options.Legacy is set, otherwise nil
 	checker health.Checker
 	leases  *lease.Scheduler
 	waiters *waitqueue.Queues
@@ -81,7 +83,7 @@ func newLocker(b backend.Backend, checker health.Checker, o Options, now clock.C
 	l := &Locker{opts: o, now: now, backend: b, checker: checker, tasks: task.NewGroup(), closed: make(chan struct{})}
 	l.waiters = waitqueue.New(b, o.Prefix, now, l.tasks)
 	if o.Legacy != nil {
-		l.legacy = o.withLegacy(b)
+		l.legacy, l.checker = o.withLegacy(b, checker, now)
 		l.backend = l.legacy
 	}
 	l.leases = lease.NewScheduler(l.backend, now, l.onLoss)
@@ -102,7 +104,8 @@ func (l *Locker) onLoss(lost *lease.Lease, reason lease.Reason) {
 // run. So end the contexts of those first, and wait until they return.
 //
 // Waiting and later calls of Acquire return [ErrClosed]. Close stops the Locker's
-// goroutines and leaves the client open. It takes some seconds at most; an
+// goroutines and leaves the client open. It also frees what cancelled calls may have taken,
+// which can take a second. It takes some seconds at most; an
 // [ErrUnavailable] says that some locks could not be released and expire by themselves.
 // Further calls wait for the first one and return nil. Close the client when calls of
 // Acquire and Release have returned as well: they give back what they hold themselves.
@@ -123,22 +126,24 @@ func (l *Locker) Close() error {
 	l.leases.Wait()
 	l.tasks.Wait()
 	l.backend.Close()
-	return publicError("close", "", err)
+	return publicError("close", "", cmp.Or(err, l.orphans.Err()))
 }
 
 // checkCall refuses bad arguments, a closed Locker and a context that has ended.
-func (l *Locker) checkCall(ctx context.Context, op, resource string) error {
+func (l *Locker) checkCall(ctx context.Context, op string, resources ...string) error {
 	if err := checkContext(ctx); err != nil {
 		return err
 	}
-	if e, ok := errors.AsType[*fencedstore.InvalidFenceError](fencedstore.ValidateResource(resource)); ok {
-		return &ArgumentError{Package: "fencedlock", Name: "resource", Reason: e.Reason, Err: e}
+	for _, resource := range resources {
+		if e, ok := errors.AsType[*fencedstore.InvalidFenceError](fencedstore.ValidateResource(resource)); ok {
+			return &ArgumentError{Package: "fencedlock", Name: "resource", Reason: e.Reason, Err: e}
+		}
 	}
 	if l.tasks.Stopped() {
 		return ErrClosed
 	}
 	if ctx.Err() != nil {
-		return joinErrors(op, resource, contextError(ctx))
+		return joinErrors(op, resources[0], contextError(ctx))
 	}
 	return nil
 }

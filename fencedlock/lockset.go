@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
-	"sync"
 
 	"github.com/fenced-go/fenced/fencedstore"
 )
@@ -85,37 +83,36 @@ func (s *LockSet) Release(ctx context.Context) error {
 	if err := cmp.Or(checkContext(ctx), s.check()); err != nil {
 		return err
 	}
-	first, errs := make([]bool, len(s.locks)), make([]error, len(s.locks))
-	concurrently(s.locks, func(i int, k *Lock) { first[i], errs[i] = k.release(ctx) })
-	for i, k := range s.locks {
-		if first[i] {
-			k.events().released(errs[i]) // hooks run on the caller's goroutine
+	var errs []error
+	for _, r := range s.locks[0].locker.release(ctx, s.locks...) {
+		if r.err != nil {
+			errs = append(errs, r.err)
 		}
 	}
-	if errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil }); len(errs) == 1 {
+	switch len(errs) {
+	case 0:
+		return nil
+	case 1:
 		return errs[0]
 	}
-	return errors.Join(errs...)
+	return &setError{errs}
 }
+
+// setError joins the errors of several locks, and keeps the text short.
+type setError struct{ errs []error }
+
+func (e *setError) Error() string {
+	const shown = 3
+	if len(e.errs) <= shown {
+		return errors.Join(e.errs...).Error()
+	}
+	return fmt.Sprintf("%v\nand %d more locks", errors.Join(e.errs[:shown]...), len(e.errs)-shown)
+}
+
+func (e *setError) Unwrap() []error { return e.errs }
 
 // Format implements [fmt.Formatter]: every verb prints the fences, without their holders.
 func (s *LockSet) Format(w fmt.State, _ rune) { _, _ = fmt.Fprintf(w, "locks with %v", s.Fences()) }
 
 // LogValue implements [slog.LogValuer] by [fencedstore.LogFences].
 func (s *LockSet) LogValue() slog.Value { return fencedstore.LogFences(s.Fences()...) }
-
-// maxConcurrent lets the claims and releases of a set share round trips and timeouts.
-const maxConcurrent = 128
-
-// concurrently calls fn for every item, and waits for all calls.
-func concurrently[T any](items []T, fn func(i int, item T)) {
-	var wg sync.WaitGroup
-	for first := range min(len(items), maxConcurrent) {
-		wg.Go(func() {
-			for i := first; i < len(items); i += maxConcurrent {
-				fn(i, items[i])
-			}
-		})
-	}
-	wg.Wait()
-}

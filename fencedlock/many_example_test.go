@@ -61,6 +61,14 @@ func ExampleLocker_AcquireMany() {
 	// Output: 2 <nil>
 }
 
+func ExampleLocker_TryAcquireMany() {
+	locker, _, stop := demoSet()
+	defer stop()
+	_, err := locker.TryAcquireMany(context.Background(), []string{"account/2", "account/3"}, nil)
+	fmt.Println(errors.Is(err, fencedlock.ErrHeld))
+	// Output: true
+}
+
 func ExampleLockSet_Context() {
 	_, set, stop := demoSet()
 	defer stop()

@@ -119,21 +119,6 @@ func TestContextOfManyEndsWhenAnyLockIsLost(t *testing.T) {
 	}
 }
 
-func TestManyStopsWaitingWhenAnEarlierLockIsLost(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		m := backendtest.NewMemory()
-		if _, err := testLocker(t, m, newSkewed(), nil).Acquire(t.Context(), "b", nil); err != nil {
-			t.Fatal(err)
-		}
-		time.AfterFunc(time.Second, func() { m.Steal("a") })
-		err := testLocker(t, m, newSkewed(), nil).DoMany(t.Context(), []string{"a", "b"}, nil, calledMany)
-		if !errors.Is(err, ErrLost) || errors.Is(err, context.Canceled) {
-			t.Errorf("got %v, want ErrLost alone", err)
-		}
-	})
-}
-
 func TestWaitingForALockOfTheOwnContextIsRefused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -26,6 +26,7 @@ const (
 	DefaultClaimTimeout   = time.Minute
 	DefaultCommandTimeout = time.Second
 	DefaultConnectTimeout = 5 * time.Second
+	DefaultCounterTTL     = backend.DefaultCounterTTL
 	DefaultPrefix         = "fenced:"
 	MinTTL                = 10 * time.Millisecond
 	MaxTTL                = 24 * time.Hour
@@ -109,6 +110,11 @@ type Options struct {
 	// Legacy makes every lock exclude the holders of redsync, redislock or a like library, while
 	// a service moves from it. The default is to ignore them.
 	Legacy *Legacy
+	// CounterTTL is how long Redis keeps the last fence ID of a resource, in about 130 bytes.
+	// After that the next ID comes from the client's clock. So IDs rise without a store as long as
+	// the clients' clocks differ by less than CounterTTL. It is a minute at least. The default
+	// is DefaultCounterTTL.
+	CounterTTL time.Duration
 }
 
 // AcquireOptions are for one call. A nil *AcquireOptions and every zero field
@@ -134,7 +140,8 @@ type AcquireOptions struct {
 	Stores []fencedstore.Claimer
 	// MaxHold makes this a plain expiring lock: that long after the acquisition it ends with
 	// reason HeldTooLong, and the resource is freed without a call of Release. It replaces
-	// Options.MaxHold.
+	// Options.MaxHold. The lock of a holder that vanishes ends at MaxHold too (after half a
+	// second at least), or with its TTL if that is shorter.
 	MaxHold time.Duration
 }
 
@@ -159,6 +166,7 @@ func (o *Options) complete() (Options, error) {
 	}
 	c.CommandTimeout = cmp.Or(c.CommandTimeout, DefaultCommandTimeout)
 	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, DefaultConnectTimeout)
+	c.CounterTTL = cmp.Or(c.CounterTTL, DefaultCounterTTL)
 	if c.Prefix == "" {
 		c.Prefix = DefaultPrefix
 	}
@@ -196,6 +204,9 @@ func (o *Options) validate() error {
 	if err := cmp.Or(checkTimeout("Options.CommandTimeout", o.CommandTimeout), checkTimeout("Options.ConnectTimeout", o.ConnectTimeout)); err != nil {
 		return err
 	}
+	if o.CounterTTL < time.Minute {
+		return invalid("Options.CounterTTL", fmt.Sprintf("is %v, it must be at least 1m", o.CounterTTL))
+	}
 	if o.ClaimTimeout < 0 {
 		return invalid("Options.ClaimTimeout", "must not be negative")
 	}
@@ -229,6 +240,7 @@ func (o *Options) terms(a *AcquireOptions) (terms, error) {
 	if t.RenewEvery == 0 {
 		t.RenewEvery = t.TTL / 3
 	}
+	t.LimitTTL()
 	return t, nil
 }
 

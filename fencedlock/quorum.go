@@ -31,9 +31,8 @@ const (
 // client, as its WithTimeout makes, when it is first used: then [Locker.Acquire] fails
 // with an [ErrConfig].
 //
-// Everything else is as with [New], except that waiting callers of several
-// processes ask at random instants in place of a queue, and that Options.Durability
-// is refused.
+// Everything else is as with [New], except that waiters of several processes are ordered by
+// their clocks, and that Options.Durability is refused.
 func NewQuorum(nodes []redis.UniversalClient, opts *Options) (*Locker, error) {
 	o, err := opts.complete()
 	if err != nil {
@@ -60,7 +59,10 @@ func NewQuorum(nodes []redis.UniversalClient, opts *Options) (*Locker, error) {
 }
 
 func (o *Options) quorumConfig(now clock.Clock) quorum.Config {
-	return quorum.Config{TTL: o.TTL, Lossy: o.Lossy, NodesPersist: o.NodesPersist, Timeouts: o.timeouts(), Clock: now, Logger: o.Logger}
+	return quorum.Config{
+		TTL: o.TTL, Lossy: o.Lossy, NodesPersist: o.NodesPersist, Timeouts: o.timeouts(), Clock: now, Logger: o.Logger,
+		RegistryKey: o.Prefix + "quorums",
+	}
 }
 
 // validateQuorum refuses the options of one Redis, for a quorum of n nodes.

@@ -668,7 +668,7 @@ func faultsLeaveNothing(t *testing.T, seed uint64) {
 		all.Go(func() {
 			for range 12 {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Duration(1+roll(2000))*time.Millisecond)
-				k, err := l.acquire(ctx, "r", nil, waitMode(roll(2)))
+				k, err := l.acquireOne(ctx, "r", nil, waitMode(roll(2)))
 				cancel()
 				if err != nil {
 					continue

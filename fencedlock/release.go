@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
@@ -38,66 +39,144 @@ func (k *Lock) Release(ctx context.Context) error {
 	if err := cmp.Or(checkContext(ctx), k.check()); err != nil {
 		return err
 	}
-	first, err := k.release(ctx)
-	if first {
-		k.events().released(err)
-	}
-	return err
+	return k.locker.release(ctx, k)[0].err
 }
 
-// release is Release without the hooks, which may call it again.
-func (k *Lock) release(ctx context.Context) (first bool, err error) {
-	k.releaseMu.Lock()
-	defer k.releaseMu.Unlock()
-	switch k.releaseState {
-	case releaseDone:
-		return false, k.releaseErr
-	case releaseNotStarted:
-		first, k.releaseState = true, releaseStarted
-	case releaseStarted, releaseUncertain, releaseRetrying:
-	}
-	lost := k.lease.Release(ErrReleased)
-	if lost != nil || k.lateAcquire != nil || !k.locker.waiters.HandOver(k.lease) {
-		err = k.releaseInRedis(ctx)
-		k.locker.waiters.Forget(k.lease)
-	}
-	if err = cmp.Or(lost, err); err == nil || errors.Is(err, ErrLost) {
-		k.releaseState, k.releaseErr = releaseDone, err
-	}
-	return first, err
+// releasing is one lock's part in a call of Release.
+type releasing struct {
+	lock  *Lock
+	first bool  // the lock was not released before
+	lost  error // if it had ended before
+	req   backend.ReleaseRequest
+	reply backend.Result[backend.Status]
+	err   error // for the caller
 }
 
-// releaseInRedis removes the key, and returns a *LostError if it was not this lock's.
-func (k *Lock) releaseInRedis(ctx context.Context) error {
-	l := k.locker
-	var req backend.ReleaseRequest
-	var result backend.Result[backend.Status]
+// release releases locks in few round trips, and calls the hooks, which may release again.
+func (l *Locker) release(ctx context.Context, locks ...*Lock) []releasing {
+	all := make([]releasing, len(locks))
+	for i, k := range locks {
+		all[i].lock = k
+	}
+	l.releaseOnce(ctx, all)
+	for i := range all {
+		if r := &all[i]; r.first {
+			r.lock.events().released(r.err)
+		}
+	}
+	return all
+}
+
+// releaseOnce skips the locks whose release is done. The first lock's mutex stands for a set.
+func (l *Locker) releaseOnce(ctx context.Context, all []releasing) {
+	mu := &all[0].lock.releaseMu
+	mu.Lock()
+	defer mu.Unlock()
+	var inRedis []*releasing
+	for i := range all {
+		r, k := &all[i], all[i].lock
+		if k.releaseState == releaseDone {
+			r.err = k.releaseErr
+			continue
+		}
+		r.first, k.releaseState = k.releaseState == releaseNotStarted, max(k.releaseState, releaseStarted)
+		if r.lost = k.lease.Release(ErrReleased); r.lost == nil && k.lateAcquire == nil && l.waiters.HandOver(k.lease) {
+			k.releaseState = releaseDone
+		} else {
+			inRedis = append(inRedis, r)
+		}
+	}
+	backend.ForEachServer(l.backend, inRedis, func(r *releasing) string { return r.lock.lease.Key() }, func(_ string, rs []*releasing) {
+		var outage error
+		for batch := range slices.Chunk(rs, backend.MaxBatch) {
+			if outage == nil {
+				outage = l.sendReleases(ctx, batch)
+				l.detectForced(ctx, batch)
+				continue
+			}
+			for _, r := range batch { // left to the background
+				r.req, r.reply.Err = r.lock.lease.ReleaseRequest(), outage
+			}
+		}
+	})
+	for _, r := range inRedis {
+		r.finish()
+	}
+}
+
+// sendReleases sets the replies of batch. It returns the error if Redis stays unavailable.
+func (l *Locker) sendReleases(ctx context.Context, batch []*releasing) (outage error) {
 	end := time.Now().Add(cleanup.ReleaseTimeout(l.backend.Timeouts()))
 	for attempt := 1; ; attempt++ {
-		req = k.lease.ReleaseRequest()
-		result = l.backend.Release(deadline.DetachUntil(ctx, end), []backend.ReleaseRequest{req})[0]
-		if backend.MaybeApplied(result.Err) {
-			k.releaseState = max(k.releaseState, releaseUncertain)
+		reqs := make([]backend.ReleaseRequest, len(batch))
+		for i, r := range batch {
+			r.req = r.lock.lease.ReleaseRequest()
+			reqs[i] = r.req
+		}
+		var again []*releasing
+		for i, reply := range l.backend.Release(deadline.DetachUntil(ctx, end), reqs) {
+			r := batch[i]
+			if r.reply = reply; backend.MaybeApplied(reply.Err) {
+				r.lock.releaseState = max(r.lock.releaseState, releaseUncertain)
+			}
+			if backend.IsTransient(reply.Err) {
+				again = append(again, r)
+			}
+		}
+		if batch = again; len(batch) == 0 {
+			return nil
 		}
 		pause := retry.Backoff(attempt)
-		if !backend.IsTransient(result.Err) || attempt == cleanup.ReleaseAttempts || time.Until(end) <= pause {
-			break
+		if attempt == cleanup.ReleaseAttempts || time.Until(end) <= pause {
+			return batch[0].reply.Err
 		}
 		retry.Sleep(pause, nil, nil)
 	}
-	if k.lateAcquire != nil {
-		l.orphans.Recheck(*k.lateAcquire, req.KeepFor)
+}
+
+// foundLoss reports whether the release has revealed that the lock was gone.
+func (r *releasing) foundLoss() bool {
+	return r.lost == nil && r.reply.Err == nil && r.reply.Reply != backend.Released && r.lock.releaseState < releaseUncertain
+}
+
+// detectForced sets the reply Forced for missing locks that an operator released.
+func (l *Locker) detectForced(ctx context.Context, batch []*releasing) {
+	var missing []*releasing
+	var refs []backend.LockRef
+	for _, r := range batch {
+		if r.foundLoss() {
+			missing, refs = append(missing, r), append(refs, r.req.LockRef)
+		}
 	}
-	err := publicError("release", k.fence.Resource, result.Err)
+	if len(missing) == 0 {
+		return
+	}
+	for i, result := range l.backend.WasForced(deadline.Detach(ctx, l.backend.Timeouts().Request()), refs) {
+		if result.Reply == backend.Forced {
+			missing[i].reply = result
+		}
+	}
+}
+
+// finish turns the reply into the caller's error, and leaves a failed release to the background.
+func (r *releasing) finish() {
+	k, l := r.lock, r.lock.locker
+	if k.lateAcquire != nil {
+		l.orphans.Recheck(*k.lateAcquire, r.req.KeepFor)
+	}
+	err := publicError("release", k.fence.Resource, r.reply.Err)
+	if r.foundLoss() {
+		err = k.lease.LossError(r.reply.Reply)
+	}
 	if u, ok := errors.AsType[*UnavailableError](err); ok {
-		u.ExpiresIn = max(k.lease.ExpiresIn(), req.KeepFor)
+		u.ExpiresIn = max(k.lease.ExpiresIn(), r.req.KeepFor)
 		if k.releaseState != releaseRetrying && !l.tasks.Stopped() {
 			k.releaseState = releaseRetrying
 			l.orphans.Retry(cleanup.Orphan{Resource: k.fence.Resource, Request: k.lease.ReleaseRequest()}, k.lease.ExpiresIn())
 		}
 	}
-	if err != nil || result.Reply == backend.Released || k.releaseState >= releaseUncertain {
-		return err
+	l.waiters.Forget(k.lease)
+	if r.err = cmp.Or(r.lost, err); r.err == nil || errors.Is(r.err, ErrLost) {
+		k.releaseState, k.releaseErr = releaseDone, r.err
 	}
-	return k.lease.ExplainLoss(ctx, result.Reply)
 }

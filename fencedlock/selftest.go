@@ -13,33 +13,35 @@ import (
 // selfTest takes resource as a holder and as a waiter do, so that every command of the
 // scripts runs once. No store claims.
 func (l *Locker) selfTest(ctx context.Context, resource string) error {
-	holder, holderErr := l.newAcquisition(ctx, resource, nil, noWait)
-	waiter, waiterErr := l.newAcquisition(ctx, resource, nil, noWait)
+	holding, holderErr := l.newSetAcquisition(ctx, []string{resource}, nil, noWait)
+	waiting, waiterErr := l.newSetAcquisition(ctx, []string{resource}, nil, noWait)
 	if err := cmp.Or(holderErr, waiterErr); err != nil {
 		return err
 	}
+	holder, waiter := holding.members[0], waiting.members[0]
 	if err := holder.try(ctx); err != nil {
-		return holder.abort(ctx, err)
+		return holding.abort(ctx, holder, err)
 	}
 	release := func() error { return errors.Join(holder.lock.Renew(ctx), holder.lock.Release(ctx)) }
-	if !l.backend.Capabilities().Queue || l.opts.Unfair {
+	if l.opts.Unfair {
 		return release()
 	}
 	waiter.contended = true                       // not an event for the hooks
 	for _, waker := range []string{"", "check"} { // as when the subscription opens late
 		waiter.req.Entry = waiter.req.Entry.Update(waker, waiter.req.TTL)
-		if _, err := waiter.send(ctx, nil); err != nil {
-			return errors.Join(waiter.abort(ctx, err), release())
+		if err := waiter.send(ctx, nil); err != nil {
+			return errors.Join(waiting.abort(ctx, waiter, err), release())
 		}
 	}
-	return errors.Join(release(), waiter.finishSelfTest(ctx))
+	return errors.Join(release(), waiting.finishSelfTest(ctx))
 }
 
 // finishSelfTest takes the lock from the queue, replaces its fence, and leaves the queue.
-func (a *acquisition) finishSelfTest(ctx context.Context) error {
+func (s *setAcquisition) finishSelfTest(ctx context.Context) error {
+	a := s.members[0]
 	b, entry := a.locker.backend, a.req.Entry
 	if err := a.try(ctx); err != nil {
-		return a.abort(ctx, err)
+		return s.abort(ctx, a, err)
 	}
 	refence := a.req
 	refence.Proposal, refence.MinFence = 1, a.lock.fence.ID+1 // so that the counter issues it

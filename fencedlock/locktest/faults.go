@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
 )
 
 // What a Locker does, for [Faults.Only].
@@ -164,47 +166,25 @@ var setUp = []string{"hello", "auth", "client", "select", "readonly"}
 
 func (f *Faults) concerns(cmd redis.Cmder) bool {
 	name := strings.ToLower(cmd.Name())
-	if len(f.only) == 0 {
-		return !slices.Contains(setUp, name)
+	var script string
+	if args := cmd.Args(); len(args) > 1 && (name == "evalsha" || name == "eval") {
+		text, _ := args[1].(string)
+		script = redisnode.ScriptName(text)
 	}
-	does := lockerDoes(name, cmd.Args())
+	if len(f.only) == 0 {
+		return !slices.Contains(setUp, name) && script != "register"
+	}
+	does := lockerDoes[script]
 	return slices.ContainsFunc(f.only, func(only string) bool {
 		return strings.EqualFold(only, name) || does != "" && only == does
 	})
 }
 
-// lockerDoes tells the scripts of a Locker apart by their shape. Those with one key
-// and two arguments renew the whole value of a lock, or give back what a holder has.
-func lockerDoes(name string, args []any) string {
-	if name != "evalsha" && name != "eval" || len(args) < 5 {
-		return ""
-	}
-	switch keys, _ := args[2].(int); {
-	case keys == 1 && len(args) == 6 && strings.Contains(text(args[4]), ":"):
-		return Renew
-	case keys == 1 && len(args) == 6:
-		return Release // that keeps the name, or at a node of a quorum
-	case keys == 2 && len(args) == 8:
-		return Renew // at a node of a quorum that has lost the lock
-	case keys == 2 && len(args) == 10:
-		return Acquire // at a node of a quorum
-	case keys == 3 && len(args) >= 11:
-		return Acquire
-	case keys == 3 && len(args) >= 8:
-		return Release
-	}
-	return ""
-}
-
-// text is an argument, which a Locker gives as a pointer.
-func text(arg any) string {
-	switch a := arg.(type) {
-	case *string:
-		return *a
-	case string:
-		return a
-	}
-	return ""
+// lockerDoes says what each script of a Locker is for.
+var lockerDoes = map[string]string{
+	"acquire": Acquire, "propose": Acquire, "legacy": Acquire,
+	"renew": Renew, "mend": Renew,
+	"release": Release, "keep": Release, "withdraw": Release,
 }
 
 // DialHook implements [redis.Hook]. It changes nothing.

@@ -22,6 +22,8 @@ const (
 	FirstLease = 500 * time.Millisecond
 	// RecheckAfter is when to repeat a release that may have overtaken a delayed acquire.
 	RecheckAfter = time.Second
+	// DefaultCounterTTL is how long an unused counter stays.
+	DefaultCounterTTL = time.Hour
 )
 
 // Backend is a lock service: one Redis deployment, or a quorum of servers.
@@ -64,7 +66,7 @@ type Locks interface {
 // Voter is one server of a quorum.
 type Voter interface {
 	Locks
-	// Propose replies Granted, Held or Behind.
+	// Propose replies Granted, Held, Queued or Behind.
 	Propose(ctx context.Context, reqs []ProposeRequest) []Result[AcquireReply]
 	// Withdraw replies Released, Absent or Taken.
 	Withdraw(ctx context.Context, reqs []WithdrawRequest) []Result[Status]
@@ -74,6 +76,13 @@ type Voter interface {
 	Identify(ctx context.Context) (Identity, error)
 	// Dials counts the connections made so far. It rises before a new one is used.
 	Dials() uint64
+}
+
+// Registry is a Voter that records which quorums use it.
+type Registry interface {
+	// Register stores line under key, in place of one with the same first word, and returns
+	// the most recent lines.
+	Register(ctx context.Context, key, line string, ttl time.Duration) ([]string, error)
 }
 
 // Timeouts are the CommandTimeout and ConnectTimeout of the public Options.
@@ -88,8 +97,6 @@ func (t Timeouts) Request() time.Duration { return t.Connect + t.Command }
 type Capabilities struct {
 	// MaxTTL is the longest lease allowed, or 0 for any.
 	MaxTTL time.Duration
-	// Queue says that waiters are served in order. Otherwise they poll.
-	Queue bool
 	// RepairsOnRenew says that a renewal copies the lock to servers that lack it.
 	RepairsOnRenew bool
 	// UndoesLateGrants says that the backend itself removes locks that delayed requests take.

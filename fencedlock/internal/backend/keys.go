@@ -50,6 +50,9 @@ func newOwner(prefix, resource, holder string) Owner {
 // Forced is the key that records a forced release.
 func (k Keys) Forced() string { return strings.TrimSuffix(k.Lock, "lock") + "forced" }
 
+// Waiters is the key of the waiters at a node of a quorum.
+func (k Keys) Waiters() string { return strings.TrimSuffix(k.Lock, "lock") + "waiters" }
+
 // LockPattern is a glob for the lock keys of the resources that begin with start.
 func LockPattern(prefix, start string) string {
 	return globEscaper.Replace(prefix+"{"+tagEscaper.Replace(start)) + "*}:lock"

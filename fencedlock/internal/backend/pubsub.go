@@ -8,6 +8,10 @@ import (
 const (
 	// Probe is what grant.lua publishes before a grant, to count the subscribers.
 	Probe = "?"
+	// HintNow and a holder say that the lock is kept for that waiter.
+	HintNow = ":now "
+	// HintSoon and a holder say that the lock may be free after a first lease, without a release.
+	HintSoon = ":soon "
 	// PingInterval is how long a subscription may be silent before it is pinged, and how
 	// long the reply may take.
 	PingInterval = 3 * time.Second
@@ -30,6 +34,12 @@ type PubSub interface {
 	PubSubMode() PubSubMode
 	// Subscribe returns once the server has confirmed the subscription.
 	Subscribe(ctx context.Context, channel string) (Subscription, error)
+}
+
+// PubSubGroup is a Backend whose servers each wake waiters.
+type PubSubGroup interface {
+	// PubSubs returns the servers, and at how many of them a waiter has to listen.
+	PubSubs() (servers []PubSub, need int)
 }
 
 // ShardedPubSub is a Backend that may keep a channel on the server of a key, which makes

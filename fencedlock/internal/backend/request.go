@@ -1,6 +1,7 @@
 package backend
 
 import (
+	"math"
 	"strconv"
 	"time"
 )
@@ -14,24 +15,22 @@ type Owner struct {
 	Holder  string // secret
 	Label   string
 	Session Session
+	// CounterTTL is how long the counter stays after this owner's grant; 0 for the default.
+	CounterTTL time.Duration
 }
 
 // LockRef identifies a granted lock as the backend stores it.
 type LockRef struct {
 	Owner
 	FenceID int64
-	Legacy  LegacyState
+	Legacy  LegacyKey
 }
 
-// LegacyState says whether a lock also has the key of another lock library.
-type LegacyState uint8
-
-// The values of LegacyState.
-const (
-	LegacyNone      LegacyState = iota
-	LegacyRequested             // it may have the key, so a release removes it
-	LegacyHeld                  // it needs the key, so renewals include it
-)
+// LegacyKey is a lock's key at the servers of another lock library.
+type LegacyKey struct {
+	Session Session // nil until the key is requested; from then on a release removes it
+	FenceID int64   // part of the key's value; 0 until it is held, and renewals include it
+}
 
 // Value is the content of the lock's key.
 func (r LockRef) Value() string {
@@ -100,7 +99,13 @@ type ProposeRequest struct {
 	Owner
 	TTL             time.Duration
 	FenceID, LastID int64
+	// Ticket is the owner's rank among the waiters, lowest first, or 0 if it does not wait.
+	Ticket int64
+	Waker  string // as in QueueEntry
 }
+
+// AllFences as an upper bound matches every fence. The owner is done, and leaves the queue too.
+const AllFences = math.MaxInt64
 
 // WithdrawRequest removes the owner's lock from a Voter if its fence is at most UpTo.
 type WithdrawRequest struct {

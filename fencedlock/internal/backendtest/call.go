@@ -36,6 +36,8 @@ type Call struct {
 	MinFence      int64
 	LastID        int64 // for Withdraw, the upper bound
 	Entry         *backend.QueueEntry
+	Ticket        int64 // of a proposal that waits
+	Waker         string
 
 	Reply    backend.AcquireReply // most operations set only its Status
 	Snapshot backend.Snapshot
@@ -66,7 +68,7 @@ func (c *Call) Send(ctx context.Context, s Server) {
 	case Force:
 		c.Reply, c.Err = s.Force(ctx, backend.ForceRequest{Owner: ref.Owner, TTL: c.TTL, FenceID: c.FenceID})
 	case Propose:
-		grant(s.Propose(ctx, []backend.ProposeRequest{{Owner: ref.Owner, TTL: c.TTL, FenceID: c.Proposal, LastID: c.LastID}}))
+		grant(s.Propose(ctx, []backend.ProposeRequest{{Owner: ref.Owner, TTL: c.TTL, FenceID: c.Proposal, LastID: c.LastID, Ticket: c.Ticket, Waker: c.Waker}}))
 	case Renew:
 		set(s.Renew(ctx, []backend.RenewRequest{{LockRef: ref, TTL: c.TTL}}))
 	case Release:

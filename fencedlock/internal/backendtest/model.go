@@ -16,6 +16,7 @@ type Model struct {
 	Locks     map[string]Lock
 	Counters  map[string]int64
 	Queues    map[string][]Waiter
+	Lines     map[string]*Line       // of a quorum's node, by lock key
 	Listeners map[string]chan string // by channel
 	forced    map[string]string
 }
@@ -30,14 +31,15 @@ type Lock struct {
 // Waiter is an entry of a queue.
 type Waiter struct {
 	Holder, Waker, Label string
-	TTL                  time.Duration
+	TTL                  time.Duration // in a Queue
+	Ticket               int64         // in a Line
 }
 
 // NewModel returns an empty server.
 func NewModel() *Model {
 	return &Model{
 		Locks: map[string]Lock{}, Counters: map[string]int64{}, Queues: map[string][]Waiter{},
-		Listeners: map[string]chan string{}, forced: map[string]string{},
+		Lines: map[string]*Line{}, Listeners: map[string]chan string{}, forced: map[string]string{},
 	}
 }
 
@@ -71,6 +73,9 @@ func (m *Model) Apply(now time.Duration, c *Call) (reply backend.AcquireReply, _
 	l, exists := m.Locks[c.Keys.Lock]
 	for e := c.Entry; e != nil && c.Op == Release; e = e.Replaces {
 		m.Queues[c.Keys.Queue] = slices.DeleteFunc(m.Queues[c.Keys.Queue], func(w Waiter) bool { return w == c.waiter(e) })
+	}
+	if c.Op == Release || c.Op == Withdraw {
+		defer m.afterWithdrawal(now, c, exists)
 	}
 	switch {
 	case c.Op == Acquire:
@@ -192,13 +197,8 @@ func (m *Model) grantToNext(now time.Duration, c *Call, grant backend.Grant) boo
 		if w.Holder == c.Holder && c.Op == Acquire {
 			return false
 		}
-		prefix, _, _ := strings.Cut(c.Keys.Lock, "{")
-		if strings.HasPrefix(w.Waker, "#") {
-			prefix = strings.TrimSuffix(c.Keys.Lock, "lock")
-		}
-		id := strings.TrimLeft(w.Waker, "!#")
-		listener := m.Listeners[prefix+"wake:"+id]
-		if id != w.Waker {
+		listener := m.listener(c.Keys, w.Waker)
+		if strings.TrimLeft(w.Waker, "!#") != w.Waker {
 			if listener == nil {
 				continue
 			}
@@ -208,9 +208,30 @@ func (m *Model) grantToNext(now time.Duration, c *Call, grant backend.Grant) boo
 			listener <- strings.TrimSuffix(fmt.Sprintf("%s %d %d", w.Holder, grant.FenceID, grant.Reserved), " 0")
 		}
 		m.Locks[c.Keys.Lock] = Lock{Holder: w.Holder, Label: w.Label, FenceID: grant.FenceID, Until: now + min(w.TTL, backend.FirstLease)}
+		if rest := m.Queues[c.Keys.Queue]; len(rest) > 0 {
+			m.hint(c.Keys, rest[0], backend.HintSoon)
+		}
 		return true
 	}
 	return false
+}
+
+// listener returns the subscriber that waker names, or nil.
+func (m *Model) listener(keys backend.Keys, waker string) chan string {
+	prefix, _, _ := strings.Cut(keys.Lock, "{")
+	if strings.HasPrefix(waker, "#") {
+		prefix = strings.TrimSuffix(keys.Lock, "lock")
+	}
+	return m.Listeners[prefix+"wake:"+strings.TrimLeft(waker, "!#")]
+}
+
+// hint returns false if w is known to be gone.
+func (m *Model) hint(keys backend.Keys, w Waiter, hint string) bool {
+	listener := m.listener(keys, w.Waker)
+	if listener != nil {
+		listener <- hint + w.Holder
+	}
+	return listener != nil || !strings.HasPrefix(w.Waker, "!")
 }
 
 func (m *Model) force(now time.Duration, c *Call, l Lock) backend.AcquireReply {
@@ -230,13 +251,18 @@ func (m *Model) propose(now time.Duration, c *Call) (backend.AcquireReply, error
 	counter, counted := m.Counters[c.Keys.Counter]
 	switch {
 	case exists && l.Holder != c.Holder:
-		return m.held(now, c), nil
+		return m.refuse(c, l.info(now)), nil
 	case exists && l.FenceID == c.Proposal && counted: // a repeat
 	case c.LastID >= backend.MaxFence:
 		return backend.AcquireReply{}, backend.ErrFenceOverflow
 	case counted && counter >= c.Proposal:
 		return backend.AcquireReply{Status: backend.Behind, Counter: counter}, nil
 	default:
+		if !exists {
+			if reply, refused := m.takeTurn(now, c); refused {
+				return reply, nil
+			}
+		}
 		m.Counters[c.Keys.Counter] = c.LastID
 		l = c.lock(c.Proposal, l.Until)
 	}

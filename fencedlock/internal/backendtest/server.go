@@ -68,7 +68,7 @@ func (m *Memory) Force(ctx context.Context, r backend.ForceRequest) (backend.Acq
 // Propose implements [backend.Voter].
 func (m *Memory) Propose(ctx context.Context, reqs []backend.ProposeRequest) []backend.Result[backend.AcquireReply] {
 	return grants(ctx, m, reqs, func(r backend.ProposeRequest) *Call {
-		return Call{Op: Propose, TTL: r.TTL, Proposal: r.FenceID, LastID: r.LastID}.by(r.Owner)
+		return Call{Op: Propose, TTL: r.TTL, Proposal: r.FenceID, LastID: r.LastID, Ticket: r.Ticket, Waker: r.Waker}.by(r.Owner)
 	})
 }
 
@@ -145,7 +145,7 @@ func (m *Memory) ServerOf(key string) string {
 func (*Memory) NewSession() backend.Session { return nil }
 
 // Capabilities implements [backend.Backend].
-func (*Memory) Capabilities() backend.Capabilities { return backend.Capabilities{Queue: true} }
+func (*Memory) Capabilities() backend.Capabilities { return backend.Capabilities{} }
 
 // Close implements [backend.Backend].
 func (*Memory) Close() {}

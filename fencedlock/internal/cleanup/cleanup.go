@@ -16,12 +16,12 @@ import (
 )
 
 const (
-	// Grace is how long ReleaseAndWait waits for the backend.
+	// Grace is how long a caller waits for a Receipt if the backend may be silent.
 	Grace = 100 * time.Millisecond
 	// ReleaseAttempts is how often a release is sent while somebody waits for it.
 	ReleaseAttempts = 3
 	// maxJobs bounds the memory that an outage can take.
-	maxJobs = 10_000
+	maxJobs = 50_000
 )
 
 // ReleaseTimeout bounds all attempts of a release that somebody waits for.
@@ -33,6 +33,8 @@ func ReleaseTimeout(t backend.Timeouts) time.Duration {
 type Orphan struct {
 	Resource string
 	Request  backend.ReleaseRequest
+	// Answered says that no request for the lock can still arrive.
+	Answered bool
 	// Duplicated says that several requests may each take the lock, so one release is not enough.
 	Duplicated bool
 }
@@ -48,6 +50,7 @@ type Releaser struct {
 	mu      sync.Mutex
 	workers map[string]*worker // by server
 	jobs    int
+	failure error // see Err
 }
 
 // NewReleaser returns a Releaser whose goroutines run in tasks.
@@ -55,11 +58,41 @@ func NewReleaser(b backend.Backend, now clock.Clock, tasks *task.Group, log *slo
 	return &Releaser{backend: b, now: now, tasks: tasks, log: log, workers: map[string]*worker{}}
 }
 
-// ReleaseAndWait releases o, and reports whether the backend confirmed that within Grace.
-// If not, it keeps trying.
-func (r *Releaser) ReleaseAndWait(o Orphan) bool {
-	j := r.newJob(o, releaseAndRecheck)
-	return r.submit(j) && !retry.Sleep(Grace, j.confirmed, nil)
+// Receipt tells when orphans have been released.
+type Receipt struct{ jobs []*job }
+
+// Submit releases orphans, and again if a request for the lock may have arrived later.
+func (r *Releaser) Submit(receipt *Receipt, orphans ...Orphan) {
+	jobs := make([]*job, len(orphans))
+	for i, o := range orphans {
+		if jobs[i] = r.newJob(o, releaseAndRecheck); o.Answered || r.backend.Capabilities().UndoesLateGrants {
+			jobs[i].step = releaseOnce
+		}
+	}
+	receipt.jobs = append(receipt.jobs, jobs...)
+	r.submit(jobs...)
+}
+
+// Wait returns nil when the backend has confirmed all releases. If it confirms none for
+// patience, or stop is closed, Wait returns an orphan that is left. The Releaser keeps trying.
+func (rc *Receipt) Wait(patience time.Duration, stop <-chan struct{}) *Orphan {
+	for ; len(rc.jobs) > 0; rc.jobs = rc.jobs[1:] {
+		j := rc.jobs[0]
+		retry.Sleep(patience, j.confirmed, stop)
+		select {
+		case <-j.confirmed:
+		default:
+			return &j.Orphan
+		}
+	}
+	return nil
+}
+
+// Err returns the error of a release that was given up because the tasks had stopped, or nil.
+func (r *Releaser) Err() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.failure
 }
 
 // Release releases o, for which no acquire can still be in flight.

@@ -17,6 +17,12 @@ func newTestReleaser(m *backendtest.Memory) *Releaser {
 	return NewReleaser(m, clock.New(), task.NewGroup(), slog.New(slog.DiscardHandler))
 }
 
+func releaseAndWait(r *Releaser, o Orphan) bool {
+	var receipt Receipt
+	r.Submit(&receipt, o)
+	return receipt.Wait(Grace, nil) == nil
+}
+
 // orphanOn locks resource in m.
 func orphanOn(t *testing.T, m *backendtest.Memory, resource string) Orphan {
 	t.Helper()
@@ -37,7 +43,7 @@ func TestOrphansAtOtherNodesAreGivenBackBesideAFrozenOne(t *testing.T) {
 		}
 		<-time.After(10 * time.Second)
 		start := time.Now()
-		if ok := r.ReleaseAndWait(orphanOn(t, m, "r")); !ok || time.Since(start) > 0 {
+		if ok := releaseAndWait(r, orphanOn(t, m, "r")); !ok || time.Since(start) > 0 {
 			t.Errorf("at the node that answers: %v after %v", ok, time.Since(start))
 		}
 		frozen.Store(false)
@@ -62,7 +68,7 @@ func TestNewOrphanDoesNotWaitForTheSecondLookAtAnother(t *testing.T) {
 		rechecked := o
 		rechecked.Request.Holder = "nobody"
 		start := time.Now()
-		if !r.ReleaseAndWait(rechecked) || !r.ReleaseAndWait(o) || time.Since(start) > 0 {
+		if !releaseAndWait(r, rechecked) || !releaseAndWait(r, o) || time.Since(start) > 0 {
 			t.Errorf("it took %v", time.Since(start))
 		}
 		r.tasks.Wait()

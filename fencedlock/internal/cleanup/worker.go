@@ -1,6 +1,7 @@
 package cleanup
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -42,29 +43,31 @@ func (r *Releaser) newJob(o Orphan, first step) *job {
 	return &job{Orphan: o, step: first, expires: now + o.Request.TTL, keepUntil: now + o.Request.KeepFor, confirmed: make(chan struct{})}
 }
 
-// submit returns false if there are too many jobs.
-func (r *Releaser) submit(j *job) bool {
-	server := r.backend.ServerOf(j.Request.Keys.Lock)
+// submit queues all jobs before it starts a worker, so that they share round trips. It drops
+// those beyond maxJobs.
+func (r *Releaser) submit(jobs ...*job) {
+	servers := make([]string, len(jobs))
+	for i, j := range jobs {
+		servers[i] = r.backend.ServerOf(j.Request.Keys.Lock)
+	}
+	var started []*worker
 	r.mu.Lock()
-	if r.jobs >= maxJobs {
-		r.mu.Unlock()
-		r.warn(j)
-		return false
-	}
-	r.jobs++
-	w, running := r.workers[server]
-	if !running {
-		w = &worker{Releaser: r, server: server, added: make(chan struct{}, 1)}
-		r.workers[server] = w
-	}
-	w.queue = append(w.queue, j)
-	r.mu.Unlock()
-	if running {
+	room := min(maxJobs-r.jobs, len(jobs))
+	r.jobs += room
+	for i, j := range jobs[:room] {
+		w := r.workers[servers[i]]
+		if w == nil {
+			w = &worker{Releaser: r, server: servers[i], added: make(chan struct{}, 1)}
+			r.workers[w.server], started = w, append(started, w)
+		}
+		w.queue = append(w.queue, j)
 		task.Notify(w.added)
-	} else {
+	}
+	r.mu.Unlock()
+	for _, w := range started {
 		r.tasks.Go(w.run)
 	}
-	return true
+	r.warn(jobs[room:]...)
 }
 
 // warn logs jobs that are given up. A log may be slow, so the mutex is not held.
@@ -77,6 +80,10 @@ func (r *Releaser) warn(jobs ...*job) {
 
 func (w *worker) run() {
 	for failures := 0; ; {
+		stop := w.tasks.Done()
+		if w.tasks.Stopped() {
+			stop = nil
+		}
 		batch, expired, wait := w.next()
 		w.warn(expired...)
 		began := w.now().Mono
@@ -85,13 +92,13 @@ func (w *worker) run() {
 			return
 		case len(batch) == 0:
 			failures = 0
-			retry.Sleep(wait, w.added, w.tasks.Done())
+			retry.Sleep(wait, w.added, stop)
 		case w.send(batch):
 			failures = 0
 		default:
 			timedOut := w.now().Mono-began >= w.backend.Timeouts().Command
 			if failures++; w.tasks.Stopped() && (failures >= ReleaseAttempts || timedOut) {
-				w.warn(w.dropAll()...)
+				w.warn(w.dropAll(batch)...)
 				return
 			}
 			retry.Sleep(retry.Backoff(failures), nil, nil)
@@ -100,7 +107,8 @@ func (w *worker) run() {
 }
 
 // next returns the jobs to send, in rotation, or else how long to wait. If both are zero,
-// the worker has been removed.
+// the worker has been removed. After a stop, only a recheck still waits for its time: the late
+// request would otherwise keep the lock for its TTL.
 func (w *worker) next() (batch, expired []*job, wait time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -108,10 +116,10 @@ func (w *worker) next() (batch, expired []*job, wait time.Duration) {
 	var later []*job
 	for _, j := range w.queue {
 		switch {
-		case j.step == finished, j.step == recheck && (stopped || now >= j.expires):
+		case j.step == finished, j.step == recheck && (now >= j.expires || stopped && j.due > now+backend.RecheckAfter):
 		case now >= j.expires:
 			expired = append(expired, j)
-		case (j.due <= now || stopped) && len(batch) < backend.MaxBatch:
+		case (j.due <= now || stopped && j.step != recheck) && len(batch) < backend.MaxBatch:
 			batch = append(batch, j)
 		default:
 			later = append(later, j)
@@ -124,9 +132,13 @@ func (w *worker) next() (batch, expired []*job, wait time.Duration) {
 	return batch, expired, wait
 }
 
-func (w *worker) dropAll() []*job {
+// dropAll gives up after the failure of batch.
+func (w *worker) dropAll(batch []*job) []*job {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	for _, j := range batch {
+		w.failure = cmp.Or(w.failure, j.lastErr)
+	}
 	dropped := w.queue
 	w.setQueue(nil)
 	return dropped

@@ -39,7 +39,7 @@ func (r *Report) AddRefusal(node, text string) {
 // Checker checks one kind of backend.
 type Checker interface {
 	// Check adds its findings to r. It calls selfTest for each server that grants locks, with
-	// a resource on that server. An error says that the servers could not be listed.
+	// a resource on that server. An error says that the servers could not be listed or reached.
 	Check(ctx context.Context, r *Report, selfTest func(resource, node string)) error
 }
 

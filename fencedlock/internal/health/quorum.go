@@ -39,6 +39,13 @@ func (q Quorum) Check(ctx context.Context, r *Report, selfTest func(resource, no
 	for _, node := range reports {
 		r.Findings = append(r.Findings, node.Findings...)
 	}
+	for i, others := range q.Quorum.Register(ctx) {
+		for _, other := range others {
+			r.Add(Warning, "quorum", redisnode.Addr(q.Clients[i]),
+				fmt.Sprintf("at %s a Locker with the same prefix used this server in the quorum %q, and both can hold one name", other.At.Format(time.RFC3339), other.Addrs()),
+				"give all Lockers the same nodes; this finding ends an hour after the last use")
+		}
+	}
 	return nil
 }
 

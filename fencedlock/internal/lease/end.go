@@ -6,7 +6,6 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
-	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 )
 
 // ending is how a lease ended, and who waits for that.
@@ -153,7 +152,7 @@ func (l *Lease) ReleaseRequest() backend.ReleaseRequest {
 
 // keepRemaining is the rest of KeepFor, rounded up to a millisecond.
 func (l *Lease) keepRemaining(now clock.Instant) time.Duration {
-	left := max(l.terms.KeepFor-(now.Mono-l.grantedAt), 0)
+	left := max(l.terms.KeepFor-(now.Mono-l.begunAt), 0)
 	return (left + time.Millisecond - 1).Truncate(time.Millisecond)
 }
 
@@ -167,14 +166,9 @@ func (l *Lease) ExpiresIn() time.Duration {
 	return max(time.Millisecond, l.terms.TTL-(l.scheduler.now().Mono-l.validity.Start.Mono))
 }
 
-// ExplainLoss returns the error for a release that found the lock Absent or Taken. It takes
-// a round trip.
-func (l *Lease) ExplainLoss(ctx context.Context, status backend.Status) error {
-	s := l.scheduler
-	if s.backend.WasForced(deadline.Detach(ctx, s.timeouts.Request()), []backend.LockRef{l.Ref()})[0].Reply == backend.Forced {
-		status = backend.Forced
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
+// LossError returns the error for a release whose reply was Absent, Taken or Forced.
+func (l *Lease) LossError(status backend.Status) error {
+	l.scheduler.mu.Lock()
+	defer l.scheduler.mu.Unlock()
 	return l.observer.LossError(l.grant.FenceID, reasonFor(status), l.renewal.lastErr)
 }

@@ -16,7 +16,24 @@ import (
 type Terms struct {
 	TTL, RenewEvery, MaxHold, KeepFor time.Duration
 	// FreeAtMaxHold asks the Scheduler's owner to release the lock when MaxHold ends the lease.
+	// The backend's lease then ends at about the same time.
 	FreeAtMaxHold bool
+}
+
+// LimitTTL shortens the TTL of terms with FreeAtMaxHold, so that the lock of a holder that
+// vanishes ends at MaxHold too. It leaves at least a first lease, for slow replies.
+func (t *Terms) LimitTTL() {
+	if ttl := t.ttlFor(max(t.MaxHold, t.KeepFor, backend.FirstLease)); ttl < t.TTL {
+		t.TTL, t.RenewEvery = ttl, min(t.RenewEvery, ttl/3)
+	}
+}
+
+// ttlFor is the TTL to ask for when the lock is needed for d more.
+func (t *Terms) ttlFor(d time.Duration) time.Duration {
+	if !t.FreeAtMaxHold || d >= t.TTL {
+		return t.TTL
+	}
+	return min(t.TTL, (d + 2*Margin(min(t.TTL, max(t.MaxHold, t.KeepFor, backend.FirstLease)))).Truncate(time.Millisecond))
 }
 
 // Observer receives the events of one Lease.
@@ -39,8 +56,10 @@ type Lease struct {
 	state     State
 	grant     backend.Grant
 	ref       backend.LockRef // after Inherit, still that of the first holder
-	grantedAt time.Duration
+	begun     bool            // see Begin
+	begunAt   time.Duration
 	validity  Validity
+	shortened bool // a renewal asked for less than the TTL, so validity holds only until MaxHold
 	renewal   renewalState
 	end       ending
 
@@ -82,11 +101,11 @@ func (l *Lease) Ref() backend.LockRef {
 	return l.ref
 }
 
-// Age returns the time since the first grant.
+// Age returns the time since Begin.
 func (l *Lease) Age() time.Duration {
 	l.scheduler.mu.Lock()
 	defer l.scheduler.mu.Unlock()
-	return l.scheduler.now().Mono - l.grantedAt
+	return l.scheduler.now().Mono - l.begunAt
 }
 
 // Start records a grant and schedules its renewal. It returns false if the lease has ended
@@ -94,7 +113,7 @@ func (l *Lease) Age() time.Duration {
 func (l *Lease) Start(grant backend.Grant, v Validity) bool {
 	l.scheduler.mu.Lock()
 	defer l.scheduler.mu.Unlock()
-	if l.ref.Legacy == backend.LegacyHeld {
+	if l.ref.Legacy.FenceID != 0 {
 		v = l.validity // a new fence does not extend the legacy key
 	}
 	if !l.start(grant, v, l.scheduler.now()) {
@@ -106,9 +125,6 @@ func (l *Lease) Start(grant backend.Grant, v Validity) bool {
 
 func (l *Lease) start(grant backend.Grant, v Validity, now clock.Instant) bool {
 	s := l.scheduler
-	if l.state == Pending {
-		l.grantedAt = now.Mono
-	}
 	if s.closed || !l.state.apply(onGrant) {
 		return false
 	}
@@ -132,14 +148,14 @@ func (l *Lease) Inherit(prev *Lease) bool {
 	if prev.grant.Reserved < 1 || prev.keepRemaining(now) > 0 || prev.renewal.lastErr != nil || prev.terms.TTL > l.terms.TTL {
 		return false
 	}
-	if l.isShort(v, now) || now.Mono-v.Start.Mono > maxInheritAge {
+	if prev.shortened || l.isShort(v, now) || now.Mono-v.Start.Mono > maxInheritAge {
 		return false
 	}
 	if !l.start(backend.Grant{FenceID: prev.grant.FenceID + 1, Reserved: prev.grant.Reserved - 1}, v, now) {
 		return false
 	}
 	l.setOwner(prev.ref.Owner)
-	l.ref.FenceID, l.ref.Legacy = prev.ref.FenceID, min(prev.ref.Legacy, backend.LegacyRequested)
+	l.ref.FenceID = prev.ref.FenceID
 	return true
 }
 
@@ -174,6 +190,19 @@ func (l *Lease) BeginRefence() {
 		l.renewal.replyBy = 0
 		l.renewal.attempt++
 		l.scheduler.ready.remove(l)
+	}
+}
+
+// Begin starts the tenure of granted leases: MaxHold and KeepFor count from now.
+func (s *Scheduler) Begin(leases ...*Lease) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := s.now()
+	for _, l := range leases {
+		l.begun, l.begunAt = true, now.Mono
+		if l.terms.MaxHold > 0 && l.end.err == nil {
+			s.schedule(l, now)
+		}
 	}
 }
 
@@ -220,8 +249,8 @@ func (l *Lease) Err() error {
 }
 
 func (l *Lease) capByMaxHold(d time.Duration, now clock.Instant) time.Duration {
-	if l.terms.MaxHold == 0 {
+	if l.terms.MaxHold == 0 || !l.begun {
 		return d
 	}
-	return min(d, l.terms.MaxHold-(now.Mono-l.grantedAt))
+	return min(d, l.terms.MaxHold-(now.Mono-l.begunAt))
 }

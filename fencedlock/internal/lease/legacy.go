@@ -6,27 +6,24 @@ import (
 )
 
 // RequestLegacy is called before each request for the legacy key. From then on a release
-// removes that key. MaxHold and KeepFor start anew, since the wait for the key is not part
-// of the tenure. It returns the lock, or the error that ended the lease.
-func (l *Lease) RequestLegacy() (backend.LockRef, error) {
-	s := l.scheduler
-	s.mu.Lock()
-	defer s.unlock()
-	if l.state.accepts(onLoss) {
-		now := s.now()
-		l.grantedAt, l.ref.Legacy = now.Mono, backend.LegacyRequested
-		l.expire(now)
+// removes that key. It returns the lock, or the error that ended the lease.
+func (l *Lease) RequestLegacy(newSession func() backend.Session) (backend.LockRef, error) {
+	err := l.Err()
+	l.scheduler.mu.Lock()
+	defer l.scheduler.mu.Unlock()
+	if l.ref.Legacy.Session == nil {
+		l.ref.Legacy.Session = newSession()
 	}
-	return l.ref, l.end.err
+	return l.ref, err
 }
 
 // HoldLegacy records that the request sent at that time got the legacy key. From then on
 // renewals include the key, and the lease does not outlast it.
-func (l *Lease) HoldLegacy(sent clock.Instant) {
+func (l *Lease) HoldLegacy(fenceID int64, sent clock.Instant) {
 	s := l.scheduler
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	l.ref.Legacy = backend.LegacyHeld
+	l.ref.Legacy.FenceID = fenceID
 	if l.end.err != nil {
 		return
 	}

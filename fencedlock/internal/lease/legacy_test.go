@@ -17,16 +17,16 @@ func TestRenewalWithoutTheLegacyKeyDoesNotLetTheLeaseOutlastIt(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s, _ := newTestScheduler(t)
 			l := grant(t, s, termsFor(ttl))
-			if _, err := l.RequestLegacy(); err != nil {
+			if _, err := l.RequestLegacy(s.backend.NewSession); err != nil {
 				t.Fatal(err)
 			}
 			sent := s.now()
 			<-time.After(delay)
-			renewal := []*attempt{l.newAttempt(0)}
+			renewal := []*attempt{l.newAttempt(0, s.now())}
 			if repliesFirst {
 				s.renew(t.Context(), renewal)
 			}
-			l.HoldLegacy(sent)
+			l.HoldLegacy(1, sent)
 			if !repliesFirst {
 				s.renew(t.Context(), renewal)
 			}
@@ -45,7 +45,7 @@ func TestRenewalInFlightWithoutTheLegacyKeyIsRepeatedAtOnce(t *testing.T) {
 		granted := make(chan *Lease, 1)
 		var first sync.Once
 		b.BeforeBatch = func(context.Context, []*backendtest.Call) error {
-			first.Do(func() { (<-granted).HoldLegacy(s.now()) })
+			first.Do(func() { (<-granted).HoldLegacy(1, s.now()) })
 			return nil
 		}
 		l := grant(t, s, Terms{TTL: time.Hour, RenewEvery: every})

@@ -24,7 +24,7 @@ type renewalState struct {
 // attempt is one request to renew a lease.
 type attempt struct {
 	lease   *Lease
-	number  uint32 // 0 for Lease.Renew
+	number  uint32 // 0 for Scheduler.Renew
 	fenceID int64
 	req     backend.RenewRequest
 
@@ -32,27 +32,43 @@ type attempt struct {
 	remaining time.Duration // of the lease after the reply; 0 if it had ended
 }
 
-func (l *Lease) newAttempt(number uint32) *attempt {
-	return &attempt{lease: l, number: number, fenceID: l.grant.FenceID, req: backend.RenewRequest{LockRef: l.ref, TTL: l.terms.TTL}}
+func (l *Lease) newAttempt(number uint32, now clock.Instant) *attempt {
+	ttl := l.terms.TTL
+	if l.begun {
+		ttl = l.terms.ttlFor(max(l.capByMaxHold(ttl, now), l.keepRemaining(now)))
+		l.shortened = l.shortened || ttl < l.terms.TTL
+	}
+	return &attempt{lease: l, number: number, fenceID: l.grant.FenceID, req: backend.RenewRequest{LockRef: l.ref, TTL: ttl}}
 }
 
-// Renew sends one renewal now. It returns the error that ended the lease, or else the
-// backend's.
-func (l *Lease) Renew(ctx context.Context) (ended, failed error) {
-	s := l.scheduler
-	left, _ := l.Remaining()
-	if left == 0 {
-		left = l.terms.TTL / 3 // as long as expire allows after a clock jump
+// Renew sends one renewal for each lease that has not ended, in one round trip. It returns
+// the backend's error for each. Ask the leases whether they have ended.
+func (s *Scheduler) Renew(ctx context.Context, leases ...*Lease) []error {
+	timeout := s.timeouts.Request()
+	attempts := make([]*attempt, len(leases))
+	var batch []*attempt
+	for i, l := range leases {
+		left, ended := l.Remaining()
+		if ended != nil {
+			continue
+		}
+		timeout = min(timeout, cmp.Or(left, l.terms.TTL/3)) // as long as expire allows after a clock jump
+		s.mu.Lock()
+		attempts[i] = l.newAttempt(0, s.now())
+		s.mu.Unlock()
+		batch = append(batch, attempts[i])
 	}
-	s.mu.Lock()
-	a, ended := l.newAttempt(0), l.end.err
-	s.mu.Unlock()
-	if ended != nil {
-		return ended, nil
+	backend.ForEachServer(s.backend, batch, (*attempt).key, func(_ string, batch []*attempt) { s.renew(deadline.Within(ctx, timeout), batch) })
+	failures := make([]error, len(leases))
+	for i, a := range attempts {
+		if a != nil {
+			failures[i] = a.result.Err
+		}
 	}
-	s.renew(deadline.Within(ctx, min(left, s.timeouts.Request())), []*attempt{a})
-	return l.Err(), a.result.Err
+	return failures
 }
+
+func (a *attempt) key() string { return a.req.Keys.Lock }
 
 // tick ends the lease or queues its renewal, whichever is due.
 func (l *Lease) tick(now clock.Instant) {
@@ -75,7 +91,7 @@ func (l *Lease) expire(now clock.Instant) bool {
 	r := &l.renewal
 	var over bool
 	switch {
-	case l.terms.MaxHold > 0 && now.Mono-l.grantedAt >= l.terms.MaxHold:
+	case l.begun && l.terms.MaxHold > 0 && now.Mono-l.begunAt >= l.terms.MaxHold:
 		l.lose(HeldTooLong)
 		return true
 	case l.validity.ClockJumped(now):
@@ -120,8 +136,7 @@ func (l *Lease) nextTick(now clock.Instant) time.Duration {
 
 // applyResult updates the lease after an attempt.
 func (l *Lease) applyResult(a *attempt, sent, now clock.Instant) {
-	current := (l.state == Granted || l.state == Held) && a.req.FenceID == l.ref.FenceID &&
-		(a.req.Legacy == backend.LegacyHeld) == (l.ref.Legacy == backend.LegacyHeld)
+	current := (l.state == Granted || l.state == Held) && a.req.FenceID == l.ref.FenceID && a.req.Legacy.FenceID == l.ref.Legacy.FenceID
 	if !current || l.expire(now) {
 		return
 	}

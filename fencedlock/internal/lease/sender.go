@@ -26,7 +26,7 @@ func (s *Scheduler) startSenders() {
 func (s *Scheduler) runSender() {
 	batch := s.takeBatch()
 	overdue := time.AfterFunc(s.timeouts.Command, s.freeSender)
-	backend.ForEachServer(s.backend, batch, func(a *attempt) string { return a.req.Keys.Lock }, s.sendTo)
+	backend.ForEachServer(s.backend, batch, (*attempt).key, s.sendTo)
 	if overdue.Stop() {
 		s.freeSender()
 	}
@@ -53,7 +53,7 @@ func (s *Scheduler) takeBatch() []*attempt {
 		l := s.ready.popMin()
 		l.renewal.attempt++
 		l.renewal.replyBy = now.Mono + min(l.validity.TTL/6, s.timeouts.Command)
-		batch[i] = l.newAttempt(l.renewal.attempt)
+		batch[i] = l.newAttempt(l.renewal.attempt, now)
 		s.schedule(l, now)
 	}
 	return batch

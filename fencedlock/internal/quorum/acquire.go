@@ -27,10 +27,18 @@ const (
 var errOvertaken = &backend.TransientError{Err: fmt.Errorf("overtaken by others in each of %d rounds", maxRounds)}
 
 var proposeOp = operation[backend.ProposeRequest, backend.AcquireReply]{
-	begin: func(n *node, req backend.ProposeRequest) { ballotOf(req.Owner).beginWrite(n.index) },
+	begin: func(n *node, req backend.ProposeRequest) {
+		ballotOf(req.Owner).beginWrite(n.index)
+		if req.Ticket != 0 {
+			ballotOf(req.Owner).setQueued(n.index, true)
+		}
+	},
 	send: func(ctx context.Context, n *node, reqs []backend.ProposeRequest) []backend.Result[backend.AcquireReply] {
 		results := n.propose(ctx, reqs)
 		for i, req := range reqs {
+			if results[i].Reply.Status == backend.Granted {
+				ballotOf(req.Owner).setQueued(n.index, false)
+			}
 			n.finishWrite(req.Owner, req.TTL, req.LastID, results[i].Reply.Status, results[i].Err)
 		}
 		return results
@@ -62,6 +70,7 @@ func (q *Quorum) Acquire(ctx context.Context, reqs []backend.AcquireRequest) []b
 			open[i] = q.newRound(r.request, r.number+1, r.result)
 		}
 	}
+	q.registerIfDue()
 	return results
 }
 
@@ -78,6 +87,7 @@ type round struct {
 	took   time.Duration
 	behind int
 	others []backend.LockInfo
+	place  int // the worst in any node's queue
 }
 
 func (q *Quorum) newRound(req backend.AcquireRequest, number int, result *backend.Result[backend.AcquireReply]) *round {
@@ -88,6 +98,9 @@ func (q *Quorum) newRound(req backend.AcquireRequest, number int, result *backen
 	}
 	id := r.ballot.nextProposal(max(r.sentAt.Proposal(), req.Proposal, req.MinFence, q.counters.get(req.Keys.Counter)+1), reserve)
 	r.req = backend.ProposeRequest{Owner: req.Owner, TTL: req.TTL, FenceID: id, LastID: id + reserve}
+	if req.Entry != nil {
+		r.req.Ticket, r.req.Waker = r.ballot.takeTicket(r.sentAt.Proposal()), req.Entry.Waker
+	}
 	return r
 }
 
@@ -170,8 +183,8 @@ func (r *round) add(n *node, result backend.Result[backend.AcquireReply]) {
 		r.maybeApplied = true
 	case backend.Behind:
 		r.behind++
-	case backend.Held:
-		r.others = append(r.others, reply.Current)
+	case backend.Held, backend.Queued:
+		r.others, r.place = append(r.others, reply.Current), max(r.place, reply.Position)
 	default:
 	}
 }
@@ -195,7 +208,7 @@ func (r *round) decide(pending int) (result backend.Result[backend.AcquireReply]
 	default: // held, or a split vote
 		slices.SortFunc(r.others, compareTTLs)
 		top.TTL = r.others[max(len(r.others)-q.Tolerance()-1, 0)].TTL // until a majority is free
-		result.Reply = backend.AcquireReply{Status: backend.Held, Current: top}
+		result.Reply = backend.AcquireReply{Status: backend.Held, Current: top, Position: r.place}
 	}
 	return result, true
 }

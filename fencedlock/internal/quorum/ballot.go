@@ -1,15 +1,12 @@
 package quorum
 
 import (
-	"math"
+	"cmp"
 	"sync"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 )
-
-// allFences as an upper bound matches every fence.
-const allFences = math.MaxInt64
 
 // ballot records what each node may have of one owner. A write is a request that may put
 // the lock on a node. Replies may come late, out of order, or never.
@@ -21,6 +18,7 @@ type ballot struct {
 	granted   int64         // the highest fence that a majority granted or reserved
 	void      int64         // fences up to this one are unwanted
 	keepUntil time.Duration // for KeepFor
+	ticket    int64         // its rank among the waiters, or 0
 }
 
 // vote is the state of one node.
@@ -31,6 +29,7 @@ type vote struct {
 	replyLost   bool  // so a write may still arrive
 	withdrawing bool  // an earlier fence is being withdrawn, and may still be there
 	released    bool  // it confirmed the release
+	queued      bool  // it may have the owner among its waiters
 
 	// For releases that overlap with writes.
 	releases       int  // in flight
@@ -81,6 +80,20 @@ func (b *ballot) nextProposal(floor, reserve int64) int64 {
 	id := max(floor, b.proposed+1, b.seen+1)
 	b.proposed = id + reserve
 	return id
+}
+
+// takeTicket returns the owner's ticket, which is now if it had none.
+func (b *ballot) takeTicket(now int64) int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.ticket = cmp.Or(b.ticket, now)
+	return b.ticket
+}
+
+func (b *ballot) setQueued(node int, queued bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.votes[node].queued = queued
 }
 
 func (b *ballot) observe(id int64) {
@@ -174,7 +187,7 @@ func (b *ballot) voidUpTo(id int64) (undos map[int]undo) {
 func (b *ballot) voidAll(keepUntil time.Duration) (released int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.void, b.keepUntil = allFences, keepUntil
+	b.void, b.keepUntil = backend.AllFences, keepUntil
 	for _, v := range b.votes {
 		if v.released {
 			released++
@@ -192,7 +205,7 @@ func (b *ballot) keepRemaining(now time.Duration) time.Duration {
 func (b *ballot) mayHave(node int) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.votes[node].writes > 0 || b.votes[node].fence > 0
+	return b.votes[node].writes > 0 || b.votes[node].fence > 0 || b.votes[node].queued
 }
 
 func (b *ballot) beginRelease(node int) {
@@ -213,15 +226,15 @@ func (b *ballot) finishRelease(node int, result backend.Result[backend.Status]) 
 	v := &b.votes[node]
 	v.releases--
 	if result.Err != nil {
-		return undo{upTo: allFences, recheck: true}, true // the vote stays, so a retry asks this node again
+		return undo{upTo: backend.AllFences, recheck: true}, true // the vote stays, so a retry asks this node again
 	}
 	found := result.Reply == backend.Released
 	overtaken := (!found || v.severalWrites) && v.writeDuring && v.writes == 0
-	v.released = v.released || found
+	v.released, v.queued = v.released || found, false
 	v.writeCancelled = found && v.writes == 1 && v.fence == 0 && !v.severalWrites
 	v.writeDuring = false
 	replyLost := v.writes == 0 && v.clear() // otherwise the last write decides
-	return undo{upTo: allFences, recheck: replyLost}, overtaken || replyLost
+	return undo{upTo: backend.AllFences, recheck: replyLost}, overtaken || replyLost
 }
 
 // setReleased records that a node has dropped the lock, or keeps it until it expires.

@@ -35,8 +35,9 @@ type responses[Reply any] struct {
 }
 
 // nodeTimeout is how long one node may take: far less than the lease that runs meanwhile.
+// The short lease of a single lock must not make healthy nodes look silent to all.
 func (q *Quorum) nodeTimeout(ttl time.Duration) time.Duration {
-	return min(q.Timeouts().Request(), max(ttl/5, time.Millisecond))
+	return min(q.Timeouts().Request(), max(ttl/5, min(q.config.TTL/5, q.Timeouts().Command), time.Millisecond))
 }
 
 // broadcast sends reqs to all nodes at once. The requests outlive ctx, because the ballot

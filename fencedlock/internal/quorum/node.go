@@ -109,6 +109,6 @@ func (q *Quorum) TryNode(ctx context.Context, index int, o backend.Owner) error 
 		if results := n.Voter.Renew(deadline.Within(ctx, q.Timeouts().Request()), []backend.RenewRequest{renew}); results[0].Err != nil {
 			return results
 		}
-		return n.Voter.Withdraw(deadline.Within(ctx, q.Timeouts().Request()), []backend.WithdrawRequest{{Owner: o, UpTo: allFences}})
+		return n.Voter.Withdraw(deadline.Within(ctx, q.Timeouts().Request()), []backend.WithdrawRequest{{Owner: o, UpTo: backend.AllFences}})
 	})[0].Err
 }

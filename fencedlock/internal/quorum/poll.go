@@ -37,7 +37,7 @@ func (t *tally) count(n *node, status backend.Status, err error) {
 		t.yes++
 	case backend.Absent:
 		t.absent++
-	case backend.Taken, backend.Held:
+	case backend.Taken, backend.Held, backend.Queued:
 		t.taken++
 	default: // Behind, or the node was not asked
 	}

@@ -3,13 +3,14 @@
 // Each operation goes to all nodes (broadcast) and returns as soon as its result is certain
 // (poll). A ballot records what each node may have of an owner, so that late votes are
 // withdrawn in the background. A breaker skips nodes that do not answer, and a quarantine
-// keeps a restarted node from voting.
+// keeps a restarted node from voting. Waiters take a ticket, by which every node orders them.
 package quorum
 
 import (
 	"context"
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
@@ -32,16 +33,18 @@ type Config struct {
 	Timeouts     backend.Timeouts
 	Clock        clock.Clock
 	Logger       *slog.Logger
+	RegistryKey  string // where a node records the quorums that use it
 }
 
 // Quorum is a [backend.Backend].
 type Quorum struct {
-	config   Config
-	nodes    []*node
-	majority int // nodes needed to acquire
-	toKeep   int // nodes needed to keep a lock
-	counters counterCache
-	tasks    *task.Group
+	config     Config
+	nodes      []*node
+	majority   int // nodes needed to acquire
+	toKeep     int // nodes needed to keep a lock
+	counters   counterCache
+	tasks      *task.Group
+	registerAt atomic.Int64 // when the next registration is due
 }
 
 // New returns a Quorum of members. It sends nothing.
@@ -87,11 +90,21 @@ func (*Quorum) ServerOf(string) string { return "" }
 
 // Capabilities implements [backend.Backend].
 func (q *Quorum) Capabilities() backend.Capabilities {
-	c := backend.Capabilities{RepairsOnRenew: true, UndoesLateGrants: true}
+	c := backend.Capabilities{RepairsOnRenew: len(q.nodes) > 1, UndoesLateGrants: true}
 	if q.config.quarantinePeriod() > 0 {
 		c.MaxTTL = q.config.TTL
 	}
 	return c
+}
+
+// PubSubs implements [backend.PubSubGroup].
+func (q *Quorum) PubSubs() (servers []backend.PubSub, need int) {
+	for _, n := range q.nodes {
+		if s, ok := n.Voter.(backend.PubSub); ok && s.PubSubMode() == backend.Direct {
+			servers = append(servers, s)
+		}
+	}
+	return servers, q.majority
 }
 
 // Timeouts implements [backend.Backend].

@@ -16,7 +16,7 @@ var releaseOp = operation[backend.ReleaseRequest, backend.Status]{
 	relevant: func(n *node, req backend.ReleaseRequest) bool { return ballotOf(req.Owner).mayHave(n.index) },
 	begin:    func(n *node, req backend.ReleaseRequest) { ballotOf(req.Owner).beginRelease(n.index) },
 	skipped: func(n *node, req backend.ReleaseRequest) {
-		n.withdrawer.add(req.Owner, max(req.TTL, req.KeepFor), undo{upTo: allFences, recheck: true})
+		n.withdrawer.add(req.Owner, max(req.TTL, req.KeepFor), undo{upTo: backend.AllFences, recheck: true})
 	},
 	send: func(ctx context.Context, n *node, reqs []backend.ReleaseRequest) []backend.Result[backend.Status] {
 		results := n.Voter.Release(ctx, reqs)

@@ -39,6 +39,7 @@ func (q *Quorum) Renew(ctx context.Context, reqs []backend.RenewRequest) []backe
 		}
 		r.node.repair(ctx, repairs)
 	})
+	q.registerIfDue()
 	return results
 }
 

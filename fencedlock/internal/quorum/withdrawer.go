@@ -13,7 +13,7 @@ import (
 
 // Limits for each node. If a majority misses a release, the caller retries for longer.
 const (
-	maxWithdrawals   = 10_000
+	maxWithdrawals   = 50_000
 	maxWithdrawalAge = time.Minute
 )
 
@@ -138,7 +138,7 @@ func (w *withdrawer) send(batch []*withdrawal) (answered bool) {
 	defer w.mu.Unlock()
 	now = n.quorum.now()
 	for i, d := range batch {
-		if results[i].Reply == backend.Released && d.upTo == allFences {
+		if results[i].Reply == backend.Released && d.upTo == backend.AllFences {
 			ballotOf(d.owner).setReleased(n.index)
 		}
 		failed := backend.IsTransient(results[i].Err)

@@ -1,6 +1,7 @@
 package redisnode
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -29,16 +30,20 @@ func (c command) withSource() command {
 // buffer lets the frequent commands allocate once: their arguments point into it, and
 // go-redis follows the pointers.
 type buffer[Request any] struct {
-	req  Request
-	ttl  int64
-	args [12]any
+	req             Request
+	ttl, counterTTL int64
+	args            [14]any
+}
+
+func counterTTL(o backend.Owner) int64 {
+	return cmp.Or(o.CounterTTL, backend.DefaultCounterTTL).Milliseconds()
 }
 
 func acquireCommand(req backend.AcquireRequest) command {
-	b := &buffer[backend.AcquireRequest]{req: req, ttl: req.TTL.Milliseconds()}
+	b := &buffer[backend.AcquireRequest]{req: req, ttl: req.TTL.Milliseconds(), counterTTL: counterTTL(req.Owner)}
 	r := &b.req
 	args := append(b.args[:0], "evalsha", acquireScript.sha, 3, &r.Keys.Lock, &r.Keys.Counter, &r.Keys.Queue,
-		&r.Holder, &r.Label, &b.ttl, &r.Proposal, &r.MinFence)
+		&r.Holder, &r.Label, &b.ttl, &r.Proposal, &r.MinFence, &b.counterTTL)
 	if e := r.Entry; e != nil {
 		args = append(args, &e.Waker)
 		if e.Replaces != nil {
@@ -52,9 +57,9 @@ func releaseCommand(req backend.ReleaseRequest) command {
 	if req.KeepFor > 0 {
 		return keepCommand(req.Owner, req.KeepFor)
 	}
-	b := &buffer[backend.ReleaseRequest]{req: req}
+	b := &buffer[backend.ReleaseRequest]{req: req, counterTTL: counterTTL(req.Owner)}
 	r := &b.req
-	args := append(b.args[:0], "evalsha", releaseScript.sha, 3, &r.Keys.Lock, &r.Keys.Counter, &r.Keys.Queue, &r.Holder, &r.Proposal)
+	args := append(b.args[:0], "evalsha", releaseScript.sha, 3, &r.Keys.Lock, &r.Keys.Counter, &r.Keys.Queue, &r.Holder, &r.Proposal, &b.counterTTL)
 	for e := r.Entry; e != nil; e = e.Replaces { // the replacement may have failed
 		args = append(args, e.Value(r.Owner))
 	}
@@ -62,9 +67,13 @@ func releaseCommand(req backend.ReleaseRequest) command {
 }
 
 func proposeCommand(req backend.ProposeRequest) command {
-	b := &buffer[backend.ProposeRequest]{req: req, ttl: req.TTL.Milliseconds()}
+	b := &buffer[backend.ProposeRequest]{req: req, ttl: req.TTL.Milliseconds(), counterTTL: counterTTL(req.Owner)}
 	r := &b.req
-	args := append(b.args[:0], "evalsha", proposeScript.sha, 2, &r.Keys.Lock, &r.Keys.Counter, &r.Holder, &r.Label, &b.ttl, &r.FenceID, &r.LastID)
+	args := append(b.args[:0], "evalsha", proposeScript.sha, 3, &r.Keys.Lock, &r.Keys.Counter, r.Keys.Waiters(),
+		&r.Holder, &r.Label, &b.ttl, &r.FenceID, &r.LastID, &b.counterTTL)
+	if r.Ticket != 0 {
+		args = append(args, &r.Ticket, &r.Waker)
+	}
 	return command{proposeScript, r.Keys.Lock, args}
 }
 
@@ -92,13 +101,26 @@ func withdrawCommand(r backend.WithdrawRequest) command {
 	if r.KeepFor > 0 {
 		return keepCommand(r.Owner, r.KeepFor)
 	}
-	return withdrawScript.call(1, r.Keys.Lock, r.Holder, r.UpTo)
+	return withdrawScript.call(3, r.Keys.Lock, r.Keys.Counter, r.Keys.Waiters(), r.Holder, r.UpTo)
+}
+
+// asWithdrawals turns releases into withdrawals of every fence.
+func asWithdrawals(reqs []backend.ReleaseRequest) []backend.WithdrawRequest {
+	withdrawals := make([]backend.WithdrawRequest, len(reqs))
+	for i, r := range reqs {
+		withdrawals[i] = backend.WithdrawRequest{Owner: r.Owner, UpTo: backend.AllFences, KeepFor: r.KeepFor}
+	}
+	return withdrawals
 }
 
 func repairCommand(r backend.RepairRequest) command {
-	value := r.Value()
+	r.Label = repairLabel(r)
+	return mendScript.call(2, r.Keys.Lock, r.Keys.Counter, r.Value(), r.TTL.Milliseconds(), r.LastID, counterTTL(r.Owner))
+}
+
+func repairLabel(r backend.RepairRequest) string {
 	if r.Kept {
-		value += " " // as keep.lua marks it
+		return r.Label + " " // as keep.lua marks it
 	}
-	return mendScript.call(2, r.Keys.Lock, r.Keys.Counter, value, r.TTL.Milliseconds(), r.LastID)
+	return r.Label
 }

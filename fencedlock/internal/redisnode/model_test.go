@@ -33,12 +33,7 @@ func TestScriptsAgreeWithTheModel(t *testing.T) {
 		t: t, rnd: rand.New(rand.NewPCG(seed, 1)), rdb: rdb, model: backendtest.NewModel(),
 		verdicts: map[backend.Status]int{},
 	}
-	w.sub = rdb.Subscribe(t.Context(), "walk:wake:alive")
-	defer func() { _ = w.sub.Close() }()
-	if _, err := w.sub.Receive(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	w.model.Listeners["walk:wake:alive"] = make(chan string, 10)
+	w.listen()
 	for i := range 3 {
 		name := fmt.Sprintf("walk:{%d}:wake:alive", i)
 		if err := w.sub.SSubscribe(t.Context(), name); err != nil {
@@ -78,6 +73,15 @@ type walk struct {
 	polled   int // grants out of the queue without a wake-up
 }
 
+func (w *walk) listen() {
+	w.sub = w.rdb.Subscribe(w.t.Context(), "walk:wake:alive")
+	w.t.Cleanup(func() { _ = w.sub.Close() })
+	if _, err := w.sub.Receive(w.t.Context()); err != nil {
+		w.t.Fatal(err)
+	}
+	w.model.Listeners["walk:wake:alive"] = make(chan string, 10)
+}
+
 func (w *walk) step(n int) {
 	key := backend.NewKeys("walk:", fmt.Sprint(w.rnd.IntN(3)))
 	if w.rnd.IntN(10) == 0 {
@@ -99,8 +103,12 @@ func (w *walk) step(n int) {
 
 // compareReply runs c on the model and on the server.
 func (w *walk) compareReply(n int, c *backendtest.Call) {
+	client := pausingClient{Client: w.rdb, keys: c.Keys, left: &w.left}
+	if line := w.model.Lines[c.Keys.Lock]; line != nil && line.Offered {
+		client.offerAge = -line.OfferedAt
+	}
 	want, wantErr := w.model.Apply(0, c)
-	c.Send(deadline.Within(w.t.Context(), time.Minute), &Voter{Node: &Node{rdb: pausingClient{w.rdb, c.Keys.Lock, &w.left}, timeouts: backendtest.Timeouts, cloned: true}})
+	c.Send(deadline.Within(w.t.Context(), time.Minute), BothRoles{&Voter{Node: &Node{rdb: client, timeouts: backendtest.Timeouts, cloned: true}}})
 	got := c.Reply
 	if (got.Current.TTL - want.Current.TTL).Abs() < 5*time.Second {
 		got.Current.TTL = want.Current.TTL // real time passes
@@ -110,21 +118,31 @@ func (w *walk) compareReply(n int, c *backendtest.Call) {
 	}
 }
 
-// pausingClient reads and stops the expiry of key in one transaction with each command.
+// BothRoles is a Voter whose Release is that of a Node.
+type BothRoles struct{ *Voter }
+
+func (b BothRoles) Release(ctx context.Context, reqs []backend.ReleaseRequest) statusResults {
+	return b.Node.Release(ctx, reqs)
+}
+
+// pausingClient sets the age of an offer, and reads and stops the expiry of the lock, in one
+// transaction with each command.
 type pausingClient struct {
 	*redis.Client
-	key  string
-	left *time.Duration
+	keys     backend.Keys
+	offerAge time.Duration
+	left     *time.Duration
 }
 
 func (c pausingClient) Process(ctx context.Context, cmd redis.Cmder) error {
 	p := c.TxPipeline()
+	p.PExpire(ctx, c.keys.Waiters(), 30*time.Second-c.offerAge)
 	_ = p.Process(ctx, cmd)
-	left := p.PTTL(ctx, c.key)
-	p.Persist(ctx, c.key)
+	left := p.PTTL(ctx, c.keys.Lock)
+	p.Persist(ctx, c.keys.Lock)
 	_, _ = p.Exec(ctx)
 	if *c.left = left.Val(); isNoScript(cmd.Err()) {
-		c.PExpire(ctx, c.key, left.Val())
+		c.PExpire(ctx, c.keys.Lock, left.Val())
 	}
 	return cmd.Err()
 }

@@ -83,7 +83,7 @@ func (n *Node) Inspect(ctx context.Context, keys []backend.Keys) []backend.Resul
 func (*Node) NewSession() backend.Session { return nil }
 
 // Capabilities implements [backend.Backend].
-func (*Node) Capabilities() backend.Capabilities { return backend.Capabilities{Queue: true} }
+func (*Node) Capabilities() backend.Capabilities { return backend.Capabilities{} }
 
 // Timeouts implements [backend.Backend].
 func (n *Node) Timeouts() backend.Timeouts { return n.timeouts }

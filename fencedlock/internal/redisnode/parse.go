@@ -48,8 +48,8 @@ func parseForce(req backend.ForceRequest, text string) (backend.AcquireReply, er
 }
 
 func parsePropose(req backend.ProposeRequest, text string) (backend.AcquireReply, error) {
-	reply, err := parseReply(req.Keys, text, backend.Granted, backend.Held, backend.Behind)
-	if reply.Status == backend.Granted && reply.Grant.FenceID != req.FenceID {
+	reply, err := parseReply(req.Keys, text, backend.Granted, backend.Held, backend.Queued, backend.Behind)
+	if reply.Status == backend.Granted && reply.Grant.FenceID != req.FenceID || reply.Status == backend.Queued && req.Ticket == 0 {
 		return backend.AcquireReply{}, unexpected(text)
 	}
 	return reply, err

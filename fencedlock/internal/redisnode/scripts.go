@@ -27,15 +27,23 @@ var (
 	withdrawScript = loadScript("withdraw")
 	mendScript     = loadScript("mend")
 	legacyScript   = loadScript("legacy")
+	registerScript = loadScript("register")
 )
+
+var scriptNamesByText = map[string]string{}
+
+// ScriptName returns the name of the script with the given digest or source, or "".
+func ScriptName(text string) string { return scriptNamesByText[text] }
 
 // loadScript reads a script and expands its includes.
 func loadScript(name string) *script {
 	source := readScript(name)
-	for _, include := range []string{"grant", "below"} {
+	for _, include := range []string{"grant", "waiters", "below"} {
 		source = strings.Replace(source, "-- include "+include+".lua\n", readScript(include), 1)
 	}
-	return &script{sha: redis.NewScript(source).Hash(), source: source}
+	sha := redis.NewScript(source).Hash()
+	scriptNamesByText[sha], scriptNamesByText[source] = name, name
+	return &script{sha: sha, source: source}
 }
 
 func readScript(name string) string {

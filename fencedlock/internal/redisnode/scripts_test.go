@@ -10,13 +10,13 @@ import (
 	"testing"
 )
 
-var scriptNames = []string{"acquire", "renew", "release", "force", "inspect", "keep", "why", "propose", "withdraw", "mend", "legacy"}
+var scriptNames = []string{"acquire", "renew", "release", "force", "inspect", "keep", "why", "propose", "withdraw", "mend", "legacy", "register"}
 
 func TestScriptsUseDeclaredKeysOnly(t *testing.T) {
 	t.Parallel()
 	calls := regexp.MustCompile(`redis\.p?call\(([^)]*)`)
 	operand := regexp.MustCompile(`^'[A-Z]+', (KEYS\[[123]\]|(channel|shard) \.\. waker)(,|$)`)
-	for _, name := range append(slices.Clone(scriptNames), "grant") {
+	for _, name := range append(slices.Clone(scriptNames), "grant", "waiters") {
 		source := readScript(name)
 		found := calls.FindAllStringSubmatch(source, -1)
 		if len(found) == 0 || len(found) != strings.Count(source, "redis.") {

@@ -36,7 +36,7 @@ type release interface {
 }
 
 // today is the code as it is.
-type today struct{ *redisnode.Voter }
+type today struct{ redisnode.BothRoles }
 
 func (r today) ask(t *testing.T, c backendtest.Call) (string, int64) {
 	t.Helper()
@@ -109,7 +109,7 @@ func meet(t *testing.T, scene func(m *meeting, one, other release)) {
 	srv := testenv.NewRedis(t)
 	rdb := redis.NewClient(&redis.Options{Addr: srv.Addr()})
 	defer func() { _ = rdb.Close() }()
-	now := today{redisnode.NewVoter(rdb, backendtest.Timeouts)}
+	now := today{redisnode.BothRoles{Voter: redisnode.NewVoter(rdb, backendtest.Timeouts)}}
 	for _, r := range testenv.Releases(t, testdata) {
 		old := frozen{r, srv}
 		for name, who := range map[string][2]release{r.String() + " and today": {old, now}, "today and " + r.String(): {now, old}} {

@@ -2,7 +2,9 @@ package redisnode
 
 import (
 	"context"
+	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -27,6 +29,17 @@ func (v *Voter) Client() redis.UniversalClient { return v.rdb }
 // Propose implements [backend.Voter].
 func (v *Voter) Propose(ctx context.Context, reqs []backend.ProposeRequest) acquireResults {
 	return execEach(ctx, v.Node, reqs, proposeCommand, parsePropose)
+}
+
+// Release implements [backend.Locks]. A node of a quorum grants nothing by itself.
+func (v *Voter) Release(ctx context.Context, reqs []backend.ReleaseRequest) statusResults {
+	return v.Withdraw(ctx, asWithdrawals(reqs))
+}
+
+// Register implements [backend.Registry].
+func (v *Voter) Register(ctx context.Context, key, line string, ttl time.Duration) ([]string, error) {
+	text, err := v.exec(ctx, registerScript.call(1, key, line, ttl.Milliseconds()))
+	return strings.Split(text, "\n"), err
 }
 
 // Withdraw implements [backend.Voter].

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"strings"
 	"testing"
 	"time"
 
@@ -26,6 +27,7 @@ func TestNodeScriptsAgreeWithTheModel(t *testing.T) {
 	w := &nodeWalk{walk: walk{
 		t: t, rnd: rand.New(rand.NewPCG(seed, 1)), rdb: rdb, model: backendtest.NewModel(),
 	}}
+	w.listen()
 	for step := range 5_000 {
 		if w.step(step); t.Failed() {
 			return
@@ -33,13 +35,16 @@ func TestNodeScriptsAgreeWithTheModel(t *testing.T) {
 	}
 	t.Logf("answers %v", w.answers)
 	for o, verdicts := range map[backendtest.Op][]backend.Status{
-		backendtest.Propose: {backend.Granted, backend.Held, backend.Behind}, backendtest.Withdraw: {backend.Released, backend.Absent, backend.Taken}, backendtest.Repair: {backend.Renewed, backend.Taken},
+		backendtest.Propose: {backend.Granted, backend.Held, backend.Queued, backend.Behind}, backendtest.Withdraw: {backend.Released, backend.Absent, backend.Taken}, backendtest.Repair: {backend.Renewed, backend.Taken},
 	} {
 		for _, v := range verdicts {
 			if w.answers[nodeAnswer{o, v}] < 50 {
 				t.Errorf("only %d answers of kind %s to %s", w.answers[nodeAnswer{o, v}], v, o)
 			}
 		}
+	}
+	if w.wakes < 50 {
+		t.Errorf("only %d wake-ups", w.wakes)
 	}
 	if w.broken < 20 {
 		t.Errorf("only %d fences refused at the bound", w.broken)
@@ -62,6 +67,9 @@ func (w *nodeWalk) step(n int) {
 	if w.rnd.IntN(10) == 0 {
 		w.harm(key)
 	}
+	if line := w.model.Lines[key.Lock]; line != nil && w.rnd.IntN(3) == 0 {
+		line.OfferedAt = -time.Second // the offer runs out
+	}
 	c := w.last
 	if c == nil || w.rnd.IntN(10) > 0 { // else its answer was lost, and it comes again
 		c = w.proposal(key)
@@ -75,7 +83,24 @@ func (w *nodeWalk) step(n int) {
 	if c.Err != nil {
 		w.broken++
 	}
+	w.compareWakeUps(n)
 	w.compare(n, key)
+	w.compareLine(n, key)
+}
+
+func (w *nodeWalk) compareLine(n int, key backend.Keys) {
+	var want string
+	if line := w.model.Lines[key.Lock]; line != nil {
+		if line.Offered {
+			want = "*"
+		}
+		for _, e := range line.Waiters {
+			want += fmt.Sprintf("%d:%s:%s:%s\n", e.Ticket, e.Holder, e.Waker, e.Label)
+		}
+	}
+	if got := w.rdb.Get(w.t.Context(), key.Waiters()).Val(); got != strings.TrimSuffix(want, "\n") {
+		w.t.Errorf("step %d: waiters %q, want %q", n, got, want)
+	}
 }
 
 // proposal draws a question, near what the node has.
@@ -92,6 +117,9 @@ func (w *nodeWalk) proposal(key backend.Keys) *backendtest.Call {
 	if w.rnd.IntN(30) == 0 {
 		c.Proposal = backend.MaxFence - 3 + w.rnd.Int64N(5)
 		c.LastID = c.Proposal + 7*w.rnd.Int64N(2)
+	}
+	if w.rnd.IntN(2) == 0 {
+		c.Ticket, c.Waker = 9+w.rnd.Int64N(3), []string{"", "!alive", "!alive", "!dead", "dead"}[w.rnd.IntN(5)]
 	}
 	switch w.rnd.IntN(4) {
 	case 0:

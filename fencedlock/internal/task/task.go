@@ -1,7 +1,11 @@
 // Package task tracks background goroutines so that their owner can shut down.
 package task
 
-import "sync"
+import (
+	"context"
+	"sync"
+	"time"
+)
 
 // Group is a set of goroutines with a stop signal. It is safe for concurrent use.
 type Group struct {
@@ -39,6 +43,19 @@ func (g *Group) Stop() bool {
 
 // Done returns the channel that Stop closes.
 func (g *Group) Done() <-chan struct{} { return g.stop }
+
+// WithTimeout returns a context that ends after d, or with Stop.
+func (g *Group) WithTimeout(d time.Duration) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(context.Background(), d)
+	go func() {
+		select {
+		case <-g.stop:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, cancel
+}
 
 // Stopped reports whether Stop was called.
 func (g *Group) Stopped() bool {

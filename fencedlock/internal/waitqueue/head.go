@@ -9,7 +9,11 @@ import (
 )
 
 const (
-	// MaxPoll is the longest pause between two requests of a waiter.
+	// IdlePoll is the least pause of a waiter that can be woken, behind a holder that stays.
+	IdlePoll = 2 * time.Second
+	// idleAfter is how long a holder has to stay for that.
+	idleAfter = 250 * time.Millisecond
+	// MaxPoll is the longest pause between two requests of any other waiter.
 	MaxPoll = 500 * time.Millisecond
 	// FirstPoll is when a waiter near the front checks for a lost wake-up.
 	FirstPoll = 25 * time.Millisecond
@@ -30,7 +34,11 @@ func (w *Waiter) Subscribe(ctx context.Context) {
 
 // Waker is the value for the head's queue entry. It is empty while there is no subscription,
 // because the backend would take the waiter for dead.
-func (w *Waiter) Waker() string { return w.source.waker(w.inbox) }
+func (w *Waiter) Waker() string {
+	waker := w.source.waker(w.inbox)
+	w.listening = waker != ""
+	return waker
+}
 
 // AwaitWakeUp shares the head's reply with the other waiters, and sleeps until it is time to
 // ask again. It returns the grant if a wake-up named one, and false if it was interrupted.
@@ -44,18 +52,44 @@ func (w *Waiter) AwaitWakeUp(ctx context.Context, reply backend.AcquireReply) (b
 	qs.mu.Unlock()
 	qs.sharded.resubscribe(ctx, w.inbox)
 
-	t := time.NewTimer(w.pollInterval(reply))
+	now := qs.now().Mono
+	if id := reply.Current.FenceID; id != w.seenFence {
+		w.seenFence, w.seenSince = id, now
+	}
+	pause, alerts := w.pollInterval(reply), (<-chan struct{})(nil)
+	if w.listening && now-w.seenSince >= idleAfter {
+		pause, alerts = idleInterval(reply), w.inbox.alerts
+	}
+	t := time.NewTimer(pause)
 	defer t.Stop()
 	w.polls++
-	select {
-	case grant := <-w.inbox.wakeUps:
-		return grant, true
-	case <-t.C:
-		return backend.Grant{}, true
-	case <-ctx.Done():
-	case <-qs.tasks.Done():
+	for {
+		select {
+		case grant := <-w.inbox.wakeUps:
+			return grant, true
+		case <-alerts:
+			t.Reset(min(now+pause-qs.now().Mono, backend.FirstLease+time.Millisecond))
+			alerts = nil
+		case <-t.C:
+			return backend.Grant{}, true
+		case <-ctx.Done():
+			return backend.Grant{}, false
+		case <-qs.tasks.Done():
+			return backend.Grant{}, false
+		}
 	}
-	return backend.Grant{}, false
+}
+
+// idleInterval ends with the holder's lease at the latest, since a crash sends no wake-up.
+func idleInterval(reply backend.AcquireReply) time.Duration {
+	d, ttl := IdlePoll+retry.Jitter(IdlePoll/8), reply.Current.TTL
+	switch {
+	case ttl < 0:
+		return d
+	case reply.Position > 1:
+		ttl = max(ttl, MaxPoll)
+	}
+	return min(d, ttl+time.Millisecond)
 }
 
 // pollInterval grows with the position and with the time waited. A lost wake-up delays
@@ -71,9 +105,6 @@ func (w *Waiter) pollInterval(reply backend.AcquireReply) time.Duration {
 		if ttl >= 0 {
 			d = min(d, ttl)
 		}
-	}
-	if !w.queues.ordered {
-		return time.Millisecond + retry.Jitter(d) // chance decides who is next
 	}
 	return time.Millisecond + d*7/8 + retry.Jitter(d/8)
 }

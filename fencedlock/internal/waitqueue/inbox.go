@@ -26,11 +26,12 @@ type wakeSource interface {
 type inbox struct {
 	key, holder string
 	wakeUps     chan backend.Grant // a zero Grant is a hint to ask again
+	alerts      chan struct{}      // see backend.HintSoon
 	topic       *topic             // guarded by the shardedListener's mutex
 }
 
 func newInbox(key, holder string) *inbox {
-	return &inbox{key: key, holder: holder, wakeUps: make(chan backend.Grant, 1)}
+	return &inbox{key: key, holder: holder, wakeUps: make(chan backend.Grant, 1), alerts: make(chan struct{}, 1)}
 }
 
 // wake never blocks. A grant replaces an unread wake-up; a hint does not.
@@ -50,9 +51,18 @@ func (in *inbox) wake(grant backend.Grant) {
 // inboxes are the waiters on one channel, by holder.
 type inboxes map[string]*inbox
 
-// deliver wakes the waiter named in "<holder> <fence> [<reserved>]". An untrusted grant is
-// only a hint: without a probe before it, the script may have skipped the waiter.
+func isHint(message string) bool { return strings.HasPrefix(message, ":") }
+
+// deliver passes on a hint, or wakes the waiter named in "<holder> <fence> [<reserved>]". An
+// untrusted grant is only a hint: without a probe before it, the script may have skipped the
+// waiter.
 func (all inboxes) deliver(message string, trusted bool) {
+	if holder, ok := strings.CutPrefix(message, backend.HintNow); ok && all[holder] != nil {
+		all[holder].wake(backend.Grant{})
+	}
+	if holder, ok := strings.CutPrefix(message, backend.HintSoon); ok && all[holder] != nil {
+		task.Notify(all[holder].alerts)
+	}
 	holder, rest, _ := strings.Cut(message, " ")
 	grant, ok := backend.ParseGrant(rest)
 	if !trusted {

@@ -12,32 +12,51 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/task"
 )
 
-// listener receives the wake-ups for all resources on one channel. Its goroutine runs from
-// the first wait until IdleTimeout after the last.
+// listener receives the wake-ups for all resources on one channel, at each server that wakes
+// waiters. Its goroutines run from the first wait until IdleTimeout after the last.
 type listener struct {
-	pubsub  backend.PubSub
 	mode    backend.PubSubMode
 	timeout time.Duration
 	now     clock.Clock
 	tasks   *task.Group
 	channel string
 	id      string // names the channel in queue entries
+	conns   []*connection
+	need    int // subscriptions
 
 	mu       sync.Mutex
 	inboxes  inboxes
-	settled  chan struct{}        // closed after the first attempt to subscribe; nil without the goroutine
-	sub      backend.Subscription // nil while there is none
+	settled  chan struct{} // closed when enough are subscribed, or an attempt has failed
+	open     int           // subscriptions
 	lastUsed time.Duration
+}
+
+// connection is the subscription at one server. The listener's mutex guards it.
+type connection struct {
+	*listener
+	pubsub  backend.PubSub
+	running bool
+	sub     backend.Subscription // nil while there is none
 }
 
 func newListener(b backend.Backend, prefix string, now clock.Clock, tasks *task.Group) *listener {
 	id := newChannelID()
-	l := &listener{timeout: b.Timeouts().Request(), now: now, tasks: tasks, channel: prefix + "wake:" + id, id: id, inboxes: inboxes{}}
-	if pubsub, ok := b.(backend.PubSub); ok {
-		l.pubsub, l.mode = pubsub, pubsub.PubSubMode()
+	l := &listener{timeout: b.Timeouts().Request(), now: now, tasks: tasks, channel: prefix + "wake:" + id, id: id, need: 1, inboxes: inboxes{}}
+	var servers []backend.PubSub
+	switch b := b.(type) {
+	case backend.PubSubGroup:
+		servers, l.need = b.PubSubs()
+	case backend.PubSub:
+		servers = []backend.PubSub{b}
 	}
-	if l.mode == backend.Direct {
+	if len(servers) < l.need || servers[0].PubSubMode() == backend.Disabled {
+		return l
+	}
+	if l.mode = servers[0].PubSubMode(); l.mode == backend.Direct {
 		l.id = "!" + id
+	}
+	for _, server := range servers {
+		l.conns = append(l.conns, &connection{listener: l, pubsub: server})
 	}
 	return l
 }
@@ -45,7 +64,7 @@ func newListener(b backend.Backend, prefix string, now clock.Clock, tasks *task.
 func (l *listener) subscribed() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.sub != nil
+	return l.open >= l.need
 }
 
 func (l *listener) waker(*inbox) string {
@@ -58,14 +77,19 @@ func (l *listener) waker(*inbox) string {
 func (l *listener) register(ctx context.Context, in *inbox) {
 	l.mu.Lock()
 	l.inboxes[in.holder] = in
-	start := l.settled == nil && !l.tasks.Stopped() && l.mode != backend.Disabled
-	if start {
+	var starting []*connection
+	for _, c := range l.conns {
+		if !c.running && !l.tasks.Stopped() {
+			c.running, starting = true, append(starting, c)
+		}
+	}
+	if len(starting) > 0 && len(starting) == len(l.conns) {
 		l.settled = make(chan struct{})
 	}
-	settled, subscribed := l.settled, l.sub != nil
+	settled, subscribed := l.settled, l.open >= l.need
 	l.mu.Unlock()
-	if start {
-		l.tasks.Go(l.run)
+	for _, c := range starting {
+		l.tasks.Go(c.run)
 	}
 	if settled != nil && !subscribed {
 		awaitSubscription(ctx, l.tasks, settled)
@@ -80,35 +104,48 @@ func (l *listener) unregister(in *inbox) {
 }
 
 // run subscribes, and again after each failure, while there is demand.
-func (l *listener) run() {
+func (c *connection) run() {
 	reconnect := false
-	for attempt := 1; l.keepRunning(); attempt++ {
-		ctx, cancel := context.WithTimeout(context.Background(), l.timeout)
-		sub, err := l.pubsub.Subscribe(ctx, l.channel)
+	for attempt := 1; c.keepRunning(); attempt++ {
+		ctx, cancel := c.tasks.WithTimeout(c.timeout)
+		sub, err := c.pubsub.Subscribe(ctx, c.channel)
 		cancel()
-		l.setSubscription(sub, reconnect)
+		c.setSubscription(sub, reconnect)
 		if err == nil {
 			reconnect = true
 			var delivered bool
-			delivered, err = l.receive(sub)
-			l.setSubscription(nil, false)
+			delivered, err = c.receive(sub)
+			c.setSubscription(nil, true)
 			sub.Close()
 			if delivered || !errors.Is(err, errOnReplica) {
 				attempt = 0
 			}
 		}
 		if err != nil {
-			retry.Sleep(retry.Backoff(attempt), nil, l.tasks.Done())
+			retry.Sleep(retry.Backoff(attempt), nil, c.tasks.Done())
 		}
 	}
 }
 
-func (l *listener) setSubscription(sub backend.Subscription, reconnect bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	closeOnce(l.settled)
-	if l.sub = sub; sub != nil && reconnect {
-		l.inboxes.hintAll()
+// setSubscription records the state of c. With hint, waiters ask again if that changes
+// whether they can be woken.
+func (c *connection) setSubscription(sub backend.Subscription, hint bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	before := c.open >= c.need
+	switch {
+	case c.sub == nil && sub != nil:
+		c.open++
+	case c.sub != nil && sub == nil:
+		c.open--
+	}
+	c.sub = sub
+	after := c.open >= c.need
+	if after || sub == nil {
+		closeOnce(c.settled)
+	}
+	if hint && after != before {
+		c.inboxes.hintAll()
 	}
 }
 
@@ -131,7 +168,9 @@ func (l *listener) receive(sub backend.Subscription) (delivered bool, _ error) {
 			l.mu.Lock()
 			l.inboxes.deliver(event.Payload, probed || l.mode != backend.Direct)
 			l.mu.Unlock()
-			probed, delivered = false, true
+			if !isHint(event.Payload) {
+				probed, delivered = false, true
+			}
 		}
 	}
 	return delivered, nil
@@ -148,22 +187,23 @@ func (l *listener) neededLocked() bool {
 }
 
 // keepRunning is needed, but after false the next waiter starts a new goroutine.
-func (l *listener) keepRunning() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.neededLocked() {
-		return true
+func (c *connection) keepRunning() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.running = c.neededLocked(); !c.running {
+		closeOnce(c.settled)
 	}
-	closeOnce(l.settled)
-	l.settled = nil
-	return false
+	return c.running
 }
 
 func (l *listener) close() {
+	var wg sync.WaitGroup
 	l.mu.Lock()
-	sub := l.sub
-	l.mu.Unlock()
-	if sub != nil {
-		sub.Close() // blocks during a reconnect
+	for _, c := range l.conns {
+		if c.sub != nil {
+			wg.Go(c.sub.Close) // blocks during a reconnect
+		}
 	}
+	l.mu.Unlock()
+	wg.Wait()
 }

@@ -16,6 +16,7 @@ import (
 func FuzzWakeUp(f *testing.F) {
 	for _, s := range []string{
 		"", " ", "h", "h ", "h 0", "h 1", "h -1", "h 1 7", "h 1 1001", "h 1 -1", "h 9223372036854775807", "other 5", "h 5 ", "h  5", "hh 5",
+		":now h", ":now ", ":now hh", ":soon h", ":later h",
 	} {
 		f.Add(s)
 	}
@@ -24,6 +25,9 @@ func FuzzWakeUp(f *testing.F) {
 		inboxes{"h": w}.deliver(text, true)
 		select {
 		case g := <-w.wakeUps:
+			if text == backend.HintNow+"h" && g == (backend.Grant{}) {
+				return
+			}
 			if !strings.HasPrefix(text, "h ") || g.FenceID < 1 || g.Reserved < 0 || g.Reserved > backend.MaxReserved {
 				t.Fatalf("%q became %+v", text, g)
 			}
@@ -37,12 +41,12 @@ func TestOneGoroutineListensThoughAWaiterComesWhenItIsAboutToEnd(t *testing.T) {
 		e := newListener(backendtest.NewMemory(), "", clock.New(), task.NewGroup())
 		ready := make(chan struct{})
 		close(ready)
-		e.settled, e.lastUsed = ready, e.now().Mono-IdleTimeout // as after an idle minute
+		e.settled, e.conns[0].running, e.lastUsed = ready, true, e.now().Mono-IdleTimeout // as after an idle minute
 		if e.needed() {
 			t.Fatal("it is still needed")
 		}
 		e.register(t.Context(), newInbox("", "h"))
-		if !e.keepRunning() || e.settled != ready {
+		if !e.conns[0].keepRunning() || e.settled != ready {
 			t.Error("another goroutine has been started")
 		}
 	})

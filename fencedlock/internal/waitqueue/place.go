@@ -15,7 +15,7 @@ type Place struct {
 func (w *Waiter) PassPlace(p *Place) bool {
 	w.queues.mu.Lock()
 	defer w.queues.mu.Unlock()
-	if !w.queues.ordered || len(w.queue.waiters) < 2 {
+	if len(w.queue.waiters) < 2 {
 		return false
 	}
 	w.place = p

@@ -19,7 +19,7 @@ import (
 // Queues are the local queues of all resources. They are safe for concurrent use.
 type Queues struct {
 	tasks    *task.Group
-	ordered  bool // the backend has a queue
+	now      clock.Clock
 	listener *listener
 	sharded  *shardedListener
 
@@ -39,7 +39,7 @@ type localQueue struct {
 // begin with prefix.
 func New(b backend.Backend, prefix string, now clock.Clock, tasks *task.Group) *Queues {
 	return &Queues{
-		tasks: tasks, ordered: b.Capabilities().Queue, queues: map[string]*localQueue{},
+		tasks: tasks, now: now, queues: map[string]*localQueue{},
 		listener: newListener(b, prefix, now, tasks), sharded: newShardedListener(b, now, tasks),
 	}
 }

@@ -120,7 +120,7 @@ func (s *shard) handle(event backend.Event) []string {
 		t.probed = true
 	default:
 		t.inboxes.deliver(event.Payload, t.probed)
-		t.probed = false
+		t.probed = t.probed && isHint(event.Payload)
 	}
 	return nil
 }

@@ -26,9 +26,12 @@ type Waiter struct {
 	place      *Place // while it is being passed on
 
 	// Used by the head.
-	inbox  *inbox
-	source wakeSource // nil until Subscribe
-	polls  int
+	inbox     *inbox
+	source    wakeSource // nil until Subscribe
+	polls     int
+	listening bool  // its last request named a channel
+	seenFence int64 // of the lock in the last reply
+	seenSince time.Duration
 }
 
 // Outcome is how AwaitTurn ended.

@@ -9,10 +9,10 @@ local function mint(fence, spare)
   local counter = redis.call('GET', KEYS[2])
   if counter and counter ~= '0' and not string.find(counter, '^[1-9]%d*$') then return nil, 'broken counter' end
   if not counter or below(counter, fence) then
-    redis.call('SET', KEYS[2], fence, 'PX', '604800000')
+    redis.call('SET', KEYS[2], fence, 'PX', counterTTL)
   elseif below(counter, '4611686018427387903') then
     redis.call('INCR', KEYS[2])
-    redis.call('PEXPIRE', KEYS[2], '604800000')
+    redis.call('PEXPIRE', KEYS[2], counterTTL)
     fence = redis.call('GET', KEYS[2])
   else
     return nil, 'broken counter'
@@ -30,6 +30,15 @@ local function tell(sure, waker, text)
   end
   local channel = string.match(KEYS[1], '^[^{]*') .. 'wake:'
   return redis.pcall('PUBLISH', channel .. waker, text)
+end
+
+-- alert tells the first in the queue that the lock may soon be free without a release.
+-- A user without the right to LINDEX finds that out by polling.
+local function alert()
+  local entry = redis.pcall('LINDEX', KEYS[3], 0)
+  if type(entry) ~= 'string' then return end
+  local holder, sure, waker = string.match(entry, '^([^:]+):([!#]?)([^:]+):')
+  if holder then tell(sure, waker, ':soon ' .. holder) end
 end
 
 -- grant gives the lock to the first in the queue whose process still listens,
@@ -58,6 +67,7 @@ local function grant(fence, spare, me)
     if heard > 0 then
       if tonumber(ttl) > 500 then ttl = '500' end
       redis.call('SET', KEYS[1], holder .. ':' .. fence .. ':' .. label, 'PX', ttl)
+      alert()
       return holder, label, ttl
     end
   end

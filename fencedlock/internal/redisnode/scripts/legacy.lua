@@ -1,12 +1,19 @@
 -- KEYS[1] the key of another library's lock
--- ARGV[1] the caller's value  ARGV[2] lease in ms
+-- ARGV[1] holder  ARGV[2] fence  ARGV[3] label  ARGV[4] lease in ms
 --
 -- granted | held <ms left>
 --
--- SET NX PX, as that library sends it, but safe to repeat.
+-- SET NX PX, as that library sends it, but safe to repeat. It replaces an earlier
+-- proposal of the same holder. A late one changes neither a newer one nor a kept key.
 local lock = redis.call('GET', KEYS[1])
-if lock and lock ~= ARGV[1] then
-  return 'held ' .. string.format('%d', redis.call('PTTL', KEYS[1]))
+local value = ARGV[1] .. ':' .. ARGV[2] .. ':' .. ARGV[3]
+if lock and lock ~= value then
+  local holder, fence = string.match(lock, '^([^:]+):([1-9]%d*):')
+  -- include below.lua
+
+  if holder ~= ARGV[1] or not below(fence, ARGV[2]) then
+    return 'held ' .. string.format('%d', redis.call('PTTL', KEYS[1]))
+  end
 end
-redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[2])
+redis.call('SET', KEYS[1], value, 'PX', ARGV[4])
 return 'granted'

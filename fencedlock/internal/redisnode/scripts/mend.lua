@@ -2,6 +2,7 @@
 -- ARGV[1] the whole value that the lock has at a majority
 -- ARGV[2] lease in ms
 -- ARGV[3] the newest fence that this tenure has reserved
+-- ARGV[4] for how long the counter stays, in ms
 --
 -- renewed | taken
 --
@@ -13,6 +14,6 @@ local counter = redis.call('GET', KEYS[2])
 if counter and counter ~= '0' and not string.find(counter, '^[1-9]%d*$') then return 'taken' end
 -- include below.lua
 
-if not counter or below(counter, ARGV[3]) then redis.call('SET', KEYS[2], ARGV[3], 'PX', '604800000') end
+if not counter or below(counter, ARGV[3]) then redis.call('SET', KEYS[2], ARGV[3], 'PX', ARGV[4]) end
 redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[2])
 return 'renewed'

@@ -1,0 +1,74 @@
+package health
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/legacy"
+	"github.com/fenced-go/fenced/fencedlock/internal/quorum"
+	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// Legacy checks the servers of another lock library, after those of its Checker.
+type Legacy struct {
+	Checker
+	Quorum  *quorum.Quorum
+	Servers []LegacyServer // in the order of its members
+	Prefix  string
+}
+
+// LegacyServer is one server or deployment of the other library.
+type LegacyServer struct {
+	Addr string
+	Node *redisnode.Node
+}
+
+// Check implements [Checker]. It fails if no majority of the servers answers.
+func (l Legacy) Check(ctx context.Context, r *Report, selfTest func(resource, node string)) error {
+	err := l.Checker.Check(ctx, r, selfTest)
+	reports, outages := make([]Report, len(l.Servers)), make([]error, len(l.Servers))
+	var wg sync.WaitGroup
+	for i := range l.Servers {
+		wg.Go(func() { outages[i] = l.checkServer(ctx, i, &reports[i]) })
+	}
+	wg.Wait()
+	var silent []backend.NodeError
+	for i, server := range reports {
+		for _, f := range server.Findings {
+			if !slices.Contains(r.Findings, f) { // it may be one of the Locker's own servers
+				r.Findings = append(r.Findings, f)
+			}
+		}
+		if outages[i] != nil {
+			silent = append(silent, backend.NodeError{Addr: l.Servers[i].Addr, Err: outages[i]})
+		}
+	}
+	if n := len(l.Servers); len(silent) > l.Quorum.Tolerance() {
+		return cmp.Or[error](err, &backend.TransientError{Err: &backend.QuorumError{Need: n - l.Quorum.Tolerance(), Of: n, Nodes: silent}})
+	}
+	return err
+}
+
+// checkServer returns the error of a server that does not answer.
+func (l Legacy) checkServer(ctx context.Context, index int, r *Report) error {
+	server, key := l.Servers[index], l.Prefix+testResource
+	switch err := l.Quorum.TryNode(ctx, index, legacy.NewOwner(key, fencedstore.NewHolder())); {
+	case backend.IsTransient(err):
+		r.Add(Warning, "legacy", server.Addr, "this server of Options.Legacy does not answer: "+err.Error(), "bring it back: every lock needs a majority of them")
+		return err
+	case err != nil && strings.Contains(err.Error(), "NOPERM") && strings.Contains(err.Error(), " key"): // the user may have just the names in use
+		r.Add(Unknown, "legacy", server.Addr, "the user may not lock the key "+key, "make sure that it has the keys of the old lock")
+	case err != nil:
+		r.Add(Critical, "legacy", server.Addr, "this server of Options.Legacy refuses locks: "+err.Error(), "see docs/redis.md for the rights that are needed")
+	}
+	primaries, err := server.Node.Primaries(ctx)
+	for _, primary := range primaries {
+		probeServer(ctx, primary, server.Node.Timeouts()).report(r)
+	}
+	return err
+}

@@ -1,0 +1,142 @@
+// Package legacy makes locks also hold the plain SET NX key of another lock library.
+//
+// That library's servers form a second quorum, which votes, repairs and cleans up as the
+// lock's own does. Renew and Release act on both keys, so one lease covers both.
+package legacy
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/clock"
+	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
+)
+
+// Backend is a [backend.Backend] whose locks can take a legacy key.
+type Backend struct {
+	backend.Backend
+	old                backend.Backend
+	lockPrefix, prefix string
+	now                clock.Clock
+	gaps               gaps
+}
+
+// New wraps b, whose keys begin with lockPrefix. The legacy key of a resource is at old, and is
+// prefix and its name.
+func New(b backend.Backend, lockPrefix string, old backend.Backend, prefix string, now clock.Clock) *Backend {
+	return &Backend{Backend: b, old: old, lockPrefix: lockPrefix, prefix: prefix, now: now}
+}
+
+// session is the state of one legacy key.
+type session struct {
+	old     backend.Session
+	takenAt time.Duration // written by Take, before the lease learns of the key
+}
+
+// NewKeySession returns the Session for a [backend.LegacyKey].
+func (b *Backend) NewKeySession() backend.Session { return &session{old: b.old.NewSession()} }
+
+func sessionOf(lock backend.LockRef) *session {
+	s, _ := lock.Legacy.Session.(*session)
+	return s
+}
+
+// NewOwner returns the contender for a legacy key. Its value has a hash in place of the secret
+// holder.
+func NewOwner(key, holder string) backend.Owner {
+	hash := sha256.Sum256([]byte(holder))
+	return backend.Owner{Keys: backend.Keys{Lock: key, Counter: key}, Holder: hex.EncodeToString(hash[:16]), Label: "fenced"}
+}
+
+// keyOf returns the legacy key of lock in the form of a lock.
+func (b *Backend) keyOf(lock backend.LockRef) backend.LockRef {
+	resource, _ := backend.ResourceOf(b.lockPrefix, lock.Keys.Lock)
+	owner := NewOwner(b.prefix+resource, lock.Holder)
+	owner.Session = sessionOf(lock).old
+	return backend.LockRef{Owner: owner, FenceID: lock.Legacy.FenceID}
+}
+
+// Take requests the legacy keys of locks, and replies Granted or Held.
+func (b *Backend) Take(ctx context.Context, locks []backend.LockRef, ttl time.Duration) []backend.Result[backend.AcquireReply] {
+	reqs := make([]backend.AcquireRequest, len(locks))
+	for i, lock := range locks {
+		reqs[i] = backend.AcquireRequest{Owner: b.keyOf(lock).Owner, TTL: ttl}
+	}
+	results := b.old.Acquire(ctx, reqs)
+	for _, lock := range locks {
+		sessionOf(lock).takenAt = b.now().Mono
+	}
+	return results
+}
+
+// Renew implements [backend.Locks]. A lock is renewed only if its legacy key is, too.
+func (b *Backend) Renew(ctx context.Context, reqs []backend.RenewRequest) []backend.Result[backend.Status] {
+	var indexes []int
+	var keys []backend.RenewRequest
+	for i, req := range reqs {
+		if req.Legacy.FenceID != 0 {
+			indexes, keys = append(indexes, i), append(keys, backend.RenewRequest{LockRef: b.keyOf(req.LockRef), TTL: req.TTL})
+		}
+	}
+	renewed := make(chan []backend.Result[backend.Status], 1)
+	go func() { renewed <- b.old.Renew(ctx, keys) }()
+	results := b.Backend.Renew(ctx, reqs)
+	for i, key := range <-renewed {
+		switch r := &results[indexes[i]]; {
+		case key.Reply == backend.Renewed || r.Err == nil && r.Reply != backend.Renewed:
+		case key.Err == nil:
+			*r = key
+		default:
+			*r = backend.Result[backend.Status]{Err: cmp.Or(r.Err, backend.MarkApplied(key.Err))}
+		}
+	}
+	return results
+}
+
+// Release implements [backend.Locks]. The legacy keys go first, so that the next holder finds
+// them free, but they get only half of the time.
+func (b *Backend) Release(ctx context.Context, reqs []backend.ReleaseRequest) []backend.Result[backend.Status] {
+	var indexes []int
+	var keys []backend.ReleaseRequest
+	for i, req := range reqs {
+		if req.Legacy.Session == nil {
+			continue
+		}
+		indexes, keys = append(indexes, i), append(keys, backend.ReleaseRequest{LockRef: b.keyOf(req.LockRef), TTL: req.TTL, KeepFor: req.KeepFor})
+		if req.Legacy.FenceID != 0 {
+			b.gaps.record(req.Keys.Lock, b.now().Mono-sessionOf(req.LockRef).takenAt)
+		}
+	}
+	end, _ := ctx.Deadline()
+	released := b.old.Release(deadline.Within(ctx, time.Until(end)/2), keys)
+	results := b.Backend.Release(ctx, reqs)
+	for i, key := range released {
+		switch r := &results[indexes[i]]; {
+		case r.Err != nil || key.Err != nil:
+			*r = backend.Result[backend.Status]{Err: backend.MarkApplied(cmp.Or(r.Err, key.Err))} // one of the two may be gone
+		case r.Reply == backend.Released && keys[i].FenceID != 0:
+			*r = key
+		}
+	}
+	return results
+}
+
+// Gap is how long to leave the legacy key of a busy resource free before taking it again.
+func (b *Backend) Gap(keys backend.Keys) time.Duration { return b.gaps.take(keys.Lock) }
+
+// Capabilities implements [backend.Backend].
+func (b *Backend) Capabilities() backend.Capabilities {
+	c := b.Backend.Capabilities()
+	c.RepairsOnRenew = c.RepairsOnRenew || b.old.Capabilities().RepairsOnRenew
+	return c
+}
+
+// Close implements [backend.Backend].
+func (b *Backend) Close() {
+	b.old.Close()
+	b.Backend.Close()
+}

@@ -1,0 +1,102 @@
+package quorum
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+)
+
+// Two quorums that share only some servers do not exclude each other. So each quorum in use
+// records its members at its nodes, where a check can find the other.
+
+const (
+	registerEvery = 10 * time.Minute
+	// RegistrationTTL is how long a registration counts.
+	RegistrationTTL = time.Hour
+)
+
+// Registration is the list of a quorum's members.
+type Registration struct {
+	At      time.Time          `json:"at"`
+	Members []RegisteredMember `json:"members"`
+}
+
+// RegisteredMember has two names: the address may differ among clients, and the run ID
+// changes with a restart.
+type RegisteredMember struct {
+	Addr  string `json:"addr"`
+	RunID string `json:"run_id"`
+}
+
+// Addrs returns the members' addresses, sorted.
+func (r Registration) Addrs() []string {
+	addrs := make([]string, len(r.Members))
+	for i, m := range r.Members {
+		addrs[i] = m.Addr
+	}
+	slices.Sort(addrs)
+	return addrs
+}
+
+func (r Registration) sameServers(other Registration) bool {
+	return len(r.Members) == len(other.Members) && !slices.ContainsFunc(other.Members, func(o RegisteredMember) bool {
+		return !slices.ContainsFunc(r.Members, func(m RegisteredMember) bool { return m.Addr == o.Addr || m.RunID == o.RunID && m.RunID != "" })
+	})
+}
+
+// line is an ID of the addresses, a space, and r as JSON.
+func (r Registration) line() string {
+	id := sha256.Sum256(fmt.Append(nil, r.Addrs()))
+	text, _ := json.Marshal(r) // only fails for a year beyond 9999
+	return fmt.Sprintf("%x %s", id[:8], text)
+}
+
+// registerIfDue registers in the background.
+func (q *Quorum) registerIfDue() {
+	due, now := q.registerAt.Load(), q.now()
+	if now < time.Duration(due) || !q.registerAt.CompareAndSwap(due, int64(now+registerEvery)) || q.tasks.Stopped() {
+		return
+	}
+	q.tasks.Go(func() { q.Register(context.Background()) })
+}
+
+// Register records the members at the nodes that answer. For each node it returns the recent
+// registrations with other members.
+func (q *Quorum) Register(ctx context.Context) [][]Registration {
+	own := Registration{At: time.Unix(0, int64(q.config.Clock().Wall)).UTC(), Members: make([]RegisteredMember, len(q.nodes))}
+	q.forEachRegistry(ctx, func(ctx context.Context, n *node, _ backend.Registry) { _ = n.quarantine.check(ctx, q.now()) })
+	for i, n := range q.nodes {
+		own.Members[i] = RegisteredMember{Addr: n.Addr, RunID: n.quarantine.currentRunID()}
+	}
+	others := make([][]Registration, len(q.nodes))
+	q.forEachRegistry(ctx, func(ctx context.Context, n *node, registry backend.Registry) {
+		lines, _ := registry.Register(ctx, q.config.RegistryKey, own.line(), RegistrationTTL) // other requests report the fault
+		for _, line := range lines {
+			var r Registration
+			_, text, _ := strings.Cut(line, " ")
+			if json.Unmarshal([]byte(text), &r) == nil && own.At.Sub(r.At) < RegistrationTTL && !own.sameServers(r) {
+				others[n.index] = append(others[n.index], r)
+			}
+		}
+	})
+	return others
+}
+
+func (q *Quorum) forEachRegistry(ctx context.Context, f func(context.Context, *node, backend.Registry)) {
+	ctx, cancel := context.WithTimeout(ctx, q.Timeouts().Command)
+	defer cancel()
+	var wg sync.WaitGroup
+	for _, n := range q.nodes {
+		if registry, ok := n.Voter.(backend.Registry); ok && n.breaker.healthy(q.now()) {
+			wg.Go(func() { f(ctx, n, registry) })
+		}
+	}
+	wg.Wait()
+}
