@@ -2,6 +2,7 @@ package locktest
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -90,13 +92,34 @@ func (s *Server) Held(resource string) bool { return len(s.locks(resource)) > 0 
 
 // Expire ends the lease on resource as if its TTL had run out, under whatever
 // prefix. The holder learns of it at its next renewal. Expire reports whether
-// there was a lock.
+// there was a lock. It may take half a second, as [Server.Steal] does.
 func (s *Server) Expire(resource string) bool {
-	expired := false
-	for _, key := range s.locks(resource) {
-		expired = s.mini.Del(key) || expired
-	}
+	expired, locks := false, s.locks(resource)
+	s.endLocks(locks, func() {
+		for _, key := range locks {
+			expired = s.mini.Del(key) || expired
+		}
+	})
 	return expired
+}
+
+// endLocks calls end, and returns when no Locker can pass one of the locks among keys to a
+// waiter in memory. A Locker may do so for FirstLease after Redis last confirmed the lock.
+func (s *Server) endLocks(keys []string, end func()) {
+	reserved := slices.ContainsFunc(keys, s.hasReservedFences)
+	end()
+	if reserved {
+		<-time.After(backend.FirstLease)
+	}
+}
+
+// hasReservedFences reports whether key is a lock whose counter has moved past its fence.
+func (s *Server) hasReservedFences(key string) bool {
+	stem, isLock := strings.CutSuffix(key, "}:lock")
+	value, lockErr := s.mini.Get(key)
+	counter, counterErr := s.mini.Get(stem + "}:fence")
+	_, fenceAndLabel, _ := strings.Cut(value, ":")
+	return isLock && lockErr == nil && counterErr == nil && !strings.HasPrefix(fenceAndLabel, counter+":")
 }
 
 var tagEscaper = strings.NewReplacer("%", "%25", "{", "%7B", "}", "%7D")
@@ -132,6 +155,9 @@ return fence`
 // The other holder keeps the lock until the test ends or the lock is taken from it
 // in turn; those who wait go on waiting. The prefix is that of the existing lock,
 // or else the default.
+//
+// If the holder had to wait for the lock, Steal may take half a second: for that long a
+// Locker passes such a lock to its own waiters without asking Redis.
 func (s *Server) Steal(tb testing.TB, resource string) fencedstore.Fence {
 	tb.Helper()
 	lock := fencedlock.DefaultPrefix + "{" + tagEscaper.Replace(resource) + "}:lock"
@@ -140,11 +166,13 @@ func (s *Server) Steal(tb testing.TB, resource string) fencedstore.Fence {
 	}
 	f := fencedstore.Fence{Resource: resource, Holder: fencedstore.NewHolder()}
 	keys := []string{lock, strings.TrimSuffix(lock, "lock") + "fence"}
-	id, err := s.Client(tb).Eval(tb.Context(), takeOver, keys, f.Holder, time.Now().UnixMicro(), fencedlock.MaxTTL.Milliseconds()).Int64()
+	var err error
+	s.endLocks([]string{lock}, func() {
+		f.ID, err = s.Client(tb).Eval(tb.Context(), takeOver, keys, f.Holder, time.Now().UnixMicro(), fencedlock.MaxTTL.Milliseconds()).Int64()
+	})
 	if err != nil {
 		tb.Fatalf("locktest: steal %q: %v", resource, err)
 	}
-	f.ID = id
 	tb.Cleanup(func() {
 		if value, err := s.mini.Get(lock); err == nil && strings.HasPrefix(value, f.Holder+":") {
 			s.mini.Del(lock)
@@ -153,5 +181,6 @@ func (s *Server) Steal(tb testing.TB, resource string) fencedstore.Fence {
 	return f
 }
 
-// Wipe loses all data, as Redis without persistence does when it restarts.
-func (s *Server) Wipe() { s.mini.FlushAll() }
+// Wipe loses all data, as Redis without persistence does when it restarts. It may take
+// half a second, as [Server.Steal] does.
+func (s *Server) Wipe() { s.endLocks(s.mini.Keys(), s.mini.FlushAll) }
