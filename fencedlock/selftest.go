@@ -8,6 +8,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/health"
+	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
 )
 
 // selfTest takes resource as a holder and as a waiter do, so that every command of the
@@ -59,7 +60,7 @@ func (s *setAcquisition) finishSelfTest(ctx context.Context) error {
 // unavailable.
 func reportSelfTest(r *health.Report, node string, err error) error {
 	switch {
-	case errors.Is(err, ErrConfig), errors.Is(err, ErrUnexpectedReply):
+	case errors.Is(err, ErrConfig), errors.Is(err, ErrUnexpectedReply), isLoginRefused(err):
 		r.AddRefusal(node, strings.TrimPrefix(err.Error(), "fencedlock: "))
 	case errors.Is(err, ErrHeld), errors.Is(err, ErrLost): // somebody else is checking
 	case errors.Is(err, ErrNotReplicated):
@@ -68,4 +69,20 @@ func reportSelfTest(r *health.Report, node string, err error) error {
 		return err
 	}
 	return nil
+}
+
+// isLoginRefused reports whether refused logins alone make Redis unavailable.
+func isLoginRefused(err error) bool {
+	q, ok := errors.AsType[*QuorumError](err)
+	if !ok {
+		_, refused := errors.AsType[*redisnode.LoginError](err)
+		return refused
+	}
+	refusing := 0
+	for _, n := range q.Nodes {
+		if isLoginRefused(n.Err) {
+			refusing++
+		}
+	}
+	return refusing > q.Of-q.Need
 }

@@ -55,10 +55,11 @@ func (q Quorum) checkNode(ctx context.Context, index int, r *Report) {
 	owner := backend.NewOwner(q.Prefix, testResource)
 	owner.Label = q.Label
 	err := q.Quorum.TryNode(ctx, index, owner)
+	_, loginRefused := errors.AsType[*redisnode.LoginError](err)
 	switch _, quarantined := errors.AsType[*quorum.QuarantineError](err); {
 	case quarantined:
 		r.Add(Warning, "quorum", addr, err.Error(), "set Options.NodesPersist if it keeps what it has acknowledged")
-	case backend.IsTransient(err):
+	case backend.IsTransient(err) && !loginRefused:
 		r.Add(Warning, "quorum", addr, "it does not answer: "+err.Error(), "bring it back: the others bear one failure less")
 		return
 	case err != nil:

@@ -25,7 +25,7 @@ func (n *Node) classify(err error) error {
 	case err == redis.Nil: //nolint:errorlint // a wrapped one is from a sentinel, see notSent
 		return &backend.ReplyError{Reply: "nil"}
 	case isReply && !errors.Is(err, redis.Nil):
-		return classifyReply(err)
+		return n.classifyRefusal(err)
 	case strings.HasPrefix(err.Error(), "redis: can't parse"):
 		return &backend.ReplyError{Reply: "not a string"}
 	}
@@ -76,8 +76,6 @@ const needRights = "the Redis user needs the commands evalsha, eval, get, set, i
 var permanentCodes = []struct{ code, need string }{
 	{"NOPERM", needRights},
 	{"user executing the script", needRights},
-	{"NOAUTH", "the Redis client needs a password"},
-	{"WRONGPASS", "the Redis client needs the right user name and password"},
 	{"WRONGTYPE", "a key of the lock must hold a string, it holds another type"},
 	{"unknown command", "Redis needs the commands evalsha and eval"},
 	{"CROSSSLOT", "the keys of one resource must be in one Cluster slot"},
@@ -85,10 +83,57 @@ var permanentCodes = []struct{ code, need string }{
 
 // permanentPhrases are in further permanent refusals, which have no code of their own.
 var permanentPhrases = []string{
-	"protected mode", "invalid password", "without any password configured", "no password is set",
-	"db index is out of range", "select is not allowed", "client names cannot contain",
+	"protected mode", "db index is out of range", "select is not allowed", "client names cannot contain",
 	"acl failure", "unknown redis command", "unknown subcommand", "unsupported command", "command is not allowed",
 	"error compiling script", "appendonly is disabled",
+}
+
+const (
+	needPassword = "the Redis client needs a password"
+	needLogin    = "the Redis client needs the right user name and password"
+)
+
+// loginRefusals are in the replies to a client that is not logged in. A command with more
+// than ten arguments gets a protocol error in place of NOAUTH.
+var loginRefusals = []struct{ phrase, need string }{
+	{"NOAUTH", needPassword},
+	{"Protocol error: unauthenticated", needPassword},
+	{"WRONGPASS", needLogin},
+	{"invalid password", needLogin},
+	{"without any password configured", needLogin},
+	{"no password is set", needLogin},
+}
+
+// LoginError is the cause of a transient error: Redis refuses a login that has worked before.
+type LoginError struct {
+	Need string
+	Err  error
+}
+
+func (e *LoginError) Error() string { return e.Need + ": " + e.Err.Error() }
+func (e *LoginError) Unwrap() error { return e.Err }
+
+// asLoginError returns nil unless the error reply refuses the login.
+func asLoginError(reply error) *LoginError {
+	for _, r := range loginRefusals {
+		if strings.Contains(reply.Error(), r.phrase) {
+			return &LoginError{Need: r.need, Err: reply}
+		}
+	}
+	return nil
+}
+
+// classifyRefusal classifies an error reply. Once a login has worked, a refused login is
+// transient: passwords are rotated and ACLs reloaded while clients run.
+func (n *Node) classifyRefusal(reply error) error {
+	switch login := asLoginError(reply); {
+	case login == nil:
+		return classifyReply(reply)
+	case n.loggedIn.Load():
+		return &backend.TransientError{Err: login, Replied: true}
+	default:
+		return &backend.ConfigError{Need: login.Need, Err: reply}
+	}
 }
 
 // classifyReply looks for codes anywhere in an error reply. Before Redis 7, errors within a

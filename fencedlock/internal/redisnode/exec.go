@@ -145,6 +145,8 @@ func (n *Node) retryReadOnly(ctx context.Context, err error, pipelined bool, res
 func (n *Node) observe(err error) error {
 	if err != nil {
 		err = n.classify(err)
+	} else if !n.loggedIn.Load() {
+		n.loggedIn.Store(true)
 	}
 	if backend.IsTransient(err) && !backend.ClientClosed(err) && !errors.Is(err, context.Canceled) {
 		n.rediscover()

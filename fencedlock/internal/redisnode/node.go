@@ -26,6 +26,7 @@ type Node struct {
 
 	healthy   atomic.Bool // the last command got a reply, so the next will hardly have to dial
 	connected atomic.Bool // some command got a reply
+	loggedIn  atomic.Bool // some command succeeded
 	unsharded atomic.Bool // the servers refuse sharded Pub/Sub
 
 	batcher      batcher  // of a cloned client

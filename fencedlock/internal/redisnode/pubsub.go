@@ -110,7 +110,7 @@ func (c *shardConn) Unsubscribe(ctx context.Context, channel string) error {
 // Receive implements [backend.Subscription].
 func (c *shardConn) Receive() (backend.Event, error) {
 	event, err := c.subscription.Receive()
-	if _, refused := errors.AsType[redis.Error](err); refused {
+	if _, refused := errors.AsType[redis.Error](err); refused && asLoginError(err) == nil {
 		if backend.IsTransient(classifyReply(err)) {
 			return backend.Event{Kind: backend.Redirected}, nil
 		}

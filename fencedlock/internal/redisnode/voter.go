@@ -69,6 +69,7 @@ func (v *Voter) Identify(ctx context.Context) (backend.Identity, error) {
 		}
 		return backend.Identity{}, err
 	}
+	v.loggedIn.Store(true)
 	id, err := parseIdentity(info)
 	if err == nil && v.Dials() == 0 {
 		err = v.verifyDialHook(ctx)
