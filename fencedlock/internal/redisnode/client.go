@@ -25,11 +25,11 @@ func cloneClient(c *redis.Client, timeout time.Duration) *redis.Client {
 	return clone
 }
 
-// newDirectClient is like cloneClient, but has a pool of its own. The caller closes it. It
-// copies only the options that reach the server and log in; others hold per-client state.
+// newDirectClient is like cloneClient, but has its own pool and no hooks. The caller closes it.
+// It copies only the options that reach the server and log in; others hold per-client state.
 func newDirectClient(c *redis.Client, timeout time.Duration) *redis.Client {
 	o := c.Options()
-	direct := redis.NewClient(&redis.Options{
+	return redis.NewClient(&redis.Options{
 		Network: o.Network, Addr: o.Addr, Dialer: o.Dialer, DialTimeout: o.DialTimeout, TLSConfig: o.TLSConfig,
 		Username: o.Username, Password: o.Password, CredentialsProvider: o.CredentialsProvider,
 		CredentialsProviderContext: o.CredentialsProviderContext, StreamingCredentialsProvider: o.StreamingCredentialsProvider,
@@ -37,8 +37,6 @@ func newDirectClient(c *redis.Client, timeout time.Duration) *redis.Client {
 		Protocol: 2, DisableIdentity: true, PoolSize: 1, MaxRetries: -1,
 		ReadTimeout: timeout, WriteTimeout: timeout, ContextTimeoutEnabled: true,
 	})
-	borrowHooks(direct, c)
-	return direct
 }
 
 // limiter marks the commands that a Limiter refuses as not sent.

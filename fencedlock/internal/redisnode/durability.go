@@ -60,41 +60,36 @@ func (n *Node) acquireAtPrimaries(ctx context.Context, reqs []backend.AcquireReq
 	return results
 }
 
-// acquireAndWait pipelines the scripts and WAIT on one connection. On another connection
+// acquireAndWait sends the scripts and WAIT on one connection. On another connection
 // WAIT would have nothing to wait for, and would report success.
 func (n *Node) acquireAndWait(ctx context.Context, primary redis.UniversalClient, reqs []backend.AcquireRequest) acquireResults {
 	replicas, err := n.durability.replicasWanted(ctx, primary)
 	if err != nil {
 		return backend.FailAll[backend.AcquireReply](len(reqs), n.observe(err))
 	}
-	acquires := make([]*redis.StringCmd, len(reqs))
+	var acquires []backend.Result[string]
 	var wait *redis.Cmd
 	withSource := false
 	send := func() error {
-		p, done := newPipeline(primary)
-		defer done()
+		commands := make([]command, len(reqs))
 		for i, req := range reqs {
-			c := acquireCommand(req)
-			if withSource {
-				c = c.withSource()
+			if commands[i] = acquireCommand(req); withSource {
+				commands[i] = commands[i].withSource()
 			}
-			acquires[i] = n.newCmd(ctx, c)
-			_ = p.Process(ctx, acquires[i])
 		}
 		wait = n.durability.waitCmd(ctx, replicas)
-		_ = p.Process(ctx, wait)
-		execPipeline(ctx, p)
-		return acquires[0].Err()
+		acquires = n.processThen(ctx, commands, wait)
+		return acquires[0].Err
 	}
 	n.retryReadOnly(ctx, send(), true, send)
-	if withSource = slices.ContainsFunc(acquires, func(c *redis.StringCmd) bool { return isNoScript(c.Err()) }); withSource {
+	if withSource = slices.ContainsFunc(acquires, func(r backend.Result[string]) bool { return isNoScript(r.Err) }); withSource {
 		_ = send()
 	}
 	results, shortfall := make(acquireResults, len(reqs)), n.checkWait(wait, replicas)
 	for i, req := range reqs {
 		r := &results[i]
-		if r.Err = n.observe(acquires[i].Err()); r.Err == nil {
-			r.Reply, r.Err = parseAcquire(req, acquires[i].Val())
+		if r.Err = n.observe(acquires[i].Err); r.Err == nil {
+			r.Reply, r.Err = parseAcquire(req, acquires[i].Reply)
 		} else if strings.HasPrefix(r.Err.Error(), "MOVED ") {
 			n.ReloadTopology(ctx) // a node's client does not tell the Cluster's
 		}

@@ -20,6 +20,12 @@ func (n *Node) classify(err error) error {
 	if transient, ok := errors.AsType[*backend.TransientError](err); ok {
 		return transient
 	}
+	if config, ok := errors.AsType[*backend.ConfigError](err); ok {
+		return config
+	}
+	if reply, ok := errors.AsType[*backend.ReplyError](err); ok {
+		return reply
+	}
 	_, isReply := errors.AsType[redis.Error](err)
 	switch {
 	case err == redis.Nil: //nolint:errorlint // a wrapped one is from a sentinel, see notSent

@@ -3,6 +3,8 @@ package redisnode
 import (
 	"context"
 	"errors"
+	"sync"
+	"sync/atomic"
 
 	"github.com/redis/go-redis/v9"
 
@@ -42,7 +44,7 @@ func (n *Node) exec(ctx context.Context, c command) (text string, err error) {
 		ctx, cancel = deadline.Arm(ctx)
 		defer cancel()
 	}
-	if b := n.batcherFor(ctx, c.key); b != nil {
+	if b := n.batcherFor(ctx, c.key); b != nil && !n.currentHooks().knownKeys().rewrites {
 		text, err = n.processBatched(ctx, b, c)
 	} else {
 		text, err = n.process(ctx, c)
@@ -89,41 +91,115 @@ func (n *Node) process(ctx context.Context, c command) (string, error) {
 	if err := n.awaitSentinel(ctx); err != nil {
 		return "", err
 	}
-	cmd := n.newCmd(ctx, c)
+	h := n.currentHooks()
+	rdb, cmd := n.client(h), n.newCmd(ctx, h, c)
 	if n.cloned {
-		_ = n.rdb.Process(ctx, cmd)
-	} else if err := n.await(ctx, c.key, func(ctx context.Context) { _ = n.rdb.Process(ctx, cmd) }); err != nil {
+		_ = rdb.Process(ctx, cmd)
+	} else if err := n.await(ctx, c.key, func(ctx context.Context) { _ = rdb.Process(ctx, cmd) }); err != nil {
 		return "", err
 	}
-	return cmd.Result()
+	h.observeKey(c.key, cmd)
+	return replyText(cmd)
 }
 
-// processAll is process for a pipeline.
+// processAll is process for several commands. They share a pipeline unless hooks rewrite keys.
 func (n *Node) processAll(ctx context.Context, commands []command) []backend.Result[string] {
-	results := make([]backend.Result[string], len(commands))
 	if len(commands) == 1 {
-		results[0].Reply, results[0].Err = n.process(ctx, commands[0])
-		return results
+		text, err := n.process(ctx, commands[0])
+		return []backend.Result[string]{{Reply: text, Err: err}}
 	}
+	keys, err := n.resolveKeys(ctx, commands[0].key)
+	switch {
+	case err == nil && !keys.rewrites:
+		return n.processPipeline(ctx, commands)
+	case err != nil && n.cloned && !backend.Replied(n.classify(err)): // the commands would meet the same server
+		return backend.FailAll[string](len(commands), n.asNotSent(err))
+	}
+	return n.processSingly(ctx, commands)
+}
+
+// asNotSent classifies the error of a probe for the commands that were waiting behind it.
+func (n *Node) asNotSent(err error) error {
+	if e, ok := errors.AsType[*backend.TransientError](n.classify(err)); ok {
+		return &backend.TransientError{Err: e.Err, Replied: e.Replied, ClientClosed: e.ClientClosed}
+	}
+	return err
+}
+
+// maxSingles bounds the concurrent commands of processSingly. It is below the smallest default
+// pool size.
+const maxSingles = 8
+
+func (n *Node) processSingly(ctx context.Context, commands []command) []backend.Result[string] {
+	results := make([]backend.Result[string], len(commands))
+	var taken atomic.Int64
+	var wg sync.WaitGroup
+	for range min(len(commands), maxSingles) {
+		wg.Go(func() {
+			for i := int(taken.Add(1)) - 1; i < len(commands); i = int(taken.Add(1)) - 1 {
+				results[i].Reply, results[i].Err = n.process(ctx, commands[i])
+			}
+		})
+	}
+	wg.Wait()
+	return results
+}
+
+func (n *Node) processPipeline(ctx context.Context, commands []command) []backend.Result[string] {
 	if err := n.awaitSentinel(ctx); err != nil {
 		return backend.FailAll[string](len(commands), err)
 	}
-	p, done := newPipeline(n.rdb)
+	h := n.currentHooks()
+	p, done := newPipeline(n.client(h))
 	defer done()
-	cmds := make([]*redis.StringCmd, len(commands))
-	for i, c := range commands {
-		cmds[i] = n.newCmd(ctx, c)
-		_ = p.Process(ctx, cmds[i])
-	}
+	cmds := n.submit(ctx, h, p.Process, commands)
 	if n.cloned {
 		execPipeline(ctx, p)
 	} else if err := n.await(ctx, commands[0].key, func(ctx context.Context) { execPipeline(ctx, p) }); err != nil {
 		return backend.FailAll[string](len(commands), err)
 	}
-	for i, cmd := range cmds {
-		results[i].Reply, results[i].Err = cmd.Result()
+	return replyTexts(cmds)
+}
+
+// submit passes commands to the Process method of a pipeline or a connection.
+func (n *Node) submit(ctx context.Context, h *hookState, process redis.ProcessHook, commands []command) []*redis.Cmd {
+	cmds := make([]*redis.Cmd, len(commands))
+	for i, c := range commands {
+		cmds[i] = n.newCmd(ctx, h, c)
+		_ = process(ctx, cmds[i])
 	}
-	return results
+	return cmds
+}
+
+// processThen sends commands and then last, once, on one connection to the server of the first
+// key. last is sent only if the commands are. Call it within await.
+func (n *Node) processThen(ctx context.Context, commands []command, last *redis.Cmd) []backend.Result[string] {
+	keys, err := n.resolveKeys(ctx, commands[0].key)
+	var primary redis.UniversalClient
+	if err == nil {
+		primary, err = n.PrimaryFor(ctx, commands[0].key)
+	}
+	server, _ := primary.(*redis.Client) // as it is for every client that may have Durability
+	if err == nil && keys.rewrites && !n.cloned {
+		commands, err = keys.forClusterNode(ctx, server, commands)
+	}
+	if err != nil {
+		return backend.FailAll[string](len(commands), n.asNotSent(err))
+	}
+	h := n.currentHooks()
+	if keys.rewrites {
+		conn := server.Conn()
+		defer func() { _ = conn.Close() }()
+		cmds := n.submit(ctx, h, conn.Process, commands)
+		_ = conn.Process(ctx, last)
+		return replyTexts(cmds)
+	}
+	p, done := newPipeline(primary)
+	defer done()
+	cmds := n.submit(ctx, h, p.Process, commands)
+	_ = p.Process(ctx, last)
+	execPipeline(ctx, p)
+	return replyTexts(cmds)
 }
 
 // retryReadOnly calls resend while pooled connections lead to a demoted primary, whose
@@ -133,7 +209,7 @@ func (n *Node) retryReadOnly(ctx context.Context, err error, pipelined bool, res
 	if !ok || !isReadOnly(err) {
 		return
 	}
-	pipelined = pipelined && n.sentinel == nil // see newPipeline
+	pipelined = pipelined && n.sentinel == nil && !n.currentHooks().knownKeys().rewrites // see newPipeline, processAll
 	for left := idleConns(c, pipelined); left > 0 && ctx.Err() == nil; left-- {
 		if !isReadOnly(resend()) || idleConns(c, pipelined) == 0 {
 			return

@@ -8,18 +8,53 @@ import (
 	"strings"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 )
 
 // This file evens out the differences between the supported versions of go-redis.
 
-// newCmd builds the command of c. A Cluster or a Ring picks the server by the first key, and
-// older versions hash a pointer's address, so these clients get that key by value.
-func (n *Node) newCmd(ctx context.Context, c command) *redis.StringCmd {
-	const firstKey = 3 // EVALSHA digest numkeys key
-	if _, isPointer := c.args[firstKey].(*string); isPointer && !n.cloned {
-		c.args[firstKey] = c.key
+// firstKey is the position of a script's first key: EVALSHA digest numkeys key.
+const firstKey = 3
+
+// newCmd builds the command of c as Script.Run does. Hooks may change the arguments, so each
+// send gets its own. Only a clone without such hooks can take the pointers of c: a Cluster or
+// a Ring may have hooks on its nodes, and in older versions hashes a pointer's address.
+func (n *Node) newCmd(ctx context.Context, h *hookState, c command) *redis.Cmd {
+	if !n.cloned || h.foreign != 0 {
+		c.args = plainArgs(c.args)
 	}
-	return redis.NewStringCmd(ctx, c.args...)
+	cmd := redis.NewCmd(ctx, c.args...)
+	cmd.SetFirstKeyPos(firstKey)
+	return cmd
+}
+
+// plainArgs returns a copy of args with values in place of pointers.
+func plainArgs(args []any) []any {
+	plain := slices.Clone(args)
+	for i, arg := range plain {
+		if v := reflect.ValueOf(arg); v.Kind() == reflect.Pointer {
+			plain[i] = v.Elem().Interface()
+		}
+	}
+	return plain
+}
+
+// replyText returns the reply of a script, which is always a string.
+func replyText(cmd *redis.Cmd) (string, error) {
+	reply, err := cmd.Result()
+	if text, ok := reply.(string); ok || err != nil {
+		return text, err
+	}
+	return "", &backend.ReplyError{Reply: "not a string"}
+}
+
+func replyTexts(cmds []*redis.Cmd) []backend.Result[string] {
+	results := make([]backend.Result[string], len(cmds))
+	for i, cmd := range cmds {
+		results[i].Reply, results[i].Err = replyText(cmd)
+	}
+	return results
 }
 
 // newPipeline returns a pipeline, and a function to call after it has run. Newer versions dial
@@ -45,10 +80,10 @@ func execPipeline(ctx context.Context, p redis.Pipeliner) {
 	}
 }
 
-// hasOutcome reports whether cmd has an error or a script's reply, which is never empty.
+// hasOutcome reports whether cmd has an error or a reply.
 func hasOutcome(cmd redis.Cmder) bool {
-	script, ok := cmd.(*redis.StringCmd)
-	return cmd.Err() != nil || ok && script.Val() != ""
+	script, ok := cmd.(*redis.Cmd)
+	return cmd.Err() != nil || ok && script.Val() != nil
 }
 
 // noSentinel reports whether a dial failed because no sentinel named the primary. Older

@@ -2,16 +2,104 @@ package redisnode
 
 import (
 	"context"
+	"reflect"
 	"sync"
+	"sync/atomic"
 	"time"
+	"unsafe"
 
 	"github.com/redis/go-redis/v9"
 )
 
+// unknownHooks is the count for a client whose hooks cannot be read: a wrapper, or a go-redis
+// with another layout. The Node then assumes before each command that they have changed.
+const unknownHooks = -1
+
+// countHooks returns how many hooks rdb has. Hooks are never removed.
+func countHooks(rdb redis.UniversalClient) int {
+	if list := hookList(rdb); list.IsValid() {
+		return list.Len()
+	}
+	return unknownHooks
+}
+
+// countForeignHooks is countHooks without the hooks of this package.
+func countForeignHooks(rdb redis.UniversalClient) (count int) {
+	list := hookList(rdb)
+	if !list.IsValid() {
+		return unknownHooks
+	}
+	for i := range list.Len() {
+		hook := list.Index(i).Elem()
+		if !hook.IsValid() || hook.Type() != reflect.TypeFor[dialWrapper]() && hook.Type() != reflect.TypeFor[slotsHook]() {
+			count++
+		}
+	}
+	return count
+}
+
+// hookList returns the private list of rdb's hooks, or the zero Value.
+func hookList(rdb redis.UniversalClient) reflect.Value {
+	switch c := rdb.(type) {
+	case *redis.Client:
+		return clientHooks(c)
+	case *redis.ClusterClient:
+		return clusterHooks(c)
+	case *redis.Ring:
+		return ringHooks(c)
+	}
+	return reflect.Value{}
+}
+
+var (
+	clientHooks  = hookListReader[redis.Client]()
+	clusterHooks = hookListReader[redis.ClusterClient]()
+	ringHooks    = hookListReader[redis.Ring]()
+)
+
+// hookListReader looks the fields up once, since every command reads the list. Older versions
+// keep it in hooksMixin.slice, newer ones behind the *atomic.Pointer hooksMixin.state.
+func hookListReader[Client any]() func(*Client) reflect.Value {
+	mixin, _ := reflect.TypeFor[Client]().FieldByName("hooksMixin")
+	if list, ok := fieldOf(mixin.Type, "slice"); ok && list.Type == reflect.TypeFor[[]redis.Hook]() {
+		return func(c *Client) reflect.Value {
+			return reflect.ValueOf(c).Elem().FieldByIndex(mixin.Index).FieldByIndex(list.Index)
+		}
+	}
+	state, _ := fieldOf(mixin.Type, "state")
+	target := atomicTarget(state.Type)
+	if list, ok := fieldOf(target, "slice"); ok && list.Type == reflect.TypeFor[[]redis.Hook]() {
+		return func(c *Client) reflect.Value {
+			pointer := reflect.ValueOf(c).Elem().FieldByIndex(mixin.Index).FieldByIndex(state.Index).UnsafePointer()
+			return reflect.NewAt(target, atomic.LoadPointer((*unsafe.Pointer)(pointer))).Elem().FieldByIndex(list.Index)
+		}
+	}
+	return func(*Client) reflect.Value { return reflect.Value{} }
+}
+
+// fieldOf is FieldByName for a type that may be nil or no struct.
+func fieldOf(t reflect.Type, name string) (reflect.StructField, bool) {
+	if t == nil || t.Kind() != reflect.Struct {
+		return reflect.StructField{}, false
+	}
+	return t.FieldByName(name)
+}
+
+// atomicTarget returns T if t is *atomic.Pointer[T], otherwise nil.
+func atomicTarget(t reflect.Type) reflect.Type {
+	if t == nil || t.Kind() != reflect.Pointer || t.Elem().PkgPath() != "sync/atomic" || t.Elem().Size() != unsafe.Sizeof(uintptr(0)) {
+		return nil
+	}
+	if load, ok := t.MethodByName("Load"); ok && load.Type.Out(0).Kind() == reflect.Pointer {
+		return load.Type.Out(0).Elem()
+	}
+	return nil
+}
+
 // borrowHooks makes the commands of clone pass through the hooks of original. In go-redis
 // 9.16 to 9.23 WithTimeout drops them, and with them the caller's traces and metrics.
 //
-// Hooks cannot be read from a client, but its Conn inherits them. So commands go through a
+// go-redis does not export the hooks, but a Conn inherits them. So commands go through a
 // Conn whose last hook hands them back to clone. That Conn never takes a connection, and
 // original, which other goroutines may be using, does not change.
 func borrowHooks(clone, original *redis.Client) {

@@ -17,6 +17,9 @@ type Node struct {
 	rdb redis.UniversalClient
 	// cloned says that rdb came from cloneClient: it honours deadlines and never retries.
 	cloned bool
+	// source is the application's client, or nil if the hooks cannot change. See currentHooks.
+	source redis.UniversalClient
+	hooks  atomic.Pointer[hookState]
 	// pools is the client for Subscribe and PoolStats, or nil. See withAllPools.
 	pools       redis.UniversalClient
 	sentinel    *sentinelGuard // nil unless rdb is a failover client
@@ -35,7 +38,8 @@ type Node struct {
 
 // New returns a Node on rdb. It sends nothing.
 func New(rdb redis.UniversalClient, timeouts backend.Timeouts, durability Durability) *Node {
-	n := &Node{rdb: rdb, pools: rdb, timeouts: timeouts, durability: durability}
+	n := &Node{rdb: rdb, source: rdb, pools: rdb, timeouts: timeouts, durability: durability}
+	n.hooks.Store(newHookState(rdb)) // before the clone is made, so that no hook is missed
 	if c, ok := rdb.(*redis.Client); ok {
 		clone := cloneClient(c, timeouts.Command)
 		n.rdb, n.cloned, n.pools = clone, true, withAllPools(clone, c)

@@ -24,10 +24,27 @@ func (n *Node) PubSubMode() backend.PubSubMode {
 	}
 }
 
-// Subscribe implements [backend.PubSub].
+// wakeInfix is between the name that the scripts derive from a lock's key, and the waker.
+const wakeInfix = "wake:"
+
+// cutChannel splits a channel before wakeInfix.
+func cutChannel(channel string) (stem, waker string) {
+	i := max(strings.LastIndex(channel, wakeInfix), 0)
+	return channel[:i], channel[i:]
+}
+
+// Subscribe implements [backend.PubSub]. Hooks do not see SUBSCRIBE, so it derives the channel
+// from a rewritten key as grant.lua does.
 func (n *Node) Subscribe(ctx context.Context, channel string) (backend.Subscription, error) {
+	prefix, waker := cutChannel(channel)
+	h, key := n.currentHooks(), prefix+"{wake}:lock"
+	names, err := n.resolveNames(ctx, key)
+	if err != nil {
+		return nil, err
+	}
+	stem, _, _ := strings.Cut(names.actualKey(key), "{")
 	sub := n.pools.Subscribe(ctx)
-	err := sub.Subscribe(ctx, channel)
+	err = sub.Subscribe(ctx, stem+waker)
 	if err == nil {
 		_, err = sub.ReceiveTimeout(ctx, n.timeouts.Command)
 	}
@@ -38,12 +55,12 @@ func (n *Node) Subscribe(ctx context.Context, channel string) (backend.Subscript
 		_ = sub.Close()
 		return nil, err
 	}
-	return &subscription{node: n, sub: sub}, nil
+	return &subscription{node: n, hooks: h, sub: sub, ownChannel: func(string) string { return channel }}, nil
 }
 
 // ShardOf implements [backend.ShardedPubSub].
 func (n *Node) ShardOf(ctx context.Context, key string) (string, bool) {
-	if n.unsharded.Load() {
+	if n.unsharded.Load() || n.currentHooks().knownKeys().opaque {
 		return "", false
 	}
 	return n.clusterPrimary(ctx, key)
@@ -51,23 +68,48 @@ func (n *Node) ShardOf(ctx context.Context, key string) (string, bool) {
 
 // ConnectShard implements [backend.ShardedPubSub].
 func (n *Node) ConnectShard(ctx context.Context, key string) (backend.ShardConn, error) {
+	h := n.currentHooks()
+	names, err := n.resolveNames(ctx, key)
+	if err != nil {
+		return nil, err
+	}
 	primary, err := n.PrimaryFor(ctx, key)
 	if err != nil {
 		return nil, err
 	}
-	return &shardConn{subscription{node: n, sub: primary.SSubscribe(ctx)}}, nil
+	return &shardConn{subscription{node: n, hooks: h, sub: primary.SSubscribe(ctx), ownChannel: names.ownShardChannel}, names}, nil
 }
+
+// actualShardChannel derives the channel from the rewritten key of its lock, as grant.lua does.
+func (m keyMap) actualShardChannel(channel string) string {
+	stem, waker := cutChannel(channel)
+	key := m.actualKey(stem + "lock")
+	return key[:len(key)-len("lock")] + waker
+}
+
+// ownShardChannel reverses actualShardChannel.
+func (m keyMap) ownShardChannel(actual string) string {
+	stem, waker := cutChannel(actual)
+	return m.ownKey(stem[:max(len(stem)-len(m.after), 0)]) + waker
+}
+
+var errHookAdded = errors.New("the client has a new hook, which may rename the channel")
 
 // subscription reads from the connection itself, because the Go channel of go-redis drops
 // messages when it is full.
 type subscription struct {
-	node   *Node
-	sub    *redis.PubSub
-	pinged bool
+	node       *Node
+	hooks      *hookState // under which the channels were named
+	ownChannel func(actual string) string
+	sub        *redis.PubSub
+	pinged     bool
 }
 
 // Receive implements [backend.Subscription].
 func (s *subscription) Receive() (backend.Event, error) {
+	if s.node.hooks.Load().keys != s.hooks.keys {
+		return backend.Event{}, errHookAdded
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), backend.PingInterval+s.node.timeouts.Request()) // it may reconnect
 	defer cancel()
 	received, err := s.sub.ReceiveTimeout(ctx, backend.PingInterval)
@@ -81,12 +123,12 @@ func (s *subscription) Receive() (backend.Event, error) {
 	s.pinged = false
 	switch m := received.(type) {
 	case *redis.Message:
-		return backend.Event{Kind: backend.Message, Channel: m.Channel, Payload: m.Payload}, nil
+		return backend.Event{Kind: backend.Message, Channel: s.ownChannel(m.Channel), Payload: m.Payload}, nil
 	case *redis.Subscription:
 		if strings.HasSuffix(m.Kind, "unsubscribe") {
-			return backend.Event{Kind: backend.Unsubscribed, Channel: m.Channel}, nil
+			return backend.Event{Kind: backend.Unsubscribed, Channel: s.ownChannel(m.Channel)}, nil
 		}
-		return backend.Event{Kind: backend.Subscribed, Channel: m.Channel}, nil
+		return backend.Event{Kind: backend.Subscribed, Channel: s.ownChannel(m.Channel)}, nil
 	}
 	return backend.Event{}, nil
 }
@@ -95,16 +137,19 @@ func (s *subscription) Receive() (backend.Event, error) {
 func (s *subscription) Close() { _ = s.sub.Close() }
 
 // shardConn uses sharded Pub/Sub, which Redis has from version 7.
-type shardConn struct{ subscription }
+type shardConn struct {
+	subscription
+	names keyMap
+}
 
 // Subscribe implements [backend.ShardConn].
 func (c *shardConn) Subscribe(ctx context.Context, channel string) error {
-	return c.sub.SSubscribe(ctx, channel)
+	return c.sub.SSubscribe(ctx, c.names.actualShardChannel(channel))
 }
 
 // Unsubscribe implements [backend.ShardConn].
 func (c *shardConn) Unsubscribe(ctx context.Context, channel string) error {
-	return c.sub.SUnsubscribe(ctx, channel)
+	return c.sub.SUnsubscribe(ctx, c.names.actualShardChannel(channel))
 }
 
 // Receive implements [backend.Subscription].

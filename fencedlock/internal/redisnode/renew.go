@@ -84,5 +84,15 @@ func (n *Node) renewDirectly(ctx context.Context, reqs []backend.RenewRequest) s
 	if n.sentinel != nil {
 		direct.AddHook(dialWrapper(n.sentinel.wrap))
 	}
-	return execEach(ctx, &Node{rdb: direct, cloned: true, timeouts: n.timeouts}, reqs, renewCommand, parseRenewed)
+	node, h := &Node{rdb: direct, cloned: true, timeouts: n.timeouts}, n.currentHooks()
+	switch keys := h.knownKeys(); {
+	case n.cloned:
+		node.hooks.Store(&hookState{foreign: h.foreign, keys: h.keys})
+	case keys.rewrites && !keys.opaque: // the hooks of a Cluster or a Ring cannot be borrowed
+		return execEach(ctx, node, reqs, func(r backend.RenewRequest) command { return keys.withActualKeys(renewCommand(r)) }, parseRenewed)
+	default:
+		node.hooks.Store(newHookState(c))
+	}
+	borrowHooks(direct, c)
+	return execEach(ctx, node, reqs, renewCommand, parseRenewed)
 }

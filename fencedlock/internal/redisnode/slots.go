@@ -20,6 +20,9 @@ type slotsGuard struct{ lastSilent atomic.Pointer[time.Time] }
 
 var slotsGuards perClient[slotsGuard]
 
+// slotsHook has a type of its own, so that it is not taken for a hook of the application.
+type slotsHook struct{ processWrapper }
+
 // guardSlots returns the guard of the Cluster node that has key; nil if it needs none.
 func (n *Node) guardSlots(ctx context.Context, key string) *slotsGuard {
 	cluster, ok := n.rdb.(*redis.ClusterClient)
@@ -32,7 +35,7 @@ func (n *Node) guardSlots(ctx context.Context, key string) *slotsGuard {
 	}
 	g, first := slotsGuards.get(node)
 	if first {
-		node.AddHook(processWrapper(g.wrap))
+		node.AddHook(slotsHook{g.wrap})
 	}
 	return g
 }

@@ -2,6 +2,7 @@ package redisnode
 
 import (
 	"context"
+	"strings"
 	"sync"
 
 	"github.com/redis/go-redis/v9"
@@ -23,13 +24,14 @@ func (n *Node) ServerOf(key string) string {
 
 // PrimaryFor returns the client of the server that has key.
 func (n *Node) PrimaryFor(ctx context.Context, key string) (redis.UniversalClient, error) {
+	h := n.currentHooks()
 	switch c := n.rdb.(type) {
 	case *redis.ClusterClient:
-		return c.MasterForKey(ctx, key)
+		return c.MasterForKey(ctx, h.knownKeys().actualKey(key))
 	case *redis.Ring:
-		return c.GetShardClientForKey(key)
+		return c.GetShardClientForKey(h.knownKeys().actualKey(key))
 	}
-	return n.rdb, nil
+	return n.client(h), nil
 }
 
 // clusterPrimary returns the address of the Cluster node that has key.
@@ -60,7 +62,7 @@ func (n *Node) Primaries(ctx context.Context) ([]redis.UniversalClient, error) {
 	case *redis.Ring:
 		forEach = c.ForEachShard
 	default:
-		return []redis.UniversalClient{n.rdb}, nil
+		return []redis.UniversalClient{n.client(n.currentHooks())}, nil
 	}
 	var mu sync.Mutex
 	var primaries []redis.UniversalClient
@@ -83,11 +85,22 @@ func (n *Node) Primaries(ctx context.Context) ([]redis.UniversalClient, error) {
 // scanCount is the COUNT of each SCAN.
 const scanCount = 1000
 
-// Scan implements [backend.Locks].
+var globUnescaper = strings.NewReplacer(`\\`, `\`, `\`, "")
+
+// Scan implements [backend.Locks]. If hooks rewrite keys, it may also yield keys that belong
+// to other clients.
 func (n *Node) Scan(ctx context.Context, pattern string, yield func(keys []string) bool) error {
 	primaries, err := n.Primaries(ctx)
 	if err != nil {
 		return err
+	}
+	prefix, rest, _ := strings.Cut(pattern, "{")
+	names, err := n.resolveNames(ctx, globUnescaper.Replace(prefix)+"{list}:lock")
+	if err != nil {
+		return err
+	}
+	if names.rewrites {
+		pattern = "*{" + rest + "*" // matches whether or not a hook prefixes the pattern, too
 	}
 	for _, primary := range primaries {
 		for cursor, more := uint64(0), true; more; more = cursor != 0 {
@@ -97,6 +110,9 @@ func (n *Node) Scan(ctx context.Context, pattern string, yield func(keys []strin
 			cancel()
 			if err != nil {
 				return n.classify(err)
+			}
+			for i, key := range keys {
+				keys[i] = names.ownKey(key)
 			}
 			if len(keys) > 0 && !yield(keys) {
 				return nil

@@ -1,0 +1,67 @@
+package redisnode
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// hookState is what a Node knows about the hooks of its client. It lasts until a hook is added.
+type hookState struct {
+	count   int                   // of all hooks
+	foreign int                   // of the application's hooks, or unknownHooks
+	clone   redis.UniversalClient // has the hooks that were added after New; nil if there are none
+	keys    *atomic.Pointer[keyMap]
+}
+
+func newHookState(rdb redis.UniversalClient) *hookState {
+	return &hookState{count: countHooks(rdb), foreign: countForeignHooks(rdb), keys: new(atomic.Pointer[keyMap])}
+}
+
+// currentHooks notices new hooks. A clone keeps the hooks that it was made with, so it is
+// replaced.
+func (n *Node) currentHooks() *hookState {
+	h := n.hooks.Load()
+	if h == nil {
+		return &hookState{keys: new(atomic.Pointer[keyMap])}
+	}
+	count := countHooks(n.source)
+	if n.source == nil || count == h.count && (count != unknownHooks || !n.cloned) {
+		return h
+	}
+	next := newHookState(n.source)
+	if c, ok := n.source.(*redis.Client); ok {
+		next.clone = cloneClient(c, n.timeouts.Command)
+	}
+	if count == unknownHooks {
+		next.keys = h.keys
+		return next
+	}
+	n.hooks.CompareAndSwap(h, next)
+	return n.hooks.Load()
+}
+
+// client returns the client that has the hooks of h.
+func (n *Node) client(h *hookState) redis.UniversalClient {
+	if h.clone != nil {
+		return h.clone
+	}
+	return n.rdb
+}
+
+// hooksOnServer counts the application's hooks on the client that a Cluster or a Ring has for
+// the server of key.
+func (n *Node) hooksOnServer(ctx context.Context, key string) int {
+	if n.cloned {
+		return 0
+	}
+	if !n.connected.Load() {
+		return unknownHooks // the client may have to load its slot map
+	}
+	primary, err := n.PrimaryFor(ctx, key)
+	if err != nil {
+		return unknownHooks
+	}
+	return countForeignHooks(primary)
+}

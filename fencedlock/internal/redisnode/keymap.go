@@ -1,0 +1,154 @@
+package redisnode
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
+)
+
+// keyMap says what the application's hooks do to the keys of a script: prefix{name}:lock
+// reaches Redis as before{name}:lockafter. The zero value changes nothing.
+type keyMap struct {
+	prefix, before, after string
+
+	// rewrites rules out pipelines: a hook may treat them differently from single commands.
+	rewrites bool
+	opaque   bool // the rewritten key does not have the form above
+	probed   bool // Redis told the name; otherwise it was seen in a command's arguments
+
+	serverHooks int // what hooksOnServer returned at the probe
+}
+
+var errOpaqueKeys = &backend.ConfigError{Need: "a go-redis hook that rewrites keys must keep them intact from the first brace on"}
+
+// newKeyMap derives the map from one key and the name that Redis got.
+func newKeyMap(key, actual string) keyMap {
+	if key == actual {
+		return keyMap{}
+	}
+	tag := max(strings.IndexByte(key, '{'), 0)
+	before, after, found := strings.Cut(actual, key[tag:])
+	if !found {
+		return keyMap{rewrites: true, opaque: true}
+	}
+	return keyMap{prefix: key[:tag], before: before, after: after, rewrites: true}
+}
+
+// actualKey returns the name of key in Redis.
+func (m keyMap) actualKey(key string) string {
+	if rest, ok := strings.CutPrefix(key, m.prefix); ok {
+		return m.before + rest + m.after
+	}
+	return key
+}
+
+// ownKey reverses actualKey. It returns other keys unchanged.
+func (m keyMap) ownKey(actual string) string {
+	if rest, ok := strings.CutPrefix(actual, m.before+"{"); ok {
+		return m.prefix + "{" + strings.TrimSuffix(rest, m.after)
+	}
+	return actual
+}
+
+// withActualKeys returns c for a client that lacks the hooks.
+func (m keyMap) withActualKeys(c command) command {
+	c.args = plainArgs(c.args)
+	numKeys, _ := c.args[firstKey-1].(int)
+	for i := firstKey; i < firstKey+numKeys; i++ {
+		key, _ := c.args[i].(string)
+		c.args[i] = m.actualKey(key)
+	}
+	return c
+}
+
+// knownKeys returns what has been learnt so far, and sends nothing.
+func (h *hookState) knownKeys() keyMap {
+	if m := h.keys.Load(); m != nil {
+		return *m
+	}
+	return keyMap{}
+}
+
+// observeKey notes if a hook has rewritten the first key of cmd in place.
+func (h *hookState) observeKey(key string, cmd *redis.Cmd) {
+	if sent, ok := cmd.Args()[firstKey].(string); ok && sent != key && !h.knownKeys().rewrites {
+		h.keys.Store(new(newKeyMap(key, sent)))
+	}
+}
+
+// echoKey is a script that tells what became of its key.
+const echoKey = "return KEYS[1]"
+
+// resolveKeys returns what the hooks do to keys. If the application has hooks, the first call
+// asks Redis for the name of key, alone and in a pipeline. The error is not classified.
+func (n *Node) resolveKeys(ctx context.Context, key string) (keyMap, error) {
+	h, onServer := n.currentHooks(), n.hooksOnServer(ctx, key)
+	known := h.knownKeys()
+	sameHooks := h.foreign != unknownHooks && onServer != unknownHooks && onServer <= known.serverHooks
+	if known.probed && (known.rewrites || sameHooks) || h.foreign == 0 && onServer == 0 && !known.rewrites {
+		return known, nil
+	}
+	probe := command{key: key, args: []any{"eval", echoKey, 1, key}}
+	actual, err := n.process(ctx, probe)
+	if err != nil {
+		return known, err
+	}
+	m := newKeyMap(key, actual)
+	if m.rewrites = m.rewrites || h.knownKeys().rewrites; !m.rewrites {
+		piped := n.processPipeline(ctx, []command{probe})[0]
+		if piped.Err != nil {
+			return known, piped.Err
+		}
+		m.rewrites = piped.Reply != key
+	}
+	m.probed, m.serverHooks = true, onServer
+	h.keys.Store(new(m))
+	return m, nil
+}
+
+// resolveNames is resolveKeys for SUBSCRIBE and SCAN, whose names must match the keys in Redis.
+// The error is classified.
+func (n *Node) resolveNames(ctx context.Context, key string) (keyMap, error) {
+	m, err := n.resolveKeys(deadline.Within(ctx, n.timeouts.Request()), key)
+	if err != nil {
+		if err = n.classify(err); backend.IsTransient(err) { // otherwise the user may lack the right to this one key
+			return m, err
+		}
+	}
+	if m.opaque {
+		return m, errOpaqueKeys
+	}
+	return m, nil
+}
+
+var errTwoRewrites = &backend.ConfigError{Need: "with Options.Durability, hooks may rewrite keys on the Cluster client or on its nodes, not on both"}
+
+// forClusterNode returns commands as node must get them. The hooks that rewrite keys may be on
+// the node's client, or on the Cluster's, which these commands bypass.
+func (m keyMap) forClusterNode(ctx context.Context, node *redis.Client, commands []command) ([]command, error) {
+	if m.opaque {
+		return commands, errOpaqueKeys
+	}
+	key := commands[0].key
+	actual := m.actualKey(key)
+	echo, err := replyText(node.Eval(ctx, echoKey, []string{actual}))
+	if err != nil {
+		return commands, err
+	}
+	if echo == actual {
+		commands = slices.Clone(commands)
+		for i, c := range commands {
+			commands[i] = m.withActualKeys(c)
+		}
+		return commands, nil
+	}
+	if echo, err = replyText(node.Eval(ctx, echoKey, []string{key})); err == nil && echo != actual {
+		err = errTwoRewrites
+	}
+	return commands, err
+}
