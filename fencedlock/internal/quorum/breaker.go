@@ -15,7 +15,7 @@ const (
 	// stallAfter is how long a node may leave all requests unanswered before it is skipped,
 	// even if none has failed yet.
 	stallAfter = 100 * time.Millisecond
-	// maxInFlight bounds the requests that wait for one node.
+	// maxInFlight bounds the requests that wait for one node, unless it answers and is needed.
 	maxInFlight = 4096
 )
 
@@ -32,7 +32,7 @@ type breaker struct {
 func (b *breaker) healthy(now time.Duration) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.failures == 0 && !b.stalled(now)
+	return b.failures == 0 && !b.stalled(now) && b.inFlight < maxInFlight
 }
 
 func (b *breaker) stalled(now time.Duration) bool {
@@ -45,7 +45,7 @@ func (b *breaker) allow(now time.Duration, force bool) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	open := b.stalled(now) || b.failures > 0 && now < b.retryAt
-	if b.inFlight >= maxInFlight || open && !force {
+	if full := b.inFlight >= maxInFlight; open && full || (open || full) && !force {
 		return false
 	}
 	if b.failures > 0 {

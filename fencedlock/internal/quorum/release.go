@@ -38,7 +38,8 @@ func (q *Quorum) Release(ctx context.Context, reqs []backend.ReleaseRequest) []b
 		if req.KeepFor > 0 {
 			keepUntil = q.now() + req.KeepFor
 		}
-		polls[i] = &releasePoll{tally{quorum: q, yes: ballotOf(req.Owner).voidAll(keepUntil)}}
+		granted, _ := ballotOf(req.Owner).won()
+		polls[i] = &releasePoll{tally{quorum: q, yes: ballotOf(req.Owner).voidAll(keepUntil)}, granted > 0}
 	}
 	rs := releaseOp.broadcast(ctx, q, q.Timeouts().Request(), reqs...)
 	results := rs.collect(ctx, polls...)
@@ -60,7 +61,10 @@ func (q *Quorum) Release(ctx context.Context, reqs []backend.ReleaseRequest) []b
 	return results
 }
 
-type releasePoll struct{ tally }
+type releasePoll struct {
+	tally
+	wasGranted bool
+}
 
 // decide also counts a lock as released with fewer confirmations than a majority, if others
 // can now get one, and the lock may have been on enough nodes until now.
@@ -68,6 +72,8 @@ func (p *releasePoll) decide(pending int) (result backend.Result[backend.Status]
 	switch q := p.quorum; {
 	case p.yes >= q.majority:
 		result.Reply = backend.Released
+	case !p.wasGranted && pending+len(p.errs) <= q.Tolerance():
+		result.Reply = backend.Absent // whatever the others have keeps nobody out
 	case pending > 0:
 		return result, false
 	case len(p.errs) > q.Tolerance():
