@@ -62,6 +62,7 @@ type setAcquisition struct {
 	locker   *Locker
 	mode     waitMode
 	members  []*acquisition  // sorted by resource
+	one      [1]*acquisition // saves a single lock an allocation
 	releases cleanup.Receipt // of what was given back
 	finished bool            // the caller has the locks, or abort has run
 }
@@ -84,9 +85,10 @@ func (l *Locker) newSetAcquisition(ctx context.Context, resources []string, opts
 			return nil, err
 		}
 	}
-	s := &setAcquisition{locker: l, mode: mode, members: make([]*acquisition, len(resources))}
-	for i, resource := range resources {
-		s.members[i] = l.newAcquisition(ctx, resource, t, mode)
+	s := &setAcquisition{locker: l, mode: mode}
+	s.members = slices.Grow(s.one[:0], len(resources))
+	for _, resource := range resources {
+		s.members = append(s.members, l.newAcquisition(ctx, resource, t, mode))
 	}
 	return s, nil
 }

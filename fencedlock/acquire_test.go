@@ -51,8 +51,8 @@ func TestWaiterGetsTheLockAfterItsRelease(t *testing.T) {
 			}
 		})
 		pass(10 * time.Second)
-		if tries := m.Count(backendtest.Acquire); tries < 20 || tries > 100 {
-			t.Errorf("%d tries in ten seconds, want about 40", tries)
+		if tries := m.Count(backendtest.Acquire); tries < 5 || tries > 12 {
+			t.Errorf("%d tries in ten seconds, want a few at first and then one every two seconds", tries)
 		}
 		if err := first.Release(t.Context()); err != nil {
 			t.Error(err)
@@ -465,6 +465,7 @@ func TestBadOptionsAreRefused(t *testing.T) {
 		// Too late for an answer.
 		"Options.RenewEvery ":    {TTL: time.Second, RenewEvery: time.Second},
 		"Options.RenewEvery  ":   {RenewEvery: time.Microsecond},
+		"Options.CounterTTL":     {CounterTTL: time.Second},
 		"Options.MaxOutage":      {MaxOutage: -1},
 		"Options.CommandTimeout": {CommandTimeout: 5},
 		"Options.ConnectTimeout": {ConnectTimeout: time.Hour},

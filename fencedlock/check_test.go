@@ -130,7 +130,7 @@ func TestCheckComparesClocks(t *testing.T) {
 			return bulk("cluster_state:fail\r\ncluster_slots_ok:9000\r\n")
 		case strings.EqualFold(args[0], "config"):
 			return "-NOPERM no\r\n"
-		case args[0] == "evalsha" && args[2] == "3" && len(args) < 11: // a release
+		case args[0] == "evalsha" && args[2] == "3" && len(args) < 12: // a release
 			return bulk("released")
 		case args[0] == "evalsha" && args[2] == "1":
 			return bulk("renewed")
@@ -181,7 +181,7 @@ func TestCheckNoticesEveryMissingRight(t *testing.T) {
 	rights := documented(t, "worker", "any", "secret", "fenced:*")
 	for _, right := range rights {
 		command, ok := strings.CutPrefix(right, "+")
-		if !ok || command == "publish" || command == "subscribe" || command == "ping" || command == "eval" {
+		if !ok || command == "publish" || command == "subscribe" || command == "ping" || command == "eval" || command == "lindex" {
 			continue // without these locks work: see docs/redis.md
 		}
 		prefix := "no-" + command + ":"
@@ -200,5 +200,27 @@ func TestCheckWarnsOfAPlainClientOnAClusterNode(t *testing.T) {
 	node := testenv.NewRedisCluster(t, 1)[0]
 	if got := worst(t, locker(t, client(t, node.Addr()), nil), "client"); got != fencedlock.Warning {
 		t.Errorf("got %v, want a warning", got)
+	}
+}
+
+func TestCheckWarnsOfAQuorumWithOtherNodes(t *testing.T) {
+	t.Parallel()
+	servers, clients := several(t, 5)
+	opts := &fencedlock.Options{NodesPersist: true}
+	first := quorum(t, clients[:3], opts)
+	for name, l := range map[string]*fencedlock.Locker{
+		"the same nodes":      first,
+		"under other names":   quorum(t, directTo(t, []*testenv.Redis{servers[2], servers[0], servers[1]}), opts),
+		"with another prefix": quorum(t, clients[2:], &fencedlock.Options{NodesPersist: true, Prefix: "other:"}),
+	} {
+		if got := worst(t, l, "quorum"); got != 0 {
+			t.Errorf("%s: got %v, want no finding", name, got)
+		}
+	}
+	second := quorum(t, clients[2:], opts)
+	acquire(t, second, "r") // it calls no Check
+	testenv.Eventually(t, patience, "the first quorum warns", func() bool { return worst(t, first, "quorum") == fencedlock.Warning })
+	if got := worst(t, second, "quorum"); got != fencedlock.Warning {
+		t.Errorf("the second quorum: got %v, want a warning", got)
 	}
 }

@@ -27,12 +27,21 @@ var errLateClaim = errors.New("it has not claimed within Options.ClaimTimeout")
 // errUnclaimed is of a store that ended the goroutine instead of returning.
 var errUnclaimed = errors.New("it has not returned")
 
-// claim runs the claims of a set concurrently. The first failure or loss cancels the others.
-// A panic continues on the caller's goroutine.
-func (s *setAcquisition) claim(ctx context.Context) (failed *acquisition, err error) {
-	if first := s.members[0]; len(s.members) == 1 || len(first.lock.stores) == 0 {
-		return first, first.claim(ctx)
+func (s *setAcquisition) claim(ctx context.Context) (*acquisition, error) {
+	if len(s.members) > 1 && len(s.members[0].lock.stores) > 0 {
+		return s.claimConcurrently(ctx)
 	}
+	for _, a := range s.members {
+		if err := a.claim(ctx); err != nil {
+			return a, err
+		}
+	}
+	return nil, nil
+}
+
+// claimConcurrently lets a store commit claims together. The first failure or loss cancels the
+// others. A panic continues on the caller's goroutine.
+func (s *setAcquisition) claimConcurrently(ctx context.Context) (failed *acquisition, err error) {
 	claims, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	for _, a := range s.members {

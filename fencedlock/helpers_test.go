@@ -2,10 +2,13 @@ package fencedlock
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
@@ -14,6 +17,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
 	"github.com/fenced-go/fenced/fencedlock/internal/quorum"
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
+	"github.com/fenced-go/fenced/fencedstore"
 )
 
 // skewed is a clock whose wall part a test can move.
@@ -80,3 +84,75 @@ func quorumLocker[V backend.Voter](t *testing.T, nodes []V, s *skewed, opts *Opt
 
 // crash stops the renewals of k and tells nobody, as if its process was killed.
 func crash(k *Lock) { _ = k.lease.Release(ErrReleased) }
+
+// deployment is one Redis or a quorum, in memory.
+type deployment []*backendtest.Memory
+
+// onEachBackend runs test in a bubble of package synctest, on one Redis and on a quorum.
+func onEachBackend(t *testing.T, test func(t *testing.T, d deployment)) {
+	t.Helper()
+	for name, n := range map[string]int{"one Redis": 1, "quorum": 3} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) { test(t, fakeQuorum(n)) })
+		})
+	}
+}
+
+// locker returns a new Locker, which stands for a process. Restarted nodes vote at once.
+func (d deployment) locker(t *testing.T, opts Options) *Locker {
+	t.Helper()
+	if len(d) == 1 {
+		return testLocker(t, d[0], newSkewed(), &opts)
+	}
+	opts.NodesPersist = true
+	return quorumLocker(t, d, newSkewed(), &opts)
+}
+
+func (d deployment) each(f func(*backendtest.Memory)) {
+	for _, m := range d {
+		f(m)
+	}
+}
+
+func (d deployment) fault(h backendtest.Hook) { d.each(func(m *backendtest.Memory) { m.Fault(h) }) }
+
+// live is the most locks that any server has.
+func (d deployment) live() (n int) {
+	d.each(func(m *backendtest.Memory) { n = max(n, m.Live()) })
+	return n
+}
+
+// loopJobs has l run jobs on resource until stop is called, and counts them.
+func loopJobs(t *testing.T, l *Locker, resource string, length time.Duration) (jobs *atomic.Int64, stop func()) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	jobs = new(atomic.Int64)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for ctx.Err() == nil {
+			err := l.Do(ctx, resource, nil, func(context.Context, fencedstore.Fence) error {
+				jobs.Add(1)
+				pass(length)
+				return nil
+			})
+			if err != nil && ctx.Err() == nil {
+				t.Errorf("a job on %s: %v", resource, err)
+			}
+		}
+	})
+	return jobs, func() {
+		cancel()
+		wg.Wait()
+	}
+}
+
+func numbered(n int) []string {
+	names := make([]string, n)
+	for i := range names {
+		names[i] = fmt.Sprintf("%05d", i)
+	}
+	return names
+}
+
+func noWork(context.Context, fencedstore.Fence) error { return nil }

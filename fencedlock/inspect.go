@@ -34,7 +34,7 @@ type Status struct {
 	// if it has no end.
 	TTL time.Duration
 	// Queued is the length of the queue. Waiters of one Locker count as one; those that
-	// poll are not in it.
+	// poll are not in it. It is 0 for a quorum.
 	Queued int
 	// Newest is the newest fence ID issued or reserved; 0 when Redis has
 	// forgotten it.

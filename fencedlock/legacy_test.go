@@ -255,3 +255,95 @@ func TestLegacyKeysInACluster(t *testing.T) {
 		t.Errorf("Close: %v, and %d keys, want the four counters", err, rdb.DBSize(t.Context()).Val())
 	}
 }
+
+func TestLegacyKeyOutlivesARollingRestart(t *testing.T) {
+	t.Parallel()
+	l, old := legacyLocker(t, 3, fencedlock.Options{RenewEvery: 50 * time.Millisecond})
+	k := acquire(t, l, "r")
+	for i, srv := range append(old, old[0]) {
+		for _, srv := range old {
+			testenv.Eventually(t, patience, "every old server has the key", func() bool { return srv.Do(t, "EXISTS", "old:r") == int64(1) })
+		}
+		srv.Kill(t)
+		srv.Start(t)
+		if err := k.Err(); err != nil {
+			t.Fatalf("restart %d: %v", i, err)
+		}
+	}
+	testenv.Eventually(t, patience, "the lock is released", func() bool { return k.Release(t.Context()) == nil })
+	awaitNoKeys(t, old...)
+}
+
+func TestLegacyServerThatMissedTheReleaseIsCleanedUp(t *testing.T) {
+	t.Parallel()
+	l, old := legacyLocker(t, 3, fencedlock.Options{TTL: time.Hour})
+	k := acquire(t, l, "r")
+	testenv.Eventually(t, patience, "the third server has the key", func() bool { return old[2].Do(t, "DBSIZE") == int64(1) })
+	old[2].Proxy.Refuse()
+	release(t, k)
+	old[2].Proxy.Heal()
+	awaitNoKeys(t, old...)
+}
+
+func TestLegacyHolderIsReportedWithoutWaitingForAFrozenServer(t *testing.T) {
+	t.Parallel()
+	l, old := legacyLocker(t, 3, fencedlock.Options{TTL: time.Hour, CommandTimeout: time.Minute})
+	old[0].Do(t, "SET", "old:r", "theirs")
+	old[1].Do(t, "SET", "old:r", "theirs")
+	old[2].Proxy.Cut()
+	defer old[2].Proxy.Heal()
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	if _, err := l.TryAcquire(ctx, "r", nil); !errors.Is(err, fencedlock.ErrHeld) || ctx.Err() != nil {
+		t.Errorf("got %v and %v, want ErrHeld before the deadline", err, ctx.Err())
+	}
+}
+
+func TestCheckLooksAtTheLegacyServers(t *testing.T) {
+	t.Parallel()
+	l, old := legacyLocker(t, 3, fencedlock.Options{})
+	if got := worst(t, l, "legacy"); got != 0 {
+		t.Errorf("all are well: got %v", got)
+	}
+	awaitNoKeys(t, old...)
+	old[0].Do(t, "CONFIG", "SET", "maxmemory", "1gb", "maxmemory-policy", "allkeys-lru")
+	old[1].Proxy.Refuse()
+	if eviction, down := worst(t, l, "eviction"), worst(t, l, "legacy"); eviction != fencedlock.Critical || down != fencedlock.Warning {
+		t.Errorf("one evicts and one is down: got %v and %v", eviction, down)
+	}
+	old[2].Proxy.Refuse()
+	if _, err := l.Check(t.Context()); !errors.Is(err, fencedlock.ErrUnavailable) {
+		t.Errorf("two are down: got %v, want ErrUnavailable", err)
+	}
+}
+
+func TestSetThatWaitsForALegacyHolderKeepsNoOtherName(t *testing.T) {
+	t.Parallel()
+	contended := make(chan struct{}, 1)
+	l, old := legacyLocker(t, 1, fencedlock.Options{Hooks: &fencedlock.Hooks{
+		Contended: func(_ context.Context, e *fencedlock.HeldError) {
+			if e.Legacy {
+				contended <- struct{}{}
+			}
+		},
+	}})
+	old[0].Do(t, "SET", "old:b", "theirs")
+	result := make(chan error)
+	go func() {
+		result <- l.DoMany(t.Context(), []string{"a", "b", "c"}, nil, func(context.Context, []fencedstore.Fence) error {
+			if n, _ := old[0].TryDo("DBSIZE"); n != int64(3) {
+				return fmt.Errorf("the old server has %v keys, want all three", n)
+			}
+			return nil
+		})
+	}()
+	<-contended
+	testenv.Eventually(t, patience, "a and c are free", func() bool {
+		return fmt.Sprint(listed(t, l, ""), old[0].Do(t, "KEYS", "*")) == "[b] [old:b]"
+	})
+	old[0].Do(t, "DEL", "old:b")
+	if err := <-result; err != nil {
+		t.Error(err)
+	}
+	awaitNoKeys(t, old...)
+}

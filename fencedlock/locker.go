@@ -43,8 +43,11 @@ type Locker struct {
 // New returns a Locker that keeps its locks in the Redis of rdb. It sends
 // nothing. opts may be nil.
 //
-// A *[redis.Client] is used through a copy that shares its connections, and has the hooks
-// that were added before; a hook must not return before the command has that it passes on.
+// Hooks of rdb that work with [redis.Script.Run] work here, also if they are added later.
+// A hook must wait for the command that it forwards. If hooks rewrite keys, they must do so
+// whatever the context, and the Locker sends no pipelines.
+//
+// A *[redis.Client] is used through a copy that shares its connections.
 // The copy honours deadlines while a command is in flight, whatever the client's
 // ContextTimeoutEnabled says, and leaves retries to the Locker. The caller keeps the
 // client and closes it after the Locker. A renewal that gets no reply through the client's

@@ -17,15 +17,14 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// twoLockers starts a topology and returns two Lockers on it.
-func twoLockers(t *testing.T, topology string) [2]*fencedlock.Locker {
+// startTopology starts servers, and returns a function that makes Lockers on them.
+func startTopology(t *testing.T, topology string) (newLocker func() *fencedlock.Locker) {
 	t.Helper()
 	var rdb redis.UniversalClient
 	switch topology {
 	case "quorum":
 		_, clients := several(t, 3)
-		opts := &fencedlock.Options{NodesPersist: true}
-		return [2]*fencedlock.Locker{quorum(t, clients, opts), quorum(t, clients, opts)}
+		return func() *fencedlock.Locker { return quorum(t, clients, &fencedlock.Options{NodesPersist: true}) }
 	case "cluster":
 		rdb = cluster(t, testenv.NewRedisCluster(t, 3))
 	case "sentinel":
@@ -36,18 +35,22 @@ func twoLockers(t *testing.T, topology string) [2]*fencedlock.Locker {
 		rdb = redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).Addr()})
 	}
 	t.Cleanup(func() { _ = rdb.Close() })
-	return [2]*fencedlock.Locker{locker(t, rdb, nil), locker(t, rdb, nil)}
+	return func() *fencedlock.Locker { return locker(t, rdb, nil) }
 }
+
+var topologies = []string{"single", "sentinel", "cluster", "ring", "quorum"}
 
 func TestManyOnEveryTopology(t *testing.T) {
 	t.Parallel()
-	for _, topology := range []string{"single", "sentinel", "cluster", "ring", "quorum"} {
+	for _, topology := range topologies {
 		t.Run(topology, func(t *testing.T) {
 			t.Parallel()
-			lockers := twoLockers(t, topology)
+			newLocker := startTopology(t, topology)
+			lockers := [2]*fencedlock.Locker{newLocker(), newLocker()}
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 			defer cancel()
 			contendInOppositeOrders(ctx, t, lockers)
+			tryBesideAHolder(ctx, t, lockers)
 			acquireTheMost(ctx, t, lockers)
 		})
 	}
@@ -77,6 +80,20 @@ func contendInOppositeOrders(ctx context.Context, t *testing.T, lockers [2]*fenc
 	wg.Wait()
 }
 
+func tryBesideAHolder(ctx context.Context, t *testing.T, lockers [2]*fencedlock.Locker) {
+	t.Helper()
+	names := []string{"x", "y", "z"}
+	for _, name := range names {
+		k := acquire(t, lockers[0], name)
+		set, err := lockers[1].TryAcquireMany(ctx, names, nil)
+		if held, ok := errors.AsType[*fencedlock.HeldError](err); set != nil || !ok || held.Resource != name || held.FenceID != k.Fence().ID {
+			t.Errorf("got %v, %v, want %s held", set, err, name)
+		}
+		release(t, k)
+		testenv.Eventually(t, patience, "the others were given back", func() bool { return len(listed(t, lockers[0], "")) == 0 })
+	}
+}
+
 func acquireTheMost(ctx context.Context, t *testing.T, lockers [2]*fencedlock.Locker) {
 	t.Helper()
 	names := make([]string, 2*fencedlock.MaxResources)
@@ -101,5 +118,80 @@ func acquireTheMost(ctx context.Context, t *testing.T, lockers [2]*fencedlock.Lo
 	}
 	if _, err := lockers[1].Acquire(ctx, "999", nil); err != nil {
 		t.Errorf("after the release: %v", err)
+	}
+}
+
+func TestWaiterIsServedWithinAFewTurnsOnEveryTopology(t *testing.T) {
+	t.Parallel()
+	for _, topology := range topologies {
+		t.Run(topology, func(t *testing.T) {
+			t.Parallel()
+			newLocker := startTopology(t, topology)
+			looper, waiter := newLocker(), newLocker()
+			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			var jobs atomic.Int64
+			var wg sync.WaitGroup
+			defer wg.Wait()
+			defer cancel()
+			wg.Go(func() {
+				for ctx.Err() == nil {
+					_ = looper.Do(ctx, "r", nil, func(context.Context, fencedstore.Fence) error {
+						jobs.Add(1)
+						<-time.After(200 * time.Millisecond)
+						return nil
+					})
+				}
+			})
+			for range 3 {
+				before := jobs.Load()
+				testenv.Eventually(t, patience, "the other process works", func() bool { return jobs.Load() > before })
+				before = jobs.Load()
+				k, err := waiter.Acquire(ctx, "r", nil)
+				if passed := jobs.Load() - before; err != nil || passed > 5 {
+					t.Fatalf("%v after %d jobs of the other process", err, passed)
+				}
+				release(t, k)
+			}
+		})
+	}
+}
+
+func TestShutdownUnderLoadLeavesNothingLocked(t *testing.T) {
+	t.Parallel()
+	for _, topology := range []string{"single", "cluster", "quorum"} {
+		t.Run(topology, func(t *testing.T) {
+			t.Parallel()
+			newLocker := startTopology(t, topology)
+			var closing sync.WaitGroup
+			for run := range 30 {
+				l := newLocker()
+				ctx, cancel := context.WithCancel(t.Context())
+				var jobs atomic.Int64
+				var wg sync.WaitGroup
+				for worker := range 64 {
+					wg.Go(func() {
+						for ctx.Err() == nil {
+							_ = l.Do(ctx, fmt.Sprint(run, "/", worker), nil, func(context.Context, fencedstore.Fence) error {
+								if jobs.Add(1) == 200 {
+									cancel()
+								}
+								return nil
+							})
+						}
+					})
+				}
+				wg.Wait()
+				cancel()
+				closing.Go(func() {
+					if err := l.Close(); err != nil {
+						t.Errorf("Close: %v", err)
+					}
+				})
+			}
+			closing.Wait()
+			if left := listed(t, newLocker(), ""); len(left) > 0 {
+				t.Errorf("%v stay locked", left)
+			}
+		})
 	}
 }

@@ -523,7 +523,7 @@ func TestEveryKeyOfManyOneOffNamesExpires(t *testing.T) {
 		for _, k in ipairs(redis.call('KEYS', '*')) do
 			n = n + 1
 			local left = redis.call('PTTL', k)
-			if left <= 0 or left > 604800000 then without = without + 1 end
+			if left <= 0 or left > 3600000 then without = without + 1 end
 		end
 		return n .. ' keys, ' .. without .. ' without a bound'`
 	if got, want := srv.Do(t, "EVAL", check, "0"), fmt.Sprint(names, " keys, 0 without a bound"); got != want {
@@ -554,16 +554,52 @@ func TestLabelAndFenceAreInTheLock(t *testing.T) {
 
 func TestCounterExpiresWhicheverWayItRises(t *testing.T) {
 	t.Parallel()
+	servers, nodes := several(t, 3)
+	for option, want := range map[time.Duration]time.Duration{0: time.Hour, 7 * 24 * time.Hour: 7 * 24 * time.Hour} {
+		opts := fencedlock.Options{CounterTTL: option, Prefix: want.String() + ":"}
+		wantExpiry := func(resource string) {
+			t.Helper()
+			testenv.Eventually(t, patience, resource+": the counter expires after "+want.String(), func() bool {
+				left := time.Duration(millisecondsLeft(t, servers[0], opts.Prefix+"{"+resource+"}:fence")) * time.Millisecond
+				return left > want-time.Minute && left <= want
+			})
+		}
+		l := locker(t, nodes[0], &opts)
+		servers[0].Do(t, "SET", opts.Prefix+"{ahead}:fence", "9000000000000000") // by hand, without an end
+		for _, resource := range []string{"ahead", "fresh"} {
+			acquire(t, l, resource)
+			wantExpiry(resource)
+		}
+
+		k := acquire(t, l, "passed on")
+		servers[0].Do(t, "RPUSH", opts.Prefix+"{passed on}:queue", "waiter::1000:label")
+		servers[0].Do(t, "DEL", opts.Prefix+"{passed on}:fence")
+		release(t, k)
+		wantExpiry("passed on")
+
+		opts.NodesPersist = true
+		k = acquire(t, quorum(t, nodes, &opts), "voted")
+		wantExpiry("voted")
+		for _, srv := range servers {
+			testenv.Eventually(t, patience, "every node has the lock", func() bool { return srv.Do(t, "EXISTS", opts.Prefix+"{voted}:lock") == int64(1) })
+		}
+		servers[0].Do(t, "DEL", opts.Prefix+"{voted}:fence", opts.Prefix+"{voted}:lock")
+		if err := k.Renew(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		wantExpiry("voted")
+	}
+}
+
+func TestFencesRiseAfterTheCounterHasExpired(t *testing.T) {
+	t.Parallel()
 	srv := testenv.NewRedis(t)
 	l := locker(t, client(t, srv.Addr()), nil)
-	srv.Do(t, "SET", "fenced:{ahead}:fence", "9000000000000000") // by hand, without an end
-	for _, resource := range []string{"ahead", "fresh"} {
-		acquire(t, l, resource)
-		left, _ := srv.Do(t, "PTTL", "fenced:{"+resource+"}:fence").(int64)
-		week := (7 * 24 * time.Hour).Milliseconds()
-		if left <= week-time.Minute.Milliseconds() || left > week {
-			t.Errorf("%s: the counter has %d ms left, want a week", resource, left)
-		}
+	first := acquire(t, l, "r")
+	release(t, first)
+	srv.Do(t, "PEXPIRE", "fenced:{r}:fence", "0")
+	if next := acquire(t, l, "r"); next.Fence().ID <= first.Fence().ID {
+		t.Errorf("got %v after %v", next, first)
 	}
 }
 

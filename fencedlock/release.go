@@ -86,21 +86,29 @@ func (l *Locker) releaseOnce(ctx context.Context, all []releasing) {
 			inRedis = append(inRedis, r)
 		}
 	}
-	backend.ForEachServer(l.backend, inRedis, func(r *releasing) string { return r.lock.lease.Key() }, func(_ string, rs []*releasing) {
-		var outage error
-		for batch := range slices.Chunk(rs, backend.MaxBatch) {
-			if outage == nil {
-				outage = l.sendReleases(ctx, batch)
-				l.detectForced(ctx, batch)
-				continue
-			}
-			for _, r := range batch { // left to the background
-				r.req, r.reply.Err = r.lock.lease.ReleaseRequest(), outage
-			}
-		}
-	})
+	if len(inRedis) == 1 {
+		l.releaseAtServer(ctx, inRedis)
+	} else {
+		key := func(r *releasing) string { return r.lock.lease.Key() }
+		backend.ForEachServer(l.backend, inRedis, key, func(_ string, rs []*releasing) { l.releaseAtServer(ctx, rs) })
+	}
 	for _, r := range inRedis {
 		r.finish()
+	}
+}
+
+// releaseAtServer sets the replies of rs. It sends no more after a batch that has failed.
+func (l *Locker) releaseAtServer(ctx context.Context, rs []*releasing) {
+	var outage error
+	for batch := range slices.Chunk(rs, backend.MaxBatch) {
+		if outage == nil {
+			outage = l.sendReleases(ctx, batch)
+			l.detectForced(ctx, batch)
+			continue
+		}
+		for _, r := range batch {
+			r.req, r.reply.Err = r.lock.lease.ReleaseRequest(), outage
+		}
 	}
 }
 

@@ -48,20 +48,26 @@ func firstFailure(batch []*acquisition) (*acquisition, error) {
 
 // request sends the request of each member once, and sets its reply and failure.
 func (l *Locker) request(ctx context.Context, batch []*acquisition) {
+	if len(batch) == 1 {
+		l.requestAtServer(ctx, batch)
+		return
+	}
 	key := func(a *acquisition) string { return a.req.Keys.Lock }
-	backend.ForEachServer(l.backend, batch, key, func(_ string, batch []*acquisition) {
-		sent := l.now()
-		reqs := make([]backend.AcquireRequest, len(batch))
-		for i, a := range batch {
-			a.attempts++
-			a.req.Proposal = sent.Proposal()
-			reqs[i] = a.req
-		}
-		for i, result := range l.backend.Acquire(ctx, reqs) {
-			result.Reply.SentAt = cmp.Or(result.Reply.SentAt, sent)
-			batch[i].record(result.Reply, result.Err)
-		}
-	})
+	backend.ForEachServer(l.backend, batch, key, func(_ string, batch []*acquisition) { l.requestAtServer(ctx, batch) })
+}
+
+func (l *Locker) requestAtServer(ctx context.Context, batch []*acquisition) {
+	sent := l.now()
+	reqs := make([]backend.AcquireRequest, len(batch))
+	for i, a := range batch {
+		a.attempts++
+		a.req.Proposal = sent.Proposal()
+		reqs[i] = a.req
+	}
+	for i, result := range l.backend.Acquire(ctx, reqs) {
+		result.Reply.SentAt = cmp.Or(result.Reply.SentAt, sent)
+		batch[i].record(result.Reply, result.Err)
+	}
 }
 
 func (a *acquisition) record(reply backend.AcquireReply, failure error) {

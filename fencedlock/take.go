@@ -103,10 +103,10 @@ func (s *setAcquisition) ask(ctx context.Context) (*acquisition, error) {
 // up. A call that waits through an outage does so for one lock, and gives back the others.
 func (s *setAcquisition) askFor(ctx context.Context, batch []*acquisition) (*acquisition, error) {
 	l := s.locker
-	if ctx.Err() != nil && (len(s.members) > 1 && batch[0] != s.members[0] || batch[0].attempts > 0) {
+	if ctx.Err() != nil && s.members[0].attempts > 0 { // the first request is sent however short the wait
 		return batch[0], batch[0].join(contextError(ctx))
 	}
-	for run := (failureRun{began: l.now().Mono}); ; {
+	for run := (failureRun{began: l.now().Mono}); len(batch) > 0; {
 		failed, err := l.tryAll(ctx, batch, run.failures == 0)
 		if failed == nil || !backend.IsTransient(err) {
 			return failed, err
@@ -120,6 +120,7 @@ func (s *setAcquisition) askFor(ctx context.Context, batch []*acquisition) (*acq
 			batch = []*acquisition{failed}
 		}
 	}
+	return nil, nil // lost before they had their legacy keys
 }
 
 // giveBack releases what members may have. They continue as new holders, which late

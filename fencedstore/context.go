@@ -35,24 +35,12 @@ func (t Tenure) released() bool { return t.Lease != nil && t.Lease.Released() }
 
 type contextKey struct{}
 
-// tenures is the value of contextKey. It is immutable, and no resource is in both lists.
-type tenures struct {
-	inner []Tenure // added last; never empty
-	outer []Tenure // outermost first
-}
-
 // NewContext returns a context that carries f, and the fences of ctx for other resources.
 // f replaces a fence for its own resource; if that is the same fence, its lease is kept.
 // NewContext panics on a nil parent, as package context does.
 func NewContext(ctx context.Context, f Fence) context.Context {
-	if ts := fromContext(ctx); ts != nil {
-		for _, t := range slices.Concat(ts.inner, ts.outer) {
-			if t.Fence == f {
-				return WithTenures(ctx, t)
-			}
-		}
-	}
-	return WithTenures(ctx, Tenure{Fence: f})
+	lease, _ := fromContext(ctx).find(f)
+	return WithTenures(ctx, Tenure{Fence: f, Lease: lease})
 }
 
 // NewLeaseContext is [NewContext] for a fence whose lease is known. remaining returns how
@@ -85,17 +73,7 @@ func WithTenures(ctx context.Context, added ...Tenure) context.Context {
 	if len(added) == 0 {
 		return ctx
 	}
-	ts := &tenures{inner: slices.Clone(added)}
-	if parent := fromContext(ctx); parent != nil {
-		replaced := make(map[string]bool, len(added))
-		for _, t := range added {
-			replaced[t.Fence.Resource] = true
-		}
-		ts.outer = slices.DeleteFunc(slices.Concat(parent.outer, parent.inner), func(t Tenure) bool {
-			return replaced[t.Fence.Resource] || t.Fence.Validate() != nil // no store has claimed a malformed fence
-		})
-	}
-	return context.WithValue(ctx, contextKey{}, ts)
+	return context.WithValue(ctx, contextKey{}, &tenures{inner: slices.Clone(added), parent: fromContext(ctx)})
 }
 
 // WithoutFences returns a child of ctx that carries no fence. Use it for work that starts
@@ -132,10 +110,36 @@ func Tenures(ctx context.Context) (inner, outer []Tenure) {
 		return nil, nil
 	}
 	inner = slices.Clone(ts.inner)
-	outer = slices.DeleteFunc(slices.Clone(ts.outer), func(t Tenure) bool {
+	outer = slices.DeleteFunc(slices.Clone(ts.outer()), func(t Tenure) bool {
 		return t.released() && !inner[0].released()
 	})
 	return inner, outer
+}
+
+// LeaseOf returns the lease that [Tenures] has for f, without copying the other fences. It
+// returns nil if ctx does not carry f, or the lease is not known.
+func LeaseOf(ctx context.Context, f Fence) Lease {
+	ts := fromContext(ctx)
+	lease, isOuter := ts.find(f)
+	if isOuter && lease != nil && lease.Released() && !ts.inner[0].released() {
+		return nil
+	}
+	return lease
+}
+
+// Revision lets a store skip [Tenures] for fences that it has already guarded. If a later
+// Revision equals an earlier one, Tenures returns no fence that it did not return in between.
+// Compare revisions with ==. The zero value stands for no fences.
+type Revision struct {
+	tenures       *tenures
+	innerReleased bool // brings released outer fences back
+}
+
+// RevisionOf returns the revision of the fences of ctx, in a time that does not depend on their
+// number. Call it before [Tenures].
+func RevisionOf(ctx context.Context) Revision {
+	ts := fromContext(ctx)
+	return Revision{tenures: ts, innerReleased: ts != nil && ts.parent != nil && ts.inner[0].released()}
 }
 
 // Remaining returns how long the lease behind the innermost fence of ctx lasts if it is

@@ -29,6 +29,7 @@ const (
 	codeUnsupported       = "0A000"
 	codeIdleTimeout       = "25P03"
 	codePrivilege         = "42501"
+	codeOutOfMemory       = "53200"
 	codeLockTimeout       = "55P03"
 	codeCancelled         = "57014" // also by statement_timeout
 	codeNoFunction        = "42883"
@@ -72,6 +73,11 @@ func (e *BusyError) Is(target error) bool { return target == ErrBusy }
 
 // Unwrap returns the server's error.
 func (e *BusyError) Unwrap() error { return e.Err }
+
+// ErrLockTableFull says that the server had no room for another lock. Each guarded fence takes a
+// slot in a table that all sessions share. The call had no effect, and may be repeated when other
+// transactions have ended.
+var ErrLockTableFull = errors.New("postgres: the server's lock table is full: raise max_locks_per_transaction, or guard fewer fences at a time")
 
 // UnfencedError is a [fencedstore.ErrNoFence] from the server: a statement would
 // have changed a protected table, but its transaction showed no fence of the
@@ -166,12 +172,21 @@ func unfenced(err error) error {
 	return err
 }
 
+// asLockTableError makes err an ErrLockTableFull if that is its cause. Only the hint tells it
+// from other shortages of memory, and names the setting in every language.
+func asLockTableError(err error) error {
+	if hasCode(err, codeOutOfMemory) && strings.Contains(hint(err), "max_locks_per_transaction") && !errors.Is(err, ErrLockTableFull) {
+		return fmt.Errorf("%w: %w", ErrLockTableFull, err)
+	}
+	return err
+}
+
 // failed wraps err of a call that certainly had no effect.
 func failed(ctx context.Context, op string, f fencedstore.Fence, err error) error {
 	if r, ok := errors.AsType[*refusal](unfenced(err)); ok {
 		return observed(ctx, op, r)
 	}
-	return fmt.Errorf("postgres: %s with %v: %w", op, f, withCause(ctx, err))
+	return fmt.Errorf("postgres: %s with %v: %w", op, f, withCause(ctx, asLockTableError(err)))
 }
 
 // outcome wraps err of a call that may have had an effect. Unless sent is

@@ -14,7 +14,7 @@ func Sent() map[string]string {
 	return map[string]string{
 		"claim": claimSQL, "guard": guardSQL, "guard_caller": outsideSavepoints(guardSQL), "guard_many": guardManySQL,
 		"claim_many": claimManySQL, "take_over": takeOverSQL, "signal": signalSQL, "protected": protectedSQL,
-		"guard_optional": guardOptionalSQL, "guard_optional_args": guardOptionalArgsSQL, "same_tx": sameTxSQL,
+		"guard_optional": guardOptionalSQL, "guard_optional_args": guardOptionalArgsSQL, "guard_optional_large": guardOptionalLargeSQL, "same_tx": sameTxSQL,
 		"holders": holdersSQL, "evict": evictSQL, "forget": forgetSQL, "once": onceSQL, "check": checkSQL,
 		"protect": protectSQL, "protect_by": protectBySQL, "unprotect": unprotectSQL, "fence_rows": fenceRowsSQL,
 		"row_claim": rows.update("", "true"), "row_update": rows.update(st.assignments(), "not fence_deleted"),

@@ -50,6 +50,11 @@ func (fs fences) none() bool { return len(fs.all) == 0 }
 
 func (fs fences) first() fencedstore.Fence { return fs.all[0] }
 
+// maxSmallSet is the most fences for which guard_many takes two locks each. For more it takes one.
+const maxSmallSet = 32
+
+func (fs fences) large() bool { return len(fs.all) > maxSmallSet }
+
 // required counts the fences that must have been claimed.
 func (fs fences) required() int { return len(fs.all) - fs.optional }
 
@@ -141,7 +146,11 @@ func (fs fences) guard(left time.Duration) []statement {
 	if fs.optional == 0 {
 		return []statement{{guardManySQL, args}}
 	}
-	return []statement{{guardOptionalArgsSQL, append(args, int64(fs.required()))}, {sql: guardOptionalSQL}}
+	block := guardOptionalSQL
+	if fs.large() {
+		block = guardOptionalLargeSQL
+	}
+	return []statement{{guardOptionalArgsSQL, append(args, int64(fs.required()))}, {sql: block}}
 }
 
 // arrayArgs are the resources, IDs and holders of fs as three parameters.

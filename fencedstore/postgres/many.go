@@ -17,7 +17,8 @@ import (
 //
 // An empty list and a resource that is named twice are a *[FencesError], before anything
 // is sent. A refusal names the first fence in fs that was refused; an ErrUnknownOutcome
-// names the first of fs.
+// names the first of fs. The server's lock table bounds the fences of all open transactions
+// together: see [ErrLockTableFull].
 func (s *Store) InTxMany(ctx context.Context, fs []fencedstore.Fence, fn func(tx pgx.Tx) error) error {
 	return s.InTxManyOptions(ctx, fs, pgx.TxOptions{}, fn)
 }

@@ -48,6 +48,13 @@ func field(err error, letter byte) string {
 	return ""
 }
 
+func hint(err error) string {
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return pg.Hint
+	}
+	return field(err, 'H')
+}
+
 func hasCode(err error, code string) bool {
 	got, _ := sqlState(err)
 	return got == code

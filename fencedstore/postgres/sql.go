@@ -51,6 +51,36 @@ const (
   end loop;
 end $$`
 
+	// guardOptionalLargeSQL is guardOptionalSQL for large sets, where a guard for each fence would
+	// take two locks and copy fencedstore.shown. It tries each optional fence and rolls the attempt
+	// back by raising ZF999. Then one guard_many locks all fences that apply.
+	guardOptionalLargeSQL = `do $$ declare
+  resources text[] := current_setting('fencedstore.resources');
+  ids int8[] := current_setting('fencedstore.ids');
+  holders bytea[] := current_setting('fencedstore.holders');
+  applies bool[] := array_fill(true, array[cardinality(ids)]);
+  required int8 := current_setting('fencedstore.required');
+  mark text;
+  f record;
+begin
+  for f in select * from unnest(resources, ids, holders) with ordinality a(resource, id, holder, n) where n > required loop
+    begin
+      perform fencedstore.guard(f.resource, f.id, f.holder);
+      raise sqlstate 'ZF999';
+    exception when sqlstate 'ZF001' or sqlstate 'ZF002' or sqlstate 'ZF003' then
+      if not (sqlstate = 'ZF003' or sqlerrm like '%below the floor') then
+        get stacked diagnostics mark = pg_exception_detail;
+        raise using errcode = sqlstate, message = sqlerrm, detail = mark, constraint = f.resource;
+      end if;
+      applies[f.n] := false;
+    when sqlstate 'ZF999' then
+      null;
+    end;
+  end loop;
+  perform fencedstore.guard_many(array_agg(resource), array_agg(id), array_agg(holder), nullif(current_setting('fencedstore.left_ms'), '')::int8)
+     from unnest(resources, ids, holders, applies) a(resource, id, holder, wanted) where wanted;
+end $$`
+
 	// markTxSQL marks a transaction that has no guard; a guard leaves fencedstore.shown.
 	// sameTxSQL is false once a marked or guarded transaction has been replaced by another.
 	markTxSQL = "select set_config('fencedstore.marked', 'on', true)"

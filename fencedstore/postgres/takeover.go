@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"slices"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -42,7 +41,7 @@ type takeover struct {
 }
 
 func newTakeover(ctx context.Context, f fencedstore.Fence, opts Options) takeover {
-	t, now := takeover{fence: f, lease: leaseOf(ctx, f), opts: opts}, time.Now()
+	t, now := takeover{fence: f, lease: fencedstore.LeaseOf(ctx, f), opts: opts}, time.Now()
 	if deadline, ok := ctx.Deadline(); ok {
 		t.giveUpAt = deadline.Add(-min(deadline.Sub(now)/8, time.Second)) // for the server's answer to arrive
 	} else if t.lease != nil {
@@ -61,15 +60,6 @@ func newTakeover(ctx context.Context, f fencedstore.Fence, opts Options) takeove
 		t.evictAt, t.minAge = now.Add(latest), opts.EvictAfter
 	}
 	return t
-}
-
-func leaseOf(ctx context.Context, f fencedstore.Fence) fencedstore.Lease {
-	for _, t := range slices.Concat(fencedstore.Tenures(ctx)) {
-		if t.Fence == f {
-			return t.Lease
-		}
-	}
-	return nil
 }
 
 // evicts is false once the lease is over or in doubt: only the lock's holder may evict.

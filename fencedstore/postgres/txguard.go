@@ -22,6 +22,7 @@ type txGuard struct {
 
 	initial fences                     // of the first guard
 	covered map[fencedstore.Fence]bool // true if it was guarded as required
+	checked fencedstore.Revision       // of the last statement, whose fences are all covered
 	used    bool                       // the caller may have sent a statement
 }
 
@@ -67,9 +68,24 @@ func (g *txGuard) before(ctx context.Context, sql string, text sqlscan.Text) err
 		}
 		return nil
 	}
-	fs := contextFences(ctx, g.isHere)
+	revision := fencedstore.RevisionOf(ctx)
+	if revision == g.checked {
+		return nil
+	}
+	if err := g.extend(ctx, contextFences(ctx, g.isHere)); err != nil {
+		return err
+	}
+	g.checked = revision
+	return nil
+}
+
+// extend guards the open transaction by fs, unless it covers them.
+func (g *txGuard) extend(ctx context.Context, fs fences) error {
 	if g.covers(fs) {
 		return nil
+	}
+	if fs.large() {
+		fs = g.withoutGuarded(fs)
 	}
 	if err := fs.begun(ctx, "guard"); err != nil {
 		return err
@@ -79,6 +95,22 @@ func (g *txGuard) before(ctx context.Context, sql string, text sqlscan.Text) err
 	}
 	g.record(fs)
 	return nil
+}
+
+// withoutGuarded drops the fences that were guarded as required, because every guard adds its
+// fences to fencedstore.shown again. The first fence stays: it names the call in errors.
+func (g *txGuard) withoutGuarded(fs fences) fences {
+	var rest fences
+	for i, f := range fs.all {
+		if i > 0 && g.covered[f] {
+			continue
+		}
+		rest.all = append(rest.all, f)
+		if i >= fs.required() {
+			rest.optional++
+		}
+	}
+	return rest
 }
 
 // restart begins anew with set, a SET TRANSACTION, ahead of the guard. After the guard's

@@ -51,11 +51,8 @@ func NewClaim(ctx context.Context, f fencedstore.Fence, opts *Options) (Call, er
 		return Call{}, err
 	}
 	c := Call{op: "claim", header: f.String(), fences: []fencedstore.Fence{f}, maxID: opts.maxID()}
-	for _, t := range slices.Concat(fencedstore.Tenures(ctx)) {
-		if t.Fence == f && t.Lease != nil && t.Lease.Remaining() > 0 {
-			c.header += leasedFlag
-			break
-		}
+	if lease := fencedstore.LeaseOf(ctx, f); lease != nil && lease.Remaining() > 0 {
+		c.header += leasedFlag
 	}
 	return c, nil
 }

@@ -102,6 +102,7 @@ var layers = []layer{
 	{pkg: lockParts + "quorum", only: parts("backend"), why: "it knows its nodes by their interface"},
 	{pkg: lockParts + "lease", only: parts("backend"), why: "it works with any backend"},
 	{pkg: lockParts + "cleanup", only: parts("backend"), why: "it works with any backend"},
+	{pkg: lockParts + "legacy", only: parts("backend"), why: "it joins two backends, and knows neither"},
 	{pkg: lockParts + "waitqueue", only: parts("backend", "lease"), why: "it works with any backend"},
 	{pkg: lockParts + "redisnode", ours: parts("backend"), why: "a backend knows nothing of its callers"},
 	{pkg: lockParts + "health", ours: parts("backend", "redisnode", "quorum"), why: "it looks at servers, not at holders"},

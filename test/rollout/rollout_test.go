@@ -252,3 +252,66 @@ func TestQuorumOnTheServersOfRedsync(t *testing.T) {
 	t.Cleanup(func() { _ = locker.Close() })
 	compete(t, "old and bridging", oldWorker(viaRedsync(servers)), newWorker(locker))
 }
+
+// Old callers poll, and give up after 32 tries.
+func TestRedsyncIsServedBesideBusyWorkersAsBesideItsOwn(t *testing.T) {
+	t.Parallel()
+	var served [3]int
+	var wg sync.WaitGroup
+	for i, lockers := range []int{0, 1, 3} {
+		rdb := newRedis(t)
+		old := redsyncJob(redsync.New(goredis.NewPool(rdb)))
+		workers := []job{old, old, old}
+		for w := range lockers {
+			locker := bridgingLocker(t, []redis.UniversalClient{rdb}, memstore.New())
+			for ; w < len(workers); w++ {
+				workers[w] = func(ctx context.Context) error {
+					return locker.Do(ctx, name, nil, func(context.Context, fencedstore.Fence) error { <-time.After(jobLength); return nil })
+				}
+			}
+		}
+		wg.Go(func() { served[i] = countServed(t.Context(), old, workers) })
+	}
+	wg.Wait()
+	if served[0] < 10 || served[1] < served[0] || served[2] < served[0] {
+		t.Errorf("of 20 requests, redsync served %d beside itself, %d beside one Locker and %d beside three", served[0], served[1], served[2])
+	}
+}
+
+const jobLength = 20 * time.Millisecond
+
+// job takes a lock, works and releases.
+type job func(ctx context.Context) error
+
+func redsyncJob(rs *redsync.Redsync) job {
+	return func(ctx context.Context) error {
+		mutex := rs.NewMutex(name)
+		if err := mutex.LockContext(ctx); err != nil {
+			return err
+		}
+		<-time.After(jobLength)
+		_, err := mutex.UnlockContext(ctx)
+		return err
+	}
+}
+
+// countServed makes 20 requests while the workers loop.
+func countServed(ctx context.Context, request job, workers []job) (served int) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	for _, work := range workers {
+		wg.Go(func() {
+			for testenv.Backoff(ctx) {
+				_ = work(ctx)
+			}
+		})
+	}
+	for range 20 {
+		if <-time.After(3 * jobLength); request(ctx) == nil {
+			served++
+		}
+	}
+	return served
+}

@@ -89,9 +89,9 @@ var sabotages = []sabotage{
 	},
 	{
 		name:   "a lease counts from before the send",
-		file:   "fencedlock/acquire.go",
-		text:   "cmp.Or(reply.SentAt, sent)",
-		by:     "cmp.Or(reply.SentAt, l.now())",
+		file:   "fencedlock/request.go",
+		text:   "cmp.Or(result.Reply.SentAt, sent)",
+		by:     "cmp.Or(result.Reply.SentAt, l.now())",
 		caught: []catch{{lockPkg, "TestLeaseCountsFromBeforeTheSend"}},
 	},
 	{
@@ -131,9 +131,35 @@ var sabotages = []sabotage{
 	{
 		name:   "what may have been acquired is given back",
 		file:   "fencedlock/acquisition.go",
-		text:   "if a.maybeGranted && !l.orphans.ReleaseAndWait(a.orphan()) {",
-		by:     "if a.maybeGranted && false {",
+		text:   "	if a.maybeGranted {\n		return true",
+		by:     "	if a.maybeGranted {\n		return false",
 		caught: []catch{{lockPkg, "TestAcquireWhoseReplyNeverComesLeavesNothingLocked"}},
+	},
+	{
+		name:   "a set that waits keeps no name after the one that it waits for",
+		file:   "fencedlock/take.go",
+		text:   "s.giveBack(s.members[i+1:])",
+		caught: []catch{{lockPkg, "TestHeldAccountDelaysNoTransferBetweenOthers"}},
+	},
+	{
+		name:   "a set confirms the names that it kept during a wait",
+		file:   "fencedlock/take.go",
+		text:   "a.unconfirmed = a.granted",
+		by:     "a.unconfirmed = false",
+		caught: []catch{{lockPkg, "TestKeptNameThatIsLostIsTakenAgain"}},
+	},
+	{
+		name:   "a turn does not inherit a lease that MaxHold has shortened",
+		file:   "fencedlock/internal/lease/lease.go",
+		text:   "prev.shortened || ",
+		caught: []catch{{lockPkg, "TestTurnDoesNotInheritALeaseThatEndsAtMaxHold"}},
+	},
+	{
+		name:   "Close waits for late requests",
+		file:   "fencedlock/internal/cleanup/worker.go",
+		text:   "stopped && j.due > now+backend.RecheckAfter",
+		by:     "stopped",
+		caught: []catch{{lockPkg, "TestCloseFreesWhatACancelledAcquireTookAfterItsRelease"}},
 	},
 
 	{
@@ -293,9 +319,9 @@ var sabotages = []sabotage{
 
 	{
 		name:   "a lock takes the key of the old library",
-		file:   "fencedlock/acquire.go",
-		text:   "a.locker.legacy == nil",
-		by:     "true",
+		file:   "fencedlock/locker.go",
+		text:   "if o.Legacy != nil {",
+		by:     "if false {",
 		caught: []catch{{"./test/rollout", "TestNewHolderWaitsForAnOldOne"}},
 	},
 	{

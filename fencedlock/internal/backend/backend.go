@@ -106,10 +106,6 @@ type Capabilities struct {
 // ForEachServer groups items by the server of their key, and calls f for the groups in
 // parallel, so that a silent server delays no other.
 func ForEachServer[T any](b Backend, items []T, key func(T) string, f func(server string, items []T)) {
-	if len(items) == 1 {
-		f(b.ServerOf(key(items[0])), items)
-		return
-	}
 	groups := make(map[string][]T, 1)
 	for _, item := range items {
 		server := b.ServerOf(key(item))

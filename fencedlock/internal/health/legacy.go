@@ -8,7 +8,6 @@ import (
 	"sync"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
-	"github.com/fenced-go/fenced/fencedlock/internal/legacy"
 	"github.com/fenced-go/fenced/fencedlock/internal/quorum"
 	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
 	"github.com/fenced-go/fenced/fencedstore"
@@ -57,7 +56,8 @@ func (l Legacy) Check(ctx context.Context, r *Report, selfTest func(resource, no
 // checkServer returns the error of a server that does not answer.
 func (l Legacy) checkServer(ctx context.Context, index int, r *Report) error {
 	server, key := l.Servers[index], l.Prefix+testResource
-	switch err := l.Quorum.TryNode(ctx, index, legacy.NewOwner(key, fencedstore.NewHolder())); {
+	owner := backend.Owner{Keys: backend.Keys{Lock: key}, Holder: fencedstore.NewHolder(), Label: "check"}
+	switch err := l.Quorum.TryNode(ctx, index, owner); {
 	case backend.IsTransient(err):
 		r.Add(Warning, "legacy", server.Addr, "this server of Options.Legacy does not answer: "+err.Error(), "bring it back: every lock needs a majority of them")
 		return err

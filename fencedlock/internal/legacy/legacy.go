@@ -45,18 +45,12 @@ func sessionOf(lock backend.LockRef) *session {
 	return s
 }
 
-// NewOwner returns the contender for a legacy key. Its value has a hash in place of the secret
-// holder.
-func NewOwner(key, holder string) backend.Owner {
-	hash := sha256.Sum256([]byte(holder))
-	return backend.Owner{Keys: backend.Keys{Lock: key, Counter: key}, Holder: hex.EncodeToString(hash[:16]), Label: "fenced"}
-}
-
-// keyOf returns the legacy key of lock in the form of a lock.
+// keyOf returns the legacy key of lock in the form of a lock. Its value has a hash in place of
+// the secret holder.
 func (b *Backend) keyOf(lock backend.LockRef) backend.LockRef {
 	resource, _ := backend.ResourceOf(b.lockPrefix, lock.Keys.Lock)
-	owner := NewOwner(b.prefix+resource, lock.Holder)
-	owner.Session = sessionOf(lock).old
+	hash := sha256.Sum256([]byte(lock.Holder))
+	owner := backend.Owner{Keys: backend.Keys{Lock: b.prefix + resource}, Holder: hex.EncodeToString(hash[:16]), Label: "fenced", Session: sessionOf(lock).old}
 	return backend.LockRef{Owner: owner, FenceID: lock.Legacy.FenceID}
 }
 

@@ -28,6 +28,8 @@ func (d Durability) Enabled() bool { return d.Replicas > 0 || d.AllReplicas || d
 
 const needWait = "Options.Durability needs the command wait, for Local waitaof (Redis 7.2) with appendonly on, and for AllReplicas info"
 
+type acquireResults = []backend.Result[backend.AcquireReply]
+
 func (n *Node) acquireDurably(ctx context.Context, reqs []backend.AcquireRequest) acquireResults {
 	reqs = slices.Clone(reqs) // may outlive the call
 	var results acquireResults

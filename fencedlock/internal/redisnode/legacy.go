@@ -25,7 +25,7 @@ func NewLegacyVoter(rdb redis.UniversalClient, timeouts backend.Timeouts) *Legac
 }
 
 // Propose implements [backend.Voter].
-func (v *LegacyVoter) Propose(ctx context.Context, reqs []backend.ProposeRequest) acquireResults {
+func (v *LegacyVoter) Propose(ctx context.Context, reqs []backend.ProposeRequest) []backend.Result[backend.AcquireReply] {
 	build := func(r backend.ProposeRequest) command {
 		return legacyScript.call(1, r.Keys.Lock, r.Holder, r.FenceID, r.Label, r.TTL.Milliseconds())
 	}
@@ -39,7 +39,7 @@ func (v *LegacyVoter) Propose(ctx context.Context, reqs []backend.ProposeRequest
 }
 
 // Repair implements [backend.Voter].
-func (v *LegacyVoter) Repair(ctx context.Context, reqs []backend.RepairRequest) statusResults {
+func (v *LegacyVoter) Repair(ctx context.Context, reqs []backend.RepairRequest) []backend.Result[backend.Status] {
 	build := func(r backend.RepairRequest) command {
 		return legacyScript.call(1, r.Keys.Lock, r.Holder, r.FenceID, repairLabel(r), r.TTL.Milliseconds())
 	}
@@ -55,12 +55,12 @@ func (v *LegacyVoter) Repair(ctx context.Context, reqs []backend.RepairRequest) 
 }
 
 // Withdraw implements [backend.Voter].
-func (v *LegacyVoter) Withdraw(ctx context.Context, reqs []backend.WithdrawRequest) statusResults {
+func (v *LegacyVoter) Withdraw(ctx context.Context, reqs []backend.WithdrawRequest) []backend.Result[backend.Status] {
 	return execEach(ctx, v.Node, reqs, withdrawLegacyCommand, parseReleased)
 }
 
 // Release implements [backend.Locks].
-func (v *LegacyVoter) Release(ctx context.Context, reqs []backend.ReleaseRequest) statusResults {
+func (v *LegacyVoter) Release(ctx context.Context, reqs []backend.ReleaseRequest) []backend.Result[backend.Status] {
 	return v.Withdraw(ctx, asWithdrawals(reqs))
 }
 

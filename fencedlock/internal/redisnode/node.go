@@ -51,14 +51,12 @@ func New(rdb redis.UniversalClient, timeouts backend.Timeouts, durability Durabi
 }
 
 // Acquire implements [backend.Backend].
-func (n *Node) Acquire(ctx context.Context, reqs []backend.AcquireRequest) acquireResults {
+func (n *Node) Acquire(ctx context.Context, reqs []backend.AcquireRequest) []backend.Result[backend.AcquireReply] {
 	if n.durability.Enabled() {
 		return n.acquireDurably(ctx, reqs)
 	}
 	return execEach(ctx, n, reqs, acquireCommand, parseAcquire)
 }
-
-type acquireResults = []backend.Result[backend.AcquireReply]
 
 // Release implements [backend.Locks].
 func (n *Node) Release(ctx context.Context, reqs []backend.ReleaseRequest) []backend.Result[backend.Status] {

@@ -27,12 +27,12 @@ func NewVoter(c *redis.Client, timeouts backend.Timeouts) *Voter {
 func (v *Voter) Client() redis.UniversalClient { return v.rdb }
 
 // Propose implements [backend.Voter].
-func (v *Voter) Propose(ctx context.Context, reqs []backend.ProposeRequest) acquireResults {
+func (v *Voter) Propose(ctx context.Context, reqs []backend.ProposeRequest) []backend.Result[backend.AcquireReply] {
 	return execEach(ctx, v.Node, reqs, proposeCommand, parsePropose)
 }
 
 // Release implements [backend.Locks]. A node of a quorum grants nothing by itself.
-func (v *Voter) Release(ctx context.Context, reqs []backend.ReleaseRequest) statusResults {
+func (v *Voter) Release(ctx context.Context, reqs []backend.ReleaseRequest) []backend.Result[backend.Status] {
 	return v.Withdraw(ctx, asWithdrawals(reqs))
 }
 
