@@ -45,6 +45,9 @@ func run(ctx context.Context, p *rounds.Program) (err error) {
 	if err := crowd(ctx, p, s); err != nil {
 		return err
 	}
+	if err := set(ctx, p, server); err != nil {
+		return err
+	}
 	if err := contest(ctx, p, s.addr); err != nil {
 		return err
 	}

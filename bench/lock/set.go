@@ -1,0 +1,46 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/bench/internal/rounds"
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+// set measures a free set of 100 names against one name, over a network with latency.
+func set(ctx context.Context, p *rounds.Program, server *testenv.Redis) (err error) {
+	const roundTrip = time.Millisecond
+	server.Proxy.Delay(roundTrip / 2)
+	defer server.Proxy.Heal()
+	rdb := redis.NewClient(&redis.Options{Addr: server.Addr()})
+	defer func() { err = errors.Join(err, rdb.Close()) }()
+	locker, err := fencedlock.New(rdb, nil)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, locker.Close()) }()
+	names := make([]string, 100)
+	for i := range names {
+		names[i] = "set/" + strconv.Itoa(i)
+	}
+	r, err := p.Compare(ctx, rounds.Plan{
+		Name:   "acquire and release free names, at a round trip of 1 ms",
+		Rounds: rounds.Pick(p, 60, 10), Slice: 100 * time.Millisecond, Workers: 1,
+	}, rounds.Variant{Name: "one", Do: func(ctx context.Context, _ int) error {
+		return locker.Do(ctx, names[0], nil, func(context.Context, fencedstore.Fence) error { return nil })
+	}}, rounds.Variant{Name: "hundred", Do: func(ctx context.Context, _ int) error {
+		return locker.DoMany(ctx, names, nil, func(context.Context, []fencedstore.Fence) error { return nil })
+	}})
+	if err != nil {
+		return err
+	}
+	p.Report.AtMost("set_of_100_vs_one_p50", r.Ratio(rounds.P50, "hundred", "one"), 3)
+	return nil
+}
