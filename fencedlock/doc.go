@@ -26,7 +26,7 @@
 // this: the store decides.
 //
 // Every key carries a TTL: a lock for its lease, a queue for 30 seconds after
-// the last of its waiters has asked, a counter for seven days after the last
+// the last of its waiters has asked, a counter for [Options.CounterTTL] after the last
 // acquisition. A holder that is killed blocks others for one TTL.
 //
 // # Waiting
@@ -45,7 +45,8 @@
 // B confirms the grant before its work begins. A waiter whose process has died is
 // skipped; one that does not answer, because it is stopped or its wake-up was lost,
 // delays the others by half a second at most, or by its TTL if that is shorter. Waiters
-// also ask now and then, so that nothing depends on wake-ups alone.
+// also ask now and then, so that nothing depends on wake-ups alone: behind a holder that
+// stays, every two seconds and when its lease ends.
 //
 // The queue is kept in Redis: if Redis loses its data, the order is lost, too. A
 // waiter that Redis took for dead, because its connection broke, rejoins at the
@@ -76,8 +77,8 @@
 //
 // A node that has restarted may have forgotten what it accepted, so it does not
 // vote until it has been up for the TTL (a second at least) plus two seconds; see
-// [Options.NodesPersist] and [Options.Lossy]. There is no queue: waiting processes
-// ask at random instants, several times a second. [Locker.Inspect] shows what each
+// [Options.NodesPersist] and [Options.Lossy]. Waiters are served in the order in
+// which they began to wait, by their own clocks. [Locker.Inspect] shows what each
 // node says.
 //
 // # What it does not do
@@ -88,9 +89,9 @@
 //
 // # Several locks
 //
-// [Locker.DoMany] and [Locker.AcquireMany] take several locks, all or none, in an order
-// that cannot deadlock. Calls of Do can also be nested: the inner context carries the
-// fences of both. Nest them in the byte order of their names, as DoMany does, because
+// [Locker.DoMany] and [Locker.AcquireMany] take several locks, all or none, and cannot
+// deadlock. Calls of Do can also be nested: the inner context carries the
+// fences of both. Nest them in the byte order of their names, because
 // deadlocks are not detected: two callers that each hold what the other waits for go on
 // waiting until a context ends.
 //
@@ -107,7 +108,8 @@
 // The keys of a resource are <prefix>{<resource>}:lock, :fence and :queue, with % and
 // braces in its name escaped as %XX, so that all are in one Cluster slot. The lock holds
 // holder:fence:label. After a forced release, the key :forced tells the old holder why it
-// lost the lock. The channel of a Locker that has waiters is <prefix>wake:<id>; in a
+// lost the lock. A node of a quorum has :waiters in place of :queue, and lists the quorums
+// that use it in <prefix>quorums. The channel of a Locker that has waiters is <prefix>wake:<id>; in a
 // Cluster from Redis 7 on, <prefix>{<resource>}:wake:<id>. docs/redis.md has the ACL
 // rights.
 //
@@ -129,7 +131,7 @@
 // A [Locker] and a [Lock] are safe for concurrent use. A Locker with locks has one
 // goroutine and one timer, and a few more goroutines while renewals are under way,
 // whatever the number of locks. From the first wait until a minute after the last
-// one it has another goroutine and a connection for wake-ups, in a Cluster one for
-// each node. Otherwise it has none. A quorum has a goroutine for each node while a
+// one it has another goroutine and a connection for wake-ups, in a Cluster or a quorum
+// one for each node. Otherwise it has none. A quorum has a goroutine for each node while a
 // call is under way, and some that undo what a node granted too late.
 package fencedlock
