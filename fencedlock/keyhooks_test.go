@@ -16,6 +16,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedlock/locktest"
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -461,5 +462,30 @@ func TestHookThatLeavesKeysAloneKeepsPipelines(t *testing.T) {
 	}
 	if err := l.Close(); err != nil || trips.Load() > 20 {
 		t.Errorf("1000 releases took %d round trips, %v; want at most 20", trips.Load(), err)
+	}
+}
+
+func TestSetUnderAHookThatRewritesPipelinesTooTakesFewRoundTrips(t *testing.T) {
+	t.Parallel()
+	g := testenv.NewSentinels(t, 1, 0)
+	for _, replicas := range []int{0, 1} {
+		rdb, trips := client(t, g.Master.Addr()), &scriptTrips{}
+		rdb.AddHook(keyHook{t: t, rename: prefixWith("app:")})
+		rdb.AddHook(trips)
+		l := locker(t, rdb, &fencedlock.Options{Durability: fencedlock.Durability{Replicas: replicas}})
+		release(t, acquireReplicated(t, l, "warm"))
+		names := make([]string, 1000)
+		for i := range names {
+			names[i] = strconv.Itoa(i)
+		}
+		testenv.Eventually(t, patience, "the set is acquired", func() bool { // not while the replica lags
+			trips.Store(0)
+			return l.DoMany(t.Context(), names, nil, func(_ context.Context, fences []fencedstore.Fence) error {
+				if n := trips.Load(); n > 20 || !scriptSees(t, []redis.UniversalClient{rdb}, getScript, "fenced:{999}:lock", fences[999].Holder) {
+					t.Errorf("%d replicas: %d round trips, or Script.Run does not find the lock", replicas, n)
+				}
+				return nil
+			}) == nil
+		})
 	}
 }

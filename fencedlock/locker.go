@@ -45,7 +45,7 @@ type Locker struct {
 //
 // Hooks of rdb that work with [redis.Script.Run] work here, also if they are added later.
 // A hook must wait for the command that it forwards. If hooks rewrite keys, they must do so
-// whatever the context, and the Locker sends no pipelines.
+// whatever the context, and for large sets in pipelines too.
 //
 // A *[redis.Client] is used through a copy that shares its connections.
 // The copy honours deadlines while a command is in flight, whatever the client's

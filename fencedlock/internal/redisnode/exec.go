@@ -102,7 +102,7 @@ func (n *Node) process(ctx context.Context, c command) (string, error) {
 	return replyText(cmd)
 }
 
-// processAll is process for several commands. They share a pipeline unless hooks rewrite keys.
+// processAll is process for several commands. They share a pipeline if the hooks allow it.
 func (n *Node) processAll(ctx context.Context, commands []command) []backend.Result[string] {
 	if len(commands) == 1 {
 		text, err := n.process(ctx, commands[0])
@@ -110,7 +110,7 @@ func (n *Node) processAll(ctx context.Context, commands []command) []backend.Res
 	}
 	keys, err := n.resolveKeys(ctx, commands[0].key)
 	switch {
-	case err == nil && !keys.rewrites:
+	case err == nil && keys.allowsPipelines():
 		return n.processPipeline(ctx, commands)
 	case err != nil && n.cloned && !backend.Replied(n.classify(err)): // the commands would meet the same server
 		return backend.FailAll[string](len(commands), n.asNotSent(err))
@@ -187,7 +187,7 @@ func (n *Node) processThen(ctx context.Context, commands []command, last *redis.
 		return backend.FailAll[string](len(commands), n.asNotSent(err))
 	}
 	h := n.currentHooks()
-	if keys.rewrites {
+	if keys.rewrites && !(n.cloned && keys.pipelines) {
 		conn := server.Conn()
 		defer func() { _ = conn.Close() }()
 		cmds := n.submit(ctx, h, conn.Process, commands)
@@ -209,7 +209,7 @@ func (n *Node) retryReadOnly(ctx context.Context, err error, pipelined bool, res
 	if !ok || !isReadOnly(err) {
 		return
 	}
-	pipelined = pipelined && n.sentinel == nil && !n.currentHooks().knownKeys().rewrites // see newPipeline, processAll
+	pipelined = pipelined && n.sentinel == nil && n.currentHooks().knownKeys().allowsPipelines() // see newPipeline, processAll
 	for left := idleConns(c, pipelined); left > 0 && ctx.Err() == nil; left-- {
 		if !isReadOnly(resend()) || idleConns(c, pipelined) == 0 {
 			return

@@ -16,10 +16,10 @@ import (
 type keyMap struct {
 	prefix, before, after string
 
-	// rewrites rules out pipelines: a hook may treat them differently from single commands.
-	rewrites bool
-	opaque   bool // the rewritten key does not have the form above
-	probed   bool // Redis told the name; otherwise it was seen in a command's arguments
+	rewrites  bool
+	pipelines bool // the probe found that pipelines get the same keys as single commands
+	opaque    bool // the rewritten key does not have the form above
+	probed    bool // Redis told the name; otherwise it was seen in a command's arguments
 
 	serverHooks int // what hooksOnServer returned at the probe
 }
@@ -38,6 +38,9 @@ func newKeyMap(key, actual string) keyMap {
 	}
 	return keyMap{prefix: key[:tag], before: before, after: after, rewrites: true}
 }
+
+// allowsPipelines is false if a hook may treat them differently from single commands.
+func (m keyMap) allowsPipelines() bool { return !m.rewrites || m.pipelines }
 
 // actualKey returns the name of key in Redis.
 func (m keyMap) actualKey(key string) string {
@@ -90,7 +93,7 @@ func (n *Node) resolveKeys(ctx context.Context, key string) (keyMap, error) {
 	h, onServer := n.currentHooks(), n.hooksOnServer(ctx, key)
 	known := h.knownKeys()
 	sameHooks := h.foreign != unknownHooks && onServer != unknownHooks && onServer <= known.serverHooks
-	if known.probed && (known.rewrites || sameHooks) || h.foreign == 0 && onServer == 0 && !known.rewrites {
+	if known.probed && (!known.pipelines || sameHooks) || h.foreign == 0 && onServer == 0 && !known.rewrites {
 		return known, nil
 	}
 	probe := command{key: key, args: []any{"eval", echoKey, 1, key}}
@@ -99,13 +102,12 @@ func (n *Node) resolveKeys(ctx context.Context, key string) (keyMap, error) {
 		return known, err
 	}
 	m := newKeyMap(key, actual)
-	if m.rewrites = m.rewrites || h.knownKeys().rewrites; !m.rewrites {
-		piped := n.processPipeline(ctx, []command{probe})[0]
-		if piped.Err != nil {
-			return known, piped.Err
-		}
-		m.rewrites = piped.Reply != key
+	piped := n.processPipeline(ctx, []command{probe})[0]
+	if piped.Err != nil {
+		return known, piped.Err
 	}
+	m.pipelines = piped.Reply == actual
+	m.rewrites = m.rewrites || h.knownKeys().rewrites || !m.pipelines
 	m.probed, m.serverHooks = true, onServer
 	h.keys.Store(new(m))
 	return m, nil
