@@ -73,10 +73,11 @@ func (l *Locker) requestAtServer(ctx context.Context, batch []*acquisition) {
 func (a *acquisition) record(reply backend.AcquireReply, failure error) {
 	a.reply, a.failure = reply, failure
 	a.maybeGranted = a.maybeGranted || reply.Status == backend.Granted || backend.MaybeApplied(failure)
-	switch {
-	case !backend.IsTransient(failure):
+	transient := backend.IsTransient(failure)
+	if !transient || backend.Starting(failure) {
 		a.locker.served.Store(true)
-	case backend.MaybeApplied(failure):
+	}
+	if transient && backend.MaybeApplied(failure) {
 		a.unanswered++
 	}
 }

@@ -203,3 +203,36 @@ func TestManyStandbysThatStartTogetherDoNotMakeAQuorumRefuseCalls(t *testing.T) 
 		wg.Wait()
 	})
 }
+
+func TestSplitVoteDoesNotWaitForANodeThatIsKnownToBeDown(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := deployment(fakeQuorum(3))
+		d[2].Fault(func(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) })
+		d[1].Steal("r")
+		l := d.locker(t, Options{})
+		_, _ = l.TryAcquire(t.Context(), "r", nil) // finds that out
+		for range 10 {
+			pass(5 * time.Second) // so that the node is tried again
+			start := time.Now()
+			if _, err := l.TryAcquire(t.Context(), "r", nil); !errors.Is(err, ErrHeld) || time.Since(start) > DefaultCommandTimeout/4 {
+				t.Fatalf("got %v after %v, want ErrHeld at once", err, time.Since(start))
+			}
+		}
+	})
+}
+
+func TestFirstAcquireWaitsUntilANewQuorumVotes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := deployment(fakeQuorum(3))
+		d.each((*backendtest.Memory).Restart)
+		l := quorumLocker(t, d, newSkewed(), nil)
+		if _, err := l.TryAcquire(t.Context(), "r", nil); !errors.Is(err, ErrUnavailable) {
+			t.Errorf("TryAcquire: got %v, want ErrUnavailable", err)
+		}
+		if err := quorumLocker(t, d, newSkewed(), nil).Do(t.Context(), "r", nil, noWork); err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -12,6 +12,8 @@ type TransientError struct {
 	Err          error
 	MaybeApplied bool // the request may have been executed
 	Replied      bool // the server is reachable, and refused
+	// Starting says that the right servers have answered, and will serve when they have been up for longer.
+	Starting bool
 	// ClientClosed is final if it repeats. A client also closes parts of itself in a failover.
 	ClientClosed bool
 }
@@ -89,6 +91,12 @@ func IsTransient(err error) bool {
 func Replied(err error) bool {
 	e, ok := errors.AsType[*TransientError](err)
 	return !ok || e.Replied
+}
+
+// Starting reports whether err is a *TransientError with that flag.
+func Starting(err error) bool {
+	e, ok := errors.AsType[*TransientError](err)
+	return ok && e.Starting
 }
 
 // ClientClosed reports whether err is a *TransientError with that flag.

@@ -27,6 +27,7 @@ const (
 var errOvertaken = &backend.TransientError{Err: fmt.Errorf("overtaken by others in each of %d rounds", maxRounds)}
 
 var proposeOp = operation[backend.ProposeRequest, backend.AcquireReply]{
+	urgent: true,
 	begin: func(n *node, req backend.ProposeRequest) {
 		ballotOf(req.Owner).beginWrite(n.index)
 		if req.Ticket != 0 {

@@ -35,6 +35,13 @@ func (b *breaker) healthy(now time.Duration) bool {
 	return b.failures == 0 && !b.stalled(now) && b.inFlight < maxInFlight
 }
 
+// failing reports whether the node's last request got no reply.
+func (b *breaker) failing() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.failures > 0
+}
+
 func (b *breaker) stalled(now time.Duration) bool {
 	return b.inFlight > 0 && now-b.silentSince > stallAfter
 }

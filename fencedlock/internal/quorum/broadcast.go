@@ -19,6 +19,9 @@ type operation[Request, Reply any] struct {
 	// skipped runs instead if the node's breaker is open.
 	skipped func(n *node, req Request)
 	send    func(ctx context.Context, n *node, reqs []Request) []backend.Result[Reply]
+	// urgent says that others wait for the outcome, so it does not wait for a failing node once a
+	// majority has answered.
+	urgent bool
 }
 
 // response has one node's result for each request.
@@ -32,6 +35,7 @@ type responses[Reply any] struct {
 	quorum   *Quorum
 	incoming chan response[Reply]
 	received []response[Reply]
+	urgent   bool
 }
 
 // nodeTimeout is how long one node may take: far less than the lease that runs meanwhile.
@@ -66,7 +70,7 @@ func (op *operation[Request, Reply]) broadcast(ctx context.Context, q *Quorum, t
 			})
 		}
 	}
-	return &responses[Reply]{quorum: q, incoming: incoming, received: make([]response[Reply], 0, len(q.nodes))}
+	return &responses[Reply]{quorum: q, urgent: op.urgent, incoming: incoming, received: make([]response[Reply], 0, len(q.nodes))}
 }
 
 // filter returns the requests for n, and the indexes of the others.
@@ -113,6 +117,13 @@ func (q *Quorum) tooFewHealthy() bool {
 
 func (rs *responses[Reply]) pending() int { return cap(rs.incoming) - len(rs.received) }
 
+// silent returns the nodes whose response has not been received.
+func (rs *responses[Reply]) silent() []*node {
+	return slices.DeleteFunc(slices.Clone(rs.quorum.nodes), func(n *node) bool {
+		return slices.ContainsFunc(rs.received, func(r response[Reply]) bool { return r.node == n })
+	})
+}
+
 var errStraggler = backend.NoReply(errors.New("no reply in time after a majority had answered"))
 
 // collect feeds the responses to polls, one for each request, until all are decided. Once a
@@ -131,10 +142,21 @@ func (rs *responses[Reply]) collect(ctx context.Context, polls ...poll[Reply]) [
 			}
 		}
 	}
+	giveUp := func() {
+		for _, n := range rs.silent() {
+			feed(response[Reply]{n, backend.FailAll[Reply](len(polls), errStraggler)})
+		}
+	}
 	var grace <-chan time.Time
 	for slices.Contains(decided, false) {
-		if grace == nil && answered >= rs.quorum.majority {
-			grace = time.After(rs.quorum.Timeouts().Command)
+		if answered >= rs.quorum.majority {
+			if rs.urgent && len(rs.incoming) == 0 && !slices.ContainsFunc(rs.silent(), func(n *node) bool { return !n.breaker.failing() }) {
+				giveUp()
+				break
+			}
+			if grace == nil {
+				grace = time.After(rs.quorum.Timeouts().Command)
+			}
 		}
 		select {
 		case r := <-rs.incoming:
@@ -143,11 +165,7 @@ func (rs *responses[Reply]) collect(ctx context.Context, polls ...poll[Reply]) [
 				answered++
 			}
 		case <-grace:
-			for _, n := range rs.quorum.nodes {
-				if !slices.ContainsFunc(rs.received, func(r response[Reply]) bool { return r.node == n }) {
-					feed(response[Reply]{n, backend.FailAll[Reply](len(polls), errStraggler)})
-				}
-			}
+			giveUp()
 		case <-ctx.Done():
 			for i := range results {
 				if !decided[i] {

@@ -65,8 +65,10 @@ func (t *tally) failure() error {
 	q := t.quorum
 	slices.SortStableFunc(t.errs, func(a, b backend.NodeError) int { return cmp.Compare(a.Addr, b.Addr) })
 	closed := slices.DeleteFunc(slices.Clone(t.errs), func(e backend.NodeError) bool { return !backend.ClientClosed(e.Err) })
+	down := slices.DeleteFunc(slices.Clone(t.errs), func(e backend.NodeError) bool { return backend.Starting(e.Err) })
 	var err error = &backend.TransientError{
 		Err: &backend.QuorumError{Need: q.majority, Of: len(q.nodes), Nodes: t.errs}, ClientClosed: len(closed) > q.Tolerance(),
+		Starting: len(down) < len(t.errs) && len(down) <= q.Tolerance(),
 	}
 	permanent := slices.DeleteFunc(slices.Clone(t.errs), func(e backend.NodeError) bool { return backend.IsTransient(e.Err) })
 	if len(permanent) > q.Tolerance() {

@@ -48,7 +48,7 @@ func (q *quarantine) check(ctx context.Context, at time.Duration) error {
 		votesAt, _ = q.status()
 	}
 	if at < votesAt {
-		return &backend.TransientError{Err: &QuarantineError{votesAt - at}, Replied: true}
+		return &backend.TransientError{Err: &QuarantineError{votesAt - at}, Replied: true, Starting: true}
 	}
 	return nil
 }
