@@ -15,7 +15,8 @@ import (
 
 // Acquire waits until resource is free, takes it, and has every store claim it. ctx
 // bounds the wait and nothing else: the lock outlives it. opts may be nil. Waiters are
-// served in the order of arrival, unless Options.Unfair is set. A lock with less than half
+// served in the order of arrival, unless Options.Unfair is set. Those of one Locker share a
+// place, and get up to eight turns in a row. A lock with less than half
 // of its TTL left is renewed before Acquire returns it.
 //
 // If ctx ends first, the error matches ctx.Err, its [fencedstore.Cause] and, if the

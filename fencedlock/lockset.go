@@ -77,8 +77,8 @@ func (s *LockSet) Context(parent context.Context) (context.Context, context.Canc
 	}
 }
 
-// Release releases every lock as [Lock.Release] does, and joins their errors. It may be
-// called again, and then retries the releases that failed.
+// Release releases every lock as [Lock.Release] does, 256 in one round trip, and joins their
+// errors. It may be called again, and then retries the releases that failed.
 func (s *LockSet) Release(ctx context.Context) error {
 	if err := cmp.Or(checkContext(ctx), s.check()); err != nil {
 		return err

@@ -252,3 +252,26 @@ func TestRandomSetsExcludeEachOtherAndAllFinish(t *testing.T) {
 		}
 	})
 }
+
+func TestSetDoesNotMistakeItsOwnSlowReleaseForAHolder(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := backendtest.NewMemory()
+		var contended []string
+		l := testLocker(t, m, newSkewed(), &Options{Hooks: &Hooks{Contended: func(_ context.Context, e *HeldError) { contended = append(contended, e.Resource) }}})
+		if _, err := testLocker(t, m, newSkewed(), nil).Acquire(t.Context(), "b", &AcquireOptions{MaxHold: time.Second}); err != nil {
+			t.Fatal(err)
+		}
+		m.Delay(func(c *backendtest.Call) time.Duration {
+			if c.Op == backendtest.Release && c.Keys == backendtest.Keys("a") {
+				return 4 * time.Second
+			}
+			return 0
+		})
+		m.Router = func(key string) string { return key }
+		if _, err := l.AcquireMany(t.Context(), []string{"a", "b"}, nil); err != nil || !slices.Equal(contended, []string{"b"}) {
+			t.Errorf("got %v, with %v contended; want only b", err, contended)
+		}
+		m.Fault(nil)
+	})
+}

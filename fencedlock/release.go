@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
@@ -44,12 +43,13 @@ func (k *Lock) Release(ctx context.Context) error {
 
 // releasing is one lock's part in a call of Release.
 type releasing struct {
-	lock  *Lock
-	first bool  // the lock was not released before
-	lost  error // if it had ended before
-	req   backend.ReleaseRequest
-	reply backend.Result[backend.Status]
-	err   error // for the caller
+	lock      *Lock
+	first     bool  // the lock was not released before
+	lost      error // if it had ended before
+	req       backend.ReleaseRequest
+	reply     backend.Result[backend.Status]
+	foundLoss bool  // the reply shows that it had ended
+	err       error // for the caller
 }
 
 // release releases locks in few round trips, and calls the hooks, which may release again.
@@ -87,32 +87,29 @@ func (l *Locker) releaseOnce(ctx context.Context, all []releasing) {
 		}
 	}
 	if len(inRedis) == 1 {
-		l.releaseAtServer(ctx, inRedis)
+		_ = l.releaseBatch(ctx, inRedis)
 	} else {
 		key := func(r *releasing) string { return r.lock.lease.Key() }
-		backend.ForEachServer(l.backend, inRedis, key, func(_ string, rs []*releasing) { l.releaseAtServer(ctx, rs) })
+		backend.ForEachBatch(l.backend, inRedis, key, func(batch []*releasing) error { return l.releaseBatch(ctx, batch) }, skipReleases)
 	}
 	for _, r := range inRedis {
 		r.finish()
 	}
 }
 
-// releaseAtServer sets the replies of rs. It sends no more after a batch that has failed.
-func (l *Locker) releaseAtServer(ctx context.Context, rs []*releasing) {
-	var outage error
-	for batch := range slices.Chunk(rs, backend.MaxBatch) {
-		if outage == nil {
-			outage = l.sendReleases(ctx, batch)
-			l.detectForced(ctx, batch)
-			continue
-		}
-		for _, r := range batch {
-			r.req, r.reply.Err = r.lock.lease.ReleaseRequest(), outage
-		}
+// releaseBatch sets the replies of batch. It returns the error if Redis stays unavailable.
+func (l *Locker) releaseBatch(ctx context.Context, batch []*releasing) error {
+	outage := l.sendReleases(ctx, batch)
+	l.detectLosses(ctx, batch)
+	return outage
+}
+
+func skipReleases(batch []*releasing, outage error) {
+	for _, r := range batch {
+		r.req, r.reply.Err = r.lock.lease.ReleaseRequest(), outage
 	}
 }
 
-// sendReleases sets the replies of batch. It returns the error if Redis stays unavailable.
 func (l *Locker) sendReleases(ctx context.Context, batch []*releasing) (outage error) {
 	end := time.Now().Add(cleanup.ReleaseTimeout(l.backend.Timeouts()))
 	for attempt := 1; ; attempt++ {
@@ -142,17 +139,14 @@ func (l *Locker) sendReleases(ctx context.Context, batch []*releasing) (outage e
 	}
 }
 
-// foundLoss reports whether the release has revealed that the lock was gone.
-func (r *releasing) foundLoss() bool {
-	return r.lost == nil && r.reply.Err == nil && r.reply.Reply != backend.Released && r.lock.releaseState < releaseUncertain
-}
-
-// detectForced sets the reply Forced for missing locks that an operator released.
-func (l *Locker) detectForced(ctx context.Context, batch []*releasing) {
+// detectLosses marks the locks that were gone before their release, and asks whether an operator
+// ended them. A lock that is missing after its lease has run out may have lasted through its work.
+func (l *Locker) detectLosses(ctx context.Context, batch []*releasing) {
 	var missing []*releasing
 	var refs []backend.LockRef
 	for _, r := range batch {
-		if r.foundLoss() {
+		gone := r.reply.Err == nil && r.reply.Reply != backend.Released
+		if r.foundLoss = gone && r.lost == nil && r.lock.releaseState < releaseUncertain && !r.lock.lease.RanOut(); r.foundLoss {
 			missing, refs = append(missing, r), append(refs, r.req.LockRef)
 		}
 	}
@@ -173,7 +167,7 @@ func (r *releasing) finish() {
 		l.orphans.Recheck(*k.lateAcquire, r.req.KeepFor)
 	}
 	err := publicError("release", k.fence.Resource, r.reply.Err)
-	if r.foundLoss() {
+	if r.foundLoss {
 		err = k.lease.LossError(r.reply.Reply)
 	}
 	if u, ok := errors.AsType[*UnavailableError](err); ok {

@@ -49,3 +49,48 @@ func TestCloseReportsAReleaseThatIsStillOwed(t *testing.T) {
 		}
 	})
 }
+
+func TestLargestSetIsFreedOverASlowNetwork(t *testing.T) {
+	t.Parallel()
+	for name, free := range map[string]func(*Locker, *LockSet) error{
+		"Close":   func(l *Locker, _ *LockSet) error { return l.Close() },
+		"Release": func(_ *Locker, set *LockSet) error { return set.Release(t.Context()) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m := backendtest.NewMemory()
+			m.BeforeBatch = func(ctx context.Context, calls []*backendtest.Call) error {
+				if calls[0].Op != backendtest.Release {
+					return nil
+				}
+				pass(600 * time.Millisecond)
+				if end, _ := ctx.Deadline(); time.Now().After(end) {
+					return backendtest.ErrDown
+				}
+				return nil
+			}
+			l := testLocker(t, m, newSkewed(), nil)
+			set, err := l.AcquireMany(t.Context(), numbered(MaxResources), nil)
+			start := time.Now()
+			if err = errors.Join(err, free(l, set)); err != nil || m.Live() != 0 || time.Since(start) > 6*time.Second {
+				t.Errorf("%s: %v after %v, and %d locks are left", name, err, time.Since(start), m.Live())
+			}
+		})
+	}
+}
+
+func TestLockThatExpiresOnlyAfterItsWorkIsNotLost(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := backendtest.NewMemory()
+		m.BeforeBatch = func(_ context.Context, calls []*backendtest.Call) error {
+			if calls[0].Op == backendtest.Release {
+				pass(600 * time.Millisecond)
+			}
+			return nil
+		}
+		l := testLocker(t, m, newSkewed(), &Options{TTL: 500 * time.Millisecond})
+		if err := errors.Join(l.Do(t.Context(), "r", nil, noWork), l.DoMany(t.Context(), numbered(3), nil, working(0))); err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
 )
 
 const (
@@ -74,7 +75,9 @@ func (s *setAcquisition) ask(ctx context.Context) (*acquisition, error) {
 		return a, nil
 	}
 	for {
-		s.releases.Wait(s.locker.opts.CommandTimeout, ctx.Done()) // or it would find its own locks
+		if !s.releases.Overdue() { // or it would find its own locks
+			s.releases.Wait(cleanup.ReleaseTimeout(s.locker.backend.Timeouts()), ctx.Done())
+		}
 		missing := filter(s.members, (*acquisition).isMissing)
 		if len(missing) > 0 {
 			if failed, err := s.askFor(ctx, missing[:min(len(missing), backend.MaxBatch)]); failed != nil {

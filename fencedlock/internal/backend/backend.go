@@ -8,7 +8,9 @@ package backend
 
 import (
 	"context"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -120,4 +122,33 @@ func ForEachServer[T any](b Backend, items []T, key func(T) string, f func(serve
 		}
 	}
 	wg.Wait()
+}
+
+// batchesInFlight is how many round trips ForEachBatch has under way for one server.
+const batchesInFlight = 4
+
+// ForEachBatch is ForEachServer in batches of MaxBatch, a few at once. After send has returned
+// an error for a server, its remaining batches go to skip instead.
+func ForEachBatch[T any](b Backend, items []T, key func(T) string, send func(batch []T) error, skip func(batch []T, err error)) {
+	ForEachServer(b, items, key, func(_ string, items []T) {
+		if len(items) <= MaxBatch {
+			_ = send(items)
+			return
+		}
+		var failure atomic.Pointer[error]
+		var wg sync.WaitGroup
+		slots := make(chan struct{}, batchesInFlight)
+		for batch := range slices.Chunk(items, MaxBatch) {
+			slots <- struct{}{}
+			wg.Go(func() {
+				defer func() { <-slots }()
+				if err := failure.Load(); err != nil {
+					skip(batch, *err)
+				} else if err := send(batch); err != nil {
+					failure.Store(&err)
+				}
+			})
+		}
+		wg.Wait()
+	})
 }

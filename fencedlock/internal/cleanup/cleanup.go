@@ -5,7 +5,6 @@ package cleanup
 import (
 	"context"
 	"log/slog"
-	"slices"
 	"sync"
 	"time"
 
@@ -59,7 +58,10 @@ func NewReleaser(b backend.Backend, now clock.Clock, tasks *task.Group, log *slo
 }
 
 // Receipt tells when orphans have been released.
-type Receipt struct{ jobs []*job }
+type Receipt struct {
+	jobs    []*job
+	overdue bool // Wait has given up since the last Submit
+}
 
 // Submit releases orphans, and again if a request for the lock may have arrived later.
 func (r *Releaser) Submit(receipt *Receipt, orphans ...Orphan) {
@@ -69,7 +71,7 @@ func (r *Releaser) Submit(receipt *Receipt, orphans ...Orphan) {
 			jobs[i].step = releaseOnce
 		}
 	}
-	receipt.jobs = append(receipt.jobs, jobs...)
+	receipt.jobs, receipt.overdue = append(receipt.jobs, jobs...), receipt.overdue && len(jobs) == 0
 	r.submit(jobs...)
 }
 
@@ -82,11 +84,15 @@ func (rc *Receipt) Wait(patience time.Duration, stop <-chan struct{}) *Orphan {
 		select {
 		case <-j.confirmed:
 		default:
+			rc.overdue = true
 			return &j.Orphan
 		}
 	}
 	return nil
 }
+
+// Overdue reports whether Wait has given up, and nothing was submitted since.
+func (rc *Receipt) Overdue() bool { return rc.overdue }
 
 // Err returns the error of a release that was given up because the tasks had stopped, or nil.
 func (r *Releaser) Err() error {
@@ -119,22 +125,25 @@ func (r *Releaser) Recheck(o Orphan, delay time.Duration) {
 // ReleaseAll sends reqs now, each up to ReleaseAttempts times, and returns the error of one
 // that failed.
 func (r *Releaser) ReleaseAll(reqs []backend.ReleaseRequest) error {
-	ctx, cancel := context.WithTimeout(context.Background(), ReleaseTimeout(r.backend.Timeouts()))
-	defer cancel()
 	var once sync.Once
 	var failed error
 	key := func(req backend.ReleaseRequest) string { return req.Keys.Lock }
-	backend.ForEachServer(r.backend, reqs, key, func(_ string, reqs []backend.ReleaseRequest) {
-		for batch := range slices.Chunk(reqs, backend.MaxBatch) {
-			if err := r.releaseBatch(ctx, batch); err != nil {
-				once.Do(func() { failed = err })
-			}
+	backend.ForEachBatch(r.backend, reqs, key, func(batch []backend.ReleaseRequest) error {
+		err := r.releaseBatch(batch)
+		if err != nil {
+			once.Do(func() { failed = err })
 		}
-	})
+		if backend.IsTransient(err) {
+			return err
+		}
+		return nil // a fault of one key
+	}, func([]backend.ReleaseRequest, error) {})
 	return failed
 }
 
-func (r *Releaser) releaseBatch(ctx context.Context, reqs []backend.ReleaseRequest) error {
+func (r *Releaser) releaseBatch(reqs []backend.ReleaseRequest) error {
+	ctx, cancel := context.WithTimeout(context.Background(), ReleaseTimeout(r.backend.Timeouts()))
+	defer cancel()
 	for attempt := 1; ; attempt++ {
 		var failed []backend.ReleaseRequest
 		var err error

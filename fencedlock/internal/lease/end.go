@@ -166,6 +166,14 @@ func (l *Lease) ExpiresIn() time.Duration {
 	return max(time.Millisecond, l.terms.TTL-(l.scheduler.now().Mono-l.validity.Start.Mono))
 }
 
+// RanOut reports whether the backend may by now have dropped the lock of an ended lease.
+func (l *Lease) RanOut() bool {
+	l.scheduler.mu.Lock()
+	defer l.scheduler.mu.Unlock()
+	now := l.scheduler.now()
+	return l.validity.remainingMono(now) <= 0 || l.shortened && l.capByMaxHold(l.terms.TTL, now) <= 0
+}
+
 // LossError returns the error for a release whose reply was Absent, Taken or Forced.
 func (l *Lease) LossError(status backend.Status) error {
 	l.scheduler.mu.Lock()
