@@ -187,7 +187,7 @@ func (n *Node) processThen(ctx context.Context, commands []command, last *redis.
 		return backend.FailAll[string](len(commands), n.asNotSent(err))
 	}
 	h := n.currentHooks()
-	if keys.rewrites && !(n.cloned && keys.pipelines) {
+	if keys.rewrites && (!n.cloned || !keys.pipelines) {
 		conn := server.Conn()
 		defer func() { _ = conn.Close() }()
 		cmds := n.submit(ctx, h, conn.Process, commands)
