@@ -44,6 +44,8 @@ type claimer struct {
 
 	groups        group.Queue[fencedstore.Fence, groupResult]
 	groupsMissing atomic.Pointer[time.Time] // when claim_many was last found missing or not granted
+
+	limit atomic.Pointer[waitLimit]
 }
 
 func newClaimer(pool claimPool, opts Options) *claimer {
@@ -56,30 +58,31 @@ func (c *claimer) claim(ctx context.Context, f fencedstore.Fence) error {
 	if err := begun(ctx, "claim", f); err != nil {
 		return err
 	}
+	t := newTakeover(ctx, f, c.opts)
 	if !c.canGroup() {
-		return c.claimAlone(ctx, f)
+		return c.claimAlone(ctx, &t)
 	}
 	// On an exhausted pool, join a group: no busy claim can occupy its spare connection.
 	if !c.pool.exhausted() {
 		if done, ok := c.groups.TryAlone(); ok {
 			defer done()
-			return c.claimAlone(ctx, f)
+			return c.claimAlone(ctx, &t)
 		}
 	}
 	if claimed, err := c.claimInGroup(ctx, f); claimed || err != nil {
 		return err
 	}
-	return c.claimAlone(ctx, f)
+	t.skipped = true
+	return c.claimAlone(ctx, &t)
 }
 
 // busyPause separates the attempts of a busy claim, so that a short lock_timeout cannot make it spin.
 const busyPause = 20 * time.Millisecond
 
 // claimAlone waits for older transactions, and gives the server's verdict.
-func (c *claimer) claimAlone(ctx context.Context, f fencedstore.Fence) error {
-	t := newTakeover(ctx, f, c.opts)
+func (c *claimer) claimAlone(ctx context.Context, t *takeover) error {
 	for {
-		err := c.attempt(ctx, &t)
+		err := c.attempt(ctx, t)
 		if !errors.Is(err, ErrBusy) || t.lease == nil || time.Until(t.giveUpAt) < busyPause {
 			return err
 		}
@@ -93,11 +96,20 @@ func (c *claimer) claimAlone(ctx context.Context, f fencedstore.Fence) error {
 
 func (c *claimer) attempt(ctx context.Context, t *takeover) error {
 	f := t.fence
+	releaseSlot := c.acquireSlot(ctx, t)
+	switch {
+	case releaseSlot != nil:
+	case t.busy != nil:
+		return t.busy
+	default:
+		return failed(ctx, "claim", f, c.noConnection(ctx, ctx.Err()))
+	}
+	defer t.report(ctx) // hooks may need the connection and the slot
+	defer releaseSlot()
 	conn, err := acquireOrSpare(ctx, c.pool, singleLane)
 	if err != nil {
 		return failed(ctx, "claim", f, c.noConnection(ctx, err))
 	}
-	defer t.report(ctx) // hooks may need the connection
 	defer conn.release()
 	err = c.query(ctx, conn, statement{claimSQL, guardArgs(f, t.wait(c.pool.exhausted()))}, nil)
 	if hasCode(err, codeLockTimeout) && t.due() {
@@ -107,6 +119,7 @@ func (c *claimer) attempt(ctx context.Context, t *takeover) error {
 		busy := &BusyError{Fence: f, Err: err, EvictErr: t.evictErr}
 		// only informative, so errors are ignored
 		_ = c.query(ctx, conn, statement{holdersSQL, []any{encodeResource(f.Resource)}}, busy)
+		t.busy = busy
 		return busy
 	}
 	return outcome(ctx, "claim", f, refused(f, unready(err)), conn.sent())

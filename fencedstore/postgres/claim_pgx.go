@@ -33,6 +33,8 @@ func (p pgxClaimPool) acquire(ctx context.Context) (claimConn, error) {
 
 func (pgxClaimPool) shared() bool { return true }
 
+func (p pgxClaimPool) size() int { return int(p.pool.Stat().MaxConns()) }
+
 func (p pgxClaimPool) exhausted() bool {
 	stat := p.pool.Stat()
 	return stat.AcquiredConns() >= stat.MaxConns()
@@ -76,6 +78,7 @@ func (p *pgxClaimDB) acquire(ctx context.Context) (claimConn, error) {
 }
 
 func (*pgxClaimDB) shared() bool             { return false }
+func (*pgxClaimDB) size() int                { return 0 }
 func (*pgxClaimDB) exhausted() bool          { return false }
 func (*pgxClaimDB) spareSource() spareSource { return nil }
 

@@ -17,6 +17,8 @@ type claimPool interface {
 	// shared reports whether every connection serves every caller. A wrapper may choose the
 	// database by the context.
 	shared() bool
+	// size is the most connections, or 0 if that is unknown.
+	size() int
 	// exhausted reports whether all connections are known to be in use.
 	exhausted() bool
 	// spareSource returns nil if claims must stay within the pool.

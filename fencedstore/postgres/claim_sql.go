@@ -49,6 +49,10 @@ func (p *sqlClaimPool) conn(ctx context.Context) (*sql.Conn, error) {
 
 func (*sqlClaimPool) shared() bool { return true }
 
+func (p *sqlClaimPool) size() int {
+	return cmp.Or(p.store.db.Stats().MaxOpenConnections, unlimitedPoolSize)
+}
+
 func (p *sqlClaimPool) exhausted() bool {
 	stats := p.store.db.Stats()
 	return stats.MaxOpenConnections > 0 && stats.InUse >= stats.MaxOpenConnections

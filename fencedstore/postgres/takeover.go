@@ -33,6 +33,11 @@ type takeover struct {
 	lease fencedstore.Lease // nil for a claim without one, which neither evicts nor retries
 	opts  Options
 
+	skipped bool       // by a group, so the resource is probably busy
+	probing bool       // the current attempt has no wait slot
+	busy    *BusyError // of the last attempt
+
+	began    time.Time
 	giveUpAt time.Time     // zero for never
 	evictAt  time.Time     // zero if it does not evict
 	minAge   time.Duration // of the older claim, if evictAt is ahead of Options.EvictAfter
@@ -42,6 +47,7 @@ type takeover struct {
 
 func newTakeover(ctx context.Context, f fencedstore.Fence, opts Options) takeover {
 	t, now := takeover{fence: f, lease: fencedstore.LeaseOf(ctx, f), opts: opts}, time.Now()
+	t.began = now
 	if deadline, ok := ctx.Deadline(); ok {
 		t.giveUpAt = deadline.Add(-min(deadline.Sub(now)/8, time.Second)) // for the server's answer to arrive
 	} else if t.lease != nil {
@@ -66,11 +72,17 @@ func newTakeover(ctx context.Context, f fencedstore.Fence, opts Options) takeove
 func (t *takeover) evicts() bool { return !t.evictAt.IsZero() && t.lease.Remaining() > 0 }
 
 // due reports whether it is time to evict, allowing for a lock_timeout that was rounded down.
-func (t *takeover) due() bool { return t.evicts() && time.Until(t.evictAt) < time.Millisecond }
+// A probe does not repeat an eviction that was refused.
+func (t *takeover) due() bool {
+	return t.evicts() && time.Until(t.evictAt) < time.Millisecond && (!t.probing || t.evictErr == nil)
+}
 
 // wait is the lock_timeout of the next claim. lastConn says that other claims have no connection
 // meanwhile. A claim that will evict need not keep its place in the queue, and takes turns.
 func (t *takeover) wait(lastConn bool) time.Duration {
+	if t.probing {
+		return time.Millisecond
+	}
 	wait := t.opts.LockTimeout
 	if !t.giveUpAt.IsZero() {
 		wait = sooner(wait, time.Until(t.giveUpAt))
@@ -91,7 +103,11 @@ func (c *claimer) takeOver(ctx context.Context, conn claimConn, t *takeover, bus
 		Older           int64
 		Evicted, Denied []int32
 	}
-	args := append(guardArgs(t.fence, sooner(exitWait, time.Until(t.giveUpAt))), milliseconds(t.minAge))
+	wait := exitWait
+	if t.probing {
+		wait = probeExitWait
+	}
+	args := append(guardArgs(t.fence, sooner(wait, time.Until(t.giveUpAt))), milliseconds(t.minAge))
 	err := c.query(ctx, conn, statement{takeOverSQL, args}, &result)
 	t.eviction = Eviction{Fence: t.fence, OlderID: result.Older, PIDs: result.Evicted}
 	switch {
