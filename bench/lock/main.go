@@ -45,7 +45,7 @@ func run(ctx context.Context, p *rounds.Program) (err error) {
 	if err := crowd(ctx, p, s); err != nil {
 		return err
 	}
-	if err := set(ctx, p, server); err != nil {
+	if err := set(ctx, p, s.addr); err != nil {
 		return err
 	}
 	if err := contest(ctx, p, s.addr); err != nil {
