@@ -169,11 +169,10 @@ func (s *setAcquisition) renew(ctx context.Context, members []*acquisition) (*ac
 func (s *setAcquisition) abort(ctx context.Context, failed *acquisition, err error) error {
 	s.finished = true
 	errs, patience := []error{err}, cleanup.Grace
-	switch {
-	case failed.isHeld(err) && ctx.Err() == nil:
+	switch held, ended := failed.isHeld(err), ctx.Err() != nil; {
+	case held && !ended:
 		patience = s.locker.opts.CommandTimeout // Redis has just answered
-	case failed.isHeld(err), ctx.Err() == nil:
-	default:
+	case ended && !held:
 		if !matchesContext(ctx, err) {
 			errs = []error{contextError(ctx), err}
 		}

@@ -87,11 +87,9 @@ func (a *acquisition) takeOver(ctx context.Context, fenceID int64) error {
 	l, resource := a.locker, a.lock.fence.Resource
 	a.attempts++
 	var reply backend.AcquireReply
-	replyLost := false
 	err := l.withRetries(ctx, "force the release of", resource, func(ctx context.Context) (err error) {
 		reply, err = l.backend.Force(ctx, backend.ForceRequest{Owner: a.req.Owner, TTL: a.req.TTL, FenceID: fenceID})
 		if backend.MaybeApplied(err) {
-			replyLost = true
 			a.unanswered++
 		}
 		return err
@@ -101,7 +99,7 @@ func (a *acquisition) takeOver(ctx context.Context, fenceID int64) error {
 		return err
 	}
 	// After a lost reply, Absent may mean that the earlier attempt worked and has expired.
-	if reply.Status == backend.Held || reply.Status == backend.Absent && !replyLost {
+	if reply.Status == backend.Held || reply.Status == backend.Absent && a.unanswered == 0 {
 		a.lastHeld = &HeldError{Resource: resource, FenceID: reply.Current.FenceID, Label: reply.Current.Label}
 		return a.lastHeld
 	}

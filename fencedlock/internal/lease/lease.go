@@ -23,7 +23,7 @@ type Terms struct {
 // LimitTTL shortens the TTL of terms with FreeAtMaxHold, so that the lock of a holder that
 // vanishes ends at MaxHold too. It leaves at least a first lease, for slow replies.
 func (t *Terms) LimitTTL() {
-	if ttl := t.ttlFor(max(t.MaxHold, t.KeepFor, backend.FirstLease)); ttl < t.TTL {
+	if ttl := t.ttlFor(t.longestHold()); ttl < t.TTL {
 		t.TTL, t.RenewEvery = ttl, min(t.RenewEvery, ttl/3)
 	}
 }
@@ -33,8 +33,12 @@ func (t *Terms) ttlFor(d time.Duration) time.Duration {
 	if !t.FreeAtMaxHold || d >= t.TTL {
 		return t.TTL
 	}
-	return min(t.TTL, (d + 2*Margin(min(t.TTL, max(t.MaxHold, t.KeepFor, backend.FirstLease)))).Truncate(time.Millisecond))
+	margin := 2 * Margin(min(t.TTL, t.longestHold()))
+	return min(t.TTL, (d + margin).Truncate(time.Millisecond))
 }
+
+// longestHold is how long a lock with FreeAtMaxHold may have to last.
+func (t *Terms) longestHold() time.Duration { return max(t.MaxHold, t.KeepFor, backend.FirstLease) }
 
 // Observer receives the events of one Lease.
 type Observer interface {
