@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/remote"
 )
 
@@ -62,7 +63,7 @@ func WriteError(w http.ResponseWriter, err error) bool {
 // it is answered with 403. opts may be nil.
 func NewClaimHandler(stores []fencedstore.Claimer, opts *remote.Options, authorize func(r *http.Request, resource string) error) (http.Handler, error) {
 	if authorize == nil {
-		return nil, invalid("authorize", "is nil")
+		return nil, pkg.Invalid("authorize", "is nil")
 	}
 	endpoint, err := remote.NewEndpoint(stores, opts)
 	if err != nil {
@@ -99,6 +100,4 @@ func claimTimeout(header string) (time.Duration, bool) {
 	return time.Duration(min(ms, remote.MaxClaimTime.Milliseconds())) * time.Millisecond, err == nil && ms > 0
 }
 
-func invalid(name, reason string) error {
-	return &fencedstore.ArgumentError{Package: "httpfence", Name: name, Reason: reason}
-}
+const pkg guard.Package = "httpfence"

@@ -32,7 +32,7 @@ type Transport struct {
 // its transport's error, which then no longer matches ErrUnknownOutcome.
 func NewTransport(base http.RoundTripper, origins ...string) (*Transport, error) {
 	if len(origins) == 0 {
-		return nil, invalid("origins", "is empty")
+		return nil, pkg.Invalid("origins", "is empty")
 	}
 	if base == nil {
 		base = http.DefaultTransport
@@ -44,7 +44,7 @@ func NewTransport(base http.RoundTripper, origins ...string) (*Transport, error)
 			return nil, err
 		}
 		if u.RequestURI() != "/" {
-			return nil, invalid("origin", "must have no path or query: fences go to every path of it")
+			return nil, pkg.Invalid("origin", "must have no path or query: fences go to every path of it")
 		}
 		t.origins = append(t.origins, originOf(u))
 	}
@@ -104,7 +104,7 @@ func originOf(u *url.URL) origin {
 func parseURL(name, text string) (*url.URL, error) {
 	u, err := url.Parse(strings.TrimSpace(text))
 	if err != nil || defaultPorts[u.Scheme] == "" || u.Hostname() == "" || strings.Contains(u.Host, "*") {
-		return nil, invalid(name, "must begin with http:// or https:// and one host")
+		return nil, pkg.Invalid(name, "must begin with http:// or https:// and one host")
 	}
 	return u, nil
 }

@@ -60,10 +60,10 @@ func New(resource string, stores []fencedstore.Claimer, opts *Options) (*Fencer,
 		return nil, err
 	}
 	if len(stores) == 0 || slices.Contains(stores, nil) {
-		return nil, invalid("stores", "must have at least one store, and no nil")
+		return nil, pkg.Invalid("stores", "must have at least one store, and no nil")
 	}
 	if opts.ClaimTimeout < 0 {
-		return nil, invalid("Options.ClaimTimeout", "must not be negative")
+		return nil, pkg.Invalid("Options.ClaimTimeout", "must not be negative")
 	}
 	return &Fencer{resource: resource, stores: slices.Clone(stores), timeout: cmp.Or(opts.ClaimTimeout, DefaultClaimTimeout)}, nil
 }
@@ -76,7 +76,7 @@ func New(resource string, stores []fencedstore.Claimer, opts *Options) (*Fencer,
 // leader was deposed, the error matches both the refusal and [ErrDeposed]. Resign when Do returns.
 func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	if fn == nil {
-		return invalid("fn", "is nil")
+		return pkg.Invalid("fn", "is nil")
 	}
 	var result error
 	var floor int64
@@ -104,7 +104,7 @@ func (l *Fencer) Claim(ctx context.Context, confirm ConfirmFunc) (fencedstore.Fe
 
 func (l *Fencer) claimAbove(ctx context.Context, confirm ConfirmFunc, floor int64) (fencedstore.Fence, error) {
 	if confirm == nil {
-		return fencedstore.Fence{}, invalid("confirm", "is nil")
+		return fencedstore.Fence{}, pkg.Invalid("confirm", "is nil")
 	}
 	ctx, cancel := context.WithTimeout(ctx, l.timeout)
 	defer cancel()
@@ -158,6 +158,4 @@ func (c ConfirmFunc) check(ctx context.Context) error {
 	return nil
 }
 
-func invalid(name, reason string) error {
-	return &fencedstore.ArgumentError{Package: "leader", Name: name, Reason: reason}
-}
+const pkg guard.Package = "leader"

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 )
 
 var (
@@ -49,23 +50,19 @@ func (e *ConflictError) Error() string {
 // Is makes errors.Is(e, ErrConflict) true.
 func (e *ConflictError) Is(target error) bool { return target == ErrConflict }
 
-func isNil(name string) error {
-	return &fencedstore.ArgumentError{Package: "memstore", Name: name, Reason: "is nil"}
-}
+const pkg guard.Package = "memstore"
 
-// live returns nil until ctx ends.
-func live(ctx context.Context, op string) error {
+func isNil(name string) error { return pkg.Invalid(name, "is nil") }
+
+// checkContext returns nil until ctx ends.
+func checkContext(ctx context.Context, op string) error {
 	if ctx == nil {
 		return isNil("ctx")
 	}
-	err, cause := ctx.Err(), fencedstore.Cause(ctx)
-	switch {
-	case err == nil:
-		return nil
-	case errors.Is(cause, err):
-		return fmt.Errorf("memstore: %s: %w", op, cause)
+	if err := guard.ContextErr(ctx); err != nil {
+		return fmt.Errorf("memstore: %s: %w", op, err)
 	}
-	return fmt.Errorf("memstore: %s: %w: %w", op, err, cause)
+	return nil
 }
 
 func validateKey(key string) error {

@@ -116,7 +116,7 @@ func (st *state) set(key string, val []byte) {
 
 // Read implements [fencedstore.Store]. The caller may change what it returns.
 func (s *Store) Read(ctx context.Context, key string) ([]byte, error) {
-	if err := live(ctx, "read"); err != nil {
+	if err := checkContext(ctx, "read"); err != nil {
 		return nil, err
 	}
 	if err := validateKey(key); err != nil {
@@ -150,7 +150,7 @@ func (s *Store) Keys(prefix string) []string {
 
 // ready refuses what has to be refused before any effect.
 func ready(ctx context.Context, op string, f fencedstore.Fence) error {
-	if err := live(ctx, op); err != nil {
+	if err := checkContext(ctx, op); err != nil {
 		return err
 	}
 	return f.Validate()

@@ -38,7 +38,7 @@ var keySpecs = func() map[string]keySpec {
 // appendKeys checks cmd and appends its keys. keys[0] is the key of the mark.
 func (s *Store) appendKeys(keys []string, cmd redis.Cmder) ([]string, error) {
 	refuse := func(format string, args ...any) ([]string, error) {
-		return nil, invalid(fmt.Sprintf("command %.40q", cmd.Name()), fmt.Sprintf(format, args...))
+		return nil, pkg.Invalid(fmt.Sprintf("command %.40q", cmd.Name()), fmt.Sprintf(format, args...))
 	}
 	words := cmd.Args()
 	spec, ok := keySpecs[cmd.Name()]

@@ -46,7 +46,7 @@ func (e *CommandError) Unwrap() error { return e.Err }
 // [fencedstore.ErrUnknownOutcome] can.
 func (s *Store) Pipelined(ctx context.Context, f fencedstore.Fence, fn func(p redis.Pipeliner) error) error {
 	if fn == nil {
-		return invalid("fn", "is nil")
+		return pkg.Invalid("fn", "is nil")
 	}
 	if err := guard.Ready(ctx, f); err != nil {
 		return err
@@ -111,7 +111,7 @@ type queue struct {
 
 // Exec implements redis.Pipeliner.
 func (q *queue) Exec(context.Context) ([]redis.Cmder, error) {
-	q.err = invalid("fn", "must only queue commands: they run when it returns")
+	q.err = pkg.Invalid("fn", "must only queue commands: they run when it returns")
 	return nil, q.err
 }
 

@@ -42,13 +42,13 @@ type Store struct {
 func New(client redis.UniversalClient, opts *Options) (*Store, error) {
 	s := &Store{client: client, prefix: cmp.Or(cmp.Or(opts, &Options{}).Prefix, DefaultPrefix)}
 	if client == nil || reflect.ValueOf(client).IsZero() {
-		return nil, invalid("client", "is nil")
+		return nil, pkg.Invalid("client", "is nil")
 	}
 	if _, ok := client.(*redis.Ring); ok {
-		return nil, invalid("client", "is a Ring, which moves keys between servers without their marks")
+		return nil, pkg.Invalid("client", "is a Ring, which moves keys between servers without their marks")
 	}
 	if strings.ContainsAny(s.prefix, "{}") {
-		return nil, invalid("Options.Prefix", "must not contain braces")
+		return nil, pkg.Invalid("Options.Prefix", "must not contain braces")
 	}
 	s.cluster, _ = client.(*redis.ClusterClient)
 	return s, nil
@@ -98,6 +98,4 @@ func checkEviction(ctx context.Context, c redis.Cmdable) error {
 	return nil
 }
 
-func invalid(name, reason string) error {
-	return &fencedstore.ArgumentError{Package: "redisstore", Name: name, Reason: reason}
-}
+const pkg guard.Package = "redisstore"

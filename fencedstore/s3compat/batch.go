@@ -7,6 +7,7 @@ import (
 	"io"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
@@ -35,7 +36,7 @@ type Batch struct {
 // changes are applied on top of it.
 func (s *Store) Update(ctx context.Context, f fencedstore.Fence, fn func(b *Batch) error) error {
 	if fn == nil {
-		return invalid("fn", "is nil")
+		return pkg.Invalid("fn", "is nil")
 	}
 	return s.update(ctx, "update", f, fn)
 }
@@ -50,7 +51,7 @@ func (s *Store) update(ctx context.Context, op string, f fencedstore.Fence, fn f
 		room, err = s.inlineRoom(ctx, f.Resource, st)
 	}
 	if err != nil {
-		return fencedstore.ReportWrite(ctx, s.failed(op, f, withCause(ctx, err)))
+		return fencedstore.ReportWrite(ctx, s.failed(op, f, guard.WithCause(ctx, err)))
 	}
 	b := &Batch{s: s, f: f, room: room, uploads: s.newUploads(ctx, f, st.seq())}
 	settled := true // nothing was sent that would refer to what is uploaded
@@ -59,7 +60,7 @@ func (s *Store) update(ctx context.Context, op string, f fencedstore.Fence, fn f
 		b.uploads.close(settled)
 	}()
 	if err = b.failed(fn(b)); err == nil {
-		err = withCause(ctx, b.uploads.wait())
+		err = guard.WithCause(ctx, b.uploads.wait())
 	}
 	if err != nil {
 		return s.failed(op, f, err)

@@ -60,7 +60,7 @@ func givenUp(ctx context.Context, err error) error {
 	if err == nil {
 		return ErrContended
 	}
-	return withCause(ctx, err)
+	return guard.WithCause(ctx, err)
 }
 
 // checkClaim refuses a claim of f over reg.
@@ -90,7 +90,7 @@ func (s *Store) writable(ctx context.Context, f fencedstore.Fence) error {
 	if s.opts.ReadOnly {
 		return ErrReadOnly
 	}
-	return live(ctx)
+	return pkg.CheckContext(ctx)
 }
 
 // failed is fail about the register of f.

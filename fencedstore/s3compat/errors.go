@@ -1,7 +1,6 @@
 package s3compat
 
 import (
-	"context"
 	"errors"
 	"fmt"
 
@@ -98,21 +97,4 @@ func (s *Store) fail(op, key string, f fencedstore.Fence, err error) error {
 		return nil
 	}
 	return &Error{Op: op, Bucket: s.bucket, Key: key, Fence: f, Err: err}
-}
-
-// live returns nil while a call may begin under ctx.
-func live(ctx context.Context) error {
-	if ctx == nil {
-		return invalid("ctx", "is nil")
-	}
-	return withCause(ctx, ctx.Err())
-}
-
-// withCause adds why ctx ended, when it did and err does not say so.
-func withCause(ctx context.Context, err error) error {
-	cause := fencedstore.Cause(ctx)
-	if err == nil || cause == nil || errors.Is(err, cause) {
-		return err
-	}
-	return fmt.Errorf("%w (%w)", err, cause)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/parallel"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
@@ -85,7 +86,7 @@ func (g *collector) run(ctx context.Context) error {
 			return nil
 		}})
 	}
-	return withCause(ctx, errors.Join(err, g.uploads(ctx)))
+	return guard.WithCause(ctx, errors.Join(err, g.uploads(ctx)))
 }
 
 // objects removes the garbage among some data objects.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
@@ -65,7 +66,7 @@ func (s *Store) Get(ctx context.Context, resource, key string, opts *GetOptions)
 		opts = new(GetOptions)
 	}
 	if opts.Offset < 0 || opts.Length < 0 {
-		return nil, invalid("GetOptions", "has a negative field")
+		return nil, pkg.Invalid("GetOptions", "has a negative field")
 	}
 	var o *Object
 	where := s.registerKey(resource)
@@ -101,7 +102,7 @@ func (s *Store) view(ctx context.Context, resource string, fn func(state) error)
 	if err := fencedstore.ValidateResource(resource); err != nil {
 		return err
 	}
-	if err := live(ctx); err != nil {
+	if err := pkg.CheckContext(ctx); err != nil {
 		return err
 	}
 	var missing missingObjects
@@ -111,7 +112,7 @@ func (s *Store) view(ctx context.Context, resource string, fn func(state) error)
 			err = fn(st)
 		}
 		if !missing.mayBeReplaced(err) {
-			return withCause(ctx, err)
+			return guard.WithCause(ctx, err)
 		}
 	}
 }

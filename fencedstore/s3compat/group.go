@@ -8,6 +8,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/group"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
@@ -25,7 +26,7 @@ type write struct {
 
 func (w *write) apply(ctx context.Context, d *register.Draft) error {
 	if err := ended(w.ctx); err != nil {
-		return withCause(w.ctx, err)
+		return guard.WithCause(w.ctx, err)
 	}
 	for _, c := range w.changes {
 		if err := c(ctx, d); err != nil {
@@ -67,9 +68,9 @@ func (s *Store) commit(ctx context.Context, op string, f fencedstore.Fence, chan
 	r, sealed, err := sess.queue.Do(ctx, w)
 	switch {
 	case err != nil && sealed: // the group goes on without this caller
-		return &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: withCause(ctx, err)}
+		return &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: guard.WithCause(ctx, err)}
 	case err != nil:
-		return withCause(ctx, err)
+		return guard.WithCause(ctx, err)
 	case r.panicked != nil:
 		panic(r.panicked)
 	case r.err != nil:

@@ -34,7 +34,7 @@ func (p *prober) halfSent() (detail string, err error) {
 			break
 		}
 	}
-	return detail, cmp.Or(err, live(p.ctx))
+	return detail, cmp.Or(err, pkg.CheckContext(p.ctx))
 }
 
 // overtaking is what became of a half-sent write, and of the fast one that went by it.

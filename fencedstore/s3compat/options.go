@@ -9,7 +9,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
-	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
@@ -98,9 +98,7 @@ type Options struct {
 	ACL types.ObjectCannedACL
 }
 
-func invalid(name, reason string) error {
-	return &fencedstore.ArgumentError{Package: "s3compat", Name: name, Reason: reason}
-}
+const pkg guard.Package = "s3compat"
 
 // withDefaults returns a copy of o with the zero fields filled in.
 func (o *Options) withDefaults() (Options, error) {
@@ -135,19 +133,19 @@ func fill[T comparable](field *T, value T) {
 func (o *Options) validate() error {
 	switch {
 	case !utf8.ValidString(o.Prefix), strings.HasPrefix(o.Prefix, "/"), strings.HasSuffix(o.Prefix, "/"), len(o.Prefix) > 400:
-		return invalid("Prefix", "must be UTF-8 of at most 400 bytes without a slash at its ends")
+		return pkg.Invalid("Prefix", "must be UTF-8 of at most 400 bytes without a slash at its ends")
 	case o.InlineLimit > inlineTotal:
-		return invalid("InlineLimit", fmt.Sprintf("is %d, more than %d", o.InlineLimit, inlineTotal))
+		return pkg.Invalid("InlineLimit", fmt.Sprintf("is %d, more than %d", o.InlineLimit, inlineTotal))
 	case o.PartSize < MinPartSize:
-		return invalid("PartSize", fmt.Sprintf("is %d, less than %d", o.PartSize, MinPartSize))
+		return pkg.Invalid("PartSize", fmt.Sprintf("is %d, less than %d", o.PartSize, MinPartSize))
 	case o.AttemptTimeout < time.Millisecond:
-		return invalid("AttemptTimeout", fmt.Sprintf("is %v, less than a millisecond", o.AttemptTimeout))
+		return pkg.Invalid("AttemptTimeout", fmt.Sprintf("is %v, less than a millisecond", o.AttemptTimeout))
 	case o.AttemptTimeout > MaxAttemptTimeout:
-		return invalid("AttemptTimeout", fmt.Sprintf("is %v, more than %v", o.AttemptTimeout, MaxAttemptTimeout))
+		return pkg.Invalid("AttemptTimeout", fmt.Sprintf("is %v, more than %v", o.AttemptTimeout, MaxAttemptTimeout))
 	case o.SettleTimeout < time.Millisecond:
-		return invalid("SettleTimeout", fmt.Sprintf("is %v, less than a millisecond", o.SettleTimeout))
+		return pkg.Invalid("SettleTimeout", fmt.Sprintf("is %v, less than a millisecond", o.SettleTimeout))
 	case o.MaxVersion != register.VersionManifest && o.MaxVersion != register.VersionPaged:
-		return invalid("MaxVersion", fmt.Sprintf("is %d, not 2 or 3", o.MaxVersion))
+		return pkg.Invalid("MaxVersion", fmt.Sprintf("is %d, not 2 or 3", o.MaxVersion))
 	}
 	return o.validateHeaders()
 }
@@ -156,13 +154,13 @@ func (o *Options) validateHeaders() error {
 	sse := o.ServerSideEncryption
 	switch {
 	case sse != "" && !slices.Contains(sse.Values(), sse):
-		return invalid("ServerSideEncryption", fmt.Sprintf("is %q, not one of %q", sse, sse.Values()))
+		return pkg.Invalid("ServerSideEncryption", fmt.Sprintf("is %q, not one of %q", sse, sse.Values()))
 	case !printable(o.SSEKMSKeyID):
-		return invalid("SSEKMSKeyID", "is not printable ASCII")
+		return pkg.Invalid("SSEKMSKeyID", "is not printable ASCII")
 	case o.SSEKMSKeyID != "" && !strings.HasPrefix(string(sse), "aws:kms"):
-		return invalid("SSEKMSKeyID", fmt.Sprintf("is set, but ServerSideEncryption is %q", sse))
+		return pkg.Invalid("SSEKMSKeyID", fmt.Sprintf("is set, but ServerSideEncryption is %q", sse))
 	case o.ACL != "" && !slices.Contains(o.ACL.Values(), o.ACL):
-		return invalid("ACL", fmt.Sprintf("is %q, not one of %q", o.ACL, o.ACL.Values()))
+		return pkg.Invalid("ACL", fmt.Sprintf("is %q, not one of %q", o.ACL, o.ACL.Values()))
 	}
 	return nil
 }

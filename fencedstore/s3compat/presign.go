@@ -18,6 +18,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
@@ -65,7 +66,7 @@ func (s *Store) PresignPut(ctx context.Context, f fencedstore.Fence, expires tim
 	}
 	st, err := s.peek(ctx, f)
 	if err != nil {
-		return Upload{}, fencedstore.ReportWrite(ctx, s.failed(op, f, withCause(ctx, err)))
+		return Upload{}, fencedstore.ReportWrite(ctx, s.failed(op, f, guard.WithCause(ctx, err)))
 	}
 	name := register.DataName(f.ID, st.seq())
 	req, err := s.presign(ctx, f, name, expires)
@@ -79,10 +80,10 @@ func (s *Store) PresignPut(ctx context.Context, f fencedstore.Fence, expires tim
 
 func validateExpires(expires time.Duration) error {
 	if expires < time.Second {
-		return invalid("expires", fmt.Sprintf("is %v, less than a second", expires))
+		return pkg.Invalid("expires", fmt.Sprintf("is %v, less than a second", expires))
 	}
 	if expires > maxExpires {
-		return invalid("expires", fmt.Sprintf("is %v, more than %v", expires, maxExpires))
+		return pkg.Invalid("expires", fmt.Sprintf("is %v, more than %v", expires, maxExpires))
 	}
 	return nil
 }
@@ -114,7 +115,7 @@ type UploadOptions struct {
 func (o *UploadOptions) validate() error {
 	sum, err := hex.DecodeString(o.SHA256)
 	if err != nil || len(sum) != sha256.Size && o.SHA256 != "" {
-		return invalid("SHA256", fmt.Sprintf("is not %d hexadecimal digits", 2*sha256.Size))
+		return pkg.Invalid("SHA256", fmt.Sprintf("is not %d hexadecimal digits", 2*sha256.Size))
 	}
 	return (&PutOptions{ContentType: o.ContentType, Metadata: o.Metadata}).validate()
 }
@@ -139,7 +140,7 @@ func (s *Store) CommitUpload(ctx context.Context, f fencedstore.Fence, key, name
 	}
 	return s.update(ctx, op, f, func(b *Batch) error {
 		if register.DataFence(name) != f.ID {
-			return invalid("name", "is not an upload of this fence")
+			return pkg.Invalid("name", "is not an upload of this fence")
 		}
 		b.changes = append(b.changes, func(ctx context.Context, d *register.Draft) error {
 			return s.adopt(ctx, f, d, key, name, opts)
@@ -156,7 +157,7 @@ func (s *Store) adopt(ctx context.Context, f fencedstore.Fence, d *register.Draf
 		return fencedstore.ErrNotFound
 	}
 	if err != nil {
-		return withCause(ctx, err)
+		return guard.WithCause(ctx, err)
 	}
 	if doomed, err := d.Doomed(ctx, name, head.modified); err != nil || doomed {
 		return cmp.Or(err, fencedstore.ErrNotFound)

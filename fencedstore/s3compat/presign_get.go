@@ -41,7 +41,7 @@ type DownloadOptions struct {
 func (s *Store) PresignGet(ctx context.Context, resource, key string, expires time.Duration, opts *DownloadOptions) (Download, error) {
 	opts = cmp.Or(opts, new(DownloadOptions))
 	if !printable(opts.ContentDisposition) {
-		return Download{}, invalid("ContentDisposition", "is not printable ASCII")
+		return Download{}, pkg.Invalid("ContentDisposition", "is not printable ASCII")
 	}
 	if err := validateExpires(expires); err != nil {
 		return Download{}, err

@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
@@ -34,20 +35,20 @@ const maxMetadata = 2 << 10
 
 func (o *PutOptions) validate() error {
 	if !printable(o.ContentType) {
-		return invalid("ContentType", "is not printable ASCII")
+		return pkg.Invalid("ContentType", "is not printable ASCII")
 	}
 	size := len(o.ContentType)
 	for k, v := range o.Metadata {
 		if !utf8.ValidString(k) || !utf8.ValidString(v) {
-			return invalid("Metadata", "is not UTF-8")
+			return pkg.Invalid("Metadata", "is not UTF-8")
 		}
 		size += len(k) + len(v)
 	}
 	switch {
 	case size > maxMetadata:
-		return invalid("Metadata", fmt.Sprintf("has %d bytes, at most %d are allowed", size, maxMetadata))
+		return pkg.Invalid("Metadata", fmt.Sprintf("has %d bytes, at most %d are allowed", size, maxMetadata))
 	case o.Size < 0:
-		return invalid("Size", "is negative")
+		return pkg.Invalid("Size", "is negative")
 	}
 	return nil
 }
@@ -87,9 +88,9 @@ func (b *Batch) stage(ctx context.Context, body io.Reader, opts *PutOptions) (*r
 		return nil, err
 	}
 	if body == nil {
-		return nil, invalid("body", "is nil")
+		return nil, pkg.Invalid("body", "is nil")
 	}
-	if err := live(ctx); err != nil {
+	if err := pkg.CheckContext(ctx); err != nil {
 		return nil, err
 	}
 	en := &register.Entry{Type: opts.ContentType, Metadata: maps.Clone(opts.Metadata)}
@@ -106,7 +107,7 @@ func (b *Batch) stage(ctx context.Context, body io.Reader, opts *PutOptions) (*r
 		src.describe(en)
 		return en, nil
 	}
-	return en, withCause(ctx, b.uploads.add(ctx, en, first, src, opts))
+	return en, guard.WithCause(ctx, b.uploads.add(ctx, en, first, src, opts))
 }
 
 // inlineRoom is how many more bytes of values every commit of the resource may carry.

@@ -9,6 +9,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/parallel"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
@@ -22,7 +23,7 @@ func (s *Store) Resources(ctx context.Context, prefix string) ([]string, error) 
 		in.Prefix = &root // it lists only prefixes that end in a slash
 	}
 	var names []string
-	err := live(ctx)
+	err := pkg.CheckContext(ctx)
 	if err == nil {
 		err = s.listObjects(ctx, in, func(page *s3.ListObjectsV2Output) error {
 			found := make([]string, len(page.CommonPrefixes))
@@ -33,7 +34,7 @@ func (s *Store) Resources(ctx context.Context, prefix string) ([]string, error) 
 			names = append(names, slices.DeleteFunc(found, func(name string) bool { return name == "" || !strings.HasPrefix(name, prefix) })...)
 			return err
 		})
-		err = withCause(ctx, err)
+		err = guard.WithCause(ctx, err)
 	}
 	if err != nil {
 		return nil, s.fail("resources", root, fencedstore.Fence{}, err)

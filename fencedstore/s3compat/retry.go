@@ -6,6 +6,8 @@ import (
 	"errors"
 	"math/rand/v2"
 	"time"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 )
 
 const (
@@ -119,7 +121,7 @@ func (s *Store) pause(ctx context.Context, i int) error {
 		}
 	}
 	if err := ended(ctx); err != nil {
-		return withCause(ctx, err)
+		return guard.WithCause(ctx, err)
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/group"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 )
 
 const (
@@ -40,7 +41,7 @@ func (s *Store) begin(ctx context.Context, resource string) (*session, error) {
 		return sess, nil
 	case <-ctx.Done():
 		s.leave(sess)
-		return nil, withCause(ctx, ctx.Err())
+		return nil, guard.WithCause(ctx, ctx.Err())
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
@@ -169,5 +170,5 @@ func (a *attempt) gaveUp(ctx context.Context, err error) error {
 	if a.err != nil {
 		err = fmt.Errorf("%w, after %w", err, a.err)
 	}
-	return a.refused(withCause(ctx, err))
+	return a.refused(guard.WithCause(ctx, err))
 }

@@ -2,12 +2,12 @@ package s3compat
 
 import (
 	"context"
-	"reflect"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/lru"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
@@ -50,21 +50,21 @@ func Open(ctx context.Context, api API, bucket string, opts *Options) (*Store, e
 	if err != nil {
 		return nil, err
 	}
-	if err := live(ctx); err != nil {
+	if err := pkg.CheckContext(ctx); err != nil {
 		return nil, s.fail("open", "", fencedstore.Fence{}, err)
 	}
 	if err := s.probe(ctx); err != nil {
-		return nil, s.fail("open", s.report.Key, fencedstore.Fence{}, withCause(ctx, err))
+		return nil, s.fail("open", s.report.Key, fencedstore.Fence{}, guard.WithCause(ctx, err))
 	}
 	return s, nil
 }
 
 func newStore(api API, bucket string, opts *Options) (*Store, error) {
-	if missing(api) {
-		return nil, invalid("api", "is nil")
+	if guard.IsNil(api) {
+		return nil, pkg.Invalid("api", "is nil")
 	}
 	if bucket == "" {
-		return nil, invalid("bucket", "is empty")
+		return nil, pkg.Invalid("bucket", "is empty")
 	}
 	full, err := opts.withDefaults()
 	if err != nil {
@@ -79,14 +79,6 @@ func newStore(api API, bucket string, opts *Options) (*Store, error) {
 	s.clock.began = time.Now()
 	s.now = s.clock.now
 	return s, nil
-}
-
-func missing(api API) bool {
-	if api == nil {
-		return true
-	}
-	v := reflect.ValueOf(api)
-	return v.Kind() == reflect.Pointer && v.IsNil()
 }
 
 // Report is what [Open] found out about the store.

@@ -1,0 +1,61 @@
+package guard
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// Package is the name of an adapter, with which its errors begin.
+type Package string
+
+// Invalid returns the error for a bad argument or option.
+func (p Package) Invalid(name, reason string) error {
+	return &fencedstore.ArgumentError{Package: string(p), Name: name, Reason: reason}
+}
+
+// Wrap names the call that failed with err.
+func (p Package) Wrap(ctx context.Context, op string, f fencedstore.Fence, err error) error {
+	return fmt.Errorf("%s: %s with %v: %w", p, op, f, WithCause(ctx, err))
+}
+
+// CheckContext returns an error if ctx is nil or has ended.
+func (p Package) CheckContext(ctx context.Context) error {
+	if ctx == nil {
+		return p.Invalid("ctx", "is nil")
+	}
+	return WithCause(ctx, ctx.Err())
+}
+
+// CheckCall returns an error if a fence is invalid, or if ctx is nil or has ended.
+func (p Package) CheckCall(ctx context.Context, op string, fences ...fencedstore.Fence) error {
+	for _, f := range fences {
+		if err := f.Validate(); err != nil {
+			return err
+		}
+		if err := p.CheckContext(ctx); err != nil {
+			return p.Wrap(ctx, op, f, err)
+		}
+	}
+	return nil
+}
+
+// WithCause adds to err why ctx ended, unless err already says so. Both may be nil.
+func WithCause(ctx context.Context, err error) error {
+	if ctx == nil || err == nil {
+		return err
+	}
+	cause := fencedstore.Cause(ctx)
+	if cause == nil || errors.Is(err, cause) {
+		return err
+	}
+	return fmt.Errorf("%w (%w)", err, cause)
+}
+
+// IsNil reports whether v is nil, or a nil pointer of any type.
+func IsNil(v any) bool {
+	return v == nil || reflect.ValueOf(v).Kind() == reflect.Pointer && reflect.ValueOf(v).IsNil()
+}
