@@ -8,10 +8,10 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 )
-
-// inspectVersion is the oldest schema with the function marks.
-const inspectVersion = 6
 
 // Mark is what the database knows about one resource.
 type Mark struct {
@@ -39,19 +39,17 @@ type Session struct {
 // Inspect returns the marks of resources, in their order and in one round trip. It needs schema 6
 // ([ErrSchema]) and EXECUTE on fencedstore.marks ([ErrRights]).
 func (s *Store) Inspect(ctx context.Context, resources ...string) ([]Mark, error) {
-	names := make([]string, len(resources))
-	for i, resource := range resources {
+	for _, resource := range resources {
 		if err := fencedstore.ValidateResource(resource); err != nil {
 			return nil, err
 		}
-		names[i] = encodeResource(resource)
 	}
-	marks, err := queryAll(ctx, s.db, pgx.RowTo[Mark], "select to_json(m) from fencedstore.marks($1::text::text[]) m", arrayLiteral(names))
-	if hasCode(err, codeNoFunction) || hasCode(err, codeNoSchema) {
-		return nil, &SchemaError{Want: inspectVersion}
+	marks, err := pgxconn.QueryAll(ctx, s.db, pgsql.Marks(resources), pgx.RowTo[Mark])
+	if pgerr.HasCode(err, pgerr.CodeNoFunction) || pgerr.HasCode(err, pgerr.CodeNoSchema) {
+		return nil, &SchemaError{Want: pgerr.InspectSchema}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("postgres: inspect: %w", unready(err))
+		return nil, fmt.Errorf("postgres: inspect: %w", pgerr.AsSetupError(err))
 	}
 	return marks, nil
 }
@@ -68,34 +66,11 @@ type ProtectedTable struct {
 	Removable bool
 }
 
-// protectedSQL reads the statement triggers, whose last argument is the mode.
-const protectedSQL = `
-select t.tgrelid::regclass::text,
-       bool_or(right(encode(t.tgargs, 'escape'), 8) = E'warn\\000'),
-       bool_or(t.tgenabled not in ('O', 'A')),
-       bool_or(pg_has_role(c.relowner, 'usage') or has_table_privilege(c.oid, 'trigger'))
-  from pg_trigger t join pg_proc p on p.oid = t.tgfoid join pg_class c on c.oid = t.tgrelid
- where p.pronamespace = to_regnamespace('fencedstore') and p.proname ~ '^(enforce$|rows_byh?_)' and t.tgtype & 1 = 0
- group by 1 order by 1`
-
 // ProtectedTables lists the protected tables and partitions by name. It needs no rights.
 func (s *Store) ProtectedTables(ctx context.Context) ([]ProtectedTable, error) {
-	tables, err := queryAll(ctx, s.db, pgx.RowToStructByPos[ProtectedTable], protectedSQL)
+	tables, err := pgxconn.QueryAll(ctx, s.db, pgsql.Statement{SQL: pgsql.ProtectedTables}, pgx.RowToStructByPos[ProtectedTable])
 	if err != nil {
 		return nil, fmt.Errorf("postgres: list protected tables: %w", err)
 	}
 	return tables, nil
-}
-
-func queryAll[T any](ctx context.Context, db sender, scan pgx.RowToFunc[T], sql string, args ...any) (all []T, err error) {
-	if err := live(ctx); err != nil {
-		return nil, err
-	}
-	b := &pgx.Batch{}
-	b.Queue(sql, args...).Query(func(rows pgx.Rows) (err error) {
-		all, err = pgx.CollectRows(rows, scan)
-		return err
-	})
-	err = db.SendBatch(ctx, b).Close()
-	return all, err
 }

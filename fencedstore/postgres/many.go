@@ -3,10 +3,13 @@ package postgres
 import (
 	"context"
 	"database/sql"
+	"fmt"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 )
 
 // InTxMany is [Store.InTx] for work on several resources at once: every one of fs is the
@@ -19,33 +22,41 @@ import (
 // is sent. A refusal names the first fence in fs that was refused; an ErrUnknownOutcome
 // names the first of fs. The server's lock table bounds the fences of all open transactions
 // together: see [ErrLockTableFull].
+//
+// Advanced use: [Store.RepoWith] and [OpenSQL] take all fences from the context.
 func (s *Store) InTxMany(ctx context.Context, fs []fencedstore.Fence, fn func(tx pgx.Tx) error) error {
 	return s.InTxManyOptions(ctx, fs, pgx.TxOptions{}, fn)
 }
 
 // InTxManyOptions is [Store.InTxMany] with an isolation level and access mode,
 // as in [Store.InTxOptions].
+//
+// Advanced use: [Store.RepoWith] and [OpenSQL] take all fences from the context.
 func (s *Store) InTxManyOptions(ctx context.Context, fs []fencedstore.Fence, opts pgx.TxOptions, fn func(tx pgx.Tx) error) error {
 	all, err := newFences(fs)
 	if err != nil {
 		return err
 	}
-	return s.inTx(ctx, all, opts, fn)
+	return s.runner.InTx(ctx, all, opts, fn)
 }
 
 // SendBatchMany is [Store.SendBatch] under the guard of several fences, with
 // the rules of [Store.InTxMany].
+//
+// Advanced use: [Store.RepoWith] and [OpenSQL] take all fences from the context.
 func (s *Store) SendBatchMany(ctx context.Context, fs []fencedstore.Fence, b *pgx.Batch) error {
 	all, err := newFences(fs)
 	if err != nil {
 		return err
 	}
-	return s.sendBatch(ctx, all, b).Close()
+	return s.runner.SendBatch(ctx, all, b)
 }
 
 // GuardMany is [Guard] for several fences in one statement, with the rules of
 // [Store.InTxMany]. It cannot order what earlier guards of the transaction have
 // locked: name all of its fences in one call.
+//
+// Advanced use: [Store.RepoWith] and [OpenSQL] take all fences from the context.
 func GuardMany(ctx context.Context, tx pgx.Tx, fs []fencedstore.Fence) error {
 	all, err := newFences(fs)
 	if err != nil {
@@ -55,10 +66,34 @@ func GuardMany(ctx context.Context, tx pgx.Tx, fs []fencedstore.Fence) error {
 }
 
 // GuardManySQL is [GuardMany] for database/sql, see [GuardSQL].
+//
+// Advanced use: [Store.RepoWith] and [OpenSQL] take all fences from the context.
 func GuardManySQL(ctx context.Context, tx *sql.Tx, fs []fencedstore.Fence) error {
 	all, err := newFences(fs)
 	if err != nil {
 		return err
 	}
 	return guardSQLTx(ctx, tx, all)
+}
+
+// newFences copies and checks the caller's list.
+func newFences(given []fencedstore.Fence) (txguard.Fences, error) {
+	if len(given) == 0 {
+		return txguard.Fences{}, &FencesError{Reason: "the list is empty"}
+	}
+	seen := make(map[string]fencedstore.Fence, len(given))
+	for _, f := range given {
+		if err := f.Validate(); err != nil {
+			return txguard.Fences{}, err
+		}
+		if other, twice := seen[f.Resource]; twice {
+			reason := fmt.Sprintf("%v is named twice", f)
+			if other != f {
+				reason = fmt.Sprintf("%v and %v have the same resource", other, f)
+			}
+			return txguard.Fences{}, &FencesError{Resource: f.Resource, Reason: reason}
+		}
+		seen[f.Resource] = f
+	}
+	return txguard.Fences{All: slices.Clone(given)}, nil
 }

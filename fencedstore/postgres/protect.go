@@ -1,15 +1,18 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/protect"
 )
 
 // Execer runs one statement: a *pgxpool.Pool, a *pgx.Conn, or a pgx.Tx, such as
@@ -43,17 +46,11 @@ type ProtectOptions struct {
 	LockTimeout time.Duration
 }
 
-const (
-	protectSQL   = "select fencedstore.protect($1::text::regclass, $2::text, $3::bool, $4::bool, $5::int8)"
-	protectBySQL = "select fencedstore.protect_by($1::text::regclass, $2::text::name, $3::text, $4::bool, $5::bool, $6::int8)"
-	unprotectSQL = "select fencedstore.unprotect($1::text::regclass, $2::int8)"
-)
-
 // Protect makes a table belong to a resource as a whole: from now on the database refuses
 // every statement that would change it, whoever sends it, unless its transaction is under
 // the guard of the resource's newest fence. Guarded work of this package needs nothing
-// else; other clients call fencedstore.guard or fencedstore.enter. See "Protected tables"
-// in the package documentation for what is refused and what is not.
+// else; other clients call fencedstore.guard or fencedstore.enter. docs/protected-tables.md
+// says what is refused and what is not.
 //
 // table is a name as in SQL, with a schema and quotes where needed. Partitions, and
 // tables that inherit from it, are protected with it. Partitions that are attached later
@@ -74,11 +71,11 @@ func Protect(ctx context.Context, db Execer, table, resource string, opts *Prote
 	if err := fencedstore.ValidateResource(resource); err != nil {
 		return err
 	}
-	o, wait, err := protectOptions(db, table, opts)
+	p, wait, err := opts.resolve(db, table)
 	if err != nil {
 		return err
 	}
-	return alter(ctx, db, "protect "+table, protectSQL, table, encodeResource(resource), o.WarnOnly, o.Always, wait)
+	return protect.Alter(ctx, db, pgerr.Call("protect "+table), pgsql.Protect(table, resource, p, wait))
 }
 
 // ProtectBy is [Protect] for a table whose rows belong to different resources. The name
@@ -100,86 +97,72 @@ func Protect(ctx context.Context, db Execer, table, resource string, opts *Prote
 // exist, 42804 if it has another type, and 0A000 if it is generated and not stored.
 func ProtectBy(ctx context.Context, db Execer, table, column, prefix string, opts *ProtectOptions) error {
 	if column == "" {
-		return invalid("column", "is empty")
+		return pkg.Invalid("column", "is empty")
 	}
 	if len(prefix) > fencedstore.MaxResource {
-		return invalid("prefix", fmt.Sprintf("has %d bytes, more than a resource", len(prefix)))
+		return pkg.Invalid("prefix", fmt.Sprintf("has %d bytes, more than a resource", len(prefix)))
 	}
-	o, wait, err := protectOptions(db, table, opts)
+	p, wait, err := opts.resolve(db, table)
 	if err != nil {
 		return err
 	}
-	return alter(ctx, db, "protect "+table, protectBySQL, table, column, encodeResource(prefix), o.WarnOnly, o.Always, wait)
+	return protect.Alter(ctx, db, pgerr.Call("protect "+table), pgsql.ProtectBy(table, column, prefix, p, wait))
 }
 
 // Unprotect undoes [Protect] and [ProtectBy]. A table that is not protected
 // stays as it is. A partition cannot leave a table that is protected as a whole
 // (55000): detach it first. Of opts only LockTimeout may be set.
 func Unprotect(ctx context.Context, db Execer, table string, opts *ProtectOptions) error {
-	wait, err := waitOption(db, table, opts)
+	wait, err := opts.lockTimeoutOnly(db, table)
 	if err != nil {
 		return err
 	}
-	return alter(ctx, db, "unprotect "+table, unprotectSQL, table, wait)
+	return protect.Alter(ctx, db, pgerr.Call("unprotect "+table), pgsql.Unprotect(table, wait))
 }
 
-// waitOption is protectOptions for calls that know no other option.
-func waitOption(db Execer, table string, opts *ProtectOptions) (wait int64, err error) {
-	o, wait, err := protectOptions(db, table, opts)
-	if err == nil && (o.WarnOnly || o.Always) {
-		err = invalid("opts", "has a field that only Protect and ProtectBy know")
+// resolve checks the arguments that all calls with ProtectOptions have, and fills in the defaults.
+func (opts *ProtectOptions) resolve(db Execer, table string) (p pgsql.Protection, wait time.Duration, err error) {
+	if opts != nil {
+		p, wait = pgsql.Protection{WarnOnly: opts.WarnOnly, Always: opts.Always}, opts.LockTimeout
+	}
+	switch wait = cmp.Or(wait, DefaultProtectTimeout); {
+	case guard.IsNil(db):
+		err = pkg.Invalid("db", "is nil")
+	case table == "":
+		err = pkg.Invalid("table", "is empty")
+	case wait < time.Millisecond:
+		err = pkg.Invalid("LockTimeout", fmt.Sprintf("is %v, less than a millisecond", wait))
+	}
+	return p, wait, err
+}
+
+// lockTimeoutOnly is resolve for calls that know no other option.
+func (opts *ProtectOptions) lockTimeoutOnly(db Execer, table string) (time.Duration, error) {
+	p, wait, err := opts.resolve(db, table)
+	if err == nil && (p.WarnOnly || p.Always) {
+		err = pkg.Invalid("opts", "has a field that only Protect and ProtectBy know")
 	}
 	return wait, err
 }
 
-// protectOptions checks the arguments that all calls here have in common. wait is in
-// milliseconds.
-func protectOptions(db Execer, table string, opts *ProtectOptions) (o ProtectOptions, wait int64, err error) {
-	if opts != nil {
-		o = *opts
-	}
-	if o.LockTimeout == 0 {
-		o.LockTimeout = DefaultProtectTimeout
-	}
-	switch {
-	case missing(db):
-		err = invalid("db", "is nil")
-	case table == "":
-		err = invalid("table", "is empty")
-	case o.LockTimeout < time.Millisecond:
-		err = invalid("LockTimeout", fmt.Sprintf("is %v, less than a millisecond", o.LockTimeout))
-	}
-	return o, o.LockTimeout.Milliseconds(), err
-}
+// MaxPGOptions is the longest text of [PGOptions], in bytes. It is the server's limit for the whole
+// start-up message, so the client's other options and its user and database names count too.
+const MaxPGOptions = 10000
 
-// alter runs a statement that changes a table. what names both in errors. The statement
-// refuses an isolation level at which it would not see what it waited for; it then gets a
-// READ COMMITTED transaction of its own, unless db is one of the caller's.
-func alter(ctx context.Context, db Execer, what, sql string, args ...any) error {
-	c := call{ctx, what}
-	if err := live(ctx); err != nil {
-		return c.failed(err)
+// PGOptions returns text for the environment variable PGOPTIONS. With it, an unmodified client
+// such as psql shows the fences to every protected table that it changes. Other tables and DDL are
+// not fenced, and poolers refuse or drop the option. The text contains the secret holders.
+//
+// A text above [MaxPGOptions], or about 100 fences with short names, is a
+// *[fencedstore.InvalidFenceError]. Other errors are those of the list in [Store.InTxMany].
+func PGOptions(fs ...fencedstore.Fence) (string, error) {
+	if _, err := newFences(fs); err != nil {
+		return "", err
 	}
-	if pool, ok := db.(*pgxpool.Pool); ok { // without a connection nothing is sent
-		conn, err := pool.Acquire(ctx)
-		if err != nil {
-			return c.failed(err)
-		}
-		defer conn.Release()
-		db = conn
+	text := pgsql.StartupOption(fs)
+	if len(text) > MaxPGOptions {
+		reason := fmt.Sprintf("of all fences has %d bytes, at most %d fit PGOPTIONS: call fencedstore.guard_many in the transaction instead", len(text), MaxPGOptions)
+		return "", &fencedstore.InvalidFenceError{Field: "text", Reason: reason}
 	}
-	_, inTx := db.(pgx.Tx) // whose commit is the caller's
-	_, err := db.Exec(ctx, sql, args...)
-	if own, ok := db.(beginner); ok && hasCode(err, codeIsolation) { // nothing was done
-		err = pgx.BeginTxFunc(ctx, own, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
-			_, err := tx.Exec(ctx, sql, args...)
-			return err
-		})
-	}
-	return c.settled(!inTx, err)
-}
-
-// beginner is a connection or a pool, and no transaction.
-type beginner interface {
-	BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error)
+	return text, nil
 }

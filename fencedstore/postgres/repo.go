@@ -1,16 +1,15 @@
 package postgres
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxtx"
 )
 
 // DBTX is the interface that sqlc generates for pgx, with the methods that it
@@ -47,10 +46,7 @@ type RepoOptions struct {
 // reports both by Scan. Rows must be closed, as with pgx: they hold a connection, and
 // keep a newer claim waiting. If a value cannot be read into the type that Scan is given,
 // what the query wrote stays.
-type Repo struct {
-	store *Store
-	opts  RepoOptions
-}
+type Repo struct{ repo *pgxtx.Repo }
 
 // Repo returns the *[Repo] with default options. For a repository that calls Begin, use
 // [Store.RepoWith].
@@ -58,134 +54,59 @@ func (s *Store) Repo() DBTX { return s.RepoWith(nil) }
 
 // RepoWith returns a [Repo] on the Store's DB. opts may be nil.
 func (s *Store) RepoWith(opts *RepoOptions) *Repo {
-	r := &Repo{store: s}
-	if opts != nil {
-		r.opts = *opts
-	}
-	return r
+	return &Repo{&pgxtx.Repo{
+		Runner:        s.runner,
+		Database:      txguard.Database{Package: pkg, IsHere: s.isHere},
+		AllowUnfenced: opts != nil && opts.AllowUnfenced,
+	}}
 }
 
-// isHere reports whether c is the Repo's Store, or another on the same pool.
-func (r *Repo) isHere(c fencedstore.Claimer) bool {
+// isHere reports whether c is s, or another Store on the same pool.
+func (s *Store) isHere(c fencedstore.Claimer) bool {
 	other, ok := c.(*Store)
 	if !ok {
 		return false
 	}
 	pool, pooled := other.db.(*pgxpool.Pool)
-	return other == r.store || pooled && r.store.db == DB(pool)
-}
-
-// route returns the fences of a call, or else the DB to pass it to unguarded.
-func (r *Repo) route(ctx context.Context, op string) (fs fences, unguarded DBTX, err error) {
-	if fs = contextFences(ctx, r.isHere); !fs.none() {
-		return fs, nil, fs.begun(ctx, op)
-	}
-	if !r.opts.AllowUnfenced || ctx == nil {
-		return fs, nil, fencedstore.ErrNoFence
-	}
-	unguarded, ok := r.store.db.(DBTX)
-	if !ok {
-		return fs, nil, invalid("AllowUnfenced", fmt.Sprintf("needs a DB that implements DBTX, and %T does not", r.store.db))
-	}
-	return fs, unguarded, nil
+	return other == s || pooled && s.db == DB(pool)
 }
 
 // Exec implements DBTX.
 func (r *Repo) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
-	fs, unguarded, err := r.route(ctx, "exec")
-	if unguarded != nil {
-		return unguarded.Exec(ctx, sql, args...)
-	}
-	text := sqlscan.Scan(sql)
-	if err := cmp.Or(err, checkAutocommit(text)); err != nil {
-		return pgconn.CommandTag{}, err
-	}
-	return r.store.exec(ctx, fs, text, sql, args)
+	return r.repo.Exec(ctx, sql, args...)
 }
 
 // Query implements DBTX.
 func (r *Repo) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
-	fs, unguarded, err := r.route(ctx, "query")
-	switch {
-	case err != nil:
-		return failedRows(err), err
-	case unguarded != nil:
-		return unguarded.Query(ctx, sql, args...)
-	}
-	rows := r.query(ctx, fs, sql, args)
-	return rows, rows.err
+	return r.repo.Query(ctx, sql, args...)
 }
 
 // QueryRow implements DBTX.
 func (r *Repo) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
-	fs, unguarded, err := r.route(ctx, "query")
-	switch {
-	case err != nil:
-		return row{failedRows(err)}
-	case unguarded != nil:
-		return unguarded.QueryRow(ctx, sql, args...)
-	}
-	return row{r.query(ctx, fs, sql, args)}
-}
-
-func (r *Repo) query(ctx context.Context, fs fences, sql string, args []any) *rows {
-	text := sqlscan.Scan(sql)
-	if err := checkAutocommit(text); err != nil {
-		return failedRows(err)
-	}
-	if text.Statements == 0 {
-		return failedRows(invalid("sql", "has no statement"))
-	}
-	if !fitsBatch(text, args) {
-		return r.queryInTx(ctx, fs, sql, args)
-	}
-	res := r.store.send(ctx, "query", fs, []*pgx.QueuedQuery{{SQL: sql, Arguments: args}})
-	var rows *rows
-	defer func() {
-		if rows == nil { // a tracer panicked
-			res.abandon()
-		}
-	}()
-	rows = res.query()
-	rows.end = res.Close
-	if rows.err != nil {
-		rows.Close()
-	}
-	return rows
+	return r.repo.QueryRow(ctx, sql, args...)
 }
 
 // SendBatch implements DBTX. A batch that calls BeginTx begins a transaction as
 // [Repo.BeginTx] does, in one more round trip; its CommitQuery is not used.
 func (r *Repo) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
-	if b == nil {
-		b = &pgx.Batch{}
-	}
-	fs, unguarded, err := r.route(ctx, "batch")
-	switch {
-	case err != nil:
-		return pgx.FailedBatchResults(b, err)
-	case beginsTx(b):
-		return r.beginBatch(ctx, fs, b)
-	case unguarded != nil:
-		return unguarded.SendBatch(ctx, b)
-	}
-	switch mayCommit, err := checkBatch(b.QueuedQueries); {
-	case err != nil:
-		return pgx.FailedBatchResults(b, err)
-	case mayCommit != "":
-		return r.batchInTx(ctx, fs, b)
-	}
-	return r.store.send(ctx, "batch", fs, b.QueuedQueries)
+	return r.repo.SendBatch(ctx, b)
 }
 
 // CopyFrom implements DBTX.
 func (r *Repo) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, src pgx.CopyFromSource) (int64, error) {
-	fs, unguarded, err := r.route(ctx, "begin")
-	switch {
-	case err != nil:
-		return 0, err
-	case unguarded != nil:
-		return unguarded.CopyFrom(ctx, table, columns, src)
-	}
-	return resultInTx(ctx, r.store, fs, func(tx pgx.Tx) (int64, error) { return tx.CopyFrom(ctx, table, columns, src) })
+	return r.repo.CopyFrom(ctx, table, columns, src)
+}
+
+// Begin is [Repo.BeginTx] with default options.
+func (r *Repo) Begin(ctx context.Context) (pgx.Tx, error) { return r.BeginTx(ctx, pgx.TxOptions{}) }
+
+// BeginTx begins a transaction that the fences of ctx guard, in one round trip. The caller
+// ends it with Commit or Rollback. Its rules and errors are those of [Store.InTx].
+//
+// If the context of a statement carries further fences, they guard the transaction from
+// that statement on, as by [Guard]. If that fails, as it does inside a savepoint
+// ([ErrSavepoint]), the transaction is rolled back. Calls on Conn and LargeObjects add no
+// fence.
+func (r *Repo) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) {
+	return r.repo.BeginTx(ctx, opts)
 }

@@ -2,20 +2,20 @@ package postgres
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"maps"
-	"slices"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/protect"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/rowmode"
 )
 
 // RowTable is a table in row mode: each of its rows is a resource and carries its own
 // mark, in the columns that [FenceRows] adds. A write raises the mark of its row, and
-// needs neither a claim before it nor a guard. See "Row mode" in the package
-// documentation for when that is enough.
+// needs neither a claim before it nor a guard. Row mode is advanced use, and weaker
+// than a guard: docs/protected-tables.md says when it is enough.
 //
 // Every call is one statement, one transaction and one round trip; for several writes in
 // one transaction, use SQL. A fence older than the row's is a *[fencedstore.StaleError],
@@ -34,26 +34,17 @@ import (
 //
 // A RowTable is safe for concurrent use where its [Store] is.
 type RowTable struct {
-	store *Store
-	table string
-	key   []string
+	table *rowmode.Table
 }
 
 // Rows returns the table whose rows are told apart by the columns of key, which
 // must be unique together and never NULL. It sends nothing.
 func (s *Store) Rows(table pgx.Identifier, key ...string) (*RowTable, error) {
-	if len(table) == 0 || slices.Contains(table, "") {
-		return nil, invalid("table", "is empty")
+	t, err := rowmode.New(s.db, table, key)
+	if err != nil {
+		return nil, err
 	}
-	if len(key) == 0 || slices.Contains(key, "") {
-		return nil, invalid("key", "is empty")
-	}
-	for i, column := range key {
-		if slices.Contains(key[:i], column) || isMark(column) {
-			return nil, invalid("key", fmt.Sprintf("has the column %q, which cannot be", column))
-		}
-	}
-	return &RowTable{store: s, table: table.Sanitize(), key: slices.Clone(key)}, nil
+	return &RowTable{t}, nil
 }
 
 // Claim raises the row's mark to f and changes nothing else. A holder whose writes depend
@@ -61,41 +52,14 @@ func (s *Store) Rows(table pgx.Identifier, key ...string) (*RowTable, error) {
 // of a deleted row is raised, too, before it is reported as ErrNotFound. Like
 // [Store.Claim] it is durable even where the session has synchronous_commit off.
 func (t *RowTable) Claim(ctx context.Context, f fencedstore.Fence, key ...any) error {
-	st, err := t.statement(f, nil, key)
-	if err != nil {
-		return err
-	}
-	r, err := t.run(ctx, "claim", f, t.update("", durable), st.args)
-	switch {
-	case err != nil:
-		return err
-	case r.deleted:
-		return fencedstore.ErrNotFound
-	case r.changed == 0:
-		return fmt.Errorf("postgres: claim with %v: %w", f, errSuppressed)
-	}
-	return nil
+	return t.table.Claim(ctx, f, key)
 }
-
-// errSuppressed is about a row that a trigger or a rule of the table kept from changing.
-var errSuppressed = errors.New("the database left the row as it was")
 
 // Update sets columns of a row to values. It returns false when the database left the row
 // as it was, which a trigger or a rule of the table can do. A trigger or rule that writes
 // the row itself and suppresses the statement looks the same.
 func (t *RowTable) Update(ctx context.Context, f fencedstore.Fence, set map[string]any, key ...any) (bool, error) {
-	if len(set) == 0 {
-		return false, invalid("set", "is empty: use Claim")
-	}
-	st, err := t.statement(f, set, key)
-	if err != nil {
-		return false, err
-	}
-	r, err := t.run(ctx, "update", f, t.update(st.assignments(), "not fence_deleted"), st.args)
-	if err == nil && r.deleted {
-		err = fencedstore.ErrNotFound
-	}
-	return err == nil && r.changed > 0, err
+	return t.table.Update(ctx, f, set, key)
 }
 
 // Upsert inserts a row or sets its columns, and brings a deleted one back. Columns
@@ -105,64 +69,14 @@ func (t *RowTable) Update(ctx context.Context, f fencedstore.Fence, set map[stri
 // given, also where it is an identity column. Where there is no row there is no mark:
 // of two holders that insert, the older is refused only if it comes second.
 func (t *RowTable) Upsert(ctx context.Context, f fencedstore.Fence, set map[string]any, key ...any) (bool, error) {
-	st, err := t.statement(f, set, key)
-	if err != nil {
-		return false, err
-	}
-	r, err := t.run(ctx, "upsert", f, t.upsert(st), st.args)
-	return err == nil && r.changed > 0, err
+	return t.table.Upsert(ctx, f, set, key)
 }
 
 // Delete marks a row as deleted but keeps it, and so its mark: otherwise an older holder
 // could insert it again. Readers have to leave out rows whose fence_deleted is set. It
 // returns false when the row was deleted already.
 func (t *RowTable) Delete(ctx context.Context, f fencedstore.Fence, key ...any) (bool, error) {
-	st, err := t.statement(f, nil, key)
-	if err != nil {
-		return false, err
-	}
-	r, err := t.run(ctx, "delete", f, t.update("fence_deleted = true, ", "true"), st.args)
-	return err == nil && !r.deleted && r.changed > 0, err
-}
-
-// found is what a statement says of its row.
-type found struct {
-	rows    int64 // 0 or 1
-	deleted bool  // it was, before
-	changed int64
-}
-
-// run sends one statement.
-func (t *RowTable) run(ctx context.Context, op string, f fencedstore.Fence, sql string, args []any) (found, error) {
-	if err := begun(ctx, op, f); err != nil {
-		return found{}, err
-	}
-	ss, err := t.store.session(ctx)
-	if err != nil {
-		return found{}, failed(ctx, op, f, err)
-	}
-	defer ss.release()
-	var r found
-	var scan error
-	err = ss.retried(ctx, func() error {
-		b := &pgx.Batch{}
-		b.Queue(sql, args...)
-		br := ss.SendBatch(ctx, b)
-		scan = br.QueryRow().Scan(&r.rows, &r.deleted, &r.changed)
-		return br.Close()
-	})
-	if err == nil {
-		err = replicated(ss.conn)
-	}
-	switch {
-	case err != nil:
-		return found{}, outcome(ctx, op, f, refused(f, err), ss.sent())
-	case scan != nil:
-		return found{}, failed(ctx, op, f, scan)
-	case r.rows == 0:
-		return found{}, fencedstore.ErrNotFound
-	}
-	return r, nil
+	return t.table.Delete(ctx, f, key)
 }
 
 // FenceRows prepares a table for row mode. It adds the columns fence_id (the row's mark,
@@ -187,37 +101,9 @@ func (t *RowTable) run(ctx context.Context, op string, f fencedstore.Fence, sql 
 // waits for the transactions that use the table for at most opts.LockTimeout, the only
 // option that may be set. No row is read or rewritten. Errors are those of [Protect].
 func FenceRows(ctx context.Context, db Execer, table string, opts *ProtectOptions) error {
-	wait, err := waitOption(db, table, opts)
+	wait, err := opts.lockTimeoutOnly(db, table)
 	if err != nil {
 		return err
 	}
-	return alter(ctx, db, "fence rows of "+table, fenceRowsSQL, table, wait)
-}
-
-// rowStatement is what the statements of a call have in common. Its arguments
-// are the fence's ID, its holder, the key, and the values.
-type rowStatement struct {
-	columns []string // that are set, sorted
-	first   int      // the parameter of the first of them
-	args    []any
-}
-
-func (t *RowTable) statement(f fencedstore.Fence, set map[string]any, key []any) (*rowStatement, error) {
-	if len(key) != len(t.key) {
-		return nil, invalid("key", fmt.Sprintf("has %d values, and the table's %d columns", len(key), len(t.key)))
-	}
-	st := &rowStatement{columns: slices.Sorted(maps.Keys(set)), first: 3 + len(key)}
-	st.args = append([]any{f.ID, secret{[]byte(f.Holder)}}, key...)
-	for _, column := range st.columns {
-		if column == "" || isMark(column) || slices.Contains(t.key, column) {
-			return nil, invalid("set", fmt.Sprintf("has the column %q, which is not the caller's", column))
-		}
-		st.args = append(st.args, set[column])
-	}
-	return st, nil
-}
-
-// isMark reports whether a column is one of row mode's own.
-func isMark(column string) bool {
-	return column == "fence_id" || column == "fence_holder" || column == "fence_deleted"
+	return protect.Alter(ctx, db, pgerr.Call("fence rows of "+table), pgsql.FenceRows(table, wait))
 }

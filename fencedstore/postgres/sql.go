@@ -2,175 +2,126 @@ package postgres
 
 import (
 	"context"
-	"strconv"
-	"strings"
+	"database/sql"
+	"database/sql/driver"
 	"time"
-	"unicode/utf8"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/claim"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/dialect"
 )
 
-// Every parameter is cast, so that its type depends neither on the SQL around it nor on
-// pgx's execution mode. The holder is always a parameter, so that neither
-// pg_stat_activity nor pg_stat_statements shows it. The simple protocol has no
-// parameters: in that mode pgx writes the holder into the text, which the server shows in
-// pg_stat_activity, and in its log when a statement fails.
-const (
-	claimSQL = "select fencedstore.claim($1::text, $2::int8, $3::bytea, $4::int8)"
-	guardSQL = "select fencedstore.guard($1::text, $2::int8, $3::bytea, $4::int8)"
-	// The arrays are text, which drivers of database/sql can send.
-	guardManySQL = "select fencedstore.guard_many($1::text[], $2::int8[], $3::bytea[], $4::int8)"
-	claimManySQL = "select to_json(fencedstore.claim_many($1::text[], $2::int8[], $3::bytea[]))::text"
-	takeOverSQL  = "select to_json(fencedstore.take_over($1::text, $2::int8, $3::bytea, $4::int8, $5::int8))::text"
-	// The keys are fields of BusyError.
-	holdersSQL = "select json_build_object('PIDs', array_remove(array_agg(pid), null), 'Prepared', array_remove(array_agg(prepared), null))::text" +
-		" from fencedstore.holders($1::text)"
-	evictSQL = "select fencedstore.evict($1::text)"
-
-	// guardOptionalSQL guards fences of which only the first few must have been claimed. It
-	// skips another one if the mark is lower or missing. It locks in the order of guard_many.
-	// As a DO block it needs no migration and no grant, but it can have no parameters:
-	// guardOptionalArgsSQL passes them in settings of the transaction.
-	guardOptionalArgsSQL = "select set_config('fencedstore.resources', $1::text, true), set_config('fencedstore.ids', $2::text, true)," +
-		" set_config('fencedstore.holders', $3::text, true) is null, set_config('fencedstore.left_ms', $4::int8::text, true)," +
-		" set_config('fencedstore.required', $5::int8::text, true)"
-	guardOptionalSQL = `do $$ declare f record; begin
-  for f in select * from unnest(current_setting('fencedstore.resources')::text[], current_setting('fencedstore.ids')::int8[],
-                                current_setting('fencedstore.holders')::bytea[]) with ordinality a(resource, id, holder, n)
-            order by hashtext(resource collate "C") loop
-    begin
-      perform fencedstore.guard(f.resource, f.id, f.holder, nullif(current_setting('fencedstore.left_ms'), '')::int8);
-    exception when sqlstate 'ZF001' or sqlstate 'ZF002' or sqlstate 'ZF003' then
-      if f.n <= current_setting('fencedstore.required')::int8 or not (sqlstate = 'ZF003' or sqlerrm like '%below the floor') then
-        declare mark text; begin
-          get stacked diagnostics mark = pg_exception_detail;
-          raise using errcode = sqlstate, message = sqlerrm, detail = mark, constraint = f.resource;
-        end;
-      end if;
-    end;
-  end loop;
-end $$`
-
-	// guardOptionalLargeSQL is guardOptionalSQL for large sets, where a guard for each fence would
-	// take two locks and copy fencedstore.shown. It tries each optional fence and rolls the attempt
-	// back by raising ZF999. Then one guard_many locks all fences that apply.
-	guardOptionalLargeSQL = `do $$ declare
-  resources text[] := current_setting('fencedstore.resources');
-  ids int8[] := current_setting('fencedstore.ids');
-  holders bytea[] := current_setting('fencedstore.holders');
-  applies bool[] := array_fill(true, array[cardinality(ids)]);
-  required int8 := current_setting('fencedstore.required');
-  mark text;
-  f record;
-begin
-  for f in select * from unnest(resources, ids, holders) with ordinality a(resource, id, holder, n) where n > required loop
-    begin
-      perform fencedstore.guard(f.resource, f.id, f.holder);
-      raise sqlstate 'ZF999';
-    exception when sqlstate 'ZF001' or sqlstate 'ZF002' or sqlstate 'ZF003' then
-      if not (sqlstate = 'ZF003' or sqlerrm like '%below the floor') then
-        get stacked diagnostics mark = pg_exception_detail;
-        raise using errcode = sqlstate, message = sqlerrm, detail = mark, constraint = f.resource;
-      end if;
-      applies[f.n] := false;
-    when sqlstate 'ZF999' then
-      null;
-    end;
-  end loop;
-  perform fencedstore.guard_many(array_agg(resource), array_agg(id), array_agg(holder), nullif(current_setting('fencedstore.left_ms'), '')::int8)
-     from unnest(resources, ids, holders, applies) a(resource, id, holder, wanted) where wanted;
-end $$`
-
-	// markTxSQL marks a transaction that has no guard; a guard leaves fencedstore.shown.
-	// sameTxSQL is false once a marked or guarded transaction has been replaced by another.
-	markTxSQL = "select set_config('fencedstore.marked', 'on', true)"
-	sameTxSQL = "select concat(current_setting('fencedstore.shown', true), current_setting('fencedstore.marked', true)) <> ''"
-
-	// requireWritableSQL fails if the session is read-only.
-	requireWritableSQL = "do $$ begin if current_setting('transaction_read_only')::bool then raise read_only_sql_transaction; end if; end $$"
-
-	// durable is a condition that is always true. It makes the transaction's commit wait
-	// for the disk even where the session does not, as fencedstore.claim does.
-	durable = "set_config('synchronous_commit', case when current_setting('synchronous_commit') in ('off', 'local', 'remote_write')" +
-		" then 'on' else current_setting('synchronous_commit') end, true) is not null"
-
-	// idleSQL lowers a timeout for the rest of the transaction and never raises it.
-	idleSQL = "select set_config(name, case when setting::int8 = 0 or setting::int8 > $1::int8 then $1::int8::text" +
-		" else setting end, true) from pg_settings where name = 'idle_in_transaction_session_timeout'"
-)
-
-// guardArgs are the parameters of guardSQL. A left of 0 means no bound.
-func guardArgs(f fencedstore.Fence, left time.Duration) []any {
-	return []any{encodeResource(f.Resource), f.ID, secret{[]byte(f.Holder)}, milliseconds(left)}
+// ConnectorOptions change [NewConnector] and [OpenSQL]. A nil *ConnectorOptions and the
+// zero value mean the defaults.
+type ConnectorOptions struct {
+	// Strict refuses statements and transactions whose context has no fence, with an
+	// ErrNoFence. Statements in a guarded transaction, Ping, Prepare and the calls of an
+	// [SQLStore] still pass. By default all calls without a fence pass through unchanged.
+	Strict bool
+	// IdleTimeout is [Options].IdleTimeout for guarded transactions. Zero means
+	// DefaultIdleTimeout.
+	IdleTimeout time.Duration
 }
 
-// milliseconds is a bound as a parameter: NULL when left is 0, for none.
-func milliseconds(left time.Duration) any {
-	if left == 0 {
-		return nil
+// OpenSQL is sql.Open with the driver wrapped by [NewConnector].
+func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB, error) {
+	inner, err := sqldriver.OpenConnector(driverName, dataSourceName)
+	if err != nil {
+		return nil, err
 	}
-	return max(left.Milliseconds(), 1)
+	c, err := newConnector(inner, opts)
+	if err != nil {
+		return nil, err
+	}
+	return sqlwrap.OpenDB(c), nil
 }
 
-// remainder is the lesser of limit and the time until ctx ends; 0 when there is no bound. The
-// rest of a lease is no bound, because a healthy holder renews it.
-func remainder(ctx context.Context, limit time.Duration) time.Duration {
-	if deadline, ok := ctx.Deadline(); ok {
-		return sooner(limit, time.Until(deadline))
+// NewConnector wraps the connector of a Postgres driver, such as pgx's, lib/pq or bun's
+// pgdriver, for sql.OpenDB. Every statement and transaction is then guarded by the fences
+// of its context (see [fencedstore.Tenures]), whichever ORM or generated code sends it.
+// [NewSQL] makes the store that claims them. A bad argument is an
+// [fencedstore.ErrInvalidArgument].
+//
+// A statement outside a transaction gets one of its own: BEGIN, guard, statement, COMMIT. A
+// query is committed before it returns if its result takes up to 1 MiB. A larger result is
+// streamed and committed at its end, which Rows.Err and Rows.Close report.
+//
+// A transaction is guarded when it begins. If the context of a statement carries further
+// fences, they guard it from that statement on, as by [GuardSQL]. If that fails, as it does
+// inside a savepoint ([ErrSavepoint]), the transaction is rolled back.
+//
+// Refusals are those of [Store.InTx], and SQL that would escape the guard is refused as by
+// a [Repo]. Other errors of statements stay the driver's. A COMMIT whose reply is lost is
+// an ErrUnknownOutcome, which database/sql does not retry.
+//
+// In sql.Conn.Raw, the connection's method Unwrap() driver.Conn returns the driver's own,
+// which is not guarded.
+func NewConnector(inner driver.Connector, opts *ConnectorOptions) (driver.Connector, error) {
+	c, err := newConnector(inner, opts)
+	if err != nil {
+		return nil, err
 	}
-	return limit
+	return c, nil
 }
 
-// callerIdle is the idle timeout for a transaction of the caller's, which has no Options.
-func callerIdle(ctx context.Context) time.Duration {
-	if lease, known := fencedstore.Remaining(ctx); known {
-		return remainder(ctx, max(lease, DefaultIdleTimeout))
+func newConnector(inner driver.Connector, opts *ConnectorOptions) (*sqlwrap.Connector, error) {
+	if guard.IsNil(inner) {
+		return nil, pkg.Invalid("inner", "is nil")
 	}
-	return remainder(ctx, 0)
+	if opts == nil {
+		opts = &ConnectorOptions{}
+	}
+	o, err := (&Options{IdleTimeout: opts.IdleTimeout}).withDefaults()
+	if err != nil {
+		return nil, err
+	}
+	return sqlwrap.NewConnector(inner, sqlwrap.Config{
+		Package: pkg, Dialect: dialect.Postgres{Idle: o.IdleTimeout}, Strict: opts.Strict, HandleOf: handleOf,
+	}), nil
 }
 
-// leaseOver reports whether a successor may have evicted the holder.
-func leaseOver(ctx context.Context) bool {
-	left, known := fencedstore.Remaining(ctx)
-	return known && left <= 0
+func handleOf(store fencedstore.Claimer) *sqlwrap.Handle {
+	if s, ok := store.(*SQLStore); ok {
+		return s.handle
+	}
+	return nil
 }
 
-// sooner is the lesser of two bounds, of which left may be 0 for none.
-func sooner(left, d time.Duration) time.Duration {
-	d = max(d, time.Millisecond)
-	if left == 0 {
-		return d
-	}
-	return min(left, d)
+// SQLStore claims fences through database/sql, with any driver that [NewConnector]
+// supports. There is nothing to close. It is safe for concurrent use.
+type SQLStore struct {
+	handle  *sqlwrap.Handle
+	opts    Options
+	claimer *claim.Claimer
 }
 
-// encodeResource writes any bytes as text that Postgres can hold: valid UTF-8
-// stands for itself, except that a backslash is doubled, and a NUL or a byte
-// that is not valid UTF-8 becomes \xNN. No two names have the same text.
-func encodeResource(name string) string {
-	if utf8.ValidString(name) && !strings.ContainsAny(name, "\\\x00") {
-		return name
+var _ fencedstore.Claimer = (*SQLStore)(nil)
+
+// NewSQL returns an SQLStore on db, which stays the caller's and may be that of [OpenSQL].
+// It sends nothing. Of opts, IdleTimeout does not apply and ClaimDB must be nil. A bad argument
+// is an [fencedstore.ErrInvalidArgument].
+//
+// Claims open spare connections, as [Options].ClaimDB says, if db is from OpenSQL. With
+// [NewConnector], call Check once to enable them. For a pool of their own, pass another db.
+func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
+	if db == nil {
+		return nil, pkg.Invalid("db", "is nil")
 	}
-	var b strings.Builder
-	for i := 0; i < len(name); {
-		r, size := utf8.DecodeRuneInString(name[i:])
-		switch {
-		case r == '\\':
-			b.WriteString(`\\`)
-		case r == 0, r == utf8.RuneError && size == 1:
-			b.WriteString(`\x` + hexByte(name[i]))
-		default:
-			b.WriteString(name[i : i+size])
-		}
-		i += size
+	o, err := opts.withDefaults()
+	if err != nil {
+		return nil, err
 	}
-	return b.String()
+	if o.ClaimDB != nil {
+		return nil, pkg.Invalid("ClaimDB", "is for pgx: pass the pool for claims as db")
+	}
+	h := sqlwrap.NewHandle(db)
+	return &SQLStore{handle: h, opts: o, claimer: claim.NewSQL(h, o.claimConfig())}, nil
 }
 
-func hexByte(c byte) string {
-	s := strconv.FormatUint(uint64(c), 16)
-	if len(s) == 1 {
-		s = "0" + s
-	}
-	return s
+// Claim is [Store.Claim].
+func (s *SQLStore) Claim(ctx context.Context, f fencedstore.Fence) error {
+	return s.claimer.Claim(ctx, f)
 }

@@ -5,13 +5,20 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"reflect"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/claim"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxtx"
 )
+
+const pkg = pgerr.Package
 
 // DB is what a [Store] needs of pgx: a *pgxpool.Pool, a *pgx.Conn, or a wrapper around
 // one of them. A pgx.Tx will not do, because a Store begins its own transactions; inside
@@ -27,7 +34,7 @@ type DB interface {
 // Defaults of [Options].
 const (
 	DefaultLockTimeout = 5 * time.Second
-	DefaultIdleTimeout = 30 * time.Second
+	DefaultIdleTimeout = pgsql.DefaultIdle // 30 s
 	DefaultEvictAfter  = time.Second
 )
 
@@ -45,8 +52,8 @@ type Options struct {
 	// is a millisecond.
 	IdleTimeout time.Duration
 	// EvictAfter is how long a lock holder's claim waits for the transactions of older
-	// holders before it ends their sessions. A claim whose deadline comes sooner evicts just
-	// in time, if the older claim is at least this old. Zero means DefaultEvictAfter; the least
+	// holders before it ends their sessions. A short deadline evicts sooner, but never a
+	// holder younger than EvictAfter. Zero means DefaultEvictAfter; the least
 	// is a millisecond.
 	EvictAfter time.Duration
 	// DisableEviction makes claims end no session.
@@ -69,40 +76,23 @@ type Hooks struct {
 	Evicted func(ctx context.Context, e Eviction)
 }
 
-func (opts *Options) logger() *slog.Logger { return cmp.Or(opts.Logger, slog.Default()) }
-
-// invalid returns the error for an argument, for a field of [Options], or for sql, a
-// statement that could end the guard: see [Store.SendBatch].
-func invalid(name, reason string) error {
-	return &fencedstore.ArgumentError{Package: "postgres", Name: name, Reason: reason}
+// Eviction says that a claim ended the sessions of an older holder.
+type Eviction struct {
+	// Fence is the one that was being claimed.
+	Fence fencedstore.Fence
+	// OlderID is the fence ID of the holder that was evicted.
+	OlderID int64
+	// PIDs are the server processes that were ended.
+	PIDs []int32
 }
 
-// Store guards work in one Postgres database. There is nothing to close.
-// It is safe for concurrent use if the DB is: a pool is, a
-// connection is not.
-type Store struct {
-	db      DB
-	opts    Options
-	claimer *claimer
+// LogValue implements [slog.LogValuer]. The fence's holder is left out.
+func (e Eviction) LogValue() slog.Value {
+	return slog.GroupValue(slog.Any("fence", e.Fence), slog.Int64("older_id", e.OlderID), slog.Any("pids", e.PIDs))
 }
 
-var _ fencedstore.Claimer = (*Store)(nil)
-
-// New returns a Store on db, which stays the caller's. It sends nothing; see
-// [Store.Check]. A bad argument is an [fencedstore.ErrInvalidArgument].
-func New(db DB, opts *Options) (*Store, error) {
-	if missing(db) {
-		return nil, invalid("db", "is nil")
-	}
-	o, err := opts.complete()
-	if err != nil {
-		return nil, err
-	}
-	return &Store{db: db, opts: o, claimer: newClaimer(newPgxClaimPool(db, o.ClaimDB), o)}, nil
-}
-
-// complete returns opts with the defaults filled in, or what is wrong with them.
-func (opts *Options) complete() (Options, error) {
+// withDefaults returns opts with the defaults filled in, or what is wrong with them.
+func (opts *Options) withDefaults() (Options, error) {
 	var c Options
 	if opts != nil {
 		c = *opts
@@ -120,27 +110,96 @@ func (opts *Options) complete() (Options, error) {
 			*o.value = o.zero
 		}
 		if *o.value < time.Millisecond {
-			return Options{}, invalid(o.name, fmt.Sprintf("is %v, less than a millisecond", *o.value))
+			return Options{}, pkg.Invalid(o.name, fmt.Sprintf("is %v, less than a millisecond", *o.value))
 		}
 	}
-	if c.ClaimDB != nil && missing(c.ClaimDB) {
-		return Options{}, invalid("ClaimDB", "is a nil pointer")
+	if c.ClaimDB != nil && guard.IsNil(c.ClaimDB) {
+		return Options{}, pkg.Invalid("ClaimDB", "is a nil pointer")
 	}
 	return c, nil
 }
 
-// missing reports whether a database or a transaction is nil, or a nil pointer of any type.
-func missing(db any) bool {
-	return db == nil || reflect.ValueOf(db).Kind() == reflect.Pointer && reflect.ValueOf(db).IsNil()
+func (opts *Options) logger() *slog.Logger { return cmp.Or(opts.Logger, slog.Default()) }
+
+func (opts *Options) claimConfig() claim.Config {
+	return claim.Config{
+		LockTimeout: opts.LockTimeout, EvictAfter: opts.EvictAfter, DisableEviction: opts.DisableEviction, Logger: opts.logger,
+		Evicted: func(ctx context.Context, e claim.Eviction) {
+			if opts.Hooks != nil && opts.Hooks.Evicted != nil {
+				opts.Hooks.Evicted(ctx, Eviction(e))
+			}
+		},
+	}
 }
 
-// begun is what every call checks before it sends anything.
-func begun(ctx context.Context, op string, f fencedstore.Fence) error {
-	if err := f.Validate(); err != nil {
-		return err
-	}
-	if err := live(ctx); err != nil {
-		return failed(ctx, op, f, err)
-	}
-	return nil
+// Store guards work in one Postgres database. There is nothing to close.
+// It is safe for concurrent use if the DB is: a pool is, a
+// connection is not.
+type Store struct {
+	db      DB
+	opts    Options
+	claimer *claim.Claimer
+	runner  *pgxtx.Runner
 }
+
+var _ fencedstore.Claimer = (*Store)(nil)
+
+// New returns a Store on db, which stays the caller's. It sends nothing; see
+// [Store.Check]. A bad argument is an [fencedstore.ErrInvalidArgument].
+func New(db DB, opts *Options) (*Store, error) {
+	if guard.IsNil(db) {
+		return nil, pkg.Invalid("db", "is nil")
+	}
+	o, err := opts.withDefaults()
+	if err != nil {
+		return nil, err
+	}
+	s := &Store{db: db, opts: o, runner: &pgxtx.Runner{DB: db, Idle: o.IdleTimeout}}
+	s.claimer = claim.NewPgx(s.claimDB(), o.ClaimDB == nil, o.claimConfig())
+	return s, nil
+}
+
+func (s *Store) claimDB() DB {
+	if s.opts.ClaimDB != nil {
+		return s.opts.ClaimDB
+	}
+	return s.db
+}
+
+// Claim implements [fencedstore.Claimer]: it makes f the newest fence of its
+// resource in a committed transaction. When it returns nil, every
+// transaction guarded by an older fence has ended, committed or not, and none
+// can begin. Claim before the first read.
+//
+// If ctx carries the lease of f, as it does in a Locker's claim, such transactions are ended
+// after Options.EvictAfter, and the claim is retried until the deadline of ctx. Otherwise it
+// waits for at most Options.LockTimeout. If they are still there, it fails with a
+// *[BusyError]. Other errors are a *[fencedstore.StaleError], a
+// *[fencedstore.FenceReusedError], an ErrInvalidFence, an [ErrSchema], an [ErrRights], an
+// [ErrReadOnly], an [ErrPoolExhausted], or an ErrUnknownOutcome when the answer did not
+// arrive. Repeating a claim is safe, and waits for no transaction.
+//
+// A claim takes one round trip, or three where default_transaction_isolation is not read
+// committed. Concurrent claims on a *pgxpool.Pool share theirs; its hooks and tracers then see
+// the context values of one of them.
+//
+// The claim is durable as the server understands synchronous_commit = on, even
+// where the session has it off. A transaction that the same caller has left open
+// under an older fence is in the way like any other.
+func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error { return s.claimer.Claim(ctx, f) }
+
+// WatchReplication makes connections of cfg notice commits whose wait for a synchronous
+// standby was cancelled: the server reports them as successful, with only a warning.
+// [RunOnce], and a call of a [Store], a [RowTable] or a [Queue], then returns an
+// ErrUnknownOutcome that also matches [ErrNotReplicated]. Repeating the call waits for
+// the standby again: for this reason claims always write, and so do calls that find their
+// work already done. A repeated callback has to write something itself, or the server
+// waits for no standby.
+//
+// Call it before connecting; for a pool with its ConnConfig. An OnNotice that cfg already
+// has is still called. WatchReplication has no effect where client_min_messages is error,
+// which suppresses the warning, or where a wrapper hides the connection from the Store:
+// its DB has to be a pgx pool or connection. An [SQLStore] and [NewConnector] honour it on
+// pgx's driver. It changes nothing where replication is
+// asynchronous.
+func WatchReplication(cfg *pgx.ConnConfig) { pgxconn.WatchReplication(cfg) }

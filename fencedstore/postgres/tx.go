@@ -2,18 +2,12 @@ package postgres
 
 import (
 	"context"
-	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/fenced-go/fenced/fencedstore"
-)
-
-const (
-	// rollbackWithin bounds a rollback, which runs after its context has ended.
-	rollbackWithin = 5 * time.Second
-	// maxAttempts bounds how often retried tries.
-	maxAttempts = 3
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 )
 
 // InTx runs fn in a transaction guarded by f: f is the newest claim of its
@@ -52,90 +46,48 @@ func (s *Store) InTx(ctx context.Context, f fencedstore.Fence, fn func(tx pgx.Tx
 // InTxOptions is [Store.InTx] with an isolation level and access mode. Every
 // level is guarded. At repeatable read and serializable the guard locks the row
 // of the fence, which a read-only transaction may not do (SQLSTATE 25006).
+//
+// Advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
 func (s *Store) InTxOptions(ctx context.Context, f fencedstore.Fence, opts pgx.TxOptions, fn func(tx pgx.Tx) error) error {
-	return s.inTx(ctx, oneFence(f), opts, fn)
+	return s.runner.InTx(ctx, txguard.One(f), opts, fn)
 }
 
-func (s *Store) inTx(ctx context.Context, fs fences, opts pgx.TxOptions, fn func(tx pgx.Tx) error) error {
-	if err := fs.begun(ctx, "begin"); err != nil {
-		return err
-	}
-	if fn == nil {
-		return invalid("fn", "is nil")
-	}
-	t, err := s.begin(ctx, fs, opts, func() []statement { return fs.guard(remainder(ctx, s.opts.IdleTimeout)) })
-	if err != nil {
-		return err
-	}
-	return t.run(ctx, fn)
+// SendBatch runs b under the guard of f: guard and batch are one transaction
+// and one round trip. It commits all of b or nothing.
+//
+// Callbacks on the queued queries read the results, as in pgx. SendBatch returns nil only
+// when the server has acknowledged the commit, whatever was read. A *[CallbackError]
+// means that the batch was committed and a callback failed, an ErrUnknownOutcome that the
+// answer did not arrive, and any other error that nothing happened. Refusals are those of
+// [Store.InTx]; no callback runs then. When a callback panics, the panic goes on, the
+// connection is given back, and the batch may have been committed.
+//
+// b must not begin or end a transaction, which would end the guard. Before anything is
+// sent, these are refused with an [fencedstore.ErrInvalidArgument]:
+//
+//   - statements that begin or end a transaction, in any case and after any comments
+//   - CALL and DO, whose code may commit here: use [Store.InTx], where the server refuses
+//     that (SQLSTATE 2D000)
+//   - commands that need a transaction of their own, such as VACUUM, ANALYZE and CREATE
+//     INDEX CONCURRENTLY
+//   - COPY FROM STDIN and TO STDOUT, whose rows a batch cannot carry: use InTx, and
+//     CopyFrom of its transaction
+//   - texts without a statement, or that end inside a string, a quoted name or a comment
+//
+// Two things go unnoticed: names of statements that the application has prepared, and
+// query rewriters that substitute another statement. b is copied and left unchanged.
+//
+// Advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
+func (s *Store) SendBatch(ctx context.Context, f fencedstore.Fence, b *pgx.Batch) error {
+	return s.runner.SendBatch(ctx, txguard.One(f), b)
 }
 
-// resultInTx returns the result of one call in a guarded transaction of its own.
-func resultInTx[T any](ctx context.Context, s *Store, fs fences, call func(tx pgx.Tx) (T, error)) (T, error) {
-	var result, zero T
-	err := s.inTx(ctx, fs, pgx.TxOptions{}, func(tx pgx.Tx) (err error) {
-		result, err = call(tx)
-		return err
-	})
-	if err != nil {
-		return zero, withCause(ctx, err)
-	}
-	return result, nil
-}
-
-// tryCommit commits unless ctx has ended. sent says that an error may
-// hide a commit.
-func (ss *session) tryCommit(ctx context.Context, tx pgx.Tx) (sent bool, err error) {
-	if ctx.Err() != nil {
-		return false, ctx.Err()
-	}
-	if err := tx.Commit(ctx); err != nil {
-		return true, err
-	}
-	return true, replicated(ss.conn)
-}
-
-// begin takes a connection, which the transaction gives back, and sends BEGIN together with
-// the guard of fs.
-func (s *Store) begin(ctx context.Context, fs fences, opts pgx.TxOptions, guard func() []statement) (t *transaction, err error) {
-	ss, err := s.session(ctx)
-	if err != nil {
-		return nil, failed(ctx, "begin", fs.first(), err)
-	}
-	defer func() { // also when a tracer panics
-		if t == nil {
-			ss.release()
-		}
-	}()
-	var tx pgx.Tx
-	err = ss.retried(ctx, func() error {
-		b := &pgx.Batch{}
-		b.BeginTx(opts)
-		queueAll(b, guard())
-		tx, err = ss.begin(ctx, b)
-		return err
-	})
-	if err != nil {
-		return nil, failed(ctx, "begin", fs.first(), fs.refused(err))
-	}
-	return &transaction{session: ss, tx: tx, settle: settleAs("commit", fs.first()), ownsSession: true}, nil
-}
-
-// retried repeats try, with a new snapshot, while the server reports 40001: another
-// transaction came between the snapshot and the lock, and nothing has taken effect yet.
-func retried(try func() error) error {
-	for attempt := 1; ; attempt++ {
-		if err := try(); !hasCode(err, codeSerialization) || attempt == maxAttempts {
-			return err
-		}
-	}
-}
-
-// rollback ends a transaction even if ctx has ended, so that its connection can be used
-// again and tx cannot. It is needed even after the server has ended the transaction: tx
-// may own a connection, which only Rollback gives back.
-func rollback(ctx context.Context, tx pgx.Tx) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackWithin)
-	defer cancel()
-	_ = tx.Rollback(ctx) // pgx closes the connection when it fails
+// Exec runs one statement under the guard of f: one transaction, one round
+// trip. The tag is that of the statement; no rows affected is a success. Errors
+// are those of [Store.SendBatch]. A text of several statements, and option arguments of
+// pgx other than query rewriters, take three round trips.
+//
+// Advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
+func (s *Store) Exec(ctx context.Context, f fencedstore.Fence, sql string, args ...any) (pgconn.CommandTag, error) {
+	return s.runner.Exec(ctx, f, sql, args...)
 }

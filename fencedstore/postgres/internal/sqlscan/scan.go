@@ -2,65 +2,15 @@
 // statements as the server does, and classifies each by its keywords.
 package sqlscan
 
-import "strings"
+import (
+	"strings"
 
-// Kind is a set of statement classes. Ordinary statements are in none.
-type Kind uint8
-
-const (
-	// Begin opens a transaction block.
-	Begin Kind = 1 << iota
-	// End commits, rolls back or prepares the transaction, with or without AND CHAIN.
-	End
-	// Savepoint sets, releases or rolls back to a savepoint.
-	Savepoint
-	// MayCommit can commit by itself unless it runs in a transaction block, as CALL can.
-	MayCommit
-	// Standalone cannot run in a transaction block, as VACUUM cannot.
-	Standalone
-	// ClientCopy is a COPY from or to the client.
-	ClientCopy
-	// SetTransaction is SET TRANSACTION, which has to precede the first query.
-	SetTransaction
+	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 )
-
-// Text describes a text of zero or more statements.
-type Text struct {
-	// Statements counts the statements that are not empty.
-	Statements int
-	// Unterminated says that the text ends inside a string, a quoted name or a comment.
-	Unterminated bool
-	// InBlock says that the last Begin or End statement leaves a transaction block open.
-	InBlock bool
-
-	special []command
-}
-
-type command struct {
-	kind Kind
-	name string
-}
-
-// Find returns the keywords of the first statement of one of kinds, such as "COMMIT", or ""
-// if there is none.
-func (t Text) Find(kinds Kind) string {
-	for _, c := range t.special {
-		if c.kind&kinds != 0 {
-			return strings.ToUpper(c.name)
-		}
-	}
-	return ""
-}
-
-// Has reports whether the text has a statement of one of kinds.
-func (t Text) Has(kinds Kind) bool { return t.Find(kinds) != "" }
-
-// Only reports whether the text is a single statement of one of kinds.
-func (t Text) Only(kinds Kind) bool { return t.Statements == 1 && t.Has(kinds) }
 
 // Scan describes sql, read with standard_conforming_strings on. If that leaves a string
 // unterminated, only a server with the setting off can run it, and it is read that way.
-func Scan(sql string) Text {
+func Scan(sql string) sqltext.Text {
 	t := scan(lexer{rest: sql})
 	if t.Unterminated {
 		t = scan(lexer{rest: sql, legacyStrings: true})
@@ -71,20 +21,20 @@ func Scan(sql string) Text {
 
 // Classify is Scan for callers that do not need Unterminated. Of a single ordinary
 // statement it reads only the first words.
-func Classify(sql string) Text {
+func Classify(sql string) sqltext.Text {
 	if !strings.Contains(sql, ";") {
 		first := (&lexer{rest: sql}).next()
 		for _, ordinary := range [...]string{"select", "insert", "update", "delete", "with"} {
 			if strings.EqualFold(first, ordinary) {
-				return Text{Statements: 1}
+				return sqltext.Text{Statements: 1}
 			}
 		}
 	}
 	return Scan(sql)
 }
 
-func scan(l lexer) Text {
-	var t Text
+func scan(l lexer) sqltext.Text {
+	var t sqltext.Text
 	for l.rest != "" {
 		s := readStatement(&l)
 		if s.head[0] == "" {
@@ -92,11 +42,11 @@ func scan(l lexer) Text {
 		}
 		t.Statements++
 		c := s.classify()
-		if c.kind != 0 {
-			t.special = append(t.special, c)
+		if c.Kind != 0 {
+			t.Commands = append(t.Commands, c)
 		}
-		if c.kind&(Begin|End) != 0 {
-			t.InBlock = c.kind == Begin || s.chain
+		if c.Kind&(sqltext.Begin|sqltext.End) != 0 {
+			t.InBlock = c.Kind == sqltext.Begin || s.chain
 		}
 	}
 	t.Unterminated = l.open
@@ -162,41 +112,41 @@ func skipRoutineBody(l *lexer) {
 
 // kinds classifies statements by their first two words or, failing that, their first.
 // Commands of which only some forms are Standalone are MayCommit: the server refuses those.
-var kinds = map[[2]string]Kind{
-	{"begin"}: Begin, {"start"}: Begin,
-	{"commit"}: End, {"end"}: End, {"rollback"}: End, {"abort"}: End, {"prepare", "transaction"}: End,
-	{"savepoint"}: Savepoint, {"release"}: Savepoint,
-	{"set", "transaction"}: SetTransaction,
+var kinds = map[[2]string]sqltext.Kind{
+	{"begin"}: sqltext.Begin, {"start"}: sqltext.Begin,
+	{"commit"}: sqltext.End, {"end"}: sqltext.End, {"rollback"}: sqltext.End, {"abort"}: sqltext.End, {"prepare", "transaction"}: sqltext.End,
+	{"savepoint"}: sqltext.Savepoint, {"release"}: sqltext.Savepoint,
+	{"set", "transaction"}: sqltext.SetTransaction,
 
-	{"call"}: MayCommit, {"do"}: MayCommit, {"analyze"}: MayCommit, {"analyse"}: MayCommit,
-	{"cluster"}: MayCommit, {"reindex"}: MayCommit, {"discard"}: MayCommit,
-	{"alter", "database"}: MayCommit, {"alter", "tablespace"}: MayCommit,
-	{"create", "subscription"}: MayCommit, {"alter", "subscription"}: MayCommit, {"drop", "subscription"}: MayCommit,
+	{"call"}: sqltext.MayCommit, {"do"}: sqltext.MayCommit, {"analyze"}: sqltext.MayCommit, {"analyse"}: sqltext.MayCommit,
+	{"cluster"}: sqltext.MayCommit, {"reindex"}: sqltext.MayCommit, {"discard"}: sqltext.MayCommit,
+	{"alter", "database"}: sqltext.MayCommit, {"alter", "tablespace"}: sqltext.MayCommit,
+	{"create", "subscription"}: sqltext.MayCommit, {"alter", "subscription"}: sqltext.MayCommit, {"drop", "subscription"}: sqltext.MayCommit,
 
-	{"vacuum"}: Standalone, {"alter", "system"}: Standalone,
-	{"commit", "prepared"}: Standalone, {"rollback", "prepared"}: Standalone,
-	{"create", "database"}: Standalone, {"drop", "database"}: Standalone,
-	{"create", "tablespace"}: Standalone, {"drop", "tablespace"}: Standalone,
+	{"vacuum"}: sqltext.Standalone, {"alter", "system"}: sqltext.Standalone,
+	{"commit", "prepared"}: sqltext.Standalone, {"rollback", "prepared"}: sqltext.Standalone,
+	{"create", "database"}: sqltext.Standalone, {"drop", "database"}: sqltext.Standalone,
+	{"create", "tablespace"}: sqltext.Standalone, {"drop", "tablespace"}: sqltext.Standalone,
 }
 
-func (s *statement) classify() command {
+func (s *statement) classify() sqltext.Command {
 	first, second := s.head[0], s.head[1]
 	switch first {
 	case "rollback":
 		if second == "to" || s.head[2] == "to" { // ROLLBACK [WORK | TRANSACTION] TO
-			return command{Savepoint, first}
+			return sqltext.Command{Kind: sqltext.Savepoint, Name: first}
 		}
 	case "copy":
 		if s.client {
-			return command{ClientCopy, first}
+			return sqltext.Command{Kind: sqltext.ClientCopy, Name: first}
 		}
 	case "create", "alter", "drop", "reindex":
 		if s.concurrently {
-			return command{Standalone, first + " concurrently"}
+			return sqltext.Command{Kind: sqltext.Standalone, Name: first + " concurrently"}
 		}
 	}
 	if kind, ok := kinds[[2]string{first, second}]; ok && second != "" {
-		return command{kind, first + " " + second}
+		return sqltext.Command{Kind: kind, Name: first + " " + second}
 	}
-	return command{kinds[[2]string{first}], first}
+	return sqltext.Command{Kind: kinds[[2]string{first}], Name: first}
 }

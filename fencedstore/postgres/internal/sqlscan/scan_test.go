@@ -4,10 +4,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
 )
 
-const anyKind = ^sqlscan.Kind(0)
+const anyKind = ^sqltext.Kind(0)
 
 func ender(sql string) (command string, unterminated bool) {
 	text := sqlscan.Scan(sql)
@@ -121,31 +122,31 @@ func TestStatementsAreCountedAndClassified(t *testing.T) {
 	for _, c := range []struct {
 		sql        string
 		statements int
-		kinds      sqlscan.Kind
+		kinds      sqltext.Kind
 		inBlock    bool
 	}{
 		{"; -- nothing", 0, 0, false},
 		{"delete from a; update b set c = ';';", 2, 0, false},
-		{"commit and chain", 1, sqlscan.End, true},
-		{"rollback and no chain", 1, sqlscan.End, false},
-		{"commit; begin", 2, sqlscan.End | sqlscan.Begin, true},
-		{"begin; select; end", 3, sqlscan.End | sqlscan.Begin, false},
-		{"rollback work to s", 1, sqlscan.Savepoint, false},
-		{"rollback; to", 2, sqlscan.End, false},
-		{"commit prepared 'x'", 1, sqlscan.Standalone, false},
-		{"reindex table t", 1, sqlscan.MayCommit, false},
-		{"reindex table concurrently t", 1, sqlscan.Standalone, false},
-		{"SET TRANSACTION READ ONLY", 1, sqlscan.SetTransaction, false},
+		{"commit and chain", 1, sqltext.End, true},
+		{"rollback and no chain", 1, sqltext.End, false},
+		{"commit; begin", 2, sqltext.End | sqltext.Begin, true},
+		{"begin; select; end", 3, sqltext.End | sqltext.Begin, false},
+		{"rollback work to s", 1, sqltext.Savepoint, false},
+		{"rollback; to", 2, sqltext.End, false},
+		{"commit prepared 'x'", 1, sqltext.Standalone, false},
+		{"reindex table t", 1, sqltext.MayCommit, false},
+		{"reindex table concurrently t", 1, sqltext.Standalone, false},
+		{"SET TRANSACTION READ ONLY", 1, sqltext.SetTransaction, false},
 		{routine, 1, 0, false},
-		{routine + "; end", 2, sqlscan.End, false},
-		{"create procedure p() begin atomic end; commit", 2, sqlscan.End, false},
-		{"create function f(begin atomic) return 1; commit", 2, sqlscan.End, false},
-		{"select begin atomic from t; commit", 2, sqlscan.End, false},
-		{`select 'it\'s'; commit`, 2, sqlscan.End, false},
+		{routine + "; end", 2, sqltext.End, false},
+		{"create procedure p() begin atomic end; commit", 2, sqltext.End, false},
+		{"create function f(begin atomic) return 1; commit", 2, sqltext.End, false},
+		{"select begin atomic from t; commit", 2, sqltext.End, false},
+		{`select 'it\'s'; commit`, 2, sqltext.End, false},
 	} {
 		text := sqlscan.Scan(c.sql)
-		var kinds sqlscan.Kind
-		for kind := sqlscan.Kind(1); kind != 0; kind <<= 1 {
+		var kinds sqltext.Kind
+		for kind := sqltext.Kind(1); kind != 0; kind <<= 1 {
 			if text.Has(kind) {
 				kinds |= kind
 			}
@@ -168,7 +169,7 @@ func FuzzScan(f *testing.F) {
 		if quoted := sqlscan.Scan("select '" + strings.ReplaceAll(sql, "'", "''") + "'"); quoted.Statements != 1 || quoted.Has(anyKind) || quoted.Unterminated {
 			t.Errorf("as a string: got %+v", quoted)
 		}
-		if !text.Unterminated && !strings.Contains(strings.ToLower(sql), "atomic") && !sqlscan.Scan(sql+"\n;commit").Has(sqlscan.End) {
+		if !text.Unterminated && !strings.Contains(strings.ToLower(sql), "atomic") && !sqlscan.Scan(sql+"\n;commit").Has(sqltext.End) {
 			t.Error("a COMMIT after it is not found")
 		}
 	})

@@ -1,0 +1,98 @@
+// Package claimpool finds a connection for a claim, even when the transactions that wait for
+// the claim hold the whole pool.
+package claimpool
+
+import (
+	"context"
+	"time"
+)
+
+// Usage describes how full a pool is.
+type Usage interface {
+	// Size is the most connections, or 0 if that is unknown.
+	Size() int
+	// Exhausted reports whether all connections are known to be in use.
+	Exhausted() bool
+}
+
+// Pool hands out connections of type C.
+type Pool[C any] interface {
+	Usage
+	// Acquire takes a connection. An error means that no claim was sent.
+	Acquire(ctx context.Context) (conn C, release func(), err error)
+	// SpareSource returns nil if claims must stay within the pool.
+	SpareSource() SpareSource[C]
+}
+
+// SpareSource opens connections beside a pool. Equal values stand for the same pool.
+type SpareSource[C any] interface {
+	// OpenSpare returns a pool of one connection with the same settings. It does not connect.
+	OpenSpare() (spare Pool[C], closeSpare func(), err error)
+}
+
+// Lane is one of the two spare connections of a pool.
+type Lane int
+
+const (
+	// SingleLane is for claims that may wait for a holder.
+	SingleLane Lane = iota
+	// GroupLane is for groups of claims, which never wait.
+	GroupLane
+)
+
+const (
+	// spareAfter is how long a claim waits for an exhausted pool before it opens a spare.
+	spareAfter = 100 * time.Millisecond
+	// spareRetry spaces the attempts to connect, as to a server at max_connections.
+	spareRetry = time.Second
+)
+
+// Acquire takes a connection of pool or, if the pool stays exhausted, the spare of lane.
+func Acquire[C any](ctx context.Context, pool Pool[C], lane Lane) (conn C, release func(), err error) {
+	source := pool.SpareSource()
+	if source == nil {
+		return pool.Acquire(ctx)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	delay := spareAfter
+	if spares.isOpen(spareKey{source, lane}) && pool.Exhausted() {
+		delay = 0
+	}
+	hedged := make(chan *spareConn[C], 1)
+	timer := time.AfterFunc(delay, func() {
+		hedged <- awaitSpare(ctx, pool, source, lane)
+		cancel()
+	})
+	conn, release, err = pool.Acquire(ctx)
+	if timer.Stop() {
+		return conn, release, err
+	}
+	cancel()
+	switch spare := <-hedged; {
+	case spare == nil:
+	case err != nil:
+		return spare.conn, spare.release, nil
+	default:
+		spare.release()
+	}
+	return conn, release, err
+}
+
+// awaitSpare returns nil when ctx ends.
+func awaitSpare[C any](ctx context.Context, pool Usage, source SpareSource[C], lane Lane) *spareConn[C] {
+	for {
+		pause := spareAfter
+		if pool.Exhausted() {
+			if conn, err := acquireSpare(ctx, source, lane); err == nil {
+				return conn
+			}
+			pause = spareRetry
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(pause):
+		}
+	}
+}

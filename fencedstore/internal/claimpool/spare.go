@@ -1,0 +1,95 @@
+package claimpool
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// spareLinger is how long an unused spare stays open. A store has no Close.
+const spareLinger = time.Second
+
+// spares is global so that the limit holds for a pool, however many stores are made on it.
+var spares = spareSet{open: map[spareKey]*sparePool{}}
+
+type spareKey struct {
+	source any // a SpareSource[C]
+	lane   Lane
+}
+
+type spareSet struct {
+	mu   sync.Mutex
+	open map[spareKey]*sparePool
+}
+
+type sparePool struct {
+	pool  Usage // the Pool[C] that its source opened
+	users int
+	idle  *time.Timer
+}
+
+type spareConn[C any] struct {
+	conn    C
+	release func()
+}
+
+func acquireSpare[C any](ctx context.Context, source SpareSource[C], lane Lane) (*spareConn[C], error) {
+	p, err := spares.ref(spareKey{source, lane}, func() (Usage, func(), error) { return source.OpenSpare() })
+	if err != nil {
+		return nil, err
+	}
+	pool, _ := p.pool.(Pool[C])
+	conn, release, err := pool.Acquire(ctx)
+	if err != nil {
+		spares.unref(p)
+		return nil, err
+	}
+	return &spareConn[C]{conn, func() {
+		defer spares.unref(p)
+		release()
+	}}, nil
+}
+
+func (s *spareSet) isOpen(key spareKey) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.open[key] != nil
+}
+
+func (s *spareSet) ref(key spareKey, open func() (Usage, func(), error)) (*sparePool, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p := s.open[key]
+	if p == nil {
+		pool, closePool, err := open()
+		if err != nil {
+			return nil, err
+		}
+		p = &sparePool{pool: pool}
+		p.idle = time.AfterFunc(spareLinger, func() {
+			if s.removeUnused(key, p) {
+				closePool()
+			}
+		})
+		s.open[key] = p
+	}
+	p.users++
+	return p, nil
+}
+
+func (s *spareSet) unref(p *sparePool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p.users--
+	p.idle.Reset(spareLinger)
+}
+
+func (s *spareSet) removeUnused(key spareKey, p *sparePool) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	unused := p.users == 0 && s.open[key] == p
+	if unused {
+		delete(s.open, key)
+	}
+	return unused
+}

@@ -1,0 +1,112 @@
+package claimpool
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"sync/atomic"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
+)
+
+const (
+	// unlimitedSize stands in for the size of an sql.DB without a limit. The server has a limit.
+	unlimitedSize = 32
+	// pingFor is how long after a lost reply connections are tested before use. A restart of
+	// the server kills every idle connection, and some drivers notice only after sending.
+	pingFor = time.Minute
+)
+
+// SQLPool is the [Pool] of an sql.DB.
+type SQLPool struct {
+	handle    *sqlwrap.Handle
+	lostReply atomic.Pointer[time.Time] // when a claim last had an unknown outcome
+}
+
+// NewSQLPool returns the pool of h.
+func NewSQLPool(h *sqlwrap.Handle) *SQLPool { return &SQLPool{handle: h} }
+
+// Acquire implements [Pool].
+func (p *SQLPool) Acquire(ctx context.Context) (*SQLConn, func(), error) {
+	conn, err := p.conn(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	c := &SQLConn{Conn: conn, pool: p}
+	return c, func() { _ = c.Close() }, nil
+}
+
+func (p *SQLPool) conn(ctx context.Context) (*sql.Conn, error) {
+	db := p.handle.DB
+	if at := p.lostReply.Load(); at == nil || time.Since(*at) > pingFor {
+		return db.Conn(ctx)
+	}
+	for idle := db.Stats().Idle; ; idle-- {
+		conn, err := db.Conn(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if err = conn.PingContext(ctx); err == nil {
+			return conn, nil
+		}
+		_ = conn.Close()
+		if idle == 0 {
+			return nil, err
+		}
+	}
+}
+
+// Size implements [Usage].
+func (p *SQLPool) Size() int { return cmp.Or(p.handle.DB.Stats().MaxOpenConnections, unlimitedSize) }
+
+// Exhausted implements [Usage].
+func (p *SQLPool) Exhausted() bool {
+	stats := p.handle.DB.Stats()
+	return stats.MaxOpenConnections > 0 && stats.InUse >= stats.MaxOpenConnections
+}
+
+// SpareSource implements [Pool]. An sql.DB hides its connector, so only a wrapped DB has spares.
+func (p *SQLPool) SpareSource() SpareSource[*SQLConn] {
+	if c := p.handle.Connector(); c != nil {
+		return connectorSource{c}
+	}
+	return nil
+}
+
+type connectorSource struct{ wrapper *sqlwrap.Connector }
+
+// OpenSpare implements [SpareSource].
+func (s connectorSource) OpenSpare() (Pool[*SQLConn], func(), error) {
+	db := sql.OpenDB(struct{ driver.Connector }{s.wrapper.Connector}) // without Close: the connector stays in use
+	db.SetMaxOpenConns(1)
+	return NewSQLPool(sqlwrap.NewHandle(db)), func() { _ = db.Close() }, nil
+}
+
+// SQLConn is a connection of an [SQLPool].
+type SQLConn struct {
+	*sql.Conn
+	pool *SQLPool
+}
+
+// Unguarded returns the context for statements on the connection.
+func (c *SQLConn) Unguarded(ctx context.Context) context.Context { return c.pool.handle.Unguarded(ctx) }
+
+// PoolConns counts the open connections of the pool.
+func (c *SQLConn) PoolConns() int { return c.pool.handle.DB.Stats().OpenConnections }
+
+// NoteLostReply makes the pool test its connections for a while.
+func (c *SQLConn) NoteLostReply() { c.pool.lostReply.Store(new(time.Now())) }
+
+// Discard closes the connection for good.
+func (c *SQLConn) Discard() { _ = c.Raw(func(any) error { return driver.ErrBadConn }) }
+
+// Reconnect replaces a discarded connection by another of the pool.
+func (c *SQLConn) Reconnect(ctx context.Context) error {
+	next, err := c.pool.conn(ctx)
+	if err == nil {
+		c.Conn = next
+	}
+	return err
+}

@@ -1,0 +1,60 @@
+// Package sqltext describes what a text of SQL does to its transaction. The scanner of each
+// dialect fills in the description.
+package sqltext
+
+import "strings"
+
+// Kind is a set of statement classes. Ordinary statements are in none.
+type Kind uint8
+
+const (
+	// Begin opens a transaction block.
+	Begin Kind = 1 << iota
+	// End commits, rolls back or prepares the transaction, with or without AND CHAIN.
+	End
+	// Savepoint sets, releases or rolls back to a savepoint.
+	Savepoint
+	// MayCommit can commit by itself, as CALL can.
+	MayCommit
+	// Standalone cannot run in a transaction block, as VACUUM cannot.
+	Standalone
+	// ClientCopy streams rows from or to the client. A driver may start it when it is prepared.
+	ClientCopy
+	// SetTransaction is SET TRANSACTION, which has to precede the first query.
+	SetTransaction
+)
+
+// Text describes a text of zero or more statements.
+type Text struct {
+	// Statements counts the statements that are not empty.
+	Statements int
+	// Commands are the statements that have a Kind, in order.
+	Commands []Command
+	// Unterminated says that the text ends inside a string, a quoted name or a comment.
+	Unterminated bool
+	// InBlock says that the last Begin or End statement leaves a transaction block open.
+	InBlock bool
+}
+
+// Command is a statement that is not ordinary.
+type Command struct {
+	Kind Kind
+	// Name is the statement's keywords, such as "commit".
+	Name string
+}
+
+// Find returns the name of the first command of one of kinds in upper case, or "" if there is none.
+func (t Text) Find(kinds Kind) string {
+	for _, c := range t.Commands {
+		if c.Kind&kinds != 0 {
+			return strings.ToUpper(c.Name)
+		}
+	}
+	return ""
+}
+
+// Has reports whether the text has a statement of one of kinds.
+func (t Text) Has(kinds Kind) bool { return t.Find(kinds) != "" }
+
+// Only reports whether the text is a single statement of one of kinds.
+func (t Text) Only(kinds Kind) bool { return t.Statements == 1 && t.Has(kinds) }

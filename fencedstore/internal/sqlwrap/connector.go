@@ -1,0 +1,73 @@
+package sqlwrap
+
+import (
+	"context"
+	"database/sql/driver"
+	"io"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+)
+
+// Config configures a [Connector].
+type Config struct {
+	Package guard.Package
+	Dialect Dialect
+	// Strict refuses calls without a fence, which otherwise pass through.
+	Strict bool
+	// HandleOf returns the Handle through which a store claims, or nil for other stores.
+	HandleOf func(fencedstore.Claimer) *Handle
+}
+
+// Connector makes guarded connections. It keeps the Driver method of the wrapped connector,
+// because libraries assert the driver's type.
+type Connector struct {
+	driver.Connector
+	config Config
+	db     txguard.Database
+}
+
+// NewConnector wraps inner.
+func NewConnector(inner driver.Connector, config Config) *Connector {
+	c := &Connector{Connector: inner, config: config}
+	c.db = txguard.Database{Package: config.Package, IsHere: c.isHere}
+	return c
+}
+
+// Connect implements driver.Connector.
+func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
+	inner, err := c.Connector.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &guardedConn{Conn: Conn{Conn: sqldriver.Conn{Conn: inner}}, connector: c}, nil
+}
+
+// Close is called by sql.DB.Close.
+func (c *Connector) Close() error {
+	if closer, ok := c.Connector.(io.Closer); ok {
+		return closer.Close()
+	}
+	return nil
+}
+
+// isHere reports whether store claims through c.
+func (c *Connector) isHere(store fencedstore.Claimer) bool {
+	h := c.config.HandleOf(store)
+	return h != nil && h.Connector() == c
+}
+
+// route returns the fences of a call outside a transaction; none if the call passes through.
+func (c *Connector) route(ctx context.Context) (txguard.Fences, error) {
+	if h, ok := ctx.Value(handleKey{}).(*Handle); ok {
+		h.connector.Store(c)
+		return txguard.Fences{}, nil
+	}
+	fs := c.db.Fences(ctx)
+	if fs.None() && c.config.Strict {
+		return fs, fencedstore.ErrNoFence
+	}
+	return fs, c.config.Package.CheckCall(ctx, "begin", fs.All...)
+}

@@ -1,0 +1,104 @@
+package sqlwrap
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+)
+
+// guardedTx is a transaction of a guardedConn. Until a fence guards it, it only forwards.
+type guardedTx struct {
+	conn    *guardedConn
+	inner   Tx
+	ctx     context.Context // of BeginTx
+	tracker *txguard.Tracker
+
+	implicit bool  // it was begun for one statement, and ends with that statement
+	escaped  bool  // SQL text ended it before any fence guarded it
+	err      error // why it was rolled back ahead of Commit or Rollback
+}
+
+// admit returns nil if a statement may be sent. Otherwise the transaction is rolled back.
+func (t *guardedTx) admit(ctx context.Context, query string, text sqltext.Text) error {
+	if t.err != nil {
+		return t.err
+	}
+	err := t.tracker.Before(ctx, query, text)
+	switch {
+	case err != nil:
+	case t.escaped && t.tracker.Active():
+		err = t.conn.config().Package.Invalid("sql", "has a fence, but earlier SQL text has ended its transaction")
+	default:
+		err = t.inner.Admit(ctx, text)
+	}
+	if err != nil {
+		_ = t.rollback()
+		t.err = err
+	}
+	return err
+}
+
+// endStatement returns the caller's error for a statement that ended with err, and ends an
+// implicit transaction.
+func (t *guardedTx) endStatement(ctx context.Context, err error) error {
+	switch {
+	case err == nil && t.implicit:
+		return t.Commit()
+	case err == nil:
+		return nil
+	case t.implicit:
+		_ = t.Rollback() // so database/sql may retry an ErrBadConn
+	}
+	return guard.WithCause(ctx, t.inner.Classify(ctx, err))
+}
+
+// Commit implements driver.Tx.
+func (t *guardedTx) Commit() error {
+	if err := t.verify(); err != nil {
+		_ = t.Rollback()
+		return fmt.Errorf("%s: %w: %w", t.conn.config().Package, txguard.ErrRolledBack, guard.WithCause(t.ctx, err))
+	}
+	t.conn.tx = nil
+	unknown, err := t.inner.Commit()
+	if !t.tracker.Active() {
+		return err
+	}
+	if err = guard.WithCause(t.ctx, err); !unknown {
+		return err
+	}
+	t.conn.Discard()
+	return fencedstore.ReportWrite(t.ctx, &fencedstore.UnknownOutcomeError{Op: "commit", Fence: t.tracker.First(), Err: sqldriver.NoRetry(err)})
+}
+
+// verify returns why COMMIT must not be sent, or nil.
+func (t *guardedTx) verify() error {
+	switch {
+	case t.err != nil || !t.tracker.Active():
+		return t.err
+	case t.ctx.Err() != nil:
+		return t.ctx.Err()
+	}
+	return t.inner.Verify(t.ctx)
+}
+
+// Rollback implements driver.Tx.
+func (t *guardedTx) Rollback() error {
+	t.conn.tx = nil
+	if t.err == nil { // otherwise admit has rolled back
+		return t.rollback()
+	}
+	return nil
+}
+
+func (t *guardedTx) rollback() error {
+	err := t.inner.Rollback()
+	if err != nil {
+		t.conn.Discard()
+	}
+	return err
+}

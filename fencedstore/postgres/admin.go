@@ -1,0 +1,108 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/admin"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+)
+
+// Evict ends the server sessions that have a guarded transaction open on the
+// resource. It returns their process IDs, which may be
+// none. Their transactions are rolled back, or, where COMMIT is under way already, have
+// an unknown outcome. Other sessions are left alone; so are claims that wait, and
+// prepared transactions, which have no session: see BusyError.Prepared.
+//
+// A lock holder's claim evicts by itself: see [Options].EvictAfter. Evict is for operators,
+// and for claims without a lease: on a [BusyError], evict and claim again. It evicts any
+// holder, so never call it while the current one is healthy. A session that ends its
+// transaction between the last check and the signal is hit in its next one.
+//
+// It needs more rights than the other methods: the role needs EXECUTE on
+// fencedstore.evict, and the owner of the schema must be a member of pg_signal_backend,
+// unless all sessions are its own. When a right is missing, nobody is evicted and the
+// error is an [ErrRights]: a *[RightsError] where a GRANT would do. A bad name is an
+// ErrInvalidFence. An ErrUnknownOutcome means that the answer did not arrive; evicting
+// again is safe.
+func (s *Store) Evict(ctx context.Context, resource string) ([]int32, error) {
+	if err := fencedstore.ValidateResource(resource); err != nil {
+		return nil, err
+	}
+	return admin.Evict(ctx, s.db, resource)
+}
+
+// DefaultForgetMax is the default of [ForgetOptions].Max.
+const DefaultForgetMax = 1000
+
+// ErrNumbering says that a fence cannot be forgotten because it does not come
+// from a clock. Nothing was forgotten. See [ForgetOptions].
+var ErrNumbering = pgerr.ErrNumbering
+
+// ForgetOptions change [Store.Forget]. A nil *ForgetOptions and the zero value
+// mean the defaults.
+type ForgetOptions struct {
+	// Max is how many resources a call forgets at most. Zero means
+	// DefaultForgetMax, which is also the most: each takes a lock until the end.
+	Max int
+	// OneCounter says that fence IDs do not come from a clock but from one
+	// counter that numbers the tenures of all resources.
+	OneCounter bool
+}
+
+// Forget deletes the marks of resources whose newest fence was first claimed more than
+// age ago, and returns how many it deleted. age is at least an hour. Forget keeps the
+// table of fences as small as what is in use: call it now and then, until it returns less
+// than Max. Each call resumes where the last one stopped, so such a round reads the table
+// at most twice.
+//
+// Older holders stay locked out. All forgotten resources share one mark, the floor: the
+// highest fence that was forgotten. On a resource without a mark of its own, a fence that
+// does not exceed the floor is a *[fencedstore.StaleError] with the floor as Newest. That
+// includes a forgotten holder that is still at work: it has to acquire again. A resource
+// with a guarded transaction open is not forgotten.
+//
+// One floor for all works only if the fences of all resources grow together: it would
+// refuse new tenures of resources that count more slowly. Fences of package fencedlock do
+// grow together: they are microseconds since 1970, and a Locker whose Stores refuse a
+// fence takes one above their mark. Other fences, and those ahead of the server's clock,
+// are an [ErrNumbering] unless OneCounter is set.
+//
+// Without EXECUTE on fencedstore.forget, which holders do not need, the error is an
+// [ErrRights]. Other errors are an [fencedstore.ErrInvalidArgument], and an
+// ErrUnknownOutcome if the answer to COMMIT did not arrive or, with [WatchReplication],
+// if its wait for a standby was cancelled: a failover may then bring the marks back.
+// Calling again does no harm.
+func (s *Store) Forget(ctx context.Context, age time.Duration, opts *ForgetOptions) (int64, error) {
+	var o ForgetOptions
+	if opts != nil {
+		o = *opts
+	}
+	if o.Max == 0 {
+		o.Max = DefaultForgetMax
+	}
+	switch {
+	case age < time.Hour:
+		return 0, pkg.Invalid("age", fmt.Sprintf("is %v, less than an hour", age))
+	case o.Max < 0 || o.Max > DefaultForgetMax:
+		return 0, pkg.Invalid("Max", fmt.Sprintf("is %d, not between 1 and %d", o.Max, DefaultForgetMax))
+	}
+	return admin.ChangeMarks(ctx, s.db, "forget", pgsql.Forget(age, o.Max, o.OneCounter))
+}
+
+// Raise makes every fence below id stale, on all resources, and returns how many marks it lifted.
+// Call it after the database was restored or lost commits in a failover. An id of 0 means an
+// hour above both the clock and the newest mark; that is an [ErrNumbering] unless all fences come
+// from clocks. Tables in row mode are not changed.
+//
+// It waits up to a minute for guarded transactions, and new ones wait for it. The role needs
+// EXECUTE on fencedstore.raise. After an unknown outcome, call it again.
+func (s *Store) Raise(ctx context.Context, id int64) (int64, error) {
+	if id < 0 || id >= 1<<62 {
+		return 0, pkg.Invalid("id", "must be from 0 to 2^62 - 1")
+	}
+	return admin.ChangeMarks(ctx, s.db, "raise", pgsql.Raise(id))
+}

@@ -1,0 +1,144 @@
+// Package admin has the operators' calls: it checks the schema and the rights, evicts holders, and
+// changes many marks at once.
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+)
+
+// ScanFunc reads the one row of a query, with any client.
+type ScanFunc func(ctx context.Context, sql string, dest ...any) error
+
+// PgxScan returns the ScanFunc of db.
+func PgxScan(db pgxconn.Sender) ScanFunc {
+	return func(ctx context.Context, sql string, dest ...any) error {
+		return pgxconn.QueryRow(ctx, db, pgsql.Statement{SQL: sql}, dest...)
+	}
+}
+
+// SQLScan returns the ScanFunc of h.
+func SQLScan(h *sqlwrap.Handle) ScanFunc {
+	return func(ctx context.Context, sql string, dest ...any) error {
+		return h.DB.QueryRowContext(h.Unguarded(ctx), sql).Scan(dest...)
+	}
+}
+
+const checkCall pgerr.Call = "check"
+
+// baseFunctions are what Check, claims and guards call. Other functions, such as evict, are not
+// for every role.
+var baseFunctions = []string{"version", "claim", "guard", "guard_many", "holders"}
+
+// takeoverFunctions are what eviction and group claims call. Their migration grants them to the
+// roles that may claim.
+var takeoverFunctions = []string{"claim_many", "take_over", "evict_older", "terminate"}
+
+// Check reports whether the schema, the rights and the session allow claims and guards.
+func Check(ctx context.Context, scan ScanFunc) error {
+	if err := pgerr.Package.CheckContext(ctx); err != nil {
+		return checkCall.Wrap(ctx, err)
+	}
+	var c catalogue
+	if err := c.read(ctx, scan); err != nil {
+		return fmt.Errorf("postgres: check: %w", err)
+	}
+	if err := c.verdict(); err != nil {
+		return err
+	}
+	var version int
+	if err := scan(ctx, pgsql.Version, &version); err != nil {
+		return fmt.Errorf("postgres: check: %w", err)
+	}
+	if version < pgerr.BaseSchema {
+		return &pgerr.SchemaError{Have: version, Want: pgerr.BaseSchema}
+	}
+	return nil
+}
+
+// CheckEviction reports whether claims can end the transactions of paused holders.
+func CheckEviction(ctx context.Context, scan ScanFunc) error {
+	if err := pgerr.Package.CheckContext(ctx); err != nil {
+		return checkCall.Wrap(ctx, err)
+	}
+	var c catalogue
+	if err := c.read(ctx, scan); err != nil {
+		return checkCall.Wrap(ctx, err)
+	}
+	if !slices.Contains(c.functions, "take_over") {
+		return c.schemaError(pgerr.TakeoverSchema)
+	}
+	if rights := c.missingRights(takeoverFunctions...); rights != nil {
+		return rights
+	}
+	var owner, unreachable string
+	var mayExecute bool
+	if err := scan(ctx, pgsql.UnreachableRoles, &owner, &mayExecute, &unreachable); err != nil {
+		return checkCall.Wrap(ctx, err)
+	}
+	if unreachable == "" {
+		return nil
+	}
+	rights := &pgerr.RightsError{Role: owner, Missing: []string{"pg_signal_backend"}}
+	if !mayExecute {
+		rights.Missing = append(rights.Missing, "EXECUTE ON FUNCTION pg_terminate_backend")
+	}
+	return fmt.Errorf("sessions of %s cannot be evicted: %w", unreachable, rights)
+}
+
+type catalogue struct {
+	role                    string
+	readOnly, schema, usage bool
+	functions, executable   []string
+}
+
+func (c *catalogue) read(ctx context.Context, scan ScanFunc) error {
+	var functions, executable string
+	err := scan(ctx, pgsql.Catalogue, &c.role, &c.readOnly, &c.schema, &c.usage, &functions, &executable)
+	c.functions, c.executable = strings.Split(functions, "\n"), strings.Split(executable, "\n")
+	return err
+}
+
+func (c *catalogue) verdict() error {
+	if !c.schema || !slices.Contains(c.functions, "version") {
+		return c.schemaError(pgerr.BaseSchema)
+	}
+	if rights := c.missingRights(baseFunctions...); rights != nil {
+		return rights
+	}
+	if c.readOnly {
+		return pgerr.ErrReadOnly
+	}
+	return nil
+}
+
+func (c *catalogue) schemaError(want int) error {
+	if !c.schema {
+		return pgerr.NoSchema(want)
+	}
+	return &pgerr.SchemaError{Want: want}
+}
+
+// missingRights returns the rights that the role lacks to call functions of the schema, or nil.
+func (c *catalogue) missingRights(functions ...string) *pgerr.RightsError {
+	e := &pgerr.RightsError{Role: c.role}
+	if !c.usage {
+		e.Missing = append(e.Missing, "USAGE ON SCHEMA fencedstore")
+	}
+	for _, name := range functions {
+		if slices.Contains(c.functions, name) && !slices.Contains(c.executable, name) {
+			e.Missing = append(e.Missing, "EXECUTE ON FUNCTION fencedstore."+name)
+		}
+	}
+	if e.Missing == nil {
+		return nil
+	}
+	return e
+}

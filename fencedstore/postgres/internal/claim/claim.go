@@ -1,0 +1,165 @@
+// Package claim raises the marks of resources. It groups concurrent claims, and evicts older
+// holders that are in the way.
+package claim
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
+	"github.com/fenced-go/fenced/fencedstore/internal/group"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+)
+
+// Config is the part of the store's options that concerns claims, with the defaults filled in.
+type Config struct {
+	LockTimeout     time.Duration
+	EvictAfter      time.Duration
+	DisableEviction bool
+	// Logger returns the logger for warnings.
+	Logger func() *slog.Logger
+	// Evicted is called after each eviction, when the claim holds no connection.
+	Evicted func(ctx context.Context, e Eviction)
+}
+
+// Claimer makes the claims of one store. It is safe for concurrent use.
+type Claimer struct {
+	pool   pool
+	config Config
+	// explicit is set once a claim has found that the session's default isolation level is not
+	// read committed.
+	explicit atomic.Bool
+
+	groups        group.Queue[fencedstore.Fence, groupResult]
+	groupsMissing atomic.Pointer[time.Time] // when claim_many was last found missing or not granted
+
+	limiter limiter
+}
+
+func newClaimer(pool pool, config Config) *Claimer {
+	c := &Claimer{pool: pool, config: config}
+	c.groups.MaxSize, c.groups.MaxDelay, c.groups.Send = maxGroupSize, maxGroupDelay, c.sendGroup
+	return c
+}
+
+// Claim implements [fencedstore.Claimer].
+func (c *Claimer) Claim(ctx context.Context, f fencedstore.Fence) error {
+	if err := pgerr.Package.CheckCall(ctx, "claim", f); err != nil {
+		return err
+	}
+	t := newTakeover(ctx, f, &c.config)
+	if !c.canGroup() {
+		return c.claimAlone(ctx, &t)
+	}
+	// On an exhausted pool, join a group: no busy claim can occupy its spare connection.
+	if !c.pool.Exhausted() {
+		if done, ok := c.groups.TryAlone(); ok {
+			defer done()
+			return c.claimAlone(ctx, &t)
+		}
+	}
+	if claimed, err := c.claimInGroup(ctx, f); claimed || err != nil {
+		return err
+	}
+	t.skipped = true
+	return c.claimAlone(ctx, &t)
+}
+
+// busyPause separates the attempts of a busy claim, so that a short lock_timeout cannot make it spin.
+const busyPause = 20 * time.Millisecond
+
+// claimAlone waits for older transactions, and gives the server's verdict.
+func (c *Claimer) claimAlone(ctx context.Context, t *takeover) error {
+	for {
+		err := c.attempt(ctx, t)
+		if !errors.Is(err, pgerr.ErrBusy) || t.lease == nil || time.Until(t.giveUpAt) < busyPause {
+			return err
+		}
+		select {
+		case <-time.After(busyPause):
+		case <-ctx.Done():
+			return guard.WithCause(ctx, err)
+		}
+	}
+}
+
+func (c *Claimer) attempt(ctx context.Context, t *takeover) error {
+	f := t.fence
+	slot, ok := c.limiter.acquire(ctx, c.pool.Size(), t)
+	switch {
+	case !ok && t.busy != nil:
+		return t.busy
+	case !ok:
+		return c.wrapNoConn(ctx, f, ctx.Err())
+	}
+	defer t.report(ctx) // hooks may need the connection and the slot
+	defer slot.release()
+	conn, release, err := c.pool.acquire(ctx, claimpool.SingleLane)
+	if err != nil {
+		return c.wrapNoConn(ctx, f, err)
+	}
+	defer release()
+	wait := probeWait
+	if !slot.probe {
+		wait = t.wait(c.pool.Exhausted())
+	}
+	err = c.query(ctx, conn, pgsql.Claim(f, wait), nil)
+	if pgerr.HasCode(err, pgerr.CodeLockTimeout) && t.due(slot.probe) {
+		err = c.takeOver(ctx, conn, t, slot.probe, err)
+	}
+	if pgerr.HasCode(err, pgerr.CodeLockTimeout) {
+		t.busy = &pgerr.BusyError{Fence: f, Err: err, EvictErr: t.evictErr}
+		_ = c.query(ctx, conn, pgsql.Holders(f.Resource), t.busy) // only informative
+		return t.busy
+	}
+	return pgerr.WrapOutcome(ctx, "claim", f, pgerr.AsFenceError(f, pgerr.AsSetupError(err)), conn.sent())
+}
+
+// wrapNoConn wraps err, with which the wait for a connection ended.
+func (c *Claimer) wrapNoConn(ctx context.Context, f fencedstore.Fence, err error) error {
+	if ctx.Err() != nil && c.pool.Exhausted() {
+		err = fmt.Errorf("%w: %w", pgerr.ErrPoolExhausted, err)
+	}
+	return pgerr.Wrap(ctx, "claim", f, err)
+}
+
+// query runs st at read committed, as one statement where the session's default allows it.
+// Unless result is nil, st returns one value in JSON.
+func (c *Claimer) query(ctx context.Context, conn conn, st pgsql.Statement, result any) error {
+	text, err := conn.query(ctx, st, c.explicit.Load())
+	if pgerr.HasCode(err, pgerr.CodeIsolation) {
+		c.explicit.Store(true)
+		text, err = conn.query(ctx, st, true)
+	}
+	if result != nil && (err == nil || text != "") {
+		err = cmp.Or(err, json.Unmarshal([]byte(text), result))
+	}
+	return err
+}
+
+// pool is where claims get connections, with any client.
+type pool interface {
+	claimpool.Usage
+	acquire(ctx context.Context, lane claimpool.Lane) (conn conn, release func(), err error)
+	// shared reports whether every connection serves every caller. A wrapper may choose the
+	// database by the context.
+	shared() bool
+}
+
+// conn is a connection of a pool.
+type conn interface {
+	// query runs st, commits, and returns its one value; if explicit, after BEGIN at read
+	// committed. It replaces a session that has become read-only.
+	query(ctx context.Context, st pgsql.Statement, explicit bool) (string, error)
+	// sent reports whether a failed query may have reached the server.
+	sent() bool
+}

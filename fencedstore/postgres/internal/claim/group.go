@@ -1,0 +1,80 @@
+package claim
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+)
+
+const (
+	// maxGroupSize bounds the advisory locks of one transaction.
+	maxGroupSize = 128
+	// maxGroupDelay is the most that a busy claim, a slow network or a dead connection adds
+	// to other claims.
+	maxGroupDelay = 5 * time.Millisecond
+	// recheckGroups is how soon a migration or a grant is noticed.
+	recheckGroups = time.Minute
+)
+
+// groupResult is the outcome of a group. Without err, the other fences are claimed alone.
+type groupResult struct {
+	claimed map[string]fencedstore.Fence // by resource
+	err     error
+}
+
+func (c *Claimer) canGroup() bool {
+	at := c.groupsMissing.Load()
+	return c.pool.shared() && (at == nil || time.Since(*at) > recheckGroups)
+}
+
+func (c *Claimer) claimInGroup(ctx context.Context, f fencedstore.Fence) (claimed bool, err error) {
+	result, sent, err := c.groups.Do(ctx, f)
+	if err == nil {
+		err = result.err
+	}
+	switch {
+	case err == nil:
+		return result.claimed[f.Resource] == f, nil
+	case sent:
+		return false, pgerr.WrapOutcome(ctx, "claim", f, err, true)
+	}
+	return false, c.wrapNoConn(ctx, f, err)
+}
+
+// sendGroup seals the group only when it has a connection, so that a busy pool makes large groups.
+func (c *Claimer) sendGroup(ctx context.Context, seal func() []fencedstore.Fence) groupResult {
+	conn, release, err := c.pool.acquire(ctx, claimpool.GroupLane)
+	if err != nil {
+		return groupResult{err: err}
+	}
+	defer release()
+	queued := seal()
+	fs, byResource := queued[:0], make(map[string]fencedstore.Fence, len(queued))
+	for _, f := range queued {
+		if _, twice := byResource[f.Resource]; !twice {
+			fs, byResource[f.Resource] = append(fs, f), f
+		}
+	}
+	if len(fs) == 0 {
+		return groupResult{}
+	}
+	var skipped []int
+	err = pgerr.AsSetupError(c.query(ctx, conn, pgsql.ClaimMany(fs), &skipped))
+	switch {
+	case err == nil:
+		for _, position := range skipped {
+			delete(byResource, fs[position-1].Resource)
+		}
+		return groupResult{claimed: byResource}
+	case !pgerr.NotCommitted(err, conn.sent()) || errors.Is(err, pgerr.ErrReadOnly):
+		return groupResult{err: err}
+	case errors.Is(err, pgerr.ErrSchema) || errors.Is(err, pgerr.ErrRights):
+		c.groupsMissing.Store(new(time.Now()))
+	}
+	return groupResult{} // one fence may be the cause
+}

@@ -1,0 +1,119 @@
+package claim
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+)
+
+// NewPgx returns a Claimer on db. spare lets it open connections beside a *pgxpool.Pool.
+func NewPgx(db pgxconn.DB, spare bool, config Config) *Claimer {
+	switch db := db.(type) {
+	case *pgxpool.Pool:
+		return newClaimer(pgxPool{pool: db, spare: spare}, config)
+	case interface{ PgConn() *pgconn.PgConn }, interface{ Conn() *pgx.Conn }:
+		return newClaimer(&pgxDB{db: db, turn: make(chan struct{}, 1)}, config)
+	}
+	return newClaimer(&pgxDB{db: db}, config)
+}
+
+type pgxPool struct {
+	pool  *pgxpool.Pool
+	spare bool
+}
+
+func (p pgxPool) acquire(ctx context.Context, lane claimpool.Lane) (conn, func(), error) {
+	return claimpool.Acquire(ctx, p, lane)
+}
+
+func (pgxPool) shared() bool { return true }
+
+// Acquire implements [claimpool.Pool].
+func (p pgxPool) Acquire(ctx context.Context) (conn, func(), error) { return acquirePgx(ctx, p.pool) }
+
+// Size implements [claimpool.Pool].
+func (p pgxPool) Size() int { return int(p.pool.Stat().MaxConns()) }
+
+// Exhausted implements [claimpool.Pool].
+func (p pgxPool) Exhausted() bool {
+	stat := p.pool.Stat()
+	return stat.AcquiredConns() >= stat.MaxConns()
+}
+
+// SpareSource implements [claimpool.Pool].
+func (p pgxPool) SpareSource() claimpool.SpareSource[conn] {
+	if p.spare {
+		return p
+	}
+	return nil
+}
+
+// OpenSpare implements [claimpool.SpareSource].
+func (p pgxPool) OpenSpare() (claimpool.Pool[conn], func(), error) {
+	config := p.pool.Config()
+	config.MaxConns, config.MinConns, config.MinIdleConns = 1, 0, 0
+	spare, err := pgxpool.NewWithConfig(context.Background(), config)
+	return pgxPool{pool: spare}, spare.Close, err
+}
+
+// pgxDB is a single connection, or a wrapper of which nothing is known.
+type pgxDB struct {
+	db   pgxconn.DB
+	turn chan struct{} // serializes claims on a single connection; nil for a wrapper
+}
+
+func (p *pgxDB) acquire(ctx context.Context, _ claimpool.Lane) (conn, func(), error) {
+	if p.turn == nil {
+		return acquirePgx(ctx, p.db)
+	}
+	select {
+	case p.turn <- struct{}{}:
+	case <-ctx.Done():
+		return nil, nil, ctx.Err()
+	}
+	c, release, err := acquirePgx(ctx, p.db)
+	if err != nil {
+		<-p.turn
+		return nil, nil, err
+	}
+	return c, func() {
+		defer func() { <-p.turn }()
+		release()
+	}, nil
+}
+
+func (*pgxDB) shared() bool { return false }
+
+// Size implements [claimpool.Usage].
+func (*pgxDB) Size() int { return 0 }
+
+// Exhausted implements [claimpool.Usage].
+func (*pgxDB) Exhausted() bool { return false }
+
+type pgxConn struct{ *pgxconn.Conn }
+
+func acquirePgx(ctx context.Context, db pgxconn.DB) (conn, func(), error) {
+	c, err := pgxconn.Acquire(ctx, db)
+	if err != nil {
+		return nil, nil, err
+	}
+	return pgxConn{c}, c.Release, nil
+}
+
+func (c pgxConn) sent() bool { return c.Sent() }
+
+func (c pgxConn) query(ctx context.Context, st pgsql.Statement, explicit bool) (value string, err error) {
+	query := func(db pgxconn.Sender) error { return pgxconn.QueryRow(ctx, db, st, &value) }
+	if explicit {
+		_, err = c.InOwnTx(ctx, func(tx pgx.Tx) error { return query(tx) })
+	} else if err = c.RetryIfReadOnly(ctx, func() error { return query(c) }); err == nil {
+		err = c.Replicated()
+	}
+	return value, err
+}

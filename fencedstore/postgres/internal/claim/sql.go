@@ -1,0 +1,102 @@
+package claim
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+)
+
+// NewSQL returns a Claimer on the DB of h.
+func NewSQL(h *sqlwrap.Handle, config Config) *Claimer {
+	return newClaimer(sqlPool{claimpool.NewSQLPool(h)}, config)
+}
+
+type sqlPool struct{ *claimpool.SQLPool }
+
+func (p sqlPool) acquire(ctx context.Context, lane claimpool.Lane) (conn, func(), error) {
+	c, release, err := claimpool.Acquire(ctx, p.SQLPool, lane)
+	return sqlConn{c}, release, err
+}
+
+func (sqlPool) shared() bool { return true }
+
+type sqlConn struct{ *claimpool.SQLConn }
+
+func (sqlConn) sent() bool { return true }
+
+func (c sqlConn) query(ctx context.Context, st pgsql.Statement, explicit bool) (string, error) {
+	ctx = c.Unguarded(ctx)
+	for others := c.PoolConns(); ; others-- {
+		value, err := c.queryOnce(ctx, st, explicit)
+		if err != nil && !pgerr.NotCommitted(err, true) {
+			c.NoteLostReply()
+		}
+		if !pgerr.MayBeReadOnly(err) {
+			return value, err
+		}
+		c.Discard()
+		if others == 0 {
+			return "", pgerr.AsReadOnly(err)
+		}
+		if connErr := c.Reconnect(ctx); connErr != nil {
+			return "", errors.Join(pgerr.AsReadOnly(err), connErr)
+		}
+	}
+}
+
+func (c sqlConn) queryOnce(ctx context.Context, st pgsql.Statement, explicit bool) (value string, err error) {
+	_ = c.withPgxConn(func(conn *pgx.Conn) error { pgxconn.ResetReplicated(conn); return nil })
+	if explicit {
+		value, err = c.queryInTx(ctx, st)
+	} else {
+		value, err = queryValue(ctx, c.QueryContext, st)
+	}
+	if err == nil {
+		err = c.withPgxConn(pgxconn.Replicated)
+	}
+	return value, err
+}
+
+func (c sqlConn) queryInTx(ctx context.Context, st pgsql.Statement) (string, error) {
+	tx, err := c.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = tx.Rollback() }()
+	idle := pgsql.LimitIdle(pgsql.Timeout(ctx, pgsql.OwnIdle))
+	if _, err := tx.ExecContext(ctx, idle.SQL, idle.Args...); err != nil {
+		return "", err
+	}
+	value, err := queryValue(ctx, tx.QueryContext, st)
+	if err != nil {
+		return "", err
+	}
+	return value, tx.Commit()
+}
+
+// queryValue reads to the end of the result, which comes after the commit.
+func queryValue(ctx context.Context, query func(context.Context, string, ...any) (*sql.Rows, error), st pgsql.Statement) (value string, err error) {
+	rows, err := query(ctx, st.SQL, st.Args...)
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = rows.Close() }()
+	for err = sql.ErrNoRows; rows.Next(); {
+		err = rows.Scan(&value)
+	}
+	return value, cmp.Or(rows.Err(), err)
+}
+
+// withPgxConn calls fn with the pgx connection, or with nil for other drivers.
+func (c sqlConn) withPgxConn(fn func(*pgx.Conn) error) error {
+	return c.Raw(func(raw any) error { return fn(pgxconn.FromDriver(sqlwrap.DriverConn(raw))) })
+}

@@ -1,0 +1,36 @@
+package dialect
+
+import (
+	"fmt"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+)
+
+// CheckAutocommit refuses a text that cannot run in a guarded transaction made for it.
+func CheckAutocommit(text sqltext.Text) error {
+	if command := text.Find(sqltext.Begin | sqltext.End | sqltext.Savepoint); command != "" {
+		return pgerr.Package.Invalid("sql", fmt.Sprintf("has a statement %s, which may end the guard with its transaction: use BeginTx or InTx", command))
+	}
+	if command := text.Find(sqltext.Standalone); command != "" {
+		return pgerr.Package.Invalid("sql", fmt.Sprintf("has a statement %s, which cannot run in a transaction and so cannot be guarded: send it without a fence", command))
+	}
+	if text.Has(sqltext.ClientCopy) { // the server would wait for rows that never come
+		return pgerr.Package.Invalid("sql", "has a COPY from or to the client: use InTx, and CopyFrom of its transaction or CopyTo of its connection")
+	}
+	return nil
+}
+
+// CheckInTx refuses a text that would end a guarded transaction, which the caller then
+// rolls back. closed is the client's error for a transaction that has ended.
+func CheckInTx(text sqltext.Text, closed error) error {
+	command := text.Find(sqltext.End)
+	if command == "" {
+		return nil
+	}
+	return &fencedstore.ArgumentError{
+		Package: string(pgerr.Package), Name: "sql", Err: closed,
+		Reason: fmt.Sprintf("has a statement %s, which would end the guard: nothing is committed; call Commit or Rollback instead", command),
+	}
+}

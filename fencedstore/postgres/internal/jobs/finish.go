@@ -1,0 +1,141 @@
+package jobs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxtx"
+)
+
+// Finish runs fn, which may be nil, and marks the job as done in the same transaction.
+func (q *Queue) Finish(ctx context.Context, j Job, fn func(tx pgx.Tx) error) error {
+	const op = "finish"
+	f := q.fence(j)
+	if err := j.validate(); err != nil {
+		return err
+	}
+	conn, err := pgxconn.Acquire(ctx, q.db)
+	if err != nil {
+		return pgerr.Wrap(ctx, op, f, err)
+	}
+	defer conn.Release()
+	tx, state, err := q.beginFinish(ctx, conn, j)
+	if err != nil {
+		return pgerr.Wrap(ctx, op, f, err)
+	}
+	switch err := fencedstore.ReportWrite(ctx, state.verdict(f)); {
+	case errors.Is(err, pgerr.ErrJobDone):
+		fn = func(tx pgx.Tx) error { return q.lockRow(ctx, tx, j) }
+	case err != nil:
+		pgxconn.Rollback(ctx, tx)
+		return err
+	}
+	_, err = pgxtx.Run(ctx, conn, tx, pgxtx.WrapCommitAs(op, f), fn)
+	return err
+}
+
+// beginFinish sends BEGIN and the UPDATE that finishes the job together.
+func (q *Queue) beginFinish(ctx context.Context, conn *pgxconn.Conn, j Job) (tx pgx.Tx, state *jobState, err error) {
+	err = conn.Retry(ctx, func() error {
+		b := &pgx.Batch{}
+		b.BeginTx(pgx.TxOptions{})
+		b.Queue(pgsql.MarkTx)
+		pgxconn.Queue(b, pgsql.LimitIdle(pgsql.Timeout(ctx, pgsql.DefaultIdle)))
+		state = q.queueUpdate(b, j, "done_at = clock_timestamp()")
+		tx, err = conn.Begin(ctx, b)
+		return err
+	})
+	return tx, state, err
+}
+
+// lockRow is the work of a Finish whose job is done already. The lock counts as a write. Only a
+// commit that has written waits for a synchronous standby, and the wait of the first Finish may
+// have been cancelled.
+func (q *Queue) lockRow(ctx context.Context, tx pgx.Tx, j Job) error {
+	if _, err := tx.Exec(ctx, "select from "+q.table+" where id = $1::int8 for key share", j.ID); err != nil {
+		return pgerr.Wrap(ctx, "finish", q.fence(j), err)
+	}
+	return nil
+}
+
+// Postpone makes the job due d from now.
+func (q *Queue) Postpone(ctx context.Context, j Job, d time.Duration) error {
+	const op = "postpone"
+	f := q.fence(j)
+	if err := j.validate(); err != nil {
+		return err
+	}
+	if d < 0 {
+		return pgerr.Package.Invalid("d", fmt.Sprintf("is %v", d))
+	}
+	conn, err := pgxconn.Acquire(ctx, q.db)
+	if err != nil {
+		return pgerr.Wrap(ctx, op, f, err)
+	}
+	defer conn.Release()
+	var state *jobState
+	err = conn.Autocommit(ctx, func() error {
+		b := &pgx.Batch{}
+		state = q.queueUpdate(b, j, "due = clock_timestamp() + $3::int8 * interval '1 microsecond'", d.Microseconds())
+		return conn.SendBatch(ctx, b).Close()
+	})
+	if err != nil {
+		return pgerr.WrapOutcome(ctx, op, f, err, conn.Sent())
+	}
+	return fencedstore.ReportWrite(ctx, state.verdict(f))
+}
+
+// queueUpdate adds to b an UPDATE of the attempt's row, whose args begin at $3, and a query of
+// that row. Sending b fills in the result.
+func (q *Queue) queueUpdate(b *pgx.Batch, j Job, assignment string, args ...any) *jobState {
+	s := &jobState{}
+	update := "update " + q.table + " set " + assignment + " where id = $1::int8 and attempt = $2::int8 and done_at is null"
+	b.Queue(update, append([]any{j.ID, j.Attempt}, args...)...).Exec(func(tag pgconn.CommandTag) error {
+		s.changed = tag.RowsAffected() > 0
+		return nil
+	})
+	b.Queue("select attempt, done_at is not null from "+q.table+" where id = $1::int8", j.ID).Query(func(rows pgx.Rows) error {
+		for rows.Next() {
+			s.found = true
+			if err := rows.Scan(&s.attempt, &s.done); err != nil {
+				return err
+			}
+		}
+		return rows.Err()
+	})
+	return s
+}
+
+// jobState is a row as a statement about an attempt left it.
+type jobState struct {
+	found   bool
+	changed bool // by the statement
+	attempt int64
+	done    bool
+}
+
+// verdict is nil when the statement changed the row.
+func (s jobState) verdict(f fencedstore.Fence) error {
+	switch {
+	case s.changed:
+		return nil
+	case !s.found:
+		return fmt.Errorf("postgres: %s: %w", f.Resource, fencedstore.ErrNotFound)
+	case s.attempt > f.ID:
+		return &fencedstore.StaleError{Fence: f, Newest: s.attempt}
+	case s.attempt < f.ID:
+		return &fencedstore.NotClaimedError{Fence: f, Newest: s.attempt}
+	case !s.done:
+		return fmt.Errorf("postgres: %s: %w", f.Resource, pgerr.ErrSuppressed)
+	}
+	return pgerr.ErrJobDone
+}

@@ -1,0 +1,107 @@
+// Package jobs runs work that needs no lock: once for a key, or for each row of a table.
+package jobs
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxtx"
+)
+
+// RunOnce runs fn unless key is done, and records key in the same transaction.
+func RunOnce(ctx context.Context, db pgxconn.DB, key string, fn func(tx pgx.Tx) error) (ran bool, err error) {
+	if err := checkOnce(db, key, fn); err != nil {
+		return false, err
+	}
+	call := onceCall(key)
+	conn, err := pgxconn.Acquire(ctx, db)
+	if err != nil {
+		return false, call.Wrap(ctx, err)
+	}
+	defer conn.Release()
+	tx, first, err := beginOnce(ctx, conn, key)
+	if err != nil {
+		return false, call.Wrap(ctx, asOnceError(ctx, err))
+	}
+	if !first {
+		fn = nil // fencedstore.once has written, so the commit still waits for a standby
+	}
+	committed, err := pgxtx.Run(ctx, conn, tx, call.WrapCommit, fn)
+	return first && committed, err
+}
+
+// Once records key in tx, and reports whether tx is the first transaction to do so.
+func Once(ctx context.Context, tx pgx.Tx, key string) (first bool, err error) {
+	if err := checkKey(key); err != nil {
+		return false, err
+	}
+	call := onceCall(key)
+	if guard.IsNil(tx) {
+		return false, call.Wrap(ctx, pgerr.ErrNilTx)
+	}
+	if err := pgerr.Package.CheckContext(ctx); err != nil {
+		return false, call.Wrap(ctx, err)
+	}
+	st := onceStatement(ctx, key, pgsql.CallerIdle(ctx))
+	if err := tx.QueryRow(ctx, st.SQL, st.Args...).Scan(&first); err != nil {
+		return false, call.Wrap(ctx, asOnceError(ctx, err))
+	}
+	return first, nil
+}
+
+func onceCall(key string) pgerr.Call { return pgerr.Call(fmt.Sprintf("once %q", key)) }
+
+func onceStatement(ctx context.Context, key string, idle time.Duration) pgsql.Statement {
+	wait := pgsql.Timeout(ctx, 0)
+	wait -= wait / 8 // so that the server's answer arrives before ctx ends
+	return pgsql.Once(key, wait, pgsql.Timeout(ctx, idle))
+}
+
+// beginOnce sends BEGIN and fencedstore.once together.
+func beginOnce(ctx context.Context, conn *pgxconn.Conn, key string) (tx pgx.Tx, first bool, err error) {
+	err = conn.Retry(ctx, func() error {
+		b, st := &pgx.Batch{}, onceStatement(ctx, key, pgsql.DefaultIdle)
+		b.BeginTx(pgx.TxOptions{})
+		b.Queue(st.SQL, st.Args...).QueryRow(func(row pgx.Row) error { return row.Scan(&first) })
+		b.Queue(pgsql.MarkTx)
+		tx, err = conn.Begin(ctx, b)
+		return err
+	})
+	return tx, first, err
+}
+
+func checkOnce(db pgxconn.DB, key string, fn func(tx pgx.Tx) error) error {
+	switch {
+	case guard.IsNil(db):
+		return pgerr.Package.Invalid("db", "is nil")
+	case fn == nil:
+		return pgerr.Package.Invalid("fn", "is nil")
+	}
+	return checkKey(key)
+}
+
+func checkKey(key string) error {
+	switch {
+	case key == "":
+		return pgerr.Package.Invalid("key", "is empty")
+	case len(key) > fencedstore.MaxResource:
+		return pgerr.Package.Invalid("key", fmt.Sprintf("has %d bytes, at most %d are allowed", len(key), fencedstore.MaxResource))
+	}
+	return nil
+}
+
+// asOnceError converts err of fencedstore.once, whose wait either of the session's timeouts may end.
+func asOnceError(ctx context.Context, err error) error {
+	if pgerr.HasCode(err, pgerr.CodeLockTimeout) || pgerr.HasCode(err, pgerr.CodeCancelled) && ctx.Err() == nil {
+		err = fmt.Errorf("%w: %w", pgerr.ErrInProgress, err)
+	}
+	return pgerr.AsSetupError(err)
+}

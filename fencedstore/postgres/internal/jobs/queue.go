@@ -1,0 +1,116 @@
+package jobs
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+)
+
+// Queue hands out the rows of a table. See postgres.Queue for the contract.
+type Queue struct {
+	db          pgxconn.DB
+	table       string // quoted
+	maxAttempts int
+	// explicit is set once Take has met a 40001: the session's default isolation level does not
+	// go with SKIP LOCKED.
+	explicit atomic.Bool
+}
+
+// Job is one attempt at a row.
+type Job struct{ ID, Attempt int64 }
+
+// validate refuses what Take cannot have returned. A row that was never taken has attempt
+// 0, so that a Job with attempt 0 would pass for its latest.
+func (j Job) validate() error {
+	if j.Attempt < 1 {
+		return pgerr.Package.Invalid("j", fmt.Sprintf("has the attempt %d: nobody took it", j.Attempt))
+	}
+	return nil
+}
+
+// NewQueue returns the queue of table. A maxAttempts of 0 means no limit.
+func NewQueue(db pgxconn.DB, table pgx.Identifier, maxAttempts int) (*Queue, error) {
+	switch {
+	case guard.IsNil(db):
+		return nil, pgerr.Package.Invalid("db", "is nil")
+	case len(table) == 0 || slices.Contains(table, ""):
+		return nil, pgerr.Package.Invalid("table", "is empty")
+	case maxAttempts < 0:
+		return nil, pgerr.Package.Invalid("MaxAttempts", fmt.Sprintf("is %d", maxAttempts))
+	}
+	return &Queue{db: db, table: table.Sanitize(), maxAttempts: maxAttempts}, nil
+}
+
+// fence returns an attempt as a fence, for errors.
+func (q *Queue) fence(j Job) fencedstore.Fence {
+	return fencedstore.Fence{Resource: fmt.Sprintf("%s/%d", strings.ReplaceAll(q.table, `"`, ""), j.ID), ID: j.Attempt}
+}
+
+// maxTake bounds how many jobs are taken at once.
+const maxTake = 10_000
+
+// Take hands out at most n jobs that are due, for the length of lease.
+func (q *Queue) Take(ctx context.Context, n int, lease time.Duration) ([]Job, error) {
+	switch {
+	case n < 1 || n > maxTake:
+		return nil, pgerr.Package.Invalid("n", fmt.Sprintf("is %d, it must be from 1 to %d", n, maxTake))
+	case lease < time.Millisecond:
+		return nil, pgerr.Package.Invalid("lease", fmt.Sprintf("is %v, less than a millisecond", lease))
+	}
+	call := pgerr.Call("take from " + q.table)
+	conn, err := pgxconn.Acquire(ctx, q.db)
+	if err != nil {
+		return nil, call.Wrap(ctx, err)
+	}
+	defer conn.Release()
+	jobs, sent, err := q.take(ctx, conn, n, lease)
+	if err := call.WrapCommit(ctx, err, sent); err != nil {
+		return nil, err
+	}
+	slices.SortFunc(jobs, func(a, b Job) int { return cmp.Compare(a.ID, b.ID) })
+	return jobs, nil
+}
+
+// take is one statement where the session's default isolation level allows it.
+// sent says that an error may hide a commit.
+func (q *Queue) take(ctx context.Context, conn *pgxconn.Conn, n int, lease time.Duration) (jobs []Job, sent bool, err error) {
+	query := func(db pgxconn.Sender) (err error) {
+		jobs, err = pgxconn.QueryAll(ctx, db, q.takeStatement(n, lease), pgx.RowToStructByPos[Job])
+		return err
+	}
+	if !q.explicit.Load() {
+		err = conn.RetryIfReadOnly(ctx, func() error { return query(conn) })
+		if err == nil {
+			return jobs, true, conn.Replicated()
+		}
+		if !pgerr.HasCode(err, pgerr.CodeSerialization) {
+			return nil, conn.Sent(), err
+		}
+		q.explicit.Store(true)
+	}
+	sent, err = conn.InOwnTx(ctx, func(tx pgx.Tx) error { return query(tx) })
+	return jobs, sent, err
+}
+
+// takeStatement compares with now(), not clock_timestamp(), so that the index can be used. Since
+// the CTE locks rows, Postgres does not fold it into the UPDATE, which might then take more than
+// n. The casts are for tables with other types: a job whose columns cannot be read is not handed out.
+func (q *Queue) takeStatement(n int, lease time.Duration) pgsql.Statement {
+	sql := "with due as (select id from " + q.table + " where done_at is null and due <= now()" +
+		" and ($3::int8 = 0 or coalesce(attempt, 0) < $3::int8) order by due, id limit $1::int8 for update skip locked)" +
+		" update " + q.table + " j set attempt = coalesce(j.attempt, 0) + 1, due = clock_timestamp() + $2::int8 * interval '1 microsecond'" +
+		" from due where j.id = due.id and (select " + pgsql.Durable + ") returning j.id::int8, j.attempt::int8"
+	return pgsql.Statement{SQL: sql, Args: []any{n, lease.Microseconds(), q.maxAttempts}}
+}

@@ -1,0 +1,78 @@
+package pgerr
+
+import (
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// A call makes its error in two steps. The first depends on the statement that failed:
+// AsFenceError if the statement compares the call's fence, AsSetupError if it only calls the
+// schema, AsUnfencedError if it is the caller's. The second is in wrap.go.
+
+// refusal has the text of verdict, and also matches cause.
+type refusal struct{ verdict, cause error }
+
+func (e *refusal) Error() string   { return e.verdict.Error() }
+func (e *refusal) Unwrap() []error { return []error{e.verdict, e.cause} }
+
+// AsFenceError converts err of a statement that compares f with the newest fence: a claim, a
+// guard, or a write in row mode. A refusal of f becomes the error of package fencedstore.
+//
+// Statements after a guard can only be refused for another fence. Their errors must stay the
+// server's, because a caller that stops on ErrStale would give up a healthy lock.
+func AsFenceError(f fencedstore.Fence, err error) error {
+	code, detail := SQLState(err)
+	mark, _ := fencedstore.ParseID(detail) // 0, not known, if it is no fence ID
+	switch code {
+	case CodeStale:
+		return &refusal{&fencedstore.StaleError{Fence: f, Newest: mark}, err}
+	case CodeReused:
+		return &refusal{&fencedstore.FenceReusedError{Fence: f}, err}
+	case CodeNotClaimed:
+		return &refusal{&fencedstore.NotClaimedError{Fence: f, Newest: mark}, err}
+	}
+	return err
+}
+
+// AsSetupError converts err of a statement that only calls a function of the schema. A missing
+// schema or function becomes an ErrSchema, and a missing right an ErrRights.
+func AsSetupError(err error) error {
+	switch code, _ := SQLState(err); code {
+	case CodeNoSchema: // the server's text adds nothing: %.0w wraps its error without printing it
+		return fmt.Errorf("%w%.0w", NoSchema(BaseSchema), err)
+	case CodeNoFunction:
+		return fmt.Errorf("%w (%w)", &SchemaError{Want: BaseSchema}, err)
+	case CodePrivilege:
+		return fmt.Errorf("%w: %w", ErrRights, err)
+	}
+	return err
+}
+
+// AsUnfencedError converts err of any statement. The refusal of a protected table that was shown
+// no fence becomes an *UnfencedError.
+func AsUnfencedError(err error) error {
+	if code, resource := SQLState(err); code == CodeNoFence && !errors.Is(err, fencedstore.ErrNoFence) {
+		return &refusal{&UnfencedError{Resource: resource, Err: err}, err}
+	}
+	return err
+}
+
+// AsReadOnly makes err an ErrReadOnly.
+func AsReadOnly(err error) error { return fmt.Errorf("%w: %w", ErrReadOnly, err) }
+
+// AsBadConn makes err a driver.ErrBadConn, and keeps its text. database/sql repeats such a call on
+// other connections, the last time on a new connection.
+func AsBadConn(err error) error { return &refusal{err, driver.ErrBadConn} }
+
+// asLockTableError makes err an ErrLockTableFull if the lock table is full. Only the hint tells this
+// from other shortages of memory, and names the setting in every language.
+func asLockTableError(err error) error {
+	if HasCode(err, CodeOutOfMemory) && strings.Contains(hint(err), "max_locks_per_transaction") && !errors.Is(err, ErrLockTableFull) {
+		return fmt.Errorf("%w: %w", ErrLockTableFull, err)
+	}
+	return err
+}

@@ -1,0 +1,178 @@
+package pgerr
+
+import (
+	"cmp"
+	"database/sql"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+)
+
+// The SQLSTATEs of the SQL functions. Class ZF belongs to no standard, so that code that repeats a
+// transaction on 40001 leaves them alone.
+const (
+	CodeStale      = "ZF001"
+	CodeReused     = "ZF002"
+	CodeNotClaimed = "ZF003"
+	CodeNoFence    = "ZF004"
+	CodeIsolation  = "ZF005"
+	CodeNumbering  = "ZF006"
+)
+
+// The server's own SQLSTATEs.
+const (
+	CodeSerialization     = "40001"
+	CodeCompletionUnknown = "40003"
+	CodeActiveTransaction = "25001"
+	CodeReadOnly          = "25006"
+	CodeUnsupported       = "0A000"
+	CodeIdleTimeout       = "25P03"
+	CodePrivilege         = "42501"
+	CodeOutOfMemory       = "53200"
+	CodeLockTimeout       = "55P03"
+	CodeCancelled         = "57014" // also by statement_timeout
+	CodeNoFunction        = "42883"
+	CodeNoSchema          = "3F000"
+)
+
+// How drivers other than pgx show an error of the server.
+type (
+	sqlStateError interface {
+		error
+		SQLState() string
+	}
+	libpqError interface {
+		error
+		Get(field byte) string
+	}
+	pgdriverError interface {
+		error
+		Field(field byte) string
+	}
+)
+
+// SQLState reads code and detail from the error of any driver; "" if err is not the server's.
+func SQLState(err error) (code, detail string) {
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return pg.Code, pg.Detail
+	}
+	if other, ok := errors.AsType[sqlStateError](err); ok {
+		return other.SQLState(), field(err, 'D')
+	}
+	return field(err, 'C'), field(err, 'D')
+}
+
+// field returns a field of the server's error from a driver other than pgx, by its letter
+// in the protocol; "" if there is none.
+func field(err error, letter byte) string {
+	if other, ok := errors.AsType[libpqError](err); ok {
+		return other.Get(letter)
+	}
+	if other, ok := errors.AsType[pgdriverError](err); ok {
+		return other.Field(letter)
+	}
+	return ""
+}
+
+func hint(err error) string {
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return pg.Hint
+	}
+	return field(err, 'H')
+}
+
+// Constraint returns the error's field for a constraint, in which guard_many names the resource
+// that it refused.
+func Constraint(err error) string {
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return pg.ConstraintName
+	}
+	return field(err, 'n')
+}
+
+// HasCode reports whether err is the server's error with that SQLSTATE.
+func HasCode(err error, code string) bool {
+	got, _ := SQLState(err)
+	return got == code
+}
+
+// MayBeReadOnly reports whether err may come from a read-only session. A standby answers
+// BEGIN READ WRITE with "feature not supported".
+func MayBeReadOnly(err error) bool {
+	return err != nil && (HasCode(err, CodeReadOnly) || HasCode(err, CodeUnsupported))
+}
+
+// maxAttempts bounds RetrySerialization.
+const maxAttempts = 3
+
+// RetrySerialization repeats try, with a new snapshot, while the server reports 40001: another
+// transaction came between the snapshot and the lock, and nothing has taken effect yet.
+func RetrySerialization(try func() error) error {
+	for attempt := 1; ; attempt++ {
+		if err := try(); !HasCode(err, CodeSerialization) || attempt == maxAttempts {
+			return err
+		}
+	}
+}
+
+// NotCommitted reports whether err rules a commit out. Unless sent is true, an error that is not
+// the server's comes from before anything was sent.
+func NotCommitted(err error, sent bool) bool {
+	if errors.Is(err, ErrNotReplicated) {
+		return false
+	}
+	if code, _ := SQLState(err); code != "" {
+		return !endedSession(err) && code != CodeCompletionUnknown && (!sent || !lostServer(code))
+	}
+	var before pgx.ErrPreprocessingBatch
+	var connect *pgconn.ConnectError
+	return !sent || errors.As(err, &before) || errors.As(err, &connect) ||
+		errors.Is(err, pgx.ErrTxCommitRollback) || pgconn.SafeToRetry(err)
+}
+
+// CommitRolledBack reports whether an error of any driver's Commit rules a commit out.
+func CommitRolledBack(err error) bool {
+	return errors.Is(err, txguard.ErrRolledBack) || errors.Is(err, sql.ErrTxDone) || NotCommitted(err, true) || libpqRolledBack(err)
+}
+
+// libpqRolledBack reports whether lib/pq rolled back instead, because a statement of the
+// transaction had failed. Its error has no type and no SQLSTATE.
+func libpqRolledBack(err error) bool {
+	for ; err != nil; err = errors.Unwrap(err) {
+		if strings.EqualFold(err.Error(), "pq: could not complete operation in a failed transaction") {
+			return true
+		}
+	}
+	return false
+}
+
+// lostServer reports whether the error may be a pooler's, about a server that has gone.
+// Only a server goes on with the session afterwards.
+func lostServer(code string) bool { return strings.HasPrefix(code, "08") }
+
+// fatalClasses begin the SQLSTATEs with which a server may end a session during a commit:
+// lost connections, timeouts, exhausted resources, shutdowns, I/O and internal errors.
+var fatalClasses = []string{"08", "25P04", "53", "57P", "58", "XX"}
+
+// endedSession reports whether the server may have committed and then ended the session
+// with err. A session that was idle inside the transaction has not committed.
+func endedSession(err error) bool {
+	code, _ := SQLState(err)
+	severity := cmp.Or(field(err, 'V'), field(err, 'S'))
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
+		severity = cmp.Or(pg.SeverityUnlocalized, pg.Severity)
+	}
+	switch severity {
+	case "ERROR":
+		return false
+	case "FATAL", "PANIC":
+		return code != CodeIdleTimeout
+	}
+	// lib/pq has the severity only in the language of lc_messages.
+	return slices.ContainsFunc(fatalClasses, func(class string) bool { return strings.HasPrefix(code, class) })
+}

@@ -1,0 +1,65 @@
+package pgerr
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+)
+
+// Wrap wraps err of a call that certainly had no effect.
+func Wrap(ctx context.Context, op string, f fencedstore.Fence, err error) error {
+	if r, ok := errors.AsType[*refusal](AsUnfencedError(err)); ok {
+		return observe(ctx, op, r)
+	}
+	return Package.Wrap(ctx, op, f, asLockTableError(err))
+}
+
+// WrapOutcome wraps err, which may be nil, of a call that may have had an effect. For sent, see
+// [NotCommitted].
+func WrapOutcome(ctx context.Context, op string, f fencedstore.Fence, err error, sent bool) error {
+	switch {
+	case err == nil:
+		return nil
+	case NotCommitted(err, sent):
+		return Wrap(ctx, op, f, err)
+	}
+	return observe(ctx, op, &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: guard.WithCause(ctx, err)})
+}
+
+// WrapCommit wraps err, which may be nil, of a transaction's end. sent says that COMMIT was sent.
+func WrapCommit(ctx context.Context, op string, f fencedstore.Fence, err error, sent bool) error {
+	if err != nil && !sent {
+		return Wrap(ctx, op, f, err)
+	}
+	return WrapOutcome(ctx, op, f, err, true)
+}
+
+// observe reports the error of a write to the observers, and returns it.
+func observe(ctx context.Context, op string, err error) error {
+	if op == "claim" {
+		return err
+	}
+	return fencedstore.ReportWrite(ctx, err)
+}
+
+// Call names a call that has no fence.
+type Call string
+
+// Wrap wraps err of a call that had no effect.
+func (c Call) Wrap(ctx context.Context, err error) error {
+	return fmt.Errorf("postgres: %s: %w", c, guard.WithCause(ctx, AsUnfencedError(err)))
+}
+
+// WrapCommit is the function [WrapCommit] for a call without a fence.
+func (c Call) WrapCommit(ctx context.Context, err error, sent bool) error {
+	switch {
+	case err == nil:
+		return nil
+	case !sent || NotCommitted(err, true):
+		return c.Wrap(ctx, err)
+	}
+	return c.Wrap(ctx, fencedstore.ReportWrite(ctx, &fencedstore.UnknownOutcomeError{Op: "commit", Err: err}))
+}

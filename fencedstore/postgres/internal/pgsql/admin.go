@@ -1,0 +1,52 @@
+package pgsql
+
+import "time"
+
+// Version returns the number of the newest migration.
+const Version = "select fencedstore.version()"
+
+// Catalogue returns the role, whether the session is read-only, whether the schema exists and may
+// be used, its functions, and those that the role may execute. It needs neither rights nor the schema.
+const Catalogue = `
+select format('%I', current_user),
+       current_setting('transaction_read_only') = 'on',
+       n.oid is not null,
+       coalesce(has_schema_privilege(n.oid, 'usage'), false),
+       array_to_string(array(select proname from pg_proc where pronamespace = n.oid), chr(10)),
+       array_to_string(array(select proname from pg_proc where pronamespace = n.oid and has_function_privilege(oid, 'execute')), chr(10))
+  from (select to_regnamespace('fencedstore')::oid) n(oid)`
+
+// UnreachableRoles finds the login roles that may guard, and whose sessions neither this role nor
+// the owner of evict_older may end. Of superusers it considers only the connected role.
+const UnreachableRoles = `
+with owner as (select proowner from pg_proc where oid = 'fencedstore.evict_older'::regproc),
+     actor as (select oid, rolsuper from pg_roles
+                where (rolname = current_user or oid = (table owner))
+                  and has_function_privilege(oid, 'pg_terminate_backend(int, bigint)', 'execute'))
+select (table owner)::regrole::text, (table owner) in (select oid from actor), coalesce(string_agg(format('%I', rolname), ', '), '')
+  from pg_roles r
+ where rolcanlogin and (rolname = session_user or not rolsuper and has_function_privilege(r.oid, 'fencedstore.guard'::regproc, 'execute'))
+   and not exists (select from actor a where a.rolsuper
+                       or not r.rolsuper and (pg_has_role(a.oid, r.oid, 'usage') or pg_has_role(a.oid, 'pg_signal_backend', 'usage')))`
+
+// Evict ends the sessions that guard resource, and returns their process IDs.
+func Evict(resource string) Statement {
+	return statement("select fencedstore.evict($1::text)", EncodeResource(resource))
+}
+
+// Marks returns a row of JSON for each of resources.
+func Marks(resources []string) Statement {
+	names := make([]string, len(resources))
+	for i, resource := range resources {
+		names[i] = EncodeResource(resource)
+	}
+	return statement("select to_json(m) from fencedstore.marks($1::text::text[]) m", arrayLiteral(names))
+}
+
+// Forget deletes up to limit marks that are older than age, and returns their number.
+func Forget(age time.Duration, limit int, oneCounter bool) Statement {
+	return statement("select fencedstore.forget(now() - make_interval(secs => $1::float8), $2::int4, $3::bool)", age.Seconds(), limit, oneCounter)
+}
+
+// Raise lifts all marks to id, or above the clock for 0, and returns how many it lifted.
+func Raise(id int64) Statement { return statement("select fencedstore.raise(nullif($1::int8, 0))", id) }

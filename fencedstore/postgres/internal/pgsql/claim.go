@@ -1,0 +1,32 @@
+package pgsql
+
+import (
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// Claim claims f, and waits for older transactions for at most wait.
+func Claim(f fencedstore.Fence, wait time.Duration) Statement {
+	return Statement{"select fencedstore.claim($1::text, $2::int8, $3::bytea, $4::int8)", fenceArgs(f, wait)}
+}
+
+// ClaimMany claims fs without waiting. It returns, in JSON, the positions from 1 that it skipped.
+func ClaimMany(fs []fencedstore.Fence) Statement {
+	return Statement{"select to_json(fencedstore.claim_many($1::text[], $2::int8[], $3::bytea[]))::text", arrayArgs(fs)}
+}
+
+// TakeOver evicts an older holder whose claim is at least minAge old, and claims f. It returns
+// its result in JSON.
+func TakeOver(f fencedstore.Fence, wait, minAge time.Duration) Statement {
+	return Statement{
+		"select to_json(fencedstore.take_over($1::text, $2::int8, $3::bytea, $4::int8, $5::int8))::text",
+		append(fenceArgs(f, wait), milliseconds(minAge)),
+	}
+}
+
+// Holders returns, in JSON, the fields of a BusyError that say who guards resource.
+func Holders(resource string) Statement {
+	return statement("select json_build_object('PIDs', array_remove(array_agg(pid), null), 'Prepared', array_remove(array_agg(prepared), null))::text"+
+		" from fencedstore.holders($1::text)", EncodeResource(resource))
+}

@@ -1,0 +1,98 @@
+package pgsql
+
+import (
+	"strings"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+)
+
+// maxSmallSet is the most fences for which guard_many takes two locks each. For more it takes one.
+const maxSmallSet = 32
+
+// Guard returns the statements that guard a transaction by fs, and set its idle timeout. The
+// first statement is a SELECT.
+func Guard(fs txguard.Fences, idle time.Duration) []Statement {
+	if len(fs.All) == 1 {
+		return []Statement{{guardSQL, fenceArgs(fs.First(), idle)}}
+	}
+	args := append(arrayArgs(fs.All), milliseconds(idle))
+	if fs.Optional == 0 {
+		return []Statement{{guardManySQL, args}}
+	}
+	block := guardOptionalSQL
+	if len(fs.All) > maxSmallSet {
+		block = guardOptionalLargeSQL
+	}
+	return []Statement{{guardOptionalArgsSQL, append(args, int64(fs.Required()))}, {SQL: block}}
+}
+
+// GuardOutsideSavepoints is [Guard], but the server refuses it inside a savepoint (SQLSTATE 25001).
+func GuardOutsideSavepoints(fs txguard.Fences, idle time.Duration) []Statement {
+	statements := Guard(fs, idle)
+	statements[0].SQL = "select pg_catalog.pg_export_snapshot()," + strings.TrimPrefix(statements[0].SQL, "select")
+	return statements
+}
+
+// CallsGuard reports whether sql is a statement of [Guard] that needs the schema to be prepared.
+func CallsGuard(sql string) bool { return sql == guardSQL || sql == guardManySQL }
+
+const (
+	guardSQL = "select fencedstore.guard($1::text, $2::int8, $3::bytea, $4::int8)"
+	// The arrays are text, which drivers of database/sql can send.
+	guardManySQL = "select fencedstore.guard_many($1::text[], $2::int8[], $3::bytea[], $4::int8)"
+
+	// guardOptionalSQL guards fences of which only the first few must have been claimed. It
+	// skips another one if the mark is lower or missing. It locks in the order of guard_many.
+	// As a DO block it needs no migration and no grant, but it can have no parameters:
+	// guardOptionalArgsSQL passes them in settings of the transaction.
+	guardOptionalArgsSQL = "select set_config('fencedstore.resources', $1::text, true), set_config('fencedstore.ids', $2::text, true)," +
+		" set_config('fencedstore.holders', $3::text, true) is null, set_config('fencedstore.left_ms', $4::int8::text, true)," +
+		" set_config('fencedstore.required', $5::int8::text, true)"
+	guardOptionalSQL = `do $$ declare f record; begin
+  for f in select * from unnest(current_setting('fencedstore.resources')::text[], current_setting('fencedstore.ids')::int8[],
+                                current_setting('fencedstore.holders')::bytea[]) with ordinality a(resource, id, holder, n)
+            order by hashtext(resource collate "C") loop
+    begin
+      perform fencedstore.guard(f.resource, f.id, f.holder, nullif(current_setting('fencedstore.left_ms'), '')::int8);
+    exception when sqlstate 'ZF001' or sqlstate 'ZF002' or sqlstate 'ZF003' then
+      if f.n <= current_setting('fencedstore.required')::int8 or not (sqlstate = 'ZF003' or sqlerrm like '%below the floor') then
+        declare mark text; begin
+          get stacked diagnostics mark = pg_exception_detail;
+          raise using errcode = sqlstate, message = sqlerrm, detail = mark, constraint = f.resource;
+        end;
+      end if;
+    end;
+  end loop;
+end $$`
+
+	// guardOptionalLargeSQL is guardOptionalSQL for large sets, where a guard for each fence would
+	// take two locks and copy fencedstore.shown. It tries each optional fence and rolls the attempt
+	// back by raising ZF999. Then one guard_many locks all fences that apply.
+	guardOptionalLargeSQL = `do $$ declare
+  resources text[] := current_setting('fencedstore.resources');
+  ids int8[] := current_setting('fencedstore.ids');
+  holders bytea[] := current_setting('fencedstore.holders');
+  applies bool[] := array_fill(true, array[cardinality(ids)]);
+  required int8 := current_setting('fencedstore.required');
+  mark text;
+  f record;
+begin
+  for f in select * from unnest(resources, ids, holders) with ordinality a(resource, id, holder, n) where n > required loop
+    begin
+      perform fencedstore.guard(f.resource, f.id, f.holder);
+      raise sqlstate 'ZF999';
+    exception when sqlstate 'ZF001' or sqlstate 'ZF002' or sqlstate 'ZF003' then
+      if not (sqlstate = 'ZF003' or sqlerrm like '%below the floor') then
+        get stacked diagnostics mark = pg_exception_detail;
+        raise using errcode = sqlstate, message = sqlerrm, detail = mark, constraint = f.resource;
+      end if;
+      applies[f.n] := false;
+    when sqlstate 'ZF999' then
+      null;
+    end;
+  end loop;
+  perform fencedstore.guard_many(array_agg(resource), array_agg(id), array_agg(holder), nullif(current_setting('fencedstore.left_ms'), '')::int8)
+     from unnest(resources, ids, holders, applies) a(resource, id, holder, wanted) where wanted;
+end $$`
+)

@@ -1,0 +1,82 @@
+package pgsql
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// Row is one row of a table in row mode, with the fence and the values to write. Each of its
+// statements returns how many rows it found, whether the row was deleted before, and how many
+// rows it changed.
+type Row struct {
+	Table      string // quoted
+	KeyColumns []string
+	Key        []any
+	Columns    []string
+	Values     []any
+	Fence      fencedstore.Fence
+}
+
+// Claim raises the row's mark, durably.
+func (r *Row) Claim() Statement { return r.update("", Durable) }
+
+// Update sets the columns of a row that is not deleted.
+func (r *Row) Update() Statement {
+	var assignments strings.Builder
+	for i, column := range r.Columns {
+		fmt.Fprintf(&assignments, "%s = %s, ", quote(column), r.param(len(r.Key)+i))
+	}
+	return r.update(assignments.String(), "not fence_deleted")
+}
+
+// Delete marks the row as deleted.
+func (r *Row) Delete() Statement { return r.update("fence_deleted = true, ", "true") }
+
+// update finds the row, locks it, lets the server refuse an older fence, and then writes if the
+// condition holds. The lock comes first so that the answers belong together. At read committed
+// both steps see the row's newest version, whatever they waited for.
+func (r *Row) update(assignments, condition string) Statement {
+	terms := make([]string, len(r.KeyColumns))
+	for i, column := range r.KeyColumns {
+		terms[i] = quote(column) + " = " + r.param(i)
+	}
+	where := strings.Join(terms, " and ")
+	return r.statement("with seen as materialized (select fence_deleted from " + r.Table + " where " + where +
+		" and fencedstore.row_guard(fence_id, fence_holder, $1::int8, sha256($2::bytea)) for no key update), " +
+		"done as (update " + r.Table + " set " + assignments + "fence_id = $1::int8, fence_holder = sha256($2::bytea) where " + where +
+		" and exists (select from seen where " + condition + ") returning 1) " +
+		"select (select count(*) from seen), coalesce((select fence_deleted from seen), false), (select count(*) from done)")
+}
+
+// Upsert inserts the row or sets its columns.
+func (r *Row) Upsert() Statement {
+	var columns, values, sets []string
+	for i, column := range slices.Concat(r.KeyColumns, r.Columns) {
+		columns = append(columns, quote(column))
+		values = append(values, r.param(i))
+	}
+	for _, column := range columns[len(r.KeyColumns):] {
+		sets = append(sets, column+" = excluded."+column)
+	}
+	keys := strings.Join(columns[:len(r.KeyColumns)], ", ")
+	sets = append(sets, "fence_id = excluded.fence_id", "fence_holder = excluded.fence_holder", "fence_deleted = false")
+	return r.statement("with done as (insert into " + r.Table + " as r (" + strings.Join(columns, ", ") + ", fence_id, fence_holder) overriding system value values (" +
+		strings.Join(values, ", ") + ", $1::int8, sha256($2::bytea)) on conflict (" + keys + ") do update set " + strings.Join(sets, ", ") +
+		" where fencedstore.row_guard(r.fence_id, r.fence_holder, excluded.fence_id, excluded.fence_holder) returning 1) " +
+		"select 1::int8, false, (select count(*) from done)")
+}
+
+func (r *Row) statement(sql string) Statement {
+	return Statement{sql, slices.Concat([]any{r.Fence.ID, secret{[]byte(r.Fence.Holder)}}, r.Key, r.Values)}
+}
+
+// param is the parameter of the i-th of the key and the values, which follow the fence.
+func (*Row) param(i int) string { return "$" + strconv.Itoa(3+i) }
+
+func quote(column string) string { return pgx.Identifier{column}.Sanitize() }

@@ -1,0 +1,43 @@
+// Package pgsql has the text of every statement that uses the schema fencedstore, and encodes
+// the arguments. It sends nothing.
+//
+// Every parameter is cast, so that its type depends neither on the SQL around it nor on pgx's
+// execution mode. The holder is always a parameter, so that neither pg_stat_activity nor
+// pg_stat_statements shows it, except in pgx's simple protocol, which has no parameters.
+package pgsql
+
+import "time"
+
+// Statement is SQL with its arguments.
+type Statement struct {
+	SQL  string
+	Args []any
+}
+
+func statement(sql string, args ...any) Statement { return Statement{sql, args} }
+
+// Statements about the session and its transaction.
+const (
+	// MarkTx marks a transaction that has no guard; a guard leaves fencedstore.shown.
+	MarkTx = "select set_config('fencedstore.marked', 'on', true)"
+	// SameTx is false once a marked or guarded transaction has been replaced by another.
+	SameTx = "select concat(current_setting('fencedstore.shown', true), current_setting('fencedstore.marked', true)) <> ''"
+	// RequireWritable fails if the session is read-only.
+	RequireWritable = "do $$ begin if current_setting('transaction_read_only')::bool then raise read_only_sql_transaction; end if; end $$"
+)
+
+// Durable is a condition that is always true. It makes the transaction's commit wait for the disk
+// even where the session does not, as fencedstore.claim does.
+const Durable = "set_config('synchronous_commit', case when current_setting('synchronous_commit') in ('off', 'local', 'remote_write')" +
+	" then 'on' else current_setting('synchronous_commit') end, true) is not null"
+
+// LimitIdle lowers the idle timeout for the rest of the transaction, and never raises it.
+func LimitIdle(idle time.Duration) Statement {
+	return statement("select set_config(name, case when setting::int8 = 0 or setting::int8 > $1::int8 then $1::int8::text"+
+		" else setting end, true) from pg_settings where name = 'idle_in_transaction_session_timeout'", milliseconds(idle))
+}
+
+// Once records key, and returns whether this transaction is the first to do so.
+func Once(key string, wait, idle time.Duration) Statement {
+	return statement("select fencedstore.once($1::text, $2::int8, $3::int8)", EncodeResource(key), milliseconds(wait), milliseconds(idle))
+}

@@ -1,0 +1,94 @@
+// Package pgxconn holds one pgx connection for the length of a call. It replaces a session that
+// has become read-only, and notices commits that were not replicated.
+package pgxconn
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+)
+
+// Sender is a pool, a connection or a transaction.
+type Sender interface {
+	SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
+}
+
+// DB is a pool, a connection, or a wrapper around either.
+type DB interface {
+	Sender
+	BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error)
+}
+
+// Conn is the connection that a call uses from its first statement to its last: guarded work
+// never takes a second connection.
+type Conn struct {
+	DB
+	conn *pgx.Conn     // nil if DB does not show it
+	pool *pgxpool.Pool // nil unless DB was taken from a pool
+}
+
+// Acquire takes a connection of db. An error means that nothing was sent.
+func Acquire(ctx context.Context, db DB) (*Conn, error) {
+	if err := pgerr.Package.CheckContext(ctx); err != nil {
+		return nil, err
+	}
+	c, err := connect(ctx, db)
+	if err != nil {
+		return nil, err
+	}
+	// Statements would join an open transaction, and be reported as done without a commit.
+	if c.alive() && c.conn.PgConn().TxStatus() != 'I' {
+		c.Release()
+		return nil, pgerr.Package.Invalid("db", "is a connection with an open transaction: end it first, or use Guard")
+	}
+	ResetReplicated(c.conn)
+	return c, nil
+}
+
+func connect(ctx context.Context, db DB) (*Conn, error) {
+	switch db := db.(type) {
+	case *pgxpool.Pool:
+		c, err := db.Acquire(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return &Conn{DB: c, conn: c.Conn(), pool: db}, nil
+	case *pgxpool.Conn:
+		return &Conn{DB: db, conn: db.Conn()}, nil
+	case *pgx.Conn:
+		return &Conn{DB: db, conn: db}, nil
+	default:
+		return &Conn{DB: db}, nil
+	}
+}
+
+// Release gives a pool its connection back. Only the first call counts.
+func (c *Conn) Release() {
+	if pooled, ok := c.DB.(*pgxpool.Conn); ok && c.pool != nil {
+		pooled.Release()
+	}
+}
+
+// alive reports whether the connection is known to be in step with its server.
+func (c *Conn) alive() bool { return c.conn != nil && !c.conn.IsClosed() }
+
+// Sent reports whether a call may have reached the server before it failed. If the connection
+// survives an error that is not the server's, the client found the error before sending.
+func (c *Conn) Sent() bool { return !c.alive() }
+
+// Retry repeats try after a serialization failure, and after replacing a read-only session.
+func (c *Conn) Retry(ctx context.Context, try func() error) error {
+	return c.RetryIfReadOnly(ctx, func() error { return pgerr.RetrySerialization(try) })
+}
+
+// Autocommit runs try, which commits by itself, as [Conn.Retry] does. An unreplicated commit is an
+// ErrNotReplicated.
+func (c *Conn) Autocommit(ctx context.Context, try func() error) error {
+	if err := c.Retry(ctx, try); err != nil {
+		return err
+	}
+	return c.Replicated()
+}

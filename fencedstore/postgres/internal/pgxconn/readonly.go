@@ -1,0 +1,67 @@
+package pgxconn
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+)
+
+// After a failover a pool may hold sessions of the former primary, which is now read-only,
+// while new connections reach the new primary. pgx does not discard those sessions.
+
+// RetryIfReadOnly runs try, which has no effect if it fails. If the session is read-only, it runs
+// try once more on a new connection.
+func (c *Conn) RetryIfReadOnly(ctx context.Context, try func() error) error {
+	err := c.DropIfReadOnly(ctx, try())
+	if c.pool == nil || !errors.Is(err, pgerr.ErrReadOnly) {
+		return err
+	}
+	c.Release()
+	next, connErr := Acquire(ctx, c.pool)
+	if connErr != nil {
+		c.conn = nil
+		return errors.Join(err, connErr)
+	}
+	*c = *next
+	return c.DropIfReadOnly(ctx, try())
+}
+
+// DropIfReadOnly returns err of a transaction that has ended. If the session, and not just the
+// transaction, is read-only, it returns an ErrReadOnly and has the pool reconnect.
+func (c *Conn) DropIfReadOnly(ctx context.Context, err error) error {
+	if !pgerr.MayBeReadOnly(err) {
+		return err
+	}
+	probe := &pgx.Batch{}
+	probe.Queue(pgsql.RequireWritable)
+	if !pgerr.HasCode(c.SendBatch(ctx, probe).Close(), pgerr.CodeReadOnly) {
+		return err
+	}
+	if c.pool != nil {
+		_ = c.conn.Close(ctx)
+		resetPool(c.pool)
+	}
+	return pgerr.AsReadOnly(err)
+}
+
+// resetEvery keeps a database that stays read-only usable for the pool's readers.
+const resetEvery = time.Second
+
+// recentResets maps a *pgxpool.Pool to a *sync.Once. It is global because RunOnce has no store.
+var recentResets sync.Map
+
+func resetPool(pool *pgxpool.Pool) {
+	entry, _ := recentResets.LoadOrStore(pool, new(sync.Once))
+	once, _ := entry.(*sync.Once)
+	once.Do(func() {
+		pool.Reset()
+		time.AfterFunc(resetEvery, func() { recentResets.Delete(pool) })
+	})
+}

@@ -1,0 +1,71 @@
+package pgxconn
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+)
+
+// errNoTx is for a wrapper that does not pass batches on as they are.
+var errNoTx = errors.New("the DB does not pass on Batch.BeginTx")
+
+// Begin sends a batch that begins a transaction. After an error the transaction has ended.
+func (c *Conn) Begin(ctx context.Context, b *pgx.Batch) (pgx.Tx, error) {
+	br := c.SendBatch(ctx, b)
+	tx, err := br.Tx(), br.Close()
+	if tx == nil {
+		return nil, errors.Join(err, errNoTx)
+	}
+	if err != nil {
+		Rollback(ctx, tx)
+		return nil, err
+	}
+	return tx, nil
+}
+
+// Commit commits unless ctx has ended. sent says that an error may hide a commit.
+func (c *Conn) Commit(ctx context.Context, tx pgx.Tx) (sent bool, err error) {
+	if ctx.Err() != nil {
+		return false, ctx.Err()
+	}
+	if err := tx.Commit(ctx); err != nil {
+		return true, err
+	}
+	return true, c.Replicated()
+}
+
+// rollbackTimeout bounds a rollback, which runs after its context has ended.
+const rollbackTimeout = 5 * time.Second
+
+// Rollback ends a transaction even if ctx has ended, so that the connection can be used again and
+// tx cannot. Call it even after the server has ended the transaction: tx may own a connection.
+func Rollback(ctx context.Context, tx pgx.Tx) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
+	defer cancel()
+	_ = tx.Rollback(ctx) // pgx closes the connection when it fails
+}
+
+// InOwnTx commits fn in a READ COMMITTED transaction that has no statements of the caller's. sent
+// says that an error may hide a commit.
+func (c *Conn) InOwnTx(ctx context.Context, fn func(tx pgx.Tx) error) (sent bool, err error) {
+	var tx pgx.Tx
+	err = c.RetryIfReadOnly(ctx, func() error {
+		b := &pgx.Batch{}
+		b.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite})
+		Queue(b, pgsql.LimitIdle(pgsql.Timeout(ctx, pgsql.OwnIdle)))
+		tx, err = c.Begin(ctx, b)
+		return err
+	})
+	if err != nil {
+		return false, err
+	}
+	defer Rollback(ctx, tx)
+	if err := fn(tx); err != nil {
+		return false, err
+	}
+	return c.Commit(ctx, tx)
+}

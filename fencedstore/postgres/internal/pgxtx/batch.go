@@ -1,0 +1,119 @@
+package pgxtx
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/dialect"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
+)
+
+// SendBatch runs the guard of fs and b as one transaction, in one round trip.
+func (r *Runner) SendBatch(ctx context.Context, fs txguard.Fences, b *pgx.Batch) error {
+	if b == nil {
+		b = &pgx.Batch{}
+	}
+	if beginsTx(b) {
+		return pgerr.Wrap(ctx, "batch", fs.First(), errBegins)
+	}
+	mayCommit, err := checkBatch(b.QueuedQueries)
+	if err := cmp.Or(pgerr.Package.CheckCall(ctx, "batch", fs.All...), err, refuseMayCommit(mayCommit)); err != nil {
+		return err
+	}
+	return r.send(ctx, "batch", fs, b.QueuedQueries).Close()
+}
+
+// Exec runs one text under the guard of f.
+func (r *Runner) Exec(ctx context.Context, f fencedstore.Fence, sql string, args ...any) (pgconn.CommandTag, error) {
+	if err := pgerr.Package.CheckCall(ctx, "exec", f); err != nil {
+		return pgconn.CommandTag{}, err
+	}
+	text := sqlscan.Scan(sql)
+	if err := cmp.Or(checkQueued(text), refuseMayCommit(text.Find(sqltext.MayCommit))); err != nil {
+		return pgconn.CommandTag{}, err
+	}
+	return r.exec(ctx, txguard.One(f), text, sql, args)
+}
+
+// exec runs a text that CheckAutocommit accepts.
+func (r *Runner) exec(ctx context.Context, fs txguard.Fences, text sqltext.Text, sql string, args []any) (pgconn.CommandTag, error) {
+	if !fitsBatch(text, args) {
+		return resultInTx(ctx, r, fs, func(tx pgx.Tx) (pgconn.CommandTag, error) { return tx.Exec(ctx, sql, args...) })
+	}
+	tag, err := r.execBatched(ctx, fs, sql, args)
+	if errors.Is(err, pgerr.ErrReadOnly) { // a guard passes where only the default is read-only
+		return r.execBatched(ctx, fs, sql, args)
+	}
+	return tag, err
+}
+
+func (r *Runner) execBatched(ctx context.Context, fs txguard.Fences, sql string, args []any) (pgconn.CommandTag, error) {
+	res := r.send(ctx, "exec", fs, []*pgx.QueuedQuery{{SQL: sql, Arguments: args}})
+	defer res.abandon()
+	tag, _ := res.Exec()
+	if err := res.Close(); err != nil {
+		return pgconn.CommandTag{}, err
+	}
+	return tag, nil
+}
+
+// send sends the guard and queries, both checked, together, and waits for the guard's
+// verdict. After a refusal, the results are closed already.
+func (r *Runner) send(ctx context.Context, op string, fs txguard.Fences, queries []*pgx.QueuedQuery) (sent *results) {
+	conn, err := pgxconn.Acquire(ctx, r.DB)
+	if err != nil {
+		return &results{closed: true, err: pgerr.Wrap(ctx, op, fs.First(), err)}
+	}
+	defer func() {
+		if sent == nil { // code of the caller's panicked: a query rewriter, a tracer
+			conn.Release()
+		}
+	}()
+	res := &results{ctx: ctx, op: op, fence: fs.First(), conn: conn, queries: queries}
+	opening := pgsql.Guard(fs, 0) // no idle time inside a batch
+	err = conn.Retry(ctx, func() error {
+		res.inner = conn.SendBatch(ctx, newBatch(opening, queries))
+		for range opening {
+			if _, err := res.inner.Exec(); err != nil {
+				_ = res.inner.Close()
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		if !behindGuard(err) {
+			err = dialect.AsGuardError(fs, err)
+		}
+		res.end(pgerr.WrapOutcome(ctx, op, fs.First(), err, conn.Sent()))
+	}
+	return res
+}
+
+// behindGuard reports whether err comes from a statement of the caller's, not from the
+// guard: pgx may have the server prepare a whole batch before any of it runs.
+func behindGuard(err error) bool {
+	early, ok := errors.AsType[pgx.ErrPreprocessingBatch](err)
+	return ok && !pgsql.CallsGuard(early.SQL())
+}
+
+// newBatch is a batch of opening and copies of queries, without callbacks:
+// pgx writes to what it sends, and results runs the callbacks.
+func newBatch(opening []pgsql.Statement, queries []*pgx.QueuedQuery) *pgx.Batch {
+	b := &pgx.Batch{}
+	pgxconn.Queue(b, opening...)
+	for _, q := range queries {
+		b.Queue(q.SQL, q.Arguments...)
+	}
+	return b
+}

@@ -1,0 +1,69 @@
+package pgxtx
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/dialect"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
+)
+
+// checkQueued refuses a text that a guarded batch cannot hold. The simple protocol joins
+// the texts of a batch, so the next text would begin inside an unterminated string or
+// comment. A text without a statement has no result there, and pgx panics for some.
+func checkQueued(text sqltext.Text) error {
+	switch err := dialect.CheckAutocommit(text); {
+	case err != nil:
+		return err
+	case text.Unterminated:
+		return pgerr.Package.Invalid("sql", "ends inside a string, a quoted name or a comment")
+	case text.Statements == 0:
+		return pgerr.Package.Invalid("sql", "has no statement")
+	}
+	return nil
+}
+
+// checkBatch is checkQueued for all of queries. mayCommit names the first statement that
+// needs a transaction block, because it could commit the implicit transaction of a batch.
+func checkBatch(queries []*pgx.QueuedQuery) (mayCommit string, err error) {
+	for _, q := range queries {
+		text := sqlscan.Scan(q.SQL)
+		if err := checkQueued(text); err != nil {
+			return "", err
+		}
+		if mayCommit == "" {
+			mayCommit = text.Find(sqltext.MayCommit)
+		}
+	}
+	return mayCommit, nil
+}
+
+// refuseMayCommit returns the error for a command that may commit, in a call without a
+// transaction block. It returns nil for no command.
+func refuseMayCommit(command string) error {
+	if command == "" {
+		return nil
+	}
+	return pgerr.Package.Invalid("sql", fmt.Sprintf("has a statement %s, which may end the guard with its transaction: use InTx or Repo", command))
+}
+
+// fitsBatch reports whether a call of Exec or Query means the same in a batch with its guard.
+func fitsBatch(text sqltext.Text, args []any) bool {
+	for _, arg := range args {
+		switch arg.(type) {
+		case pgx.QueryExecMode, pgx.QueryResultFormats, pgx.QueryResultFormatsByOID:
+			return false
+		}
+	}
+	return text.Statements == 1 && !text.Unterminated && !text.Has(sqltext.MayCommit)
+}
+
+// errBegins is about a batch made with Batch.BeginTx.
+var errBegins = errors.New("the batch begins a transaction of its own: use InTxOptions")
+
+// beginsTx reports whether Batch.BeginTx was called, which pgx shows in no other way.
+func beginsTx(b *pgx.Batch) bool { return pgx.FailedBatchResults(b, errBegins).Tx() != nil }

@@ -1,0 +1,147 @@
+package pgxtx
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/dialect"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
+)
+
+// DBTX is what a DB needs for calls without a fence.
+type DBTX interface {
+	Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error)
+	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
+	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
+	SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
+	CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, src pgx.CopyFromSource) (int64, error)
+}
+
+// Repo guards every call by the fences of its context. See postgres.Repo for the contract.
+type Repo struct {
+	Runner   *Runner
+	Database txguard.Database
+	// AllowUnfenced passes calls without a fence to the Runner's DB.
+	AllowUnfenced bool
+}
+
+// route returns the fences of a call, or else the DB to pass it to unguarded.
+func (r *Repo) route(ctx context.Context, op string) (fs txguard.Fences, unguarded DBTX, err error) {
+	if fs = r.Database.Fences(ctx); !fs.None() {
+		return fs, nil, pgerr.Package.CheckCall(ctx, op, fs.All...)
+	}
+	if !r.AllowUnfenced || ctx == nil {
+		return fs, nil, fencedstore.ErrNoFence
+	}
+	unguarded, ok := r.Runner.DB.(DBTX)
+	if !ok {
+		return fs, nil, pgerr.Package.Invalid("AllowUnfenced", fmt.Sprintf("needs a DB that implements DBTX, and %T does not", r.Runner.DB))
+	}
+	return fs, unguarded, nil
+}
+
+// Exec implements DBTX.
+func (r *Repo) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
+	fs, unguarded, err := r.route(ctx, "exec")
+	if unguarded != nil {
+		return unguarded.Exec(ctx, sql, args...)
+	}
+	text := sqlscan.Scan(sql)
+	if err := cmp.Or(err, dialect.CheckAutocommit(text)); err != nil {
+		return pgconn.CommandTag{}, err
+	}
+	return r.Runner.exec(ctx, fs, text, sql, args)
+}
+
+// Query implements DBTX.
+func (r *Repo) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
+	fs, unguarded, err := r.route(ctx, "query")
+	switch {
+	case err != nil:
+		return failedRows(err), err
+	case unguarded != nil:
+		return unguarded.Query(ctx, sql, args...)
+	}
+	rows := r.query(ctx, fs, sql, args)
+	return rows, rows.err
+}
+
+// QueryRow implements DBTX.
+func (r *Repo) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
+	fs, unguarded, err := r.route(ctx, "query")
+	switch {
+	case err != nil:
+		return row{failedRows(err)}
+	case unguarded != nil:
+		return unguarded.QueryRow(ctx, sql, args...)
+	}
+	return row{r.query(ctx, fs, sql, args)}
+}
+
+func (r *Repo) query(ctx context.Context, fs txguard.Fences, sql string, args []any) *rows {
+	text := sqlscan.Scan(sql)
+	if err := dialect.CheckAutocommit(text); err != nil {
+		return failedRows(err)
+	}
+	if text.Statements == 0 {
+		return failedRows(pgerr.Package.Invalid("sql", "has no statement"))
+	}
+	if !fitsBatch(text, args) {
+		return r.queryInTx(ctx, fs, sql, args)
+	}
+	res := r.Runner.send(ctx, "query", fs, []*pgx.QueuedQuery{{SQL: sql, Arguments: args}})
+	var rows *rows
+	defer func() {
+		if rows == nil { // a tracer panicked
+			res.abandon()
+		}
+	}()
+	rows = res.query()
+	rows.end = res.Close
+	if rows.err != nil {
+		rows.Close()
+	}
+	return rows
+}
+
+// SendBatch implements DBTX.
+func (r *Repo) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
+	if b == nil {
+		b = &pgx.Batch{}
+	}
+	fs, unguarded, err := r.route(ctx, "batch")
+	switch {
+	case err != nil:
+		return pgx.FailedBatchResults(b, err)
+	case beginsTx(b):
+		return r.beginBatch(ctx, fs, b)
+	case unguarded != nil:
+		return unguarded.SendBatch(ctx, b)
+	}
+	switch mayCommit, err := checkBatch(b.QueuedQueries); {
+	case err != nil:
+		return pgx.FailedBatchResults(b, err)
+	case mayCommit != "":
+		return r.batchInTx(ctx, fs, b)
+	}
+	return r.Runner.send(ctx, "batch", fs, b.QueuedQueries)
+}
+
+// CopyFrom implements DBTX.
+func (r *Repo) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, src pgx.CopyFromSource) (int64, error) {
+	fs, unguarded, err := r.route(ctx, "begin")
+	switch {
+	case err != nil:
+		return 0, err
+	case unguarded != nil:
+		return unguarded.CopyFrom(ctx, table, columns, src)
+	}
+	return resultInTx(ctx, r.Runner, fs, func(tx pgx.Tx) (int64, error) { return tx.CopyFrom(ctx, table, columns, src) })
+}

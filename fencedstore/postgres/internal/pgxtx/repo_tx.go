@@ -1,0 +1,130 @@
+package pgxtx
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/dialect"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+)
+
+// BeginTx begins a transaction that follows the fences of its statements' contexts.
+func (r *Repo) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) {
+	fs, _, err := r.route(ctx, "begin")
+	if err != nil {
+		return nil, err
+	}
+	t, err := r.begin(ctx, fs, opts)
+	if err != nil {
+		return nil, err
+	}
+	return t.handle(), nil
+}
+
+func (r *Repo) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions) (t *transaction, err error) {
+	g := &dialect.Guarder{Idle: r.Runner.Idle, ReadOnly: opts.AccessMode == pgx.ReadOnly}
+	if fs.None() {
+		t, err = r.beginUnguarded(ctx, opts)
+	} else {
+		if g.ReadOnly {
+			opts.AccessMode = "" // see Guarder.ReadOnly
+		}
+		t, err = r.Runner.begin(ctx, fs, opts, func() []pgsql.Statement { return g.Opening(fs) })
+	}
+	if err != nil {
+		return nil, err
+	}
+	g.Exec = dialect.PgxExec(t.tx)
+	tracker := txguard.NewTracker(r.Database, g, fs)
+	t.tracker = tracker
+	t.wrapCommit = func(ctx context.Context, err error, sent bool) error {
+		return pgerr.WrapCommit(ctx, "commit", tracker.First(), err, sent)
+	}
+	return t, nil
+}
+
+func (r *Repo) beginUnguarded(ctx context.Context, opts pgx.TxOptions) (*transaction, error) {
+	conn, err := pgxconn.Acquire(ctx, r.Runner.DB)
+	if err != nil {
+		return nil, err
+	}
+	tx, err := conn.BeginTx(ctx, opts)
+	if err != nil {
+		conn.Release()
+		return nil, err
+	}
+	return &transaction{conn: conn, tx: tx, ownsConn: true}, nil
+}
+
+// start begins a transaction and calls send, whose results will end it. If send panics, in
+// a tracer or a query rewriter, the transaction is rolled back.
+func (r *Repo) start(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions, send func(t *transaction)) error {
+	t, err := r.begin(ctx, fs, opts)
+	if err != nil {
+		return err
+	}
+	sent := false
+	defer func() {
+		if !sent {
+			t.end(ctx, pgx.ErrTxClosed)
+		}
+	}()
+	send(t)
+	sent = true
+	return nil
+}
+
+// queryInTx runs a query in a transaction that commits when the rows are closed.
+func (r *Repo) queryInTx(ctx context.Context, fs txguard.Fences, sql string, args []any) (result *rows) {
+	err := r.start(ctx, fs, pgx.TxOptions{}, func(t *transaction) {
+		inner, err := t.handle().Query(ctx, sql, args...)
+		result = &rows{Rows: inner, err: err, end: func() error { return t.finish(ctx, inner.Err()) }}
+		if err != nil {
+			result.Close()
+		}
+	})
+	if err != nil {
+		return failedRows(err)
+	}
+	return result
+}
+
+// batchInTx runs b in a transaction that commits when the results are closed.
+func (r *Repo) batchInTx(ctx context.Context, fs txguard.Fences, b *pgx.Batch) (result pgx.BatchResults) {
+	err := r.start(ctx, fs, pgx.TxOptions{}, func(t *transaction) {
+		inner := t.handle().SendBatch(ctx, newBatch(nil, b.QueuedQueries))
+		result = &results{ctx: ctx, block: t, inner: inner, queries: b.QueuedQueries}
+	})
+	if err != nil {
+		return pgx.FailedBatchResults(b, err)
+	}
+	return result
+}
+
+// beginBatch runs a batch whose first query is a BEGIN, and leaves the transaction open.
+func (r *Repo) beginBatch(ctx context.Context, fs txguard.Fences, b *pgx.Batch) (result pgx.BatchResults) {
+	err := r.start(ctx, fs, pgx.TxOptions{BeginQuery: b.QueuedQueries[0].SQL}, func(t *transaction) {
+		rest := &pgx.Batch{}
+		rest.Queue("select 1") // stands in for the result of BEGIN
+		rest.QueuedQueries = append(rest.QueuedQueries, b.QueuedQueries[1:]...)
+		tx := t.handle()
+		result = txResults{tx.SendBatch(ctx, rest), tx}
+	})
+	if err != nil {
+		return pgx.FailedBatchResults(b, err)
+	}
+	return result
+}
+
+// txResults are the results of a batch that began tx.
+type txResults struct {
+	pgx.BatchResults
+	tx pgx.Tx
+}
+
+// Tx implements pgx.BatchResults.
+func (r txResults) Tx() pgx.Tx { return r.tx }

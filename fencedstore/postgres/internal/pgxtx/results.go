@@ -1,0 +1,138 @@
+package pgxtx
+
+import (
+	"context"
+	"errors"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+)
+
+// results are the results of the caller's queries after a guard has passed. They keep
+// apart errors that pgx mixes: those of the server, which undo the batch, and those of a
+// callback or of reading a value, which do not.
+type results struct {
+	ctx     context.Context
+	op      string
+	fence   fencedstore.Fence // the first fence of the guard
+	conn    *pgxconn.Conn     // of a batch that is its own transaction
+	block   *transaction      // instead of conn: the transaction block around the batch
+	inner   pgx.BatchResults
+	queries []*pgx.QueuedQuery
+	next    int // the query whose result comes next
+	closed  bool
+	err     error // the outcome, once closed
+}
+
+var errClosed = errors.New("postgres: the batch is closed")
+
+// checkOpen returns nil while results can be read.
+func (r *results) checkOpen() error {
+	if !r.closed {
+		return nil
+	}
+	if r.err != nil {
+		return r.err
+	}
+	return errClosed
+}
+
+// Exec implements pgx.BatchResults.
+func (r *results) Exec() (pgconn.CommandTag, error) {
+	if err := r.checkOpen(); err != nil {
+		return pgconn.CommandTag{}, err
+	}
+	r.next++
+	tag, err := r.inner.Exec()
+	return tag, pgerr.AsUnfencedError(err)
+}
+
+// Query implements pgx.BatchResults.
+func (r *results) Query() (pgx.Rows, error) {
+	rows := r.query()
+	return rows, rows.err
+}
+
+// QueryRow implements pgx.BatchResults.
+func (r *results) QueryRow() pgx.Row { return row{r.query()} }
+
+func (r *results) query() *rows {
+	if err := r.checkOpen(); err != nil {
+		return failedRows(err)
+	}
+	r.next++
+	inner, err := r.inner.Query()
+	return &rows{Rows: inner, err: pgerr.AsUnfencedError(err)}
+}
+
+// Tx implements pgx.BatchResults: the batch began no transaction.
+func (r *results) Tx() pgx.Tx { return nil }
+
+// Close reads what is left, runs its callbacks, and says what became of the
+// batch.
+func (r *results) Close() error {
+	if r.closed {
+		return r.err
+	}
+	defer r.abandon()
+	failure := r.runCallbacks()
+	err := r.finish(r.inner.Close())
+	if err == nil && failure != nil {
+		err = &pgerr.CallbackError{Err: failure}
+	}
+	r.end(err)
+	return r.err
+}
+
+// finish returns the outcome of a batch that ended with err.
+func (r *results) finish(err error) error {
+	if r.block != nil {
+		return r.block.finish(r.ctx, err)
+	}
+	if err == nil {
+		err = r.conn.Replicated()
+	}
+	// The guard's answer has arrived, so an error that is not the server's comes
+	// from after the batch was sent.
+	return pgerr.WrapOutcome(r.ctx, r.op, r.fence, r.conn.DropIfReadOnly(r.ctx, err), true)
+}
+
+// runCallbacks reads the remaining results until a callback fails.
+func (r *results) runCallbacks() error {
+	for r.next < len(r.queries) {
+		this := r.next
+		if fn := r.queries[this].Fn; fn != nil {
+			if err := fn(r); err != nil {
+				return err
+			}
+		}
+		if r.next == this {
+			if _, err := r.Exec(); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// abandon gives the connection back when code of the caller's panicked, or ended its
+// goroutine. The batch was sent, and nobody asks any more what became of it.
+func (r *results) abandon() {
+	if !r.closed {
+		defer r.end(errClosed)
+		_ = r.inner.Close()
+	}
+}
+
+func (r *results) end(err error) {
+	r.closed, r.err = true, err
+	if r.block != nil {
+		r.block.end(r.ctx, err)
+		return
+	}
+	r.conn.Release()
+}

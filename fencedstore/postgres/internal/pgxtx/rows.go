@@ -1,0 +1,103 @@
+package pgxtx
+
+import (
+	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+)
+
+// rows are the rows of one guarded query. pgx mixes errors of reading a value with the
+// outcome of the batch; to keep them apart, rows reads the values itself.
+type rows struct {
+	pgx.Rows
+	err error        // of the query, of a scan, or of the end
+	end func() error // ends the batch of a lone query; nil inside a batch
+}
+
+func failedRows(err error) *rows {
+	inner, _ := pgx.FailedBatchResults(&pgx.Batch{}, err).Query()
+	return &rows{Rows: inner, err: err}
+}
+
+// Next implements pgx.Rows.
+func (r *rows) Next() bool {
+	if r.err == nil && r.Rows.Next() {
+		return true
+	}
+	r.Close()
+	return false
+}
+
+// Close ends the rows and, for a lone query, its batch: only then is it known whether
+// that was committed. If not, that error replaces any error of reading.
+func (r *rows) Close() {
+	defer r.endBatch() // also when a tracer panics
+	r.Rows.Close()
+	if r.err == nil {
+		r.err = pgerr.AsUnfencedError(r.Rows.Err())
+	}
+}
+
+func (r *rows) endBatch() {
+	if r.end == nil {
+		return
+	}
+	end := r.end
+	r.end = nil
+	if err := end(); err != nil {
+		r.err = err
+	}
+}
+
+// Err implements pgx.Rows.
+func (r *rows) Err() error {
+	if r.err != nil {
+		return r.err
+	}
+	return pgerr.AsUnfencedError(r.Rows.Err())
+}
+
+// Scan implements pgx.Rows.
+func (r *rows) Scan(dest ...any) error {
+	if r.err != nil {
+		return r.err
+	}
+	if err := r.scan(dest); err != nil {
+		r.err = err
+		r.Close()
+		return r.err
+	}
+	return nil
+}
+
+func (r *rows) scan(dest []any) error {
+	if len(dest) == 1 {
+		if s, ok := dest[0].(pgx.RowScanner); ok {
+			return s.ScanRow(r)
+		}
+	}
+	conn := r.Conn()
+	if conn == nil { // rows of a DB that is not pgx
+		return r.Rows.Scan(dest...)
+	}
+	return pgx.ScanRow(conn.TypeMap(), r.FieldDescriptions(), r.RawValues(), dest...)
+}
+
+// row is the first of rows.
+type row struct{ rows *rows }
+
+// Scan implements pgx.Row.
+func (r row) Scan(dest ...any) error {
+	defer r.rows.Close()
+	if !r.rows.Next() {
+		if err := r.rows.Err(); err != nil {
+			return err
+		}
+		return pgx.ErrNoRows
+	}
+	if err := r.rows.Scan(dest...); err != nil {
+		return err
+	}
+	r.rows.Close()
+	return r.rows.Err()
+}

@@ -1,0 +1,89 @@
+// Package pgxtx runs the caller's pgx statements under a guard: in a transaction, in a batch, or
+// through a Repo. No statement outlives its guard.
+package pgxtx
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/dialect"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+)
+
+// Runner runs guarded work on one DB.
+type Runner struct {
+	DB pgxconn.DB
+	// Idle is the idle timeout of its transactions.
+	Idle time.Duration
+}
+
+// InTx runs fn in a transaction that fs guard, and commits if fn returns nil.
+func (r *Runner) InTx(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions, fn func(tx pgx.Tx) error) error {
+	if err := pgerr.Package.CheckCall(ctx, "begin", fs.All...); err != nil {
+		return err
+	}
+	if fn == nil {
+		return pgerr.Package.Invalid("fn", "is nil")
+	}
+	t, err := r.begin(ctx, fs, opts, func() []pgsql.Statement { return pgsql.Guard(fs, pgsql.Timeout(ctx, r.Idle)) })
+	if err != nil {
+		return err
+	}
+	return t.run(ctx, fn)
+}
+
+// Run is the rest of [Runner.InTx] for a transaction that another package has begun on conn, with
+// pgsql.MarkTx. A nil fn only commits.
+func Run(ctx context.Context, conn *pgxconn.Conn, tx pgx.Tx, wrap WrapCommitFunc, fn func(tx pgx.Tx) error) (committed bool, err error) {
+	if fn == nil {
+		fn = func(pgx.Tx) error { return nil }
+	}
+	t := &transaction{conn: conn, tx: tx, wrapCommit: wrap}
+	err = t.run(ctx, fn)
+	return t.committed(), err
+}
+
+// resultInTx returns the result of one call in a guarded transaction of its own.
+func resultInTx[T any](ctx context.Context, r *Runner, fs txguard.Fences, call func(tx pgx.Tx) (T, error)) (T, error) {
+	var result, zero T
+	err := r.InTx(ctx, fs, pgx.TxOptions{}, func(tx pgx.Tx) (err error) {
+		result, err = call(tx)
+		return err
+	})
+	if err != nil {
+		return zero, guard.WithCause(ctx, err)
+	}
+	return result, nil
+}
+
+// begin takes a connection, which the transaction gives back, and sends BEGIN together with
+// the guard of fs.
+func (r *Runner) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions, opening func() []pgsql.Statement) (t *transaction, err error) {
+	conn, err := pgxconn.Acquire(ctx, r.DB)
+	if err != nil {
+		return nil, pgerr.Wrap(ctx, "begin", fs.First(), err)
+	}
+	defer func() { // also when a tracer panics
+		if t == nil {
+			conn.Release()
+		}
+	}()
+	var tx pgx.Tx
+	err = conn.Retry(ctx, func() error {
+		b := &pgx.Batch{}
+		b.BeginTx(opts)
+		pgxconn.Queue(b, opening()...)
+		tx, err = conn.Begin(ctx, b)
+		return err
+	})
+	if err != nil {
+		return nil, pgerr.Wrap(ctx, "begin", fs.First(), dialect.AsGuardError(fs, err))
+	}
+	return &transaction{conn: conn, tx: tx, wrapCommit: WrapCommitAs("commit", fs.First()), ownsConn: true}, nil
+}

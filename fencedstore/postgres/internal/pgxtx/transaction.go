@@ -1,0 +1,199 @@
+package pgxtx
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/dialect"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
+)
+
+var (
+	errRolledBack = fmt.Errorf("postgres: the callback rolled the transaction back: %w", pgx.ErrTxClosed)
+	errEscaped    = fmt.Errorf("a statement on its connection ended the transaction: %w", pgx.ErrTxClosed)
+)
+
+// transaction is a pgx transaction that this package began and hands to its caller, as a
+// checkedTx. It lets no statement outlive the guard, and records its own end.
+type transaction struct {
+	conn       *pgxconn.Conn
+	tx         pgx.Tx
+	wrapCommit WrapCommitFunc
+	ownsConn   bool             // its end releases conn
+	tracker    *txguard.Tracker // nil unless it takes fences from the contexts of its statements
+
+	unchecked bool  // SQL may have been sent whose text was not seen
+	execErr   error // of the first Exec that failed
+	ended     bool
+	result    error // once ended: nil if it was committed
+	reported  bool  // the caller has called Commit or Rollback
+}
+
+// WrapCommitFunc makes a call's error from err of its commit. sent says that err may hide a commit.
+type WrapCommitFunc func(ctx context.Context, err error, sent bool) error
+
+// WrapCommitAs returns the WrapCommitFunc of a call with a fence.
+func WrapCommitAs(op string, f fencedstore.Fence) WrapCommitFunc {
+	return func(ctx context.Context, err error, sent bool) error { return pgerr.WrapCommit(ctx, op, f, err, sent) }
+}
+
+// run calls fn, ends the transaction unless fn has, and reports what happened to it.
+func (t *transaction) run(ctx context.Context, fn func(tx pgx.Tx) error) error {
+	defer t.end(ctx, pgx.ErrTxClosed) // when fn panics
+	err := pgerr.AsUnfencedError(fn(t.handle()))
+	if err == nil {
+		return t.commit(ctx)
+	}
+	t.abort(ctx, err)
+	switch {
+	case t.committed():
+		return &pgerr.CallbackError{Err: err}
+	case errors.Is(t.result, fencedstore.ErrUnknownOutcome) && !errors.Is(err, fencedstore.ErrUnknownOutcome):
+		return fmt.Errorf("%w; %w", err, t.result)
+	case errors.Is(t.result, pgerr.ErrReadOnly) && !errors.Is(err, pgerr.ErrReadOnly):
+		return pgerr.AsReadOnly(err)
+	}
+	return err
+}
+
+func (t *transaction) handle() pgx.Tx { return &rootTx{checkedTx{t.tx, t}} }
+
+func (t *transaction) committed() bool { return t.ended && t.result == nil }
+
+// unguarded reports whether t is a transaction of a Repo, and has met no fence.
+func (t *transaction) unguarded() bool { return t.tracker != nil && !t.tracker.Active() }
+
+// status is 'T' in a transaction, 'E' in a failed one, and 'I' outside any.
+func (t *transaction) status() byte { return t.tx.Conn().PgConn().TxStatus() }
+
+// admit returns nil if a statement may be sent. Otherwise the transaction has ended.
+func (t *transaction) admit(ctx context.Context, sql string, args []any) error {
+	if t.ended {
+		return t.closedError()
+	}
+	text := sqlscan.Classify(sql)
+	var err error
+	if t.tracker != nil {
+		err = t.tracker.Before(ctx, sql, text)
+	}
+	if err == nil && !t.unguarded() {
+		if err = dialect.CheckInTx(text, pgx.ErrTxClosed); t.status() == 'I' {
+			err = errEscaped
+		}
+	}
+	if err != nil {
+		t.abort(ctx, err)
+		return t.result
+	}
+	t.unchecked = t.unchecked || hidesText(sql, args)
+	return nil
+}
+
+// closedError is the error of a statement after the end. It says why, unless the caller knows.
+func (t *transaction) closedError() error {
+	if t.reported || t.result == nil {
+		return pgx.ErrTxClosed
+	}
+	return fmt.Errorf("%w: %w", pgx.ErrTxClosed, t.result)
+}
+
+// hidesText reports whether pgx may send something other than sql: a prepared statement of
+// that name, or the output of a query rewriter.
+func hidesText(sql string, args []any) bool {
+	for _, arg := range args {
+		switch arg.(type) {
+		case pgx.NamedArgs, pgx.StrictNamedArgs:
+		case pgx.QueryRewriter:
+			return true
+		}
+	}
+	return sql != "" && !strings.ContainsAny(sql, " \t\n")
+}
+
+// verify returns errEscaped if the connection is no longer in the transaction that was
+// begun. It asks the server only after unchecked SQL, and when the lease is over: at COMMIT
+// an eviction would be an unknown outcome.
+func (t *transaction) verify(ctx context.Context) error {
+	if t.unguarded() {
+		return nil
+	}
+	same := t.status() != 'I'
+	if (t.unchecked || txguard.LeaseOver(ctx)) && t.status() == 'T' {
+		if err := t.tx.QueryRow(ctx, pgsql.SameTx).Scan(&same); err != nil {
+			return err
+		}
+	}
+	if !same {
+		return errEscaped
+	}
+	return nil
+}
+
+// commit commits unless the transaction has ended, and returns its result.
+func (t *transaction) commit(ctx context.Context) error {
+	switch {
+	case t.ended:
+	case t.unguarded():
+		t.end(ctx, t.tx.Commit(ctx))
+	default:
+		err := t.verify(ctx)
+		sent := errors.Is(err, errEscaped)
+		if err == nil {
+			sent, err = t.conn.Commit(ctx, t.tx)
+		}
+		t.end(ctx, t.wrapCommit(ctx, err, sent))
+	}
+	return t.result
+}
+
+// abort rolls back because of cause, unless the transaction has ended.
+func (t *transaction) abort(ctx context.Context, cause error) {
+	if !t.ended && errors.Is(t.verify(ctx), errEscaped) {
+		cause = t.wrapCommit(ctx, errEscaped, true)
+	}
+	t.end(ctx, cause)
+}
+
+// end records the result, and rolls back unless that is nil. Only the first call counts.
+func (t *transaction) end(ctx context.Context, result error) {
+	if t.ended {
+		return
+	}
+	t.ended, t.result = true, result
+	if t.ownsConn {
+		defer t.conn.Release()
+	}
+	if result != nil {
+		pgxconn.Rollback(ctx, t.tx)
+		if !t.unguarded() {
+			t.dropIfReadOnly(ctx)
+		}
+	}
+}
+
+// dropIfReadOnly follows a rollback, whose caller may have kept a statement's error to itself.
+func (t *transaction) dropIfReadOnly(ctx context.Context) {
+	if pgerr.MayBeReadOnly(t.result) {
+		t.result = t.conn.DropIfReadOnly(ctx, t.result)
+	} else {
+		_ = t.conn.DropIfReadOnly(ctx, t.execErr)
+	}
+}
+
+// finish ends the transaction of a single statement or batch, whose error is err.
+func (t *transaction) finish(ctx context.Context, err error) error {
+	if err != nil {
+		t.abort(ctx, guard.WithCause(ctx, pgerr.AsUnfencedError(err)))
+	}
+	return t.commit(ctx)
+}

@@ -1,0 +1,50 @@
+// Package protect runs the statements that add triggers to the caller's tables, or remove them.
+// The triggers themselves are in package migrations, and are tested here.
+package protect
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+)
+
+// Execer is a pool, a connection or a transaction.
+type Execer interface {
+	Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error)
+}
+
+// beginner is a connection or a pool, and no transaction.
+type beginner interface {
+	BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error)
+}
+
+// Alter runs st, which changes a table. The statement refuses an isolation level at which it would
+// not see what it waited for. It then gets a READ COMMITTED transaction of its own, unless db is a
+// transaction of the caller's.
+func Alter(ctx context.Context, db Execer, call pgerr.Call, st pgsql.Statement) error {
+	if err := pgerr.Package.CheckContext(ctx); err != nil {
+		return call.Wrap(ctx, err)
+	}
+	if pool, ok := db.(*pgxpool.Pool); ok { // without a connection nothing is sent
+		conn, err := pool.Acquire(ctx)
+		if err != nil {
+			return call.Wrap(ctx, err)
+		}
+		defer conn.Release()
+		db = conn
+	}
+	_, inTx := db.(pgx.Tx) // whose commit is the caller's
+	_, err := db.Exec(ctx, st.SQL, st.Args...)
+	if own, ok := db.(beginner); ok && pgerr.HasCode(err, pgerr.CodeIsolation) { // nothing was done
+		err = pgx.BeginTxFunc(ctx, own, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
+			_, err := tx.Exec(ctx, st.SQL, st.Args...)
+			return err
+		})
+	}
+	return call.WrapCommit(ctx, err, !inTx)
+}

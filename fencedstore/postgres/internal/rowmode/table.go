@@ -1,0 +1,149 @@
+// Package rowmode writes rows that carry their own marks.
+package rowmode
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+)
+
+// Table is a table in row mode. See postgres.RowTable for the contract.
+type Table struct {
+	db   pgxconn.DB
+	name string // quoted
+	key  []string
+}
+
+// New returns the table whose rows the columns of key tell apart.
+func New(db pgxconn.DB, table pgx.Identifier, key []string) (*Table, error) {
+	if len(table) == 0 || slices.Contains(table, "") {
+		return nil, pgerr.Package.Invalid("table", "is empty")
+	}
+	if len(key) == 0 || slices.Contains(key, "") {
+		return nil, pgerr.Package.Invalid("key", "is empty")
+	}
+	for i, column := range key {
+		if slices.Contains(key[:i], column) || isMark(column) {
+			return nil, pgerr.Package.Invalid("key", fmt.Sprintf("has the column %q, which cannot be", column))
+		}
+	}
+	return &Table{db: db, name: table.Sanitize(), key: slices.Clone(key)}, nil
+}
+
+// Claim raises the row's mark to f.
+func (t *Table) Claim(ctx context.Context, f fencedstore.Fence, key []any) error {
+	row, err := t.row(f, nil, key)
+	if err != nil {
+		return err
+	}
+	r, err := t.run(ctx, "claim", f, row.Claim())
+	switch {
+	case err != nil:
+		return err
+	case r.deleted:
+		return fencedstore.ErrNotFound
+	case r.changed == 0:
+		return fmt.Errorf("postgres: claim with %v: %w", f, pgerr.ErrSuppressed)
+	}
+	return nil
+}
+
+// Update sets columns of the row, and reports whether the row was changed.
+func (t *Table) Update(ctx context.Context, f fencedstore.Fence, set map[string]any, key []any) (bool, error) {
+	if len(set) == 0 {
+		return false, pgerr.Package.Invalid("set", "is empty: use Claim")
+	}
+	row, err := t.row(f, set, key)
+	if err != nil {
+		return false, err
+	}
+	r, err := t.run(ctx, "update", f, row.Update())
+	if err == nil && r.deleted {
+		err = fencedstore.ErrNotFound
+	}
+	return err == nil && r.changed > 0, err
+}
+
+// Upsert inserts the row or sets its columns, and reports whether the row was changed.
+func (t *Table) Upsert(ctx context.Context, f fencedstore.Fence, set map[string]any, key []any) (bool, error) {
+	row, err := t.row(f, set, key)
+	if err != nil {
+		return false, err
+	}
+	r, err := t.run(ctx, "upsert", f, row.Upsert())
+	return err == nil && r.changed > 0, err
+}
+
+// Delete marks the row as deleted, and reports whether the row was changed.
+func (t *Table) Delete(ctx context.Context, f fencedstore.Fence, key []any) (bool, error) {
+	row, err := t.row(f, nil, key)
+	if err != nil {
+		return false, err
+	}
+	r, err := t.run(ctx, "delete", f, row.Delete())
+	return err == nil && !r.deleted && r.changed > 0, err
+}
+
+// result is what a statement says of its row.
+type result struct {
+	rows    int64 // 0 or 1
+	deleted bool  // before the statement
+	changed int64
+}
+
+func (t *Table) run(ctx context.Context, op string, f fencedstore.Fence, st pgsql.Statement) (result, error) {
+	if err := pgerr.Package.CheckCall(ctx, op, f); err != nil {
+		return result{}, err
+	}
+	conn, err := pgxconn.Acquire(ctx, t.db)
+	if err != nil {
+		return result{}, pgerr.Wrap(ctx, op, f, err)
+	}
+	defer conn.Release()
+	var r result
+	var scanErr error
+	err = conn.Autocommit(ctx, func() error {
+		b := &pgx.Batch{}
+		pgxconn.Queue(b, st)
+		br := conn.SendBatch(ctx, b)
+		scanErr = br.QueryRow().Scan(&r.rows, &r.deleted, &r.changed)
+		return br.Close()
+	})
+	switch {
+	case err != nil:
+		return result{}, pgerr.WrapOutcome(ctx, op, f, pgerr.AsFenceError(f, err), conn.Sent())
+	case scanErr != nil:
+		return result{}, pgerr.Wrap(ctx, op, f, scanErr)
+	case r.rows == 0:
+		return result{}, fencedstore.ErrNotFound
+	}
+	return r, nil
+}
+
+// row checks the key and the columns of a call.
+func (t *Table) row(f fencedstore.Fence, set map[string]any, key []any) (*pgsql.Row, error) {
+	if len(key) != len(t.key) {
+		return nil, pgerr.Package.Invalid("key", fmt.Sprintf("has %d values, and the table's %d columns", len(key), len(t.key)))
+	}
+	row := &pgsql.Row{Table: t.name, KeyColumns: t.key, Key: key, Columns: slices.Sorted(maps.Keys(set)), Fence: f}
+	for _, column := range row.Columns {
+		if column == "" || isMark(column) || slices.Contains(t.key, column) {
+			return nil, pgerr.Package.Invalid("set", fmt.Sprintf("has the column %q, which is not the caller's", column))
+		}
+		row.Values = append(row.Values, set[column])
+	}
+	return row, nil
+}
+
+// isMark reports whether a column is one of row mode's own.
+func isMark(column string) bool {
+	return column == "fence_id" || column == "fence_holder" || column == "fence_deleted"
+}
