@@ -1,6 +1,8 @@
 package conventions_test
 
 import (
+	"go/doc/comment"
+	"go/parser"
 	"go/scanner"
 	"go/token"
 	"io/fs"
@@ -59,11 +61,7 @@ var (
 // A sample is a whole file, which is vetted here, or an excerpt of a file that the suites compile.
 func TestGoSamplesCompile(t *testing.T) {
 	t.Parallel()
-	var sources []string
-	for _, name := range filesWith(t, ".go") {
-		sources = append(sources, tokens(text(t, name)))
-	}
-	samples := 0
+	sources, samples := goSources(t), 0
 	for _, page := range filesWith(t, ".md") {
 		for _, m := range goBlock.FindAllStringSubmatch(text(t, page), -1) {
 			samples++
@@ -78,6 +76,51 @@ func TestGoSamplesCompile(t *testing.T) {
 	if samples < 10 {
 		t.Errorf("only %d samples were found", samples)
 	}
+}
+
+// goSources returns the tokens of each Go file.
+func goSources(t *testing.T) (sources []string) {
+	t.Helper()
+	for _, name := range filesWith(t, ".go") {
+		sources = append(sources, tokens(text(t, name)))
+	}
+	return sources
+}
+
+// A sample in the overview is an excerpt too. A line of "..." stands for omitted code.
+func TestSamplesOfThePostgresOverviewCompile(t *testing.T) {
+	t.Parallel()
+	const name = "fencedstore/postgres/doc.go"
+	file, err := parser.ParseFile(token.NewFileSet(), name, text(t, name), parser.ParseComments)
+	if err != nil {
+		t.Fatal(err)
+	}
+	sources, samples := goSources(t), 0
+	for _, block := range new(comment.Parser).Parse(file.Doc.Text()).Content {
+		code, ok := block.(*comment.Code)
+		if !ok {
+			continue
+		}
+		samples++
+		if !slices.ContainsFunc(sources, func(s string) bool { return hasInOrder(s, strings.Split(code.Text, "\n...\n")) }) {
+			t.Errorf("%s: no Go file has this sample; add it to an example or a test:\n%s", name, code.Text)
+		}
+	}
+	if samples == 0 {
+		t.Errorf("%s has no sample", name)
+	}
+}
+
+// hasInOrder reports whether source, a result of tokens, has each excerpt after the previous one.
+func hasInOrder(source string, excerpts []string) bool {
+	for _, excerpt := range excerpts {
+		_, rest, found := strings.Cut(source, tokens(excerpt))
+		if !found {
+			return false
+		}
+		source = "\x00" + rest
+	}
+	return true
 }
 
 // vet checks source with the dependencies of the root module.
