@@ -1,5 +1,7 @@
 // Package drivers proves fencedstore/postgres on the drivers and ORMs that
 // people use: pgx, database/sql with pgx, lib/pq and pgdriver, sqlc, sqlx, GORM, bun, ent.
-// It has tests only. docs/postgres.md shows the code to copy; a test finds each of its
+// It has tests only. The wrappers' cases that need no ORM and no Locker are in
+// internal/testenv/wrappertest, which runs here with lib/pq and pgdriver.
+// docs/postgres.md shows the code to copy; a test finds each of its
 // blocks here, where it runs. generate.sh regenerates the code of sqlc and ent.
 package drivers

@@ -7,6 +7,7 @@ import (
 	_ "github.com/golang-migrate/migrate/v4/database/postgres"
 	"github.com/golang-migrate/migrate/v4/source/iofs"
 
+	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
 	"github.com/fenced-go/fenced/migrations"
 	"github.com/fenced-go/fenced/migrations/migrate"
@@ -21,7 +22,11 @@ func TestGolangMigrateInstallsTheSchema(t *testing.T) {
 	check(t, err)
 	defer func() { _, _ = m.Close() }()
 	check(t, m.Up())
-	db, store := openWrapped(t, "postgres", url, false)
+	db, err := fencedpg.OpenSQL("postgres", url, nil)
+	check(t, err)
+	defer func() { _ = db.Close() }()
+	store, err := fencedpg.NewSQL(db, nil)
+	check(t, err)
 	check(t, store.Check(t.Context()))
 	steps, err := migrate.Status(t.Context(), db)
 	if err != nil || steps[len(steps)-1].AppliedAt.IsZero() {

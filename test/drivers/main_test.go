@@ -81,3 +81,12 @@ func claimed(tb testing.TB, s *fencedpg.Store, id int64) fencedstore.Fence {
 	}
 	return f
 }
+
+func errorOf[T any](_ T, err error) error { return err }
+
+func check(tb testing.TB, err error) {
+	tb.Helper()
+	if err != nil {
+		tb.Fatal(err)
+	}
+}

@@ -12,10 +12,11 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/locktest"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/wrappertest"
 )
 
-func (w wrapped) locker(redis *locktest.Server) *fencedlock.Locker {
-	return redis.Locker(w.t, &fencedlock.Options{Stores: []fencedstore.Claimer{w.store}})
+func newLocker(w wrappertest.Client, redis *locktest.Server) *fencedlock.Locker {
+	return redis.Locker(w.T, &fencedlock.Options{Stores: []fencedstore.Claimer{w.Store}})
 }
 
 // nest runs fn under acct/7, acquired with outer, and under acct/8 inside it.
@@ -30,84 +31,84 @@ type decorated struct{ fencedstore.Claimer }
 
 func TestLostOuterLockRefusesTheInnerWrite(t *testing.T) {
 	t.Parallel()
-	forClients(t, allClients, func(w wrapped) {
-		redis := locktest.Start(w.t)
-		first, second := w.locker(redis), w.locker(redis)
-		for i, store := range []fencedstore.Claimer{w.store, decorated{w.store}} {
+	forClients(t, allClients, func(w wrappertest.Client) {
+		redis := locktest.Start(w.T)
+		first, second := newLocker(w, redis), newLocker(w, redis)
+		for i, store := range []fencedstore.Claimer{w.Store, decorated{w.Store}} {
 			opts := &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{store}}
 			err := nest(t.Context(), first, opts, func(ctx context.Context, outer fencedstore.Fence) error {
 				var balance int64
-				check(w.t, w.scan(ctx, readBalance, &balance))
-				check(w.t, second.ForceRelease(ctx, outer.Resource, outer.ID))
-				check(w.t, second.Do(t.Context(), "acct/7", nil, func(ctx context.Context, _ fencedstore.Fence) error { return w.exec(ctx, payOne) }))
-				err := w.exec(ctx, "UPDATE account SET balance = $1", balance+100)
+				check(w.T, w.Scan(ctx, wrappertest.ReadBalance, &balance))
+				check(w.T, second.ForceRelease(ctx, outer.Resource, outer.ID))
+				check(w.T, second.Do(t.Context(), "acct/7", nil, func(ctx context.Context, _ fencedstore.Fence) error { return w.Exec(ctx, wrappertest.PayOne) }))
+				err := w.Exec(ctx, "UPDATE account SET balance = $1", balance+100)
 				if stale, ok := errors.AsType[*fencedstore.StaleError](err); !ok || stale.Fence != outer || stale.Newest <= outer.ID {
-					w.t.Errorf("%T: got %v, want the outer fence stale", store, err)
+					w.T.Errorf("%T: got %v, want the outer fence stale", store, err)
 				}
-				return w.inTx(ctx, func(tx handle) error { return tx.exec(ctx, payOne) })
+				return w.InTx(ctx, func(tx wrappertest.Handle) error { return tx.Exec(ctx, wrappertest.PayOne) })
 			})
-			w.want("transaction", err, fencedstore.ErrStale)
-			w.wantBalance(int64(99 - i))
+			w.Want("transaction", err, fencedstore.ErrStale)
+			w.WantBalance(int64(99 - i))
 		}
 	})
 }
 
 func TestAllLocksOfAContextOpenAProtectedTable(t *testing.T) {
 	t.Parallel()
-	forClients(t, allClients, func(w wrapped) {
+	forClients(t, allClients, func(w wrappertest.Client) {
 		// A real Redis: under the race detector, locktest is too slow to renew the largest set.
-		rdb := goredis.NewClient(&goredis.Options{Addr: testenv.NewRedis(w.t).Addr()})
-		l, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{w.store}})
-		check(w.t, err)
+		rdb := goredis.NewClient(&goredis.Options{Addr: testenv.NewRedis(w.T).Addr()})
+		l, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{w.Store}})
+		check(w.T, err)
 		defer func() { _, _ = l.Close(), rdb.Close() }()
-		check(w.t, w.exec(t.Context(), "INSERT INTO account VALUES (8, 100); SELECT fencedstore.protect_by('account', 'id', 'acct/')"))
+		check(w.T, w.Exec(t.Context(), "INSERT INTO account VALUES (8, 100); SELECT fencedstore.protect_by('account', 'id', 'acct/')"))
 		both := func(ctx context.Context, _ fencedstore.Fence) error {
-			return w.exec(ctx, "UPDATE account SET balance = balance - 1")
+			return w.Exec(ctx, "UPDATE account SET balance = balance - 1")
 		}
-		w.want("one lock", l.Do(t.Context(), "acct/7", nil, both), fencedstore.ErrNoFence)
-		w.want("nested", nest(t.Context(), l, nil, both), nil)
-		w.want("decorated", nest(t.Context(), l, &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{decorated{w.store}}}, both), nil)
+		w.Want("one lock", l.Do(t.Context(), "acct/7", nil, both), fencedstore.ErrNoFence)
+		w.Want("nested", nest(t.Context(), l, nil, both), nil)
+		w.Want("decorated", nest(t.Context(), l, &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{decorated{w.Store}}}, both), nil)
 		names := []string{"acct/7", "acct/8", `a "name", {with} \ and ' $1`}
-		for w.client == "pgx" && len(names) < fencedlock.MaxResources {
+		for w.Driver == wrappertest.Pgx && len(names) < fencedlock.MaxResources {
 			names = append(names, fmt.Sprint(len(names)))
 		}
-		w.want("DoMany", l.DoMany(t.Context(), names, nil, func(ctx context.Context, fences []fencedstore.Fence) error { return both(ctx, fences[0]) }), nil)
-		w.wantBalance(97)
+		w.Want("DoMany", l.DoMany(t.Context(), names, nil, func(ctx context.Context, fences []fencedstore.Fence) error { return both(ctx, fences[0]) }), nil)
+		w.WantBalance(97)
 	})
 }
 
 func TestOuterFenceThatWasNeverClaimedDoesNotApply(t *testing.T) {
 	t.Parallel()
-	forClients(t, allClients, func(w wrapped) {
-		l := w.locker(locktest.Start(w.t))
-		pay := func(ctx context.Context, _ fencedstore.Fence) error { return w.exec(ctx, payOne) }
-		check(w.t, l.Elect(t.Context(), "leader", &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{}}, func(ctx context.Context, f fencedstore.Fence) error {
-			w.want("as the innermost", pay(ctx, f), fencedstore.ErrNotClaimed)
-			w.want("without a mark", l.Do(ctx, "acct/7", nil, pay), nil)
-			w.want("around an unclaimed one", l.Do(ctx, "other", &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{}}, pay), fencedstore.ErrNotClaimed)
-			check(w.t, w.exec(t.Context(), "SELECT fencedstore.raise()"))
-			w.want("below the floor", l.Do(ctx, "acct/7", nil, pay), nil)
+	forClients(t, allClients, func(w wrappertest.Client) {
+		l := newLocker(w, locktest.Start(w.T))
+		pay := func(ctx context.Context, _ fencedstore.Fence) error { return w.Exec(ctx, wrappertest.PayOne) }
+		check(w.T, l.Elect(t.Context(), "leader", &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{}}, func(ctx context.Context, f fencedstore.Fence) error {
+			w.Want("as the innermost", pay(ctx, f), fencedstore.ErrNotClaimed)
+			w.Want("without a mark", l.Do(ctx, "acct/7", nil, pay), nil)
+			w.Want("around an unclaimed one", l.Do(ctx, "other", &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{}}, pay), fencedstore.ErrNotClaimed)
+			check(w.T, w.Exec(t.Context(), "SELECT fencedstore.raise()"))
+			w.Want("below the floor", l.Do(ctx, "acct/7", nil, pay), nil)
 			return nil
 		}))
-		w.wantBalance(98)
+		w.WantBalance(98)
 	})
 }
 
 func TestOuterClaimThatTheDatabaseLostIsRefused(t *testing.T) {
 	t.Parallel()
-	forClients(t, allClients, func(w wrapped) {
-		err := nest(t.Context(), w.locker(locktest.Start(w.t)), nil, func(ctx context.Context, _ fencedstore.Fence) error {
-			check(w.t, w.exec(t.Context(), "DELETE FROM fencedstore.fence WHERE resource = 'acct/7'"))
-			return w.exec(ctx, payOne)
+	forClients(t, allClients, func(w wrappertest.Client) {
+		err := nest(t.Context(), newLocker(w, locktest.Start(w.T)), nil, func(ctx context.Context, _ fencedstore.Fence) error {
+			check(w.T, w.Exec(t.Context(), "DELETE FROM fencedstore.fence WHERE resource = 'acct/7'"))
+			return w.Exec(ctx, wrappertest.PayOne)
 		})
-		w.want("write", err, fencedstore.ErrNotClaimed)
+		w.Want("write", err, fencedstore.ErrNotClaimed)
 	})
 }
 
 func TestWorkUnderItsOwnLockOutlivesAReleasedOne(t *testing.T) {
 	t.Parallel()
-	w := wrap(t, "Repo", database(t), false)
-	l := w.locker(locktest.Start(t))
+	w := wrappertest.Open(t, wrappertest.Repo, database(t), false)
+	l := newLocker(w, locktest.Start(t))
 	detached := make(chan context.Context, 2)
 	for range 2 { // the second tenure makes the first stale
 		check(t, l.Do(t.Context(), "request", nil, func(ctx context.Context, _ fencedstore.Fence) error {
@@ -115,5 +116,5 @@ func TestWorkUnderItsOwnLockOutlivesAReleasedOne(t *testing.T) {
 			return nil
 		}))
 	}
-	w.want("write", l.Do(<-detached, "acct/7", nil, func(ctx context.Context, _ fencedstore.Fence) error { return w.exec(ctx, payOne) }), nil)
+	w.Want("write", l.Do(<-detached, "acct/7", nil, func(ctx context.Context, _ fencedstore.Fence) error { return w.Exec(ctx, wrappertest.PayOne) }), nil)
 }

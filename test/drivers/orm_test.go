@@ -20,6 +20,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/wrappertest"
 	"github.com/fenced-go/fenced/test/drivers/ent"
 	"github.com/fenced-go/fenced/test/drivers/sqlc/stddb"
 )
@@ -45,17 +46,7 @@ func TestOneConnectionOfLibpqClaimsAndWrites(t *testing.T) {
 	defer func() { _, _, _ = locker.Close(), db.Close(), rdb.Close() }()
 	db.SetMaxOpenConns(1)
 	check(t, errorOf(db.ExecContext(t.Context(), "SELECT fencedstore.protect('account', 'r')")))
-	check(t, locker.Do(t.Context(), "r", nil, func(ctx context.Context, _ fencedstore.Fence) error { return payPrepared(ctx, db) }))
-}
-
-// payPrepared prepares without the fence, as a repository does at start-up.
-func payPrepared(ctx context.Context, db *sql.DB) error {
-	stmt, err := db.PrepareContext(fencedstore.WithoutFences(ctx), "UPDATE account SET balance = balance - $1 WHERE id = 7")
-	if err != nil {
-		return err
-	}
-	defer func() { _ = stmt.Close() }()
-	return errorOf(stmt.ExecContext(ctx, 1))
+	check(t, locker.Do(t.Context(), "r", nil, func(ctx context.Context, _ fencedstore.Fence) error { return wrappertest.PayPrepared(ctx, db) }))
 }
 
 func openGORM(tb testing.TB, db *sql.DB, prepare bool) *gorm.DB {
@@ -73,18 +64,17 @@ func payEveryWay(ctx context.Context, t *testing.T, db *sql.DB) map[string]error
 	e := ent.NewClient(ent.Driver(entsql.OpenDB(dialect.Postgres, db)))
 	q, one := stddb.New(db), stddb.WithdrawParams{ID: 7, Amount: 1}
 	return map[string]error{
-		"prepared":      payPrepared(ctx, db),
-		"sqlx Get":      x.GetContext(ctx, &Account{}, payOne+" RETURNING *"),
+		"sqlx Get":      x.GetContext(ctx, &Account{}, wrappertest.PayOne+" RETURNING *"),
 		"sqlx named":    errorOf(x.NamedExecContext(ctx, "UPDATE account SET balance = balance - :amount WHERE id = :id", one)),
 		"GORM":          payGORM(g, 1),
-		"GORM raw":      g.Exec(payOne).Error,
+		"GORM raw":      g.Exec(wrappertest.PayOne).Error,
 		"GORM prepared": payGORM(prepared, 1),
-		"GORM query":    prepared.Raw(payOne + " RETURNING *").Scan(&Account{}).Error,
+		"GORM query":    prepared.Raw(wrappertest.PayOne + " RETURNING *").Scan(&Account{}).Error,
 		"GORM nested": g.Transaction(func(tx *gorm.DB) error {
 			_ = tx.Transaction(func(tx *gorm.DB) error { return errors.Join(payGORM(tx, 1), errUndo) })
 			return payGORM(tx, 1)
 		}),
-		"bun":     b.NewRaw(payOne+" RETURNING *").Scan(ctx, &Account{}),
+		"bun":     b.NewRaw(wrappertest.PayOne+" RETURNING *").Scan(ctx, &Account{}),
 		"bun tx":  b.RunInTx(ctx, nil, func(ctx context.Context, tx bun.Tx) error { return payBun(ctx, tx, 1) }),
 		"ent":     e.Account.Update().AddBalance(-1).Exec(ctx),
 		"ent tx":  e.Account.UpdateOneID(7).AddBalance(-1).Exec(ctx),
@@ -95,31 +85,15 @@ func payEveryWay(ctx context.Context, t *testing.T, db *sql.DB) map[string]error
 
 func TestUnchangedRepositoriesAreGuarded(t *testing.T) {
 	t.Parallel()
-	forClients(t, sqlDrivers, func(w wrapped) {
-		balance := int64(100)
-		try := func(ctx context.Context, want error) {
-			for name, err := range payEveryWay(ctx, w.t, w.db) {
-				if w.want(name, err, want); want == nil {
-					balance--
-				}
-			}
-			w.wantBalance(balance)
-		}
-		held := w.hold(t.Context(), "r", 5)
-		try(t.Context(), nil)
-		for id, want := range map[int64]error{4: fencedstore.ErrStale, 5: fencedstore.ErrFenceReused, 6: fencedstore.ErrNotClaimed} {
-			try(fencedstore.NewContext(held, fencedstore.Fence{Resource: "r", ID: id, Holder: "other"}), want)
-		}
-		check(w.t, w.exec(t.Context(), "SELECT fencedstore.protect('account', 'r')"))
-		try(held, nil)
-		try(w.hold(t.Context(), "another resource", 1), fencedstore.ErrNoFence)
+	forClients(t, sqlDrivers, func(w wrappertest.Client) {
+		w.WantPaymentsGuarded(func(ctx context.Context) map[string]error { return payEveryWay(ctx, w.T, w.DB) })
 	})
 }
 
 func TestGuardByHandUnderstandsPgdriver(t *testing.T) {
 	t.Parallel()
-	w := wrap(t, "pg", database(t), false)
-	w.hold(t.Context(), "r", 2)
+	w := wrappertest.Open(t, pgdriver, database(t), false)
+	w.Hold(t.Context(), "r", 2)
 	stale := fencedstore.Fence{Resource: "r", ID: 1, Holder: "h"}
-	w.want("GuardSQL", withdrawSQL(t.Context(), openSQL(t, "pg", w.url), stale, 7, 1), fencedstore.ErrStale)
+	w.Want("GuardSQL", withdrawSQL(t.Context(), openSQL(t, "pg", w.URL), stale, 7, 1), fencedstore.ErrStale)
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/wrappertest"
 )
 
 const (
@@ -40,15 +41,15 @@ type bankRepo struct {
 	save func(ctx context.Context, from, to Account) error
 }
 
-func handleRepo(h handle) bankRepo {
+func handleRepo(h wrappertest.Handle) bankRepo {
 	return bankRepo{
 		load: func(ctx context.Context, a *Account) error {
-			return h.scan(ctx, fmt.Sprint("SELECT balance FROM account WHERE id = ", a.ID), &a.Balance)
+			return h.Scan(ctx, fmt.Sprint("SELECT balance FROM account WHERE id = ", a.ID), &a.Balance)
 		},
 		save: func(ctx context.Context, from, to Account) error {
 			const set = "UPDATE account SET balance = $2 WHERE id = $1"
-			return h.inTx(ctx, func(tx handle) error {
-				return errors.Join(tx.exec(ctx, set, from.ID, from.Balance), tx.exec(ctx, set, to.ID, to.Balance))
+			return h.InTx(ctx, func(tx wrappertest.Handle) error {
+				return errors.Join(tx.Exec(ctx, set, from.ID, from.Balance), tx.Exec(ctx, set, to.ID, to.Balance))
 			})
 		},
 	}
@@ -56,25 +57,20 @@ func handleRepo(h handle) bankRepo {
 
 func openBank(t *testing.T, c tellerConfig) (bankRepo, fencedstore.Claimer) {
 	t.Helper()
-	w := wrap(t, map[string]string{"pgx": "Repo", "database/sql": "postgres", "GORM": "pgx"}[c.Client], c.Postgres, false)
-	switch {
-	case c.Wrapped:
-	case w.db == nil:
-		w.handle = pgxHandle(openPool(t, w.url))
-	default:
-		w.db = openSQL(t, w.client, w.url)
-		w.handle = sqlHandle(w.db)
+	w := wrappertest.Open(t, map[string]wrappertest.Driver{"pgx": wrappertest.Repo, "database/sql": libpq, "GORM": wrappertest.Pgx}[c.Client], c.Postgres, false)
+	if !c.Wrapped {
+		w = w.Bare()
 	}
 	if c.Client != "GORM" {
-		return handleRepo(w.handle), w.store
+		return handleRepo(w.Handle), w.Store
 	}
-	g := openGORM(t, w.db, false)
+	g := openGORM(t, w.DB, false)
 	return bankRepo{
 		load: func(ctx context.Context, a *Account) error { return g.WithContext(ctx).First(a).Error },
 		save: func(ctx context.Context, from, to Account) error {
 			return g.WithContext(ctx).Save([]Account{from, to}).Error
 		},
-	}, w.store
+	}, w.Store
 }
 
 // runTeller makes one random transfer for each line of its input. Between reading and
@@ -150,8 +146,8 @@ func (p *teller) until(t *testing.T, want string) {
 func pausedTransfers(t *testing.T, c tellerConfig, rounds int) (refused, wrong int) {
 	t.Helper()
 	c.Postgres, c.Redis = database(t), testenv.NewRedis(t).Addr()
-	audit := pgxHandle(openPool(t, c.Postgres))
-	check(t, audit.exec(t.Context(), fmt.Sprintf("DELETE FROM account; INSERT INTO account SELECT generate_series(1, %d), %d", bankAccounts, bankTotal/bankAccounts)))
+	audit := wrappertest.Open(t, wrappertest.Repo, c.Postgres, false).Bare()
+	check(t, audit.Exec(t.Context(), fmt.Sprintf("DELETE FROM account; INSERT INTO account SELECT generate_series(1, %d), %d", bankAccounts, bankTotal/bankAccounts)))
 	tellers := make([]*teller, 3)
 	for i := range tellers {
 		c.Seed++
@@ -173,7 +169,7 @@ func pausedTransfers(t *testing.T, c tellerConfig, rounds int) (refused, wrong i
 			refused++
 		}
 		var total int64
-		if check(t, audit.scan(t.Context(), "SELECT sum(balance)::bigint FROM account", &total)); total != bankTotal {
+		if check(t, audit.Scan(t.Context(), "SELECT sum(balance)::bigint FROM account", &total)); total != bankTotal {
 			wrong++
 		}
 	}

@@ -163,14 +163,16 @@ func TestSabotageTableIsUpToDate(t *testing.T) {
 	}
 }
 
+// testExists looks for the top-level test only. goTest fails if a subtest is missing.
 func testExists(t *testing.T, c catch) bool {
 	t.Helper()
+	test, _, _ := strings.Cut(c.test, "/")
 	files, err := filepath.Glob(filepath.Join(root, c.pkg, "*_test.go"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return slices.ContainsFunc(files, func(file string) bool {
 		b, err := os.ReadFile(file)
-		return err == nil && strings.Contains(string(b), "\nfunc "+c.test+"(t *testing.T) {")
+		return err == nil && strings.Contains(string(b), "\nfunc "+test+"(t *testing.T) {")
 	})
 }

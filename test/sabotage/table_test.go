@@ -293,14 +293,14 @@ var sabotages = []sabotage{
 		file:   "fencedstore/postgres/txguard.go",
 		text:   "if g.covers(fs) {",
 		by:     "if g.used {",
-		caught: []catch{{driversPkg, "TestFenceThatJoinsAnOpenTransactionGuardsIt"}},
+		caught: []catch{{postgresPkg + "/internal/dialect", "TestWrappersOnPgx/FenceThatJoinsAnOpenTransactionGuardsIt"}},
 	},
 	{
 		name:   "a lost commit is not retried",
 		file:   "fencedstore/postgres/internal/sqldriver/conn.go",
 		text:   "return noRetryError{err}",
 		by:     "return err",
-		caught: []catch{{driversPkg, "TestLostCommitIsUnknownAndNeverRetried"}},
+		caught: []catch{{driversPkg, "TestWrappersOnLibpq/LostCommitIsUnknownAndNeverRetried"}},
 	},
 	{
 		name:   "psql does not run a Down part",

@@ -1,4 +1,4 @@
-package drivers_test
+package wrappertest
 
 import (
 	"bytes"
@@ -58,29 +58,26 @@ func relay(ctx context.Context, client net.Conn, upstream string, lost *atomic.B
 	}
 }
 
-func TestLostCommitIsUnknownAndNeverRetried(t *testing.T) {
-	t.Parallel()
-	forClients(t, allClients, func(w wrapped) {
-		ctx := w.hold(t.Context(), "r", 1)
-		calls := []func(lossy wrapped) error{
-			func(lossy wrapped) error { return lossy.exec(ctx, payOne) },
-			func(lossy wrapped) error { return lossy.exec(ctx, "SELECT 1; "+payOne) },
-			func(lossy wrapped) error { return lossy.scan(ctx, payOne+" RETURNING id", new(int64)) },
-			func(lossy wrapped) error {
-				return lossy.inTx(ctx, func(tx handle) error { return tx.exec(ctx, payOne) })
-			},
+func lostCommitIsUnknownAndNeverRetried(w Client) {
+	ctx := w.Hold(w.T.Context(), "r", 1)
+	calls := []func(lossy Client) error{
+		func(lossy Client) error { return lossy.Exec(ctx, PayOne) },
+		func(lossy Client) error { return lossy.Exec(ctx, "SELECT 1; "+PayOne) },
+		func(lossy Client) error { return lossy.Scan(ctx, PayOne+" RETURNING id", new(int64)) },
+		func(lossy Client) error {
+			return lossy.InTx(ctx, func(tx Handle) error { return tx.Exec(ctx, PayOne) })
+		},
+	}
+	if w.DB != nil {
+		calls = append(calls, func(lossy Client) error { return PayPrepared(ctx, lossy.DB) })
+	}
+	for i, call := range calls {
+		lossy := Open(w.T, w.Driver, lossyRelay(w.T, w.URL), false)
+		if err := call(lossy); !errors.Is(err, fencedstore.ErrUnknownOutcome) || errors.Is(err, driver.ErrBadConn) {
+			w.T.Errorf("call %d: got %v, want an unknown outcome that is not retried", i, err)
 		}
-		if w.db != nil {
-			calls = append(calls, func(lossy wrapped) error { return payPrepared(ctx, lossy.db) })
-		}
-		for i, call := range calls {
-			lossy := wrap(w.t, w.client, lossyRelay(w.t, w.url), false)
-			if err := call(lossy); !errors.Is(err, fencedstore.ErrUnknownOutcome) || errors.Is(err, driver.ErrBadConn) {
-				w.t.Errorf("call %d: got %v, want an unknown outcome that is not retried", i, err)
-			}
-			lossy.wantBalance(int64(99 - i))
-		}
-	})
+		lossy.WantBalance(int64(99 - i))
+	}
 }
 
 // sqlKV is a plain database/sql repository as a fencedstore.Store.
@@ -90,16 +87,18 @@ type sqlKV struct {
 	url string
 }
 
+// Write deletes in a transaction, and stores outside of one.
 func (k *sqlKV) Write(ctx context.Context, f fencedstore.Fence, key string, value []byte) error {
 	ctx = fencedstore.NewContext(ctx, f)
 	if value == nil {
-		return inTx(ctx, k.db, func(tx *sql.Tx) error {
-			return errorOf(tx.ExecContext(ctx, "DELETE FROM kv WHERE key = $1", []byte(key)))
+		return sqlHandle(k.db).InTx(ctx, func(tx Handle) error {
+			return tx.Exec(ctx, "DELETE FROM kv WHERE key = $1", []byte(key))
 		})
 	}
 	return errorOf(k.db.ExecContext(ctx, "INSERT INTO kv VALUES ($1, $2) ON CONFLICT (key) DO UPDATE SET value = excluded.value", []byte(key), value))
 }
 
+// Read implements [fencedstore.Store].
 func (k *sqlKV) Read(ctx context.Context, key string) (value []byte, err error) {
 	err = k.db.QueryRowContext(ctx, "SELECT value FROM kv WHERE key = $1", []byte(key)).Scan(&value)
 	if errors.Is(err, sql.ErrNoRows) {
@@ -108,33 +107,27 @@ func (k *sqlKV) Read(ctx context.Context, key string) (value []byte, err error) 
 	return value, err
 }
 
-func TestConnectorKeepsTheContract(t *testing.T) {
-	t.Parallel()
-	for _, name := range sqlDrivers {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			open := func(tb testing.TB, url string) *sqlKV {
-				tb.Helper()
-				db, store := openWrapped(tb, name, url, false)
-				db.SetMaxOpenConns(4)
-				db.SetMaxIdleConns(4)
-				return &sqlKV{store, db, url}
-			}
-			urlOf := func(s fencedstore.Store) string { k, _ := s.(*sqlKV); return k.url }
-			storetest.Run(t, storetest.Harness{
-				Reports: true,
-				New: func(tb testing.TB) fencedstore.Store {
-					tb.Helper()
-					k := open(tb, database(tb))
-					check(tb, errorOf(k.db.ExecContext(tb.Context(), "CREATE TABLE kv (key bytea PRIMARY KEY, value bytea)")))
-					return k
-				},
-				Reopen: func(tb testing.TB, s fencedstore.Store) fencedstore.Store { tb.Helper(); return open(tb, urlOf(s)) },
-				LoseReply: func(tb testing.TB, s fencedstore.Store) fencedstore.Store {
-					tb.Helper()
-					return open(tb, lossyRelay(tb, urlOf(s)))
-				},
-			})
-		})
+func connectorKeepsTheContract(w Client) {
+	open := func(tb testing.TB, url string) *sqlKV {
+		tb.Helper()
+		db, store := openWrapped(tb, w.Driver, url, false)
+		db.SetMaxOpenConns(4)
+		db.SetMaxIdleConns(4)
+		return &sqlKV{store, db, url}
 	}
+	urlOf := func(s fencedstore.Store) string { k, _ := s.(*sqlKV); return k.url }
+	storetest.Run(w.T, storetest.Harness{
+		Reports: true,
+		New: func(tb testing.TB) fencedstore.Store {
+			tb.Helper()
+			k := open(tb, Database(tb))
+			check(tb, errorOf(k.db.ExecContext(tb.Context(), "CREATE TABLE kv (key bytea PRIMARY KEY, value bytea)")))
+			return k
+		},
+		Reopen: func(tb testing.TB, s fencedstore.Store) fencedstore.Store { tb.Helper(); return open(tb, urlOf(s)) },
+		LoseReply: func(tb testing.TB, s fencedstore.Store) fencedstore.Store {
+			tb.Helper()
+			return open(tb, lossyRelay(tb, urlOf(s)))
+		},
+	})
 }

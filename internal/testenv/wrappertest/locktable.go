@@ -1,9 +1,8 @@
-package drivers_test
+package wrappertest
 
 import (
 	"context"
 	"strconv"
-	"testing"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
@@ -11,8 +10,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
-func TestEveryClientReportsAFullLockTable(t *testing.T) {
-	t.Parallel()
+func fullLockTableIsReported(shared Client) {
+	t := shared.T
 	server := testenv.NewPostgres(t, "-c", "max_connections=20", "-c", "max_locks_per_transaction=10")
 	url := server.DirectURL(testdb.New(t, server))
 	set := make([]fencedstore.Tenure, 10_000)
@@ -20,11 +19,9 @@ func TestEveryClientReportsAFullLockTable(t *testing.T) {
 		set[i].Fence = fencedstore.Fence{Resource: strconv.Itoa(i), ID: 1, Holder: "h"}
 	}
 	const claimAll = "INSERT INTO fencedstore.fence SELECT n, 1, sha256('h'), now() FROM generate_series(0, 9999) n"
-	check(t, wrap(t, "Repo", url, false).exec(t.Context(), claimAll))
-	for _, client := range allClients {
-		w := wrap(t, client, url, false)
-		run := func(ctx context.Context) error { return w.exec(ctx, "SELECT 1") }
-		w.want(client+", all fences", run(fencedstore.WithTenures(t.Context(), set...)), fencedpg.ErrLockTableFull)
-		w.want(client+", fewer fences", run(fencedstore.WithTenures(t.Context(), set[:100]...)), nil)
-	}
+	w := Open(t, shared.Driver, url, false)
+	check(t, w.Exec(t.Context(), claimAll))
+	run := func(ctx context.Context) error { return w.Exec(ctx, "SELECT 1") }
+	w.Want("all fences", run(fencedstore.WithTenures(t.Context(), set...)), fencedpg.ErrLockTableFull)
+	w.Want("fewer fences", run(fencedstore.WithTenures(t.Context(), set[:100]...)), nil)
 }

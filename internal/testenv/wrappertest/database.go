@@ -1,0 +1,66 @@
+package wrappertest
+
+import (
+	"context"
+	"database/sql"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/migrations/migrate"
+)
+
+const schema = `
+CREATE TABLE account (id bigint PRIMARY KEY, balance bigint NOT NULL);
+CREATE TABLE entry (
+  id      bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
+  account bigint NOT NULL REFERENCES account,
+  amount  bigint NOT NULL
+);`
+
+var accounts = testenv.Template{Prepare: func(url string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	db, err := sql.Open("pgx", url)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = db.Close() }()
+	if _, err := migrate.Up(ctx, db); err != nil {
+		return err
+	}
+	_, err = db.ExecContext(ctx, schema+"INSERT INTO account VALUES (7, 100)")
+	return err
+}}
+
+// Database returns the URL of a migrated database in which account 7 has 100.
+func Database(tb testing.TB) string {
+	tb.Helper()
+	return accounts.Database(tb)
+}
+
+func openSQL(tb testing.TB, d Driver, url string) *sql.DB {
+	tb.Helper()
+	db, err := sql.Open(d.Name, url)
+	check(tb, err)
+	tb.Cleanup(func() { _ = db.Close() })
+	return db
+}
+
+func openPool(tb testing.TB, url string) *pgxpool.Pool {
+	tb.Helper()
+	pool, err := pgxpool.New(tb.Context(), url)
+	check(tb, err)
+	tb.Cleanup(pool.Close)
+	return pool
+}
+
+func newStore(tb testing.TB, url string, opts *fencedpg.Options) *fencedpg.Store {
+	tb.Helper()
+	store, err := fencedpg.New(openPool(tb, url), opts)
+	check(tb, err)
+	return store
+}

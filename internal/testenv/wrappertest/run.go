@@ -1,0 +1,78 @@
+// Package wrappertest is the test suite of the wrappers in fencedstore/postgres: OpenSQL,
+// NewConnector and NewSQL for database/sql, and Repo for pgx. The root module runs it with pgx,
+// and test/drivers with the drivers that the root module must not require.
+//
+// To add a case, write a func(Client) and list it in cases, or in sqlCases if it needs a *sql.DB.
+// [Client.Bare] gives the same driver without the wrapper. A case that needs a Locker or an ORM
+// belongs in test/drivers.
+package wrappertest
+
+import (
+	"testing"
+
+	_ "github.com/jackc/pgx/v5/stdlib" // registers the driver "pgx"
+)
+
+// Driver is a database/sql driver, or [Repo].
+type Driver struct {
+	// Name is the name for sql.Open. The caller imports the driver.
+	Name string
+	// MultipleResultSets says that a query of several statements returns the rows of each.
+	MultipleResultSets bool
+	// PoolerParams is appended to a URL that leads through PgBouncer.
+	PoolerParams string
+}
+
+var (
+	// Pgx is pgx's driver for database/sql.
+	Pgx = Driver{Name: "pgx", PoolerParams: "&default_query_exec_mode=exec"}
+	// Repo stands for Store.RepoWith on a pgx pool, without database/sql.
+	Repo = Driver{Name: "Repo", PoolerParams: Pgx.PoolerParams}
+)
+
+// cases run for every Driver.
+var cases = map[string]func(Client){
+	"CommitSaysWhetherTheTransactionHadFailed":            commitSaysWhetherTheTransactionHadFailed,
+	"FenceThatJoinsAnOpenTransactionGuardsIt":             fenceThatJoinsAnOpenTransactionGuardsIt,
+	"FullLockTableIsReported":                             fullLockTableIsReported,
+	"LostCommitIsUnknownAndNeverRetried":                  lostCommitIsUnknownAndNeverRetried,
+	"PausedTransactionOfAWrapperEndsAfterIdleTimeout":     pausedTransactionOfAWrapperEndsAfterIdleTimeout,
+	"SQLThatWouldEscapeTheGuardIsRefused":                 sqlThatWouldEscapeTheGuardIsRefused,
+	"StrictWrapperRefusesCallsWithoutAFence":              strictWrapperRefusesCallsWithoutAFence,
+	"SuccessorEvictsAPausedHolder":                        successorEvictsAPausedHolder,
+	"TransactionModesWorkUnderTheGuard":                   transactionModesWorkUnderTheGuard,
+	"WrappersWorkWithOtherServerSettingsAndBehindAPooler": wrappersWorkWithOtherServerSettingsAndBehindAPooler,
+}
+
+// sqlCases run for every Driver but Repo.
+var sqlCases = map[string]func(Client){
+	"ClaimRecoversFromAPoolOfDeadConnections": claimRecoversFromAPoolOfDeadConnections,
+	"ClaimsShareASpareConnectionAndACommit":   claimsShareASpareConnectionAndACommit,
+	"ConnectorKeepsTheContract":               connectorKeepsTheContract,
+	"DriverMigratesAndChecks":                 driverMigratesAndChecks,
+	"FenceInATransactionBegunAsTextIsRefused": fenceInATransactionBegunAsTextIsRefused,
+	"GuardedRowsAreThoseOfTheDriver":          guardedRowsAreThoseOfTheDriver,
+	"PreparedStatementIsGuarded":              preparedStatementIsGuarded,
+	"QueryThatWritesCommitsOrSaysWhyNot":      queryThatWritesCommitsOrSaysWhyNot,
+	"ReadOnlySessionsAreReplaced":             readOnlySessionsAreReplaced,
+}
+
+// Run runs each case as a parallel subtest, on a [Database] of its own. The package's TestMain
+// must call testenv.Main.
+func Run(t *testing.T, d Driver) {
+	t.Helper()
+	run(t, d, cases)
+	if d != Repo {
+		run(t, d, sqlCases)
+	}
+}
+
+func run(t *testing.T, d Driver, tests map[string]func(Client)) {
+	t.Helper()
+	for name, test := range tests {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(Open(t, d, Database(t), false))
+		})
+	}
+}
