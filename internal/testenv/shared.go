@@ -24,7 +24,9 @@ var shared struct {
 // shared, and exits. A package that uses [Database] or [SharedPostgres] calls it:
 //
 //	func TestMain(m *testing.M) { testenv.Main(m) }
-func Main(m *testing.M) {
+//
+// m is the [testing.M], or a wrapper that uses the shared server around its Run.
+func Main(m interface{ Run() int }) {
 	shared.Lock()
 	shared.main = true
 	shared.Unlock()
