@@ -104,7 +104,7 @@ suite_newest_clients() {
 		fi
 	done <<-EOF
 		$go_redis ./fencedlock/... ./fencedstore/redisstore
-		github.com/jackc/pgx/v5 ./fencedstore/postgres ./migrations/...
+		github.com/jackc/pgx/v5 ./fencedstore/postgres/... ./migrations/...
 		github.com/pressly/goose/v3 ./migrations/...
 	EOF
 	# Neither end needs the workarounds for the clones of the versions between them.
@@ -117,7 +117,7 @@ suite_client_versions() {
 	for version in v9.{16..23} latest; do
 		go_test_with "$go_redis@$version" ./fencedlock/... ./fencedstore/redisstore
 	done
-	go_test_with 'github.com/jackc/pgx/v5@latest github.com/pressly/goose/v3@latest' ./fencedstore/postgres ./migrations/...
+	go_test_with 'github.com/jackc/pgx/v5@latest github.com/pressly/goose/v3@latest' ./fencedstore/postgres/... ./migrations/...
 	go_test_with github.com/aws/aws-sdk-go-v2/service/s3@latest ./fencedstore/s3compat
 }
 
@@ -141,7 +141,7 @@ suite_postgres17() {
 	# Tests that kill or configure their server take a local one. Two cannot run: the local
 	# pg_dump is older, and the server cannot reach itself by its published port.
 	FENCED_TEST_POSTGRES_URL=$url go_test . -skip '^(TestDumpAndRestoreKeepTheProtection|TestSubscriberReceivesWhatAHolderWrote)$' \
-		./fencedstore/postgres ./migrations/...
+		./fencedstore/postgres/... ./migrations/...
 }
 
 # Valkey 8, Redis 8 and PgBouncer 1.24.
@@ -155,7 +155,7 @@ suite_debian13() {
 	fi
 	FENCED_TEST_REDIS_SERVER=$dir/bin/valkey-server go_test . ./fencedlock/... ./fencedstore/redisstore
 	FENCED_TEST_REDIS_SERVER=$dir/bin/redis-server go_test . -run 'Disk|Script|Cluster|Sentinel|Failover|Replica|Wake|Check' ./fencedlock/...
-	FENCED_TEST_PGBOUNCER=$dir/bin/pgbouncer go_test . -run Pooler ./fencedstore/postgres ./migrations/...
+	FENCED_TEST_PGBOUNCER=$dir/bin/pgbouncer go_test . -run Pooler ./fencedstore/postgres/... ./migrations/...
 }
 
 # The fault suite with random seeds, on the newest go-redis and on the oldest.

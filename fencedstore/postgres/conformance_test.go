@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"sync"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -12,13 +13,9 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 	"github.com/fenced-go/fenced/fencedstore/storetest"
 )
-
-var execModes = []pgx.QueryExecMode{
-	pgx.QueryExecModeCacheStatement, pgx.QueryExecModeCacheDescribe, pgx.QueryExecModeDescribeExec,
-	pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol,
-}
 
 // TestStoreKeepsTheContract runs the conformance kit over every way of driving a
 // Store.
@@ -48,7 +45,7 @@ func variants() map[string]variant {
 		"Guard":                {mode: mode, write: writeGuard, keepsReply: true},
 		"GuardSQL":             {mode: mode, write: writeGuardSQL, keepsReply: true},
 	}
-	for _, mode := range execModes {
+	for _, mode := range pgtest.ExecModes {
 		vs["Exec on a pool, "+mode.String()] = variant{mode: mode, write: writeExec}
 		vs["Exec on a conn, "+mode.String()] = variant{mode: mode, write: writeExec, single: true}
 	}
@@ -81,7 +78,7 @@ func conform(t *testing.T, v variant, dbs *databases) {
 	if !v.single && !v.keepsReply && v.mode != pgx.QueryExecModeDescribeExec {
 		h.LoseReply = func(tb testing.TB, s fencedstore.Store) fencedstore.Store {
 			tb.Helper()
-			return openLossy(tb, v, asKV(tb, s).url)
+			return openLossyKV(tb, v, asKV(tb, s).url)
 		}
 	}
 	storetest.Run(t, h)
@@ -111,16 +108,16 @@ type kv struct {
 
 func openKV(tb testing.TB, v variant, url string, changes ...func(*pgxpool.Config)) *kv {
 	tb.Helper()
-	k := &kv{variant: v, url: url, db: openSQL(tb, url), losing: func() {}}
-	k.pool = openPool(tb, url, append([]func(*pgxpool.Config){maxConns(5), execMode(v.mode)}, changes...)...)
-	k.Store = newStore(tb, k.pool, nil)
+	k := &kv{variant: v, url: url, db: pgtest.OpenSQL(tb, url), losing: func() {}}
+	k.pool = pgtest.OpenPool(tb, url, append([]func(*pgxpool.Config){pgtest.MaxConns(5), pgtest.ExecMode(v.mode)}, changes...)...)
+	k.Store = pgtest.NewStore(tb, k.pool, nil)
 	if v.single {
 		conn, err := pgx.ConnectConfig(tb.Context(), k.pool.Config().ConnConfig)
 		if err != nil {
 			tb.Fatal(err)
 		}
 		tb.Cleanup(func() { _ = conn.Close(context.WithoutCancel(tb.Context())) })
-		k.Store, k.conn, k.one = newStore(tb, conn, nil), conn, make(chan struct{}, 1)
+		k.Store, k.conn, k.one = pgtest.NewStore(tb, conn, nil), conn, make(chan struct{}, 1)
 	}
 	return k
 }
@@ -144,7 +141,7 @@ func (k *kv) Claim(ctx context.Context, f fencedstore.Fence) error {
 func (k *kv) Write(ctx context.Context, f fencedstore.Fence, key string, value []byte) error {
 	query, args := "delete from kv where key = $1", []any{[]byte(key)}
 	if value != nil {
-		query, args = upsert, append(args, value)
+		query, args = pgtest.UpsertSQL, append(args, value)
 	}
 	return k.alone(func() error {
 		for attempt := 1; ; attempt++ {
@@ -238,4 +235,129 @@ func writeGuardSQL(ctx context.Context, k *kv, f fencedstore.Fence, query string
 		return err
 	}
 	return tx.Commit()
+}
+
+// databases lends migrated, empty databases and takes them back: making one
+// costs more than most of the tests that need one.
+type databases struct {
+	tb   testing.TB // outlives every loan
+	mu   sync.Mutex
+	free []loan
+}
+
+type loan struct {
+	url string
+	db  *sql.DB // one connection that stays
+}
+
+// get lends a database until the test ends, which leaves it empty.
+func (d *databases) get(tb testing.TB) loan {
+	tb.Helper()
+	d.mu.Lock()
+	var l loan
+	if n := len(d.free); n > 0 {
+		l, d.free = d.free[n-1], d.free[:n-1]
+	}
+	d.mu.Unlock()
+	if l.url == "" {
+		l.url = pgtest.Database(d.tb)
+		l.db = pgtest.OpenSQL(d.tb, l.url)
+		l.db.SetMaxOpenConns(1)
+	}
+	tb.Cleanup(func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.free = append(d.free, l)
+	})
+	return l
+}
+
+// empty ends what is still running in a database and deletes everything.
+func (l loan) empty(tb testing.TB) {
+	tb.Helper()
+	ctx := context.WithoutCancel(tb.Context())
+	const query = "select pg_terminate_backend(pid, 10000) from pg_stat_activity" +
+		" where datname = current_database() and pid <> pg_backend_pid() and state <> 'idle';" +
+		"delete from fencedstore.fence; delete from kv"
+	if _, err := l.db.ExecContext(ctx, query); err != nil {
+		tb.Fatal(err)
+	}
+}
+
+// stores lends the stores of one variant, emptied, with their connections: to connect
+// costs more than most cases.
+type stores struct {
+	tb      testing.TB // outlives every loan
+	variant variant
+	dbs     *databases
+	free    []*kept
+}
+
+// kept is a store and a second handle on it, which is made when it is first wanted.
+type kept struct {
+	loan
+	first, second *kv
+	both          bool // the test has both
+}
+
+func (s *stores) get(tb testing.TB) *kv {
+	tb.Helper()
+	var k *kept
+	if n := len(s.free); n > 0 {
+		k, s.free = s.free[n-1], s.free[:n-1]
+	} else {
+		k = &kept{loan: s.dbs.get(s.tb)}
+		k.first = openKV(s.tb, s.variant, k.url)
+		k.first.kept = k
+	}
+	tb.Cleanup(func() {
+		k.empty(tb)
+		k.both = false
+		if !k.first.closed() && !k.second.closed() {
+			s.free = append(s.free, k)
+		}
+	})
+	return k.first
+}
+
+// reopen returns another handle on the state of k.
+func (s *stores) reopen(tb testing.TB, k *kv) *kv {
+	tb.Helper()
+	if k.kept == nil || k.kept.both {
+		return openKV(tb, s.variant, k.url)
+	}
+	k.kept.both = true
+	if k.kept.second == nil {
+		k.kept.second = openKV(s.tb, s.variant, k.url)
+	}
+	return k.kept.second
+}
+
+// closed reports a pgx.Conn that is of no more use. A pool mends itself.
+func (k *kv) closed() bool { return k != nil && k.conn != nil && k.conn.IsClosed() }
+
+// openLossyKV returns a store whose next call takes effect and loses its answer.
+func openLossyKV(tb testing.TB, v variant, dbURL string) *kv {
+	tb.Helper()
+	proxyURL, loseReply := pgtest.NewLossyProxy(tb, dbURL)
+	k := openKV(tb, v, proxyURL, pgtest.LossyPool)
+	warmUp(tb, k)
+	k.losing = loseReply
+	return k
+}
+
+// warmUp lets the connection learn the statements, so that a call is a single
+// request.
+func warmUp(tb testing.TB, k *kv) {
+	tb.Helper()
+	f := fencedstore.Fence{Resource: "warm-up", ID: 1, Holder: "warm-up"}
+	for _, err := range []error{
+		k.Claim(tb.Context(), f),
+		k.Write(tb.Context(), f, "warm-up", []byte("x")),
+		k.Write(tb.Context(), f, "warm-up", nil),
+	} {
+		if err != nil {
+			tb.Fatal(err)
+		}
+	}
 }

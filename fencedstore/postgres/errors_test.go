@@ -2,20 +2,17 @@ package postgres_test
 
 import (
 	"context"
-	"encoding/hex"
 	"errors"
-	"fmt"
-	"io"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -23,7 +20,7 @@ func TestNewRefusesBadArguments(t *testing.T) {
 	t.Parallel()
 	var noPool *pgxpool.Pool
 	var noConn *pgx.Conn
-	db := unused{t}
+	db := pgtest.UnusedDB{TB: t}
 	for name, c := range map[string]struct {
 		db   postgres.DB
 		opts *postgres.Options
@@ -45,30 +42,18 @@ func TestNewRefusesBadArguments(t *testing.T) {
 	}
 }
 
-// calls are those that may have an unknown outcome, by what they are called in
-// the error.
-func calls(ctx context.Context, s *postgres.Store, f fencedstore.Fence) map[string]func() error {
-	ctx = fencedstore.NewContext(ctx, f)
-	return map[string]func() error{
-		"claim": func() error { return s.Claim(ctx, f) },
-		"exec":  func() error { _, err := s.Exec(ctx, f, "select 1"); return err },
-		"batch": func() error { b := &pgx.Batch{}; b.Queue("select 1"); return s.SendBatch(ctx, f, b) },
-		"query": func() error { var n int; return s.Repo().QueryRow(ctx, "select 1").Scan(&n) },
-	}
-}
-
 func TestCallWhoseAnswerIsLostHasAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
-	url := database(t)
-	for name := range calls(t.Context(), nil, fencedstore.Fence{}) {
-		k := openLossy(t, variant{mode: pgx.QueryExecModeExec, write: writeExec}, url)
-		f := claimed(t, k.Store, name, 1)
-		k.losing()
+	url := pgtest.Database(t)
+	for name := range pgtest.Calls(t.Context(), nil, fencedstore.Fence{}) {
+		k := pgtest.OpenLossy(t, url)
+		f := pgtest.Claim(t, k.Store, name, 1)
+		k.LoseReply()
 		var unknown *fencedstore.UnknownOutcomeError
-		if err := calls(t.Context(), k.Store, f)[name](); !errors.As(err, &unknown) || unknown.Op != name || unknown.Fence != f {
+		if err := pgtest.Calls(t.Context(), k.Store, f)[name](); !errors.As(err, &unknown) || unknown.Op != name || unknown.Fence != f {
 			t.Errorf("%s: got %v, want an unknown outcome", name, err)
 		}
-		if err := calls(t.Context(), k.Store, f)[name](); err != nil {
+		if err := pgtest.Calls(t.Context(), k.Store, f)[name](); err != nil {
 			t.Errorf("%s again: %v", name, err)
 		}
 	}
@@ -76,9 +61,9 @@ func TestCallWhoseAnswerIsLostHasAnUnknownOutcome(t *testing.T) {
 
 func TestContextThatEndsWhileWaitingForAnAnswerIsUnknownWithItsCause(t *testing.T) {
 	t.Parallel()
-	url := database(t)
-	k := openLossy(t, variant{mode: pgx.QueryExecModeExec, write: writeExec}, url)
-	f := claimed(t, k.Store, "r", 1)
+	url := pgtest.Database(t)
+	k := pgtest.OpenLossy(t, url)
+	f := pgtest.Claim(t, k.Store, "r", 1)
 	lost := errors.New("the lock was lost")
 	ctx, cancel := context.WithCancelCause(t.Context())
 	defer cancel(nil)
@@ -88,8 +73,8 @@ func TestContextThatEndsWhileWaitingForAnAnswerIsUnknownWithItsCause(t *testing.
 		answered <- err
 	}()
 	const query = "select exists (select from pg_stat_activity where datname = current_database() and wait_event = 'PgSleep')"
-	pool := openPool(t, url)
-	testenv.Eventually(t, within, "the server is at work", func() bool {
+	pool := pgtest.OpenPool(t, url)
+	testenv.Eventually(t, pgtest.Within, "the server is at work", func() bool {
 		var working bool
 		if err := pool.QueryRow(t.Context(), query).Scan(&working); err != nil {
 			t.Fatal(err)
@@ -111,23 +96,23 @@ func TestCallThatWasNeverSentIsAPlainFailure(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = proxy.Close() })
-	f := fence("r", 1)
-	refusing := openPool(t, "postgres://postgres@"+proxy.Addr()+"/postgres?sslmode=disable")
+	f := pgtest.NewFence("r", 1)
+	refusing := pgtest.OpenPool(t, "postgres://postgres@"+proxy.Addr()+"/postgres?sslmode=disable")
 	proxy.Refuse()
-	closed := openPool(t, database(t))
+	closed := pgtest.OpenPool(t, pgtest.Database(t))
 	closed.Close()
-	busy := openPool(t, database(t), maxConns(1))
+	busy := pgtest.OpenPool(t, pgtest.Database(t), pgtest.MaxConns(1))
 	taken, err := busy.Acquire(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer taken.Release()
 	for why, pool := range map[string]*pgxpool.Pool{"connection refused": refusing, "pool closed": closed, "no connection free": busy} {
-		s := newStore(t, pool, nil)
+		s := pgtest.NewStore(t, pool, nil)
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
-		all := calls(ctx, s, f)
-		all["transaction"] = func() error { return s.InTx(ctx, f, noop) }
+		all := pgtest.Calls(ctx, s, f)
+		all["transaction"] = func() error { return s.InTx(ctx, f, pgtest.Noop) }
 		all["protect"] = func() error { return postgres.Protect(ctx, pool, "kv", "r", nil) }
 		all["fence rows"] = func() error { return postgres.FenceRows(ctx, pool, "kv", nil) }
 		for name, call := range all {
@@ -142,16 +127,16 @@ func TestCallThatWasNeverSentIsAPlainFailure(t *testing.T) {
 // server says is done.
 func TestConnectionWithAnOpenTransactionIsRefused(t *testing.T) {
 	t.Parallel()
-	_, pool := setUp(t)
+	_, pool := pgtest.SetUp(t)
 	conn, err := pool.Acquire(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Release()
-	ctx, f := t.Context(), fence("r", 1)
+	ctx, f := t.Context(), pgtest.NewFence("r", 1)
 	for name, db := range map[string]postgres.DB{"pgxpool": conn, "pgx": conn.Conn()} {
-		s := newStore(t, db, nil)
-		all := calls(ctx, s, f)
+		s := pgtest.NewStore(t, db, nil)
+		all := pgtest.Calls(ctx, s, f)
 		all["transaction"] = func() error { return s.InTx(ctx, f, func(pgx.Tx) error { return nil }) }
 		all["once"] = func() error {
 			_, err := postgres.RunOnce(ctx, db, "key", func(pgx.Tx) error { return nil })
@@ -185,18 +170,18 @@ type wrapped struct{ *pgxpool.Pool }
 
 func TestWrappedPoolWorks(t *testing.T) {
 	t.Parallel()
-	pool := openPool(t, database(t))
-	s := newStore(t, wrapped{pool}, nil)
-	f := claimed(t, s, "r", 1)
-	for name, call := range calls(t.Context(), s, f) {
+	pool := pgtest.OpenPool(t, pgtest.Database(t))
+	s := pgtest.NewStore(t, wrapped{pool}, nil)
+	f := pgtest.Claim(t, s, "r", 1)
+	for name, call := range pgtest.Calls(t.Context(), s, f) {
 		if err := call(); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if err := s.InTx(t.Context(), f, func(tx pgx.Tx) error { return put(t.Context(), tx, "k") }); err != nil || value(t, pool, "k") == "" {
+	if err := s.InTx(t.Context(), f, func(tx pgx.Tx) error { return pgtest.Put(t.Context(), tx, "k") }); err != nil || pgtest.Value(t, pool, "k") == "" {
 		t.Error(err)
 	}
-	if err := s.InTx(t.Context(), fence("r", 1), noop); !errors.Is(err, fencedstore.ErrFenceReused) {
+	if err := s.InTx(t.Context(), pgtest.NewFence("r", 1), pgtest.Noop); !errors.Is(err, fencedstore.ErrFenceReused) {
 		t.Errorf("another holder: %v", err)
 	}
 	end := func(tx pgx.Tx) error { _, err := tx.Exec(t.Context(), "commit"); return err }
@@ -206,169 +191,8 @@ func TestWrappedPoolWorks(t *testing.T) {
 	if pool.Stat().AcquiredConns() != 0 {
 		t.Error("a connection is still taken")
 	}
-	closePool(t, pool)
-	if err := s.InTx(t.Context(), f, noop); err == nil || errors.Is(err, fencedstore.ErrUnknownOutcome) {
+	pgtest.ClosePool(t, pool)
+	if err := s.InTx(t.Context(), f, pgtest.Noop); err == nil || errors.Is(err, fencedstore.ErrUnknownOutcome) {
 		t.Errorf("a closed pool: %v", err)
-	}
-}
-
-func TestTransactionCannotBeUsedAfterItsCallback(t *testing.T) {
-	t.Parallel()
-	s, _ := setUp(t)
-	f := claimed(t, s, "r", 1)
-	for name, end := range map[string]string{"committed": "select 1", "ended by the callback": "commit", "failed": "select 1/0"} {
-		var kept pgx.Tx
-		_ = s.InTx(t.Context(), f, func(tx pgx.Tx) error {
-			kept = tx
-			_, err := tx.Exec(t.Context(), end)
-			return err
-		})
-		if err := put(t.Context(), kept, "k"); !errors.Is(err, pgx.ErrTxClosed) {
-			t.Errorf("%s: got %v, want ErrTxClosed", name, err)
-		}
-	}
-}
-
-func TestServersErrorsAreSortedByWhatTheyMean(t *testing.T) {
-	t.Parallel()
-	f := fence("r", 5)
-	for name, c := range map[string]struct {
-		err     error
-		unknown bool
-	}{
-		"constraint":               {&pgconn.PgError{Severity: "ERROR", Code: "23505"}, false},
-		"localized":                {&pgconn.PgError{Severity: "FEHLER", SeverityUnlocalized: "ERROR", Code: "23505"}, false},
-		"serialization":            {&pgconn.PgError{Severity: "ERROR", Code: "40001"}, false},
-		"completion unknown":       {&pgconn.PgError{Severity: "ERROR", Code: "40003"}, true},
-		"pooler lost the server":   {&pgconn.PgError{Severity: "ERROR", Code: "08006"}, true},
-		"idle in transaction":      {&pgconn.PgError{Severity: "FATAL", Code: "25P03"}, false},
-		"shutdown":                 {&pgconn.PgError{Severity: "FATAL", Code: "57P01"}, true},
-		"crash":                    {&pgconn.PgError{Severity: "PANIC", Code: "XX000"}, true},
-		"rolled back":              {pgx.ErrTxCommitRollback, false},
-		"connection lost":          {io.ErrUnexpectedEOF, true},
-		"deadline while in flight": {context.DeadlineExceeded, true},
-	} {
-		err := postgres.Outcome(t.Context(), "commit", f, c.err, true)
-		if errors.Is(err, fencedstore.ErrUnknownOutcome) != c.unknown || !errors.Is(err, c.err) {
-			t.Errorf("%s: got %v", name, err)
-		}
-	}
-}
-
-// pqError is the shape of lib/pq's error.
-type pqError struct{ code, detail string }
-
-func (e pqError) Error() string    { return "pq: " + e.code }
-func (e pqError) SQLState() string { return e.code }
-func (e pqError) Get(field byte) string {
-	return map[byte]string{'D': e.detail}[field]
-}
-
-func TestRefusalsOfOtherDriversAreUnderstood(t *testing.T) {
-	t.Parallel()
-	f := fence("r", 5)
-	var stale *fencedstore.StaleError
-	if err := postgres.Refused(f, fmt.Errorf("wrapped: %w", pqError{"ZF001", "7"})); !errors.As(err, &stale) || stale.Newest != 7 {
-		t.Errorf("got %v, want stale by 7", err)
-	}
-	if err := postgres.Outcome(t.Context(), "commit", f, pqError{"ZF004", ""}, false); !errors.Is(err, fencedstore.ErrNoFence) {
-		t.Errorf("got %v, want no fence", err)
-	}
-	for _, other := range []error{pqError{"23505", ""}, io.EOF, nil} {
-		if err := postgres.Refused(f, other); err != other { //nolint:errorlint // the same, not one behind it
-			t.Errorf("%v is taken for a refusal: %v", other, err)
-		}
-	}
-}
-
-func TestNoErrorShowsTheHolder(t *testing.T) {
-	t.Parallel()
-	s, pool := setUp(t)
-	f := claimed(t, s, "r", 2)
-	hasty := newStore(t, pool, &postgres.Options{LockTimeout: time.Millisecond})
-	closed := openPool(t, pool.Config().ConnString())
-	closed.Close()
-	errs := map[string]error{
-		"not sent": newStore(t, closed, nil).Claim(t.Context(), f),
-		"unknown":  postgres.Outcome(t.Context(), "claim", f, io.EOF, true),
-		"callback": s.InTx(t.Context(), f, func(tx pgx.Tx) error { _, err := tx.Exec(t.Context(), "select 1/0"); return err }),
-		"busy": s.InTx(t.Context(), f, func(pgx.Tx) error {
-			return hasty.Claim(t.Context(), fencedstore.Fence{Resource: "r", ID: 3, Holder: f.Holder})
-		}),
-	}
-	for id := range int64(3) {
-		g := fencedstore.Fence{Resource: "r", ID: id + 1, Holder: f.Holder}
-		if g == f {
-			g.Holder += f.Holder
-		}
-		_, errs[fmt.Sprint("refused ", id)] = s.Exec(t.Context(), g, "select 1")
-	}
-	for name, err := range errs {
-		for _, format := range []string{"%v", "%+v", "%#v", "%s", "%q"} {
-			if text := fmt.Sprintf(format, err); err == nil || strings.Contains(text, f.Holder) {
-				t.Errorf("%s: %s", name, text)
-			}
-		}
-	}
-}
-
-// What pgx sends as a parameter the server neither shows nor, by default, logs with a
-// statement that fails. The simple protocol has no parameters.
-func TestServerShowsTheHolderInTheSimpleProtocolOnly(t *testing.T) {
-	t.Parallel()
-	pg := testenv.NewPrimary(t)
-	prepare(t, pg.DirectURL("postgres"))
-	look := openPool(t, pg.DirectURL("postgres"))
-	for _, mode := range execModes {
-		s := newStore(t, openPool(t, pg.DirectURL("postgres"), execMode(mode)), nil)
-		f := claimed(t, s, mode.String(), 1)
-		secret := hex.EncodeToString([]byte(f.Holder))
-		var shown bool
-		err := s.InTx(t.Context(), f, func(pgx.Tx) error {
-			const query = "select exists (select from pg_stat_activity where pid <> pg_backend_pid() and strpos(query, $1) > 0)"
-			return look.QueryRow(t.Context(), query, secret).Scan(&shown)
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := s.Exec(t.Context(), f, "select 1/0"); !isCode(err, "22012") {
-			t.Errorf("%v: %v", mode, err)
-		}
-		last := "after " + mode.String()
-		_, _ = look.Exec(t.Context(), fmt.Sprintf("select 1/0 as %q", last))
-		testenv.Eventually(t, within, "the log has the last statement", func() bool { return strings.Contains(pg.Log(), last) })
-		simple := mode == pgx.QueryExecModeSimpleProtocol // the documentation says so
-		if logged := strings.Contains(pg.Log(), secret); shown != simple || logged != simple {
-			t.Errorf("%v: the holder is in pg_stat_activity: %v, in the log: %v", mode, shown, logged)
-		}
-	}
-}
-
-// apart takes the transaction out of a batch, as a careless wrapper may.
-type apart struct {
-	*pgxpool.Pool
-	tx *pgx.Tx
-}
-
-func (a apart) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
-	br := a.Pool.SendBatch(ctx, b)
-	*a.tx = br.Tx()
-	return noTx{br}
-}
-
-type noTx struct{ pgx.BatchResults }
-
-func (noTx) Tx() pgx.Tx { return nil }
-
-func TestWrapperThatDropsTheTransactionIsAnError(t *testing.T) {
-	t.Parallel()
-	pool := openPool(t, database(t), maxConns(1))
-	f := claimed(t, newStore(t, pool, nil), "r", 1)
-	var tx pgx.Tx
-	if err := newStore(t, apart{pool, &tx}, nil).InTx(t.Context(), f, noop); err == nil || errors.Is(err, fencedstore.ErrUnknownOutcome) {
-		t.Errorf("got %v", err)
-	}
-	if err := tx.Rollback(t.Context()); err != nil {
-		t.Error(err)
 	}
 }

@@ -4,12 +4,15 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"log"
 	"os"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
+	_ "github.com/jackc/pgx/v5/stdlib" // registers the driver "pgx"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
@@ -51,6 +54,114 @@ func Example() {
 	default:
 		log.Print("nothing was committed: ", err)
 	}
+}
+
+// A transaction reads and writes under the guard of a fence. The database is migrated,
+// and account 1 has a balance of 100.
+func ExampleStore_InTx() {
+	ctx := context.Background()
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer pool.Close()
+	store, err := fencedpg.New(pool, nil)
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	// In a real program a lock gives the fence: fencedlock.Lock.Fence.
+	fence := fencedstore.Fence{Resource: "account/1", ID: 1, Holder: fencedstore.NewHolder()}
+	if err := store.Claim(ctx, fence); err != nil {
+		log.Fatal(err)
+	}
+
+	err = store.InTx(ctx, fence, func(tx pgx.Tx) error {
+		var balance int64
+		if err := tx.QueryRow(ctx, "select balance from account where id = 1").Scan(&balance); err != nil {
+			return err
+		}
+		_, err := tx.Exec(ctx, "update account set balance = $1 where id = 1", balance-10)
+		return err
+	})
+	if err != nil {
+		log.Fatal(err) // fencedstore.ErrStale if a newer holder has claimed
+	}
+
+	var balance int64
+	if err := pool.QueryRow(ctx, "select balance from account where id = 1").Scan(&balance); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("balance:", balance)
+	// Output: balance: 90
+}
+
+// One Repo replaces the pool of a whole service: it guards the calls whose context has a
+// fence. The database is migrated, and account 2 has a balance of 100.
+func ExampleStore_RepoWith() {
+	ctx := context.Background()
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer pool.Close()
+	store, err := fencedpg.New(pool, nil)
+	if err != nil {
+		log.Fatal(err)
+	}
+	repo := store.RepoWith(&fencedpg.RepoOptions{AllowUnfenced: true}) // with sqlc: db.New(repo)
+
+	// In a real program a lock gives the fence: fencedlock.Lock.Fence.
+	fence := fencedstore.Fence{Resource: "account/2", ID: 1, Holder: fencedstore.NewHolder()}
+	if err := store.Claim(ctx, fence); err != nil {
+		log.Fatal(err)
+	}
+
+	fencedCtx := fencedstore.NewContext(ctx, fence)
+	if _, err := repo.Exec(fencedCtx, "update account set balance = balance - $1 where id = 2", 20); err != nil {
+		log.Fatal(err) // fencedstore.ErrStale if a newer holder has claimed
+	}
+
+	// ctx has no fence, so AllowUnfenced passes this read to the pool.
+	var balance int64
+	if err := repo.QueryRow(ctx, "select balance from account where id = 2").Scan(&balance); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("balance:", balance)
+	// Output: balance: 80
+}
+
+// Code on database/sql stays as it is: the sql.DB guards the calls whose context has a
+// fence. The database is migrated, and account 3 has a balance of 100.
+func ExampleOpenSQL() {
+	ctx := context.Background()
+	db, err := fencedpg.OpenSQL("pgx", os.Getenv("DATABASE_URL"), nil) // the driver of pgx/v5/stdlib
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer func() { _ = db.Close() }()
+	store, err := fencedpg.NewSQL(db, nil)
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	// In a real program a lock gives the fence: fencedlock.Lock.Fence.
+	fence := fencedstore.Fence{Resource: "account/3", ID: 1, Holder: fencedstore.NewHolder()}
+	if err := store.Claim(ctx, fence); err != nil {
+		log.Fatal(err)
+	}
+
+	ctx = fencedstore.NewContext(ctx, fence)
+	if _, err := db.ExecContext(ctx, "update account set balance = balance - $1 where id = 3", 30); err != nil {
+		log.Fatal(err) // fencedstore.ErrStale if a newer holder has claimed
+	}
+
+	var balance int64
+	if err := db.QueryRowContext(ctx, "select balance from account where id = 3").Scan(&balance); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("balance:", balance)
+	// Output: balance: 70
 }
 
 // A repository on sqlc's DBTX is guarded by handing it Repo; each call finds its
@@ -164,4 +275,35 @@ func ExampleStore_Forget() {
 			break
 		}
 	}
+}
+
+func ExampleNew() {
+	_, err := fencedpg.New(nil, &fencedpg.Options{LockTimeout: time.Second})
+	_, _ = fmt.Fprintln(os.Stdout, err)
+	// Output: postgres: db is nil
+}
+
+func ExampleSchemaError() {
+	err := error(&fencedpg.SchemaError{Have: 1, Want: 2})
+	_, _ = fmt.Fprintln(os.Stdout, errors.Is(err, fencedpg.ErrSchema))
+	_, _ = fmt.Fprintln(os.Stdout, err)
+	// Output:
+	// true
+	// postgres: schema fencedstore has version 1, older than 2: run migrate.Up or `fenced migrate up`
+}
+
+func ExampleRightsError() {
+	err := &fencedpg.RightsError{Role: "app", Missing: []string{"USAGE ON SCHEMA fencedstore", "EXECUTE ON FUNCTION fencedstore.claim"}}
+	_, _ = fmt.Fprintln(os.Stdout, err)
+	// Output: postgres: rights missing: run GRANT USAGE ON SCHEMA fencedstore TO app; GRANT EXECUTE ON FUNCTION fencedstore.claim TO app;
+}
+
+func ExampleUnfencedError() {
+	server := &pgconn.PgError{Severity: "ERROR", Code: "ZF004", Detail: "stock", Message: `UPDATE on public.stock is refused: it is fenced by "stock"`}
+	err := error(&fencedpg.UnfencedError{Resource: "stock", Err: server})
+	_, _ = fmt.Fprintln(os.Stdout, errors.Is(err, fencedstore.ErrNoFence))
+	_, _ = fmt.Fprintln(os.Stdout, err)
+	// Output:
+	// true
+	// postgres: no fence for "stock" was shown: ERROR: UPDATE on public.stock is refused: it is fenced by "stock" (SQLSTATE ZF004)
 }

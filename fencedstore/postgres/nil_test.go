@@ -11,11 +11,12 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
 func TestNilContextIsRefused(t *testing.T) {
 	t.Parallel()
-	db := unused{t}
+	db := pgtest.UnusedDB{TB: t}
 	s, err := postgres.New(db, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -30,7 +31,7 @@ func TestNilContextIsRefused(t *testing.T) {
 	}
 	var (
 		none context.Context
-		f    = fence("r", 1)
+		f    = pgtest.NewFence("r", 1)
 		fs   = []fencedstore.Fence{f}
 		job  = postgres.Job{ID: 1, Attempt: 1}
 		tx   = struct{ pgx.Tx }{}
@@ -60,7 +61,7 @@ func TestNilContextIsRefused(t *testing.T) {
 		"Take": errTake, "Finish": q.Finish(none, job, work), "Postpone": q.Postpone(none, job, time.Second),
 		"Rows.Claim": rows.Claim(none, f, 1), "Update": errUpdate, "Upsert": errUpsert, "Delete": errDelete,
 	} {
-		if !isOption(err, "ctx") {
+		if !pgtest.IsArgumentError(err, "ctx") {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}
@@ -68,15 +69,15 @@ func TestNilContextIsRefused(t *testing.T) {
 
 func TestNilFunctionIsRefused(t *testing.T) {
 	t.Parallel()
-	s, err := postgres.New(unused{t}, nil)
+	s, err := postgres.New(pgtest.UnusedDB{TB: t}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for name, err := range map[string]error{
-		"InTx":     s.InTx(t.Context(), fence("r", 1), nil),
-		"InTxMany": s.InTxMany(t.Context(), []fencedstore.Fence{fence("r", 1)}, nil),
+		"InTx":     s.InTx(t.Context(), pgtest.NewFence("r", 1), nil),
+		"InTxMany": s.InTxMany(t.Context(), []fencedstore.Fence{pgtest.NewFence("r", 1)}, nil),
 	} {
-		if !isOption(err, "fn") {
+		if !pgtest.IsArgumentError(err, "fn") {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}
@@ -93,13 +94,13 @@ func TestNilDatabaseIsRefused(t *testing.T) {
 		for name, call := range map[string]func() error{
 			"New":       func() error { _, err := postgres.New(db, nil); return err },
 			"NewQueue":  func() error { _, err := postgres.NewQueue(db, pgx.Identifier{"jobs"}, nil); return err },
-			"RunOnce":   func() error { _, err := postgres.RunOnce(t.Context(), db, "k", noop); return err },
+			"RunOnce":   func() error { _, err := postgres.RunOnce(t.Context(), db, "k", pgtest.Noop); return err },
 			"Protect":   func() error { return postgres.Protect(t.Context(), db, "t", "r", nil) },
 			"ProtectBy": func() error { return postgres.ProtectBy(t.Context(), db, "t", "c", "r", nil) },
 			"Unprotect": func() error { return postgres.Unprotect(t.Context(), db, "t", nil) },
 			"FenceRows": func() error { return postgres.FenceRows(t.Context(), db, "t", nil) },
 		} {
-			if err := call(); !isOption(err, "db") {
+			if err := call(); !pgtest.IsArgumentError(err, "db") {
 				t.Errorf("%s of %T: got %v", name, db, err)
 			}
 		}
@@ -110,7 +111,7 @@ func TestNilTransactionIsRefused(t *testing.T) {
 	t.Parallel()
 	for _, tx := range []pgx.Tx{nil, (*pgxpool.Tx)(nil)} {
 		_, once := postgres.Once(t.Context(), tx, "k")
-		for name, err := range map[string]error{"Guard": postgres.Guard(t.Context(), tx, fence("r", 1)), "Once": once} {
+		for name, err := range map[string]error{"Guard": postgres.Guard(t.Context(), tx, pgtest.NewFence("r", 1)), "Once": once} {
 			if err == nil {
 				t.Errorf("%s of %T: no error", name, tx)
 			}

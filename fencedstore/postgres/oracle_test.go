@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -39,7 +40,7 @@ func (l *toyLock) acquire(resource string) (fencedstore.Fence, bool) {
 	if l.repeats && id > 1 && rand.IntN(3) == 0 {
 		id--
 	}
-	f := fence(resource, id)
+	f := pgtest.NewFence(resource, id)
 	l.last[resource], l.until[resource] = f, time.Now().Add(l.lease())
 	return f, true
 }
@@ -95,7 +96,7 @@ func newSlot(tb testing.TB, pool *pgxpool.Pool) slot {
 		tb.Fatal(err)
 	}
 	tb.Cleanup(func() { // or the database cannot be dropped
-		db := openSQL(tb, pool.Config().ConnString())
+		db := pgtest.OpenSQL(tb, pool.Config().ConnString())
 		if _, err := db.Exec("select pg_drop_replication_slot($1)", s.name); err != nil { //nolint:noctx // the test's context has ended
 			tb.Error(err)
 		}

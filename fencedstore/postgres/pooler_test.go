@@ -12,17 +12,9 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
-
-// pooled is a database behind PgBouncer in transaction mode, whose sessions go
-// round: every transaction gets the session that has been free for longest.
-func pooled(tb testing.TB, size int, settings ...string) (bouncer *testenv.PgBouncer, direct string) {
-	tb.Helper()
-	direct = database(tb)
-	settings = append(settings, "server_round_robin = 1", fmt.Sprintf("default_pool_size = %d", size))
-	return testenv.NewPgBouncer(tb, direct, settings...), direct
-}
 
 // keepsStatements reports whether a PgBouncer can keep clients' prepared statements apart.
 func keepsStatements(b *testenv.PgBouncer) bool { return b.Major > 1 || b.Minor >= 21 }
@@ -30,35 +22,35 @@ func keepsStatements(b *testenv.PgBouncer) bool { return b.Major > 1 || b.Minor 
 func TestGuardedWorkThroughATransactionPooler(t *testing.T) {
 	t.Parallel()
 	const workers, rounds = 50, 6
-	for _, mode := range execModes {
+	for _, mode := range pgtest.ExecModes {
 		t.Run(mode.String(), func(t *testing.T) {
 			t.Parallel()
-			bouncer, direct := pooled(t, 3)
+			bouncer, direct := pgtest.NewPooler(t, 3)
 			if mode == pgx.QueryExecModeCacheStatement {
 				if !keepsStatements(bouncer) {
 					t.Skip("it takes PgBouncer 1.21, see FENCED_TEST_PGBOUNCER; make test-full runs this on one. " +
 						"On older ones TestPreparedStatementsBehindAnOldPoolerFailSafely shows what happens")
 				}
-				bouncer, direct = pooled(t, 3, "max_prepared_statements = 100")
+				bouncer, direct = pgtest.NewPooler(t, 3, "max_prepared_statements = 100")
 			}
-			pool := openPool(t, bouncer.URL(t, direct), execMode(mode), maxConns(workers))
-			watch := openPool(t, direct, maxConns(2))
-			run(t, watch, "insert into kv values ('n', '0')")
-			s := newStore(t, pool, nil)
-			f := claimed(t, s, "r", 1)
+			pool := pgtest.OpenPool(t, bouncer.URL(t, direct), pgtest.ExecMode(mode), pgtest.MaxConns(workers))
+			watch := pgtest.OpenPool(t, direct, pgtest.MaxConns(2))
+			pgtest.Exec(t, watch, "insert into kv values ('n', '0')")
+			s := pgtest.NewStore(t, pool, nil)
+			f := pgtest.Claim(t, s, "r", 1)
 			errs := make(chan error, workers)
 			for range workers {
-				go func() { errs <- repeat(rounds, func() error { return everyWrite(t.Context(), s, pool, f) }) }()
+				go func() { errs <- pgtest.Repeat(rounds, func() error { return everyWrite(t.Context(), s, pool, f) }) }()
 			}
 			for range workers {
 				if err := <-errs; err != nil {
 					t.Error(err)
 				}
 			}
-			if got, want := value(t, watch, "n"), fmt.Sprint(workers*rounds*5); got != want {
+			if got, want := pgtest.Value(t, watch, "n"), fmt.Sprint(workers*rounds*5); got != want {
 				t.Errorf("counted %s guarded writes, want %s", got, want)
 			}
-			claimed(t, s, "r", 2)
+			pgtest.Claim(t, s, "r", 2)
 			if err := everyWrite(t.Context(), s, pool, f); !errors.Is(err, fencedstore.ErrStale) {
 				t.Errorf("stale: %v", err)
 			}
@@ -109,7 +101,7 @@ func nothingLeft(tb testing.TB, bouncer *testenv.PgBouncer, direct string, watch
 			tb.Errorf("a session keeps %s", got[0][0])
 		}
 	}
-	if n := locks(tb, watch, true); n != 0 {
+	if n := pgtest.CountLocks(tb, watch, true); n != 0 {
 		tb.Errorf("%d locks are left", n)
 	}
 }
@@ -119,14 +111,14 @@ func nothingLeft(tb testing.TB, bouncer *testenv.PgBouncer, direct string, watch
 // never as a success.
 func TestPreparedStatementsBehindAnOldPoolerFailSafely(t *testing.T) {
 	t.Parallel()
-	bouncer, direct := pooled(t, 1)
-	watch := openPool(t, direct, maxConns(1))
-	run(t, watch, "insert into kv values ('n', '0')")
-	f := claimed(t, newStore(t, watch, nil), "r", 1)
+	bouncer, direct := pgtest.NewPooler(t, 1)
+	watch := pgtest.OpenPool(t, direct, pgtest.MaxConns(1))
+	pgtest.Exec(t, watch, "insert into kv values ('n', '0')")
+	f := pgtest.Claim(t, pgtest.NewStore(t, watch, nil), "r", 1)
 	var done, failed int
 	for range 3 { // the first prepares, the second finds its names taken
-		pool := openPool(t, bouncer.URL(t, direct), execMode(pgx.QueryExecModeCacheStatement), maxConns(1))
-		_, err := newStore(t, pool, nil).Exec(t.Context(), f, countUp, []byte("n"))
+		pool := pgtest.OpenPool(t, bouncer.URL(t, direct), pgtest.ExecMode(pgx.QueryExecModeCacheStatement), pgtest.MaxConns(1))
+		_, err := pgtest.NewStore(t, pool, nil).Exec(t.Context(), f, countUp, []byte("n"))
 		switch {
 		case err == nil:
 			done++
@@ -136,7 +128,7 @@ func TestPreparedStatementsBehindAnOldPoolerFailSafely(t *testing.T) {
 			failed++
 		}
 	}
-	if got := value(t, watch, "n"); got != fmt.Sprint(done) {
+	if got := pgtest.Value(t, watch, "n"); got != fmt.Sprint(done) {
 		t.Errorf("%s writes, want the %d that succeeded", got, done)
 	}
 	if !keepsStatements(bouncer) && failed == 0 {
@@ -147,12 +139,12 @@ func TestPreparedStatementsBehindAnOldPoolerFailSafely(t *testing.T) {
 // The user's own timeouts bound guarded work as well; none of ours is longer.
 func TestTimeoutsOfTheUserAreRespected(t *testing.T) {
 	t.Parallel()
-	url := database(t)
+	url := pgtest.Database(t)
 	for _, level := range []string{"read committed", "repeatable read", "serializable"} {
 		for _, name := range []string{"statement_timeout", "lock_timeout", "idle_in_transaction_session_timeout"} {
-			pool := openPool(t, url, setting("default_transaction_isolation", level), setting(name, "17s"))
-			s := newStore(t, pool, &postgres.Options{LockTimeout: within, IdleTimeout: within})
-			f, g := claimed(t, s, level+name, 1), claimed(t, s, "other "+level+name, 1)
+			pool := pgtest.OpenPool(t, url, pgtest.Setting("default_transaction_isolation", level), pgtest.Setting(name, "17s"))
+			s := pgtest.NewStore(t, pool, &postgres.Options{LockTimeout: pgtest.Within, IdleTimeout: pgtest.Within})
+			f, g := pgtest.Claim(t, s, level+name, 1), pgtest.Claim(t, s, "other "+level+name, 1)
 			show := func(tx pgx.Tx) error {
 				var got string
 				err := tx.QueryRow(t.Context(), "select current_setting($1)", name).Scan(&got)
@@ -176,11 +168,11 @@ func TestTimeoutsOfTheUserAreRespected(t *testing.T) {
 // shorter than ours.
 func TestShortTimeoutsOfTheUserEndTheWait(t *testing.T) {
 	t.Parallel()
-	s, pool := setUp(t)
-	names := findTwins(t, pool, 1)[0]
-	patient := newStore(t, pool, &postgres.Options{LockTimeout: within})
-	f, other := claimed(t, s, names[0], 1), fence(names[1], 0)
-	holder := stuck(t, pool, f)
+	s, pool := pgtest.SetUp(t)
+	names := pgtest.FindTwins(t, pool, 1)[0]
+	patient := pgtest.NewStore(t, pool, &postgres.Options{LockTimeout: pgtest.Within})
+	f, other := pgtest.Claim(t, s, names[0], 1), pgtest.NewFence(names[1], 0)
+	holder := pgtest.BeginGuarded(t, pool, f)
 	var all sync.WaitGroup
 	defer all.Wait()
 	for name, limit := range map[string]string{"statement_timeout": "4s", "transaction_timeout": "4s", "lock_timeout": "40ms"} {
@@ -191,22 +183,22 @@ func TestShortTimeoutsOfTheUserEndTheWait(t *testing.T) {
 		if !known {
 			continue // before PostgreSQL 17
 		}
-		short := newStore(t, openPool(t, pool.Config().ConnString(), setting(name, limit)), &postgres.Options{LockTimeout: within})
-		err := short.Claim(t.Context(), fence(f.Resource, 2))
+		short := pgtest.NewStore(t, pgtest.OpenPool(t, pool.Config().ConnString(), pgtest.Setting(name, limit)), &postgres.Options{LockTimeout: pgtest.Within})
+		err := short.Claim(t.Context(), pgtest.NewFence(f.Resource, 2))
 		if !errors.Is(err, postgres.ErrBusy) || errors.Is(err, fencedstore.ErrUnknownOutcome) {
 			t.Errorf("claim with %s: got %v", name, err)
 		}
 		other.ID++
 		all.Go(func() { _ = patient.Claim(t.Context(), other) }) // the guard waits behind it
-		untilQueued(t, pool, 1)
-		if err := short.InTx(t.Context(), f, noop); err == nil || errors.Is(err, fencedstore.ErrUnknownOutcome) {
+		pgtest.UntilQueued(t, pool, 1)
+		if err := short.InTx(t.Context(), f, pgtest.Noop); err == nil || errors.Is(err, fencedstore.ErrUnknownOutcome) {
 			t.Errorf("guard with %s: got %v", name, err)
 		}
 		if err := holder.Rollback(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		all.Wait()
-		holder = stuck(t, pool, f)
+		holder = pgtest.BeginGuarded(t, pool, f)
 	}
 }
 
@@ -215,25 +207,25 @@ func TestShortTimeoutsOfTheUserEndTheWait(t *testing.T) {
 func TestDefaultIsolationBehindAPooler(t *testing.T) {
 	t.Parallel()
 	for _, level := range []string{"read committed", "repeatable read", "serializable"} {
-		direct := database(t)
-		watch := openPool(t, direct, maxConns(1))
-		run(t, watch, "insert into kv values ('n', '0')")
-		run(t, watch, "alter database "+watch.Config().ConnConfig.Database+" set default_transaction_isolation = '"+level+"'")
+		direct := pgtest.Database(t)
+		watch := pgtest.OpenPool(t, direct, pgtest.MaxConns(1))
+		pgtest.Exec(t, watch, "insert into kv values ('n', '0')")
+		pgtest.Exec(t, watch, "alter database "+watch.Config().ConnConfig.Database+" set default_transaction_isolation = '"+level+"'")
 		bouncer := testenv.NewPgBouncer(t, direct, "server_round_robin = 1", "default_pool_size = 2")
 		if got := bouncer.Do(t, direct, "show transaction_isolation")[0][0]; got != level {
 			t.Fatalf("the level is %s, want %s", got, level)
 		}
-		pool := openPool(t, bouncer.URL(t, direct), execMode(pgx.QueryExecModeExec))
-		s := newStore(t, pool, nil)
-		f := claimed(t, s, "r", 1)
+		pool := pgtest.OpenPool(t, bouncer.URL(t, direct), pgtest.ExecMode(pgx.QueryExecModeExec))
+		s := pgtest.NewStore(t, pool, nil)
+		f := pgtest.Claim(t, s, "r", 1)
 		if err := everyWrite(t.Context(), s, pool, f); err != nil {
 			t.Errorf("%s: %v", level, err)
 		}
-		claimed(t, s, "r", 2)
+		pgtest.Claim(t, s, "r", 2)
 		if err := everyWrite(t.Context(), s, pool, f); !errors.Is(err, fencedstore.ErrStale) {
 			t.Errorf("%s: stale: %v", level, err)
 		}
-		if got := value(t, watch, "n"); got != "5" {
+		if got := pgtest.Value(t, watch, "n"); got != "5" {
 			t.Errorf("%s: counted %s writes, want 5", level, got)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
 // The holders of TestPausedHoldersCannotHarm, whose writes nothing guards but the
@@ -39,7 +40,7 @@ func newTriggerWork(tb testing.TB, pool *pgxpool.Pool) work {
 			tb.Fatal(err)
 		}
 	}
-	return triggerWork{fencedWork{newStore(tb, pool, nil)}, pool}
+	return triggerWork{fencedWork{pgtest.NewStore(tb, pool, nil)}, pool}
 }
 
 func (w triggerWork) write(ctx context.Context, f fencedstore.Fence, saw, wrote int64) error {

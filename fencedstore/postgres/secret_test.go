@@ -18,6 +18,8 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // traced collects what pgx logs of every query, its parameters included.
@@ -35,14 +37,14 @@ func (l *traced) Log(_ context.Context, _ tracelog.LogLevel, msg string, data ma
 
 func TestTracedParametersShowNoHolder(t *testing.T) {
 	t.Parallel()
-	url := database(t)
-	for _, mode := range execModes {
+	url := pgtest.Database(t)
+	for _, mode := range pgtest.ExecModes {
 		log := &traced{}
-		pool := openPool(t, url, execMode(mode), func(cfg *pgxpool.Config) {
+		pool := pgtest.OpenPool(t, url, pgtest.ExecMode(mode), func(cfg *pgxpool.Config) {
 			cfg.ConnConfig.Tracer = &tracelog.TraceLog{Logger: log, LogLevel: tracelog.LogLevelTrace}
 		})
-		s := newStore(t, pool, nil)
-		fs := []fencedstore.Fence{claimed(t, s, "a "+mode.String(), 1), claimed(t, s, "b "+mode.String(), 1)}
+		s := pgtest.NewStore(t, pool, nil)
+		fs := []fencedstore.Fence{pgtest.Claim(t, s, "a "+mode.String(), 1), pgtest.Claim(t, s, "b "+mode.String(), 1)}
 		for name, err := range everyGuard(t, pool, s, fs) {
 			if err != nil {
 				t.Errorf("%v: %s: %v", mode, name, err)
@@ -95,10 +97,42 @@ func inSQL(ctx context.Context, db *sql.DB, fn func(tx *sql.Tx) error) error {
 
 func TestLoggedEvictionShowsNoHolder(t *testing.T) {
 	t.Parallel()
-	f := fence("r", 2)
+	f := pgtest.NewFence("r", 2)
 	var out strings.Builder
 	slog.New(slog.NewJSONHandler(&out, nil)).Info("evicted", "e", postgres.Eviction{Fence: f, OlderID: 1, PIDs: []int32{7}})
 	if want := `{"fence":{"resource":"r","id":2},"older_id":1,"pids":[7]}`; !strings.Contains(out.String(), want) || strings.Contains(out.String(), f.Holder) {
 		t.Errorf("got %s, want %s and no holder", &out, want)
+	}
+}
+
+// What pgx sends as a parameter the server neither shows nor, by default, logs with a
+// statement that fails. The simple protocol has no parameters.
+func TestServerShowsTheHolderInTheSimpleProtocolOnly(t *testing.T) {
+	t.Parallel()
+	pg := testenv.NewPrimary(t)
+	pgtest.Migrate(t, pg.DirectURL("postgres"))
+	look := pgtest.OpenPool(t, pg.DirectURL("postgres"))
+	for _, mode := range pgtest.ExecModes {
+		s := pgtest.NewStore(t, pgtest.OpenPool(t, pg.DirectURL("postgres"), pgtest.ExecMode(mode)), nil)
+		f := pgtest.Claim(t, s, mode.String(), 1)
+		secret := hex.EncodeToString([]byte(f.Holder))
+		var shown bool
+		err := s.InTx(t.Context(), f, func(pgx.Tx) error {
+			const query = "select exists (select from pg_stat_activity where pid <> pg_backend_pid() and strpos(query, $1) > 0)"
+			return look.QueryRow(t.Context(), query, secret).Scan(&shown)
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := s.Exec(t.Context(), f, "select 1/0"); !pgtest.HasSQLState(err, "22012") {
+			t.Errorf("%v: %v", mode, err)
+		}
+		last := "after " + mode.String()
+		_, _ = look.Exec(t.Context(), fmt.Sprintf("select 1/0 as %q", last))
+		testenv.Eventually(t, pgtest.Within, "the log has the last statement", func() bool { return strings.Contains(pg.Log(), last) })
+		simple := mode == pgx.QueryExecModeSimpleProtocol // the documentation says so
+		if logged := strings.Contains(pg.Log(), secret); shown != simple || logged != simple {
+			t.Errorf("%v: the holder is in pg_stat_activity: %v, in the log: %v", mode, shown, logged)
+		}
 	}
 }

@@ -10,10 +10,12 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -37,7 +39,7 @@ func stressTime(tb testing.TB) time.Duration {
 func TestPausedHoldersCannotHarm(t *testing.T) {
 	t.Parallel()
 	for name, d := range map[string]design{"early guard": earlyGuard, "late guard": lateGuard} {
-		for _, level := range levels {
+		for _, level := range pgtest.IsoLevels {
 			t.Run(name+", "+string(level), func(t *testing.T) {
 				t.Parallel()
 				got := stress(t, level, &toyLock{}, stressTime(t), d)
@@ -53,7 +55,7 @@ func TestPausedHoldersCannotHarm(t *testing.T) {
 // see the harm that it is there to see.
 func TestCheckBeforeTheWriteLetsHarmThrough(t *testing.T) {
 	t.Parallel()
-	for _, level := range levels {
+	for _, level := range pgtest.IsoLevels {
 		t.Run(string(level), func(t *testing.T) {
 			t.Parallel()
 			got := stress(t, level, &toyLock{}, 2*time.Second, checkBefore)
@@ -127,8 +129,8 @@ func (c *cell) enough() bool { return c.writes.Load() >= c.least && c.refused.Lo
 
 func stress(t *testing.T, level pgx.TxIsoLevel, lock *toyLock, d time.Duration, how design) verdict {
 	t.Helper()
-	pool := openPool(t, database(t), maxConns(stressHolders+4), setting("default_transaction_isolation", string(level)))
-	run(t, pool, `create table stock (resource text primary key, value bigint not null);
+	pool := pgtest.OpenPool(t, pgtest.Database(t), pgtest.MaxConns(stressHolders+4), pgtest.Setting("default_transaction_isolation", string(level)))
+	pgtest.Exec(t, pool, `create table stock (resource text primary key, value bigint not null);
 		insert into stock values ('north', 0), ('south', 0);
 		create table journal (resource text, fence_id bigint, holder text, saw bigint, wrote bigint);
 		create table naive (resource text primary key, fence_id bigint)`)
@@ -144,8 +146,8 @@ func stress(t *testing.T, level pgx.TxIsoLevel, lock *toyLock, d time.Duration, 
 			}
 		})
 	}
-	pause(ctx, d)
-	testenv.Eventually(t, within+5*d, "enough has happened", c.enough)
+	pgtest.Pause(ctx, d)
+	testenv.Eventually(t, pgtest.Within+5*d, "enough has happened", c.enough)
 	cancel()
 	holders.Wait()
 	got := slot.judge(t)
@@ -160,7 +162,7 @@ func (c *cell) tenure(ctx context.Context) {
 	resource := stressResources[rand.IntN(len(stressResources))]
 	f, ok := c.lock.acquire(resource)
 	if !ok {
-		pause(ctx, stressLease/5)
+		pgtest.Pause(ctx, stressLease/5)
 		return
 	}
 	defer c.lock.release(f)
@@ -193,16 +195,9 @@ func (c *cell) failed(err error) bool {
 func sometimesPause(ctx context.Context) {
 	switch rand.IntN(6) {
 	case 0:
-		pause(ctx, time.Duration(rand.Int64N(int64(stressPause))))
+		pgtest.Pause(ctx, time.Duration(rand.Int64N(int64(stressPause))))
 	case 1, 2:
-		pause(ctx, time.Duration(rand.Int64N(int64(stressLease))))
-	}
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
+		pgtest.Pause(ctx, time.Duration(rand.Int64N(int64(stressLease))))
 	}
 }
 
@@ -217,7 +212,7 @@ type fencedWork struct{ s *postgres.Store }
 
 func newFencedWork(tb testing.TB, pool *pgxpool.Pool) work {
 	tb.Helper()
-	return fencedWork{newStore(tb, pool, nil)}
+	return fencedWork{pgtest.NewStore(tb, pool, nil)}
 }
 
 func (w fencedWork) claim(ctx context.Context, f fencedstore.Fence) error { return w.s.Claim(ctx, f) }
@@ -243,6 +238,100 @@ func (w fencedWork) write(ctx context.Context, f fencedstore.Fence, saw, wrote i
 	}
 	return w.s.InTx(ctx, f, func(tx pgx.Tx) error {
 		sometimesPause(ctx)
+		err := tx.SendBatch(ctx, b).Close()
+		sometimesPause(ctx)
+		return err
+	})
+}
+
+// lateWork guards its transactions by their last statement: what a stale holder
+// did is rolled back then.
+type lateWork struct {
+	fencedWork
+	pool *pgxpool.Pool
+}
+
+func newLateWork(tb testing.TB, pool *pgxpool.Pool) work {
+	tb.Helper()
+	return lateWork{fencedWork{pgtest.NewStore(tb, pool, nil)}, pool}
+}
+
+func (w lateWork) in(ctx context.Context, f fencedstore.Fence, fn func(tx pgx.Tx) error) error {
+	return pgx.BeginFunc(ctx, w.pool, func(tx pgx.Tx) error {
+		if err := fn(tx); err != nil {
+			return err
+		}
+		sometimesPause(ctx)
+		return postgres.Guard(ctx, tx, f)
+	})
+}
+
+func (w lateWork) read(ctx context.Context, f fencedstore.Fence) (value int64, err error) {
+	err = w.in(ctx, f, func(tx pgx.Tx) error { return tx.QueryRow(ctx, readSQL, f.Resource).Scan(&value) })
+	return value, err
+}
+
+func (w lateWork) write(ctx context.Context, f fencedstore.Fence, saw, wrote int64) error {
+	return w.in(ctx, f, func(tx pgx.Tx) error {
+		b := &pgx.Batch{}
+		b.Queue(writeSQL, f.Resource, wrote)
+		b.Queue(journalSQL, f.Resource, f.ID, f.Holder, saw, wrote)
+		return tx.SendBatch(ctx, b).Close()
+	})
+}
+
+// naiveWork asks for the mark in the transaction that writes, and compares in
+// the program.
+type naiveWork struct{ pool *pgxpool.Pool }
+
+var errNaiveStale = errors.New("stale")
+
+func newNaiveWork(_ testing.TB, pool *pgxpool.Pool) work { return naiveWork{pool} }
+
+func (w naiveWork) claim(ctx context.Context, f fencedstore.Fence) error {
+	const query = "insert into naive as n values ($1, $2) on conflict (resource)" +
+		" do update set fence_id = excluded.fence_id where n.fence_id <= excluded.fence_id"
+	for {
+		tag, err := w.pool.Exec(ctx, query, f.Resource, f.ID)
+		var pg *pgconn.PgError
+		if errors.As(err, &pg) && pg.Code == "40001" {
+			continue
+		}
+		if err == nil && tag.RowsAffected() == 0 {
+			return errNaiveStale
+		}
+		return err
+	}
+}
+
+func (w naiveWork) check(ctx context.Context, tx pgx.Tx, f fencedstore.Fence) error {
+	var newest int64
+	err := tx.QueryRow(ctx, "select fence_id from naive where resource = $1", f.Resource).Scan(&newest)
+	if err == nil && newest != f.ID {
+		return errNaiveStale
+	}
+	return err
+}
+
+func (w naiveWork) read(ctx context.Context, f fencedstore.Fence) (value int64, err error) {
+	err = pgx.BeginFunc(ctx, w.pool, func(tx pgx.Tx) error {
+		if err := w.check(ctx, tx, f); err != nil {
+			return err
+		}
+		return tx.QueryRow(ctx, readSQL, f.Resource).Scan(&value)
+	})
+	return value, err
+}
+
+func (w naiveWork) write(ctx context.Context, f fencedstore.Fence, saw, wrote int64) error {
+	return pgx.BeginFunc(ctx, w.pool, func(tx pgx.Tx) error {
+		if err := w.check(ctx, tx, f); err != nil {
+			return err
+		}
+		sometimesPause(ctx)
+		b := &pgx.Batch{}
+		b.Queue(writeSQL, f.Resource, wrote)
+		b.Queue(journalSQL, f.Resource, f.ID, f.Holder, saw, wrote)
 		err := tx.SendBatch(ctx, b).Close()
 		sometimesPause(ctx)
 		return err

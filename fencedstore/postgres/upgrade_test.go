@@ -19,6 +19,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -103,12 +104,12 @@ func (r frozen) scan(name string, args []any, dest ...any) {
 }
 
 func (r frozen) claim(ctx context.Context, f fencedstore.Fence) error {
-	_, err := r.Exec(ctx, r.text("claim"), f.Resource, f.ID, []byte(f.Holder), within.Milliseconds())
+	_, err := r.Exec(ctx, r.text("claim"), f.Resource, f.ID, []byte(f.Holder), pgtest.Within.Milliseconds())
 	return r.refused(f, err)
 }
 
 func (r frozen) work(ctx context.Context, f fencedstore.Fence, fn func(tx pgx.Tx) error) error {
-	args := []any{f.Resource, f.ID, []byte(f.Holder), within.Milliseconds()}
+	args := []any{f.Resource, f.ID, []byte(f.Holder), pgtest.Within.Milliseconds()}
 	if r.guard == "guard_many" {
 		args = []any{`{"` + f.Resource + `"}`, fmt.Sprintf(`{"%d"}`, f.ID), fmt.Sprintf(`{"\\x%x"}`, f.Holder), nil}
 	}
@@ -144,37 +145,37 @@ func TestReleasesExcludeEachOthersHolders(t *testing.T) {
 
 func excludeHolders(t *testing.T, texts testenv.Release) {
 	t.Helper()
-	s, pool := setUp(t)
-	now := today{newStore(t, pool, &postgres.Options{LockTimeout: within})}
+	s, pool := pgtest.SetUp(t)
+	now := today{pgtest.NewStore(t, pool, &postgres.Options{LockTimeout: pgtest.Within})}
 	id := int64(0)
 	for _, guard := range []string{"guard", "guard_caller", "guard_many"} {
 		old := frozen{t, pool, texts, guard}
 		for _, who := range [][2]release{{old, now}, {now, old}} {
 			one, other := who[0], who[1]
 			id += 2
-			first, next := fence("r", id), fence("r", id+1)
+			first, next := pgtest.NewFence("r", id), pgtest.NewFence("r", id+1)
 			what := fmt.Sprintf("%s, %T first", guard, one)
 			if err := one.claim(t.Context(), first); err != nil {
 				t.Fatalf("%s: claim: %v", what, err)
 			}
-			if err := other.work(t.Context(), first, noop); err != nil {
+			if err := other.work(t.Context(), first, pgtest.Noop); err != nil {
 				t.Errorf("%s: work under a claim of another release: %v", what, err)
 			}
 			claimed := make(chan error, 1)
 			err := one.work(t.Context(), first, func(tx pgx.Tx) error {
 				go func() { claimed <- other.claim(t.Context(), next) }()
-				untilWaiting(t, pool)
-				_, err := tx.Exec(t.Context(), upsert, []byte("k"), []byte(what))
+				pgtest.UntilWaiting(t, pool)
+				_, err := tx.Exec(t.Context(), pgtest.UpsertSQL, []byte("k"), []byte(what))
 				return err
 			})
-			if err := errors.Join(err, <-claimed); err != nil || value(t, pool, "k") != what {
+			if err := errors.Join(err, <-claimed); err != nil || pgtest.Value(t, pool, "k") != what {
 				t.Errorf("%s: a claim and the work that it has to wait for: %v", what, err)
 			}
 			refuses(t, what, one, first, next)
 			refuses(t, what, other, first, next)
 		}
 	}
-	if err := s.Claim(t.Context(), fence("r", id)); !errors.Is(err, fencedstore.ErrStale) {
+	if err := s.Claim(t.Context(), pgtest.NewFence("r", id)); !errors.Is(err, fencedstore.ErrStale) {
 		t.Errorf("in the end: %v", err)
 	}
 }
@@ -182,16 +183,16 @@ func excludeHolders(t *testing.T, texts testenv.Release) {
 // refuses checks that a release is told why it may not work, when next is the newest.
 func refuses(t *testing.T, what string, r release, old, next fencedstore.Fence) {
 	t.Helper()
-	for _, err := range []error{r.claim(t.Context(), old), r.work(t.Context(), old, noop)} {
+	for _, err := range []error{r.claim(t.Context(), old), r.work(t.Context(), old, pgtest.Noop)} {
 		var stale *fencedstore.StaleError
 		if !errors.As(err, &stale) || stale.Newest != next.ID {
 			t.Errorf("%s: %T with an old fence: %v, want that it is stale, and %d the newest", what, r, err, next.ID)
 		}
 	}
 	for want, f := range map[error]fencedstore.Fence{
-		fencedstore.ErrFenceReused: fence("r", next.ID), fencedstore.ErrNotClaimed: fence("r", next.ID+1), nil: next,
+		fencedstore.ErrFenceReused: pgtest.NewFence("r", next.ID), fencedstore.ErrNotClaimed: pgtest.NewFence("r", next.ID+1), nil: next,
 	} {
-		if err := r.work(t.Context(), f, noop); !errors.Is(err, want) {
+		if err := r.work(t.Context(), f, pgtest.Noop); !errors.Is(err, want) {
 			t.Errorf("%s: %T with fence %d: %v, want %v", what, r, f.ID, err, want)
 		}
 	}
@@ -204,10 +205,10 @@ func TestRowsAreSharedByReleases(t *testing.T) {
 
 func shareRows(t *testing.T, texts testenv.Release) {
 	t.Helper()
-	rows, pool := accounts(t)
+	rows, pool := pgtest.SetUpAccounts(t)
 	old := frozen{t, pool, texts, ""}
 	for i, name := range []string{"row_claim", "row_update", "row_upsert", "row_delete"} {
-		first, next, last := fence("account/1", int64(3*i+1)), fence("account/1", int64(3*i+2)), fence("account/1", int64(3*i+3))
+		first, next, last := pgtest.NewFence("account/1", int64(3*i+1)), pgtest.NewFence("account/1", int64(3*i+2)), pgtest.NewFence("account/1", int64(3*i+3))
 		write := func(f fencedstore.Fence) error {
 			args := []any{f.ID, []byte(f.Holder), 1}
 			if name == "row_update" || name == "row_upsert" {
@@ -219,7 +220,7 @@ func shareRows(t *testing.T, texts testenv.Release) {
 		if err := write(first); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
-		if _, err := rows.Upsert(t.Context(), next, balance(80), 1); err != nil {
+		if _, err := rows.Upsert(t.Context(), next, pgtest.Balance(80), 1); err != nil {
 			t.Errorf("after %s: %v", name, err)
 		}
 		if err := write(first); !errors.Is(err, fencedstore.ErrStale) {
@@ -241,10 +242,10 @@ func TestTableProtectedByAnotherReleaseLetsInWhoShowsAFence(t *testing.T) {
 
 func shareProtectedTable(t *testing.T, texts testenv.Release) {
 	t.Helper()
-	s, pool := setUp(t)
+	s, pool := pgtest.SetUp(t)
 	old := frozen{t, pool, texts, "guard"}
-	f := claimed(t, s, "r/a", 1)
-	mustScript(t, pool, "create table stock (shelf text, n int); insert into stock values ('a', 0)")
+	f := pgtest.Claim(t, s, "r/a", 1)
+	pgtest.MustScript(t, pool, "create table stock (shelf text, n int); insert into stock values ('a', 0)")
 	protections := map[string][]any{
 		"protect":    {"stock", f.Resource, false, false, 5000},
 		"protect_by": {"stock", "shelf", "r/", false, false, 5000},
@@ -281,12 +282,12 @@ func TestWorkDoneOnceIsDoneForEveryRelease(t *testing.T) {
 
 func shareOnce(t *testing.T, texts testenv.Release) {
 	t.Helper()
-	_, pool := setUp(t)
+	_, pool := pgtest.SetUp(t)
 	old := func(key string) (first bool, err error) {
 		err = pool.QueryRow(t.Context(), frozen{t, pool, texts, ""}.text("once"), key, nil, nil).Scan(&first)
 		return first, err
 	}
-	now := func(key string) (bool, error) { return postgres.RunOnce(t.Context(), pool, key, noop) }
+	now := func(key string) (bool, error) { return postgres.RunOnce(t.Context(), pool, key, pgtest.Noop) }
 	for key, calls := range map[string][]func(string) (bool, error){"old first": {old, now}, "new first": {now, old}} {
 		for i, call := range calls {
 			if ran, err := call(key); err != nil || ran != (i == 0) {
@@ -304,10 +305,10 @@ func TestOtherStatementsOfEachReleaseWork(t *testing.T) {
 
 func runOtherStatements(t *testing.T, texts testenv.Release) {
 	t.Helper()
-	s, pool := setUp(t)
-	claimed(t, s, "r", 1)
-	mustScript(t, pool, "create table account (id int primary key, balance int)")
-	mustScript(t, pool, "update fencedstore.fence set claimed_at = now() - interval '1 day'")
+	s, pool := pgtest.SetUp(t)
+	pgtest.Claim(t, s, "r", 1)
+	pgtest.MustScript(t, pool, "create table account (id int primary key, balance int)")
+	pgtest.MustScript(t, pool, "update fencedstore.fence set claimed_at = now() - interval '1 day'")
 	old := frozen{t, pool, texts, ""}
 	one := func(name string, args ...any) any {
 		rows, err := pool.Query(t.Context(), old.text(name), args...)
@@ -377,15 +378,15 @@ func TestGroupClaimOfEachReleaseCounts(t *testing.T) {
 
 func claimGroup(t *testing.T, texts testenv.Release) {
 	t.Helper()
-	s, pool := setUp(t)
-	first, newer, next := claimed(t, s, "r", 1), claimed(t, s, "other", 5), fence("r", 2)
+	s, pool := pgtest.SetUp(t)
+	first, newer, next := pgtest.Claim(t, s, "r", 1), pgtest.Claim(t, s, "other", 5), pgtest.NewFence("r", 2)
 	var skipped []int
-	frozen{t, pool, texts, ""}.decode("claim_many", &skipped, frozenArrays(next, fence("other", 4))...)
+	frozen{t, pool, texts, ""}.decode("claim_many", &skipped, frozenArrays(next, pgtest.NewFence("other", 4))...)
 	if !slices.Equal(skipped, []int{2}) {
 		t.Errorf("got the skipped positions %v, want 2", skipped)
 	}
 	refuses(t, "after a group claim", today{s}, first, next)
-	if err := s.InTx(t.Context(), newer, noop); err != nil {
+	if err := s.InTx(t.Context(), newer, pgtest.Noop); err != nil {
 		t.Errorf("after a skipped claim: %v", err)
 	}
 }
@@ -397,8 +398,8 @@ func TestEachReleaseSeesAndEvictsAHolderOfToday(t *testing.T) {
 
 func seeAndEvict(t *testing.T, texts testenv.Release) {
 	t.Helper()
-	s, pool := setUp(t)
-	old, first, next := frozen{t, pool, texts, ""}, claimed(t, s, "r", 1), fence("r", 2)
+	s, pool := pgtest.SetUp(t)
+	old, first, next := frozen{t, pool, texts, ""}, pgtest.Claim(t, s, "r", 1), pgtest.NewFence("r", 2)
 	err := s.InTx(t.Context(), first, func(tx pgx.Tx) error {
 		pids := []uint32{tx.Conn().PgConn().PID()}
 		var busy struct{ PIDs []uint32 }
@@ -419,7 +420,7 @@ func seeAndEvict(t *testing.T, texts testenv.Release) {
 			Older   int64
 			Evicted []uint32
 		}
-		old.decode("take_over", &result, next.Resource, next.ID, []byte(next.Holder), within.Milliseconds(), nil)
+		old.decode("take_over", &result, next.Resource, next.ID, []byte(next.Holder), pgtest.Within.Milliseconds(), nil)
 		if !result.Claimed || result.Older != first.ID || !slices.Equal(result.Evicted, pids) {
 			t.Errorf("take_over: got %+v, want a claim that evicts %v of fence %d", result, pids, first.ID)
 		}
@@ -439,21 +440,21 @@ func TestOptionalGuardOfEachReleaseSkipsOnlyUnclaimedFences(t *testing.T) {
 
 func guardOptional(t *testing.T, texts testenv.Release) {
 	t.Helper()
-	s, pool := setUp(t)
+	s, pool := pgtest.SetUp(t)
 	old := frozen{t, pool, texts, ""}
 	var raised int64
 	old.scan("raise", []any{10}, &raised) // leaves a floor
-	inner, outer := claimed(t, s, "inner", 20), claimed(t, s, "outer", 20)
+	inner, outer := pgtest.Claim(t, s, "inner", 20), pgtest.Claim(t, s, "outer", 20)
 	for name, c := range map[string]struct {
 		required, optional fencedstore.Fence
 		want               error
 	}{
 		"claimed":             {inner, outer, nil},
-		"not claimed":         {inner, fence("unknown", 20), nil},
-		"below the floor":     {inner, fence("unknown", 5), nil},
-		"stale":               {inner, fence("outer", 19), fencedstore.ErrStale},
-		"required, unclaimed": {fence("unknown", 20), outer, fencedstore.ErrNotClaimed},
-		"required, too low":   {fence("unknown", 5), outer, fencedstore.ErrStale},
+		"not claimed":         {inner, pgtest.NewFence("unknown", 20), nil},
+		"below the floor":     {inner, pgtest.NewFence("unknown", 5), nil},
+		"stale":               {inner, pgtest.NewFence("outer", 19), fencedstore.ErrStale},
+		"required, unclaimed": {pgtest.NewFence("unknown", 20), outer, fencedstore.ErrNotClaimed},
+		"required, too low":   {pgtest.NewFence("unknown", 5), outer, fencedstore.ErrStale},
 	} {
 		var guarded bool
 		err := pgx.BeginFunc(t.Context(), pool, func(tx pgx.Tx) error {
@@ -476,7 +477,7 @@ func TestChecksOfEachReleaseUnderstandTheSchema(t *testing.T) {
 
 func checkSchemaAsRelease(t *testing.T, texts testenv.Release) {
 	t.Helper()
-	_, pool := setUp(t)
+	_, pool := pgtest.SetUp(t)
 	old := frozen{t, pool, texts, ""}
 	var version int
 	if old.scan("version", nil, &version); version < 6 {
@@ -487,18 +488,18 @@ func checkSchemaAsRelease(t *testing.T, texts testenv.Release) {
 	if old.scan("signal", nil, &owner, &mayTerminate, &unreachable); owner == "" || !mayTerminate {
 		t.Errorf("signal: got the owner %q, who may end sessions: %v", owner, mayTerminate)
 	}
-	mustScript(t, pool, "create table stock (shelf text)")
+	pgtest.MustScript(t, pool, "create table stock (shelf text)")
 	for statement, wantTrial := range map[string]bool{
 		"select fencedstore.protect('stock', 'r')":                 false,
 		"select fencedstore.protect('stock', 'r', p_warn => true)": true,
 		"select fencedstore.protect_by('stock', 'shelf', 'r/')":    false,
 	} {
-		mustScript(t, pool, statement)
+		pgtest.MustScript(t, pool, statement)
 		var name string
 		var onTrial, disabled, removable bool
 		if old.scan("protected", nil, &name, &onTrial, &disabled, &removable); name != "stock" || onTrial != wantTrial || disabled {
 			t.Errorf("after %s: got %s, on trial: %v, disabled: %v", statement, name, onTrial, disabled)
 		}
-		mustScript(t, pool, "select fencedstore.unprotect('stock')")
+		pgtest.MustScript(t, pool, "select fencedstore.unprotect('stock')")
 	}
 }

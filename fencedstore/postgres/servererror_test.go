@@ -1,0 +1,152 @@
+package postgres_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+)
+
+// A locker takes its next fence above the mark that a refusal names. What is not
+// a fence ID is not a mark.
+func TestRefusalWithAStrangeDetailNamesNoMark(t *testing.T) {
+	t.Parallel()
+	f := pgtest.NewFence("r", 5)
+	for _, detail := range []string{"", "0", "-7", "+7", "007", "7 ", "7.0", "9223372036854775808", "99999999999999999999", "seven"} {
+		var stale *fencedstore.StaleError
+		err := postgres.Refused(f, &pgconn.PgError{Code: "ZF001", Detail: detail})
+		if !errors.As(err, &stale) || stale.Newest != 0 {
+			t.Errorf("%q: got %+v, want a refusal that names no mark", detail, err)
+		}
+		var notClaimed *fencedstore.NotClaimedError
+		err = postgres.Refused(f, &pgconn.PgError{Code: "ZF003", Detail: detail})
+		if !errors.As(err, &notClaimed) || notClaimed.Newest != 0 {
+			t.Errorf("%q: got %+v, want a refusal that names no mark", detail, err)
+		}
+	}
+}
+
+func FuzzErrorDetail(f *testing.F) {
+	for _, code := range []string{"ZF001", "ZF002", "ZF003", "ZF004", "ZF005", "40001", ""} {
+		for _, detail := range []string{"", "0", "7", "-7", "9223372036854775807", "9223372036854775808", "x"} {
+			f.Add(code, detail)
+		}
+	}
+	f.Fuzz(func(t *testing.T, code, detail string) {
+		for _, err := range []error{&pgconn.PgError{Severity: "ERROR", Code: code, Detail: detail}, pqError{code, detail}} {
+			checkRefusal(t, postgres.Refused(pgtest.NewFence("r", 5), err), detail)
+			if out := postgres.Outcome(t.Context(), "commit", pgtest.NewFence("r", 5), err, true); out == nil {
+				t.Fatalf("%q, %q became a success", code, detail)
+			}
+		}
+	})
+}
+
+func checkRefusal(t *testing.T, err error, detail string) {
+	t.Helper()
+	id, bad := fencedstore.ParseID(detail)
+	if bad != nil {
+		id = 0
+	}
+	var stale *fencedstore.StaleError
+	if errors.As(err, &stale) && stale.Newest != id {
+		t.Fatalf("%q became mark %d", detail, stale.Newest)
+	}
+	var notClaimed *fencedstore.NotClaimedError
+	if errors.As(err, &notClaimed) && notClaimed.Newest != id {
+		t.Fatalf("%q became mark %d", detail, notClaimed.Newest)
+	}
+}
+
+func TestServersErrorsAreSortedByWhatTheyMean(t *testing.T) {
+	t.Parallel()
+	f := pgtest.NewFence("r", 5)
+	for name, c := range map[string]struct {
+		err     error
+		unknown bool
+	}{
+		"constraint":               {&pgconn.PgError{Severity: "ERROR", Code: "23505"}, false},
+		"localized":                {&pgconn.PgError{Severity: "FEHLER", SeverityUnlocalized: "ERROR", Code: "23505"}, false},
+		"serialization":            {&pgconn.PgError{Severity: "ERROR", Code: "40001"}, false},
+		"completion unknown":       {&pgconn.PgError{Severity: "ERROR", Code: "40003"}, true},
+		"pooler lost the server":   {&pgconn.PgError{Severity: "ERROR", Code: "08006"}, true},
+		"idle in transaction":      {&pgconn.PgError{Severity: "FATAL", Code: "25P03"}, false},
+		"shutdown":                 {&pgconn.PgError{Severity: "FATAL", Code: "57P01"}, true},
+		"crash":                    {&pgconn.PgError{Severity: "PANIC", Code: "XX000"}, true},
+		"rolled back":              {pgx.ErrTxCommitRollback, false},
+		"connection lost":          {io.ErrUnexpectedEOF, true},
+		"deadline while in flight": {context.DeadlineExceeded, true},
+	} {
+		err := postgres.Outcome(t.Context(), "commit", f, c.err, true)
+		if errors.Is(err, fencedstore.ErrUnknownOutcome) != c.unknown || !errors.Is(err, c.err) {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
+
+// pqError is the shape of lib/pq's error.
+type pqError struct{ code, detail string }
+
+func (e pqError) Error() string    { return "pq: " + e.code }
+func (e pqError) SQLState() string { return e.code }
+func (e pqError) Get(field byte) string {
+	return map[byte]string{'D': e.detail}[field]
+}
+
+func TestRefusalsOfOtherDriversAreUnderstood(t *testing.T) {
+	t.Parallel()
+	f := pgtest.NewFence("r", 5)
+	var stale *fencedstore.StaleError
+	if err := postgres.Refused(f, fmt.Errorf("wrapped: %w", pqError{"ZF001", "7"})); !errors.As(err, &stale) || stale.Newest != 7 {
+		t.Errorf("got %v, want stale by 7", err)
+	}
+	if err := postgres.Outcome(t.Context(), "commit", f, pqError{"ZF004", ""}, false); !errors.Is(err, fencedstore.ErrNoFence) {
+		t.Errorf("got %v, want no fence", err)
+	}
+	for _, other := range []error{pqError{"23505", ""}, io.EOF, nil} {
+		if err := postgres.Refused(f, other); err != other { //nolint:errorlint // the same, not one behind it
+			t.Errorf("%v is taken for a refusal: %v", other, err)
+		}
+	}
+}
+
+func TestNoErrorShowsTheHolder(t *testing.T) {
+	t.Parallel()
+	s, pool := pgtest.SetUp(t)
+	f := pgtest.Claim(t, s, "r", 2)
+	hasty := pgtest.NewStore(t, pool, &postgres.Options{LockTimeout: time.Millisecond})
+	closed := pgtest.OpenPool(t, pool.Config().ConnString())
+	closed.Close()
+	errs := map[string]error{
+		"not sent": pgtest.NewStore(t, closed, nil).Claim(t.Context(), f),
+		"unknown":  postgres.Outcome(t.Context(), "claim", f, io.EOF, true),
+		"callback": s.InTx(t.Context(), f, func(tx pgx.Tx) error { _, err := tx.Exec(t.Context(), "select 1/0"); return err }),
+		"busy": s.InTx(t.Context(), f, func(pgx.Tx) error {
+			return hasty.Claim(t.Context(), fencedstore.Fence{Resource: "r", ID: 3, Holder: f.Holder})
+		}),
+	}
+	for id := range int64(3) {
+		g := fencedstore.Fence{Resource: "r", ID: id + 1, Holder: f.Holder}
+		if g == f {
+			g.Holder += f.Holder
+		}
+		_, errs[fmt.Sprint("refused ", id)] = s.Exec(t.Context(), g, "select 1")
+	}
+	for name, err := range errs {
+		for _, format := range []string{"%v", "%+v", "%#v", "%s", "%q"} {
+			if text := fmt.Sprintf(format, err); err == nil || strings.Contains(text, f.Holder) {
+				t.Errorf("%s: %s", name, text)
+			}
+		}
+	}
+}
