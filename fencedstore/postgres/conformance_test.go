@@ -15,12 +15,14 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 	"github.com/fenced-go/fenced/fencedstore/storetest"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // TestStoreKeepsTheContract runs the conformance kit over every way of driving a
 // Store.
 func TestStoreKeepsTheContract(t *testing.T) {
 	t.Parallel()
+	testenv.SharedPostgres(t) // without a server, skip here: a subtest must not skip its parent
 	dbs := &databases{tb: t}
 	for name, v := range variants() {
 		if testing.Short() && v.mode != pgx.QueryExecModeSimpleProtocol && name != "InTx" {
