@@ -10,6 +10,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
@@ -52,6 +53,6 @@ func (w triggerWork) write(ctx context.Context, f fencedstore.Fence, saw, wrote 
 		b.Queue(journalSQL, f.Resource, f.ID, f.Holder, saw, wrote)
 		err := tx.SendBatch(ctx, b).Close()
 		sometimesPause(ctx)
-		return postgres.Refused(f, err)
+		return pgerr.AsFenceError(f, err)
 	})
 }

@@ -18,7 +18,9 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
@@ -41,11 +43,36 @@ func TestFreeze(t *testing.T) {
 	if err := errors.Join(os.MkdirAll("testdata", 0o755), os.Mkdir(dir, 0o755)); err != nil {
 		t.Fatal(err)
 	}
-	for name, text := range postgres.Sent() {
+	for name, text := range sent() {
 		if err := os.WriteFile(filepath.Join(dir, name+".sql"), []byte(text+"\n"), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
+}
+
+// sent returns the statements that need something of the schema. Those for rows are for the table
+// account, its key id and its column balance.
+func sent() map[string]string {
+	var f fencedstore.Fence
+	guard := func(fences, optional int) []pgsql.Statement {
+		return pgsql.Guard(txguard.Fences{All: make([]fencedstore.Fence, fences), Optional: optional}, 0)
+	}
+	row := pgsql.Row{Table: `"account"`, KeyColumns: []string{"id"}, Key: []any{7}, Columns: []string{"balance"}}
+	texts := map[string]string{
+		"signal": pgsql.UnreachableRoles, "protected": pgsql.ProtectedTables, "same_tx": pgsql.SameTx, "check": pgsql.Catalogue, "version": pgsql.Version,
+	}
+	for name, st := range map[string]pgsql.Statement{
+		"claim": pgsql.Claim(f, 0), "claim_many": pgsql.ClaimMany(nil), "take_over": pgsql.TakeOver(f, 0, 0), "holders": pgsql.Holders(""),
+		"guard": guard(1, 0)[0], "guard_caller": pgsql.GuardOutsideSavepoints(txguard.One(f), 0)[0], "guard_many": guard(2, 0)[0],
+		"guard_optional_args": guard(2, 1)[0], "guard_optional": guard(2, 1)[1], "guard_optional_large": guard(100, 1)[1],
+		"evict": pgsql.Evict(""), "forget": pgsql.Forget(0, 0, false), "raise": pgsql.Raise(0), "marks": pgsql.Marks(nil), "once": pgsql.Once("", 0, 0),
+		"protect": pgsql.Protect("", "", pgsql.Protection{}, 0), "protect_by": pgsql.ProtectBy("", "", "", pgsql.Protection{}, 0),
+		"unprotect": pgsql.Unprotect("", 0), "fence_rows": pgsql.FenceRows("", 0),
+		"row_claim": row.Claim(), "row_update": row.Update(), "row_upsert": row.Upsert(), "row_delete": row.Delete(),
+	} {
+		texts[name] = st.SQL
+	}
+	return texts
 }
 
 // release claims and works as one release does. Both return its refusals as errors of

@@ -64,10 +64,21 @@ func overContract(names ...string) []string {
 	return paths
 }
 
+const pgParts = "fencedstore/postgres/internal/"
+
+// sqlParts returns what all SQL stores share, and the named internal packages of postgres.
+func sqlParts(names ...string) []string {
+	paths := overContract("internal/claimpool", "internal/group", "internal/sqldriver", "internal/sqltext", "internal/sqlwrap", "internal/txguard")
+	for _, name := range names {
+		paths = append(paths, module+"/"+pgParts+name)
+	}
+	return paths
+}
+
 // layers are all packages of the root module and the helpers in test/: a new one states its rule here.
 var layers = []layer{
 	{pkg: "fencedstore", only: []string{}, why: "a service that only checks fences links neither Redis nor a database"},
-	{pkg: "fencedstore/memstore", only: []string{module + "/fencedstore"}, why: "it is the contract, executable"},
+	{pkg: "fencedstore/memstore", only: overContract(), why: "it is the contract, executable"},
 	{
 		pkg: "fencedstore/storetest", only: []string{module + "/fencedstore"}, testing: true,
 		why: "authors of adapters must not inherit dependencies from a test kit",
@@ -123,8 +134,25 @@ var layers = []layer{
 		pkg: "examples/transfer", deny: []string{testcontainers, module + "/internal/testenv"},
 		why: "the example shows what a user can write",
 	},
-	{pkg: "fencedstore/postgres/internal/sqlscan", only: []string{}, why: "it reads text, and knows no client"},
-	{pkg: "fencedstore/postgres/internal/sqldriver", only: []string{}, why: "it knows database/sql, and no fence"},
+	{pkg: "fencedstore/internal/sqltext", only: []string{}, why: "it is a leaf"},
+	{pkg: "fencedstore/internal/sqldriver", only: []string{}, why: "it knows database/sql, and no fence"},
+	{pkg: "fencedstore/internal/txguard", only: overContract("internal/sqltext"), why: "it knows no database and no client"},
+	{pkg: "fencedstore/internal/sqlwrap", only: sqlParts(), why: "it knows databases by Dialect, and links no driver"},
+	{pkg: "fencedstore/internal/claimpool", only: sqlParts(), why: "it serves every database, and links no driver"},
+	{pkg: pgParts + "sqlscan", only: []string{module + "/fencedstore/internal/sqltext"}, why: "it reads text, and knows no client"},
+	{pkg: pgParts + "pgerr", ours: overContract("internal/sqltext", "internal/txguard"), why: "every other part makes errors"},
+	{pkg: pgParts + "pgsql", ours: overContract("internal/sqltext", "internal/txguard"), why: "it writes SQL, and sends nothing"},
+	{pkg: pgParts + "pgxconn", ours: overContract("internal/sqltext", "internal/txguard", "postgres/internal/pgerr", "postgres/internal/pgsql"), why: "it knows no kind of work"},
+	{pkg: pgParts + "dialect", ours: sqlParts("pgerr", "pgsql", "pgxconn", "sqlscan"), why: "it guards for every client"},
+	{pkg: pgParts + "claim", ours: sqlParts("pgerr", "pgsql", "pgxconn"), why: "claims know no guarded work"},
+	{pkg: pgParts + "pgxtx", ours: sqlParts("pgerr", "pgsql", "pgxconn", "sqlscan", "dialect"), why: "guarded work knows no claims"},
+	{pkg: pgParts + "jobs", ours: sqlParts("pgerr", "pgsql", "pgxconn", "sqlscan", "dialect", "pgxtx"), why: "jobs need no claims"},
+	{pkg: pgParts + "rowmode", ours: sqlParts("pgerr", "pgsql", "pgxconn"), why: "a row needs neither claim nor guard"},
+	{pkg: pgParts + "protect", ours: sqlParts("pgerr", "pgsql"), why: "it only alters tables"},
+	{pkg: pgParts + "admin", ours: sqlParts("pgerr", "pgsql", "pgxconn"), why: "operators hold no fence"},
+	{pkg: pgParts + "unsafedesigns", only: []string{}, why: "it has only tests"},
+	{pkg: pgParts + "pgtest", deny: []string{goRedis, aws, module + "/fencedlock"}, testing: true, why: "the store's tests use no lock"},
+	{pkg: "internal/testenv/wrappertest", deny: []string{goRedis, aws, module + "/fencedlock"}, testing: true, why: "the store's tests use no lock"},
 	{pkg: "fencedstore/internal/group", only: []string{}, why: "it schedules calls of any kind"},
 	{pkg: "cmd/fenced", deny: []string{aws, miniredis, module + "/internal/testenv"}, why: "it talks to Redis and Postgres only"},
 	{pkg: "internal/userinput", only: []string{}, why: "its callers bring their parsers"},
@@ -236,7 +264,7 @@ func TestEveryPackageHasARule(t *testing.T) {
 	}
 	for _, path := range found {
 		owner, _, _ := strings.Cut(path[len(module):], "/internal/") // only the owner can import it
-		if !slices.Contains(known, path) && (owner == "" || owner == "/fencedlock" || !slices.Contains(known, module+owner)) {
+		if !slices.Contains(known, path) && !slices.Contains([]string{"/fencedstore/s3compat", "/cmd/fenced", "/examples/billing"}, owner) {
 			t.Errorf("package %s has no rule: what may it import?", path)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 
 func TestContributingListsTheFilesOfLargePackages(t *testing.T) {
 	t.Parallel()
-	for _, pkg := range []string{"fencedstore/postgres", "fencedstore/s3compat"} {
+	for _, pkg := range []string{"fencedstore/s3compat"} {
 		_, section, _ := strings.Cut(text(t, "CONTRIBUTING.md"), "### `"+pkg+"`\n")
 		section, _, _ = strings.Cut(section, "\n#")
 		files, err := filepath.Glob(filepath.Join(root, pkg, "*.go"))

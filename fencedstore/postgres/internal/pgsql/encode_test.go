@@ -1,4 +1,4 @@
-package postgres_test
+package pgsql_test
 
 import (
 	"strings"
@@ -6,7 +6,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
@@ -18,7 +18,7 @@ func FuzzEncodeResource(f *testing.F) {
 		f.Add(name)
 	}
 	f.Fuzz(func(t *testing.T, name string) {
-		text := postgres.EncodeResource(name)
+		text := pgsql.EncodeResource(name)
 		if got := pgtest.DecodeResource(t, text); got != name {
 			t.Errorf("%q became %q, which is %q", name, text, got)
 		}

@@ -1,4 +1,4 @@
-package postgres_test
+package pgerr_test
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
@@ -24,12 +25,12 @@ func TestRefusalWithAStrangeDetailNamesNoMark(t *testing.T) {
 	f := pgtest.NewFence("r", 5)
 	for _, detail := range []string{"", "0", "-7", "+7", "007", "7 ", "7.0", "9223372036854775808", "99999999999999999999", "seven"} {
 		var stale *fencedstore.StaleError
-		err := postgres.Refused(f, &pgconn.PgError{Code: "ZF001", Detail: detail})
+		err := pgerr.AsFenceError(f, &pgconn.PgError{Code: "ZF001", Detail: detail})
 		if !errors.As(err, &stale) || stale.Newest != 0 {
 			t.Errorf("%q: got %+v, want a refusal that names no mark", detail, err)
 		}
 		var notClaimed *fencedstore.NotClaimedError
-		err = postgres.Refused(f, &pgconn.PgError{Code: "ZF003", Detail: detail})
+		err = pgerr.AsFenceError(f, &pgconn.PgError{Code: "ZF003", Detail: detail})
 		if !errors.As(err, &notClaimed) || notClaimed.Newest != 0 {
 			t.Errorf("%q: got %+v, want a refusal that names no mark", detail, err)
 		}
@@ -44,8 +45,8 @@ func FuzzErrorDetail(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, code, detail string) {
 		for _, err := range []error{&pgconn.PgError{Severity: "ERROR", Code: code, Detail: detail}, pqError{code, detail}} {
-			checkRefusal(t, postgres.Refused(pgtest.NewFence("r", 5), err), detail)
-			if out := postgres.Outcome(t.Context(), "commit", pgtest.NewFence("r", 5), err, true); out == nil {
+			checkRefusal(t, pgerr.AsFenceError(pgtest.NewFence("r", 5), err), detail)
+			if out := pgerr.WrapOutcome(t.Context(), "commit", pgtest.NewFence("r", 5), err, true); out == nil {
 				t.Fatalf("%q, %q became a success", code, detail)
 			}
 		}
@@ -87,7 +88,7 @@ func TestServersErrorsAreSortedByWhatTheyMean(t *testing.T) {
 		"connection lost":          {io.ErrUnexpectedEOF, true},
 		"deadline while in flight": {context.DeadlineExceeded, true},
 	} {
-		err := postgres.Outcome(t.Context(), "commit", f, c.err, true)
+		err := pgerr.WrapOutcome(t.Context(), "commit", f, c.err, true)
 		if errors.Is(err, fencedstore.ErrUnknownOutcome) != c.unknown || !errors.Is(err, c.err) {
 			t.Errorf("%s: got %v", name, err)
 		}
@@ -107,14 +108,14 @@ func TestRefusalsOfOtherDriversAreUnderstood(t *testing.T) {
 	t.Parallel()
 	f := pgtest.NewFence("r", 5)
 	var stale *fencedstore.StaleError
-	if err := postgres.Refused(f, fmt.Errorf("wrapped: %w", pqError{"ZF001", "7"})); !errors.As(err, &stale) || stale.Newest != 7 {
+	if err := pgerr.AsFenceError(f, fmt.Errorf("wrapped: %w", pqError{"ZF001", "7"})); !errors.As(err, &stale) || stale.Newest != 7 {
 		t.Errorf("got %v, want stale by 7", err)
 	}
-	if err := postgres.Outcome(t.Context(), "commit", f, pqError{"ZF004", ""}, false); !errors.Is(err, fencedstore.ErrNoFence) {
+	if err := pgerr.WrapOutcome(t.Context(), "commit", f, pqError{"ZF004", ""}, false); !errors.Is(err, fencedstore.ErrNoFence) {
 		t.Errorf("got %v, want no fence", err)
 	}
 	for _, other := range []error{pqError{"23505", ""}, io.EOF, nil} {
-		if err := postgres.Refused(f, other); err != other { //nolint:errorlint // the same, not one behind it
+		if err := pgerr.AsFenceError(f, other); err != other { //nolint:errorlint // the same, not one behind it
 			t.Errorf("%v is taken for a refusal: %v", other, err)
 		}
 	}
@@ -129,7 +130,7 @@ func TestNoErrorShowsTheHolder(t *testing.T) {
 	closed.Close()
 	errs := map[string]error{
 		"not sent": pgtest.NewStore(t, closed, nil).Claim(t.Context(), f),
-		"unknown":  postgres.Outcome(t.Context(), "claim", f, io.EOF, true),
+		"unknown":  pgerr.WrapOutcome(t.Context(), "claim", f, io.EOF, true),
 		"callback": s.InTx(t.Context(), f, func(tx pgx.Tx) error { _, err := tx.Exec(t.Context(), "select 1/0"); return err }),
 		"busy": s.InTx(t.Context(), f, func(pgx.Tx) error {
 			return hasty.Claim(t.Context(), fencedstore.Fence{Resource: "r", ID: 3, Holder: f.Holder})

@@ -1,0 +1,249 @@
+package sqlwrap_test
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+)
+
+// server is a driver that records statements. Like MySQL, it ends a transaction after a deadlock,
+// and then commits every statement by itself.
+type server struct {
+	driver.Conn
+	log  []string
+	fail map[string]error
+	inTx bool
+}
+
+var (
+	errDeadlock  = errors.New("deadlock")
+	errDuplicate = errors.New("duplicate key")
+	errNoTx      = errors.New("no transaction is open")
+)
+
+func (s *server) Connect(context.Context) (driver.Conn, error) { return s, nil }
+func (s *server) Driver() driver.Driver                        { return nil }
+func (s *server) Close() error                                 { s.log = append(s.log, "close"); return nil }
+
+func (s *server) ExecContext(_ context.Context, query string, _ []driver.NamedValue) (driver.Result, error) {
+	s.log = append(s.log, query)
+	err := s.fail[query]
+	switch {
+	case query == "begin":
+		s.inTx = true
+	case query == "commit", query == "rollback", errors.Is(err, errDeadlock):
+		s.inTx = false
+	case query == "probe" && !s.inTx:
+		err = errNoTx
+	}
+	return driver.RowsAffected(1), err
+}
+
+// dialect probes after every error, and has to release a tag after each guarded transaction.
+type dialect struct{}
+
+func (dialect) Scan(query string) sqltext.Text {
+	if query == "alter" {
+		return sqltext.Text{Statements: 1, Commands: []sqltext.Command{{Kind: sqltext.MayCommit, Name: query}}}
+	}
+	return sqltext.Text{Statements: 1}
+}
+
+func (dialect) CheckAutocommit(text sqltext.Text) error {
+	if text.Has(sqltext.MayCommit) {
+		return fencedstore.ErrInvalidArgument
+	}
+	return nil
+}
+
+func (dialect) Begin(ctx context.Context, conn *sqlwrap.Conn, fs txguard.Fences, _ driver.TxOptions) (sqlwrap.Tx, error) {
+	t := &tx{ctx: ctx, conn: conn}
+	if err := conn.Run(ctx, "begin"); err != nil || fs.None() {
+		return t, err
+	}
+	return t, t.Guard(ctx, fs)
+}
+
+type tx struct {
+	sqlwrap.Tx
+	ctx     context.Context
+	conn    *sqlwrap.Conn
+	guarded bool
+	lost    error
+}
+
+func (t *tx) Guard(ctx context.Context, fs txguard.Fences) error {
+	t.guarded = true
+	query := "guard"
+	for _, f := range fs.All {
+		query += " " + f.Resource
+	}
+	return t.conn.Run(ctx, query)
+}
+
+func (t *tx) Admit(_ context.Context, text sqltext.Text) error {
+	if !t.guarded || t.lost != nil {
+		return t.lost
+	}
+	return dialect{}.CheckAutocommit(text)
+}
+
+func (t *tx) Classify(ctx context.Context, err error) error {
+	if t.guarded {
+		t.lost = t.conn.Run(ctx, "probe")
+	}
+	return err
+}
+
+func (t *tx) Verify(context.Context) error { return t.lost }
+func (t *tx) Rollback() error              { return t.end("rollback") }
+
+func (t *tx) Commit() (unknown bool, err error) {
+	err = t.end("commit")
+	return err != nil, err
+}
+
+func (t *tx) end(query string) error {
+	err := t.conn.Run(t.ctx, query)
+	if t.guarded && err == nil && t.conn.Run(t.ctx, "untag") != nil {
+		t.conn.Discard()
+	}
+	t.guarded = false
+	return err
+}
+
+func open(t *testing.T, strict bool, fail map[string]error) (*sql.DB, *server) {
+	t.Helper()
+	s := &server{fail: fail}
+	db := sqlwrap.OpenDB(sqlwrap.NewConnector(struct{ driver.Connector }{s}, sqlwrap.Config{
+		Package: "fake", Dialect: dialect{}, Strict: strict, HandleOf: func(fencedstore.Claimer) *sqlwrap.Handle { return nil },
+	}))
+	t.Cleanup(func() { _ = db.Close() })
+	return db, s
+}
+
+func (s *server) want(t *testing.T, want string) {
+	t.Helper()
+	if got := strings.Join(s.log, ", "); got != want {
+		t.Errorf("the server got %q, want %q", got, want)
+	}
+}
+
+func hold(ctx context.Context, resource string) context.Context {
+	return fencedstore.NewContext(ctx, fencedstore.Fence{Resource: resource, ID: 1, Holder: "holder of " + resource})
+}
+
+func TestStatementOutsideATransaction(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		fenced, strict bool
+		query          string
+		fail           map[string]error
+		err            error
+		sent           string
+	}{
+		"without a fence":   {query: "alter", sent: "alter"},
+		"strict":            {strict: true, query: "write", err: fencedstore.ErrNoFence},
+		"with a fence":      {fenced: true, query: "write", sent: "begin, guard a, write, commit, untag"},
+		"escapes the guard": {fenced: true, query: "alter", err: fencedstore.ErrInvalidArgument},
+		"fails": {
+			fenced: true, query: "write", fail: map[string]error{"write": errDuplicate},
+			err: errDuplicate, sent: "begin, guard a, write, rollback, untag",
+		},
+		"the dialect discards the connection": {
+			fenced: true, query: "write", fail: map[string]error{"untag": errNoTx},
+			sent: "begin, guard a, write, commit, untag, close",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			db, s := open(t, c.strict, c.fail)
+			ctx := t.Context()
+			if c.fenced {
+				ctx = hold(ctx, "a")
+			}
+			if _, err := db.ExecContext(ctx, c.query); !errors.Is(err, c.err) {
+				t.Errorf("got %v, want %v", err, c.err)
+			}
+			s.want(t, c.sent)
+		})
+	}
+}
+
+func TestNothingIsSentAfterTheServerEndedTheGuard(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		query       string
+		later, done error
+		sent        string
+	}{
+		"the transaction survives": {"duplicate", nil, nil, "begin, guard a, duplicate, probe, write, commit, untag"},
+		"deadlock":                 {"deadlock", errNoTx, txguard.ErrRolledBack, "begin, guard a, deadlock, probe, rollback, untag"},
+		"implicit commit":          {"alter", fencedstore.ErrInvalidArgument, txguard.ErrRolledBack, "begin, guard a, rollback, untag"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			db, s := open(t, false, map[string]error{"duplicate": errDuplicate, "deadlock": errDeadlock})
+			ctx := hold(t.Context(), "a")
+			tx, err := db.BeginTx(ctx, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, err := tx.ExecContext(ctx, c.query); err == nil {
+				t.Errorf("%s succeeded", c.query)
+			}
+			if _, err := tx.ExecContext(ctx, "write"); !errors.Is(err, c.later) {
+				t.Errorf("the next statement: got %v, want %v", err, c.later)
+			}
+			if err := tx.Commit(); !errors.Is(err, c.done) {
+				t.Errorf("Commit: got %v, want %v", err, c.done)
+			}
+			s.want(t, c.sent)
+		})
+	}
+}
+
+func TestEachFenceGuardsATransactionOnce(t *testing.T) {
+	t.Parallel()
+	db, s := open(t, false, nil)
+	tx, err := db.BeginTx(t.Context(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	a := hold(t.Context(), "a")
+	for _, ctx := range []context.Context{t.Context(), a, a, hold(a, "b"), a, t.Context()} {
+		if _, err := tx.ExecContext(ctx, "write"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := tx.Commit(); err != nil {
+		t.Fatal(err)
+	}
+	s.want(t, "begin, write, guard a, write, write, guard b, write, write, write, commit, untag")
+}
+
+func TestLostCommitIsUnknownAndNotRetried(t *testing.T) {
+	t.Parallel()
+	db, s := open(t, false, map[string]error{"commit": driver.ErrBadConn})
+	if _, err := db.ExecContext(hold(t.Context(), "a"), "write"); !errors.Is(err, fencedstore.ErrUnknownOutcome) {
+		t.Errorf("got %v, want an unknown outcome", err)
+	}
+	s.want(t, "begin, guard a, write, commit, close")
+}
+
+func TestStoresOwnCallsPassThrough(t *testing.T) {
+	t.Parallel()
+	db, s := open(t, true, nil)
+	if _, err := db.ExecContext(sqlwrap.NewHandle(db).Unguarded(hold(t.Context(), "a")), "claim"); err != nil {
+		t.Error(err)
+	}
+	s.want(t, "claim")
+}
