@@ -30,9 +30,10 @@ var ErrPoolExhausted = pgerr.ErrPoolExhausted
 // transactions have ended.
 var ErrLockTableFull = pgerr.ErrLockTableFull
 
-// ErrSavepoint says that a guard was asked for inside a savepoint: a rollback to it would
-// drop the guard unnoticed, and the transaction could write on. Guard the transaction
-// before its first savepoint.
+// ErrSavepoint says that [Guard] was called inside a savepoint: a rollback to the savepoint would
+// drop the guard unnoticed. Guard the transaction before its first savepoint. The wrappers guard
+// again after a rollback. They return ErrSavepoint only for a savepoint that they have not seen,
+// and for a ROLLBACK TO that is sent together with other statements.
 var ErrSavepoint = pgerr.ErrSavepoint
 
 // ErrNotReplicated says that a commit's wait for a synchronous standby was cancelled:

@@ -9,8 +9,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
-	"github.com/fenced-go/fenced/fencedstore/postgres/internal/dialect"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 )
 
@@ -29,8 +29,8 @@ import (
 //
 // Refusals are those of [Store.InTx]. After any error the transaction can only be rolled
 // back. The time that ctx has left becomes the transaction's
-// idle_in_transaction_session_timeout, unless that is shorter already. Under a lease it is at
-// most [DefaultIdleTimeout] or the rest of the lease, whichever is longer. The caller
+// idle_in_transaction_session_timeout, unless that is shorter already. Under a lease whose
+// stores cannot evict, it is at most [DefaultIdleTimeout] or the rest of the lease, whichever is longer. The caller
 // commits: if the answer to COMMIT does not arrive, the outcome is unknown, see
 // [CommitOutcome].
 //
@@ -45,31 +45,41 @@ import (
 //
 // Advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
 func Guard(ctx context.Context, tx pgx.Tx, f fencedstore.Fence) error {
-	return guardTx(ctx, tx, txguard.One(f))
+	return guardTx(ctx, tx, f)
 }
 
 // GuardSQL is [Guard] for database/sql, with pgx's driver, lib/pq or bun's pgdriver.
 //
 // Advanced use: [OpenSQL] guards transactions without a call in each.
 func GuardSQL(ctx context.Context, tx *sql.Tx, f fencedstore.Fence) error {
-	return guardSQLTx(ctx, tx, txguard.One(f))
+	return guardSQLTx(ctx, tx, f)
 }
 
-func guardTx(ctx context.Context, tx pgx.Tx, fs txguard.Fences) error {
-	return guardCallerTx(ctx, dialect.PgxExec(tx), guard.IsNil(tx), fs)
+func guardTx(ctx context.Context, tx pgx.Tx, given ...fencedstore.Fence) error {
+	if guard.IsNil(tx) {
+		return guardCallerTx(ctx, nil, given)
+	}
+	return guardCallerTx(ctx, pgguard.PgxClient{Tx: tx}.Run, given)
 }
 
-func guardSQLTx(ctx context.Context, tx *sql.Tx, fs txguard.Fences) error {
-	return guardCallerTx(ctx, dialect.SQLExec(tx), tx == nil, fs)
+func guardSQLTx(ctx context.Context, tx *sql.Tx, given ...fencedstore.Fence) error {
+	if tx == nil {
+		return guardCallerTx(ctx, nil, given)
+	}
+	return guardCallerTx(ctx, func(ctx context.Context, sql string, args ...any) error {
+		_, err := tx.ExecContext(ctx, sql, args...)
+		return err
+	}, given)
 }
 
-func guardCallerTx(ctx context.Context, exec dialect.ExecFunc, nilTx bool, fs txguard.Fences) error {
+// guardCallerTx guards the transaction of run, which is nil for a nil transaction.
+func guardCallerTx(ctx context.Context, run pgguard.RunFunc, given []fencedstore.Fence) error {
+	fs := txguard.Database{}.Given(ctx, given...)
 	if err := pkg.CheckCall(ctx, "guard", fs.All...); err != nil {
 		return err
 	}
-	if nilTx {
+	if run == nil {
 		return pgerr.Wrap(ctx, "guard", fs.First(), pgerr.ErrNilTx)
 	}
-	g := dialect.Guarder{Exec: exec, Idle: pgsql.CallerIdle(ctx)}
-	return g.Guard(ctx, fs)
+	return pgguard.GuardOpen(ctx, run, fs, pgsql.CallerIdle(ctx, idleTimeout(0, storesEvict)(fs.Lease)))
 }

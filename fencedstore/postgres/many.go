@@ -9,7 +9,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 )
 
 // InTxMany is [Store.InTx] for work on several resources at once: every one of fs is the
@@ -37,7 +36,7 @@ func (s *Store) InTxManyOptions(ctx context.Context, fs []fencedstore.Fence, opt
 	if err != nil {
 		return err
 	}
-	return s.runner.InTx(ctx, all, opts, fn)
+	return s.runner.InTx(ctx, s.database.Given(ctx, all...), opts, fn)
 }
 
 // SendBatchMany is [Store.SendBatch] under the guard of several fences, with
@@ -49,7 +48,7 @@ func (s *Store) SendBatchMany(ctx context.Context, fs []fencedstore.Fence, b *pg
 	if err != nil {
 		return err
 	}
-	return s.runner.SendBatch(ctx, all, b)
+	return s.runner.SendBatch(ctx, s.database.Given(ctx, all...), b)
 }
 
 // GuardMany is [Guard] for several fences in one statement, with the rules of
@@ -62,7 +61,7 @@ func GuardMany(ctx context.Context, tx pgx.Tx, fs []fencedstore.Fence) error {
 	if err != nil {
 		return err
 	}
-	return guardTx(ctx, tx, all)
+	return guardTx(ctx, tx, all...)
 }
 
 // GuardManySQL is [GuardMany] for database/sql, see [GuardSQL].
@@ -73,27 +72,27 @@ func GuardManySQL(ctx context.Context, tx *sql.Tx, fs []fencedstore.Fence) error
 	if err != nil {
 		return err
 	}
-	return guardSQLTx(ctx, tx, all)
+	return guardSQLTx(ctx, tx, all...)
 }
 
 // newFences copies and checks the caller's list.
-func newFences(given []fencedstore.Fence) (txguard.Fences, error) {
+func newFences(given []fencedstore.Fence) ([]fencedstore.Fence, error) {
 	if len(given) == 0 {
-		return txguard.Fences{}, &FencesError{Reason: "the list is empty"}
+		return nil, &FencesError{Reason: "the list is empty"}
 	}
 	seen := make(map[string]fencedstore.Fence, len(given))
 	for _, f := range given {
 		if err := f.Validate(); err != nil {
-			return txguard.Fences{}, err
+			return nil, err
 		}
 		if other, twice := seen[f.Resource]; twice {
 			reason := fmt.Sprintf("%v is named twice", f)
 			if other != f {
 				reason = fmt.Sprintf("%v and %v have the same resource", other, f)
 			}
-			return txguard.Fences{}, &FencesError{Resource: f.Resource, Reason: reason}
+			return nil, &FencesError{Resource: f.Resource, Reason: reason}
 		}
 		seen[f.Resource] = f
 	}
-	return txguard.Fences{All: slices.Clone(given)}, nil
+	return slices.Clone(given), nil
 }

@@ -8,7 +8,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxtx"
 )
 
@@ -56,7 +55,7 @@ func (s *Store) Repo() DBTX { return s.RepoWith(nil) }
 func (s *Store) RepoWith(opts *RepoOptions) *Repo {
 	return &Repo{&pgxtx.Repo{
 		Runner:        s.runner,
-		Database:      txguard.Database{Package: pkg, IsHere: s.isHere},
+		Database:      s.database,
 		AllowUnfenced: opts != nil && opts.AllowUnfenced,
 	}}
 }
@@ -104,9 +103,8 @@ func (r *Repo) Begin(ctx context.Context) (pgx.Tx, error) { return r.BeginTx(ctx
 // ends it with Commit or Rollback. Its rules and errors are those of [Store.InTx].
 //
 // If the context of a statement carries further fences, they guard the transaction from
-// that statement on, as by [Guard]. If that fails, as it does inside a savepoint
-// ([ErrSavepoint]), the transaction is rolled back. Calls on Conn and LargeObjects add no
-// fence.
+// that statement on. If they are refused, it is rolled back. Calls on Conn and LargeObjects add
+// no fence.
 func (r *Repo) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) {
 	return r.repo.BeginTx(ctx, opts)
 }

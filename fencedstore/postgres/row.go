@@ -40,7 +40,7 @@ type RowTable struct {
 // Rows returns the table whose rows are told apart by the columns of key, which
 // must be unique together and never NULL. It sends nothing.
 func (s *Store) Rows(table pgx.Identifier, key ...string) (*RowTable, error) {
-	t, err := rowmode.New(s.db, table, key)
+	t, err := rowmode.New(s.db, s.database, table, key)
 	if err != nil {
 		return nil, err
 	}

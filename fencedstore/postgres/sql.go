@@ -21,9 +21,11 @@ type ConnectorOptions struct {
 	// ErrNoFence. Statements in a guarded transaction, Ping, Prepare and the calls of an
 	// [SQLStore] still pass. By default all calls without a fence pass through unchanged.
 	Strict bool
-	// IdleTimeout is [Options].IdleTimeout for guarded transactions. Zero means
-	// DefaultIdleTimeout.
+	// IdleTimeout is [Options].IdleTimeout for guarded transactions.
 	IdleTimeout time.Duration
+	// BareDriver makes sql.DB.Driver return the wrapped driver, for code that asserts its type.
+	// Handles that are built on that driver are not guarded. By default they are.
+	BareDriver bool
 }
 
 // OpenSQL is sql.Open with the driver wrapped by [NewConnector].
@@ -32,11 +34,11 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 	if err != nil {
 		return nil, err
 	}
-	c, err := newConnector(inner, opts)
+	c, err := newConnector(inner, &dataSourceName, opts)
 	if err != nil {
 		return nil, err
 	}
-	return sqlwrap.OpenDB(c), nil
+	return sql.OpenDB(c), nil
 }
 
 // NewConnector wraps the connector of a Postgres driver, such as pgx's, lib/pq or bun's
@@ -45,13 +47,11 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 // [NewSQL] makes the store that claims them. A bad argument is an
 // [fencedstore.ErrInvalidArgument].
 //
-// A statement outside a transaction gets one of its own: BEGIN, guard, statement, COMMIT. A
-// query is committed before it returns if its result takes up to 1 MiB. A larger result is
-// streamed and committed at its end, which Rows.Err and Rows.Close report.
-//
-// A transaction is guarded when it begins. If the context of a statement carries further
-// fences, they guard it from that statement on, as by [GuardSQL]. If that fails, as it does
-// inside a savepoint ([ErrSavepoint]), the transaction is rolled back.
+// For a holder that has not been overtaken, the handle does what the driver does; docs/postgres.md
+// lists the differences. A statement outside a transaction gets one of its own, which is committed
+// before the rows are handed out. A transaction is guarded when it begins. If the context of a
+// statement carries further fences, they guard the transaction from that statement on. If they are
+// refused, it is rolled back.
 //
 // Refusals are those of [Store.InTx], and SQL that would escape the guard is refused as by
 // a [Repo]. Other errors of statements stay the driver's. A COMMIT whose reply is lost is
@@ -60,14 +60,10 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 // In sql.Conn.Raw, the connection's method Unwrap() driver.Conn returns the driver's own,
 // which is not guarded.
 func NewConnector(inner driver.Connector, opts *ConnectorOptions) (driver.Connector, error) {
-	c, err := newConnector(inner, opts)
-	if err != nil {
-		return nil, err
-	}
-	return c, nil
+	return newConnector(inner, nil, opts)
 }
 
-func newConnector(inner driver.Connector, opts *ConnectorOptions) (*sqlwrap.Connector, error) {
+func newConnector(inner driver.Connector, dsn *string, opts *ConnectorOptions) (driver.Connector, error) {
 	if guard.IsNil(inner) {
 		return nil, pkg.Invalid("inner", "is nil")
 	}
@@ -79,7 +75,9 @@ func newConnector(inner driver.Connector, opts *ConnectorOptions) (*sqlwrap.Conn
 		return nil, err
 	}
 	return sqlwrap.NewConnector(inner, sqlwrap.Config{
-		Package: pkg, Dialect: dialect.Postgres{Idle: o.IdleTimeout}, Strict: opts.Strict, HandleOf: handleOf,
+		Package: pkg, ErrSavepoint: ErrSavepoint, Dialect: dialect.New(idleTimeout(o.IdleTimeout, storesEvict)), HandleOf: handleOf,
+		Strict: opts.Strict, DSN: dsn, BareDriver: opts.BareDriver,
+		BareDriverFor: "github.com/uptrace/bun/driver/pgdriver", // its NewListener asserts the type
 	}), nil
 }
 
@@ -104,8 +102,8 @@ var _ fencedstore.Claimer = (*SQLStore)(nil)
 // It sends nothing. Of opts, IdleTimeout does not apply and ClaimDB must be nil. A bad argument
 // is an [fencedstore.ErrInvalidArgument].
 //
-// Claims open spare connections, as [Options].ClaimDB says, if db is from OpenSQL. With
-// [NewConnector], call Check once to enable them. For a pool of their own, pass another db.
+// Claims open spare connections, as [Options].ClaimDB says, if db is wrapped. Below
+// another wrapper, or with BareDriver, call Check once to enable them. For a pool of their own, pass another db.
 func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
 	if db == nil {
 		return nil, pkg.Invalid("db", "is nil")
@@ -120,6 +118,8 @@ func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
 	h := sqlwrap.NewHandle(db)
 	return &SQLStore{handle: h, opts: o, claimer: claim.NewSQL(h, o.claimConfig())}, nil
 }
+
+func (s *SQLStore) evicts() bool { return s.claimer.Evicts() }
 
 // Claim is [Store.Claim].
 func (s *SQLStore) Claim(ctx context.Context, f fencedstore.Fence) error {

@@ -11,8 +11,10 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/claim"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxtx"
@@ -45,11 +47,11 @@ type Options struct {
 	// again. The context's deadline, the session's lock_timeout and three quarters of its
 	// statement_timeout shorten it. Zero means DefaultLockTimeout; the least is a millisecond.
 	LockTimeout time.Duration
-	// IdleTimeout is how long a transaction of InTx may wait for its holder's
-	// next statement before the server ends it. It is the backstop for a paused holder that
-	// nobody evicts. The context's deadline and the session's
-	// idle_in_transaction_session_timeout shorten it. Zero means DefaultIdleTimeout; the least
-	// is a millisecond.
+	// IdleTimeout is how long a guarded transaction may wait for its holder's next statement
+	// before the server ends it. It is the backstop for a paused holder that nobody evicts. The
+	// session's idle_in_transaction_session_timeout shortens it, and so does the deadline of InTx.
+	// Zero means no limit where the claims of a Locker evict, and DefaultIdleTimeout elsewhere.
+	// The least is a millisecond.
 	IdleTimeout time.Duration
 	// EvictAfter is how long a lock holder's claim waits for the transactions of older
 	// holders before it ends their sessions. A short deadline evicts sooner, but never a
@@ -103,13 +105,13 @@ func (opts *Options) withDefaults() (Options, error) {
 		zero  time.Duration
 	}{
 		{"LockTimeout", &c.LockTimeout, DefaultLockTimeout},
-		{"IdleTimeout", &c.IdleTimeout, DefaultIdleTimeout},
+		{"IdleTimeout", &c.IdleTimeout, 0},
 		{"EvictAfter", &c.EvictAfter, DefaultEvictAfter},
 	} {
 		if *o.value == 0 {
 			*o.value = o.zero
 		}
-		if *o.value < time.Millisecond {
+		if *o.value != 0 && *o.value < time.Millisecond {
 			return Options{}, pkg.Invalid(o.name, fmt.Sprintf("is %v, less than a millisecond", *o.value))
 		}
 	}
@@ -132,14 +134,42 @@ func (opts *Options) claimConfig() claim.Config {
 	}
 }
 
+// idleTimeout returns the policy that Options.IdleTimeout describes.
+func idleTimeout(option time.Duration, evicts func(fencedstore.Lease) bool) pgguard.IdleFunc {
+	return func(lease fencedstore.Lease) time.Duration {
+		if option == 0 && !evicts(lease) {
+			return DefaultIdleTimeout
+		}
+		return option
+	}
+}
+
+// storesEvict reports whether the lock behind lease claims at Postgres stores, and all of them evict.
+func storesEvict(lease fencedstore.Lease) (evict bool) {
+	if lease == nil {
+		return false
+	}
+	for _, store := range lease.Stores() {
+		if s, ok := store.(interface{ evicts() bool }); ok {
+			if evict = s.evicts(); !evict {
+				return false
+			}
+		}
+	}
+	return evict
+}
+
+func (s *Store) evicts() bool { return s.claimer.Evicts() }
+
 // Store guards work in one Postgres database. There is nothing to close.
 // It is safe for concurrent use if the DB is: a pool is, a
 // connection is not.
 type Store struct {
-	db      DB
-	opts    Options
-	claimer *claim.Claimer
-	runner  *pgxtx.Runner
+	db       DB
+	opts     Options
+	claimer  *claim.Claimer
+	runner   *pgxtx.Runner
+	database *txguard.Database
 }
 
 var _ fencedstore.Claimer = (*Store)(nil)
@@ -154,8 +184,10 @@ func New(db DB, opts *Options) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Store{db: db, opts: o, runner: &pgxtx.Runner{DB: db, Idle: o.IdleTimeout}}
+	s := &Store{db: db, opts: o}
+	s.database = &txguard.Database{Package: pkg, IsHere: s.isHere, ErrSavepoint: ErrSavepoint}
 	s.claimer = claim.NewPgx(s.claimDB(), o.ClaimDB == nil, o.claimConfig())
+	s.runner = &pgxtx.Runner{DB: db, Idle: idleTimeout(o.IdleTimeout, func(fencedstore.Lease) bool { return s.claimer.Evicts() })}
 	return s, nil
 }
 

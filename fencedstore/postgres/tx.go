@@ -7,7 +7,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 )
 
 // InTx runs fn in a transaction guarded by f: f is the newest claim of its
@@ -17,7 +16,8 @@ import (
 // has ended. It uses one connection and as many round trips as an unguarded
 // transaction: BEGIN and the guard travel together.
 //
-// Only f guards it, whatever ctx carries: for all fences of ctx, use [Repo.Begin].
+// If ctx carries f, its other fences guard the transaction too, as those of outer locks do for a
+// [Repo]. This holds for every call that is given a fence. [fencedstore.WithoutFences] leaves them out.
 //
 // fn must send what belongs to the transaction through tx: anything else is not guarded.
 // Savepoints (tx.Begin) are fine. fn may end the transaction with tx.Commit, whose result
@@ -49,7 +49,7 @@ func (s *Store) InTx(ctx context.Context, f fencedstore.Fence, fn func(tx pgx.Tx
 //
 // Advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
 func (s *Store) InTxOptions(ctx context.Context, f fencedstore.Fence, opts pgx.TxOptions, fn func(tx pgx.Tx) error) error {
-	return s.runner.InTx(ctx, txguard.One(f), opts, fn)
+	return s.runner.InTx(ctx, s.database.Given(ctx, f), opts, fn)
 }
 
 // SendBatch runs b under the guard of f: guard and batch are one transaction
@@ -79,7 +79,7 @@ func (s *Store) InTxOptions(ctx context.Context, f fencedstore.Fence, opts pgx.T
 //
 // Advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
 func (s *Store) SendBatch(ctx context.Context, f fencedstore.Fence, b *pgx.Batch) error {
-	return s.runner.SendBatch(ctx, txguard.One(f), b)
+	return s.runner.SendBatch(ctx, s.database.Given(ctx, f), b)
 }
 
 // Exec runs one statement under the guard of f: one transaction, one round
@@ -89,5 +89,5 @@ func (s *Store) SendBatch(ctx context.Context, f fencedstore.Fence, b *pgx.Batch
 //
 // Advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
 func (s *Store) Exec(ctx context.Context, f fencedstore.Fence, sql string, args ...any) (pgconn.CommandTag, error) {
-	return s.runner.Exec(ctx, f, sql, args...)
+	return s.runner.Exec(ctx, s.database.Given(ctx, f), sql, args...)
 }

@@ -59,11 +59,11 @@ func sent() map[string]string {
 	}
 	row := pgsql.Row{Table: `"account"`, KeyColumns: []string{"id"}, Key: []any{7}, Columns: []string{"balance"}}
 	texts := map[string]string{
-		"signal": pgsql.UnreachableRoles, "protected": pgsql.ProtectedTables, "same_tx": pgsql.SameTx, "check": pgsql.Catalogue, "version": pgsql.Version,
+		"can_evict": pgsql.CanEvict, "signal": pgsql.UnreachableRoles, "protected": pgsql.ProtectedTables, "same_tx": pgsql.SameTx, "check": pgsql.Catalogue, "version": pgsql.Version,
 	}
 	for name, st := range map[string]pgsql.Statement{
 		"claim": pgsql.Claim(f, 0), "claim_many": pgsql.ClaimMany(nil), "take_over": pgsql.TakeOver(f, 0, 0), "holders": pgsql.Holders(""),
-		"guard": guard(1, 0)[0], "guard_caller": pgsql.GuardOutsideSavepoints(txguard.One(f), 0)[0], "guard_many": guard(2, 0)[0],
+		"guard": guard(1, 0)[0], "guard_caller": pgsql.GuardOutsideSavepoints(txguard.Fences{All: []fencedstore.Fence{f}}, 0)[0], "guard_many": guard(2, 0)[0],
 		"guard_optional_args": guard(2, 1)[0], "guard_optional": guard(2, 1)[1], "guard_optional_large": guard(100, 1)[1],
 		"evict": pgsql.Evict(""), "forget": pgsql.Forget(0, 0, false), "raise": pgsql.Raise(0), "marks": pgsql.Marks(nil), "once": pgsql.Once("", 0, 0),
 		"protect": pgsql.Protect("", "", pgsql.Protection{}, 0), "protect_by": pgsql.ProtectBy("", "", "", pgsql.Protection{}, 0),

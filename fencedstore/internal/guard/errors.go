@@ -19,7 +19,15 @@ func (p Package) Invalid(name, reason string) error {
 
 // Wrap names the call that failed with err.
 func (p Package) Wrap(ctx context.Context, op string, f fencedstore.Fence, err error) error {
-	return fmt.Errorf("%s: %s with %v: %w", p, op, f, WithCause(ctx, err))
+	return ExplainReleased(ctx, f, fmt.Errorf("%s: %s with %v: %w", p, op, f, WithCause(ctx, err)))
+}
+
+// ExplainReleased adds advice to err of a call with f, if ctx has outlived the lock of f.
+func ExplainReleased(ctx context.Context, f fencedstore.Fence, err error) error {
+	if lease := fencedstore.LeaseOf(ctx, f); lease == nil || !lease.Released() {
+		return err
+	}
+	return fmt.Errorf("%w; the context's lock was already released: for work that is not part of it, use fencedstore.WithoutFences", err)
 }
 
 // CheckContext returns an error if ctx is nil or has ended.

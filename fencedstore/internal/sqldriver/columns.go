@@ -3,12 +3,13 @@ package sqldriver
 import (
 	"database/sql/driver"
 	"reflect"
+	"slices"
 	"strings"
 )
 
-// columns describes a result set, also after its rows are closed. It implements the
+// Description describes a result set, also after its rows are closed. It implements the
 // RowsColumnType interfaces of package driver.
-type columns struct {
+type Description struct {
 	names []string
 	types []columnType
 }
@@ -22,13 +23,27 @@ type columnType struct {
 	hasLength, hasPrecision, hasNullable bool
 }
 
-func describe(rows driver.Rows) columns {
+// UntypedColumns describes columns of which only the names are known.
+func UntypedColumns(names []string) *Description {
+	c := &Description{names, make([]columnType, len(names))}
+	for i := range c.types {
+		c.types[i].scanType = reflect.TypeFor[any]()
+	}
+	return c
+}
+
+// Described returns c. Rows that embed a Description are not described again.
+func (c *Description) Described() *Description { return c }
+
+func describe(rows driver.Rows) *Description {
+	if r, ok := rows.(interface{ Described() *Description }); ok {
+		return r.Described()
+	}
 	names := rows.Columns()
-	c := columns{make([]string, len(names)), make([]columnType, len(names))}
+	c := UntypedColumns(make([]string, len(names)))
 	for i, name := range names {
 		c.names[i] = strings.Clone(name) // pgdriver's point into a pooled buffer
 		t := &c.types[i]
-		t.scanType = reflect.TypeFor[any]()
 		if r, ok := rows.(driver.RowsColumnTypeScanType); ok {
 			t.scanType = r.ColumnTypeScanType(i)
 		}
@@ -49,25 +64,25 @@ func describe(rows driver.Rows) columns {
 }
 
 // Columns implements driver.Rows.
-func (c *columns) Columns() []string { return c.names }
+func (c *Description) Columns() []string { return slices.Clone(c.names) } // callers such as sqlx keep or change them
 
 // ColumnTypeScanType implements driver.RowsColumnTypeScanType.
-func (c *columns) ColumnTypeScanType(i int) reflect.Type { return c.types[i].scanType }
+func (c *Description) ColumnTypeScanType(i int) reflect.Type { return c.types[i].scanType }
 
 // ColumnTypeDatabaseTypeName implements driver.RowsColumnTypeDatabaseTypeName.
-func (c *columns) ColumnTypeDatabaseTypeName(i int) string { return c.types[i].name }
+func (c *Description) ColumnTypeDatabaseTypeName(i int) string { return c.types[i].name }
 
 // ColumnTypeLength implements driver.RowsColumnTypeLength.
-func (c *columns) ColumnTypeLength(i int) (length int64, ok bool) {
+func (c *Description) ColumnTypeLength(i int) (length int64, ok bool) {
 	return c.types[i].length, c.types[i].hasLength
 }
 
 // ColumnTypePrecisionScale implements driver.RowsColumnTypePrecisionScale.
-func (c *columns) ColumnTypePrecisionScale(i int) (precision, scale int64, ok bool) {
+func (c *Description) ColumnTypePrecisionScale(i int) (precision, scale int64, ok bool) {
 	return c.types[i].precision, c.types[i].scale, c.types[i].hasPrecision
 }
 
 // ColumnTypeNullable implements driver.RowsColumnTypeNullable.
-func (c *columns) ColumnTypeNullable(i int) (nullable, ok bool) {
+func (c *Description) ColumnTypeNullable(i int) (nullable, ok bool) {
 	return c.types[i].nullable, c.types[i].hasNullable
 }

@@ -18,10 +18,15 @@ func OpenConnector(driverName, dsn string) (driver.Connector, error) {
 		return nil, err
 	}
 	defer func() { _ = db.Close() }()
-	if d, ok := db.Driver().(driver.DriverContext); ok {
+	return NewConnector(db.Driver(), dsn)
+}
+
+// NewConnector returns the connector of d for dsn.
+func NewConnector(d driver.Driver, dsn string) (driver.Connector, error) {
+	if d, ok := d.(driver.DriverContext); ok {
 		return d.OpenConnector(dsn)
 	}
-	return dsnConnector{db.Driver(), dsn}, nil
+	return dsnConnector{d, dsn}, nil
 }
 
 type dsnConnector struct {
@@ -99,31 +104,6 @@ func (c Conn) ResetSession(ctx context.Context) error {
 func (c Conn) IsValid() bool {
 	v, ok := c.Conn.(driver.Validator)
 	return !ok || v.IsValid()
-}
-
-// Run executes a statement of the wrapper's own, converting args as database/sql would.
-func (c Conn) Run(ctx context.Context, query string, args ...any) error {
-	named := make([]driver.NamedValue, len(args))
-	for i, arg := range args {
-		named[i] = driver.NamedValue{Ordinal: i + 1, Value: arg}
-		err := c.CheckNamedValue(&named[i])
-		if errors.Is(err, driver.ErrSkip) {
-			named[i].Value, err = driver.DefaultParameterConverter.ConvertValue(arg)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	if _, err := c.ExecContext(ctx, query, named); !errors.Is(err, driver.ErrSkip) {
-		return err
-	}
-	stmt, err := c.PrepareContext(ctx, query)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = stmt.Close() }()
-	_, err = Stmt{stmt, c}.ExecContext(ctx, named)
-	return err
 }
 
 // NoRetry returns an error that matches all that err does, except driver.ErrBadConn, on

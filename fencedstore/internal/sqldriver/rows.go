@@ -18,22 +18,22 @@ type Rows struct {
 }
 
 type resultSet struct {
-	columns
+	*Description
 	buffered [][]driver.Value
 }
 
 // NewRows wraps source. onEnd is called once, after source is closed, with its error or
 // nil; the caller of Rows gets the error that it returns.
 func NewRows(source driver.Rows, onEnd func(error) error) *Rows {
-	return &Rows{resultSet: &resultSet{columns: describe(source)}, source: source, onEnd: onEnd}
+	return &Rows{resultSet: &resultSet{Description: describe(source)}, source: source, onEnd: onEnd}
 }
 
 // valueOverhead is about what a buffered value takes beside its bytes.
 const valueOverhead = 32
 
-// ReadAhead buffers rows until they end or take more than limit bytes. If they end, it
-// returns what onEnd does.
-func (r *Rows) ReadAhead(limit int) error {
+// ReadAhead buffers rows until they end or take more than limit bytes. If they end, err is
+// what onEnd returned.
+func (r *Rows) ReadAhead(limit int) (ended bool, err error) {
 	for r.source != nil && limit >= 0 {
 		set := r.resultSet
 		if len(r.later) > 0 {
@@ -55,6 +55,12 @@ func (r *Rows) ReadAhead(limit int) error {
 		}
 		set.buffered = append(set.buffered, row)
 	}
+	return r.source == nil, r.err
+}
+
+// Abort ends the rows because of err, and returns what onEnd does.
+func (r *Rows) Abort(err error) error {
+	r.end(err)
 	return r.err
 }
 
@@ -67,7 +73,7 @@ func (r *Rows) fetch(dest []driver.Value) bool {
 	}
 	if more, ok := r.source.(driver.RowsNextResultSet); ok && isEOF(err) && more.HasNextResultSet() {
 		if err = more.NextResultSet(); err == nil {
-			r.later = append(r.later, &resultSet{columns: describe(r.source)})
+			r.later = append(r.later, &resultSet{Description: describe(r.source)})
 			return false
 		}
 	}

@@ -20,8 +20,10 @@ const (
 	Standalone
 	// ClientCopy streams rows from or to the client. A driver may start it when it is prepared.
 	ClientCopy
-	// SetTransaction is SET TRANSACTION, which has to precede the first query.
+	// SetTransaction sets a mode of the transaction, such as its isolation level.
 	SetTransaction
+	// RollbackTo rolls back to a savepoint. Such a statement is a Savepoint, too.
+	RollbackTo
 )
 
 // Text describes a text of zero or more statements.
@@ -34,6 +36,33 @@ type Text struct {
 	Unterminated bool
 	// InBlock says that the last Begin or End statement leaves a transaction block open.
 	InBlock bool
+	// Writes says that a statement is known to change rows.
+	Writes bool
+	// Prologue is the beginning of the text that reads and writes no data.
+	Prologue Prologue
+}
+
+// Prologue is a run of statements that take no snapshot and may be repeated: settings and table locks.
+type Prologue struct {
+	SQL string
+	// Whole says that the text has no other statement.
+	Whole bool
+	// Locks and SetsMode say that a statement locks a table, or is a SetTransaction.
+	Locks, SetsMode bool
+}
+
+// Append extends t by next, which is sent with it. The zero Text has no statement yet.
+func (t *Text) Append(next Text) {
+	if p := &t.Prologue; next.Statements > 0 && (t.Statements == 0 || p.Whole) {
+		if p.SQL != "" && next.Prologue.SQL != "" {
+			p.SQL += "\n;"
+		}
+		p.SQL += next.Prologue.SQL
+		p.Whole, p.Locks, p.SetsMode = next.Prologue.Whole, p.Locks || next.Prologue.Locks, p.SetsMode || next.Prologue.SetsMode
+	}
+	t.Statements += next.Statements
+	t.Commands = append(t.Commands, next.Commands...)
+	t.Writes = t.Writes || next.Writes
 }
 
 // Command is a statement that is not ordinary.

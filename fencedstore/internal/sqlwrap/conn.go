@@ -1,24 +1,21 @@
 package sqlwrap
 
 import (
+	"cmp"
 	"context"
 	"database/sql/driver"
-	"errors"
 
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 )
 
-// readAhead is how many bytes of a result are buffered so that its transaction can commit
-// before the query returns. Callers that read one row of INSERT … RETURNING seldom check
-// the error of Close.
-const readAhead = 1 << 20
-
 // guardedConn is a connection of a Connector. database/sql makes one call on it at a time.
 type guardedConn struct {
 	Conn
 	connector *Connector
+	session   Session
+	columns   map[string]*sqldriver.Description // of the queries that a Pipeliner may send
 
 	tx     *guardedTx // the open transaction, or nil
 	textTx bool       // BEGIN was passed through as SQL text, and its block may be open
@@ -59,25 +56,30 @@ func (c *guardedConn) Begin() (driver.Tx, error) {
 // BeginTx implements driver.ConnBeginTx.
 func (c *guardedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
 	fs, err := c.connector.route(ctx)
-	if err == nil {
-		err = c.begin(ctx, fs, opts)
+	if err := cmp.Or(err, c.checkIdle(fs)); err != nil {
+		return nil, err
 	}
-	if err != nil {
+	if err := c.begin(ctx, fs, &opts); err != nil {
 		return nil, err
 	}
 	return c.tx, nil
 }
 
-// begin opens c.tx, guarded by fs if there are any.
-func (c *guardedConn) begin(ctx context.Context, fs txguard.Fences, opts driver.TxOptions) error {
+// checkIdle returns an error if a transaction with fs cannot begin.
+func (c *guardedConn) checkIdle(fs txguard.Fences) error {
 	if c.tx != nil || c.textTx && !fs.None() {
 		return c.config().Package.Invalid("connection", "is in a transaction that this call is not part of: begin it with BeginTx, and use its sql.Tx")
 	}
-	inner, err := c.config().Dialect.Begin(ctx, &c.Conn, fs, opts)
+	return nil
+}
+
+// begin opens c.tx, guarded by fs if there are any. opts is that of [Session].
+func (c *guardedConn) begin(ctx context.Context, fs txguard.Fences, opts *driver.TxOptions) error {
+	inner, err := c.session.Begin(ctx, fs, opts)
 	if err != nil {
 		return err
 	}
-	c.tx = &guardedTx{conn: c, inner: inner, ctx: ctx, tracker: txguard.NewTracker(c.connector.db, inner, fs)}
+	c.tx = &guardedTx{conn: c, inner: inner, ctx: ctx, tracker: txguard.NewTracker(inner, fs, &c.connector.db), implicit: opts == nil}
 	c.textTx = false
 	return nil
 }
@@ -94,102 +96,28 @@ func (c *guardedConn) Prepare(query string) (driver.Stmt, error) {
 func (c *guardedConn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
 	text := c.config().Dialect.Scan(query)
 	if c.tx != nil && (c.tx.err != nil || text.Has(sqltext.ClientCopy)) {
-		if err := c.tx.admit(ctx, query, text); err != nil {
+		if err := c.tx.admit(ctx, text); err != nil {
 			return nil, err
 		}
 	}
 	stmt, err := c.Conn.PrepareContext(ctx, query)
 	if err != nil {
 		if c.tx != nil && c.tx.tracker.Active() {
-			_ = c.tx.inner.Classify(ctx, err) // the caller gets the driver's error
+			return nil, c.tx.inner.Classify(ctx, err)
 		}
-		return nil, err
+		return nil, c.config().Dialect.ClassifyUnguarded(err)
 	}
 	return &guardedStmt{Stmt: sqldriver.Stmt{Stmt: stmt, Conn: c.Conn.Conn}, conn: c, query: query, text: text}, nil
 }
 
 // ExecContext implements driver.ExecerContext.
 func (c *guardedConn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
-	return c.exec(ctx, query, c.config().Dialect.Scan(query), func() (driver.Result, error) { return c.Conn.ExecContext(ctx, query, args) })
+	return c.exec(ctx, Statement{query, c.config().Dialect.Scan(query), args}, func() (driver.Result, error) { return c.Conn.ExecContext(ctx, query, args) })
 }
 
 // QueryContext implements driver.QueryerContext.
 func (c *guardedConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
-	return c.query(ctx, query, c.config().Dialect.Scan(query), func() (driver.Rows, error) { return c.Conn.QueryContext(ctx, query, args) })
-}
-
-func (c *guardedConn) exec(ctx context.Context, query string, text sqltext.Text, send func() (driver.Result, error)) (driver.Result, error) {
-	tx, err := c.enter(ctx, query, text)
-	if err != nil {
-		return nil, err
-	}
-	result, err := send()
-	if tx == nil {
-		c.trackUnguarded(text, err)
-		return result, err
-	}
-	return result, tx.endStatement(ctx, err)
-}
-
-func (c *guardedConn) query(ctx context.Context, query string, text sqltext.Text, send func() (driver.Rows, error)) (driver.Rows, error) {
-	tx, err := c.enter(ctx, query, text)
-	if err != nil {
-		return nil, err
-	}
-	source, err := send()
-	switch {
-	case tx == nil:
-		c.trackUnguarded(text, err)
-		return source, err
-	case err != nil:
-		return nil, tx.endStatement(ctx, err)
-	}
-	rows := sqldriver.NewRows(source, func(err error) error { return tx.endStatement(ctx, err) })
-	if tx.implicit {
-		if err := rows.ReadAhead(readAhead); err != nil {
-			return nil, err
-		}
-	}
-	return rows, nil
-}
-
-// enter returns the guarded transaction that a statement runs in, and begins one if need be. It
-// returns nil if the statement passes through.
-func (c *guardedConn) enter(ctx context.Context, query string, text sqltext.Text) (*guardedTx, error) {
-	if c.tx != nil {
-		if err := c.tx.admit(ctx, query, text); err != nil || !c.tx.tracker.Active() {
-			return nil, err
-		}
-		return c.tx, nil
-	}
-	fs, err := c.connector.route(ctx)
-	if err != nil || fs.None() {
-		return nil, err
-	}
-	if err := c.config().Dialect.CheckAutocommit(text); err != nil {
-		return nil, err
-	}
-	if err := c.begin(ctx, fs, driver.TxOptions{}); err != nil {
-		return nil, err
-	}
-	c.tx.implicit = true
-	return c.tx, nil
-}
-
-// trackUnguarded follows transaction control in unguarded SQL, since package driver does not
-// show whether a connection is in a transaction.
-func (c *guardedConn) trackUnguarded(text sqltext.Text, err error) {
-	if !text.Has(sqltext.Begin|sqltext.End) || errors.Is(err, driver.ErrSkip) {
-		return
-	}
-	if c.tx != nil {
-		c.tx.escaped = c.tx.escaped || text.Has(sqltext.End)
-		return
-	}
-	c.textTx = text.InBlock || err != nil
-	if err != nil {
-		c.Discard()
-	}
+	return c.query(ctx, Statement{query, c.config().Dialect.Scan(query), args}, func() (driver.Rows, error) { return c.Conn.QueryContext(ctx, query, args) })
 }
 
 // guardedStmt is a prepared statement of a guardedConn.
@@ -202,10 +130,10 @@ type guardedStmt struct {
 
 // ExecContext implements driver.StmtExecContext.
 func (s *guardedStmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
-	return s.conn.exec(ctx, s.query, s.text, func() (driver.Result, error) { return s.Stmt.ExecContext(ctx, args) })
+	return s.conn.exec(ctx, Statement{s.query, s.text, args}, func() (driver.Result, error) { return s.Stmt.ExecContext(ctx, args) })
 }
 
 // QueryContext implements driver.StmtQueryContext.
 func (s *guardedStmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
-	return s.conn.query(ctx, s.query, s.text, func() (driver.Rows, error) { return s.Stmt.QueryContext(ctx, args) })
+	return s.conn.query(ctx, Statement{s.query, s.text, args}, func() (driver.Rows, error) { return s.Stmt.QueryContext(ctx, args) })
 }

@@ -14,25 +14,34 @@ import (
 // Config configures a [Connector].
 type Config struct {
 	Package guard.Package
-	Dialect Dialect
+	// ErrSavepoint is that of [txguard.Database].
+	ErrSavepoint error
+	Dialect      Dialect
 	// Strict refuses calls without a fence, which otherwise pass through.
 	Strict bool
 	// HandleOf returns the Handle through which a store claims, or nil for other stores.
 	HandleOf func(fencedstore.Claimer) *Handle
+	// DSN is the data source name of the wrapped connector, if that is known.
+	DSN *string
+	// BareDriver makes Driver return the wrapped driver, which is not guarded.
+	BareDriver bool
+	// BareDriverFor is a package for whose calls Driver always does so.
+	BareDriverFor string
 }
 
-// Connector makes guarded connections. It keeps the Driver method of the wrapped connector,
-// because libraries assert the driver's type.
+// Connector makes guarded connections.
 type Connector struct {
 	driver.Connector
 	config Config
 	db     txguard.Database
+	driver guardedDriver
 }
 
 // NewConnector wraps inner.
 func NewConnector(inner driver.Connector, config Config) *Connector {
 	c := &Connector{Connector: inner, config: config}
-	c.db = txguard.Database{Package: config.Package, IsHere: c.isHere}
+	c.db = txguard.Database{Package: config.Package, IsHere: c.isHere, ErrSavepoint: config.ErrSavepoint}
+	c.driver.parent = c
 	return c
 }
 
@@ -42,7 +51,9 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &guardedConn{Conn: Conn{Conn: sqldriver.Conn{Conn: inner}}, connector: c}, nil
+	conn := &guardedConn{Conn: Conn{Conn: sqldriver.Conn{Conn: inner}}, connector: c}
+	conn.session = c.config.Dialect.NewSession(&conn.Conn)
+	return conn, nil
 }
 
 // Close is called by sql.DB.Close.

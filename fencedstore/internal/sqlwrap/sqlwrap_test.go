@@ -48,7 +48,10 @@ func (s *server) ExecContext(_ context.Context, query string, _ []driver.NamedVa
 }
 
 // dialect probes after every error, and has to release a tag after each guarded transaction.
-type dialect struct{}
+type dialect struct{ conn *sqlwrap.Conn }
+
+func (dialect) NewSession(conn *sqlwrap.Conn) sqlwrap.Session { return dialect{conn} }
+func (dialect) ClassifyUnguarded(err error) error             { return err }
 
 func (dialect) Scan(query string) sqltext.Text {
 	if query == "alter" {
@@ -64,12 +67,12 @@ func (dialect) CheckAutocommit(text sqltext.Text) error {
 	return nil
 }
 
-func (dialect) Begin(ctx context.Context, conn *sqlwrap.Conn, fs txguard.Fences, _ driver.TxOptions) (sqlwrap.Tx, error) {
-	t := &tx{ctx: ctx, conn: conn}
-	if err := conn.Run(ctx, "begin"); err != nil || fs.None() {
+func (d dialect) Begin(ctx context.Context, fs txguard.Fences, _ *driver.TxOptions) (sqlwrap.Tx, error) {
+	t := &tx{ctx: ctx, conn: d.conn}
+	if err := d.conn.Run(ctx, "begin"); err != nil || fs.None() {
 		return t, err
 	}
-	return t, t.Guard(ctx, fs)
+	return t, t.Guard(ctx, fs, txguard.AtStart)
 }
 
 type tx struct {
@@ -80,7 +83,7 @@ type tx struct {
 	lost    error
 }
 
-func (t *tx) Guard(ctx context.Context, fs txguard.Fences) error {
+func (t *tx) Guard(ctx context.Context, fs txguard.Fences, _ txguard.Position) error {
 	t.guarded = true
 	query := "guard"
 	for _, f := range fs.All {
@@ -90,7 +93,7 @@ func (t *tx) Guard(ctx context.Context, fs txguard.Fences) error {
 }
 
 func (t *tx) Admit(_ context.Context, text sqltext.Text) error {
-	if !t.guarded || t.lost != nil {
+	if t.lost != nil {
 		return t.lost
 	}
 	return dialect{}.CheckAutocommit(text)
@@ -123,7 +126,7 @@ func (t *tx) end(query string) error {
 func open(t *testing.T, strict bool, fail map[string]error) (*sql.DB, *server) {
 	t.Helper()
 	s := &server{fail: fail}
-	db := sqlwrap.OpenDB(sqlwrap.NewConnector(struct{ driver.Connector }{s}, sqlwrap.Config{
+	db := sql.OpenDB(sqlwrap.NewConnector(struct{ driver.Connector }{s}, sqlwrap.Config{
 		Package: "fake", Dialect: dialect{}, Strict: strict, HandleOf: func(fencedstore.Claimer) *sqlwrap.Handle { return nil },
 	}))
 	t.Cleanup(func() { _ = db.Close() })

@@ -24,21 +24,29 @@ type guardedTx struct {
 }
 
 // admit returns nil if a statement may be sent. Otherwise the transaction is rolled back.
-func (t *guardedTx) admit(ctx context.Context, query string, text sqltext.Text) error {
+func (t *guardedTx) admit(ctx context.Context, text sqltext.Text) error {
 	if t.err != nil {
 		return t.err
 	}
-	err := t.tracker.Before(ctx, query, text)
+	err := t.tracker.Before(ctx, text)
 	switch {
-	case err != nil:
-	case t.escaped && t.tracker.Active():
+	case err != nil || !t.tracker.Active():
+	case t.escaped:
 		err = t.conn.config().Package.Invalid("sql", "has a fence, but earlier SQL text has ended its transaction")
 	default:
 		err = t.inner.Admit(ctx, text)
 	}
-	if err != nil {
-		_ = t.rollback()
-		t.err = err
+	return t.abortOn(err)
+}
+
+// abortOn rolls back unless err is nil, and returns err.
+func (t *guardedTx) abortOn(err error) error {
+	if err == nil {
+		return nil
+	}
+	_ = t.rollback()
+	if t.err = err; t.implicit {
+		t.conn.tx = nil
 	}
 	return err
 }
@@ -64,6 +72,7 @@ func (t *guardedTx) Commit() error {
 		return fmt.Errorf("%s: %w: %w", t.conn.config().Package, txguard.ErrRolledBack, guard.WithCause(t.ctx, err))
 	}
 	t.conn.tx = nil
+	defer t.tracker.Close()
 	unknown, err := t.inner.Commit()
 	if !t.tracker.Active() {
 		return err
@@ -83,19 +92,23 @@ func (t *guardedTx) verify() error {
 	case t.ctx.Err() != nil:
 		return t.ctx.Err()
 	}
+	if err := t.tracker.BeforeCommit(t.ctx); err != nil {
+		return err
+	}
 	return t.inner.Verify(t.ctx)
 }
 
 // Rollback implements driver.Tx.
 func (t *guardedTx) Rollback() error {
 	t.conn.tx = nil
-	if t.err == nil { // otherwise admit has rolled back
+	if t.err == nil { // otherwise abortOn has rolled back
 		return t.rollback()
 	}
 	return nil
 }
 
 func (t *guardedTx) rollback() error {
+	defer t.tracker.Close()
 	err := t.inner.Rollback()
 	if err != nil {
 		t.conn.Discard()

@@ -14,12 +14,13 @@ type Fences struct {
 	// All is empty for a call that has no fence.
 	All []fencedstore.Fence
 	// Optional counts the last fences of All, which apply only if they were claimed in this
-	// database. The first fence is never optional.
+	// database.
 	Optional int
-}
+	// Lease is that of the call's first fence, or nil.
+	Lease fencedstore.Lease
 
-// One returns the Fences of a call with one fence.
-func One(f fencedstore.Fence) Fences { return Fences{All: []fencedstore.Fence{f}} }
+	revision fencedstore.Revision // of the context that they came from
+}
 
 // None reports whether there is no fence.
 func (fs Fences) None() bool { return len(fs.All) == 0 }
@@ -30,29 +31,79 @@ func (fs Fences) First() fencedstore.Fence { return fs.All[0] }
 // Required counts the fences that must have been claimed.
 func (fs Fences) Required() int { return len(fs.All) - fs.Optional }
 
-// Database is the database behind a wrapped handle.
+// Database is the database of a call.
 type Database struct {
 	Package guard.Package
-	// IsHere reports whether a store is known to claim in this database.
+	// IsHere reports whether a store is known to claim in this database. Nil knows no store.
 	IsHere func(fencedstore.Claimer) bool
+	// ErrSavepoint is the store's error for a guard that a rollback would drop.
+	ErrSavepoint error
 }
 
-// Fences returns the fences of ctx, unvalidated. An outer fence that was claimed in this database
-// is required: a lost claim must not pass for a fence that does not apply.
+func (db Database) claimedHere(t fencedstore.Tenure) bool {
+	return t.Lease != nil && db.IsHere != nil && slices.ContainsFunc(t.Lease.Stores(), db.IsHere)
+}
+
+// Fences returns the fences of ctx, unvalidated. A fence whose lock claimed it here is required: a
+// lost claim must not pass for a fence that does not apply. An inner fence is required too, unless
+// its lock is about other stores and an outer lock is about this database.
 func (db Database) Fences(ctx context.Context) Fences {
+	revision := fencedstore.RevisionOf(ctx)
 	inner, outer := fencedstore.Tenures(ctx)
-	var required, optional []fencedstore.Fence
-	for _, t := range inner {
-		required = append(required, t.Fence)
-	}
-	for _, t := range outer {
-		if t.Lease != nil && slices.ContainsFunc(t.Lease.Stores(), db.IsHere) {
-			required = append(required, t.Fence)
+	outerApplies := slices.ContainsFunc(outer, db.claimedHere)
+	fs := Fences{revision: revision}
+	var optional []fencedstore.Fence
+	for i, t := range append(inner, outer...) {
+		if i < len(inner) && (t.Lease == nil || !outerApplies) || db.claimedHere(t) {
+			if fs.None() {
+				fs.Lease = t.Lease
+			}
+			fs.All = append(fs.All, t.Fence)
 		} else {
 			optional = append(optional, t.Fence)
 		}
 	}
-	return Fences{All: append(required, optional...), Optional: len(optional)}
+	fs.All, fs.Optional = append(fs.All, optional...), len(optional)
+	return fs
+}
+
+// Given returns the fences of a call that has fences as arguments, which are required. If ctx
+// carries any of them, its fences for other resources guard the call too.
+func (db Database) Given(ctx context.Context, given ...fencedstore.Fence) Fences {
+	fs := Fences{All: given, Lease: fencedstore.LeaseOf(ctx, given[0])}
+	required, optional := db.Others(ctx, given...)
+	if len(required)+len(optional) > 0 {
+		fs.All, fs.Optional = slices.Concat(given, required, optional), len(optional)
+	}
+	return fs
+}
+
+// Others returns the fences of ctx for other resources than those of given, if ctx carries any of
+// given. Those that their lock claimed here are required.
+func (db Database) Others(ctx context.Context, given ...fencedstore.Fence) (required, optional []fencedstore.Fence) {
+	inner, outer := fencedstore.Tenures(ctx)
+	if len(inner)+len(outer) < 2 {
+		return nil, nil
+	}
+	byResource := make(map[string]fencedstore.Fence, len(given))
+	for _, f := range given {
+		byResource[f.Resource] = f
+	}
+	carried := false
+	for _, t := range append(inner, outer...) {
+		switch f, isGiven := byResource[t.Fence.Resource]; {
+		case isGiven:
+			carried = carried || f == t.Fence
+		case db.claimedHere(t):
+			required = append(required, t.Fence)
+		default:
+			optional = append(optional, t.Fence)
+		}
+	}
+	if !carried {
+		return nil, nil
+	}
+	return required, optional
 }
 
 // LeaseOver reports whether a successor may have evicted the holder.

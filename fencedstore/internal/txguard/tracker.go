@@ -3,122 +3,261 @@ package txguard
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 )
 
-// ErrRolledBack is the cause of a Commit that sent no COMMIT.
-var ErrRolledBack = errors.New("the transaction was rolled back")
-
-// Tx is an open transaction that can be guarded. After an error it must be rolled back.
-type Tx interface {
-	// Guard keeps fs the newest claims of their resources until the transaction ends, or returns
-	// the refusal of package fencedstore. The fences are valid. The transaction may have run
-	// statements: Guard must fail if a rollback to a savepoint could drop the guard.
-	Guard(ctx context.Context, fs Fences) error
-	// Restart prepares for set, a SET TRANSACTION that is the caller's first statement. Only the
-	// guard of fs has run, and it must hold afterwards. The caller then sends set itself.
-	Restart(ctx context.Context, set string, fs Fences) error
-}
-
-// Tracker keeps a transaction guarded by the fences of all its statements' contexts.
+// Tracker keeps a transaction guarded. It follows the fences of the statements' contexts, and
+// repeats guards that a restart or a rollback to a savepoint has dropped.
+//
+// After an error of any method, the transaction must be rolled back.
 type Tracker struct {
-	db Database
 	tx Tx
+	db *Database // nil if contexts add no fence
 
-	initial Fences                     // of the first guard
-	covered map[fencedstore.Fence]bool // true if the fence was guarded as required
-	checked fencedstore.Revision       // of the last statement, whose fences are all covered
-	used    bool                       // the caller may have sent a statement
+	guards  []guardState
+	index   map[fencedstore.Fence]int // into guards; built when it is needed
+	pending bool                      // some guard may be pending
+	lease   fencedstore.Lease         // of the latest fences
+	checked fencedstore.Revision      // of the last statement, whose fences are all in guards
+
+	used       bool     // a statement has run that is not part of a prologue
+	prologue   []string // the texts before that
+	savepoints bool     // a statement has set a savepoint
+	late       bool     // it is listed in lateLocks
 }
 
-// NewTracker tracks tx, which guarded, possibly no fence, has guarded since it began.
-func NewTracker(db Database, tx Tx, guarded Fences) *Tracker {
-	t := &Tracker{db: db, tx: tx}
-	t.record(guarded)
+type guardState struct {
+	fence       fencedstore.Fence
+	lease       fencedstore.Lease // only of a fence that joined the open transaction
+	status      status
+	required    bool
+	inSavepoint bool
+}
+
+type status int8
+
+const (
+	pending status = iota // to be guarded before the next statement
+	held
+	retired // a rollback may have dropped the guard, and the lock was released
+)
+
+// NewTracker tracks tx, which guarded has guarded since it began. If db is not nil, the fences of
+// the statements' contexts join the transaction. Call [Tracker.Close] when tx ends.
+func NewTracker(tx Tx, guarded Fences, db *Database) *Tracker {
+	t := &Tracker{tx: tx, db: db, lease: guarded.Lease, checked: guarded.revision, guards: make([]guardState, len(guarded.All))}
+	for i, f := range guarded.All {
+		t.guards[i] = guardState{fence: f, status: held, required: i < guarded.Required()}
+	}
 	return t
 }
 
-// Active reports whether any fence guards the transaction.
-func (t *Tracker) Active() bool { return !t.initial.None() }
+// Active reports whether the transaction has met a fence.
+func (t *Tracker) Active() bool { return len(t.guards) > 0 }
+
+// Holds reports whether a guard is in place.
+func (t *Tracker) Holds() bool {
+	return slices.ContainsFunc(t.guards, func(g guardState) bool { return g.status == held })
+}
 
 // First returns the fence that names an active transaction in errors.
-func (t *Tracker) First() fencedstore.Fence { return t.initial.First() }
+func (t *Tracker) First() fencedstore.Fence { return t.guards[0].fence }
 
 // MarkUsed rules out a restart, which would undo writes that Before has not seen.
 func (t *Tracker) MarkUsed() { t.used = true }
 
-// Before prepares the transaction for a statement of the caller's. After an error the
-// transaction must not commit.
-func (t *Tracker) Before(ctx context.Context, sql string, text sqltext.Text) error {
-	first := !t.used
-	t.used = true
-	if text.Only(sqltext.SetTransaction) {
-		if first && t.Active() {
-			return t.tx.Restart(ctx, sql, t.initial)
+// Before prepares the transaction for a text of the caller's.
+func (t *Tracker) Before(ctx context.Context, text sqltext.Text) error {
+	if text.Only(sqltext.RollbackTo) {
+		t.used = true
+		t.dropSavepointGuards()
+		return nil
+	}
+	t.retireReleased()
+	if err := t.join(ctx); err != nil {
+		return err
+	}
+	if !t.used {
+		if err := t.restartFor(ctx, text.Prologue); err != nil {
+			return err
 		}
-		return nil
+		if text.Prologue.Whole {
+			t.prologue = append(t.prologue, text.Prologue.SQL)
+			return nil
+		}
 	}
-	revision := fencedstore.RevisionOf(ctx)
-	if revision == t.checked {
-		return nil
-	}
-	if err := t.extend(ctx, t.db.Fences(ctx)); err != nil {
+	if err := t.guardPending(ctx); err != nil {
 		return err
 	}
-	t.checked = revision
+	t.used, t.savepoints = true, t.savepoints || text.Has(sqltext.Savepoint)
+	if t.db != nil && text.Has(sqltext.RollbackTo) && (t.pending || slices.ContainsFunc(t.guards, guardState.droppable)) {
+		return fmt.Errorf("%w: send ROLLBACK TO by itself", t.db.ErrSavepoint)
+	}
 	return nil
 }
 
-func (t *Tracker) extend(ctx context.Context, fs Fences) error {
-	if t.covers(fs) {
+// After may follow a text that succeeded and left no rows to read. It puts a guard back that has
+// made way for a prologue, so that a holder who pauses now can be evicted.
+func (t *Tracker) After(ctx context.Context) error {
+	if t.used {
 		return nil
 	}
-	fs = t.withoutGuarded(fs)
-	if err := t.db.Package.CheckCall(ctx, "guard", fs.All...); err != nil {
-		return err
-	}
-	if err := t.tx.Guard(ctx, fs); err != nil {
-		return err
-	}
-	t.record(fs)
-	return nil
+	return t.guardPending(ctx)
 }
 
-func (t *Tracker) record(fs Fences) {
-	if fs.None() {
+// BeforeCommit repeats the guards inside savepoints: SQL that Before has not seen may have dropped them.
+func (t *Tracker) BeforeCommit(ctx context.Context) error {
+	t.retireReleased()
+	t.dropSavepointGuards()
+	return t.guardPending(ctx)
+}
+
+func (g guardState) droppable() bool { return g.status == held && g.inSavepoint }
+
+// dropSavepointGuards assumes the worst of a rollback: a guard that is still held passes again.
+func (t *Tracker) dropSavepointGuards() {
+	if !t.savepoints {
 		return
 	}
-	if !t.Active() {
-		t.initial, t.covered = fs, make(map[fencedstore.Fence]bool, len(fs.All))
-	}
-	for i, f := range fs.All {
-		t.covered[f] = t.covered[f] || i < fs.Required()
-	}
-}
-
-func (t *Tracker) covers(fs Fences) bool {
-	for i, f := range fs.All {
-		if required, ok := t.covered[f]; !ok || i < fs.Required() && !required {
-			return false
+	for i, g := range t.guards {
+		if g.droppable() {
+			t.guards[i].status, t.pending = pending, true
 		}
 	}
-	return true
 }
 
-// withoutGuarded drops the fences that were guarded as required. The first fence stays: it names
-// the call in errors.
-func (t *Tracker) withoutGuarded(fs Fences) Fences {
-	var rest Fences
+// retireReleased gives up dropped guards whose locks were released. The rollback that dropped a
+// guard has also undone the work under it.
+func (t *Tracker) retireReleased() {
+	if !t.pending {
+		return
+	}
+	for i, g := range t.guards {
+		if g.status == pending && g.inSavepoint && g.lease != nil && g.lease.Released() {
+			t.guards[i].status, t.checked = retired, fencedstore.Revision{}
+		}
+	}
+}
+
+// join adds the fences of ctx as pending guards.
+func (t *Tracker) join(ctx context.Context) error {
+	if t.db == nil || fencedstore.RevisionOf(ctx) == t.checked {
+		return nil
+	}
+	fs := t.db.Fences(ctx)
 	for i, f := range fs.All {
-		if i > 0 && t.covered[f] {
+		required := i < fs.Required()
+		g := t.find(f)
+		if g != nil && g.status != retired && (g.required || !required) {
 			continue
 		}
-		rest.All = append(rest.All, f)
-		if i >= fs.Required() {
-			rest.Optional++
+		if err := t.db.Package.CheckCall(ctx, "guard", f); err != nil {
+			return err
+		}
+		if g == nil {
+			g = t.add(f, fencedstore.LeaseOf(ctx, f))
+		}
+		g.status, g.required, g.inSavepoint = pending, required, false
+		t.pending, t.lease = true, fs.Lease
+	}
+	t.checked = fs.revision
+	return nil
+}
+
+func (t *Tracker) find(f fencedstore.Fence) *guardState {
+	if t.index == nil {
+		t.index = make(map[fencedstore.Fence]int, len(t.guards))
+		for i, g := range t.guards {
+			t.index[g.fence] = i
 		}
 	}
-	return rest
+	if i, ok := t.index[f]; ok {
+		return &t.guards[i]
+	}
+	return nil
+}
+
+func (t *Tracker) add(f fencedstore.Fence, lease fencedstore.Lease) *guardState {
+	t.index[f] = len(t.guards)
+	t.guards = append(t.guards, guardState{fence: f, lease: lease})
+	if lease != nil {
+		t.late = true
+		lateLocks.add(t, fencedstore.Tenure{Fence: f, Lease: lease})
+	}
+	return &t.guards[len(t.guards)-1]
+}
+
+// restartFor lets next run ahead of the guards. If other statements follow next in its text, it
+// runs next itself; the caller then repeats it.
+func (t *Tracker) restartFor(ctx context.Context, next sqltext.Prologue) error {
+	if !next.Locks && !next.SetsMode || !t.Active() || next.Whole && !t.Holds() {
+		return nil
+	}
+	replay := t.prologue
+	if !next.Whole {
+		replay = append(replay, next.SQL)
+	}
+	restarted, err := t.tx.Restart(ctx, next, replay)
+	if restarted {
+		for i := range t.guards {
+			t.guards[i].status, t.pending = pending, true
+		}
+	}
+	return err
+}
+
+func (t *Tracker) guardPending(ctx context.Context) error {
+	if !t.pending {
+		return nil
+	}
+	at := t.position()
+	if fs := t.pendingFences(); !fs.None() {
+		if err := t.tx.Guard(ctx, fs, at); errors.Is(err, ErrTxFailed) {
+			return nil // the caller's statement will fail, too
+		} else if err != nil {
+			return err
+		}
+	}
+	for i, g := range t.guards {
+		if g.status == pending {
+			t.guards[i].status, t.guards[i].inSavepoint = held, at == InSavepoint
+		}
+	}
+	t.pending = false
+	return nil
+}
+
+func (t *Tracker) position() Position {
+	switch {
+	case t.savepoints:
+		return InSavepoint
+	case t.used || t.Holds():
+		return AtTopLevel
+	}
+	return AtStart
+}
+
+func (t *Tracker) pendingFences() Fences {
+	var required, optional []fencedstore.Fence
+	for _, g := range t.guards {
+		switch {
+		case g.status != pending:
+		case g.required:
+			required = append(required, g.fence)
+		default:
+			optional = append(optional, g.fence)
+		}
+	}
+	return Fences{All: append(required, optional...), Optional: len(optional), Lease: t.lease}
+}
+
+// Close must be called when the transaction ends. It may be called again.
+func (t *Tracker) Close() {
+	if t.late {
+		lateLocks.remove(t)
+	}
 }

@@ -43,10 +43,13 @@ type Claimer struct {
 	groupsMissing atomic.Pointer[time.Time] // when claim_many was last found missing or not granted
 
 	limiter limiter
+
+	eviction   atomic.Pointer[evictionState]
+	firstCheck chan struct{} // a mutex
 }
 
 func newClaimer(pool pool, config Config) *Claimer {
-	c := &Claimer{pool: pool, config: config}
+	c := &Claimer{pool: pool, config: config, firstCheck: make(chan struct{}, 1)}
 	c.groups.MaxSize, c.groups.MaxDelay, c.groups.Send = maxGroupSize, maxGroupDelay, c.sendGroup
 	return c
 }
@@ -57,21 +60,29 @@ func (c *Claimer) Claim(ctx context.Context, f fencedstore.Fence) error {
 		return err
 	}
 	t := newTakeover(ctx, f, &c.config)
+	err := c.claim(ctx, &t)
+	if err == nil && t.evicts() {
+		c.checkEviction(ctx)
+	}
+	return err
+}
+
+func (c *Claimer) claim(ctx context.Context, t *takeover) error {
 	if !c.canGroup() {
-		return c.claimAlone(ctx, &t)
+		return c.claimAlone(ctx, t)
 	}
 	// On an exhausted pool, join a group: no busy claim can occupy its spare connection.
 	if !c.pool.Exhausted() {
 		if done, ok := c.groups.TryAlone(); ok {
 			defer done()
-			return c.claimAlone(ctx, &t)
+			return c.claimAlone(ctx, t)
 		}
 	}
-	if claimed, err := c.claimInGroup(ctx, f); claimed || err != nil {
+	if claimed, err := c.claimInGroup(ctx, t.fence); claimed || err != nil {
 		return err
 	}
 	t.skipped = true
-	return c.claimAlone(ctx, &t)
+	return c.claimAlone(ctx, t)
 }
 
 // busyPause separates the attempts of a busy claim, so that a short lock_timeout cannot make it spin.
@@ -114,6 +125,9 @@ func (c *Claimer) attempt(ctx context.Context, t *takeover) error {
 	}
 	err = c.query(ctx, conn, pgsql.Claim(f, wait), nil)
 	if pgerr.HasCode(err, pgerr.CodeLockTimeout) && t.due(slot.probe) {
+		if err := checkOwnTransaction(f); err != nil {
+			return err
+		}
 		err = c.takeOver(ctx, conn, t, slot.probe, err)
 	}
 	if pgerr.HasCode(err, pgerr.CodeLockTimeout) {

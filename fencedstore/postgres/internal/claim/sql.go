@@ -5,8 +5,10 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"reflect"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
@@ -17,14 +19,65 @@ import (
 
 // NewSQL returns a Claimer on the DB of h.
 func NewSQL(h *sqlwrap.Handle, config Config) *Claimer {
-	return newClaimer(sqlPool{claimpool.NewSQLPool(h)}, config)
+	return newClaimer(sqlPool{claimpool.NewSQLPool(h), h}, config)
 }
 
-type sqlPool struct{ *claimpool.SQLPool }
+type sqlPool struct {
+	sql    *claimpool.SQLPool
+	handle *sqlwrap.Handle
+}
 
 func (p sqlPool) acquire(ctx context.Context, lane claimpool.Lane) (conn, func(), error) {
-	c, release, err := claimpool.Acquire(ctx, p.SQLPool, lane)
+	if p.below() != nil {
+		return claimpool.Acquire(ctx, p, lane)
+	}
+	c, release, err := claimpool.Acquire(ctx, p.sql, lane)
 	return sqlConn{c}, release, err
+}
+
+// below returns the pgx pool from which the DB takes its connections, or nil. The connector of
+// stdlib.GetPoolConnector does not export it.
+func (p sqlPool) below() *pgxpool.Pool {
+	wrapper := p.handle.Connector()
+	if wrapper == nil {
+		return nil
+	}
+	c := reflect.ValueOf(wrapper.Connector)
+	if c.Kind() != reflect.Struct || c.Type().PkgPath() != "github.com/jackc/pgx/v5/stdlib" {
+		return nil
+	}
+	for i := range c.NumField() {
+		if field := c.Field(i); field.Type() == reflect.TypeFor[*pgxpool.Pool]() {
+			return (*pgxpool.Pool)(field.UnsafePointer())
+		}
+	}
+	return nil
+}
+
+// Acquire implements [claimpool.Pool].
+func (p sqlPool) Acquire(ctx context.Context) (conn, func(), error) {
+	c, release, err := p.sql.Acquire(ctx)
+	return sqlConn{c}, release, err
+}
+
+// SpareSource implements [claimpool.Pool] for a DB on a pgx pool. The DB's connector would wait
+// for that pool.
+func (p sqlPool) SpareSource() claimpool.SpareSource[conn] {
+	return pgxPool{pool: p.below(), spare: true}
+}
+
+// Size implements [claimpool.Pool].
+func (p sqlPool) Size() int {
+	if below := p.below(); below != nil {
+		return min(p.sql.Size(), pgxPool{pool: below}.Size())
+	}
+	return p.sql.Size()
+}
+
+// Exhausted implements [claimpool.Pool].
+func (p sqlPool) Exhausted() bool {
+	below := p.below()
+	return p.sql.Exhausted() || below != nil && pgxPool{pool: below}.Exhausted() && p.handle.DB.Stats().Idle == 0
 }
 
 func (sqlPool) shared() bool { return true }

@@ -51,7 +51,7 @@ func (q *Queue) beginFinish(ctx context.Context, conn *pgxconn.Conn, j Job) (tx 
 		b.Queue(pgsql.MarkTx)
 		pgxconn.Queue(b, pgsql.LimitIdle(pgsql.Timeout(ctx, pgsql.DefaultIdle)))
 		state = q.queueUpdate(b, j, "done_at = clock_timestamp()")
-		tx, err = conn.Begin(ctx, b)
+		tx, err = pgxconn.Begin(ctx, conn, b)
 		return err
 	})
 	return tx, state, err

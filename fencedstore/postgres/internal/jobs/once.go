@@ -50,7 +50,7 @@ func Once(ctx context.Context, tx pgx.Tx, key string) (first bool, err error) {
 	if err := pgerr.Package.CheckContext(ctx); err != nil {
 		return false, call.Wrap(ctx, err)
 	}
-	st := onceStatement(ctx, key, pgsql.CallerIdle(ctx))
+	st := onceStatement(ctx, key, pgsql.CallerIdle(ctx, pgsql.DefaultIdle))
 	if err := tx.QueryRow(ctx, st.SQL, st.Args...).Scan(&first); err != nil {
 		return false, call.Wrap(ctx, asOnceError(ctx, err))
 	}
@@ -72,7 +72,7 @@ func beginOnce(ctx context.Context, conn *pgxconn.Conn, key string) (tx pgx.Tx, 
 		b.BeginTx(pgx.TxOptions{})
 		b.Queue(st.SQL, st.Args...).QueryRow(func(row pgx.Row) error { return row.Scan(&first) })
 		b.Queue(pgsql.MarkTx)
-		tx, err = conn.Begin(ctx, b)
+		tx, err = pgxconn.Begin(ctx, conn, b)
 		return err
 	})
 	return tx, first, err

@@ -55,6 +55,9 @@ func AsSetupError(err error) error {
 // AsUnfencedError converts err of any statement. The refusal of a protected table that was shown
 // no fence becomes an *UnfencedError.
 func AsUnfencedError(err error) error {
+	if err == nil {
+		return nil
+	}
 	if code, resource := SQLState(err); code == CodeNoFence && !errors.Is(err, fencedstore.ErrNoFence) {
 		return &refusal{&UnfencedError{Resource: resource, Err: err}, err}
 	}

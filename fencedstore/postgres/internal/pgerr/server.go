@@ -29,6 +29,8 @@ const (
 	CodeSerialization     = "40001"
 	CodeCompletionUnknown = "40003"
 	CodeActiveTransaction = "25001"
+	CodeFailedTransaction = "25P02"
+	CodeNoStatement       = "26000"
 	CodeReadOnly          = "25006"
 	CodeUnsupported       = "0A000"
 	CodeIdleTimeout       = "25P03"

@@ -12,7 +12,7 @@ import (
 // Wrap wraps err of a call that certainly had no effect.
 func Wrap(ctx context.Context, op string, f fencedstore.Fence, err error) error {
 	if r, ok := errors.AsType[*refusal](AsUnfencedError(err)); ok {
-		return observe(ctx, op, r)
+		return guard.ExplainReleased(ctx, f, observe(ctx, op, r))
 	}
 	return Package.Wrap(ctx, op, f, asLockTableError(err))
 }
@@ -29,12 +29,22 @@ func WrapOutcome(ctx context.Context, op string, f fencedstore.Fence, err error,
 	return observe(ctx, op, &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: guard.WithCause(ctx, err)})
 }
 
+// WrapStatement is [WrapOutcome] for a statement of the caller's, or its commit. An error that only
+// says why the statement failed stays the driver's own.
+func WrapStatement(ctx context.Context, op string, f fencedstore.Fence, err error, sent bool) error {
+	_, refused := errors.AsType[*refusal](AsUnfencedError(err))
+	if err == nil || refused || !NotCommitted(err, sent) {
+		return WrapOutcome(ctx, op, f, err, sent)
+	}
+	return guard.WithCause(ctx, asLockTableError(err))
+}
+
 // WrapCommit wraps err, which may be nil, of a transaction's end. sent says that COMMIT was sent.
 func WrapCommit(ctx context.Context, op string, f fencedstore.Fence, err error, sent bool) error {
 	if err != nil && !sent {
 		return Wrap(ctx, op, f, err)
 	}
-	return WrapOutcome(ctx, op, f, err, true)
+	return WrapStatement(ctx, op, f, err, true)
 }
 
 // observe reports the error of a write to the observers, and returns it.

@@ -25,6 +25,12 @@ func TakeOver(f fencedstore.Fence, wait, minAge time.Duration) Statement {
 	}
 }
 
+// CanEvict returns, as text, whether this role's claims can end the sessions of all roles that guard.
+// It fails with 42883 on a schema without eviction.
+const CanEvict = `select (unreachable = '' and (select bool_and(has_function_privilege(oid, 'execute')) from pg_proc
+  where pronamespace = to_regnamespace('fencedstore') and proname in ('take_over', 'evict_older', 'terminate')))::text
+  from (` + UnreachableRoles + `) r(owner, may_execute, unreachable)`
+
 // Holders returns, in JSON, the fields of a BusyError that say who guards resource.
 func Holders(resource string) Statement {
 	return statement("select json_build_object('PIDs', array_remove(array_agg(pid), null), 'Prepared', array_remove(array_agg(prepared), null))::text"+

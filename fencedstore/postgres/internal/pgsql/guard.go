@@ -13,7 +13,7 @@ const maxSmallSet = 32
 // Guard returns the statements that guard a transaction by fs, and set its idle timeout. The
 // first statement is a SELECT.
 func Guard(fs txguard.Fences, idle time.Duration) []Statement {
-	if len(fs.All) == 1 {
+	if len(fs.All) == 1 && fs.Optional == 0 {
 		return []Statement{{guardSQL, fenceArgs(fs.First(), idle)}}
 	}
 	args := append(arrayArgs(fs.All), milliseconds(idle))
@@ -32,6 +32,13 @@ func GuardOutsideSavepoints(fs txguard.Fences, idle time.Duration) []Statement {
 	statements := Guard(fs, idle)
 	statements[0].SQL = "select pg_catalog.pg_export_snapshot()," + strings.TrimPrefix(statements[0].SQL, "select")
 	return statements
+}
+
+// ThenDefaultAccess extends the first statement of a guard. It then makes the transaction read-only
+// if that is the session's default.
+func ThenDefaultAccess(st Statement) Statement {
+	st.SQL += ", set_config('transaction_read_only', current_setting('default_transaction_read_only'), true)"
+	return st
 }
 
 // CallsGuard reports whether sql is a statement of [Guard] that needs the schema to be prepared.

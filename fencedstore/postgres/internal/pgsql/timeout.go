@@ -25,10 +25,11 @@ func Timeout(ctx context.Context, limit time.Duration) time.Duration {
 	return limit
 }
 
-// CallerIdle is the idle timeout for a transaction that the caller began, which has no options.
-func CallerIdle(ctx context.Context) time.Duration {
-	if lease, known := fencedstore.Remaining(ctx); known {
-		return Timeout(ctx, max(lease, DefaultIdle))
+// CallerIdle is the idle timeout for a transaction that the caller began, which has no options. It
+// is at most the rest of the lease or limit, whichever is longer, unless limit is 0.
+func CallerIdle(ctx context.Context, limit time.Duration) time.Duration {
+	if lease, known := fencedstore.Remaining(ctx); known && limit != 0 {
+		return Timeout(ctx, max(lease, limit))
 	}
 	return Timeout(ctx, 0)
 }

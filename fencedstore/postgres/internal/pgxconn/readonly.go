@@ -45,14 +45,13 @@ func (c *Conn) DropIfReadOnly(ctx context.Context, err error) error {
 		return err
 	}
 	if c.pool != nil {
-		_ = c.conn.Close(ctx)
 		resetPool(c.pool)
 	}
 	return pgerr.AsReadOnly(err)
 }
 
-// resetEvery keeps a database that stays read-only usable for the pool's readers.
-const resetEvery = time.Second
+// ResetEvery bounds how often a pool reconnects, so that a database that stays read-only stays usable.
+const ResetEvery = time.Second
 
 // recentResets maps a *pgxpool.Pool to a *sync.Once. It is global because RunOnce has no store.
 var recentResets sync.Map
@@ -62,6 +61,6 @@ func resetPool(pool *pgxpool.Pool) {
 	once, _ := entry.(*sync.Once)
 	once.Do(func() {
 		pool.Reset()
-		time.AfterFunc(resetEvery, func() { recentResets.Delete(pool) })
+		time.AfterFunc(ResetEvery, func() { recentResets.Delete(pool) })
 	})
 }

@@ -14,8 +14,8 @@ import (
 var errNoTx = errors.New("the DB does not pass on Batch.BeginTx")
 
 // Begin sends a batch that begins a transaction. After an error the transaction has ended.
-func (c *Conn) Begin(ctx context.Context, b *pgx.Batch) (pgx.Tx, error) {
-	br := c.SendBatch(ctx, b)
+func Begin(ctx context.Context, db Sender, b *pgx.Batch) (pgx.Tx, error) {
+	br := db.SendBatch(ctx, b)
 	tx, err := br.Tx(), br.Close()
 	if tx == nil {
 		return nil, errors.Join(err, errNoTx)
@@ -57,7 +57,7 @@ func (c *Conn) InOwnTx(ctx context.Context, fn func(tx pgx.Tx) error) (sent bool
 		b := &pgx.Batch{}
 		b.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite})
 		Queue(b, pgsql.LimitIdle(pgsql.Timeout(ctx, pgsql.OwnIdle)))
-		tx, err = c.Begin(ctx, b)
+		tx, err = Begin(ctx, c, b)
 		return err
 	})
 	if err != nil {

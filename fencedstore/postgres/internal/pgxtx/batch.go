@@ -8,11 +8,10 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
-	"github.com/fenced-go/fenced/fencedstore/postgres/internal/dialect"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
@@ -33,38 +32,70 @@ func (r *Runner) SendBatch(ctx context.Context, fs txguard.Fences, b *pgx.Batch)
 	return r.send(ctx, "batch", fs, b.QueuedQueries).Close()
 }
 
-// Exec runs one text under the guard of f.
-func (r *Runner) Exec(ctx context.Context, f fencedstore.Fence, sql string, args ...any) (pgconn.CommandTag, error) {
-	if err := pgerr.Package.CheckCall(ctx, "exec", f); err != nil {
+// Exec runs one text under the guard of fs.
+func (r *Runner) Exec(ctx context.Context, fs txguard.Fences, sql string, args ...any) (pgconn.CommandTag, error) {
+	if err := pgerr.Package.CheckCall(ctx, "exec", fs.All...); err != nil {
 		return pgconn.CommandTag{}, err
 	}
 	text := sqlscan.Scan(sql)
 	if err := cmp.Or(checkQueued(text), refuseMayCommit(text.Find(sqltext.MayCommit))); err != nil {
 		return pgconn.CommandTag{}, err
 	}
-	return r.exec(ctx, txguard.One(f), text, sql, args)
+	return r.exec(ctx, fs, text, sql, args)
 }
 
 // exec runs a text that CheckAutocommit accepts.
 func (r *Runner) exec(ctx context.Context, fs txguard.Fences, text sqltext.Text, sql string, args []any) (pgconn.CommandTag, error) {
-	if !fitsBatch(text, args) {
+	if !FitsBatch(text, args) {
 		return resultInTx(ctx, r, fs, func(tx pgx.Tx) (pgconn.CommandTag, error) { return tx.Exec(ctx, sql, args...) })
 	}
-	tag, err := r.execBatched(ctx, fs, sql, args)
+	tag, err := r.ExecBatched(ctx, fs, sql, args)
 	if errors.Is(err, pgerr.ErrReadOnly) { // a guard passes where only the default is read-only
-		return r.execBatched(ctx, fs, sql, args)
+		return r.ExecBatched(ctx, fs, sql, args)
 	}
 	return tag, err
 }
 
-func (r *Runner) execBatched(ctx context.Context, fs txguard.Fences, sql string, args []any) (pgconn.CommandTag, error) {
+// ExecBatched sends the guard of fs and a text that [FitsBatch] together.
+func (r *Runner) ExecBatched(ctx context.Context, fs txguard.Fences, sql string, args []any) (pgconn.CommandTag, error) {
 	res := r.send(ctx, "exec", fs, []*pgx.QueuedQuery{{SQL: sql, Arguments: args}})
 	defer res.abandon()
 	tag, _ := res.Exec()
 	if err := res.Close(); err != nil {
-		return pgconn.CommandTag{}, err
+		return pgconn.CommandTag{}, unwrapPreprocessing(err)
 	}
 	return tag, nil
+}
+
+// QueryBatched is [Runner.ExecBatched] for a query. The rows report every error.
+func (r *Runner) QueryBatched(ctx context.Context, fs txguard.Fences, sql string, args []any) pgx.Rows {
+	return r.queryBatched(ctx, fs, sql, args)
+}
+
+func (r *Runner) queryBatched(ctx context.Context, fs txguard.Fences, sql string, args []any) (result *rows) {
+	res := r.send(ctx, "query", fs, []*pgx.QueuedQuery{{SQL: sql, Arguments: args}})
+	if res.closed {
+		return failedRows(unwrapPreprocessing(res.err))
+	}
+	defer func() {
+		if result == nil { // a tracer panicked
+			res.abandon()
+		}
+	}()
+	result = res.query()
+	result.end = res.Close
+	if result.err != nil {
+		result.Close()
+	}
+	return result
+}
+
+// unwrapPreprocessing returns the error that a lone statement would have had outside a batch.
+func unwrapPreprocessing(err error) error {
+	if early, ok := err.(pgx.ErrPreprocessingBatch); ok { //nolint:errorlint // an outer error has more to say
+		return early.Unwrap()
+	}
+	return err
 }
 
 // send sends the guard and queries, both checked, together, and waits for the guard's
@@ -91,20 +122,12 @@ func (r *Runner) send(ctx context.Context, op string, fs txguard.Fences, queries
 		}
 		return nil
 	})
-	if err != nil {
-		if !behindGuard(err) {
-			err = dialect.AsGuardError(fs, err)
-		}
-		res.end(pgerr.WrapOutcome(ctx, op, fs.First(), err, conn.Sent()))
+	if pgguard.BehindGuard(err) {
+		res.end(pgerr.WrapStatement(ctx, op, fs.First(), err, conn.Sent()))
+	} else if err != nil {
+		res.end(pgerr.WrapOutcome(ctx, op, fs.First(), pgguard.AsGuardError(fs, err), conn.Sent()))
 	}
 	return res
-}
-
-// behindGuard reports whether err comes from a statement of the caller's, not from the
-// guard: pgx may have the server prepare a whole batch before any of it runs.
-func behindGuard(err error) bool {
-	early, ok := errors.AsType[pgx.ErrPreprocessingBatch](err)
-	return ok && !pgsql.CallsGuard(early.SQL())
 }
 
 // newBatch is a batch of opening and copies of queries, without callbacks:

@@ -7,8 +7,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
-	"github.com/fenced-go/fenced/fencedstore/postgres/internal/dialect"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
 )
 
@@ -16,7 +16,7 @@ import (
 // the texts of a batch, so the next text would begin inside an unterminated string or
 // comment. A text without a statement has no result there, and pgx panics for some.
 func checkQueued(text sqltext.Text) error {
-	switch err := dialect.CheckAutocommit(text); {
+	switch err := pgguard.CheckAutocommit(text); {
 	case err != nil:
 		return err
 	case text.Unterminated:
@@ -51,15 +51,15 @@ func refuseMayCommit(command string) error {
 	return pgerr.Package.Invalid("sql", fmt.Sprintf("has a statement %s, which may end the guard with its transaction: use InTx or Repo", command))
 }
 
-// fitsBatch reports whether a call of Exec or Query means the same in a batch with its guard.
-func fitsBatch(text sqltext.Text, args []any) bool {
+// FitsBatch reports whether a call of Exec or Query means the same in a batch with its guard.
+func FitsBatch(text sqltext.Text, args []any) bool {
 	for _, arg := range args {
 		switch arg.(type) {
 		case pgx.QueryExecMode, pgx.QueryResultFormats, pgx.QueryResultFormatsByOID:
 			return false
 		}
 	}
-	return text.Statements == 1 && !text.Unterminated && !text.Has(sqltext.MayCommit)
+	return text.Statements == 1 && !text.Unterminated && !text.Has(sqltext.MayCommit|sqltext.SetTransaction)
 }
 
 // errBegins is about a batch made with Batch.BeginTx.

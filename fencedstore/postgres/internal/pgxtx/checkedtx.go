@@ -2,9 +2,13 @@ package pgxtx
 
 import (
 	"context"
+	"errors"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
 )
 
 // checkedTx is a transaction, or a savepoint in it, that sends only what state admits.
@@ -13,67 +17,79 @@ type checkedTx struct {
 	state *transaction
 }
 
+// What pgx sends for the calls that have no text.
+var (
+	ordinary   = sqltext.Text{Statements: 1}
+	savepoint  = sqlscan.Scan("savepoint s")
+	rollbackTo = sqlscan.Scan("rollback to s")
+)
+
 // Begin implements pgx.Tx.
 func (c *checkedTx) Begin(ctx context.Context) (pgx.Tx, error) {
-	if err := c.state.admit(ctx, "", nil); err != nil {
+	if err := c.state.admit(ctx, savepoint); err != nil {
 		return nil, err
 	}
 	nested, err := c.Tx.Begin(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return &checkedTx{nested, c.state}, nil
+	return &nestedTx{checkedTx{nested, c.state}}, nil
 }
 
 // Exec implements pgx.Tx.
 func (c *checkedTx) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
-	if err := c.state.admit(ctx, sql, args); err != nil {
+	if err := c.state.admit(ctx, c.state.describe(sql, args)); err != nil {
 		return pgconn.CommandTag{}, err
 	}
-	tag, err := c.Tx.Exec(ctx, sql, args...)
+	tag, err := unfencedDB{c.Tx}.Exec(ctx, sql, args...)
 	if c.state.execErr == nil {
 		c.state.execErr = err
+	}
+	if t := c.state; err == nil && t.tracker != nil {
+		err = t.abortOn(ctx, t.tracker.After(ctx))
 	}
 	return tag, err
 }
 
 // Query implements pgx.Tx.
 func (c *checkedTx) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
-	if err := c.state.admit(ctx, sql, args); err != nil {
+	if err := c.state.admit(ctx, c.state.describe(sql, args)); err != nil {
 		return failedRows(err), err
 	}
-	return c.Tx.Query(ctx, sql, args...)
+	return unfencedDB{c.Tx}.Query(ctx, sql, args...)
 }
 
 // QueryRow implements pgx.Tx.
 func (c *checkedTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
-	if err := c.state.admit(ctx, sql, args); err != nil {
+	if err := c.state.admit(ctx, c.state.describe(sql, args)); err != nil {
 		return row{failedRows(err)}
 	}
-	return c.Tx.QueryRow(ctx, sql, args...)
+	return unfencedDB{c.Tx}.QueryRow(ctx, sql, args...)
 }
 
 // SendBatch implements pgx.Tx.
 func (c *checkedTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
+	var text sqltext.Text
 	for _, q := range b.QueuedQueries {
-		if err := c.state.admit(ctx, q.SQL, q.Arguments); err != nil {
-			return pgx.FailedBatchResults(b, err)
-		}
+		text.Append(c.state.describe(q.SQL, q.Arguments))
 	}
-	return c.Tx.SendBatch(ctx, b)
+	if err := c.state.admit(ctx, text); err != nil {
+		return pgx.FailedBatchResults(b, err)
+	}
+	return unfencedDB{c.Tx}.SendBatch(ctx, b)
 }
 
 // CopyFrom implements pgx.Tx.
 func (c *checkedTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, src pgx.CopyFromSource) (int64, error) {
-	if err := c.state.admit(ctx, "", nil); err != nil {
+	if err := c.state.admit(ctx, ordinary); err != nil {
 		return 0, err
 	}
-	return c.Tx.CopyFrom(ctx, table, columns, src)
+	return unfencedDB{c.Tx}.CopyFrom(ctx, table, columns, src)
 }
 
 // Prepare implements pgx.Tx.
 func (c *checkedTx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDescription, error) {
-	if err := c.state.admit(ctx, sql, nil); err != nil {
+	if err := c.state.admit(ctx, c.state.describe(sql, nil)); err != nil {
 		return nil, err
 	}
 	return c.Tx.Prepare(ctx, name, sql)
@@ -96,6 +112,18 @@ func (c *checkedTx) markUsed() {
 	if t := c.state.tracker; t != nil {
 		t.MarkUsed()
 	}
+}
+
+// nestedTx is a savepoint.
+type nestedTx struct{ checkedTx }
+
+// Rollback implements pgx.Tx.
+func (n *nestedTx) Rollback(ctx context.Context) error {
+	err := n.Tx.Rollback(ctx)
+	if t := n.state; t.tracker != nil && !errors.Is(err, pgx.ErrTxClosed) {
+		_ = t.tracker.Before(ctx, rollbackTo) // it sends nothing, and cannot fail
+	}
+	return err
 }
 
 // rootTx is the outermost checkedTx, whose Commit and Rollback end the transaction.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
-	"github.com/fenced-go/fenced/fencedstore/postgres/internal/dialect"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
 )
 
@@ -27,7 +27,7 @@ type DBTX interface {
 // Repo guards every call by the fences of its context. See postgres.Repo for the contract.
 type Repo struct {
 	Runner   *Runner
-	Database txguard.Database
+	Database *txguard.Database
 	// AllowUnfenced passes calls without a fence to the Runner's DB.
 	AllowUnfenced bool
 }
@@ -44,7 +44,7 @@ func (r *Repo) route(ctx context.Context, op string) (fs txguard.Fences, unguard
 	if !ok {
 		return fs, nil, pgerr.Package.Invalid("AllowUnfenced", fmt.Sprintf("needs a DB that implements DBTX, and %T does not", r.Runner.DB))
 	}
-	return fs, unguarded, nil
+	return fs, unfencedDB{unguarded}, nil
 }
 
 // Exec implements DBTX.
@@ -54,7 +54,7 @@ func (r *Repo) Exec(ctx context.Context, sql string, args ...any) (pgconn.Comman
 		return unguarded.Exec(ctx, sql, args...)
 	}
 	text := sqlscan.Scan(sql)
-	if err := cmp.Or(err, dialect.CheckAutocommit(text)); err != nil {
+	if err := cmp.Or(err, pgguard.CheckAutocommit(text)); err != nil {
 		return pgconn.CommandTag{}, err
 	}
 	return r.Runner.exec(ctx, fs, text, sql, args)
@@ -87,28 +87,16 @@ func (r *Repo) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
 
 func (r *Repo) query(ctx context.Context, fs txguard.Fences, sql string, args []any) *rows {
 	text := sqlscan.Scan(sql)
-	if err := dialect.CheckAutocommit(text); err != nil {
+	if err := pgguard.CheckAutocommit(text); err != nil {
 		return failedRows(err)
 	}
 	if text.Statements == 0 {
 		return failedRows(pgerr.Package.Invalid("sql", "has no statement"))
 	}
-	if !fitsBatch(text, args) {
+	if !FitsBatch(text, args) {
 		return r.queryInTx(ctx, fs, sql, args)
 	}
-	res := r.Runner.send(ctx, "query", fs, []*pgx.QueuedQuery{{SQL: sql, Arguments: args}})
-	var rows *rows
-	defer func() {
-		if rows == nil { // a tracer panicked
-			res.abandon()
-		}
-	}()
-	rows = res.query()
-	rows.end = res.Close
-	if rows.err != nil {
-		rows.Close()
-	}
-	return rows
+	return r.Runner.queryBatched(ctx, fs, sql, args)
 }
 
 // SendBatch implements DBTX.

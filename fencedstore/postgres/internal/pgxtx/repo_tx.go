@@ -6,9 +6,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
-	"github.com/fenced-go/fenced/fencedstore/postgres/internal/dialect"
-	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
-	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 )
 
@@ -25,29 +23,14 @@ func (r *Repo) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) 
 	return t.handle(), nil
 }
 
-func (r *Repo) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions) (t *transaction, err error) {
-	g := &dialect.Guarder{Idle: r.Runner.Idle, ReadOnly: opts.AccessMode == pgx.ReadOnly}
-	if fs.None() {
-		t, err = r.beginUnguarded(ctx, opts)
-	} else {
+func (r *Repo) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions) (*transaction, error) {
+	g := &pgguard.Guarder{Idle: r.Runner.Idle, ReadOnly: opts.AccessMode == pgx.ReadOnly}
+	if !fs.None() {
 		if g.ReadOnly {
 			opts.AccessMode = "" // see Guarder.ReadOnly
 		}
-		t, err = r.Runner.begin(ctx, fs, opts, func() []pgsql.Statement { return g.Opening(fs) })
+		return r.Runner.begin(ctx, fs, opts, g, r.Database)
 	}
-	if err != nil {
-		return nil, err
-	}
-	g.Exec = dialect.PgxExec(t.tx)
-	tracker := txguard.NewTracker(r.Database, g, fs)
-	t.tracker = tracker
-	t.wrapCommit = func(ctx context.Context, err error, sent bool) error {
-		return pgerr.WrapCommit(ctx, "commit", tracker.First(), err, sent)
-	}
-	return t, nil
-}
-
-func (r *Repo) beginUnguarded(ctx context.Context, opts pgx.TxOptions) (*transaction, error) {
 	conn, err := pgxconn.Acquire(ctx, r.Runner.DB)
 	if err != nil {
 		return nil, err
@@ -57,7 +40,7 @@ func (r *Repo) beginUnguarded(ctx context.Context, opts pgx.TxOptions) (*transac
 		conn.Release()
 		return nil, err
 	}
-	return &transaction{conn: conn, tx: tx, ownsConn: true}, nil
+	return newTracked(conn, tx, fs, g, r.Database), nil
 }
 
 // start begins a transaction and calls send, whose results will end it. If send panics, in

@@ -98,7 +98,7 @@ func (r *results) finish(err error) error {
 	}
 	// The guard's answer has arrived, so an error that is not the server's comes
 	// from after the batch was sent.
-	return pgerr.WrapOutcome(r.ctx, r.op, r.fence, r.conn.DropIfReadOnly(r.ctx, err), true)
+	return pgerr.WrapStatement(r.ctx, r.op, r.fence, r.conn.DropIfReadOnly(r.ctx, err), true)
 }
 
 // runCallbacks reads the remaining results until a callback fails.

@@ -8,19 +8,19 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
-	"github.com/fenced-go/fenced/fencedstore/postgres/internal/dialect"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 )
 
 // Runner runs guarded work on one DB.
 type Runner struct {
-	DB pgxconn.DB
-	// Idle is the idle timeout of its transactions.
-	Idle time.Duration
+	DB   pgxconn.DB
+	Idle pgguard.IdleFunc
 }
 
 // InTx runs fn in a transaction that fs guard, and commits if fn returns nil.
@@ -31,7 +31,8 @@ func (r *Runner) InTx(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions
 	if fn == nil {
 		return pgerr.Package.Invalid("fn", "is nil")
 	}
-	t, err := r.begin(ctx, fs, opts, func() []pgsql.Statement { return pgsql.Guard(fs, pgsql.Timeout(ctx, r.Idle)) })
+	idle := func(lease fencedstore.Lease) time.Duration { return pgsql.Timeout(ctx, r.Idle(lease)) }
+	t, err := r.begin(ctx, fs, opts, &pgguard.Guarder{Idle: idle}, nil)
 	if err != nil {
 		return err
 	}
@@ -63,8 +64,8 @@ func resultInTx[T any](ctx context.Context, r *Runner, fs txguard.Fences, call f
 }
 
 // begin takes a connection, which the transaction gives back, and sends BEGIN together with
-// the guard of fs.
-func (r *Runner) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions, opening func() []pgsql.Statement) (t *transaction, err error) {
+// the guard of fs. db is that of [txguard.NewTracker].
+func (r *Runner) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions, g *pgguard.Guarder, db *txguard.Database) (t *transaction, err error) {
 	conn, err := pgxconn.Acquire(ctx, r.DB)
 	if err != nil {
 		return nil, pgerr.Wrap(ctx, "begin", fs.First(), err)
@@ -78,12 +79,21 @@ func (r *Runner) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOption
 	err = conn.Retry(ctx, func() error {
 		b := &pgx.Batch{}
 		b.BeginTx(opts)
-		pgxconn.Queue(b, opening()...)
-		tx, err = conn.Begin(ctx, b)
+		pgxconn.Queue(b, g.Opening(fs)...)
+		tx, err = pgxconn.Begin(ctx, conn, b)
 		return err
 	})
 	if err != nil {
-		return nil, pgerr.Wrap(ctx, "begin", fs.First(), dialect.AsGuardError(fs, err))
+		return nil, pgerr.Wrap(ctx, "begin", fs.First(), pgguard.AsGuardError(fs, err))
 	}
-	return &transaction{conn: conn, tx: tx, wrapCommit: WrapCommitAs("commit", fs.First()), ownsConn: true}, nil
+	return newTracked(conn, tx, fs, g, db), nil
+}
+
+// newTracked returns a transaction that owns conn.
+func newTracked(conn *pgxconn.Conn, tx pgx.Tx, fs txguard.Fences, g *pgguard.Guarder, db *txguard.Database) *transaction {
+	g.Client = pgguard.PgxClient{Tx: tx}
+	tracker := txguard.NewTracker(g, fs, db)
+	return &transaction{conn: conn, tx: tx, ownsConn: true, tracker: tracker, wrapCommit: func(ctx context.Context, err error, sent bool) error {
+		return pgerr.WrapCommit(ctx, "commit", tracker.First(), err, sent)
+	}}
 }

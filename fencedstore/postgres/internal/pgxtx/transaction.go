@@ -10,9 +10,10 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
-	"github.com/fenced-go/fenced/fencedstore/postgres/internal/dialect"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
@@ -30,7 +31,7 @@ type transaction struct {
 	tx         pgx.Tx
 	wrapCommit WrapCommitFunc
 	ownsConn   bool             // its end releases conn
-	tracker    *txguard.Tracker // nil unless it takes fences from the contexts of its statements
+	tracker    *txguard.Tracker // nil for work without fences, such as RunOnce
 
 	unchecked bool  // SQL may have been sent whose text was not seen
 	execErr   error // of the first Exec that failed
@@ -76,27 +77,40 @@ func (t *transaction) unguarded() bool { return t.tracker != nil && !t.tracker.A
 // status is 'T' in a transaction, 'E' in a failed one, and 'I' outside any.
 func (t *transaction) status() byte { return t.tx.Conn().PgConn().TxStatus() }
 
-// admit returns nil if a statement may be sent. Otherwise the transaction has ended.
-func (t *transaction) admit(ctx context.Context, sql string, args []any) error {
+// describe returns what a statement of the caller's does, as far as its text shows that.
+func (t *transaction) describe(sql string, args []any) sqltext.Text {
+	text := sqlscan.Classify(sql)
+	if len(args) > 0 {
+		text.Prologue = sqltext.Prologue{} // it could not be replayed
+	}
+	t.unchecked = t.unchecked || hidesText(sql, args) && len(text.Commands) == 0
+	return text
+}
+
+// admit returns nil if text may be sent. Otherwise the transaction has ended.
+func (t *transaction) admit(ctx context.Context, text sqltext.Text) error {
 	if t.ended {
 		return t.closedError()
 	}
-	text := sqlscan.Classify(sql)
 	var err error
 	if t.tracker != nil {
-		err = t.tracker.Before(ctx, sql, text)
+		err = t.tracker.Before(ctx, text)
 	}
 	if err == nil && !t.unguarded() {
-		if err = dialect.CheckInTx(text, pgx.ErrTxClosed); t.status() == 'I' {
+		if err = pgguard.CheckInTx(text, pgx.ErrTxClosed); t.status() == 'I' {
 			err = errEscaped
 		}
 	}
-	if err != nil {
-		t.abort(ctx, err)
-		return t.result
+	return t.abortOn(ctx, err)
+}
+
+// abortOn returns nil if err is nil. Otherwise it ends the transaction, and returns its result.
+func (t *transaction) abortOn(ctx context.Context, err error) error {
+	if err == nil {
+		return nil
 	}
-	t.unchecked = t.unchecked || hidesText(sql, args)
-	return nil
+	t.abort(ctx, err)
+	return t.result
 }
 
 // closedError is the error of a statement after the end. It says why, unless the caller knows.
@@ -128,7 +142,7 @@ func (t *transaction) verify(ctx context.Context) error {
 		return nil
 	}
 	same := t.status() != 'I'
-	if (t.unchecked || txguard.LeaseOver(ctx)) && t.status() == 'T' {
+	if (t.unchecked || txguard.LeaseOver(ctx)) && t.status() == 'T' && (t.tracker == nil || t.tracker.Holds()) {
 		if err := t.tx.QueryRow(ctx, pgsql.SameTx).Scan(&same); err != nil {
 			return err
 		}
@@ -148,6 +162,9 @@ func (t *transaction) commit(ctx context.Context) error {
 	default:
 		err := t.verify(ctx)
 		sent := errors.Is(err, errEscaped)
+		if err == nil && t.tracker != nil {
+			err = t.tracker.BeforeCommit(ctx)
+		}
 		if err == nil {
 			sent, err = t.conn.Commit(ctx, t.tx)
 		}
@@ -170,6 +187,9 @@ func (t *transaction) end(ctx context.Context, result error) {
 		return
 	}
 	t.ended, t.result = true, result
+	if t.tracker != nil {
+		defer t.tracker.Close()
+	}
 	if t.ownsConn {
 		defer t.conn.Release()
 	}

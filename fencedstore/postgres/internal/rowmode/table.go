@@ -10,20 +10,23 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 )
 
 // Table is a table in row mode. See postgres.RowTable for the contract.
 type Table struct {
-	db   pgxconn.DB
-	name string // quoted
-	key  []string
+	db       pgxconn.DB
+	database *txguard.Database
+	name     string // quoted
+	key      []string
 }
 
 // New returns the table whose rows the columns of key tell apart.
-func New(db pgxconn.DB, table pgx.Identifier, key []string) (*Table, error) {
+func New(db pgxconn.DB, database *txguard.Database, table pgx.Identifier, key []string) (*Table, error) {
 	if len(table) == 0 || slices.Contains(table, "") {
 		return nil, pgerr.Package.Invalid("table", "is empty")
 	}
@@ -35,7 +38,7 @@ func New(db pgxconn.DB, table pgx.Identifier, key []string) (*Table, error) {
 			return nil, pgerr.Package.Invalid("key", fmt.Sprintf("has the column %q, which cannot be", column))
 		}
 	}
-	return &Table{db: db, name: table.Sanitize(), key: slices.Clone(key)}, nil
+	return &Table{db: db, database: database, name: table.Sanitize(), key: slices.Clone(key)}, nil
 }
 
 // Claim raises the row's mark to f.
@@ -108,16 +111,27 @@ func (t *Table) run(ctx context.Context, op string, f fencedstore.Fence, st pgsq
 		return result{}, pgerr.Wrap(ctx, op, f, err)
 	}
 	defer conn.Release()
+	// Only fences that were claimed here guard the row too: row mode needs no right to guard.
+	others, _ := t.database.Others(ctx, f)
+	fs := txguard.Fences{All: others}
 	var r result
-	var scanErr error
+	var guardErr, scanErr error
 	err = conn.Autocommit(ctx, func() error {
 		b := &pgx.Batch{}
+		if !fs.None() {
+			pgxconn.Queue(b, pgsql.Guard(fs, 0)...)
+		}
 		pgxconn.Queue(b, st)
 		br := conn.SendBatch(ctx, b)
+		if !fs.None() {
+			_, guardErr = br.Exec()
+		}
 		scanErr = br.QueryRow().Scan(&r.rows, &r.deleted, &r.changed)
 		return br.Close()
 	})
 	switch {
+	case err != nil && guardErr != nil && !pgguard.BehindGuard(err):
+		return result{}, pgerr.WrapOutcome(ctx, op, f, pgguard.AsGuardError(fs, err), conn.Sent())
 	case err != nil:
 		return result{}, pgerr.WrapOutcome(ctx, op, f, pgerr.AsFenceError(f, err), conn.Sent())
 	case scanErr != nil:

@@ -24,24 +24,35 @@ func Scan(sql string) sqltext.Text {
 func Classify(sql string) sqltext.Text {
 	if !strings.Contains(sql, ";") {
 		first := (&lexer{rest: sql}).next()
-		for _, ordinary := range [...]string{"select", "insert", "update", "delete", "with"} {
-			if strings.EqualFold(first, ordinary) {
-				return sqltext.Text{Statements: 1}
-			}
+		if writes := isWrite(first); writes || strings.EqualFold(first, "select") {
+			return sqltext.Text{Statements: 1, Writes: writes}
 		}
 	}
 	return Scan(sql)
 }
 
+func isWrite(word string) bool {
+	is := strings.EqualFold
+	return is(word, "insert") || is(word, "update") || is(word, "delete") || is(word, "merge")
+}
+
 func scan(l lexer) sqltext.Text {
 	var t sqltext.Text
+	sql := l.rest
 	for l.rest != "" {
 		s := readStatement(&l)
 		if s.head[0] == "" {
 			continue
 		}
-		t.Statements++
 		c := s.classify()
+		if p := &t.Prologue; t.Statements == 0 || p.Whole {
+			if p.Whole = s.inPrologue() && !l.open; p.Whole {
+				p.SQL = sql[:len(sql)-len(l.rest)]
+				p.Locks, p.SetsMode = p.Locks || s.head[0] == "lock", p.SetsMode || c.Kind == sqltext.SetTransaction
+			}
+		}
+		t.Statements++
+		t.Writes = t.Writes || s.writes
 		if c.Kind != 0 {
 			t.Commands = append(t.Commands, c)
 		}
@@ -57,6 +68,7 @@ func scan(l lexer) sqltext.Text {
 type statement struct {
 	head         [4]string // the first tokens, in lower case
 	concurrently bool
+	writes       bool
 	chain        bool // AND CHAIN
 	client       bool // FROM or TO, then STDIN or STDOUT: the server accepts every pairing
 }
@@ -70,6 +82,8 @@ func readStatement(l *lexer) statement {
 		if i < len(s.head) {
 			s.head[i] = strings.ToLower(token)
 		}
+		// In a WITH, a statement follows a parenthesis.
+		s.writes = s.writes || (i == 0 || s.head[0] == "with" && (prev == "(" || prev == ")")) && isWrite(token)
 		switch {
 		case token == "(":
 			depth++
@@ -90,6 +104,20 @@ func (s *statement) note(prev, token string) {
 	s.concurrently = s.concurrently || is(token, "concurrently")
 	s.chain = s.chain || is(prev, "and") && is(token, "chain")
 	s.client = s.client || (is(prev, "from") || is(prev, "to")) && (is(token, "stdin") || is(token, "stdout"))
+}
+
+func (s *statement) inPrologue() bool {
+	first := s.head[0]
+	return first == "set" || first == "reset" || first == "show" || first == "lock"
+}
+
+// setsMode recognises SET TRANSACTION, and the settings that it stands for.
+func (s *statement) setsMode() bool {
+	name := s.head[1]
+	if name == "local" || name == "session" {
+		name = s.head[2]
+	}
+	return name == "transaction" || name == "transaction_isolation" || name == "transaction_read_only" || name == "transaction_deferrable"
 }
 
 func (s *statement) createsRoutine() bool {
@@ -116,7 +144,6 @@ var kinds = map[[2]string]sqltext.Kind{
 	{"begin"}: sqltext.Begin, {"start"}: sqltext.Begin,
 	{"commit"}: sqltext.End, {"end"}: sqltext.End, {"rollback"}: sqltext.End, {"abort"}: sqltext.End, {"prepare", "transaction"}: sqltext.End,
 	{"savepoint"}: sqltext.Savepoint, {"release"}: sqltext.Savepoint,
-	{"set", "transaction"}: sqltext.SetTransaction,
 
 	{"call"}: sqltext.MayCommit, {"do"}: sqltext.MayCommit, {"analyze"}: sqltext.MayCommit, {"analyse"}: sqltext.MayCommit,
 	{"cluster"}: sqltext.MayCommit, {"reindex"}: sqltext.MayCommit, {"discard"}: sqltext.MayCommit,
@@ -134,7 +161,11 @@ func (s *statement) classify() sqltext.Command {
 	switch first {
 	case "rollback":
 		if second == "to" || s.head[2] == "to" { // ROLLBACK [WORK | TRANSACTION] TO
-			return sqltext.Command{Kind: sqltext.Savepoint, Name: first}
+			return sqltext.Command{Kind: sqltext.Savepoint | sqltext.RollbackTo, Name: first}
+		}
+	case "set":
+		if s.setsMode() {
+			return sqltext.Command{Kind: sqltext.SetTransaction, Name: "set transaction"}
 		}
 	case "copy":
 		if s.client {

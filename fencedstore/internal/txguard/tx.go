@@ -1,0 +1,41 @@
+package txguard
+
+import (
+	"context"
+	"errors"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
+)
+
+var (
+	// ErrRolledBack is the cause of a Commit that sent no COMMIT.
+	ErrRolledBack = errors.New("the transaction was rolled back")
+	// ErrTxFailed is for [Tx.Guard]. It does not reach the caller.
+	ErrTxFailed = errors.New("the transaction has already failed")
+)
+
+// Position says what a transaction has run before a guard.
+type Position int
+
+const (
+	// AtStart is after nothing but statements of a prologue.
+	AtStart Position = iota
+	// AtTopLevel is after other statements, of which none was seen to set a savepoint. The guard
+	// must fail if a rollback to a savepoint could drop it.
+	AtTopLevel
+	// InSavepoint is after a savepoint. The [Tracker] repeats the guard after a rollback.
+	InSavepoint
+)
+
+// Tx is an open transaction that can be guarded. After an error it must be rolled back.
+type Tx interface {
+	// Guard keeps fs the newest claims of their resources until the transaction ends, or returns
+	// the refusal of package fencedstore. The fences are valid. It returns ErrTxFailed if the
+	// server, after an earlier error, refuses everything but a rollback.
+	Guard(ctx context.Context, fs Fences, at Position) error
+
+	// Restart makes way for next, if next must precede the guard's query. Only guards and
+	// prologues have run. Restart then begins the transaction anew, in the same mode but without
+	// a guard, and runs replay.
+	Restart(ctx context.Context, next sqltext.Prologue, replay []string) (restarted bool, err error)
+}

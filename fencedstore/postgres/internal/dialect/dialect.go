@@ -1,0 +1,71 @@
+// Package dialect implements [sqlwrap.Dialect] for pgx's driver, lib/pq and bun's pgdriver.
+package dialect
+
+import (
+	"database/sql/driver"
+	"reflect"
+	"sync"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
+)
+
+// Postgres is the dialect of one connector.
+type Postgres struct {
+	idle pgguard.IdleFunc
+
+	mu        sync.Mutex
+	lastReset time.Time // see replaces
+}
+
+// New returns the dialect of a connector whose transactions have the given idle timeout.
+func New(idle pgguard.IdleFunc) *Postgres { return &Postgres{idle: idle} }
+
+// Scan implements [sqlwrap.Dialect].
+func (*Postgres) Scan(query string) sqltext.Text { return sqlscan.Classify(query) }
+
+// CheckAutocommit implements [sqlwrap.Dialect].
+func (*Postgres) CheckAutocommit(text sqltext.Text) error { return pgguard.CheckAutocommit(text) }
+
+// ClassifyUnguarded implements [sqlwrap.Dialect].
+func (*Postgres) ClassifyUnguarded(err error) error { return pgerr.AsUnfencedError(err) }
+
+// NewSession implements [sqlwrap.Dialect]. The short cuts for pgx and lib/pq apply only to their
+// own connections, so that a wrapper in between sees every statement.
+func (p *Postgres) NewSession(conn *sqlwrap.Conn) sqlwrap.Session {
+	s := &session{dialect: p, conn: conn, opened: time.Now()}
+	s.open = s.openWith(conn.Run)
+	switch packageOf(conn.Driver()) {
+	case "github.com/jackc/pgx/v5/stdlib":
+		if pgxConn := pgxconn.FromDriver(conn.Driver()); pgxConn != nil {
+			return newPgxSession(s, pgxConn)
+		}
+	case "github.com/lib/pq":
+		s.open = s.openWith((&statementCache{conn: conn}).run)
+	}
+	return s
+}
+
+// packageOf tells drivers apart without importing them, which would register them.
+func packageOf(conn driver.Conn) string {
+	if t := reflect.TypeOf(conn); t.Kind() == reflect.Pointer {
+		return t.Elem().PkgPath()
+	}
+	return ""
+}
+
+// replaces reports whether a read-only session that was opened then should be replaced. After a
+// failover, new connections reach the new primary. If they are read-only too, they are kept for a while.
+func (p *Postgres) replaces(opened time.Time) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if time.Since(p.lastReset) > pgxconn.ResetEvery {
+		p.lastReset = time.Now()
+	}
+	return !opened.After(p.lastReset)
+}

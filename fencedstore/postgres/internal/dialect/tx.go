@@ -1,0 +1,97 @@
+package dialect
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"fmt"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+)
+
+// tx implements [sqlwrap.Tx].
+type tx struct {
+	pgguard.Guarder
+	session *session
+	inner   driver.Tx
+
+	lease       fencedstore.Lease // of the latest guard
+	lastSent    time.Time         // when the last statement was sent; zero until a fence is met
+	setsMode    bool              // a statement may have made the transaction read-only
+	maybeFailed bool              // a statement returned an error
+	failure     error             // why the server will answer COMMIT with a rollback
+	rolledBack  bool
+}
+
+// Guard implements [sqlwrap.Tx].
+func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) error {
+	t.lease = fs.Lease
+	err := t.Guarder.Guard(ctx, fs, at)
+	t.maybeFailed = t.maybeFailed || err != nil
+	return err
+}
+
+// Admit implements [sqlwrap.Tx].
+func (t *tx) Admit(_ context.Context, text sqltext.Text) error {
+	t.lastSent, t.setsMode = time.Now(), t.setsMode || text.Has(sqltext.SetTransaction)
+	return pgguard.CheckInTx(text, sql.ErrTxDone)
+}
+
+// Classify implements [sqlwrap.Tx]. The server itself refuses the statements after an error.
+func (t *tx) Classify(ctx context.Context, err error) error {
+	t.maybeFailed = true
+	if t.rolledBack {
+		err = t.session.checkReadOnly(ctx, err)
+	} else if pgerr.HasCode(err, pgerr.CodeReadOnly) && !t.ReadOnly && !t.setsMode {
+		t.session.discardReadOnly()
+		err = pgerr.AsReadOnly(err)
+	}
+	return pgerr.AsUnfencedError(err)
+}
+
+// Verify implements [sqlwrap.Tx]. In doubt it asks the server: pgdriver reports the COMMIT of a
+// failed transaction as a success, and an eviction looks like a lost reply, as does an idle
+// timeout to lib/pq.
+func (t *tx) Verify(ctx context.Context) error {
+	idle := cmp.Or(t.Idle(t.lease), pgsql.DefaultIdle)
+	if !t.maybeFailed && !txguard.LeaseOver(ctx) && time.Since(t.lastSent) <= idle/2 {
+		return nil
+	}
+	err := t.session.conn.Run(ctx, "select 1")
+	if pgerr.HasCode(err, pgerr.CodeFailedTransaction) {
+		t.failure = err
+		return nil
+	}
+	return err
+}
+
+// Commit implements [sqlwrap.Tx].
+func (t *tx) Commit() (unknown bool, err error) {
+	conn := pgxconn.FromDriver(t.session.conn.Driver())
+	pgxconn.ResetReplicated(conn)
+	err = t.inner.Commit()
+	switch {
+	case t.failure != nil && (err == nil || !pgerr.CommitRolledBack(err)):
+		return false, fmt.Errorf("postgres: %w: %w", txguard.ErrRolledBack, t.failure)
+	case err == nil && !t.lastSent.IsZero():
+		err = pgxconn.Replicated(conn)
+	}
+	if err == nil || pgerr.CommitRolledBack(err) {
+		return false, pgerr.AsUnfencedError(err)
+	}
+	return true, err
+}
+
+// Rollback implements [sqlwrap.Tx].
+func (t *tx) Rollback() error {
+	t.rolledBack = true
+	return t.inner.Rollback()
+}

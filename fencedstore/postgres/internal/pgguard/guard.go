@@ -1,0 +1,198 @@
+// Package pgguard guards a Postgres transaction of any client, and refuses statements that would
+// end the guard.
+package pgguard
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+)
+
+// Client sends statements in one transaction.
+type Client interface {
+	Run(ctx context.Context, sql string, args ...any) error
+	// QueryText returns the one value of a query without arguments.
+	QueryText(ctx context.Context, sql string) (string, error)
+}
+
+// PgxClient is the Client of a pgx.Tx.
+type PgxClient struct{ Tx pgx.Tx }
+
+// Run implements [Client].
+func (c PgxClient) Run(ctx context.Context, sql string, args ...any) error {
+	_, err := c.Tx.Exec(ctx, sql, args...)
+	return err
+}
+
+// QueryText implements [Client].
+func (c PgxClient) QueryText(ctx context.Context, sql string) (text string, err error) {
+	err = c.Tx.QueryRow(ctx, sql).Scan(&text)
+	return text, err
+}
+
+// RunFunc is the method Run of a [Client].
+type RunFunc func(ctx context.Context, sql string, args ...any) error
+
+// All runs statements in turn.
+func (run RunFunc) All(ctx context.Context, statements ...pgsql.Statement) error {
+	for _, st := range statements {
+		if err := run(ctx, st.SQL, st.Args...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// IdleFunc returns the idle timeout for a transaction under a lease, which may be nil. 0 is none.
+type IdleFunc func(fencedstore.Lease) time.Duration
+
+// GuardOpen guards a transaction of which nothing is known.
+func GuardOpen(ctx context.Context, run RunFunc, fs txguard.Fences, idle time.Duration) error {
+	return wrapError(ctx, fs, run.All(ctx, pgsql.GuardOutsideSavepoints(fs, idle)...))
+}
+
+// Guarder guards one transaction. It implements [txguard.Tx].
+type Guarder struct {
+	Client Client
+	Idle   IdleFunc
+	// ReadOnly says that the caller began the transaction read-only. Above read committed the guard
+	// locks a row, so the transaction must be writable until its guard has run.
+	ReadOnly bool
+
+	restarted bool   // the caller may have set other modes
+	isolation string // once it is known and final
+}
+
+var (
+	setReadOnly  = pgsql.Statement{SQL: "set transaction read only"}
+	setReadWrite = pgsql.Statement{SQL: "set transaction read write"}
+)
+
+// Opening returns the statements that follow the BEGIN of a writable transaction.
+func (g *Guarder) Opening(fs txguard.Fences) []pgsql.Statement {
+	statements := pgsql.Guard(fs, g.Idle(fs.Lease))
+	if g.ReadOnly {
+		statements = append(statements, setReadOnly)
+	}
+	return statements
+}
+
+// Guard implements [txguard.Tx].
+func (g *Guarder) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) error {
+	var err error
+	if at == txguard.AtStart {
+		err = g.guardAtStart(ctx, fs)
+	} else {
+		err = g.guardLate(ctx, fs, at)
+	}
+	switch {
+	case pgerr.HasCode(err, pgerr.CodeFailedTransaction):
+		return txguard.ErrTxFailed
+	case errors.Is(err, fencedstore.ErrInvalidArgument):
+		return err
+	}
+	return wrapError(ctx, fs, err)
+}
+
+func (g *Guarder) guardAtStart(ctx context.Context, fs txguard.Fences) error {
+	readOnly := g.ReadOnly
+	if g.restarted {
+		setting, err := g.Client.QueryText(ctx, "show transaction_read_only")
+		if err != nil {
+			return err
+		}
+		readOnly = setting == "on"
+	}
+	statements := pgsql.Guard(fs, g.Idle(fs.Lease))
+	if readOnly {
+		statements = slices.Concat([]pgsql.Statement{setReadWrite}, statements, []pgsql.Statement{setReadOnly})
+	}
+	return g.run(ctx, statements...)
+}
+
+func (g *Guarder) guardLate(ctx context.Context, fs txguard.Fences, at txguard.Position) (err error) {
+	if g.isolation == "" { // a failed transaction cannot be asked
+		if g.isolation, err = g.Client.QueryText(ctx, showIsolation); err != nil {
+			return err
+		}
+	}
+	guard := pgsql.GuardOutsideSavepoints
+	if at == txguard.InSavepoint {
+		guard = pgsql.Guard
+	}
+	err = g.run(ctx, guard(fs, g.Idle(fs.Lease))...)
+	// While the lease lasts, the claim that came after the snapshot is the holder's own.
+	ownClaim := pgerr.HasCode(err, pgerr.CodeSerialization) && fs.Lease != nil && fs.Lease.Remaining() > 0
+	if keepsSnapshot(g.isolation) && (ownClaim || pgerr.HasCode(err, pgerr.CodeNotClaimed)) {
+		return pgerr.Package.Invalid("transaction", fmt.Sprintf("is %s, and its snapshot is older than the claim of %v, so it cannot see what"+
+			" the last holder wrote: take the lock before beginning the transaction", g.isolation, fs.First()))
+	}
+	return err
+}
+
+const showIsolation = "show transaction_isolation"
+
+func keepsSnapshot(isolation string) bool {
+	return isolation == "repeatable read" || isolation == "serializable"
+}
+
+// Restart implements [txguard.Tx]. The guard's query takes the transaction's snapshot. After that
+// the server refuses other modes, and a table lock does not show what it waited for.
+func (g *Guarder) Restart(ctx context.Context, next sqltext.Prologue, replay []string) (restarted bool, err error) {
+	isolation, err := g.Client.QueryText(ctx, showIsolation)
+	switch {
+	case pgerr.HasCode(err, pgerr.CodeFailedTransaction):
+		return false, nil
+	case err != nil || !next.SetsMode && !keepsSnapshot(isolation):
+		return false, err
+	}
+	g.restarted, g.isolation = true, ""
+	statements := []pgsql.Statement{{SQL: "rollback and chain"}}
+	for _, sql := range replay {
+		statements = append(statements, pgsql.Statement{SQL: sql})
+	}
+	return true, g.run(ctx, statements...)
+}
+
+func (g *Guarder) run(ctx context.Context, statements ...pgsql.Statement) error {
+	return RunFunc(g.Client.Run).All(ctx, statements...)
+}
+
+func wrapError(ctx context.Context, fs txguard.Fences, err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case pgerr.HasCode(err, pgerr.CodeActiveTransaction):
+		return fmt.Errorf("%w: guard with %v: %w", pgerr.ErrSavepoint, fs.First(), err)
+	}
+	return pgerr.Wrap(ctx, "guard", fs.First(), AsGuardError(fs, err))
+}
+
+// BehindGuard reports whether err comes from a statement of the caller's, not from the
+// guard: pgx may have the server prepare a whole batch before any of it runs.
+func BehindGuard(err error) bool {
+	early, ok := errors.AsType[pgx.ErrPreprocessingBatch](err)
+	return ok && !pgsql.CallsGuard(early.SQL())
+}
+
+// AsGuardError converts err of the guard of fs. A refusal names the fence that the server refused.
+func AsGuardError(fs txguard.Fences, err error) error {
+	resource := pgerr.Constraint(err)
+	err = pgerr.AsSetupError(err)
+	for _, f := range fs.All {
+		if pgsql.EncodeResource(f.Resource) == resource {
+			return pgerr.AsFenceError(f, err)
+		}
+	}
+	return pgerr.AsFenceError(fs.First(), err)
+}
