@@ -3,50 +3,20 @@ package main
 import (
 	"context"
 	"errors"
-	"net"
-	"runtime"
 	"strconv"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/fenced-go/fenced/bench/internal/distant"
 	"github.com/fenced-go/fenced/bench/internal/rounds"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-const roundTrip = time.Millisecond
-
-// distantConn adds a round trip before each request. It spins, because timers take longer.
-type distantConn struct {
-	net.Conn
-	sending bool
-}
-
-func (c *distantConn) Write(b []byte) (int, error) {
-	for start := time.Now(); !c.sending && time.Since(start) < roundTrip; {
-		runtime.Gosched()
-	}
-	c.sending = true
-	return c.Conn.Write(b)
-}
-
-func (c *distantConn) Read(b []byte) (int, error) {
-	c.sending = false
-	return c.Conn.Read(b)
-}
-
-func dialDistant(ctx context.Context, network, addr string) (net.Conn, error) {
-	conn, err := new(net.Dialer).DialContext(ctx, network, addr)
-	if err != nil {
-		return nil, err
-	}
-	return &distantConn{Conn: conn}, nil
-}
-
 // set measures a free set of 100 names against one name, over a network with latency.
 func set(ctx context.Context, p *rounds.Program, addr string) (err error) {
-	rdb := redis.NewClient(&redis.Options{Addr: addr, Dialer: dialDistant})
+	rdb := redis.NewClient(&redis.Options{Addr: addr, Dialer: distant.Dial})
 	defer func() { err = errors.Join(err, rdb.Close()) }()
 	locker, err := fencedlock.New(rdb, nil)
 	if err != nil {
