@@ -62,11 +62,16 @@ func (j *jobs) variants() []rounds.Variant {
 
 // verify checks that every job has updated its row once.
 func (j *jobs) verify(ctx context.Context) error {
-	var got, want int
+	var want int
 	for _, n := range j.done {
 		want += n
 	}
-	if err := j.pool.QueryRow(ctx, "SELECT sum(balance) FROM account").Scan(&got); err != nil || got == want {
+	return verifyUpdates(ctx, j.pool, want)
+}
+
+func verifyUpdates(ctx context.Context, pool *pgxpool.Pool, want int) error {
+	var got int
+	if err := pool.QueryRow(ctx, "SELECT sum(balance) FROM account").Scan(&got); err != nil || got == want {
 		return err
 	}
 	return fmt.Errorf("%d jobs made %d updates", want, got)
@@ -82,12 +87,19 @@ func (j *jobs) fenced(ctx context.Context, row int) error {
 }
 
 func (j *jobs) setnx(ctx context.Context, row int) error {
-	name, token := lockName(row), rand.Text()
-	if ok, err := j.rdb.SetNX(ctx, name, token, fencedlock.DefaultTTL).Result(); !ok {
+	return withSetNX(ctx, j.rdb, lockName(row), func() error {
+		_, err := j.pool.Exec(ctx, updateSQL, row)
+		return err
+	})
+}
+
+// withSetNX calls fn under a plain Redis lock.
+func withSetNX(ctx context.Context, rdb *redis.Client, name string, fn func() error) error {
+	token := rand.Text()
+	if ok, err := rdb.SetNX(ctx, name, token, fencedlock.DefaultTTL).Result(); !ok {
 		return errors.Join(errHeld, err)
 	}
-	_, err := j.pool.Exec(ctx, updateSQL, row)
-	return errors.Join(err, unlock.Run(ctx, j.rdb, []string{name}, token).Err())
+	return errors.Join(fn(), unlock.Run(ctx, rdb, []string{name}, token).Err())
 }
 
 func (j *jobs) redsync(ctx context.Context, row int) error {

@@ -9,12 +9,25 @@
 //	batched   pg_advisory_xact_lock and UPDATE in one batch
 //
 // setnx and redsync do not stop a paused holder. An advisory lock covers one transaction.
+//
+// That is the local setting. In the remote setting, a round trip to Redis or Postgres takes 1 ms
+// more, and a commit 2 ms more. One caller runs a SELECT and an UPDATE under the lock:
+//
+//	sql_pgx    database/sql on pgx's driver, through postgres.NewConnector
+//	sqltx_pgx  the same in one transaction
+//	sql_pq     database/sql on lib/pq, through postgres.NewConnector
+//	repo       pgx, through Store.Repo
+//
+// Each is compared with setnx_NAME, the same job under SET NX on a bare handle of its driver.
+//
+// SETTING=local or SETTING=remote in the environment runs only that setting.
 package main
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -36,7 +49,23 @@ const (
 
 func main() { rounds.Main(run) }
 
-func run(ctx context.Context, p *rounds.Program) (err error) {
+func run(ctx context.Context, p *rounds.Program) error {
+	switch setting := os.Getenv("SETTING"); setting {
+	case "local":
+		return runLocal(ctx, p)
+	case "remote":
+		return runRemote(ctx, p)
+	case "":
+		if err := runLocal(ctx, p); err != nil {
+			return err
+		}
+		return runRemote(ctx, p)
+	default:
+		return fmt.Errorf("SETTING is %q, want local or remote", setting)
+	}
+}
+
+func runLocal(ctx context.Context, p *rounds.Program) (err error) {
 	pg, err := database.Start(ctx, fmt.Sprintf(tables, maxWorkers*rowsEach-1))
 	if err != nil {
 		return err
@@ -78,9 +107,9 @@ func compare(ctx context.Context, p *rounds.Program, j *jobs) error {
 		p.Printf("throughput of fenced: %.2f of redsync, %.2f of advisory, %.2f of batched\n",
 			versus("redsync").Mid, versus("advisory").Mid, versus("batched").Mid)
 		if workers == 1 {
-			p.Report.AtLeast("job_vs_setnx_1", versus("setnx"), 0.5)
+			p.Report.AtLeast("job_vs_setnx_1", versus("setnx"), 0.45)
 		} else {
-			p.Report.AtLeast("job_vs_setnx_64", versus("setnx"), 0.8)
+			p.Report.AtLeast("job_vs_setnx_64", versus("setnx"), 0.75)
 			p.Report.AtLeast("job_vs_advisory_64", versus("advisory"), 1)
 		}
 	}

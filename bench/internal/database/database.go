@@ -12,14 +12,14 @@ import (
 	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
-// Start starts a server with the default settings of Postgres, not those of the tests. Its
-// database postgres is migrated, and has run script.
-func Start(ctx context.Context, script string) (*testenv.Postgres, error) {
+// Start starts a server with the default settings of Postgres, not those of the tests, and then
+// settings, each as name=value. Its database postgres is migrated, and has run script.
+func Start(ctx context.Context, script string, settings ...string) (*testenv.Postgres, error) {
 	var args []string
-	for _, setting := range []string{
+	for _, setting := range append([]string{
 		"fsync=on", "full_page_writes=on", "synchronous_commit=on", "wal_level=replica",
 		"max_connections=100", "shared_buffers=128MB", "jit=on",
-	} {
+	}, settings...) {
 		args = append(args, "-c", setting)
 	}
 	server, err := testenv.StartPostgres(args...)
