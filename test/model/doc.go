@@ -12,6 +12,7 @@
 //	Restart  the same with nodes that come back empty, clocks that are off, and
 //	         time, which tells how long such a node has to keep from voting.
 //	Store    holders claim their fences at a store, whatever the lock hands out.
+//	         The store may crash, and lose what it has not flushed.
 //	Leader   leaders of any election choose their own fences.
 //
 // [Check] applies the rules about fences to a history of the real thing.

@@ -23,6 +23,18 @@ type Store struct {
 	Claims bool
 	// Holders: the store tells apart holders of one fence.
 	Holders bool
+	// Crashes is how often the store goes back to what it has flushed.
+	Crashes int
+	// AsyncClaims: a tenure's first claim returns before it is flushed.
+	AsyncClaims bool
+	// AsyncWrites: a write returns before it is flushed.
+	AsyncWrites bool
+	// Repeats: a fence may be claimed again while its holder works, by the holder, by
+	// another service, or by a request that is late. Such a claim is flushed.
+	Repeats bool
+	// Outer: holders write under the fence of an enclosing lock, which a guard skips
+	// if it is above the mark.
+	Outer bool
 }
 
 // Model is the protocol as steps.
@@ -43,6 +55,8 @@ type storeState struct {
 	value   uint8 // how often it was written
 	got     set   // tenures that were handed out
 	worked  set   // those that have read or written
+	disk    disk  // zero if no crash is to come
+	crashes uint8
 }
 
 // mark is the newest fence that the store knows. Its holder is 1 + the tenure.
@@ -80,9 +94,11 @@ func (m Store) steps(s storeState, occurs occurs) {
 		case holding:
 			m.read(s, i, occurs)
 			m.write(s, i, occurs)
+			m.repeat(s, i, occurs)
 		case over:
 		}
 	}
+	m.crash(s, occurs)
 	if int(s.losses) < m.Losses && s.counter > 0 {
 		s.losses++
 		s.counter = 0
@@ -139,6 +155,9 @@ func (m Store) claim(s storeState, i int, occurs occurs) {
 	switch {
 	case m.raises(s.mark, i, a.fence):
 		s.mark = mark{a.fence, number(i)}
+		if !m.AsyncClaims {
+			m.flush(&s)
+		}
 		broken = s.handOut(i)
 	case m.Floor:
 		text = Text{"%c claims %d, and is refused: the mark is %d", [3]uint8{letter(i), a.fence, s.mark.fence}}
@@ -163,7 +182,7 @@ func (m Store) same(at mark, i int, fence uint8) bool {
 func (m Store) guard(s *storeState, i int) bool {
 	fence := s.tenures[i].fence
 	if m.Claims {
-		return m.same(s.mark, i, fence)
+		return m.same(s.mark, i, fence) || m.Outer && fence > s.mark.fence
 	}
 	if !m.raises(s.mark, i, fence) {
 		return false
@@ -198,6 +217,9 @@ func (m Store) write(s storeState, i int, occurs occurs) {
 		broken |= NoLostUpdate
 	}
 	s.value++
+	if !m.AsyncWrites {
+		m.flush(&s)
+	}
 	s.worked.add(i)
 	a.at, a.read = over, 0
 	occurs(Step[storeState]{Text: Text{"%c writes under %d, accepted", [3]uint8{letter(i), a.fence}}, To: s, Breaks: broken})
