@@ -6,6 +6,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -18,6 +19,12 @@ type Handle struct {
 	Exec  func(ctx context.Context, sql string, args ...any) error
 	Scan  func(ctx context.Context, sql string, dest any) error
 	begin func(ctx context.Context, opts sql.TxOptions) (Handle, error)
+
+	// each calls fn with the first column of every row.
+	each func(ctx context.Context, sql string, fn func(id int64) error) error
+	// batch and nest are nil for database/sql. nest begins a nested transaction.
+	batch func(ctx context.Context, statements ...string) error
+	nest  func(ctx context.Context) (pgx.Tx, error)
 
 	commit, rollback func() error
 }
@@ -35,7 +42,60 @@ func pgxStatements(db fencedpg.DBTX) Handle {
 	return Handle{
 		Exec: func(ctx context.Context, sql string, args ...any) error { return errorOf(db.Exec(ctx, sql, args...)) },
 		Scan: func(ctx context.Context, sql string, dest any) error { return db.QueryRow(ctx, sql).Scan(dest) },
+		each: func(ctx context.Context, sql string, fn func(id int64) error) error {
+			rows, err := db.Query(ctx, sql)
+			if err != nil {
+				return err
+			}
+			defer rows.Close()
+			return eachRow(rows, len(rows.FieldDescriptions()), fn)
+		},
+		batch: func(ctx context.Context, statements ...string) error {
+			return db.SendBatch(ctx, batchOf(statements)).Close()
+		},
 	}
+}
+
+func batchOf(statements []string) *pgx.Batch {
+	b := &pgx.Batch{}
+	for _, statement := range statements {
+		b.Queue(statement)
+	}
+	return b
+}
+
+// rowReader is a *sql.Rows or a pgx.Rows.
+type rowReader interface {
+	Next() bool
+	Scan(dest ...any) error
+	Err() error
+}
+
+func eachRow(rows rowReader, columns int, fn func(id int64) error) error {
+	var id int64
+	dest := []any{&id}
+	for len(dest) < columns {
+		dest = append(dest, new(any))
+	}
+	for rows.Next() {
+		if err := rows.Scan(dest...); err != nil {
+			return err
+		}
+		if err := fn(id); err != nil {
+			return err
+		}
+	}
+	return rows.Err()
+}
+
+func pgxOptions(opts sql.TxOptions) (o pgx.TxOptions) {
+	if opts.Isolation != sql.LevelDefault {
+		o.IsoLevel = pgx.TxIsoLevel(strings.ToLower(opts.Isolation.String()))
+	}
+	if opts.ReadOnly {
+		o.AccessMode = pgx.ReadOnly
+	}
+	return o
 }
 
 type pgxPoolLike interface {
@@ -46,15 +106,9 @@ type pgxPoolLike interface {
 func pgxHandle(db pgxPoolLike) Handle {
 	h := pgxStatements(db)
 	h.begin = func(ctx context.Context, opts sql.TxOptions) (Handle, error) {
-		var o pgx.TxOptions
-		if opts.Isolation != sql.LevelDefault {
-			o.IsoLevel = pgx.TxIsoLevel(strings.ToLower(opts.Isolation.String()))
-		}
-		if opts.ReadOnly {
-			o.AccessMode = pgx.ReadOnly
-		}
-		tx, err := db.BeginTx(ctx, o)
+		tx, err := db.BeginTx(ctx, pgxOptions(opts))
 		in := pgxStatements(tx)
+		in.nest = func(ctx context.Context) (pgx.Tx, error) { return tx.Begin(ctx) }
 		in.commit, in.rollback = func() error { return tx.Commit(ctx) }, func() error { return tx.Rollback(ctx) }
 		return in, err
 	}
@@ -64,6 +118,7 @@ func pgxHandle(db pgxPoolLike) Handle {
 // sqlQuerier is a *sql.DB, a *sql.Conn or a *sql.Tx.
 type sqlQuerier interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 }
 
@@ -73,6 +128,15 @@ func sqlStatements(db sqlQuerier) Handle {
 			return errorOf(db.ExecContext(ctx, sql, args...))
 		},
 		Scan: func(ctx context.Context, sql string, dest any) error { return db.QueryRowContext(ctx, sql).Scan(dest) },
+		each: func(ctx context.Context, sql string, fn func(id int64) error) error {
+			rows, err := db.QueryContext(ctx, sql) //nolint:rowserrcheck // eachRow does
+			if err != nil {
+				return err
+			}
+			defer func() { _ = rows.Close() }()
+			columns, _ := rows.Columns()
+			return eachRow(rows, len(columns), fn)
+		},
 	}
 }
 
@@ -89,7 +153,11 @@ func sqlHandle(db *sql.DB) Handle {
 
 // InTx runs fn in a transaction of ctx.
 func (h Handle) InTx(ctx context.Context, fn func(tx Handle) error) error {
-	tx, err := h.begin(ctx, sql.TxOptions{})
+	return h.inTxOptions(ctx, sql.TxOptions{}, fn)
+}
+
+func (h Handle) inTxOptions(ctx context.Context, opts sql.TxOptions, fn func(tx Handle) error) error {
+	tx, err := h.begin(ctx, opts)
 	if err != nil {
 		return err
 	}
@@ -119,6 +187,52 @@ func Open(t *testing.T, d Driver, url string, strict bool) Client {
 	}
 	db, store := openWrapped(t, d, url, strict)
 	return Client{sqlHandle(db), t, d, url, db, store}
+}
+
+// with opens the database of w again, with options and with params added to its URL.
+func (w Client) with(params string, opts fencedpg.Options) Client {
+	w.T.Helper()
+	w.URL += params
+	if w.Driver == Repo {
+		store := newStore(w.T, w.URL, &opts)
+		w.Handle, w.Store = pgxHandle(store.RepoWith(&fencedpg.RepoOptions{AllowUnfenced: true})), store
+		return w
+	}
+	db, err := fencedpg.OpenSQL(w.Driver.Name, w.URL, &fencedpg.ConnectorOptions{IdleTimeout: opts.IdleTimeout})
+	check(w.T, err)
+	w.T.Cleanup(func() { _ = db.Close() })
+	store, err := fencedpg.NewSQL(db, &opts)
+	check(w.T, err)
+	w.Handle, w.DB, w.Store = sqlHandle(db), db, store
+	return w
+}
+
+// subtest runs test on the same database, before it returns.
+func (w Client) subtest(name string, test func(w Client)) {
+	w.T.Run(name, func(t *testing.T) {
+		sub := w
+		sub.T = t
+		test(sub)
+	})
+}
+
+// deadline returns a context for calls that hang if the wrapper is wrong.
+func (w Client) deadline() context.Context {
+	ctx, cancel := context.WithTimeout(w.T.Context(), within)
+	w.T.Cleanup(cancel)
+	return ctx
+}
+
+// within bounds every wait.
+const within = 20 * time.Second
+
+// mustBegin begins a transaction that ends with the test at the latest.
+func (w Client) mustBegin(ctx context.Context, opts sql.TxOptions) Handle {
+	w.T.Helper()
+	tx, err := w.begin(ctx, opts)
+	check(w.T, err)
+	w.T.Cleanup(func() { _ = tx.rollback() })
+	return tx
 }
 
 // Bare returns a Client on the same database and driver, without the wrapper. It keeps the Store.
@@ -172,4 +286,9 @@ func (w Client) WantBalance(want int64) {
 	if err := w.Scan(w.T.Context(), ReadBalance, &got); err != nil || got != want {
 		w.T.Errorf("got a balance of %d, %v, want %d", got, err, want)
 	}
+}
+
+func (w Client) resetBalance() {
+	w.T.Helper()
+	check(w.T, w.Exec(w.T.Context(), "UPDATE account SET balance = 100 WHERE id = 7"))
 }

@@ -1,0 +1,110 @@
+package wrappertest
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/url"
+	"sync/atomic"
+
+	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
+)
+
+const readOnlyByDefault = "&default_transaction_read_only=on"
+
+func readOnlySessionRefusesWrites(w Client) {
+	ctx, _ := w.lock(w.deadline(), "r", 1)
+	readOnly := w.with(readOnlyByDefault, fencedpg.Options{})
+	ways := readOnly.waysToSend(ctx, PayOne)
+	if readOnly.Bare().waysToSend(ctx, "UPDATE account SET balance = balance")["transaction"]() == nil {
+		delete(ways, "transaction") // lib/pq itself begins READ WRITE
+	}
+	if w.DB != nil {
+		ways["prepared"] = func() error { return PayPrepared(ctx, readOnly.DB) }
+	}
+	for name, send := range ways {
+		if err := send(); sqlState(err) != "25006" {
+			w.T.Errorf("%s: got %v, want 25006", name, err)
+		}
+	}
+	w.WantBalance(100)
+}
+
+// counted opens database through a relay that counts connections.
+func (w Client) counted(database string) (Client, *atomic.Int64) {
+	w.T.Helper()
+	u, err := url.Parse(database)
+	check(w.T, err)
+	ctx := w.T.Context()
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
+	check(w.T, err)
+	w.T.Cleanup(func() { _ = listener.Close() })
+	upstream, count := u.Host, new(atomic.Int64)
+	go func() {
+		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
+			count.Add(1)
+			go forward(ctx, client, upstream)
+		}
+	}()
+	u.Host = listener.Addr().String()
+	return Open(w.T, w.Driver, u.String(), false), count
+}
+
+func forward(ctx context.Context, client net.Conn, upstream string) {
+	defer func() { _ = client.Close() }()
+	server, err := new(net.Dialer).DialContext(ctx, "tcp", upstream)
+	if err != nil {
+		return
+	}
+	go func() { _, _ = io.Copy(server, client); _ = server.Close() }()
+	_, _ = io.Copy(client, server)
+}
+
+// wantConnectionsKept makes ten calls of each kind on a new handle, and passes their errors to verify.
+func (w Client) wantConnectionsKept(ctx context.Context, database string, verify func(w Client, err error)) {
+	for name, call := range map[string]func(h Handle) error{
+		"read":  func(h Handle) error { return h.Scan(ctx, ReadBalance, new(int64)) },
+		"write": func(h Handle) error { return h.Exec(ctx, PayOne) },
+		"transaction": func(h Handle) error {
+			return h.inTxOptions(ctx, repeatableRead, func(tx Handle) error { return tx.Scan(ctx, ReadBalance, new(int64)) })
+		},
+	} {
+		w.subtest(name, func(w Client) {
+			w, connections := w.counted(database)
+			if err := w.Exec(w.T.Context(), "SELECT 1"); err != nil {
+				w.T.Fatal(err)
+			}
+			for range 10 {
+				verify(w, call(w.Handle))
+			}
+			if got := connections.Load() - 1; got > 3 {
+				w.T.Errorf("ten calls opened %d new connections, want at most 3", got)
+			}
+		})
+	}
+}
+
+func readOnlySessionsAreKept(w Client) {
+	ctx, _ := w.lock(w.T.Context(), "r", 1)
+	w.wantConnectionsKept(ctx, w.URL+readOnlyByDefault, func(w Client, err error) {
+		if err != nil && sqlState(err) != "25006" && !errors.Is(err, fencedpg.ErrReadOnly) {
+			w.T.Fatalf("got %v, want success or a refusal as read-only", err)
+		}
+	})
+}
+
+func standbyConnectionsAreKept(shared Client) {
+	t, primary := shared.T, testenv.NewPrimary(shared.T)
+	testdb.Migrate(t, primary.DirectURL("postgres"))
+	primary.Do(t, "postgres", schema+"INSERT INTO account VALUES (7, 100)")
+	w := Open(t, shared.Driver, primary.DirectURL("postgres"), false)
+	ctx, _ := w.lock(t.Context(), "r", 1)
+	w.wantConnectionsKept(ctx, testenv.NewStandby(t, primary).DirectURL("postgres"), func(w Client, err error) {
+		if !errors.Is(err, fencedpg.ErrReadOnly) {
+			w.T.Fatalf("got %v, want ErrReadOnly", err)
+		}
+	})
+}
