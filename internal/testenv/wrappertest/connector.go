@@ -37,7 +37,7 @@ func digest(ctx context.Context, db *sql.DB, query string) (string, error) {
 	return fmt.Sprintf("%d rows, %x", n, hash.Sum(nil)), rows.Err()
 }
 
-// series has about 1 KiB a row: 2000 rows are more than the connector buffers.
+// series has about 1 KiB a row.
 func series(n int) string {
 	return fmt.Sprintf("SELECT n, n::text::bytea AS b, 1.5::numeric(4,2) AS d, NULL AS z, lpad(n::text, 1000)::varchar(1000) FROM generate_series(1, %d) n", n)
 }
@@ -67,7 +67,7 @@ func queryThatWritesCommitsOrSaysWhyNot(w Client) {
 			w.T.Errorf("%d rows: got %v, want the constraint's error", n, err)
 		}
 		row := w.DB.QueryRowContext(ctx, "WITH paid AS ("+PayOne+") SELECT lpad FROM ("+series(n)+") s")
-		w.WantBalance(99) // the small result is committed already, the large one not yet
+		w.WantBalance(int64(99 - i)) // committed before the first row
 		check(w.T, row.Scan(new(string)))
 		w.WantBalance(int64(99 - i))
 	}

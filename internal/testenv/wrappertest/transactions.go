@@ -53,7 +53,7 @@ func fenceThatJoinsAnOpenTransactionGuardsIt(w Client) {
 			})
 		}
 		w.Want("stale", careless(stale, PayOne), fencedstore.ErrStale)
-		w.Want("in a savepoint", careless(held, "SAVEPOINT s"), fencedpg.ErrSavepoint)
+		w.Want("stale in a savepoint", careless(stale, "SAVEPOINT s"), fencedstore.ErrStale)
 		if careless(held, "COMMIT") == nil {
 			w.T.Error("after a COMMIT as text: got no error")
 		}
