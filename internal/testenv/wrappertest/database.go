@@ -22,6 +22,10 @@ CREATE TABLE entry (
 );`
 
 var accounts = testenv.Template{Prepare: func(url string) error {
+	return migrateAndRun(url, schema+"INSERT INTO account VALUES (7, 100)")
+}}
+
+func migrateAndRun(url, script string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	db, err := sql.Open("pgx", url)
@@ -32,9 +36,9 @@ var accounts = testenv.Template{Prepare: func(url string) error {
 	if _, err := migrate.Up(ctx, db); err != nil {
 		return err
 	}
-	_, err = db.ExecContext(ctx, schema+"INSERT INTO account VALUES (7, 100)")
+	_, err = db.ExecContext(ctx, script)
 	return err
-}}
+}
 
 // Database returns the URL of a migrated database in which account 7 has 100.
 func Database(tb testing.TB) string {

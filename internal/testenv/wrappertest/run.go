@@ -5,6 +5,10 @@
 // To add a case, write a func(Client) and list it in cases, or in sqlCases if it needs a *sql.DB.
 // [Client.Bare] gives the same driver without the wrapper. A case that needs a Locker or an ORM
 // belongs in test/drivers.
+//
+// The files parity*.go run the same calls on a bare and a wrapped handle, and compare all that a
+// caller can see. To cover another use, add a row to parity_operations.go. The deliberate
+// exceptions are in parity_differences.go.
 package wrappertest
 
 import (
@@ -45,6 +49,7 @@ var cases = map[string]func(Client){
 	"LoopOverAWriteMayUpdateItsRows":                      loopOverAWriteMayUpdateItsRows,
 	"LostCommitIsUnknownAndNeverRetried":                  lostCommitIsUnknownAndNeverRetried,
 	"PausedTransactionOfAWrapperEndsAfterIdleTimeout":     pausedTransactionOfAWrapperEndsAfterIdleTimeout,
+	"RandomSequencesDoWhatTheyDoOnTheBareHandle":          randomSequencesDoWhatTheyDoOnTheBareHandle,
 	"ReadOnlySessionRefusesWrites":                        readOnlySessionRefusesWrites,
 	"ReadOnlySessionsAreKept":                             readOnlySessionsAreKept,
 	"RefusalOfAReleasedLockSaysSo":                        refusalOfAReleasedLockSaysSo,
@@ -61,6 +66,7 @@ var cases = map[string]func(Client){
 	"TransactionModesWorkUnderTheGuard":                   transactionModesWorkUnderTheGuard,
 	"TransactionOfALostLockIsEvicted":                     transactionOfALostLockIsEvicted,
 	"UnfencedWriteToAProtectedTableIsErrNoFence":          unfencedWriteToAProtectedTableIsErrNoFence,
+	"WrappedHandleDoesWhatTheBareOneDoes":                 wrappedHandleDoesWhatTheBareOneDoes,
 	"WrappersWorkWithOtherServerSettingsAndBehindAPooler": wrappersWorkWithOtherServerSettingsAndBehindAPooler,
 	"WriteIsCommittedBeforeItsFirstRow":                   writeIsCommittedBeforeItsFirstRow,
 }
