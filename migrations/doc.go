@@ -23,8 +23,9 @@
 // DEFAULT PRIVILEGES gives away is taken back. docs/postgres-setup.md lists the grants for
 // each feature.
 //
-// Migration 5 grants its functions to the roles that may claim at that time, and migration 6
-// grants fencedstore.marks to those that may call holders. fencedstore.evict needs the
+// Migration 5 grants its functions to the roles that may claim at that time, migration 6
+// grants fencedstore.marks to those that may call holders, and migration 7 grants
+// protect_by_except_inserts to those that may call protect_by. fencedstore.evict needs the
 // schema's owner to be a member of pg_signal_backend.
 //
 // # Protecting tables in a migration
@@ -32,6 +33,7 @@
 //	SET lock_timeout = '2s'; -- at most 5 s, see below
 //	SELECT fencedstore.protect('stock', 'stock');
 //	SELECT fencedstore.protect_by('invoice', 'tenant', 'tenant/', p_warn => true);
+//	SELECT fencedstore.protect_by_except_inserts('balance', 'account', 'account/');
 //	SELECT fencedstore.unprotect('stock');
 //	SELECT fencedstore.fence_rows('account');
 //
@@ -47,4 +49,5 @@
 // mark: older holders would be let in again. Stop all holders first. Going down from
 // 00002_protect leaves every table unprotected; from 00003_rows, the columns stay; from
 // 00004_once, the record of the keys that are done is lost; from later ones, nothing.
+// Tables that exempt inserts keep doing so below 00007_inserts.
 package migrations

@@ -146,15 +146,19 @@ func (r *report) checkTables(ctx context.Context, store *postgres.Store) error {
 		add(fencedlock.Notice, "no table is protected, so only code that guards itself is fenced", "SELECT fencedstore.protect('TABLE', 'NAME')")
 	}
 	for _, t := range tables {
+		protected := t.Name + " is protected"
+		if t.ExemptInserts {
+			protected += " except for inserts"
+		}
 		switch {
 		case t.Disabled:
 			add(fencedlock.Critical, t.Name+" has a disabled fence trigger", "protect it again")
 		case t.OnTrial:
 			add(fencedlock.Warning, t.Name+" is on trial, and accepts stale writes", "read fencedstore.warnings, then protect it without p_warn")
 		case t.Removable:
-			add(fencedlock.Notice, t.Name+" is protected, but this role can undo that", "run jobs as a role that does not own it and lacks TRIGGER on it")
+			add(fencedlock.Notice, protected+", but this role can undo that", "run jobs as a role that does not own it and lacks TRIGGER on it")
 		default:
-			add(fencedlock.Notice, t.Name+" is protected", "")
+			add(fencedlock.Notice, protected, "")
 		}
 	}
 	return err

@@ -118,6 +118,8 @@ func TestMigrateAndCheck(t *testing.T) {
 	s.sql(`create table a (v int) partition by list (v); create table a1 partition of a default; create table b (v int);
 		select fencedstore.protect('a', 'warn'), fencedstore.protect_by('b', 'v', 'b/', p_warn => true)`)
 	s.want("fenced check", 0, "b is on trial.*a is protected.*a1 is protected")
+	s.sql("create table c (v int); select fencedstore.protect_by_except_inserts('c', 'v', 'c/')")
+	s.want("fenced check", 0, "c is protected except for inserts")
 	s.sql("alter table a1 disable trigger all")
 	s.redis.Do(t, "CONFIG", "SET", "maxmemory", "1gb", "maxmemory-policy", "allkeys-lru")
 	s.want("fenced check", 1, "critical eviction.*critical tables .Postgres.: a1 has a disabled")

@@ -64,6 +64,8 @@ type ProtectedTable struct {
 	Disabled bool
 	// Removable says that the connected role could replace or drop the triggers.
 	Removable bool
+	// ExemptInserts says that new rows need no fence: see [ProtectOptions].
+	ExemptInserts bool
 }
 
 // ProtectedTables lists the protected tables and partitions by name. It needs no rights.

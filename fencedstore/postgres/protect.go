@@ -44,6 +44,12 @@ type ProtectOptions struct {
 	// statement_timeout, shorten it. Zero means DefaultProtectTimeout; the least is a
 	// millisecond.
 	LockTimeout time.Duration
+	// ExemptInserts lets new rows into a table of ProtectBy without a fence, for resources that
+	// nobody has locked yet. That covers INSERT, COPY, and the rows that an upsert or a MERGE
+	// inserts; the rows that they update or delete are still checked. A holder can then no longer
+	// rely on a row staying absent. It needs schema 7 ([ErrSchema]), and is an
+	// [fencedstore.ErrInvalidArgument] in every other call.
+	ExemptInserts bool
 }
 
 // Protect makes a table belong to a resource as a whole: from now on the database refuses
@@ -75,6 +81,9 @@ func Protect(ctx context.Context, db Execer, table, resource string, opts *Prote
 	if err != nil {
 		return err
 	}
+	if p.ExemptInserts {
+		return pkg.Invalid("opts", "has ExemptInserts, which only ProtectBy knows")
+	}
 	return protect.Alter(ctx, db, pgerr.Call("protect "+table), pgsql.Protect(table, resource, p, wait))
 }
 
@@ -82,7 +91,7 @@ func Protect(ctx context.Context, db Execer, table, resource string, opts *Prote
 // of a row's resource is prefix followed by the row's value of column, which is text, an
 // integer or a uuid; NULL counts as empty. An UPDATE needs guards for the row's resource
 // before and after the change. TRUNCATE is always refused, a statement that matches no
-// row never.
+// row never. [ProtectOptions].ExemptInserts lets new rows in without a fence.
 //
 // Rows that move to another partition are checked one by one, before the move. If the
 // partition key has a type with operators of its own, every updated row is checked in
@@ -106,7 +115,11 @@ func ProtectBy(ctx context.Context, db Execer, table, column, prefix string, opt
 	if err != nil {
 		return err
 	}
-	return protect.Alter(ctx, db, pgerr.Call("protect "+table), pgsql.ProtectBy(table, column, prefix, p, wait))
+	err = protect.Alter(ctx, db, pgerr.Call("protect "+table), pgsql.ProtectBy(table, column, prefix, p, wait))
+	if p.ExemptInserts && protect.LacksFunction(err) {
+		return fmt.Errorf("%w (%w)", &SchemaError{Want: pgerr.ExemptInsertsSchema}, err)
+	}
+	return err
 }
 
 // Unprotect undoes [Protect] and [ProtectBy]. A table that is not protected
@@ -123,7 +136,7 @@ func Unprotect(ctx context.Context, db Execer, table string, opts *ProtectOption
 // resolve checks the arguments that all calls with ProtectOptions have, and fills in the defaults.
 func (opts *ProtectOptions) resolve(db Execer, table string) (p pgsql.Protection, wait time.Duration, err error) {
 	if opts != nil {
-		p, wait = pgsql.Protection{WarnOnly: opts.WarnOnly, Always: opts.Always}, opts.LockTimeout
+		p, wait = pgsql.Protection{WarnOnly: opts.WarnOnly, Always: opts.Always, ExemptInserts: opts.ExemptInserts}, opts.LockTimeout
 	}
 	switch wait = cmp.Or(wait, DefaultProtectTimeout); {
 	case guard.IsNil(db):
@@ -139,7 +152,7 @@ func (opts *ProtectOptions) resolve(db Execer, table string) (p pgsql.Protection
 // lockTimeoutOnly is resolve for calls that know no other option.
 func (opts *ProtectOptions) lockTimeoutOnly(db Execer, table string) (time.Duration, error) {
 	p, wait, err := opts.resolve(db, table)
-	if err == nil && (p.WarnOnly || p.Always) {
+	if err == nil && p != (pgsql.Protection{}) {
 		err = pkg.Invalid("opts", "has a field that only Protect and ProtectBy know")
 	}
 	return wait, err

@@ -118,6 +118,8 @@ const (
 	TakeoverSchema = 5
 	// InspectSchema has the function marks.
 	InspectSchema = 6
+	// ExemptInsertsSchema has the function protect_by_except_inserts.
+	ExemptInsertsSchema = 7
 )
 
 // SchemaError is an [ErrSchema].

@@ -4,6 +4,8 @@ package protect
 
 import (
 	"context"
+	"errors"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -47,4 +49,11 @@ func Alter(ctx context.Context, db Execer, call pgerr.Call, st pgsql.Statement) 
 		})
 	}
 	return call.WrapCommit(ctx, err, !inTx)
+}
+
+// LacksFunction reports whether err of [Alter] says that the function or its schema is missing. A
+// table name with an unknown schema has the same SQLSTATE, so the server's text has to name ours.
+func LacksFunction(err error) bool {
+	pg, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && (pg.Code == pgerr.CodeNoFunction || pg.Code == pgerr.CodeNoSchema) && strings.Contains(pg.Message, "fencedstore")
 }
