@@ -1,14 +1,12 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
-	"fmt"
 	"time"
 
-	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/admin"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
-	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 )
 
 // Evict ends the server sessions that have a guarded transaction open on the
@@ -29,14 +27,16 @@ import (
 // ErrInvalidFence. An ErrUnknownOutcome means that the answer did not arrive; evicting
 // again is safe.
 func (s *Store) Evict(ctx context.Context, resource string) ([]int32, error) {
-	if err := fencedstore.ValidateResource(resource); err != nil {
-		return nil, err
-	}
-	return admin.Evict(ctx, s.db, resource)
+	return admin.Evict(ctx, admin.Pgx(s.db), resource)
+}
+
+// Evict is [Store.Evict].
+func (s *SQLStore) Evict(ctx context.Context, resource string) ([]int32, error) {
+	return admin.Evict(ctx, admin.SQL(s.handle), resource)
 }
 
 // DefaultForgetMax is the default of [ForgetOptions].Max.
-const DefaultForgetMax = 1000
+const DefaultForgetMax = admin.MaxForget // 1000
 
 // ErrNumbering says that a fence cannot be forgotten because it does not come
 // from a clock. Nothing was forgotten. See [ForgetOptions].
@@ -77,20 +77,19 @@ type ForgetOptions struct {
 // if its wait for a standby was cancelled: a failover may then bring the marks back.
 // Calling again does no harm.
 func (s *Store) Forget(ctx context.Context, age time.Duration, opts *ForgetOptions) (int64, error) {
-	var o ForgetOptions
-	if opts != nil {
-		o = *opts
+	return forget(ctx, admin.Pgx(s.db), age, opts)
+}
+
+// Forget is [Store.Forget].
+func (s *SQLStore) Forget(ctx context.Context, age time.Duration, opts *ForgetOptions) (int64, error) {
+	return forget(ctx, admin.SQL(s.handle), age, opts)
+}
+
+func forget(ctx context.Context, db admin.Client, age time.Duration, opts *ForgetOptions) (int64, error) {
+	if opts == nil {
+		opts = &ForgetOptions{}
 	}
-	if o.Max == 0 {
-		o.Max = DefaultForgetMax
-	}
-	switch {
-	case age < time.Hour:
-		return 0, pkg.Invalid("age", fmt.Sprintf("is %v, less than an hour", age))
-	case o.Max < 0 || o.Max > DefaultForgetMax:
-		return 0, pkg.Invalid("Max", fmt.Sprintf("is %d, not between 1 and %d", o.Max, DefaultForgetMax))
-	}
-	return admin.ChangeMarks(ctx, s.db, "forget", pgsql.Forget(age, o.Max, o.OneCounter))
+	return admin.Forget(ctx, db, age, cmp.Or(opts.Max, DefaultForgetMax), opts.OneCounter)
 }
 
 // Raise makes every fence below id stale, on all resources, and returns how many marks it lifted.
@@ -101,8 +100,10 @@ func (s *Store) Forget(ctx context.Context, age time.Duration, opts *ForgetOptio
 // It waits up to a minute for guarded transactions, and new ones wait for it. The role needs
 // EXECUTE on fencedstore.raise. After an unknown outcome, call it again.
 func (s *Store) Raise(ctx context.Context, id int64) (int64, error) {
-	if id < 0 || id >= 1<<62 {
-		return 0, pkg.Invalid("id", "must be from 0 to 2^62 - 1")
-	}
-	return admin.ChangeMarks(ctx, s.db, "raise", pgsql.Raise(id))
+	return admin.Raise(ctx, admin.Pgx(s.db), id)
+}
+
+// Raise is [Store.Raise]. A driver's own timeout can end its wait sooner: pgdriver's is 10 s by default.
+func (s *SQLStore) Raise(ctx context.Context, id int64) (int64, error) {
+	return admin.Raise(ctx, admin.SQL(s.handle), id)
 }

@@ -14,11 +14,11 @@ import (
 // changes nothing; call it at start-up. The other methods report what is missing less
 // clearly. What [Store.CheckEviction] finds goes to Options.Logger.
 func (s *Store) Check(ctx context.Context) error {
-	if err := admin.Check(ctx, admin.PgxScan(s.db)); err != nil {
+	if err := admin.Check(ctx, admin.Pgx(s.db)); err != nil {
 		return err
 	}
 	if s.opts.ClaimDB != nil {
-		if err := admin.Check(ctx, admin.PgxScan(s.opts.ClaimDB)); err != nil {
+		if err := admin.Check(ctx, admin.Pgx(s.opts.ClaimDB)); err != nil {
 			return fmt.Errorf("in Options.ClaimDB: %w", err)
 		}
 	}
@@ -33,12 +33,12 @@ func (s *Store) Check(ctx context.Context) error {
 // A Store is safe without eviction, but a successor then waits for Options.IdleTimeout.
 // [Store.Check] therefore logs this error as a warning, and does not return it.
 func (s *Store) CheckEviction(ctx context.Context) error {
-	return admin.CheckEviction(ctx, admin.PgxScan(s.claimDB()))
+	return admin.CheckEviction(ctx, admin.Pgx(s.claimDB()))
 }
 
 // Check is [Store.Check].
 func (s *SQLStore) Check(ctx context.Context) error {
-	if err := admin.Check(ctx, admin.SQLScan(s.handle)); err != nil {
+	if err := admin.Check(ctx, admin.SQL(s.handle)); err != nil {
 		return err
 	}
 	s.opts.warnIfCannotEvict(ctx, s.CheckEviction)
@@ -47,7 +47,7 @@ func (s *SQLStore) Check(ctx context.Context) error {
 
 // CheckEviction is [Store.CheckEviction].
 func (s *SQLStore) CheckEviction(ctx context.Context) error {
-	return admin.CheckEviction(ctx, admin.SQLScan(s.handle))
+	return admin.CheckEviction(ctx, admin.SQL(s.handle))
 }
 
 // warnIfCannotEvict logs the error of check, unless eviction is off.

@@ -2,15 +2,9 @@ package postgres
 
 import (
 	"context"
-	"fmt"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
-	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
-	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
-	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/admin"
 )
 
 // Mark is what the database knows about one resource.
@@ -39,19 +33,12 @@ type Session struct {
 // Inspect returns the marks of resources, in their order and in one round trip. It needs schema 6
 // ([ErrSchema]) and EXECUTE on fencedstore.marks ([ErrRights]).
 func (s *Store) Inspect(ctx context.Context, resources ...string) ([]Mark, error) {
-	for _, resource := range resources {
-		if err := fencedstore.ValidateResource(resource); err != nil {
-			return nil, err
-		}
-	}
-	marks, err := pgxconn.QueryAll(ctx, s.db, pgsql.Marks(resources), pgx.RowTo[Mark])
-	if pgerr.HasCode(err, pgerr.CodeNoFunction) || pgerr.HasCode(err, pgerr.CodeNoSchema) {
-		return nil, &SchemaError{Want: pgerr.InspectSchema}
-	}
-	if err != nil {
-		return nil, fmt.Errorf("postgres: inspect: %w", pgerr.AsSetupError(err))
-	}
-	return marks, nil
+	return admin.Inspect[Mark](ctx, admin.Pgx(s.db), resources)
+}
+
+// Inspect is [Store.Inspect].
+func (s *SQLStore) Inspect(ctx context.Context, resources ...string) ([]Mark, error) {
+	return admin.Inspect[Mark](ctx, admin.SQL(s.handle), resources)
 }
 
 // ProtectedTable is a table with the triggers of [Protect] or [ProtectBy].
@@ -70,9 +57,10 @@ type ProtectedTable struct {
 
 // ProtectedTables lists the protected tables and partitions by name. It needs no rights.
 func (s *Store) ProtectedTables(ctx context.Context) ([]ProtectedTable, error) {
-	tables, err := pgxconn.QueryAll(ctx, s.db, pgsql.Statement{SQL: pgsql.ProtectedTables}, pgx.RowToStructByPos[ProtectedTable])
-	if err != nil {
-		return nil, fmt.Errorf("postgres: list protected tables: %w", err)
-	}
-	return tables, nil
+	return admin.ProtectedTables[ProtectedTable](ctx, admin.Pgx(s.db))
+}
+
+// ProtectedTables is [Store.ProtectedTables].
+func (s *SQLStore) ProtectedTables(ctx context.Context) ([]ProtectedTable, error) {
+	return admin.ProtectedTables[ProtectedTable](ctx, admin.SQL(s.handle))
 }

@@ -80,6 +80,7 @@ var sqlCases = map[string]func(Client){
 	"FenceInATransactionBegunAsTextIsRefused": fenceInATransactionBegunAsTextIsRefused,
 	"GuardedRowsAreThoseOfTheDriver":          guardedRowsAreThoseOfTheDriver,
 	"HandleBuiltOnTheDriverIsGuarded":         handleBuiltOnTheDriverIsGuarded,
+	"OperatorsCallsAreThoseOfStore":           operatorsCallsAreThoseOfStore,
 	"PreparedStatementIsGuarded":              preparedStatementIsGuarded,
 	"QueryThatWritesCommitsOrSaysWhyNot":      queryThatWritesCommitsOrSaysWhyNot,
 	"ReadOnlySessionsAreReplaced":             readOnlySessionsAreReplaced,

@@ -1,5 +1,5 @@
 // Package admin has the operators' calls: it checks the schema and the rights, evicts holders, and
-// changes many marks at once.
+// changes many marks at once. Each call is written once, over a [Client] for pgx or database/sql.
 package admin
 
 import (
@@ -8,28 +8,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
-	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 )
-
-// ScanFunc reads the one row of a query, with any client.
-type ScanFunc func(ctx context.Context, sql string, dest ...any) error
-
-// PgxScan returns the ScanFunc of db.
-func PgxScan(db pgxconn.Sender) ScanFunc {
-	return func(ctx context.Context, sql string, dest ...any) error {
-		return pgxconn.QueryRow(ctx, db, pgsql.Statement{SQL: sql}, dest...)
-	}
-}
-
-// SQLScan returns the ScanFunc of h.
-func SQLScan(h *sqlwrap.Handle) ScanFunc {
-	return func(ctx context.Context, sql string, dest ...any) error {
-		return h.DB.QueryRowContext(h.Unguarded(ctx), sql).Scan(dest...)
-	}
-}
 
 const checkCall pgerr.Call = "check"
 
@@ -42,19 +23,19 @@ var baseFunctions = []string{"version", "claim", "guard", "guard_many", "holders
 var takeoverFunctions = []string{"claim_many", "take_over", "evict_older", "terminate"}
 
 // Check reports whether the schema, the rights and the session allow claims and guards.
-func Check(ctx context.Context, scan ScanFunc) error {
+func Check(ctx context.Context, db Client) error {
 	if err := pgerr.Package.CheckContext(ctx); err != nil {
 		return checkCall.Wrap(ctx, err)
 	}
 	var c catalogue
-	if err := c.read(ctx, scan); err != nil {
+	if err := c.read(ctx, db); err != nil {
 		return fmt.Errorf("postgres: check: %w", err)
 	}
 	if err := c.verdict(); err != nil {
 		return err
 	}
 	var version int
-	if err := scan(ctx, pgsql.Version, &version); err != nil {
+	if err := queryRow(ctx, db, pgsql.Statement{SQL: pgsql.Version}, &version); err != nil {
 		return fmt.Errorf("postgres: check: %w", err)
 	}
 	if version < pgerr.BaseSchema {
@@ -64,12 +45,12 @@ func Check(ctx context.Context, scan ScanFunc) error {
 }
 
 // CheckEviction reports whether claims can end the transactions of paused holders.
-func CheckEviction(ctx context.Context, scan ScanFunc) error {
+func CheckEviction(ctx context.Context, db Client) error {
 	if err := pgerr.Package.CheckContext(ctx); err != nil {
 		return checkCall.Wrap(ctx, err)
 	}
 	var c catalogue
-	if err := c.read(ctx, scan); err != nil {
+	if err := c.read(ctx, db); err != nil {
 		return checkCall.Wrap(ctx, err)
 	}
 	if !slices.Contains(c.functions, "take_over") {
@@ -80,7 +61,7 @@ func CheckEviction(ctx context.Context, scan ScanFunc) error {
 	}
 	var owner, unreachable string
 	var mayExecute bool
-	if err := scan(ctx, pgsql.UnreachableRoles, &owner, &mayExecute, &unreachable); err != nil {
+	if err := queryRow(ctx, db, pgsql.Statement{SQL: pgsql.UnreachableRoles}, &owner, &mayExecute, &unreachable); err != nil {
 		return checkCall.Wrap(ctx, err)
 	}
 	if unreachable == "" {
@@ -99,9 +80,9 @@ type catalogue struct {
 	functions, executable   []string
 }
 
-func (c *catalogue) read(ctx context.Context, scan ScanFunc) error {
+func (c *catalogue) read(ctx context.Context, db querier) error {
 	var functions, executable string
-	err := scan(ctx, pgsql.Catalogue, &c.role, &c.readOnly, &c.schema, &c.usage, &functions, &executable)
+	err := queryRow(ctx, db, pgsql.Statement{SQL: pgsql.Catalogue}, &c.role, &c.readOnly, &c.schema, &c.usage, &functions, &executable)
 	c.functions, c.executable = strings.Split(functions, "\n"), strings.Split(executable, "\n")
 	return err
 }

@@ -7,24 +7,26 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
-	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 )
 
 // Evict ends the sessions that guard resource, and returns their process IDs.
-func Evict(ctx context.Context, db pgxconn.DB, resource string) ([]int32, error) {
+func Evict(ctx context.Context, db Client, resource string) ([]int32, error) {
+	if err := fencedstore.ValidateResource(resource); err != nil {
+		return nil, err
+	}
 	call := pgerr.Call(fmt.Sprintf("evict from %q", resource))
-	conn, err := pgxconn.Acquire(ctx, db)
+	conn, err := acquire(ctx, db)
 	if err != nil {
 		return nil, call.Wrap(ctx, err)
 	}
-	defer conn.Release()
+	defer conn.release()
 	var pids []int32
-	switch err = pgxconn.QueryRow(ctx, conn, pgsql.Evict(resource), &pids); {
+	switch err = conn.query(ctx, pgsql.Evict(resource), func(r row) error { return scanJSON(r, &pids) }); {
 	case err == nil:
 		return pids, nil
 	case pgerr.HasCode(err, pgerr.CodePrivilege):
 		return nil, explainEvictRights(ctx, conn, err)
-	case pgerr.NotCommitted(err, conn.Sent()):
+	case pgerr.NotCommitted(err, conn.sent()):
 		return nil, call.Wrap(ctx, pgerr.AsSetupError(err))
 	}
 	return nil, call.Wrap(ctx, &fencedstore.UnknownOutcomeError{Op: "evict", Err: err})
@@ -32,12 +34,12 @@ func Evict(ctx context.Context, db pgxconn.DB, resource string) ([]int32, error)
 
 // explainEvictRights adds to err what to grant, if a GRANT would help. If the function's owner
 // lacks the right, the server's error names that role.
-func explainEvictRights(ctx context.Context, conn *pgxconn.Conn, err error) error {
+func explainEvictRights(ctx context.Context, conn querier, err error) error {
 	var c catalogue
 	var rights *pgerr.RightsError
 	if _, owner := pgerr.SQLState(err); owner != "" {
 		rights = &pgerr.RightsError{Role: owner, Missing: []string{"pg_signal_backend"}}
-	} else if c.read(ctx, PgxScan(conn)) == nil {
+	} else if c.read(ctx, conn) == nil {
 		rights = c.missingRights("evict")
 	}
 	if rights == nil {

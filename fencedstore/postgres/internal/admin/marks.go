@@ -3,24 +3,43 @@ package admin
 import (
 	"context"
 	"fmt"
+	"time"
 
-	"github.com/jackc/pgx/v5"
-
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
-	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 )
 
-// ChangeMarks commits st, which returns how many marks it changed.
-func ChangeMarks(ctx context.Context, db pgxconn.DB, call pgerr.Call, st pgsql.Statement) (changed int64, err error) {
-	conn, err := pgxconn.Acquire(ctx, db)
+// MaxForget is the most marks that fencedstore.forget deletes in one call.
+const MaxForget = 1000
+
+// Forget deletes up to limit marks that are older than age, and returns their number.
+func Forget(ctx context.Context, db Client, age time.Duration, limit int, oneCounter bool) (int64, error) {
+	switch {
+	case age < time.Hour:
+		return 0, pgerr.Package.Invalid("age", fmt.Sprintf("is %v, less than an hour", age))
+	case limit < 1 || limit > MaxForget:
+		return 0, pgerr.Package.Invalid("Max", fmt.Sprintf("is %d, not between 1 and %d", limit, MaxForget))
+	}
+	return changeMarks(ctx, db, "forget", pgsql.Forget(age, limit, oneCounter))
+}
+
+// Raise lifts all marks to id, or above the clock for 0, and returns how many it lifted.
+func Raise(ctx context.Context, db Client, id int64) (int64, error) {
+	if id < 0 || id >= 1<<62 {
+		return 0, pgerr.Package.Invalid("id", "must be from 0 to 2^62 - 1")
+	}
+	return changeMarks(ctx, db, "raise", pgsql.Raise(id))
+}
+
+// changeMarks commits st, which returns how many marks it changed.
+func changeMarks(ctx context.Context, db Client, call pgerr.Call, st pgsql.Statement) (changed int64, err error) {
+	conn, err := acquire(ctx, db)
 	if err != nil {
 		return 0, call.Wrap(ctx, err)
 	}
-	defer conn.Release()
-	sent, err := conn.InOwnTx(ctx, func(tx pgx.Tx) error {
-		return pgerr.AsSetupError(tx.QueryRow(ctx, st.SQL, st.Args...).Scan(&changed))
-	})
+	defer conn.release()
+	sent, err := conn.commit(ctx, st, &changed)
 	switch {
 	case pgerr.HasCode(err, pgerr.CodeNumbering):
 		return 0, fmt.Errorf("%w: %w", pgerr.ErrNumbering, err)
@@ -28,4 +47,21 @@ func ChangeMarks(ctx context.Context, db pgxconn.DB, call pgerr.Call, st pgsql.S
 		return 0, call.WrapCommit(ctx, err, sent)
 	}
 	return changed, nil
+}
+
+// Inspect returns the marks of resources, each decoded from the JSON of [pgsql.Marks].
+func Inspect[Mark any](ctx context.Context, db Client, resources []string) ([]Mark, error) {
+	for _, resource := range resources {
+		if err := fencedstore.ValidateResource(resource); err != nil {
+			return nil, err
+		}
+	}
+	marks, err := queryAll(ctx, db, pgsql.Marks(resources), scanJSON[Mark])
+	if pgerr.HasCode(err, pgerr.CodeNoFunction) || pgerr.HasCode(err, pgerr.CodeNoSchema) {
+		return nil, &pgerr.SchemaError{Want: pgerr.InspectSchema}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("postgres: inspect: %w", pgerr.AsSetupError(err))
+	}
+	return marks, nil
 }

@@ -29,9 +29,12 @@ select (table owner)::regrole::text, (table owner) in (select oid from actor), c
    and not exists (select from actor a where a.rolsuper
                        or not r.rolsuper and (pg_has_role(a.oid, r.oid, 'usage') or pg_has_role(a.oid, 'pg_signal_backend', 'usage')))`
 
-// Evict ends the sessions that guard resource, and returns their process IDs.
+// OwnModes are the modes of a transaction that changes marks, whatever the session's defaults are.
+const OwnModes = "set transaction isolation level read committed, read write"
+
+// Evict ends the sessions that guard resource, and returns their process IDs as JSON.
 func Evict(resource string) Statement {
-	return statement("select fencedstore.evict($1::text)", EncodeResource(resource))
+	return statement("select to_json(fencedstore.evict($1::text))", EncodeResource(resource))
 }
 
 // Marks returns a row of JSON for each of resources.

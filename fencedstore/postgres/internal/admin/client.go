@@ -1,0 +1,72 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+)
+
+// Client is a database behind pgx or database/sql. Its statements are not guarded, whatever
+// fences their context carries. Callers have checked that the context is not nil.
+type Client interface {
+	querier
+	// acquire takes one connection. An error means that nothing was sent.
+	acquire(ctx context.Context) (conn, error)
+}
+
+type querier interface {
+	// query calls each for every row of st, and reads to the end of the reply.
+	query(ctx context.Context, st pgsql.Statement, each func(row) error) error
+}
+
+type conn interface {
+	querier
+	// commit scans the one row of st in a READ COMMITTED transaction, and commits. It replaces a
+	// session that cannot write. sent says that an error may hide a commit.
+	commit(ctx context.Context, st pgsql.Statement, dest ...any) (sent bool, err error)
+	// sent reports whether a query that failed may have reached the server.
+	sent() bool
+	release()
+}
+
+type row interface{ Scan(dest ...any) error }
+
+// queryRow scans st, which returns exactly one row.
+func queryRow(ctx context.Context, q querier, st pgsql.Statement, dest ...any) error {
+	return q.query(ctx, st, func(r row) error { return r.Scan(dest...) })
+}
+
+// queryAll scans all rows of st.
+func queryAll[T any](ctx context.Context, q querier, st pgsql.Statement, scan func(row, *T) error) ([]T, error) {
+	if err := pgerr.Package.CheckContext(ctx); err != nil {
+		return nil, err
+	}
+	all := []T{}
+	err := q.query(ctx, st, func(r row) error {
+		all = append(all, *new(T))
+		return scan(r, &all[len(all)-1])
+	})
+	if err != nil {
+		return nil, err
+	}
+	return all, nil
+}
+
+// scanJSON decodes a row whose one column is JSON, which unlike an array every driver can read.
+func scanJSON[T any](r row, dest *T) error {
+	var text string
+	if err := r.Scan(&text); err != nil {
+		return err
+	}
+	return json.Unmarshal([]byte(text), dest)
+}
+
+// acquire takes one connection of db, unless ctx is nil or has ended.
+func acquire(ctx context.Context, db Client) (conn, error) {
+	if err := pgerr.Package.CheckContext(ctx); err != nil {
+		return nil, err
+	}
+	return db.acquire(ctx)
+}

@@ -1,0 +1,143 @@
+package admin
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+)
+
+// SQL returns the Client of h.
+func SQL(h *sqlwrap.Handle) Client { return sqlClient{h} }
+
+type sqlClient struct{ handle *sqlwrap.Handle }
+
+func (c sqlClient) query(ctx context.Context, st pgsql.Statement, each func(row) error) error {
+	return querySQL(c.handle.Unguarded(ctx), c.handle.DB, st, each)
+}
+
+func (c sqlClient) acquire(ctx context.Context) (conn, error) {
+	acquired, err := c.handle.DB.Conn(c.handle.Unguarded(ctx))
+	if err != nil {
+		return nil, withContextErr(ctx, err)
+	}
+	return &sqlConn{c.handle, acquired}, nil
+}
+
+// sqlConn is an sql.Conn, on which database/sql never repeats a statement.
+type sqlConn struct {
+	handle *sqlwrap.Handle
+	conn   *sql.Conn
+}
+
+func (c *sqlConn) query(ctx context.Context, st pgsql.Statement, each func(row) error) error {
+	return querySQL(c.handle.Unguarded(ctx), c.conn, st, each)
+}
+
+func (c *sqlConn) commit(ctx context.Context, st pgsql.Statement, dest ...any) (sent bool, err error) {
+	ctx = c.handle.Unguarded(ctx)
+	tx, err := c.beginWritable(ctx)
+	if err != nil {
+		return false, withContextErr(ctx, err)
+	}
+	defer func() { _ = tx.Rollback() }()
+	if err := querySQL(ctx, tx, st, func(r row) error { return r.Scan(dest...) }); err != nil {
+		return false, pgerr.AsSetupError(err)
+	}
+	if err := ctx.Err(); err != nil {
+		return false, err
+	}
+	if err := tx.Commit(); err != nil {
+		return !pgerr.CommitRolledBack(err), withContextErr(ctx, err)
+	}
+	return true, c.withPgxConn(pgxconn.Replicated)
+}
+
+// beginWritable is begin, and passes over the pool's dead connections and those to a standby.
+func (c *sqlConn) beginWritable(ctx context.Context) (*sql.Tx, error) {
+	for others := c.handle.DB.Stats().OpenConnections; ; others-- {
+		tx, err := c.begin(ctx)
+		if pgerr.MayBeReadOnly(err) {
+			err = pgerr.AsReadOnly(err)
+		} else if !errors.Is(err, driver.ErrBadConn) {
+			return tx, err
+		}
+		_ = c.conn.Raw(func(any) error { return driver.ErrBadConn }) // closes the connection for good
+		if others == 0 {
+			return nil, err
+		}
+		next, connErr := c.handle.DB.Conn(ctx)
+		if connErr != nil {
+			return nil, errors.Join(err, connErr)
+		}
+		c.conn = next
+	}
+}
+
+// begin sets the transaction's modes by a statement, because sql.TxOptions cannot say READ WRITE.
+func (c *sqlConn) begin(ctx context.Context) (*sql.Tx, error) {
+	_ = c.withPgxConn(func(conn *pgx.Conn) error { pgxconn.ResetReplicated(conn); return nil })
+	tx, err := c.conn.BeginTx(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	for _, st := range []pgsql.Statement{{SQL: pgsql.OwnModes}, pgsql.LimitIdle(pgsql.Timeout(ctx, pgsql.OwnIdle))} {
+		if _, err := tx.ExecContext(ctx, st.SQL, st.Args...); err != nil {
+			_ = tx.Rollback()
+			return nil, err
+		}
+	}
+	return tx, nil
+}
+
+// withPgxConn calls fn with the pgx connection, or with nil for other drivers.
+func (c *sqlConn) withPgxConn(fn func(*pgx.Conn) error) error {
+	return c.conn.Raw(func(raw any) error { return fn(pgxconn.FromDriver(sqlwrap.DriverConn(raw))) })
+}
+
+func (*sqlConn) sent() bool { return true }
+
+func (c *sqlConn) release() { _ = c.conn.Close() }
+
+// sqlQuerier is a *sql.DB, a *sql.Conn or a *sql.Tx.
+type sqlQuerier interface {
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
+}
+
+func querySQL(ctx context.Context, q sqlQuerier, st pgsql.Statement, each func(row) error) error {
+	rows, err := q.QueryContext(ctx, st.SQL, st.Args...)
+	if err != nil {
+		return withContextErr(ctx, err)
+	}
+	defer func() { _ = rows.Close() }()
+	for rows.Next() {
+		if err := each(rows); err != nil {
+			return withContextErr(ctx, err)
+		}
+	}
+	return withContextErr(ctx, rows.Err())
+}
+
+// withContextErr makes err, which may be nil, match the error of a context that has ended, as pgx
+// does. lib/pq reports only the server's cancellation, and pgdriver a timeout of its socket.
+func withContextErr(ctx context.Context, err error) error {
+	if err == nil {
+		return nil
+	}
+	if deadline, ok := ctx.Deadline(); ok && !time.Now().Before(deadline) {
+		<-ctx.Done() // the socket's timer may fire first
+	}
+	if ctx.Err() == nil || errors.Is(err, ctx.Err()) {
+		return err
+	}
+	return fmt.Errorf("%w (%w)", err, ctx.Err())
+}
