@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -92,7 +93,8 @@ func (r *report) checkPostgres(ctx context.Context, s *servers) error {
 	if err := s.connectPostgres(ctx); err != nil {
 		return err
 	}
-	store, err := postgres.New(s.pool, &postgres.Options{DisableEviction: true}) // or Check logs what we report
+	// Check would log what this command reports.
+	store, err := postgres.New(s.pool, &postgres.Options{DisableEviction: true, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return err
 	}
@@ -108,7 +110,7 @@ func (r *report) checkPostgres(ctx context.Context, s *servers) error {
 	default:
 		r.checkOptionalFunctions(ctx, store)
 	}
-	return errors.Join(r.checkDurability(ctx, s), r.checkTables(ctx, store))
+	return errors.Join(r.checkDurability(ctx, store), r.checkTables(ctx, store))
 }
 
 func (r *report) checkOptionalFunctions(ctx context.Context, store *postgres.Store) {
@@ -123,16 +125,10 @@ func (r *report) checkOptionalFunctions(ctx context.Context, store *postgres.Sto
 	}
 }
 
-func (r *report) checkDurability(ctx context.Context, s *servers) error {
-	const query = `select current_setting('fsync') = 'off', current_setting('synchronous_standby_names') = '' and exists (select from pg_stat_replication)`
-	var noFsync, async bool
-	err := s.pool.QueryRow(ctx, query).Scan(&noFsync, &async)
-	if noFsync {
-		r.add(inPostgres, fencedlock.Warning, "persistence", "fsync is off, so a power loss can lose claims", "set fsync = on")
-	}
-	if async {
-		r.add(inPostgres, fencedlock.Warning, "replicas", "replication is asynchronous, so a failover can lose claims",
-			"set synchronous_standby_names, or run fenced raise after each failover")
+func (r *report) checkDurability(ctx context.Context, store *postgres.Store) error {
+	findings, err := store.CheckDurability(ctx)
+	for _, f := range findings {
+		r.add(inPostgres, fencedlock.Warning, f.Name, f.Text, f.Advice)
 	}
 	return err
 }

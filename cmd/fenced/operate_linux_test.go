@@ -114,6 +114,8 @@ func TestMigrateAndCheck(t *testing.T) {
 	s.want("fenced check", 0, "migrations are pending")
 	s.want("fenced migrate up && fenced migrate up", 0, "^applied +00005.*up to date")
 	s.want("fenced check --json", 0, `"name":"persistence".*"remedy".*no table is protected`)
+	s.want("fenced check 2>&1 >/dev/null", 0, "^$")
+	s.want("fenced check", 0, "warning +persistence .Postgres.: fsync is off, so a power loss can lose claims\n +remedy: set fsync = on\n")
 
 	s.sql(`create table a (v int) partition by list (v); create table a1 partition of a default; create table b (v int);
 		select fencedstore.protect('a', 'warn'), fencedstore.protect_by('b', 'v', 'b/', p_warn => true)`)

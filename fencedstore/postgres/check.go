@@ -12,7 +12,8 @@ import (
 // this code ([ErrSchema]), the role has the rights it needs ([ErrRights]), and the
 // session can write ([ErrReadOnly]). The error texts name the command to run. Check
 // changes nothing; call it at start-up. The other methods report what is missing less
-// clearly. What [Store.CheckEviction] finds goes to Options.Logger.
+// clearly. What [Store.CheckEviction] and [Store.CheckDurability] find goes to
+// Options.Logger, and is no error.
 func (s *Store) Check(ctx context.Context) error {
 	if err := admin.Check(ctx, admin.Pgx(s.db)); err != nil {
 		return err
@@ -23,6 +24,7 @@ func (s *Store) Check(ctx context.Context) error {
 		}
 	}
 	s.opts.warnIfCannotEvict(ctx, s.CheckEviction)
+	s.opts.warnIfNotDurable(ctx, s.CheckDurability)
 	return nil
 }
 
@@ -36,18 +38,43 @@ func (s *Store) CheckEviction(ctx context.Context) error {
 	return admin.CheckEviction(ctx, admin.Pgx(s.claimDB()))
 }
 
+// Finding is a warning of [Store.CheckDurability].
+type Finding struct {
+	// Name is what was looked at, in a word that never changes: persistence or replicas.
+	Name string
+	// Text states the finding, Advice what to do about it.
+	Text, Advice string
+}
+
+// CheckDurability returns the settings with which the server can lose a claim that it has
+// committed, and so let an older holder in again: fsync is off, or standbys are connected and
+// synchronous_standby_names is empty. It cannot see a standby that is disconnected.
+//
+// It needs no schema and no grant. An error means that the settings could not be read: an
+// [ErrRights] where pg_stat_replication was revoked. [Store.Check] logs the findings and the
+// error as warnings, and returns neither.
+func (s *Store) CheckDurability(ctx context.Context) ([]Finding, error) {
+	return admin.CheckDurability[Finding](ctx, admin.Pgx(s.claimDB()))
+}
+
 // Check is [Store.Check].
 func (s *SQLStore) Check(ctx context.Context) error {
 	if err := admin.Check(ctx, admin.SQL(s.handle)); err != nil {
 		return err
 	}
 	s.opts.warnIfCannotEvict(ctx, s.CheckEviction)
+	s.opts.warnIfNotDurable(ctx, s.CheckDurability)
 	return nil
 }
 
 // CheckEviction is [Store.CheckEviction].
 func (s *SQLStore) CheckEviction(ctx context.Context) error {
 	return admin.CheckEviction(ctx, admin.SQL(s.handle))
+}
+
+// CheckDurability is [Store.CheckDurability].
+func (s *SQLStore) CheckDurability(ctx context.Context) ([]Finding, error) {
+	return admin.CheckDurability[Finding](ctx, admin.SQL(s.handle))
 }
 
 // warnIfCannotEvict logs the error of check, unless eviction is off.
@@ -57,5 +84,16 @@ func (opts *Options) warnIfCannotEvict(ctx context.Context, check func(context.C
 	}
 	if err := check(ctx); err != nil {
 		opts.logger().WarnContext(ctx, "postgres: a paused holder may block its successor until IdleTimeout", slog.Any("err", err))
+	}
+}
+
+// warnIfNotDurable logs the findings of check, or its error.
+func (opts *Options) warnIfNotDurable(ctx context.Context, check func(context.Context) ([]Finding, error)) {
+	findings, err := check(ctx)
+	if err != nil {
+		opts.logger().WarnContext(ctx, "postgres: cannot tell whether claims are durable", slog.Any("err", err))
+	}
+	for _, f := range findings {
+		opts.logger().WarnContext(ctx, "postgres: "+f.Text, slog.String("name", f.Name), slog.String("advice", f.Advice))
 	}
 }

@@ -29,6 +29,9 @@ select (table owner)::regrole::text, (table owner) in (select oid from actor), c
    and not exists (select from actor a where a.rolsuper
                        or not r.rolsuper and (pg_has_role(a.oid, r.oid, 'usage') or pg_has_role(a.oid, 'pg_signal_backend', 'usage')))`
 
+// Durability returns whether fsync is off, and whether there are standbys but none is synchronous.
+const Durability = `select current_setting('fsync') = 'off', current_setting('synchronous_standby_names') = '' and exists (select from pg_stat_replication)`
+
 // OwnModes are the modes of a transaction that changes marks, whatever the session's defaults are.
 const OwnModes = "set transaction isolation level read committed, read write"
 

@@ -1,0 +1,34 @@
+package admin
+
+import (
+	"context"
+
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+)
+
+// finding has the fields of postgres.Finding, which documents them.
+type finding = struct{ Name, Text, Advice string }
+
+// CheckDurability returns the settings with which the server can lose a committed claim.
+func CheckDurability[F ~finding](ctx context.Context, db Client) ([]F, error) {
+	const call pgerr.Call = "check durability"
+	if err := pgerr.Package.CheckContext(ctx); err != nil {
+		return nil, call.Wrap(ctx, err)
+	}
+	var noFsync, async bool
+	if err := queryRow(ctx, db, pgsql.Statement{SQL: pgsql.Durability}, &noFsync, &async); err != nil {
+		return nil, call.Wrap(ctx, pgerr.AsSetupError(err))
+	}
+	var findings []F
+	if noFsync {
+		findings = append(findings, F{Name: "persistence", Text: "fsync is off, so a power loss can lose claims", Advice: "set fsync = on"})
+	}
+	if async {
+		findings = append(findings, F{
+			Name: "replicas", Text: "replication is asynchronous, so a failover can lose claims",
+			Advice: "set synchronous_standby_names, or run fenced raise after each failover",
+		})
+	}
+	return findings, nil
+}
