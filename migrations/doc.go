@@ -3,8 +3,9 @@
 // It imports nothing but the standard library.
 //
 // Package migrations/migrate applies it with goose, safely from many processes at once.
-// Other tools take plain SQL without the Down parts from [UpFS] or [UpSQL]. All ways give
-// the same schema, and each can continue where another stopped.
+// Other tools take plain SQL without the Down parts from [UpFS] or [UpSQL], and sql-migrate
+// from [SQLMigrateFS] or [SQLMigrateScript]. All ways give the same schema, and each can
+// continue where another stopped.
 //
 // With psql, in the folder of these files (it skips the Down parts, and what is applied):
 //

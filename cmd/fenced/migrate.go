@@ -22,14 +22,22 @@ func newMigrate(s *servers) *cobra.Command {
 	cmd.AddCommand(
 		newMigrationSteps(s, "up", "Apply the pending migrations", migrate.Up),
 		newMigrationSteps(s, "status", "List the migrations, applied or pending", migrate.Status),
-		&cobra.Command{
-			Use: "sql", Short: "Print the migrations as one up-only script", Args: cobra.NoArgs,
-			RunE: func(*cobra.Command, []string) error {
-				_, err := os.Stdout.WriteString(migrations.UpSQL())
-				return err
-			},
-		},
+		newMigrationScript(),
 	)
+	return cmd
+}
+
+func newMigrationScript() *cobra.Command {
+	cmd := &cobra.Command{Use: "sql", Short: "Print the migrations as one up-only script", Args: cobra.NoArgs}
+	annotate := cmd.Flags().Bool("sql-migrate", false, "add the annotations that rubenv/sql-migrate needs")
+	cmd.RunE = func(*cobra.Command, []string) error {
+		script := migrations.UpSQL
+		if *annotate {
+			script = migrations.SQLMigrateScript
+		}
+		_, err := os.Stdout.WriteString(script())
+		return err
+	}
 	return cmd
 }
 

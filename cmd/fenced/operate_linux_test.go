@@ -102,6 +102,13 @@ func TestRaiseAndForget(t *testing.T) {
 	s.want("fenced status 99", 0, "2500, no claim on record")
 }
 
+func TestScriptForSQLMigrateOnlyAddsAnnotations(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	s.want("fenced migrate sql --sql-migrate | sed -n 1,2p", 0, `^-- \+migrate Up\n-- \+migrate StatementBegin\n$`)
+	s.want("fenced migrate sql --sql-migrate | grep -v '^-- +migrate ' | diff - <(fenced migrate sql)", 0, "^$")
+}
+
 func TestMigrateAndCheck(t *testing.T) {
 	t.Parallel()
 	s, server := newShell(t), testenv.SharedPostgres(t)

@@ -1,0 +1,58 @@
+package drivers_test
+
+import (
+	"database/sql"
+	"net/http"
+	"strings"
+	"testing"
+
+	sqlmigrate "github.com/rubenv/sql-migrate"
+
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/migrations"
+	"github.com/fenced-go/fenced/migrations/migrate"
+)
+
+func emptyDatabase(t *testing.T) *sql.DB {
+	t.Helper()
+	db, err := sql.Open("postgres", testenv.Database(t))
+	check(t, err)
+	t.Cleanup(func() { _ = db.Close() })
+	return db
+}
+
+// functionsOf returns the text and the rights of the schema's functions. sql-migrate drops
+// lines that look like comments, also inside a function.
+func functionsOf(t *testing.T, db *sql.DB) (text string) {
+	t.Helper()
+	check(t, db.QueryRowContext(t.Context(), `SELECT string_agg(concat(pg_get_functiondef(oid), proacl), '' ORDER BY proname)
+		FROM pg_proc WHERE pronamespace = 'fencedstore'::regnamespace`).Scan(&text))
+	return text
+}
+
+func TestSQLMigrateInstallsTheSchema(t *testing.T) {
+	t.Parallel()
+	reference := emptyDatabase(t)
+	_, err := migrate.Up(t.Context(), reference)
+	check(t, err)
+	script, err := sqlmigrate.ParseMigration("1_fenced.sql", strings.NewReader(migrations.SQLMigrateScript()))
+	check(t, err)
+	for name, source := range map[string]sqlmigrate.MigrationSource{
+		"files":  sqlmigrate.HttpFileSystemMigrationSource{FileSystem: http.FS(migrations.SQLMigrateFS())},
+		"script": sqlmigrate.MemoryMigrationSource{Migrations: []*sqlmigrate.Migration{script}},
+	} {
+		db, set := emptyDatabase(t), sqlmigrate.MigrationSet{TableName: "fenced_migrations"}
+		// Going down only forgets the record, so the second Up meets an installed schema.
+		for _, direction := range []sqlmigrate.MigrationDirection{sqlmigrate.Up, sqlmigrate.Down, sqlmigrate.Up} {
+			if n, err := set.ExecContext(t.Context(), db, "postgres", source, direction); n == 0 || err != nil {
+				t.Fatalf("%s: got %d migrations, %v", name, n, err)
+			}
+			if functionsOf(t, db) != functionsOf(t, reference) {
+				t.Errorf("%s: the functions differ from those of migrate.Up", name)
+			}
+		}
+		if steps, err := migrate.Up(t.Context(), db); len(steps) != 0 || err != nil {
+			t.Errorf("%s: Up: got %v, %v, want nothing to do", name, steps, err)
+		}
+	}
+}
