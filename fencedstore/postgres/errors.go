@@ -3,23 +3,62 @@ package postgres
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 )
 
+// The internal packages make errors of the types in this file, and cannot import them.
+func init() {
+	pgerr.New = pgerr.Constructors{
+		Busy:     func(b pgerr.Busy) error { return (*BusyError)(&b) },
+		Callback: func(err error) error { return &CallbackError{Err: err} },
+		Rights:   func(role string, missing []string) error { return &RightsError{Role: role, Missing: missing} },
+		Schema:   func(have, want int) error { return &SchemaError{Have: have, Want: want} },
+		NoSchema: func(want int) error { return &SchemaError{Want: want, absent: true} },
+		Unfenced: func(resource string, err error) error { return &UnfencedError{Resource: resource, Err: err} },
+	}
+}
+
 // ErrBusy says that a claim gave up waiting: a guarded transaction of an older holder did not
 // end. Nothing was claimed. For details, use [errors.As] with *[BusyError].
 var ErrBusy = pgerr.ErrBusy
 
-// BusyError is an [ErrBusy]. It has these fields:
-//
-//	Fence    fencedstore.Fence // the fence that was not claimed
-//	PIDs     []int32           // the server processes in the way, oldest transaction first; may be empty
-//	Prepared []string          // prepared transactions in the way, which only ROLLBACK PREPARED ends
-//	Err      error             // the server's error
-//	EvictErr error             // the ErrRights or ErrSchema that kept the claim from evicting, or nil
-type BusyError = pgerr.BusyError
+// BusyError is an [ErrBusy].
+type BusyError struct {
+	// Fence is the one that was not claimed.
+	Fence fencedstore.Fence
+	// PIDs are the server processes that were in the way just after the timeout, the
+	// oldest transaction first. It is empty when they had gone by then.
+	PIDs []int32
+	// Prepared are the names of transactions that were in the way after PREPARE
+	// TRANSACTION. They belong to no process any more: [Store.Evict] does not end
+	// them, ROLLBACK PREPARED does.
+	Prepared []string
+	// Err is the server's error.
+	Err error
+	// EvictErr is the [ErrRights] or [ErrSchema] that kept the claim from evicting, or nil.
+	EvictErr error
+}
+
+func (e *BusyError) Error() string {
+	text := fmt.Sprintf("postgres: claim of %v: older guarded transactions did not end, server processes %v", e.Fence, e.PIDs)
+	if len(e.Prepared) > 0 {
+		text += fmt.Sprintf(", prepared transactions %q", e.Prepared)
+	}
+	if e.EvictErr != nil {
+		text += "; cannot evict: " + e.EvictErr.Error()
+	}
+	return text
+}
+
+// Is makes errors.Is(e, ErrBusy) true.
+func (e *BusyError) Is(target error) bool { return target == ErrBusy }
+
+// Unwrap returns the server's error.
+func (e *BusyError) Unwrap() error { return e.Err }
 
 // ErrPoolExhausted says that a claim's context ended while all connections were in use.
 // Nothing was sent. If their users wait for locks, the claim needs a pool of its own.
@@ -54,29 +93,87 @@ var (
 	ErrReadOnly = pgerr.ErrReadOnly
 )
 
-// SchemaError is an [ErrSchema]. It has these fields:
-//
-//	Have int // the schema's version; 0 if there is no schema, or its version is not known
-//	Want int // the oldest version that will do
-type SchemaError = pgerr.SchemaError
+// SchemaError is an [ErrSchema].
+type SchemaError struct {
+	// Have is the schema's version, 0 when there is none or it is not known, and Want
+	// the oldest that will do.
+	Have, Want int
 
-// RightsError is an [ErrRights]. It has these fields:
-//
-//	Role    string   // who needs the rights, quoted for SQL
-//	Missing []string // the rights to grant, such as "USAGE ON SCHEMA fencedstore"
-type RightsError = pgerr.RightsError
+	absent bool // the database is known to have no schema fencedstore
+}
 
-// UnfencedError is a [fencedstore.ErrNoFence] from the server: a statement would have changed a
-// protected table, but its transaction showed no fence of the resource. See [Protect]. It has
-// these fields:
-//
-//	Resource string // as the table of fences has it; the prefix and a * for a TRUNCATE under ProtectBy
-//	Err      error  // the server's error, which names the table
-type UnfencedError = pgerr.UnfencedError
+func (e *SchemaError) Error() string {
+	is := fmt.Sprintf("has version %d, older than %d", e.Have, e.Want)
+	switch {
+	case e.absent:
+		is = "is not installed"
+	case e.Have == 0:
+		is = "is missing or too old"
+	}
+	return "postgres: schema fencedstore " + is + ": run migrate.Up or `fenced migrate up`"
+}
 
-// CallbackError says that a batch or transaction was committed, and then a callback, or reading a
-// result, failed. Repeating the call would do its work twice. Its field Err is the callback's error.
-type CallbackError = pgerr.CallbackError
+// Is makes errors.Is(e, ErrSchema) true.
+func (e *SchemaError) Is(target error) bool { return target == ErrSchema }
+
+// RightsError is an [ErrRights].
+type RightsError struct {
+	// Role is who is connected, quoted as SQL wants it.
+	Role string
+	// Missing are the rights to grant, such as "USAGE ON SCHEMA fencedstore".
+	Missing []string
+}
+
+func (e *RightsError) Error() string {
+	var b strings.Builder
+	b.WriteString("postgres: rights missing: run")
+	for _, right := range e.Missing {
+		fmt.Fprintf(&b, " GRANT %s TO %s;", right, e.Role)
+	}
+	return b.String()
+}
+
+// Is makes errors.Is(e, ErrRights) true.
+func (e *RightsError) Is(target error) bool { return target == ErrRights }
+
+// UnfencedError is a [fencedstore.ErrNoFence] from the server: a statement would
+// have changed a protected table, but its transaction showed no fence of the
+// resource. See [Protect].
+type UnfencedError struct {
+	// Resource is what the table or the row is fenced by, written as the table of
+	// fences has it. For a TRUNCATE of a table of [ProtectBy], whose rows belong to
+	// different resources, it is the prefix and a *.
+	Resource string
+	// Err is the server's error. It names the table.
+	Err error
+}
+
+func (e *UnfencedError) Error() string {
+	if e.Resource == "" { // a row in row mode
+		return fmt.Sprintf("postgres: no fence was shown: %v", e.Err)
+	}
+	return fmt.Sprintf("postgres: no fence for %q was shown: %v", e.Resource, e.Err)
+}
+
+// Is makes errors.Is(e, fencedstore.ErrNoFence) true.
+func (e *UnfencedError) Is(target error) bool { return target == fencedstore.ErrNoFence }
+
+// Unwrap returns the server's error.
+func (e *UnfencedError) Unwrap() error { return e.Err }
+
+// CallbackError says that a batch or transaction was committed, and then a callback of
+// it, or reading its result, failed. Repeating the call would do its work twice.
+type CallbackError struct {
+	// Err is what the callback returned.
+	Err error
+}
+
+func (e *CallbackError) Error() string {
+	return "postgres: the work was committed, but a callback failed: " + e.Err.Error()
+}
+
+// Unwrap returns what the callback returned.
+func (e *CallbackError) Unwrap() error { return e.Err }
 
 // FencesError says that a list of fences cannot be guarded together. It matches
 // [fencedstore.ErrInvalidFence]: nothing was sent.

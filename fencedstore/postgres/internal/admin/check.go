@@ -39,7 +39,7 @@ func Check(ctx context.Context, db Client) error {
 		return fmt.Errorf("postgres: check: %w", err)
 	}
 	if version < pgerr.BaseSchema {
-		return &pgerr.SchemaError{Have: version, Want: pgerr.BaseSchema}
+		return pgerr.New.Schema(version, pgerr.BaseSchema)
 	}
 	return nil
 }
@@ -67,11 +67,11 @@ func CheckEviction(ctx context.Context, db Client) error {
 	if unreachable == "" {
 		return nil
 	}
-	rights := &pgerr.RightsError{Role: owner, Missing: []string{"pg_signal_backend"}}
+	missing := []string{"pg_signal_backend"}
 	if !mayExecute {
-		rights.Missing = append(rights.Missing, "EXECUTE ON FUNCTION pg_terminate_backend")
+		missing = append(missing, "EXECUTE ON FUNCTION pg_terminate_backend")
 	}
-	return fmt.Errorf("sessions of %s cannot be evicted: %w", unreachable, rights)
+	return fmt.Errorf("sessions of %s cannot be evicted: %w", unreachable, pgerr.New.Rights(owner, missing))
 }
 
 type catalogue struct {
@@ -102,24 +102,24 @@ func (c *catalogue) verdict() error {
 
 func (c *catalogue) schemaError(want int) error {
 	if !c.schema {
-		return pgerr.NoSchema(want)
+		return pgerr.New.NoSchema(want)
 	}
-	return &pgerr.SchemaError{Want: want}
+	return pgerr.New.Schema(0, want)
 }
 
 // missingRights returns the rights that the role lacks to call functions of the schema, or nil.
-func (c *catalogue) missingRights(functions ...string) *pgerr.RightsError {
-	e := &pgerr.RightsError{Role: c.role}
+func (c *catalogue) missingRights(functions ...string) error {
+	var missing []string
 	if !c.usage {
-		e.Missing = append(e.Missing, "USAGE ON SCHEMA fencedstore")
+		missing = append(missing, "USAGE ON SCHEMA fencedstore")
 	}
 	for _, name := range functions {
 		if slices.Contains(c.functions, name) && !slices.Contains(c.executable, name) {
-			e.Missing = append(e.Missing, "EXECUTE ON FUNCTION fencedstore."+name)
+			missing = append(missing, "EXECUTE ON FUNCTION fencedstore."+name)
 		}
 	}
-	if e.Missing == nil {
+	if missing == nil {
 		return nil
 	}
-	return e
+	return pgerr.New.Rights(c.role, missing)
 }

@@ -36,9 +36,9 @@ func Evict(ctx context.Context, db Client, resource string) ([]int32, error) {
 // lacks the right, the server's error names that role.
 func explainEvictRights(ctx context.Context, conn querier, err error) error {
 	var c catalogue
-	var rights *pgerr.RightsError
+	var rights error
 	if _, owner := pgerr.SQLState(err); owner != "" {
-		rights = &pgerr.RightsError{Role: owner, Missing: []string{"pg_signal_backend"}}
+		rights = pgerr.New.Rights(owner, []string{"pg_signal_backend"})
 	} else if c.read(ctx, conn) == nil {
 		rights = c.missingRights("evict")
 	}

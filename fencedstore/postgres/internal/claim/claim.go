@@ -131,8 +131,9 @@ func (c *Claimer) attempt(ctx context.Context, t *takeover) error {
 		err = c.takeOver(ctx, conn, t, slot.probe, err)
 	}
 	if pgerr.HasCode(err, pgerr.CodeLockTimeout) {
-		t.busy = &pgerr.BusyError{Fence: f, Err: err, EvictErr: t.evictErr}
-		_ = c.query(ctx, conn, pgsql.Holders(f.Resource), t.busy) // only informative
+		busy := pgerr.Busy{Fence: f, Err: err, EvictErr: t.evictErr}
+		_ = c.query(ctx, conn, pgsql.Holders(f.Resource), &busy) // only informative
+		t.busy = pgerr.New.Busy(busy)
 		return t.busy
 	}
 	return pgerr.WrapOutcome(ctx, "claim", f, pgerr.AsFenceError(f, pgerr.AsSetupError(err)), conn.sent())

@@ -27,8 +27,8 @@ type takeover struct {
 	lease  fencedstore.Lease // a claim without a lease neither evicts nor retries
 	config *Config
 
-	skipped bool             // by a group, so the resource is probably busy
-	busy    *pgerr.BusyError // of the last attempt
+	skipped bool  // by a group, so the resource is probably busy
+	busy    error // of the last attempt
 
 	began    time.Time
 	giveUpAt time.Time     // zero for never
@@ -102,7 +102,7 @@ func (c *Claimer) takeOver(ctx context.Context, conn conn, t *takeover, probe bo
 	t.eviction = Eviction{Fence: t.fence, OlderID: result.Older, PIDs: result.Evicted}
 	switch {
 	case pgerr.HasCode(err, pgerr.CodeNoFunction):
-		t.warnCannotEvict(ctx, &pgerr.SchemaError{Want: pgerr.TakeoverSchema})
+		t.warnCannotEvict(ctx, pgerr.New.Schema(0, pgerr.TakeoverSchema))
 	case pgerr.HasCode(err, pgerr.CodePrivilege):
 		t.warnCannotEvict(ctx, pgerr.AsSetupError(err))
 	case err != nil || result.Claimed:

@@ -43,9 +43,9 @@ func AsFenceError(f fencedstore.Fence, err error) error {
 func AsSetupError(err error) error {
 	switch code, _ := SQLState(err); code {
 	case CodeNoSchema: // the server's text adds nothing: %.0w wraps its error without printing it
-		return fmt.Errorf("%w%.0w", NoSchema(BaseSchema), err)
+		return fmt.Errorf("%w%.0w", New.NoSchema(BaseSchema), err)
 	case CodeNoFunction:
-		return fmt.Errorf("%w (%w)", &SchemaError{Want: BaseSchema}, err)
+		return fmt.Errorf("%w (%w)", New.Schema(0, BaseSchema), err)
 	case CodePrivilege:
 		return fmt.Errorf("%w: %w", ErrRights, err)
 	}
@@ -59,7 +59,7 @@ func AsUnfencedError(err error) error {
 		return nil
 	}
 	if code, resource := SQLState(err); code == CodeNoFence && !errors.Is(err, fencedstore.ErrNoFence) {
-		return &refusal{&UnfencedError{Resource: resource, Err: err}, err}
+		return &refusal{New.Unfenced(resource, err), err}
 	}
 	return err
 }

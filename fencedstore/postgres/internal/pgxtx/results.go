@@ -82,7 +82,7 @@ func (r *results) Close() error {
 	failure := r.runCallbacks()
 	err := r.finish(r.inner.Close())
 	if err == nil && failure != nil {
-		err = &pgerr.CallbackError{Err: failure}
+		err = pgerr.New.Callback(failure)
 	}
 	r.end(err)
 	return r.err
