@@ -53,11 +53,7 @@ func (s *Store) Repo() DBTX { return s.RepoWith(nil) }
 
 // RepoWith returns a [Repo] on the Store's DB. opts may be nil.
 func (s *Store) RepoWith(opts *RepoOptions) *Repo {
-	return &Repo{&pgxtx.Repo{
-		Runner:        s.runner,
-		Database:      s.database,
-		AllowUnfenced: opts != nil && opts.AllowUnfenced,
-	}}
+	return &Repo{&pgxtx.Repo{Runner: s.runner, AllowUnfenced: opts != nil && opts.AllowUnfenced}}
 }
 
 // isHere reports whether c is s, or another Store on the same pool.

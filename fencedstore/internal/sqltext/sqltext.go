@@ -42,14 +42,19 @@ type Text struct {
 	Prologue Prologue
 }
 
-// Prologue is a run of statements that take no snapshot and may be repeated: settings and table locks.
+// Prologue is a run of statements that take no snapshot and may be repeated: settings, table locks
+// and new savepoints.
 type Prologue struct {
 	SQL string
 	// Whole says that the text has no other statement.
 	Whole bool
-	// Locks and SetsMode say that a statement locks a table, or is a SetTransaction.
-	Locks, SetsMode bool
+	// Locks, SetsMode and Savepoints say that a statement locks a table, is a SetTransaction, or
+	// sets a savepoint.
+	Locks, SetsMode, Savepoints bool
 }
+
+// Early reports whether p may have to run before the transaction's first query.
+func (p Prologue) Early() bool { return p.Locks || p.SetsMode }
 
 // Append extends t by next, which is sent with it. The zero Text has no statement yet.
 func (t *Text) Append(next Text) {
@@ -59,6 +64,7 @@ func (t *Text) Append(next Text) {
 		}
 		p.SQL += next.Prologue.SQL
 		p.Whole, p.Locks, p.SetsMode = next.Prologue.Whole, p.Locks || next.Prologue.Locks, p.SetsMode || next.Prologue.SetsMode
+		p.Savepoints = p.Savepoints || next.Prologue.Savepoints
 	}
 	t.Statements += next.Statements
 	t.Commands = append(t.Commands, next.Commands...)

@@ -79,7 +79,7 @@ func (c *guardedConn) begin(ctx context.Context, fs txguard.Fences, opts *driver
 	if err != nil {
 		return err
 	}
-	c.tx = &guardedTx{conn: c, inner: inner, ctx: ctx, tracker: txguard.NewTracker(inner, fs, &c.connector.db), implicit: opts == nil}
+	c.tx = &guardedTx{conn: c, inner: inner, ctx: ctx, tracker: txguard.NewTracker(inner, fs, &c.connector.db, true), implicit: opts == nil}
 	c.textTx = false
 	return nil
 }

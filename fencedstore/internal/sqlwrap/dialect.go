@@ -45,7 +45,7 @@ type Session interface {
 
 // Pipeliner is a [Session] that can send the guard and a statement together, as one transaction.
 // Results and errors must be those of Begin, the statement and Commit. A method that returns
-// driver.ErrSkip has sent nothing, and the wrapper takes those steps itself.
+// driver.ErrSkip has run nothing, and the wrapper takes those steps itself.
 type Pipeliner interface {
 	Exec(ctx context.Context, fs txguard.Fences, st Statement) (driver.Result, error)
 

@@ -93,11 +93,6 @@ func (c *guardedConn) commitAhead(st Statement, rows *sqldriver.Rows) (driver.Ro
 		reason := fmt.Sprintf("writes, and returns more than %d MiB: nothing is committed; run it in a transaction", writeAhead>>20)
 		err = rows.Abort(c.config().Package.Invalid("sql", reason))
 	}
-	return rowsOrError(rows, err)
-}
-
-// rowsOrError hands out the rows that came before an error of the statement, as a driver does.
-func rowsOrError(rows *sqldriver.Rows, err error) (driver.Rows, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -120,7 +115,7 @@ func (c *guardedConn) rememberColumns(query string, columns *sqldriver.Descripti
 	c.columns[query] = columns
 }
 
-// queryPipelined returns driver.ErrSkip if it has sent nothing. The commit is sent with the
+// queryPipelined returns driver.ErrSkip if it has run nothing. The commit is sent with the
 // statement, so no result is refused for its size.
 func (c *guardedConn) queryPipelined(ctx context.Context, fs txguard.Fences, st Statement) (driver.Rows, error) {
 	p, ok := c.session.(Pipeliner)
@@ -137,8 +132,10 @@ func (c *guardedConn) queryPipelined(ctx context.Context, fs txguard.Fences, st 
 	if rows.Described() != known {
 		delete(c.columns, st.SQL)
 	}
-	_, err = rows.ReadAhead(bufferLimit(st.Text))
-	return rowsOrError(rows, err)
+	if _, err := rows.ReadAhead(bufferLimit(st.Text)); err != nil {
+		return nil, err
+	}
+	return rows, nil
 }
 
 // routeStatement returns the fences for which st needs a transaction of its own.

@@ -2,6 +2,7 @@ package sqlwrap
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -23,12 +24,15 @@ type guardedTx struct {
 	err      error // why it was rolled back ahead of Commit or Rollback
 }
 
-// admit returns nil if a statement may be sent. Otherwise the transaction is rolled back.
+// admit returns nil if a statement may be sent. After a refusal the transaction is rolled back.
 func (t *guardedTx) admit(ctx context.Context, text sqltext.Text) error {
 	if t.err != nil {
 		return t.err
 	}
 	err := t.tracker.Before(ctx, text)
+	if failed, ok := errors.AsType[*txguard.StatementError](err); ok {
+		return t.endStatement(ctx, failed.Err)
+	}
 	switch {
 	case err != nil || !t.tracker.Active():
 	case t.escaped:

@@ -27,18 +27,18 @@ func (s *lockSet) remove(t *Tracker) {
 	delete(s.byTx, t)
 }
 
-// OutlivedLock returns the ID of a fence on resource that was taken and released inside a
-// transaction of this process that is still open. That transaction may be waiting for the claim
-// that it blocks.
-func OutlivedLock(resource string) (id int64, ok bool) {
+// OutlivesOlderLock reports whether an older lock on the resource of f was taken and released inside
+// a transaction of this process that is still open. That transaction may be waiting for the claim
+// of f, which it blocks.
+func OutlivesOlderLock(f fencedstore.Fence) bool {
 	lateLocks.mu.Lock()
 	defer lateLocks.mu.Unlock()
 	for _, locks := range lateLocks.byTx {
 		for _, lock := range locks {
-			if lock.Fence.Resource == resource && lock.Lease.Released() {
-				return lock.Fence.ID, true
+			if lock.Fence.Resource == f.Resource && lock.Fence.ID < f.ID && lock.Lease.Released() {
+				return true
 			}
 		}
 	}
-	return 0, false
+	return false
 }

@@ -13,13 +13,15 @@ import (
 // Tracker keeps a transaction guarded. It follows the fences of the statements' contexts, and
 // repeats guards that a restart or a rollback to a savepoint has dropped.
 //
-// After an error of any method, the transaction must be rolled back.
+// After any error but a *[StatementError], the transaction must be rolled back.
 type Tracker struct {
-	tx Tx
-	db *Database // nil if contexts add no fence
+	tx     Tx
+	db     *Database
+	follow bool // the fences of the statements' contexts join
 
 	guards  []guardState
 	index   map[fencedstore.Fence]int // into guards; built when it is needed
+	yielded bool                      // the pending guards have made way for the last statement
 	pending bool                      // some guard may be pending
 	lease   fencedstore.Lease         // of the latest fences
 	checked fencedstore.Revision      // of the last statement, whose fences are all in guards
@@ -46,10 +48,10 @@ const (
 	retired // a rollback may have dropped the guard, and the lock was released
 )
 
-// NewTracker tracks tx, which guarded has guarded since it began. If db is not nil, the fences of
+// NewTracker tracks tx, which guarded has guarded since it began. With follow, the fences of
 // the statements' contexts join the transaction. Call [Tracker.Close] when tx ends.
-func NewTracker(tx Tx, guarded Fences, db *Database) *Tracker {
-	t := &Tracker{tx: tx, db: db, lease: guarded.Lease, checked: guarded.revision, guards: make([]guardState, len(guarded.All))}
+func NewTracker(tx Tx, guarded Fences, db *Database, follow bool) *Tracker {
+	t := &Tracker{tx: tx, db: db, follow: follow, lease: guarded.Lease, checked: guarded.revision, guards: make([]guardState, len(guarded.All))}
 	for i, f := range guarded.All {
 		t.guards[i] = guardState{fence: f, status: held, required: i < guarded.Required()}
 	}
@@ -73,7 +75,7 @@ func (t *Tracker) MarkUsed() { t.used = true }
 // Before prepares the transaction for a text of the caller's.
 func (t *Tracker) Before(ctx context.Context, text sqltext.Text) error {
 	if text.Only(sqltext.RollbackTo) {
-		t.used = true
+		t.used, t.yielded = true, false
 		t.dropSavepointGuards()
 		return nil
 	}
@@ -81,20 +83,19 @@ func (t *Tracker) Before(ctx context.Context, text sqltext.Text) error {
 	if err := t.join(ctx); err != nil {
 		return err
 	}
-	if !t.used {
-		if err := t.restartFor(ctx, text.Prologue); err != nil {
-			return err
-		}
-		if text.Prologue.Whole {
-			t.prologue = append(t.prologue, text.Prologue.SQL)
-			return nil
-		}
-	}
-	if err := t.guardPending(ctx); err != nil {
+	if err := t.restartFor(ctx, text.Prologue); err != nil {
 		return err
 	}
-	t.used, t.savepoints = true, t.savepoints || text.Has(sqltext.Savepoint)
-	if t.db != nil && text.Has(sqltext.RollbackTo) && (t.pending || slices.ContainsFunc(t.guards, guardState.droppable)) {
+	if t.yielded = text.Prologue.Whole && text.Prologue.Early() && !t.Holds(); !t.yielded {
+		if err := t.guardPending(ctx); err != nil {
+			return err
+		}
+	}
+	if t.used = t.used || !text.Prologue.Whole; !t.used {
+		t.prologue = append(t.prologue, text.Prologue.SQL)
+	}
+	t.savepoints = t.savepoints || text.Has(sqltext.Savepoint)
+	if text.Has(sqltext.RollbackTo) && (t.pending || slices.ContainsFunc(t.guards, guardState.droppable)) {
 		return fmt.Errorf("%w: send ROLLBACK TO by itself", t.db.ErrSavepoint)
 	}
 	return nil
@@ -103,7 +104,7 @@ func (t *Tracker) Before(ctx context.Context, text sqltext.Text) error {
 // After may follow a text that succeeded and left no rows to read. It puts a guard back that has
 // made way for a prologue, so that a holder who pauses now can be evicted.
 func (t *Tracker) After(ctx context.Context) error {
-	if t.used {
+	if !t.yielded {
 		return nil
 	}
 	return t.guardPending(ctx)
@@ -145,7 +146,7 @@ func (t *Tracker) retireReleased() {
 
 // join adds the fences of ctx as pending guards.
 func (t *Tracker) join(ctx context.Context) error {
-	if t.db == nil || fencedstore.RevisionOf(ctx) == t.checked {
+	if !t.follow || fencedstore.RevisionOf(ctx) == t.checked {
 		return nil
 	}
 	fs := t.db.Fences(ctx)
@@ -194,20 +195,24 @@ func (t *Tracker) add(f fencedstore.Fence, lease fencedstore.Lease) *guardState 
 // restartFor lets next run ahead of the guards. If other statements follow next in its text, it
 // runs next itself; the caller then repeats it.
 func (t *Tracker) restartFor(ctx context.Context, next sqltext.Prologue) error {
-	if !next.Locks && !next.SetsMode || !t.Active() || next.Whole && !t.Holds() {
+	if t.used || !next.Early() || !t.Active() || next.Whole && !t.Holds() {
 		return nil
 	}
-	replay := t.prologue
-	if !next.Whole {
-		replay = append(replay, next.SQL)
+	if restarted, err := t.tx.Restart(ctx, next, t.prologue, t.savepoints); !restarted || err != nil {
+		return err
 	}
-	restarted, err := t.tx.Restart(ctx, next, replay)
-	if restarted {
-		for i := range t.guards {
-			t.guards[i].status, t.pending = pending, true
-		}
+	for i := range t.guards {
+		t.guards[i].status, t.pending = pending, true
 	}
-	return err
+	if next.Whole {
+		return nil
+	}
+	t.savepoints = t.savepoints || next.Savepoints
+	if err := t.tx.Run(ctx, next.SQL); err != nil {
+		t.used = true
+		return &StatementError{err}
+	}
+	return nil
 }
 
 func (t *Tracker) guardPending(ctx context.Context) error {

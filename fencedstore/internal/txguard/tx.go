@@ -14,6 +14,13 @@ var (
 	ErrTxFailed = errors.New("the transaction has already failed")
 )
 
+// StatementError is the error of a prologue that the [Tracker] ran for the caller. It stands for the
+// caller's text, which must not be sent. The transaction need not be rolled back.
+type StatementError struct{ Err error }
+
+// Error implements error.
+func (e *StatementError) Error() string { return e.Err.Error() }
+
 // Position says what a transaction has run before a guard.
 type Position int
 
@@ -37,5 +44,8 @@ type Tx interface {
 	// Restart makes way for next, if next must precede the guard's query. Only guards and
 	// prologues have run. Restart then begins the transaction anew, in the same mode but without
 	// a guard, and runs replay.
-	Restart(ctx context.Context, next sqltext.Prologue, replay []string) (restarted bool, err error)
+	Restart(ctx context.Context, next sqltext.Prologue, replay []string, inSavepoint bool) (restarted bool, err error)
+
+	// Run runs the prologue of a text of the caller's.
+	Run(ctx context.Context, sql string) error
 }

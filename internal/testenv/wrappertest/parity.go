@@ -50,6 +50,7 @@ type side struct {
 // pair is a bare handle and a wrapped one under a healthy lease. Each has one connection.
 type pair struct {
 	driver        Driver
+	sinceAlter    int  // see mismatch
 	brief         bool // in a further execution mode, which leaves out the operations that run alone
 	bare, wrapped side
 }
@@ -92,7 +93,7 @@ func (p *pair) end() {
 }
 
 // compare runs steps on both handles. It reports the first difference that is not deliberate,
-// and returns false if the two sides have diverged.
+// and returns false if the two sides have diverged. Their connections are then closed.
 func (p *pair) compare(t *testing.T, when string, steps []step) bool {
 	t.Helper()
 	for i, s := range steps {
@@ -105,12 +106,13 @@ func (p *pair) compare(t *testing.T, when string, steps []step) bool {
 		if !differ {
 			continue
 		}
-		m := mismatch{step: s, inTx: inTx, bare: b, wrapped: w}
+		m := mismatch{driver: p.driver, step: s, inTx: inTx, sinceAlter: p.sinceAlter, bare: b, wrapped: w, bareErr: bare.err(), wrappedErr: wrapped.err()}
 		known := slices.IndexFunc(differences, func(d difference) bool { return d.explains(m) })
 		if known < 0 {
 			t.Errorf("%s, step %d: %v%s\n   bare: %v\nwrapped: %v", when, i+1, s, history(steps[:i]), b, w)
 		}
 		if known < 0 || differences[known].diverges {
+			p.end()
 			return false
 		}
 	}
@@ -171,10 +173,11 @@ func (p *pair) repeat(t *testing.T, op operation) {
 	}
 	p.administer(t, widenItems)
 	for run := range 3 {
-		if !p.compare(t, fmt.Sprintf("run %d after ALTER TABLE", run+1), op.steps) {
+		if p.sinceAlter = run + 1; !p.compare(t, fmt.Sprintf("run %d after ALTER TABLE", run+1), op.steps) {
 			break
 		}
 	}
+	p.sinceAlter = 0
 	p.end()
 	p.administer(t, narrowItems)
 }

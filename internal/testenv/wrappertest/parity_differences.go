@@ -1,18 +1,24 @@
 package wrappertest
 
 import (
+	"context"
 	"errors"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
 // mismatch is the first observation of a step in which the two handles differ.
 type mismatch struct {
-	step          step
-	inTx          bool
-	bare, wrapped observation
+	driver              Driver
+	step                step
+	inTx                bool
+	sinceAlter          int // runs of the operation since a column changed its type
+	bare, wrapped       observation
+	bareErr, wrappedErr observation // the first errors of the step
 }
 
 // difference is a deliberate exception from the rule. docs/postgres.md lists each.
@@ -31,14 +37,66 @@ var differences = []difference{
 	{
 		reason: "BEGIN as text, and commands that cannot run in a transaction, cannot be guarded and are refused",
 		explains: func(m mismatch) bool {
-			return !m.inTx && m.refuses(`^(BEGIN|VACUUM|CREATE INDEX CONCURRENTLY|DISCARD ALL)`)
+			return !m.inTx && m.refuses(`^(BEGIN|SAVEPOINT|RELEASE|ROLLBACK TO|VACUUM|CREATE INDEX CONCURRENTLY|DISCARD ALL)`)
 		},
 		diverges: true,
 	},
 	{
-		reason:   "a procedure that commits would end the guard, and gets the server's 2D000",
-		explains: func(m mismatch) bool { return m.bare.err == nil && sqlState(m.wrapped.err) == "2D000" },
+		reason: "a statement outside a transaction runs in one: a procedure cannot commit, and LOCK and DECLARE pass",
+		explains: func(m mismatch) bool {
+			return m.bare.err == nil && sqlState(m.wrapped.err) == "2D000" || sqlState(m.bare.err) == "25P01" && m.wrapped.err == nil
+		},
 		diverges: true,
+	},
+	{
+		reason: "a statement outside a transaction is rolled back if the driver cannot read its result",
+		explains: func(m mismatch) bool {
+			return !m.inTx && m.driver.Name == "pg" && m.step.kind != execStep && strings.Contains(m.step.sql, "; ") &&
+				m.bareErr.err != nil && m.bareErr.value == m.wrappedErr.value
+		},
+		diverges: true,
+	},
+	{
+		reason: "outside a transaction, Query may return the error that the driver reports with the rows",
+		explains: func(m mismatch) bool {
+			return !m.inTx && m.step.kind != execStep && m.bareErr.err != nil && m.bareErr.value == m.wrappedErr.value
+		},
+	},
+	{
+		reason: "a read-only session is taken for a former primary: it is replaced, or the error also matches ErrReadOnly",
+		explains: func(m mismatch) bool {
+			return sqlState(m.bareErr.err) == "25006" && (!m.inTx && m.wrapped.err == nil || errors.Is(m.wrappedErr.err, fencedpg.ErrReadOnly))
+		},
+		diverges: true,
+	},
+	{
+		reason: "Commit of a transaction that has failed or lost its connection says that it was rolled back",
+		explains: func(m mismatch) bool {
+			return m.step.kind == commitStep && m.wrapped.err != nil && strings.Contains(m.wrapped.err.Error(), "was rolled back") &&
+				(m.bare.err != nil || m.driver.Name == "pg")
+		},
+	},
+	{
+		reason: "SET TRANSACTION works in a batch, where pgx would have described the next statement first",
+		explains: func(m mismatch) bool {
+			return m.step.kind == batchStep && sqlState(m.bare.err) == "25001" && m.wrapped.err == nil
+		},
+		diverges: true,
+	},
+	{
+		reason: "after a column's type has changed, another call may meet a stale cached statement, and pgx once has no ColumnTypes",
+		explains: func(m mismatch) bool {
+			stale := sqlState(m.bareErr.err) == "0A000" || sqlState(m.wrappedErr.err) == "0A000" || strings.HasPrefix(m.step.sql, "EXECUTE")
+			return m.sinceAlter > 0 && stale || m.sinceAlter == 1 && m.driver == Pgx && m.bare.call == "ColumnType"
+		},
+		diverges: true,
+	},
+	{
+		reason: "the error of a call whose context has ended also matches the context's cause",
+		explains: func(m mismatch) bool {
+			return m.step.timeout > 0 && m.bare.call == m.wrapped.call && m.bare.err != nil && !errors.Is(m.bare.err, context.DeadlineExceeded) &&
+				errors.Is(m.wrapped.err, context.DeadlineExceeded) && sqlState(m.bare.err) == sqlState(m.wrapped.err)
+		},
 	},
 	{
 		reason: "a statement outside a transaction whose context ends may have been committed: ErrUnknownOutcome",

@@ -109,8 +109,9 @@ func readPgx(results pgxResults, kind stepKind, out *transcript) {
 	switch kind {
 	case execStep:
 		tag, err := results.Exec()
-		out.ok("Exec", err)
-		out.value("tag", tag)
+		if out.ok("Exec", err) {
+			out.value("tag", tag)
+		}
 	case rowStep:
 		var n int64
 		out.ok("Row.Scan", results.QueryRow().Scan(&n))

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/fenced-go/fenced/fencedstore"
+
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
@@ -106,6 +107,16 @@ func (t *transcript) row(values []any) {
 func (t *transcript) endRows() {
 	t.value("rows", fmt.Sprintf("%d, digest %x", t.rows, t.digest[:4]))
 	t.rows = 0
+}
+
+// err returns the first error of the step.
+func (t *transcript) err() observation {
+	for _, o := range t.seen {
+		if o.err != nil {
+			return o
+		}
+	}
+	return observation{}
 }
 
 func firstDifference(bare, wrapped *transcript) (b, w observation, differ bool) {

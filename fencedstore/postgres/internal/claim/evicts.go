@@ -67,8 +67,7 @@ func (c *Claimer) askEviction(ctx context.Context) {
 
 // checkOwnTransaction refuses to evict a transaction that is probably waiting for this very claim.
 func checkOwnTransaction(f fencedstore.Fence) error {
-	id, ok := txguard.OutlivedLock(f.Resource)
-	if !ok || id >= f.ID {
+	if !txguard.OutlivesOlderLock(f) {
 		return nil
 	}
 	return pgerr.Package.Invalid("resource", fmt.Sprintf("%q was locked and released inside a transaction of this process that is still open and"+

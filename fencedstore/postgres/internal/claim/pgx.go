@@ -112,8 +112,8 @@ func (c pgxConn) query(ctx context.Context, st pgsql.Statement, explicit bool) (
 	query := func(db pgxconn.Sender) error { return pgxconn.QueryRow(ctx, db, st, &value) }
 	if explicit {
 		_, err = c.InOwnTx(ctx, func(tx pgx.Tx) error { return query(tx) })
-	} else if err = c.RetryIfReadOnly(ctx, func() error { return query(c) }); err == nil {
-		err = c.Replicated()
+	} else {
+		err = c.Autocommit(ctx, func() error { return query(c) })
 	}
 	return value, err
 }

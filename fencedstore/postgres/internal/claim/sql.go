@@ -89,7 +89,11 @@ func (sqlConn) sent() bool { return true }
 func (c sqlConn) query(ctx context.Context, st pgsql.Statement, explicit bool) (string, error) {
 	ctx = c.Unguarded(ctx)
 	for others := c.PoolConns(); ; others-- {
-		value, err := c.queryOnce(ctx, st, explicit)
+		var value string
+		err := pgerr.Retry(func() (err error) {
+			value, err = c.queryOnce(ctx, st, explicit)
+			return err
+		})
 		if err != nil && !pgerr.NotCommitted(err, true) {
 			c.NoteLostReply()
 		}

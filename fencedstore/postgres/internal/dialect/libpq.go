@@ -3,8 +3,6 @@ package dialect
 import (
 	"context"
 	"database/sql/driver"
-	"errors"
-	"fmt"
 	"reflect"
 	"strconv"
 
@@ -19,9 +17,6 @@ type statementCache struct {
 	prepared map[string]driver.Stmt
 	checked  bool // prepared is nil if the connection leads to a pooler
 }
-
-// errStatementsLost says that the server has forgotten the cached statements, as after DISCARD ALL.
-var errStatementsLost = errors.New("the prepared guard is gone")
 
 // run is a [pgguard.RunFunc].
 func (c *statementCache) run(ctx context.Context, sql string, args ...any) error {
@@ -42,7 +37,6 @@ func (c *statementCache) run(ctx context.Context, sql string, args ...any) error
 	err := c.conn.RunPrepared(ctx, stmt, args...)
 	if pgerr.HasCode(err, pgerr.CodeNoStatement) {
 		clear(c.prepared)
-		return fmt.Errorf("%w: %w", errStatementsLost, err)
 	}
 	return err
 }

@@ -110,6 +110,8 @@ func (s *pgxSession) Query(ctx context.Context, fs txguard.Fences, st sqlwrap.St
 // classify tells database/sql whether a failed batch may be repeated.
 func (s *pgxSession) classify(err error) error {
 	switch {
+	case errors.Is(err, pgxtx.ErrNotPrepared):
+		return driver.ErrSkip
 	case errors.Is(err, fencedstore.ErrUnknownOutcome):
 		s.conn.Discard()
 	case errors.Is(err, pgerr.ErrReadOnly):

@@ -3,7 +3,6 @@ package dialect
 import (
 	"context"
 	"database/sql/driver"
-	"errors"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
@@ -37,15 +36,12 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts *driver.TxO
 	if t.ReadOnly {
 		opts = &driver.TxOptions{Isolation: opts.Isolation} // see Guarder.ReadOnly
 	}
-	err = pgerr.RetrySerialization(func() error {
+	err = pgerr.Retry(func() error {
 		t.inner, err = s.open(ctx, opts, t.Opening(fs))
-		if errors.Is(err, errStatementsLost) {
-			t.inner, err = s.open(ctx, opts, t.Opening(fs))
-		}
 		return err
 	})
 	if err != nil {
-		return nil, pgerr.Wrap(ctx, "begin", fs.First(), pgguard.AsGuardError(fs, s.checkReadOnly(ctx, err)))
+		return nil, pgerr.WrapBegin(ctx, fs.First(), pgguard.AsGuardError(fs, s.checkReadOnly(ctx, err)))
 	}
 	t.lease, t.lastSent = fs.Lease, time.Now()
 	return t, nil

@@ -109,14 +109,16 @@ func MayBeReadOnly(err error) bool {
 	return err != nil && (HasCode(err, CodeReadOnly) || HasCode(err, CodeUnsupported))
 }
 
-// maxAttempts bounds RetrySerialization.
+// maxAttempts bounds Retry.
 const maxAttempts = 3
 
-// RetrySerialization repeats try, with a new snapshot, while the server reports 40001: another
-// transaction came between the snapshot and the lock, and nothing has taken effect yet.
-func RetrySerialization(try func() error) error {
+// Retry repeats try, which has no effect if it fails, for two reasons. With 40001, another
+// transaction came between the snapshot and the lock. With 26000, the server has forgotten a
+// prepared statement, as after DEALLOCATE ALL, and so has the client now.
+func Retry(try func() error) error {
 	for attempt := 1; ; attempt++ {
-		if err := try(); !HasCode(err, CodeSerialization) || attempt == maxAttempts {
+		err := try()
+		if err == nil || !HasCode(err, CodeSerialization) && !HasCode(err, CodeNoStatement) || attempt == maxAttempts {
 			return err
 		}
 	}

@@ -32,9 +32,20 @@ func WrapOutcome(ctx context.Context, op string, f fencedstore.Fence, err error,
 // WrapStatement is [WrapOutcome] for a statement of the caller's, or its commit. An error that only
 // says why the statement failed stays the driver's own.
 func WrapStatement(ctx context.Context, op string, f fencedstore.Fence, err error, sent bool) error {
-	_, refused := errors.AsType[*refusal](AsUnfencedError(err))
-	if err == nil || refused || !NotCommitted(err, sent) {
+	if err == nil || !NotCommitted(err, sent) {
 		return WrapOutcome(ctx, op, f, err, sent)
+	}
+	return wrapRefusal(ctx, op, f, err)
+}
+
+// WrapBegin is [WrapStatement] for BEGIN and its guard, which commit nothing.
+func WrapBegin(ctx context.Context, f fencedstore.Fence, err error) error {
+	return wrapRefusal(ctx, "begin", f, err)
+}
+
+func wrapRefusal(ctx context.Context, op string, f fencedstore.Fence, err error) error {
+	if _, refused := errors.AsType[*refusal](AsUnfencedError(err)); refused {
+		return Wrap(ctx, op, f, err)
 	}
 	return guard.WithCause(ctx, asLockTableError(err))
 }

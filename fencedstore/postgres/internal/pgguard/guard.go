@@ -107,7 +107,7 @@ func (g *Guarder) Guard(ctx context.Context, fs txguard.Fences, at txguard.Posit
 func (g *Guarder) guardAtStart(ctx context.Context, fs txguard.Fences) error {
 	readOnly := g.ReadOnly
 	if g.restarted {
-		setting, err := g.Client.QueryText(ctx, "show transaction_read_only")
+		setting, err := g.Client.QueryText(ctx, showReadOnly)
 		if err != nil {
 			return err
 		}
@@ -140,7 +140,10 @@ func (g *Guarder) guardLate(ctx context.Context, fs txguard.Fences, at txguard.P
 	return err
 }
 
-const showIsolation = "show transaction_isolation"
+const (
+	showIsolation = "show transaction_isolation"
+	showReadOnly  = "show transaction_read_only"
+)
 
 func keepsSnapshot(isolation string) bool {
 	return isolation == "repeatable read" || isolation == "serializable"
@@ -148,12 +151,10 @@ func keepsSnapshot(isolation string) bool {
 
 // Restart implements [txguard.Tx]. The guard's query takes the transaction's snapshot. After that
 // the server refuses other modes, and a table lock does not show what it waited for.
-func (g *Guarder) Restart(ctx context.Context, next sqltext.Prologue, replay []string) (restarted bool, err error) {
-	isolation, err := g.Client.QueryText(ctx, showIsolation)
-	switch {
-	case pgerr.HasCode(err, pgerr.CodeFailedTransaction):
+func (g *Guarder) Restart(ctx context.Context, next sqltext.Prologue, replay []string, inSavepoint bool) (restarted bool, err error) {
+	if needed, err := g.needsRestart(ctx, next, inSavepoint); pgerr.HasCode(err, pgerr.CodeFailedTransaction) {
 		return false, nil
-	case err != nil || !next.SetsMode && !keepsSnapshot(isolation):
+	} else if !needed || err != nil {
 		return false, err
 	}
 	g.restarted, g.isolation = true, ""
@@ -163,6 +164,20 @@ func (g *Guarder) Restart(ctx context.Context, next sqltext.Prologue, replay []s
 	}
 	return true, g.run(ctx, statements...)
 }
+
+func (g *Guarder) needsRestart(ctx context.Context, next sqltext.Prologue, inSavepoint bool) (bool, error) {
+	isolation, err := g.Client.QueryText(ctx, showIsolation)
+	locksLate := next.Locks && keepsSnapshot(isolation)
+	if err != nil || !inSavepoint || !locksLate {
+		return !inSavepoint && (next.SetsMode || locksLate), err
+	}
+	// A savepoint fixes the modes, and a read-only transaction could not be guarded again.
+	readOnly, err := g.Client.QueryText(ctx, showReadOnly)
+	return readOnly == "off" && !next.SetsMode, err
+}
+
+// Run implements [txguard.Tx].
+func (g *Guarder) Run(ctx context.Context, sql string) error { return g.Client.Run(ctx, sql) }
 
 func (g *Guarder) run(ctx context.Context, statements ...pgsql.Statement) error {
 	return RunFunc(g.Client.Run).All(ctx, statements...)

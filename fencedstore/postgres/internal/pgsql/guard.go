@@ -41,7 +41,7 @@ func ThenDefaultAccess(st Statement) Statement {
 	return st
 }
 
-// CallsGuard reports whether sql is a statement of [Guard] that needs the schema to be prepared.
+// CallsGuard reports whether sql is a statement of [Guard] that cannot be prepared without the schema.
 func CallsGuard(sql string) bool { return sql == guardSQL || sql == guardManySQL }
 
 const (

@@ -79,9 +79,9 @@ func (c *Conn) alive() bool { return c.conn != nil && !c.conn.IsClosed() }
 // survives an error that is not the server's, the client found the error before sending.
 func (c *Conn) Sent() bool { return !c.alive() }
 
-// Retry repeats try after a serialization failure, and after replacing a read-only session.
+// Retry repeats try as [pgerr.Retry] does, and after replacing a read-only session.
 func (c *Conn) Retry(ctx context.Context, try func() error) error {
-	return c.RetryIfReadOnly(ctx, func() error { return pgerr.RetrySerialization(try) })
+	return c.RetryIfReadOnly(ctx, func() error { return pgerr.Retry(try) })
 }
 
 // Autocommit runs try, which commits by itself, as [Conn.Retry] does. An unreplicated commit is an

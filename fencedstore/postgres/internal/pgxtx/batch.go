@@ -46,25 +46,52 @@ func (r *Runner) Exec(ctx context.Context, fs txguard.Fences, sql string, args .
 
 // exec runs a text that CheckAutocommit accepts.
 func (r *Runner) exec(ctx context.Context, fs txguard.Fences, text sqltext.Text, sql string, args []any) (pgconn.CommandTag, error) {
-	if !FitsBatch(text, args) {
-		return resultInTx(ctx, r, fs, func(tx pgx.Tx) (pgconn.CommandTag, error) { return tx.Exec(ctx, sql, args...) })
+	if FitsBatch(text, args) {
+		tag, err := r.ExecBatched(ctx, fs, sql, args)
+		if errors.Is(err, pgerr.ErrReadOnly) { // a guard passes where only the default is read-only
+			tag, err = r.ExecBatched(ctx, fs, sql, args)
+		}
+		if !errors.Is(err, ErrNotPrepared) {
+			return tag, err
+		}
 	}
-	tag, err := r.ExecBatched(ctx, fs, sql, args)
-	if errors.Is(err, pgerr.ErrReadOnly) { // a guard passes where only the default is read-only
-		return r.ExecBatched(ctx, fs, sql, args)
-	}
-	return tag, err
+	return resultInTx(ctx, r, fs, func(tx pgx.Tx) (pgconn.CommandTag, error) { return tx.Exec(ctx, sql, args...) })
 }
 
-// ExecBatched sends the guard of fs and a text that [FitsBatch] together.
+// ErrNotPrepared says that the server refused to prepare a lone statement, and nothing has run.
+// Sent in a transaction, the statement gets the error that it has without a guard.
+var ErrNotPrepared = errors.New("postgres: the statement was not prepared")
+
+// ExecBatched sends the guard of fs and a text that [FitsBatch] together. It may return ErrNotPrepared.
 func (r *Runner) ExecBatched(ctx context.Context, fs txguard.Fences, sql string, args []any) (pgconn.CommandTag, error) {
+	tag, err := r.execOnce(ctx, fs, sql, args)
+	// Only in a batch does pgx cache a statement without arguments. It has now dropped the stale entry.
+	if len(args) == 0 && (pgerr.HasCode(err, pgerr.CodeNoStatement) || pgerr.HasCode(err, pgerr.CodeUnsupported)) {
+		tag, err = r.execOnce(ctx, fs, sql, args)
+	}
+	return tag, asLoneError(err)
+}
+
+func (r *Runner) execOnce(ctx context.Context, fs txguard.Fences, sql string, args []any) (pgconn.CommandTag, error) {
 	res := r.send(ctx, "exec", fs, []*pgx.QueuedQuery{{SQL: sql, Arguments: args}})
 	defer res.abandon()
 	tag, _ := res.Exec()
 	if err := res.Close(); err != nil {
-		return pgconn.CommandTag{}, unwrapPreprocessing(err)
+		return pgconn.CommandTag{}, err
 	}
 	return tag, nil
+}
+
+// asLoneError removes from err what pgx adds for a batch.
+func asLoneError(err error) error {
+	early, ok := err.(pgx.ErrPreprocessingBatch) //nolint:errorlint // an outer error has more to say
+	if !ok || !pgguard.BehindGuard(err) {
+		return err
+	}
+	if code, _ := pgerr.SQLState(err); code != "" {
+		return ErrNotPrepared
+	}
+	return early.Unwrap()
 }
 
 // QueryBatched is [Runner.ExecBatched] for a query. The rows report every error.
@@ -75,7 +102,7 @@ func (r *Runner) QueryBatched(ctx context.Context, fs txguard.Fences, sql string
 func (r *Runner) queryBatched(ctx context.Context, fs txguard.Fences, sql string, args []any) (result *rows) {
 	res := r.send(ctx, "query", fs, []*pgx.QueuedQuery{{SQL: sql, Arguments: args}})
 	if res.closed {
-		return failedRows(unwrapPreprocessing(res.err))
+		return failedRows(asLoneError(res.err))
 	}
 	defer func() {
 		if result == nil { // a tracer panicked
@@ -88,14 +115,6 @@ func (r *Runner) queryBatched(ctx context.Context, fs txguard.Fences, sql string
 		result.Close()
 	}
 	return result
-}
-
-// unwrapPreprocessing returns the error that a lone statement would have had outside a batch.
-func unwrapPreprocessing(err error) error {
-	if early, ok := err.(pgx.ErrPreprocessingBatch); ok { //nolint:errorlint // an outer error has more to say
-		return early.Unwrap()
-	}
-	return err
 }
 
 // send sends the guard and queries, both checked, together, and waits for the guard's
@@ -122,10 +141,11 @@ func (r *Runner) send(ctx context.Context, op string, fs txguard.Fences, queries
 		}
 		return nil
 	})
-	if pgguard.BehindGuard(err) {
+	if err != nil {
+		if !pgguard.BehindGuard(err) {
+			err = pgguard.AsGuardError(fs, err)
+		}
 		res.end(pgerr.WrapStatement(ctx, op, fs.First(), err, conn.Sent()))
-	} else if err != nil {
-		res.end(pgerr.WrapOutcome(ctx, op, fs.First(), pgguard.AsGuardError(fs, err), conn.Sent()))
 	}
 	return res
 }

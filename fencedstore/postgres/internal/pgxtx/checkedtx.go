@@ -3,6 +3,7 @@ package pgxtx
 import (
 	"context"
 	"errors"
+	"strconv"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -20,13 +21,13 @@ type checkedTx struct {
 // What pgx sends for the calls that have no text.
 var (
 	ordinary   = sqltext.Text{Statements: 1}
-	savepoint  = sqlscan.Scan("savepoint s")
 	rollbackTo = sqlscan.Scan("rollback to s")
 )
 
 // Begin implements pgx.Tx.
 func (c *checkedTx) Begin(ctx context.Context) (pgx.Tx, error) {
-	if err := c.state.admit(ctx, savepoint); err != nil {
+	c.state.savepoints++ // as pgx names them, in case the savepoint is replayed
+	if err := c.state.admit(ctx, sqlscan.Scan("savepoint sp_"+strconv.Itoa(c.state.savepoints))); err != nil {
 		return nil, err
 	}
 	nested, err := c.Tx.Begin(ctx)

@@ -3,12 +3,14 @@ package pgxtx
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
@@ -26,15 +28,17 @@ type DBTX interface {
 
 // Repo guards every call by the fences of its context. See postgres.Repo for the contract.
 type Repo struct {
-	Runner   *Runner
-	Database *txguard.Database
+	Runner *Runner
 	// AllowUnfenced passes calls without a fence to the Runner's DB.
 	AllowUnfenced bool
 }
 
 // route returns the fences of a call, or else the DB to pass it to unguarded.
 func (r *Repo) route(ctx context.Context, op string) (fs txguard.Fences, unguarded DBTX, err error) {
-	if fs = r.Database.Fences(ctx); !fs.None() {
+	if fs = r.Runner.Database.Fences(ctx); !fs.None() {
+		if ctx.Err() != nil { // as the pool reports it
+			return fs, nil, guard.ExplainReleased(ctx, fs.First(), guard.WithCause(ctx, ctx.Err()))
+		}
 		return fs, nil, pgerr.Package.CheckCall(ctx, op, fs.All...)
 	}
 	if !r.AllowUnfenced || ctx == nil {
@@ -90,13 +94,12 @@ func (r *Repo) query(ctx context.Context, fs txguard.Fences, sql string, args []
 	if err := pgguard.CheckAutocommit(text); err != nil {
 		return failedRows(err)
 	}
-	if text.Statements == 0 {
-		return failedRows(pgerr.Package.Invalid("sql", "has no statement"))
+	if FitsBatch(text, args) {
+		if rows := r.Runner.queryBatched(ctx, fs, sql, args); !errors.Is(rows.err, ErrNotPrepared) {
+			return rows
+		}
 	}
-	if !FitsBatch(text, args) {
-		return r.queryInTx(ctx, fs, sql, args)
-	}
-	return r.Runner.queryBatched(ctx, fs, sql, args)
+	return r.queryInTx(ctx, fs, sql, args)
 }
 
 // SendBatch implements DBTX.

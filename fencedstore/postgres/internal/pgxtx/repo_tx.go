@@ -29,7 +29,7 @@ func (r *Repo) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions)
 		if g.ReadOnly {
 			opts.AccessMode = "" // see Guarder.ReadOnly
 		}
-		return r.Runner.begin(ctx, fs, opts, g, r.Database)
+		return r.Runner.begin(ctx, fs, opts, g, true)
 	}
 	conn, err := pgxconn.Acquire(ctx, r.Runner.DB)
 	if err != nil {
@@ -40,7 +40,7 @@ func (r *Repo) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions)
 		conn.Release()
 		return nil, err
 	}
-	return newTracked(conn, tx, fs, g, r.Database), nil
+	return r.Runner.track(conn, tx, fs, g, true), nil
 }
 
 // start begins a transaction and calls send, whose results will end it. If send panics, in

@@ -96,9 +96,11 @@ func (r *results) finish(err error) error {
 	if err == nil {
 		err = r.conn.Replicated()
 	}
-	// The guard's answer has arrived, so an error that is not the server's comes
-	// from after the batch was sent.
-	return pgerr.WrapStatement(r.ctx, r.op, r.fence, r.conn.DropIfReadOnly(r.ctx, err), true)
+	// The guard's answer has arrived, so an error that is not the server's comes from after the
+	// batch was sent. A pooler that has lost its server closes the connection.
+	code, _ := pgerr.SQLState(err)
+	sent := code == "" || r.conn.Sent()
+	return pgerr.WrapStatement(r.ctx, r.op, r.fence, r.conn.DropIfReadOnly(r.ctx, err), sent)
 }
 
 // runCallbacks reads the remaining results until a callback fails.

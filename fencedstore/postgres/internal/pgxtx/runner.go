@@ -4,6 +4,7 @@ package pgxtx
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -19,8 +20,10 @@ import (
 
 // Runner runs guarded work on one DB.
 type Runner struct {
-	DB   pgxconn.DB
-	Idle pgguard.IdleFunc
+	DB pgxconn.DB
+	// Database and Idle are needed only for transactions.
+	Database *txguard.Database
+	Idle     pgguard.IdleFunc
 }
 
 // InTx runs fn in a transaction that fs guard, and commits if fn returns nil.
@@ -32,7 +35,7 @@ func (r *Runner) InTx(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions
 		return pgerr.Package.Invalid("fn", "is nil")
 	}
 	idle := func(lease fencedstore.Lease) time.Duration { return pgsql.Timeout(ctx, r.Idle(lease)) }
-	t, err := r.begin(ctx, fs, opts, &pgguard.Guarder{Idle: idle}, nil)
+	t, err := r.begin(ctx, fs, opts, &pgguard.Guarder{Idle: idle}, false)
 	if err != nil {
 		return err
 	}
@@ -64,8 +67,8 @@ func resultInTx[T any](ctx context.Context, r *Runner, fs txguard.Fences, call f
 }
 
 // begin takes a connection, which the transaction gives back, and sends BEGIN together with
-// the guard of fs. db is that of [txguard.NewTracker].
-func (r *Runner) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions, g *pgguard.Guarder, db *txguard.Database) (t *transaction, err error) {
+// the guard of fs. follow is that of [txguard.NewTracker].
+func (r *Runner) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions, g *pgguard.Guarder, follow bool) (t *transaction, err error) {
 	conn, err := pgxconn.Acquire(ctx, r.DB)
 	if err != nil {
 		return nil, pgerr.Wrap(ctx, "begin", fs.First(), err)
@@ -83,16 +86,19 @@ func (r *Runner) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOption
 		tx, err = pgxconn.Begin(ctx, conn, b)
 		return err
 	})
-	if err != nil {
-		return nil, pgerr.Wrap(ctx, "begin", fs.First(), pgguard.AsGuardError(fs, err))
+	if early, ok := errors.AsType[pgx.ErrPreprocessingBatch](err); ok && pgguard.BehindGuard(err) {
+		return nil, early.Unwrap() // of BEGIN
 	}
-	return newTracked(conn, tx, fs, g, db), nil
+	if err != nil {
+		return nil, pgerr.WrapBegin(ctx, fs.First(), pgguard.AsGuardError(fs, err))
+	}
+	return r.track(conn, tx, fs, g, follow), nil
 }
 
-// newTracked returns a transaction that owns conn.
-func newTracked(conn *pgxconn.Conn, tx pgx.Tx, fs txguard.Fences, g *pgguard.Guarder, db *txguard.Database) *transaction {
+// track returns a transaction that owns conn.
+func (r *Runner) track(conn *pgxconn.Conn, tx pgx.Tx, fs txguard.Fences, g *pgguard.Guarder, follow bool) *transaction {
 	g.Client = pgguard.PgxClient{Tx: tx}
-	tracker := txguard.NewTracker(g, fs, db)
+	tracker := txguard.NewTracker(g, fs, r.Database, follow)
 	return &transaction{conn: conn, tx: tx, ownsConn: true, tracker: tracker, wrapCommit: func(ctx context.Context, err error, sent bool) error {
 		return pgerr.WrapCommit(ctx, "commit", tracker.First(), err, sent)
 	}}

@@ -33,11 +33,12 @@ type transaction struct {
 	ownsConn   bool             // its end releases conn
 	tracker    *txguard.Tracker // nil for work without fences, such as RunOnce
 
-	unchecked bool  // SQL may have been sent whose text was not seen
-	execErr   error // of the first Exec that failed
-	ended     bool
-	result    error // once ended: nil if it was committed
-	reported  bool  // the caller has called Commit or Rollback
+	savepoints int   // counts the nested transactions
+	unchecked  bool  // SQL may have been sent whose text was not seen
+	execErr    error // of the first Exec that failed
+	ended      bool
+	result     error // once ended: nil if it was committed
+	reported   bool  // the caller has called Commit or Rollback
 }
 
 // WrapCommitFunc makes a call's error from err of its commit. sent says that err may hide a commit.
@@ -87,7 +88,7 @@ func (t *transaction) describe(sql string, args []any) sqltext.Text {
 	return text
 }
 
-// admit returns nil if text may be sent. Otherwise the transaction has ended.
+// admit returns nil if text may be sent. After a refusal the transaction has ended.
 func (t *transaction) admit(ctx context.Context, text sqltext.Text) error {
 	if t.ended {
 		return t.closedError()
@@ -95,6 +96,9 @@ func (t *transaction) admit(ctx context.Context, text sqltext.Text) error {
 	var err error
 	if t.tracker != nil {
 		err = t.tracker.Before(ctx, text)
+	}
+	if failed, ok := errors.AsType[*txguard.StatementError](err); ok {
+		return failed.Err
 	}
 	if err == nil && !t.unguarded() {
 		if err = pgguard.CheckInTx(text, pgx.ErrTxClosed); t.status() == 'I' {

@@ -3,10 +3,18 @@ package rowmode_test
 import (
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
+
+// lease is that of a held lock with these stores.
+type lease []fencedstore.Claimer
+
+func (lease) Remaining() time.Duration        { return time.Minute }
+func (lease) Released() bool                  { return false }
+func (l lease) Stores() []fencedstore.Claimer { return l }
 
 func TestRowWriteIsGuardedByTheOtherFencesOfItsContext(t *testing.T) {
 	t.Parallel()
@@ -23,7 +31,11 @@ func TestRowWriteIsGuardedByTheOtherFencesOfItsContext(t *testing.T) {
 		"outer never claimed here":  {pgtest.NewFence("leader", 1), row, nil},
 		"a fence the context lacks": {lost, pgtest.NewFence("other", 1), nil},
 	} {
-		ctx := pgtest.LeaseContext(pgtest.LeaseContext(t.Context(), c.outer), c.inner)
+		outer := fencedstore.Tenure{Fence: c.outer, Lease: lease{s}}
+		if c.outer.Resource == "leader" {
+			outer.Lease = lease{}
+		}
+		ctx := pgtest.LeaseContext(fencedstore.WithTenures(t.Context(), outer), c.inner)
 		for _, name := range []string{"Update", "Upsert", "Delete"} {
 			pgtest.MustScript(t, pool, "set fencedstore.purge = on; delete from account; insert into account values (1, 10)")
 			before := getAccount(t, pool, 1)

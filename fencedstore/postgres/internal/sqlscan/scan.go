@@ -49,6 +49,7 @@ func scan(l lexer) sqltext.Text {
 			if p.Whole = s.inPrologue() && !l.open; p.Whole {
 				p.SQL = sql[:len(sql)-len(l.rest)]
 				p.Locks, p.SetsMode = p.Locks || s.head[0] == "lock", p.SetsMode || c.Kind == sqltext.SetTransaction
+				p.Savepoints = p.Savepoints || c.Kind == sqltext.Savepoint
 			}
 		}
 		t.Statements++
@@ -108,7 +109,7 @@ func (s *statement) note(prev, token string) {
 
 func (s *statement) inPrologue() bool {
 	first := s.head[0]
-	return first == "set" || first == "reset" || first == "show" || first == "lock"
+	return first == "set" || first == "reset" || first == "show" || first == "lock" || first == "savepoint"
 }
 
 // setsMode recognises SET TRANSACTION, and the settings that it stands for.
@@ -150,7 +151,7 @@ var kinds = map[[2]string]sqltext.Kind{
 	{"alter", "database"}: sqltext.MayCommit, {"alter", "tablespace"}: sqltext.MayCommit,
 	{"create", "subscription"}: sqltext.MayCommit, {"alter", "subscription"}: sqltext.MayCommit, {"drop", "subscription"}: sqltext.MayCommit,
 
-	{"vacuum"}: sqltext.Standalone, {"alter", "system"}: sqltext.Standalone,
+	{"vacuum"}: sqltext.Standalone, {"discard", "all"}: sqltext.Standalone, {"alter", "system"}: sqltext.Standalone,
 	{"commit", "prepared"}: sqltext.Standalone, {"rollback", "prepared"}: sqltext.Standalone,
 	{"create", "database"}: sqltext.Standalone, {"drop", "database"}: sqltext.Standalone,
 	{"create", "tablespace"}: sqltext.Standalone, {"drop", "tablespace"}: sqltext.Standalone,
