@@ -158,8 +158,10 @@ suite_debian13() {
 	FENCED_TEST_PGBOUNCER=$dir/bin/pgbouncer go_test . -run Pooler ./fencedstore/postgres/... ./migrations/...
 }
 
-# The fault suite with random seeds, on the newest go-redis and on the oldest.
+# Random seeds for the wrappers, and for the fault suite on the newest go-redis and on the oldest.
 suite_seeds() {
+	FENCED_TEST_SEED=$RANDOM go_test . -run /RandomSequences ./fencedstore/postgres/internal/dialect
+	FENCED_TEST_SEED=$RANDOM go_test test -run /RandomSequences ./drivers
 	need_engine
 	go_test test ./faults
 	cp test/go.mod test/go.sum "$tmp"

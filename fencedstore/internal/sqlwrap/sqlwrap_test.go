@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
+	"io"
 	"strings"
 	"testing"
 
@@ -47,6 +48,29 @@ func (s *server) ExecContext(_ context.Context, query string, _ []driver.NamedVa
 	return driver.RowsAffected(1), err
 }
 
+// QueryContext returns as many rows of a MiB as its argument says.
+func (s *server) QueryContext(_ context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
+	s.log = append(s.log, query)
+	n, _ := args[0].Value.(int64)
+	return &rows{n, strings.Repeat("x", 1<<20)}, nil
+}
+
+type rows struct {
+	left  int64
+	value string
+}
+
+func (*rows) Columns() []string { return []string{"value"} }
+func (*rows) Close() error      { return nil }
+
+func (r *rows) Next(dest []driver.Value) error {
+	if r.left--; r.left < 0 {
+		return io.EOF
+	}
+	dest[0] = r.value
+	return nil
+}
+
 // dialect probes after every error, and has to release a tag after each guarded transaction.
 type dialect struct{ conn *sqlwrap.Conn }
 
@@ -57,7 +81,7 @@ func (dialect) Scan(query string) sqltext.Text {
 	if query == "alter" {
 		return sqltext.Text{Statements: 1, Commands: []sqltext.Command{{Kind: sqltext.MayCommit, Name: query}}}
 	}
-	return sqltext.Text{Statements: 1}
+	return sqltext.Text{Statements: 1, Writes: query == "write"}
 }
 
 func (dialect) CheckAutocommit(text sqltext.Text) error {
@@ -231,6 +255,38 @@ func TestEachFenceGuardsATransactionOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.want(t, "begin, write, guard a, write, write, guard b, write, write, write, commit, untag")
+}
+
+func TestLargeResultOutsideATransaction(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		query string
+		mib   int
+		err   error
+		sent  string // before the first row
+	}{
+		{"read", 15, nil, "begin, guard a, read, commit, untag"},
+		{"read", 17, nil, "begin, guard a, read"},
+		{"write", 255, nil, "begin, guard a, write, commit, untag"},
+		{"write", 257, fencedstore.ErrInvalidArgument, "begin, guard a, write, rollback, untag"},
+	} {
+		db, s := open(t, false, nil)
+		count := func() (n int, err error) {
+			rows, err := db.QueryContext(hold(t.Context(), "a"), c.query, c.mib)
+			s.want(t, c.sent)
+			if err != nil {
+				return c.mib, err
+			}
+			defer func() { _ = rows.Close() }()
+			for rows.Next() {
+				n++
+			}
+			return n, rows.Err()
+		}
+		if n, err := count(); n != c.mib || !errors.Is(err, c.err) || s.inTx {
+			t.Errorf("%s of %d MiB: got %d rows, %v, in a transaction %v, want %v", c.query, c.mib, n, err, s.inTx, c.err)
+		}
+	}
 }
 
 func TestLostCommitIsUnknownAndNotRetried(t *testing.T) {

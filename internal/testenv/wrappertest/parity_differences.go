@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/fenced-go/fenced/fencedstore"
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 )
@@ -82,6 +84,14 @@ var differences = []difference{
 			return m.step.kind == batchStep && sqlState(m.bare.err) == "25001" && m.wrapped.err == nil
 		},
 		diverges: true,
+	},
+	{
+		reason: "after a lone statement in a batch, pgx has other statements cached: the same error may or may not be a PrepareError",
+		explains: func(m mismatch) bool {
+			_, bare := errors.AsType[*pgconn.PrepareError](m.bareErr.err)
+			_, wrapped := errors.AsType[*pgconn.PrepareError](m.wrappedErr.err)
+			return bare != wrapped && m.inTx && sqlState(m.bareErr.err) == sqlState(m.wrappedErr.err)
+		},
 	},
 	{
 		reason: "after a column's type has changed, another call may meet a stale cached statement, and pgx once has no ColumnTypes",

@@ -39,7 +39,7 @@ func seed(t *testing.T) uint64 {
 	t.Helper()
 	text := os.Getenv("FENCED_TEST_SEED")
 	if text == "" {
-		return rand.Uint64N(1 << 32)
+		return 1
 	}
 	n, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {

@@ -28,11 +28,11 @@ type pgxRows struct {
 func newPgxRows(s *pgxSession, source pgx.Rows, unread bool, columns *sqldriver.Description) driver.Rows {
 	m, fields := s.pgx.TypeMap(), source.FieldDescriptions()
 	r := &pgxRows{Description: columns, session: s, source: source, unread: unread, decoders: make([]decoder, len(fields))}
-	same := len(fields) == len(columns.Columns())
-	names := make([]string, len(fields))
+	known, names := columns.Columns(), make([]string, len(fields))
+	same := len(fields) == len(known)
 	for i, field := range fields {
 		names[i], r.decoders[i] = field.Name, newDecoder(m, field.DataTypeOID, field.Format)
-		same = same && field.Name == columns.Columns()[i] && field.DataTypeOID == typeOID(m, columns, i)
+		same = same && field.Name == known[i] && field.DataTypeOID == typeOID(m, columns, i)
 	}
 	if !same {
 		r.Description = sqldriver.UntypedColumns(names)

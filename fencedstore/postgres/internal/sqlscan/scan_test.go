@@ -157,13 +157,49 @@ func TestStatementsAreCountedAndClassified(t *testing.T) {
 	}
 }
 
+func TestPrologueEndsAtTheFirstStatementWithASnapshot(t *testing.T) {
+	t.Parallel()
+	for sql, want := range map[string]sqltext.Prologue{
+		"select 1; lock t": {},
+		"release s":        {},
+		"set x = 'a;b":     {},
+		"show x":           {SQL: "show x", Whole: true},
+		"/* ; */ LOCK t;":  {SQL: "/* ; */ LOCK t;", Whole: true, Locks: true},
+		"set local x = 1; lock t; table t; lock u":    {SQL: "set local x = 1; lock t;", Locks: true},
+		"savepoint s; lock t":                         {SQL: "savepoint s; lock t", Whole: true, Locks: true, Savepoints: true},
+		"set local transaction_read_only = on":        {SQL: "set local transaction_read_only = on", Whole: true, SetsMode: true},
+		"set session characteristics as transaction ": {SQL: "set session characteristics as transaction ", Whole: true},
+	} {
+		if got := sqlscan.Classify(sql).Prologue; got != want {
+			t.Errorf("%s: got %+v, want %+v", sql, got, want)
+		}
+	}
+}
+
+func TestWritesAreToldFromReads(t *testing.T) {
+	t.Parallel()
+	for sql, want := range map[string]bool{
+		"DELETE FROM t RETURNING *":                       true,
+		"select 1; merge into t":                          true,
+		"with a as (update t set x = 1) select 1":         true,
+		"with a as (select 1) insert into t table a":      true,
+		"with a as (select 1 from t for update) select 1": false,
+		"select 'insert' from t for update":               false,
+	} {
+		if got := sqlscan.Classify(sql).Writes; got != want {
+			t.Errorf("%s: got %v, want %v", sql, got, want)
+		}
+	}
+}
+
 func FuzzScan(f *testing.F) {
 	for sql := range enders {
 		f.Add(sql)
 	}
 	f.Fuzz(func(t *testing.T, sql string) {
 		text := sqlscan.Scan(sql)
-		if quick := sqlscan.Classify(sql); quick.Statements != text.Statements || quick.Find(anyKind) != text.Find(anyKind) {
+		if quick := sqlscan.Classify(sql); quick.Statements != text.Statements || quick.Find(anyKind) != text.Find(anyKind) ||
+			quick.Prologue != text.Prologue || quick.Writes != text.Writes || !strings.HasPrefix(sql, text.Prologue.SQL) {
 			t.Errorf("Classify got %+v, Scan %+v", quick, text)
 		}
 		if quoted := sqlscan.Scan("select '" + strings.ReplaceAll(sql, "'", "''") + "'"); quoted.Statements != 1 || quoted.Has(anyKind) || quoted.Unterminated {
