@@ -57,10 +57,14 @@ func (s *Store) CheckDurability(ctx context.Context) ([]Finding, error) {
 	return admin.CheckDurability[Finding](ctx, admin.Pgx(s.claimDB()))
 }
 
-// Check is [Store.Check].
+// Check is [Store.Check]. It also logs a warning if the DB is not wrapped, which is harmless if the
+// DB serves only claims or [GuardSQL].
 func (s *SQLStore) Check(ctx context.Context) error {
 	if err := admin.Check(ctx, admin.SQL(s.handle)); err != nil {
 		return err
+	}
+	if s.handle.Connector() == nil {
+		s.opts.logger().WarnContext(ctx, "postgres: the store's sql.DB is not from OpenSQL or NewConnector, so only GuardSQL guards writes through it")
 	}
 	s.opts.warnIfCannotEvict(ctx, s.CheckEviction)
 	s.opts.warnIfNotDurable(ctx, s.CheckDurability)
@@ -87,8 +91,12 @@ func (opts *Options) warnIfCannotEvict(ctx context.Context, check func(context.C
 	}
 }
 
-// warnIfNotDurable logs the findings of check, or its error.
+// warnIfNotDurable logs the findings of check, or its error. Without a Logger it is silent: many
+// test servers have such settings, and the default logger writes to stderr.
 func (opts *Options) warnIfNotDurable(ctx context.Context, check func(context.Context) ([]Finding, error)) {
+	if opts.Logger == nil {
+		return
+	}
 	findings, err := check(ctx)
 	if err != nil {
 		opts.logger().WarnContext(ctx, "postgres: cannot tell whether claims are durable", slog.Any("err", err))

@@ -85,7 +85,7 @@ var ErrNotReplicated = pgerr.ErrNotReplicated
 var (
 	// ErrSchema says that the schema is missing or older than this code.
 	ErrSchema = pgerr.ErrSchema
-	// ErrRights says that the role lacks a right. Only Check, CheckEviction and Evict return a
+	// ErrRights says that the role lacks a right. Only the checks and the operators' calls return a
 	// *RightsError, and only if a GRANT would help.
 	ErrRights = pgerr.ErrRights
 	// ErrReadOnly says that the session cannot write: the server is a standby,

@@ -25,5 +25,11 @@ func TestCopyOfLibpqIsGuarded(t *testing.T) {
 	}
 	stale, held := w.Hold(t.Context(), "r", 1), w.Hold(t.Context(), "r", 2)
 	w.Want("stale", copyIn(stale), fencedstore.ErrStale)
+	w.Want("a fence that comes with the rows", inTx(t.Context(), w.DB, func(tx *sql.Tx) error {
+		stmt, err := tx.PrepareContext(t.Context(), "COPY account FROM STDIN")
+		check(t, err)
+		defer func() { _ = stmt.Close() }()
+		return errorOf(stmt.ExecContext(held, 8, 1))
+	}), fencedstore.ErrInvalidArgument)
 	w.Want("held", errors.Join(copyIn(held), w.Scan(held, "SELECT id FROM account WHERE id = 8", new(int64))), nil)
 }

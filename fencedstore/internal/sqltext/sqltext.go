@@ -42,14 +42,14 @@ type Text struct {
 	Prologue Prologue
 }
 
-// Prologue is a run of statements that take no snapshot and may be repeated: settings, table locks
-// and new savepoints.
+// Prologue is a run of statements that take no snapshot, and that a rollback undoes: settings, table
+// locks, savepoints and notifications.
 type Prologue struct {
 	SQL string
 	// Whole says that the text has no other statement.
 	Whole bool
-	// Locks, SetsMode and Savepoints say that a statement locks a table, is a SetTransaction, or
-	// sets a savepoint.
+	// Locks, SetsMode and Savepoints say that a statement locks a table, may set a mode, or
+	// is a Savepoint.
 	Locks, SetsMode, Savepoints bool
 }
 

@@ -55,6 +55,9 @@ func (c *guardedConn) Begin() (driver.Tx, error) {
 
 // BeginTx implements driver.ConnBeginTx.
 func (c *guardedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
+	if ctx.Value(outerWrapperKey{}) != nil {
+		return c.beginBelowWrapper(ctx, opts)
+	}
 	fs, err := c.connector.route(ctx)
 	if err := cmp.Or(err, c.checkIdle(fs)); err != nil {
 		return nil, err
@@ -62,6 +65,18 @@ func (c *guardedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (drive
 	if err := c.begin(ctx, fs, &opts); err != nil {
 		return nil, err
 	}
+	return c.tx, nil
+}
+
+// outerWrapperKey marks the context with which a wrapper begins a transaction. If the handle is
+// wrapped twice, the inner wrapper leaves that transaction to the outer one.
+type outerWrapperKey struct{}
+
+func (c *guardedConn) beginBelowWrapper(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
+	if err := c.begin(ctx, txguard.Fences{}, &opts); err != nil {
+		return nil, err
+	}
+	c.tx.tracker = txguard.NewTracker(c.tx.inner, txguard.Fences{}, &c.connector.db, false)
 	return c.tx, nil
 }
 
@@ -75,7 +90,7 @@ func (c *guardedConn) checkIdle(fs txguard.Fences) error {
 
 // begin opens c.tx, guarded by fs if there are any. opts is that of [Session].
 func (c *guardedConn) begin(ctx context.Context, fs txguard.Fences, opts *driver.TxOptions) error {
-	inner, err := c.session.Begin(ctx, fs, opts)
+	inner, err := c.session.Begin(context.WithValue(ctx, outerWrapperKey{}, true), fs, opts)
 	if err != nil {
 		return err
 	}
@@ -130,6 +145,9 @@ type guardedStmt struct {
 
 // ExecContext implements driver.StmtExecContext.
 func (s *guardedStmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
+	if tx := s.conn.tx; tx != nil && s.text.Has(sqltext.ClientCopy) && !tx.tracker.Covers(ctx) { // no guard can be sent now
+		return nil, s.conn.config().Package.Invalid("ctx", "has a fence that came after the COPY began: pass it to BeginTx or PrepareContext")
+	}
 	return s.conn.exec(ctx, Statement{s.query, s.text, args}, func() (driver.Result, error) { return s.Stmt.ExecContext(ctx, args) })
 }
 

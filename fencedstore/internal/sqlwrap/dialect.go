@@ -61,6 +61,15 @@ type Statement struct {
 	Args []driver.NamedValue
 }
 
+// Values returns the values of the arguments.
+func (st Statement) Values() []any {
+	values := make([]any, len(st.Args))
+	for i, arg := range st.Args {
+		values[i] = arg.Value
+	}
+	return values
+}
+
 // Tx is a transaction of a [Session]. The wrapper ends it with one Commit or one Rollback. Until
 // Begin or Guard has been given a fence, the methods must send and return just what the driver would.
 type Tx interface {

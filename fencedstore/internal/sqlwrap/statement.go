@@ -162,10 +162,11 @@ func (c *guardedConn) enter(ctx context.Context, fs txguard.Fences, st Statement
 	if tx == nil {
 		return nil, nil
 	}
-	if len(st.Args) > 0 {
-		st.Text.Prologue = sqltext.Prologue{} // it could not be replayed
+	var args []any
+	if st.Text.Prologue.SQL != "" { // which may be replayed
+		args = st.Values()
 	}
-	if err := tx.admit(ctx, st.Text); err != nil || !tx.tracker.Active() {
+	if err := tx.admit(ctx, st.Text, args...); err != nil || !tx.tracker.Active() {
 		return nil, err
 	}
 	return tx, nil

@@ -25,11 +25,11 @@ type guardedTx struct {
 }
 
 // admit returns nil if a statement may be sent. After a refusal the transaction is rolled back.
-func (t *guardedTx) admit(ctx context.Context, text sqltext.Text) error {
+func (t *guardedTx) admit(ctx context.Context, text sqltext.Text, args ...any) error {
 	if t.err != nil {
 		return t.err
 	}
-	err := t.tracker.Before(ctx, text)
+	err := t.tracker.Before(ctx, text, args...)
 	if failed, ok := errors.AsType[*txguard.StatementError](err); ok {
 		return t.endStatement(ctx, failed.Err)
 	}

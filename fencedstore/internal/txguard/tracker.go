@@ -26,10 +26,11 @@ type Tracker struct {
 	lease   fencedstore.Lease         // of the latest fences
 	checked fencedstore.Revision      // of the last statement, whose fences are all in guards
 
-	used       bool     // a statement has run that is not part of a prologue
-	prologue   []string // the texts before that
-	savepoints bool     // a statement has set a savepoint
-	late       bool     // it is listed in lateLocks
+	used       bool        // a statement has run that is not part of a prologue
+	prologue   []Statement // the texts before that
+	queried    bool        // a guard has run since the last restart, and taken the snapshot
+	savepoints bool        // a statement has set a savepoint
+	late       bool        // it is listed in lateLocks
 }
 
 type guardState struct {
@@ -51,7 +52,7 @@ const (
 // NewTracker tracks tx, which guarded has guarded since it began. With follow, the fences of
 // the statements' contexts join the transaction. Call [Tracker.Close] when tx ends.
 func NewTracker(tx Tx, guarded Fences, db *Database, follow bool) *Tracker {
-	t := &Tracker{tx: tx, db: db, follow: follow, lease: guarded.Lease, checked: guarded.revision, guards: make([]guardState, len(guarded.All))}
+	t := &Tracker{tx: tx, db: db, follow: follow, queried: !guarded.None(), lease: guarded.Lease, checked: guarded.revision, guards: make([]guardState, len(guarded.All))}
 	for i, f := range guarded.All {
 		t.guards[i] = guardState{fence: f, status: held, required: i < guarded.Required()}
 	}
@@ -72,34 +73,50 @@ func (t *Tracker) First() fencedstore.Fence { return t.guards[0].fence }
 // MarkUsed rules out a restart, which would undo writes that Before has not seen.
 func (t *Tracker) MarkUsed() { t.used = true }
 
-// Before prepares the transaction for a text of the caller's.
-func (t *Tracker) Before(ctx context.Context, text sqltext.Text) error {
-	if text.Only(sqltext.RollbackTo) {
-		t.used, t.yielded = true, false
-		t.dropSavepointGuards()
-		return nil
+// Before prepares the transaction for a text of the caller's, which has args.
+func (t *Tracker) Before(ctx context.Context, text sqltext.Text, args ...any) error {
+	if len(args) > 0 && !text.Prologue.Whole {
+		text.Prologue = sqltext.Prologue{} // it could not run by itself
 	}
-	t.retireReleased()
-	if err := t.join(ctx); err != nil {
-		return err
-	}
-	if err := t.restartFor(ctx, text.Prologue); err != nil {
-		return err
-	}
-	if t.yielded = text.Prologue.Whole && text.Prologue.Early() && !t.Holds(); !t.yielded {
-		if err := t.guardPending(ctx); err != nil {
+	t.yielded = false
+	if !text.Only(sqltext.RollbackTo) { // which may follow an error, and needs no guard
+		if err := t.prepare(ctx, text.Prologue); err != nil {
 			return err
 		}
 	}
-	if t.used = t.used || !text.Prologue.Whole; !t.used {
-		t.prologue = append(t.prologue, text.Prologue.SQL)
+	switch {
+	case !text.Prologue.Whole:
+		t.used = t.used || text.Statements > 0
+	case !t.used:
+		t.prologue = append(t.prologue, Statement{text.Prologue.SQL, args})
 	}
 	t.savepoints = t.savepoints || text.Has(sqltext.Savepoint)
-	if text.Has(sqltext.RollbackTo) && (t.pending || slices.ContainsFunc(t.guards, guardState.droppable)) {
+	if !text.Has(sqltext.RollbackTo) {
+		return nil
+	}
+	if t.dropSavepointGuards(); t.pending && !text.Prologue.Whole {
 		return fmt.Errorf("%w: send ROLLBACK TO by itself", t.db.ErrSavepoint)
 	}
 	return nil
 }
+
+// prepare guards the transaction by the fences of ctx, unless next has to come first.
+func (t *Tracker) prepare(ctx context.Context, next sqltext.Prologue) error {
+	t.retireReleased()
+	if err := t.join(ctx); err != nil {
+		return err
+	}
+	if err := t.restartFor(ctx, next); err != nil {
+		return err
+	}
+	if t.yielded = next.Whole && next.Early() && !t.queried; t.yielded {
+		return nil
+	}
+	return t.guardPending(ctx)
+}
+
+// Covers reports whether a statement with ctx needs no further guard.
+func (t *Tracker) Covers(ctx context.Context) bool { return t.join(ctx) == nil && !t.pending }
 
 // After may follow a text that succeeded and left no rows to read. It puts a guard back that has
 // made way for a prologue, so that a holder who pauses now can be evicted.
@@ -117,15 +134,13 @@ func (t *Tracker) BeforeCommit(ctx context.Context) error {
 	return t.guardPending(ctx)
 }
 
-func (g guardState) droppable() bool { return g.status == held && g.inSavepoint }
-
 // dropSavepointGuards assumes the worst of a rollback: a guard that is still held passes again.
 func (t *Tracker) dropSavepointGuards() {
 	if !t.savepoints {
 		return
 	}
 	for i, g := range t.guards {
-		if g.droppable() {
+		if g.status == held && g.inSavepoint {
 			t.guards[i].status, t.pending = pending, true
 		}
 	}
@@ -195,12 +210,13 @@ func (t *Tracker) add(f fencedstore.Fence, lease fencedstore.Lease) *guardState 
 // restartFor lets next run ahead of the guards. If other statements follow next in its text, it
 // runs next itself; the caller then repeats it.
 func (t *Tracker) restartFor(ctx context.Context, next sqltext.Prologue) error {
-	if t.used || !next.Early() || !t.Active() || next.Whole && !t.Holds() {
+	if t.used || !next.Early() || !t.Active() || next.Whole && !t.queried {
 		return nil
 	}
 	if restarted, err := t.tx.Restart(ctx, next, t.prologue, t.savepoints); !restarted || err != nil {
 		return err
 	}
+	t.queried = false
 	for i := range t.guards {
 		t.guards[i].status, t.pending = pending, true
 	}
@@ -226,6 +242,7 @@ func (t *Tracker) guardPending(ctx context.Context) error {
 		} else if err != nil {
 			return err
 		}
+		t.queried = true
 	}
 	for i, g := range t.guards {
 		if g.status == pending {
@@ -240,7 +257,7 @@ func (t *Tracker) position() Position {
 	switch {
 	case t.savepoints:
 		return InSavepoint
-	case t.used || t.Holds():
+	case t.used || t.queried:
 		return AtTopLevel
 	}
 	return AtStart

@@ -21,6 +21,12 @@ type StatementError struct{ Err error }
 // Error implements error.
 func (e *StatementError) Error() string { return e.Err.Error() }
 
+// Statement is a prologue of the caller's.
+type Statement struct {
+	SQL  string
+	Args []any
+}
+
 // Position says what a transaction has run before a guard.
 type Position int
 
@@ -43,8 +49,9 @@ type Tx interface {
 
 	// Restart makes way for next, if next must precede the guard's query. Only guards and
 	// prologues have run. Restart then begins the transaction anew, in the same mode but without
-	// a guard, and runs replay.
-	Restart(ctx context.Context, next sqltext.Prologue, replay []string, inSavepoint bool) (restarted bool, err error)
+	// a guard, and runs replay. A statement of replay may fail as it did before, if a later
+	// one rolls that back.
+	Restart(ctx context.Context, next sqltext.Prologue, replay []Statement, inSavepoint bool) (restarted bool, err error)
 
 	// Run runs the prologue of a text of the caller's.
 	Run(ctx context.Context, sql string) error

@@ -102,10 +102,11 @@ var differences = []difference{
 		diverges: true,
 	},
 	{
-		reason: "the error of a call whose context has ended also matches the context's cause",
+		reason: "the error of a call whose context has ended is wrapped, and also matches the context's cause",
 		explains: func(m mismatch) bool {
-			return m.step.timeout > 0 && m.bare.call == m.wrapped.call && m.bare.err != nil && !errors.Is(m.bare.err, context.DeadlineExceeded) &&
-				errors.Is(m.wrapped.err, context.DeadlineExceeded) && sqlState(m.bare.err) == sqlState(m.wrapped.err)
+			ended := m.step.timeout > 0 && !errors.Is(m.bare.err, context.DeadlineExceeded) && errors.Is(m.wrapped.err, context.DeadlineExceeded) ||
+				m.step.isCanceled && errors.Is(m.wrapped.err, context.Canceled)
+			return ended && m.bare.call == m.wrapped.call && m.bare.err != nil && sqlState(m.bare.err) == sqlState(m.wrapped.err)
 		},
 	},
 	{

@@ -14,6 +14,7 @@ const (
 	createInvoices = "CREATE TABLE invoice (number bigint)"
 	lockInvoices   = "LOCK TABLE invoice IN EXCLUSIVE MODE"
 	addInvoice     = "INSERT INTO invoice SELECT coalesce(max(number), 0) + 1 FROM invoice"
+	badSetting     = "SET LOCAL lock_timeout = 'never'"
 
 	repeatableByDefault = "&default_transaction_isolation=repeatable%20read"
 )
@@ -35,6 +36,12 @@ var numberings = map[string]numbering{
 	"short form":          {opts: repeatableRead, statements: []string{"/* next */ lock invoice;", addInvoice}},
 	"after SET LOCAL":     {opts: repeatableRead, statements: []string{"SET LOCAL lock_timeout = '1min'", lockInvoices, addInvoice}},
 	"after SAVEPOINT":     {opts: repeatableRead, statements: []string{"SAVEPOINT s", lockInvoices, addInvoice}},
+	"after RELEASE":       {opts: repeatableRead, statements: []string{"SAVEPOINT s", "LOCK entry IN SHARE MODE", "RELEASE s", lockInvoices, addInvoice}},
+	"after ROLLBACK TO":   {opts: repeatableRead, statements: []string{"SAVEPOINT s", "LOCK entry IN SHARE MODE", "ROLLBACK TO s", lockInvoices, addInvoice}},
+	"after a failure":     {opts: repeatableRead, statements: []string{"SAVEPOINT s", badSetting, "ROLLBACK TO s", lockInvoices, addInvoice}},
+	"after NOTIFY":        {opts: repeatableRead, statements: []string{"NOTIFY c", lockInvoices, addInvoice}},
+	"after a comment":     {opts: repeatableRead, statements: []string{"-- ping", lockInvoices, addInvoice}},
+	"BEGIN as text":       {statements: []string{"BEGIN ISOLATION LEVEL REPEATABLE READ", lockInvoices, addInvoice}},
 	"SET TRANSACTION":     {statements: []string{"SET TRANSACTION ISOLATION LEVEL REPEATABLE READ", lockInvoices, addInvoice}},
 	"two locks":           {opts: repeatableRead, statements: []string{"LOCK TABLE entry IN SHARE MODE", lockInvoices, addInvoice}},
 	"one text":            {opts: repeatableRead, statements: []string{lockInvoices + "; " + addInvoice}},
@@ -51,7 +58,7 @@ func (n numbering) run(ctx context.Context, h Handle) error {
 			return tx.batch(ctx, n.statements...)
 		}
 		for _, statement := range n.statements {
-			if err := tx.Exec(ctx, statement); err != nil {
+			if err := tx.Exec(ctx, statement); err != nil && statement != badSetting && statement[0] != '-' { // pgdriver fails on a comment
 				return err
 			}
 		}

@@ -107,6 +107,18 @@ func (c *catalogue) schemaError(want int) error {
 	return pgerr.New.Schema(0, want)
 }
 
+// explainRights adds the GRANT for function to err, if err is about a right and a GRANT would help.
+func explainRights(ctx context.Context, db querier, function string, err error) error {
+	var c catalogue
+	if !pgerr.HasCode(err, pgerr.CodePrivilege) || c.read(ctx, db) != nil {
+		return err
+	}
+	if rights := c.missingRights(function); rights != nil {
+		return fmt.Errorf("%w (%w)", rights, err)
+	}
+	return err
+}
+
 // missingRights returns the rights that the role lacks to call functions of the schema, or nil.
 func (c *catalogue) missingRights(functions ...string) error {
 	var missing []string

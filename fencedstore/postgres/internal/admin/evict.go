@@ -32,18 +32,11 @@ func Evict(ctx context.Context, db Client, resource string) ([]int32, error) {
 	return nil, call.Wrap(ctx, &fencedstore.UnknownOutcomeError{Op: "evict", Err: err})
 }
 
-// explainEvictRights adds to err what to grant, if a GRANT would help. If the function's owner
-// lacks the right, the server's error names that role.
+// explainEvictRights is explainRights for evict. If the function's owner lacks a right, the
+// server's error names that role.
 func explainEvictRights(ctx context.Context, conn querier, err error) error {
-	var c catalogue
-	var rights error
 	if _, owner := pgerr.SQLState(err); owner != "" {
-		rights = pgerr.New.Rights(owner, []string{"pg_signal_backend"})
-	} else if c.read(ctx, conn) == nil {
-		rights = c.missingRights("evict")
+		return fmt.Errorf("%w (%w)", pgerr.New.Rights(owner, []string{"pg_signal_backend"}), err)
 	}
-	if rights == nil {
-		return fmt.Errorf("%w: %w", pgerr.ErrRights, err)
-	}
-	return fmt.Errorf("%w (%w)", rights, err)
+	return explainRights(ctx, conn, "evict", fmt.Errorf("%w: %w", pgerr.ErrRights, err))
 }

@@ -3,9 +3,11 @@ package admin_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
@@ -23,8 +25,16 @@ func TestInspectNeedsTheMigrationButNoGrant(t *testing.T) {
 	pgtest.Exec(t, owner, "revoke execute on function fencedstore.holders from "+pgtest.RoleOf(other))
 	pgtest.Exec(t, owner, "alter default privileges in schema fencedstore grant all on functions to "+pgtest.RoleOf(other))
 	pgtest.MustScript(t, owner, migrations.UpSQL())
-	if _, err := pgtest.NewSuccessor(t, other).Inspect(t.Context(), "r"); !errors.Is(err, postgres.ErrRights) {
-		t.Errorf("default privileges: got %v", err)
+	denied := pgtest.NewSuccessor(t, other)
+	for function, call := range map[string]func() error{
+		"marks":  func() error { _, err := denied.Inspect(t.Context(), "r"); return err },
+		"forget": func() error { _, err := denied.Forget(t.Context(), time.Hour, nil); return err },
+		"raise":  func() error { _, err := denied.Raise(t.Context(), 1); return err },
+	} {
+		err := call()
+		if rights, ok := errors.AsType[*postgres.RightsError](err); !ok || !slices.Contains(rights.Missing, "EXECUTE ON FUNCTION fencedstore."+function) {
+			t.Errorf("%s: got %v, want the missing grant", function, err)
+		}
 	}
 
 	const odd = "\"NULL,\\\x00\xff"

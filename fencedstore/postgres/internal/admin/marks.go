@@ -32,7 +32,7 @@ func Raise(ctx context.Context, db Client, id int64) (int64, error) {
 	return changeMarks(ctx, db, "raise", pgsql.Raise(id))
 }
 
-// changeMarks commits st, which returns how many marks it changed.
+// changeMarks commits st, which returns how many marks it changed. call is its function's name.
 func changeMarks(ctx context.Context, db Client, call pgerr.Call, st pgsql.Statement) (changed int64, err error) {
 	conn, err := acquire(ctx, db)
 	if err != nil {
@@ -44,7 +44,7 @@ func changeMarks(ctx context.Context, db Client, call pgerr.Call, st pgsql.State
 	case pgerr.HasCode(err, pgerr.CodeNumbering):
 		return 0, fmt.Errorf("%w: %w", pgerr.ErrNumbering, err)
 	case err != nil:
-		return 0, call.WrapCommit(ctx, err, sent)
+		return 0, call.WrapCommit(ctx, explainRights(ctx, conn, string(call), err), sent)
 	}
 	return changed, nil
 }
@@ -61,7 +61,7 @@ func Inspect[Mark any](ctx context.Context, db Client, resources []string) ([]Ma
 		return nil, pgerr.New.Schema(0, pgerr.InspectSchema)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("postgres: inspect: %w", pgerr.AsSetupError(err))
+		return nil, fmt.Errorf("postgres: inspect: %w", explainRights(ctx, db, "marks", pgerr.AsSetupError(err)))
 	}
 	return marks, nil
 }

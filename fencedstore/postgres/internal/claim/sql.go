@@ -46,8 +46,8 @@ func (p sqlPool) below() *pgxpool.Pool {
 	if c.Kind() != reflect.Struct || c.Type().PkgPath() != "github.com/jackc/pgx/v5/stdlib" {
 		return nil
 	}
-	for i := range c.NumField() {
-		if field := c.Field(i); field.Type() == reflect.TypeFor[*pgxpool.Pool]() {
+	for _, field := range c.Fields() {
+		if field.Type() == reflect.TypeFor[*pgxpool.Pool]() {
 			return (*pgxpool.Pool)(field.UnsafePointer())
 		}
 	}

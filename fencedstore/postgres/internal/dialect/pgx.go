@@ -73,10 +73,7 @@ func (t pgxTx) Rollback() error { return t.tx.Rollback(t.ctx) }
 
 // batchArgs returns the arguments of st, if st can share a batch with its guard.
 func (s *pgxSession) batchArgs(st sqlwrap.Statement) (args []any, ok bool) {
-	args = make([]any, len(st.Args))
-	for i, arg := range st.Args {
-		args[i] = arg.Value
-	}
+	args = st.Values()
 	return args, pgxtx.FitsBatch(st.Text, args) && !s.pgx.IsClosed()
 }
 

@@ -6,6 +6,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -169,5 +170,20 @@ func TestCopyOfPgxsDriverIsGuardedByItsTransaction(t *testing.T) {
 	var ids string
 	if err := w.Scan(held, "SELECT string_agg(id::text, ' ' ORDER BY id) FROM account", &ids); err != nil || !slices.Equal(strings.Fields(ids), []string{"7", "9"}) {
 		t.Errorf("got the accounts %q, %v, want 7 and 9", ids, err)
+	}
+}
+
+func TestCheckWarnsOfAHandleThatIsNotWrapped(t *testing.T) {
+	t.Parallel()
+	w := wrappertest.Open(t, wrappertest.Pgx, wrappertest.Database(t), false)
+	for db, want := range map[*sql.DB]bool{w.DB: false, w.Bare().DB: true} {
+		var log strings.Builder
+		s, err := postgres.NewSQL(db, &postgres.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := s.Check(t.Context()); err != nil || strings.Contains(log.String(), "OpenSQL") != want {
+			t.Errorf("got %v and the log %q, want a warning: %v", err, &log, want)
+		}
 	}
 }

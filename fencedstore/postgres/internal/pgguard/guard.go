@@ -12,7 +12,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
@@ -69,8 +68,8 @@ type Guarder struct {
 	// locks a row, so the transaction must be writable until its guard has run.
 	ReadOnly bool
 
-	restarted bool   // the caller may have set other modes
-	isolation string // once it is known and final
+	restart   *restart // the last one, or nil
+	isolation string   // once it is known and final
 }
 
 var (
@@ -100,22 +99,30 @@ func (g *Guarder) Guard(ctx context.Context, fs txguard.Fences, at txguard.Posit
 		return txguard.ErrTxFailed
 	case errors.Is(err, fencedstore.ErrInvalidArgument):
 		return err
+	case err != nil && at != txguard.AtTopLevel: // its 25001 would not be about a savepoint
+		return pgerr.Wrap(ctx, "guard", fs.First(), AsGuardError(fs, err))
 	}
 	return wrapError(ctx, fs, err)
 }
 
 func (g *Guarder) guardAtStart(ctx context.Context, fs txguard.Fences) error {
 	readOnly := g.ReadOnly
-	if g.restarted {
+	if g.restart != nil {
 		setting, err := g.Client.QueryText(ctx, showReadOnly)
 		if err != nil {
 			return err
 		}
 		readOnly = setting == "on"
 	}
-	statements := pgsql.Guard(fs, g.Idle(fs.Lease))
+	statements, err := g.asFirstRole(ctx, pgsql.Guard(fs, g.Idle(fs.Lease)))
 	if readOnly {
-		statements = slices.Concat([]pgsql.Statement{setReadWrite}, statements, []pgsql.Statement{setReadOnly})
+		statements = slices.Insert(statements, 0, setReadWrite)
+	}
+	if readOnly || g.restart != nil && g.restart.madeWritable {
+		statements = append(statements, setReadOnly)
+	}
+	if err != nil {
+		return err
 	}
 	return g.run(ctx, statements...)
 }
@@ -130,7 +137,11 @@ func (g *Guarder) guardLate(ctx context.Context, fs txguard.Fences, at txguard.P
 	if at == txguard.InSavepoint {
 		guard = pgsql.Guard
 	}
-	err = g.run(ctx, guard(fs, g.Idle(fs.Lease))...)
+	statements, err := g.asFirstRole(ctx, guard(fs, g.Idle(fs.Lease)))
+	if err != nil {
+		return err
+	}
+	err = g.run(ctx, statements...)
 	// While the lease lasts, the claim that came after the snapshot is the holder's own.
 	ownClaim := pgerr.HasCode(err, pgerr.CodeSerialization) && fs.Lease != nil && fs.Lease.Remaining() > 0
 	if keepsSnapshot(g.isolation) && (ownClaim || pgerr.HasCode(err, pgerr.CodeNotClaimed)) {
@@ -148,36 +159,6 @@ const (
 func keepsSnapshot(isolation string) bool {
 	return isolation == "repeatable read" || isolation == "serializable"
 }
-
-// Restart implements [txguard.Tx]. The guard's query takes the transaction's snapshot. After that
-// the server refuses other modes, and a table lock does not show what it waited for.
-func (g *Guarder) Restart(ctx context.Context, next sqltext.Prologue, replay []string, inSavepoint bool) (restarted bool, err error) {
-	if needed, err := g.needsRestart(ctx, next, inSavepoint); pgerr.HasCode(err, pgerr.CodeFailedTransaction) {
-		return false, nil
-	} else if !needed || err != nil {
-		return false, err
-	}
-	g.restarted, g.isolation = true, ""
-	statements := []pgsql.Statement{{SQL: "rollback and chain"}}
-	for _, sql := range replay {
-		statements = append(statements, pgsql.Statement{SQL: sql})
-	}
-	return true, g.run(ctx, statements...)
-}
-
-func (g *Guarder) needsRestart(ctx context.Context, next sqltext.Prologue, inSavepoint bool) (bool, error) {
-	isolation, err := g.Client.QueryText(ctx, showIsolation)
-	locksLate := next.Locks && keepsSnapshot(isolation)
-	if err != nil || !inSavepoint || !locksLate {
-		return !inSavepoint && (next.SetsMode || locksLate), err
-	}
-	// A savepoint fixes the modes, and a read-only transaction could not be guarded again.
-	readOnly, err := g.Client.QueryText(ctx, showReadOnly)
-	return readOnly == "off" && !next.SetsMode, err
-}
-
-// Run implements [txguard.Tx].
-func (g *Guarder) Run(ctx context.Context, sql string) error { return g.Client.Run(ctx, sql) }
 
 func (g *Guarder) run(ctx context.Context, statements ...pgsql.Statement) error {
 	return RunFunc(g.Client.Run).All(ctx, statements...)

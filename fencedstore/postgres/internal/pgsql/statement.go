@@ -37,6 +37,11 @@ func LimitIdle(idle time.Duration) Statement {
 		" else setting end, true) from pg_settings where name = 'idle_in_transaction_session_timeout'", milliseconds(idle))
 }
 
+// SetRole sets the role for the rest of the transaction.
+func SetRole(role string) Statement {
+	return statement("select set_config('role', $1::text, true)", role)
+}
+
 // Once records key, and returns whether this transaction is the first to do so.
 func Once(key string, wait, idle time.Duration) Statement {
 	return statement("select fencedstore.once($1::text, $2::int8, $3::int8)", EncodeResource(key), milliseconds(wait), milliseconds(idle))

@@ -18,28 +18,26 @@ type checkedTx struct {
 	state *transaction
 }
 
-// What pgx sends for the calls that have no text.
-var (
-	ordinary   = sqltext.Text{Statements: 1}
-	rollbackTo = sqlscan.Scan("rollback to s")
-)
+// ordinary stands for a statement whose text pgx writes.
+var ordinary = sqltext.Text{Statements: 1}
 
 // Begin implements pgx.Tx.
 func (c *checkedTx) Begin(ctx context.Context) (pgx.Tx, error) {
-	c.state.savepoints++ // as pgx names them, in case the savepoint is replayed
-	if err := c.state.admit(ctx, sqlscan.Scan("savepoint sp_"+strconv.Itoa(c.state.savepoints))); err != nil {
+	c.state.savepoints++
+	name := "sp_" + strconv.Itoa(c.state.savepoints) // as pgx names it, for a replay
+	if err := c.state.admit(ctx, sqlscan.Scan("savepoint "+name)); err != nil {
 		return nil, err
 	}
 	nested, err := c.Tx.Begin(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return &nestedTx{checkedTx{nested, c.state}}, nil
+	return &nestedTx{checkedTx{nested, c.state}, name}, nil
 }
 
 // Exec implements pgx.Tx.
 func (c *checkedTx) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
-	if err := c.state.admit(ctx, c.state.describe(sql, args)); err != nil {
+	if err := c.state.admit(ctx, c.state.describe(sql, args), args...); err != nil {
 		return pgconn.CommandTag{}, err
 	}
 	tag, err := unfencedDB{c.Tx}.Exec(ctx, sql, args...)
@@ -54,7 +52,7 @@ func (c *checkedTx) Exec(ctx context.Context, sql string, args ...any) (pgconn.C
 
 // Query implements pgx.Tx.
 func (c *checkedTx) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
-	if err := c.state.admit(ctx, c.state.describe(sql, args)); err != nil {
+	if err := c.state.admit(ctx, c.state.describe(sql, args), args...); err != nil {
 		return failedRows(err), err
 	}
 	return unfencedDB{c.Tx}.Query(ctx, sql, args...)
@@ -62,7 +60,7 @@ func (c *checkedTx) Query(ctx context.Context, sql string, args ...any) (pgx.Row
 
 // QueryRow implements pgx.Tx.
 func (c *checkedTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
-	if err := c.state.admit(ctx, c.state.describe(sql, args)); err != nil {
+	if err := c.state.admit(ctx, c.state.describe(sql, args), args...); err != nil {
 		return row{failedRows(err)}
 	}
 	return unfencedDB{c.Tx}.QueryRow(ctx, sql, args...)
@@ -72,7 +70,11 @@ func (c *checkedTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.R
 func (c *checkedTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 	var text sqltext.Text
 	for _, q := range b.QueuedQueries {
-		text.Append(c.state.describe(q.SQL, q.Arguments))
+		next := c.state.describe(q.SQL, q.Arguments)
+		if len(q.Arguments) > 0 {
+			next.Prologue = sqltext.Prologue{} // it could not be replayed as part of one text
+		}
+		text.Append(next)
 	}
 	if err := c.state.admit(ctx, text); err != nil {
 		return pgx.FailedBatchResults(b, err)
@@ -90,7 +92,11 @@ func (c *checkedTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns 
 
 // Prepare implements pgx.Tx.
 func (c *checkedTx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDescription, error) {
-	if err := c.state.admit(ctx, c.state.describe(sql, nil)); err != nil {
+	text := c.state.describe(sql, nil)
+	if text.Prologue.Whole {
+		text = sqltext.Text{} // preparing it neither runs it nor takes the snapshot
+	}
+	if err := c.state.admit(ctx, text); err != nil {
 		return nil, err
 	}
 	return c.Tx.Prepare(ctx, name, sql)
@@ -116,13 +122,16 @@ func (c *checkedTx) markUsed() {
 }
 
 // nestedTx is a savepoint.
-type nestedTx struct{ checkedTx }
+type nestedTx struct {
+	checkedTx
+	name string
+}
 
 // Rollback implements pgx.Tx.
 func (n *nestedTx) Rollback(ctx context.Context) error {
 	err := n.Tx.Rollback(ctx)
 	if t := n.state; t.tracker != nil && !errors.Is(err, pgx.ErrTxClosed) {
-		_ = t.tracker.Before(ctx, rollbackTo) // it sends nothing, and cannot fail
+		_ = t.tracker.Before(ctx, sqlscan.Scan("rollback to "+n.name)) // it sends nothing, and cannot fail
 	}
 	return err
 }

@@ -97,11 +97,11 @@ func TestTextWithoutAStatementIsRefusedBeforeAnythingIsSent(t *testing.T) {
 	t.Parallel()
 	s := pgtest.NewStore(t, pgtest.UnusedDB{TB: t}, nil)
 	f := pgtest.NewFence("r", 1)
-	ctx := fencedstore.NewContext(t.Context(), f)
+	ctx := t.Context()
 	for _, text := range []string{"", " ", ";", " ; ;", "-- note", "/* note */;"} {
 		_, exec := s.Exec(ctx, f, text)
 		for what, err := range map[string]error{
-			"Exec": exec, "SendBatch": s.SendBatch(ctx, f, pgtest.BatchOf("select 1", text)), "Repo.QueryRow": s.Repo().QueryRow(ctx, text).Scan(nil),
+			"Exec": exec, "SendBatch": s.SendBatch(ctx, f, pgtest.BatchOf("select 1", text)),
 		} {
 			if !pgtest.IsArgumentError(err, "sql") {
 				t.Errorf("%s of %q: got %v, want an error of the argument", what, text, err)

@@ -10,7 +10,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
@@ -36,9 +35,6 @@ type Repo struct {
 // route returns the fences of a call, or else the DB to pass it to unguarded.
 func (r *Repo) route(ctx context.Context, op string) (fs txguard.Fences, unguarded DBTX, err error) {
 	if fs = r.Runner.Database.Fences(ctx); !fs.None() {
-		if ctx.Err() != nil { // as the pool reports it
-			return fs, nil, guard.ExplainReleased(ctx, fs.First(), guard.WithCause(ctx, ctx.Err()))
-		}
 		return fs, nil, pgerr.Package.CheckCall(ctx, op, fs.All...)
 	}
 	if !r.AllowUnfenced || ctx == nil {

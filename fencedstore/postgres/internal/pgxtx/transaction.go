@@ -81,21 +81,18 @@ func (t *transaction) status() byte { return t.tx.Conn().PgConn().TxStatus() }
 // describe returns what a statement of the caller's does, as far as its text shows that.
 func (t *transaction) describe(sql string, args []any) sqltext.Text {
 	text := sqlscan.Classify(sql)
-	if len(args) > 0 {
-		text.Prologue = sqltext.Prologue{} // it could not be replayed
-	}
 	t.unchecked = t.unchecked || hidesText(sql, args) && len(text.Commands) == 0
 	return text
 }
 
 // admit returns nil if text may be sent. After a refusal the transaction has ended.
-func (t *transaction) admit(ctx context.Context, text sqltext.Text) error {
+func (t *transaction) admit(ctx context.Context, text sqltext.Text, args ...any) error {
 	if t.ended {
 		return t.closedError()
 	}
 	var err error
 	if t.tracker != nil {
-		err = t.tracker.Before(ctx, text)
+		err = t.tracker.Before(ctx, text, args...)
 	}
 	if failed, ok := errors.AsType[*txguard.StatementError](err); ok {
 		return failed.Err

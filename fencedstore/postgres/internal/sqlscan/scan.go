@@ -46,9 +46,9 @@ func scan(l lexer) sqltext.Text {
 		}
 		c := s.classify()
 		if p := &t.Prologue; t.Statements == 0 || p.Whole {
-			if p.Whole = s.inPrologue() && !l.open; p.Whole {
+			if p.Whole = s.inPrologue(c.Kind) && !l.open; p.Whole {
 				p.SQL = sql[:len(sql)-len(l.rest)]
-				p.Locks, p.SetsMode = p.Locks || s.head[0] == "lock", p.SetsMode || c.Kind == sqltext.SetTransaction
+				p.Locks, p.SetsMode = p.Locks || s.head[0] == "lock", p.SetsMode || c.Kind&(sqltext.SetTransaction|sqltext.Begin) != 0
 				p.Savepoints = p.Savepoints || c.Kind == sqltext.Savepoint
 			}
 		}
@@ -107,9 +107,13 @@ func (s *statement) note(prev, token string) {
 	s.client = s.client || (is(prev, "from") || is(prev, "to")) && (is(token, "stdin") || is(token, "stdout"))
 }
 
-func (s *statement) inPrologue() bool {
-	first := s.head[0]
-	return first == "set" || first == "reset" || first == "show" || first == "lock" || first == "savepoint"
+// inPrologue follows the server's PlannedStmtRequiresSnapshot. A FETCH needs an earlier query.
+func (s *statement) inPrologue(kind sqltext.Kind) bool {
+	switch s.head[0] {
+	case "set", "reset", "show", "lock", "listen", "unlisten", "notify", "checkpoint":
+		return true
+	}
+	return kind&(sqltext.Savepoint|sqltext.Begin) != 0
 }
 
 // setsMode recognises SET TRANSACTION, and the settings that it stands for.

@@ -160,11 +160,12 @@ func TestStatementsAreCountedAndClassified(t *testing.T) {
 func TestPrologueEndsAtTheFirstStatementWithASnapshot(t *testing.T) {
 	t.Parallel()
 	for sql, want := range map[string]sqltext.Prologue{
-		"select 1; lock t": {},
-		"release s":        {},
-		"set x = 'a;b":     {},
-		"show x":           {SQL: "show x", Whole: true},
-		"/* ; */ LOCK t;":  {SQL: "/* ; */ LOCK t;", Whole: true, Locks: true},
+		"select 1; lock t":    {},
+		"commit":              {},
+		"release s; notify c": {SQL: "release s; notify c", Whole: true, Savepoints: true},
+		"set x = 'a;b":        {},
+		"show x":              {SQL: "show x", Whole: true},
+		"/* ; */ LOCK t;":     {SQL: "/* ; */ LOCK t;", Whole: true, Locks: true},
 		"set local x = 1; lock t; table t; lock u":    {SQL: "set local x = 1; lock t;", Locks: true},
 		"savepoint s; lock t":                         {SQL: "savepoint s; lock t", Whole: true, Locks: true, Savepoints: true},
 		"set local transaction_read_only = on":        {SQL: "set local transaction_read_only = on", Whole: true, SetsMode: true},

@@ -1,0 +1,58 @@
+package wrappertest
+
+import (
+	"database/sql"
+	"fmt"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
+)
+
+// Services with row-level security switch to a role that may not guard.
+func roleOfTheTransactionNeedsNoRightToGuard(w Client) {
+	role := fmt.Sprint("tenant_", time.Now().UnixNano())
+	check(w.T, w.Exec(w.T.Context(), "CREATE ROLE "+role+"; GRANT ALL ON account TO "+role))
+	defer func() { check(w.T, w.Exec(w.T.Context(), "DROP OWNED BY "+role+"; DROP ROLE "+role)) }()
+	ctx, _ := w.lock(w.deadline(), "r", 1)
+	for _, early := range []string{"LOCK account", "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE", "LOCK account; SET LOCAL ROLE " + role} {
+		var user string
+		w.Want(early, w.inTxOptions(ctx, repeatableRead, func(tx Handle) error {
+			check(w.T, tx.Exec(ctx, "SET LOCAL ROLE "+role))
+			check(w.T, tx.Exec(ctx, early))
+			return tx.Scan(ctx, PayOne+" RETURNING current_user::text", &user)
+		}), nil)
+		if user != role {
+			w.T.Errorf("%s: the write ran as %q, want %q", early, user, role)
+		}
+	}
+	w.WantBalance(97)
+}
+
+func readOnlyTransactionImportsASnapshot(w Client) {
+	ctx, _ := w.lock(w.deadline(), "r", 1)
+	opts := sql.TxOptions{Isolation: sql.LevelRepeatableRead, ReadOnly: true}
+	var snapshot, got string
+	check(w.T, w.Bare().mustBegin(ctx, opts).Scan(ctx, "SELECT pg_export_snapshot()", &snapshot))
+	check(w.T, w.Exec(ctx, PayOne))
+	tx := w.mustBegin(ctx, opts)
+	check(w.T, tx.Exec(ctx, "SET TRANSACTION SNAPSHOT '"+snapshot+"'"))
+	check(w.T, tx.Scan(ctx, "SELECT balance || ' ' || current_setting('transaction_read_only') FROM account WHERE id = 7", &got))
+	if got != "100 on" {
+		w.T.Errorf("got the balance and mode %q, want 100 on", got)
+	}
+}
+
+func handleMayBeWrappedTwice(w Client) {
+	c, err := fencedpg.NewConnector(dsnConnector{w.DB.Driver(), w.URL}, nil)
+	check(w.T, err)
+	db := sql.OpenDB(c)
+	defer func() { _ = db.Close() }()
+	stale, _ := w.lock(w.deadline(), "r", 1)
+	held, _ := w.lock(w.deadline(), "r", 2)
+	n := numbering{statements: []string{"SET TRANSACTION ISOLATION LEVEL SERIALIZABLE", "LOCK account", PayOne}}
+	w.Want("held", n.run(held, sqlHandle(db)), nil)
+	w.Want("stale", n.run(stale, sqlHandle(db)), fencedstore.ErrStale)
+	w.Want("stale statement", sqlHandle(db).Exec(stale, PayOne), fencedstore.ErrStale)
+	w.WantBalance(99)
+}
