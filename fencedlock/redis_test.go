@@ -152,12 +152,15 @@ func TestBrokenKeysAreRefusedBeforeAnyWrite(t *testing.T) {
 func TestFlushedRedisStillIssuesHigherFences(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
-	l := locker(t, client(t, srv.Addr()), &fencedlock.Options{TTL: 2 * time.Second})
+	l := locker(t, client(t, srv.Addr()), &fencedlock.Options{TTL: time.Hour}) // no renewal between the flush and the second lock
 	first := acquire(t, l, "r")
 	srv.Do(t, "FLUSHALL")
 	second := acquire(t, l, "r")
 	if second.Fence().ID <= first.Fence().ID {
 		t.Errorf("fence %d after %d", second.Fence().ID, first.Fence().ID)
+	}
+	if err := first.Renew(t.Context()); !errors.Is(err, fencedlock.ErrLost) {
+		t.Fatalf("Renew: %v", err)
 	}
 	<-first.Done()
 	if got := reason(first.Err()); got != fencedlock.Taken {
