@@ -58,7 +58,7 @@ func (n numbering) run(ctx context.Context, h Handle) error {
 			return tx.batch(ctx, n.statements...)
 		}
 		for _, statement := range n.statements {
-			if err := tx.Exec(ctx, statement); err != nil && statement != badSetting && statement[0] != '-' { // pgdriver fails on a comment
+			if err := tx.Exec(ctx, statement); err != nil && statement != badSetting {
 				return err
 			}
 		}
@@ -89,7 +89,7 @@ func (w Client) wantNextNumber(first context.Context, what string, add func() er
 func tableLockComesBeforeTheSnapshot(w Client) {
 	check(w.T, w.Exec(w.T.Context(), createInvoices))
 	for name, n := range numberings {
-		if n.batch && w.Driver != Repo {
+		if n.batch && w.Driver != Repo || name == "after a comment" && w.Driver.Name == "pg" { // which bare pgdriver cannot send
 			continue
 		}
 		w.subtest(name, func(w Client) {
