@@ -156,6 +156,7 @@ suite_debian13() {
 	FENCED_TEST_REDIS_SERVER=$dir/bin/valkey-server go_test . ./fencedlock/... ./fencedstore/redisstore
 	FENCED_TEST_REDIS_SERVER=$dir/bin/redis-server go_test . -run 'Disk|Script|Cluster|Sentinel|Failover|Replica|Wake|Check' ./fencedlock/...
 	FENCED_TEST_PGBOUNCER=$dir/bin/pgbouncer go_test . -run Pooler ./fencedstore/postgres/... ./migrations/...
+	FENCED_TEST_PGBOUNCER=$dir/bin/pgbouncer go_test test -run Wrappers/Pooler ./drivers
 }
 
 # Random seeds for the wrappers, and for the fault suite on the newest go-redis and on the oldest.

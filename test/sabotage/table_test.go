@@ -307,7 +307,7 @@ var sabotages = []sabotage{
 		file:   "fencedstore/internal/txguard/tracker.go",
 		text:   "for i := range t.guards {",
 		by:     "for i := range t.guards[:0] {",
-		caught: []catch{{postgresPkg + "/internal/dialect", "TestWrappersOnPgx/TableLockDoesNotLetAStaleHolderWrite"}},
+		caught: []catch{{postgresPkg + "/internal/dialect", "TestWrappersOnPgx/HolderOvertakenAtATableLockIsRefused"}},
 	},
 	{
 		name:   "a handle built on the driver is guarded",

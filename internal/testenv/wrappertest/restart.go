@@ -56,3 +56,22 @@ func handleMayBeWrappedTwice(w Client) {
 	w.Want("stale statement", sqlHandle(db).Exec(stale, PayOne), fencedstore.ErrStale)
 	w.WantBalance(99)
 }
+
+// While a holder waits for a leading table lock it has no guard, so a successor gets through.
+func holderOvertakenAtATableLockIsRefused(w Client) {
+	check(w.T, w.Exec(w.T.Context(), createInvoices))
+	for i, statements := range [][]string{{lockInvoices, addInvoice}, {lockInvoices + "; " + addInvoice}} {
+		resource := fmt.Sprint("r", i)
+		ctx, _ := w.lock(w.deadline(), resource, 1)
+		blocker := w.Bare().mustBegin(ctx, sql.TxOptions{})
+		check(w.T, blocker.Exec(ctx, lockInvoices))
+		wait := w.startBlocked(func() error { return numbering{opts: repeatableRead, statements: statements}.run(ctx, w.Handle) })
+		w.Hold(w.deadline(), resource, 2)
+		check(w.T, blocker.commit())
+		w.Want(statements[0], wait(), fencedstore.ErrStale)
+	}
+	var count int64
+	if err := w.Scan(w.T.Context(), "SELECT count(*) FROM invoice", &count); err != nil || count != 0 {
+		w.T.Errorf("got %d invoices, %v, want none", count, err)
+	}
+}

@@ -44,6 +44,7 @@ var cases = map[string]func(Client){
 	"FullLockTableIsReported":                             fullLockTableIsReported,
 	"IdleTimeoutAppliesWhereSuccessorsCannotEvict":        idleTimeoutAppliesWhereSuccessorsCannotEvict,
 	"InnerLockOfAnotherStoreLeavesTheOuterFence":          innerLockOfAnotherStoreLeavesTheOuterFence,
+	"HolderOvertakenAtATableLockIsRefused":                holderOvertakenAtATableLockIsRefused,
 	"LateFenceGuardsInsideASavepoint":                     lateFenceGuardsInsideASavepoint,
 	"LockTakenAfterTheSnapshotIsAnInvalidArgument":        lockTakenAfterTheSnapshotIsAnInvalidArgument,
 	"LoopOverAWriteMayUpdateItsRows":                      loopOverAWriteMayUpdateItsRows,
