@@ -55,12 +55,13 @@ func (c *guardedConn) Begin() (driver.Tx, error) {
 
 // BeginTx implements driver.ConnBeginTx.
 func (c *guardedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
-	if ctx.Value(outerWrapperKey{}) != nil {
-		return c.beginBelowWrapper(ctx, opts)
-	}
-	fs, err := c.connector.route(ctx)
-	if err := cmp.Or(err, c.checkIdle(fs)); err != nil {
-		return nil, err
+	var fs txguard.Fences
+	if !belowWrapper(ctx) {
+		var err error
+		fs, err = c.connector.route(ctx)
+		if err := cmp.Or(err, c.checkIdle(fs)); err != nil {
+			return nil, err
+		}
 	}
 	if err := c.begin(ctx, fs, &opts); err != nil {
 		return nil, err
@@ -72,13 +73,7 @@ func (c *guardedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (drive
 // wrapped twice, the inner wrapper leaves that transaction to the outer one.
 type outerWrapperKey struct{}
 
-func (c *guardedConn) beginBelowWrapper(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
-	if err := c.begin(ctx, txguard.Fences{}, &opts); err != nil {
-		return nil, err
-	}
-	c.tx.tracker = txguard.NewTracker(c.tx.inner, txguard.Fences{}, &c.connector.db, false)
-	return c.tx, nil
-}
+func belowWrapper(ctx context.Context) bool { return ctx.Value(outerWrapperKey{}) != nil }
 
 // checkIdle returns an error if a transaction with fs cannot begin.
 func (c *guardedConn) checkIdle(fs txguard.Fences) error {
@@ -94,7 +89,8 @@ func (c *guardedConn) begin(ctx context.Context, fs txguard.Fences, opts *driver
 	if err != nil {
 		return err
 	}
-	c.tx = &guardedTx{conn: c, inner: inner, ctx: ctx, tracker: txguard.NewTracker(inner, fs, &c.connector.db, true), implicit: opts == nil}
+	tracker := txguard.NewTracker(inner, fs, &c.connector.db, !belowWrapper(ctx))
+	c.tx = &guardedTx{conn: c, inner: inner, ctx: ctx, tracker: tracker, implicit: opts == nil}
 	c.textTx = false
 	return nil
 }

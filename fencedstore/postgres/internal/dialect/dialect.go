@@ -20,7 +20,7 @@ type Postgres struct {
 	idle pgguard.IdleFunc
 
 	mu        sync.Mutex
-	lastReset time.Time // see replaces
+	lastReset time.Time // see shouldReplace
 }
 
 // New returns the dialect of a connector whose transactions have the given idle timeout.
@@ -59,9 +59,9 @@ func packageOf(conn driver.Conn) string {
 	return ""
 }
 
-// replaces reports whether a read-only session that was opened then should be replaced. After a
-// failover, new connections reach the new primary. If they are read-only too, they are kept for a while.
-func (p *Postgres) replaces(opened time.Time) bool {
+// shouldReplace reports whether to replace a read-only session. After a failover, new connections
+// reach the new primary. Sessions opened since the last reset are kept until the next one is due.
+func (p *Postgres) shouldReplace(opened time.Time) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if time.Since(p.lastReset) > pgxconn.ResetEvery {

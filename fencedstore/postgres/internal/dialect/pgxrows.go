@@ -77,7 +77,7 @@ func typeOID(m *pgtype.Map, columns *sqldriver.Description, i int) uint32 {
 func canDecode(m *pgtype.Map, columns *sqldriver.Description) bool {
 	for i := range columns.Columns() {
 		oid := typeOID(m, columns, i)
-		if oid == 0 || m.FormatCodeForOID(oid) == pgtype.BinaryFormatCode && typed[oid] == nil && binaryToText[oid] == nil {
+		if oid == 0 || m.FormatCodeForOID(oid) == pgtype.BinaryFormatCode && typedDecoders[oid] == nil && binaryToText[oid] == nil {
 			return false
 		}
 	}
@@ -87,7 +87,7 @@ func canDecode(m *pgtype.Map, columns *sqldriver.Description) bool {
 type decoder func(raw []byte) (driver.Value, error)
 
 func newDecoder(m *pgtype.Map, oid uint32, format int16) decoder {
-	if newTyped := typed[oid]; newTyped != nil {
+	if newTyped := typedDecoders[oid]; newTyped != nil {
 		return newTyped(m, oid, format)
 	}
 	if toText := binaryToText[oid]; toText != nil && format == pgtype.BinaryFormatCode {
@@ -96,8 +96,8 @@ func newDecoder(m *pgtype.Map, oid uint32, format int16) decoder {
 	return scanAs[string](m, oid, format)
 }
 
-// typed are the types that the driver does not return as a string.
-var typed = map[uint32]func(m *pgtype.Map, oid uint32, format int16) decoder{
+// typedDecoders are for the types that the driver does not return as a string.
+var typedDecoders = map[uint32]func(m *pgtype.Map, oid uint32, format int16) decoder{
 	pgtype.BoolOID:  scanAs[bool],
 	pgtype.ByteaOID: scanAs[[]byte], pgtype.JSONOID: scanAs[[]byte], pgtype.JSONBOID: scanAs[[]byte], pgtype.XMLOID: scanAs[[]byte],
 	pgtype.Int2OID: scanAs[int64], pgtype.Int4OID: scanAs[int64], pgtype.Int8OID: scanAs[int64],

@@ -82,7 +82,7 @@ func (s *session) retryElsewhere(err error) error {
 }
 
 func (s *session) discardReadOnly() (discarded bool) {
-	if discarded = s.dialect.replaces(s.opened); discarded {
+	if discarded = s.dialect.shouldReplace(s.opened); discarded {
 		s.conn.Discard()
 	}
 	return discarded

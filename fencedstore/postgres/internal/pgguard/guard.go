@@ -115,14 +115,14 @@ func (g *Guarder) guardAtStart(ctx context.Context, fs txguard.Fences) error {
 		readOnly = setting == "on"
 	}
 	statements, err := g.asFirstRole(ctx, pgsql.Guard(fs, g.Idle(fs.Lease)))
+	if err != nil {
+		return err
+	}
 	if readOnly {
 		statements = slices.Insert(statements, 0, setReadWrite)
 	}
 	if readOnly || g.restart != nil && g.restart.madeWritable {
 		statements = append(statements, setReadOnly)
-	}
-	if err != nil {
-		return err
 	}
 	return g.run(ctx, statements...)
 }
