@@ -6,57 +6,62 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"math"
 	"net"
 	"net/url"
-	"strconv"
+	"regexp"
 	"strings"
 	"syscall"
-	"time"
 )
 
-var errSecretAddress = errors.New("the address is not valid; in a URL, write / ? # and % in the password as %2F %3F %23 and %25")
-
 // Redis completes a URL, a host with optional port, or a socket's path, and passes it to parse.
-func Redis[T any](text string, parse func(url string) (T, error)) (T, error) {
-	switch text = strings.TrimSpace(text); {
-	case strings.HasPrefix(text, "/"):
+func Redis[T any](text string, parse func(url string) (T, error)) (none T, _ error) {
+	if text = unquote(text); strings.HasPrefix(text, "/") {
 		text = "unix://" + text
-	case text != "" && !strings.Contains(text, "://"):
-		text = "redis://" + text
 	}
-	return parseAddress(text, parse)
+	u, err := splitURL(text, "redis", redisSchemes)
+	if err != nil {
+		return none, err
+	}
+	return parseHiding(u.String(), u.masked(), parse)
 }
 
 // Postgres completes a URL, host:port/database or a key=value string, and passes it to parse.
-func Postgres[T any](text string, parse func(connString string) (T, error)) (T, error) {
-	text = strings.TrimSpace(text)
-	if i := strings.IndexAny(text, "=:/?"); text != "" && (i < 0 || text[i] != '=' && !strings.HasPrefix(text[i:], "://")) {
-		text = "postgres://" + text
+func Postgres[T any](text string, parse func(connString string) (T, error)) (none T, _ error) {
+	a, err := readPostgres(text)
+	if err != nil {
+		return none, err
 	}
-	return parseAddress(text, parse)
+	return parseHiding(a.text, a.masked, parse)
 }
 
-func parseAddress[T any](text string, parse func(string) (T, error)) (none T, _ error) {
-	if text == "" {
-		return none, errors.New("the address is empty")
+// unquote removes space, and the quotes that env files of Docker and systemd can leave in a value.
+func unquote(text string) string {
+	text = strings.TrimSpace(text)
+	for len(text) >= 2 && text[0] == text[len(text)-1] && strings.ContainsRune(`"'`, rune(text[0])) {
+		text = strings.TrimSpace(text[1 : len(text)-1])
 	}
-	// An unescaped password can parse as a port and a path, which later errors would show.
-	if u, err := url.Parse(text); err == nil && u.Host != "" {
-		firstKey, _, _ := strings.Cut(u.RawQuery, "=")
-		if strings.Contains(u.EscapedPath()+firstKey+u.Fragment, "@") {
-			return none, errSecretAddress
-		}
-	}
+	return text
+}
+
+// quotedAddress is how pgx begins an error.
+var quotedAddress = regexp.MustCompile("(?s)^cannot parse `.*`: ")
+
+// parseHiding parses text. Parsers quote their input, so an error comes from masked, which is text
+// with other passwords.
+func parseHiding[T any](text, masked string, parse func(string) (T, error)) (none T, _ error) {
 	parsed, err := parse(text)
-	if err != nil && (strings.Contains(text, "@") || strings.Contains(strings.ToLower(text), "pass")) {
-		if file, ok := errors.AsType[*fs.PathError](err); ok { // a certificate or key
-			return none, file
-		}
-		return none, errSecretAddress
+	if err == nil {
+		return parsed, nil
 	}
-	return parsed, err
+	if _, err = parse(masked); err == nil {
+		return none, errors.New("the password is not valid")
+	}
+	if urlErr, ok := errors.AsType[*url.Error](err); ok {
+		err = urlErr.Err
+	}
+	var r Redactor
+	r.Learn(text)
+	return none, errors.New(r.Redact(quotedAddress.ReplaceAllString(err.Error(), "")))
 }
 
 // ExplainTLS adds a hint to the error of a first Redis command, if only one side may be using TLS.
@@ -71,37 +76,3 @@ func ExplainTLS(err error, usedTLS bool) error {
 	}
 	return err
 }
-
-// Duration is a flag value like a time.Duration. It also takes days, and explains a missing unit.
-type Duration time.Duration
-
-// Set implements flag.Value.
-func (d *Duration) Set(text string) error {
-	text = strings.TrimSpace(text)
-	parsed, err := time.ParseDuration(text)
-	if err == nil {
-		*d = Duration(parsed)
-		return nil
-	}
-	digits, isDays := strings.CutSuffix(text, "d")
-	n, err := strconv.ParseFloat(digits, 64)
-	switch length := n * float64(24*time.Hour); {
-	case err == nil && !isDays:
-		return fmt.Errorf("the unit is missing: write %ss for seconds", text)
-	case err == nil && math.Abs(length) < math.MaxInt64:
-		*d = Duration(length)
-		return nil
-	}
-	return errors.New("write a duration such as 500ms, 30s, 1h30m or 7d")
-}
-
-// String implements flag.Value.
-func (d *Duration) String() string {
-	if *d == 0 {
-		return "0" // which help texts leave out
-	}
-	return time.Duration(*d).String()
-}
-
-// Type implements pflag.Value.
-func (*Duration) Type() string { return "duration" }

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/fenced-go/fenced/internal/userinput"
 )
 
@@ -15,7 +17,9 @@ func TestAddressesAreCompleted(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"127.0.0.1:6379": "redis://127.0.0.1:6379", " localhost\r\n": "redis://localhost", "[::1]:1/2": "redis://[::1]:1/2",
-		"/run/redis.sock": "unix:///run/redis.sock", "rediss://u:p@ss@h": "rediss://u:p@ss@h", " ": "", "redis://u:12#34@h": "",
+		"/run/redis.sock": "unix:///run/redis.sock", "rediss://u:p@ss@h": "rediss://u:p%40ss@h", " ": "", "redis://u:12/34@h": "",
+		"redis://u:12#3?4%@h": "redis://u:12%233%3F4%25@h", `"VALKEY://:a%40b@h/1"`: "redis://:a%40b@h/1", "valkeys://h": "rediss://h",
+		"unix://u:p@/run/a@b": "unix://u:p@/run/a@b", "redis+sentinel://h": "", "postgres://h": "", "u:secret": "",
 	} {
 		if got, err := userinput.Redis(text, same); got != want {
 			t.Errorf("%q: got %q, %v, want %q", text, got, err, want)
@@ -23,12 +27,88 @@ func TestAddressesAreCompleted(t *testing.T) {
 	}
 	for text, want := range map[string]string{
 		"h:5432/db?sslmode=disable": "postgres://h:5432/db?sslmode=disable", " host=/tmp password=a://b@\n": "host=/tmp password=a://b@",
-		"postgresql://h?user=a@b": "postgresql://h?user=a@b", "localhost": "postgres://localhost", "postgres://u:12/34@h/db": "",
+		"postgresql://h?user=a@b": "postgresql://h?user=a%40b", "localhost": "postgres://localhost", "postgres://u:12/34@h/db": "",
+		`'POSTGRES://u:a@b@h/DB?sslmode=disable'`: "postgres://u:a%40b@h/DB?sslmode=disable", `"host=h password='a b'"`: "host=h password='a b'",
+		"postgresql+psycopg2://u:p@h/db": "postgresql://u:p@h/db", "jdbc:postgresql://a:1,[::1]:2/db": "postgresql://a:1,[::1]:2/db",
+		"postgres://u:a?b=c@h": "postgres://u:a%3Fb%3Dc@h", "u:p@h?sslmode=disable&application_name=a@b": "postgres://u:p@h?sslmode=disable&application_name=a%40b",
+		"DATABASE_URL=postgres://u:p@h/db": "", "user= password=p": "", "host= dbname=d": "", "mysql://u:p@h/db?a=b": "",
+		`"postgres://u:p@h/db?a=b`: "", "postgres:/u:p@h/db": "", "password=a b": "", "h/db password=p": "",
 	} {
 		if got, err := userinput.Postgres(text, same); got != want {
 			t.Errorf("%q: got %q, %v, want %q", text, got, err, want)
 		}
 	}
+}
+
+func TestErrorsBlameTheRightPart(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]string{
+		"postgres://u:sesame@h/db?sslmode=always": "sslmode is invalid", "u:sesame@h:port": "port is not a number",
+		"u:ses/ame@h": "%2F", "password=sesame connect_timeout=soon": "connect_timeout", "h?password=sesame&sslmode=always": "sslmode",
+	} {
+		if _, err := userinput.Postgres(text, pgconn.ParseConfig); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "ses") {
+			t.Errorf("%q: got %v, want an error with %q", text, err, want)
+		}
+	}
+}
+
+func TestRedactorLeavesOrdinaryWords(t *testing.T) {
+	t.Parallel()
+	var r userinput.Redactor
+	r.Learn("postgres://app:postgres@h/db")
+	r.Learn("redis://:open%20sesame@h")
+	r.Learn("user=shop_user password=shop_user")
+	const text, want = "--postgres app:postgres@h open sesame shop_user", "--postgres app:***@h *** shop_user"
+	if got := r.Redact(text); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+// Whatever surrounds a password, it is not shown, and no server gets it as another setting.
+func FuzzPassword(f *testing.F) {
+	for _, seed := range [][3]string{{"", "", ""}, {`"`, "a@", `?sslmode=x"`}, {"URL=", "1/", ""}, {"x", "#", "%"}, {"", "1?a=", "/db"}} {
+		f.Add(seed[0], seed[1], seed[2])
+	}
+	f.Fuzz(func(t *testing.T, before, start, after string) {
+		const secret = "0pen-sesame"
+		if strings.Contains(strings.ToLower(before+start+after), "sesame") {
+			return
+		}
+		text := before + "postgres://u:" + start + secret + "@h" + after
+		var r userinput.Redactor
+		r.Learn(text)
+		config, err := userinput.Postgres(text, pgconn.ParseConfig)
+		shown := r.Redact(fmt.Sprintf("%s %q", text, text)) + fmt.Sprint(err)
+		if err == nil {
+			shown += fmt.Sprint(config.Host, config.User, config.Database, config.RuntimeParams)
+		}
+		if strings.Contains(shown, "sesame") {
+			t.Errorf("%q: got %s", text, shown)
+		}
+	})
+}
+
+// The settings are those that pgx reads.
+func FuzzPostgresSettings(f *testing.F) {
+	f.Add(`user='a \'b' password = c\ d dbname=e application_name=`)
+	f.Add("postgresql://a%20b:c@d@h:1,[::1]:2/e?application_name=f+g&database=h")
+	f.Fuzz(func(t *testing.T, text string) {
+		config, err := userinput.Postgres(text, pgconn.ParseConfig)
+		if err != nil {
+			return
+		}
+		settings, err := userinput.PostgresSettings(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for key, want := range map[string]string{
+			"user": config.User, "password": config.Password, "dbname": config.Database, "application_name": config.RuntimeParams["application_name"],
+		} {
+			if got := settings[key]; got != "" && got != want {
+				t.Errorf("%q: got %s %q, pgx has %q", text, key, got, want)
+			}
+		}
+	})
 }
 
 func TestDuration(t *testing.T) {

@@ -1,0 +1,125 @@
+package userinput
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"regexp"
+	"strings"
+)
+
+// PostgresSettings returns what a Postgres address says, by libpq's keywords.
+func PostgresSettings(text string) (map[string]string, error) {
+	a, err := readPostgres(text)
+	return a.settings, err
+}
+
+type postgresAddress struct {
+	text, masked string
+	settings     map[string]string
+}
+
+var (
+	firstKeyword = regexp.MustCompile(`^[\w.]+\s*=`)
+	keywordPair  = regexp.MustCompile(`(?s)^([\w.]+)\s*=(\s*)('(?:[^'\\]|\\.)*'|(?:[^\s'\\]|\\.)(?:[^\s\\]|\\.)*|$)\s*`)
+	backslashed  = regexp.MustCompile(`(?s)\\(.)`)
+	// misplaced finds a password or a whole URL in another setting, which the server would log.
+	misplaced = regexp.MustCompile(`(?i)password\s*=|://.*@`)
+
+	errMisplaced = errors.New("a password or URL is part of another setting: give one URL, or key=value pairs")
+)
+
+func readPostgres(text string) (a postgresAddress, err error) {
+	if text = unquote(text); firstKeyword.MatchString(text) {
+		a, err = readKeywords(text)
+	} else {
+		a, err = readPostgresURL(text)
+	}
+	if err != nil {
+		return postgresAddress{}, err
+	}
+	for key, value := range a.settings {
+		if misplaced.MatchString(key+"=") != isPassword(key) || !isPassword(key) && misplaced.MatchString(value) {
+			return postgresAddress{}, errMisplaced
+		}
+	}
+	return a, nil
+}
+
+func isPassword(key string) bool { return key == "password" || key == "sslpassword" }
+
+// set records a setting. pgx also knows dbname as database.
+func (a *postgresAddress) set(key, value string) {
+	if key == "database" {
+		key = "dbname"
+	}
+	a.settings[key] = value
+}
+
+// readKeywords reads key=value pairs. Its errors quote no text, which may be half a password.
+func readKeywords(text string) (postgresAddress, error) {
+	a := postgresAddress{text: text, settings: make(map[string]string)}
+	for text != "" {
+		m := keywordPair.FindStringSubmatch(text)
+		if m == nil {
+			return a, errors.New("write key=value pairs, and put a value with spaces in single quotes")
+		}
+		pair, key, space, value := m[0], m[1], m[2], m[3]
+		if space != "" && !isPassword(key) && firstKeyword.MatchString(value) { // as in host=$UNSET dbname=shop
+			return a, fmt.Errorf("%s has no value", key)
+		}
+		if text = text[len(pair):]; isPassword(key) {
+			pair = key + "=" + mask + " "
+		}
+		if strings.HasPrefix(value, "'") {
+			value = value[1 : len(value)-1]
+		}
+		a.masked += pair
+		a.set(key, backslashed.ReplaceAllString(value, "$1"))
+	}
+	return a, nil
+}
+
+func readPostgresURL(text string) (a postgresAddress, _ error) {
+	u, err := splitURL(text, "postgres", postgresSchemes)
+	if err != nil {
+		return a, err
+	}
+	a = postgresAddress{u.String(), u.masked(), make(map[string]string)}
+	hosts, ports := splitHosts(u.hosts)
+	var pairs [][2]string
+	for _, pair := range [][2]string{{"user", u.user}, {"password", u.password}, {"host", hosts}, {"port", ports}, {"dbname", strings.TrimPrefix(u.path, "/")}} {
+		if pair[1] != "" {
+			pairs = append(pairs, pair)
+		}
+	}
+	for pair := range strings.FieldsFuncSeq(strings.TrimPrefix(u.query, "?"), func(r rune) bool { return r == '&' }) {
+		key, value, found := strings.Cut(pair, "=")
+		if !found {
+			return a, errors.New("a setting of the URL has no =: write & in a value as %26")
+		}
+		pairs = append(pairs, [2]string{key, value})
+	}
+	for _, pair := range pairs {
+		key, keyErr := url.PathUnescape(strings.Trim(pair[0], " "))
+		value, valueErr := url.PathUnescape(strings.Trim(pair[1], " "))
+		if keyErr != nil || valueErr != nil {
+			return a, errors.New("the URL has a % that begins no escape: write it as %25")
+		}
+		a.set(key, value)
+	}
+	return a, nil
+}
+
+// splitHosts turns a:1,[::1]:2 into libpq's two lists.
+func splitHosts(list string) (hosts, ports string) {
+	var allHosts, allPorts []string
+	for host := range strings.SplitSeq(list, ",") {
+		var port string
+		if colon := strings.LastIndexByte(host, ':'); colon > strings.LastIndexByte(host, ']') {
+			host, port = host[:colon], host[colon+1:]
+		}
+		allHosts, allPorts = append(allHosts, strings.Trim(host, "[]")), append(allPorts, port)
+	}
+	return strings.Join(allHosts, ","), strings.Join(allPorts, ",")
+}

@@ -1,0 +1,64 @@
+package userinput
+
+import (
+	"cmp"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+)
+
+// Redactor hides the passwords of the addresses that it has learnt. The zero value hides nothing.
+type Redactor struct {
+	replacements [][2]string
+}
+
+var (
+	// urlPassword is generous, because the address may be malformed.
+	urlPassword     = regexp.MustCompile(`(?s)^(?:[^@/]*:/+)?[^:]*:(.+)@`)
+	keywordPassword = regexp.MustCompile(`(?is)(password\s*=\s*)(.+?)(?:\s+[\w.]+\s*=|&[\w.]+=|$)`)
+)
+
+// Learn finds the passwords in text, which need not be a valid address.
+func (r *Redactor) Learn(text string) {
+	if m := urlPassword.FindStringSubmatch(text); m != nil {
+		r.add(text, ":", m[1], "@")
+	}
+	for _, m := range keywordPassword.FindAllStringSubmatch(text, -1) {
+		r.add(text, m[1], m[2], "")
+	}
+	slices.SortStableFunc(r.replacements, func(a, b [2]string) int { return cmp.Compare(len(b[0]), len(a[0])) })
+}
+
+// add hides password between before and after. A password that could be no ordinary word is hidden
+// everywhere. Doing that to one like "postgres" would garble messages, and so give it away.
+func (r *Redactor) add(address, before, password, after string) {
+	decoded, err := url.PathUnescape(password)
+	if err != nil {
+		decoded = password
+	}
+	const shortest, longestWord = 8, 15
+	isWord := len(decoded) < shortest || len(decoded) <= longestWord && !strings.ContainsFunc(decoded, func(r rune) bool { return !unicode.IsLetter(r) })
+	for _, form := range []string{password, decoded, escape(password)} {
+		r.replace(before+form+after, before+mask+after)
+		if !isWord && strings.Count(address, password) == 1 {
+			r.replace(form, mask)
+		}
+	}
+}
+
+// replace covers old as it is, and as %q prints it.
+func (r *Redactor) replace(old, replacement string) {
+	quoted := strconv.Quote(old)
+	r.replacements = append(r.replacements, [2]string{old, replacement}, [2]string{quoted[1 : len(quoted)-1], replacement})
+}
+
+// Redact returns text without the passwords.
+func (r *Redactor) Redact(text string) string {
+	for _, pair := range r.replacements {
+		text = strings.ReplaceAll(text, pair[0], pair[1])
+	}
+	return text
+}

@@ -1,0 +1,129 @@
+package userinput
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+)
+
+// Schemes as people write them, and as the clients want them.
+var (
+	redisSchemes    = map[string]string{"redis": "redis", "rediss": "rediss", "valkey": "redis", "valkeys": "rediss", "unix": "unix"}
+	postgresSchemes = map[string]string{"postgres": "postgres", "postgresql": "postgresql"}
+)
+
+// mask stands for a password.
+const mask = "***"
+
+var (
+	errSlashInPassword = errors.New("the URL has an @ after a /: write / in the password as %2F, and @ elsewhere as %40")
+	errPort            = errors.New("the port is not a number")
+
+	schemePattern = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9+._-]*$`)
+	// authorityEnd lets a password contain ? and #, as libpq does, and a setting contain @.
+	authorityEnd  = regexp.MustCompile(`/|\?(?:[\w.]+=[^&@/]*&)*(?:user|username|password|application_name|client_name|options|dbname|host|ssl\w*)=`)
+	ports         = regexp.MustCompile(`^(?:\[[^\]]*\]|[^:,]*)(?::\d*)?(?:,(?:\[[^\]]*\]|[^:,]*)(?::\d*)?)*$|^[0-9a-fA-F]*:[0-9a-fA-F:]*:\d+$`)
+	queryPassword = regexp.MustCompile(`(?i)([?&]\w*password=)[^&]*`)
+	// unescaped finds an escape, or a byte that needs one in a user or password.
+	unescaped = regexp.MustCompile(`(?s)%[0-9A-Fa-f]{2}|[^\w.~-]`)
+)
+
+// serverURL is a URL whose user and password every parser reads alike. Its fields are escaped.
+type serverURL struct {
+	scheme         string
+	hasUser        bool
+	user, password string
+	hosts          string
+	path           string // with its slash
+	query          string // with its question mark
+}
+
+// splitURL reads text as a URL. The password ends at the last @ before the path.
+func splitURL(text, defaultScheme string, schemes map[string]string) (u serverURL, err error) {
+	if text == "" {
+		return u, errors.New("the address is empty")
+	}
+	if u.scheme, text, err = cutScheme(text, defaultScheme, schemes); err != nil {
+		return u, err
+	}
+	end := len(text)
+	if found := authorityEnd.FindStringIndex(text); found != nil {
+		end = found[0]
+	}
+	if at := strings.LastIndexByte(text[:end], '@'); at >= 0 {
+		user, password, _ := strings.Cut(text[:at], ":")
+		u.hasUser, u.user, u.password, text = true, escape(user), escape(password), text[at+1:]
+	}
+	u.hosts, text = cutAt(text, "/?")
+	u.path, u.query = cutAt(text, "?")
+	firstKey, _, _ := strings.Cut(u.query, "=")
+	switch {
+	case (u.hosts != "" || u.hasUser && u.scheme != "unix") && strings.Contains(u.path+firstKey, "@"):
+		return u, errSlashInPassword // its parts would pass for a port and a path, which errors show
+	case !ports.MatchString(u.hosts):
+		return u, errPort
+	}
+	u.query = strings.ReplaceAll(u.query, "@", "%40")
+	return u, nil
+}
+
+// cutScheme also accepts the schemes of JDBC and SQLAlchemy, such as postgresql+psycopg2.
+func cutScheme(text, defaultScheme string, schemes map[string]string) (scheme, rest string, _ error) {
+	written, rest, found := strings.Cut(text, "://")
+	if !found {
+		for name := range schemes { // postgres:/user:password@host would be a host and a path
+			if strings.HasPrefix(strings.ToLower(text), name+":/") {
+				return "", "", fmt.Errorf("write %s:// with two slashes", name)
+			}
+		}
+		return defaultScheme, text, nil
+	}
+	written = strings.TrimPrefix(strings.ToLower(written), "jdbc:")
+	name, driver, _ := strings.Cut(written, "+")
+	if scheme = schemes[name]; scheme == "" || !schemePattern.MatchString(written) || driver != "" && defaultScheme != "postgres" {
+		return "", "", fmt.Errorf("the URL must begin with %s://", defaultScheme)
+	}
+	return scheme, rest, nil
+}
+
+// cutAt splits text before the first of chars.
+func cutAt(text, chars string) (before, rest string) {
+	if i := strings.IndexAny(text, chars); i >= 0 {
+		return text[:i], text[i:]
+	}
+	return text, ""
+}
+
+// escape escapes what is not escaped yet.
+func escape(text string) string {
+	return unescaped.ReplaceAllStringFunc(text, func(found string) string {
+		if len(found) == 3 && found[0] == '%' {
+			return found
+		}
+		var escaped []byte
+		for _, b := range []byte(found) {
+			escaped = fmt.Appendf(escaped, "%%%02X", b)
+		}
+		return string(escaped)
+	})
+}
+
+// String returns the URL with its password.
+func (u serverURL) String() string {
+	var user string
+	if u.password != "" {
+		user = u.user + ":" + u.password + "@"
+	} else if u.hasUser {
+		user = u.user + "@"
+	}
+	return u.scheme + "://" + user + u.hosts + u.path + u.query
+}
+
+func (u serverURL) masked() string {
+	if u.password != "" {
+		u.password = mask
+	}
+	u.query = queryPassword.ReplaceAllString(u.query, "${1}"+mask)
+	return u.String()
+}
