@@ -350,3 +350,24 @@ func TestRenewalAndReleaseThatKeepsMeet(t *testing.T) {
 		both.Wait()
 	}
 }
+
+func TestReleaseNowIgnoresKeepFor(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l, keep := testLocker(t, backendtest.NewMemory(), newSkewed(), nil), &AcquireOptions{KeepFor: time.Minute}
+		failed, err := l.TryAcquire(t.Context(), "r", keep)
+		if err = errors.Join(err, failed.ReleaseNow(t.Context())); err != nil {
+			t.Fatal(err)
+		}
+		done, err := l.TryAcquire(t.Context(), "r", keep)
+		if err = errors.Join(err, done.Release(t.Context()), done.ReleaseNow(t.Context())); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := l.TryAcquire(t.Context(), "r", nil); !errors.Is(err, ErrHeld) {
+			t.Errorf("after Release: got %v, want ErrHeld", err)
+		}
+		if err := (*Lock)(nil).ReleaseNow(t.Context()); !errors.Is(err, ErrInvalidArgument) {
+			t.Errorf("a nil Lock: got %v, want ErrInvalidArgument", err)
+		}
+	})
+}

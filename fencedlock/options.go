@@ -131,8 +131,8 @@ type AcquireOptions struct {
 	// acquisition: an earlier release leaves it locked until then. It is for jobs that
 	// several hosts start at about the same time. Use it with [Locker.TryDo] or
 	// [Locker.TryAcquire]: with Do and Acquire, the next host waits until then and runs
-	// the job again. KeepFor also applies to work that has failed, which no host can
-	// begin again until then: repeat it before you release. Locks that Close releases are
+	// the job again. KeepFor also applies to work that has failed, unless that ends with
+	// [Lock.ReleaseNow]. Locks that Close releases are
 	// kept as well, but the lock of a holder that vanishes ends with its TTL. KeepFor is
 	// MaxTTL at most. By default a release frees the resource at once.
 	KeepFor time.Duration

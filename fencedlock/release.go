@@ -41,6 +41,16 @@ func (k *Lock) Release(ctx context.Context) error {
 	return k.locker.release(ctx, k)[0].err
 }
 
+// ReleaseNow is [Lock.Release] without [AcquireOptions.KeepFor]. Call it after work that has
+// failed, so that another holder can try at once. It does not undo an earlier Release.
+func (k *Lock) ReleaseNow(ctx context.Context) error {
+	if err := cmp.Or(checkContext(ctx), k.check()); err != nil {
+		return err
+	}
+	k.lease.DropKeep()
+	return k.locker.release(ctx, k)[0].err
+}
+
 // releasing is one lock's part in a call of Release.
 type releasing struct {
 	lock      *Lock

@@ -150,8 +150,18 @@ func (l *Lease) ReleaseRequest() backend.ReleaseRequest {
 	return req
 }
 
+// DropKeep makes a later release ignore KeepFor.
+func (l *Lease) DropKeep() {
+	l.scheduler.mu.Lock()
+	defer l.scheduler.mu.Unlock()
+	l.keepDropped = true
+}
+
 // keepRemaining is the rest of KeepFor, rounded up to a millisecond.
 func (l *Lease) keepRemaining(now clock.Instant) time.Duration {
+	if l.keepDropped {
+		return 0
+	}
 	left := max(l.terms.KeepFor-(now.Mono-l.begunAt), 0)
 	return (left + time.Millisecond - 1).Truncate(time.Millisecond)
 }

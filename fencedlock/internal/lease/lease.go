@@ -57,15 +57,16 @@ type Lease struct {
 	observer  Observer
 	terms     Terms
 
-	state     State
-	grant     backend.Grant
-	ref       backend.LockRef // after Inherit, still that of the first holder
-	begun     bool            // see Begin
-	begunAt   time.Duration
-	validity  Validity
-	shortened bool // a renewal asked for less than the TTL, so validity holds only until MaxHold
-	renewal   renewalState
-	end       ending
+	state       State
+	grant       backend.Grant
+	ref         backend.LockRef // after Inherit, still that of the first holder
+	begun       bool            // see Begin
+	begunAt     time.Duration
+	validity    Validity
+	shortened   bool // a renewal asked for less than the TTL, so validity holds only until MaxHold
+	keepDropped bool // see DropKeep
+	renewal     renewalState
+	end         ending
 
 	timerSlot, readySlot heapSlot
 }
