@@ -131,6 +131,12 @@ suite_real_timeouts() {
 	FENCED_TEST_REAL_TIMEOUTS=1 go_test test -parallel 8 -run StoppedProcess ./takeover
 }
 
+# The crontab of docs/command.md, on two simulated hosts.
+suite_cron() {
+	internal/testenv/install.sh cron
+	FENCED_TEST_CRON=1 go_test . -run Crontab ./cmd/fenced
+}
+
 suite_postgres17() {
 	local url
 	need_engine

@@ -28,7 +28,7 @@ type report struct {
 }
 
 func (r *report) add(server string, severity fencedlock.Severity, name, text, remedy string) {
-	r.Findings = append(r.Findings, finding{severity, name, server, oneLine(text), remedy})
+	r.Findings = append(r.Findings, finding{severity, name, server, nameFlags(oneLine(text)), nameFlags(remedy)})
 }
 
 func newCheck(s *servers) *cobra.Command {
@@ -37,15 +37,15 @@ func newCheck(s *servers) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		r := &report{Findings: []finding{}}
 		const remedy = "check the address, the credentials, and that the server runs"
-		if len(s.redis.addresses()) > 0 || s.postgresURL == "" {
-			if err := r.checkRedis(cmd.Context(), s); err != nil {
-				r.add("Redis", fencedlock.Critical, "connection", err.Error(), remedy)
-			}
+		if len(s.redis.addrs) == 0 && s.postgresURL != "" {
+			r.add("Redis", fencedlock.Notice, "skipped", "Redis was not checked", "name it with --redis or FENCED_REDIS")
+		} else if err := r.checkRedis(cmd.Context(), s); err != nil {
+			r.add("Redis", fencedlock.Critical, "connection", err.Error(), remedy)
 		}
-		if s.postgresURL != "" {
-			if err := r.checkPostgres(cmd.Context(), s); err != nil {
-				r.add(inPostgres, fencedlock.Critical, "connection", err.Error(), remedy)
-			}
+		if s.postgresURL == "" {
+			r.add(inPostgres, fencedlock.Notice, "skipped", "no database was checked", "name it with --postgres or FENCED_POSTGRES")
+		} else if err := r.checkPostgres(cmd.Context(), s); err != nil {
+			r.add(inPostgres, fencedlock.Critical, "connection", err.Error(), remedy)
 		}
 		slices.SortStableFunc(r.Findings, func(a, b finding) int { return cmp.Compare(b.Severity, a.Severity) })
 		if err := r.print(*asJSON); err != nil || len(r.Findings) == 0 || r.Findings[0].Severity < fencedlock.Critical {
@@ -77,7 +77,7 @@ func (r *report) checkRedis(ctx context.Context, s *servers) error {
 	found, err := s.locker.Check(ctx)
 	for _, f := range found.Findings {
 		if f.Name != "client" { // about this command's client, not the service's
-			r.Findings = append(r.Findings, finding(f))
+			r.add(f.Node, f.Severity, f.Name, f.Text, f.Advice)
 		}
 	}
 	return err
@@ -109,6 +109,9 @@ func (r *report) checkPostgres(ctx context.Context, s *servers) error {
 		return err
 	default:
 		r.checkOptionalFunctions(ctx, store)
+	}
+	if problem := s.probePGOptions(ctx); problem != "" {
+		r.add(inPostgres, fencedlock.Warning, "pooler", problem, poolerRemedy)
 	}
 	return errors.Join(r.checkDurability(ctx, store), r.checkTables(ctx, store))
 }

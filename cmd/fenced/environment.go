@@ -1,8 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -29,18 +32,46 @@ func outerFences(name string) ([]fencedstore.Fence, error) {
 	return fences, nil
 }
 
-// childEnvironment returns the variables to add for a command that runs under f.
-func childEnvironment(f fencedstore.Fence, outer []fencedstore.Fence, withPGOptions bool) ([]string, error) {
-	env := []string{
-		"FENCED_FENCE=" + f.String(),
-		"FENCED_FENCE_ID=" + strconv.FormatInt(f.ID, 10),
-		fencesVariable + "=" + strings.TrimSpace(os.Getenv(fencesVariable)+" "+f.String()),
+// environment is the command's environment, before the fence is known.
+type environment struct {
+	variables     map[string]string // changes to this process's; "" removes one
+	outer         []fencedstore.Fence
+	withPGOptions bool
+}
+
+func (r *runner) newEnvironment() (*environment, error) {
+	outer, err := outerFences(r.name)
+	if err != nil {
+		return nil, err
 	}
-	if !withPGOptions {
-		return env, nil
+	env := &environment{variables: map[string]string{}, outer: outer, withPGOptions: r.postgresURL != "" && !r.noPGOptions}
+	if r.pgEnv {
+		env.variables, err = libpqVariables(r.postgresURL)
 	}
-	shown, err := postgres.PGOptions(append(outer, f)...)
-	// The last setting wins: the user can change the timeout, which stands in for eviction.
-	const format = "PGOPTIONS=-c idle_in_transaction_session_timeout=%d %s %s"
-	return append(env, fmt.Sprintf(format, postgres.DefaultIdleTimeout.Milliseconds(), os.Getenv("PGOPTIONS"), shown)), err
+	return env, err
+}
+
+// with returns the whole environment of a command that runs under f.
+func (e *environment) with(f fencedstore.Fence) ([]string, error) {
+	changes := maps.Clone(e.variables)
+	changes["FENCED_FENCE"], changes["FENCED_FENCE_ID"] = f.String(), strconv.FormatInt(f.ID, 10)
+	changes[fencesVariable] = strings.TrimSpace(os.Getenv(fencesVariable) + " " + f.String())
+	if e.withPGOptions {
+		shown, err := postgres.PGOptions(append(e.outer, f)...)
+		if err != nil {
+			return nil, err
+		}
+		changes["PGOPTIONS"] = strings.TrimSpace(cmp.Or(changes["PGOPTIONS"], os.Getenv("PGOPTIONS")) + " " + shown)
+	}
+	env := slices.DeleteFunc(os.Environ(), func(entry string) bool {
+		name, _, _ := strings.Cut(entry, "=")
+		_, changed := changes[name]
+		return changed
+	})
+	for name, value := range changes {
+		if value != "" {
+			env = append(env, name+"="+value)
+		}
+	}
+	return env, nil
 }

@@ -3,10 +3,12 @@ package main
 import (
 	"context"
 	"errors"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
@@ -19,7 +21,7 @@ const pageSize = 1000
 
 func newStatus(s *servers) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "status NAME", Short: "Show who holds a lock, beside the database's mark",
+		Use: "status NAME", Short: "Show who holds a lock, the database's mark, and how the last run ended",
 		Args: cobra.ExactArgs(1), ValidArgsFunction: s.completeName,
 	}
 	asJSON := cmd.Flags().Bool("json", false, "print JSON")
@@ -42,17 +44,18 @@ type lister struct {
 	*servers
 	prefix string
 	asJSON bool
+	watch  bool
 }
 
 func newList(s *servers) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "list [PREFIX]", Short: "List the held locks, in no order",
+		Use: "list [PREFIX]", Short: "List the held locks, sorted on a terminal",
 		Args: cobra.MaximumNArgs(1), ValidArgsFunction: s.completeName,
 	}
 	l, interval := &lister{servers: s}, 2*time.Second
 	cmd.Flags().BoolVar(&l.asJSON, "json", false, "print one JSON object for each lock")
 	cmd.Flags().Var((*userinput.Duration)(&interval), "interval", "pause between the listings of --watch")
-	watch := cmd.Flags().BoolP("watch", "w", false, "list again and again, with an empty line in between")
+	cmd.Flags().BoolVarP(&l.watch, "watch", "w", false, "list again and again; a terminal is redrawn, a pipe gets an empty line in between")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if interval < 100*time.Millisecond {
 			return errors.New("--interval must be at least 100ms")
@@ -60,7 +63,7 @@ func newList(s *servers) *cobra.Command {
 		l.prefix = strings.Join(args, "")
 		return s.connectAndRead(cmd.Context(), func() error {
 			err := l.list(cmd.Context())
-			for *watch && err == nil {
+			for l.watch && err == nil {
 				err = printLines("")
 				<-time.After(interval)
 				if err := l.list(cmd.Context()); err != nil { // a watch outlasts an outage
@@ -74,39 +77,57 @@ func newList(s *servers) *cobra.Command {
 }
 
 func (l *lister) list(ctx context.Context) error {
-	if !l.asJSON {
-		if err := printLines(tableHeader); err != nil {
-			return err
-		}
+	switch {
+	case l.asJSON:
+		return l.eachPage(ctx, func(page []lockView) error { return printJSON(page...) })
+	case isTerminal(os.Stdout):
+		return l.listSorted(ctx)
 	}
-	var page []fencedlock.Status
-	for status, err := range l.locker.List(ctx, l.prefix) {
-		if err != nil {
-			return errors.Join(l.print(ctx, page), err)
-		}
-		if page = append(page, status); len(page) == pageSize {
-			if err := l.print(ctx, page); err != nil {
-				return err
-			}
-			page = page[:0]
-		}
-	}
-	return l.print(ctx, page)
-}
-
-func (l *lister) print(ctx context.Context, page []fencedlock.Status) error {
-	views, err := l.withMarks(ctx, page)
-	if err != nil {
+	if err := printLines(streamTable.header()); err != nil {
 		return err
 	}
-	if l.asJSON {
-		return printJSON(views...)
+	return l.eachPage(ctx, func(page []lockView) error { return printLines(streamTable.rows(page)...) })
+}
+
+func (l *lister) listSorted(ctx context.Context) error {
+	var all []lockView
+	err := l.eachPage(ctx, func(page []lockView) error {
+		all = append(all, page...)
+		return nil
+	})
+	slices.SortFunc(all, func(a, b lockView) int { return strings.Compare(a.Name, b.Name) })
+	t := table{nameWidth: len("NAME")}
+	for _, v := range all {
+		t.nameWidth = max(t.nameWidth, min(utf8.RuneCountInString(escape(v.Name)), 2*streamTable.nameWidth))
 	}
-	var lines []string
-	for _, v := range views {
-		lines = append(lines, v.row()...)
+	lines := append([]string{t.header()}, t.rows(all)...)
+	if l.watch {
+		return errors.Join(redraw(lines), err)
 	}
-	return printLines(lines...)
+	return errors.Join(printLines(lines...), err)
+}
+
+// eachPage also shows what it has read before an error.
+func (l *lister) eachPage(ctx context.Context, show func([]lockView) error) error {
+	var page []fencedlock.Status
+	flush := func() error {
+		views, err := l.withMarks(ctx, page)
+		if page = page[:0]; err != nil {
+			return err
+		}
+		return show(views)
+	}
+	for status, err := range l.locker.List(ctx, l.prefix) {
+		if err != nil {
+			return errors.Join(flush(), err)
+		}
+		if page = append(page, status); len(page) == pageSize {
+			if err := flush(); err != nil {
+				return err
+			}
+		}
+	}
+	return flush()
 }
 
 // completeName offers the held locks that it finds within two seconds.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/fenced-go/fenced/cmd/fenced/internal/runlog"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
@@ -29,6 +30,7 @@ type lockView struct {
 	TTL     milliseconds   `json:"ttl_ms"`
 	Waiters int            `json:"waiters"`
 	Mark    *postgres.Mark `json:"mark,omitempty"`
+	LastRun *runlog.Run    `json:"last_run,omitempty"` // only in status
 	Notes   []string       `json:"notes,omitempty"`
 }
 
@@ -51,7 +53,11 @@ func (s *servers) inspect(ctx context.Context, name string) (lockView, error) {
 	if err != nil {
 		return lockView{}, err
 	}
-	return views[0], nil
+	view := views[0]
+	if view.LastRun, err = s.runs(name).Last(ctx, status.FenceID); err != nil {
+		view.Notes = append(view.Notes, "The last run cannot be read: "+err.Error())
+	}
+	return view, nil
 }
 
 func (s *servers) withMarks(ctx context.Context, statuses []fencedlock.Status) ([]lockView, error) {
@@ -116,19 +122,30 @@ func disagreement(s fencedlock.Status, m postgres.Mark) string {
 	return ""
 }
 
-const rowFormat = "%-5v  %-16v  %9v  %7v  %7v  %-16v  %8v  %-24v  %v"
+// table lays out the rows of list.
+type table struct{ nameWidth int }
 
-var tableHeader = fmt.Sprintf(rowFormat, "STATE", "FENCE", "AGE", "TTL", "WAITERS", "MARK", "SESSIONS", "HOLDER", "NAME")
+// streamTable has fixed columns, so that a list can stream.
+var streamTable = table{nameWidth: 24}
 
-// row has fixed columns and the name last, so that a list can stream.
-func (v lockView) row() []string {
-	mark, sessions := "-", "-"
-	if v.Mark != nil {
-		mark, sessions = fmt.Sprint(v.Mark.ID), fmt.Sprint(len(v.Mark.Sessions))
-	}
-	lines := []string{fmt.Sprintf(rowFormat, v.State, v.Fence, v.Age, v.TTL, v.Waiters, mark, sessions, cmp.Or(v.Holder, "-"), v.Name)}
-	for _, note := range v.Notes {
-		lines = append(lines, "       "+note)
+func (t table) line(cells ...any) string {
+	return fmt.Sprintf("%-*v  %-5v  %-16v  %9v  %7v  %7v  %-16v  %8v  %v", append([]any{t.nameWidth}, cells...)...)
+}
+
+func (t table) header() string {
+	return t.line("NAME", "STATE", "FENCE", "AGE", "TTL", "WAITERS", "MARK", "SESSIONS", "HOLDER")
+}
+
+func (t table) rows(views []lockView) (lines []string) {
+	for _, v := range views {
+		mark, sessions := "-", "-"
+		if v.Mark != nil {
+			mark, sessions = fmt.Sprint(v.Mark.ID), fmt.Sprint(len(v.Mark.Sessions))
+		}
+		lines = append(lines, t.line(escape(v.Name), v.State, v.Fence, v.Age, v.TTL, v.Waiters, mark, sessions, cmp.Or(v.Holder, "-")))
+		for _, note := range v.Notes {
+			lines = append(lines, "    "+note)
+		}
 	}
 	return lines
 }
@@ -144,8 +161,28 @@ func (v lockView) details() []string {
 	if v.Mark != nil {
 		lines = append(lines, markDetails(*v.Mark)...)
 	}
+	if v.LastRun != nil {
+		lines = append(lines, runDetails(*v.LastRun)...)
+	}
 	for _, note := range v.Notes {
 		lines = append(lines, field("note", note))
+	}
+	return lines
+}
+
+func runDetails(run runlog.Run) []string {
+	who := fmt.Sprintf("%s, fence %d", run.Label, run.Fence)
+	if run.Once != "" {
+		who += fmt.Sprintf(", key %q", run.Once)
+	}
+	lines := []string{field("last run", who), field("started", run.StartedAt.Format(time.RFC3339))}
+	if run.ExitCode == nil {
+		return append(lines, field("ended", "not recorded: fenced was killed, or cut off from Redis"))
+	}
+	took := milliseconds(max(run.EndedAt.Sub(run.StartedAt).Milliseconds(), 0))
+	lines = append(lines, field("ended", fmt.Sprintf("%s, after %v", run.EndedAt.Format(time.RFC3339), took)), field("exit", *run.ExitCode))
+	if run.Error != "" {
+		lines = append(lines, field("error", run.Error))
 	}
 	return lines
 }

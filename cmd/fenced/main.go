@@ -3,16 +3,21 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"runtime/debug"
+	"slices"
 	"strings"
 
 	"github.com/redis/go-redis/v9"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/fenced-go/fenced/cmd/fenced/internal/child"
+	"github.com/fenced-go/fenced/fencedlock"
 )
 
 // Exit codes. Those above 1 are for run, which leaves the usual ones to its child.
@@ -20,6 +25,7 @@ const (
 	exitFailure   = 1
 	exitHeld      = 75
 	exitLost      = 76
+	exitMaxHold   = 124
 	exitOwnError  = 125
 	exitCannotRun = 126
 	exitNotFound  = 127
@@ -29,12 +35,16 @@ const (
 type exitError struct {
 	code int
 	err  error
+	// interrupted ends the process by SIGINT instead; see [child.Interrupt].
+	interrupted, wholeGroup bool
 }
 
 func (e *exitError) Error() string { return fmt.Sprintf("exit status %d: %v", e.code, e.err) }
 
 func main() {
+	child.Main()
 	redis.SetLogger(discardLogger{})
+	learnSecrets(os.Args[1:]) // the errors of cobra quote any argument
 	var s servers
 	cmd, err := newRoot(&s).ExecuteC()
 	s.close()
@@ -50,14 +60,24 @@ func reportError(cmd *cobra.Command, err error) int {
 		if exit.err != nil {
 			warnf("%v", exit.err)
 		}
+		if exit.interrupted {
+			child.Interrupt(exit.wholeGroup)
+		}
 		return exit.code
 	}
-	warnf("%s", redact(err.Error()))
+	warnf("%s", nameFlags(err.Error()))
 	if cmd.Name() == "run" {
 		return exitOwnError
 	}
 	return exitFailure
 }
+
+// nameFlags replaces the library's options in text by the flags that set them.
+var nameFlags = strings.NewReplacer(
+	"AcquireOptions.KeepFor", "--keep-for", "AcquireOptions.Label", "--label", "Options.TTL", "--ttl", "Options.Prefix", "--prefix",
+	"Options.Lossy", "--quorum-lossy", "Options.NodesPersist", "--quorum-persist", "Options.Legacy.Servers", "--legacy-redis",
+	"Options.Legacy", "--legacy-key", "Options.ClaimTimeout", fencedlock.DefaultClaimTimeout.String(), "NewQuorum", "--quorum",
+).Replace
 
 func newRoot(s *servers) *cobra.Command {
 	root := &cobra.Command{
@@ -70,19 +90,49 @@ Each global flag can also come from the environment: --redis from FENCED_REDIS,
 		Version:       version(),
 		SilenceErrors: true,
 		SilenceUsage:  true,
-		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
-			return setFromEnvironment(cmd.Root().PersistentFlags())
+		PersistentPreRunE: func(cmd *cobra.Command, args []string) error {
+			// A lock may be named user:a@b.
+			urls := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return !strings.Contains(arg, "://") })
+			learnSecrets(slices.Concat(urls, s.redis.addrs, s.legacyAddrs, []string{s.postgresURL}))
+			return cmp.Or(checkNotEmpty(cmd.Flags()), setFromEnvironment(cmd.Root().PersistentFlags()))
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 0 { // they follow a --
+				return errNoDashes
+			}
+			return cmd.Help()
 		},
 	}
+	root.SetErr(stderr)
 	s.addFlags(root.PersistentFlags())
 	root.AddCommand(newRun(s), newList(s), newStatus(s), newCheck(s), newRelease(s), newEvict(s), newRaise(s), newForget(s), newMigrate(s))
 	return root
 }
 
+func variableOf(f *pflag.Flag) string {
+	return "FENCED_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
+}
+
+// checkNotEmpty refuses the flags that an unset shell variable has emptied, where that would
+// silently turn off a protection or override the environment.
+func checkNotEmpty(flags *pflag.FlagSet) (err error) {
+	flags.Visit(func(f *pflag.Flag) {
+		values := []string{f.Value.String()}
+		if list, ok := f.Value.(pflag.SliceValue); ok {
+			values = list.GetSlice()
+		}
+		protects := slices.Contains([]string{"redis", "postgres", "once", "legacy-key", "legacy-redis"}, f.Name)
+		if (protects || os.Getenv(variableOf(f)) != "") && slices.ContainsFunc(values, func(v string) bool { return strings.TrimSpace(v) == "" }) {
+			err = fmt.Errorf("--%s is empty: is a shell variable unset?", f.Name)
+		}
+	})
+	return err
+}
+
 // setFromEnvironment fills the flags that were not given. As defaults, passwords would show in --help.
 func setFromEnvironment(flags *pflag.FlagSet) (err error) {
 	flags.VisitAll(func(f *pflag.Flag) {
-		name := "FENCED_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
+		name := variableOf(f)
 		if value := strings.TrimSpace(os.Getenv(name)); value != "" && !f.Changed && err == nil {
 			if err = f.Value.Set(value); err != nil {
 				err = fmt.Errorf("%s: %w", name, err)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/fenced-go/fenced/cmd/fenced/internal/child"
 	"github.com/fenced-go/fenced/internal/testenv"
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
@@ -20,6 +21,7 @@ const within = time.Minute
 
 // TestMain is the command itself when it is called by that name.
 func TestMain(m *testing.M) {
+	child.Main()
 	if filepath.Base(os.Args[0]) == "fenced" {
 		main()
 	}
@@ -64,6 +66,25 @@ func (s *shell) withPostgres() *shell {
 func (s *shell) sql(query string) string {
 	s.t.Helper()
 	return fmt.Sprint(testenv.SharedPostgres(s.t).Do(s.t, s.db, query))
+}
+
+func (s *shell) write(name, text string) {
+	s.t.Helper()
+	must(s.t, os.WriteFile(filepath.Join(s.dir, name), []byte(text+"\n"), 0o755))
+}
+
+// manualBlock returns the first code block of the manual that contains text.
+func manualBlock(t *testing.T, text string) string {
+	t.Helper()
+	manual, err := os.ReadFile("../../docs/command.md")
+	must(t, err)
+	for _, m := range regexp.MustCompile("(?s)```\\w*\n(.*?)```").FindAllStringSubmatch(string(manual), -1) {
+		if strings.Contains(m[1], text) {
+			return m[1]
+		}
+	}
+	t.Fatalf("the manual has no block with %q", text)
+	return ""
 }
 
 func (s *shell) command(line string) *exec.Cmd {
@@ -113,6 +134,10 @@ func TestInputAsTyped(t *testing.T) {
 	must(t, err)
 	s.want(fmt.Sprintf(`fenced status job --redis $' localhost:%s\r\n' --postgres " host=%s port=%d user=%s password='%s' dbname=%s "`,
 		port, c.Host, c.Port, c.User, c.Password, s.db), 0, "free.*mark")
+	address := strings.SplitN(testenv.SharedPostgres(t).DirectURL(s.db), "://", 2)[1]
+	for _, spelling := range []string{`'"postgres://%s"'`, "'POSTGRES://%s'", "'postgresql+psycopg2://%s'"} {
+		s.want("fenced status job --redis valkey://$FENCED_REDIS --postgres "+fmt.Sprintf(spelling, address), 0, "free.*mark")
+	}
 	s.want("fenced run job --ttl 5 -- true", 125, "unit is missing")
 	s.want("FENCED_TTL=5 fenced list", 1, "FENCED_TTL: the unit is missing")
 	s.want("fenced run job true", 125, "NAME -- COMMAND")
@@ -132,10 +157,14 @@ func TestPasswordsAreNotPrinted(t *testing.T) {
 	for _, args := range []string{
 		"list --redis u:sesame@$FENCED_REDIS", "list --redis u:sesame/x@$FENCED_REDIS", "check --json --redis u:sesame@$FENCED_REDIS",
 		"list -redis=:sesame@$FENCED_REDIS", "check redis://:sesame@$FENCED_REDIS", "check 'password = sesame'",
+		`status job --postgres '"postgres://u:sesame@127.0.0.1:1/db?sslmode=disable"'`, "check --postgres 'POSTGRES://u:sesame@127.0.0.1:1/db?sslmode=disable'",
+		"check --json --postgres 'postgresql+psycopg2://u:sesame@127.0.0.1:1/db?sslmode=disable'", "check --postgres postgres://u:a@sesame@127.0.0.1:1/db",
+		"check --postgres 'host=127.0.0.1 port=1 user= password=sesame'", "check 'u:open sesame@h'", "list --ttl postgres://u:sesame@h",
 		"raise --postgres 'password=open sesame'", "raise --postgres u:sesame@127.0.0.1:port",
 	} {
-		s.want("fenced "+args, 1, ".")
+		s.want("PGHOST=127.0.0.1 PGPORT=1 fenced "+args, 1, ".")
 	}
+	s.want("fenced status postgres://u:sesame@h; fenced status postgres://u:sesame@h --json | jq -r .name", 0, `u:\*\*\*@h.*u:\*\*\*@h`)
 }
 
 func TestDeployments(t *testing.T) {
@@ -166,7 +195,9 @@ func TestDeployments(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newShell(t)
-			s.want(env(s)+" fenced run a -- fenced run b -- fenced run c --prefix other: -- fenced list --json | jq -r .name | sort", 0, "(^|\n)a\nb\n$")
+			export := "export " + env(s) + "; "
+			s.want(export+"fenced run a -- fenced run b -- fenced run c --prefix other: -- fenced list --json | jq -r .name | sort", 0, "(^|\n)a\nb\n$")
+			s.want(export+"for i in 1 2; do fenced run d -q --once key -- echo $i 2>/dev/null; done; fenced status d --json | jq .last_run.exit_code", 0, "^1\n0\n$")
 		})
 	}
 }

@@ -17,7 +17,7 @@ func TestStatusShowsHolderWaitersAndSessions(t *testing.T) {
 	waiter := s.start("fenced run job -- true", "waiting")
 	s.want("until fenced status job --json | jq -e '.waiters == 1 and .fence == .mark.id and .ttl_ms > 0'; do sleep .05; done", 0, "true")
 	s.want("fenced status job", 0, `holder +first.*waiters +1.*session +pid \d+, application "psql", idle in transaction, open for \S+\n$`)
-	s.want("fenced list j; fenced list x", 0, "^STATE.*\nheld .* 1  first +job\nSTATE[^\n]*\n$")
+	s.want("fenced list j; fenced list x", 0, "^NAME.*\njob +held .* 1  first\nNAME[^\n]*\n$")
 	s.want("{ fenced list --json; fenced status job; } | grep -cE '[0-9a-f]{32}'", 1, "^0\n$")
 	s.want("fenced __complete status j; fenced __complete status --redis $FENCED_REDIS j", 0, "^job\n.*\njob\n")
 
@@ -61,7 +61,7 @@ func TestControlCharactersAreEscaped(t *testing.T) {
 	s := newShell(t).withPostgres()
 	s.redis.Do(t, "SET", "fenced:{a\x1b[2J\n\u009bü}:lock", "sesame:5:\x1b]0;label")
 	const name = ` $'a\e[2J\n\xc2\x9bü'`
-	s.want("fenced list", 0, `\\x1b\]0;label +a\\x1b\[2J\\n\\u009bü\n.*has not claimed`)
+	s.want("fenced list", 0, `\na\\x1b\[2J\\n\\u009bü +held [^\n]* \\x1b\]0;label\n.*has not claimed`)
 	s.want("fenced list --json", 0, `"a\\u001b\[2J\\n\\u009bü"`)
 	s.want("fenced status"+name, 0, "forever")
 	s.want("fenced run -n"+name+" -- true", 75, "label")
@@ -83,12 +83,29 @@ func TestListStreamsAHundredThousandLocks(t *testing.T) {
 func TestWatchOutlastsAnOutage(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)
-	p := s.start("fenced list --watch --interval 100ms", "NAME\n\n")
+	p := s.start("fenced list --watch --interval 100ms", "HOLDER\n\n")
 	s.redis.Kill(t)
 	s.await(p, "fenced: ")
 	s.redis.Start(t)
 	s.start(holdJob, "ready")
 	s.await(p, "first")
+}
+
+func TestListOnATerminalSortsAndRedraws(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	s.want("for name in d b e a c; do fenced run $name -n --keep-for 1h -- true; done; script -qec 'fenced list' /dev/null", 0,
+		`^NAME  STATE.*\na +kept.*\nb +kept.*\nc +kept.*\nd +kept.*\ne +kept`)
+	p := s.start("script -qec 'fenced list --watch --interval 100ms' /dev/null", "NAME")
+	testenv.Eventually(t, within, "the list is redrawn", func() bool { return strings.Count(p.Output(), "\x1b[H\x1b[2JNAME") > 1 })
+}
+
+func TestCheckSaysWhatItLeftOut(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.want("FENCED_POSTGRES= fenced check", 0, "skipped .Postgres.*FENCED_POSTGRES")
+	s.want("FENCED_REDIS= fenced check", 0, "skipped .Redis.*FENCED_REDIS")
+	s.want("fenced check | grep -c 'skipped\\|pooler'", 1, "^0\n$")
 }
 
 func TestRaiseAndForget(t *testing.T) {

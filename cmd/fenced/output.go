@@ -5,16 +5,45 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	"github.com/fenced-go/fenced/internal/userinput"
 )
 
-// escape makes text safe for one line of a terminal.
+// secrets has the passwords that this process was given. All text passes it on the way out, in
+// [escape], [printJSON] or [stderr].
+var secrets userinput.Redactor
+
+// learnSecrets replaces the known passwords by those in addresses and in the environment.
+func learnSecrets(addresses []string) {
+	secrets = userinput.Redactor{}
+	for _, text := range append(slices.Clip(addresses), os.Getenv("FENCED_REDIS"), os.Getenv("FENCED_POSTGRES")) {
+		secrets.Learn(text)
+		for _, part := range splitAddresses([]string{text}) {
+			secrets.Learn(part)
+		}
+	}
+}
+
+// stderr takes whole messages, such as a line of the log.
+var stderr redactingWriter
+
+type redactingWriter struct{}
+
+// Write implements io.Writer.
+func (redactingWriter) Write(p []byte) (int, error) {
+	_, err := os.Stderr.WriteString(secrets.Redact(string(p)))
+	return len(p), err
+}
+
+// escape makes text safe for one line of a terminal, and hides passwords.
 func escape(text string) string {
 	var b strings.Builder
-	for len(text) > 0 {
+	for text = secrets.Redact(text); len(text) > 0; {
 		r, size := utf8.DecodeRuneInString(text)
 		if strconv.IsPrint(r) && r != utf8.RuneError {
 			b.WriteRune(r)
@@ -27,8 +56,19 @@ func escape(text string) string {
 }
 
 // printLines writes lines to standard output, escaped.
-func printLines(lines ...string) error {
+func printLines(lines ...string) error { return printAfter("", lines) }
+
+// redraw replaces what a terminal shows.
+func redraw(lines []string) error { return printAfter("\x1b[H\x1b[2J", lines) }
+
+func isTerminal(f *os.File) bool {
+	info, err := f.Stat()
+	return err == nil && info.Mode()&os.ModeCharDevice != 0
+}
+
+func printAfter(control string, lines []string) error {
 	var b strings.Builder
+	b.WriteString(control)
 	for _, line := range lines {
 		b.WriteString(escape(line) + "\n")
 	}
@@ -44,7 +84,7 @@ func printJSON[T any](values ...T) error {
 		if err != nil {
 			return err
 		}
-		for _, r := range string(data) {
+		for _, r := range redactJSON(string(data)) {
 			if strconv.IsPrint(r) {
 				out = utf8.AppendRune(out, r)
 				continue
@@ -60,16 +100,26 @@ func printJSON[T any](values ...T) error {
 }
 
 var (
-	// passwords finds those in a misplaced address, which the flag parser quotes.
-	passwords  = regexp.MustCompile(`(:)\S*(@)|(?i:(password\s*=)).*`)
+	jsonString = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
 	lineBreaks = regexp.MustCompile(`\s*\n\s*`)
 )
 
-func redact(text string) string { return passwords.ReplaceAllString(text, "${1}${3}***${2}") }
+// redactJSON changes only strings, so that a password of digits cannot break a number.
+func redactJSON(data string) string {
+	if !strings.Contains(data, `\`) && secrets.Redact(data) == data {
+		return data
+	}
+	return jsonString.ReplaceAllStringFunc(data, func(literal string) string {
+		var text string
+		_ = json.Unmarshal([]byte(literal), &text)
+		redacted, _ := json.Marshal(secrets.Redact(text))
+		return string(redacted)
+	})
+}
 
 func oneLine(text string) string { return lineBreaks.ReplaceAllString(strings.TrimSpace(text), " ") }
 
 // warnf writes one line to standard error.
 func warnf(format string, args ...any) {
-	_, _ = fmt.Fprintln(os.Stderr, "fenced:", escape(oneLine(fmt.Sprintf(format, args...))))
+	_, _ = fmt.Fprintln(stderr, "fenced:", escape(oneLine(fmt.Sprintf(format, args...))))
 }

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"slices"
 	"strings"
@@ -12,7 +13,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/userinput"
 )
@@ -24,7 +24,7 @@ func addConfirmation(cmd *cobra.Command) (confirm func(plan ...string) error) {
 		if err := printLines(plan...); err != nil || *yes {
 			return err
 		}
-		_, _ = os.Stderr.WriteString("Go ahead? [y/N] ")
+		_, _ = io.WriteString(stderr, "Go ahead? [y/N] ")
 		answer, _ := bufio.NewReader(os.Stdin).ReadString('\n')
 		if !slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(answer))) {
 			return errors.New("nothing was changed: answer y, or pass --yes")
@@ -36,42 +36,6 @@ func addConfirmation(cmd *cobra.Command) (confirm func(plan ...string) error) {
 func (s *servers) database() string {
 	c := s.pool.Config().ConnConfig
 	return fmt.Sprintf("database %q at %s:%d", cmp.Or(c.Database, c.User), c.Host, c.Port)
-}
-
-func newRelease(s *servers) *cobra.Command {
-	cmd := &cobra.Command{
-		Use: "release NAME --fence ID", Short: "Take a lock away from a holder that hangs",
-		Args: cobra.ExactArgs(1), ValidArgsFunction: s.completeName,
-	}
-	id, confirm := cmd.Flags().Int64("fence", 0, "the holder's fence `ID`, from fenced status"), addConfirmation(cmd)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		ctx, name := cmd.Context(), args[0]
-		if *id <= 0 {
-			return errors.New("--fence needs the ID that fenced status shows")
-		}
-		if err := s.connect(ctx); err != nil {
-			return err
-		}
-		status, err := s.locker.Inspect(ctx, name)
-		if err != nil {
-			return err
-		}
-		if status.FenceID != *id {
-			return &fencedlock.FenceMismatchError{Resource: name, Want: *id, Got: status.FenceID, Label: status.Label}
-		}
-		effect := "Without --postgres, the holder can still write until its successor has claimed."
-		if s.store != nil {
-			effect = "The holder's transactions will be ended, and its writes refused, in " + s.database() + "."
-		}
-		if err := confirm(append(newLockView(status).details(), "This frees the lock. "+effect)...); err != nil {
-			return err
-		}
-		if err := s.locker.ForceRelease(ctx, name, *id); err != nil {
-			return err
-		}
-		return printLines("Released.")
-	}
-	return cmd
 }
 
 func newEvict(s *servers) *cobra.Command {

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net/url"
 	"os"
+	"regexp"
 	"strings"
 
 	"github.com/redis/go-redis/v9"
@@ -22,18 +23,24 @@ type redisFlags struct {
 	ca, cert, key string
 }
 
-// addresses splits the flags at white space, and at commas that cannot be part of a password.
-func (f *redisFlags) addresses() []string {
-	all := strings.NewReplacer(",redis://", " redis://", ",rediss://", " rediss://", ", ", " ").Replace(strings.Join(f.addrs, " "))
+var commaBeforeURL = regexp.MustCompile(`(?i),((?:redis|valkey)s?://| )`)
+
+// splitAddresses splits flags at white space, and at commas that cannot be part of a password.
+func splitAddresses(flags []string) []string {
+	all := commaBeforeURL.ReplaceAllString(strings.Join(flags, " "), " $1")
 	if !strings.ContainsAny(all, "@?") {
 		all = strings.ReplaceAll(all, ",", " ")
 	}
-	return strings.Fields(all)
+	addrs := strings.Fields(all)
+	if n := len(addrs); n > 1 && strings.ContainsAny(addrs[0][:1], `"'`) && strings.Count(all, addrs[0][:1]) == 2 { // a quoted list
+		addrs[0], addrs[n-1] = addrs[0][1:], strings.TrimSuffix(addrs[n-1], addrs[0][:1])
+	}
+	return addrs
 }
 
 // open returns one client, or one for each server of a quorum.
-func (f *redisFlags) open(ctx context.Context) (clients []redis.UniversalClient, _ error) {
-	addrs := f.addresses()
+func (f *redisFlags) open(ctx context.Context, flagName string) (clients []redis.UniversalClient, _ error) {
+	addrs := splitAddresses(f.addrs)
 	switch {
 	case len(addrs) == 0:
 		return nil, errors.New("name the server with --redis or FENCED_REDIS")
@@ -46,7 +53,7 @@ func (f *redisFlags) open(ctx context.Context) (clients []redis.UniversalClient,
 			err = f.configureTLS(d.tls)
 		}
 		if err != nil {
-			return clients, fmt.Errorf("--redis: %w", err)
+			return clients, fmt.Errorf("%s: %w", flagName, err)
 		}
 		if !f.quorum { // a quorum works while some servers are down
 			client, err := d.probe(ctx)

@@ -1,168 +1,144 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"os/exec"
+	"strconv"
+	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
-	"github.com/fenced-go/fenced/cmd/fenced/internal/child"
+	"github.com/fenced-go/fenced/cmd/fenced/internal/runlog"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/userinput"
 )
 
-type runner struct {
-	*servers
-	acquireOptions      fencedlock.AcquireOptions
-	wait, killAfter     time.Duration
-	noWait, noPGOptions bool
-	heldCode            uint8
+// runFlags are the flags of fenced run.
+type runFlags struct {
+	acquireOptions            fencedlock.AcquireOptions
+	wait, killAfter           time.Duration
+	maxHold, remember         time.Duration
+	once, legacyKey           string
+	heldCode                  uint8
+	noWait, quiet             bool
+	keepFailed, killLeftovers bool
+	noPGOptions, pgEnv        bool
 }
 
-func newRun(s *servers) *cobra.Command {
-	r := &runner{servers: s, killAfter: 5 * time.Second}
-	cmd := &cobra.Command{
-		Use:   "run NAME -- COMMAND [ARG...]",
-		Short: "Run a command under a lock",
-		Long: `Acquire the lock NAME, claim its fence, run the command, and release the lock.
+const runHelp = `Acquire the lock NAME, claim its fence, run the command, and release the lock when
+the command and its background processes have ended.
 
 The command gets FENCED_FENCE and FENCED_FENCE_ID. With --postgres, psql and other
-libpq clients are fenced on protected tables. If the lock is lost, the command's
-whole process group is ended.
+libpq clients are fenced on protected tables. If the lock is lost, the command and
+all that it has started are ended.
 
-Exits with the command's status, or 75 if the lock is held, 76 if it was lost,
-125 on fenced's own errors, and 126 or 127 if the command cannot be started.`,
-		Example: `  fenced run billing --no-wait --keep-for 1m -- psql "$FENCED_POSTGRES" -f bill.sql`,
+Exits with the command's status, or 75 if the lock is held, 76 if it was lost, 124
+after --max-hold, 125 on fenced's own errors, and 126 or 127 if the command cannot
+be started.`
+
+var errNoDashes = errors.New("put -- between the lock's name and the command: fenced run [FLAG...] NAME -- COMMAND [ARG...]")
+
+func newRun(s *servers) *cobra.Command {
+	f := &runFlags{killAfter: 5 * time.Second, remember: 40 * 24 * time.Hour}
+	cmd := &cobra.Command{
+		Use: "run NAME -- COMMAND [ARG...]", Short: "Run a command under a lock", Long: runHelp,
+		Example: `  fenced run billing --once "$(date +%F)" --pg-env -- psql -v ON_ERROR_STOP=1 -f bill.sql`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			switch {
-			case cmd.ArgsLenAtDash() != 1 || len(args) < 2:
-				return errors.New("usage: fenced " + cmd.Use)
-			case r.wait < 0 || r.killAfter < 0:
-				return errors.New("--wait and --kill-after must not be negative")
+			if cmd.ArgsLenAtDash() != 1 || len(args) < 2 {
+				return errNoDashes
 			}
-			r.noWait = r.noWait || cmd.Flags().Changed("wait") && r.wait == 0
-			return r.run(cmd.Context(), args[0], args[1:])
+			f.noWait = f.noWait || cmd.Flags().Changed("wait") && f.wait == 0
+			if err := f.check(s, args[0]); err != nil {
+				return err
+			}
+			r := &runner{servers: s, runFlags: f, name: args[0], renewed: make(chan struct{}, 1)}
+			return r.run(cmd.Context(), args[1:])
 		},
 	}
-	flags := cmd.Flags()
-	flags.BoolVarP(&r.noWait, "no-wait", "n", false, "exit at once if the lock is held")
-	flags.VarP((*userinput.Duration)(&r.wait), "wait", "w", "wait at most this long for the lock (default no limit)")
-	flags.Var((*userinput.Duration)(&r.acquireOptions.KeepFor), "keep-for", "keep the lock at least this long, to turn away late starters with --no-wait")
-	flags.Var((*userinput.Duration)(&r.killAfter), "kill-after", "time between SIGTERM and SIGKILL")
-	flags.StringVar(&r.acquireOptions.Label, "label", "", "how others see this holder (default host/pid)")
-	flags.Uint8VarP(&r.heldCode, "held-exit-code", "E", exitHeld, "exit `code` if the lock is held")
-	flags.BoolVar(&r.noPGOptions, "no-pgoptions", false, "do not set PGOPTIONS, which poolers refuse; call fencedstore.enter instead")
+	f.addTo(cmd.Flags())
+	cmd.Flags().StringArrayVar(&s.legacyAddrs, "legacy-redis", nil, "`address` of the server of --legacy-key; repeat it for several (default --redis)")
 	cmd.MarkFlagsMutuallyExclusive("no-wait", "wait")
+	cmd.Flags().VarPF(&helpFlag{flags: cmd.Flags()}, "help", "h", "help for run").NoOptDefVal = "true"
+	cmd.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
+		if cmd.Flags().NArg() > 1 {
+			return fmt.Errorf("%w; %w", err, errNoDashes)
+		}
+		return err
+	})
 	return cmd
 }
 
-func (r *runner) run(ctx context.Context, name string, argv []string) error {
-	outer, err := outerFences(name)
-	if err != nil {
-		return err
-	}
-	path, err := exec.LookPath(argv[0]) // a typo must not use up --keep-for
-	if err != nil {
-		return cannotStart(err)
-	}
-	signals, err := child.Notify()
-	if err != nil {
-		return err
-	}
-	lock, err := r.acquireUntilSignal(ctx, name, signals)
-	if err != nil {
-		return err
-	}
-	env, err := childEnvironment(lock.Fence(), outer, r.store != nil && !r.noPGOptions)
-	if err != nil {
-		return err
-	}
-	if err := lock.Err(); err != nil {
-		return &exitError{exitLost, err}
-	}
-	code, err := child.Run(child.Command{Path: path, Args: argv, Env: env, KillAfter: r.killAfter}, signals, lock.Done())
-	if err != nil {
-		return cannotStart(err) // closing the Locker releases the lock
-	}
-	if err := r.release(ctx, lock); err != nil {
-		return &exitError{exitLost, err}
-	}
-	return &exitError{code: code}
+func (f *runFlags) addTo(flags *pflag.FlagSet) {
+	flags.BoolVarP(&f.noWait, "no-wait", "n", false, "exit at once if the lock is held")
+	flags.VarP((*userinput.Duration)(&f.wait), "wait", "w", "wait at most this long for the lock (default no limit)")
+	flags.Uint8VarP(&f.heldCode, "held-exit-code", "E", exitHeld, "exit `code` if the lock is held")
+	flags.StringVar(&f.once, "once", "", "exit with 0 if a run of NAME with this `key` has succeeded, on any host")
+	flags.Var((*userinput.Duration)(&f.remember), "remember", "how long Redis keeps the last run, and without --postgres the key of --once")
+	flags.Var((*userinput.Duration)(&f.acquireOptions.KeepFor), "keep-for", "after a success, keep the lock until it is this old, to turn away late starters with --no-wait")
+	flags.BoolVar(&f.keepFailed, "keep-failed", false, "apply --keep-for after a failure too")
+	flags.Var((*userinput.Duration)(&f.maxHold), "max-hold", "end the command after this long (default no limit)")
+	flags.Var((*userinput.Duration)(&f.killAfter), "kill-after", "time between SIGTERM and SIGKILL")
+	flags.BoolVar(&f.killLeftovers, "kill-leftovers", false, "end the command's background processes when it exits, instead of waiting; daemons stay")
+	flags.BoolVarP(&f.quiet, "quiet", "q", false, "print nothing about waiting, a held lock or a skipped run")
+	flags.StringVar(&f.acquireOptions.Label, "label", "", "how others see this holder (default host/pid)")
+	flags.BoolVar(&f.pgEnv, "pg-env", false, "give the command the database of --postgres in PGHOST, PGPASSWORD and so on")
+	flags.BoolVar(&f.noPGOptions, "no-pgoptions", false, "do not set PGOPTIONS, which poolers refuse; call fencedstore.enter instead")
+	flags.StringVar(&f.legacyKey, "legacy-key", "", "also take this `key` of redsync or redislock, which must end with NAME")
 }
 
-func cannotStart(err error) error {
-	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist) {
-		return &exitError{exitNotFound, err}
+// check refuses flags that cannot work, and passes the legacy key to s.
+func (f *runFlags) check(s *servers, name string) error {
+	prefix, endsWithName := strings.CutSuffix(f.legacyKey, name)
+	switch {
+	case min(f.wait, f.killAfter, f.maxHold) < 0:
+		return errors.New("--wait, --kill-after and --max-hold must not be negative")
+	case f.remember < time.Second:
+		return errors.New("--remember must be at least 1s")
+	case f.once != "" && len(runlog.OnceKey(name, f.once)) > fencedstore.MaxResource:
+		return fmt.Errorf("NAME and the key of --once may have %d bytes together, when escaped as in a URL", fencedstore.MaxResource-len(runlog.OnceKey("", "")))
+	case f.pgEnv && s.postgresURL == "":
+		return errors.New("--pg-env needs --postgres or FENCED_POSTGRES")
+	case f.legacyKey == "" && len(s.legacyAddrs) > 0:
+		return errors.New("--legacy-redis needs --legacy-key")
+	case f.legacyKey != "" && !endsWithName:
+		return fmt.Errorf("--legacy-key must end with the lock's name %q", name)
 	}
-	return &exitError{exitCannotRun, err}
-}
-
-func (r *runner) acquireUntilSignal(ctx context.Context, name string, signals <-chan os.Signal) (lock *fencedlock.Lock, err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		lock, err = r.acquire(ctx, name)
-	}()
-	select {
-	case sig := <-signals:
-		cancel()
-		<-done
-		return nil, &exitError{code: child.ExitCode(sig)}
-	case <-done:
+	if f.legacyKey != "" {
+		s.lockOptions.Legacy = &fencedlock.Legacy{Prefix: prefix}
 	}
-	if held, ok := errors.AsType[*fencedlock.HeldError](err); ok {
-		return nil, &exitError{int(r.heldCode), held}
-	}
-	return lock, err
-}
-
-func (r *runner) acquire(ctx context.Context, name string) (*fencedlock.Lock, error) {
-	r.lockOptions.Logger = stderrLogger()
-	if !r.noWait {
-		r.lockOptions.Hooks = &fencedlock.Hooks{Contended: func(_ context.Context, held *fencedlock.HeldError) {
-			warnf("waiting for %q, held by %s with fence %d", name, held.Label, held.FenceID)
-		}}
-	}
-	if err := r.connect(ctx); err != nil {
-		return nil, err
-	}
-	if r.noWait {
-		return r.locker.TryAcquire(ctx, name, &r.acquireOptions)
-	}
-	if r.wait > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, r.wait, fmt.Errorf("--wait of %v has passed", r.wait))
-		defer cancel()
-	}
-	return r.locker.Acquire(ctx, name, &r.acquireOptions)
-}
-
-// release gives the lock back, and returns an error only if it had been lost. It asks the store
-// too, because psql exits with 0 after a refused write.
-func (r *runner) release(ctx context.Context, lock *fencedlock.Lock) error {
-	var err error
-	if r.store != nil && lock.Err() == nil {
-		ctx, cancel := context.WithTimeout(ctx, 2*connectTimeout)
-		defer cancel()
-		err = r.store.InTx(ctx, lock.Fence(), func(pgx.Tx) error { return nil })
-	}
-	err = errors.Join(err, lock.Release(ctx))
-	for _, loss := range []error{fencedlock.ErrLost, fencedstore.ErrStale, fencedstore.ErrFenceReused, fencedstore.ErrNotClaimed} {
-		if errors.Is(err, loss) {
-			return err
-		}
-	}
-	if err != nil {
-		warnf("after the command had ended: %v", err)
+	if f.acquireOptions.KeepFor > 0 && !f.noWait && f.once == "" {
+		warnf("without --no-wait, other hosts wait for the end of --keep-for and then run the command too; see also --once")
 	}
 	return nil
 }
+
+// helpFlag is --help, unless it belongs to a command that lacks its --, as in pg_dump -h db.
+// cobra would print the help and exit with 0.
+type helpFlag struct {
+	flags *pflag.FlagSet
+	given bool
+}
+
+// Set implements pflag.Value.
+func (h *helpFlag) Set(text string) (err error) {
+	h.given, err = strconv.ParseBool(text)
+	return err
+}
+
+// String implements pflag.Value. cobra reads it after all arguments were parsed.
+func (h *helpFlag) String() string {
+	beforeDashes := h.flags.ArgsLenAtDash()
+	if beforeDashes < 0 {
+		beforeDashes = h.flags.NArg()
+	}
+	return strconv.FormatBool(h.given && beforeDashes <= 1)
+}
+
+// Type implements pflag.Value.
+func (*helpFlag) Type() string { return "bool" }
+
+// IsBoolFlag tells pflag that the default needs no mention.
+func (*helpFlag) IsBoolFlag() bool { return true }

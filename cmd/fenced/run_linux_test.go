@@ -1,9 +1,6 @@
 package main
 
 import (
-	"fmt"
-	"os"
-	"strings"
 	"syscall"
 	"testing"
 
@@ -22,7 +19,7 @@ func TestRunPassesStreamsFenceAndStatus(t *testing.T) {
 	s.want(`echo in | fenced run job -- sh -c 'cat; echo "$0" ${FENCED_FENCE#$FENCED_FENCE_ID:}; exit 3' '$x --y'`, 3, `^in\n\$x --y [0-9a-f]{32}:job\n$`)
 	s.want(`fenced run job -n -- sh -c 'kill -9 $$'`, 137, "^$")
 	s.want("fenced run job --keep-for 1h -- no-such-program", 127, "not found")
-	s.want("echo text >bad; chmod +x bad; fenced run job -n -- ./bad", 126, "exec format")
+	s.want("printf '\\0' >bad; chmod +x bad; fenced run job -n -- ./bad", 126, "exec format")
 	s.want("fenced run job -n -- fenced run other -- fenced run job -- true", 125, "not reentrant")
 	s.want("fenced run user:a@b --keep-for 1h -- true && fenced run user:a@b -n -- true", 75, "user:a@b")
 	s.want("fenced run job -n --keep-for 1h -- true && fenced status job && fenced run job -n -- true", 75, "state +kept")
@@ -51,85 +48,74 @@ func TestRunKeepsTheLockWhileItsChildHandlesASignal(t *testing.T) {
 	s.wantExit(p, 4, "state +held")
 }
 
-// wantEnded waits for the process whose ID is in the file pid.
-func (s *shell) wantEnded() {
-	s.t.Helper()
-	pid, err := os.ReadFile(s.dir + "/pid")
-	must(s.t, err)
-	testenv.Eventually(s.t, within, "the process ends", func() bool {
-		stat, err := os.ReadFile("/proc/" + strings.TrimSpace(string(pid)) + "/stat")
-		return err != nil || strings.Contains(string(stat), ") Z ")
-	})
-}
-
-func TestNoProcessOutlivesTheLock(t *testing.T) {
+func TestCommandWithoutDashesIsRefused(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)
-	const stubborn = `fenced run job --ttl 3s --kill-after 100ms -- sh -c 'trap "" TERM; sleep 600 & echo $! >pid; echo ready; %s'`
-	s.want(fmt.Sprintf(stubborn, "exit"), 0, "^ready\n$")
-	s.wantEnded()
-
-	p := s.start(fmt.Sprintf(stubborn, "wait"), "ready")
-	s.want(releaseJob+" --yes", 0, "can still write.*Released")
-	s.wantExit(p, 76, "released by force")
-	s.wantEnded()
-
-	p = s.start(`fenced run job -- sh -c 'echo $$ >pid; echo ready; exec sleep 600'`, "ready")
-	must(t, syscall.Kill(p.Pid(), syscall.SIGKILL))
-	s.wantEnded()
-}
-
-func TestPsqlIsFenced(t *testing.T) {
-	t.Parallel()
-	s := newShell(t).withPostgres()
-	const insert = `-c "insert into t values ('v')"`
-	s.sql(`create table u (); select fencedstore.protect('u', E'ü \\\\\n\t-c x=''')`)
-	s.want(`PGOPTIONS='-c work_mem=7MB' fenced run job -- fenced run $'ü \\\n\t-c x=\'' -- `+psql+insert+" -c 'truncate u' -c 'show work_mem'", 0, "INSERT 0 1\nTRUNCATE.*7MB")
-	s.want("fenced run other -- "+psql+insert, 1, "ERROR")
-	s.want("fenced run job --no-pgoptions -- "+psql+insert, 1, "ERROR")
-	// Redis still has the lock, and psql exits with 0.
-	s.want("fenced run job -- "+psql+"-c 'select fencedstore.raise()' "+insert+" -c 'select'", 76, "ERROR.*\nfenced: .*is stale")
-	if got := s.sql("table t"); got != "[[v]]" {
-		t.Errorf("got %s", got)
+	for _, args := range []string{"backup pg_dump -h db shop", "pg_dump -h db shop", "backup pg_dump -U app", "backup df --help", "backup ls -h -- a", "-- true"} {
+		s.want("fenced run "+args, 125, "^fenced: [^\n]*put -- between[^\n]*\n$")
+	}
+	s.want("fenced -- true", 1, "put -- between")
+	for _, args := range []string{"run -h", "run job --help", "run job -h -- true", "help run"} {
+		s.want("fenced "+args, 0, "^Acquire the lock.*--help +help for run\n")
 	}
 }
 
-const openTransaction = psql + `-c begin -c "insert into t values ('first')" -c '\! echo ready; until [ -e go ]; do sleep .05; done' -c commit`
-
-func TestSuccessorEvictsAStoppedPsql(t *testing.T) {
+func TestBadFlagsAreNamed(t *testing.T) {
 	t.Parallel()
 	s := newShell(t).withPostgres()
-	first := s.start("fenced run job --ttl 2s -- "+openTransaction, "ready")
-	first.Pause(t)
-	s.want("touch go; fenced run job -- "+psql+`-c "insert into t values ('second')"`, 0, "evicted")
-	first.Resume(t)
-	s.wantExit(first, 76, "lost")
-	if got := s.sql("table t"); got != "[[second]]" {
-		t.Errorf("got %s", got)
-	}
-}
-
-// script gives an interactive bash a real pseudo-terminal.
-func TestKeysOfATerminal(t *testing.T) {
-	t.Parallel()
-	s := newShell(t)
-	cmd := s.command("TERM=dumb HISTFILE= exec env --default-signal script -qec 'bash --norc' /dev/null")
-	stdin, keyboard := testenv.Pipe(t)
-	cmd.Stdin = stdin
-	p := testenv.Start(t, cmd)
-	for _, step := range [][2]string{
-		{"PS1='<$?>'\n", "<0>"},
-		{"fenced run job -- sed 's/^/got /'\none\n", "got one"},
-		{"\x1a", "<148>"}, // Ctrl-Z
-		{"fg\ntwo\n", "got two"},
-		{"\x03", "<130>"}, // Ctrl-C
-		{"fenced run job -n -- sed 's/^/got /;q7' /dev/tty </dev/null\nthree\n", "<7>"},
-		{"sh -c 'fenced run job -n -- true && read code && exit $code'\n9\n", "<9>"}, // the terminal was given back
-		{"fenced run job --keep-for 1h -- true; PS1='[$?]'; fenced run job -- true\n", "waiting"},
-		{"\x03", "[130]"},
+	for flags, want := range map[string]string{
+		`--postgres "$UNSET"`: "--postgres is empty", `--once "$UNSET"`: "--once is empty", `--legacy-key ' '`: "--legacy-key is empty",
+		`--quorum --redis a --redis b --redis c --redis "$UNSET"`: "--redis is empty",
+		"--ttl 1ms": "--ttl is 1ms", "-n --keep-for 2d": "--keep-for is 48h", "--prefix {": "--prefix must not", "--label $'\\n.'": "--label",
+		"--quorum-lossy 1": "--quorum-lossy is for --quorum", "--max-hold=-1s": "--max-hold", "--remember 0": "--remember",
+		"--legacy-key other": "must end with", "--legacy-redis $FENCED_REDIS": "needs --legacy-key", "--once $(printf %2000s | tr ' ' k)": "--once may have",
 	} {
-		_, err := keyboard.WriteString(step[0])
-		must(t, err)
-		s.await(p, step[1])
+		s.want("fenced run job "+flags+" -- echo ran", 125, "^fenced: [^\n]*"+want+"[^\n]*\n$")
 	}
+	s.want(`FENCED_PREFIX=app: fenced run job --prefix "$UNSET" -- echo ran`, 125, "--prefix is empty")
+	s.want(`FENCED_POSTGRES= fenced run job --prefix "$UNSET" --label "$UNSET" -- echo ran`, 0, "^ran\n$")
+	s.want(`FENCED_POSTGRES= fenced run job --pg-env -- echo ran`, 125, "--pg-env needs")
+}
+
+func TestOnlySuccessIsKept(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	const run = "fenced run job -n -E 0 --keep-for 1h -- "
+	s.want(run+"false", 1, "^$")
+	s.want("printf '\\0' >bad; chmod +x bad; "+run+"./bad", 126, "exec format")
+	s.want(run+"echo ran", 0, "^ran\n$")
+	s.want(run+"echo ran", 0, "^fenced: .*is done")
+	s.want("fenced run job -q -n -- echo ran || fenced run job -q -w 100ms -- echo ran", 75, "^$")
+	s.want("fenced run old -n --keep-for 1h --keep-failed -- false; fenced status old", 0, "state +kept")
+	s.want("fenced run other --keep-for 1s -- echo ran", 0, "^fenced: without --no-wait.*\nran\n$")
+}
+
+func TestLegacyKeyExcludesOldHolders(t *testing.T) {
+	t.Parallel()
+	s, old := newShell(t), testenv.NewRedis(t)
+	for flags, server := range map[string]*testenv.Redis{"": s.redis, " --legacy-redis " + old.DirectAddr(): old} {
+		run := "fenced run job --legacy-key locks:job" + flags
+		server.Do(t, "SET", "locks:job", "old")
+		s.want(run+" -n -- echo ran", 75, "held by the lock of --legacy-key")
+		p := s.start(run+" -- sh -c 'echo ready; exec sleep 600'", "waiting")
+		server.Do(t, "DEL", "locks:job")
+		s.await(p, "ready")
+		if got := server.Do(t, "SET", "locks:job", "old", "NX"); got != nil {
+			t.Errorf("an old holder got the key: %v", got)
+		}
+		must(t, syscall.Kill(p.Pid(), syscall.SIGTERM))
+		s.wantExit(p, 143, "")
+	}
+}
+
+func TestLossShowsTheStatusAndTheReason(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	p := s.start("fenced run job --ttl 1h --once key -- "+openTransaction, "ready")
+	s.redis.Kill(t)
+	s.redis.Start(t)
+	s.want("touch go", 0, "")
+	s.wantExit(p, 76, "COMMIT\nfenced: the command exited with status 0, but .*Redis has restarted.*seen no newer holder[^\n]*\n$")
+	s.want("fenced status job", 0, "exit +76\nerror +the command exited with status 0")
+	s.want("fenced run job --once key -- echo ran", 0, "^fenced: skipped")
 }

@@ -7,14 +7,15 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"os"
 	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/redis/go-redis/v9"
 	"github.com/spf13/pflag"
 
+	"github.com/fenced-go/fenced/cmd/fenced/internal/runlog"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
@@ -26,9 +27,11 @@ const connectTimeout = 5 * time.Second
 // servers has the global flags, and the connections made from them.
 type servers struct {
 	redis       redisFlags
+	legacyAddrs []string
 	postgresURL string
 	lockOptions fencedlock.Options
 
+	clients []redis.UniversalClient
 	locker  *fencedlock.Locker
 	pool    *pgxpool.Pool
 	store   *postgres.Store // nil without --postgres
@@ -50,7 +53,7 @@ func (s *servers) addFlags(flags *pflag.FlagSet) {
 }
 
 func stderrLogger() *slog.Logger {
-	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	return slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 }
 
 // connect connects to Redis, and to Postgres if it was named.
@@ -82,25 +85,49 @@ func (s *servers) connectAndRead(ctx context.Context, read func() error) error {
 	}
 	warnf("marks are not shown: %v", err)
 	s.store = nil
-	return &exitError{exitFailure, read()}
+	return &exitError{code: exitFailure, err: read()}
 }
 
-func (s *servers) connectRedis(ctx context.Context) error {
-	clients, err := s.redis.open(ctx)
-	for _, c := range clients {
-		s.closers = append(s.closers, c)
+func (s *servers) connectRedis(ctx context.Context) (err error) {
+	if s.clients, err = s.open(ctx, s.redis, "--redis"); err != nil {
+		return err
 	}
-	switch {
-	case err != nil:
-	case s.redis.quorum:
-		s.locker, err = fencedlock.NewQuorum(clients, &s.lockOptions)
-	default:
-		s.locker, err = fencedlock.New(clients[0], &s.lockOptions)
+	if legacy := s.lockOptions.Legacy; legacy != nil {
+		if legacy.Servers, err = s.openLegacy(ctx); err != nil {
+			return err
+		}
+	}
+	if s.redis.quorum {
+		s.locker, err = fencedlock.NewQuorum(s.clients, &s.lockOptions)
+	} else {
+		s.locker, err = fencedlock.New(s.clients[0], &s.lockOptions)
 	}
 	if err == nil {
 		s.closers = append(s.closers, s.locker)
 	}
 	return err
+}
+
+func (s *servers) openLegacy(ctx context.Context) ([]redis.UniversalClient, error) {
+	if len(s.legacyAddrs) == 0 {
+		return s.clients, nil
+	}
+	flags := s.redis
+	flags.addrs, flags.quorum = s.legacyAddrs, len(splitAddresses(s.legacyAddrs)) > 1
+	return s.open(ctx, flags, "--legacy-redis")
+}
+
+func (s *servers) open(ctx context.Context, flags redisFlags, flagName string) ([]redis.UniversalClient, error) {
+	clients, err := flags.open(ctx, flagName)
+	for _, c := range clients {
+		s.closers = append(s.closers, c)
+	}
+	return clients, err
+}
+
+// runs returns what fenced run has recorded about name.
+func (s *servers) runs(name string) runlog.Log {
+	return runlog.New(s.clients, cmp.Or(s.lockOptions.Prefix, fencedlock.DefaultPrefix), name)
 }
 
 func (s *servers) connectPostgres(ctx context.Context) error {

@@ -4,9 +4,10 @@
 # says what is missing. It never fails: the tests skip what they cannot run, or
 # fail if FENCED_TEST_REQUIRE says so.
 #
-# usage: install.sh [docker | services]
+# usage: install.sh [docker | services | cron]
 #   docker    also an engine and what its images need
 #   services  also nginx, curl, etcd, ZooKeeper and promtool, for the nested modules
+#   cron      also cron and faketime
 set -euo pipefail
 cd "$(dirname "$0")"
 
@@ -36,6 +37,7 @@ has pgbouncer || [ -x /usr/sbin/pgbouncer ] || [ -n "${FENCED_TEST_PGBOUNCER:-}"
 has cc || packages+=(gcc libc6-dev) # the race detector, and clocks that tests step
 has jq || packages+=(jq)
 has openssl || packages+=(openssl)
+has pgrep || packages+=(procps)
 has make || packages+=(make)
 if [ "${1:-}" = docker ] && [ "$(id -u)" = 0 ]; then # others cannot build images or start an engine
 	has docker || packages+=(docker.io)
@@ -48,6 +50,10 @@ if [ "${1:-}" = services ]; then
 	has curl || packages+=(curl)
 	has etcd || packages+=(etcd-server)
 	[ -f /usr/share/java/zookeeper.jar ] || packages+=(zookeeper)
+fi
+if [ "${1:-}" = cron ]; then
+	has crontab || packages+=(cron)
+	has faketime || packages+=(faketime)
 fi
 [ ${#packages[@]} -gt 0 ] || exit 0
 

@@ -153,7 +153,7 @@ var steps = []struct {
 	{`fenced run a -- fenced run b -- printenv FENCED_FENCES`, 0, `\d+:[^:]+:a \d+:[^:]+:b`},
 	{`fenced run job -- fenced run $'a b\\\n' -- bash -c 'sql "insert into t values (1) returning v"'`, 0, `1`},
 	{`fenced run 'a b\' -- bash -c 'sql "create table u (); select fencedstore.protect(\$\$u\$\$, \$\$a b\\\\\$\$); insert into u default values"'`, 0, ``},
-	{`fenced run job -- bash -c 'sql "show idle_in_transaction_session_timeout"'`, 0, `30s`},
+	{`PGOPTIONS='-c idle_in_transaction_session_timeout=30s' fenced run job -- bash -c 'sql "show idle_in_transaction_session_timeout"'`, 0, `30s`},
 	{`fenced run job --no-pgoptions -- bash -c 'sql "insert into t values (1)"'`, 1, ``},
 	{`PGOPTIONS=$(fenced run job -- printenv PGOPTIONS); fenced run job -- true; export PGOPTIONS; sql "insert into t values (1)"`, 1, ``},
 

@@ -1,21 +1,75 @@
-// Package child runs a command in a process group of its own, as a shell runs a job.
+// Package child runs a job, which is a command and the processes that it starts, so that no part of
+// the job outlives its lease.
+//
+//	holder ──▶ supervisor ──▶ command ──▶ workers
+//
+// The holder calls [Run]. The supervisor is a second copy of the program, outside the holder's
+// process group. It adopts the job's orphans, and ends the job if the holder is killed or stops
+// extending the lease. If the supervisor is killed, the holder ends the job.
 package child
 
 import (
+	"errors"
 	"os"
 	"syscall"
 	"time"
 )
+
+// supervisorName is the supervisor's name in ps. It lacks "fenced", so that pkill fenced spares it.
+const supervisorName = "job-supervisor"
+
+// ErrSupervisor says that the supervisor failed before it had started the command.
+var ErrSupervisor = errors.New("cannot start " + supervisorName)
 
 // Command is a program to run with this process's standard streams.
 type Command struct {
 	Path string
 	// Args begin with the program's name.
 	Args []string
-	// Env is added to this process's environment.
+	// Env is the whole environment.
 	Env []string
 	// KillAfter is the time between SIGTERM and SIGKILL.
 	KillAfter time.Duration
+	// Grace is how long before the end of the lease the job gets SIGTERM.
+	Grace time.Duration
+	// KillLeftovers ends the rest of the job when the command exits, instead of waiting for it.
+	KillLeftovers bool
+}
+
+// Control connects a running job to its holder.
+type Control struct {
+	// Signals, from [Notify], are forwarded.
+	Signals <-chan os.Signal
+	// Stop ends the job when it is closed.
+	Stop <-chan struct{}
+	// Remaining returns the rest of the lease. It is called first, and after each value on Renewed.
+	Remaining func() time.Duration
+	Renewed   <-chan struct{}
+	// Waiting is called once, with the processes that are left, if the job outlasts its command.
+	Waiting func(processes string)
+}
+
+// Cause is why a job was ended before it had finished.
+type Cause int
+
+// The causes. A forwarded signal is none, because the command decides what follows.
+const (
+	NotEnded         Cause = iota
+	Stopped                // by Control.Stop
+	LeaseEnding            // the lease was not extended in time
+	SupervisorKilled       // the job was killed at once
+)
+
+// Result is how a job ended.
+type Result struct {
+	// Code is the command's exit status, or 128 plus a signal that ended the command or its leftovers.
+	Code int
+	// EndedBy is NotEnded if the job was left to finish.
+	EndedBy Cause
+	// Interrupted says that Ctrl-C or SIGINT ended the job: call [Interrupt] instead of exiting.
+	Interrupted bool
+	// Typed says that a Ctrl-C reached only the job, because the job had the terminal.
+	Typed bool
 }
 
 // ExitCode is how shells report a process that sig has ended.

@@ -14,4 +14,10 @@ var errUnsupported = fmt.Errorf("running a command needs Linux or macOS: %w", er
 func Notify() (<-chan os.Signal, error) { return nil, errUnsupported }
 
 // Run is not supported on this system.
-func Run(Command, <-chan os.Signal, <-chan struct{}) (int, error) { return 0, errUnsupported }
+func Run(Command, Control) (Result, error) { return Result{}, errUnsupported }
+
+// Interrupt does nothing on this system.
+func Interrupt(bool) {}
+
+// Main does nothing on this system.
+func Main() {}

@@ -4,7 +4,6 @@ package child
 
 import (
 	"syscall"
-	"time"
 	"unsafe"
 )
 
@@ -39,24 +38,4 @@ func (t terminal) takeFrom(g group) {
 	if t.foreground() == g {
 		t.setForeground(ownGroup())
 	}
-}
-
-// relayStop handles a child that job control has stopped. If it only needs the terminal and we
-// have that, it gets it. Otherwise we stop too, so that the shell notices, until fg or bg.
-func (t terminal) relayStop(child group, sig syscall.Signal) {
-	needsTerminal := sig == syscall.SIGTTIN || sig == syscall.SIGTTOU
-	if t == noTerminal || !needsTerminal && sig != syscall.SIGTSTP {
-		return
-	}
-	if !needsTerminal || !t.isOurs() {
-		t.takeFrom(child)
-		ownGroup().signal(syscall.SIGTSTP)
-		// Another thread may take the signal. There is no SIGCONT to wait for where no shell
-		// controls us, because the kernel then drops SIGTSTP.
-		<-time.After(200 * time.Millisecond)
-	}
-	if t.isOurs() {
-		t.setForeground(child)
-	}
-	child.signal(syscall.SIGCONT)
 }

@@ -1,0 +1,93 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"time"
+
+	"github.com/fenced-go/fenced/cmd/fenced/internal/child"
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// acquireUntilSignal sets r.lock, perhaps also with an error. nil means that the command should run.
+func (r *runner) acquireUntilSignal(ctx context.Context, signals <-chan os.Signal) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	done := make(chan error)
+	go func() { done <- r.acquireUnlessDone(ctx) }()
+	select {
+	case sig := <-signals:
+		cancel()
+		<-done
+		return &exitError{code: child.ExitCode(sig), interrupted: sig == os.Interrupt}
+	case err := <-done:
+		if held, ok := errors.AsType[*fencedlock.HeldError](err); ok {
+			r.notef("%s", nameFlags(held.Error()))
+			return &exitError{code: int(r.heldCode)}
+		}
+		return err
+	}
+}
+
+func (r *runner) acquireUnlessDone(ctx context.Context) error {
+	r.lockOptions.Logger, r.lockOptions.Hooks = slog.New(withoutLoss{stderrLogger().Handler()}), r.hooks()
+	if err := r.connect(ctx); err != nil {
+		return err
+	}
+	if err := r.skipIfDone(ctx); err != nil { // a finished job needs no lock
+		return err
+	}
+	if err := r.acquire(ctx); err != nil {
+		return err
+	}
+	return r.skipIfDone(ctx)
+}
+
+func (r *runner) acquire(ctx context.Context) (err error) {
+	if r.noWait {
+		r.lock, err = r.locker.TryAcquire(ctx, r.name, &r.acquireOptions)
+		return err
+	}
+	if r.wait > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, r.wait, fmt.Errorf("--wait of %v has passed", r.wait))
+		defer cancel()
+	}
+	r.lock, err = r.locker.Acquire(ctx, r.name, &r.acquireOptions)
+	return err
+}
+
+func (r *runner) hooks() *fencedlock.Hooks {
+	return &fencedlock.Hooks{
+		Contended: func(_ context.Context, held *fencedlock.HeldError) {
+			switch {
+			case r.noWait:
+			case held.Legacy:
+				r.notef("waiting for %q, held by the owner of --legacy-key", r.name)
+			default:
+				r.notef("waiting for %q, held by %s with fence %d", r.name, held.Label, held.FenceID)
+			}
+		},
+		Renewed: func(context.Context, fencedstore.Fence, time.Duration) {
+			select {
+			case r.renewed <- struct{}{}:
+			default:
+			}
+		},
+	}
+}
+
+// withoutLoss drops the Locker's line about a lost lock, which the run's last message explains.
+type withoutLoss struct{ slog.Handler }
+
+// Handle implements slog.Handler.
+func (h withoutLoss) Handle(ctx context.Context, record slog.Record) error {
+	if record.Message == "fencedlock: lost" {
+		return nil
+	}
+	return h.Handler.Handle(ctx, record)
+}

@@ -1,0 +1,135 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/cmd/fenced/internal/child"
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// finish records how the job ended, gives the lock back, and returns the exit of this process.
+func (r *runner) finish(ctx context.Context, result child.Result, stopCause *exitError) *exitError {
+	r.record.EndedAt = now()
+	if result.Interrupted {
+		result.Code = child.ExitCode(os.Interrupt)
+	}
+	o := outcome{Result: result, stopCause: stopCause}
+	if stopCause != nil && errors.Is(stopCause.err, fencedlock.ErrLost) {
+		o.lost = stopCause.err
+	} else {
+		o.lost = r.explainLoss(r.lock.Err())
+	}
+	o.accepted, o.refused = r.confirm(ctx, result.Code == 0 && result.EndedBy == child.NotEnded)
+
+	exit := o.exit()
+	r.recordEnd(ctx, exit) // first, so that the next holder sees it
+	release := r.lock.ReleaseNow
+	if exit.code == 0 || r.keepFailed && stopCause == nil {
+		release = r.lock.Release
+	}
+	switch err := release(ctx); {
+	case err == nil || o.lost != nil:
+	case errors.Is(err, fencedlock.ErrLost):
+		o.lost = r.explainLoss(err)
+		exit = o.exit()
+		r.recordEnd(ctx, exit)
+	default:
+		warnf("after the command had ended: %v", err)
+	}
+	return exit
+}
+
+// confirm asks the database whether it still accepts the fence, because psql exits with 0 after a
+// refused write. It also records a success for --once.
+func (r *runner) confirm(ctx context.Context, succeeded bool) (accepted bool, refused error) {
+	var err error
+	failure := "after the command had ended"
+	if succeeded && r.once != "" {
+		err, failure = r.recordSuccess(ctx), "the command has succeeded, but --once has not recorded that, so it may run again"
+	} else if r.store != nil {
+		err = r.inGuardedTx(ctx, func(context.Context, pgx.Tx) error { return nil })
+	}
+	if isRefusal(err) {
+		return false, err
+	}
+	if err != nil {
+		warnf("%s: %v", failure, err)
+	}
+	return r.store != nil && err == nil, nil
+}
+
+func (r *runner) inGuardedTx(ctx context.Context, fn func(context.Context, pgx.Tx) error) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*connectTimeout)
+	defer cancel()
+	return r.store.InTx(ctx, r.lock.Fence(), func(tx pgx.Tx) error { return fn(ctx, tx) })
+}
+
+func isRefusal(err error) bool {
+	return errors.Is(err, fencedstore.ErrStale) || errors.Is(err, fencedstore.ErrFenceReused) || errors.Is(err, fencedstore.ErrNotClaimed)
+}
+
+// vanishedError is a lock that Redis lost before its time. The library calls that expired.
+type vanishedError struct{ error }
+
+func (vanishedError) Error() string {
+	return "the lock is lost: Redis no longer has it, although its lease had not run out; Redis has restarted, failed over or evicted it"
+}
+
+func (e vanishedError) Unwrap() error { return e.error }
+
+// explainLoss must be called as soon as the loss is known. err may be nil.
+func (r *runner) explainLoss(err error) error {
+	lost, ok := errors.AsType[*fencedlock.LostError](err)
+	if end := r.leaseEnd.Load(); ok && lost.Reason == fencedlock.Expired && end != nil && time.Now().Before(*end) {
+		return vanishedError{err}
+	}
+	return err
+}
+
+// outcome is all that is known about a job that has ended.
+type outcome struct {
+	child.Result
+	stopCause *exitError
+	lost      error // the lock
+	refused   error // the fence, by the database
+	accepted  bool  // the fence, by the database after the job
+}
+
+// exit explains every exit code that is not the command's.
+func (o outcome) exit() *exitError {
+	exit := &exitError{code: exitLost, interrupted: o.Interrupted, wholeGroup: o.Typed}
+	var reason error
+	switch {
+	case o.EndedBy == child.Stopped && o.stopCause != nil:
+		exit.code, reason = o.stopCause.code, o.stopCause.err
+	case o.lost != nil:
+		reason = o.lost
+	case o.EndedBy == child.LeaseEnding:
+		reason = errors.New("the lock was about to be lost, because it was not renewed in time")
+	case o.EndedBy == child.SupervisorKilled:
+		exit.code, reason = o.Code, errors.New("its supervisor was killed")
+	case o.refused != nil:
+		reason = errors.New("its writes may have been refused")
+	default:
+		exit.code = o.Code
+		return exit
+	}
+	if o.EndedBy == child.NotEnded {
+		exit.err = fmt.Errorf("the command exited with status %d, but %w", o.Code, reason)
+	} else {
+		exit.err = fmt.Errorf("the job was ended, with status %d: %w", o.Code, reason)
+	}
+	if o.refused != nil {
+		exit.err = fmt.Errorf("%w; the database says: %w", exit.err, o.refused)
+	} else if o.accepted && o.lost != nil {
+		exit.err = fmt.Errorf("%w; the database has seen no newer holder, and has refused no write for this fence", exit.err)
+	}
+	return exit
+}

@@ -1,0 +1,69 @@
+package child
+
+import (
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+)
+
+// groupAttr also ends the command if the supervisor is killed.
+func groupAttr() *syscall.SysProcAttr {
+	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+}
+
+// executable names this very program, even if an upgrade has replaced its file.
+func executable() (string, error) {
+	const self = "/proc/self/exe"
+	if _, err := os.Stat(self); err == nil {
+		return self, nil
+	}
+	return os.Executable()
+}
+
+func setName(name string) { _ = os.WriteFile("/proc/self/comm", []byte(name), 0) }
+
+// adoptOrphans makes this process the parent of every descendant whose own parent ends.
+func adoptOrphans() {
+	const setChildSubreaper = 36 // PR_SET_CHILD_SUBREAPER
+	_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, setChildSubreaper, 1, 0)
+}
+
+// canListProcesses is false if /proc is missing, or has the numbers of another PID namespace.
+var canListProcesses = sync.OnceValue(func() bool {
+	self, _ := os.Readlink("/proc/self")
+	return self == strconv.Itoa(os.Getpid())
+})
+
+func listProcesses() (all []process) {
+	if !canListProcesses() {
+		return nil
+	}
+	session, _, _ := syscall.RawSyscall(syscall.SYS_GETSID, 0, 0, 0)
+	entries, _ := os.ReadDir("/proc")
+	for _, entry := range entries {
+		if _, err := strconv.Atoi(entry.Name()); err != nil {
+			continue
+		}
+		stat, _ := os.ReadFile("/proc/" + entry.Name() + "/stat") // the process may be gone
+		if p, ok := parseStat(string(stat), int(session)); ok {
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
+// parseStat reads "pid (name) state parent group session …". The name may contain anything.
+func parseStat(stat string, ownSession int) (p process, ok bool) {
+	start, end := strings.IndexByte(stat, '('), strings.LastIndexByte(stat, ')')
+	if start < 0 || end < start {
+		return p, false
+	}
+	var state string
+	var session int
+	_, err := fmt.Sscan(stat[:start]+stat[end+1:], &p.pid, &state, &p.parent, &p.group, &session)
+	p.name, p.sameSession = stat[start+1:end], session == ownSession
+	return p, err == nil && p.pid > 0
+}

@@ -1,0 +1,199 @@
+//go:build linux || darwin
+
+package child
+
+import (
+	"os"
+	"os/signal"
+	"runtime"
+	"strconv"
+	"syscall"
+	"time"
+)
+
+// Main must be called first in main. If this process is a supervisor, it never returns.
+func Main() {
+	if len(os.Args) != 2 || os.Args[0] != supervisorName {
+		return
+	}
+	fd, err := strconv.Atoi(os.Args[1])
+	if err != nil {
+		os.Exit(2)
+	}
+	runtime.LockOSThread() // Pdeathsig follows the thread
+	syscall.CloseOnExec(fd)
+	setName(supervisorName)
+	adoptOrphans()
+	conn := os.NewFile(uintptr(fd), "holder")
+	s := &supervisor{requests: receive[request](conn), send: sender[event](conn)}
+	if first := <-s.requests; first.Start != nil {
+		s.run(*first.Start, first.Lease)
+	}
+	os.Exit(0)
+}
+
+const (
+	// pollInterval is how soon changes are seen that no signal announces, such as a setsid.
+	pollInterval = 100 * time.Millisecond
+	// quietWait is how long leftovers may take before the holder is told. A last flush takes less.
+	quietWait = 200 * time.Millisecond
+)
+
+// supervisor is the parent of the command, and of the job's orphans.
+type supervisor struct {
+	Command
+	requests <-chan request
+	send     func(event)
+	job      group
+	marker   *marker
+	result   Result
+
+	leaseEnd  time.Time
+	exitedAt  time.Time      // of the command
+	killAt    time.Time      // zero until the job is being ended
+	endSignal syscall.Signal // the last forwarded signal that asks the job to end
+	spare     bool           // ending the job leaves other sessions alone
+	announced bool           // the event Waiting was sent
+}
+
+func (s *supervisor) run(start startRequest, lease time.Duration) {
+	s.Command, s.leaseEnd = start.Command, time.Now().Add(lease)
+	signals, _ := Notify() // only the holder's requests count
+	children := catch(syscall.SIGCHLD)
+	if errno := s.start(start.Foreground); errno != 0 {
+		s.send(event{StartFailed: errno})
+		return
+	}
+	s.send(event{Started: s.job})
+	for s.step() {
+		select {
+		case <-children:
+		case <-time.After(s.pause()):
+		case sig := <-signals:
+			s.result.Typed = s.result.Typed || sig == syscall.SIGINT && ownGroup() == s.job
+		case r, open := <-s.requests:
+			if !open { // the holder was killed
+				s.requests, r.Stop = nil, true
+			}
+			s.handle(r)
+		}
+	}
+	s.send(event{Done: &s.result})
+}
+
+func (s *supervisor) start(foreground bool) syscall.Errno {
+	var errno syscall.Errno
+	if s.job, s.marker, errno = startCommand(s.Command, foreground); errno != 0 {
+		return errno
+	}
+	signal.Ignore(syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)
+	if tty := openTerminal(); tty != noTerminal {
+		tty.close()
+		_ = syscall.Setpgid(0, int(s.job)) // to see a Ctrl-C that the command handles
+	}
+	return 0
+}
+
+func (s *supervisor) handle(r request) {
+	switch {
+	case r.Lease > 0:
+		s.leaseEnd = time.Now().Add(r.Lease)
+	case r.Stop:
+		s.end(Stopped)
+	case r.Signal != 0:
+		s.signal(r.Signal)
+		if !asksToEnd(r.Signal) || r.Signal == syscall.SIGHUP && !s.exited() { // HUP may mean reload
+			return
+		}
+		if s.endSignal != syscall.SIGTERM {
+			s.endSignal = r.Signal
+		}
+		if s.exited() && !s.ending() {
+			s.result.Code = ExitCode(r.Signal) // the job is cut short
+			s.endLeftovers()
+		}
+	}
+}
+
+func (s *supervisor) exited() bool { return !s.exitedAt.IsZero() }
+
+func (s *supervisor) ending() bool { return !s.killAt.IsZero() }
+
+// step does what is due, and reports whether any part of the job is left.
+func (s *supervisor) step() bool {
+	hasChildren := reap(s.observe)
+	if s.exited() {
+		left := s.leftovers(hasChildren)
+		if left == "" {
+			return false
+		}
+		if !s.announced && !s.ending() && time.Since(s.exitedAt) >= quietWait {
+			s.announced = true
+			s.send(event{Waiting: left})
+		}
+	}
+	if time.Until(s.leaseEnd) <= s.Grace && !s.ending() {
+		s.end(LeaseEnding)
+	}
+	if s.ending() && min(time.Until(s.killAt), time.Until(s.leaseEnd)) <= 0 {
+		s.signal(syscall.SIGKILL)
+	}
+	return true
+}
+
+// pause is the time until the next step.
+func (s *supervisor) pause() time.Duration {
+	due := time.Until(s.leaseEnd) - s.Grace
+	if s.ending() {
+		due = min(time.Until(s.killAt), time.Until(s.leaseEnd))
+	}
+	if due <= 0 {
+		return pollInterval / 10
+	}
+	if s.exited() { // reading the process table costs more than a long job should pay
+		return min(due, max(pollInterval, min(time.Since(s.exitedAt)/10, 10*pollInterval)))
+	}
+	return due
+}
+
+// observe handles a change of a child's state.
+func (s *supervisor) observe(pid int, status syscall.WaitStatus) {
+	if pid != int(s.job) || s.exited() {
+		return
+	}
+	if isSuspended(status) {
+		s.send(event{Suspended: status.StopSignal()})
+		return
+	}
+	s.exitedAt, s.result.Code = time.Now(), status.ExitStatus()
+	if status.Signaled() {
+		s.result.Code = ExitCode(status.Signal())
+		s.result.Typed = s.result.Typed || status.Signal() == syscall.SIGINT && terminal(syscall.Stdin).foreground() == s.job
+	}
+	_ = syscall.Setpgid(0, 0)
+	s.send(event{Exited: true})
+	cutShort := s.endSignal != 0 || s.result.Typed || status.Signaled() && asksToEnd(status.Signal())
+	if !s.ending() && (cutShort || s.KillLeftovers) {
+		s.spare = !cutShort
+		s.endLeftovers()
+	}
+}
+
+// endLeftovers ends what has outlived the command. Many programs take a second SIGTERM as "quit now".
+func (s *supervisor) endLeftovers() {
+	s.killAt = time.Now().Add(s.KillAfter)
+	if s.endSignal != syscall.SIGTERM {
+		s.signal(syscall.SIGTERM)
+	}
+	s.signal(syscall.SIGCONT)
+}
+
+// end ends the whole job, unless that has begun.
+func (s *supervisor) end(cause Cause) {
+	if s.ending() {
+		return
+	}
+	s.result.EndedBy, s.killAt = cause, time.Now().Add(s.KillAfter)
+	s.signal(syscall.SIGTERM)
+	s.signal(syscall.SIGCONT)
+}

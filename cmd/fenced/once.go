@@ -1,0 +1,66 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/cmd/fenced/internal/runlog"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+)
+
+// recordPatience is how long a success waits for the server that must record it.
+const recordPatience = time.Minute
+
+// skipIfDone returns the exit of a run whose key of --once has succeeded.
+func (r *runner) skipIfDone(ctx context.Context) error {
+	if r.once == "" {
+		return nil
+	}
+	done, err := r.isDone(ctx)
+	if err != nil {
+		return fmt.Errorf("--once: %w", err)
+	}
+	if !done {
+		return nil
+	}
+	r.notef("skipped: %q has already succeeded with the key %q", r.name, r.once)
+	return &exitError{}
+}
+
+func (r *runner) isDone(ctx context.Context) (bool, error) {
+	if r.store == nil {
+		return r.runs(r.name).Succeeded(ctx, r.once)
+	}
+	ctx, cancel := context.WithTimeout(ctx, recordPatience)
+	defer cancel()
+	notDone := errors.New("not done") // rolls the key back
+	_, err := postgres.RunOnce(ctx, r.pool, runlog.OnceKey(r.name, r.once), func(pgx.Tx) error { return notDone })
+	if errors.Is(err, notDone) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// recordSuccess records the key of --once, and tries again unless the database refuses the fence.
+func (r *runner) recordSuccess(ctx context.Context) error {
+	deadline := time.Now().Add(recordPatience)
+	for pause := 100 * time.Millisecond; ; pause = min(2*pause, 2*time.Second) {
+		var err error
+		if r.store == nil {
+			err = r.runs(r.name).RecordSuccess(ctx, r.record, r.remember)
+		} else {
+			err = r.inGuardedTx(ctx, func(ctx context.Context, tx pgx.Tx) error {
+				_, err := postgres.Once(ctx, tx, runlog.OnceKey(r.name, r.once))
+				return err
+			})
+		}
+		if err == nil || isRefusal(err) || time.Now().After(deadline) {
+			return err
+		}
+		<-time.After(pause)
+	}
+}

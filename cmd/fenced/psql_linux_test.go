@@ -1,0 +1,98 @@
+package main
+
+import (
+	"fmt"
+	"maps"
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+func TestPsqlIsFenced(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	const insert = `-c "insert into t values ('v')"`
+	s.sql(`create table u (); select fencedstore.protect('u', E'ü \\\\\n\t-c x=''')`)
+	s.want(`PGOPTIONS='-c work_mem=7MB' fenced run job -- fenced run $'ü \\\n\t-c x=\'' -- `+psql+insert+" -c 'truncate u' -c 'show work_mem'", 0, "INSERT 0 1\nTRUNCATE.*7MB")
+	s.want("fenced run other -- "+psql+insert, 1, "ERROR")
+	s.want("fenced run job --no-pgoptions -- "+psql+insert, 1, "ERROR")
+	// Redis still has the lock, and psql exits with 0.
+	s.want("fenced run job -- "+psql+"-c 'select fencedstore.raise()' "+insert+" -c 'select'", 76, "ERROR.*\nfenced: .*is stale")
+	if got := s.sql("table t"); got != "[[v]]" {
+		t.Errorf("got %s", got)
+	}
+}
+
+const openTransaction = psql + `-c begin -c "insert into t values ('first')" -c '\! echo ready; until [ -e go ]; do sleep .05; done' -c commit`
+
+func TestSuccessorEvictsAStoppedPsql(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	first := s.start("fenced run job --ttl 2s -- "+openTransaction, "ready")
+	first.Pause(t)
+	s.want("touch go; fenced run job -- "+psql+`-c "insert into t values ('second')"`, 0, "evicted")
+	first.Resume(t)
+	s.wantExit(first, 76, "lost")
+	if got := s.sql("table t"); got != "[[second]]" {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestIdleLimitIsTheDatabases(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	const show = "fenced run job -- " + psql + "-Atc 'show idle_in_transaction_session_timeout'"
+	s.want(show, 0, "^0\n$")
+	s.sql("alter database " + s.db + " set idle_in_transaction_session_timeout = '1h'")
+	s.want(show, 0, "^1h\n$")
+	s.want("PGOPTIONS='-c idle_in_transaction_session_timeout=30s' "+show, 0, "^30s\n$")
+}
+
+func TestPoolerIsNamed(t *testing.T) {
+	t.Parallel()
+	for problem, settings := range map[string][]string{"refuses": nil, "drops": {"ignore_startup_parameters = options"}} {
+		t.Run(problem, func(t *testing.T) {
+			t.Parallel()
+			s := newShell(t).withPostgres()
+			direct := testenv.SharedPostgres(t).DirectURL(s.db)
+			s.env = append(s.env, "FENCED_POSTGRES="+testenv.NewPgBouncer(t, direct, settings...).URL(t, direct))
+			remedy := "a pooler " + problem + " PGOPTIONS.*--no-pgoptions"
+			s.want("fenced check", 0, remedy)
+			s.want(`echo "insert into t values (1)" >bill.sql; fenced run job -q --pg-env -- psql -X -v ON_ERROR_STOP=1 -f bill.sql || exit 9`, 9, remedy)
+			s.want("fenced run job -q -- true", 0, "^$")
+			s.want("fenced run job --no-pgoptions --pg-env -- psql -X -v ON_ERROR_STOP=1 -f bill.sql", 3, "HINT: +Call fencedstore.enter")
+			s.write("bill.sql", strings.Replace(manualBlock(t, "fencedstore.enter"), "UPDATE stock SET count = 0", "INSERT INTO t VALUES ('v')", 1))
+			s.want("fenced run job --no-pgoptions --pg-env -- psql -X -v ON_ERROR_STOP=1 -f bill.sql", 0, "INSERT 0 1\nCOMMIT\n$")
+		})
+	}
+}
+
+func TestPgEnvLeadsToTheSameDatabase(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	u, err := url.Parse(testenv.SharedPostgres(t).DirectURL(s.db))
+	must(t, err)
+	u.RawQuery += "&search_path=a,%20public&pool_max_conns=2&options=-c%20work_mem%3D7MB"
+	const query = `-XAt -c "insert into t values (1)" -c "select current_database(), current_setting('search_path'), current_setting('work_mem')"`
+	s.want(fmt.Sprintf("PGDATABASE=other PGHOSTADDR=unused fenced run job --postgres '%s' --pg-env -- psql %s", u, query), 0, "^INSERT 0 1\n"+s.db+`\|a, public\|7MB\n$`)
+	s.want("PGDATABASE=other fenced run job -- sh -c 'echo $PGDATABASE$PGHOST$PGPASSWORD'", 0, "^other\n$")
+}
+
+func TestLibpqVariables(t *testing.T) {
+	t.Setenv("PGOPTIONS", "")
+	t.Setenv("PGSERVICE", "")
+	got, err := libpqVariables("postgres://u:p@ss@a:1,[::1]:2/d?ssl=true&sslrootcert=ca")
+	want := map[string]string{
+		"PGUSER": "u", "PGPASSWORD": "p@ss", "PGHOST": "a,::1", "PGPORT": "1,2", "PGDATABASE": "d", "PGSSLMODE": "require", "PGSSLROOTCERT": "ca", "PGHOSTADDR": "",
+	}
+	if err != nil || !maps.Equal(got, want) {
+		t.Errorf("got %v, %v, want %v", got, err, want)
+	}
+	for _, address := range []string{"service=a host=b", "host=a sslpassword=b"} {
+		if _, err := libpqVariables(address); err == nil || !strings.HasPrefix(err.Error(), "--pg-env") {
+			t.Errorf("%s: got %v", address, err)
+		}
+	}
+}
