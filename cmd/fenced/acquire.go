@@ -17,14 +17,18 @@ import (
 func (r *runner) acquireUntilSignal(ctx context.Context, signals <-chan os.Signal) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	done := make(chan error)
-	go func() { done <- r.acquireUnlessDone(ctx) }()
+	var err error
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		err = r.acquireUnlessDone(ctx)
+	}()
 	select {
 	case sig := <-signals:
 		cancel()
 		<-done
 		return &exitError{code: child.ExitCode(sig), interrupted: sig == os.Interrupt}
-	case err := <-done:
+	case <-done:
 		if held, ok := errors.AsType[*fencedlock.HeldError](err); ok {
 			r.notef("%s", nameFlags(held.Error()))
 			return &exitError{code: int(r.heldCode)}

@@ -39,7 +39,7 @@ func libpqVariables(address string) (map[string]string, error) {
 		return nil, errors.New("--pg-env: libpq prefers a service to its variables; give --postgres as service=NAME alone, or use no service and unset PGSERVICE")
 	}
 	variables := map[string]string{"PGHOSTADDR": ""} // it would override PGHOST, and pgx ignores it
-	var options string
+	var options []string
 	for _, key := range slices.Sorted(maps.Keys(settings)) {
 		switch name, value := libpqVariable[key], settings[key]; {
 		case name != "":
@@ -49,11 +49,11 @@ func libpqVariables(address string) (map[string]string, error) {
 		case key == "sslpassword" || key == "krbspn":
 			return nil, fmt.Errorf("--pg-env: libpq has no variable for %s", key)
 		case !strings.HasPrefix(key, "pool_") && !slices.Contains(pgxKeywords, key): // such as search_path
-			options += " -c " + optionEscaper.Replace(key+"="+value)
+			options = append(options, "-c "+optionEscaper.Replace(key+"="+value))
 		}
 	}
-	if options != "" || variables["PGOPTIONS"] != "" {
-		variables["PGOPTIONS"] = strings.TrimSpace(os.Getenv("PGOPTIONS")+" "+variables["PGOPTIONS"]) + options
+	if len(options) > 0 || variables["PGOPTIONS"] != "" {
+		variables["PGOPTIONS"] = strings.Join(append([]string{os.Getenv("PGOPTIONS"), variables["PGOPTIONS"]}, options...), " ")
 	}
 	return variables, nil
 }
