@@ -16,8 +16,8 @@ type Case struct {
 	Run func(ctx context.Context, e Env) error
 }
 
-// Cases returns all cases. They return errors instead of failing a test, so
-// that they can be run against stores that are wrong on purpose.
+// Cases returns all cases that need only an [Env]. They return errors instead of
+// failing a test, so that they can be run against stores that are wrong on purpose.
 func Cases() []Case {
 	return slices.Concat(claimCases(), markCases(), guardCases(), valueCases(), inputCases(),
 		errorCases(), reopenCases(), unknownCases(), raceCases(), modelCases())

@@ -31,8 +31,8 @@
 //
 // A case shows that a rule was broken, never that it cannot be. The cases that race look
 // for gaps by trying; a store whose gap opens only in a rare event of its own (a
-// failover, a full disk) needs tests of its own. The kit drives the small interface only:
-// richer methods of an adapter are not covered.
+// failover, a full disk) needs tests of its own. The kit drives the small interface,
+// and Forget and Check through the Harness: other methods of an adapter are not covered.
 //
 // # Concurrency
 //

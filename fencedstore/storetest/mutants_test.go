@@ -16,6 +16,11 @@ type mutant struct {
 	wrong  func(s *toy)            // spoils a handle
 	reopen func(old *state) *state // nil: the same state
 	lose   func(op string, f fencedstore.Fence, answer error) error
+
+	rejected func(f fence) error            // the answer of a read-only backend
+	resends  bool                           // an interrupted write is sent again
+	forget   func(st *state) int64          // nil: state.forget
+	check    func(unsafe bool) (found bool) // nil: finds what is unsafe
 }
 
 type fence = fencedstore.Fence
@@ -61,5 +66,5 @@ func pause() { <-time.After(rand.N(500 * time.Microsecond)) }
 
 func mutants() []mutant {
 	return slices.Concat(claimMutants(), markMutants(), nameMutants(), writeMutants(), valueMutants(), readMutants(),
-		answerMutants(), inputMutants(), handleMutants(), raceMutants())
+		answerMutants(), inputMutants(), handleMutants(), raceMutants(), optionalMutants())
 }

@@ -33,6 +33,29 @@ type Harness struct {
 	// Reports also tests that the store calls [fencedstore.ReportWrite] once for each refused
 	// or lost write, and never for a claim.
 	Reports bool
+
+	// Each of the following fields turns on the case that it names.
+
+	// NilContext says that Claim, Write and Read check for a nil context
+	// (nil-context-is-invalid).
+	NilContext bool
+	// ReadOnly returns a handle on the state of s, possibly s itself, whose backend
+	// rejects every Write and Claim, as a replica does. s is not used again before
+	// restore is called (rejected-write-is-a-plain-failure).
+	ReadOnly func(tb testing.TB, s fencedstore.Store) (readOnly fencedstore.Store, restore func())
+	// Interrupt returns another handle on the state of s. Once its next Write has
+	// reached the backend, the harness calls meanwhile, which uses s, and waits for
+	// it. Then it does what makes the client send again, if anything does: it drops
+	// the connection, or redirects (applied-write-is-not-refused).
+	Interrupt func(tb testing.TB, s fencedstore.Store, meanwhile func()) fencedstore.Store
+	// Forget makes all marks of s old enough, calls the store's Forget and returns its
+	// results. The case's fence IDs are microseconds since 1970, two days ago
+	// (forgotten-holders-stay-refused).
+	Forget func(tb testing.TB, s fencedstore.Store) (int64, error)
+	// Check sets up a backend, with a setting that can readmit a stale holder if unsafe
+	// is true, and returns the verdict of the store's checks, with a finding as an
+	// error (unsafe-setting-reaches-check).
+	Check func(tb testing.TB, unsafe bool) error
 }
 
 // Env is what a [Case] needs of the world. [Run] makes it of a Harness.
@@ -55,10 +78,11 @@ const CaseTimeout = time.Minute
 
 const hangTimeout = 10 * time.Second
 
-// Run tests the stores of h, with one subtest for each of [Cases].
+// Run tests the stores of h, with one subtest for each of [Cases] and for each
+// case that a field of h turns on.
 func Run(t *testing.T, h Harness) {
 	t.Helper()
-	cases := Cases()
+	cases := slices.Concat(Cases(), optionalCases())
 	if h.New == nil {
 		t.Fatal("storetest: the harness has no New")
 	}

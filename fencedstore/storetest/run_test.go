@@ -23,7 +23,12 @@ func harness(e env) storetest.Harness {
 			other, _ := e.LoseReply(s)
 			return other
 		},
-		Parallel: true,
+		Parallel:   true,
+		NilContext: true,
+		ReadOnly:   e.readOnly,
+		Interrupt:  e.interrupt,
+		Forget:     e.forget,
+		Check:      e.check,
 	}
 }
 
@@ -54,7 +59,7 @@ var children = []struct {
 		"no handles",
 		func() storetest.Harness { return storetest.Harness{New: harness(env{}).New} },
 		true,
-		[]string{"--- SKIP: TestChild/reopen-keeps-marks", "--- SKIP: TestChild/unknown-write-converges", "the harness cannot show this", "--- PASS: TestChild/any-sequence"},
+		[]string{"--- SKIP: TestChild/reopen-keeps-marks", "--- SKIP: TestChild/unknown-write-converges", "--- SKIP: TestChild/nil-context-is-invalid", "the harness cannot show this", "--- PASS: TestChild/any-sequence"},
 	},
 	{
 		"skipped case",

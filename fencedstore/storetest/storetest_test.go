@@ -13,7 +13,7 @@ import (
 
 func caseByName(tb testing.TB, name string) storetest.Case {
 	tb.Helper()
-	for _, c := range storetest.Cases() {
+	for _, c := range storetest.AllCases() {
 		if c.Name == name {
 			return c
 		}
@@ -28,7 +28,7 @@ func TestEveryMutantFailsItsCases(t *testing.T) {
 		t.Run(m.name, func(t *testing.T) {
 			t.Parallel()
 			for _, name := range m.fails {
-				err := storetest.Watch(t.Context(), time.Minute, time.Minute, caseByName(t, name), env{m})
+				err := storetest.Watch(t.Context(), time.Minute, time.Minute, caseByName(t, name), storetest.EnvOf(t, harness(env{m})))
 				if err == nil || errors.Is(err, storetest.ErrSkip) {
 					t.Errorf("%s: got %v, want it to fail", name, err)
 				}
@@ -41,7 +41,7 @@ func TestEveryMutantFailsItsCases(t *testing.T) {
 func TestEveryCaseFailsOnSomeMutant(t *testing.T) {
 	t.Parallel()
 	all := mutants()
-	for _, c := range storetest.Cases() {
+	for _, c := range storetest.AllCases() {
 		if !slices.ContainsFunc(all, func(m mutant) bool { return slices.Contains(m.fails, c.Name) }) {
 			t.Errorf("%s: no mutant fails it, so it tests nothing", c.Name)
 		}
@@ -50,10 +50,10 @@ func TestEveryCaseFailsOnSomeMutant(t *testing.T) {
 
 func TestTheStoreThatMutantsAreMadeOfPasses(t *testing.T) {
 	t.Parallel()
-	for _, c := range storetest.Cases() {
+	for _, c := range storetest.AllCases() {
 		t.Run(c.Name, func(t *testing.T) {
 			t.Parallel()
-			if err := storetest.Watch(t.Context(), time.Minute, time.Minute, c, env{}); err != nil {
+			if err := storetest.Watch(t.Context(), time.Minute, time.Minute, c, storetest.EnvOf(t, harness(env{}))); err != nil {
 				t.Error(err)
 			}
 		})
@@ -63,7 +63,7 @@ func TestTheStoreThatMutantsAreMadeOfPasses(t *testing.T) {
 func TestCasesAreNamedAndExplained(t *testing.T) {
 	t.Parallel()
 	seen := map[string]bool{}
-	for _, c := range storetest.Cases() {
+	for _, c := range storetest.AllCases() {
 		if c.Name == "" || strings.Trim(c.Name, "abcdefghijklmnopqrstuvwxyz-") != "" || seen[c.Name] {
 			t.Errorf("name %q: want lower-case words, used once", c.Name)
 		}
@@ -92,5 +92,18 @@ func TestACaseThatHangsIsReported(t *testing.T) {
 	}}
 	if err := storetest.Watch(t.Context(), time.Millisecond, time.Minute, obeys, env{}); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %v, want the case's own error", err)
+	}
+}
+
+// A program with an Env of its own runs Cases, and may take a skip for a failure.
+func TestCasesHasNoneThatNeedsAHarness(t *testing.T) {
+	t.Parallel()
+	for _, c := range storetest.Cases() {
+		t.Run(c.Name, func(t *testing.T) {
+			t.Parallel()
+			if err := c.Run(t.Context(), env{}); err != nil {
+				t.Error(err)
+			}
+		})
 	}
 }

@@ -14,13 +14,31 @@ type state struct {
 	mu     sync.Mutex
 	marks  map[string]fencedstore.Fence
 	values map[string][]byte
+	floor  int64 // the highest forgotten ID
 }
 
 func newState() *state {
 	return &state{marks: map[string]fencedstore.Fence{}, values: map[string][]byte{}}
 }
 
+func (st *state) forget() int64 {
+	n := len(st.marks)
+	for _, f := range st.marks {
+		st.floor = max(st.floor, f.ID)
+	}
+	clear(st.marks)
+	return int64(n)
+}
+
+func (st *state) belowFloor(f fencedstore.Fence) bool {
+	_, marked := st.marks[f.Resource]
+	return !marked && st.floor > 0 && f.ID <= st.floor
+}
+
 func (st *state) raise(f fencedstore.Fence) error {
+	if st.belowFloor(f) {
+		return &fencedstore.StaleError{Fence: f, Newest: st.floor}
+	}
 	newest := st.marks[f.Resource]
 	if err := older(f, newest); err != nil {
 		return err
@@ -30,6 +48,9 @@ func (st *state) raise(f fencedstore.Fence) error {
 }
 
 func (st *state) guard(f fencedstore.Fence) error {
+	if st.belowFloor(f) {
+		return &fencedstore.StaleError{Fence: f, Newest: st.floor}
+	}
 	newest := st.marks[f.Resource]
 	if f.ID > newest.ID {
 		return &fencedstore.NotClaimedError{Fence: f, Newest: newest.ID}
@@ -98,7 +119,7 @@ func correct(st *state) *toy {
 			return nil
 		}),
 		read: func(ctx context.Context, key string) ([]byte, error) {
-			if err := ctx.Err(); err != nil {
+			if err := contextErr(ctx); err != nil {
 				return nil, err
 			}
 			st.mu.Lock()
@@ -131,8 +152,15 @@ func (st *state) writes(fn func(f fencedstore.Fence, key string, value []byte) e
 	}
 }
 
+func contextErr(ctx context.Context) error {
+	if ctx == nil {
+		return fencedstore.ErrInvalidArgument
+	}
+	return ctx.Err()
+}
+
 func ready(ctx context.Context, f fencedstore.Fence) error {
-	if err := ctx.Err(); err != nil {
+	if err := contextErr(ctx); err != nil {
 		return err
 	}
 	return f.Validate()
