@@ -28,19 +28,18 @@ var ErrDeposed = errors.New("leader: no longer the leader")
 // DefaultClaimTimeout is the default of [Options.ClaimTimeout].
 const DefaultClaimTimeout = time.Minute
 
-const (
-	// maxTries bounds each kind of retry. A predecessor can get in the way only once.
-	maxTries   = 4
-	retryDelay = 100 * time.Millisecond
-)
+// maxTries bounds the new fences that follow refusals. A predecessor can get in the way only once.
+const maxTries = 4
 
 // ConfirmFunc reports whether this term of leadership has lasted until now without a gap. It
-// must ask the elector in a linearizable request. A cached answer is unsafe.
+// must ask the elector in a linearizable request. A cached answer is unsafe. After an error it is
+// called again.
 type ConfirmFunc func(ctx context.Context) (leading bool, err error)
 
 // Options configure a [Fencer].
 type Options struct {
-	// ClaimTimeout bounds getting a fence, with all confirmations. The default is DefaultClaimTimeout.
+	// ClaimTimeout bounds getting a fence, with all confirmations and retries. The default is
+	// DefaultClaimTimeout.
 	ClaimTimeout time.Duration
 }
 
@@ -59,7 +58,7 @@ func New(resource string, stores []fencedstore.Claimer, opts *Options) (*Fencer,
 	if err := fencedstore.ValidateResource(resource); err != nil {
 		return nil, err
 	}
-	if len(stores) == 0 || slices.Contains(stores, nil) {
+	if len(stores) == 0 || slices.ContainsFunc(stores, func(s fencedstore.Claimer) bool { return guard.IsNil(s) }) {
 		return nil, pkg.Invalid("stores", "must have at least one store, and no nil")
 	}
 	if opts.ClaimTimeout < 0 {
@@ -72,46 +71,63 @@ func New(resource string, stores []fencedstore.Claimer, opts *Options) (*Fencer,
 // should end with the leadership.
 //
 // If fn returns a store's refusal of that fence and the elector still confirms the leader, Do
-// calls fn again with a new fence, up to three times. fn must then read its data anew. If the
-// leader was deposed, the error matches both the refusal and [ErrDeposed]. Resign when Do returns.
+// calls fn again with a new fence, up to three times. fn must then read its data anew. That
+// includes a [fencedstore.ErrNotClaimed] if one of the Fencer's stores has lost the claim. If the
+// leader was deposed, the error matches both the refusal and [ErrDeposed].
+//
+// Resign whenever Do returns. Otherwise the elector keeps a leader that does not work.
 func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	if fn == nil {
 		return pkg.Invalid("fn", "is nil")
 	}
-	var result error
-	var floor int64
-	for range maxTries {
-		f, err := l.claimAbove(ctx, confirm, floor)
-		if err != nil {
+	f, err := l.Claim(ctx, confirm)
+	if err != nil {
+		return err
+	}
+	for try := 1; ; try++ {
+		result := fn(fencedstore.NewContext(ctx, f), f)
+		refused, newest, _ := guard.AsRefusal(result)
+		if refused != f || try == maxTries {
+			return result
+		}
+		if newest < f.ID {
+			lost, err := l.lostClaim(ctx, confirm, f)
+			if err != nil {
+				return errors.Join(result, err)
+			}
+			if !lost { // a new fence cannot help at a store that is not in l.stores
+				return result
+			}
+		}
+		if f, err = l.claimAbove(ctx, confirm, max(newest, f.ID)); err != nil {
 			return errors.Join(result, err)
 		}
-		result = fn(fencedstore.NewContext(ctx, f), f)
-		refused, newest, _ := guard.AsRefusal(result)
-		if refused != f || newest < f.ID { // a new fence cannot help at a store that is not in l.stores
-			break
-		}
-		floor = newest
 	}
-	return result
 }
 
-// Claim returns a new fence that all stores have claimed, or [ErrDeposed], or the error of
-// confirm or of a store. Stores may evict older holders for it. A leader whose fence turns
-// stale must claim again or resign, which [Fencer.Do] takes care of.
+// Claim returns a new fence that all stores have claimed, or [ErrDeposed]. Stores may evict older
+// holders for it. A leader whose fence is refused must claim again or resign, which [Fencer.Do]
+// takes care of.
+//
+// A failure of confirm or of a store is retried, unless it is a [fencedstore.ErrInvalidArgument].
+// When ctx or [Options.ClaimTimeout] ends, the error matches the last failure and the context's error.
 func (l *Fencer) Claim(ctx context.Context, confirm ConfirmFunc) (fencedstore.Fence, error) {
+	if confirm == nil {
+		return fencedstore.Fence{}, pkg.Invalid("confirm", "is nil")
+	}
+	if ctx == nil {
+		return fencedstore.Fence{}, pkg.Invalid("ctx", "is nil")
+	}
 	return l.claimAbove(ctx, confirm, 0)
 }
 
 func (l *Fencer) claimAbove(ctx context.Context, confirm ConfirmFunc, floor int64) (fencedstore.Fence, error) {
-	if confirm == nil {
-		return fencedstore.Fence{}, pkg.Invalid("confirm", "is nil")
-	}
 	ctx, cancel := context.WithTimeout(ctx, l.timeout)
 	defer cancel()
 	for try := 1; ; try++ {
 		id := max(time.Now().UnixMicro(), min(floor, math.MaxInt64-1)+1)
 		f := fencedstore.Fence{Resource: l.resource, ID: id, Holder: fencedstore.NewHolder()}
-		err := l.claim(ctx, confirm, f)
+		err := retry(ctx, func() error { return l.claim(ctx, confirm, f) })
 		if err == nil {
 			return f, nil
 		}
@@ -119,29 +135,47 @@ func (l *Fencer) claimAbove(ctx context.Context, confirm ConfirmFunc, floor int6
 		if !refused || try == maxTries {
 			return fencedstore.Fence{}, fmt.Errorf("leader: claim %q: %w", l.resource, err)
 		}
-		floor = newest
+		floor = max(floor, newest)
 	}
 }
 
-// claim confirms, claims f and confirms again. It repeats a claim whose outcome is unknown.
+// claim confirms, claims f and confirms again.
 func (l *Fencer) claim(ctx context.Context, confirm ConfirmFunc, f fencedstore.Fence) error {
-	for try := 1; ; try++ {
+	if err := confirm.check(ctx); err != nil {
+		return err
+	}
+	if err := guard.ClaimAll(guard.LeaseUntilDone(ctx, f), l.stores, f); err != nil {
+		return err
+	}
+	return confirm.check(ctx)
+}
+
+// lostClaim reports whether the mark of some store is no longer f. A Claimer cannot be asked for
+// its mark, so lostClaim claims the ID below f: a refusal names the mark and changes nothing.
+func (l *Fencer) lostClaim(ctx context.Context, confirm ConfirmFunc, f fencedstore.Fence) (lost bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, l.timeout)
+	defer cancel()
+	probe := fencedstore.Fence{Resource: f.Resource, ID: f.ID - 1, Holder: fencedstore.NewHolder()}
+	err = retry(ctx, func() error {
 		if err := confirm.check(ctx); err != nil {
 			return err
 		}
-		err := guard.ClaimAll(guard.LeaseUntilDone(ctx, f), l.stores, f)
-		if err == nil {
-			return confirm.check(ctx)
+		for _, s := range l.stores {
+			err := s.Claim(guard.LeaseUntilDone(ctx, probe), probe)
+			_, newest, refused := guard.AsRefusal(err)
+			if err != nil && !refused {
+				return err
+			}
+			if lost = newest != f.ID; lost {
+				break
+			}
 		}
-		if !errors.Is(err, fencedstore.ErrUnknownOutcome) || try == maxTries {
-			return err
-		}
-		select {
-		case <-time.After(time.Duration(try) * retryDelay):
-		case <-ctx.Done():
-			return errors.Join(err, guard.ContextErr(ctx))
-		}
+		return nil
+	})
+	if err != nil {
+		return false, fmt.Errorf("leader: check the claim of %v: %w", f, err)
 	}
+	return lost, nil
 }
 
 func (c ConfirmFunc) check(ctx context.Context) error {

@@ -139,6 +139,8 @@ func TestBadInputAndElectorErrorsClaimNothing(t *testing.T) {
 	} {
 		wantErr(t, err, fencedstore.ErrInvalidArgument)
 	}
-	wantErr(t, errOf(l.Claim(t.Context(), func(context.Context) (bool, error) { return true, io.EOF })), io.EOF)
+	synctest.Test(t, func(t *testing.T) {
+		wantErr(t, errOf(l.Claim(t.Context(), func(context.Context) (bool, error) { return true, io.EOF })), io.EOF)
+	})
 	wantErr(t, stores[0].Claim(t.Context(), other(1)), nil)
 }

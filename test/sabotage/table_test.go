@@ -475,4 +475,18 @@ var sabotages = []sabotage{
 		by:     "return nil",
 		caught: []catch{{"./fencedstore/leader", "TestDeposedLeaderGetsNoFence"}},
 	},
+	{
+		name:   "a leader's next fence exceeds one that a store has lost",
+		file:   "fencedstore/leader/leader.go",
+		text:   "max(newest, f.ID)",
+		by:     "newest",
+		caught: []catch{{"./fencedstore/leader", "TestFenceAfterALostClaimExceedsTheLostOne"}},
+	},
+	{
+		name:   "a leader confirms before it looks for a lost claim",
+		file:   "fencedstore/leader/leader.go",
+		text:   "if err := confirm.check(ctx); err != nil {\n\t\t\treturn err\n\t\t}\n\t\tfor",
+		by:     "for",
+		caught: []catch{{"./fencedstore/leader", "TestDeposedLeaderLeavesALostClaimAlone"}},
+	},
 }

@@ -1,0 +1,45 @@
+package leader
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+)
+
+const (
+	minRetryDelay = 100 * time.Millisecond
+	maxRetryDelay = 2 * time.Second
+)
+
+// retry calls attempt until it succeeds, its error is final, or ctx ends.
+func retry(ctx context.Context, attempt func() error) error {
+	var previous error
+	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
+		err := attempt()
+		if err == nil || isFinal(err) {
+			return err
+		}
+		if ended := guard.ContextErr(ctx); ended != nil {
+			if errors.Is(err, ctx.Err()) { // the attempt was cut short, so the one before says more
+				return errors.Join(previous, guard.WithCause(ctx, err))
+			}
+			return errors.Join(err, ended)
+		}
+		previous = err
+		select {
+		case <-time.After(delay):
+		case <-ctx.Done():
+			return errors.Join(err, guard.ContextErr(ctx))
+		}
+	}
+}
+
+// isFinal reports whether err is an answer. Any other error may pass: electors and stores have
+// no common way to say that it will not.
+func isFinal(err error) bool {
+	_, _, refused := guard.AsRefusal(err)
+	return refused || errors.Is(err, ErrDeposed) || errors.Is(err, fencedstore.ErrInvalidArgument)
+}

@@ -1,0 +1,177 @@
+package leader_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/leader"
+	"github.com/fenced-go/fenced/fencedstore/memstore"
+)
+
+// world is an elector and a store, whose requests pass fail first.
+type world struct {
+	store    *memstore.Store
+	fail     func(request int) error
+	requests int
+}
+
+func (w *world) request() error {
+	w.requests++
+	return w.fail(w.requests)
+}
+
+func (w *world) confirm(context.Context) (bool, error) {
+	err := w.request()
+	return err == nil, err
+}
+
+func (w *world) Claim(ctx context.Context, f fencedstore.Fence) error {
+	if err := w.request(); err != nil {
+		return err
+	}
+	return w.store.Claim(ctx, f)
+}
+
+func never(int) error { return nil }
+
+// The store loses the first claim, so that every kind of request is made.
+func TestDoOutlastsAnOutageThatBeginsAtAnyRequest(t *testing.T) {
+	t.Parallel()
+	for _, failure := range []error{io.EOF, context.DeadlineExceeded, fencedstore.ErrUnknownOutcome} {
+		for _, outage := range []time.Duration{time.Nanosecond, 30 * time.Second} {
+			for at := 1; at <= 8; at++ {
+				synctest.Test(t, func(t *testing.T) {
+					var end time.Time
+					w, runs := &world{store: memstore.New(), fail: func(request int) error {
+						if request == at {
+							end = time.Now().Add(outage)
+						}
+						if time.Now().Before(end) {
+							return failure
+						}
+						return nil
+					}}, 0
+					err := newFencer(t, w).Do(t.Context(), w.confirm, func(ctx context.Context, f fencedstore.Fence) error {
+						if runs++; runs == 1 {
+							w.store = memstore.New()
+						}
+						return w.store.Write(ctx, f, "k", nil)
+					})
+					if err != nil || runs != 2 || end.IsZero() || w.requests > 120 {
+						t.Errorf("%v for %v from request %d: got %v after %d runs and %d requests", failure, outage, at, err, runs, w.requests)
+					}
+				})
+			}
+		}
+	}
+}
+
+func TestLastingFailureIsReportedAtTheTimeout(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		tries, began := 0, time.Now()
+		_, err := newFencer(t, claimFunc(func(ctx context.Context, _ fencedstore.Fence) error {
+			if tries++; tries < 10 {
+				return io.EOF
+			}
+			<-ctx.Done() // the timeout must not hide why the others failed
+			return ctx.Err()
+		})).Claim(t.Context(), leading)
+		wantErr(t, err, io.EOF)
+		wantErr(t, err, context.DeadlineExceeded)
+		if took := time.Since(began); took != leader.DefaultClaimTimeout {
+			t.Errorf("took %v", took)
+		}
+	})
+}
+
+func TestRetriesEndAtOnceWhenTheyCannotHelp(t *testing.T) {
+	t.Parallel()
+	for _, want := range []error{leader.ErrDeposed, fencedstore.ErrInvalidArgument, context.Canceled} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			claims := 0
+			_, err := newFencer(t, claimFunc(func(context.Context, fencedstore.Fence) error {
+				claims++
+				switch {
+				case errors.Is(want, fencedstore.ErrInvalidArgument):
+					return want
+				case errors.Is(want, context.Canceled):
+					cancel()
+				}
+				return io.EOF
+			})).Claim(ctx, func(context.Context) (bool, error) { return claims == 0 || !errors.Is(want, leader.ErrDeposed), nil })
+			wantErr(t, err, want)
+			if claims != 1 {
+				t.Errorf("%v: got %d claims, want 1", want, claims)
+			}
+		})
+	}
+}
+
+func TestFenceAfterALostClaimExceedsTheLostOne(t *testing.T) {
+	t.Parallel()
+	w, intact := &world{store: memstore.New(), fail: never}, memstore.New()
+	for _, stores := range [][]fencedstore.Claimer{{w}, {intact, w}, {w, intact}} {
+		w.store = memstore.New()
+		wantErr(t, w.store.Claim(t.Context(), other(1<<60)), nil) // far ahead of the clock
+		var ids []int64
+		wantErr(t, newFencer(t, stores...).Do(t.Context(), leading, func(ctx context.Context, f fencedstore.Fence) error {
+			if ids = append(ids, f.ID); len(ids) == 1 {
+				w.store = memstore.New()
+			}
+			return w.store.Write(ctx, f, "k", nil)
+		}), nil)
+		if len(ids) != 2 || ids[1] <= ids[0] {
+			t.Errorf("got the fences %v, want two that rise", ids)
+		}
+	}
+}
+
+func TestDeposedLeaderLeavesALostClaimAlone(t *testing.T) {
+	t.Parallel()
+	w, runs := &world{store: memstore.New(), fail: never}, 0
+	err := newFencer(t, w).Do(t.Context(), func(context.Context) (bool, error) { return runs == 0, nil },
+		func(ctx context.Context, f fencedstore.Fence) error {
+			runs++
+			w.store = memstore.New()
+			return w.store.Write(ctx, f, "k", nil)
+		})
+	wantErr(t, err, leader.ErrDeposed)
+	wantErr(t, err, fencedstore.ErrNotClaimed)
+	wantErr(t, w.store.Claim(t.Context(), other(1)), nil)
+}
+
+func TestWriteToAnUnlistedStoreIsNotRepeated(t *testing.T) {
+	t.Parallel()
+	listed, runs := memstore.New(), 0
+	var fence fencedstore.Fence
+	wantErr(t, newFencer(t, listed).Do(t.Context(), leading, func(ctx context.Context, f fencedstore.Fence) error {
+		runs, fence = runs+1, f
+		return memstore.New().Write(ctx, f, "k", nil)
+	}), fencedstore.ErrNotClaimed)
+	wantErr(t, listed.Write(t.Context(), fence, "k", nil), nil)
+	if runs != 1 {
+		t.Errorf("got %d runs, want 1", runs)
+	}
+}
+
+func TestNilContextAndNilStoreAreInvalid(t *testing.T) {
+	t.Parallel()
+	var none context.Context
+	w := &world{store: memstore.New(), fail: never}
+	_, err := leader.New("r", []fencedstore.Claimer{(*memstore.Store)(nil)}, nil)
+	wantErr(t, err, fencedstore.ErrInvalidArgument)
+	_, err = newFencer(t, w).Claim(none, w.confirm)
+	wantErr(t, err, fencedstore.ErrInvalidArgument)
+	wantErr(t, newFencer(t, w).Do(none, w.confirm, func(context.Context, fencedstore.Fence) error { return nil }), fencedstore.ErrInvalidArgument)
+	if w.requests != 0 {
+		t.Errorf("got %d requests, want none", w.requests)
+	}
+}
