@@ -1,4 +1,4 @@
-// Package electors_test runs the recipes of docs/leader.md over Postgres. etcd and ZooKeeper are
+// Package electors_test runs the recipes of docs/leader.md. etcd and ZooKeeper are
 // real servers. The Kubernetes API is a fake, under client-go's real leader election.
 package electors_test
 
@@ -43,7 +43,8 @@ func open(t *testing.T, url string) (*postgres.Store, *leader.Fencer) {
 }
 
 // stoppedLeaderIsRefused stops a leader's process until another has been elected. The first must
-// then neither write nor get a new fence, and the second must go on undisturbed.
+// then neither write nor get a new fence, and the second must go on undisturbed. lead gives
+// Do a context that outlives the term, so that only the confirmation can stop the first.
 func stoppedLeaderIsRefused(t *testing.T, start func(testing.TB) string, lead func(context.Context, string, *leader.Fencer, workFunc) error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)

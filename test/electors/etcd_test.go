@@ -11,28 +11,64 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-func leadWithEtcd(ctx context.Context, session *concurrency.Session, fencer *leader.Fencer, work workFunc) error {
-	election := concurrency.NewElection(session, "/scheduler")
+func leadWithEtcd(ctx context.Context, client *clientv3.Client, name string, fencer *leader.Fencer, work workFunc) error {
+	lease, err := client.Grant(ctx, int64(ttl.Seconds()))
+	if err != nil {
+		return err
+	}
+	session, err := concurrency.NewSession(client, concurrency.WithLease(lease.ID), concurrency.WithTTL(int(lease.TTL)))
+	if err != nil {
+		return err
+	}
+	defer func() { _ = session.Close() }() // resigns; if the request fails, the lease expires
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	context.AfterFunc(session.Ctx(), cancel)
+
+	election := concurrency.NewElection(session, "/"+name)
 	if err := election.Campaign(ctx, ""); err != nil {
 		return err
 	}
-	defer func() { _ = election.Resign(ctx) }()
+	return fencer.Do(ctx, confirmEtcd(client, election), work)
+}
+
+func confirmEtcd(client *clientv3.Client, election *concurrency.Election) leader.ConfirmFunc {
 	owned := clientv3.Compare(clientv3.CreateRevision(election.Key()), "=", election.Rev())
-	return fencer.Do(ctx, func(ctx context.Context) (bool, error) {
+	return func(ctx context.Context) (bool, error) {
 		// Keep the Get: etcd answers a transaction without operations from local state.
-		resp, err := session.Client().Txn(ctx).If(owned).Then(clientv3.OpGet(election.Key())).Commit()
+		resp, err := client.Txn(ctx).If(owned).Then(clientv3.OpGet(election.Key())).Commit()
 		return err == nil && resp.Succeeded, err
-	}, work)
+	}
+}
+
+func newEtcdClient(t *testing.T, addr string) *clientv3.Client {
+	t.Helper()
+	client, err := clientv3.New(clientv3.Config{Endpoints: []string{addr}})
+	must(t, err)
+	t.Cleanup(func() { _ = client.Close() })
+	return client
 }
 
 func TestEtcd(t *testing.T) {
 	t.Parallel()
 	stoppedLeaderIsRefused(t, testenv.NewEtcd, func(ctx context.Context, addr string, fencer *leader.Fencer, work workFunc) error {
-		client, err := clientv3.New(clientv3.Config{Endpoints: []string{addr}, Context: ctx})
-		must(t, err)
-		defer func() { _ = client.Close() }()
+		client := newEtcdClient(t, addr)
 		session, err := concurrency.NewSession(client, concurrency.WithTTL(int(ttl.Seconds())))
 		must(t, err)
-		return leadWithEtcd(ctx, session, fencer, work)
+		election := concurrency.NewElection(session, "/scheduler")
+		must(t, election.Campaign(ctx, ""))
+		return fencer.Do(ctx, confirmEtcd(client, election), work)
+	})
+}
+
+func TestEtcdRecipeRecovers(t *testing.T) {
+	t.Parallel()
+	addr := testenv.NewEtcd(t)
+	recovers(t, func(*testing.T) string { return addr }, func(t *testing.T, addr, name string) recipe {
+		t.Helper()
+		client := newEtcdClient(t, addr)
+		return func(ctx context.Context, fencer *leader.Fencer, work workFunc) error {
+			return leadWithEtcd(ctx, client, name, fencer, work)
+		}
 	})
 }

@@ -7,7 +7,9 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	coordination "k8s.io/api/coordination/v1"
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -16,8 +18,35 @@ import (
 	"k8s.io/client-go/tools/leaderelection"
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
 
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/leader"
+	"github.com/fenced-go/fenced/fencedstore/memstore"
 )
+
+func leadWithLease(ctx context.Context, lock *resourcelock.LeaseLock, fencer *leader.Fencer, work workFunc) error {
+	var running sync.WaitGroup
+	defer running.Wait()
+	ctx, resign := context.WithCancel(ctx)
+	defer resign() // if the release fails, the Lease expires
+	elected := make(chan struct{})
+	elector, err := leaderelection.NewLeaderElector(leaderelection.LeaderElectionConfig{
+		Lock: lock, LeaseDuration: ttl, RenewDeadline: ttl * 2 / 3, RetryPeriod: ttl / 8, ReleaseOnCancel: true,
+		Callbacks: leaderelection.LeaderCallbacks{
+			OnStartedLeading: func(context.Context) { close(elected) },
+			OnStoppedLeading: resign,
+		},
+	})
+	if err != nil {
+		return err
+	}
+	running.Go(func() { elector.Run(ctx) })
+	select {
+	case <-elected:
+		return fencer.Do(ctx, confirmLease(lock), work)
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
 
 func confirmLease(lock *resourcelock.LeaseLock) leader.ConfirmFunc {
 	var term *coordination.Lease // as first confirmed
@@ -36,9 +65,20 @@ func confirmLease(lock *resourcelock.LeaseLock) leader.ConfirmFunc {
 // fakeLeaseAPI stands in for kube-apiserver. It keeps one Lease, and enforces its resourceVersion.
 func fakeLeaseAPI(tb testing.TB) string {
 	tb.Helper()
+	return serve(tb, leaseHandler())
+}
+
+func serve(tb testing.TB, h http.Handler) string {
+	tb.Helper()
+	server := httptest.NewServer(h)
+	tb.Cleanup(server.Close)
+	return server.Listener.Addr().String()
+}
+
+func leaseHandler() http.Handler {
 	var mu sync.Mutex
 	var stored coordination.Lease
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var sent coordination.Lease
 		isWrite := json.NewDecoder(r.Body).Decode(&sent) == nil
 		mu.Lock()
@@ -56,14 +96,12 @@ func fakeLeaseAPI(tb testing.TB) string {
 		}
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(stored)
-	}))
-	tb.Cleanup(server.Close)
-	return server.URL
+	})
 }
 
-func newLeaseLock(t *testing.T, url string) *resourcelock.LeaseLock {
+func newLeaseLock(t *testing.T, addr string) *resourcelock.LeaseLock {
 	t.Helper()
-	client, err := leases.NewForConfig(&rest.Config{Host: url, ContentConfig: rest.ContentConfig{ContentType: "application/json"}})
+	client, err := leases.NewForConfig(&rest.Config{Host: "http://" + addr, ContentConfig: rest.ContentConfig{ContentType: "application/json"}})
 	must(t, err)
 	return &resourcelock.LeaseLock{
 		Client: client, LeaseMeta: meta.ObjectMeta{Namespace: "default", Name: "scheduler"},
@@ -73,8 +111,8 @@ func newLeaseLock(t *testing.T, url string) *resourcelock.LeaseLock {
 
 func TestKubernetesLeaseOnAFakeAPI(t *testing.T) {
 	t.Parallel()
-	stoppedLeaderIsRefused(t, fakeLeaseAPI, func(ctx context.Context, url string, fencer *leader.Fencer, work workFunc) error {
-		lock, elected := newLeaseLock(t, url), make(chan struct{})
+	stoppedLeaderIsRefused(t, fakeLeaseAPI, func(ctx context.Context, addr string, fencer *leader.Fencer, work workFunc) error {
+		lock, elected := newLeaseLock(t, addr), make(chan struct{})
 		go leaderelection.RunOrDie(ctx, leaderelection.LeaderElectionConfig{
 			Lock: lock, LeaseDuration: ttl, RenewDeadline: ttl * 3 / 4, RetryPeriod: ttl / 8,
 			Callbacks: leaderelection.LeaderCallbacks{OnStartedLeading: func(context.Context) { close(elected) }, OnStoppedLeading: func() {}},
@@ -96,5 +134,42 @@ func TestRegainedLeaseIsAnotherTerm(t *testing.T) {
 		if leading, err := confirm(t.Context()); err != nil || leading != (i == 0) {
 			t.Errorf("term %d: got %v, %v", i, leading, err)
 		}
+	}
+}
+
+func TestLeaseRecipeRecovers(t *testing.T) {
+	t.Parallel()
+	recovers(t, func(t *testing.T) string { t.Helper(); return fakeLeaseAPI(t) }, func(t *testing.T, addr, _ string) recipe {
+		t.Helper()
+		lock := newLeaseLock(t, addr)
+		return func(ctx context.Context, fencer *leader.Fencer, work workFunc) error {
+			return leadWithLease(ctx, lock, fencer, work)
+		}
+	})
+}
+
+func TestLeaseRecipeOutlastsA500AndReleases(t *testing.T) {
+	t.Parallel()
+	var reads atomic.Int32
+	api := leaseHandler()
+	lock := newLeaseLock(t, serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet && reads.Add(1) == 2 { // client-go reads once, and renews without reading
+			w.WriteHeader(http.StatusInternalServerError)
+			return
+		}
+		api.ServeHTTP(w, r)
+	})))
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	store := memstore.New()
+	fencer, err := leader.New("scheduler", []fencedstore.Claimer{store}, nil)
+	must(t, err)
+	must(t, leadWithLease(ctx, lock, fencer, func(ctx context.Context, f fencedstore.Fence) error {
+		return store.Write(ctx, f, "plan", []byte("done"))
+	}))
+	record, _, err := lock.Get(ctx)
+	must(t, err)
+	if record.HolderIdentity != "" {
+		t.Errorf("%s still holds the Lease", record.HolderIdentity)
 	}
 }

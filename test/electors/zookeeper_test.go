@@ -14,18 +14,34 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-func leadWithZooKeeper(ctx context.Context, conn *zk.Conn, acl []zk.ACL, fencer *leader.Fencer, work workFunc) error {
-	lock, term := zk.NewLock(conn, "/scheduler", acl), rand.Text() // zk.Lock hides its node's name
-	if err := lock.LockWithData([]byte(term)); err != nil {
+func leadWithZooKeeper(ctx context.Context, servers []string, acl []zk.ACL, name string, fencer *leader.Fencer, work workFunc) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	conn, _, err := zk.Connect(servers, ttl, zk.WithLogInfo(false), zk.WithEventCallback(func(e zk.Event) {
+		if e.State == zk.StateExpired {
+			cancel()
+		}
+	}))
+	if err != nil {
 		return err
 	}
-	defer func() { _ = lock.Unlock() }()
-	return fencer.Do(ctx, func(context.Context) (bool, error) {
-		nodes, _, err := conn.Children("/scheduler")
+	defer conn.Close()                 // resigns; if the request fails, the session expires
+	context.AfterFunc(ctx, conn.Close) // zk.Lock takes no context
+
+	path, term := "/"+name, rand.Text() // zk.Lock hides its node's name
+	if err := zk.NewLock(conn, path, acl).LockWithData([]byte(term)); err != nil {
+		return err
+	}
+	return fencer.Do(ctx, confirmZooKeeper(conn, path, term), work)
+}
+
+func confirmZooKeeper(conn *zk.Conn, path, term string) leader.ConfirmFunc {
+	return func(context.Context) (bool, error) {
+		nodes, _, err := conn.Children(path)
 		for _, node := range nodes {
-			data, _, err := conn.Get("/scheduler/" + node)
+			data, _, err := conn.Get(path + "/" + node)
 			if string(data) == term {
-				_, err = conn.Set("/scheduler/"+node, data, -1) // only writes are linearizable
+				_, err = conn.Set(path+"/"+node, data, -1) // only writes are linearizable
 				return err == nil, err
 			}
 			if err != nil && !errors.Is(err, zk.ErrNoNode) {
@@ -33,7 +49,7 @@ func leadWithZooKeeper(ctx context.Context, conn *zk.Conn, acl []zk.ACL, fencer 
 			}
 		}
 		return false, err
-	}, work)
+	}
 }
 
 func TestZooKeeper(t *testing.T) {
@@ -46,9 +62,30 @@ func TestZooKeeper(t *testing.T) {
 			testenv.Eventually(t, time.Minute, "ZooKeeper answers", func() bool { _, _, err := conn.Exists("/"); return err == nil })
 		}
 		connected()
-		return leadWithZooKeeper(ctx, conn, zk.WorldACL(zk.PermAll), fencer, func(ctx context.Context, f fencedstore.Fence) error {
+		term := rand.Text()
+		must(t, zk.NewLock(conn, "/scheduler", zk.WorldACL(zk.PermAll)).LockWithData([]byte(term)))
+		return fencer.Do(ctx, confirmZooKeeper(conn, "/scheduler", term), func(ctx context.Context, f fencedstore.Fence) error {
 			defer connected() // a new session must not pass for the expired one
 			return work(ctx, f)
 		})
+	})
+}
+
+func TestZooKeeperRecipeRecovers(t *testing.T) {
+	t.Parallel()
+	addr := testenv.NewZooKeeper(t)
+	// A server that is starting can leave a handshake unanswered, and zk waits long for it.
+	testenv.Eventually(t, time.Minute, "ZooKeeper accepts sessions", func() bool {
+		conn, _, err := zk.Connect([]string{addr}, ttl, zk.WithLogInfo(false))
+		must(t, err)
+		defer conn.Close()
+		defer time.AfterFunc(time.Second, conn.Close).Stop()
+		_, _, err = conn.Exists("/")
+		return err == nil
+	})
+	recovers(t, func(*testing.T) string { return addr }, func(_ *testing.T, addr, name string) recipe {
+		return func(ctx context.Context, fencer *leader.Fencer, work workFunc) error {
+			return leadWithZooKeeper(ctx, []string{addr}, zk.WorldACL(zk.PermAll), name, fencer, work)
+		}
 	})
 }

@@ -1,0 +1,198 @@
+package electors_test
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/leader"
+	"github.com/fenced-go/fenced/fencedstore/memstore"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+func campaign(ctx context.Context, term func(context.Context) error) {
+	for ctx.Err() == nil {
+		slog.InfoContext(ctx, "the term is over", "err", term(ctx))
+		select {
+		case <-time.After(ttl / 2): // lets another candidate go first
+		case <-ctx.Done():
+		}
+	}
+}
+
+// recipe runs one term of one candidate.
+type recipe func(ctx context.Context, fencer *leader.Fencer, work workFunc) error
+
+// failure strikes the first term of the first candidate.
+type failure struct {
+	name string
+	// claim comes before each claim of the term.
+	claim func(s *scene, first bool) error
+	// work replaces the first run of the work.
+	work func(ctx context.Context, s *scene, f fencedstore.Fence) error
+}
+
+const blip = 300 * time.Millisecond
+
+var errInjected = errors.New("injected failure")
+
+var failures = []failure{
+	{name: "a claim fails", claim: func(_ *scene, first bool) error {
+		if first {
+			return errInjected
+		}
+		return nil
+	}},
+	{name: "all claims of a term fail", claim: func(*scene, bool) error { return errInjected }},
+	{name: "the elector is down for a confirmation", claim: func(s *scene, first bool) error {
+		if first {
+			s.outage(s.link.Refuse, blip)
+		}
+		return nil
+	}},
+	{name: "the store loses the claim", work: func(ctx context.Context, s *scene, f fencedstore.Fence) error {
+		s.store.Store(memstore.New())
+		return s.write(ctx, f)
+	}},
+	{name: "a late claim displaces the leader", work: func(ctx context.Context, s *scene, f fencedstore.Fence) error {
+		late := fencedstore.Fence{Resource: f.Resource, ID: f.ID + 1e9, Holder: "deposed"}
+		return errors.Join(s.store.Load().Claim(ctx, late), s.write(ctx, f))
+	}},
+	{name: "the work ends", work: func(context.Context, *scene, fencedstore.Fence) error { return nil }},
+	{name: "the work fails", work: func(context.Context, *scene, fencedstore.Fence) error { return errInjected }},
+	{name: "the context ends", work: func(ctx context.Context, s *scene, _ fencedstore.Fence) error {
+		s.endTerm()
+		return ctx.Err()
+	}},
+	{name: "the elector is down for the resignation", work: func(_ context.Context, s *scene, _ fencedstore.Fence) error {
+		<-time.After(blip) // a rival is waiting by now, and loses its connection too
+		s.outage(s.link.Refuse, blip)
+		return nil
+	}},
+	{name: "the term expires while the leader is idle", work: func(ctx context.Context, s *scene, _ fencedstore.Fence) error {
+		s.outage(s.link.Cut, ttl*3/2)
+		<-ctx.Done()
+		return ctx.Err()
+	}},
+}
+
+// scene is one election and its store.
+type scene struct {
+	link    *testenv.Proxy // from all candidates to the elector
+	store   atomic.Pointer[memstore.Store]
+	endTerm context.CancelFunc // of the term that fails
+	tasks   sync.WaitGroup
+	working atomic.Bool
+}
+
+func (s *scene) outage(begin func(), lasts time.Duration) {
+	begin()
+	s.tasks.Go(func() {
+		<-time.After(lasts)
+		s.link.Heal()
+	})
+}
+
+func (s *scene) write(ctx context.Context, f fencedstore.Fence) error {
+	return s.store.Load().Write(ctx, f, "plan", []byte("new"))
+}
+
+func (s *scene) work(ctx context.Context, f fencedstore.Fence) error {
+	if err := s.write(ctx, f); err != nil {
+		return err
+	}
+	s.working.Store(true)
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+type claimFunc func(context.Context, fencedstore.Fence) error
+
+func (c claimFunc) Claim(ctx context.Context, f fencedstore.Fence) error { return c(ctx, f) }
+
+// fencer returns a Fencer on the scene's store, whose claims pass before first.
+func (s *scene) fencer(t *testing.T, before func() error) *leader.Fencer {
+	t.Helper()
+	fencer, err := leader.New("scheduler", []fencedstore.Claimer{claimFunc(func(ctx context.Context, f fencedstore.Fence) error {
+		if err := before(); err != nil {
+			return err
+		}
+		return s.store.Load().Claim(ctx, f)
+	})}, &leader.Options{ClaimTimeout: ttl})
+	must(t, err)
+	return fencer
+}
+
+// recovers wants some candidate to work after each failure. A candidate that is alone campaigns
+// again. One with a rival does not, but keeps its client open, so it must have resigned.
+func recovers(t *testing.T, elector func(*testing.T) string, candidate func(t *testing.T, addr, name string) recipe) {
+	t.Helper()
+	var scenes sync.WaitGroup // they mostly wait, so -parallel need not limit them
+	defer scenes.Wait()
+	for _, f := range failures {
+		for name, alone := range map[string]bool{"alone": true, "with a rival": false} {
+			scenes.Go(func() {
+				t.Run(f.name+", "+name, func(t *testing.T) {
+					link, err := testenv.NewProxy(elector(t))
+					must(t, err)
+					t.Cleanup(func() { _ = link.Close() })
+					election := rand.Text()
+					first := candidate(t, link.Addr(), election)
+					if alone {
+						f.strike(t, link, first, nil)
+					} else {
+						f.strike(t, link, first, candidate(t, link.Addr(), election))
+					}
+				})
+			})
+		}
+	}
+}
+
+// strike lets f happen to first, and waits for a write. rival may be nil.
+func (f failure) strike(t *testing.T, link *testenv.Proxy, first, rival recipe) {
+	t.Helper()
+	s := &scene{link: link}
+	s.store.Store(memstore.New())
+	defer s.tasks.Wait()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	healthy := s.fencer(t, func() error { return nil })
+	keepCampaigning := func(r recipe) {
+		campaign(ctx, func(ctx context.Context) error { return r(ctx, healthy, s.work) })
+	}
+
+	claims, runs := 0, 0
+	failing := s.fencer(t, func() error {
+		if claims++; claims == 1 && rival != nil {
+			s.tasks.Go(func() { keepCampaigning(rival) })
+		}
+		if f.claim == nil {
+			return nil
+		}
+		return f.claim(s, claims == 1)
+	})
+	term, endTerm := context.WithCancel(ctx)
+	defer endTerm()
+	s.endTerm = endTerm
+	s.tasks.Go(func() {
+		for claims == 0 && testenv.Backoff(term) { // a server that has just started may turn a candidate away
+			_ = first(term, failing, func(ctx context.Context, fence fencedstore.Fence) error {
+				if runs++; runs == 1 && f.work != nil {
+					return f.work(ctx, s, fence)
+				}
+				return s.work(ctx, fence)
+			})
+		}
+		if rival == nil {
+			keepCampaigning(first)
+		}
+	})
+	testenv.Eventually(t, 10*ttl, "some candidate works", s.working.Load)
+}
