@@ -77,7 +77,11 @@ func invalidArgument(what string, call func() error) (err error) {
 			err = fmt.Errorf("%s: panic: %v", what, p)
 		}
 	}()
-	return refused(what, call(), fencedstore.ErrInvalidArgument)
+	err = call()
+	if errors.Is(err, fencedstore.ErrInvalidArgument) && errors.Is(err, fencedstore.ErrNoFence) {
+		return nil // both are true of a nil context
+	}
+	return refused(what, err, fencedstore.ErrInvalidArgument)
 }
 
 func rejectedWrite(ctx context.Context, e harnessEnv) error {

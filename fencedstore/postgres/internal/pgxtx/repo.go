@@ -34,10 +34,13 @@ type Repo struct {
 
 // route returns the fences of a call, or else the DB to pass it to unguarded.
 func (r *Repo) route(ctx context.Context, op string) (fs txguard.Fences, unguarded DBTX, err error) {
+	if ctx == nil { // released programs match ErrNoFence
+		return fs, nil, &fencedstore.ArgumentError{Package: string(pgerr.Package), Name: "ctx", Reason: "is nil", Err: fencedstore.ErrNoFence}
+	}
 	if fs = r.Runner.Database.Fences(ctx); !fs.None() {
 		return fs, nil, pgerr.Package.CheckCall(ctx, op, fs.All...)
 	}
-	if !r.AllowUnfenced || ctx == nil {
+	if !r.AllowUnfenced {
 		return fs, nil, fencedstore.ErrNoFence
 	}
 	unguarded, ok := r.Runner.DB.(DBTX)
