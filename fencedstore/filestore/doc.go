@@ -5,6 +5,8 @@
 // claim removes the staging directories of older tenures, so the kernel fails their renames.
 // No lock is held between system calls: a stopped holder cannot block its successor.
 //
+// [Store.Forget] removes the records of finished resources, and [Store.Check] looks at the set-up.
+//
 // The store's records are in the subdirectory .fenced. docs/files.md has their layout and the
 // store's limits.
 package filestore

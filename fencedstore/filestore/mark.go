@@ -1,8 +1,7 @@
 package filestore
 
 import (
-	"crypto/sha256"
-	"encoding/hex"
+	"context"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -24,16 +23,28 @@ const (
 	listTries = 20
 )
 
-// mark is a resource's newest claim. It is stored as the name of an empty file.
+// The first field of a mark's name.
+const (
+	format1 = "1"
+	// formatForgotten is unknown to 0.2.0, whose claims would not revoke the trash directory.
+	formatForgotten = "forgotten"
+)
+
+// mark is a resource's newest claim. It is stored as the name of a file.
 type mark struct {
-	id     int64  // 0 before the first claim
-	holder string // guard.HolderHash
-	nonce  string // keeps a late copy of a claim from creating a revoked staging directory again
+	id        int64  // 0 before the first claim
+	holder    string // guard.HolderHash
+	nonce     string // keeps a late copy of a claim from creating a revoked staging directory again
+	forgotten bool   // Forget is removing the records
 }
 
-// name is 1.ID.HOLDER.NONCE.CRC, where 1 is the version of the format.
+// name is FORMAT.ID.HOLDER.NONCE.CRC.
 func (m mark) name() string {
-	s := "1." + strconv.FormatInt(m.id, 10) + "." + m.holder + "." + m.nonce
+	format := format1
+	if m.forgotten {
+		format = formatForgotten
+	}
+	s := format + "." + strconv.FormatInt(m.id, 10) + "." + m.holder + "." + m.nonce
 	return s + "." + strconv.FormatUint(uint64(crc32.ChecksumIEEE([]byte(s))), 16)
 }
 
@@ -43,28 +54,12 @@ func parseMark(name string) (mark, bool) {
 		return mark{}, false
 	}
 	id, err := strconv.ParseInt(fields[1], 10, 64)
-	m := mark{id: id, holder: fields[2], nonce: fields[3]}
+	m := mark{id: id, holder: fields[2], nonce: fields[3], forgotten: fields[0] == formatForgotten}
 	return m, err == nil && id >= 0 && m.name() == name
 }
 
 func (m mark) matches(f fencedstore.Fence) bool {
 	return m.id == f.ID && m.holder == guard.HolderHash(f)
-}
-
-// records is the path of one resource's directory, which holds its mark and staging directories.
-type records string
-
-func (s *Store) records(resource string) records {
-	sum := sha256.Sum256([]byte(resource))
-	return records(s.root + "/" + recordsName + "/" + hex.EncodeToString(sum[:]))
-}
-
-func (r records) markDir() string { return string(r) + "/mark" }
-
-func (r records) markFile(m mark) string { return r.markDir() + "/" + m.name() }
-
-func (r records) staging(m mark) string {
-	return string(r) + "/" + strconv.FormatInt(m.id, 10) + "." + m.nonce
 }
 
 // read returns the mark, which is zero for a resource that was never claimed.
@@ -91,11 +86,42 @@ func (r records) read() (mark, error) {
 	}
 }
 
+// admit returns the mark if f is the newest claim or could become it, and otherwise the refusal.
+// The floor is read after the mark, so it is current for as long as the mark has its name.
+func (r records) admit(f fencedstore.Fence) (mark, error) {
+	m, err := r.read()
+	switch {
+	case err != nil || m.matches(f):
+		return m, err
+	case m.id == 0 || m.forgotten:
+		floor, err := r.floor().read()
+		if newest := max(floor.id, m.id); err == nil && f.ID <= newest {
+			err = &fencedstore.StaleError{Fence: f, Newest: newest}
+		}
+		return m, err
+	case m.id >= f.ID:
+		return m, guard.Refusal(f, m.id)
+	}
+	return m, nil
+}
+
 // check returns the mark if f is the newest claim, and otherwise the refusal.
 func (r records) check(f fencedstore.Fence) (mark, error) {
-	m, err := r.read()
+	m, err := r.admit(f)
 	if err == nil && !m.matches(f) {
 		err = guard.Refusal(f, m.id)
 	}
 	return m, err
+}
+
+// swap is a compare-and-swap: names never repeat, so it returns fs.ErrNotExist if old is no
+// longer the mark. A Forget that has left old can no longer move r afterwards.
+func (r records) swap(ctx context.Context, old, next mark) error {
+	if old.forgotten {
+		if err := removeDir(ctx, r.trash(old)); err != nil {
+			return err
+		}
+	}
+	preserve(r.markFile(old))
+	return os.Rename(r.markFile(old), r.markFile(next))
 }

@@ -44,8 +44,10 @@ func splitName(name string) (dirs []string, base string, err error) {
 // isReserved ignores case, as some directories do.
 func isReserved(elem string) bool { return strings.EqualFold(elem, recordsName) }
 
+type dirOpener func(parent *os.File, name string) (*os.File, error)
+
 // walk opens the directory that dirs name, one element at a time.
-func (s *Store) walk(dirs []string, open func(*os.File, string) (*os.File, error)) (*os.File, error) {
+func (s *Store) walk(dirs []string, open dirOpener) (*os.File, error) {
 	dir, err := openDir(nil, s.root)
 	if err != nil {
 		return nil, err
@@ -64,38 +66,65 @@ func (s *Store) walk(dirs []string, open func(*os.File, string) (*os.File, error
 	return dir, nil
 }
 
-func (s *Store) openOrCreateDir(parent *os.File, name string) (*os.File, error) {
-	if dir, err := openDir(parent, name); !errors.Is(err, fs.ErrNotExist) {
-		return dir, err
+// openOwnDir refuses the root of another store, whose marks this store does not see.
+func openOwnDir(parent *os.File, name string) (*os.File, error) {
+	dir, err := openDir(parent, name)
+	if err != nil {
+		return nil, err
 	}
+	if _, err = lstatAt(dir, recordsName); errors.Is(err, fs.ErrNotExist) {
+		return dir, nil
+	}
+	release(dir)
+	if err == nil {
+		err = invalid("name", fmt.Sprintf("is below %q, the root of another store: write it through that store", dir.Name()))
+	}
+	return nil, err
+}
+
+func (s *Store) createDir(parent *os.File, name string) (*os.File, error) {
 	if err := mkdirAt(parent, name, s.dirMode); err != nil && !errors.Is(err, fs.ErrExist) {
 		return nil, err
 	}
 	if err := parent.Sync(); err != nil {
 		return nil, err
 	}
-	return openDir(parent, name)
+	return openOwnDir(parent, name)
 }
 
 // target is the place of a file.
 type target struct {
-	dirs []string
+	dirs []string // those that exist
 	base string
 	dir  *os.File    // nil if it does not exist
-	info fs.FileInfo // nil if the file does not exist
+	file *os.File    // nil if it does not exist; opened by openPath
+	info fs.FileInfo // of file
 }
 
-func (t *target) close() { release(t.dir) }
+func (t *target) close() {
+	release(t.dir)
+	release(t.file)
+}
 
 // resolve finds a regular file, or a place for one. The caller closes the result.
-func (s *Store) resolve(name string) (*target, error) {
+func (s *Store) resolve(name string, open dirOpener) (*target, error) {
 	dirs, base, err := splitName(name)
 	if err != nil {
 		return nil, err
 	}
-	t := &target{dirs: dirs, base: base}
-	if t.dir, err = s.walk(dirs, openDir); err == nil {
-		t.info, err = lstatAt(t.dir, base)
+	t := &target{base: base}
+	t.dir, err = s.walk(dirs, func(parent *os.File, name string) (*os.File, error) {
+		dir, err := open(parent, name)
+		if err == nil {
+			t.dirs = append(t.dirs, name)
+		}
+		return dir, err
+	})
+	if err == nil {
+		t.file, err = openPath(t.dir, base)
+	}
+	if err == nil {
+		t.info, err = t.file.Stat()
 	}
 	if err == nil && !t.info.Mode().IsRegular() {
 		err = invalid("name", "is a directory, a symbolic link or a special file")
@@ -105,4 +134,13 @@ func (s *Store) resolve(name string) (*target, error) {
 		return nil, err
 	}
 	return t, nil
+}
+
+func lstatAt(dir *os.File, name string) (fs.FileInfo, error) {
+	f, err := openPath(dir, name)
+	if err != nil {
+		return nil, err
+	}
+	defer release(f)
+	return f.Stat()
 }

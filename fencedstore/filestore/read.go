@@ -12,7 +12,6 @@ import (
 	"syscall"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 )
 
 // ReadFile returns a file's contents. It needs no fence. A missing file matches both
@@ -22,10 +21,10 @@ import (
 // its sync. What ReadFile returns therefore survives a power loss.
 func (s *Store) ReadFile(ctx context.Context, name string) (_ []byte, err error) {
 	defer annotate(&err, "read", name)
-	if err := guard.ContextErr(ctx); err != nil {
+	if err := pkg.CheckContext(ctx); err != nil {
 		return nil, err
 	}
-	t, err := s.resolve(name)
+	t, err := s.resolve(name, openDir)
 	if err != nil {
 		return nil, err
 	}

@@ -2,14 +2,21 @@ package filestore
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
+	"sync/atomic"
+	"syscall"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 )
+
+const pkg guard.Package = "filestore"
 
 // ErrCorrupt says that a resource's records are damaged, or were written by a later release.
 // Facts: *[CorruptError].
@@ -35,7 +42,10 @@ type Options struct {
 	// FileMode is the permission of new files; the default is 0o666. A replaced file keeps its own.
 	FileMode fs.FileMode
 	// DirMode is the permission of new directories; the default is 0o777.
+	// The store's records are also open to all who can write the root.
 	DirMode fs.FileMode
+	// Logger gets the warnings of [Store.Check]. nil logs nothing.
+	Logger *slog.Logger
 }
 
 // Store fences the files below one directory. There is nothing to close. It is safe for
@@ -43,9 +53,16 @@ type Options struct {
 //
 // File names are relative to that directory, and separated by slashes. A name that leaves it,
 // passes through a symbolic link or has the element .fenced is a [fencedstore.ErrInvalidArgument].
+// So is a change below a directory that has its own .fenced: the root of another store.
+//
+// A file belongs to one resource, so a change is guarded only by the fence that it is given, and
+// not by other fences of its context.
 type Store struct {
 	root              string
 	fileMode, dirMode fs.FileMode
+	logger            *slog.Logger
+	// forgetFrom is the name in .fenced at which the next Forget resumes.
+	forgetFrom atomic.Pointer[string]
 	// step marks the points between system calls at which tests stop a caller.
 	step func(name string)
 }
@@ -73,13 +90,38 @@ func Open(dir string, opts *Options) (*Store, error) {
 		return nil, fmt.Errorf("filestore: open %q: %w", dir, err)
 	}
 	return &Store{
-		root: root, step: func(string) {},
+		root: root, step: func(string) {}, logger: opts.Logger,
 		fileMode: cmp.Or(opts.FileMode, 0o666), dirMode: cmp.Or(opts.DirMode, 0o777),
 	}, nil
 }
 
 func invalid(name, reason string) error {
-	return &fencedstore.ArgumentError{Package: "filestore", Name: name, Reason: reason, Err: fs.ErrInvalid}
+	return &fencedstore.ArgumentError{Package: string(pkg), Name: name, Reason: reason, Err: fs.ErrInvalid}
+}
+
+func checkCall(ctx context.Context, f fencedstore.Fence) error {
+	if err := f.Validate(); err != nil {
+		return err
+	}
+	return pkg.CheckContext(ctx)
+}
+
+// errUncertain marks an error after which a change may be in place.
+var errUncertain = errors.New("the change may be in place")
+
+func uncertain(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: %w", errUncertain, err)
+}
+
+// renameOutcome marks EIO, the only error after which POSIX lets a rename have had an effect.
+func renameOutcome(err error) error {
+	if errors.Is(err, syscall.EIO) {
+		return uncertain(err)
+	}
+	return err
 }
 
 func syncDirs(paths ...string) error {

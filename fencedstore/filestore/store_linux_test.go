@@ -8,10 +8,12 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"testing/fstest"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/storetest"
@@ -81,7 +83,47 @@ func TestConformance(t *testing.T) {
 			k, _ := s.(keyed)
 			return keyed{open(tb, k.root)}
 		},
+		NilContext: true,
+		ReadOnly:   readOnlyView,
+		Interrupt: func(tb testing.TB, s fencedstore.Store, meanwhile func()) fencedstore.Store {
+			tb.Helper()
+			k, _ := s.(keyed)
+			other := open(tb, k.root)
+			other.step = func(step string) {
+				if step == "renamed" {
+					meanwhile()
+				}
+			}
+			return keyed{other}
+		},
+		Forget: func(tb testing.TB, s fencedstore.Store) (int64, error) {
+			tb.Helper()
+			k, _ := s.(keyed)
+			age(tb, k.root, day)
+			return k.Forget(tb.Context(), time.Hour, nil)
+		},
+		Check: func(tb testing.TB, unsafe bool) error {
+			tb.Helper()
+			s := open(tb, tb.TempDir())
+			must(tb, os.Chmod(s.root, map[bool]fs.FileMode{false: 0o770, true: 0o777}[unsafe]))
+			if slices.Contains(findingNames(tb, s), "permissions") { // the others depend on the machine
+				return errors.New("permissions")
+			}
+			return s.Check(tb.Context())
+		},
 	})
+}
+
+// readOnlyView mounts the directory of s once more, read-only.
+func readOnlyView(tb testing.TB, s fencedstore.Store) (fencedstore.Store, func()) {
+	tb.Helper()
+	k, _ := s.(keyed)
+	at := testenv.NewDisk(tb, 1<<20).Path
+	must(tb, syscall.Mount(k.root, at, "", syscall.MS_BIND, ""))
+	must(tb, syscall.Mount("", at, "", syscall.MS_BIND|syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
+	view := open(tb, at)
+	wantErr(tb, view.Check(tb.Context()), syscall.EROFS)
+	return keyed{view}, func() { must(tb, syscall.Unmount(at, syscall.MNT_DETACH)) }
 }
 
 func TestOpenRefusesWhatItCannotFence(t *testing.T) {
@@ -164,6 +206,20 @@ func TestFullDiskKeepsTheOldFile(t *testing.T) {
 	must(t, s.WriteFile(ctx, fence(1), "file", []byte("new")))
 }
 
+func TestWriterEndsWithItsFunction(t *testing.T) {
+	t.Parallel()
+	s := seeded(t, t.TempDir())
+	var kept io.Writer
+	s.step = func(step string) {
+		if step == "renamed" {
+			_, err := io.WriteString(kept, "late")
+			wantErr(t, err, fs.ErrClosed)
+		}
+	}
+	must(t, s.WriteStream(t.Context(), fence(1), "file", func(w io.Writer) error { kept = w; return nil }))
+	wantFile(t, s, "file", "")
+}
+
 func TestReplacedFileKeepsItsMode(t *testing.T) {
 	t.Parallel()
 	s, err := Open(seeded(t, t.TempDir()).root, &Options{FileMode: 0o600})
@@ -211,8 +267,9 @@ func TestFormat1Opens(t *testing.T) {
 		".fenced/454349e422f05297191ead13e21d3db520e5abef52055e4964b82fb213f593a1/mark/1.41.aaa9402664f1a41f40ebbc52c9993eb6.NONCE.e6a7a7a6": {},
 	}))
 	wantErr(t, s.Claim(ctx, fence(40)), fencedstore.ErrStale)
-	wantErr(t, s.WriteFile(ctx, fence(41), "file", nil), ErrCorrupt)
+	must(t, s.WriteFile(ctx, fence(41), "file", nil))
 	must(t, s.Claim(ctx, fence(42)))
+	wantErr(t, s.WriteFile(ctx, fence(41), "file", nil), fencedstore.ErrStale)
 	must(t, s.WriteFile(ctx, fence(42), "file", nil))
 }
 
@@ -229,4 +286,37 @@ func FuzzNames(f *testing.F) {
 			t.Errorf("%q leads to %q", name, path)
 		}
 	})
+}
+
+func TestOuterStoreRefusesToWriteBelowAnotherRoot(t *testing.T) {
+	t.Parallel()
+	outer, ctx := seeded(t, t.TempDir()), t.Context()
+	must(t, os.MkdirAll(outer.root+"/a/reports", 0o777))
+	var inner *Store
+	wantErr(t, outer.WriteStream(ctx, fence(1), "a/reports/file", func(io.Writer) error {
+		inner = seeded(t, outer.root+"/a/reports")
+		return nil
+	}), fencedstore.ErrInvalidArgument)
+	for _, name := range []string{"a/reports/file", "a/reports/new/file"} {
+		wantErr(t, outer.WriteFile(ctx, fence(1), name, nil), fencedstore.ErrInvalidArgument)
+		wantErr(t, outer.Remove(ctx, fence(1), name), fencedstore.ErrInvalidArgument)
+	}
+	wantFile(t, inner, "file", "old")
+	_, err := outer.ReadFile(ctx, "a/reports/file")
+	must(t, errors.Join(err, outer.WriteFile(ctx, fence(1), "a/file", nil)))
+}
+
+func TestNilContextIsAnInvalidArgument(t *testing.T) {
+	t.Parallel()
+	s := seeded(t, t.TempDir())
+	var ctx context.Context
+	_, readErr := s.ReadFile(ctx, "file")
+	_, forgetErr := s.Forget(ctx, day, nil)
+	_, checkErr := s.CheckDurability(ctx)
+	for _, err := range []error{
+		forgetErr, checkErr, s.Check(ctx),
+		readErr, s.Claim(ctx, fence(2)), s.WriteFile(ctx, fence(1), "file", nil), s.Remove(ctx, fence(1), "file"),
+	} {
+		wantErr(t, err, fencedstore.ErrInvalidArgument)
+	}
 }

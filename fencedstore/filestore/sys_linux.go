@@ -5,14 +5,23 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"strconv"
 	"syscall"
+	"time"
+	"unsafe"
 )
 
 // Package syscall does not export these on every architecture.
 const (
-	atFDCWD = -100
-	oPath   = 0x200000
+	atFDCWD           = -100
+	atSymlinkNofollow = 0x100
+	atEaccess         = 0x200
+	atSymlinkFollow   = 0x400
+	oPath             = 0x200000
+	oTmpfile          = 0x400000 | syscall.O_DIRECTORY
 )
+
+const aclAttribute = "system.posix_acl_access"
 
 // checkFileSystem accepts the file systems on which one kernel orders all renames and removals.
 func checkFileSystem(dir string) error {
@@ -61,17 +70,106 @@ func openRead(dir *os.File, name string) (*os.File, error) {
 	return openAt(dir, name, syscall.O_NONBLOCK|syscall.O_NOCTTY, 0)
 }
 
-func createFile(path string, perm fs.FileMode) (*os.File, error) {
-	return openAt(nil, path, syscall.O_WRONLY|syscall.O_CREAT|syscall.O_EXCL, perm)
+// openWrite opens an existing file, and does not block on a named pipe.
+func openWrite(path string) (*os.File, error) {
+	return openAt(nil, path, syscall.O_WRONLY|syscall.O_NONBLOCK|syscall.O_NOCTTY, 0)
 }
 
-func lstatAt(dir *os.File, name string) (fs.FileInfo, error) {
-	f, err := openAt(dir, name, oPath, 0)
+// openPath needs no permission on the file, and gives only its metadata.
+func openPath(dir *os.File, name string) (*os.File, error) { return openAt(dir, name, oPath, 0) }
+
+func createFile(dir *os.File, name string, perm fs.FileMode) (*os.File, error) {
+	return openAt(dir, name, syscall.O_WRONLY|syscall.O_CREAT|syscall.O_EXCL, perm)
+}
+
+// createUnnamed creates a file that inherits from dir as any new file does, but has no name yet.
+func createUnnamed(dir *os.File, perm fs.FileMode) (*os.File, error) {
+	return openAt(dir, ".", syscall.O_WRONLY|oTmpfile, perm)
+}
+
+// linkUnnamed gives a name to the result of createUnnamed. It needs /proc.
+func linkUnnamed(f *os.File, path string) error {
+	cwd, from, to := atFDCWD, cString(procPath(f)), cString(path)
+	return retryEINTR(func() error {
+		_, _, errno := syscall.Syscall6(syscall.SYS_LINKAT,
+			uintptr(cwd), uintptr(unsafe.Pointer(from)), uintptr(cwd), uintptr(unsafe.Pointer(to)), atSymlinkFollow, 0)
+		return asError(errno)
+	})
+}
+
+func procPath(f *os.File) string { return "/proc/self/fd/" + strconv.Itoa(int(f.Fd())) }
+
+// setTimes sets the access and modification times, to the present if t is zero. Unlike os.Chtimes
+// it follows no symbolic link, and sets the present for anyone who can write the file.
+func setTimes(path string, t time.Time) error {
+	var times *[2]syscall.Timespec
+	if !t.IsZero() {
+		spec := syscall.NsecToTimespec(t.UnixNano())
+		times = &[2]syscall.Timespec{spec, spec}
+	}
+	cwd := atFDCWD
+	_, _, errno := syscall.Syscall6(syscall.SYS_UTIMENSAT,
+		uintptr(cwd), uintptr(unsafe.Pointer(cString(path))), uintptr(unsafe.Pointer(times)), atSymlinkNofollow, 0, 0)
+	return asError(errno)
+}
+
+// readACL goes by path, because fgetxattr refuses the descriptors of openPath.
+func readACL(f *os.File) (acl, error) {
+	value, err := getxattr(procPath(f), aclAttribute)
+	if errors.Is(err, fs.ErrNotExist) { // no /proc
+		value, err = getxattr(f.Name(), aclAttribute)
+	}
+	if errors.Is(err, syscall.ENODATA) || errors.Is(err, syscall.EOPNOTSUPP) {
+		return nil, nil
+	}
 	if err != nil {
 		return nil, err
 	}
-	defer release(f)
-	return f.Stat()
+	return parseACL(value)
+}
+
+func getxattr(path, name string) ([]byte, error) {
+	for size := 128; ; size *= 8 { // the kernel's limit is 64 KiB
+		value := make([]byte, size)
+		n, err := syscall.Getxattr(path, name, value)
+		if !errors.Is(err, syscall.ERANGE) {
+			return value[:max(n, 0)], err
+		}
+	}
+}
+
+// writeACL sets the ACL of f. The kernel takes one without entries as its removal.
+func writeACL(f *os.File, a acl) error {
+	value := a.encode()
+	_, _, errno := syscall.Syscall6(syscall.SYS_FSETXATTR,
+		f.Fd(), uintptr(unsafe.Pointer(cString(aclAttribute))), uintptr(unsafe.Pointer(&value[0])), uintptr(len(value)), 0, 0)
+	return asError(errno)
+}
+
+func inodeOf(info fs.FileInfo) inode {
+	st, _ := info.Sys().(*syscall.Stat_t)
+	return inode{
+		uid: int(st.Uid), gid: int(st.Gid), links: int(st.Nlink),
+		accessed: time.Unix(st.Atim.Unix()), changed: time.Unix(st.Ctim.Unix()),
+	}
+}
+
+// checkWritable returns why the caller cannot list dir and create files there.
+func checkWritable(dir string) error {
+	if err := syscall.Faccessat(atFDCWD, dir+"/.", 0o7, atEaccess); err != nil {
+		return &fs.PathError{Op: "access", Path: dir, Err: err}
+	}
+	return nil
+}
+
+// cString needs a string without NUL.
+func cString(s string) *byte { return &append([]byte(s), 0)[0] }
+
+func asError(errno syscall.Errno) error {
+	if errno == 0 {
+		return nil
+	}
+	return errno
 }
 
 func mkdirAt(dir *os.File, name string, perm fs.FileMode) error {

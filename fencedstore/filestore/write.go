@@ -1,7 +1,6 @@
 package filestore
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -13,6 +12,9 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 )
+
+// maxAttempts bounds how often a change starts again because something was deleted under it.
+const maxAttempts = 8
 
 // WriteFile is [Store.WriteStream] for data in memory.
 func (s *Store) WriteFile(ctx context.Context, f fencedstore.Fence, name string, data []byte) error {
@@ -26,135 +28,141 @@ func (s *Store) WriteFile(ctx context.Context, f fencedstore.Fence, name string,
 // claim. It creates missing directories, and returns once the file is on disk. w is unbuffered,
 // is not safe for concurrent use, and fails after ctx has ended.
 //
-// After [fencedstore.ErrUnknownOutcome] the new file is in place but may not survive a power
+// The file gets the owner, group, mode and ACL that [os.WriteFile] would leave, as far as the
+// caller may set them.
+//
+// After [fencedstore.ErrUnknownOutcome] the new file may be in place, but may not survive a power
 // loss. After any other error the old file is intact. A full disk matches syscall.ENOSPC.
-func (s *Store) WriteStream(ctx context.Context, f fencedstore.Fence, name string, fn func(w io.Writer) error) error {
+func (s *Store) WriteStream(ctx context.Context, f fencedstore.Fence, name string, fn func(w io.Writer) error) (err error) {
 	if fn == nil {
 		return invalid("fn", "is nil")
 	}
-	return s.change(ctx, f, "write", name, func(t *target, temp *os.File) error {
-		if t.info != nil {
-			if err := temp.Chmod(t.info.Mode().Perm()); err != nil {
-				return err
-			}
-		}
-		w := &writer{ctx: ctx, file: temp}
-		if err := fn(w); err != nil || w.err != nil {
-			return cmp.Or(err, w.err)
-		}
-		// Closed before the rename: a claim cannot revoke a descriptor.
-		if err := errors.Join(temp.Sync(), temp.Close(), guard.ContextErr(ctx)); err != nil {
-			return err
-		}
-		if err := s.createParents(f, t); err != nil {
-			return fencedstore.ReportWrite(ctx, err)
-		}
-		s.step("staged")
-		return renameAt(t.dir, temp.Name(), t.base)
-	})
-}
-
-// createParents cannot be fenced, so it comes last and after another check.
-func (s *Store) createParents(f fencedstore.Fence, t *target) (err error) {
-	if t.dir != nil {
-		return nil
-	}
-	if _, err = s.records(f.Resource).check(f); err == nil {
-		t.dir, err = s.walk(t.dirs, s.openOrCreateDir)
-	}
-	return err
-}
-
-// Remove deletes the file if f is the newest claim. A missing file is no error. Directories
-// are never removed. The errors are those of [Store.WriteStream].
-func (s *Store) Remove(ctx context.Context, f fencedstore.Fence, name string) error {
-	return s.change(ctx, f, "remove", name, func(t *target, temp *os.File) error {
-		if t.info == nil {
-			return nil
-		}
-		s.step("staged")
-		err := renameAt(t.dir, t.base, temp.Name()) // onto a file, so a directory cannot move
-		if errors.Is(err, fs.ErrNotExist) {
-			return fencedstore.ReportWrite(ctx, s.records(f.Resource).checkStaging(f))
-		}
+	defer annotate(&err, "write", name)
+	var file *stagedFile
+	if err := s.change(ctx, f, "write", name, func(t *target, staging string) (err error) {
+		file, err = s.stage(t, staging)
 		return err
-	})
-}
-
-// change checks f, gives rename a new file in f's staging directory, and syncs the result.
-func (s *Store) change(ctx context.Context, f fencedstore.Fence, op, name string, rename func(*target, *os.File) error) (err error) {
-	defer annotate(&err, op, name)
-	if err := guard.Ready(ctx, f); err != nil {
+	}); err != nil {
 		return err
 	}
-	t, err := s.resolve(name)
+	defer file.discard()
+	if err := file.fill(ctx, fn); err != nil {
+		return err
+	}
+	return s.attempt(ctx, f, "write", func() error { return s.publish(ctx, f, name, file) })
+}
+
+// publish renames file to name. It resolves name again, because a stream can take long.
+func (s *Store) publish(ctx context.Context, f fencedstore.Fence, name string, file *stagedFile) error {
+	var path []access
+	t, err := s.resolve(name, func(parent *os.File, name string) (*os.File, error) {
+		dir, err := s.openOrCreateDir(f, parent, name)
+		if err != nil {
+			return nil, err
+		}
+		a, err := readAccess(dir)
+		if err != nil {
+			release(dir)
+			return nil, err
+		}
+		path = append(path, a)
+		return dir, nil
+	})
 	if err != nil {
 		return err
 	}
 	defer t.close()
-	r := s.records(f.Resource)
-	m, err := r.check(f)
-	if err != nil {
-		return fencedstore.ReportWrite(ctx, err)
+	if t.dir == nil {
+		return fs.ErrNotExist
 	}
-	s.step("checked")
-	perm := s.fileMode
-	if t.info != nil {
-		perm = t.info.Mode().Perm()
-	}
-	temp, err := createFile(r.staging(m)+"/"+rand.Text(), perm)
-	if err == nil {
-		defer func() { _, _ = temp.Close(), os.Remove(temp.Name()) }()
-		err = rename(t, temp)
-	}
-	if errors.Is(err, fs.ErrNotExist) {
-		return cmp.Or(fencedstore.ReportWrite(ctx, r.checkStaging(f)), err)
-	}
-	if err != nil || t.dir == nil {
+	if err := errors.Join(file.seal(t, path), guard.ContextErr(ctx)); err != nil {
 		return err
+	}
+	s.step("staged")
+	if err := renameAt(t.dir, file.path, t.base); err != nil {
+		return renameOutcome(err)
 	}
 	s.step("renamed")
-	if err := t.dir.Sync(); err != nil {
-		return fencedstore.ReportWrite(ctx, &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: err})
-	}
-	return nil
+	return uncertain(errors.Join(file.reveal(), t.dir.Sync()))
 }
 
-// checkStaging explains an ENOENT. It returns nil if f's staging directory is not the cause.
-func (r records) checkStaging(f fencedstore.Fence) error {
-	m, err := r.check(f)
-	if err != nil {
+// openOrCreateDir checks f before it creates a directory, since that cannot be fenced.
+func (s *Store) openOrCreateDir(f fencedstore.Fence, parent *os.File, name string) (*os.File, error) {
+	if dir, err := openOwnDir(parent, name); !errors.Is(err, fs.ErrNotExist) {
+		return dir, err
+	}
+	if _, err := s.records(f.Resource).check(f); err != nil {
+		return nil, err
+	}
+	return s.createDir(parent, name)
+}
+
+// Remove deletes the file if f is the newest claim. A missing file is no error. Directories
+// are never removed. The errors are those of [Store.WriteStream].
+func (s *Store) Remove(ctx context.Context, f fencedstore.Fence, name string) (err error) {
+	defer annotate(&err, "remove", name)
+	return s.change(ctx, f, "remove", name, func(t *target, staging string) error {
+		if t.dir == nil {
+			return nil
+		}
+		if t.file == nil { // a predecessor may have removed it, and stopped before its sync
+			return t.dir.Sync()
+		}
+		temp, err := createFile(nil, staging+"/"+removePrefix+rand.Text(), 0o600)
+		if err != nil {
+			return err
+		}
+		defer func() { _, _ = temp.Close(), os.Remove(temp.Name()) }()
+		s.step("staged")
+		if err := renameAt(t.dir, t.base, temp.Name()); err != nil { // onto a file, so a directory cannot move
+			return renameOutcome(err)
+		}
+		s.step("renamed")
+		return uncertain(t.dir.Sync())
+	})
+}
+
+// change checks the arguments and f, and gives fn the place of name and f's staging directory.
+func (s *Store) change(ctx context.Context, f fencedstore.Fence, op, name string, fn func(t *target, staging string) error) error {
+	if err := checkCall(ctx, f); err != nil {
 		return err
 	}
-	if _, err := os.Lstat(r.staging(m)); !errors.Is(err, fs.ErrNotExist) {
-		return err
+	return s.attempt(ctx, f, op, func() error {
+		t, err := s.resolve(name, openOwnDir)
+		if err != nil {
+			return err
+		}
+		defer t.close()
+		staging, err := s.findStaging(ctx, f)
+		if err != nil {
+			return err
+		}
+		s.step("checked")
+		return fn(t, staging)
+	})
+}
+
+// attempt runs fn, and reports its result to the observers. A missing file or directory means
+// that f was revoked, or else that another program has deleted it: then fn runs again.
+func (s *Store) attempt(ctx context.Context, f fencedstore.Fence, op string, fn func() error) (err error) {
+	for range maxAttempts {
+		if err = fn(); errors.Is(err, errUncertain) {
+			err = &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: err}
+			break
+		}
+		if !errors.Is(err, fs.ErrNotExist) {
+			break
+		}
+		if _, refusal := s.records(f.Resource).check(f); refusal != nil {
+			err = refusal
+			break
+		}
 	}
-	if _, err := r.check(f); err != nil { // a claim came in between
-		return err
-	}
-	return &CorruptError{Path: string(r), Reason: "the staging directory is missing: claim a newer fence"}
+	return fencedstore.ReportWrite(ctx, err)
 }
 
 func annotate(err *error, op, name string) {
 	if *err != nil {
 		*err = fmt.Errorf("filestore: %s %.256q: %w", op, name, *err)
 	}
-}
-
-// writer keeps its first error, so that a caller who ignores it cannot publish a partial file.
-type writer struct {
-	ctx  context.Context
-	file *os.File
-	err  error
-}
-
-// Write implements io.Writer.
-func (w *writer) Write(p []byte) (n int, _ error) {
-	if w.err == nil {
-		w.err = guard.ContextErr(w.ctx)
-	}
-	if w.err == nil {
-		n, w.err = w.file.Write(p)
-	}
-	return n, w.err
 }

@@ -1,0 +1,159 @@
+package filestore
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"slices"
+	"syscall"
+	"time"
+)
+
+// Permission bits of one class of users.
+const (
+	mayRead   fs.FileMode = 4
+	maySearch fs.FileMode = 1
+)
+
+// inode is what [fs.FileInfo] leaves to each system.
+type inode struct {
+	uid, gid, links   int
+	accessed, changed time.Time
+}
+
+// access decides who can use a file or directory.
+type access struct {
+	uid, gid int
+	mode     fs.FileMode // with an ACL, the group's bits are its mask
+	acl      acl
+}
+
+func readAccess(f *os.File) (access, error) {
+	info, err := f.Stat()
+	if err != nil {
+		return access{}, err
+	}
+	node := inodeOf(info)
+	a := access{uid: node.uid, gid: node.gid, mode: info.Mode().Perm()}
+	if info.IsDir() {
+		a.mode |= info.Mode() & (fs.ModeSetgid | fs.ModeSticky)
+	}
+	a.acl, err = readACL(f)
+	return a, err
+}
+
+// apply gives a to f, which the caller owns. Where the caller may not set the group, the group
+// that f has gets no more than others. Where it may not set the owner, an ACL names the owner.
+func (a access) apply(f *os.File) error {
+	now, err := readAccess(f)
+	if err != nil {
+		return err
+	}
+	if now.gid != a.gid {
+		if err := f.Chown(-1, a.gid); isNotAllowed(err) {
+			a = a.withoutGroup()
+		} else if err != nil {
+			return err
+		}
+	}
+	if err := a.applyMode(f, now); err != nil || now.uid == a.uid {
+		return err
+	}
+	// The owner comes last, because only the owner may change the rest.
+	if err := f.Chown(a.uid, -1); !isNotAllowed(err) {
+		return err
+	}
+	if len(a.acl) == 0 || a.uid == 0 {
+		return nil
+	}
+	a.acl = a.acl.withUser(a.uid, a.mode>>6&7)
+	return a.applyMode(f, now)
+}
+
+// isNotAllowed includes EINVAL, the answer to an ID from outside the user namespace.
+func isNotAllowed(err error) bool {
+	return errors.Is(err, syscall.EPERM) || errors.Is(err, syscall.EINVAL)
+}
+
+func (a access) withoutGroup() access {
+	others := a.mode & 0o007
+	if len(a.acl) == 0 {
+		a.mode &^= 0o070 &^ (others << 3)
+	}
+	a.acl = a.acl.limitGroup(others)
+	return a
+}
+
+// applyMode sets the ACL and the mode of f, where they differ from now.
+func (a access) applyMode(f *os.File, now access) error {
+	if want := a.acl.withMode(a.mode); !slices.Equal(want, now.acl) {
+		err := writeACL(f, want)
+		if errors.Is(err, syscall.EINVAL) { // without its entries, the mask would go to the group
+			a.mode, err = a.mode&^0o070, writeACL(f, nil)
+		}
+		if err != nil {
+			return err
+		}
+	} else if a.mode == now.mode {
+		return nil
+	}
+	return f.Chmod(a.mode)
+}
+
+// sharedLike lets those who can write the directory parent write a too. That gives nothing away,
+// since they can already replace what is in parent, unless it is sticky.
+func (a access) sharedLike(parent access) access {
+	if parent.mode&fs.ModeSticky != 0 {
+		return a
+	}
+	a.uid = parent.uid
+	if parent.mode&0o020 != 0 {
+		a.gid, a.acl = parent.gid, parent.acl
+		a.mode |= parent.mode & 0o070
+	}
+	if parent.mode&0o002 != 0 {
+		a.mode |= parent.mode & 0o077
+	}
+	return a
+}
+
+// closedToReaders lets only those enter the directory a who can write it. Others can still list
+// it, so that their backups do not fail.
+func (a access) closedToReaders() access {
+	a.mode &^= 0o011 &^ (a.mode >> 1)
+	return a
+}
+
+// admits reports whether all who have perm on b can enter the directory a. In doubt it says no.
+func (a access) admits(b access, perm fs.FileMode) bool {
+	isClosed := func(e aclEntry) bool { return fs.FileMode(e.Perm)&maySearch == 0 }
+	switch {
+	case a.mode&0o111 == 0o111 && !slices.ContainsFunc(a.acl, isClosed):
+		return true
+	case b.mode&perm != 0:
+		return false
+	case b.mode&(perm<<3) != 0:
+		return a.gid == b.gid && a.mode&0o010 != 0 && slices.Equal(a.acl, b.acl)
+	default:
+		return b.uid == a.uid || b.uid == 0 || b.uid == os.Geteuid()
+	}
+}
+
+// writableLike returns the access of a file that only its owner can read, and that the other
+// writers of the directory dir can truncate.
+func (a access) writableLike(dir access) access {
+	// A group that the caller does not belong to could not be restored.
+	if dir.mode&0o022 == 0 || a.gid != dir.gid && a.gid != os.Getegid() {
+		return access{uid: a.uid, gid: a.gid, mode: 0o600}
+	}
+	return access{uid: a.uid, gid: dir.gid, mode: 0o600 | dir.mode&0o022, acl: dir.acl}
+}
+
+func accessAt(path string) (access, error) {
+	f, err := openPath(nil, path)
+	if err != nil {
+		return access{}, err
+	}
+	defer release(f)
+	return readAccess(f)
+}

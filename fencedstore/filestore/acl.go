@@ -1,0 +1,79 @@
+package filestore
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"io/fs"
+	"slices"
+)
+
+// The tags of ACL entries, in the order that the kernel requires.
+const (
+	tagOwner     = 0x01
+	tagNamedUser = 0x02
+	tagGroup     = 0x04
+	tagMask      = 0x10
+	tagOthers    = 0x20
+)
+
+const aclVersion = 2
+
+type aclEntry struct {
+	Tag, Perm uint16
+	ID        uint32
+}
+
+// acl is a POSIX access ACL. It is empty where the mode says everything. Methods return copies.
+type acl []aclEntry
+
+// parseACL reads the value of the extended attribute.
+func parseACL(value []byte) (acl, error) {
+	if len(value)%8 != 4 || binary.LittleEndian.Uint32(value) != aclVersion {
+		return nil, errors.New("the ACL has an unknown format")
+	}
+	entries := make(acl, len(value)/8)
+	_, err := binary.Decode(value[4:], binary.LittleEndian, entries)
+	return entries, err
+}
+
+func (a acl) encode() []byte {
+	value, _ := binary.Append(binary.LittleEndian.AppendUint32(nil, aclVersion), binary.LittleEndian, a) // entries have a fixed size
+	return value
+}
+
+// withMode changes the entries as chmod does.
+func (a acl) withMode(mode fs.FileMode) acl {
+	a = slices.Clone(a)
+	for i, e := range a {
+		switch e.Tag {
+		case tagOwner:
+			a[i].Perm = uint16(mode >> 6 & 7)
+		case tagMask:
+			a[i].Perm = uint16(mode >> 3 & 7)
+		case tagOthers:
+			a[i].Perm = uint16(mode & 7)
+		}
+	}
+	return a
+}
+
+// limitGroup leaves the file's group at most perm.
+func (a acl) limitGroup(perm fs.FileMode) acl {
+	a = slices.Clone(a)
+	for i, e := range a {
+		if e.Tag == tagGroup {
+			a[i].Perm &= uint16(perm)
+		}
+	}
+	return a
+}
+
+// withUser gives perm to uid.
+func (a acl) withUser(uid int, perm fs.FileMode) acl {
+	user := aclEntry{Tag: tagNamedUser, Perm: uint16(perm), ID: uint32(uid)}
+	a = slices.DeleteFunc(slices.Clone(a), func(e aclEntry) bool { return e.Tag == user.Tag && e.ID == user.ID })
+	a = append(a, user)
+	slices.SortFunc(a, func(x, y aclEntry) int { return cmp.Or(cmp.Compare(x.Tag, y.Tag), cmp.Compare(x.ID, y.ID)) })
+	return a
+}

@@ -1,0 +1,139 @@
+package filestore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// Check reports whether the caller can claim here: the root is on a supported file system
+// ([errors.ErrUnsupported]), the records can be written ([fs.ErrPermission], syscall.EROFS), and
+// the floor is intact ([ErrCorrupt]). It does not read the records of each resource. Check changes
+// nothing; call it at start-up. What [Store.CheckDurability] finds goes to Options.Logger, and is
+// no error.
+func (s *Store) Check(ctx context.Context) error {
+	if err := pkg.CheckContext(ctx); err != nil {
+		return err
+	}
+	err := checkWritable(s.recordsDir())
+	if errors.Is(err, fs.ErrNotExist) {
+		err = checkWritable(s.root)
+	} else if errors.Is(err, fs.ErrPermission) {
+		err = fmt.Errorf("%w; give it and all below it the owner, group and write permissions of the root", err)
+	}
+	_, floorErr := s.records("").floor().read()
+	if err := cmp.Or(checkFileSystem(s.root), err, floorErr); err != nil {
+		return fmt.Errorf("filestore: check %q: %w", s.root, err)
+	}
+	if s.logger == nil {
+		return nil
+	}
+	findings, err := s.CheckDurability(ctx)
+	if err != nil {
+		s.logger.WarnContext(ctx, "filestore: cannot tell whether claims are durable", slog.Any("err", err))
+	}
+	for _, f := range findings {
+		s.logger.WarnContext(ctx, "filestore: "+f.Text, slog.String("name", f.Name), slog.String("advice", f.Advice))
+	}
+	return nil
+}
+
+// Finding is a warning of [Store.CheckDurability].
+type Finding struct {
+	// Name is what was looked at, in a word that never changes: persistence, permissions or nesting.
+	Name string
+	// Text states the finding, Advice what to do about it.
+	Text, Advice string
+}
+
+// CheckDurability returns the settings with which the store can lose or miss a claim, and so let
+// an older holder in again: a file system that keeps nothing or does not flush, records that every
+// user can delete, and a root inside that of another store. It cannot see a disk that ignores
+// flushes. An error means that a setting could not be read; the other findings come with it.
+func (s *Store) CheckDurability(ctx context.Context) ([]Finding, error) {
+	if err := pkg.CheckContext(ctx); err != nil {
+		return nil, err
+	}
+	root, err := os.Stat(s.root)
+	if err != nil {
+		return nil, fmt.Errorf("filestore: check: %w", err)
+	}
+	mounts, err := os.ReadFile("/proc/self/mountinfo")
+	if err != nil {
+		err = fmt.Errorf("filestore: check: %w", err)
+	}
+	return slices.Concat(findMount(string(mounts), s.root).findings(), s.permissionFindings(root), s.nestingFindings()), err
+}
+
+func (s *Store) permissionFindings(root fs.FileInfo) []Finding {
+	isOpen := func(info fs.FileInfo) bool { return info.Mode()&0o002 != 0 && info.Mode()&fs.ModeSticky == 0 }
+	if records, err := os.Stat(s.recordsDir()); !isOpen(root) && (err != nil || !isOpen(records)) {
+		return nil
+	}
+	return []Finding{{
+		Name: "permissions", Text: "every user who can reach the root can delete its marks",
+		Advice: "take the write permission of others from the root, and from " + recordsName + " and all below it",
+	}}
+}
+
+func (s *Store) nestingFindings() []Finding {
+	for dir := s.root; dir != filepath.Dir(dir); {
+		dir = filepath.Dir(dir)
+		if _, err := os.Lstat(filepath.Join(dir, recordsName)); err == nil {
+			return []Finding{{
+				Name: "nesting", Text: fmt.Sprintf("the root is inside the store %q, which has marks of its own", dir),
+				Advice: "open one root in all programs; the outer store writes here until the first claim, and always in release 0.2.0",
+			}}
+		}
+	}
+	return nil
+}
+
+// mount is a line of /proc/self/mountinfo.
+type mount struct {
+	fsType  string
+	options []string // of the file system
+}
+
+// findMount returns the mount that path is on, or the zero mount.
+func findMount(mountinfo, path string) (found mount) {
+	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
+	longest := 0
+	for line := range strings.Lines(mountinfo) {
+		before, after, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " - ")
+		place, system := strings.Split(before, " "), strings.Split(after, " ")
+		if len(place) < 5 || len(system) < 3 {
+			continue
+		}
+		at := strings.TrimSuffix(unescape.Replace(place[4]), "/") + "/"
+		if strings.HasPrefix(path+"/", at) && len(at) >= longest {
+			found, longest = mount{fsType: system[0], options: strings.Split(system[2], ",")}, len(at)
+		}
+	}
+	return found
+}
+
+func (m mount) findings() []Finding {
+	persistence := func(text, advice string) []Finding {
+		return []Finding{{Name: "persistence", Text: text, Advice: advice}}
+	}
+	for _, option := range []string{"nobarrier", "barrier=0", "fsync_mode=nobarrier", "volatile", "fsync=volatile"} {
+		if slices.Contains(m.options, option) {
+			return persistence("the file system is mounted with "+option+", so a power loss can undo a claim", "mount it without that option")
+		}
+	}
+	switch m.fsType {
+	case "tmpfs":
+		return persistence("the root is on tmpfs, so a restart loses all marks", "use a disk, unless no holder outlives this machine's restart")
+	case "overlay":
+		return persistence("the root is on overlayfs, so a new container starts without marks", "use a volume")
+	}
+	return nil
+}

@@ -1,0 +1,136 @@
+package filestore
+
+import (
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+const day = 24 * time.Hour
+
+// age moves the access and modification times of everything below root into the past.
+func age(tb testing.TB, root string, by time.Duration) {
+	tb.Helper()
+	must(tb, filepath.Walk(root, func(path string, info fs.FileInfo, err error) error {
+		if err != nil {
+			return err
+		}
+		st, _ := info.Sys().(*syscall.Stat_t)
+		return os.Chtimes(path, time.Unix(st.Atim.Unix()).Add(-by), info.ModTime().Add(-by))
+	}))
+}
+
+func find(t *testing.T, root string, args ...string) {
+	t.Helper()
+	args = append(append([]string{root, "-mindepth", "1", "-ignore_readdir_race"}, args...), "-delete")
+	if out, err := exec.CommandContext(t.Context(), "find", args...).CombinedOutput(); err != nil {
+		t.Errorf("find: %v: %s", err, out)
+	}
+}
+
+// cleanUp does what retention jobs, tmpreaper and systemd-tmpfiles do.
+func cleanUp(t *testing.T, root string) {
+	t.Helper()
+	find(t, root, "-type", "f", "(", "-mtime", "+30", "-o", "-atime", "+30", ")")
+	find(t, root, "-empty")
+}
+
+func TestResourceSurvivesCleanUpJobs(t *testing.T) {
+	t.Parallel()
+	s, ctx := seeded(t, t.TempDir()), t.Context()
+	for id := int64(2); id < 10; id++ { // a yearly job
+		age(t, s.root, 365*day)
+		cleanUp(t, s.root)
+		must(t, s.Claim(ctx, fence(id)))
+		cleanUp(t, s.root)
+		must(t, s.WriteFile(ctx, fence(id), "file", []byte("new")))
+		wantErr(t, s.Claim(ctx, fence(id-1)), fencedstore.ErrStale)
+	}
+	for range 8 { // one long tenure
+		age(t, s.root, 365*day)
+		cleanUp(t, s.root)
+		must(t, s.WriteFile(ctx, fence(9), "file", []byte("new")))
+	}
+}
+
+func TestMarkOfTheLastReleaseSurvivesOnceItIsUsed(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	for _, use := range []func(*Store) error{
+		func(s *Store) error { return s.Claim(ctx, fence(2)) },
+		func(s *Store) error { return s.WriteFile(ctx, fence(1), "file", nil) },
+	} {
+		s := seeded(t, t.TempDir())
+		m, err := s.records("r").read()
+		must(t, err)
+		must(t, os.Truncate(s.records("r").markFile(m), 0))
+		must(t, os.Chtimes(s.records("r").markFile(m), time.Now(), time.Now()))
+		age(t, s.root, 40*day)
+		must(t, use(s))
+		cleanUp(t, s.root)
+		if after, err := s.records("r").read(); err != nil || after.id == 0 {
+			t.Errorf("got mark %d, %v, want it kept", after.id, err)
+		}
+	}
+}
+
+// Jobs that go by the change time see a long tenure as in use.
+func TestWriteTouchesAMarkThatIsAnHourOld(t *testing.T) {
+	t.Parallel()
+	s, later := seeded(t, t.TempDir()), time.Now().Add(2*time.Hour)
+	m, err := s.records("r").read()
+	must(t, err)
+	synctest.Test(t, func(t *testing.T) {
+		<-time.After(time.Until(later))
+		must(t, s.WriteFile(t.Context(), fence(1), "file", nil))
+	})
+	info, err := os.Stat(s.records("r").markFile(m))
+	if must(t, err); info.ModTime().Before(later.Add(markLife - time.Minute)) {
+		t.Errorf("got the time %v, want it set again", info.ModTime())
+	}
+}
+
+func TestCleanUpJobDuringACall(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	for _, at := range []string{"read", "prepared", "marked", "checked", "started", "staged"} {
+		s := open(t, t.TempDir())
+		must(t, os.Mkdir(s.root+"/empty", 0o777))
+		pending := true
+		s.step = func(step string) {
+			if step == at && pending {
+				pending = false
+				cleanUp(t, s.root)
+			}
+		}
+		must(t, s.Claim(ctx, fence(1)))
+		must(t, s.WriteStream(ctx, fence(1), "empty/file", func(w io.Writer) error {
+			s.step("started")
+			_, err := io.WriteString(w, "new")
+			return err
+		}))
+		wantFile(t, s, "empty/file", "new")
+		pending = true
+		must(t, s.Remove(ctx, fence(1), "empty/file"))
+		_, err := os.Stat(s.root + "/empty/file")
+		wantErr(t, err, fs.ErrNotExist)
+	}
+}
+
+func TestStaleHolderCannotReplaceItsStaging(t *testing.T) {
+	t.Parallel()
+	s, ctx := seeded(t, t.TempDir()), t.Context()
+	cleanUp(t, s.root)
+	resume := pauseAt(t, s, "prepared", func(s *Store) error { return s.WriteFile(ctx, fence(1), "file", nil) })
+	must(t, s.Claim(ctx, fence(2)))
+	wantErr(t, resume(), fencedstore.ErrStale)
+	wantFile(t, s, "file", "old")
+}

@@ -1,0 +1,234 @@
+package filestore
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+)
+
+// DefaultForgetMax is the default of [ForgetOptions].Max.
+const DefaultForgetMax = 1000
+
+const (
+	minClockID = 1_500_000_000_000_000 // microseconds from 1970 to 2017
+	maxFloor   = 1<<62 - 2             // package fencedlock issues one more ID
+)
+
+// ErrNumbering says that a fence cannot be forgotten because it does not come from a clock.
+// Nothing was forgotten. See [ForgetOptions].
+var ErrNumbering = errors.New("filestore: fence not numbered by a clock")
+
+// ForgetOptions change [Store.Forget]. A nil *ForgetOptions and the zero value mean the defaults.
+type ForgetOptions struct {
+	// Max is how many resources a call forgets at most. Zero means DefaultForgetMax.
+	Max int
+	// OneCounter says that fence IDs do not come from a clock but from one counter that numbers
+	// the tenures of all resources.
+	OneCounter bool
+}
+
+// Forget deletes the records of resources that were neither claimed nor written to for age, and
+// returns how many it deleted, also with an error. Their files stay. age is at least an hour.
+// Call it now and then, until it returns less than Max. It blocks no claim, even if it is stopped.
+//
+// Older holders stay locked out. All forgotten resources share one mark, the floor: the highest
+// fence that was forgotten. On a resource without a mark of its own, a fence that does not exceed
+// the floor is a *[fencedstore.StaleError] with the floor as Newest. That includes a forgotten
+// holder that is still at work: it has to acquire again.
+//
+// One floor works only if the fences of all resources grow together, as those of package
+// fencedlock do. Other fences, and those ahead of the clock, are an [ErrNumbering] unless
+// OneCounter is set. Damaged records are left alone, and reported as [ErrCorrupt] after the others
+// were forgotten. After any error, calling again does no harm.
+//
+// Release 0.2.0 does not know the floor. It refuses the writes of a forgotten holder, but accepts
+// its claim: call Forget only once no such program uses the directory.
+func (s *Store) Forget(ctx context.Context, age time.Duration, opts *ForgetOptions) (int64, error) {
+	opts = cmp.Or(opts, &ForgetOptions{})
+	switch {
+	case age < time.Hour:
+		return 0, invalid("age", fmt.Sprintf("is %v, less than an hour", age))
+	case opts.Max < 0:
+		return 0, invalid("Max", "is negative")
+	}
+	if err := pkg.CheckContext(ctx); err != nil {
+		return 0, err
+	}
+	n, err := s.forget(ctx, time.Now().Add(-age), opts)
+	if err != nil {
+		return n, fmt.Errorf("filestore: forget: %w", err)
+	}
+	return n, nil
+}
+
+// idleResource is a resource to forget, unless its mark changes.
+type idleResource struct {
+	records records
+	mark    mark
+}
+
+func (s *Store) forget(ctx context.Context, before time.Time, opts *ForgetOptions) (n int64, _ error) {
+	idle, skipped := s.findIdle(ctx, before, cmp.Or(opts.Max, DefaultForgetMax))
+	if len(idle) == 0 {
+		return 0, skipped
+	}
+	var highest int64
+	for _, res := range idle {
+		id := res.mark.id
+		if id > maxFloor || id != 0 && !opts.OneCounter && (id < minClockID || id > time.Now().UnixMicro()) {
+			return 0, fmt.Errorf("%w: %d in %q; see ForgetOptions.OneCounter", ErrNumbering, id, res.records)
+		}
+		highest = max(highest, id)
+	}
+	if err := s.raiseFloor(ctx, idle[0].records.floor(), highest); err != nil {
+		return 0, err
+	}
+	s.step("floored")
+	for _, res := range idle {
+		if err := guard.ContextErr(ctx); err != nil {
+			return n, err
+		}
+		if err := s.removeRecords(ctx, res.records, res.mark); err == nil {
+			n++
+		} else if !errors.Is(err, fs.ErrNotExist) { // or a claim or another Forget was first
+			skipped = cmp.Or(skipped, err)
+		}
+	}
+	return n, skipped
+}
+
+// findIdle returns up to limit resources that were last used before a time, and the first error.
+// It resumes where the last call stopped, and deletes what dead processes have left on its way.
+func (s *Store) findIdle(ctx context.Context, before time.Time, limit int) (idle []idleResource, first error) {
+	names, err := listDir(s.recordsDir())
+	if errors.Is(err, fs.ErrNotExist) {
+		_, err = os.Stat(s.root)
+	}
+	if err != nil {
+		return nil, err
+	}
+	slices.Sort(names)
+	if from := s.forgetFrom.Load(); from != nil {
+		i, _ := slices.BinarySearch(names, *from)
+		names = slices.Concat(names[i:], names[:i])
+	}
+	for _, name := range names {
+		if err := guard.ContextErr(ctx); err != nil {
+			return nil, err
+		}
+		var err error
+		if r := records(s.recordsDir() + "/" + name); len(name) == 2*sha256.Size {
+			var m mark
+			if m, err = r.read(); err == nil && (m.forgotten || isIdle(string(r), before)) {
+				idle = append(idle, idleResource{r, m})
+			}
+		} else if strings.HasPrefix(name, draftPrefix) || strings.HasPrefix(name, trashPrefix) {
+			err = removeLeftover(ctx, r, before)
+		}
+		if first = cmp.Or(first, err); len(idle) == limit {
+			s.forgetFrom.Store(&name)
+			break
+		}
+	}
+	return idle, first
+}
+
+// isIdle reports whether nothing below dir was modified since a time. Marks, whose times are in
+// the future, count by their directory. What cannot be read counts as in use.
+func isIdle(dir string, since time.Time) bool {
+	errInUse := errors.New("in use")
+	return filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+		if err != nil || path == dir { // a deleted staging directory is no use
+			return err
+		}
+		if info, err := e.Info(); err != nil || !info.ModTime().Before(since) {
+			return errInUse
+		}
+		if e.IsDir() && e.Name() == "mark" {
+			return fs.SkipDir
+		}
+		return nil
+	}) == nil
+}
+
+// removeLeftover deletes an old draft or trash directory. A draft is renamed first, so that its
+// creator cannot publish half of it.
+func removeLeftover(ctx context.Context, r records, before time.Time) error {
+	path := string(r)
+	info, err := os.Lstat(path)
+	if err == nil && info.ModTime().Before(before) {
+		if strings.HasPrefix(info.Name(), draftPrefix) {
+			path = r.trash(mark{nonce: rand.Text()})
+			err = os.Rename(string(r), path)
+		}
+		err = cmp.Or(err, removeDir(ctx, path))
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+// raiseFloor makes sure that the floor on disk is at least id.
+func (s *Store) raiseFloor(ctx context.Context, floor records, id int64) error {
+	for id > 0 {
+		old, err := floor.read()
+		if err := cmp.Or(err, guard.ContextErr(ctx)); err != nil {
+			return err
+		}
+		switch {
+		case old.id >= id:
+			preserve(floor.markFile(old))
+			return syncDirs(floor.markDir(), floor.parent())
+		case old == mark{}:
+			err = s.createRecords(floor)
+		default:
+			if err = floor.swap(ctx, old, mark{id: id, nonce: rand.Text()}); errors.Is(err, fs.ErrNotExist) {
+				continue
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// removeRecords deletes r, or returns fs.ErrNotExist if old is no longer its mark. It is fenced
+// like a write: r moves into a trash directory that the mark names, and that a claim removes.
+func (s *Store) removeRecords(ctx context.Context, r records, old mark) error {
+	next := mark{id: old.id, nonce: rand.Text(), forgotten: true}
+	trash := r.trash(next)
+	defer func() { _ = os.Remove(trash) }()
+	if err := s.mkdirShared(trash, nil); err != nil {
+		return err
+	}
+	if err := r.swap(ctx, old, next); err != nil {
+		return err
+	}
+	s.step("forgotten")
+	// Before the move, after which no claim would find the staging directories.
+	if err := r.revokeUpTo(ctx, old.id); err != nil {
+		return err
+	}
+	s.step("emptied")
+	if err := os.Rename(string(r), trash+"/records"); err != nil {
+		return err
+	}
+	s.step("moved")
+	if err := syncDirs(r.parent()); err != nil {
+		return err
+	}
+	return removeDir(ctx, trash)
+}

@@ -1,0 +1,180 @@
+package filestore
+
+import (
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"time"
+)
+
+// Names in the directory recordsName, beside those of resources.
+const (
+	floorName   = "floor"
+	draftPrefix = "new."
+	trashPrefix = "trash."
+)
+
+// markLife is how far a mark's times are set ahead.
+const markLife = 5 * 365 * 24 * time.Hour
+
+// records is the path of one resource's directory, which holds its mark and staging directories.
+type records string
+
+func (s *Store) recordsDir() string { return s.root + "/" + recordsName }
+
+func (s *Store) records(resource string) records {
+	sum := sha256.Sum256([]byte(resource))
+	return records(s.recordsDir() + "/" + hex.EncodeToString(sum[:]))
+}
+
+// floor has the highest ID that was forgotten as its mark.
+func (r records) floor() records { return records(r.parent() + "/" + floorName) }
+
+func (r records) parent() string { return filepath.Dir(string(r)) }
+
+func (r records) markDir() string { return string(r) + "/mark" }
+
+func (r records) markFile(m mark) string { return r.markDir() + "/" + m.name() }
+
+func (r records) staging(m mark) string {
+	return string(r) + "/" + strconv.FormatInt(m.id, 10) + "." + m.nonce
+}
+
+// trash is where the Forget that wrote m moves r.
+func (r records) trash(m mark) string { return r.parent() + "/" + trashPrefix + m.nonce }
+
+// createRecords creates r with a mark of ID 0, unless it exists. r is never empty, so only one
+// creator's rename succeeds. If a clean-up job interferes, r is still missing afterwards.
+func (s *Store) createRecords(r records) error {
+	if err := s.createRecordsDir(); err != nil {
+		return err
+	}
+	draft := records(r.parent() + "/" + draftPrefix + rand.Text())
+	defer func() { _ = os.RemoveAll(string(draft)) }()
+	err := s.createDraft(draft)
+	if err == nil {
+		err = os.Rename(string(draft), string(r))
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return syncDirs(r.parent(), s.root)
+}
+
+// createRecordsDir shares the directory before it has its name, because all records follow it.
+func (s *Store) createRecordsDir() error {
+	if _, err := os.Lstat(s.recordsDir()); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	draft := s.recordsDir() + "." + rand.Text()
+	defer func() { _ = os.Remove(draft) }()
+	err := s.mkdirShared(draft, nil)
+	if err == nil {
+		err = os.Rename(draft, s.recordsDir())
+	}
+	if errors.Is(err, fs.ErrExist) || errors.Is(err, fs.ErrNotExist) {
+		_, err = os.Stat(s.root)
+	}
+	return err
+}
+
+func (s *Store) createDraft(draft records) error {
+	for _, dir := range []string{string(draft), draft.markDir()} {
+		if err := s.mkdirShared(dir, nil); err != nil {
+			return err
+		}
+	}
+	// Renamed once it is preserved: a job that has seen it empty then deletes nothing.
+	empty := draft.markDir() + "/empty"
+	if err := createMarkFile(empty); err != nil {
+		return err
+	}
+	if err := os.Rename(empty, draft.markFile(mark{nonce: rand.Text()})); err != nil {
+		return err
+	}
+	return syncDirs(draft.markDir(), string(draft))
+}
+
+func createMarkFile(path string) error {
+	dir, err := accessAt(filepath.Dir(path))
+	if err != nil {
+		return err
+	}
+	f, err := createFile(nil, path, 0o600)
+	if err != nil {
+		return err
+	}
+	defer release(f)
+	dir.mode &= 0o666
+	if err := dir.apply(f); err != nil {
+		return err
+	}
+	preserve(path)
+	return f.Sync()
+}
+
+// preserve keeps clean-up jobs from deleting a mark, which they would as an empty file or as an
+// old file. It gets one sparse byte, and times in the future. Only its owner can set those; other
+// users set the present. The mark is valid either way, so errors are ignored.
+func preserve(markFile string) {
+	info, err := os.Lstat(markFile)
+	if err != nil || !info.Mode().IsRegular() {
+		return
+	}
+	now, node := time.Now(), inodeOf(info)
+	isOld := info.ModTime().Before(now.Add(markLife/2)) || node.accessed.Before(now) || now.Sub(node.changed) > time.Hour
+	if info.Size() == 0 {
+		if f, err := openWrite(markFile); err == nil {
+			_, _, isOld = f.Truncate(1), f.Close(), true
+		}
+	}
+	if isOld && setTimes(markFile, now.Add(markLife)) != nil && info.ModTime().Before(now) {
+		_ = setTimes(markFile, time.Time{})
+	}
+}
+
+// mkdirShared creates a directory for all who can write its parent, whatever the umask. adjust
+// may be nil.
+func (s *Store) mkdirShared(path string, adjust func(access) access) error {
+	parent, err := openDir(nil, filepath.Dir(path))
+	if err != nil {
+		return &fs.PathError{Op: "open", Path: filepath.Dir(path), Err: err}
+	}
+	defer release(parent)
+	name := filepath.Base(path)
+	if err = mkdirAt(parent, name, s.dirMode); err == nil {
+		err = share(parent, name, adjust)
+	}
+	if err != nil {
+		return &fs.PathError{Op: "mkdir", Path: path, Err: err}
+	}
+	return nil
+}
+
+func share(parent *os.File, name string, adjust func(access) access) error {
+	dir, err := openDir(parent, name)
+	if err != nil {
+		return err
+	}
+	defer release(dir)
+	if names, _ := dir.Readdirnames(1); len(names) > 0 {
+		return errors.New("another directory has taken its place")
+	}
+	above, parentErr := readAccess(parent)
+	a, err := readAccess(dir)
+	if err := errors.Join(parentErr, err); err != nil {
+		return err
+	}
+	if a = a.sharedLike(above); adjust != nil {
+		a = adjust(a)
+	}
+	return a.apply(dir)
+}

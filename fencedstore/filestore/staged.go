@@ -1,0 +1,204 @@
+package filestore
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+)
+
+// stagedFile is an unfinished file in a staging directory. Only its owner can read it.
+type stagedFile struct {
+	file    *os.File
+	path    string
+	staging access
+	final   access // what it has once it is published
+	gid     int    // the group that it was created with
+	hidden  bool   // it gets final only after its rename
+}
+
+// stage creates the file that will replace t.
+func (s *Store) stage(t *target, staging string) (_ *stagedFile, err error) {
+	f := &stagedFile{path: staging + "/" + writePrefix + rand.Text()}
+	if f.staging, err = accessAt(staging); err != nil {
+		return nil, err
+	}
+	if t.file != nil {
+		if f.final, err = readAccess(t.file); err != nil {
+			return nil, err
+		}
+	}
+	if t.file != nil && f.final.gid == os.Getegid() { // it needs nothing from its directory
+		err = f.createInStaging()
+	} else {
+		err = s.createInheriting(f, t)
+	}
+	if err != nil {
+		f.discard()
+		return nil, err
+	}
+	return f, nil
+}
+
+func (f *stagedFile) createInStaging() (err error) {
+	if f.file, err = createFile(nil, f.path, 0o600); err == nil {
+		_, err = f.prepare()
+	}
+	return err
+}
+
+// createInheriting creates f in the nearest directory of t that exists, and moves it to its path.
+// The kernel thus applies the umask, the default ACL, and a setgid directory's group, which the
+// caller may be unable to set.
+func (s *Store) createInheriting(f *stagedFile, t *target) error {
+	dir, err := s.walk(t.dirs, openDir)
+	if err != nil {
+		return err
+	}
+	defer release(dir)
+	perm := s.fileMode
+	if t.file != nil {
+		perm = 0o600
+	}
+	inherited, err := f.createUnnamed(dir, perm)
+	if err != nil {
+		f.discard()
+		if _, err := os.Lstat(filepath.Dir(f.path)); err != nil { // a revoked holder leaves dir alone
+			return err
+		}
+		inherited, err = f.createNamed(dir, perm)
+	}
+	if t.file == nil {
+		f.final = inherited
+	}
+	return err
+}
+
+func (f *stagedFile) createUnnamed(dir *os.File, perm fs.FileMode) (inherited access, err error) {
+	if f.file, err = createUnnamed(dir, perm); err != nil {
+		return access{}, err
+	}
+	if inherited, err = f.prepare(); err != nil {
+		return access{}, err
+	}
+	return inherited, linkUnnamed(f.file, f.path)
+}
+
+// createNamed is for systems without O_TMPFILE or /proc. dir briefly shows the file, without data.
+func (f *stagedFile) createNamed(dir *os.File, perm fs.FileMode) (inherited access, err error) {
+	name := recordsName + "." + rand.Text()
+	if f.file, err = createFile(dir, name, perm); err != nil {
+		return access{}, err
+	}
+	if inherited, err = f.prepare(); err == nil {
+		err = renameAt(dir, name, f.path)
+	}
+	if err != nil {
+		_ = os.Remove(f.file.Name())
+	}
+	return inherited, err
+}
+
+// prepare makes the new file private, and returns the access that it was created with. The file
+// gets a sparse byte, so that clean-up jobs do not delete it as empty.
+func (f *stagedFile) prepare() (access, error) {
+	inherited, err := readAccess(f.file)
+	if err != nil {
+		return access{}, err
+	}
+	f.gid = inherited.gid
+	return inherited, errors.Join(inherited.writableLike(f.staging).apply(f.file), f.file.Truncate(1))
+}
+
+// fill lets fn write the file. A claim cannot revoke a descriptor, so the writer ends with fn.
+func (f *stagedFile) fill(ctx context.Context, fn func(io.Writer) error) error {
+	w := &writer{ctx: ctx, file: f.file}
+	defer func() { _, _ = w.close() }()
+	if err := fn(w); err != nil {
+		return err
+	}
+	written, err := w.close()
+	if err == nil && written == 0 {
+		err = f.file.Truncate(0)
+	}
+	return cmp.Or(err, guard.ContextErr(ctx))
+}
+
+// seal gives the file its final access and syncs it. path has the directories between the root
+// and t. If one of them keeps out a user who could now read the file in the staging directory,
+// the file stays private until reveal.
+func (f *stagedFile) seal(t *target, path []access) (err error) {
+	if t.file != nil {
+		if f.final, err = readAccess(t.file); err != nil {
+			return err
+		}
+	}
+	f.hidden = slices.ContainsFunc(path, func(dir access) bool {
+		return !dir.admits(f.staging, maySearch) && !dir.admits(f.final, mayRead)
+	})
+	if f.gid != f.staging.gid && f.final.gid != f.staging.gid {
+		_ = f.file.Chown(-1, f.gid) // the group that stays if the final one cannot be set
+	}
+	a := f.final
+	if f.hidden {
+		a.mode, a.acl = a.mode&0o700, nil
+	}
+	if err := a.apply(f.file); err != nil {
+		return err
+	}
+	return f.file.Sync()
+}
+
+// reveal completes seal after the rename.
+func (f *stagedFile) reveal() error {
+	if !f.hidden {
+		return nil
+	}
+	return errors.Join(f.final.apply(f.file), f.file.Sync())
+}
+
+// discard closes the file, and deletes it unless it was published.
+func (f *stagedFile) discard() { _, _ = f.file.Close(), os.Remove(f.path) }
+
+// writer keeps its first error, so that a caller who ignores it cannot publish a partial file.
+type writer struct {
+	ctx  context.Context
+	file *os.File
+
+	mu      sync.Mutex // keeps a goroutine that outlives fn from writing to the published file
+	written int64
+	err     error
+}
+
+// Write implements io.Writer.
+func (w *writer) Write(p []byte) (n int, _ error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.err != nil {
+		return 0, w.err
+	}
+	if w.err = guard.ContextErr(w.ctx); w.err == nil {
+		n, w.err = w.file.Write(p)
+		w.written += int64(n)
+	}
+	if w.err != nil {
+		_ = w.file.Truncate(0) // a caller that hangs from now on holds no space
+	}
+	return n, w.err
+}
+
+// close fails all later writes, and returns the result of the earlier ones.
+func (w *writer) close() (written int64, err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	err, w.err = w.err, fs.ErrClosed
+	return w.written, err
+}
