@@ -1,101 +1,131 @@
 package redisstore
 
 import (
+	"errors"
 	"fmt"
+	"slices"
+	"strconv"
 	"strings"
-
-	"github.com/redis/go-redis/v9"
 )
 
-// MaxArgs is the most words in one command. Redis's Lua cannot pass 8,000.
-const MaxArgs = 7900
+// commandSpec is what COMMAND INFO says of a command.
+type commandSpec struct {
+	arity int // the number of words; if negative, the least number
+	// grows is false for the writes that a full server accepts. A read grows by its receipt.
+	grows bool
+	// keys returns the words that are keys. A script must declare them, or it could fail halfway
+	// while a slot migrates.
+	keys func(words []any) []any
+}
 
-// keySpec says which words of a command are keys, as COMMAND INFO does.
-type keySpec struct{ first, last, step int }
-
-// keySpecs has the supported commands. A script must declare its keys, or it could fail halfway
-// while a slot migrates.
-var keySpecs = func() map[string]keySpec {
-	specs := make(map[string]keySpec)
-	for spec, names := range map[keySpec]string{
-		{1, 1, 1}: `append decr decrby getdel getex getset incr incrby incrbyfloat psetex set setbit setex setnx setrange
-			expire expireat persist pexpire pexpireat hdel hincrby hincrbyfloat hmset hset hsetnx
-			linsert lpop lpush lpushx lrem lset ltrim rpop rpush rpushx sadd spop srem geoadd pfadd
-			zadd zincrby zpopmax zpopmin zrem zremrangebylex zremrangebyrank zremrangebyscore
-			xack xadd xautoclaim xclaim xdel xtrim`,
-		{1, 2, 1}:       "copy lmove rename renamenx rpoplpush smove zrangestore",
-		{1, MaxArgs, 1}: "del pfmerge sdiffstore sinterstore sunionstore unlink",
-		{1, MaxArgs, 2}: "mset msetnx",
-		{2, 2, 1}:       "xgroup",
-	} {
-		for name := range strings.FieldsSeq(names) {
-			specs[name] = spec
+// commandSpecs has the supported commands. Below, each is NAME/ARITY, with a * unless it grows.
+var commandSpecs = func() map[string]commandSpec {
+	specs := make(map[string]commandSpec)
+	add := func(keys func([]any) []any, list string) {
+		for entry := range strings.FieldsSeq(list) {
+			entry, frees := strings.CutSuffix(entry, "*")
+			name, digits, _ := strings.Cut(entry, "/")
+			arity, _ := strconv.Atoi(digits)
+			specs[name] = commandSpec{arity, !frees, keys}
 		}
 	}
+	add(func(w []any) []any { return w[1:2] }, `
+		append/3 decr/2 decrby/3 get/2 getdel/2* getex/-2* getrange/4 getset/3 incr/2 incrby/3 incrbyfloat/3
+		psetex/4 set/-3 setex/4 setnx/3 setrange/4 strlen/2
+		bitcount/-2 bitfield/-2 bitpos/-3 getbit/3 setbit/4 geoadd/-5 pfadd/-2
+		expire/-3* expireat/-3* expiretime/2 persist/2* pexpire/-3* pexpireat/-3* pexpiretime/2 pttl/2 restore/-4 ttl/2 type/2
+		hdel/-3* hexists/3 hget/3 hgetall/2 hincrby/4 hincrbyfloat/4 hkeys/2 hlen/2 hmget/-3 hmset/-4 hset/-4 hsetnx/4 hvals/2
+		hexpire/-6 hexpireat/-6 hgetdel/-5* hgetex/-5 hpersist/-5* hpexpire/-6 hpexpireat/-6 hsetex/-6
+		lindex/3 linsert/5 llen/2 lpop/-2* lpos/-3 lpush/-3 lpushx/-3 lrange/4 lrem/4* lset/4 ltrim/4* rpop/-2* rpush/-3 rpushx/-3
+		sadd/-3 scard/2 sismember/3 smembers/2 smismember/-3 spop/-2* srem/-3*
+		zadd/-4 zcard/2 zcount/4 zincrby/4 zmscore/-3 zpopmax/-2* zpopmin/-2* zrange/-4 zrangebylex/-4 zrangebyscore/-4 zrank/-3
+		zrem/-3* zremrangebylex/4* zremrangebyrank/4* zremrangebyscore/4* zrevrange/-4 zrevrangebylex/-4 zrevrangebyscore/-4 zrevrank/-3 zscore/3
+		xack/-4* xadd/-5 xautoclaim/-6* xclaim/-6* xdel/-3* xlen/2 xrange/-4 xrevrange/-4 xsetid/-3 xtrim/-4*`)
+	add(func(w []any) []any { return w[1:3] },
+		"copy/-3 geosearchstore/-8 lmove/5 rename/3* renamenx/3* rpoplpush/3 smove/4* zrangestore/-5")
+	add(func(w []any) []any { return w[1:] },
+		"del/-2* exists/-2 mget/-2 pfcount/-2 pfmerge/-2 sdiff/-2 sdiffstore/-3 sinter/-2 sinterstore/-3 sunion/-2 sunionstore/-3 touch/-2 unlink/-2*")
+	add(func(w []any) []any { return w[2:] }, "bitop/-4")
+	add(func(w []any) []any { return w[2:3] },
+		"xgroup|create/-5 xgroup|createconsumer/5 xgroup|delconsumer/5* xgroup|destroy/4* xgroup|setid/-5*")
+	add(func(w []any) []any { return countedKeys(w[1:]) }, "lmpop/-4* zmpop/-4*")
+	add(func(w []any) []any { return slices.Concat(w[1:2], countedKeys(w[2:])) }, "zdiffstore/-4 zinterstore/-4 zunionstore/-4")
+	add(pairedKeys, "mset/-3 msetnx/-3")
+	add(streamKeys, "xreadgroup/-7*")
+	add(func([]any) []any { return nil }, "publish/3 spublish/3")
 	return specs
 }()
 
-// appendKeys checks cmd and appends its keys. keys[0] is the key of the mark.
-func (s *Store) appendKeys(keys []string, cmd redis.Cmder) ([]string, error) {
-	refuse := func(format string, args ...any) ([]string, error) {
-		return nil, pkg.Invalid(fmt.Sprintf("command %.40q", cmd.Name()), fmt.Sprintf(format, args...))
+// countedKeys returns the keys after their number in words[0]. Redis refuses a wrong number.
+func countedKeys(words []any) []any {
+	text, _ := wordText(words[0])
+	n, _ := strconv.Atoi(text)
+	return words[1 : 1+min(max(n, 0), len(words)-1)]
+}
+
+func pairedKeys(words []any) []any {
+	keys := make([]any, 0, len(words)/2)
+	for i := 1; i < len(words); i += 2 {
+		keys = append(keys, words[i])
 	}
-	words := cmd.Args()
-	spec, ok := keySpecs[cmd.Name()]
+	return keys
+}
+
+// streamKeys returns the first half of the words after STREAMS.
+func streamKeys(words []any) []any {
+	_, streams := cutStreams(words)
+	return streams[:len(streams)/2]
+}
+
+// cutStreams returns the words of an XREADGROUP between the consumer and STREAMS, and those after.
+func cutStreams(words []any) (options, streams []any) {
+	words = words[4:]
+	if i := slices.IndexFunc(words, isKeyword("streams")); i >= 0 {
+		return words[:i], words[i+1:]
+	}
+	return words, nil
+}
+
+func isKeyword(keywords ...string) func(word any) bool {
+	return func(word any) bool {
+		text, _ := wordText(word)
+		return slices.Contains(keywords, strings.ToLower(text))
+	}
+}
+
+// checkCommand finds what MULTI would refuse while it queues, and what a script cannot run. The
+// error's text completes a sentence about the command.
+func checkCommand(name string, words []any) (commandSpec, error) {
+	if name == "xgroup" && len(words) > 1 {
+		subcommand, _ := wordText(words[1])
+		name += "|" + strings.ToLower(subcommand)
+	}
+	spec, ok := commandSpecs[name]
 	switch {
 	case !ok:
-		return refuse("is not a supported write")
-	case len(words) <= spec.first || len(words) > MaxArgs:
-		return refuse("must have a key and at most %d words, but has %d", MaxArgs, len(words))
-	case resultSetter(cmd) == nil:
-		return refuse("has a result of type %T: queue it with Do", cmd)
+		return spec, errors.New("is not supported")
+	case spec.arity > 0 && len(words) != spec.arity:
+		return spec, fmt.Errorf("must have %d words, but has %d", spec.arity, len(words))
+	case len(words) < -spec.arity:
+		return spec, fmt.Errorf("must have at least %d words, but has %d", -spec.arity, len(words))
 	}
-	for i := spec.first; i <= spec.last && i < len(words); i += spec.step {
-		key, ok := words[i].(string)
-		switch {
-		case !ok:
-			return refuse("has a key of type %T, not string", words[i])
-		case strings.HasPrefix(key, s.prefix+"{"):
-			return refuse("would change the mark %q", key)
-		case s.cluster != nil && hashTag(key) != hashTag(keys[0]):
-			return refuse("has key %q, which lacks the resource's hash tag %q", key, "{"+hashTag(keys[0])+"}")
+	switch name {
+	case "xreadgroup":
+		if options, _ := cutStreams(words); slices.ContainsFunc(options, isKeyword("block")) {
+			return spec, errors.New("must not block: set XReadGroupArgs.Block to -1")
 		}
-		keys = append(keys, key)
+	case "bitfield":
+		if slices.ContainsFunc(words[2:], isWideField) {
+			return spec, errors.New("has a field of more than 53 bits, which a script would round")
+		}
 	}
-	return keys, nil
+	return spec, nil
 }
 
-// resultSetter returns a function that gives cmd its reply, or nil for an unsupported type.
-func resultSetter(cmd redis.Cmder) func(reply any) error {
-	switch c := cmd.(type) {
-	case *redis.Cmd:
-		return setter(c.SetVal, (*redis.Cmd).Result)
-	case *redis.StatusCmd:
-		return setter(c.SetVal, (*redis.Cmd).Text)
-	case *redis.StringCmd:
-		return setter(c.SetVal, (*redis.Cmd).Text)
-	case *redis.IntCmd:
-		return setter(c.SetVal, (*redis.Cmd).Int64)
-	case *redis.FloatCmd:
-		return setter(c.SetVal, (*redis.Cmd).Float64)
-	case *redis.StringSliceCmd:
-		return setter(c.SetVal, (*redis.Cmd).StringSlice)
-	case *redis.BoolCmd:
-		return func(reply any) error {
-			c.SetVal(reply == "OK" || reply == int64(1))
-			return nil
-		}
-	}
-	return nil
-}
-
-func setter[T any](set func(T), convert func(*redis.Cmd) (T, error)) func(any) error {
-	return func(reply any) error {
-		if reply == nil {
-			return redis.Nil
-		}
-		value, err := convert(redis.NewCmdResult(reply, nil))
-		set(value)
-		return err
-	}
+// isWideField reports whether word is a type of BITFIELD, such as u63, that exceeds Lua's numbers.
+func isWideField(word any) bool {
+	text, _ := wordText(word)
+	digits := strings.TrimLeft(text, "iuIU")
+	bits, _ := strconv.Atoi(digits)
+	return digits != text && bits > 53
 }

@@ -1,4 +1,4 @@
-// Package redisstore fences data that is kept in Redis. One script checks the fence and runs the
+// Package redisstore fences data that is kept in Redis. One script checks the fences and runs the
 // commands, in one round trip, on a single server, Sentinel or Cluster.
 //
 // Its guarantee is weaker than that of the other stores. Redis replicates asynchronously, so a

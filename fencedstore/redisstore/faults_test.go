@@ -20,22 +20,32 @@ import (
 
 // loseFirstReply returns a dialer that drops the reply to the first EVALSHA, and then calls lost.
 func loseFirstReply(lost func(request []byte)) func(context.Context, string, string) (net.Conn, error) {
-	var done atomic.Bool
+	return loseReplies(func(n int32) bool { return n == 1 }, lost)
+}
+
+// loseEveryOtherReply returns a dialer under which each EVALSHA is sent twice.
+func loseEveryOtherReply() func(context.Context, string, string) (net.Conn, error) {
+	return loseReplies(func(n int32) bool { return n%2 == 1 }, func([]byte) {})
+}
+
+// loseReplies counts the EVALSHAs from 1, and drops the replies that lose selects.
+func loseReplies(lose func(n int32) bool, lost func(request []byte)) func(context.Context, string, string) (net.Conn, error) {
+	var sent atomic.Int32
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, network, addr)
-		return &lossyConn{Conn: conn, done: &done, lost: lost}, err
+		return &lossyConn{Conn: conn, loseNext: func() bool { return lose(sent.Add(1)) }, lost: lost}, err
 	}
 }
 
 type lossyConn struct {
 	net.Conn
-	done    *atomic.Bool
-	lost    func([]byte)
-	request []byte
+	loseNext func() bool
+	lost     func([]byte)
+	request  []byte
 }
 
 func (c *lossyConn) Write(p []byte) (int, error) {
-	if bytes.Contains(p, []byte("evalsha")) && !c.done.Swap(true) {
+	if bytes.Contains(p, []byte("evalsha")) && c.loseNext() {
 		c.request = bytes.Clone(p)
 	}
 	return c.Conn.Write(p)
@@ -68,7 +78,7 @@ func TestRetryAppliesOnce(t *testing.T) {
 	wantErr(t, errors.Join(err, late.Close()), nil)
 	wantValue(t, s, "n", "11")
 
-	for i, want := range []int64{2, 1} { // the receipt outlives a repeated claim, but no newer one
+	for i, want := range []int64{3, 2} { // beside the mark and its time, the receipt outlives a repeated claim, but no newer one
 		wantErr(t, s.Claim(ctx, fence(int64(i+1))), nil)
 		if got := s.client.HLen(ctx, s.markKey("r")).Val(); got != want {
 			t.Errorf("got %d fields, want %d", got, want)
@@ -104,6 +114,85 @@ func TestFullServerIsADefiniteFailure(t *testing.T) {
 	wantValue(t, s, "n", "1")
 }
 
+func TestFullServerRefusesGrowthAfterADelete(t *testing.T) {
+	t.Parallel()
+	server, ctx := testenv.NewRedis(t), t.Context()
+	s := claimed(t, server)
+	server.Do(t, "RPUSH", "jobs", "a", "b")
+	server.Do(t, "CONFIG", "SET", "maxmemory", "1")
+	err := s.Pipelined(ctx, fence(1), func(p redis.Pipeliner) error { p.Del(ctx, "jobs"); return p.HSet(ctx, "h", "f", "v").Err() })
+	wantRejected(t, err, "OOM")
+	wantRejected(t, s.Pipelined(ctx, fence(1), func(p redis.Pipeliner) error { return p.LRange(ctx, "jobs", 0, -1).Err() }), "OOM")
+	var job *redis.StringCmd // a list that only frees memory still runs
+	wantErr(t, s.Pipelined(ctx, fence(1), func(p redis.Pipeliner) error { job = p.LPop(ctx, "jobs"); return nil }), nil)
+	if job.Val() != "a" || server.Do(t, "EXISTS", "h") != int64(0) {
+		t.Errorf("the refused commands have run: got %v", job)
+	}
+}
+
+// wantRejected wants an error from Redis that says that nothing has happened.
+func wantRejected(t *testing.T, err error, code string) {
+	t.Helper()
+	if !redis.HasErrorPrefix(err, code) || errors.Is(err, fencedstore.ErrUnknownOutcome) || errors.Is(err, ErrCommand) {
+		t.Errorf("got %v, want a definite %s", err, code)
+	}
+}
+
+func TestRejectedRetriesAreADefiniteFailure(t *testing.T) {
+	t.Parallel()
+	host, port, _ := strings.Cut(testenv.NewRedis(t, "--repl-diskless-sync-delay", "3600").DirectAddr(), ":")
+	for code, commands := range map[string][][]string{
+		"READONLY":   {{"REPLICAOF", host, port}},
+		"MASTERDOWN": {{"CONFIG", "SET", "replica-serve-stale-data", "no"}, {"REPLICAOF", host, port}},
+		"NOREPLICAS": {{"CONFIG", "SET", "min-replicas-to-write", "1"}},
+		"NOPERM":     {{"ACL", "SETUSER", "default", "-evalsha"}},
+		"":           {{"ACL", "SETUSER", "default", "-hset"}},
+	} {
+		server, ctx := testenv.NewRedis(t), t.Context()
+		s := claimed(t, server)
+		for _, command := range commands {
+			server.Do(t, command...)
+		}
+		wantRejected(t, incr(ctx, s, fence(1), "n"), code)
+		wantRejected(t, s.Pipelined(ctx, fence(1), func(p redis.Pipeliner) error { return p.Del(ctx, "n").Err() }), code)
+		wantRejected(t, s.Claim(ctx, fence(2)), code)
+	}
+}
+
+func TestRejectionAfterALostReplyIsAnUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	for _, command := range [][]string{
+		{"CONFIG", "SET", "requirepass", "changed"}, // fails the next handshake
+		{"ACL", "SETUSER", "default", "-evalsha"},
+		{"SCRIPT", "FLUSH"},
+	} {
+		server, ctx := testenv.NewRedis(t), t.Context()
+		server.Do(t, "ACL", "SETUSER", "unaffected", "on", ">secret", "~*", "+@all")
+		direct := open(t, redis.NewClient(&redis.Options{Addr: server.Addr(), Username: "unaffected", Password: "secret"}), "")
+		wantErr(t, errors.Join(direct.Claim(ctx, fence(1)), incr(ctx, direct, fence(1), "n")), nil)
+		dial := loseFirstReply(func([]byte) {
+			wantErr(t, direct.Claim(ctx, fence(2)), nil)
+			server.Do(t, command...)
+		})
+		s := open(t, redis.NewClient(&redis.Options{Addr: server.Addr(), Dialer: dial, ClientName: "named"}), "")
+		wantErr(t, incr(ctx, s, fence(1), "n"), fencedstore.ErrUnknownOutcome)
+		wantValue(t, direct, "n", "2")
+	}
+}
+
+func TestDeniedCommandChangesNothing(t *testing.T) {
+	t.Parallel()
+	server, ctx := testenv.NewRedis(t), t.Context()
+	s := claimed(t, server)
+	server.Do(t, "ACL", "SETUSER", "default", "-sadd")
+	wantRejected(t, s.Pipelined(ctx, fence(1), func(p redis.Pipeliner) error { p.Incr(ctx, "n"); return p.SAdd(ctx, "s", 1).Err() }), "NOPERM")
+	wantValue(t, s, "n", "")
+	if info, _ := server.Do(t, "COMMAND", "INFO", "hpersist").([]any); info[0] == nil { // before Redis 7.4
+		wantRejected(t, s.Pipelined(ctx, fence(1), func(p redis.Pipeliner) error { p.Incr(ctx, "n"); return p.HPersist(ctx, "h", "f").Err() }), "the server cannot")
+		wantValue(t, s, "n", "")
+	}
+}
+
 func TestClaimEndsWithItsContext(t *testing.T) {
 	t.Parallel()
 	server := testenv.NewRedis(t)
@@ -112,7 +201,23 @@ func TestClaimEndsWithItsContext(t *testing.T) {
 	defer server.Proxy.Heal() // closing a go-redis 9.19 client waits for its handshake
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
-	wantErr(t, s.Claim(ctx, fence(1)), context.DeadlineExceeded)
+	err := s.Claim(ctx, fence(1))
+	if wantErr(t, err, context.DeadlineExceeded); errors.Is(err, fencedstore.ErrUnknownOutcome) {
+		t.Errorf("the handshake never ended, so nothing was sent: got %v", err)
+	}
+}
+
+func TestUnansweredClaimIsAnUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	server := testenv.NewRedis(t)
+	claimed(t, server)
+	ctx, cancel := context.WithCancel(t.Context())
+	returned := make(chan struct{})
+	defer close(returned)
+	s := open(t, redis.NewClient(&redis.Options{Addr: server.Addr(), Dialer: loseFirstReply(func([]byte) { cancel(); <-returned })}), "")
+	err := s.Claim(ctx, fence(2))
+	wantErr(t, err, fencedstore.ErrUnknownOutcome)
+	wantErr(t, err, context.Canceled)
 }
 
 // This is the documented limit of the store.

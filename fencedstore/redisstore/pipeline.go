@@ -9,14 +9,14 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 )
 
 // ErrCommand says that the fence was accepted and a command failed. Facts: *[CommandError].
 var ErrCommand = errors.New("redisstore: command failed")
 
 // CommandError is an [ErrCommand]. Redis has no rollback: the commands before the failed one
-// have taken effect. Those after it did not run.
+// have taken effect. Those after it did not run, unless Options.ContinueOnError is set: each
+// then has its own result, and the call returns the first error.
 type CommandError struct {
 	// Index counts the queued commands from 0.
 	Index int
@@ -36,19 +36,26 @@ func (e *CommandError) Unwrap() error { return e.Err }
 
 // Pipelined runs the commands that fn queues, in one step that no other client interrupts, if f
 // is the newest claim. Their results are set when it returns, as with go-redis's TxPipelined,
-// except that [redis.Nil] is an error of its command only. The client's timeouts apply.
+// except that [redis.Nil] is an error of its command only, and that a failed command stops the
+// rest unless Options.ContinueOnError is set. The client's timeouts apply.
 //
-// It takes non-blocking writes to strings, keys, hashes, lists, sets, sorted sets and streams, of
-// up to [MaxArgs] words each. On a Cluster all keys need the hash tag of f.Resource. Anything else
-// is a [fencedstore.ErrInvalidArgument], and nothing is sent. Read with the client itself.
+// If ctx carries f, its other fences guard the commands too. One whose lock did not claim it at
+// this store is skipped unless the store knows it or a newer one. To be guarded by f alone, pass
+// [fencedstore.WithoutFences].
+//
+// It takes non-blocking commands on strings, keys, hashes, lists, sets, sorted sets and streams,
+// and PUBLISH. On a Cluster all keys and guarding fences need the hash tag of f.Resource. Anything
+// else, such as a command with too few words, is a [fencedstore.ErrInvalidArgument], and no
+// command runs.
 //
 // go-redis's retries never apply the commands twice. Calling Pipelined again after a
-// [fencedstore.ErrUnknownOutcome] can.
+// [fencedstore.ErrUnknownOutcome] can. Any other error but an [ErrCommand] means that no command ran.
 func (s *Store) Pipelined(ctx context.Context, f fencedstore.Fence, fn func(p redis.Pipeliner) error) error {
 	if fn == nil {
 		return pkg.Invalid("fn", "is nil")
 	}
-	if err := guard.Ready(ctx, f); err != nil {
+	fences := s.fences(ctx, f)
+	if err := pkg.CheckCall(ctx, "write", fences.All...); err != nil {
 		return err
 	}
 	q := &queue{Pipeliner: s.client.Pipeline()}
@@ -57,17 +64,15 @@ func (s *Store) Pipelined(ctx context.Context, f fencedstore.Fence, fn func(p re
 	if err = cmp.Or(err, q.err); err != nil {
 		return failAll(cmds, err)
 	}
-	replies, err := s.exec(ctx, f, cmds)
+	b, err := newBatch(cmds, s.prefix)
+	if err != nil {
+		return failAll(cmds, err)
+	}
+	replies, err := s.exec(ctx, fences, b)
 	if err != nil {
 		return failAll(cmds, fencedstore.ReportWrite(ctx, err))
 	}
-	for i, cmd := range cmds {
-		if err, failed := replies[i].(error); failed {
-			return failAll(cmds[i:], &CommandError{Index: i, Err: err})
-		}
-		cmd.SetErr(resultSetter(cmd)(replies[i]))
-	}
-	return nil
+	return b.setResults(replies)
 }
 
 // failAll sets err on each command, and returns it.
@@ -76,31 +81,6 @@ func failAll(cmds []redis.Cmder, err error) error {
 		cmd.SetErr(err)
 	}
 	return err
-}
-
-// exec returns the replies up to the first that is an error.
-func (s *Store) exec(ctx context.Context, f fencedstore.Fence, cmds []redis.Cmder) ([]any, error) {
-	l := idleLanes.take()
-	defer idleLanes.put(l)
-	keys := append(make([]string, 0, 1+len(cmds)), s.markKey(f.Resource))
-	args := append(make([]any, 0, 4+6*len(cmds)), formatMark(f), l.id, l.seq)
-	for _, cmd := range cmds {
-		var err error
-		if keys, err = s.appendKeys(keys, cmd); err != nil {
-			return nil, err
-		}
-		args = append(append(args, len(cmd.Args()), cmd.Name()), cmd.Args()[1:]...)
-	}
-	reply, resent, err := execScript.run(ctx, s.client, f, keys, args)
-	if replies, ran := reply.([]any); ran || err != nil {
-		return replies, err
-	}
-	err = refusal(f, keys[0], fmt.Sprint(reply))
-	if resent {
-		cause := errors.New("it was sent again, and the copy was refused: " + err.Error())
-		return nil, &fencedstore.UnknownOutcomeError{Op: execScript.op, Fence: f, Err: cause}
-	}
-	return nil, err
 }
 
 // queue is a pipeline that cannot send its commands, which would bypass the guard.

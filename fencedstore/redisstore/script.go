@@ -4,62 +4,54 @@ import (
 	"context"
 	_ "embed"
 	"fmt"
-	"slices"
-	"sync/atomic"
 
 	"github.com/redis/go-redis/v9"
-
-	"github.com/fenced-go/fenced/fencedstore"
 )
 
 var (
+	//go:embed prelude.lua
+	preludeSource string
 	//go:embed claim.lua
 	claimSource string
 	//go:embed exec.lua
 	execSource string
+	//go:embed forget.lua
+	forgetSource string
 
-	claimScript = script{"claim", redis.NewScript(claimSource)}
-	execScript  = script{"write", redis.NewScript(execSource)}
+	claimScript  = newScript(claimSource)
+	execScript   = newScript(execSource)
+	forgetScript = newScript(forgetSource)
 )
 
-type script struct {
-	op  string
-	lua *redis.Script
+type script struct{ source, digest string }
+
+func newScript(body string) script {
+	source := preludeSource + body
+	return script{source, redis.NewScript(source).Hash()}
 }
 
-// rejections are the errors with which Redis answers before a script has changed anything.
-var rejections = []string{
-	"BUSY", "CLUSTERDOWN", "CROSSSLOT", "LOADING", "MISCONF", "NOAUTH", "NOPERM", "NOREPLICAS", "OOM", "READONLY", "TRYAGAIN", "WRONGTYPE",
-}
-
-// sendCounter is a script's last argument. go-redis encodes it anew for each retry and
-// redirection, and has no other way to tell how often it sent a command.
-type sendCounter struct{ n atomic.Int32 }
-
-// MarshalBinary implements encoding.BinaryMarshaler.
-func (c *sendCounter) MarshalBinary() ([]byte, error) {
-	c.n.Add(1)
-	return nil, nil
-}
-
-// String is what tracing hooks show.
-func (*sendCounter) String() string { return "" }
-
-// run runs the script. resent says that an earlier copy may have run as well.
-func (s script) run(ctx context.Context, c redis.Scripter, f fencedstore.Fence, keys []string, args []any) (reply any, resent bool, err error) {
-	var sends sendCounter
-	args = append(args, &sends)
-	reply, err = s.lua.EvalSha(ctx, c, keys, args...).Result()
-	if err != nil && redis.HasErrorPrefix(err, "NOSCRIPT") {
-		sends.n.Add(-1)
-		reply, err = s.lua.Eval(ctx, c, keys, args...).Result()
+// run runs the script, and returns the error of go-redis.
+func (s script) run(ctx context.Context, c redis.Cmdable, d *delivery, keys []string, args []any) (any, error) {
+	send := func(name, script string) (any, error) {
+		words := append(make([]any, 0, 4+len(keys)+len(args)), name, script, len(keys))
+		for _, key := range keys {
+			words = append(words, key)
+		}
+		cmd := &observedCmd{redis.NewCmd(ctx, append(append(words, args...), d)...), d}
+		cmd.SetFirstKeyPos(3)
+		// Only in a pipeline does go-redis call SetErr after each attempt.
+		if _, err := c.Pipelined(ctx, func(p redis.Pipeliner) error { return p.Process(ctx, cmd) }); err != nil {
+			return nil, err
+		}
+		return cmd.Result()
 	}
-	switch n := sends.n.Load(); {
-	case err == nil:
-		return reply, n > 1, nil
-	case n == 0, n == 1 && slices.ContainsFunc(rejections, func(code string) bool { return redis.HasErrorPrefix(err, code) }):
-		return nil, false, fmt.Errorf("redisstore: %s: %w", s.op, err)
-	default:
-		return nil, n > 1, &fencedstore.UnknownOutcomeError{Op: s.op, Fence: f, Err: err}
+	reply, err := send("evalsha", s.digest)
+	if redis.HasErrorPrefix(err, "NOSCRIPT") {
+		return send("eval", s.source)
 	}
+	return reply, err
+}
+
+func unexpectedReply(reply any) error {
+	return fmt.Errorf("unexpected reply of type %T", reply)
 }

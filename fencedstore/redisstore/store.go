@@ -5,8 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"reflect"
+	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -17,30 +22,49 @@ import (
 // DefaultPrefix is the default of [Options.Prefix].
 const DefaultPrefix = "fencedstore:"
 
-var (
-	// ErrCorrupt says that a resource's mark is damaged, or was written by a later release.
-	ErrCorrupt = errors.New("redisstore: unreadable mark")
-	// ErrEviction says that the server may evict marks.
-	ErrEviction = errors.New("redisstore: maxmemory-policy must be noeviction or volatile-*")
-)
+// DefaultReceiptTTL is the default of [Options.ReceiptTTL].
+const DefaultReceiptTTL = time.Minute
+
+// ErrCorrupt says that a resource's mark is damaged, or was written by a later release.
+var ErrCorrupt = errors.New("redisstore: unreadable mark")
 
 // Options configure a [Store].
 type Options struct {
 	// Prefix begins the keys of marks. All holders must use the same one. It has no braces.
 	Prefix string
+	// ContinueOnError also runs the commands after a failed one, as MULTI does.
+	ContinueOnError bool
+	// ReceiptTTL is how long Redis keeps the replies of a call for go-redis's retries, unless they
+	// are only a few bytes. A later retry changes nothing, and is a [fencedstore.ErrUnknownOutcome].
+	// Zero means DefaultReceiptTTL; the least is a millisecond.
+	ReceiptTTL time.Duration
+	// Logger gets the warnings of [Store.Check]. Nil means [slog.Default].
+	Logger *slog.Logger
 }
 
 // Store guards commands on one Redis deployment. There is nothing to close. It is safe for
 // concurrent use.
 type Store struct {
-	client  redis.UniversalClient
-	cluster *redis.ClusterClient // nil for other clients
-	prefix  string
+	client          redis.UniversalClient
+	prefix          string
+	continueOnError bool
+	receiptTTL      time.Duration
+	logger          *slog.Logger // may be nil
+
+	slotted    atomic.Bool                  // the server has answered CROSSSLOT
+	forgetFrom atomic.Pointer[scanPosition] // where the last Forget stopped
 }
 
 // New returns a store that uses client as it is, retries included. opts may be nil.
 func New(client redis.UniversalClient, opts *Options) (*Store, error) {
-	s := &Store{client: client, prefix: cmp.Or(cmp.Or(opts, &Options{}).Prefix, DefaultPrefix)}
+	opts = cmp.Or(opts, &Options{})
+	s := &Store{
+		client:          client,
+		prefix:          cmp.Or(opts.Prefix, DefaultPrefix),
+		continueOnError: opts.ContinueOnError,
+		receiptTTL:      cmp.Or(opts.ReceiptTTL, DefaultReceiptTTL),
+		logger:          opts.Logger,
+	}
 	if client == nil || reflect.ValueOf(client).IsZero() {
 		return nil, pkg.Invalid("client", "is nil")
 	}
@@ -50,52 +74,89 @@ func New(client redis.UniversalClient, opts *Options) (*Store, error) {
 	if strings.ContainsAny(s.prefix, "{}") {
 		return nil, pkg.Invalid("Options.Prefix", "must not contain braces")
 	}
-	s.cluster, _ = client.(*redis.ClusterClient)
+	if s.receiptTTL < time.Millisecond {
+		return nil, pkg.Invalid("Options.ReceiptTTL", "must be at least a millisecond")
+	}
 	return s, nil
 }
 
 // Claim implements [fencedstore.Claimer].
 func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error {
-	if err := guard.Ready(ctx, f); err != nil {
+	if err := pkg.CheckCall(ctx, "claim", f); err != nil {
 		return err
 	}
-	done := make(chan error, 1)
-	go func() { done <- s.claim(ctx, f) }() // by default go-redis ignores ctx while it waits for a reply
+	d, done := &delivery{op: "claim", fence: f}, make(chan error, 1)
+	go func() { done <- s.claim(ctx, d, f) }() // by default go-redis ignores ctx while it waits for a reply
 	select {
 	case err := <-done:
 		return err
 	case <-ctx.Done():
-		return &fencedstore.UnknownOutcomeError{Op: "claim", Fence: f, Err: guard.ContextErr(ctx)}
+		return d.fail(ctx, ctx.Err())
 	}
 }
 
-func (s *Store) claim(ctx context.Context, f fencedstore.Fence) error {
+func (s *Store) claim(ctx context.Context, d *delivery, f fencedstore.Fence) error {
 	key, mark := s.markKey(f.Resource), formatMark(f)
-	reply, _, err := claimScript.run(ctx, s.client, f, []string{key}, []any{mark})
-	stored, _ := reply.(string)
-	if err != nil || stored == mark {
+	var (
+		floorKey string
+		reply    any
+	)
+	err := s.withSlots(func(slotted bool) (err error) {
+		floorKey = s.floorKey(key, slotted)
+		if reply, err = claimScript.run(ctx, s.client, d, []string{key, floorKey}, []any{mark}); isMigrating(err) {
+			reply, err = claimScript.run(ctx, s.client, d, []string{key}, []any{mark})
+		}
 		return err
+	})
+	stored, isMark := reply.(string)
+	floor, _ := reply.([]any)
+	switch {
+	case err != nil:
+		return d.fail(ctx, err)
+	case stored == mark:
+		return nil
+	case isMark:
+		return refusal(f, key, stored)
+	case len(floor) == 1:
+		return floorRefusal(f, floorKey, fmt.Sprint(floor[0]))
 	}
-	return refusal(f, key, stored)
+	return d.fail(ctx, unexpectedReply(reply))
 }
 
-// Check returns [ErrEviction] if a primary can evict keys that have no TTL. Call it at start-up.
-func (s *Store) Check(ctx context.Context) error {
-	if s.cluster != nil {
-		return s.cluster.ForEachMaster(ctx, func(ctx context.Context, c *redis.Client) error { return checkEviction(ctx, c) })
-	}
-	return checkEviction(ctx, s.client)
+// cluster is a *redis.ClusterClient, or a type that embeds one.
+type cluster interface {
+	ForEachMaster(ctx context.Context, fn func(context.Context, *redis.Client) error) error
 }
 
-func checkEviction(ctx context.Context, c redis.Cmdable) error {
-	info, err := c.Info(ctx, "memory").Result()
-	if err != nil {
-		return fmt.Errorf("redisstore: check: %w", err)
+func (s *Store) isCluster() bool {
+	_, ok := s.client.(cluster)
+	return ok
+}
+
+// primary is a server that holds marks.
+type primary struct {
+	redis.Cmdable
+	addr string // empty outside a Cluster
+}
+
+// primaries returns the store's servers, ordered by address.
+func (s *Store) primaries(ctx context.Context) ([]primary, error) {
+	c, ok := s.client.(cluster)
+	if !ok {
+		return []primary{{Cmdable: s.client}}, nil
 	}
-	if strings.Contains(info, "\nmaxmemory_policy:allkeys") && !strings.Contains(info, "\nmaxmemory:0\r") {
-		return ErrEviction
-	}
-	return nil
+	var (
+		mu  sync.Mutex
+		all []primary
+	)
+	err := c.ForEachMaster(ctx, func(_ context.Context, node *redis.Client) error {
+		mu.Lock()
+		defer mu.Unlock()
+		all = append(all, primary{node, node.Options().Addr})
+		return nil
+	})
+	slices.SortFunc(all, func(a, b primary) int { return strings.Compare(a.addr, b.addr) })
+	return all, err
 }
 
 const pkg guard.Package = "redisstore"

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math"
 	"reflect"
 	"strings"
@@ -30,8 +31,13 @@ func wantErr(tb testing.TB, got, want error) {
 
 func open(tb testing.TB, client redis.UniversalClient, prefix string) *Store {
 	tb.Helper()
+	return openWith(tb, client, &Options{Prefix: prefix})
+}
+
+func openWith(tb testing.TB, client redis.UniversalClient, opts *Options) *Store {
+	tb.Helper()
 	tb.Cleanup(func() { _ = client.Close() })
-	s, err := New(client, &Options{Prefix: prefix})
+	s, err := New(client, opts)
 	wantErr(tb, err, nil)
 	return s
 }
@@ -57,6 +63,11 @@ func wantValue(t *testing.T, s *Store, key, want string) {
 
 type keyed struct{ *Store }
 
+func storeOf(s fencedstore.Store) *Store {
+	k, _ := s.(keyed)
+	return k.Store
+}
+
 func (k keyed) Write(ctx context.Context, f fencedstore.Fence, key string, value []byte) error {
 	return k.Pipelined(ctx, f, func(p redis.Pipeliner) error {
 		if value == nil {
@@ -67,6 +78,9 @@ func (k keyed) Write(ctx context.Context, f fencedstore.Fence, key string, value
 }
 
 func (k keyed) Read(ctx context.Context, key string) ([]byte, error) {
+	if err := pkg.CheckContext(ctx); err != nil { // the store has no read of its own
+		return nil, err
+	}
 	value, err := k.client.Get(ctx, k.prefix+key).Result()
 	if errors.Is(err, redis.Nil) {
 		err = fencedstore.ErrNotFound
@@ -76,7 +90,7 @@ func (k keyed) Read(ctx context.Context, key string) ([]byte, error) {
 
 func TestConformance(t *testing.T) {
 	t.Parallel()
-	server := testenv.NewRedis(t)
+	server := testenv.NewRedis(t, "--repl-diskless-sync-delay", "0")
 	wantErr(t, incr(t.Context(), claimed(t, server), fence(1), "loads both scripts"), nil)
 	connect := func(tb testing.TB, s fencedstore.Store, opts *redis.Options) fencedstore.Store {
 		tb.Helper()
@@ -97,6 +111,38 @@ func TestConformance(t *testing.T) {
 		LoseReply: func(tb testing.TB, s fencedstore.Store) fencedstore.Store {
 			tb.Helper()
 			return connect(tb, s, &redis.Options{MaxRetries: -1, Dialer: loseFirstReply(func([]byte) {})})
+		},
+		NilContext: true,
+		Interrupt: func(tb testing.TB, s fencedstore.Store, meanwhile func()) fencedstore.Store {
+			tb.Helper()
+			return connect(tb, s, &redis.Options{Dialer: loseFirstReply(func([]byte) { meanwhile() })})
+		},
+		ReadOnly: func(tb testing.TB, s fencedstore.Store) (fencedstore.Store, func()) {
+			tb.Helper()
+			replica := testenv.NewRedis(tb)
+			host, port, _ := strings.Cut(server.DirectAddr(), ":")
+			replica.Do(tb, "REPLICAOF", host, port)
+			k := keyed{open(tb, redis.NewClient(&redis.Options{Addr: replica.DirectAddr()}), storeOf(s).prefix)}
+			testenv.Eventually(tb, time.Minute, "the claim is replicated", func() bool {
+				return len(k.client.Keys(tb.Context(), k.prefix+"*").Val()) > 0
+			})
+			return k, func() {}
+		},
+		Forget: func(tb testing.TB, s fencedstore.Store) (int64, error) {
+			tb.Helper()
+			backdate(tb, storeOf(s))
+			return storeOf(s).Forget(tb.Context(), time.Hour, nil)
+		},
+		Check: func(tb testing.TB, unsafe bool) error {
+			tb.Helper()
+			args := []string{"--appendonly", "yes", "--appendfsync", "always"}
+			if unsafe {
+				args = nil
+			}
+			if warnings := checkWarnings(tb, testenv.NewRedis(tb, args...)); warnings != "" {
+				return errors.New(warnings)
+			}
+			return nil
 		},
 	})
 }
@@ -132,17 +178,43 @@ func TestResultsAreThoseOfAPlainPipeline(t *testing.T) {
 	}
 }
 
-func TestKeySpecsAgreeWithRedis(t *testing.T) {
+func TestCommandSpecsAgreeWithRedis(t *testing.T) {
 	t.Parallel()
-	s := claimed(t, testenv.NewRedis(t))
-	for name, spec := range keySpecs {
-		if spec.last == MaxArgs {
-			spec.last = -1
-		}
-		reply, err := s.client.Do(t.Context(), "COMMAND", "INFO", strings.Replace(name, "xgroup", "xgroup|create", 1)).Slice()
+	s, ctx := claimed(t, testenv.NewRedis(t)), t.Context()
+	special := map[string][]any{"xreadgroup": {"group", "streams", "block", "count", "1", "STREAMS", "a", "b", ">", ">"}}
+	for _, name := range []string{"lmpop", "zmpop"} {
+		special[name] = []any{"2", "a", "b", "min"}
+	}
+	for _, name := range []string{"zdiffstore", "zinterstore", "zunionstore"} {
+		special[name] = []any{"a", "2", "b", "c", "aggregate", "max"}
+	}
+	for name, spec := range commandSpecs {
+		reply, err := s.client.Do(ctx, "COMMAND", "INFO", name).Slice()
 		wantErr(t, err, nil)
-		if info, _ := reply[0].([]any); len(info) < 6 || !reflect.DeepEqual(info[3:6], []any{int64(spec.first), int64(spec.last), int64(spec.step)}) {
-			t.Errorf("%s: we have %v, Redis has %v", name, spec, info)
+		info, _ := reply[0].([]any)
+		isFieldExpiry := name[0] == 'h' && spec.arity <= -5 // needs Redis 7.4 or 8, whose flags differ
+		if info == nil && isFieldExpiry {
+			continue
+		}
+		if strings.HasSuffix(name, "rank") && info[1] == int64(3) { // Redis 7.2 adds an option
+			spec.arity = 3
+		}
+		flags := fmt.Sprint(info[2])
+		grows := strings.Contains(flags, "denyoom") || !strings.Contains(flags, "write") || isFieldExpiry && spec.grows
+		if info[1] != int64(spec.arity) || grows != spec.grows || strings.Contains(flags, "noscript") {
+			t.Errorf("%s: we have arity %d and grows %t, Redis has %v", name, spec.arity, spec.grows, info[1:3])
+		}
+		var words []any
+		for word := range strings.SplitSeq(name, "|") {
+			words = append(words, word)
+		}
+		words = append(words, special[name]...)
+		for special[name] == nil && len(words) < max(spec.arity, 2-spec.arity) {
+			words = append(words, fmt.Sprint("word", len(words)))
+		}
+		want, _ := s.client.Do(ctx, append([]any{"COMMAND", "GETKEYS"}, words...)...).Slice()
+		if got := spec.keys(words); !reflect.DeepEqual(got, want) {
+			t.Errorf("%v: we have the keys %v, Redis has %v", words, got, want)
 		}
 	}
 }
@@ -158,21 +230,37 @@ func TestBadInputSendsNothing(t *testing.T) {
 		func(p redis.Pipeliner) { p.BLPop(ctx, 0, "l") },
 		func(p redis.Pipeliner) { p.Del(ctx) },
 		func(p redis.Pipeliner) { p.Del(ctx, "a", s.markKey("other")) },
-		func(p redis.Pipeliner) { p.Do(ctx, "del", []byte("a")) },
-		func(p redis.Pipeliner) { p.ZPopMin(ctx, "z") },
-		func(p redis.Pipeliner) { p.RPush(ctx, "l", make([]any, MaxArgs)...) },
+		func(p redis.Pipeliner) { p.Do(ctx, "del", []byte(s.floorKey("", false))) },
+		func(p redis.Pipeliner) { p.Do(ctx, "del", true) },
+		func(p redis.Pipeliner) { p.Do(ctx, "xgroup", "create", "x") },
+		func(p redis.Pipeliner) { p.SAdd(ctx, "set", []string{}) },
+		func(p redis.Pipeliner) { p.Set(ctx, "k", struct{}{}, 0) },
+		func(p redis.Pipeliner) { p.ZRankWithScore(ctx, "z", "m") },
+		func(p redis.Pipeliner) { p.BitField(ctx, "k", "get", "i64", 0) },
+		func(p redis.Pipeliner) { p.XReadGroup(ctx, &redis.XReadGroupArgs{Streams: []string{"x", ">"}}) },
+		func(p redis.Pipeliner) { p.MSetNX(ctx, make([]string, MaxArgs)) },
 		func(p redis.Pipeliner) { _, _ = p.Pipeline().TxPipeline().Exec(ctx) },
 		func(p redis.Pipeliner) { _, _ = p.Pipelined(ctx, nil) },
 		func(p redis.Pipeliner) { _, _ = p.TxPipelined(ctx, nil) },
 	} {
 		wantErr(t, after(bad), fencedstore.ErrInvalidArgument)
 	}
-	if err := after(func(p redis.Pipeliner) { p.Set(ctx, "k", struct{}{}, 0) }); err == nil || errors.Is(err, fencedstore.ErrUnknownOutcome) {
-		t.Errorf("a value that cannot be encoded: got %v", err)
-	}
 	wantValue(t, s, "n", "")
 	for client, prefix := range map[redis.UniversalClient]string{nil: "", (*redis.Client)(nil): "", &redis.Ring{}: "", s.client: "{a}"} {
 		_, err := New(client, &Options{Prefix: prefix})
+		wantErr(t, err, fencedstore.ErrInvalidArgument)
+	}
+	_, err := New(s.client, &Options{ReceiptTTL: time.Microsecond})
+	wantErr(t, err, fencedstore.ErrInvalidArgument)
+}
+
+func TestNilContextIsAnInvalidArgument(t *testing.T) {
+	t.Parallel()
+	s := claimed(t, testenv.NewRedis(t))
+	var none context.Context
+	_, forgetErr := s.Forget(none, time.Hour, nil)
+	_, durabilityErr := s.CheckDurability(none)
+	for _, err := range []error{s.Claim(none, fence(1)), incr(none, s, fence(1), "n"), s.Check(none), forgetErr, durabilityErr} {
 		wantErr(t, err, fencedstore.ErrInvalidArgument)
 	}
 }
@@ -208,19 +296,30 @@ func TestFormat1OpensAndOthersAreLeftAlone(t *testing.T) {
 func TestClusterKeepsMarkAndDataInOneSlot(t *testing.T) {
 	t.Parallel()
 	nodes, ctx := testenv.NewRedisCluster(t, 3), t.Context()
-	s := open(t, redis.NewClusterClient(&redis.ClusterOptions{Addrs: testenv.Addrs(nodes...)}), "")
+	s := openWith(t, redis.NewClusterClient(&redis.ClusterOptions{Addrs: testenv.Addrs(nodes...)}), &Options{Logger: slog.New(slog.DiscardHandler)})
 	wantErr(t, s.Check(ctx), nil)
+	if findings, err := s.CheckDurability(ctx); err != nil || len(findings) != len(nodes) {
+		t.Errorf("got %v, %v, want a finding for each node", findings, err)
+	}
 	for resource, key := range map[string]string{"b": "b", "orders": "{orders}:n", "cart/{7}": "user:{7}", "a{b": "a{b", "a}": "{a_}"} {
 		old, newer := fence(1), fence(2)
 		old.Resource, newer.Resource = resource, resource
 		wantErr(t, errors.Join(s.Claim(ctx, old), s.Claim(ctx, newer), incr(ctx, s, newer, key)), nil)
 		wantErr(t, incr(ctx, s, old, key), fencedstore.ErrStale)
 		wantErr(t, incr(ctx, s, newer, "elsewhere"), fencedstore.ErrInvalidArgument)
+		wantErr(t, s.Pipelined(ctx, newer, func(p redis.Pipeliner) error { return p.Publish(ctx, "elsewhere", "").Err() }), nil)
+		wantErr(t, s.Pipelined(ctx, newer, func(p redis.Pipeliner) error { return p.SPublish(ctx, "elsewhere", "").Err() }), fencedstore.ErrInvalidArgument)
 	}
 	f, want := fencedstore.Fence{Resource: "b", ID: 2, Holder: "h"}, 2
-	testenv.MoveSlot(t, nodes, "3300", 0, 1, func(string) {
-		if incr(ctx, s, f, "b") == nil {
+	testenv.MoveSlot(t, nodes, "3300", 0, 1, func(step string) {
+		f.ID++ // a missing floor or key for long replies must not be in the way
+		if err := errors.Join(s.Claim(ctx, f), s.Pipelined(ctx, f, func(redis.Pipeliner) error { return nil })); err != nil {
+			t.Errorf("%s: %v", step, err)
+		}
+		if err := incr(ctx, s, f, "b"); err == nil {
 			want++
+		} else {
+			wantRejected(t, err, "TRYAGAIN")
 		}
 		if incr(ctx, s, fencedstore.Fence{Resource: "b", ID: 1, Holder: "h"}, "b") == nil {
 			t.Error("a stale write passed during the migration")
@@ -240,8 +339,40 @@ func FuzzMark(f *testing.F) {
 		if e, ok := errors.AsType[*fencedstore.StaleError](err); err == nil || ok && !strings.HasPrefix(text, fmt.Sprintf("%019d:", e.Newest)) {
 			t.Errorf("mark %q: got %v", text, err)
 		}
+		if key := new(Store).markKey(text); text != "" && slotOf(new(Store).floorKey(key, true)) != slotOf(key) {
+			t.Errorf("the floor of %q is in another slot", text)
+		}
+		if floorRefusal(fence(5), "k", text) == nil {
+			t.Errorf("floor %q: got no refusal", text)
+		}
 		if tag := hashTag(text); tag != "" && !strings.Contains(tag, "}") && hashTag(new(Store).markKey(text)) != tag {
 			t.Errorf("the mark of %q is in another slot", text)
+		}
+	})
+}
+
+// FuzzCommand shows that no words make the checks panic, and that a part fits a script.
+func FuzzCommand(f *testing.F) {
+	for _, seed := range []string{"zunionstore a 9 b", "xreadgroup group g c streams a >", "bitfield k get u54 0", "lmpop -1 a b", "zadd k nx 1 a", "xack s g 1-1"} {
+		f.Add(seed, uint16(0))
+		f.Add(seed, uint16(MaxArgs))
+	}
+	f.Fuzz(func(t *testing.T, text string, padding uint16) {
+		var words []any
+		for word := range strings.SplitSeq(text+strings.Repeat(" 1", int(padding)%(2*MaxArgs)), " ") {
+			words = append(words, word)
+		}
+		b, err := newBatch([]redis.Cmder{redis.NewCmd(t.Context(), words...)}, DefaultPrefix)
+		if err != nil {
+			wantErr(t, err, fencedstore.ErrInvalidArgument)
+			return
+		}
+		for args := b.args; len(args) > 0; {
+			n, _ := args[0].(int)
+			if n < 2 || n > MaxArgs {
+				t.Fatalf("a part has %d words", n)
+			}
+			args = args[1+n:]
 		}
 	})
 }

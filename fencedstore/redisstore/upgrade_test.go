@@ -2,9 +2,13 @@ package redisstore
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"testing"
+
+	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/testenv"
@@ -63,5 +67,51 @@ func TestReleasesShareAMark(t *testing.T) {
 			old.wantIncr(t, fence(2), 2, frozenMark(fence(3)))
 			wantValue(t, s, "n", "3")
 		})
+	}
+}
+
+// This is the documented limit of Forget: 0.2.0 does not read the floor.
+func TestReleasesAfterForget(t *testing.T) {
+	t.Parallel()
+	for _, r := range testenv.Releases(t, "testdata") {
+		server, ctx := testenv.NewRedis(t), t.Context()
+		s, old := open(t, redis.NewClient(&redis.Options{Addr: server.Addr()}), ""), frozen{r, server}
+		forgotten, next := fence(hoursAgo(3)), fence(hoursAgo(0))
+		old.wantClaim(t, forgotten, forgotten)
+		old.wantIncr(t, forgotten, 1, "[1]")
+		wantForgotten(t, s, nil, 1) // the mark has no time, so its ID counts
+		old.wantIncr(t, forgotten, 2, "")
+		wantErr(t, s.Claim(ctx, forgotten), fencedstore.ErrStale)
+
+		old.wantClaim(t, forgotten, forgotten) // the limit
+		old.wantIncr(t, forgotten, 3, "[2]")
+
+		wantErr(t, s.Claim(ctx, next), nil)
+		old.wantIncr(t, forgotten, 4, frozenMark(next))
+		backdate(t, s)
+		newest := fence(next.ID + 1)
+		old.wantClaim(t, newest, newest) // must not inherit the time of the last claim
+		wantForgotten(t, s, nil, 0)
+	}
+}
+
+func TestRightsOfRelease020Suffice(t *testing.T) {
+	t.Parallel()
+	server, ctx := testenv.NewRedis(t), t.Context()
+	server.Do(t, strings.Fields("ACL SETUSER app on >secret ~fencedstore:* ~jobs +eval +evalsha +get +hget +hmget +hset +hkeys +hdel +lpop")...)
+	job := strings.Repeat("j", 1000)
+	server.Do(t, "RPUSH", "jobs", job, job, job)
+	s := open(t, redis.NewClient(&redis.Options{Addr: server.Addr(), Username: "app", Password: "secret", Dialer: loseEveryOtherReply()}), "")
+	f := fence(1)
+	wantErr(t, s.Claim(ctx, f), nil)
+	for range 2 {
+		var got *redis.StringCmd
+		err := s.Pipelined(ctx, f, func(p redis.Pipeliner) error { got = p.LPop(ctx, "jobs"); return nil })
+		if err = errors.Join(err, got.Err()); err != nil || got.Val() != job {
+			t.Fatalf("got %.20q, %v", got.Val(), err)
+		}
+	}
+	if got := server.Do(t, "LLEN", "jobs"); got != int64(1) {
+		t.Errorf("%v jobs are left, want 1", got)
 	}
 }

@@ -99,7 +99,7 @@ var layers = []layer{
 	{pkg: "fencedstore/leader", only: overContract(), why: "it knows electors by one callback"},
 	{pkg: "fencedstore/remote", only: overContract(), why: "it knows no transport"},
 	{pkg: "fencedstore/httpfence", only: overContract("remote"), why: "a service may have any store, a caller any lock"},
-	{pkg: "fencedstore/redisstore", ours: overContract(), deny: []string{miniredis, pgxModule, aws}, why: "its users may have another lock"},
+	{pkg: "fencedstore/redisstore", ours: overContract("internal/txguard", "internal/sqltext"), deny: []string{miniredis, pgxModule, aws}, why: "its users may have another lock"},
 	{
 		pkg: "fencedlock", deny: []string{pgxModule, goose, aws, testcontainers, miniredis},
 		why: "users of the lock may have another store",

@@ -1,0 +1,128 @@
+package redisstore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+)
+
+// ErrEviction says that the server may evict marks.
+var ErrEviction = errors.New("redisstore: maxmemory-policy must be noeviction or volatile-*")
+
+// Check returns [ErrEviction] if a primary can evict keys that have no TTL. Call it at start-up.
+// What [Store.CheckDurability] finds goes to Options.Logger, and is no error.
+func (s *Store) Check(ctx context.Context) error {
+	if err := s.checkPrimaries(ctx, func(p primary) error { return checkEviction(ctx, p) }); err != nil {
+		return err
+	}
+	logger := cmp.Or(s.logger, slog.Default())
+	findings, err := s.CheckDurability(ctx)
+	if err != nil {
+		logger.WarnContext(ctx, "redisstore: cannot tell whether claims are durable", slog.Any("err", err))
+	}
+	for _, f := range findings {
+		logger.WarnContext(ctx, "redisstore: "+f.Text, slog.String("name", f.Name), slog.String("advice", f.Advice))
+	}
+	return nil
+}
+
+// Finding is a warning of [Store.CheckDurability].
+type Finding struct {
+	// Name is what was looked at, in a word that never changes: persistence or replicas.
+	Name string
+	// Text states the finding, Advice what to do about it.
+	Text, Advice string
+}
+
+// CheckDurability returns the settings with which a primary can lose a claim, and so let an older
+// holder in again: it does not sync every write to an append-only file, or it takes part in
+// replication. It cannot see a replica that is disconnected. If CONFIG is denied, the unknown
+// appendfsync is a finding too.
+//
+// An error means that a server did not answer, or denied INFO. [Store.Check] logs the findings and
+// the error as warnings, and returns neither.
+func (s *Store) CheckDurability(ctx context.Context) ([]Finding, error) {
+	var all []Finding
+	err := s.checkPrimaries(ctx, func(p primary) error {
+		findings, err := checkDurability(ctx, p)
+		for _, f := range findings {
+			if p.addr != "" {
+				f.Text = p.addr + ": " + f.Text
+			}
+			all = append(all, f)
+		}
+		return err
+	})
+	return all, err
+}
+
+func (s *Store) checkPrimaries(ctx context.Context, check func(primary) error) error {
+	if err := pkg.CheckContext(ctx); err != nil {
+		return err
+	}
+	primaries, err := s.primaries(ctx)
+	for i := 0; err == nil && i < len(primaries); i++ {
+		err = check(primaries[i])
+	}
+	if err == nil || errors.Is(err, ErrEviction) {
+		return err
+	}
+	return fmt.Errorf("redisstore: check: %w", guard.WithCause(ctx, err))
+}
+
+// info is a reply of INFO.
+type info string
+
+func (i info) has(line string) bool { return strings.Contains(string(i), "\n"+line) }
+
+func checkEviction(ctx context.Context, c redis.Cmdable) error {
+	text, err := c.Info(ctx, "memory").Result()
+	if memory := info(text); memory.has("maxmemory_policy:allkeys") && !memory.has("maxmemory:0\r") {
+		return ErrEviction
+	}
+	return err
+}
+
+func checkDurability(ctx context.Context, c redis.Cmdable) ([]Finding, error) {
+	text, err := c.Info(ctx).Result()
+	if err != nil {
+		return nil, err
+	}
+	server := info(text)
+	config, err := c.ConfigGet(ctx, "*appendfsync*").Result()
+	if _, denied := errors.AsType[redis.Error](err); err != nil && !denied {
+		return nil, err
+	}
+
+	var findings []Finding
+	persistence := func(setting, advice string) {
+		findings = append(findings, Finding{"persistence", setting + ": a crash can lose claims, and so readmit stale holders", advice})
+	}
+	switch fsync := config["appendfsync"]; {
+	case !server.has("aof_enabled:1"):
+		persistence("there is no append-only file", "set appendonly yes and appendfsync always")
+	case fsync == "":
+		persistence("appendfsync cannot be read and may not be always", "make sure that appendfsync is always")
+	case fsync != "always":
+		persistence("appendfsync is "+fsync, "set appendfsync always")
+	case config["no-appendfsync-on-rewrite"] == "yes":
+		persistence("no-appendfsync-on-rewrite is yes", "set it to no")
+	}
+	switch {
+	case server.has("role:slave"):
+		findings = append(findings, Finding{"replicas", "the server is a replica, whose primary does not see its claims", "connect to the primary"})
+	case server.has("connected_slaves:") && !server.has("connected_slaves:0"):
+		findings = append(findings, Finding{
+			"replicas", "replication is asynchronous: a failover can lose claims, and so readmit stale holders",
+			"keep data that must never see a stale write in Postgres",
+		})
+	}
+	return findings, nil
+}

@@ -1,0 +1,82 @@
+package redisstore
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+)
+
+var errExpired = errors.New("the commands ran, but their replies were lost and have expired: see Options.ReceiptTTL")
+
+// exec runs b under fences, and returns a reply for each part that ran.
+func (s *Store) exec(ctx context.Context, fences txguard.Fences, b *batch) ([]any, error) {
+	l := idleLanes.take()
+	defer idleLanes.put(l)
+	d := &delivery{op: "write", fence: fences.First()}
+	var reply any
+	err := s.withSlots(func(slotted bool) (err error) {
+		if slotted || s.isCluster() {
+			if fences, err = s.fitToSlot(ctx, fences, b); err != nil {
+				return err
+			}
+		}
+		if reply, err = s.sendBatch(ctx, d, l, fences, b, true); isMigrating(err) {
+			reply, err = s.sendBatch(ctx, d, l, fences, b, false)
+		}
+		return err
+	})
+	if err != nil && strings.HasPrefix(err.Error(), "redis: can't marshal") {
+		err = pkg.Invalid("a command", "has a word that cannot be sent: "+err.Error())
+	}
+	if err != nil {
+		return nil, d.fail(ctx, err)
+	}
+	switch answer, _ := reply.([]any); {
+	case len(answer) == 2 && answer[0] == "ran":
+		if replies, ok := answer[1].([]any); ok && b.isAnsweredBy(replies) {
+			return replies, nil
+		}
+	case len(answer) == 1 && answer[0] == "expired":
+		return nil, d.unknown(errExpired)
+	case len(answer) == 3 && answer[0] == "refused":
+		stored, _ := answer[2].(string)
+		if i, ok := answer[1].(int64); ok && i >= 0 && i < int64(len(fences.All)) {
+			d.discount()
+			return nil, d.fail(ctx, s.explainRefusal(ctx, fences.All[i], stored))
+		}
+	}
+	return nil, d.fail(ctx, unexpectedReply(reply))
+}
+
+// fitToSlot returns the fences that guard b on a Cluster, or why one script cannot run it.
+func (s *Store) fitToSlot(ctx context.Context, fences txguard.Fences, b *batch) (txguard.Fences, error) {
+	f := fences.First()
+	if err := b.checkTag(hashTag(s.markKey(f.Resource))); err != nil {
+		return fences, err
+	}
+	near, far, err := s.splitByTag(fences)
+	if err != nil {
+		return fences, err
+	}
+	return near, s.checkUnclaimed(ctx, f, far)
+}
+
+// sendBatch calls exec.lua. Without expiring it does not name the key for long replies, whose
+// absence keeps a script from running while its slot migrates.
+func (s *Store) sendBatch(ctx context.Context, d *delivery, l lane, fences txguard.Fences, b *batch, expiring bool) (any, error) {
+	keys := make([]string, 0, len(fences.All)+len(b.keys)+1)
+	marks := make([]any, 0, len(fences.All))
+	for _, f := range fences.All {
+		keys, marks = append(keys, s.markKey(f.Resource)), append(marks, formatMark(f))
+	}
+	keys = append(keys, b.keys...)
+	var ttl int64
+	if expiring {
+		keys, ttl = append(keys, s.repliesKey(keys[0], l)), s.receiptTTL.Milliseconds()
+	}
+	settings := []any{l.id, l.seq, ttl, b.grows, !s.continueOnError, len(fences.All), fences.Required()}
+	return execScript.run(ctx, s.client, d, keys, slices.Concat(settings, marks, b.args))
+}

@@ -1,0 +1,92 @@
+package redisstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+)
+
+// fences returns f, and the other fences of ctx that guard a call with f.
+func (s *Store) fences(ctx context.Context, f fencedstore.Fence) txguard.Fences {
+	return txguard.Database{Package: pkg, IsHere: s.isHere}.Given(ctx, f)
+}
+
+// isHere reports whether c is known to have the same marks as s.
+func (s *Store) isHere(c fencedstore.Claimer) bool {
+	other, ok := c.(*Store)
+	return ok && (other == s || other.prefix == s.prefix && reflect.ValueOf(s.client).Comparable() && other.client == s.client)
+}
+
+// splitByTag returns the fences that one script can guard on a Cluster, and the optional ones that
+// it cannot.
+func (s *Store) splitByTag(fs txguard.Fences) (near txguard.Fences, far []fencedstore.Fence, err error) {
+	tag := hashTag(s.markKey(fs.First().Resource))
+	for i, f := range fs.All {
+		required := i < fs.Required()
+		switch {
+		case hashTag(s.markKey(f.Resource)) == tag:
+			near.All = append(near.All, f)
+			if !required {
+				near.Optional++
+			}
+		case required:
+			return near, nil, cannotGuard(fs.First(), f)
+		default:
+			far = append(far, f)
+		}
+	}
+	return near, far, nil
+}
+
+func cannotGuard(f, other fencedstore.Fence) error {
+	return pkg.Invalid("ctx", fmt.Sprintf("carries %v, which a Cluster cannot guard together with %v: "+
+		"give both resources one hash tag, or pass fencedstore.WithoutFences(ctx)", other, f))
+}
+
+// checkUnclaimed returns nil if the far fences have nothing to do with this store, so that a write
+// with f can skip them.
+func (s *Store) checkUnclaimed(ctx context.Context, f fencedstore.Fence, far []fencedstore.Fence) error {
+	if len(far) == 0 {
+		return nil
+	}
+	p := s.client.Pipeline()
+	marks := make([]*redis.Cmd, len(far))
+	for i, other := range far { // a script, because a client may send plain reads to replicas
+		marks[i] = p.Eval(ctx, "return redis.call('HGET', KEYS[1], 'mark') or ''", []string{s.markKey(other.Resource)})
+	}
+	if _, err := p.Exec(ctx); err != nil {
+		return err
+	}
+	for i, other := range far {
+		stored, _ := marks[i].Val().(string)
+		if stored == formatMark(other) {
+			return cannotGuard(f, other)
+		}
+		if err := refusal(other, s.markKey(other.Resource), stored); !errors.Is(err, fencedstore.ErrNotClaimed) {
+			return err
+		}
+	}
+	return nil
+}
+
+// explainRefusal returns the error for a write with f that was refused because of the stored mark.
+func (s *Store) explainRefusal(ctx context.Context, f fencedstore.Fence, stored string) error {
+	key := s.markKey(f.Resource)
+	if stored != "" {
+		return refusal(f, key, stored)
+	}
+	// The floor only tells a forgotten fence from an unclaimed one, so an error is ignored.
+	var floorKey, floor string
+	_ = s.withSlots(func(slotted bool) (err error) {
+		floorKey = s.floorKey(key, slotted)
+		floor, err = s.client.Eval(ctx, "return redis.call('GET', KEYS[2]) or ''", []string{key, floorKey}).Text()
+		return err
+	})
+	return floorRefusal(f, floorKey, floor)
+}

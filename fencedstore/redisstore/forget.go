@@ -1,0 +1,218 @@
+package redisstore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+)
+
+// DefaultForgetMax is the default of [ForgetOptions].Max.
+const DefaultForgetMax = 1000
+
+const (
+	minClockID = 1_500_000_000_000_000 // July 2017, in microseconds
+	maxFloor   = 1<<62 - 2             // package fencedlock can issue one more
+)
+
+// ErrNumbering says that a fence cannot be forgotten because it does not come from a clock.
+// Nothing was forgotten. See [ForgetOptions].
+var ErrNumbering = errors.New("redisstore: fence is not numbered by a clock")
+
+// ForgetOptions change [Store.Forget]. A nil *ForgetOptions and the zero value mean the defaults.
+type ForgetOptions struct {
+	// Max is how many resources a call forgets at most. Zero means DefaultForgetMax, which is
+	// also the most.
+	Max int
+	// OneCounter says that fence IDs do not come from a clock but from one counter that numbers
+	// the tenures of all resources.
+	OneCounter bool
+}
+
+// Forget deletes the marks of resources whose newest fence was first claimed more than age ago,
+// by the server's clock, and returns how many it deleted. age is at least an hour. Call it now and
+// then, until it returns less than Max. It scans the keys of each primary, and resumes where the
+// last call on s stopped. It works on a full server.
+//
+// Older holders stay locked out. Forgotten resources share a floor, on a Cluster one for each slot:
+// the highest fence that was forgotten. On a resource without a mark, a fence that does not exceed
+// the floor is a *[fencedstore.StaleError] with the floor as Newest. That includes a forgotten
+// holder that is still at work: it has to acquire again.
+//
+// Release 0.2.0 does not read the floor. It refuses the writes of a forgotten holder, but accepts a
+// new claim of any older fence, and then its writes. Call Forget once no such process claims here.
+//
+// A floor works only if the fences of all resources grow together, as those of package fencedlock
+// do: they are microseconds since 1970. Other fences, and those ahead of the server's clock, are an
+// [ErrNumbering] unless OneCounter is set. A mark that lacks the time of its claim is as old as its
+// ID, or, if that is no time, counts from the first Forget that sees it. Damaged marks are left alone.
+//
+// After an error the count is a lower bound. Calling again does no harm, also after a
+// [fencedstore.ErrUnknownOutcome].
+func (s *Store) Forget(ctx context.Context, age time.Duration, opts *ForgetOptions) (int64, error) {
+	opts = cmp.Or(opts, &ForgetOptions{})
+	search := &markSearch{store: s, age: age, limit: cmp.Or(opts.Max, DefaultForgetMax), oneCounter: opts.OneCounter, found: map[string]string{}}
+	switch err := pkg.CheckContext(ctx); {
+	case err != nil:
+		return 0, err
+	case age < time.Hour:
+		return 0, pkg.Invalid("age", "must be at least an hour")
+	case search.limit < 0 || search.limit > DefaultForgetMax:
+		return 0, pkg.Invalid("ForgetOptions.Max", fmt.Sprintf("must be from 0 to %d", DefaultForgetMax))
+	}
+	switch err := search.run(ctx); {
+	case errors.Is(err, ErrNumbering):
+		return 0, err
+	case err != nil:
+		return 0, fmt.Errorf("redisstore: forget: %w", guard.WithCause(ctx, err))
+	}
+	return s.deleteMarks(ctx, search.found)
+}
+
+// deleteMarks deletes each key that still has its mark, with one script for each floor.
+func (s *Store) deleteMarks(ctx context.Context, marks map[string]string) (deleted int64, err error) {
+	d := &delivery{op: "forget"}
+	err = s.withSlots(func(slotted bool) error {
+		byFloor := make(map[string][]string)
+		for key := range marks {
+			floorKey := s.floorKey(key, slotted)
+			byFloor[floorKey] = append(byFloor[floorKey], key)
+		}
+		for floorKey, keys := range byFloor {
+			args := make([]any, len(keys))
+			for i, key := range keys {
+				args[i] = marks[key]
+			}
+			reply, err := forgetScript.run(ctx, s.client, d, append([]string{floorKey}, keys...), args)
+			if isMigrating(err) {
+				continue // left for a later call
+			} else if err != nil {
+				return err
+			}
+			d.discount()
+			n, ok := reply.(int64)
+			if !ok {
+				return corrupt(floorKey)
+			}
+			deleted += n
+		}
+		return nil
+	})
+	if err == nil && d.isInDoubt() {
+		err = errors.New("a reply was lost, so the count may be too low")
+	}
+	if err != nil {
+		return deleted, d.fail(ctx, err)
+	}
+	return deleted, nil
+}
+
+// scanPosition is a cursor of SCAN at the primary with the address.
+type scanPosition struct {
+	addr   string
+	cursor uint64
+}
+
+// markSearch finds the marks that one Forget deletes.
+type markSearch struct {
+	store      *Store
+	age        time.Duration
+	limit      int
+	oneCounter bool
+	found      map[string]string // marks by key
+}
+
+// run stops at the limit, or when it has seen all keys.
+func (m *markSearch) run(ctx context.Context) error {
+	primaries, err := m.store.primaries(ctx)
+	if err != nil {
+		return err
+	}
+	var cursor uint64
+	if from := m.store.forgetFrom.Swap(nil); from != nil {
+		if i := slices.IndexFunc(primaries, func(p primary) bool { return p.addr == from.addr }); i >= 0 {
+			primaries, cursor = slices.Concat(primaries[i:], primaries[:i+1]), from.cursor
+		}
+	}
+	for _, p := range primaries {
+		if err := m.scan(ctx, p, cursor); err != nil || len(m.found) == m.limit {
+			return err
+		}
+		cursor = 0
+	}
+	return nil
+}
+
+var globEscaper = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`)
+
+func (m *markSearch) scan(ctx context.Context, p primary, cursor uint64) error {
+	now, err := p.Time(ctx).Result()
+	if err != nil {
+		return err
+	}
+	for {
+		keys, next, err := p.ScanType(ctx, cursor, globEscaper.Replace(m.store.prefix)+"{*}:*", 1000, "hash").Result()
+		if err == nil {
+			err = m.inspect(ctx, keys, now)
+		}
+		if len(m.found) == m.limit {
+			m.store.forgetFrom.Store(&scanPosition{p.addr, cursor})
+		}
+		if cursor = next; err != nil || cursor == 0 || len(m.found) == m.limit {
+			return err
+		}
+	}
+}
+
+// inspect adds the keys whose marks are old enough, and dates the marks of unknown age.
+func (m *markSearch) inspect(ctx context.Context, keys []string, now time.Time) error {
+	p := m.store.client.Pipeline()
+	reads := make([]*redis.SliceCmd, len(keys))
+	for i, key := range keys {
+		reads[i] = p.HMGet(ctx, key, "mark", "claimed")
+	}
+	if _, err := p.Exec(ctx); err != nil {
+		return err
+	}
+	for i, key := range keys {
+		fields := reads[i].Val()
+		if len(fields) != 2 || len(m.found) == m.limit {
+			continue
+		}
+		mark, _ := fields[0].(string)
+		claimed, _ := fields[1].(string)
+		id, ok := parseID(markPattern, mark)
+		if !ok {
+			continue
+		}
+		isClock := id >= minClockID && id <= now.UnixMicro()
+		since := time.UnixMicro(id)
+		if seconds, err := strconv.ParseInt(claimed, 10, 64); err == nil {
+			since = time.Unix(seconds+1, 0)
+		} else if !isClock || m.oneCounter {
+			p.HSetNX(ctx, key, "claimed", now.Unix())
+			continue
+		}
+		switch {
+		case now.Sub(since) <= m.age:
+		case id > maxFloor:
+			return fmt.Errorf("%w: %d in key %q would leave no fence above the floor", ErrNumbering, id, key)
+		case !isClock && !m.oneCounter:
+			return fmt.Errorf("%w: %d in key %q; if one counter numbers all resources, set ForgetOptions.OneCounter", ErrNumbering, id, key)
+		default:
+			m.found[key] = mark
+		}
+	}
+	if _, err := p.Exec(ctx); err != nil && !redis.HasErrorPrefix(err, "OOM") { // deleting comes first
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,203 @@
+package redisstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+// hoursAgo returns an ID as package fencedlock issues them.
+func hoursAgo(n int) int64 { return time.Now().Add(time.Duration(-n) * time.Hour).UnixMicro() }
+
+// backdate makes all claims of s two hours old.
+func backdate(tb testing.TB, s *Store) {
+	tb.Helper()
+	primaries, err := s.primaries(tb.Context())
+	wantErr(tb, err, nil)
+	for _, p := range primaries {
+		for _, key := range p.Keys(tb.Context(), globEscaper.Replace(s.prefix)+"{*}:*").Val() {
+			wantErr(tb, p.HSet(tb.Context(), key, "claimed", hoursAgo(2)/1e6).Err(), nil)
+		}
+	}
+}
+
+func wantForgotten(t *testing.T, s *Store, opts *ForgetOptions, want int64) {
+	t.Helper()
+	if got, err := s.Forget(t.Context(), time.Hour, opts); got != want || err != nil {
+		t.Fatalf("Forget: got %d, %v, want %d", got, err, want)
+	}
+}
+
+func TestForgetKeepsHoldersRefused(t *testing.T) {
+	t.Parallel()
+	single, lone, nodes := testenv.NewRedis(t), testenv.NewRedisCluster(t, 1), testenv.NewRedisCluster(t, 3)
+	plain := func(r *testenv.Redis) redis.UniversalClient { return redis.NewClient(&redis.Options{Addr: r.Addr()}) }
+	clustered := func(nodes []*testenv.Redis) redis.UniversalClient {
+		return redis.NewClusterClient(&redis.ClusterOptions{Addrs: testenv.Addrs(nodes...)})
+	}
+	sentinelLike := redis.NewClusterClient(&redis.ClusterOptions{ClusterSlots: func(context.Context) ([]redis.ClusterSlot, error) {
+		return []redis.ClusterSlot{{End: slotCount - 1, Nodes: []redis.ClusterNode{{Addr: single.Addr()}}}}, nil
+	}})
+	for name, clients := range map[string][2]redis.UniversalClient{ // of the janitor and of the holders
+		"one server [*]":                  {plain(single), plain(single)},
+		"one server, two types of client": {plain(single), sentinelLike},
+		"Cluster":                         {clustered(nodes), clustered(nodes)},
+		"Cluster, plain janitor":          {plain(lone[0]), clustered(lone)},
+		"Cluster, plain holder":           {clustered(lone), plain(lone[0])},
+	} {
+		janitor, s, ctx := open(t, clients[0], name), open(t, clients[1], name), t.Context()
+		var fences []fencedstore.Fence
+		for i := range 25 {
+			f := fenceOn(strconv.Itoa(firstSlotTag+i), hoursAgo(3))
+			fences = append(fences, f)
+			wantErr(t, errors.Join(s.Claim(ctx, f), incr(ctx, s, f, f.Resource)), nil)
+		}
+		wantForgotten(t, janitor, nil, 0) // the claims are new, although their IDs are not
+		backdate(t, s)
+		live := fenceOn("live", hoursAgo(4))
+		wantErr(t, s.Claim(ctx, live), nil)
+		for _, want := range []int64{10, 10, 5, 0} {
+			wantForgotten(t, janitor, &ForgetOptions{Max: 10}, want)
+		}
+		for _, f := range fences {
+			if n := s.client.Exists(ctx, s.markKey(f.Resource)).Val(); n != 0 {
+				t.Fatalf("%s: the mark of %v is left", name, f)
+			}
+			wantErr(t, incr(ctx, s, f, f.Resource), fencedstore.ErrStale)
+			wantErr(t, s.Claim(ctx, fenceOn(f.Resource, f.ID-1)), fencedstore.ErrStale)
+			stale, ok := errors.AsType[*fencedstore.StaleError](s.Claim(ctx, f))
+			if !ok {
+				t.Fatalf("%s: %v has claimed again", name, f)
+			}
+			next := fenceOn(f.Resource, stale.Newest+1)
+			wantErr(t, errors.Join(s.Claim(ctx, next), incr(ctx, s, next, f.Resource)), nil)
+		}
+		wantErr(t, errors.Join(s.Claim(ctx, live), incr(ctx, s, live, "live")), nil)
+	}
+}
+
+func TestForgetEmptiesAFullServer(t *testing.T) {
+	t.Parallel()
+	clock, ctx := testenv.NewClock(t), t.Context()
+	server := testenv.NewRedisWithClock(t, clock)
+	s := open(t, redis.NewClient(&redis.Options{Addr: server.DirectAddr()}), "")
+	for i := range DefaultForgetMax + 200 {
+		wantErr(t, s.Claim(ctx, fenceOn(fmt.Sprint(i), hoursAgo(0))), nil)
+	}
+	server.Do(t, "HSET", s.markKey("undated"), "mark", formatMark(fence(7)))
+	server.Do(t, "HSET", s.markKey("later"), "mark", ":2:later", "claimed", "1")
+	server.Do(t, "CONFIG", "SET", "maxmemory", "1")
+	clock.Set(t, 59*time.Minute)
+	wantForgotten(t, s, nil, 0)
+	clock.Set(t, 61*time.Minute)
+	wantForgotten(t, s, nil, DefaultForgetMax)
+	wantForgotten(t, s, nil, 200)
+	if got := server.Do(t, "DBSIZE"); got != int64(3) {
+		t.Errorf("got %v keys, want the floor and the two marks that cannot be forgotten", got)
+	}
+}
+
+func TestForgetNeedsClocksOrOneCounter(t *testing.T) {
+	t.Parallel()
+	clock, ctx := testenv.NewClock(t), t.Context()
+	server := testenv.NewRedisWithClock(t, clock)
+	s, oneCounter := open(t, redis.NewClient(&redis.Options{Addr: server.Addr()}), ""), &ForgetOptions{OneCounter: true}
+	server.Do(t, "HSET", s.markKey("r"), "mark", formatMark(fence(7))) // as 0.2.0 writes it
+	wantForgotten(t, s, oneCounter, 0)
+	clock.Set(t, 2*time.Hour)
+	_, err := s.Forget(ctx, time.Hour, nil)
+	wantErr(t, err, ErrNumbering)
+	wantForgotten(t, s, oneCounter, 1)
+	wantErr(t, s.Claim(ctx, fenceOn("other", 7)), fencedstore.ErrStale)
+
+	for id, opts := range map[int64]*ForgetOptions{hoursAgo(-24): nil, math.MaxInt64: oneCounter} {
+		server.Do(t, "FLUSHALL")
+		innocent := fenceOn("innocent", hoursAgo(3))
+		wantErr(t, errors.Join(s.Claim(ctx, fence(id)), s.Claim(ctx, innocent)), nil)
+		backdate(t, s)
+		_, err := s.Forget(ctx, time.Hour, opts)
+		wantErr(t, err, ErrNumbering)
+		wantErr(t, incr(ctx, s, innocent, "n"), nil)
+	}
+	for age, opts := range map[time.Duration]*ForgetOptions{time.Minute: nil, time.Hour: {Max: -1}, 2 * time.Hour: {Max: DefaultForgetMax + 1}} {
+		_, err := s.Forget(ctx, age, opts)
+		wantErr(t, err, fencedstore.ErrInvalidArgument)
+	}
+}
+
+func TestForgetSparesAMarkThatWasClaimedMeanwhile(t *testing.T) {
+	t.Parallel()
+	s, ctx := claimed(t, testenv.NewRedis(t)), t.Context()
+	wantErr(t, s.Claim(ctx, fence(2)), nil)
+	if n, err := s.deleteMarks(ctx, map[string]string{s.markKey("r"): formatMark(fence(1))}); n != 0 || err != nil {
+		t.Errorf("got %d, %v", n, err)
+	}
+	wantErr(t, incr(ctx, s, fence(2), "n"), nil)
+}
+
+func TestFloorNeverFalls(t *testing.T) {
+	t.Parallel()
+	server, ctx := testenv.NewRedis(t), t.Context()
+	s := claimed(t, server)
+	high, low := fenceOn("high", 9), fence(1)
+	wantErr(t, s.Claim(ctx, high), nil)
+	for _, f := range []fencedstore.Fence{high, low} {
+		_, err := s.deleteMarks(ctx, map[string]string{s.markKey(f.Resource): formatMark(f)})
+		wantErr(t, err, nil)
+	}
+	wantErr(t, s.Claim(ctx, high), fencedstore.ErrStale)
+
+	wantErr(t, s.Claim(ctx, fence(10)), nil)
+	server.Do(t, "SET", s.floorKey("", false), ":2:later")
+	backdate(t, s)
+	_, err := s.Forget(ctx, time.Hour, &ForgetOptions{OneCounter: true})
+	wantErr(t, err, ErrCorrupt)
+	wantErr(t, s.Claim(ctx, high), ErrCorrupt)
+	wantErr(t, incr(ctx, s, fence(10), "n"), nil)
+}
+
+func TestForgetAfterALostReply(t *testing.T) {
+	t.Parallel()
+	server, ctx := testenv.NewRedis(t), t.Context()
+	backdate(t, claimed(t, server))
+	server.Do(t, "SCRIPT", "LOAD", forgetScript.source)
+	s := open(t, redis.NewClient(&redis.Options{Addr: server.Addr(), Dialer: loseFirstReply(func([]byte) {})}), "")
+	_, err := s.Forget(ctx, time.Hour, &ForgetOptions{OneCounter: true})
+	wantErr(t, err, fencedstore.ErrUnknownOutcome)
+	wantErr(t, s.Claim(ctx, fence(1)), fencedstore.ErrStale)
+}
+
+func TestFloorMigratesWithItsSlot(t *testing.T) {
+	t.Parallel()
+	nodes, ctx := testenv.NewRedisCluster(t, 3), t.Context()
+	s := open(t, redis.NewClusterClient(&redis.ClusterOptions{Addrs: testenv.Addrs(nodes...)}), "")
+	f := fenceOn("b", hoursAgo(3))
+	wantErr(t, s.Claim(ctx, f), nil)
+	backdate(t, s)
+	wantForgotten(t, s, nil, 1)
+	testenv.MoveSlot(t, nodes, "3300", 0, 1, func(string) {
+		if err := s.Claim(ctx, f); !errors.Is(err, fencedstore.ErrStale) {
+			wantRejected(t, err, "TRYAGAIN")
+		}
+	})
+	wantErr(t, s.Claim(ctx, f), fencedstore.ErrStale)
+
+	for _, key := range []string{"b", "a{b", "{}x", "x{\xff\x00}", s.floorKey("b", true), s.floorKey("b", false)} {
+		if want := nodes[0].Do(t, "CLUSTER", "KEYSLOT", key); int64(slotOf(key)) != want {
+			t.Errorf("%q: got slot %d, want %v", key, slotOf(key), want)
+		}
+	}
+	// These names are a stored format.
+	if got := s.floorKey("b", true) + " " + s.floorKey("3560", true); got != "fencedstore:{20203}floor "+s.floorKey("b", false) {
+		t.Errorf("got the floors %s", got)
+	}
+}

@@ -1,0 +1,61 @@
+package redisstore
+
+import (
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/redis/go-redis/v9"
+)
+
+const slotCount = 16384
+
+// hashTag returns the part of key that decides its Cluster slot.
+func hashTag(key string) string {
+	_, rest, _ := strings.Cut(key, "{")
+	if tag, _, closed := strings.Cut(rest, "}"); closed && tag != "" {
+		return tag
+	}
+	return key
+}
+
+// slotOf returns the Cluster slot of key, which is the CRC-16/XMODEM of its hash tag.
+func slotOf(key string) uint16 {
+	var crc uint16
+	for _, b := range []byte(hashTag(key)) {
+		crc ^= uint16(b) << 8
+		for range 8 {
+			crc = crc<<1 ^ crc>>15*0x1021
+		}
+	}
+	return crc % slotCount
+}
+
+// slotTags has, for each slot, the least positive number whose decimal text is in that slot.
+var slotTags = sync.OnceValue(func() *[slotCount]int32 {
+	var tags [slotCount]int32
+	for n, found := int32(1), 0; found < slotCount; n++ {
+		if slot := slotOf(strconv.Itoa(int(n))); tags[slot] == 0 {
+			tags[slot] = n
+			found++
+		}
+	}
+	return &tags
+})
+
+// withSlots calls fn, and tells it whether the keys of a script must share a slot. The store learns
+// that from the server's first CROSSSLOT, and fn is then called again. The client's type cannot
+// tell: all clients of a server must use the same floor, and Sentinel has clients of both types.
+func (s *Store) withSlots(fn func(slotted bool) error) error {
+	slotted := s.slotted.Load()
+	err := fn(slotted)
+	if !slotted && redis.HasErrorPrefix(err, "CROSSSLOT") {
+		s.slotted.Store(true)
+		return fn(true)
+	}
+	return err
+}
+
+// isMigrating reports whether a script was rejected because its slot is on two nodes. Redis
+// then runs it only if all its keys exist, and are on the same node.
+func isMigrating(err error) bool { return redis.HasErrorPrefix(err, "TRYAGAIN") }
