@@ -17,48 +17,82 @@ import (
 // Call is the client's side of one request.
 type Call struct {
 	op     string
-	header string
+	values []string            // of FenceHeader
 	fences []fencedstore.Fence // the innermost last
 	maxID  int64
 }
 
-// NewCall prepares a request with the fences of ctx, which may have none. isThere reports whether
-// a Claimer claims at the called service. An enclosing lock that claimed there is sent as an
-// inner one, so that the loss of its claim is noticed.
+// NewCall is [NewSplitCall] for a transport that sends [Call.Header] as one value. It refuses
+// fences of more than [MaxHeader] bytes.
 func NewCall(ctx context.Context, isThere func(fencedstore.Claimer) bool) (Call, error) {
+	c, err := NewSplitCall(ctx, isThere)
+	if len(c.values) > 1 {
+		return Call{}, tooLong(len(c.Header()))
+	}
+	return c, err
+}
+
+// NewSplitCall prepares a request with the fences of ctx, which may have none. The transport
+// sends [Call.Values]. Fences that exceed [MaxParts] values are a [fencedstore.ErrInvalidFence].
+//
+// isThere reports whether a Claimer claims at the called service; nil says that none does. An
+// enclosing lock that claimed there is sent as an inner one, so that the loss of its claim is noticed.
+func NewSplitCall(ctx context.Context, isThere func(fencedstore.Claimer) bool) (Call, error) {
+	if ctx == nil {
+		return Call{}, errNilContext()
+	}
 	c := Call{op: "request", maxID: math.MaxInt64}
 	inner, outer := fencedstore.Tenures(ctx)
+	if len(inner) == 0 {
+		return c, nil
+	}
 	var items []string
 	for i, t := range append(outer, inner...) {
 		if err := guard.Ready(ctx, t.Fence); err != nil {
 			return Call{}, err
 		}
 		item := t.Fence.String()
-		if i < len(outer) && (t.Lease == nil || !slices.ContainsFunc(t.Lease.Stores(), isThere)) {
+		if i < len(outer) && (t.Lease == nil || isThere == nil || !slices.ContainsFunc(t.Lease.Stores(), isThere)) {
 			item += outerFlag
 		}
 		items, c.fences = append(items, item), append(c.fences, t.Fence)
 	}
-	if c.header = strings.Join(items, ","); len(c.header) > MaxHeader {
-		return Call{}, tooLong(len(c.header))
+	var err error
+	if c.values, err = split(items); err != nil {
+		return Call{}, err
 	}
 	return c, nil
 }
 
 // NewClaim prepares a request to an [Endpoint]. opts may be nil.
 func NewClaim(ctx context.Context, f fencedstore.Fence, opts *Options) (Call, error) {
+	if ctx == nil {
+		return Call{}, errNilContext()
+	}
 	if err := guard.Ready(ctx, f); err != nil {
 		return Call{}, err
 	}
-	c := Call{op: "claim", header: f.String(), fences: []fencedstore.Fence{f}, maxID: opts.maxID()}
+	c := Call{op: "claim", values: []string{f.String()}, fences: []fencedstore.Fence{f}, maxID: opts.maxID()}
 	if lease := fencedstore.LeaseOf(ctx, f); lease != nil && lease.Remaining() > 0 {
-		c.header += leasedFlag
+		c.values[0] += leasedFlag
 	}
 	return c, nil
 }
 
-// Header returns the value of [FenceHeader], which is empty if the call has no fence.
-func (c Call) Header() string { return c.header }
+// Header returns the value of [FenceHeader] for a call from [NewCall] or [NewClaim]. It is empty
+// if the call has no fence.
+func (c Call) Header() string { return strings.Join(c.values, ",") }
+
+// Values returns the values of [FenceHeader], each for a header line of its own.
+func (c Call) Values() []string { return slices.Clone(c.values) }
+
+// HasFences reports whether the call carries a fence.
+func (c Call) HasFences() bool { return len(c.fences) > 0 }
+
+// IsAck reports whether a value of [AckHeader] acknowledges the call's fences.
+func (c Call) IsAck(header string) bool {
+	return c.HasFences() && header == ack(c.fences[len(c.fences)-1])
+}
 
 // Unknown returns a *[fencedstore.UnknownOutcomeError] for the call.
 func (c Call) Unknown(cause error) error {

@@ -43,15 +43,22 @@ type Endpoint struct {
 // NewEndpoint returns an Endpoint that claims at all stores. opts may be nil.
 func NewEndpoint(stores []fencedstore.Claimer, opts *Options) (*Endpoint, error) {
 	if len(stores) == 0 || slices.Contains(stores, nil) {
-		return nil, &fencedstore.ArgumentError{Package: "remote", Name: "stores", Reason: "must have at least one store, and no nil"}
+		return nil, pkg.Invalid("stores", "must have at least one store, and no nil")
 	}
 	return &Endpoint{stores: slices.Clone(stores), opts: *cmp.Or(opts, &Options{})}, nil
 }
 
 // Claim claims the fence in values, which are all values of a request's [FenceHeader], if
 // authorize returns nil. It returns the ID that the response must repeat, or an error that
-// [EncodeError] knows. ctx must end when the caller gives up.
+// [EncodeError] knows. ctx must end when the caller gives up. A nil ctx or authorize is a
+// [fencedstore.ErrInvalidArgument].
 func (e *Endpoint) Claim(ctx context.Context, values []string, authorize func(resource string) error) (int64, error) {
+	if ctx == nil {
+		return 0, errNilContext()
+	}
+	if authorize == nil {
+		return 0, pkg.Invalid("authorize", "is nil")
+	}
 	header, err := single(values)
 	if err != nil {
 		return 0, err

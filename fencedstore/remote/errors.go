@@ -1,7 +1,6 @@
 package remote
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net/url"
@@ -13,6 +12,15 @@ import (
 
 // ErrForbidden says that the service does not let the caller claim the resource.
 var ErrForbidden = errors.New("remote: the caller may not claim this resource")
+
+// ErrNotAcknowledged says that a service did not confirm that it took the request's fences, so it
+// may have ignored them. Only clients that insist on an acknowledgement return it. If the request
+// was sent, the error is also a [fencedstore.ErrUnknownOutcome].
+var ErrNotAcknowledged = errors.New("remote: the service did not acknowledge the fence")
+
+const pkg guard.Package = "remote"
+
+func errNilContext() error { return pkg.Invalid("ctx", "is nil") }
 
 // missingError is an ErrNoFence. resource is empty if any fence would have done.
 type missingError struct{ resource string }
@@ -86,13 +94,4 @@ func refusalReason(id, newest int64) Reason {
 	default:
 		return NotClaimed
 	}
-}
-
-// ReportUnknown passes a request's unknown outcome to [fencedstore.ReportWrite], and returns err.
-// Refusals are left out, because the service's store has reported them.
-func ReportUnknown(ctx context.Context, err error) error {
-	if errors.Is(err, fencedstore.ErrUnknownOutcome) {
-		return fencedstore.ReportWrite(ctx, err)
-	}
-	return err
 }

@@ -1,9 +1,7 @@
 package remote
 
 import (
-	"context"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -15,14 +13,23 @@ const (
 	FenceHeader = "Fence"
 	// ErrorHeader carries the result of [EncodeError] in a response.
 	ErrorHeader = "Fence-Error"
+	// AckHeader carries the result of [Ack] in a response.
+	AckHeader = "Fence-Ack"
+	// ProcessHeader carries [ProcessID] beside ErrorHeader.
+	ProcessHeader = "Fence-Process"
 )
 
 // MaxHeader is the longest value of [FenceHeader], in bytes. It fits nginx's default limit.
 const MaxHeader = 8000
 
+// MaxParts is the most values of [FenceHeader] in a request. They hold 10,000 fences whose names
+// are UUIDs, and fit the default limit of net/http's server.
+const MaxParts = 120
+
 const (
 	outerFlag  = ";outer"  // of an enclosing lock, which may not have claimed at this service
 	leasedFlag = ";leased" // the claimer holds the lock, so older holders may be evicted
+	partFlag   = ";part="  // ends each of several values
 )
 
 func invalidHeader(reason string) error {
@@ -46,53 +53,48 @@ func single(values []string) (string, error) {
 	return values[0], nil
 }
 
-// NewContext returns a child of ctx with the fences of a request. values are all values of its
-// [FenceHeader]. The error is a [fencedstore.ErrNoFence] or a [fencedstore.ErrInvalidFence].
-func NewContext(ctx context.Context, values []string) (context.Context, error) {
-	header, err := single(values)
-	if err != nil {
-		return nil, err
+// split packs items into values of FenceHeader. Several values are numbered, so that the service
+// notices if a proxy drops one.
+func split(items []string) ([]string, error) {
+	header := strings.Join(items, ",")
+	if len(header) <= MaxHeader {
+		return []string{header}, nil
 	}
-	var inner, outer []fencedstore.Tenure
-	seen := make(map[string]bool)
-	for item := range strings.SplitSeq(header, ",") {
-		text, isOuter := strings.CutSuffix(strings.Trim(item, " \t"), outerFlag)
-		f, err := fencedstore.ParseFence(text)
-		if err != nil {
-			return nil, err
-		}
-		if seen[f.Resource] {
-			return nil, invalidHeader("has two fences for one resource")
-		}
-		seen[f.Resource] = true
-		if isOuter {
-			outer = append(outer, fencedstore.Tenure{Fence: f})
-		} else {
-			inner = append(inner, fencedstore.Tenure{Fence: f})
-		}
+	room := MaxHeader - len(partSuffix(MaxParts, MaxParts))
+	var values []string
+	rest := header
+	for len(rest) > room {
+		end := strings.LastIndexByte(rest[:room+1], ',') // every fence is shorter than room
+		values, rest = append(values, rest[:end]), rest[end+1:]
 	}
-	if len(inner) == 0 {
-		return nil, invalidHeader("has only outer fences")
+	if values = append(values, rest); len(values) > MaxParts {
+		return nil, invalidHeader(fmt.Sprintf("of all fences has %d bytes, too many for %d headers: choose some with remote.Only", len(header), MaxParts))
 	}
-	return fencedstore.WithTenures(fencedstore.WithTenures(ctx, outer...), inner...), nil
+	for i := range values {
+		values[i] += partSuffix(i+1, len(values))
+	}
+	return values, nil
 }
 
-// For returns a child of ctx in which the fence for resource is the one that
-// [fencedstore.FromContext] returns. The other fences stay. If the caller sent none for that
-// resource, the error is a [fencedstore.ErrNoFence].
-//
-// A handler calls For with the resource that it is about to change. Otherwise a valid fence for
-// any other resource would pass the store's check.
-func For(ctx context.Context, resource string) (context.Context, error) {
-	if f, err := fencedstore.FromContext(ctx); err == nil && f.Resource == resource {
-		return ctx, nil
+// join is the inverse of split.
+func join(values []string) (string, error) {
+	if len(values) == 0 || len(values) == 1 && !strings.Contains(values[0], partFlag) {
+		return single(values)
 	}
-	isWanted := func(t fencedstore.Tenure) bool { return t.Fence.Resource == resource }
-	inner, outer := fencedstore.Tenures(ctx)
-	all := slices.Concat(inner, outer)
-	i := slices.IndexFunc(all, isWanted)
-	if i < 0 {
-		return nil, &missingError{resource: resource}
+	if len(values) > MaxParts {
+		return "", invalidHeader(fmt.Sprintf("is sent in more than %d headers", MaxParts))
 	}
-	return fencedstore.WithTenures(ctx, append(slices.DeleteFunc(inner, isWanted), all[i])...), nil
+	parts := make([]string, len(values))
+	for i, value := range values {
+		if len(value) > MaxHeader {
+			return "", tooLong(len(value))
+		}
+		var numbered bool
+		if parts[i], numbered = strings.CutSuffix(value, partSuffix(i+1, len(values))); !numbered {
+			return "", invalidHeader("is sent in headers that are not all parts of one list, in order")
+		}
+	}
+	return strings.Join(parts, ","), nil
 }
+
+func partSuffix(n, of int) string { return fmt.Sprintf("%s%d/%d", partFlag, n, of) }

@@ -1,0 +1,111 @@
+package remote
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// NewContext returns a child of ctx with the fences of a request. values are all values of its
+// [FenceHeader]. The error is a [fencedstore.ErrNoFence] or a [fencedstore.ErrInvalidFence].
+func NewContext(ctx context.Context, values []string) (context.Context, error) {
+	if ctx == nil {
+		return nil, errNilContext()
+	}
+	header, err := join(values)
+	if err != nil {
+		return nil, err
+	}
+	var inner, outer []fencedstore.Tenure
+	seen := make(map[string]bool)
+	for item := range strings.SplitSeq(header, ",") {
+		text, isOuter := strings.CutSuffix(strings.Trim(item, " \t"), outerFlag)
+		f, err := fencedstore.ParseFence(text)
+		if err != nil {
+			return nil, err
+		}
+		if seen[f.Resource] {
+			return nil, invalidHeader("has two fences for one resource")
+		}
+		seen[f.Resource] = true
+		if isOuter {
+			outer = append(outer, fencedstore.Tenure{Fence: f})
+		} else {
+			inner = append(inner, fencedstore.Tenure{Fence: f})
+		}
+	}
+	if len(inner) == 0 {
+		return nil, invalidHeader("has only outer fences")
+	}
+	return fencedstore.WithTenures(fencedstore.WithTenures(ctx, outer...), inner...), nil
+}
+
+// Ack returns the value of [AckHeader] for a context that [NewContext] returned: the ID of the
+// request's last fence. It is empty if ctx has no fence.
+func Ack(ctx context.Context) string {
+	f, err := fencedstore.FromContext(ctx)
+	if err != nil {
+		return ""
+	}
+	return ack(f)
+}
+
+func ack(f fencedstore.Fence) string { return strconv.FormatInt(f.ID, 10) }
+
+// For returns a child of ctx in which the fence for resource is the one that
+// [fencedstore.FromContext] returns. The other fences stay. If the caller sent none for that
+// resource, the error is a [fencedstore.ErrNoFence].
+//
+// A handler calls For with the resource that it is about to change. Otherwise a valid fence for
+// any other resource would pass the store's check.
+func For(ctx context.Context, resource string) (context.Context, error) {
+	if ctx == nil {
+		return nil, errNilContext()
+	}
+	if f, err := fencedstore.FromContext(ctx); err == nil && f.Resource == resource {
+		return ctx, nil
+	}
+	isWanted := func(t fencedstore.Tenure) bool { return t.Fence.Resource == resource }
+	inner, outer := fencedstore.Tenures(ctx)
+	all := slices.Concat(inner, outer)
+	i := slices.IndexFunc(all, isWanted)
+	if i < 0 {
+		return nil, &missingError{resource: resource}
+	}
+	return fencedstore.WithTenures(ctx, append(slices.DeleteFunc(inner, isWanted), all[i])...), nil
+}
+
+// Only returns a child of ctx in which the fences for resources replace those of the innermost
+// set of locks. The fences of enclosing locks stay. If ctx has no fence for one of the resources,
+// the error is a [fencedstore.ErrNoFence].
+//
+// A caller that holds a large set uses Only to send just the fences that a request depends on.
+func Only(ctx context.Context, resources ...string) (context.Context, error) {
+	if ctx == nil {
+		return nil, errNilContext()
+	}
+	if len(resources) == 0 {
+		return nil, pkg.Invalid("resources", "is empty")
+	}
+	missing := make(map[string]bool, len(resources))
+	for _, resource := range resources {
+		missing[resource] = true
+	}
+	inner, outer := fencedstore.Tenures(ctx)
+	var kept []fencedstore.Tenure
+	for _, t := range slices.Concat(outer, inner) {
+		if missing[t.Fence.Resource] {
+			delete(missing, t.Fence.Resource)
+			kept = append(kept, t)
+		}
+	}
+	for _, resource := range resources {
+		if missing[resource] {
+			return nil, &missingError{resource: resource}
+		}
+	}
+	return fencedstore.WithTenures(fencedstore.WithTenures(fencedstore.WithoutFences(ctx), outer...), kept...), nil
+}

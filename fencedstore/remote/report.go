@@ -1,0 +1,33 @@
+package remote
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"sync"
+
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+var processID = sync.OnceValue(rand.Text)
+
+// ProcessID returns the value of [ProcessHeader]: a random text that is constant in a process.
+func ProcessID() string { return processID() }
+
+// Report passes a request's refusal or unknown outcome to [fencedstore.ReportWrite], and returns
+// err. process is the response's [ProcessHeader], and may be empty. A refusal from the caller's own
+// process is left out, because the service's store has told the same observers.
+func Report(ctx context.Context, err error, process string) error {
+	if process == ProcessID() {
+		return ReportUnknown(ctx, err)
+	}
+	return fencedstore.ReportWrite(ctx, err)
+}
+
+// ReportUnknown is [Report] for unknown outcomes only.
+func ReportUnknown(ctx context.Context, err error) error {
+	if errors.Is(err, fencedstore.ErrUnknownOutcome) {
+		return fencedstore.ReportWrite(ctx, err)
+	}
+	return err
+}
