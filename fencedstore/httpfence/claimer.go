@@ -39,7 +39,7 @@ func (c *Claimer) Claim(ctx context.Context, f fencedstore.Fence) error {
 	if err != nil {
 		return err
 	}
-	req, err := http.NewRequestWithContext(fencedstore.WithoutFences(ctx), http.MethodPost, c.url.String(), nil)
+	req, err := c.newRequest(ctx)
 	if err != nil {
 		return err
 	}
@@ -48,7 +48,7 @@ func (c *Claimer) Claim(ctx context.Context, f fencedstore.Fence) error {
 		timeout = min(timeout, time.Until(deadline))
 	}
 	req.Header.Set(timeoutHeader, strconv.FormatInt(max(timeout.Milliseconds(), 1), 10))
-	resp, err := exchange(call, req, c.client.Do)
+	resp, err := (&exchange{call: call, send: c.client.Do}).do(req)
 	if err != nil {
 		return err
 	}
@@ -56,4 +56,9 @@ func (c *Claimer) Claim(ctx context.Context, f fencedstore.Fence) error {
 		return fmt.Errorf("%w from %s%s does not confirm the claim", answer, c.url.Host, c.url.EscapedPath())
 	}
 	return nil
+}
+
+// newRequest hides the fences of ctx from a Transport in the client.
+func (c *Claimer) newRequest(ctx context.Context) (*http.Request, error) {
+	return http.NewRequestWithContext(fencedstore.WithoutFences(ctx), http.MethodPost, c.url.String(), nil)
 }

@@ -7,11 +7,25 @@ import (
 	"time"
 )
 
+// ClientOptions configure a [Transport].
+type ClientOptions struct {
+	// RequireAck makes it an error if a write with fences succeeds, and its response does not
+	// acknowledge them: the route lacks [Require], or the service runs 0.2.0. The error matches
+	// [remote.ErrNotAcknowledged] and [fencedstore.ErrUnknownOutcome], and wraps a *[StatusError].
+	// A write is not repeated at an unlisted origin to which it is redirected.
+	RequireAck bool
+}
+
 // NewClient returns a copy of client that sends fences to origins through a [Transport]. client
 // may be nil. Its Timeout moves into the Transport, and applies to each redirect anew.
 func NewClient(client *http.Client, origins ...string) (*http.Client, error) {
+	return NewClientWith(client, nil, origins...)
+}
+
+// NewClientWith is [NewClient] with options, which may be nil.
+func NewClientWith(client *http.Client, opts *ClientOptions, origins ...string) (*http.Client, error) {
 	c := *cmp.Or(client, http.DefaultClient)
-	t, err := NewTransport(c.Transport, origins...)
+	t, err := NewTransportWith(c.Transport, opts, origins...)
 	if err != nil {
 		return nil, err
 	}

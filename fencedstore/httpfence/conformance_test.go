@@ -66,6 +66,8 @@ type replica struct {
 	client    *http.Client
 	url       string
 	loseReply atomic.Bool
+	// redirect runs after the next write, which is then redirected to a GET that writes again.
+	redirect atomic.Pointer[func()]
 }
 
 func newReplica(tb testing.TB, store fencedstore.Store, loseReply bool) *replica {
@@ -102,12 +104,20 @@ func (p *replica) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err != nil && !httpfence.WriteError(w, err) {
 		w.WriteHeader(http.StatusInternalServerError)
 	}
+	if meanwhile := p.redirect.Swap(nil); meanwhile != nil {
+		(*meanwhile)()
+		http.Redirect(w, r, r.URL.String(), http.StatusSeeOther)
+	}
 }
 
 func (p *replica) Write(ctx context.Context, f fencedstore.Fence, key string, value []byte) error {
 	method := http.MethodPut
 	if value == nil {
 		method = http.MethodDelete
+	}
+	if ctx == nil { // net/http builds no request without one
+		_, err := remote.NewSplitCall(ctx, nil)
+		return err
 	}
 	_, err := send(fencedstore.NewContext(ctx, f), p.client, method, p.url+"/?key="+url.QueryEscape(key), value)
 	return err
@@ -120,9 +130,10 @@ func (p *replica) Read(ctx context.Context, key string) ([]byte, error) {
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	storetest.Run(t, storetest.Harness{
-		Reports:  true,
-		Parallel: true,
-		New:      func(tb testing.TB) fencedstore.Store { tb.Helper(); return newReplica(tb, memstore.New(), false) },
+		Reports:    true,
+		NilContext: true,
+		Parallel:   true,
+		New:        func(tb testing.TB) fencedstore.Store { tb.Helper(); return newReplica(tb, memstore.New(), false) },
 		Reopen: func(tb testing.TB, s fencedstore.Store) fencedstore.Store {
 			tb.Helper()
 			return newReplica(tb, s, false)
@@ -130,6 +141,30 @@ func TestConformance(t *testing.T) {
 		LoseReply: func(tb testing.TB, s fencedstore.Store) fencedstore.Store {
 			tb.Helper()
 			return newReplica(tb, s, true)
+		},
+		Interrupt: func(tb testing.TB, s fencedstore.Store, meanwhile func()) fencedstore.Store {
+			tb.Helper()
+			p := newReplica(tb, s, false)
+			p.redirect.Store(&meanwhile)
+			return p
+		},
+		// A caller can be sure that nothing was applied only if the service is down.
+		ReadOnly: func(tb testing.TB, s fencedstore.Store) (fencedstore.Store, func()) {
+			tb.Helper()
+			p := &replica{store: s, url: closedPort(tb)}
+			p.client = newClient(tb, p.url)
+			var err error
+			p.Claimer, err = httpfence.NewClaimer(p.client, p.url+"/claim", nil)
+			wantErr(tb, err, nil)
+			return p, func() {}
+		},
+		Check: func(tb testing.TB, unsafe bool) error {
+			tb.Helper()
+			url := map[bool]string{false: "https://ledger.example", true: "http://ledger.example"}[unsafe]
+			if names := findingNames(tb, nil, url); names != "" {
+				return errors.New(names)
+			}
+			return nil
 		},
 	})
 }

@@ -4,8 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptrace"
+	"strings"
 	"sync/atomic"
 
 	"github.com/fenced-go/fenced/fencedstore/remote"
@@ -45,41 +47,58 @@ func (a *attempts) trace() *httptrace.ClientTrace {
 	}
 }
 
-func (a *attempts) none() bool { return a.traced.Load() && a.conns.Load() == 0 }
+// none reports whether a request that failed with err was certainly not sent. net/http rejects
+// a malformed request before it traces anything, and has no type for that error.
+func (a *attempts) none(err error) bool {
+	return a.conns.Load() == 0 && (a.traced.Load() || strings.HasPrefix(err.Error(), "net/http: invalid "))
+}
 
-// exchange sends req with the call's fences, and turns refusals and unknown outcomes into errors.
-func exchange(call remote.Call, req *http.Request, send func(*http.Request) (*http.Response, error)) (*http.Response, error) {
+// exchange is one request to a service. Each redirect is an exchange of its own.
+type exchange struct {
+	call    remote.Call
+	send    func(*http.Request) (*http.Response, error)
+	process string // the response's remote.ProcessHeader
+}
+
+// do sends req with the call's fences, and turns refusals and unknown outcomes into errors.
+func (e *exchange) do(req *http.Request) (*http.Response, error) {
 	var sent attempts
-	writes := false
-	if call.Header() != "" {
-		writes = mayWrite(req)
+	if e.call.HasFences() {
 		req = req.WithContext(httptrace.WithClientTrace(req.Context(), sent.trace()))
-		req.Header = withFence(req.Header, call.Header())
+		req.Header = withFences(req.Header, e.call.Values())
 	}
-	resp, err := send(req)
-	if err != nil && writes && (!sent.none() || req.Response != nil) {
-		return nil, call.Unknown(err)
+	writes := e.call.HasFences() && isWrite(req)
+	resp, err := e.send(req)
+	if err != nil && writes && !sent.none(err) {
+		return nil, e.call.Unknown(err)
 	}
-	if err != nil || resp.StatusCode < http.StatusBadRequest {
-		return resp, err
+	if err != nil {
+		return nil, err
 	}
-	if writes && resp.StatusCode >= http.StatusInternalServerError {
-		return nil, call.Unknown(consume(resp))
+	if resp.Request == nil { // a redirect is judged by it
+		resp.Request = req
 	}
-	if err = call.DecodeError(resp.Header.Get(remote.ErrorHeader)); err == nil {
+	if resp.StatusCode >= http.StatusInternalServerError && e.call.HasFences() && (writes || followsWrite(req)) {
+		return nil, e.call.Unknown(consume(resp))
+	}
+	if err = e.call.DecodeError(resp.Header.Get(remote.ErrorHeader)); err == nil {
 		return resp, nil
 	}
-	_ = consume(resp)
+	e.process = consume(resp).Header.Get(remote.ProcessHeader)
 	if writes && sent.conns.Load() > 1 {
-		return nil, call.Unknown(errors.New("it was sent again, and the copy was refused: " + err.Error()))
+		return nil, e.call.Unknown(errors.New("it was sent again, and the copy was refused: " + err.Error()))
 	}
 	return nil, err
 }
 
-// mayWrite looks at the first request of a chain: a redirect can turn a POST into a GET.
-func mayWrite(req *http.Request) bool {
-	for req.Response != nil {
-		req = req.Response.Request
-	}
+// withFences leaves header unchanged, because http.Client copies it to the targets of redirects.
+func withFences(header http.Header, values []string) http.Header {
+	h := make(http.Header, len(header)+1)
+	maps.Copy(h, header)
+	h[remote.FenceHeader] = values
+	return h
+}
+
+func isWrite(req *http.Request) bool {
 	return req.Method != "" && req.Method != http.MethodGet && req.Method != http.MethodHead && req.Method != http.MethodOptions
 }

@@ -21,9 +21,13 @@ const (
 // the answer is 428, with a malformed, ambiguous or oversized header 400, and next does not run.
 //
 // If the resource depends on the body, pass a nil resource and call [remote.For] in next.
+//
+// The response acknowledges the fences. next gets a wrapped writer, which holds back up to 4 KiB
+// until it is flushed, so that [WriteError] can replace them.
 func Require(resource func(*http.Request) string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, err := remote.NewContext(r.Context(), r.Header[remote.FenceHeader])
+		ack := remote.Ack(ctx)
 		if err == nil && resource != nil {
 			ctx, err = remote.For(ctx, resource(r))
 		}
@@ -31,7 +35,10 @@ func Require(resource func(*http.Request) string, next http.Handler) http.Handle
 			WriteError(w, err)
 			return
 		}
-		next.ServeHTTP(w, r.WithContext(ctx))
+		w.Header().Set(remote.AckHeader, ack)
+		resp := &response{ResponseWriter: w}
+		next.ServeHTTP(resp.writer(), r.WithContext(ctx))
+		resp.finish()
 	})
 }
 
@@ -47,12 +54,16 @@ var statusOf = map[remote.Reason]int{
 
 // WriteError answers with err if it is a refusal, an unknown outcome, or a missing or invalid
 // fence, and reports whether it did. For nil and for other errors it writes nothing.
+//
+// Behind [Require], the error replaces what the handler has written so far. If that was already
+// sent, the response is aborted when the handler returns. Elsewhere, call WriteError first.
 func WriteError(w http.ResponseWriter, err error) bool {
 	reason, header := remote.EncodeError(err)
 	if reason == "" {
 		return false
 	}
 	w.Header().Set(remote.ErrorHeader, header)
+	w.Header().Set(remote.ProcessHeader, remote.ProcessID())
 	w.Header().Set("Cache-Control", "no-store")
 	http.Error(w, "fence: "+string(reason), statusOf[reason])
 	return true

@@ -2,7 +2,8 @@ package httpfence
 
 import (
 	"cmp"
-	"maps"
+	"context"
+	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
@@ -18,10 +19,12 @@ import (
 // Unlike other RoundTrippers it returns some responses as errors, so that errors.Is works through
 // any client library. A refusal is the error that the service's store gave. For a request with
 // fences and a method other than GET, HEAD and OPTIONS, a lost answer or a 5xx status is a
-// [fencedstore.ErrUnknownOutcome]; the latter wraps a *[StatusError].
+// [fencedstore.ErrUnknownOutcome]; the latter wraps a *[StatusError]. So is a failure after a
+// redirect that can follow the write, and a response body that breaks off.
 type Transport struct {
 	base    http.RoundTripper
 	origins []origin
+	opts    ClientOptions
 	timeout time.Duration // set by NewClient
 }
 
@@ -31,13 +34,18 @@ type Transport struct {
 // Prefer [NewClient]. When the Timeout of an http.Client passes, net/http keeps only the text of
 // its transport's error, which then no longer matches ErrUnknownOutcome.
 func NewTransport(base http.RoundTripper, origins ...string) (*Transport, error) {
+	return NewTransportWith(base, nil, origins...)
+}
+
+// NewTransportWith is [NewTransport] with options, which may be nil.
+func NewTransportWith(base http.RoundTripper, opts *ClientOptions, origins ...string) (*Transport, error) {
 	if len(origins) == 0 {
 		return nil, pkg.Invalid("origins", "is empty")
 	}
 	if base == nil {
 		base = http.DefaultTransport
 	}
-	t := &Transport{base: base}
+	t := &Transport{base: base, opts: *cmp.Or(opts, &ClientOptions{})}
 	for _, text := range origins {
 		u, err := parseURL("origin", text)
 		if err != nil {
@@ -53,21 +61,57 @@ func NewTransport(base http.RoundTripper, origins ...string) (*Transport, error)
 
 // RoundTrip implements [http.RoundTripper].
 func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
+	e := exchange{send: t.send}
+	resp, err := t.roundTrip(&e, req)
+	switch {
+	case err != nil && followsWrite(req):
+		return nil, remote.ReportUnknown(req.Context(), unknownAfterRedirect(req, err))
+	case err != nil && e.call.HasFences():
+		return nil, remote.Report(req.Context(), err, e.process)
+	}
+	return resp, err
+}
+
+func (t *Transport) roundTrip(e *exchange, req *http.Request) (resp *http.Response, err error) {
 	if !t.trusts(req) {
+		if t.opts.RequireAck && isWrite(req) && follows(req, isMove) {
+			return nil, reject(req, fmt.Errorf("%w: it redirects to an origin that is not listed", remote.ErrNotAcknowledged))
+		}
 		return t.send(req)
 	}
-	call, err := remote.NewCall(req.Context(), func(s fencedstore.Claimer) bool {
+	e.call, err = remote.NewSplitCall(req.Context(), func(s fencedstore.Claimer) bool {
 		c, ok := s.(*Claimer)
 		return ok && originOf(c.url) == originOf(req.URL)
 	})
 	if err != nil {
-		if req.Body != nil {
-			_ = req.Body.Close()
-		}
-		return nil, err
+		return nil, reject(req, err)
 	}
-	resp, err := exchange(call, req, t.send)
-	return resp, remote.ReportUnknown(req.Context(), err)
+	if resp, err = e.do(req); err != nil || !e.call.HasFences() || !isWrite(req) {
+		return resp, err
+	}
+	return t.finishWrite(req.Context(), e.call, resp)
+}
+
+// finishWrite handles the response to a write with fences that was not refused.
+func (t *Transport) finishWrite(ctx context.Context, call remote.Call, resp *http.Response) (*http.Response, error) {
+	if resp.StatusCode < http.StatusOK || resp.StatusCode >= http.StatusBadRequest || isMove(resp) {
+		return resp, nil
+	}
+	if t.opts.RequireAck && !call.IsAck(resp.Header.Get(remote.AckHeader)) {
+		return nil, call.Unknown(fmt.Errorf("%w: %w", remote.ErrNotAcknowledged, consume(resp)))
+	}
+	if resp.Body != nil && resp.Body != http.NoBody {
+		resp.Body = &writeBody{ReadCloser: resp.Body, unknown: func(err error) error { return remote.ReportUnknown(ctx, call.Unknown(err)) }}
+	}
+	return resp, nil
+}
+
+// reject closes the body of a request that is not sent, as a RoundTripper must, and returns err.
+func reject(req *http.Request, err error) error {
+	if req.Body != nil {
+		_ = req.Body.Close()
+	}
+	return err
 }
 
 // CloseIdleConnections lets [http.Client.CloseIdleConnections] reach the base transport.
@@ -82,14 +126,6 @@ func (t *Transport) trusts(req *http.Request) bool {
 		req = req.Response.Request
 	}
 	return false
-}
-
-// withFence leaves header unchanged, because http.Client copies it to the targets of redirects.
-func withFence(header http.Header, value string) http.Header {
-	h := make(http.Header, len(header)+1)
-	maps.Copy(h, header)
-	h[remote.FenceHeader] = []string{value}
-	return h
 }
 
 type origin struct{ scheme, host, port string }

@@ -20,6 +20,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/httpfence"
+	"github.com/fenced-go/fenced/fencedstore/remote"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -153,6 +154,29 @@ func TestDocumentedCurlSession(t *testing.T) {
 			if err != nil || !strings.Contains(string(out), strings.TrimSpace(want)+"\r\n") {
 				t.Errorf("%s: %v: no %q in\n%s", step[1], err, want, out)
 			}
+		}
+	}
+}
+
+func TestLargeSetsPassNginx(t *testing.T) {
+	t.Parallel()
+	url, pool := startAPI(t, func(string, string) {})
+	claimer, write := connectAPI(t, url)
+	var names []string
+	for i := range 400 {
+		names = append(names, fmt.Sprintf("%036d", i)) // as long as a UUID
+	}
+	l := newLocker(t, testenv.NewRedis(t).Addr(), claimer, fencedlock.Options{})
+	for _, n := range []int{100, 300, 400} {
+		value := fmt.Sprint("set", n)
+		err := l.DoMany(t.Context(), names[:n], nil, func(ctx context.Context, fs []fencedstore.Fence) (err error) {
+			if n == 400 { // more than nginx accepts
+				ctx, err = remote.Only(ctx, fs[0].Resource)
+			}
+			return errors.Join(err, write(ctx, fs[0], value, func() {}))
+		})
+		if got := storedValue(t, pool); err != nil || got != value {
+			t.Errorf("%d names: got %q, %v", n, got, err)
 		}
 	}
 }
