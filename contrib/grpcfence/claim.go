@@ -34,7 +34,7 @@ func RegisterClaimService(server grpc.ServiceRegistrar, stores []fencedstore.Cla
 	claim := func(ctx context.Context, _ any) (any, error) {
 		values := metadata.ValueFromIncomingContext(ctx, remote.FenceHeader)
 		id, err := endpoint.Claim(ctx, values, func(resource string) error { return authorize(ctx, resource) })
-		return wrapperspb.Int64(id), toStatus(ctx, err)
+		return wrapperspb.Int64(id), toClaimStatus(ctx, err)
 	}
 	handler := func(srv any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
 		req := new(emptypb.Empty)
@@ -72,10 +72,10 @@ func (c *Claimer) Claim(ctx context.Context, f fencedstore.Fence) error {
 		return err
 	}
 	var id wrapperspb.Int64Value
-	var trailer metadata.MD
-	err = c.conn.Invoke(outgoing(fencedstore.WithoutFences(ctx), call), ClaimMethod, new(emptypb.Empty), &id, grpc.Trailer(&trailer))
+	var seen unaryCall
+	err = c.conn.Invoke(outgoing(fencedstore.WithoutFences(ctx), call), ClaimMethod, new(emptypb.Empty), &id, seen.watch(nil)...)
 	if err == nil && id.GetValue() != f.ID {
 		return call.Unknown(fmt.Errorf("the service confirmed ID %d instead", id.GetValue()))
 	}
-	return fromStatus(call, err, trailer)
+	return seen.result(call, err)
 }

@@ -1,9 +1,9 @@
 package grpcfence
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"io"
 	"slices"
 	"strings"
 
@@ -16,45 +16,73 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/remote"
 )
 
-// DialOptions returns interceptors that send the context's fences with every call on a
-// connection. A refusal becomes the error that the service's store gave. A status that can follow
-// a write, such as Unavailable, becomes a [fencedstore.ErrUnknownOutcome] if the call had fences.
-// [status.Code] works on both.
-func DialOptions() []grpc.DialOption {
-	return []grpc.DialOption{grpc.WithChainUnaryInterceptor(sendUnary), grpc.WithChainStreamInterceptor(openStream)}
+// ClientOptions configure [DialOptionsWith].
+type ClientOptions struct {
+	// RequireAck selects methods, by names such as /ledger.v1.Ledger/Close. If a call to one has
+	// fences and succeeds, the service must have acknowledged them. It does not if its
+	// [ServerOptions] leave the method out, or if it runs 0.2.0. The error then matches
+	// [remote.ErrNotAcknowledged] and [fencedstore.ErrUnknownOutcome]. A stream fails at its first
+	// reply. nil selects no method; claims, health checks and reflection are never selected.
+	RequireAck func(fullMethod string) bool
 }
 
-func sendUnary(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, next grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+// DialOptions returns interceptors that send the context's fences with every call on a
+// connection. A refusal becomes the error that the service's store gave. A status that can follow
+// a write, such as Unavailable, becomes a [fencedstore.ErrUnknownOutcome] if the call had fences
+// and was sent. [status.Code] works on both.
+func DialOptions() []grpc.DialOption { return DialOptionsWith(nil) }
+
+// DialOptionsWith is [DialOptions] with options, which may be nil.
+func DialOptionsWith(opts *ClientOptions) []grpc.DialOption {
+	c := client{*cmp.Or(opts, &ClientOptions{})}
+	return []grpc.DialOption{grpc.WithChainUnaryInterceptor(c.unary), grpc.WithChainStreamInterceptor(c.stream)}
+}
+
+type client struct{ opts ClientOptions }
+
+func (c client) needsAck(call remote.Call, method string) bool {
+	return call.HasFences() && c.opts.RequireAck != nil && !isNeverFenced(method) && c.opts.RequireAck(method)
+}
+
+func (c client) unary(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, next grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	call, err := newCall(ctx, conn)
 	if err != nil {
 		return err
 	}
-	var trailer metadata.MD
-	err = next(outgoing(ctx, call), method, req, reply, conn, append(slices.Clip(opts), grpc.Trailer(&trailer))...)
-	return remote.ReportUnknown(ctx, fromStatus(call, err, trailer))
+	var seen unaryCall
+	err = seen.result(call, next(outgoing(ctx, call), method, req, reply, conn, seen.watch(opts)...))
+	if err == nil && c.needsAck(call, method) && !isAck(call, seen.trailer) {
+		err = notAcknowledged(call)
+	}
+	return report(ctx, call, err, seen.trailer)
 }
 
-func openStream(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+func (c client) stream(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	call, err := newCall(ctx, conn)
 	if err != nil {
 		return nil, err
 	}
-	stream, err := next(outgoing(ctx, call), desc, conn, method, opts...)
-	if err != nil {
+	s := &clientStream{ctx: ctx, call: call, manyReplies: desc.ServerStreams, awaitsAck: c.needsAck(call, method), cancel: func() {}}
+	ctx = outgoing(ctx, call)
+	if s.awaitsAck {
+		ctx, s.cancel = context.WithCancel(metadata.AppendToOutgoingContext(ctx, remote.AckHeader, ackInHeader))
+	}
+	if s.ClientStream, err = next(ctx, desc, conn, method, append(slices.Clip(opts), s.attempts.count())...); err != nil {
+		s.cancel()
 		return nil, err
 	}
-	return clientStream{stream, call}, nil
+	return s, nil
 }
 
 func newCall(ctx context.Context, conn *grpc.ClientConn) (remote.Call, error) {
-	call, err := remote.NewCall(ctx, func(s fencedstore.Claimer) bool {
+	call, err := remote.NewSplitCall(ctx, func(s fencedstore.Claimer) bool {
 		c, ok := s.(*Claimer)
 		return ok && c.conn.CanonicalTarget() == conn.CanonicalTarget()
 	})
 	switch {
 	case err == nil:
 		return call, nil
-	case errors.Is(err, fencedstore.ErrInvalidFence):
+	case errors.Is(err, fencedstore.ErrInvalidArgument):
 		return call, &statusError{err, status.New(codes.InvalidArgument, err.Error())}
 	default:
 		return call, &statusError{err, status.FromContextError(err)}
@@ -63,57 +91,26 @@ func newCall(ctx context.Context, conn *grpc.ClientConn) (remote.Call, error) {
 
 // outgoing replaces a fence that a service has copied from its incoming metadata.
 func outgoing(ctx context.Context, call remote.Call) context.Context {
-	if call.Header() == "" {
+	if !call.HasFences() {
 		return ctx
 	}
 	md, ok := metadata.FromOutgoingContext(ctx)
 	if !ok {
 		md = metadata.MD{}
 	}
-	md.Set(remote.FenceHeader, call.Header())
+	md.Set(remote.FenceHeader, call.Values()...)
 	return metadata.NewOutgoingContext(ctx, md)
 }
 
-// uncertainCodes can follow a handler's write. ResourceExhausted does for an oversized response.
-var uncertainCodes = []codes.Code{
-	codes.Canceled, codes.DataLoss, codes.DeadlineExceeded, codes.Internal, codes.ResourceExhausted, codes.Unavailable, codes.Unknown,
+func isAck(call remote.Call, md metadata.MD) bool {
+	return slices.ContainsFunc(md.Get(remote.AckHeader), call.IsAck)
 }
 
-func fromStatus(call remote.Call, err error, trailer metadata.MD) error {
-	if err == nil {
-		return nil
-	}
-	st := status.Convert(err)
-	if decoded := call.DecodeError(strings.Join(trailer.Get(remote.ErrorHeader), "&")); decoded != nil {
-		return &statusError{decoded, st}
-	}
-	if call.Header() != "" && slices.Contains(uncertainCodes, st.Code()) {
-		return &statusError{call.Unknown(err), st}
-	}
-	return err
-}
+func notAcknowledged(call remote.Call) error { return unknownStatus(call, remote.ErrNotAcknowledged) }
 
-// statusError is an error of package fencedstore that also has a gRPC status.
-type statusError struct {
-	error
-	status *status.Status
-}
-
-func (e *statusError) Unwrap() error { return e.error }
-
-// GRPCStatus is what package status looks for.
-func (e *statusError) GRPCStatus() *status.Status { return e.status }
-
-type clientStream struct {
-	grpc.ClientStream
-	call remote.Call
-}
-
-// RecvMsg implements grpc.ClientStream. SendMsg reports a server's error only as io.EOF.
-func (s clientStream) RecvMsg(m any) error {
-	err := s.ClientStream.RecvMsg(m)
-	if err == nil || errors.Is(err, io.EOF) {
+func report(ctx context.Context, call remote.Call, err error, trailer metadata.MD) error {
+	if err == nil || !call.HasFences() {
 		return err
 	}
-	return remote.ReportUnknown(s.Context(), fromStatus(s.call, err, s.Trailer()))
+	return remote.Report(ctx, err, strings.Join(trailer.Get(remote.ProcessHeader), ","))
 }

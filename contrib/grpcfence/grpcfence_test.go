@@ -120,7 +120,10 @@ func (p *replica) FullDuplexCall(stream pb.TestService_FullDuplexCallServer) err
 }
 
 func (p *replica) Write(ctx context.Context, f fencedstore.Fence, key string, value []byte) error {
-	_, err := p.client.UnaryCall(fencedstore.NewContext(ctx, f), &pb.SimpleRequest{Payload: payload(key, value)})
+	if ctx != nil {
+		ctx = fencedstore.NewContext(ctx, f)
+	}
+	_, err := p.client.UnaryCall(ctx, &pb.SimpleRequest{Payload: payload(key, value)})
 	return err
 }
 
@@ -131,15 +134,39 @@ func (p *replica) Read(ctx context.Context, key string) ([]byte, error) {
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	storetest.Run(t, storetest.Harness{
-		Reports:  true,
-		Parallel: true,
-		New:      func(tb testing.TB) fencedstore.Store { tb.Helper(); return newReplica(tb, memstore.New()) },
-		Reopen:   func(tb testing.TB, s fencedstore.Store) fencedstore.Store { tb.Helper(); return newReplica(tb, s) },
+		Reports:    true,
+		NilContext: true,
+		Parallel:   true,
+		New:        func(tb testing.TB) fencedstore.Store { tb.Helper(); return newReplica(tb, memstore.New()) },
+		Reopen:     func(tb testing.TB, s fencedstore.Store) fencedstore.Store { tb.Helper(); return newReplica(tb, s) },
 		LoseReply: func(tb testing.TB, s fencedstore.Store) fencedstore.Store {
 			tb.Helper()
 			p := newReplica(tb, s)
 			p.lost.Store(new(func() {}))
 			return p
+		},
+		Interrupt: func(tb testing.TB, s fencedstore.Store, meanwhile func()) fencedstore.Store {
+			tb.Helper()
+			p := newReplica(tb, s, retryPolicy(`"UNAVAILABLE"`))
+			p.lost.Store(&meanwhile)
+			return p
+		},
+		// A caller can be sure that nothing was applied only if the service is down.
+		ReadOnly: func(tb testing.TB, s fencedstore.Store) (fencedstore.Store, func()) {
+			tb.Helper()
+			return newReplica(tb, s, unreachable), func() {}
+		},
+		Check: func(tb testing.TB, unsafe bool) error {
+			tb.Helper()
+			var dial []grpc.DialOption
+			if unsafe {
+				dial = append(dial, seemsDistant)
+			}
+			findings, err := newReplica(tb, memstore.New(), dial...).CheckDurability(tb.Context())
+			if wantErr(tb, err, nil); len(findings) > 0 {
+				return errors.New(findings[0].Text)
+			}
+			return nil
 		},
 	})
 }

@@ -2,12 +2,11 @@ package grpcfence
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/remote"
@@ -15,7 +14,8 @@ import (
 
 // ServerOptions returns interceptors that put a call's fences into the handler's context, and
 // send the handler's fencing errors to the caller. A call with missing, malformed, ambiguous or
-// oversized fences is refused before the handler runs.
+// oversized fences is refused before the handler runs; other calls are acknowledged. An unknown
+// outcome is answered so that no retry policy repeats the call.
 //
 // isFenced selects the methods, by names such as /ledger.v1.Ledger/Close; the others are left
 // alone. nil selects all. Claims, health checks and reflection are never fenced.
@@ -27,8 +27,11 @@ func ServerOptions(isFenced func(fullMethod string) bool) []grpc.ServerOption {
 type interceptor struct{ isFenced func(string) bool }
 
 func (s interceptor) skips(method string) bool {
-	return method == ClaimMethod || strings.HasPrefix(method, "/grpc.health.") || strings.HasPrefix(method, "/grpc.reflection.") ||
-		s.isFenced != nil && !s.isFenced(method)
+	return isNeverFenced(method) || s.isFenced != nil && !s.isFenced(method)
+}
+
+func isNeverFenced(method string) bool {
+	return method == ClaimMethod || strings.HasPrefix(method, "/grpc.health.") || strings.HasPrefix(method, "/grpc.reflection.")
 }
 
 func (s interceptor) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (resp any, err error) {
@@ -50,45 +53,27 @@ func (s interceptor) stream(srv any, stream grpc.ServerStream, info *grpc.Stream
 }
 
 func serve(ctx context.Context, handle func(context.Context) error) error {
-	fenced, err := remote.NewContext(ctx, metadata.ValueFromIncomingContext(ctx, remote.FenceHeader))
+	fences := metadata.ValueFromIncomingContext(ctx, remote.FenceHeader)
+	fenced, err := remote.NewContext(ctx, fences)
 	if err == nil {
+		acknowledge(fenced)
 		err = handle(fenced)
 	}
 	if err == nil {
 		return nil
 	}
 	// Under a retry policy, the refusal of one attempt says nothing about the earlier ones.
-	retried := len(metadata.ValueFromIncomingContext(ctx, "grpc-previous-rpc-attempts")) > 0
-	if reason, _ := remote.EncodeError(err); retried && codeOf[reason] == codes.FailedPrecondition {
+	retried := len(fences) > 0 && len(metadata.ValueFromIncomingContext(ctx, "grpc-previous-rpc-attempts")) > 0
+	if reason, _ := remote.EncodeError(err); retried && isRefusal(reason) {
 		err = fencedstore.ErrUnknownOutcome
 	}
 	return toStatus(ctx, err)
 }
 
-var codeOf = map[remote.Reason]codes.Code{
-	remote.Stale:          codes.FailedPrecondition,
-	remote.Reused:         codes.FailedPrecondition,
-	remote.NotClaimed:     codes.FailedPrecondition,
-	remote.NoFence:        codes.InvalidArgument,
-	remote.InvalidFence:   codes.InvalidArgument,
-	remote.Forbidden:      codes.PermissionDenied,
-	remote.UnknownOutcome: codes.Unavailable,
-}
-
-// toStatus sets the trailer for a fencing error and returns its status. Other errors pass.
-func toStatus(ctx context.Context, err error) error {
-	reason, header := remote.EncodeError(err)
-	if reason == "" {
-		return err
+func acknowledge(ctx context.Context) {
+	ack := remote.Ack(ctx)
+	setTrailer(ctx, remote.AckHeader, ack)
+	if slices.Contains(metadata.ValueFromIncomingContext(ctx, remote.AckHeader), ackInHeader) {
+		_ = grpc.SetHeader(ctx, metadata.Pairs(remote.AckHeader, ack)) // fails if an earlier interceptor has sent the header
 	}
-	_ = grpc.SetTrailer(ctx, metadata.Pairs(remote.ErrorHeader, header)) // fails only if the caller is gone
-	return status.Error(codeOf[reason], "fence: "+string(reason))
 }
-
-type serverStream struct {
-	grpc.ServerStream
-	ctx context.Context
-}
-
-// Context implements grpc.ServerStream.
-func (s serverStream) Context() context.Context { return s.ctx }

@@ -1,0 +1,107 @@
+package grpcfence
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"github.com/fenced-go/fenced/fencedstore/remote"
+)
+
+const (
+	// exhaustedTrailer marks a ResourceExhausted as the handler's own. gRPC uses the same code for
+	// an oversized response, which follows the write.
+	exhaustedTrailer = "fence-exhausted"
+	// pushbackTrailer with a negative value forbids a retry under any policy.
+	pushbackTrailer = "grpc-retry-pushback-ms"
+)
+
+// codeOf gives an unknown outcome a code that interceptors and proxies do not usually retry.
+var codeOf = map[remote.Reason]codes.Code{
+	remote.Stale:          codes.FailedPrecondition,
+	remote.Reused:         codes.FailedPrecondition,
+	remote.NotClaimed:     codes.FailedPrecondition,
+	remote.NoFence:        codes.InvalidArgument,
+	remote.InvalidFence:   codes.InvalidArgument,
+	remote.Forbidden:      codes.PermissionDenied,
+	remote.UnknownOutcome: codes.Unknown,
+}
+
+// isRefusal reports whether reason says that nothing was written.
+func isRefusal(reason remote.Reason) bool { return reason != "" && reason != remote.UnknownOutcome }
+
+// setTrailer adds pairs of keys and values to the trailer of the call that ctx serves.
+func setTrailer(ctx context.Context, pairs ...string) {
+	_ = grpc.SetTrailer(ctx, metadata.Pairs(pairs...)) // fails only if the call has ended
+}
+
+// toStatus sets the trailer for a handler's fencing error and returns its status. Other errors
+// pass, and so does the status of a backend that the handler called.
+func toStatus(ctx context.Context, err error) error {
+	reason, header := remote.EncodeError(err)
+	if reason == "" {
+		if status.Code(err) == codes.ResourceExhausted {
+			setTrailer(ctx, exhaustedTrailer, "handler")
+		}
+		return err
+	}
+	setTrailer(ctx, remote.ErrorHeader, header, remote.ProcessHeader, remote.ProcessID())
+	if reason == remote.UnknownOutcome {
+		setTrailer(ctx, pushbackTrailer, "-1")
+		if backend, ok := errors.AsType[*statusError](err); ok && slices.Contains(uncertainCodes, backend.status.Code()) {
+			return backend.status.Err()
+		}
+	}
+	return status.Error(codeOf[reason], "fence: "+string(reason))
+}
+
+// toClaimStatus is toStatus for a claim, which may be repeated.
+func toClaimStatus(ctx context.Context, err error) error {
+	reason, header := remote.EncodeError(err)
+	if reason != remote.UnknownOutcome {
+		return toStatus(ctx, err)
+	}
+	setTrailer(ctx, remote.ErrorHeader, header)
+	return status.Error(codes.Unavailable, "fence: "+string(reason))
+}
+
+// uncertainCodes can follow a handler's write.
+var uncertainCodes = []codes.Code{
+	codes.Canceled, codes.DataLoss, codes.DeadlineExceeded, codes.Internal, codes.ResourceExhausted, codes.Unavailable, codes.Unknown,
+}
+
+// fromStatus returns the error of a call that was sent and failed with err.
+func fromStatus(call remote.Call, err error, trailer metadata.MD) error {
+	st := status.Convert(err)
+	if decoded := call.DecodeError(strings.Join(trailer.Get(remote.ErrorHeader), "&")); decoded != nil {
+		return &statusError{decoded, st}
+	}
+	isHandlers := st.Code() == codes.ResourceExhausted && len(trailer.Get(exhaustedTrailer)) > 0
+	if call.HasFences() && slices.Contains(uncertainCodes, st.Code()) && !isHandlers {
+		return &statusError{call.Unknown(err), st}
+	}
+	return err
+}
+
+// unknownStatus returns an unknown outcome that the client has found by itself.
+func unknownStatus(call remote.Call, cause error) error {
+	err := call.Unknown(cause)
+	return &statusError{err, status.New(codeOf[remote.UnknownOutcome], err.Error())}
+}
+
+// statusError is an error of package fencedstore that also has a gRPC status.
+type statusError struct {
+	error
+	status *status.Status
+}
+
+func (e *statusError) Unwrap() error { return e.error }
+
+// GRPCStatus is what package status looks for.
+func (e *statusError) GRPCStatus() *status.Status { return e.status }

@@ -1,0 +1,60 @@
+package grpcfence
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"google.golang.org/grpc"
+
+	"github.com/fenced-go/fenced/fencedstore/remote"
+)
+
+// ackInHeader, as a request's remote.AckHeader, asks for the acknowledgement before the first
+// reply. That is not the default, because a retry policy gives up once headers have arrived.
+const ackInHeader = "header"
+
+type clientStream struct {
+	grpc.ClientStream
+	ctx         context.Context // the caller's
+	call        remote.Call
+	attempts    attempts
+	manyReplies bool
+	awaitsAck   bool
+	cancel      context.CancelFunc // ends a stream that was opened with awaitsAck
+	err         error              // of RecvMsg, kept so that it is reported once
+}
+
+// RecvMsg implements grpc.ClientStream. SendMsg reports a server's error only as io.EOF.
+func (s *clientStream) RecvMsg(m any) error {
+	if s.err != nil {
+		return s.err
+	}
+	if s.err = s.receive(m); s.err != nil || !s.manyReplies {
+		s.cancel()
+	}
+	return s.err
+}
+
+func (s *clientStream) receive(m any) error {
+	err := s.ClientStream.RecvMsg(m)
+	if err != nil && !errors.Is(err, io.EOF) {
+		trailer := s.Trailer()
+		return report(s.ctx, s.call, s.attempts.failure(s.call, err, trailer), trailer)
+	}
+	if s.awaitsAck {
+		s.awaitsAck = false
+		if header, _ := s.Header(); !isAck(s.call, header) {
+			return report(s.ctx, s.call, notAcknowledged(s.call), nil)
+		}
+	}
+	return err
+}
+
+type serverStream struct {
+	grpc.ServerStream
+	ctx context.Context
+}
+
+// Context implements grpc.ServerStream.
+func (s serverStream) Context() context.Context { return s.ctx }
