@@ -35,6 +35,19 @@ write 43 "h:1" "a/ü, 100%;&"
 `
 )
 
+// conversation is a command of testdata/peer's client, and what the two ends print for it.
+type conversation struct{ command, results, requests string }
+
+var (
+	everyKind = conversation{"call", clientResults, serverRequests}
+	// An older client understands today's answers to late failures, and repeats no request.
+	lateFailures = conversation{"fail", "lost: unknown\nlate: not claimed", `write 1 "lost" "a/ü, 100%;&"
+write 1 "late" "a/ü, 100%;&"
+`}
+	// An older service refuses fences in several headers before its handler runs.
+	largeSet = conversation{"set", "large set: invalid", ""}
+)
+
 func TestServicesOfEachReleaseTalkToThoseOfToday(t *testing.T) {
 	const sub = "contrib/grpcfence"
 	source := filepath.Join(absRoot(t), "test/release/testdata/peer/main.go")
@@ -43,23 +56,25 @@ func TestServicesOfEachReleaseTalkToThoseOfToday(t *testing.T) {
 		t.Helper()
 		old := build(t, filepath.Join(dir, sub), "peer", source)
 		for _, protocol := range []string{"http", "grpc"} {
-			t.Run(protocol+" to today", func(t *testing.T) { talk(t, protocol, old, today) })
-			t.Run(protocol+" from today", func(t *testing.T) { talk(t, protocol, today, old) })
+			t.Run(protocol+" to today", func(t *testing.T) { talk(t, protocol, old, today, everyKind) })
+			t.Run(protocol+" from today", func(t *testing.T) { talk(t, protocol, today, old, everyKind) })
+			t.Run(protocol+" failures at today", func(t *testing.T) { talk(t, protocol, old, today, lateFailures) })
+			t.Run(protocol+" set from today", func(t *testing.T) { talk(t, protocol, today, old, largeSet) })
 		}
 	})
 }
 
-func talk(t *testing.T, protocol, client, server string) {
+func talk(t *testing.T, protocol, client, server string, c conversation) {
 	t.Helper()
 	p := testenv.Start(t, exec.CommandContext(t.Context(), server, "serve", protocol))
 	testenv.Eventually(t, time.Minute, "the server listens", func() bool { return strings.Contains(p.Output(), "\n") })
 	addr, _, _ := strings.Cut(p.Output(), "\n")
-	if got := run(t, ".", client, "call", protocol, addr); got != clientResults {
-		t.Errorf("the client got:\n%s\nwant:\n%s", got, clientResults)
+	if got := run(t, ".", client, c.command, protocol, addr); got != c.results {
+		t.Errorf("the client got:\n%s\nwant:\n%s", got, c.results)
 	}
 	p.Kill(t)
 	<-p.Exited()
-	if got := strings.TrimPrefix(p.Output(), addr+"\n"); got != serverRequests {
-		t.Errorf("the server got:\n%swant:\n%s", got, serverRequests)
+	if got := strings.TrimPrefix(p.Output(), addr+"\n"); got != c.requests {
+		t.Errorf("the server got:\n%swant:\n%s", got, c.requests)
 	}
 }

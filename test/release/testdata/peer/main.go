@@ -2,6 +2,8 @@
 //
 //	peer serve PROTOCOL          prints its address, and then the fences of each request
 //	peer call PROTOCOL ADDRESS   makes a request of each kind, and prints the results
+//	peer fail PROTOCOL ADDRESS   makes requests whose handlers fail late
+//	peer set PROTOCOL ADDRESS    makes a request with more fences than one header holds
 package main
 
 import (
@@ -31,15 +33,16 @@ const resource = `a/ü, 100%;&`
 
 func main() {
 	slog.SetDefault(slog.New(slog.DiscardHandler))
-	switch os.Args[1] + " " + os.Args[2] {
-	case "serve http":
+	client := map[string]func(fencedstore.Claimer, func(context.Context) error){"call": call, "fail": fail, "set": sendSet}[os.Args[1]]
+	switch isHTTP := os.Args[2] == "http"; {
+	case client == nil && isHTTP:
 		serveHTTP(listen())
-	case "serve grpc":
+	case client == nil:
 		serveGRPC(listen())
-	case "call http":
-		call(dialHTTP("http://" + os.Args[3]))
-	case "call grpc":
-		call(dialGRPC(os.Args[3]))
+	case isHTTP:
+		client(dialHTTP("http://" + os.Args[3]))
+	default:
+		client(dialGRPC(os.Args[3]))
 	}
 }
 
@@ -75,6 +78,9 @@ func (s service) write(ctx context.Context) error {
 		line += " " + describe(t.Fence)
 	}
 	fmt.Println(line)
+	if must(fencedstore.FromContext(ctx)).Holder == "lost" {
+		return fencedstore.ErrUnknownOutcome
+	}
 	return s.store.Write(ctx, must(fencedstore.FromContext(ctx)), "key", nil)
 }
 
@@ -100,6 +106,9 @@ func serveHTTP(listener net.Listener) {
 	s := service{store: memstore.New()}
 	http.Handle("/claim", must(httpfence.NewClaimHandler([]fencedstore.Claimer{s}, lowCeiling, authorize[*http.Request])))
 	http.Handle("/write", httpfence.Require(func(*http.Request) string { return resource }, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if must(fencedstore.FromContext(r.Context())).Holder == "late" {
+			fmt.Fprintln(w, "working")
+		}
 		if err := s.write(r.Context()); !httpfence.WriteError(w, err) {
 			check(err)
 		}
@@ -129,7 +138,9 @@ func dialHTTP(url string) (fencedstore.Claimer, func(context.Context) error) {
 }
 
 func dialGRPC(addr string) (fencedstore.Claimer, func(context.Context) error) {
-	conn := must(grpc.NewClient(addr, append(grpcfence.DialOptions(), grpc.WithTransportCredentials(insecure.NewCredentials()))...))
+	retry := grpc.WithDefaultServiceConfig(`{"methodConfig": [{"name": [{"service": "grpc.testing.TestService"}], "retryPolicy": {"maxAttempts": 3,
+		"initialBackoff": "0.001s", "maxBackoff": "0.001s", "backoffMultiplier": 1, "retryableStatusCodes": ["UNAVAILABLE"]}}]}`)
+	conn := must(grpc.NewClient(addr, append(grpcfence.DialOptions(), retry, grpc.WithTransportCredentials(insecure.NewCredentials()))...))
 	return must(grpcfence.NewClaimer(conn, nil)), func(ctx context.Context) error {
 		_, err := pb.NewTestServiceClient(conn).EmptyCall(ctx, &pb.Empty{})
 		return err
@@ -163,6 +174,20 @@ func call(claimer fencedstore.Claimer, write func(context.Context) error) {
 	report("old write", write(fencedstore.NewContext(ctx, old)))
 	report("early write", write(fencedstore.NewContext(ctx, fence(resource, 43))))
 	report("bare write", write(ctx))
+}
+
+func fail(_ fencedstore.Claimer, write func(context.Context) error) {
+	for _, holder := range []string{"lost", "late"} {
+		report(holder, write(fencedstore.NewContext(context.Background(), fencedstore.Fence{Resource: resource, ID: 1, Holder: holder})))
+	}
+}
+
+func sendSet(_ fencedstore.Claimer, write func(context.Context) error) {
+	set := []fencedstore.Tenure{{Fence: fencedstore.Fence{Resource: resource, ID: 1, Holder: "h"}}}
+	for i := range 100 {
+		set = append(set, fencedstore.Tenure{Fence: fencedstore.Fence{Resource: fmt.Sprintf("%0100d", i), ID: 1, Holder: "h"}})
+	}
+	report("large set", write(fencedstore.WithTenures(context.Background(), set...)))
 }
 
 func report(what string, err error) {
