@@ -25,7 +25,14 @@ var harness = storetest.Harness{
 		tb.Helper()
 		return &lossy{Store: another(tb, s)}
 	},
-	Parallel: true,
+	Parallel:   true,
+	NilContext: true,
+	Skip: map[string]string{
+		"rejected-write-is-a-plain-failure": "there is no backend that could reject a write",
+		"applied-write-is-not-refused":      "a write is one step under a mutex, and is never sent again",
+		"forgotten-holders-stay-refused":    "there is no Forget: the marks end with the process",
+		"unsafe-setting-reaches-check":      "there are no settings",
+	},
 }
 
 func another(tb testing.TB, s fencedstore.Store) *memstore.Store {

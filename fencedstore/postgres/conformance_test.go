@@ -4,8 +4,11 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"net/url"
+	"strconv"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -38,14 +41,14 @@ func TestStoreKeepsTheContract(t *testing.T) {
 func variants() map[string]variant {
 	const mode = pgx.QueryExecModeCacheStatement
 	vs := map[string]variant{
-		"InTx":                 {mode: mode, write: writeTx("")},
+		"InTx":                 {mode: mode, write: writeTx(""), checks: true},
 		"InTx repeatable read": {mode: mode, write: writeTx(pgx.RepeatableRead)},
 		"InTx serializable":    {mode: mode, write: writeTx(pgx.Serializable)},
-		"InTxMany":             {mode: mode, write: writeTxMany, keepsReply: true},
+		"InTxMany":             {mode: mode, write: writeTxMany, keepsReply: true, many: true},
 		"SendBatch":            {mode: mode, write: writeBatch},
 		"Repo":                 {mode: mode, write: writeRepo},
-		"Guard":                {mode: mode, write: writeGuard, keepsReply: true},
-		"GuardSQL":             {mode: mode, write: writeGuardSQL, keepsReply: true},
+		"Guard":                {mode: mode, write: writeGuard, keepsReply: true, ownTx: true},
+		"GuardSQL":             {mode: mode, write: writeGuardSQL, keepsReply: true, ownTx: true},
 	}
 	for _, mode := range pgtest.ExecModes {
 		vs["Exec on a pool, "+mode.String()] = variant{mode: mode, write: writeExec}
@@ -59,6 +62,9 @@ type variant struct {
 	mode       pgx.QueryExecMode
 	single     bool // a pgx.Conn instead of a pool
 	keepsReply bool // the answer of a write is the test's own business
+	ownTx      bool // the test begins the transaction, so the driver sees the context first
+	many       bool // a write guards a second resource
+	checks     bool // also tests CheckDurability, which needs servers of its own
 	write      func(ctx context.Context, s *kv, f fencedstore.Fence, sql string, args []any) error
 }
 
@@ -75,6 +81,17 @@ func conform(t *testing.T, v variant, dbs *databases) {
 			tb.Helper()
 			return lent.reopen(tb, asKV(tb, s))
 		},
+		NilContext: !v.ownTx,
+		ReadOnly: func(tb testing.TB, s fencedstore.Store) (fencedstore.Store, func()) {
+			tb.Helper()
+			return openKV(tb, v, withParam(tb, asKV(tb, s).url, "default_transaction_read_only", "on")), func() {}
+		},
+	}
+	if !v.many { // its second resource is not numbered by a clock
+		h.Forget = forgetAll
+	}
+	if v.checks {
+		h.Check = checkFsync
 	}
 	// describe_exec asks before it sends: an answer lost then is a plain failure
 	if !v.single && !v.keepsReply && v.mode != pgx.QueryExecModeDescribeExec {
@@ -82,8 +99,40 @@ func conform(t *testing.T, v variant, dbs *databases) {
 			tb.Helper()
 			return openLossyKV(tb, v, asKV(tb, s).url)
 		}
+		h.Interrupt = func(tb testing.TB, s fencedstore.Store, meanwhile func()) fencedstore.Store {
+			tb.Helper()
+			return openInterruptedKV(tb, v, asKV(tb, s).url, meanwhile)
+		}
 	}
 	storetest.Run(t, h)
+}
+
+func withParam(tb testing.TB, dbURL, name, value string) string {
+	tb.Helper()
+	u, err := url.Parse(dbURL)
+	pgtest.Must(tb, err)
+	query := u.Query()
+	query.Set(name, value)
+	u.RawQuery = query.Encode()
+	return u.String()
+}
+
+func forgetAll(tb testing.TB, s fencedstore.Store) (int64, error) {
+	tb.Helper()
+	k := asKV(tb, s)
+	pgtest.Exec(tb, k.pool, "update fencedstore.fence set claimed_at = now() - interval '2 days'")
+	return k.Forget(tb.Context(), time.Hour, nil)
+}
+
+func checkFsync(tb testing.TB, unsafe bool) error {
+	tb.Helper()
+	server := testenv.NewPostgres(tb, "-c", "fsync="+strconv.FormatBool(!unsafe))
+	findings, err := pgtest.NewStore(tb, pgtest.OpenPool(tb, server.DirectURL("postgres")), nil).CheckDurability(tb.Context())
+	pgtest.Must(tb, err)
+	if len(findings) > 0 {
+		return errors.New(findings[0].Text)
+	}
+	return nil
 }
 
 func asKV(tb testing.TB, s fencedstore.Store) *kv {
@@ -158,6 +207,9 @@ func (k *kv) Write(ctx context.Context, f fencedstore.Fence, key string, value [
 }
 
 func (k *kv) Read(ctx context.Context, key string) ([]byte, error) {
+	if ctx == nil { // the test reads, not the Store
+		return nil, fencedstore.ErrInvalidArgument
+	}
 	var value []byte
 	err := k.pool.QueryRow(ctx, "select value from kv where key = $1", []byte(key)).Scan(&value)
 	if errors.Is(err, pgx.ErrNoRows) {
@@ -181,8 +233,11 @@ func writeBatch(ctx context.Context, k *kv, f fencedstore.Fence, query string, a
 
 func writeRepo(ctx context.Context, k *kv, f fencedstore.Fence, query string, args []any) error {
 	var key []byte
+	if ctx != nil {
+		ctx = fencedstore.NewContext(ctx, f)
+	}
 	k.losing()
-	err := k.Repo().QueryRow(fencedstore.NewContext(ctx, f), query+" returning key", args...).Scan(&key)
+	err := k.Repo().QueryRow(ctx, query+" returning key", args...).Scan(&key)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil // deleted nothing
 	}
@@ -280,7 +335,7 @@ func (l loan) empty(tb testing.TB) {
 	ctx := context.WithoutCancel(tb.Context())
 	const query = "select pg_terminate_backend(pid, 10000) from pg_stat_activity" +
 		" where datname = current_database() and pid <> pg_backend_pid() and state <> 'idle';" +
-		"delete from fencedstore.fence; delete from kv"
+		"delete from fencedstore.fence; update fencedstore.floor set fence_id = 0; delete from kv"
 	if _, err := l.db.ExecContext(ctx, query); err != nil {
 		tb.Fatal(err)
 	}
@@ -345,6 +400,29 @@ func openLossyKV(tb testing.TB, v variant, dbURL string) *kv {
 	k := openKV(tb, v, proxyURL, pgtest.LossyPool)
 	warmUp(tb, k)
 	k.losing = loseReply
+	return k
+}
+
+// openInterruptedKV returns a store whose next call takes effect, and loses its connection once
+// meanwhile has returned.
+func openInterruptedKV(tb testing.TB, v variant, dbURL string, meanwhile func()) *kv {
+	tb.Helper()
+	u, err := url.Parse(dbURL)
+	pgtest.Must(tb, err)
+	proxy, err := testenv.NewProxy(u.Host)
+	pgtest.Must(tb, err)
+	tb.Cleanup(func() { _ = proxy.Close() })
+	u.Host = proxy.Addr()
+	k := openKV(tb, v, u.String(), pgtest.LossyPool)
+	warmUp(tb, k)
+	k.losing = sync.OnceFunc(func() {
+		proxy.CutReplies()
+		go func() {
+			meanwhile()
+			proxy.Reset()
+			proxy.Heal()
+		}()
+	})
 	return k
 }
 

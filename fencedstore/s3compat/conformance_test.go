@@ -3,7 +3,9 @@ package s3compat_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
+	"net/http"
 	"sync"
 	"testing"
 	"time"
@@ -87,6 +89,61 @@ func (v *values) at(tb testing.TB, srv server) *values {
 	return &values{Store: open(tb, srv, &v.opts), owner: v.owner, opts: v.opts}
 }
 
+// behindProxy returns another handle on the state of s, and the proxy that it uses.
+func behindProxy(tb testing.TB, s fencedstore.Store, srv server) (*values, *proxy) {
+	tb.Helper()
+	p := newProxy(tb, srv.url)
+	return s.(*values).at(tb, srv.via(p.URL)), p //nolint:errcheck,forcetypeassert // New made it
+}
+
+func (srv server) readOnly(tb testing.TB, s fencedstore.Store) (fencedstore.Store, func()) {
+	tb.Helper()
+	v, p := behindProxy(tb, s, srv)
+	p.set(func(r *request) fault {
+		if r.method == http.MethodGet || r.method == http.MethodHead {
+			return pass
+		}
+		return sayDenied
+	})
+	return v, func() {}
+}
+
+// interrupt loses the answer to a commit, and holds the next request until meanwhile has returned.
+func (srv server) interrupt(tb testing.TB, s fencedstore.Store, meanwhile func()) fencedstore.Store {
+	tb.Helper()
+	v, p := behindProxy(tb, s, srv)
+	var committed, overtaken bool
+	p.set(func(r *request) fault {
+		switch {
+		case !committed && conditional(r):
+			committed = true
+			return doReset
+		case committed && !overtaken:
+			overtaken = true
+			return hold
+		}
+		return pass
+	})
+	p.after(meanwhile)
+	return v
+}
+
+// checkConditions returns the verdict of Open, on a store that ignores conditions if unsafe is set.
+func (srv server) checkConditions(tb testing.TB, unsafe bool) error {
+	tb.Helper()
+	if unsafe {
+		srv = newFake(tb) // a real server notices that signed headers are missing
+		p := newProxy(tb, srv.url)
+		always(strip)(p)
+		srv = srv.via(p.URL)
+	}
+	_, err := s3compat.Open(tb.Context(), srv.client(), srv.bucket, &s3compat.Options{Prefix: freshPrefix()})
+	if unsafe && !errors.Is(err, s3compat.ErrConditionsIgnored) {
+		tb.Errorf("got %v, want ErrConditionsIgnored", err)
+	}
+	return err
+}
+
 // harness makes stores at the front ends of one server.
 func harness(opts s3compat.Options, servers ...server) storetest.Harness {
 	return storetest.Harness{
@@ -109,6 +166,13 @@ func harness(opts s3compat.Options, servers ...server) storetest.Harness {
 			short.SettleTimeout = 300 * time.Millisecond
 			p := newProxy(tb, servers[0].url)
 			return &values{Store: open(tb, servers[0].via(p.URL), &short), owner: v.owner, p: p, opts: v.opts, lossy: true}
+		},
+		NilContext: true,
+		ReadOnly:   servers[0].readOnly,
+		Interrupt:  servers[0].interrupt,
+		Check:      servers[0].checkConditions,
+		Skip: map[string]string{
+			"forgotten-holders-stay-refused": "there is no Forget: the register with the mark also holds the resource's keys",
 		},
 	}
 }

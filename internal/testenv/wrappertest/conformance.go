@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
@@ -22,6 +23,12 @@ import (
 // completes and leaves no transaction open. It closes the connection instead.
 func lossyRelay(tb testing.TB, database string) string {
 	tb.Helper()
+	return interruptedRelay(tb, database, func() {})
+}
+
+// interruptedRelay is lossyRelay, and calls meanwhile before it closes the connection.
+func interruptedRelay(tb testing.TB, database string, meanwhile func()) string {
+	tb.Helper()
 	u, err := url.Parse(database)
 	check(tb, err)
 	listener, err := new(net.ListenConfig).Listen(tb.Context(), "tcp", "127.0.0.1:0")
@@ -30,14 +37,14 @@ func lossyRelay(tb testing.TB, database string) string {
 	upstream, lost := u.Host, new(atomic.Bool)
 	go func() {
 		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
-			go relay(tb.Context(), client, upstream, lost)
+			go relay(tb.Context(), client, upstream, lost, meanwhile)
 		}
 	}()
 	u.Host = listener.Addr().String()
 	return u.String()
 }
 
-func relay(ctx context.Context, client net.Conn, upstream string, lost *atomic.Bool) {
+func relay(ctx context.Context, client net.Conn, upstream string, lost *atomic.Bool, meanwhile func()) {
 	defer func() { _ = client.Close() }()
 	server, err := new(net.Dialer).DialContext(ctx, "tcp", upstream)
 	if err != nil {
@@ -52,6 +59,7 @@ func relay(ctx context.Context, client net.Conn, upstream string, lost *atomic.B
 			continue
 		}
 		if pending.Bytes()[0] == 'C' && head[0] == 'Z' && bytes.HasSuffix(pending.Bytes(), []byte("I")) && !lost.Swap(true) {
+			meanwhile()
 			return
 		}
 		_, _ = pending.WriteTo(client)
@@ -107,6 +115,12 @@ func (k *sqlKV) Read(ctx context.Context, key string) (value []byte, err error) 
 	return value, err
 }
 
+// rejectWritesSQL answers as a standby does. A read-only session would not: lib/pq sends BEGIN READ WRITE.
+const rejectWritesSQL = `
+CREATE FUNCTION reject() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE read_only_sql_transaction; END';
+CREATE TRIGGER reject BEFORE INSERT OR UPDATE OR DELETE ON kv EXECUTE FUNCTION reject();
+CREATE TRIGGER reject BEFORE INSERT OR UPDATE ON fencedstore.fence EXECUTE FUNCTION reject()`
+
 func connectorKeepsTheContract(w Client) {
 	open := func(tb testing.TB, url string) *sqlKV {
 		tb.Helper()
@@ -128,6 +142,26 @@ func connectorKeepsTheContract(w Client) {
 		LoseReply: func(tb testing.TB, s fencedstore.Store) fencedstore.Store {
 			tb.Helper()
 			return open(tb, lossyRelay(tb, urlOf(s)))
+		},
+		ReadOnly: func(tb testing.TB, s fencedstore.Store) (fencedstore.Store, func()) {
+			tb.Helper()
+			k, _ := s.(*sqlKV)
+			check(tb, errorOf(k.db.ExecContext(tb.Context(), rejectWritesSQL)))
+			return k, func() { check(tb, errorOf(k.db.ExecContext(tb.Context(), "DROP FUNCTION reject CASCADE"))) }
+		},
+		Interrupt: func(tb testing.TB, s fencedstore.Store, meanwhile func()) fencedstore.Store {
+			tb.Helper()
+			return open(tb, interruptedRelay(tb, urlOf(s), meanwhile))
+		},
+		Forget: func(tb testing.TB, s fencedstore.Store) (int64, error) {
+			tb.Helper()
+			k, _ := s.(*sqlKV)
+			check(tb, errorOf(k.db.ExecContext(tb.Context(), "UPDATE fencedstore.fence SET claimed_at = now() - interval '2 days'")))
+			return k.Forget(tb.Context(), time.Hour, nil)
+		},
+		Skip: map[string]string{
+			"nil-context-is-invalid":       "database/sql uses the context before the wrapper sees it",
+			"unsafe-setting-reaches-check": "it needs servers of its own; package postgres tests the checks of SQLStore",
 		},
 	})
 }
