@@ -136,6 +136,7 @@ func TestConformance(t *testing.T) {
 	storetest.Run(t, storetest.Harness{
 		Reports:    true,
 		NilContext: true,
+		Skip:       map[string]string{"forgotten-holders-stay-refused": "the marks are in the service's store, which forgets them"},
 		Parallel:   true,
 		New:        func(tb testing.TB) fencedstore.Store { tb.Helper(); return newReplica(tb, memstore.New()) },
 		Reopen:     func(tb testing.TB, s fencedstore.Store) fencedstore.Store { tb.Helper(); return newReplica(tb, s) },

@@ -21,6 +21,7 @@ const (
 	postgresPkg = "./fencedstore/postgres"
 	s3Pkg       = "./fencedstore/s3compat"
 	faultsPkg   = "./test/faults"
+	commandPkg  = "./cmd/fenced"
 	driversPkg  = "./test/drivers"
 	everySQL    = "migrations/*.sql" // a later migration may define a function anew
 )
@@ -670,5 +671,19 @@ var sabotages = []sabotage{
 		text:   "if err := confirm.check(ctx); err != nil {\n\t\t\treturn err\n\t\t}\n\t\tfor",
 		by:     "for",
 		caught: []catch{{"./fencedstore/leader", "TestDeposedLeaderLeavesALostClaimAlone"}},
+	},
+	{
+		name:   "a job is killed when its lease ends",
+		file:   "cmd/fenced/internal/child/supervisor_unix.go",
+		text:   "min(time.Until(s.killAt), time.Until(s.leaseEnd))",
+		by:     "min(time.Until(s.killAt), time.Until(s.leaseEnd)+time.Second)",
+		caught: []catch{{commandPkg, "TestWorkerEndsBeforeTheNextJob"}},
+	},
+	{
+		name:   "a run looks for a success again under the lock",
+		file:   "cmd/fenced/acquire.go",
+		text:   "return r.skipIfDone(ctx)",
+		by:     "return nil",
+		caught: []catch{{commandPkg, "TestOnceSucceedsOnce"}},
 	},
 }

@@ -134,6 +134,7 @@ func (h *holder) handle(e event) {
 	switch {
 	case e.Started != 0:
 		h.job = e.Started
+		h.send(request{Lease: h.Remaining()}) // the first has aged while the supervisor started
 	case e.Suspended != 0:
 		h.relaySuspension(e.Suspended)
 	case e.Exited:
