@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/fenced-go/fenced/cmd/fenced/internal/child"
@@ -38,7 +39,7 @@ func (r *runner) acquireUntilSignal(ctx context.Context, signals <-chan os.Signa
 }
 
 func (r *runner) acquireUnlessDone(ctx context.Context) error {
-	r.lockOptions.Logger, r.lockOptions.Hooks = slog.New(withoutLoss{stderrLogger().Handler()}), r.hooks()
+	r.lockOptions.Logger, r.lockOptions.Hooks = slog.New(&terseLog{Handler: stderrLogger().Handler(), printed: map[string]time.Time{}}), r.hooks()
 	if err := r.connect(ctx); err != nil {
 		return err
 	}
@@ -85,13 +86,21 @@ func (r *runner) hooks() *fencedlock.Hooks {
 	}
 }
 
-// withoutLoss drops the Locker's line about a lost lock, which the run's last message explains.
-type withoutLoss struct{ slog.Handler }
+// terseLog prints each message of the Locker at most once a minute. It drops the one about a lost
+// lock, which the run's last message explains.
+type terseLog struct {
+	slog.Handler
+	mu      sync.Mutex
+	printed map[string]time.Time
+}
 
 // Handle implements slog.Handler.
-func (h withoutLoss) Handle(ctx context.Context, record slog.Record) error {
-	if record.Message == "fencedlock: lost" {
+func (h *terseLog) Handle(ctx context.Context, record slog.Record) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if record.Message == "fencedlock: lost" || time.Since(h.printed[record.Message]) < time.Minute {
 		return nil
 	}
+	h.printed[record.Message] = time.Now()
 	return h.Handler.Handle(ctx, record)
 }

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"slices"
 
+	"github.com/redis/go-redis/v9"
 	"github.com/spf13/cobra"
 
 	"github.com/fenced-go/fenced/fencedlock"
@@ -39,7 +40,9 @@ func newCheck(s *servers) *cobra.Command {
 		const remedy = "check the address, the credentials, and that the server runs"
 		if len(s.redis.addrs) == 0 && s.postgresURL != "" {
 			r.add("Redis", fencedlock.Notice, "skipped", "Redis was not checked", "name it with --redis or FENCED_REDIS")
-		} else if err := r.checkRedis(cmd.Context(), s); err != nil {
+		} else if err := r.checkRedis(cmd.Context(), s); redis.HasErrorPrefix(err, "OOM") {
+			r.add("Redis", fencedlock.Critical, "connection", err.Error(), "free memory, or raise maxmemory")
+		} else if err != nil {
 			r.add("Redis", fencedlock.Critical, "connection", err.Error(), remedy)
 		}
 		if s.postgresURL == "" {
@@ -109,6 +112,9 @@ func (r *report) checkPostgres(ctx context.Context, s *servers) error {
 		return err
 	default:
 		r.checkOptionalFunctions(ctx, store)
+	}
+	if grant := s.missingOnceGrant(ctx); grant != "" {
+		r.add(inPostgres, fencedlock.Notice, "rights", "this role cannot use fenced run --once", grant)
 	}
 	if problem := s.probePGOptions(ctx); problem != "" {
 		r.add(inPostgres, fencedlock.Warning, "pooler", problem, poolerRemedy)

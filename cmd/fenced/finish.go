@@ -26,20 +26,25 @@ func (r *runner) finish(ctx context.Context, result child.Result, stopCause *exi
 	} else {
 		o.lost = r.explainLoss(r.lock.Err())
 	}
-	o.accepted, o.refused = r.confirm(ctx, result.Code == 0 && result.EndedBy == child.NotEnded)
+	succeeded := result.Code == 0 && result.EndedBy == child.NotEnded && !result.AskedToEnd
+	o.accepted, o.refused = r.confirm(ctx, succeeded)
 
 	exit := o.exit()
-	r.recordEnd(ctx, exit) // first, so that the next holder sees it
+	if exit.code == 0 && !succeeded && (r.once != "" || r.acquireOptions.KeepFor > 0 && !r.keepFailed) {
+		exit.err = errors.New("the command exited with status 0 after a signal had asked it to end; that is no success, so it may run again")
+	}
+	recorded := r.recordEnd(ctx, exit) // first, so that the next holder sees it
 	release := r.lock.ReleaseNow
-	if exit.code == 0 || r.keepFailed && stopCause == nil {
+	if succeeded && exit.code == 0 || r.keepFailed && stopCause == nil {
 		release = r.lock.Release
 	}
 	switch err := release(ctx); {
 	case err == nil || o.lost != nil:
 	case errors.Is(err, fencedlock.ErrLost):
 		o.lost = r.explainLoss(err)
-		exit = o.exit()
-		r.recordEnd(ctx, exit)
+		if exit = o.exit(); recorded {
+			r.recordEnd(ctx, exit)
+		}
 	default:
 		warnf("after the command had ended: %v", err)
 	}

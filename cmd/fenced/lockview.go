@@ -171,7 +171,10 @@ func (v lockView) details() []string {
 }
 
 func runDetails(run runlog.Run) []string {
-	who := fmt.Sprintf("%s, fence %d", run.Label, run.Fence)
+	who := run.Label
+	if run.Fence != 0 {
+		who += fmt.Sprintf(", fence %d", run.Fence)
+	}
 	if run.Once != "" {
 		who += fmt.Sprintf(", key %q", run.Once)
 	}

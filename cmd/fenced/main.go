@@ -92,8 +92,8 @@ Each global flag can also come from the environment: --redis from FENCED_REDIS,
 		SilenceUsage:  true,
 		PersistentPreRunE: func(cmd *cobra.Command, args []string) error {
 			// A lock may be named user:a@b.
-			urls := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return !strings.Contains(arg, "://") })
-			learnSecrets(slices.Concat(urls, s.redis.addrs, s.legacyAddrs, []string{s.postgresURL}))
+			suspects := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return !strings.Contains(arg, "://") && !strings.Contains(arg, "=") })
+			learnSecrets(slices.Concat(suspects, s.redis.addrs, s.legacyAddrs, []string{s.postgresURL}))
 			return cmp.Or(checkNotEmpty(cmd.Flags()), setFromEnvironment(cmd.Root().PersistentFlags()))
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {

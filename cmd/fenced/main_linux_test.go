@@ -164,6 +164,7 @@ func TestPasswordsAreNotPrinted(t *testing.T) {
 	} {
 		s.want("PGHOST=127.0.0.1 PGPORT=1 fenced "+args, 1, ".")
 	}
+	s.want("fenced run job -- PGPASSWORD=sesame psql; fenced run job -- 'psql password=sesame'; fenced status job", 0, `PASSWORD=\*\*\*.*password=\*\*\*`)
 	s.want("fenced status postgres://u:sesame@h; fenced status postgres://u:sesame@h --json | jq -r .name", 0, `u:\*\*\*@h.*u:\*\*\*@h`)
 }
 

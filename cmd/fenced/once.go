@@ -21,6 +21,9 @@ func (r *runner) skipIfDone(ctx context.Context) error {
 		return nil
 	}
 	done, err := r.isDone(ctx)
+	if errors.Is(err, postgres.ErrRights) {
+		err = errors.Join(err, errors.New(r.missingOnceGrant(ctx)))
+	}
 	if err != nil {
 		return fmt.Errorf("--once: %w", err)
 	}
@@ -63,4 +66,11 @@ func (r *runner) recordSuccess(ctx context.Context) error {
 		}
 		<-time.After(pause)
 	}
+}
+
+// missingOnceGrant returns the GRANT that --once needs, or "" if the role has it or that is unknown.
+func (s *servers) missingOnceGrant(ctx context.Context) (grant string) {
+	_ = s.pool.QueryRow(ctx, `select format('GRANT EXECUTE ON FUNCTION fencedstore.once TO %I', current_user)
+		where not has_function_privilege('fencedstore.once(text, bigint, bigint)', 'execute')`).Scan(&grant)
+	return grant
 }

@@ -109,3 +109,46 @@ func TestRecordOfALaterFormatIsNotGuessed(t *testing.T) {
 	s.want("fenced status 'a b'", 0, "note +The last run cannot be read")
 	s.want("fenced run 'a b' --once day -- echo ran", 125, "^fenced: --once: .*cannot read\n$")
 }
+
+func TestJobThatWasAskedToEndIsNoSuccess(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	const run = "fenced run job -n --once day --keep-for 1h -- "
+	p := s.start(run+`sh -c 'trap "exit 0" TERM; echo ready; for i in $(seq 6000); do sleep .1; done 2>/dev/null'`, "ready")
+	must(t, syscall.Kill(p.Pid(), syscall.SIGTERM))
+	s.wantExit(p, 0, "no success")
+	s.want("fenced status job && "+run+"echo again", 0, "exit +0\nerror +[^\n]*no success.*again\n$")
+}
+
+func TestStatusShowsARunThatCouldNotStart(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	const status = "; fenced status job"
+	s.want("fenced run job -- true; fenced run job --label b -- ./missing"+status, 0, "last run b\n.*exit +127\nerror +[^\n]*missing")
+	s.want("fenced run job --postgres 127.0.0.1:1 -- true"+status, 0, "exit +125\nerror +cannot use Postgres")
+	s.want("fenced run job -n --keep-for 1h -- true; fenced run job -n -- true"+status, 0, "exit +0\n$")
+}
+
+func TestMissingGrantOfOnceIsNamed(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	role := s.db + "_job"
+	s.sql("create role " + role + "; grant usage on schema fencedstore to " + role + "; grant execute on all functions in schema fencedstore to " + role +
+		"; revoke execute on function fencedstore.once from " + role)
+	t.Cleanup(func() { s.sql("drop owned by " + role + "; drop role " + role) })
+	s.env = append(s.env, "PGOPTIONS=-c role="+role)
+	grant := "GRANT EXECUTE ON FUNCTION fencedstore.once TO " + role
+	s.want("fenced check", 0, grant)
+	s.want("fenced run job --once day -- echo ran", 125, grant)
+}
+
+func TestOutageIsReportedOnce(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	p := s.start(strings.Replace(holdJob, "--label", "--ttl 4s --label", 1), "ready")
+	s.redis.Kill(t)
+	s.wantExit(p, 76, "job was ended")
+	if out := p.Output(); strings.Count(out, "renewal failed\"") > 1 || strings.Count(out, "not recorded") != 1 {
+		t.Errorf("got %s", out)
+	}
+}

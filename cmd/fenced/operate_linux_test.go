@@ -108,6 +108,13 @@ func TestCheckSaysWhatItLeftOut(t *testing.T) {
 	s.want("fenced check | grep -c 'skipped\\|pooler'", 1, "^0\n$")
 }
 
+func TestCheckOfAFullServerNamesTheMemory(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	s.redis.Do(t, "CONFIG", "SET", "maxmemory", "1")
+	s.want("fenced check", 1, "OOM[^\n]*\n +remedy: [^\n]*maxmemory")
+}
+
 func TestRaiseAndForget(t *testing.T) {
 	t.Parallel()
 	s := newShell(t).withPostgres()

@@ -97,6 +97,8 @@ func (f *runFlags) check(s *servers, name string) error {
 		return errors.New("--wait, --kill-after and --max-hold must not be negative")
 	case f.remember < time.Second:
 		return errors.New("--remember must be at least 1s")
+	case strings.HasPrefix(f.once, "-"):
+		return fmt.Errorf("--once needs a key, not %s: is a shell variable unset?", f.once)
 	case f.once != "" && len(runlog.OnceKey(name, f.once)) > fencedstore.MaxResource:
 		return fmt.Errorf("NAME and the key of --once may have %d bytes together, when escaped as in a URL", fencedstore.MaxResource-len(runlog.OnceKey("", "")))
 	case f.pgEnv && s.postgresURL == "":

@@ -17,6 +17,7 @@ func TestRunPassesStreamsFenceAndStatus(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)
 	s.want(`echo in | fenced run job -- sh -c 'cat; echo "$0" ${FENCED_FENCE#$FENCED_FENCE_ID:}; exit 3' '$x --y'`, 3, `^in\n\$x --y [0-9a-f]{32}:job\n$`)
+	s.want(`env -i FENCED_REDIS=$FENCED_REDIS ./fenced run job -- echo "$PWD"`, 0, "^/")
 	s.want(`fenced run job -n -- sh -c 'kill -9 $$'`, 137, "^$")
 	s.want("fenced run job --keep-for 1h -- no-such-program", 127, "not found")
 	s.want("printf '\\0' >bad; chmod +x bad; fenced run job -n -- ./bad", 126, "exec format")
@@ -66,7 +67,8 @@ func TestBadFlagsAreNamed(t *testing.T) {
 	for flags, want := range map[string]string{
 		`--postgres "$UNSET"`: "--postgres is empty", `--once "$UNSET"`: "--once is empty", `--legacy-key ' '`: "--legacy-key is empty",
 		`--quorum --redis a --redis b --redis c --redis "$UNSET"`: "--redis is empty",
-		"--ttl 1ms": "--ttl is 1ms", "-n --keep-for 2d": "--keep-for is 48h", "--prefix {": "--prefix must not", "--label $'\\n.'": "--label",
+		"--once $UNSET --quiet":                                   "--once needs a key",
+		"--ttl 1ms":                                               "--ttl is 1ms", "-n --keep-for 2d": "--keep-for is 48h", "--prefix {": "--prefix must not", "--label $'\\n.'": "--label",
 		"--quorum-lossy 1": "--quorum-lossy is for --quorum", "--max-hold=-1s": "--max-hold", "--remember 0": "--remember",
 		"--legacy-key other": "must end with", "--legacy-redis $FENCED_REDIS": "needs --legacy-key", "--once $(printf %2000s | tr ' ' k)": "--once may have",
 	} {

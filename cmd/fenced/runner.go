@@ -1,13 +1,13 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"os/exec"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -32,12 +32,20 @@ type runner struct {
 }
 
 func (r *runner) run(ctx context.Context, argv []string) error {
+	err := r.runJob(ctx, argv)
+	if r.record.Fence == 0 {
+		r.recordEarlyFailure(ctx, err)
+	}
+	return err
+}
+
+func (r *runner) runJob(ctx context.Context, argv []string) error {
 	env, err := r.newEnvironment()
 	if err != nil {
 		return err
 	}
-	path, err := exec.LookPath(argv[0]) // a typo must not wait for the lock
-	if err != nil && !errors.Is(err, exec.ErrDot) {
+	path, err := lookPath(argv[0]) // a typo must not wait for the lock
+	if err != nil {
 		return cannotStart(err)
 	}
 	signals, err := child.Notify()
@@ -54,7 +62,9 @@ func (r *runner) run(ctx context.Context, argv []string) error {
 	}
 	r.recordStart(ctx)
 	if err := r.lock.Err(); err != nil {
-		return r.abandon(ctx, &exitError{code: exitLost, err: err})
+		exit := &exitError{code: exitLost, err: err}
+		r.recordEnd(ctx, exit)
+		return r.abandon(ctx, exit)
 	}
 	result, stopCause, err := r.supervise(ctx, command, signals)
 	if err != nil {
@@ -67,6 +77,22 @@ func (r *runner) run(ctx context.Context, argv []string) error {
 		r.warnOfPooler(ctx)
 	}
 	return exit
+}
+
+// lookPath finds a command as execvp does, also through "." in PATH and without a PATH.
+func lookPath(name string) (string, error) {
+	if _, hasPath := os.LookupEnv("PATH"); !hasPath && !strings.Contains(name, "/") {
+		for _, dir := range []string{"/bin/", "/usr/bin/"} {
+			if path, err := exec.LookPath(dir + name); err == nil {
+				return path, nil
+			}
+		}
+	}
+	path, err := exec.LookPath(name)
+	if errors.Is(err, exec.ErrDot) {
+		return path, nil
+	}
+	return path, err
 }
 
 // abandon ends a run whose command has not started.
@@ -141,26 +167,3 @@ func (r *runner) awaitStopRequest(ctx context.Context, stop context.CancelCauseF
 		}
 	}
 }
-
-func (r *runner) recordStart(ctx context.Context) {
-	host, _ := os.Hostname()
-	r.record = runlog.Run{
-		Fence: r.lock.Fence().ID, Label: cmp.Or(r.acquireOptions.Label, fmt.Sprintf("%s/%d", host, os.Getpid())),
-		Once: r.once, StartedAt: now(), KillAfterMS: r.killAfter.Milliseconds(),
-	}
-	if err := r.runs(r.name).Record(ctx, r.record, r.remember); err != nil {
-		warnf("the start of this run is not recorded: %v", err)
-	}
-}
-
-func (r *runner) recordEnd(ctx context.Context, exit *exitError) {
-	r.record.EndedAt, r.record.ExitCode, r.record.KillAfterMS = cmp.Or(r.record.EndedAt, now()), &exit.code, 0
-	if exit.err != nil {
-		r.record.Error = secrets.Redact(oneLine(exit.err.Error()))
-	}
-	if err := r.runs(r.name).Record(ctx, r.record, r.remember); err != nil {
-		warnf("the end of this run is not recorded: %v", err)
-	}
-}
-
-func now() time.Time { return time.Now().UTC().Truncate(time.Millisecond) }

@@ -66,6 +66,8 @@ type Result struct {
 	Code int
 	// EndedBy is NotEnded if the job was left to finish.
 	EndedBy Cause
+	// AskedToEnd says that SIGTERM, SIGINT or SIGQUIT was forwarded. Many programs then exit with 0.
+	AskedToEnd bool
 	// Interrupted says that Ctrl-C or SIGINT ended the job: call [Interrupt] instead of exiting.
 	Interrupted bool
 	// Typed says that a Ctrl-C reached only the job, because the job had the terminal.

@@ -105,7 +105,7 @@ func (s *supervisor) handle(r request) {
 		if !asksToEnd(r.Signal) || r.Signal == syscall.SIGHUP && !s.exited() { // HUP may mean reload
 			return
 		}
-		if s.endSignal != syscall.SIGTERM {
+		if s.result.AskedToEnd = true; s.endSignal != syscall.SIGTERM {
 			s.endSignal = r.Signal
 		}
 		if s.exited() && !s.ending() {

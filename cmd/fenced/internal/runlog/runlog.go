@@ -3,6 +3,7 @@
 package runlog
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -17,7 +18,8 @@ import (
 
 // Run is one run of a command. Its JSON is stored, and printed by status.
 type Run struct {
-	Fence     int64     `json:"fence"`
+	// Fence is 0 for a run that failed before it had the lock.
+	Fence     int64     `json:"fence,omitempty"`
 	Label     string    `json:"label"`
 	Once      string    `json:"once,omitempty"`
 	StartedAt time.Time `json:"started_at"`
@@ -80,16 +82,19 @@ func (l Log) get(ctx context.Context, key string) (newest *Run, _ error) {
 		if _, data, _ := strings.Cut(value, ":"); json.Unmarshal([]byte(data), &run) != nil {
 			return nil, fmt.Errorf("the key %s has a value that this release cannot read", key)
 		}
-		if newest == nil || run.Fence > newest.Fence {
+		if newest == nil || cmp.Or(cmp.Compare(run.Fence, newest.Fence), run.StartedAt.Compare(newest.StartedAt)) > 0 {
 			newest = &run
 		}
 	}
 	return newest, nil
 }
 
-// Record keeps run for ttl: as the newest start, or as the newest end if it has one.
+// Record keeps run for ttl: as the newest start, the newest end, or the newest early failure.
 func (l Log) Record(ctx context.Context, run Run, ttl time.Duration) error {
-	if run.EndedAt.IsZero() {
+	switch {
+	case run.Fence == 0:
+		return l.put(ctx, l.key("failed"), run, ttl)
+	case run.EndedAt.IsZero():
 		return l.put(ctx, l.key("started"), run, ttl)
 	}
 	return l.put(ctx, l.key("ended"), run, ttl)
@@ -100,6 +105,18 @@ func (l Log) Started(ctx context.Context) (*Run, error) { return l.get(ctx, l.ke
 
 // Last returns the newest run that is over, or nil. running is the fence of the lock's holder.
 func (l Log) Last(ctx context.Context, running int64) (*Run, error) {
+	last, err := l.lastWithLock(ctx, running)
+	if err != nil {
+		return nil, err
+	}
+	failed, err := l.get(ctx, l.key("failed"))
+	if failed != nil && (last == nil || failed.EndedAt.After(last.StartedAt) && failed.EndedAt.After(last.EndedAt)) {
+		return failed, nil // without a fence, only the hosts' clocks order the two
+	}
+	return last, err
+}
+
+func (l Log) lastWithLock(ctx context.Context, running int64) (*Run, error) {
 	started, err := l.Started(ctx)
 	if err != nil {
 		return nil, err
