@@ -253,3 +253,16 @@ func TestNilContextIsAnInvalidArgument(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusedCopyOfOneWriteIsAnUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	stale := &fencedstore.StaleError{Fence: fence(1), Newest: 6}
+	s := startService(t, grpcfence.ServerOptions(nil), failingOnce(&fencedstore.UnknownOutcomeError{Op: "commit", Fence: fence(1), Err: net.ErrClosed}, stale))
+	conn, ctx := dial(t, s.addr), remote.OneWrite(fenced(t))
+	for range 2 {
+		if err := callUnary(ctx, conn); !errors.Is(err, fencedstore.ErrUnknownOutcome) || errors.Is(err, fencedstore.ErrStale) {
+			t.Errorf("got %v, want only ErrUnknownOutcome", err)
+		}
+	}
+	wantErr(t, callUnary(fenced(t), conn), fencedstore.ErrStale)
+}

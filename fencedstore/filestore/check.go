@@ -32,15 +32,13 @@ func (s *Store) Check(ctx context.Context) error {
 	if err := cmp.Or(checkFileSystem(s.root), err, floorErr); err != nil {
 		return fmt.Errorf("filestore: check %q: %w", s.root, err)
 	}
-	if s.logger == nil {
-		return nil
-	}
+	logger := cmp.Or(s.logger, slog.Default())
 	findings, err := s.CheckDurability(ctx)
 	if err != nil {
-		s.logger.WarnContext(ctx, "filestore: cannot tell whether claims are durable", slog.Any("err", err))
+		logger.WarnContext(ctx, "filestore: cannot tell whether claims are durable", slog.Any("err", err))
 	}
 	for _, f := range findings {
-		s.logger.WarnContext(ctx, "filestore: "+f.Text, slog.String("name", f.Name), slog.String("advice", f.Advice))
+		logger.WarnContext(ctx, "filestore: "+f.Text, slog.String("name", f.Name), slog.String("advice", f.Advice))
 	}
 	return nil
 }

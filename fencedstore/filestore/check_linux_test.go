@@ -78,3 +78,15 @@ func FuzzMountinfo(f *testing.F) {
 		}
 	})
 }
+
+func TestCheckWarnsByDefault(t *testing.T) {
+	var log strings.Builder
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
+	root := t.TempDir()
+	must(t, os.Chmod(root, 0o777))
+	must(t, open(t, root).Check(t.Context()))
+	if !strings.Contains(log.String(), "name=permissions") {
+		t.Errorf("got the log %q, want a warning of the permissions", log.String())
+	}
+}

@@ -31,7 +31,8 @@ var ErrNumbering = errors.New("filestore: fence not numbered by a clock")
 
 // ForgetOptions change [Store.Forget]. A nil *ForgetOptions and the zero value mean the defaults.
 type ForgetOptions struct {
-	// Max is how many resources a call forgets at most. Zero means DefaultForgetMax.
+	// Max is how many resources a call forgets at most. Zero means DefaultForgetMax, which is
+	// also the most.
 	Max int
 	// OneCounter says that fence IDs do not come from a clock but from one counter that numbers
 	// the tenures of all resources.
@@ -59,8 +60,8 @@ func (s *Store) Forget(ctx context.Context, age time.Duration, opts *ForgetOptio
 	switch {
 	case age < time.Hour:
 		return 0, invalid("age", fmt.Sprintf("is %v, less than an hour", age))
-	case opts.Max < 0:
-		return 0, invalid("Max", "is negative")
+	case opts.Max < 0 || opts.Max > DefaultForgetMax:
+		return 0, invalid("ForgetOptions.Max", fmt.Sprintf("must be from 0 to %d", DefaultForgetMax))
 	}
 	if err := pkg.CheckContext(ctx); err != nil {
 		return 0, err

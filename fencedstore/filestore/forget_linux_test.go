@@ -87,6 +87,8 @@ func TestForgetRefusesBadInput(t *testing.T) {
 		wantErr(t, err, ErrNumbering)
 		_, err = s.Forget(ctx, time.Minute, oneCounter)
 		wantErr(t, err, fencedstore.ErrInvalidArgument)
+		_, err = s.Forget(ctx, time.Hour, &ForgetOptions{Max: DefaultForgetMax + 1})
+		wantErr(t, err, fencedstore.ErrInvalidArgument)
 		_, err = s.Forget(ctx, time.Hour, &ForgetOptions{Max: -1})
 		wantErr(t, err, fencedstore.ErrInvalidArgument)
 		must(t, s.WriteFile(ctx, fence(id), "file", nil))

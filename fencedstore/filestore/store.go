@@ -44,7 +44,7 @@ type Options struct {
 	// DirMode is the permission of new directories; the default is 0o777.
 	// The store's records are also open to all who can write the root.
 	DirMode fs.FileMode
-	// Logger gets the warnings of [Store.Check]. nil logs nothing.
+	// Logger gets the warnings of [Store.Check]. The default is slog.Default.
 	Logger *slog.Logger
 }
 

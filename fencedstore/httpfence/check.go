@@ -1,9 +1,11 @@
 package httpfence
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -12,7 +14,7 @@ import (
 
 // Check returns an error unless the claim URL answers as a claim endpoint does. It posts a request
 // without a fence, so it claims nothing, and reaches neither the authorizer nor the service's
-// stores. Another answer is a *[StatusError].
+// stores. A URL behind [Require] is a [fencedstore.ErrNoFence], any other answer a *[StatusError].
 func (c *Claimer) Check(ctx context.Context) error {
 	if err := pkg.CheckContext(ctx); err != nil {
 		return err
@@ -21,14 +23,38 @@ func (c *Claimer) Check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	req.Header.Set(timeoutHeader, "0") // only a claim handler objects to that
 	resp, err := (&exchange{send: c.client.Do}).do(req)
 	if errors.Is(err, fencedstore.ErrNoFence) {
-		return nil
+		return fmt.Errorf("httpfence: %s%s is behind Require; mount the claim handler outside it: %w", c.url.Host, c.url.EscapedPath(), err)
 	}
 	if err != nil {
 		return err
 	}
-	return fmt.Errorf("%w from %s%s is not from a claim endpoint", consume(resp), c.url.Host, c.url.EscapedPath())
+	if answer := consume(resp); answer.Code != http.StatusBadRequest || !bytes.Contains(answer.Body, []byte(badTimeout)) {
+		return fmt.Errorf("%w from %s%s is not from a claim endpoint", answer, c.url.Host, c.url.EscapedPath())
+	}
+	return nil
+}
+
+// transportKey is the context key of a **Transport, in which a Transport identifies itself.
+type transportKey struct{}
+
+// findTransport returns the client's Transport, also below middleware, or nil. The request that
+// looks for it is already cancelled, so other transports send nothing.
+func (c *Claimer) findTransport(ctx context.Context) *Transport {
+	found, _ := c.client.Transport.(*Transport)
+	if found != nil || c.client.Transport == nil {
+		return found
+	}
+	ctx, cancel := context.WithCancel(context.WithValue(ctx, transportKey{}, &found))
+	cancel()
+	if req, err := c.newRequest(ctx); err == nil {
+		if resp, err := c.client.Transport.RoundTrip(req); err == nil {
+			_ = resp.Body.Close()
+		}
+	}
+	return found
 }
 
 // CheckDurability returns the unsafe settings of the Claimer's URL and client, and sends nothing:
@@ -41,7 +67,7 @@ func (c *Claimer) CheckDurability(ctx context.Context) ([]remote.Finding, error)
 	var findings []remote.Finding
 	service := originOf(c.url)
 	origins := []origin{service}
-	if t, ok := c.client.Transport.(*Transport); ok {
+	if t := c.findTransport(ctx); t != nil {
 		if slices.Contains(t.origins, service) {
 			origins = t.origins
 		} else {

@@ -59,6 +59,8 @@ func TestUnsafeClientSettingsAreFound(t *testing.T) {
 	}{
 		{before, ledger, ""},
 		{after, ledger, "timeout"},
+		{&http.Client{Transport: traced{after.Transport}, Timeout: time.Second}, ledger, "timeout"},
+		{&http.Client{Transport: traced{http.DefaultTransport}, Timeout: time.Second}, "http://127.0.0.1:1", ""},
 		{before, "https://other.example", "transport"},
 		{newClient(t, ledger, "http://other.example"), ledger, "tls"},
 		{nil, "http://localhost", ""},
@@ -69,3 +71,21 @@ func TestUnsafeClientSettingsAreFound(t *testing.T) {
 		}
 	}
 }
+
+func TestClaimHandlerBehindRequireIsFound(t *testing.T) {
+	t.Parallel()
+	url := serve(t, httpfence.Require(nil, newLedger(memstore.New())).ServeHTTP)
+	for _, path := range []string{"/fence/claim", "/typo"} {
+		c, err := httpfence.NewClaimer(nil, url+path, nil)
+		wantErr(t, err, nil)
+		leased := fencedstore.NewLeaseContext(t.Context(), fence, func() time.Duration { return time.Minute })
+		for want, err := range map[error]error{fencedstore.ErrNoFence: c.Check(t.Context()), fencedstore.ErrInvalidFence: c.Claim(leased, fence)} {
+			if !errors.Is(err, want) || !strings.Contains(err.Error(), "outside") {
+				t.Errorf("%s: got %v, want a %v that says where the claim handler goes", path, err, want)
+			}
+		}
+	}
+}
+
+// traced is middleware around a transport.
+type traced struct{ http.RoundTripper }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/httpfence"
+	"github.com/fenced-go/fenced/fencedstore/remote"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -192,4 +193,56 @@ func TestRefusalByAnotherProcessReachesObserve(t *testing.T) {
 	if got := reports.Load(); got != 1 {
 		t.Errorf("got %d reports, want 1", got)
 	}
+}
+
+// Echo keeps the writer that a middleware has passed on, and writes a handler's error to it later.
+func TestWriterWorksAfterRequireHasReturned(t *testing.T) {
+	t.Parallel()
+	url := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		defer func() {
+			if _ = recover(); r.URL.Path != "/late" || !httpfence.WriteError(w, stale) {
+				http.Error(w, "conflict", http.StatusConflict)
+			}
+		}()
+		httpfence.Require(nil, http.HandlerFunc(func(wrapped http.ResponseWriter, r *http.Request) {
+			switch w = wrapped; r.URL.Path {
+			case "/panic":
+				panic("in the handler")
+			case "/late":
+				_, _ = io.WriteString(w, "working")
+			}
+		})).ServeHTTP(w, r)
+	})
+	for _, path := range []string{"/error", "/panic", "/late"} {
+		req, err := http.NewRequestWithContext(fenced(t), http.MethodPost, url+path, nil)
+		wantErr(t, err, nil)
+		resp, err := newClient(t, url).Do(req)
+		var body []byte
+		if err == nil {
+			body, err = io.ReadAll(resp.Body)
+			_ = resp.Body.Close()
+		}
+		if path == "/late" {
+			wantOnly(t, err, fencedstore.ErrUnknownOutcome)
+		} else if err != nil || resp.StatusCode != http.StatusConflict || string(body) != "conflict\n" {
+			t.Errorf("%s: got %v, %q, %v, want the conflict", path, resp, body, err)
+		}
+	}
+}
+
+func TestRefusedCopyOfAWriteIsAnUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	url := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/lost" {
+			panic(http.ErrAbortHandler)
+		}
+		httpfence.WriteError(w, stale)
+	})
+	send := func(ctx context.Context, path string) error { return postAndRead(ctx, newClient(t, url), url+path) }
+	ctx := remote.OneWrite(fenced(t))
+	wantOnly(t, send(ctx, "/refused"), fencedstore.ErrStale)
+	for _, path := range []string{"/lost", "/refused", "/refused"} {
+		wantOnly(t, send(ctx, path), fencedstore.ErrUnknownOutcome)
+	}
+	wantOnly(t, send(remote.OneWrite(ctx), "/refused"), fencedstore.ErrStale)
 }

@@ -45,6 +45,8 @@ type response struct {
 	status int
 	header http.Header // as of the status
 	body   []byte
+	// returned says that the handler has returned. Echo, for one, writes its errors after that.
+	returned bool
 }
 
 // writer returns r with the optional interfaces of the server's writer.
@@ -87,6 +89,9 @@ func (r *response) WriteHeader(status int) {
 func (r *response) start(status int) {
 	if r.state == unstarted {
 		r.state, r.status, r.header = held, status, r.Header().Clone()
+	}
+	if r.returned { // nobody would send it later
+		_ = r.release()
 	}
 	r.noticeError()
 }
@@ -174,6 +179,8 @@ func (r *response) noticeError() {
 	}
 	if r.state == sent {
 		r.state = broken
+		// The deadline breaks the response even if no panic follows, or middleware recovers from it.
+		_ = http.NewResponseController(r.ResponseWriter).SetWriteDeadline(time.Unix(1, 0))
 		return
 	}
 	r.state = replaced
@@ -212,11 +219,15 @@ func (r *response) release() error {
 	return err
 }
 
-// finish ends the response after the handler has returned.
-func (r *response) finish() {
+// serve calls next, and ends its response.
+func (r *response) serve(next http.Handler, req *http.Request) {
+	defer func() {
+		if r.returned = true; r.state == held { // next has panicked, and whoever recovers may answer
+			r.state, r.body = unstarted, nil
+		}
+	}()
+	next.ServeHTTP(r.writer(), req)
 	if _ = r.release(); r.state == broken {
-		// The deadline breaks the response even if middleware recovers from the panic.
-		_ = http.NewResponseController(r.ResponseWriter).SetWriteDeadline(time.Unix(1, 0))
 		panic(http.ErrAbortHandler)
 	}
 }

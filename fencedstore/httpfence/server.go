@@ -14,6 +14,9 @@ import (
 const (
 	claimedHeader = "Fence-Claimed" // the ID that was claimed
 	timeoutHeader = "Fence-Timeout" // how long the claimer waits, in milliseconds
+
+	// badTimeout is how [Claimer.Check] recognises a claim handler of any release.
+	badTimeout = timeoutHeader + " must be a positive number of milliseconds"
 )
 
 // Require runs next with the request's fences in its context. resource names what the request
@@ -36,9 +39,7 @@ func Require(resource func(*http.Request) string, next http.Handler) http.Handle
 			return
 		}
 		w.Header().Set(remote.AckHeader, ack)
-		resp := &response{ResponseWriter: w}
-		next.ServeHTTP(resp.writer(), r.WithContext(ctx))
-		resp.finish()
+		(&response{ResponseWriter: w}).serve(next, r.WithContext(ctx))
 	})
 }
 
@@ -71,7 +72,7 @@ func WriteError(w http.ResponseWriter, err error) bool {
 
 // NewClaimHandler returns the endpoint at which a [Claimer] claims fences at all stores.
 // authorize is required, because a claim shuts out the resource's current holder. Any error from
-// it is answered with 403. opts may be nil.
+// it is answered with 403. opts may be nil. Mount it outside [Require].
 func NewClaimHandler(stores []fencedstore.Claimer, opts *remote.Options, authorize func(r *http.Request, resource string) error) (http.Handler, error) {
 	if authorize == nil {
 		return nil, pkg.Invalid("authorize", "is nil")
@@ -88,7 +89,7 @@ func NewClaimHandler(stores []fencedstore.Claimer, opts *remote.Options, authori
 		}
 		timeout, ok := claimTimeout(r.Header.Get(timeoutHeader))
 		if !ok {
-			http.Error(w, timeoutHeader+" must be a positive number of milliseconds", http.StatusBadRequest)
+			http.Error(w, badTimeout, http.StatusBadRequest)
 			return
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), timeout)

@@ -61,6 +61,10 @@ func NewTransportWith(base http.RoundTripper, opts *ClientOptions, origins ...st
 
 // RoundTrip implements [http.RoundTripper].
 func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
+	if found, ok := req.Context().Value(transportKey{}).(**Transport); ok {
+		*found = t
+		return nil, reject(req, context.Canceled)
+	}
 	e := exchange{send: t.send}
 	resp, err := t.roundTrip(&e, req)
 	switch {

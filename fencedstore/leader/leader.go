@@ -109,7 +109,8 @@ func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx contex
 // holders for it. A leader whose fence is refused must claim again or resign, which [Fencer.Do]
 // takes care of.
 //
-// A failure of confirm or of a store is retried, unless it is a [fencedstore.ErrInvalidArgument].
+// A failure of confirm or of a store is retried, unless it is a [fencedstore.ErrInvalidArgument], a
+// [fencedstore.ErrInvalidFence] or a service's remote.ErrForbidden.
 // When ctx or [Options.ClaimTimeout] ends, the error matches the last failure and the context's error.
 func (l *Fencer) Claim(ctx context.Context, confirm ConfirmFunc) (fencedstore.Fence, error) {
 	if confirm == nil {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/remote"
 )
 
 const (
@@ -41,5 +42,6 @@ func retry(ctx context.Context, attempt func() error) error {
 // no common way to say that it will not.
 func isFinal(err error) bool {
 	_, _, refused := guard.AsRefusal(err)
-	return refused || errors.Is(err, ErrDeposed) || errors.Is(err, fencedstore.ErrInvalidArgument)
+	return refused || errors.Is(err, ErrDeposed) || errors.Is(err, remote.ErrForbidden) ||
+		errors.Is(err, fencedstore.ErrInvalidArgument) || errors.Is(err, fencedstore.ErrInvalidFence)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/leader"
 	"github.com/fenced-go/fenced/fencedstore/memstore"
+	"github.com/fenced-go/fenced/fencedstore/remote"
 )
 
 // world is an elector and a store, whose requests pass fail first.
@@ -92,7 +93,7 @@ func TestLastingFailureIsReportedAtTheTimeout(t *testing.T) {
 
 func TestRetriesEndAtOnceWhenTheyCannotHelp(t *testing.T) {
 	t.Parallel()
-	for _, want := range []error{leader.ErrDeposed, fencedstore.ErrInvalidArgument, context.Canceled} {
+	for _, want := range []error{leader.ErrDeposed, fencedstore.ErrInvalidArgument, fencedstore.ErrInvalidFence, remote.ErrForbidden, context.Canceled} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
@@ -100,10 +101,10 @@ func TestRetriesEndAtOnceWhenTheyCannotHelp(t *testing.T) {
 			_, err := newFencer(t, claimFunc(func(context.Context, fencedstore.Fence) error {
 				claims++
 				switch {
-				case errors.Is(want, fencedstore.ErrInvalidArgument):
-					return want
 				case errors.Is(want, context.Canceled):
 					cancel()
+				case !errors.Is(want, leader.ErrDeposed):
+					return want
 				}
 				return io.EOF
 			})).Claim(ctx, func(context.Context) (bool, error) { return claims == 0 || !errors.Is(want, leader.ErrDeposed), nil })

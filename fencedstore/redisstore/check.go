@@ -16,13 +16,20 @@ import (
 // ErrEviction says that the server may evict marks.
 var ErrEviction = errors.New("redisstore: maxmemory-policy must be noeviction or volatile-*")
 
-// Check returns [ErrEviction] if a primary can evict keys that have no TTL. Call it at start-up.
-// What [Store.CheckDurability] finds goes to Options.Logger, and is no error.
+// Check returns [ErrEviction] if a primary can evict keys that have no TTL, and Redis's NOPERM if the
+// user may not run scripts. Call it at start-up. What [Store.CheckDurability] finds goes to
+// Options.Logger, and is no error. Neither is an ACL that allows only some of the store's keys.
 func (s *Store) Check(ctx context.Context) error {
 	if err := s.checkPrimaries(ctx, func(p primary) error { return checkEviction(ctx, p) }); err != nil {
 		return err
 	}
 	logger := cmp.Or(s.logger, slog.Default())
+	if err := s.client.Eval(ctx, "return 1", nil).Err(); redis.HasErrorPrefix(err, "NOPERM") {
+		return fmt.Errorf("redisstore: check: %w", err)
+	}
+	if err := s.client.Eval(ctx, "return 1", []string{s.floorKey("", false)}).Err(); redis.HasErrorPrefix(err, "NOPERM") {
+		logger.WarnContext(ctx, "redisstore: the user lacks keys that claims need", slog.String("name", "rights"), slog.String("advice", "allow ~"+s.prefix+"*"))
+	}
 	findings, err := s.CheckDurability(ctx)
 	if err != nil {
 		logger.WarnContext(ctx, "redisstore: cannot tell whether claims are durable", slog.Any("err", err))

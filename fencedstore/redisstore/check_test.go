@@ -56,3 +56,16 @@ func TestCheckWarnsByDefault(t *testing.T) {
 		t.Errorf("got %q", log.String())
 	}
 }
+
+func TestCheckFindsMissingRights(t *testing.T) {
+	t.Parallel()
+	server := testenv.NewRedis(t)
+	server.Do(t, "ACL", "SETUSER", "default", "resetkeys", "~app:*")
+	if got := checkWarnings(t, server); !strings.Contains(got, "fencedstore:*") {
+		t.Errorf("got %q, want a warning that names the keys", got)
+	}
+	server.Do(t, "ACL", "SETUSER", "default", "allkeys", "-@scripting")
+	if err := open(t, redis.NewClient(&redis.Options{Addr: server.Addr()}), "").Check(t.Context()); !redis.HasErrorPrefix(err, "NOPERM") {
+		t.Errorf("got %v, want NOPERM", err)
+	}
+}

@@ -23,6 +23,9 @@ func NewContext(ctx context.Context, values []string) (context.Context, error) {
 	seen := make(map[string]bool)
 	for item := range strings.SplitSeq(header, ",") {
 		text, isOuter := strings.CutSuffix(strings.Trim(item, " \t"), outerFlag)
+		if strings.HasSuffix(text, leasedFlag) {
+			return nil, invalidHeader("is that of a claim: serve claims outside the middleware that requires fences")
+		}
 		f, err := fencedstore.ParseFence(text)
 		if err != nil {
 			return nil, err

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 )
 
 var processID = sync.OnceValue(rand.Text)
@@ -16,8 +17,14 @@ func ProcessID() string { return processID() }
 
 // Report passes a request's refusal or unknown outcome to [fencedstore.ReportWrite], and returns
 // err. process is the response's [ProcessHeader], and may be empty. A refusal from the caller's own
-// process is left out, because the service's store has told the same observers.
+// process is left out, because the service's store has told the same observers. Under
+// [OneWrite] it may return an unknown outcome in place of a refusal.
 func Report(ctx context.Context, err error, process string) error {
+	if f, _, refused := guard.AsRefusal(err); refused && writeOf(ctx).mayBeApplied() {
+		// Its first unknown outcome was reported. The refusal is kept as text, so that it does not match.
+		return &fencedstore.UnknownOutcomeError{Op: "request", Fence: f, Err: errors.New("it was sent again, and the copy was refused: " + err.Error())}
+	}
+	writeOf(ctx).observe(err)
 	if process == ProcessID() {
 		return ReportUnknown(ctx, err)
 	}
@@ -27,6 +34,7 @@ func Report(ctx context.Context, err error, process string) error {
 // ReportUnknown is [Report] for unknown outcomes only.
 func ReportUnknown(ctx context.Context, err error) error {
 	if errors.Is(err, fencedstore.ErrUnknownOutcome) {
+		writeOf(ctx).observe(err)
 		return fencedstore.ReportWrite(ctx, err)
 	}
 	return err

@@ -2,6 +2,7 @@ package electors_test
 
 import (
 	"context"
+	"net/url"
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -25,7 +26,7 @@ func leadWithEtcd(ctx context.Context, client *clientv3.Client, name string, fen
 	defer cancel()
 	context.AfterFunc(session.Ctx(), cancel)
 
-	election := concurrency.NewElection(session, "/"+name)
+	election := concurrency.NewElection(session, "/"+url.PathEscape(name)) // or "a/b" would count as a candidate for "a"
 	if err := election.Campaign(ctx, ""); err != nil {
 		return err
 	}
@@ -64,11 +65,13 @@ func TestEtcd(t *testing.T) {
 func TestEtcdRecipeRecovers(t *testing.T) {
 	t.Parallel()
 	addr := testenv.NewEtcd(t)
-	recovers(t, func(*testing.T) string { return addr }, func(t *testing.T, addr, name string) recipe {
+	candidate := func(t *testing.T, addr, name string) recipe {
 		t.Helper()
 		client := newEtcdClient(t, addr)
 		return func(ctx context.Context, fencer *leader.Fencer, work workFunc) error {
 			return leadWithEtcd(ctx, client, name, fencer, work)
 		}
-	})
+	}
+	nestedNamesHaveALeaderEach(t, func(name string) recipe { return candidate(t, addr, name) })
+	recovers(t, func(*testing.T) string { return addr }, candidate)
 }

@@ -196,3 +196,19 @@ func (f failure) strike(t *testing.T, link *testenv.Proxy, first, rival recipe) 
 	})
 	testenv.Eventually(t, 10*ttl, "some candidate works", s.working.Load)
 }
+
+// nestedNamesHaveALeaderEach is for electors whose names are paths.
+func nestedNamesHaveALeaderEach(t *testing.T, candidate func(name string) recipe) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	fencer, err := leader.New("r", []fencedstore.Claimer{memstore.New()}, nil)
+	must(t, err)
+	elected := errors.New("elected")
+	err = candidate("billing/eu")(ctx, fencer, func(ctx context.Context, _ fencedstore.Fence) error {
+		return candidate("billing")(ctx, fencer, func(context.Context, fencedstore.Fence) error { return elected })
+	})
+	if !errors.Is(err, elected) {
+		t.Errorf("got %v, want a leader of billing beside that of billing/eu", err)
+	}
+}

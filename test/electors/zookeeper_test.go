@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"net/url"
 	"testing"
 	"time"
 
@@ -28,7 +29,7 @@ func leadWithZooKeeper(ctx context.Context, servers []string, acl []zk.ACL, name
 	defer conn.Close()                 // resigns; if the request fails, the session expires
 	context.AfterFunc(ctx, conn.Close) // zk.Lock takes no context
 
-	path, term := "/"+name, rand.Text() // zk.Lock hides its node's name
+	path, term := "/"+url.PathEscape(name), rand.Text() // zk.Lock hides its node's name
 	if err := zk.NewLock(conn, path, acl).LockWithData([]byte(term)); err != nil {
 		return err
 	}
@@ -83,9 +84,11 @@ func TestZooKeeperRecipeRecovers(t *testing.T) {
 		_, _, err = conn.Exists("/")
 		return err == nil
 	})
-	recovers(t, func(*testing.T) string { return addr }, func(_ *testing.T, addr, name string) recipe {
+	candidate := func(_ *testing.T, addr, name string) recipe {
 		return func(ctx context.Context, fencer *leader.Fencer, work workFunc) error {
 			return leadWithZooKeeper(ctx, []string{addr}, zk.WorldACL(zk.PermAll), name, fencer, work)
 		}
-	})
+	}
+	nestedNamesHaveALeaderEach(t, func(name string) recipe { return candidate(t, addr, name) })
+	recovers(t, func(*testing.T) string { return addr }, candidate)
 }

@@ -1,0 +1,42 @@
+package remote
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// OneWrite returns a child of ctx whose requests are all copies of one write. Once a copy has had
+// an unknown outcome, the refusal of a later copy is a [fencedstore.ErrUnknownOutcome] too.
+//
+// Use it with a client that retries above the fenced transport or interceptor, such as resty. Such
+// a client returns only its last error, which would say that nothing was written.
+func OneWrite(ctx context.Context) context.Context {
+	if ctx == nil {
+		return nil // the request reports that
+	}
+	return context.WithValue(ctx, writeKey{}, new(write))
+}
+
+type writeKey struct{}
+
+// write is what the copies of a write share. It is nil without OneWrite.
+type write struct{ unknown atomic.Bool }
+
+func writeOf(ctx context.Context) *write {
+	if ctx == nil {
+		return nil
+	}
+	w, _ := ctx.Value(writeKey{}).(*write)
+	return w
+}
+
+func (w *write) observe(err error) {
+	if w != nil && errors.Is(err, fencedstore.ErrUnknownOutcome) {
+		w.unknown.Store(true)
+	}
+}
+
+func (w *write) mayBeApplied() bool { return w != nil && w.unknown.Load() }
