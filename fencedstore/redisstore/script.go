@@ -46,7 +46,7 @@ func (s script) run(ctx context.Context, c redis.Cmdable, d *delivery, keys []st
 		return cmd.Result()
 	}
 	reply, err := send("evalsha", s.digest)
-	if redis.HasErrorPrefix(err, "NOSCRIPT") {
+	if err != nil && redis.HasErrorPrefix(err, "NOSCRIPT") {
 		return send("eval", s.source)
 	}
 	return reply, err

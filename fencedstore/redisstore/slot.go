@@ -58,4 +58,4 @@ func (s *Store) withSlots(fn func(slotted bool) error) error {
 
 // isMigrating reports whether a script was rejected because its slot is on two nodes. Redis
 // then runs it only if all its keys exist, and are on the same node.
-func isMigrating(err error) bool { return redis.HasErrorPrefix(err, "TRYAGAIN") }
+func isMigrating(err error) bool { return err != nil && redis.HasErrorPrefix(err, "TRYAGAIN") }
