@@ -3,7 +3,7 @@ module github.com/fenced-go/fenced/contrib/grpcfence
 go 1.26.0
 
 require (
-	github.com/fenced-go/fenced v0.0.0-20261226053640-ba41b62e5aca
+	github.com/fenced-go/fenced v0.0.0-20261226055850-596305d47435
 	google.golang.org/grpc v1.83.2
 	google.golang.org/protobuf v1.36.11
 )

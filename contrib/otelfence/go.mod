@@ -3,7 +3,7 @@ module github.com/fenced-go/fenced/contrib/otelfence
 go 1.26.0
 
 require (
-	github.com/fenced-go/fenced v0.0.0-20261226053640-ba41b62e5aca
+	github.com/fenced-go/fenced v0.0.0-20261226055850-596305d47435
 	github.com/prometheus/client_golang v1.24.1
 	github.com/redis/go-redis/v9 v9.14.1
 	go.opentelemetry.io/otel v1.47.0
