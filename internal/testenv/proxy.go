@@ -234,12 +234,12 @@ func (p *Proxy) wait(held func(fault) bool) {
 	}
 }
 
-// add remembers a connection for resets, or closes it when the proxy is closed.
+// add remembers a connection for resets, or resets it if the port was closed since it was accepted.
 func (p *Proxy) add(c net.Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.isClosed() {
-		_ = c.Close()
+	if p.isClosed() || p.listener == nil {
+		reset(c)
 		return false
 	}
 	p.conns[c] = struct{}{}

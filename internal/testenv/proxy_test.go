@@ -237,3 +237,24 @@ func TestClosedProxyLeavesNothing(t *testing.T) {
 	// the listener of echo is one
 	testenv.Eventually(t, soon, "goroutines end", func() bool { return runtime.NumGoroutine() <= before+1 })
 }
+
+func TestProxyRefuseEndsAConnectionThatItHasJustAccepted(t *testing.T) {
+	t.Parallel()
+	r := testenv.NewRedis(t)
+	for range 300 {
+		var conns []net.Conn
+		for range 4 {
+			conns = append(conns, dial(t, r.Addr()))
+		}
+		r.Proxy.Refuse()
+		for _, c := range conns {
+			_ = c.SetDeadline(time.Now().Add(soon))
+			_, _ = io.WriteString(c, "PING\r\n")
+			if n, _ := c.Read(make([]byte, 16)); n > 0 {
+				t.Fatal("a connection has outlived Refuse")
+			}
+			_ = c.Close()
+		}
+		r.Proxy.Heal()
+	}
+}
