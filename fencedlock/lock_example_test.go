@@ -149,6 +149,34 @@ func ExampleLock_Release() {
 	// Output: lost: expired
 }
 
+// A job that has failed lets the next host try at once.
+func ExampleLock_ReleaseNow() {
+	rdb, disconnect := connect()
+	defer disconnect()
+	locker, err := fencedlock.New(rdb, nil)
+	if err != nil {
+		panic(err)
+	}
+	defer func() { _ = locker.Close() }()
+	ctx := context.Background()
+	for _, result := range []string{"failed", "done", "done again"} {
+		lock, err := locker.TryAcquire(ctx, "nightly", &fencedlock.AcquireOptions{KeepFor: time.Minute})
+		if err != nil {
+			fmt.Println("held:", errors.Is(err, fencedlock.ErrHeld))
+			return
+		}
+		release := lock.Release
+		if result == "failed" {
+			release = lock.ReleaseNow
+		}
+		fmt.Println(result, release(ctx))
+	}
+	// Output:
+	// failed <nil>
+	// done <nil>
+	// held: true
+}
+
 // A program may start in spite of warnings, and not in spite of more.
 func ExampleReport_Worst() {
 	report := fencedlock.Report{Findings: []fencedlock.Finding{
