@@ -160,6 +160,10 @@ func TestErrorAfterTheResponseHasBegun(t *testing.T) {
 		"inner wrapper": {require(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			after(stale, line).ServeHTTP(&opaqueWriter{ResponseWriter: w}, r)
 		})), fencedstore.ErrStale},
+		"outer wrapper without deadlines": {http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			long := func(w http.ResponseWriter) { _, _ = w.Write(make([]byte, 1<<16)) }
+			require(after(stale, long)).ServeHTTP(struct{ http.ResponseWriter }{w}, r)
+		}), fencedstore.ErrUnknownOutcome},
 		"outer recovery": {http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			defer func() { _ = recover() }()
 			require(after(stale, flush)).ServeHTTP(w, r)
