@@ -20,8 +20,8 @@ type postgresAddress struct {
 }
 
 var (
-	firstKeyword = regexp.MustCompile(`^[\w.]+\s*=`)
-	keywordPair  = regexp.MustCompile(`(?s)^([\w.]+)\s*=(\s*)('(?:[^'\\]|\\.)*'|(?:[^\s'\\]|\\.)(?:[^\s\\]|\\.)*|$)\s*`)
+	firstKeyword = regexp.MustCompile(`^[\w.]+[[:space:]]*=`)
+	keywordPair  = regexp.MustCompile(`(?s)^([\w.]+)[[:space:]]*=([[:space:]]*)('(?:[^'\\]|\\.)*'|(?:[^[:space:]'\\]|\\.)(?:[^[:space:]\\]|\\.)*|$)[[:space:]]*`)
 	backslashed  = regexp.MustCompile(`(?s)\\(.)`)
 	// misplaced finds a password or a whole URL in another setting, which the server would log.
 	misplaced = regexp.MustCompile(`(?i)password\s*=|://.*@`)

@@ -124,6 +124,10 @@ func (u serverURL) masked() string {
 	if u.password != "" {
 		u.password = mask
 	}
+	if at := strings.LastIndex(u.query, "%40"); at >= 0 { // the query may be the end of a password with a /
+		_, rest := cutAt(u.query[at:], "&")
+		u.query = strings.Replace(rest, "&", "?", 1)
+	}
 	u.query = queryPassword.ReplaceAllString(u.query, "${1}"+mask)
 	return u.String()
 }

@@ -47,14 +47,14 @@ func unquote(text string) string {
 var quotedAddress = regexp.MustCompile("(?s)^cannot parse `.*`: ")
 
 // parseHiding parses text. Parsers quote their input, so an error comes from masked, which is text
-// with other passwords.
+// without what may be a password.
 func parseHiding[T any](text, masked string, parse func(string) (T, error)) (none T, _ error) {
 	parsed, err := parse(text)
 	if err == nil {
 		return parsed, nil
 	}
 	if _, err = parse(masked); err == nil {
-		return none, errors.New("the password is not valid")
+		return none, errors.New("the address is not valid before its last @; that part is not shown, because it may be a password")
 	}
 	if urlErr, ok := errors.AsType[*url.Error](err); ok {
 		err = urlErr.Err

@@ -44,6 +44,7 @@ func TestErrorsBlameTheRightPart(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"postgres://u:sesame@h/db?sslmode=always": "sslmode is invalid", "u:sesame@h:port": "port is not a number",
+		"u:1/db?connect_timeout=sesame@h": "before its last @", "h/db?application_name=a@b&sslmode=always": "sslmode",
 		"u:ses/ame@h": "%2F", "password=sesame connect_timeout=soon": "connect_timeout", "h?password=sesame&sslmode=always": "sslmode",
 	} {
 		if _, err := userinput.Postgres(text, pgconn.ParseConfig); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "ses") {
@@ -79,7 +80,8 @@ func FuzzPassword(f *testing.F) {
 		r.Learn(text)
 		config, err := userinput.Postgres(text, pgconn.ParseConfig)
 		shown := r.Redact(fmt.Sprintf("%s %q", text, text)) + fmt.Sprint(err)
-		if err == nil {
+		// With ? and = in its password, text may be a valid URL that has the secret as a setting.
+		if err == nil && (!strings.Contains(before+start, "?") || !strings.Contains(start, "=")) {
 			shown += fmt.Sprint(config.Host, config.User, config.Database, config.RuntimeParams)
 		}
 		if strings.Contains(shown, "sesame") {
@@ -91,6 +93,7 @@ func FuzzPassword(f *testing.F) {
 // The settings are those that pgx reads.
 func FuzzPostgresSettings(f *testing.F) {
 	f.Add(`user='a \'b' password = c\ d dbname=e application_name=`)
+	f.Add("password=\v0")
 	f.Add("postgresql://a%20b:c@d@h:1,[::1]:2/e?application_name=f+g&database=h")
 	f.Fuzz(func(t *testing.T, text string) {
 		config, err := userinput.Postgres(text, pgconn.ParseConfig)
@@ -125,6 +128,7 @@ func TestDuration(t *testing.T) {
 
 func FuzzInput(f *testing.F) {
 	f.Add("1/#")
+	f.Add("0?=/")
 	f.Add("2d")
 	f.Fuzz(func(t *testing.T, text string) {
 		quote := func(s string) (string, error) { return "", errors.New(s) }
