@@ -136,7 +136,7 @@ func TestLeftoversAreAnnouncedOrKilled(t *testing.T) {
 func TestWorkerGetsOneTerm(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)
-	s.write("worker", `trap 'echo term; n=0' TERM; echo ready; n=-6000; while [ $n -lt 10 ]; do (trap '' TERM; sleep .05); n=$((n+1)); done; echo end`)
+	s.write("worker", `n=-6000; trap 'echo term; n=0' TERM; echo ready; while [ $n -lt 5 ]; do (trap '' TERM; sleep .05); n=$((n+1)); done; echo end`)
 	for _, line := range []string{
 		"fenced run job -- sh -c 'sh worker; true'", "fenced run job -- sh -c 'setsid -w sh worker; true'",
 		"fenced run job -- fenced run inner -- sh -c 'sh worker; true'", "timeout --preserve-status 1h fenced run job -- sh -c 'sh worker; true'",

@@ -46,11 +46,15 @@ func TestKeysOfATerminal(t *testing.T) {
 	})
 }
 
+// awaitParent waits until a Ctrl-C reaches the parent too. The supervisor joins the command's group
+// just after the start, which no person can outrun.
+const awaitParent = "until [ $(ps -o pgid= $PPID) = $(ps -o pgid= $$) ]; do sleep .01; done"
+
 func TestCtrlCStopsTheCallerAsWithFlock(t *testing.T) {
 	t.Parallel()
 	eachLock(t, func(s *shell) {
 		s.write("dies", "echo ready; exec sleep 600")
-		s.write("handles", "trap 'exit 1' INT; echo ready; for i in $(seq 6000); do sleep .1; done")
+		s.write("handles", "trap 'exit 1' INT; "+awaitParent+"; echo ready; for i in $(seq 6000); do sleep .1; done")
 		var steps [][2]string
 		for _, line := range []string{
 			"for i in 1 2; do $LOCK sh dies; done", "for i in 1 2; do $LOCK sh handles; done",

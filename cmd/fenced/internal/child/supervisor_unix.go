@@ -42,11 +42,12 @@ const (
 // supervisor is the parent of the command, and of the job's orphans.
 type supervisor struct {
 	Command
-	requests <-chan request
-	send     func(event)
-	job      group
-	marker   *marker
-	result   Result
+	requests   <-chan request
+	interrupts chan os.Signal // keeps the first SIGINT
+	send       func(event)
+	job        group
+	marker     *marker
+	result     Result
 
 	leaseEnd  time.Time
 	exitedAt  time.Time      // of the command
@@ -58,7 +59,9 @@ type supervisor struct {
 
 func (s *supervisor) run(start startRequest, lease time.Duration) {
 	s.Command, s.leaseEnd = start.Command, time.Now().Add(lease)
-	signals, _ := Notify() // only the holder's requests count
+	// Only the holder's requests count. Signals are caught, because the job would inherit ignoring them.
+	catch(syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)
+	s.interrupts = catch(syscall.SIGINT)
 	children := catch(syscall.SIGCHLD)
 	if errno := s.start(start.Foreground); errno != 0 {
 		s.send(event{StartFailed: errno})
@@ -69,8 +72,6 @@ func (s *supervisor) run(start startRequest, lease time.Duration) {
 		select {
 		case <-children:
 		case <-time.After(s.pause()):
-		case sig := <-signals:
-			s.result.Typed = s.result.Typed || sig == syscall.SIGINT && ownGroup() == s.job
 		case r, open := <-s.requests:
 			if !open { // the holder was killed
 				s.requests, r.Stop = nil, true
@@ -82,16 +83,22 @@ func (s *supervisor) run(start startRequest, lease time.Duration) {
 }
 
 func (s *supervisor) start(foreground bool) syscall.Errno {
+	tty := openTerminal()
+	defer tty.close()
 	var errno syscall.Errno
-	if s.job, s.marker, errno = startCommand(s.Command, foreground); errno != 0 {
-		return errno
-	}
-	signal.Ignore(syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)
-	if tty := openTerminal(); tty != noTerminal {
-		tty.close()
+	if s.job, s.marker, errno = startCommand(s.Command, foreground); errno == 0 && tty != noTerminal {
 		_ = syscall.Setpgid(0, int(s.job)) // to see a Ctrl-C that the command handles
 	}
-	return 0
+	return errno
+}
+
+// gotCtrlC is asked when the command has ended with status.
+func (s *supervisor) gotCtrlC(status syscall.WaitStatus) bool {
+	if status.Signaled() && status.Signal() == syscall.SIGINT && terminal(syscall.Stdin).foreground() == s.job {
+		return true
+	}
+	signal.Stop(s.interrupts) // waits for a signal that is on its way to the channel
+	return len(s.interrupts) > 0 && ownGroup() == s.job
 }
 
 func (s *supervisor) handle(r request) {
@@ -168,8 +175,8 @@ func (s *supervisor) observe(pid int, status syscall.WaitStatus) {
 	s.exitedAt, s.result.Code = time.Now(), status.ExitStatus()
 	if status.Signaled() {
 		s.result.Code = ExitCode(status.Signal())
-		s.result.Typed = s.result.Typed || status.Signal() == syscall.SIGINT && terminal(syscall.Stdin).foreground() == s.job
 	}
+	s.result.Typed = s.gotCtrlC(status)
 	_ = syscall.Setpgid(0, 0)
 	s.send(event{Exited: true})
 	cutShort := s.endSignal != 0 || s.result.Typed || status.Signaled() && asksToEnd(status.Signal())
