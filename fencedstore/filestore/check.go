@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 )
 
 // Check reports whether the caller can claim here: the root is on a supported file system
@@ -32,14 +34,8 @@ func (s *Store) Check(ctx context.Context) error {
 	if err := cmp.Or(checkFileSystem(s.root), err, floorErr); err != nil {
 		return fmt.Errorf("filestore: check %q: %w", s.root, err)
 	}
-	logger := cmp.Or(s.logger, slog.Default())
 	findings, err := s.CheckDurability(ctx)
-	if err != nil {
-		logger.WarnContext(ctx, "filestore: cannot tell whether claims are durable", slog.Any("err", err))
-	}
-	for _, f := range findings {
-		logger.WarnContext(ctx, "filestore: "+f.Text, slog.String("name", f.Name), slog.String("advice", f.Advice))
-	}
+	guard.LogFindings(ctx, cmp.Or(s.logger, slog.Default()), pkg, findings, err)
 	return nil
 }
 

@@ -20,11 +20,6 @@ import (
 // DefaultForgetMax is the default of [ForgetOptions].Max.
 const DefaultForgetMax = 1000
 
-const (
-	minClockID = 1_500_000_000_000_000 // microseconds from 1970 to 2017
-	maxFloor   = 1<<62 - 2             // package fencedlock issues one more ID
-)
-
 // ErrNumbering says that a fence cannot be forgotten because it does not come from a clock.
 // Nothing was forgotten. See [ForgetOptions].
 var ErrNumbering = errors.New("filestore: fence not numbered by a clock")
@@ -57,13 +52,7 @@ type ForgetOptions struct {
 // its claim: call Forget only once no such program uses the directory.
 func (s *Store) Forget(ctx context.Context, age time.Duration, opts *ForgetOptions) (int64, error) {
 	opts = cmp.Or(opts, &ForgetOptions{})
-	switch {
-	case age < time.Hour:
-		return 0, invalid("age", fmt.Sprintf("is %v, less than an hour", age))
-	case opts.Max < 0 || opts.Max > DefaultForgetMax:
-		return 0, invalid("ForgetOptions.Max", fmt.Sprintf("must be from 0 to %d", DefaultForgetMax))
-	}
-	if err := pkg.CheckContext(ctx); err != nil {
+	if err := cmp.Or(guard.CheckForget(age, opts.Max, DefaultForgetMax, invalid), pkg.CheckContext(ctx)); err != nil {
 		return 0, err
 	}
 	n, err := s.forget(ctx, time.Now().Add(-age), opts)
@@ -87,7 +76,7 @@ func (s *Store) forget(ctx context.Context, before time.Time, opts *ForgetOption
 	var highest int64
 	for _, res := range idle {
 		id := res.mark.id
-		if id > maxFloor || id != 0 && !opts.OneCounter && (id < minClockID || id > time.Now().UnixMicro()) {
+		if id > guard.MaxFloor || id != 0 && !opts.OneCounter && !guard.IsClockID(id, time.Now()) {
 			return 0, fmt.Errorf("%w: %d in %q; see ForgetOptions.OneCounter", ErrNumbering, id, res.records)
 		}
 		highest = max(highest, id)

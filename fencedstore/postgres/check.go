@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/admin"
 )
 
@@ -98,10 +99,5 @@ func (opts *Options) warnIfNotDurable(ctx context.Context, check func(context.Co
 		return
 	}
 	findings, err := check(ctx)
-	if err != nil {
-		opts.logger().WarnContext(ctx, "postgres: cannot tell whether claims are durable", slog.Any("err", err))
-	}
-	for _, f := range findings {
-		opts.logger().WarnContext(ctx, "postgres: "+f.Text, slog.String("name", f.Name), slog.String("advice", f.Advice))
-	}
+	guard.LogFindings(ctx, opts.Logger, pkg, findings, err)
 }

@@ -31,12 +31,7 @@ func (s *Store) Check(ctx context.Context) error {
 		logger.WarnContext(ctx, "redisstore: the user lacks keys that claims need", slog.String("name", "rights"), slog.String("advice", "allow ~"+s.prefix+"*"))
 	}
 	findings, err := s.CheckDurability(ctx)
-	if err != nil {
-		logger.WarnContext(ctx, "redisstore: cannot tell whether claims are durable", slog.Any("err", err))
-	}
-	for _, f := range findings {
-		logger.WarnContext(ctx, "redisstore: "+f.Text, slog.String("name", f.Name), slog.String("advice", f.Advice))
-	}
+	guard.LogFindings(ctx, logger, pkg, findings, err)
 	return nil
 }
 

@@ -96,8 +96,8 @@ func (d *delivery) fail(ctx context.Context, err error) error {
 	_, _, refused := guard.AsRefusal(err)
 	verdict := refused || errors.Is(err, fencedstore.ErrInvalidArgument) || errors.Is(err, ErrCorrupt)
 	switch {
-	case verdict && d.copies > 0: // not wrapped: its class says that nothing happened
-		return d.unknown(errors.New("it was sent again, and the copy was refused: " + err.Error()))
+	case verdict && d.copies > 0:
+		return d.unknown(guard.RefusedCopy(err))
 	case verdict:
 		return err
 	case d.copies > 0:

@@ -18,11 +18,6 @@ import (
 // DefaultForgetMax is the default of [ForgetOptions].Max.
 const DefaultForgetMax = 1000
 
-const (
-	minClockID = 1_500_000_000_000_000 // July 2017, in microseconds
-	maxFloor   = 1<<62 - 2             // package fencedlock can issue one more
-)
-
 // ErrNumbering says that a fence cannot be forgotten because it does not come from a clock.
 // Nothing was forgotten. See [ForgetOptions].
 var ErrNumbering = errors.New("redisstore: fence is not numbered by a clock")
@@ -59,15 +54,10 @@ type ForgetOptions struct {
 // [fencedstore.ErrUnknownOutcome].
 func (s *Store) Forget(ctx context.Context, age time.Duration, opts *ForgetOptions) (int64, error) {
 	opts = cmp.Or(opts, &ForgetOptions{})
-	search := &markSearch{store: s, age: age, limit: cmp.Or(opts.Max, DefaultForgetMax), oneCounter: opts.OneCounter, found: map[string]string{}}
-	switch err := pkg.CheckContext(ctx); {
-	case err != nil:
+	if err := cmp.Or(pkg.CheckContext(ctx), guard.CheckForget(age, opts.Max, DefaultForgetMax, pkg.Invalid)); err != nil {
 		return 0, err
-	case age < time.Hour:
-		return 0, pkg.Invalid("age", "must be at least an hour")
-	case search.limit < 0 || search.limit > DefaultForgetMax:
-		return 0, pkg.Invalid("ForgetOptions.Max", fmt.Sprintf("must be from 0 to %d", DefaultForgetMax))
 	}
+	search := &markSearch{store: s, age: age, limit: cmp.Or(opts.Max, DefaultForgetMax), oneCounter: opts.OneCounter, found: map[string]string{}}
 	switch err := search.run(ctx); {
 	case errors.Is(err, ErrNumbering):
 		return 0, err
@@ -193,7 +183,7 @@ func (m *markSearch) inspect(ctx context.Context, keys []string, now time.Time) 
 		if !ok {
 			continue
 		}
-		isClock := id >= minClockID && id <= now.UnixMicro()
+		isClock := guard.IsClockID(id, now)
 		since := time.UnixMicro(id)
 		if seconds, err := strconv.ParseInt(claimed, 10, 64); err == nil {
 			since = time.Unix(seconds+1, 0)
@@ -203,7 +193,7 @@ func (m *markSearch) inspect(ctx context.Context, keys []string, now time.Time) 
 		}
 		switch {
 		case now.Sub(since) <= m.age:
-		case id > maxFloor:
+		case id > guard.MaxFloor:
 			return fmt.Errorf("%w: %d in key %q would leave no fence above the floor", ErrNumbering, id, key)
 		case !isClock && !m.oneCounter:
 			return fmt.Errorf("%w: %d in key %q; if one counter numbers all resources, set ForgetOptions.OneCounter", ErrNumbering, id, key)

@@ -21,8 +21,8 @@ func ProcessID() string { return processID() }
 // [OneWrite] it may return an unknown outcome in place of a refusal.
 func Report(ctx context.Context, err error, process string) error {
 	if f, _, refused := guard.AsRefusal(err); refused && writeOf(ctx).mayBeApplied() {
-		// Its first unknown outcome was reported. The refusal is kept as text, so that it does not match.
-		return &fencedstore.UnknownOutcomeError{Op: "request", Fence: f, Err: errors.New("it was sent again, and the copy was refused: " + err.Error())}
+		// Its first unknown outcome was reported.
+		return &fencedstore.UnknownOutcomeError{Op: "request", Fence: f, Err: guard.RefusedCopy(err)}
 	}
 	writeOf(ctx).observe(err)
 	if process == ProcessID() {

@@ -67,3 +67,9 @@ func WithCause(ctx context.Context, err error) error {
 func IsNil(v any) bool {
 	return v == nil || reflect.ValueOf(v).Kind() == reflect.Pointer && reflect.ValueOf(v).IsNil()
 }
+
+// RefusedCopy is the cause of an unknown outcome whose retry got refusal. It keeps only the text,
+// because the class of a refusal says that nothing happened.
+func RefusedCopy(refusal error) error {
+	return errors.New("it was sent again, and the copy was refused: " + refusal.Error())
+}
