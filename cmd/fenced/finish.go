@@ -109,7 +109,7 @@ type outcome struct {
 
 // exit explains every exit code that is not the command's.
 func (o outcome) exit() *exitError {
-	exit := &exitError{code: exitLost, interrupted: o.Interrupted, wholeGroup: o.Typed}
+	exit := &exitError{code: exitLost, interrupted: o.Interrupted, wholeGroup: o.OnlyJobGotCtrlC}
 	var reason error
 	switch {
 	case o.EndedBy == child.Stopped && o.stopCause != nil:

@@ -68,15 +68,19 @@ func (s *servers) release(ctx context.Context, name string, id int64, askFirst b
 // askToStop reports whether the tenure id is a fenced run. If so, it has had its time to stop.
 func (s *servers) askToStop(ctx context.Context, name string, id int64) bool {
 	runs := s.runs(name)
-	if run, _ := runs.Started(ctx); run != nil && run.Fence == id && runs.RequestStop(ctx, id) == nil { // force works without records
-		patience := time.Duration(run.KillAfterMS)*time.Millisecond + stopInterval + 2*time.Second
-		_ = printLines(fmt.Sprintf("Waiting up to %v for the holder to end its job; --now skips this.", patience))
-		for deadline := time.Now().Add(patience); time.Now().Before(deadline); <-time.After(100 * time.Millisecond) {
-			if status, err := s.locker.Inspect(ctx, name); err == nil && status.FenceID != id {
-				break
-			}
-		}
-		return true
+	run, _ := runs.Started(ctx) // ForceRelease works without records
+	if run == nil || run.Fence != id {
+		return false
 	}
-	return false
+	if runs.RequestStop(ctx, id) != nil {
+		return false
+	}
+	patience := time.Duration(run.KillAfterMS)*time.Millisecond + stopInterval + 2*time.Second
+	_ = printLines(fmt.Sprintf("Waiting up to %v for the holder to end its job; --now skips this.", patience))
+	for deadline := time.Now().Add(patience); time.Now().Before(deadline); <-time.After(100 * time.Millisecond) {
+		if status, err := s.locker.Inspect(ctx, name); err == nil && status.FenceID != id {
+			break
+		}
+	}
+	return true
 }

@@ -70,8 +70,8 @@ type Result struct {
 	AskedToEnd bool
 	// Interrupted says that Ctrl-C or SIGINT ended the job: call [Interrupt] instead of exiting.
 	Interrupted bool
-	// Typed says that a Ctrl-C reached only the job, because the job had the terminal.
-	Typed bool
+	// OnlyJobGotCtrlC says that a Ctrl-C reached only the job, because the job had the terminal.
+	OnlyJobGotCtrlC bool
 }
 
 // ExitCode is how shells report a process that sig has ended.

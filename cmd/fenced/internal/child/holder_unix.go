@@ -14,8 +14,11 @@ import (
 
 // Run starts c and returns when its job has ended. An error says that c did not start.
 func Run(c Command, control Control) (Result, error) {
-	h := &holder{Control: control, tty: openTerminal(), strangers: descendants()}
+	h := &holder{Control: control, tty: openTerminal()}
 	defer h.tty.close()
+	if hasChildren := reap(ignoreStatus); hasChildren { // rarely, and reading the process table is slow
+		h.earlierChildren = descendants()
+	}
 	adoptOrphans()
 	children := catch(syscall.SIGCHLD)
 	defer signal.Stop(children)
@@ -53,12 +56,12 @@ func Run(c Command, control Control) (Result, error) {
 // holder is the side of the process that has the lock.
 type holder struct {
 	Control
-	tty        terminal
-	ctrlZ      <-chan os.Signal // nil if the job began with the terminal
-	strangers  tree             // children from before exec, such as the gzip of > >(gzip)
-	supervisor int
-	job        group
-	send       func(request)
+	tty             terminal
+	ctrlZ           <-chan os.Signal // nil if the job began with the terminal
+	earlierChildren tree             // children from before exec, such as the gzip of > >(gzip)
+	supervisor      int
+	job             group
+	send            func(request)
 
 	gotInterrupt, gotCtrlC bool
 	lastTerm               time.Time
@@ -146,8 +149,8 @@ func (h *holder) handle(e event) {
 
 // complete adds what only the holder knows to the supervisor's result.
 func (h *holder) complete(r Result) Result {
-	r.Typed = r.Typed && !h.gotInterrupt
-	r.Interrupted = r.Typed || h.gotCtrlC || h.gotInterrupt && r.Code == ExitCode(syscall.SIGINT)
+	r.OnlyJobGotCtrlC = r.OnlyJobGotCtrlC && !h.gotInterrupt
+	r.Interrupted = r.OnlyJobGotCtrlC || h.gotCtrlC || h.gotInterrupt && r.Code == ExitCode(syscall.SIGINT)
 	return r
 }
 
@@ -155,8 +158,8 @@ func (h *holder) complete(r Result) Result {
 func (h *holder) killJob() (found bool) {
 	h.job.signal(syscall.SIGKILL)
 	for pause := time.Millisecond; ; pause = min(2*pause, time.Second) {
-		reap(func(int, syscall.WaitStatus) {})
-		left := descendants().without(h.strangers.has)
+		reap(ignoreStatus)
+		left := descendants().without(h.earlierChildren.has)
 		if len(left) == 0 {
 			return found
 		}

@@ -91,7 +91,7 @@ func (s *supervisor) leftovers(hasChildren bool) string {
 	}
 	// A child that ends during the scan stays visible until the next step reaps it.
 	left := descendants()
-	if includeDaemons := s.ending() && !s.spare || s.marker.isOpen(); !includeDaemons {
+	if includeDaemons := s.ending() && !s.spareDaemons || s.marker.isOpen(); !includeDaemons {
 		return left.inSession().String()
 	}
 	return cmp.Or(left.String(), "its background processes") // /proc may hide those of other users
@@ -109,7 +109,7 @@ func (s *supervisor) signal(sig syscall.Signal) {
 		return
 	}
 	targets := descendants()
-	if s.spare || !slices.Contains([]syscall.Signal{syscall.SIGTERM, syscall.SIGCONT, syscall.SIGKILL}, sig) {
+	if s.spareDaemons || !slices.Contains([]syscall.Signal{syscall.SIGTERM, syscall.SIGCONT, syscall.SIGKILL}, sig) {
 		targets = targets.inSession()
 	}
 	if sig == syscall.SIGKILL {

@@ -32,6 +32,8 @@ func reap(report func(pid int, status syscall.WaitStatus)) bool {
 	}
 }
 
+func ignoreStatus(int, syscall.WaitStatus) {}
+
 // isSuspended is status.Stopped, which macOS denies for SIGSTOP.
 func isSuspended(status syscall.WaitStatus) bool { return !status.Exited() && !status.Signaled() }
 

@@ -31,7 +31,7 @@ func asksToEnd(sig syscall.Signal) bool {
 }
 
 // Interrupt ends this process by SIGINT. A shell stops its script or loop only if its child ended
-// that way, and if it got the signal too: wholeGroup sees to that, after a [Result] that is Typed.
+// that way, and if it got the signal too: wholeGroup sees to that, after a [Result] with OnlyJobGotCtrlC.
 // Interrupt returns in PID 1, which no signal of its own can end.
 func Interrupt(wholeGroup bool) {
 	if os.Getpid() == 1 {

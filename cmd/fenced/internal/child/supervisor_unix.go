@@ -49,12 +49,12 @@ type supervisor struct {
 	marker     *marker
 	result     Result
 
-	leaseEnd  time.Time
-	exitedAt  time.Time      // of the command
-	killAt    time.Time      // zero until the job is being ended
-	endSignal syscall.Signal // the last forwarded signal that asks the job to end
-	spare     bool           // ending the job leaves other sessions alone
-	announced bool           // the event Waiting was sent
+	leaseEnd     time.Time
+	exitedAt     time.Time // of the command
+	killAt       time.Time // zero until the job is being ended
+	sentTerm     bool      // a SIGTERM of the holder's was forwarded
+	spareDaemons bool      // ending the job leaves other sessions alone
+	announced    bool      // the event Waiting was sent
 }
 
 func (s *supervisor) run(start startRequest, lease time.Duration) {
@@ -112,9 +112,8 @@ func (s *supervisor) handle(r request) {
 		if !asksToEnd(r.Signal) || r.Signal == syscall.SIGHUP && !s.exited() { // HUP may mean reload
 			return
 		}
-		if s.result.AskedToEnd = true; s.endSignal != syscall.SIGTERM {
-			s.endSignal = r.Signal
-		}
+		s.result.AskedToEnd = true
+		s.sentTerm = s.sentTerm || r.Signal == syscall.SIGTERM
 		if s.exited() && !s.ending() {
 			s.result.Code = ExitCode(r.Signal) // the job is cut short
 			s.endLeftovers()
@@ -125,6 +124,11 @@ func (s *supervisor) handle(r request) {
 func (s *supervisor) exited() bool { return !s.exitedAt.IsZero() }
 
 func (s *supervisor) ending() bool { return !s.killAt.IsZero() }
+
+// untilKill is the time until SIGKILL, for a job that is being ended.
+func (s *supervisor) untilKill() time.Duration {
+	return min(time.Until(s.killAt), time.Until(s.leaseEnd))
+}
 
 // step does what is due, and reports whether any part of the job is left.
 func (s *supervisor) step() bool {
@@ -142,7 +146,7 @@ func (s *supervisor) step() bool {
 	if time.Until(s.leaseEnd) <= s.Grace && !s.ending() {
 		s.end(LeaseEnding)
 	}
-	if s.ending() && min(time.Until(s.killAt), time.Until(s.leaseEnd)) <= 0 {
+	if s.ending() && s.untilKill() <= 0 {
 		s.signal(syscall.SIGKILL)
 	}
 	return true
@@ -152,7 +156,7 @@ func (s *supervisor) step() bool {
 func (s *supervisor) pause() time.Duration {
 	due := time.Until(s.leaseEnd) - s.Grace
 	if s.ending() {
-		due = min(time.Until(s.killAt), time.Until(s.leaseEnd))
+		due = s.untilKill()
 	}
 	if due <= 0 {
 		return pollInterval / 10
@@ -176,12 +180,12 @@ func (s *supervisor) observe(pid int, status syscall.WaitStatus) {
 	if status.Signaled() {
 		s.result.Code = ExitCode(status.Signal())
 	}
-	s.result.Typed = s.gotCtrlC(status)
+	s.result.OnlyJobGotCtrlC = s.gotCtrlC(status)
 	_ = syscall.Setpgid(0, 0)
 	s.send(event{Exited: true})
-	cutShort := s.endSignal != 0 || s.result.Typed || status.Signaled() && asksToEnd(status.Signal())
+	cutShort := s.result.AskedToEnd || s.result.OnlyJobGotCtrlC || status.Signaled() && asksToEnd(status.Signal())
 	if !s.ending() && (cutShort || s.KillLeftovers) {
-		s.spare = !cutShort
+		s.spareDaemons = !cutShort
 		s.endLeftovers()
 	}
 }
@@ -189,7 +193,7 @@ func (s *supervisor) observe(pid int, status syscall.WaitStatus) {
 // endLeftovers ends what has outlived the command. Many programs take a second SIGTERM as "quit now".
 func (s *supervisor) endLeftovers() {
 	s.killAt = time.Now().Add(s.KillAfter)
-	if s.endSignal != syscall.SIGTERM {
+	if !s.sentTerm {
 		s.signal(syscall.SIGTERM)
 	}
 	s.signal(syscall.SIGCONT)
