@@ -87,7 +87,7 @@ linters:
           allow: [$gostd, github.com/fenced-go/fenced/fencedstore]
         objects:
           list-mode: strict
-          files: ["**/fencedstore/s3compat/*.go"]
+          files: ["**/fencedstore/s3compat/**"]
           allow:
             - $gostd
             - github.com/fenced-go/fenced/fencedstore

@@ -118,7 +118,7 @@ suite_client_versions() {
 		go_test_with "$go_redis@$version" ./fencedlock/... ./fencedstore/redisstore
 	done
 	go_test_with 'github.com/jackc/pgx/v5@latest github.com/pressly/goose/v3@latest' ./fencedstore/postgres/... ./migrations/...
-	go_test_with github.com/aws/aws-sdk-go-v2/service/s3@latest ./fencedstore/s3compat
+	go_test_with github.com/aws/aws-sdk-go-v2/service/s3@latest ./fencedstore/s3compat/...
 }
 
 # The outage tests with default renewal and failover times, on both ends of go-redis, and a

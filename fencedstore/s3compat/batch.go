@@ -8,6 +8,8 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/commit"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/object"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
@@ -18,10 +20,9 @@ var errBatchDone = errors.New("s3compat: the batch has ended")
 // goroutine and to the function that it was given to.
 type Batch struct {
 	s       *Store
-	f       fencedstore.Fence
 	room    int64 // for inline values
-	changes []change
-	uploads *uploads
+	changes []commit.Change
+	staging *object.Staging
 	err     error // a misuse or a failed upload: the batch cannot be committed
 	done    bool
 }
@@ -42,33 +43,33 @@ func (s *Store) Update(ctx context.Context, f fencedstore.Fence, fn func(b *Batc
 }
 
 func (s *Store) update(ctx context.Context, op string, f fencedstore.Fence, fn func(b *Batch) error) error {
-	if err := s.writable(ctx, f); err != nil {
-		return s.failed(op, f, err)
+	if err := s.checkWritable(ctx, f); err != nil {
+		return s.wrapFenced(op, f, err)
 	}
 	var room int64
-	st, err := s.peek(ctx, f)
+	st, err := s.registers.Peek(ctx, f)
 	if err == nil {
 		room, err = s.inlineRoom(ctx, f.Resource, st)
 	}
 	if err != nil {
-		return fencedstore.ReportWrite(ctx, s.failed(op, f, guard.WithCause(ctx, err)))
+		return fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, guard.WithCause(ctx, err)))
 	}
-	b := &Batch{s: s, f: f, room: room, uploads: s.newUploads(ctx, f, st.seq())}
-	settled := true // nothing was sent that would refer to what is uploaded
+	b := &Batch{s: s, room: room, staging: s.objects.Stage(ctx, f, st.Seq())}
+	discard := true // nothing was sent that would refer to what is uploaded
 	defer func() {
 		b.done = true
-		b.uploads.close(settled)
+		b.staging.Close(discard)
 	}()
 	if err = b.failed(fn(b)); err == nil {
-		err = guard.WithCause(ctx, b.uploads.wait())
+		err = guard.WithCause(ctx, b.staging.Wait())
 	}
 	if err != nil {
-		return s.failed(op, f, err)
+		return s.wrapFenced(op, f, err)
 	}
-	settled = false // if a hook of the client panics, the commit may have taken effect
-	err = s.commit(ctx, op, f, b.changes)
-	settled = err != nil && !errors.Is(err, fencedstore.ErrUnknownOutcome)
-	return fencedstore.ReportWrite(ctx, s.failed(op, f, err))
+	discard = false // if a hook of the client panics, the commit may have taken effect
+	err = s.registers.Commit(ctx, op, f, b.changes)
+	discard = err != nil && !errors.Is(err, fencedstore.ErrUnknownOutcome)
+	return fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, err))
 }
 
 // failed is why the batch cannot be committed: err, which its function has

@@ -12,6 +12,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 	"github.com/fenced-go/fenced/fencedstore/storetest"
 )
 
@@ -21,7 +22,7 @@ import (
 type values struct {
 	*s3compat.Store
 	owner *sync.Map // key to resource
-	p     *proxy
+	p     *s3test.Proxy
 	opts  s3compat.Options
 	lossy bool
 }
@@ -53,7 +54,7 @@ func (v *values) Write(ctx context.Context, f fencedstore.Fence, key string, val
 func (v *values) Read(ctx context.Context, key string) ([]byte, error) {
 	owner, ok := v.owner.Load(key)
 	if !ok {
-		owner = resource
+		owner = s3test.Resource
 	}
 	o, err := v.Get(ctx, owner.(string), key, nil) //nolint:errcheck,forcetypeassert // only strings are stored
 	if err != nil {
@@ -71,73 +72,76 @@ func (v *values) lose(ctx context.Context) (context.Context, func()) {
 	}
 	v.lossy = false
 	deaf := false
-	v.p.set(func(r *request) fault {
+	v.p.Set(func(r *s3test.Request) s3test.Fault {
 		if deaf {
-			return sayReset
+			return s3test.SayReset
 		}
-		if conditional(r) {
+		if s3test.Conditional(r) {
 			deaf = true
-			return doReset
+			return s3test.DoReset
 		}
-		return pass
+		return s3test.Pass
 	})
-	return ctx, func() { v.p.set(nil) }
+	return ctx, func() { v.p.Set(nil) }
 }
 
-func (v *values) at(tb testing.TB, srv server) *values {
+func (v *values) at(tb testing.TB, srv s3test.Server) *values {
 	tb.Helper()
-	return &values{Store: open(tb, srv, &v.opts), owner: v.owner, opts: v.opts}
+	return &values{Store: s3test.Open(tb, srv, &v.opts), owner: v.owner, opts: v.opts}
 }
 
 // behindProxy returns another handle on the state of s, and the proxy that it uses.
-func behindProxy(tb testing.TB, s fencedstore.Store, srv server) (*values, *proxy) {
+func behindProxy(tb testing.TB, s fencedstore.Store, srv s3test.Server) (*values, *s3test.Proxy) {
 	tb.Helper()
-	p := newProxy(tb, srv.url)
-	return s.(*values).at(tb, srv.via(p.URL)), p //nolint:errcheck,forcetypeassert // New made it
+	p := s3test.NewProxy(tb, srv.URL)
+	return s.(*values).at(tb, srv.Via(p.URL)), p //nolint:errcheck,forcetypeassert // New made it
 }
 
-func (srv server) readOnly(tb testing.TB, s fencedstore.Store) (fencedstore.Store, func()) {
+// hooks are the optional parts of a harness.
+type hooks struct{ srv s3test.Server }
+
+func (h hooks) readOnly(tb testing.TB, s fencedstore.Store) (fencedstore.Store, func()) {
 	tb.Helper()
-	v, p := behindProxy(tb, s, srv)
-	p.set(func(r *request) fault {
-		if r.method == http.MethodGet || r.method == http.MethodHead {
-			return pass
+	v, p := behindProxy(tb, s, h.srv)
+	p.Set(func(r *s3test.Request) s3test.Fault {
+		if r.Method == http.MethodGet || r.Method == http.MethodHead {
+			return s3test.Pass
 		}
-		return sayDenied
+		return s3test.SayDenied
 	})
 	return v, func() {}
 }
 
 // interrupt loses the answer to a commit, and holds the next request until meanwhile has returned.
-func (srv server) interrupt(tb testing.TB, s fencedstore.Store, meanwhile func()) fencedstore.Store {
+func (h hooks) interrupt(tb testing.TB, s fencedstore.Store, meanwhile func()) fencedstore.Store {
 	tb.Helper()
-	v, p := behindProxy(tb, s, srv)
+	v, p := behindProxy(tb, s, h.srv)
 	var committed, overtaken bool
-	p.set(func(r *request) fault {
+	p.Set(func(r *s3test.Request) s3test.Fault {
 		switch {
-		case !committed && conditional(r):
+		case !committed && s3test.Conditional(r):
 			committed = true
-			return doReset
+			return s3test.DoReset
 		case committed && !overtaken:
 			overtaken = true
-			return hold
+			return s3test.Hold
 		}
-		return pass
+		return s3test.Pass
 	})
-	p.after(meanwhile)
+	p.After(meanwhile)
 	return v
 }
 
 // checkConditions returns the verdict of Open, on a store that ignores conditions if unsafe is set.
-func (srv server) checkConditions(tb testing.TB, unsafe bool) error {
+func (h hooks) checkConditions(tb testing.TB, unsafe bool) error {
 	tb.Helper()
 	if unsafe {
-		srv = newFake(tb) // a real server notices that signed headers are missing
-		p := newProxy(tb, srv.url)
-		always(strip)(p)
-		srv = srv.via(p.URL)
+		h.srv = s3test.NewFake(tb) // a real server notices that signed headers are missing
+		p := s3test.NewProxy(tb, h.srv.URL)
+		s3test.Always(s3test.Strip)(p)
+		h.srv = h.srv.Via(p.URL)
 	}
-	_, err := s3compat.Open(tb.Context(), srv.client(), srv.bucket, &s3compat.Options{Prefix: freshPrefix()})
+	_, err := s3compat.Open(tb.Context(), h.srv.Client(), h.srv.Bucket, &s3compat.Options{Prefix: s3test.FreshPrefix()})
 	if unsafe && !errors.Is(err, s3compat.ErrConditionsIgnored) {
 		tb.Errorf("got %v, want ErrConditionsIgnored", err)
 	}
@@ -145,13 +149,13 @@ func (srv server) checkConditions(tb testing.TB, unsafe bool) error {
 }
 
 // harness makes stores at the front ends of one server.
-func harness(opts s3compat.Options, servers ...server) storetest.Harness {
+func harness(opts s3compat.Options, servers ...s3test.Server) storetest.Harness {
 	return storetest.Harness{
 		Reports: true,
 		New: func(tb testing.TB) fencedstore.Store {
 			tb.Helper()
 			mine := opts
-			mine.Prefix = freshPrefix()
+			mine.Prefix = s3test.FreshPrefix()
 			return (&values{owner: new(sync.Map), opts: mine}).at(tb, servers[0])
 		},
 		Reopen: func(tb testing.TB, s fencedstore.Store) fencedstore.Store {
@@ -164,13 +168,13 @@ func harness(opts s3compat.Options, servers ...server) storetest.Harness {
 			v := s.(*values) //nolint:errcheck,forcetypeassert // New made it
 			short := v.opts
 			short.SettleTimeout = 300 * time.Millisecond
-			p := newProxy(tb, servers[0].url)
-			return &values{Store: open(tb, servers[0].via(p.URL), &short), owner: v.owner, p: p, opts: v.opts, lossy: true}
+			p := s3test.NewProxy(tb, servers[0].URL)
+			return &values{Store: s3test.Open(tb, servers[0].Via(p.URL), &short), owner: v.owner, p: p, opts: v.opts, lossy: true}
 		},
 		NilContext: true,
-		ReadOnly:   servers[0].readOnly,
-		Interrupt:  servers[0].interrupt,
-		Check:      servers[0].checkConditions,
+		ReadOnly:   hooks{servers[0]}.readOnly,
+		Interrupt:  hooks{servers[0]}.interrupt,
+		Check:      hooks{servers[0]}.checkConditions,
 		Skip: map[string]string{
 			"forgotten-holders-stay-refused": "there is no Forget: the register with the mark also holds the resource's keys",
 		},
@@ -180,13 +184,13 @@ func harness(opts s3compat.Options, servers ...server) storetest.Harness {
 // Nothing is inline, so that every value takes the way of a large one.
 func TestConformanceOnAFakeWithEveryValueAsAnObject(t *testing.T) {
 	t.Parallel()
-	storetest.Run(t, harness(s3compat.Options{InlineLimit: -1}, newFake(t)))
+	storetest.Run(t, harness(s3compat.Options{InlineLimit: -1}, s3test.NewFake(t)))
 }
 
 // The second handle of each case goes through the second gateway, where there is
 // one.
 func TestConformanceOnARealServer(t *testing.T) {
 	t.Parallel()
-	one, two := newGateways(t)
+	one, two := s3test.NewGateways(t)
 	storetest.Run(t, harness(s3compat.Options{}, one, two))
 }

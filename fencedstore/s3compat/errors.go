@@ -6,33 +6,34 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
 )
 
 // The classes of error that this package adds to those of package fencedstore.
 var (
 	// ErrConditionsIgnored says that the store accepts conditional writes and
 	// ignores their conditions. Nothing can be fenced on it.
-	ErrConditionsIgnored = errors.New("s3compat: the store ignores the conditions of writes")
+	ErrConditionsIgnored = s3err.ErrConditionsIgnored
 	// ErrConditionsUnsupported says that the store refuses conditional writes,
 	// or that their conditions never match.
-	ErrConditionsUnsupported = errors.New("s3compat: the store does not support conditional writes")
+	ErrConditionsUnsupported = s3err.ErrConditionsUnsupported
 	// ErrStaleReads says that a read did not show what was written before.
-	ErrStaleReads = errors.New("s3compat: the store does not show what was written")
+	ErrStaleReads = s3err.ErrStaleReads
 	// ErrRegisterGone says that a register is gone, or older than it was: the
 	// store lost data, or somebody deleted it. This Store does not make it
 	// anew, since that would let every older holder in.
-	ErrRegisterGone = errors.New("s3compat: the register is missing, or older than before")
+	ErrRegisterGone = s3err.ErrRegisterGone
 	// ErrCorrupt says that what was read is not what was written.
 	ErrCorrupt = register.ErrCorrupt
 	// ErrVersion says that a register was written by a later release in a
 	// format that this one cannot read. Facts: *VersionError.
-	ErrVersion = errors.New("s3compat: the register's format is newer")
+	ErrVersion = s3err.ErrVersion
 	// ErrTooLarge says that a value has too many parts, or that the entries of
 	// a resource would take more than MaxManifest under Options.MaxVersion 2.
 	ErrTooLarge = register.ErrTooLarge
 	// ErrContended says that a claim or a commit lost to other writers too
 	// often. It had no effect.
-	ErrContended = errors.New("s3compat: other writers came first too often")
+	ErrContended = s3err.ErrContended
 	// ErrInvalidKey says that a key is malformed. It is an [fencedstore.ErrInvalidArgument].
 	// Facts: *InvalidKeyError.
 	ErrInvalidKey = errors.New("s3compat: invalid key")
@@ -89,12 +90,22 @@ func (e *VersionError) Error() string {
 // Is makes errors.Is(e, ErrVersion) true.
 func (e *VersionError) Is(target error) bool { return target == ErrVersion }
 
-func corrupt(why string) error { return register.Corrupt(why) }
+func validateKey(key string) error {
+	if fault := register.KeyFault(key); fault != "" {
+		return &InvalidKeyError{Reason: fault}
+	}
+	return nil
+}
 
-// fail says where err happened; a resource's name is in the key.
-func (s *Store) fail(op, key string, f fencedstore.Fence, err error) error {
+// wrapFenced is wrapError for the register of f.
+func (s *Store) wrapFenced(op string, f fencedstore.Fence, err error) error {
+	return s.wrapError(op, s.layout.Key(f.Resource), f, err)
+}
+
+// wrapError says where err happened; a resource's name is in the key.
+func (s *Store) wrapError(op, key string, f fencedstore.Fence, err error) error {
 	if err == nil {
 		return nil
 	}
-	return &Error{Op: op, Bucket: s.bucket, Key: key, Fence: f, Err: err}
+	return &Error{Op: op, Bucket: s.bucket.Name, Key: key, Fence: f, Err: err}
 }

@@ -11,7 +11,9 @@ import (
 	"strings"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/commit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
 )
 
 // ErrSnapshotExpired says that a file system of [Store.FS] needs data that was replaced since,
@@ -27,12 +29,12 @@ var ErrSnapshotExpired = errors.New("s3compat: the snapshot has expired")
 // of their FileInfo is an [Info]. The file system is safe for concurrent use.
 func (s *Store) FS(ctx context.Context, resource string) (fs.FS, error) {
 	snap := &snapshot{ctx: ctx, s: s, resource: resource}
-	err := s.view(ctx, resource, func(st state) error {
-		snap.seq, snap.view = st.seq(), s.viewOf(resource, st)
+	err := s.view(ctx, resource, func(st commit.State) error {
+		snap.seq, snap.view = st.Seq(), s.registers.ViewOf(resource, st)
 		return nil
 	})
 	if err != nil {
-		return nil, s.fail("fs", s.registerKey(resource), fencedstore.Fence{}, err)
+		return nil, s.wrapError("fs", s.layout.Key(resource), fencedstore.Fence{}, err)
 	}
 	return snap, nil
 }
@@ -109,8 +111,8 @@ func (snap *snapshot) list(dir string) ([]fs.DirEntry, error) {
 }
 
 func (snap *snapshot) pathError(op, name string, err error) error {
-	if _, missing := errors.AsType[*missingError](err); missing {
-		if st, failed := snap.s.read(snap.ctx, snap.resource); failed != nil || st.seq() != snap.seq {
+	if s3err.IsMissing(err) {
+		if st, failed := snap.s.registers.Read(snap.ctx, snap.resource); failed != nil || st.Seq() != snap.seq {
 			err = cmp.Or(failed, ErrSnapshotExpired)
 		}
 	}

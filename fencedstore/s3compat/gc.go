@@ -7,12 +7,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
-	"github.com/aws/aws-sdk-go-v2/service/s3"
-	"github.com/aws/aws-sdk-go-v2/service/s3/types"
-
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/commit"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/object"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/parallel"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
@@ -44,12 +43,12 @@ type Collected struct {
 // removed nevertheless, and the next one goes on.
 func (s *Store) GC(ctx context.Context, f fencedstore.Fence) (Collected, error) {
 	const op = "gc"
-	if err := s.writable(ctx, f); err != nil {
-		return Collected{}, s.failed(op, f, err)
+	if err := s.checkWritable(ctx, f); err != nil {
+		return Collected{}, s.wrapFenced(op, f, err)
 	}
-	g := &collector{s: s, f: f, folder: s.folder(f.Resource)}
+	g := &collector{s: s, f: f, folder: s.layout.Folder(f.Resource)}
 	err := g.run(ctx)
-	return g.got, fencedstore.ReportWrite(ctx, s.failed(op, f, err))
+	return g.got, fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, err))
 }
 
 // collector is one GC.
@@ -64,11 +63,11 @@ type collector struct {
 
 func (g *collector) run(ctx context.Context) error {
 	compact := false
-	err := g.s.view(ctx, g.f.Resource, func(st state) (err error) {
-		if err := checkWrite(g.f, st.reg); err != nil {
+	err := g.s.view(ctx, g.f.Resource, func(st commit.State) (err error) {
+		if err := commit.CheckWrite(g.f, st.Register); err != nil {
 			return err
 		}
-		v := g.s.viewOf(g.f.Resource, st)
+		v := g.s.registers.ViewOf(g.f.Resource, st)
 		g.limit, compact = g.s.now().Add(-g.s.opts.Grace), v.CanCompact()
 		g.sweep, err = v.NewSweep(ctx, g.limit)
 		return err
@@ -76,11 +75,12 @@ func (g *collector) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = g.s.listObjects(ctx, &s3.ListObjectsV2Input{Prefix: aws.String(g.folder + "d/")}, func(page *s3.ListObjectsV2Output) error {
-		return g.objects(ctx, page.Contents)
-	})
+	listed, err := g.s.bucket.ListObjects(ctx, g.s.layout.DataFolder(g.f.Resource))
+	if err == nil {
+		err = g.objects(ctx, listed)
+	}
 	if err == nil && (compact || g.sweep.HasExpired()) {
-		err = g.s.commit(ctx, "gc", g.f, []change{func(_ context.Context, d *register.Draft) error {
+		err = g.s.registers.Commit(ctx, "gc", g.f, []commit.Change{func(_ context.Context, d *register.Draft) error {
 			d.Forget(g.sweep)
 			d.Compact()
 			return nil
@@ -90,10 +90,10 @@ func (g *collector) run(ctx context.Context) error {
 }
 
 // objects removes the garbage among some data objects.
-func (g *collector) objects(ctx context.Context, listed []types.Object) error {
-	var garbage []types.Object
+func (g *collector) objects(ctx context.Context, listed []bucket.Listed) error {
+	var garbage []bucket.Listed
 	for _, o := range listed {
-		switch g.sweep.Judge(strings.TrimPrefix(aws.ToString(o.Key), g.folder), o.LastModified) {
+		switch g.sweep.Judge(strings.TrimPrefix(o.Key, g.folder), o.Modified) {
 		case register.Remove:
 			garbage = append(garbage, o)
 		case register.Wait:
@@ -102,50 +102,29 @@ func (g *collector) objects(ctx context.Context, listed []types.Object) error {
 		}
 	}
 	var mu sync.Mutex
-	return parallel.Each(ctx, len(garbage), maxParallel, func(i int) error {
-		if err := g.s.deleteObject(ctx, aws.ToString(garbage[i].Key)); err != nil {
+	return parallel.Each(ctx, len(garbage), object.MaxParallel, func(i int) error {
+		if err := g.s.bucket.Delete(ctx, garbage[i].Key); err != nil {
 			return err
 		}
 		mu.Lock()
 		defer mu.Unlock()
 		g.got.Objects++
-		g.got.Bytes += aws.ToInt64(garbage[i].Size)
+		g.got.Bytes += garbage[i].Size
 		return nil
 	})
 }
 
 // uploads aborts what older tenures left half-uploaded.
 func (g *collector) uploads(ctx context.Context) error {
-	in := &s3.ListMultipartUploadsInput{Bucket: &g.s.bucket, Prefix: aws.String(g.folder + "d/")}
-	for {
-		var page *s3.ListMultipartUploadsOutput
-		err := g.s.repeat(ctx, 0, func(ctx context.Context) (err error) {
-			page, err = g.s.api.ListMultipartUploads(ctx, in, g.s.tune, noRetries)
-			return err
-		})
-		if isAbsent(err) {
-			return nil // what some stores say when there are none
-		}
-		if err != nil {
-			return err
-		}
-		for _, u := range page.Uploads {
-			if err := g.upload(ctx, u); err != nil {
-				return err
-			}
-		}
-		if !aws.ToBool(page.IsTruncated) || aws.ToString(page.NextKeyMarker) == "" {
-			return nil
-		}
-		if aws.ToString(page.NextKeyMarker) == aws.ToString(in.KeyMarker) && aws.ToString(page.NextUploadIdMarker) == aws.ToString(in.UploadIdMarker) {
-			return errSamePage
-		}
-		in.KeyMarker, in.UploadIdMarker = page.NextKeyMarker, page.NextUploadIdMarker
+	uploads, err := g.s.bucket.ListUploads(ctx, g.s.layout.DataFolder(g.f.Resource))
+	for i := 0; err == nil && i < len(uploads); i++ {
+		err = g.upload(ctx, uploads[i])
 	}
+	return err
 }
 
-func (g *collector) upload(ctx context.Context, u types.MultipartUpload) error {
-	name, ok := strings.CutPrefix(aws.ToString(u.Key), g.folder)
+func (g *collector) upload(ctx context.Context, u bucket.ListedUpload) error {
+	name, ok := strings.CutPrefix(u.Key, g.folder)
 	if df := register.DataFence(name); !ok || df == 0 || df >= g.f.ID {
 		return nil
 	}
@@ -153,7 +132,7 @@ func (g *collector) upload(ctx context.Context, u types.MultipartUpload) error {
 		g.got.Waiting++
 		return nil
 	}
-	if err := g.s.abortUpload(ctx, u.Key, u.UploadId); err != nil {
+	if err := g.s.bucket.AbortUpload(ctx, u.Upload); err != nil {
 		return err
 	}
 	g.got.Uploads++

@@ -2,6 +2,8 @@ package s3compat_test
 
 import (
 	"bytes"
+	"context"
+	"io"
 	"net/http"
 	"strconv"
 	"strings"
@@ -13,6 +15,8 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 )
 
 func collected(t *testing.T, s *s3compat.Store, f fencedstore.Fence, want s3compat.Collected) {
@@ -25,16 +29,16 @@ func collected(t *testing.T, s *s3compat.Store, f fencedstore.Fence, want s3comp
 
 func TestGarbageIsCollectedAfterTheGracePeriod(t *testing.T) {
 	t.Parallel()
-	bothServers(t, func(t *testing.T, srv server) {
+	s3test.BothServers(t, func(t *testing.T, srv s3test.Server) {
 		t.Helper()
-		opts := &s3compat.Options{Prefix: freshPrefix(), PartSize: s3compat.MinPartSize}
-		s := open(t, srv, opts)
-		a, b := by(alice, 5), by(bob, 6)
+		opts := &s3compat.Options{Prefix: s3test.FreshPrefix(), PartSize: s3compat.MinPartSize}
+		s := s3test.Open(t, srv, opts)
+		a, b := s3test.By(s3test.Alice, 5), s3test.By(s3test.Bob, 6)
 		data := opts.Prefix + "/invoices/d/"
-		claim(t, s, a)
-		put(t, s, a, "kept", pattern(20_000))
-		put(t, s, a, "replaced", pattern(20_001))
-		put(t, s, a, "replaced", pattern(20_002))
+		s3test.Claim(t, s, a)
+		s3test.Put(t, s, a, "kept", s3test.Pattern(20_000))
+		s3test.Put(t, s, a, "replaced", s3test.Pattern(20_001))
+		s3test.Put(t, s, a, "replaced", s3test.Pattern(20_002))
 		if err := s.Copy(t.Context(), a, "replaced", "copy"); err != nil {
 			t.Fatal(err)
 		}
@@ -48,20 +52,20 @@ func TestGarbageIsCollectedAfterTheGracePeriod(t *testing.T) {
 		begin(t, srv, data+"00000000000000000006/000000000004-HALF")
 
 		collected(t, s, a, s3compat.Collected{Waiting: 1}) // of its own tenure only what was dropped
-		claim(t, s, b)
+		s3test.Claim(t, s, b)
 		collected(t, s, b, s3compat.Collected{Waiting: 3})
-		wantErr(t, "older gc", second(s.GC(t.Context(), a)), fencedstore.ErrStale)
+		s3test.WantErr(t, "older gc", s3test.Second(s.GC(t.Context(), a)), fencedstore.ErrStale)
 
 		s3compat.SetNow(s, func() time.Time { return time.Now().Add(2 * time.Hour) })
 		collected(t, s, b, s3compat.Collected{Objects: 2, Bytes: 20_001 + 6, Uploads: 1})
 		collected(t, s, b, s3compat.Collected{})
-		wantValue(t, s, "kept", pattern(20_000))
-		wantValue(t, s, "copy", pattern(20_002))
-		if left := objects(t, srv, data); len(left) != 4 {
+		s3test.WantValue(t, s, "kept", s3test.Pattern(20_000))
+		s3test.WantValue(t, s, "copy", s3test.Pattern(20_002))
+		if left := s3test.Objects(t, srv, data); len(left) != 4 {
 			t.Errorf("left: %v, want two values, one of the own tenure, one that is not ours", left)
 		}
-		if r, err := s3compat.ReadRegister(t.Context(), s, resource); err != nil || r.Dropped != 0 {
-			t.Errorf("the register still lists %d dropped objects, %v", r.Dropped, err)
+		if r, err := s3compat.ReadRegister(t.Context(), s, s3test.Resource); err != nil || len(r.Dropped) != 0 {
+			t.Errorf("the register still lists %d dropped objects, %v", len(r.Dropped), err)
 		}
 	})
 }
@@ -73,16 +77,16 @@ func TestGraceIsThatOfTheStoresClock(t *testing.T) {
 	for _, wrong := range []time.Duration{-10 * 365 * 24 * time.Hour, 10 * 365 * 24 * time.Hour} {
 		t.Run(wrong.String(), func(t *testing.T) {
 			t.Parallel()
-			srv := newFake(t)
-			p := newProxy(t, srv.url)
+			srv := s3test.NewFake(t)
+			p := s3test.NewProxy(t, srv.URL)
 			var passed atomic.Int64 // by the clock of the store
-			p.alter(func(_ *request, resp *response) {
-				resp.header.Set("Date", time.Now().Add(wrong+time.Duration(passed.Load())).UTC().Format(http.TimeFormat))
+			p.Alter(func(_ *s3test.Request, resp *s3test.Response) {
+				resp.Header.Set("Date", time.Now().Add(wrong+time.Duration(passed.Load())).UTC().Format(http.TimeFormat))
 			})
-			s, f := open(t, srv.via(p.URL), &s3compat.Options{Prefix: "p"}), by(alice, 5)
-			claim(t, s, f)
-			put(t, s, f, "k", pattern(20_000))
-			put(t, s, f, "k", pattern(20_001))
+			s, f := s3test.Open(t, srv.Via(p.URL), &s3compat.Options{Prefix: "p"}), s3test.By(s3test.Alice, 5)
+			s3test.Claim(t, s, f)
+			s3test.Put(t, s, f, "k", s3test.Pattern(20_000))
+			s3test.Put(t, s, f, "k", s3test.Pattern(20_001))
 			collected(t, s, f, s3compat.Collected{Waiting: 1})
 			passed.Store(int64(2 * time.Hour))
 			collected(t, s, f, s3compat.Collected{Objects: 1, Bytes: 20_000})
@@ -93,16 +97,16 @@ func TestGraceIsThatOfTheStoresClock(t *testing.T) {
 // What a Store has learnt of the time is worth nothing after a step of its own clock.
 func TestTimeIsAskedForAgainAfterAStepOfTheClock(t *testing.T) {
 	t.Parallel()
-	s, p, _ := wired(t, nil)
-	f := by(alice, 5)
-	claim(t, s, f)
-	p.take()
+	s, p, _ := s3test.Wired(t, nil)
+	f := s3test.By(s3test.Alice, 5)
+	s3test.Claim(t, s, f)
+	p.Take()
 	for _, want := range [][]string{
 		{"PUT invoices/register PutObject If-Match"},
 		{"GET invoices/register GetObject", "PUT invoices/register PutObject If-Match"},
 		{"PUT invoices/register PutObject If-Match"},
 	} {
-		put(t, s, f, "k", []byte("v"))
+		s3test.Put(t, s, f, "k", []byte("v"))
 		wantLines(t, "put", p, want...)
 		if len(want) == 1 {
 			s3compat.StepClock(s, time.Hour)
@@ -114,34 +118,34 @@ func TestTimeIsAskedForAgainAfterAStepOfTheClock(t *testing.T) {
 func TestGCEndsWhereAPageComesAgain(t *testing.T) {
 	t.Parallel()
 	for _, query := range []string{"list-type=2", "uploads"} {
-		s, p, _ := wired(t, &s3compat.Options{Grace: -1})
-		claim(t, s, by(alice, 5))
-		p.alter(func(r *request, resp *response) {
-			if r.method == http.MethodGet && strings.Contains(r.query, query) {
-				resp.status = http.StatusOK
-				resp.header = http.Header{"Content-Type": {"application/xml"}}
-				resp.body = []byte(`<R><IsTruncated>true</IsTruncated><NextContinuationToken>a</NextContinuationToken><NextKeyMarker>a</NextKeyMarker></R>`)
+		s, p, _ := s3test.Wired(t, &s3compat.Options{Grace: -1})
+		s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
+		p.Alter(func(r *s3test.Request, resp *s3test.Response) {
+			if r.Method == http.MethodGet && strings.Contains(r.Query, query) {
+				resp.Status = http.StatusOK
+				resp.Header = http.Header{"Content-Type": {"application/xml"}}
+				resp.Body = []byte(`<R><IsTruncated>true</IsTruncated><NextContinuationToken>a</NextContinuationToken><NextKeyMarker>a</NextKeyMarker></R>`)
 			}
 		})
-		if _, err := s.GC(t.Context(), by(alice, 5)); err == nil || !strings.Contains(err.Error(), "the same page") {
+		if _, err := s.GC(t.Context(), s3test.By(s3test.Alice, 5)); err == nil || !strings.Contains(err.Error(), "the same page") {
 			t.Errorf("%s: got %v", query, err)
 		}
 	}
 }
 
 // orphan puts what a holder has uploaded and never committed.
-func orphan(t *testing.T, srv server, key string) {
+func orphan(t *testing.T, srv s3test.Server, key string) {
 	t.Helper()
-	_, err := srv.client().PutObject(t.Context(), &s3.PutObjectInput{Bucket: &srv.bucket, Key: &key, Body: strings.NewReader("orphan")})
+	_, err := srv.Client().PutObject(t.Context(), &s3.PutObjectInput{Bucket: &srv.Bucket, Key: &key, Body: strings.NewReader("orphan")})
 	if err != nil {
 		t.Fatal(err)
 	}
 }
 
 // begin begins an upload that nobody completes.
-func begin(t *testing.T, srv server, key string) {
+func begin(t *testing.T, srv s3test.Server, key string) {
 	t.Helper()
-	_, err := srv.client().CreateMultipartUpload(t.Context(), &s3.CreateMultipartUploadInput{Bucket: &srv.bucket, Key: &key})
+	_, err := srv.Client().CreateMultipartUpload(t.Context(), &s3.CreateMultipartUploadInput{Bucket: &srv.Bucket, Key: &key})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,59 +154,59 @@ func begin(t *testing.T, srv server, key string) {
 // What a GC has removed before it failed is not missed by the next one.
 func TestGCThatWasInterruptedGoesOn(t *testing.T) {
 	t.Parallel()
-	s, p, srv := wired(t, &s3compat.Options{Grace: -1})
-	f := by(alice, 5)
-	claim(t, s, f)
+	s, p, srv := s3test.Wired(t, &s3compat.Options{Grace: -1})
+	f := s3test.By(s3test.Alice, 5)
+	s3test.Claim(t, s, f)
 	for n := range 3 {
-		put(t, s, f, "k", pattern(20_000+n))
+		s3test.Put(t, s, f, "k", s3test.Pattern(20_000+n))
 	}
 	deletes := 0
-	p.set(func(r *request) fault {
-		if r.method == http.MethodDelete {
+	p.Set(func(r *s3test.Request) s3test.Fault {
+		if r.Method == http.MethodDelete {
 			deletes++
 			if deletes > 1 {
-				return sayDenied
+				return s3test.SayDenied
 			}
 		}
-		return pass
+		return s3test.Pass
 	})
 	got, err := s.GC(t.Context(), f)
 	if err == nil || got.Objects != 1 {
 		t.Errorf("got %+v, %v, want one object and an error", got, err)
 	}
-	p.set(nil)
+	p.Set(nil)
 	got, err = s.GC(t.Context(), f)
 	if err != nil || got.Objects != 1 {
 		t.Errorf("got %+v, %v, want the other object", got, err)
 	}
-	if left := objects(t, srv, "p/invoices/d/"); len(left) != 1 {
+	if left := s3test.Objects(t, srv, "p/invoices/d/"); len(left) != 1 {
 		t.Errorf("left: %v", left)
 	}
-	wantValue(t, s, "k", pattern(20_002))
+	s3test.WantValue(t, s, "k", s3test.Pattern(20_002))
 }
 
 // Credentials may lack a right that only GC needs. What it can remove it removes,
 // and takes off the register's list.
 func TestGCWithoutTheRightToListUploadsRemovesObjects(t *testing.T) {
 	t.Parallel()
-	s, p, _ := wired(t, &s3compat.Options{Grace: -1})
-	f := by(alice, 5)
-	claim(t, s, f)
+	s, p, _ := s3test.Wired(t, &s3compat.Options{Grace: -1})
+	f := s3test.By(s3test.Alice, 5)
+	s3test.Claim(t, s, f)
 	for n := range 3 {
-		put(t, s, f, "k", pattern(20_000+n))
+		s3test.Put(t, s, f, "k", s3test.Pattern(20_000+n))
 	}
-	p.set(func(r *request) fault {
-		if strings.Contains(r.query, "uploads") {
-			return sayDenied
+	p.Set(func(r *s3test.Request) s3test.Fault {
+		if strings.Contains(r.Query, "uploads") {
+			return s3test.SayDenied
 		}
-		return pass
+		return s3test.Pass
 	})
 	got, err := s.GC(t.Context(), f)
 	if err == nil || !strings.Contains(err.Error(), "AccessDenied") || got.Objects != 2 {
 		t.Errorf("got %+v, %v, want two objects and that it was denied", got, err)
 	}
-	if r, err := s3compat.ReadRegister(t.Context(), s, resource); err != nil || r.Dropped != 0 {
-		t.Errorf("the register still lists %d objects that are gone, %v", r.Dropped, err)
+	if r, err := s3compat.ReadRegister(t.Context(), s, s3test.Resource); err != nil || len(r.Dropped) != 0 {
+		t.Errorf("the register still lists %d objects that are gone, %v", len(r.Dropped), err)
 	}
 }
 
@@ -210,39 +214,39 @@ func TestGCWithoutTheRightToListUploadsRemovesObjects(t *testing.T) {
 // register, which bars that holder, stays for ever.
 func TestGCNeverOpensTheDoorToAStalledWriter(t *testing.T) {
 	t.Parallel()
-	srv := newFake(t)
-	p := newProxy(t, srv.url)
+	srv := s3test.NewFake(t)
+	p := s3test.NewProxy(t, srv.URL)
 	opts := &s3compat.Options{Prefix: "p", Grace: -1}
-	a, b := open(t, srv.via(p.URL), opts), open(t, srv, opts)
-	claim(t, a, by(alice, 5))
-	p.next(isData, stall)
-	p.after(func() {
+	a, b := s3test.Open(t, srv.Via(p.URL), opts), s3test.Open(t, srv, opts)
+	s3test.Claim(t, a, s3test.By(s3test.Alice, 5))
+	p.Next(s3test.IsData, s3test.Stall)
+	p.After(func() {
 		s3compat.SetNow(b, func() time.Time { return time.Now().Add(time.Hour) })
-		claim(t, b, by(bob, 6))
+		s3test.Claim(t, b, s3test.By(s3test.Bob, 6))
 		for range 3 {
-			put(t, b, by(bob, 6), "k", pattern(20_000))
-			if err := b.Delete(t.Context(), by(bob, 6), "k"); err != nil {
+			s3test.Put(t, b, s3test.By(s3test.Bob, 6), "k", s3test.Pattern(20_000))
+			if err := b.Delete(t.Context(), s3test.By(s3test.Bob, 6), "k"); err != nil {
 				t.Error(err)
 			}
 		}
-		got, err := b.GC(t.Context(), by(bob, 6))
+		got, err := b.GC(t.Context(), s3test.By(s3test.Bob, 6))
 		if err != nil || got.Objects != 4 {
 			t.Errorf("gc: got %+v, %v, want four objects", got, err)
 		}
 	})
-	err := a.Put(t.Context(), by(alice, 5), "k", bytes.NewReader(pattern(20_000)), nil)
-	wantErr(t, "stalled put", err, fencedstore.ErrStale)
-	_, err = b.Get(t.Context(), resource, "k", nil)
-	wantErr(t, "get", err, fencedstore.ErrNotFound)
+	err := a.Put(t.Context(), s3test.By(s3test.Alice, 5), "k", bytes.NewReader(s3test.Pattern(20_000)), nil)
+	s3test.WantErr(t, "stalled put", err, fencedstore.ErrStale)
+	_, err = b.Get(t.Context(), s3test.Resource, "k", nil)
+	s3test.WantErr(t, "get", err, fencedstore.ErrNotFound)
 }
 
 // Entries have a bound, and what exceeds it is refused before anything is sent.
 func TestEntriesBeyondTheBoundAreRefusedBeforeTheyAreSent(t *testing.T) {
 	t.Parallel()
-	s, p, _ := wired(t, &s3compat.Options{MaxVersion: 2})
-	f := by(alice, 5)
-	claim(t, s, f)
-	p.take()
+	s, p, _ := s3test.Wired(t, &s3compat.Options{MaxVersion: 2})
+	f := s3test.By(s3test.Alice, 5)
+	s3test.Claim(t, s, f)
+	p.Take()
 	err := s.Update(t.Context(), f, func(b *s3compat.Batch) error {
 		opts := &s3compat.PutOptions{Metadata: map[string]string{"m": strings.Repeat("x", 2000)}}
 		for i := range s3compat.MaxManifest / 2000 {
@@ -252,17 +256,17 @@ func TestEntriesBeyondTheBoundAreRefusedBeforeTheyAreSent(t *testing.T) {
 		}
 		return nil
 	})
-	wantErr(t, "update", err, s3compat.ErrTooLarge)
+	s3test.WantErr(t, "update", err, s3compat.ErrTooLarge)
 	wantLines(t, "update", p)
-	put(t, s, f, "k", []byte("v"))
+	s3test.Put(t, s, f, "k", []byte("v"))
 	wantLines(t, "put after it", p, "PUT invoices/register PutObject If-Match")
 }
 
 // overflow drops one more object than the register's list of them has room for.
 func overflow(t *testing.T, s *s3compat.Store, f fencedstore.Fence) {
 	t.Helper()
-	for n := range s3compat.MaxDropped + 2 {
-		put(t, s, f, "k", []byte(strconv.Itoa(n)))
+	for n := range register.MaxDropped + 2 {
+		s3test.Put(t, s, f, "k", []byte(strconv.Itoa(n)))
 	}
 }
 
@@ -270,61 +274,96 @@ func overflow(t *testing.T, s *s3compat.Store, f fencedstore.Fence) {
 // no faster.
 func TestDataThatFellOffTheListHasItsGrace(t *testing.T) {
 	t.Parallel()
-	srv := newFake(t)
-	s, a, b := open(t, srv, &s3compat.Options{MaxVersion: 2, InlineLimit: -1}), by(alice, 5), by(bob, 6)
-	claim(t, s, a)
-	put(t, s, a, "old", []byte("precious"))
-	put(t, s, a, "kept", []byte("in use"))
+	srv := s3test.NewFake(t)
+	s, a, b := s3test.Open(t, srv, &s3compat.Options{MaxVersion: 2, InlineLimit: -1}), s3test.By(s3test.Alice, 5), s3test.By(s3test.Bob, 6)
+	s3test.Claim(t, s, a)
+	s3test.Put(t, s, a, "old", []byte("precious"))
+	s3test.Put(t, s, a, "kept", []byte("in use"))
 	late := time.Now().Add(2 * time.Hour) // the data is older than the grace
 	s3compat.SetNow(s, func() time.Time { return late })
-	claim(t, s, b)
-	put(t, s, b, "old", []byte("new")) // dropped only now
+	s3test.Claim(t, s, b)
+	s3test.Put(t, s, b, "old", []byte("new")) // dropped only now
 	overflow(t, s, b)
 	older := "fenced/invoices/d/00000000000000000005/"
-	if left := objects(t, srv, older); len(left) != 2 {
+	if left := s3test.Objects(t, srv, older); len(left) != 2 {
 		t.Fatalf("left: %v, want two before any gc", left)
 	}
 	late = late.Add(s3compat.DefaultGrace - time.Second)
 	got, err := s.GC(t.Context(), b)
-	if left := objects(t, srv, older); err != nil || got.Objects != 0 || len(left) != 2 || got.Waiting < s3compat.MaxDropped+1 {
+	if left := s3test.Objects(t, srv, older); err != nil || got.Objects != 0 || len(left) != 2 || got.Waiting < register.MaxDropped+1 {
 		t.Errorf("gc within the grace: got %+v, %v, left %v, want all to wait", got, err, left)
 	}
 	late = late.Add(2 * time.Second)
 	got, err = s.GC(t.Context(), b)
-	if left := objects(t, srv, older); err != nil || got.Objects != s3compat.MaxDropped+1 || len(left) != 1 {
+	if left := s3test.Objects(t, srv, older); err != nil || got.Objects != register.MaxDropped+1 || len(left) != 1 {
 		t.Errorf("gc after the grace: got %+v, %v, left %v, want what is in use", got, err, left)
 	}
-	wantValue(t, s, "kept", []byte("in use"))
+	s3test.WantValue(t, s, "kept", []byte("in use"))
 }
 
 // A tenure does not collect its own data that fell off the list, which looks like
 // an upload that is about to be committed. It says so, and the next one does.
 func TestOwnDataThatFellOffTheListWaitsForTheNextTenure(t *testing.T) {
 	t.Parallel()
-	srv := newFake(t)
-	s, a, b := open(t, srv, &s3compat.Options{MaxVersion: 2, InlineLimit: -1}), by(alice, 5), by(bob, 6)
+	srv := s3test.NewFake(t)
+	s, a, b := s3test.Open(t, srv, &s3compat.Options{MaxVersion: 2, InlineLimit: -1}), s3test.By(s3test.Alice, 5), s3test.By(s3test.Bob, 6)
 	late := time.Now()
 	s3compat.SetNow(s, func() time.Time { return late })
-	claim(t, s, a)
-	put(t, s, a, "k", []byte("first"))
+	s3test.Claim(t, s, a)
+	s3test.Put(t, s, a, "k", []byte("first"))
 	late = late.Add(time.Hour)
 	overflow(t, s, a)
 	late = late.Add(2 * s3compat.DefaultGrace)
 	got, err := s.GC(t.Context(), a)
 	fell := got.Waiting
-	if err != nil || got.Objects != s3compat.MaxDropped || fell == 0 {
-		t.Errorf("gc: got %+v, %v, want %d objects and those that fell off waiting", got, err, s3compat.MaxDropped)
+	if err != nil || got.Objects != register.MaxDropped || fell == 0 {
+		t.Errorf("gc: got %+v, %v, want %d objects and those that fell off waiting", got, err, register.MaxDropped)
 	}
 	got, err = s.GC(t.Context(), a)
 	if err != nil || got.Objects != 0 || got.Waiting != fell {
 		t.Errorf("second gc: got %+v, %v, want %d waiting", got, err, fell)
 	}
-	claim(t, s, b)
+	s3test.Claim(t, s, b)
 	got, err = s.GC(t.Context(), b)
 	if err != nil || got.Objects != fell || got.Waiting != 0 {
 		t.Errorf("gc of the next tenure: got %+v, %v, want %d objects", got, err, fell)
 	}
-	if left := objects(t, srv, "fenced/invoices/d/"); len(left) != 1 {
+	if left := s3test.Objects(t, srv, "fenced/invoices/d/"); len(left) != 1 {
 		t.Errorf("left: %v", left)
+	}
+}
+
+// So it is with data that is read, and with all that a GC asks for.
+func TestReadsAndGCOnAConnectionThatWentSilentGoOn(t *testing.T) {
+	t.Parallel()
+	s, p, srv := s3test.Wired(t, &s3compat.Options{AttemptTimeout: 2 * time.Second, Grace: -1})
+	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
+	s3test.Put(t, s, s3test.By(s3test.Alice, 5), "k", s3test.Pattern(20_000))
+	ctx, cancel := context.WithTimeout(t.Context(), 3*s3test.Within)
+	defer cancel()
+	p.Next(func(r *s3test.Request) bool { return strings.Contains(r.Path, "/d/") }, s3test.Silent)
+	o, err := s.Get(ctx, s3test.Resource, "k", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := io.ReadAll(o.Body); err != nil || len(got) != 20_000 {
+		t.Errorf("got %d bytes, %v", len(got), err)
+	}
+	_ = o.Body.Close()
+	orphan(t, srv, "p/invoices/d/00000000000000000005/000000000003-ORPHAN")
+	begin(t, srv, "p/invoices/d/00000000000000000005/000000000004-HALF")
+	s3test.Claim(t, s, s3test.By(s3test.Bob, 6))
+	s3compat.SetNow(s, func() time.Time { return time.Now().Add(time.Hour) })
+	heard := map[string]bool{}
+	p.Set(func(r *s3test.Request) s3test.Fault {
+		if kind := r.Method + " " + r.Query; !strings.HasSuffix(r.Path, "/register") && !heard[kind] {
+			heard[kind] = true
+			return s3test.Silent
+		}
+		return s3test.Pass
+	})
+	got, err := s.GC(ctx, s3test.By(s3test.Bob, 6))
+	if want := (s3compat.Collected{Objects: 1, Bytes: 6, Uploads: 1}); err != nil || got != want || len(heard) != 4 {
+		t.Errorf("gc: got %+v, %v after silence to %v, want %+v", got, err, heard, want)
 	}
 }

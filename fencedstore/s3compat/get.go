@@ -1,16 +1,14 @@
 package s3compat
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"io"
 	"maps"
-	"strings"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/commit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
@@ -69,13 +67,13 @@ func (s *Store) Get(ctx context.Context, resource, key string, opts *GetOptions)
 		return nil, pkg.Invalid("GetOptions", "has a negative field")
 	}
 	var o *Object
-	where := s.registerKey(resource)
+	where := s.layout.Key(resource)
 	err := s.find(ctx, resource, key, func(_ register.View, en *register.Entry) (err error) {
-		where = s.folder(resource) + en.Data
+		where = s.layout.Folder(resource) + en.Data
 		o, err = s.open(ctx, resource, key, en, opts)
 		return err
 	})
-	return o, s.fail("get", where, fencedstore.Fence{}, err)
+	return o, s.wrapError("get", where, fencedstore.Fence{}, err)
 }
 
 // find is view for the entry of one key.
@@ -83,8 +81,8 @@ func (s *Store) find(ctx context.Context, resource, key string, fn func(register
 	if err := validateKey(key); err != nil {
 		return err
 	}
-	return s.view(ctx, resource, func(st state) error {
-		v := s.viewOf(resource, st)
+	return s.view(ctx, resource, func(st commit.State) error {
+		v := s.registers.ViewOf(resource, st)
 		en, err := v.Get(ctx, key)
 		switch {
 		case err != nil:
@@ -96,29 +94,15 @@ func (s *Store) find(ctx context.Context, resource, key string, fn func(register
 	})
 }
 
-// view calls fn with the current register, and again if fn misses an object that may have been
-// replaced since.
-func (s *Store) view(ctx context.Context, resource string, fn func(state) error) error {
+// view checks the arguments of a read, and calls fn as [commit.Registers.View] does.
+func (s *Store) view(ctx context.Context, resource string, fn func(commit.State) error) error {
 	if err := fencedstore.ValidateResource(resource); err != nil {
 		return err
 	}
 	if err := pkg.CheckContext(ctx); err != nil {
 		return err
 	}
-	var missing missingObjects
-	for {
-		st, err := s.read(ctx, resource)
-		if err == nil {
-			err = fn(st)
-		}
-		if !missing.mayBeReplaced(err) {
-			return guard.WithCause(ctx, err)
-		}
-	}
-}
-
-func (s *Store) viewOf(resource string, st state) register.View {
-	return register.NewView(st.reg, pageLoader{s, resource})
+	return s.registers.View(ctx, resource, fn)
 }
 
 func (s *Store) open(ctx context.Context, resource, key string, en *register.Entry, opts *GetOptions) (*Object, error) {
@@ -129,19 +113,11 @@ func (s *Store) open(ctx context.Context, resource, key string, en *register.Ent
 	if opts.Length > 0 {
 		n = min(n, opts.Length)
 	}
-	o := &Object{Info: infoOf(key, en)}
-	switch {
-	case en.Inline():
-		o.Body = io.NopCloser(bytes.NewReader(bytes.Clone(en.Value[opts.Offset : opts.Offset+n])))
-	case n == 0:
-		o.Body = io.NopCloser(strings.NewReader(""))
-	default:
-		var err error
-		if o.Body, err = s.openData(ctx, s.folder(resource)+en.Data, en, opts.Offset, n); err != nil {
-			return nil, asMissing(en.Data, err)
-		}
+	body, err := s.objects.Open(ctx, resource, en, opts.Offset, n)
+	if err != nil {
+		return nil, err
 	}
-	return o, nil
+	return &Object{Info: infoOf(key, en), Body: body}, nil
 }
 
 func infoOf(key string, en *register.Entry) Info {
@@ -159,22 +135,22 @@ func (s *Store) Head(ctx context.Context, resource, key string) (Info, error) {
 		info = infoOf(key, en)
 		return nil
 	})
-	return info, s.fail("head", s.registerKey(resource), fencedstore.Fence{}, err)
+	return info, s.wrapError("head", s.layout.Key(resource), fencedstore.Fence{}, err)
 }
 
 // List describes the keys of a resource that begin with prefix, sorted, as of
 // one moment. It reads only the pages that hold such keys.
 func (s *Store) List(ctx context.Context, resource, prefix string) ([]Info, error) {
 	var list []Info
-	err := s.view(ctx, resource, func(st state) error {
+	err := s.view(ctx, resource, func(st commit.State) error {
 		list = nil
-		return s.viewOf(resource, st).Range(ctx, prefix, "", func(key string, en *register.Entry) bool {
+		return s.registers.ViewOf(resource, st).Range(ctx, prefix, "", func(key string, en *register.Entry) bool {
 			list = append(list, infoOf(key, en))
 			return true
 		})
 	})
 	if err != nil {
-		return nil, s.fail("list", s.registerKey(resource), fencedstore.Fence{}, err)
+		return nil, s.wrapError("list", s.layout.Key(resource), fencedstore.Fence{}, err)
 	}
 	return list, nil
 }

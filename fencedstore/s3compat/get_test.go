@@ -15,17 +15,19 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/commit"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 )
 
 func TestRanges(t *testing.T) {
 	t.Parallel()
-	bothServers(t, func(t *testing.T, srv server) {
+	s3test.BothServers(t, func(t *testing.T, srv s3test.Server) {
 		t.Helper()
-		s := open(t, srv, &s3compat.Options{Prefix: freshPrefix(), PartSize: s3compat.MinPartSize})
-		claim(t, s, by(alice, 5))
+		s := s3test.Open(t, srv, &s3compat.Options{Prefix: s3test.FreshPrefix(), PartSize: s3compat.MinPartSize})
+		s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
 		for _, n := range []int{0, 10, 20_000, s3compat.MinPartSize + 10} {
-			value := pattern(n)
-			put(t, s, by(alice, 5), "k", value)
+			value := s3test.Pattern(n)
+			s3test.Put(t, s, s3test.By(s3test.Alice, 5), "k", value)
 			for _, r := range []s3compat.GetOptions{{}, {Offset: 3}, {Length: 4}, {Offset: 2, Length: 5}, {Offset: int64(n)}, {Length: int64(n)}, {Offset: int64(n) - 1, Length: 100}} {
 				if r.Offset < 0 || r.Offset > int64(n) {
 					continue
@@ -34,7 +36,7 @@ func TestRanges(t *testing.T) {
 				if r.Length > 0 {
 					want = want[:min(r.Length, int64(len(want)))]
 				}
-				o, err := s.Get(t.Context(), resource, "k", &r)
+				o, err := s.Get(t.Context(), s3test.Resource, "k", &r)
 				if err != nil {
 					t.Fatalf("%d bytes, %+v: %v", n, r, err)
 				}
@@ -44,9 +46,9 @@ func TestRanges(t *testing.T) {
 					t.Errorf("%d bytes, %+v: got %d bytes of %d, %v, want %d", n, r, len(got), o.Size, err, len(want))
 				}
 			}
-			_, err := s.Get(t.Context(), resource, "k", &s3compat.GetOptions{Offset: int64(n) + 1})
-			wantErr(t, "behind the end", err, s3compat.ErrRange)
-			if _, err := s.Get(t.Context(), resource, "k", &s3compat.GetOptions{Offset: -1}); err == nil {
+			_, err := s.Get(t.Context(), s3test.Resource, "k", &s3compat.GetOptions{Offset: int64(n) + 1})
+			s3test.WantErr(t, "behind the end", err, s3compat.ErrRange)
+			if _, err := s.Get(t.Context(), s3test.Resource, "k", &s3compat.GetOptions{Offset: -1}); err == nil {
 				t.Error("negative offset: got no error")
 			}
 		}
@@ -55,19 +57,19 @@ func TestRanges(t *testing.T) {
 
 func TestInfoIsWhatWasPut(t *testing.T) {
 	t.Parallel()
-	bothServers(t, func(t *testing.T, srv server) {
+	s3test.BothServers(t, func(t *testing.T, srv s3test.Server) {
 		t.Helper()
-		s := open(t, srv, &s3compat.Options{Prefix: freshPrefix()})
-		f := by(alice, 5)
-		claim(t, s, f)
+		s := s3test.Open(t, srv, &s3compat.Options{Prefix: s3test.FreshPrefix()})
+		f := s3test.By(s3test.Alice, 5)
+		s3test.Claim(t, s, f)
 		meta := map[string]string{"Äußerung": "größer", "plain": "x"}
 		for _, n := range []int{10, 20_000} {
 			began := time.Now().Add(-time.Second)
 			opts := &s3compat.PutOptions{ContentType: "text/csv; charset=utf-8", Metadata: meta, Size: int64(n)}
-			if err := s.Put(t.Context(), f, "k", bytes.NewReader(pattern(n)), opts); err != nil {
+			if err := s.Put(t.Context(), f, "k", bytes.NewReader(s3test.Pattern(n)), opts); err != nil {
 				t.Fatal(err)
 			}
-			info, err := s.Head(t.Context(), resource, "k")
+			info, err := s.Head(t.Context(), s3test.Resource, "k")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -75,7 +77,7 @@ func TestInfoIsWhatWasPut(t *testing.T) {
 				info.FenceID != 5 || info.Key != "k" || len(info.SHA256) != 64 || info.Modified.Before(began) {
 				t.Errorf("head: got %+v", info)
 			}
-			o := wantValue(t, s, "k", pattern(n))
+			o := s3test.WantValue(t, s, "k", s3test.Pattern(n))
 			if fmt.Sprint(o.Info) != fmt.Sprint(info) {
 				t.Errorf("get: got %+v, want %+v", o.Info, info)
 			}
@@ -85,16 +87,16 @@ func TestInfoIsWhatWasPut(t *testing.T) {
 
 func TestListIsSortedAndOfOneResource(t *testing.T) {
 	t.Parallel()
-	s := open(t, newFake(t), nil)
-	other := fencedstore.Fence{Resource: "other", ID: 1, Holder: alice}
-	claim(t, s, by(alice, 5))
-	claim(t, s, other)
+	s := s3test.Open(t, s3test.NewFake(t), nil)
+	other := fencedstore.Fence{Resource: "other", ID: 1, Holder: s3test.Alice}
+	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
+	s3test.Claim(t, s, other)
 	for _, key := range []string{"b", "a/2", "a/1", "ä", "a"} {
-		put(t, s, by(alice, 5), key, []byte(key))
+		s3test.Put(t, s, s3test.By(s3test.Alice, 5), key, []byte(key))
 	}
-	put(t, s, other, "a/3", []byte("x"))
+	s3test.Put(t, s, other, "a/3", []byte("x"))
 	for prefix, want := range map[string]string{"": "[a a/1 a/2 b ä]", "a/": "[a/1 a/2]", "c": "[]"} {
-		list, err := s.List(t.Context(), resource, prefix)
+		list, err := s.List(t.Context(), s3test.Resource, prefix)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -113,28 +115,28 @@ func TestListIsSortedAndOfOneResource(t *testing.T) {
 
 func TestUpdateIsOneStep(t *testing.T) {
 	t.Parallel()
-	bothServers(t, func(t *testing.T, srv server) {
+	s3test.BothServers(t, func(t *testing.T, srv s3test.Server) {
 		t.Helper()
-		s := open(t, srv, &s3compat.Options{Prefix: freshPrefix()})
-		ctx, f := t.Context(), by(alice, 5)
-		claim(t, s, f)
-		put(t, s, f, "old", pattern(50_000))
-		put(t, s, f, "gone", []byte("x"))
+		s := s3test.Open(t, srv, &s3compat.Options{Prefix: s3test.FreshPrefix()})
+		ctx, f := t.Context(), s3test.By(s3test.Alice, 5)
+		s3test.Claim(t, s, f)
+		s3test.Put(t, s, f, "old", s3test.Pattern(50_000))
+		s3test.Put(t, s, f, "gone", []byte("x"))
 		before := version(t, s)
 		failure := errors.New("half way")
 		half := func(b *s3compat.Batch) error {
-			err := errors.Join(b.Put(ctx, "new", bytes.NewReader(pattern(60_000)), nil), b.Delete("gone"), b.Copy("old", "copy"))
+			err := errors.Join(b.Put(ctx, "new", bytes.NewReader(s3test.Pattern(60_000)), nil), b.Delete("gone"), b.Copy("old", "copy"))
 			if err != nil {
 				t.Error(err)
 			}
 			return failure
 		}
-		wantErr(t, "failed update", s.Update(ctx, f, half), failure)
+		s3test.WantErr(t, "failed update", s.Update(ctx, f, half), failure)
 		err := s.Update(ctx, f, func(b *s3compat.Batch) error { return b.Copy("absent", "copy") })
-		wantErr(t, "copy of nothing", err, fencedstore.ErrNotFound)
-		panicked(t, func() {
+		s3test.WantErr(t, "copy of nothing", err, fencedstore.ErrNotFound)
+		s3test.Panicked(t, func() {
 			_ = s.Update(ctx, f, func(b *s3compat.Batch) error {
-				_ = b.Put(ctx, "new", bytes.NewReader(pattern(60_000)), nil)
+				_ = b.Put(ctx, "new", bytes.NewReader(s3test.Pattern(60_000)), nil)
 				panic("on purpose")
 			})
 		})
@@ -142,34 +144,24 @@ func TestUpdateIsOneStep(t *testing.T) {
 		if after := version(t, s); after != before {
 			t.Errorf("updates that failed have changed the register from %s to %s", before, after)
 		}
-		if n := len(objects(t, srv, "")); n < 2 {
+		if n := len(s3test.Objects(t, srv, "")); n < 2 {
 			t.Errorf("%d objects, want register and data at least", n)
 		}
 		var kept *s3compat.Batch
 		err = s.Update(ctx, f, func(b *s3compat.Batch) error {
 			kept = b
-			return errors.Join(b.Clear(), b.Put(ctx, "a", strings.NewReader("1"), nil), b.Put(ctx, "b", bytes.NewReader(pattern(60_000)), nil), b.Copy("b", "c"), b.Delete("a"))
+			return errors.Join(b.Clear(), b.Put(ctx, "a", strings.NewReader("1"), nil), b.Put(ctx, "b", bytes.NewReader(s3test.Pattern(60_000)), nil), b.Copy("b", "c"), b.Delete("a"))
 		})
-		wantErr(t, "update", err, nil)
-		list, err := s.List(ctx, resource, "")
+		s3test.WantErr(t, "update", err, nil)
+		list, err := s.List(ctx, s3test.Resource, "")
 		if err != nil || len(list) != 2 || list[0].Key != "b" || list[1].Key != "c" {
 			t.Errorf("got %v, %v, want b and c", list, err)
 		}
-		wantValue(t, s, "c", pattern(60_000))
+		s3test.WantValue(t, s, "c", s3test.Pattern(60_000))
 		if err := kept.Delete("b"); err == nil {
 			t.Error("a batch that has ended takes changes")
 		}
 	})
-}
-
-func panicked(t *testing.T, fn func()) {
-	t.Helper()
-	defer func() {
-		if recover() == nil {
-			t.Error("got no panic")
-		}
-	}()
-	fn()
 }
 
 // A failed body fails the Put, and leaves nothing. What the error wraps may be
@@ -190,18 +182,18 @@ func TestBodyThatFailsLeavesNothing(t *testing.T) {
 
 func bodyFails(t *testing.T, failure error) {
 	t.Helper()
-	s, p, srv := wired(t, &s3compat.Options{PartSize: s3compat.MinPartSize})
-	claim(t, s, by(alice, 5))
+	s, p, srv := s3test.Wired(t, &s3compat.Options{PartSize: s3compat.MinPartSize})
+	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
 	for _, n := range []int{10, 100_000, 2*s3compat.MinPartSize + 1} {
-		p.take()
-		body := io.MultiReader(bytes.NewReader(pattern(n)), failing{failure})
-		wantErr(t, "put", s.Put(t.Context(), by(alice, 5), "k", body, nil), failure)
+		p.Take()
+		body := io.MultiReader(bytes.NewReader(s3test.Pattern(n)), failing{failure})
+		s3test.WantErr(t, "put", s.Put(t.Context(), s3test.By(s3test.Alice, 5), "k", body, nil), failure)
 		aborted := 0
-		for _, r := range p.take() {
-			if conditional(r) {
+		for _, r := range p.Take() {
+			if s3test.Conditional(r) {
 				t.Errorf("%d bytes: the register was written", n)
 			}
-			if r.method == http.MethodDelete && strings.Contains(r.query, "uploadId") {
+			if r.Method == http.MethodDelete && strings.Contains(r.Query, "uploadId") {
 				aborted++
 			}
 		}
@@ -209,7 +201,7 @@ func bodyFails(t *testing.T, failure error) {
 			t.Errorf("%d bytes: %d uploads aborted", n, aborted)
 		}
 	}
-	if left := objects(t, srv, "p/invoices/d/"); len(left) != 0 {
+	if left := s3test.Objects(t, srv, "p/invoices/d/"); len(left) != 0 {
 		t.Errorf("left behind: %v", left)
 	}
 }
@@ -221,49 +213,54 @@ func (f failing) Read([]byte) (int, error) { return 0, f.err }
 // The reader has the old register in hand when the data goes.
 func TestReaderFollowsDataThatWasReplaced(t *testing.T) {
 	t.Parallel()
-	s, p, srv := wired(t, nil)
-	writer := open(t, srv, &s3compat.Options{Prefix: "p", Grace: -1})
-	f := by(alice, 5)
-	claim(t, writer, f)
-	put(t, writer, f, "k", pattern(50_000))
-	p.next(func(r *request) bool { return r.method == http.MethodGet && strings.HasSuffix(r.path, "/register") }, stall)
-	p.after(func() {
-		put(t, writer, f, "k", pattern(50_001))
+	s, p, srv := s3test.Wired(t, nil)
+	writer := s3test.Open(t, srv, &s3compat.Options{Prefix: "p", Grace: -1})
+	f := s3test.By(s3test.Alice, 5)
+	s3test.Claim(t, writer, f)
+	s3test.Put(t, writer, f, "k", s3test.Pattern(50_000))
+	p.Next(func(r *s3test.Request) bool {
+		return r.Method == http.MethodGet && strings.HasSuffix(r.Path, "/register")
+	}, s3test.Stall)
+	p.After(func() {
+		s3test.Put(t, writer, f, "k", s3test.Pattern(50_001))
 		collected(t, writer, f, s3compat.Collected{Objects: 1, Bytes: 50_000})
 	})
-	wantValue(t, s, "k", pattern(50_001))
+	s3test.WantValue(t, s, "k", s3test.Pattern(50_001))
 }
 
 func TestDataThatIsMissingOrChangedIsCorrupt(t *testing.T) {
 	t.Parallel()
-	for name, change := range map[string]func(resp *response){
-		"missing": func(resp *response) {
-			resp.status, resp.body = 404, []byte("<Error><Code>NoSuchKey</Code></Error>")
-			resp.header.Del("Content-Length")
+	for name, change := range map[string]func(resp *s3test.Response){
+		"missing": func(resp *s3test.Response) {
+			resp.Status, resp.Body = 404, []byte("<Error><Code>NoSuchKey</Code></Error>")
+			resp.Header.Del("Content-Length")
 		},
-		"other byte": func(resp *response) { resp.body[100]++ },
-		"shorter":    func(resp *response) { resp.body = resp.body[:1000]; resp.header.Set("Content-Length", "1000") },
-		"longer":     func(resp *response) { resp.body = append(resp.body, 0); resp.header.Set("Content-Length", "50001") },
-		"of another": func(resp *response) { resp.header.Set("X-Amz-Meta-Fence-Id", "4") },
+		"other byte": func(resp *s3test.Response) { resp.Body[100]++ },
+		"shorter":    func(resp *s3test.Response) { resp.Body = resp.Body[:1000]; resp.Header.Set("Content-Length", "1000") },
+		"longer": func(resp *s3test.Response) {
+			resp.Body = append(resp.Body, 0)
+			resp.Header.Set("Content-Length", "50001")
+		},
+		"of another": func(resp *s3test.Response) { resp.Header.Set("X-Amz-Meta-Fence-Id", "4") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s, p, _ := wired(t, nil)
-			claim(t, s, by(alice, 5))
-			put(t, s, by(alice, 5), "k", pattern(50_000))
-			p.alter(func(r *request, resp *response) {
-				if r.method == http.MethodGet && strings.Contains(r.path, "/d/") {
+			s, p, _ := s3test.Wired(t, nil)
+			s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
+			s3test.Put(t, s, s3test.By(s3test.Alice, 5), "k", s3test.Pattern(50_000))
+			p.Alter(func(r *s3test.Request, resp *s3test.Response) {
+				if r.Method == http.MethodGet && strings.Contains(r.Path, "/d/") {
 					change(resp)
 				}
 			})
-			o, err := s.Get(t.Context(), resource, "k", nil)
+			o, err := s.Get(t.Context(), s3test.Resource, "k", nil)
 			if err == nil {
 				_, err = io.ReadAll(o.Body)
 				_, again := o.Body.Read(make([]byte, 1))
-				wantErr(t, "read again", again, s3compat.ErrCorrupt)
+				s3test.WantErr(t, "read again", again, s3compat.ErrCorrupt)
 				_ = o.Body.Close()
 			}
-			wantErr(t, "get", err, s3compat.ErrCorrupt)
+			s3test.WantErr(t, "get", err, s3compat.ErrCorrupt)
 		})
 	}
 }
@@ -273,21 +270,21 @@ func TestDataThatIsMissingOrChangedIsCorrupt(t *testing.T) {
 func TestWrongBytesAreNoticedBeforeTheEndIsRead(t *testing.T) {
 	t.Parallel()
 	const size = 50_000
-	s, p, _ := wired(t, nil)
-	claim(t, s, by(alice, 5))
-	put(t, s, by(alice, 5), "k", pattern(size))
-	p.alter(func(r *request, resp *response) {
-		if r.method == http.MethodGet && strings.Contains(r.path, "/d/") {
-			resp.body[100]++
+	s, p, _ := s3test.Wired(t, nil)
+	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
+	s3test.Put(t, s, s3test.By(s3test.Alice, 5), "k", s3test.Pattern(size))
+	p.Alter(func(r *s3test.Request, resp *s3test.Response) {
+		if r.Method == http.MethodGet && strings.Contains(r.Path, "/d/") {
+			resp.Body[100]++
 		}
 	})
 	for _, opts := range []s3compat.GetOptions{{}, {Length: size}} {
-		o, err := s.Get(t.Context(), resource, "k", &opts)
+		o, err := s.Get(t.Context(), s3test.Resource, "k", &opts)
 		if err != nil {
 			t.Fatal(err)
 		}
 		_, err = io.ReadFull(o.Body, make([]byte, size))
-		wantErr(t, fmt.Sprintf("read of %+v", opts), err, s3compat.ErrCorrupt)
+		s3test.WantErr(t, fmt.Sprintf("read of %+v", opts), err, s3compat.ErrCorrupt)
 		_ = o.Body.Close()
 	}
 }
@@ -295,62 +292,62 @@ func TestWrongBytesAreNoticedBeforeTheEndIsRead(t *testing.T) {
 // A connection that is cut says nothing about the data.
 func TestDownloadThatIsCutIsNotCorrupt(t *testing.T) {
 	t.Parallel()
-	s, p, _ := wired(t, nil)
-	claim(t, s, by(alice, 5))
-	put(t, s, by(alice, 5), "k", pattern(50_000))
-	p.alter(func(r *request, resp *response) {
-		if r.method == http.MethodGet && strings.Contains(r.path, "/d/") {
-			resp.body = resp.body[:1000] // of a Content-Length that promises more
+	s, p, _ := s3test.Wired(t, nil)
+	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
+	s3test.Put(t, s, s3test.By(s3test.Alice, 5), "k", s3test.Pattern(50_000))
+	p.Alter(func(r *s3test.Request, resp *s3test.Response) {
+		if r.Method == http.MethodGet && strings.Contains(r.Path, "/d/") {
+			resp.Body = resp.Body[:1000] // of a Content-Length that promises more
 		}
 	})
-	o, err := s.Get(t.Context(), resource, "k", nil)
+	o, err := s.Get(t.Context(), s3test.Resource, "k", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = o.Body.Close() }()
 	got, err := io.ReadAll(o.Body)
-	wantErr(t, "read", err, io.ErrUnexpectedEOF)
+	s3test.WantErr(t, "read", err, io.ErrUnexpectedEOF)
 	if errors.Is(err, s3compat.ErrCorrupt) || len(got) != 1000 {
 		t.Errorf("got %d bytes and %v, want 1000 and not that they are corrupt", len(got), err)
 	}
 	_, again := o.Body.Read(make([]byte, 1))
-	wantErr(t, "read again", again, io.ErrUnexpectedEOF)
+	s3test.WantErr(t, "read again", again, io.ErrUnexpectedEOF)
 }
 
 // A store that answers with another range than was asked for, in other words the
 // wrong bytes of the right object.
 func TestRangeThatIsAnotherOneIsCorrupt(t *testing.T) {
 	t.Parallel()
-	value := pattern(50_000)
-	for name, change := range map[string]func(resp *response){
-		"shifted": func(resp *response) {
-			resp.body = bytes.Clone(value[101:201])
-			resp.header.Set("Content-Range", "bytes 101-200/50000")
+	value := s3test.Pattern(50_000)
+	for name, change := range map[string]func(resp *s3test.Response){
+		"shifted": func(resp *s3test.Response) {
+			resp.Body = bytes.Clone(value[101:201])
+			resp.Header.Set("Content-Range", "bytes 101-200/50000")
 		},
-		"of a shorter value": func(resp *response) { resp.header.Set("Content-Range", "bytes 100-199/200") },
-		"all of it": func(resp *response) {
-			resp.status, resp.body = http.StatusOK, bytes.Clone(value)
-			resp.header.Del("Content-Range")
-			resp.header.Set("Content-Length", "50000")
+		"of a shorter value": func(resp *s3test.Response) { resp.Header.Set("Content-Range", "bytes 100-199/200") },
+		"all of it": func(resp *s3test.Response) {
+			resp.Status, resp.Body = http.StatusOK, bytes.Clone(value)
+			resp.Header.Del("Content-Range")
+			resp.Header.Set("Content-Length", "50000")
 		},
-		"cut": func(resp *response) { resp.body = resp.body[:50]; resp.header.Set("Content-Length", "50") },
+		"cut": func(resp *s3test.Response) { resp.Body = resp.Body[:50]; resp.Header.Set("Content-Length", "50") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s, p, _ := wired(t, nil)
-			claim(t, s, by(alice, 5))
-			put(t, s, by(alice, 5), "k", value)
-			p.alter(func(r *request, resp *response) {
-				if r.method == http.MethodGet && strings.Contains(r.path, "/d/") {
+			s, p, _ := s3test.Wired(t, nil)
+			s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
+			s3test.Put(t, s, s3test.By(s3test.Alice, 5), "k", value)
+			p.Alter(func(r *s3test.Request, resp *s3test.Response) {
+				if r.Method == http.MethodGet && strings.Contains(r.Path, "/d/") {
 					change(resp)
 				}
 			})
-			o, err := s.Get(t.Context(), resource, "k", &s3compat.GetOptions{Offset: 100, Length: 100})
+			o, err := s.Get(t.Context(), s3test.Resource, "k", &s3compat.GetOptions{Offset: 100, Length: 100})
 			if err == nil {
 				_, err = io.ReadAll(o.Body)
 				_ = o.Body.Close()
 			}
-			wantErr(t, "get", err, s3compat.ErrCorrupt)
+			s3test.WantErr(t, "get", err, s3compat.ErrCorrupt)
 		})
 	}
 }
@@ -359,71 +356,74 @@ func TestRangeThatIsAnotherOneIsCorrupt(t *testing.T) {
 // and nobody panics.
 func TestRegisterThatIsNotWhatWasWrittenIsRefused(t *testing.T) {
 	t.Parallel()
-	for name, change := range map[string]func(resp *response){
-		"flipped bit":        func(resp *response) { resp.body[len(resp.body)-1] ^= 1 },
-		"flipped checksum":   func(resp *response) { resp.body[len("fenced-register 1 sha256=")] ^= 1 },
-		"cut":                func(resp *response) { resp.body = resp.body[:len(resp.body)/2]; resp.header.Del("Content-Length") },
-		"empty":              func(resp *response) { resp.body = nil; resp.header.Del("Content-Length") },
-		"another's":          func(resp *response) { resp.body = []byte("hello\nworld\n"); resp.header.Del("Content-Length") },
-		"headers of another": func(resp *response) { resp.header.Set("X-Amz-Meta-Write-Id", "ANOTHER") },
+	for name, change := range map[string]func(resp *s3test.Response){
+		"flipped bit":      func(resp *s3test.Response) { resp.Body[len(resp.Body)-1] ^= 1 },
+		"flipped checksum": func(resp *s3test.Response) { resp.Body[len("fenced-register 1 sha256=")] ^= 1 },
+		"cut": func(resp *s3test.Response) {
+			resp.Body = resp.Body[:len(resp.Body)/2]
+			resp.Header.Del("Content-Length")
+		},
+		"empty":              func(resp *s3test.Response) { resp.Body = nil; resp.Header.Del("Content-Length") },
+		"another's":          func(resp *s3test.Response) { resp.Body = []byte("hello\nworld\n"); resp.Header.Del("Content-Length") },
+		"headers of another": func(resp *s3test.Response) { resp.Header.Set("X-Amz-Meta-Write-Id", "ANOTHER") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s, p, srv := wired(t, nil)
-			f := by(alice, 5)
-			claim(t, s, f)
-			put(t, s, f, "k", []byte("value"))
-			p.alter(func(r *request, resp *response) {
-				if r.method == http.MethodGet {
+			s, p, srv := s3test.Wired(t, nil)
+			f := s3test.By(s3test.Alice, 5)
+			s3test.Claim(t, s, f)
+			s3test.Put(t, s, f, "k", []byte("value"))
+			p.Alter(func(r *s3test.Request, resp *s3test.Response) {
+				if r.Method == http.MethodGet {
 					change(resp)
 				}
 			})
-			_, err := s.Get(t.Context(), resource, "k", nil)
-			wantErr(t, "get", err, s3compat.ErrCorrupt)
+			_, err := s.Get(t.Context(), s3test.Resource, "k", nil)
+			s3test.WantErr(t, "get", err, s3compat.ErrCorrupt)
 			fresh := openAfter(t, p, srv)
-			wantErr(t, "put", fresh.Put(t.Context(), f, "k", strings.NewReader("x"), nil), s3compat.ErrCorrupt)
-			wantErr(t, "claim", fresh.Claim(t.Context(), by(bob, 6)), s3compat.ErrCorrupt)
+			s3test.WantErr(t, "put", fresh.Put(t.Context(), f, "k", strings.NewReader("x"), nil), s3compat.ErrCorrupt)
+			s3test.WantErr(t, "claim", fresh.Claim(t.Context(), s3test.By(s3test.Bob, 6)), s3compat.ErrCorrupt)
 			// A torn read is made again.
 			left := 2
-			p.alter(func(r *request, resp *response) {
-				if r.method == http.MethodGet && left > 0 {
+			p.Alter(func(r *s3test.Request, resp *s3test.Response) {
+				if r.Method == http.MethodGet && left > 0 {
 					left--
 					change(resp)
 				}
 			})
-			wantValue(t, s, "k", []byte("value"))
+			s3test.WantValue(t, s, "k", []byte("value"))
 		})
 	}
 }
 
 // openAfter opens a Store through a proxy that spares the probe.
-func openAfter(t *testing.T, p *proxy, srv server) *s3compat.Store {
+func openAfter(t *testing.T, p *s3test.Proxy, srv s3test.Server) *s3compat.Store {
 	t.Helper()
-	p.mu.Lock()
-	reply := p.reply
-	p.reply = nil
-	p.mu.Unlock()
-	s := open(t, srv.via(p.URL), &s3compat.Options{Prefix: "p"})
-	p.alter(reply)
+	p.Mu.Lock()
+	reply := p.Reply
+	p.Reply = nil
+	p.Mu.Unlock()
+	s := s3test.Open(t, srv.Via(p.URL), &s3compat.Options{Prefix: "p"})
+	p.Alter(reply)
 	return s
 }
 
 func TestRegisterOfALaterReleaseIsLeftAlone(t *testing.T) {
 	t.Parallel()
-	s, p, _ := wired(t, nil)
-	claim(t, s, by(alice, 5))
-	p.alter(func(r *request, resp *response) {
-		if r.method == http.MethodGet {
-			resp.body = []byte("fenced-register 4 something=new\nand so on\n")
-			resp.header.Del("Content-Length")
+	s, p, _ := s3test.Wired(t, nil)
+	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
+	p.Alter(func(r *s3test.Request, resp *s3test.Response) {
+		if r.Method == http.MethodGet {
+			resp.Body = []byte("fenced-register 4 something=new\nand so on\n")
+			resp.Header.Del("Content-Length")
 		}
 	})
-	_, err := s.Get(t.Context(), resource, "k", nil)
-	wantErr(t, "get", err, s3compat.ErrVersion)
-	p.take()
-	wantErr(t, "claim", s.Claim(t.Context(), by(bob, 6)), s3compat.ErrVersion)
-	for _, r := range p.take() {
-		if conditional(r) {
+	_, err := s.Get(t.Context(), s3test.Resource, "k", nil)
+	s3test.WantErr(t, "get", err, s3compat.ErrVersion)
+	p.Take()
+	s3test.WantErr(t, "claim", s.Claim(t.Context(), s3test.By(s3test.Bob, 6)), s3compat.ErrVersion)
+	for _, r := range p.Take() {
+		if s3test.Conditional(r) {
 			t.Error("it was written over")
 		}
 	}
@@ -432,22 +432,22 @@ func TestRegisterOfALaterReleaseIsLeftAlone(t *testing.T) {
 // A register that vanishes or goes back is not made anew by those who knew it.
 func TestRegisterThatIsGoneOrOlderIsNotMadeAnew(t *testing.T) {
 	t.Parallel()
-	srv := newFake(t)
-	s := open(t, srv, &s3compat.Options{Prefix: "p"})
-	n := naive{t, srv.client(), srv, "p/invoices/"}
-	f := by(alice, 5)
-	claim(t, s, f)
+	srv := s3test.NewFake(t)
+	s := s3test.Open(t, srv, &s3compat.Options{Prefix: "p"})
+	n := naive{t, srv.Client(), srv, "p/invoices/"}
+	f := s3test.By(s3test.Alice, 5)
+	s3test.Claim(t, s, f)
 	old, _ := n.get("register")
-	put(t, s, f, "k", []byte("v"))
+	s3test.Put(t, s, f, "k", []byte("v"))
 	n.delete("register")
-	wantErr(t, "put", s.Put(t.Context(), f, "k", strings.NewReader("w"), nil), s3compat.ErrRegisterGone)
-	wantErr(t, "claim", s.Claim(t.Context(), by(bob, 6)), s3compat.ErrRegisterGone)
-	if left := objects(t, srv, "p/invoices/register"); len(left) != 0 {
+	s3test.WantErr(t, "put", s.Put(t.Context(), f, "k", strings.NewReader("w"), nil), s3compat.ErrRegisterGone)
+	s3test.WantErr(t, "claim", s.Claim(t.Context(), s3test.By(s3test.Bob, 6)), s3compat.ErrRegisterGone)
+	if left := s3test.Objects(t, srv, "p/invoices/register"); len(left) != 0 {
 		t.Error("the register was made anew")
 	}
 	n.mustPut("register", old, "5", "")
-	wantErr(t, "put over an older one", s.Put(t.Context(), f, "k", strings.NewReader("w"), nil), s3compat.ErrRegisterGone)
-	wantErr(t, "claim over an older one", s.Claim(t.Context(), by(bob, 6)), s3compat.ErrRegisterGone)
+	s3test.WantErr(t, "put over an older one", s.Put(t.Context(), f, "k", strings.NewReader("w"), nil), s3compat.ErrRegisterGone)
+	s3test.WantErr(t, "claim over an older one", s.Claim(t.Context(), s3test.By(s3test.Bob, 6)), s3compat.ErrRegisterGone)
 }
 
 // A write over a register that has just been removed is refused with 412 by some
@@ -457,35 +457,35 @@ func TestRegisterThatIsGoneHoweverTheStorePutsIt(t *testing.T) {
 	for code, status := range map[string]int{"PreconditionFailed": http.StatusPreconditionFailed, "NoSuchKey": http.StatusNotFound} {
 		for name, write := range map[string]func(s *s3compat.Store) error{
 			"put": func(s *s3compat.Store) error {
-				return s.Put(t.Context(), by(alice, 5), "k", strings.NewReader("v"), nil)
+				return s.Put(t.Context(), s3test.By(s3test.Alice, 5), "k", strings.NewReader("v"), nil)
 			},
-			"claim": func(s *s3compat.Store) error { return s.Claim(t.Context(), by(bob, 6)) },
+			"claim": func(s *s3compat.Store) error { return s.Claim(t.Context(), s3test.By(s3test.Bob, 6)) },
 		} {
 			t.Run(name+", "+code, func(t *testing.T) {
 				t.Parallel()
-				s, p, srv := wired(t, nil)
-				claim(t, s, by(alice, 5))
-				p.take()
-				p.next(conditional, hold)
-				p.after(func() { naive{t, srv.client(), srv, "p/invoices/"}.delete("register") })
-				p.alter(func(r *request, resp *response) {
-					if conditional(r) && resp.status == http.StatusPreconditionFailed {
-						resp.status, resp.body = status, []byte("<Error><Code>"+code+"</Code></Error>")
-						resp.header = http.Header{"Content-Type": {"application/xml"}}
+				s, p, srv := s3test.Wired(t, nil)
+				s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
+				p.Take()
+				p.Next(s3test.Conditional, s3test.Hold)
+				p.After(func() { naive{t, srv.Client(), srv, "p/invoices/"}.delete("register") })
+				p.Alter(func(r *s3test.Request, resp *s3test.Response) {
+					if s3test.Conditional(r) && resp.Status == http.StatusPreconditionFailed {
+						resp.Status, resp.Body = status, []byte("<Error><Code>"+code+"</Code></Error>")
+						resp.Header = http.Header{"Content-Type": {"application/xml"}}
 					}
 				})
 				err := write(s)
-				wantErr(t, name, err, s3compat.ErrRegisterGone)
+				s3test.WantErr(t, name, err, s3compat.ErrRegisterGone)
 				if errors.Is(err, fencedstore.ErrUnknownOutcome) {
 					t.Errorf("got %v, but nothing can have been written", err)
 				}
 				writes := 0
-				for _, r := range p.take() {
-					if conditional(r) {
+				for _, r := range p.Take() {
+					if s3test.Conditional(r) {
 						writes++
 					}
 				}
-				if left := objects(t, srv, "p/invoices/register"); writes != 1 || len(left) != 0 {
+				if left := s3test.Objects(t, srv, "p/invoices/register"); writes != 1 || len(left) != 0 {
 					t.Errorf("%d writes and the registers %v, want 1 write and no register", writes, left)
 				}
 			})
@@ -497,68 +497,66 @@ func TestRegisterThatIsGoneHoweverTheStorePutsIt(t *testing.T) {
 // seen a register notices that a lifecycle rule has removed it.
 func TestNewProcessStartsFromNothingWhenTheRegisterIsGone(t *testing.T) {
 	t.Parallel()
-	srv, opts := newFake(t), &s3compat.Options{Prefix: "p"}
-	claim(t, open(t, srv, opts), by(bob, 6))
-	wantErr(t, "older claim", open(t, srv, opts).Claim(t.Context(), by(alice, 5)), fencedstore.ErrStale)
-	naive{t, srv.client(), srv, "p/invoices/"}.delete("register")
-	claim(t, open(t, srv, opts), by(alice, 5))
+	srv, opts := s3test.NewFake(t), &s3compat.Options{Prefix: "p"}
+	s3test.Claim(t, s3test.Open(t, srv, opts), s3test.By(s3test.Bob, 6))
+	s3test.WantErr(t, "older claim", s3test.Open(t, srv, opts).Claim(t.Context(), s3test.By(s3test.Alice, 5)), fencedstore.ErrStale)
+	naive{t, srv.Client(), srv, "p/invoices/"}.delete("register")
+	s3test.Claim(t, s3test.Open(t, srv, opts), s3test.By(s3test.Alice, 5))
 }
 
 // Work on many other resources does not make a Store forget that it knew one.
 func TestRegisterThatIsGoneIsNotedAfterWorkOnManyOthers(t *testing.T) {
 	t.Parallel()
-	srv := newFake(t)
-	s := open(t, srv, &s3compat.Options{Prefix: "p"})
-	claim(t, s, by(bob, 6))
-	for n := range s3compat.MaxSessions + 10 {
-		claim(t, s, fencedstore.Fence{Resource: fmt.Sprint(n), ID: 1, Holder: bob})
+	srv := s3test.NewFake(t)
+	s := s3test.Open(t, srv, &s3compat.Options{Prefix: "p"})
+	s3test.Claim(t, s, s3test.By(s3test.Bob, 6))
+	for n := range commit.MaxSessions + 10 {
+		s3test.Claim(t, s, fencedstore.Fence{Resource: fmt.Sprint(n), ID: 1, Holder: s3test.Bob})
 	}
-	naive{t, srv.client(), srv, "p/invoices/"}.delete("register")
-	wantErr(t, "older claim", s.Claim(t.Context(), by(alice, 5)), s3compat.ErrRegisterGone)
-	wantErr(t, "list", second(s.List(t.Context(), resource, "")), s3compat.ErrRegisterGone)
+	naive{t, srv.Client(), srv, "p/invoices/"}.delete("register")
+	s3test.WantErr(t, "older claim", s.Claim(t.Context(), s3test.By(s3test.Alice, 5)), s3compat.ErrRegisterGone)
+	s3test.WantErr(t, "list", s3test.Second(s.List(t.Context(), s3test.Resource, "")), s3compat.ErrRegisterGone)
 }
 
 func TestErrorsSayWhere(t *testing.T) {
 	t.Parallel()
-	s, _, _ := wired(t, nil)
-	f := by(alice, 5)
-	claim(t, s, by(bob, 6))
+	s, _, _ := s3test.Wired(t, nil)
+	f := s3test.By(s3test.Alice, 5)
+	s3test.Claim(t, s, s3test.By(s3test.Bob, 6))
 	for op, err := range map[string]error{
 		"claim":         s.Claim(t.Context(), f),
 		"put":           s.Put(t.Context(), f, "k", strings.NewReader("v"), nil),
 		"delete":        s.Delete(t.Context(), f, "k"),
 		"copy":          s.Copy(t.Context(), f, "k", "l"),
 		"update":        s.Update(t.Context(), f, func(*s3compat.Batch) error { return nil }),
-		"gc":            second(s.GC(t.Context(), f)),
+		"gc":            s3test.Second(s.GC(t.Context(), f)),
 		"commit upload": s.CommitUpload(t.Context(), f, "k", "d/00000000000000000005/000000000001-A", nil),
 	} {
 		e, ok := errors.AsType[*s3compat.Error](err)
 		if !ok || e.Op != op || e.Bucket != "tests" || e.Key != "p/invoices/register" || e.Fence != f {
 			t.Errorf("%s: got %+v, want op, bucket, key and fence", op, e)
 		}
-		wantErr(t, op, err, fencedstore.ErrStale)
-		if text := fmt.Sprintf("%v %+v", err, err); strings.Contains(text, alice) || !strings.Contains(text, "p/invoices/register") {
+		s3test.WantErr(t, op, err, fencedstore.ErrStale)
+		if text := fmt.Sprintf("%v %+v", err, err); strings.Contains(text, s3test.Alice) || !strings.Contains(text, "p/invoices/register") {
 			t.Errorf("%s: got %s", op, text)
 		}
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	_, err := s.Get(ctx, resource, "k", nil)
-	wantErr(t, "get", err, context.Canceled)
-	_, err = s.Get(t.Context(), resource, "", nil)
-	wantErr(t, "no key", err, s3compat.ErrInvalidKey)
-	wantErr(t, "no key", err, fencedstore.ErrInvalidArgument)
+	_, err := s.Get(ctx, s3test.Resource, "k", nil)
+	s3test.WantErr(t, "get", err, context.Canceled)
+	_, err = s.Get(t.Context(), s3test.Resource, "", nil)
+	s3test.WantErr(t, "no key", err, s3compat.ErrInvalidKey)
+	s3test.WantErr(t, "no key", err, fencedstore.ErrInvalidArgument)
 	_, err = s.Get(t.Context(), "", "k", nil)
-	wantErr(t, "no resource", err, fencedstore.ErrInvalidFence)
+	s3test.WantErr(t, "no resource", err, fencedstore.ErrInvalidFence)
 }
-
-func second[T any](_ T, err error) error { return err }
 
 // A misuse of a batch is told once, whether the function returns it or not.
 func TestMisuseOfABatchIsToldOnce(t *testing.T) {
 	t.Parallel()
-	s, f := open(t, newFake(t), nil), by(alice, 5)
-	claim(t, s, f)
+	s, f := s3test.Open(t, s3test.NewFake(t), nil), s3test.By(s3test.Alice, 5)
+	s3test.Claim(t, s, f)
 	before := version(t, s)
 	broken := errors.New("the body broke")
 	for text, fn := range map[string]func(b *s3compat.Batch) error{
@@ -587,4 +585,14 @@ func TestMisuseOfABatchIsToldOnce(t *testing.T) {
 	if after := version(t, s); after != before {
 		t.Errorf("the register went from %s to %s", before, after)
 	}
+}
+
+// version is the sequence number and write of the register, in its own words.
+func version(t *testing.T, s *s3compat.Store) string {
+	t.Helper()
+	r, err := s3compat.ReadRegister(t.Context(), s, s3test.Resource)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return fmt.Sprint(r.Seq, " ", r.Write)
 }

@@ -10,43 +10,26 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 )
-
-// The tests here run interleavings of two holders, A with fence 5 and B with
-// fence 6. Each first against a simple design, to show that it lets A through
-// after B took over, and then against a Store, which does not.
-
-// bothServers runs a test on the fake and on a real server.
-func bothServers(t *testing.T, test func(t *testing.T, srv server)) {
-	t.Helper()
-	t.Run("fake", func(t *testing.T) {
-		t.Parallel()
-		test(t, newFake(t))
-	})
-	t.Run("gateway", func(t *testing.T) {
-		t.Parallel()
-		one, _ := newGateways(t)
-		test(t, one)
-	})
-}
 
 // naive is the SDK alone, as the simple designs use it.
 type naive struct {
 	t   *testing.T
 	api *s3.Client
-	srv server
+	srv s3test.Server
 	dir string
 }
 
-func newNaive(t *testing.T, srv server) naive {
+func newNaive(t *testing.T, srv s3test.Server) naive {
 	t.Helper()
-	return naive{t, srv.client(), srv, freshPrefix() + "/"}
+	return naive{t, srv.Client(), srv, s3test.FreshPrefix() + "/"}
 }
 
 // againstNaive is bothServers for a test that begins with a simple design.
-func againstNaive(t *testing.T, test func(t *testing.T, srv server, n naive)) {
+func againstNaive(t *testing.T, test func(t *testing.T, srv s3test.Server, n naive)) {
 	t.Helper()
-	bothServers(t, func(t *testing.T, srv server) {
+	s3test.BothServers(t, func(t *testing.T, srv s3test.Server) {
 		t.Helper()
 		test(t, srv, newNaive(t, srv))
 	})
@@ -57,7 +40,7 @@ func againstNaive(t *testing.T, test func(t *testing.T, srv server, n naive)) {
 func (n naive) put(key, body, fence, etag string) (newETag string, accepted bool) {
 	n.t.Helper()
 	in := &s3.PutObjectInput{
-		Bucket: &n.srv.bucket, Key: aws.String(n.dir + key), Body: strings.NewReader(body),
+		Bucket: &n.srv.Bucket, Key: aws.String(n.dir + key), Body: strings.NewReader(body),
 		Metadata: map[string]string{"fence-id": fence},
 	}
 	if etag == "" {
@@ -83,7 +66,7 @@ func (n naive) mustPut(key, body, fence, etag string) string {
 
 func (n naive) get(key string) (body, fence string) {
 	n.t.Helper()
-	out, err := n.api.GetObject(n.t.Context(), &s3.GetObjectInput{Bucket: &n.srv.bucket, Key: aws.String(n.dir + key)})
+	out, err := n.api.GetObject(n.t.Context(), &s3.GetObjectInput{Bucket: &n.srv.Bucket, Key: aws.String(n.dir + key)})
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -98,7 +81,7 @@ func (n naive) get(key string) (body, fence string) {
 // delete removes key.
 func (n naive) delete(key string) {
 	n.t.Helper()
-	_, err := n.api.DeleteObject(n.t.Context(), &s3.DeleteObjectInput{Bucket: &n.srv.bucket, Key: aws.String(n.dir + key)})
+	_, err := n.api.DeleteObject(n.t.Context(), &s3.DeleteObjectInput{Bucket: &n.srv.Bucket, Key: aws.String(n.dir + key)})
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -113,24 +96,24 @@ func hole(t *testing.T, accepted bool) {
 }
 
 // pair opens two Stores on one server: processes A and B. A has claimed.
-func pair(t *testing.T, srv server) (a, b *s3compat.Store) {
+func pair(t *testing.T, srv s3test.Server) (a, b *s3compat.Store) {
 	t.Helper()
-	opts := &s3compat.Options{Prefix: freshPrefix()}
-	a, b = open(t, srv, opts), open(t, srv, opts)
-	claim(t, a, by(alice, 5))
+	opts := &s3compat.Options{Prefix: s3test.FreshPrefix()}
+	a, b = s3test.Open(t, srv, opts), s3test.Open(t, srv, opts)
+	s3test.Claim(t, a, s3test.By(s3test.Alice, 5))
 	return a, b
 }
 
 // takenOver is pair after A has put old under k, if it is not empty, and B has
 // claimed.
-func takenOver(t *testing.T, srv server, old string) (a, b *s3compat.Store) {
+func takenOver(t *testing.T, srv s3test.Server, old string) (a, b *s3compat.Store) {
 	t.Helper()
 	a, b = pair(t, srv)
 	if old != "" {
-		put(t, a, by(alice, 5), "k", []byte(old))
-		wantValue(t, a, "k", []byte(old))
+		s3test.Put(t, a, s3test.By(s3test.Alice, 5), "k", []byte(old))
+		s3test.WantValue(t, a, "k", []byte(old))
 	}
-	claim(t, b, by(bob, 6))
+	s3test.Claim(t, b, s3test.By(s3test.Bob, 6))
 	return a, b
 }
 
@@ -138,19 +121,19 @@ func takenOver(t *testing.T, srv server, old string) (a, b *s3compat.Store) {
 // is empty.
 func closed(t *testing.T, a, b *s3compat.Store, key, want string) {
 	t.Helper()
-	wantErr(t, "A's put", a.Put(t.Context(), by(alice, 5), key, strings.NewReader("A"), nil), fencedstore.ErrStale)
+	s3test.WantErr(t, "A's put", a.Put(t.Context(), s3test.By(s3test.Alice, 5), key, strings.NewReader("A"), nil), fencedstore.ErrStale)
 	if want != "" {
-		wantValue(t, b, key, []byte(want))
+		s3test.WantValue(t, b, key, []byte(want))
 		return
 	}
-	_, err := b.Get(t.Context(), resource, key, nil)
-	wantErr(t, "get", err, fencedstore.ErrNotFound)
+	_, err := b.Get(t.Context(), s3test.Resource, key, nil)
+	s3test.WantErr(t, "get", err, fencedstore.ErrNotFound)
 }
 
 // An ETag is a hash of the bytes: who writes equal bytes leaves it as it was.
 func TestSuccessorThatWritesEqualBytes(t *testing.T) {
 	t.Parallel()
-	againstNaive(t, func(t *testing.T, srv server, n naive) {
+	againstNaive(t, func(t *testing.T, srv s3test.Server, n naive) {
 		t.Helper()
 		seen := n.mustPut("k", "idle", "5", "")
 		n.mustPut("k", "idle", "6", seen)
@@ -160,7 +143,7 @@ func TestSuccessorThatWritesEqualBytes(t *testing.T) {
 			t.Errorf("naive: got %s of fence %s, want the lost update", body, fence)
 		}
 		a, b := takenOver(t, srv, "idle")
-		put(t, b, by(bob, 6), "k", []byte("idle"))
+		s3test.Put(t, b, s3test.By(s3test.Bob, 6), "k", []byte("idle"))
 		closed(t, a, b, "k", "idle")
 	})
 }
@@ -168,7 +151,7 @@ func TestSuccessorThatWritesEqualBytes(t *testing.T) {
 // A fence per key knows nothing of a successor that wrote other keys only.
 func TestSuccessorThatHasNotWrittenTheKey(t *testing.T) {
 	t.Parallel()
-	againstNaive(t, func(t *testing.T, srv server, n naive) {
+	againstNaive(t, func(t *testing.T, srv s3test.Server, n naive) {
 		t.Helper()
 		seen := n.mustPut("k", "old", "5", "")
 		n.mustPut("other", "B", "6", "")
@@ -182,7 +165,7 @@ func TestSuccessorThatHasNotWrittenTheKey(t *testing.T) {
 // No touch reaches a key that does not exist yet.
 func TestKeyThatNobodyHasSeen(t *testing.T) {
 	t.Parallel()
-	againstNaive(t, func(t *testing.T, srv server, n naive) {
+	againstNaive(t, func(t *testing.T, srv s3test.Server, n naive) {
 		t.Helper()
 		n.mustPut("k", "B", "6", "")
 		_, accepted := n.put("new", "A", "5", "")
@@ -196,15 +179,15 @@ func TestKeyThatNobodyHasSeen(t *testing.T) {
 // that never was.
 func TestKeyThatTheSuccessorHasDeleted(t *testing.T) {
 	t.Parallel()
-	againstNaive(t, func(t *testing.T, srv server, n naive) {
+	againstNaive(t, func(t *testing.T, srv s3test.Server, n naive) {
 		t.Helper()
 		n.mustPut("k", "B", "6", "")
 		n.delete("k")
 		_, accepted := n.put("k", "A", "5", "")
 		hole(t, accepted)
 		a, b := takenOver(t, srv, "")
-		put(t, b, by(bob, 6), "k", []byte("B"))
-		if err := b.Delete(t.Context(), by(bob, 6), "k"); err != nil {
+		s3test.Put(t, b, s3test.By(s3test.Bob, 6), "k", []byte("B"))
+		if err := b.Delete(t.Context(), s3test.By(s3test.Bob, 6), "k"); err != nil {
 			t.Fatal(err)
 		}
 		closed(t, a, b, "k", "")
@@ -215,7 +198,7 @@ func TestKeyThatTheSuccessorHasDeleted(t *testing.T) {
 // successor comes between the two.
 func TestFenceObjectCheckedBeforeTheWrite(t *testing.T) {
 	t.Parallel()
-	againstNaive(t, func(t *testing.T, srv server, n naive) {
+	againstNaive(t, func(t *testing.T, srv s3test.Server, n naive) {
 		t.Helper()
 		fence := n.mustPut(".fence", "5", "5", "")
 		seen := n.mustPut("k", "old", "5", "")
@@ -233,11 +216,11 @@ func TestFenceObjectCheckedBeforeTheWrite(t *testing.T) {
 // Touching the metadata of every key on take-over moves no ETag.
 func TestTouchOfTheMetadata(t *testing.T) {
 	t.Parallel()
-	againstNaive(t, func(t *testing.T, srv server, n naive) {
+	againstNaive(t, func(t *testing.T, srv s3test.Server, n naive) {
 		t.Helper()
 		seen := n.mustPut("k", "old", "5", "")
 		_, err := n.api.CopyObject(t.Context(), &s3.CopyObjectInput{
-			Bucket: &srv.bucket, Key: aws.String(n.dir + "k"), CopySource: aws.String(srv.bucket + "/" + n.dir + "k"),
+			Bucket: &srv.Bucket, Key: aws.String(n.dir + "k"), CopySource: aws.String(srv.Bucket + "/" + n.dir + "k"),
 			MetadataDirective: "REPLACE", Metadata: map[string]string{"fence-id": "6"},
 		})
 		if err != nil {
@@ -257,7 +240,7 @@ func TestTouchOfTheMetadata(t *testing.T) {
 // that B knows.
 func TestTouchOfTheBytes(t *testing.T) {
 	t.Parallel()
-	againstNaive(t, func(t *testing.T, srv server, n naive) {
+	againstNaive(t, func(t *testing.T, srv s3test.Server, n naive) {
 		t.Helper()
 		seen := n.mustPut("k", "5: old", "5", "")
 		n.mustPut("k", "6: old", "6", seen)
@@ -276,17 +259,17 @@ func TestTouchOfTheBytes(t *testing.T) {
 // flight, conditioned on the version before, is refused when it arrives.
 func TestWriteInFlightDuringAClaim(t *testing.T) {
 	t.Parallel()
-	bothServers(t, func(t *testing.T, srv server) {
+	s3test.BothServers(t, func(t *testing.T, srv s3test.Server) {
 		t.Helper()
-		p := newProxy(t, srv.url)
-		a, b := pair(t, srv.via(p.URL))
-		put(t, a, by(alice, 5), "k", []byte("old"))
+		p := s3test.NewProxy(t, srv.URL)
+		a, b := pair(t, srv.Via(p.URL))
+		s3test.Put(t, a, s3test.By(s3test.Alice, 5), "k", []byte("old"))
 		inFlight(t, p, func() {
-			claim(t, b, by(bob, 6))
-			wantValue(t, b, "k", []byte("old"))
+			s3test.Claim(t, b, s3test.By(s3test.Bob, 6))
+			s3test.WantValue(t, b, "k", []byte("old"))
 		})
-		wantErr(t, "A's put", a.Put(t.Context(), by(alice, 5), "k", strings.NewReader("A"), nil), fencedstore.ErrStale)
-		wantValue(t, b, "k", []byte("old"))
+		s3test.WantErr(t, "A's put", a.Put(t.Context(), s3test.By(s3test.Alice, 5), "k", strings.NewReader("A"), nil), fencedstore.ErrStale)
+		s3test.WantValue(t, b, "k", []byte("old"))
 	})
 }
 
@@ -294,25 +277,25 @@ func TestWriteInFlightDuringAClaim(t *testing.T) {
 // refused.
 func TestUploadInFlightDuringAClaim(t *testing.T) {
 	t.Parallel()
-	bothServers(t, func(t *testing.T, srv server) {
+	s3test.BothServers(t, func(t *testing.T, srv s3test.Server) {
 		t.Helper()
-		p := newProxy(t, srv.url)
-		a, b := pair(t, srv.via(p.URL))
-		put(t, a, by(alice, 5), "k", pattern(100_000))
-		p.next(isData, stall)
-		p.after(func() {
-			claim(t, b, by(bob, 6))
-			wantValue(t, b, "k", pattern(100_000))
-			put(t, b, by(bob, 6), "k", pattern(100_001))
+		p := s3test.NewProxy(t, srv.URL)
+		a, b := pair(t, srv.Via(p.URL))
+		s3test.Put(t, a, s3test.By(s3test.Alice, 5), "k", s3test.Pattern(100_000))
+		p.Next(s3test.IsData, s3test.Stall)
+		p.After(func() {
+			s3test.Claim(t, b, s3test.By(s3test.Bob, 6))
+			s3test.WantValue(t, b, "k", s3test.Pattern(100_000))
+			s3test.Put(t, b, s3test.By(s3test.Bob, 6), "k", s3test.Pattern(100_001))
 		})
-		wantErr(t, "A's put", a.Put(t.Context(), by(alice, 5), "k", strings.NewReader(strings.Repeat("A", 100_000)), nil), fencedstore.ErrStale)
-		wantValue(t, b, "k", pattern(100_001))
+		s3test.WantErr(t, "A's put", a.Put(t.Context(), s3test.By(s3test.Alice, 5), "k", strings.NewReader(strings.Repeat("A", 100_000)), nil), fencedstore.ErrStale)
+		s3test.WantValue(t, b, "k", s3test.Pattern(100_001))
 	})
 }
 
 // inFlight holds back the next conditional write until fn is done.
-func inFlight(t *testing.T, p *proxy, fn func()) {
+func inFlight(t *testing.T, p *s3test.Proxy, fn func()) {
 	t.Helper()
-	p.next(conditional, hold)
-	p.after(fn)
+	p.Next(s3test.Conditional, s3test.Hold)
+	p.After(fn)
 }

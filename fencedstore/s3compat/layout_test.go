@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -32,10 +33,10 @@ func recipe(t *testing.T, resource, key string) string {
 }
 
 // mirror copies what a server holds into files below a folder.
-func mirror(t *testing.T, srv server, dir string) {
+func mirror(t *testing.T, srv s3test.Server, dir string) {
 	t.Helper()
-	n := naive{t, srv.client(), srv, ""}
-	for _, key := range objects(t, srv, "") {
+	n := naive{t, srv.Client(), srv, ""}
+	for _, key := range s3test.Objects(t, srv, "") {
 		body, _ := n.get(key)
 		name := filepath.Join(dir, filepath.FromSlash(key))
 		if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
@@ -54,26 +55,26 @@ func TestAShellReadsAValue(t *testing.T) {
 			testenv.Missing(t, tool, err.Error())
 		}
 	}
-	values := map[string][]byte{"a": []byte("12345"), "b": []byte("line\nline\x00\xff\n\n"), "c": []byte("more"), "z": []byte("last"), "large": pattern(20_000)}
+	values := map[string][]byte{"a": []byte("12345"), "b": []byte("line\nline\x00\xff\n\n"), "c": []byte("more"), "z": []byte("last"), "large": s3test.Pattern(20_000)}
 	for name, version := range map[string]int{"entries in the register": 1, "entries elsewhere": 2, "entries in pages": 3} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			srv := newFake(t)
-			s := open(t, srv, &s3compat.Options{MaxVersion: max(version, 2)})
-			claim(t, s, by(alice, 5))
-			put(t, s, by(alice, 5), "c", []byte("replaced"))
+			srv := s3test.NewFake(t)
+			s := s3test.Open(t, srv, &s3compat.Options{MaxVersion: max(version, 2)})
+			s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
+			s3test.Put(t, s, s3test.By(s3test.Alice, 5), "c", []byte("replaced"))
 			for _, key := range []string{"a", "b", "large", "z"} {
-				put(t, s, by(alice, 5), key, values[key])
+				s3test.Put(t, s, s3test.By(s3test.Alice, 5), key, values[key])
 			}
 			if version > 1 {
-				fill(t, s, by(alice, 5))
+				s3test.Fill(t, s, s3test.By(s3test.Alice, 5))
 			}
-			put(t, s, by(alice, 5), "c", values["c"])
+			s3test.Put(t, s, s3test.By(s3test.Alice, 5), "c", values["c"])
 			wantFormat(t, srv, s3compat.DefaultPrefix+"/invoices/", version)
 			dir := t.TempDir()
 			mirror(t, srv, filepath.Join(dir, "store"))
 			for key, value := range values {
-				shellReads(t, dir, recipe(t, resource, key), value)
+				shellReads(t, dir, recipe(t, s3test.Resource, key), value)
 			}
 		})
 	}

@@ -12,9 +12,8 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 )
-
-// The functions up to the test are the samples of docs/s3.md.
 
 func openStore(ctx context.Context, client *s3.Client, bucket string) (*s3compat.Store, error) {
 	return s3compat.Open(ctx, client, bucket, &s3compat.Options{
@@ -47,18 +46,18 @@ func readTotal(ctx context.Context, store *s3compat.Store) ([]byte, error) {
 
 func TestSamplesOfTheManual(t *testing.T) {
 	t.Parallel()
-	srv, ctx := newFake(t), t.Context()
-	store, err := openStore(ctx, srv.client(), srv.bucket)
+	srv, ctx := s3test.NewFake(t), t.Context()
+	store, err := openStore(ctx, srv.Client(), srv.Bucket)
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := fencedstore.Fence{Resource: "billing/2026-12", ID: 1, Holder: alice}
-	claim(t, store, f)
-	wantErr(t, "publish", publish(ctx, store, f, strings.NewReader("100")), nil)
+	f := fencedstore.Fence{Resource: "billing/2026-12", ID: 1, Holder: s3test.Alice}
+	s3test.Claim(t, store, f)
+	s3test.WantErr(t, "publish", publish(ctx, store, f, strings.NewReader("100")), nil)
 	if got, err := readTotal(ctx, store); err != nil || string(got) != "100" {
 		t.Errorf("got %q, %v, want 100", got, err)
 	}
 	d, err := store.PresignGet(ctx, f.Resource, "total.csv", time.Minute, nil)
-	wantErr(t, "presign", err, nil)
+	s3test.WantErr(t, "presign", err, nil)
 	fetch(t, d, []byte("100"))
 }

@@ -9,32 +9,33 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 )
 
 func TestNilContextAndFunctionAreRefused(t *testing.T) {
 	t.Parallel()
-	fake := newFake(t)
-	s, f := open(t, fake, nil), by(alice, 5)
-	claim(t, s, f)
+	fake := s3test.NewFake(t)
+	s, f := s3test.Open(t, fake, nil), s3test.By(s3test.Alice, 5)
+	s3test.Claim(t, s, f)
 	before := version(t, s)
 	var none context.Context
 	work := func(*s3compat.Batch) error { t.Error("the work was done"); return nil }
 	body := func() *strings.Reader { return strings.NewReader("v") }
 	for name, err := range map[string]error{
-		"Open":         second(s3compat.Open(none, fake.client(), fake.bucket, nil)),
+		"Open":         s3test.Second(s3compat.Open(none, fake.Client(), fake.Bucket, nil)),
 		"Claim":        s.Claim(none, f),
 		"Put":          s.Put(none, f, "k", body(), nil),
 		"Delete":       s.Delete(none, f, "k"),
 		"Copy":         s.Copy(none, f, "k", "l"),
 		"Update":       s.Update(none, f, work),
 		"Batch.Put":    s.Update(t.Context(), f, func(b *s3compat.Batch) error { return b.Put(none, "k", body(), nil) }),
-		"Get":          second(s.Get(none, f.Resource, "k", nil)),
-		"Head":         second(s.Head(none, f.Resource, "k")),
-		"List":         second(s.List(none, f.Resource, "")),
-		"FS":           second(s.FS(none, f.Resource)),
-		"Resources":    second(s.Resources(none, "")),
-		"GC":           second(s.GC(none, f)),
-		"PresignPut":   second(s.PresignPut(none, f, time.Minute)),
+		"Get":          s3test.Second(s.Get(none, f.Resource, "k", nil)),
+		"Head":         s3test.Second(s.Head(none, f.Resource, "k")),
+		"List":         s3test.Second(s.List(none, f.Resource, "")),
+		"FS":           s3test.Second(s.FS(none, f.Resource)),
+		"Resources":    s3test.Second(s.Resources(none, "")),
+		"GC":           s3test.Second(s.GC(none, f)),
+		"PresignPut":   s3test.Second(s.PresignPut(none, f, time.Minute)),
 		"CommitUpload": s.CommitUpload(none, f, "k", "name", nil),
 	} {
 		var option *fencedstore.ArgumentError

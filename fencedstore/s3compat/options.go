@@ -1,6 +1,7 @@
 package s3compat
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -106,28 +107,19 @@ func (o *Options) withDefaults() (Options, error) {
 	if o != nil {
 		full = *o
 	}
-	if full.Prefix == "" {
-		full.Prefix = DefaultPrefix
-	}
-	fill(&full.InlineLimit, DefaultInlineLimit)
-	fill(&full.PartSize, DefaultPartSize)
-	fill(&full.AttemptTimeout, DefaultAttemptTimeout)
-	fill(&full.SettleTimeout, DefaultSettleTimeout)
-	fill(&full.Grace, DefaultGrace)
-	fill(&full.CacheSize, DefaultCacheSize)
-	fill(&full.MaxVersion, register.VersionPaged)
+	full.Prefix = cmp.Or(full.Prefix, DefaultPrefix)
+	full.InlineLimit = cmp.Or(full.InlineLimit, DefaultInlineLimit)
+	full.PartSize = cmp.Or(full.PartSize, DefaultPartSize)
+	full.AttemptTimeout = cmp.Or(full.AttemptTimeout, DefaultAttemptTimeout)
+	full.SettleTimeout = cmp.Or(full.SettleTimeout, DefaultSettleTimeout)
+	full.Grace = cmp.Or(full.Grace, DefaultGrace)
+	full.CacheSize = cmp.Or(full.CacheSize, DefaultCacheSize)
+	full.MaxVersion = cmp.Or(full.MaxVersion, register.VersionPaged)
 	if full.SSEKMSKeyID = strings.TrimSpace(full.SSEKMSKeyID); full.SSEKMSKeyID != "" {
-		fill(&full.ServerSideEncryption, types.ServerSideEncryptionAwsKms)
+		full.ServerSideEncryption = cmp.Or(full.ServerSideEncryption, types.ServerSideEncryptionAwsKms)
 	}
 	full.InlineLimit, full.Grace = max(full.InlineLimit, -1), max(full.Grace, 0)
 	return full, full.validate()
-}
-
-func fill[T comparable](field *T, value T) {
-	var zero T
-	if *field == zero {
-		*field = value
-	}
 }
 
 func (o *Options) validate() error {

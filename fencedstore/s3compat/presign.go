@@ -12,13 +12,9 @@ import (
 	"strings"
 	"time"
 
-	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
-
-	"github.com/aws/aws-sdk-go-v2/aws"
-	"github.com/aws/aws-sdk-go-v2/service/s3"
-
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
@@ -55,23 +51,23 @@ type Upload struct {
 // with temporary credentials ends with them at the latest.
 func (s *Store) PresignPut(ctx context.Context, f fencedstore.Fence, expires time.Duration) (Upload, error) {
 	const op = "presign"
-	if err := s.writable(ctx, f); err != nil {
-		return Upload{}, s.failed(op, f, err)
+	if err := s.checkWritable(ctx, f); err != nil {
+		return Upload{}, s.wrapFenced(op, f, err)
 	}
 	if s.opts.Presigner == nil {
-		return Upload{}, s.failed(op, f, ErrNoPresigner)
+		return Upload{}, s.wrapFenced(op, f, ErrNoPresigner)
 	}
 	if err := validateExpires(expires); err != nil {
 		return Upload{}, err
 	}
-	st, err := s.peek(ctx, f)
+	st, err := s.registers.Peek(ctx, f)
 	if err != nil {
-		return Upload{}, fencedstore.ReportWrite(ctx, s.failed(op, f, guard.WithCause(ctx, err)))
+		return Upload{}, fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, guard.WithCause(ctx, err)))
 	}
-	name := register.DataName(f.ID, st.seq())
-	req, err := s.presign(ctx, f, name, expires)
+	name := register.DataName(f.ID, st.Seq())
+	req, err := s.bucket.PresignPut(ctx, s.opts.Presigner.PresignPutObject, s.objects.Describe(f, name, ""), expires)
 	if err != nil {
-		return Upload{}, s.failed(op, f, err)
+		return Upload{}, s.wrapFenced(op, f, err)
 	}
 	header := req.SignedHeader.Clone()
 	header.Del("Host")
@@ -86,19 +82,6 @@ func validateExpires(expires time.Duration) error {
 		return pkg.Invalid("expires", fmt.Sprintf("is %v, more than %v", expires, maxExpires))
 	}
 	return nil
-}
-
-func (s *Store) presign(ctx context.Context, f fencedstore.Fence, name string, expires time.Duration) (*v4.PresignedHTTPRequest, error) {
-	in := s.newObject(s.folder(f.Resource)+name, fenceMetadata(f))
-	in.IfNoneMatch = aws.String("*")
-	return s.opts.Presigner.PresignPutObject(ctx, in, s.presignOptions(expires))
-}
-
-func (s *Store) presignOptions(expires time.Duration) func(*s3.PresignOptions) {
-	return func(o *s3.PresignOptions) {
-		o.Expires = expires
-		o.ClientOptions = append(o.ClientOptions, s.tune)
-	}
 }
 
 // UploadOptions describe an uploaded value. A nil *UploadOptions and the zero
@@ -136,7 +119,7 @@ func (s *Store) CommitUpload(ctx context.Context, f fencedstore.Fence, key, name
 		return err
 	}
 	if err := validateKey(key); err != nil {
-		return s.failed(op, f, err)
+		return s.wrapFenced(op, f, err)
 	}
 	return s.update(ctx, op, f, func(b *Batch) error {
 		if register.DataFence(name) != f.ID {
@@ -152,19 +135,19 @@ func (s *Store) CommitUpload(ctx context.Context, f fencedstore.Fence, key, name
 // adopt sets key to an upload. It checks the upload for each version that is tried: the
 // one before may have dropped it and let GC remove it.
 func (s *Store) adopt(ctx context.Context, f fencedstore.Fence, d *register.Draft, key, name string, opts *UploadOptions) error {
-	head, err := s.head(ctx, s.folder(f.Resource)+name)
-	if isAbsentHead(err) {
+	head, err := s.bucket.Head(ctx, s.layout.Folder(f.Resource)+name)
+	if bucket.IsAbsentHead(err) {
 		return fencedstore.ErrNotFound
 	}
 	if err != nil {
 		return guard.WithCause(ctx, err)
 	}
-	if doomed, err := d.Doomed(ctx, name, head.modified); err != nil || doomed {
+	if doomed, err := d.Doomed(ctx, name, head.Modified); err != nil || doomed {
 		return cmp.Or(err, fencedstore.ErrNotFound)
 	}
 	d.Put(key, &register.Entry{
-		Size: head.size, SHA256: strings.ToLower(opts.SHA256), Type: opts.ContentType,
-		Metadata: maps.Clone(opts.Metadata), Data: name, ETag: head.etag,
+		Size: head.Size, SHA256: strings.ToLower(opts.SHA256), Type: opts.ContentType,
+		Metadata: maps.Clone(opts.Metadata), Data: name, ETag: head.ETag,
 	})
 	return nil
 }

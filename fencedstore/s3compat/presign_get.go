@@ -8,10 +8,8 @@ import (
 	"path"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
-	"github.com/aws/aws-sdk-go-v2/service/s3"
-
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
@@ -46,7 +44,7 @@ func (s *Store) PresignGet(ctx context.Context, resource, key string, expires ti
 	if err := validateExpires(expires); err != nil {
 		return Download{}, err
 	}
-	fail := func(err error) error { return s.fail("presign", s.registerKey(resource), fencedstore.Fence{}, err) }
+	fail := func(err error) error { return s.wrapError("presign", s.layout.Key(resource), fencedstore.Fence{}, err) }
 	presigner, ok := s.opts.Presigner.(GetPresigner)
 	if !ok {
 		return Download{}, fail(ErrNoPresigner)
@@ -54,35 +52,27 @@ func (s *Store) PresignGet(ctx context.Context, resource, key string, expires ti
 	disposition := cmp.Or(opts.ContentDisposition, mime.FormatMediaType("attachment", map[string]string{"filename": path.Base(key)}))
 	var d Download
 	err := s.find(ctx, resource, key, func(v register.View, en *register.Entry) error {
-		object, err := s.objectOf(ctx, fencedstore.Fence{Resource: resource, ID: v.Fence()}, en)
+		o, err := s.objectOf(ctx, fencedstore.Fence{Resource: resource, ID: v.Fence()}, en)
 		if err != nil {
 			return err
 		}
-		req, err := presigner.PresignGetObject(ctx, &s3.GetObjectInput{
-			Bucket: &s.bucket, Key: &object, ResponseContentType: optional(en.Type), ResponseContentDisposition: &disposition,
-		}, s.presignOptions(expires), s3.WithPresignClientFromClientOptions(func(o *s3.Options) {
-			o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired // a browser asks for none
-		}))
+		url, err := s.bucket.PresignGet(ctx, presigner.PresignGetObject, o, disposition, expires)
 		if err == nil {
-			d = Download{Info: infoOf(key, en), URL: req.URL}
+			d = Download{Info: infoOf(key, en), URL: url}
 		}
 		return err
 	})
 	return d, fail(err)
 }
 
-// objectOf returns the key of an object that holds the value of en. newest is the resource's
-// newest claim.
-func (s *Store) objectOf(ctx context.Context, newest fencedstore.Fence, en *register.Entry) (string, error) {
+// objectOf returns an object that holds the value of en. newest is the resource's newest claim.
+func (s *Store) objectOf(ctx context.Context, newest fencedstore.Fence, en *register.Entry) (bucket.Object, error) {
 	switch {
 	case !en.Inline():
-		return s.folder(newest.Resource) + en.Data, nil
+		return s.objects.Describe(newest, en.Data, en.Type), nil
 	case s.opts.ReadOnly:
-		return "", fmt.Errorf("%w, and the value is inline: it has no object to sign", ErrReadOnly)
+		return bucket.Object{}, fmt.Errorf("%w, and the value is inline: it has no object to sign", ErrReadOnly)
 	}
-	u := s.newUpload(newest, register.CopyName(newest.ID, en), en.Type)
-	return u.key, s.repeat(ctx, en.Size, func(ctx context.Context) error {
-		_, err := u.single(ctx, en.Value)
-		return err
-	})
+	o := s.objects.Describe(newest, register.CopyName(newest.ID, en), en.Type)
+	return o, s.objects.Put(ctx, o, en.Value)
 }

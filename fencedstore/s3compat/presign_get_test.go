@@ -12,6 +12,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 )
 
 // fetch downloads as a browser does.
@@ -34,44 +35,44 @@ func fetch(t *testing.T, d s3compat.Download, want []byte) http.Header {
 
 func TestPresignedDownload(t *testing.T) {
 	t.Parallel()
-	srv, _ := newGateways(t) // it checks signatures
-	opts := &s3compat.Options{Prefix: freshPrefix(), Grace: -1, Presigner: s3.NewPresignClient(srv.client())}
-	s, f := open(t, srv, opts), by(alice, 5)
-	claim(t, s, f)
+	srv, _ := s3test.NewGateways(t) // it checks signatures
+	opts := &s3compat.Options{Prefix: s3test.FreshPrefix(), Grace: -1, Presigner: s3.NewPresignClient(srv.Client())}
+	s, f := s3test.Open(t, srv, opts), s3test.By(s3test.Alice, 5)
+	s3test.Claim(t, s, f)
 	const name = "März \"final\"\r\n.csv"
 	for _, size := range []int{0, 100, 20_000} {
-		wantErr(t, "put", s.Put(t.Context(), f, "reports/"+name, bytes.NewReader(pattern(size)), &s3compat.PutOptions{ContentType: "text/csv"}), nil)
-		d, err := s.PresignGet(t.Context(), resource, "reports/"+name, time.Minute, nil)
+		s3test.WantErr(t, "put", s.Put(t.Context(), f, "reports/"+name, bytes.NewReader(s3test.Pattern(size)), &s3compat.PutOptions{ContentType: "text/csv"}), nil)
+		d, err := s.PresignGet(t.Context(), s3test.Resource, "reports/"+name, time.Minute, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		put(t, s, f, "reports/"+name, []byte("replaced"))
-		header := fetch(t, d, pattern(size))
+		s3test.Put(t, s, f, "reports/"+name, []byte("replaced"))
+		header := fetch(t, d, s3test.Pattern(size))
 		_, params, _ := mime.ParseMediaType(header.Get("Content-Disposition"))
 		if header.Get("Content-Type") != "text/csv" || params["filename"] != name {
 			t.Errorf("%d bytes: got the headers %q", size, header)
 		}
 	}
-	claim(t, s, by(bob, 6))
-	collect(t, s, by(bob, 6))
-	if left := objects(t, srv, opts.Prefix+"/invoices/d/"); len(left) != 0 {
+	s3test.Claim(t, s, s3test.By(s3test.Bob, 6))
+	collect(t, s, s3test.By(s3test.Bob, 6))
+	if left := s3test.Objects(t, srv, opts.Prefix+"/invoices/d/"); len(left) != 0 {
 		t.Errorf("left behind: %v", left)
 	}
 }
 
 func TestPresignedDownloadsThatAreRefused(t *testing.T) {
 	t.Parallel()
-	srv := newFake(t)
-	writer := open(t, srv, nil)
-	claim(t, writer, by(alice, 5))
-	put(t, writer, by(alice, 5), "inline", []byte("v"))
-	put(t, writer, by(alice, 5), "object", pattern(20_000))
-	wantErr(t, "no presigner", second(writer.PresignGet(t.Context(), resource, "object", time.Minute, nil)), s3compat.ErrNoPresigner)
-	s := open(t, srv, &s3compat.Options{ReadOnly: true, Presigner: s3.NewPresignClient(srv.client())})
+	srv := s3test.NewFake(t)
+	writer := s3test.Open(t, srv, nil)
+	s3test.Claim(t, writer, s3test.By(s3test.Alice, 5))
+	s3test.Put(t, writer, s3test.By(s3test.Alice, 5), "inline", []byte("v"))
+	s3test.Put(t, writer, s3test.By(s3test.Alice, 5), "object", s3test.Pattern(20_000))
+	s3test.WantErr(t, "no presigner", s3test.Second(writer.PresignGet(t.Context(), s3test.Resource, "object", time.Minute, nil)), s3compat.ErrNoPresigner)
+	s := s3test.Open(t, srv, &s3compat.Options{ReadOnly: true, Presigner: s3.NewPresignClient(srv.Client())})
 	for key, want := range map[string]error{"object": nil, "inline": s3compat.ErrReadOnly, "absent": fencedstore.ErrNotFound, "": s3compat.ErrInvalidKey} {
-		wantErr(t, key, second(s.PresignGet(t.Context(), resource, key, time.Minute, nil)), want)
+		s3test.WantErr(t, key, s3test.Second(s.PresignGet(t.Context(), s3test.Resource, key, time.Minute, nil)), want)
 	}
-	wantErr(t, "expires", second(s.PresignGet(t.Context(), resource, "object", 0, nil)), fencedstore.ErrInvalidArgument)
+	s3test.WantErr(t, "expires", s3test.Second(s.PresignGet(t.Context(), s3test.Resource, "object", 0, nil)), fencedstore.ErrInvalidArgument)
 	header := &s3compat.DownloadOptions{ContentDisposition: "inline\r\nSet-Cookie: a"}
-	wantErr(t, "header", second(s.PresignGet(t.Context(), resource, "object", time.Minute, header)), fencedstore.ErrInvalidArgument)
+	s3test.WantErr(t, "header", s3test.Second(s.PresignGet(t.Context(), s3test.Resource, "object", time.Minute, header)), fencedstore.ErrInvalidArgument)
 }

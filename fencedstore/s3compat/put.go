@@ -1,21 +1,17 @@
 package s3compat
 
 import (
-	"bytes"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
-	"errors"
 	"fmt"
-	"hash"
 	"io"
 	"maps"
-	"sync"
 	"unicode/utf8"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/commit"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/object"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
 )
 
 // PutOptions describe a value. A nil *PutOptions and the zero value mean the
@@ -94,36 +90,25 @@ func (b *Batch) stage(ctx context.Context, body io.Reader, opts *PutOptions) (*r
 		return nil, err
 	}
 	en := &register.Entry{Type: opts.ContentType, Metadata: maps.Clone(opts.Metadata)}
-	limit := b.inlineLimit()
-	src := &source{r: body, sum: sha256.New()}
-	first, err := src.take(limit + 1)
-	if err != nil {
-		return nil, err
-	}
-	if int64(len(first)) <= limit {
-		en.Value = bytes.Clone(first) // without the buffer's spare room
-		b.room -= src.size
-		src.sum.Write(first)
-		src.describe(en)
-		return en, nil
-	}
-	return en, guard.WithCause(ctx, b.uploads.add(ctx, en, first, src, opts))
+	inline, err := b.staging.Add(ctx, en, object.Value{Body: body, SizeHint: opts.Size, InlineLimit: b.inlineLimit()})
+	b.room -= inline
+	return en, err
 }
 
 // inlineRoom is how many more bytes of values every commit of the resource may carry.
-func (s *Store) inlineRoom(ctx context.Context, resource string, st state) (int64, error) {
-	if st.reg.Manifest == nil {
-		return inlineTotal - st.reg.InlineSize(), nil
+func (s *Store) inlineRoom(ctx context.Context, resource string, st commit.State) (int64, error) {
+	if st.Register.Manifest == nil {
+		return inlineTotal - st.Register.InlineSize(), nil
 	}
 	if s.opts.MaxVersion >= register.VersionPaged {
 		return 0, nil
 	}
 	room := int64(inlineTotal)
-	err := s.viewOf(resource, st).Range(ctx, "", "", func(_ string, en *register.Entry) bool {
+	err := s.registers.ViewOf(resource, st).Range(ctx, "", "", func(_ string, en *register.Entry) bool {
 		room -= int64(len(en.Value))
 		return true
 	})
-	if _, missing := errors.AsType[*missingError](err); missing {
+	if s3err.IsMissing(err) {
 		return 0, nil // the commit reads the register again
 	}
 	return room, err
@@ -136,47 +121,4 @@ func (b *Batch) inlineLimit() int64 {
 		room = max(room, tinyValue)
 	}
 	return min(int64(b.s.opts.InlineLimit), room)
-}
-
-// source reads a body piece by piece, and counts what it reads.
-type source struct {
-	r    io.Reader
-	sum  hash.Hash
-	size int64
-	end  bool
-}
-
-// hashWhile adds the next piece to the checksum while send runs.
-func (src *source) hashWhile(piece []byte, send func() error) error {
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	wg.Go(func() { src.sum.Write(piece) })
-	return send()
-}
-
-// describe gives en the size and checksum of the whole body.
-func (src *source) describe(en *register.Entry) {
-	en.Size, en.SHA256 = src.size, hex.EncodeToString(src.sum.Sum(nil))
-}
-
-// take reads the next n bytes, or fewer at the end of the body.
-func (src *source) take(n int64) ([]byte, error) {
-	var buf bytes.Buffer
-	err := src.fill(&buf, n)
-	return buf.Bytes(), err
-}
-
-// fill reads into buf until it holds n bytes, or the body ends.
-func (src *source) fill(buf *bytes.Buffer, n int64) error {
-	missing := n - int64(buf.Len())
-	if src.end || missing <= 0 {
-		return nil
-	}
-	got, err := io.CopyN(buf, src.r, missing)
-	src.size += got
-	if err == io.EOF { //nolint:errorlint // what wraps it is the error of a body that broke
-		src.end = true
-		return nil
-	}
-	return err
 }

@@ -3,6 +3,9 @@ package s3compat
 import (
 	"fmt"
 	"strings"
+
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/probe"
 )
 
 // Report is what [Open] found out about a store. Print it when a deployment is
@@ -37,6 +40,17 @@ type Check struct {
 	OK bool
 	// Detail is what was seen.
 	Detail string
+}
+
+func newReport(b *bucket.Bucket, found probe.Findings) Report {
+	r := Report{
+		Bucket: b.Name, Key: found.Key, Unquoted: b.Traits.Unquoted, UniqueETag: found.UniqueETag,
+		Versioned: found.Versioned, PlainChecksums: b.Foreign(), Requests: found.Requests,
+	}
+	for _, c := range found.Checks {
+		r.Checks = append(r.Checks, Check(c))
+	}
+	return r
 }
 
 // String is the report in several lines.

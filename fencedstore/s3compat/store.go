@@ -2,13 +2,14 @@ package s3compat
 
 import (
 	"context"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
-	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/lru"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/commit"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/object"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/probe"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
@@ -16,24 +17,13 @@ import (
 // claimed or written, which saves a request each, and is safe for concurrent
 // use by several goroutines. Concurrent writes to one resource share commits.
 type Store struct {
-	api     API
-	bucket  string
-	opts    Options
-	report  *Report
-	clock   clock
-	now     func() time.Time // the clock's, but in tests
-	foreign atomic.Bool      // an endpoint that is not AWS's own was called
-	reached atomic.Bool      // the endpoint has answered
-	// toldETags says that an answer to CompleteMultipartUpload was once seen to have the
-	// object's real ETag.
-	toldETags atomic.Bool
-	pages     *lru.Cache[register.Ref, *register.Page]
-	verified  *lru.Cache[objectVersion, struct{}] // data that was intact under a new ETag
-
-	mu         sync.Mutex
-	sessions   map[string]*session
-	remembered int64            // size of what sessions remember
-	seen       map[string]int64 // greatest version seen, by resource
+	opts      Options
+	layout    register.Layout
+	report    Report
+	now       func() time.Time // the bucket's clock, but in tests
+	bucket    *bucket.Bucket
+	objects   *object.Store
+	registers *commit.Registers
 }
 
 var _ fencedstore.Claimer = (*Store)(nil)
@@ -51,35 +41,68 @@ func Open(ctx context.Context, api API, bucket string, opts *Options) (*Store, e
 		return nil, err
 	}
 	if err := pkg.CheckContext(ctx); err != nil {
-		return nil, s.fail("open", "", fencedstore.Fence{}, err)
+		return nil, s.wrapError("open", "", fencedstore.Fence{}, err)
 	}
-	if err := s.probe(ctx); err != nil {
-		return nil, s.fail("open", s.report.Key, fencedstore.Fence{}, guard.WithCause(ctx, err))
+	found, err := probe.Run(ctx, s.bucket, s.layout, s.opts.ReadOnly)
+	if err != nil {
+		return nil, s.wrapError("open", found.Key, fencedstore.Fence{}, guard.WithCause(ctx, err))
 	}
+	s.report = newReport(s.bucket, found)
 	return s, nil
 }
 
-func newStore(api API, bucket string, opts *Options) (*Store, error) {
+func newStore(api API, name string, opts *Options) (*Store, error) {
 	if guard.IsNil(api) {
 		return nil, pkg.Invalid("api", "is nil")
 	}
-	if bucket == "" {
+	if name == "" {
 		return nil, pkg.Invalid("bucket", "is empty")
 	}
 	full, err := opts.withDefaults()
 	if err != nil {
 		return nil, err
 	}
-	s := &Store{
-		api: api, bucket: bucket, opts: full,
-		report: &Report{Bucket: bucket}, sessions: map[string]*session{}, seen: map[string]int64{},
-	}
-	s.pages = lru.New[register.Ref, *register.Page](int64(full.CacheSize))
-	s.verified = lru.New[objectVersion, struct{}](maxVerified)
-	s.clock.began = time.Now()
-	s.now = s.clock.now
+	s := &Store{opts: full, layout: register.Layout{Prefix: full.Prefix}}
+	s.bucket = bucket.New(api, bucket.Config{
+		Name: name, AttemptTimeout: full.AttemptTimeout, SettleTimeout: full.SettleTimeout, ACL: full.ACL,
+		ServerSideEncryption: full.ServerSideEncryption, SSEKMSKeyID: full.SSEKMSKeyID, BucketKeyEnabled: full.BucketKeyEnabled,
+	})
+	s.now = s.bucket.Clock.Now
+	s.objects = object.New(s.bucket, s.layout, full.PartSize)
+	s.registers = commit.New(s.bucket, s.objects, commit.Config{
+		Layout: s.layout, MaxVersion: full.MaxVersion, CacheSize: int64(full.CacheSize),
+		Now:          func() time.Time { return s.now() },
+		VersionError: func(version int) error { return &VersionError{Version: version} },
+	})
 	return s, nil
 }
 
 // Report is what [Open] found out about the store.
-func (s *Store) Report() Report { return *s.report }
+func (s *Store) Report() Report { return s.report }
+
+// Claim implements [fencedstore.Claimer]. It reads the register and writes it again under
+// f. Commits of older holders are conditional on an earlier version, so that none
+// succeeds once Claim has returned. If older holders keep committing first, Claim asks them
+// to pause, and tries again until it succeeds, ctx ends, or it has lost a thousand times: an
+// [ErrContended].
+//
+// Claim creates a missing register, unless this Store has seen it before: that is an
+// [ErrRegisterGone].
+func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error {
+	err := s.checkWritable(ctx, f)
+	if err == nil {
+		err = s.registers.Claim(ctx, f)
+	}
+	return s.wrapFenced("claim", f, err)
+}
+
+// checkWritable is what every fenced call checks before it sends anything.
+func (s *Store) checkWritable(ctx context.Context, f fencedstore.Fence) error {
+	if err := f.Validate(); err != nil {
+		return err
+	}
+	if s.opts.ReadOnly {
+		return ErrReadOnly
+	}
+	return pkg.CheckContext(ctx)
+}

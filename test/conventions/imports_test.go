@@ -91,6 +91,11 @@ var layers = []layer{
 		pkg: "fencedstore/s3compat", deny: []string{goRedis, miniredis, pgxModule, goose, testcontainers, gofakes3, module + "/fencedlock"},
 		why: "users of an object store have no database, and may have another lock",
 	},
+	{pkg: "fencedstore/s3compat/internal/bucket", deny: s3Layers("object", "commit", "probe"), why: "it is the lowest layer with I/O"},
+	{pkg: "fencedstore/s3compat/internal/object", deny: s3Layers("commit", "probe"), why: "it knows entries, but not how they are committed"},
+	{pkg: "fencedstore/s3compat/internal/commit", deny: s3Layers("probe"), why: "it learns of a store from the bucket's traits"},
+	{pkg: "fencedstore/s3compat/internal/probe", deny: s3Layers("object", "commit"), why: "it uses scratch objects only"},
+	{pkg: "fencedstore/s3compat/internal/s3err", only: []string{module + "/fencedstore", module + "/fencedstore/s3compat/internal/register"}, why: "every layer imports it"},
 	{pkg: "fencedstore/s3compat/internal/lru", only: []string{}, why: "it is a leaf"},
 	{pkg: "fencedstore/s3compat/internal/parallel", only: []string{}, why: "it is a leaf"},
 	{pkg: "fencedstore/s3compat/internal/register", only: []string{module + "/fencedstore"}, why: "it is a format, and does no I/O"},
@@ -348,4 +353,11 @@ func TestEveryPackageIsDocumented(t *testing.T) {
 			t.Errorf("%s has no package comment", path)
 		}
 	}
+}
+
+func s3Layers(names ...string) (paths []string) {
+	for _, name := range names {
+		paths = append(paths, module+"/fencedstore/s3compat/internal/"+name)
+	}
+	return paths
 }

@@ -20,6 +20,8 @@ const (
 	nodePkg     = "./fencedlock/internal/redisnode"
 	postgresPkg = "./fencedstore/postgres"
 	s3Pkg       = "./fencedstore/s3compat"
+	s3CommitPkg = "./fencedstore/s3compat/internal/commit"
+	s3ProbePkg  = "./fencedstore/s3compat/internal/probe"
 	faultsPkg   = "./test/faults"
 	commandPkg  = "./cmd/fenced"
 	driversPkg  = "./test/drivers"
@@ -348,42 +350,42 @@ var sabotages = []sabotage{
 	},
 	{
 		name:   "S3 writes on condition",
-		file:   "fencedstore/s3compat/state.go",
-		text:   "in.IfMatch = aws.String(s.quote(etag))",
-		by:     "if in.Metadata[metaWrite] == \"\" { in.IfMatch = aws.String(s.quote(etag)) }", // the probe of Open passes
+		file:   "fencedstore/s3compat/internal/bucket/put.go",
+		text:   "in.IfMatch = aws.String(b.quote(etag))",
+		by:     "if in.Metadata[\"write-id\"] == \"\" { in.IfMatch = aws.String(b.quote(etag)) }", // the probe of Open passes
 		caught: []catch{{s3Pkg, "TestConditionsOnTheWire"}},
 	},
 	{
 		name:   "the claim writes before the holder reads",
-		file:   "fencedstore/s3compat/claim.go",
-		text:   "st, err = s.swap(ctx, op, f, st, s.newDraft(st, f))\n",
-		by:     "c, _ := s.newDraft(st, f).Finish(ctx, 3)\nst.reg = c.Register\n",
+		file:   "fencedstore/s3compat/internal/commit/claim.go",
+		text:   "st, err = r.swap(ctx, \"claim\", f, st, r.newDraft(st, f))\n",
+		by:     "c, _ := r.newDraft(st, f).Finish(ctx, 3)\nst.Register = c.Register\n",
 		caught: []catch{{s3Pkg, "TestWriteInFlightDuringAClaim"}},
 	},
 	{
 		name:   "the write's ID in the register",
-		file:   "fencedstore/s3compat/settle.go",
+		file:   "fencedstore/s3compat/internal/commit/settle.go",
 		text:   "case write == a.next.Write:\n",
 		by:     "case write == \"\":\n",
-		caught: []catch{{s3Pkg, "TestWriteThatLandedBeforeANewerClaimIsReportedAsDone"}},
+		caught: []catch{{s3CommitPkg, "TestWriteThatLandedBeforeANewerClaimIsReportedAsDone"}},
 	},
 	{
 		name:   "a write whose reply was lost is sent again until the register has moved",
-		file:   "fencedstore/s3compat/settle.go",
-		text:   "case ambiguous:\n\t\ta.open = true\n",
-		by:     "case ambiguous:\n\t\treturn state{}, true, a.err\n",
-		caught: []catch{{s3Pkg, "TestLostAndAmbiguousRepliesAreSettled"}},
+		file:   "fencedstore/s3compat/internal/commit/settle.go",
+		text:   "case bucket.Ambiguous:\n\t\ta.open = true\n",
+		by:     "case bucket.Ambiguous:\n\t\treturn State{}, true, a.err\n",
+		caught: []catch{{s3CommitPkg, "TestLostAndAmbiguousRepliesAreSettled"}},
 	},
 	{
 		name:   "a commit that lost looks who came first",
-		file:   "fencedstore/s3compat/commit.go",
-		text:   "err = checkWrite(c.f, c.base.reg)\n",
+		file:   "fencedstore/s3compat/internal/commit/commit.go",
+		text:   "err = CheckWrite(c.f, c.base.Register)\n",
 		by:     "err = nil\n",
 		caught: []catch{{s3Pkg, "TestWriteInFlightDuringAClaim"}},
 	},
 	{
 		name:   "writes of different fences do not share an S3 commit",
-		file:   "fencedstore/s3compat/group.go",
+		file:   "fencedstore/s3compat/internal/commit/group.go",
 		text:   "slices.DeleteFunc(slices.Clone(writes), func(w *write) bool { return w.f != f }))",
 		by:     "writes)",
 		caught: []catch{{s3Pkg, "TestWriteOfAnOlderFenceDoesNotRideWithAGroup"}},
@@ -404,17 +406,17 @@ var sabotages = []sabotage{
 	},
 	{
 		name:   "a busy holder pauses for a claim",
-		file:   "fencedstore/s3compat/takeover.go",
+		file:   "fencedstore/s3compat/internal/commit/takeover.go",
 		text:   "return k.waiting.Swap(0) > f.ID",
 		by:     "return false",
-		caught: []catch{{s3Pkg, "TestBusyHolderGivesWayToAClaim"}},
+		caught: []catch{{s3CommitPkg, "TestBusyHolderGivesWayToAClaim"}},
 	},
 	{
 		name:   "the probe of a store that is opened",
 		file:   "fencedstore/s3compat/store.go",
-		text:   "if err := s.probe(ctx); err != nil {",
-		by:     "if err := error(nil); err != nil {",
-		caught: []catch{{s3Pkg, "TestOpenRefusesStoresThatCannotFence"}},
+		text:   "found, err := probe.Run(ctx, s.bucket, s.layout, s.opts.ReadOnly)",
+		by:     "found, err := probe.Findings{}, error(nil)",
+		caught: []catch{{s3ProbePkg, "TestOpenRefusesStoresThatCannotFence"}},
 	},
 	{
 		name:   "a claim removes older staging directories",

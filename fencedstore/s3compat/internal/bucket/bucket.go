@@ -1,0 +1,98 @@
+// Package bucket makes every S3 request of s3compat, and is the only place that knows about
+// retries. The SDK never repeats a request: a second copy of a conditional write would be refused
+// because of the first, which hides the success.
+//
+// A method either says that it sends one request, or retries as [Bucket.Retry] does.
+package bucket
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+)
+
+// API is the part of the SDK that a Bucket calls.
+type API interface {
+	PutObject(ctx context.Context, in *s3.PutObjectInput, opts ...func(*s3.Options)) (*s3.PutObjectOutput, error)
+	GetObject(ctx context.Context, in *s3.GetObjectInput, opts ...func(*s3.Options)) (*s3.GetObjectOutput, error)
+	HeadObject(ctx context.Context, in *s3.HeadObjectInput, opts ...func(*s3.Options)) (*s3.HeadObjectOutput, error)
+	DeleteObject(ctx context.Context, in *s3.DeleteObjectInput, opts ...func(*s3.Options)) (*s3.DeleteObjectOutput, error)
+	ListObjectsV2(ctx context.Context, in *s3.ListObjectsV2Input, opts ...func(*s3.Options)) (*s3.ListObjectsV2Output, error)
+	CreateMultipartUpload(ctx context.Context, in *s3.CreateMultipartUploadInput, opts ...func(*s3.Options)) (*s3.CreateMultipartUploadOutput, error)
+	UploadPart(ctx context.Context, in *s3.UploadPartInput, opts ...func(*s3.Options)) (*s3.UploadPartOutput, error)
+	CompleteMultipartUpload(ctx context.Context, in *s3.CompleteMultipartUploadInput, opts ...func(*s3.Options)) (*s3.CompleteMultipartUploadOutput, error)
+	AbortMultipartUpload(ctx context.Context, in *s3.AbortMultipartUploadInput, opts ...func(*s3.Options)) (*s3.AbortMultipartUploadOutput, error)
+	ListMultipartUploads(ctx context.Context, in *s3.ListMultipartUploadsInput, opts ...func(*s3.Options)) (*s3.ListMultipartUploadsOutput, error)
+}
+
+// Config has the options of s3compat that concern requests, with their defaults filled in.
+type Config struct {
+	Name                          string
+	AttemptTimeout, SettleTimeout time.Duration
+
+	ServerSideEncryption types.ServerSideEncryption
+	SSEKMSKeyID          string
+	BucketKeyEnabled     bool
+	ACL                  types.ObjectCannedACL
+}
+
+// Traits are the ways in which stores differ. The probe sets them before a Bucket is shared.
+type Traits struct {
+	// Unquoted says that If-Match needs an ETag without its quotes.
+	Unquoted bool
+}
+
+// Bucket is one bucket of one endpoint. It is safe for concurrent use.
+type Bucket struct {
+	Config
+	Traits Traits
+	Clock  *Clock
+
+	api     API
+	foreign atomic.Bool // an endpoint that is not AWS's own was called
+	reached atomic.Bool // the endpoint has answered
+	// toldETags says that an answer to CompleteMultipartUpload was once seen to have the
+	// object's real ETag.
+	toldETags atomic.Bool
+}
+
+// New returns a Bucket. It sends nothing.
+func New(api API, cfg Config) *Bucket {
+	return &Bucket{Config: cfg, Clock: newClock(), api: api}
+}
+
+// Foreign reports whether an endpoint that is not AWS's own was called.
+func (b *Bucket) Foreign() bool { return b.foreign.Load() }
+
+// MarkReached records that the endpoint exists. From then on, silence counts as an outage.
+func (b *Bucket) MarkReached() { b.reached.Store(true) }
+
+// IsDirectory reports whether the bucket's name has a suffix that AWS reserves for directory
+// buckets and their access points.
+func (b *Bucket) IsDirectory() bool {
+	return strings.HasSuffix(b.Name, "--x-s3") || strings.HasSuffix(b.Name, "--xa-s3")
+}
+
+// operation is a method of [API].
+type operation[In, Out any] func(context.Context, In, ...func(*s3.Options)) (Out, error)
+
+// send makes one request. Every call of the SDK goes through here.
+func send[In, Out any](ctx context.Context, b *Bucket, op operation[In, Out], in In, opts ...func(*s3.Options)) (Out, error) {
+	return op(ctx, in, append([]func(*s3.Options){b.tune, noRetries}, opts...)...)
+}
+
+func noRetries(o *s3.Options) { o.Retryer = aws.NopRetryer{} }
+
+// call is send with retries, for a request without a body.
+func call[In, Out any](ctx context.Context, b *Bucket, op operation[In, Out], in In) (out Out, err error) {
+	err = b.RetryWithTimeout(ctx, 0, func(ctx context.Context) (err error) {
+		out, err = send(ctx, b, op, in)
+		return err
+	})
+	return out, err
+}

@@ -1,0 +1,115 @@
+package bucket
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+)
+
+var errSamePage = errors.New("s3compat: the store lists the same page again and again")
+
+// Listed is an object of a listing.
+type Listed struct {
+	Key      string
+	Size     int64
+	Modified *time.Time // nil if the store does not tell
+}
+
+// ListObjects returns the objects whose keys begin with prefix.
+func (b *Bucket) ListObjects(ctx context.Context, prefix string) (objects []Listed, err error) {
+	err = b.list(ctx, &s3.ListObjectsV2Input{Bucket: &b.Name, Prefix: &prefix}, func(page *s3.ListObjectsV2Output) {
+		for _, o := range page.Contents {
+			objects = append(objects, Listed{aws.ToString(o.Key), aws.ToInt64(o.Size), o.LastModified})
+		}
+	})
+	return objects, err
+}
+
+// ListFolders returns the folders whose keys begin with prefix, each with a slash at its end.
+func (b *Bucket) ListFolders(ctx context.Context, prefix string) (folders []string, err error) {
+	err = b.list(ctx, &s3.ListObjectsV2Input{Bucket: &b.Name, Prefix: &prefix, Delimiter: aws.String("/")}, func(page *s3.ListObjectsV2Output) {
+		for _, p := range page.CommonPrefixes {
+			folders = append(folders, aws.ToString(p.Prefix))
+		}
+	})
+	return folders, err
+}
+
+func (b *Bucket) list(ctx context.Context, in *s3.ListObjectsV2Input, visit func(*s3.ListObjectsV2Output)) error {
+	for pages := s3.NewListObjectsV2Paginator(&lister{b: b}, in); pages.HasMorePages(); {
+		page, err := pages.NextPage(ctx)
+		if err != nil {
+			return err
+		}
+		visit(page)
+	}
+	return nil
+}
+
+// ListedUpload is a multipart upload that has not ended.
+type ListedUpload struct {
+	Upload
+	Initiated *time.Time // nil if the store does not tell
+}
+
+// ListUploads returns the multipart uploads whose keys begin with prefix.
+func (b *Bucket) ListUploads(ctx context.Context, prefix string) (uploads []ListedUpload, err error) {
+	in := &s3.ListMultipartUploadsInput{Bucket: &b.Name, Prefix: &prefix}
+	for pages := s3.NewListMultipartUploadsPaginator(&lister{b: b}, in); pages.HasMorePages(); {
+		page, err := pages.NextPage(ctx)
+		if IsAbsent(err) {
+			break // what some stores say when there are none
+		}
+		if err != nil {
+			return nil, err
+		}
+		for _, u := range page.Uploads {
+			uploads = append(uploads, ListedUpload{Upload{aws.ToString(u.Key), aws.ToString(u.UploadId)}, u.Initiated})
+		}
+	}
+	return uploads, nil
+}
+
+// lister is the client of one of the SDK's paginators. It retries, and ends a listing that goes
+// in circles.
+type lister struct {
+	b    *Bucket
+	seen map[[2]string]bool // markers
+}
+
+// ListObjectsV2 implements [s3.ListObjectsV2APIClient].
+func (l *lister) ListObjectsV2(ctx context.Context, in *s3.ListObjectsV2Input, _ ...func(*s3.Options)) (*s3.ListObjectsV2Output, error) {
+	page, err := call(ctx, l.b, l.b.api.ListObjectsV2, in)
+	if err != nil {
+		return nil, err
+	}
+	return page, l.checkMarker(page.IsTruncated, page.NextContinuationToken, nil)
+}
+
+// ListMultipartUploads implements [s3.ListMultipartUploadsAPIClient].
+func (l *lister) ListMultipartUploads(ctx context.Context, in *s3.ListMultipartUploadsInput, _ ...func(*s3.Options)) (*s3.ListMultipartUploadsOutput, error) {
+	page, err := call(ctx, l.b, l.b.api.ListMultipartUploads, in)
+	if err != nil {
+		return nil, err
+	}
+	return page, l.checkMarker(page.IsTruncated, page.NextKeyMarker, page.NextUploadIdMarker)
+}
+
+// checkMarker checks where a page says that the next one begins.
+func (l *lister) checkMarker(truncated *bool, key, id *string) error {
+	if !aws.ToBool(truncated) {
+		return nil
+	}
+	marker := [2]string{aws.ToString(key), aws.ToString(id)}
+	if l.seen[marker] {
+		return errSamePage
+	}
+	if l.seen == nil {
+		l.seen = map[[2]string]bool{}
+	}
+	l.seen[marker] = true
+	return nil
+}

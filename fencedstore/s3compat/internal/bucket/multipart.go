@@ -1,0 +1,92 @@
+package bucket
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+)
+
+// MaxParts is how many parts S3 allows.
+const MaxParts = 10_000
+
+// Upload names a multipart upload.
+type Upload struct{ Key, ID string }
+
+// CreateUpload begins a multipart upload.
+func (b *Bucket) CreateUpload(ctx context.Context, o Object) (Upload, error) {
+	in := b.newInput(o)
+	out, err := call(ctx, b, b.api.CreateMultipartUpload, &s3.CreateMultipartUploadInput{
+		Bucket: in.Bucket, Key: in.Key, ContentType: in.ContentType, Metadata: in.Metadata, ACL: in.ACL,
+		ServerSideEncryption: in.ServerSideEncryption, SSEKMSKeyId: in.SSEKMSKeyId, BucketKeyEnabled: in.BucketKeyEnabled,
+	})
+	if err != nil {
+		return Upload{}, err
+	}
+	return Upload{o.Key, aws.ToString(out.UploadId)}, nil
+}
+
+// PutPart sends the part with an index from 0 in one request, and returns its ETag. A copy that
+// arrives late with another ETag makes the upload fail, or finds it ended.
+func (b *Bucket) PutPart(ctx context.Context, u Upload, index int, body []byte) (string, error) {
+	out, err := send(ctx, b, b.api.UploadPart, &s3.UploadPartInput{
+		Bucket: &b.Name, Key: &u.Key, UploadId: &u.ID, PartNumber: partNumber(index),
+		Body: bytes.NewReader(body), ContentMD5: b.contentMD5(body),
+	})
+	if err != nil {
+		return "", err
+	}
+	return aws.ToString(out.ETag), nil
+}
+
+func partNumber(index int) *int32 {
+	return new(int32(index + 1)) //nolint:gosec // at most MaxParts
+}
+
+// CompleteUpload joins parts of size bytes in all, and returns the object's ETag.
+//
+// If the reply is lost, a retry hears that there is no such upload, so CompleteUpload looks at
+// the object itself. It also looks until a reply was once seen to have the ETag that readers
+// see, which some stores get wrong.
+func (b *Bucket) CompleteUpload(ctx context.Context, u Upload, partETags []string, size int64) (string, error) {
+	in := &s3.CompleteMultipartUploadInput{Bucket: &b.Name, Key: &u.Key, UploadId: &u.ID, MultipartUpload: new(types.CompletedMultipartUpload)}
+	for i, etag := range partETags {
+		in.MultipartUpload.Parts = append(in.MultipartUpload.Parts, types.CompletedPart{PartNumber: partNumber(i), ETag: optional(etag)})
+	}
+	told := ""
+	err := b.RetryWithTimeout(ctx, min(size, maxJoin), func(ctx context.Context) error {
+		out, err := send(ctx, b, b.api.CompleteMultipartUpload, in)
+		if err == nil {
+			told, _ = StrongETag(aws.ToString(out.ETag))
+		}
+		return err
+	})
+	if told != "" && b.toldETags.Load() {
+		return told, nil
+	}
+	head, headErr := b.Head(ctx, u.Key)
+	switch {
+	case headErr != nil:
+		return "", errors.Join(err, headErr)
+	case head.Size != size:
+		return "", errors.Join(register.Corrupt(fmt.Sprintf("%d bytes were uploaded, %d are there", size, head.Size)), err)
+	case told == head.ETag:
+		b.toldETags.Store(true)
+	}
+	return head.ETag, nil
+}
+
+// AbortUpload frees the parts of an upload, also of one that has ended.
+func (b *Bucket) AbortUpload(ctx context.Context, u Upload) error {
+	_, err := call(ctx, b, b.api.AbortMultipartUpload, &s3.AbortMultipartUploadInput{Bucket: &b.Name, Key: &u.Key, UploadId: &u.ID})
+	if IsAbsent(err) {
+		return nil
+	}
+	return err
+}

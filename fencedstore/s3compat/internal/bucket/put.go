@@ -1,0 +1,136 @@
+package bucket
+
+import (
+	"bytes"
+	"context"
+	"crypto/fips140"
+	"crypto/md5"
+	"encoding/base64"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
+)
+
+// Object describes an object that is written.
+type Object struct {
+	Key         string
+	ContentType string
+	Metadata    map[string]string
+}
+
+// Put writes an object with one request, and returns its ETag.
+func (b *Bucket) Put(ctx context.Context, o Object, body []byte) (string, error) {
+	out, err := send(ctx, b, b.api.PutObject, b.newPut(o, body))
+	if err != nil {
+		return "", err
+	}
+	return StrongETag(aws.ToString(out.ETag))
+}
+
+// PutIf writes an object with one request: over the version with etag, or where nothing is if
+// etag is empty. [Classify] tells what an error means.
+func (b *Bucket) PutIf(ctx context.Context, o Object, body []byte, etag string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, b.AttemptTimeout)
+	defer cancel()
+	in := b.newPut(o, body)
+	b.setCondition(in, etag)
+	request, sent := new(sending), time.Now()
+	out, err := send(ctx, b, b.api.PutObject, in, request.watch)
+	if err != nil {
+		return "", request.wrap(err)
+	}
+	b.Clock.observe(sent, out.ResultMetadata)
+	return StrongETag(aws.ToString(out.ETag))
+}
+
+// StreamIf is PutIf for a body that is sent as stream yields it. The body is not signed, since
+// a signature would have to read all of it first.
+func (b *Bucket) StreamIf(ctx context.Context, o Object, body []byte, stream io.Reader, etag string) error {
+	in := b.newPut(o, body)
+	in.Body, in.ContentLength = stream, new(int64(len(body)))
+	b.setCondition(in, etag)
+	_, err := send(ctx, b, b.api.PutObject, in, func(o *s3.Options) {
+		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
+		o.APIOptions = append(o.APIOptions, v4.SwapComputePayloadSHA256ForUnsignedPayloadMiddleware)
+	})
+	return err
+}
+
+// Delete removes an object, also one that is absent.
+func (b *Bucket) Delete(ctx context.Context, key string) error {
+	_, err := call(ctx, b, b.api.DeleteObject, &s3.DeleteObjectInput{Bucket: &b.Name, Key: &key})
+	if IsAbsent(err) {
+		return nil
+	}
+	return err
+}
+
+// newInput returns a PUT with the headers that the options ask for, and no body.
+func (b *Bucket) newInput(o Object) *s3.PutObjectInput {
+	return &s3.PutObjectInput{
+		Bucket: &b.Name, Key: &o.Key, ContentType: optional(o.ContentType), Metadata: o.Metadata, ACL: b.ACL,
+		ServerSideEncryption: b.ServerSideEncryption,
+		SSEKMSKeyId:          optional(b.SSEKMSKeyID),
+		BucketKeyEnabled:     optional(b.BucketKeyEnabled),
+	}
+}
+
+// newPut is newInput with a body and its digest.
+func (b *Bucket) newPut(o Object, body []byte) *s3.PutObjectInput {
+	in := b.newInput(o)
+	in.Body, in.ContentMD5 = bytes.NewReader(body), b.contentMD5(body)
+	return in
+}
+
+func (b *Bucket) setCondition(in *s3.PutObjectInput, etag string) {
+	if etag == "" {
+		in.IfNoneMatch = aws.String("*")
+	} else {
+		in.IfMatch = aws.String(b.quote(etag))
+	}
+}
+
+// optional is nil for the zero value, so that the SDK sends no header.
+func optional[T comparable](v T) *T {
+	var zero T
+	if v == zero {
+		return nil
+	}
+	return &v
+}
+
+// contentMD5 returns the digest by which a store refuses a damaged body. Every store knows it,
+// except AWS's directory buckets; those get a CRC32 from the SDK.
+func (b *Bucket) contentMD5(body []byte) *string {
+	if b.IsDirectory() {
+		return nil
+	}
+	var sum [md5.Size]byte
+	fips140.WithoutEnforcement(func() { sum = md5.Sum(body) }) // not used for security
+	return aws.String(base64.StdEncoding.EncodeToString(sum[:]))
+}
+
+// StrongETag returns an ETag without its quotes, and refuses one that cannot be compared: weak
+// or absent.
+func StrongETag(etag string) (string, error) {
+	bare := strings.Trim(etag, `"`)
+	if bare == "" || strings.HasPrefix(bare, "W/") {
+		return "", fmt.Errorf("%w: an object has no strong ETag", s3err.ErrConditionsUnsupported)
+	}
+	return bare, nil
+}
+
+// quote writes an ETag the way the store wants it back.
+func (b *Bucket) quote(etag string) string {
+	if b.Traits.Unquoted {
+		return etag
+	}
+	return `"` + etag + `"`
+}

@@ -1,0 +1,136 @@
+package bucket
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
+)
+
+const (
+	// MaxTries bounds the tries of a request, unless they fail in an outage. The pauses in
+	// between add up to about a second.
+	MaxTries = 8
+	// minRate is how fast data has to move, in bytes a second. A request that is
+	// slower is taken for one whose connection is dead.
+	minRate = 64 << 10
+	// maxJoin is for how many bytes a store is given time to join the parts of an upload.
+	// AWS speaks of minutes.
+	maxJoin = 600 * minRate
+)
+
+// Retry calls try until it succeeds or fails for good. It waits out an outage until ctx ends
+// or SettleTimeout has passed.
+func (b *Bucket) Retry(ctx context.Context, try func() error) error {
+	var err error
+	end := time.Now().Add(b.SettleTimeout)
+	for i := 0; i < MaxTries || b.outage(err) && time.Now().Before(end); i++ {
+		if over := Pause(ctx, i); over != nil {
+			if inconsistent(err) {
+				return over // too few reads have confirmed it
+			}
+			return errors.Join(over, err)
+		}
+		if err = try(); !Retryable(err) {
+			break
+		}
+	}
+	return err
+}
+
+// Retryable reports whether a request which failed with err may succeed a moment later.
+func Retryable(err error) bool {
+	switch {
+	case inconsistent(err):
+		return true
+	case errors.Is(err, s3err.ErrVersion), errors.Is(err, s3err.ErrConditionsUnsupported):
+		return false
+	}
+	c := Classify(err)
+	return c == Again || c == Ambiguous
+}
+
+// inconsistent reports whether a read was answered with something torn or outdated.
+func inconsistent(err error) bool {
+	return errors.Is(err, register.ErrCorrupt) || errors.Is(err, s3err.ErrRegisterGone)
+}
+
+// outage reports whether a repeatable error says that the store is down or overloaded. An
+// endpoint that has never answered is more likely misspelt.
+func (b *Bucket) outage(err error) bool {
+	status, code := Status(err)
+	switch {
+	case inconsistent(err), unsent(err) && !dialing(err):
+		return false
+	case status == 0:
+		return b.reached.Load()
+	}
+	return overloaded(status, code)
+}
+
+// timeFor is how long one request with size bytes of data may take. It does not
+// look at how the data moves: what a transport has read of a body may still wait in
+// its buffers, which hold megabytes.
+func (b *Bucket) timeFor(size int64) time.Duration {
+	return b.AttemptTimeout + time.Duration(size/minRate)*time.Second
+}
+
+// RetryWithTimeout is Retry for a request with size bytes of data. Each try has a time limit; in the
+// SDK it would last as long as its connection.
+func (b *Bucket) RetryWithTimeout(ctx context.Context, size int64, try func(ctx context.Context) error) error {
+	return b.Retry(ctx, func() error {
+		within, cancel := context.WithTimeout(ctx, b.timeFor(size))
+		defer cancel()
+		return try(within)
+	})
+}
+
+// Pauses before a repetition are random, up to a bound that doubles.
+const (
+	firstPause = 4 * time.Millisecond
+	longPause  = 500 * time.Millisecond
+)
+
+// Pause waits before attempt i; the first comes at once, and none after ctx.
+func Pause(ctx context.Context, i int) error {
+	if i > 0 {
+		bound := min(firstPause<<min(i, 10), longPause)
+		timer := time.NewTimer(bound/2 + rand.N(bound/2))
+		defer timer.Stop()
+		select {
+		case <-timer.C:
+		case <-ctx.Done():
+		}
+	}
+	if err := Ended(ctx); err != nil {
+		return guard.WithCause(ctx, err)
+	}
+	return nil
+}
+
+// Ended is the error of a context whose time is over, also when its timer has not fired
+// yet.
+func Ended(ctx context.Context) error {
+	if deadline, ok := ctx.Deadline(); ok && ctx.Err() == nil && !time.Now().Before(deadline) {
+		return context.DeadlineExceeded
+	}
+	return ctx.Err()
+}
+
+// How long the clean-up after a failure may take: in all, and after the caller's context
+// has ended.
+const (
+	CleanUpWithin = 10 * time.Second
+	CleanUpAfter  = time.Second
+)
+
+// CleanUpContext returns the context of such a clean-up, which outlives ctx a little.
+func CleanUpContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	longer, cancel := context.WithTimeout(context.WithoutCancel(ctx), CleanUpWithin)
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(CleanUpAfter, cancel) })
+	return longer, func() { stop(); cancel() }
+}

@@ -1,0 +1,56 @@
+package bucket
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+)
+
+var defaults = Config{Name: "b", AttemptTimeout: 10 * time.Second, SettleTimeout: 30 * time.Second}
+
+// An upload that is slow and alive is not given up after the time of a small one.
+func TestMoreDataHasMoreTime(t *testing.T) {
+	t.Parallel()
+	b := New(nil, defaults)
+	ends := func(size int64) (end time.Time) {
+		err := b.RetryWithTimeout(t.Context(), size, func(ctx context.Context) error {
+			end, _ = ctx.Deadline()
+			return nil
+		})
+		if err != nil || end.IsZero() {
+			t.Errorf("%d bytes: no deadline, %v", size, err)
+		}
+		return end
+	}
+	large := ends(100 * minRate)
+	if small := ends(0); !large.After(small) {
+		t.Errorf("the large one ends at %v, the small one, begun later, at %v", large, small)
+	}
+}
+
+// ending is an API that notes how long it may take to end an upload.
+type ending struct {
+	API
+	within time.Duration
+}
+
+func (e *ending) CompleteMultipartUpload(ctx context.Context, _ *s3.CompleteMultipartUploadInput, _ ...func(*s3.Options)) (*s3.CompleteMultipartUploadOutput, error) {
+	end, _ := ctx.Deadline()
+	e.within = time.Until(end)
+	return nil, context.Canceled
+}
+
+// The request that ends it is small, whatever was uploaded.
+func TestEndOfALargeUploadIsNotWaitedForForHours(t *testing.T) {
+	t.Parallel()
+	api := &ending{API: s3.New(s3.Options{})}
+	b := New(api, defaults)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+	defer cancel()
+	_, _ = b.CompleteUpload(ctx, Upload{}, nil, 1<<40)
+	if api.within <= 0 || api.within > 11*time.Minute {
+		t.Errorf("one try may take %v", api.within)
+	}
+}

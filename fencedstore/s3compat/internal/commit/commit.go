@@ -1,0 +1,138 @@
+package commit
+
+import (
+	"context"
+	"errors"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
+)
+
+// Change is one step of a write. It may be applied several times, each time to another draft.
+type Change func(ctx context.Context, d *register.Draft) error
+
+// known is the register if f was its newest claim when last seen, and the store's time is known.
+func (r *Registers) known(sess *session, f fencedstore.Fence) (State, bool) {
+	st := r.sessions.last(sess)
+	return st, CheckWrite(f, st.Register) == nil && !r.bucket.Clock.Stepped()
+}
+
+// current returns the register for a change by f, as remembered or read now. The caller
+// must have the session's turn.
+func (r *Registers) current(ctx context.Context, sess *session, f fencedstore.Fence) (st State, remembered bool, err error) {
+	if st, ok := r.known(sess, f); ok {
+		return st, true, nil
+	}
+	st, err = r.refresh(ctx, sess, f)
+	return st, false, err
+}
+
+// refresh reads the register, and returns it if f may change it. The caller must have the
+// session's turn.
+func (r *Registers) refresh(ctx context.Context, sess *session, f fencedstore.Fence) (State, error) {
+	st, err := r.Read(ctx, f.Resource)
+	if err != nil {
+		return State{}, err
+	}
+	r.sessions.keep(sess, st)
+	return st, CheckWrite(f, st.Register)
+}
+
+// Peek is only a look, before work that a commit will check. It waits for the turn only if it
+// has to read.
+func (r *Registers) Peek(ctx context.Context, f fencedstore.Fence) (State, error) {
+	sess := r.sessions.enter(f.Resource)
+	defer r.sessions.leave(sess)
+	if st, ok := r.known(sess, f); ok {
+		return st, nil
+	}
+	if _, err := r.sessions.begin(ctx, f.Resource); err != nil {
+		return State{}, err
+	}
+	defer r.sessions.end(sess)
+	st, _, err := r.current(ctx, sess, f)
+	return st, err
+}
+
+// committer makes one version of the register from writes with the same fence. When another
+// writer of that tenure came first, it applies them to that one's version.
+type committer struct {
+	r      *Registers
+	sess   *session // whose turn it has
+	op     string
+	f      fencedstore.Fence
+	writes []*write // those that have not failed by themselves
+
+	base       State
+	remembered bool // base was not read for this commit, and may be outdated
+}
+
+// run returns the result of the writes that remain.
+func (c *committer) run(ctx context.Context) (err error) {
+	c.base, c.remembered, err = c.r.current(ctx, c.sess, c.f)
+	var missing missingObjects
+	for i := 0; err == nil && i < MaxLosses; i++ {
+		err = c.attempt(ctx)
+		switch {
+		case err == nil:
+			return nil
+		case errors.Is(err, errLost):
+			err = CheckWrite(c.f, c.base.Register)
+		case errors.Is(err, errOutdated), missing.mayBeReplaced(err):
+			c.base, err = c.r.refresh(ctx, c.sess, c.f)
+		}
+		c.remembered = false
+	}
+	return givenUp(ctx, err)
+}
+
+// attempt tries to commit over base. The session remembers the register unless it is not known
+// what has become of it.
+func (c *committer) attempt(ctx context.Context) error {
+	defer c.sess.streak.committed()
+	if c.r.claimWaits(ctx, c.sess, c.f) {
+		return c.r.giveWay(ctx, c.f)
+	}
+	draft, err := c.draft(ctx)
+	if err != nil || len(c.writes) == 0 {
+		return err
+	}
+	st, err := c.r.swap(ctx, c.op, c.f, c.base, draft)
+	switch {
+	case err == nil, errors.Is(err, errLost):
+		c.base = st
+		c.r.sessions.keep(c.sess, st)
+	case errors.Is(err, fencedstore.ErrUnknownOutcome):
+		c.r.sessions.keep(c.sess, State{})
+	}
+	return err
+}
+
+// errOutdated says that the register has to be read again before a commit.
+var errOutdated = errors.New("s3compat: the remembered register may be outdated")
+
+// draft applies the writes to base. A write that fails gets its error and is left out.
+func (c *committer) draft(ctx context.Context) (*register.Draft, error) {
+	d := c.r.newDraft(c.base, c.f)
+	for i := 0; i < len(c.writes); i++ {
+		err := c.writes[i].apply(ctx, d)
+		if err == nil {
+			continue
+		}
+		if s3err.IsMissing(err) {
+			return nil, err
+		}
+		if c.remembered && errors.Is(err, fencedstore.ErrNotFound) {
+			return nil, errOutdated // another Store with this fence may have put it
+		}
+		c.writes[i].err = err
+		c.writes = append(c.writes[:i:i], c.writes[i+1:]...)
+		d, i = c.r.newDraft(c.base, c.f), -1
+	}
+	return d, nil
+}
+
+func (r *Registers) newDraft(base State, f fencedstore.Fence) *register.Draft {
+	return register.NewDraft(base.Register, f, r.cfg.Now(), pageLoader{r, f.Resource})
+}

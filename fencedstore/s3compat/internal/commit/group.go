@@ -1,0 +1,122 @@
+package commit
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/group"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+)
+
+// maxGroup bounds the writes that share one commit.
+const maxGroup = 1024
+
+// write is the changes of one call, which take effect together or not at all.
+type write struct {
+	ctx     context.Context //nolint:containedctx // the caller's; its group has another
+	op      string
+	f       fencedstore.Fence
+	changes []Change
+	err     error
+}
+
+func (w *write) apply(ctx context.Context, d *register.Draft) error {
+	if err := bucket.Ended(w.ctx); err != nil {
+		return guard.WithCause(w.ctx, err)
+	}
+	for _, c := range w.changes {
+		if err := c(ctx, d); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// groupResult is what writes share besides their own errors.
+type groupResult struct {
+	err      error // the group did not get its turn
+	panicked any   // in the client; each caller raises it
+}
+
+// newQueue returns the queue in which writes to a resource gather while a commit is in flight.
+func (r *Registers) newQueue(resource string) *group.Queue[*write, groupResult] {
+	return &group.Queue[*write, groupResult]{
+		MaxSize: maxGroup, MaxDelay: time.Minute,
+		Send: func(ctx context.Context, seal func() []*write) (result groupResult) {
+			defer func() { result.panicked = recover() }()
+			return groupResult{err: r.commitGroup(ctx, resource, seal)}
+		},
+	}
+}
+
+// Commit applies changes in one version of the register, which concurrent calls may share.
+func (r *Registers) Commit(ctx context.Context, op string, f fencedstore.Fence, changes []Change) error {
+	sess := r.sessions.enter(f.Resource)
+	defer r.sessions.leave(sess)
+	w := &write{ctx: ctx, op: op, f: f, changes: changes}
+	if done, ok := sess.queue.TryAlone(); ok {
+		defer done()
+		if err := r.commitGroup(ctx, f.Resource, func() []*write { return []*write{w} }); err != nil {
+			return err
+		}
+		return w.err
+	}
+	result, sealed, err := sess.queue.Do(ctx, w)
+	switch {
+	case err != nil && sealed: // the group goes on without this caller
+		return &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: guard.WithCause(ctx, err)}
+	case err != nil:
+		return guard.WithCause(ctx, err)
+	case result.panicked != nil:
+		panic(result.panicked)
+	case result.err != nil:
+		return result.err
+	}
+	return w.err
+}
+
+// Queued is how many writes wait for the next commit of a resource.
+func (r *Registers) Queued(resource string) int {
+	sess := r.sessions.enter(resource)
+	defer r.sessions.leave(sess)
+	return sess.queue.Waiting()
+}
+
+// commitGroup waits for the turn, and commits the writes that have gathered by then, fence by fence.
+func (r *Registers) commitGroup(ctx context.Context, resource string, seal func() []*write) error {
+	sess, err := r.sessions.begin(ctx, resource)
+	if err != nil {
+		return err
+	}
+	defer r.sessions.end(sess)
+	for writes := seal(); len(writes) > 0; {
+		f := writes[0].f
+		r.commitAll(ctx, sess, slices.DeleteFunc(slices.Clone(writes), func(w *write) bool { return w.f != f }))
+		writes = slices.DeleteFunc(writes, func(w *write) bool { return w.f == f })
+	}
+	return nil
+}
+
+// commitAll commits writes with one fence, and sets their errors.
+func (r *Registers) commitAll(ctx context.Context, sess *session, writes []*write) {
+	c := &committer{r: r, sess: sess, op: writes[0].op, f: writes[0].f, writes: writes}
+	if len(writes) > 1 {
+		c.op = "commit"
+	}
+	err := c.run(ctx)
+	for _, w := range writes {
+		switch {
+		case err == nil, w.err != nil && !errors.Is(w.err, fencedstore.ErrNotFound):
+		case len(writes) > 1 && errors.Is(err, register.ErrTooLarge): // some may fit
+			w.err = nil
+			r.commitAll(ctx, sess, []*write{w})
+		default: // also for a key that was missed: a write of the group may have deleted it
+			w.err = err
+		}
+	}
+}

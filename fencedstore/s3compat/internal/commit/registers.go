@@ -1,0 +1,39 @@
+// Package commit reads and replaces registers: claims, group commits, and writes whose replies
+// were lost. docs/s3-layout.md describes the protocol.
+package commit
+
+import (
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/lru"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/object"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+)
+
+// Config has the options of s3compat that concern registers, with their defaults filled in.
+type Config struct {
+	Layout     register.Layout
+	MaxVersion int
+	CacheSize  int64
+	// Now tells the time of the store.
+	Now func() time.Time
+	// VersionError makes the public error for a register of a later format.
+	VersionError func(version int) error
+}
+
+// Registers are the registers of all resources below a prefix. They are safe for concurrent use.
+type Registers struct {
+	cfg      Config
+	bucket   *bucket.Bucket
+	objects  *object.Store
+	pages    *lru.Cache[register.Ref, *register.Page]
+	sessions *sessions
+}
+
+// New returns the Registers in b. Their pages are stored through objects.
+func New(b *bucket.Bucket, objects *object.Store, cfg Config) *Registers {
+	r := &Registers{cfg: cfg, bucket: b, objects: objects, pages: lru.New[register.Ref, *register.Page](cfg.CacheSize)}
+	r.sessions = newSessions(r.newQueue)
+	return r
+}

@@ -1,0 +1,178 @@
+package commit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
+)
+
+// errLost says that a conditional write certainly had no effect, because
+// another one came first.
+var errLost = errors.New("s3compat: another write came first")
+
+// attempt is one version of a register on its way to the store.
+type attempt struct {
+	op   string
+	key  string
+	f    fencedstore.Fence
+	base State
+	next *register.Register
+	body []byte
+
+	// open says that an earlier sending of it may have taken effect or may
+	// still do so.
+	open bool
+	err  error // the last one
+}
+
+// swap replaces base by next and does not return before it knows whether that
+// happened, except with an [fencedstore.ErrUnknownOutcome]. It returns the
+// register as it is afterwards; with errLost that is what came first. After any
+// other error nothing has happened.
+//
+// A request whose reply was lost may be executed later, but only while the register has
+// the ETag that the request names. No ETag comes back, since every version has a random
+// ID in its bytes. So the same request is sent again until some write, this or another,
+// has changed the ETag: then no copy of it can succeed any more, and the IDs in the bytes
+// tell whether one did.
+func (r *Registers) swap(ctx context.Context, op string, f fencedstore.Fence, base State, next *register.Draft) (State, error) {
+	c, err := next.Finish(ctx, r.cfg.MaxVersion)
+	if err != nil {
+		return base, err
+	}
+	st := base
+	if err = r.storePages(ctx, f, c.Pages); err == nil {
+		st, err = r.settle(ctx, &attempt{op: op, key: r.cfg.Layout.Key(f.Resource), f: f, base: base, next: c.Register, body: c.Body})
+	}
+	var unused []string
+	for _, p := range c.Pages {
+		switch {
+		case err == nil:
+			r.pages.Add(p.Ref, p.Page, p.Ref.Size)
+		case !errors.Is(err, fencedstore.ErrUnknownOutcome):
+			unused = append(unused, p.Ref.Data)
+		}
+	}
+	r.objects.Discard(ctx, f.Resource, unused)
+	return st, err
+}
+
+// settle sends an attempt until its outcome is known or its time is over.
+func (r *Registers) settle(ctx context.Context, a *attempt) (State, error) {
+	// It does not end a write: to cut one short would make its outcome unknown.
+	within, cancel := context.WithTimeout(ctx, r.bucket.SettleTimeout)
+	defer cancel()
+	for i := 0; ; i++ {
+		if err := bucket.Pause(within, i); err != nil {
+			return State{}, a.gaveUp(ctx, err)
+		}
+		st, final, err := r.try(ctx, within, a)
+		if final {
+			return st, err
+		}
+	}
+}
+
+// try sends the attempt once, and may then read until within ends. It says whether the
+// outcome is final.
+func (r *Registers) try(ctx, within context.Context, a *attempt) (afterwards State, final bool, err error) {
+	etag, got := r.send(ctx, a)
+	switch got {
+	case bucket.Done:
+		return State{Register: a.next, etag: etag}, true, nil
+	case bucket.Lost:
+		look, cancel := r.looking(ctx, within)
+		defer cancel()
+		return r.lookUp(look, a)
+	case bucket.Refused:
+		return State{}, true, a.refused(bucket.AsUnsupported(a.err))
+	case bucket.Ambiguous:
+		a.open = true
+	case bucket.Again:
+	}
+	return State{}, false, nil
+}
+
+// looking lasts as long as within, and long enough for one read: the refusal of a write
+// may arrive when within has ended.
+func (r *Registers) looking(ctx, within context.Context) (context.Context, context.CancelFunc) {
+	until, _ := within.Deadline()
+	return context.WithTimeout(ctx, max(time.Until(until), r.bucket.AttemptTimeout))
+}
+
+func (r *Registers) send(ctx context.Context, a *attempt) (etag string, got bucket.Outcome) {
+	o := bucket.Object{Key: a.key, ContentType: "application/octet-stream", Metadata: register.Metadata(a.next.Fence)}
+	o.Metadata[register.MetaWrite] = a.next.Write
+	etag, err := r.bucket.PutIf(ctx, o, a.body, a.base.etag)
+	a.note(err)
+	return etag, bucket.Classify(err)
+}
+
+func (a *attempt) note(err error) {
+	if err != nil {
+		a.err = err
+	}
+}
+
+// lookUp finds out what became of an attempt whose condition did not hold: an earlier
+// copy of the same attempt may have changed the register.
+func (r *Registers) lookUp(ctx context.Context, a *attempt) (st State, final bool, err error) {
+	wasOpen := a.open
+	a.open = true // a proxy below us may have sent the request twice
+	st, err = r.Read(ctx, a.f.Resource)
+	a.note(err)
+	switch {
+	case errors.Is(err, s3err.ErrRegisterGone), err == nil && st.Register == nil && a.base.Register != nil:
+		a.open = wasOpen
+		return State{}, true, a.refused(gone(err))
+	case errors.Is(err, s3err.ErrVersion), errors.Is(err, register.ErrCorrupt):
+		return State{}, true, a.refused(err)
+	case err != nil, st.Register == nil, st.etag == a.base.etag:
+		return State{}, false, nil //nolint:nilerr // the attempt keeps it; the next one finds out
+	case st.Seq() == a.base.Seq(): // the same version under a new ETag, as after re-encryption
+		return st, true, errLost
+	}
+	write, ok := st.Register.WriteAt(a.base.Seq() + 1)
+	switch {
+	case !ok && !wasOpen:
+		// The only copy met another ETag, so it did not apply. Without this rule, a holder that
+		// slept through 64 commits would hear "unknown" where the truth is "stale". It would be
+		// wrong only if a proxy ran one PUT twice with 64 commits of others in between.
+		return st, true, errLost
+	case !ok:
+		return State{}, true, a.refused(errors.New("s3compat: more writes came since than the register remembers"))
+	case write == a.next.Write:
+		return st, true, nil
+	}
+	return st, true, errLost
+}
+
+func gone(err error) error {
+	if err == nil {
+		return fmt.Errorf("%w: it does not exist any more", s3err.ErrRegisterGone)
+	}
+	return err
+}
+
+// refused is the error of an attempt that will not be sent again.
+func (a *attempt) refused(err error) error {
+	if !a.open {
+		return err
+	}
+	return &fencedstore.UnknownOutcomeError{Op: a.op, Fence: a.f, Err: err}
+}
+
+// gaveUp is the error of an attempt whose time is over.
+func (a *attempt) gaveUp(ctx context.Context, err error) error {
+	if a.err != nil {
+		err = fmt.Errorf("%w, after %w", err, a.err)
+	}
+	return a.refused(guard.WithCause(ctx, err))
+}

@@ -1,0 +1,25 @@
+package object
+
+import (
+	"context"
+
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/parallel"
+)
+
+// Discard deletes data that certainly never becomes visible, and the parts of uploads that
+// failed. What it cannot delete is left to GC.
+func (s *Store) Discard(ctx context.Context, resource string, names []string, broken ...bucket.Upload) {
+	if len(names) == 0 {
+		return
+	}
+	ctx, cancel := bucket.CleanUpContext(ctx)
+	defer cancel()
+	for _, u := range broken {
+		_ = s.bucket.AbortUpload(ctx, u)
+	}
+	_ = parallel.Each(ctx, len(names), MaxParallel, func(i int) error {
+		_ = s.bucket.Delete(ctx, s.layout.Folder(resource)+names[i])
+		return nil
+	})
+}

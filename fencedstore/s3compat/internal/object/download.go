@@ -1,0 +1,83 @@
+package object
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+)
+
+const (
+	// maxVerifySize is the size of the largest value that is read whole for the sake of a range.
+	maxVerifySize = 64 << 20
+	// maxVerified bounds how many such values a Store remembers.
+	maxVerified = 4096
+)
+
+// version names the bytes of an object.
+type version struct{ key, etag string }
+
+// Open opens n bytes of the value of en, from offset on. They must lie within the value.
+func (s *Store) Open(ctx context.Context, resource string, en *register.Entry, offset, n int64) (io.ReadCloser, error) {
+	switch {
+	case en.Inline():
+		return io.NopCloser(bytes.NewReader(bytes.Clone(en.Value[offset : offset+n]))), nil
+	case n == 0:
+		return io.NopCloser(strings.NewReader("")), nil
+	}
+	body, err := s.openData(ctx, s.layout.Folder(resource)+en.Data, en, offset, n)
+	return body, bucket.AsMissing(en.Data, err)
+}
+
+func (s *Store) openData(ctx context.Context, key string, en *register.Entry, offset, n int64) (io.ReadCloser, error) {
+	byteRange := ""
+	if n < en.Size {
+		byteRange = fmt.Sprintf("bytes=%d-%d", offset, offset+n-1)
+	}
+	d, err := s.bucket.Open(ctx, key, byteRange)
+	if err != nil {
+		return nil, err
+	}
+	sum := ""
+	switch fence := d.Metadata[register.MetaFence]; {
+	case fence != "" && fence != fmt.Sprint(register.DataFence(en.Data)):
+		err = register.Corrupt("the data is not what was written")
+	case byteRange == "":
+		sum = en.SHA256
+	case d.ContentRange != fmt.Sprintf("bytes %d-%d/%d", offset, offset+n-1, en.Size):
+		err = register.Corrupt(fmt.Sprintf("another range of the data came back: %q", d.ContentRange))
+	default:
+		err = s.checkETag(ctx, version{key, d.ETag}, en)
+	}
+	if err != nil {
+		return nil, errors.Join(err, d.Body.Close())
+	}
+	return newVerifier(d.Body, n, sum), nil
+}
+
+// checkETag accepts the ETag that came with a range. It differs from the entry's if the bucket
+// was copied or re-encrypted, or if the object was overwritten. The checksum of the whole value
+// tells which, once.
+func (s *Store) checkETag(ctx context.Context, got version, en *register.Entry) error {
+	if got.etag == en.ETag || en.SHA256 == "" || en.Size > maxVerifySize {
+		return nil
+	}
+	if _, ok := s.verified.Get(got); ok {
+		return nil
+	}
+	whole, err := s.openData(ctx, got.key, en, 0, en.Size)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = whole.Close() }()
+	if _, err := io.Copy(io.Discard, whole); err != nil {
+		return err
+	}
+	s.verified.Add(got, struct{}{}, 1)
+	return nil
+}

@@ -1,0 +1,161 @@
+package probe
+
+import (
+	"bytes"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
+)
+
+func (p *prober) writeSteps() []step {
+	return []step{
+		{"a write with If-Match to an absent key is refused", p.matchAbsent},
+		{"a write with If-None-Match: * creates", p.create},
+		{"a second one is refused", p.createAgain},
+		{"a write with If-Match and another ETag is refused", p.matchWrong},
+		{"a write with If-Match and the current ETag is accepted", p.matchRight},
+		{"a write with If-Match and the previous ETag is refused", p.matchStale},
+		{"of two writers that create a key at once, one does", p.createRace},
+		{"of two writes with If-Match at once, one is accepted", p.matchRace},
+		{"a write that is half-sent while another one is accepted is refused", p.halfSent},
+	}
+}
+
+func fresh() []byte { return []byte("fenced probe " + rand.Text() + "\n") }
+
+// wrote records an accepted write and reads it back.
+func (p *prober) wrote(body []byte, etag string) (string, error) {
+	p.stored, p.etag = body, etag
+	return "ETag " + etag, p.intact()
+}
+
+// intact wants the object to be what was written last.
+func (p *prober) intact() error {
+	got, info, err := p.get()
+	switch {
+	case p.stored == nil && bucket.IsAbsent(err):
+		return nil
+	case p.stored == nil && bucket.IsDenied(err):
+		return fmt.Errorf("%w: %s", err, hintRead)
+	case bucket.IsAbsent(err):
+		return fmt.Errorf("%w: an object is not there", s3err.ErrStaleReads)
+	case err != nil:
+		return err
+	}
+	p.found.Versioned = p.found.Versioned || info.Versioned
+	etag, err := bucket.StrongETag(info.ETag)
+	switch {
+	case err != nil:
+		return err
+	case p.stored == nil:
+		return fmt.Errorf("%w: it refused, and wrote", s3err.ErrConditionsIgnored)
+	case !bytes.Equal(got, p.stored):
+		return fmt.Errorf("%w: other bytes came back than were written", s3err.ErrStaleReads)
+	case etag != p.etag:
+		return fmt.Errorf("%w: ETag %s came back, %s was written", s3err.ErrStaleReads, etag, p.etag)
+	case info.Metadata[register.MetaFence] != "1":
+		return fmt.Errorf("%w: metadata did not come back", s3err.ErrStaleReads)
+	}
+	return nil
+}
+
+// wantRefused sends a write that must be refused and leave no trace.
+func (p *prober) wantRefused(etag string) (string, error) {
+	_, err := p.put(etag, fresh())
+	status, code := bucket.Status(err)
+	detail := strings.TrimSpace(fmt.Sprint(status, " ", code))
+	switch {
+	case err == nil:
+		return "", fmt.Errorf("%w: it was accepted", s3err.ErrConditionsIgnored)
+	case bucket.Classify(err) == bucket.Lost:
+		return detail, p.intact()
+	}
+	return "", p.unclear(err)
+}
+
+// readable wants the endpoint, the bucket and the credentials to be valid. A reader without
+// s3:ListBucket is denied a key that does not exist, and can still read those that do.
+func (p *prober) readable() (string, error) {
+	_, _, err := p.get()
+	if bucket.IsAbsent(err) || bucket.IsDenied(err) {
+		return "a key that does not exist: " + heard(err), nil
+	}
+	return "", err
+}
+
+func (p *prober) matchAbsent() (string, error) {
+	return p.wantRefused(strings.Repeat("0123456789abcdef", 2))
+}
+
+func (p *prober) create() (string, error) {
+	body := fresh()
+	etag, err := p.put("", body)
+	if bucket.Classify(err) == bucket.Lost {
+		return "", fmt.Errorf("%w: a new key was refused: %w", s3err.ErrConditionsUnsupported, err)
+	}
+	if err != nil {
+		return "", p.unclear(err)
+	}
+	return p.wrote(body, etag)
+}
+
+func (p *prober) createAgain() (string, error) { return p.wantRefused("") }
+
+func (p *prober) matchWrong() (string, error) { return p.matchAbsent() }
+
+// matchRight also learns how the store wants an ETag to be written.
+func (p *prober) matchRight() (string, error) {
+	body := fresh()
+	etag, err := p.put(p.etag, body)
+	if bucket.Classify(err) == bucket.Lost {
+		p.bucket.Traits.Unquoted = true
+		etag, err = p.put(p.etag, body)
+	}
+	if bucket.Classify(err) == bucket.Lost {
+		return "", fmt.Errorf("%w: If-Match never matches: %w", s3err.ErrConditionsUnsupported, err)
+	}
+	if err != nil {
+		return "", p.unclear(err)
+	}
+	before := p.etag
+	detail, err := p.wrote(body, etag)
+	if err != nil || etag == before {
+		return "", errors.Join(err, changed(etag, before))
+	}
+	return detail, p.equalBytes()
+}
+
+func changed(etag, before string) error {
+	if etag == before {
+		return fmt.Errorf("%w: other bytes have the same ETag", s3err.ErrConditionsUnsupported)
+	}
+	return nil
+}
+
+// equalBytes finds out whether equal bytes have equal ETags.
+func (p *prober) equalBytes() error {
+	again, err := p.put(p.etag, p.stored)
+	if err != nil {
+		return p.unclear(err)
+	}
+	p.found.UniqueETag = again != p.etag
+	p.etag = again
+	return nil
+}
+
+func (p *prober) matchStale() (string, error) {
+	previous, body := p.etag, fresh()
+	etag, err := p.put(previous, body)
+	if err != nil {
+		return "", p.unclear(err)
+	}
+	if _, err := p.wrote(body, etag); err != nil {
+		return "", err
+	}
+	return p.wantRefused(previous)
+}

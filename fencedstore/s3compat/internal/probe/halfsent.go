@@ -1,0 +1,144 @@
+package probe
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
+)
+
+const (
+	// slowSize is more than what is buffered on the way to the store's front end.
+	slowSize = 256 << 10
+	// minHold is the least time for which a half-sent write stays so while another one waits for
+	// its answer. A store that locks the key, as MinIO does, answers only afterwards.
+	minHold = 500 * time.Millisecond
+)
+
+// halfSent begins a write, has another one replace the version that it names,
+// and sends the rest: a store that compares when a write begins would accept it.
+func (p *prober) halfSent() (detail string, err error) {
+	for range raceRounds {
+		var r overtaking
+		if r, err = p.overtake(); err == nil {
+			detail, err = p.judge(r)
+		}
+		if err != nil || !bucket.Retryable(r.slowErr) { // else its answer says nothing about conditions
+			break
+		}
+	}
+	return detail, cmp.Or(err, guard.ContextErr(p.ctx))
+}
+
+// overtaking is what became of a half-sent write, and of the fast one that went by it.
+type overtaking struct {
+	slowErr  error
+	fastErr  error
+	fastBody []byte // nil if the slow write was answered before it was half-sent
+	fastETag string
+	conflict error // the fast write's first 409
+}
+
+func (p *prober) overtake() (r overtaking, err error) {
+	ctx, cancel := context.WithTimeout(p.ctx, 2*p.bucket.AttemptTimeout)
+	defer cancel()
+	slow := newSlowBody(ctx)
+	answered := make(chan error, 1)
+	go func() { answered <- p.putSlow(ctx, slow) }()
+	select {
+	case <-slow.half:
+	case r.slowErr = <-answered:
+		return r, nil
+	}
+	began := time.Now()
+	if err := p.sibling(".absent").intact(); err != nil { // a round trip, for the first half to arrive
+		return r, err
+	}
+	hold := min(max(minHold, 4*time.Since(began)), p.bucket.AttemptTimeout/2)
+	r.fastBody = fresh()
+	r.fastETag, r.fastErr = p.write(scratchWrite{etag: p.etag, body: r.fastBody, onSend: func() func(error) {
+		timer := time.AfterFunc(hold, slow.release)
+		return func(err error) {
+			timer.Stop()
+			if bucket.IsConflict(err) && r.conflict == nil {
+				r.conflict = err
+				slow.release()
+			}
+		}
+	}})
+	slow.release()
+	r.slowErr = <-answered
+	return r, nil
+}
+
+func (p *prober) judge(r overtaking) (string, error) {
+	switch {
+	case r.fastBody == nil:
+		return "not tried, the store does not take such a write: " + heard(r.slowErr), nil
+	case r.fastErr == nil && r.slowErr == nil:
+		return "", fmt.Errorf("%w: a write that began before another one and ended after it was accepted", s3err.ErrConditionsIgnored)
+	case r.fastErr == nil:
+		_, err := p.wrote(r.fastBody, r.fastETag)
+		return "it heard " + heard(r.slowErr), err
+	case bucket.Classify(r.fastErr) != bucket.Lost:
+		return "", p.unclear(r.fastErr)
+	}
+	detail := "others wait for a write that is half-sent: " + heard(cmp.Or(r.conflict, r.fastErr))
+	_, info, err := p.get() // the slow write has won, whether or not it heard so
+	if err == nil {
+		p.etag, err = bucket.StrongETag(info.ETag)
+	}
+	return detail, err
+}
+
+func (p *prober) putSlow(ctx context.Context, body *slowBody) error {
+	p.requests.Add(1)
+	return p.bucket.StreamIf(ctx, p.object(), body.content, body, p.etag)
+}
+
+// slowBody is a body whose second half comes when it is released.
+type slowBody struct {
+	*bytes.Reader
+
+	content []byte
+	half    chan struct{} // closed when the first half was read
+	halfway sync.Once
+	rest    chan struct{} // closed by release
+	release func()
+	ctx     context.Context //nolint:containedctx // lives as long as the request
+}
+
+func newSlowBody(ctx context.Context) *slowBody {
+	content := make([]byte, slowSize)
+	copy(content, fresh())
+	b := &slowBody{Reader: bytes.NewReader(content), content: content, half: make(chan struct{}), rest: make(chan struct{}), ctx: ctx}
+	b.release = sync.OnceFunc(func() { close(b.rest) })
+	return b
+}
+
+// Read implements [io.Reader].
+func (b *slowBody) Read(buf []byte) (int, error) {
+	left := b.Len() - slowSize/2
+	if left > 0 {
+		return b.Reader.Read(buf[:min(len(buf), left)])
+	}
+	b.halfway.Do(func() { close(b.half) })
+	select {
+	case <-b.rest:
+		return b.Reader.Read(buf)
+	case <-b.ctx.Done():
+		return 0, b.ctx.Err()
+	}
+}
+
+// WriteTo hides the one of [bytes.Reader], which would not wait.
+func (b *slowBody) WriteTo(w io.Writer) (int64, error) {
+	return io.Copy(w, struct{ io.Reader }{b})
+}

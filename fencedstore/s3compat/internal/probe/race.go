@@ -1,0 +1,73 @@
+package probe
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
+)
+
+// raceRounds is how often the probe lets two writers race. It catches a store that never
+// decides between them, but only by luck one that sometimes fails to.
+const raceRounds = 3
+
+// createRace has two writers create one key at once, several times.
+func (p *prober) createRace() (detail string, err error) {
+	for i := range raceRounds {
+		q := p.sibling(fmt.Sprint("-", i))
+		detail, err = q.duel("")
+		q.remove()
+		if err != nil {
+			return "", err
+		}
+	}
+	return detail, nil
+}
+
+// matchRace has two writers replace one version at once, several times.
+func (p *prober) matchRace() (detail string, err error) {
+	for range raceRounds {
+		if detail, err = p.duel(p.etag); err != nil {
+			return "", err
+		}
+	}
+	return detail, nil
+}
+
+// duel sends two writes under one condition, of which one has to win. What the
+// loser hears does not matter: some stores answer 500.
+func (p *prober) duel(etag string) (string, error) {
+	bodies := [2][]byte{fresh(), fresh()}
+	var etags [2]string
+	var errs [2]error
+	var wg sync.WaitGroup
+	for i := range bodies {
+		wg.Go(func() { etags[i], errs[i] = p.write(scratchWrite{etag: etag, body: bodies[i], rival: bodies[1-i]}) })
+	}
+	wg.Wait()
+	switch {
+	case errs[0] == nil && errs[1] == nil:
+		return "", fmt.Errorf("%w: both of two writes at once were accepted", s3err.ErrConditionsIgnored)
+	case errs[0] != nil && errs[1] != nil:
+		return "", fmt.Errorf("neither of two writes at once was accepted: %w", p.unclear(errors.Join(errs[:]...)))
+	}
+	winner := 0
+	if errs[0] != nil {
+		winner = 1
+	}
+	_, err := p.wrote(bodies[winner], etags[winner])
+	return fmt.Sprintf("%d rounds, the loser heard %s", raceRounds, heard(errs[1-winner])), err
+}
+
+// heard is an answer in a few words.
+func heard(err error) string {
+	if err == nil {
+		return "200"
+	}
+	if status, code := bucket.Status(err); status != 0 {
+		return fmt.Sprint(status, " ", code)
+	}
+	return "no answer"
+}

@@ -1,0 +1,116 @@
+package probe
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
+)
+
+// scratchWrite is a conditional write of the probe's scratch object.
+type scratchWrite struct {
+	etag string // empty means where nothing is
+	body []byte
+	// rival is the body of a write that races this one. Once it is stored, this one has lost.
+	rival []byte
+	// onSend, if not nil, is called before each request, and its result with the answer.
+	onSend func() (onAnswer func(error))
+}
+
+func (p *prober) put(etag string, body []byte) (string, error) {
+	return p.write(scratchWrite{etag: etag, body: body})
+}
+
+// write sends w until its outcome is known, and returns the new ETag.
+func (p *prober) write(w scratchWrite) (etag string, err error) {
+	open := false // an earlier request may have taken effect
+	failed := p.bucket.Retry(p.ctx, func() error {
+		etag, err = p.send(w)
+		got := bucket.Classify(err)
+		open = open || got == bucket.Ambiguous
+		if !open || got == bucket.Done || got != bucket.Lost && w.rival == nil {
+			return err
+		}
+		stored, info, lookErr := p.get()
+		switch {
+		case lookErr != nil && !bucket.IsAbsent(lookErr):
+			return lookErr
+		case bytes.Equal(stored, w.body):
+			etag, err = bucket.StrongETag(info.ETag)
+		case w.rival != nil && bytes.Equal(stored, w.rival):
+			return nil
+		}
+		return err
+	})
+	if failed != nil {
+		return "", failed
+	}
+	return etag, err
+}
+
+func (p *prober) send(w scratchWrite) (etag string, err error) {
+	if w.onSend != nil {
+		onAnswer := w.onSend()
+		defer func() { onAnswer(err) }()
+	}
+	p.requests.Add(1)
+	return p.bucket.PutIf(p.ctx, p.object(), w.body, w.etag)
+}
+
+func (p *prober) object() bucket.Object {
+	return bucket.Object{Key: p.key, Metadata: register.Metadata(1)}
+}
+
+// get reads the scratch object.
+func (p *prober) get() (body []byte, info bucket.Info, err error) {
+	err = p.bucket.RetryWithTimeout(p.ctx, 0, func(ctx context.Context) (err error) {
+		p.requests.Add(1)
+		body, info, err = p.bucket.Get(ctx, p.key, slowSize)
+		return err
+	})
+	return body, info, err
+}
+
+// What to check when the probe is denied.
+const (
+	hintRead  = "is the right s3:ListBucket or s3:GetObject missing? Without the first, AWS denies reading a key that does not exist"
+	hintWrite = "set Options.ReadOnly for credentials that cannot write, or ServerSideEncryption or ACL if the bucket's policy demands them"
+)
+
+// unclear explains an answer to a conditional write that is neither yes nor no. Stores use the
+// same codes for a condition and for other headers that they refuse, so it tries a plain write.
+func (p *prober) unclear(err error) error {
+	status, code := bucket.Status(err)
+	aboutHeaders := status == http.StatusNotImplemented || status == http.StatusBadRequest && badHeader[code]
+	if !aboutHeaders && !bucket.IsDenied(err) {
+		return err
+	}
+	plain := p.sibling(".plain")
+	plainErr := p.bucket.RetryWithTimeout(p.ctx, 0, func(ctx context.Context) error {
+		_, err := p.bucket.Put(ctx, plain.object(), fresh())
+		return err
+	})
+	if plainErr == nil || bucket.Classify(plainErr) == bucket.Ambiguous {
+		plain.remove()
+	}
+	switch {
+	case bucket.IsDenied(plainErr):
+		return fmt.Errorf("%w: %s", err, hintWrite)
+	case plainErr != nil:
+		return err
+	case aboutHeaders:
+		return errors.Join(s3err.ErrConditionsUnsupported, err)
+	}
+	return fmt.Errorf("%w: %s", err, hintRead) // If-Match needs the right to read
+}
+
+// badHeader are the codes of a 400 that may be about a condition.
+var badHeader = map[string]bool{
+	"BadRequest": true, "InvalidArgument": true, "InvalidRequest": true,
+	"NotImplemented": true, "UnsupportedArgument": true, "UnsupportedHeader": true,
+}

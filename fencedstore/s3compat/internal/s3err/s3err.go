@@ -1,0 +1,39 @@
+// Package s3err has the errors that the layers of s3compat share. Package s3compat documents
+// and exports the sentinels.
+package s3err
+
+import (
+	"errors"
+
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+)
+
+// The classes of error.
+var (
+	ErrConditionsIgnored     = errors.New("s3compat: the store ignores the conditions of writes")
+	ErrConditionsUnsupported = errors.New("s3compat: the store does not support conditional writes")
+	ErrStaleReads            = errors.New("s3compat: the store does not show what was written")
+	ErrRegisterGone          = errors.New("s3compat: the register is missing, or older than before")
+	ErrVersion               = errors.New("s3compat: the register's format is newer")
+	ErrContended             = errors.New("s3compat: other writers came first too often")
+)
+
+// MissingError says that data or a page does not exist. It is a [register.ErrCorrupt], unless a
+// later version of the register no longer refers to the object.
+type MissingError struct {
+	Name string // below the resource's folder
+	Err  error
+}
+
+func (e *MissingError) Error() string {
+	return "s3compat: corrupt: " + e.Name + " is missing: " + e.Err.Error()
+}
+
+// Unwrap returns the class and the store's answer.
+func (e *MissingError) Unwrap() []error { return []error{register.ErrCorrupt, e.Err} }
+
+// IsMissing reports whether err is a *[MissingError].
+func IsMissing(err error) bool {
+	_, ok := errors.AsType[*MissingError](err)
+	return ok
+}
