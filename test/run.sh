@@ -165,6 +165,27 @@ suite_debian13() {
 	FENCED_TEST_PGBOUNCER=$dir/bin/pgbouncer go_test test -run Wrappers/Pooler ./drivers
 }
 
+# tests_that_call FUNCTION DIR prints a pattern of the tests that call a function, directly or
+# through helpers in their own package.
+tests_that_call() {
+	awk -v start="$1" '
+		/^func / { name = $0; sub(/^func (\([^)]*\) )?/, "", name); sub(/[[(].*/, "", name) }
+		name != "" && !/^[ \t]*\/\// { body[name] = body[name] " " $0 }
+		/^}/ { name = "" }
+		function visit(callee, caller) {
+			if (seen[callee]++) return
+			if (callee ~ /^Test/) print "^" callee "$"
+			for (caller in body) if (body[caller] ~ "[^A-Za-z0-9_]" callee "[(]") visit(caller)
+		}
+		END { visit(start) }' "$2"/*_test.go | paste -sd '|'
+}
+
+# The tests of s3compat that use a real server, on Ceph RGW.
+suite_ceph() {
+	FENCED_TEST_MODE=url go_test . -exec "'$PWD/internal/testenv/ceph.sh'" \
+		-run "$(tests_that_call testenv.NewS3 fencedstore/s3compat)" ./fencedstore/s3compat
+}
+
 # Random seeds for the wrappers, and for the fault suite on the newest go-redis and on the oldest.
 suite_seeds() {
 	FENCED_TEST_SEED=$RANDOM go_test . -run /RandomSequences ./fencedstore/postgres/internal/dialect
