@@ -166,7 +166,7 @@ suite_debian13() {
 }
 
 # tests_that_call FUNCTION DIR prints a pattern of the tests that call a function, directly or
-# through helpers in their own package.
+# through helpers below DIR.
 tests_that_call() {
 	awk -v start="$1" '
 		/^func / { name = $0; sub(/^func (\([^)]*\) )?/, "", name); sub(/[[(].*/, "", name) }
@@ -177,13 +177,13 @@ tests_that_call() {
 			if (callee ~ /^Test/) print "^" callee "$"
 			for (caller in body) if (body[caller] ~ "[^A-Za-z0-9_]" callee "[(]") visit(caller)
 		}
-		END { visit(start) }' "$2"/*_test.go | paste -sd '|'
+		END { visit(start) }' $(find "$2" -name '*.go') | paste -sd '|'
 }
 
 # The tests of s3compat that use a real server, on Ceph RGW.
 suite_ceph() {
-	FENCED_TEST_MODE=url go_test . -exec "'$PWD/internal/testenv/ceph.sh'" \
-		-run "$(tests_that_call testenv.NewS3 fencedstore/s3compat)" ./fencedstore/s3compat
+	FENCED_TEST_MODE=url go_test . -exec "'$PWD/internal/testenv/ceph.sh'" -p 1 \
+		-run "$(tests_that_call testenv.NewS3 fencedstore/s3compat)" ./fencedstore/s3compat{,/internal/{bucket,commit,object,probe}}
 }
 
 # Random seeds for the wrappers, and for the fault suite on the newest go-redis and on the oldest.

@@ -21,7 +21,7 @@ var errBatchDone = errors.New("s3compat: the batch has ended")
 type Batch struct {
 	s       *Store
 	room    int64 // for inline values
-	changes []commit.Change
+	write   commit.Write
 	staging *object.Staging
 	err     error // a misuse or a failed upload: the batch cannot be committed
 	done    bool
@@ -67,7 +67,7 @@ func (s *Store) update(ctx context.Context, op string, f fencedstore.Fence, fn f
 		return s.wrapFenced(op, f, err)
 	}
 	discard = false // if a hook of the client panics, the commit may have taken effect
-	err = s.registers.Commit(ctx, op, f, b.changes)
+	err = s.registers.Commit(ctx, op, f, b.write)
 	discard = err != nil && !errors.Is(err, fencedstore.ErrUnknownOutcome)
 	return fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, err))
 }
@@ -104,12 +104,12 @@ func (b *Batch) Put(ctx context.Context, key string, body io.Reader, opts *PutOp
 	if err := b.usable(key); err != nil {
 		return err
 	}
-	en, err := b.stage(ctx, body, opts)
+	en, err := b.stage(ctx, key, body, opts)
 	if err != nil {
 		b.err = err
 		return err
 	}
-	b.changes = append(b.changes, func(_ context.Context, d *register.Draft) error {
+	b.write.Changes = append(b.write.Changes, func(_ context.Context, d *register.Draft) error {
 		d.Put(key, en)
 		return nil
 	})
@@ -121,19 +121,20 @@ func (b *Batch) Delete(key string) error {
 	if err := b.usable(key); err != nil {
 		return err
 	}
-	b.changes = append(b.changes, func(_ context.Context, d *register.Draft) error {
+	b.write.Changes = append(b.write.Changes, func(_ context.Context, d *register.Draft) error {
 		d.Delete(key)
 		return nil
 	})
 	return nil
 }
 
-// Clear removes every key, those that the batch has put before included.
+// Clear removes every key, those that the batch has put before included. It also works if pages
+// of the resource are lost.
 func (b *Batch) Clear() error {
 	if err := b.usable(); err != nil {
 		return err
 	}
-	b.changes = append(b.changes, func(ctx context.Context, d *register.Draft) error { return d.Clear(ctx) })
+	b.write.Changes = append(b.write.Changes, func(ctx context.Context, d *register.Draft) error { return d.Clear(ctx) })
 	return nil
 }
 
@@ -144,7 +145,7 @@ func (b *Batch) Copy(from, to string) error {
 	if err := b.usable(from, to); err != nil {
 		return err
 	}
-	b.changes = append(b.changes, func(ctx context.Context, d *register.Draft) error {
+	b.write.Changes = append(b.write.Changes, func(ctx context.Context, d *register.Draft) error {
 		source, err := d.Get(ctx, from)
 		if source == nil {
 			return cmp.Or(err, fencedstore.ErrNotFound)

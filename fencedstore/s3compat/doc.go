@@ -39,11 +39,12 @@
 // replaces is garbage until a GC.
 //
 // A store that loses a register, or brings an older one back, loses the fence with
-// it. A [Store] that has seen a newer register returns [ErrRegisterGone]. A new
-// process cannot detect it, and a Store that has seen 65,536 other registers since
-// may have forgotten this one. A store whose conditional writes are atomic only
-// most of the time, or only on one of its front ends, passes the probe: run
-// package storetest against it.
+// it. A [Store] that has seen a newer register returns [ErrRegisterGone]. The claim
+// of a new process cannot detect it, and a Store that has seen 65,536 other registers since
+// may have forgotten this one. [Store.GC] then refuses to remove the values that the register
+// has forgotten, and [Store.Repair] finds them. A store whose conditional writes are atomic only
+// most of the time, or only on one of its front ends, passes the probe: run package
+// storetest against it.
 //
 // A ranged read is checked by position and size. Only values that are inline, or read from end
 // to end, are compared with their checksum; so is, once, a value of up to 64 MiB whose ETag has
@@ -66,9 +67,10 @@
 // # Stores
 //
 // The probe finds out for each endpoint and bucket what is supported; nothing is
-// decided by the vendor's name. Versioned buckets work; expire old versions of
-// registers by a lifecycle rule, and never the current one. On a store with
-// eventual reads across regions, ask for strong ones in the client's options.
+// decided by the vendor's name. Versioned buckets work, but not on Ceph 16; expire old
+// versions of registers by a lifecycle rule, and never the current one.
+// On a store with eventual reads across regions, ask for strong ones in the
+// client's options.
 //
 // # Concurrency
 //

@@ -21,9 +21,11 @@ var (
 	ErrStaleReads = s3err.ErrStaleReads
 	// ErrRegisterGone says that a register is gone, or older than it was: the
 	// store lost data, or somebody deleted it. This Store does not make it
-	// anew, since that would let every older holder in.
+	// anew, since that would let every older holder in. From [Store.GC] it says that the
+	// register has forgotten values: see [Store.Repair].
 	ErrRegisterGone = s3err.ErrRegisterGone
-	// ErrCorrupt says that what was read is not what was written.
+	// ErrCorrupt says that what was read is not what was written. If objects are lost, see
+	// [Store.Repair].
 	ErrCorrupt = register.ErrCorrupt
 	// ErrVersion says that a register was written by a later release in a
 	// format that this one cannot read. Facts: *VersionError.

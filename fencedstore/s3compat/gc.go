@@ -3,6 +3,7 @@ package s3compat
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"sync"
 	"time"
@@ -39,6 +40,10 @@ type Collected struct {
 // Under Options.MaxVersion 2 a register lists only 256 objects that lost their last key. If more
 // do so, a later tenure collects the rest, once the list has not overflowed for Grace.
 //
+// GC removes nothing if it cannot tell what is in use. It returns an [ErrCorrupt] if a page of keys
+// is lost, and an [ErrRegisterGone] if objects show that the register was deleted or replaced by an
+// older one. Then call [Store.Repair].
+//
 // Any holder may collect, at any time. When GC fails, the counts tell what it has
 // removed nevertheless, and the next one goes on.
 func (s *Store) GC(ctx context.Context, f fencedstore.Fence) (Collected, error) {
@@ -57,19 +62,18 @@ type collector struct {
 	f      fencedstore.Fence
 	folder string
 	limit  time.Time // what is younger stays
+	view   register.View
 	sweep  *register.Sweep
 	got    Collected
 }
 
 func (g *collector) run(ctx context.Context) error {
-	compact := false
-	err := g.s.view(ctx, g.f.Resource, func(st commit.State) (err error) {
+	err := g.s.registers.ViewNow(ctx, g.f.Resource, func(st commit.State) (err error) {
 		if err := commit.CheckWrite(g.f, st.Register); err != nil {
 			return err
 		}
-		v := g.s.registers.ViewOf(g.f.Resource, st)
-		g.limit, compact = g.s.now().Add(-g.s.opts.Grace), v.CanCompact()
-		g.sweep, err = v.NewSweep(ctx, g.limit)
+		g.view, g.limit = g.s.registers.ViewOf(g.f.Resource, st), g.s.now().Add(-g.s.opts.Grace)
+		g.sweep, err = g.view.NewSweep(ctx, g.limit)
 		return err
 	})
 	if err != nil {
@@ -77,16 +81,44 @@ func (g *collector) run(ctx context.Context) error {
 	}
 	listed, err := g.s.bucket.ListObjects(ctx, g.s.layout.DataFolder(g.f.Resource))
 	if err == nil {
+		if err := g.checkLineage(ctx, listed); err != nil {
+			return err
+		}
 		err = g.objects(ctx, listed)
 	}
-	if err == nil && (compact || g.sweep.HasExpired()) {
-		err = g.s.registers.Commit(ctx, "gc", g.f, []commit.Change{func(_ context.Context, d *register.Draft) error {
+	if err == nil && (g.view.CanCompact() || g.sweep.NeedsCommit()) {
+		err = g.commit(ctx, func(d *register.Draft) {
 			d.Forget(g.sweep)
 			d.Compact()
-			return nil
-		}})
+		})
 	}
 	return guard.WithCause(ctx, errors.Join(err, g.uploads(ctx)))
+}
+
+func (g *collector) commit(ctx context.Context, change func(*register.Draft)) error {
+	return g.s.registers.Commit(ctx, "gc", g.f, commit.Write{Changes: []commit.Change{func(_ context.Context, d *register.Draft) error {
+		change(d)
+		return nil
+	}}})
+}
+
+// checkLineage refuses to go on if the register has forgotten objects, and has it remember that.
+func (g *collector) checkLineage(ctx context.Context, listed []bucket.Listed) error {
+	names := make([]string, len(listed))
+	for i, o := range listed {
+		names[i] = strings.TrimPrefix(o.Key, g.folder)
+	}
+	forgotten := g.sweep.Forgotten(names)
+	if len(forgotten) == 0 {
+		return nil
+	}
+	newest := forgotten[len(forgotten)-1]
+	err := fmt.Errorf("%w: %d objects, such as %q, were written under versions that it does not know; nothing was removed; "+
+		"put the newest register back, or call Store.Repair", ErrRegisterGone, len(forgotten), newest)
+	if !g.view.Suspects(newest) {
+		err = errors.Join(err, g.commit(ctx, func(d *register.Draft) { d.Suspect(newest) }))
+	}
+	return err
 }
 
 // objects removes the garbage among some data objects.

@@ -38,9 +38,9 @@ type Object struct {
 	// instead of [io.EOF] if its length is wrong or, for a value read from the first byte
 	// to the last, its checksum. The last bytes are then withheld, so that [io.ReadFull]
 	// fails as well. Of a range, position and size are checked, not
-	// the bytes. If the connection is cut, the error is an [io.ErrUnexpectedEOF] or the
-	// transport's own, and the data may be intact. Reading lasts as long as the context of
-	// Get allows, even if the connection is silent.
+	// the bytes. A download that is cut, or silent for Options.AttemptTimeout, is resumed where
+	// it stopped. If that keeps failing, the error is an [io.ErrUnexpectedEOF] or the transport's
+	// own, and the data may be intact. Reading lasts as long as the context of Get allows.
 	Body io.ReadCloser
 }
 
@@ -68,7 +68,7 @@ func (s *Store) Get(ctx context.Context, resource, key string, opts *GetOptions)
 	}
 	var o *Object
 	where := s.layout.Key(resource)
-	err := s.find(ctx, resource, key, func(_ register.View, en *register.Entry) (err error) {
+	err := s.find(ctx, resource, key, func(en *register.Entry) (err error) {
 		where = s.layout.Folder(resource) + en.Data
 		o, err = s.open(ctx, resource, key, en, opts)
 		return err
@@ -77,20 +77,19 @@ func (s *Store) Get(ctx context.Context, resource, key string, opts *GetOptions)
 }
 
 // find is view for the entry of one key.
-func (s *Store) find(ctx context.Context, resource, key string, fn func(register.View, *register.Entry) error) error {
+func (s *Store) find(ctx context.Context, resource, key string, fn func(*register.Entry) error) error {
 	if err := validateKey(key); err != nil {
 		return err
 	}
 	return s.view(ctx, resource, func(st commit.State) error {
-		v := s.registers.ViewOf(resource, st)
-		en, err := v.Get(ctx, key)
+		en, err := s.registers.ViewOf(resource, st).Get(ctx, key)
 		switch {
 		case err != nil:
 			return err
 		case en == nil:
 			return fencedstore.ErrNotFound
 		}
-		return fn(v, en)
+		return fn(en)
 	})
 }
 
@@ -131,7 +130,7 @@ func infoOf(key string, en *register.Entry) Info {
 // takes as many requests as [Store.Get] does for a small value.
 func (s *Store) Head(ctx context.Context, resource, key string) (Info, error) {
 	var info Info
-	err := s.find(ctx, resource, key, func(_ register.View, en *register.Entry) error {
+	err := s.find(ctx, resource, key, func(en *register.Entry) error {
 		info = infoOf(key, en)
 		return nil
 	})

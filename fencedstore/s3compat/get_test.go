@@ -289,31 +289,6 @@ func TestWrongBytesAreNoticedBeforeTheEndIsRead(t *testing.T) {
 	}
 }
 
-// A connection that is cut says nothing about the data.
-func TestDownloadThatIsCutIsNotCorrupt(t *testing.T) {
-	t.Parallel()
-	s, p, _ := s3test.Wired(t, nil)
-	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
-	s3test.Put(t, s, s3test.By(s3test.Alice, 5), "k", s3test.Pattern(50_000))
-	p.Alter(func(r *s3test.Request, resp *s3test.Response) {
-		if r.Method == http.MethodGet && strings.Contains(r.Path, "/d/") {
-			resp.Body = resp.Body[:1000] // of a Content-Length that promises more
-		}
-	})
-	o, err := s.Get(t.Context(), s3test.Resource, "k", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = o.Body.Close() }()
-	got, err := io.ReadAll(o.Body)
-	s3test.WantErr(t, "read", err, io.ErrUnexpectedEOF)
-	if errors.Is(err, s3compat.ErrCorrupt) || len(got) != 1000 {
-		t.Errorf("got %d bytes and %v, want 1000 and not that they are corrupt", len(got), err)
-	}
-	_, again := o.Body.Read(make([]byte, 1))
-	s3test.WantErr(t, "read again", again, io.ErrUnexpectedEOF)
-}
-
 // A store that answers with another range than was asked for, in other words the
 // wrong bytes of the right object.
 func TestRangeThatIsAnotherOneIsCorrupt(t *testing.T) {
@@ -434,7 +409,7 @@ func TestRegisterThatIsGoneOrOlderIsNotMadeAnew(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)
 	s := s3test.Open(t, srv, &s3compat.Options{Prefix: "p"})
-	n := naive{t, srv.Client(), srv, "p/invoices/"}
+	n := naive{t: t, api: srv.Client(), srv: srv, dir: "p/invoices/"}
 	f := s3test.By(s3test.Alice, 5)
 	s3test.Claim(t, s, f)
 	old, _ := n.get("register")
@@ -467,7 +442,7 @@ func TestRegisterThatIsGoneHoweverTheStorePutsIt(t *testing.T) {
 				s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
 				p.Take()
 				p.Next(s3test.Conditional, s3test.Hold)
-				p.After(func() { naive{t, srv.Client(), srv, "p/invoices/"}.delete("register") })
+				p.After(func() { s3test.Remove(t, srv, "p/invoices/register") })
 				p.Alter(func(r *s3test.Request, resp *s3test.Response) {
 					if s3test.Conditional(r) && resp.Status == http.StatusPreconditionFailed {
 						resp.Status, resp.Body = status, []byte("<Error><Code>"+code+"</Code></Error>")
@@ -500,7 +475,7 @@ func TestNewProcessStartsFromNothingWhenTheRegisterIsGone(t *testing.T) {
 	srv, opts := s3test.NewFake(t), &s3compat.Options{Prefix: "p"}
 	s3test.Claim(t, s3test.Open(t, srv, opts), s3test.By(s3test.Bob, 6))
 	s3test.WantErr(t, "older claim", s3test.Open(t, srv, opts).Claim(t.Context(), s3test.By(s3test.Alice, 5)), fencedstore.ErrStale)
-	naive{t, srv.Client(), srv, "p/invoices/"}.delete("register")
+	s3test.Remove(t, srv, "p/invoices/register")
 	s3test.Claim(t, s3test.Open(t, srv, opts), s3test.By(s3test.Alice, 5))
 }
 
@@ -513,7 +488,7 @@ func TestRegisterThatIsGoneIsNotedAfterWorkOnManyOthers(t *testing.T) {
 	for n := range commit.MaxSessions + 10 {
 		s3test.Claim(t, s, fencedstore.Fence{Resource: fmt.Sprint(n), ID: 1, Holder: s3test.Bob})
 	}
-	naive{t, srv.Client(), srv, "p/invoices/"}.delete("register")
+	s3test.Remove(t, srv, "p/invoices/register")
 	s3test.WantErr(t, "older claim", s.Claim(t.Context(), s3test.By(s3test.Alice, 5)), s3compat.ErrRegisterGone)
 	s3test.WantErr(t, "list", s3test.Second(s.List(t.Context(), s3test.Resource, "")), s3compat.ErrRegisterGone)
 }

@@ -152,7 +152,7 @@ func TestBatchUploadsInParallelWithinABound(t *testing.T) {
 	var inFlight, arrived atomic.Int64
 	full := make(chan struct{})
 	srv := s3test.Front(t, s3test.NewFake(t), func(w http.ResponseWriter, r *http.Request, next http.Handler) {
-		if r.Method == http.MethodPut && strings.Contains(r.URL.Path, "/d/") {
+		if r.Method == http.MethodPut && strings.Contains(r.URL.Path, "/invoices/d/") {
 			if n := inFlight.Add(1); n > object.MaxParallel {
 				t.Errorf("%d uploads at once", n)
 			}

@@ -19,11 +19,13 @@ type naive struct {
 	api *s3.Client
 	srv s3test.Server
 	dir string
+	// unquoted says that If-Match needs an ETag without quotes.
+	unquoted bool
 }
 
 func newNaive(t *testing.T, srv s3test.Server) naive {
 	t.Helper()
-	return naive{t, srv.Client(), srv, s3test.FreshPrefix() + "/"}
+	return naive{t, srv.Client(), srv, s3test.FreshPrefix() + "/", s3test.Open(t, srv, nil).Report().Unquoted}
 }
 
 // againstNaive is bothServers for a test that begins with a simple design.
@@ -47,6 +49,9 @@ func (n naive) put(key, body, fence, etag string) (newETag string, accepted bool
 		in.IfNoneMatch = aws.String("*")
 	} else {
 		in.IfMatch = &etag
+		if n.unquoted {
+			in.IfMatch = aws.String(strings.Trim(etag, `"`))
+		}
 	}
 	out, err := n.api.PutObject(n.t.Context(), in)
 	if err != nil {

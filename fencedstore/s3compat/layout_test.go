@@ -35,7 +35,7 @@ func recipe(t *testing.T, resource, key string) string {
 // mirror copies what a server holds into files below a folder.
 func mirror(t *testing.T, srv s3test.Server, dir string) {
 	t.Helper()
-	n := naive{t, srv.Client(), srv, ""}
+	n := naive{t: t, api: srv.Client(), srv: srv, dir: ""}
 	for _, key := range s3test.Objects(t, srv, "") {
 		body, _ := n.get(key)
 		name := filepath.Join(dir, filepath.FromSlash(key))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"strings"
 	"testing"
 	"time"
@@ -60,4 +61,27 @@ func TestSamplesOfTheManual(t *testing.T) {
 	d, err := store.PresignGet(ctx, f.Resource, "total.csv", time.Minute, nil)
 	s3test.WantErr(t, "presign", err, nil)
 	fetch(t, d, []byte("100"))
+}
+
+func recoverValues(ctx context.Context, store *s3compat.Store, f fencedstore.Fence) error {
+	repaired, err := store.Repair(ctx, f)
+	if err != nil {
+		return err
+	}
+	slog.InfoContext(ctx, "repaired", "unreadable", repaired.Unreadable, "missing", repaired.Missing)
+	return store.Update(ctx, f, func(b *s3compat.Batch) error {
+		for _, found := range repaired.Found { // oldest first, so the newest value of a key stays
+			if found.Was == "" {
+				continue // it stays below lost+found/
+			}
+			_, err := store.Head(ctx, f.Resource, found.Was)
+			if errors.Is(err, fencedstore.ErrNotFound) { // else the key has a value, which stays
+				err = b.Copy(found.Key, found.Was)
+			}
+			if err = errors.Join(err, b.Delete(found.Key)); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 }

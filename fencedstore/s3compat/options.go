@@ -53,10 +53,9 @@ type Options struct {
 	// negative means none. When the inline values of a resource take 256 KiB, or its entries
 	// are in pages, further ones of more than 512 bytes become objects of their own.
 	InlineLimit int
-	// PartSize is the size of a part of a multipart upload, in bytes, and about
-	// what a Put needs of memory; an Update needs five times as much.
-	// S3 allows 10 000 parts, so it bounds the size
-	// of a value of unknown length. Zero means DefaultPartSize; the least is
+	// PartSize is the size of a part of a multipart upload, in bytes. A Put or an
+	// Update needs up to five times as much memory. S3 allows 10 000 parts, so it bounds
+	// the size of a value of unknown length. Zero means DefaultPartSize; the least is
 	// MinPartSize.
 	PartSize int
 	// AttemptTimeout bounds one request, after which it is sent again. A request with

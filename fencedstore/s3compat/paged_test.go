@@ -159,7 +159,7 @@ func TestMissingPageIsCorrupt(t *testing.T) {
 	s3test.Fill(t, s, s3test.By(s3test.Alice, 5))
 	s3test.Claim(t, s, s3test.By(s3test.Bob, 6))
 	pages := s3test.Objects(t, srv, "p/invoices/d/")
-	naive{t, srv.Client(), srv, ""}.delete(pages[0])
+	s3test.Remove(t, srv, pages[0])
 	s3test.WantErr(t, "list", s3test.Second(s.List(t.Context(), s3test.Resource, "")), s3compat.ErrCorrupt)
 	s3test.WantErr(t, "gc", s3test.Second(s.GC(t.Context(), s3test.By(s3test.Bob, 6))), s3compat.ErrCorrupt)
 	if left := s3test.Objects(t, srv, "p/invoices/d/"); len(left) != len(pages)-1 {
@@ -253,7 +253,7 @@ func TestDeletedSmallValueLeavesTheBucket(t *testing.T) {
 	collect(t, s, f)
 	collect(t, s, f)
 	for _, key := range s3test.Objects(t, srv, "") {
-		if body, _ := (naive{t, srv.Client(), srv, ""}).get(key); strings.Contains(body, "personal") {
+		if body, _ := (naive{t: t, api: srv.Client(), srv: srv, dir: ""}).get(key); strings.Contains(body, "personal") {
 			t.Errorf("%s still holds the value", key)
 		}
 	}

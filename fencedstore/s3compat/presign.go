@@ -125,29 +125,32 @@ func (s *Store) CommitUpload(ctx context.Context, f fencedstore.Fence, key, name
 		if register.DataFence(name) != f.ID {
 			return pkg.Invalid("name", "is not an upload of this fence")
 		}
-		b.changes = append(b.changes, func(ctx context.Context, d *register.Draft) error {
-			return s.adopt(ctx, f, d, key, name, opts)
+		// The upload is looked at for each version that is tried: the one before may have dropped
+		// it and let GC remove it.
+		var head bucket.Info
+		var headErr error
+		b.write.Prepare = func(ctx context.Context) { head, headErr = s.headUpload(ctx, f, name) }
+		b.write.Changes = append(b.write.Changes, func(ctx context.Context, d *register.Draft) error {
+			if headErr != nil {
+				return headErr
+			}
+			if doomed, err := d.Doomed(ctx, name, head.Modified); err != nil || doomed {
+				return cmp.Or(err, fencedstore.ErrNotFound)
+			}
+			d.Put(key, &register.Entry{
+				Size: head.Size, SHA256: strings.ToLower(opts.SHA256), Type: opts.ContentType,
+				Metadata: maps.Clone(opts.Metadata), Data: name, ETag: head.ETag,
+			})
+			return nil
 		})
 		return nil
 	})
 }
 
-// adopt sets key to an upload. It checks the upload for each version that is tried: the
-// one before may have dropped it and let GC remove it.
-func (s *Store) adopt(ctx context.Context, f fencedstore.Fence, d *register.Draft, key, name string, opts *UploadOptions) error {
+func (s *Store) headUpload(ctx context.Context, f fencedstore.Fence, name string) (bucket.Info, error) {
 	head, err := s.bucket.Head(ctx, s.layout.Folder(f.Resource)+name)
 	if bucket.IsAbsentHead(err) {
-		return fencedstore.ErrNotFound
+		return head, fencedstore.ErrNotFound
 	}
-	if err != nil {
-		return guard.WithCause(ctx, err)
-	}
-	if doomed, err := d.Doomed(ctx, name, head.Modified); err != nil || doomed {
-		return cmp.Or(err, fencedstore.ErrNotFound)
-	}
-	d.Put(key, &register.Entry{
-		Size: head.Size, SHA256: strings.ToLower(opts.SHA256), Type: opts.ContentType,
-		Metadata: maps.Clone(opts.Metadata), Data: name, ETag: head.ETag,
-	})
-	return nil
+	return head, guard.WithCause(ctx, err)
 }

@@ -33,8 +33,8 @@ type DownloadOptions struct {
 // the key is put anew or deleted, the URL shows the old value until GC removes it, for at least
 // Options.Grace.
 //
-// A value that is inline has no object, so PresignGet first uploads a copy, which GC removes
-// under a later fence. With Options.ReadOnly that is an [ErrReadOnly]: give the writers a
+// A value that is inline has no object, so PresignGet first uploads a copy, which lasts as long
+// as the value. With Options.ReadOnly that is an [ErrReadOnly]: give the writers a
 // negative Options.InlineLimit.
 func (s *Store) PresignGet(ctx context.Context, resource, key string, expires time.Duration, opts *DownloadOptions) (Download, error) {
 	opts = cmp.Or(opts, new(DownloadOptions))
@@ -51,8 +51,8 @@ func (s *Store) PresignGet(ctx context.Context, resource, key string, expires ti
 	}
 	disposition := cmp.Or(opts.ContentDisposition, mime.FormatMediaType("attachment", map[string]string{"filename": path.Base(key)}))
 	var d Download
-	err := s.find(ctx, resource, key, func(v register.View, en *register.Entry) error {
-		o, err := s.objectOf(ctx, fencedstore.Fence{Resource: resource, ID: v.Fence()}, en)
+	err := s.find(ctx, resource, key, func(en *register.Entry) error {
+		o, err := s.objectOf(ctx, resource, en)
 		if err != nil {
 			return err
 		}
@@ -65,14 +65,15 @@ func (s *Store) PresignGet(ctx context.Context, resource, key string, expires ti
 	return d, fail(err)
 }
 
-// objectOf returns an object that holds the value of en. newest is the resource's newest claim.
-func (s *Store) objectOf(ctx context.Context, newest fencedstore.Fence, en *register.Entry) (bucket.Object, error) {
+// objectOf returns an object that holds the value of en.
+func (s *Store) objectOf(ctx context.Context, resource string, en *register.Entry) (bucket.Object, error) {
+	writer := fencedstore.Fence{Resource: resource, ID: en.Fence}
 	switch {
 	case !en.Inline():
-		return s.objects.Describe(newest, en.Data, en.Type), nil
+		return s.objects.Describe(writer, en.Data, en.Type), nil
 	case s.opts.ReadOnly:
 		return bucket.Object{}, fmt.Errorf("%w, and the value is inline: it has no object to sign", ErrReadOnly)
 	}
-	o := s.objects.Describe(newest, register.CopyName(newest.ID, en), en.Type)
+	o := s.objects.Describe(writer, register.CopyName(en), en.Type)
 	return o, s.objects.Put(ctx, o, en.Value)
 }

@@ -76,3 +76,30 @@ func TestPresignedDownloadsThatAreRefused(t *testing.T) {
 	header := &s3compat.DownloadOptions{ContentDisposition: "inline\r\nSet-Cookie: a"}
 	s3test.WantErr(t, "header", s3test.Second(s.PresignGet(t.Context(), s3test.Resource, "object", time.Minute, header)), fencedstore.ErrInvalidArgument)
 }
+
+func TestLinkToASmallValueLastsLikeOneToALargeValue(t *testing.T) {
+	t.Parallel()
+	for _, size := range []int{100, 20_000} {
+		srv, passed := s3test.NewFake(t), time.Duration(0)
+		s := s3test.Open(t, srv, &s3compat.Options{Prefix: "p", Presigner: s3.NewPresignClient(srv.Client())})
+		s3compat.SetNow(s, func() time.Time { return time.Now().Add(passed) })
+		s3test.Put(t, s, claimAs(t, s, 5), "k", s3test.Pattern(size))
+		var links []s3compat.Download
+		for id := range int64(3) {
+			d, err := s.PresignGet(t.Context(), s3test.Resource, "k", 24*time.Hour, nil)
+			s3test.WantErr(t, "presign", err, nil)
+			links, passed = append(links, d), passed+2*time.Hour
+			collect(t, s, claimAs(t, s, 6+id))
+			fetch(t, links[0], s3test.Pattern(size))
+		}
+		f := claimAs(t, s, 9)
+		s3test.Put(t, s, f, "k", []byte("replaced"))
+		for range 2 {
+			collected(t, s, f, s3compat.Collected{Waiting: 1})
+			fetch(t, links[2], s3test.Pattern(size))
+		}
+		passed += 2 * time.Hour
+		s3test.Put(t, s, f, "other", []byte("the resource is never idle"))
+		collected(t, s, f, s3compat.Collected{Objects: 1, Bytes: int64(size)})
+	}
+}

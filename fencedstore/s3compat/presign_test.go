@@ -4,8 +4,11 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"net/http"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -245,4 +248,44 @@ func TestUploadIsCommittedHoweverMuchWasDroppedMeanwhile(t *testing.T) {
 	overflow(t, s, f)
 	s3test.WantErr(t, "commit", s.CommitUpload(t.Context(), f, "late", u.Name, nil), nil)
 	s3test.WantValue(t, s, "late", s3test.Pattern(30_000))
+}
+
+func TestConcurrentUploadsAreCheckedOnceAndInParallel(t *testing.T) {
+	t.Parallel()
+	srv := s3test.NewFake(t)
+	var heads, waiting atomic.Int64
+	overlap := make(chan struct{})
+	overlapped := sync.OnceFunc(func() { close(overlap) })
+	p := s3test.NewProxy(t, s3test.Front(t, srv, func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if r.Method == http.MethodHead && strings.Contains(r.URL.Path, "/invoices/d/") {
+			if heads.Add(1); waiting.Add(1) == 8 {
+				overlapped()
+			}
+			select {
+			case <-overlap:
+			case <-time.After(s3test.Within / 20):
+				t.Error("a HEAD was sent alone")
+				overlapped()
+			}
+			waiting.Add(-1)
+		}
+		next.ServeHTTP(w, r)
+	}).URL)
+	s, f := s3test.Open(t, srv.Via(p.URL), &s3compat.Options{Presigner: s3.NewPresignClient(srv.Client())}), s3test.By(s3test.Alice, 5)
+	s3test.Claim(t, s, f)
+	var calls []func() error
+	for i := range 32 {
+		u, err := s.PresignPut(t.Context(), f, time.Minute)
+		s3test.WantErr(t, "presign", err, nil)
+		if i%4 != 3 {
+			s3test.Send(t, u, []byte("v"))
+		}
+		calls = append(calls, func() error { return s.CommitUpload(t.Context(), f, fmt.Sprint(i), u.Name, nil) })
+	}
+	for i, err := range together(t, s, p, nil, calls...) {
+		s3test.WantErr(t, fmt.Sprint(i), err, map[bool]error{true: fencedstore.ErrNotFound}[i%4 == 3])
+	}
+	if heads.Load() != 32 {
+		t.Errorf("%d HEADs, want 32", heads.Load())
+	}
 }

@@ -51,9 +51,9 @@ func (o *PutOptions) validate() error {
 
 // Put sets a key of f's resource to what body holds, which may be of any size: a small
 // value is written into the register, a larger one goes to an object of its own, in parts
-// when it is large, and becomes visible with the register. Both obey the same rules. A
-// Put needs about Options.PartSize of memory. Concurrent calls on one resource share a commit,
-// and each succeeds or fails by itself.
+// when it is large, and becomes visible with the register. Both obey the same rules. Up to
+// four parts are sent at once, so a Put needs at most five parts of memory. Concurrent calls on
+// one resource share a commit, and each succeeds or fails by itself.
 //
 // Errors are those of [Store.Update]. After a refusal nothing has changed, and
 // what was uploaded is removed. After a [fencedstore.ErrUnknownOutcome] nothing
@@ -76,7 +76,7 @@ func (s *Store) Copy(ctx context.Context, f fencedstore.Fence, from, to string) 
 
 // stage reads body to its end and makes an entry of it, uploading what does not
 // belong into the register.
-func (b *Batch) stage(ctx context.Context, body io.Reader, opts *PutOptions) (*register.Entry, error) {
+func (b *Batch) stage(ctx context.Context, key string, body io.Reader, opts *PutOptions) (*register.Entry, error) {
 	if opts == nil {
 		opts = new(PutOptions)
 	}
@@ -90,7 +90,7 @@ func (b *Batch) stage(ctx context.Context, body io.Reader, opts *PutOptions) (*r
 		return nil, err
 	}
 	en := &register.Entry{Type: opts.ContentType, Metadata: maps.Clone(opts.Metadata)}
-	inline, err := b.staging.Add(ctx, en, object.Value{Body: body, SizeHint: opts.Size, InlineLimit: b.inlineLimit()})
+	inline, err := b.staging.Add(ctx, en, object.Value{Key: key, Body: body, SizeHint: opts.Size, InlineLimit: b.inlineLimit()})
 	b.room -= inline
 	return en, err
 }

@@ -16,7 +16,7 @@ func TestTheStoredHashIsNoHolder(t *testing.T) {
 	srv := s3test.NewFake(t)
 	s := s3test.Open(t, srv, &s3compat.Options{Prefix: "p"})
 	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
-	register, _ := naive{t, srv.Client(), srv, "p/invoices/"}.get("register")
+	register, _ := naive{t: t, api: srv.Client(), srv: srv, dir: "p/invoices/"}.get("register")
 	_, rest, _ := strings.Cut(register, `"holder":"`)
 	hash, _, ok := strings.Cut(rest, `"`)
 	if !ok || len(hash) != 64 || strings.Contains(register, s3test.Alice) {

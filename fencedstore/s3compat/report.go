@@ -2,6 +2,7 @@ package s3compat
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
@@ -16,6 +17,9 @@ type Report struct {
 	// Checks are the questions asked, in order, with the answers. The last one
 	// is the first that failed.
 	Checks []Check
+	// Features are the questions about what only some calls need, such as listing for GC. A store
+	// that fails one still fences, so Open succeeds. They are not asked with Options.ReadOnly.
+	Features []Check
 	// Unquoted says that the store matches an ETag only without its quotes; ETags
 	// are then sent to it without them.
 	Unquoted bool
@@ -50,6 +54,9 @@ func newReport(b *bucket.Bucket, found probe.Findings) Report {
 	for _, c := range found.Checks {
 		r.Checks = append(r.Checks, Check(c))
 	}
+	for _, c := range found.Features {
+		r.Features = append(r.Features, Check(c))
+	}
 	return r
 }
 
@@ -57,7 +64,7 @@ func newReport(b *bucket.Bucket, found probe.Findings) Report {
 func (r Report) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "bucket %q, scratch key %q, %d requests\n", r.Bucket, r.Key, r.Requests)
-	for _, c := range r.Checks {
+	for _, c := range slices.Concat(r.Checks, r.Features) {
 		verdict := "ok  "
 		if !c.OK {
 			verdict = "FAIL"

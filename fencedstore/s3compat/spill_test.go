@@ -27,7 +27,7 @@ func wantMany(t *testing.T, s *s3compat.Store, want int) {
 // wantFormat wants the register to be written in a version of the format.
 func wantFormat(t *testing.T, srv s3test.Server, dir string, version int) {
 	t.Helper()
-	register, _ := naive{t, srv.Client(), srv, dir}.get("register")
+	register, _ := naive{t: t, api: srv.Client(), srv: srv, dir: dir}.get("register")
 	if head := fmt.Sprintf("fenced-register %d ", version); !strings.HasPrefix(register, head) {
 		t.Errorf("got a register that begins with %.20s, want %s", register, head)
 	}
@@ -102,7 +102,7 @@ func TestRegisterThatIsFullIsClaimed(t *testing.T) {
 	t.Parallel()
 	s, _, srv := s3test.Wired(t, &s3compat.Options{MaxVersion: 2})
 	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
-	n := naive{t, srv.Client(), srv, "p/invoices/"}
+	n := naive{t: t, api: srv.Client(), srv: srv, dir: "p/invoices/"}
 	room := func() int { register, _ := n.get("register"); return s3compat.MaxRegister - len(register) }
 	keys := 0
 	add := func(count, size int) {

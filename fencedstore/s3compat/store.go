@@ -28,7 +28,7 @@ type Store struct {
 
 var _ fencedstore.Claimer = (*Store)(nil)
 
-// Open returns a Store on an existing bucket. First it tests in some forty requests, with
+// Open returns a Store on an existing bucket. First it tests in some fifty requests, with
 // scratch objects, whether the store honours conditional writes; [Store.Report] has the
 // results. If nothing can be fenced there, Open fails with [ErrConditionsIgnored],
 // [ErrConditionsUnsupported] or [ErrStaleReads]. A bad argument is an
@@ -82,7 +82,8 @@ func (s *Store) Report() Report { return s.report }
 
 // Claim implements [fencedstore.Claimer]. It reads the register and writes it again under
 // f. Commits of older holders are conditional on an earlier version, so that none
-// succeeds once Claim has returned. If older holders keep committing first, Claim asks them
+// succeeds once Claim has returned. It does not wait for writes in flight. If older holders keep
+// committing first, Claim asks them
 // to pause, and tries again until it succeeds, ctx ends, or it has lost a thousand times: an
 // [ErrContended].
 //

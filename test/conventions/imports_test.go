@@ -95,6 +95,7 @@ var layers = []layer{
 	{pkg: "fencedstore/s3compat/internal/object", deny: s3Layers("commit", "probe"), why: "it knows entries, but not how they are committed"},
 	{pkg: "fencedstore/s3compat/internal/commit", deny: s3Layers("probe"), why: "it learns of a store from the bucket's traits"},
 	{pkg: "fencedstore/s3compat/internal/probe", deny: s3Layers("object", "commit"), why: "it uses scratch objects only"},
+	{pkg: "fencedstore/s3compat/internal/repair", deny: s3Layers("commit", "probe"), why: "it changes a draft, which its caller commits"},
 	{pkg: "fencedstore/s3compat/internal/s3err", only: []string{module + "/fencedstore", module + "/fencedstore/s3compat/internal/register"}, why: "every layer imports it"},
 	{pkg: "fencedstore/s3compat/internal/lru", only: []string{}, why: "it is a leaf"},
 	{pkg: "fencedstore/s3compat/internal/parallel", only: []string{}, why: "it is a leaf"},

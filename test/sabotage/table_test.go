@@ -379,8 +379,8 @@ var sabotages = []sabotage{
 	{
 		name:   "a commit that lost looks who came first",
 		file:   "fencedstore/s3compat/internal/commit/commit.go",
-		text:   "err = CheckWrite(c.f, c.base.Register)\n",
-		by:     "err = nil\n",
+		text:   "if err = CheckWrite(c.f, c.base.Register); err == nil {",
+		by:     "if err = nil; err == nil {",
 		caught: []catch{{s3Pkg, "TestWriteInFlightDuringAClaim"}},
 	},
 	{
@@ -407,9 +407,23 @@ var sabotages = []sabotage{
 	{
 		name:   "a busy holder pauses for a claim",
 		file:   "fencedstore/s3compat/internal/commit/takeover.go",
-		text:   "return k.waiting.Swap(0) > f.ID",
-		by:     "return false",
+		text:   "claim := k.claimFence.Swap(0) > f.ID",
+		by:     "claim := false",
 		caught: []catch{{s3CommitPkg, "TestBusyHolderGivesWayToAClaim"}},
+	},
+	{
+		name:   "GC knows the takeovers of a register",
+		file:   "fencedstore/s3compat/internal/register/lineage.go",
+		text:   "return fence < t.To && (fence > t.From || seq > t.Seq)",
+		by:     "return false",
+		caught: []catch{{s3Pkg, "TestGCRefusesAfterTheRegisterWentBack"}},
+	},
+	{
+		name:   "a register remembers that GC has refused",
+		file:   "fencedstore/s3compat/gc.go",
+		text:   "if !g.view.Suspects(newest) {",
+		by:     "if false {",
+		caught: []catch{{s3Pkg, "TestGCRefusesAfterTheRegisterWentBack"}},
 	},
 	{
 		name:   "the probe of a store that is opened",

@@ -45,6 +45,13 @@ type Config struct {
 type Traits struct {
 	// Unquoted says that If-Match needs an ETag without its quotes.
 	Unquoted bool
+	// NeedsCondition says that a policy denies writes without a condition.
+	NeedsCondition bool
+	// ChecksSignature says that the store compares a body with its signed SHA-256, so that data
+	// needs no other digest. A refusal clears it.
+	ChecksSignature atomic.Bool
+	// NoConditionalReads says that GET must not have If-None-Match. A refusal sets it.
+	NoConditionalReads atomic.Bool
 }
 
 // Bucket is one bucket of one endpoint. It is safe for concurrent use.
@@ -53,9 +60,10 @@ type Bucket struct {
 	Traits Traits
 	Clock  *Clock
 
-	api     API
-	foreign atomic.Bool // an endpoint that is not AWS's own was called
-	reached atomic.Bool // the endpoint has answered
+	api      API
+	requests atomic.Int64
+	foreign  atomic.Bool // an endpoint that is not AWS's own was called
+	reached  atomic.Bool // the endpoint has answered
 	// toldETags says that an answer to CompleteMultipartUpload was once seen to have the
 	// object's real ETag.
 	toldETags atomic.Bool
@@ -68,6 +76,9 @@ func New(api API, cfg Config) *Bucket {
 
 // Foreign reports whether an endpoint that is not AWS's own was called.
 func (b *Bucket) Foreign() bool { return b.foreign.Load() }
+
+// Requests is how many requests were made.
+func (b *Bucket) Requests() int { return int(b.requests.Load()) }
 
 // MarkReached records that the endpoint exists. From then on, silence counts as an outage.
 func (b *Bucket) MarkReached() { b.reached.Store(true) }
@@ -83,7 +94,20 @@ type operation[In, Out any] func(context.Context, In, ...func(*s3.Options)) (Out
 
 // send makes one request. Every call of the SDK goes through here.
 func send[In, Out any](ctx context.Context, b *Bucket, op operation[In, Out], in In, opts ...func(*s3.Options)) (Out, error) {
-	return op(ctx, in, append([]func(*s3.Options){b.tune, noRetries}, opts...)...)
+	b.requests.Add(1)
+	var credentials aws.CredentialsProvider
+	opts = append([]func(*s3.Options){b.tune, noRetries, func(o *s3.Options) { credentials = o.Credentials }}, opts...)
+	if _, get := any(in).(*s3.GetObjectInput); !get {
+		opts = append(opts, findErrorIn200)
+	}
+	out, err := op(ctx, in, opts...)
+	if _, head := any(in).(*s3.HeadObjectInput); tokenExpired(err, head) {
+		if cache, ok := credentials.(interface{ Invalidate() }); ok {
+			cache.Invalidate()
+		}
+		err = &transientError{err}
+	}
+	return out, err
 }
 
 func noRetries(o *s3.Options) { o.Retryer = aws.NopRetryer{} }

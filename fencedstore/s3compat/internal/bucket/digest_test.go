@@ -1,6 +1,7 @@
 package bucket_test
 
 import (
+	"io"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -67,4 +68,41 @@ func TestBucketWithObjectLock(t *testing.T) {
 		}
 		return 0, ""
 	}), s3compat.Options{})
+}
+
+func TestDataIsHashedOnceWhereTheStoreChecksItsSignature(t *testing.T) {
+	t.Parallel()
+	gateway, _ := s3test.NewGateways(t)
+	var damage, objectLock atomic.Bool
+	var md5s atomic.Int64
+	s := s3test.Open(t, s3test.Front(t, gateway, func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if r.Method == http.MethodPut && strings.Contains(r.URL.Path, "/invoices/d/") {
+			switch {
+			case r.Header.Get("Content-MD5") != "":
+				md5s.Add(1)
+			case objectLock.Load():
+				_, _ = io.Copy(io.Discard, r.Body)
+				s3test.Answer(w, http.StatusBadRequest, "InvalidRequest")
+				return
+			case r.ContentLength > 1 && damage.Swap(false):
+				s3test.FlipBit(r)
+			}
+		}
+		next.ServeHTTP(w, r)
+	}), &s3compat.Options{Prefix: s3test.FreshPrefix(), PartSize: s3compat.MinPartSize})
+	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
+	write := func() {
+		for _, size := range []int{20_000, s3compat.MinPartSize + 1} {
+			damage.Store(true)
+			s3test.Put(t, s, s3test.By(s3test.Alice, 5), "k", s3test.Pattern(size))
+			s3test.WantValue(t, s, "k", s3test.Pattern(size))
+		}
+	}
+	if write(); md5s.Load() != 0 || damage.Load() {
+		t.Errorf("%d writes had an MD5; one was left to damage: %t", md5s.Load(), damage.Load())
+	}
+	objectLock.Store(true) // turned on after Open
+	if write(); md5s.Load() != 3 {
+		t.Errorf("%d writes had an MD5, want all three", md5s.Load())
+	}
 }

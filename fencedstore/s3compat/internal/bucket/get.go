@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net/http"
 	"strings"
 	"time"
 
@@ -18,9 +19,10 @@ type Info struct {
 	Metadata map[string]string
 	// Versioned says that the object has a version ID. Only Get sets it.
 	Versioned bool
-	// Size and Modified are set only by Head.
-	Size     int64
-	Modified time.Time
+	// The rest is set only by Head.
+	ContentType string
+	Size        int64
+	Modified    time.Time
 }
 
 func infoOf(out *s3.GetObjectOutput) Info {
@@ -32,8 +34,33 @@ func unquote(etag *string) string { return strings.Trim(aws.ToString(etag), `"`)
 
 // Get reads an object with one request. It stops one byte beyond limit.
 func (b *Bucket) Get(ctx context.Context, key string, limit int64) ([]byte, Info, error) {
+	return b.get(ctx, &s3.GetObjectInput{Bucket: &b.Name, Key: &key}, limit)
+}
+
+// ErrNotModified says that an object still has the ETag that the caller knows.
+var ErrNotModified = errors.New("s3compat: the store says that the object has not changed")
+
+// GetIfChanged is Get, but may return ErrNotModified if the object has etag, which may be empty.
+func (b *Bucket) GetIfChanged(ctx context.Context, key string, limit int64, etag string) ([]byte, Info, error) {
+	if etag == "" || b.Traits.NoConditionalReads.Load() {
+		return b.Get(ctx, key, limit)
+	}
+	body, info, err := b.get(ctx, &s3.GetObjectInput{Bucket: &b.Name, Key: &key, IfNoneMatch: aws.String(b.quote(etag))}, limit)
+	switch status, _ := Status(err); {
+	case status == http.StatusNotModified:
+		return nil, Info{}, ErrNotModified
+	case Classify(err) == Again:
+	case status == http.StatusBadRequest, status == http.StatusPreconditionFailed, status == http.StatusNotImplemented:
+		if body, info, err = b.Get(ctx, key, limit); err == nil {
+			b.Traits.NoConditionalReads.Store(true)
+		}
+	}
+	return body, info, err
+}
+
+func (b *Bucket) get(ctx context.Context, in *s3.GetObjectInput, limit int64) ([]byte, Info, error) {
 	sent := time.Now()
-	out, err := send(ctx, b, b.api.GetObject, &s3.GetObjectInput{Bucket: &b.Name, Key: &key})
+	out, err := send(ctx, b, b.api.GetObject, in)
 	if err != nil {
 		return nil, Info{}, err
 	}
@@ -41,47 +68,6 @@ func (b *Bucket) Get(ctx context.Context, key string, limit int64) ([]byte, Info
 	b.Clock.observe(sent, out.ResultMetadata)
 	body, err := io.ReadAll(io.LimitReader(out.Body, limit+1))
 	return body, infoOf(out), err
-}
-
-// Download is an object that is being read.
-type Download struct {
-	Info
-	ContentRange string
-	Body         io.ReadCloser
-}
-
-// Open requests an object, or a byteRange such as "bytes=0-9". The answer has to begin in time;
-// its body may then be read for as long as ctx lasts.
-func (b *Bucket) Open(ctx context.Context, key, byteRange string) (d *Download, err error) {
-	in := &s3.GetObjectInput{Bucket: &b.Name, Key: &key, Range: optional(byteRange)}
-	err = b.RetryWithTimeout(ctx, 0, func(within context.Context) error {
-		lasting, cancel := context.WithCancel(ctx)
-		stop := context.AfterFunc(within, cancel)
-		out, err := send(lasting, b, b.api.GetObject, in)
-		if err == nil && !stop() {
-			err = errors.Join(within.Err(), out.Body.Close())
-		}
-		if err != nil {
-			cancel()
-			return err
-		}
-		d = &Download{Info: infoOf(out), ContentRange: aws.ToString(out.ContentRange), Body: &lastingBody{out.Body, cancel}}
-		return nil
-	})
-	return d, err
-}
-
-// lastingBody is a body whose request ends when it is closed.
-type lastingBody struct {
-	io.ReadCloser
-
-	cancel context.CancelFunc
-}
-
-// Close implements [io.Closer].
-func (b *lastingBody) Close() error {
-	defer b.cancel()
-	return b.ReadCloser.Close()
 }
 
 // Head describes an object. For an absent one, see [IsAbsentHead].
@@ -106,5 +92,8 @@ func (b *Bucket) HeadOnce(ctx context.Context, key string) (Info, error) {
 	if out.ContentLength == nil {
 		err = errors.Join(err, errors.New("s3compat: an object has no length"))
 	}
-	return Info{ETag: etag, Metadata: out.Metadata, Size: aws.ToInt64(out.ContentLength), Modified: aws.ToTime(out.LastModified)}, err
+	return Info{
+		ETag: etag, Metadata: out.Metadata, ContentType: aws.ToString(out.ContentType),
+		Size: aws.ToInt64(out.ContentLength), Modified: aws.ToTime(out.LastModified),
+	}, err
 }

@@ -3,13 +3,19 @@ package bucket
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 )
 
-var errSamePage = errors.New("s3compat: the store lists the same page again and again")
+// A listing is whole or an error, never short.
+var (
+	errSamePage  = errors.New("s3compat: the store lists the same page again and again")
+	errNoMarker  = errors.New("s3compat: the store says that a listing goes on, but not where")
+	errNoListing = errors.New("s3compat: the store's answer is not a listing")
+)
 
 // Listed is an object of a listing.
 type Listed struct {
@@ -22,7 +28,9 @@ type Listed struct {
 func (b *Bucket) ListObjects(ctx context.Context, prefix string) (objects []Listed, err error) {
 	err = b.list(ctx, &s3.ListObjectsV2Input{Bucket: &b.Name, Prefix: &prefix}, func(page *s3.ListObjectsV2Output) {
 		for _, o := range page.Contents {
-			objects = append(objects, Listed{aws.ToString(o.Key), aws.ToInt64(o.Size), o.LastModified})
+			if key := aws.ToString(o.Key); strings.HasPrefix(key, prefix) {
+				objects = append(objects, Listed{key, aws.ToInt64(o.Size), o.LastModified})
+			}
 		}
 	})
 	return objects, err
@@ -86,6 +94,12 @@ func (l *lister) ListObjectsV2(ctx context.Context, in *s3.ListObjectsV2Input, _
 	if err != nil {
 		return nil, err
 	}
+	if page.Name == nil && page.IsTruncated == nil && len(page.Contents)+len(page.CommonPrefixes) == 0 {
+		return nil, errNoListing
+	}
+	if aws.ToString(page.NextContinuationToken) != "" {
+		page.IsTruncated = aws.Bool(true)
+	}
 	return page, l.checkMarker(page.IsTruncated, page.NextContinuationToken, nil)
 }
 
@@ -94,6 +108,9 @@ func (l *lister) ListMultipartUploads(ctx context.Context, in *s3.ListMultipartU
 	page, err := call(ctx, l.b, l.b.api.ListMultipartUploads, in)
 	if err != nil {
 		return nil, err
+	}
+	if page.Bucket == nil && page.IsTruncated == nil && len(page.Uploads) == 0 {
+		return nil, errNoListing
 	}
 	return page, l.checkMarker(page.IsTruncated, page.NextKeyMarker, page.NextUploadIdMarker)
 }
@@ -104,10 +121,12 @@ func (l *lister) checkMarker(truncated *bool, key, id *string) error {
 		return nil
 	}
 	marker := [2]string{aws.ToString(key), aws.ToString(id)}
-	if l.seen[marker] {
+	switch {
+	case marker[0] == "":
+		return errNoMarker
+	case l.seen[marker]:
 		return errSamePage
-	}
-	if l.seen == nil {
+	case l.seen == nil:
 		l.seen = map[[2]string]bool{}
 	}
 	l.seen[marker] = true

@@ -29,20 +29,26 @@ func (b *Bucket) CreateUpload(ctx context.Context, o Object) (Upload, error) {
 	if err != nil {
 		return Upload{}, err
 	}
+	if aws.ToString(out.UploadId) == "" {
+		return Upload{}, errors.New("s3compat: the store has begun an upload without an ID")
+	}
 	return Upload{o.Key, aws.ToString(out.UploadId)}, nil
 }
 
 // PutPart sends the part with an index from 0 in one request, and returns its ETag. A copy that
 // arrives late with another ETag makes the upload fail, or finds it ended.
-func (b *Bucket) PutPart(ctx context.Context, u Upload, index int, body []byte) (string, error) {
-	out, err := send(ctx, b, b.api.UploadPart, &s3.UploadPartInput{
-		Bucket: &b.Name, Key: &u.Key, UploadId: &u.ID, PartNumber: partNumber(index),
-		Body: bytes.NewReader(body), ContentMD5: b.contentMD5(body),
+func (b *Bucket) PutPart(ctx context.Context, u Upload, index int, p Payload) (etag string, err error) {
+	err = b.withDigest(p, func(md5 *string, opts ...func(*s3.Options)) error {
+		out, err := send(ctx, b, b.api.UploadPart, &s3.UploadPartInput{
+			Bucket: &b.Name, Key: &u.Key, UploadId: &u.ID, PartNumber: partNumber(index),
+			Body: bytes.NewReader(p.Bytes), ContentMD5: md5,
+		}, opts...)
+		if err == nil {
+			etag = aws.ToString(out.ETag)
+		}
+		return err
 	})
-	if err != nil {
-		return "", err
-	}
-	return aws.ToString(out.ETag), nil
+	return etag, err
 }
 
 func partNumber(index int) *int32 {
@@ -58,6 +64,9 @@ func (b *Bucket) CompleteUpload(ctx context.Context, u Upload, partETags []strin
 	in := &s3.CompleteMultipartUploadInput{Bucket: &b.Name, Key: &u.Key, UploadId: &u.ID, MultipartUpload: new(types.CompletedMultipartUpload)}
 	for i, etag := range partETags {
 		in.MultipartUpload.Parts = append(in.MultipartUpload.Parts, types.CompletedPart{PartNumber: partNumber(i), ETag: optional(etag)})
+	}
+	if b.Traits.NeedsCondition {
+		in.IfNoneMatch = aws.String("*")
 	}
 	told := ""
 	err := b.RetryWithTimeout(ctx, min(size, maxJoin), func(ctx context.Context) error {

@@ -155,3 +155,31 @@ func TestDirectoryBucketsGetTheChecksumOfTheSDK(t *testing.T) {
 		}
 	}
 }
+
+// Such a policy has to exempt parts, which take no condition.
+func TestPolicyThatDemandsAConditionOnEveryWrite(t *testing.T) {
+	t.Parallel()
+	for _, scope := range []string{"/", "/d/"} {
+		var denied atomic.Int64
+		srv := s3test.Rejecting(t, s3test.NewFake(t), func(r *http.Request) (int, string) {
+			inUpload := r.URL.Query().Has("uploadId")
+			creates := r.Method == http.MethodPut && !inUpload || r.Method == http.MethodPost && inUpload
+			if creates && strings.Contains(r.URL.Path, scope) && r.Header.Get("If-Match")+r.Header.Get("If-None-Match") == "" {
+				denied.Add(1)
+				return http.StatusForbidden, "AccessDenied"
+			}
+			return 0, ""
+		})
+		p := s3test.NewProxy(t, srv.URL)
+		s := writeEveryKind(t, srv.Via(p.URL), s3compat.Options{Presigner: s3.NewPresignClient(srv.Client())})
+		p.Next(s3test.IsData, s3test.DoReset) // a page is sent again under its name
+		s3test.Fill(t, s, s3test.By(s3test.Alice, 5))
+		s3test.Put(t, s, s3test.By(s3test.Alice, 5), "small", []byte("v"))
+		for range 2 {
+			s3test.WantErr(t, "link", s3test.Second(s.PresignGet(t.Context(), s3test.Resource, "small", time.Minute, nil)), nil)
+		}
+		if denied.Load() != 1 {
+			t.Errorf("%d writes were denied, want only the probe's", denied.Load())
+		}
+	}
+}

@@ -3,9 +3,6 @@ package bucket
 import (
 	"bytes"
 	"context"
-	"crypto/fips140"
-	"crypto/md5"
-	"encoding/base64"
 	"fmt"
 	"io"
 	"strings"
@@ -25,13 +22,48 @@ type Object struct {
 	Metadata    map[string]string
 }
 
-// Put writes an object with one request, and returns its ETag.
-func (b *Bucket) Put(ctx context.Context, o Object, body []byte) (string, error) {
-	out, err := send(ctx, b, b.api.PutObject, b.newPut(o, body))
-	if err != nil {
-		return "", err
+// Put writes an object under a new key with one request, and returns its ETag. A retry needs
+// another key.
+func (b *Bucket) Put(ctx context.Context, o Object, p Payload) (string, error) {
+	etag, err := b.put(ctx, o, p, "")
+	if b.Traits.NeedsCondition && Classify(err) == Lost {
+		err = &transientError{err} // a proxy has sent it twice
 	}
-	return StrongETag(aws.ToString(out.ETag))
+	return etag, err
+}
+
+// Overwrite writes an object that may exist. It does not retry.
+func (b *Bucket) Overwrite(ctx context.Context, o Object, body []byte) error {
+	p := NewPayload(body)
+	_, err := b.put(ctx, o, p, "")
+	if !b.Traits.NeedsCondition || Classify(err) != Lost {
+		return err
+	}
+	old, err := b.HeadOnce(ctx, o.Key)
+	if err == nil {
+		_, err = b.put(ctx, o, p, old.ETag)
+	}
+	if Classify(err) == Lost {
+		err = &transientError{err}
+	}
+	return err
+}
+
+// put sends data. over is the condition of PutIf, in case the store needs one.
+func (b *Bucket) put(ctx context.Context, o Object, p Payload, over string) (etag string, err error) {
+	in := b.newInput(o)
+	if b.Traits.NeedsCondition {
+		b.setCondition(in, over)
+	}
+	err = b.withDigest(p, func(md5 *string, opts ...func(*s3.Options)) error {
+		in.Body, in.ContentMD5 = bytes.NewReader(p.Bytes), md5
+		out, err := send(ctx, b, b.api.PutObject, in, opts...)
+		if err == nil {
+			etag, err = StrongETag(aws.ToString(out.ETag))
+		}
+		return err
+	})
+	return etag, err
 }
 
 // PutIf writes an object with one request: over the version with etag, or where nothing is if
@@ -104,17 +136,6 @@ func optional[T comparable](v T) *T {
 		return nil
 	}
 	return &v
-}
-
-// contentMD5 returns the digest by which a store refuses a damaged body. Every store knows it,
-// except AWS's directory buckets; those get a CRC32 from the SDK.
-func (b *Bucket) contentMD5(body []byte) *string {
-	if b.IsDirectory() {
-		return nil
-	}
-	var sum [md5.Size]byte
-	fips140.WithoutEnforcement(func() { sum = md5.Sum(body) }) // not used for security
-	return aws.String(base64.StdEncoding.EncodeToString(sum[:]))
 }
 
 // StrongETag returns an ETag without its quotes, and refuses one that cannot be compared: weak

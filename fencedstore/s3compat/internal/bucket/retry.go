@@ -47,7 +47,7 @@ func Retryable(err error) bool {
 	switch {
 	case inconsistent(err):
 		return true
-	case errors.Is(err, s3err.ErrVersion), errors.Is(err, s3err.ErrConditionsUnsupported):
+	case errors.Is(err, ErrNotModified), errors.Is(err, s3err.ErrVersion), errors.Is(err, s3err.ErrConditionsUnsupported):
 		return false
 	}
 	c := Classify(err)
@@ -64,7 +64,7 @@ func inconsistent(err error) bool {
 func (b *Bucket) outage(err error) bool {
 	status, code := Status(err)
 	switch {
-	case inconsistent(err), unsent(err) && !dialing(err):
+	case inconsistent(err), IsTransient(err), unsent(err) && !dialing(err):
 		return false
 	case status == 0:
 		return b.reached.Load()

@@ -40,7 +40,9 @@ func Classify(err error) Outcome {
 	}
 	status, code := Status(err)
 	switch {
-	case status == http.StatusPreconditionFailed, IsAbsent(err):
+	case IsTransient(err):
+		return Again
+	case conditionFailed(status, code), IsAbsent(err):
 		return Lost
 	case status == http.StatusNotFound:
 		if code == "NoSuchBucket" {
@@ -66,6 +68,11 @@ func Classify(err error) Outcome {
 		return Refused
 	}
 	return Ambiguous
+}
+
+// conditionFailed knows the ways to say 412. A code under another status was in the body of a 200.
+func conditionFailed(status int, code string) bool {
+	return status == http.StatusPreconditionFailed || status == http.StatusNotModified || code == "PreconditionFailed"
 }
 
 // statusClientClosed is how MinIO and nginx say that they lost sight of the client.
@@ -180,6 +187,12 @@ func AsUnsupported(err error) error {
 func IsDenied(err error) bool {
 	_, code := Status(err)
 	return code == "AccessDenied"
+}
+
+// IsDamaged reports whether a body did not match its digest.
+func IsDamaged(err error) bool {
+	_, code := Status(err)
+	return code == "XAmzContentSHA256Mismatch" || code == "BadDigest"
 }
 
 // IsConflict reports whether another conditional write was at work.

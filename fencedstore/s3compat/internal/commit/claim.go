@@ -3,7 +3,6 @@ package commit
 import (
 	"context"
 	"errors"
-	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
@@ -14,23 +13,17 @@ import (
 // MaxLosses bounds how often a claim or a commit may lose to others.
 const MaxLosses = 1000
 
-// Claim writes the register of f's resource again under f, or creates it.
+// Claim writes the register of f's resource again under f, or creates it. It does not take the
+// session's turn, and so never waits for a write.
 func (r *Registers) Claim(ctx context.Context, f fencedstore.Fence) error {
-	sess, err := r.sessions.begin(ctx, f.Resource)
-	if err != nil {
-		return err
-	}
-	defer r.sessions.end(sess)
-	r.sessions.keep(sess, State{})
-	var noticed time.Time
+	sess := r.sessions.enter(f.Resource)
+	defer r.sessions.leave(sess)
+	var v rival
 	st, err := r.Read(ctx, f.Resource)
-	for i := 0; err == nil && i < MaxLosses; i++ {
+	for err == nil && v.losses < MaxLosses {
+		r.sessions.keep(sess, st)
 		if err = checkClaim(f, st.Register); err != nil {
 			return err
-		}
-		if i >= noticeAfter && time.Since(noticed) >= noticeInterval {
-			r.leaveNotice(ctx, f)
-			noticed = time.Now()
 		}
 		st, err = r.swap(ctx, "claim", f, st, r.newDraft(st, f))
 		if err == nil {
@@ -38,7 +31,10 @@ func (r *Registers) Claim(ctx context.Context, f fencedstore.Fence) error {
 			return checkClaim(f, st.Register)
 		}
 		if errors.Is(err, errLost) {
-			err = nil
+			if err = checkClaim(f, st.Register); err == nil {
+				sess.streak.claimFence.Store(f.ID) // a notice to the writers of this Store
+				r.lostTo(ctx, &v, f, st)
+			}
 		}
 	}
 	return givenUp(ctx, err)

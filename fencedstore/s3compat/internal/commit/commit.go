@@ -3,14 +3,25 @@ package commit
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/object"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/parallel"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
 )
 
 // Change is one step of a write. It may be applied several times, each time to another draft.
 type Change func(ctx context.Context, d *register.Draft) error
+
+// Write is the changes of one call, which take effect together or not at all.
+type Write struct {
+	Changes []Change
+	// Prepare, if not nil, makes the requests that the changes need. It is called once for each
+	// version that they are applied to, at the same time as those of other writes.
+	Prepare func(ctx context.Context)
+}
 
 // known is the register if f was its newest claim when last seen, and the store's time is known.
 func (r *Registers) known(sess *session, f fencedstore.Fence) (State, bool) {
@@ -65,20 +76,24 @@ type committer struct {
 	writes []*write // those that have not failed by themselves
 
 	base       State
-	remembered bool // base was not read for this commit, and may be outdated
+	remembered bool   // base was not read for this commit, and may be outdated
+	prepared   string // ETag of the base for which the writes were prepared
 }
 
 // run returns the result of the writes that remain.
 func (c *committer) run(ctx context.Context) (err error) {
 	c.base, c.remembered, err = c.r.current(ctx, c.sess, c.f)
 	var missing missingObjects
+	var v rival
 	for i := 0; err == nil && i < MaxLosses; i++ {
 		err = c.attempt(ctx)
 		switch {
 		case err == nil:
 			return nil
 		case errors.Is(err, errLost):
-			err = CheckWrite(c.f, c.base.Register)
+			if err = CheckWrite(c.f, c.base.Register); err == nil {
+				c.r.lostTo(ctx, &v, c.f, c.base)
+			}
 		case errors.Is(err, errOutdated), missing.mayBeReplaced(err):
 			c.base, err = c.r.refresh(ctx, c.sess, c.f)
 		}
@@ -90,23 +105,41 @@ func (c *committer) run(ctx context.Context) (err error) {
 // attempt tries to commit over base. The session remembers the register unless it is not known
 // what has become of it.
 func (c *committer) attempt(ctx context.Context) error {
-	defer c.sess.streak.committed()
-	if c.r.claimWaits(ctx, c.sess, c.f) {
-		return c.r.giveWay(ctx, c.f)
+	defer c.sess.streak.tried()
+	if c.r.giveWay(ctx, &c.sess.streak, c.f, c.base) {
+		return errOutdated
+	}
+	if err := c.prepare(ctx); err != nil {
+		return err
 	}
 	draft, err := c.draft(ctx)
 	if err != nil || len(c.writes) == 0 {
 		return err
 	}
 	st, err := c.r.swap(ctx, c.op, c.f, c.base, draft)
+	if err == nil {
+		c.sess.streak.wrote(c.base.Seq() + 1)
+	}
 	switch {
 	case err == nil, errors.Is(err, errLost):
 		c.base = st
 		c.r.sessions.keep(c.sess, st)
 	case errors.Is(err, fencedstore.ErrUnknownOutcome):
-		c.r.sessions.keep(c.sess, State{})
+		c.r.sessions.forget(c.sess)
 	}
 	return err
+}
+
+func (c *committer) prepare(ctx context.Context) error {
+	if c.prepared == c.base.etag {
+		return nil
+	}
+	c.prepared = c.base.etag
+	writes := slices.DeleteFunc(slices.Clone(c.writes), func(w *write) bool { return w.Prepare == nil })
+	return parallel.Each(ctx, len(writes), object.MaxParallel, func(i int) error {
+		writes[i].Prepare(ctx)
+		return nil
+	})
 }
 
 // errOutdated says that the register has to be read again before a commit.

@@ -16,20 +16,21 @@ import (
 // maxGroup bounds the writes that share one commit.
 const maxGroup = 1024
 
-// write is the changes of one call, which take effect together or not at all.
+// write is a Write on its way.
 type write struct {
-	ctx     context.Context //nolint:containedctx // the caller's; its group has another
-	op      string
-	f       fencedstore.Fence
-	changes []Change
-	err     error
+	Write
+
+	ctx context.Context //nolint:containedctx // the caller's; its group has another
+	op  string
+	f   fencedstore.Fence
+	err error
 }
 
 func (w *write) apply(ctx context.Context, d *register.Draft) error {
 	if err := bucket.Ended(w.ctx); err != nil {
 		return guard.WithCause(w.ctx, err)
 	}
-	for _, c := range w.changes {
+	for _, c := range w.Changes {
 		if err := c(ctx, d); err != nil {
 			return err
 		}
@@ -54,11 +55,11 @@ func (r *Registers) newQueue(resource string) *group.Queue[*write, groupResult] 
 	}
 }
 
-// Commit applies changes in one version of the register, which concurrent calls may share.
-func (r *Registers) Commit(ctx context.Context, op string, f fencedstore.Fence, changes []Change) error {
+// Commit applies a write in one version of the register, which concurrent calls may share.
+func (r *Registers) Commit(ctx context.Context, op string, f fencedstore.Fence, changes Write) error {
 	sess := r.sessions.enter(f.Resource)
 	defer r.sessions.leave(sess)
-	w := &write{ctx: ctx, op: op, f: f, changes: changes}
+	w := &write{Write: changes, ctx: ctx, op: op, f: f}
 	if done, ok := sess.queue.TryAlone(); ok {
 		defer done()
 		if err := r.commitGroup(ctx, f.Resource, func() []*write { return []*write{w} }); err != nil {

@@ -3,6 +3,7 @@ package commit
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -51,8 +52,11 @@ func (l pageLoader) fetch(ctx context.Context, ref register.Ref) (page *register
 		}
 		return err
 	})
+	if err = bucket.AsMissing(ref.Data, err); errors.Is(err, register.ErrCorrupt) {
+		return nil, fmt.Errorf("%w; Store.Repair keeps the keys of other pages", err)
+	}
 	if err != nil {
-		return nil, bucket.AsMissing(ref.Data, err)
+		return nil, err
 	}
 	l.r.pages.Add(ref, page, ref.Size)
 	return page, nil

@@ -24,11 +24,11 @@ const (
 type session struct {
 	resource string
 	queue    *group.Queue[*write, groupResult]
-	turn     chan struct{} // held by the one commit or claim that is in flight
+	turn     chan struct{} // held by the one commit that is in flight
 	streak   streak
 
 	// The mu of sessions guards these.
-	state State // as last seen by the owner of turn; zero: not known
+	state State // the newest version seen; zero: not known
 	users int   // who have entered
 	size  int64 // of state, as of when it was last used
 }
@@ -107,12 +107,21 @@ func (t *sessions) makeRoom() {
 	}
 }
 
-// keep remembers the register for the next commit.
+// keep remembers the register for the next commit or read, unless a later version is known.
 func (t *sessions) keep(sess *session, st State) {
 	t.mu.Lock()
-	sess.state = st
+	if st.Seq() >= sess.state.Seq() {
+		sess.state = st
+	}
 	t.mu.Unlock()
 	t.saw(sess.resource, st.Seq())
+}
+
+// forget makes the next commit read the register.
+func (t *sessions) forget(sess *session) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	sess.state = State{}
 }
 
 // last is the register as it was last seen.

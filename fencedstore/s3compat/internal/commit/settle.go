@@ -29,7 +29,11 @@ type attempt struct {
 	// open says that an earlier sending of it may have taken effect or may
 	// still do so.
 	open bool
-	err  error // the last one
+	// unanswered says that this is so because a sending got no clear answer.
+	unanswered bool
+	// inVain counts the refusals that another try was expected to get past.
+	inVain int
+	err    error // the last one
 }
 
 // swap replaces base by next and does not return before it knows whether that
@@ -94,8 +98,11 @@ func (r *Registers) try(ctx, within context.Context, a *attempt) (afterwards Sta
 	case bucket.Refused:
 		return State{}, true, a.refused(bucket.AsUnsupported(a.err))
 	case bucket.Ambiguous:
-		a.open = true
+		a.open, a.unanswered = true, true
 	case bucket.Again:
+		if bucket.IsTransient(a.err) && a.exhausted() {
+			return State{}, true, a.refused(a.err)
+		}
 	}
 	return State{}, false, nil
 }
@@ -134,8 +141,13 @@ func (r *Registers) lookUp(ctx context.Context, a *attempt) (st State, final boo
 		return State{}, true, a.refused(gone(err))
 	case errors.Is(err, s3err.ErrVersion), errors.Is(err, register.ErrCorrupt):
 		return State{}, true, a.refused(err)
-	case err != nil, st.Register == nil, st.etag == a.base.etag:
+	case err != nil:
 		return State{}, false, nil //nolint:nilerr // the attempt keeps it; the next one finds out
+	case st.etag == a.base.etag && !a.exhausted(): // the read may have been early
+		return State{}, false, nil
+	case st.etag == a.base.etag:
+		a.open = a.unanswered
+		return State{}, true, a.refused(fmt.Errorf("%w: %w", errNeverMatches, a.err))
 	case st.Seq() == a.base.Seq(): // the same version under a new ETag, as after re-encryption
 		return st, true, errLost
 	}
@@ -152,6 +164,15 @@ func (r *Registers) lookUp(ctx context.Context, a *attempt) (st State, final boo
 		return st, true, nil
 	}
 	return st, true, errLost
+}
+
+var errNeverMatches = fmt.Errorf("%w: a condition keeps failing although the register has not changed; "+
+	"was versioning turned on, or is there a delete marker? Ceph 16, for one, needs a bucket without versioning", s3err.ErrConditionsUnsupported)
+
+// exhausted counts a try that was in vain, and reports whether it was the last.
+func (a *attempt) exhausted() bool {
+	a.inVain++
+	return a.inVain >= bucket.MaxTries
 }
 
 func gone(err error) error {

@@ -480,3 +480,29 @@ func storedVersion(t *testing.T, srv s3test.Server, prefix string) string {
 	}
 	return fmt.Sprint(r.Seq, " ", r.Write)
 }
+
+// Ceph 16 does so once versioning is on, and versitygw over a delete marker.
+func TestConditionThatFailsOnAnUnchangedRegisterNamesVersioning(t *testing.T) {
+	t.Parallel()
+	var refusing atomic.Bool
+	s := s3test.Open(t, s3test.Rejecting(t, s3test.NewFake(t), func(r *http.Request) (int, string) {
+		if r.Method == http.MethodPut && strings.HasSuffix(r.URL.Path, "/register") && refusing.Load() {
+			return http.StatusPreconditionFailed, "PreconditionFailed"
+		}
+		return 0, ""
+	}), nil)
+	f := s3test.By(s3test.Alice, 5)
+	s3test.Claim(t, s, f)
+	refusing.Store(true)
+	ctx, cancel := context.WithTimeout(t.Context(), s3compat.DefaultSettleTimeout/3)
+	defer cancel()
+	for name, err := range map[string]error{
+		"put":         s3test.Putting(ctx, s, f, "k")(),
+		"claim":       s.Claim(ctx, s3test.By(s3test.Bob, 6)),
+		"first claim": s.Claim(ctx, fencedstore.Fence{Resource: "new", ID: 1, Holder: s3test.Bob}),
+	} {
+		if !errors.Is(err, s3compat.ErrConditionsUnsupported) || errors.Is(err, fencedstore.ErrUnknownOutcome) || !strings.Contains(err.Error(), "versioning") {
+			t.Errorf("%s: got %v, want a certain error that names versioning", name, err)
+		}
+	}
+}

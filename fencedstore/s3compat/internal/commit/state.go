@@ -28,10 +28,35 @@ func (st State) Seq() int64 {
 // Read gets the register of a resource. It reads again after a failure that may pass, and
 // when what it got is torn or older than the newest version seen.
 func (r *Registers) Read(ctx context.Context, resource string) (State, error) {
+	return r.readSince(ctx, resource, State{})
+}
+
+// minReread is the size from which a reader remembers a register. Below, its bytes cost less
+// than the error by which the SDK tells that they have not changed.
+const minReread = 16 << 10
+
+// reread is Read for readers. It does not download a large register that has not changed, and so
+// may not learn the store's time.
+func (r *Registers) reread(ctx context.Context, resource string) (State, error) {
+	sess := r.sessions.enter(resource)
+	defer r.sessions.leave(sess)
+	known := r.sessions.last(sess)
+	if known.Register.Size() < minReread {
+		known = State{}
+	}
+	st, err := r.readSince(ctx, resource, known)
+	if known.Register != nil || st.Register.Size() >= minReread {
+		r.sessions.keep(sess, st)
+	}
+	return st, err
+}
+
+// readSince is Read with a version that may still be the current one.
+func (r *Registers) readSince(ctx context.Context, resource string, known State) (State, error) {
 	floor := r.sessions.newest(resource)
 	var st State
 	err := r.bucket.RetryWithTimeout(ctx, 0, func(ctx context.Context) (err error) {
-		if st, err = r.readOnce(ctx, resource); err == nil && st.Seq() < floor {
+		if st, err = r.readOnce(ctx, resource, known); err == nil && st.Seq() < floor {
 			err = fmt.Errorf("%w: version %d was seen, now it has %d", s3err.ErrRegisterGone, floor, st.Seq())
 		}
 		return err
@@ -43,8 +68,8 @@ func (r *Registers) Read(ctx context.Context, resource string) (State, error) {
 	return st, nil
 }
 
-func (r *Registers) readOnce(ctx context.Context, resource string) (State, error) {
-	st, err := r.readKey(ctx, r.cfg.Layout.Key(resource))
+func (r *Registers) readOnce(ctx context.Context, resource string, known State) (State, error) {
+	st, err := r.readKey(ctx, r.cfg.Layout.Key(resource), known)
 	if st.Register != nil && st.Register.Resource != register.Escape(resource) {
 		return State{}, register.Corrupt("it belongs to another resource")
 	}
@@ -52,8 +77,11 @@ func (r *Registers) readOnce(ctx context.Context, resource string) (State, error
 }
 
 // readKey gets the register at key with one request.
-func (r *Registers) readKey(ctx context.Context, key string) (State, error) {
-	b, info, err := r.bucket.Get(ctx, key, register.MaxSize)
+func (r *Registers) readKey(ctx context.Context, key string, known State) (State, error) {
+	b, info, err := r.bucket.GetIfChanged(ctx, key, register.MaxSize, known.etag)
+	if errors.Is(err, bucket.ErrNotModified) {
+		return known, nil
+	}
 	if bucket.IsAbsent(err) {
 		return State{}, nil
 	}
@@ -80,9 +108,18 @@ func (r *Registers) readKey(ctx context.Context, key string) (State, error) {
 // View calls fn with the current register, and again if fn misses an object that may have been
 // replaced since.
 func (r *Registers) View(ctx context.Context, resource string, fn func(State) error) error {
+	return view(ctx, r.reread, resource, fn)
+}
+
+// ViewNow is View, and also learns the store's time.
+func (r *Registers) ViewNow(ctx context.Context, resource string, fn func(State) error) error {
+	return view(ctx, r.Read, resource, fn)
+}
+
+func view(ctx context.Context, read func(context.Context, string) (State, error), resource string, fn func(State) error) error {
 	var missing missingObjects
 	for {
-		st, err := r.Read(ctx, resource)
+		st, err := read(ctx, resource)
 		if err == nil {
 			err = fn(st)
 		}
@@ -104,7 +141,7 @@ func (r *Registers) ResourceIn(ctx context.Context, folder string) (string, erro
 	}
 	var st State // a long name is cut in the folder's, and whole in the register
 	err := r.bucket.RetryWithTimeout(ctx, 0, func(ctx context.Context) (err error) {
-		st, err = r.readKey(ctx, folder+register.Name)
+		st, err = r.readKey(ctx, folder+register.Name, State{})
 		return err
 	})
 	if st.Register == nil {

@@ -1,10 +1,8 @@
 package object
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"io"
 	"testing"
 	"time"
 
@@ -15,20 +13,16 @@ import (
 // A transport may go on reading a body after its request has failed.
 func TestDataThatFailedOnceIsNotWrittenOver(t *testing.T) {
 	t.Parallel()
-	s, data := New(bucket.New(nil, bucket.Config{AttemptTimeout: time.Second}), register.Layout{}, 0), bytes.NewBufferString("part 1")
-	var abandoned io.Reader
-	err := s.retryUpload(t.Context(), data, func(_ context.Context, body []byte) error {
+	s := New(bucket.New(nil, bucket.Config{AttemptTimeout: time.Minute}), register.Layout{}, 0)
+	var abandoned []byte
+	err := s.sendBuffer(t.Context(), []byte("part 1"), func(_ context.Context, p bucket.Payload) error {
 		if abandoned == nil {
-			abandoned = bytes.NewReader(body)
+			abandoned = p.Bytes
 			return errors.New("the connection is gone")
 		}
 		return nil
 	})
-	if err != nil || data.Len() != 0 {
-		t.Errorf("got %v, %d bytes left, want none", err, data.Len())
-	}
-	data.WriteString("part 2")
-	if got, err := io.ReadAll(abandoned); err != nil || string(got) != "part 1" {
-		t.Errorf("the transport reads %q, %v, want part 1", got, err)
+	if next := append(newBuffer(0), "part 2"...); err != nil || string(abandoned) != "part 1" {
+		t.Errorf("got %v; after %q the transport reads %q, want part 1", err, next, abandoned)
 	}
 }

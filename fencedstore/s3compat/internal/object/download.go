@@ -35,11 +35,8 @@ func (s *Store) Open(ctx context.Context, resource string, en *register.Entry, o
 }
 
 func (s *Store) openData(ctx context.Context, key string, en *register.Entry, offset, n int64) (io.ReadCloser, error) {
-	byteRange := ""
-	if n < en.Size {
-		byteRange = fmt.Sprintf("bytes=%d-%d", offset, offset+n-1)
-	}
-	d, err := s.bucket.Open(ctx, key, byteRange)
+	span := bucket.Span{Offset: offset, Length: n, Size: en.Size}
+	d, err := s.bucket.Open(ctx, key, span)
 	if err != nil {
 		return nil, err
 	}
@@ -47,17 +44,15 @@ func (s *Store) openData(ctx context.Context, key string, en *register.Entry, of
 	switch fence := d.Metadata[register.MetaFence]; {
 	case fence != "" && fence != fmt.Sprint(register.DataFence(en.Data)):
 		err = register.Corrupt("the data is not what was written")
-	case byteRange == "":
+	case span.Whole():
 		sum = en.SHA256
-	case d.ContentRange != fmt.Sprintf("bytes %d-%d/%d", offset, offset+n-1, en.Size):
-		err = register.Corrupt(fmt.Sprintf("another range of the data came back: %q", d.ContentRange))
 	default:
 		err = s.checkETag(ctx, version{key, d.ETag}, en)
 	}
 	if err != nil {
-		return nil, errors.Join(err, d.Body.Close())
+		return nil, errors.Join(err, d.Close())
 	}
-	return newVerifier(d.Body, n, sum), nil
+	return newVerifier(d, n, sum), nil
 }
 
 // checkETag accepts the ETag that came with a range. It differs from the entry's if the bucket

@@ -3,8 +3,8 @@ package object
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"io"
+	"math"
 	"sync"
 	"time"
 
@@ -15,11 +15,11 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// partsInFlight bounds the memory of the uploads of one batch, in parts.
-const partsInFlight = 4
-
-// partBuffers holds buffers as large as the parts that they were used for.
-var partBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
+// Uploads in flight weigh MaxParallel in all, which bounds their memory to partsInFlight parts.
+const (
+	partsInFlight = 4
+	partWeight    = MaxParallel / partsInFlight
+)
 
 // Staging holds the objects that one batch uploads for its commit. One goroutine calls its methods.
 type Staging struct {
@@ -45,6 +45,7 @@ func (s *Store) Stage(ctx context.Context, f fencedstore.Fence, seq int64) *Stag
 
 // Value is what [Staging.Add] reads.
 type Value struct {
+	Key  string
 	Body io.Reader
 	// SizeHint is the size of Body, 0 if it is not known.
 	SizeHint int64
@@ -55,66 +56,31 @@ type Value struct {
 // Add reads v to its end, and makes it the value of en. A value that fits one request is sent in
 // the background: en is complete after Wait. Add returns the size of a value that stays inline.
 func (u *Staging) Add(ctx context.Context, en *register.Entry, v Value) (inline int64, err error) {
-	src := &source{r: v.Body, sum: sha256.New()}
-	first, err := src.take(v.InlineLimit + 1)
+	src := &source{r: v.Body}
+	first, err := src.fill(nil, int(v.InlineLimit)+1)
 	if err != nil {
 		return 0, err
 	}
-	if int64(len(first)) > v.InlineLimit {
-		partSize := max(int64(u.store.partSize), (v.SizeHint+bucket.MaxParts-1)/bucket.MaxParts)
-		return 0, guard.WithCause(ctx, u.upload(ctx, en, first, src, partSize))
+	if src.size > v.InlineLimit {
+		return 0, guard.WithCause(ctx, u.upload(ctx, en, v, first, src))
 	}
 	en.Value = bytes.Clone(first) // without the buffer's spare room
-	src.sum.Write(first)
-	src.describe(en)
+	en.Size, en.SHA256 = src.size, bucket.NewPayload(first).SHA256()
 	return en.Size, nil
 }
 
 // upload makes first and the rest of src the data of en.
-func (u *Staging) upload(ctx context.Context, en *register.Entry, first []byte, src *source, partSize int64) error {
-	buf := partBuffers.Get().(*bytes.Buffer) //nolint:errcheck,forcetypeassert // New makes no other
-	buf.Reset()
-	buf.Write(first)
-	if err := src.fill(buf, partSize); err != nil {
-		return err
-	}
-	if int64(buf.Len()) >= partSize {
-		defer partBuffers.Put(buf)
-		return u.inParts(ctx, en, buf, src, partSize)
-	}
-	weight := 1 + buf.Len()/(u.store.partSize/(MaxParallel/partsInFlight))
-	return u.running.Go(ctx, weight, func() error {
-		defer partBuffers.Put(buf)
-		defer src.describe(en)
-		return src.hashWhile(buf.Bytes(), func() error {
-			names, etag, err := u.store.putValue(u.background, u.f, u.seq, buf, en.Type)
-			u.record(names...)
-			if err == nil {
-				en.Data, en.ETag = names[len(names)-1], etag
-			}
-			return err
-		})
-	})
-}
-
-func (u *Staging) inParts(ctx context.Context, en *register.Entry, buf *bytes.Buffer, src *source, partSize int64) error {
-	en.Data = register.DataName(u.f.ID, u.seq)
-	u.record(en.Data)
-	upload, err := u.store.bucket.CreateUpload(ctx, u.store.Describe(u.f, en.Data, en.Type))
+func (u *Staging) upload(ctx context.Context, en *register.Entry, v Value, first []byte, src *source) error {
+	partSize := max(u.store.partSize, int(min((v.SizeHint-1)/bucket.MaxParts+1, math.MaxInt)))
+	buf, err := src.fill(append(newBuffer(len(first)), first...), partSize)
 	if err != nil {
 		return err
 	}
-	if en.ETag, err = u.store.putParts(ctx, upload, buf, src, partSize); err != nil {
-		u.broken = append(u.broken, upload)
+	if len(buf) == partSize {
+		return u.putInParts(ctx, v.Key, en, buf, src)
 	}
-	src.describe(en)
-	return err
-}
-
-func (u *Staging) record(names ...string) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.names = append(u.names, names...)
+	en.Size = src.size
+	return u.running.Go(ctx, 1+len(buf)/(u.store.partSize/partWeight), func() error { return u.putWhole(v.Key, en, buf) })
 }
 
 // Wait waits for the uploads in the background, and returns the first error.

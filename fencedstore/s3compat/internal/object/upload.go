@@ -1,9 +1,12 @@
 package object
 
 import (
-	"bytes"
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"fmt"
+	"hash"
+	"sync"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
@@ -19,67 +22,94 @@ func (s *Store) Describe(f fencedstore.Fence, name, contentType string) bucket.O
 // a retry may use the same name.
 func (s *Store) Put(ctx context.Context, o bucket.Object, body []byte) error {
 	return s.bucket.RetryWithTimeout(ctx, int64(len(body)), func(ctx context.Context) error {
-		_, err := s.bucket.Put(ctx, o, body)
-		return err
+		return s.bucket.Overwrite(ctx, o, body)
 	})
 }
 
-// putValue uploads data in one request, and returns the names that it has tried.
-// The last one has the data, with that ETag.
+// newObject gives en a name that was never used, and returns its object.
+func (u *Staging) newObject(key string, en *register.Entry) bucket.Object {
+	en.Data = register.DataName(u.f.ID, u.seq+1)
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.names = append(u.names, en.Data)
+	o := u.store.Describe(u.f, en.Data, en.Type)
+	register.SetKeyHint(o.Metadata, key)
+	return o
+}
+
+// putWhole uploads the value of en in one request.
 //
 // Each name is used for one request. A request whose reply was lost may arrive after its
 // repetition, and some stores give equal bytes another ETag each time: under the same
 // name, readers would then find another ETag than the register has.
-func (s *Store) putValue(ctx context.Context, f fencedstore.Fence, seq int64, data *bytes.Buffer, contentType string) (names []string, etag string, err error) {
-	err = s.retryUpload(ctx, data, func(ctx context.Context, body []byte) (err error) {
-		name := register.DataName(f.ID, seq)
-		names = append(names, name)
-		etag, err = s.bucket.Put(ctx, s.Describe(f, name, contentType), body)
+func (u *Staging) putWhole(key string, en *register.Entry, buf []byte) error {
+	var tried []string
+	err := u.store.sendBuffer(u.background, buf, func(ctx context.Context, p bucket.Payload) (err error) {
+		var hashing sync.WaitGroup // beside the request, unless that needs the checksum
+		defer hashing.Wait()
+		hashing.Go(func() { en.SHA256 = p.SHA256() })
+		en.ETag, err = u.store.bucket.Put(ctx, u.newObject(key, en), p)
+		tried = append(tried, en.Data)
 		return err
 	})
 	if err == nil {
-		s.Discard(ctx, f.Resource, names[:len(names)-1])
+		u.store.Discard(u.background, u.f.Resource, tried[:len(tried)-1])
 	}
-	return names, etag, err
+	return err
 }
 
-// putParts sends what buf holds and then the rest of src, one part at a time, and completes the
-// upload.
-func (s *Store) putParts(ctx context.Context, u bucket.Upload, buf *bytes.Buffer, src *source, size int64) (string, error) {
-	var etags []string
-	for buf.Len() > 0 {
-		if len(etags) == bucket.MaxParts {
-			return "", fmt.Errorf("%w: more than %d parts of %d bytes; say PutOptions.Size or raise Options.PartSize", register.ErrTooLarge, bucket.MaxParts, size)
-		}
-		var etag string
-		err := src.hashWhile(buf.Bytes(), func() error {
-			return s.retryUpload(ctx, buf, func(ctx context.Context, body []byte) (err error) {
-				etag, err = s.bucket.PutPart(ctx, u, len(etags), body)
-				return err
-			})
-		})
-		if err != nil {
-			return "", err
-		}
-		etags = append(etags, etag)
-		if err := src.fill(buf, size); err != nil {
-			return "", err
-		}
+// putInParts uploads first and the rest of src as the value of en, in parts as large as first.
+func (u *Staging) putInParts(ctx context.Context, key string, en *register.Entry, first []byte, src *source) error {
+	upload, err := u.store.bucket.CreateUpload(ctx, u.newObject(key, en))
+	if err != nil {
+		return err
 	}
-	return s.bucket.CompleteUpload(ctx, u, etags, src.size)
-}
-
-// retryUpload retries a request that sends data. It empties data.
-func (s *Store) retryUpload(ctx context.Context, data *bytes.Buffer, try func(ctx context.Context, body []byte) error) error {
-	body, tries := data.Bytes(), 0
-	err := s.bucket.RetryWithTimeout(ctx, int64(len(body)), func(ctx context.Context) error {
-		tries++
-		return try(ctx, body)
+	var etags [bucket.MaxParts]string
+	sum := sha256.New()
+	n, err := u.startParts(ctx, first, src, sum, func(ctx context.Context, i int, p bucket.Payload) (err error) {
+		etags[i], err = u.store.bucket.PutPart(ctx, upload, i, p)
+		return err
 	})
-	if err == nil && tries == 1 {
-		data.Reset()
-	} else {
-		*data = bytes.Buffer{} // the transport may still read what it could not send
+	if failed := u.Wait(); err == nil {
+		err = failed
+	}
+	if err == nil {
+		en.Size, en.SHA256 = src.size, hex.EncodeToString(sum.Sum(nil))
+		en.ETag, err = u.store.bucket.CompleteUpload(ctx, upload, etags[:n], en.Size)
+	}
+	if err != nil {
+		u.broken = append(u.broken, upload)
+	}
+	return err
+}
+
+// startParts reads and hashes parts, and has put send each in the background. It returns their number.
+func (u *Staging) startParts(ctx context.Context, buf []byte, src *source, sum hash.Hash, put func(context.Context, int, bucket.Payload) error) (n int, err error) {
+	for size := len(buf); err == nil && len(buf) > 0; n++ {
+		if n == bucket.MaxParts {
+			return n, fmt.Errorf("%w: more than %d parts of %d bytes; say PutOptions.Size or raise Options.PartSize", register.ErrTooLarge, n, size)
+		}
+		index, part := n, buf
+		sum.Write(part)
+		err = u.running.Go(ctx, partWeight, func() error {
+			return u.store.sendBuffer(ctx, part, func(ctx context.Context, p bucket.Payload) error { return put(ctx, index, p) })
+		})
+		if buf = nil; err == nil && !src.end {
+			buf, err = src.fill(newBuffer(size), size)
+		}
+	}
+	return n, err
+}
+
+// sendBuffer retries a request that sends buf. The caller must not use buf again.
+func (s *Store) sendBuffer(ctx context.Context, buf []byte, try func(context.Context, bucket.Payload) error) error {
+	p, tries := bucket.NewPayload(buf), 0
+	err := s.bucket.RetryWithTimeout(ctx, int64(len(buf)), func(ctx context.Context) error {
+		tries++
+		return try(ctx, p)
+	})
+	if err == nil && tries == 1 { // else the transport may still read what it could not send
+		buffers.Put(&buf)
 	}
 	return err
 }

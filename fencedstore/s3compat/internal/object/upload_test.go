@@ -6,7 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -39,12 +42,18 @@ func TestLargeValueTakesOneRequestMoreThanItsData(t *testing.T) {
 	p := s3test.NewProxy(t, one.URL)
 	s := s3test.Open(t, one.Via(p.URL), &s3compat.Options{Prefix: s3test.FreshPrefix(), PartSize: s3compat.MinPartSize})
 	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
-	for i, c := range []struct{ requests, heads int }{{6, 1}, {5, 0}, {5, 0}} {
+	var looks atomic.Int64
+	p.Alter(func(r *s3test.Request, resp *s3test.Response) {
+		if completes(r) && bytes.Contains(resp.Body, []byte("<ETag></ETag>")) { // Ceph 16 does not tell
+			looks.Store(1)
+		}
+	})
+	for i := range 2 {
 		p.Take()
 		value := s3test.Pattern(s3compat.MinPartSize + 1 + i)
 		s3test.Put(t, s, s3test.By(s3test.Alice, 5), "k", value)
-		if seen := p.Take(); len(seen) != c.requests || heads(seen) != c.heads {
-			t.Errorf("put %d: %d requests, %d HEADs, want begin, two parts, end and register, and %d HEADs", i, len(seen), heads(seen), c.heads)
+		if seen, want := slices.DeleteFunc(p.Take(), s3test.IsNoticeLook), int(looks.Load()); len(seen) != 5+want || heads(seen) != want {
+			t.Errorf("put %d: %d requests, %d HEADs, want begin, two parts, end and register, and %d HEADs", i, len(seen), heads(seen), want)
 		}
 		s3test.WantValue(t, s, "k", value)
 	}
@@ -255,5 +264,37 @@ func TestPutWhoseContextHasEndedDoesNotWaitForItsCleanUp(t *testing.T) {
 				t.Errorf("put went on for %v", late)
 			}
 		})
+	}
+}
+
+func TestPartsOfOneValueAreSentInParallelWithinABound(t *testing.T) {
+	t.Parallel()
+	const bound = 4
+	var running, beyond atomic.Int64
+	full := make(chan struct{})
+	filled := sync.OnceFunc(func() { close(full) })
+	s := s3test.Open(t, s3test.Front(t, s3test.NewFake(t), func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if r.URL.Query().Has("partNumber") && strings.Contains(r.URL.Path, "/invoices/") {
+			defer running.Add(-1)
+			if n := running.Add(1); n == bound {
+				filled()
+			} else if n > bound {
+				beyond.Add(1)
+			}
+			select {
+			case <-full:
+			case <-time.After(s3test.Within / 4):
+				t.Error("a part was sent alone")
+				filled()
+			}
+		}
+		next.ServeHTTP(w, r) // an empty answer leaves when the handler returns
+	}), &s3compat.Options{PartSize: s3compat.MinPartSize})
+	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
+	value := s3test.Pattern(6*s3compat.MinPartSize + 1)
+	s3test.Put(t, s, s3test.By(s3test.Alice, 5), "k", value)
+	s3test.WantValue(t, s, "k", value)
+	if beyond.Load() > 0 {
+		t.Errorf("more than %d parts were in flight", bound)
 	}
 }

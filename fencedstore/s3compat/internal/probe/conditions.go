@@ -26,6 +26,9 @@ func (p *prober) writeSteps() []step {
 	}
 }
 
+// wrongETag is that of no object.
+const wrongETag = "0123456789abcdef0123456789abcdef"
+
 func fresh() []byte { return []byte("fenced probe " + rand.Text() + "\n") }
 
 // wrote records an accepted write and reads it back.
@@ -89,7 +92,7 @@ func (p *prober) readable() (string, error) {
 }
 
 func (p *prober) matchAbsent() (string, error) {
-	return p.wantRefused(strings.Repeat("0123456789abcdef", 2))
+	return p.wantRefused(wrongETag)
 }
 
 func (p *prober) create() (string, error) {

@@ -99,7 +99,6 @@ func (p *prober) judge(r overtaking) (string, error) {
 }
 
 func (p *prober) putSlow(ctx context.Context, body *slowBody) error {
-	p.requests.Add(1)
 	return p.bucket.StreamIf(ctx, p.object(), body.content, body, p.etag)
 }
 

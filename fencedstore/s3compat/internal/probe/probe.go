@@ -5,11 +5,13 @@ package probe
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
-	"sync/atomic"
+	"strings"
 
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
 )
 
 // Check is one question to a store, with its answer.
@@ -19,18 +21,26 @@ type Check struct {
 	Detail string
 }
 
+func newCheck(name, detail string, err error) Check {
+	if err != nil {
+		detail = strings.ReplaceAll(err.Error(), "\n", "; ")
+	}
+	return Check{Name: name, OK: err == nil, Detail: detail}
+}
+
 // Findings are what the probe has seen.
 type Findings struct {
 	Key                   string // of the scratch object
-	Checks                []Check
+	Checks, Features      []Check
 	UniqueETag, Versioned bool
 	Requests              int
 }
 
 // Run tests the store, and sets the traits of b. It fails closed. With readOnly it sends one read.
 func Run(ctx context.Context, b *bucket.Bucket, layout register.Layout, readOnly bool) (Findings, error) {
-	key := layout.Root() + "~probe/" + rand.Text() // no resource has this folder
-	p := &prober{bucket: b, ctx: ctx, key: key, found: &Findings{Key: key}, requests: new(atomic.Int64)}
+	folder, name := layout.Root()+"~probe/", rand.Text() // no resource has this folder
+	key := folder + name
+	p := &prober{bucket: b, ctx: ctx, key: key, found: &Findings{Key: key}}
 	var err error
 	if readOnly {
 		err = p.run([]step{{"the bucket answers reads", p.readable}})
@@ -38,7 +48,10 @@ func Run(ctx context.Context, b *bucket.Bucket, layout register.Layout, readOnly
 		err = p.run(p.writeSteps())
 		p.remove()
 	}
-	p.found.Requests = int(p.requests.Load())
+	if err == nil && !readOnly {
+		err = p.checkFeatures(folder + register.DataPrefix + name)
+	}
+	p.found.Requests = b.Requests()
 	return *p.found, err
 }
 
@@ -50,19 +63,17 @@ type prober struct {
 	stored []byte // what the object must hold
 	etag   string // and its ETag
 
-	found    *Findings
-	requests *atomic.Int64
+	found *Findings
 }
 
 // sibling returns a prober with a scratch object of its own.
 func (p *prober) sibling(suffix string) *prober {
-	return &prober{bucket: p.bucket, ctx: p.ctx, key: p.key + suffix, found: p.found, requests: p.requests}
+	return &prober{bucket: p.bucket, ctx: p.ctx, key: p.key + suffix, found: p.found}
 }
 
 // remove deletes the scratch object. One that is left is harmless: no name is
 // used twice.
 func (p *prober) remove() {
-	p.requests.Add(1)
 	ctx, cancel := bucket.CleanUpContext(p.ctx)
 	defer cancel()
 	_ = p.bucket.Delete(ctx, p.key)
@@ -77,10 +88,10 @@ type step struct {
 func (p *prober) run(steps []step) error {
 	for _, s := range steps {
 		detail, err := s.ask()
-		if err != nil {
-			detail = err.Error()
+		p.found.Checks = append(p.found.Checks, newCheck(s.name, detail, err))
+		if p.found.Versioned && (errors.Is(err, s3err.ErrConditionsIgnored) || errors.Is(err, s3err.ErrConditionsUnsupported)) {
+			err = fmt.Errorf("%w; the bucket has versioning, with which Ceph 16, for one, cannot fence", err)
 		}
-		p.found.Checks = append(p.found.Checks, Check{Name: s.name, OK: err == nil, Detail: detail})
 		if err != nil {
 			return fmt.Errorf("%w (expected: %s)", err, s.name)
 		}

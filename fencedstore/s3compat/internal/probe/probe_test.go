@@ -213,7 +213,7 @@ func TestReportTellsWhatWasFound(t *testing.T) {
 				t.Fatal(err)
 			}
 			r := s.Report()
-			if r.Unquoted != c.unquoted || r.UniqueETag || r.Versioned || !r.PlainChecksums || len(r.Checks) != 9 || r.Requests > 45 {
+			if r.Unquoted != c.unquoted || r.UniqueETag || r.Versioned || !r.PlainChecksums || len(r.Checks) != 9 || r.Requests > 55 {
 				t.Errorf("got %+v", r)
 			}
 			for _, check := range r.Checks {
@@ -261,5 +261,49 @@ func TestBadArgumentsAreRefused(t *testing.T) {
 	}
 	if _, err := s3compat.Open(t.Context(), srv.Client(), "", nil); err == nil {
 		t.Error("no bucket: got no error")
+	}
+}
+
+func TestReportTellsWhichCallsAStoreCannotServe(t *testing.T) {
+	t.Parallel()
+	for want, denies := range map[string]func(r *http.Request) bool{
+		"":                                  func(*http.Request) bool { return false },
+		"a range of a value can be read":    func(r *http.Request) bool { return r.Header.Get("Range") != "" },
+		"GC and Resources can list objects": func(r *http.Request) bool { return r.URL.Query().Has("list-type") },
+		"values of PartSize and more can be written": func(r *http.Request) bool { return r.URL.Query().Has("partNumber") },
+		"GC can list unfinished uploads":             func(r *http.Request) bool { return r.Method == http.MethodGet && r.URL.Query().Has("uploads") },
+		"GC can delete objects":                      func(r *http.Request) bool { return r.Method == http.MethodDelete },
+	} {
+		srv := s3test.NewFake(t)
+		r := s3test.Open(t, s3test.Rejecting(t, srv, func(r *http.Request) (int, string) {
+			if denies(r) {
+				return http.StatusForbidden, "AccessDenied"
+			}
+			return 0, ""
+		}), nil).Report()
+		failed := ""
+		for _, c := range r.Features {
+			if !c.OK {
+				failed += c.Name
+			}
+		}
+		if failed != want || want != "" && !strings.Contains(r.String(), "FAIL "+want) {
+			t.Errorf("want %q to fail:\n%v", want, r)
+		}
+		if left := s3test.Objects(t, srv, ""); len(left) > 0 && want != "GC can delete objects" {
+			t.Errorf("%q: left behind: %v", want, left)
+		}
+	}
+}
+
+// Ceph 16 overwrites despite If-None-Match once versioning is on.
+func TestOpenNamesVersioning(t *testing.T) {
+	t.Parallel()
+	_, _, err := openVia(t, func(p *s3test.Proxy) {
+		stripOnly("If-None-Match")(p)
+		p.Alter(func(_ *s3test.Request, resp *s3test.Response) { resp.Header.Set("X-Amz-Version-Id", "1") })
+	})
+	if !errors.Is(err, s3compat.ErrConditionsIgnored) || !strings.Contains(err.Error(), "versioning") {
+		t.Errorf("got %v, want an ErrConditionsIgnored that names versioning", err)
 	}
 }

@@ -58,7 +58,6 @@ func (p *prober) send(w scratchWrite) (etag string, err error) {
 		onAnswer := w.onSend()
 		defer func() { onAnswer(err) }()
 	}
-	p.requests.Add(1)
 	return p.bucket.PutIf(p.ctx, p.object(), w.body, w.etag)
 }
 
@@ -69,7 +68,6 @@ func (p *prober) object() bucket.Object {
 // get reads the scratch object.
 func (p *prober) get() (body []byte, info bucket.Info, err error) {
 	err = p.bucket.RetryWithTimeout(p.ctx, 0, func(ctx context.Context) (err error) {
-		p.requests.Add(1)
 		body, info, err = p.bucket.Get(ctx, p.key, slowSize)
 		return err
 	})
@@ -92,8 +90,7 @@ func (p *prober) unclear(err error) error {
 	}
 	plain := p.sibling(".plain")
 	plainErr := p.bucket.RetryWithTimeout(p.ctx, 0, func(ctx context.Context) error {
-		_, err := p.bucket.Put(ctx, plain.object(), fresh())
-		return err
+		return p.bucket.Overwrite(ctx, plain.object(), fresh())
 	})
 	if plainErr == nil || bucket.Classify(plainErr) == bucket.Ambiguous {
 		plain.remove()

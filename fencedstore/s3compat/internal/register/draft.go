@@ -94,9 +94,10 @@ func (d *Draft) releaseShadowed(ctx context.Context) error {
 	return err
 }
 
-// Clear removes every key.
+// Clear removes every key. What only a lost page referred to is left like an upload that was
+// never committed.
 func (d *Draft) Clear(ctx context.Context) error {
-	if err := d.unpage(ctx); err != nil {
+	if err := d.unpage(ctx, new([]KeyRange)); err != nil {
 		return err
 	}
 	for _, en := range d.reg.Entries {
@@ -104,23 +105,6 @@ func (d *Draft) Clear(ctx context.Context) error {
 	}
 	clear(d.reg.Entries)
 	d.changed = true
-	return nil
-}
-
-// unpage moves all entries into the register, however many they are.
-func (d *Draft) unpage(ctx context.Context) error {
-	if err := d.releaseShadowed(ctx); err != nil {
-		return err
-	}
-	all := map[string]*Entry{}
-	s := &scan{View: d.View, page: d.replace, yield: func(key string, en *Entry) bool {
-		all[key] = en
-		return true
-	}}
-	if err := s.run(ctx); err != nil {
-		return err
-	}
-	d.reg.Entries, d.reg.Manifest = all, nil
 	return nil
 }
 
@@ -171,7 +155,7 @@ func (d *Draft) needsFlush() bool {
 
 // finishUnpaged writes version 1 if it fits, or else version 2.
 func (d *Draft) finishUnpaged(ctx context.Context) (*Commit, error) {
-	if err := d.unpage(ctx); err != nil {
+	if err := d.unpage(ctx, nil); err != nil {
 		return nil, err
 	}
 	if d.reg.Log != nil {

@@ -3,6 +3,7 @@ package register
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"slices"
 	"time"
 )
@@ -108,21 +109,21 @@ func (r *Register) mayHaveLapsed(modified time.Time) bool {
 	return r.Lapsed != "" && (at.IsZero() || !modified.After(at))
 }
 
-// walkLog visits the pages of the log that were added after version since, newest first.
-func (v View) walkLog(ctx context.Context, since int64, visit func(LogRef, []Dropped)) error {
+// walkLog visits the pages of the log that were added after version since, newest first. It ends
+// at a page that is missing or corrupt, and returns that one.
+func (v View) walkLog(ctx context.Context, since int64, visit func(LogRef, []Dropped)) (lost *LogRef, err error) {
 	for ref := v.reg.Log; ref != nil && ref.Seq > max(since, v.reg.Collected); {
 		pages, err := v.pages.Load(ctx, []Ref{ref.Ref})
+		if errors.Is(err, ErrCorrupt) || err == nil && pages[0].log == nil {
+			return ref, nil
+		}
 		if err != nil {
-			return err
+			return nil, err
 		}
-		p := pages[0].log
-		if p == nil {
-			return Corrupt("a page is in the wrong place")
-		}
-		visit(*ref, p.Dropped)
-		ref = p.Prev
+		visit(*ref, pages[0].log.Dropped)
+		ref = pages[0].log.Prev
 	}
-	return nil
+	return nil, nil //nolint:nilnil // no page is lost
 }
 
 // Doomed reports whether a GC may be deleting the object name, which was written at modified.
@@ -130,10 +131,10 @@ func (v View) walkLog(ctx context.Context, since int64, visit func(LogRef, []Dro
 func (v View) Doomed(ctx context.Context, name string, modified time.Time) (bool, error) {
 	isName := func(d Dropped) bool { return d.Data == name }
 	dropped := v.reg.mayHaveLapsed(modified) || slices.ContainsFunc(v.reg.Dropped, isName)
-	err := v.walkLog(ctx, dataSeq(name), func(_ LogRef, list []Dropped) {
+	lost, err := v.walkLog(ctx, dataSeq(name), func(_ LogRef, list []Dropped) {
 		dropped = dropped || slices.ContainsFunc(list, isName)
 	})
-	if err != nil || !dropped {
+	if err != nil || !dropped && lost == nil {
 		return false, err
 	}
 	used, err := v.References(ctx)

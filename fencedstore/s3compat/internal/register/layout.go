@@ -11,6 +11,9 @@ type Layout struct{ Prefix string }
 // Name is the name of a register in its folder.
 const Name = "register"
 
+// DataPrefix begins the names of data and pages.
+const DataPrefix = "d/"
+
 // Root begins every key.
 func (l Layout) Root() string { return l.Prefix + "/" }
 
@@ -21,7 +24,7 @@ func (l Layout) Folder(resource string) string { return l.Root() + Segment(resou
 func (l Layout) Key(resource string) string { return l.Folder(resource) + Name }
 
 // DataFolder begins the keys of a resource's data and pages.
-func (l Layout) DataFolder(resource string) string { return l.Folder(resource) + "d/" }
+func (l Layout) DataFolder(resource string) string { return l.Folder(resource) + DataPrefix }
 
 // Resource is the inverse of Folder. It returns false for a long name, which is cut.
 func (l Layout) Resource(folder string) (string, bool) {
@@ -37,4 +40,22 @@ const (
 // Metadata returns the metadata of an object that a tenure writes.
 func Metadata(fenceID int64) map[string]string {
 	return map[string]string{MetaFence: strconv.FormatInt(fenceID, 10)}
+}
+
+// metaKey is the metadata that tells a repair under which key a value was put.
+const metaKey = "key"
+
+// SetKeyHint adds key to the metadata of its value, if it fits S3's bound of 2 KB.
+func SetKeyHint(metadata map[string]string, key string) {
+	if escaped := Escape(key); len(escaped) <= 3*MaxKey/2 {
+		metadata[metaKey] = escaped
+	}
+}
+
+// KeyHint returns the key that SetKeyHint has added, or an empty string.
+func KeyHint(metadata map[string]string) string {
+	if key, ok := Unescape(metadata[metaKey]); ok && KeyFault(key) == "" {
+		return key
+	}
+	return ""
 }

@@ -61,11 +61,11 @@ func DataName(fenceID, seq int64) string {
 	return fmt.Sprintf("d/%020d/%012d-%s", fenceID, seq, rand.Text())
 }
 
-// CopyName is the name for a copy of an inline value that no entry refers to. Equal values
-// share it.
-func CopyName(fenceID int64, en *Entry) string {
-	return fmt.Sprintf("d/%020d/copy-%s", fenceID, en.SHA256)
-}
+// CopyName is the name for a copy of an inline value, to which no entry refers. Equal values of
+// one tenure share it.
+func CopyName(en *Entry) string { return fmt.Sprintf("d/%020d/copy-%s", en.Fence, en.SHA256) }
+
+func isCopy(name string) bool { return strings.Contains(name, "/copy-") }
 
 // DataFence is the fence ID in a data name, 0 when it is none.
 func DataFence(name string) int64 {
@@ -84,7 +84,8 @@ func DataFence(name string) int64 {
 	return fence
 }
 
-// dataSeq is a version of the register before which a data name was not in use.
+// dataSeq is a version of the register before which a data name was not in use: the one that its
+// writer had seen, or the next. It is 0 for a copy.
 func dataSeq(name string) int64 {
 	digits, _, _ := strings.Cut(name[strings.LastIndex(name, "/")+1:], "-")
 	seq, _ := strconv.ParseInt(digits, 10, 64)

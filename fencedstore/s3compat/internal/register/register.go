@@ -62,6 +62,10 @@ type Register struct {
 	Collected int64 `json:"collected,omitempty,string"`
 	// Lapsed is the greatest time of what fell off Dropped in a version without a log.
 	Lapsed string `json:"lapsed,omitempty"`
+	// Origin is the oldest fence whose objects the register can account for, 0 if it is not known.
+	Origin int64 `json:"origin,omitempty,string"`
+	// Takeovers are some of the claims that changed the fence, oldest first.
+	Takeovers []Takeover `json:"takeovers,omitempty"`
 
 	version int
 	size    int64
@@ -88,8 +92,12 @@ func (r *Register) next(f fencedstore.Fence, now time.Time) *Register {
 	if n.Entries == nil {
 		n.Entries = map[string]*Entry{}
 	}
+	previous := n.Fence
 	n.Resource, n.Fence, n.Holder = Escape(f.Resource), f.ID, HolderHash(f)
 	n.Seq, n.Write, n.At = n.Seq+1, rand.Text(), now.UTC().Format(time.RFC3339Nano)
+	if previous != n.Fence {
+		n.recordTakeover(previous)
+	}
 	return n
 }
 

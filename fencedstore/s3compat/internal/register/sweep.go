@@ -24,24 +24,31 @@ type Sweep struct {
 	used    map[string]bool
 	expired map[string]bool // by dropped name: whether each of its drops was before limit
 	log     []LogRef        // the oldest pages, as far as all that they list has expired
+	lostLog *LogRef         // the page at which the log breaks off
+	copies  []string        // of values that are gone, and not listed as dropped yet
 }
 
 // NewSweep reads all pages. Garbage from before limit has had its grace period.
 func (v View) NewSweep(ctx context.Context, limit time.Time) (*Sweep, error) {
-	used, err := v.References(ctx)
+	used, err := v.references(ctx, true)
 	if err != nil {
 		return nil, err
 	}
 	s := &Sweep{reg: v.reg, limit: limit, used: used, expired: map[string]bool{}}
 	s.note(v.reg.Dropped)
 	unfinished := v.reg.Seq + 1
-	err = v.walkLog(ctx, 0, func(ref LogRef, list []Dropped) {
+	s.lostLog, err = v.walkLog(ctx, 0, func(ref LogRef, list []Dropped) {
 		used[ref.Data] = true
 		s.log = append(s.log, ref)
 		if !s.note(list) {
 			unfinished = ref.Seq
 		}
 	})
+	if s.lostLog != nil { // what it listed has fallen off, at the latest with this version
+		lapsed := *v.reg
+		lapsed.lapse(lapsed.At)
+		s.reg = &lapsed
+	}
 	s.log = slices.DeleteFunc(s.log, func(ref LogRef) bool { return ref.Seq >= unfinished })
 	return s, err
 }
@@ -58,6 +65,13 @@ func (s *Sweep) note(list []Dropped) bool {
 	return all
 }
 
+// isOrphan reports whether name is a value or a page that is neither in use nor listed as dropped.
+func (s *Sweep) isOrphan(name string) bool {
+	_, dropped := s.expired[name]
+	fence := DataFence(name)
+	return fence != 0 && fence <= s.reg.Fence && !s.used[name] && !dropped && !isCopy(name)
+}
+
 // Judge decides about the object name. modified is nil if the store does not tell.
 func (s *Sweep) Judge(name string, modified *time.Time) Verdict {
 	fence := DataFence(name)
@@ -67,6 +81,10 @@ func (s *Sweep) Judge(name string, modified *time.Time) Verdict {
 	expired, dropped := s.expired[name]
 	switch {
 	case dropped:
+	case fence < s.reg.Fence && isCopy(name): // its value was dropped at the latest with this version
+		if expired = (Dropped{At: s.reg.At}).Before(s.limit); !expired {
+			s.copies = append(s.copies, name)
+		}
 	case fence < s.reg.Fence: // never committed, or fallen off the list
 		lapsedLongAgo := s.reg.Lapsed == "" || Dropped{At: s.reg.Lapsed}.Before(s.limit)
 		expired = modified != nil && modified.Before(s.limit) && lapsedLongAgo
@@ -79,29 +97,36 @@ func (s *Sweep) Judge(name string, modified *time.Time) Verdict {
 	return Wait
 }
 
-// HasExpired reports whether [Draft.Forget] has something to forget.
-func (s *Sweep) HasExpired() bool {
-	return len(s.log) > 0 || slices.ContainsFunc(s.reg.Dropped, func(d Dropped) bool { return d.Before(s.limit) })
+// NeedsCommit reports whether [Draft.Forget] has something to do.
+func (s *Sweep) NeedsCommit() bool {
+	return len(s.log) > 0 || s.lostLog != nil || len(s.copies) > 0 ||
+		slices.ContainsFunc(s.reg.Dropped, func(d Dropped) bool { return d.Before(s.limit) })
 }
 
-// Forget takes what has expired off the list and the log. Everything that s judged Remove must
-// have been deleted.
+// Forget takes what has expired off the list and the log, and starts the grace period of unused
+// copies. Everything that s judged Remove must have been deleted.
 func (d *Draft) Forget(s *Sweep) {
+	d.released = append(d.released, s.copies...)
 	done := map[Dropped]bool{}
 	for _, dropped := range s.reg.Dropped {
 		done[dropped] = dropped.Before(s.limit)
 	}
 	r := d.reg
 	r.Dropped = slices.DeleteFunc(r.Dropped, func(dropped Dropped) bool { return done[dropped] })
-	if len(s.log) == 0 || r.Log == nil {
+	if r.Log == nil {
 		return
+	}
+	collected := r.Collected
+	if s.lostLog != nil && s.lostLog.Seq > r.Collected {
+		r.lapse(s.reg.Lapsed)
+		collected = s.lostLog.Seq
 	}
 	for _, ref := range s.log {
 		if ref.Seq > r.Collected {
-			d.released = append(d.released, ref.Data)
+			d.released, collected = append(d.released, ref.Data), max(collected, ref.Seq)
 		}
 	}
-	if r.Collected = max(r.Collected, s.log[0].Seq); r.Log.Seq <= r.Collected {
+	if r.Collected = collected; r.Log.Seq <= r.Collected {
 		r.Log = nil
 	}
 }

@@ -20,9 +20,6 @@ func NewView(r *Register, pages Loader) View {
 	return View{r, pages}
 }
 
-// Fence is the ID of the newest claim.
-func (v View) Fence() int64 { return v.reg.Fence }
-
 // Get returns the entry of key, or nil.
 func (v View) Get(ctx context.Context, key string) (found *Entry, err error) {
 	if en, ok := v.reg.Entries[key]; ok {
@@ -115,10 +112,17 @@ func (v View) lookUp(ctx context.Context, items, keys []item, found func(item)) 
 
 // References returns the names of all data and manifest pages that the version refers to.
 func (v View) References(ctx context.Context) (map[string]bool, error) {
+	return v.references(ctx, false)
+}
+
+// references is References, with the copies of inline values if asked.
+func (v View) references(ctx context.Context, copies bool) (map[string]bool, error) {
 	names := map[string]bool{}
 	s := &scan{View: v, page: func(ref Ref) { names[ref.Data] = true }, yield: func(_ string, en *Entry) bool {
 		if !en.Inline() {
 			names[en.Data] = true
+		} else if copies {
+			names[CopyName(en)] = true
 		}
 		return true
 	}}

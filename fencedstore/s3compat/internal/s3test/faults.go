@@ -280,5 +280,5 @@ func IsData(r *Request) bool { return r.Method == http.MethodPut && strings.Cont
 
 // IsNoticeLook reports whether r is the look of a busy writer.
 func IsNoticeLook(r *Request) bool {
-	return r.Method == http.MethodHead && strings.HasSuffix(r.Path, "/claim")
+	return r.Method == http.MethodHead && (strings.HasSuffix(r.Path, "/claim") || strings.HasSuffix(r.Path, "/write"))
 }

@@ -2,6 +2,7 @@
 package s3test
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"io"
@@ -181,4 +182,21 @@ func ETagOf(t *testing.T, srv Server, key string) string {
 	}
 	_ = resp.Body.Close()
 	return resp.Header.Get("ETag")
+}
+
+// Overwrite writes an object without the library.
+func Overwrite(tb testing.TB, srv Server, key string, body []byte) {
+	tb.Helper()
+	Remove(tb, srv, key) // the fake would keep the old metadata
+	if _, err := srv.Client().PutObject(tb.Context(), &s3.PutObjectInput{Bucket: &srv.Bucket, Key: &key, Body: bytes.NewReader(body)}); err != nil {
+		tb.Fatal(err)
+	}
+}
+
+// Remove deletes an object without the library.
+func Remove(tb testing.TB, srv Server, key string) {
+	tb.Helper()
+	if _, err := srv.Client().DeleteObject(tb.Context(), &s3.DeleteObjectInput{Bucket: &srv.Bucket, Key: &key}); err != nil {
+		tb.Fatal(err)
+	}
 }

@@ -1,0 +1,65 @@
+package bucket
+
+import (
+	"bytes"
+	"context"
+	"encoding/xml"
+	"errors"
+	"io"
+	"net/http"
+
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	smithyxml "github.com/aws/smithy-go/encoding/xml"
+	"github.com/aws/smithy-go/middleware"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
+)
+
+// maxPreamble bounds the white space with which a store keeps a connection alive.
+const maxPreamble = 64 << 10
+
+// findErrorIn200 makes an error in the body of a success a 500. The SDK does so for only a few
+// operations; for the others it would report a write as done, or a listing as empty.
+func findErrorIn200(o *s3.Options) {
+	o.APIOptions = append(o.APIOptions, func(stack *middleware.Stack) error {
+		return stack.Deserialize.Add(middleware.DeserializeMiddlewareFunc("fenced:ErrorIn200", checkBody), middleware.After)
+	})
+}
+
+func checkBody(ctx context.Context, in middleware.DeserializeInput, next middleware.DeserializeHandler) (middleware.DeserializeOutput, middleware.Metadata, error) {
+	out, meta, err := next.HandleDeserialize(ctx, in)
+	resp, ok := out.RawResponse.(*smithyhttp.Response)
+	if err != nil || !ok || resp.StatusCode != http.StatusOK || resp.Body == http.NoBody {
+		return out, meta, err
+	}
+	var read bytes.Buffer
+	root, _ := smithyxml.FetchRootElement(xml.NewDecoder(io.TeeReader(io.LimitReader(resp.Body, maxPreamble), &read)))
+	if root.Name.Local == "Error" {
+		resp.StatusCode = http.StatusInternalServerError
+	}
+	resp.Body = struct {
+		io.Reader
+		io.Closer
+	}{io.MultiReader(&read, resp.Body), resp.Body}
+	return out, meta, nil
+}
+
+// transientError is a refusal whose cause has been dealt with, such as an expired token. The
+// request had no effect, and is worth a few more tries.
+type transientError struct{ err error }
+
+func (e *transientError) Error() string { return e.err.Error() }
+
+func (e *transientError) Unwrap() error { return e.err }
+
+// IsTransient reports whether err is an [Again] that is not worth more than [MaxTries].
+func IsTransient(err error) bool {
+	_, ok := errors.AsType[*transientError](err)
+	return ok
+}
+
+// tokenExpired reports whether the store has refused the credentials of a request as too old.
+// An answer to HEAD has no code.
+func tokenExpired(err error, head bool) bool {
+	status, code := Status(err)
+	return code == "ExpiredToken" || code == "TokenRefreshRequired" || head && status == http.StatusBadRequest
+}

@@ -1,0 +1,75 @@
+package register
+
+import (
+	"cmp"
+	"math"
+	"slices"
+)
+
+// A register that was deleted, or replaced by an older copy, knows nothing of later values. To a
+// GC they would look like uploads that were never committed. But the name of an object tells its
+// fence and version, and a register remembers which of those there can have been.
+
+const (
+	// maxTakeovers is how many takeovers a register lists.
+	maxTakeovers = 16
+	// recentTakeovers of them are the newest. The others are those that skipped most fence IDs,
+	// as a takeover from an older copy does.
+	recentTakeovers = 8
+)
+
+// Takeover says that fence To followed fence From, and wrote version Seq by its claim.
+type Takeover struct {
+	From int64 `json:"from,string"`
+	To   int64 `json:"to,string"`
+	Seq  int64 `json:"seq,string"`
+}
+
+// recordTakeover notes that r is the first version of its fence. from is 0 for a new register.
+func (r *Register) recordTakeover(from int64) {
+	if from == 0 {
+		r.Origin = r.Fence
+		return
+	}
+	list := append(slices.Clone(r.Takeovers), Takeover{From: from, To: r.Fence, Seq: r.Seq})
+	if len(list) > maxTakeovers {
+		older := list[:len(list)-recentTakeovers]
+		i := slices.Index(older, slices.MinFunc(older, func(a, b Takeover) int { return cmp.Compare(a.To-a.From, b.To-b.From) }))
+		list = slices.Delete(list, i, i+1)
+	}
+	r.Takeovers = list
+}
+
+// contradicts reports whether an older holder cannot have named an object so under r.
+func (r *Register) contradicts(fence, seq int64) bool {
+	return fence < r.Origin || seq > r.Seq || slices.ContainsFunc(r.Takeovers, func(t Takeover) bool {
+		return fence < t.To && (fence > t.From || seq > t.Seq)
+	})
+}
+
+// Forgotten returns those of all names in a resource that were written under versions which the
+// register does not descend from, oldest first.
+func (s *Sweep) Forgotten(names []string) (forgotten []string) {
+	later, sameFence, fence := int64(math.MaxInt64), int64(math.MaxInt64), int64(0) // least versions
+	for _, name := range slices.Backward(slices.Sorted(slices.Values(names))) {
+		seq := dataSeq(name)
+		if DataFence(name) == 0 || seq == 0 {
+			continue
+		}
+		if DataFence(name) != fence {
+			fence, later = DataFence(name), sameFence
+		}
+		sameFence = min(sameFence, seq)
+		if fence < s.reg.Fence && s.isOrphan(name) && (seq > later || s.reg.contradicts(fence, seq)) {
+			forgotten = append(forgotten, name)
+		}
+	}
+	slices.Reverse(forgotten)
+	return forgotten
+}
+
+// Suspects reports whether every later version calls the object name forgotten, until a repair.
+func (v View) Suspects(name string) bool { return DataFence(name) < v.reg.Origin }
+
+// Suspect makes Suspects true for name and older objects, whatever takeovers follow.
+func (d *Draft) Suspect(name string) { d.reg.Origin = max(d.reg.Origin, DataFence(name)+1) }

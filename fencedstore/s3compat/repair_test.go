@@ -1,0 +1,165 @@
+package s3compat_test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net/http"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
+)
+
+func wantRepaired(t *testing.T, s *s3compat.Store, f fencedstore.Fence) s3compat.Repaired {
+	t.Helper()
+	r, err := s.Repair(t.Context(), f)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+// wantCollectable wants GC to work again, and to leave n objects in the end.
+func wantCollectable(t *testing.T, srv s3test.Server, n int) {
+	t.Helper()
+	for day := range 2 {
+		s := restart(t, srv, 2+day)
+		collect(t, s, claimAs(t, s, int64(100+day)))
+	}
+	if left := s3test.Objects(t, srv, "p/invoices/d/"); n >= 0 && len(left) != n {
+		t.Errorf("%d objects are left, want %d", len(left), n)
+	}
+}
+
+func TestRepairFindsWhatTheRegisterHasForgotten(t *testing.T) {
+	t.Parallel()
+	for name, accident := range accidents {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			srv := s3test.NewFake(t)
+			accident(t, restart(t, srv, 0), srv)
+			s := restart(t, srv, 1)
+			f := claimAs(t, s, 10)
+			s3test.Put(t, s, f, "März/0", []byte("written since"))
+			wantRefusedGC(t, s, srv, f)
+			if err := recoverValues(t.Context(), s, f); err != nil {
+				t.Fatal(err)
+			}
+			wantCollectable(t, srv, 9)
+			s3test.WantValue(t, s, "März/0", []byte("written since"))
+			for i := 1; i < 10; i++ {
+				s3test.WantValue(t, s, fmt.Sprint("März/", i), s3test.Pattern(10<<10+i))
+			}
+			if list, err := s.List(t.Context(), s3test.Resource, ""); err != nil || len(list) != 10 {
+				t.Errorf("got %d keys, %v", len(list), err)
+			}
+		})
+	}
+}
+
+func TestRepairKeepsTheKeysOfOtherPages(t *testing.T) {
+	t.Parallel()
+	for name, damage := range damages {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			srv := s3test.NewFake(t)
+			s := s3test.Open(t, srv, &s3compat.Options{Prefix: "p", InlineLimit: -1})
+			s3test.WantErr(t, "fill", putMany(t.Context(), s, claimAs(t, s, 5), 400, "v"), nil)
+			damage(t, srv, pagesOf(t, srv, `{"statements/`)[0])
+			s = restart(t, srv, 1)
+			f := claimAs(t, s, 6)
+			if _, err := s.GC(t.Context(), f); !errors.Is(err, s3compat.ErrCorrupt) || !strings.Contains(err.Error(), "Repair") {
+				t.Errorf("gc: got %v, want an ErrCorrupt that names Repair", err)
+			}
+			r := wantRepaired(t, s, f)
+			if len(r.Unreadable) != 1 || len(r.Missing) != 0 {
+				t.Fatalf("got %+v and %q, want one range", r.Unreadable, r.Missing)
+			}
+			wantCollectable(t, srv, -1)
+			where := map[string]string{}
+			for _, found := range r.Found {
+				where[found.Was] = found.Key
+			}
+			for i := range 400 {
+				key, lost := s3test.ManyKey(i), r.Unreadable[0]
+				if key >= lost.From && (key < lost.To || lost.To == "") {
+					s3test.WantErr(t, key, s3test.Second(s.Head(t.Context(), s3test.Resource, key)), fencedstore.ErrNotFound)
+					key = where[key]
+				}
+				s3test.WantValue(t, s, key, []byte("v"))
+			}
+		})
+	}
+}
+
+// The leaves hold the keys and the small values.
+func TestRepairReadsLeavesThatNothingRefersTo(t *testing.T) {
+	t.Parallel()
+	for _, lost := range []string{"register", "root"} {
+		t.Run(lost, func(t *testing.T) {
+			t.Parallel()
+			srv := s3test.NewFake(t)
+			s := restart(t, srv, 0)
+			f, long := claimAs(t, s, 5), strings.Repeat("ü", s3compat.MaxKey/2)
+			s3test.WantErr(t, "put", s.Put(t.Context(), f, long, bytes.NewReader(s3test.Pattern(20_000)), &s3compat.PutOptions{Metadata: map[string]string{"a": "b"}}), nil)
+			s3test.WantErr(t, "fill", putMany(t.Context(), s, f, 600, "v"), nil)
+			s3test.Remove(t, srv, map[string]string{"register": registerKey, "root": pagesOf(t, srv, "fenced-branch")[0]}[lost])
+			s = restart(t, srv, 1)
+			err := recoverValues(t.Context(), s, claimAs(t, s, 6))
+			s3test.WantErr(t, "recover", err, nil)
+			wantCollectable(t, srv, -1)
+			wantMany(t, s, 600)
+			if o := s3test.WantValue(t, s, long, s3test.Pattern(20_000)); o.Metadata["a"] != "b" || o.SHA256 == "" {
+				t.Errorf("got %+v, want the metadata and checksum", o.Info)
+			}
+		})
+	}
+}
+
+func TestRepairListsKeysWhoseDataIsGone(t *testing.T) {
+	t.Parallel()
+	s, p, srv := s3test.Wired(t, &s3compat.Options{SettleTimeout: time.Millisecond})
+	f := claimAs(t, s, 5)
+	putTen(t, s, f, 1)
+	s3test.Remove(t, srv, s3test.Objects(t, srv, "p/invoices/d/")[3])
+	p.Next(func(r *s3test.Request) bool { return r.Method == http.MethodGet && strings.Contains(r.Path, "/d/") }, s3test.SayDenied)
+	s3test.NoVerdict(t, "repair without the right to read", s3test.Second(s.Repair(t.Context(), f)))
+	p.Alter(func(r *s3test.Request, resp *s3test.Response) {
+		if strings.Contains(r.Query, "list-type") { // a listing that is behind
+			resp.Body = []byte("<R><IsTruncated>false</IsTruncated></R>")
+			resp.Header.Del("Content-Length")
+		}
+	})
+	if r := wantRepaired(t, s, f); !reflect.DeepEqual(r, s3compat.Repaired{Missing: []string{"März/3"}}) {
+		t.Errorf("got %+v", r)
+	}
+	if list, err := s.List(t.Context(), s3test.Resource, ""); err != nil || len(list) != 9 {
+		t.Errorf("got %d keys, %v", len(list), err)
+	}
+}
+
+func TestRepairChangesNoKeyOfAnIntactResource(t *testing.T) {
+	t.Parallel()
+	s3test.BothServers(t, func(t *testing.T, srv s3test.Server) {
+		t.Helper()
+		opts := &s3compat.Options{Prefix: s3test.FreshPrefix()}
+		s := s3test.Open(t, srv, opts)
+		old := claimAs(t, s, 5)
+		putTen(t, s, old, 10)
+		s3test.WantErr(t, "fill", putMany(t.Context(), s, old, 600, "v"), nil)
+		s3test.Overwrite(t, srv, opts.Prefix+"/invoices/d/00000000000000000005/000000000003-UNCOMMITTED", []byte("v"))
+		before, _ := s.List(t.Context(), s3test.Resource, "")
+		if r := wantRepaired(t, s, claimAs(t, s, 6)); !reflect.DeepEqual(r, s3compat.Repaired{}) {
+			t.Errorf("got %+v", r)
+		}
+		if after, err := s3test.Open(t, srv, opts).List(t.Context(), s3test.Resource, ""); err != nil || len(after) != 610 || !reflect.DeepEqual(before, after) {
+			t.Errorf("got %d keys, %v, want the same 610", len(after), err)
+		}
+		s3test.WantErr(t, "older repair", s3test.Second(s.Repair(t.Context(), old)), fencedstore.ErrStale)
+	})
+}
