@@ -137,6 +137,9 @@ suite_cron() {
 	FENCED_TEST_CRON=1 go_test . -run Crontab ./cmd/fenced
 }
 
+# fenced rehearse on each kind of deployment, and with real failovers.
+suite_rehearse() { FENCED_TEST_REHEARSE=1 go_test . -run Rehearsal ./cmd/fenced; }
+
 suite_postgres17() {
 	local url
 	need_engine

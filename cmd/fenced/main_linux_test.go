@@ -168,31 +168,34 @@ func TestPasswordsAreNotPrinted(t *testing.T) {
 	s.want("fenced status postgres://u:sesame@h; fenced status postgres://u:sesame@h --json | jq -r .name", 0, `u:\*\*\*@h.*u:\*\*\*@h`)
 }
 
+// deployments start a kind of Redis, and return the variables that name it.
+var deployments = map[string]func(s *shell) string{
+	"cluster": func(s *shell) string { return "FENCED_REDIS=" + testenv.NewRedisCluster(s.t, 3)[0].Addr() },
+	"cluster seeds": func(s *shell) string {
+		return "FENCED_REDIS=" + strings.Join(testenv.Addrs(testenv.NewRedisCluster(s.t, 3)[:2]...), "?addr=")
+	},
+	"sentinel": func(s *shell) string {
+		return "FENCED_REDIS=" + testenv.NewSentinels(s.t, 1, 1).Sentinels[0].Addr() + "?master_name=" + testenv.SentinelMaster
+	},
+	"quorum": func(s *shell) string {
+		s.redis.Kill(s.t)
+		return "FENCED_QUORUM=1 FENCED_QUORUM_PERSIST=1 FENCED_REDIS+=," + testenv.NewRedis(s.t).Addr() + "," + testenv.NewRedis(s.t).Addr()
+	},
+	"mutual TLS": func(s *shell) string {
+		port, err := testenv.NewPort()
+		must(s.t, err)
+		s.t.Cleanup(port.Release)
+		s.want("openssl req -x509 -newkey rsa:2048 -nodes -keyout key -out cert -subj /CN=test -addext subjectAltName=IP:127.0.0.1", 0, "")
+		testenv.NewRedis(s.t, "--tls-port", fmt.Sprint(port.Number), "--tls-cert-file", s.dir+"/cert", "--tls-key-file", s.dir+"/key", "--tls-ca-cert-file", s.dir+"/cert")
+		s.want("fenced list --redis "+port.Addr(), 1, "write rediss://")
+		s.want("fenced list --redis rediss://"+port.Addr(), 1, "unknown authority")
+		return "FENCED_REDIS_CA=cert FENCED_REDIS_CERT=cert FENCED_REDIS_KEY=key FENCED_REDIS=rediss://" + port.Addr()
+	},
+}
+
 func TestDeployments(t *testing.T) {
 	t.Parallel()
-	for name, env := range map[string]func(s *shell) string{
-		"cluster": func(s *shell) string { return "FENCED_REDIS=" + testenv.NewRedisCluster(s.t, 3)[0].Addr() },
-		"cluster seeds": func(s *shell) string {
-			return "FENCED_REDIS=" + strings.Join(testenv.Addrs(testenv.NewRedisCluster(s.t, 3)[:2]...), "?addr=")
-		},
-		"sentinel": func(s *shell) string {
-			return "FENCED_REDIS=" + testenv.NewSentinels(s.t, 1, 1).Sentinels[0].Addr() + "?master_name=" + testenv.SentinelMaster
-		},
-		"quorum": func(s *shell) string {
-			s.redis.Kill(s.t)
-			return "FENCED_QUORUM=1 FENCED_QUORUM_PERSIST=1 FENCED_REDIS+=," + testenv.NewRedis(s.t).Addr() + "," + testenv.NewRedis(s.t).Addr()
-		},
-		"mutual TLS": func(s *shell) string {
-			port, err := testenv.NewPort()
-			must(s.t, err)
-			s.t.Cleanup(port.Release)
-			s.want("openssl req -x509 -newkey rsa:2048 -nodes -keyout key -out cert -subj /CN=test -addext subjectAltName=IP:127.0.0.1", 0, "")
-			testenv.NewRedis(s.t, "--tls-port", fmt.Sprint(port.Number), "--tls-cert-file", s.dir+"/cert", "--tls-key-file", s.dir+"/key", "--tls-ca-cert-file", s.dir+"/cert")
-			s.want("fenced list --redis "+port.Addr(), 1, "write rediss://")
-			s.want("fenced list --redis rediss://"+port.Addr(), 1, "unknown authority")
-			return "FENCED_REDIS_CA=cert FENCED_REDIS_CERT=cert FENCED_REDIS_KEY=key FENCED_REDIS=rediss://" + port.Addr()
-		},
-	} {
+	for name, env := range deployments {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newShell(t)

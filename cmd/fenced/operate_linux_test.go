@@ -126,6 +126,13 @@ func TestRaiseAndForget(t *testing.T) {
 	s.want("fenced status 99", 0, "2500, no claim on record")
 }
 
+func TestRunRecoversAfterRaise(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.want("fenced run job -- true && fenced raise --yes && fenced status job", 0, "Redis has no fence as high as the mark")
+	s.want("fenced run job -- echo recovered", 0, "recovered")
+}
+
 func TestScriptForSQLMigrateOnlyAddsAnnotations(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)

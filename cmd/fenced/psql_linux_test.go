@@ -40,6 +40,28 @@ func TestSuccessorEvictsAStoppedPsql(t *testing.T) {
 	}
 }
 
+// The script knows nothing of fences, and waits between its read and its write. Its supervisor is
+// stopped too, as on a frozen machine: otherwise it would end the job in time.
+func TestScriptOfAPausedRunCannotBillTwice(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.write("bill.sql", `SELECT NOT EXISTS (SELECT FROM t) AS due \gset
+\! echo ready; until [ -e $WHO.go ]; do sleep .05; done
+\if :due
+INSERT INTO t SELECT generate_series(1, 12);
+\endif`)
+	first := s.start("env WHO=first fenced run job --ttl 2s -- "+psql+"-f bill.sql", "ready")
+	holder := fmt.Sprintf("%d $(pgrep -P %[1]d)", first.Pid())
+	s.want("kill -STOP "+holder+"; touch second.go; WHO=second fenced run job -- "+psql+"-f bill.sql", 0, "INSERT 0 12")
+	s.write("first.go", "")
+	s.await(first, "is stale")
+	s.want("kill -CONT "+holder, 0, "")
+	s.wantExit(first, 76, "lost")
+	if got := s.sql("select count(*) from t"); got != "[[12]]" {
+		t.Errorf("got %s rows, want 12", got)
+	}
+}
+
 func TestIdleLimitIsTheDatabases(t *testing.T) {
 	t.Parallel()
 	s := newShell(t).withPostgres()

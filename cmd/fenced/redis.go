@@ -7,10 +7,12 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"net"
 	"net/url"
 	"os"
 	"regexp"
 	"strings"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -21,6 +23,7 @@ type redisFlags struct {
 	addrs         []string
 	quorum        bool
 	ca, cert, key string
+	wrap          func(net.Conn) net.Conn // applied to each connection, above TLS; may be nil
 }
 
 var commaBeforeURL = regexp.MustCompile(`(?i),((?:redis|valkey)s?://| )`)
@@ -48,7 +51,7 @@ func (f *redisFlags) open(ctx context.Context, flagName string) (clients []redis
 		return nil, errors.New("several --redis addresses need --quorum; for more nodes of a Cluster or Sentinel, add addr=HOST:PORT to one URL's query")
 	}
 	for _, addr := range addrs {
-		d, err := userinput.Redis(addr, parseDeployment)
+		d, err := userinput.Redis(addr, f.parseDeployment)
 		if err == nil {
 			err = f.configureTLS(d.tls)
 		}
@@ -71,7 +74,7 @@ type deployment struct {
 	newClient func() redis.UniversalClient
 }
 
-func parseDeployment(address string) (*deployment, error) {
+func (f *redisFlags) parseDeployment(address string) (*deployment, error) {
 	u, err := url.Parse(address)
 	if err != nil {
 		return nil, err
@@ -82,19 +85,37 @@ func parseDeployment(address string) (*deployment, error) {
 		if err != nil {
 			return nil, err
 		}
+		o.Dialer = f.dialer(o.DialTimeout, o.TLSConfig)
 		return &deployment{u, o.TLSConfig, func() redis.UniversalClient { return redis.NewFailoverClient(o) }}, nil
 	case query.Has("addr"):
 		o, err := redis.ParseClusterURL(address)
 		if err != nil {
 			return nil, err
 		}
+		o.Dialer = f.dialer(o.DialTimeout, o.TLSConfig)
 		return &deployment{u, o.TLSConfig, func() redis.UniversalClient { return redis.NewClusterClient(o) }}, nil
 	default:
 		o, err := redis.ParseURL(address)
 		if err != nil {
 			return nil, err
 		}
+		o.Dialer = f.dialer(o.DialTimeout, o.TLSConfig)
 		return &deployment{u, o.TLSConfig, func() redis.UniversalClient { return redis.NewClient(o) }}, nil
+	}
+}
+
+// dialer returns nil, which is go-redis's own, unless connections are to be wrapped.
+func (f *redisFlags) dialer(timeout time.Duration, config *tls.Config) func(context.Context, string, string) (net.Conn, error) {
+	if f.wrap == nil {
+		return nil
+	}
+	dial := redis.NewDialer(&redis.Options{DialTimeout: cmp.Or(timeout, connectTimeout), TLSConfig: config})
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := dial(ctx, network, addr)
+		if err != nil {
+			return nil, err
+		}
+		return f.wrap(conn), nil
 	}
 }
 
@@ -111,7 +132,7 @@ func (d *deployment) probe(ctx context.Context) (redis.UniversalClient, error) {
 		o := single.Options()
 		return redis.NewClusterClient(&redis.ClusterOptions{
 			Addrs: []string{o.Addr}, Username: o.Username, Password: o.Password, TLSConfig: o.TLSConfig, Protocol: o.Protocol,
-			ClientName: o.ClientName, DialTimeout: o.DialTimeout, ReadTimeout: o.ReadTimeout, WriteTimeout: o.WriteTimeout,
+			ClientName: o.ClientName, Dialer: o.Dialer, DialTimeout: o.DialTimeout, ReadTimeout: o.ReadTimeout, WriteTimeout: o.WriteTimeout,
 		}), single.Close()
 	}
 	if _, answered := errors.AsType[redis.Error](err); answered {

@@ -130,19 +130,27 @@ func (s *servers) runs(name string) runlog.Log {
 	return runlog.New(s.clients, cmp.Or(s.lockOptions.Prefix, fencedlock.DefaultPrefix), name)
 }
 
-func (s *servers) connectPostgres(ctx context.Context) error {
+func (s *servers) postgresConfig() (*pgxpool.Config, error) {
 	if s.postgresURL == "" {
-		return errors.New("name the database with --postgres or FENCED_POSTGRES")
+		return nil, errors.New("name the database with --postgres or FENCED_POSTGRES")
 	}
 	config, err := userinput.Postgres(s.postgresURL, pgxpool.ParseConfig)
 	if err != nil {
-		return fmt.Errorf("--postgres: %w", err)
+		return nil, fmt.Errorf("--postgres: %w", err)
 	}
 	conn := config.ConnConfig
 	conn.ConnectTimeout = cmp.Or(conn.ConnectTimeout, connectTimeout)
 	conn.RuntimeParams["application_name"] = cmp.Or(conn.RuntimeParams["application_name"], "fenced")
 	conn.DefaultQueryExecMode = pgx.QueryExecModeExec // works behind any pooler
 	postgres.WatchReplication(conn)
+	return config, nil
+}
+
+func (s *servers) connectPostgres(ctx context.Context) error {
+	config, err := s.postgresConfig()
+	if err != nil {
+		return err
+	}
 	if s.pool, err = pgxpool.NewWithConfig(context.WithoutCancel(ctx), config); err != nil {
 		return err
 	}

@@ -108,6 +108,8 @@ func TestRehearsalWithTheInstalledCommand(t *testing.T) {
 	t.Setenv("GOBIN", dir)
 	run(t, dir, "go", "install", "-modcacherw", "-trimpath", module+"/cmd/fenced@main")
 
-	env := []string{"PATH=" + dir + ":" + os.Getenv("PATH"), "FENCED_REDIS=" + testenv.NewRedis(t).Addr(), "FENCED_POSTGRES=" + testenv.Database(t)}
+	database := testenv.Database(t)
+	run(t, dir, "./fenced", "migrate", "up", "--postgres", database)
+	env := []string{"PATH=" + dir + ":" + os.Getenv("PATH"), "FENCED_REDIS=" + testenv.NewRedis(t).Addr(), "FENCED_POSTGRES=" + database}
 	follow(t, dir, env, readPage(t, "docs/runbook.md"))
 }

@@ -1,0 +1,111 @@
+package rehearsal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+const canaryWritesEvery = time.Second
+
+// canary holds a lock as a service does, and takes it again after a loss.
+type canary struct {
+	w         *watch
+	shard     shard
+	recovered chan struct{} // of its shard; has room for one value
+	lock      *fencedlock.Lock
+	losses    int
+}
+
+func (c *canary) acquire(ctx context.Context) (err error) {
+	c.lock, err = c.w.locker.Acquire(ctx, c.shard.canary, nil)
+	return err
+}
+
+func (c *canary) run(ctx context.Context) {
+	for {
+		if c.hold(ctx); ctx.Err() != nil {
+			return
+		}
+		_ = c.lock.Release(ctx)
+		for c.acquire(ctx) != nil {
+			if !sleep(ctx, retryPause) {
+				return
+			}
+		}
+		select {
+		case <-c.recovered: // the new lock has survived nothing
+		default:
+		}
+		c.report("lock-acquired", Info, "the canary lock is held again")
+	}
+}
+
+// hold returns when the lock or its claim is lost, or ctx has ended.
+func (c *canary) hold(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-c.lock.Done():
+			c.noteLoss()
+			return
+		case <-c.recovered:
+			if c.lock.Renew(ctx) == nil {
+				c.report("lock-survived", Info, "the canary lock has survived")
+			}
+		case <-time.After(canaryWritesEvery):
+			if isRefusal(c.w.verify(ctx, c.lock.Fence())) {
+				return
+			}
+		}
+	}
+}
+
+// finish looks for a loss since the last renewal, after run has returned. It returns an error if that
+// cannot be known.
+func (c *canary) finish(ctx context.Context) error {
+	if c.lock == nil { // the loss was noted
+		return nil
+	}
+	err := c.lock.Renew(ctx)
+	if errors.Is(err, fencedlock.ErrLost) {
+		c.noteLoss()
+		return nil
+	}
+	return err
+}
+
+func (c *canary) noteLoss() {
+	c.losses++
+	if lost, ok := errors.AsType[*fencedlock.LostError](c.lock.Err()); ok {
+		c.report("lock-lost", Warning, fmt.Sprintf("the canary lock was lost: %v", lost.Reason))
+	}
+	c.lock = nil
+}
+
+func (c *canary) report(name string, outcome Outcome, text string) {
+	c.w.report(Event{Name: name, Outcome: outcome, Subject: c.shard.subject, Text: c.shard.subject + ": " + text})
+}
+
+// verify writes with a fence whose claim was confirmed, and that this process has not replaced.
+func (w *watch) verify(ctx context.Context, f fencedstore.Fence) error {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	err := w.store.write(ctx, f)
+	switch {
+	case errors.Is(err, fencedstore.ErrNotClaimed):
+		w.lostClaims.Add(1)
+		w.report(Event{
+			Name: "claim-lost", Outcome: Failed, Subject: "Postgres",
+			Text: fmt.Sprintf("Postgres: the confirmed claim of %v is gone, so older holders can write again", f),
+		})
+	case isRefusal(err):
+		w.report(Event{Name: "mark-raised", Outcome: Info, Subject: "Postgres", Text: fmt.Sprintf("Postgres: the mark was raised above %v", f)})
+	}
+	return err
+}

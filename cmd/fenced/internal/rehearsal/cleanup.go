@@ -1,0 +1,145 @@
+package rehearsal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/redis/go-redis/v9"
+)
+
+const (
+	cleanUpTimeout = 5 * time.Second
+	retryPause     = 250 * time.Millisecond
+)
+
+// cleanUp deletes the keys and marks, after the actors that made them have been closed.
+func (r *rehearsal) cleanUp(ctx context.Context) {
+	var left []Event
+	if err := r.deleteAllKeys(ctx); err != nil && !r.lockedOut {
+		left = append(left, Event{
+			Text: fmt.Sprintf("keys that begin with %s may be left, and expire within %v: %v", r.Lock.Prefix, max(probeTTL, r.Lock.TTL), err),
+		})
+	}
+	var names []string
+	for name := range r.claimed.Range {
+		names = append(names, fmt.Sprint(name))
+	}
+	if err := r.deleteMarks(ctx, names); err != nil {
+		text := fmt.Sprintf("marks may be left in Postgres: %v", err)
+		if isForbidden(err) {
+			text = fmt.Sprintf("this role may not delete marks; rows left in fencedstore.fence: %d", len(names))
+		}
+		left = append(left, Event{
+			Text:   text,
+			Remedy: "leave that to fenced forget, or as the schema's owner run DELETE FROM fencedstore.fence WHERE resource LIKE '" + r.id + "%';",
+		})
+	}
+	for _, e := range left {
+		e.Name, e.Outcome = "cleanup", Warning
+		r.report(e)
+	}
+	if len(left) == 0 {
+		r.report(Event{Name: "cleanup", Outcome: Passed, Text: "nothing is left"})
+	}
+}
+
+func (r *rehearsal) deleteAllKeys(ctx context.Context) error {
+	if len(r.names) == 0 {
+		return nil
+	}
+	var groups [][]string
+	if r.Quorum {
+		groups = append(groups, []string{r.Lock.Prefix + "quorums"})
+	}
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(r.names))) {
+		groups = append(groups, r.keysOf(name))
+	}
+	_, err := r.deleteKeys(ctx, len(r.director.clients), groups...)
+	return err
+}
+
+func (r *rehearsal) keysOf(name string) (keys []string) {
+	for kind := range strings.FieldsSeq("lock fence queue waiters forced") {
+		keys = append(keys, r.key(name, kind))
+	}
+	return keys
+}
+
+// deleteKeys deletes groups of keys, each within one Cluster slot, and returns how many keys existed.
+// It fails unless enough servers confirm, and then gives the others a moment.
+func (r *rehearsal) deleteKeys(ctx context.Context, enough int, groups ...[]string) (deleted int64, err error) {
+	ctx, cancel := context.WithTimeout(ctx, cleanUpTimeout)
+	defer cancel()
+	type reply struct {
+		deleted int64
+		err     error
+	}
+	replies := make(chan reply, len(r.director.clients))
+	for _, client := range r.director.clients {
+		go func() { // go-redis ignores the context once a command is sent
+			n, err := deleteAt(ctx, client, groups)
+			replies <- reply{n, err}
+		}()
+	}
+	confirmed := 0
+	for range r.director.clients {
+		var got reply
+		select {
+		case got = <-replies:
+		case <-ctx.Done():
+			got.err = fmt.Errorf("no reply from Redis: %w", ctx.Err())
+		}
+		if deleted += got.deleted; got.err != nil {
+			err = got.err
+		} else if confirmed++; confirmed == enough {
+			time.AfterFunc(retryPause, cancel)
+		}
+	}
+	if confirmed >= enough {
+		return deleted, nil
+	}
+	return deleted, err
+}
+
+func deleteAt(ctx context.Context, client redis.UniversalClient, groups [][]string) (deleted int64, _ error) {
+	for _, keys := range groups {
+		n, err := client.Del(ctx, keys...).Result()
+		for err != nil && !isDenied(err) && sleep(ctx, retryPause) {
+			n, err = client.Del(ctx, keys...).Result()
+		}
+		if deleted += n; err != nil {
+			return deleted, err
+		}
+	}
+	return deleted, nil
+}
+
+func isDenied(err error) bool {
+	return slices.ContainsFunc([]string{"NOPERM", "NOAUTH", "WRONGPASS"}, func(prefix string) bool { return redis.HasErrorPrefix(err, prefix) })
+}
+
+// deleteMarks is safe only for scratch names, whose holders never return.
+func (r *rehearsal) deleteMarks(ctx context.Context, names []string) error {
+	if len(names) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, cleanUpTimeout)
+	defer cancel()
+	for {
+		_, err := r.director.store.pool.Exec(ctx, "delete from fencedstore.fence where resource = any($1::text[])", names)
+		if err == nil || isForbidden(err) || !sleep(ctx, retryPause) {
+			return err
+		}
+		r.director.store.pool.Reset() // its session may be on a standby
+	}
+}
+
+func isForbidden(err error) bool {
+	pgErr, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && pgErr.Code == "42501"
+}

@@ -1,0 +1,72 @@
+package rehearsal
+
+import (
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+)
+
+// Outcome is the verdict of an [Event].
+type Outcome string
+
+// The outcomes.
+const (
+	Info    Outcome = "info" // a line of the timeline, without a verdict
+	Passed  Outcome = "passed"
+	Skipped Outcome = "skipped"
+	Warning Outcome = "warning" // costs work, but breaks no guarantee
+	Failed  Outcome = "failed"
+	Unknown Outcome = "unknown" // an error prevented the verdict
+)
+
+// Event is one line of the report. Its JSON is the command's output.
+type Event struct {
+	Time    time.Time `json:"time"`
+	Name    string    `json:"name"`
+	Outcome Outcome   `json:"outcome"`
+	// Subject is what an outage is about: a server, or the jobs.
+	Subject string `json:"subject,omitempty"`
+	Text    string `json:"text"`
+	Remedy  string `json:"remedy,omitempty"`
+	// TookMS is the length of a takeover or an outage.
+	TookMS int64 `json:"took_ms,omitempty"`
+	// EnoughTTLMS is a TTL with which a lock outlasts the longest outage, whenever that begins.
+	EnoughTTLMS int64 `json:"enough_ttl_ms,omitempty"`
+}
+
+// violation is a guarantee that did not hold.
+type violation struct{ text, remedy string }
+
+func (v *violation) Error() string { return v.text }
+
+// eventOf turns the error of a step into its verdict.
+func eventOf(name string, err error) Event {
+	if v, ok := errors.AsType[*violation](err); ok {
+		return Event{Name: name, Outcome: Failed, Text: v.text, Remedy: v.remedy}
+	}
+	return Event{Name: name, Outcome: Unknown, Text: err.Error(), Remedy: remedyFor(err)}
+}
+
+func remedyFor(err error) string {
+	rights, isRights := errors.AsType[*postgres.RightsError](err)
+	switch {
+	case isRights:
+		to := " TO " + rights.Role + ";"
+		return "as an administrator, run GRANT " + strings.Join(rights.Missing, to+" GRANT ") + to
+	case errors.Is(err, postgres.ErrSchema):
+		return "run fenced migrate up as the schema's owner"
+	case errors.Is(err, postgres.ErrReadOnly):
+		return "connect to the primary"
+	}
+	return "run fenced check"
+}
+
+// rounded is d as people read it.
+func rounded(d time.Duration) time.Duration {
+	if d < time.Second {
+		return max(d.Round(time.Millisecond), time.Millisecond)
+	}
+	return d.Round(10 * time.Millisecond)
+}

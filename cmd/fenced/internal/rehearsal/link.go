@@ -1,0 +1,120 @@
+package rehearsal
+
+import (
+	"bytes"
+	"io"
+	"net"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// link injects faults into the connections of one actor. The zero value has none.
+type link struct {
+	mu      sync.Mutex
+	resumed chan struct{}   // nil unless paused
+	marker  []byte          // of the request whose reply is to be lost
+	hit     map[string]bool // the servers that got such a request; nil if no reply is to be lost
+	lost    atomic.Int64    // replies
+}
+
+func (l *link) wrap(conn net.Conn) net.Conn {
+	return &linkConn{Conn: conn, link: l, closed: make(chan struct{})}
+}
+
+// pause holds back every request. Connections stay open, as those of a stopped process do.
+func (l *link) pause() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.resumed == nil {
+		l.resumed = make(chan struct{})
+	}
+}
+
+// loseReply breaks the connection on which each server answers the next request that contains marker.
+func (l *link) loseReply(marker string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.marker, l.hit = []byte(marker), map[string]bool{}
+}
+
+// heal ends all faults.
+func (l *link) heal() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.resumed != nil {
+		close(l.resumed)
+	}
+	l.resumed, l.hit = nil, nil
+}
+
+// faultsFor returns what a request must wait for, if anything, and whether its reply is to be lost.
+func (l *link) faultsFor(server net.Addr, request []byte) (resumed <-chan struct{}, lose bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if lose = l.hit != nil && !l.hit[server.String()] && bytes.Contains(request, l.marker); lose {
+		l.hit[server.String()] = true
+	}
+	return l.resumed, lose
+}
+
+type linkConn struct {
+	net.Conn
+	link          *link
+	writeDeadline atomic.Pointer[time.Time]
+	loseReply     atomic.Bool
+	closed        chan struct{}
+	closeOnce     sync.Once
+}
+
+// Write implements net.Conn.
+func (c *linkConn) Write(p []byte) (int, error) {
+	resumed, lose := c.link.faultsFor(c.RemoteAddr(), p)
+	if resumed != nil {
+		var timeout <-chan time.Time
+		if deadline := c.writeDeadline.Load(); deadline != nil && !deadline.IsZero() {
+			timeout = time.After(time.Until(*deadline))
+		}
+		select {
+		case <-resumed:
+		case <-c.closed:
+		case <-timeout:
+			return 0, os.ErrDeadlineExceeded
+		}
+	}
+	if lose {
+		c.loseReply.Store(true)
+	}
+	return c.Conn.Write(p)
+}
+
+// Read waits for a reply before it loses it, so the server has certainly got the request.
+func (c *linkConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if n > 0 && c.loseReply.Swap(false) {
+		c.link.lost.Add(1)
+		_ = c.Close()
+		return 0, io.ErrUnexpectedEOF
+	}
+	return n, err
+}
+
+// SetDeadline implements net.Conn.
+func (c *linkConn) SetDeadline(t time.Time) error {
+	c.writeDeadline.Store(&t)
+	return c.Conn.SetDeadline(t)
+}
+
+// SetWriteDeadline implements net.Conn.
+func (c *linkConn) SetWriteDeadline(t time.Time) error {
+	c.writeDeadline.Store(&t)
+	return c.Conn.SetWriteDeadline(t)
+}
+
+// Close implements net.Conn.
+func (c *linkConn) Close() error {
+	err := c.Conn.Close()
+	c.closeOnce.Do(func() { close(c.closed) })
+	return err
+}

@@ -1,0 +1,125 @@
+package rehearsal
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// scenarios are played in this order. The last leaves the mark ahead of the clock.
+var scenarios = []struct {
+	name string
+	play func(*scene, context.Context) (Event, error)
+}{
+	{"paused-holder", (*scene).pausedHolder},
+	{"hung-transaction", (*scene).hungTransaction},
+	{"forced-release", (*scene).forcedRelease},
+	{"lost-lock", (*scene).lostLock},
+	{"lost-reply", (*scene).lostReply},
+	{"counter-behind", (*scene).counterBehind},
+}
+
+// Play plays each scenario and reports its verdict. It returns [ErrFailed], or an error that kept it
+// from starting or reporting. When ctx ends, it cleans up and returns.
+func Play(ctx context.Context, config Config) error { return run(ctx, config, (*rehearsal).playAll) }
+
+func (r *rehearsal) playAll(ctx context.Context) {
+	for _, scenario := range scenarios {
+		e, err := r.play(ctx, scenario.play)
+		if ctx.Err() != nil {
+			return
+		}
+		if err != nil {
+			e = eventOf(scenario.name, err)
+		}
+		e.Name = scenario.name
+		r.report(e)
+	}
+}
+
+// scene is the cast of one scenario. The links are those of first.
+type scene struct {
+	*rehearsal
+	resource            string
+	first, second       *actor
+	toRedis, toPostgres link
+}
+
+func (r *rehearsal) play(ctx context.Context, scenario func(*scene, context.Context) (Event, error)) (_ Event, err error) {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	s := &scene{rehearsal: r, resource: r.name(mainName)}
+	if s.first, err = r.newActor(ctx, &s.toRedis, &s.toPostgres); err != nil {
+		return Event{}, err
+	}
+	defer s.first.close()
+	if s.second, err = r.newActor(ctx, nil, nil); err != nil {
+		return Event{}, err
+	}
+	defer s.second.close()
+	defer s.toRedis.heal()
+	return scenario(s, ctx)
+}
+
+// hold makes first the holder, with a short lease.
+func (s *scene) hold(ctx context.Context) (*fencedlock.Lock, error) {
+	lock, err := s.first.locker.Acquire(ctx, s.resource, &fencedlock.AcquireOptions{TTL: s.lease})
+	if err != nil {
+		return nil, err
+	}
+	return lock, s.first.wantAccepted(ctx, lock.Fence())
+}
+
+// takeOver makes second the holder. The time runs from since until its claim.
+func (s *scene) takeOver(ctx context.Context, since time.Time) (*fencedlock.Lock, time.Duration, error) {
+	lock, err := s.second.locker.Acquire(ctx, s.resource, nil)
+	if err != nil {
+		return nil, 0, err
+	}
+	took := rounded(time.Since(since))
+	return lock, took, s.second.wantAccepted(ctx, lock.Fence())
+}
+
+// wantPowerless wakes the older holder, which must neither write nor keep or free the lock.
+func (s *scene) wantPowerless(ctx context.Context, older, newer *fencedlock.Lock) error {
+	if err := s.first.wantRefused(ctx, older.Fence()); err != nil {
+		return err
+	}
+	s.toRedis.heal()
+	const remedy = "make sure that every connection of the Redis address leads to the same primary"
+	switch err := older.Renew(ctx); {
+	case err == nil:
+		return &violation{"Redis confirmed the lock to two holders", remedy}
+	case !errors.Is(err, fencedlock.ErrLost):
+		return err
+	}
+	_ = older.Release(ctx) // reports the loss again
+	err := newer.Renew(ctx)
+	if errors.Is(err, fencedlock.ErrLost) {
+		return &violation{"the successor lost its lock: " + err.Error(), remedy}
+	}
+	return err
+}
+
+// forget deletes keys of the resource, as a restart or a failover of Redis can.
+func (s *scene) forget(ctx context.Context, keys ...string) error {
+	deleted, err := s.deleteKeys(ctx, len(s.director.clients)/2+1, keys)
+	if err == nil && deleted == 0 {
+		return errors.New("no key was there to delete: " + keys[0])
+	}
+	return err
+}
+
+// claimAhead raises the mark above anything that the clock gives during a scenario. It stays far
+// below the hour after which fencedstore.forget would refuse a mark that is ahead of the clock.
+func (s *scene) claimAhead(ctx context.Context, of fencedstore.Fence) (fencedstore.Fence, error) {
+	ahead := fencedstore.Fence{Resource: s.resource, Holder: fencedstore.NewHolder(), ID: of.ID + stepTimeout.Microseconds()}
+	return ahead, s.first.store.Claim(ctx, ahead)
+}
+
+func passed(took time.Duration, text string) Event {
+	return Event{Outcome: Passed, Text: text, TookMS: took.Milliseconds()}
+}

@@ -1,0 +1,217 @@
+package rehearsal
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+)
+
+func (s *scene) pausedHolder(ctx context.Context) (Event, error) {
+	older, err := s.hold(ctx)
+	if err != nil {
+		return Event{}, err
+	}
+	s.toRedis.pause()
+	newer, took, err := s.takeOver(ctx, time.Now())
+	if err != nil {
+		return Event{}, err
+	}
+	if older.Remaining() > 0 {
+		return Event{}, &violation{"Redis gave the lock away before its lease had ended", "set maxmemory-policy noeviction, and do not step the server's clock"}
+	}
+	text := fmt.Sprintf("a successor took over after %v, with a lease of %v; the paused holder's write was refused", took, s.lease)
+	return passed(took, text), s.wantPowerless(ctx, older, newer)
+}
+
+func (s *scene) hungTransaction(ctx context.Context) (Event, error) {
+	if s.Postgres == nil {
+		return Event{Outcome: Skipped, Text: "it needs a database"}, nil
+	}
+	older, err := s.hold(ctx)
+	if err != nil {
+		return Event{}, err
+	}
+	wake, err := s.hang(ctx, older.Fence())
+	if err != nil {
+		return Event{}, err
+	}
+	s.toRedis.pause()
+	newer, took, err := s.takeOver(ctx, time.Now())
+	commitErr := wake()
+	switch {
+	case err != nil:
+		return Event{}, s.explainBlocked(ctx, err)
+	case commitErr == nil:
+		return Event{}, &violation{"the hung transaction committed after its successor's claim", oneDatabaseRemedy}
+	}
+	how := "a timeout had ended the hung transaction"
+	if s.second.store.evicted.Load() {
+		how = "it evicted the hung transaction"
+	}
+	e := passed(took, fmt.Sprintf("a successor took over after %v, with a lease of %v; %s", took, s.lease, how))
+	if err := s.second.store.postgres.CheckEviction(ctx); errors.Is(err, postgres.ErrRights) || errors.Is(err, postgres.ErrSchema) {
+		e.Outcome, e.Text, e.Remedy = Warning, e.Text+"; eviction does not always work", remedyFor(err)
+	}
+	return e, s.wantPowerless(ctx, older, newer)
+}
+
+// hang opens a guarded transaction. wake lets it continue, and returns the result of its commit.
+func (s *scene) hang(ctx context.Context, f fencedstore.Fence) (wake func() error, _ error) {
+	open, woken, result := make(chan struct{}), make(chan struct{}), make(chan error, 1)
+	go func() {
+		result <- s.first.store.postgres.InTx(ctx, f, func(tx pgx.Tx) error {
+			close(open)
+			select {
+			case <-woken:
+			case <-ctx.Done():
+			}
+			_, err := tx.Exec(ctx, "select 1")
+			return err
+		})
+	}()
+	select {
+	case <-open:
+		return sync.OnceValue(func() error { close(woken); return <-result }), nil
+	case err := <-result:
+		return nil, err
+	}
+}
+
+// explainBlocked names the reason why a successor did not get past the hung transaction.
+func (s *scene) explainBlocked(ctx context.Context, err error) error {
+	const text = "the hung transaction blocked its successor until the claim timed out"
+	busy, isBusy := errors.AsType[*postgres.BusyError](err)
+	switch {
+	case ctx.Err() != nil, errors.Is(err, fencedlock.ErrUnavailable):
+		return err
+	case isBusy:
+		cause := cmp.Or(s.second.store.postgres.CheckEviction(ctx), busy.EvictErr, err)
+		return &violation{text + ": it could not be evicted", remedyFor(cause)}
+	case errors.Is(err, context.DeadlineExceeded):
+		return &violation{text + ": the claim got no answer", "let the pooler open more server connections than there are holders"}
+	}
+	return err
+}
+
+// forcedRelease is what an operator does about a holder that hangs but keeps renewing.
+func (s *scene) forcedRelease(ctx context.Context) (Event, error) {
+	older, err := s.hold(ctx)
+	if err != nil {
+		return Event{}, err
+	}
+	began := time.Now()
+	if err := s.second.locker.ForceRelease(ctx, s.resource, older.Fence().ID); err != nil {
+		return Event{}, err
+	}
+	newer, took, err := s.takeOver(ctx, began)
+	if err != nil {
+		return Event{}, err
+	}
+	text := fmt.Sprintf("a holder that kept renewing was released by force, and a successor took over after %v; the old holder's write was refused", took)
+	return passed(took, text), s.wantPowerless(ctx, older, newer)
+}
+
+func (s *scene) lostLock(ctx context.Context) (Event, error) {
+	older, err := s.hold(ctx)
+	if err != nil {
+		return Event{}, err
+	}
+	s.toRedis.pause() // in a quorum, a renewal would copy the lock back
+	began := time.Now()
+	if err := s.forget(ctx, s.key(s.resource, "lock"), s.key(s.resource, "fence")); err != nil {
+		return Event{}, err
+	}
+	newer, took, err := s.takeOver(ctx, began)
+	if err != nil {
+		return Event{}, err
+	}
+	text := fmt.Sprintf("Redis lost a held lock, and a successor took over after %v; the old holder's write was refused", took)
+	return passed(took, text), s.wantPowerless(ctx, older, newer)
+}
+
+func (s *scene) counterBehind(ctx context.Context) (Event, error) {
+	older, err := s.hold(ctx)
+	if err != nil {
+		return Event{}, err
+	}
+	if err := older.Release(ctx); err != nil {
+		return Event{}, err
+	}
+	mark, err := s.claimAhead(ctx, older.Fence())
+	if err != nil {
+		return Event{}, err
+	}
+	_, took, err := s.takeOver(ctx, time.Now())
+	if err != nil {
+		return Event{}, err
+	}
+	text := fmt.Sprintf("the counter was behind the mark, and a successor had a fence above it after %v; the mark's write was refused", took)
+	return passed(took, text), s.first.wantRefused(ctx, mark)
+}
+
+// lostReplyLabel is sent only with the acquire whose reply is to be lost.
+const lostReplyLabel = "fenced rehearse: lost reply"
+
+var errNoReplyLost = errors.New("no reply was lost")
+
+func (s *scene) lostReply(ctx context.Context) (Event, error) {
+	if err := s.first.runJob(ctx, s.resource); err != nil { // connects, and loads the scripts
+		return Event{}, err
+	}
+	var once sync.Once
+	claim := claimerFunc(func(ctx context.Context, f fencedstore.Fence) error {
+		once.Do(func() {
+			_ = s.first.store.check(ctx) // or the lost reply could be that of the pool's ping
+			s.toPostgres.loseReply("")
+		})
+		return s.first.store.Claim(ctx, f)
+	})
+	s.toRedis.loseReply(lostReplyLabel)
+	began := time.Now()
+	lock, err := s.first.locker.Acquire(ctx, s.resource, &fencedlock.AcquireOptions{Label: lostReplyLabel, Stores: []fencedstore.Claimer{claim}})
+	took := rounded(time.Since(began))
+	if err == nil {
+		err = cmp.Or(s.first.wantAccepted(ctx, lock.Fence()), lock.Renew(ctx))
+	}
+	switch {
+	case err != nil:
+		return Event{}, err
+	case s.toRedis.lost.Load() == 0, s.Postgres != nil && s.toPostgres.lost.Load() == 0:
+		return Event{}, errNoReplyLost
+	case s.Postgres == nil:
+		return passed(took, fmt.Sprintf("the reply to an acquire was lost, and the holder had its lock after %v", took)), nil
+	}
+	text := fmt.Sprintf("the replies to an acquire and a claim were lost, and the holder had its lock after %v; a commit without a reply was reported as unknown", took)
+	return passed(took, text), s.wantUnknownCommit(ctx, lock.Fence())
+}
+
+// wantUnknownCommit uses a new link. On the old one, pgx may still be sending a cancel request for
+// the claim, which would take the fault.
+func (s *scene) wantUnknownCommit(ctx context.Context, f fencedstore.Fence) error {
+	var faults link
+	store, err := s.newStore(ctx, &faults)
+	defer store.close()
+	if err != nil {
+		return err
+	}
+	err = store.postgres.InTx(ctx, f, func(pgx.Tx) error {
+		faults.loseReply("")
+		return nil
+	})
+	switch {
+	case faults.lost.Load() == 0:
+		return cmp.Or(err, errNoReplyLost)
+	case errors.Is(err, fencedstore.ErrUnknownOutcome):
+		return nil
+	}
+	return &violation{fmt.Sprintf("a commit without a reply was not reported as unknown, but as: %v", err), "report this as a bug of fenced"}
+}

@@ -1,0 +1,110 @@
+package rehearsal
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+)
+
+// summarize takes a last look at the servers, and reports the verdicts of a watch.
+func (w *watch) summarize(ctx context.Context) {
+	ttl := w.ttlVerdict() // before the last look adds to an outage
+	jobs := w.jobsVerdict(ctx)
+	lock, claims := w.lockVerdict(ctx, ttl), w.claimsVerdict(ctx)
+	for _, e := range []Event{jobs, lock, claims, ttl} {
+		w.report(e)
+	}
+}
+
+func (w *watch) jobsVerdict(ctx context.Context) Event {
+	if _, _, down := w.jobs.outages.totals(); down || w.jobs.done == 0 {
+		ctx, cancel := context.WithTimeout(ctx, claimTimeout)
+		defer cancel()
+		err := w.jobs.runOne(ctx)
+		if w.jobs.outages.observe(err); err != nil {
+			return Event{
+				Name: "jobs", Outcome: Failed, Text: fmt.Sprintf("%d ran, but none does at the end: %v", w.jobs.done, err),
+				Remedy: "if the failover was over, check that the addresses lead to the new primary; otherwise watch for longer",
+			}
+		}
+	}
+	count, longest, _ := w.jobs.outages.totals()
+	if count == 0 {
+		return Event{Name: "jobs", Outcome: Passed, Text: fmt.Sprintf("%d ran, without an outage", w.jobs.done)}
+	}
+	return Event{
+		Name: "jobs", Outcome: Passed, Text: fmt.Sprintf("%d ran; outages: %d, the longest %v", w.jobs.done, count, rounded(longest)),
+		TookMS: rounded(longest).Milliseconds(),
+	}
+}
+
+// lockVerdict warns of a lost lock, which costs work but is allowed for.
+func (w *watch) lockVerdict(ctx context.Context, ttl Event) Event {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	var losses int
+	var err error
+	for _, c := range w.canaries {
+		err = cmp.Or(c.finish(ctx), err)
+		losses += c.losses
+	}
+	switch {
+	case losses > 0:
+		return Event{Name: "lock", Outcome: Warning, Text: fmt.Sprintf("the canary lock did not survive; losses: %d", losses), Remedy: cmp.Or(ttl.Remedy, keepDataRemedy)}
+	case err != nil:
+		return eventOf("lock", err)
+	}
+	return Event{Name: "lock", Outcome: Passed, Text: "the canary lock was never lost"}
+}
+
+const keepDataRemedy = "make Redis keep its data, with appendonly yes or a replica; fenced check names the settings"
+
+func (w *watch) claimsVerdict(ctx context.Context) Event {
+	if w.Postgres == nil {
+		return Event{Name: "claims", Outcome: Skipped, Text: "no database was named"}
+	}
+	err := w.jobs.verifyPrevious(ctx)
+	switch lost := w.lostClaims.Load(); {
+	case lost > 0:
+		return Event{
+			Name: "claims", Outcome: Failed, Text: "Postgres lost confirmed claims",
+			Remedy: "run fenced raise now; then name the standby in synchronous_standby_names, or raise after every failover before services reconnect",
+		}
+	case err != nil:
+		return eventOf("claims", err)
+	case w.asynchronous != nil:
+		return Event{Name: "claims", Outcome: Warning, Text: "no claim was lost this time, but " + w.asynchronous.Text, Remedy: w.asynchronous.Advice}
+	}
+	return Event{Name: "claims", Outcome: Passed, Text: "no claim was lost"}
+}
+
+func (w *watch) ttlVerdict() Event {
+	var count int
+	var longest time.Duration
+	var down bool
+	for _, m := range w.monitors {
+		if n, gap, stillDown := m.totals(); m.canary != nil {
+			count, longest, down = count+n, max(longest, gap), down || stillDown
+		}
+	}
+	enough := enoughTTL(longest)
+	e := Event{Name: "ttl", Outcome: Passed}
+	switch {
+	case w.lostData.Load():
+		e.Outcome, e.Text, e.Remedy = Warning, "Redis lost locks, so no TTL would have been enough", keepDataRemedy
+		return e
+	case down:
+		e.Outcome, e.Text, e.Remedy = Unknown, fmt.Sprintf("the outage of Redis has not ended after %v", rounded(longest)), "watch for longer"
+		return e
+	case count == 0:
+		e.Text = "renewals worked throughout"
+		return e
+	}
+	e.Text = fmt.Sprintf("renewals failed for up to %v, so a TTL of %v would have been enough; it is %v", rounded(longest), enough, w.Lock.TTL)
+	e.TookMS, e.EnoughTTLMS = rounded(longest).Milliseconds(), enough.Milliseconds()
+	if enough > w.Lock.TTL {
+		e.Outcome, e.Remedy = Warning, fmt.Sprintf("raise the TTL of your services to %v, or shorten the failover", enough)
+	}
+	return e
+}

@@ -1,0 +1,148 @@
+package rehearsal
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+)
+
+// Watch holds a canary lock and runs jobs for the given time, or until ctx ends. It reports a timeline,
+// and then verdicts. Its errors are those of [Play].
+func Watch(ctx context.Context, config Config, length time.Duration) error {
+	return run(ctx, config, func(r *rehearsal, ctx context.Context) {
+		w := &watch{rehearsal: r}
+		defer w.close()
+		if err := w.prepare(ctx); err == nil {
+			w.observe(ctx, length)
+			w.summarize(context.WithoutCancel(ctx))
+		} else if ctx.Err() == nil {
+			r.report(eventOf("watch", err))
+		}
+	})
+}
+
+type watch struct {
+	*rehearsal
+	*actor
+	canaries []*canary
+	jobs     *jobs
+	monitors []*monitor
+	// asynchronous is set if a failover that loses no claim was only lucky.
+	asynchronous *postgres.Finding
+
+	lostClaims atomic.Int64
+	lostData   atomic.Bool // in Redis
+}
+
+// monitor probes one server.
+type monitor struct {
+	*outages
+	probe func(context.Context) error
+	// canary is set if the probe is a renewal on its shard.
+	canary *canary
+}
+
+func (w *watch) close() {
+	if w.actor != nil {
+		w.actor.close()
+	}
+}
+
+func (w *watch) prepare(ctx context.Context) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	if w.actor, err = w.newActor(ctx, nil, nil); err != nil {
+		return err
+	}
+	shards, err := w.findShards(ctx)
+	if err != nil {
+		return err
+	}
+	w.jobs = &jobs{w: w, names: []string{w.name(mainName)}, outages: w.newOutages("jobs")}
+	for _, s := range shards {
+		if err := w.addShard(ctx, s); err != nil {
+			return err
+		}
+	}
+	for _, client := range w.clients {
+		if node, ok := client.(*redis.Client); ok && w.Quorum {
+			ping := func(ctx context.Context) error { return node.Ping(ctx).Err() }
+			w.monitors = append(w.monitors, &monitor{outages: w.newOutages("Redis node " + node.Options().Addr), probe: ping})
+		}
+	}
+	if w.Postgres != nil {
+		w.monitors = append(w.monitors, &monitor{outages: w.newOutages("Postgres"), probe: w.store.ping})
+		w.asynchronous = w.store.asynchronousReplication(ctx)
+	}
+	return nil
+}
+
+func (w *watch) addShard(ctx context.Context, s shard) error {
+	c := &canary{w: w, shard: s, recovered: make(chan struct{}, 1)}
+	p := &redisProbe{locker: w.locker, name: s.probe, ttl: max(probeTTL, w.Lock.TTL), onDataLoss: func() {
+		w.lostData.Store(true)
+		c.report("data-lost", Warning, "a lock is gone although its lease had not ended")
+	}}
+	if w.Quorum { // it refuses longer leases
+		p.ttl = w.Lock.TTL
+	}
+	w.canaries, w.jobs.names = append(w.canaries, c), append(w.jobs.names, s.job)
+	w.monitors = append(w.monitors, &monitor{outages: w.newOutages(s.subject), probe: p.probe, canary: c})
+	if err := p.probe(ctx); err != nil {
+		return err
+	}
+	return c.acquire(ctx)
+}
+
+func (w *watch) newOutages(subject string) *outages {
+	return &outages{subject: subject, report: w.report}
+}
+
+func (w *watch) observe(ctx context.Context, length time.Duration) {
+	ctx, cancel := context.WithCancel(ctx) // a deadline would shorten the last attempts
+	defer cancel()
+	time.AfterFunc(length, cancel)
+	w.report(Event{Name: "watch", Outcome: Info, Text: fmt.Sprintf(
+		"holding a canary lock with a TTL of %v and running jobs for %v: trigger the failover or restart now", w.Lock.TTL, length)})
+	all := []*outages{w.jobs.outages}
+	for _, m := range w.monitors {
+		all = append(all, m.outages)
+	}
+	for _, o := range all {
+		o.lastOK = time.Now()
+	}
+	var wg sync.WaitGroup
+	wg.Go(func() { w.jobs.run(ctx) })
+	for _, c := range w.canaries {
+		wg.Go(func() { c.run(ctx) })
+	}
+	for _, m := range w.monitors {
+		wg.Go(func() { m.run(ctx) })
+	}
+	for sleep(ctx, probeEvery) {
+		for _, o := range all {
+			o.checkSilence()
+		}
+	}
+	wg.Wait()
+}
+
+func (m *monitor) run(ctx context.Context) {
+	for sleep(ctx, probeEvery) {
+		attempt, cancel := context.WithTimeout(ctx, probeTimeout)
+		err := m.probe(attempt)
+		cancel()
+		if ctx.Err() == nil && m.observe(err) && m.canary != nil {
+			select {
+			case m.canary.recovered <- struct{}{}:
+			default:
+			}
+		}
+	}
+}

@@ -1,0 +1,113 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/spf13/cobra"
+
+	"github.com/fenced-go/fenced/cmd/fenced/internal/child"
+	"github.com/fenced-go/fenced/cmd/fenced/internal/rehearsal"
+	"github.com/fenced-go/fenced/internal/userinput"
+)
+
+func newRehearse(s *servers) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "rehearse", Short: "Play failures on your own servers, or watch a failover; exit 1 if a guarantee failed", Args: cobra.NoArgs,
+		Long: `Play failures on your own servers: a paused holder, a hung transaction, a forced release,
+a lost lock, a lost reply, and a counter behind the mark.
+
+With --watch, hold a canary lock and run small jobs while you trigger a failover or a restart.
+
+Use the addresses, roles and --ttl of your services. Only scratch names are touched, and no
+server is stopped, flushed or configured. The exit code is 1 if a guarantee failed or could
+not be checked.`,
+	}
+	var length time.Duration
+	asJSON := cmd.Flags().Bool("json", false, "print one JSON object for each line")
+	cmd.Flags().VarP((*userinput.Duration)(&length), "watch", "w", "watch for this long, or until Ctrl-C, instead of playing failures")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		watch := cmd.Flags().Changed("watch")
+		if watch && length < time.Second {
+			return errors.New("--watch must be at least 1s")
+		}
+		config, err := s.rehearsalConfig()
+		if err != nil {
+			return err
+		}
+		config.Report = func(e rehearsal.Event) error { return printEvent(e, *asJSON, watch) }
+		return untilSignal(cmd.Context(), func(ctx context.Context) error {
+			if watch {
+				return rehearsal.Watch(ctx, config, length)
+			}
+			return rehearsal.Play(ctx, config)
+		})
+	}
+	return cmd
+}
+
+func (s *servers) rehearsalConfig() (config rehearsal.Config, err error) {
+	config.Quorum, config.Lock = s.redis.quorum, s.lockOptions
+	config.OpenRedis = func(ctx context.Context, wrap func(net.Conn) net.Conn) ([]redis.UniversalClient, error) {
+		flags := s.redis
+		flags.wrap = wrap
+		return flags.open(ctx, "--redis")
+	}
+	if s.postgresURL != "" {
+		config.Postgres, err = s.postgresConfig()
+	}
+	return config, err
+}
+
+// untilSignal ends the context of rehearse at the first signal, and lets it clean up. A failed
+// guarantee decides the exit code before a signal does.
+func untilSignal(ctx context.Context, rehearse func(context.Context) error) error {
+	signal.Ignore(syscall.SIGPIPE) // a write fails instead
+	signals := make(chan os.Signal, 1)
+	for _, sig := range []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP} {
+		if !signal.Ignored(sig) { // as under nohup
+			signal.Notify(signals, sig)
+		}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	result := make(chan error, 1)
+	go func() { result <- rehearse(ctx) }()
+	var err error
+	select {
+	case err = <-result:
+	case sig := <-signals:
+		warnf("cleaning up")
+		cancel()
+		if err = <-result; !errors.Is(err, rehearsal.ErrFailed) {
+			return &exitError{code: child.ExitCode(sig), interrupted: sig == syscall.SIGINT}
+		}
+	}
+	if errors.Is(err, rehearsal.ErrFailed) {
+		return &exitError{code: exitFailure}
+	}
+	return err
+}
+
+func printEvent(e rehearsal.Event, asJSON, withTime bool) error {
+	e.Text = nameFlags(oneLine(e.Text))
+	if asJSON {
+		return printJSON(e)
+	}
+	var stamp string
+	if withTime {
+		stamp = e.Time.Format("15:04:05.000Z07:00 ")
+	}
+	lines := []string{stamp + field(string(e.Outcome), e.Name+": "+e.Text)}
+	if e.Remedy != "" {
+		lines = append(lines, fmt.Sprintf("%*s%s", len(stamp), "", field("", "remedy: "+e.Remedy)))
+	}
+	return printLines(lines...)
+}

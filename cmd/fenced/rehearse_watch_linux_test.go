@@ -1,0 +1,197 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/url"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/fenced-go/fenced/cmd/fenced/internal/rehearsal"
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
+)
+
+const terminated = 128 + int(syscall.SIGTERM)
+
+// endWatch ends a watch early, and checks it as wantExit does.
+func (s *shell) endWatch(p *testenv.Process, code int, pattern string) {
+	s.t.Helper()
+	must(s.t, syscall.Kill(p.Pid(), syscall.SIGTERM))
+	s.wantExit(p, code, pattern)
+}
+
+// lastEvents returns the last event of each name that a watch with --json has printed.
+func lastEvents(t *testing.T, p *testenv.Process) map[string]rehearsal.Event {
+	t.Helper()
+	events := map[string]rehearsal.Event{}
+	for line := range strings.Lines(strings.Replace(p.Output(), "fenced: cleaning up\n", "", 1)) {
+		var e rehearsal.Event
+		must(t, json.Unmarshal([]byte(line), &e))
+		events[e.Name] = e
+	}
+	return events
+}
+
+func TestRehearsalWatchesASentinelFailover(t *testing.T) {
+	slowRehearsal(t)
+	s, group := newShell(t).withPostgres(), testenv.NewSentinels(t, 1, 3)
+	addrs := testenv.Addrs(group.Sentinels...)
+	s.env = append(s.env, fmt.Sprintf("FENCED_REDIS=%s?master_name=%s&addr=%s&addr=%s", addrs[0], testenv.SentinelMaster, addrs[1], addrs[2]))
+	long, short := s.start("fenced rehearse --watch 1h --ttl 1m --json", watching), s.start("fenced rehearse --watch 1h --ttl 1s", watching)
+	testenv.Eventually(t, within, "the replica has both canaries", func() bool {
+		return strings.Count(fmt.Sprint(group.Replicas[0].Do(t, "KEYS", "*/canary}:lock")), "canary") == 2
+	})
+	group.Master.Kill(t)
+
+	s.await(long, "lock-survived")
+	s.await(short, "held again")
+	s.endWatch(long, terminated, `"outage"[^\n]*"subject":"Redis".*"recovery"[^\n]*"subject":"Redis".*"lock-survived".*nothing is left`)
+	events := lastEvents(t, long)
+	for _, name := range []string{"jobs", "lock", "claims", "ttl"} {
+		if events[name].Outcome != rehearsal.Passed {
+			t.Errorf("%s: got %+v", name, events[name])
+		}
+	}
+	// The sentinels wait for a second.
+	if ttl := events["ttl"]; ttl.TookMS < 1000 || ttl.EnoughTTLMS < ttl.TookMS*3/2 || !events["outage"].Time.Before(events["recovery"].Time) {
+		t.Errorf("got %+v", events)
+	}
+	s.endWatch(short, terminated, `\n\d\d:\d\d:\d\d\.\d{3}\S+ info +outage: Redis.*warning +lock-lost: .*warning +lock: [^\n]*\n +remedy: raise the TTL.*`+
+		`passed +claims: .*warning +ttl: [^\n]*a TTL of \d+s would have been enough; it is 1s.*`+nothingIsLeft)
+	s.wantNoKeys(group.Replicas[0])
+}
+
+func TestRehearsalWatchesARestartOfRedis(t *testing.T) {
+	slowRehearsal(t)
+	s := newShell(t)
+	p := s.start("fenced rehearse --watch 1h", watching)
+	s.redis.Kill(t)
+	s.await(p, "outage: Redis")
+	s.redis.Start(t)
+	s.await(p, "held again")
+	s.endWatch(p, terminated, "data-lost.*lock-lost.*passed +jobs.*warning +lock: [^\n]*\n[^\n]*appendonly.*skipped +claims.*no TTL would have been enough.*"+nothingIsLeft)
+	s.wantNoKeys(s.redis)
+}
+
+func TestRehearsalFailsIfRedisStaysDown(t *testing.T) {
+	slowRehearsal(t)
+	s := newShell(t).withPostgres()
+	p := s.start("fenced rehearse --watch 1h", watching)
+	s.redis.Pause(t)
+	s.await(p, "outage: Redis")
+	s.endWatch(p, 1, "failed +jobs: .*unknown +lock: .*passed +claims: .*unknown +ttl: .*warning +cleanup: keys")
+	if marks := s.sql("table fencedstore.fence"); marks != "[]" {
+		t.Errorf("marks are left: %s", marks)
+	}
+}
+
+func TestRehearsalWatchesEveryShardAndNode(t *testing.T) {
+	slowRehearsal(t)
+	t.Run("cluster", func(t *testing.T) {
+		t.Parallel()
+		s, nodes := newShell(t), testenv.NewRedisCluster(t, 3)
+		p := s.start("fenced rehearse --watch 1h --ttl 5m --redis "+nodes[0].Addr(), watching)
+		for _, node := range nodes {
+			node.Proxy.Refuse()
+			s.await(p, "outage: Redis shard of "+node.Addr())
+			node.Proxy.Heal()
+			s.await(p, "lock-survived: Redis shard of "+node.Addr())
+		}
+		s.endWatch(p, terminated, "passed +lock: .*"+nothingIsLeft)
+		s.wantNoKeys(nodes...)
+	})
+	t.Run("quorum", func(t *testing.T) {
+		t.Parallel()
+		s := newShell(t)
+		nodes := []*testenv.Redis{s.redis, testenv.NewRedis(t), testenv.NewRedis(t)}
+		s.env = append(s.env, "FENCED_QUORUM=1", "FENCED_TTL=5s", "FENCED_REDIS="+strings.Join(testenv.Addrs(nodes...), ","))
+		s.want("fenced rehearse", 0, nothingIsLeft)
+		p := s.start("fenced rehearse --watch 1h", watching)
+		s.redis.Kill(t)
+		s.await(p, "outage: Redis node "+s.redis.Addr())
+		s.redis.Start(t)
+		s.await(p, "recovery: Redis node "+s.redis.Addr())
+		s.endWatch(p, terminated, "passed +lock: .*"+nothingIsLeft)
+		s.wantNoKeys(nodes...)
+	})
+}
+
+// promotion is a watch of a primary and its standby, which the address names both.
+type promotion struct {
+	*shell
+	primary *testenv.Postgres
+	standby *testenv.Standby
+	watch   *testenv.Process
+}
+
+func newPromotion(t *testing.T, standbyNames string) *promotion {
+	t.Helper()
+	p := &promotion{shell: newShell(t), primary: testenv.NewPrimary(t)}
+	testdb.Migrate(t, p.primary.DirectURL("postgres"))
+	p.standby = testenv.NewStandby(t, p.primary)
+	p.primary.Do(t, "", "alter system set synchronous_standby_names = '"+standbyNames+"'")
+	p.primary.Do(t, "", "select pg_reload_conf()")
+	u, err := url.Parse(p.primary.DirectURL("postgres"))
+	must(t, err)
+	u.Host += "," + p.standby.DirectAddr()
+	p.watch = p.start(fmt.Sprintf("fenced rehearse --watch 1h --postgres '%s&target_session_attrs=read-write'", u), watching)
+	p.standby.CatchUp(t)
+	return p
+}
+
+func (p *promotion) failOver(code int, pattern string) {
+	p.t.Helper()
+	p.primary.Kill(p.t)
+	p.await(p.watch, "outage: Postgres")
+	p.standby.Promote(p.t)
+	p.await(p.watch, "recovery: Postgres")
+	awaitClaims(p.t, p.standby.Postgres, 3) // which overwrite every mark of the jobs
+	p.endWatch(p.watch, code, pattern+".*"+nothingIsLeft)
+	if marks := p.standby.Do(p.t, "", "table fencedstore.fence"); len(marks) > 0 {
+		p.t.Errorf("marks are left: %s", marks)
+	}
+}
+
+func TestRehearsalFailsIfThePromotedStandbyLacksAClaim(t *testing.T) {
+	slowRehearsal(t)
+	p := newPromotion(t, "")
+	p.standby.Link.Cut()
+	awaitClaims(t, p.primary, 2)
+	p.failOver(1, "failed +claim-lost: .*passed +jobs: .*failed +claims: [^\n]*\n +remedy: run fenced raise.*synchronous_standby_names")
+}
+
+func TestRehearsalPassesWithASynchronousStandby(t *testing.T) {
+	slowRehearsal(t)
+	p := newPromotion(t, "standby")
+	p.standby.Link.Cut()
+	p.await(p.watch, "outage: jobs")
+	p.failOver(terminated, "recovery: jobs.*passed +jobs: .*passed +lock: .*passed +claims: ")
+}
+
+func TestRehearsalWarnsOfAnAsynchronousStandby(t *testing.T) {
+	slowRehearsal(t)
+	p := newPromotion(t, "")
+	p.endWatch(p.watch, terminated, "warning +claims: no claim was lost this time[^\n]*\n +remedy: [^\n]*synchronous_standby_names")
+}
+
+// awaitClaims waits for n more claims. All but the last have then been confirmed to the jobs.
+func awaitClaims(t *testing.T, server *testenv.Postgres, n int) {
+	t.Helper()
+	newest := func() string { return server.Do(t, "", "select max(fence_id) from fencedstore.fence")[0][0] }
+	for range n {
+		before := newest()
+		testenv.Eventually(t, within, "a job claims", func() bool { return newest() != before })
+	}
+}
+
+func TestRehearsalAllowsForRaisedMarks(t *testing.T) {
+	slowRehearsal(t)
+	s := newShell(t).withPostgres()
+	p := s.start("fenced rehearse --watch 1h", watching)
+	s.want("fenced raise --yes", 0, "raised")
+	s.await(p, "held again")
+	s.endWatch(p, terminated, "info +mark-raised.*passed +jobs: .*passed +claims: .*"+nothingIsLeft)
+	s.want("fenced rehearse", 0, allScenariosPass+nothingIsLeft)
+}
