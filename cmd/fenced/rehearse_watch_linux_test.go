@@ -7,6 +7,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/fenced-go/fenced/cmd/fenced/internal/rehearsal"
 	"github.com/fenced-go/fenced/internal/testenv"
@@ -102,6 +103,17 @@ func TestRehearsalWatchesEveryShardAndNode(t *testing.T) {
 		s.endWatch(p, terminated, "passed +lock: .*"+nothingIsLeft)
 		s.wantNoKeys(nodes...)
 	})
+	t.Run("cluster failover", func(t *testing.T) {
+		t.Parallel()
+		s, nodes := newShell(t), testenv.NewRedisCluster(t, 3)
+		replica := testenv.AddReplica(t, nodes, 0)
+		p := s.start("fenced rehearse --watch 1h --ttl 5m --redis "+nodes[0].Addr(), watching)
+		testenv.Eventually(t, within, "the replica has the locks", func() bool { return strings.Count(fmt.Sprint(replica.Do(t, "KEYS", "*:lock")), ":lock") >= 2 })
+		nodes[0].Pause(t)
+		s.await(p, "lock-survived: Redis shard of "+nodes[0].Addr())
+		s.endWatch(p, terminated, "passed +lock: .*would have been enough.*"+nothingIsLeft)
+		s.wantNoKeys(replica, nodes[1], nodes[2])
+	})
 	t.Run("quorum", func(t *testing.T) {
 		t.Parallel()
 		s := newShell(t)
@@ -141,9 +153,9 @@ func newPromotion(t *testing.T, standbyNames string) *promotion {
 	return p
 }
 
-func (p *promotion) failOver(code int, pattern string) {
+func (p *promotion) failOver(stop func(*testenv.Postgres, testing.TB), code int, pattern string) {
 	p.t.Helper()
-	p.primary.Kill(p.t)
+	stop(p.primary, p.t)
 	p.await(p.watch, "outage: Postgres")
 	p.standby.Promote(p.t)
 	p.await(p.watch, "recovery: Postgres")
@@ -159,7 +171,7 @@ func TestRehearsalFailsIfThePromotedStandbyLacksAClaim(t *testing.T) {
 	p := newPromotion(t, "")
 	p.standby.Link.Cut()
 	awaitClaims(t, p.primary, 2)
-	p.failOver(1, "failed +claim-lost: .*passed +jobs: .*failed +claims: [^\n]*\n +remedy: run fenced raise.*synchronous_standby_names")
+	p.failOver((*testenv.Postgres).Kill, 1, "failed +claim-lost: .*passed +jobs: .*failed +claims: [^\n]*\n +remedy: run fenced raise.*synchronous_standby_names")
 }
 
 func TestRehearsalPassesWithASynchronousStandby(t *testing.T) {
@@ -167,7 +179,14 @@ func TestRehearsalPassesWithASynchronousStandby(t *testing.T) {
 	p := newPromotion(t, "standby")
 	p.standby.Link.Cut()
 	p.await(p.watch, "outage: jobs")
-	p.failOver(terminated, "recovery: jobs.*passed +jobs: .*passed +lock: .*passed +claims: ")
+	p.failOver((*testenv.Postgres).Kill, terminated, "recovery: jobs.*passed +jobs: .*passed +lock: .*passed +claims: ")
+}
+
+// Each new connection then waits for the first host of the address.
+func TestRehearsalOutlastsASilentPrimary(t *testing.T) {
+	slowRehearsal(t)
+	p := newPromotion(t, "standby")
+	p.failOver((*testenv.Postgres).Pause, terminated, "passed +jobs: .*passed +lock: .*passed +claims: ")
 }
 
 func TestRehearsalWarnsOfAnAsynchronousStandby(t *testing.T) {
@@ -184,6 +203,17 @@ func awaitClaims(t *testing.T, server *testenv.Postgres, n int) {
 		before := newest()
 		testenv.Eventually(t, within, "a job claims", func() bool { return newest() != before })
 	}
+}
+
+func TestRehearsalOverASlowNetwork(t *testing.T) {
+	slowRehearsal(t)
+	s, server := newShell(t), testenv.NewPostgres(t)
+	s.env = append(s.env, "FENCED_REDIS="+s.redis.Addr(), "FENCED_POSTGRES="+server.URL(testdb.New(t, server)))
+	s.redis.Proxy.Delay(100 * time.Millisecond)
+	server.Proxy.Delay(100 * time.Millisecond)
+	watch := s.start("fenced rehearse --watch 10s", watching)
+	s.want("fenced rehearse", 0, allScenariosPass+nothingIsLeft)
+	s.wantExit(watch, 0, `passed +jobs: \d+ ran, without an outage.*renewals worked throughout.*`+nothingIsLeft)
 }
 
 func TestRehearsalAllowsForRaisedMarks(t *testing.T) {

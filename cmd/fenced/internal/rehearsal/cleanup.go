@@ -1,11 +1,14 @@
 package rehearsal
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -17,8 +20,9 @@ const (
 	retryPause     = 250 * time.Millisecond
 )
 
-// cleanUp deletes the keys and marks, after the actors that made them have been closed.
+// cleanUp deletes the keys and marks. All actors but the director have been closed.
 func (r *rehearsal) cleanUp(ctx context.Context) {
+	_ = r.director.locker.Close()
 	var left []Event
 	if err := r.deleteAllKeys(ctx); err != nil && !r.lockedOut {
 		left = append(left, Event{
@@ -106,17 +110,23 @@ func (r *rehearsal) deleteKeys(ctx context.Context, enough int, groups ...[]stri
 	return deleted, err
 }
 
-func deleteAt(ctx context.Context, client redis.UniversalClient, groups [][]string) (deleted int64, _ error) {
-	for _, keys := range groups {
-		n, err := client.Del(ctx, keys...).Result()
-		for err != nil && !isDenied(err) && sleep(ctx, retryPause) {
-			n, err = client.Del(ctx, keys...).Result()
-		}
-		if deleted += n; err != nil {
-			return deleted, err
-		}
+// deleteAt deletes the groups concurrently, so that a shard that is down keeps only its own keys.
+func deleteAt(ctx context.Context, client redis.UniversalClient, groups [][]string) (int64, error) {
+	var deleted atomic.Int64
+	var wg sync.WaitGroup
+	errs := make([]error, len(groups))
+	for i, keys := range groups {
+		wg.Go(func() {
+			n, err := client.Del(ctx, keys...).Result()
+			for err != nil && !isDenied(err) && sleep(ctx, retryPause) {
+				n, err = client.Del(ctx, keys...).Result()
+			}
+			deleted.Add(n)
+			errs[i] = err
+		})
 	}
-	return deleted, nil
+	wg.Wait()
+	return deleted.Load(), cmp.Or(errs...)
 }
 
 func isDenied(err error) bool {
@@ -128,11 +138,13 @@ func (r *rehearsal) deleteMarks(ctx context.Context, names []string) error {
 	if len(names) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, cleanUpTimeout)
+	// A new connection may first wait for each host of the address that is silent.
+	config := r.Postgres.ConnConfig
+	ctx, cancel := context.WithTimeout(ctx, cleanUpTimeout+time.Duration(len(config.Fallbacks))*config.ConnectTimeout)
 	defer cancel()
-	for {
+	for giveUp := time.Now().Add(cleanUpTimeout); ; {
 		_, err := r.director.store.pool.Exec(ctx, "delete from fencedstore.fence where resource = any($1::text[])", names)
-		if err == nil || isForbidden(err) || !sleep(ctx, retryPause) {
+		if err == nil || isForbidden(err) || time.Now().After(giveUp) || !sleep(ctx, retryPause) {
 			return err
 		}
 		r.director.store.pool.Reset() // its session may be on a standby

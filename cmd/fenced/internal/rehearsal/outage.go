@@ -7,9 +7,6 @@ import (
 	"time"
 )
 
-// maxSilence is how long a subject may take to succeed before that counts as an outage.
-const maxSilence = time.Second
-
 var errSilent = errors.New("no answer")
 
 // outages finds the gaps between the successes of one subject. It is safe for concurrent use.
@@ -44,10 +41,10 @@ func (o *outages) observe(err error) (recovered bool) {
 }
 
 // checkSilence notices an outage while an attempt still waits.
-func (o *outages) checkSilence() {
+func (o *outages) checkSilence(patience time.Duration) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if time.Since(o.lastOK) > maxSilence {
+	if time.Since(o.lastOK) > patience {
 		o.begin(errSilent)
 	}
 }

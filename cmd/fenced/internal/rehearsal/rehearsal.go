@@ -54,7 +54,8 @@ type rehearsal struct {
 	id     string
 	lease  time.Duration
 	memory *memstore.Store
-	// director deletes keys and marks. Its connections have no faults.
+	// director watches, and deletes keys and marks: its connections have no faults, and have followed
+	// any failover.
 	director  *actor
 	names     []string // all that were handed out
 	claimed   sync.Map // the set of names that may have a mark
@@ -98,13 +99,9 @@ func run(ctx context.Context, config Config, fn func(*rehearsal, context.Context
 func (r *rehearsal) setUp(ctx context.Context) bool {
 	step, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	a, err := r.newActor(step, nil, nil)
+	err := r.director.store.check(step)
 	if err == nil {
-		defer a.close()
-		err = a.store.check(step)
-	}
-	if err == nil {
-		err = a.runJob(step, r.name(mainName))
+		err = r.director.runJob(step, r.name(mainName))
 	}
 	switch {
 	case ctx.Err() != nil:

@@ -80,7 +80,7 @@ func (s *scene) hang(ctx context.Context, f fencedstore.Fence) (wake func() erro
 	}()
 	select {
 	case <-open:
-		return sync.OnceValue(func() error { close(woken); return <-result }), nil
+		return func() error { close(woken); return <-result }, nil
 	case err := <-result:
 		return nil, err
 	}

@@ -18,7 +18,7 @@ func (w *watch) summarize(ctx context.Context) {
 }
 
 func (w *watch) jobsVerdict(ctx context.Context) Event {
-	if _, _, down := w.jobs.outages.totals(); down || w.jobs.done == 0 {
+	if _, _, down := w.jobs.outages.totals(); down {
 		ctx, cancel := context.WithTimeout(ctx, claimTimeout)
 		defer cancel()
 		err := w.jobs.runOne(ctx)

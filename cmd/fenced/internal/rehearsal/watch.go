@@ -12,12 +12,13 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
+const minPatience = time.Second
+
 // Watch holds a canary lock and runs jobs for the given time, or until ctx ends. It reports a timeline,
 // and then verdicts. Its errors are those of [Play].
 func Watch(ctx context.Context, config Config, length time.Duration) error {
 	return run(ctx, config, func(r *rehearsal, ctx context.Context) {
-		w := &watch{rehearsal: r}
-		defer w.close()
+		w := &watch{rehearsal: r, actor: r.director}
 		if err := w.prepare(ctx); err == nil {
 			w.observe(ctx, length)
 			w.summarize(context.WithoutCancel(ctx))
@@ -33,6 +34,8 @@ type watch struct {
 	canaries []*canary
 	jobs     *jobs
 	monitors []*monitor
+	// patience is the longest silence that is no outage. It allows for a slow network.
+	patience time.Duration
 	// asynchronous is set if a failover that loses no claim was only lucky.
 	asynchronous *postgres.Finding
 
@@ -48,18 +51,9 @@ type monitor struct {
 	canary *canary
 }
 
-func (w *watch) close() {
-	if w.actor != nil {
-		w.actor.close()
-	}
-}
-
-func (w *watch) prepare(ctx context.Context) (err error) {
+func (w *watch) prepare(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	if w.actor, err = w.newActor(ctx, nil, nil); err != nil {
-		return err
-	}
 	shards, err := w.findShards(ctx)
 	if err != nil {
 		return err
@@ -80,7 +74,10 @@ func (w *watch) prepare(ctx context.Context) (err error) {
 		w.monitors = append(w.monitors, &monitor{outages: w.newOutages("Postgres"), probe: w.store.ping})
 		w.asynchronous = w.store.asynchronousReplication(ctx)
 	}
-	return nil
+	began := time.Now()
+	err = w.jobs.runOne(ctx)
+	w.patience = minPatience + 2*time.Since(began)
+	return err
 }
 
 func (w *watch) addShard(ctx context.Context, s shard) error {
@@ -127,7 +124,7 @@ func (w *watch) observe(ctx context.Context, length time.Duration) {
 	}
 	for sleep(ctx, probeEvery) {
 		for _, o := range all {
-			o.checkSilence()
+			o.checkSilence(w.patience)
 		}
 	}
 	wg.Wait()
