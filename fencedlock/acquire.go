@@ -115,6 +115,11 @@ func (s *setAcquisition) run(ctx context.Context) error {
 }
 
 func (s *setAcquisition) acquire(ctx context.Context) (*acquisition, error) {
+	for _, a := range s.members {
+		if done := a.lock.events().waiting(s.mode); done != nil {
+			defer done()
+		}
+	}
 	if failed, err := s.take(ctx); err != nil {
 		return failed, err
 	}

@@ -118,7 +118,7 @@ func (a *acquisition) claim(ctx context.Context) error {
 // those that refused, 0 if a store failed for any other reason.
 func (a *acquisition) claimAll(ctx context.Context) (mark int64, err error) {
 	k := a.lock
-	ctx, cancel := k.Context(ctx)
+	ctx, cancel := k.bind(ctx)
 	defer cancel()
 	ctx, stop := context.WithTimeoutCause(ctx, k.locker.opts.ClaimTimeout, errLateClaim)
 	defer stop()

@@ -18,6 +18,11 @@ func (k *Lock) Context(parent context.Context) (context.Context, context.CancelF
 	if k.check() != nil {
 		return noLockContext(parent)
 	}
+	return k.bind(k.events().working(parent))
+}
+
+// bind is Context without the Working hook.
+func (k *Lock) bind(parent context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(fencedstore.WithTenures(parent, k.asTenure()))
 	id := k.lease.AddCancel(cancel)
 	return ctx, func() {

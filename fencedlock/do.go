@@ -81,15 +81,16 @@ type releasable interface {
 // workUnder calls fn and then releases k, also after a panic. f names k in the log.
 func (l *Locker) workUnder(ctx context.Context, k releasable, f fencedstore.Fence, fn func(ctx context.Context) error) (t tenure) {
 	t.held = true
-	work, cancel := k.Context(ctx)
-	defer cancel()
-	returned := false
+	cancel, returned := func() {}, false
 	defer func() {
+		defer cancel()
 		t.release = k.Release(ctx)
 		if !returned && t.release != nil {
 			l.opts.Logger.WarnContext(ctx, "fencedlock: lock not released after a panic", "fence", f, "err", t.release)
 		}
 	}()
+	var work context.Context
+	work, cancel = k.Context(ctx) // calls a hook, which may panic
 	t.work = fn(work)
 	returned = true
 	return t

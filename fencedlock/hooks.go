@@ -18,10 +18,9 @@ import (
 // ctx has the values of the context that the lock was acquired with, such as a
 // trace or a tenant, and never ends; it is kept for as long as the lock.
 //
-// Acquiring, Acquired, AcquireFailed, Contended, Claimed, Healed, Refused and Released run on
-// the goroutine of the caller, or on one that it waits for, and delay it. The others run on
-// goroutines of the Locker, several at once and in no order, and delay neither
-// renewals nor the end of a lease; a call may still be under way when Close
+// Most hooks run on the goroutine of the caller, or on one that it waits for, and delay it. Lost,
+// Renewed and RenewFailed run on goroutines of the Locker, several at once and in no order, and
+// delay neither renewals nor the end of a lease; a call may still be under way when Close
 // returns. The hooks for renewals run on eight goroutines at most: while all of
 // those are busy, further calls wait in memory.
 //
@@ -61,6 +60,26 @@ type Hooks struct {
 	// the other hooks of that lock get. When a set of locks fails, AcquireFailed follows for
 	// only one of them.
 	Acquiring func(ctx context.Context, resource string) context.Context
+	// Waiting is called after Acquiring, for each resource, also if it is free. done may be nil. It is
+	// called once when the wait ends in any way, before Acquired or AcquireFailed, so a gauge of
+	// waiters stays right.
+	Waiting func(ctx context.Context, w Wait) (done func())
+	// RequestFailed is called for every request of an acquire that finds Redis unavailable, also
+	// if the acquire goes on waiting. err matches [ErrUnavailable]. Waiters of one Locker for one
+	// resource share their requests.
+	RequestFailed func(ctx context.Context, resource string, err error)
+	// Working is called for every context of work under a lock: that of [Locker.Do] and its
+	// variants, and [Lock.Context]. It returns parent or a child of it, from which that context is
+	// then derived, such as to carry a span. Of a set, only the first lock is reported.
+	Working func(ctx, parent context.Context) context.Context
+}
+
+// Wait describes an acquire that has begun.
+type Wait struct {
+	// Resource is the name of the lock.
+	Resource string
+	// Election is true for [Locker.Elect], where long waits and long holds are normal.
+	Election bool
 }
 
 // Acquisition is how a lock was acquired.
@@ -99,6 +118,29 @@ func (e events) acquiring() {
 			e.lock.parent = ctx
 		}
 	}
+}
+
+func (e events) waiting(mode waitMode) (done func()) {
+	if h := e.hooks().Waiting; h != nil {
+		return h(e.values(), Wait{Resource: e.lock.fence.Resource, Election: mode == waitForElection})
+	}
+	return nil
+}
+
+func (e events) requestFailed(err error) {
+	e.log(slog.LevelDebug, "request failed", 0, slog.Any("err", err))
+	if h := e.hooks().RequestFailed; h != nil {
+		h(e.values(), e.lock.fence.Resource, err)
+	}
+}
+
+func (e events) working(parent context.Context) context.Context {
+	if h := e.hooks().Working; h != nil {
+		if ctx := h(e.values(), parent); ctx != nil {
+			return ctx
+		}
+	}
+	return parent
 }
 
 func (e events) acquired(a Acquisition) {

@@ -91,7 +91,7 @@ type Options struct {
 	Strict Severity
 	// Hooks are called on events, for metrics and traces. The default is none.
 	Hooks *Hooks
-	// Logger gets a line for every event that Hooks get, with the fence, the label and
+	// Logger gets a line for every result that Hooks get, with the fence, the label and
 	// the values of the context of the acquire: a warning for what may need attention,
 	// the rest at debug level. Holders are never logged. A handler must not call the Locker.
 	// By default nothing is logged.

@@ -58,6 +58,7 @@ func (a *acquisition) backOff(ctx context.Context, w *waitqueue.Waiter, run *fai
 	if run.failures++; run.failures == 1 && ctx.Err() != nil {
 		return err // cut short, which is no sign of an outage
 	}
+	a.lock.events().requestFailed(err)
 	if run.clientClosed++; !backend.ClientClosed(failure) {
 		run.clientClosed = 0
 	}

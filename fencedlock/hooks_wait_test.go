@@ -1,0 +1,162 @@
+package fencedlock
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// waitGauge counts waits by the Waiting hook.
+type waitGauge struct {
+	mu    sync.Mutex
+	waits map[Wait]int
+}
+
+func (g *waitGauge) waiting(_ context.Context, w Wait) func() {
+	g.add(w, 1)
+	return func() { g.add(w, -1) }
+}
+
+func (g *waitGauge) add(w Wait, n int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.waits[w] += n; g.waits[w] == 0 {
+		delete(g.waits, w)
+	}
+}
+
+func (g *waitGauge) want(t *testing.T, want map[Wait]int) {
+	t.Helper()
+	synctest.Wait()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !maps.Equal(g.waits, want) {
+		t.Errorf("got the waits %v, want %v", g.waits, want)
+	}
+}
+
+func panics(fn func()) (did bool) {
+	defer func() { did = recover() != nil }()
+	fn()
+	return false
+}
+
+func TestEveryWaitEnds(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) {
+		t.Helper()
+		g := &waitGauge{waits: map[Wait]int{}}
+		l := d.locker(t, Options{TTL: ttl, Hooks: &Hooks{Waiting: g.waiting}})
+		k := mustAcquire(t, l, "b")
+		g.want(t, nil)
+
+		ctx, cancel := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
+		wg.Go(func() { _ = l.Do(t.Context(), "b", nil, noWork) })
+		wg.Go(func() { _, _ = l.AcquireMany(ctx, []string{"a", "b", "c"}, nil) })
+		wg.Go(func() { _ = l.Elect(ctx, "b", nil, noWork) })
+		pass(ttl)
+		g.want(t, map[Wait]int{{Resource: "a"}: 1, {Resource: "b"}: 2, {Resource: "c"}: 1, {Resource: "b", Election: true}: 1})
+		cancel()
+		pass(ttl)
+		g.want(t, map[Wait]int{{Resource: "b"}: 1})
+		if err := k.Release(t.Context()); err != nil {
+			t.Error(err)
+		}
+		wg.Wait()
+		g.want(t, nil)
+
+		broken := &claims{claim: func(context.Context, fencedstore.Fence) error { panic("broken") }}
+		if !panics(func() {
+			_, _ = l.AcquireMany(t.Context(), []string{"a", "b"}, &AcquireOptions{Stores: []fencedstore.Claimer{broken}})
+		}) {
+			t.Error("the store's panic was swallowed")
+		}
+		g.want(t, nil)
+	})
+}
+
+func TestRequestsFailWhileAnAcquireWaitsThroughAnOutage(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) {
+		t.Helper()
+		var failures atomic.Int32
+		l := d.locker(t, Options{TTL: ttl, Hooks: &Hooks{RequestFailed: func(_ context.Context, resource string, err error) {
+			if failures.Add(1); resource != "r" || !errors.Is(err, ErrUnavailable) {
+				t.Errorf("the request for %q failed with %v", resource, err)
+			}
+		}}})
+		if err := l.Do(t.Context(), "r", nil, noWork); err != nil || failures.Load() != 0 {
+			t.Fatalf("%v, after %d failures", err, failures.Load())
+		}
+		d.fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
+		done := make(chan error)
+		go func() { done <- l.Do(t.Context(), "r", nil, noWork) }()
+		for range 3 {
+			before := failures.Load()
+			if pass(ttl); failures.Load() == before {
+				t.Errorf("no failure was reported after the first %d", before)
+			}
+		}
+		d.fault(nil)
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestWorkGetsTheValuesOfTheWorkingHook(t *testing.T) {
+	t.Parallel()
+	type lockKey struct{}
+	type workKey struct{}
+	synctest.Test(t, func(t *testing.T) {
+		store := &claims{claim: func(ctx context.Context, _ fencedstore.Fence) error {
+			if ctx.Value(workKey{}) != nil {
+				t.Error("a claim was reported as work")
+			}
+			return nil
+		}}
+		l := testLocker(t, backendtest.NewMemory(), newSkewed(), &Options{TTL: ttl, Stores: []fencedstore.Claimer{store}, Hooks: &Hooks{
+			Acquiring: func(ctx context.Context, resource string) context.Context {
+				return context.WithValue(ctx, lockKey{}, resource)
+			},
+			Working: func(ctx, parent context.Context) context.Context {
+				return context.WithValue(parent, workKey{}, ctx.Value(lockKey{}))
+			},
+		}})
+		var works []context.Context
+		err := errors.Join(
+			l.Do(t.Context(), "a", nil, func(ctx context.Context, _ fencedstore.Fence) error { works = append(works, ctx); return nil }),
+			l.DoMany(t.Context(), []string{"b", "a"}, nil, func(ctx context.Context, _ []fencedstore.Fence) error { works = append(works, ctx); return nil }),
+		)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i, work := range works {
+			if work.Value(workKey{}) != "a" || !errors.Is(context.Cause(work), ErrReleased) {
+				t.Errorf("call %d: got the value %v and the cause %v", i, work.Value(workKey{}), context.Cause(work))
+			}
+		}
+	})
+}
+
+func TestPanicInTheWorkingHookLeavesNoLock(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		hooks := &Hooks{Working: func(_, _ context.Context) context.Context { panic("broken") }}
+		l := testLocker(t, backendtest.NewMemory(), newSkewed(), &Options{TTL: ttl, Hooks: hooks})
+		if !panics(func() { _ = l.Do(t.Context(), "r", nil, noWork) }) {
+			t.Error("the hook's panic was swallowed")
+		}
+		if _, err := l.TryAcquire(t.Context(), "r", nil); err != nil {
+			t.Error(err)
+		}
+	})
+}
