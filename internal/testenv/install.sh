@@ -6,7 +6,7 @@
 #
 # usage: install.sh [docker | services | cron]
 #   docker    also an engine and what its images need
-#   services  also nginx, curl, etcd, ZooKeeper and promtool, for the nested modules
+#   services  also nginx, curl, etcd, ZooKeeper, Prometheus and its Pushgateway, for the nested modules
 #   cron      also cron and faketime
 set -euo pipefail
 cd "$(dirname "$0")"
@@ -46,7 +46,8 @@ if [ "${1:-}" = docker ] && [ "$(id -u)" = 0 ]; then # others cannot build image
 fi
 if [ "${1:-}" = services ]; then
 	has nginx || [ -x /usr/sbin/nginx ] || packages+=(nginx)
-	has promtool || packages+=(prometheus)
+	has promtool && has prometheus || packages+=(prometheus)
+	has prometheus-pushgateway || packages+=(prometheus-pushgateway)
 	has curl || packages+=(curl)
 	has etcd || packages+=(etcd-server)
 	[ -f /usr/share/java/zookeeper.jar ] || packages+=(zookeeper)

@@ -71,7 +71,7 @@ func remedy(service string) string {
 		return "install pgbouncer, or set FENCED_TEST_PGBOUNCER"
 	case "docker":
 		return "start a Docker engine; test/containers/images/build.sh makes the images without a registry"
-	case "nginx", "etcd", "zookeeper", "promtool":
+	case "nginx", "etcd", "zookeeper", "promtool", "prometheus", "pushgateway":
 		return "run internal/testenv/install.sh services"
 	case "disk":
 		return "be root on Linux, where file systems can be mounted"

@@ -58,6 +58,23 @@ func NewZooKeeper(tb testing.TB) string {
 	})
 }
 
+// NewPrometheus starts Prometheus with a configuration in YAML, and returns its URL. The port
+// opens shortly before the server answers queries.
+func NewPrometheus(tb testing.TB, config string) string {
+	tb.Helper()
+	return "http://" + newService(tb, "prometheus", "prometheus", func(c *child) (string, []string) {
+		return config, []string{"--config.file=config", "--storage.tsdb.path=data", "--web.listen-address=" + c.Addr()}
+	})
+}
+
+// NewPushgateway starts Debian's Prometheus Pushgateway without persistence, and returns its address.
+func NewPushgateway(tb testing.TB) string {
+	tb.Helper()
+	return newService(tb, "pushgateway", "prometheus-pushgateway", func(c *child) (string, []string) {
+		return "", []string{"--persistence.file=", "--web.listen-address=" + c.Addr()}
+	})
+}
+
 // newService runs bin until the test ends, in a folder with the file "config", and waits for its port.
 func newService(tb testing.TB, name, bin string, configure func(*child) (config string, args []string)) string {
 	tb.Helper()
