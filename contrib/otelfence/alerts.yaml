@@ -1,39 +1,64 @@
-# Prometheus rules for the metrics of otelfence. docs/runbook.md has the remedies.
+# Prometheus rules for the metrics of otelfence. docs/monitoring.md has the remedies.
+#
+# A rule for single events has two halves. The time of the last event also shows what happened
+# before a process's first scrape. increase() covers services with an older otelfence, which do
+# not export that time, and those whose clock is behind.
 groups:
   - name: fenced
     rules:
       - alert: FencedStaleWriteRefused
-        expr: sum by (job, fenced_group, fenced_reason) (increase(fenced_store_refused_writes_total{fenced_reason=~"stale|reused"}[15m])) > 0
+        expr: |
+          sum by (job, fenced_group, fenced_reason) (increase(fenced_store_refused_writes_total{fenced_reason=~"stale|reused"}[15m])) > 0
+          or
+          count by (job, fenced_group, fenced_reason) (max_over_time(fenced_last_event_time_seconds{fenced_event="refused_writes", fenced_reason=~"stale|reused"}[15m]) > time() - 900)
         labels: {severity: warning}
         annotations:
           summary: A holder wrote after it had lost its lock. The write was refused, and the data is safe.
       - alert: FencedClaimMissing
-        expr: sum by (job, fenced_group, fenced_reason) (increase(fenced_store_refused_writes_total{fenced_reason="not_claimed"}[15m])) > 0
+        expr: |
+          sum by (job, fenced_group, fenced_reason) (increase(fenced_store_refused_writes_total{fenced_reason="not_claimed"}[15m])) > 0
+          or
+          count by (job, fenced_group, fenced_reason) (max_over_time(fenced_last_event_time_seconds{fenced_event="refused_writes", fenced_reason="not_claimed"}[15m]) > time() - 900)
         labels: {severity: critical}
         annotations:
           summary: A store lacks a holder's claim. It was restored, or is not among the lock's stores.
       - alert: FencedLockLost
-        expr: sum by (job, fenced_group, fenced_reason) (increase(fenced_lock_losses_total{fenced_reason!="closed"}[15m])) > 0
+        expr: |
+          sum by (job, fenced_group, fenced_reason) (increase(fenced_lock_losses_total{fenced_reason!="closed"}[15m])) > 0
+          or
+          count by (job, fenced_group, fenced_reason) (max_over_time(fenced_last_event_time_seconds{fenced_event="losses", fenced_reason!="closed"}[15m]) > time() - 900)
         labels: {severity: warning}
         annotations:
           summary: A lock ended before its release.
       - alert: FencedAcquireFailed
-        expr: sum by (job, fenced_group) (increase(fenced_lock_acquire_errors_total[15m])) > 0
+        expr: |
+          sum by (job, fenced_group) (increase(fenced_lock_acquire_errors_total[15m])) > 0
+          or
+          count by (job, fenced_group) (max_over_time(fenced_last_event_time_seconds{fenced_event="acquire_errors"}[15m]) > time() - 900)
         labels: {severity: warning}
         annotations:
           summary: A lock could not be acquired, so a job may not have run.
       - alert: FencedFenceHealed
-        expr: sum by (job, fenced_group) (increase(fenced_lock_healed_fences_total[15m])) > 0
+        expr: |
+          sum by (job, fenced_group) (increase(fenced_lock_healed_fences_total[15m])) > 0
+          or
+          count by (job, fenced_group) (max_over_time(fenced_last_event_time_seconds{fenced_event="healed_fences"}[15m]) > time() - 900)
         labels: {severity: warning}
         annotations:
           summary: Redis has lost data, or a store's marks were raised.
       - alert: FencedHolderEvicted
-        expr: sum by (job, fenced_group) (increase(fenced_store_evictions_total[15m])) > 0
+        expr: |
+          sum by (job, fenced_group) (increase(fenced_store_evictions_total[15m])) > 0
+          or
+          count by (job, fenced_group) (max_over_time(fenced_last_event_time_seconds{fenced_event="evictions"}[15m]) > time() - 900)
         labels: {severity: warning}
         annotations:
           summary: A claim ended the transaction of an older holder.
       - alert: FencedOutcomeUnknown
-        expr: sum by (job, fenced_group) (increase(fenced_unknown_outcomes_total[15m])) > 0
+        expr: |
+          sum by (job, fenced_group) (increase(fenced_unknown_outcomes_total[15m])) > 0
+          or
+          count by (job, fenced_group) (max_over_time(fenced_last_event_time_seconds{fenced_event="unknown_outcomes"}[15m]) > time() - 900)
         labels: {severity: warning}
         annotations:
           summary: A write or an acquire may or may not have taken effect.
@@ -49,3 +74,36 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: One in ten acquires waits more than 10 s. A name may be hot.
+      # A failover of less than a minute does not fire this.
+      - alert: FencedRedisUnavailable
+        expr: sum by (job) (rate(fenced_lock_request_failures_total[2m])) > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: Acquires keep failing to reach Redis, so jobs do not run.
+      # The threshold is the service's Options.LongHold. Others either wait, or were turned away.
+      - alert: FencedHolderStuck
+        expr: |
+          max by (job, fenced_group) (fenced_lock_hold_age_seconds{fenced_election="false"})
+            > on (job) group_left max by (job) (fenced_lock_hold_threshold_seconds)
+          and on (job, fenced_group) (
+            fenced_lock_wait_age_seconds{fenced_election="false"} > 60
+            or
+            max_over_time(fenced_last_event_time_seconds{fenced_event="held"}[5m]) > time() - 300
+          )
+        labels: {severity: critical}
+        annotations:
+          summary: A lock has been held for {{ $value | humanizeDuration }}, and others do not get it. Its holder may hang.
+      # The holder may be another service, or export nothing.
+      - alert: FencedWaiterStuck
+        expr: |
+          max by (job, fenced_group) (fenced_lock_wait_age_seconds{fenced_election="false"})
+            > on (job) group_left max by (job) (fenced_lock_hold_threshold_seconds)
+          unless on (job, fenced_group) (
+            fenced_lock_hold_age_seconds{fenced_election="false"}
+              > on (job) group_left max by (job) (fenced_lock_hold_threshold_seconds)
+          )
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: An acquire has waited for {{ $value | humanizeDuration }}, so its job does not run.

@@ -4,13 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"strings"
-	"sync/atomic"
 	"time"
 
 	"go.opentelemetry.io/otel/attribute"
-	"go.opentelemetry.io/otel/codes"
-	"go.opentelemetry.io/otel/trace"
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
@@ -24,30 +20,50 @@ func (t *Telemetry) Hooks(own *fencedlock.Hooks) *fencedlock.Hooks {
 		if next.Acquiring != nil {
 			ctx = cmp.Or(next.Acquiring(ctx, resource), ctx)
 		}
-		return context.WithValue(ctx, timingKey{}, &timing{began: time.Now()})
+		return context.WithValue(ctx, lockKey{t}, &lockState{began: time.Now()})
+	}
+	h.Waiting = func(ctx context.Context, w fencedlock.Wait) func() {
+		var ownDone func()
+		if next.Waiting != nil {
+			ownDone = next.Waiting(ctx, w)
+		}
+		done := t.waiting(ctx, w)
+		return func() {
+			if done(); ownDone != nil {
+				ownDone()
+			}
+		}
 	}
 	h.Claimed = func(ctx context.Context, f fencedstore.Fence, store int, took time.Duration) {
-		t.span(ctx, "fenced.claim", took, nil, spanAttributes(f, attribute.Int("fenced.store", store)))
+		t.startSpan(ctx, "fenced.claim", took, f, attribute.Int("fenced.store", store)).End()
 		if next.Claimed != nil {
 			next.Claimed(ctx, f, store, took)
 		}
 	}
+	h.Working = func(ctx, parent context.Context) context.Context {
+		parent = t.working(ctx, parent)
+		if next.Working != nil {
+			return cmp.Or(next.Working(ctx, parent), parent)
+		}
+		return parent
+	}
 	h.Lost = func(ctx context.Context, err *fencedlock.LostError) {
-		t.losses.Add(ctx, 1, t.labels(err.Fence.Resource, cmp.Or(lossReasons[err.Reason], reasonKey.String("other"))))
-		t.ended(ctx, err.Fence, timingOf(ctx).inPhase(), err)
+		t.count(ctx, t.losses, 1, err.Fence.Resource, cmp.Or(lossReasons[err.Reason], reasonKey.String("other")))
+		t.ended(ctx, err.Fence, err)
 		if next.Lost != nil {
 			next.Lost(ctx, err)
 		}
 	}
 	h.Acquired = chain(t.acquired, next.Acquired)
 	h.AcquireFailed = chain(t.acquireFailed, next.AcquireFailed)
-	h.Released = chain(func(ctx context.Context, f fencedstore.Fence, _ time.Duration) {
-		t.ended(ctx, f, timingOf(ctx).inPhase(), nil)
-	}, next.Released)
-	h.Healed = chain(func(ctx context.Context, f fencedstore.Fence, _ int64) { t.healed.Add(ctx, 1, t.labels(f.Resource)) }, next.Healed)
+	h.Released = chain(func(ctx context.Context, f fencedstore.Fence, _ time.Duration) { t.ended(ctx, f, nil) }, next.Released)
+	h.Healed = chain(func(ctx context.Context, f fencedstore.Fence, _ int64) { t.count(ctx, t.healed, 1, f.Resource) }, next.Healed)
 	h.RenewFailed = chain(func(ctx context.Context, f fencedstore.Fence, _ error) {
-		t.renewalFailures.Add(ctx, 1, t.labels(f.Resource))
+		t.count(ctx, t.renewalFailures, 1, f.Resource)
 	}, next.RenewFailed)
+	h.RequestFailed = chain(func(ctx context.Context, resource string, _ error) {
+		t.count(ctx, t.requestFailures, 1, resource)
+	}, next.RequestFailed)
 	return &h
 }
 
@@ -61,63 +77,54 @@ func chain[A, B any](first, next func(context.Context, A, B)) func(context.Conte
 	}
 }
 
-type timingKey struct{}
-
-// timing travels in the context of one lock's hooks.
-type timing struct {
-	began  time.Time
-	waited atomic.Int64 // nanoseconds; 0 until it is acquired
-}
-
-func timingOf(ctx context.Context) *timing {
-	if t, ok := ctx.Value(timingKey{}).(*timing); ok {
-		return t
+func (t *Telemetry) waiting(ctx context.Context, w fencedlock.Wait) (done func()) {
+	if k := t.lockOf(ctx); k != nil {
+		k.election = w.Election
 	}
-	return &timing{began: time.Now()} // the user has replaced the Acquiring hook
+	return t.waits.begin(phaseKey{t.groupOf(w.Resource), w.Election})
 }
-
-// inPhase is how long the lock has been held or, before that, waited for.
-func (t *timing) inPhase() time.Duration { return time.Since(t.began) - time.Duration(t.waited.Load()) }
 
 func (t *Telemetry) acquired(ctx context.Context, f fencedstore.Fence, a fencedlock.Acquisition) {
-	timingOf(ctx).waited.Store(int64(a.Waited))
 	t.held.Add(ctx, 1, t.labels(f.Resource))
 	t.waited(ctx, f, a.Waited, "acquired", nil)
+	if k := t.lockOf(ctx); k != nil {
+		t.beginHold(ctx, k, f)
+	}
 }
 
 func (t *Telemetry) acquireFailed(ctx context.Context, resource string, err error) {
 	if errors.Is(err, fencedstore.ErrUnknownOutcome) {
-		t.unknown.Add(ctx, 1, t.labels(resource))
+		t.count(ctx, t.unknown, 1, resource)
 	}
-	f, took := fencedstore.Fence{Resource: resource}, timingOf(ctx).inPhase()
+	k := cmp.Or(t.lockOf(ctx), &lockState{began: time.Now()})
+	f, took := fencedstore.Fence{Resource: resource}, time.Since(k.began)
 	switch {
 	case errors.Is(err, fencedlock.ErrHeld):
+		if !k.election { // a standby that shuts down was not turned away
+			t.lastEvents.mark(eventKey{event: "held", group: t.groupOf(resource)})
+		}
 		t.waited(ctx, f, took, "held", nil)
 	case errors.Is(err, context.Canceled), errors.Is(err, fencedlock.ErrClosed):
 		t.waited(ctx, f, took, "canceled", nil)
 	default:
-		t.acquireErrors.Add(ctx, 1, t.labels(resource))
+		t.count(ctx, t.acquireErrors, 1, resource)
 		t.waited(ctx, f, took, "error", err)
 	}
 }
 
+// waited records a wait at its end, because no hook gives the result for the other locks of a set
+// that failed.
 func (t *Telemetry) waited(ctx context.Context, f fencedstore.Fence, took time.Duration, outcome string, err error) {
-	t.waitTime.Record(ctx, took.Seconds(), t.labels(f.Resource, outcomeKey.String(outcome)))
-	t.span(ctx, "fenced.wait", took, err, spanAttributes(f, outcomeKey.String(outcome)))
+	t.waitTime.Record(ctx, took.Seconds(), t.labels(f.Resource, append(errorType(err), outcomeKey.String(outcome))...))
+	endSpan(t.startSpan(ctx, "fenced.wait", took, f, outcomeKey.String(outcome)), err)
 }
 
-func (t *Telemetry) ended(ctx context.Context, f fencedstore.Fence, held time.Duration, err error) {
-	t.held.Add(ctx, -1, t.labels(f.Resource))
-	t.holdTime.Record(ctx, held.Seconds(), t.labels(f.Resource))
-	t.span(ctx, "fenced.hold", held, err, spanAttributes(f))
-}
-
-// span records a phase that has just ended. Spans are not opened earlier, because no hook ends
-// the wait for the other locks of a set that failed.
-func (t *Telemetry) span(ctx context.Context, name string, took time.Duration, err error, attrs trace.SpanStartOption) {
-	_, span := t.tracer.Start(ctx, name, trace.WithTimestamp(time.Now().Add(-took)), attrs)
-	if err != nil {
-		span.SetStatus(codes.Error, strings.ToValidUTF8(err.Error(), "\uFFFD"))
+func (t *Telemetry) ended(ctx context.Context, f fencedstore.Fence, err error) {
+	span, held := t.lockOf(ctx).endHold()
+	if span == nil {
+		span = t.startSpan(ctx, holdSpan, 0, f)
 	}
-	span.End()
+	t.held.Add(ctx, -1, t.labels(f.Resource))
+	t.holdTime.Record(ctx, held.Seconds(), t.labels(f.Resource, errorType(err)...))
+	endSpan(span, err)
 }

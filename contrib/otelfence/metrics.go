@@ -15,9 +15,12 @@ import (
 )
 
 const (
-	groupKey   = attribute.Key("fenced.group")
-	reasonKey  = attribute.Key("fenced.reason")
-	outcomeKey = attribute.Key("fenced.outcome")
+	groupKey     = attribute.Key("fenced.group")
+	reasonKey    = attribute.Key("fenced.reason")
+	outcomeKey   = attribute.Key("fenced.outcome")
+	electionKey  = attribute.Key("fenced.election")
+	eventNameKey = attribute.Key("fenced.event")
+	errorTypeKey = attribute.Key("error.type")
 )
 
 var (
@@ -38,11 +41,17 @@ var (
 	secondsBuckets = []float64{.001, .005, .025, .1, .25, 1, 2.5, 10, 30, 60, 300, 1800, 7200}
 )
 
+// counter counts events of one kind. event is their name in fenced.last_event.time.
+type counter struct {
+	metric.Int64Counter
+	event string
+}
+
 type instruments struct {
-	waitTime, holdTime                             metric.Float64Histogram
-	held                                           metric.Int64UpDownCounter
-	acquireErrors, losses, renewalFailures, healed metric.Int64Counter
-	refusals, evictions, unknown                   metric.Int64Counter
+	waitTime, holdTime                              metric.Float64Histogram
+	held                                            metric.Int64UpDownCounter
+	acquireErrors, requestFailures, renewalFailures counter
+	losses, healed, refusals, evictions, unknown    counter
 }
 
 func (t *Telemetry) createInstruments(meter metric.Meter) (failed error) {
@@ -51,43 +60,72 @@ func (t *Telemetry) createInstruments(meter metric.Meter) (failed error) {
 		failed = errors.Join(failed, err)
 		return h
 	}
-	counter := func(name, help string, reasons ...attribute.KeyValue) metric.Int64Counter {
-		c, err := meter.Int64Counter(name, metric.WithDescription(help))
+	newCounter := func(name, unit, help string, reasons ...attribute.KeyValue) counter {
+		c, err := meter.Int64Counter(name, metric.WithDescription(help), metric.WithUnit(unit))
 		if failed = errors.Join(failed, err); err == nil {
 			t.startAtZero(c, reasons)
 		}
-		return c
+		return counter{c, name[strings.LastIndex(name, ".")+1:]}
 	}
-	t.held, failed = meter.Int64UpDownCounter("fenced.lock.held", metric.WithDescription("Locks that are held."))
+	t.held, failed = meter.Int64UpDownCounter("fenced.lock.held", metric.WithDescription("Locks that are held."), metric.WithUnit("{lock}"))
 	t.waitTime = histogram("fenced.lock.wait.duration", "Time to acquire a lock, claims included.")
 	t.holdTime = histogram("fenced.lock.hold.duration", "Time from acquiring a lock to its release or loss.")
-	t.acquireErrors = counter("fenced.lock.acquire_errors", "Acquires that failed, other than by contention or cancellation.")
-	t.losses = counter("fenced.lock.losses", "Locks that ended before their release.", slices.Collect(maps.Values(lossReasons))...)
-	t.renewalFailures = counter("fenced.lock.renewal_failures", "Renewals that failed.")
-	t.healed = counter("fenced.lock.healed_fences", "Fences that were replaced because a store knew a higher one.")
-	t.refusals = counter("fenced.store.refused_writes", "Writes that a store refused for their fence.", slices.Collect(maps.Values(refusalReasons))...)
-	t.evictions = counter("fenced.store.evictions", "Sessions of older holders that claims have ended.")
-	t.unknown = counter("fenced.unknown_outcomes", "Writes and acquires whose answer was lost.")
+	t.acquireErrors = newCounter("fenced.lock.acquire_errors", "{error}", "Acquires that failed, other than by contention or cancellation.")
+	t.requestFailures = newCounter("fenced.lock.request_failures", "{request}", "Requests of acquires that found Redis unavailable.")
+	t.losses = newCounter("fenced.lock.losses", "{lock}", "Locks that ended before their release.", slices.Collect(maps.Values(lossReasons))...)
+	t.renewalFailures = newCounter("fenced.lock.renewal_failures", "{renewal}", "Renewals that failed.")
+	t.healed = newCounter("fenced.lock.healed_fences", "{fence}", "Fences that were replaced because a store knew a higher one.")
+	t.refusals = newCounter("fenced.store.refused_writes", "{write}", "Writes that a store refused for their fence.", slices.Collect(maps.Values(refusalReasons))...)
+	t.evictions = newCounter("fenced.store.evictions", "{session}", "Sessions of older holders that claims have ended.")
+	t.unknown = newCounter("fenced.unknown_outcomes", "{operation}", "Writes and acquires whose answer was lost.")
 	return failed
 }
 
 // startAtZero creates every series, or Prometheus's increase would miss its first event.
 func (t *Telemetry) startAtZero(c metric.Int64Counter, reasons []attribute.KeyValue) {
-	for _, resource := range append([]string{""}, t.groups...) {
+	for _, group := range t.allGroups() {
 		if len(reasons) == 0 {
-			c.Add(context.Background(), 0, t.labels(resource))
+			c.Add(context.Background(), 0, groupLabels(group))
 		}
 		for _, reason := range reasons {
-			c.Add(context.Background(), 0, t.labels(resource, reason))
+			c.Add(context.Background(), 0, groupLabels(group, reason))
 		}
 	}
 }
 
-func (t *Telemetry) labels(resource string, attrs ...attribute.KeyValue) metric.MeasurementOption {
+// count adds n events, which have one reason or none.
+func (t *Telemetry) count(ctx context.Context, c counter, n int, resource string, reason ...attribute.KeyValue) {
+	key := eventKey{event: c.event, group: t.groupOf(resource)}
+	if len(reason) > 0 {
+		key.reason = reason[0].Value.AsString()
+	}
+	t.lastEvents.mark(key)
+	c.Add(ctx, int64(n), groupLabels(key.group, reason...))
+}
+
+// groupOf returns the value of fenced.group, or "" if there are no groups.
+func (t *Telemetry) groupOf(resource string) string {
+	if len(t.groups) == 0 {
+		return ""
+	}
 	if i := slices.IndexFunc(t.groups, func(prefix string) bool { return strings.HasPrefix(resource, prefix) }); i >= 0 {
-		attrs = append(attrs, groupKey.String(t.groups[i]))
-	} else if len(t.groups) > 0 {
-		attrs = append(attrs, groupKey.String("other"))
+		return t.groups[i]
+	}
+	return "other"
+}
+
+// allGroups returns each result of groupOf once.
+func (t *Telemetry) allGroups() []string {
+	return slices.Compact(slices.Sorted(slices.Values(append([]string{t.groupOf("")}, t.groups...))))
+}
+
+func (t *Telemetry) labels(resource string, attrs ...attribute.KeyValue) metric.MeasurementOption {
+	return groupLabels(t.groupOf(resource), attrs...)
+}
+
+func groupLabels(group string, attrs ...attribute.KeyValue) metric.MeasurementOption {
+	if group != "" {
+		attrs = append(attrs, groupKey.String(group))
 	}
 	return metric.WithAttributes(attrs...)
 }

@@ -4,22 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
-	"net/http/httptest"
-	"os"
 	"os/exec"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/redis/go-redis/v9"
-	promexporter "go.opentelemetry.io/otel/exporters/prometheus"
+	"go.opentelemetry.io/otel/attribute"
 	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
+	"go.opentelemetry.io/otel/sdk/metric/metricdata"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
@@ -46,61 +42,84 @@ type service struct {
 	redis     *testenv.Redis
 	tracing   *sdktrace.TracerProvider
 	spans     *tracetest.SpanRecorder
-	metrics   *httptest.Server
+	metrics   *sdkmetric.ManualReader
 }
 
 func newService(t *testing.T, groups ...string) *service {
 	t.Helper()
-	registry := prometheus.NewRegistry()
-	exporter, err := promexporter.New(promexporter.WithRegisterer(registry))
-	wantErr(t, err, nil)
+	var err error
 	s := &service{store: memstore.New(), redis: testenv.NewRedis(t), spans: tracetest.NewSpanRecorder()}
 	s.tracing = sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(s.spans))
-	s.metrics = httptest.NewServer(promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
+	s.metrics = sdkmetric.NewManualReader()
 	s.telemetry, err = otelfence.New(&otelfence.Options{
-		TracerProvider: s.tracing, MeterProvider: sdkmetric.NewMeterProvider(sdkmetric.WithReader(exporter)), Groups: groups,
+		TracerProvider: s.tracing, MeterProvider: sdkmetric.NewMeterProvider(sdkmetric.WithReader(s.metrics)), Groups: groups,
 	})
 	wantErr(t, err, nil)
 	rdb := redis.NewClient(&redis.Options{Addr: s.redis.Addr()})
 	s.Locker, err = fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{s.store}, Hooks: s.telemetry.Hooks(nil)})
 	wantErr(t, err, nil)
-	t.Cleanup(func() { _, _ = s.Close(), rdb.Close(); s.telemetry.Close(); s.metrics.Close() })
+	t.Cleanup(func() { _, _ = s.Close(), rdb.Close(); s.telemetry.Close() })
 	return s
 }
 
-// scrape returns the metrics without the exporter's own labels.
-func (s *service) scrape(t *testing.T) string {
+// collect returns a line for each series: name{attributes} value. A histogram's value is its count.
+func (s *service) collect(t *testing.T) string {
 	t.Helper()
-	req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, s.metrics.URL, nil)
-	resp, err := s.metrics.Client().Do(req)
-	wantErr(t, err, nil)
-	body, err := io.ReadAll(resp.Body)
-	wantErr(t, errors.Join(err, resp.Body.Close()), nil)
-	return regexp.MustCompile(`,?otel_\w+="[^"]*"`).ReplaceAllString(string(body), "")
+	text := "\n"
+	for _, m := range s.instruments(t) {
+		add := func(attrs attribute.Set, value any) {
+			text += fmt.Sprintf("%s{%s} %v\n", m.Name, attrs.Encoded(attribute.DefaultEncoder()), value)
+		}
+		switch data := m.Data.(type) {
+		case metricdata.Sum[int64]:
+			for _, p := range data.DataPoints {
+				add(p.Attributes, p.Value)
+			}
+		case metricdata.Gauge[float64]:
+			for _, p := range data.DataPoints {
+				add(p.Attributes, p.Value)
+			}
+		case metricdata.Histogram[float64]:
+			for _, p := range data.DataPoints {
+				add(p.Attributes, p.Count)
+			}
+		}
+	}
+	return text
 }
+
+func (s *service) instruments(t *testing.T) []metricdata.Metrics {
+	t.Helper()
+	var all metricdata.ResourceMetrics
+	wantErr(t, s.metrics.Collect(t.Context(), &all), nil)
+	return all.ScopeMetrics[0].Metrics
+}
+
+// positive matches a value above zero.
+const positive = `[\d.]*[1-9].*`
 
 func (s *service) wantMetrics(t *testing.T, patterns ...string) {
 	t.Helper()
 	for _, pattern := range patterns {
-		line := regexp.MustCompile("\nfenced_" + pattern + "\n")
-		testenv.Eventually(t, 20*time.Second, pattern, func() bool { return line.MatchString(s.scrape(t)) })
+		line := regexp.MustCompile("\nfenced." + pattern + "\n")
+		testenv.Eventually(t, 20*time.Second, pattern, func() bool { return line.MatchString(s.collect(t)) })
 	}
 }
 
 func TestLostLockAndItsRefusedWrite(t *testing.T) {
 	s := newService(t)
-	s.wantMetrics(t, `store_refused_writes_total{fenced_reason="stale"} 0`, `lock_losses_total{fenced_reason="forced"} 0`)
+	s.wantMetrics(t, `store.refused_writes{fenced.reason=stale} 0`, `lock.losses{fenced.reason=forced} 0`)
 	ctx, parent := s.tracing.Tracer("test").Start(t.Context(), "job")
 	lock, err := s.Acquire(ctx, "tenant-7", nil)
 	wantErr(t, err, nil)
-	s.wantMetrics(t, "lock_held{} 1")
+	s.wantMetrics(t, "lock.held{} 1")
 	_, err = s.TryAcquire(ctx, "tenant-7", nil)
 	wantErr(t, err, fencedlock.ErrHeld)
 	wantErr(t, s.ForceRelease(ctx, "tenant-7", lock.Fence().ID), nil)
 	wantErr(t, s.store.Write(ctx, lock.Fence(), "k", nil), fencedstore.ErrStale)
 	wantErr(t, lock.Release(ctx), fencedlock.ErrLost)
-	s.wantMetrics(t, `store_refused_writes_total{fenced_reason="stale"} 1`, `lock_losses_total{fenced_reason="forced"} 1`, "lock_held{} 0",
-		`lock_wait_duration_seconds_count{fenced_outcome="held"} 1`, "lock_hold_duration_seconds_count{} 1", "lock_acquire_errors_total{} 0")
+	s.wantMetrics(t, `store.refused_writes{fenced.reason=stale} 1`, `lock.losses{fenced.reason=forced} 1`, "lock.held{} 0",
+		`lock.wait.duration{fenced.outcome=held} 1`, "lock.hold.duration{error.type=lost} 1", "lock.acquire_errors{} 0")
 
 	testenv.Eventually(t, 20*time.Second, "all spans end", func() bool { return len(s.spans.Ended()) == 5 })
 	spans, got := s.spans.Ended(), ""
@@ -113,7 +132,10 @@ func TestLostLockAndItsRefusedWrite(t *testing.T) {
 	if got != "fenced.claim:Unset fenced.wait:Unset fenced.wait:Unset fenced.claim:Unset fenced.hold:Error " || !spans[4].StartTime().Before(spans[2].EndTime()) {
 		t.Errorf("got spans %s, with the hold from %v", got, spans[4].StartTime())
 	}
-	if parent.End(); len(s.spans.Ended()[5].Events()) != 1 || strings.Contains(s.scrape(t), "tenant") {
+	if !slices.Contains(spans[4].Attributes(), attribute.String("error.type", "lost")) {
+		t.Errorf("the lost hold has %v", spans[4].Attributes())
+	}
+	if parent.End(); len(s.spans.Ended()[5].Events()) != 1 || strings.Contains(s.collect(t), "tenant") {
 		t.Error("want the refusal as an event of the caller's span, and no name in the metrics")
 	}
 }
@@ -126,18 +148,21 @@ func TestFaultsAreCounted(t *testing.T) {
 	wantErr(t, err, nil)
 	fencedstore.ReportEviction(ctx, ahead, 2)
 	_ = fencedstore.ReportWrite(ctx, &fencedstore.UnknownOutcomeError{Fence: ahead})
-	s.wantMetrics(t, "lock_healed_fences_total{} 1", "store_evictions_total{} 2", "unknown_outcomes_total{} 1", `store_refused_writes_total{fenced_reason="stale"} 0`)
+	s.wantMetrics(t, "lock.healed_fences{} 1", "store.evictions{} 2", "unknown_outcomes{} 1", `store.refused_writes{fenced.reason=stale} 0`)
 	s.redis.Kill(t)
 	_, err = s.TryAcquire(ctx, "q", nil)
 	wantErr(t, err, fencedlock.ErrUnavailable)
 	s.telemetry.Close()
 	fencedstore.ReportEviction(ctx, ahead, 1)
-	s.wantMetrics(t, "lock_acquire_errors_total{} 1", `lock_renewal_failures_total{} [1-9]\d*`, "store_evictions_total{} 2")
-
-	rules, err := os.ReadFile("alerts.yaml")
-	wantErr(t, err, nil)
-	for _, name := range regexp.MustCompile(`fenced_(\w+_(total|bucket))`).FindAllSubmatch(rules, -1) {
-		s.wantMetrics(t, string(name[1])+"{.*")
+	s.wantMetrics(t, "lock.acquire_errors{} 1", `lock.renewal_failures{} [1-9]\d*`, "store.evictions{} 2",
+		"lock.wait.duration{error.type=unavailable,fenced.outcome=error} 1")
+	for _, event := range []string{"healed_fences", "evictions", "unknown_outcomes", "acquire_errors"} { // also after Close
+		s.wantMetrics(t, "last_event.time{fenced.event="+event+"} "+positive)
+	}
+	for _, m := range s.instruments(t) {
+		if !regexp.MustCompile(`^(s|{[a-z]+})$`).MatchString(m.Unit) {
+			t.Errorf("%s has the unit %q", m.Name, m.Unit)
+		}
 	}
 }
 
@@ -145,16 +170,21 @@ func TestGroupsBoundTheLabels(t *testing.T) {
 	s := newService(t, "a/", "a/b/")
 	set, err := s.AcquireMany(t.Context(), []string{"a/1", "a/2", "a/b/1", "c"}, nil)
 	wantErr(t, err, nil)
-	s.wantMetrics(t, `lock_held{fenced_group="a/"} 2`, `lock_held{fenced_group="a/b/"} 1`, `lock_held{fenced_group="other"} 1`)
+	s.wantMetrics(t, `lock.held{fenced.group=a/} 2`, `lock.held{fenced.group=a/b/} 1`, `lock.held{fenced.group=other} 1`)
 	beforeRelease := time.Now()
-	s.spans.Reset()
+	earlier := len(s.spans.Ended())
 	wantErr(t, set.Release(t.Context()), nil)
-	s.wantMetrics(t, `lock_held{fenced_group="a/"} 0`, `store_evictions_total{fenced_group="a/b/"} 0`)
-	if began := s.spans.Ended()[0].StartTime(); !began.Before(beforeRelease) {
+	s.wantMetrics(t, `lock.held{fenced.group=a/} 0`, `store.evictions{fenced.group=a/b/} 0`)
+	if began := s.spans.Ended()[earlier].StartTime(); !began.Before(beforeRelease) {
 		t.Errorf("the hold began %v after the release", began.Sub(beforeRelease))
 	}
-	_, err = otelfence.New(&otelfence.Options{Groups: []string{""}})
-	wantErr(t, err, fencedstore.ErrInvalidArgument)
+}
+
+func TestBadOptionsAreRefused(t *testing.T) {
+	for _, opts := range []otelfence.Options{{Groups: []string{""}}, {LongHold: -time.Second}} {
+		_, err := otelfence.New(&opts)
+		wantErr(t, err, fencedstore.ErrInvalidArgument)
+	}
 }
 
 func TestEveryOwnHookIsCalled(t *testing.T) {
@@ -162,9 +192,12 @@ func TestEveryOwnHookIsCalled(t *testing.T) {
 	wantErr(t, err, nil)
 	defer telemetry.Close()
 	for field := range reflect.TypeFor[fencedlock.Hooks]().Fields() {
-		own, calls := &fencedlock.Hooks{}, 0
+		own, calls, ended := &fencedlock.Hooks{}, 0, 0
 		reflect.ValueOf(own).Elem().FieldByName(field.Name).Set(reflect.MakeFunc(field.Type, func(in []reflect.Value) []reflect.Value {
 			calls++
+			if field.Name == "Waiting" {
+				return []reflect.Value{reflect.ValueOf(func() { ended++ })}
+			}
 			return in[:field.Type.NumOut()]
 		}))
 		var args []reflect.Value
@@ -178,8 +211,14 @@ func TestEveryOwnHookIsCalled(t *testing.T) {
 				args = append(args, reflect.Zero(in))
 			}
 		}
-		if reflect.ValueOf(*telemetry.Hooks(own)).FieldByName(field.Name).Call(args); calls != 1 {
+		out := reflect.ValueOf(*telemetry.Hooks(own)).FieldByName(field.Name).Call(args)
+		if calls != 1 {
 			t.Errorf("%s was called %d times", field.Name, calls)
+		}
+		if field.Name == "Waiting" {
+			if out[0].Call(nil); ended != 1 {
+				t.Errorf("the wait was ended %d times", ended)
+			}
 		}
 	}
 }

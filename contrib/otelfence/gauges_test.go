@@ -1,0 +1,57 @@
+package otelfence_test
+
+import (
+	"context"
+	"sync"
+	"testing"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+func noWork(context.Context, fencedstore.Fence) error { return nil }
+
+func TestHolderAndWaitersAreExported(t *testing.T) {
+	s := newService(t)
+	lock, err := s.Acquire(t.Context(), "r", nil)
+	wantErr(t, err, nil)
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	wg.Go(func() { _ = s.Do(ctx, "r", nil, noWork) })
+	wg.Go(func() { _, _ = s.AcquireMany(ctx, []string{"q", "r"}, nil) })
+	wg.Go(func() { _ = s.Elect(ctx, "r", nil, noWork) })
+	s.wantMetrics(t, "lock.waiters{fenced.election=false} 3", "lock.waiters{fenced.election=true} 1",
+		"lock.wait.age{fenced.election=false} "+positive, "lock.hold.age{fenced.election=false} "+positive,
+		"lock.hold.age{fenced.election=true} 0", "lock.hold.threshold{} 600")
+	cancel()
+	wg.Wait()
+	wantErr(t, lock.Release(t.Context()), nil)
+	s.wantMetrics(t, "lock.waiters{fenced.election=false} 0", "lock.waiters{fenced.election=true} 0",
+		"lock.wait.age{fenced.election=false} 0", "lock.hold.age{fenced.election=false} 0")
+}
+
+func TestOutageIsCountedWhileDoWaits(t *testing.T) {
+	s := newService(t)
+	wantErr(t, s.Do(t.Context(), "r", nil, noWork), nil)
+	s.wantMetrics(t, "lock.request_failures{} 0")
+	s.redis.Kill(t)
+	done := make(chan error, 1)
+	go func() { done <- s.Do(t.Context(), "r", nil, noWork) }()
+	s.wantMetrics(t, "lock.request_failures{} "+positive, "lock.waiters{fenced.election=false} 1", "lock.acquire_errors{} 0")
+	s.redis.Start(t)
+	wantErr(t, <-done, nil)
+}
+
+// A hold that never ends would fire an alert for ever.
+func TestLossBeforeTheAcquiredHookLeavesNoHold(t *testing.T) {
+	s := newService(t)
+	hooks, f := s.telemetry.Hooks(nil), fencedstore.Fence{Resource: "r", ID: 1, Holder: "h"}
+	for _, ctx := range []context.Context{hooks.Acquiring(t.Context(), "r"), t.Context()} { // the second as if Acquiring were replaced
+		hooks.Lost(ctx, &fencedlock.LostError{Fence: f, Reason: fencedlock.Expired})
+		hooks.Acquired(ctx, f, fencedlock.Acquisition{})
+	}
+	s.wantMetrics(t, "lock.held{} 0", "lock.hold.age{fenced.election=false} 0")
+	if started, ended := len(s.spans.Started()), len(s.spans.Ended()); started != 4 || ended != 4 {
+		t.Errorf("%d spans started and %d ended, want 4", started, ended)
+	}
+}
