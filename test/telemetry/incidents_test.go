@@ -1,0 +1,134 @@
+package telemetry_test
+
+import (
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
+)
+
+var seriesName = regexp.MustCompile(`fenced_(lock|store|last|unknown)_\w+`)
+
+// alertWithin is above the longest delay of a rule that is awaited.
+const alertWithin = 5 * time.Minute
+
+func database(t *testing.T) string {
+	t.Helper()
+	server := testenv.SharedPostgres(t)
+	return server.DirectURL(testdb.New(t, server))
+}
+
+// The rules take real minutes, so all incidents begin at once, each under its own label job.
+func TestIncidents(t *testing.T) {
+	if os.Getenv("FENCED_TEST_INCIDENTS") == "" {
+		t.Skip("it takes four minutes: set FENCED_TEST_INCIDENTS")
+	}
+	m, db, healthy, doomed := newMonitor(t), database(t), testenv.NewRedis(t), testenv.NewRedis(t)
+	deploy := func(job string, b behavior, resource string, r *testenv.Redis) *testenv.Process {
+		return m.deploy(t, service{Job: job, Behavior: b, Resource: resource, Redis: r.DirectAddr(), Postgres: db})
+	}
+
+	starved := deploy("outage", work, "outage", doomed)
+	awaitOutput(t, starved, "job ended: <nil>")
+	doomed.Kill(t)
+	deploy("outage with TryDo", try, "outage", doomed)
+
+	hung := deploy("hung", hang, "hung", healthy)
+	awaitOutput(t, hung, "holding")
+	waiter := deploy("hung", work, "hung", healthy)
+	deploy("other service", work, "hung", healthy)
+	awaitOutput(t, deploy(ungrouped, hang, "skipped", healthy), "holding")
+	deploy(ungrouped, try, "skipped", healthy)
+
+	for range 2 {
+		deploy("healthy", work, "shared", healthy)
+		deploy("healthy", lead, "leader", healthy)
+	}
+
+	t.Run("a write is refused before the first scrape", func(t *testing.T) {
+		checkFirstScrape(t, m, service{Behavior: writeStale, Resource: "stale", Redis: healthy.DirectAddr(), Postgres: db})
+	})
+	t.Run("a holder hangs", func(t *testing.T) {
+		m.await(t, alertWithin, firing("FencedHolderStuck", "hung"), true)
+		m.await(t, within, firing("FencedHolderStuck", ungrouped), true)
+		m.await(t, 2*within, firing("FencedWaiterStuck", "other service"), true)
+		m.await(t, within, `sum(fenced_lock_waiters{job="hung"}) == 1`, true)
+		hung.Kill(t)
+		awaitOutput(t, waiter, "job ended: <nil>")
+		m.await(t, within, `ALERTS{alertstate="firing", alertname=~".*Stuck", job=~"hung|other service"}`, false)
+	})
+	t.Run("Redis is down", func(t *testing.T) {
+		m.await(t, within, firing("FencedAcquireFailed", "outage with TryDo"), true)
+		m.await(t, alertWithin, firing("FencedRedisUnavailable", "outage"), true)
+		m.await(t, within, `sum(fenced_lock_waiters{job="outage"}) == 1`, true)
+		before := strings.Count(starved.Output(), "job ended: <nil>")
+		doomed.Start(t)
+		testenv.Eventually(t, within, "jobs run again", func() bool { return strings.Count(starved.Output(), "job ended: <nil>") > before })
+	})
+	t.Run("workers and leaders fire no alert", func(t *testing.T) {
+		m.await(t, within, `max(fenced_lock_hold_age_seconds{job="healthy"}) > 120 and max(fenced_lock_wait_age_seconds{job="healthy"}) > 120`, true)
+		if fired := m.history(t, `ALERTS{alertstate="firing", job="healthy"}`); len(fired) > 0 {
+			t.Errorf("got %v", fired)
+		}
+	})
+	t.Run("every rule is evaluated", func(t *testing.T) { checkRules(t, m) })
+	t.Run("released series keep their names", func(t *testing.T) { checkReleasedSeries(t, m) })
+	t.Run("dashboard", func(t *testing.T) { checkDashboard(t, m) })
+}
+
+// checkFirstScrape runs s as a new pod, and as a CronJob that is never scraped itself.
+func checkFirstScrape(t *testing.T, m *monitor, s service) {
+	t.Helper()
+	s.Job = "new pod"
+	m.deploy(t, s)
+	s.Job, s.Pushgateway = "cron", m.pushgateway
+	cronJob := s.start(t)
+	if err := cronJob.Wait(t, within); err != nil {
+		t.Fatalf("%v: %s", err, cronJob.Output())
+	}
+	m.await(t, within, firing("FencedStaleWriteRefused", "new pod"), true)
+	m.await(t, within, firing("FencedStaleWriteRefused", "cron"), true)
+	if seen := m.query(t, "increase(fenced_store_refused_writes_total[15m]) > 0"); len(seen) > 0 {
+		t.Errorf("the refusal came after a scrape: %v", seen)
+	}
+}
+
+func checkRules(t *testing.T, m *monitor) {
+	t.Helper()
+	var data struct {
+		Groups []struct {
+			Rules []struct{ Name, Query, Health, LastError string }
+		}
+	}
+	must(t, m.get(t, "/api/v1/rules", &data))
+	for _, rule := range data.Groups[0].Rules {
+		if rule.Health != "ok" {
+			t.Errorf("%s is %s: %s", rule.Name, rule.Health, rule.LastError)
+		}
+		for _, name := range seriesName.FindAllString(rule.Query, -1) {
+			if len(m.query(t, name)) == 0 {
+				t.Errorf("%s uses %s, which no service exports", rule.Name, name)
+			}
+		}
+	}
+}
+
+func checkReleasedSeries(t *testing.T, m *monitor) {
+	t.Helper()
+	var names []string
+	must(t, m.get(t, "/api/v1/label/__name__/values", &names))
+	for _, name := range []string{
+		"lock_held", "lock_wait_duration_seconds_bucket", "lock_hold_duration_seconds_bucket", "lock_acquire_errors_total",
+		"lock_losses_total", "lock_renewal_failures_total", "lock_healed_fences_total", "store_refused_writes_total",
+		"store_evictions_total", "unknown_outcomes_total",
+	} {
+		if !slices.Contains(names, "fenced_"+name) {
+			t.Errorf("fenced_%s is gone", name)
+		}
+	}
+}

@@ -1,0 +1,111 @@
+package telemetry_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+const shipped = "../../contrib/otelfence/"
+
+// monitor is a Prometheus with the shipped rules as they are, and a Pushgateway.
+type monitor struct {
+	url, pushgateway string
+	targets          string // a folder with a file for each
+	started          time.Time
+}
+
+func newMonitor(t *testing.T) *monitor {
+	t.Helper()
+	rules, err := filepath.Abs(shipped + "alerts.yaml")
+	must(t, err)
+	m := &monitor{pushgateway: testenv.NewPushgateway(t), targets: t.TempDir(), started: time.Now()}
+	m.url = testenv.NewPrometheus(t, fmt.Sprintf(`
+global: {scrape_interval: 2s, evaluation_interval: 2s}
+rule_files: [%q]
+scrape_configs:
+  - {job_name: services, file_sd_configs: [{files: [%q], refresh_interval: 2s}]}
+  - {job_name: pushgateway, honor_labels: true, static_configs: [{targets: [%q]}]}
+`, rules, m.targets+"/*.json", m.pushgateway))
+	testenv.Eventually(t, within, "Prometheus is ready", func() bool { return m.get(t, "/-/ready", nil) == nil })
+	return m
+}
+
+// deploy starts s, and has it scraped.
+func (m *monitor) deploy(t *testing.T, s service) *testenv.Process {
+	t.Helper()
+	p := s.start(t)
+	target := fmt.Sprintf(`[{"targets": [%q], "labels": {"job": %q}}]`, awaitOutput(t, p, `metrics at (\S+)\n`)[1], s.Job)
+	must(t, os.WriteFile(filepath.Join(m.targets, strconv.Itoa(p.Pid())+".json"), []byte(target), 0o600))
+	return p
+}
+
+// get decodes the answer's data into data, unless that is nil.
+func (m *monitor) get(t *testing.T, path string, data any) error {
+	t.Helper()
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, m.url+path, nil)
+	must(t, err)
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = resp.Body.Close() }()
+	answer := struct {
+		Data  any
+		Error string
+	}{Data: data}
+	if data != nil {
+		err = json.NewDecoder(resp.Body).Decode(&answer)
+	}
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s: %s: %s", path, resp.Status, answer.Error)
+	}
+	return err
+}
+
+type series struct {
+	Metric map[string]string
+	Values [][2]any // time and value, of a range query
+}
+
+func (m *monitor) query(t *testing.T, expr string) []series {
+	t.Helper()
+	var data struct{ Result []series }
+	must(t, m.get(t, "/api/v1/query?query="+url.QueryEscape(expr), &data))
+	return data.Result
+}
+
+// history evaluates expr over the whole run, as a panel does.
+func (m *monitor) history(t *testing.T, expr string) []series {
+	t.Helper()
+	args := url.Values{"query": {expr}, "start": {m.started.Format(time.RFC3339)}, "end": {time.Now().Format(time.RFC3339)}, "step": {"2s"}}
+	var data struct{ Result []series }
+	must(t, m.get(t, "/api/v1/query_range?"+args.Encode(), &data))
+	return data.Result
+}
+
+// await polls until expr has a result, or has none. It is slower than testenv.Eventually, which
+// would keep Prometheus busy for minutes.
+func (m *monitor) await(t *testing.T, limit time.Duration, expr string, present bool) {
+	t.Helper()
+	deadline := time.After(limit)
+	for tick := time.Tick(500 * time.Millisecond); len(m.query(t, expr)) > 0 != present; {
+		select {
+		case <-tick:
+		case <-deadline:
+			t.Fatalf("not within %v: the presence of %s is %t; the alerts are %v", limit, expr, present, m.query(t, "ALERTS"))
+		}
+	}
+}
+
+func firing(alert, job string) string {
+	return fmt.Sprintf(`ALERTS{alertstate="firing", alertname=%q, job=%q}`, alert, job)
+}

@@ -1,0 +1,169 @@
+// Package telemetry_test plays incidents on real services, and asks Prometheus what it makes of them.
+package telemetry_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"log"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"regexp"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"github.com/prometheus/client_golang/prometheus/push"
+	"github.com/redis/go-redis/v9"
+	"go.opentelemetry.io/otel"
+	promexporter "go.opentelemetry.io/otel/exporters/prometheus"
+	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
+
+	"github.com/fenced-go/fenced/contrib/otelfence"
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+const (
+	serviceEnv = "TELEMETRY_TEST_SERVICE"
+	within     = time.Minute
+	group      = "billing/"
+	ungrouped  = "ungrouped" // the job whose services set no groups
+)
+
+func TestMain(m *testing.M) {
+	if config := os.Getenv(serviceEnv); config != "" {
+		var s service
+		check(json.Unmarshal([]byte(config), &s))
+		s.run(context.Background())
+		return
+	}
+	testenv.Main(m)
+}
+
+type behavior string
+
+const (
+	work       behavior = "work"        // runs jobs with Do
+	try        behavior = "try"         // runs jobs with TryDo
+	hang       behavior = "hang"        // never returns from its job
+	lead       behavior = "lead"        // leads, or stands by
+	writeStale behavior = "write stale" // has one write refused, before it exports anything
+)
+
+// service is a process with a Locker, a Postgres store and OpenTelemetry's Prometheus exporter.
+type service struct {
+	Job, Resource   string
+	Behavior        behavior
+	Redis, Postgres string
+	Pushgateway     string // if set, the service pushes its metrics once, and exits
+}
+
+func (s service) start(t *testing.T) *testenv.Process {
+	t.Helper()
+	config, err := json.Marshal(s)
+	must(t, err)
+	self, err := os.Executable()
+	must(t, err)
+	cmd := exec.CommandContext(t.Context(), self)
+	cmd.Env = append(os.Environ(), serviceEnv+"="+string(config))
+	return testenv.Start(t, cmd)
+}
+
+// awaitOutput returns the submatches of pattern in what p prints.
+func awaitOutput(t *testing.T, p *testenv.Process, pattern string) (match []string) {
+	t.Helper()
+	re := regexp.MustCompile(pattern)
+	testenv.Eventually(t, within, "the service prints "+pattern, func() bool {
+		select {
+		case <-p.Exited():
+			t.Fatalf("the service has ended: %s", p.Output())
+		default:
+		}
+		match = re.FindStringSubmatch(p.Output())
+		return match != nil
+	})
+	return match
+}
+
+func (s service) run(ctx context.Context) {
+	registry := prometheus.NewRegistry()
+	exporter, err := promexporter.New(promexporter.WithRegisterer(registry))
+	check(err)
+	otel.SetMeterProvider(sdkmetric.NewMeterProvider(sdkmetric.WithReader(exporter)))
+	opts := &otelfence.Options{LongHold: 30 * time.Second}
+	if s.Job != ungrouped {
+		opts.Groups = []string{group}
+	}
+	telemetry, err := otelfence.New(opts)
+	check(err)
+	pool, err := pgxpool.New(ctx, s.Postgres)
+	check(err)
+	store, err := postgres.New(pool, nil)
+	check(err)
+	locker, err := fencedlock.New(redis.NewClient(&redis.Options{Addr: s.Redis}),
+		&fencedlock.Options{Stores: []fencedstore.Claimer{store}, Hooks: telemetry.Hooks(nil)})
+	check(err)
+
+	if s.Behavior == writeStale {
+		s.writeStale(ctx, locker, store)
+	} else {
+		go s.runJobs(ctx, locker, store)
+	}
+	if s.Pushgateway != "" {
+		check(locker.Close())
+		telemetry.Close()
+		check(push.New(s.Pushgateway, s.Job).Gatherer(registry).PushContext(ctx))
+		return
+	}
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
+	check(err)
+	log.Println("metrics at", listener.Addr())
+	server := &http.Server{Handler: promhttp.HandlerFor(registry, promhttp.HandlerOpts{}), ReadHeaderTimeout: within}
+	check(server.Serve(listener))
+}
+
+func (s service) writeStale(ctx context.Context, locker *fencedlock.Locker, store *postgres.Store) {
+	lock, err := locker.Acquire(ctx, group+s.Resource, nil)
+	check(err)
+	check(locker.ForceRelease(ctx, group+s.Resource, lock.Fence().ID))
+	if _, err := store.Exec(ctx, lock.Fence(), "SELECT 1"); !errors.Is(err, fencedstore.ErrStale) {
+		log.Fatalf("the stale write returned %v", err)
+	}
+}
+
+func (s service) runJobs(ctx context.Context, locker *fencedlock.Locker, store *postgres.Store) {
+	do := map[behavior]func(context.Context, string, *fencedlock.AcquireOptions, func(context.Context, fencedstore.Fence) error) error{
+		work: locker.Do, try: locker.TryDo, hang: locker.Do, lead: locker.Elect,
+	}[s.Behavior]
+	for range time.Tick(time.Second) {
+		err := do(ctx, group+s.Resource, nil, func(ctx context.Context, f fencedstore.Fence) error {
+			log.Println("holding")
+			if s.Behavior == hang || s.Behavior == lead {
+				<-ctx.Done()
+			}
+			_, err := store.Exec(ctx, f, "SELECT 1")
+			return err
+		})
+		log.Println("job ended:", err)
+	}
+}
+
+func check(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
