@@ -28,15 +28,21 @@ go_test() {
 		--jsonfile "$(mktemp "$tmp/events.XXXXXX")" -- ${RACE:+-race} -p 1 -shuffle=on -count=1 -timeout 60m "$@") || status=1
 }
 
-# go_test_with 'MODULE@VERSION...' ARG...: tests the root module with other dependencies.
-go_test_with() {
-	step "$1"
-	cp go.mod go.sum "$tmp"
+# go_test_in DIR 'MODULE@VERSION...' ARG...: tests the module in DIR with other dependencies.
+go_test_in() {
+	local dir=$1
+	step "$2"
+	cp "$dir/go.mod" "$dir/go.sum" "$tmp"
 	# shellcheck disable=SC2086 # several modules
-	go get -modfile "$tmp/go.mod" -t $1 ./... 2>"$tmp/log" || { cat "$tmp/log"; exit 1; }
-	shift
-	GOFLAGS="$(go env GOFLAGS) -modfile=$tmp/go.mod" go_test . "$@"
+	go get -C "$dir" -modfile "$tmp/go.mod" -t $2 ./... 2>"$tmp/log" || { cat "$tmp/log"; exit 1; }
+	shift 2
+	GOFLAGS="$(go env GOFLAGS) -modfile=$tmp/go.mod" go_test "$dir" "$@"
 }
+
+go_test_with() { go_test_in . "$@"; }
+
+# otel VERSION: the modules of OpenTelemetry that are released together.
+otel() { echo go.opentelemetry.io/otel{,/metric,/trace,/sdk,/sdk/metric}@"$1"; }
 
 # missing SERVICE WHY: a failure if FENCED_TEST_REQUIRE demands the service.
 missing() {
@@ -75,12 +81,21 @@ suite_packages() {
 	go_test . $(go list ./... | grep -vx "$module")
 }
 
+# Each module with the oldest versions, in its go.mod, and with the newest, in test/go.mod.
 suite_contrib() {
 	local dir
 	internal/testenv/install.sh services
 	for dir in contrib/*/; do
 		go_test "$dir" ./...
 	done
+	go_test_in contrib/otelfence "$(otel "$(go list -C test -m -f '{{.Version}}' go.opentelemetry.io/otel)")" ./...
+	go_test_in contrib/grpcfence "$(go list -C test -m -f '{{.Path}}@{{.Version}}' google.golang.org/grpc)" ./...
+}
+
+# Incidents on real services, with Prometheus and the shipped rules and dashboard.
+suite_incidents() {
+	internal/testenv/install.sh services
+	FENCED_TEST_INCIDENTS=1 go_test test ./telemetry
 }
 
 # The module test, with one seed of the fault suite.
@@ -119,6 +134,10 @@ suite_client_versions() {
 	done
 	go_test_with 'github.com/jackc/pgx/v5@latest github.com/pressly/goose/v3@latest' ./fencedstore/postgres/... ./migrations/...
 	go_test_with github.com/aws/aws-sdk-go-v2/service/s3@latest ./fencedstore/s3compat/...
+./fencedstore/s3compat
+	internal/testenv/install.sh services
+	go_test_in contrib/otelfence "$(otel latest)" ./...
+	go_test_in contrib/grpcfence google.golang.org/grpc@latest ./...
 }
 
 # The outage tests with default renewal and failover times, on both ends of go-redis, and a

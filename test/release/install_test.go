@@ -49,6 +49,39 @@ func TestServiceKeepsItsVersions(t *testing.T) {
 	}
 }
 
+func TestServiceKeepsItsVersionsWithContrib(t *testing.T) {
+	for name, own := range map[string]struct{ pkg, version string }{
+		"otelfence": {"go.opentelemetry.io/otel", "v1.20.0"},
+		"grpcfence": {"google.golang.org/grpc", "v1.83.2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir, path := t.TempDir(), module+"/contrib/"+name
+			check(t, os.CopyFS(dir, os.DirFS("testdata/service")))
+			writeFile(t, dir, "own.go", "package main\n\nimport _ \""+own.pkg+"\"\n")
+			run(t, dir, "go", "mod", "edit", "-require="+own.pkg+"@"+own.version)
+			run(t, dir, "go", "mod", "tidy")
+			before := linkedModules(t, dir)
+			if before[own.pkg] != own.version {
+				t.Fatalf("the service starts with %v", before)
+			}
+
+			writeFile(t, dir, "fenced.go", "package main\n\nimport _ \""+path+"\"\n")
+			run(t, dir, "go", "mod", "edit", "-require="+path+"@v0.0.0", "-replace="+path+"="+absRoot(t)+"/contrib/"+name, "-replace="+module+"="+absRoot(t))
+			run(t, dir, "go", "mod", "tidy")
+			run(t, dir, "go", "build")
+
+			after := linkedModules(t, dir)
+			maps.DeleteFunc(after, func(path, _ string) bool { return strings.HasPrefix(path, module) })
+			if !maps.Equal(before, after) {
+				t.Errorf("the service's modules changed:\nbefore %v\nafter  %v", before, after)
+			}
+			if graph := run(t, dir, "go", "mod", "graph"); strings.Contains(graph, "github.com/prometheus/client_golang") {
+				t.Error("the service's module graph has a Prometheus client")
+			}
+		})
+	}
+}
+
 // publish commits the working tree to a clone, and makes the go command fetch the
 // module from there.
 func publish(t *testing.T) {
@@ -93,10 +126,14 @@ func TestContribModulesInstallFromGit(t *testing.T) {
 		t.Fatalf("%d modules: %v", len(files), err)
 	}
 	publish(t)
+	manual := readPage(t, "docs/monitoring.md") + readPage(t, "docs/apis.md")
 	for _, file := range files {
 		dir, path := t.TempDir(), module+"/contrib/"+filepath.Base(filepath.Dir(file))
 		writeFile(t, dir, "main.go", "package main\n\nimport _ \""+path+"\"\n\nfunc main() {}\n")
 		run(t, dir, "go", "mod", "init", "example.com/service")
+		if !strings.Contains(manual, "\ngo get "+module+"@main "+path+"@main\n") {
+			t.Errorf("the manual does not show how to get %s", path)
+		}
 		run(t, dir, "go", "get", "-modcacherw", path+"@main")
 		run(t, dir, "go", "run", "-modcacherw", "-trimpath", ".")
 	}
