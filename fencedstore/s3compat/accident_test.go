@@ -239,3 +239,43 @@ func TestGCPassesOverALostLog(t *testing.T) {
 		})
 	}
 }
+
+// No name gives these away: all values were staged at the version that comes back. But the
+// object of a restored register is younger than the time in its bytes.
+func TestGCRefusesAfterARestoreThatNamesDoNotShow(t *testing.T) {
+	t.Parallel()
+	for _, sameTenure := range []bool{false, true} {
+		srv := s3test.NewFake(t)
+		s := restart(t, srv, -1)
+		f := claimAs(t, s, 5)
+		backup := s3test.Download(t, srv, registerKey)
+		putTen(t, s, f, 10)
+		s3test.Overwrite(t, srv, registerKey, backup)
+		s = restart(t, srv, 1)
+		for i := 0; sameTenure && i < 12; i++ {
+			s3test.Put(t, s, f, "small", []byte("v"))
+		}
+		for id := range int64(40) {
+			f = claimAs(t, s, 6+id)
+		}
+		wantRefusedGC(t, s, srv, f)
+	}
+}
+
+func TestGCKeepsTheLastCopyOfAForgottenSmallValue(t *testing.T) {
+	t.Parallel()
+	srv := s3test.NewFake(t)
+	s := s3test.Open(t, srv, &s3compat.Options{Prefix: "p", Presigner: s3.NewPresignClient(srv.Client())})
+	s3test.Put(t, s, claimAs(t, s, 5), "k", []byte("v"))
+	s3test.WantErr(t, "presign", s3test.Second(s.PresignGet(t.Context(), s3test.Resource, "k", time.Hour, nil)), nil)
+	s3test.Remove(t, srv, registerKey)
+	s = restart(t, srv, 1)
+	f := claimAs(t, s, 6)
+	wantRefusedGC(t, s, srv, f)
+	found := wantRepaired(t, s, f).Found
+	if len(found) != 1 {
+		t.Fatalf("found %+v", found)
+	}
+	wantCollectable(t, srv, 1)
+	s3test.WantValue(t, s, found[0].Key, []byte("v"))
+}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/commit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/object"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
@@ -62,6 +63,11 @@ func (s *Store) update(ctx context.Context, op string, f fencedstore.Fence, fn f
 	}()
 	if err = b.failed(fn(b)); err == nil {
 		err = guard.WithCause(ctx, b.staging.Wait())
+	}
+	if bucket.IsUploadGone(err) { // a successor's GC may have ended it
+		if st, failed := s.registers.Read(ctx, f.Resource); failed == nil && commit.CheckWrite(f, st.Register) != nil {
+			return fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, commit.CheckWrite(f, st.Register)))
+		}
 	}
 	if err != nil {
 		return s.wrapFenced(op, f, err)

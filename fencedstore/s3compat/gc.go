@@ -115,8 +115,8 @@ func (g *collector) checkLineage(ctx context.Context, listed []bucket.Listed) er
 	newest := forgotten[len(forgotten)-1]
 	err := fmt.Errorf("%w: %d objects, such as %q, were written under versions that it does not know; nothing was removed; "+
 		"put the newest register back, or call Store.Repair", ErrRegisterGone, len(forgotten), newest)
-	if !g.view.Suspects(newest) {
-		err = errors.Join(err, g.commit(ctx, func(d *register.Draft) { d.Suspect(newest) }))
+	if fenceID := register.DataFence(newest); !g.view.Suspects(fenceID) {
+		err = errors.Join(err, g.commit(ctx, func(d *register.Draft) { d.Suspect(fenceID) }))
 	}
 	return err
 }

@@ -367,3 +367,17 @@ func TestReadsAndGCOnAConnectionThatWentSilentGoOn(t *testing.T) {
 		t.Errorf("gc: got %+v, %v after silence to %v, want %+v", got, err, heard, want)
 	}
 }
+
+func TestHolderWhoseUploadWasCollectedHearsThatItIsStale(t *testing.T) {
+	t.Parallel()
+	s, p, srv := s3test.Wired(t, &s3compat.Options{PartSize: s3compat.MinPartSize})
+	f := claimAs(t, s, 5)
+	p.Next(func(r *s3test.Request) bool {
+		return r.Method == http.MethodPost && strings.Contains(r.Query, "uploadId")
+	}, s3test.Hold)
+	p.After(func() {
+		successor := restart(t, srv, 1)
+		collected(t, successor, claimAs(t, successor, 6), s3compat.Collected{Uploads: 1})
+	})
+	s3test.WantErr(t, "put", s.Put(t.Context(), f, "k", bytes.NewReader(s3test.Pattern(s3compat.MinPartSize+1)), nil), fencedstore.ErrStale)
+}

@@ -68,17 +68,21 @@ func recoverValues(ctx context.Context, store *s3compat.Store, f fencedstore.Fen
 	if err != nil {
 		return err
 	}
-	slog.InfoContext(ctx, "repaired", "unreadable", repaired.Unreadable, "missing", repaired.Missing)
+	slog.InfoContext(ctx, "repaired", "unreadable", repaired.Unreadable, "missing", repaired.Missing, "damaged", repaired.Damaged)
+	candidates := map[string][]string{}
+	for _, found := range repaired.Found {
+		candidates[found.Was] = append(candidates[found.Was], found.Key)
+	}
 	return store.Update(ctx, f, func(b *s3compat.Batch) error {
-		for _, found := range repaired.Found { // oldest first, so the newest value of a key stays
-			if found.Was == "" {
-				continue // it stays below lost+found/
+		for was, keys := range candidates {
+			if was == "" || len(keys) > 1 {
+				continue
 			}
-			_, err := store.Head(ctx, f.Resource, found.Was)
-			if errors.Is(err, fencedstore.ErrNotFound) { // else the key has a value, which stays
-				err = b.Copy(found.Key, found.Was)
+			_, err := store.Head(ctx, f.Resource, was)
+			if errors.Is(err, fencedstore.ErrNotFound) {
+				err = errors.Join(b.Copy(keys[0], was), b.Delete(keys[0]))
 			}
-			if err = errors.Join(err, b.Delete(found.Key)); err != nil {
+			if err != nil {
 				return err
 			}
 		}

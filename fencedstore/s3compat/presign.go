@@ -21,10 +21,6 @@ import (
 // ErrNoPresigner says that [Options] have no Presigner, or for a download no [GetPresigner].
 var ErrNoPresigner = errors.New("s3compat: no presigner in the options")
 
-// maxExpires is the longest that a presigned request may live, in version 4 of AWS's
-// signatures.
-const maxExpires = 7 * 24 * time.Hour
-
 // Upload lets a client without credentials upload one value, which nobody can see until
 // [Store.CommitUpload].
 type Upload struct {
@@ -78,8 +74,8 @@ func validateExpires(expires time.Duration) error {
 	if expires < time.Second {
 		return pkg.Invalid("expires", fmt.Sprintf("is %v, less than a second", expires))
 	}
-	if expires > maxExpires {
-		return pkg.Invalid("expires", fmt.Sprintf("is %v, more than %v", expires, maxExpires))
+	if expires > register.MaxLinkLife {
+		return pkg.Invalid("expires", fmt.Sprintf("is %v, more than %v", expires, register.MaxLinkLife))
 	}
 	return nil
 }

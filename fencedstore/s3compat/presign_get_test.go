@@ -2,6 +2,7 @@ package s3compat_test
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"mime"
 	"net/http"
@@ -102,4 +103,18 @@ func TestLinkToASmallValueLastsLikeOneToALargeValue(t *testing.T) {
 		s3test.Put(t, s, f, "other", []byte("the resource is never idle"))
 		collected(t, s, f, s3compat.Collected{Objects: 1, Bytes: int64(size)})
 	}
+}
+
+func TestLinkToASmallValueOutlastsARename(t *testing.T) {
+	t.Parallel()
+	srv := s3test.NewFake(t)
+	s := s3test.Open(t, srv, &s3compat.Options{Prefix: "p", Presigner: s3.NewPresignClient(srv.Client())})
+	s3test.Put(t, s, claimAs(t, s, 5), "old", []byte("v"))
+	d, err := s.PresignGet(t.Context(), s3test.Resource, "old", 7*24*time.Hour, nil)
+	s3test.WantErr(t, "presign", err, nil)
+	f := claimAs(t, s, 6)
+	s3test.WantErr(t, "rename", errors.Join(s.Copy(t.Context(), f, "old", "new"), s.Delete(t.Context(), f, "old")), nil)
+	collected(t, restart(t, srv, 6), f, s3compat.Collected{})
+	fetch(t, d, []byte("v"))
+	collected(t, restart(t, srv, 8), f, s3compat.Collected{Objects: 1, Bytes: 1}) // no link lasts so long
 }

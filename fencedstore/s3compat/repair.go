@@ -13,14 +13,18 @@ import (
 // LostAndFound begins the keys that [Store.Repair] gives to values without one.
 const LostAndFound = "lost+found/"
 
-// Repaired is what a [Store.Repair] has found. For an intact resource it is empty.
+// Repaired is what a [Store.Repair] has found.
 type Repaired struct {
 	// Unreadable are the keys in pages that are missing or corrupt. Which keys these were is not
 	// known; some of their values may be in Found.
 	Unreadable []KeyRange
 	// Missing are the keys whose data is gone, sorted. They were deleted.
 	Missing []string
-	// Found are the values that had no key, oldest first.
+	// Damaged are the keys whose data has the wrong size, sorted. They stay, and reading them is
+	// an [ErrCorrupt]: put or delete them.
+	Damaged []string
+	// Found are the values below [LostAndFound], also those of earlier repairs. Values of earlier
+	// commits come first.
 	Found []Found
 }
 
@@ -33,14 +37,16 @@ type Found struct {
 	// Key is where the value is now: [LostAndFound], an ID, and if it fits a slash and Was.
 	Key string
 	// Was is the key under which it was put. It is empty for a presigned upload, and for most
-	// values that release 0.2.0 or older has written.
+	// values that release 0.2.0 or older has written. Only the first Repair tells a key that
+	// is too long to be part of Key.
 	Was string
 }
 
 // Repair makes f's resource usable again after the bucket has lost objects, or the register was
 // deleted or replaced by an older one. In one commit it keeps every key that can be read, removes
-// the others, and gives values that have lost their key one below [LostAndFound]. It deletes no
-// object. Copy the found values that you want, and delete their keys; GC then works as usual.
+// the others, and gives each value without a key one below [LostAndFound]. That includes
+// uncommitted uploads of older fences, which look the same. It deletes no object. Copy the
+// found values that you want, and delete their keys.
 //
 // Restore what you can from a backup first. Repair lists all objects of the resource, and reads
 // and writes all its pages, but does not check values against their checksums. Errors are those
@@ -58,7 +64,7 @@ func (s *Store) Repair(ctx context.Context, f fencedstore.Fence) (Repaired, erro
 	if err = fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, err)); err != nil {
 		return Repaired{}, err
 	}
-	r := Repaired{Missing: report.Missing}
+	r := Repaired{Missing: report.Missing, Damaged: report.Damaged}
 	for _, keys := range report.Unreadable {
 		r.Unreadable = append(r.Unreadable, KeyRange(keys))
 	}

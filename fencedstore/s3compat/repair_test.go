@@ -50,13 +50,13 @@ func TestRepairFindsWhatTheRegisterHasForgotten(t *testing.T) {
 			if err := recoverValues(t.Context(), s, f); err != nil {
 				t.Fatal(err)
 			}
-			wantCollectable(t, srv, 9)
+			wantCollectable(t, srv, 10)
 			s3test.WantValue(t, s, "März/0", []byte("written since"))
 			for i := 1; i < 10; i++ {
 				s3test.WantValue(t, s, fmt.Sprint("März/", i), s3test.Pattern(10<<10+i))
 			}
-			if list, err := s.List(t.Context(), s3test.Resource, ""); err != nil || len(list) != 10 {
-				t.Errorf("got %d keys, %v", len(list), err)
+			if list, err := s.List(t.Context(), s3test.Resource, ""); err != nil || len(list) != 11 {
+				t.Errorf("got %d keys, %v, want the older März/0 to stay in lost+found", len(list), err)
 			}
 		})
 	}
@@ -152,7 +152,7 @@ func TestRepairChangesNoKeyOfAnIntactResource(t *testing.T) {
 		old := claimAs(t, s, 5)
 		putTen(t, s, old, 10)
 		s3test.WantErr(t, "fill", putMany(t.Context(), s, old, 600, "v"), nil)
-		s3test.Overwrite(t, srv, opts.Prefix+"/invoices/d/00000000000000000005/000000000003-UNCOMMITTED", []byte("v"))
+		s3test.Overwrite(t, srv, opts.Prefix+"/invoices/d/00000000000000000006/000000000004-UNDERWAY", []byte("v"))
 		before, _ := s.List(t.Context(), s3test.Resource, "")
 		if r := wantRepaired(t, s, claimAs(t, s, 6)); !reflect.DeepEqual(r, s3compat.Repaired{}) {
 			t.Errorf("got %+v", r)
@@ -162,4 +162,94 @@ func TestRepairChangesNoKeyOfAnIntactResource(t *testing.T) {
 		}
 		s3test.WantErr(t, "older repair", s3test.Second(s.Repair(t.Context(), old)), fencedstore.ErrStale)
 	})
+}
+
+// Nothing shows that this register went back: the operator knows.
+func TestRepairFindsValuesThatLookUncommitted(t *testing.T) {
+	t.Parallel()
+	srv := s3test.NewFake(t)
+	s := restart(t, srv, 0)
+	f := claimAs(t, s, 5)
+	backup := s3test.Download(t, srv, registerKey)
+	putTen(t, s, f, 10)
+	s3test.Overwrite(t, srv, registerKey, backup)
+	s = restart(t, srv, 0)
+	f = claimAs(t, s, 6)
+	if first, second := wantRepaired(t, s, f), wantRepaired(t, s, f); len(first.Found) != 10 || !reflect.DeepEqual(first, second) {
+		t.Errorf("got %+v, and then %+v, want the ten values twice", first, second)
+	}
+}
+
+func TestRecipeLeavesTheChoiceBetweenTwoValues(t *testing.T) {
+	t.Parallel()
+	srv, long := s3test.NewFake(t), strings.Repeat("ü", s3compat.MaxKey/2)
+	s := restart(t, srv, 0)
+	f := claimAs(t, s, 5)
+	for i, key := range []string{"twice", "twice", long} {
+		s3test.Put(t, s, f, key, s3test.Pattern(20_000+i))
+	}
+	s3test.Remove(t, srv, registerKey)
+	s = restart(t, srv, 1)
+	f = claimAs(t, s, 6)
+	s3test.WantErr(t, "recover", recoverValues(t.Context(), s, f), nil)
+	s3test.WantValue(t, s, long, s3test.Pattern(20_002))
+	s3test.WantErr(t, "twice", s3test.Second(s.Head(t.Context(), s3test.Resource, "twice")), fencedstore.ErrNotFound)
+	found := wantRepaired(t, s, f).Found
+	if len(found) != 2 {
+		t.Fatalf("found %+v, want both values", found)
+	}
+	for i := range found {
+		s3test.WantValue(t, s, found[i].Key, s3test.Pattern(20_000+i))
+	}
+}
+
+func TestRepairReadsThePredecessorOfALostPage(t *testing.T) {
+	t.Parallel()
+	srv := s3test.NewFake(t)
+	s := restart(t, srv, 0)
+	f := claimAs(t, s, 5)
+	s3test.WantErr(t, "fill", putMany(t.Context(), s, f, 600, "v"), nil)
+	s3test.Put(t, s, f, s3test.ManyKey(300), []byte("changed"))
+	collect(t, s, f)
+	leaves := pagesOf(t, srv, `{"statements/`)
+	s3test.Remove(t, srv, leaves[len(leaves)-1])
+	s = restart(t, srv, 0)
+	s3test.WantErr(t, "recover", recoverValues(t.Context(), s, claimAs(t, s, 6)), nil)
+	wantMany(t, s, 600)
+	if list, err := s.List(t.Context(), s3test.Resource, s3compat.LostAndFound); err != nil || len(list) != 0 {
+		t.Errorf("%d values are left over, %v", len(list), err)
+	}
+}
+
+func TestRepairListsValuesOfTheWrongSize(t *testing.T) {
+	t.Parallel()
+	s, _, srv := s3test.Wired(t, nil)
+	f := claimAs(t, s, 5)
+	putTen(t, s, f, 1)
+	s3test.Overwrite(t, srv, s3test.Objects(t, srv, "p/invoices/d/")[3], []byte("cut"))
+	if r := wantRepaired(t, s, f); !reflect.DeepEqual(r, s3compat.Repaired{Damaged: []string{"März/3"}}) {
+		t.Errorf("got %+v", r)
+	}
+}
+
+func TestCompressingProxyIsNotTakenForDamage(t *testing.T) {
+	t.Parallel()
+	for _, path := range []string{"/register", "/d/"} {
+		s, p, _ := s3test.Wired(t, &s3compat.Options{CacheSize: -1})
+		f := claimAs(t, s, 5)
+		s3test.WantErr(t, "fill", putMany(t.Context(), s, f, 600, "v"), nil)
+		p.Alter(func(r *s3test.Request, resp *s3test.Response) {
+			if r.Method == http.MethodGet && strings.Contains(r.Path, path) {
+				resp.Body = bytes.Repeat([]byte{0x1f}, len(resp.Body))
+				resp.Header.Set("Content-Encoding", "gzip")
+			}
+		})
+		err := s3test.Second(s.List(t.Context(), s3test.Resource, ""))
+		if s3test.NoVerdict(t, "list", err); !strings.Contains(fmt.Sprint(err), "gzip") {
+			t.Errorf("got %v, want the encoding named", err)
+		}
+		_, _ = s.Repair(t.Context(), f)
+		p.Alter(nil)
+		wantMany(t, s, 600)
+	}
 }

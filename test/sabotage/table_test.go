@@ -421,8 +421,8 @@ var sabotages = []sabotage{
 	{
 		name:   "a register remembers that GC has refused",
 		file:   "fencedstore/s3compat/gc.go",
-		text:   "if !g.view.Suspects(newest) {",
-		by:     "if false {",
+		text:   "!g.view.Suspects(fenceID) {",
+		by:     "false {",
 		caught: []catch{{s3Pkg, "TestGCRefusesAfterTheRegisterWentBack"}},
 	},
 	{

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,17 +19,33 @@ import (
 type Info struct {
 	ETag     string // without quotes; see StrongETag
 	Metadata map[string]string
-	// Versioned says that the object has a version ID. Only Get sets it.
+	Modified time.Time
+	// Versioned says that the object has a version ID. Head does not set it.
 	Versioned bool
-	// The rest is set only by Head.
+	// ContentType and Size are set only by Head.
 	ContentType string
 	Size        int64
-	Modified    time.Time
+
+	encoding string
+}
+
+var errCompressed = errors.New("s3compat: a proxy before the store compresses its answers")
+
+// Explain replaces an error in decoding the object if that was changed on its way, and so is not
+// known to be corrupt.
+func (i Info) Explain(err error) error {
+	if err != nil && slices.Contains([]string{"gzip", "br", "deflate", "zstd"}, i.encoding) {
+		return fmt.Errorf("%w: Content-Encoding is %s", errCompressed, i.encoding)
+	}
+	return err
 }
 
 func infoOf(out *s3.GetObjectOutput) Info {
 	version := aws.ToString(out.VersionId)
-	return Info{ETag: unquote(out.ETag), Metadata: out.Metadata, Versioned: version != "" && version != "null"}
+	return Info{
+		ETag: unquote(out.ETag), Metadata: out.Metadata, Modified: aws.ToTime(out.LastModified),
+		Versioned: version != "" && version != "null", encoding: aws.ToString(out.ContentEncoding),
+	}
 }
 
 func unquote(etag *string) string { return strings.Trim(aws.ToString(etag), `"`) }

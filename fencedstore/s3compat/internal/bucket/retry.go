@@ -47,7 +47,7 @@ func Retryable(err error) bool {
 	switch {
 	case inconsistent(err):
 		return true
-	case errors.Is(err, ErrNotModified), errors.Is(err, s3err.ErrVersion), errors.Is(err, s3err.ErrConditionsUnsupported):
+	case errors.Is(err, ErrNotModified), errors.Is(err, errCompressed), errors.Is(err, s3err.ErrVersion), errors.Is(err, s3err.ErrConditionsUnsupported):
 		return false
 	}
 	c := Classify(err)

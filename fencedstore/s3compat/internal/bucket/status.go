@@ -195,6 +195,12 @@ func IsDamaged(err error) bool {
 	return code == "XAmzContentSHA256Mismatch" || code == "BadDigest"
 }
 
+// IsUploadGone reports whether a multipart upload, or a part of it, has vanished.
+func IsUploadGone(err error) bool {
+	_, code := Status(err)
+	return code == "NoSuchUpload" || code == "InvalidPart"
+}
+
 // IsConflict reports whether another conditional write was at work.
 func IsConflict(err error) bool {
 	_, code := Status(err)

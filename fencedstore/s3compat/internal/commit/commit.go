@@ -167,5 +167,9 @@ func (c *committer) draft(ctx context.Context) (*register.Draft, error) {
 }
 
 func (r *Registers) newDraft(base State, f fencedstore.Fence) *register.Draft {
-	return register.NewDraft(base.Register, f, r.cfg.Now(), pageLoader{r, f.Resource})
+	d := register.NewDraft(base.Register, f, r.cfg.Now(), pageLoader{r, f.Resource})
+	if base.restored {
+		d.Suspect(max(base.Register.Fence, f.ID-1))
+	}
+	return d
 }

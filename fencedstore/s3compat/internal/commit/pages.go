@@ -46,11 +46,11 @@ func (l pageLoader) Load(ctx context.Context, refs []register.Ref) ([]*register.
 
 func (l pageLoader) fetch(ctx context.Context, ref register.Ref) (page *register.Page, err error) {
 	err = l.r.bucket.RetryWithTimeout(ctx, ref.Size, func(ctx context.Context) error {
-		b, _, err := l.r.bucket.Get(ctx, l.r.cfg.Layout.Folder(l.resource)+ref.Data, ref.Size)
+		b, info, err := l.r.bucket.Get(ctx, l.r.cfg.Layout.Folder(l.resource)+ref.Data, ref.Size)
 		if err == nil {
 			page, err = register.DecodePage(ref, b)
 		}
-		return err
+		return info.Explain(err)
 	})
 	if err = bucket.AsMissing(ref.Data, err); errors.Is(err, register.ErrCorrupt) {
 		return nil, fmt.Errorf("%w; Store.Repair keeps the keys of other pages", err)

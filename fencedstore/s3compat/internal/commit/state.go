@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
@@ -15,6 +16,8 @@ import (
 type State struct {
 	Register *register.Register // nil: there is none
 	etag     string             // without quotes
+	// restored says that the object was written long after its bytes were made.
+	restored bool
 }
 
 // Seq is the version, 0 when there is no register.
@@ -76,6 +79,10 @@ func (r *Registers) readOnce(ctx context.Context, resource string, known State) 
 	return st, err
 }
 
+// maxWriteDelay is how much later than its own time a register is usually stored: the clocks agree
+// to within a minute, and a write may be retried. A longer delay only makes GC careful.
+const maxWriteDelay = 3 * time.Minute
+
 // readKey gets the register at key with one request.
 func (r *Registers) readKey(ctx context.Context, key string, known State) (State, error) {
 	b, info, err := r.bucket.GetIfChanged(ctx, key, register.MaxSize, known.etag)
@@ -93,7 +100,7 @@ func (r *Registers) readKey(ctx context.Context, key string, known State) (State
 		return State{}, r.cfg.VersionError(later.Version)
 	}
 	if err != nil {
-		return State{}, err
+		return State{}, info.Explain(err)
 	}
 	etag, err := bucket.StrongETag(info.ETag)
 	if err != nil {
@@ -102,7 +109,7 @@ func (r *Registers) readKey(ctx context.Context, key string, known State) (State
 	if written := info.Metadata[register.MetaWrite]; written != "" && written != reg.Write {
 		return State{}, register.Corrupt("its headers are those of another version")
 	}
-	return State{Register: reg, etag: etag}, nil
+	return State{Register: reg, etag: etag, restored: info.Modified.Sub(reg.Time()) > maxWriteDelay}, nil
 }
 
 // View calls fn with the current register, and again if fn misses an object that may have been

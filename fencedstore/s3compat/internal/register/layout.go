@@ -1,6 +1,7 @@
 package register
 
 import (
+	"encoding/base64"
 	"strconv"
 	"strings"
 )
@@ -45,17 +46,15 @@ func Metadata(fenceID int64) map[string]string {
 // metaKey is the metadata that tells a repair under which key a value was put.
 const metaKey = "key"
 
-// SetKeyHint adds key to the metadata of its value, if it fits S3's bound of 2 KB.
+// SetKeyHint adds key to the metadata of its value. Any key fits S3's bound of 2 KB.
 func SetKeyHint(metadata map[string]string, key string) {
-	if escaped := Escape(key); len(escaped) <= 3*MaxKey/2 {
-		metadata[metaKey] = escaped
-	}
+	metadata[metaKey] = base64.RawURLEncoding.EncodeToString([]byte(key))
 }
 
 // KeyHint returns the key that SetKeyHint has added, or an empty string.
 func KeyHint(metadata map[string]string) string {
-	if key, ok := Unescape(metadata[metaKey]); ok && KeyFault(key) == "" {
-		return key
+	if key, err := base64.RawURLEncoding.DecodeString(metadata[metaKey]); err == nil && KeyFault(string(key)) == "" {
+		return string(key)
 	}
 	return ""
 }

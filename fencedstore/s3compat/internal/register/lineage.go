@@ -53,13 +53,15 @@ func (s *Sweep) Forgotten(names []string) (forgotten []string) {
 	later, sameFence, fence := int64(math.MaxInt64), int64(math.MaxInt64), int64(0) // least versions
 	for _, name := range slices.Backward(slices.Sorted(slices.Values(names))) {
 		seq := dataSeq(name)
-		if DataFence(name) == 0 || seq == 0 {
+		if DataFence(name) == 0 {
 			continue
 		}
 		if DataFence(name) != fence {
 			fence, later = DataFence(name), sameFence
 		}
-		sameFence = min(sameFence, seq)
+		if seq > 0 {
+			sameFence = min(sameFence, seq)
+		}
 		if fence < s.reg.Fence && s.isOrphan(name) && (seq > later || s.reg.contradicts(fence, seq)) {
 			forgotten = append(forgotten, name)
 		}
@@ -68,8 +70,10 @@ func (s *Sweep) Forgotten(names []string) (forgotten []string) {
 	return forgotten
 }
 
-// Suspects reports whether every later version calls the object name forgotten, until a repair.
-func (v View) Suspects(name string) bool { return DataFence(name) < v.reg.Origin }
+// Suspects reports whether every later version calls the orphans of a fence forgotten, until a repair.
+func (v View) Suspects(fenceID int64) bool { return fenceID < v.reg.Origin }
 
-// Suspect makes Suspects true for name and older objects, whatever takeovers follow.
-func (d *Draft) Suspect(name string) { d.reg.Origin = max(d.reg.Origin, DataFence(name)+1) }
+// Suspect makes Suspects true for a fence and older ones, whatever takeovers follow.
+func (d *Draft) Suspect(fenceID int64) {
+	d.reg.Origin = max(d.reg.Origin, min(fenceID, math.MaxInt64-1)+1)
+}

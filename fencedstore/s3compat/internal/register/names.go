@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
 )
@@ -65,7 +66,14 @@ func DataName(fenceID, seq int64) string {
 // one tenure share it.
 func CopyName(en *Entry) string { return fmt.Sprintf("d/%020d/copy-%s", en.Fence, en.SHA256) }
 
-func isCopy(name string) bool { return strings.Contains(name, "/copy-") }
+// MaxLinkLife is the longest that a presigned request may live, in version 4 of AWS's signatures.
+const MaxLinkLife = 7 * 24 * time.Hour
+
+// copiedValue returns the checksum in the name of a copy.
+func copiedValue(name string) (sum string, isCopy bool) {
+	_, sum, isCopy = strings.Cut(name, "/copy-")
+	return sum, isCopy
+}
 
 // DataFence is the fence ID in a data name, 0 when it is none.
 func DataFence(name string) int64 {

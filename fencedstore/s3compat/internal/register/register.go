@@ -79,6 +79,9 @@ func (r *Register) Size() int64 {
 	return r.size
 }
 
+// Time is when the version was made.
+func (r *Register) Time() time.Time { return instant(r.At) }
+
 // next is the version that f writes after r, with nothing else changed; r is
 // nil when there is no register.
 func (r *Register) next(f fencedstore.Fence, now time.Time) *Register {

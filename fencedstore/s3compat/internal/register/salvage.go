@@ -11,6 +11,9 @@ import (
 // KeyRange is the keys from From up to, and without, To. An empty To means no end.
 type KeyRange struct{ From, To string }
 
+// Contains reports whether key is in the range.
+func (r KeyRange) Contains(key string) bool { return key >= r.From && (key < r.To || r.To == "") }
+
 // unpage moves all entries into the register, however many they are. If lost is not nil, it
 // passes over pages that are missing or corrupt, and adds their keys to lost.
 func (d *Draft) unpage(ctx context.Context, lost *[]KeyRange) error {
@@ -66,27 +69,22 @@ func (d *Draft) collect(ctx context.Context, items []item, end string, all map[s
 type Damage struct {
 	// Lost are the keys of pages that cannot be read.
 	Lost []KeyRange
-	// Unlisted has the data, by key, that the listing does not show.
-	Unlisted map[string]string
 	// Orphans may be what a lost page or register referred to, oldest first.
 	Orphans []string
+	// Replaced are dropped objects, among which may be older versions of lost pages.
+	Replaced []string
 }
 
 // Salvage makes the draft write all readable entries to new pages, and compares them with the
 // names of all objects. The caller must give each orphan a key or release it: the draft no longer
 // calls any forgotten.
 func (d *Draft) Salvage(ctx context.Context, names []string) (Damage, error) {
-	damage := Damage{Unlisted: map[string]string{}}
+	var damage Damage
 	if err := d.unpage(ctx, &damage.Lost); err != nil {
 		return damage, err
 	}
 	d.changed = true
 	names = slices.Sorted(slices.Values(names))
-	for key, en := range d.reg.Entries {
-		if _, listed := slices.BinarySearch(names, en.Data); !listed && !en.Inline() {
-			damage.Unlisted[key] = en.Data
-		}
-	}
 	s, err := d.NewSweep(ctx, time.Time{})
 	if err != nil {
 		return damage, err
@@ -94,13 +92,21 @@ func (d *Draft) Salvage(ctx context.Context, names []string) (Damage, error) {
 	for _, name := range d.released {
 		s.used[name] = true
 	}
-	forgotten := len(s.Forgotten(names)) > 0
-	if forgotten {
+	forgotten, lost := s.Forgotten(names), len(damage.Lost) > 0
+	for _, name := range names {
+		_, isCopy := copiedValue(name)
+		_, isForgotten := slices.BinarySearch(forgotten, name)
+		underWay := DataFence(name) == d.reg.Fence && !lost && !d.Suspects(d.reg.Fence)
+		switch _, dropped := s.expired[name]; {
+		case isForgotten, s.isOrphan(name) && !isCopy && !underWay:
+			damage.Orphans = append(damage.Orphans, name)
+		case dropped && lost:
+			damage.Replaced = append(damage.Replaced, name)
+		}
+	}
+	if len(forgotten) > 0 {
 		d.reg.Origin, d.reg.Takeovers = 0, nil
 	}
-	damage.Orphans = slices.DeleteFunc(names, func(name string) bool {
-		return !s.isOrphan(name) || len(damage.Lost) == 0 && (!forgotten || DataFence(name) == d.reg.Fence)
-	})
 	return damage, nil
 }
 

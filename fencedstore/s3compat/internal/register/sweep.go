@@ -17,7 +17,7 @@ const (
 )
 
 // Sweep decides what is garbage as of one version. What it calls garbage stays so in all later
-// versions. It is not safe for concurrent use.
+// versions, unless a repair gives it a key. It is not safe for concurrent use.
 type Sweep struct {
 	reg     *Register
 	limit   time.Time
@@ -65,11 +65,11 @@ func (s *Sweep) note(list []Dropped) bool {
 	return all
 }
 
-// isOrphan reports whether name is a value or a page that is neither in use nor listed as dropped.
+// isOrphan reports whether name is neither in use nor listed as dropped.
 func (s *Sweep) isOrphan(name string) bool {
 	_, dropped := s.expired[name]
 	fence := DataFence(name)
-	return fence != 0 && fence <= s.reg.Fence && !s.used[name] && !dropped && !isCopy(name)
+	return fence != 0 && fence <= s.reg.Fence && !s.used[name] && !dropped
 }
 
 // Judge decides about the object name. modified is nil if the store does not tell.
@@ -79,9 +79,12 @@ func (s *Sweep) Judge(name string, modified *time.Time) Verdict {
 		return Keep
 	}
 	expired, dropped := s.expired[name]
+	sum, isCopy := copiedValue(name)
 	switch {
+	case isCopy && s.used[sum] && (modified == nil || s.limit.Sub(*modified) < MaxLinkLife):
+		return Keep // its value has moved to another entry, and a link may still work
 	case dropped:
-	case fence < s.reg.Fence && isCopy(name): // its value was dropped at the latest with this version
+	case fence < s.reg.Fence && isCopy: // its value was dropped at the latest with this version
 		if expired = (Dropped{At: s.reg.At}).Before(s.limit); !expired {
 			s.copies = append(s.copies, name)
 		}

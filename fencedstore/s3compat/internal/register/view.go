@@ -115,14 +115,14 @@ func (v View) References(ctx context.Context) (map[string]bool, error) {
 	return v.references(ctx, false)
 }
 
-// references is References, with the copies of inline values if asked.
+// references is References, and if asked the checksums and copies of inline values.
 func (v View) references(ctx context.Context, copies bool) (map[string]bool, error) {
 	names := map[string]bool{}
 	s := &scan{View: v, page: func(ref Ref) { names[ref.Data] = true }, yield: func(_ string, en *Entry) bool {
 		if !en.Inline() {
 			names[en.Data] = true
 		} else if copies {
-			names[CopyName(en)] = true
+			names[CopyName(en)], names[en.SHA256] = true, true
 		}
 		return true
 	}}

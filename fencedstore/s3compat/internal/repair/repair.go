@@ -4,7 +4,6 @@ package repair
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -19,6 +18,7 @@ import (
 type Report struct {
 	Unreadable []register.KeyRange
 	Missing    []string
+	Damaged    []string
 	Found      []Found
 }
 
@@ -31,28 +31,27 @@ func Run(ctx context.Context, b *bucket.Bucket, folder string, d *register.Draft
 	if err != nil {
 		return Report{}, err
 	}
-	names := make([]string, len(listed))
-	for i, o := range listed {
-		names[i] = strings.TrimPrefix(o.Key, folder)
+	sizes := make(map[string]int64, len(listed))
+	for _, o := range listed {
+		sizes[strings.TrimPrefix(o.Key, folder)] = o.Size
 	}
-	damage, err := d.Salvage(ctx, names)
+	damage, err := d.Salvage(ctx, slices.Collect(maps.Keys(sizes)))
 	if err != nil {
 		return Report{}, err
 	}
-	r := &repairer{bucket: b, folder: folder, draft: d, prefix: prefix, report: Report{Unreadable: damage.Lost}}
-	if err := r.deleteMissing(ctx, damage.Unlisted); err != nil {
+	r := &repairer{bucket: b, folder: folder, draft: d, prefix: prefix, report: Report{Unreadable: damage.Lost}, was: map[string]string{}}
+	if err := r.checkValues(ctx, sizes); err != nil {
 		return Report{}, err
 	}
-	orphans := make([]orphan, len(damage.Orphans))
-	err = parallel.Each(ctx, len(orphans), object.MaxParallel, func(i int) (err error) {
-		orphans[i], err = r.examine(ctx, damage.Orphans[i])
-		return err
+	if err := r.adopt(ctx, damage); err != nil {
+		return Report{}, err
+	}
+	err = d.Range(ctx, prefix, "", func(key string, _ *register.Entry) bool {
+		_, was, _ := strings.Cut(key[len(prefix):], "/")
+		r.report.Found = append(r.report.Found, Found{key, cmp.Or(r.was[key], was)})
+		return true
 	})
-	if err != nil {
-		return Report{}, err
-	}
-	r.adopt(orphans)
-	return r.report, nil
+	return r.report, err
 }
 
 type repairer struct {
@@ -61,14 +60,29 @@ type repairer struct {
 	draft  *register.Draft
 	prefix string
 	report Report
+	was    map[string]string // the old keys, by new key
 }
 
-// deleteMissing deletes the keys whose data the store calls absent. A listing alone may be behind.
-func (r *repairer) deleteMissing(ctx context.Context, unlisted map[string]string) error {
-	keys := slices.Sorted(maps.Keys(unlisted))
+// checkValues compares the keys with the sizes of a listing, and deletes those whose data the store
+// calls absent. The listing alone may be behind.
+func (r *repairer) checkValues(ctx context.Context, sizes map[string]int64) error {
+	var keys, names []string // of data that is not listed
+	err := r.draft.Range(ctx, "", "", func(key string, en *register.Entry) bool {
+		switch size, listed := sizes[en.Data]; {
+		case en.Inline():
+		case !listed:
+			keys, names = append(keys, key), append(names, en.Data)
+		case size != en.Size:
+			r.report.Damaged = append(r.report.Damaged, key)
+		}
+		return true
+	})
+	if err != nil {
+		return err
+	}
 	absent := make([]bool, len(keys))
-	err := parallel.Each(ctx, len(keys), object.MaxParallel, func(i int) error {
-		_, err := r.read(ctx, unlisted[keys[i]], 0)
+	err = parallel.Each(ctx, len(keys), object.MaxParallel, func(i int) error {
+		_, err := r.read(ctx, names[i], 0)
 		if absent[i] = bucket.IsAbsent(err); absent[i] {
 			return nil
 		}
@@ -89,69 +103,4 @@ func (r *repairer) read(ctx context.Context, name string, limit int64) (body []b
 		return err
 	})
 	return body, err
-}
-
-// orphan is an object without a reference.
-type orphan struct {
-	name    string
-	value   *register.Entry            // nil for a page
-	was     string                     // key of the value
-	entries map[string]*register.Entry // of a leaf
-}
-
-// examine finds out what an object holds. One that is gone counts as an empty page.
-func (r *repairer) examine(ctx context.Context, name string) (orphan, error) {
-	o := orphan{name: name}
-	info, err := r.bucket.Head(ctx, r.folder+name)
-	if bucket.IsAbsentHead(err) { // which a proxy may have said
-		if _, again := r.read(ctx, name, 0); bucket.IsAbsent(again) {
-			return o, nil
-		}
-	}
-	if err != nil {
-		return o, err
-	}
-	if o.was = register.KeyHint(info.Metadata); o.was == "" && info.Size <= register.MaxPageSize {
-		body, err := r.read(ctx, name, info.Size)
-		var isPage bool
-		if o.entries, isPage = register.ReadOrphan(name, body); isPage || err != nil {
-			return o, err
-		}
-	}
-	o.value = &register.Entry{Size: info.Size, Type: info.ContentType, Data: name, ETag: info.ETag}
-	return o, nil
-}
-
-// adopt gives keys to the values in orphans. An entry of a leaf knows more than its object.
-func (r *repairer) adopt(orphans []orphan) {
-	described := map[string]*register.Entry{}
-	keyOf := map[string]string{}
-	for _, o := range orphans {
-		for key, en := range o.entries {
-			described[en.Data], keyOf[en.Data] = en, max(key, keyOf[en.Data])
-		}
-	}
-	for _, o := range orphans {
-		if o.value != nil {
-			r.put(o.name, cmp.Or(o.was, keyOf[o.name]), cmp.Or(described[o.name], o.value))
-			continue
-		}
-		r.draft.Release(o.name)
-		for _, key := range slices.Sorted(maps.Keys(o.entries)) {
-			if en := o.entries[key]; en.Inline() {
-				r.put(o.name, key, en)
-			}
-		}
-	}
-}
-
-// put stores en, which was found in the object name.
-func (r *repairer) put(name, was string, en *register.Entry) {
-	id := r.prefix + strings.ReplaceAll(strings.TrimPrefix(name, register.DataPrefix), "/", "-")
-	key := id + "/" + was
-	if was == "" || register.KeyFault(key) != "" {
-		key = fmt.Sprint(id, "-", len(r.report.Found))
-	}
-	r.draft.Put(key, en)
-	r.report.Found = append(r.report.Found, Found{key, was})
 }

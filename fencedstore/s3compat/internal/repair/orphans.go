@@ -1,0 +1,108 @@
+package repair
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/object"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/parallel"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+)
+
+// orphan is an object without a reference.
+type orphan struct {
+	name    string
+	value   *register.Entry            // nil for a page
+	was     string                     // key of the value
+	entries map[string]*register.Entry // of a leaf
+}
+
+// examine finds out what an object holds. One that is gone counts as an empty page.
+func (r *repairer) examine(ctx context.Context, name string) (orphan, error) {
+	o := orphan{name: name}
+	info, err := r.bucket.Head(ctx, r.folder+name)
+	if bucket.IsAbsentHead(err) { // which a proxy may have said
+		if _, again := r.read(ctx, name, 0); bucket.IsAbsent(again) {
+			return o, nil
+		}
+	}
+	if err != nil {
+		return o, err
+	}
+	if o.was = register.KeyHint(info.Metadata); o.was == "" && info.Size <= register.MaxPageSize {
+		body, err := r.read(ctx, name, info.Size)
+		var isPage bool
+		if o.entries, isPage = register.ReadOrphan(name, body); isPage || err != nil {
+			return o, err
+		}
+	}
+	o.value = &register.Entry{Size: info.Size, Type: info.ContentType, Data: name, ETag: info.ETag}
+	return o, nil
+}
+
+// adopt gives keys to the values in orphans, and to what older pages have of the lost keys.
+func (r *repairer) adopt(ctx context.Context, damage register.Damage) error {
+	names := slices.Concat(damage.Replaced, damage.Orphans)
+	objects := make([]orphan, len(names))
+	err := parallel.Each(ctx, len(names), object.MaxParallel, func(i int) (err error) {
+		objects[i], err = r.examine(ctx, names[i])
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	for _, o := range objects[:len(damage.Replaced)] {
+		maps.DeleteFunc(o.entries, func(key string, _ *register.Entry) bool {
+			return !slices.ContainsFunc(damage.Lost, func(lost register.KeyRange) bool { return lost.Contains(key) })
+		})
+	}
+	described, keyOf := map[string]*register.Entry{}, map[string]string{} // a leaf knows more than the object
+	for _, o := range objects {
+		for key, en := range o.entries {
+			described[en.Data], keyOf[en.Data] = en, max(key, keyOf[en.Data])
+		}
+	}
+	for _, o := range objects[len(damage.Replaced):] {
+		if o.value == nil {
+			r.draft.Release(o.name)
+		} else {
+			r.put(o.name, cmp.Or(o.was, keyOf[o.name]), cmp.Or(described[o.name], o.value))
+		}
+	}
+	return r.adoptInline(ctx, objects)
+}
+
+// adoptInline gives keys to the inline values of leaves. Many leaves may have the same value of a
+// key: it is taken once, and not at all if the key has it.
+func (r *repairer) adoptInline(ctx context.Context, leaves []orphan) error {
+	taken := map[[2]string]bool{}
+	for _, o := range slices.Backward(leaves) {
+		for key, en := range o.entries {
+			current, err := r.draft.Get(ctx, key)
+			if err != nil {
+				return err
+			}
+			if value := [2]string{key, en.SHA256}; en.Inline() && !taken[value] && (current == nil || current.SHA256 != en.SHA256) {
+				taken[value] = true
+				r.put(o.name, key, en)
+			}
+		}
+	}
+	return nil
+}
+
+// put stores en, which was found in the object name.
+func (r *repairer) put(name, was string, en *register.Entry) {
+	id := r.prefix + strings.ReplaceAll(strings.TrimPrefix(name, register.DataPrefix), "/", "-")
+	key := id + "/" + was
+	if was == "" || register.KeyFault(key) != "" {
+		key = fmt.Sprint(id, "-", len(r.was))
+	}
+	r.draft.Put(key, en)
+	r.was[key] = was
+}
