@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -91,7 +92,12 @@ func losing(t *testing.T) (ctx context.Context, s, other *s3compat.Store) {
 	t.Helper()
 	srv := s3test.NewFake(t)
 	s, h := s3test.OpenHooked(t, srv, nil)
-	other = s3test.Open(t, srv, nil)
+	other = s3test.Open(t, s3test.Rejecting(t, srv, func(r *http.Request) (int, string) {
+		if strings.HasSuffix(r.URL.Path, "/write") { // it sees no notice, and so never pauses
+			return http.StatusNotFound, "NoSuchKey"
+		}
+		return 0, ""
+	}), nil)
 	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
 	ctx, cancel := context.WithCancel(t.Context())
 	sent := 0
