@@ -72,7 +72,12 @@ func (u *Staging) Add(ctx context.Context, en *register.Entry, v Value) (inline 
 // upload makes first and the rest of src the data of en.
 func (u *Staging) upload(ctx context.Context, en *register.Entry, v Value, first []byte, src *source) error {
 	partSize := max(u.store.partSize, int(min((v.SizeHint-1)/bucket.MaxParts+1, math.MaxInt)))
-	buf, err := src.fill(append(newBuffer(len(first)), first...), partSize)
+	size := max(v.SizeHint, src.size)
+	if rest, ok := v.Body.(interface{ Len() int }); ok { // as of bytes.Reader
+		size = src.size + int64(max(rest.Len(), 0))
+	}
+	room := int(min(size, int64(partSize)-1)) + 1 // one more byte, to see the end
+	buf, err := src.fill(append(newBuffer(room), first...), partSize)
 	if err != nil {
 		return err
 	}
