@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
@@ -60,12 +61,14 @@ func (l *Locker) acquireOne(ctx context.Context, resource string, opts *AcquireO
 // setAcquisition is the state of one call that acquires, up to its success or clean-up. Methods
 // that can fail also return the member at fault.
 type setAcquisition struct {
-	locker   *Locker
-	mode     waitMode
-	members  []*acquisition  // sorted by resource
-	one      [1]*acquisition // saves a single lock an allocation
-	releases cleanup.Receipt // of what was given back
-	finished bool            // the caller has the locks, or abort has run
+	locker    *Locker
+	mode      waitMode
+	members   []*acquisition  // sorted by resource
+	one       [1]*acquisition // saves a single lock an allocation
+	releases  cleanup.Receipt // of what was given back
+	stepBegan time.Duration   // when it last began to ask Redis, or to claim
+	blocked   bool            // it waits for a holder
+	finished  bool            // the caller has the locks, or abort has run
 }
 
 // newSetAcquisition checks the arguments, and takes no lock. resources are sorted and distinct.
@@ -102,6 +105,9 @@ func (s *setAcquisition) run(ctx context.Context) error {
 	defer s.releaseOnPanic()
 	began := s.locker.now().Mono
 	if failed, err := s.acquire(ctx); err != nil {
+		if ctx.Err() != nil {
+			failed.lock.events().interrupted(s.pending())
+		}
 		err = s.abort(ctx, failed, err)
 		failed.lock.events().acquireFailed(err)
 		return err
@@ -114,15 +120,26 @@ func (s *setAcquisition) run(ctx context.Context) error {
 	return nil
 }
 
+func (s *setAcquisition) beginStep() { s.stepBegan, s.blocked = s.locker.now().Mono, false }
+
+// pending is how long the servers have had for the current step.
+func (s *setAcquisition) pending() time.Duration {
+	if s.blocked {
+		return 0
+	}
+	return s.locker.now().Mono - s.stepBegan
+}
+
 func (s *setAcquisition) acquire(ctx context.Context) (*acquisition, error) {
-	for _, a := range s.members {
-		if done := a.lock.events().waiting(s.mode); done != nil {
+	for i, a := range s.members {
+		if done := a.lock.events().waiting(s.mode, i, len(s.members)); done != nil {
 			defer done()
 		}
 	}
 	if failed, err := s.take(ctx); err != nil {
 		return failed, err
 	}
+	s.beginStep()
 	leases := leasesOf(s.members)
 	s.locker.leases.Begin(leases...)
 	if failed, err := s.claim(ctx); err != nil {

@@ -69,8 +69,10 @@ func (l *Locker) hold(ctx context.Context, resource string, opts *AcquireOptions
 	if err != nil {
 		return tenure{acquire: err}
 	}
-	return l.workUnder(ctx, k, k.fence, func(ctx context.Context) error { return fn(ctx, k.fence) })
+	return l.workUnder(ctx, k, k, func(ctx context.Context) error { return fn(ctx, k.fence) })
 }
+
+var errNotReturned = errors.New("fencedlock: the function panicked or ended its goroutine")
 
 // releasable is a Lock or a LockSet.
 type releasable interface {
@@ -78,19 +80,21 @@ type releasable interface {
 	Release(ctx context.Context) error
 }
 
-// workUnder calls fn and then releases k, also after a panic. f names k in the log.
-func (l *Locker) workUnder(ctx context.Context, k releasable, f fencedstore.Fence, fn func(ctx context.Context) error) (t tenure) {
+// workUnder calls fn and then releases k, also after a panic. first stands for k in hooks and the log.
+func (l *Locker) workUnder(ctx context.Context, k releasable, first *Lock, fn func(ctx context.Context) error) (t tenure) {
 	t.held = true
 	cancel, returned := func() {}, false
 	defer func() {
 		defer cancel()
 		t.release = k.Release(ctx)
 		if !returned && t.release != nil {
-			l.opts.Logger.WarnContext(ctx, "fencedlock: lock not released after a panic", "fence", f, "err", t.release)
+			l.opts.Logger.WarnContext(ctx, "fencedlock: lock not released after a panic", "fence", first.fence, "err", t.release)
 		}
 	}()
 	var work context.Context
 	work, cancel = k.Context(ctx) // calls a hook, which may panic
+	t.work = errNotReturned
+	defer func() { first.events().worked(t.work) }()
 	t.work = fn(work)
 	returned = true
 	return t

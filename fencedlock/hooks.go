@@ -64,14 +64,26 @@ type Hooks struct {
 	// called once when the wait ends in any way, before Acquired or AcquireFailed, so a gauge of
 	// waiters stays right.
 	Waiting func(ctx context.Context, w Wait) (done func())
+	// Blocked is called whenever an acquire begins to wait for another holder of resource; a set waits
+	// for one lock at a time. done may be nil, and is called when that wait ends in any way.
+	Blocked func(ctx context.Context, resource string) (done func())
 	// RequestFailed is called for every request of an acquire that finds Redis unavailable, also
 	// if the acquire goes on waiting. err matches [ErrUnavailable]. Waiters of one Locker for one
 	// resource share their requests.
 	RequestFailed func(ctx context.Context, resource string, err error)
+	// Answered is called for every round trip of an acquire that Redis answers with a grant or a
+	// refusal, also during a wait. It marks the end of an outage. Of a set, one lock is reported.
+	Answered func(ctx context.Context, resource string)
+	// Interrupted is called before AcquireFailed if the caller's context had ended. pending is how
+	// long the acquire had then been asking Redis, or claiming; it is 0 during a wait for a holder.
+	Interrupted func(ctx context.Context, resource string, pending time.Duration)
 	// Working is called for every context of work under a lock: that of [Locker.Do] and its
 	// variants, and [Lock.Context]. It returns parent or a child of it, from which that context is
 	// then derived, such as to carry a span. Of a set, only the first lock is reported.
 	Working func(ctx, parent context.Context) context.Context
+	// Worked is called when the function of [Locker.Do] or a variant has ended, before the release.
+	// err is its result, and not nil after a panic. Of a set, only the first lock is reported.
+	Worked func(ctx context.Context, f fencedstore.Fence, err error)
 }
 
 // Wait describes an acquire that has begun.
@@ -80,6 +92,10 @@ type Wait struct {
 	Resource string
 	// Election is true for [Locker.Elect], where long waits and long holds are normal.
 	Election bool
+	// Expiring is true with AcquireOptions.MaxHold, where a lock may end without a release.
+	Expiring bool
+	// Index is the lock's place among the Size locks of the call, from 0.
+	Index, Size int
 }
 
 // Acquisition is how a lock was acquired.
@@ -120,9 +136,18 @@ func (e events) acquiring() {
 	}
 }
 
-func (e events) waiting(mode waitMode) (done func()) {
+func (e events) waiting(mode waitMode, index, size int) (done func()) {
 	if h := e.hooks().Waiting; h != nil {
-		return h(e.values(), Wait{Resource: e.lock.fence.Resource, Election: mode == waitForElection})
+		return h(e.values(), Wait{
+			Resource: e.lock.fence.Resource, Election: mode == waitForElection, Expiring: e.lock.lease.Terms().FreeAtMaxHold, Index: index, Size: size,
+		})
+	}
+	return nil
+}
+
+func (e events) blocked() (done func()) {
+	if h := e.hooks().Blocked; h != nil {
+		return h(e.values(), e.lock.fence.Resource)
 	}
 	return nil
 }
@@ -131,6 +156,24 @@ func (e events) requestFailed(err error) {
 	e.log(slog.LevelDebug, "request failed", 0, slog.Any("err", err))
 	if h := e.hooks().RequestFailed; h != nil {
 		h(e.values(), e.lock.fence.Resource, err)
+	}
+}
+
+func (e events) answered() {
+	if h := e.hooks().Answered; h != nil {
+		h(e.values(), e.lock.fence.Resource)
+	}
+}
+
+func (e events) interrupted(pending time.Duration) {
+	if h := e.hooks().Interrupted; h != nil {
+		h(e.values(), e.lock.fence.Resource, pending)
+	}
+}
+
+func (e events) worked(err error) {
+	if h := e.hooks().Worked; h != nil {
+		h(e.values(), e.lock.fence, err)
 	}
 }
 

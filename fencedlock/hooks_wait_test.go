@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 	"github.com/fenced-go/fenced/fencedstore"
@@ -59,14 +61,17 @@ func TestEveryWaitEnds(t *testing.T) {
 
 		ctx, cancel := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
-		wg.Go(func() { _ = l.Do(t.Context(), "b", nil, noWork) })
+		wg.Go(func() { _ = l.Do(t.Context(), "b", &AcquireOptions{MaxHold: ttl}, noWork) })
 		wg.Go(func() { _, _ = l.AcquireMany(ctx, []string{"a", "b", "c"}, nil) })
 		wg.Go(func() { _ = l.Elect(ctx, "b", nil, noWork) })
 		pass(ttl)
-		g.want(t, map[Wait]int{{Resource: "a"}: 1, {Resource: "b"}: 2, {Resource: "c"}: 1, {Resource: "b", Election: true}: 1})
+		g.want(t, map[Wait]int{
+			{Resource: "a", Size: 3}: 1, {Resource: "b", Index: 1, Size: 3}: 1, {Resource: "c", Index: 2, Size: 3}: 1,
+			{Resource: "b", Size: 1, Expiring: true}: 1, {Resource: "b", Size: 1, Election: true}: 1,
+		})
 		cancel()
 		pass(ttl)
-		g.want(t, map[Wait]int{{Resource: "b"}: 1})
+		g.want(t, map[Wait]int{{Resource: "b", Size: 1, Expiring: true}: 1})
 		if err := k.Release(t.Context()); err != nil {
 			t.Error(err)
 		}
@@ -147,16 +152,104 @@ func TestWorkGetsTheValuesOfTheWorkingHook(t *testing.T) {
 	})
 }
 
-func TestPanicInTheWorkingHookLeavesNoLock(t *testing.T) {
+func TestPanicInAHookOfTheWorkLeavesNoLock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		hooks := &Hooks{Working: func(_, _ context.Context) context.Context { panic("broken") }}
-		l := testLocker(t, backendtest.NewMemory(), newSkewed(), &Options{TTL: ttl, Hooks: hooks})
-		if !panics(func() { _ = l.Do(t.Context(), "r", nil, noWork) }) {
-			t.Error("the hook's panic was swallowed")
+		for _, hooks := range []*Hooks{
+			{Working: func(_, _ context.Context) context.Context { panic("broken") }},
+			{Worked: func(context.Context, fencedstore.Fence, error) { panic("broken") }},
+		} {
+			l := testLocker(t, backendtest.NewMemory(), newSkewed(), &Options{TTL: ttl, Hooks: hooks})
+			if !panics(func() { _ = l.Do(t.Context(), "r", nil, noWork) }) {
+				t.Error("the hook's panic was swallowed")
+			}
+			if _, err := l.TryAcquire(t.Context(), "r", nil); err != nil {
+				t.Error(err)
+			}
 		}
-		if _, err := l.TryAcquire(t.Context(), "r", nil); err != nil {
-			t.Error(err)
+	})
+}
+
+func TestWaiterReportsTheEndOfAnOutage(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) {
+		t.Helper()
+		var answers atomic.Int32
+		l := d.locker(t, Options{TTL: time.Hour, Hooks: &Hooks{Answered: func(context.Context, string) { answers.Add(1) }}})
+		if mustAcquire(t, l, "r"); answers.Load() != 1 {
+			t.Errorf("a free lock took %d answers", answers.Load())
 		}
+		go func() { _ = l.Do(t.Context(), "r", nil, noWork) }()
+		pass(time.Minute)
+		for _, down := range []bool{true, false} {
+			if d.fault(nil); down {
+				d.fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
+			}
+			before := answers.Load()
+			if pass(time.Minute); (answers.Load() == before) != down {
+				t.Errorf("got %d answers; Redis is down: %t", answers.Load()-before, down)
+			}
+		}
+	})
+}
+
+func TestInterruptedLeavesOutTheWaitForAHolder(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var got []time.Duration
+		l := testLocker(t, backendtest.NewMemory(), newSkewed(), &Options{TTL: time.Hour, Hooks: &Hooks{
+			Interrupted: func(_ context.Context, _ string, pending time.Duration) { got = append(got, pending) },
+		}})
+		frozen := &claims{claim: func(ctx context.Context, _ fencedstore.Fence) error { <-ctx.Done(); return ctx.Err() }}
+		k := mustAcquire(t, l, "r")
+		time.AfterFunc(5*time.Second, func() { _ = k.Release(t.Context()) })
+		_, _ = l.TryAcquire(t.Context(), "r", nil)
+		for range 2 {
+			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+			_, _ = l.Acquire(ctx, "r", &AcquireOptions{Stores: []fencedstore.Claimer{frozen}})
+			cancel()
+		}
+		if want := []time.Duration{0, time.Second}; !slices.Equal(got, want) {
+			t.Errorf("got %v, want %v", got, want)
+		}
+	})
+}
+
+func TestWorkedGetsTheResultOrThePanic(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var got []error
+		l := testLocker(t, backendtest.NewMemory(), newSkewed(), &Options{TTL: ttl, Hooks: &Hooks{
+			Worked: func(_ context.Context, _ fencedstore.Fence, err error) { got = append(got, err) },
+		}})
+		_ = l.Do(t.Context(), "r", nil, noWork)
+		_ = l.DoMany(t.Context(), []string{"a", "b"}, nil, func(context.Context, []fencedstore.Fence) error { return errors.ErrUnsupported })
+		panics(func() {
+			_ = l.Do(t.Context(), "r", nil, func(context.Context, fencedstore.Fence) error { panic("broken") })
+		})
+		if want := []error{nil, errors.ErrUnsupported, errNotReturned}; !slices.Equal(got, want) {
+			t.Errorf("got %v, want %v", got, want)
+		}
+	})
+}
+
+func TestSetIsBlockedByOneLockAtATime(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := &waitGauge{waits: map[Wait]int{}}
+		l := testLocker(t, backendtest.NewMemory(), newSkewed(), &Options{TTL: ttl, Hooks: &Hooks{
+			Blocked: func(ctx context.Context, resource string) func() { return g.waiting(ctx, Wait{Resource: resource}) },
+		}})
+		held := []*Lock{mustAcquire(t, l, "a"), mustAcquire(t, l, "b")}
+		go func() { _, _ = l.AcquireMany(t.Context(), []string{"a", "b", "c"}, nil) }()
+		for _, k := range held {
+			pass(ttl)
+			g.want(t, map[Wait]int{{Resource: k.Fence().Resource}: 1})
+			if err := k.Release(t.Context()); err != nil {
+				t.Error(err)
+			}
+		}
+		pass(ttl)
+		g.want(t, nil)
 	})
 }

@@ -56,7 +56,7 @@ func (l *Locker) runMany(ctx context.Context, resources []string, opts *AcquireO
 	if err != nil {
 		return err
 	}
-	t := l.workUnder(ctx, set, set.locks[0].fence, func(ctx context.Context) error { return fn(ctx, set.Fences()) })
+	t := l.workUnder(ctx, set, set.locks[0], func(ctx context.Context) error { return fn(ctx, set.Fences()) })
 	return t.err()
 }
 

@@ -97,6 +97,9 @@ func (a *acquisition) send(ctx context.Context, w *waitqueue.Waiter) error {
 	l := a.locker
 	for run := (failureRun{began: l.now().Mono}); ; {
 		l.request(l.attemptContext(ctx, run.failures == 0), []*acquisition{a})
+		if a.failure == nil {
+			a.lock.events().answered()
+		}
 		if !backend.IsTransient(a.failure) {
 			return publicError("acquire", a.lock.fence.Resource, a.failure)
 		}

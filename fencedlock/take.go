@@ -26,6 +26,7 @@ const (
 func (s *setAcquisition) take(ctx context.Context) (*acquisition, error) {
 	l, keep := s.locker, firstKeep
 	for waits := 0; ; waits++ {
+		s.beginStep()
 		blocker, err := s.ask(ctx)
 		switch {
 		case blocker == nil || err != nil:
@@ -52,6 +53,10 @@ func (s *setAcquisition) take(ctx context.Context) (*acquisition, error) {
 
 // waitKeeping waits for blocker, and gives back the kept locks if that takes longer than limit.
 func (s *setAcquisition) waitKeeping(ctx context.Context, blocker *acquisition, kept []*acquisition, limit time.Duration) error {
+	s.blocked = true
+	if done := blocker.lock.events().blocked(); done != nil {
+		defer done()
+	}
 	if len(kept) > 0 {
 		markUnconfirmed(kept)
 		done := make(chan struct{})
@@ -111,6 +116,9 @@ func (s *setAcquisition) askFor(ctx context.Context, batch []*acquisition) (*acq
 	}
 	for run := (failureRun{began: l.now().Mono}); len(batch) > 0; {
 		failed, err := l.tryAll(ctx, batch, run.failures == 0)
+		if err == nil {
+			batch[0].lock.events().answered()
+		}
 		if failed == nil || !backend.IsTransient(err) {
 			return failed, err
 		}
