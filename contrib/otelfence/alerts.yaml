@@ -62,6 +62,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A write or an acquire may or may not have taken effect.
+          description: If a shutdown cancelled the write, see "Shutting down" in docs/locking.md.
       - alert: FencedRenewalsFailing
         expr: sum by (job) (rate(fenced_lock_renewal_failures_total[2m])) > 0
         for: 5m
@@ -69,40 +70,71 @@ groups:
         annotations:
           summary: Holders keep failing to reach Redis.
       - alert: FencedSlowAcquire
-        expr: histogram_quantile(0.9, sum by (job, fenced_group, le) (rate(fenced_lock_wait_duration_seconds_bucket[5m]))) > 10
+        expr: histogram_quantile(0.9, sum by (job, fenced_group, le) (rate(fenced_lock_wait_duration_seconds_bucket{fenced_election!="true"}[5m]))) > 10
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: One in ten acquires waits more than 10 s. A name may be hot.
-      # A failover of less than a minute does not fire this.
+
+      # An outage is a run of failed requests without an answer between them. It is followed for each
+      # job, whose runs may be short processes, and for each instance, which may be cut off alone.
+      - record: fenced:redis_failure:time
+        expr: |
+          max by (job) (max_over_time(fenced_last_event_time_seconds{fenced_event="request_failures"}[15m]))
+          or
+          max by (job, instance) (fenced_last_event_time_seconds{fenced_event="request_failures"}) > time() - 300
+      - record: fenced:redis_answer:time
+        expr: |
+          max by (job) (max_over_time(fenced_last_event_time_seconds{fenced_event="answered"}[15m]))
+          or
+          max by (job, instance) (fenced_last_event_time_seconds{fenced_event="answered"})
+      # The first failure since the last answer. The rule keeps its own last result.
+      - record: fenced:redis_outage:start_time
+        expr: |
+          (fenced:redis_outage:start_time and fenced:redis_failure:time unless fenced:redis_answer:time > fenced:redis_outage:start_time)
+          or
+          (fenced:redis_failure:time unless fenced:redis_answer:time > fenced:redis_failure:time)
       - alert: FencedRedisUnavailable
-        expr: sum by (job) (rate(fenced_lock_request_failures_total[2m])) > 0
-        for: 3m
+        expr: max by (job) ((fenced:redis_failure:time > time() - 900) - fenced:redis_outage:start_time) >= 180
         labels: {severity: critical}
         annotations:
           summary: Acquires keep failing to reach Redis, so jobs do not run.
-      # The threshold is the service's Options.LongHold. Others either wait, or were turned away.
+
+      # Only an age that still grows counts: a Pushgateway keeps the last one of a killed process.
+      - record: fenced:live_wait_age:seconds
+        expr: |
+          max by (job, fenced_group) (
+            fenced_lock_wait_age_seconds{fenced_election="false"} and changes(fenced_lock_wait_age_seconds[3m]) > 0
+          )
+      # The threshold is the service's Options.LongHold.
+      - record: fenced:long_hold_age:seconds
+        expr: |
+          max by (job, fenced_group) (
+            fenced_lock_hold_age_seconds{fenced_election="false"} and changes(fenced_lock_hold_age_seconds[3m]) > 0
+          ) > on (job) group_left max by (job) (fenced_lock_hold_threshold_seconds)
+      - alert: FencedLongHold
+        expr: fenced:long_hold_age:seconds
+        labels: {severity: warning}
+        annotations:
+          summary: A lock has been held for {{ $value | humanizeDuration }}. Its holder may hang.
+      # Others, of any job, wait or were turned away. The alert then lasts as long as the hold.
       - alert: FencedHolderStuck
         expr: |
-          max by (job, fenced_group) (fenced_lock_hold_age_seconds{fenced_election="false"})
-            > on (job) group_left max by (job) (fenced_lock_hold_threshold_seconds)
-          and on (job, fenced_group) (
-            fenced_lock_wait_age_seconds{fenced_election="false"} > 60
+          fenced:long_hold_age:seconds and on (fenced_group) (
+            fenced:live_wait_age:seconds > 60
             or
             max_over_time(fenced_last_event_time_seconds{fenced_event="held"}[5m]) > time() - 300
           )
+          or
+          fenced:long_hold_age:seconds and on (job, fenced_group) ALERTS{alertname="FencedHolderStuck"}
         labels: {severity: critical}
         annotations:
           summary: A lock has been held for {{ $value | humanizeDuration }}, and others do not get it. Its holder may hang.
       # The holder may be another service, or export nothing.
       - alert: FencedWaiterStuck
         expr: |
-          max by (job, fenced_group) (fenced_lock_wait_age_seconds{fenced_election="false"})
-            > on (job) group_left max by (job) (fenced_lock_hold_threshold_seconds)
-          unless on (job, fenced_group) (
-            fenced_lock_hold_age_seconds{fenced_election="false"}
-              > on (job) group_left max by (job) (fenced_lock_hold_threshold_seconds)
-          )
+          fenced:live_wait_age:seconds > on (job) group_left max by (job) (fenced_lock_hold_threshold_seconds)
+          unless fenced:long_hold_age:seconds
         for: 1m
         labels: {severity: warning}
         annotations:

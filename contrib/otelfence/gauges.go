@@ -10,6 +10,8 @@ import (
 
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
+
+	"github.com/fenced-go/fenced/fencedlock"
 )
 
 type phaseKey struct {
@@ -17,20 +19,24 @@ type phaseKey struct {
 	election bool
 }
 
+func (t *Telemetry) phaseOf(w fencedlock.Wait) phaseKey {
+	return phaseKey{t.groupOf(w.Resource), w.Election}
+}
+
 // phases has the start times of the waits, or of the holds, that are under way.
 type phases struct {
 	mu   sync.Mutex
-	open map[phaseKey]*list.List // of time.Time, oldest first
+	open map[phaseKey]*list.List // of time.Time
 }
 
-func (p *phases) begin(key phaseKey) (end func()) {
+func (p *phases) begin(key phaseKey, began time.Time) (end func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.open[key] == nil {
 		p.open[key] = list.New()
 	}
 	starts := p.open[key]
-	e := starts.PushBack(time.Now())
+	e := starts.PushBack(began)
 	return func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -42,11 +48,14 @@ func (p *phases) read(key phaseKey) (count int, oldest time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	starts := p.open[key]
-	if starts == nil || starts.Len() == 0 {
+	if starts == nil {
 		return 0, 0
 	}
-	began, _ := starts.Front().Value.(time.Time)
-	return starts.Len(), time.Since(began)
+	for e := starts.Front(); e != nil; e = e.Next() {
+		began, _ := e.Value.(time.Time)
+		oldest = max(oldest, time.Since(began))
+	}
+	return starts.Len(), oldest
 }
 
 type eventKey struct{ event, group, reason string }
@@ -56,6 +65,9 @@ type eventKey struct{ event, group, reason string }
 type lastEvents struct {
 	mu    sync.Mutex
 	times map[eventKey]time.Time
+
+	uncollected chan struct{} // closed by the next collection; nil unless an incident awaits it
+	collected   time.Time     // of the last collection with a new incident
 }
 
 func (l *lastEvents) mark(key eventKey) {
@@ -64,21 +76,48 @@ func (l *lastEvents) mark(key eventKey) {
 	l.times[key] = time.Now()
 }
 
-func (l *lastEvents) read() map[eventKey]time.Time {
+// markIncident is mark for an event that WaitForScrape waits for.
+func (l *lastEvents) markIncident(key eventKey) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.times[key] = time.Now(); l.uncollected == nil {
+		l.uncollected = make(chan struct{})
+	}
+}
+
+func (l *lastEvents) at(key eventKey) time.Time {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.times[key]
+}
+
+func (l *lastEvents) collection() (next <-chan struct{}, last time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.uncollected, l.collected
+}
+
+func (l *lastEvents) collect() map[eventKey]time.Time {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.uncollected != nil {
+		close(l.uncollected)
+		l.uncollected, l.collected = nil, time.Now()
+	}
 	return maps.Clone(l.times)
 }
 
 // gauges are read at each collection.
 type gauges struct {
 	waits, holds phases
+	blockers     phases // the waits, but of a set only the lock in its way
 	lastEvents   lastEvents
 }
 
 // createGauges registers callbacks for good, because a job's last export may follow Close.
 func (t *Telemetry) createGauges(meter metric.Meter, longHold time.Duration) error {
 	t.waits.open, t.holds.open, t.lastEvents.times = map[phaseKey]*list.List{}, map[phaseKey]*list.List{}, map[eventKey]time.Time{}
+	t.blockers.open = map[phaseKey]*list.List{}
 	waiters, failed := meter.Int64ObservableUpDownCounter("fenced.lock.waiters", metric.WithDescription("Locks that are being acquired."), metric.WithUnit("{lock}"))
 	seconds := func(name, help string) metric.Float64ObservableGauge {
 		g, err := meter.Float64ObservableGauge(name, metric.WithDescription(help), metric.WithUnit("s"))
@@ -97,14 +136,15 @@ func (t *Telemetry) createGauges(meter metric.Meter, longHold time.Duration) err
 		for _, group := range t.allGroups() {
 			for _, election := range []bool{false, true} {
 				key, labels := phaseKey{group, election}, groupLabels(group, electionKey.Bool(election))
-				count, waited := t.waits.read(key)
+				count, _ := t.waits.read(key)
+				_, waited := t.blockers.read(key)
 				_, held := t.holds.read(key)
 				o.ObserveInt64(waiters, int64(count), labels)
 				o.ObserveFloat64(waitAge, waited.Seconds(), labels)
 				o.ObserveFloat64(holdAge, held.Seconds(), labels)
 			}
 		}
-		for key, at := range t.lastEvents.read() {
+		for key, at := range t.lastEvents.collect() {
 			attrs := []attribute.KeyValue{eventNameKey.String(key.event)}
 			if key.reason != "" {
 				attrs = append(attrs, reasonKey.String(key.reason))

@@ -3,7 +3,6 @@ package otelfence
 import (
 	"cmp"
 	"context"
-	"errors"
 	"time"
 
 	"go.opentelemetry.io/otel/attribute"
@@ -22,20 +21,10 @@ func (t *Telemetry) Hooks(own *fencedlock.Hooks) *fencedlock.Hooks {
 		}
 		return context.WithValue(ctx, lockKey{t}, &lockState{began: time.Now()})
 	}
-	h.Waiting = func(ctx context.Context, w fencedlock.Wait) func() {
-		var ownDone func()
-		if next.Waiting != nil {
-			ownDone = next.Waiting(ctx, w)
-		}
-		done := t.waiting(ctx, w)
-		return func() {
-			if done(); ownDone != nil {
-				ownDone()
-			}
-		}
-	}
+	h.Waiting = chainWait(t.waiting, next.Waiting)
+	h.Blocked = chainWait(t.blocked, next.Blocked)
 	h.Claimed = func(ctx context.Context, f fencedstore.Fence, store int, took time.Duration) {
-		t.startSpan(ctx, "fenced.claim", took, f, attribute.Int("fenced.store", store)).End()
+		t.startLockSpan(ctx, "fenced.claim", took, f, attribute.Int("fenced.store", store)).End()
 		if next.Claimed != nil {
 			next.Claimed(ctx, f, store, took)
 		}
@@ -48,12 +37,19 @@ func (t *Telemetry) Hooks(own *fencedlock.Hooks) *fencedlock.Hooks {
 		return parent
 	}
 	h.Lost = func(ctx context.Context, err *fencedlock.LostError) {
-		t.count(ctx, t.losses, 1, err.Fence.Resource, cmp.Or(lossReasons[err.Reason], reasonKey.String("other")))
-		t.ended(ctx, err.Fence, err)
+		t.lost(ctx, err)
 		if next.Lost != nil {
 			next.Lost(ctx, err)
 		}
 	}
+	h.Answered = func(ctx context.Context, resource string) {
+		t.lastEvents.mark(eventKey{event: "answered", group: t.groupOf(resource)})
+		if next.Answered != nil {
+			next.Answered(ctx, resource)
+		}
+	}
+	h.Interrupted = chain(t.interrupted, next.Interrupted)
+	h.Worked = chain(t.worked, next.Worked)
 	h.Acquired = chain(t.acquired, next.Acquired)
 	h.AcquireFailed = chain(t.acquireFailed, next.AcquireFailed)
 	h.Released = chain(func(ctx context.Context, f fencedstore.Fence, _ time.Duration) { t.ended(ctx, f, nil) }, next.Released)
@@ -77,14 +73,49 @@ func chain[A, B any](first, next func(context.Context, A, B)) func(context.Conte
 	}
 }
 
+func chainWait[A any](first, next func(context.Context, A) func()) func(context.Context, A) func() {
+	if next == nil {
+		return first
+	}
+	return func(ctx context.Context, a A) func() {
+		nextDone := next(ctx, a) // before first, so that a panic leaves no wait open
+		done := first(ctx, a)
+		return func() {
+			if done(); nextDone != nil {
+				nextDone()
+			}
+		}
+	}
+}
+
 func (t *Telemetry) waiting(ctx context.Context, w fencedlock.Wait) (done func()) {
 	if k := t.lockOf(ctx); k != nil {
-		k.election = w.Election
+		k.wait = w
 	}
-	return t.waits.begin(phaseKey{t.groupOf(w.Resource), w.Election})
+	endWait := t.waits.begin(t.phaseOf(w), time.Now())
+	if w.Size > 1 {
+		return endWait
+	}
+	endBlock := t.blockers.begin(t.phaseOf(w), time.Now())
+	return func() { endWait(); endBlock() }
+}
+
+// blocked gives the age of a set's wait to the lock that is in the way.
+func (t *Telemetry) blocked(ctx context.Context, _ string) (done func()) {
+	if k := t.lockOf(ctx); k != nil && k.wait.Size > 1 {
+		return t.blockers.begin(t.phaseOf(k.wait), k.began)
+	}
+	return func() {}
+}
+
+func (t *Telemetry) interrupted(ctx context.Context, _ string, pending time.Duration) {
+	if k := t.lockOf(ctx); k != nil {
+		k.interrupted, k.pending = true, pending
+	}
 }
 
 func (t *Telemetry) acquired(ctx context.Context, f fencedstore.Fence, a fencedlock.Acquisition) {
+	t.stalls.reset(t.groupOf(f.Resource))
 	t.held.Add(ctx, 1, t.labels(f.Resource))
 	t.waited(ctx, f, a.Waited, "acquired", nil)
 	if k := t.lockOf(ctx); k != nil {
@@ -92,37 +123,34 @@ func (t *Telemetry) acquired(ctx context.Context, f fencedstore.Fence, a fencedl
 	}
 }
 
-func (t *Telemetry) acquireFailed(ctx context.Context, resource string, err error) {
-	if errors.Is(err, fencedstore.ErrUnknownOutcome) {
-		t.count(ctx, t.unknown, 1, resource)
-	}
-	k := cmp.Or(t.lockOf(ctx), &lockState{began: time.Now()})
-	f, took := fencedstore.Fence{Resource: resource}, time.Since(k.began)
-	switch {
-	case errors.Is(err, fencedlock.ErrHeld):
-		if !k.election { // a standby that shuts down was not turned away
-			t.lastEvents.mark(eventKey{event: "held", group: t.groupOf(resource)})
-		}
-		t.waited(ctx, f, took, "held", nil)
-	case errors.Is(err, context.Canceled), errors.Is(err, fencedlock.ErrClosed):
-		t.waited(ctx, f, took, "canceled", nil)
-	default:
-		t.count(ctx, t.acquireErrors, 1, resource)
-		t.waited(ctx, f, took, "error", err)
-	}
-}
-
 // waited records a wait at its end, because no hook gives the result for the other locks of a set
 // that failed.
 func (t *Telemetry) waited(ctx context.Context, f fencedstore.Fence, took time.Duration, outcome string, err error) {
-	t.waitTime.Record(ctx, took.Seconds(), t.labels(f.Resource, append(errorType(err), outcomeKey.String(outcome))...))
-	endSpan(t.startSpan(ctx, "fenced.wait", took, f, outcomeKey.String(outcome)), err)
+	attrs := append(errorType(err), outcomeKey.String(outcome))
+	if t.waitOf(ctx).Election {
+		attrs = append(attrs, electionKey.Bool(true))
+	}
+	t.waitTime.Record(ctx, took.Seconds(), t.labels(f.Resource, attrs...))
+	start := t.startSpan // a set fails only once
+	if outcome == "acquired" {
+		start = t.startLockSpan
+	}
+	endSpan(start(ctx, "fenced.wait", took, f, outcomeKey.String(outcome)), err)
+}
+
+func (t *Telemetry) lost(ctx context.Context, err *fencedlock.LostError) {
+	if err.Reason == fencedlock.HeldTooLong && t.lockOf(ctx).meantToExpire() {
+		t.ended(ctx, err.Fence, nil)
+		return
+	}
+	t.count(ctx, t.losses, 1, err.Fence.Resource, cmp.Or(lossReasons[err.Reason], reasonKey.String("other")))
+	t.ended(ctx, err.Fence, err)
 }
 
 func (t *Telemetry) ended(ctx context.Context, f fencedstore.Fence, err error) {
 	span, held := t.lockOf(ctx).endHold()
 	if span == nil {
-		span = t.startSpan(ctx, holdSpan, 0, f)
+		span = t.startLockSpan(ctx, holdSpan, 0, f)
 	}
 	t.held.Add(ctx, -1, t.labels(f.Resource))
 	t.holdTime.Record(ctx, held.Seconds(), t.labels(f.Resource, errorType(err)...))

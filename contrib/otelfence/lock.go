@@ -7,6 +7,7 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -14,14 +15,17 @@ type lockKey struct{ owner *Telemetry }
 
 // lockState travels in the context of one lock's hooks.
 type lockState struct {
-	began    time.Time
-	election bool // set before the lock is granted
+	began time.Time
+	wait  fencedlock.Wait // set before the lock is granted
+
+	interrupted bool          // the caller's context ended during the acquire
+	pending     time.Duration // see Hooks.Interrupted
 
 	mu       sync.Mutex // Lost runs on another goroutine, and may overtake Acquired
 	ended    bool
 	span     trace.Span // of the hold; nil until it begins
 	acquired time.Time
-	untrack  func()
+	untrack  func() // nil unless the hold counts for hold.age
 }
 
 // lockOf returns nil if the user has replaced the Acquiring hook.
@@ -30,13 +34,46 @@ func (t *Telemetry) lockOf(ctx context.Context) *lockState {
 	return k
 }
 
+// waitOf returns what the Waiting hook was told, or the zero value.
+func (t *Telemetry) waitOf(ctx context.Context) fencedlock.Wait {
+	if k := t.lockOf(ctx); k != nil {
+		return k.wait
+	}
+	return fencedlock.Wait{}
+}
+
 func (t *Telemetry) beginHold(ctx context.Context, k *lockState, f fencedstore.Fence) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if !k.ended {
-		k.span, k.acquired = t.startSpan(ctx, holdSpan, 0, f), time.Now()
-		k.untrack = t.holds.begin(phaseKey{t.groupOf(f.Resource), k.election})
+	if k.ended {
+		return
 	}
+	k.span, k.acquired = t.startLockSpan(ctx, holdSpan, 0, f), time.Now()
+	if !k.wait.Expiring {
+		k.untrack = t.holds.begin(phaseKey{t.groupOf(f.Resource), k.wait.Election}, k.acquired)
+	}
+}
+
+// beginWork makes an expiring lock count as a hold. Without work, it is meant to be left alone.
+func (t *Telemetry) beginWork(k *lockState) {
+	if k == nil {
+		return
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.span != nil && !k.ended && k.untrack == nil {
+		k.untrack = t.holds.begin(t.phaseOf(k.wait), k.acquired)
+	}
+}
+
+// meantToExpire reports whether this is an expiring lock without work. k may be nil.
+func (k *lockState) meantToExpire() bool {
+	if k == nil {
+		return false
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.wait.Expiring && k.untrack == nil
 }
 
 // endHold returns the hold's open span, or nil if the hold has not begun. k may be nil.
@@ -49,14 +86,15 @@ func (k *lockState) endHold() (_ trace.Span, held time.Duration) {
 	if k.ended = true; k.span == nil {
 		return nil, 0
 	}
-	k.untrack()
+	if k.untrack != nil {
+		k.untrack()
+	}
 	return k.span, time.Since(k.acquired)
 }
 
-// workSpan returns the span that is the parent of the work, or nil. A leader's work has none: its
-// whole term would be one trace, which is sampled or dropped as one. k may be nil.
-func (k *lockState) workSpan() trace.Span {
-	if k == nil || k.election {
+// holdSpan returns nil if the hold has not begun. k may be nil.
+func (k *lockState) holdSpan() trace.Span {
+	if k == nil {
 		return nil
 	}
 	k.mu.Lock()

@@ -99,7 +99,11 @@ func (t *Telemetry) count(ctx context.Context, c counter, n int, resource string
 	if len(reason) > 0 {
 		key.reason = reason[0].Value.AsString()
 	}
-	t.lastEvents.mark(key)
+	if slices.Contains(reason, lossReasons[fencedlock.Closed]) {
+		t.lastEvents.mark(key)
+	} else {
+		t.lastEvents.markIncident(key)
+	}
 	c.Add(ctx, int64(n), groupLabels(key.group, reason...))
 }
 
@@ -108,11 +112,13 @@ func (t *Telemetry) groupOf(resource string) string {
 	if len(t.groups) == 0 {
 		return ""
 	}
-	if i := slices.IndexFunc(t.groups, func(prefix string) bool { return strings.HasPrefix(resource, prefix) }); i >= 0 {
+	if i := slices.IndexFunc(t.groups, func(group string) bool { return strings.HasPrefix(resource, prefixOf(group)) }); i >= 0 {
 		return t.groups[i]
 	}
 	return "other"
 }
+
+func prefixOf(group string) string { return strings.TrimSuffix(group, "*") }
 
 // allGroups returns each result of groupOf once.
 func (t *Telemetry) allGroups() []string {

@@ -9,12 +9,17 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/trace"
+	"go.opentelemetry.io/otel/trace/noop"
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
 const holdSpan = "fenced.hold"
+
+// maxTracedLocks is how many locks of a set have spans. More could fill the queue of the SDK's
+// batcher, which then drops the application's spans too.
+const maxTracedLocks = 16
 
 // errorTypes are the values of error.type. An error may match several classes, and gets the first.
 var errorTypes = []struct {
@@ -47,22 +52,40 @@ func errorType(err error) []attribute.KeyValue {
 
 // startSpan starts the span of a phase that has lasted for age.
 func (t *Telemetry) startSpan(ctx context.Context, name string, age time.Duration, f fencedstore.Fence, attrs ...attribute.KeyValue) trace.Span {
+	if size := t.waitOf(ctx).Size; size > 1 {
+		attrs = append(attrs, attribute.Int("fenced.set.size", size))
+	}
 	_, span := t.tracer.Start(ctx, name, trace.WithTimestamp(time.Now().Add(-age)), spanAttributes(f, attrs...))
 	return span
 }
 
+// startLockSpan is startSpan for a span that each lock of a set would have.
+func (t *Telemetry) startLockSpan(ctx context.Context, name string, age time.Duration, f fencedstore.Fence, attrs ...attribute.KeyValue) trace.Span {
+	if t.waitOf(ctx).Index >= maxTracedLocks {
+		return noop.Span{}
+	}
+	return t.startSpan(ctx, name, age, f, attrs...)
+}
+
 func endSpan(span trace.Span, err error) {
+	markError(span, err)
+	span.End()
+}
+
+func markError(span trace.Span, err error) {
 	if err != nil {
 		span.SetAttributes(errorType(err)...)
 		span.SetStatus(codes.Error, strings.ToValidUTF8(err.Error(), "\uFFFD"))
 	}
-	span.End()
 }
 
 // spanAttributes leaves out the holder. One string that is not UTF-8 would fail a whole OTLP export.
 func spanAttributes(f fencedstore.Fence, more ...attribute.KeyValue) trace.SpanStartEventOption {
 	resource := attribute.String("fenced.resource", strings.ToValidUTF8(f.Resource, "\uFFFD"))
-	return trace.WithAttributes(append(more, resource, attribute.Int64("fenced.fence_id", f.ID))...)
+	if f.ID != 0 {
+		more = append(more, attribute.Int64("fenced.fence_id", f.ID))
+	}
+	return trace.WithAttributes(append(more, resource)...)
 }
 
 // outerKey has the context that a hold's span was put into.
@@ -71,15 +94,26 @@ type outerKey struct{}
 // working makes the hold's span the current one, unless the caller has started another since the
 // acquire. ctx is that of the lock's hooks.
 func (t *Telemetry) working(ctx, parent context.Context) context.Context {
-	hold := t.lockOf(ctx).workSpan()
+	k := t.lockOf(ctx)
+	t.beginWork(k)
+	hold := k.holdSpan()
 	current, caller := trace.SpanContextFromContext(parent), trace.SpanContextFromContext(ctx)
 	switch {
 	case hold == nil, current.IsValid() && !current.Equal(caller):
+		return parent
+	case k.wait.Election: // a leader's whole term would be one trace, which is sampled or dropped as one
 		return parent
 	case hold.SpanContext().Equal(caller): // from a no-op provider; it would hide the caller's span
 		return parent
 	}
 	return trace.ContextWithSpan(context.WithValue(parent, outerKey{}, parent), hold)
+}
+
+// worked marks the hold with the failure of its work. Cancellation is how work is shut down.
+func (t *Telemetry) worked(ctx context.Context, _ fencedstore.Fence, err error) {
+	if hold := t.lockOf(ctx).holdSpan(); hold != nil && !errors.Is(err, context.Canceled) {
+		markError(hold, err)
+	}
 }
 
 // addEvent adds to the current span or, if that has ended, to the span around the hold. A stale

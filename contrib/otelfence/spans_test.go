@@ -2,9 +2,14 @@ package otelfence_test
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"slices"
 	"testing"
 	"time"
 
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/trace"
 	"go.opentelemetry.io/otel/trace/noop"
 
@@ -86,5 +91,69 @@ func TestWorkKeepsTheCallersSpanWithoutATracer(t *testing.T) {
 	hooks.Acquired(ctx, fencedstore.Fence{Resource: "r"}, fencedlock.Acquisition{})
 	if got := trace.SpanFromContext(hooks.Working(ctx, job)); got != span {
 		t.Errorf("the work is in the span %v", got)
+	}
+}
+
+func TestSpansOfASetAreBounded(t *testing.T) {
+	s := newService(t)
+	var names []string
+	for i := range 1000 {
+		names = append(names, fmt.Sprint(i))
+	}
+	wantErr(t, s.DoMany(t.Context(), names, nil, func(context.Context, []fencedstore.Fence) error { return nil }), nil)
+	s.wantMetrics(t, "lock.hold.duration{} 1000", "lock.wait.duration{fenced.outcome=acquired} 1000")
+	if spans := s.spans.Ended(); len(spans) != 3*16 || !slices.Contains(spans[0].Attributes(), attribute.Int("fenced.set.size", 1000)) {
+		t.Fatalf("got %d spans, the first with %v", len(spans), spans[0].Attributes())
+	}
+
+	_, err := s.Acquire(t.Context(), "999", nil)
+	wantErr(t, err, nil)
+	_, err = s.TryAcquireMany(t.Context(), names, nil)
+	wantErr(t, err, fencedlock.ErrHeld)
+	if spans := s.spans.Ended(); !slices.Contains(spans[len(spans)-1].Attributes(), attribute.String("fenced.outcome", "held")) {
+		t.Error("the wait that failed has no span")
+	}
+}
+
+func TestFailedWorkMarksTheHold(t *testing.T) {
+	s := newService(t)
+	for name, c := range map[string]struct {
+		work func() error
+		want codes.Code
+	}{
+		"success":  {func() error { return nil }, codes.Unset},
+		"shutdown": {func() error { return context.Canceled }, codes.Unset},
+		"error":    {func() error { return errors.ErrUnsupported }, codes.Error},
+		"panic":    {func() error { panic("broken") }, codes.Error},
+	} {
+		func() {
+			defer func() { _ = recover() }()
+			_ = s.Do(t.Context(), name, nil, func(context.Context, fencedstore.Fence) error { return c.work() })
+		}()
+		spans := s.spans.Ended()
+		if hold := spans[len(spans)-1]; hold.Name() != "fenced.hold" || hold.Status().Code != c.want {
+			t.Errorf("%s: %s has the status %v", name, hold.Name(), hold.Status())
+		}
+	}
+}
+
+func TestEvictionIsAnEvent(t *testing.T) {
+	s := newService(t)
+	job, span := s.tracing.Tracer("test").Start(t.Context(), "job")
+	fencedstore.ReportEviction(job, fencedstore.Fence{Resource: "r", ID: 1}, 2)
+	span.End()
+	if events := s.spans.Ended()[0].Events(); len(events) != 1 || events[0].Name != "fenced.evicted" {
+		t.Errorf("got the events %v", events)
+	}
+}
+
+func TestFailedWaitHasNoFenceID(t *testing.T) {
+	s := newService(t)
+	_, err := s.Acquire(t.Context(), "r", nil)
+	wantErr(t, err, nil)
+	_, err = s.TryAcquire(t.Context(), "r", nil)
+	wantErr(t, err, fencedlock.ErrHeld)
+	if attrs := s.spans.Ended()[2].Attributes(); slices.Contains(attrs, attribute.Int64("fenced.fence_id", 0)) {
+		t.Errorf("got %v", attrs)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
 	"go.opentelemetry.io/otel/trace"
 
@@ -32,10 +33,11 @@ type Options struct {
 	MeterProvider  metric.MeterProvider
 	// Groups are prefixes of resource names, such as "billing/". Metrics get the longest that
 	// matches, or "other", as the attribute fenced.group. By default they name no resource.
+	// A final "*" is ignored in matching.
 	Groups []string
-	// LongHold is longer than any healthy hold of this service. The alert rules report a holder that
-	// keeps others from its lock beyond it, and a wait that outlasts it. It is only exported, and
-	// ends no lock. The default is [DefaultLongHold].
+	// LongHold is longer than any healthy hold of this service. The alert rules report a hold or a
+	// wait that outlasts it. It is only exported, and ends no lock. It is at least a second.
+	// The default is [DefaultLongHold].
 	LongHold time.Duration
 }
 
@@ -45,7 +47,8 @@ type Telemetry struct {
 	groups []string // longest first
 	instruments
 	gauges
-	stop func()
+	stalls stalls
+	stop   func()
 }
 
 // New starts to record the events of all stores in this process, so call it once. Give
@@ -56,12 +59,13 @@ func New(opts *Options) (*Telemetry, error) {
 	if len(opts.Groups) > MaxGroups || slices.Contains(opts.Groups, "") {
 		return nil, &fencedstore.ArgumentError{Package: "otelfence", Name: "Options.Groups", Reason: "has more than MaxGroups entries, or an empty one"}
 	}
-	if opts.LongHold < 0 {
-		return nil, &fencedstore.ArgumentError{Package: "otelfence", Name: "Options.LongHold", Reason: "is negative"}
+	if opts.LongHold != 0 && opts.LongHold < time.Second {
+		return nil, &fencedstore.ArgumentError{Package: "otelfence", Name: "Options.LongHold", Reason: "is less than a second; it is a time.Duration, such as 10 * time.Minute"}
 	}
 	t := &Telemetry{
 		tracer: cmp.Or(opts.TracerProvider, otel.GetTracerProvider()).Tracer(scope),
-		groups: slices.SortedFunc(slices.Values(opts.Groups), func(a, b string) int { return len(b) - len(a) }),
+		groups: slices.SortedFunc(slices.Values(opts.Groups), func(a, b string) int { return len(prefixOf(b)) - len(prefixOf(a)) }),
+		stalls: stalls{remaining: map[string]time.Duration{}},
 	}
 	meter := cmp.Or(opts.MeterProvider, otel.GetMeterProvider()).Meter(scope)
 	if err := t.createInstruments(meter); err != nil {
@@ -93,4 +97,5 @@ func (t *Telemetry) outcomeUnknown(ctx context.Context, err *fencedstore.Unknown
 
 func (t *Telemetry) evicted(ctx context.Context, f fencedstore.Fence, sessions int) {
 	t.count(ctx, t.evictions, sessions, f.Resource)
+	addEvent(ctx, "fenced.evicted", spanAttributes(f, attribute.Int("fenced.sessions", sessions)))
 }

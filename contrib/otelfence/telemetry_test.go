@@ -180,8 +180,15 @@ func TestGroupsBoundTheLabels(t *testing.T) {
 	}
 }
 
+func TestGroupMayEndWithAStar(t *testing.T) {
+	s := newService(t, "a/*", "a/b")
+	_, err := s.AcquireMany(t.Context(), []string{"a/1", "a/*", "a/b"}, nil)
+	wantErr(t, err, nil)
+	s.wantMetrics(t, `lock.held{fenced.group=a/\*} 2`, `lock.held{fenced.group=a/b} 1`)
+}
+
 func TestBadOptionsAreRefused(t *testing.T) {
-	for _, opts := range []otelfence.Options{{Groups: []string{""}}, {LongHold: -time.Second}} {
+	for _, opts := range []otelfence.Options{{Groups: []string{""}}, {LongHold: -time.Second}, {LongHold: 600}} {
 		_, err := otelfence.New(&opts)
 		wantErr(t, err, fencedstore.ErrInvalidArgument)
 	}
@@ -192,10 +199,11 @@ func TestEveryOwnHookIsCalled(t *testing.T) {
 	wantErr(t, err, nil)
 	defer telemetry.Close()
 	for field := range reflect.TypeFor[fencedlock.Hooks]().Fields() {
+		beginsWait := field.Name == "Waiting" || field.Name == "Blocked"
 		own, calls, ended := &fencedlock.Hooks{}, 0, 0
 		reflect.ValueOf(own).Elem().FieldByName(field.Name).Set(reflect.MakeFunc(field.Type, func(in []reflect.Value) []reflect.Value {
 			calls++
-			if field.Name == "Waiting" {
+			if beginsWait {
 				return []reflect.Value{reflect.ValueOf(func() { ended++ })}
 			}
 			return in[:field.Type.NumOut()]
@@ -215,7 +223,7 @@ func TestEveryOwnHookIsCalled(t *testing.T) {
 		if calls != 1 {
 			t.Errorf("%s was called %d times", field.Name, calls)
 		}
-		if field.Name == "Waiting" {
+		if beginsWait {
 			if out[0].Call(nil); ended != 1 {
 				t.Errorf("the wait was ended %d times", ended)
 			}

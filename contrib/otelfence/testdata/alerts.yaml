@@ -43,37 +43,80 @@ tests:
         exp_samples: [{labels: '{job="once"}', value: 7}, {labels: '{job="restarted"}', value: 1}]
       - {eval_time: 46m, expr: ALERTS, exp_samples: []}
 
-  # An outage alerts, and a failover does not.
+  # Redis is down from minute 10 to 22. Short failures with answers between them do not alert.
   - interval: 1m
     input_series:
-      - {series: 'fenced_lock_request_failures_total{job="outage"}', values: 0x10 60+60x10 660x10}
-      - {series: 'fenced_lock_request_failures_total{job="failover"}', values: 0x10 20 40x20}
+      - {series: 'fenced_last_event_time_seconds{job="waiting",instance="a",fenced_event="request_failures"}', values: _x10 600+60x12 1320x17}
+      - {series: 'fenced_last_event_time_seconds{job="waiting",instance="a",fenced_event="answered"}', values: 0+60x9 540x12 1380+60x17}
+      - {series: 'fenced_last_event_time_seconds{job="every 4 min",instance="a",fenced_event="request_failures"}', values: _x10 600x3 840x3 1080x3 1320x18}
+      - {series: 'fenced_last_event_time_seconds{job="every 4 min",instance="a",fenced_event="answered"}', values: 0x25 1560x14}
+      - {series: 'fenced_last_event_time_seconds{job="pushed",fenced_event="request_failures"}', values: _x10 600+60x12 stale}
+      - {series: 'fenced_last_event_time_seconds{job="pushed",fenced_event="answered"}', values: 0+60x9 stale _x12 1380+60x17}
+      - {series: 'fenced_last_event_time_seconds{job="per run",instance="1",fenced_event="request_failures"}', values: _x10 600x30}
+      - {series: 'fenced_last_event_time_seconds{job="per run",instance="2",fenced_event="request_failures"}', values: _x14 840x26}
+      - {series: 'fenced_last_event_time_seconds{job="per run",instance="3",fenced_event="answered"}', values: _x23 1380x17}
+      - {series: 'fenced_last_event_time_seconds{job="one replica",instance="a",fenced_event="request_failures"}', values: _x10 600+60x12 1320x17}
+      - {series: 'fenced_last_event_time_seconds{job="one replica",instance="a",fenced_event="answered"}', values: 0x22 1380+60x17}
+      - {series: 'fenced_last_event_time_seconds{job="one replica",instance="b",fenced_event="answered"}', values: 1+60x40}
+      - {series: 'fenced_last_event_time_seconds{job="restarts",instance="a",fenced_event="request_failures"}', values: _x10 590 590 680 770 770 860 950x24}
+      - {series: 'fenced_last_event_time_seconds{job="restarts",instance="a",fenced_event="answered"}', values: 0+60x40}
+      - {series: 'fenced_lock_request_failures_total{job="restarts",instance="a"}', values: 0x9 4 4 8 12 12 16 20x24}
+      - {series: 'fenced_last_event_time_seconds{job="failover",instance="a",fenced_event="request_failures"}', values: _x10 600 650x29}
+      - {series: 'fenced_last_event_time_seconds{job="failover",instance="a",fenced_event="answered"}', values: 0x40}
     promql_expr_test:
-      - eval_time: 30m
-        expr: count by (alertname, job) (count_over_time(ALERTS{alertstate="firing"}[30m]))
-        exp_samples: [{labels: '{alertname="FencedRedisUnavailable",job="outage"}', value: 1}]
-      - {eval_time: 30m, expr: ALERTS, exp_samples: []}
+      - {eval_time: 12m, expr: ALERTS, exp_samples: []}
+      - eval_time: 15m
+        expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="FencedRedisUnavailable",job="waiting"}', value: 1}
+          - {labels: '{alertname="FencedRedisUnavailable",job="every 4 min"}', value: 1}
+          - {labels: '{alertname="FencedRedisUnavailable",job="pushed"}', value: 1}
+          - {labels: '{alertname="FencedRedisUnavailable",job="per run"}', value: 1}
+          - {labels: '{alertname="FencedRedisUnavailable",job="one replica"}', value: 1}
+      - eval_time: 22m
+        expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="FencedRedisUnavailable",job="waiting"}', value: 1}
+          - {labels: '{alertname="FencedRedisUnavailable",job="every 4 min"}', value: 1}
+          - {labels: '{alertname="FencedRedisUnavailable",job="pushed"}', value: 1}
+          - {labels: '{alertname="FencedRedisUnavailable",job="per run"}', value: 1}
+          - {labels: '{alertname="FencedRedisUnavailable",job="one replica"}', value: 1}
+      - {eval_time: 27m, expr: ALERTS, exp_samples: []}
+      - eval_time: 40m
+        expr: count by (alertname, job) (count_over_time(ALERTS{alertstate="firing"}[40m]))
+        exp_samples:
+          - {labels: '{alertname="FencedRedisUnavailable",job="waiting"}', value: 1}
+          - {labels: '{alertname="FencedRedisUnavailable",job="every 4 min"}', value: 1}
+          - {labels: '{alertname="FencedRedisUnavailable",job="pushed"}', value: 1}
+          - {labels: '{alertname="FencedRedisUnavailable",job="per run"}', value: 1}
+          - {labels: '{alertname="FencedRedisUnavailable",job="one replica"}', value: 1}
 
-  # Long holds and waits, with a job for each case.
+  # Long holds and waits, with a job and a group for each case.
   - interval: 1m
     input_series:
       - {series: 'fenced_lock_hold_threshold_seconds{job="waiters"}', values: 600x40}
       - {series: 'fenced_lock_hold_threshold_seconds{job="turned away"}', values: 600x40}
       - {series: 'fenced_lock_hold_threshold_seconds{job="elsewhere"}', values: 600x40}
       - {series: 'fenced_lock_hold_threshold_seconds{job="alone"}', values: 600x40}
-      - {series: 'fenced_lock_hold_threshold_seconds{job="nightly"}', values: 7200x40}
       - {series: 'fenced_lock_hold_threshold_seconds{job="leader"}', values: 600x40}
-      - {series: 'fenced_lock_hold_age_seconds{job="waiters",instance="a",fenced_election="false"}', values: 0+60x20 0x20}
-      - {series: 'fenced_lock_hold_age_seconds{job="turned away",instance="a",fenced_election="false"}', values: 0+60x20 0x20}
-      - {series: 'fenced_lock_hold_age_seconds{job="alone",instance="a",fenced_election="false"}', values: 0+60x20 0x20}
-      - {series: 'fenced_lock_hold_age_seconds{job="nightly",instance="a",fenced_election="false"}', values: 0+60x20 0x20}
-      - {series: 'fenced_lock_hold_age_seconds{job="leader",instance="a",fenced_election="true"}', values: 0+60x20 0x20}
-      - {series: 'fenced_lock_wait_age_seconds{job="waiters",instance="b",fenced_election="false"}', values: 0+60x20 0x20}
-      - {series: 'fenced_lock_wait_age_seconds{job="elsewhere",instance="b",fenced_election="false"}', values: 0+60x20 0x20}
-      - {series: 'fenced_lock_wait_age_seconds{job="nightly",instance="b",fenced_election="false"}', values: 0+60x20 0x20}
-      - {series: 'fenced_lock_wait_age_seconds{job="leader",instance="b",fenced_election="true"}', values: 0+60x20 0x20}
-      - {series: 'fenced_last_event_time_seconds{job="turned away",instance="b",fenced_event="held"}', values: 0+60x40}
-      - {series: 'fenced_last_event_time_seconds{job="alone",instance="b",fenced_event="held"}', values: 1x40}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="blocks others"}', values: 600x40}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="seldom asked"}', values: 600x40}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="nightly"}', values: 7200x40}
+      - {series: 'fenced_lock_hold_age_seconds{job="waiters",instance="a",fenced_group="waiters",fenced_election="false"}', values: 0+60x20 0x20}
+      - {series: 'fenced_lock_hold_age_seconds{job="turned away",instance="a",fenced_group="turned away",fenced_election="false"}', values: 0+60x20 0x20}
+      - {series: 'fenced_lock_hold_age_seconds{job="alone",instance="a",fenced_group="alone",fenced_election="false"}', values: 0+60x20 0x20}
+      - {series: 'fenced_lock_hold_age_seconds{job="nightly",instance="a",fenced_group="nightly",fenced_election="false"}', values: 0+60x20 0x20}
+      - {series: 'fenced_lock_hold_age_seconds{job="blocks others",instance="a",fenced_group="blocks others",fenced_election="false"}', values: 0+60x20 0x20}
+      - {series: 'fenced_lock_hold_age_seconds{job="seldom asked",instance="a",fenced_group="seldom asked",fenced_election="false"}', values: 0+60x20 0x20}
+      - {series: 'fenced_lock_hold_age_seconds{job="leader",instance="a",fenced_group="leader",fenced_election="true"}', values: 0+60x20 0x20}
+      - {series: 'fenced_lock_wait_age_seconds{job="waiters",instance="b",fenced_group="waiters",fenced_election="false"}', values: 0+60x20 0x20}
+      - {series: 'fenced_lock_wait_age_seconds{job="elsewhere",instance="b",fenced_group="elsewhere",fenced_election="false"}', values: 0+60x20 0x20}
+      - {series: 'fenced_lock_wait_age_seconds{job="nightly",instance="b",fenced_group="nightly",fenced_election="false"}', values: 0+60x20 0x20}
+      - {series: 'fenced_lock_wait_age_seconds{job="leader",instance="b",fenced_group="leader",fenced_election="true"}', values: 0+60x20 0x20}
+      - {series: 'fenced_last_event_time_seconds{job="turned away",fenced_group="turned away",fenced_event="held"}', values: 0+60x40}
+      - {series: 'fenced_last_event_time_seconds{job="alone",fenced_group="alone",fenced_event="held"}', values: 1x40}
+      - {series: 'fenced_last_event_time_seconds{job="another service",fenced_group="blocks others",fenced_event="held"}', values: 0+60x40}
+      - {series: 'fenced_last_event_time_seconds{job="seldom asked",fenced_group="seldom asked",fenced_event="held"}', values: _x12 720x28}
     promql_expr_test:
       - {eval_time: 10m, expr: ALERTS, exp_samples: []}
       - eval_time: 20m
@@ -81,5 +124,39 @@ tests:
         exp_samples:
           - {labels: '{alertname="FencedHolderStuck",job="waiters"}', value: 1}
           - {labels: '{alertname="FencedHolderStuck",job="turned away"}', value: 1}
+          - {labels: '{alertname="FencedHolderStuck",job="blocks others"}', value: 1}
+          - {labels: '{alertname="FencedHolderStuck",job="seldom asked"}', value: 1}
+          - {labels: '{alertname="FencedLongHold",job="waiters"}', value: 1}
+          - {labels: '{alertname="FencedLongHold",job="turned away"}', value: 1}
+          - {labels: '{alertname="FencedLongHold",job="blocks others"}', value: 1}
+          - {labels: '{alertname="FencedLongHold",job="seldom asked"}', value: 1}
+          - {labels: '{alertname="FencedLongHold",job="alone"}', value: 1}
           - {labels: '{alertname="FencedWaiterStuck",job="elsewhere"}', value: 1}
       - {eval_time: 22m, expr: ALERTS, exp_samples: []}
+
+  # A holder and a waiter are killed in minute 15, and a Pushgateway keeps their last ages.
+  - interval: 1m
+    input_series:
+      - {series: 'fenced_lock_hold_threshold_seconds{job="holder"}', values: 600x40}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="waiter"}', values: 600x40}
+      - {series: 'fenced_lock_hold_age_seconds{job="holder",instance="a",fenced_group="a",fenced_election="false"}', values: 0+60x15 900x25}
+      - {series: 'fenced_lock_wait_age_seconds{job="waiter",instance="a",fenced_group="b",fenced_election="false"}', values: 0+60x15 900x25}
+      - {series: 'fenced_last_event_time_seconds{job="holder",fenced_group="a",fenced_event="held"}', values: 0+60x40}
+    promql_expr_test:
+      - eval_time: 15m
+        expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="FencedHolderStuck",job="holder"}', value: 1}
+          - {labels: '{alertname="FencedLongHold",job="holder"}', value: 1}
+          - {labels: '{alertname="FencedWaiterStuck",job="waiter"}', value: 1}
+      - {eval_time: 20m, expr: ALERTS, exp_samples: []}
+      - {eval_time: 40m, expr: ALERTS, exp_samples: []}
+
+  # The wait of a standby is no slow acquire.
+  - interval: 1m
+    input_series:
+      - {series: 'fenced_lock_wait_duration_seconds_bucket{fenced_election="true",le="10"}', values: 0x20}
+      - {series: 'fenced_lock_wait_duration_seconds_bucket{fenced_election="true",le="30"}', values: 0+1x20}
+      - {series: 'fenced_lock_wait_duration_seconds_bucket{fenced_election="true",le="+Inf"}', values: 0+1x20}
+    promql_expr_test:
+      - {eval_time: 20m, expr: ALERTS, exp_samples: []}

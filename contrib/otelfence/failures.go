@@ -1,0 +1,89 @@
+package otelfence
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+const (
+	// maxStall is how long servers may leave acquires unanswered before deadlines count as errors.
+	maxStall = time.Second
+	// maxFirstStall applies until the first success, because a job may try only once.
+	maxFirstStall = 100 * time.Millisecond
+)
+
+// stalls tell a frozen server from a caller that has run out of time. For each group, they add up
+// the time of the requests and claims that deadlines have cut short since the last success.
+type stalls struct {
+	mu        sync.Mutex
+	remaining map[string]time.Duration // by group
+}
+
+func (s *stalls) reset(group string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.remaining[group] = maxStall
+}
+
+func (s *stalls) add(group string, pending time.Duration) (tooLong bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	remaining, ok := s.remaining[group]
+	if !ok {
+		remaining = maxFirstStall
+	}
+	s.remaining[group] = remaining - pending
+	return pending > 0 && pending >= remaining
+}
+
+// callerGaveUp reports whether an acquire failed by its caller's doing, and not by a server's.
+func (t *Telemetry) callerGaveUp(ctx context.Context, k *lockState, resource string, err error) bool {
+	switch {
+	case errors.Is(err, context.Canceled), errors.Is(err, fencedlock.ErrClosed):
+		return true
+	case !k.interrupted:
+		return false
+	}
+	group, unavailable := t.groupOf(resource), errors.Is(err, fencedlock.ErrUnavailable)
+	if unavailable && t.lastEvents.at(eventKey{event: t.requestFailures.event, group: group}).After(k.began) {
+		return false
+	}
+	if !t.stalls.add(group, k.pending) {
+		return true
+	}
+	if unavailable { // RequestFailed leaves out a request that was cut short
+		t.count(ctx, t.requestFailures, 1, resource)
+	}
+	return false
+}
+
+func (t *Telemetry) acquireFailed(ctx context.Context, resource string, err error) {
+	k := t.lockOf(ctx)
+	if k == nil {
+		k = &lockState{began: time.Now()}
+	}
+	f, took := fencedstore.Fence{Resource: resource}, time.Since(k.began)
+	excused := k.interrupted
+	switch {
+	case errors.Is(err, fencedlock.ErrHeld):
+		if !k.wait.Election { // a standby that shuts down was not turned away
+			t.lastEvents.mark(eventKey{event: "held", group: t.groupOf(resource)})
+		}
+		t.waited(ctx, f, took, "held", nil)
+	case t.callerGaveUp(ctx, k, resource, err):
+		excused = true
+		t.waited(ctx, f, took, "canceled", nil)
+	default:
+		excused = false
+		t.count(ctx, t.acquireErrors, 1, resource)
+		t.waited(ctx, f, took, "error", err)
+	}
+	if !excused && errors.Is(err, fencedstore.ErrUnknownOutcome) {
+		t.count(ctx, t.unknown, 1, resource)
+	}
+}

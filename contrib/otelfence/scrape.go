@@ -1,0 +1,34 @@
+package otelfence
+
+import (
+	"context"
+	"time"
+)
+
+// responseTime is left to an exporter to send what it has collected.
+const responseTime = time.Second
+
+// WaitForScrape keeps a process that is about to exit from losing its last events, such as the
+// refused write that ends it. It returns a second after they were collected, and at once if that
+// is long ago or there were none. Keep serving the metrics meanwhile, and give ctx a deadline above
+// the scrape interval. If ctx ends first, it returns ctx.Err. It also works after Close.
+func (t *Telemetry) WaitForScrape(ctx context.Context) error {
+	next, collected := t.lastEvents.collection()
+	if next != nil {
+		select {
+		case <-next:
+			collected = time.Now()
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	if time.Since(collected) >= responseTime {
+		return nil
+	}
+	select {
+	case <-time.After(responseTime - time.Since(collected)):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
