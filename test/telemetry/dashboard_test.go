@@ -50,6 +50,12 @@ func checkDashboard(t *testing.T, m *monitor) {
 			t.Errorf("%s has no query", panel.Title)
 		}
 		for _, target := range panel.Targets {
+			if panel.Title == "Acquires" {
+				expr := strings.NewReplacer(slices.Concat([]string{"$job", "cron"}, all)...).Replace(target.Expr)
+				if len(m.history(t, expr+" > 0")) == 0 {
+					t.Errorf("%s shows no run of a job that pushes", panel.Title)
+				}
+			}
 			for _, chosen := range [][]string{nil, {"$group", group}} {
 				expr := strings.NewReplacer(slices.Concat(chosen, all)...).Replace(target.Expr)
 				if !slices.ContainsFunc(m.history(t, expr), hasNumber) {

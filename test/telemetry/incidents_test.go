@@ -23,36 +23,59 @@ func database(t *testing.T) string {
 	return server.DirectURL(testdb.New(t, server))
 }
 
+func requireIncidents(t *testing.T) {
+	t.Helper()
+	if os.Getenv("FENCED_TEST_INCIDENTS") == "" {
+		t.Skip("incidents take five minutes: set FENCED_TEST_INCIDENTS")
+	}
+}
+
+// stage is what the services of all incidents share.
+type stage struct {
+	monitor *monitor
+	db      string
+}
+
+func (s stage) deploy(t *testing.T, job string, b behavior, resource string, r *testenv.Redis) *testenv.Process {
+	t.Helper()
+	return s.monitor.deploy(t, service{Job: job, Behavior: b, Resource: resource, Redis: r.DirectAddr(), Postgres: s.db})
+}
+
+// runOnce starts a job that pushes its metrics.
+func (s stage) runOnce(t *testing.T, job string, b behavior, r *testenv.Redis) *testenv.Process {
+	t.Helper()
+	return service{Job: job, Behavior: b, Resource: job, Redis: r.DirectAddr(), Postgres: s.db, Pushgateway: s.monitor.pushgateway}.start(t)
+}
+
 // The rules take real minutes, so all incidents begin at once, each under its own label job.
 func TestIncidents(t *testing.T) {
-	if os.Getenv("FENCED_TEST_INCIDENTS") == "" {
-		t.Skip("it takes four minutes: set FENCED_TEST_INCIDENTS")
-	}
-	m, db, healthy, doomed := newMonitor(t), database(t), testenv.NewRedis(t), testenv.NewRedis(t)
-	deploy := func(job string, b behavior, resource string, r *testenv.Redis) *testenv.Process {
-		return m.deploy(t, service{Job: job, Behavior: b, Resource: resource, Redis: r.DirectAddr(), Postgres: db})
-	}
+	requireIncidents(t)
+	m, db, healthy := newMonitor(t), database(t), testenv.NewRedis(t)
+	s := stage{m, db}
+	checkOutage, checkRestarts := s.beginOutage(t), s.beginRestarts(t)
+	killed := s.runOnce(t, "killed", hang, healthy)
 
-	starved := deploy("outage", work, "outage", doomed)
-	awaitOutput(t, starved, "job ended: <nil>")
-	doomed.Kill(t)
-	deploy("outage with TryDo", try, "outage", doomed)
-
-	hung := deploy("hung", hang, "hung", healthy)
+	hung := s.deploy(t, "hung", hang, "hung", healthy)
 	awaitOutput(t, hung, "holding")
-	waiter := deploy("hung", work, "hung", healthy)
-	deploy("other service", work, "hung", healthy)
-	awaitOutput(t, deploy(ungrouped, hang, "skipped", healthy), "holding")
-	deploy(ungrouped, try, "skipped", healthy)
+	waiter := s.deploy(t, "hung", work, "hung", healthy)
+	s.deploy(t, "other service", work, "hung", healthy)
+	awaitOutput(t, s.deploy(t, ungrouped, hang, "skipped", healthy), "holding")
+	s.deploy(t, ungrouped, try, "skipped", healthy)
 
 	for range 2 {
-		deploy("healthy", work, "shared", healthy)
-		deploy("healthy", lead, "leader", healthy)
+		s.deploy(t, "healthy", work, "shared", healthy)
+		s.deploy(t, "healthy", lead, "leader", healthy)
 	}
 
 	t.Run("a write is refused before the first scrape", func(t *testing.T) {
 		checkFirstScrape(t, m, service{Behavior: writeStale, Resource: "stale", Redis: healthy.DirectAddr(), Postgres: db})
 	})
+	t.Run("a service exits after a refused write", func(t *testing.T) {
+		must(t, s.deploy(t, "exits", exitStale, "exits", healthy).Wait(t, within))
+		m.await(t, within, firing("FencedStaleWriteRefused", "exits"), true)
+	})
+	m.await(t, 2*within, firing("FencedLongHold", "killed"), true)
+	killed.Kill(t)
 	t.Run("a holder hangs", func(t *testing.T) {
 		m.await(t, alertWithin, firing("FencedHolderStuck", "hung"), true)
 		m.await(t, within, firing("FencedHolderStuck", ungrouped), true)
@@ -62,14 +85,12 @@ func TestIncidents(t *testing.T) {
 		awaitOutput(t, waiter, "job ended: <nil>")
 		m.await(t, within, `ALERTS{alertstate="firing", alertname=~".*Stuck", job=~"hung|other service"}`, false)
 	})
-	t.Run("Redis is down", func(t *testing.T) {
-		m.await(t, within, firing("FencedAcquireFailed", "outage with TryDo"), true)
-		m.await(t, alertWithin, firing("FencedRedisUnavailable", "outage"), true)
-		m.await(t, within, `sum(fenced_lock_waiters{job="outage"}) == 1`, true)
-		before := strings.Count(starved.Output(), "job ended: <nil>")
-		doomed.Start(t)
-		testenv.Eventually(t, within, "jobs run again", func() bool { return strings.Count(starved.Output(), "job ended: <nil>") > before })
+	t.Run("Redis is down", checkOutage)
+	t.Run("the last push of a killed job stops alerting", func(t *testing.T) {
+		m.await(t, alertWithin, `ALERTS{job="killed"}`, false)
+		m.await(t, within, `fenced_lock_hold_age_seconds{job="killed"} > 30`, true)
 	})
+	t.Run("restarts of Redis are no outage", checkRestarts)
 	t.Run("workers and leaders fire no alert", func(t *testing.T) {
 		m.await(t, within, `max(fenced_lock_hold_age_seconds{job="healthy"}) > 120 and max(fenced_lock_wait_age_seconds{job="healthy"}) > 120`, true)
 		if fired := m.history(t, `ALERTS{alertstate="firing", job="healthy"}`); len(fired) > 0 {
@@ -81,16 +102,68 @@ func TestIncidents(t *testing.T) {
 	t.Run("dashboard", func(t *testing.T) { checkDashboard(t, m) })
 }
 
+func (s stage) beginOutage(t *testing.T) (check func(*testing.T)) {
+	t.Helper()
+	m := s.monitor
+	doomed := testenv.NewRedis(t)
+	starved := s.deploy(t, "outage", work, "outage", doomed)
+	awaitOutput(t, starved, "job ended: <nil>")
+	doomed.Kill(t)
+	s.deploy(t, "outage with TryDo", try, "outage", doomed)
+	s.runOnce(t, "cron-outage", tryOnce, doomed)
+	return func(t *testing.T) {
+		t.Helper()
+		m.await(t, within, firing("FencedAcquireFailed", "outage with TryDo"), true)
+		m.await(t, alertWithin, firing("FencedRedisUnavailable", "outage"), true)
+		m.await(t, within, `sum(fenced_lock_waiters{job="outage"}) == 1`, true)
+		m.await(t, within, `time() - fenced:redis_outage:start_time{job="cron-outage"} > 180`, true)
+		s.runOnce(t, "cron-outage", tryOnce, doomed)
+		m.await(t, within, firing("FencedRedisUnavailable", "cron-outage"), true)
+		before := strings.Count(starved.Output(), "job ended: <nil>")
+		doomed.Start(t)
+		testenv.Eventually(t, within, "jobs run again", func() bool { return strings.Count(starved.Output(), "job ended: <nil>") > before })
+	}
+}
+
+func (s stage) beginRestarts(t *testing.T) (check func(*testing.T)) {
+	t.Helper()
+	m := s.monitor
+	flaky := testenv.NewRedis(t)
+	awaitOutput(t, s.deploy(t, "restarts", lead, "restarts", flaky), "holding")
+	s.deploy(t, "restarts", lead, "restarts", flaky)
+	m.await(t, within, `count(fenced_lock_request_failures_total{job="restarts", fenced_group="other"}) == 2`, true)
+	restartRedis(t, m, flaky)
+	return func(t *testing.T) {
+		t.Helper()
+		restartRedis(t, m, flaky)
+		m.await(t, within, `fenced:redis_answer:time{job="restarts", instance=""} > fenced:redis_failure:time`, true)
+		if fired := m.history(t, firing("FencedRedisUnavailable", "restarts")); len(fired) > 0 {
+			t.Errorf("got %v", fired)
+		}
+	}
+}
+
+// restartRedis keeps r down until the job "restarts" has noticed.
+func restartRedis(t *testing.T, m *monitor, r *testenv.Redis) {
+	t.Helper()
+	r.Kill(t)
+	m.await(t, within, `sum(increase(fenced_lock_request_failures_total{job="restarts"}[10s])) > 0`, true)
+	r.Start(t)
+}
+
 // checkFirstScrape runs s as a new pod, and as a CronJob that is never scraped itself.
 func checkFirstScrape(t *testing.T, m *monitor, s service) {
 	t.Helper()
 	s.Job = "new pod"
 	m.deploy(t, s)
 	s.Job, s.Pushgateway = "cron", m.pushgateway
-	cronJob := s.start(t)
-	if err := cronJob.Wait(t, within); err != nil {
-		t.Fatalf("%v: %s", err, cronJob.Output())
+	for _, s.Behavior = range []behavior{writeStale, tryOnce} { // the second run must not replace the first
+		cronJob := s.start(t)
+		if err := cronJob.Wait(t, within); err != nil {
+			t.Fatalf("%v: %s", err, cronJob.Output())
+		}
 	}
+	m.await(t, within, `count(push_time_seconds{job="cron"}) == 2`, true)
 	m.await(t, within, firing("FencedStaleWriteRefused", "new pod"), true)
 	m.await(t, within, firing("FencedStaleWriteRefused", "cron"), true)
 	if seen := m.query(t, "increase(fenced_store_refused_writes_total[15m]) > 0"); len(seen) > 0 {

@@ -17,7 +17,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
-	"github.com/prometheus/client_golang/prometheus/push"
 	"github.com/redis/go-redis/v9"
 	"go.opentelemetry.io/otel"
 	promexporter "go.opentelemetry.io/otel/exporters/prometheus"
@@ -55,6 +54,8 @@ const (
 	hang       behavior = "hang"        // never returns from its job
 	lead       behavior = "lead"        // leads, or stands by
 	writeStale behavior = "write stale" // has one write refused, before it exports anything
+	exitStale  behavior = "exit stale"  // has one write refused after a scrape, and exits
+	tryOnce    behavior = "try once"    // calls TryDo, and exits
 )
 
 // service is a process with a Locker, a Postgres store and OpenTelemetry's Prometheus exporter.
@@ -62,7 +63,7 @@ type service struct {
 	Job, Resource   string
 	Behavior        behavior
 	Redis, Postgres string
-	Pushgateway     string // if set, the service pushes its metrics once, and exits
+	Pushgateway     string // if set, the service pushes its metrics, and exits after its work
 }
 
 func (s service) start(t *testing.T) *testenv.Process {
@@ -111,22 +112,53 @@ func (s service) run(ctx context.Context) {
 		&fencedlock.Options{Stores: []fencedstore.Claimer{store}, Hooks: telemetry.Hooks(nil)})
 	check(err)
 
-	if s.Behavior == writeStale {
-		s.writeStale(ctx, locker, store)
-	} else {
-		go s.runJobs(ctx, locker, store)
-	}
 	if s.Pushgateway != "" {
+		stop := startPushing("http://"+s.Pushgateway, s.Job, registry)
+		s.work(ctx, locker, store)
 		check(locker.Close())
-		telemetry.Close()
-		check(push.New(s.Pushgateway, s.Job).Gatherer(registry).PushContext(ctx))
+		check(stop())
 		return
+	}
+	if s.Behavior == writeStale {
+		s.work(ctx, locker, store)
 	}
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
 	check(err)
 	log.Println("metrics at", listener.Addr())
-	server := &http.Server{Handler: promhttp.HandlerFor(registry, promhttp.HandlerOpts{}), ReadHeaderTimeout: within}
-	check(server.Serve(listener))
+	metrics, scraped := promhttp.HandlerFor(registry, promhttp.HandlerOpts{}), make(chan struct{}, 1)
+	server := &http.Server{ReadHeaderTimeout: within, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		metrics.ServeHTTP(w, r)
+		select {
+		case scraped <- struct{}{}:
+		default:
+		}
+	})}
+	go func() { check(server.Serve(listener)) }()
+	switch s.Behavior {
+	case writeStale:
+		select {}
+	case exitStale:
+		<-scraped
+		s.work(ctx, locker, store)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 25*time.Second) // above the scrape interval
+		defer cancel()
+		if err := telemetry.WaitForScrape(ctx); err != nil {
+			log.Println("the last events were not scraped:", err)
+		}
+	default:
+		s.work(ctx, locker, store)
+	}
+}
+
+func (s service) work(ctx context.Context, locker *fencedlock.Locker, store *postgres.Store) {
+	switch s.Behavior {
+	case writeStale, exitStale:
+		s.writeStale(ctx, locker, store)
+	case tryOnce:
+		log.Println("job ended:", locker.TryDo(ctx, group+s.Resource, nil, func(context.Context, fencedstore.Fence) error { return nil }))
+	default:
+		s.runJobs(ctx, locker, store)
+	}
 }
 
 func (s service) writeStale(ctx context.Context, locker *fencedlock.Locker, store *postgres.Store) {
