@@ -20,9 +20,9 @@
 //
 // # Rights
 //
-// The role that migrates owns the schema. Nothing is granted to PUBLIC, and what ALTER
-// DEFAULT PRIVILEGES gives away is taken back. docs/postgres-setup.md lists the grants for
-// each feature.
+// The role that migrates owns the schema. What ALTER DEFAULT PRIVILEGES gives away is taken
+// back. PUBLIC gets only fencedstore.forget_scratch, which refuses a role that may not claim.
+// docs/postgres-setup.md lists the grants for each feature.
 //
 // Migration 5 grants its functions to the roles that may claim at that time, migration 6
 // grants fencedstore.marks to those that may call holders, and migration 7 grants

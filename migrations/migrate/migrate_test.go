@@ -291,7 +291,7 @@ func TestUpgradeKeepsGrantsAndMarks(t *testing.T) {
 		t.Fatal(err)
 	}
 	const differing = `SELECT count(*) FROM pg_proc WHERE pronamespace = 'fencedstore'::regnamespace
-		AND has_function_privilege('pg_monitor', oid, 'EXECUTE') <> (proname IN ('claim', 'guard', 'claim_many', 'take_over', 'evict_older', 'terminate'))`
+		AND has_function_privilege('pg_monitor', oid, 'EXECUTE') <> (proname IN ('claim', 'guard', 'claim_many', 'take_over', 'evict_older', 'terminate', 'forget_scratch'))`
 	if got := count(t, db, differing); got != 0 {
 		t.Errorf("%d functions have the wrong grant, want those from before and those that go with claim", got)
 	}
@@ -300,7 +300,8 @@ func TestUpgradeKeepsGrantsAndMarks(t *testing.T) {
 	}
 }
 
-func TestNothingIsGrantedToPublic(t *testing.T) {
+// forget_scratch refuses every caller that may not claim.
+func TestOnlyForgetScratchIsGrantedToPublic(t *testing.T) {
 	t.Parallel()
 	db := open(t, testenv.Database(t))
 	if _, err := migrate.Up(t.Context(), db); err != nil {
@@ -314,7 +315,7 @@ func TestNothingIsGrantedToPublic(t *testing.T) {
 		SELECT nspname::text, nspacl, 'n', nspowner FROM pg_namespace WHERE nspname = 'fencedstore'
 	) o(name, acl, kind, owner), aclexplode(coalesce(acl, acldefault(kind, owner))) a WHERE a.grantee = 0`
 	var names string
-	if err := db.QueryRowContext(t.Context(), granted).Scan(&names); err != nil || names != "" {
+	if err := db.QueryRowContext(t.Context(), granted).Scan(&names); err != nil || names != "forget_scratch" {
 		t.Errorf("PUBLIC may use %s (%v)", names, err)
 	}
 }

@@ -70,7 +70,7 @@ func TestRoleWithoutRightsOnTheSchemaIsToldWhy(t *testing.T) {
 }
 
 // Every function that runs with its owner's rights looks names up where only
-// the owner can put them, and not one may be called by PUBLIC.
+// the owner can put them.
 func TestFunctionsPinTheirSearchPath(t *testing.T) {
 	t.Parallel()
 	_, admin := pgtest.SetUp(t)
