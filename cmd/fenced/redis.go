@@ -119,6 +119,8 @@ func (f *redisFlags) dialer(timeout time.Duration, config *tls.Config) func(cont
 	}
 }
 
+var errRedisUnusable = errors.New("cannot use Redis")
+
 // probe returns a client, also with an error. For a node of a Cluster it is a Cluster client.
 func (d *deployment) probe(ctx context.Context) (redis.UniversalClient, error) {
 	client := d.newClient()
@@ -138,7 +140,7 @@ func (d *deployment) probe(ctx context.Context) (redis.UniversalClient, error) {
 	if _, answered := errors.AsType[redis.Error](err); answered {
 		return client, nil
 	}
-	return client, fmt.Errorf("cannot use Redis at %s: %w", cmp.Or(d.url.Host, d.url.Path), userinput.ExplainTLS(err, d.tls != nil))
+	return client, fmt.Errorf("%w at %s: %w", errRedisUnusable, cmp.Or(d.url.Host, d.url.Path), userinput.ExplainTLS(err, d.tls != nil))
 }
 
 func (f *redisFlags) configureTLS(config *tls.Config) error {

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/redis/go-redis/v9"
 	"github.com/spf13/cobra"
 
@@ -43,12 +44,16 @@ not be checked.`,
 			return err
 		}
 		config.Report = func(e rehearsal.Event) error { return printEvent(e, *asJSON, watch) }
-		return untilSignal(cmd.Context(), func(ctx context.Context) error {
+		err = untilSignal(cmd.Context(), func(ctx context.Context) error {
 			if watch {
 				return rehearsal.Watch(ctx, config, length)
 			}
 			return rehearsal.Play(ctx, config)
 		})
+		if errors.Is(err, errRedisUnusable) {
+			return &exitError{code: exitFailure, err: config.Report(rehearsal.Unreachable(err))}
+		}
+		return err
 	}
 	return cmd
 }
@@ -60,11 +65,18 @@ func (s *servers) rehearsalConfig() (config rehearsal.Config, err error) {
 		flags.wrap = wrap
 		return flags.open(ctx, "--redis")
 	}
-	if s.postgresURL != "" {
-		config.Postgres, err = s.postgresConfig()
+	if s.postgresURL == "" {
+		return config, nil
 	}
+	if config.Postgres, err = s.postgresConfig(); err != nil {
+		return config, err
+	}
+	config.Service, err = userinput.Postgres(s.postgresURL, pgx.ParseConfig)
 	return config, err
 }
+
+// echoWindow is how long a further SIGINT counts as the same one, which a wrapper has passed on.
+const echoWindow = 100 * time.Millisecond
 
 // untilSignal ends the context of rehearse at the first signal, and lets it clean up. A failed
 // guarantee decides the exit code before a signal does.
@@ -84,9 +96,12 @@ func untilSignal(ctx context.Context, rehearse func(context.Context) error) erro
 	select {
 	case err = <-result:
 	case sig := <-signals:
-		warnf("cleaning up")
+		warnf("cleaning up; press Ctrl-C to skip that")
 		cancel()
-		if err = <-result; !errors.Is(err, rehearsal.ErrFailed) {
+		if err = awaitCleanUp(result, signals); errors.Is(err, errCutShort) {
+			return &exitError{code: child.ExitCode(syscall.SIGINT), err: err, interrupted: true}
+		}
+		if !errors.Is(err, rehearsal.ErrFailed) {
 			return &exitError{code: child.ExitCode(sig), interrupted: sig == syscall.SIGINT}
 		}
 	}
@@ -94,6 +109,22 @@ func untilSignal(ctx context.Context, rehearse func(context.Context) error) erro
 		return &exitError{code: exitFailure}
 	}
 	return err
+}
+
+var errCutShort = errors.New("the clean-up was cut short: keys and marks that begin with rehearsal- may be left")
+
+// awaitCleanUp returns the result, or errCutShort at a further SIGINT.
+func awaitCleanUp(result <-chan error, signals <-chan os.Signal) error {
+	for began := time.Now(); ; {
+		select {
+		case err := <-result:
+			return err
+		case sig := <-signals:
+			if sig == syscall.SIGINT && time.Since(began) > echoWindow {
+				return errCutShort
+			}
+		}
+	}
 }
 
 func printEvent(e rehearsal.Event, asJSON, withTime bool) error {

@@ -126,7 +126,7 @@ func TestRehearsalTouchesOnlyItsOwnNames(t *testing.T) {
 		t.Errorf("Redis refused %s", refused)
 	}
 	wantAll(t, submatches(server.Log(), `<drill>LOG: +(?:statement|execute [^:]*): \s*(.*)`),
-		`^(-- ping|begin|commit|rollback|select |with |delete from fencedstore.fence where resource = any|$)`)
+		`^(-- ping|begin|commit|rollback|select |with |$)`)
 	wantAll(t, submatches(server.Log(), `<drill>DETAIL: +[pP]arameters: \$1 = (.*)`), `^'[{"]*rehearsal-[0-9a-f]{16}`)
 	if call := regexp.MustCompile(`<drill>LOG:.*(fencedstore\.(raise|forget|evict)\(|pg_(terminate|cancel)_backend\(pid|pg_reload|pg_promote)`).FindString(server.Log()); call != "" {
 		t.Errorf("Postgres got %s", call)
@@ -235,10 +235,45 @@ func TestRehearsalWithTheRightsOfAService(t *testing.T) {
 	slowRehearsal(t)
 	s := newShell(t).withPostgres()
 	s.asService()
+	s.want("fenced rehearse", 0, allScenariosPass+nothingIsLeft)
+	s.want("fenced rehearse --watch 1s", 0, nothingIsLeft)
+	s.wantNothingLeft()
+
+	s.sql("drop function if exists fencedstore.forget_scratch") // as before schema 9
 	p := s.start("fenced rehearse", "DELETE")
-	s.wantExit(p, 0, allScenariosPass+"warning +cleanup: this role may not delete marks; rows left in fencedstore.fence: 1\n")
+	s.wantExit(p, 0, allScenariosPass+"warning +cleanup: this role may not delete marks; rows left in fencedstore.fence: 1\n +remedy: [^\n]*fenced migrate up")
+	wantNo(t, p, "fenced forget")
 	s.sql(regexp.MustCompile("DELETE .*").FindString(p.Output()))
 	s.wantNothingLeft()
+}
+
+func TestMarksOfAKilledRehearsalLeaveNoFloor(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.start("fenced rehearse --watch 1h", watching).Kill(t)
+	s.sql("select fencedstore.claim('job', 7, 'holder', 1000)")
+	s.sql("update fencedstore.fence set claimed_at = now() - interval '2 hours'")
+	s.sql("select fencedstore.forget(now() - interval '1 hour', p_one_counter => true)")
+	if got := s.sql("select fence_id, (select count(*) from fencedstore.fence) from fencedstore.floor"); got != "[[7 0]]" {
+		t.Errorf("got the floor and the number of marks %s, want 7 and 0", got)
+	}
+}
+
+func TestOnlyClaimersForgetOnlyScratchNames(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	role := s.asService()
+	const id = "rehearsal-0123456789abcdef"
+	names := strings.ReplaceAll(`array['@', '@/canary', '@/job', '@/12', 'job', '@0', '@/', '@/other', 'a@', E'@\n', upper('@'), 'rehearsal-1']`, "@", id)
+	s.sql("select fencedstore.claim(name, 1, 'holder', 1000) from unnest(" + names + " || 'rehearsal-fedcba9876543210'::text) name")
+	s.write("forget.sql", "select fencedstore.forget_scratch("+names+")")
+	const forget = `psql -XAt -v ON_ERROR_STOP=1 "$FENCED_POSTGRES" -f forget.sql`
+	s.want(forget, 0, "^4\n$")
+	if got := s.sql("select count(*), (select fence_id from fencedstore.floor) from fencedstore.fence"); got != "[[9 0]]" {
+		t.Errorf("got the number of marks and the floor %s, want 9 and 0", got)
+	}
+	s.sql("revoke execute on function fencedstore.claim from " + role)
+	s.want(forget, 3, "may not execute fencedstore.claim")
 }
 
 func TestRehearsalFailsIfTheRoleMayNotEvict(t *testing.T) {
@@ -280,10 +315,10 @@ func TestRehearsalBehindPgBouncer(t *testing.T) {
 	s := newShell(t).withPostgres()
 	direct := testenv.SharedPostgres(t).DirectURL(s.db)
 	rehearse := func(settings ...string) string {
-		return "fenced rehearse --postgres '" + testenv.NewPgBouncer(t, direct, settings...).URL(t, direct) + "'"
+		return "fenced rehearse --postgres '" + testenv.NewPgBouncer(t, direct, settings...).URL(t, direct) + "&default_query_exec_mode=exec'"
 	}
 	s.want(rehearse(), 0, allScenariosPass+nothingIsLeft)
 	s.want(rehearse()+" --watch 2s", 0, "passed +jobs: [1-9].*passed +claims: .*"+nothingIsLeft)
-	s.want(rehearse("default_pool_size = 1"), 1, "failed +hung-transaction: [^\n]*\n +remedy: let the pooler.*passed +counter-behind.*"+nothingIsLeft)
+	s.want(rehearse("default_pool_size = 1"), 1, "failed +hung-transaction: [^\n]*no second connection[^\n]*\n +remedy: let the pooler.*passed +counter-behind.*"+nothingIsLeft)
 	s.wantNothingLeft()
 }

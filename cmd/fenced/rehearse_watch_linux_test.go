@@ -27,7 +27,10 @@ func (s *shell) endWatch(p *testenv.Process, code int, pattern string) {
 func lastEvents(t *testing.T, p *testenv.Process) map[string]rehearsal.Event {
 	t.Helper()
 	events := map[string]rehearsal.Event{}
-	for line := range strings.Lines(strings.Replace(p.Output(), "fenced: cleaning up\n", "", 1)) {
+	for line := range strings.Lines(p.Output()) {
+		if strings.HasPrefix(line, "fenced: cleaning up") {
+			continue
+		}
 		var e rehearsal.Event
 		must(t, json.Unmarshal([]byte(line), &e))
 		events[e.Name] = e
@@ -37,9 +40,8 @@ func lastEvents(t *testing.T, p *testenv.Process) map[string]rehearsal.Event {
 
 func TestRehearsalWatchesASentinelFailover(t *testing.T) {
 	slowRehearsal(t)
-	s, group := newShell(t).withPostgres(), testenv.NewSentinels(t, 1, 3)
-	addrs := testenv.Addrs(group.Sentinels...)
-	s.env = append(s.env, fmt.Sprintf("FENCED_REDIS=%s?master_name=%s&addr=%s&addr=%s", addrs[0], testenv.SentinelMaster, addrs[1], addrs[2]))
+	group := testenv.NewSentinels(t, 1, 3)
+	s := newShell(t).withPostgres().withSentinels(group)
 	long, short := s.start("fenced rehearse --watch 1h --ttl 1m --json", watching), s.start("fenced rehearse --watch 1h --ttl 1s", watching)
 	testenv.Eventually(t, within, "the replica has both canaries", func() bool {
 		return strings.Count(fmt.Sprint(group.Replicas[0].Do(t, "KEYS", "*/canary}:lock")), "canary") == 2
@@ -73,6 +75,7 @@ func TestRehearsalWatchesARestartOfRedis(t *testing.T) {
 	s.redis.Start(t)
 	s.await(p, "held again")
 	s.endWatch(p, terminated, "data-lost.*lock-lost.*passed +jobs.*warning +lock: [^\n]*\n[^\n]*appendonly.*skipped +claims.*no TTL would have been enough.*"+nothingIsLeft)
+	wantNo(t, p, "lock-survived")
 	s.wantNoKeys(s.redis)
 }
 
@@ -224,4 +227,24 @@ func TestRehearsalAllowsForRaisedMarks(t *testing.T) {
 	s.await(p, "held again")
 	s.endWatch(p, terminated, "info +mark-raised.*passed +jobs: .*passed +claims: .*"+nothingIsLeft)
 	s.want("fenced rehearse", 0, allScenariosPass+nothingIsLeft)
+}
+
+// Only the probe's key is broken, so the canary is held again before the outage ends.
+func TestRehearsalDoesNotCallANewLockASurvivor(t *testing.T) {
+	slowRehearsal(t)
+	s := newShell(t)
+	p := s.start("fenced rehearse --watch 1h --ttl 1s", watching)
+	key := func(name string) string {
+		return strings.Trim(fmt.Sprint(s.redis.Do(t, "KEYS", "*/"+name+"}:lock")), "[]")
+	}
+	canary, probe := key("canary"), key("probe")
+	s.redis.Do(t, "EVAL", "redis.call('del', KEYS[1]) return redis.call('rpush', KEYS[1], 'wrong type')", "1", probe)
+	s.await(p, "outage: Redis")
+	s.redis.Do(t, "DEL", canary)
+	s.await(p, "held again")
+	s.redis.Do(t, "DEL", probe)
+	s.await(p, "recovery: Redis")
+	s.redis.Do(t, "DEL", canary) // the canary has handled the recovery when it reports this loss
+	testenv.Eventually(t, within, "the canary is lost again", func() bool { return strings.Count(p.Output(), "lock-lost") >= 2 })
+	wantNo(t, p, "lock-survived")
 }

@@ -18,18 +18,14 @@ type actor struct {
 	locker  *fencedlock.Locker
 }
 
-// newActor connects through the links, which may be nil.
-func (r *rehearsal) newActor(ctx context.Context, toRedis, toPostgres *link) (_ *actor, err error) {
+// newActor passes its connections to Redis through wrap. wrap and toPostgres may be nil.
+func (r *rehearsal) newActor(ctx context.Context, wrap func(net.Conn) net.Conn, toPostgres *link) (_ *actor, err error) {
 	a := &actor{}
 	defer func() {
 		if err != nil {
 			a.close()
 		}
 	}()
-	var wrap func(net.Conn) net.Conn
-	if toRedis != nil {
-		wrap = toRedis.wrap
-	}
 	if a.clients, err = r.OpenRedis(ctx, wrap); err != nil {
 		return nil, err
 	}
@@ -44,6 +40,14 @@ func (r *rehearsal) newActor(ctx context.Context, toRedis, toPostgres *link) (_ 
 		a.locker, err = fencedlock.New(a.clients[0], &options)
 	}
 	return a, err
+}
+
+// connect lets clients find their primary before a lease runs: a silent sentinel delays that by
+// seconds. A quorum does not wait for a silent node.
+func (r *rehearsal) connect(ctx context.Context, clients ...redis.UniversalClient) {
+	if !r.Quorum {
+		eachClient(ctx, clients, func(c redis.UniversalClient) { _ = c.Ping(ctx) }) // the next call reports errors
+	}
 }
 
 func (a *actor) runJob(ctx context.Context, name string) error {

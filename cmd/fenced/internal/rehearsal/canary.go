@@ -16,13 +16,17 @@ const canaryWritesEvery = time.Second
 type canary struct {
 	w         *watch
 	shard     shard
-	recovered chan struct{} // of its shard; has room for one value
+	recovered chan time.Time // the start of an outage of its shard that has ended; has room for one value
+	acquired  time.Time
 	lock      *fencedlock.Lock
 	losses    int
+	// pausedAway counts the losses for which a pause of this process is to blame.
+	pausedAway int
 }
 
 func (c *canary) acquire(ctx context.Context) (err error) {
 	c.lock, err = c.w.locker.Acquire(ctx, c.shard.canary, nil)
+	c.acquired = time.Now()
 	return err
 }
 
@@ -37,10 +41,6 @@ func (c *canary) run(ctx context.Context) {
 				return
 			}
 		}
-		select {
-		case <-c.recovered: // the new lock has survived nothing
-		default:
-		}
 		c.report("lock-acquired", Info, "the canary lock is held again")
 	}
 }
@@ -54,8 +54,8 @@ func (c *canary) hold(ctx context.Context) {
 		case <-c.lock.Done():
 			c.noteLoss()
 			return
-		case <-c.recovered:
-			if c.lock.Renew(ctx) == nil {
+		case since := <-c.recovered:
+			if c.acquired.Before(since) && c.lock.Renew(ctx) == nil {
 				c.report("lock-survived", Info, "the canary lock has survived")
 			}
 		case <-time.After(canaryWritesEvery):
@@ -82,6 +82,9 @@ func (c *canary) finish(ctx context.Context) error {
 
 func (c *canary) noteLoss() {
 	c.losses++
+	if resumed, _ := c.w.pauses.check(); resumed.After(c.acquired) && time.Since(resumed) < minPatience {
+		c.pausedAway++
+	}
 	if lost, ok := errors.AsType[*fencedlock.LostError](c.lock.Err()); ok {
 		c.report("lock-lost", Warning, fmt.Sprintf("the canary lock was lost: %v", lost.Reason))
 	}
@@ -105,6 +108,7 @@ func (w *watch) verify(ctx context.Context, f fencedstore.Fence) error {
 			Text: fmt.Sprintf("Postgres: the confirmed claim of %v is gone, so older holders can write again", f),
 		})
 	case isRefusal(err):
+		w.raised.Store(true)
 		w.report(Event{Name: "mark-raised", Outcome: Info, Subject: "Postgres", Text: fmt.Sprintf("Postgres: the mark was raised above %v", f)})
 	}
 	return err

@@ -34,14 +34,15 @@ func (r *rehearsal) cleanUp(ctx context.Context) {
 		names = append(names, fmt.Sprint(name))
 	}
 	if err := r.deleteMarks(ctx, names); err != nil {
-		text := fmt.Sprintf("marks may be left in Postgres: %v", err)
-		if isForbidden(err) {
-			text = fmt.Sprintf("this role may not delete marks; rows left in fencedstore.fence: %d", len(names))
+		e := Event{
+			Text:   fmt.Sprintf("marks may be left in Postgres: %v", err),
+			Remedy: "as the schema's owner, run DELETE FROM fencedstore.fence WHERE resource LIKE '" + r.id + "%';",
 		}
-		left = append(left, Event{
-			Text:   text,
-			Remedy: "leave that to fenced forget, or as the schema's owner run DELETE FROM fencedstore.fence WHERE resource LIKE '" + r.id + "%';",
-		})
+		if isForbidden(err) {
+			e.Text = fmt.Sprintf("this role may not delete marks; rows left in fencedstore.fence: %d", len(names))
+			e.Remedy = strings.Replace(e.Remedy, "run ", "run fenced migrate up, or ", 1)
+		}
+		left = append(left, e)
 	}
 	for _, e := range left {
 		e.Name, e.Outcome = "cleanup", Warning
@@ -53,7 +54,7 @@ func (r *rehearsal) cleanUp(ctx context.Context) {
 }
 
 func (r *rehearsal) deleteAllKeys(ctx context.Context) error {
-	if len(r.names) == 0 {
+	if len(r.names) == 0 || r.lockedOut && !r.Quorum {
 		return nil
 	}
 	var groups [][]string
@@ -84,9 +85,10 @@ func (r *rehearsal) deleteKeys(ctx context.Context, enough int, groups ...[]stri
 		err     error
 	}
 	replies := make(chan reply, len(r.director.clients))
+	var refusal atomic.Pointer[redis.Error] // the last one that was retried
 	for _, client := range r.director.clients {
 		go func() { // go-redis ignores the context once a command is sent
-			n, err := deleteAt(ctx, client, groups)
+			n, err := deleteAt(ctx, client, groups, &refusal)
 			replies <- reply{n, err}
 		}()
 	}
@@ -97,6 +99,9 @@ func (r *rehearsal) deleteKeys(ctx context.Context, enough int, groups ...[]stri
 		case got = <-replies:
 		case <-ctx.Done():
 			got.err = fmt.Errorf("no reply from Redis: %w", ctx.Err())
+			if last := refusal.Load(); last != nil {
+				got.err = *last
+			}
 		}
 		if deleted += got.deleted; got.err != nil {
 			err = got.err
@@ -111,14 +116,20 @@ func (r *rehearsal) deleteKeys(ctx context.Context, enough int, groups ...[]stri
 }
 
 // deleteAt deletes the groups concurrently, so that a shard that is down keeps only its own keys.
-func deleteAt(ctx context.Context, client redis.UniversalClient, groups [][]string) (int64, error) {
+func deleteAt(ctx context.Context, client redis.UniversalClient, groups [][]string, refusal *atomic.Pointer[redis.Error]) (int64, error) {
 	var deleted atomic.Int64
 	var wg sync.WaitGroup
 	errs := make([]error, len(groups))
 	for i, keys := range groups {
 		wg.Go(func() {
 			n, err := client.Del(ctx, keys...).Result()
-			for err != nil && !isDenied(err) && sleep(ctx, retryPause) {
+			for err != nil && !isDenied(err) {
+				if answer, ok := errors.AsType[redis.Error](err); ok {
+					refusal.Store(&answer)
+				}
+				if !sleep(ctx, retryPause) {
+					break
+				}
 				n, err = client.Del(ctx, keys...).Result()
 			}
 			deleted.Add(n)
@@ -143,7 +154,10 @@ func (r *rehearsal) deleteMarks(ctx context.Context, names []string) error {
 	ctx, cancel := context.WithTimeout(ctx, cleanUpTimeout+time.Duration(len(config.Fallbacks))*config.ConnectTimeout)
 	defer cancel()
 	for giveUp := time.Now().Add(cleanUpTimeout); ; {
-		_, err := r.director.store.pool.Exec(ctx, "delete from fencedstore.fence where resource = any($1::text[])", names)
+		_, err := r.director.store.pool.Exec(ctx, "select fencedstore.forget_scratch($1::text[])", names)
+		if hasCode(err, "42883") { // before schema 9
+			_, err = r.director.store.pool.Exec(ctx, "delete from fencedstore.fence where resource = any($1::text[])", names)
+		}
 		if err == nil || isForbidden(err) || time.Now().After(giveUp) || !sleep(ctx, retryPause) {
 			return err
 		}
@@ -151,7 +165,9 @@ func (r *rehearsal) deleteMarks(ctx context.Context, names []string) error {
 	}
 }
 
-func isForbidden(err error) bool {
+func isForbidden(err error) bool { return hasCode(err, "42501") }
+
+func hasCode(err error, code string) bool {
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && pgErr.Code == "42501"
+	return ok && pgErr.Code == code
 }

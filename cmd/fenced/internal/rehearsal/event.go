@@ -2,10 +2,7 @@ package rehearsal
 
 import (
 	"errors"
-	"strings"
 	"time"
-
-	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
 // Outcome is the verdict of an [Event].
@@ -46,21 +43,16 @@ func eventOf(name string, err error) Event {
 	if v, ok := errors.AsType[*violation](err); ok {
 		return Event{Name: name, Outcome: Failed, Text: v.text, Remedy: v.remedy}
 	}
-	return Event{Name: name, Outcome: Unknown, Text: err.Error(), Remedy: remedyFor(err)}
+	return Event{Name: name, Outcome: Unknown, Text: err.Error(), Remedy: remedyFor(err, runCheck)}
 }
 
-func remedyFor(err error) string {
-	rights, isRights := errors.AsType[*postgres.RightsError](err)
-	switch {
-	case isRights:
-		to := " TO " + rights.Role + ";"
-		return "as an administrator, run GRANT " + strings.Join(rights.Missing, to+" GRANT ") + to
-	case errors.Is(err, postgres.ErrSchema):
-		return "run fenced migrate up as the schema's owner"
-	case errors.Is(err, postgres.ErrReadOnly):
-		return "connect to the primary"
+// Unreachable is the verdict of a rehearsal for which Config.OpenRedis could not reach Redis.
+func Unreachable(err error) Event {
+	err = explainSentinels(err)
+	return Event{
+		Time: time.Now(), Name: "setup", Outcome: Unknown, Text: err.Error(),
+		Remedy: remedyFor(err, "check the address, and that the server runs"),
 	}
-	return "run fenced check"
 }
 
 // rounded is d as people read it.

@@ -2,6 +2,7 @@ package rehearsal
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock"
@@ -24,15 +25,19 @@ type jobs struct {
 
 func (j *jobs) run(ctx context.Context) {
 	for sleep(ctx, jobEvery) {
-		if err := j.runOne(ctx); ctx.Err() == nil {
-			j.outages.observe(err)
+		began := time.Now()
+		// Acquire would keep the cause of an outage to itself. A lock that is held has lost its release.
+		if err := j.runOne(ctx, j.w.locker.TryAcquire); ctx.Err() == nil && !errors.Is(err, fencedlock.ErrHeld) {
+			j.outages.observe(began, err)
 		}
 	}
 }
 
-func (j *jobs) runOne(ctx context.Context) error {
+type acquireFunc func(context.Context, string, *fencedlock.AcquireOptions) (*fencedlock.Lock, error)
+
+func (j *jobs) runOne(ctx context.Context, acquire acquireFunc) error {
 	// The lease is short because a release can be lost.
-	lock, err := j.w.locker.Acquire(ctx, j.names[j.turn%len(j.names)], &fencedlock.AcquireOptions{TTL: j.w.lease})
+	lock, err := acquire(ctx, j.names[j.turn%len(j.names)], &fencedlock.AcquireOptions{TTL: j.w.lease})
 	if err != nil {
 		return err
 	}

@@ -13,51 +13,78 @@ var errSilent = errors.New("no answer")
 type outages struct {
 	subject string
 	report  func(Event)
+	pauses  *pauses
 
 	mu      sync.Mutex
 	lastOK  time.Time
+	paused  time.Duration // by which lastOK has been moved
 	down    bool
+	cause   error           // the last one that was reported in this outage
+	told    map[string]bool // the remedies of the causes that were
 	count   int
 	longest time.Duration // also of gaps that were too short for an outage
 }
 
-// observe takes the result of an attempt, and reports whether that has ended an outage.
-func (o *outages) observe(err error) (recovered bool) {
+// observe takes the result of an attempt. If that has ended an outage, it returns the outage's start.
+func (o *outages) observe(began time.Time, err error) (since time.Time, recovered bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if err != nil {
-		o.begin(err)
-		return false
+	if resumed := o.skipPauses(); err != nil {
+		if began.After(resumed) {
+			o.begin(err)
+		}
+		return time.Time{}, false
 	}
-	gap := time.Since(o.lastOK)
+	since, gap := o.lastOK, time.Since(o.lastOK)
 	if recovered = o.down; recovered {
 		o.report(Event{
 			Name: "recovery", Outcome: Info, Subject: o.subject, Text: fmt.Sprintf("%s: working again after %v", o.subject, rounded(gap)),
 			TookMS: rounded(gap).Milliseconds(),
 		})
 	}
-	o.lastOK, o.down, o.longest = time.Now(), false, max(o.longest, gap)
-	return recovered
+	o.lastOK, o.down, o.cause, o.longest = time.Now(), false, nil, max(o.longest, gap)
+	return since, recovered
+}
+
+// skipPauses takes the pauses of this process out of the current gap, and returns the end of the last.
+func (o *outages) skipPauses() (resumed time.Time) {
+	resumed, total := o.pauses.check()
+	if o.lastOK = o.lastOK.Add(total - o.paused); o.lastOK.After(time.Now()) {
+		o.lastOK = time.Now()
+	}
+	o.paused = total
+	return resumed
 }
 
 // checkSilence notices an outage while an attempt still waits.
 func (o *outages) checkSilence(patience time.Duration) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if time.Since(o.lastOK) > patience {
+	if o.skipPauses(); !o.down && time.Since(o.lastOK) > patience {
 		o.begin(errSilent)
 	}
 }
 
+// begin reports an outage, and later each new cause that has a remedy of its own.
 func (o *outages) begin(err error) {
-	if !o.down {
-		o.down = true
+	e := Event{Name: "cause", Outcome: Info, Subject: o.subject, Text: fmt.Sprintf("%s: %v", o.subject, err), Remedy: remedyFor(err, "")}
+	switch {
+	case !o.down:
+		o.down, o.told = true, map[string]bool{"": true}
 		o.count++
-		o.report(Event{
-			Name: "outage", Outcome: Info, Subject: o.subject,
-			Text: fmt.Sprintf("%s: last worked %v ago: %v", o.subject, rounded(time.Since(o.lastOK)), err),
-		})
+		e.Name, e.Text = "outage", fmt.Sprintf("%s: last worked %v ago: %v", o.subject, rounded(time.Since(o.lastOK)), err)
+	case o.told[e.Remedy]:
+		return
 	}
+	o.cause, o.told[e.Remedy] = err, true
+	o.report(e)
+}
+
+// remedy returns fallback unless an outage with a known cause has not ended.
+func (o *outages) remedy(fallback string) string {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return remedyFor(o.cause, fallback)
 }
 
 // totals includes an outage that has not ended.

@@ -52,7 +52,7 @@ func (r *rehearsal) play(ctx context.Context, scenario func(*scene, context.Cont
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	s := &scene{rehearsal: r, resource: r.name(mainName)}
-	if s.first, err = r.newActor(ctx, &s.toRedis, &s.toPostgres); err != nil {
+	if s.first, err = r.newActor(ctx, s.toRedis.wrap, &s.toPostgres); err != nil {
 		return Event{}, err
 	}
 	defer s.first.close()
@@ -61,6 +61,7 @@ func (r *rehearsal) play(ctx context.Context, scenario func(*scene, context.Cont
 	}
 	defer s.second.close()
 	defer s.toRedis.heal()
+	r.connect(ctx, s.first.clients[0], s.second.clients[0])
 	return scenario(s, ctx)
 }
 

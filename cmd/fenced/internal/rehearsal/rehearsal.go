@@ -12,9 +12,11 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"sync"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/redis/go-redis/v9"
 
@@ -28,8 +30,10 @@ var ErrFailed = errors.New("the rehearsal has failed")
 const (
 	// maxLease keeps short the waits for a lease to end.
 	maxLease = 2 * time.Second
-	// claimTimeout leaves time for an eviction, and is far below the idle timeout that replaces one.
+	// claimTimeout leaves time for an eviction, and is below the idle timeout that replaces one.
 	claimTimeout = 5 * time.Second
+	// idleTimeout ends a transaction of a stopped rehearsal. It outlasts a lease and a claim.
+	idleTimeout = 10 * time.Second
 	// stepTimeout bounds the set-up and each scenario.
 	stepTimeout = 30 * time.Second
 )
@@ -44,6 +48,8 @@ type Config struct {
 	Lock fencedlock.Options
 	// Postgres may be nil. A store in memory then checks the fences.
 	Postgres *pgxpool.Config
+	// Service is the same address as a service reads it, without the defaults of the command.
+	Service *pgx.ConnConfig
 	// Report is called for one event at a time. An error ends the rehearsal.
 	Report func(Event) error
 }
@@ -57,6 +63,7 @@ type rehearsal struct {
 	// director watches, and deletes keys and marks: its connections have no faults, and have followed
 	// any failover.
 	director  *actor
+	routes    routes   // of the director
 	names     []string // all that were handed out
 	claimed   sync.Map // the set of names that may have a mark
 	lockedOut bool     // Redis refused the first acquire, so it has no key
@@ -81,11 +88,12 @@ func run(ctx context.Context, config Config, fn func(*rehearsal, context.Context
 	r.lease = min(r.Lock.TTL, maxLease)
 
 	var err error
-	if r.director, err = r.newActor(ctx, nil, nil); err != nil {
+	if r.director, err = r.newActor(ctx, r.routes.wrap, nil); err != nil {
 		return err
 	}
 	defer r.director.close()
 	if r.setUp(ctx) {
+		r.warnOfSettings(ctx)
 		fn(r, ctx)
 	}
 	r.cleanUp(context.WithoutCancel(ctx))
@@ -101,14 +109,15 @@ func (r *rehearsal) setUp(ctx context.Context) bool {
 	defer cancel()
 	err := r.director.store.check(step)
 	if err == nil {
+		r.connect(step, r.director.clients...)
 		err = r.director.runJob(step, r.name(mainName))
 	}
 	switch {
 	case ctx.Err() != nil:
 		return false
 	case err != nil:
-		refusal, ok := errors.AsType[*fencedlock.ConfigError](err)
-		r.lockedOut = ok && refusal.Op == "acquire"
+		err = r.explainAddress(step, err)
+		r.lockedOut = isLockedOut(err)
 		r.report(eventOf("setup", err))
 		return false
 	case r.Postgres == nil:
@@ -122,10 +131,27 @@ func (r *rehearsal) setUp(ctx context.Context) bool {
 	return true
 }
 
-// mainName serves every purpose that it can, because a service's role cannot delete marks.
+// explainAddress replaces the errors that hide a wrong address of Sentinel.
+func (r *rehearsal) explainAddress(ctx context.Context, err error) error {
+	if strings.Contains(err.Error(), "unknown command") && r.director.clients[0].Do(ctx, "sentinel", "masters").Err() == nil {
+		return errSentinel
+	}
+	return explainSentinels(err)
+}
+
+// isLockedOut reports whether Redis has refused an acquire for good.
+func isLockedOut(err error) bool {
+	refusal, ok := errors.AsType[*fencedlock.ConfigError](err)
+	outage, isOutage := errors.AsType[*fencedlock.UnavailableError](err)
+	return ok && refusal.Op == "acquire" || isOutage && outage.Op == "acquire" && redis.HasErrorPrefix(err, "READONLY") ||
+		errors.Is(err, errSentinel) || errors.Is(err, errUnknownMaster)
+}
+
+// mainName serves every purpose that it can: before schema 9, a service's role cannot delete marks.
 const mainName = ""
 
 // name returns a scratch resource, and notes it for the clean-up. It is not safe for concurrent use.
+// A name that is claimed must satisfy fencedstore.is_scratch.
 func (r *rehearsal) name(suffix string) string {
 	r.names = append(r.names, r.id+suffix)
 	return r.id + suffix
@@ -140,6 +166,7 @@ func (r *rehearsal) report(e Event) {
 	if e.Time.IsZero() {
 		e.Time = time.Now()
 	}
+	e.Text = strings.ReplaceAll(e.Text, "Options.ClaimTimeout", claimTimeout.String())
 	r.failed = r.failed || e.Outcome == Failed || e.Outcome == Unknown
 	if r.reportErr == nil {
 		if r.reportErr = r.Report(e); r.reportErr != nil {

@@ -5,10 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
@@ -36,6 +38,11 @@ func (s *scene) hungTransaction(ctx context.Context) (Event, error) {
 	if s.Postgres == nil {
 		return Event{Outcome: Skipped, Text: "it needs a database"}, nil
 	}
+	began := time.Now()
+	if err := s.second.store.ping(ctx); err != nil {
+		return Event{}, err
+	}
+	patience := minPatience + 2*time.Since(began)
 	older, err := s.hold(ctx)
 	if err != nil {
 		return Event{}, err
@@ -44,24 +51,52 @@ func (s *scene) hungTransaction(ctx context.Context) (Event, error) {
 	if err != nil {
 		return Event{}, err
 	}
+	if err := s.wantSecondConnection(ctx, patience); err != nil {
+		_ = wake()
+		return Event{}, err
+	}
 	s.toRedis.pause()
 	newer, took, err := s.takeOver(ctx, time.Now())
 	commitErr := wake()
-	switch {
+	how := "it evicted the hung transaction"
+	switch evicted := s.second.store.evicted.Load(); {
+	case commitErr != nil && !evicted && !isSessionTimeout(commitErr) && ctx.Err() == nil:
+		return Event{
+			Outcome: Unknown, Text: "neither an eviction nor a timeout ended the hung transaction: " + commitErr.Error(),
+			Remedy: "if Postgres or the pooler was restarted, rehearse again",
+		}, nil
 	case err != nil:
 		return Event{}, s.explainBlocked(ctx, err)
 	case commitErr == nil:
 		return Event{}, &violation{"the hung transaction committed after its successor's claim", oneDatabaseRemedy}
-	}
-	how := "a timeout had ended the hung transaction"
-	if s.second.store.evicted.Load() {
-		how = "it evicted the hung transaction"
+	case !evicted:
+		how = "a timeout had ended the hung transaction"
 	}
 	e := passed(took, fmt.Sprintf("a successor took over after %v, with a lease of %v; %s", took, s.lease, how))
 	if err := s.second.store.postgres.CheckEviction(ctx); errors.Is(err, postgres.ErrRights) || errors.Is(err, postgres.ErrSchema) {
-		e.Outcome, e.Text, e.Remedy = Warning, e.Text+"; eviction does not always work", remedyFor(err)
+		e.Outcome, e.Text, e.Remedy = Warning, e.Text+"; eviction does not always work", remedyFor(err, runCheck)
 	}
 	return e, s.wantPowerless(ctx, older, newer)
+}
+
+const poolSizeRemedy = "let the pooler open more server connections than there are holders"
+
+// wantSecondConnection fails early if the hung transaction has the last connection of a pooler, for
+// which other clients wait too.
+func (s *scene) wantSecondConnection(ctx context.Context, patience time.Duration) error {
+	attempt, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	err := s.second.store.ping(attempt)
+	if err != nil && attempt.Err() != nil && ctx.Err() == nil {
+		return &violation{fmt.Sprintf("the hung transaction would block its successor, which got no second connection within %v", rounded(patience)), poolSizeRemedy}
+	}
+	return err
+}
+
+// isSessionTimeout reports whether Postgres or a pooler has named a timeout as its reason to end a session.
+func isSessionTimeout(err error) bool {
+	pgErr, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && (pgErr.Code == "25P03" || pgErr.Code == "25P04" || strings.Contains(pgErr.Message, "timeout"))
 }
 
 // hang opens a guarded transaction. wake lets it continue, and returns the result of its commit.
@@ -95,9 +130,9 @@ func (s *scene) explainBlocked(ctx context.Context, err error) error {
 		return err
 	case isBusy:
 		cause := cmp.Or(s.second.store.postgres.CheckEviction(ctx), busy.EvictErr, err)
-		return &violation{text + ": it could not be evicted", remedyFor(cause)}
+		return &violation{text + ": it could not be evicted", remedyFor(cause, runCheck)}
 	case errors.Is(err, context.DeadlineExceeded):
-		return &violation{text + ": the claim got no answer", "let the pooler open more server connections than there are holders"}
+		return &violation{text + ": the claim got no answer", poolSizeRemedy}
 	}
 	return err
 }

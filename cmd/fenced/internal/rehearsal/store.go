@@ -44,8 +44,9 @@ func (r *rehearsal) newStore(ctx context.Context, faults *link) (*store, error) 
 		return s, err
 	}
 	s.postgres, err = postgres.New(s.pool, &postgres.Options{
-		Logger: slog.New(slog.DiscardHandler),
-		Hooks:  &postgres.Hooks{Evicted: func(context.Context, postgres.Eviction) { s.evicted.Store(true) }},
+		IdleTimeout: idleTimeout,
+		Logger:      slog.New(slog.DiscardHandler),
+		Hooks:       &postgres.Hooks{Evicted: func(context.Context, postgres.Eviction) { s.evicted.Store(true) }},
 	})
 	return s, err
 }
@@ -78,13 +79,23 @@ func (s *store) write(ctx context.Context, f fencedstore.Fence) error {
 
 // ping returns nil if a primary answers.
 func (s *store) ping(ctx context.Context) error {
+	_, _, err := s.queryServer(ctx, "'', ''")
+	return err
+}
+
+// identify is ping, and also returns the server's start time and address, which a pooler cannot hide.
+func (s *store) identify(ctx context.Context) (started, addr string, err error) {
+	return s.queryServer(ctx, "extract(epoch from pg_postmaster_start_time())::text, concat(host(inet_server_addr()), ':', current_setting('port'))")
+}
+
+func (s *store) queryServer(ctx context.Context, columns string) (started, addr string, err error) {
 	var readOnly bool
-	err := s.pool.QueryRow(ctx, "select current_setting('transaction_read_only')::boolean").Scan(&readOnly)
+	err = s.pool.QueryRow(ctx, "select current_setting('transaction_read_only')::boolean, "+columns).Scan(&readOnly, &started, &addr)
 	if readOnly {
 		s.pool.Reset()
-		return postgres.ErrReadOnly
+		return "", "", postgres.ErrReadOnly
 	}
-	return err
+	return started, addr, err
 }
 
 // asynchronousReplication returns nil if there is none, or if the role may not know.

@@ -10,8 +10,16 @@ import (
 // summarize takes a last look at the servers, and reports the verdicts of a watch.
 func (w *watch) summarize(ctx context.Context) {
 	ttl := w.ttlVerdict() // before the last look adds to an outage
-	jobs := w.jobsVerdict(ctx)
-	lock, claims := w.lockVerdict(ctx, ttl), w.claimsVerdict(ctx)
+	lastLook := ctx
+	if ttl.Outcome == Unknown { // Redis is still down, and the watch fails anyway
+		var cancel context.CancelFunc
+		lastLook, cancel = context.WithTimeout(ctx, w.patience)
+		defer cancel()
+	}
+	jobs := w.jobsVerdict(lastLook)
+	err := w.finishCanaries(lastLook)
+	ttl = w.allowForLosses(ttl)
+	lock, claims := w.lockVerdict(ttl, err), w.claimsVerdict(ctx)
 	for _, e := range []Event{jobs, lock, claims, ttl} {
 		w.report(e)
 	}
@@ -21,11 +29,12 @@ func (w *watch) jobsVerdict(ctx context.Context) Event {
 	if _, _, down := w.jobs.outages.totals(); down {
 		ctx, cancel := context.WithTimeout(ctx, claimTimeout)
 		defer cancel()
-		err := w.jobs.runOne(ctx)
-		if w.jobs.outages.observe(err); err != nil {
+		began := time.Now()
+		err := w.jobs.runOne(ctx, w.locker.Acquire)
+		if w.jobs.outages.observe(began, err); err != nil {
 			return Event{
 				Name: "jobs", Outcome: Failed, Text: fmt.Sprintf("%d ran, but none does at the end: %v", w.jobs.done, err),
-				Remedy: "if the failover was over, check that the addresses lead to the new primary; otherwise watch for longer",
+				Remedy: remedyFor(err, "if the failover was over, check that the addresses lead to the new primary; otherwise watch for longer"),
 			}
 		}
 	}
@@ -39,17 +48,44 @@ func (w *watch) jobsVerdict(ctx context.Context) Event {
 	}
 }
 
-// lockVerdict warns of a lost lock, which costs work but is allowed for.
-func (w *watch) lockVerdict(ctx context.Context, ttl Event) Event {
+func (w *watch) finishCanaries(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	var losses int
-	var err error
 	for _, c := range w.canaries {
 		err = cmp.Or(c.finish(ctx), err)
-		losses += c.losses
 	}
-	switch {
+	return err
+}
+
+func (w *watch) losses() (all, pausedAway int) {
+	for _, c := range w.canaries {
+		all, pausedAway = all+c.losses, pausedAway+c.pausedAway
+	}
+	return all, pausedAway
+}
+
+// allowForLosses keeps a TTL from passing with which the canary was lost.
+func (w *watch) allowForLosses(ttl Event) Event {
+	losses, pausedAway := w.losses()
+	if losses == 0 || ttl.Outcome != Passed {
+		return ttl
+	}
+	e := Event{Name: "ttl", Outcome: Warning, TookMS: ttl.TookMS}
+	if losses == pausedAway {
+		e.Text, e.Remedy = "the canary lock was lost while this command was paused, which says nothing about the TTL", "watch again without a pause"
+		return e
+	}
+	e.Text = fmt.Sprintf("the canary lock was lost although no outage came near the TTL of %v: Redis lost the lock or its renewals", w.Lock.TTL)
+	e.Remedy = keepDataRemedy
+	if w.Quorum {
+		e.Remedy = "restart one node at a time and wait for one TTL, or let all nodes sync every write and pass --quorum-persist"
+	}
+	return e
+}
+
+// lockVerdict warns of a lost lock, which costs work but is allowed for.
+func (w *watch) lockVerdict(ttl Event, err error) Event {
+	switch losses, _ := w.losses(); {
 	case losses > 0:
 		return Event{Name: "lock", Outcome: Warning, Text: fmt.Sprintf("the canary lock did not survive; losses: %d", losses), Remedy: cmp.Or(ttl.Remedy, keepDataRemedy)}
 	case err != nil:
@@ -65,6 +101,7 @@ func (w *watch) claimsVerdict(ctx context.Context) Event {
 		return Event{Name: "claims", Outcome: Skipped, Text: "no database was named"}
 	}
 	err := w.jobs.verifyPrevious(ctx)
+	outages, _, _ := w.database.totals()
 	switch lost := w.lostClaims.Load(); {
 	case lost > 0:
 		return Event{
@@ -73,6 +110,11 @@ func (w *watch) claimsVerdict(ctx context.Context) Event {
 		}
 	case err != nil:
 		return eventOf("claims", err)
+	case w.raised.Load() && (outages > 0 || w.primary.hasChanged()):
+		return Event{
+			Name: "claims", Outcome: Warning, Text: "the marks were raised, which is safe, but hides whether Postgres had lost claims",
+			Remedy: "to find out, watch a failover without fenced raise on servers that no service uses",
+		}
 	case w.asynchronous != nil:
 		return Event{Name: "claims", Outcome: Warning, Text: "no claim was lost this time, but " + w.asynchronous.Text, Remedy: w.asynchronous.Advice}
 	}
@@ -83,9 +125,11 @@ func (w *watch) ttlVerdict() Event {
 	var count int
 	var longest time.Duration
 	var down bool
+	remedy := "watch for longer"
 	for _, m := range w.monitors {
 		if n, gap, stillDown := m.totals(); m.canary != nil {
 			count, longest, down = count+n, max(longest, gap), down || stillDown
+			remedy = m.remedy(remedy)
 		}
 	}
 	enough := enoughTTL(longest)
@@ -95,7 +139,7 @@ func (w *watch) ttlVerdict() Event {
 		e.Outcome, e.Text, e.Remedy = Warning, "Redis lost locks, so no TTL would have been enough", keepDataRemedy
 		return e
 	case down:
-		e.Outcome, e.Text, e.Remedy = Unknown, fmt.Sprintf("the outage of Redis has not ended after %v", rounded(longest)), "watch for longer"
+		e.Outcome, e.Text, e.Remedy = Unknown, fmt.Sprintf("the outage of Redis has not ended after %v", rounded(longest)), remedy
 		return e
 	case count == 0:
 		e.Text = "renewals worked throughout"

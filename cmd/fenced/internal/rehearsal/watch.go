@@ -18,10 +18,14 @@ const minPatience = time.Second
 // and then verdicts. Its errors are those of [Play].
 func Watch(ctx context.Context, config Config, length time.Duration) error {
 	return run(ctx, config, func(r *rehearsal, ctx context.Context) {
-		w := &watch{rehearsal: r, actor: r.director}
+		w := &watch{rehearsal: r, actor: r.director, pauses: &pauses{report: r.report}}
 		if err := w.prepare(ctx); err == nil {
+			whole, cancel := context.WithCancel(context.WithoutCancel(ctx))
+			defer cancel()
+			w.pauses.lastRan = time.Now()
+			go w.pauses.run(whole)
 			w.observe(ctx, length)
-			w.summarize(context.WithoutCancel(ctx))
+			w.summarize(whole)
 		} else if ctx.Err() == nil {
 			r.report(eventOf("watch", err))
 		}
@@ -34,6 +38,10 @@ type watch struct {
 	canaries []*canary
 	jobs     *jobs
 	monitors []*monitor
+	pauses   *pauses
+	// database and its primary are nil without Postgres.
+	database *outages
+	primary  *primary
 	// patience is the longest silence that is no outage. It allows for a slow network.
 	patience time.Duration
 	// asynchronous is set if a failover that loses no claim was only lucky.
@@ -41,6 +49,7 @@ type watch struct {
 
 	lostClaims atomic.Int64
 	lostData   atomic.Bool // in Redis
+	raised     atomic.Bool // the marks, by somebody else
 }
 
 // monitor probes one server.
@@ -71,17 +80,17 @@ func (w *watch) prepare(ctx context.Context) error {
 		}
 	}
 	if w.Postgres != nil {
-		w.monitors = append(w.monitors, &monitor{outages: w.newOutages("Postgres"), probe: w.store.ping})
+		w.addDatabase(ctx)
 		w.asynchronous = w.store.asynchronousReplication(ctx)
 	}
 	began := time.Now()
-	err = w.jobs.runOne(ctx)
+	err = w.jobs.runOne(ctx, w.locker.Acquire)
 	w.patience = minPatience + 2*time.Since(began)
 	return err
 }
 
 func (w *watch) addShard(ctx context.Context, s shard) error {
-	c := &canary{w: w, shard: s, recovered: make(chan struct{}, 1)}
+	c := &canary{w: w, shard: s, recovered: make(chan time.Time, 1)}
 	p := &redisProbe{locker: w.locker, name: s.probe, ttl: max(probeTTL, w.Lock.TTL), onDataLoss: func() {
 		w.lostData.Store(true)
 		c.report("data-lost", Warning, "a lock is gone although its lease had not ended")
@@ -90,15 +99,49 @@ func (w *watch) addShard(ctx context.Context, s shard) error {
 		p.ttl = w.Lock.TTL
 	}
 	w.canaries, w.jobs.names = append(w.canaries, c), append(w.jobs.names, s.job)
-	w.monitors = append(w.monitors, &monitor{outages: w.newOutages(s.subject), probe: p.probe, canary: c})
-	if err := p.probe(ctx); err != nil {
+	probe := p.probe
+	if !w.Quorum {
+		probe = w.followPrimary(s, probe)
+	}
+	w.monitors = append(w.monitors, &monitor{outages: w.newOutages(s.subject), probe: probe, canary: c})
+	if err := probe(ctx); err != nil {
 		return err
 	}
 	return c.acquire(ctx)
 }
 
+// followPrimary returns a probe that also reports where its requests go.
+func (w *watch) followPrimary(s shard, probe func(context.Context) error) func(context.Context) error {
+	key := w.key(s.probe, "lock")
+	w.routes.follow(key)
+	single, ok := w.clients[0].(*redis.Client)
+	p := &primary{subject: s.subject, report: w.report, balanced: ok && single.Options().Addr != "FailoverClient"}
+	return func(ctx context.Context) error {
+		err := probe(ctx)
+		if addr := w.routes.last(key); err == nil {
+			p.observe(addr, addr)
+		}
+		return err
+	}
+}
+
+func (w *watch) addDatabase(ctx context.Context) {
+	w.database, w.primary = w.newOutages("Postgres"), &primary{subject: "Postgres", report: w.report}
+	probe := func(ctx context.Context) error {
+		started, addr, err := w.store.identify(ctx)
+		if err == nil {
+			w.primary.observe(started, addr)
+		}
+		return err
+	}
+	if isForbidden(probe(ctx)) {
+		probe = w.store.ping
+	}
+	w.monitors = append(w.monitors, &monitor{outages: w.database, probe: probe})
+}
+
 func (w *watch) newOutages(subject string) *outages {
-	return &outages{subject: subject, report: w.report}
+	return &outages{subject: subject, report: w.report, pauses: w.pauses}
 }
 
 func (w *watch) observe(ctx context.Context, length time.Duration) {
@@ -132,12 +175,16 @@ func (w *watch) observe(ctx context.Context, length time.Duration) {
 
 func (m *monitor) run(ctx context.Context) {
 	for sleep(ctx, probeEvery) {
+		began := time.Now()
 		attempt, cancel := context.WithTimeout(ctx, probeTimeout)
 		err := m.probe(attempt)
 		cancel()
-		if ctx.Err() == nil && m.observe(err) && m.canary != nil {
+		if ctx.Err() != nil {
+			return
+		}
+		if since, recovered := m.observe(began, err); recovered && m.canary != nil {
 			select {
-			case m.canary.recovered <- struct{}{}:
+			case m.canary.recovered <- since:
 			default:
 			}
 		}

@@ -1,0 +1,154 @@
+package rehearsal
+
+import (
+	"context"
+	"regexp"
+	"slices"
+	"sync"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/redis/go-redis/v9"
+)
+
+// warnOfSettings reports what would harm a service, although the rehearsal itself gets past it.
+func (r *rehearsal) warnOfSettings(ctx context.Context) {
+	warn := func(name, text, remedy string) {
+		r.report(Event{Name: name, Outcome: Warning, Text: text, Remedy: remedy})
+	}
+	if policy := r.evictionPolicy(ctx); policy != "" {
+		warn("eviction", "maxmemory-policy is "+policy+", which evicts locks and counters", "set it to noeviction, or give locks a server of their own")
+	}
+	if r.Service == nil {
+		return
+	}
+	if r.Service.ConnectTimeout == 0 && hasSeveralHosts(&r.Service.Config) {
+		warn("address", "the Postgres address has several hosts and no connect_timeout: this command gives up on a silent host, but a service waits for minutes",
+			"add connect_timeout=2 to the address")
+	}
+	if r.poolerBreaksStatements(ctx) {
+		warn("pooler", "a pooler shares sessions among clients and does not track prepared statements: this command uses none, but a service with this address fails",
+			"add default_query_exec_mode=exec to the address, or use PgBouncer 1.21 or newer with max_prepared_statements above 0 and pgx's default mode")
+	}
+}
+
+// hasSeveralHosts allows for sslmode=prefer, which lists each host twice.
+func hasSeveralHosts(c *pgconn.Config) bool {
+	return slices.ContainsFunc(c.Fallbacks, func(f *pgconn.FallbackConfig) bool { return f.Host != c.Host || f.Port != c.Port })
+}
+
+// poolerBreaksStatements returns false if that cannot be found out.
+func (r *rehearsal) poolerBreaksStatements(ctx context.Context) bool {
+	mode := r.Service.DefaultQueryExecMode
+	if mode != pgx.QueryExecModeCacheStatement && mode != pgx.QueryExecModeDescribeExec {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, claimTimeout)
+	defer cancel()
+	conn, err := r.director.store.pool.Acquire(ctx)
+	if err != nil {
+		return false
+	}
+	defer conn.Release()
+	return r.sharesSessions(ctx, conn.Conn()) && (mode == pgx.QueryExecModeDescribeExec || forwardsStatementName(ctx, conn.Conn(), r.id))
+}
+
+// sharesSessions reports whether a client changes its session, or meets that of another client.
+func (r *rehearsal) sharesSessions(ctx context.Context, conn *pgx.Conn) bool {
+	const query, rounds = "select pg_backend_pid()", 5
+	var first int64
+	if conn.QueryRow(ctx, query).Scan(&first) != nil || first == int64(conn.PgConn().PID()) { // a pooler makes up its PID
+		return false
+	}
+	other, err := pgx.ConnectConfig(ctx, r.Postgres.ConnConfig)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = other.Close(ctx) }()
+	for range rounds {
+		var theirs, ours int64
+		if other.QueryRow(ctx, query).Scan(&theirs) != nil || conn.QueryRow(ctx, query).Scan(&ours) != nil {
+			return false
+		}
+		if theirs == first || ours != first {
+			return true
+		}
+	}
+	return false
+}
+
+// forwardsStatementName reports whether a statement reaches the server under its own name. A pooler
+// that tracks statements renames them. The transaction keeps the session until the statement is gone.
+func forwardsStatementName(ctx context.Context, conn *pgx.Conn, name string) (forwarded bool) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), claimTimeout)
+	defer cancel()
+	_ = pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
+		if _, err := tx.Exec(ctx, "select set_config('idle_in_transaction_session_timeout', $1, true)", idleTimeout.String()); err != nil {
+			return err
+		}
+		if _, err := conn.PgConn().Prepare(ctx, name, "select 1", nil); err != nil {
+			return err
+		}
+		defer func() { _ = conn.PgConn().Deallocate(ctx, name) }()
+		return tx.QueryRow(ctx, "select exists (select from pg_prepared_statements where name = $1)", name).Scan(&forwarded)
+	})
+	return forwarded
+}
+
+// memoryInfo asks first whether the user may call INFO, so that Redis 7 logs no refusal.
+const memoryInfo = `if redis.acl_check_cmd and not redis.acl_check_cmd('info', 'memory') then return '' end return redis.call('info', 'memory')`
+
+var (
+	hasMemoryLimit = regexp.MustCompile(`(?m)^maxmemory:[1-9]`)
+	evictingPolicy = regexp.MustCompile(`(?m)^maxmemory_policy:((?:allkeys|volatile)-\w+)`)
+)
+
+// evictionPolicy returns the policy of a server that evicts keys, or "" if none is known to.
+func (r *rehearsal) evictionPolicy(ctx context.Context) string {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	found := make(chan string, 1)
+	ask := func(ctx context.Context, server *redis.Client) {
+		info, _ := server.Eval(ctx, memoryInfo, nil).Text()
+		if m := evictingPolicy.FindStringSubmatch(info); m != nil && hasMemoryLimit.MatchString(info) {
+			select {
+			case found <- m[1]:
+			default:
+			}
+		}
+	}
+	eachClient(ctx, r.director.clients, func(client redis.UniversalClient) {
+		switch c := client.(type) {
+		case *redis.ClusterClient:
+			_ = c.ForEachMaster(ctx, func(ctx context.Context, primary *redis.Client) error {
+				ask(ctx, primary)
+				return nil
+			})
+		case *redis.Client:
+			ask(ctx, c)
+		}
+	})
+	select {
+	case policy := <-found:
+		return policy
+	default:
+		return ""
+	}
+}
+
+// eachClient calls fn concurrently. It stops waiting when ctx ends, which go-redis does not.
+func eachClient(ctx context.Context, clients []redis.UniversalClient, fn func(redis.UniversalClient)) {
+	var wg sync.WaitGroup
+	for _, client := range clients {
+		wg.Go(func() { fn(client) })
+	}
+	done := make(chan struct{})
+	go func() {
+		wg.Wait()
+		close(done)
+	}()
+	select {
+	case <-done:
+	case <-ctx.Done():
+	}
+}
