@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
@@ -13,16 +14,17 @@ import (
 // A transport may go on reading a body after its request has failed.
 func TestDataThatFailedOnceIsNotWrittenOver(t *testing.T) {
 	t.Parallel()
-	s := New(bucket.New(nil, bucket.Config{AttemptTimeout: time.Minute}), register.Layout{}, 0)
+	u := New(bucket.New(nil, bucket.Config{AttemptTimeout: time.Minute}), register.Layout{}, 0).Stage(t.Context(), fencedstore.Fence{}, 0)
+	defer u.Close(false)
 	var abandoned []byte
-	err := s.sendBuffer(t.Context(), []byte("part 1"), func(_ context.Context, p bucket.Payload) error {
+	err := u.sendBuffer(t.Context(), []byte("part 1"), func(_ context.Context, p bucket.Payload) error {
 		if abandoned == nil {
 			abandoned = p.Bytes
 			return errors.New("the connection is gone")
 		}
 		return nil
 	})
-	if next := append(newBuffer(0), "part 2"...); err != nil || string(abandoned) != "part 1" {
+	if next := append(u.buffers.get(0), "part 2"...); err != nil || string(abandoned) != "part 1" {
 		t.Errorf("got %v; after %q the transport reads %q, want part 1", err, next, abandoned)
 	}
 }

@@ -3,7 +3,6 @@ package object
 import (
 	"bytes"
 	"io"
-	"sync"
 )
 
 // source reads a body piece by piece, and counts what it reads.
@@ -26,15 +25,4 @@ func (src *source) fill(buf []byte, n int) ([]byte, error) {
 		}
 	}
 	return buf, nil
-}
-
-// buffers holds *[]byte as large as the parts that they were used for.
-var buffers sync.Pool
-
-// newBuffer returns an empty buffer with room for at least n bytes.
-func newBuffer(n int) []byte {
-	if buf, ok := buffers.Get().(*[]byte); ok && cap(*buf) >= n {
-		return (*buf)[:0]
-	}
-	return make([]byte, 0, n)
 }

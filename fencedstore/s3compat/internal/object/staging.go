@@ -31,6 +31,7 @@ type Staging struct {
 	background context.Context //nolint:containedctx // ctx, until Close
 	cancel     context.CancelFunc
 	running    *parallel.Group
+	buffers    buffers
 	broken     []bucket.Upload // begun and not completed
 
 	mu    sync.Mutex
@@ -77,7 +78,7 @@ func (u *Staging) upload(ctx context.Context, en *register.Entry, v Value, first
 		size = src.size + int64(max(rest.Len(), 0))
 	}
 	room := int(min(size, int64(partSize)-1)) + 1 // one more byte, to see the end
-	buf, err := src.fill(append(newBuffer(room), first...), partSize)
+	buf, err := src.fill(append(u.buffers.get(room), first...), partSize)
 	if err != nil {
 		return err
 	}
@@ -94,6 +95,7 @@ func (u *Staging) Wait() error { return u.running.Wait() }
 // Close ends the uploads, and removes their objects if they are unused.
 func (u *Staging) Close(unused bool) {
 	defer u.cancel()
+	defer u.buffers.close()
 	if !unused {
 		return
 	}

@@ -44,7 +44,7 @@ func (u *Staging) newObject(key string, en *register.Entry) bucket.Object {
 // name, readers would then find another ETag than the register has.
 func (u *Staging) putWhole(key string, en *register.Entry, buf []byte) error {
 	var tried []string
-	err := u.store.sendBuffer(u.background, buf, func(ctx context.Context, p bucket.Payload) (err error) {
+	err := u.sendBuffer(u.background, buf, func(ctx context.Context, p bucket.Payload) (err error) {
 		var hashing sync.WaitGroup // beside the request, unless that needs the checksum
 		defer hashing.Wait()
 		hashing.Go(func() { en.SHA256 = p.SHA256() })
@@ -92,24 +92,24 @@ func (u *Staging) startParts(ctx context.Context, buf []byte, src *source, sum h
 		index, part := n, buf
 		sum.Write(part)
 		err = u.running.Go(ctx, partWeight, func() error {
-			return u.store.sendBuffer(ctx, part, func(ctx context.Context, p bucket.Payload) error { return put(ctx, index, p) })
+			return u.sendBuffer(ctx, part, func(ctx context.Context, p bucket.Payload) error { return put(ctx, index, p) })
 		})
 		if buf = nil; err == nil && !src.end {
-			buf, err = src.fill(newBuffer(size), size)
+			buf, err = src.fill(u.buffers.get(size), size)
 		}
 	}
 	return n, err
 }
 
 // sendBuffer retries a request that sends buf. The caller must not use buf again.
-func (s *Store) sendBuffer(ctx context.Context, buf []byte, try func(context.Context, bucket.Payload) error) error {
+func (u *Staging) sendBuffer(ctx context.Context, buf []byte, try func(context.Context, bucket.Payload) error) error {
 	p, tries := bucket.NewPayload(buf), 0
-	err := s.bucket.RetryWithTimeout(ctx, int64(len(buf)), func(ctx context.Context) error {
+	err := u.store.bucket.RetryWithTimeout(ctx, int64(len(buf)), func(ctx context.Context) error {
 		tries++
 		return try(ctx, p)
 	})
 	if err == nil && tries == 1 { // else the transport may still read what it could not send
-		buffers.Put(&buf)
+		u.buffers.put(buf)
 	}
 	return err
 }

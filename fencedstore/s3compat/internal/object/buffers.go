@@ -1,0 +1,45 @@
+package object
+
+import "sync"
+
+// sharedBuffers holds the *[]byte of batches that have ended.
+var sharedBuffers sync.Pool
+
+// buffers are the spare buffers of one batch. A sync.Pool alone would not bound its memory: it
+// may drop any buffer, which is then garbage while another is allocated.
+type buffers struct {
+	mu    sync.Mutex
+	spare [][]byte
+}
+
+// get returns an empty buffer with room for at least n bytes.
+func (b *buffers) get(n int) []byte {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	var buf []byte
+	if last := len(b.spare) - 1; last >= 0 {
+		buf, b.spare[last], b.spare = b.spare[last], nil, b.spare[:last]
+	} else if shared, ok := sharedBuffers.Get().(*[]byte); ok {
+		buf = *shared
+	}
+	if cap(buf) < n {
+		return make([]byte, 0, n)
+	}
+	return buf[:0]
+}
+
+func (b *buffers) put(buf []byte) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.spare = append(b.spare, buf)
+}
+
+// close leaves the spare buffers to other batches.
+func (b *buffers) close() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, buf := range b.spare {
+		sharedBuffers.Put(&buf)
+	}
+	b.spare = nil
+}
