@@ -184,6 +184,7 @@ suite_debian13() {
 	FENCED_TEST_REDIS_SERVER=$dir/bin/redis-server go_test . -run 'Disk|Script|Cluster|Sentinel|Failover|Replica|Wake|Check' ./fencedlock/...
 	FENCED_TEST_PGBOUNCER=$dir/bin/pgbouncer go_test . -run Pooler ./fencedstore/postgres/... ./migrations/...
 	FENCED_TEST_PGBOUNCER=$dir/bin/pgbouncer go_test test -run Wrappers/Pooler ./drivers
+	FENCED_TEST_PGBOUNCER=$dir/bin/pgbouncer FENCED_TEST_REHEARSE=1 go_test . -run 'Rehearsal.*(Pooler|PgBouncer)' ./cmd/fenced
 }
 
 # tests_that_call FUNCTION DIR prints a pattern of the tests that call a function, directly or
