@@ -65,8 +65,8 @@ func (s *Store) update(ctx context.Context, op string, f fencedstore.Fence, fn f
 		err = guard.WithCause(ctx, b.staging.Wait())
 	}
 	if bucket.IsUploadGone(err) { // a successor's GC may have ended it
-		if st, failed := s.registers.Read(ctx, f.Resource); failed == nil && commit.CheckWrite(f, st.Register) != nil {
-			return fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, commit.CheckWrite(f, st.Register)))
+		if refusal := s.refusalOf(ctx, f); refusal != nil {
+			return fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, refusal))
 		}
 	}
 	if err != nil {
@@ -76,6 +76,14 @@ func (s *Store) update(ctx context.Context, op string, f fencedstore.Fence, fn f
 	err = s.registers.Commit(ctx, op, f, b.write)
 	discard = err != nil && !errors.Is(err, fencedstore.ErrUnknownOutcome)
 	return fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, err))
+}
+
+// refusalOf reads the register, and returns why it refuses f. It is nil if the read fails.
+func (s *Store) refusalOf(ctx context.Context, f fencedstore.Fence) error {
+	if st, err := s.registers.Read(ctx, f.Resource); err == nil {
+		return commit.CheckWrite(f, st.Register)
+	}
+	return nil
 }
 
 // failed is why the batch cannot be committed: err, which its function has

@@ -68,7 +68,7 @@ type collector struct {
 }
 
 func (g *collector) run(ctx context.Context) error {
-	err := g.s.registers.ViewNow(ctx, g.f.Resource, func(st commit.State) (err error) {
+	err := g.s.registers.ViewAndSyncClock(ctx, g.f.Resource, func(st commit.State) (err error) {
 		if err := commit.CheckWrite(g.f, st.Register); err != nil {
 			return err
 		}

@@ -83,9 +83,8 @@ func (s *Store) Report() Report { return s.report }
 // Claim implements [fencedstore.Claimer]. It reads the register and writes it again under
 // f. Commits of older holders are conditional on an earlier version, so that none
 // succeeds once Claim has returned. It does not wait for writes in flight. If older holders keep
-// committing first, Claim asks them
-// to pause, and tries again until it succeeds, ctx ends, or it has lost a thousand times: an
-// [ErrContended].
+// committing first, Claim asks them to pause, and tries again until it succeeds, ctx ends, or it
+// has lost a thousand times: an [ErrContended].
 //
 // Claim creates a missing register, unless this Store has seen it before: that is an
 // [ErrRegisterGone].

@@ -24,15 +24,15 @@ type Write struct {
 }
 
 // known is the register if f was its newest claim when last seen, and the store's time is known.
-func (r *Registers) known(sess *session, f fencedstore.Fence) (State, bool) {
-	st := r.sessions.last(sess)
+func (r *Registers) known(f fencedstore.Fence) (State, bool) {
+	st := r.sessions.last(f.Resource)
 	return st, CheckWrite(f, st.Register) == nil && !r.bucket.Clock.Stepped()
 }
 
 // current returns the register for a change by f, as remembered or read now. The caller
 // must have the session's turn.
 func (r *Registers) current(ctx context.Context, sess *session, f fencedstore.Fence) (st State, remembered bool, err error) {
-	if st, ok := r.known(sess, f); ok {
+	if st, ok := r.known(f); ok {
 		return st, true, nil
 	}
 	st, err = r.refresh(ctx, sess, f)
@@ -53,12 +53,11 @@ func (r *Registers) refresh(ctx context.Context, sess *session, f fencedstore.Fe
 // Peek is only a look, before work that a commit will check. It waits for the turn only if it
 // has to read.
 func (r *Registers) Peek(ctx context.Context, f fencedstore.Fence) (State, error) {
-	sess := r.sessions.enter(f.Resource)
-	defer r.sessions.leave(sess)
-	if st, ok := r.known(sess, f); ok {
+	if st, ok := r.known(f); ok {
 		return st, nil
 	}
-	if _, err := r.sessions.begin(ctx, f.Resource); err != nil {
+	sess, err := r.sessions.begin(ctx, f.Resource)
+	if err != nil {
 		return State{}, err
 	}
 	defer r.sessions.end(sess)

@@ -124,11 +124,14 @@ func (t *sessions) forget(sess *session) {
 	sess.state = State{}
 }
 
-// last is the register as it was last seen.
-func (t *sessions) last(sess *session) State {
+// last is the register as it was last seen, or zero.
+func (t *sessions) last(resource string) State {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return sess.state
+	if sess, ok := t.byResource[resource]; ok {
+		return sess.state
+	}
+	return State{}
 }
 
 // newest is the greatest version of a register that this Store has seen.

@@ -31,9 +31,9 @@ type attempt struct {
 	open bool
 	// unanswered says that this is so because a sending got no clear answer.
 	unanswered bool
-	// inVain counts the refusals that another try was expected to get past.
-	inVain int
-	err    error // the last one
+	// refusals counts the refusals that another try was expected to get past.
+	refusals int
+	err      error // the last one
 }
 
 // swap replaces base by next and does not return before it knows whether that
@@ -169,10 +169,10 @@ func (r *Registers) lookUp(ctx context.Context, a *attempt) (st State, final boo
 var errNeverMatches = fmt.Errorf("%w: a condition keeps failing although the register has not changed; "+
 	"was versioning turned on, or is there a delete marker? Ceph 16, for one, needs a bucket without versioning", s3err.ErrConditionsUnsupported)
 
-// exhausted counts a try that was in vain, and reports whether it was the last.
+// exhausted counts a refusal, and reports whether no try is left.
 func (a *attempt) exhausted() bool {
-	a.inVain++
-	return a.inVain >= bucket.MaxTries
+	a.refusals++
+	return a.refusals >= bucket.MaxTries
 }
 
 func gone(err error) error {

@@ -41,14 +41,14 @@ const minReread = 16 << 10
 // reread is Read for readers. It does not download a large register that has not changed, and so
 // may not learn the store's time.
 func (r *Registers) reread(ctx context.Context, resource string) (State, error) {
-	sess := r.sessions.enter(resource)
-	defer r.sessions.leave(sess)
-	known := r.sessions.last(sess)
+	known := r.sessions.last(resource)
 	if known.Register.Size() < minReread {
 		known = State{}
 	}
 	st, err := r.readSince(ctx, resource, known)
 	if known.Register != nil || st.Register.Size() >= minReread {
+		sess := r.sessions.enter(resource)
+		defer r.sessions.leave(sess)
 		r.sessions.keep(sess, st)
 	}
 	return st, err
@@ -118,8 +118,8 @@ func (r *Registers) View(ctx context.Context, resource string, fn func(State) er
 	return view(ctx, r.reread, resource, fn)
 }
 
-// ViewNow is View, and also learns the store's time.
-func (r *Registers) ViewNow(ctx context.Context, resource string, fn func(State) error) error {
+// ViewAndSyncClock is View, and also learns the store's time.
+func (r *Registers) ViewAndSyncClock(ctx context.Context, resource string, fn func(State) error) error {
 	return view(ctx, r.Read, resource, fn)
 }
 

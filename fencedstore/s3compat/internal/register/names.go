@@ -59,12 +59,14 @@ func Escape(s string) string {
 // DataName is a name for new data, below the resource's folder. No two are
 // equal: an object under it is written once.
 func DataName(fenceID, seq int64) string {
-	return fmt.Sprintf("d/%020d/%012d-%s", fenceID, seq, rand.Text())
+	return fmt.Sprintf(DataPrefix+"%020d/%012d-%s", fenceID, seq, rand.Text())
 }
 
 // CopyName is the name for a copy of an inline value, to which no entry refers. Equal values of
 // one tenure share it.
-func CopyName(en *Entry) string { return fmt.Sprintf("d/%020d/copy-%s", en.Fence, en.SHA256) }
+func CopyName(en *Entry) string {
+	return fmt.Sprintf(DataPrefix+"%020d/copy-%s", en.Fence, en.SHA256)
+}
 
 // MaxLinkLife is the longest that a presigned request may live, in version 4 of AWS's signatures.
 const MaxLinkLife = 7 * 24 * time.Hour
@@ -77,7 +79,7 @@ func copiedValue(name string) (sum string, isCopy bool) {
 
 // DataFence is the fence ID in a data name, 0 when it is none.
 func DataFence(name string) int64 {
-	rest, ok := strings.CutPrefix(name, "d/")
+	rest, ok := strings.CutPrefix(name, DataPrefix)
 	if !ok {
 		return 0
 	}
