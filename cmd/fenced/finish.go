@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/fenced-go/fenced/cmd/fenced/internal/child"
+	"github.com/fenced-go/fenced/cmd/fenced/internal/refusal"
 	"github.com/fenced-go/fenced/fencedlock"
-	"github.com/fenced-go/fenced/fencedstore"
 )
 
 // finish records how the job ended, gives the lock back, and returns the exit of this process.
@@ -61,7 +61,7 @@ func (r *runner) confirm(ctx context.Context, succeeded bool) (accepted bool, re
 	} else if r.store != nil {
 		err = r.inGuardedTx(ctx, func(context.Context, pgx.Tx) error { return nil })
 	}
-	if isRefusal(err) {
+	if refusal.Is(err) {
 		return false, err
 	}
 	if err != nil {
@@ -74,10 +74,6 @@ func (r *runner) inGuardedTx(ctx context.Context, fn func(context.Context, pgx.T
 	ctx, cancel := context.WithTimeout(ctx, 2*connectTimeout)
 	defer cancel()
 	return r.store.InTx(ctx, r.lock.Fence(), func(tx pgx.Tx) error { return fn(ctx, tx) })
-}
-
-func isRefusal(err error) bool {
-	return errors.Is(err, fencedstore.ErrStale) || errors.Is(err, fencedstore.ErrFenceReused) || errors.Is(err, fencedstore.ErrNotClaimed)
 }
 
 // vanishedError is a lock that Redis lost before its time. The library calls that expired.

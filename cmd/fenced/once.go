@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/fenced-go/fenced/cmd/fenced/internal/refusal"
 	"github.com/fenced-go/fenced/cmd/fenced/internal/runlog"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
@@ -61,7 +62,7 @@ func (r *runner) recordSuccess(ctx context.Context) error {
 				return err
 			})
 		}
-		if err == nil || isRefusal(err) || time.Now().After(deadline) {
+		if err == nil || refusal.Is(err) || time.Now().After(deadline) {
 			return err
 		}
 		<-time.After(pause)

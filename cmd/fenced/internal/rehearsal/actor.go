@@ -7,6 +7,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/fenced-go/fenced/cmd/fenced/internal/refusal"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 )
@@ -62,7 +63,7 @@ const oneDatabaseRemedy = "make sure that every connection of the Postgres addre
 
 func (a *actor) wantAccepted(ctx context.Context, newest fencedstore.Fence) error {
 	err := a.store.write(ctx, newest)
-	if isRefusal(err) {
+	if refusal.Is(err) {
 		return &violation{"the newest holder's write was refused: " + err.Error(), oneDatabaseRemedy}
 	}
 	return err
@@ -73,7 +74,7 @@ func (a *actor) wantRefused(ctx context.Context, older fencedstore.Fence) error 
 	switch {
 	case err == nil:
 		return &violation{"a stale write was accepted", oneDatabaseRemedy + ", and that the functions of the schema fencedstore are unchanged"}
-	case isRefusal(err):
+	case refusal.Is(err):
 		return nil
 	}
 	return err

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/fenced-go/fenced/cmd/fenced/internal/refusal"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 )
@@ -59,7 +60,7 @@ func (c *canary) hold(ctx context.Context) {
 				c.report("lock-survived", Info, "the canary lock has survived")
 			}
 		case <-time.After(canaryWritesEvery):
-			if isRefusal(c.w.verify(ctx, c.lock.Fence())) {
+			if refusal.Is(c.w.verify(ctx, c.lock.Fence())) {
 				return
 			}
 		}
@@ -107,7 +108,7 @@ func (w *watch) verify(ctx context.Context, f fencedstore.Fence) error {
 			Name: "claim-lost", Outcome: Failed, Subject: "Postgres",
 			Text: fmt.Sprintf("Postgres: the confirmed claim of %v is gone, so older holders can write again", f),
 		})
-	case isRefusal(err):
+	case refusal.Is(err):
 		w.raised.Store(true)
 		w.report(Event{Name: "mark-raised", Outcome: Info, Subject: "Postgres", Text: fmt.Sprintf("Postgres: the mark was raised above %v", f)})
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/fenced-go/fenced/cmd/fenced/internal/refusal"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 )
@@ -49,7 +50,7 @@ func (j *jobs) runOne(ctx context.Context, acquire acquireFunc) error {
 	j.turn++
 	if err = j.w.verify(ctx, lock.Fence()); err == nil {
 		j.done++
-	} else if isRefusal(err) {
+	} else if refusal.Is(err) {
 		j.previous = fencedstore.Fence{}
 	}
 	return err
@@ -61,7 +62,7 @@ func (j *jobs) verifyPrevious(ctx context.Context) error {
 		return nil
 	}
 	err := j.w.verify(ctx, j.previous)
-	if isRefusal(err) {
+	if refusal.Is(err) {
 		j.previous = fencedstore.Fence{}
 		return nil
 	}

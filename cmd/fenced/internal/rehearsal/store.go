@@ -2,7 +2,6 @@ package rehearsal
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"net"
 	"sync/atomic"
@@ -123,10 +122,6 @@ func (s *store) close() {
 	case <-closed:
 	case <-time.After(time.Second):
 	}
-}
-
-func isRefusal(err error) bool {
-	return errors.Is(err, fencedstore.ErrStale) || errors.Is(err, fencedstore.ErrFenceReused) || errors.Is(err, fencedstore.ErrNotClaimed)
 }
 
 // claimerFunc is a function as a [fencedstore.Claimer].
