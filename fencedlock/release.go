@@ -90,7 +90,7 @@ func (l *Locker) releaseOnce(ctx context.Context, all []releasing) {
 			continue
 		}
 		r.first, k.releaseState = k.releaseState == releaseNotStarted, max(k.releaseState, releaseStarted)
-		if r.lost = k.lease.Release(ErrReleased); r.lost == nil && k.lateAcquire == nil && l.waiters.HandOver(k.lease) {
+		if r.lost = k.lease.Release(ErrReleased); r.lost == nil && k.lateAcquire == nil && l.waiters.PassOn(k.lease) {
 			k.releaseState = releaseDone
 		} else {
 			inRedis = append(inRedis, r)

@@ -64,7 +64,7 @@ func (qs *Queues) Active(key string) bool {
 }
 
 // Join appends a waiter for the pending lease l. Call Leave when it is done. canInherit
-// allows HandOver to start l.
+// allows PassOn to start l.
 func (qs *Queues) Join(l *lease.Lease, canInherit bool) *Waiter {
 	w := &Waiter{
 		queues: qs, lease: l, canInherit: canInherit,
@@ -80,8 +80,8 @@ func (qs *Queues) Join(l *lease.Lease, canInherit bool) *Waiter {
 	return w
 }
 
-// HandOver passes the lock of a released lease to the head of its queue, if possible.
-func (qs *Queues) HandOver(from *lease.Lease) bool {
+// PassOn passes the lock of a released lease to the head of its queue, if possible.
+func (qs *Queues) PassOn(from *lease.Lease) bool {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
 	q := qs.queues[from.Key()]
@@ -102,7 +102,7 @@ func (qs *Queues) HandOver(from *lease.Lease) bool {
 	return true
 }
 
-// Forget is for a lease that ended without HandOver. The head stops waiting for it.
+// Forget is for a lease that ended without PassOn. The head stops waiting for it.
 func (qs *Queues) Forget(l *lease.Lease) {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()

@@ -18,7 +18,7 @@ type Waiter struct {
 	queue     *localQueue
 	lease     *lease.Lease
 	changed   chan struct{}         // its position or the queue's knowledge changed
-	inherited chan backend.LockInfo // the predecessor, after HandOver
+	inherited chan backend.LockInfo // the predecessor, after PassOn
 
 	// Guarded by the mutex of queues.
 	canInherit bool   // false once it talks to the backend
@@ -40,7 +40,7 @@ type Outcome uint8
 // The outcomes of AwaitTurn. After all but Head the waiter has left the queue.
 const (
 	Head        Outcome = iota + 1 // it is to ask the backend
-	Inherited                      // its lease was started by HandOver
+	Inherited                      // its lease was started by PassOn
 	Interrupted                    // ctx ended, or the task group stopped
 	Dismissed                      // the head gave up
 )
@@ -82,7 +82,7 @@ func (w *Waiter) AwaitTurn(ctx context.Context, onHeld func(backend.LockInfo)) (
 	}
 }
 
-// position reports whether w is first, and whether it is done waiting for a HandOver.
+// position reports whether w is first, and whether it is done waiting for a PassOn.
 func (w *Waiter) position(timedOut bool) (first, mayAsk bool, dismissal error) {
 	w.queues.mu.Lock()
 	defer w.queues.mu.Unlock()
@@ -111,7 +111,7 @@ func (w *Waiter) obstacle() (*backend.LockInfo, error) {
 	return current, nil
 }
 
-// giveUp leaves the queue, unless HandOver came first.
+// giveUp leaves the queue, unless PassOn came first.
 func (w *Waiter) giveUp(outcome Outcome, onHeld func(backend.LockInfo)) (Outcome, error) {
 	current, outage := w.obstacle()
 	if !w.remove() {
