@@ -3,8 +3,8 @@
 //
 // A server comes from the first of these that can serve:
 //
-//	url     the address in FENCED_TEST_REDIS_URL, FENCED_TEST_POSTGRES_URL or
-//	        FENCED_TEST_S3_URL
+//	url     the address in FENCED_TEST_REDIS_URL, FENCED_TEST_POSTGRES_URL,
+//	        FENCED_TEST_MYSQL_URL or FENCED_TEST_S3_URL
 //	local   a server binary of this machine, run as a child process
 //	docker  a container; only in a test binary that imports test/containers
 //
@@ -19,7 +19,8 @@
 // tenth of a server; a package that uses it calls [Main] from its TestMain. A
 // [Proxy] stands before each server, so that an address stays the same over
 // restarts and the network can fail. [NewPgBouncer] puts a pooler before a
-// database. [Start] runs any other program.
+// database. [NewMySQL] and [MySQLDatabase] give MariaDB or MySQL in the same two
+// ways. [Start] runs any other program.
 //
 // # What it does not do
 //

@@ -120,3 +120,19 @@ func (foreign) Postgres(args []string) (Server, error) {
 	}
 	return &given{addr: u.Host, stop: func() error { return nil }}, nil
 }
+
+// mysql hands out a server that tests may share: each makes a database of its own.
+func (foreign) mysql(args []string) (Server, error) {
+	const knob = "FENCED_TEST_MYSQL_URL"
+	u, err := knobURL(knob, "3306", args)
+	if err != nil {
+		return nil, err
+	}
+	if u.Scheme != "mysql" || u.User == nil {
+		return nil, errors.New(knob + ": want mysql://user:password@host:port")
+	}
+	if _, err := mysqlExec(mysqlDSN(u.User, u.Host, ""), "SELECT 1"); err != nil {
+		return nil, fmt.Errorf("%s: %w", knob, err)
+	}
+	return &given{addr: u.Host, stop: func() error { return nil }}, nil
+}

@@ -33,6 +33,9 @@ s3() {
 packages=()
 has redis-server || packages+=(redis-server)
 compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || has initdb || packages+=(postgresql)
+# The core package has no system service. It would replace a MySQL that is installed.
+has mariadbd || has mysqld || [ -x /usr/sbin/mariadbd ] || [ -x /usr/sbin/mysqld ] ||
+	[ -n "${FENCED_TEST_MYSQL_BIN:-}" ] || packages+=(mariadb-server-core)
 has pgbouncer || [ -x /usr/sbin/pgbouncer ] || [ -n "${FENCED_TEST_PGBOUNCER:-}" ] || packages+=(pgbouncer)
 has cc || packages+=(gcc libc6-dev) # the race detector, and clocks that tests step
 has jq || packages+=(jq)

@@ -65,6 +65,8 @@ func remedy(service string) string {
 		return "install redis-server, or set FENCED_TEST_REDIS_SERVER or FENCED_TEST_REDIS_URL"
 	case "postgres":
 		return "install postgresql, or set FENCED_TEST_POSTGRES_BIN or FENCED_TEST_POSTGRES_URL"
+	case "mysql":
+		return "install mariadb-server-core, or set FENCED_TEST_MYSQL_BIN or FENCED_TEST_MYSQL_URL"
 	case "s3":
 		return "run internal/testenv/install.sh, or set FENCED_TEST_S3_SERVER or FENCED_TEST_S3_URL"
 	case "pgbouncer":

@@ -43,6 +43,23 @@ func StartPostgres(args ...string) (*Postgres, error) {
 // Stop ends a server from [StartPostgres] for good, and its proxy.
 func (p *Postgres) Stop() error { return errors.Join(p.Proxy.Close(), p.srv.Stop()) }
 
+// StartMySQL is [NewMySQL] for programs that are not tests, as [StartRedis] is.
+// The caller ends the server with [MySQL.Stop].
+func StartMySQL(args ...string) (*MySQL, error) {
+	s, err := first(startMySQL(args))
+	if err != nil {
+		return nil, fmt.Errorf("testenv: mysql: %w; %s", err, remedy("mysql"))
+	}
+	m := newMySQL(s)
+	if m.Proxy, err = open(s, m.probe); err != nil {
+		return nil, fmt.Errorf("testenv: mysql: %w", err)
+	}
+	return m, nil
+}
+
+// Stop ends a server from [StartMySQL] for good, and its proxy.
+func (m *MySQL) Stop() error { return errors.Join(m.Proxy.Close(), m.srv.Stop()) }
+
 // open waits for a started server and puts a proxy before it, or stops it.
 func open(s Server, probe func() error) (*Proxy, error) {
 	err := waitReady(s, probe)

@@ -1,12 +1,15 @@
 package testenv
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -23,6 +26,7 @@ type Proxy struct {
 	listener net.Listener // nil while refusing
 	conns    map[net.Conn]struct{}
 	fault    fault
+	loss     *loss // of the next reply to a certain request; may be nil
 	closed   chan struct{}
 }
 
@@ -30,6 +34,12 @@ type Proxy struct {
 type fault struct {
 	holdRequests, holdReplies bool
 	delay                     time.Duration
+}
+
+// loss is an order of [Proxy.LoseReply].
+type loss struct {
+	text []byte
+	done chan struct{}
 }
 
 // dialWithin bounds the connection to the server behind the proxy.
@@ -70,6 +80,20 @@ func (p *Proxy) CutReplies() { p.set(fault{holdReplies: true}) }
 // Delay adds at least d to everything that is sent, each way.
 func (p *Proxy) Delay(d time.Duration) { p.set(fault{delay: d}) }
 
+// LoseReply loses the reply to the next request that contains text, on any connection. The
+// server gets the request, and the connection is reset when it begins to answer; then the
+// channel is closed. Other connections are not disturbed. A later call replaces one whose
+// request has not come.
+//
+// The protocol must be unencrypted, and its clients must wait for each reply. The text of a
+// prepared statement is sent before the request that executes it, which has the arguments only.
+func (p *Proxy) LoseReply(text string) (lost <-chan struct{}) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.loss = &loss{text: []byte(text), done: make(chan struct{})}
+	return p.loss.done
+}
+
 // Reset breaks every connection with a TCP reset. New ones are accepted.
 func (p *Proxy) Reset() {
 	p.mu.Lock()
@@ -106,6 +130,7 @@ func (p *Proxy) Heal() {
 	p.set(fault{})
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.loss = nil
 	if p.listener != nil || p.isClosed() {
 		return
 	}
@@ -186,13 +211,47 @@ func (p *Proxy) relay(client net.Conn) {
 	}
 	defer p.drop(server)
 	var pumps sync.WaitGroup
-	pumps.Go(func() { p.pump(server, client, func(f fault) bool { return f.holdRequests }) })
-	pumps.Go(func() { p.pump(client, server, func(f fault) bool { return f.holdReplies }) })
+	e := &exchange{proxy: p}
+	pumps.Go(func() { p.pump(server, client, func(f fault) bool { return f.holdRequests }, e.passRequest) })
+	pumps.Go(func() { p.pump(client, server, func(f fault) bool { return f.holdReplies }, e.passReply) })
 	pumps.Wait()
 }
 
-// pump copies one direction until it ends, and passes the end on.
-func (p *Proxy) pump(dst, src net.Conn, held func(fault) bool) {
+// exchange watches one connection for [Proxy.LoseReply].
+type exchange struct {
+	proxy *Proxy
+	tail  []byte               // of the requests so far: a text may come in pieces
+	loss  atomic.Pointer[loss] // set once the request has come
+}
+
+func (e *exchange) passRequest(b []byte) bool {
+	p := e.proxy
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.loss == nil {
+		e.tail = nil
+		return true
+	}
+	seen := slices.Concat(e.tail, b)
+	e.tail = seen[max(0, len(seen)-len(p.loss.text)):]
+	if bytes.Contains(seen, p.loss.text) {
+		e.loss.Store(p.loss)
+		p.loss = nil
+	}
+	return true
+}
+
+func (e *exchange) passReply([]byte) bool {
+	l := e.loss.Load()
+	if l != nil {
+		close(l.done)
+	}
+	return l == nil
+}
+
+// pump copies one direction until it ends, and passes the end on. It resets the connection
+// if pass refuses what was read.
+func (p *Proxy) pump(dst, src net.Conn, held func(fault) bool, pass func([]byte) bool) {
 	buf := make([]byte, 32<<10)
 	for {
 		n, err := src.Read(buf)
@@ -200,6 +259,11 @@ func (p *Proxy) pump(dst, src net.Conn, held func(fault) bool) {
 			p.wait(held)
 		}
 		if n > 0 {
+			if !pass(buf[:n]) {
+				reset(dst)
+				reset(src)
+				return
+			}
 			if _, err := dst.Write(buf[:n]); err != nil {
 				reset(src)
 				return

@@ -12,16 +12,17 @@ import (
 	"testing"
 )
 
-// shared is the one Postgres of a test binary.
+// shared is the one Postgres and the one MySQL of a test binary.
 var shared struct {
 	sync.Mutex
 	main      bool // Main runs and will stop it
 	postgres  *Postgres
+	mysql     *MySQL
 	templates []string // databases that outlive their test
 }
 
 // Main runs the tests, two for each CPU at a time, stops the servers that they
-// shared, and exits. A package that uses [Database] or [SharedPostgres] calls it:
+// shared, and exits. A package that uses a shared server, as by [Database], calls it:
 //
 //	func TestMain(m *testing.M) { testenv.Main(m) }
 //
@@ -44,11 +45,14 @@ func Main(m interface{ Run() int }) {
 func stopShared() error {
 	shared.Lock()
 	defer shared.Unlock()
-	if shared.postgres == nil {
-		return nil
+	var errs []error
+	if shared.postgres != nil {
+		errs = append(errs, dropTemplates(), shared.postgres.Stop())
 	}
-	_ = shared.postgres.Proxy.Close()
-	return errors.Join(dropTemplates(), shared.postgres.srv.Stop())
+	if shared.mysql != nil {
+		errs = append(errs, shared.mysql.Stop())
+	}
+	return errors.Join(errs...)
 }
 
 // dropTemplates matters on a server that was given, and goes on living.
@@ -92,6 +96,34 @@ func Database(tb testing.TB) string {
 	return p.DirectURL(p.NewDatabase(tb))
 }
 
+// SharedMySQL is [SharedPostgres] for MySQL. A test must not change its global settings.
+func SharedMySQL(tb testing.TB) *MySQL {
+	tb.Helper()
+	shared.Lock()
+	defer shared.Unlock()
+	if !shared.main {
+		tb.Fatal("testenv: the package's TestMain must call testenv.Main")
+	}
+	if shared.mysql != nil {
+		return shared.mysql
+	}
+	m := newMySQL(startFirst(tb, "mysql", startMySQL(nil)))
+	proxy, err := open(m.srv, m.probe)
+	if err != nil {
+		tb.Fatalf("testenv: mysql: %v", err)
+	}
+	m.Proxy = proxy
+	shared.mysql = m
+	return m
+}
+
+// MySQLDatabase is [Database] for MySQL. It returns a DSN as [MySQL.DirectDSN] does.
+func MySQLDatabase(tb testing.TB) string {
+	tb.Helper()
+	m := SharedMySQL(tb)
+	return m.DirectDSN(m.NewDatabase(tb))
+}
+
 // NewDatabase makes an empty database and returns its name. It is dropped when the test ends.
 func (p *Postgres) NewDatabase(tb testing.TB) string {
 	tb.Helper()
@@ -108,10 +140,13 @@ func (p *Postgres) copyDatabase(tb testing.TB, template string) string {
 
 func createDatabase(tb testing.TB, p *Postgres, template string) string {
 	tb.Helper()
-	name := "fenced_test_" + strings.ToLower(rand.Text()[:12])
+	name := randomName()
 	p.Do(tb, "", "CREATE DATABASE "+name+" TEMPLATE "+template+p.Do(tb, "", howToCopy)[0][0])
 	return name
 }
+
+// randomName names a database or an account.
+func randomName() string { return "fenced_test_" + strings.ToLower(rand.Text()[:12]) }
 
 func (p *Postgres) dropDatabase(tb testing.TB, name string) {
 	tb.Helper()

@@ -1,0 +1,242 @@
+package testenv
+
+import (
+	"context"
+	"crypto/rand"
+	"database/sql"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// The account with all rights on a local server.
+const mysqlUser, mysqlPassword = "fenced", "fenced-secret"
+
+// MySQL is a MariaDB or MySQL server behind a [Proxy]. The test binary must link
+// github.com/go-sql-driver/mysql, which this package does not import.
+type MySQL struct {
+	Proxy *Proxy
+	srv   Server
+	admin *url.Userinfo
+}
+
+// NewMySQL starts an empty server with extra options of the server program, such as
+// "--log-bin", and stops it when the test ends. A test that only needs a database of its
+// own takes [MySQLDatabase], which is quicker.
+//
+// Unless the options say otherwise, commits are durable and there is no binary log.
+func NewMySQL(tb testing.TB, args ...string) *MySQL {
+	tb.Helper()
+	m := newMySQL(startFirst(tb, "mysql", startMySQL(args)))
+	tb.Cleanup(func() { stopServer(tb, "mysql", m.srv) })
+	m.ready(tb)
+	m.Proxy = proxyFor(tb, m.srv)
+	return m
+}
+
+// startMySQL asks a provider for a server. Not every provider has one.
+func startMySQL(args []string) func(Provider) (Server, error) {
+	return func(p Provider) (Server, error) {
+		provider, ok := p.(interface {
+			mysql(args []string) (Server, error)
+		})
+		if !ok {
+			return nil, fmt.Errorf("%w: it has no MySQL", ErrUnavailable)
+		}
+		if !slices.Contains(sql.Drivers(), "mysql") {
+			return nil, errNoMySQLDriver
+		}
+		return provider.mysql(args)
+	}
+}
+
+var errNoMySQLDriver = errors.New("the program must import github.com/go-sql-driver/mysql")
+
+func newMySQL(s Server) *MySQL {
+	m := &MySQL{srv: s, admin: url.UserPassword(mysqlUser, mysqlPassword)}
+	if _, ok := s.(*given); ok {
+		if u, err := url.Parse(os.Getenv("FENCED_TEST_MYSQL_URL")); err == nil {
+			m.admin = u.User
+		}
+	}
+	return m
+}
+
+func (m *MySQL) ready(tb testing.TB) {
+	tb.Helper()
+	if err := waitReady(m.srv, m.probe); err != nil {
+		tb.Fatalf("testenv: mysql: %v", err)
+	}
+}
+
+func (m *MySQL) probe() error {
+	_, err := mysqlExec(m.DirectDSN(""), "SELECT 1")
+	return err
+}
+
+// DSN is a database through the proxy, in the driver's form and without parameters, for an
+// account with all rights. It stays the same over restarts. The name "" selects no database.
+func (m *MySQL) DSN(db string) string { return mysqlDSN(m.admin, m.Addr(), db) }
+
+// DirectDSN is [MySQL.DSN] at the server itself, which no fault of the proxy disturbs.
+func (m *MySQL) DirectDSN(db string) string { return mysqlDSN(m.admin, m.DirectAddr(), db) }
+
+// Addr is the server through its proxy, host:port.
+func (m *MySQL) Addr() string { return m.Proxy.Addr() }
+
+// DirectAddr is the server itself, host:port.
+func (m *MySQL) DirectAddr() string { return m.srv.Addr() }
+
+// Do runs statements in a database at the server itself, and returns the rows of the last one
+// that has any as text, NULL as "". An error fails the test.
+func (m *MySQL) Do(tb testing.TB, db, sql string) [][]string {
+	tb.Helper()
+	rows, err := mysqlExec(m.DirectDSN(db), sql)
+	if err != nil {
+		tb.Fatalf("testenv: mysql: %v: %s", err, sql)
+	}
+	return rows
+}
+
+// IsMariaDB reports whether the server is MariaDB, and not Oracle's MySQL.
+func (m *MySQL) IsMariaDB(tb testing.TB) bool {
+	tb.Helper()
+	return strings.Contains(m.Do(tb, "", "SELECT VERSION()")[0][0], "MariaDB")
+}
+
+// NewDatabase makes an empty database and returns its name. It is dropped when the test ends,
+// with what is connected to it.
+func (m *MySQL) NewDatabase(tb testing.TB) string {
+	tb.Helper()
+	name := randomName()
+	m.Do(tb, "", "CREATE DATABASE "+name)
+	m.cleanup(tb, func() {
+		// An open transaction would block the DROP.
+		for _, row := range m.Do(tb, "", "SELECT id FROM information_schema.processlist WHERE db = '"+name+"'") {
+			_, _ = mysqlExec(m.DirectDSN(""), "KILL "+row[0]) // it may have ended
+		}
+		m.Do(tb, "", "DROP DATABASE IF EXISTS "+name)
+	})
+	return name
+}
+
+// NewAccount makes an account with a password, and returns its DSN for db, directly at the
+// server. Each grant is what stands between GRANT and TO, such as "SELECT ON orders",
+// "ALL ON *" for all of db, or "PROCESS ON *.*". The account is dropped when the test ends.
+func (m *MySQL) NewAccount(tb testing.TB, db string, grants ...string) string {
+	tb.Helper()
+	name, password := randomName(), rand.Text()
+	m.Do(tb, "", "CREATE USER "+name+" IDENTIFIED BY '"+password+"'")
+	m.cleanup(tb, func() { m.Do(tb, "", "DROP USER IF EXISTS "+name) })
+	for _, grant := range grants {
+		m.Do(tb, db, "GRANT "+grant+" TO "+name)
+	}
+	return mysqlDSN(url.UserPassword(name, password), m.DirectAddr(), db)
+}
+
+// cleanup runs drop when the test ends, unless the test has left the server killed.
+func (m *MySQL) cleanup(tb testing.TB, drop func()) {
+	tb.Helper()
+	tb.Cleanup(func() {
+		select {
+		case <-m.srv.Exited():
+		default:
+			drop()
+		}
+	})
+}
+
+// Pause stops the server as SIGSTOP does: connections stay, nothing answers.
+func (m *MySQL) Pause(tb testing.TB) {
+	tb.Helper()
+	harm(tb, "mysql", "pause", m.srv.Pause)
+}
+
+// Resume ends a pause.
+func (m *MySQL) Resume(tb testing.TB) {
+	tb.Helper()
+	harm(tb, "mysql", "resume", m.srv.Resume)
+}
+
+// Kill is kill -9 of the server.
+func (m *MySQL) Kill(tb testing.TB) {
+	tb.Helper()
+	harm(tb, "mysql", "kill", m.srv.Kill)
+}
+
+// Start starts a killed server again on the same address and data, and waits until it has
+// recovered.
+func (m *MySQL) Start(tb testing.TB) {
+	tb.Helper()
+	harm(tb, "mysql", "start", m.srv.Start)
+	m.ready(tb)
+}
+
+// Log is the end of what the server has printed.
+func (m *MySQL) Log() string { return m.srv.Log() }
+
+// ProxyMySQL puts a proxy for one test before the server of a DSN, and returns the DSN through it.
+func ProxyMySQL(tb testing.TB, dsn string) (string, *Proxy) {
+	tb.Helper()
+	account, rest, _ := strings.Cut(dsn, "@tcp(")
+	addr, rest, ok := strings.Cut(rest, ")")
+	if !ok {
+		tb.Fatal("testenv: mysql: the DSN has no TCP address")
+	}
+	p := proxyFor(tb, &given{addr: addr})
+	return account + "@tcp(" + p.Addr() + ")" + rest, p
+}
+
+func mysqlDSN(user *url.Userinfo, addr, db string) string {
+	password, _ := user.Password()
+	return fmt.Sprintf("%s:%s@tcp(%s)/%s", user.Username(), password, addr, db)
+}
+
+// mysqlExec runs statements over a connection of its own, and returns the rows of the last one
+// that has any.
+func mysqlExec(dsn, statements string) ([][]string, error) {
+	db, err := sql.Open("mysql", dsn+"?multiStatements=true&autocommit=1")
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = db.Close() }()
+	ctx, cancel := context.WithTimeout(context.Background(), readyWithin)
+	defer cancel()
+	rows, err := db.QueryContext(ctx, statements)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = rows.Close() }()
+	var last [][]string
+	for more := true; more; more = rows.NextResultSet() {
+		columns, _ := rows.Columns() // rows.Err has the error too
+		if len(columns) > 0 {
+			last = nil
+		}
+		for rows.Next() {
+			row, err := scanText(rows, len(columns))
+			if err != nil {
+				return nil, err
+			}
+			last = append(last, row)
+		}
+	}
+	return last, rows.Err()
+}
+
+func scanText(rows *sql.Rows, columns int) ([]string, error) {
+	values, targets := make([]sql.NullString, columns), make([]any, columns)
+	for i := range values {
+		targets[i] = &values[i]
+	}
+	err := rows.Scan(targets...)
+	row := make([]string, columns)
+	for i, value := range values {
+		row[i] = value.String
+	}
+	return row, err
+}
