@@ -25,7 +25,7 @@ test: $(GOTESTSUM) ## test every package on real servers, installing them where 
 test-full: export FENCED_TEST_REQUIRE = all
 test-full: ## all of .ci/run, then other versions, more seeds, sabotage, fuzzing, spin and bench smoke runs
 	.ci/run
-	$(MAKE) test SUITES='real_timeouts cron rehearse incidents postgres17 debian13 ceph client_versions seeds sabotage bench'
+	$(MAKE) test SUITES='real_timeouts cron rehearse incidents postgres17 debian13 mysql_versions ceph client_versions seeds sabotage bench'
 	$(MAKE) fuzz
 	test/model/spin/check.sh
 	QUICK=1 ONCE=1 $(MAKE) bench compare

@@ -61,6 +61,10 @@ need_engine() {
 	fi
 }
 
+# Where packages of newer Debian suites are unpacked. The users of servers must be able to read it.
+unpacked=${XDG_CACHE_HOME:-$HOME/.cache}/fenced-testenv
+[ "$(id -u)" != 0 ] || unpacked=/var/cache/fenced-testenv
+
 # integration_with_containers builds integration_test.go in the module test, where it can
 # get servers from testcontainers-go.
 integration_with_containers() {
@@ -120,6 +124,7 @@ suite_newest_clients() {
 	done <<-EOF
 		$go_redis ./fencedlock/... ./fencedstore/redisstore
 		github.com/jackc/pgx/v5 ./fencedstore/postgres/... ./migrations/...
+		github.com/go-sql-driver/mysql ./fencedstore/mysql/...
 		github.com/pressly/goose/v3 ./migrations/...
 	EOF
 	# Neither end needs the workarounds for the clones of the versions between them.
@@ -133,6 +138,7 @@ suite_client_versions() {
 		go_test_with "$go_redis@$version" ./fencedlock/... ./fencedstore/redisstore
 	done
 	go_test_with 'github.com/jackc/pgx/v5@latest github.com/pressly/goose/v3@latest' ./fencedstore/postgres/... ./migrations/...
+	go_test_with github.com/go-sql-driver/mysql@latest ./fencedstore/mysql/...
 	go_test_with github.com/aws/aws-sdk-go-v2/service/s3@latest ./fencedstore/s3compat/...
 	internal/testenv/install.sh services
 	go_test_in contrib/otelfence "$(otel latest)" ./...
@@ -173,8 +179,7 @@ suite_postgres17() {
 
 # Valkey 8, Redis 8 and PgBouncer 1.24.
 suite_debian13() {
-	local dir=${XDG_CACHE_HOME:-$HOME/.cache}/fenced-testenv/debian13
-	[ "$(id -u)" != 0 ] || dir=/var/cache/fenced-testenv/debian13 # which the users of servers can read
+	local dir=$unpacked/debian13
 	if ! [ -x "$dir/bin/pgbouncer" ] && # made last
 		! internal/testenv/debian13.sh -p valkey-server -p redis-server -p pgbouncer "$dir" valkey-{server,tools} redis-{server,tools} pgbouncer; then
 		missing debian13 'its packages cannot be unpacked'
@@ -185,6 +190,26 @@ suite_debian13() {
 	FENCED_TEST_PGBOUNCER=$dir/bin/pgbouncer go_test . -run Pooler ./fencedstore/postgres/... ./migrations/...
 	FENCED_TEST_PGBOUNCER=$dir/bin/pgbouncer go_test test -run Wrappers/Pooler ./drivers
 	FENCED_TEST_PGBOUNCER=$dir/bin/pgbouncer FENCED_TEST_REHEARSE=1 go_test . -run 'Rehearsal.*(Pooler|PgBouncer)' ./cmd/fenced
+}
+
+# MariaDB 11 of Debian 13, and Oracle's MySQL, which only Debian unstable has.
+suite_mysql_versions() {
+	test_on_mysql trixie mariadb-server-core mariadbd
+	test_on_mysql sid mysql-server-core mysqld
+}
+
+# test_on_mysql DEBIAN_SUITE PACKAGE PROGRAM
+test_on_mysql() {
+	local dir=$unpacked/$1-$2
+	if ! [ -x "$dir/bin/$3" ] && ! internal/testenv/debian13.sh -s "$1" -p "$3" "$dir" "$2"; then
+		missing mysql_versions "$2 of Debian $1 cannot be unpacked"
+		return
+	fi
+	step "$("$dir/bin/$3" --no-defaults --version | sed "s|.*/$3 *|$3 |; s| for .*||")"
+	local -x FENCED_TEST_MYSQL_BIN=$dir/bin FENCED_TEST_MYSQL_URL=
+	go_test . ./fencedstore/mysql/...
+	go_test . -run MySQL ./internal/testenv ./migrations/... ./cmd/fenced
+	go_test test -run MySQL ./drivers
 }
 
 # tests_that_call FUNCTION DIR prints a pattern of the tests that call a function, directly or

@@ -1,17 +1,23 @@
 #!/usr/bin/env bash
-# Unpacks packages of Debian 13 into a folder, with the libraries that they need.
+# Unpacks packages of Debian 13, or of the suite named with -s, into a folder, with the
+# libraries that they need.
 # apt-get fetches them from the mirror of this machine, or from FENCED_TEST_DEBIAN;
 # nothing is installed. The programs named with -p also get a wrapper in FOLDER/bin, with
 # which they run on an older system. It needs no root.
 #
-# usage: debian13.sh [-p PROGRAM]... FOLDER PACKAGE...
+# usage: debian13.sh [-s SUITE] [-p PROGRAM]... FOLDER PACKAGE...
 set -euo pipefail
+suite=trixie
 programs=()
-while [ "${1:-}" = -p ]; do
-	programs+=("$2")
-	shift 2
+while getopts s:p: option; do
+	case $option in
+	s) suite=$OPTARG ;;
+	p) programs+=("$OPTARG") ;;
+	*) exit 2 ;;
+	esac
 done
-root=${1:?usage: debian13.sh [-p PROGRAM]... FOLDER PACKAGE...}
+shift $((OPTIND - 1))
+root=${1:?usage: debian13.sh [-s SUITE] [-p PROGRAM]... FOLDER PACKAGE...}
 shift
 
 fail() {
@@ -26,7 +32,7 @@ mkdir -p "$apt"/{lists,archives}/partial "$apt"/empty "$root"
 : >"$apt/status"
 mirror=${FENCED_TEST_DEBIAN:-$(apt-get indextargets --format '$(ORIGIN) $(REPO_URI)' 'Created-By: Packages' | sed -n 's|^Debian \(.*/debian/*\)$|\1|p' | head -n 1)}
 [ -n "$mirror" ] || fail 'apt-get knows no mirror of Debian: set FENCED_TEST_DEBIAN'
-echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror trixie main" >"$apt/sources.list"
+echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror $suite main" >"$apt/sources.list"
 cat >"$apt/conf" <<-EOF2
 	Dir::State::lists "$apt/lists";
 	Dir::State::status "$apt/status";
@@ -38,7 +44,7 @@ cat >"$apt/conf" <<-EOF2
 EOF2
 export APT_CONFIG=$apt/conf
 apt-get -qq update >&2 && apt-get -qq -y --no-install-recommends --download-only install "$@" >&2 ||
-	fail 'packages of Debian 13 cannot be fetched'
+	fail "packages of Debian $suite cannot be fetched"
 
 # Of what they depend on libraries only, without those of perl and of LLVM (110 MB).
 for deb in "$apt"/archives/*.deb; do
@@ -66,5 +72,8 @@ for program in ${programs[@]+"${programs[@]}"}; do
 	mkdir -p "$root/bin"
 	printf '#!/bin/sh\nexec "%s" --library-path "%s" "%s" "$@"\n' "$loader" "$(echo "$root"/usr/lib/*-linux-gnu)" "$file" >"$root/bin/$program"
 	chmod +x "$root/bin/$program"
-	"$root/bin/$program" --version >/dev/null || fail "$program does not run"
+	"$root/bin/$program" --version >/dev/null || {
+		rm "$root/bin/$program" # callers take it for a finished folder
+		fail "$program does not run"
+	}
 done

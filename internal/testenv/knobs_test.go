@@ -53,6 +53,7 @@ func TestKnobs(t *testing.T) {
 	t.Parallel()
 	const redis, postgres = "TestRedisStartsEmptyAndApart", "TestDatabaseIsDroppedWithItsTest"
 	const s3 = "TestS3AsksForCredentialsAndComesBackAfterAKill"
+	const mysql, noMySQL = "TestMySQLDatabasesAreEmptyAndApart", "FENCED_TEST_MYSQL_BIN=/nowhere"
 	const noRedis, noPostgres = "FENCED_TEST_REDIS_SERVER=/nowhere", "FENCED_TEST_POSTGRES_BIN=/nowhere"
 	for _, c := range []struct {
 		name, test string
@@ -62,6 +63,9 @@ func TestKnobs(t *testing.T) {
 	}{
 		{"no redis", redis, []string{noRedis}, "SKIP", []string{"/nowhere", "FENCED_TEST_REDIS_SERVER", "FENCED_TEST_REDIS_URL"}},
 		{"no postgres", postgres, []string{noPostgres}, "SKIP", []string{"/nowhere", "FENCED_TEST_POSTGRES_BIN", "FENCED_TEST_POSTGRES_URL"}},
+		{"no mysql", mysql, []string{noMySQL}, "SKIP", []string{"/nowhere", "FENCED_TEST_MYSQL_BIN", "FENCED_TEST_MYSQL_URL"}},
+		{"mysql required", mysql, []string{noMySQL, "FENCED_TEST_REQUIRE=mysql"}, "FAIL", []string{"FENCED_TEST_REQUIRE"}},
+		{"not a mysql URL", mysql, []string{"FENCED_TEST_MYSQL_URL=u:hunter2@tcp(127.0.0.1)/d"}, "FAIL", []string{"FENCED_TEST_MYSQL_URL"}},
 		{"no s3", s3, []string{"FENCED_TEST_S3_SERVER=/nowhere"}, "SKIP", []string{"/nowhere", "install.sh", "FENCED_TEST_S3_SERVER", "FENCED_TEST_S3_URL"}},
 		{"s3 required", s3, []string{"FENCED_TEST_S3_SERVER=/nowhere", "FENCED_TEST_REQUIRE=s3"}, "FAIL", []string{"FENCED_TEST_REQUIRE"}},
 		{"not an S3 URL", s3, []string{"FENCED_TEST_S3_URL=http://hunter2@127.0.0.1:1"}, "FAIL", []string{"accesskey:secretkey"}},

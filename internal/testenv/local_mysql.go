@@ -15,8 +15,9 @@ import (
 // mysqld is the server program of MariaDB or MySQL.
 type mysqld struct {
 	path    string
-	base    string // the folder with share and lib
-	version string // as --version prints it
+	base    string   // the folder with share and lib
+	version string   // as --version prints it
+	who     *account // never root: every local user can know the password
 }
 
 // findMySQL looks in FENCED_TEST_MYSQL_BIN, or else on the PATH and in /usr/sbin.
@@ -46,21 +47,19 @@ func inspectMySQL(path string) (*mysqld, error) {
 	if _, err := os.Stat(filepath.Join(base, "usr", "share")); err == nil { // unpacked Debian packages
 		base = filepath.Join(base, "usr")
 	}
-	return &mysqld{path: path, base: base, version: string(version)}, nil
+	who, err := serverAccount("mysql")
+	return &mysqld{path: path, base: base, version: string(version), who: who}, err
 }
 
 func (d *mysqld) isMariaDB() bool { return strings.Contains(d.version, "MariaDB") }
 
-// options make a small server that touches nothing outside its working directory.
+// options make a small server without a Unix socket, which ignores the machine's configuration.
 func (d *mysqld) options() []string {
 	args := []string{
 		"--no-defaults", "--basedir=" + d.base, "--socket=", "--skip-name-resolve", "--skip-log-bin", "--server-id=1",
-		"--character-set-server=utf8mb4", "--max-connections=300", "--secure-file-priv=",
+		"--character-set-server=utf8mb4", "--max-connections=300",
 		"--innodb-buffer-pool-size=64M", "--innodb-log-buffer-size=2M",
 		"--innodb-use-native-aio=0", // the kernel's limit is shared by all servers
-	}
-	if os.Getuid() == 0 {
-		args = append(args, "--user=root")
 	}
 	if d.isMariaDB() {
 		// From 11.4 on, TLS would make a new key at each start.
@@ -71,8 +70,8 @@ func (d *mysqld) options() []string {
 
 // command runs the server in dir, on the data in its folder "data".
 func (d *mysqld) command(dir string, more ...string) *exec.Cmd {
-	folders := []string{"--datadir=" + filepath.Join(dir, "data"), "--tmpdir=" + dir}
-	return command(dir, nil, d.path, slices.Concat(d.options(), folders, more)...)
+	folders := []string{"--datadir=" + filepath.Join(dir, "data"), "--tmpdir=" + dir, "--secure-file-priv=" + dir}
+	return d.who.apply(command(dir, nil, d.path, slices.Concat(d.options(), folders, more)...))
 }
 
 // mysql starts a server on a copy of the template.
@@ -110,7 +109,7 @@ func (d *mysqld) fill(dir string) error {
 	template := filepath.Join(cache, "fenced-testenv", fmt.Sprintf("mysql-data-%x", key[:8]))
 	data := filepath.Join(dir, "data")
 	if _, err := os.Stat(template); err == nil {
-		return os.CopyFS(data, os.DirFS(template))
+		return errors.Join(os.CopyFS(data, os.DirFS(template)), d.who.own(dir))
 	}
 	if err := d.initialize(dir); err != nil {
 		return err
@@ -137,15 +136,13 @@ func publish(dst, src string) error {
 
 // initialize makes the system tables and the account.
 func (d *mysqld) initialize(dir string) error {
-	if err := os.Mkdir(filepath.Join(dir, "data"), 0o700); err != nil {
+	script := filepath.Join(dir, "init.sql")
+	err := errors.Join(os.Mkdir(filepath.Join(dir, "data"), 0o700), os.WriteFile(script, []byte(mysqlAccount), 0o600), d.who.own(dir))
+	if err != nil {
 		return err
 	}
 	if d.isMariaDB() {
 		return d.bootstrap(dir)
-	}
-	script := filepath.Join(dir, "init.sql")
-	if err := os.WriteFile(script, []byte(mysqlAccount), 0o600); err != nil {
-		return err
 	}
 	if err := runToEnd(d.command(dir, "--initialize-insecure", "--init-file="+script)); err != nil {
 		return err

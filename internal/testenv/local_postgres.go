@@ -47,11 +47,14 @@ func debianVersion(initdb string) int {
 type account struct{ uid, gid int }
 
 // postgresAccount exists because Postgres refuses to run as root.
-func postgresAccount() (*account, error) {
+func postgresAccount() (*account, error) { return serverAccount("postgres") }
+
+// serverAccount is the named user or else nobody if we are root, and nil otherwise.
+func serverAccount(preferred string) (*account, error) {
 	if os.Getuid() != 0 {
 		return nil, nil
 	}
-	for _, name := range []string{"postgres", "nobody"} {
+	for _, name := range []string{preferred, "nobody"} {
 		u, err := user.Lookup(name)
 		if err != nil {
 			continue
@@ -60,15 +63,20 @@ func postgresAccount() (*account, error) {
 		gid, err2 := strconv.Atoi(u.Gid)
 		return &account{uid, gid}, errors.Join(err1, err2)
 	}
-	return nil, fmt.Errorf("%w: we are root, and there is no user postgres or nobody", ErrUnavailable)
+	return nil, fmt.Errorf("%w: we are root, and there is no user %s or nobody", ErrUnavailable, preferred)
 }
 
-// own gives a folder to the account.
+// own gives a folder and its contents to the account.
 func (a *account) own(dir string) error {
 	if a == nil {
 		return nil
 	}
-	return os.Chown(dir, a.uid, a.gid)
+	return filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		return os.Lchown(path, a.uid, a.gid)
+	})
 }
 
 func (a *account) apply(cmd *exec.Cmd) *exec.Cmd {

@@ -258,3 +258,23 @@ func TestProxyRefuseEndsAConnectionThatItHasJustAccepted(t *testing.T) {
 		r.Proxy.Heal()
 	}
 }
+
+func TestProxyLosesOneReplyAndSparesTheOthers(t *testing.T) {
+	t.Parallel()
+	r := testenv.NewRedis(t)
+	loser, bystander := dial(t, r.Addr()), dial(t, r.Addr())
+	lost := r.Proxy.LoseReply("INCR n")
+	ask(t, bystander, "PING")
+	if _, err := loser.Write([]byte("PING\r\nINC")); err != nil {
+		t.Fatal(err)
+	}
+	receive(t, loser) // so the text comes in two pieces
+	send(t, loser, "R n")
+	if line, err := tryReceive(loser, soon); !errors.Is(err, syscall.ECONNRESET) {
+		t.Fatalf("got %q, %v; want a reset", line, err)
+	}
+	<-lost
+	if got := ask(t, bystander, "INCR n"); got != "2" {
+		t.Errorf("the second INCR: got %s, want 2", got)
+	}
+}
