@@ -75,8 +75,9 @@ func newConnector(inner driver.Connector, dsn *string, opts *ConnectorOptions) (
 		return nil, err
 	}
 	return sqlwrap.NewConnector(inner, sqlwrap.Config{
-		Package: pkg, ErrSavepoint: ErrSavepoint, Dialect: dialect.New(idleTimeout(o.IdleTimeout, storesEvict)), HandleOf: handleOf,
-		Strict: opts.Strict, DSN: dsn, BareDriver: opts.BareDriver,
+		Package: pkg, ErrSavepoint: ErrSavepoint, HandleOf: handleOf,
+		NewDialect: func() sqlwrap.Dialect { return dialect.New(idleTimeout(o.IdleTimeout, storesEvict)) },
+		Strict:     opts.Strict, DSN: dsn, BareDriver: opts.BareDriver,
 		BareDriverFor: "github.com/uptrace/bun/driver/pgdriver", // its NewListener asserts the type
 	}), nil
 }

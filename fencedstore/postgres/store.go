@@ -11,6 +11,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/takeover"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/claim"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
@@ -125,7 +126,8 @@ func (opts *Options) logger() *slog.Logger { return cmp.Or(opts.Logger, slog.Def
 
 func (opts *Options) claimConfig() claim.Config {
 	return claim.Config{
-		LockTimeout: opts.LockTimeout, EvictAfter: opts.EvictAfter, DisableEviction: opts.DisableEviction, Logger: opts.logger,
+		Policy: takeover.Policy{LockTimeout: opts.LockTimeout, EvictAfter: opts.EvictAfter, DisableEviction: opts.DisableEviction},
+		Logger: opts.logger,
 		Evicted: func(ctx context.Context, e claim.Eviction) {
 			if opts.Hooks != nil && opts.Hooks.Evicted != nil {
 				opts.Hooks.Evicted(ctx, Eviction(e))

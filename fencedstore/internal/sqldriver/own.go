@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
+	"io"
 )
 
 // Run executes a statement of the wrapper's own.
@@ -52,6 +53,15 @@ func (c Conn) convert(args []any) ([]driver.NamedValue, error) {
 
 // QueryText returns, as text, the one value of a query of the wrapper's own.
 func (c Conn) QueryText(ctx context.Context, query string) (string, error) {
+	rows, err := c.QueryAll(ctx, query)
+	if err != nil || len(rows) == 0 {
+		return "", cmp.Or(err, io.EOF)
+	}
+	return rows[0][0], nil
+}
+
+// QueryAll returns all rows of a query of the wrapper's own as text. NULL is "".
+func (c Conn) QueryAll(ctx context.Context, query string) ([][]string, error) {
 	rows, err := c.QueryContext(ctx, query, nil)
 	if errors.Is(err, driver.ErrSkip) {
 		var stmt driver.Stmt
@@ -61,12 +71,27 @@ func (c Conn) QueryText(ctx context.Context, query string) (string, error) {
 		}
 	}
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	var text sql.NullString
-	row := make([]driver.Value, 1)
-	if err = rows.Next(row); err == nil {
-		err = text.Scan(row[0])
+	all, err := readText(rows)
+	return all, cmp.Or(err, rows.Close())
+}
+
+func readText(rows driver.Rows) (all [][]string, err error) {
+	values := make([]driver.Value, len(rows.Columns()))
+	for err = rows.Next(values); err == nil; err = rows.Next(values) {
+		row := make([]string, len(values))
+		for i, value := range values {
+			var text sql.NullString
+			if err := text.Scan(value); err != nil {
+				return nil, err
+			}
+			row[i] = text.String
+		}
+		all = append(all, row)
 	}
-	return text.String, cmp.Or(err, rows.Close())
+	if isEOF(err) {
+		return all, nil
+	}
+	return nil, err
 }

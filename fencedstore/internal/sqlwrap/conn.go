@@ -105,7 +105,7 @@ func (c *guardedConn) Prepare(query string) (driver.Stmt, error) {
 // PrepareContext implements driver.ConnPrepareContext. A statement is guarded when it runs,
 // but lib/pq starts a COPY when it is prepared.
 func (c *guardedConn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
-	text := c.config().Dialect.Scan(query)
+	text := c.connector.dialect.Scan(query)
 	if c.tx != nil && (c.tx.err != nil || text.Has(sqltext.ClientCopy)) {
 		if err := c.tx.admit(ctx, text); err != nil {
 			return nil, err
@@ -116,19 +116,19 @@ func (c *guardedConn) PrepareContext(ctx context.Context, query string) (driver.
 		if c.tx != nil && c.tx.tracker.Active() {
 			return nil, c.tx.inner.Classify(ctx, err)
 		}
-		return nil, c.config().Dialect.ClassifyUnguarded(err)
+		return nil, c.connector.dialect.ClassifyUnguarded(err)
 	}
 	return &guardedStmt{Stmt: sqldriver.Stmt{Stmt: stmt, Conn: c.Conn.Conn}, conn: c, query: query, text: text}, nil
 }
 
 // ExecContext implements driver.ExecerContext.
 func (c *guardedConn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
-	return c.exec(ctx, Statement{query, c.config().Dialect.Scan(query), args}, func() (driver.Result, error) { return c.Conn.ExecContext(ctx, query, args) })
+	return c.exec(ctx, Statement{query, c.connector.dialect.Scan(query), args, false}, func() (driver.Result, error) { return c.Conn.ExecContext(ctx, query, args) })
 }
 
 // QueryContext implements driver.QueryerContext.
 func (c *guardedConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
-	return c.query(ctx, Statement{query, c.config().Dialect.Scan(query), args}, func() (driver.Rows, error) { return c.Conn.QueryContext(ctx, query, args) })
+	return c.query(ctx, Statement{query, c.connector.dialect.Scan(query), args, false}, func() (driver.Rows, error) { return c.Conn.QueryContext(ctx, query, args) })
 }
 
 // guardedStmt is a prepared statement of a guardedConn.
@@ -144,10 +144,10 @@ func (s *guardedStmt) ExecContext(ctx context.Context, args []driver.NamedValue)
 	if tx := s.conn.tx; tx != nil && s.text.Has(sqltext.ClientCopy) && !tx.tracker.Covers(ctx) { // no guard can be sent now
 		return nil, s.conn.config().Package.Invalid("ctx", "has a fence that came after the COPY began: pass it to BeginTx or PrepareContext")
 	}
-	return s.conn.exec(ctx, Statement{s.query, s.text, args}, func() (driver.Result, error) { return s.Stmt.ExecContext(ctx, args) })
+	return s.conn.exec(ctx, Statement{s.query, s.text, args, true}, func() (driver.Result, error) { return s.Stmt.ExecContext(ctx, args) })
 }
 
 // QueryContext implements driver.StmtQueryContext.
 func (s *guardedStmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
-	return s.conn.query(ctx, Statement{s.query, s.text, args}, func() (driver.Rows, error) { return s.Stmt.QueryContext(ctx, args) })
+	return s.conn.query(ctx, Statement{s.query, s.text, args, true}, func() (driver.Rows, error) { return s.Stmt.QueryContext(ctx, args) })
 }

@@ -16,7 +16,8 @@ type Config struct {
 	Package guard.Package
 	// ErrSavepoint is that of [txguard.Database].
 	ErrSavepoint error
-	Dialect      Dialect
+	// NewDialect is called for each Connector, also those that its Driver makes for other names.
+	NewDialect func() Dialect
 	// Strict refuses calls without a fence, which otherwise pass through.
 	Strict bool
 	// HandleOf returns the Handle through which a store claims, or nil for other stores.
@@ -32,14 +33,15 @@ type Config struct {
 // Connector makes guarded connections.
 type Connector struct {
 	driver.Connector
-	config Config
-	db     txguard.Database
-	driver guardedDriver
+	config  Config
+	dialect Dialect
+	db      txguard.Database
+	driver  guardedDriver
 }
 
 // NewConnector wraps inner.
 func NewConnector(inner driver.Connector, config Config) *Connector {
-	c := &Connector{Connector: inner, config: config}
+	c := &Connector{Connector: inner, config: config, dialect: config.NewDialect()}
 	c.db = txguard.Database{Package: config.Package, IsHere: c.isHere, ErrSavepoint: config.ErrSavepoint}
 	c.driver.parent = c
 	return c
@@ -52,9 +54,15 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 		return nil, err
 	}
 	conn := &guardedConn{Conn: Conn{Conn: sqldriver.Conn{Conn: inner}}, connector: c}
-	conn.session = c.config.Dialect.NewSession(&conn.Conn)
+	if conn.session, err = c.dialect.NewSession(ctx, &conn.Conn); err != nil {
+		_ = inner.Close()
+		return nil, err
+	}
 	return conn, nil
 }
+
+// Dialect returns what Config.NewDialect has made for c.
+func (c *Connector) Dialect() Dialect { return c.dialect }
 
 // Close is called by sql.DB.Close.
 func (c *Connector) Close() error {

@@ -28,8 +28,9 @@ type Dialect interface {
 	// itself, unless the server has demanded a fence.
 	ClassifyUnguarded(err error) error
 
-	// NewSession is called for each new connection. It sends nothing.
-	NewSession(conn *Conn) Session
+	// NewSession is called for each new connection, before any other method is called for it.
+	// After an error the connection is closed.
+	NewSession(ctx context.Context, conn *Conn) (Session, error)
 }
 
 // Session is the state of a [Dialect] for one connection. The wrapper makes one call at a time.
@@ -54,11 +55,20 @@ type Pipeliner interface {
 	Query(ctx context.Context, fs txguard.Fences, st Statement, columns *sqldriver.Description) (driver.Rows, error)
 }
 
+// Preparer is a [Session] whose driver may run statements with arguments only when they are prepared.
+type Preparer interface {
+	// PreparesArgs reports whether the driver answers all such statements with driver.ErrSkip. The
+	// wrapper then answers so itself, and begins no transaction in vain.
+	PreparesArgs() bool
+}
+
 // Statement is a statement of the caller's.
 type Statement struct {
 	SQL  string
 	Text sqltext.Text
 	Args []driver.NamedValue
+
+	prepared bool
 }
 
 // Values returns the values of the arguments.

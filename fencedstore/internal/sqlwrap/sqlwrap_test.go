@@ -74,8 +74,11 @@ func (r *rows) Next(dest []driver.Value) error {
 // dialect probes after every error, and has to release a tag after each guarded transaction.
 type dialect struct{ conn *sqlwrap.Conn }
 
-func (dialect) NewSession(conn *sqlwrap.Conn) sqlwrap.Session { return dialect{conn} }
-func (dialect) ClassifyUnguarded(err error) error             { return err }
+func (dialect) NewSession(_ context.Context, conn *sqlwrap.Conn) (sqlwrap.Session, error) {
+	return dialect{conn}, nil
+}
+
+func (dialect) ClassifyUnguarded(err error) error { return err }
 
 func (dialect) Scan(query string) sqltext.Text {
 	if query == "alter" {
@@ -151,7 +154,8 @@ func open(t *testing.T, strict bool, fail map[string]error) (*sql.DB, *server) {
 	t.Helper()
 	s := &server{fail: fail}
 	db := sql.OpenDB(sqlwrap.NewConnector(struct{ driver.Connector }{s}, sqlwrap.Config{
-		Package: "fake", Dialect: dialect{}, Strict: strict, HandleOf: func(fencedstore.Claimer) *sqlwrap.Handle { return nil },
+		Package: "fake", NewDialect: func() sqlwrap.Dialect { return dialect{} }, Strict: strict,
+		HandleOf: func(fencedstore.Claimer) *sqlwrap.Handle { return nil },
 	}))
 	t.Cleanup(func() { _ = db.Close() })
 	return db, s

@@ -147,7 +147,13 @@ func (c *guardedConn) routeStatement(ctx context.Context, st Statement) (txguard
 	if err != nil || fs.None() {
 		return fs, err
 	}
-	return fs, cmp.Or(c.config().Dialect.CheckAutocommit(st.Text), c.checkIdle(fs))
+	if err := cmp.Or(c.connector.dialect.CheckAutocommit(st.Text), c.checkIdle(fs)); err != nil {
+		return fs, err
+	}
+	if p, ok := c.session.(Preparer); ok && len(st.Args) > 0 && !st.prepared && p.PreparesArgs() {
+		return fs, driver.ErrSkip
+	}
+	return fs, nil
 }
 
 // enter returns the guarded transaction that st runs in, and begins one for fs. It returns nil if
@@ -188,5 +194,5 @@ func (c *guardedConn) endUnguarded(text sqltext.Text, err error) error {
 	if err == nil {
 		return nil
 	}
-	return c.config().Dialect.ClassifyUnguarded(err)
+	return c.connector.dialect.ClassifyUnguarded(err)
 }

@@ -2,6 +2,7 @@ package sqlwrap
 
 import (
 	"context"
+	"database/sql/driver"
 	"errors"
 	"fmt"
 
@@ -65,6 +66,9 @@ func (t *guardedTx) endStatement(ctx context.Context, err error) error {
 		return nil
 	case t.implicit:
 		_ = t.Rollback() // so database/sql may retry an ErrBadConn
+	}
+	if errors.Is(err, driver.ErrSkip) { // nothing was sent, and database/sql prepares the statement
+		return err
 	}
 	return guard.WithCause(ctx, t.inner.Classify(ctx, err))
 }

@@ -16,15 +16,14 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
 	"github.com/fenced-go/fenced/fencedstore/internal/group"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/takeover"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 )
 
 // Config is the part of the store's options that concerns claims, with the defaults filled in.
 type Config struct {
-	LockTimeout     time.Duration
-	EvictAfter      time.Duration
-	DisableEviction bool
+	takeover.Policy
 	// Logger returns the logger for warnings.
 	Logger func() *slog.Logger
 	// Evicted is called after each eviction, when the claim holds no connection.
@@ -59,15 +58,15 @@ func (c *Claimer) Claim(ctx context.Context, f fencedstore.Fence) error {
 	if err := pgerr.Package.CheckCall(ctx, "claim", f); err != nil {
 		return err
 	}
-	t := newTakeover(ctx, f, &c.config)
+	t := contest{Plan: c.config.Plan(ctx, f), fence: f, config: &c.config}
 	err := c.claim(ctx, &t)
-	if err == nil && t.evicts() {
+	if err == nil && t.Evicts() {
 		c.checkEviction(ctx)
 	}
 	return err
 }
 
-func (c *Claimer) claim(ctx context.Context, t *takeover) error {
+func (c *Claimer) claim(ctx context.Context, t *contest) error {
 	if !c.canGroup() {
 		return c.claimAlone(ctx, t)
 	}
@@ -89,10 +88,10 @@ func (c *Claimer) claim(ctx context.Context, t *takeover) error {
 const busyPause = 20 * time.Millisecond
 
 // claimAlone waits for older transactions, and gives the server's verdict.
-func (c *Claimer) claimAlone(ctx context.Context, t *takeover) error {
+func (c *Claimer) claimAlone(ctx context.Context, t *contest) error {
 	for {
 		err := c.attempt(ctx, t)
-		if !errors.Is(err, pgerr.ErrBusy) || t.lease == nil || time.Until(t.giveUpAt) < busyPause {
+		if !errors.Is(err, pgerr.ErrBusy) || t.Lease == nil || time.Until(t.GiveUpAt) < busyPause {
 			return err
 		}
 		select {
@@ -103,7 +102,7 @@ func (c *Claimer) claimAlone(ctx context.Context, t *takeover) error {
 	}
 }
 
-func (c *Claimer) attempt(ctx context.Context, t *takeover) error {
+func (c *Claimer) attempt(ctx context.Context, t *contest) error {
 	f := t.fence
 	slot, ok := c.limiter.acquire(ctx, c.pool.Size(), t)
 	switch {

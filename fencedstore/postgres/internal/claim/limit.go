@@ -11,7 +11,7 @@ const (
 	probeWait = time.Millisecond
 	// maxProbePause is the longest pause between two probes of a claim.
 	maxProbePause = time.Second
-	// probeExitWait is the exitWait of a probe. With less, take_over would shorten the 50 ms
+	// probeExitWait is the takeover.ExitWait of a probe. With less, take_over would shorten the 50 ms
 	// that it gives short transactions to end.
 	probeExitWait = 200 * time.Millisecond
 )
@@ -48,8 +48,8 @@ func (l *limiter) forSize(poolSize int) *semaphores {
 
 // acquire admits the next attempt of t. It fails if ctx ends, or if a busy claim must give up.
 // A poolSize of 0 is unknown, and sets no limit.
-func (l *limiter) acquire(ctx context.Context, poolSize int, t *takeover) (s slot, ok bool) {
-	if poolSize == 0 || t.lease == nil { // without a lease there is only one attempt
+func (l *limiter) acquire(ctx context.Context, poolSize int, t *contest) (s slot, ok bool) {
+	if poolSize == 0 || t.Lease == nil { // without a lease there is only one attempt
 		return slot{}, true
 	}
 	sem := l.forSize(poolSize)
@@ -66,7 +66,7 @@ func (l *limiter) acquire(ctx context.Context, poolSize int, t *takeover) (s slo
 	if t.busy == nil {
 		probe = sem.probe
 	} else {
-		paused, giveUp = time.After(t.probePause()), time.After(time.Until(t.giveUpAt))
+		paused, giveUp = time.After(t.probePause()), time.After(time.Until(t.GiveUpAt))
 	}
 	for {
 		select {
@@ -85,10 +85,10 @@ func (l *limiter) acquire(ctx context.Context, poolSize int, t *takeover) (s slo
 }
 
 // probePause grows with the time since the claim began, and again since eviction became due.
-func (t *takeover) probePause() time.Duration {
-	pause := min(time.Since(t.began), maxProbePause, time.Until(t.giveUpAt)/2)
-	if t.evicts() {
-		pause = min(pause, time.Until(t.evictAt).Abs())
+func (t *contest) probePause() time.Duration {
+	pause := min(time.Since(t.Began), maxProbePause, time.Until(t.GiveUpAt)/2)
+	if t.Evicts() {
+		pause = min(pause, time.Until(t.EvictAt).Abs())
 	}
 	return pause
 }

@@ -2,6 +2,7 @@
 package dialect
 
 import (
+	"context"
 	"database/sql/driver"
 	"reflect"
 	"sync"
@@ -37,18 +38,18 @@ func (*Postgres) ClassifyUnguarded(err error) error { return pgerr.AsUnfencedErr
 
 // NewSession implements [sqlwrap.Dialect]. The short cuts for pgx and lib/pq apply only to their
 // own connections, so that a wrapper in between sees every statement.
-func (p *Postgres) NewSession(conn *sqlwrap.Conn) sqlwrap.Session {
+func (p *Postgres) NewSession(_ context.Context, conn *sqlwrap.Conn) (sqlwrap.Session, error) {
 	s := &session{dialect: p, conn: conn, opened: time.Now()}
 	s.open = s.openWith(conn.Run)
 	switch packageOf(conn.Driver()) {
 	case "github.com/jackc/pgx/v5/stdlib":
 		if pgxConn := pgxconn.FromDriver(conn.Driver()); pgxConn != nil {
-			return newPgxSession(s, pgxConn)
+			return newPgxSession(s, pgxConn), nil
 		}
 	case "github.com/lib/pq":
 		s.open = s.openWith((&statementCache{conn: conn}).run)
 	}
-	return s
+	return s, nil
 }
 
 // packageOf tells drivers apart without importing them, which would register them.
