@@ -25,6 +25,7 @@ const (
 	miniredis      = "github.com/alicebob/miniredis"
 	pgxModule      = "github.com/jackc/pgx"
 	goose          = "github.com/pressly/goose"
+	mysqlDriver    = "github.com/go-sql-driver/mysql"
 	aws            = "github.com/aws"
 	gofakes3       = "github.com/johannesboyne/gofakes3"
 	testcontainers = "github.com/testcontainers"
@@ -68,7 +69,7 @@ const pgParts = "fencedstore/postgres/internal/"
 
 // sqlParts returns what all SQL stores share, and the named internal packages of postgres.
 func sqlParts(names ...string) []string {
-	paths := overContract("internal/claimpool", "internal/group", "internal/sqldriver", "internal/sqltext", "internal/sqlwrap", "internal/txguard")
+	paths := overContract("internal/claimpool", "internal/group", "internal/sqldriver", "internal/sqltext", "internal/sqlwrap", "internal/takeover", "internal/txguard")
 	for _, name := range names {
 		paths = append(paths, module+"/"+pgParts+name)
 	}
@@ -84,7 +85,12 @@ var layers = []layer{
 		why: "authors of adapters must not inherit dependencies from a test kit",
 	},
 	{
-		pkg: "fencedstore/postgres", deny: []string{goRedis, miniredis, goose, aws, testcontainers, module + "/fencedlock"},
+		pkg: "fencedstore/mysql", deny: []string{goRedis, miniredis, pgxModule, goose, aws, testcontainers, module + "/fencedlock"},
+		why: "its users have no Postgres, may have another lock, and may migrate with another tool",
+	},
+	{pkg: "fencedstore/mysql/internal/sqlscan", only: []string{module + "/fencedstore/internal/sqltext"}, why: "it reads text, and knows no client"},
+	{
+		pkg: "fencedstore/postgres", deny: []string{goRedis, miniredis, mysqlDriver, goose, aws, testcontainers, module + "/fencedlock"},
 		why: "users of a store may have another lock, and migrate with another tool",
 	},
 	{
@@ -127,6 +133,7 @@ var layers = []layer{
 		pkg: "fencedlock/locktest", deny: []string{pgxModule, goose, aws, testcontainers}, testing: true,
 		why: "a fake Redis is all that unit tests of users need",
 	},
+	{pkg: "migrations/mysql", only: []string{}, why: "the SQL is used with the migration tool of the application"},
 	{pkg: "migrations", only: []string{}, why: "the SQL is used with the migration tool of the application"},
 	{
 		pkg: "migrations/migrate", deny: []string{goRedis, miniredis, aws, testcontainers, module + "/fencedlock"},
@@ -143,6 +150,7 @@ var layers = []layer{
 	{pkg: "fencedstore/internal/sqltext", only: []string{}, why: "it is a leaf"},
 	{pkg: "fencedstore/internal/sqldriver", only: []string{}, why: "it knows database/sql, and no fence"},
 	{pkg: "fencedstore/internal/txguard", only: overContract("internal/sqltext"), why: "it knows no database and no client"},
+	{pkg: "fencedstore/internal/takeover", only: overContract(), why: "it knows no database"},
 	{pkg: "fencedstore/internal/sqlwrap", only: sqlParts(), why: "it knows databases by Dialect, and links no driver"},
 	{pkg: "fencedstore/internal/claimpool", only: sqlParts(), why: "it serves every database, and links no driver"},
 	{pkg: pgParts + "sqlscan", only: []string{module + "/fencedstore/internal/sqltext"}, why: "it reads text, and knows no client"},
@@ -332,6 +340,7 @@ func TestStoresAndLockAreTestedApart(t *testing.T) {
 		{"fencedstore/memstore", goRedis},
 		{"fencedstore/storetest", goRedis},
 		{"fencedstore/postgres", module + "/fencedlock"},
+		{"fencedstore/mysql", module + "/fencedlock"},
 		{"fencedstore/s3compat", goRedis},
 		{"fencedstore/s3compat", pgxModule},
 		{"migrations", module + "/fencedlock"},

@@ -1,0 +1,131 @@
+package mysql
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+)
+
+// Check reports whether the database is ready. Call it at start-up; it changes nothing. Each error
+// names its remedy:
+//
+//   - [ErrSchema]: the tables are missing.
+//   - [ErrRights]: the account may not claim.
+//   - [ErrReadOnly]: the server is a replica.
+//   - [ErrUnsafe]: the marks are not in InnoDB, several servers take writes, or autocommit is off.
+//
+// It logs the findings of [SQLStore.CheckDurability] as warnings, and also a DB that is not wrapped.
+func (s *SQLStore) Check(ctx context.Context) error {
+	findings, err := withConn(ctx, s, "check", func(c *conn) ([]Finding, error) {
+		if _, err := c.readFloor(ctx); err != nil {
+			return nil, err
+		}
+		for _, check := range []func(context.Context) error{c.checkRights, c.checkTables, c.checkOnePrimary} {
+			if err := check(ctx); err != nil {
+				return nil, err
+			}
+		}
+		return c.findings(ctx)
+	})
+	if err != nil {
+		return err
+	}
+	if s.handle.Connector() == nil {
+		s.opts.logger().WarnContext(ctx, "mysql: the store's sql.DB is not from OpenSQL or NewConnector, so writes through it are not guarded")
+	}
+	guard.LogFindings(ctx, s.opts.logger(), pkg, findings, nil)
+	return nil
+}
+
+// checkRights sends the writes of a claim, for no row.
+func (c *conn) checkRights(ctx context.Context) error {
+	for _, statement := range []string{
+		"INSERT INTO " + c.marks + " (resource, fence_id, holder, claimed_at) SELECT name, n, name, NOW() FROM " + c.state + " WHERE name = ''",
+		"UPDATE " + c.marks + " SET fence_id = fence_id WHERE resource = ''",
+		"UPDATE " + c.state + " SET n = n WHERE name = ''",
+	} {
+		if _, err := c.exec(ctx, statement); err != nil {
+			return asSetupError(err)
+		}
+	}
+	return nil
+}
+
+func (c *conn) checkTables(ctx context.Context) error {
+	rows, err := c.QueryAll(ctx, "SELECT table_name, engine FROM information_schema.tables WHERE "+c.inDatabase()+
+		" AND table_name IN ('fenced_marks', 'fenced_state') AND COALESCE(engine, '') <> 'InnoDB'")
+	if len(rows) > 0 {
+		return fmt.Errorf("%w: %s is in %s, where a guard locks nothing; run ALTER TABLE %[2]s ENGINE=InnoDB", ErrUnsafe, rows[0][0], rows[0][1])
+	}
+	return err
+}
+
+func (c *conn) inDatabase() string {
+	return "table_schema = CONVERT(X'" + c.database + "' USING utf8mb4) COLLATE utf8mb4_bin"
+}
+
+// checkOnePrimary refuses clusters in which several servers take writes: row locks are local to a server.
+func (c *conn) checkOnePrimary(ctx context.Context) error {
+	v, err := c.variables(ctx, "wsrep_on", "group_replication_group_name", "group_replication_single_primary_mode")
+	switch {
+	case isOn(v["wsrep_on"]):
+		return fmt.Errorf("%w: wsrep_on: in a Galera cluster a guard does not hold off a claim at another node; use one primary with replicas", ErrUnsafe)
+	case v["group_replication_group_name"] != "" && !isOn(v["group_replication_single_primary_mode"]):
+		return fmt.Errorf("%w: in a multi-primary group a guard does not hold off a claim at another member; set group_replication_single_primary_mode=ON", ErrUnsafe)
+	}
+	return err
+}
+
+// variables leaves out the names that the server does not know.
+func (c *conn) variables(ctx context.Context, names ...string) (map[string]string, error) {
+	rows, err := c.QueryAll(ctx, "SHOW GLOBAL VARIABLES WHERE variable_name IN ('"+strings.Join(names, "', '")+"')")
+	values := make(map[string]string, len(rows))
+	for _, row := range rows {
+		values[row[0]] = row[1]
+	}
+	return values, err
+}
+
+// Finding is a warning of [SQLStore.CheckDurability].
+type Finding struct {
+	// Name is what was looked at, in a word that never changes: persistence, binlog, replicas or engine.
+	Name string
+	// Text states the finding, Advice what to do about it.
+	Text, Advice string
+}
+
+// CheckDurability returns the settings with which a crash or a failover can lose a claim, and so
+// let an older holder in again. It also names the database's tables that cannot roll back, in which
+// an eviction leaves half a transaction. It sees replicas only with the PROCESS privilege.
+func (s *SQLStore) CheckDurability(ctx context.Context) ([]Finding, error) {
+	return withConn(ctx, s, "check", func(c *conn) ([]Finding, error) { return c.findings(ctx) })
+}
+
+func (c *conn) findings(ctx context.Context) (findings []Finding, err error) {
+	v, err := c.variables(ctx, "innodb_flush_log_at_trx_commit", "log_bin", "sync_binlog")
+	if err != nil {
+		return nil, err
+	}
+	if flush := v["innodb_flush_log_at_trx_commit"]; flush == "0" || flush == "2" {
+		findings = append(findings, Finding{"persistence", "innodb_flush_log_at_trx_commit is " + flush + ", so a crash can lose claims", "set it to 1"})
+	}
+	if isOn(v["log_bin"]) && v["sync_binlog"] != "1" {
+		findings = append(findings, Finding{"binlog", "sync_binlog is " + v["sync_binlog"] + ", so a crash can lose claims from the binary log", "set it to 1"})
+	}
+	replicas, err := c.QueryAll(ctx, "SELECT id FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'")
+	if err != nil {
+		return nil, err
+	}
+	if len(replicas) > 0 { // even a semi-synchronous primary goes on alone after its timeout
+		findings = append(findings, Finding{"replicas", "replicas are connected, and a promoted one may lack claims", "call Raise, or run `fenced raise`, after every failover"})
+	}
+	tables, err := c.QueryAll(ctx, "SELECT table_name, engine FROM information_schema.tables JOIN information_schema.engines USING (engine) WHERE "+
+		c.inDatabase()+" AND (transactions <> 'YES' OR engine = 'Aria') ORDER BY table_name")
+	if len(tables) > 0 {
+		text := fmt.Sprintf("%d tables cannot roll back, such as %q in %s, so an evicted holder leaves half a transaction", len(tables), tables[0][0], tables[0][1])
+		findings = append(findings, Finding{"engine", text, "ALTER TABLE … ENGINE=InnoDB for those that holders write"})
+	}
+	return findings, err
+}

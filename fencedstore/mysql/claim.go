@@ -1,0 +1,169 @@
+package mysql
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/takeover"
+)
+
+// Claim implements [fencedstore.Claimer]: it makes f the newest fence of its resource, in two round
+// trips. When it returns nil, every transaction guarded by an older fence has ended, and none can
+// begin. Claim before the first read.
+//
+// If ctx carries the lease of f, as it does in a Locker's claim, such transactions are ended after
+// Options.EvictAfter, and the claim waits until the deadline of ctx. Otherwise it waits for at most
+// Options.LockTimeout. If they are still there, it fails with a *[BusyError].
+//
+// Other errors are a *[fencedstore.StaleError], a *[fencedstore.FenceReusedError], an
+// ErrInvalidFence, an [ErrSchema], an [ErrRights], an [ErrReadOnly], an [ErrUnsafe], an
+// [ErrPoolExhausted], or an ErrUnknownOutcome when the answer did not arrive. Repeating a claim is
+// safe, and waits for no transaction.
+func (s *SQLStore) Claim(ctx context.Context, f fencedstore.Fence) error {
+	if err := pkg.CheckCall(ctx, "claim", f); err != nil {
+		return err
+	}
+	policy := takeover.Policy{LockTimeout: s.opts.LockTimeout, EvictAfter: s.opts.EvictAfter, DisableEviction: s.opts.DisableEviction}
+	c := &claim{Plan: policy.Plan(ctx, f), store: s, fence: f, busy: BusyError{Fence: f}}
+	if limit := c.Began.Add(s.opts.LockTimeout); c.Lease == nil && (c.GiveUpAt.IsZero() || c.GiveUpAt.After(limit)) {
+		c.GiveUpAt = limit
+	}
+	err := c.run(ctx)
+	if _, _, refused := guard.AsRefusal(err); err == nil || refused || errors.Is(err, ErrBusy) || errors.Is(err, fencedstore.ErrUnknownOutcome) {
+		return err
+	}
+	return pkg.Wrap(ctx, "claim", f, err)
+}
+
+// claim is one call of Claim.
+type claim struct {
+	takeover.Plan
+	store *SQLStore
+	fence fencedstore.Fence
+
+	busy     BusyError // as last seen
+	eviction Eviction  // not yet reported, if it has PIDs
+}
+
+// Why an attempt has to be repeated.
+var (
+	errRaced   = errors.New("the mark has changed")
+	errBlocked = errors.New("the mark is locked")
+)
+
+func (c *claim) run(ctx context.Context) error {
+	for reconnects := c.store.handle.DB.Stats().OpenConnections; ; {
+		err := c.attempt(ctx)
+		c.report(ctx) // hooks may need the connection
+		switch {
+		case errors.Is(err, ErrReadOnly) && reconnects > 0: // every pooled connection may lead to a former primary
+			reconnects--
+		case !errors.Is(err, errRaced) && !errors.Is(err, errBlocked):
+			return err
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case errors.Is(err, errBlocked) && !time.Now().Before(c.GiveUpAt):
+			return &c.busy
+		}
+	}
+}
+
+func (c *claim) attempt(ctx context.Context) (err error) {
+	conn, err := c.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if errors.Is(err, ErrReadOnly) {
+			conn.Discard()
+		}
+		conn.release()
+	}()
+	// A claim that cannot succeed must not queue for the mark: it would stall the holder.
+	f := c.fence
+	current, err := conn.read(ctx, conn, f.Resource)
+	if err != nil {
+		return err
+	}
+	if current.id >= f.ID {
+		if err := current.refusal(f); err != nil {
+			return err
+		}
+		return c.repeat(ctx, conn)
+	}
+	statement := fmt.Sprintf("UPDATE %s SET holder = X'%s', fence_id = %d, claimed_at = UTC_TIMESTAMP(6) WHERE resource = %s AND fence_id < %[3]d",
+		conn.marks, holderHash(f), f.ID, literal(f.Resource))
+	if current.holder == "" { // the floor stays locked until the mark is there
+		statement = fmt.Sprintf("INSERT INTO %s (holder, fence_id, claimed_at, resource) SELECT X'%s', %d, UTC_TIMESTAMP(6), %s"+
+			" FROM %s WHERE name = 'floor' AND n < %[3]d LOCK IN SHARE MODE", conn.marks, holderHash(f), f.ID, literal(f.Resource), conn.state)
+	}
+	return c.write(ctx, conn, current.connection, statement)
+}
+
+func (c *claim) connect(ctx context.Context) (*conn, error) {
+	s := c.store
+	s.claims.waiting.Add(1)
+	defer s.claims.waiting.Add(-1)
+	releaseSlot, err := s.claims.acquire(ctx, s.pool.Size())
+	if err == nil {
+		var conn *conn
+		if conn, err = s.connect(ctx, claimpool.SingleLane); err == nil {
+			releaseConn := conn.release
+			conn.release = func() { releaseConn(); releaseSlot() }
+			return conn, nil
+		}
+		releaseSlot()
+	}
+	if ctx.Err() != nil && s.pool.Exhausted() {
+		return nil, fmt.Errorf("%w: %w", ErrPoolExhausted, err)
+	}
+	return nil, err
+}
+
+// repeat confirms a claim that is already there. The first read may have been a dirty one. And a
+// claim is visible before a semi-synchronous replica has it, so a write has to wait for that replica.
+func (c *claim) repeat(ctx context.Context, conn *conn) error {
+	tx, err := conn.BeginTx(conn.Unguarded(ctx), &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
+	if err != nil {
+		return err
+	}
+	committed, err := conn.read(ctx, conn, c.fence.Resource)
+	if err := errors.Join(err, tx.Rollback()); err != nil {
+		return err
+	}
+	if committed.refusal(c.fence) != nil {
+		return errRaced
+	}
+	_, err = conn.exec(ctx, "UPDATE "+conn.state+" SET n = n + 1 WHERE name = 'repeats'")
+	return asOutcome(ctx, "claim", c.fence, err)
+}
+
+// write sends the statement that claims, in autocommit: a claimer that is paused then blocks nobody.
+// connection is the ID of conn.
+func (c *claim) write(ctx context.Context, conn *conn, connection int64, statement string) error {
+	// Closing the connection would leave the statement queued, to commit later. The watch withdraws it.
+	sendCtx, abandon := context.WithCancel(context.WithoutCancel(ctx))
+	defer abandon()
+	w := watch{claim: c, connection: connection}
+	stop := w.start(ctx, abandon)
+	changed, err := conn.exec(sendCtx, statement)
+	stop()
+	if w.withdrawn && !hasCode(err, codeInterrupted) {
+		conn.Discard() // the KILL QUERY came late, and could hit the next statement
+	}
+	switch {
+	case w.fatal != nil && hasCode(err, codeInterrupted):
+		return w.fatal
+	case w.withdrawn && hasCode(err, codeInterrupted) || hasCode(err, codeLockTimeout):
+		return errBlocked
+	case err == nil && changed == 0 || hasCode(err, codeSnapshot, codeDuplicate, codeDeadlock):
+		return errRaced
+	}
+	return asOutcome(ctx, "claim", c.fence, err)
+}

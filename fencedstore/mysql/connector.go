@@ -1,0 +1,89 @@
+package mysql
+
+import (
+	"cmp"
+	"database/sql"
+	"database/sql/driver"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
+)
+
+// ConnectorOptions change [NewConnector] and [OpenSQL]. A nil *ConnectorOptions and the
+// zero value mean the defaults.
+type ConnectorOptions struct {
+	// Strict refuses statements and transactions whose context has no fence, with an
+	// ErrNoFence. Statements in a guarded transaction, Ping, Prepare and the calls of an
+	// [SQLStore] still pass. By default all calls without a fence pass through unchanged.
+	Strict bool
+	// IdleTimeout is how long a guarded transaction may wait for its holder's next statement
+	// before the server closes the connection. It is the backstop for a paused holder that nobody
+	// can evict, and is rounded up to seconds. Zero means no limit where the claims of a Locker
+	// evict, and DefaultIdleTimeout elsewhere. A limit costs two round trips per transaction.
+	IdleTimeout time.Duration
+	// BareDriver makes sql.DB.Driver return the wrapped driver, for code that asserts its type.
+	// Handles that are built on that driver are not guarded. By default they are.
+	BareDriver bool
+}
+
+// OpenSQL is sql.Open with the driver wrapped by [NewConnector]. driverName is "mysql", or that
+// of a wrapper around that driver.
+func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB, error) {
+	inner, err := sqldriver.OpenConnector(driverName, dataSourceName)
+	if err != nil {
+		return nil, err
+	}
+	c, err := newConnector(inner, &dataSourceName, opts)
+	if err != nil {
+		return nil, err
+	}
+	return sql.OpenDB(c), nil
+}
+
+// NewConnector wraps a connector of github.com/go-sql-driver/mysql for sql.OpenDB. Every statement
+// and transaction is then guarded by the fences of its context (see [fencedstore.Tenures]),
+// whichever ORM or generated code sends it. [NewSQL] makes the store that claims them. The marks
+// are in the database that the connector selects. A bad argument is an
+// [fencedstore.ErrInvalidArgument].
+//
+// For a holder that has not been overtaken, the handle does what the driver does; docs/mysql.md
+// lists the differences. A statement outside a transaction gets one of its own, which is committed
+// before the rows are handed out. A transaction is guarded when it begins. If the context of a
+// statement carries further fences, they guard the transaction from that statement on.
+//
+// A fence that is not the newest claim is a *[fencedstore.StaleError], a
+// *[fencedstore.FenceReusedError] or a *[fencedstore.NotClaimedError]. A statement that could end
+// the guard, such as DDL or CALL, is an ErrInvalidArgument and is not sent. Each of these rolls the
+// transaction back. After the server has rolled it back, its statements and Commit are an
+// [ErrRolledBack]. A COMMIT whose reply is lost is an ErrUnknownOutcome, which database/sql does
+// not retry. Other errors of statements stay the driver's.
+//
+// In sql.Conn.Raw, the connection's method Unwrap() driver.Conn returns the driver's own,
+// which is not guarded.
+func NewConnector(inner driver.Connector, opts *ConnectorOptions) (driver.Connector, error) {
+	return newConnector(inner, nil, opts)
+}
+
+func newConnector(inner driver.Connector, dsn *string, opts *ConnectorOptions) (driver.Connector, error) {
+	if guard.IsNil(inner) {
+		return nil, pkg.Invalid("inner", "is nil")
+	}
+	o := *cmp.Or(opts, &ConnectorOptions{})
+	if err := checkDuration("IdleTimeout", o.IdleTimeout); err != nil {
+		return nil, err
+	}
+	return sqlwrap.NewConnector(inner, sqlwrap.Config{
+		Package: pkg, ErrSavepoint: ErrSavepoint, HandleOf: handleOf, Strict: o.Strict, DSN: dsn, BareDriver: o.BareDriver,
+		NewDialect: func() sqlwrap.Dialect { return &dialect{idleTimeout: o.IdleTimeout} },
+	}), nil
+}
+
+func handleOf(store fencedstore.Claimer) *sqlwrap.Handle {
+	if s, ok := store.(*SQLStore); ok {
+		return s.handle
+	}
+	return nil
+}

@@ -1,0 +1,169 @@
+package mysql
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+	"github.com/fenced-go/fenced/fencedstore/mysql/internal/sqlscan"
+)
+
+// dialect implements [sqlwrap.Dialect] for one connector.
+type dialect struct {
+	idleTimeout time.Duration
+	traits      atomic.Pointer[traits] // set by the first connection
+}
+
+// traits are what the DSN has decided. The driver does not show its configuration.
+type traits struct {
+	tables          *tables // nil without a database
+	multiStatements bool
+	preparesArgs    bool
+}
+
+// NewSession implements [sqlwrap.Dialect].
+func (d *dialect) NewSession(ctx context.Context, conn *sqlwrap.Conn) (sqlwrap.Session, error) {
+	if d.traits.Load() == nil {
+		t, err := probeTraits(ctx, conn)
+		if err != nil {
+			return nil, err
+		}
+		d.traits.CompareAndSwap(nil, t)
+	}
+	return &session{d, d.traits.Load(), conn}, nil
+}
+
+func probeTraits(ctx context.Context, conn *sqlwrap.Conn) (t *traits, err error) {
+	t = &traits{}
+	if t.tables, err = currentTables(ctx, conn); err != nil {
+		return nil, err
+	}
+	err = conn.Run(ctx, "DO 1; DO 1")
+	if t.multiStatements = !hasCode(err, codeSyntax); t.multiStatements && err != nil {
+		return nil, err
+	}
+	_, err = conn.ExecContext(ctx, "DO ?", []driver.NamedValue{{Ordinal: 1, Value: int64(1)}})
+	if t.preparesArgs = errors.Is(err, driver.ErrSkip); t.preparesArgs {
+		return t, nil
+	}
+	return t, err
+}
+
+// Scan implements [sqlwrap.Dialect].
+func (d *dialect) Scan(query string) sqltext.Text {
+	return sqlscan.Scan(query, d.traits.Load().multiStatements)
+}
+
+// CheckAutocommit implements [sqlwrap.Dialect].
+func (*dialect) CheckAutocommit(text sqltext.Text) error {
+	if command := text.Find(sqltext.Savepoint); command != "" {
+		return pkg.Invalid("sql", fmt.Sprintf("has a statement %s outside a transaction: use BeginTx", command))
+	}
+	return checkKeepsGuard(text)
+}
+
+// checkKeepsGuard refuses a text that could end a guarded transaction.
+func checkKeepsGuard(text sqltext.Text) error {
+	if command := text.Find(sqltext.Begin | sqltext.End); command != "" {
+		return pkg.Invalid("sql", fmt.Sprintf("has a statement %s, which would end the guard: use BeginTx, Commit and Rollback", command))
+	}
+	advice := "to run it unguarded, send it outside the transaction, with fencedstore.WithoutFences(ctx)"
+	switch command := text.Find(sqltext.Standalone); command {
+	case "":
+		return nil
+	case "TRUNCATE":
+		advice = "use DELETE; " + advice
+	case "CALL":
+		advice = "send the procedure's statements yourself, or SELECT a stored function; " + advice
+	case "SET TRANSACTION":
+		advice = "pass sql.TxOptions to BeginTx"
+	}
+	return pkg.Invalid("sql", fmt.Sprintf("has a statement %s, which could end the guard with its transaction: %s", text.Find(sqltext.Standalone), advice))
+}
+
+// ClassifyUnguarded implements [sqlwrap.Dialect].
+func (*dialect) ClassifyUnguarded(err error) error { return err }
+
+// idleLimit returns what ConnectorOptions.IdleTimeout means under a lease, which may be nil.
+func (d *dialect) idleLimit(lease fencedstore.Lease) time.Duration {
+	if d.idleTimeout == 0 && !storesEvict(lease) {
+		return DefaultIdleTimeout
+	}
+	return d.idleTimeout
+}
+
+// storesEvict reports whether the lock behind lease claims at MySQL stores, and all of them evict.
+func storesEvict(lease fencedstore.Lease) (evict bool) {
+	if lease == nil {
+		return false
+	}
+	for _, store := range lease.Stores() {
+		if s, ok := store.(*SQLStore); ok {
+			if evict = !s.opts.DisableEviction; !evict {
+				return false
+			}
+		}
+	}
+	return evict
+}
+
+// session implements [sqlwrap.Session].
+type session struct {
+	dialect *dialect
+	*traits
+	conn *sqlwrap.Conn
+}
+
+// PreparesArgs implements [sqlwrap.Preparer].
+func (s *session) PreparesArgs() bool { return s.preparesArgs }
+
+// beginTries is how often a transaction is begun while its first guard conflicts with a claim.
+const beginTries = 5
+
+// Begin implements [sqlwrap.Session].
+func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts *driver.TxOptions) (sqlwrap.Tx, error) {
+	if opts == nil {
+		opts = &driver.TxOptions{}
+	}
+	if fs.None() {
+		inner, err := s.conn.BeginTx(ctx, *opts)
+		if err != nil {
+			return nil, err
+		}
+		return &tx{session: s, inner: inner}, nil
+	}
+	for try := 1; ; try++ {
+		t, err := s.beginGuarded(ctx, fs, *opts)
+		switch {
+		case err == nil:
+			return t, nil
+		case errors.Is(err, ErrReadOnly): // after a failover, a new connection reaches the new primary
+			s.conn.Discard()
+			return nil, retryable{wrapGuardError(ctx, fs, err)}
+		case !hasCode(err, codeSnapshot, codeDeadlock) || try == beginTries:
+			return nil, wrapGuardError(ctx, fs, err)
+		}
+	}
+}
+
+func (s *session) beginGuarded(ctx context.Context, fs txguard.Fences, opts driver.TxOptions) (*tx, error) {
+	t := &tx{session: s}
+	wanted, err := t.applicable(ctx, fs) // ahead of the transaction, whose snapshot it would fix
+	if err != nil {
+		return nil, err
+	}
+	if t.inner, err = s.conn.BeginTx(ctx, opts); err != nil {
+		return nil, err
+	}
+	if err = t.lock(ctx, wanted, fs.Lease); err != nil && t.Rollback() != nil {
+		s.conn.Discard()
+	}
+	return t, err
+}

@@ -1,0 +1,149 @@
+package mysql
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	mysqldriver "github.com/go-sql-driver/mysql"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+)
+
+const pkg guard.Package = "mysql"
+
+// The classes of error, besides those of package fencedstore. Match them with [errors.Is].
+var (
+	// ErrBusy says that a claim gave up waiting: a guarded transaction of an older holder did not
+	// end. Nothing was claimed. For details, use [errors.As] with *[BusyError].
+	ErrBusy = errors.New("mysql: an older transaction did not end")
+	// ErrPoolExhausted says that a claim's context ended while all connections were in use.
+	// Nothing was sent.
+	ErrPoolExhausted = errors.New("mysql: no free connection for the claim: pass NewSQL a DB of OpenSQL, or a DB of its own")
+	// ErrRolledBack says that a guarded transaction has ended without a commit, as after a
+	// deadlock. The error also wraps the cause. Repeat the whole transaction, not the statement.
+	ErrRolledBack = txguard.ErrRolledBack
+	// ErrSavepoint says that ROLLBACK TO was sent together with other statements, and would have
+	// dropped a guard that they need.
+	ErrSavepoint = errors.New("mysql: a guard inside a savepoint would be lost with it")
+	// ErrSchema says that the tables of package migrations/mysql are missing, or that the
+	// connection selects no database.
+	ErrSchema = errors.New("mysql: the fence tables are missing")
+	// ErrRights says that the account lacks a privilege. The text says what to grant.
+	ErrRights = errors.New("mysql: rights missing")
+	// ErrReadOnly says that the server or the session is read-only, as a replica is. Nothing was
+	// done, and the pool reconnects.
+	ErrReadOnly = errors.New("mysql: the server is read-only: connect to the primary")
+	// ErrUnsafe says that a setting of the server or the session defeats the guard. Nothing was
+	// done. The text names the setting and its remedy.
+	ErrUnsafe = errors.New("mysql: unsafe setting")
+	// ErrNumbering says that a fence does not come from a clock, which [SQLStore.Forget] and
+	// [SQLStore.Raise] assume by default. Nothing was changed.
+	ErrNumbering = errors.New("mysql: fences are not numbered by a clock")
+)
+
+// BusyError is an [ErrBusy].
+type BusyError struct {
+	// Fence is the one that was not claimed.
+	Fence fencedstore.Fence
+	// PIDs are the connections that were in the way, by their IDs in SHOW PROCESSLIST. Those of
+	// other accounts are visible only with the PROCESS privilege.
+	PIDs []int64
+	// EvictErr is the error that kept the claim from evicting, such as an [ErrRights], or nil.
+	EvictErr error
+}
+
+func (e *BusyError) Error() string {
+	text := fmt.Sprintf("mysql: claim of %v: older guarded transactions did not end", e.Fence)
+	switch {
+	case e.EvictErr != nil:
+		return text + "; cannot evict: " + e.EvictErr.Error()
+	case len(e.PIDs) == 0:
+		return text + "; this account sees none of them: if another account holds them, " + evictGrant
+	}
+	return fmt.Sprintf("%s, connections %v", text, e.PIDs)
+}
+
+// Is makes errors.Is(e, ErrBusy) true.
+func (e *BusyError) Is(target error) bool { return target == ErrBusy }
+
+const evictGrant = "GRANT PROCESS, CONNECTION_ADMIN ON *.* (on MariaDB: PROCESS, CONNECTION ADMIN)"
+
+// The server's error numbers.
+const (
+	codeSnapshot       = 1020 // MariaDB's innodb_snapshot_isolation; it rolls back
+	codeShutdown       = 1053
+	codeDuplicate      = 1062
+	codeSyntax         = 1064
+	codeNoConnection   = 1094
+	codeKillDenied     = 1095
+	codeTableDenied    = 1142
+	codeColumnDenied   = 1143
+	codeNoTable        = 1146
+	codeDuringCommit   = 1180
+	codeLockTimeout    = 1205
+	codeDeadlock       = 1213
+	codeOptionPrevents = 1290 // read_only
+	codeNoSavepoint    = 1305
+	codeInterrupted    = 1317
+	codeReadOnlyTx     = 1792
+	codeReadOnlyMode   = 1836
+	codeKilled         = 1927 // MariaDB
+	codeSessionKilled  = 3169 // MySQL
+)
+
+func hasCode(err error, codes ...uint16) bool {
+	e, ok := errors.AsType[*mysqldriver.MySQLError](err)
+	return ok && slices.Contains(codes, e.Number)
+}
+
+// mayHideCommit reports whether a COMMIT, or a statement in autocommit, may have taken effect in
+// spite of err. Numbers from 2000 are a client's, which a proxy passes on.
+func mayHideCommit(err error) bool {
+	e, ok := errors.AsType[*mysqldriver.MySQLError](err)
+	if !ok {
+		return err != nil && !errors.Is(err, driver.ErrBadConn) // the driver's word for "not sent"
+	}
+	return hasCode(err, codeShutdown, codeDuringCommit, codeInterrupted, codeKilled, codeSessionKilled) ||
+		2000 <= e.Number && e.Number < 3000 || strings.HasPrefix(string(e.SQLState[:]), "08")
+}
+
+const migrateAdvice = "run migrate.Up of package migrations/mysql/migrate, or `fenced migrate up --mysql`"
+
+var errNoState = fmt.Errorf("%w (fenced_state lacks a row): %s", ErrSchema, migrateAdvice)
+
+// asSetupError classifies err of a statement on the fence tables. It may be nil.
+func asSetupError(err error) error {
+	switch {
+	case hasCode(err, codeNoTable):
+		return fmt.Errorf("%w: %s: %w", ErrSchema, migrateAdvice, err)
+	case hasCode(err, codeTableDenied, codeColumnDenied):
+		return fmt.Errorf("%w: the account needs SELECT, INSERT and UPDATE on fenced_marks, SELECT and UPDATE on fenced_state,"+
+			" and DELETE on fenced_marks to forget: %w", ErrRights, err)
+	case hasCode(err, codeOptionPrevents, codeReadOnlyTx, codeReadOnlyMode):
+		return fmt.Errorf("%w: %w", ErrReadOnly, err)
+	}
+	return err
+}
+
+// asOutcome classifies err, which may be nil, of a write of the store's own.
+func asOutcome(ctx context.Context, op string, f fencedstore.Fence, err error) error {
+	if mayHideCommit(err) {
+		return &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: guard.WithCause(ctx, err)}
+	}
+	return asSetupError(err)
+}
+
+// retryable is an error after which database/sql repeats the call on another connection.
+type retryable struct{ error }
+
+// Is implements errors.Is.
+func (retryable) Is(target error) bool { return target == driver.ErrBadConn }
+
+// Unwrap returns the reason.
+func (e retryable) Unwrap() error { return e.error }

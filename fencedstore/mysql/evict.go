@@ -1,0 +1,67 @@
+package mysql
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// Evict ends the connections that have a guarded transaction open on the resource, and returns
+// their IDs, which may be none. Their transactions are rolled back, or have an unknown outcome if
+// COMMIT is already under way.
+//
+// A lock holder's claim evicts by itself: see [Options].EvictAfter. Evict is for operators, and for
+// claims without a lease: on a [BusyError], evict and claim again. It evicts any holder, so never
+// call it while the current one is healthy.
+//
+// An account may end its own connections. It sees those of other accounts only with PROCESS, and
+// gets an [ErrRights] for them without CONNECTION_ADMIN. A bad name is an ErrInvalidFence.
+func (s *SQLStore) Evict(ctx context.Context, resource string) ([]int64, error) {
+	if err := fencedstore.ValidateResource(resource); err != nil {
+		return nil, err
+	}
+	return withConn(ctx, s, "evict", func(c *conn) ([]int64, error) {
+		ids, err := c.guards(ctx, resource)
+		if err != nil {
+			return nil, err
+		}
+		return c.kill(ctx, resource, ids, func() (bool, error) { return true, nil })
+	})
+}
+
+// guards returns the connections that guard resource. The server's own list of lock waits needs a
+// grant, and names bystanders on MariaDB.
+func (c *conn) guards(ctx context.Context, resource string) (ids []int64, err error) {
+	rows, err := c.QueryAll(ctx, "SELECT id FROM information_schema.processlist WHERE IS_USED_LOCK("+c.tag(resource, "id")+") = id ORDER BY id")
+	for _, row := range rows {
+		ids = append(ids, number(row[0]))
+	}
+	return ids, err
+}
+
+// kill ends those of ids that still guard resource, for as long as allowed agrees. A connection
+// that moves on to other work between the last check and KILL is hit in that work.
+func (c *conn) kill(ctx context.Context, resource string, ids []int64, allowed func() (bool, error)) (killed []int64, denied error) {
+	for _, id := range ids {
+		if ok, err := allowed(); !ok {
+			return killed, err
+		}
+		rows, err := c.QueryAll(ctx, "SELECT IS_USED_LOCK("+c.tag(resource, fmt.Sprint(id))+") LIMIT 1")
+		if err != nil {
+			return killed, err
+		}
+		if rows[0][0] == "" {
+			continue
+		}
+		switch _, err := c.exec(ctx, fmt.Sprintf("KILL %d", id)); {
+		case err == nil:
+			killed = append(killed, id)
+		case hasCode(err, codeKillDenied):
+			denied = fmt.Errorf("%w to end connection %d of another account: %s", ErrRights, id, evictGrant)
+		case !hasCode(err, codeNoConnection):
+			return killed, err
+		}
+	}
+	return killed, denied
+}

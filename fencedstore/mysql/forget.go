@@ -1,0 +1,139 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+)
+
+// DefaultForgetMax is the default of [ForgetOptions].Max.
+const DefaultForgetMax = 1000
+
+// ForgetOptions change [SQLStore.Forget]. A nil *ForgetOptions and the zero value mean the defaults.
+type ForgetOptions struct {
+	// Max is how many resources a call forgets at most. Zero means DefaultForgetMax, which is also
+	// the most.
+	Max int
+	// OneCounter says that fence IDs do not come from a clock but from one counter that numbers
+	// the tenures of all resources.
+	OneCounter bool
+}
+
+// Forget deletes the marks of resources whose newest fence was claimed more than age ago, and
+// returns how many it deleted. age is at least an hour. Call it now and then, until it returns less
+// than Max. Each call on a store resumes where the last one stopped, so such a round reads the table
+// at most twice. A resource with a guarded transaction open is not forgotten.
+//
+// Older holders stay locked out: resources without a mark share the floor, which is at least the
+// highest fence that was forgotten. A fence that does not exceed it is a *[fencedstore.StaleError].
+// That works only if the fences of all resources grow together, as those of package fencedlock do.
+// Other fences are an [ErrNumbering] unless OneCounter is set.
+//
+// The account needs DELETE on fenced_marks ([ErrRights]). After an ErrUnknownOutcome, call it again.
+func (s *SQLStore) Forget(ctx context.Context, age time.Duration, opts *ForgetOptions) (int64, error) {
+	o := *cmp.Or(opts, &ForgetOptions{})
+	if err := guard.CheckForget(age, o.Max, DefaultForgetMax, pkg.Invalid); err != nil {
+		return 0, err
+	}
+	return withConn(ctx, s, "forget", func(c *conn) (int64, error) {
+		if _, err := c.readFloor(ctx); err != nil {
+			return 0, err
+		}
+		old, err := c.oldMarks(ctx, age, *cmp.Or(s.forgetAfter.Load(), new("")), cmp.Or(o.Max, DefaultForgetMax))
+		if err != nil || len(old) == 0 {
+			return 0, asSetupError(err)
+		}
+		floor, err := floorAbove(old, o.OneCounter)
+		if err != nil {
+			return 0, err
+		}
+		if err := c.raiseFloor(ctx, "forget", floor); err != nil { // first, so that no forgotten fence can return
+			return 0, err
+		}
+		s.forgetAfter.Store(&old[len(old)-1].resource)
+		return c.deleteMarks(ctx, old)
+	})
+}
+
+type oldMark struct {
+	resource string // in hexadecimal
+	id       int64
+	now      time.Time // by the server's clock
+}
+
+// oldMarks lists up to limit marks that are older than age: those after a resource, and then the others.
+func (c *conn) oldMarks(ctx context.Context, age time.Duration, after string, limit int) (old []oldMark, err error) {
+	for _, side := range []string{">", "<="} {
+		rows, err := c.QueryAll(ctx, fmt.Sprintf("SELECT HEX(resource), fence_id, UNIX_TIMESTAMP() FROM %s WHERE resource %s X'%s'"+
+			" AND claimed_at < UTC_TIMESTAMP(6) - INTERVAL %d MICROSECOND ORDER BY resource LIMIT %d", c.marks, side, after, age.Microseconds(), limit-len(old)))
+		if err != nil {
+			return nil, err
+		}
+		for _, row := range rows {
+			old = append(old, oldMark{row[0], number(row[1]), time.Unix(number(row[2]), 0)})
+		}
+	}
+	return old, nil
+}
+
+func floorAbove(old []oldMark, oneCounter bool) (floor int64, err error) {
+	for _, m := range old {
+		if m.id > guard.MaxFloor || !oneCounter && !guard.IsClockID(m.id, m.now) {
+			return 0, fmt.Errorf("%w: %d in fenced_marks; if one counter numbers all resources, set OneCounter", ErrNumbering, m.id)
+		}
+		floor = max(floor, m.id)
+	}
+	return floor, nil
+}
+
+func (c *conn) raiseFloor(ctx context.Context, op string, floor int64) error {
+	_, err := c.exec(ctx, fmt.Sprintf("UPDATE %s SET n = GREATEST(n, %d) WHERE name = 'floor'", c.state, floor))
+	return asOutcome(ctx, op, fencedstore.Fence{}, err)
+}
+
+// deleteMarks deletes those of old that are unchanged, and that no transaction guards.
+func (c *conn) deleteMarks(ctx context.Context, old []oldMark) (int64, error) {
+	// A caller that is paused in this transaction would block claims, and cannot be evicted.
+	defer c.Discard()
+	if _, err := c.exec(ctx, "SET @@wait_timeout = 10"); err != nil {
+		return 0, err
+	}
+	tx, err := c.BeginTx(c.Unguarded(ctx), &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
+	if err != nil {
+		return 0, err
+	}
+	defer func() { _ = tx.Rollback() }()
+	var deleted int64
+	for first := 0; first < len(old); first += maxUnion {
+		n, err := c.deleteUnlocked(ctx, old[first:min(first+maxUnion, len(old))])
+		if err != nil {
+			return 0, asSetupError(err)
+		}
+		deleted += n
+	}
+	if err := tx.Commit(); err != nil {
+		return 0, asOutcome(ctx, "forget", fencedstore.Fence{}, err)
+	}
+	return deleted, nil
+}
+
+func (c *conn) deleteUnlocked(ctx context.Context, old []oldMark) (int64, error) {
+	var selects, keys []string
+	for _, m := range old {
+		selects = append(selects, fmt.Sprintf("(SELECT HEX(resource) FROM %s WHERE resource = X'%s' AND fence_id = %d FOR UPDATE SKIP LOCKED)", c.marks, m.resource, m.id))
+	}
+	rows, err := c.QueryAll(ctx, strings.Join(selects, " UNION ALL "))
+	if err != nil || len(rows) == 0 {
+		return 0, err
+	}
+	for _, row := range rows {
+		keys = append(keys, "X'"+row[0]+"'")
+	}
+	return c.exec(ctx, fmt.Sprintf("DELETE %s FROM %[1]s FORCE INDEX (PRIMARY) WHERE resource IN (%s)", c.marks, strings.Join(keys, ", ")))
+}

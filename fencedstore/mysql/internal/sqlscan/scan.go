@@ -1,0 +1,151 @@
+// Package sqlscan finds out what a text of MySQL or MariaDB does to its transaction. It knows the
+// statements that leave a transaction open, and takes all others for ones that commit.
+package sqlscan
+
+import (
+	"strings"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
+)
+
+// Scan describes sql. multi says that the connection accepts several statements in one text.
+//
+// A statement that is not known to keep its transaction is Standalone, Begin or End. One that
+// keeps it by the manuals, but runs too much of the server to rely on that, is MayCommit.
+func Scan(sql string, multi bool) sqltext.Text {
+	if !multi || !strings.Contains(strings.TrimRight(sql, "; \t\r\n"), ";") {
+		l := lexer{rest: sql, escapesIn: `'"`}
+		var t sqltext.Text
+		add(&t, sql, readStatement(&l, false))
+		return t
+	}
+	t := scanAll(sql, `'"`)
+	if strings.Contains(sql, `\`) { // where its statements end depends on sql_mode
+		for _, escapesIn := range []string{"'", ""} { // ANSI_QUOTES, NO_BACKSLASH_ESCAPES
+			t.Commands = append(t.Commands, scanAll(sql, escapesIn).Commands...)
+		}
+	}
+	return t
+}
+
+func scanAll(sql, escapesIn string) (t sqltext.Text) {
+	for l := (lexer{rest: sql, escapesIn: escapesIn}); l.rest != ""; {
+		s := readStatement(&l, true)
+		if s.executable { // it may hide a quote or a semicolon
+			s.head = [3]string{executable}
+		} else if l.open { // the server stops at this syntax error
+			break
+		}
+		if add(&t, sql, s); s.hasBody() {
+			break
+		}
+	}
+	return t
+}
+
+// add appends s, a statement of sql, to t.
+func add(t *sqltext.Text, sql string, s statement) {
+	if s.head[0] == "" {
+		return
+	}
+	c := s.classify()
+	t.Statements++
+	t.Writes = t.Writes || writes(s.head[0])
+	if t.Prologue = (sqltext.Prologue{}); t.Statements == 1 && c.Kind&sqltext.Savepoint != 0 {
+		t.Prologue = sqltext.Prologue{SQL: sql, Whole: true, Savepoints: true}
+	}
+	if c.Kind != 0 {
+		t.Commands = append(t.Commands, c)
+	}
+	if c.Kind&(sqltext.Begin|sqltext.End) != 0 {
+		t.InBlock = c.Kind == sqltext.Begin || s.chain
+	}
+}
+
+func writes(verb string) bool {
+	return verb == "insert" || verb == "update" || verb == "delete" || verb == "replace"
+}
+
+func isOrdinary(verb string) bool { return verb == "select" || verb == "with" || writes(verb) }
+
+// statement holds the words of a statement that decide its class.
+type statement struct {
+	head       [3]string // the first tokens after opening parentheses, in lower case
+	executable bool      // it has an executable comment
+	begins     bool      // it has the word BEGIN
+	chain      bool      // AND CHAIN
+	setting    string    // a word with which a SET would change how transactions end
+}
+
+// readStatement reads up to and including the semicolon that ends a statement. Unless whole, it
+// stops at the first word of an ordinary one.
+func readStatement(l *lexer, whole bool) (s statement) {
+	for i, prev, token := 0, "", l.next(); token != "" && token != ";"; token = l.next() {
+		if i == 0 && token == "(" {
+			continue
+		}
+		s.executable = s.executable || token == executable
+		if isOrdinary(s.head[0]) {
+			continue
+		}
+		word := strings.ToLower(token)
+		if i < len(s.head) {
+			s.head[i] = word
+		}
+		if isOrdinary(s.head[0]) && !whole {
+			break
+		}
+		s.note(prev, word)
+		i, prev = i+1, word
+	}
+	return s
+}
+
+func (s *statement) note(prev, word string) {
+	s.begins = s.begins || word == "begin"
+	s.chain = s.chain || prev == "and" && word == "chain"
+	switch name := strings.Trim(word, "`\""); name {
+	case "autocommit", "completion_type", "transaction", "global", "persist", "persist_only", "password", "role":
+		s.setting = name
+	}
+}
+
+// hasBody reports whether the semicolons after s may belong to a routine or a compound statement.
+func (s *statement) hasBody() bool { return s.begins && s.classify().Kind == sqltext.Standalone }
+
+// kinds classifies statements by their first two words or, failing that, their first.
+var kinds = map[[2]string]sqltext.Kind{
+	{"begin"}: sqltext.Begin, {"begin", "not"}: sqltext.Standalone, {"start", "transaction"}: sqltext.Begin,
+	{"commit"}: sqltext.End, {"rollback"}: sqltext.End,
+	{"savepoint"}: sqltext.Savepoint, {"release", "savepoint"}: sqltext.Savepoint,
+
+	{"show"}: sqltext.MayCommit, {"explain"}: sqltext.MayCommit, {"describe"}: sqltext.MayCommit, {"desc"}: sqltext.MayCommit,
+	{"table"}: sqltext.MayCommit, {"values"}: sqltext.MayCommit, {"load", "data"}: sqltext.MayCommit, {"load", "xml"}: sqltext.MayCommit,
+	{"set"}: sqltext.MayCommit, {"set", "statement"}: sqltext.Standalone, {"set", "resource"}: sqltext.Standalone,
+}
+
+func (s *statement) classify() sqltext.Command {
+	first, second := s.head[0], s.head[1]
+	switch {
+	case isOrdinary(first):
+		return sqltext.Command{}
+	case s.executable:
+		return sqltext.Command{Kind: sqltext.Standalone, Name: "/*! */"}
+	case first == "rollback" && (second == "to" || s.head[2] == "to"): // ROLLBACK [WORK] TO
+		return sqltext.Command{Kind: sqltext.Savepoint | sqltext.RollbackTo, Name: first}
+	case first == "set" && s.setting != "":
+		return sqltext.Command{Kind: sqltext.Standalone, Name: "set " + s.setting}
+	case (first == "create" || first == "drop") && second == "temporary" && s.head[2] == "table":
+		return sqltext.Command{Kind: sqltext.MayCommit, Name: first}
+	}
+	if kind, ok := kinds[[2]string{first, second}]; ok && second != "" {
+		return sqltext.Command{Kind: kind, Name: first + " " + second}
+	}
+	if kind, ok := kinds[[2]string{first}]; ok {
+		return sqltext.Command{Kind: kind, Name: first}
+	}
+	if len(first) > 16 || strings.Trim(first, "abcdefghijklmnopqrstuvwxyz") != "" { // it is no keyword, and may be data
+		first = "unknown"
+	}
+	return sqltext.Command{Kind: sqltext.Standalone, Name: first}
+}

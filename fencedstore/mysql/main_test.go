@@ -1,0 +1,251 @@
+package mysql_test
+
+import (
+	"bytes"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	mysqldriver "github.com/go-sql-driver/mysql"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/mysql"
+	"github.com/fenced-go/fenced/internal/testenv"
+	migrations "github.com/fenced-go/fenced/migrations/mysql"
+)
+
+func TestMain(m *testing.M) {
+	_ = mysqldriver.SetLogger(&mysqldriver.NopLogger{}) // it logs every connection that a test ends
+	testenv.Main(m)
+}
+
+// patience bounds waits for what must happen.
+const patience = 20 * time.Second
+
+var isolationLevels = []sql.IsolationLevel{sql.LevelReadUncommitted, sql.LevelReadCommitted, sql.LevelRepeatableRead, sql.LevelSerializable}
+
+// service is a wrapped handle and its store, on a migrated database with three accounts of 100.
+type service struct {
+	tb     testing.TB
+	server *testenv.MySQL
+	name   string // of the database
+	db     *sql.DB
+	store  *mysql.SQLStore
+	log    *logBuffer
+}
+
+const accounts = `CREATE TABLE account (id INT PRIMARY KEY, balance BIGINT NOT NULL); INSERT INTO account VALUES (1, 100), (2, 100), (3, 100);`
+
+func newService(tb testing.TB) *service {
+	tb.Helper()
+	return newServiceOn(tb, testenv.SharedMySQL(tb))
+}
+
+func newServiceOn(tb testing.TB, server *testenv.MySQL) *service {
+	tb.Helper()
+	s := &service{tb: tb, server: server, name: server.NewDatabase(tb)}
+	s.admin(migrations.UpSQL() + accounts)
+	return s.open(s.dsn(), nil, nil)
+}
+
+func (s *service) dsn() string { return s.server.DirectDSN(s.name) }
+
+// open returns another service on the same database.
+func (s *service) open(dsn string, connector *mysql.ConnectorOptions, opts *mysql.Options) *service {
+	s.tb.Helper()
+	other := &service{tb: s.tb, server: s.server, name: s.name, log: &logBuffer{}}
+	if opts == nil {
+		opts = &mysql.Options{}
+	}
+	opts.Logger = slog.New(slog.NewTextHandler(other.log, nil))
+	other.db = must(mysql.OpenSQL("mysql", dsn, connector))(s.tb)
+	s.tb.Cleanup(func() { _ = other.db.Close() })
+	other.store = must(mysql.NewSQL(other.db, opts))(s.tb)
+	return other
+}
+
+func (s *service) with(opts mysql.Options) *service { return s.open(s.dsn(), nil, &opts) }
+
+func (s *service) withParams(params string) *service { return s.open(s.dsn()+"?"+params, nil, nil) }
+
+// bare returns a handle that is not wrapped.
+func (s *service) bare(params string) *sql.DB {
+	s.tb.Helper()
+	db := must(sql.Open("mysql", s.dsn()+"?"+params))(s.tb)
+	s.tb.Cleanup(func() { _ = db.Close() })
+	return db
+}
+
+// admin runs statements on a connection of its own.
+func (s *service) admin(statements string) [][]string {
+	s.tb.Helper()
+	return s.server.Do(s.tb, s.name, statements)
+}
+
+func fence(resource string, id int64) fencedstore.Fence {
+	return fencedstore.Fence{Resource: resource, ID: id, Holder: fmt.Sprint("holder-", id)}
+}
+
+// lease lasts for ever, and has claimed at one store.
+type lease struct {
+	store    fencedstore.Claimer
+	released bool
+}
+
+func (*lease) Remaining() time.Duration        { return time.Hour }
+func (l *lease) Released() bool                { return l.released }
+func (l *lease) Stores() []fencedstore.Claimer { return []fencedstore.Claimer{l.store} }
+
+// leased adds fences to ctx as a Locker does.
+func (s *service) leased(ctx context.Context, fences ...fencedstore.Fence) context.Context {
+	var tenures []fencedstore.Tenure
+	for _, f := range fences {
+		tenures = append(tenures, fencedstore.Tenure{Fence: f, Lease: &lease{store: s.store}})
+	}
+	return fencedstore.WithTenures(ctx, tenures...)
+}
+
+// takeOver claims as a Locker does.
+func (s *service) takeOver(resource string, id int64) error {
+	ctx, cancel := context.WithTimeout(s.tb.Context(), patience)
+	defer cancel()
+	return s.store.Claim(s.leased(ctx, fence(resource, id)), fence(resource, id))
+}
+
+// hold claims a fence and returns the context of its holder.
+func (s *service) hold(resource string, id int64) context.Context {
+	s.tb.Helper()
+	check(s.tb, s.takeOver(resource, id))
+	return s.leased(s.tb.Context(), fence(resource, id))
+}
+
+// begin returns a transaction that is rolled back when the test ends.
+func (s *service) begin(ctx context.Context, level sql.IsolationLevel) *sql.Tx {
+	s.tb.Helper()
+	return begin(ctx, s.tb, s.db, level)
+}
+
+func begin(ctx context.Context, tb testing.TB, db *sql.DB, level sql.IsolationLevel) *sql.Tx {
+	tb.Helper()
+	tx := must(db.BeginTx(ctx, &sql.TxOptions{Isolation: level}))(tb)
+	tb.Cleanup(func() { _ = tx.Rollback() })
+	return tx
+}
+
+type execer interface {
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+}
+
+func exec(ctx context.Context, db execer, query string, args ...any) error {
+	_, err := db.ExecContext(ctx, query, args...)
+	return err
+}
+
+// pay takes 1 from an account.
+func pay(ctx context.Context, db execer, id int) error {
+	return exec(ctx, db, "UPDATE account SET balance = balance - 1 WHERE id = ?", id)
+}
+
+func (s *service) wantBalances(want string) {
+	s.tb.Helper()
+	if got := s.admin("SELECT GROUP_CONCAT(balance ORDER BY id SEPARATOR ' ') FROM account")[0][0]; got != want {
+		s.tb.Errorf("got the balances %s, want %s", got, want)
+	}
+}
+
+func (s *service) wantMark(resource string, want int64) {
+	s.tb.Helper()
+	if got := must(s.store.Inspect(s.tb.Context(), resource))(s.tb)[0].ID; got != want {
+		s.tb.Errorf("got the mark %d on %q, want %d", got, resource, want)
+	}
+}
+
+// running counts the statements in the database that match a LIKE pattern.
+func (s *service) running(pattern string) int {
+	s.tb.Helper()
+	rows := s.admin("SELECT COUNT(*) FROM information_schema.processlist WHERE db = DATABASE() AND id <> CONNECTION_ID() AND info LIKE '" + pattern + "'")
+	return must(strconv.Atoi(rows[0][0]))(s.tb)
+}
+
+// awaitBlocked returns when a statement that matches a LIKE pattern waits for a row.
+func (s *service) awaitBlocked(pattern string) {
+	s.tb.Helper()
+	seen := 0
+	testenv.Eventually(s.tb, patience, "a statement like "+pattern+" waits", func() bool {
+		if seen++; s.running(pattern) == 0 {
+			seen = 0
+		}
+		return seen == 5
+	})
+}
+
+const claimPattern = "UPDATE %fenced\\_marks%"
+
+// isGuarded reports whether a transaction has locked the mark of a resource.
+func (s *service) isGuarded(resource string) bool {
+	s.tb.Helper()
+	return len(s.admin(fmt.Sprintf("BEGIN; SELECT 1 FROM fenced_marks WHERE resource = X'%x' FOR UPDATE SKIP LOCKED; ROLLBACK", resource))) == 0
+}
+
+func background(fn func() error) <-chan error {
+	done := make(chan error, 1)
+	go func() { done <- fn() }()
+	return done
+}
+
+func check(tb testing.TB, err error) {
+	tb.Helper()
+	if err != nil {
+		tb.Fatal(err)
+	}
+}
+
+func must[T any](v T, err error) func(testing.TB) T {
+	return func(tb testing.TB) T { tb.Helper(); check(tb, err); return v }
+}
+
+func errorOf[T any](_ T, err error) error { return err }
+
+var errorClasses = []error{
+	fencedstore.ErrStale, fencedstore.ErrFenceReused, fencedstore.ErrNotClaimed, fencedstore.ErrNoFence, fencedstore.ErrUnknownOutcome,
+	fencedstore.ErrInvalidArgument, mysql.ErrBusy, mysql.ErrPoolExhausted, mysql.ErrSavepoint, mysql.ErrSchema, mysql.ErrRights,
+	mysql.ErrReadOnly, mysql.ErrUnsafe, mysql.ErrNumbering,
+}
+
+// wantClass wants err to match want, and no other class.
+func wantClass(tb testing.TB, what string, err, want error) {
+	tb.Helper()
+	if !errors.Is(err, want) {
+		tb.Errorf("%s: got %v, want %v", what, err, want)
+	}
+	for _, class := range errorClasses {
+		if errors.Is(err, class) && !errors.Is(want, class) {
+			tb.Errorf("%s: got %v, which also matches %v", what, err, class)
+		}
+	}
+}
+
+func serverError(number uint16) error { return &mysqldriver.MySQLError{Number: number} }
+
+type logBuffer struct {
+	mu   sync.Mutex
+	text bytes.Buffer
+}
+
+func (b *logBuffer) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.Write(p)
+}
+
+func (b *logBuffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.String()
+}

@@ -1,0 +1,74 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// Defaults of [Options] and [ConnectorOptions].
+const (
+	DefaultLockTimeout = 5 * time.Second
+	DefaultIdleTimeout = 30 * time.Second
+	DefaultEvictAfter  = time.Second
+)
+
+// Options change an [SQLStore]. A nil *Options and the zero value mean the defaults.
+type Options struct {
+	// LockTimeout is how long a claim waits for the guarded transactions of older holders before
+	// it fails with a *[BusyError]. The claim of a Locker waits until its deadline instead. Zero
+	// means DefaultLockTimeout; the least is a millisecond.
+	LockTimeout time.Duration
+	// EvictAfter is how long a lock holder's claim waits for those transactions before it ends
+	// their connections. A short deadline evicts sooner, but never a holder younger than
+	// EvictAfter. Zero means DefaultEvictAfter; the least is a millisecond.
+	EvictAfter time.Duration
+	// DisableEviction makes claims end no connection.
+	DisableEviction bool
+	// Logger gets a warning for each eviction, and the findings of Check. Nil means slog.Default().
+	Logger *slog.Logger
+	// Hooks are called on events. The default is none.
+	Hooks *Hooks
+}
+
+// Hooks observe a store, for metrics and traces. Every field may be nil.
+type Hooks struct {
+	// Evicted is called by Claim, with its context, after it has ended connections.
+	Evicted func(ctx context.Context, e Eviction)
+}
+
+// Eviction says that a claim ended the connections of an older holder.
+type Eviction struct {
+	// Fence is the one that was being claimed.
+	Fence fencedstore.Fence
+	// OlderID is the fence ID of the holder that was evicted.
+	OlderID int64
+	// PIDs are the connections that were ended, by their IDs in SHOW PROCESSLIST.
+	PIDs []int64
+}
+
+// LogValue implements [slog.LogValuer]. The fence's holder is left out.
+func (e Eviction) LogValue() slog.Value {
+	return slog.GroupValue(slog.Any("fence", e.Fence), slog.Int64("older_id", e.OlderID), slog.Any("pids", e.PIDs))
+}
+
+// withDefaults returns opts with the defaults filled in, or what is wrong with them.
+func (opts *Options) withDefaults() (Options, error) {
+	o := *cmp.Or(opts, &Options{})
+	err := cmp.Or(checkDuration("LockTimeout", o.LockTimeout), checkDuration("EvictAfter", o.EvictAfter))
+	o.LockTimeout, o.EvictAfter = cmp.Or(o.LockTimeout, DefaultLockTimeout), cmp.Or(o.EvictAfter, DefaultEvictAfter)
+	return o, err
+}
+
+func checkDuration(name string, d time.Duration) error {
+	if d != 0 && d < time.Millisecond {
+		return pkg.Invalid(name, fmt.Sprintf("is %v, less than a millisecond", d))
+	}
+	return nil
+}
+
+func (opts *Options) logger() *slog.Logger { return cmp.Or(opts.Logger, slog.Default()) }

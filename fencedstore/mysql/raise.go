@@ -1,0 +1,76 @@
+package mysql
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+)
+
+// raisePage is how many marks one statement of Raise lifts.
+const raisePage = 1000
+
+// Raise makes every fence below id stale, on all resources, and returns how many marks it lifted.
+// Call it after the database was restored, and after every failover. An id of 0 means an hour above
+// both the clock and the newest mark; that is an [ErrNumbering] unless all fences come from clocks.
+//
+// It lifts the marks in pages, and waits for the guarded transactions of each for the server's
+// innodb_lock_wait_timeout. After that it is an [ErrBusy]. After any error, call it again.
+func (s *SQLStore) Raise(ctx context.Context, id int64) (int64, error) {
+	if id < 0 || id > guard.MaxFloor {
+		return 0, pkg.Invalid("id", "must be from 0 to 2^62 - 2")
+	}
+	return withConn(ctx, s, "raise", func(c *conn) (lifted int64, err error) {
+		floor, err := c.readFloor(ctx)
+		if err == nil && id == 0 {
+			id, err = c.aboveAllFences(ctx, floor)
+		}
+		if err == nil {
+			err = c.raiseFloor(ctx, "raise", id) // first, so that no lower mark can be added behind a page
+		}
+		for after, more := "", true; err == nil && more; {
+			var n int64
+			n, after, err = c.raisePage(ctx, id, after)
+			lifted, more = lifted+n, after != ""
+		}
+		return lifted, err
+	})
+}
+
+func (c *conn) aboveAllFences(ctx context.Context, floor int64) (int64, error) {
+	rows, err := c.QueryAll(ctx, "SELECT MIN(fence_id), MAX(fence_id), UNIX_TIMESTAMP() FROM "+c.marks)
+	if err != nil {
+		return 0, err
+	}
+	newest := max(floor, number(rows[0][1]), time.Unix(number(rows[0][2]), 0).UnixMicro())
+	for _, id := range []int64{floor, number(rows[0][0]), newest} {
+		if id != 0 && !guard.IsClockID(id, time.UnixMicro(guard.MaxFloor).Add(-time.Hour)) {
+			return 0, fmt.Errorf("%w: one is %d; pass an id above all that were issued", ErrNumbering, id)
+		}
+	}
+	return newest + time.Hour.Microseconds(), nil
+}
+
+// raisePage lifts the marks that follow a resource, and returns the last of them, or "" at the end
+// of the table. Both are in hexadecimal. The holder that it stores is nobody's hash.
+func (c *conn) raisePage(ctx context.Context, id int64, after string) (lifted int64, last string, err error) {
+	page := fmt.Sprintf("resource > X'%s'", after)
+	rows, err := c.QueryAll(ctx, fmt.Sprintf("SELECT HEX(resource) FROM %s WHERE %s ORDER BY resource LIMIT %d, 1", c.marks, page, raisePage-1))
+	if err != nil {
+		return 0, "", err
+	}
+	if len(rows) > 0 {
+		last = rows[0][0]
+		page += fmt.Sprintf(" AND resource <= X'%s'", last)
+	}
+	lifted, err = c.exec(ctx, fmt.Sprintf("UPDATE %s SET fence_id = %d, holder = X'00', claimed_at = UTC_TIMESTAMP(6) WHERE %s AND fence_id < %[2]d", c.marks, id, page))
+	switch {
+	case hasCode(err, codeDeadlock, codeSnapshot):
+		return c.raisePage(ctx, id, after)
+	case hasCode(err, codeLockTimeout):
+		return 0, "", fmt.Errorf("%w: find it with Inspect, and end it with Evict: %w", ErrBusy, err)
+	}
+	return lifted, last, asOutcome(ctx, "raise", fencedstore.Fence{}, err)
+}

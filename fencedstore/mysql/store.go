@@ -1,0 +1,143 @@
+package mysql
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
+)
+
+// SQLStore claims fences in one database. There is nothing to close. It is safe for concurrent use.
+type SQLStore struct {
+	handle *sqlwrap.Handle
+	pool   *claimpool.SQLPool
+	opts   Options
+	tables atomic.Pointer[tables]
+
+	claims  limiter
+	watcher chan struct{} // a mutex for the second connection of claims that wait
+
+	forgetAfter atomic.Pointer[string] // the resource, in hexadecimal, at which Forget has stopped
+}
+
+var _ fencedstore.Claimer = (*SQLStore)(nil)
+
+// NewSQL returns an SQLStore on db, which stays the caller's and is usually that of [OpenSQL].
+// It sends nothing; see [SQLStore.Check]. A bad argument is an [fencedstore.ErrInvalidArgument].
+//
+// Claims use at most half of db's connections, or 16 if it has no limit, and one more to evict. If
+// a wrapped db stays exhausted for 100 ms, they open up to two spare connections, and close them
+// after a second without use. For a pool of their own, pass another db with at least two connections.
+func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
+	if db == nil {
+		return nil, pkg.Invalid("db", "is nil")
+	}
+	o, err := opts.withDefaults()
+	if err != nil {
+		return nil, err
+	}
+	h := sqlwrap.NewHandle(db)
+	return &SQLStore{handle: h, pool: claimpool.NewSQLPool(h), opts: o, watcher: make(chan struct{}, 1)}, nil
+}
+
+// conn is a connection for the store's own statements, which no wrapper guards.
+type conn struct {
+	*claimpool.SQLConn
+	*tables
+	release func()
+}
+
+// connect takes a connection of the pool, or the spare of lane.
+func (s *SQLStore) connect(ctx context.Context, lane claimpool.Lane) (*conn, error) {
+	sqlConn, release, err := claimpool.Acquire(ctx, s.pool, lane)
+	if err != nil {
+		return nil, err
+	}
+	c := &conn{sqlConn, s.tables.Load(), release}
+	if c.tables == nil {
+		if c.tables, err = s.findTables(ctx, c); err != nil {
+			release()
+			return nil, err
+		}
+		s.tables.Store(c.tables)
+	}
+	return c, nil
+}
+
+// findTables prefers the tables of the wrapper, which has asked a connection that was still unused.
+func (s *SQLStore) findTables(ctx context.Context, c *conn) (*tables, error) {
+	t, err := currentTables(ctx, c) // this also reveals a wrapper below another one
+	if err != nil {
+		return nil, err
+	}
+	if wrapper := s.handle.Connector(); wrapper != nil {
+		if d, ok := wrapper.Dialect().(*dialect); ok && d.traits.Load() != nil {
+			t = d.traits.Load().tables
+		}
+	}
+	if t == nil {
+		return nil, errNoDatabase
+	}
+	return t, nil
+}
+
+// withConn runs an operator's call.
+func withConn[T any](ctx context.Context, s *SQLStore, op string, fn func(*conn) (T, error)) (result T, err error) {
+	if err := pkg.CheckContext(ctx); err != nil {
+		return result, err
+	}
+	c, err := s.connect(ctx, claimpool.SingleLane)
+	if err == nil {
+		defer c.release()
+		result, err = fn(c)
+	}
+	if err != nil {
+		return result, fmt.Errorf("mysql: %s: %w", op, guard.WithCause(ctx, err))
+	}
+	return result, nil
+}
+
+// QueryAll implements querier.
+func (c *conn) QueryAll(ctx context.Context, query string) (all [][]string, err error) {
+	rows, err := c.QueryContext(c.Unguarded(ctx), query)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = rows.Close() }()
+	columns, _ := rows.Columns() // rows.Err has the error too
+	values, targets := make([]sql.NullString, len(columns)), make([]any, len(columns))
+	for i := range values {
+		targets[i] = &values[i]
+	}
+	for rows.Next() {
+		if err := rows.Scan(targets...); err != nil {
+			return nil, err
+		}
+		row := make([]string, len(values))
+		for i, value := range values {
+			row[i] = value.String
+		}
+		all = append(all, row)
+	}
+	return all, rows.Err()
+}
+
+// exec returns how many rows a statement has changed.
+func (c *conn) exec(ctx context.Context, query string) (int64, error) {
+	result, err := c.ExecContext(c.Unguarded(ctx), query)
+	if err != nil {
+		return 0, err
+	}
+	return result.RowsAffected()
+}
+
+// readFloor returns the floor, and checks the session.
+func (c *conn) readFloor(ctx context.Context) (int64, error) {
+	m, err := c.read(ctx, c, "") // no resource has this name
+	return m.id, err
+}

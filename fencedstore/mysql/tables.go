@@ -1,0 +1,118 @@
+package mysql
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+)
+
+// querier returns all rows of a query as text. NULL is "".
+//
+// The store's statements have no arguments, which would cost the driver a round trip. Users' text
+// is in them only as hexadecimal literals.
+type querier interface {
+	QueryAll(ctx context.Context, query string) ([][]string, error)
+}
+
+// tables names the fence tables of one database. The names are qualified, so that USE cannot send
+// a guard to other marks than the claim.
+type tables struct {
+	marks, state string
+	database     string // in hexadecimal, which no character set changes
+}
+
+var errNoDatabase = fmt.Errorf("%w: the connection selects no database; name one in the DSN", ErrSchema)
+
+// currentTables returns nil if the connection has no database.
+func currentTables(ctx context.Context, q querier) (*tables, error) {
+	rows, err := q.QueryAll(ctx, "SELECT DATABASE(), HEX(DATABASE()) LIMIT 1")
+	if err != nil || len(rows) == 0 || rows[0][0] == "" {
+		return nil, err
+	}
+	prefix := "`" + strings.ReplaceAll(rows[0][0], "`", "``") + "`."
+	return &tables{marks: prefix + "fenced_marks", state: prefix + "fenced_state", database: rows[0][1]}, nil
+}
+
+// tag is the expression for the named lock that a connection holds while it guards resource. Named
+// locks are global to a server, and their names have at most 64 characters.
+func (t *tables) tag(resource, connection string) string {
+	sum := sha256.Sum256([]byte(t.database + ":" + resource))
+	return fmt.Sprintf("CONCAT('fenced:%x:', %s)", sum[:16], connection)
+}
+
+func literal(resource string) string { return fmt.Sprintf("X'%x'", resource) }
+
+func holderHash(f fencedstore.Fence) string {
+	return fmt.Sprintf("%X", sha256.Sum256([]byte(f.Holder)))
+}
+
+// number parses an integer column. NULL is 0.
+func number(text string) int64 {
+	n, _ := strconv.ParseInt(text, 10, 64)
+	return n
+}
+
+// maxUnion is how many resources one statement names. The server's stack grows with a UNION.
+const maxUnion = 64
+
+// mark is the newest claim of a resource.
+type mark struct {
+	id     int64
+	holder string // empty if the resource has no mark, and id is the floor
+}
+
+// refusal returns nil if f is the newest claim.
+func (m mark) refusal(f fencedstore.Fence) error {
+	switch {
+	case m.id == f.ID && m.holder == holderHash(f):
+		return nil
+	case m.id == f.ID && m.holder == "":
+		return &fencedstore.StaleError{Fence: f, Newest: m.id}
+	}
+	return guard.Refusal(f, m.id)
+}
+
+// markState is a mark as a plain read sees it.
+type markState struct {
+	mark
+	connection int64 // that has read it
+	ageMicros  int64
+}
+
+// read returns the mark of a resource without locking it, and checks the session.
+func (t *tables) read(ctx context.Context, q querier, resource string) (markState, error) {
+	rows, err := q.QueryAll(ctx, fmt.Sprintf("SELECT COALESCE(m.fence_id, s.n), HEX(m.holder), CONNECTION_ID(),"+
+		" TIMESTAMPDIFF(MICROSECOND, m.claimed_at, UTC_TIMESTAMP(6)), %s FROM %s s LEFT JOIN %s m ON m.resource = %s WHERE s.name = 'floor'",
+		sessionColumns, t.state, t.marks, literal(resource)))
+	switch {
+	case err != nil:
+		return markState{}, asSetupError(err)
+	case len(rows) == 0:
+		return markState{}, errNoState
+	}
+	row := rows[0]
+	return markState{mark{number(row[0]), row[1]}, number(row[2]), number(row[3])}, checkSession(row[4:])
+}
+
+// sessionColumns come with every claim and guard, because any statement may change them.
+const sessionColumns = "@@read_only, @@autocommit, @@completion_type"
+
+// checkSession checks the values of sessionColumns.
+func checkSession(values []string) error {
+	switch {
+	case isOn(values[0]): // a lagging replica would accept a stale fence
+		return ErrReadOnly
+	case !isOn(values[1]): // after a deadlock, a new transaction would begin unnoticed
+		return fmt.Errorf("%w: autocommit is off; add autocommit=1 to the DSN, and use BeginTx", ErrUnsafe)
+	case values[2] != "NO_CHAIN":
+		return fmt.Errorf("%w: completion_type is %s; add completion_type=0 to the DSN", ErrUnsafe, values[2])
+	}
+	return nil
+}
+
+func isOn(value string) bool { return value != "" && value != "0" && value != "OFF" }

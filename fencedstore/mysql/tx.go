@@ -1,0 +1,150 @@
+package mysql
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+)
+
+// tx implements [sqlwrap.Tx]. It makes sure that nothing is sent once the server has ended the
+// transaction, and with it the guard.
+type tx struct {
+	*session
+	inner driver.Tx
+
+	tags     []string  // the named locks to release, once for each time that they were taken
+	limited  bool      // wait_timeout has to be restored
+	lastSent time.Time // of the last statement under a fence
+
+	inDoubt bool  // the transaction may have ended since it was last probed
+	cause   error // of the doubt, if that is an error
+}
+
+// Admit implements [sqlwrap.Tx].
+func (t *tx) Admit(ctx context.Context, text sqltext.Text) error {
+	if err := checkKeepsGuard(text); err != nil {
+		return err
+	}
+	if err := t.settle(ctx); err != nil {
+		return err
+	}
+	t.inDoubt, t.lastSent = text.Has(sqltext.MayCommit), time.Now()
+	return nil
+}
+
+// Classify implements [sqlwrap.Tx]. Which errors roll back depends on the server's settings, so
+// every error raises a doubt.
+func (t *tx) Classify(_ context.Context, err error) error {
+	if t.inDoubt = true; t.cause == nil {
+		t.cause = err
+	}
+	return err
+}
+
+// settle returns an error unless the transaction is still open. Outside a transaction, a savepoint
+// is gone before it can be released.
+func (t *tx) settle(ctx context.Context) error {
+	if !t.inDoubt {
+		return nil
+	}
+	err := t.conn.Run(ctx, "SAVEPOINT fenced_probe")
+	if err == nil {
+		err = t.conn.Run(ctx, "RELEASE SAVEPOINT fenced_probe")
+	}
+	switch {
+	case err == nil:
+		t.inDoubt, t.cause = false, nil
+		return nil
+	case t.cause != nil:
+		return endedError{t.cause}
+	case hasCode(err, codeNoSavepoint):
+		return pkg.Invalid("transaction", "was ended by an earlier statement, through a deadlock or an implicit commit, and cannot be guarded")
+	}
+	return err
+}
+
+// endedError is an [ErrRolledBack] by the server.
+type endedError struct{ cause error }
+
+func (e endedError) Error() string {
+	return "the server ended the transaction at an earlier error: " + e.cause.Error()
+}
+
+// Is implements errors.Is.
+func (endedError) Is(target error) bool { return target == ErrRolledBack }
+
+// Unwrap returns the earlier error, which callers check before they repeat a transaction.
+func (e endedError) Unwrap() error { return e.cause }
+
+// quietFor is how long a connection may be silent before a commit tests it.
+const quietFor = 250 * time.Millisecond
+
+// Verify implements [sqlwrap.Tx]. It tests a connection that may have been evicted: the error of
+// COMMIT would look like a lost reply.
+func (t *tx) Verify(ctx context.Context) error {
+	if t.inDoubt {
+		return t.settle(ctx)
+	}
+	if txguard.LeaseOver(ctx) || time.Since(t.lastSent) > quietFor {
+		return t.conn.Ping(ctx)
+	}
+	return nil
+}
+
+// Commit implements [sqlwrap.Tx].
+func (t *tx) Commit() (unknown bool, err error) {
+	err = t.inner.Commit()
+	if err != nil && !t.lastSent.IsZero() {
+		t.conn.Discard() // the transaction may still be open
+	}
+	t.restoreSession()
+	return mayHideCommit(err), err
+}
+
+// Rollback implements [sqlwrap.Tx].
+func (t *tx) Rollback() error {
+	defer t.restoreSession()
+	return t.inner.Rollback()
+}
+
+// limitIdle has the server close the connection after limit without a statement.
+func (t *tx) limitIdle(ctx context.Context, limit time.Duration) error {
+	if limit == 0 || t.limited {
+		return nil
+	}
+	t.limited = true
+	return t.conn.Run(ctx, fmt.Sprintf("SET @fenced_wait = @@wait_timeout, @@wait_timeout = CAST(LEAST(@@wait_timeout, %d) AS UNSIGNED)", (limit-1)/time.Second+1))
+}
+
+// restoreSession undoes what outlives the transaction. A connection that kept a tag could be
+// evicted in the middle of other work.
+func (t *tx) restoreSession() {
+	for tags := range slices.Chunk(t.tags, 4*maxUnion) {
+		t.runOrDiscard("DO RELEASE_LOCK(" + strings.Join(tags, "), RELEASE_LOCK(") + ")")
+	}
+	if t.limited {
+		t.runOrDiscard("SET @@wait_timeout = @fenced_wait")
+	}
+	t.tags, t.limited = nil, false
+}
+
+func (t *tx) runOrDiscard(query string) {
+	if t.conn.Run(context.Background(), query) != nil {
+		t.conn.Discard()
+	}
+}
+
+// Restart implements [txguard.Tx]. No statement has to come ahead of the guard.
+func (*tx) Restart(context.Context, sqltext.Prologue, []txguard.Statement, bool) (bool, error) {
+	return false, nil
+}
+
+// Run implements [txguard.Tx]. It is called only after a restart.
+func (*tx) Run(context.Context, string) error { return errors.ErrUnsupported }

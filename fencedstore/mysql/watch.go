@@ -1,0 +1,164 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+)
+
+const (
+	// watchEvery is the pause between two looks at a claim that waits. Transactions that are
+	// shorter are never evicted.
+	watchEvery = 50 * time.Millisecond
+	// withdrawFor is how long a claim that must end tries to withdraw its statement. After that,
+	// its outcome is unknown.
+	withdrawFor = 500 * time.Millisecond
+)
+
+// watch acts, through a second connection, on the statement of a claim while that waits for the
+// mark. It evicts older holders, or withdraws the statement: the server's own lock timeout counts
+// whole seconds, and cannot be set for one statement on MySQL.
+type watch struct {
+	*claim
+	connection int64 // on which the statement runs
+
+	withdrawn bool  // KILL QUERY was sent
+	fatal     error // why the claim must not go on
+}
+
+// start watches until stop is called. It calls abandon if the statement outlasts ctx.
+func (w *watch) start(ctx context.Context, abandon func()) (stop func()) {
+	pending, finish := context.WithCancel(context.WithoutCancel(ctx))
+	stopAbandon := context.AfterFunc(ctx, func() {
+		select {
+		case <-time.After(withdrawFor):
+			abandon()
+		case <-pending.Done():
+		}
+	})
+	done := make(chan struct{})
+	timer := time.AfterFunc(watchEvery, func() {
+		defer close(done)
+		for w.look(ctx, pending); pause(pending, watchEvery); {
+			w.look(ctx, pending)
+		}
+	})
+	return func() {
+		stopAbandon()
+		if finish(); !timer.Stop() {
+			<-done
+		}
+	}
+}
+
+// pause returns false if ctx ends first.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// look does what is due. ctx is the claim's, and pending ends with its statement. After an error
+// the next look tries again.
+func (w *watch) look(ctx, pending context.Context) {
+	now := time.Now()
+	over := ctx.Err() != nil || !now.Before(w.GiveUpAt)
+	evict := ctx.Err() == nil && w.Evicts() && !now.Before(w.EvictAt)
+	crowded := w.store.claims.waiting.Load() > 0
+	if !over && !evict && !crowded {
+		return
+	}
+	conn, err := w.store.connectWatcher(pending)
+	if err != nil {
+		return
+	}
+	defer conn.release()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), withdrawFor) // a cancelled query closes its connection
+	defer cancel()
+	if w.busy.PIDs, err = conn.guards(ctx, w.fence.Resource); err != nil {
+		return
+	}
+	blocked := len(w.busy.PIDs) > 0
+	if evict && blocked && w.evict(ctx, conn) {
+		return
+	}
+	if over || w.fatal != nil || crowded && blocked { // other claims need the connection
+		w.withdraw(ctx, conn)
+	}
+}
+
+func (s *SQLStore) connectWatcher(ctx context.Context) (*conn, error) {
+	select {
+	case s.watcher <- struct{}{}:
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	c, err := s.connect(ctx, claimpool.GroupLane)
+	if err != nil {
+		<-s.watcher
+		return nil, err
+	}
+	release := c.release
+	c.release = func() { release(); <-s.watcher }
+	return c, nil
+}
+
+// withdraw interrupts the claim's statement. It first looks for its text: behind a load balancer,
+// the ID may be that of a stranger on another server.
+func (w *watch) withdraw(ctx context.Context, conn *conn) {
+	rows, _ := conn.QueryAll(ctx, fmt.Sprintf("SELECT id FROM information_schema.processlist WHERE id = %d AND id <> CONNECTION_ID() AND info LIKE '%%%s%%'",
+		w.connection, holderHash(w.fence)))
+	if len(rows) > 0 {
+		w.withdrawn = true
+		_, _ = conn.exec(ctx, fmt.Sprintf("KILL QUERY %d", w.connection))
+	}
+}
+
+// evict ends the connections in the claim's way, and reports whether there were any.
+func (w *watch) evict(ctx context.Context, conn *conn) bool {
+	f := w.fence
+	if txguard.OutlivesOlderLock(f) {
+		w.fatal = pkg.Invalid("resource", "was locked and released inside a transaction that is still open, and that blocks this claim:"+
+			" take the lock before beginning the transaction, or hold all locks with DoMany")
+		return false
+	}
+	fresh := slices.DeleteFunc(slices.Clone(w.busy.PIDs), func(id int64) bool { return slices.Contains(w.eviction.PIDs, id) }) // others still roll back
+	killed, err := conn.kill(ctx, f.Resource, fresh, func() (bool, error) {
+		older, err := conn.read(ctx, conn, f.Resource)
+		if err != nil || older.id >= f.ID { // the guards are a newer holder's, or this one's
+			return false, err
+		}
+		w.eviction.OlderID = older.id
+		return w.Evicts() && (older.ageMicros >= w.MinAge.Microseconds() || time.Since(w.Began) >= w.MinAge), nil
+	})
+	w.eviction.PIDs = append(w.eviction.PIDs, killed...)
+	if err != nil && w.busy.EvictErr == nil {
+		w.store.opts.logger().WarnContext(ctx, "mysql: cannot evict an older holder", slog.Any("fence", f), slog.Any("err", err))
+	}
+	w.busy.EvictErr = cmp.Or(err, w.busy.EvictErr)
+	return len(killed) > 0
+}
+
+// report tells of the evictions of the last attempt.
+func (c *claim) report(ctx context.Context) {
+	e := c.eviction
+	if c.eviction = (Eviction{}); len(e.PIDs) == 0 {
+		return
+	}
+	e.Fence = c.fence
+	c.store.opts.logger().WarnContext(ctx, "mysql: evicted an older holder", slog.Any("fence", e.Fence), slog.Int64("older", e.OlderID), slog.Any("pids", e.PIDs))
+	fencedstore.ReportEviction(ctx, e.Fence, len(e.PIDs))
+	if hooks := c.store.opts.Hooks; hooks != nil && hooks.Evicted != nil {
+		hooks.Evicted(ctx, e)
+	}
+}
