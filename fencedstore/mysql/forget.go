@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -110,8 +111,8 @@ func (c *conn) deleteMarks(ctx context.Context, old []oldMark) (int64, error) {
 	}
 	defer func() { _ = tx.Rollback() }()
 	var deleted int64
-	for first := 0; first < len(old); first += maxUnion {
-		n, err := c.deleteUnlocked(ctx, old[first:min(first+maxUnion, len(old))])
+	for chunk := range slices.Chunk(old, maxUnion) {
+		n, err := c.deleteUnlocked(ctx, chunk)
 		if err != nil {
 			return 0, asSetupError(err)
 		}
@@ -123,17 +124,15 @@ func (c *conn) deleteMarks(ctx context.Context, old []oldMark) (int64, error) {
 	return deleted, nil
 }
 
+// deleteUnlocked names each row by itself: IN would wait for guards of other rows.
 func (c *conn) deleteUnlocked(ctx context.Context, old []oldMark) (int64, error) {
-	var selects, keys []string
-	for _, m := range old {
-		selects = append(selects, fmt.Sprintf("(SELECT HEX(resource) FROM %s WHERE resource = X'%s' AND fence_id = %d FOR UPDATE SKIP LOCKED)", c.marks, m.resource, m.id))
+	selects := make([]string, len(old))
+	for i, m := range old {
+		selects[i] = fmt.Sprintf("(SELECT HEX(resource) FROM %s WHERE resource = X'%s' AND fence_id = %d FOR UPDATE SKIP LOCKED)", c.marks, m.resource, m.id)
 	}
 	rows, err := c.QueryAll(ctx, strings.Join(selects, " UNION ALL "))
-	if err != nil || len(rows) == 0 {
-		return 0, err
+	for i := 0; err == nil && i < len(rows); i++ {
+		_, err = c.exec(ctx, fmt.Sprintf("DELETE FROM %s WHERE resource = X'%s'", c.marks, rows[i][0]))
 	}
-	for _, row := range rows {
-		keys = append(keys, "X'"+row[0]+"'")
-	}
-	return c.exec(ctx, fmt.Sprintf("DELETE %s FROM %[1]s FORCE INDEX (PRIMARY) WHERE resource IN (%s)", c.marks, strings.Join(keys, ", ")))
+	return int64(len(rows)), err
 }

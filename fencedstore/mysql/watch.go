@@ -17,9 +17,10 @@ const (
 	// watchEvery is the pause between two looks at a claim that waits. Transactions that are
 	// shorter are never evicted.
 	watchEvery = 50 * time.Millisecond
-	// withdrawFor is how long a claim that must end tries to withdraw its statement. After that,
-	// its outcome is unknown.
-	withdrawFor = 500 * time.Millisecond
+	// withdrawFor is how long a claim whose context has ended tries to withdraw its statement, and
+	// overdueAfter is the same for one that has given up. After that, its outcome is unknown.
+	withdrawFor  = 500 * time.Millisecond
+	overdueAfter = 2 * time.Second
 )
 
 // watch acts, through a second connection, on the statement of a claim while that waits for the
@@ -33,14 +34,13 @@ type watch struct {
 	fatal     error // why the claim must not go on
 }
 
-// start watches until stop is called. It calls abandon if the statement outlasts ctx.
+// start watches until stop is called. It calls abandon if the statement cannot be withdrawn.
 func (w *watch) start(ctx context.Context, abandon func()) (stop func()) {
 	pending, finish := context.WithCancel(context.WithoutCancel(ctx))
+	overdue := time.AfterFunc(max(time.Until(w.GiveUpAt), 0)+overdueAfter, abandon)
 	stopAbandon := context.AfterFunc(ctx, func() {
-		select {
-		case <-time.After(withdrawFor):
+		if pause(pending, withdrawFor) {
 			abandon()
-		case <-pending.Done():
 		}
 	})
 	done := make(chan struct{})
@@ -51,6 +51,7 @@ func (w *watch) start(ctx context.Context, abandon func()) (stop func()) {
 		}
 	})
 	return func() {
+		overdue.Stop()
 		stopAbandon()
 		if finish(); !timer.Stop() {
 			<-done

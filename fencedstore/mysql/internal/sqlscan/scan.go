@@ -105,8 +105,12 @@ func (s *statement) note(prev, word string) {
 	s.begins = s.begins || word == "begin"
 	s.chain = s.chain || prev == "and" && word == "chain"
 	switch name := strings.Trim(word, "`\""); name {
-	case "autocommit", "completion_type", "transaction", "global", "persist", "persist_only", "password", "role":
+	case "autocommit", "completion_type":
 		s.setting = name
+	case "transaction", "global", "persist", "persist_only":
+		if prev == "set" || prev == "session" || prev == "local" || prev == "," {
+			s.setting = name
+		}
 	}
 }
 
@@ -122,6 +126,7 @@ var kinds = map[[2]string]sqltext.Kind{
 	{"show"}: sqltext.MayCommit, {"explain"}: sqltext.MayCommit, {"describe"}: sqltext.MayCommit, {"desc"}: sqltext.MayCommit,
 	{"table"}: sqltext.MayCommit, {"values"}: sqltext.MayCommit, {"load", "data"}: sqltext.MayCommit, {"load", "xml"}: sqltext.MayCommit,
 	{"set"}: sqltext.MayCommit, {"set", "statement"}: sqltext.Standalone, {"set", "resource"}: sqltext.Standalone,
+	{"set", "password"}: sqltext.Standalone, {"set", "default"}: sqltext.Standalone, {"set", "role"}: sqltext.Standalone,
 }
 
 func (s *statement) classify() sqltext.Command {

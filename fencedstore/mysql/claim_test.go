@@ -1,0 +1,253 @@
+package mysql_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/mysql"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+// serviceGrants are those that the manual lists.
+var serviceGrants = []string{"SELECT, INSERT, UPDATE ON fenced_marks", "SELECT, UPDATE ON fenced_state", "ALL ON account"}
+
+func (s *service) asAccount(opts mysql.Options, grants ...string) *service {
+	s.tb.Helper()
+	return s.open(s.server.NewAccount(s.tb, s.name, slices.Concat(serviceGrants, grants)...), nil, &opts)
+}
+
+// paused begins a transaction, writes in it, and returns it with the ID of its connection.
+func (s *service) paused(ctx context.Context, account int) (tx *sql.Tx, pid int64) {
+	s.tb.Helper()
+	tx = s.begin(ctx, sql.LevelDefault)
+	check(s.tb, errors.Join(pay(ctx, tx, account), tx.QueryRowContext(ctx, "SELECT CONNECTION_ID()").Scan(&pid)))
+	return tx, pid
+}
+
+func TestSuccessorEvictsAPausedHolderAndNobodyElse(t *testing.T) {
+	t.Parallel()
+	var evictions []mysql.Eviction
+	s := newService(t).asAccount(mysql.Options{Hooks: &mysql.Hooks{Evicted: func(_ context.Context, e mysql.Eviction) { evictions = append(evictions, e) }}})
+	old := s.hold("r", 1)
+	first, firstPID := s.paused(old, 1)
+	_, secondPID := s.paused(old, 2)
+	otherResource, _ := s.paused(s.hold("other", 1), 3)
+	elsewhere := newService(t)
+	otherDatabase, _ := elsewhere.paused(elsewhere.hold("r", 1), 1)
+	finished := must(s.db.Conn(t.Context()))(t)
+	defer func() { _ = finished.Close() }()
+	check(t, exec(old, finished, "SELECT 1"))
+	reader := s.begin(t.Context(), sql.LevelDefault)
+	check(t, exec(t.Context(), reader, "SELECT * FROM fenced_marks"))
+
+	began := time.Now()
+	if s.hold("r", 2); time.Since(began) < mysql.DefaultEvictAfter {
+		t.Errorf("evicted after %v", time.Since(began))
+	}
+	want := []mysql.Eviction{{Fence: fence("r", 2), OlderID: 1, PIDs: []int64{min(firstPID, secondPID), max(firstPID, secondPID)}}}
+	if fmt.Sprint(evictions) != fmt.Sprint(want) || !strings.Contains(s.log.String(), "evicted an older holder") {
+		t.Errorf("got %v and the log %q, want %v", evictions, s.log, want)
+	}
+	wantClass(t, "the commit of the evicted holder", first.Commit(), mysql.ErrRolledBack)
+	check(t, errors.Join(otherResource.Commit(), otherDatabase.Commit(), finished.PingContext(t.Context()), reader.Commit()))
+	s.wantBalances("100 100 99")
+}
+
+func TestHolderPausedInsideALargeResultIsEvicted(t *testing.T) {
+	t.Parallel()
+	s := newService(t).with(mysql.Options{EvictAfter: time.Millisecond})
+	old := s.hold("r", 1)
+	rows := must(s.begin(old, sql.LevelDefault).QueryContext(old, "SELECT REPEAT('a', 1000000) FROM account a, account b, account c, account d"))(t)
+	defer func() { _ = rows.Close() }()
+	s.hold("r", 2)
+	for rows.Next() {
+		check(t, rows.Scan(new([]byte)))
+	}
+	if rows.Err() == nil {
+		t.Error("the result was complete")
+	}
+}
+
+func TestEvictionAcrossAccountsNeedsGrants(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	holder := s.asAccount(mysql.Options{})
+	_, pid := holder.paused(holder.hold("r", 1), 1)
+	takeOver := func(grants ...string) error {
+		successor := s.asAccount(mysql.Options{EvictAfter: time.Millisecond, LockTimeout: time.Millisecond}, grants...)
+		return successor.store.Claim(successor.leased(t.Context(), fence("r", 2)), fence("r", 2))
+	}
+	err := takeOver()
+	if wantClass(t, "without grants", err, mysql.ErrBusy); !strings.Contains(fmt.Sprint(err), "GRANT PROCESS") {
+		t.Errorf("%v does not say what to grant", err)
+	}
+	err = takeOver("PROCESS ON *.*")
+	if busy, ok := errors.AsType[*mysql.BusyError](err); !ok || !errors.Is(busy.EvictErr, mysql.ErrRights) || !slices.Equal(busy.PIDs, []int64{pid}) {
+		t.Errorf("with PROCESS: got %v, want connection %d and missing rights", err, pid)
+	}
+	admin := "CONNECTION_ADMIN ON *.*"
+	if s.server.IsMariaDB(t) {
+		admin = "CONNECTION ADMIN ON *.*"
+	}
+	check(t, s.asAccount(mysql.Options{EvictAfter: time.Millisecond}, "PROCESS ON *.*", admin).takeOver("r", 2))
+}
+
+func TestClaimThatGivesUpLeavesNothingQueued(t *testing.T) {
+	t.Parallel()
+	s := newService(t).with(mysql.Options{LockTimeout: 50 * time.Millisecond, EvictAfter: time.Millisecond})
+	old := s.hold("r", 1)
+	tx, pid := s.paused(old, 1)
+
+	err := s.store.Claim(t.Context(), fence("r", 2))
+	if busy, ok := errors.AsType[*mysql.BusyError](err); !ok || !slices.Equal(busy.PIDs, []int64{pid}) {
+		t.Errorf("without a lease: got %v, want connection %d in the way", err, pid)
+	}
+	ended := fencedstore.NewLeaseContext(t.Context(), fence("r", 2), func() time.Duration { return 0 })
+	wantClass(t, "with a lease that is over", s.store.Claim(ended, fence("r", 2)), mysql.ErrBusy)
+
+	ctx, cancel := context.WithCancel(t.Context())
+	cancelled := background(func() error { return s.with(mysql.Options{LockTimeout: patience}).store.Claim(ctx, fence("r", 2)) })
+	s.awaitBlocked(claimPattern)
+	cancel()
+	wantClass(t, "cancelled", <-cancelled, context.Canceled)
+
+	check(t, errors.Join(pay(old, s.db, 2), tx.Commit()))
+	s.wantMark("r", 1)
+}
+
+func TestClaimThatCannotBeWithdrawnIsUnknown(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	s.paused(s.hold("r", 1), 1)
+	one := s.bare("")
+	one.SetMaxOpenConns(1)
+	ctx, cancel := context.WithCancel(t.Context())
+	done := background(func() error { return must(mysql.NewSQL(one, nil))(t).Claim(ctx, fence("r", 2)) })
+	s.awaitBlocked(claimPattern)
+	cancel()
+	wantClass(t, "the claim", <-done, fencedstore.ErrUnknownOutcome)
+}
+
+func TestClaimWithoutADeadlineGivesUpOnASilentServer(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	s.paused(s.hold("r", 1), 1)
+	dsn, proxy := testenv.ProxyMySQL(t, s.dsn())
+	done := background(func() error {
+		return s.open(dsn, nil, &mysql.Options{LockTimeout: time.Second}).store.Claim(t.Context(), fence("r", 2))
+	})
+	testenv.Eventually(t, patience, "the claim waits", func() bool { return s.running(claimPattern) > 0 })
+	proxy.Cut()
+	select {
+	case err := <-done:
+		if !errors.Is(err, mysql.ErrBusy) { // on a slow machine, the cut comes too late
+			wantClass(t, "the claim", err, fencedstore.ErrUnknownOutcome)
+		}
+	case <-time.After(patience):
+		t.Fatal("the claim hangs")
+	}
+}
+
+func TestShortDeadlineEvictsOnlyAnOldHolder(t *testing.T) {
+	t.Parallel()
+	s := newService(t).with(mysql.Options{EvictAfter: time.Hour})
+	s.paused(s.hold("r", 1), 1)
+	takeOver := func(within time.Duration) error {
+		ctx, cancel := context.WithTimeout(t.Context(), within)
+		defer cancel()
+		return s.store.Claim(s.leased(ctx, fence("r", 2)), fence("r", 2))
+	}
+	if err := takeOver(500 * time.Millisecond); err == nil || !s.isGuarded("r") {
+		t.Errorf("got %v, and a young holder was evicted", err)
+	}
+	s.admin("INSERT INTO fenced_marks SELECT 'old', fence_id, holder, claimed_at - INTERVAL 2 HOUR FROM fenced_marks")
+	s.paused(s.leased(t.Context(), fence("old", 1)), 2)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+	defer cancel()
+	check(t, s.store.Claim(s.leased(ctx, fence("old", 2)), fence("old", 2)))
+}
+
+func TestStaleAndRepeatedClaimsDoNotWaitOrEvict(t *testing.T) {
+	t.Parallel()
+	s := newService(t).with(mysql.Options{EvictAfter: time.Millisecond})
+	tx, _ := s.paused(s.hold("r", 5), 1)
+	wantClass(t, "an older fence", s.takeOver("r", 4), fencedstore.ErrStale)
+	check(t, errors.Join(s.takeOver("r", 5), tx.Commit()))
+	if got := s.admin("SELECT n FROM fenced_state WHERE name = 'repeats'")[0][0]; got != "1" {
+		t.Errorf("got %s repeats, want a write that waits for replicas", got)
+	}
+}
+
+func TestTakeoverWorksOnAFullPool(t *testing.T) {
+	t.Parallel()
+	s := newService(t).with(mysql.Options{EvictAfter: time.Millisecond})
+	s.db.SetMaxOpenConns(1)
+	s.paused(s.hold("r", 1), 1)
+	s.hold("r", 2)
+	s.wantBalances("100 100 100")
+
+	bare := s.bare("")
+	bare.SetMaxOpenConns(1)
+	begin(t.Context(), t, bare, sql.LevelDefault)
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	wantClass(t, "on a bare pool", must(mysql.NewSQL(bare, nil))(t).Claim(ctx, fence("r", 3)), mysql.ErrPoolExhausted)
+}
+
+func TestBlockedClaimsMakeWayForOthers(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	tx, _ := s.paused(s.hold("r", 1), 1)
+	successor := s.with(mysql.Options{DisableEviction: true})
+	successor.db.SetMaxOpenConns(2)
+	blocked := background(func() error { return successor.takeOver("r", 2) })
+	s.awaitBlocked(claimPattern)
+	successor.hold("other", 1)
+	check(t, errors.Join(tx.Commit(), <-blocked))
+}
+
+// The server allows 151 connections by default.
+func TestConcurrentFirstClaimsShareFewConnections(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	s.db.SetMaxIdleConns(1000)
+	var claims []<-chan error
+	for i := range 400 {
+		claims = append(claims, background(func() error { return s.takeOver(fmt.Sprint("r", i), 1) }))
+	}
+	for _, done := range claims {
+		check(t, <-done)
+	}
+	if open := s.db.Stats().OpenConnections; open > 20 {
+		t.Errorf("got %d connections, want about 16", open)
+	}
+}
+
+func TestClaimDoesNotEvictItsOwnTransaction(t *testing.T) {
+	t.Parallel()
+	s := newService(t).with(mysql.Options{EvictAfter: time.Millisecond})
+	s.hold("twice", 1)
+	tx, l := s.begin(t.Context(), sql.LevelReadCommitted), &lease{store: s.store}
+	check(t, pay(fencedstore.WithTenures(t.Context(), fencedstore.Tenure{Fence: fence("twice", 1), Lease: l}), tx, 1))
+	l.released = true
+	wantClass(t, "the second lock", s.takeOver("twice", 2), fencedstore.ErrInvalidArgument)
+	check(t, tx.Commit())
+}
+
+func TestAcknowledgedClaimSurvivesACrash(t *testing.T) {
+	t.Parallel()
+	s := newServiceOn(t, testenv.NewMySQL(t))
+	old := s.hold("r", 1)
+	s.hold("r", 2)
+	s.server.Kill(t)
+	s.server.Start(t)
+	wantClass(t, "the older holder", pay(old, s.db, 1), fencedstore.ErrStale)
+	s.hold("r", 3)
+}

@@ -1,0 +1,330 @@
+package mysql_test
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/mysql"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+func atEachLevel(t *testing.T, test func(*testing.T, sql.IsolationLevel)) {
+	t.Helper()
+	t.Parallel()
+	for _, level := range isolationLevels {
+		t.Run(level.String(), func(t *testing.T) { t.Parallel(); test(t, level) })
+	}
+}
+
+func TestClaimWaitsForAGuardedTransaction(t *testing.T) {
+	atEachLevel(t, func(t *testing.T, level sql.IsolationLevel) {
+		s := newService(t)
+		old := s.hold("r", 1)
+		tx := s.begin(old, level)
+		claimed := background(func() error { return s.with(mysql.Options{DisableEviction: true}).takeOver("r", 2) })
+		s.awaitBlocked(claimPattern)
+		late := background(func() error { return errorOf(s.db.BeginTx(old, &sql.TxOptions{Isolation: level})) })
+		s.awaitBlocked("%GET\\_LOCK%")
+		check(t, errors.Join(pay(old, tx, 1), tx.Commit(), <-claimed))
+		wantClass(t, "a transaction that queued behind the claim", <-late, fencedstore.ErrStale)
+		wantClass(t, "a later write", pay(old, s.db, 1), fencedstore.ErrStale)
+		s.wantBalances("99 100 100")
+	})
+}
+
+func TestReadOnlyTransactionIsGuarded(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	ctx := s.hold("r", 1)
+	tx := must(s.db.BeginTx(ctx, &sql.TxOptions{ReadOnly: true}))(t)
+	defer func() { _ = tx.Rollback() }()
+	if !s.isGuarded("r") {
+		t.Error("the mark is not locked")
+	}
+	wantClass(t, "a write", pay(ctx, tx, 1), serverError(1792))
+}
+
+func TestSetLocksItsMarksAndNoOthers(t *testing.T) {
+	atEachLevel(t, func(t *testing.T, level sql.IsolationLevel) {
+		s := newService(t)
+		var set []fencedstore.Fence
+		for i := range 70 { // more than one statement
+			set = append(set, fence(fmt.Sprint("r", 100-i), 1))
+			s.hold(set[i].Resource, 1)
+		}
+		s.hold("r50 and a half", 1)
+		ctx := s.leased(t.Context(), set...)
+		tx := s.begin(ctx, level)
+		if free := s.admin("BEGIN; SELECT resource FROM fenced_marks FOR UPDATE SKIP LOCKED; ROLLBACK"); fmt.Sprint(free) != "[[r50 and a half]]" {
+			t.Errorf("got the free marks %v, want the one outside the set", free)
+		}
+		check(t, s.store.Claim(t.Context(), fence("r60 and a half", 1)))
+		check(t, tx.Commit())
+		s.hold("r99", 2)
+		err := pay(ctx, s.db, 1)
+		if stale, ok := errors.AsType[*fencedstore.StaleError](err); !ok || stale.Fence.Resource != "r99" || stale.Newest != 2 {
+			t.Errorf("got %v, want r99 to be stale", err)
+		}
+	})
+}
+
+// With guards in opposite orders, each would hold one mark and queue behind a claim for the other.
+func TestSetsAreGuardedInOneOrder(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	s.hold("b", 1)
+	s.hold("a", 1)
+	blocker := begin(t.Context(), t, s.bare(""), sql.LevelDefault)
+	check(t, exec(t.Context(), blocker, "SELECT 1 FROM fenced_marks WHERE resource = 'a' FOR UPDATE"))
+	paid := background(func() error { return pay(s.leased(t.Context(), fence("b", 1), fence("a", 1)), s.db, 1) })
+	s.awaitBlocked("%GET\\_LOCK%")
+	if s.isGuarded("b") {
+		t.Error("b was locked ahead of a")
+	}
+	check(t, errors.Join(blocker.Rollback(), <-paid))
+}
+
+func TestOuterFenceAppliesOnlyIfItWasClaimedHere(t *testing.T) {
+	atEachLevel(t, func(t *testing.T, level sql.IsolationLevel) {
+		s := newService(t)
+		s.hold("z", 1)
+		nested := s.leased(fencedstore.NewContext(t.Context(), fence("leader", 5)), fence("z", 1))
+		tx := s.begin(nested, level)
+		check(t, s.store.Claim(t.Context(), fence("m", 1))) // a lock on the missing mark would block this
+		check(t, tx.Commit())
+
+		s.hold("leader", 4)
+		check(t, pay(nested, s.db, 1))
+		s.hold("leader", 5)
+		tx = s.begin(nested, level)
+		if !s.isGuarded("leader") {
+			t.Error("the outer mark is not locked")
+		}
+		check(t, tx.Commit())
+		s.hold("leader", 6)
+		wantClass(t, "a write of a deposed leader", pay(nested, s.db, 1), fencedstore.ErrStale)
+		s.wantBalances("99 100 100")
+	})
+}
+
+func TestLockInsideATransaction(t *testing.T) {
+	atEachLevel(t, func(t *testing.T, level sql.IsolationLevel) {
+		s := newService(t)
+		tx := s.begin(t.Context(), level)
+		if level == sql.LevelSerializable { // where MariaDB 11 takes a snapshot at the first write
+			s.hold("r", 1)
+		}
+		check(t, pay(t.Context(), tx, 1))
+		check(t, pay(s.hold("r", 1), tx, 2))
+		if !s.isGuarded("r") {
+			t.Error("the mark is not locked")
+		}
+		check(t, tx.Commit())
+
+		old := s.leased(t.Context(), fence("r", 1))
+		tx = s.begin(t.Context(), level)
+		check(t, exec(t.Context(), tx, "SELECT * FROM account"))
+		s.hold("r", 2)
+		wantClass(t, "a stale fence that joins", pay(old, tx, 3), fencedstore.ErrStale)
+		wantClass(t, "the commit", tx.Commit(), fencedstore.ErrStale)
+		s.wantBalances("99 99 100")
+	})
+}
+
+func TestSnapshotOlderThanTheLockIsRefused(t *testing.T) {
+	t.Parallel()
+	for _, resource := range []string{"claimed before", "new"} {
+		s := newService(t)
+		old := s.hold("claimed before", 1)
+		tx := s.begin(t.Context(), sql.LevelRepeatableRead)
+		check(t, exec(t.Context(), tx, "SELECT * FROM account"))
+		check(t, pay(old, s.db, 1))
+		var balance int
+		err := tx.QueryRowContext(s.hold(resource, 2), "SELECT balance FROM account WHERE id = 1").Scan(&balance)
+		wantClass(t, fmt.Sprintf("%s: a read that gave %d", resource, balance), err, fencedstore.ErrInvalidArgument)
+	}
+}
+
+func TestGuardDoesNotTakeTheSnapshot(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	ctx := s.hold("r", 1)
+	tx := s.begin(ctx, sql.LevelRepeatableRead)
+	s.admin("UPDATE account SET balance = 7 WHERE id = 1")
+	check(t, errors.Join(pay(ctx, tx, 1), tx.Commit()))
+	s.wantBalances("6 100 100")
+}
+
+// The server drops all locks at a rollback to a savepoint that was the transaction's first statement.
+func TestGuardReturnsAfterARollbackToASavepoint(t *testing.T) {
+	t.Parallel()
+	s := newService(t).withParams("multiStatements=true")
+	for i, overtaken := range []bool{false, true} {
+		ctx := s.hold("r", int64(10*i+1))
+		tx := s.begin(t.Context(), sql.LevelReadCommitted)
+		check(t, errors.Join(exec(t.Context(), tx, "SAVEPOINT a"), pay(ctx, tx, 1), exec(ctx, tx, "ROLLBACK TO a")))
+		if overtaken {
+			s.hold("r", 20)
+			if pay(t.Context(), tx, 2) == nil {
+				t.Error("a stale holder wrote")
+			}
+			continue
+		}
+		if check(t, pay(t.Context(), tx, 2)); !s.isGuarded("r") {
+			t.Error("the mark is not locked")
+		}
+		wantClass(t, "a write in the text of the rollback", exec(ctx, tx, "ROLLBACK TO a; DELETE FROM account"), mysql.ErrSavepoint)
+	}
+	s.wantBalances("100 100 100")
+}
+
+func TestUseDoesNotMoveTheMarks(t *testing.T) {
+	t.Parallel()
+	s, tenant := newService(t), newService(t)
+	tenant.hold("r", 1)
+	s.db.SetMaxOpenConns(1)
+	check(t, exec(t.Context(), s.db, "USE "+tenant.name))
+	old := s.hold("r", 1)
+	check(t, pay(old, s.db, 1))
+	s.with(mysql.Options{}).hold("r", 2)
+	wantClass(t, "a write", pay(old, s.db, 1), fencedstore.ErrStale)
+	tenant.wantBalances("99 100 100")
+}
+
+func TestDriverOpensOtherDatabasesWithTheirOwnMarks(t *testing.T) {
+	t.Parallel()
+	s, other := newService(t), newService(t)
+	old := s.hold("r", 1)
+	other.hold("r", 2)
+	opener, _ := s.db.Driver().(driver.DriverContext)
+	db := sql.OpenDB(must(opener.OpenConnector(other.dsn()))(t))
+	defer func() { _ = db.Close() }()
+	wantClass(t, "a write", pay(old, db, 1), fencedstore.ErrStale)
+}
+
+func TestUnsafeSessionIsRefused(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	ctx := s.hold("r", 1)
+	for _, param := range []string{"autocommit=0", "completion_type=1"} {
+		unsafe := s.withParams(param)
+		for what, err := range map[string]error{
+			"write": pay(ctx, unsafe.db, 1), "claim": unsafe.takeOver("r", 2), "check": unsafe.store.Check(ctx),
+		} {
+			wantClass(t, what+" with "+param, err, mysql.ErrUnsafe)
+			if name, _, _ := strings.Cut(param, "="); !strings.Contains(fmt.Sprint(err), name) {
+				t.Errorf("%v does not name %s", err, name)
+			}
+		}
+	}
+	s.wantBalances("100 100 100")
+}
+
+func TestStrictRefusesCallsWithoutAFence(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	s = s.open(s.dsn(), &mysql.ConnectorOptions{Strict: true}, nil)
+	wantClass(t, "a write", pay(t.Context(), s.db, 1), fencedstore.ErrNoFence)
+	wantClass(t, "a transaction", errorOf(s.db.BeginTx(t.Context(), nil)), fencedstore.ErrNoFence)
+	check(t, errors.Join(s.store.Check(t.Context()), pay(s.hold("r", 1), s.db, 1)))
+	s.wantBalances("99 100 100")
+}
+
+func TestIdleTimeoutEndsAHolderThatNobodyEvicts(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	s = s.open(s.dsn(), &mysql.ConnectorOptions{IdleTimeout: time.Millisecond}, &mysql.Options{DisableEviction: true})
+	old := s.hold("r", 1)
+	tx := s.begin(old, sql.LevelDefault)
+	check(t, errors.Join(pay(old, tx, 1), s.takeOver("r", 2)))
+	wantClass(t, "the commit", tx.Commit(), mysql.ErrRolledBack)
+	s.wantBalances("100 100 100")
+}
+
+func TestDefaultIdleTimeoutAppliesOnlyWithoutEviction(t *testing.T) {
+	t.Parallel()
+	s := newService(t).withParams("wait_timeout=500")
+	s.db.SetMaxOpenConns(1)
+	for _, c := range []struct {
+		what string
+		ctx  context.Context
+		want int
+	}{
+		{"a lock that evicts", s.hold("r", 1), 500},
+		{"a lock that does not", s.with(mysql.Options{DisableEviction: true}).hold("r", 1), 30},
+		{"a fence without a lease", fencedstore.NewContext(t.Context(), fence("r", 1)), 30},
+		{"no fence, afterwards", t.Context(), 500},
+	} {
+		var got int
+		if check(t, s.db.QueryRowContext(c.ctx, "SELECT @@wait_timeout").Scan(&got)); got != c.want {
+			t.Errorf("%s: got wait_timeout %d, want %d", c.what, got, c.want)
+		}
+	}
+}
+
+func TestStatementWithArgumentsIsGuardedOnce(t *testing.T) {
+	t.Parallel()
+	for _, params := range []string{"", "interpolateParams=true"} {
+		s := newService(t).withParams(params)
+		s.db.SetMaxOpenConns(1)
+		check(t, pay(s.hold("r", 1), s.db, 1))
+		var name string
+		var begins int
+		if check(t, s.db.QueryRowContext(t.Context(), "SHOW SESSION STATUS LIKE 'Com_begin'").Scan(&name, &begins)); begins != 1 {
+			t.Errorf("with %q: got %d transactions, want 1", params, begins)
+		}
+	}
+}
+
+func TestLostCommitIsUnknownAndNotRetried(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	ctx := s.hold("r", 1)
+	dsn, proxy := testenv.ProxyMySQL(t, s.dsn())
+	lossy := s.open(dsn, nil, nil)
+	for what, call := range map[string]func() error{
+		"a statement": func() error { return pay(ctx, lossy.db, 1) },
+		"a query": func() error {
+			return lossy.db.QueryRowContext(ctx, "UPDATE account SET balance = balance - 1 WHERE id = 1").Err()
+		},
+		"a transaction": func() error {
+			tx := lossy.begin(ctx, sql.LevelDefault)
+			check(t, pay(ctx, tx, 1))
+			return tx.Commit()
+		},
+	} {
+		proxy.LoseReply("COMMIT")
+		wantClass(t, what, call(), fencedstore.ErrUnknownOutcome)
+	}
+	proxy.LoseReply("RELEASE_LOCK")
+	check(t, pay(ctx, lossy.db, 2)) // the commit was answered
+	s.wantBalances("97 99 100")
+}
+
+func TestBadOptionsAreRefused(t *testing.T) {
+	t.Parallel()
+	db := must(mysql.OpenSQL("mysql", "tcp(127.0.0.1:1)/unused", nil))(t)
+	defer func() { _ = db.Close() }()
+	store := must(mysql.NewSQL(db, nil))(t)
+	for what, err := range map[string]error{
+		"no connector":   errorOf(mysql.NewConnector(nil, nil)),
+		"IdleTimeout":    errorOf(mysql.OpenSQL("mysql", "/unused", &mysql.ConnectorOptions{IdleTimeout: -1})),
+		"no db":          errorOf(mysql.NewSQL(nil, nil)),
+		"LockTimeout":    errorOf(mysql.NewSQL(db, &mysql.Options{LockTimeout: 5})),
+		"EvictAfter":     errorOf(mysql.NewSQL(db, &mysql.Options{EvictAfter: -time.Second})),
+		"a young age":    errorOf(store.Forget(t.Context(), time.Minute, nil)),
+		"Max":            errorOf(store.Forget(t.Context(), time.Hour, &mysql.ForgetOptions{Max: 1001})),
+		"a negative ID":  errorOf(store.Raise(t.Context(), -1)),
+		"Inspect's name": errorOf(store.Inspect(t.Context(), "")),
+		"Evict's name":   errorOf(store.Evict(t.Context(), "")),
+	} {
+		wantClass(t, what, err, fencedstore.ErrInvalidArgument)
+	}
+}

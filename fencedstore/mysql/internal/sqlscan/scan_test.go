@@ -1,0 +1,105 @@
+package sqlscan_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
+	"github.com/fenced-go/fenced/fencedstore/mysql/internal/sqlscan"
+)
+
+const endsGuard = sqltext.Begin | sqltext.End | sqltext.Standalone
+
+// cases name the first statement that could end a guard, without and with multiStatements.
+var cases = []struct{ sql, single, multi string }{
+	{sql: ""},
+	{sql: " -- COMMIT\n# COMMIT\n/* COMMIT */ ((select 1)) ; "},
+	{sql: "/*+ hint */ WITH a AS (SELECT 1) UPDATE t SET commit = 1"},
+	{sql: "SELECT /*!40001 SQL_NO_CACHE */ 1;"},
+	{sql: "INSERT INTO t VALUES ('a; COMMIT', \"b; COMMIT\", 'it''s; COMMIT'); UPDATE `t; COMMIT` SET a = 1"},
+	{sql: `INSERT INTO t VALUES ('it\'s; fine')`},
+	{sql: "SET FOREIGN_KEY_CHECKS = 0, @a = 'autocommit'"},
+	{sql: "SET @role = 1, @password = 2"},
+	{sql: "SET @a = (SELECT role FROM member)"},
+	{sql: "create temporary table a (b int); DROP TEMPORARY TABLE a; SHOW WARNINGS; EXPLAIN SELECT 1"},
+	{sql: "LOAD DATA LOCAL INFILE 'Reader::a' INTO TABLE t"},
+	{sql: "SAVEPOINT a; ROLLBACK WORK TO a; ROLLBACK TO SAVEPOINT a; RELEASE SAVEPOINT a"},
+	{sql: "SELECT 1; COMMIT", multi: "COMMIT"},
+	{sql: "SELECT 1--1; COMMIT", multi: "COMMIT"},
+	{sql: "SELECT 1 /*/ ' */; COMMIT; -- '", multi: "COMMIT"},
+	{sql: `SELECT '\'; COMMIT; -- '`, multi: "COMMIT"},
+	{sql: `SELECT '\'', 1 AS "\"; COMMIT; -- "`, multi: "COMMIT"},
+	{sql: "SELECT 1 /*!; COMMIT */", multi: "/*! */"},
+	{sql: "SELECT 1; COMMIT; SELECT '", multi: "COMMIT"},
+	{"; COMMIT", "", "COMMIT"},
+	{"commit", "COMMIT", "COMMIT"},
+	{"rollback and chain", "ROLLBACK", "ROLLBACK"},
+	{"START TRANSACTION", "START TRANSACTION", "START TRANSACTION"},
+	{"BEGIN NOT ATOMIC COMMIT; END", "BEGIN NOT", "BEGIN NOT"},
+	{"/*!50000 COMMIT */", "/*! */", "/*! */"},
+	{"/*M! COMMIT */", "/*! */", "/*! */"},
+	{"SET /*! autocommit = 1, */ @a = 1", "/*! */", "/*! */"},
+	{"SET @a = 1, @@session.`autocommit` = 0", "SET AUTOCOMMIT", "SET AUTOCOMMIT"},
+	{"SET @@AutoCommit=0", "SET AUTOCOMMIT", "SET AUTOCOMMIT"},
+	{"SET SESSION TRANSACTION READ ONLY", "SET TRANSACTION", "SET TRANSACTION"},
+	{"SET STATEMENT a = 1 FOR DROP TABLE t", "SET STATEMENT", "SET STATEMENT"},
+	{"SET PASSWORD = 'secret'", "SET PASSWORD", "SET PASSWORD"},
+	{"SET DEFAULT ROLE a", "SET DEFAULT", "SET DEFAULT"},
+	{"CREATE TABLE temporary (a INT)", "CREATE", "CREATE"},
+	{"LOAD INDEX INTO CACHE t", "LOAD", "LOAD"},
+	{"DO f()", "DO", "DO"},
+	{"{call p()}", "UNKNOWN", "UNKNOWN"},
+	{"'secret'", "UNKNOWN", "UNKNOWN"},
+	{"selecté", "UNKNOWN", "UNKNOWN"},
+}
+
+func TestScanFindsWhatCouldEndAGuard(t *testing.T) {
+	t.Parallel()
+	for _, c := range cases {
+		for multi, want := range map[bool]string{false: c.single, true: c.multi} {
+			if got := sqlscan.Scan(c.sql, multi).Find(endsGuard); got != want {
+				t.Errorf("%q, multi %v: got %q, want %q", c.sql, multi, got, want)
+			}
+		}
+	}
+}
+
+func TestScanFollowsTransactionBlocks(t *testing.T) {
+	t.Parallel()
+	for sql, want := range map[string]bool{
+		"BEGIN":                   true,
+		"BEGIN; SELECT 1; COMMIT": false,
+		"COMMIT AND CHAIN":        true,
+		"COMMIT AND NO CHAIN":     false,
+		"CREATE PROCEDURE p() BEGIN SELECT 1; START TRANSACTION; END": false,
+	} {
+		if got := sqlscan.Scan(sql, true).InBlock; got != want {
+			t.Errorf("%q: got InBlock %v, want %v", sql, got, want)
+		}
+	}
+}
+
+func FuzzScan(f *testing.F) {
+	for _, c := range cases {
+		f.Add(c.sql)
+	}
+	f.Fuzz(func(t *testing.T, sql string) {
+		single, multi := sqlscan.Scan(sql, false), sqlscan.Scan(sql, true)
+		if single.Statements > 1 {
+			t.Errorf("got %d statements on a connection that runs one", single.Statements)
+		}
+		// Nothing that follows can hide a COMMIT.
+		if got := sqlscan.Scan("SELECT 1; COMMIT;"+sql, true).Find(endsGuard); got != "COMMIT" {
+			t.Errorf("got %q ahead of the text, want COMMIT", got)
+		}
+		// Nor can what precedes it, unless that opens a quote or a comment.
+		if !strings.ContainsAny(sql, "'\"`") && !strings.Contains(sql, "/*") && !sqlscan.Scan(sql+"\n;COMMIT", true).Has(endsGuard) {
+			t.Error("missed a COMMIT after the text")
+		}
+		for _, c := range append(single.Commands, multi.Commands...) {
+			if strings.ContainsAny(c.Name, "'\"`\n\x1b") {
+				t.Errorf("the name %q would put the user's text into an error", c.Name)
+			}
+		}
+	})
+}

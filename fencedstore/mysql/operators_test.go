@@ -1,0 +1,274 @@
+package mysql_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	mysqldriver "github.com/go-sql-driver/mysql"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/mysql"
+	"github.com/fenced-go/fenced/internal/testenv"
+	migrations "github.com/fenced-go/fenced/migrations/mysql"
+)
+
+func wantAdvice(t *testing.T, err, class error, advice string) {
+	t.Helper()
+	if wantClass(t, advice, err, class); !strings.Contains(fmt.Sprint(err), advice) {
+		t.Errorf("%v lacks the advice %s", err, advice)
+	}
+}
+
+func TestMissingSetupIsNamedByEveryCall(t *testing.T) {
+	t.Parallel()
+	for what, c := range map[string]struct {
+		spoil  func(*service) *service
+		class  error
+		advice string
+	}{
+		"no tables":   {func(s *service) *service { s.admin("DROP TABLE fenced_marks, fenced_state"); return s }, mysql.ErrSchema, "migrate"},
+		"no rows":     {func(s *service) *service { s.admin("DELETE FROM fenced_state"); return s }, mysql.ErrSchema, "migrate"},
+		"no database": {func(s *service) *service { return s.open(s.server.DirectDSN(""), nil, nil) }, mysql.ErrSchema, "DSN"},
+		"no grants": {
+			func(s *service) *service { return s.open(s.server.NewAccount(t, s.name, "ALL ON account"), nil, nil) },
+			mysql.ErrRights, "SELECT, INSERT and UPDATE on fenced_marks",
+		},
+	} {
+		s, ctx := c.spoil(newService(t)), t.Context()
+		t.Log(what)
+		for _, err := range []error{
+			s.store.Check(ctx), s.takeOver("r", 1), exec(s.leased(ctx, fence("r", 1)), s.db, "SELECT 1"), errorOf(s.store.Inspect(ctx, "r")),
+			errorOf(s.store.Raise(ctx, 0)), errorOf(s.store.Forget(ctx, time.Hour, nil)),
+		} {
+			wantAdvice(t, err, c.class, c.advice)
+		}
+	}
+}
+
+func TestCheckFindsEachMissingGrant(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	ready := s.asAccount(mysql.Options{})
+	if check(t, ready.store.Check(t.Context())); ready.log.String() != "" {
+		t.Errorf("got the warnings %q", ready.log)
+	}
+	for _, grants := range [][]string{
+		{"SELECT, UPDATE ON fenced_marks", "SELECT, UPDATE ON fenced_state"},
+		{"SELECT, INSERT ON fenced_marks", "SELECT, UPDATE ON fenced_state"},
+		{"SELECT, INSERT, UPDATE ON fenced_marks", "SELECT ON fenced_state"},
+	} {
+		wantClass(t, fmt.Sprint(grants), s.open(s.server.NewAccount(t, s.name, grants...), nil, nil).store.Check(t.Context()), mysql.ErrRights)
+	}
+}
+
+func TestCheckNamesUnsafeSettings(t *testing.T) {
+	t.Parallel()
+	s := newServiceOn(t, testenv.NewMySQL(t, "--log-bin", "--server-id=1", "--sync-binlog=0", "--innodb-flush-log-at-trx-commit=2", "--binlog-format=STATEMENT"))
+	s.admin("CREATE TABLE legacy (a INT) ENGINE=MyISAM; CREATE VIEW seen AS SELECT 1")
+	var names []string
+	for _, f := range must(s.store.CheckDurability(t.Context()))(t) {
+		names = append(names, f.Name)
+	}
+	if want := []string{"persistence", "binlog", "engine"}; !slices.Equal(names, want) {
+		t.Errorf("got the findings %v, want %v", names, want)
+	}
+	if check(t, s.store.Check(t.Context())); strings.Count(s.log.String(), "advice=") != 3 {
+		t.Errorf("got the log %q, want three findings", s.log)
+	}
+	// Such a server still works.
+	check(t, errors.Join(pay(s.hold("r", 1), s.db, 1), s.takeOver("r", 1), s.takeOver("r", 2), errorOf(s.store.Raise(t.Context(), 3))))
+
+	s.admin("ALTER TABLE fenced_marks ENGINE=MyISAM")
+	wantAdvice(t, s.store.Check(t.Context()), mysql.ErrUnsafe, "ALTER TABLE fenced_marks ENGINE=InnoDB")
+}
+
+func TestCheckWarnsOfAHandleThatIsNotWrapped(t *testing.T) {
+	t.Parallel()
+	s, log := newService(t), &logBuffer{}
+	check(t, must(mysql.NewSQL(s.bare(""), &mysql.Options{Logger: slog.New(slog.NewTextHandler(log, nil))}))(t).Check(t.Context()))
+	if !strings.Contains(log.String(), "not guarded") {
+		t.Errorf("got the log %q, want a warning", log)
+	}
+}
+
+func TestReadOnlyServerIsRefusedUntilThePoolFindsThePrimary(t *testing.T) {
+	t.Parallel()
+	former := newServiceOn(t, testenv.NewMySQL(t))
+	ctx := former.hold("r", 1)
+	former.admin("SET GLOBAL read_only = 1") // the test's account may write all the same
+	for what, err := range map[string]error{
+		"a write": pay(ctx, former.db, 1), "a claim": former.takeOver("r", 2), "a repeated claim": former.takeOver("r", 1), "check": former.store.Check(ctx),
+	} {
+		wantClass(t, what, err, mysql.ErrReadOnly)
+	}
+	former.wantMark("r", 1)
+
+	primary := testenv.SharedMySQL(t)
+	primary.Do(t, "", "CREATE DATABASE "+former.name)
+	t.Cleanup(func() { primary.Do(t, "", "DROP DATABASE "+former.name) })
+	primary.Do(t, former.name, migrations.UpSQL()+accounts)
+	var addr atomic.Pointer[string]
+	config := must(mysqldriver.ParseDSN(former.dsn()))(t)
+	config.DialFunc = func(ctx context.Context, network, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, network, *addr.Load())
+	}
+	for _, call := range []func(*sql.DB) error{
+		func(db *sql.DB) error { return must(mysql.NewSQL(db, nil))(t).Claim(t.Context(), fence("r", 1)) },
+		func(db *sql.DB) error { return pay(ctx, db, 1) },
+	} {
+		db := sql.OpenDB(must(mysql.NewConnector(must(mysqldriver.NewConnector(config))(t), nil))(t))
+		addr.Store(new(former.server.DirectAddr()))
+		check(t, db.PingContext(ctx))
+		addr.Store(new(primary.DirectAddr()))
+		check(t, errors.Join(call(db), db.Close()))
+	}
+}
+
+func TestInspectShowsMarksAndOpenTransactions(t *testing.T) {
+	t.Parallel()
+	s := newService(t).withParams("parseTime=true&loc=Asia%2FTokyo&time_zone=%27%2B09%3A00%27")
+	odd := "it's\x00`ü\\"
+	s.hold("idle", 3)
+	_, pid := s.paused(s.hold(odd, 7), 1)
+	names := append(slices.Repeat([]string{"unknown"}, 70), odd, "idle")
+	marks := must(s.store.Inspect(t.Context(), names...))(t)
+	if m := marks[0]; m.ID != 0 || !m.ClaimedAt.IsZero() || m.Sessions != nil {
+		t.Errorf("got %+v for an unknown resource", m)
+	}
+	m := marks[70]
+	if m.ID != 7 || time.Since(m.ClaimedAt).Abs() > time.Minute || len(m.Sessions) != 1 || m.Sessions[0].PID != pid || time.Since(m.Sessions[0].Since).Abs() > time.Minute {
+		t.Errorf("got %+v, want fence 7 of now, with connection %d", m, pid)
+	}
+	if m := marks[71]; m.ID != 3 || m.Sessions != nil {
+		t.Errorf("got %+v, want fence 3 and no session", m)
+	}
+	if got := must(s.store.Evict(t.Context(), odd))(t); !slices.Equal(got, []int64{pid}) {
+		t.Errorf("evicted %v, want %d", got, pid)
+	}
+}
+
+// fill adds n marks from two days ago, and returns the highest of their IDs.
+func (s *service) fill(n int) int64 {
+	s.tb.Helper()
+	id := time.Now().Add(-48 * time.Hour).UnixMicro()
+	values := make([]string, n)
+	for i := range values {
+		values[i] = fmt.Sprintf("('r%05d', %d, UNHEX(SHA2('holder-%[2]d', 256)), UTC_TIMESTAMP() - INTERVAL 2 DAY)", i, id-int64(i))
+	}
+	s.admin("INSERT INTO fenced_marks VALUES " + strings.Join(values, ","))
+	return id
+}
+
+func TestRaiseMakesEveryOlderFenceStale(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	id := s.fill(2500)
+	if n := must(s.store.Raise(t.Context(), 0))(t); n != 2500 {
+		t.Errorf("lifted %d marks, want 2500", n)
+	}
+	now := time.Now().UnixMicro()
+	wantClass(t, "an older holder", pay(s.leased(t.Context(), fence("r00000", id)), s.db, 1), fencedstore.ErrStale)
+	wantClass(t, "a claim that the backup lacks", s.takeOver("r02499", now), fencedstore.ErrStale)
+	wantClass(t, "a resource that the backup lacks", s.takeOver("new", now), fencedstore.ErrStale)
+	check(t, pay(s.hold("r00000", now+2*time.Hour.Microseconds()), s.db, 1))
+}
+
+func TestRaiseWaitsForGuardsAndNeedsClocks(t *testing.T) {
+	t.Parallel()
+	s := newService(t).withParams("innodb_lock_wait_timeout=1")
+	tx, _ := s.paused(s.hold("r", 5), 1)
+	wantClass(t, "with a counter", errorOf(s.store.Raise(t.Context(), 0)), mysql.ErrNumbering)
+	wantClass(t, "behind a guard", errorOf(s.store.Raise(t.Context(), 9)), mysql.ErrBusy)
+	check(t, errors.Join(tx.Commit(), errorOf(s.store.Raise(t.Context(), 9))))
+	s.wantMark("r", 9)
+}
+
+func TestForgetSkipsGuardedAndYoungMarks(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	id := s.fill(5)
+	s.hold("r00001 young", id)
+	tx, _ := s.paused(s.leased(t.Context(), fence("r00002", id-2)), 1)
+	wantClass(t, "without DELETE", errorOf(s.asAccount(mysql.Options{}).store.Forget(t.Context(), time.Hour, nil)), mysql.ErrRights)
+	if n := must(s.store.Forget(t.Context(), time.Hour, nil))(t); n != 4 {
+		t.Errorf("forgot %d marks, want 4", n)
+	}
+	check(t, tx.Commit())
+	if n := must(s.store.Forget(t.Context(), time.Hour, nil))(t); n != 1 {
+		t.Errorf("then forgot %d marks, want 1", n)
+	}
+	s.wantMark("r00004", id)
+}
+
+func TestForgetNeedsClocksOrOneCounter(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	s.hold("r", 7)
+	s.admin("UPDATE fenced_marks SET claimed_at = '2020-01-01'")
+	wantClass(t, "by default", errorOf(s.store.Forget(t.Context(), time.Hour, nil)), mysql.ErrNumbering)
+	s.wantMark("other", 0)
+	check(t, errorOf(s.store.Forget(t.Context(), time.Hour, &mysql.ForgetOptions{OneCounter: true})))
+	s.wantMark("other", 7)
+}
+
+func TestForgetReadsTheTableAboutTwice(t *testing.T) {
+	t.Parallel()
+	s := newServiceOn(t, testenv.NewMySQL(t)) // the counter is the server's
+	const marks, young = 2400, 2000
+	s.fill(marks)
+	s.admin(fmt.Sprintf("UPDATE fenced_marks SET claimed_at = UTC_TIMESTAMP() WHERE resource < 'r%05d'", young))
+	reads := func() int { return must(strconv.Atoi(s.admin("SHOW GLOBAL STATUS LIKE 'Handler_read_next'")[0][1]))(t) }
+	before, total := reads(), int64(0)
+	for n := int64(20); n == 20; total += n {
+		n = must(s.store.Forget(t.Context(), time.Hour, &mysql.ForgetOptions{Max: 20}))(t)
+	}
+	if read := reads() - before; total != marks-young || read > 3*marks {
+		t.Errorf("forgot %d marks and read %d rows, want %d and at most %d", total, read, marks-young, 3*marks)
+	}
+}
+
+func TestForgottenFenceNeverReturns(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	const marks = 60
+	id := s.fill(marks)
+	forgot := background(func() error {
+		for {
+			if n, err := s.store.Forget(t.Context(), time.Hour, &mysql.ForgetOptions{Max: 2}); n == 0 {
+				return err
+			}
+		}
+	})
+	for random := rand.New(rand.NewPCG(1, 2)); len(forgot) == 0; {
+		i := random.IntN(marks)
+		wantClass(t, "a predecessor", s.takeOver(fmt.Sprintf("r%05d", i), id-int64(i)-1), fencedstore.ErrStale)
+	}
+	check(t, <-forgot)
+}
+
+// A claim that has seen neither a mark nor a higher floor must still lose to a floor that comes first.
+func TestFirstClaimLosesToAFloorThatRisesMeanwhile(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	raising := begin(t.Context(), t, s.bare(""), sql.LevelDefault)
+	check(t, exec(t.Context(), raising, "UPDATE fenced_state SET n = 9 WHERE name = 'floor'"))
+	isolation := "transaction_isolation"
+	if s.server.IsMariaDB(t) {
+		isolation = "tx_isolation"
+	}
+	claimed := background(func() error { return s.withParams(isolation+"=%27READ-COMMITTED%27").takeOver("r", 5) })
+	s.awaitBlocked("INSERT %fenced\\_marks%")
+	check(t, raising.Commit())
+	wantClass(t, "the claim", <-claimed, fencedstore.ErrStale)
+}
