@@ -14,26 +14,25 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Acquire waits until resource is free, takes it, and has every store claim it. ctx
-// bounds the wait and nothing else: the lock outlives it. opts may be nil. Waiters are
-// served in the order of arrival, unless Options.Unfair is set. Those of one Locker share a
-// place, and get up to eight turns in a row. A lock with less than half
-// of its TTL left is renewed before Acquire returns it.
+// Acquire waits until resource is free, takes the lock, and claims its fence at every store. ctx
+// bounds only this call: the lock outlives it. opts may be nil. Waiters are served in the order of
+// arrival, unless Options.Unfair is set. Waiters of one Locker share a place, and get up to eight
+// turns in a row. A lock with less than half of its TTL left is renewed before Acquire returns it.
 //
-// If ctx ends first, the error matches ctx.Err, its [fencedstore.Cause] and, if the
-// resource was held when Redis last answered, [ErrHeld] with a *[HeldError]. With a
-// context that has already ended, nothing is sent; with one that is about to end, Acquire
-// tries once.
+// If ctx ends first, the error matches ctx.Err and [fencedstore.Cause]. If the resource was held
+// when Redis last answered, it also matches [ErrHeld]. Acquire sends nothing if ctx has already
+// ended, and tries once if ctx is about to end.
 //
 // Acquire also waits while Redis is unavailable, and logs that. It returns [ErrUnavailable]
 // after Options.MaxOutage, or after up to four tries if Redis has never answered an acquire
-// of this Locker. If Redis may
-// have granted the lock but its answer was lost, the lock is released; if that could not
-// be confirmed, the error also matches [fencedstore.ErrUnknownOutcome] and the resource
-// may stay locked for one TTL. Other errors: [ErrInvalidArgument], [ErrConfig],
-// [ErrClosed], [ErrUnexpectedReply], [ErrNotReplicated], [ErrLost] when the lease ended
-// before the stores had claimed, and the errors of the stores. With an error the lock is
-// nil and nothing is held. If ctx itself holds resource, the error is an [ErrReentrant].
+// of this Locker. If the reply to a request was lost, Acquire releases the lock that it may have
+// got. If Redis does not confirm that release, the error also matches
+// [fencedstore.ErrUnknownOutcome], and the resource may stay locked for one TTL.
+//
+// After any error the lock is nil and nothing is held. The error is an [ErrReentrant] if ctx itself
+// holds resource, and an [ErrLost] if the lease ended before the stores had claimed. Other errors
+// are [ErrInvalidArgument], [ErrConfig], [ErrClosed], [ErrUnexpectedReply], [ErrNotReplicated], and
+// those of the stores.
 func (l *Locker) Acquire(ctx context.Context, resource string, opts *AcquireOptions) (*Lock, error) {
 	return l.acquireOne(ctx, resource, opts, waitForLock)
 }

@@ -14,18 +14,17 @@ import (
 type Severity int
 
 const (
-	// Unknown is what could not be found out, mostly because a right is missing.
+	// Unknown marks a setting that could not be read, mostly because a right is missing.
 	Unknown Severity = iota + 1
-	// Notice is worth knowing.
+	// Notice marks a minor risk that is worth knowing.
 	Notice
-	// Warning is what loses locks in a failure that will happen one day.
+	// Warning marks a setting that loses locks in a failure, such as a restart.
 	Warning
-	// Critical is what loses locks in normal operation, or keeps them from being
-	// acquired.
+	// Critical marks a setting that loses locks in normal operation, or prevents acquiring them.
 	Critical
 )
 
-// String names s.
+// String returns the name of s.
 func (s Severity) String() string {
 	switch s {
 	case Unknown:
@@ -47,16 +46,16 @@ func (s Severity) MarshalText() ([]byte, error) { return []byte(s.String()), nil
 // Finding is one thing that [Locker.Check] found.
 type Finding struct {
 	Severity Severity
-	// Name is what was looked at, in a word or two that never change: eviction,
-	// persistence, replicas, role, rights, server, version, clock, cluster, quorum, client, legacy.
+	// Name identifies the check, and stays the same in later releases: eviction, persistence,
+	// replicas, role, rights, server, version, clock, cluster, quorum, client, legacy.
 	Name string
-	// Node is the address of the server, empty when it is about all of them.
+	// Node is the address of the server, or empty if the finding is about all servers.
 	Node string
 	// Text states the finding, Advice what to do about it.
 	Text, Advice string
 }
 
-// String is one line.
+// String describes the finding in one line.
 func (f Finding) String() string {
 	s := f.Severity.String() + ": " + f.Name
 	if f.Node != "" {
@@ -85,7 +84,7 @@ func (r Report) Worst() Severity {
 	return worst
 }
 
-// String has a finding on each line.
+// String returns a summary line, and a line for each finding.
 func (r Report) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "findings: %d, servers: %d\n", len(r.Findings), r.Nodes)
@@ -113,20 +112,26 @@ func (e *CheckError) Error() string {
 // Is makes errors.Is(e, ErrConfig) true.
 func (e *CheckError) Is(target error) bool { return target == ErrConfig }
 
-// Check looks for what makes Redis lose locks or refuse them: eviction, persistence that
-// is off, replicas without min-replicas-to-write, missing rights, a server that is too
-// old or a replica, clocks that differ by more than a second, slots of a Cluster that no
-// node serves, client settings that can block renewals.
+// Check looks for settings that make Redis lose or refuse locks. Call it at start-up, and log the
+// report. It finds:
 //
-// On every server that has locks it takes one of its own, as a holder and as a
-// waiter do, and records a quorum's nodes; otherwise it only reads. It reports as [Unknown] what it may not read. In a
-// quorum it looks at each node, and reports nodes that do not answer, do not vote yet, are
-// one server under two names, or have served a quorum with other nodes in the last hour. Call it when the program starts, and log the report.
+//   - eviction, missing persistence, and replicas without min-replicas-to-write
+//   - missing rights
+//   - a server that is too old, or is a replica
+//   - clocks that differ by more than a second
+//   - slots of a Cluster that no node serves
+//   - client settings that can block renewals
+//   - in a quorum, nodes that do not answer, do not vote yet, are one server under two names, or
+//     have served another set of nodes in the last hour
+//
+// To test the rights, Check takes a lock of its own on each server, as a holder and as a waiter. In
+// a quorum it also records the list of nodes. Otherwise it only reads. A setting that it may not
+// read is reported as [Unknown].
 //
 // Findings are not an error unless Options.Strict says so; Check then returns a
 // *[CheckError] along with the report. Other errors say that Redis cannot be used
-// or checked now: [ErrUnavailable], [ErrClosed], or the end of ctx. The report
-// then has what could be found out, which may explain the error.
+// or checked now: [ErrUnavailable], [ErrClosed], or the end of ctx. The report then has the
+// findings so far, which may explain the error.
 func (l *Locker) Check(ctx context.Context) (Report, error) {
 	if err := checkContext(ctx); err != nil {
 		return Report{}, err

@@ -9,11 +9,12 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Context returns a context for work under the lock: a child of parent that carries the
-// fence beside those of parent (see [fencedstore.Tenures]) and ends with the lock. Its
-// cause is then the *[LostError], or [ErrReleased]. When parent ends first, the
-// cause is parent's. Call cancel when the work is done, to free what the
-// context holds; the lock stays. A lock can have any number of contexts.
+// Context returns a child of parent for work under the lock. It carries the lock's fence in
+// addition to those of parent (see [fencedstore.Tenures]), and ends when the lock does. Its cause
+// is then the *[LostError] or [ErrReleased]; if parent ends first, it is parent's cause.
+//
+// Call the returned function when the work is done. That frees the context, and does not release
+// the lock. A lock can have any number of contexts.
 func (k *Lock) Context(parent context.Context) (context.Context, context.CancelFunc) {
 	if k.check() != nil {
 		return noLockContext(parent)

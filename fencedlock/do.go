@@ -8,17 +8,14 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Do acquires resource as [Locker.Acquire] does, calls fn, and releases when
-// fn has returned, however that happens: also when it panics or calls
-// [runtime.Goexit]. fn is not called unless the lock was acquired and every
-// store has claimed it.
+// Do acquires resource as [Locker.Acquire] does, calls fn, and releases the lock. It also releases
+// if fn panics or calls runtime.Goexit. fn is called only after every store has claimed the fence.
 //
 // ctx bounds both the wait and the work. To bound the wait alone, call
 // [Locker.Acquire] with a context of its own, and work under [Lock.Context].
 //
-// fn gets the lock's fence and a context made by [Lock.Context] from ctx. It
-// should return soon after that context ends. Until it does the lock is renewed
-// and kept, even if ctx has ended: work that still runs is still protected.
+// fn gets the lock's fence and a context made by [Lock.Context] from ctx. It should return soon
+// after that context ends. The lock is renewed until fn returns, even if ctx has ended.
 //
 // Do returns the error of fn, joined with that of [Lock.Release]. So an error does
 // not mean that the work was not done: if fn returned nil but the lock was lost

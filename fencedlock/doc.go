@@ -1,33 +1,38 @@
 // Package fencedlock acquires locks in Redis that carry a fence: a number that
 // grows with every tenure, and that a store can check.
 //
-// A lock says who should work. It cannot stop a holder that is paused for longer
-// than its lease, then wakes up and carries on. The store can, if it knows the
-// fence: docs/guarantees.md shows how.
+// A lock says who should work. It cannot stop a holder that is paused for longer than its lease,
+// and then carries on. A store that checks the fence can: docs/guarantees.md shows how.
 //
-// [Locker.Do] is the short way: it acquires, has every store of [Options.Stores]
-// claim, calls a function with a context that carries the fence and ends when the
-// lock is lost, and releases. To do these steps yourself, use [Locker.Acquire] and
-// [Lock].
+// Most programs need only [New] and [Locker.Do]:
+//
+//	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
+//	...
+//	err = locker.Do(ctx, "invoices", nil, func(ctx context.Context, f fencedstore.Fence) error {
+//		return store.Write(ctx, f, "invoice/7", []byte("30"))
+//	})
+//
+// Do acquires the lock, claims its fence at every store, calls the function, and releases the lock.
+// The function's context carries the fence, and ends when the lock is lost. To do these steps
+// yourself, use [Locker.Acquire] and [Lock].
 //
 // # Guarantees
 //
 // As long as Redis keeps its data, and its clock is not set ahead, at most one holder
-// believes that it has a resource. A holder counts its lease from just before it sent the
-// command, by whichever of the monotonic and the wall clock has advanced further, and
-// takes off 1 % and 2 ms as a margin. The lease is then over, whatever Redis or the
-// network do. Clocks of different machines are never compared.
+// believes that it has a resource. A holder counts its lease from just before it sent the command,
+// less a margin of 1 % and 2 ms. It uses the monotonic or the wall clock, whichever has advanced
+// further. When that time has passed the lock is lost, whatever Redis or the network do. Clocks of
+// different machines are never compared.
 //
 // Fence IDs of a resource grow with every tenure. A new ID is one more than the
 // greatest of these: the counter in Redis, the client's clock in microseconds, and
 // the mark of any store that refused an older fence. So IDs keep growing even when
-// Redis loses its data, provided that a store was told of them or that the
-// clients' clocks are not far behind. The safety of writes does not depend on
-// this: the store decides.
+// Redis loses its data, provided that a store has claimed the earlier IDs, or that the clients'
+// clocks are not far behind. The safety of writes does not depend on this: the store decides.
 //
-// Every key carries a TTL: a lock for its lease, a queue for 30 seconds after
-// the last of its waiters has asked, a counter for [Options.CounterTTL] after the last
-// acquisition. A holder that is killed blocks others for one TTL.
+// Every key expires. A lock lasts for its lease, a queue for 30 seconds after a waiter last asked,
+// and a counter for Options.CounterTTL after the last acquisition. A holder that is killed blocks
+// others for one TTL.
 //
 // # Waiting
 //
@@ -42,17 +47,19 @@
 //	                    C for half a second ◀─── release
 //	                                        ─────────────────────────▶ wake-up
 //
-// B confirms the grant before its work begins. A waiter whose process has died is
-// skipped; one that does not answer, because it is stopped or its wake-up was lost,
-// delays the others by half a second at most, or by its TTL if that is shorter. Waiters
-// also ask now and then, so that nothing depends on wake-ups alone: behind a holder that
-// stays, every two seconds and when its lease ends.
+// B confirms the grant before its work begins. A waiter whose process has died is skipped. A waiter
+// that is stopped, or whose wake-up was lost, delays the others by at most half a second, or by its
+// TTL if that is shorter. Waiters also poll, so that nothing depends on wake-ups alone. While the
+// holder stays the same, they poll every two seconds and when its lease would end.
 //
 // The queue is kept in Redis: if Redis loses its data, the order is lost, too. A
 // waiter that Redis took for dead, because its connection broke, rejoins at the
-// end of the queue. Waiters of one Locker share a place: when the one that took it gives
-// up, the next of them keeps it. TryAcquire never queues and never overtakes: a free
-// resource that others wait for goes to the first of them.
+// end of the queue. TryAcquire never queues and never overtakes: a free resource that has waiters
+// goes to the first waiter.
+//
+// Waiters of one Locker share a place in the queue, which stays when one of them gives up. They
+// pass the lock to each other in memory, for up to eight turns in a row. Each turn has its own
+// fence.
 //
 // # Outages
 //
@@ -83,9 +90,9 @@
 //
 // # What it does not do
 //
-// It does not protect what does not check the fence. It does not stop a
-// function whose lock was lost; it ends its context. An evicting maxmemory-policy
-// of Redis evicts locks as well.
+// Only writes that check the fence are protected. When a lock is lost, its context ends, but the
+// function keeps running until it returns. If Redis has a maxmemory-policy that evicts keys, it
+// evicts locks too.
 //
 // # Several locks
 //
@@ -105,33 +112,39 @@
 //
 // # Keys and rights
 //
-// The keys of a resource are <prefix>{<resource>}:lock, :fence and :queue, with % and
-// braces in its name escaped as %XX, so that all are in one Cluster slot. The lock holds
-// holder:fence:label. After a forced release, the key :forced tells the old holder why it
-// lost the lock. A node of a quorum has :waiters in place of :queue, and lists the quorums
-// that use it in <prefix>quorums. The channel of a Locker that has waiters is <prefix>wake:<id>; in a
-// Cluster from Redis 7 on, <prefix>{<resource>}:wake:<id>. docs/redis.md has the ACL
-// rights.
+// The keys of a resource begin with <prefix>{<resource>}, so that all are in one Cluster slot.
+// Braces and % in the name are escaped as %XX. The keys end in:
+//
+//   - :lock, which holds holder:fence:label
+//   - :fence, the counter
+//   - :queue, the waiters; on a node of a quorum, :waiters
+//   - :forced, which tells the old holder of a forced release
+//
+// A node of a quorum also lists the quorums that use it in <prefix>quorums. A Locker with waiters
+// listens on the channel <prefix>wake:<id>, or in a Cluster of Redis 7 or newer on
+// <prefix>{<resource>}:wake:<id>. docs/redis.md has the ACL rights.
 //
 // # Errors
 //
-// [ErrHeld]: somebody else has the lock, which is normal. [ErrLost]: this holder had the
-// lock and has lost it. [ErrUnavailable]: Redis could not serve the call, even after some
-// retries, because it is down, loading, failing over, full or busy. [ErrConfig]: retrying
-// is of no use until somebody corrects the configuration. [ErrInvalidArgument] and
-// [ErrClosed] are mistakes of the caller, found before anything is sent.
-// [ErrNotReplicated] and [ErrFenceMismatch] come with [Options.Durability] and
-// [Locker.ForceRelease]. If an answer of Redis was lost, an error of Acquire also matches
-// [fencedstore.ErrUnknownOutcome]: the resource may stay locked for one TTL although
-// nobody holds it. If it was a store's answer, the error is about that store's claim or
-// write instead.
+// Match these with [errors.Is]; docs/errors.md lists all errors and their remedies.
+//
+//   - [ErrHeld]: somebody else has the lock, which is normal.
+//   - [ErrLost]: this holder had the lock and has lost it.
+//   - [ErrUnavailable]: Redis is down, loading, failing over, full or busy, and retries have not
+//     helped.
+//   - [ErrConfig]: retries cannot help until somebody corrects the configuration.
+//   - [ErrInvalidArgument] and [ErrClosed]: a mistake of the caller.
+//
+// If a reply of Redis was lost, an error of Acquire can also match [fencedstore.ErrUnknownOutcome].
+// The resource may then stay locked for one TTL, although nobody holds it. The same error from a
+// store is about that store's claim or write.
 //
 // # Concurrency
 //
-// A [Locker] and a [Lock] are safe for concurrent use. A Locker with locks has one
-// goroutine and one timer, and a few more goroutines while renewals are under way,
-// whatever the number of locks. From the first wait until a minute after the last
-// one it has another goroutine and a connection for wake-ups, in a Cluster or a quorum
-// one for each node. Otherwise it has none. A quorum has a goroutine for each node while a
-// call is under way, and some that undo what a node granted too late.
+// A [Locker] and a [Lock] are safe for concurrent use. An idle Locker has no goroutine.
+//
+// While it holds locks, however many, a Locker has one goroutine and one timer, and a few more
+// goroutines during renewals. From the first wait until a minute after the last, it has a goroutine
+// and a connection for wake-ups; in a Cluster or a quorum, one of each for every node. A quorum
+// also has a goroutine for each node during a call, and some that withdraw late grants.
 package fencedlock

@@ -16,39 +16,37 @@ const (
 	MaxReplicationTimeout     = 800 * time.Millisecond
 )
 
-// Durability says where a new lock has to be kept, besides in the memory of the
-// primary, before Acquire returns it. The zero value asks for nothing.
+// Durability makes Acquire wait until a new lock has reached replicas or the disk. The zero value
+// asks for nothing.
 //
-// It makes it less likely that a failover or a restart forgets a lock. It does not make
-// it impossible: the replica that is promoted may be one that lacks the lock, and nothing
-// helps against a server that comes back empty. Renewals do not wait for this: if a
-// promoted replica has missed one, the lease ends earlier there, by no more than
-// Options.RenewEvery, unless the next renewal gets through first. What makes a forgotten
-// lock harmless is Options.Stores.
+// A failover or a restart is then less likely to lose the lock, but still can: the promoted replica
+// may lack the lock, or a server may come back empty. Only Options.Stores makes a lost lock
+// harmless.
+//
+// Renewals do not wait. If a promoted replica has missed a renewal, the lease ends there up to
+// Options.RenewEvery early, unless the next renewal arrives first.
 //
 // It needs a *[redis.Client] or a *[redis.ClusterClient]; with others, and with
 // [NewQuorum], it is refused.
 type Durability struct {
 	// Replicas is how many replicas must have received the lock (WAIT).
 	Replicas int
-	// AllReplicas asks for every replica that is connected, and at least for
-	// Replicas or one. It costs a round trip more.
+	// AllReplicas waits for every connected replica, and for no fewer than Replicas or one. It
+	// costs one more round trip.
 	AllReplicas bool
-	// Local asks for the lock to be in the append-only file of the primary, synced
-	// to its disk (WAITAOF, from Redis 7.2 on). Replicas must then have synced it,
-	// too. All these servers need appendfsync always: with everysec they sync once
-	// a second, so many calls of Acquire would fail with ErrNotReplicated, and the
-	// others would take half a second. A server without appendonly is an
-	// [ErrConfig].
+	// Local waits until the primary has synced the lock to its append-only file (WAITAOF, Redis 7.2
+	// or newer). The required replicas must then sync it too. All these servers need appendfsync
+	// always: with everysec, many acquires would fail with ErrNotReplicated, and the others would
+	// take half a second. A server without appendonly is an [ErrConfig].
 	Local bool
-	// Timeout is how long to wait for that, from 1 ms to MaxReplicationTimeout.
-	// The default is DefaultReplicationTimeout. While too few replicas answer, it also
-	// takes this long to learn that the resource is held.
+	// Timeout is how long to wait for the replicas and the disk, from 1 ms to
+	// MaxReplicationTimeout. The default is DefaultReplicationTimeout. While too few replicas
+	// answer, it also takes this long to learn that the resource is held.
 	Timeout time.Duration
 }
 
-// ErrNotReplicated says that a new lock was not kept in enough places in time,
-// and was given back. Facts: *NotReplicatedError.
+// ErrNotReplicated says that a new lock did not reach the replicas or disks of Options.Durability
+// in time, and was released. For details, use errors.As with *[NotReplicatedError].
 var ErrNotReplicated = errors.New("fencedlock: not replicated")
 
 // NotReplicatedError is an [ErrNotReplicated].
@@ -57,7 +55,7 @@ type NotReplicatedError struct {
 	Resource string
 	// Want and Got are how many replicas had to have the lock, and how many did.
 	Want, Got int
-	// WantLocal and GotLocal say the same of the primary's disk.
+	// WantLocal says that the primary had to sync the lock to its disk, and GotLocal that it did.
 	WantLocal, GotLocal bool
 }
 

@@ -8,19 +8,18 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Elect campaigns for resource and calls fn while it leads, again after every
-// loss, until ctx ends or fn is done. It is [Locker.Do] in a loop, for the one
-// process of many that does something all the time.
+// Elect makes one of several processes the leader. It is [Locker.Do] in a loop: it waits for
+// resource, calls fn while it holds the lock, and campaigns again after every loss. It returns when
+// ctx ends or fn resigns.
 //
-// fn leads until its context ends; it should return soon then. If the lock was lost,
-// Elect campaigns again, whatever fn returned. If not, fn has resigned: Elect releases
-// the lock and returns fn's error. So handle temporary failures, such as a database
-// that is down, within fn. While Redis cannot be reached, or a store does not claim for
-// whatever reason, a missing schema included, Elect keeps trying, less often as time
-// goes by; Options.Logger and Hooks.AcquireFailed are told why. It returns at once the
-// errors that trying again cannot cure: [ErrConfig], [ErrInvalidArgument],
-// [ErrUnexpectedReply] and [ErrClosed]. When ctx ends while it does not lead, the error
-// matches ctx.Err.
+// fn should return soon after its context ends. If the lock was lost, Elect ignores fn's result and
+// campaigns again. If fn returns while the lock is held, it has resigned: Elect releases the lock
+// and returns fn's error. So handle temporary failures, such as a database that is down, inside fn.
+//
+// Elect keeps trying, with a backoff, while Redis is unreachable or a store fails to claim, even
+// for a missing schema. It reports the reason to Options.Logger and Hooks.AcquireFailed. It returns
+// at once if retries cannot help: on [ErrConfig], [ErrInvalidArgument], [ErrUnexpectedReply] and
+// [ErrClosed]. If ctx ends during a campaign, the error matches ctx.Err.
 func (l *Locker) Elect(ctx context.Context, resource string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	if fn == nil {
 		return invalid("fn", "is nil")

@@ -10,32 +10,32 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// The classes of failure. Each is matched by [errors.Is]; the struct named
-// with it carries the facts and is reached by [errors.As].
+// The classes of error. Match them with [errors.Is].
 var (
-	// ErrHeld says that another holder has the resource now. Facts: *HeldError.
+	// ErrHeld says that another holder has the resource now. For details, use errors.As with
+	// *[HeldError].
 	ErrHeld = errors.New("fencedlock: held")
-	// ErrLost says that a lock ended before it was released. Facts: *LostError.
+	// ErrLost says that a lock ended before it was released. For details, use errors.As with
+	// *[LostError].
 	ErrLost = errors.New("fencedlock: lost")
 	// ErrReleased says that a lock was released by its holder.
 	ErrReleased = errors.New("fencedlock: released")
-	// ErrUnavailable says that Redis could not answer: unreachable, loading,
-	// failing over, out of memory, or any error that is not known to be permanent.
-	// It says nothing about who holds the resource.
-	// Facts: *UnavailableError.
+	// ErrUnavailable says that Redis could not serve the call: it is unreachable, loading, failing
+	// over or out of memory, or sent an error that may be temporary. The state of the lock is
+	// unknown. For details, use errors.As with *[UnavailableError].
 	ErrUnavailable = errors.New("fencedlock: Redis unavailable")
-	// ErrConfig says that Redis refuses what a Locker needs, so that trying
-	// again is of no use: a missing right or password, a foreign value in a key.
-	// Facts: *ConfigError.
+	// ErrConfig says that retries cannot help, because Redis is not set up for the Locker. For
+	// example, a right or a password is missing, or a key holds other data. For details, use
+	// errors.As with *[ConfigError].
 	ErrConfig = errors.New("fencedlock: Redis not set up for locks")
 	// ErrUnexpectedReply says that Redis answered something that the scripts do
-	// not return. Facts: *ReplyError.
+	// not return. For details, use errors.As with *[ReplyError].
 	ErrUnexpectedReply = errors.New("fencedlock: unexpected reply")
 	// ErrInvalidArgument says that an argument or an option is not usable.
-	// Nothing was sent. Facts: *ArgumentError.
+	// Nothing was sent. For details, use errors.As with *[ArgumentError].
 	ErrInvalidArgument = fencedstore.ErrInvalidArgument
 	// ErrReentrant says that a call would wait for a lock that its own context holds. It
-	// is an ErrInvalidArgument. Facts: *ReentrantError.
+	// is an ErrInvalidArgument. For details, use errors.As with *[ReentrantError].
 	ErrReentrant = errors.New("fencedlock: locks are not reentrant")
 	// ErrClosed says that the Locker was closed. An acquire also returns it, together with
 	// ErrUnavailable, when the Redis client was closed.
@@ -48,8 +48,8 @@ type HeldError struct {
 	Resource string
 	// Label is what the holder calls itself, empty when it has no label.
 	Label string
-	// TTL is how long the lock still lasts unless its holder renews it. It is
-	// negative for a lock without an end, which no Locker makes.
+	// TTL is how long the lock still lasts unless its holder renews it. It is negative if the key
+	// has no expiry, which a Locker never causes.
 	TTL time.Duration
 	// FenceID is the holder's fence.
 	FenceID int64
@@ -78,8 +78,8 @@ func (e *HeldError) Error() string {
 // Is makes errors.Is(e, ErrHeld) true.
 func (e *HeldError) Is(target error) bool { return target == ErrHeld }
 
-// ReentrantError is an [ErrReentrant]. A goroutine that is meant to wait until its parent
-// releases the lock passes [fencedstore.WithoutFences] of the context.
+// ReentrantError is an [ErrReentrant]. To make a goroutine wait until its parent releases the lock,
+// give it a context from [fencedstore.WithoutFences].
 type ReentrantError struct {
 	// Fence is that of the lock that the context holds.
 	Fence fencedstore.Fence
@@ -96,9 +96,9 @@ func (e *ReentrantError) Is(target error) bool {
 
 // LostError is an [ErrLost], and the cause of the contexts of the lost lock.
 type LostError struct {
-	// Fence is the tenure that ended.
+	// Fence is the fence of the lost lock.
 	Fence fencedstore.Fence
-	// Reason is why.
+	// Reason says why the lock ended.
 	Reason Reason
 	// Err is the last failed renewal, nil when there was none.
 	Err error
@@ -163,8 +163,8 @@ func (r Reason) String() string {
 type UnavailableError struct {
 	// Op is what was tried, in words: acquire, renew, release, inspect, close, …
 	Op string
-	// Resource is the one it was tried on; empty for operations on more than one, such as
-	// close, list and check.
+	// Resource is the name of the lock. It is empty for operations on several locks, such as close,
+	// list and check.
 	Resource string
 	// ExpiresIn is set by a failed release: the lock ends by itself within this
 	// time.
@@ -193,7 +193,7 @@ type ConfigError struct {
 	Op, Resource string
 	// Need says what is missing, as a sentence.
 	Need string
-	// Err is Redis' own words; nil when a script found the fault.
+	// Err is the error from Redis, or nil if a script of the Locker found the fault.
 	Err error
 }
 
@@ -208,7 +208,7 @@ func (e *ConfigError) Error() string {
 // Is makes errors.Is(e, ErrConfig) true.
 func (e *ConfigError) Is(target error) bool { return target == ErrConfig }
 
-// Unwrap returns Redis' own words.
+// Unwrap returns the error from Redis.
 func (e *ConfigError) Unwrap() error { return e.Err }
 
 // ReplyError is an [ErrUnexpectedReply].

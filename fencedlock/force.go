@@ -8,8 +8,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 )
 
-// ErrFenceMismatch says that a forced release named another tenure than the
-// current one. Facts: *FenceMismatchError.
+// ErrFenceMismatch says that the fence ID given to [Locker.ForceRelease] is not the current
+// holder's. For details, use errors.As with *[FenceMismatchError].
 var ErrFenceMismatch = errors.New("fencedlock: another tenure")
 
 // FenceMismatchError is an [ErrFenceMismatch].
@@ -40,21 +40,20 @@ func (e *FenceMismatchError) Error() string {
 func (e *FenceMismatchError) Is(target error) bool { return target == ErrFenceMismatch }
 
 // ForceRelease ends the tenure with the given fence ID even if its holder is still
-// at work. It is for operators who have seen the tenure in [Locker.Inspect] and
-// know that it must not go on. When it returns nil, every store of Options.Stores
-// refuses what that holder may still send, and the resource is free. The holder's
-// lock ends with reason [Forced] at its next renewal or its release.
+// at work. It is for operators, who get fenceID from [Locker.Inspect]. When it returns nil, every
+// store of Options.Stores refuses that holder's writes, and the resource is free. The holder's lock
+// ends with reason [Forced] at its next renewal or its release.
 //
-// It takes the lock over for a tenure of its own, with a fence above the old one, has the
-// stores claim it, and releases it, so that the next waiter gets it. fenceID is
-// [Status].FenceID, and makes sure that only the intended tenure is ended: an
-// [ErrFenceMismatch] says that the resource is free, or that another tenure has begun.
-// The turns that waiters of one Locker take without asking Redis count as one tenure
-// here: the current turn is ended. Further turns may begin for half a second, until their
-// process asks Redis; they end as the old holder does, and the stores refuse them as
-// well. Other errors are those of [Locker.Acquire]. If a store could not claim, the lock
-// is given back in Redis, at once or soon after, but the store may go on to accept the
-// old holder: acquire and release the resource once when the store is back.
+// ForceRelease takes over the lock with a higher fence, claims that fence at the stores, and
+// releases the lock to the next waiter. An [ErrFenceMismatch] says that the resource is free, or
+// that another tenure has begun. Other errors are those of [Locker.Acquire].
+//
+// Waiters of one Locker pass a lock to each other without asking Redis. Those turns count as one
+// tenure here, and the current turn is ended. Further turns may begin for half a second, but the
+// stores refuse them too, and they end as the old holder's lock does.
+//
+// If a store fails to claim, the lock is still released in Redis, but that store may go on
+// accepting the old holder. When the store is back, acquire and release the resource once.
 func (l *Locker) ForceRelease(ctx context.Context, resource string, fenceID int64) error {
 	if fenceID <= 0 || fenceID >= backend.MaxFence-1 {
 		return invalid("fenceID", fmt.Sprintf("is %d, which is no fence of a lock", fenceID))

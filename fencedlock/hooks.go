@@ -10,29 +10,26 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Hooks observe a [Locker], for metrics and traces. Every field may be nil. Each
-// call of Acquired is followed by one of either Released or Lost when the lock
-// ends, and these are never called without it, so a gauge of held locks stays
-// right.
+// Hooks observe a [Locker], for metrics and traces. Every field may be nil. Each call of Acquired
+// is followed by exactly one call of Released or Lost, and neither is called otherwise. Use them
+// for a gauge of held locks.
 //
-// ctx has the values of the context that the lock was acquired with, such as a
-// trace or a tenant, and never ends; it is kept for as long as the lock.
+// The ctx of a hook never ends. It has the values of the acquire's context, such as a trace or a
+// tenant, which the lock keeps until it ends.
 //
-// Most hooks run on the goroutine of the caller, or on one that it waits for, and delay it. Lost,
-// Renewed and RenewFailed run on goroutines of the Locker, several at once and in no order, and
-// delay neither renewals nor the end of a lease; a call may still be under way when Close
-// returns. The hooks for renewals run on eight goroutines at most: while all of
-// those are busy, further calls wait in memory.
+// Most hooks delay the caller, because they run on its goroutine or on one that it waits for. Lost,
+// Renewed and RenewFailed run on goroutines of the Locker instead, concurrently and in no order.
+// They delay neither renewals nor the end of a lease, and may still be running when Close returns.
+// At most eight hooks for renewals run at once; further calls wait in memory.
 //
-// Hooks may call the Locker and its locks. A hook that panics on the goroutine of the
-// caller leaves no lock behind; on one of the Locker's, it ends the program.
+// Hooks may call the Locker and its locks. A panic on the caller's goroutine leaves no lock behind.
+// A panic on a goroutine of the Locker ends the program.
 type Hooks struct {
 	// Acquired is called when a lock was acquired and every store has claimed.
 	Acquired func(ctx context.Context, f fencedstore.Fence, a Acquisition)
-	// AcquireFailed is called when an acquire ends without the lock, for whatever reason:
-	// err is what the caller gets, [ErrHeld] from TryAcquire included, or the reason why
-	// [Locker.Elect] tries again. Calls that are refused before anything is sent, such as
-	// for an invalid argument, are not reported.
+	// AcquireFailed is called when an acquire ends without the lock. err is what the caller gets,
+	// such as [ErrHeld] from TryAcquire, or the reason why [Locker.Elect] tries again. Calls that
+	// are refused before anything is sent, as for an invalid argument, are not reported.
 	AcquireFailed func(ctx context.Context, resource string, err error)
 	// Contended is called once for every acquire that finds the resource held.
 	Contended func(ctx context.Context, err *HeldError)
@@ -41,14 +38,14 @@ type Hooks struct {
 	Claimed func(ctx context.Context, f fencedstore.Fence, store int, took time.Duration)
 	// Refused is called when a store knows a newer fence and refuses to claim.
 	Refused func(ctx context.Context, f fencedstore.Fence, store int, err error)
-	// Healed is called when f has taken the place of a fence that a store refused
-	// because of mark: Redis has lost data, or an operator has raised the marks.
+	// Healed is called when a store has refused a fence, and the Locker has replaced it with f,
+	// which is above the store's mark. That happens after Redis has lost data, or an operator has
+	// raised the marks.
 	Healed func(ctx context.Context, f fencedstore.Fence, mark int64)
-	// Released is called when the holder has released the lock, even if Redis did
-	// not confirm that; held is for how long it was held.
+	// Released is called when the holder has released the lock, even if Redis did not confirm the
+	// release. held is how long the lock was held.
 	Released func(ctx context.Context, f fencedstore.Fence, held time.Duration)
-	// Lost is called once for every lock that ends before its release, also when the
-	// release finds that out.
+	// Lost is called once for every lock that is lost, also if only Release discovers the loss.
 	Lost func(ctx context.Context, err *LostError)
 	// Renewed is called when Redis confirmed a renewal; the lease then lasts for
 	// remaining.
@@ -56,33 +53,36 @@ type Hooks struct {
 	// RenewFailed is called for every renewal that failed; the lock is not
 	// lost yet.
 	RenewFailed func(ctx context.Context, f fencedstore.Fence, err error)
-	// Acquiring is called first, for each resource. It returns ctx or a child of it, whose values
-	// the other hooks of that lock get. When a set of locks fails, AcquireFailed follows for
-	// only one of them.
+	// Acquiring is called first, for each resource. It returns ctx or a child of ctx, and the other
+	// hooks of that lock get the values of the result. If a set fails, AcquireFailed is called for
+	// only one of its resources.
 	Acquiring func(ctx context.Context, resource string) context.Context
-	// Waiting is called after Acquiring, for each resource, also if it is free. done may be nil. It is
-	// called once when the wait ends in any way, before Acquired or AcquireFailed, so a gauge of
-	// waiters stays right.
+	// Waiting is called after Acquiring, for each resource, also if it is free. The returned done,
+	// unless nil, is called once when the wait ends, before Acquired or AcquireFailed. Use the pair
+	// for a gauge of waiters.
 	Waiting func(ctx context.Context, w Wait) (done func())
 	// Blocked is called whenever an acquire begins to wait for another holder of resource; a set waits
-	// for one lock at a time. done may be nil, and is called when that wait ends in any way.
+	// for one lock at a time. The returned done, unless nil, is called when that wait ends.
 	Blocked func(ctx context.Context, resource string) (done func())
 	// RequestFailed is called for every request of an acquire that finds Redis unavailable, also
 	// if the acquire goes on waiting. err matches [ErrUnavailable]. Waiters of one Locker for one
 	// resource share their requests.
 	RequestFailed func(ctx context.Context, resource string, err error)
 	// Answered is called for every round trip of an acquire that Redis answers with a grant or a
-	// refusal, also during a wait. It marks the end of an outage. Of a set, one lock is reported.
+	// refusal, also during a wait. It marks the end of an outage. For a set, it is called for one
+	// of the locks.
 	Answered func(ctx context.Context, resource string)
 	// Interrupted is called before AcquireFailed if the caller's context had ended. pending is how
-	// long the acquire had then been asking Redis, or claiming; it is 0 during a wait for a holder.
+	// long the acquire had been waiting for Redis or for the claims. It is 0 if the acquire was
+	// waiting for a holder.
 	Interrupted func(ctx context.Context, resource string, pending time.Duration)
-	// Working is called for every context of work under a lock: that of [Locker.Do] and its
-	// variants, and [Lock.Context]. It returns parent or a child of it, from which that context is
-	// then derived, such as to carry a span. Of a set, only the first lock is reported.
+	// Working is called whenever [Locker.Do], a variant of Do or [Lock.Context] creates a context
+	// for work. It returns parent or a child of parent, for example with a span, and the work's
+	// context derives from the result. For a set, it is called for the first lock only.
 	Working func(ctx, parent context.Context) context.Context
 	// Worked is called when the function of [Locker.Do] or a variant has ended, before the release.
-	// err is its result, and not nil after a panic. Of a set, only the first lock is reported.
+	// err is the function's result, and is not nil after a panic. For a set, it is called for the
+	// first lock only.
 	Worked func(ctx context.Context, f fencedstore.Fence, err error)
 }
 
@@ -98,9 +98,9 @@ type Wait struct {
 	Index, Size int
 }
 
-// Acquisition is how a lock was acquired.
+// Acquisition describes a successful acquire, for Hooks.Acquired.
 type Acquisition struct {
-	// Waited is how long it took, claims included.
+	// Waited is how long the acquire took, including the claims.
 	Waited time.Duration
 	// Attempts is how often Redis was asked.
 	Attempts int

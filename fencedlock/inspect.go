@@ -13,16 +13,14 @@ import (
 type Status struct {
 	// Resource is the name of the resource.
 	Resource string
-	// Held says that somebody has it. Otherwise FenceID, Label, Since, Kept
-	// and TTL are zero.
+	// Held says that the resource is locked. Otherwise FenceID, Label, Since, Kept and TTL are
+	// zero.
 	Held bool
-	// FenceID is the fence by which Redis knows the holder, which
-	// [Locker.ForceRelease] asks for. When waiters of one Locker take turns
-	// without asking Redis, the current turn has this one or one of the next
-	// seven.
+	// FenceID is the holder's fence ID as Redis knows it, and the argument of
+	// [Locker.ForceRelease]. While waiters of one Locker take turns, the current turn's ID may be
+	// up to seven higher.
 	FenceID int64
-	// Label is what the holder calls itself: host/pid unless it was told
-	// otherwise. It is that of the turn with FenceID.
+	// Label is the label of the holder with FenceID, by default host/pid.
 	Label string
 	// Since is when the tenure began, by the clock of its holder: see
 	// [fencedstore.Fence.Time].
@@ -39,10 +37,10 @@ type Status struct {
 	// Newest is the newest fence ID issued or reserved; 0 when Redis has
 	// forgotten it.
 	Newest int64
-	// Nodes are what the nodes of a quorum say, in the order that they were given to
-	// NewQuorum; nil for one Redis. The fields from Held to TTL then describe the tenure
-	// that a majority names. A new lock may be at a bare majority for a moment; if one of
-	// those nodes does not answer, only Nodes shows the lock.
+	// Nodes has the answer of each node of a quorum, in the order given to NewQuorum. It is nil for
+	// one Redis. In a quorum, the fields from Held to TTL describe the tenure that a majority
+	// reports. A new lock may briefly have only a bare majority; if one of those nodes does not
+	// answer, only Nodes shows the lock.
 	Nodes []NodeStatus
 }
 
@@ -50,7 +48,7 @@ type Status struct {
 type NodeStatus struct {
 	// Node is its address.
 	Node string
-	// Err is why it says nothing; the rest is zero then.
+	// Err says why the node did not answer. The fields below are then zero.
 	Err error
 	// Held, FenceID, Label, Kept and TTL are as in Status.
 	Held    bool
@@ -58,11 +56,11 @@ type NodeStatus struct {
 	Label   string
 	Kept    bool
 	TTL     time.Duration
-	// Newest is the newest fence ID that it has accepted or that was reserved.
+	// Newest is the highest fence ID that the node has accepted or reserved.
 	Newest int64
 }
 
-// String is one line for a person.
+// String describes the status in one line.
 func (s Status) String() string {
 	if !s.Held {
 		return fmt.Sprintf("%q is free, %d queued", s.Resource, s.Queued)
@@ -97,9 +95,8 @@ func (l *Locker) Inspect(ctx context.Context, resource string) (Status, error) {
 
 // List yields, in no particular order, the status of every held resource whose
 // name begins with start, which may be empty. It walks through all keys of Redis
-// with SCAN, on every primary of a Cluster, and blocks nobody. What changes
-// meanwhile may be missed; nothing is yielded twice. Errors are those of
-// [Locker.Inspect]; after one nothing more is yielded.
+// with SCAN, on every primary of a Cluster, and blocks nobody. It may miss locks that change
+// meanwhile, and yields none twice. Errors are those of [Locker.Inspect], and end the sequence.
 func (l *Locker) List(ctx context.Context, start string) iter.Seq2[Status, error] {
 	return func(yield func(Status, error) bool) {
 		if err := l.list(ctx, start, func(s Status) bool { return yield(s, nil) }); err != nil {

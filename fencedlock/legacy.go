@@ -22,23 +22,23 @@ import (
 const legacyPoll = 25 * time.Millisecond
 
 // Legacy describes the lock that a service used before this package: redsync, bsm/redislock,
-// or any other that sets one key with SET NX and an expiry. Those use other keys than a
-// Locker, so by default both can hold the same name at once.
+// or any other that sets one key with SET NX and an expiry. Those libraries use different keys, so
+// by default an old holder and a Locker can hold the same name at once.
 //
-// With Options.Legacy every lock also takes the old key, before the stores claim, and renews,
-// keeps and releases it with its own. Acquire waits for an old holder, and TryAcquire returns
-// a *[HeldError] whose Legacy is true. A lock that loses its old key is lost. Renewals copy the
-// key back to a server that has restarted, and [Locker.Check] looks at the old servers too.
-// Old callers poll, so a busy resource is left free for a third of the time, up to 250 ms at
-// once. Set the option for as long as a program with the old lock may run, and remove it in a
-// later release.
+// With Options.Legacy, every lock also takes the old key before the stores claim. It renews, keeps
+// and releases both keys together. Acquire waits for an old holder, and TryAcquire returns a
+// *[HeldError] whose Legacy is true. A lock that loses its old key is lost. Renewals copy the key
+// back to a server that has restarted, and [Locker.Check] looks at the old servers too. Old callers
+// poll, so a busy resource is left free for a third of the time, in gaps of up to 250 ms. Keep the
+// option for as long as a program with the old lock may run.
 //
 // An old holder has no fence and claims none. So between an old holder and a new one, a pause
 // beyond the lease can do the same harm as between two old ones. docs/migrating.md has the
 // steps of a rollout.
 type Legacy struct {
-	// Servers are the old lock's, with the same database: one client of any kind, or one for
-	// each pool of redsync. A lock needs the key at a majority of them. They stay the caller's.
+	// Servers are clients of the old lock's servers and database: one client of any kind, or one
+	// for each pool of redsync. A lock needs the old key at a majority of them. The caller closes
+	// them.
 	Servers []redis.UniversalClient
 	// Prefix is put before the name of a resource to give the old key. The default is none.
 	Prefix string

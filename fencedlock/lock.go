@@ -11,13 +11,12 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Lock is one tenure of one resource. It is renewed until it is released or
-// lost: one that is dropped without [Lock.Release] is held for as long as the
-// process runs, unless [Options.MaxHold] says otherwise. It is safe for
+// Lock is one tenure of one resource. It is renewed until it is released or lost. If you never call
+// [Lock.Release], it is held until the process ends or Options.MaxHold has passed. It is safe for
 // concurrent use.
 //
-// A nil or zero Lock, such as a failed Acquire returns, acts as one that has ended with an
-// [ErrInvalidArgument].
+// A failed Acquire returns a nil Lock. A nil or zero Lock behaves as if it had ended with an
+// ErrInvalidArgument.
 type Lock struct {
 	locker *Locker
 	lease  *lease.Lease
@@ -43,8 +42,8 @@ func (k *Lock) check() error {
 	return nil
 }
 
-// Fence returns the lock's fence. It stays the same after the lock has ended;
-// stores decide what it is still good for.
+// Fence returns the lock's fence. It stays the same after the lock has ended, and stores accept it
+// until a successor has claimed.
 func (k *Lock) Fence() fencedstore.Fence {
 	if k == nil {
 		return fencedstore.Fence{}
@@ -71,9 +70,8 @@ func (k *Lock) Err() error {
 	return k.lease.Err()
 }
 
-// Remaining returns for how long the lock is certainly still held if no
-// renewal succeeds: 0 when it ended, or when a jump of the clock put it in
-// doubt. It looks at the clock and sends nothing.
+// Remaining returns how long the lock lasts if no renewal succeeds. It returns 0 if the lock has
+// ended, or if a jump of the clock has put it in doubt. It looks at the clock and sends nothing.
 func (k *Lock) Remaining() time.Duration {
 	if k.check() != nil {
 		return 0
@@ -84,10 +82,12 @@ func (k *Lock) Remaining() time.Duration {
 
 // Renew renews the lock for its full TTL now. Locks are renewed automatically;
 // Renew is for a holder that wants to be sure of its lock before it does something
-// long or expensive. It returns nil when Redis confirmed the lock, a *[LostError]
-// when the lock has ended, an [ErrUnavailable] when Redis did not answer, and
-// ErrReleased after Release; when ctx ended the error matches that as well. It
-// tries once, until ctx or the lease ends, within the timeouts of [Options].
+// long or expensive. It tries once, within the timeouts of Options, and stops when ctx or the lease
+// ends.
+//
+// It returns nil if Redis confirmed the lock, a *[LostError] if the lock was lost, [ErrReleased]
+// after Release, and an [ErrUnavailable] if Redis did not answer. If ctx has ended, the error also
+// matches ctx.Err.
 func (k *Lock) Renew(ctx context.Context) error {
 	if err := cmp.Or(checkContext(ctx), k.Err()); err != nil {
 		return err

@@ -21,9 +21,9 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Locker acquires locks in one Redis. It is safe for concurrent use. A process
-// needs one per Redis and set of options; locks of several Lockers with the
-// same prefix exclude each other.
+// Locker acquires locks in one Redis deployment, or at a quorum of servers. It is safe for
+// concurrent use. A process needs one per Redis and set of options; locks of several Lockers with
+// the same prefix exclude each other.
 type Locker struct {
 	opts    Options
 	now     clock.Clock
@@ -43,21 +43,23 @@ type Locker struct {
 // New returns a Locker that keeps its locks in the Redis of rdb. It sends
 // nothing. opts may be nil.
 //
-// Hooks of rdb that work with [redis.Script.Run] work here, also if they are added later.
-// A hook must wait for the command that it forwards. If hooks rewrite keys, they must do so
-// whatever the context, and for large sets in pipelines too.
+// Any go-redis hook that works with redis.Script.Run works here, also if it is added later. A
+// go-redis hook must wait for the command that it forwards. A hook that rewrites keys must do so in
+// the same way for every context; large sets need it to rewrite pipelines too. See
+// docs/dependencies.md.
 //
-// A *[redis.Client] is used through a copy that shares its connections.
-// The copy honours deadlines while a command is in flight, whatever the client's
-// ContextTimeoutEnabled says, and leaves retries to the Locker. The caller keeps the
-// client and closes it after the Locker. A renewal that gets no reply through the client's
-// pool is repeated on a short-lived connection with the same Dialer, TLSConfig and
-// credentials, but without dial hooks; setting MaxActiveConns rules that out. A
-// Sentinel client of go-redis 9.22 or newer gets a dial hook that replaces a silent sentinel.
+// The caller closes rdb, after the Locker. The Locker uses a *redis.Client through a copy that
+// shares its connections. The copy honours deadlines whatever ContextTimeoutEnabled says, and
+// leaves retries to the Locker. A Sentinel client of go-redis 9.22 or newer gets a dial hook that
+// replaces a silent sentinel.
 //
-// A *[redis.Ring] moves names to other servers while it cannot reach theirs. If another
-// client can, two holders have one lock for as long as that lasts, although all servers
-// are well. Only stores protect against that: prefer a Cluster, or [NewQuorum].
+// If a renewal gets no reply through the client's pool, it is repeated on a short-lived connection.
+// That connection has the client's Dialer, TLSConfig and credentials, but not its dial hooks. It is
+// not opened if the client has MaxActiveConns.
+//
+// Prefer a Cluster or [NewQuorum] to a *redis.Ring. A Ring that cannot reach a server moves its
+// names to another server, while other clients do not. Two holders then have the same lock, and
+// only the stores stop the older holder.
 //
 // New returns an [ErrInvalidArgument] for a nil client and for options that
 // cannot be used.
@@ -102,16 +104,18 @@ func (l *Locker) onLoss(lost *lease.Lease, reason lease.Reason) {
 	l.waiters.Forget(lost)
 }
 
-// Close ends every lock that is still held, with reason [Closed], and then
-// releases them in Redis: others may get them while functions under [Locker.Do] still
-// run. So end the contexts of those first, and wait until they return.
+// Close ends every lock that is still held, with reason [Closed], and releases it in Redis. Others
+// can then acquire a lock whose function under [Locker.Do] is still running. So cancel those calls
+// first, and wait until they return.
 //
 // Waiting and later calls of Acquire return [ErrClosed]. Close stops the Locker's
-// goroutines and leaves the client open. It also frees what cancelled calls may have taken,
-// which can take a second. It takes some seconds at most; an
-// [ErrUnavailable] says that some locks could not be released and expire by themselves.
-// Further calls wait for the first one and return nil. Close the client when calls of
-// Acquire and Release have returned as well: they give back what they hold themselves.
+// goroutines and leaves the client open. It also frees locks that cancelled calls may have taken,
+// which can take a second. Close returns within a few seconds. An [ErrUnavailable] says that some
+// locks could not be released, and will expire. Further calls wait for the first call, and return
+// nil.
+//
+// Close the Redis client only when running calls of Acquire and Release have returned too, because
+// they release their own locks.
 func (l *Locker) Close() error {
 	if !l.tasks.Stop() {
 		<-l.closed

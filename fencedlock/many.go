@@ -22,8 +22,8 @@ const MaxResources = 10_000
 // cannot starve it. Two calls never deadlock. A lock that is lost during a wait is taken again.
 //
 // opts apply to each lock. MaxHold and KeepFor count from when the set is complete. Only then
-// do the stores claim, up to 128 fences at once. Hooks are called for each lock,
-// AcquireFailed for the one that failed.
+// do the stores claim, up to 128 fences at once. Hooks are called for each lock, but AcquireFailed
+// only for the lock that failed.
 func (l *Locker) AcquireMany(ctx context.Context, resources []string, opts *AcquireOptions) (*LockSet, error) {
 	return l.acquireMany(ctx, resources, opts, waitForLock)
 }

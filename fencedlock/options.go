@@ -39,51 +39,48 @@ const (
 type Options struct {
 	// TTL is the lease: how long a lock outlives a holder that vanished. It is
 	// from MinTTL to MaxTTL; fractions of a millisecond are cut off. The
-	// default is DefaultTTL. It says nothing about how long a lock can be held.
+	// default is DefaultTTL. It does not limit how long a lock can be held.
 	TTL time.Duration
 	// RenewEvery is how often a held lock is renewed, 1 ms at least. It must leave
 	// time for the answer within the TTL. The default is a third of the TTL.
 	RenewEvery time.Duration
-	// MaxHold is how long a lock can be held before it is given up, whatever its
-	// holder does. Others get the resource when it is released, or one TTL later at most.
-	// By default there is no limit.
+	// MaxHold limits how long a lock can be held. The lock is then lost with reason HeldTooLong,
+	// and others get the resource after the release, or at most one TTL later. By default there is
+	// no limit.
 	MaxHold time.Duration
 	// Prefix begins every key and channel in Redis; end it with a delimiter.
 	// It has at most 128 bytes, none of them a brace. The default is
-	// DefaultPrefix. Stores do not see it: Lockers with different prefixes exclude each
-	// other at a store that they share, so give their resources different names.
+	// DefaultPrefix. Stores do not see the prefix. If Lockers with different prefixes share a
+	// store, give their resources different names, or they make each other's fences stale.
 	Prefix string
 	// Label names this process to people: in the errors that other Lockers get, in
 	// Inspect, and in logs. At most MaxLabel bytes of printable text. The default is
 	// host/pid.
 	Label string
 	// Stores claim the fence of every new lock, in parallel, before Acquire
-	// returns it. The default is none: then call Claim of your store yourself;
-	// until you do, it refuses your writes and still accepts those of the previous
-	// holder.
+	// returns it. The default is none. A store that is not listed refuses your writes, and still
+	// accepts the previous holder's, until you call its Claim yourself.
 	Stores []fencedstore.Claimer
 	// ClaimTimeout is how long the stores may take to claim a new lock, which is renewed
 	// meanwhile. If one takes longer, the lock is released, and Acquire returns the error of
-	// that store. It has to be longer than a claim may have to wait for the writes of an
-	// older holder, such as postgres.Options.IdleTimeout where it cannot evict. The default
-	// is DefaultClaimTimeout.
+	// that store. Keep it above the time that a claim may wait for an older holder. For a Postgres
+	// store that cannot evict, that is postgres.Options.IdleTimeout. The default is
+	// DefaultClaimTimeout.
 	ClaimTimeout time.Duration
-	// Unfair makes waiters ask at random instants instead of queueing: no lock is
-	// granted to a waiter that may be gone, and any waiter may overtake any other.
-	// The default is a queue, first come, first served.
+	// Unfair makes waiters poll at random times instead of queueing. Any waiter may then overtake
+	// any other, but a waiter that has gone delays nobody. The default is a queue, first come,
+	// first served.
 	Unfair bool
-	// Durability is where a new lock has to be kept before Acquire returns it.
-	// The default is the memory of the primary.
+	// Durability makes Acquire wait for replicas or the disk. By default it waits for neither.
 	Durability Durability
-	// Lossy is for [NewQuorum]: how many of its nodes may restart without their
-	// data between two acquisitions, while fences still never repeat. It raises the
-	// majority of N nodes to (N+Lossy+1)/2, rounded up, and lets a restarted node
-	// vote at once. With the default, 0, a restarted node waits before it votes.
+	// Lossy is for [NewQuorum]. It is how many nodes may restart empty between two acquisitions
+	// without a fence being repeated. It raises the majority of N nodes to (N+Lossy+1)/2, rounded
+	// up, and lets a restarted node vote at once. With the default, 0, a restarted node waits
+	// before it votes.
 	Lossy int
-	// NodesPersist is for [NewQuorum]: every node keeps what it has acknowledged
-	// across a restart (appendonly yes, appendfsync always), so that it may vote
-	// at once. By default this is not relied on: a restarted node does not vote
-	// until it has been up for the TTL (a second at least) plus two seconds. It
+	// NodesPersist is for [NewQuorum]. It says that every node keeps its data across a restart
+	// (appendonly yes, appendfsync always), and so may vote at once. By default a restarted node
+	// does not vote until it has been up for the TTL (a second at least) plus two seconds. It
 	// cannot be set together with Lossy.
 	NodesPersist bool
 	// Strict makes [Locker.Check] return an error for findings of this severity or
@@ -91,10 +88,10 @@ type Options struct {
 	Strict Severity
 	// Hooks are called on events, for metrics and traces. The default is none.
 	Hooks *Hooks
-	// Logger gets a line for every result that Hooks get, with the fence, the label and
-	// the values of the context of the acquire: a warning for what may need attention,
-	// the rest at debug level. Holders are never logged. A handler must not call the Locker.
-	// By default nothing is logged.
+	// Logger gets a line for each acquire, claim, renewal, release and loss, with the fence, the
+	// label and the values of the acquire's context. Events that may need attention are warnings,
+	// and the rest are at debug level. The secret holder is never logged. A handler must not call
+	// the Locker. By default nothing is logged.
 	Logger *slog.Logger
 	// CommandTimeout is how long Redis may take to answer one command, from 1 ms to a minute.
 	// After it, the command is sent again. A Cluster or a Ring first looks for a new primary,
@@ -107,7 +104,7 @@ type Options struct {
 	// MaxOutage is how long Acquire and Do keep trying while Redis is unavailable, before they
 	// return ErrUnavailable. By default they wait until their context ends.
 	MaxOutage time.Duration
-	// Legacy makes every lock exclude the holders of redsync, redislock or a like library, while
+	// Legacy makes every lock exclude the holders of redsync, redislock or a similar library, while
 	// a service moves from it. The default is to ignore them.
 	Legacy *Legacy
 	// CounterTTL is how long Redis keeps the last fence ID of a resource, in about 130 bytes.
@@ -117,31 +114,30 @@ type Options struct {
 	CounterTTL time.Duration
 }
 
-// AcquireOptions are for one call. A nil *AcquireOptions and every zero field
-// mean what [Options] say.
+// AcquireOptions apply to one call. A nil *AcquireOptions and every zero field leave the Locker's
+// [Options] in force.
 type AcquireOptions struct {
-	// TTL is the lease, as in Options. In a quorum it is at most that of Options,
-	// unless Options.Lossy or Options.NodesPersist is set.
+	// TTL replaces Options.TTL. In a quorum it must not exceed Options.TTL, unless Options.Lossy or
+	// Options.NodesPersist is set.
 	TTL time.Duration
-	// Label is what this holder calls itself. While waiters of one Locker take turns
-	// without asking Redis, others see the label of the turn that was granted by Redis,
-	// up to seven turns before.
+	// Label replaces Options.Label. Others may briefly see the label of an earlier holder of the
+	// same Locker.
 	Label string
-	// KeepFor is the least time for which the resource stays locked, counted from the
-	// acquisition: an earlier release leaves it locked until then. It is for jobs that
-	// several hosts start at about the same time. Use it with [Locker.TryDo] or
-	// [Locker.TryAcquire]: with Do and Acquire, the next host waits until then and runs
-	// the job again. KeepFor also applies to work that has failed, unless that ends with
-	// [Lock.ReleaseNow]. Locks that Close releases are
-	// kept as well, but the lock of a holder that vanishes ends with its TTL. KeepFor is
-	// MaxTTL at most. By default a release frees the resource at once.
+	// KeepFor keeps the resource locked for this long after the acquisition, even if the lock is
+	// released sooner. It is at most MaxTTL. By default a release frees the resource at once.
+	//
+	// Use it with [Locker.TryDo] or [Locker.TryAcquire], for a job that several hosts start at
+	// about the same time. With Do or Acquire, the next host would wait and then run the job again.
+	//
+	// It also applies after failed work, unless you call [Lock.ReleaseNow], and to locks that Close
+	// releases. The lock of a holder that vanishes still ends with its TTL.
 	KeepFor time.Duration
 	// Stores replace those of Options; to have none, pass an empty slice.
 	Stores []fencedstore.Claimer
-	// MaxHold makes this a plain expiring lock: that long after the acquisition it ends with
-	// reason HeldTooLong, and the resource is freed without a call of Release. It replaces
-	// Options.MaxHold. The lock of a holder that vanishes ends at MaxHold too (after half a
-	// second at least), or with its TTL if that is shorter.
+	// MaxHold makes this a plain expiring lock, and replaces Options.MaxHold. That long after the
+	// acquisition, the lock ends with reason HeldTooLong and the resource is freed, without a call
+	// of Release. If the holder vanishes, Redis ends the lock at MaxHold too (after half a second
+	// at least), or after its TTL if that is sooner.
 	MaxHold time.Duration
 }
 

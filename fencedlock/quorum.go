@@ -24,12 +24,12 @@ const (
 //
 // The majority is that of the nodes given, whether or not they can be reached. All
 // Lockers of a resource must have the same nodes and the same Options.TTL, Lossy
-// and NodesPersist. A node is the *[redis.Client] of one server, connected without
-// a proxy that would hide a restart; a Cluster, a Ring, a client that follows
-// sentinels, and one address given twice are refused with an [ErrInvalidArgument].
-// Two names of one server are noticed only once both are connected, and a copy of a
-// client, as its WithTimeout makes, when it is first used: then [Locker.Acquire] fails
-// with an [ErrConfig].
+// and NodesPersist. Each node is the *redis.Client of one server. Connect without a proxy, which
+// could hide a restart.
+//
+// A Cluster, a Ring, a Sentinel client and a repeated address are an [ErrInvalidArgument]. Two
+// other mistakes show only when the nodes are used, as an [ErrConfig] from [Locker.Acquire]: two
+// names for the same server, and a copy of a client, such as its WithTimeout returns.
 //
 // Everything else is as with [New], except that waiters of several processes are ordered by
 // their clocks, and that Options.Durability is refused.
@@ -105,16 +105,16 @@ func quorumClients(nodes []redis.UniversalClient) ([]*redis.Client, error) {
 	return clients, nil
 }
 
-// QuorumError is what an [ErrUnavailable] of a Locker made by [NewQuorum] wraps:
-// fewer nodes have answered than are needed.
+// QuorumError says that too few nodes of a quorum have answered. It is wrapped in an
+// [ErrUnavailable].
 type QuorumError struct {
-	// Need is how many nodes have to agree, and Of how many there are.
+	// Need is how many nodes must agree, and Of is the number of nodes.
 	Need, Of int
-	// Nodes are those that could not, and why.
+	// Nodes has the error of each node that failed.
 	Nodes []NodeError
 }
 
-// NodeError is what was wrong with one node of a quorum.
+// NodeError is the failure of one node of a quorum.
 type NodeError struct {
 	// Node is its address.
 	Node string
@@ -130,9 +130,8 @@ func (e *QuorumError) Error() string {
 	return fmt.Sprintf("%d of %d nodes are needed; %s", e.Need, e.Of, strings.Join(texts, "; "))
 }
 
-// Unwrap returns the errors of the nodes that may answer again. The others are only in
-// Nodes: they match errors such as [ErrConfig], which say that trying again is of no use.
-// Too few nodes refuse for that to be true of the quorum.
+// Unwrap returns the temporary errors of the nodes. Permanent errors, such as an [ErrConfig], are
+// only in Nodes, because a retry can still reach a majority without those nodes.
 func (e *QuorumError) Unwrap() []error {
 	var errs []error
 	for _, n := range e.Nodes {

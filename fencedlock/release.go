@@ -23,17 +23,17 @@ const (
 	releaseDone
 )
 
-// Release ends the lock: first its contexts, then the key in Redis. It works even
-// if ctx has ended, since it uses only the values of ctx, and returns after three
-// tries at most: with default options, within six seconds.
+// Release ends the lock's contexts, and then frees the lock in Redis. It uses only the values of
+// ctx, so it works even if ctx has ended. It tries at most three times, which takes up to six
+// seconds with default options.
 //
-// It returns nil when Redis confirmed the release or the lock was passed on to a waiter
-// of the same Locker, and a *[LostError] when the lock had ended before: another holder
-// may have had the resource in between. After an [ErrUnavailable], which says by when the
-// lock expires by itself, the Locker keeps trying in the background until then, or until it
-// is closed. After any error but a LostError, Release may be called again; otherwise it is
-// done, and further calls return the same and send nothing. Release never ends the lock of
-// a successor.
+// It returns nil if Redis confirmed the release, or if the lock passed to a waiter of the same
+// Locker. It returns a *[LostError] if the lock had already ended: another holder may have had the
+// resource meanwhile. After an [ErrUnavailable], the Locker keeps trying in the background until
+// the lease would end, or until Close.
+//
+// After nil or a LostError, further calls return the same result and send nothing. After any other
+// error, Release may be called again. It never ends a successor's lock.
 func (k *Lock) Release(ctx context.Context) error {
 	if err := cmp.Or(checkContext(ctx), k.check()); err != nil {
 		return err

@@ -23,19 +23,19 @@
 //		t.Errorf("got %v, want the store to refuse the job", err)
 //	}
 //
-// A test that wants the holder to learn of it at once calls Renew on the lock.
+// The holder notices the loss at its next renewal. To make it notice at once, call Renew on the
+// lock.
 //
 // # What it does not do
 //
-// The server is miniredis, which answers as Redis does but is not Redis: it
-// shows that a program handles a lost lock, not that the lock is right. It has
-// one lock for everything, so figures of speed mean nothing. TTLs run by the
-// clock of the process.
+// The server is miniredis, an imitation of Redis. It can show that a program handles a lost lock,
+// but not that the lock itself is correct. It runs under one mutex, so do not measure speed on it.
+// TTLs run by the clock of the process.
 //
 // # Errors
 //
-// What a test asks for with [Faults.FailNext] and [Faults.LoseReply] is an
-// [ErrInjected] unless the test brings its own; see [ServerError].
+// The faults of [Faults.FailNext] and [Faults.LoseReply] match [ErrInjected], unless the test
+// passes an error of its own; see [ServerError].
 //
 // # Concurrency
 //

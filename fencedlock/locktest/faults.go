@@ -16,7 +16,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
 )
 
-// What a Locker does, for [Faults.Only].
+// The operations of a Locker, as names for [Faults.Only].
 const (
 	Acquire = "acquire"
 	Renew   = "renew"
@@ -29,13 +29,12 @@ const (
 //	locker := server.Locker(t, nil, faults)
 //	faults.Only(locktest.Renew).FailNext(3, nil)
 //
-// It counts commands one by one, also those in a pipeline. What go-redis sends
-// to set a connection up is left alone. Faults come above the client's own
-// retries: each is seen by the caller. A command that is not failed and does not
-// lose its reply is only ever delayed.
+// It counts single commands, also those in a pipeline, and ignores the commands with which go-redis
+// sets up a connection. Faults are injected above the client's own retries, so the caller sees
+// every fault.
 //
-// Add a Faults to a client before a Locker is made of it. Give one Faults to
-// several clients and Lockers and they share its counts.
+// Add a Faults to a client before you create a Locker on that client. Clients and Lockers that
+// share a Faults share its counts.
 type Faults struct {
 	mu       sync.Mutex
 	only     []string
@@ -51,9 +50,9 @@ var _ redis.Hook = (*Faults)(nil)
 // NewFaults returns a Faults that does nothing yet.
 func NewFaults() *Faults { return &Faults{} }
 
-// ErrInjected is matched by the faults that come without an error of the
-// test's own. They also match what a broken network gives: ECONNREFUSED when
-// the command was not sent, ECONNRESET when its reply was lost.
+// ErrInjected matches every fault for which the test gave no error of its own. Such a fault also
+// matches the error of a broken network: ECONNREFUSED when the command was not sent, ECONNRESET
+// when its reply was lost.
 var ErrInjected = errors.New("locktest: injected fault")
 
 type injectedError struct{ net.OpError }
@@ -82,9 +81,9 @@ func (e serverError) Error() string { return string(e) }
 // RedisError makes it a [redis.Error].
 func (serverError) RedisError() {}
 
-// Only limits what follows to commands with these names: those of Redis, such as
-// "get", or what a Locker does, such as [Renew]. Without a name, it is back to all
-// commands. It returns f.
+// Only limits the faults to the named commands. A name is a Redis command, such as "get", or an
+// operation of a Locker, such as [Renew]. Without names, all commands are affected again. It
+// returns f.
 func (f *Faults) Only(names ...string) *Faults {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -120,7 +119,7 @@ func (f *Faults) Delay(d time.Duration) {
 	f.delay = d
 }
 
-// Heal ends all faults. Only stays.
+// Heal ends all faults. The filter of [Faults.Only] stays.
 func (f *Faults) Heal() {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -150,14 +150,13 @@ redis.call('SET', KEYS[1], ARGV[1] .. ':' .. fence .. ':locktest', 'PX', ARGV[3]
 return fence`
 
 // Steal lets another holder take resource, as happens when a lease runs out while
-// its holder is paused, and returns the other's fence. It is higher than the old
-// one, and no store has claimed it: a test that needs the claim has to make it.
-// The other holder keeps the lock until the test ends or the lock is taken from it
-// in turn; those who wait go on waiting. The prefix is that of the existing lock,
-// or else the default.
+// its holder is paused, and returns the other's fence. That fence is higher than the old one, and
+// no store has claimed it: claim it in the test if you need to. The other holder keeps the lock
+// until the test ends or the lock is stolen again, and waiters go on waiting. The prefix is that of
+// the existing lock, or else the default.
 //
-// If the holder had to wait for the lock, Steal may take half a second: for that long a
-// Locker passes such a lock to its own waiters without asking Redis.
+// If the holder had to wait for the lock, Steal may take half a second: during that time, the
+// Locker could pass the lock to its own waiters without asking Redis.
 func (s *Server) Steal(tb testing.TB, resource string) fencedstore.Fence {
 	tb.Helper()
 	lock := fencedlock.DefaultPrefix + "{" + tagEscaper.Replace(resource) + "}:lock"
