@@ -12,13 +12,13 @@ import (
 // Evict ends the server sessions that have a guarded transaction open on the
 // resource. It returns their process IDs, which may be
 // none. Their transactions are rolled back, or, where COMMIT is under way already, have
-// an unknown outcome. Other sessions are left alone; so are claims that wait, and
-// prepared transactions, which have no session: see BusyError.Prepared.
+// an unknown outcome. Other sessions are left alone, including claims that wait. Prepared
+// transactions have no session to end: see [BusyError].Prepared.
 //
 // A lock holder's claim evicts by itself: see [Options].EvictAfter. Evict is for operators,
 // and for claims without a lease: on a [BusyError], evict and claim again. It evicts any
 // holder, so never call it while the current one is healthy. A session that ends its
-// transaction between the last check and the signal is hit in its next one.
+// transaction between the last check and the signal loses its next transaction instead.
 //
 // It needs more rights than the other methods: the role needs EXECUTE on
 // fencedstore.evict, and the owner of the schema must be a member of pg_signal_backend,
@@ -39,14 +39,16 @@ func (s *SQLStore) Evict(ctx context.Context, resource string) ([]int32, error) 
 const DefaultForgetMax = admin.MaxForget // 1000
 
 // ErrNumbering says that a fence cannot be forgotten because it does not come
-// from a clock. Nothing was forgotten. See [ForgetOptions].
+// from a clock. Nothing was forgotten. See [ForgetOptions], and [Store.Raise], which returns it
+// too.
 var ErrNumbering = pgerr.ErrNumbering
 
 // ForgetOptions change [Store.Forget]. A nil *ForgetOptions and the zero value
 // mean the defaults.
 type ForgetOptions struct {
 	// Max is how many resources a call forgets at most. Zero means
-	// DefaultForgetMax, which is also the most: each takes a lock until the end.
+	// DefaultForgetMax, which is also the limit, because each resource takes a lock until the call
+	// ends.
 	Max int
 	// OneCounter says that fence IDs do not come from a clock but from one
 	// counter that numbers the tenures of all resources.
@@ -54,10 +56,9 @@ type ForgetOptions struct {
 }
 
 // Forget deletes the marks of resources whose newest fence was first claimed more than
-// age ago, and returns how many it deleted. age is at least an hour. Forget keeps the
-// table of fences as small as what is in use: call it now and then, until it returns less
-// than Max. Each call resumes where the last one stopped, so such a round reads the table
-// at most twice.
+// age ago, and returns how many it deleted. age is at least an hour. Call Forget periodically to
+// keep the table of marks small, and repeat it until it returns less than ForgetOptions.Max. Each
+// call resumes where the last call stopped, so such a round reads the table at most twice.
 //
 // Older holders stay locked out. All forgotten resources share one mark, the floor: the
 // highest fence that was forgotten. On a resource without a mark of its own, a fence that
@@ -65,14 +66,14 @@ type ForgetOptions struct {
 // includes a forgotten holder that is still at work: it has to acquire again. A resource
 // with a guarded transaction open is not forgotten.
 //
-// One floor for all works only if the fences of all resources grow together: it would
-// refuse new tenures of resources that count more slowly. Fences of package fencedlock do
-// grow together: they are microseconds since 1970, and a Locker whose Stores refuse a
-// fence takes one above their mark. Other fences, and those ahead of the server's clock,
-// are an [ErrNumbering] unless OneCounter is set.
+// One floor works only if the fences of all resources grow together, because it would refuse new
+// tenures of a resource that counts more slowly. Fences of package fencedlock do: they are
+// microseconds since 1970, and a Locker goes above the mark of a store that refuses its fence.
+// Other fences, and those ahead of the server's clock, are an [ErrNumbering] unless OneCounter is
+// set.
 //
 // Without EXECUTE on fencedstore.forget, which holders do not need, the error is an
-// [ErrRights]. Other errors are an [fencedstore.ErrInvalidArgument], and an
+// [ErrRights]. Other errors are a [fencedstore.ErrInvalidArgument], and an
 // ErrUnknownOutcome if the answer to COMMIT did not arrive or, with [WatchReplication],
 // if its wait for a standby was cancelled: a failover may then bring the marks back.
 // Calling again does no harm.
@@ -92,10 +93,10 @@ func forget(ctx context.Context, db admin.Client, age time.Duration, opts *Forge
 	return admin.Forget(ctx, db, age, cmp.Or(opts.Max, DefaultForgetMax), opts.OneCounter)
 }
 
-// Raise makes every fence below id stale, on all resources, and returns how many marks it lifted.
-// Call it after the database was restored or lost commits in a failover. An id of 0 means an
-// hour above both the clock and the newest mark; that is an [ErrNumbering] unless all fences come
-// from clocks. Tables in row mode are not changed.
+// Raise makes every fence below id stale, on all resources, and returns how many marks it raised.
+// Call it after the database was restored, or lost commits in a failover. An id of 0 means an hour
+// above both the clock and the newest mark. That needs fences that come from clocks, and is
+// otherwise an [ErrNumbering]. Tables in row mode are not changed.
 //
 // It waits up to a minute for guarded transactions, and new ones wait for it. The role needs
 // EXECUTE on fencedstore.raise. After an unknown outcome, call it again.

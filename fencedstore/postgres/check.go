@@ -9,12 +9,13 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/admin"
 )
 
-// Check reports whether the database is ready: the schema is there and not older than
-// this code ([ErrSchema]), the role has the rights it needs ([ErrRights]), and the
-// session can write ([ErrReadOnly]). The error texts name the command to run. Check
-// changes nothing; call it at start-up. The other methods report what is missing less
-// clearly. What [Store.CheckEviction] and [Store.CheckDurability] find goes to
-// Options.Logger, and is no error.
+// Check returns an error unless the database is ready. It returns [ErrSchema] if the schema is
+// missing or too old, [ErrRights] if the role lacks a right, and [ErrReadOnly] if the session
+// cannot write. The error's text names the command to run. Check changes nothing; call it at
+// start-up, because other methods explain these errors less well.
+//
+// Unsafe settings are not an error. Check logs the error of [Store.CheckEviction] as a warning. It
+// logs the findings of [Store.CheckDurability] only if Options.Logger is set.
 func (s *Store) Check(ctx context.Context) error {
 	if err := admin.Check(ctx, admin.Pgx(s.db)); err != nil {
 		return err
@@ -30,8 +31,9 @@ func (s *Store) Check(ctx context.Context) error {
 }
 
 // CheckEviction reports whether claims can end the transactions of paused holders. It returns
-// a *[SchemaError] if a migration is missing, and a *[RightsError] with what to grant if some
-// role that may guard is out of reach. Sessions of a superuser can be ended only by one.
+// a *[SchemaError] if a migration is missing, and a *[RightsError] with the missing grants if the
+// sessions of some role that may guard cannot be ended. Only a superuser can end a superuser's
+// sessions.
 //
 // A Store is safe without eviction, but a successor then waits for Options.IdleTimeout.
 // [Store.Check] therefore logs this error as a warning, and does not return it.
@@ -41,7 +43,7 @@ func (s *Store) CheckEviction(ctx context.Context) error {
 
 // Finding is a warning of [Store.CheckDurability].
 type Finding struct {
-	// Name is what was looked at, in a word that never changes: persistence or replicas.
+	// Name identifies the check, and stays the same in later releases: persistence or replicas.
 	Name string
 	// Text states the finding, Advice what to do about it.
 	Text, Advice string
@@ -52,8 +54,8 @@ type Finding struct {
 // synchronous_standby_names is empty. It cannot see a standby that is disconnected.
 //
 // It needs no schema and no grant. An error means that the settings could not be read: an
-// [ErrRights] where pg_stat_replication was revoked. [Store.Check] logs the findings and the
-// error as warnings, and returns neither.
+// [ErrRights] where pg_stat_replication was revoked. If Options.Logger is set, [Store.Check] logs
+// the findings and the error as warnings. It returns neither.
 func (s *Store) CheckDurability(ctx context.Context) ([]Finding, error) {
 	return admin.CheckDurability[Finding](ctx, admin.Pgx(s.claimDB()))
 }

@@ -32,8 +32,8 @@
 //
 // A holder claims its fence once, before it reads anything; a Locker calls [Store.Claim] for
 // it. The claim raises the resource's mark, and waits for the transactions of older holders or
-// evicts them. The guard is the first statement of each transaction. It checks that the fence
-// is the newest claim, and blocks newer claims until the transaction ends.
+// evicts them. The guard is the first statement of each transaction. It checks that the fence is
+// the newest claim, and blocks newer claims until the transaction ends.
 //
 // Once Claim has returned nil, no transaction guarded by an older fence reads or commits. This
 // holds at every isolation level, with or without the lock service, as long as the server keeps

@@ -30,12 +30,11 @@ var ErrBusy = pgerr.ErrBusy
 type BusyError struct {
 	// Fence is the one that was not claimed.
 	Fence fencedstore.Fence
-	// PIDs are the server processes that were in the way just after the timeout, the
-	// oldest transaction first. It is empty when they had gone by then.
+	// PIDs are the server processes that blocked the claim, oldest transaction first. They are read
+	// just after the timeout, so the list may be empty.
 	PIDs []int32
-	// Prepared are the names of transactions that were in the way after PREPARE
-	// TRANSACTION. They belong to no process any more: [Store.Evict] does not end
-	// them, ROLLBACK PREPARED does.
+	// Prepared are the names of the prepared transactions that blocked the claim. They have no
+	// process, so [Store.Evict] cannot end them: use ROLLBACK PREPARED.
 	Prepared []string
 	// Err is the server's error.
 	Err error
@@ -61,7 +60,8 @@ func (e *BusyError) Is(target error) bool { return target == ErrBusy }
 func (e *BusyError) Unwrap() error { return e.Err }
 
 // ErrPoolExhausted says that a claim's context ended while all connections were in use.
-// Nothing was sent. If their users wait for locks, the claim needs a pool of its own.
+// Nothing was sent. If the users of those connections wait for locks, give claims a pool of their
+// own with Options.ClaimDB.
 var ErrPoolExhausted = pgerr.ErrPoolExhausted
 
 // ErrLockTableFull says that the server had no room for another lock. Each guarded fence takes a
@@ -70,9 +70,9 @@ var ErrPoolExhausted = pgerr.ErrPoolExhausted
 var ErrLockTableFull = pgerr.ErrLockTableFull
 
 // ErrSavepoint says that [Guard] was called inside a savepoint: a rollback to the savepoint would
-// drop the guard unnoticed. Guard the transaction before its first savepoint. The wrappers guard
-// again after a rollback. They return ErrSavepoint only for a savepoint that they have not seen,
-// and for a ROLLBACK TO that is sent together with other statements.
+// drop the guard unnoticed. Guard the transaction before its first savepoint. A [Repo] and a handle
+// from [OpenSQL] guard again after such a rollback. They return ErrSavepoint only for a savepoint
+// that they have not seen, and for a ROLLBACK TO that is sent together with other statements.
 var ErrSavepoint = pgerr.ErrSavepoint
 
 // ErrNotReplicated says that a commit's wait for a synchronous standby was cancelled:
@@ -80,13 +80,13 @@ var ErrSavepoint = pgerr.ErrSavepoint
 // an ErrUnknownOutcome, on connections that [WatchReplication] prepared.
 var ErrNotReplicated = pgerr.ErrNotReplicated
 
-// What [Store.Check] can find; the other methods return these errors as well. For details, use
+// The errors that [Store.Check] finds. Other methods can return them too. For details, use
 // [errors.As] with *[SchemaError] and *[RightsError].
 var (
 	// ErrSchema says that the schema is missing or older than this code.
 	ErrSchema = pgerr.ErrSchema
-	// ErrRights says that the role lacks a right. Only the checks and the operators' calls return a
-	// *RightsError, and only if a GRANT would help.
+	// ErrRights says that the role lacks a right. The checks and the operators' calls, such as
+	// Forget, name the missing grants in a *[RightsError] if a GRANT would help.
 	ErrRights = pgerr.ErrRights
 	// ErrReadOnly says that the session cannot write: the server is a standby,
 	// or default_transaction_read_only is on. Nothing was done, and a pool reconnects.
@@ -95,8 +95,8 @@ var (
 
 // SchemaError is an [ErrSchema].
 type SchemaError struct {
-	// Have is the schema's version, 0 when there is none or it is not known, and Want
-	// the oldest that will do.
+	// Have is the schema's version, or 0 if it is missing or unknown. Want is the oldest version
+	// that the call accepts.
 	Have, Want int
 
 	absent bool // the database is known to have no schema fencedstore
@@ -118,7 +118,7 @@ func (e *SchemaError) Is(target error) bool { return target == ErrSchema }
 
 // RightsError is an [ErrRights].
 type RightsError struct {
-	// Role is who is connected, quoted as SQL wants it.
+	// Role is the role that needs the rights, quoted for SQL.
 	Role string
 	// Missing are the rights to grant, such as "USAGE ON SCHEMA fencedstore".
 	Missing []string
@@ -140,9 +140,8 @@ func (e *RightsError) Is(target error) bool { return target == ErrRights }
 // have changed a protected table, but its transaction showed no fence of the
 // resource. See [Protect].
 type UnfencedError struct {
-	// Resource is what the table or the row is fenced by, written as the table of
-	// fences has it. For a TRUNCATE of a table of [ProtectBy], whose rows belong to
-	// different resources, it is the prefix and a *.
+	// Resource is the resource whose fence was missing, escaped as docs/resources.md describes. For
+	// a TRUNCATE of a table of [ProtectBy], it is the prefix followed by a *.
 	Resource string
 	// Err is the server's error. It names the table.
 	Err error
@@ -161,8 +160,8 @@ func (e *UnfencedError) Is(target error) bool { return target == fencedstore.Err
 // Unwrap returns the server's error.
 func (e *UnfencedError) Unwrap() error { return e.Err }
 
-// CallbackError says that a batch or transaction was committed, and then a callback of
-// it, or reading its result, failed. Repeating the call would do its work twice.
+// CallbackError says that a batch or transaction was committed, but a callback or the reading of a
+// result failed afterwards. Repeating the call would do its work twice.
 type CallbackError struct {
 	// Err is what the callback returned.
 	Err error
@@ -186,7 +185,7 @@ type FencesError struct {
 
 func (e *FencesError) Error() string { return "postgres: invalid fences: " + e.Reason }
 
-// Unwrap returns the same as a *[fencedstore.InvalidFenceError].
+// Unwrap returns the error as a *[fencedstore.InvalidFenceError].
 func (e *FencesError) Unwrap() error {
 	reason := "is named twice"
 	if e.Resource == "" {
@@ -195,10 +194,10 @@ func (e *FencesError) Unwrap() error {
 	return &fencedstore.InvalidFenceError{Field: "Resource", Reason: reason}
 }
 
-// CommitOutcome classifies an error of COMMIT where the caller ends the transaction:
-// after [Guard] and [GuardSQL], with any of their drivers or an ORM above them. An error
-// that may hide a commit becomes an [fencedstore.ErrUnknownOutcome]. Any other is
-// returned as it is, and nothing was committed; nil stays nil.
+// CommitOutcome classifies the error of a COMMIT that the caller has sent, as after [Guard] or
+// [GuardSQL]. It knows the errors of pgx, lib/pq and bun's pgdriver, also through an ORM. If the
+// transaction may have been committed, it returns a [fencedstore.ErrUnknownOutcome]. Otherwise it
+// returns err unchanged: nil means committed, and any other error means not committed.
 //
 // Give it the error of Commit, or what an ORM returns from a transaction whose function
 // returned nil. An error from before COMMIT would look like an unknown outcome.

@@ -14,34 +14,33 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 )
 
-// Guard puts a transaction of the caller's under the guard of f until it ends. The
-// transaction has to be open: that it was ended by a COMMIT as text is not noticed. Call it
-// first, before any read or write: earlier statements were not guarded. If a newer fence
-// was claimed since the first of them, Guard fails at repeatable read and serializable
-// with SQLSTATE 40001, and the whole transaction has to be run again.
+// Guard guards the caller's open transaction with f, until the transaction ends. Call it before any
+// read or write, because earlier statements are not guarded. Guard does not notice if a COMMIT sent
+// as SQL text has already ended tx.
 //
-// Inside a savepoint, which is what a nested transaction of pgx or of an ORM is,
-// Guard returns an [ErrSavepoint]; it also does so after a nested transaction was
-// rolled back, which leaves its savepoint in place. To find out, Guard calls
-// pg_export_snapshot, which the server allows only outside savepoints. As a side
-// effect the first snapshot is held until the transaction ends, and PREPARE
-// TRANSACTION is refused.
+// At repeatable read and serializable, Guard fails with SQLSTATE 40001 if a claim came after the
+// transaction's first statement. Then run the whole transaction again.
+//
+// Inside a savepoint, such as a nested transaction of pgx or an ORM, Guard returns an
+// [ErrSavepoint]. That includes the time after a nested transaction was rolled back, because its
+// savepoint stays in place. Guard detects savepoints by calling pg_export_snapshot. As a side
+// effect, the first snapshot is held until the transaction ends, and PREPARE TRANSACTION is
+// refused.
 //
 // Refusals are those of [Store.InTx]. After any error the transaction can only be rolled
-// back. The time that ctx has left becomes the transaction's
-// idle_in_transaction_session_timeout, unless that is shorter already. Under a lease whose
-// stores cannot evict, it is at most [DefaultIdleTimeout] or the rest of the lease, whichever is longer. The caller
-// commits: if the answer to COMMIT does not arrive, the outcome is unknown, see
-// [CommitOutcome].
+// back. The caller commits, and should pass the result to [CommitOutcome].
 //
-// A transaction on several resources is guarded by one [GuardMany]. Several calls of
-// Guard are safe, too, but while claims queue, two transactions that guard in different
-// orders block each other for deadlock_timeout.
+// Guard lowers the transaction's idle_in_transaction_session_timeout to the time that ctx has left.
+// Under a lock whose stores cannot evict, the timeout is also at most DefaultIdleTimeout or the
+// rest of the lease, whichever is longer.
 //
-// Called last, right before COMMIT, Guard protects writes just as well, and a paused
-// holder then keeps no claim waiting. But a claim does not wait for such transactions
-// either: they go on reading, and hold their row locks, until they are refused. That is
-// why guards come first elsewhere in this package.
+// For several resources, call [GuardMany] once. Several calls of Guard are safe, too, but while
+// claims queue, two transactions that guard in different orders block each other for
+// deadlock_timeout.
+//
+// A Guard right before COMMIT protects the writes just as well, and a paused holder then delays no
+// claim. But a stale holder goes on reading, and keeps its row locks, until it is refused. That is
+// why this package guards first.
 //
 // Advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
 func Guard(ctx context.Context, tx pgx.Tx, f fencedstore.Fence) error {

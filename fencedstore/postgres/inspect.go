@@ -12,7 +12,7 @@ type Mark struct {
 	// ID is the newest fence that was claimed. For a resource without a mark of its own, it is
 	// the floor that [Store.Forget] or [Store.Raise] has left, or 0.
 	ID int64 `json:"id"`
-	// ClaimedAt is when that was; zero for the floor.
+	// ClaimedAt is when ID was claimed. It is zero for the floor.
 	ClaimedAt time.Time `json:"claimed_at,omitzero"`
 	// Sessions are the open transactions that a claim would wait for, oldest first.
 	Sessions []Session `json:"sessions,omitempty"`

@@ -10,46 +10,47 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 )
 
-// ErrInProgress says that a transaction which is at work on the same key had not
-// ended when the time was up. Nothing was done.
+// ErrInProgress says that [RunOnce] or [Once] gave up waiting for another transaction with the same
+// key. Nothing was done.
 var ErrInProgress = pgerr.ErrInProgress
 
-// RunOnce runs fn in a transaction, and records in the same transaction that key
-// is done: of all callers, in all processes, exactly one commits fn's work for a
-// key, and no lock is needed. ran is true for that one, when the server has
-// acknowledged the commit, and false for all others, whose fn was not called. Use
-// it where the key is known beforehand: a night to bill, a message's ID.
+// RunOnce runs fn in a transaction, and records in the same transaction that key is done. So among
+// all callers in all processes, exactly one commits the work for a key, without a lock. That caller
+// gets ran == true once the server has acknowledged the commit. Later callers get false, and their
+// fn is not called. Use RunOnce where the key is known beforehand, such as a night to bill or a
+// message's ID.
 //
-// While one caller is at work the others wait for it, at most until ctx ends or as long as
-// the session's lock_timeout or three quarters of its statement_timeout allow
-// (ErrInProgress). If it fails or vanishes, its work is rolled back, and another caller
-// takes over. The server ends the transaction of a paused caller after
-// [DefaultIdleTimeout], or what ctx has left if that is less, as in [Store.InTx].
+// While one caller works, the others wait. They give up with [ErrInProgress] when ctx ends, or
+// after the session's lock_timeout or three quarters of its statement_timeout. If the working
+// caller fails or vanishes, its work is rolled back and another caller takes over. The server ends
+// the transaction of a paused caller after DefaultIdleTimeout, or after the time that ctx has left
+// if that is less.
 //
 // fn may end the transaction only as [Store.InTx] says, and must send all its work
 // through tx: what it does elsewhere may happen more than once. An error of fn is returned
 // as it is. An ErrUnknownOutcome means that the answer to COMMIT did not arrive: call
 // again with the same key, and ran is false if fn's work was committed after all. Every
-// other error but a *[CallbackError] means that nothing was done. A bad argument is an
+// other error but a *[CallbackError] means that nothing was done. A bad argument is a
 // [fencedstore.ErrInvalidArgument]; a key has from 1 to 512 bytes. [ErrSchema] means that
 // the database lacks the function fencedstore.once, [ErrRights] that the role may not use
 // it.
 //
-// It takes two round trips besides those of fn. A key stays until the schema's
-// function forget_once deletes it, and is rolled back only with its transaction.
+// It takes two round trips besides those of fn. A committed key stays until the schema's function
+// forget_once deletes it.
 func RunOnce(ctx context.Context, db DB, key string, fn func(tx pgx.Tx) error) (ran bool, err error) {
 	return jobs.RunOnce(ctx, db, key, fn)
 }
 
-// Once is [RunOnce] inside a transaction of the caller's, which may also be one of
-// [Store.InTx]: first says whether this transaction, if it commits, is the only one for
-// key. The caller commits, and handles an unknown outcome. Call Once before the work.
-// After an error the transaction can only be rolled back. As with [Guard], what is left
-// of ctx becomes the transaction's idle_in_transaction_session_timeout, unless that is
-// shorter: give it the context of the work, not one for the wait alone.
+// Once is [RunOnce] inside the caller's transaction, which may be that of [Store.InTx]. Call it
+// before the work. If first is true, do the work: no other transaction has committed key, and none
+// can if this one commits. The caller commits, and handles an unknown outcome. After an error the
+// transaction can only be rolled back.
 //
-// Rolling back a nested transaction, which is a savepoint, also rolls back a key recorded
-// in it: do the work of the key in the same one.
+// Once lowers the transaction's idle_in_transaction_session_timeout to the time that ctx has left.
+// So pass the context of the whole work, not a short one for the wait.
+//
+// Rolling back a nested transaction, which is a savepoint, also rolls back a key that was recorded
+// in it. So call Once and do the work in the same savepoint.
 func Once(ctx context.Context, tx pgx.Tx, key string) (first bool, err error) {
 	return jobs.Once(ctx, tx, key)
 }
@@ -65,15 +66,15 @@ func Once(ctx context.Context, tx pgx.Tx, key string) (first bool, err error) {
 //	);
 //	CREATE INDEX ON jobs (due) WHERE done_at IS NULL;
 //
-// A job that was taken is due again when its lease ends, in case its worker died. If the
-// worker was only paused, another may have the job by then: the number of the attempt is
-// the fence of the row, and [Queue.Finish] refuses all attempts but the latest. Each
-// attempt is a lease like that of a lock, for one row.
+// A job that was taken is due again when its lease ends, in case its worker died. If the worker was
+// only paused, another worker may have the job by then. So the attempt's number acts as the row's
+// fence, and [Queue.Finish] refuses all attempts but the latest.
 //
-// The clock is the server's. A server that loses committed transactions (a standby
-// promoted, a backup restored) may hand out the same attempt twice; a crash does not
-// make it do so, even where the session has synchronous_commit off. Rights: SELECT
-// and UPDATE on the table; the schema fencedstore is not needed. It is safe for
+// Leases run by the server's clock. A server that loses commits, after a failover or a restore, may
+// hand out the same attempt twice. A crash cannot cause that, even if the session has
+// synchronous_commit off.
+//
+// A Queue needs SELECT and UPDATE on the table, and not the schema fencedstore. It is safe for
 // concurrent use if the DB is.
 type Queue struct{ queue *jobs.Queue }
 
@@ -85,16 +86,16 @@ type QueueOptions struct {
 	MaxAttempts int
 }
 
-// Job is a row that was handed out.
+// Job is one attempt at a row of a [Queue], as [Queue.Take] returns it.
 type Job struct {
-	// ID is the row.
+	// ID is the row's id.
 	ID int64
 	// Attempt counts from 1, and is the job's fence.
 	Attempt int64
 }
 
 // NewQueue returns the queue of a table, such as pgx.Identifier{"public", "jobs"}.
-// It sends nothing. A bad argument is an [fencedstore.ErrInvalidArgument].
+// It sends nothing. A bad argument is a [fencedstore.ErrInvalidArgument].
 func NewQueue(db DB, table pgx.Identifier, opts *QueueOptions) (*Queue, error) {
 	if opts == nil {
 		opts = &QueueOptions{}
@@ -111,7 +112,7 @@ func NewQueue(db DB, table pgx.Identifier, opts *QueueOptions) (*Queue, error) {
 // Jobs that another Take or Finish is working on are skipped, and nobody waits.
 // Finding no job is not an error. lease is at least a millisecond, and should be
 // several times what the work takes; see [Queue.Postpone]. n is from 1 to 10 000.
-// Other values are an [fencedstore.ErrInvalidArgument].
+// Other values are a [fencedstore.ErrInvalidArgument].
 //
 // It is one round trip, or three where default_transaction_isolation is not read
 // committed. After an ErrUnknownOutcome jobs may be taken that no worker knows of: they
@@ -132,26 +133,27 @@ func (q *Queue) Take(ctx context.Context, n int, lease time.Duration) ([]Job, er
 	return result, nil
 }
 
-// ErrJobDone says that this very attempt has finished the job.
+// ErrJobDone says that [Queue.Postpone] was called for an attempt that has already finished its
+// job.
 var ErrJobDone = pgerr.ErrJobDone
 
 // Finish runs fn in a transaction and records in the same transaction that the job
-// is done. It first makes sure that the attempt is the last one that was taken, and
-// until the transaction has ended nobody else can take the job: fn's work is
-// committed for one attempt only, once.
+// is done. It first checks that j is the job's latest attempt, and nobody can take the job until
+// the transaction ends. So the work of fn is committed at most once for a job.
 //
-// fn is not called if the job was taken again since: the error is a
-// *[fencedstore.StaleError], whose Fence has the attempt as its ID and the table and the
-// row as its resource. Nor is it called if the database has lost the attempt, a
-// *[fencedstore.NotClaimedError], or if the row is gone, a [fencedstore.ErrNotFound]. For
-// an attempt that has finished the job before, Finish returns nil without calling fn, so
-// that it may be repeated after an ErrUnknownOutcome.
+// In these cases fn is not called, and the result is:
 //
-// An error of fn is returned as it is: nothing is done, and the job is due again when its
-// lease ends, or see [Queue.Postpone]. A 40001 of fn or of COMMIT is returned: repeat the
-// call. fn may be nil; otherwise the rules for the function of [RunOnce] apply to it. A
-// job whose Attempt is below 1 was never taken, and is an
-// [fencedstore.ErrInvalidArgument].
+//   - a *[fencedstore.StaleError] if the job was taken again; its Fence has the attempt as the ID,
+//     and the table and row as the resource
+//   - a *[fencedstore.NotClaimedError] if the database has lost the attempt
+//   - a [fencedstore.ErrNotFound] if the row is gone
+//   - nil if this attempt has already finished the job, so Finish may be repeated after an
+//     ErrUnknownOutcome
+//
+// An error of fn is returned as it is, and nothing is committed. The job is due again when its
+// lease ends; [Queue.Postpone] gives it back sooner. A 40001 of fn or of COMMIT is returned: repeat
+// the call. fn may be nil; otherwise the rules for the function of [RunOnce] apply to it. A job
+// whose Attempt is below 1 was never taken, and is a [fencedstore.ErrInvalidArgument].
 func (q *Queue) Finish(ctx context.Context, j Job, fn func(tx pgx.Tx) error) error {
 	return q.queue.Finish(ctx, jobs.Job(j), fn)
 }

@@ -52,8 +52,8 @@ func (s *Store) SendBatchMany(ctx context.Context, fs []fencedstore.Fence, b *pg
 }
 
 // GuardMany is [Guard] for several fences in one statement, with the rules of
-// [Store.InTxMany]. It cannot order what earlier guards of the transaction have
-// locked: name all of its fences in one call.
+// [Store.InTxMany]. Pass all fences of the transaction in one call, because GuardMany cannot
+// reorder the locks of earlier guards.
 //
 // Advanced use: [Store.RepoWith] and [OpenSQL] take all fences from the context.
 func GuardMany(ctx context.Context, tx pgx.Tx, fs []fencedstore.Fence) error {

@@ -27,52 +27,52 @@ const DefaultProtectTimeout = 5 * time.Second
 // ProtectOptions change [Protect], [ProtectBy], [Unprotect] and [FenceRows]. A nil
 // *ProtectOptions and the zero value mean the defaults.
 type ProtectOptions struct {
-	// WarnOnly lets every statement through and counts, in the view fencedstore.warnings,
-	// those that would be refused: by whom, where and why. Use it to roll out protection.
-	// Names of resources are cut to 500 characters.
+	// WarnOnly refuses nothing, and counts what would be refused, by role, table and reason, in the
+	// view fencedstore.warnings. Use it to roll out protection. Names of resources are cut to 500
+	// characters.
 	WarnOnly bool
-	// Always also refuses sessions in which session_replication_role is replica. Leave it
-	// off on a table that receives logical replication: its first copy and TRUNCATE would
-	// be refused. In such sessions, later partitions are protected only once Protect is
-	// called again, and a MERGE that moves rows of ProtectBy to another partition is
-	// never refused. ALTER TABLE … DISABLE TRIGGER and then ENABLE TRIGGER turns Always
-	// off: call Protect again.
+	// Always also refuses sessions in which session_replication_role is replica. Leave it off on a
+	// table that receives logical replication, whose first copy and TRUNCATE would be refused.
+	//
+	// Even with Always, a replica session can write to later partitions until Protect is called
+	// again. Under ProtectBy, it can also MERGE rows into another partition. ALTER TABLE … DISABLE
+	// TRIGGER followed by ENABLE TRIGGER turns Always off, so call Protect again afterwards.
 	Always bool
 	// LockTimeout is how long the call waits for the transactions that use the table; new
-	// ones wait behind it. ProtectBy also waits, as long, for open transactions that have
-	// called it. The session's lock_timeout, and three quarters of its
-	// statement_timeout, shorten it. Zero means DefaultProtectTimeout; the least is a
-	// millisecond.
+	// ones wait behind it. ProtectBy also waits this long for other open transactions that have
+	// called ProtectBy. The session's lock_timeout, and three quarters of its statement_timeout,
+	// shorten it. Zero means DefaultProtectTimeout; the least is a millisecond.
 	LockTimeout time.Duration
 	// ExemptInserts lets new rows into a table of ProtectBy without a fence, for resources that
 	// nobody has locked yet. That covers INSERT, COPY, and the rows that an upsert or a MERGE
 	// inserts; the rows that they update or delete are still checked. A holder can then no longer
-	// rely on a row staying absent. It needs schema 7 ([ErrSchema]), and is an
-	// [fencedstore.ErrInvalidArgument] in every other call.
+	// rely on a row staying absent. It needs schema 7 ([ErrSchema]). Calls other than ProtectBy
+	// refuse it with a [fencedstore.ErrInvalidArgument].
 	ExemptInserts bool
 }
 
-// Protect makes a table belong to a resource as a whole: from now on the database refuses
-// every statement that would change it, whoever sends it, unless its transaction is under
-// the guard of the resource's newest fence. Guarded work of this package needs nothing
-// else; other clients call fencedstore.guard or fencedstore.enter. docs/protected-tables.md
-// says what is refused and what is not.
+// Protect assigns a whole table to a resource. The database then refuses every change of the table,
+// from any client, unless the resource's newest fence guards the transaction. Guarded work of this
+// package needs nothing else; other clients call fencedstore.guard or fencedstore.enter.
+// docs/protected-tables.md says what is refused and what is not.
 //
 // table is a name as in SQL, with a schema and quotes where needed. Partitions, and
-// tables that inherit from it, are protected with it. Partitions that are attached later
-// are protected row by row until Protect is called again, which is always safe to do and
-// replaces the earlier settings. A partitioned table that is protected cannot be attached
-// to another one (42710): in one transaction, unprotect it, attach it, and protect its
-// new parent again. Protecting a partition or an inheriting table without its parent is
-// refused (55000), because it could be changed through the parent.
+// tables that inherit from it, are protected with it. Protect may be called again at any time, and
+// replaces the earlier settings. Until then, partitions that were attached later are checked row by
+// row.
 //
-// Call it as the table's owner, with EXECUTE on the functions that package migrations
-// names. It is one statement, and is rolled back with the transaction that it is part of,
-// which has to be READ COMMITTED (ZF005). A migration in SQL calls
-// fencedstore.protect(table, resource) itself. Errors are an
-// [fencedstore.ErrInvalidArgument], an ErrInvalidFence, an ErrUnknownOutcome, after which
-// the same call may be made again, or the server's: 55P03 (busy, LockTimeout), 42P01 (no
-// such table), 42809 (not a table).
+// A protected partitioned table cannot be attached to another table (42710). To attach it,
+// unprotect it, attach it and protect its new parent, all in one transaction. A partition or child
+// table cannot be protected without its parent (55000), because it could be changed through the
+// parent.
+//
+// Call Protect as the table's owner, with the grants that docs/postgres-setup.md lists for
+// protecting a table. It is one statement, so it can be part of a migration's transaction, which
+// must be READ COMMITTED (ZF005). In SQL it is fencedstore.protect(table, resource).
+//
+// A bad argument is a [fencedstore.ErrInvalidArgument]. After a [fencedstore.ErrUnknownOutcome],
+// call Protect again. The server's errors include 55P03 (still busy after LockTimeout), 42P01 (no
+// such table) and 42809 (not a table).
 func Protect(ctx context.Context, db Execer, table, resource string, opts *ProtectOptions) error {
 	if err := fencedstore.ValidateResource(resource); err != nil {
 		return err
@@ -90,8 +90,8 @@ func Protect(ctx context.Context, db Execer, table, resource string, opts *Prote
 // ProtectBy is [Protect] for a table whose rows belong to different resources. The name
 // of a row's resource is prefix followed by the row's value of column, which is text, an
 // integer or a uuid; NULL counts as empty. An UPDATE needs guards for the row's resource
-// before and after the change. TRUNCATE is always refused, a statement that matches no
-// row never. [ProtectOptions].ExemptInserts lets new rows in without a fence.
+// before and after the change. TRUNCATE is always refused. A statement that matches no row always
+// passes. [ProtectOptions].ExemptInserts lets new rows in without a fence.
 //
 // Rows that move to another partition are checked one by one, before the move. If the
 // partition key has a type with operators of its own, every updated row is checked in
@@ -166,8 +166,8 @@ const MaxPGOptions = 10000
 // such as psql shows the fences to every protected table that it changes. Other tables and DDL are
 // not fenced, and poolers refuse or drop the option. The text contains the secret holders.
 //
-// A text above [MaxPGOptions], or about 100 fences with short names, is a
-// *[fencedstore.InvalidFenceError]. Other errors are those of the list in [Store.InTxMany].
+// If the text would exceed [MaxPGOptions], as with about 100 fences with short names, the error is
+// a *[fencedstore.InvalidFenceError]. An empty list and a repeated resource are a *[FencesError].
 func PGOptions(fs ...fencedstore.Fence) (string, error) {
 	if _, err := newFences(fs); err != nil {
 		return "", err

@@ -35,16 +35,15 @@ type RepoOptions struct {
 //
 // Each call is a transaction of its own, in one round trip. These take three: CopyFrom, a
 // text of several statements, CALL, DO, ANALYZE, and option arguments of pgx such as a
-// QueryExecMode. What would escape the guard is an [fencedstore.ErrInvalidArgument] before
+// QueryExecMode. What would escape the guard is a [fencedstore.ErrInvalidArgument] before
 // anything is sent: transaction control as SQL text, and commands such as VACUUM that
 // cannot run in a transaction. The server refuses a COMMIT in a procedure (SQLSTATE 2D000).
 // Other errors are those of [Store.SendBatch].
 //
-// Reads are guarded too: a stale holder gets an error instead of data. Rows report it,
-// and the outcome of a query that writes, by Err after the last Next or Close; a Row
-// reports both by Scan. Rows must be closed, as with pgx: they hold a connection, and
-// keep a newer claim waiting. If a value cannot be read into the type that Scan is given,
-// what the query wrote stays.
+// Reads are guarded too: a stale holder gets an error instead of data. Check Rows.Err after the
+// last Next or Close, or the error of Row.Scan: it reports a refusal, and whether a query that
+// writes was committed. Rows must be closed, as with pgx: they hold a connection, and keep a newer
+// claim waiting. If Scan cannot convert a value, the query's writes are still committed.
 type Repo struct{ repo *pgxtx.Repo }
 
 // Repo returns the *[Repo] with default options. For a repository that calls Begin, use

@@ -17,16 +17,19 @@ import (
 // needs neither a claim before it nor a guard. Row mode is advanced use, and weaker
 // than a guard: docs/protected-tables.md says when it is enough.
 //
-// Every call is one statement, one transaction and one round trip; for several writes in
-// one transaction, use SQL. A fence older than the row's is a *[fencedstore.StaleError],
-// an equal one of another holder a *[fencedstore.FenceReusedError]; a row that is not
-// there, or is marked as deleted, is a [fencedstore.ErrNotFound]. Without an error, the
-// returned bool says whether anything was changed: false means that the row was found and
-// left as it was, see the calls. ErrInvalidFence and [fencedstore.ErrInvalidArgument] are
-// returned before anything is sent; an answer that did not arrive is an
-// ErrUnknownOutcome, after which the same call may be made again. Every other error means
-// that nothing was changed. The fence's Resource is the caller's name for the row, and
-// not sent.
+// Every call is one transaction and one round trip; for several writes in one transaction, use SQL.
+// The fence's Resource is the caller's name for the row, and is not sent. If ctx carries the fence,
+// the fences of its other locks that have this Store in their Stores guard the call too.
+//
+// A returned bool says whether the row was changed. The errors are:
+//
+//   - a *[fencedstore.StaleError] if the row has a newer fence
+//   - a *[fencedstore.FenceReusedError] if another holder has written it with the same ID
+//   - a [fencedstore.ErrNotFound] if the row is missing, or marked as deleted
+//   - a [fencedstore.ErrInvalidArgument] for a bad fence or argument
+//   - a [fencedstore.ErrUnknownOutcome] if the answer was lost; the call may be repeated
+//
+// After any error but an unknown outcome, the row's data is unchanged.
 //
 // Where the session has synchronous_commit off, a crash of the server can undo the last
 // writes together with the marks that they set: older holders may then write to those
@@ -37,8 +40,8 @@ type RowTable struct {
 	table *rowmode.Table
 }
 
-// Rows returns the table whose rows are told apart by the columns of key, which
-// must be unique together and never NULL. It sends nothing.
+// Rows returns a table in row mode, which [FenceRows] must have prepared. key names the columns
+// that identify a row; together they must be unique, and never NULL. It sends nothing.
 func (s *Store) Rows(table pgx.Identifier, key ...string) (*RowTable, error) {
 	t, err := rowmode.New(s.db, s.database, table, key)
 	if err != nil {
@@ -66,8 +69,8 @@ func (t *RowTable) Update(ctx context.Context, f fencedstore.Fence, set map[stri
 // that are not set keep their values, even those from before the deletion: set
 // every column that the new row should not inherit. It returns false when the
 // database left the row as it was. The key needs a unique index, and is written as
-// given, also where it is an identity column. Where there is no row there is no mark:
-// of two holders that insert, the older is refused only if it comes second.
+// given, also where it is an identity column. A missing row has no mark, so if two holders insert
+// the same row, the older holder is refused only if it comes second.
 func (t *RowTable) Upsert(ctx context.Context, f fencedstore.Fence, set map[string]any, key ...any) (bool, error) {
 	return t.table.Upsert(ctx, f, set, key)
 }
@@ -79,23 +82,24 @@ func (t *RowTable) Delete(ctx context.Context, f fencedstore.Fence, key ...any) 
 	return t.table.Delete(ctx, f, key)
 }
 
-// FenceRows prepares a table for row mode. It adds the columns fence_id (the row's mark,
-// or 0), fence_holder (the SHA-256 of its holder) and fence_deleted; a constraint; and
-// triggers that refuse, whoever writes, to lower a mark, to share one with another
-// holder, and to remove a row. It may be called again. Columns of these names that have
-// other types are the server's error 42804.
+// FenceRows prepares a table for row mode. It adds a constraint and the columns fence_id (the row's
+// mark, or 0), fence_holder (the SHA-256 of its holder) and fence_deleted. It also adds triggers
+// that stop every client from lowering a mark, sharing a mark with another holder, or removing a
+// row. It may be called again. If columns of these names exist with other types, the server's error
+// is 42804.
 //
-// Later partitions are covered, too, except that their TRUNCATE is refused only once
-// FenceRows was called again; a partition that is detached loses the triggers. A
-// partitioned table with the triggers cannot be attached to another one (42710): in one
-// transaction, drop its triggers a_fence_mark_all and a_fence_keep_all, and attach it. A
-// change that would move a row to another partition is refused (23001), because
-// PostgreSQL removes the row from its old partition: SET LOCAL fencedstore.purge = on
-// lets a transaction move rows, with their marks, and remove rows.
+// For a partitioned table:
+//
+//   - Later partitions are covered too, but their TRUNCATE is refused only after another call of
+//     FenceRows. A detached partition loses the triggers.
+//   - The table cannot be attached to another table (42710). To attach it, drop its triggers
+//     a_fence_mark_all and a_fence_keep_all in the same transaction.
+//   - A row cannot move to another partition (23001), because that removes it from the old
+//     partition. After SET LOCAL fencedstore.purge = on, a transaction may move rows with their
+//     marks, and remove rows.
 //
 // A table from which others inherit is refused (55000), because its triggers do not apply
-// to their rows. If a table inherits from it later, the marks of that table's rows are
-// not enforced.
+// to their rows. If a child table is added later, the marks of the child's rows are not enforced.
 //
 // Call it as the table's owner, in a migration; in SQL it is fencedstore.fence_rows. It
 // waits for the transactions that use the table for at most opts.LockTimeout, the only

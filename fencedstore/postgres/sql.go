@@ -23,8 +23,9 @@ type ConnectorOptions struct {
 	Strict bool
 	// IdleTimeout is [Options].IdleTimeout for guarded transactions.
 	IdleTimeout time.Duration
-	// BareDriver makes sql.DB.Driver return the wrapped driver, for code that asserts its type.
-	// Handles that are built on that driver are not guarded. By default they are.
+	// BareDriver makes sql.DB.Driver return the underlying driver, for code that asserts its type.
+	// Handles that are built on that driver are not guarded. By default sql.DB.Driver returns a
+	// guarded driver.
 	BareDriver bool
 }
 
@@ -44,7 +45,7 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 // NewConnector wraps the connector of a Postgres driver, such as pgx's, lib/pq or bun's
 // pgdriver, for sql.OpenDB. Every statement and transaction is then guarded by the fences
 // of its context (see [fencedstore.Tenures]), whichever ORM or generated code sends it.
-// [NewSQL] makes the store that claims them. A bad argument is an
+// [NewSQL] makes the store that claims them. A bad argument is a
 // [fencedstore.ErrInvalidArgument].
 //
 // For a holder that has not been overtaken, the handle does what the driver does; docs/postgres.md
@@ -99,12 +100,14 @@ type SQLStore struct {
 
 var _ fencedstore.Claimer = (*SQLStore)(nil)
 
-// NewSQL returns an SQLStore on db, which stays the caller's and may be that of [OpenSQL].
-// It sends nothing. Of opts, IdleTimeout does not apply and ClaimDB must be nil. A bad argument
-// is an [fencedstore.ErrInvalidArgument].
+// NewSQL returns an SQLStore that claims through db, usually the handle from [OpenSQL]. It sends
+// nothing, and the caller closes db. Of opts, IdleTimeout does not apply and ClaimDB must be nil. A
+// bad argument is a [fencedstore.ErrInvalidArgument].
 //
-// Claims open spare connections, as [Options].ClaimDB says, if db is wrapped. Below
-// another wrapper, or with BareDriver, call Check once to enable them. For a pool of their own, pass another db.
+// If db is from OpenSQL or [NewConnector], claims open spare connections when its pool is
+// exhausted, as [Options].ClaimDB describes. If another wrapper such as a tracer lies above the
+// connector, or with BareDriver, call Check once to enable them. To give claims a pool of their
+// own, pass a separate db.
 func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
 	if db == nil {
 		return nil, pkg.Invalid("db", "is nil")

@@ -26,7 +26,7 @@ const pkg = pgerr.Package
 // DB is what a [Store] needs of pgx: a *pgxpool.Pool, a *pgx.Conn, or a wrapper around
 // one of them. A pgx.Tx will not do, because a Store begins its own transactions; inside
 // one of the caller's, use [Guard]. For the same reason a connection must have no open
-// transaction: otherwise a call returns an [fencedstore.ErrInvalidArgument] before it
+// transaction: otherwise a call returns a [fencedstore.ErrInvalidArgument] before it
 // sends anything. If a wrapper hides the connection, an open transaction goes unnoticed,
 // and calls report commits that have not happened.
 type DB interface {
@@ -43,9 +43,9 @@ const (
 
 // Options change a [Store]. A nil *Options and the zero value mean the defaults.
 type Options struct {
-	// LockTimeout is how long a claim waits for the guarded transactions of
-	// older holders to end before it fails with a *[BusyError], or, if it has a lease, tries
-	// again. The context's deadline, the session's lock_timeout and three quarters of its
+	// LockTimeout is how long a claim waits for the guarded transactions of older holders. A claim
+	// with a lease, such as a Locker's, then tries again; any other claim fails with a
+	// *[BusyError]. The context's deadline, the session's lock_timeout and three quarters of its
 	// statement_timeout shorten it. Zero means DefaultLockTimeout; the least is a millisecond.
 	LockTimeout time.Duration
 	// IdleTimeout is how long a guarded transaction may wait for its holder's next statement
@@ -66,8 +66,8 @@ type Options struct {
 	// they open up to two spare connections, and close them after a second without use. To
 	// forbid that, set ClaimDB to the same pool.
 	ClaimDB DB
-	// Logger gets a warning for each eviction, and when one is not possible. Nil means
-	// slog.Default().
+	// Logger gets a warning for each eviction, and when an eviction is not possible. Nil means
+	// slog.Default(). Check logs the findings of CheckDurability only if Logger is set.
 	Logger *slog.Logger
 	// Hooks are called on events. The default is none.
 	Hooks *Hooks
@@ -164,8 +164,7 @@ func storesEvict(lease fencedstore.Lease) (evict bool) {
 func (s *Store) evicts() bool { return s.claimer.Evicts() }
 
 // Store guards work in one Postgres database. There is nothing to close.
-// It is safe for concurrent use if the DB is: a pool is, a
-// connection is not.
+// It is safe for concurrent use if its DB is a pool, but not if it is a single connection.
 type Store struct {
 	db       DB
 	opts     Options
@@ -177,7 +176,7 @@ type Store struct {
 var _ fencedstore.Claimer = (*Store)(nil)
 
 // New returns a Store on db, which stays the caller's. It sends nothing; see
-// [Store.Check]. A bad argument is an [fencedstore.ErrInvalidArgument].
+// [Store.Check]. A bad argument is a [fencedstore.ErrInvalidArgument].
 func New(db DB, opts *Options) (*Store, error) {
 	if guard.IsNil(db) {
 		return nil, pkg.Invalid("db", "is nil")
@@ -205,35 +204,34 @@ func (s *Store) claimDB() DB {
 // transaction guarded by an older fence has ended, committed or not, and none
 // can begin. Claim before the first read.
 //
-// If ctx carries the lease of f, as it does in a Locker's claim, such transactions are ended
-// after Options.EvictAfter, and the claim is retried until the deadline of ctx. Otherwise it
-// waits for at most Options.LockTimeout. If they are still there, it fails with a
-// *[BusyError]. Other errors are a *[fencedstore.StaleError], a
-// *[fencedstore.FenceReusedError], an ErrInvalidFence, an [ErrSchema], an [ErrRights], an
-// [ErrReadOnly], an [ErrPoolExhausted], or an ErrUnknownOutcome when the answer did not
-// arrive. Repeating a claim is safe, and waits for no transaction.
+// A Locker's claim carries the lease of f in ctx. Such a claim ends the transactions of older
+// holders after Options.EvictAfter, and retries until the deadline of ctx. Any other claim waits
+// for at most Options.LockTimeout. If older transactions are still open then, Claim fails with a
+// *[BusyError]. Other errors are a *[fencedstore.StaleError], a *[fencedstore.FenceReusedError], an
+// ErrInvalidFence, an [ErrSchema], an [ErrRights], an [ErrReadOnly], an [ErrPoolExhausted], or an
+// ErrUnknownOutcome when the answer did not arrive. Repeating a claim is safe, and waits for no
+// transaction.
 //
 // A claim takes one round trip, or three where default_transaction_isolation is not read
-// committed. Concurrent claims on a *pgxpool.Pool share theirs; its hooks and tracers then see
-// the context values of one of them.
+// committed. Concurrent claims on a *pgxpool.Pool share a round trip; the pool's hooks and tracers
+// then see the context values of only one claim.
 //
-// The claim is durable as the server understands synchronous_commit = on, even
-// where the session has it off. A transaction that the same caller has left open
-// under an older fence is in the way like any other.
+// A claim is at least as durable as with synchronous_commit = on, even if the session has it off.
+// It also waits for a transaction that the same caller has left open under an older fence.
 func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error { return s.claimer.Claim(ctx, f) }
 
 // WatchReplication makes connections of cfg notice commits whose wait for a synchronous
 // standby was cancelled: the server reports them as successful, with only a warning.
 // [RunOnce], and a call of a [Store], a [RowTable] or a [Queue], then returns an
-// ErrUnknownOutcome that also matches [ErrNotReplicated]. Repeating the call waits for
-// the standby again: for this reason claims always write, and so do calls that find their
-// work already done. A repeated callback has to write something itself, or the server
-// waits for no standby.
+// ErrUnknownOutcome that also matches [ErrNotReplicated]. Repeating the call waits for the standby
+// again. The server waits only for transactions that write, so claims always write, and so do calls
+// that find their work already done. A repeated callback must write something itself.
 //
 // Call it before connecting; for a pool with its ConnConfig. An OnNotice that cfg already
-// has is still called. WatchReplication has no effect where client_min_messages is error,
-// which suppresses the warning, or where a wrapper hides the connection from the Store:
-// its DB has to be a pgx pool or connection. An [SQLStore] and [NewConnector] honour it on
-// pgx's driver. It changes nothing where replication is
-// asynchronous.
+// has is still called. An [SQLStore] and [NewConnector] honour it on pgx's driver. It has no effect
+// if:
+//
+//   - replication is asynchronous
+//   - client_min_messages is error, which suppresses the warning
+//   - the Store's DB is a wrapper, not a pgx pool or connection
 func WatchReplication(cfg *pgx.ConnConfig) { pgxconn.WatchReplication(cfg) }
