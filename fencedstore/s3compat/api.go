@@ -7,9 +7,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 )
 
-// API is what a [Store] needs of the SDK; *s3.Client implements it. A wrapper must pass
-// the option functions on: they turn off checksums that only AWS understands, and
-// retries, because the Store itself decides what is sent again and when.
+// API is what a [Store] needs of the SDK; *s3.Client implements it. A wrapper must pass on the
+// option functions. They turn off the checksums that only AWS understands, and the SDK's retries,
+// which the Store replaces with its own.
 type API interface {
 	PutObject(ctx context.Context, in *s3.PutObjectInput, opts ...func(*s3.Options)) (*s3.PutObjectOutput, error)
 	GetObject(ctx context.Context, in *s3.GetObjectInput, opts ...func(*s3.Options)) (*s3.GetObjectOutput, error)

@@ -30,12 +30,10 @@ type Batch struct {
 
 // Update changes several keys of a resource in one step: when fn returns nil,
 // all changes it made to b become visible at once; when it returns an error or
-// panics, none does. fn runs once. The fence is checked before fn runs and, what
-// counts, in the step itself.
+// panics, none does. fn runs once. The fence is checked before fn runs, and again at commit.
 //
-// Errors are those of [fencedstore.Store] Write, with an *[Error] around them.
-// When another writer of the same tenure changes the resource meanwhile, the
-// changes are applied on top of it.
+// Errors are those of [fencedstore.Store].Write, wrapped in an *[Error]. When another writer of the
+// same tenure changes the resource meanwhile, the changes are applied on top of it.
 func (s *Store) Update(ctx context.Context, f fencedstore.Fence, fn func(b *Batch) error) error {
 	if fn == nil {
 		return pkg.Invalid("fn", "is nil")
@@ -109,8 +107,8 @@ func (b *Batch) usable(keys ...string) error {
 	return nil
 }
 
-// Put sets key to what body holds, read to its end now. Errors of body are returned
-// as they are; a nil body is an [fencedstore.ErrInvalidArgument].
+// Put sets key to the contents of body, which it reads to the end before it returns. Errors of body
+// are returned as they are; a nil body is a [fencedstore.ErrInvalidArgument].
 //
 // Up to 16 values smaller than Options.PartSize are uploaded at once, under the context of
 // Update. If one fails, a later Put or Update itself returns the error.
@@ -130,7 +128,7 @@ func (b *Batch) Put(ctx context.Context, key string, body io.Reader, opts *PutOp
 	return nil
 }
 
-// Delete removes key. An absent key is no error.
+// Delete removes key. A missing key is not an error.
 func (b *Batch) Delete(key string) error {
 	if err := b.usable(key); err != nil {
 		return err

@@ -1,10 +1,15 @@
 // Package s3compat fences objects on any S3-compatible store.
 //
-// A fence ID in an object's metadata, checked with If-Match, does not fence: an ETag is a
-// hash of the bytes, so that a stale request still matches after a newer holder has
-// written equal bytes, touched the metadata, or made a key and deleted it again. Here
-// each resource has one register, an object with the fence and a random write ID in its
-// bytes. It is changed only by small conditional PUTs, and never deleted.
+// Open a [Store] once, add it to the lock's Stores, and write with the holder's fence:
+//
+//	store, err := s3compat.Open(ctx, client, "reports", nil)
+//	...
+//	err = store.Put(ctx, f, "total.csv", body, nil)
+//
+// Each resource has one register: an object with the fence and a random write ID in its bytes. The
+// register is changed only by small conditional PUTs, and is never deleted. A fence ID in each
+// object's metadata would not be enough. An ETag is a hash of the bytes, so a stale If-Match still
+// passes after a newer holder has written equal bytes or changed only the metadata.
 //
 // Small values live in the register itself. Larger ones are uploaded to names
 // that are used once, in parts when they are large, and become visible when the
@@ -19,13 +24,11 @@
 // one step. This needs three things of a store, and [Open] tests them: PUT with
 // If-None-Match: *, PUT with If-Match, and reads that show what was written.
 //
-// A lost reply is not mistaken for a refusal. The SDK does not repeat conditional writes,
-// since the effect of the first would make the store refuse the second. If the answer to
-// a write is lost or inconclusive, the same request is sent again until some write has
-// changed the ETag. From then on no copy of it can succeed, and the write IDs in the
-// register, the current one and the 64 before it, tell whether one did. Data that fits
-// one request is not repeated by the SDK either: it is sent again under another name,
-// whatever the client's Retryer says.
+// A lost reply is not mistaken for a refusal. The Store turns off the SDK's retries, because the
+// retry of a conditional write would be refused by the write's own effect. Instead it resends the
+// same request until the register's ETag has changed, after which no copy of the request can
+// succeed. The register lists its last 65 write IDs, which tell whether a copy did. The upload of a
+// value that fits one request is resent under a new name.
 //
 // # What it does not do
 //
@@ -33,49 +36,49 @@
 // of holders so that they cannot bypass it: on AWS a bucket policy can demand
 // s3:if-match or s3:if-none-match for the registers, see docs/s3.md.
 //
-// The unit of atomicity is one resource; two of them are two registers. Commits to a resource
-// run one after another, and concurrent calls of one Store share them. Beyond some hundred keys
-// the entries move to a tree of immutable pages, which a Store caches. A page that a commit
-// replaces is garbage until a GC.
+// A write is atomic within one resource only. Commits to a resource run one after another, and
+// concurrent calls of one Store share them. Beyond some hundred keys the entries move to a tree of
+// immutable pages, which a Store caches. A page that a commit replaces is garbage until a GC.
 //
-// A store that loses a register, or brings an older one back, loses the fence with
-// it. A [Store] that has seen a newer register returns [ErrRegisterGone]. The claim
-// of a new process cannot detect it, and a Store that has seen 65,536 other registers since
-// may have forgotten this one. [Store.GC] then refuses to remove the values that the register
-// has forgotten, and [Store.Repair] finds them. A store whose conditional writes are atomic only
-// most of the time, or only on one of its front ends, passes the probe: run package
-// storetest against it.
+// If the bucket loses a register, or an older register is restored, the fence is lost with it. A
+// Store that has seen the newer register returns [ErrRegisterGone]. A new process cannot detect the
+// loss when it claims, nor can a Store that has seen 65,536 other registers since. [Store.GC] then
+// refuses to remove the values that the register has forgotten, and [Store.Repair] finds them.
 //
-// A ranged read is checked by position and size. Only values that are inline, or read from end
-// to end, are compared with their checksum; so is, once, a value of up to 64 MiB whose ETag has
-// changed. Every write carries a digest, so that the store refuses one that was damaged.
+// A provider whose conditional writes are atomic only most of the time, or only on one front end,
+// can pass the tests of Open. Run package storetest against yours.
+//
+// A value is compared with its checksum only if it is inline, or is read from start to end. A range
+// is checked by position and size. If the value's ETag has changed and it has at most 64 MiB, the
+// first ranged read checks the whole value. Every write carries a digest, so that the store refuses
+// one that was damaged.
 //
 // # Errors
 //
-// Every error that is not about an argument is an *[Error] with bucket, key and fence,
-// around one of package fencedstore, one of this package, or the SDK's own:
-// *[fencedstore.StaleError], *[fencedstore.FenceReusedError] and
-// *[fencedstore.NotClaimedError] are refusals. [fencedstore.ErrUnknownOutcome] says that
-// the write may have taken effect, or may still do so until the next claim or commit by
-// any holder; data uploaded for it stays. Any other error says that nothing has happened.
+// Every error that is not about an argument is an *[Error], which names the bucket, key and fence.
+// It wraps an error of package fencedstore, of this package or of the SDK.
+//
+// After a [fencedstore.ErrUnknownOutcome], the write may have taken effect, or may still do so
+// until the next claim or commit by any holder. Its uploaded data stays. Any other error means that
+// nothing was changed. That includes the refusals [fencedstore.ErrStale],
+// [fencedstore.ErrFenceReused] and [fencedstore.ErrNotClaimed].
 //
 // An object counts as absent only if the store answers NoSuchKey. A 404 without
 // that code is taken for a proxy's: the request is repeated, and if the 404
-// remains it is returned as an ordinary error. Credentials that fail before
-// anything is sent are no unknown outcome.
+// remains it is returned as an ordinary error. If the credentials fail before anything is sent, the
+// error is an ordinary one too.
 //
 // # Stores
 //
-// The probe finds out for each endpoint and bucket what is supported; nothing is
-// decided by the vendor's name. Versioned buckets work, but not on Ceph 16; expire old
-// versions of registers by a lifecycle rule, and never the current one.
-// On a store with eventual reads across regions, ask for strong ones in the
-// client's options.
+// [Open] tests what each endpoint and bucket support, and decides nothing by the vendor's name.
+// Versioned buckets work, but not on Ceph 16; expire old versions of registers by a lifecycle rule,
+// and never the current one. On a store with eventual reads across regions, ask for strong ones in
+// the client's options.
 //
 // # Concurrency
 //
 // A [Store] is safe for concurrent use by goroutines, and any number of Stores in
 // any number of processes may use one bucket. Writers of one tenure do not lose
-// each other's changes: a commit that finds another one there is applied on top of
-// it. If two of them put the same key, one of the two values remains.
+// each other's changes: a commit that loses a race is applied again, on top of the winner's. If two
+// of them put the same key, one of the two values remains.
 package s3compat

@@ -19,16 +19,15 @@ var (
 	ErrConditionsUnsupported = s3err.ErrConditionsUnsupported
 	// ErrStaleReads says that a read did not show what was written before.
 	ErrStaleReads = s3err.ErrStaleReads
-	// ErrRegisterGone says that a register is gone, or older than it was: the
-	// store lost data, or somebody deleted it. This Store does not make it
-	// anew, since that would let every older holder in. From [Store.GC] it says that the
-	// register has forgotten values: see [Store.Repair].
+	// ErrRegisterGone says that a register was deleted, or replaced by an older one. This Store
+	// does not create it again, because that would let every older holder in. From [Store.GC] it
+	// says that the register has forgotten values: see [Store.Repair].
 	ErrRegisterGone = s3err.ErrRegisterGone
 	// ErrCorrupt says that what was read is not what was written. If objects are lost, see
 	// [Store.Repair].
 	ErrCorrupt = register.ErrCorrupt
 	// ErrVersion says that a register was written by a later release in a
-	// format that this one cannot read. Facts: *VersionError.
+	// format that this one cannot read. For details, use errors.As with *[VersionError].
 	ErrVersion = s3err.ErrVersion
 	// ErrTooLarge says that a value has too many parts, or that the entries of
 	// a resource would take more than MaxManifest under Options.MaxVersion 2.
@@ -36,13 +35,13 @@ var (
 	// ErrContended says that a claim or a commit lost to other writers too
 	// often. It had no effect.
 	ErrContended = s3err.ErrContended
-	// ErrInvalidKey says that a key is malformed. It is an [fencedstore.ErrInvalidArgument].
-	// Facts: *InvalidKeyError.
+	// ErrInvalidKey says that a key is malformed. It is a [fencedstore.ErrInvalidArgument].
+	// For details, use errors.As with *[InvalidKeyError].
 	ErrInvalidKey = errors.New("s3compat: invalid key")
 	// ErrReadOnly says that a call needs to write, and the Store was opened with
 	// Options.ReadOnly. Nothing was sent.
 	ErrReadOnly = errors.New("s3compat: the store was opened read-only")
-	// ErrRange says that a range begins behind the end of the value.
+	// ErrRange says that a range begins beyond the end of the value.
 	ErrRange = errors.New("s3compat: the range lies outside the value")
 )
 
@@ -68,7 +67,7 @@ func (e *Error) Unwrap() error { return e.Err }
 
 // InvalidKeyError is an [ErrInvalidKey].
 type InvalidKeyError struct {
-	// Reason completes the sentence that "the key" begins.
+	// Reason says what is wrong, as the rest of a sentence that begins with "the key".
 	Reason string
 }
 

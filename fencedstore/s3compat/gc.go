@@ -19,33 +19,32 @@ import (
 
 // Collected is what a [Store.GC] has removed.
 type Collected struct {
-	// Objects and Bytes are data that nothing refers to.
+	// Objects and Bytes count the removed objects, to which no key referred.
 	Objects int
 	Bytes   int64
-	// Uploads are multipart uploads that were begun and not completed.
+	// Uploads counts the unfinished multipart uploads that were aborted.
 	Uploads int
-	// Waiting is garbage that is younger than the grace period, and data of the
-	// collector's own tenure that a later tenure will collect: see [Store.GC].
+	// Waiting counts what was left for a later [Store.GC]: garbage within the grace period, and
+	// uncommitted data of the caller's own tenure.
 	Waiting int
 }
 
-// GC removes data of f's resource that no key refers to, or can refer to any more: data
-// whose last key was put anew or deleted, and uncommitted uploads of older fences. Both
-// are kept for Options.Grace, for readers. Uncommitted uploads of f's own tenure stay,
-// since one of its writers may be about to commit them.
+// GC removes the garbage of f's resource: values whose last key was replaced or deleted, and
+// uncommitted uploads of older fences. Both are kept for Options.Grace, for readers. Uncommitted
+// uploads of f's own tenure stay, since one of its writers may be about to commit them.
 //
 // GC reads all pages of the resource. It also moves recent changes into them, so that a later
 // GC removes replaced and deleted small values from the bucket.
 //
-// Under Options.MaxVersion 2 a register lists only 256 objects that lost their last key. If more
-// do so, a later tenure collects the rest, once the list has not overflowed for Grace.
+// Under Options.MaxVersion 2, a register lists only 256 replaced or deleted objects. A later tenure
+// collects any further objects, once the list has not overflowed for Grace.
 //
 // GC removes nothing if it cannot tell what is in use. It returns an [ErrCorrupt] if a page of keys
 // is lost, and an [ErrRegisterGone] if objects show that the register was deleted or replaced by an
 // older one. Then call [Store.Repair].
 //
-// Any holder may collect, at any time. When GC fails, the counts tell what it has
-// removed nevertheless, and the next one goes on.
+// Any holder may collect, at any time. If GC fails, the result still counts what it has removed,
+// and the next GC continues from there.
 func (s *Store) GC(ctx context.Context, f fencedstore.Fence) (Collected, error) {
 	const op = "gc"
 	if err := s.checkWritable(ctx, f); err != nil {

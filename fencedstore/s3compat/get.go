@@ -34,31 +34,34 @@ type Info struct {
 // closes Body.
 type Object struct {
 	Info
-	// Body is the value, or the range that was asked for. It ends with an [ErrCorrupt]
-	// instead of [io.EOF] if its length is wrong or, for a value read from the first byte
-	// to the last, its checksum. The last bytes are then withheld, so that [io.ReadFull]
-	// fails as well. Of a range, position and size are checked, not
-	// the bytes. A download that is cut, or silent for Options.AttemptTimeout, is resumed where
-	// it stopped. If that keeps failing, the error is an [io.ErrUnexpectedEOF] or the transport's
-	// own, and the data may be intact. Reading lasts as long as the context of Get allows.
+	// Body is the value, or the range that was asked for. It can be read until the context of Get
+	// ends.
+	//
+	// Body ends with an [ErrCorrupt] instead of [io.EOF] if its length is wrong, or if a whole
+	// value has the wrong checksum. It then withholds the last bytes, so that [io.ReadFull] fails
+	// too. Of a range, only position and size are checked.
+	//
+	// A download that is cut, or silent for Options.AttemptTimeout, is resumed where it stopped. If
+	// that keeps failing, the error is an [io.ErrUnexpectedEOF] or the transport's own, and the
+	// stored data may be intact.
 	Body io.ReadCloser
 }
 
 // GetOptions choose a part of a value. A nil *GetOptions and the zero value
 // mean all of it.
 type GetOptions struct {
-	// Offset is the position of the first byte. At the value's size the range is empty,
-	// beyond it an [ErrRange].
+	// Offset is the position of the first byte. If it equals the value's size, the range is empty.
+	// A greater Offset is an [ErrRange].
 	Offset int64
 	// Length is the number of bytes; a range ends with the value at the latest.
 	// Zero means up to the end.
 	Length int64
 }
 
-// Get reads a key of a resource, or returns [fencedstore.ErrNotFound]. It needs
-// no fence: after its claim a holder reads what no older holder can change any
-// more. A small value takes one request, a larger one two. In a resource of more than some
-// hundred keys, a few pages are read besides, unless they are cached.
+// Get reads a key of a resource, or returns [fencedstore.ErrNotFound]. It needs no fence, because
+// no older holder can change a value after the reader's claim. A small value takes one request, a
+// larger one two. In a resource of more than some hundred keys, a few pages are read besides,
+// unless they are cached.
 func (s *Store) Get(ctx context.Context, resource, key string, opts *GetOptions) (*Object, error) {
 	if opts == nil {
 		opts = new(GetOptions)

@@ -50,22 +50,21 @@ type Options struct {
 	Prefix string
 	// InlineLimit is the size of the largest value that is kept in the
 	// register itself, in bytes, 256 KiB at most. Zero means DefaultInlineLimit;
-	// negative means none. When the inline values of a resource take 256 KiB, or its entries
-	// are in pages, further ones of more than 512 bytes become objects of their own.
+	// negative means none. The limit drops to 512 bytes once the inline values of a resource take
+	// 256 KiB, or its entries have moved to pages.
 	InlineLimit int
 	// PartSize is the size of a part of a multipart upload, in bytes. A Put or an
 	// Update needs up to five times as much memory. S3 allows 10 000 parts, so it bounds
 	// the size of a value of unknown length. Zero means DefaultPartSize; the least is
 	// MinPartSize.
 	PartSize int
-	// AttemptTimeout bounds one request, after which it is sent again. A request with
-	// data outside the register has a second more for each 64 KiB: raise AttemptTimeout
-	// where data moves slower. Zero means DefaultAttemptTimeout; the least is a
-	// millisecond.
+	// AttemptTimeout bounds one request, after which it is sent again. A request that transfers a
+	// value or a page gets one more second for each 64 KiB; raise AttemptTimeout on slower links.
+	// Zero means DefaultAttemptTimeout; the least is a millisecond.
 	AttemptTimeout time.Duration
 	// SettleTimeout bounds how long a request is repeated while the store is down or
 	// overloaded, or while the outcome of a claim or a commit is open. After that the error
-	// is an ErrUnknownOutcome, or the last one if nothing can have happened. Zero means
+	// is an ErrUnknownOutcome, or the last request's error if nothing can have happened. Zero means
 	// DefaultSettleTimeout; the least is a millisecond.
 	SettleTimeout time.Duration
 	// Grace is how long GC keeps data that nothing refers to any more, for readers that
@@ -79,9 +78,9 @@ type Options struct {
 	// CacheSize bounds the cache of manifest pages, in bytes as they are stored; in memory they
 	// take more. Zero means DefaultCacheSize; negative means none.
 	CacheSize int
-	// MaxVersion is the newest register format that is written: 2 or 3. Zero means 3. Set 2
-	// while programs built with the first release use the same resources, since they refuse 3.
-	// Each commit then sends all entries, and a write to a register of format 3 converts it back.
+	// MaxVersion is the newest register format that is written: 2 or 3. Zero means 3. Set it to 2
+	// while programs of 0.1.0 use the same resources, because they refuse format 3. Each commit
+	// then sends all entries, and a write to a register of format 3 converts it back.
 	MaxVersion int
 	// ReadOnly opens a Store for credentials that cannot write. Open does not probe the
 	// store, and claims and writes fail with [ErrReadOnly].

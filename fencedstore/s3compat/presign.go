@@ -18,33 +18,31 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// ErrNoPresigner says that [Options] have no Presigner, or for a download no [GetPresigner].
+// ErrNoPresigner says that Options.Presigner is nil or, for a download, is not a [GetPresigner].
 var ErrNoPresigner = errors.New("s3compat: no presigner in the options")
 
 // Upload lets a client without credentials upload one value, which nobody can see until
 // [Store.CommitUpload].
 type Upload struct {
 	// Method, URL and Header are the request to send, with the value as its body. Every
-	// header has to be sent as it is. The request works only once while the object
-	// exists, which it cannot overwrite: see [Store.PresignPut].
+	// header has to be sent as it is. The request cannot overwrite its object, so it works only
+	// once; see [Store.PresignPut].
 	Method, URL string
 	Header      http.Header
-	// Name is what CommitUpload has to be given.
+	// Name identifies the upload in [Store.CommitUpload].
 	Name string
 }
 
-// PresignPut makes an [Upload] to f's resource that may be begun within expires. The
-// fence is checked only against what this Store knows, which may be outdated: the check
-// that counts is that of [Store.CommitUpload]. Nothing is recorded: an upload that is
-// never committed is garbage of f's tenure.
+// PresignPut returns an [Upload] to f's resource, which must begin within expires. It checks f only
+// against what this Store already knows; [Store.CommitUpload] makes the binding check. Nothing is
+// recorded, and an upload that is never committed is garbage of f's tenure.
 //
-// expires should not exceed the Options.Grace of any Store that runs GC. After an upload
-// was committed and its key deleted, GC removes the object when Grace has passed, and an
-// Upload that has not expired by then works once more. That second object is garbage,
-// too. But CommitUpload would accept it, instead of returning ErrNotFound, and another GC
-// that is still at work may then remove it. An expires of less than a second, or of
-// more than seven days, is an [fencedstore.ErrInvalidArgument]. A request that was signed
-// with temporary credentials ends with them at the latest.
+// Keep expires within the Options.Grace of every Store that runs GC. Otherwise the Upload can work
+// a second time, after its value was committed, deleted and collected. CommitUpload would accept
+// that second object, while a GC that is still running may remove it.
+//
+// An expires below a second or above seven days is a [fencedstore.ErrInvalidArgument]. A request
+// that was signed with temporary credentials ends with them at the latest.
 func (s *Store) PresignPut(ctx context.Context, f fencedstore.Fence, expires time.Duration) (Upload, error) {
 	const op = "presign"
 	if err := s.checkWritable(ctx, f); err != nil {
@@ -101,11 +99,10 @@ func (o *UploadOptions) validate() error {
 
 // CommitUpload sets a key of f's resource to what was uploaded under name. The name must
 // come from [Store.PresignPut] with the same fence ID; a successor cannot adopt what an
-// older holder let upload. The error is a [fencedstore.ErrNotFound] if nothing was
-// uploaded, or if the upload was committed before and its key has been put anew or
-// deleted since. Under Options.MaxVersion 2, an uncommitted upload is also not found once 256
-// other objects have lost their last key since: presign another one.
-// Other errors are those of [Store.Update].
+// older holder let upload. The error is a [fencedstore.ErrNotFound] if nothing was uploaded, or if
+// the upload was already committed and its key has since been replaced or deleted. Under
+// Options.MaxVersion 2, an uncommitted upload is also not found once 256 other objects have been
+// replaced or deleted; then presign a new upload. Other errors are those of [Store.Update].
 func (s *Store) CommitUpload(ctx context.Context, f fencedstore.Fence, key, name string, opts *UploadOptions) error {
 	const op = "commit upload"
 	if opts == nil {

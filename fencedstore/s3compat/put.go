@@ -49,11 +49,11 @@ func (o *PutOptions) validate() error {
 	return nil
 }
 
-// Put sets a key of f's resource to what body holds, which may be of any size: a small
-// value is written into the register, a larger one goes to an object of its own, in parts
-// when it is large, and becomes visible with the register. Both obey the same rules. Up to
-// four parts are sent at once, so a Put needs at most five parts of memory. Concurrent calls on
-// one resource share a commit, and each succeeds or fails by itself.
+// Put sets a key of f's resource to the contents of body, which may have any size. A small value is
+// written into the register. A larger value is uploaded to an object of its own, in parts if
+// necessary, and becomes visible when the register refers to it. Up to four parts are sent at once,
+// so a Put needs at most five parts of memory. Concurrent calls on one resource share a commit, and
+// each succeeds or fails by itself.
 //
 // Errors are those of [Store.Update]. After a refusal nothing has changed, and
 // what was uploaded is removed. After a [fencedstore.ErrUnknownOutcome] nothing
@@ -62,8 +62,8 @@ func (s *Store) Put(ctx context.Context, f fencedstore.Fence, key string, body i
 	return s.update(ctx, "put", f, func(b *Batch) error { return b.Put(ctx, key, body, opts) })
 }
 
-// Delete removes a key of f's resource, also when it is absent. The register
-// stays, with the fence, so that no older holder can bring the key back.
+// Delete removes a key of f's resource. A missing key is not an error. The register stays, with the
+// fence, so that no older holder can bring the key back.
 func (s *Store) Delete(ctx context.Context, f fencedstore.Fence, key string) error {
 	return s.update(ctx, "delete", f, func(b *Batch) error { return b.Delete(key) })
 }

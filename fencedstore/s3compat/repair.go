@@ -10,13 +10,14 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/repair"
 )
 
-// LostAndFound begins the keys that [Store.Repair] gives to values without one.
+// LostAndFound is the prefix of the keys that [Store.Repair] gives to values that have lost their
+// key.
 const LostAndFound = "lost+found/"
 
 // Repaired is what a [Store.Repair] has found.
 type Repaired struct {
-	// Unreadable are the keys in pages that are missing or corrupt. Which keys these were is not
-	// known; some of their values may be in Found.
+	// Unreadable are the ranges of keys whose pages are missing or corrupt. The keys themselves are
+	// lost, but some of their values may be in Found.
 	Unreadable []KeyRange
 	// Missing are the keys whose data is gone, sorted. They were deleted.
 	Missing []string
@@ -28,25 +29,26 @@ type Repaired struct {
 	Found []Found
 }
 
-// KeyRange is the keys from From up to, and without, To. An empty To means no end.
+// KeyRange is a range of keys that includes From and excludes To. An empty To means no end.
 type KeyRange struct{ From, To string }
 
 // Found is a value that a lost page or register may have referred to. It may also be one that was
 // replaced, deleted or never committed.
 type Found struct {
-	// Key is where the value is now: [LostAndFound], an ID, and if it fits a slash and Was.
+	// Key is the value's new key: [LostAndFound] and an ID, followed by a slash and Was if that
+	// fits.
 	Key string
 	// Was is the key under which it was put. It is empty for a presigned upload, and for most
-	// values that release 0.2.0 or older has written. Only the first Repair tells a key that
-	// is too long to be part of Key.
+	// values that release 0.2.0 or older has written. If it is too long to be part of Key, only the
+	// first Repair reports it.
 	Was string
 }
 
 // Repair makes f's resource usable again after the bucket has lost objects, or the register was
-// deleted or replaced by an older one. In one commit it keeps every key that can be read, removes
-// the others, and gives each value without a key one below [LostAndFound]. That includes
-// uncommitted uploads of older fences, which look the same. It deletes no object. Copy the
-// found values that you want, and delete their keys.
+// deleted or replaced by an older one. In one commit it keeps every readable key, and removes the
+// other keys. Each value without a key gets a new key below [LostAndFound]. So do uncommitted
+// uploads of older fences, which look the same. It deletes no object. Copy the found values that
+// you want, and delete their keys.
 //
 // Restore what you can from a backup first. Repair lists all objects of the resource, and reads
 // and writes all its pages, but does not check values against their checksums. Errors are those

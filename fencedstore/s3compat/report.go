@@ -14,17 +14,16 @@ import (
 type Report struct {
 	// Bucket and Key name the scratch object that was used.
 	Bucket, Key string
-	// Checks are the questions asked, in order, with the answers. The last one
-	// is the first that failed.
+	// Checks are the tests that fencing needs, in order. They end at the first failure.
 	Checks []Check
-	// Features are the questions about what only some calls need, such as listing for GC. A store
-	// that fails one still fences, so Open succeeds. They are not asked with Options.ReadOnly.
+	// Features are the tests of what only some calls need, such as listing for GC. A store that
+	// fails such a test still fences, so Open succeeds. They are skipped with Options.ReadOnly.
 	Features []Check
 	// Unquoted says that the store matches an ETag only without its quotes; ETags
 	// are then sent to it without them.
 	Unquoted bool
-	// UniqueETag says that two writes of equal bytes had different ETags. It
-	// is not needed here.
+	// UniqueETag says that two writes of equal bytes had different ETags. Fencing does not depend
+	// on that.
 	UniqueETag bool
 	// Versioned says that the bucket keeps versions. Registers are written
 	// often: let a lifecycle rule expire the versions that are not current.
@@ -36,11 +35,11 @@ type Report struct {
 	Requests int
 }
 
-// Check is one question to a store.
+// Check is the result of one test that [Open] has run on the store.
 type Check struct {
-	// Name is the question as a sentence that should be true.
+	// Name states what is tested, as a sentence that should be true.
 	Name string
-	// OK says that it is.
+	// OK says that the test passed.
 	OK bool
 	// Detail is what was seen.
 	Detail string
@@ -60,7 +59,7 @@ func newReport(b *bucket.Bucket, found probe.Findings) Report {
 	return r
 }
 
-// String is the report in several lines.
+// String formats the report in several lines.
 func (r Report) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "bucket %q, scratch key %q, %d requests\n", r.Bucket, r.Key, r.Requests)

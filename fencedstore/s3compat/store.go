@@ -31,7 +31,7 @@ var _ fencedstore.Claimer = (*Store)(nil)
 // Open returns a Store on an existing bucket. First it tests in some fifty requests, with
 // scratch objects, whether the store honours conditional writes; [Store.Report] has the
 // results. If nothing can be fenced there, Open fails with [ErrConditionsIgnored],
-// [ErrConditionsUnsupported] or [ErrStaleReads]. A bad argument is an
+// [ErrConditionsUnsupported] or [ErrStaleReads]. A bad argument is a
 // [fencedstore.ErrInvalidArgument]. With Options.ReadOnly it sends one read, and writes nothing.
 //
 // Open a Store once per process, not per call. api stays the caller's.

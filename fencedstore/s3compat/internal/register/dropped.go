@@ -86,8 +86,7 @@ func (d *Draft) dropReleased(maxVersion int) {
 	}
 }
 
-// keepReferenced takes data off the list that an entry refers to: the first release deletes
-// whatever is listed.
+// keepReferenced takes data off the list that an entry refers to: 0.1.0 deletes whatever is listed.
 func (r *Register) keepReferenced() {
 	used := make(map[string]bool, len(r.Entries))
 	for _, en := range r.Entries {
