@@ -35,9 +35,9 @@ func (t Tenure) released() bool { return t.Lease != nil && t.Lease.Released() }
 
 type contextKey struct{}
 
-// NewContext returns a context that carries f, and the fences of ctx for other resources.
-// f replaces a fence for its own resource; if that is the same fence, its lease is kept.
-// NewContext panics on a nil parent, as package context does.
+// NewContext returns a child of ctx that carries f in addition to the fences of ctx. If ctx has a
+// fence for the same resource, f replaces it. If that fence equals f, its lease is kept. NewContext
+// panics on a nil parent, as package context does.
 func NewContext(ctx context.Context, f Fence) context.Context {
 	lease, _ := fromContext(ctx).find(f)
 	return WithTenures(ctx, Tenure{Fence: f, Lease: lease})
@@ -45,8 +45,8 @@ func NewContext(ctx context.Context, f Fence) context.Context {
 
 // NewLeaseContext is [NewContext] for a fence whose lease is known. remaining returns how
 // long the lease still lasts if it is not renewed, 0 when it is over; it is called from
-// any goroutine. Locks provide it, and a store may evict older holders for a claim
-// whose lease lasts. A nil remaining means that the lease is not known.
+// any goroutine. NewLeaseContext is for implementers of locks. While the lease lasts, a claim with
+// this context may evict older holders. A nil remaining means that the lease is not known.
 func NewLeaseContext(ctx context.Context, f Fence, remaining func() time.Duration) context.Context {
 	t := Tenure{Fence: f}
 	if remaining != nil {
@@ -67,8 +67,8 @@ func (leaseFunc) Released() bool { return false }
 // Stores implements Lease.
 func (leaseFunc) Stores() []Claimer { return nil }
 
-// WithTenures is [NewContext] for the fences of locks that were acquired together: all of
-// them become the inner ones of [Tenures]. With no tenure it returns ctx.
+// WithTenures is [NewContext] for a set of locks that were acquired together. [Tenures] then
+// returns all of them as inner. With no tenure it returns ctx.
 func WithTenures(ctx context.Context, added ...Tenure) context.Context {
 	if len(added) == 0 {
 		return ctx
@@ -82,9 +82,9 @@ func WithoutFences(ctx context.Context) context.Context {
 	return context.WithValue(ctx, contextKey{}, (*tenures)(nil))
 }
 
-// FromContext returns the innermost fence of ctx; of several that were added together, the
-// last. Without one it returns [ErrNoFence], with a malformed one [ErrInvalidFence]; a nil
-// ctx carries none. A store that guards calls by their context uses [Tenures] instead.
+// FromContext returns the innermost fence of ctx. For a set of locks, that is the set's last fence.
+// It returns [ErrNoFence] if ctx is nil or has no fence, and [ErrInvalidFence] if the fence is
+// malformed. A store that guards calls by their context uses [Tenures] instead.
 func FromContext(ctx context.Context) (Fence, error) {
 	ts := fromContext(ctx)
 	if ts == nil {
@@ -97,13 +97,13 @@ func FromContext(ctx context.Context) (Fence, error) {
 // Tenures returns the fences that a call with ctx runs under, in new slices. Both are
 // empty if it carries none.
 //
-// inner are those of the innermost lock, or set of locks. A store guards all of them.
-// outer are those of the enclosing locks, outermost first. A store guards each that was
-// claimed there, and refuses each for which it knows a newer claim. It skips the others:
-// a leader's lock, for example, may have nothing to do with this store.
+// inner has the fences of the innermost lock or set, and a store guards all of them. outer has
+// those of the enclosing locks, outermost first. A store guards an outer fence that was claimed
+// there, and refuses it if there is a newer claim. It skips any other outer fence: a leader's lock,
+// for example, may have nothing to do with this store.
 //
-// An enclosing lock that was released is left out until the inner one is released too, so
-// that work under the inner lock can outlive it. One that was lost always stays.
+// An enclosing lock that was released is left out while the inner lock is held, so that the inner
+// work can outlive it. An enclosing lock that was lost is never left out.
 func Tenures(ctx context.Context) (inner, outer []Tenure) {
 	ts := fromContext(ctx)
 	if ts == nil {
@@ -127,8 +127,8 @@ func LeaseOf(ctx context.Context, f Fence) Lease {
 	return lease
 }
 
-// Revision lets a store skip [Tenures] for fences that it has already guarded. If a later
-// Revision equals an earlier one, Tenures returns no fence that it did not return in between.
+// Revision lets a store avoid calling [Tenures] for every statement. While the revision of a
+// context equals an earlier one, Tenures has no fence that the store has not seen since then.
 // Compare revisions with ==. The zero value stands for no fences.
 type Revision struct {
 	tenures       *tenures
@@ -161,9 +161,9 @@ func Remaining(ctx context.Context) (left time.Duration, known bool) {
 	return left, known
 }
 
-// Cause is [context.Cause] for the errors of stores and locks. If the cause is a verdict
-// on another call, such as an [ErrStale] that ended a group of calls, only its text is
-// kept: it must not pass for the verdict on this one.
+// Cause is like [context.Cause], but hides fence errors that belong to other calls. If the cause is
+// a refusal or an unknown outcome, Cause keeps only its text. Without this, when one ErrStale
+// cancels a group of calls, every call of the group would seem to be refused.
 func Cause(ctx context.Context) error {
 	cause := context.Cause(ctx)
 	for _, verdict := range []error{ErrStale, ErrFenceReused, ErrNotClaimed, ErrUnknownOutcome} {

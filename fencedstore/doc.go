@@ -24,14 +24,15 @@
 // # Errors
 //
 // [ErrStale], [ErrFenceReused] and [ErrNotClaimed] are refusals: nothing happened.
-// [ErrInvalidArgument], of which [ErrInvalidFence] is one, and [ErrNoFence] are mistakes
-// of the caller, found before anything is sent. [ErrUnknownOutcome] is neither success
-// nor failure: the call may or may not have taken effect.
+// [ErrInvalidArgument], [ErrInvalidFence] and [ErrNoFence] are mistakes of the caller, and the call
+// has no effect. [ErrUnknownOutcome] is neither success nor failure: the call may or may not have
+// taken effect.
 //
 // # Writing an adapter
 //
-// An adapter has the methods that suit its store. In its tests, wrap it as a [Store] and
-// run package storetest against that: each of its cases is one sentence of this contract.
-// There are adapters in postgres, s3compat, filestore, redisstore and memstore. httpfence
-// carries fences to other services, and leader issues them without Redis.
+// An adapter implements [Claimer], and has the write methods that suit its store. It passes the
+// result of each write to [ReportWrite], which feeds metrics and alerts. In its tests, wrap it as a
+// [Store] and run package storetest, whose cases each check one rule of this contract. There are
+// adapters in postgres, s3compat, filestore, redisstore and memstore. httpfence carries fences to
+// other services, and leader issues them without Redis.
 package fencedstore

@@ -5,35 +5,33 @@ import (
 	"fmt"
 )
 
-// The classes of error, to be matched by [errors.Is]. Where a struct is named, it carries
-// the facts and is found by [errors.As].
+// The classes of error. Match them with [errors.Is].
 var (
 	// ErrStale says that a newer fence was claimed: the caller lost the
-	// resource to a successor and must stop. Facts: *StaleError.
+	// resource to a successor and must stop. For details, use errors.As with *[StaleError].
 	ErrStale = errors.New("fencedstore: stale fence")
 	// ErrFenceReused says that another holder claimed the same ID, after a lock service
-	// lost its data. That holder may go on; the caller must stop. Facts:
-	// *FenceReusedError.
+	// lost its data. That holder may go on; the caller must stop. For details, use errors.As with
+	// *[FenceReusedError].
 	ErrFenceReused = errors.New("fencedstore: fence ID reused by another holder")
 	// ErrNotClaimed says that this fence was never claimed at this store, or
 	// that the store lost the claim (an older backup, a promoted standby).
-	// Facts: *NotClaimedError.
+	// For details, use errors.As with *[NotClaimedError].
 	ErrNotClaimed = errors.New("fencedstore: fence not claimed")
 	// ErrNoFence says that a guarded call had no fence in its context.
 	ErrNoFence = errors.New("fencedstore: no fence in context: use the one that the lock's Do passes, or an unguarded repository")
 	// ErrInvalidFence says that a fence is malformed. Nothing was sent.
-	// Facts: *InvalidFenceError.
+	// For details, use errors.As with *[InvalidFenceError].
 	ErrInvalidFence = errors.New("fencedstore: invalid fence")
-	// ErrUnknownOutcome says that the call may or may not have taken effect: it
-	// was sent and its answer did not arrive. It is neither success nor failure.
-	// Repeating a claim, or a write that sets a value, with the same fence is
-	// safe; repeating one that adds something, such as an INSERT without a unique
-	// key, may do it twice. The call may even take effect after what the same holder writes
-	// next; only a newer claim rules that out. Facts: *UnknownOutcomeError.
+	// ErrUnknownOutcome says that the call was sent and its answer did not arrive, so it may or may
+	// not have taken effect. It is safe to repeat a claim, or a write that sets a value, with the
+	// same fence. A write that adds something, such as an INSERT without a unique key, may then
+	// happen twice. Until a newer claim, the call can even take effect after the holder's later
+	// writes. For details, use errors.As with *[UnknownOutcomeError].
 	ErrUnknownOutcome = errors.New("fencedstore: outcome unknown")
-	// ErrInvalidArgument says that an argument or an option of a call cannot be used: a
-	// mistake of the caller, found before anything was sent. Every ErrInvalidFence
-	// matches it, too. Facts: *ArgumentError.
+	// ErrInvalidArgument says that an argument or an option cannot be used. The call had no effect.
+	// Every ErrInvalidFence also matches ErrInvalidArgument. For details, use errors.As with
+	// *[ArgumentError].
 	ErrInvalidArgument = errors.New("fencedstore: invalid argument")
 	// ErrNotFound says that a key holds no value.
 	ErrNotFound = errors.New("fencedstore: not found")
@@ -89,9 +87,10 @@ func (e *NotClaimedError) Is(target error) bool { return target == ErrNotClaimed
 
 // InvalidFenceError is an [ErrInvalidFence].
 type InvalidFenceError struct {
-	// Field is what is wrong: Resource, ID, Holder or text.
+	// Field is the malformed part: Resource, ID, Holder or text.
 	Field string
-	// Reason completes the sentence that Field begins. It quotes no input.
+	// Reason says what is wrong, as the rest of a sentence that begins with Field. It quotes no
+	// input.
 	Reason string
 }
 
@@ -110,7 +109,7 @@ type ArgumentError struct {
 	Package string
 	// Name is the argument, or a field of an options struct.
 	Name string
-	// Reason completes the sentence that Name begins.
+	// Reason says what is wrong, as the rest of a sentence that begins with Name.
 	Reason string
 	// Err is a more specific error, such as an *InvalidFenceError. It may be nil.
 	Err error

@@ -15,9 +15,8 @@ const (
 	MaxHolder   = 128
 )
 
-// Fence is one tenure of one resource: proof of who held it and in which
-// order. A store compares it with the newest fence it has seen and refuses an
-// older one.
+// Fence is the fencing token of one tenure: one holder's time with one resource. A store compares
+// it with the newest fence it has seen and refuses an older one.
 //
 // The zero Fence is invalid and refused everywhere. A Fence is a value: copy
 // it, compare it with ==, use it from several goroutines.
@@ -26,7 +25,7 @@ type Fence struct {
 	// MaxResource bytes, compared byte for byte.
 	Resource string
 	// ID orders the tenures of one resource: a later tenure has a greater ID.
-	// It is positive. IDs are neither dense nor a count.
+	// It is positive. IDs have gaps, and do not count tenures.
 	ID int64
 	// Holder tells apart two tenures with the same ID, which a lock service may issue
 	// after it has lost its data. It is a secret: whoever knows it can write as the
@@ -71,9 +70,9 @@ func ValidateResource(resource string) error {
 	return nil
 }
 
-// Time returns when the tenure began, by the clock of the client that acquired it, if the
-// ID counts microseconds since 1970, as those of package fencedlock do. It is for people
-// reading logs. Never compare two fences by it: IDs may run ahead of the clock.
+// Time reads the ID as microseconds since 1970. For a fence of package fencedlock, that is when the
+// tenure began, by the holder's clock. It is for people reading logs. Never compare two fences by
+// it: IDs may run ahead of the clock.
 func (f Fence) Time() time.Time { return time.UnixMicro(f.ID) }
 
 // LogValue implements [slog.LogValuer]. The holder is left out.

@@ -34,8 +34,9 @@ func eachObserver(yield func(*Observer) bool) {
 	})
 }
 
-// ReportWrite is for adapters. It tells the observers if err, the result of one write, is a
-// refusal or an unknown outcome. It returns err.
+// ReportWrite is for adapters, which call it once with the result of every write, but not of a
+// claim. If err is a refusal or an unknown outcome, ReportWrite tells the observers. It returns
+// err.
 func ReportWrite(ctx context.Context, err error) error {
 	if err == nil {
 		return nil
@@ -53,7 +54,8 @@ func ReportWrite(ctx context.Context, err error) error {
 	return err
 }
 
-// ReportEviction is for adapters. It tells the observers that the claim of f has ended sessions.
+// ReportEviction is for adapters. It tells the observers how many sessions of older holders the
+// claim of f has ended.
 func ReportEviction(ctx context.Context, f Fence, sessions int) {
 	for o := range eachObserver {
 		if o.Evicted != nil {

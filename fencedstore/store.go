@@ -2,8 +2,7 @@ package fencedstore
 
 import "context"
 
-// Claimer is a store that can be told of a new tenure before its holder does
-// anything else.
+// Claimer is a store at which a holder claims its fence, before the holder reads or writes.
 //
 // A Claimer is safe for concurrent use by several goroutines and processes.
 type Claimer interface {
@@ -12,12 +11,11 @@ type Claimer interface {
 	// an older fence has either finished or can no longer succeed: no older holder can
 	// overwrite what this one reads from now on.
 	//
-	// Claim accepts an ID above the mark, and the mark's own ID from the same
-	// holder again, so that repeating it is safe. It refuses a lower ID with a
-	// *[StaleError] and an equal one of another holder with a
-	// *[FenceReusedError]; a refusal changes nothing. A malformed fence is an
-	// [ErrInvalidFence] before anything is sent. When the answer is lost it
-	// returns an [ErrUnknownOutcome]. It returns soon after ctx has ended.
+	// Claim accepts an ID above the mark. It also accepts the newest claim again, so repeating a
+	// claim is safe. It refuses a lower ID with a *[StaleError] and an equal one of another holder
+	// with a *[FenceReusedError]; a refusal changes nothing. A malformed fence is an
+	// [ErrInvalidFence] before anything is sent. When the answer is lost it returns an
+	// [ErrUnknownOutcome]. It returns soon after ctx has ended.
 	Claim(ctx context.Context, f Fence) error
 }
 
@@ -37,7 +35,7 @@ type Store interface {
 	// the key. When the answer is lost Write returns an [ErrUnknownOutcome];
 	// the same call with the same fence may be repeated.
 	Write(ctx context.Context, f Fence, key string, value []byte) error
-	// Read returns the value of key, or [ErrNotFound]. It needs no fence: after
-	// its claim a holder reads what no older holder can change any more.
+	// Read returns the value of key, or [ErrNotFound]. It needs no fence, because no older holder
+	// can change a value after the reader's claim.
 	Read(ctx context.Context, key string) ([]byte, error)
 }

@@ -45,11 +45,9 @@ func (f *Fence) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// ParseFence reads the form that [Fence.String] writes and nothing else: for
-// every s it accepts, ParseFence(s).String() is s again. The ID has ASCII
-// digits only: no sign, space, leading zero, exponent or fraction, and it fits
-// an int64. Anything else is an *[InvalidFenceError]; its text never quotes
-// the input, which may hold a secret.
+// ParseFence parses the text of [Fence.String], and accepts no other spelling. The ID has ASCII
+// digits only: no sign, space, leading zero, exponent or fraction, and it fits an int64. Anything
+// else is an *[InvalidFenceError]; its text never quotes the input, which may hold a secret.
 func ParseFence(s string) (Fence, error) {
 	if len(s) > maxText {
 		return Fence{}, &InvalidFenceError{Field: "text", Reason: "is longer than any fence"}

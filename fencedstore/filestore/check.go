@@ -15,11 +15,11 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 )
 
-// Check reports whether the caller can claim here: the root is on a supported file system
-// ([errors.ErrUnsupported]), the records can be written ([fs.ErrPermission], syscall.EROFS), and
-// the floor is intact ([ErrCorrupt]). It does not read the records of each resource. Check changes
-// nothing; call it at start-up. What [Store.CheckDurability] finds goes to Options.Logger, and is
-// no error.
+// Check returns an error unless the caller can claim here. The error matches
+// [errors.ErrUnsupported] for an unsupported file system, [fs.ErrPermission] or syscall.EROFS if
+// the records cannot be written, and [ErrCorrupt] for a damaged floor. It does not read the records
+// of each resource. Check changes nothing; call it at start-up. It logs the findings of
+// [Store.CheckDurability] to Options.Logger, and does not fail on them.
 func (s *Store) Check(ctx context.Context) error {
 	if err := pkg.CheckContext(ctx); err != nil {
 		return err
@@ -41,7 +41,8 @@ func (s *Store) Check(ctx context.Context) error {
 
 // Finding is a warning of [Store.CheckDurability].
 type Finding struct {
-	// Name is what was looked at, in a word that never changes: persistence, permissions or nesting.
+	// Name identifies the check, and stays the same in later releases: persistence, permissions or
+	// nesting.
 	Name string
 	// Text states the finding, Advice what to do about it.
 	Text, Advice string

@@ -15,7 +15,8 @@ import (
 )
 
 // Claim implements [fencedstore.Claimer]. It waits for no other holder, and deletes the
-// unfinished files of older ones. On a full disk it does that first, even if it then fails.
+// unfinished files of older ones. On a full disk it deletes those files first, even if the claim
+// then fails.
 func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error {
 	if err := checkCall(ctx, f); err != nil {
 		return fmt.Errorf("filestore: claim: %w", err)

@@ -26,8 +26,8 @@ var ErrNumbering = errors.New("filestore: fence not numbered by a clock")
 
 // ForgetOptions change [Store.Forget]. A nil *ForgetOptions and the zero value mean the defaults.
 type ForgetOptions struct {
-	// Max is how many resources a call forgets at most. Zero means DefaultForgetMax, which is
-	// also the most.
+	// Max is how many resources a call forgets at most. Zero means DefaultForgetMax, which is also
+	// the limit.
 	Max int
 	// OneCounter says that fence IDs do not come from a clock but from one counter that numbers
 	// the tenures of all resources.
@@ -35,8 +35,9 @@ type ForgetOptions struct {
 }
 
 // Forget deletes the records of resources that were neither claimed nor written to for age, and
-// returns how many it deleted, also with an error. Their files stay. age is at least an hour.
-// Call it now and then, until it returns less than Max. It blocks no claim, even if it is stopped.
+// returns how many it deleted, even if it fails. The resources' files stay. age is at least an
+// hour. Call Forget periodically, and repeat it until it returns less than ForgetOptions.Max. It
+// blocks no claim, even if its process is stopped.
 //
 // Older holders stay locked out. All forgotten resources share one mark, the floor: the highest
 // fence that was forgotten. On a resource without a mark of its own, a fence that does not exceed

@@ -19,7 +19,7 @@ import (
 const pkg guard.Package = "filestore"
 
 // ErrCorrupt says that a resource's records are damaged, or were written by a later release.
-// Facts: *[CorruptError].
+// For details, use errors.As with *[CorruptError].
 var ErrCorrupt = errors.New("filestore: damaged records")
 
 // CorruptError is an [ErrCorrupt].

@@ -97,8 +97,8 @@ func (s *Store) openOrCreateDir(f fencedstore.Fence, parent *os.File, name strin
 	return s.createDir(parent, name)
 }
 
-// Remove deletes the file if f is the newest claim. A missing file is no error. Directories
-// are never removed. The errors are those of [Store.WriteStream].
+// Remove deletes the file if f is the newest claim. A missing file is not an error. Directories are
+// never removed. The errors are those of [Store.WriteStream].
 func (s *Store) Remove(ctx context.Context, f fencedstore.Fence, name string) (err error) {
 	defer annotate(&err, "remove", name)
 	return s.change(ctx, f, "remove", name, func(t *target, staging string) error {

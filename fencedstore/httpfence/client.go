@@ -17,7 +17,8 @@ type ClientOptions struct {
 }
 
 // NewClient returns a copy of client that sends fences to origins through a [Transport]. client
-// may be nil. Its Timeout moves into the Transport, and applies to each redirect anew.
+// may be nil. The copy's Transport enforces the client's Timeout, and starts it again for each
+// redirect.
 func NewClient(client *http.Client, origins ...string) (*http.Client, error) {
 	return NewClientWith(client, nil, origins...)
 }

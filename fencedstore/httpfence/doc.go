@@ -4,6 +4,6 @@
 // [NewClient]. The service mounts [NewClaimHandler], wraps its handlers in [Require], and answers
 // errors with [WriteError]. The service's own store checks the fence.
 //
-// A fence is a secret but no authentication: use TLS, and authenticate callers as usual.
-// docs/apis.md has the wire format and the limits.
+// A fence is a secret, but it does not authenticate the caller: use TLS, and authenticate callers
+// as usual. docs/apis.md has the wire format and the limits.
 package httpfence

@@ -19,14 +19,15 @@ const (
 	badTimeout = timeoutHeader + " must be a positive number of milliseconds"
 )
 
-// Require runs next with the request's fences in its context. resource names what the request
-// changes; the fence for it is the one that [fencedstore.FromContext] returns. Without that fence
-// the answer is 428, with a malformed, ambiguous or oversized header 400, and next does not run.
+// Require runs next with the request's fences in its context. resource returns the name of what the
+// request changes, and [fencedstore.FromContext] then returns the fence for that name. If the
+// request lacks that fence, Require answers 428. If its header is malformed, ambiguous or
+// oversized, Require answers 400. In both cases next does not run.
 //
 // If the resource depends on the body, pass a nil resource and call [remote.For] in next.
 //
 // The response acknowledges the fences. next gets a wrapped writer, which holds back up to 4 KiB
-// until it is flushed, so that [WriteError] can replace them.
+// until it is flushed, so that [WriteError] can replace that output.
 func Require(resource func(*http.Request) string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, err := remote.NewContext(r.Context(), r.Header[remote.FenceHeader])

@@ -17,10 +17,14 @@ import (
 // Transport sends the fences of a request's context to listed origins. It is safe for concurrent use.
 //
 // Unlike other RoundTrippers it returns some responses as errors, so that errors.Is works through
-// any client library. A refusal is the error that the service's store gave. For a request with
-// fences and a method other than GET, HEAD and OPTIONS, a lost answer or a 5xx status is a
-// [fencedstore.ErrUnknownOutcome]; the latter wraps a *[StatusError]. So is a failure after a
-// redirect that can follow the write, and a response body that breaks off.
+// any client library. A refusal becomes the error that the service's store gave.
+//
+// A request with fences is a write, unless its method is GET, HEAD or OPTIONS. A write fails with a
+// [fencedstore.ErrUnknownOutcome] if:
+//
+//   - its answer is lost, or its response body breaks off
+//   - its status is 5xx; the error then wraps a *[StatusError]
+//   - it fails after a redirect that may have come after the write
 type Transport struct {
 	base    http.RoundTripper
 	origins []origin

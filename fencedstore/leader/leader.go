@@ -1,10 +1,10 @@
 // Package leader gives fences to a leader that was elected elsewhere: by etcd, ZooKeeper or a
-// Kubernetes Lease. It needs no Redis, and of the elector only one callback.
+// Kubernetes Lease. It needs no Redis, only a callback that asks the elector.
 //
 // The leader chooses an ID from its clock, confirms that it still leads, claims the fence at
 // every store, and confirms again. The first confirmation keeps a deposed leader from choosing
-// an ID above its successor's. If a fast clock gives it one anyway, the second keeps it from
-// working. So safety does not depend on clocks.
+// an ID above its successor's. If a fast clock gives it such an ID anyway, the second confirmation
+// keeps it from working. So safety does not depend on clocks.
 //
 // docs/leader.md has a recipe for each elector.
 package leader
@@ -43,16 +43,16 @@ type Options struct {
 	ClaimTimeout time.Duration
 }
 
-// Fencer issues the fences of one resource. It is safe for concurrent use, but each new fence
-// makes the earlier ones stale: get one for a term, and share it.
+// Fencer issues the fences of one resource. It is safe for concurrent use. But each new fence makes
+// the earlier fences stale, so get one fence for a term, and share it.
 type Fencer struct {
 	resource string
 	stores   []fencedstore.Claimer
 	timeout  time.Duration
 }
 
-// New returns a Fencer that claims at all stores. opts may be nil. Only one election or lock
-// may govern a resource.
+// New returns a Fencer that claims at all stores, of which there must be at least one. opts may be
+// nil. Only one election or lock may govern a resource.
 func New(resource string, stores []fencedstore.Claimer, opts *Options) (*Fencer, error) {
 	opts = cmp.Or(opts, &Options{})
 	if err := fencedstore.ValidateResource(resource); err != nil {
@@ -71,9 +71,9 @@ func New(resource string, stores []fencedstore.Claimer, opts *Options) (*Fencer,
 // should end with the leadership.
 //
 // If fn returns a store's refusal of that fence and the elector still confirms the leader, Do
-// calls fn again with a new fence, up to three times. fn must then read its data anew. That
-// includes a [fencedstore.ErrNotClaimed] if one of the Fencer's stores has lost the claim. If the
-// leader was deposed, the error matches both the refusal and [ErrDeposed].
+// calls fn again with a new fence, up to three times. fn must then read its data anew. A
+// [fencedstore.ErrNotClaimed] counts as such a refusal only if one of the Fencer's stores has lost
+// the claim. If the leader was deposed, the error matches both the refusal and [ErrDeposed].
 //
 // Resign whenever Do returns. Otherwise the elector keeps a leader that does not work.
 func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx context.Context, f fencedstore.Fence) error) error {

@@ -10,8 +10,8 @@
 //
 // # Guarantees
 //
-// All of the contract: package storetest runs against it. [Store.InTx]
-// is all or nothing over several keys, and serializable.
+// The store keeps the whole contract, and package storetest runs against it. [Store.InTx] is all or
+// nothing over several keys, and serializable.
 //
 // A claim does not wait. A transaction collects its writes and takes effect in one step
 // at its end, where the fence is checked again. So after a claim older transactions can
@@ -19,11 +19,10 @@
 //
 // # Testing a repository
 //
-// It keeps keys and values, and runs no SQL. To test a job whose repository is on
-// Postgres, put an interface between the two and implement it on this package as well:
-// examples/billing/internal/ledger does. To seed data, claim any fence and write with it;
-// keys belong to no resource. To test an unknown outcome, have the repository return an
-// *UnknownOutcomeError after it has written.
+// The store keeps keys and values, and runs no SQL. To test a job whose repository is on Postgres,
+// put an interface between the job and the repository, and implement it on this package too. To
+// seed data, claim any fence and write with it; keys belong to no resource. To test an unknown
+// outcome, have the repository return an *UnknownOutcomeError after it has written.
 //
 // # What it does not do
 //
@@ -32,8 +31,8 @@
 //
 // # Errors
 //
-// Those of the contract, plus [ErrInvalidKey], [ErrConflict] and [ErrTxDone]. A call
-// whose context is done has no effect, and its error matches both ctx.Err and
+// The errors are those of package fencedstore, plus [ErrInvalidKey], [ErrConflict] and [ErrTxDone].
+// A call whose context is done has no effect, and its error matches both ctx.Err and
 // [fencedstore.Cause].
 //
 // # Concurrency

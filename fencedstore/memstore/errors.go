@@ -11,11 +11,11 @@ import (
 
 var (
 	// ErrInvalidKey says that a key is empty or longer than MaxKey. Nothing
-	// happened. Facts: *InvalidKeyError.
+	// happened. For details, use errors.As with *[InvalidKeyError].
 	ErrInvalidKey = errors.New("memstore: invalid key")
 	// ErrConflict says that a transaction has read a key which another write changed
 	// before the transaction ended. Nothing of it took effect, and it may be repeated.
-	// Facts: *ConflictError.
+	// For details, use errors.As with *[ConflictError].
 	ErrConflict = errors.New("memstore: transaction conflict")
 	// ErrTxDone says that a transaction was used after its function returned.
 	ErrTxDone = errors.New("memstore: transaction is over")

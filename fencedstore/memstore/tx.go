@@ -23,11 +23,10 @@ type Tx struct {
 // all its writes take effect in one step; when it returns an error or panics,
 // none does.
 //
-// The fence is checked at the start, at every read and at the end, with the errors of
-// [fencedstore.Store] Write. A claim of a newer fence does not wait for the transaction
-// to end, but the transaction can no longer commit after it. Nor can it once ctx is done.
-// fn may run beside other transactions; if it has read a key that another write changed
-// before the end, the error is an [ErrConflict].
+// The fence is checked at the start, at every read and at the end. Refusals are those of
+// [fencedstore.Store].Write. The transaction cannot commit once ctx has ended or a newer fence was
+// claimed, and that claim does not wait for it. Transactions may run concurrently. If fn has read a
+// key that another write changes before the commit, the error is an [ErrConflict].
 func (s *Store) InTx(ctx context.Context, f fencedstore.Fence, fn func(tx *Tx) error) error {
 	if err := ready(ctx, "transaction", f); err != nil {
 		return err
@@ -52,11 +51,11 @@ func (tx *Tx) begin() error {
 	return tx.st.guard(*tx.fence)
 }
 
-// Read returns the value of key as this transaction left it or first read it, or
-// [fencedstore.ErrNotFound]. Once a newer fence has been claimed it is a
-// *[fencedstore.StaleError]: a transaction never sees its successor's data. After the
-// transaction has ended it is an [ErrTxDone]. A key that is empty or longer than MaxKey
-// is an [ErrInvalidKey], and then nothing of the transaction takes effect.
+// Read returns the value of key, or [fencedstore.ErrNotFound]. It sees the transaction's own
+// writes, and repeats what the transaction has already read. Once a newer fence has been claimed,
+// the error is a *[fencedstore.StaleError]: a transaction never sees its successor's data. After
+// the transaction has ended it is an [ErrTxDone]. A key that is empty or longer than MaxKey is an
+// [ErrInvalidKey], and then nothing of the transaction takes effect.
 func (tx *Tx) Read(key string) ([]byte, error) {
 	if err := tx.usable(key); err != nil {
 		return nil, err

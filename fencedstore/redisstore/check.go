@@ -17,8 +17,9 @@ import (
 var ErrEviction = errors.New("redisstore: maxmemory-policy must be noeviction or volatile-*")
 
 // Check returns [ErrEviction] if a primary can evict keys that have no TTL, and Redis's NOPERM if the
-// user may not run scripts. Call it at start-up. What [Store.CheckDurability] finds goes to
-// Options.Logger, and is no error. Neither is an ACL that allows only some of the store's keys.
+// user may not run scripts. Call it at start-up. It logs the findings of [Store.CheckDurability] to
+// Options.Logger, and does not fail on them. It also logs a warning if the user's ACL denies some
+// of the store's keys.
 func (s *Store) Check(ctx context.Context) error {
 	if err := s.checkPrimaries(ctx, func(p primary) error { return checkEviction(ctx, p) }); err != nil {
 		return err
@@ -37,7 +38,7 @@ func (s *Store) Check(ctx context.Context) error {
 
 // Finding is a warning of [Store.CheckDurability].
 type Finding struct {
-	// Name is what was looked at, in a word that never changes: persistence or replicas.
+	// Name identifies the check, and stays the same in later releases: persistence or replicas.
 	Name string
 	// Text states the finding, Advice what to do about it.
 	Text, Advice string

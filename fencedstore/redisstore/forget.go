@@ -24,8 +24,8 @@ var ErrNumbering = errors.New("redisstore: fence is not numbered by a clock")
 
 // ForgetOptions change [Store.Forget]. A nil *ForgetOptions and the zero value mean the defaults.
 type ForgetOptions struct {
-	// Max is how many resources a call forgets at most. Zero means DefaultForgetMax, which is
-	// also the most.
+	// Max is how many resources a call forgets at most. Zero means DefaultForgetMax, which is also
+	// the limit.
 	Max int
 	// OneCounter says that fence IDs do not come from a clock but from one counter that numbers
 	// the tenures of all resources.
@@ -33,9 +33,9 @@ type ForgetOptions struct {
 }
 
 // Forget deletes the marks of resources whose newest fence was first claimed more than age ago,
-// by the server's clock, and returns how many it deleted. age is at least an hour. Call it now and
-// then, until it returns less than Max. It scans the keys of each primary, and resumes where the
-// last call on s stopped. It works on a full server.
+// by the server's clock, and returns how many it deleted. age is at least an hour. Call it
+// periodically, and repeat it until it returns less than ForgetOptions.Max. It scans the keys of
+// each primary, and resumes where the last call on s stopped. It works on a full server.
 //
 // Older holders stay locked out. Forgotten resources share a floor, on a Cluster one for each slot:
 // the highest fence that was forgotten. On a resource without a mark, a fence that does not exceed
@@ -47,8 +47,9 @@ type ForgetOptions struct {
 //
 // A floor works only if the fences of all resources grow together, as those of package fencedlock
 // do: they are microseconds since 1970. Other fences, and those ahead of the server's clock, are an
-// [ErrNumbering] unless OneCounter is set. A mark that lacks the time of its claim is as old as its
-// ID, or, if that is no time, counts from the first Forget that sees it. Damaged marks are left alone.
+// [ErrNumbering] unless OneCounter is set. A mark of 0.2.0 lacks the time of its claim, so Forget
+// reads its ID as that time. If the ID is not a time, the mark's age counts from the first Forget
+// that sees it. Damaged marks are left alone.
 //
 // After an error the count is a lower bound. Calling again does no harm, also after a
 // [fencedstore.ErrUnknownOutcome].

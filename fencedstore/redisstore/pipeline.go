@@ -11,7 +11,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// ErrCommand says that the fence was accepted and a command failed. Facts: *[CommandError].
+// ErrCommand says that the fence was accepted and a command failed. For details, use errors.As with
+// *[CommandError].
 var ErrCommand = errors.New("redisstore: command failed")
 
 // CommandError is an [ErrCommand]. Redis has no rollback: the commands before the failed one
@@ -35,21 +36,22 @@ func (e *CommandError) Is(target error) bool { return target == ErrCommand }
 func (e *CommandError) Unwrap() error { return e.Err }
 
 // Pipelined runs the commands that fn queues, in one step that no other client interrupts, if f
-// is the newest claim. Their results are set when it returns, as with go-redis's TxPipelined,
-// except that [redis.Nil] is an error of its command only, and that a failed command stops the
+// is the newest claim. Their results are set when Pipelined returns, as with go-redis's
+// TxPipelined. But redis.Nil is an error of its own command only, and a failed command stops the
 // rest unless Options.ContinueOnError is set. The client's timeouts apply.
 //
-// If ctx carries f, its other fences guard the commands too. One whose lock did not claim it at
-// this store is skipped unless the store knows it or a newer one. To be guarded by f alone, pass
-// [fencedstore.WithoutFences].
+// If ctx carries f, its other fences guard the commands too. A fence whose lock lacks this store in
+// its Stores is skipped, unless the store knows that fence or a newer one. To be guarded by f
+// alone, pass [fencedstore.WithoutFences].
 //
 // It takes non-blocking commands on strings, keys, hashes, lists, sets, sorted sets and streams,
 // and PUBLISH. On a Cluster all keys and guarding fences need the hash tag of f.Resource. Anything
 // else, such as a command with too few words, is a [fencedstore.ErrInvalidArgument], and no
 // command runs.
 //
-// go-redis's retries never apply the commands twice. Calling Pipelined again after a
-// [fencedstore.ErrUnknownOutcome] can. Any other error but an [ErrCommand] means that no command ran.
+// go-redis's retries never apply the commands twice. But if you call Pipelined again after a
+// [fencedstore.ErrUnknownOutcome], they may run twice. After an [ErrCommand], the commands before
+// the failed one have taken effect. Any other error means that no command ran.
 func (s *Store) Pipelined(ctx context.Context, f fencedstore.Fence, fn func(p redis.Pipeliner) error) error {
 	if fn == nil {
 		return pkg.Invalid("fn", "is nil")

@@ -8,9 +8,9 @@ import (
 	"strings"
 )
 
-// MaxArgs is the most words that a script passes to one command. Redis's Lua cannot pass 8,000.
-// A longer list of keys, members, fields or IDs, such as that of an SADD, is sent in parts and
-// keeps its result. Other commands, such as MSETNX and XADD, must stay within MaxArgs.
+// MaxArgs is the most words that a script passes to one command, because Lua in Redis fails at
+// 8,000. A longer list of keys, members, fields or IDs, such as that of an SADD, is sent in parts
+// and keeps its result. Other commands, such as MSETNX and XADD, must stay within MaxArgs.
 const MaxArgs = 7900
 
 // splitSpec describes a command that ends in a list of items, and can run in parts.

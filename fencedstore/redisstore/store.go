@@ -30,7 +30,8 @@ var ErrCorrupt = errors.New("redisstore: unreadable mark")
 
 // Options configure a [Store].
 type Options struct {
-	// Prefix begins the keys of marks. All holders must use the same one. It has no braces.
+	// Prefix begins the keys of marks. All holders must use the same one. It must not contain
+	// braces. The default is DefaultPrefix.
 	Prefix string
 	// ContinueOnError also runs the commands after a failed one, as MULTI does.
 	ContinueOnError bool

@@ -35,8 +35,9 @@ func NewCall(ctx context.Context, isThere func(fencedstore.Claimer) bool) (Call,
 // NewSplitCall prepares a request with the fences of ctx, which may have none. The transport
 // sends [Call.Values]. Fences that exceed [MaxParts] values are a [fencedstore.ErrInvalidFence].
 //
-// isThere reports whether a Claimer claims at the called service; nil says that none does. An
-// enclosing lock that claimed there is sent as an inner one, so that the loss of its claim is noticed.
+// isThere reports whether a Claimer claims at the called service; nil means that none does. The
+// fence of an enclosing lock that claimed there is sent as an inner fence. The service then refuses
+// that fence if it has lost the claim, instead of skipping it.
 func NewSplitCall(ctx context.Context, isThere func(fencedstore.Claimer) bool) (Call, error) {
 	if ctx == nil {
 		return Call{}, errNilContext()
@@ -104,8 +105,8 @@ func (c Call) Unknown(cause error) error {
 }
 
 // DecodeError returns the error that a value of [ErrorHeader] stands for. An answer that does not
-// fit the call is an unknown outcome. It returns nil if header is empty, or if the call had no
-// fence and that is not the complaint.
+// fit the call is an unknown outcome. It returns nil if header is empty. For a call without a
+// fence, it also returns nil unless header reports the missing fence.
 func (c Call) DecodeError(header string) error {
 	if header == "" {
 		return nil

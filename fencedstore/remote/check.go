@@ -8,7 +8,7 @@ import (
 
 // Finding is a warning about a client's settings.
 type Finding struct {
-	// Name is what was looked at, in a word that never changes: tls, timeout or transport.
+	// Name identifies the check, and stays the same in later releases: tls, timeout or transport.
 	Name string
 	// Text states the finding, Advice what to do about it.
 	Text, Advice string

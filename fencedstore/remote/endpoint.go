@@ -18,9 +18,9 @@ const MaxClaimTime = 50 * time.Second
 
 // Options configure both ends of a remote claim.
 type Options struct {
-	// MaxID returns the highest ID that an endpoint accepts, and the highest mark that a client
-	// believes. Marks never fall, so one huge ID would use up a resource. The default is the
-	// time in 24 hours, in microseconds since 1970.
+	// MaxID returns the highest fence ID that an endpoint accepts in a claim, and that a client
+	// accepts as the mark in a refusal. Marks never fall, so one huge ID would use up a resource.
+	// The default is the time in 24 hours, in microseconds since 1970.
 	MaxID func() int64
 	// Logger receives the errors of an endpoint's stores and authorizer, which are not sent to
 	// the caller. The default is slog.Default.
@@ -48,9 +48,9 @@ func NewEndpoint(stores []fencedstore.Claimer, opts *Options) (*Endpoint, error)
 	return &Endpoint{stores: slices.Clone(stores), opts: *cmp.Or(opts, &Options{})}, nil
 }
 
-// Claim claims the fence in values, which are all values of a request's [FenceHeader], if
-// authorize returns nil. It returns the ID that the response must repeat, or an error that
-// [EncodeError] knows. ctx must end when the caller gives up. A nil ctx or authorize is a
+// Claim claims a request's fence if authorize returns nil. values are all values of the request's
+// [FenceHeader]. It returns the ID that the response must repeat, or an error that [EncodeError]
+// knows. ctx must end when the caller gives up. A nil ctx or authorize is a
 // [fencedstore.ErrInvalidArgument].
 func (e *Endpoint) Claim(ctx context.Context, values []string, authorize func(resource string) error) (int64, error) {
 	if ctx == nil {

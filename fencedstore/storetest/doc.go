@@ -24,18 +24,16 @@
 //
 // # Guarantees
 //
-// Every case fails on at least one store that breaks the sentence it stands
-// for: the kit's own tests run it against such stores.
+// Every case can fail: the kit's own tests run it against a store that breaks its rule.
 //
 // # What it does not do
 //
-// A case shows that a rule was broken, never that it cannot be. The cases that race look
-// for gaps by trying; a store whose gap opens only in a rare event of its own (a
-// failover, a full disk) needs tests of its own. The kit drives the small interface,
-// and Forget and Check through the Harness: other methods of an adapter are not covered.
+// A case can show that a store breaks a rule, but not that it never does. The racing cases find
+// gaps only by trying, so a store needs its own tests for rare events, such as a failover or a full
+// disk. The kit drives the small interface, and Forget and Check through the Harness: other methods
+// of an adapter are not covered.
 //
 // # Concurrency
 //
-// Cases are independent of each other and each makes a store of its own, so
-// that they may run side by side; see [Harness.Parallel].
+// Each case makes a store of its own, so cases may run in parallel; see [Harness.Parallel].
 package storetest

@@ -18,15 +18,14 @@ type Harness struct {
 	// registers its own clean-up.
 	New func(tb testing.TB) fencedstore.Store
 	// Reopen returns another handle on the state of s, ideally through another
-	// process or connection. nil skips the cases that need one and lets the
-	// cases that race use s alone, which shows less.
+	// process or connection. If it is nil, the cases that need a second handle are skipped, and the
+	// racing cases use s alone, which finds less.
 	Reopen func(tb testing.TB, s fencedstore.Store) fencedstore.Store
 	// LoseReply returns another handle on the state of s, whose next Write or
-	// Claim takes effect while its answer is lost. The handle is as good as s
-	// afterwards. nil skips the cases that need one.
+	// Claim takes effect while its answer is lost. After that call, the handle behaves like s. If
+	// LoseReply is nil, the cases that need it are skipped.
 	LoseReply func(tb testing.TB, s fencedstore.Store) fencedstore.Store
-	// Skip names cases that are not run, each with the reason. A name that no
-	// case has fails the test.
+	// Skip maps the names of cases that are not run to the reasons. An unknown name fails the test.
 	Skip map[string]string
 	// Parallel lets the cases run side by side.
 	Parallel bool
@@ -43,22 +42,22 @@ type Harness struct {
 	// rejects every Write and Claim, as a replica does. s is not used again before
 	// restore is called (rejected-write-is-a-plain-failure).
 	ReadOnly func(tb testing.TB, s fencedstore.Store) (readOnly fencedstore.Store, restore func())
-	// Interrupt returns another handle on the state of s. Once its next Write has
-	// reached the backend, the harness calls meanwhile, which uses s, and waits for
-	// it. Then it does what makes the client send again, if anything does: it drops
-	// the connection, or redirects (applied-write-is-not-refused).
+	// Interrupt returns another handle on the state of s. When the handle's next Write has reached
+	// the backend, the harness must call meanwhile, which uses s, and wait for it. Then it must
+	// provoke a retry if the client has any, for example by dropping the connection or redirecting
+	// (applied-write-is-not-refused).
 	Interrupt func(tb testing.TB, s fencedstore.Store, meanwhile func()) fencedstore.Store
 	// Forget makes all marks of s old enough, calls the store's Forget and returns its
 	// results. The case's fence IDs are microseconds since 1970, two days ago
 	// (forgotten-holders-stay-refused).
 	Forget func(tb testing.TB, s fencedstore.Store) (int64, error)
-	// Check sets up a backend, with a setting that can readmit a stale holder if unsafe
-	// is true, and returns the verdict of the store's checks, with a finding as an
-	// error (unsafe-setting-reaches-check).
+	// Check sets up a backend, runs the store's checks, and returns their error or a finding as an
+	// error. If unsafe is true, the backend must have a setting that can readmit a stale holder
+	// (unsafe-setting-reaches-check).
 	Check func(tb testing.TB, unsafe bool) error
 }
 
-// Env is what a [Case] needs of the world. [Run] makes it of a Harness.
+// Env gives a [Case] its stores. [Run] builds it from a [Harness].
 type Env interface {
 	// New returns an empty store that shares nothing with any other.
 	New() fencedstore.Store
