@@ -16,12 +16,13 @@
 //	psql "$URL" -c 'CREATE SCHEMA fencedstore'
 //	goose -table fencedstore.goose_version postgres "$URL" up
 //
-// If the schema exists before you create it, somebody else made it: do not use it.
+// If CREATE SCHEMA finds that the schema exists, somebody else has created it and may have tampered
+// with it. Do not use it.
 //
 // # Rights
 //
-// The role that migrates owns the schema. What ALTER DEFAULT PRIVILEGES gives away is taken
-// back. PUBLIC gets only fencedstore.forget_scratch, which refuses a role that may not claim.
+// The role that migrates owns the schema. The migrations revoke what ALTER DEFAULT PRIVILEGES would
+// grant. PUBLIC gets only fencedstore.forget_scratch, which refuses a role that may not claim.
 // docs/postgres-setup.md lists the grants for each feature.
 //
 // Migration 5 grants its functions to the roles that may claim at that time, migration 6
@@ -38,17 +39,19 @@
 //	SELECT fencedstore.unprotect('stock');
 //	SELECT fencedstore.fence_rows('account');
 //
-// Each may be called again and replaces the earlier settings. Each waits for the
-// transactions that use the table, while new ones wait behind it, for 5 seconds
-// (p_wait_ms) or lock_timeout, whichever is less. In resources and prefixes double every
-// backslash, as in the table of fences.
+// Each may be called again and replaces the earlier settings. Each waits for the transactions that
+// use the table, and blocks new transactions meanwhile. It gives up after 5 seconds (p_wait_ms) or
+// lock_timeout, whichever is less. In resource names and prefixes, write every backslash twice.
 //
 // # Going down
 //
 // A Down part runs only by itself and in a transaction, as with goose down.
 // The first migration's Down part drops the table of fences and with it every high-water
-// mark: older holders would be let in again. Stop all holders first. Going down from
-// 00002_protect leaves every table unprotected; from 00003_rows, the columns stay; from
-// 00004_once, the record of the keys that are done is lost; from later ones, nothing.
-// Tables that exempt inserts keep doing so below 00007_inserts.
+// mark: older holders would be let in again. Stop all holders first. The other Down parts have
+// these effects:
+//
+//   - 00002_protect leaves every table unprotected.
+//   - 00003_rows leaves the columns of row mode in place.
+//   - 00004_once loses the keys of RunOnce.
+//   - Later ones lose nothing. Tables that exempt inserts keep doing so below 00007_inserts.
 package migrations

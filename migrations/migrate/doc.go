@@ -13,24 +13,23 @@
 // # Guarantees
 //
 // Each step runs once, in a transaction of its own together with the record of
-// it. When there is nothing to do, [Up] takes no lock and waits for nobody, and
-// a schema that is newer than this code is left alone, so that an older release
-// can restart while a newer one migrates.
+// it. When there is nothing to do, Up takes no lock and waits for nobody. It leaves a newer schema
+// alone, so an older release can restart while a newer release migrates.
 //
 // The lock is an advisory lock (key [LockID]) of the step's transaction, taken by its
 // first statement. Waiting for it holds no transaction open. The server frees it when the
 // transaction or its connection ends: a migrator that was killed blocks others only until
 // the statement that it was running has ended. If a migrator is paused between two
 // statements, the server ends its transaction after a minute, or after the session's own
-// idle_in_transaction_session_timeout. For a busy one [Up] waits [LockTimeout], or as
-// long as the context lasts. The files of migrations.FS do not take the lock:
-// another tool that runs them has to bring its own.
+// idle_in_transaction_session_timeout. Up waits for another migrator until LockTimeout has passed
+// or the context ends. The files of migrations.FS do not take the lock, so another tool that runs
+// them needs a lock of its own.
 //
 // # Poolers
 //
-// Nothing outlives its transaction, so that a pooler in transaction mode works, such as
-// PgBouncer, if the driver prepares no statements that the pooler does not know. For pgx,
-// put default_query_exec_mode=exec into the URL.
+// Up keeps no state in the session, so it works behind a pooler in transaction mode, such as
+// PgBouncer. The driver must not rely on prepared statements that the pooler does not support. For
+// pgx, put default_query_exec_mode=exec into the URL.
 //
 // # Rights
 //

@@ -34,16 +34,16 @@ type Step struct {
 	Version int64
 	// File is its name in migrations.FS.
 	File string
-	// AppliedAt is when it was applied; the zero time when it is pending. goose stores no
-	// time zone, so that it is right if db uses the same one as the session that migrated.
+	// AppliedAt is when it was applied; the zero time when it is pending. goose stores no time
+	// zone, so the time is right only if db has the time zone of the session that migrated.
 	AppliedAt time.Time
 }
 
 // Up applies every pending migration and returns those that it applied itself,
 // none when there was nothing to do. It is safe to call from any number of
 // processes at once; see the package documentation. When a step fails the
-// earlier ones stay, and are returned with the error. Without a ctx or a db it is an
-// [fencedstore.ErrInvalidArgument].
+// earlier ones stay, and are returned with the error. A nil ctx or db is a
+// fencedstore.ErrInvalidArgument.
 //
 // A schema that another tool installed, or that was restored without its data, is kept: Up
 // records its versions and applies only later ones. Until then [Status] may list them as
