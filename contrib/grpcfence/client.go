@@ -18,18 +18,18 @@ import (
 
 // ClientOptions configure [DialOptionsWith].
 type ClientOptions struct {
-	// RequireAck selects methods, by names such as /ledger.v1.Ledger/Close. If a call to one has
-	// fences and succeeds, the service must have acknowledged them. It does not if its
-	// [ServerOptions] leave the method out, or if it runs 0.2.0. The error then matches
+	// RequireAck selects methods, by names such as /ledger.v1.Ledger/Close. If a call to a selected
+	// method has fences and succeeds, the service must have acknowledged the fences. A service does
+	// not if its [ServerOptions] leave the method out, or if it runs 0.2.0. The error then matches
 	// [remote.ErrNotAcknowledged] and [fencedstore.ErrUnknownOutcome]. A stream fails at its first
 	// reply. nil selects no method; claims, health checks and reflection are never selected.
 	RequireAck func(fullMethod string) bool
 }
 
 // DialOptions returns interceptors that send the context's fences with every call on a
-// connection. A refusal becomes the error that the service's store gave. A status that can follow
-// a write, such as Unavailable, becomes a [fencedstore.ErrUnknownOutcome] if the call had fences
-// and was sent. [status.Code] works on both.
+// connection. A refusal becomes the error that the service's store gave. If a call with fences was
+// sent, a status that leaves its outcome open, such as Unavailable, becomes a
+// [fencedstore.ErrUnknownOutcome]. status.Code works on both kinds of error.
 func DialOptions() []grpc.DialOption { return DialOptionsWith(nil) }
 
 // DialOptionsWith is [DialOptions] with options, which may be nil.

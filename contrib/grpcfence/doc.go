@@ -6,6 +6,6 @@
 // that it changes, writes through the service's own store, and returns that store's error. A
 // stream keeps the fences that it was opened with, and each of its writes is checked.
 //
-// A fence is a secret but no authentication: use TLS, and authenticate callers as usual.
-// docs/apis.md in the main module has the wire format and the limits.
+// A fence is a secret, but it does not authenticate the caller: use TLS, and authenticate callers
+// as usual. docs/apis.md in the main module has the wire format and the limits.
 package grpcfence

@@ -11,7 +11,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Hooks returns the value for a Locker's Options.Hooks. They also call own, which may be nil.
+// Hooks returns the value for a Locker's Options.Hooks. The returned hooks also call those of own,
+// which may be nil.
 func (t *Telemetry) Hooks(own *fencedlock.Hooks) *fencedlock.Hooks {
 	next := *cmp.Or(own, &fencedlock.Hooks{})
 	h := next

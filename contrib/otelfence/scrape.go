@@ -9,9 +9,10 @@ import (
 const responseTime = time.Second
 
 // WaitForScrape keeps a process that is about to exit from losing its last events, such as the
-// refused write that ends it. It returns a second after they were collected, and at once if that
-// is long ago or there were none. Keep serving the metrics meanwhile, and give ctx a deadline above
-// the scrape interval. If ctx ends first, it returns ctx.Err. It also works after Close.
+// refused write that ends it. It returns one second after those events were collected. If that time
+// has passed, or there were no events, it returns at once. Keep serving the metrics meanwhile, and
+// give ctx a deadline above the scrape interval. If ctx ends first, it returns ctx.Err. It also
+// works after Close.
 func (t *Telemetry) WaitForScrape(ctx context.Context) error {
 	next, collected := t.lastEvents.collection()
 	if next != nil {

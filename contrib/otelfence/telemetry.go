@@ -31,13 +31,13 @@ type Options struct {
 	// TracerProvider and MeterProvider default to the global ones.
 	TracerProvider trace.TracerProvider
 	MeterProvider  metric.MeterProvider
-	// Groups are prefixes of resource names, such as "billing/". Metrics get the longest that
-	// matches, or "other", as the attribute fenced.group. By default they name no resource.
-	// A final "*" is ignored in matching.
+	// Groups are prefixes of resource names, such as "billing/". Metrics get the attribute
+	// fenced.group, with the longest prefix that matches or "other". By default, metrics say
+	// nothing about resource names. A final "*" is ignored in matching.
 	Groups []string
-	// LongHold is longer than any healthy hold of this service. The alert rules report a hold or a
-	// wait that outlasts it. It is only exported, and ends no lock. It is at least a second.
-	// The default is [DefaultLongHold].
+	// LongHold is the age at which the alert rules report a hold or a wait. Set it above the
+	// longest healthy hold of this service. It is only exported as a metric, and ends no lock. It
+	// is at least a second. The default is [DefaultLongHold].
 	LongHold time.Duration
 }
 
