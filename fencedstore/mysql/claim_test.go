@@ -64,7 +64,8 @@ func TestHolderPausedInsideALargeResultIsEvicted(t *testing.T) {
 	t.Parallel()
 	s := newService(t).with(mysql.Options{EvictAfter: time.Millisecond})
 	old := s.hold("r", 1)
-	rows := must(s.begin(old, sql.LevelDefault).QueryContext(old, "SELECT REPEAT('a', 1000000) FROM account a, account b, account c, account d"))(t)
+	rows, err := s.begin(old, sql.LevelDefault).QueryContext(old, "SELECT REPEAT('a', 1000000) FROM account a, account b, account c, account d")
+	check(t, err)
 	defer func() { _ = rows.Close() }()
 	s.hold("r", 2)
 	for rows.Next() {
@@ -250,4 +251,24 @@ func TestAcknowledgedClaimSurvivesACrash(t *testing.T) {
 	s.server.Start(t)
 	wantClass(t, "the older holder", pay(old, s.db, 1), fencedstore.ErrStale)
 	s.hold("r", 3)
+}
+
+func TestClaimGetsThroughOverlappingTransactions(t *testing.T) {
+	t.Parallel()
+	s := newService(t).with(mysql.Options{DisableEviction: true})
+	old := s.hold("r", 1)
+	var workers []<-chan error
+	for range 6 {
+		workers = append(workers, background(func() (err error) {
+			for err == nil {
+				err = exec(old, s.db, "SELECT SLEEP(0.03)")
+			}
+			return err
+		}))
+	}
+	testenv.Eventually(t, patience, "the transactions overlap", func() bool { return s.running("SELECT SLEEP%") > 3 })
+	s.hold("r", 2)
+	for _, done := range workers {
+		wantClass(t, "a worker", <-done, fencedstore.ErrStale)
+	}
 }

@@ -71,12 +71,14 @@ func (l *lossyKV) Write(ctx context.Context, f fencedstore.Fence, key string, va
 func TestStoreKeepsTheContract(t *testing.T) {
 	t.Parallel()
 	serviceOf := func(tb testing.TB, s fencedstore.Store) *service {
+		tb.Helper()
 		k, _ := s.(*kv)
 		copied := *k.service
 		copied.tb = tb
 		return &copied
 	}
 	lossy := func(tb testing.TB, s fencedstore.Store, meanwhile func()) fencedstore.Store {
+		tb.Helper()
 		dsn, proxy := testenv.ProxyMySQL(tb, serviceOf(tb, s).dsn())
 		return &lossyKV{kv: &kv{serviceOf(tb, s).open(dsn, nil, nil)}, proxy: proxy, meanwhile: meanwhile}
 	}
@@ -90,9 +92,13 @@ func TestStoreKeepsTheContract(t *testing.T) {
 			return &kv{s}
 		},
 		Reopen: func(tb testing.TB, s fencedstore.Store) fencedstore.Store {
+			tb.Helper()
 			return &kv{serviceOf(tb, s).withParams("interpolateParams=true")}
 		},
-		LoseReply: func(tb testing.TB, s fencedstore.Store) fencedstore.Store { return lossy(tb, s, func() {}) },
+		LoseReply: func(tb testing.TB, s fencedstore.Store) fencedstore.Store {
+			tb.Helper()
+			return lossy(tb, s, func() {})
+		},
 		Interrupt: lossy,
 		ReadOnly: func(tb testing.TB, s fencedstore.Store) (fencedstore.Store, func()) {
 			tb.Helper()

@@ -186,3 +186,43 @@ func TestRefusalOfAStatementSaysWhatToDo(t *testing.T) {
 		}
 	}
 }
+
+func TestRoutinesCannotHideADeadlock(t *testing.T) {
+	t.Parallel()
+	const body = "BEGIN DECLARE CONTINUE HANDLER FOR SQLEXCEPTION BEGIN END; UPDATE account SET balance = 1 WHERE id = 2; "
+	for _, statement := range []string{"SELECT hides()", "SET @a = hides()", "INSERT IGNORE INTO scratch VALUES (1)"} {
+		s := newService(t)
+		s.admin("CREATE TABLE scratch (a INT); CREATE FUNCTION hides() RETURNS INT DETERMINISTIC " + body + "RETURN 1; END;" +
+			"CREATE TRIGGER hides BEFORE INSERT ON scratch FOR EACH ROW " + body + "END")
+		ctx := s.hold("r", 1)
+		tx := s.begin(ctx, sql.LevelDefault)
+		check(t, pay(ctx, tx, 1))
+		if err := s.deadlock(func() error { return exec(ctx, tx, statement) }); pay(ctx, tx, 3) == nil {
+			t.Errorf("%s returned %v, and the transaction went on", statement, err)
+		}
+		wantClass(t, "DO", exec(ctx, s.db, "DO hides()"), fencedstore.ErrInvalidArgument)
+		s.wantBalances("100 100 100")
+	}
+}
+
+// With innodb_snapshot_isolation, MariaDB rolls back where a write meets a newer row.
+func TestSnapshotConflictEndsTheTransactionOrNothing(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	if s.server.IsMariaDB(t) {
+		s = s.withParams("innodb_snapshot_isolation=ON")
+	}
+	ctx := s.hold("r", 1)
+	tx := s.begin(ctx, sql.LevelRepeatableRead)
+	check(t, exec(ctx, tx, "SELECT * FROM account"))
+	s.admin("UPDATE account SET balance = 50 WHERE id = 1")
+	conflict, next := pay(ctx, tx, 1), pay(ctx, tx, 2)
+	if s.server.IsMariaDB(t) {
+		wantClass(t, "the write", conflict, serverError(1020))
+		wantClass(t, "the next write", next, mysql.ErrRolledBack)
+	} else {
+		check(t, errors.Join(conflict, next))
+	}
+	_ = tx.Rollback()
+	s.wantBalances("50 100 100")
+}

@@ -17,14 +17,15 @@ import (
 
 func atEachLevel(t *testing.T, test func(*testing.T, sql.IsolationLevel)) {
 	t.Helper()
-	t.Parallel()
 	for _, level := range isolationLevels {
 		t.Run(level.String(), func(t *testing.T) { t.Parallel(); test(t, level) })
 	}
 }
 
 func TestClaimWaitsForAGuardedTransaction(t *testing.T) {
+	t.Parallel()
 	atEachLevel(t, func(t *testing.T, level sql.IsolationLevel) {
+		t.Helper()
 		s := newService(t)
 		old := s.hold("r", 1)
 		tx := s.begin(old, level)
@@ -52,7 +53,9 @@ func TestReadOnlyTransactionIsGuarded(t *testing.T) {
 }
 
 func TestSetLocksItsMarksAndNoOthers(t *testing.T) {
+	t.Parallel()
 	atEachLevel(t, func(t *testing.T, level sql.IsolationLevel) {
+		t.Helper()
 		s := newService(t)
 		var set []fencedstore.Fence
 		for i := range 70 { // more than one statement
@@ -92,7 +95,9 @@ func TestSetsAreGuardedInOneOrder(t *testing.T) {
 }
 
 func TestOuterFenceAppliesOnlyIfItWasClaimedHere(t *testing.T) {
+	t.Parallel()
 	atEachLevel(t, func(t *testing.T, level sql.IsolationLevel) {
+		t.Helper()
 		s := newService(t)
 		s.hold("z", 1)
 		nested := s.leased(fencedstore.NewContext(t.Context(), fence("leader", 5)), fence("z", 1))
@@ -115,7 +120,9 @@ func TestOuterFenceAppliesOnlyIfItWasClaimedHere(t *testing.T) {
 }
 
 func TestLockInsideATransaction(t *testing.T) {
+	t.Parallel()
 	atEachLevel(t, func(t *testing.T, level sql.IsolationLevel) {
+		t.Helper()
 		s := newService(t)
 		tx := s.begin(t.Context(), level)
 		if level == sql.LevelSerializable { // where MariaDB 11 takes a snapshot at the first write
@@ -326,5 +333,16 @@ func TestBadOptionsAreRefused(t *testing.T) {
 		"Evict's name":   errorOf(store.Evict(t.Context(), "")),
 	} {
 		wantClass(t, what, err, fencedstore.ErrInvalidArgument)
+	}
+}
+
+// Processes of different releases find each other's guards by this name.
+func TestTagHasTheDocumentedForm(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	_, pid := s.paused(s.hold("r", 1), 1)
+	user := s.admin(fmt.Sprintf("SELECT IS_USED_LOCK(CONCAT('fenced:', LEFT(SHA2(CONCAT(HEX(DATABASE()), ':r'), 256), 32), ':%d'))", pid))[0][0]
+	if user != fmt.Sprint(pid) {
+		t.Errorf("got connection %q for the tag, want %d", user, pid)
 	}
 }

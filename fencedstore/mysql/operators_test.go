@@ -3,6 +3,7 @@ package mysql_test
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -271,4 +272,58 @@ func TestFirstClaimLosesToAFloorThatRisesMeanwhile(t *testing.T) {
 	s.awaitBlocked("INSERT %fenced\\_marks%")
 	check(t, raising.Commit())
 	wantClass(t, "the claim", <-claimed, fencedstore.ErrStale)
+}
+
+func TestCheckDurabilityFindsAReplica(t *testing.T) {
+	t.Parallel()
+	s := newServiceOn(t, testenv.NewMySQL(t, "--log-bin", "--server-id=1", "--sync-binlog=1"))
+	replica, config := testenv.NewMySQL(t, "--server-id=2"), must(mysqldriver.ParseDSN(s.dsn()))(t)
+	_, port, _ := strings.Cut(config.Addr, ":")
+	follow := fmt.Sprintf("CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = %s, MASTER_USER = '%s', MASTER_PASSWORD = '%s', MASTER_SSL = 0", port, config.User, config.Passwd)
+	if !replica.IsMariaDB(t) {
+		follow = strings.NewReplacer("MASTER TO", "REPLICATION SOURCE TO", "MASTER", "SOURCE").Replace(follow) + ", GET_SOURCE_PUBLIC_KEY = 1"
+	}
+	replica.Do(t, "", follow+"; START REPLICA")
+	testenv.Eventually(t, patience, "the replica is the only finding", func() bool {
+		findings := must(s.store.CheckDurability(t.Context()))(t)
+		return len(findings) == 1 && findings[0].Name == "replicas"
+	})
+}
+
+// clusterNode answers the query for a cluster's settings with rows of its own.
+type clusterNode struct {
+	driver.Connector
+	rows string
+}
+
+func (n clusterNode) Connect(ctx context.Context) (driver.Conn, error) {
+	conn, err := n.Connector.Connect(ctx)
+	return clusterConn{conn, n.rows}, err
+}
+
+type clusterConn struct {
+	driver.Conn
+	rows string
+}
+
+func (c clusterConn) Prepare(query string) (driver.Stmt, error) {
+	if strings.Contains(query, "wsrep_on") {
+		query = c.rows
+	}
+	return c.Conn.Prepare(query)
+}
+
+func TestCheckRefusesSeveralPrimaries(t *testing.T) {
+	t.Parallel()
+	inner := must(mysqldriver.NewConnector(must(mysqldriver.ParseDSN(newService(t).dsn()))(t)))(t)
+	const group = "SELECT 'group_replication_group_name', 'a' UNION SELECT 'group_replication_single_primary_mode', "
+	for rows, advice := range map[string]string{"SELECT 'wsrep_on', 'ON'": "Galera", group + "'OFF'": "single_primary_mode=ON", group + "'ON'": ""} {
+		db := sql.OpenDB(clusterNode{inner, rows})
+		err := must(mysql.NewSQL(db, &mysql.Options{Logger: slog.New(slog.DiscardHandler)}))(t).Check(t.Context())
+		if check(t, db.Close()); advice == "" {
+			check(t, err)
+		} else {
+			wantAdvice(t, err, mysql.ErrUnsafe, advice)
+		}
+	}
 }
