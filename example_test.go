@@ -2,13 +2,11 @@ package fenced_test
 
 import (
 	"context"
+	"database/sql"
 	"errors"
-	"log/slog"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
-	"github.com/jackc/pgx/v5/stdlib"
+	_ "github.com/jackc/pgx/v5/stdlib" // the driver "pgx"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock"
@@ -19,31 +17,30 @@ import (
 
 // The README and docs/unit-tests.md show these functions, and the integration tests run them.
 
-func installSchema(ctx context.Context, pool *pgxpool.Pool) error {
-	db := stdlib.OpenDBFromPool(pool)
+func installSchema(ctx context.Context, db *sql.DB) error {
 	_, err := migrate.Up(ctx, db)
-	return errors.Join(err, db.Close())
+	return err
 }
 
 // start is called once, when the service starts; Close the Locker when it ends.
-func start(rdb redis.UniversalClient, pool *pgxpool.Pool) (*fencedlock.Locker, *postgres.Store, error) {
-	store, err := postgres.New(pool, nil)
+func start(rdb redis.UniversalClient, url string) (*sql.DB, *fencedlock.Locker, error) {
+	db, err := postgres.OpenSQL("pgx", url, nil) // was sql.Open("pgx", url)
+	if err != nil {
+		return nil, nil, err
+	}
+	store, err := postgres.NewSQL(db, nil)
 	if err != nil {
 		return nil, nil, err
 	}
 	locker, err := fencedlock.New(rdb, &fencedlock.Options{
 		Stores: []fencedstore.Claimer{store}, // each holder claims its fence here before it begins
-		Logger: slog.Default(),
 	})
-	return locker, store, err
+	return db, locker, err
 }
 
-func bill(ctx context.Context, locker *fencedlock.Locker, store *postgres.Store) error {
-	return locker.Do(ctx, "billing/2026-12", nil, func(ctx context.Context, f fencedstore.Fence) error {
-		return store.InTx(ctx, f, func(tx pgx.Tx) error { // refused if somebody newer holds the lock
-			_, err := tx.Exec(ctx, "INSERT INTO invoices SELECT '2026-12', id, usage FROM accounts ON CONFLICT DO NOTHING")
-			return err
-		})
+func bill(ctx context.Context, locker *fencedlock.Locker, billAccounts func(context.Context) error) error {
+	return locker.Do(ctx, "billing/2026-12", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+		return billAccounts(ctx) // your code on db: db.ExecContext(ctx, …), db.BeginTx(ctx, …)
 	})
 }
 

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"os"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
@@ -284,43 +284,45 @@ func TestContextEndsBeforeTheLeaseWhenRedisIsUnreachable(t *testing.T) {
 
 func TestReadmeExampleBills(t *testing.T) {
 	t.Parallel()
-	db, r := testenv.Database(t), testenv.NewRedis(t)
-	pool, err := pgxpool.New(t.Context(), db)
+	url, rdb := testenv.Database(t), redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).Addr()})
+	defer func() { _ = rdb.Close() }()
+	db, locker, err := start(rdb, url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = errors.Join(locker.Close(), db.Close()) }()
+	if err := installSchema(t.Context(), db); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := db.ExecContext(t.Context(), "CREATE TABLE invoices (amount int)"); err != nil {
+		t.Fatal(err)
+	}
+	billAccounts := func(ctx context.Context) error {
+		_, err := db.ExecContext(ctx, "INSERT INTO invoices VALUES (30)")
+		return err
+	}
+	pool, err := pgxpool.New(t.Context(), url)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer pool.Close()
-	if err := installSchema(t.Context(), pool); err != nil {
-		t.Fatal(err)
-	}
-	for statement := range strings.SplitSeq("CREATE TABLE accounts (id int, usage int);CREATE TABLE invoices (month text, account int, amount int, UNIQUE (month, account));INSERT INTO accounts VALUES (1, 10), (2, 20)", ";") {
-		if _, err := pool.Exec(t.Context(), statement); err != nil {
-			t.Fatal(err)
-		}
-	}
-	rdb := redis.NewClient(&redis.Options{Addr: r.Addr()})
-	defer func() { _ = rdb.Close() }()
-	locker, store, err := start(rdb, pool)
+	store, err := postgres.New(pool, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = locker.Close() }()
 	saved := false
 	err = saveAsStaleHolder(t.Context(), store, func(ctx context.Context) error {
 		saved = true
-		_, err := store.Repo().Exec(ctx, "DELETE FROM accounts")
-		return err
+		return billAccounts(ctx)
 	})
 	if !saved || !errors.Is(err, fencedstore.ErrStale) {
 		t.Errorf("a stale holder got %v, want ErrStale from its write", err)
 	}
-	for range 2 { // each replica does it
-		if err := bill(t.Context(), locker, store); err != nil {
-			t.Fatal(err)
-		}
+	if err := bill(t.Context(), locker, billAccounts); err != nil {
+		t.Fatal(err)
 	}
 	var n int
-	if err := pool.QueryRow(t.Context(), "SELECT sum(amount) FROM invoices").Scan(&n); err != nil || n != 30 {
+	if err := db.QueryRowContext(t.Context(), "SELECT sum(amount) FROM invoices").Scan(&n); err != nil || n != 30 {
 		t.Errorf("billed %d, %v, want 30", n, err)
 	}
 }

@@ -144,6 +144,14 @@ var layers = []layer{
 		why: "the example shows what a user can write",
 	},
 	{
+		pkg: "examples/billing/service", deny: []string{miniredis, aws, module + "/examples/billing/internal"},
+		why: "users copy it without the demo",
+	},
+	{
+		pkg: "examples/billing/service/cmd/billingd", deny: []string{miniredis, aws, module + "/examples/billing/internal"},
+		why: "users copy it without the demo",
+	},
+	{
 		pkg: "examples/transfer", deny: []string{testcontainers, module + "/internal/testenv"},
 		why: "the example shows what a user can write",
 	},

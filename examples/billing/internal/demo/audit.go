@@ -1,0 +1,29 @@
+package demo
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// audit is what counting the books found.
+type audit struct {
+	Accounts, Invoices int
+	Duplicates         int // invoices beyond one for an account and night
+	WrongBalances      int // accounts that do not owe what their invoices add up to
+
+	Emails, RepeatedEmails      int // delivered, and dropped by the provider
+	Statements, WrongStatements int // expected, and missing or different
+}
+
+func (a audit) right() bool {
+	return a.Duplicates == 0 && a.WrongBalances == 0 && a.WrongStatements == 0 && a.Invoices == a.Accounts && a.Emails == a.Accounts
+}
+
+func auditTables(ctx context.Context, conn *pgx.Conn) (a audit, err error) {
+	err = conn.QueryRow(ctx, `SELECT (SELECT count(*) FROM accounts), count(*), count(*) - count(DISTINCT (account_id, night)),
+		(SELECT count(*) FROM accounts LEFT JOIN (SELECT account_id AS id, sum(amount) FROM invoices GROUP BY 1) billed USING (id)
+		  WHERE balance <> $1 + coalesce(sum, 0))
+		FROM invoices`, opening).Scan(&a.Accounts, &a.Invoices, &a.Duplicates, &a.WrongBalances)
+	return a, err
+}

@@ -1,0 +1,124 @@
+package demo
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"sync"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// workerEnv makes this program a worker: it holds a workerConfig.
+const workerEnv = "FENCED_BILLING_WORKER"
+
+// endWithin is how long a worker may take to end after it was interrupted.
+const endWithin = 15 * time.Second
+
+// tie makes the system kill a worker together with this process, where it can: a worker
+// that is stopped when its parent is killed would otherwise stay for ever.
+var tie = func(*exec.Cmd) {}
+
+// process is a worker in a process of its own.
+type process struct {
+	cmd   *exec.Cmd
+	stdin io.WriteCloser
+	once  sync.Once
+}
+
+// startProcess runs this program again, as a worker. Its standard output is one
+// event a line; a line on its standard input ends its stall, and the end of that
+// input ends the worker.
+func startProcess(ctx context.Context, c workerConfig, tell func(event)) (*process, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return nil, err
+	}
+	b, err := json.Marshal(c)
+	if err != nil {
+		return nil, err
+	}
+	p := &process{cmd: exec.CommandContext(ctx, self)}
+	p.cmd.Env = append(os.Environ(), workerEnv+"="+string(b))
+	p.cmd.Cancel, p.cmd.WaitDelay = p.interrupt, endWithin
+	p.cmd.Stderr = os.Stderr
+	if p.stdin, err = p.cmd.StdinPipe(); err != nil {
+		return nil, err
+	}
+	stdout, err := p.cmd.StdoutPipe()
+	if err != nil {
+		return nil, err
+	}
+	tie(p.cmd)
+	if err := p.cmd.Start(); err != nil {
+		return nil, err
+	}
+	go p.relay(stdout, c.N, tell)
+	return p, nil
+}
+
+// relay tells what the worker writes, until it has ended.
+func (p *process) relay(stdout io.Reader, n int, tell func(event)) {
+	lines := bufio.NewScanner(stdout)
+	for lines.Scan() {
+		var s step
+		if err := json.Unmarshal(lines.Bytes(), &s); err == nil {
+			tell(event{n, s})
+		}
+	}
+	last := step{Kind: ended}
+	if err := p.cmd.Wait(); err != nil && !errors.Is(err, context.Canceled) {
+		last.Err = err.Error()
+	}
+	tell(event{n, last})
+}
+
+func (p *process) freeze() error { return stop(p.cmd.Process) }
+
+// thaw lets the process go on, where it finds the line that ends its stall.
+func (p *process) thaw() (err error) {
+	p.once.Do(func() { _, err = fmt.Fprintln(p.stdin) })
+	if err != nil {
+		return err
+	}
+	return resume(p.cmd.Process)
+}
+
+func (p *process) interrupt() error {
+	_ = resume(p.cmd.Process)
+	return p.cmd.Process.Signal(os.Interrupt)
+}
+
+// runWorker is main of a process that startProcess started.
+func runWorker(ctx context.Context, _ []string, stdout, stderr io.Writer) int {
+	var c workerConfig
+	if err := json.Unmarshal([]byte(os.Getenv(workerEnv)), &c); err != nil {
+		complain(stderr, err)
+		return exitFailed
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	awake := make(chan struct{})
+	go func() {
+		defer cancel()
+		in := bufio.NewReader(os.Stdin)
+		if _, err := in.ReadString('\n'); err == nil {
+			close(awake)
+		}
+		_, _ = io.Copy(io.Discard, in)
+	}()
+	lines := json.NewEncoder(stdout)
+	w := &worker{workerConfig: c, tell: func(s step) { _ = lines.Encode(s) }, awake: awake, done: ctx.Done()}
+	err := w.runOnServers(ctx)
+	if err == nil || errors.Is(err, fencedstore.ErrStale) || ctx.Err() != nil {
+		return 0
+	}
+	complain(stderr, fmt.Errorf("worker %d: %w", c.N, err))
+	return exitFailed
+}

@@ -1,0 +1,10 @@
+package demo
+
+import (
+	"os/exec"
+	"syscall"
+)
+
+func init() {
+	tie = func(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
+}

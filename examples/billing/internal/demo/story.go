@@ -1,0 +1,173 @@
+package demo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+)
+
+// stage is where the story plays.
+type stage interface {
+	// describe is one sentence for the reader.
+	describe() string
+	// start starts worker n, which ends when ctx does. If stallAt is not 0, the worker
+	// stalls before it writes the invoice of that account, until it is thawed. tell gets
+	// every step of the worker, the last one when it has ended.
+	start(ctx context.Context, n int, stallAt int64, tell func(event)) (actor, error)
+	audit(ctx context.Context) (audit, error)
+	close(ctx context.Context)
+}
+
+// actor is a worker that can be made to stand still altogether, renewals of its
+// lock included.
+type actor interface {
+	freeze() error
+	thaw() error
+}
+
+// story directs the workers.
+type story struct {
+	cfg      config
+	stage    stage
+	timeline *timeline
+	events   chan event
+	running  int
+	refused  int // invoices
+	files    int // statements that were refused
+}
+
+// tell plays the story and reports whether the books are right afterwards.
+func tell(ctx context.Context, cfg config, w io.Writer) (right bool, err error) {
+	mail, err := newProvider(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer mail.close()
+	st, err := newStage(ctx, cfg, mail.url)
+	if err != nil {
+		return false, err
+	}
+	defer st.close(ctx)
+	s := &story{cfg: cfg, stage: st, timeline: newTimeline(w), events: make(chan event, 64)}
+	s.timeline.title(cfg, st.describe())
+	if err := s.play(ctx); err != nil {
+		return false, err
+	}
+	if err := ctx.Err(); err != nil {
+		return false, err
+	}
+	a, err := st.audit(ctx)
+	if err != nil {
+		return false, err
+	}
+	a.Emails, a.RepeatedEmails = mail.count()
+	s.timeline.audit(a, s.refused, s.files)
+	right = a.right()
+	if right && (s.refused == 0 || cfg.s3 != "" && s.files == 0) {
+		return false, errors.New("nobody was refused: the first worker woke up before its lease had ended")
+	}
+	return right, nil
+}
+
+func newStage(ctx context.Context, cfg config, mailURL string) (stage, error) {
+	if cfg.postgres != "" {
+		return newServers(ctx, cfg, mailURL)
+	}
+	return newEmbedded(ctx, cfg, mailURL)
+}
+
+// play has the first worker stall, the others take over, and the first wake up
+// when one of them has finished.
+func (s *story) play(ctx context.Context) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, patience(s.cfg.ttl))
+	defer cancel()
+	first, err := s.start(ctx, 1, s.cfg.stallAt())
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if err != nil {
+			cancel() // ends the workers
+			_ = first.thaw()
+		}
+		s.drain()
+	}()
+	if err := s.await(ctx, "worker 1 to come to its stall", func(e event) bool { return e.Kind == stalled }); err != nil {
+		return err
+	}
+	if err := first.freeze(); err != nil {
+		return err
+	}
+	for n := 2; n <= s.cfg.workers; n++ {
+		if _, err := s.start(ctx, n, 0); err != nil {
+			return err
+		}
+	}
+	if err := s.await(ctx, "another worker to finish", s.overtaken); err != nil {
+		return err
+	}
+	s.timeline.line(1, "wakes up, and writes the invoice", 0)
+	if err := first.thaw(); err != nil {
+		return err
+	}
+	return s.await(ctx, "the workers to end", func(event) bool { return s.running == 0 })
+}
+
+// overtaken reports whether another worker has finished the first one's work. A worker that
+// finds nothing left to bill does not count: it may report that before the worker that
+// billed the rest.
+func (s *story) overtaken(e event) bool {
+	onlyFirst := s.running == 1
+	return e.worker != 1 && (e.Kind == finished && e.Billed > 0 || onlyFirst)
+}
+
+// patience bounds the story: the lease has to run out once.
+func patience(ttl time.Duration) time.Duration { return 2*time.Minute + 3*ttl }
+
+func (s *story) start(ctx context.Context, n int, stallAt int64) (actor, error) {
+	a, err := s.stage.start(ctx, n, stallAt, func(e event) { s.events <- e })
+	if err == nil {
+		s.running++
+	}
+	return a, err
+}
+
+// await prints what happens until the event that is waited for.
+func (s *story) await(ctx context.Context, what string, is func(event) bool) error {
+	for {
+		select {
+		case e := <-s.events:
+			s.note(e)
+			if is(e) {
+				return nil
+			}
+			if s.running == 0 {
+				return fmt.Errorf("all workers ended; still waiting for %s", what)
+			}
+		case <-ctx.Done():
+			return fmt.Errorf("while waiting for %s: %w", what, ctx.Err())
+		}
+	}
+}
+
+// drain waits for workers that were told to end, so that they release.
+func (s *story) drain() {
+	for s.running > 0 {
+		s.note(<-s.events)
+	}
+}
+
+func (s *story) note(e event) {
+	if e.Kind == ended {
+		s.running--
+	}
+	if e.Kind == refused {
+		s.refused++
+	}
+	if e.Kind == fileRefused {
+		s.files++
+	}
+	s.timeline.event(e)
+}

@@ -1,0 +1,46 @@
+package service
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+)
+
+// Email is a row of the outbox. Key is its idempotency key.
+type Email struct{ Key, To, Body string }
+
+// The key names the invoice, never the fence or the attempt: every worker must send the same key.
+func invoiceEmail(to string, inv Invoice) Email {
+	night := inv.Night.Format(time.DateOnly)
+	key := fmt.Sprintf("invoice/%s/%d", night, inv.AccountID)
+	return Email{Key: key, To: to, Body: fmt.Sprintf("Your invoice for %s is %d cents.", night, inv.Amount)}
+}
+
+// Mailer sends an email through a provider that delivers each key only once.
+type Mailer func(ctx context.Context, e Email) error
+
+// HTTPMailer posts emails to endpoint as forms. Adapt it to your provider's API.
+func HTTPMailer(endpoint string) Mailer {
+	client := &http.Client{Timeout: 10 * time.Second}
+	return func(ctx context.Context, e Email) error {
+		form := url.Values{"to": {e.To}, "text": {e.Body}}
+		req, err := http.NewRequestWithContext(ctx, http.MethodPost, endpoint, strings.NewReader(form.Encode()))
+		if err != nil {
+			return err
+		}
+		req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+		req.Header.Set("Idempotency-Key", e.Key)
+		resp, err := client.Do(req)
+		if err != nil {
+			return err
+		}
+		_ = resp.Body.Close()
+		if resp.StatusCode/100 != 2 {
+			return fmt.Errorf("the provider answered %s", resp.Status)
+		}
+		return nil
+	}
+}

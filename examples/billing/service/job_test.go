@@ -1,0 +1,168 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedlock/locktest"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/memstore"
+)
+
+var night = time.Date(1999, time.December, 31, 0, 0, 0, 0, time.UTC)
+
+// fixture is a job on three accounts that needs no server. It is also the job's Ledger, for one
+// goroutine and one night.
+type fixture struct {
+	*Job
+	redis *locktest.Server
+	store *memstore.Store
+
+	invoices  map[int64]int    // by account
+	outbox    map[string]Email // by key
+	sent      []string         // keys, with repeats
+	afterRead func(id int64)
+	afterSend func(e Email) error
+}
+
+func newFixture(t *testing.T) *fixture {
+	t.Helper()
+	f := &fixture{
+		redis: locktest.Start(t), store: memstore.New(), invoices: map[int64]int{}, outbox: map[string]Email{},
+		afterRead: func(int64) {}, afterSend: func(Email) error { return nil },
+	}
+	locker := f.redis.Locker(t, &fencedlock.Options{Stores: []fencedstore.Claimer{f.store}})
+	f.Job = &Job{Locker: locker, Ledger: f, Mailer: func(_ context.Context, e Email) error {
+		f.sent = append(f.sent, e.Key)
+		return f.afterSend(e)
+	}}
+	return f
+}
+
+// guarded runs fn unless ctx has ended or its fence is stale, as the wrapper does for Postgres.
+func (f *fixture) guarded(ctx context.Context, fn func()) error {
+	fence, err := fencedstore.FromContext(ctx)
+	if err != nil {
+		return err
+	}
+	return f.store.InTx(ctx, fence, func(*memstore.Tx) error { fn(); return nil })
+}
+
+func (f *fixture) Unbilled(ctx context.Context, _ time.Time) (ids []int64, err error) {
+	err = f.guarded(ctx, func() { ids = slices.DeleteFunc([]int64{1, 2, 3}, func(id int64) bool { return f.invoices[id] > 0 }) })
+	return ids, err
+}
+
+func (f *fixture) Account(ctx context.Context, id int64) (Account, error) {
+	defer f.afterRead(id)
+	return Account{ID: id}, f.guarded(ctx, func() {})
+}
+
+func (f *fixture) Bill(ctx context.Context, inv Invoice, _ int64, e Email) error {
+	return f.guarded(ctx, func() { f.invoices[inv.AccountID]++; f.outbox[e.Key] = e })
+}
+
+func (f *fixture) Unsent(ctx context.Context) (emails []Email, err error) {
+	err = f.guarded(ctx, func() {
+		for _, key := range slices.Sorted(maps.Keys(f.outbox)) {
+			emails = append(emails, f.outbox[key])
+		}
+	})
+	return emails, err
+}
+
+func (f *fixture) MarkSent(ctx context.Context, key string) error {
+	return f.guarded(ctx, func() { delete(f.outbox, key) })
+}
+
+// run runs the job, and checks its error and that it released the lock.
+func (f *fixture) run(ctx context.Context, t *testing.T, want error) {
+	t.Helper()
+	if err := f.Run(ctx, night); !errors.Is(err, want) {
+		t.Errorf("got %v, want %v", err, want)
+	}
+	if f.redis.Held(Resource) {
+		t.Error("the lock is still held")
+	}
+}
+
+// overtake lets the lock expire, and a successor do the rest of the night.
+func (f *fixture) overtake(t *testing.T) {
+	t.Helper()
+	f.afterRead, f.afterSend = func(int64) {}, func(Email) error { return nil }
+	f.redis.Expire(Resource)
+	f.run(t.Context(), t, nil)
+}
+
+// wantDone checks for one invoice each, an empty outbox, and the accounts whose emails were sent.
+func (f *fixture) wantDone(t *testing.T, accounts ...string) {
+	t.Helper()
+	var keys []string
+	for _, id := range accounts {
+		keys = append(keys, "invoice/1999-12-31/"+id)
+	}
+	if !maps.Equal(f.invoices, map[int64]int{1: 1, 2: 1, 3: 1}) || len(f.outbox) > 0 || !slices.Equal(f.sent, keys) {
+		t.Errorf("got invoices %v, outbox %v, sent %v; want one each, none, %v", f.invoices, f.outbox, f.sent, keys)
+	}
+}
+
+func TestSecondRunFindsNothingLeft(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.run(t.Context(), t, nil)
+	f.run(t.Context(), t, nil)
+	f.wantDone(t, "1", "2", "3")
+}
+
+func TestShutdownFinishesTheAccountAtHand(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	f.afterRead = func(id int64) {
+		if id == 2 {
+			cancel()
+		}
+	}
+	f.run(ctx, t, context.Canceled)
+	if len(f.invoices) != 2 {
+		t.Errorf("got invoices %v, want accounts 1 and 2", f.invoices)
+	}
+	f.run(t.Context(), t, nil)
+	f.wantDone(t, "1", "2", "3")
+}
+
+func TestStaleWorkerWritesNoInvoiceAndNoEmail(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.afterRead = func(int64) { f.overtake(t) }
+	f.run(t.Context(), t, fencedstore.ErrStale)
+	f.wantDone(t, "1", "2", "3")
+}
+
+func TestSuccessorRepeatsAnUnmarkedEmailWithTheSameKey(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.afterSend = func(Email) error { f.overtake(t); return nil }
+	f.run(t.Context(), t, fencedlock.ErrLost)
+	f.wantDone(t, "1", "1", "2", "3")
+}
+
+func TestRejectedEmailStaysAndHoldsUpNoOther(t *testing.T) {
+	t.Parallel()
+	f, rejected := newFixture(t), errors.New("rejected")
+	f.afterSend = func(Email) error {
+		if len(f.sent) == 1 {
+			return rejected
+		}
+		return nil
+	}
+	f.run(t.Context(), t, rejected)
+	f.run(t.Context(), t, nil)
+	f.wantDone(t, "1", "2", "3", "1")
+}

@@ -1,0 +1,134 @@
+package release_test
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
+)
+
+// copyBillingService copies the service into an empty module, as its README says, and builds it.
+func copyBillingService(t *testing.T) (program string) {
+	t.Helper()
+	const folder, mainFile = "examples/billing/service", "cmd/billingd/main.go"
+	dir := t.TempDir()
+	check(t, os.CopyFS(dir, os.DirFS(filepath.Join(root, folder))))
+	writeFile(t, dir, mainFile, strings.Replace(readPage(t, folder+"/"+mainFile), module+"/"+folder, "example.com/service", 1))
+	run(t, dir, "go", "mod", "init", "example.com/service")
+	run(t, dir, "go", "mod", "edit", "-require="+module+"@v0.0.0", "-replace="+module+"="+absRoot(t))
+	run(t, dir, "go", "mod", "tidy")
+	if deps := run(t, dir, "go", "list", "-deps", "-test", "./..."); strings.Contains(deps, module+"/examples") {
+		t.Errorf("the copy still imports the example:\n%s", deps)
+	}
+	run(t, dir, "go", "test", "-trimpath", ".")
+	return build(t, dir, "billingd", "./cmd/billingd")
+}
+
+// mailProvider rejects its first request, and never answers its third.
+type mailProvider struct {
+	mu       sync.Mutex
+	requests []string
+}
+
+func (p *mailProvider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	p.mu.Lock()
+	p.requests = append(p.requests, r.Header.Get("Idempotency-Key")+" "+r.FormValue("to"))
+	n := len(p.requests)
+	p.mu.Unlock()
+	switch n {
+	case 1:
+		w.WriteHeader(http.StatusServiceUnavailable)
+	case 3:
+		<-r.Context().Done()
+	}
+}
+
+func (p *mailProvider) seen() []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.Clone(p.requests)
+}
+
+func TestBillingServiceRunsInAnEmptyModule(t *testing.T) {
+	const within = time.Minute
+	program, redis, pg := copyBillingService(t), testenv.NewRedis(t), testenv.SharedPostgres(t)
+	if left := time.Until(time.Now().Truncate(24 * time.Hour).Add(24 * time.Hour)); left < within {
+		<-time.After(left) // at midnight UTC the service would bill a second night
+	}
+	db := testdb.New(t, pg)
+	pg.Do(t, db, readPage(t, "examples/billing/service/schema.sql")+`INSERT INTO accounts VALUES
+		(1, 'a@example.com', '2000-01-01', 10, 0), (2, 'b@example.com', '2000-01-01', 20, 0), (3, 'new@example.com', '9999-01-01', 30, 0)`)
+	provider := new(mailProvider)
+	mail := httptest.NewServer(provider)
+	t.Cleanup(mail.Close)
+	port, err := testenv.NewPort()
+	check(t, err)
+	t.Cleanup(port.Release)
+	start := func() *testenv.Process {
+		cmd := exec.CommandContext(t.Context(), program)
+		cmd.Env = append(os.Environ(), "REDIS_URL=redis://"+redis.Addr(), "DATABASE_URL="+pg.DirectURL(db), "MAIL_URL="+mail.URL, "HEALTH_ADDR="+port.Addr())
+		return testenv.Start(t, cmd)
+	}
+
+	first := start()
+	testenv.Eventually(t, within, "the rejected email is sent again", func() bool { return len(provider.seen()) == 3 })
+	const lock = "fenced:{examples/billing/ledger}:lock"
+	before := redis.Do(t, "EXISTS", lock)
+	terminate(t, first)
+	if after := redis.Do(t, "EXISTS", lock); before != int64(1) || after != int64(0) {
+		t.Errorf("got %v locks before SIGTERM and %v after it, want 1 and 0", before, after)
+	}
+
+	second := start()
+	testenv.Eventually(t, within, "the outbox is empty", func() bool { return len(pg.Do(t, db, "SELECT 1 FROM outbox WHERE sent_at IS NULL")) == 0 })
+	awaitStatus(t, "http://"+port.Addr()+"/healthz", http.StatusOK)
+	redis.Proxy.Cut()
+	awaitStatus(t, "http://"+port.Addr()+"/healthz", http.StatusServiceUnavailable)
+	redis.Proxy.Heal()
+	terminate(t, second)
+
+	key := "invoice/" + time.Now().UTC().AddDate(0, 0, -1).Format(time.DateOnly)
+	a, b := key+"/1 a@example.com", key+"/2 b@example.com"
+	if got, want := provider.seen(), []string{a, b, a, a}; !slices.Equal(got, want) {
+		t.Errorf("the provider got %q, want %q", got, want)
+	}
+	if got := fmt.Sprint(pg.Do(t, db, "SELECT balance FROM accounts ORDER BY id")); got != "[[10] [20] [0]]" {
+		t.Errorf("got the balances %s, want one fee for each open account", got)
+	}
+}
+
+// terminate sends SIGTERM, and wants exit code 0.
+func terminate(t *testing.T, p *testenv.Process) {
+	t.Helper()
+	process, err := os.FindProcess(p.Pid())
+	check(t, err)
+	check(t, process.Signal(syscall.SIGTERM))
+	if err := p.Wait(t, time.Minute); err != nil {
+		t.Errorf("after SIGTERM: %v\n%s", err, p.Output())
+	}
+}
+
+func awaitStatus(t *testing.T, url string, want int) {
+	t.Helper()
+	testenv.Eventually(t, time.Minute, fmt.Sprint(url, " answers ", want), func() bool {
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
+		check(t, err)
+		resp, err := http.DefaultClient.Do(req)
+		if err != nil {
+			return false
+		}
+		_ = resp.Body.Close()
+		return resp.StatusCode == want
+	})
+}
