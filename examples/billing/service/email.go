@@ -2,6 +2,7 @@ package service
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -25,11 +26,12 @@ type Mailer func(ctx context.Context, e Email) error
 // HTTPMailer posts emails to endpoint as forms. Adapt it to your provider's API.
 func HTTPMailer(endpoint string) Mailer {
 	client := &http.Client{Timeout: 10 * time.Second}
+	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse } // a redirect is a failure
 	return func(ctx context.Context, e Email) error {
 		form := url.Values{"to": {e.To}, "text": {e.Body}}
 		req, err := http.NewRequestWithContext(ctx, http.MethodPost, endpoint, strings.NewReader(form.Encode()))
 		if err != nil {
-			return err
+			return errors.New("the provider's URL is invalid") // err may quote the password
 		}
 		req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 		req.Header.Set("Idempotency-Key", e.Key)

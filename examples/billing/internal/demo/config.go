@@ -113,6 +113,7 @@ func unusable(format string, args ...any) error {
 
 type unusableError struct{ error }
 
+// Is matches errUnusable.
 func (e *unusableError) Is(target error) bool { return target == errUnusable }
 func (e *unusableError) Unwrap() error        { return e.error }
 

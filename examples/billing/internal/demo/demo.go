@@ -44,6 +44,7 @@ func Main() {
 
 type silent struct{}
 
+// Printf drops a log line of go-redis.
 func (silent) Printf(context.Context, string, ...any) {}
 
 // errUnusable is matched by what a user can put right: flags and servers.

@@ -57,9 +57,10 @@ func describe(e step) string {
 		return fmt.Sprintf("account %d refused by the store: %s", e.Account, reason(e.Err))
 	case failed:
 		return "failed: " + e.Err
-	}
-	if e.Err != "" {
-		return "ended: " + e.Err
+	case ended:
+		if e.Err != "" {
+			return "ended: " + e.Err
+		}
 	}
 	return ""
 }
