@@ -60,6 +60,9 @@ func (w *Waiter) AwaitWakeUp(ctx context.Context, reply backend.AcquireReply) (b
 	if w.listening && now-w.seenSince >= idleAfter {
 		pause, alerts = idleInterval(reply), w.inbox.alerts
 	}
+	if keepFor := w.lease.Terms().KeepFor; now-w.seenSince < keepFor && !reply.Current.Kept {
+		pause = min(pause, keepInterval(reply, keepFor))
+	}
 	t := time.NewTimer(pause)
 	defer t.Stop()
 	w.polls++
@@ -90,6 +93,12 @@ func idleInterval(reply backend.AcquireReply) time.Duration {
 		ttl = max(ttl, MaxPoll)
 	}
 	return min(d, ttl+time.Millisecond)
+}
+
+// keepInterval is for a waiter with KeepFor, whose holder probably has it too. That holder's release
+// shortens the lease, and sends no wake-up.
+func keepInterval(reply backend.AcquireReply, keepFor time.Duration) time.Duration {
+	return max(keepFor/8, FirstPoll) * time.Duration(min(reply.Position, 1000)/8+1)
 }
 
 // pollInterval grows with the position and with the time waited. A lost wake-up delays
