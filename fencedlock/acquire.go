@@ -64,6 +64,7 @@ type setAcquisition struct {
 	mode      waitMode
 	members   []*acquisition  // sorted by resource
 	one       [1]*acquisition // saves a single lock an allocation
+	slots     []string        // of AcquireAny, sorted: the only member takes one of them
 	releases  cleanup.Receipt // of what was given back
 	stepBegan time.Duration   // when it last began to ask Redis, or to claim
 	blocked   bool            // it waits for a holder

@@ -41,7 +41,7 @@ func (l *Locker) newAcquisition(ctx context.Context, resource string, t terms, m
 // restart continues an abandoned acquisition with a new holder.
 func (a *acquisition) restart() {
 	k := a.lock
-	next := a.locker.newAcquisition(k.parent, k.fence.Resource, terms{k.lease.Terms(), k.label, k.stores}, a.mode)
+	next := a.locker.newAcquisition(k.parent, k.fence.Resource, a.terms(), a.mode)
 	next.attempts, next.contended = a.attempts, a.contended
 	*a = *next
 }
@@ -53,7 +53,7 @@ func (a *acquisition) isMissing() bool {
 
 // setHeld records who is in the way, and calls the Contended hook the first time.
 func (a *acquisition) setHeld(by backend.LockInfo) {
-	a.setHeldError(&HeldError{Resource: a.lock.fence.Resource, Label: by.Label, TTL: by.TTL, FenceID: by.FenceID, Kept: by.Kept})
+	a.setHeldError(heldBy(a.lock.fence.Resource, by))
 }
 
 func (a *acquisition) setHeldError(held *HeldError) {

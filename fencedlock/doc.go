@@ -102,6 +102,9 @@
 // deadlocks are not detected: two callers that each hold what the other waits for go on
 // waiting until a context ends.
 //
+// [Locker.DoAny] and [Locker.AcquireAny] take whichever of several locks is free, so that at
+// most that many callers work at once.
+//
 // Locks are not reentrant. Waiting for a resource that the call's own context holds is an
 // [ErrReentrant].
 //

@@ -111,7 +111,12 @@ type events struct{ lock *Lock }
 
 func (k *Lock) events() events { return events{k} }
 
-func (e events) hooks() *Hooks { return e.lock.locker.opts.Hooks }
+func (e events) hooks() *Hooks {
+	if w, ok := e.lock.parent.(*slotWatch); ok && w.caller.Load() == nil {
+		return &w.hooks
+	}
+	return e.lock.locker.opts.Hooks
+}
 
 // values returns the acquire's context without its cancellation.
 func (e events) values() context.Context { return context.WithoutCancel(e.lock.parent) }

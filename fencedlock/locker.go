@@ -32,6 +32,7 @@ type Locker struct {
 	checker health.Checker
 	leases  *lease.Scheduler
 	waiters *waitqueue.Queues
+	slots   slotQueues
 	orphans *cleanup.Releaser
 	tasks   *task.Group   // stopped when Close begins
 	closed  chan struct{} // closed when Close is done

@@ -20,6 +20,7 @@ import (
 type behaviour struct {
 	name    string
 	try     bool
+	slots   bool // the names go to DoAny
 	opts    Options
 	call    AcquireOptions
 	timeout time.Duration // of the call; by default a minute
@@ -252,13 +253,16 @@ func (b behaviour) do(ctx context.Context, s *scene, names []string) (worked boo
 		}
 		return b.work(s, ctx)
 	}
-	one, many := s.l.Do, s.l.DoMany
+	one, many, anyOf := s.l.Do, s.l.DoMany, s.l.DoAny
 	if b.try {
-		one, many = s.l.TryDo, s.l.TryDoMany
+		one, many, anyOf = s.l.TryDo, s.l.TryDoMany, s.l.TryDoAny
 	}
-	if names == nil {
+	switch {
+	case names == nil:
 		err = one(ctx, "r", &b.call, func(ctx context.Context, _ fencedstore.Fence) error { return work(ctx) })
-	} else {
+	case b.slots:
+		err = anyOf(ctx, names, &b.call, func(ctx context.Context, _ fencedstore.Fence) error { return work(ctx) })
+	default:
 		err = many(ctx, names, &b.call, func(ctx context.Context, _ []fencedstore.Fence) error { return work(ctx) })
 	}
 	return worked, err

@@ -101,6 +101,9 @@ func (a *acquisition) waitsThroughOutage(elapsed time.Duration) bool {
 
 // attemptContext bounds one attempt. A very short wait means one attempt, not none.
 func (l *Locker) attemptContext(ctx context.Context, first bool) context.Context {
+	if _, ok := ctx.(finishRequests); ok {
+		return deadline.Detach(ctx, l.backend.Timeouts().Request())
+	}
 	if end, ok := ctx.Deadline(); ok && first && time.Until(end) < minAttempt {
 		return deadline.Detach(ctx, minAttempt)
 	}

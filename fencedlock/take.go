@@ -24,6 +24,9 @@ const (
 // before the one that it waits for. Keeping only those cannot deadlock. If such a wait is long,
 // the set gives them back after all, and is more patient from then on.
 func (s *setAcquisition) take(ctx context.Context) (*acquisition, error) {
+	if s.slots != nil {
+		return s.members[0], s.takeAny(ctx)
+	}
 	l, keep := s.locker, firstKeep
 	for waits := 0; ; waits++ {
 		s.beginStep()

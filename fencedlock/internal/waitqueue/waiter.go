@@ -52,7 +52,7 @@ func (w *Waiter) AwaitTurn(ctx context.Context, onHeld func(backend.LockInfo)) (
 	var timeout <-chan time.Time
 	for reported, timedOut := false, false; ; {
 		if !reported {
-			if current, _ := w.obstacle(); current != nil {
+			if current, _ := w.queues.obstacle(w.queue); current != nil {
 				reported = true
 				onHeld(*current)
 			}
@@ -96,11 +96,22 @@ func (w *Waiter) position(timedOut bool) (first, mayAsk bool, dismissal error) {
 	return true, mayAsk, nil
 }
 
-// obstacle returns the lock that is in the way, or the outage that hides it, or neither.
-func (w *Waiter) obstacle() (*backend.LockInfo, error) {
-	w.queues.mu.Lock()
-	holder, current, outage := w.queue.holder, w.queue.current, w.queue.outage
-	w.queues.mu.Unlock()
+// Obstacle returns the lock that is in the way of the waiters for key, or the outage that hides
+// it, or neither.
+func (qs *Queues) Obstacle(key string) (*backend.LockInfo, error) {
+	qs.mu.Lock()
+	q := qs.queues[key]
+	qs.mu.Unlock()
+	if q == nil {
+		return nil, nil
+	}
+	return qs.obstacle(q)
+}
+
+func (qs *Queues) obstacle(q *localQueue) (*backend.LockInfo, error) {
+	qs.mu.Lock()
+	holder, current, outage := q.holder, q.current, q.outage
+	qs.mu.Unlock()
 	switch {
 	case holder != nil:
 		remaining, _ := holder.Remaining() // may call Forget
@@ -113,7 +124,7 @@ func (w *Waiter) obstacle() (*backend.LockInfo, error) {
 
 // giveUp leaves the queue, unless PassOn came first.
 func (w *Waiter) giveUp(outcome Outcome, onHeld func(backend.LockInfo)) (Outcome, error) {
-	current, outage := w.obstacle()
+	current, outage := w.queues.obstacle(w.queue)
 	if !w.remove() {
 		onHeld(<-w.inherited)
 		return Inherited, nil
