@@ -15,6 +15,6 @@
 //
 // The last three issue no fences.
 //
-// After that processes of this program contend for one name, and one process holds
-// very many names.
+// After that processes of this program contend for one name, then they share eight slots,
+// and one process holds very many names. SLOTS=1 runs the slots alone.
 package main

@@ -34,6 +34,9 @@ func run(ctx context.Context, p *rounds.Program) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, server.Stop()) }()
+	if os.Getenv("SLOTS") == "1" {
+		return slots(ctx, p, server.DirectAddr())
+	}
 	s := &scene{ctx: ctx, addr: server.DirectAddr()}
 	defer func() { err = errors.Join(err, s.close()) }()
 	if err := s.build(); err != nil {
@@ -49,6 +52,9 @@ func run(ctx context.Context, p *rounds.Program) (err error) {
 		return err
 	}
 	if err := contest(ctx, p, s.addr); err != nil {
+		return err
+	}
+	if err := slots(ctx, p, s.addr); err != nil {
 		return err
 	}
 	return held(ctx, p, s.addr)

@@ -18,21 +18,24 @@ const workerEnv = "FENCED_BENCH_WORKER"
 
 // order is one thing that a worker is to do.
 type order struct {
-	// Op is ping, loop, drain or hold.
+	// Op is ping, loop, drain, hold or slots.
 	Op string
 	// Lock is whose, Addr that of the server.
 	Lock, Addr string
-	// Name is what is locked; hold appends a number to it.
+	// Name is what is locked; hold and slots append a number to it.
 	Name string
 	// Waiters is how many goroutines want it, or how many locks are to be held.
 	Waiters int
 	// For is how long to loop or to hold.
 	For time.Duration
+	// From is when the time of slots begins to count.
+	From time.Time
 }
 
 // tenure is one that a worker had; its times are by the clock of the machine.
 type tenure struct {
 	Waiter              int
+	Slot                string `json:",omitempty"`
 	Fence               int64
 	Asked, From, To, At int64 // At is when the release had returned
 }
@@ -87,6 +90,8 @@ func (w *worker) obey(ctx context.Context, o order) (report, error) {
 		return ping(ctx, o)
 	case "hold":
 		return holdMany(ctx, o)
+	case "slots":
+		return workInSlots(ctx, o)
 	}
 	if w.lock != o.Lock {
 		w.drop()
