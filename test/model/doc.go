@@ -4,7 +4,7 @@
 // from a state; [Model.Explore] visits every state there is and gives, for each
 // [Rule] that can be broken, a shortest way to break it.
 //
-// There are four of them:
+// There are five of them:
 //
 //	Quorum   a majority of independent nodes agrees on a fence. Besides the way
 //	         that fencedlock goes there are the ones that look as good and are
@@ -14,6 +14,7 @@
 //	Store    holders claim their fences at a store, whatever the lock hands out.
 //	         The store may crash, and lose what it has not flushed.
 //	Leader   leaders of any election choose their own fences.
+//	HandOver a lock passes from a sender to a ticket, and on to one receiver.
 //
 // [Check] applies the rules about fences to a history of the real thing.
 //

@@ -25,9 +25,13 @@ const (
 	Served
 	// Undisturbed: a deposed leader's claim never replaces that of a successor.
 	Undisturbed
+	// SingleUse: at most one receiver accepts a ticket.
+	SingleUse
+	// Unbroken: no other tenure lies between a ticket and its receiver.
+	Unbroken
 )
 
-var ruleNames = []string{"Unique", "Rising", "NoStaleWrite", "NoLostUpdate", "Served", "Undisturbed"}
+var ruleNames = []string{"Unique", "Rising", "NoStaleWrite", "NoLostUpdate", "Served", "Undisturbed", "SingleUse", "Unbroken"}
 
 // String names the rules of the set.
 func (r Rule) String() string {
