@@ -136,7 +136,11 @@ func (s *setAcquisition) acquire(ctx context.Context) (*acquisition, error) {
 			defer done()
 		}
 	}
-	if failed, err := s.take(ctx); err != nil {
+	take := s.take
+	if s.members[0].req.From != nil {
+		take = s.takeTicket
+	}
+	if failed, err := take(ctx); err != nil {
 		return failed, err
 	}
 	s.beginStep()
@@ -192,7 +196,7 @@ func (s *setAcquisition) abort(ctx context.Context, failed *acquisition, err err
 	s.finished = true
 	errs, patience := []error{err}, cleanup.Grace
 	switch held, ended := failed.isHeld(err), ctx.Err() != nil; {
-	case held && !ended:
+	case !ended && (held || errors.Is(err, ErrTicketGone)):
 		patience = s.locker.opts.CommandTimeout // Redis has just answered
 	case ended && !held:
 		if !matchesContext(ctx, err) {

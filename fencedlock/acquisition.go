@@ -15,6 +15,7 @@ type acquisition struct {
 	locker *Locker
 	lock   *Lock
 	mode   waitMode
+	op     string // names the call in errors
 	req    backend.AcquireRequest
 
 	reply   backend.AcquireReply // to the last request
@@ -35,7 +36,7 @@ func (l *Locker) newAcquisition(ctx context.Context, resource string, t terms, m
 	owner.Label, owner.Session, owner.CounterTTL = t.label, l.backend.NewSession(), l.opts.CounterTTL
 	k := &Lock{locker: l, fence: fencedstore.Fence{Resource: resource, Holder: owner.Holder}, label: t.label, stores: t.stores, parent: ctx}
 	k.lease = l.leases.NewLease(owner, t.Terms, k.events())
-	return &acquisition{locker: l, lock: k, mode: mode, req: backend.AcquireRequest{Owner: owner, TTL: t.TTL}}
+	return &acquisition{locker: l, lock: k, mode: mode, op: "acquire", req: backend.AcquireRequest{Owner: owner, TTL: t.TTL}}
 }
 
 // restart continues an abandoned acquisition with a new holder.
@@ -113,5 +114,5 @@ func (a *acquisition) abandon() (locked bool) {
 }
 
 func (a *acquisition) join(errs ...error) error {
-	return joinErrors("acquire", a.lock.fence.Resource, errs...)
+	return joinErrors(a.op, a.lock.fence.Resource, errs...)
 }

@@ -14,7 +14,8 @@
 //
 // Do acquires the lock, claims its fence at every store, calls the function, and releases the lock.
 // The function's context carries the fence, and ends when the lock is lost. To do these steps
-// yourself, use [Locker.Acquire] and [Lock].
+// yourself, use [Locker.Acquire] and [Lock]. [HandOver] and [Locker.AcceptDo] pass a held lock to
+// another process.
 //
 // # Guarantees
 //

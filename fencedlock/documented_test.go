@@ -13,7 +13,7 @@ import (
 // unshown are methods that nobody calls by hand: what prints, what errors.Is and
 // errors.As call, and hooks of go-redis.
 var unshown = []string{
-	"Error", "Is", "Unwrap", "String", "Format", "LogValue", "MarshalText",
+	"Error", "Is", "Unwrap", "String", "Format", "LogValue", "MarshalText", "UnmarshalText", "MarshalBinary", "UnmarshalBinary",
 	"DialHook", "ProcessHook", "ProcessPipelineHook",
 }
 

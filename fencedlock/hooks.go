@@ -42,8 +42,8 @@ type Hooks struct {
 	// which is above the store's mark. That happens after Redis has lost data, or an operator has
 	// raised the marks.
 	Healed func(ctx context.Context, f fencedstore.Fence, mark int64)
-	// Released is called when the holder has released the lock, even if Redis did not confirm the
-	// release. held is how long the lock was held.
+	// Released is called when the holder has released the lock or handed it over, even if Redis did
+	// not confirm that. held is how long the lock was held.
 	Released func(ctx context.Context, f fencedstore.Fence, held time.Duration)
 	// Lost is called once for every lock that is lost, also if only Release discovers the loss.
 	Lost func(ctx context.Context, err *LostError)

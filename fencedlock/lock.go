@@ -22,6 +22,7 @@ type Lock struct {
 	lease  *lease.Lease
 	fence  fencedstore.Fence // its ID changes while acquiring
 	label  string
+	set    *LockSet // nil for a single lock
 	stores []fencedstore.Claimer
 	parent context.Context // whose values hooks and logs see
 	// lateAcquire is set if an unanswered request may take the lock again after its release.

@@ -77,9 +77,13 @@ func (l *Locker) acquireMany(ctx context.Context, resources []string, opts *Acqu
 	if err != nil {
 		return nil, err
 	}
+	return s.lockSet(), nil
+}
+
+func (s *setAcquisition) lockSet() *LockSet {
 	set := &LockSet{make([]*Lock, len(s.members))}
 	for i, a := range s.members {
-		set.locks[i] = a.lock
+		set.locks[i], a.lock.set = a.lock, set
 	}
-	return set, nil
+	return set
 }

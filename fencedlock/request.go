@@ -62,11 +62,17 @@ func (l *Locker) requestAtServer(ctx context.Context, batch []*acquisition) {
 	for i, a := range batch {
 		a.attempts++
 		a.req.Proposal = sent.Proposal()
+		if a.req.From != nil { // never lower, or a late request could replace the fence
+			a.req.MinFence = max(a.req.MinFence, a.req.Proposal)
+		}
 		reqs[i] = a.req
 	}
 	for i, result := range l.backend.Acquire(ctx, reqs) {
 		result.Reply.SentAt = cmp.Or(result.Reply.SentAt, sent)
 		batch[i].record(result.Reply, result.Err)
+	}
+	if behind := raiseBehind(batch); len(behind) > 0 {
+		l.requestAtServer(ctx, behind)
 	}
 }
 

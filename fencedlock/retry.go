@@ -54,7 +54,7 @@ func (l *Locker) exhausted(attempts int, elapsed time.Duration) bool {
 // backOff sleeps after a transient failure, or returns the error that ends the acquire. If w
 // is not nil, the waiters behind it learn of the outage.
 func (a *acquisition) backOff(ctx context.Context, w *waitqueue.Waiter, run *failureRun, failure error) error {
-	l, err := a.locker, publicError("acquire", a.lock.fence.Resource, failure)
+	l, err := a.locker, publicError(a.op, a.lock.fence.Resource, failure)
 	if run.failures++; run.failures == 1 && ctx.Err() != nil {
 		return err // cut short, which is no sign of an outage
 	}

@@ -21,6 +21,8 @@ const (
 	Acquire = "acquire"
 	Renew   = "renew"
 	Release = "release"
+	// Pass is the request of a hand-over, and that which accepts or discards a ticket.
+	Pass = "pass"
 )
 
 // Faults is a hook that makes commands fail:
@@ -184,6 +186,7 @@ var lockerDoes = map[string]string{
 	"acquire": Acquire, "propose": Acquire, "legacy": Acquire,
 	"renew": Renew, "mend": Renew,
 	"release": Release, "keep": Release, "withdraw": Release,
+	"pass": Pass,
 }
 
 // DialHook implements [redis.Hook]. It changes nothing.

@@ -32,7 +32,7 @@ const (
 type Backend interface {
 	Locks
 	// Acquire replies Granted, Held or Queued. If the owner has the lock already, it
-	// extends the lease.
+	// extends the lease. To a request with From it replies Granted, Held, Absent or Behind.
 	Acquire(ctx context.Context, reqs []AcquireRequest) []Result[AcquireReply]
 	// NewSession returns the value for the Session field of a new Owner.
 	NewSession() Session
@@ -68,7 +68,7 @@ type Locks interface {
 // Voter is one server of a quorum.
 type Voter interface {
 	Locks
-	// Propose replies Granted, Held, Queued or Behind.
+	// Propose replies Granted, Held, Queued or Behind, and with From also Absent.
 	Propose(ctx context.Context, reqs []ProposeRequest) []Result[AcquireReply]
 	// Withdraw replies Released, Absent or Taken.
 	Withdraw(ctx context.Context, reqs []WithdrawRequest) []Result[Status]

@@ -70,6 +70,9 @@ type AcquireRequest struct {
 	Proposal int64       // the fence to issue unless the counter is ahead
 	MinFence int64       // the lowest fence that the stores accept, or 0
 	Entry    *QueueEntry // joins the queue if the lock is held; may be nil
+	// From, if not nil, is the holder to take the lock from. The fence is then exactly the higher
+	// of Proposal and MinFence, and a free lock is not taken.
+	From *Owner
 }
 
 // RenewRequest extends a lease to TTL.
@@ -85,6 +88,7 @@ type ReleaseRequest struct {
 	Proposal int64         // the fence for the next waiter
 	KeepFor  time.Duration // if positive, the resource stays locked that long
 	Entry    *QueueEntry   // leaves the queue; may be nil
+	Foreign  bool          // another process took the lock, so the Session knows nothing of it
 }
 
 // ForceRequest takes over the lock with the given fence.
@@ -102,6 +106,7 @@ type ProposeRequest struct {
 	// Ticket is the owner's rank among the waiters, lowest first, or 0 if it does not wait.
 	Ticket int64
 	Waker  string // as in QueueEntry
+	From   *Owner // as in AcquireRequest
 }
 
 // AllFences as an upper bound matches every fence. The owner is done, and leaves the queue too.

@@ -22,6 +22,7 @@ const (
 	Propose   Op = "propose"
 	Withdraw  Op = "withdraw"
 	Repair    Op = "mend"
+	Pass      Op = "pass"
 )
 
 // Call records a request of any kind and its result, so that tests can filter, delay and
@@ -38,6 +39,7 @@ type Call struct {
 	Entry         *backend.QueueEntry
 	Ticket        int64 // of a proposal that waits
 	Waker         string
+	From          string // for Pass, the old holder
 
 	Reply    backend.AcquireReply // most operations set only its Status
 	Snapshot backend.Snapshot
@@ -69,6 +71,8 @@ func (c *Call) Send(ctx context.Context, s Server) {
 		c.Reply, c.Err = s.Force(ctx, backend.ForceRequest{Owner: ref.Owner, TTL: c.TTL, FenceID: c.FenceID})
 	case Propose:
 		grant(s.Propose(ctx, []backend.ProposeRequest{{Owner: ref.Owner, TTL: c.TTL, FenceID: c.Proposal, LastID: c.LastID, Ticket: c.Ticket, Waker: c.Waker}}))
+	case Pass:
+		grant(s.Acquire(ctx, []backend.AcquireRequest{{Owner: ref.Owner, TTL: c.TTL, Proposal: c.Proposal, From: &backend.Owner{Holder: c.From}}}))
 	case Renew:
 		set(s.Renew(ctx, []backend.RenewRequest{{LockRef: ref, TTL: c.TTL}}))
 	case Release:

@@ -94,6 +94,8 @@ func (m *Model) Apply(now time.Duration, c *Call) (reply backend.AcquireReply, _
 		reply.Status = backend.Renewed
 	case c.Op == WasForced, !exists:
 		reply.Status = backend.Absent
+	case c.Op == Pass:
+		return m.pass(now, c, l)
 	case c.Op == Force:
 		reply = m.force(now, c, l)
 	default:
@@ -244,6 +246,29 @@ func (m *Model) force(now time.Duration, c *Call, l Lock) backend.AcquireReply {
 		m.Locks[c.Keys.Lock] = c.lock(l.FenceID, now+c.TTL)
 	}
 	return granted(l.FenceID, 0)
+}
+
+func (m *Model) pass(now time.Duration, c *Call, l Lock) (backend.AcquireReply, error) {
+	until, newest := now+c.TTL, max(l.FenceID, m.Counters[c.Keys.Counter])
+	if l.Holder == c.Holder {
+		until = max(until, l.Until)
+	}
+	switch {
+	case l.Holder == c.Holder && l.FenceID == c.Proposal: // a repeat
+	case l.Holder != c.Holder && l.Holder != c.From:
+		return m.held(now, c), nil
+	case c.Proposal >= backend.MaxFence:
+		return backend.AcquireReply{}, backend.ErrFenceOverflow
+	case newest >= backend.MaxFence-1:
+		return backend.AcquireReply{}, backend.BadCounter(c.Keys)
+	case newest >= c.Proposal:
+		return backend.AcquireReply{Status: backend.Behind, Counter: newest}, nil
+	default:
+		m.Counters[c.Keys.Counter], l = c.Proposal, c.lock(c.Proposal, until)
+	}
+	l.Until = until
+	m.Locks[c.Keys.Lock] = l
+	return granted(c.Proposal, 0), nil
 }
 
 func (m *Model) propose(now time.Duration, c *Call) (backend.AcquireReply, error) {

@@ -47,6 +47,9 @@ func batch[Request, Reply any](ctx context.Context, m *Memory, reqs []Request, r
 // Acquire implements [backend.Backend].
 func (m *Memory) Acquire(ctx context.Context, reqs []backend.AcquireRequest) []backend.Result[backend.AcquireReply] {
 	return grants(ctx, m, reqs, func(r backend.AcquireRequest) *Call {
+		if r.From != nil {
+			return Call{Op: Pass, TTL: r.TTL, Proposal: max(r.Proposal, r.MinFence), From: r.From.Holder}.by(r.Owner)
+		}
 		return Call{Op: Acquire, TTL: r.TTL, Proposal: r.Proposal, MinFence: r.MinFence, Entry: r.Entry}.by(r.Owner)
 	})
 }
@@ -68,6 +71,9 @@ func (m *Memory) Force(ctx context.Context, r backend.ForceRequest) (backend.Acq
 // Propose implements [backend.Voter].
 func (m *Memory) Propose(ctx context.Context, reqs []backend.ProposeRequest) []backend.Result[backend.AcquireReply] {
 	return grants(ctx, m, reqs, func(r backend.ProposeRequest) *Call {
+		if r.From != nil {
+			return Call{Op: Pass, TTL: r.TTL, Proposal: r.FenceID, From: r.From.Holder}.by(r.Owner)
+		}
 		return Call{Op: Propose, TTL: r.TTL, Proposal: r.FenceID, LastID: r.LastID, Ticket: r.Ticket, Waker: r.Waker}.by(r.Owner)
 	})
 }

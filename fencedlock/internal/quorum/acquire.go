@@ -98,7 +98,7 @@ func (q *Quorum) newRound(req backend.AcquireRequest, number int, result *backen
 		reserve = ReservedFences
 	}
 	id := r.ballot.nextProposal(max(r.sentAt.Proposal(), req.Proposal, req.MinFence, q.counters.get(req.Keys.Counter)+1), reserve)
-	r.req = backend.ProposeRequest{Owner: req.Owner, TTL: req.TTL, FenceID: id, LastID: id + reserve}
+	r.req = backend.ProposeRequest{Owner: req.Owner, TTL: req.TTL, FenceID: id, LastID: id + reserve, From: req.From}
 	if req.Entry != nil {
 		r.req.Ticket, r.req.Waker = r.ballot.takeTicket(r.sentAt.Proposal()), req.Entry.Waker
 	}
@@ -116,12 +116,19 @@ func (q *Quorum) poll(ctx context.Context, rounds []*round) {
 			*r.result = backend.Result[backend.AcquireReply]{Err: backend.ErrFenceOverflow}
 			continue
 		}
-		reqs, polls, results = append(reqs, r.req), append(polls, r), append(results, r.result)
+		var p poll[backend.AcquireReply] = r
+		if r.req.From != nil {
+			p = passRound{r}
+		}
+		reqs, polls, results = append(reqs, r.req), append(polls, p), append(results, r.result)
 		timeout = min(timeout, q.nodeTimeout(r.req.TTL))
 	}
-	for i, result := range proposeOp.broadcast(ctx, q, timeout, reqs...).collect(ctx, polls...) {
+	rs := proposeOp.broadcast(ctx, q, timeout, reqs...)
+	decided := rs.collect(ctx, polls...)
+	for i, result := range decided {
 		*results[i] = result
 	}
+	retireOldHolders(rs, reqs, decided)
 }
 
 // conclude acts on the round's result. It reports whether another round follows, and after
@@ -140,6 +147,9 @@ func (r *round) conclude(ctx context.Context) (pause time.Duration, again bool) 
 			return 0, true
 		}
 		*r.result = backend.Result[backend.AcquireReply]{Err: errOvertaken}
+	case backend.Absent: // see passRound
+		q.withdraw(req.Owner, req.TTL, r.req.LastID)
+		return 0, false
 	case backend.Held:
 		if pause, ok := r.pause(ctx, r.number); ok && more && r.leads() {
 			return pause, true

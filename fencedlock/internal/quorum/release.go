@@ -13,8 +13,10 @@ import (
 const KeepAttempts = 6
 
 var releaseOp = operation[backend.ReleaseRequest, backend.Status]{
-	relevant: func(n *node, req backend.ReleaseRequest) bool { return ballotOf(req.Owner).mayHave(n.index) },
-	begin:    func(n *node, req backend.ReleaseRequest) { ballotOf(req.Owner).beginRelease(n.index) },
+	relevant: func(n *node, req backend.ReleaseRequest) bool {
+		return req.Foreign || ballotOf(req.Owner).mayHave(n.index)
+	},
+	begin: func(n *node, req backend.ReleaseRequest) { ballotOf(req.Owner).beginRelease(n.index) },
 	skipped: func(n *node, req backend.ReleaseRequest) {
 		n.withdrawer.add(req.Owner, max(req.TTL, req.KeepFor), undo{upTo: backend.AllFences, recheck: true})
 	},
@@ -39,7 +41,7 @@ func (q *Quorum) Release(ctx context.Context, reqs []backend.ReleaseRequest) []b
 			keepUntil = q.now() + req.KeepFor
 		}
 		granted, _ := ballotOf(req.Owner).won()
-		polls[i] = &releasePoll{tally{quorum: q, yes: ballotOf(req.Owner).voidAll(keepUntil)}, granted > 0}
+		polls[i] = &releasePoll{tally{quorum: q, yes: ballotOf(req.Owner).voidAll(keepUntil)}, granted > 0 || req.Foreign}
 	}
 	rs := releaseOp.broadcast(ctx, q, q.Timeouts().Request(), reqs...)
 	results := rs.collect(ctx, polls...)

@@ -40,6 +40,9 @@ func counterTTL(o backend.Owner) int64 {
 }
 
 func acquireCommand(req backend.AcquireRequest) command {
+	if req.From != nil {
+		return passCommand(req.From.Holder, req.Owner, req.TTL, max(req.Proposal, req.MinFence))
+	}
 	b := &buffer[backend.AcquireRequest]{req: req, ttl: req.TTL.Milliseconds(), counterTTL: counterTTL(req.Owner)}
 	r := &b.req
 	args := append(b.args[:0], "evalsha", acquireScript.sha, 3, &r.Keys.Lock, &r.Keys.Counter, &r.Keys.Queue,
@@ -67,6 +70,9 @@ func releaseCommand(req backend.ReleaseRequest) command {
 }
 
 func proposeCommand(req backend.ProposeRequest) command {
+	if req.From != nil {
+		return passCommand(req.From.Holder, req.Owner, req.TTL, req.FenceID)
+	}
 	b := &buffer[backend.ProposeRequest]{req: req, ttl: req.TTL.Milliseconds(), counterTTL: counterTTL(req.Owner)}
 	r := &b.req
 	args := append(b.args[:0], "evalsha", proposeScript.sha, 3, &r.Keys.Lock, &r.Keys.Counter, r.Keys.Waiters(),
@@ -75,6 +81,10 @@ func proposeCommand(req backend.ProposeRequest) command {
 		args = append(args, &r.Ticket, &r.Waker)
 	}
 	return command{proposeScript, r.Keys.Lock, args}
+}
+
+func passCommand(from string, to backend.Owner, ttl time.Duration, fenceID int64) command {
+	return passScript.call(2, to.Keys.Lock, to.Keys.Counter, to.Holder, to.Label, ttl.Milliseconds(), fenceID, from, counterTTL(to))
 }
 
 func keepCommand(o backend.Owner, d time.Duration) command {

@@ -37,6 +37,9 @@ func parseStatus(text string, success backend.Status) (backend.Status, error) {
 }
 
 func parseAcquire(req backend.AcquireRequest, text string) (backend.AcquireReply, error) {
+	if req.From != nil {
+		return parsePass(req.Keys, max(req.Proposal, req.MinFence), text)
+	}
 	if req.Entry != nil {
 		return parseReply(req.Keys, text, backend.Granted, backend.Held, backend.Queued)
 	}
@@ -48,8 +51,19 @@ func parseForce(req backend.ForceRequest, text string) (backend.AcquireReply, er
 }
 
 func parsePropose(req backend.ProposeRequest, text string) (backend.AcquireReply, error) {
+	if req.From != nil {
+		return parsePass(req.Keys, req.FenceID, text)
+	}
 	reply, err := parseReply(req.Keys, text, backend.Granted, backend.Held, backend.Queued, backend.Behind)
 	if reply.Status == backend.Granted && reply.Grant.FenceID != req.FenceID || reply.Status == backend.Queued && req.Ticket == 0 {
+		return backend.AcquireReply{}, unexpected(text)
+	}
+	return reply, err
+}
+
+func parsePass(keys backend.Keys, proposal int64, text string) (backend.AcquireReply, error) {
+	reply, err := parseReply(keys, text, backend.Granted, backend.Held, backend.Absent, backend.Behind)
+	if reply.Status == backend.Granted && reply.Grant != (backend.Grant{FenceID: proposal}) || reply.Status == backend.Behind && reply.Counter < proposal {
 		return backend.AcquireReply{}, unexpected(text)
 	}
 	return reply, err

@@ -26,6 +26,7 @@ var (
 	proposeScript  = loadScript("propose")
 	withdrawScript = loadScript("withdraw")
 	mendScript     = loadScript("mend")
+	passScript     = loadScript("pass")
 	legacyScript   = loadScript("legacy")
 	registerScript = loadScript("register")
 )

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-var scriptNames = []string{"acquire", "renew", "release", "force", "inspect", "keep", "why", "propose", "withdraw", "mend", "legacy", "register"}
+var scriptNames = []string{"acquire", "renew", "release", "force", "inspect", "keep", "why", "propose", "withdraw", "mend", "pass", "legacy", "register"}
 
 func TestScriptsUseDeclaredKeysOnly(t *testing.T) {
 	t.Parallel()

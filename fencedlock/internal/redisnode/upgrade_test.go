@@ -326,3 +326,26 @@ func shareLegacyKey(t *testing.T, r testenv.Release) {
 		t.Errorf("the new release is told %v, want that the legacy key is held", err)
 	}
 }
+
+func TestTicketIsAnOrdinaryLockToPastReleases(t *testing.T) {
+	t.Parallel()
+	meet(t, func(m *meeting, one, other release) {
+		now := today{redisnode.BothRoles{Voter: redisnode.NewVoter(m.rdb, backendtest.Timeouts)}}
+		pass := func(answer, from, to string) {
+			m.Helper()
+			m.want(answer, now, backendtest.Call{Op: backendtest.Pass, From: from, Holder: to, Proposal: m.fence + 100})
+		}
+		m.want("granted", one, backendtest.Call{Op: backendtest.Acquire, Holder: "sender"})
+		pass("granted", "sender", "ticket")
+		m.want("queued", other, backendtest.Call{Op: backendtest.Acquire, Holder: "waiter", Entry: &backend.QueueEntry{TTL: time.Minute}})
+		m.want("held", other, backendtest.Call{Op: backendtest.Inspect})
+		m.want("taken", one, backendtest.Call{Op: backendtest.Release, Holder: "sender"})
+		pass("granted", "ticket", "receiver")
+		pass("held", "ticket", "rival")
+		pass("granted", "receiver", "next ticket")
+		m.want("granted again", other, backendtest.Call{Op: backendtest.Force, Holder: "operator"})
+		pass("held", "next ticket", "next receiver")
+		m.want("released", other, backendtest.Call{Op: backendtest.Release, Holder: "operator"})
+		m.want("granted", other, backendtest.Call{Op: backendtest.Acquire, Holder: "waiter"})
+	})
+}

@@ -28,7 +28,7 @@ func TestNodeScriptsAgreeWithTheModel(t *testing.T) {
 		t: t, rnd: rand.New(rand.NewPCG(seed, 1)), rdb: rdb, model: backendtest.NewModel(),
 	}}
 	w.listen()
-	for step := range 5_000 {
+	for step := range 6_000 {
 		if w.step(step); t.Failed() {
 			return
 		}
@@ -36,6 +36,7 @@ func TestNodeScriptsAgreeWithTheModel(t *testing.T) {
 	t.Logf("answers %v", w.answers)
 	for o, verdicts := range map[backendtest.Op][]backend.Status{
 		backendtest.Propose: {backend.Granted, backend.Held, backend.Queued, backend.Behind}, backendtest.Withdraw: {backend.Released, backend.Absent, backend.Taken}, backendtest.Repair: {backend.Renewed, backend.Taken},
+		backendtest.Pass: {backend.Granted, backend.Held, backend.Absent, backend.Behind},
 	} {
 		for _, v := range verdicts {
 			if w.answers[nodeAnswer{o, v}] < 50 {
@@ -121,7 +122,7 @@ func (w *nodeWalk) proposal(key backend.Keys) *backendtest.Call {
 	if w.rnd.IntN(2) == 0 {
 		c.Ticket, c.Waker = 9+w.rnd.Int64N(3), []string{"", "!alive", "!alive", "!dead", "dead"}[w.rnd.IntN(5)]
 	}
-	switch w.rnd.IntN(4) {
+	switch w.rnd.IntN(5) {
 	case 0:
 		c.Op, c.LastID = backendtest.Withdraw, max(e.FenceID+w.rnd.Int64N(3)-1, 1)
 		if w.rnd.IntN(3) == 0 {
@@ -130,6 +131,8 @@ func (w *nodeWalk) proposal(key backend.Keys) *backendtest.Call {
 	case 1:
 		c.Op, c.FenceID = backendtest.Repair, c.Proposal
 		c.LastID = min(c.LastID, backend.MaxFence-1)
+	case 2:
+		c.Op, c.From, c.Ticket = backendtest.Pass, string("abc"[w.rnd.IntN(3)]), 0
 	}
 	return c
 }

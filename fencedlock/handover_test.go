@@ -1,0 +1,582 @@
+package fencedlock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/memstore"
+)
+
+// holdAll returns a set that has reached all nodes.
+func holdAll(t *testing.T, l *Locker, resources ...string) *LockSet {
+	t.Helper()
+	set, err := l.AcquireMany(t.Context(), resources, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	synctest.Wait()
+	return set
+}
+
+// ticketFor returns a ticket that is valid for an hour.
+func ticketFor(t *testing.T, l *Locker, resources ...string) Ticket {
+	t.Helper()
+	ticket, err := holdAll(t, l, resources...).HandOver(t.Context(), time.Hour)
+	if err != nil {
+		t.Fatal(err)
+	}
+	synctest.Wait()
+	return ticket
+}
+
+func (d deployment) wantLive(t *testing.T, want int) {
+	t.Helper()
+	if synctest.Wait(); d.live() != want {
+		t.Errorf("got %d locks, want %d", d.live(), want)
+	}
+}
+
+// losePassReplies makes each server lose its next n replies to requests that pass a lock.
+func (d deployment) losePassReplies(n int32) {
+	d.each(func(m *backendtest.Memory) {
+		var lost atomic.Int32
+		m.After = func(_ context.Context, c *backendtest.Call) error {
+			if c.Op == backendtest.Pass && lost.Add(1) <= n {
+				return backend.NoReply(errors.New("connection reset"))
+			}
+			return nil
+		}
+	})
+}
+
+func wantGone(t *testing.T, err error, resource string) {
+	t.Helper()
+	if gone, ok := errors.AsType[*TicketGoneError](err); !ok || !errors.Is(err, ErrTicketGone) || gone.Resource != resource || errors.Is(err, fencedstore.ErrUnknownOutcome) {
+		t.Errorf("got %v, want the ticket for %q to be gone", err, resource)
+	}
+}
+
+// hookCounts are the gauges and counters that a monitor would keep.
+type hookCounts struct{ waiting, held, lost, failed atomic.Int32 }
+
+func (c *hookCounts) hooks() *Hooks {
+	return &Hooks{
+		Waiting:       func(context.Context, Wait) func() { c.waiting.Add(1); return func() { c.waiting.Add(-1) } },
+		Acquired:      func(context.Context, fencedstore.Fence, Acquisition) { c.held.Add(1) },
+		AcquireFailed: func(context.Context, string, error) { c.failed.Add(1) },
+		Released:      func(context.Context, fencedstore.Fence, time.Duration) { c.held.Add(-1) },
+		Lost:          func(context.Context, *LostError) { c.held.Add(-1); c.lost.Add(1) },
+	}
+}
+
+func (c *hookCounts) want(t *testing.T, held, lost, failed int32) {
+	t.Helper()
+	synctest.Wait()
+	if got, want := [4]int32{c.waiting.Load(), c.held.Load(), c.lost.Load(), c.failed.Load()}, [4]int32{0, held, lost, failed}; got != want {
+		t.Errorf("waiting, held, lost and failed: got %v, want %v", got, want)
+	}
+}
+
+func TestHandedOverLockEndsForTheSenderAndOutlastsIt(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) {
+		ctx, store := t.Context(), memstore.New()
+		var counts hookCounts
+		opts := Options{Stores: []fencedstore.Claimer{store}, Hooks: counts.hooks()}
+		sender, receiver := d.locker(t, opts), d.locker(t, opts)
+		k, err := sender.Acquire(ctx, "r", &AcquireOptions{KeepFor: 2 * time.Hour, MaxHold: time.Minute})
+		if err != nil {
+			t.Fatal(err)
+		}
+		work, cancel := k.Context(ctx)
+		defer cancel()
+		ticket, err := k.HandOver(work, time.Hour)
+		if err != nil || !errors.Is(context.Cause(work), ErrReleased) {
+			t.Fatalf("got %v, and a context that ended with %v", err, context.Cause(work))
+		}
+		if _, err := k.HandOver(ctx, time.Hour); !errors.Is(err, ErrReleased) {
+			t.Errorf("a second HandOver: got %v, want ErrReleased", err)
+		}
+		if err := errors.Join(k.Release(ctx), sender.Close()); err != nil {
+			t.Error(err)
+		}
+		pass(59 * time.Minute)
+		counts.want(t, 0, 0, 0)
+		err = receiver.AcceptDo(ctx, ticket, nil, func(ctx context.Context, f fencedstore.Fence) error {
+			pass(2 * DefaultTTL)
+			counts.want(t, 1, 0, 0)
+			if err := store.Write(ctx, k.Fence(), "k", nil); !errors.Is(err, fencedstore.ErrStale) {
+				t.Errorf("the sender's write: got %v, want ErrStale", err)
+			}
+			_, err := receiver.Accept(t.Context(), ticket, nil)
+			wantGone(t, err, "r")
+			return store.Write(ctx, f, "k", nil)
+		})
+		if err != nil {
+			t.Error(err)
+		}
+		wantGone(t, receiver.AcceptDo(ctx, ticket, nil, noWork), "r")
+		wantGone(t, receiver.Discard(ctx, ticket), "r")
+		counts.want(t, 0, 0, 2)
+		d.wantLive(t, 0)
+	})
+}
+
+func TestWaitersKeepTheirOrderBehindATicket(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) {
+		sender := d.locker(t, Options{})
+		set := holdAll(t, sender, "r")
+		served := make(chan int, 4)
+		serve := func(i int) func(context.Context, fencedstore.Fence) error {
+			return func(context.Context, fencedstore.Fence) error { served <- i; pass(time.Second); return nil }
+		}
+		var wg sync.WaitGroup
+		for i, l := range []*Locker{d.locker(t, Options{}), sender, d.locker(t, Options{})} {
+			wg.Go(func() { _ = l.Do(t.Context(), "r", nil, serve(i+1)) })
+			pass(time.Second)
+		}
+		ticket, err := set.HandOver(t.Context(), time.Hour)
+		pass(5 * time.Minute)
+		if err = errors.Join(err, d.locker(t, Options{}).AcceptDo(t.Context(), ticket, nil, serve(0))); err != nil {
+			t.Fatal(err)
+		}
+		wg.Wait()
+		if got := []int{<-served, <-served, <-served, <-served}; !slices.IsSorted(got) {
+			t.Errorf("served in the order %v", got)
+		}
+	})
+}
+
+// A turn has a holder and a fence that Redis does not know, and could go to the next local waiter.
+func TestLocalTurnIsHandedOver(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) {
+		first, l := holdAll(t, d.locker(t, Options{}), "r"), d.locker(t, Options{})
+		turns := make(chan *Lock, 3)
+		for range 3 {
+			go func() { k, _ := l.Acquire(t.Context(), "r", nil); turns <- k }()
+		}
+		pass(time.Second)
+		if err := errors.Join(first.Release(t.Context()), (<-turns).Release(t.Context())); err != nil {
+			t.Fatal(err)
+		}
+		turn := <-turns
+		if turn.lease.Ref().Holder == turn.Fence().Holder {
+			t.Fatal("the lock was not passed on in memory")
+		}
+		ticket, err := turn.HandOver(t.Context(), time.Hour)
+		if pass(time.Minute); err != nil || len(turns) > 0 {
+			t.Fatalf("got %v, and %d waiters have the lock", err, len(turns))
+		}
+		k, err := d.locker(t, Options{}).Accept(t.Context(), ticket, nil)
+		if err != nil || k.Fence().ID <= turn.Fence().ID || k.Release(t.Context()) != nil {
+			t.Fatalf("got %v, %v after %v", k, err, turn)
+		}
+		if next := <-turns; next.Fence().ID <= k.Fence().ID {
+			t.Errorf("got %v after %v", next, k)
+		}
+	})
+}
+
+func TestEndedTicketIsGone(t *testing.T) {
+	t.Parallel()
+	for name, end := range map[string]func(context.Context, deployment, *Locker, Ticket) error{
+		"expired": func(context.Context, deployment, *Locker, Ticket) error { pass(time.Hour); return nil },
+		"lost": func(_ context.Context, d deployment, _ *Locker, _ Ticket) error {
+			d.each((*backendtest.Memory).Wipe)
+			return nil
+		},
+		"forced": func(ctx context.Context, _ deployment, l *Locker, _ Ticket) error {
+			status, err := l.Inspect(ctx, "r")
+			return errors.Join(err, l.ForceRelease(ctx, "r", status.FenceID))
+		},
+		"discarded with a context that has ended": func(ctx context.Context, _ deployment, l *Locker, ticket Ticket) error {
+			ctx, cancel := context.WithCancel(ctx)
+			cancel()
+			return l.Discard(ctx, ticket)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			onEachBackend(t, func(t *testing.T, d deployment) {
+				var counts hookCounts
+				l := d.locker(t, Options{Hooks: counts.hooks()})
+				ticket := ticketFor(t, l, "r")
+				if err := end(t.Context(), d, l, ticket); err != nil {
+					t.Fatal(err)
+				}
+				d.wantLive(t, 0)
+				wantGone(t, l.AcceptDo(t.Context(), ticket, nil, noWork), "r")
+				d.wantLive(t, 0)
+				counts.want(t, 0, 0, 1)
+			})
+		})
+	}
+}
+
+func TestHandOverInsideDo(t *testing.T) {
+	t.Parallel()
+	errQueue := errors.New("the queue is down")
+	onEachBackend(t, func(t *testing.T, d deployment) {
+		var counts hookCounts
+		l := d.locker(t, Options{Hooks: counts.hooks()})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		handOver := func(send func(context.Context, Ticket) error) error {
+			return l.Do(ctx, "outer", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+				return l.DoMany(ctx, []string{"b", "a"}, nil, func(ctx context.Context, fences []fencedstore.Fence) error {
+					return HandOver(fencedstore.NewContext(ctx, fences[1]), time.Hour, send)
+				})
+			})
+		}
+		if err := handOver(func(context.Context, Ticket) error { return errQueue }); !errors.Is(err, errQueue) || errors.Is(err, ErrTicketGone) {
+			t.Errorf("a failed send: got %v", err)
+		}
+		d.wantLive(t, 0)
+		func() {
+			defer func() { _ = recover() }()
+			t.Errorf("got %v, want the panic", handOver(func(context.Context, Ticket) error { panic(errQueue) }))
+		}()
+		d.wantLive(t, 0)
+		var ticket Ticket
+		err := handOver(func(ctx context.Context, sent Ticket) error {
+			end, _ := ctx.Deadline()
+			if _, err := fencedstore.FromContext(ctx); !errors.Is(err, fencedstore.ErrNoFence) || time.Until(end) > time.Minute {
+				t.Errorf("the context of send: %v, and a deadline in %v", err, time.Until(end))
+			}
+			ticket = sent
+			return ctx.Err()
+		})
+		if d.wantLive(t, 2); err != nil || !slices.Equal(ticket.Resources(), []string{"a", "b"}) {
+			t.Fatalf("got %v, %v", ticket, err)
+		}
+		err = l.AcceptDoMany(ctx, ticket, nil, func(ctx context.Context, _ []fencedstore.Fence) error {
+			return HandOver(ctx, time.Hour, func(ctx context.Context, next Ticket) error { // which arrives, although send fails
+				return errors.Join(l.AcceptDoMany(ctx, next, nil, func(context.Context, []fencedstore.Fence) error { return nil }), errQueue)
+			})
+		})
+		if wantGone(t, err, "a"); !errors.Is(err, errQueue) {
+			t.Errorf("got %v, want the error of send too", err)
+		}
+		d.wantLive(t, 0)
+		counts.want(t, 0, 0, 0)
+	})
+}
+
+func TestMisuseLeavesLockAndTicketAlone(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) {
+		ctx, l := t.Context(), d.locker(t, Options{})
+		long := numbered(400)
+		for i := range long {
+			long[i] += strings.Repeat("x", 500)
+		}
+		ticket, held, large := ticketFor(t, l, "a", "b"), holdAll(t, l, "r"), holdAll(t, l, long...)
+		d.each((*backendtest.Memory).ResetCounts)
+		errOf := func(_ any, err error) error { return err }
+		send := func(context.Context, Ticket) error { return nil }
+		var none context.Context
+		for name, err := range map[string]error{
+			"no validity":     errOf(held.HandOver(ctx, 0)),
+			"a long validity": errOf(held.HandOver(ctx, MaxTTL+1)),
+			"a large set":     errOf(large.HandOver(ctx, time.Hour)),
+			"a nil lock":      errOf((*Lock)(nil).HandOver(ctx, time.Hour)),
+			"a nil set":       errOf((*LockSet)(nil).HandOver(ctx, time.Hour)),
+			"a nil context":   errors.Join(errOf(held.HandOver(none, time.Hour)), HandOver(none, time.Hour, send), l.Discard(none, ticket)),
+			"no lock":         HandOver(ctx, time.Hour, send),
+			"no function":     errors.Join(HandOver(ctx, time.Hour, nil), l.AcceptDo(ctx, ticket, nil, nil), l.AcceptDoMany(ctx, ticket, nil, nil)),
+			"the zero ticket": errOf(l.Accept(ctx, Ticket{}, nil)),
+			"a set's ticket":  errOf(l.Accept(ctx, ticket, nil)),
+			"another prefix":  errOf(d.locker(t, Options{Prefix: "other:"}).AcceptMany(ctx, ticket, nil)),
+		} {
+			if !errors.Is(err, ErrInvalidArgument) {
+				t.Errorf("%s: got %v, want ErrInvalidArgument", name, err)
+			}
+		}
+		ended, cancel := context.WithCancel(ctx)
+		cancel()
+		closed := d.locker(t, Options{})
+		_ = closed.Close()
+		if err1, err2, err3 := errOf(held.HandOver(ended, time.Hour)), errOf(l.AcceptMany(ended, ticket, nil)), errOf(closed.AcceptMany(ctx, ticket, nil)); !errors.Is(err1, context.Canceled) || !errors.Is(err2, context.Canceled) || !errors.Is(err3, ErrClosed) {
+			t.Errorf("got %v, %v and %v", err1, err2, err3)
+		}
+		if err := errors.Join(held.Err(), large.Err()); err != nil || d[0].Count(backendtest.Pass) > 0 {
+			t.Errorf("got %v after %d requests", err, d[0].Count(backendtest.Pass))
+		}
+	})
+}
+
+func TestLostLockIsNotHandedOver(t *testing.T) {
+	t.Parallel()
+	for want, lose := range map[Reason]func(context.Context, deployment, *LockSet) error{
+		Expired: func(_ context.Context, d deployment, _ *LockSet) error {
+			d.each(func(m *backendtest.Memory) {
+				m.Edit(func(model *backendtest.Model) { delete(model.Locks, backendtest.Keys("r").Lock) })
+			})
+			return nil
+		},
+		Forced: func(ctx context.Context, _ deployment, set *LockSet) error {
+			return set.locks[1].locker.ForceRelease(ctx, "r", set.Fences()[1].ID)
+		},
+		Closed: func(_ context.Context, _ deployment, set *LockSet) error { return set.locks[0].locker.Close() },
+	} {
+		t.Run(want.String(), func(t *testing.T) {
+			t.Parallel()
+			onEachBackend(t, func(t *testing.T, d deployment) {
+				var counts hookCounts
+				set := holdAll(t, d.locker(t, Options{Hooks: counts.hooks()}), "a", "r", "z")
+				if err := lose(t.Context(), d, set); err != nil {
+					t.Fatal(err)
+				}
+				ticket, err := set.HandOver(t.Context(), time.Hour)
+				if lost, ok := errors.AsType[*LostError](err); !ok || lost.Reason != want || ticket != (Ticket{}) {
+					t.Errorf("got %v, %v", ticket, err)
+				}
+				if err := set.Release(t.Context()); !errors.Is(err, ErrLost) {
+					t.Errorf("Release: got %v, want ErrLost", err)
+				}
+				d.wantLive(t, 0)
+				counts.want(t, 0, map[Reason]int32{Expired: 1, Forced: 1, Closed: 3}[want], 0)
+			})
+		})
+	}
+}
+
+func TestLostRepliesDoNotSpendATicket(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) {
+		l := d.locker(t, Options{})
+		d.losePassReplies(3)
+		ticket := ticketFor(t, l, "a", "b")
+		d.losePassReplies(20) // an outage, through which Accept waits
+		set, err := l.AcceptMany(t.Context(), ticket, nil)
+		pass(2 * DefaultTTL)
+		if err = errors.Join(err, set.Release(t.Context())); err != nil {
+			t.Error(err)
+		}
+		d.wantLive(t, 0)
+	})
+}
+
+func TestFailedHandOverLeavesNothingLocked(t *testing.T) {
+	t.Parallel()
+	for name, harm := range map[string]func(deployment){
+		"no reply": func(d deployment) { d.losePassReplies(100) },
+		"an outage": func(d deployment) {
+			end := time.Now().Add(10 * time.Second)
+			d.fault(func(context.Context, *backendtest.Call) error {
+				if time.Now().Before(end) {
+					return backendtest.ErrDown
+				}
+				return nil
+			})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			onEachBackend(t, func(t *testing.T, d deployment) {
+				var counts hookCounts
+				set := holdAll(t, d.locker(t, Options{Hooks: counts.hooks()}), "a", "b")
+				harm(d)
+				if _, err := set.HandOver(t.Context(), time.Hour); !errors.Is(err, ErrUnavailable) || !strings.Contains(err.Error(), `hand over "a"`) {
+					t.Errorf("got %v, want ErrUnavailable", err)
+				}
+				pass(15 * time.Second)
+				d.wantLive(t, 0)
+				if err := set.Release(t.Context()); err != nil {
+					t.Errorf("Release: %v", err)
+				}
+				counts.want(t, 0, 0, 0)
+			})
+		})
+	}
+}
+
+// claimFunc is a store.
+type claimFunc func(fencedstore.Fence) error
+
+func (f claimFunc) Claim(_ context.Context, fence fencedstore.Fence) error { return f(fence) }
+
+func TestFailedClaimFreesTheResourceForARedelivery(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) {
+		l, errDown := d.locker(t, Options{}), errors.New("the store is down")
+		ticket := ticketFor(t, l, "r")
+		down := &AcquireOptions{Stores: []fencedstore.Claimer{claimFunc(func(fencedstore.Fence) error { return errDown })}}
+		if err := l.AcceptDo(t.Context(), ticket, down, noWork); !errors.Is(err, errDown) {
+			t.Errorf("got %v, want the store's error", err)
+		}
+		wantGone(t, l.AcceptDo(t.Context(), ticket, nil, noWork), "r")
+		d.wantLive(t, 0)
+	})
+}
+
+func TestReceiverGetsAboveCounterAndMarkWithoutTakingAFreeLock(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) {
+		const counter, mark = 1 << 60, 1 << 61
+		l, wipe := d.locker(t, Options{}), false
+		ahead := &AcquireOptions{Stores: []fencedstore.Claimer{claimFunc(func(f fencedstore.Fence) error {
+			if f.ID <= counter {
+				t.Errorf("%v is not above the counter", f)
+			}
+			if synctest.Wait(); wipe {
+				d.each((*backendtest.Memory).Wipe)
+			}
+			if f.ID <= mark || wipe {
+				return &fencedstore.StaleError{Fence: f, Newest: max(mark, f.ID)}
+			}
+			return nil
+		})}}
+		ticket := ticketFor(t, l, "r")
+		d.each(func(m *backendtest.Memory) { m.SetCounter(counter) })
+		if err := l.AcceptDo(t.Context(), ticket, ahead, noWork); err != nil {
+			t.Error(err)
+		}
+		synctest.Wait()
+		wipe = true
+		if err := l.AcceptDo(t.Context(), ticketFor(t, l, "r"), ahead, noWork); !errors.Is(err, ErrLost) {
+			t.Errorf("got %v, want ErrLost", err)
+		}
+	})
+}
+
+func TestSetWithAForcedLockIsFreedByItsReceiver(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) {
+		l, names := d.locker(t, Options{}), numbered(2*backend.MaxBatch)
+		ticket := ticketFor(t, l, names...)
+		status, err := l.Inspect(t.Context(), names[7])
+		if err = errors.Join(err, l.ForceRelease(t.Context(), names[7], status.FenceID)); err != nil {
+			t.Fatal(err)
+		}
+		_, err = d.locker(t, Options{}).AcceptMany(t.Context(), ticket, nil)
+		wantGone(t, err, names[7])
+		d.wantLive(t, 0)
+	})
+}
+
+func TestLoserOfTheFirstResourceLeavesTheRestToTheWinner(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) {
+		ticket := ticketFor(t, d.locker(t, Options{}), "a", "b")
+		d.each(func(m *backendtest.Memory) {
+			m.Delay(func(c *backendtest.Call) time.Duration {
+				if c.Label == "slow" && c.Keys == backendtest.Keys("b") {
+					return 500 * time.Millisecond
+				}
+				return 0
+			})
+		})
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		wg.Go(func() {
+			if _, err := d.locker(t, Options{Label: "slow"}).AcceptMany(t.Context(), ticket, nil); err != nil {
+				t.Errorf("the winner: %v", err)
+			}
+		})
+		synctest.Wait()
+		_, err := d.locker(t, Options{}).AcceptMany(t.Context(), ticket, nil)
+		wantGone(t, err, "a")
+	})
+}
+
+func TestQuorumPassesWithoutANodeAndCleansItLater(t *testing.T) {
+	t.Parallel()
+	down := func(context.Context, *backendtest.Call) error { return backendtest.ErrDown }
+	synctest.Test(t, func(t *testing.T) {
+		d := deployment(fakeQuorum(3))
+		ticket := ticketFor(t, d.locker(t, Options{}), "r")
+		d[2].Fault(down)
+		if err := d.locker(t, Options{}).AcceptDo(t.Context(), ticket, nil, noWork); err != nil {
+			t.Fatal(err)
+		}
+		d[2].Fault(nil)
+		pass(10 * time.Second)
+		d.wantLive(t, 0)
+
+		// A ticket on a bare majority ends with one of its nodes, and then blocks nobody.
+		l := d.locker(t, Options{})
+		ticket = ticketFor(t, l, "r")
+		d[0].Wipe()
+		d[2].Fault(down)
+		wantGone(t, l.AcceptDo(t.Context(), ticket, nil, noWork), "r")
+		synctest.Wait()
+		if err := l.TryDo(t.Context(), "r", nil, noWork); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestAtMostOneReceiverWinsUnderRandomFaults(t *testing.T) {
+	t.Parallel()
+	for _, nodes := range []int{1, 3, 5} {
+		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
+			t.Parallel()
+			won := 0
+			for seed := range uint64(40) {
+				synctest.Test(t, func(t *testing.T) { won += raceForTicket(t, fakeQuorum(nodes), seed) })
+			}
+			if won == 0 {
+				t.Error("no receiver ever won")
+			}
+		})
+	}
+}
+
+// raceForTicket has four receivers accept while requests are lost, late and repeated. It counts the winners.
+func raceForTicket(t *testing.T, d deployment, seed uint64) int {
+	t.Helper()
+	var mu sync.Mutex
+	rnd := rand.New(rand.NewPCG(seed, 1))
+	draw := func(n int) int { mu.Lock(); defer mu.Unlock(); return rnd.IntN(n) }
+	set := holdAll(t, d.locker(t, Options{}), "r")
+	var late, receivers sync.WaitGroup
+	d.each(func(m *backendtest.Memory) {
+		m.Fault(func(_ context.Context, c *backendtest.Call) error {
+			pass(time.Duration(draw(5)) * time.Millisecond)
+			if c.Op != backendtest.Pass || draw(4) > 0 {
+				return nil
+			}
+			repeated := *c
+			late.Go(func() {
+				pass(time.Duration(draw(500)) * time.Millisecond)
+				m.Edit(func(model *backendtest.Model) { _, _ = model.Apply(backendtest.Now(), &repeated) })
+			})
+			return []error{nil, backend.NoReply(errors.New("connection reset"))}[draw(2)]
+		})
+	})
+	var winners atomic.Int32
+	if ticket, err := set.HandOver(t.Context(), time.Hour); err == nil {
+		for range 4 {
+			l := d.locker(t, Options{})
+			receivers.Go(func() {
+				pass(time.Duration(draw(3)*draw(100)) * time.Millisecond)
+				err := l.AcceptDo(t.Context(), ticket, nil, func(context.Context, fencedstore.Fence) error { winners.Add(1); pass(time.Second); return nil })
+				if err != nil && !errors.Is(err, ErrTicketGone) && !errors.Is(err, ErrUnavailable) {
+					t.Errorf("seed %d: %v", seed, err)
+				}
+			})
+		}
+	}
+	receivers.Wait()
+	pass(10 * time.Second)
+	late.Wait()
+	if err := d.locker(t, Options{}).TryDo(t.Context(), "r", nil, noWork); winners.Load() > 1 || err != nil {
+		t.Errorf("seed %d: %d receivers won, and the next holder got %v", seed, winners.Load(), err)
+	}
+	return int(winners.Load())
+}

@@ -1,0 +1,52 @@
+package quorum
+
+import "github.com/fenced-go/fenced/fencedlock/internal/backend"
+
+// passRound is the poll of a proposal that takes the lock from another holder.
+type passRound struct{ *round }
+
+// decide replies Absent if a majority has answered and too few of them had the lock. The round
+// then withdraws its votes, so that nobody can take the lock from that holder any more. Waiting for
+// the other nodes instead would block a resource that those which answer can grant anew.
+func (r passRound) decide(pending int) (result backend.Result[backend.AcquireReply], ok bool) {
+	q, lacking := r.quorum, r.absent+r.taken
+	voted := r.yes + r.behind + lacking
+	switch {
+	case r.yes >= q.majority:
+		return r.round.decide(pending)
+	case lacking >= q.majority:
+		result.Reply.Status = backend.Absent
+	case r.behind > 0 && voted >= q.majority && lacking <= q.Tolerance():
+		result.Reply.Status = backend.Behind
+	case pending > 0:
+		return result, false
+	case voted < q.majority:
+		result.Err = r.failure()
+	default:
+		result.Reply.Status = backend.Absent
+	}
+	return result, true
+}
+
+// retireOldHolders removes the old holder of each passed lock from the nodes that did not pass it.
+// It waits for each node's response, because a withdrawal could overtake the proposal.
+func retireOldHolders(rs *responses[backend.AcquireReply], reqs []backend.ProposeRequest, results []backend.Result[backend.AcquireReply]) {
+	var passed []int
+	for i, req := range reqs {
+		if req.From != nil && results[i].Reply.Status == backend.Granted {
+			ballotOf(*req.From).voidAll(0) // stops its repairs, and undoes late ones
+			passed = append(passed, i)
+		}
+	}
+	if len(passed) == 0 {
+		return
+	}
+	rs.visit(func(r response[backend.AcquireReply]) {
+		for _, i := range passed {
+			if r.results[i].Reply.Status != backend.Granted {
+				r.node.withdrawer.add(*reqs[i].From, reqs[i].TTL, undo{upTo: backend.AllFences, recheck: true})
+			}
+		}
+		r.node.withdrawer.start()
+	})
+}
