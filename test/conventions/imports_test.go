@@ -152,6 +152,10 @@ var layers = []layer{
 		why: "users copy it without the demo",
 	},
 	{
+		pkg: "examples/handover", deny: []string{testcontainers, module + "/internal/testenv"},
+		why: "the example shows what a user can write",
+	},
+	{
 		pkg: "examples/transfer", deny: []string{testcontainers, module + "/internal/testenv"},
 		why: "the example shows what a user can write",
 	},

@@ -1,0 +1,69 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+var errShipped = errors.New("the order has been shipped")
+
+func (s shop) handler() http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST /orders/{id}", func(w http.ResponseWriter, r *http.Request) {
+		id, err := strconv.ParseUint(r.PathValue("id"), 10, 64)
+		if err != nil {
+			http.Error(w, "the ID of an order is a number", http.StatusBadRequest)
+			return
+		}
+		err = s.locker.TryDo(r.Context(), fmt.Sprint("order/", id), nil, s.submit)
+		switch {
+		case err == nil:
+			_, _ = fmt.Fprintln(w, "queued")
+		case errors.Is(err, fencedstore.ErrStale):
+			_, _ = fmt.Fprintln(w, "a worker has taken over")
+		case errors.Is(err, fencedlock.ErrHeld):
+			http.Error(w, "the order is in progress", http.StatusConflict)
+		case errors.Is(err, errShipped):
+			http.Error(w, err.Error(), http.StatusConflict)
+		default:
+			log.Print(err)
+			http.Error(w, "try again", http.StatusServiceUnavailable)
+		}
+	})
+	return mux
+}
+
+// submit records an order, and leaves it and its lock to a worker.
+func (s shop) submit(ctx context.Context, f fencedstore.Fence) error {
+	var status string
+	err := s.db.QueryRowContext(ctx, `INSERT INTO handover_order AS o (name, status) VALUES ($1, 'new')
+		ON CONFLICT (name) DO UPDATE SET status = o.status RETURNING status`, f.Resource).Scan(&status)
+	if err != nil {
+		return err
+	}
+	if status == "shipped" {
+		return errShipped
+	}
+	err = fencedlock.HandOver(ctx, 10*time.Minute, func(ctx context.Context, ticket fencedlock.Ticket) error {
+		return s.rdb.XAdd(ctx, &redis.XAddArgs{Stream: stream, Values: []any{"ticket", ticket}}).Err()
+	})
+	if err != nil {
+		return err
+	}
+	// This write races with the worker, and could turn "shipped" back into "queued". It carries the
+	// sender's fence, so the database refuses it once the worker has accepted the ticket.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+	defer cancel()
+	_, err = s.db.ExecContext(ctx, "UPDATE handover_order SET status = 'queued' WHERE name = $1", f.Resource)
+	return err
+}

@@ -1,0 +1,145 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+func TestMain(m *testing.M) { testenv.Main(m) }
+
+// onShop runs test with the connections of one process.
+func onShop(t *testing.T, redisURL, postgresURL string, test func(shop)) {
+	t.Helper()
+	if err := withShop(t.Context(), redisURL, postgresURL, func(s shop) error { test(s); return nil }); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func startServers(t *testing.T) (redisURL, postgresURL string) {
+	t.Helper()
+	server := testenv.SharedPostgres(t)
+	return "redis://" + testenv.NewRedis(t).Addr(), server.DirectURL(server.NewDatabase(t))
+}
+
+func wantAnswer(t *testing.T, s shop, want string) {
+	t.Helper()
+	server := httptest.NewServer(s.handler())
+	defer server.Close()
+	request, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, server.URL+"/orders/7", http.NoBody)
+	response, err := server.Client().Do(request)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = response.Body.Close() }()
+	body, err := io.ReadAll(response.Body)
+	if got := fmt.Sprint(response.StatusCode, " ", strings.TrimSpace(string(body))); err != nil || got != want {
+		t.Errorf("got %q, %v, want %q", got, err, want)
+	}
+}
+
+func wantOrder(t *testing.T, s shop, want string) {
+	t.Helper()
+	var got string
+	if err := s.db.QueryRowContext(t.Context(), "SELECT status || ', parcels: ' || parcels FROM handover_order").Scan(&got); err != nil || got != want {
+		t.Errorf("got %q, %v, want %q", got, err, want)
+	}
+}
+
+// drain runs two workers until every message has been acknowledged.
+func drain(t *testing.T, s shop) {
+	t.Helper()
+	ctx, stop := context.WithCancel(t.Context())
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	defer stop()
+	for range 2 {
+		workers.Go(func() {
+			if err := s.work(ctx, 50*time.Millisecond); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	last := s.rdb.XRevRangeN(ctx, stream, "+", "-", 1).Val()[0].ID
+	testenv.Eventually(t, time.Minute, "all messages are done", func() bool {
+		groups := s.rdb.XInfoGroups(ctx, stream).Val()
+		return len(groups) == 1 && groups[0].LastDeliveredID == last && groups[0].Pending == 0
+	})
+}
+
+// stallAfterSend stalls the process when its message is in the stream.
+type stallAfterSend struct{}
+
+func (stallAfterSend) DialHook(next redis.DialHook) redis.DialHook { return next }
+
+func (stallAfterSend) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return next
+}
+
+func (stallAfterSend) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+	return func(ctx context.Context, cmd redis.Cmder) error {
+		if cmd.Name() == "xadd" {
+			defer testenv.Stall()
+		}
+		return next(ctx, cmd)
+	}
+}
+
+func TestOrderIsShippedOnceAndThePausedSenderIsRefused(t *testing.T) {
+	t.Parallel()
+	if args := testenv.ChildArgs(); args != nil {
+		onShop(t, args[0], args[1], func(s shop) {
+			s.rdb.AddHook(stallAfterSend{})
+			wantAnswer(t, s, "200 a worker has taken over")
+		})
+		return
+	}
+	redisURL, postgresURL := startServers(t)
+	resumeSender := testenv.StopChild(t, redisURL, postgresURL)
+	onShop(t, redisURL, postgresURL, func(s shop) {
+		ctx := t.Context()
+		wantAnswer(t, s, "409 the order is in progress")
+		// A worker receives the message and dies, and the stream gets a duplicate.
+		s.rdb.XGroupCreate(ctx, stream, group, "0")
+		received, err := s.receive(ctx, "dead", time.Minute)
+		if err != nil || len(received) != 1 {
+			t.Fatalf("got %d messages, %v", len(received), err)
+		}
+		if err := s.rdb.XAdd(ctx, &redis.XAddArgs{Stream: stream, Values: received[0].Values}).Err(); err != nil {
+			t.Fatal(err)
+		}
+		drain(t, s)
+		resumeSender()
+		wantOrder(t, s, "shipped, parcels: 1")
+		wantAnswer(t, s, "409 the order has been shipped")
+	})
+}
+
+func TestOrderSurvivesAFailedEnqueueAndALostTicket(t *testing.T) {
+	t.Parallel()
+	redisURL, postgresURL := startServers(t)
+	onShop(t, redisURL, postgresURL, func(s shop) {
+		ctx := t.Context()
+		s.rdb.Set(ctx, stream, "no stream", 0)
+		wantAnswer(t, s, "503 try again")
+		s.rdb.Del(ctx, stream)
+		wantAnswer(t, s, "200 queued")
+		wantOrder(t, s, "queued, parcels: 0")
+		if s.rdb.Del(ctx, "fenced:{order/7}:lock").Val() != 1 {
+			t.Error("the order was not locked")
+		}
+		s.rdb.XAdd(ctx, &redis.XAddArgs{Stream: stream, Values: []any{"ticket", "damaged"}})
+		drain(t, s)
+		wantOrder(t, s, "shipped, parcels: 1")
+	})
+}
