@@ -19,11 +19,8 @@ func (s shop) work(ctx context.Context, redeliverAfter time.Duration) error {
 	if err := s.rdb.XGroupCreateMkStream(ctx, stream, group, "0").Err(); err != nil && !redis.HasErrorPrefix(err, "BUSYGROUP") {
 		return err
 	}
-	for consumer := rand.Text(); ; {
-		messages, err := s.receive(ctx, consumer, redeliverAfter)
-		if ctx.Err() != nil {
-			return nil
-		}
+	for consumer := rand.Text(); ctx.Err() == nil; {
+		messages, err := s.receive(context.WithoutCancel(ctx), consumer, redeliverAfter)
 		if err != nil {
 			return err
 		}
@@ -35,6 +32,7 @@ func (s shop) work(ctx context.Context, redeliverAfter time.Duration) error {
 			}
 		}
 	}
+	return nil
 }
 
 // receive returns an abandoned message, or else waits a moment for a new one.
