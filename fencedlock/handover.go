@@ -137,7 +137,7 @@ func (h *handOver) run(ctx context.Context) (err error) {
 	if !h.begin() {
 		return (&LockSet{h.locks}).Err()
 	}
-	err = errNotReturned // stays if a hook panics
+	err = errNotReturned // stays after a panic
 	defer func() { err = h.finish(ctx, err) }()
 	for _, k := range h.locks {
 		if lost := k.Err(); errors.Is(lost, ErrLost) {
@@ -178,6 +178,7 @@ func (h *handOver) newMember(k *Lock) *acquisition {
 	a := h.locker.newAcquisition(k.parent, k.fence.Resource, t, noWait)
 	a.op, a.req.Holder, a.req.MinFence = "hand over", h.ticket.holder, k.fence.ID+1
 	a.req.From = new(k.lease.Ref().Owner) // during local turns, Redis does not know the fence's holder
+	a.lock.unreported = true
 	a.lock.lease.SetOwner(a.req.Owner)
 	return a
 }

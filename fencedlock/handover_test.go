@@ -92,6 +92,7 @@ func (c *hookCounts) want(t *testing.T, held, lost, failed int32) {
 func TestHandedOverLockEndsForTheSenderAndOutlastsIt(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) {
+		t.Helper()
 		ctx, store := t.Context(), memstore.New()
 		var counts hookCounts
 		opts := Options{Stores: []fencedstore.Claimer{store}, Hooks: counts.hooks()}
@@ -137,6 +138,7 @@ func TestHandedOverLockEndsForTheSenderAndOutlastsIt(t *testing.T) {
 func TestWaitersKeepTheirOrderBehindATicket(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) {
+		t.Helper()
 		sender := d.locker(t, Options{})
 		set := holdAll(t, sender, "r")
 		served := make(chan int, 4)
@@ -164,6 +166,7 @@ func TestWaitersKeepTheirOrderBehindATicket(t *testing.T) {
 func TestLocalTurnIsHandedOver(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) {
+		t.Helper()
 		first, l := holdAll(t, d.locker(t, Options{}), "r"), d.locker(t, Options{})
 		turns := make(chan *Lock, 3)
 		for range 3 {
@@ -212,6 +215,7 @@ func TestEndedTicketIsGone(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			onEachBackend(t, func(t *testing.T, d deployment) {
+				t.Helper()
 				var counts hookCounts
 				l := d.locker(t, Options{Hooks: counts.hooks()})
 				ticket := ticketFor(t, l, "r")
@@ -231,6 +235,7 @@ func TestHandOverInsideDo(t *testing.T) {
 	t.Parallel()
 	errQueue := errors.New("the queue is down")
 	onEachBackend(t, func(t *testing.T, d deployment) {
+		t.Helper()
 		var counts hookCounts
 		l := d.locker(t, Options{Hooks: counts.hooks()})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -279,6 +284,7 @@ func TestHandOverInsideDo(t *testing.T) {
 func TestMisuseLeavesLockAndTicketAlone(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) {
+		t.Helper()
 		ctx, l := t.Context(), d.locker(t, Options{})
 		long := numbered(400)
 		for i := range long {
@@ -336,6 +342,7 @@ func TestLostLockIsNotHandedOver(t *testing.T) {
 		t.Run(want.String(), func(t *testing.T) {
 			t.Parallel()
 			onEachBackend(t, func(t *testing.T, d deployment) {
+				t.Helper()
 				var counts hookCounts
 				set := holdAll(t, d.locker(t, Options{Hooks: counts.hooks()}), "a", "r", "z")
 				if err := lose(t.Context(), d, set); err != nil {
@@ -358,6 +365,7 @@ func TestLostLockIsNotHandedOver(t *testing.T) {
 func TestLostRepliesDoNotSpendATicket(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) {
+		t.Helper()
 		l := d.locker(t, Options{})
 		d.losePassReplies(3)
 		ticket := ticketFor(t, l, "a", "b")
@@ -388,6 +396,7 @@ func TestFailedHandOverLeavesNothingLocked(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			onEachBackend(t, func(t *testing.T, d deployment) {
+				t.Helper()
 				var counts hookCounts
 				set := holdAll(t, d.locker(t, Options{Hooks: counts.hooks()}), "a", "b")
 				harm(d)
@@ -413,6 +422,7 @@ func (f claimFunc) Claim(_ context.Context, fence fencedstore.Fence) error { ret
 func TestFailedClaimFreesTheResourceForARedelivery(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) {
+		t.Helper()
 		l, errDown := d.locker(t, Options{}), errors.New("the store is down")
 		ticket := ticketFor(t, l, "r")
 		down := &AcquireOptions{Stores: []fencedstore.Claimer{claimFunc(func(fencedstore.Fence) error { return errDown })}}
@@ -427,6 +437,7 @@ func TestFailedClaimFreesTheResourceForARedelivery(t *testing.T) {
 func TestReceiverGetsAboveCounterAndMarkWithoutTakingAFreeLock(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) {
+		t.Helper()
 		const counter, mark = 1 << 60, 1 << 61
 		l, wipe := d.locker(t, Options{}), false
 		ahead := &AcquireOptions{Stores: []fencedstore.Claimer{claimFunc(func(f fencedstore.Fence) error {
@@ -457,6 +468,7 @@ func TestReceiverGetsAboveCounterAndMarkWithoutTakingAFreeLock(t *testing.T) {
 func TestSetWithAForcedLockIsFreedByItsReceiver(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) {
+		t.Helper()
 		l, names := d.locker(t, Options{}), numbered(2*backend.MaxBatch)
 		ticket := ticketFor(t, l, names...)
 		status, err := l.Inspect(t.Context(), names[7])
@@ -472,6 +484,7 @@ func TestSetWithAForcedLockIsFreedByItsReceiver(t *testing.T) {
 func TestLoserOfTheFirstResourceLeavesTheRestToTheWinner(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) {
+		t.Helper()
 		ticket := ticketFor(t, d.locker(t, Options{}), "a", "b")
 		d.each(func(m *backendtest.Memory) {
 			m.Delay(func(c *backendtest.Call) time.Duration {
@@ -579,4 +592,44 @@ func raceForTicket(t *testing.T, d deployment, seed uint64) int {
 		t.Errorf("seed %d: %d receivers won, and the next holder got %v", seed, winners.Load(), err)
 	}
 	return int(winners.Load())
+}
+
+func TestLateRequestKeepsTheFenceAfterTheClockWasSetBack(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m, clocks := backendtest.NewMemory(), newSkewed()
+		l := testLocker(t, m, clocks, nil)
+		ticket := ticketFor(t, l, "r")
+		pass(time.Minute)
+		var late backendtest.Call
+		m.Fault(func(_ context.Context, c *backendtest.Call) error {
+			late = *c
+			m.Fault(nil)
+			clocks.step(-10 * time.Second)
+			return backend.NoReply(errors.New("i/o timeout"))
+		})
+		k, err := l.Accept(t.Context(), ticket, nil)
+		m.Do(t.Context(), &late)
+		if err = errors.Join(err, k.Renew(t.Context())); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// A hook may release a lock, which would wait for the hand-over that called the hook.
+func TestHandOverCallsNoHookOfAnAcquire(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) {
+		t.Helper()
+		calls := 0
+		set := holdAll(t, d.locker(t, Options{Hooks: &Hooks{
+			Answered:      func(context.Context, string) { calls++ },
+			RequestFailed: func(context.Context, string, error) { calls++ },
+		}}), "r")
+		calls = 0
+		d.losePassReplies(1)
+		if _, err := set.HandOver(t.Context(), time.Hour); err != nil || calls > 0 {
+			t.Errorf("got %v after %d calls", err, calls)
+		}
+	})
 }

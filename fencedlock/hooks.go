@@ -111,7 +111,12 @@ type events struct{ lock *Lock }
 
 func (k *Lock) events() events { return events{k} }
 
+var noHooks Hooks
+
 func (e events) hooks() *Hooks {
+	if e.lock.unreported {
+		return &noHooks
+	}
 	if w, ok := e.lock.parent.(*slotWatch); ok && w.caller.Load() == nil {
 		return &w.hooks
 	}

@@ -27,6 +27,7 @@ type Lock struct {
 	parent context.Context // whose values hooks and logs see
 	// lateAcquire is set if an unanswered request may take the lock again after its release.
 	lateAcquire *cleanup.Orphan
+	unreported  bool // it stands for a ticket, and calls no hook
 
 	releaseMu    sync.Mutex // held during a release; guards the fields below, also those of the rest of a set
 	releaseState releaseState

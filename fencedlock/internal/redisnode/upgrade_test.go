@@ -88,6 +88,8 @@ func (r frozen) ask(t *testing.T, c backendtest.Call) (string, int64) {
 		keys, args = []string{lock}, []string{c.Holder, fmt.Sprint(c.LastID)}
 	case backendtest.Repair:
 		keys, args = []string{lock, counter}, []string{value, ttl, fmt.Sprint(c.LastID)}
+	case backendtest.Pass:
+		t.Fatal("no past release can pass a lock")
 	}
 	reply := r.srv.Do(t, slices.Concat([]string{"EVAL", r.Text(t, string(c.Op)), fmt.Sprint(len(keys))}, keys, args)...)
 	words := append(strings.Fields(fmt.Sprint(reply)), "")
