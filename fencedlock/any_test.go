@@ -19,8 +19,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// holdAll has another process hold all slots.
-func holdAll(t *testing.T, d deployment, slots []string) []*Lock {
+// holdSlots has another process hold all slots.
+func holdSlots(t *testing.T, d deployment, slots []string) []*Lock {
 	t.Helper()
 	l, locks := d.locker(t, Options{Label: "other"}), make([]*Lock, len(slots))
 	for i, slot := range slots {
@@ -180,7 +180,7 @@ func TestRefusalNamesTheSlotThatEndsFirst(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
 		slots, l := numbered(300), d.locker(t, Options{})
-		holdAll(t, d, slots[1:])
+		holdSlots(t, d, slots[1:])
 		if err := l.TryDoAny(t.Context(), slots, &AcquireOptions{KeepFor: time.Second, Label: "quota"}, noWork); err != nil {
 			t.Fatal(err)
 		}
@@ -214,7 +214,7 @@ func TestWaiterKeepsOnlyTheFirstSlotThatComesFree(t *testing.T) {
 			t.Parallel()
 			onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
 				slots, start := numbered(4), time.Now()
-				locks := holdAll(t, d, slots)
+				locks := holdSlots(t, d, slots)
 				time.AfterFunc(5*time.Second, func() { c.free(t.Context(), locks) })
 				var claimed []fencedstore.Fence
 				store := &claims{claim: func(_ context.Context, f fencedstore.Fence) error { claimed = append(claimed, f); return nil }}
@@ -235,7 +235,7 @@ func TestLeavingTheOtherSlotsCutsNoRequestShort(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d, slots := deployment(fakeQuorum(1)), numbered(2)
-		locks := holdAll(t, d, slots)
+		locks := holdSlots(t, d, slots)
 		d.fault(func(ctx context.Context, c *backendtest.Call) error {
 			if c.Op == backendtest.Acquire && c.Entry != nil && c.Keys == backendtest.Keys(slots[0]) {
 				if pass(300 * time.Millisecond); ctx.Err() != nil {
@@ -354,7 +354,7 @@ func TestWaitersThatFailLeaveTheSlotToTheNext(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
 		slots, l := numbered(3), d.locker(t, Options{})
-		locks := holdAll(t, d, slots)
+		locks := holdSlots(t, d, slots)
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		broken := &AcquireOptions{Stores: []fencedstore.Claimer{&claims{claim: func(context.Context, fencedstore.Fence) error { return errStore }}}}
@@ -394,7 +394,7 @@ func TestOutageWhileAllSlotsAreHeld(t *testing.T) {
 				opts := c.opts
 				opts.Hooks = &Hooks{RequestFailed: func(context.Context, string, error) { failures.Add(1) }}
 				slots, l := numbered(3), d.locker(t, opts)
-				holdAll(t, d, slots)
+				holdSlots(t, d, slots)
 				time.AfterFunc(time.Second, func() { d.fault(allDown) })
 				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 				defer cancel()
@@ -474,7 +474,7 @@ func TestHooksSeeOneAcquireWithItsOwnValues(t *testing.T) {
 			Released:      func(ctx context.Context, _ fencedstore.Fence, _ time.Duration) { note(ctx, "released") },
 		}})
 		slots := []string{"c", "b", "a"}
-		locks := holdAll(t, d, slots)
+		locks := holdSlots(t, d, slots)
 		var wg sync.WaitGroup
 		for i := range 2 {
 			wg.Go(func() {
@@ -507,7 +507,7 @@ func TestHookThatPanicsOrClosesDuringASlotWaitLeavesNothing(t *testing.T) {
 					}
 				}}})
 				slots := numbered(3)
-				locks := holdAll(t, d, slots)
+				locks := holdSlots(t, d, slots)
 				time.AfterFunc(time.Second, func() { armed.Store(true); _ = locks[0].Release(t.Context()) })
 				var err error
 				defer func() {
