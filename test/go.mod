@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	entgo.io/ent v0.14.5
-	github.com/fenced-go/fenced v0.0.0-20261226090657-ce5df031c3ec
+	github.com/fenced-go/fenced v0.0.0-20261226112603-975c04713443
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/lib/pq v1.12.3
 	github.com/uptrace/bun v1.3.0

@@ -75,6 +75,8 @@ func (t *Telemetry) acquireFailed(ctx context.Context, resource string, err erro
 			t.lastEvents.mark(eventKey{event: "held", group: t.groupOf(resource)})
 		}
 		t.waited(ctx, f, took, "held", nil)
+	case errors.Is(err, fencedlock.ErrTicketGone): // queues deliver twice
+		t.waited(ctx, f, took, "gone", nil)
 	case t.callerGaveUp(ctx, k, resource, err):
 		excused = true
 		t.waited(ctx, f, took, "canceled", nil)

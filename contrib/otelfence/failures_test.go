@@ -80,3 +80,14 @@ func TestLostAnswerOfAnAcquireIsCounted(t *testing.T) {
 	}
 	s.wantMetrics(t, "unknown_outcomes{} 2", "lock.acquire_errors{} 1")
 }
+
+func TestRedeliveredTicketIsNoError(t *testing.T) {
+	s := newService(t)
+	var ticket fencedlock.Ticket
+	wantErr(t, s.Do(t.Context(), "r", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+		return fencedlock.HandOver(ctx, time.Minute, func(_ context.Context, sent fencedlock.Ticket) error { ticket = sent; return nil })
+	}), nil)
+	wantErr(t, s.AcceptDo(t.Context(), ticket, nil, noWork), nil)
+	wantErr(t, s.AcceptDo(t.Context(), ticket, nil, noWork), fencedlock.ErrTicketGone)
+	s.wantMetrics(t, "lock.acquire_errors{} 0", "lock.wait.duration{fenced.outcome=gone} "+positive)
+}
