@@ -20,7 +20,3 @@ CREATE TABLE IF NOT EXISTS fenced_state (
 
 INSERT INTO fenced_state (name, n) VALUES ('floor', 0), ('repeats', 0), ('version', 1)
   ON DUPLICATE KEY UPDATE n = n;
-
--- +goose Down
-
-DROP TABLE IF EXISTS fenced_marks, fenced_state;

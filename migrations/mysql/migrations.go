@@ -1,26 +1,51 @@
-// Package mysql holds the SQL that package fencedstore/mysql needs in a database.
 package mysql
 
 import (
 	"embed"
+	"io/fs"
+	"iter"
 	"strings"
+	"testing/fstest"
 )
 
-// FS holds the migrations as goose reads them: NNNNN_name.sql at its root, each with an Up and a
-// Down part.
+// FS holds the migrations as goose reads them: NNNNN_name.sql at its root.
 //
 //go:embed *.sql
 var FS embed.FS
 
-// UpSQL returns the Up parts as one script of plain SQL, which may be run again.
+// UpFS returns the migrations as files NNNNN_name.up.sql, for tools such as golang-migrate. Each
+// has several statements of plain SQL, and may be run again.
+func UpFS() fs.FS {
+	files := fstest.MapFS{}
+	for name, sql := range upOnly() {
+		files[name] = &fstest.MapFile{Data: []byte(sql), Mode: 0o444}
+	}
+	return files
+}
+
+// UpSQL returns the files of [UpFS] as one script. It brings a database of any earlier version, or
+// none, up to date.
 func UpSQL() string {
 	var script strings.Builder
-	entries, _ := FS.ReadDir(".") // embedded files can always be read
-	for _, entry := range entries {
-		data, _ := FS.ReadFile(entry.Name())
-		_, up, _ := strings.Cut(string(data), "-- +goose Up\n")
-		up, _, _ = strings.Cut(up, "-- +goose Down\n")
-		script.WriteString(strings.TrimSpace(up) + "\n")
+	for _, sql := range upOnly() {
+		script.WriteString(sql)
 	}
 	return script.String()
+}
+
+// SQLMigrateScript returns [UpSQL] as one migration file for github.com/rubenv/sql-migrate.
+func SQLMigrateScript() string { return "-- +migrate Up notransaction\n" + UpSQL() }
+
+// upOnly yields the name and text of each file of UpFS, oldest first.
+func upOnly() iter.Seq2[string, string] {
+	return func(yield func(name, sql string) bool) {
+		entries, _ := FS.ReadDir(".") // embedded files can always be read
+		for _, entry := range entries {
+			data, _ := FS.ReadFile(entry.Name())
+			_, up, _ := strings.Cut(string(data), "-- +goose Up\n")
+			if !yield(strings.TrimSuffix(entry.Name(), ".sql")+".up.sql", strings.TrimSpace(up)+"\n") {
+				return
+			}
+		}
+	}
 }

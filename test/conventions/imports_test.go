@@ -134,6 +134,10 @@ var layers = []layer{
 		why: "a fake Redis is all that unit tests of users need",
 	},
 	{pkg: "migrations/mysql", only: []string{}, why: "the SQL is used with the migration tool of the application"},
+	{
+		pkg: "migrations/mysql/migrate", deny: []string{pgxModule, goRedis, miniredis, aws, testcontainers, module + "/fencedlock"},
+		why: "migrating needs MySQL only",
+	},
 	{pkg: "migrations", only: []string{}, why: "the SQL is used with the migration tool of the application"},
 	{
 		pkg: "migrations/migrate", deny: []string{goRedis, miniredis, aws, testcontainers, module + "/fencedlock"},
@@ -181,7 +185,7 @@ var layers = []layer{
 	{pkg: pgParts + "pgtest", deny: []string{goRedis, aws, module + "/fencedlock"}, testing: true, why: "the store's tests use no lock"},
 	{pkg: "internal/testenv/wrappertest", deny: []string{goRedis, aws, module + "/fencedlock"}, testing: true, why: "the store's tests use no lock"},
 	{pkg: "fencedstore/internal/group", only: []string{}, why: "it schedules calls of any kind"},
-	{pkg: "cmd/fenced", deny: []string{aws, miniredis, module + "/internal/testenv"}, why: "it talks to Redis and Postgres only"},
+	{pkg: "cmd/fenced", deny: []string{aws, miniredis, module + "/internal/testenv"}, why: "it talks to Redis, Postgres and MySQL only"},
 	{pkg: "internal/userinput", only: []string{}, why: "its callers bring their parsers"},
 	{pkg: "test/model", only: []string{}, why: "it knows the protocols and no code that follows them"},
 	{

@@ -1,0 +1,60 @@
+package migrate
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"fmt"
+	"time"
+)
+
+// LockTimeout is how long [Up] waits for another process that migrates. A context may end the wait
+// sooner. After this time the error is a context.DeadlineExceeded.
+const LockTimeout = 5 * time.Minute
+
+const (
+	// lockName has the database in it, because named locks are global to a server. They have at
+	// most 64 characters.
+	lockName      = "CONCAT('fenced:migrate:', LEFT(SHA2(DATABASE(), 256), 32))"
+	lockPoll      = 50 * time.Millisecond
+	unlockTimeout = 5 * time.Second
+)
+
+// locker is goose's session lock, on the connection that migrates.
+type locker struct{}
+
+// SessionLock implements lock.SessionLocker. It polls, because a wait in the server could outlast
+// the DSN's readTimeout.
+func (locker) SessionLock(ctx context.Context, conn *sql.Conn) error {
+	ctx, cancel := context.WithTimeout(ctx, LockTimeout)
+	defer cancel()
+	for {
+		var locked sql.NullBool
+		if err := conn.QueryRowContext(ctx, "SELECT GET_LOCK("+lockName+", 0)").Scan(&locked); err != nil {
+			discard(conn) // it may have the lock
+			return fmt.Errorf("take the migration lock: %w", err)
+		}
+		if locked.Bool {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("another process is still migrating: %w", ctx.Err())
+		case <-time.After(lockPoll):
+		}
+	}
+}
+
+// SessionUnlock implements lock.SessionLocker.
+func (locker) SessionUnlock(ctx context.Context, conn *sql.Conn) error {
+	ctx, cancel := context.WithTimeout(ctx, unlockTimeout)
+	defer cancel()
+	if _, err := conn.ExecContext(ctx, "DO RELEASE_LOCK("+lockName+")"); err != nil {
+		discard(conn)
+		return fmt.Errorf("release the migration lock: %w", err)
+	}
+	return nil
+}
+
+// discard closes conn, which frees its lock, instead of leaving it to the pool.
+func discard(conn *sql.Conn) { _ = conn.Raw(func(any) error { return driver.ErrBadConn }) }

@@ -1,0 +1,119 @@
+// Package migrate applies the migrations of package migrations/mysql with goose:
+//
+//	if _, err := migrate.Up(ctx, db); err != nil {
+//		return err
+//	}
+//
+// The version table is fenced_state, which the migrations write themselves. So it is right whichever
+// tool has applied them, and the application's goose_db_version and Go migrations stay untouched.
+//
+// db is a handle of github.com/go-sql-driver/mysql, bare or from fencedstore/mysql, with or without
+// parseTime. It may be limited to one connection. The fences of a context are ignored, because DDL
+// cannot be guarded. A Strict handle therefore refuses with [fencedstore.ErrNoFence]: migrate
+// through one of sql.Open. A nil ctx or db, or a DSN without a database, is an
+// [fencedstore.ErrInvalidArgument].
+package migrate
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"path"
+
+	"github.com/pressly/goose/v3"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	migrations "github.com/fenced-go/fenced/migrations/mysql"
+)
+
+// Step is one migration.
+type Step struct {
+	// Version is the number that the file's name begins with.
+	Version int64
+	// File is its name in the FS of package migrations/mysql.
+	File string
+	// Applied is false while it is pending.
+	Applied bool
+}
+
+// Up applies every pending migration and returns those that it applied itself. Any number of
+// processes may call it at once: they take turns under a named lock of the database, for which each
+// waits at most [LockTimeout]. When a step fails the earlier ones stay, and are returned with the
+// error; the next call repeats the step.
+//
+// If nothing is pending, as also on a newer schema, Up takes no lock and needs only SELECT on the
+// two tables. It puts back a table or a row of fenced_state that is missing, as after a dump without
+// data. Lost marks stay lost: if older holders may still run, raise the marks afterwards.
+func Up(ctx context.Context, db *sql.DB) ([]Step, error) {
+	p, err := newProvider(ctx, db)
+	if err != nil {
+		return nil, err
+	}
+	results, err := p.Up(fencedstore.WithoutFences(ctx))
+	if partial, ok := errors.AsType[*goose.PartialError](err); ok {
+		results = partial.Applied
+	}
+	var steps []Step
+	for _, r := range results {
+		steps = append(steps, newStep(r.Source, true))
+	}
+	return steps, wrapError("up", err)
+}
+
+// Status lists all migrations, oldest first. It changes nothing, takes no lock and works on an empty
+// database, where all are pending.
+func Status(ctx context.Context, db *sql.DB) ([]Step, error) {
+	p, err := newProvider(ctx, db)
+	if err != nil {
+		return nil, err
+	}
+	conn, err := db.Conn(ctx)
+	if err != nil {
+		return nil, wrapError("status", err)
+	}
+	defer func() { _ = conn.Close() }()
+	installed, err := versions{}.GetLatestVersion(fencedstore.WithoutFences(ctx), conn) // goose would lock
+	if err != nil {
+		return nil, wrapError("status", err)
+	}
+	var steps []Step
+	for _, s := range p.ListSources() {
+		steps = append(steps, newStep(s, s.Version <= installed))
+	}
+	return steps, nil
+}
+
+func newStep(s *goose.Source, applied bool) Step {
+	return Step{Version: s.Version, File: path.Base(s.Path), Applied: applied}
+}
+
+func newProvider(ctx context.Context, db *sql.DB) (*goose.Provider, error) {
+	switch {
+	case ctx == nil:
+		return nil, invalid("ctx", "is nil")
+	case db == nil:
+		return nil, invalid("db", "is nil")
+	}
+	return goose.NewProvider("", db, migrations.FS, // the store has the dialect
+		goose.WithStore(versions{}), goose.WithSessionLocker(locker{}), goose.WithDisableGlobalRegistry(true))
+}
+
+func invalid(name, reason string) error {
+	return &fencedstore.ArgumentError{Package: "migrate", Name: name, Reason: reason}
+}
+
+// wrapError adds op and a remedy to err, which may be nil.
+func wrapError(op string, err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case hasCode(err, codeNoDatabase):
+		return invalid("db", "selects no database: name one in the DSN")
+	case errors.Is(err, fencedstore.ErrNoFence):
+		return fmt.Errorf("migrate: %s: a Strict handle cannot migrate, so pass one of sql.Open: %w", op, err)
+	case hasCode(err, codeTableDenied):
+		return fmt.Errorf("migrate: %s: the account needs SELECT on fenced_marks and fenced_state, and to install them CREATE, INSERT and UPDATE: %w", op, err)
+	}
+	return fmt.Errorf("migrate: %s: %w", op, err)
+}
