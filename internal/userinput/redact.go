@@ -26,6 +26,11 @@ func (r *Redactor) Learn(text string) {
 	if m := urlPassword.FindStringSubmatch(text); m != nil {
 		r.add(text, ":", m[1], "@")
 	}
+	if m := mysqlDSN.FindStringSubmatch(unquote(text)); m != nil && m[2] != "" && !mysqlScheme.MatchString(m[1]) {
+		if _, password, _ := strings.Cut(m[1], ":"); password != "" { // it may begin like the rest of a scheme
+			r.add(text, ":", password, "@")
+		}
+	}
 	for _, m := range keywordPassword.FindAllStringSubmatch(text, -1) {
 		r.add(text, m[1], m[2], "")
 	}

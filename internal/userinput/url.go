@@ -81,7 +81,7 @@ func cutScheme(text, defaultScheme string, schemes map[string]string) (scheme, r
 	}
 	written = strings.TrimPrefix(strings.ToLower(written), "jdbc:")
 	name, driver, _ := strings.Cut(written, "+")
-	if scheme = schemes[name]; scheme == "" || !schemePattern.MatchString(written) || driver != "" && defaultScheme != "postgres" {
+	if scheme = schemes[name]; scheme == "" || !schemePattern.MatchString(written) || driver != "" && defaultScheme == "redis" {
 		return "", "", fmt.Errorf("the URL must begin with %s://", defaultScheme)
 	}
 	return scheme, rest, nil

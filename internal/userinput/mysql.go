@@ -1,0 +1,113 @@
+package userinput
+
+import (
+	"cmp"
+	"errors"
+	"net"
+	"net/url"
+	"regexp"
+	"strings"
+)
+
+// MySQLAddress is what a MySQL address says.
+type MySQLAddress struct {
+	User, Password string
+	// Net is tcp, tcp4, tcp6 or unix. Addr is host:port, or a socket's path.
+	Net, Addr string
+	Database  string
+	TLS       MySQLTLS
+	// Params are the other settings, by the names of github.com/go-sql-driver/mysql.
+	Params url.Values
+}
+
+var (
+	mysqlSchemes = map[string]string{"mysql": "mysql", "mysql2": "mysql", "mariadb": "mysql"}
+	mysqlScheme  = regexp.MustCompile(`(?i)^(?:jdbc:)?(?:mysql2?|mariadb)(?:\+\w+)?://`)
+	// mysqlDSN finds account, network, address, path and query. As in the driver, the password ends
+	// at the last @ that can end it.
+	mysqlDSN  = regexp.MustCompile(`(?s)^(?:(.*)@)?(tcp[46]?|unix)?(?:\(([^()]*)\))?(/[^/?]*)?(\?.*)?$`)
+	mysqlHost = regexp.MustCompile(`^(?:([\pL\pN_.-]*)|\[([0-9A-Za-z:.%]+)\])(?::(\d*))?$`)
+
+	errEscape = errors.New("the address has a % that begins no escape: write it as %25")
+)
+
+// IsMySQL reports whether text is a MySQL URL, or a DSN that names its network.
+func IsMySQL(text string) bool {
+	text = unquote(text)
+	m := mysqlDSN.FindStringSubmatch(text)
+	return mysqlScheme.MatchString(text) || m != nil && m[2] != "" && m[3] != ""
+}
+
+// MySQL reads a DSN of github.com/go-sql-driver/mysql, a URL, or host:port/database. It
+// translates the settings of other clients.
+func MySQL(text string) (MySQLAddress, error) {
+	text = unquote(text)
+	u, network, isURL, err := splitMySQL(text)
+	if err != nil {
+		return MySQLAddress{}, err
+	}
+	a := MySQLAddress{User: u.user, Password: u.password, Net: network, Addr: u.hosts, Params: url.Values{}}
+	if isURL { // all is escaped by now
+		a.User, _ = url.PathUnescape(u.user)
+		a.Password, _ = url.PathUnescape(u.password)
+	}
+	if strings.Contains(u.path, "@") {
+		return MySQLAddress{}, errSlashInPassword
+	}
+	if a.Database, err = url.PathUnescape(strings.Trim(u.path, "/")); err != nil {
+		return MySQLAddress{}, errEscape
+	}
+	if err := cmp.Or(a.readQuery(u.query), a.completeAddr()); err != nil {
+		return MySQLAddress{}, err
+	}
+	if a.Database == "" {
+		return MySQLAddress{}, errors.New("the address names no database: write mysql://user:password@host/database")
+	}
+	if isURL && a.Net != "unix" { // as the mysql client does
+		a.TLS.Mode = cmp.Or(a.TLS.Mode, TLSPreferred)
+	}
+	return a, nil
+}
+
+// splitMySQL returns the parts of text. The user and password are escaped only in a URL.
+func splitMySQL(text string) (u serverURL, network string, isURL bool, err error) {
+	scheme := mysqlScheme.FindString(text)
+	m := mysqlDSN.FindStringSubmatch(text[len(scheme):])
+	hasAddr := m != nil && m[2] != "" && m[3] != ""
+	switch {
+	case hasAddr, m != nil && m[3] == "" && m[4] != "" && !strings.Contains(text, "://"):
+		u.user, u.password, _ = strings.Cut(m[1], ":")
+		if isURL = scheme != ""; isURL { // golang-migrate's mysql://user@tcp(host)/database
+			u.user, u.password = escape(u.user), escape(u.password)
+		}
+		u.hosts, u.path, u.query = m[3], m[4], m[5]
+		return u, cmp.Or(m[2], "tcp"), isURL, nil
+	case firstKeyword.MatchString(text):
+		return u, "", false, errors.New("write mysql://user:password@host/database, or user:password@tcp(host)/database")
+	}
+	u, err = splitURL(text, "mysql", mysqlSchemes)
+	return u, "tcp", true, err
+}
+
+// completeAddr adds the driver's default host and port. Its errors quote no text, which may be half a password.
+func (a *MySQLAddress) completeAddr() error {
+	if a.Net == "unix" {
+		if a.Addr == "" {
+			return errors.New("the socket's path is empty")
+		}
+		return nil
+	}
+	if path, err := url.PathUnescape(a.Addr); err == nil && strings.HasPrefix(path, "/") {
+		a.Net, a.Addr = "unix", path
+		return nil
+	}
+	if strings.Contains(a.Addr, ":") && net.ParseIP(a.Addr) != nil {
+		a.Addr = "[" + a.Addr + "]"
+	}
+	m := mysqlHost.FindStringSubmatch(a.Addr)
+	if m == nil {
+		return errors.New("name one server, as host:port, tcp(host:port) or unix(/path)")
+	}
+	a.Addr = net.JoinHostPort(cmp.Or(m[1], m[2], "127.0.0.1"), cmp.Or(m[3], "3306"))
+	return nil
+}

@@ -1,0 +1,145 @@
+package userinput
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// TLSMode is the ssl-mode of the mysql client. A higher one is stricter, and zero is unset.
+type TLSMode int
+
+// The modes. TLSPreferred and TLSRequired verify nothing.
+const (
+	TLSDisabled TLSMode = iota + 1
+	TLSPreferred
+	TLSRequired
+	TLSVerifyCA
+	TLSVerifyIdentity
+)
+
+// MySQLTLS is how an address wants TLS. CA, Cert and Key are paths of PEM files, or empty.
+type MySQLTLS struct {
+	Mode          TLSMode
+	CA, Cert, Key string
+}
+
+// tlsModes has the values of each client's setting, both as [fold] returns them.
+var tlsModes = map[string]map[string]TLSMode{
+	"tls": {"false": TLSDisabled, "0": TLSDisabled, "preferred": TLSPreferred, "skipverify": TLSRequired, "true": TLSVerifyIdentity, "1": TLSVerifyIdentity},
+	"sslmode": {
+		"disabled": TLSDisabled, "disable": TLSDisabled, "preferred": TLSPreferred, "prefer": TLSPreferred,
+		"required": TLSRequired, "require": TLSRequired, "trust": TLSRequired,
+		"verifyca": TLSVerifyCA, "verifyidentity": TLSVerifyIdentity, "verifyfull": TLSVerifyIdentity,
+	},
+	"sslaccept": {"acceptinvalidcerts": TLSRequired, "strict": TLSVerifyIdentity}, // Prisma
+	"ssl": { // Node.js
+		"false": TLSDisabled, "0": TLSDisabled, "true": TLSVerifyIdentity, "1": TLSVerifyIdentity,
+		"{rejectunauthorized:false}": TLSRequired, "{rejectunauthorized:true}": TLSVerifyIdentity,
+	},
+	"usessl":                  {"false": TLSDisabled, "true": TLSRequired}, // JDBC
+	"requiressl":              {"false": 0, "true": TLSRequired},
+	"verifyservercertificate": {"false": 0, "true": TLSVerifyCA},
+	"sslverifycert":           {"false": 0, "true": TLSVerifyCA}, // Python
+	"sslverifyidentity":       {"false": 0, "true": TLSVerifyIdentity},
+}
+
+// foreignSettings tune the pools, timeouts and types of other clients. The driver would send them
+// to the server as variables.
+var foreignSettings = []string{
+	"reconnect", "autoreconnect", "pool", "encoding", "connectionlimit", "pooltimeout", "connecttimeout", "sockettimeout",
+	"statementcachesize", "schema", "useunicode", "characterencoding", "servertimezone", "connectiontimezone",
+	"allowpublickeyretrieval", "zerodatetimebehavior", "rewritebatchedstatements", "xmigrationstable",
+}
+
+var (
+	fold        = strings.NewReplacer("-", "", "_", "", `"`, "", "'", "", " ", "").Replace
+	settingName = regexp.MustCompile(`^[\w.-]+$`)
+)
+
+func (a *MySQLAddress) readQuery(query string) error {
+	for pair := range strings.FieldsFuncSeq(strings.TrimPrefix(query, "?"), func(r rune) bool { return r == '&' }) {
+		key, value, found := strings.Cut(pair, "=")
+		if !found || !settingName.MatchString(key) {
+			return errors.New("a setting is not name=value: write & in a value as %26")
+		}
+		value, err := url.QueryUnescape(value)
+		if err != nil {
+			return errEscape
+		}
+		if err := a.set(key, value); err != nil {
+			return err
+		}
+	}
+	return a.TLS.complete(a.Params)
+}
+
+// set records a setting. Its errors quote no value.
+func (a *MySQLAddress) set(key, value string) error {
+	name := fold(strings.ToLower(key))
+	if name != "password" && misplaced.MatchString(value) {
+		return errors.New("a password or URL is part of another setting")
+	}
+	if mode, ok := tlsModes[name][fold(strings.ToLower(value))]; ok {
+		a.TLS.Mode = max(a.TLS.Mode, mode)
+		return nil
+	}
+	switch name {
+	case "user", "username":
+		a.User = value
+	case "password":
+		a.Password = value
+	case "socket", "unixsocket", "socketpath":
+		a.Net, a.Addr = "unix", strings.Trim(value, "()")
+	case "sslca", "sslrootcert":
+		a.TLS.CA = value
+	case "sslcert":
+		a.TLS.Cert = value
+	case "sslkey":
+		a.TLS.Key = value
+	case "tls": // the name under which a program has registered its configuration
+		a.Params.Set(name, value)
+	case "strict": // the driver panics
+		return errors.New("the driver no longer has the setting strict: use sql_mode")
+	default:
+		switch {
+		case strings.Contains(name, "ssl") || tlsModes[name] != nil:
+			return fmt.Errorf("the setting %s is not understood: %s", key, tlsAdvice)
+		case strings.HasSuffix(name, "password") || name == "pwd" || name == "passwd":
+			return fmt.Errorf("the setting %s is not understood: write user:password@ before the host", key)
+		case key == "time_zone" || name != "timezone" && !slices.Contains(foreignSettings, name):
+			a.Params.Set(key, value)
+		}
+	}
+	return nil
+}
+
+const tlsAdvice = "write ssl-mode=DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY, and name PEM files with ssl-ca, ssl-cert and ssl-key"
+
+// complete derives the mode from the files, and takes a registered configuration out of params.
+func (t *MySQLTLS) complete(params url.Values) error {
+	if t.Key == "" && t.CA == "" { // Prisma's sslcert is the CA
+		t.CA, t.Cert = t.Cert, ""
+	}
+	if (t.Cert == "") != (t.Key == "") {
+		return errors.New("ssl-cert and ssl-key need each other")
+	}
+	if params.Has("tls") {
+		if t.CA == "" && t.Mode < TLSRequired {
+			return errors.New("tls names a configuration that only your program has: " + tlsAdvice)
+		}
+		params.Del("tls")
+		t.Mode = cmp.Or(t.Mode, TLSVerifyIdentity)
+	}
+	switch {
+	case t.CA != "":
+		t.Mode = cmp.Or(t.Mode, TLSVerifyCA)
+	case t.Cert != "":
+		t.Mode = cmp.Or(t.Mode, TLSRequired)
+	}
+	return nil
+}
