@@ -37,19 +37,14 @@ func newCheck(s *servers) *cobra.Command {
 	asJSON := cmd.Flags().Bool("json", false, "print JSON")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		r := &report{Findings: []finding{}}
-		const remedy = "check the address, the credentials, and that the server runs"
-		if len(s.redis.addrs) == 0 && s.postgresURL != "" {
+		if len(s.redis.addrs) == 0 && s.hasDatabase() {
 			r.add("Redis", fencedlock.Notice, "skipped", "Redis was not checked", "name it with --redis or FENCED_REDIS")
 		} else if err := r.checkRedis(cmd.Context(), s); redis.HasErrorPrefix(err, "OOM") {
 			r.add("Redis", fencedlock.Critical, "connection", err.Error(), "free memory, or raise maxmemory")
 		} else if err != nil {
-			r.add("Redis", fencedlock.Critical, "connection", err.Error(), remedy)
+			r.add("Redis", fencedlock.Critical, "connection", err.Error(), checkConnection)
 		}
-		if s.postgresURL == "" {
-			r.add(inPostgres, fencedlock.Notice, "skipped", "no database was checked", "name it with --postgres or FENCED_POSTGRES")
-		} else if err := r.checkPostgres(cmd.Context(), s); err != nil {
-			r.add(inPostgres, fencedlock.Critical, "connection", err.Error(), remedy)
-		}
+		r.checkDatabase(cmd.Context(), s)
 		slices.SortStableFunc(r.Findings, func(a, b finding) int { return cmp.Compare(b.Severity, a.Severity) })
 		if err := r.print(*asJSON); err != nil || len(r.Findings) == 0 || r.Findings[0].Severity < fencedlock.Critical {
 			return err
@@ -87,15 +82,12 @@ func (r *report) checkRedis(ctx context.Context, s *servers) error {
 }
 
 const (
-	inPostgres = "Postgres"
-	runMigrate = "run fenced migrate up as the schema's owner"
-	runGrant   = "run the GRANT as an administrator"
+	checkConnection = "check the address, the credentials, and that the server runs"
+	runMigrate      = "run fenced migrate up as the schema's owner"
+	runGrant        = "run the GRANT as an administrator"
 )
 
 func (r *report) checkPostgres(ctx context.Context, s *servers) error {
-	if err := s.connectPostgres(ctx); err != nil {
-		return err
-	}
 	// Check would log what this command reports.
 	store, err := postgres.New(s.pool, &postgres.Options{DisableEviction: true, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {

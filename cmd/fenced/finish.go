@@ -54,26 +54,39 @@ func (r *runner) finish(ctx context.Context, result child.Result, stopCause *exi
 // confirm asks the database whether it still accepts the fence, because psql exits with 0 after a
 // refused write. It also records a success for --once.
 func (r *runner) confirm(ctx context.Context, succeeded bool) (accepted bool, refused error) {
-	var err error
-	failure := "after the command had ended"
-	if succeeded && r.once != "" {
-		err, failure = r.recordSuccess(ctx), "the command has succeeded, but --once has not recorded that, so it may run again"
-	} else if r.store != nil {
-		err = r.inGuardedTx(ctx, func(context.Context, pgx.Tx) error { return nil })
+	record := succeeded && r.once != ""
+	if r.db != nil && (!record || r.postgres == nil) { // Postgres checks the fence as it records
+		err := r.verifyFence(ctx)
+		if refusal.Is(err) {
+			return false, err
+		}
+		if accepted = err == nil; !accepted {
+			warnf("after the command had ended: %v", err)
+		}
 	}
+	if !record {
+		return accepted, nil
+	}
+	err := r.recordSuccess(ctx)
 	if refusal.Is(err) {
 		return false, err
 	}
 	if err != nil {
-		warnf("%s: %v", failure, err)
+		warnf("the command has succeeded, but --once has not recorded that, so it may run again: %v", err)
 	}
-	return r.store != nil && err == nil, nil
+	return accepted || r.postgres != nil && err == nil, nil
+}
+
+func (r *runner) verifyFence(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*connectTimeout)
+	defer cancel()
+	return r.db.verify(ctx, r.lock.Fence())
 }
 
 func (r *runner) inGuardedTx(ctx context.Context, fn func(context.Context, pgx.Tx) error) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*connectTimeout)
 	defer cancel()
-	return r.store.InTx(ctx, r.lock.Fence(), func(tx pgx.Tx) error { return fn(ctx, tx) })
+	return r.postgres.InTx(ctx, r.lock.Fence(), func(tx pgx.Tx) error { return fn(ctx, tx) })
 }
 
 // vanishedError is a lock that Redis lost before its time. The library calls that expired.

@@ -9,7 +9,6 @@ import (
 
 	"github.com/fenced-go/fenced/cmd/fenced/internal/runlog"
 	"github.com/fenced-go/fenced/fencedlock"
-	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
 type lockState string
@@ -22,16 +21,16 @@ const (
 
 // lockView is one resource in Redis and in the store. It is the JSON of list and status.
 type lockView struct {
-	Name    string         `json:"name"`
-	State   lockState      `json:"state"`
-	Fence   int64          `json:"fence,omitempty"`
-	Holder  string         `json:"holder,omitempty"` // the label
-	Age     milliseconds   `json:"age_ms"`
-	TTL     milliseconds   `json:"ttl_ms"`
-	Waiters int            `json:"waiters"`
-	Mark    *postgres.Mark `json:"mark,omitempty"`
-	LastRun *runlog.Run    `json:"last_run,omitempty"` // only in status
-	Notes   []string       `json:"notes,omitempty"`
+	Name    string       `json:"name"`
+	State   lockState    `json:"state"`
+	Fence   int64        `json:"fence,omitempty"`
+	Holder  string       `json:"holder,omitempty"` // the label
+	Age     milliseconds `json:"age_ms"`
+	TTL     milliseconds `json:"ttl_ms"`
+	Waiters int          `json:"waiters"`
+	Mark    *markView    `json:"mark,omitempty"`
+	LastRun *runlog.Run  `json:"last_run,omitempty"` // only in status
+	Notes   []string     `json:"notes,omitempty"`
 }
 
 type milliseconds int64
@@ -65,10 +64,10 @@ func (s *servers) withMarks(ctx context.Context, statuses []fencedlock.Status) (
 	for i, status := range statuses {
 		views[i], names[i] = newLockView(status), status.Resource
 	}
-	if s.store == nil {
+	if s.db == nil {
 		return views, nil
 	}
-	marks, err := s.store.Inspect(ctx, names...)
+	marks, err := s.db.inspect(ctx, names...)
 	for i, mark := range marks {
 		v := &views[i]
 		v.Mark = &mark
@@ -103,10 +102,10 @@ func newLockView(s fencedlock.Status) lockView {
 }
 
 // disagreement explains how Redis and the store differ, or returns "". Redis was read first.
-func disagreement(s fencedlock.Status, m postgres.Mark) string {
+func disagreement(s fencedlock.Status, m markView) string {
 	working := s.Held && !s.Kept
 	switch {
-	case slices.ContainsFunc(m.Sessions, func(s postgres.Session) bool { return s.PID == 0 }):
+	case slices.ContainsFunc(m.Sessions, func(s sessionView) bool { return s.PID == 0 }):
 		return "A prepared transaction blocks every claim until COMMIT PREPARED or ROLLBACK PREPARED."
 	case working && m.ID < s.FenceID && len(m.Sessions) > 0:
 		return "The holder's claim waits for an older transaction. If this lasts, run fenced evict."
@@ -190,7 +189,7 @@ func runDetails(run runlog.Run) []string {
 	return lines
 }
 
-func markDetails(m postgres.Mark) []string {
+func markDetails(m markView) []string {
 	claimed := "no claim on record"
 	if !m.ClaimedAt.IsZero() {
 		claimed = "claimed " + m.ClaimedAt.UTC().Format(time.RFC3339)
@@ -201,8 +200,12 @@ func markDetails(m postgres.Mark) []string {
 		if s.PID == 0 {
 			text = fmt.Sprintf("prepared transaction %q", s.Prepared)
 		}
+		since := ", open for "
+		if s.User != "" { // MySQL tells only when the state began
+			text, since = fmt.Sprintf("connection %d, user %q at %s, %s", s.PID, s.User, s.Host, s.State), " for "
+		}
 		if !s.Since.IsZero() {
-			text += ", open for " + age(s.Since).String()
+			text += since + age(s.Since).String()
 		}
 		lines = append(lines, field("session", text))
 	}

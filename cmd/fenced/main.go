@@ -18,6 +18,7 @@ import (
 
 	"github.com/fenced-go/fenced/cmd/fenced/internal/child"
 	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/internal/userinput"
 )
 
 // Exit codes. Those above 1 are for run, which leaves the usual ones to its child.
@@ -92,8 +93,10 @@ Each global flag can also come from the environment: --redis from FENCED_REDIS,
 		SilenceUsage:  true,
 		PersistentPreRunE: func(cmd *cobra.Command, args []string) error {
 			// A lock may be named user:a@b.
-			suspects := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return !strings.Contains(arg, "://") && !strings.Contains(arg, "=") })
-			learnSecrets(slices.Concat(suspects, s.redis.addrs, s.legacyAddrs, []string{s.postgresURL}))
+			suspects := slices.DeleteFunc(slices.Clone(args), func(arg string) bool {
+				return !strings.Contains(arg, "://") && !strings.Contains(arg, "=") && !userinput.IsMySQL(arg)
+			})
+			learnSecrets(slices.Concat(suspects, s.redis.addrs, s.legacyAddrs, []string{s.postgresURL, s.mysqlURL}))
 			return cmp.Or(checkNotEmpty(cmd.Flags()), setFromEnvironment(cmd.Root().PersistentFlags()))
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -121,7 +124,7 @@ func checkNotEmpty(flags *pflag.FlagSet) (err error) {
 		if list, ok := f.Value.(pflag.SliceValue); ok {
 			values = list.GetSlice()
 		}
-		protects := slices.Contains([]string{"redis", "postgres", "once", "legacy-key", "legacy-redis"}, f.Name)
+		protects := slices.Contains([]string{"redis", "postgres", "mysql", "once", "legacy-key", "legacy-redis"}, f.Name)
 		if (protects || os.Getenv(variableOf(f)) != "") && slices.ContainsFunc(values, func(v string) bool { return strings.TrimSpace(v) == "" }) {
 			err = fmt.Errorf("--%s is empty: is a shell variable unset?", f.Name)
 		}

@@ -25,6 +25,9 @@ func TestMain(m *testing.M) {
 	if filepath.Base(os.Args[0]) == "fenced" {
 		main()
 	}
+	if filepath.Base(os.Args[0]) == "mysql-job" {
+		os.Exit(mysqlJob())
+	}
 	testenv.Main(m)
 }
 

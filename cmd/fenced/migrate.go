@@ -2,15 +2,14 @@ package main
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"os"
+	"strings"
 
-	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/spf13/cobra"
 
 	"github.com/fenced-go/fenced/migrations"
-	"github.com/fenced-go/fenced/migrations/migrate"
+	mysqlmigrations "github.com/fenced-go/fenced/migrations/mysql"
 )
 
 func newMigrate(s *servers) *cobra.Command {
@@ -20,20 +19,29 @@ func newMigrate(s *servers) *cobra.Command {
 		RunE: func(*cobra.Command, []string) error { return errors.New("usage: fenced migrate up|status|sql") },
 	}
 	cmd.AddCommand(
-		newMigrationSteps(s, "up", "Apply the pending migrations", migrate.Up),
-		newMigrationSteps(s, "status", "List the migrations, applied or pending", migrate.Status),
-		newMigrationScript(),
+		newMigrationSteps(s, "up", "Apply the pending migrations", database.migrateUp),
+		newMigrationSteps(s, "status", "List the migrations, applied or pending", database.migrationStatus),
+		newMigrationScript(s),
 	)
 	return cmd
 }
 
-func newMigrationScript() *cobra.Command {
+func newMigrationScript(s *servers) *cobra.Command {
 	cmd := &cobra.Command{Use: "sql", Short: "Print the migrations as one up-only script", Args: cobra.NoArgs}
 	annotate := cmd.Flags().Bool("sql-migrate", false, "add the annotations that rubenv/sql-migrate needs")
+	dialect := cmd.Flags().String("dialect", "", "`name` of the database: postgres, mysql or mariadb (default mysql with --mysql, otherwise postgres)")
 	cmd.RunE = func(*cobra.Command, []string) error {
-		script := migrations.UpSQL
+		script, annotated := migrations.UpSQL, migrations.SQLMigrateScript
+		switch name := strings.ToLower(strings.TrimSpace(*dialect)); {
+		case name == "" && s.mysqlURL != "" && s.postgresURL != "":
+			return errTwoDatabases
+		case name == "mysql", name == "mariadb", name == "" && s.mysqlURL != "":
+			script, annotated = mysqlmigrations.UpSQL, mysqlmigrations.SQLMigrateScript
+		case name != "" && name != "postgres" && name != "postgresql":
+			return errors.New("--dialect must be postgres, mysql or mariadb")
+		}
 		if *annotate {
-			script = migrations.SQLMigrateScript
+			script = annotated
 		}
 		_, err := os.Stdout.WriteString(script())
 		return err
@@ -47,25 +55,26 @@ type migrationView struct {
 	State   string `json:"state"`
 }
 
+func newMigrationView(version int64, file string, applied bool) migrationView {
+	if applied {
+		return migrationView{version, file, "applied"}
+	}
+	return migrationView{version, file, "pending"}
+}
+
 // newMigrationSteps returns a command that calls do and prints its steps.
-func newMigrationSteps(s *servers, use, short string, do func(context.Context, *sql.DB) ([]migrate.Step, error)) *cobra.Command {
+func newMigrationSteps(s *servers, use, short string, do func(database, context.Context) ([]migrationView, error)) *cobra.Command {
 	cmd := &cobra.Command{Use: use, Short: short, Args: cobra.NoArgs}
 	asJSON := cmd.Flags().Bool("json", false, "print one JSON object for each migration")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if err := s.connectPostgres(cmd.Context()); err != nil {
+		if err := s.connectDatabase(cmd.Context()); err != nil {
 			return err
 		}
-		db := stdlib.OpenDBFromPool(s.pool)
-		defer func() { _ = db.Close() }()
-		steps, err := do(cmd.Context(), db)
+		steps, err := do(s.db, cmd.Context())
 		if len(steps) == 0 && err == nil && !*asJSON {
 			return printLines("The schema is up to date.")
 		}
-		for _, step := range steps {
-			view := migrationView{step.Version, step.File, "applied"}
-			if step.AppliedAt.IsZero() {
-				view.State = "pending"
-			}
+		for _, view := range steps {
 			if *asJSON {
 				err = errors.Join(err, printJSON(view))
 			} else {

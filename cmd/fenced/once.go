@@ -36,7 +36,7 @@ func (r *runner) skipIfDone(ctx context.Context) error {
 }
 
 func (r *runner) isDone(ctx context.Context) (bool, error) {
-	if r.store == nil {
+	if r.postgres == nil {
 		return r.runs(r.name).Succeeded(ctx, r.once)
 	}
 	ctx, cancel := context.WithTimeout(ctx, recordPatience)
@@ -54,7 +54,7 @@ func (r *runner) recordSuccess(ctx context.Context) error {
 	deadline := time.Now().Add(recordPatience)
 	for pause := 100 * time.Millisecond; ; pause = min(2*pause, 2*time.Second) {
 		var err error
-		if r.store == nil {
+		if r.postgres == nil {
 			err = r.runs(r.name).RecordSuccess(ctx, r.record, r.remember)
 		} else {
 			err = r.inGuardedTx(ctx, func(ctx context.Context, tx pgx.Tx) error {

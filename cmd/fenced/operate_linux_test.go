@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/fenced-go/fenced/fencedlock"
-	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -34,21 +33,21 @@ func TestStatusShowsHolderWaitersAndSessions(t *testing.T) {
 func TestDisagreementsAreExplained(t *testing.T) {
 	t.Parallel()
 	held, free := fencedlock.Status{Held: true, FenceID: 10, Newest: 17}, fencedlock.Status{Newest: 17}
-	open := []postgres.Session{{PID: 1}}
+	open := []sessionView{{PID: 1}}
 	for _, c := range []struct {
 		status fencedlock.Status
-		mark   postgres.Mark
+		mark   markView
 		want   string
 	}{
-		{held, postgres.Mark{ID: 10, Sessions: open}, ""},
-		{held, postgres.Mark{ID: 17}, ""},
-		{free, postgres.Mark{ID: 17}, ""},
-		{held, postgres.Mark{ID: 9}, "has not claimed"},
-		{held, postgres.Mark{ID: 9, Sessions: open}, "claim waits"},
-		{held, postgres.Mark{ID: 18}, "refuses this holder"},
-		{free, postgres.Mark{ID: 18}, "no fence as high"},
-		{free, postgres.Mark{ID: 9, Sessions: open}, "former holder"},
-		{free, postgres.Mark{Sessions: []postgres.Session{{Prepared: "p"}}}, "ROLLBACK PREPARED"},
+		{held, markView{ID: 10, Sessions: open}, ""},
+		{held, markView{ID: 17}, ""},
+		{free, markView{ID: 17}, ""},
+		{held, markView{ID: 9}, "has not claimed"},
+		{held, markView{ID: 9, Sessions: open}, "claim waits"},
+		{held, markView{ID: 18}, "refuses this holder"},
+		{free, markView{ID: 18}, "no fence as high"},
+		{free, markView{ID: 9, Sessions: open}, "former holder"},
+		{free, markView{Sessions: []sessionView{{Prepared: "p"}}}, "ROLLBACK PREPARED"},
 	} {
 		if got := disagreement(c.status, c.mark); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("%v: got %q", c, got)

@@ -21,7 +21,7 @@ var secrets userinput.Redactor
 // learnSecrets replaces the known passwords by those in addresses and in the environment.
 func learnSecrets(addresses []string) {
 	secrets = userinput.Redactor{}
-	for _, text := range append(slices.Clip(addresses), os.Getenv("FENCED_REDIS"), os.Getenv("FENCED_POSTGRES")) {
+	for _, text := range append(slices.Clip(addresses), os.Getenv("FENCED_REDIS"), os.Getenv("FENCED_POSTGRES"), os.Getenv("FENCED_MYSQL")) {
 		secrets.Learn(text)
 		for _, part := range splitAddresses([]string{text}) {
 			secrets.Learn(part)

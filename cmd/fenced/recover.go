@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/fenced-go/fenced/fencedstore/mysql"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/userinput"
 )
@@ -33,11 +34,6 @@ func addConfirmation(cmd *cobra.Command) (confirm func(plan ...string) error) {
 	}
 }
 
-func (s *servers) database() string {
-	c := s.pool.Config().ConnConfig
-	return fmt.Sprintf("database %q at %s:%d", cmp.Or(c.Database, c.User), c.Host, c.Port)
-}
-
 func newEvict(s *servers) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "evict NAME", Short: "End the database sessions that block a claim",
@@ -46,24 +42,27 @@ func newEvict(s *servers) *cobra.Command {
 	confirm := addConfirmation(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx, name := cmd.Context(), args[0]
-		if err := s.connectPostgres(ctx); err != nil {
+		if err := s.connectDatabase(ctx); err != nil {
 			return err
 		}
-		shown, err := s.store.Inspect(ctx, name)
+		shown, err := s.db.inspect(ctx, name)
 		if err != nil {
 			return err
 		}
 		if len(shown[0].Sessions) == 0 {
 			return printLines("No transaction is open on " + name + ".")
 		}
-		const effect = "This ends the sessions of that fence and rolls them back, even if their holder is healthy. Prepared transactions stay."
+		effect := "This ends the sessions of that fence and rolls them back, even if their holder is healthy."
+		if s.postgres != nil {
+			effect += " Prepared transactions stay."
+		}
 		if err := confirm(append(markDetails(shown[0]), effect)...); err != nil {
 			return err
 		}
-		if now, err := s.store.Inspect(ctx, name); err != nil || now[0].ID != shown[0].ID {
+		if now, err := s.db.inspect(ctx, name); err != nil || now[0].ID != shown[0].ID {
 			return cmp.Or(err, errors.New("nothing was changed: another holder has claimed meanwhile"))
 		}
-		pids, err := s.store.Evict(ctx, name)
+		pids, err := s.db.evict(ctx, name)
 		if err != nil {
 			return err
 		}
@@ -73,22 +72,25 @@ func newEvict(s *servers) *cobra.Command {
 }
 
 func newRaise(s *servers) *cobra.Command {
-	cmd := &cobra.Command{Use: "raise", Short: "Make all issued fences stale, after Postgres was restored", Args: cobra.NoArgs}
+	cmd := &cobra.Command{Use: "raise", Short: "Make all issued fences stale, after the database was restored", Args: cobra.NoArgs}
 	to, confirm := cmd.Flags().Int64("to", 0, "the new mark, as an `ID`, for fences that do not come from a clock"), addConfirmation(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if err := s.connectPostgres(cmd.Context()); err != nil {
+		if err := s.connectDatabase(cmd.Context()); err != nil {
 			return err
 		}
 		target := "an hour above the clock and the newest mark"
 		if *to != 0 {
 			target = fmt.Sprint(*to)
 		}
-		if err := confirm("This lifts every mark in "+s.database()+" to "+target+", and cannot be undone.",
-			"All current holders will be refused. Guarded writes pause for up to a minute. Tables in row mode are not changed."); err != nil {
+		effect := "All current holders will be refused. Guarded writes pause for up to a minute."
+		if s.postgres != nil {
+			effect += " Tables in row mode are not changed."
+		}
+		if err := confirm("This lifts every mark in "+s.db.String()+" to "+target+", and cannot be undone.", effect); err != nil {
 			return err
 		}
-		n, err := s.store.Raise(cmd.Context(), *to)
-		if errors.Is(err, postgres.ErrNumbering) {
+		n, err := s.db.raise(cmd.Context(), *to)
+		if errors.Is(err, postgres.ErrNumbering) || errors.Is(err, mysql.ErrNumbering) {
 			return fmt.Errorf("%w; pass --to with an ID above all that were issued", err)
 		}
 		if err != nil {
@@ -101,23 +103,23 @@ func newRaise(s *servers) *cobra.Command {
 
 func newForget(s *servers) *cobra.Command {
 	cmd := &cobra.Command{Use: "forget", Short: "Delete the marks of names that are no longer used", Args: cobra.NoArgs}
-	olderThan, opts, confirm := 30*24*time.Hour, &postgres.ForgetOptions{}, addConfirmation(cmd)
+	olderThan, confirm := 30*24*time.Hour, addConfirmation(cmd)
 	cmd.Flags().Var((*userinput.Duration)(&olderThan), "older-than", "age of the last claim, at least 1h")
-	cmd.Flags().BoolVar(&opts.OneCounter, "one-counter", false, "all fences come from one counter, not from clocks")
+	oneCounter := cmd.Flags().Bool("one-counter", false, "all fences come from one counter, not from clocks")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if olderThan < time.Hour {
 			return errors.New("--older-than must be at least 1h")
 		}
-		if err := s.connectPostgres(cmd.Context()); err != nil {
+		if err := s.connectDatabase(cmd.Context()); err != nil {
 			return err
 		}
-		if err := confirm(fmt.Sprintf("This deletes the marks in %s that were last claimed more than %v ago.", s.database(), olderThan),
+		if err := confirm(fmt.Sprintf("This deletes the marks in %s that were last claimed more than %v ago.", s.db, olderThan),
 			"Older holders stay locked out. A holder that has worked for that long will be refused too."); err != nil {
 			return err
 		}
 		for total := int64(0); ; {
-			n, err := s.store.Forget(cmd.Context(), olderThan, opts)
-			if total += n; err != nil || n < postgres.DefaultForgetMax {
+			n, more, err := s.db.forget(cmd.Context(), olderThan, *oneCounter)
+			if total += n; err != nil || !more {
 				return errors.Join(printLines(fmt.Sprintf("Marks deleted: %d", total)), err)
 			}
 		}

@@ -29,7 +29,7 @@ With --watch, hold a canary lock and run small jobs while you trigger a failover
 
 Use the addresses, roles and --ttl of your services. Only scratch names are touched, and no
 server is stopped, flushed or configured. The exit code is 1 if a guarantee failed or could
-not be checked.`,
+not be checked. The database must be Postgres: --mysql is refused.`,
 	}
 	var length time.Duration
 	asJSON := cmd.Flags().Bool("json", false, "print one JSON object for each line")
@@ -59,6 +59,9 @@ not be checked.`,
 }
 
 func (s *servers) rehearsalConfig() (config rehearsal.Config, err error) {
+	if s.mysqlURL != "" {
+		return config, errors.New("rehearse supports Postgres only, not --mysql; to rehearse Redis alone, write FENCED_MYSQL= fenced rehearse")
+	}
 	config.Quorum, config.Lock = s.redis.quorum, s.lockOptions
 	config.OpenRedis = func(ctx context.Context, wrap func(net.Conn) net.Conn) ([]redis.UniversalClient, error) {
 		flags := s.redis

@@ -33,9 +33,9 @@ func newRelease(s *servers) *cobra.Command {
 		if status.FenceID != *id {
 			return &fencedlock.FenceMismatchError{Resource: name, Want: *id, Got: status.FenceID, Label: status.Label}
 		}
-		effect := "Without --postgres, the holder can still write until its successor has claimed."
-		if s.store != nil {
-			effect = "The holder's transactions will be ended, and its writes refused, in " + s.database() + "."
+		effect := "Without --postgres or --mysql, the holder can still write until its successor has claimed."
+		if s.db != nil {
+			effect = "The holder's transactions will be ended, and its writes refused, in " + s.db.String() + "."
 		}
 		if err := confirm(append(newLockView(status).details(), "This frees the lock. "+effect)...); err != nil {
 			return err

@@ -32,7 +32,8 @@ const runHelp = `Acquire the lock NAME, claim its fence, run the command, and re
 the command and its background processes have ended.
 
 The command gets FENCED_FENCE and FENCED_FENCE_ID. With --postgres, psql and other
-libpq clients are fenced on protected tables. If the lock is lost, the command and
+libpq clients are fenced on protected tables. With --mysql, only Go programs that
+use the fence are; the mysql client is not. If the lock is lost, the command and
 all that it has started are ended.
 
 Exits with the command's status, or 75 if the lock is held, 76 if it was lost, 124

@@ -3,14 +3,11 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"io"
 	"log/slog"
 	"slices"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/redis/go-redis/v9"
 	"github.com/spf13/pflag"
@@ -29,13 +26,15 @@ type servers struct {
 	redis       redisFlags
 	legacyAddrs []string
 	postgresURL string
+	mysqlURL    string
 	lockOptions fencedlock.Options
 
-	clients []redis.UniversalClient
-	locker  *fencedlock.Locker
-	pool    *pgxpool.Pool
-	store   *postgres.Store // nil without --postgres
-	closers []io.Closer
+	clients  []redis.UniversalClient
+	locker   *fencedlock.Locker
+	db       database // nil without --postgres or --mysql
+	pool     *pgxpool.Pool
+	postgres *postgres.Store // nil without --postgres
+	closers  []io.Closer
 }
 
 func (s *servers) addFlags(flags *pflag.FlagSet) {
@@ -50,19 +49,20 @@ func (s *servers) addFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&s.lockOptions.Prefix, "prefix", fencedlock.DefaultPrefix, "prefix of the Redis keys")
 	flags.Var((*userinput.Duration)(&s.lockOptions.TTL), "ttl", "how long a lock outlives a holder that has vanished")
 	flags.StringVar(&s.postgresURL, "postgres", "", "Postgres `address`: a URL, or key=value pairs")
+	flags.StringVar(&s.mysqlURL, "mysql", "", "MySQL or MariaDB `address`, instead of --postgres: a mysql:// URL, or a DSN of the Go driver")
 }
 
 func stderrLogger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 }
 
-// connect connects to Redis, and to Postgres if it was named.
+// connect connects to Redis, and to the database if one was named.
 func (s *servers) connect(ctx context.Context) error {
-	if s.postgresURL != "" {
-		if err := s.connectPostgres(ctx); err != nil {
+	if s.hasDatabase() {
+		if err := s.connectDatabase(ctx); err != nil {
 			return err
 		}
-		s.lockOptions.Stores = []fencedstore.Claimer{s.store}
+		s.lockOptions.Stores = []fencedstore.Claimer{s.db.claimer()}
 	}
 	return s.connectRedis(ctx)
 }
@@ -73,18 +73,18 @@ func (s *servers) connectAndRead(ctx context.Context, read func() error) error {
 	if err := s.connectRedis(ctx); err != nil {
 		return err
 	}
-	if s.postgresURL == "" {
+	if !s.hasDatabase() {
 		return read()
 	}
-	err := s.connectPostgres(ctx)
+	err := s.connectDatabase(ctx)
 	if err == nil {
-		_, err = s.store.Inspect(ctx)
+		_, err = s.db.inspect(ctx, "probe") // any name shows whether marks can be read
 	}
 	if err == nil {
 		return read()
 	}
 	warnf("marks are not shown: %v", err)
-	s.store = nil
+	s.db = nil
 	return &exitError{code: exitFailure, err: read()}
 }
 
@@ -128,37 +128,6 @@ func (s *servers) open(ctx context.Context, flags redisFlags, flagName string) (
 // runs returns what fenced run has recorded about name.
 func (s *servers) runs(name string) runlog.Log {
 	return runlog.New(s.clients, cmp.Or(s.lockOptions.Prefix, fencedlock.DefaultPrefix), name)
-}
-
-func (s *servers) postgresConfig() (*pgxpool.Config, error) {
-	if s.postgresURL == "" {
-		return nil, errors.New("name the database with --postgres or FENCED_POSTGRES")
-	}
-	config, err := userinput.Postgres(s.postgresURL, pgxpool.ParseConfig)
-	if err != nil {
-		return nil, fmt.Errorf("--postgres: %w", err)
-	}
-	conn := config.ConnConfig
-	conn.ConnectTimeout = cmp.Or(conn.ConnectTimeout, connectTimeout)
-	conn.RuntimeParams["application_name"] = cmp.Or(conn.RuntimeParams["application_name"], "fenced")
-	conn.DefaultQueryExecMode = pgx.QueryExecModeExec // works behind any pooler
-	postgres.WatchReplication(conn)
-	return config, nil
-}
-
-func (s *servers) connectPostgres(ctx context.Context) error {
-	config, err := s.postgresConfig()
-	if err != nil {
-		return err
-	}
-	if s.pool, err = pgxpool.NewWithConfig(context.WithoutCancel(ctx), config); err != nil {
-		return err
-	}
-	if err := s.pool.Ping(ctx); err != nil {
-		return fmt.Errorf("cannot use Postgres: %w", err)
-	}
-	s.store, err = postgres.New(s.pool, &postgres.Options{Logger: stderrLogger()})
-	return err
 }
 
 func (s *servers) close() {

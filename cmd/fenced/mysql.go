@@ -1,0 +1,125 @@
+package main
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	mysqldriver "github.com/go-sql-driver/mysql"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/mysql"
+	"github.com/fenced-go/fenced/migrations/mysql/migrate"
+)
+
+// mysqlDatabase implements [database].
+type mysqlDatabase struct {
+	name  string
+	db    *sql.DB
+	store *mysql.SQLStore
+}
+
+func (s *servers) connectMySQL(ctx context.Context) error {
+	config, err := mysqlConfig(s.mysqlURL)
+	if err != nil {
+		return fmt.Errorf("--mysql: %w", err)
+	}
+	connector, err := mysqldriver.NewConnector(config)
+	if err == nil {
+		connector, err = mysql.NewConnector(connector, nil)
+	}
+	if err != nil {
+		return fmt.Errorf("--mysql: %w", err)
+	}
+	d := mysqlDatabase{name: fmt.Sprintf("database %q at %s", config.DBName, config.Addr), db: sql.OpenDB(connector)}
+	s.closers = append(s.closers, d.db)
+	d.db.SetConnMaxIdleTime(time.Minute) // a firewall may silently drop a connection during a long job
+
+	ctx, cancel := context.WithTimeout(ctx, config.Timeout) // the driver limits only the dial
+	defer cancel()
+	if err := d.db.PingContext(ctx); err != nil {
+		return fmt.Errorf("cannot use MySQL, %s: %w", d, err)
+	}
+	if d.store, err = mysql.NewSQL(d.db, &mysql.Options{Logger: stderrLogger()}); err != nil {
+		return err
+	}
+	s.db = d
+	return nil
+}
+
+// String implements [database].
+func (d mysqlDatabase) String() string { return d.name }
+
+func (d mysqlDatabase) claimer() fencedstore.Claimer { return d.store }
+
+func (d mysqlDatabase) verify(ctx context.Context, f fencedstore.Fence) error {
+	tx, err := d.db.BeginTx(fencedstore.NewContext(ctx, f), nil)
+	if err != nil {
+		return err
+	}
+	return tx.Commit()
+}
+
+func (d mysqlDatabase) inspect(ctx context.Context, names ...string) ([]markView, error) {
+	marks, err := d.store.Inspect(ctx, names...)
+	return convert(marks, func(m mysql.Mark) markView {
+		return markView{m.ID, m.ClaimedAt, convert(m.Sessions, func(s mysql.Session) sessionView {
+			return sessionView{PID: s.PID, State: s.State, Since: s.Since, User: s.User, Host: s.Host}
+		})}
+	}), err
+}
+
+func (d mysqlDatabase) evict(ctx context.Context, name string) ([]int64, error) {
+	return d.store.Evict(ctx, name)
+}
+
+func (d mysqlDatabase) raise(ctx context.Context, id int64) (int64, error) {
+	return d.store.Raise(ctx, id)
+}
+
+func (d mysqlDatabase) forget(ctx context.Context, age time.Duration, oneCounter bool) (deleted int64, more bool, err error) {
+	deleted, err = d.store.Forget(ctx, age, &mysql.ForgetOptions{OneCounter: oneCounter})
+	return deleted, deleted >= mysql.DefaultForgetMax, err
+}
+
+func (d mysqlDatabase) migrateUp(ctx context.Context) ([]migrationView, error) {
+	return mysqlMigrations(migrate.Up(ctx, d.db))
+}
+
+func (d mysqlDatabase) migrationStatus(ctx context.Context) ([]migrationView, error) {
+	return mysqlMigrations(migrate.Status(ctx, d.db))
+}
+
+func mysqlMigrations(steps []migrate.Step, err error) ([]migrationView, error) {
+	return convert(steps, func(s migrate.Step) migrationView { return newMigrationView(s.Version, s.File, s.Applied) }), err
+}
+
+func (d mysqlDatabase) check(ctx context.Context, r *report) error {
+	// Check would log what this command reports.
+	store, err := mysql.NewSQL(d.db, &mysql.Options{Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		return err
+	}
+	switch err = store.Check(ctx); {
+	case errors.Is(err, mysql.ErrSchema):
+		r.add(inMySQL, fencedlock.Critical, "schema", "fenced_marks or fenced_state is missing or incomplete", "run fenced migrate up with an account that may create tables")
+	case errors.Is(err, mysql.ErrRights):
+		r.add(inMySQL, fencedlock.Critical, "rights", err.Error(), "grant that as an administrator; if the tables are missing, run fenced migrate up first")
+	case errors.Is(err, mysql.ErrReadOnly):
+		r.add(inMySQL, fencedlock.Critical, "role", "the server or the session is read-only", "connect to the primary")
+	case errors.Is(err, mysql.ErrUnsafe):
+		r.add(inMySQL, fencedlock.Critical, "settings", err.Error(), "") // the text has the remedy
+	case err != nil:
+		return err
+	}
+	r.add(inMySQL, fencedlock.Notice, "tables", "MySQL has no protected tables, so only handles of package fencedstore/mysql are fenced", "")
+	findings, err := store.CheckDurability(ctx)
+	for _, f := range findings {
+		r.add(inMySQL, fencedlock.Warning, f.Name, f.Text, f.Advice)
+	}
+	return err
+}

@@ -1,0 +1,110 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/userinput"
+	"github.com/fenced-go/fenced/migrations/migrate"
+)
+
+func (s *servers) postgresConfig() (*pgxpool.Config, error) {
+	if userinput.IsMySQL(s.postgresURL) {
+		return nil, errors.New("--postgres: this is a MySQL address: pass it to --mysql or FENCED_MYSQL")
+	}
+	config, err := userinput.Postgres(s.postgresURL, pgxpool.ParseConfig)
+	if err != nil {
+		return nil, fmt.Errorf("--postgres: %w", err)
+	}
+	conn := config.ConnConfig
+	conn.ConnectTimeout = cmp.Or(conn.ConnectTimeout, connectTimeout)
+	conn.RuntimeParams["application_name"] = cmp.Or(conn.RuntimeParams["application_name"], "fenced")
+	conn.DefaultQueryExecMode = pgx.QueryExecModeExec // works behind any pooler
+	postgres.WatchReplication(conn)
+	return config, nil
+}
+
+func (s *servers) connectPostgres(ctx context.Context) error {
+	config, err := s.postgresConfig()
+	if err != nil {
+		return err
+	}
+	if s.pool, err = pgxpool.NewWithConfig(context.WithoutCancel(ctx), config); err != nil {
+		return err
+	}
+	if err := s.pool.Ping(ctx); err != nil {
+		return fmt.Errorf("cannot use Postgres: %w", err)
+	}
+	if s.postgres, err = postgres.New(s.pool, &postgres.Options{Logger: stderrLogger()}); err != nil {
+		return err
+	}
+	s.db = postgresDatabase{s}
+	return nil
+}
+
+// postgresDatabase implements [database]. Its pool is in servers, because --once and PGOPTIONS use it too.
+type postgresDatabase struct{ s *servers }
+
+// String implements [database].
+func (d postgresDatabase) String() string {
+	c := d.s.pool.Config().ConnConfig
+	return fmt.Sprintf("database %q at %s:%d", cmp.Or(c.Database, c.User), c.Host, c.Port)
+}
+
+func (d postgresDatabase) claimer() fencedstore.Claimer { return d.s.postgres }
+
+func (d postgresDatabase) verify(ctx context.Context, f fencedstore.Fence) error {
+	return d.s.postgres.InTx(ctx, f, func(pgx.Tx) error { return nil })
+}
+
+func (d postgresDatabase) inspect(ctx context.Context, names ...string) ([]markView, error) {
+	marks, err := d.s.postgres.Inspect(ctx, names...)
+	return convert(marks, func(m postgres.Mark) markView {
+		return markView{m.ID, m.ClaimedAt, convert(m.Sessions, func(s postgres.Session) sessionView {
+			return sessionView{PID: int64(s.PID), State: s.State, Since: s.Since, Application: s.Application, Prepared: s.Prepared}
+		})}
+	}), err
+}
+
+func (d postgresDatabase) evict(ctx context.Context, name string) ([]int64, error) {
+	pids, err := d.s.postgres.Evict(ctx, name)
+	return convert(pids, func(pid int32) int64 { return int64(pid) }), err
+}
+
+func (d postgresDatabase) raise(ctx context.Context, id int64) (int64, error) {
+	return d.s.postgres.Raise(ctx, id)
+}
+
+func (d postgresDatabase) forget(ctx context.Context, age time.Duration, oneCounter bool) (deleted int64, more bool, err error) {
+	deleted, err = d.s.postgres.Forget(ctx, age, &postgres.ForgetOptions{OneCounter: oneCounter})
+	return deleted, deleted >= postgres.DefaultForgetMax, err
+}
+
+func (d postgresDatabase) migrateUp(ctx context.Context) ([]migrationView, error) {
+	return d.migrations(ctx, migrate.Up)
+}
+
+func (d postgresDatabase) migrationStatus(ctx context.Context) ([]migrationView, error) {
+	return d.migrations(ctx, migrate.Status)
+}
+
+func (d postgresDatabase) migrations(ctx context.Context, do func(context.Context, *sql.DB) ([]migrate.Step, error)) ([]migrationView, error) {
+	db := stdlib.OpenDBFromPool(d.s.pool)
+	defer func() { _ = db.Close() }()
+	steps, err := do(ctx, db)
+	return convert(steps, func(s migrate.Step) migrationView { return newMigrationView(s.Version, s.File, !s.AppliedAt.IsZero()) }), err
+}
+
+func (d postgresDatabase) check(ctx context.Context, r *report) error {
+	return r.checkPostgres(ctx, d.s)
+}
