@@ -19,7 +19,7 @@ import (
 // mysqlJob is a child of fenced run. With an argument, it then keeps a transaction open.
 func mysqlJob() int {
 	if err := writeUnderFence(context.Background()); err != nil {
-		fmt.Println(err)
+		_, _ = fmt.Fprintln(os.Stdout, err)
 		return 1
 	}
 	return 0
@@ -42,7 +42,7 @@ func writeUnderFence(ctx context.Context) error {
 	if _, err := db.BeginTx(ctx, nil); err != nil {
 		return err
 	}
-	fmt.Println("ready")
+	_, _ = fmt.Fprintln(os.Stdout, "ready")
 	<-time.After(within) // fenced ends it sooner
 	return nil
 }
