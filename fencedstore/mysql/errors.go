@@ -21,10 +21,10 @@ const pkg guard.Package = "mysql"
 var (
 	// ErrBusy says that a claim gave up waiting: a guarded transaction of an older holder did not
 	// end. Nothing was claimed. For details, use [errors.As] with *[BusyError].
-	ErrBusy = errors.New("mysql: an older transaction did not end")
+	ErrBusy = errors.New("an older transaction did not end")
 	// ErrPoolExhausted says that a claim's context ended while all connections were in use.
 	// Nothing was sent.
-	ErrPoolExhausted = errors.New("mysql: no free connection for the claim: pass NewSQL a DB of OpenSQL, or a DB of its own")
+	ErrPoolExhausted = errors.New("no free connection for the claim: pass NewSQL a DB of OpenSQL, or a DB of its own")
 	// ErrRolledBack says that a guarded transaction has ended without a commit, as after a
 	// deadlock. The error also wraps the cause. Repeat the whole transaction, not the statement.
 	ErrRolledBack = txguard.ErrRolledBack
@@ -33,18 +33,18 @@ var (
 	ErrSavepoint = errors.New("mysql: a guard inside a savepoint would be lost with it")
 	// ErrSchema says that the tables of package migrations/mysql are missing, or that the
 	// connection selects no database.
-	ErrSchema = errors.New("mysql: the fence tables are missing")
+	ErrSchema = errors.New("the fence tables are missing")
 	// ErrRights says that the account lacks a privilege. The text says what to grant.
-	ErrRights = errors.New("mysql: rights missing")
+	ErrRights = errors.New("rights missing")
 	// ErrReadOnly says that the server or the session is read-only, as a replica is. Nothing was
 	// done, and the pool reconnects.
-	ErrReadOnly = errors.New("mysql: the server is read-only: connect to the primary")
+	ErrReadOnly = errors.New("the server is read-only: connect to the primary")
 	// ErrUnsafe says that a setting of the server or the session defeats the guard. Nothing was
 	// done. The text names the setting and its remedy.
-	ErrUnsafe = errors.New("mysql: unsafe setting")
+	ErrUnsafe = errors.New("unsafe setting")
 	// ErrNumbering says that a fence does not come from a clock, which [SQLStore.Forget] and
 	// [SQLStore.Raise] assume by default. Nothing was changed.
-	ErrNumbering = errors.New("mysql: fences are not numbered by a clock")
+	ErrNumbering = errors.New("fences are not numbered by a clock")
 )
 
 // BusyError is an [ErrBusy].
@@ -113,7 +113,7 @@ func mayHideCommit(err error) bool {
 		2000 <= e.Number && e.Number < 3000 || strings.HasPrefix(string(e.SQLState[:]), "08")
 }
 
-const migrateAdvice = "run migrate.Up of package migrations/mysql/migrate, or `fenced migrate up --mysql`"
+const migrateAdvice = "run migrate.Up of package migrations/mysql/migrate, or `fenced migrate up --mysql DSN`"
 
 var errNoState = fmt.Errorf("%w (fenced_state lacks a row): %s", ErrSchema, migrateAdvice)
 

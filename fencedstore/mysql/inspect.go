@@ -44,6 +44,10 @@ func (s *SQLStore) Inspect(ctx context.Context, resources ...string) ([]Mark, er
 		}
 	}
 	return withConn(ctx, s, "inspect", func(c *conn) (all []Mark, err error) {
+		if len(resources) == 0 { // which still tells whether the tables are there
+			_, err = c.inspect(ctx, []string{""})
+			return nil, asSetupError(err)
+		}
 		for chunk := range slices.Chunk(resources, maxUnion) {
 			marks, err := c.inspect(ctx, chunk)
 			if err != nil {

@@ -29,6 +29,9 @@ func wantAdvice(t *testing.T, err, class error, advice string) {
 	if wantClass(t, advice, err, class); !strings.Contains(fmt.Sprint(err), advice) {
 		t.Errorf("%v lacks the advice %s", err, advice)
 	}
+	if strings.Count(fmt.Sprint(err), "mysql: ") != 1 {
+		t.Errorf("%v does not name the package once", err)
+	}
 }
 
 func TestMissingSetupIsNamedByEveryCall(t *testing.T) {
@@ -50,7 +53,7 @@ func TestMissingSetupIsNamedByEveryCall(t *testing.T) {
 		t.Log(what)
 		for _, err := range []error{
 			s.store.Check(ctx), s.takeOver("r", 1), exec(s.leased(ctx, fence("r", 1)), s.db, "SELECT 1"), errorOf(s.store.Inspect(ctx, "r")),
-			errorOf(s.store.Raise(ctx, 0)), errorOf(s.store.Forget(ctx, time.Hour, nil)),
+			errorOf(s.store.Inspect(ctx)), errorOf(s.store.Raise(ctx, 0)), errorOf(s.store.Forget(ctx, time.Hour, nil)),
 		} {
 			wantAdvice(t, err, c.class, c.advice)
 		}
