@@ -1,6 +1,6 @@
 # Targets with a text after ## are listed by `make help`.
 .DEFAULT_GOAL := help
-.PHONY: help demo test test-full compat model lint cross fmt bench bench-job bench-lock bench-quorum bench-postgres bench-s3 bench-stores compare load faults sabotage soak cover fuzz
+.PHONY: help demo test test-full compat model lint cross fmt bench bench-job bench-lock bench-quorum bench-postgres bench-mysql bench-s3 bench-stores compare load faults sabotage soak cover fuzz
 
 SUITES ?= packages
 SOAK ?= 60s
@@ -64,7 +64,7 @@ $(GOTESTSUM):
 	GOBIN=$(CURDIR)/bin go install gotest.tools/gotestsum@$(GOTESTSUM_VERSION)
 	mv bin/gotestsum $(GOTESTSUM)
 
-bench: bench-job bench-lock bench-quorum bench-postgres bench-s3 bench-stores ## compare with peers and with bare Redis, Postgres and S3; QUICK=1 for a look
+bench: bench-job bench-lock bench-quorum bench-postgres bench-mysql bench-s3 bench-stores ## compare with peers and with bare Redis, Postgres, MySQL and S3; QUICK=1 for a look
 
 bench-job: ## acquire, claim, guarded statements and release, against plain and advisory locks; SETTING=local or remote for one
 	cd bench && go run ./job
@@ -77,6 +77,9 @@ bench-quorum: ## acquire and release on five servers, some of them frozen, again
 
 bench-postgres: ## guarded writes against bare ones
 	cd bench && go run ./postgres
+
+bench-mysql: ## guarded writes on MariaDB or MySQL against bare ones
+	cd bench && go run ./mysql
 
 bench-s3: ## fenced objects against bare ones
 	cd bench && go run ./s3
