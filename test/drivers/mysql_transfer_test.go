@@ -217,8 +217,8 @@ func (b *mysqlBranch) pauseAfterRead() {
 }
 
 func (b *mysqlBranch) pauseInTransaction() {
-	if late, evicted := b.overtake(afterBegin); evicted != b.wrapped || (late.Err != "") != b.wrapped {
-		b.t.Errorf("the paused teller reports %+v, and evicted is %v; want an error and an eviction only with the wrapper", late, evicted)
+	if late, evicted := b.overtake(afterBegin); evicted != b.wrapped || b.wrapped && late.Err == "" {
+		b.t.Errorf("the paused teller reports %+v, and evicted is %v; want it evicted with the wrapper, and only then", late, evicted)
 	}
 }
 
@@ -283,7 +283,7 @@ func runMySQLBranch(t *testing.T, wrapped bool) {
 			certain bool // to change the total without the wrapper
 		}{
 			{"a pause after the read", b.pauseAfterRead, true},
-			{"a pause in the transaction", b.pauseInTransaction, true},
+			{"a pause in the transaction", b.pauseInTransaction, b.level != sql.LevelSerializable}, // MariaDB 11.8 may notice
 			{"a deadlock", b.deadlock, true},
 			{"a pause anywhere", b.pauseAnywhere, false},
 		} {
