@@ -3,6 +3,7 @@ package mysql
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
@@ -114,11 +115,12 @@ func (c *conn) findings(ctx context.Context) (findings []Finding, err error) {
 	if isOn(v["log_bin"]) && v["sync_binlog"] != "1" {
 		findings = append(findings, Finding{"binlog", "sync_binlog is " + v["sync_binlog"] + ", so a crash can lose claims from the binary log", "set it to 1"})
 	}
-	replicas, err := c.QueryAll(ctx, "SELECT id FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'")
+	processes, err := c.processes(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if len(replicas) > 0 { // even a semi-synchronous primary goes on alone after its timeout
+	// Even a semi-synchronous primary goes on alone after its timeout.
+	if slices.ContainsFunc(processes, func(p process) bool { return strings.HasPrefix(p.State, "Binlog Dump") }) {
 		findings = append(findings, Finding{"replicas", "replicas are connected, and a promoted one may lack claims", "call Raise, or run `fenced raise`, after every failover"})
 	}
 	tables, err := c.QueryAll(ctx, "SELECT table_name, engine FROM information_schema.tables JOIN information_schema.engines USING (engine) WHERE "+

@@ -152,7 +152,7 @@ func (c *claim) write(ctx context.Context, conn *conn, connection int64, stateme
 	defer abandon()
 	w := watch{claim: c, connection: connection}
 	stop := w.start(ctx, abandon)
-	changed, err := conn.exec(sendCtx, statement)
+	changed, err := conn.exec(sendCtx, c.comment()+statement)
 	stop()
 	if w.withdrawn && !hasCode(err, codeInterrupted) {
 		conn.Discard() // the KILL QUERY came late, and could hit the next statement
@@ -167,3 +167,6 @@ func (c *claim) write(ctx context.Context, conn *conn, connection int64, stateme
 	}
 	return asOutcome(ctx, "claim", c.fence, err)
 }
+
+// comment begins the statement that claims, so that it can be recognised in the process list.
+func (c *claim) comment() string { return "/* fenced claim " + holderHash(c.fence)[:16] + " */ " }

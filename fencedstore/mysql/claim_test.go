@@ -115,7 +115,7 @@ func TestClaimThatGivesUpLeavesNothingQueued(t *testing.T) {
 
 	ctx, cancel := context.WithCancel(t.Context())
 	cancelled := background(func() error { return s.with(mysql.Options{LockTimeout: patience}).store.Claim(ctx, fence("r", 2)) })
-	s.awaitBlocked(claimPattern)
+	s.awaitBlocked(claimText)
 	cancel()
 	wantClass(t, "cancelled", <-cancelled, context.Canceled)
 
@@ -131,7 +131,7 @@ func TestClaimThatCannotBeWithdrawnIsUnknown(t *testing.T) {
 	one.SetMaxOpenConns(1)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := background(func() error { return must(mysql.NewSQL(one, nil))(t).Claim(ctx, fence("r", 2)) })
-	s.awaitBlocked(claimPattern)
+	s.awaitBlocked(claimText)
 	cancel()
 	wantClass(t, "the claim", <-done, fencedstore.ErrUnknownOutcome)
 }
@@ -144,7 +144,7 @@ func TestClaimWithoutADeadlineGivesUpOnASilentServer(t *testing.T) {
 	done := background(func() error {
 		return s.open(dsn, nil, &mysql.Options{LockTimeout: time.Second}).store.Claim(t.Context(), fence("r", 2))
 	})
-	testenv.Eventually(t, patience, "the claim waits", func() bool { return s.running(claimPattern) > 0 })
+	testenv.Eventually(t, patience, "the claim waits", func() bool { return s.running(claimText) > 0 })
 	proxy.Cut()
 	select {
 	case err := <-done:
@@ -209,7 +209,7 @@ func TestBlockedClaimsMakeWayForOthers(t *testing.T) {
 	successor := s.with(mysql.Options{DisableEviction: true})
 	successor.db.SetMaxOpenConns(2)
 	blocked := background(func() error { return successor.takeOver("r", 2) })
-	s.awaitBlocked(claimPattern)
+	s.awaitBlocked(claimText)
 	successor.hold("other", 1)
 	check(t, errors.Join(tx.Commit(), <-blocked))
 }
@@ -266,7 +266,7 @@ func TestClaimGetsThroughOverlappingTransactions(t *testing.T) {
 			return err
 		}))
 	}
-	testenv.Eventually(t, patience, "the transactions overlap", func() bool { return s.running("SELECT SLEEP%") > 3 })
+	testenv.Eventually(t, patience, "the transactions overlap", func() bool { return s.running("SELECT SLEEP") > 3 })
 	s.hold("r", 2)
 	for _, done := range workers {
 		wantClass(t, "a worker", <-done, fencedstore.ErrStale)

@@ -74,7 +74,7 @@ func (s *service) deadlock(touch func() error) error {
 	}
 	check(s.tb, pay(ctx, rival, 2))
 	waits := background(func() error { return exec(ctx, rival, "UPDATE account SET balance = 0 WHERE id = 1") })
-	s.awaitBlocked("UPDATE account SET balance = 0%")
+	s.awaitBlocked("UPDATE account SET balance = 0")
 	err := touch()
 	check(s.tb, errors.Join(<-waits, rival.Rollback()))
 	return err

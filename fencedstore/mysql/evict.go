@@ -22,22 +22,16 @@ func (s *SQLStore) Evict(ctx context.Context, resource string) ([]int64, error) 
 		return nil, err
 	}
 	return withConn(ctx, s, "evict", func(c *conn) ([]int64, error) {
-		ids, err := c.guards(ctx, resource)
+		processes, err := c.processes(ctx)
+		if err != nil {
+			return nil, err
+		}
+		ids, err := c.guardIDs(ctx, processes, resource)
 		if err != nil {
 			return nil, err
 		}
 		return c.kill(ctx, resource, ids, func() (bool, error) { return true, nil })
 	})
-}
-
-// guards returns the connections that guard resource. The server's own list of lock waits needs a
-// grant, and names bystanders on MariaDB.
-func (c *conn) guards(ctx context.Context, resource string) (ids []int64, err error) {
-	rows, err := c.QueryAll(ctx, "SELECT id FROM information_schema.processlist WHERE IS_USED_LOCK("+c.tag(resource, "id")+") = id ORDER BY id")
-	for _, row := range rows {
-		ids = append(ids, number(row[0]))
-	}
-	return ids, err
 }
 
 // kill ends those of ids that still guard resource, for as long as allowed agrees. A connection

@@ -79,7 +79,11 @@ func (t *tx) readMarks(ctx context.Context, fences []fencedstore.Fence, lock boo
 			selects = append(selects, fmt.Sprintf("(SELECT %d, fence_id, HEX(holder), %s, %s FROM %s WHERE resource = %s%s)",
 				i, tagging, sessionColumns, t.tables.marks, literal(fences[i].Resource), locking))
 		}
-		rows, err := t.conn.QueryAll(ctx, strings.Join(selects, " UNION ALL "))
+		query := strings.Join(selects, " UNION ALL ")
+		if lock { // at serializable, MariaDB's default would let the guard take the transaction's snapshot
+			query = "/*M!110602 SET STATEMENT innodb_snapshot_isolation = OFF FOR */ " + query
+		}
+		rows, err := t.conn.QueryAll(ctx, query)
 		if err != nil {
 			return nil, asSetupError(err)
 		}
@@ -117,6 +121,9 @@ func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) 
 // transaction back for that reason, or nil.
 func (t *tx) checkSnapshot(ctx context.Context, fences []fencedstore.Fence, conflict error) error {
 	marks, err := t.readMarks(ctx, fences, false)
+	if hasCode(err, codeSnapshot) && conflict == nil { // at serializable, a plain read locks too
+		return t.checkSnapshot(ctx, fences, err)
+	}
 	if err != nil {
 		return err
 	}

@@ -30,9 +30,9 @@ func TestClaimWaitsForAGuardedTransaction(t *testing.T) {
 		old := s.hold("r", 1)
 		tx := s.begin(old, level)
 		claimed := background(func() error { return s.with(mysql.Options{DisableEviction: true}).takeOver("r", 2) })
-		s.awaitBlocked(claimPattern)
+		s.awaitBlocked(claimText)
 		late := background(func() error { return errorOf(s.db.BeginTx(old, &sql.TxOptions{Isolation: level})) })
-		s.awaitBlocked("%GET\\_LOCK%")
+		s.awaitBlocked("GET_LOCK")
 		check(t, errors.Join(pay(old, tx, 1), tx.Commit(), <-claimed))
 		wantClass(t, "a transaction that queued behind the claim", <-late, fencedstore.ErrStale)
 		wantClass(t, "a later write", pay(old, s.db, 1), fencedstore.ErrStale)
@@ -87,7 +87,7 @@ func TestSetsAreGuardedInOneOrder(t *testing.T) {
 	blocker := begin(t.Context(), t, s.bare(""), sql.LevelDefault)
 	check(t, exec(t.Context(), blocker, "SELECT 1 FROM fenced_marks WHERE resource = 'a' FOR UPDATE"))
 	paid := background(func() error { return pay(s.leased(t.Context(), fence("b", 1), fence("a", 1)), s.db, 1) })
-	s.awaitBlocked("%GET\\_LOCK%")
+	s.awaitBlocked("GET_LOCK")
 	if s.isGuarded("b") {
 		t.Error("b was locked ahead of a")
 	}

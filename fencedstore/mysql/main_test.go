@@ -7,7 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -166,26 +166,30 @@ func (s *service) wantMark(resource string, want int64) {
 	}
 }
 
-// running counts the statements in the database that match a LIKE pattern.
-func (s *service) running(pattern string) int {
+// running counts the statements in the database that contain text.
+func (s *service) running(text string) (n int) {
 	s.tb.Helper()
-	rows := s.admin("SELECT COUNT(*) FROM information_schema.processlist WHERE db = DATABASE() AND id <> CONNECTION_ID() AND info LIKE '" + pattern + "'")
-	return must(strconv.Atoi(rows[0][0]))(s.tb)
+	for _, row := range s.admin("SHOW FULL PROCESSLIST") {
+		if row[3] == s.name && strings.Contains(row[7], text) {
+			n++
+		}
+	}
+	return n
 }
 
-// awaitBlocked returns when a statement that matches a LIKE pattern waits for a row.
-func (s *service) awaitBlocked(pattern string) {
+// awaitBlocked returns when a statement that contains text waits for a row.
+func (s *service) awaitBlocked(text string) {
 	s.tb.Helper()
 	seen := 0
-	testenv.Eventually(s.tb, patience, "a statement like "+pattern+" waits", func() bool {
-		if seen++; s.running(pattern) == 0 {
+	testenv.Eventually(s.tb, patience, "a statement with "+text+" waits", func() bool {
+		if seen++; s.running(text) == 0 {
 			seen = 0
 		}
 		return seen == 5
 	})
 }
 
-const claimPattern = "UPDATE %fenced\\_marks%"
+const claimText = "fenced claim"
 
 // isGuarded reports whether a transaction has locked the mark of a resource.
 func (s *service) isGuarded(resource string) bool {

@@ -272,7 +272,7 @@ func TestFirstClaimLosesToAFloorThatRisesMeanwhile(t *testing.T) {
 		isolation = "tx_isolation"
 	}
 	claimed := background(func() error { return s.withParams(isolation+"=%27READ-COMMITTED%27").takeOver("r", 5) })
-	s.awaitBlocked("INSERT %fenced\\_marks%")
+	s.awaitBlocked(claimText)
 	check(t, raising.Commit())
 	wantClass(t, "the claim", <-claimed, fencedstore.ErrStale)
 }
@@ -329,4 +329,20 @@ func TestCheckRefusesSeveralPrimaries(t *testing.T) {
 			wantAdvice(t, err, mysql.ErrUnsafe, advice)
 		}
 	}
+}
+
+func TestEveryCallWorksWhileAStatementHasAnEmoji(t *testing.T) {
+	t.Parallel()
+	s := newService(t).with(mysql.Options{LockTimeout: time.Millisecond})
+	_, pid := s.paused(s.hold("r", 1), 1)
+	waits := background(func() error {
+		return exec(t.Context(), s.db, "UPDATE account SET balance = LENGTH('🙂') WHERE id = 1")
+	})
+	s.awaitBlocked("LENGTH")
+	check(t, s.store.Check(t.Context()))
+	if got := must(s.store.Inspect(t.Context(), "r"))(t)[0].Sessions; len(got) != 1 || got[0].PID != pid {
+		t.Errorf("got the sessions %v, want %d", got, pid)
+	}
+	wantClass(t, "a claim that gives up", s.store.Claim(t.Context(), fence("r", 2)), mysql.ErrBusy)
+	check(t, errors.Join(errorOf(s.store.Evict(t.Context(), "r")), <-waits))
 }

@@ -13,7 +13,6 @@ import (
 	"maps"
 	"math"
 	"math/rand/v2"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -125,13 +124,7 @@ func parityQuery(query string, args ...any) parityStep {
 	return parityCall{sql: query, args: args, query: true}.step()
 }
 
-var parityHasColumns = regexp.MustCompile(`^\(?(SELECT|WITH|SHOW|EXPLAIN)|RETURNING`)
-
 func (c parityCall) step() parityStep {
-	// The bare driver hangs on MariaDB in Exec of a prepared statement that has columns.
-	if parityHasColumns.MatchString(c.sql) && (c.prepared || len(c.args) > 0) {
-		c.query = true
-	}
 	return parityStep{fmt.Sprintf("%.300s", fmt.Sprintf("%+v", c)), func(s *paritySide) { c.send(s.ctx, s) }}
 }
 
@@ -433,9 +426,8 @@ func TestParityOfFixedScripts(t *testing.T) {
 	}
 }
 
-// Not parallel: on MySQL, other tests cannot read information_schema.processlist while a statement
-// with binary data or an emoji runs.
 func TestParityOfTypes(t *testing.T) {
+	t.Parallel()
 	for _, params := range []string{"", "parseTime=true", "interpolateParams=true", "interpolateParams=true&parseTime=true"} {
 		t.Run(cmp.Or(params, "defaults"), func(t *testing.T) {
 			parityCompare(t, paritySides(t, testenv.SharedMySQL(t), params), append(parityTypes(), parityData))

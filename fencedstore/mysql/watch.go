@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -84,17 +85,21 @@ func (w *watch) look(ctx, pending context.Context) {
 		return
 	}
 	defer conn.release()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), withdrawFor) // a cancelled query closes its connection
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), overdueAfter) // a cancelled query closes its connection
 	defer cancel()
-	if w.busy.PIDs, err = conn.guards(ctx, w.fence.Resource); err != nil {
-		return
+	processes, err := conn.processes(ctx)
+	if err == nil {
+		w.busy.PIDs, err = conn.guardIDs(ctx, processes, w.fence.Resource)
+	}
+	if evict {
+		w.noteEvictError(ctx, err)
 	}
 	blocked := len(w.busy.PIDs) > 0
 	if evict && blocked && w.evict(ctx, conn) {
 		return
 	}
 	if over || w.fatal != nil || crowded && blocked { // other claims need the connection
-		w.withdraw(ctx, conn)
+		w.withdraw(ctx, conn, processes)
 	}
 }
 
@@ -116,10 +121,8 @@ func (s *SQLStore) connectWatcher(ctx context.Context) (*conn, error) {
 
 // withdraw interrupts the claim's statement. It first looks for its text: behind a load balancer,
 // the ID may be that of a stranger on another server.
-func (w *watch) withdraw(ctx context.Context, conn *conn) {
-	rows, _ := conn.QueryAll(ctx, fmt.Sprintf("SELECT id FROM information_schema.processlist WHERE id = %d AND id <> CONNECTION_ID() AND info LIKE '%%%s%%'",
-		w.connection, holderHash(w.fence)))
-	if len(rows) > 0 {
+func (w *watch) withdraw(ctx context.Context, conn *conn, processes []process) {
+	if slices.ContainsFunc(processes, func(p process) bool { return p.PID == w.connection && strings.Contains(p.statement, w.comment()) }) {
 		w.withdrawn = true
 		_, _ = conn.exec(ctx, fmt.Sprintf("KILL QUERY %d", w.connection))
 	}
@@ -143,11 +146,16 @@ func (w *watch) evict(ctx context.Context, conn *conn) bool {
 		return w.Evicts() && (older.ageMicros >= w.MinAge.Microseconds() || time.Since(w.Began) >= w.MinAge), nil
 	})
 	w.eviction.PIDs = append(w.eviction.PIDs, killed...)
+	w.noteEvictError(ctx, err)
+	return len(killed) > 0
+}
+
+// noteEvictError keeps err, which may be nil, and logs the first one of a claim.
+func (w *watch) noteEvictError(ctx context.Context, err error) {
 	if err != nil && w.busy.EvictErr == nil {
-		w.store.opts.logger().WarnContext(ctx, "mysql: cannot evict an older holder", slog.Any("fence", f), slog.Any("err", err))
+		w.store.opts.logger().WarnContext(ctx, "mysql: cannot evict an older holder", slog.Any("fence", w.fence), slog.Any("err", err))
 	}
 	w.busy.EvictErr = cmp.Or(err, w.busy.EvictErr)
-	return len(killed) > 0
 }
 
 // report tells of the evictions of the last attempt.

@@ -116,8 +116,10 @@ func (m *MySQL) NewDatabase(tb testing.TB) string {
 	m.Do(tb, "", "CREATE DATABASE "+name)
 	m.cleanup(tb, func() {
 		// An open transaction would block the DROP.
-		for _, row := range m.Do(tb, "", "SELECT id FROM information_schema.processlist WHERE db = '"+name+"'") {
-			_, _ = mysqlExec(m.DirectDSN(""), "KILL "+row[0]) // it may have ended
+		for _, row := range m.Do(tb, "", "SHOW PROCESSLIST") {
+			if row[3] == name {
+				_, _ = mysqlExec(m.DirectDSN(""), "KILL "+row[0]) // it may have ended
+			}
 		}
 		m.Do(tb, "", "DROP DATABASE IF EXISTS "+name)
 	})

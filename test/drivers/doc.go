@@ -1,5 +1,6 @@
 // Package drivers proves fencedstore/postgres on the drivers and ORMs that
 // people use: pgx, database/sql with pgx, lib/pq and pgdriver, sqlc, sqlx, GORM, bun, ent.
+// It does the same for fencedstore/mysql with sqlx and GORM.
 // It has tests only. The wrappers' cases that need no ORM and no Locker are in
 // internal/testenv/wrappertest, which runs here with lib/pq and pgdriver.
 // docs/postgres.md shows the code to copy; a test finds each of its

@@ -262,8 +262,9 @@ func TestTakeoverEndsAnOpenGORMTransactionOnMySQL(t *testing.T) {
 }
 
 // MySQL fails every query of information_schema.processlist while a visible statement has a
-// character beyond utf8mb3. Not parallel: other tests read that table.
+// character beyond utf8mb3.
 func TestTakeoverEvictsWhileAnEmojiWaitsOnMySQL(t *testing.T) {
+	t.Parallel()
 	s := newMySQLService(t, "")
 	g := openMySQLGORM(t, s.db, false)
 	s.holding(t.Context(), "acct/7", func(ctx context.Context) {

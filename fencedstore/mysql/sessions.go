@@ -1,0 +1,81 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Session is a connection with a guarded transaction, as SHOW PROCESSLIST has it.
+type Session struct {
+	// PID is the connection's ID.
+	PID int64 `json:"pid"`
+	// State is Sleep between statements, and otherwise the command, such as Query.
+	State string `json:"state"`
+	// Since is when it entered that state, to the second.
+	Since time.Time `json:"since"`
+	// User is the account's name.
+	User string `json:"user"`
+	// Host is the client's address.
+	Host string `json:"host"`
+}
+
+// process is any connection that the account can see.
+type process struct {
+	Session
+	statement string // its first 100 characters
+}
+
+// processes lists the connections by ID. It avoids information_schema.processlist: MySQL fails
+// every query of that table while some statement has an emoji or a binary argument.
+func (c *conn) processes(ctx context.Context) ([]process, error) {
+	rows, err := c.QueryAll(ctx, "SHOW PROCESSLIST") // Id, User, Host, db, Command, Time, State, Info
+	list, now := make([]process, len(rows)), time.Now().Truncate(time.Second)
+	for i, row := range rows {
+		since := now.Add(-time.Duration(number(row[5])) * time.Second)
+		list[i] = process{Session{PID: number(row[0]), State: row[4], Since: since, User: row[1], Host: row[2]}, row[7]}
+	}
+	slices.SortFunc(list, func(a, b process) int { return cmp.Compare(a.PID, b.PID) })
+	return list, err
+}
+
+// guards returns, for each of at most maxUnion resources, the processes that hold its tag. The
+// server's own list of lock waits needs a grant, and names bystanders on MariaDB.
+func (c *conn) guards(ctx context.Context, processes []process, resources ...string) ([][]Session, error) {
+	tags := make([]string, len(resources))
+	for i, resource := range resources {
+		tags[i] = fmt.Sprintf("SELECT %d AS i, %s AS tag", i, c.tag(resource, "''"))
+	}
+	sessions := make([][]Session, len(resources))
+	for chunk := range slices.Chunk(processes, 4*maxUnion) {
+		ids := make([]string, len(chunk))
+		for i, p := range chunk {
+			ids[i] = fmt.Sprintf("SELECT %d AS i, %d AS id", i, p.PID)
+		}
+		rows, err := c.QueryAll(ctx, fmt.Sprintf("SELECT r.i, p.i FROM (%s) r, (%s) p WHERE IS_USED_LOCK(CONCAT(r.tag, p.id)) = p.id ORDER BY p.i",
+			strings.Join(tags, " UNION ALL "), strings.Join(ids, " UNION ALL ")))
+		if err != nil {
+			return nil, err
+		}
+		for _, row := range rows {
+			i := number(row[0])
+			sessions[i] = append(sessions[i], chunk[number(row[1])].Session)
+		}
+	}
+	return sessions, nil
+}
+
+// guardIDs is guards for the IDs on one resource.
+func (c *conn) guardIDs(ctx context.Context, processes []process, resource string) (ids []int64, err error) {
+	sessions, err := c.guards(ctx, processes, resource)
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range sessions[0] {
+		ids = append(ids, s.PID)
+	}
+	return ids, nil
+}
