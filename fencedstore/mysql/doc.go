@@ -5,7 +5,7 @@
 //	store, err := mysql.NewSQL(db, nil)
 //	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
 //
-//	err = locker.Do(ctx, "invoices", nil, func(ctx context.Context) error {
+//	err = locker.Do(ctx, "invoices", nil, func(ctx context.Context, _ fencedstore.Fence) error {
 //		_, err := db.ExecContext(ctx, "UPDATE invoice SET paid = true WHERE id = ?", id)
 //		return err // a fencedstore.ErrStale once a successor has the lock
 //	})
