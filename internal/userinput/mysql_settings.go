@@ -51,14 +51,22 @@ var tlsModes = map[string]map[string]TLSMode{
 // foreignSettings tune the pools, timeouts and types of other clients. The driver would send them
 // to the server as variables.
 var foreignSettings = []string{
-	"reconnect", "autoreconnect", "pool", "encoding", "connectionlimit", "pooltimeout", "connecttimeout", "sockettimeout",
-	"statementcachesize", "schema", "useunicode", "characterencoding", "servertimezone", "connectiontimezone",
-	"allowpublickeyretrieval", "zerodatetimebehavior", "rewritebatchedstatements", "xmigrationstable",
+	"reconnect", "pool", "encoding", "connectionlimit", "pooltimeout", "connecttimeout", "sockettimeout",
+	"statementcachesize", "schema", "xmigrationstable",
+}
+
+// driverSettings are the Go driver's names in camel case. No server variable has such a name, so
+// any other is a setting of JDBC or Node.js.
+var driverSettings = []string{
+	"allowAllFiles", "allowCleartextPasswords", "allowFallbackToPlaintext", "allowNativePasswords", "allowOldPasswords",
+	"checkConnLiveness", "clientFoundRows", "columnsWithAlias", "connectionAttributes", "interpolateParams", "maxAllowedPacket",
+	"multiStatements", "parseTime", "readTimeout", "rejectReadOnly", "serverPubKey", "timeTruncate", "tinyInt1IsBool", "writeTimeout",
 }
 
 var (
 	fold        = strings.NewReplacer("-", "", "_", "", `"`, "", "'", "", " ", "").Replace
 	settingName = regexp.MustCompile(`^[\w.-]+$`)
+	camelCase   = regexp.MustCompile(`^[a-z][a-z0-9]*[A-Z]\w*$`)
 )
 
 func (a *MySQLAddress) readQuery(query string) error {
@@ -103,6 +111,11 @@ func (a *MySQLAddress) set(key, value string) error {
 		a.TLS.Key = value
 	case "tls": // the name under which a program has registered its configuration
 		a.Params.Set(name, value)
+	case "timeout":
+		if value != "" && strings.Trim(value, "0123456789") == "" { // as Rails writes it
+			value += "ms"
+		}
+		a.Params.Set(name, value)
 	case "strict": // the driver panics
 		return errors.New("the driver no longer has the setting strict: use sql_mode")
 	default:
@@ -111,6 +124,7 @@ func (a *MySQLAddress) set(key, value string) error {
 			return fmt.Errorf("the setting %s is not understood: %s", key, tlsAdvice)
 		case strings.HasSuffix(name, "password") || name == "pwd" || name == "passwd":
 			return fmt.Errorf("the setting %s is not understood: write user:password@ before the host", key)
+		case camelCase.MatchString(key) && !slices.Contains(driverSettings, key):
 		case key == "time_zone" || name != "timezone" && !slices.Contains(foreignSettings, name):
 			a.Params.Set(key, value)
 		}

@@ -31,6 +31,8 @@ func TestMySQLAsTyped(t *testing.T) {
 		"mysql+pymysql://u@h/db?ssl_ca=a&ssl_cert=b&ssl_key=c":  "u  tcp h:3306 db {4 a b c} ",
 		"mysql://u:p@localhost/db?socket=(/run/my.sock)":        "u p unix /run/my.sock db {0   } ",
 		"mysql://u:p@%2Frun%2Fmy.sock/db":                       "u p unix /run/my.sock db {0   } ",
+		"jdbc:mysql://u@h/db?cachePrepStmts=true&parseTime=1":   "u  tcp h:3306 db {2   } parseTime=1",
+		"mysql2://u@h/db?timeout=5000&FOREIGN_KEY_CHECKS=0":     "u  tcp h:3306 db {2   } FOREIGN_KEY_CHECKS=0&timeout=5000ms",
 		"jdbc:mysql://h/db?user=u&password=a@b&useSSL=true":     "u a@b tcp h:3306 db {3   } ",
 	} {
 		a, err := userinput.MySQL(text)
