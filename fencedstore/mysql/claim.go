@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"time"
 
+	mysqldriver "github.com/go-sql-driver/mysql"
+
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
@@ -35,7 +37,12 @@ func (s *SQLStore) Claim(ctx context.Context, f fencedstore.Fence) error {
 		c.GiveUpAt = limit
 	}
 	err := c.run(ctx)
-	if _, _, refused := guard.AsRefusal(err); err == nil || refused || errors.Is(err, ErrBusy) || errors.Is(err, fencedstore.ErrUnknownOutcome) {
+	switch _, _, refused := guard.AsRefusal(err); {
+	case err == nil || refused || errors.Is(err, fencedstore.ErrUnknownOutcome):
+		return err
+	case c.lost != nil:
+		return fmt.Errorf("%w; then: %s", c.lost, err.Error())
+	case errors.Is(err, ErrBusy):
 		return err
 	}
 	return pkg.Wrap(ctx, "claim", f, err)
@@ -49,6 +56,7 @@ type claim struct {
 
 	busy     BusyError // as last seen
 	eviction Eviction  // not yet reported, if it has PIDs
+	lost     error     // the unknown outcome of a statement that may still be queued
 }
 
 // Why an attempt has to be repeated.
@@ -160,8 +168,13 @@ func (c *claim) write(ctx context.Context, conn *conn, connection int64, stateme
 	switch {
 	case w.fatal != nil && hasCode(err, codeInterrupted):
 		return w.fatal
-	case w.withdrawn && hasCode(err, codeInterrupted) || hasCode(err, codeLockTimeout):
+	case w.withdrawn && hasCode(err, codeInterrupted) || hasCode(err, codeLockTimeout, codeStatementTimeout):
 		return errBlocked
+	case w.waited && c.Evicts() && errors.Is(err, mysqldriver.ErrInvalidConn): // the driver's readTimeout must not prevent the eviction
+		c.lost = asOutcome(ctx, "claim", c.fence, err)
+		return errBlocked
+	case mayHideCommit(err) && w.connectErr != nil:
+		err = fmt.Errorf("%w; there was no second connection to evict or to withdraw the claim: %s", err, w.connectErr.Error())
 	case err == nil && changed == 0 || hasCode(err, codeSnapshot, codeDuplicate, codeDeadlock):
 		return errRaced
 	}

@@ -85,6 +85,7 @@ func TestEvictionAcrossAccountsNeedsGrants(t *testing.T) {
 		successor := s.asAccount(mysql.Options{EvictAfter: time.Millisecond, LockTimeout: time.Millisecond}, grants...)
 		return successor.store.Claim(successor.leased(t.Context(), fence("r", 2)), fence("r", 2))
 	}
+	wantAdvice(t, errorOf(s.asAccount(mysql.Options{}).store.Evict(t.Context(), "r")), mysql.ErrRights, "GRANT PROCESS")
 	err := takeOver()
 	if wantClass(t, "without grants", err, mysql.ErrBusy); !strings.Contains(fmt.Sprint(err), "GRANT PROCESS") {
 		t.Errorf("%v does not say what to grant", err)
@@ -270,5 +271,33 @@ func TestClaimGetsThroughOverlappingTransactions(t *testing.T) {
 	s.hold("r", 2)
 	for _, done := range workers {
 		wantClass(t, "a worker", <-done, fencedstore.ErrStale)
+	}
+}
+
+func TestTimeoutsOfTheDSNDoNotPreventEviction(t *testing.T) {
+	t.Parallel()
+	for _, param := range []string{"readTimeout=700ms", "max_statement_time=0.7"} {
+		t.Run(param, func(t *testing.T) {
+			t.Parallel()
+			s := newService(t)
+			if !s.server.IsMariaDB(t) {
+				param = strings.Replace(param, "max_statement_time=0.7", "max_execution_time=700", 1)
+			}
+			s.paused(s.hold("r", 1), 1)
+			s.withParams(param).hold("r", 2)
+		})
+	}
+}
+
+func TestClaimSaysWhyItHasNoSecondConnection(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	s.paused(s.hold("r", 1), 1)
+	dsn := s.server.NewAccount(t, s.name, serviceGrants...)
+	user, _, _ := strings.Cut(dsn, ":")
+	s.admin("ALTER USER " + user + " WITH MAX_USER_CONNECTIONS 1")
+	err := s.open(dsn, nil, &mysql.Options{LockTimeout: time.Millisecond}).store.Claim(t.Context(), fence("r", 2))
+	if wantClass(t, "the claim", err, fencedstore.ErrUnknownOutcome); !strings.Contains(fmt.Sprint(err), "max_user_connections") {
+		t.Errorf("%v does not name the limit", err)
 	}
 }

@@ -16,8 +16,8 @@ import (
 // zero value mean the defaults.
 type ConnectorOptions struct {
 	// Strict refuses statements and transactions whose context has no fence, with an
-	// ErrNoFence. Statements in a guarded transaction, Ping, Prepare and the calls of an
-	// [SQLStore] still pass. By default all calls without a fence pass through unchanged.
+	// ErrNoFence. Statements in a guarded transaction, Ping, Prepare, SELECT VERSION() and the
+	// calls of an [SQLStore] still pass. By default all calls without a fence pass through unchanged.
 	Strict bool
 	// IdleTimeout is how long a guarded transaction may wait for its holder's next statement
 	// before the server closes the connection. It is the backstop for a paused holder that nobody
@@ -77,7 +77,8 @@ func newConnector(inner driver.Connector, dsn *string, opts *ConnectorOptions) (
 	}
 	return sqlwrap.NewConnector(inner, sqlwrap.Config{
 		Package: pkg, ErrSavepoint: ErrSavepoint, HandleOf: handleOf, Strict: o.Strict, DSN: dsn, BareDriver: o.BareDriver,
-		NewDialect: func() sqlwrap.Dialect { return &dialect{idleTimeout: o.IdleTimeout} },
+		StrictExcept: "SELECT VERSION()", // of gorm.Open
+		NewDialect:   func() sqlwrap.Dialect { return &dialect{idleTimeout: o.IdleTimeout} },
 	}), nil
 }
 

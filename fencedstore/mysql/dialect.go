@@ -1,6 +1,7 @@
 package mysql
 
 import (
+	"cmp"
 	"context"
 	"database/sql/driver"
 	"errors"
@@ -58,7 +59,9 @@ func probeTraits(ctx context.Context, conn *sqlwrap.Conn) (t *traits, err error)
 
 // Scan implements [sqlwrap.Dialect].
 func (d *dialect) Scan(query string) sqltext.Text {
-	return sqlscan.Scan(query, d.traits.Load().multiStatements)
+	text := sqlscan.Scan(query, d.traits.Load().multiStatements)
+	text.SQL = query
+	return text
 }
 
 // CheckAutocommit implements [sqlwrap.Dialect].
@@ -71,21 +74,19 @@ func (*dialect) CheckAutocommit(text sqltext.Text) error {
 
 // checkKeepsGuard refuses a text that could end a guarded transaction.
 func checkKeepsGuard(text sqltext.Text) error {
-	if command := text.Find(sqltext.Begin | sqltext.End); command != "" {
-		return pkg.Invalid("sql", fmt.Sprintf("has a statement %s, which would end the guard: use BeginTx, Commit and Rollback", command))
-	}
-	advice := "to run it unguarded, send it outside the transaction, with fencedstore.WithoutFences(ctx)"
-	switch command := text.Find(sqltext.Standalone); command {
-	case "":
+	command := cmp.Or(text.Find(sqltext.Standalone), text.Find(sqltext.Begin|sqltext.End))
+	advice := "to run it unguarded, send it outside the transaction, with fencedstore.WithoutFences(ctx) on a handle that is not Strict"
+	switch {
+	case command == "":
 		return nil
-	case "TRUNCATE":
+	case !text.Has(sqltext.Standalone) || command == "SET TRANSACTION":
+		advice = "use BeginTx with its sql.TxOptions, Commit and Rollback"
+	case command == "TRUNCATE":
 		advice = "use DELETE; " + advice
-	case "CALL":
+	case command == "CALL":
 		advice = "send the procedure's statements yourself, or SELECT a stored function; " + advice
-	case "SET TRANSACTION":
-		advice = "pass sql.TxOptions to BeginTx"
 	}
-	return pkg.Invalid("sql", fmt.Sprintf("has a statement %s, which could end the guard with its transaction: %s", text.Find(sqltext.Standalone), advice))
+	return pkg.Invalid("sql", fmt.Sprintf("has a statement %s, which is not one of those that keep a transaction and its guard: %s", command, advice))
 }
 
 // ClassifyUnguarded implements [sqlwrap.Dialect].
@@ -146,23 +147,23 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts *driver.TxO
 			return t, nil
 		case errors.Is(err, ErrReadOnly): // after a failover, a new connection reaches the new primary
 			s.conn.Discard()
-			return nil, retryable{wrapGuardError(ctx, fs, err)}
+			return nil, retryable{wrapGuardError(ctx, fs.First(), err)}
 		case !hasCode(err, codeSnapshot, codeDeadlock) || try == beginTries:
-			return nil, wrapGuardError(ctx, fs, err)
+			return nil, wrapGuardError(ctx, fs.First(), err)
 		}
 	}
 }
 
 func (s *session) beginGuarded(ctx context.Context, fs txguard.Fences, opts driver.TxOptions) (*tx, error) {
 	t := &tx{session: s}
-	wanted, err := t.applicable(ctx, fs) // ahead of the transaction, whose snapshot it would fix
+	outer, err := t.applicable(ctx, fs.All[fs.Required():]) // ahead of the transaction, whose snapshot it would fix
 	if err != nil {
 		return nil, err
 	}
 	if t.inner, err = s.conn.BeginTx(ctx, opts); err != nil {
 		return nil, err
 	}
-	if err = t.lock(ctx, wanted, fs.Lease); err != nil && t.Rollback() != nil {
+	if err = t.lock(ctx, append(outer, fs.All[:fs.Required()]...), fs.Lease); err != nil && t.Rollback() != nil {
 		s.conn.Discard()
 	}
 	return t, err

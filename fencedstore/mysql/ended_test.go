@@ -226,3 +226,18 @@ func TestSnapshotConflictEndsTheTransactionOrNothing(t *testing.T) {
 	_ = tx.Rollback()
 	s.wantBalances("50 100 100")
 }
+
+// A caller that takes a duplicate key for "done already" must not take a lost transaction for that.
+func TestEvictionIsNotBlamedOnAnEarlierError(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	ctx := s.hold("r", 1)
+	tx := s.begin(ctx, sql.LevelDefault)
+	wantClass(t, "a duplicate", exec(ctx, tx, "INSERT INTO account VALUES (1, 0)"), serverError(1062))
+	check(t, errorOf(s.store.Evict(t.Context(), "r")))
+	for _, err := range []error{pay(ctx, tx, 1), tx.Commit()} {
+		if wantClass(t, "afterwards", err, mysql.ErrRolledBack); errors.Is(err, serverError(1062)) {
+			t.Errorf("%v is blamed on the duplicate", err)
+		}
+	}
+}

@@ -54,6 +54,9 @@ type BusyError struct {
 	// PIDs are the connections that were in the way, by their IDs in SHOW PROCESSLIST. Those of
 	// other accounts are visible only with the PROCESS privilege.
 	PIDs []int64
+	// RollingBack says that the claim has ended connections. A large transaction holds its locks
+	// until the server has undone it.
+	RollingBack bool
 	// EvictErr is the error that kept the claim from evicting, such as an [ErrRights], or nil.
 	EvictErr error
 }
@@ -63,6 +66,8 @@ func (e *BusyError) Error() string {
 	switch {
 	case e.EvictErr != nil:
 		return text + "; cannot evict: " + e.EvictErr.Error()
+	case e.RollingBack:
+		return text + "; they were evicted, and the server is still rolling them back"
 	case len(e.PIDs) == 0:
 		return text + "; this account sees none of them: if another account holds them, " + evictGrant
 	}
@@ -76,25 +81,26 @@ const evictGrant = "GRANT PROCESS, CONNECTION_ADMIN ON *.* (on MariaDB: PROCESS,
 
 // The server's error numbers.
 const (
-	codeSnapshot       = 1020 // MariaDB's innodb_snapshot_isolation; it rolls back
-	codeShutdown       = 1053
-	codeDuplicate      = 1062
-	codeSyntax         = 1064
-	codeNoConnection   = 1094
-	codeKillDenied     = 1095
-	codeTableDenied    = 1142
-	codeColumnDenied   = 1143
-	codeNoTable        = 1146
-	codeDuringCommit   = 1180
-	codeLockTimeout    = 1205
-	codeDeadlock       = 1213
-	codeOptionPrevents = 1290 // read_only
-	codeNoSavepoint    = 1305
-	codeInterrupted    = 1317
-	codeReadOnlyTx     = 1792
-	codeReadOnlyMode   = 1836
-	codeKilled         = 1927 // MariaDB
-	codeSessionKilled  = 3169 // MySQL
+	codeSnapshot         = 1020 // MariaDB's innodb_snapshot_isolation; it rolls back
+	codeShutdown         = 1053
+	codeDuplicate        = 1062
+	codeSyntax           = 1064
+	codeNoConnection     = 1094
+	codeKillDenied       = 1095
+	codeTableDenied      = 1142
+	codeColumnDenied     = 1143
+	codeNoTable          = 1146
+	codeDuringCommit     = 1180
+	codeLockTimeout      = 1205
+	codeDeadlock         = 1213
+	codeOptionPrevents   = 1290 // read_only
+	codeNoSavepoint      = 1305
+	codeInterrupted      = 1317
+	codeReadOnlyTx       = 1792
+	codeReadOnlyMode     = 1836
+	codeKilled           = 1927 // MariaDB
+	codeStatementTimeout = 1969 // MariaDB's max_statement_time
+	codeSessionKilled    = 3169 // MySQL
 )
 
 func hasCode(err error, codes ...uint16) bool {

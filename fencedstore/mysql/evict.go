@@ -15,23 +15,41 @@ import (
 // claims without a lease: on a [BusyError], evict and claim again. It evicts any holder, so never
 // call it while the current one is healthy.
 //
-// An account may end its own connections. It sees those of other accounts only with PROCESS, and
-// gets an [ErrRights] for them without CONNECTION_ADMIN. A bad name is an ErrInvalidFence.
+// An account may end its own connections. For those of other accounts it needs PROCESS and
+// CONNECTION_ADMIN, or gets an [ErrRights]. A bad name is an ErrInvalidFence.
 func (s *SQLStore) Evict(ctx context.Context, resource string) ([]int64, error) {
 	if err := fencedstore.ValidateResource(resource); err != nil {
 		return nil, err
 	}
 	return withConn(ctx, s, "evict", func(c *conn) ([]int64, error) {
-		processes, err := c.processes(ctx)
-		if err != nil {
-			return nil, err
+		// Looking twice keeps a transaction that begins or ends meanwhile from passing for a hidden one.
+		for range 2 {
+			processes, err := c.processes(ctx)
+			if err != nil {
+				return nil, err
+			}
+			ids, err := c.guardIDs(ctx, processes, resource)
+			if err != nil {
+				return nil, err
+			}
+			if len(ids) > 0 {
+				return c.kill(ctx, resource, ids, func() (bool, error) { return true, nil })
+			}
+			if locked, err := c.isLocked(ctx, resource); !locked {
+				return nil, asSetupError(err)
+			}
 		}
-		ids, err := c.guardIDs(ctx, processes, resource)
-		if err != nil {
-			return nil, err
-		}
-		return c.kill(ctx, resource, ids, func() (bool, error) { return true, nil })
+		return nil, fmt.Errorf("%w: a transaction that this account cannot see has locked the mark: %s", ErrRights, evictGrant)
 	})
+}
+
+func (c *conn) isLocked(ctx context.Context, resource string) (bool, error) {
+	query := "SELECT 1 FROM " + c.marks + " WHERE resource = " + literal(resource)
+	if rows, err := c.QueryAll(ctx, query); len(rows) == 0 {
+		return false, err
+	}
+	rows, err := c.QueryAll(ctx, query+" FOR UPDATE SKIP LOCKED")
+	return err == nil && len(rows) == 0, err
 }
 
 // kill ends those of ids that still guard resource, for as long as allowed agrees. A connection

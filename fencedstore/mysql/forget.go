@@ -6,7 +6,6 @@ import (
 	"database/sql"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -130,7 +129,7 @@ func (c *conn) deleteUnlocked(ctx context.Context, old []oldMark) (int64, error)
 	for i, m := range old {
 		selects[i] = fmt.Sprintf("(SELECT HEX(resource) FROM %s WHERE resource = X'%s' AND fence_id = %d FOR UPDATE SKIP LOCKED)", c.marks, m.resource, m.id)
 	}
-	rows, err := c.QueryAll(ctx, strings.Join(selects, " UNION ALL "))
+	rows, err := c.QueryAll(ctx, union(selects))
 	for i := 0; err == nil && i < len(rows); i++ {
 		_, err = c.exec(ctx, fmt.Sprintf("DELETE FROM %s WHERE resource = X'%s'", c.marks, rows[i][0]))
 	}

@@ -125,9 +125,6 @@ func TestLockInsideATransaction(t *testing.T) {
 		t.Helper()
 		s := newService(t)
 		tx := s.begin(t.Context(), level)
-		if level == sql.LevelSerializable { // where MariaDB 11 takes a snapshot at the first write
-			s.hold("r", 1)
-		}
 		check(t, pay(t.Context(), tx, 1))
 		check(t, pay(s.hold("r", 1), tx, 2))
 		if !s.isGuarded("r") {
@@ -156,6 +153,80 @@ func TestSnapshotOlderThanTheLockIsRefused(t *testing.T) {
 		var balance int
 		err := tx.QueryRowContext(s.hold(resource, 2), "SELECT balance FROM account WHERE id = 1").Scan(&balance)
 		wantClass(t, fmt.Sprintf("%s: a read that gave %d", resource, balance), err, fencedstore.ErrInvalidArgument)
+	}
+}
+
+func TestSnapshotOlderThanTheLockFailsTheCommit(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	s.admin("CREATE FUNCTION total() RETURNS INT READS SQL DATA RETURN (SELECT SUM(balance) FROM account)")
+	tx := s.begin(t.Context(), sql.LevelRepeatableRead)
+	check(t, exec(t.Context(), tx, "SELECT * FROM account"))
+	ctx := s.hold("r", 1)
+	check(t, errors.Join(exec(ctx, tx, "SET @total = total()"), exec(ctx, tx, "UPDATE account SET balance = @total")))
+	wantClass(t, "the commit", tx.Commit(), fencedstore.ErrInvalidArgument)
+	s.wantBalances("100 100 100")
+}
+
+// Code that locks a row and then reads relies on a snapshot that follows the row lock.
+func TestLateGuardDoesNotTakeTheSnapshot(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	for i, outer := range []context.Context{t.Context(), s.hold("outer", 1), fencedstore.NewContext(t.Context(), fence("leader", 1))} {
+		beginCtx := outer
+		if i == 2 {
+			beginCtx = t.Context() // the leader has no claim here
+		}
+		tx := s.begin(beginCtx, sql.LevelRepeatableRead)
+		check(t, exec(beginCtx, tx, "SAVEPOINT a"))
+		var ctx context.Context
+		for _, item := range []string{"a", "b", "c"} {
+			s.hold(item, int64(i+1))
+			ctx = s.leased(outer, fence(item, int64(i+1))) //nolint:fatcontext // each is made of outer
+			check(t, errors.Join(pay(ctx, tx, 1), exec(ctx, tx, "SELECT LAST_INSERT_ID()"), exec(ctx, tx, "SELECT * FROM account WHERE id = 1 FOR UPDATE")))
+		}
+		s.admin(fmt.Sprint("UPDATE account SET balance = ", i, " WHERE id = 2"))
+		var got int
+		if check(t, tx.QueryRowContext(ctx, "SELECT balance FROM account WHERE id = 2").Scan(&got)); got != i {
+			t.Errorf("case %d: read %d, from before the last commit", i, got)
+		}
+		check(t, tx.Commit())
+	}
+}
+
+func TestOuterFenceThatJoinsLateIsCheckedByTheCommit(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	s.hold("leader", 1)
+	s.hold("r", 1)
+	tx := s.begin(t.Context(), sql.LevelRepeatableRead)
+	check(t, pay(s.leased(fencedstore.NewContext(t.Context(), fence("leader", 1)), fence("r", 1)), tx, 1))
+	s.hold("leader", 2)
+	wantClass(t, "the commit", tx.Commit(), fencedstore.ErrStale)
+	s.wantBalances("100 100 100")
+}
+
+func TestTableLocksAreNotReleasedByAGuard(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	ctx, conn := s.hold("r", 1), must(s.db.Conn(t.Context()))(t)
+	defer func() { _ = conn.Close() }()
+	check(t, exec(t.Context(), conn, "LOCK TABLES account WRITE"))
+	wantClass(t, "a guarded write", pay(ctx, conn, 1), fencedstore.ErrInvalidArgument)
+	check(t, errors.Join(exec(t.Context(), conn, "UNLOCK TABLES"), pay(ctx, conn, 1)))
+}
+
+func TestSessionSettingsDoNotChangeVerdicts(t *testing.T) {
+	t.Parallel()
+	s := newService(t).withParams("sql_select_limit=1")
+	if s.server.IsMariaDB(t) {
+		s = s.withParams("sql_select_limit=1&sql_mode=EMPTY_STRING_IS_NULL")
+	}
+	s.hold("a", 1)
+	s.hold("b", 2)
+	s.paused(s.leased(t.Context(), fence("a", 1), fence("b", 2)), 1)
+	if marks := must(s.store.Inspect(t.Context(), "a", "b"))(t); marks[1].ID != 2 || len(marks[1].Sessions) != 1 {
+		t.Errorf("got %+v, want fence 2 with one session", marks[1])
 	}
 }
 
@@ -240,6 +311,7 @@ func TestStrictRefusesCallsWithoutAFence(t *testing.T) {
 	s = s.open(s.dsn(), &mysql.ConnectorOptions{Strict: true}, nil)
 	wantClass(t, "a write", pay(t.Context(), s.db, 1), fencedstore.ErrNoFence)
 	wantClass(t, "a transaction", errorOf(s.db.BeginTx(t.Context(), nil)), fencedstore.ErrNoFence)
+	check(t, s.db.QueryRowContext(t.Context(), "SELECT VERSION()").Scan(new(string))) // as gorm.Open does
 	check(t, errors.Join(s.store.Check(t.Context()), pay(s.hold("r", 1), s.db, 1)))
 	s.wantBalances("99 100 100")
 }
@@ -251,7 +323,7 @@ func TestIdleTimeoutEndsAHolderThatNobodyEvicts(t *testing.T) {
 	old := s.hold("r", 1)
 	tx := s.begin(old, sql.LevelDefault)
 	check(t, errors.Join(pay(old, tx, 1), s.takeOver("r", 2)))
-	wantClass(t, "the commit", tx.Commit(), mysql.ErrRolledBack)
+	wantAdvice(t, tx.Commit(), mysql.ErrRolledBack, "IdleTimeout")
 	s.wantBalances("100 100 100")
 }
 

@@ -56,7 +56,8 @@ func (c *conn) inspect(ctx context.Context, processes []process, resources []str
 		selects[i] = fmt.Sprintf("SELECT %d AS i, %s AS resource", i, literal(resource))
 	}
 	rows, err := c.QueryAll(ctx, fmt.Sprintf("SELECT COALESCE(m.fence_id, s.n), TIMESTAMPDIFF(MICROSECOND, '1970-01-01', m.claimed_at)"+
-		" FROM (%s) r JOIN %s s ON s.name = 'floor' LEFT JOIN %s m ON m.resource = r.resource ORDER BY r.i", strings.Join(selects, " UNION ALL "), c.state, c.marks))
+		" FROM (%s) r JOIN %s s ON s.name = 'floor' LEFT JOIN %s m ON m.resource = r.resource ORDER BY r.i"+allRows,
+		strings.Join(selects, " UNION ALL "), c.state, c.marks))
 	switch {
 	case err != nil:
 		return nil, asSetupError(err)

@@ -538,7 +538,7 @@ var (
 		{"LOCK TABLES is refused", []parityStep{parityExec("LOCK TABLES item READ; UNLOCK TABLES")}, "affected 0", parityRefused},
 		{"a leading executable comment is refused", []parityStep{parityQuery("/*!50000 SELECT 'a' */")}, `row "a"`, parityRefused},
 		{"transaction control as text is refused", []parityStep{parityExec("BEGIN; COMMIT")}, "affected 0", parityRefused},
-		{"SET TRANSACTION is refused", []parityStep{parityExec("SET TRANSACTION READ WRITE")}, "affected 0", "pass sql.TxOptions"},
+		{"SET TRANSACTION is refused", []parityStep{parityExec("SET TRANSACTION READ WRITE")}, "affected 0", "sql.TxOptions"},
 		{"setting autocommit is refused", []parityStep{parityExec("SET autocommit = 1")}, "affected 0", parityRefused},
 		{"a savepoint outside a transaction is refused", []parityStep{parityExec("SAVEPOINT a")}, "affected 0", parityRefused},
 		{"an unknown first word is refused, and is no syntax error", []parityStep{parityExec("SELEC 1")}, "Error 1064", parityRefused},

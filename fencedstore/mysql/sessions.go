@@ -47,7 +47,7 @@ func (c *conn) processes(ctx context.Context) ([]process, error) {
 func (c *conn) guards(ctx context.Context, processes []process, resources ...string) ([][]Session, error) {
 	tags := make([]string, len(resources))
 	for i, resource := range resources {
-		tags[i] = fmt.Sprintf("SELECT %d AS i, %s AS tag", i, c.tag(resource, "''"))
+		tags[i] = fmt.Sprintf("SELECT %d AS i, '%s' AS tag", i, c.tagPrefix(resource))
 	}
 	sessions := make([][]Session, len(resources))
 	for chunk := range slices.Chunk(processes, 4*maxUnion) {
@@ -55,7 +55,7 @@ func (c *conn) guards(ctx context.Context, processes []process, resources ...str
 		for i, p := range chunk {
 			ids[i] = fmt.Sprintf("SELECT %d AS i, %d AS id", i, p.PID)
 		}
-		rows, err := c.QueryAll(ctx, fmt.Sprintf("SELECT r.i, p.i FROM (%s) r, (%s) p WHERE IS_USED_LOCK(CONCAT(r.tag, p.id)) = p.id ORDER BY p.i",
+		rows, err := c.QueryAll(ctx, fmt.Sprintf("SELECT r.i, p.i FROM (%s) r, (%s) p WHERE IS_USED_LOCK(CONCAT(r.tag, p.id)) = p.id ORDER BY p.i"+allRows,
 			strings.Join(tags, " UNION ALL "), strings.Join(ids, " UNION ALL ")))
 		if err != nil {
 			return nil, err

@@ -41,8 +41,12 @@ func currentTables(ctx context.Context, q querier) (*tables, error) {
 // tag is the expression for the named lock that a connection holds while it guards resource. Named
 // locks are global to a server, and their names have at most 64 characters.
 func (t *tables) tag(resource, connection string) string {
+	return fmt.Sprintf("CONCAT('%s', %s)", t.tagPrefix(resource), connection)
+}
+
+func (t *tables) tagPrefix(resource string) string {
 	sum := sha256.Sum256([]byte(t.database + ":" + resource))
-	return fmt.Sprintf("CONCAT('fenced:%x:', %s)", sum[:16], connection)
+	return fmt.Sprintf("fenced:%x:", sum[:16])
 }
 
 func literal(resource string) string { return fmt.Sprintf("X'%x'", resource) }
@@ -59,6 +63,17 @@ func number(text string) int64 {
 
 // maxUnion is how many resources one statement names. The server's stack grows with a UNION.
 const maxUnion = 64
+
+// allRows overrides the session's sql_select_limit.
+const allRows = " LIMIT 18446744073709551615"
+
+// union joins SELECTs in parentheses.
+func union(selects []string) string {
+	if len(selects) == 1 {
+		return selects[0]
+	}
+	return strings.Join(selects, " UNION ALL ") + allRows
+}
 
 // mark is the newest claim of a resource.
 type mark struct {

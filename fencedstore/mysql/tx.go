@@ -1,6 +1,7 @@
 package mysql
 
 import (
+	"cmp"
 	"context"
 	"database/sql/driver"
 	"errors"
@@ -9,8 +10,12 @@ import (
 	"strings"
 	"time"
 
+	mysqldriver "github.com/go-sql-driver/mysql"
+
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+	"github.com/fenced-go/fenced/fencedstore/mysql/internal/sqlscan"
 )
 
 // tx implements [sqlwrap.Tx]. It makes sure that nothing is sent once the server has ended the
@@ -19,12 +24,15 @@ type tx struct {
 	*session
 	inner driver.Tx
 
-	tags     []string  // the named locks to release, once for each time that they were taken
-	limited  bool      // wait_timeout has to be restored
-	lastSent time.Time // of the last statement under a fence
+	tags      []string      // the named locks to release, once for each time that they were taken
+	idleLimit time.Duration // if not 0, wait_timeout has to be restored
+	lastSent  time.Time     // of the last statement under a fence
 
 	inDoubt bool  // the transaction may have ended since it was last probed
 	cause   error // of the doubt, if that is an error
+
+	unseen    []fencedstore.Fence // joined late; the snapshot may be older than their claims
+	postponed []fencedstore.Fence // joined late, are optional, and were not yet looked up
 }
 
 // Admit implements [sqlwrap.Tx].
@@ -34,6 +42,11 @@ func (t *tx) Admit(ctx context.Context, text sqltext.Text) error {
 	}
 	if err := t.settle(ctx); err != nil {
 		return err
+	}
+	if t.isBehind() && sqlscan.ReadsSnapshot(text.SQL) {
+		if err := t.catchUp(ctx); err != nil {
+			return err
+		}
 	}
 	t.inDoubt, t.lastSent = text.Has(sqltext.MayCommit), time.Now()
 	return nil
@@ -51,6 +64,11 @@ func (t *tx) Classify(_ context.Context, err error) error {
 // settle returns an error unless the transaction is still open. Outside a transaction, a savepoint
 // is gone before it can be released.
 func (t *tx) settle(ctx context.Context) error {
+	if idle := time.Since(t.lastSent); t.idleLimit > 0 && idle > t.idleLimit && ctx.Err() == nil {
+		if err := t.conn.Ping(ctx); err != nil {
+			return endedError{fmt.Errorf("it was idle for longer than ConnectorOptions.IdleTimeout, %v: %w", t.idleLimit, err)}
+		}
+	}
 	if !t.inDoubt {
 		return nil
 	}
@@ -62,25 +80,28 @@ func (t *tx) settle(ctx context.Context) error {
 	case err == nil:
 		t.inDoubt, t.cause = false, nil
 		return nil
+	case !hasCode(err, codeNoSavepoint): // the connection is lost, which an earlier answer did not cause
+		if _, answered := errors.AsType[*mysqldriver.MySQLError](t.cause); answered {
+			return endedError{err}
+		}
+		return endedError{cmp.Or(t.cause, err)}
 	case t.cause != nil:
 		return endedError{t.cause}
-	case hasCode(err, codeNoSavepoint):
-		return pkg.Invalid("transaction", "was ended by an earlier statement, through a deadlock or an implicit commit, and cannot be guarded")
 	}
-	return err
+	return pkg.Invalid("transaction", "was ended by an earlier statement, through a deadlock or an implicit commit, and cannot be guarded")
 }
 
-// endedError is an [ErrRolledBack] by the server.
+// endedError is an [ErrRolledBack] that the caller has not asked for.
 type endedError struct{ cause error }
 
 func (e endedError) Error() string {
-	return "the server ended the transaction at an earlier error: " + e.cause.Error()
+	return "the transaction has ended: " + e.cause.Error()
 }
 
 // Is implements errors.Is.
 func (endedError) Is(target error) bool { return target == ErrRolledBack }
 
-// Unwrap returns the earlier error, which callers check before they repeat a transaction.
+// Unwrap returns the cause, which callers check before they repeat a transaction.
 func (e endedError) Unwrap() error { return e.cause }
 
 // quietFor is how long a connection may be silent before a commit tests it.
@@ -89,8 +110,11 @@ const quietFor = 250 * time.Millisecond
 // Verify implements [sqlwrap.Tx]. It tests a connection that may have been evicted: the error of
 // COMMIT would look like a lost reply.
 func (t *tx) Verify(ctx context.Context) error {
-	if t.inDoubt {
-		return t.settle(ctx)
+	if err := t.settle(ctx); err != nil {
+		return err
+	}
+	if t.isBehind() {
+		return t.catchUp(ctx)
 	}
 	if txguard.LeaseOver(ctx) || time.Since(t.lastSent) > quietFor {
 		return t.conn.Ping(ctx)
@@ -116,10 +140,10 @@ func (t *tx) Rollback() error {
 
 // limitIdle has the server close the connection after limit without a statement.
 func (t *tx) limitIdle(ctx context.Context, limit time.Duration) error {
-	if limit == 0 || t.limited {
+	if limit == 0 || t.idleLimit > 0 {
 		return nil
 	}
-	t.limited = true
+	t.idleLimit = limit
 	return t.conn.Run(ctx, fmt.Sprintf("SET @fenced_wait = @@wait_timeout, @@wait_timeout = CAST(LEAST(@@wait_timeout, %d) AS UNSIGNED)", (limit-1)/time.Second+1))
 }
 
@@ -129,10 +153,10 @@ func (t *tx) restoreSession() {
 	for tags := range slices.Chunk(t.tags, 4*maxUnion) {
 		t.runOrDiscard("DO RELEASE_LOCK(" + strings.Join(tags, "), RELEASE_LOCK(") + ")")
 	}
-	if t.limited {
+	if t.idleLimit > 0 {
 		t.runOrDiscard("SET @@wait_timeout = @fenced_wait")
 	}
-	t.tags, t.limited = nil, false
+	t.tags, t.idleLimit = nil, 0
 }
 
 func (t *tx) runOrDiscard(query string) {

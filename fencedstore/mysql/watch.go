@@ -31,8 +31,10 @@ type watch struct {
 	*claim
 	connection int64 // on which the statement runs
 
-	withdrawn bool  // KILL QUERY was sent
-	fatal     error // why the claim must not go on
+	waited     bool  // the statement has lasted until a look
+	connectErr error // why a look had no connection
+	withdrawn  bool  // KILL QUERY was sent
+	fatal      error // why the claim must not go on
 }
 
 // start watches until stop is called. It calls abandon if the statement cannot be withdrawn.
@@ -73,6 +75,7 @@ func pause(ctx context.Context, d time.Duration) bool {
 // look does what is due. ctx is the claim's, and pending ends with its statement. After an error
 // the next look tries again.
 func (w *watch) look(ctx, pending context.Context) {
+	w.waited = true
 	now := time.Now()
 	over := ctx.Err() != nil || !now.Before(w.GiveUpAt)
 	evict := ctx.Err() == nil && w.Evicts() && !now.Before(w.EvictAt)
@@ -82,6 +85,7 @@ func (w *watch) look(ctx, pending context.Context) {
 	}
 	conn, err := w.store.connectWatcher(pending)
 	if err != nil {
+		w.connectErr = cmp.Or(w.connectErr, err)
 		return
 	}
 	defer conn.release()
@@ -146,6 +150,10 @@ func (w *watch) evict(ctx context.Context, conn *conn) bool {
 		return w.Evicts() && (older.ageMicros >= w.MinAge.Microseconds() || time.Since(w.Began) >= w.MinAge), nil
 	})
 	w.eviction.PIDs = append(w.eviction.PIDs, killed...)
+	if len(killed) > 0 {
+		w.busy.RollingBack = true
+		w.store.opts.logger().WarnContext(ctx, "mysql: evicted an older holder", slog.Any("fence", f), slog.Int64("older", w.eviction.OlderID), slog.Any("pids", killed))
+	}
 	w.noteEvictError(ctx, err)
 	return len(killed) > 0
 }
@@ -165,7 +173,6 @@ func (c *claim) report(ctx context.Context) {
 		return
 	}
 	e.Fence = c.fence
-	c.store.opts.logger().WarnContext(ctx, "mysql: evicted an older holder", slog.Any("fence", e.Fence), slog.Int64("older", e.OlderID), slog.Any("pids", e.PIDs))
 	fencedstore.ReportEviction(ctx, e.Fence, len(e.PIDs))
 	if hooks := c.store.opts.Hooks; hooks != nil && hooks.Evicted != nil {
 		hooks.Evicted(ctx, e)

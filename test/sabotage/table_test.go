@@ -414,16 +414,16 @@ var sabotages = []sabotage{
 	},
 	{
 		name:   "a late MySQL guard probes its transaction",
-		file:   "fencedstore/mysql/guard.go",
+		file:   "fencedstore/mysql/late.go",
 		text:   "t.inDoubt = t.inDoubt || at != txguard.AtStart",
-		by:     "_ = at",
+		by:     "",
 		caught: []catch{{"./fencedstore/mysql", "TestTransactionThatEndedBeforeItsLockCannotBeGuarded"}},
 	},
 	{
 		name:   "a late MySQL guard checks the snapshot",
-		file:   "fencedstore/mysql/guard.go",
-		text:   "err == nil && at != txguard.AtStart {",
-		by:     "false {",
+		file:   "fencedstore/mysql/late.go",
+		text:   "AsRefusal(err); missed {",
+		by:     "AsRefusal(err); missed {\nreturn nil\n} else if missed {",
 		caught: []catch{{"./fencedstore/mysql", "TestSnapshotOlderThanTheLockIsRefused"}},
 	},
 	{

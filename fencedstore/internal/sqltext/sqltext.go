@@ -28,6 +28,8 @@ const (
 
 // Text describes a text of zero or more statements.
 type Text struct {
+	// SQL is the text itself, if its dialect has further questions about it.
+	SQL string
 	// Statements counts the statements that are not empty.
 	Statements int
 	// Commands are the statements that have a Kind, in order.

@@ -20,6 +20,8 @@ type Config struct {
 	NewDialect func() Dialect
 	// Strict refuses calls without a fence, which otherwise pass through.
 	Strict bool
+	// StrictExcept is a query that passes all the same, because it touches no data.
+	StrictExcept string
 	// HandleOf returns the Handle through which a store claims, or nil for other stores.
 	HandleOf func(fencedstore.Claimer) *Handle
 	// DSN is the data source name of the wrapped connector, if that is known.

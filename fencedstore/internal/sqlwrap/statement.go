@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
@@ -144,6 +145,9 @@ func (c *guardedConn) routeStatement(ctx context.Context, st Statement) (txguard
 		return txguard.Fences{}, nil
 	}
 	fs, err := c.connector.route(ctx)
+	if errors.Is(err, fencedstore.ErrNoFence) && st.SQL != "" && st.SQL == c.config().StrictExcept {
+		return fs, nil
+	}
 	if err != nil || fs.None() {
 		return fs, err
 	}

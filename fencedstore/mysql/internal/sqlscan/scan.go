@@ -58,7 +58,7 @@ func add(t *sqltext.Text, sql string, s statement) {
 		t.Commands = append(t.Commands, c)
 	}
 	if c.Kind&(sqltext.Begin|sqltext.End) != 0 {
-		t.InBlock = c.Kind == sqltext.Begin || s.chain
+		t.InBlock = c.Kind&sqltext.Begin != 0 || s.chain
 	}
 }
 
@@ -89,6 +89,13 @@ func readStatement(l *lexer, whole bool) (s statement) {
 			continue
 		}
 		word := strings.ToLower(token)
+		switch {
+		case s.head[0] == "set" && s.head[1] == "statement" && word == "for": // MariaDB's prefix to any statement
+			s.head, i = [3]string{}, 0
+			continue
+		case i == 1 && s.head[0] == "create" && (word == "or" || word == "replace"):
+			continue
+		}
 		if i < len(s.head) {
 			s.head[i] = word
 		}
@@ -121,6 +128,8 @@ func (s *statement) hasBody() bool { return s.begins && s.classify().Kind == sql
 var kinds = map[[2]string]sqltext.Kind{
 	{"begin"}: sqltext.Begin, {"begin", "not"}: sqltext.Standalone, {"start", "transaction"}: sqltext.Begin,
 	{"commit"}: sqltext.End, {"rollback"}: sqltext.End,
+	// Table locks are like a block: the next transaction would release them.
+	{"lock"}: sqltext.Begin | sqltext.Standalone, {"unlock"}: sqltext.End | sqltext.Standalone,
 	{"savepoint"}: sqltext.Savepoint, {"release", "savepoint"}: sqltext.Savepoint,
 
 	{"show"}: sqltext.MayCommit, {"explain"}: sqltext.MayCommit, {"describe"}: sqltext.MayCommit, {"desc"}: sqltext.MayCommit,

@@ -22,6 +22,8 @@ var cases = []struct{ sql, single, multi string }{
 	{sql: "SET @role = 1, @password = 2"},
 	{sql: "SET @a = (SELECT role FROM member)"},
 	{sql: "create temporary table a (b int); DROP TEMPORARY TABLE a; SHOW WARNINGS; EXPLAIN SELECT 1"},
+	{sql: "CREATE OR REPLACE TEMPORARY TABLE a (b INT)"},
+	{sql: "SET STATEMENT max_statement_time = 1 FOR SELECT 1"},
 	{sql: "LOAD DATA LOCAL INFILE 'Reader::a' INTO TABLE t"},
 	{sql: "SAVEPOINT a; ROLLBACK WORK TO a; ROLLBACK TO SAVEPOINT a; RELEASE SAVEPOINT a"},
 	{sql: "SELECT 1; COMMIT", multi: "COMMIT"},
@@ -42,7 +44,7 @@ var cases = []struct{ sql, single, multi string }{
 	{"SET @a = 1, @@session.`autocommit` = 0", "SET AUTOCOMMIT", "SET AUTOCOMMIT"},
 	{"SET @@AutoCommit=0", "SET AUTOCOMMIT", "SET AUTOCOMMIT"},
 	{"SET SESSION TRANSACTION READ ONLY", "SET TRANSACTION", "SET TRANSACTION"},
-	{"SET STATEMENT a = 1 FOR DROP TABLE t", "SET STATEMENT", "SET STATEMENT"},
+	{"SET STATEMENT a = 1 FOR DROP TABLE t", "DROP", "DROP"},
 	{"SET PASSWORD = 'secret'", "SET PASSWORD", "SET PASSWORD"},
 	{"SET DEFAULT ROLE a", "SET DEFAULT", "SET DEFAULT"},
 	{"CREATE TABLE temporary (a INT)", "CREATE", "CREATE"},
@@ -79,12 +81,35 @@ func TestScanFollowsTransactionBlocks(t *testing.T) {
 	}
 }
 
+func TestReadsSnapshot(t *testing.T) {
+	t.Parallel()
+	for sql, want := range map[string]bool{
+		"select a from t": true,
+		"WITH a AS (SELECT b FROM t) SELECT * FROM a":    true,
+		"SET @a = (SELECT 'for update' FROM t)":          true,
+		"SELECT 1 FROM t FOR UPDATE; SELECT 1 FROM t":    false,
+		"SELECT 1 FROM t LOCK IN SHARE MODE":             false,
+		"SELECT 1 FROM t FOR SHARE":                      false,
+		"SELECT 1 FROM DUAL":                             false,
+		"SELECT LAST_INSERT_ID() -- FROM":                false,
+		"SELECT EXTRACT(DAY FROM NOW())":                 false,
+		"DELETE FROM t":                                  false,
+		"INSERT INTO t SELECT * FROM u":                  false,
+		"WITH a AS (SELECT b FROM t) UPDATE t SET c = 1": false,
+	} {
+		if got := sqlscan.ReadsSnapshot(sql); got != want {
+			t.Errorf("%q: got %v, want %v", sql, got, want)
+		}
+	}
+}
+
 func FuzzScan(f *testing.F) {
 	for _, c := range cases {
 		f.Add(c.sql)
 	}
 	f.Fuzz(func(t *testing.T, sql string) {
 		single, multi := sqlscan.Scan(sql, false), sqlscan.Scan(sql, true)
+		sqlscan.ReadsSnapshot(sql)
 		if single.Statements > 1 {
 			t.Errorf("got %d statements on a connection that runs one", single.Statements)
 		}

@@ -1,0 +1,29 @@
+package sqlscan
+
+import "strings"
+
+// ReadsSnapshot reports whether sql begins with a plain read of a table, which takes the
+// transaction's snapshot if it has none. In doubt it says no.
+func ReadsSnapshot(sql string) (reads bool) {
+	l := lexer{rest: sql, escapesIn: `'"`}
+	inSelect := []bool{false} // for each open parenthesis; EXTRACT and TRIM have a FROM too
+	for prev, token := "", l.next(); token != "" && token != ";"; token = l.next() {
+		word, last := strings.ToLower(token), len(inSelect)-1
+		switch {
+		case word == "update" || word == "delete" || word == "share" || prev == "" && (writes(word) || word == "create"):
+			return false
+		case prev == "from" && inSelect[last] && word != "dual":
+			reads = true
+		}
+		switch {
+		case word == "select":
+			inSelect[last] = true
+		case word == "(":
+			inSelect = append(inSelect, false)
+		case word == ")" && last > 0:
+			inSelect = inSelect[:last]
+		}
+		prev = word
+	}
+	return reads
+}
