@@ -65,6 +65,7 @@ type setAcquisition struct {
 	members   []*acquisition  // sorted by resource
 	one       [1]*acquisition // saves a single lock an allocation
 	slots     []string        // of AcquireAny, sorted: the only member takes one of them
+	allHeld   bool            // AcquireAny gives up because no slot is free
 	releases  cleanup.Receipt // of what was given back
 	stepBegan time.Duration   // when it last began to ask Redis, or to claim
 	blocked   bool            // it waits for a holder
@@ -108,7 +109,9 @@ func (s *setAcquisition) run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			failed.lock.events().interrupted(s.pending())
 		}
-		err = s.abort(ctx, failed, err)
+		if err = s.abort(ctx, failed, err); s.allHeld && errors.Is(err, ErrHeld) {
+			err = &slotsHeldError{s.slots, err}
+		}
 		failed.lock.events().acquireFailed(err)
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedstore"
@@ -29,7 +30,7 @@ func (l *Locker) AcquireAny(ctx context.Context, resources []string, opts *Acqui
 	return l.acquireAny(ctx, resources, opts, waitForLock)
 }
 
-// TryAcquireAny is AcquireAny without the wait. If all slots are held, it returns the
+// TryAcquireAny is AcquireAny without the wait. If all slots are held, the error wraps the
 // *[HeldError] of the one with the least TTL. If no slot is free but Redis has not answered for
 // some, it returns [ErrUnavailable].
 func (l *Locker) TryAcquireAny(ctx context.Context, resources []string, opts *AcquireOptions) (*Lock, error) {
@@ -99,11 +100,16 @@ func (s *setAcquisition) takeAny(ctx context.Context) error {
 		}
 	}
 	search := newSlotSearch(s)
-	if found, err := search.run(ctx); found || err != nil {
+	found, err := search.run(ctx)
+	if !found && err == nil && s.mode == noWait {
+		found, err = search.confirm(ctx)
+	}
+	if found || err != nil {
 		return err
 	}
 	s.moveTo(s.slots[0])
 	if s.mode == noWait {
+		s.allHeld = true
 		a.reportHeld(search.states.soonest())
 		return a.lastHeld
 	}
@@ -126,6 +132,19 @@ func (a *acquisition) reportHeld(held *HeldError) {
 }
 
 func (a *acquisition) terms() terms { return terms{a.lock.lease.Terms(), a.lock.label, a.lock.stores} }
+
+// slotsHeldError adds to the error about one slot that the others are held too.
+type slotsHeldError struct {
+	slots []string
+	err   error
+}
+
+func (e *slotsHeldError) Error() string {
+	text := strings.TrimPrefix(e.err.Error(), prefix("acquire", e.slots[0]))
+	return fmt.Sprintf("fencedlock: all %d slots are held: %s", len(e.slots), strings.TrimPrefix(text, "fencedlock: "))
+}
+
+func (e *slotsHeldError) Unwrap() error { return e.err }
 
 // slotState is why a slot cannot be had, as far as that is known.
 type slotState struct {

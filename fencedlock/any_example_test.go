@@ -45,9 +45,9 @@ func ExampleLocker_TryDoAny() {
 	}
 
 	for range 3 {
-		twoAMinute := &fencedlock.AcquireOptions{KeepFor: time.Minute}
+		twoAMinute := &fencedlock.AcquireOptions{KeepFor: time.Minute, TTL: time.Minute}
 		err := locker.TryDoAny(ctx, []string{"api/1", "api/2"}, twoAMinute, callAPI)
-		if held, ok := errors.AsType[*fencedlock.HeldError](err); ok && held.Kept {
+		if held, ok := errors.AsType[*fencedlock.HeldError](err); ok {
 			fmt.Println("try again in", held.TTL.Round(time.Minute))
 		}
 	}

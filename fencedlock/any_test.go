@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -36,22 +35,20 @@ func wantIdle(t *testing.T, d deployment, n int) {
 	if live := d.live(); live != n {
 		t.Errorf("%d locks are left, want %d", live, n)
 	}
-	queued := map[string]int{} // by key, at how many servers
 	d.each(func(m *backendtest.Memory) {
 		m.Edit(func(model *backendtest.Model) {
 			for key, queue := range model.Queues {
-				queued[key] += min(len(queue), 1)
+				if len(queue) > 0 {
+					t.Errorf("%s still has waiters", key)
+				}
 			}
 			for key, line := range model.Lines {
-				queued[key] += min(len(line.Waiters), 1)
+				if len(line.Waiters) > 0 {
+					t.Errorf("%s still has waiters at a node", key)
+				}
 			}
 		})
 	})
-	for key, servers := range queued {
-		if servers > len(d)/2 { // a slow node of a quorum may get a request after its withdrawal
-			t.Errorf("%s still has waiters", key)
-		}
-	}
 }
 
 // loopSlots has callers run jobs until ctx ends, and counts those of each.
@@ -62,7 +59,6 @@ func loopSlots(ctx context.Context, t *testing.T, lockers []*Locker, callers int
 	var wg sync.WaitGroup
 	for i := range counts {
 		wg.Go(func() {
-			rnd := rand.New(rand.NewPCG(1, uint64(i)))
 			for ctx.Err() == nil {
 				err := lockers[i%len(lockers)].DoAny(ctx, slots, opts, func(_ context.Context, f fencedstore.Fence) error {
 					if _, two := inside.LoadOrStore(f.Resource, true); two {
@@ -70,7 +66,7 @@ func loopSlots(ctx context.Context, t *testing.T, lockers []*Locker, callers int
 					}
 					defer inside.Delete(f.Resource)
 					counts[i]++
-					pass(job*19/20 + time.Duration(rnd.Int64N(int64(job/10))))
+					pass(job)
 					return nil
 				})
 				if err != nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) {
@@ -163,8 +159,7 @@ func TestAsManyTriesAsSlotsAllSucceed(t *testing.T) {
 		var wg sync.WaitGroup
 		for i := range slots {
 			wg.Go(func() {
-				// The clock stands still, so only the label tells the proposals of a split vote apart.
-				k, err := lockers[i%3].TryAcquireAny(t.Context(), slots, &AcquireOptions{Label: slots[i]})
+				k, err := lockers[i%3].TryAcquireAny(t.Context(), slots, nil)
 				if got[i] = k.Fence().Resource; err != nil {
 					t.Error(err)
 				}

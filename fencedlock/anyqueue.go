@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/lease"
@@ -19,6 +20,7 @@ const maxPendingHooks = 16
 type slotQueues struct {
 	mu     sync.Mutex // never held during a call into another part of the Locker
 	queues map[slotKey]*slotQueue
+	ending []*slotQueue // without waiters, but perhaps with slots to give back
 }
 
 // slotKey is equal for calls that can use each other's locks.
@@ -40,10 +42,12 @@ type slotQueue struct {
 	key    slotKey
 	slots  []string
 	stop   context.CancelFunc // ends the goroutines
+	done   chan struct{}      // closed when they have ended
 
 	// Guarded by the mutex of slotQueues.
 	waiters []*slotWaiter
 	states  slotStates
+	serving int // goroutines
 }
 
 // slotWaiter is one call in a slotQueue.
@@ -80,7 +84,7 @@ func (qs *slotQueues) join(s *setAcquisition, states slotStates) *slotWaiter {
 		return q.add()
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	q := &slotQueue{locker: s.locker, key: key, slots: s.slots, stop: stop, states: states}
+	q := &slotQueue{locker: s.locker, key: key, slots: s.slots, stop: stop, done: make(chan struct{}), states: states, serving: len(s.slots)}
 	if qs.queues == nil {
 		qs.queues = map[slotKey]*slotQueue{}
 	}
@@ -104,7 +108,21 @@ func (q *slotQueue) add() *slotWaiter {
 func (q *slotQueue) remove(i int) {
 	if q.waiters = slices.Delete(q.waiters, i, i+1); len(q.waiters) == 0 {
 		delete(q.locker.slots.queues, q.key)
+		q.locker.slots.ending = append(q.locker.slots.ending, q)
 		q.stop()
+	}
+}
+
+// awaitEnding waits until the queues that have ended have given back any of slots, or for limit.
+func (qs *slotQueues) awaitEnding(ctx context.Context, slots []string, limit time.Duration) {
+	qs.mu.Lock()
+	ending := slices.Clone(qs.ending)
+	qs.mu.Unlock()
+	end := time.Now().Add(limit)
+	for _, q := range ending {
+		if slices.ContainsFunc(q.slots, func(slot string) bool { _, ok := slices.BinarySearch(slots, slot); return ok }) {
+			retry.Sleep(time.Until(end), q.done, ctx.Done())
+		}
 	}
 }
 
@@ -117,6 +135,12 @@ func (q *slotQueue) locked(f func()) {
 // serve acquires one slot again and again, until no call is waiting.
 func (q *slotQueue) serve(ctx context.Context, slot int) {
 	l := q.locker
+	defer q.locked(func() {
+		if q.serving--; q.serving == 0 {
+			l.slots.ending = slices.DeleteFunc(l.slots.ending, func(other *slotQueue) bool { return other == q })
+			close(q.done)
+		}
+	})
 	for failures := 0; ctx.Err() == nil && !l.tasks.Stopped(); {
 		watch := q.newWatch(slot)
 		a := l.newAcquisition(watch, q.slots[slot], terms{Terms: q.key.terms, label: q.key.label}, waitForLock)
@@ -126,10 +150,14 @@ func (q *slotQueue) serve(ctx context.Context, slot int) {
 			failures = 0
 			continue
 		}
+		a.maybeGranted = a.maybeGranted || a.req.Entry != nil // a release grants the lock to an entry
 		if s.abandon(s.members); err != nil {
 			q.fail(slot, err)
 			failures++
 			_ = l.sleep(ctx, retry.Backoff(failures))
+		}
+		if ctx.Err() != nil {
+			s.releases.Wait(l.opts.CommandTimeout, l.tasks.Done())
 		}
 	}
 }
@@ -203,7 +231,7 @@ func (s *setAcquisition) awaitSlot(ctx context.Context, w *slotWaiter) (err erro
 		return a.join(interruption(ctx), outage)
 	}
 	if held := states.soonest(); held != nil {
-		a.lastHeld = new(*held)
+		a.lastHeld, s.allHeld = new(*held), true
 	}
 	return interruption(ctx)
 }

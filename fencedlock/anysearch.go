@@ -4,6 +4,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
@@ -16,15 +17,22 @@ const (
 	firstInspection = 16
 	// minInspection is the least time that such a read gets.
 	minInspection = 100 * time.Millisecond
+	// maxPasses bounds how often a call goes through slots that keep changing hands.
+	maxPasses = 12
 )
+
+// silentServers are the servers of a Cluster that did not answer a search, and have answered none
+// since. Their slots are tried last.
+type silentServers struct{ sync.Map }
 
 // slotSearch looks for a free slot. It requests one at a time: taking several and giving back
 // the rest would turn other callers away from free slots.
 type slotSearch struct {
 	set    *setAcquisition
 	states slotStates
-	open   []int // the slots that may be free, in the order to request them
-	blind  bool  // reading the slots has failed
+	open   []int         // the slots that may be free, in the order to request them
+	blind  bool          // reading the slots has failed
+	limit  time.Duration // for a read, which only saves requests: little more than the last one took
 }
 
 func newSlotSearch(s *setAcquisition) *slotSearch {
@@ -39,14 +47,15 @@ func (f *slotSearch) run(ctx context.Context) (found bool, _ error) {
 	for run := (failureRun{began: l.now().Mono}); ; {
 		began := l.now().Mono
 		failed, err := l.tryAll(ctx, s.members, a.attempts == 0)
-		took := l.now().Mono - began
+		f.limit = min(max(4*(l.now().Mono-began), minInspection), l.opts.CommandTimeout)
+		f.note(current, err)
 		switch {
 		case err == nil:
 			if a.lock.events().answered(); failed == nil {
 				return true, nil
 			}
 			f.states[current] = slotState{held: a.lastHeld}
-			if f.dropHeld(ctx, took); len(f.open) == 0 {
+			if f.dropHeld(ctx); len(f.open) == 0 || s.mode != noWait && !slices.ContainsFunc(f.open, f.isWell) {
 				return false, nil
 			}
 			if ctx.Err() != nil {
@@ -61,9 +70,11 @@ func (f *slotSearch) run(ctx context.Context) (found bool, _ error) {
 			if run.failures > 1 && s.mode != noWait && l.served.Load() {
 				return false, nil
 			}
-			if f.dropHeld(ctx, took) { // another server may be well
+			if f.dropHeld(ctx) { // another server is well
 				f.open = append(f.open, current)
 				current = f.next()
+			} else if s.mode != noWait && !f.isWell(current) && f.states.soonest() != nil {
+				return false, nil
 			}
 		default:
 			return false, err
@@ -71,22 +82,82 @@ func (f *slotSearch) run(ctx context.Context) (found bool, _ error) {
 	}
 }
 
-// next points the set's member at the first open slot.
+// confirm searches again until two passes find the same holders, which then had all slots at one
+// instant. A single pass can meet one rival in two slots, or a slot that this Locker is giving back.
+func (f *slotSearch) confirm(ctx context.Context) (found bool, err error) {
+	s := f.set
+	s.locker.slots.awaitEnding(ctx, s.slots, f.limit)
+	for range maxPasses - 1 {
+		before := slices.Clone(f.states)
+		f.open = newSlotSearch(s).open
+		if f.dropHeld(ctx); ctx.Err() != nil {
+			break
+		}
+		if len(f.open) > 0 {
+			if found, err = f.run(ctx); found || err != nil {
+				break
+			}
+		}
+		if slices.EqualFunc(before, f.states, func(a, b slotState) bool { return a.held.FenceID == b.held.FenceID }) {
+			break
+		}
+	}
+	return found, err
+}
+
+func (f *slotSearch) serverOf(slot int) string {
+	l := f.set.locker
+	return l.backend.ServerOf(backend.NewKeys(l.opts.Prefix, f.set.slots[slot]).Lock)
+}
+
+// note records whether the server of slot has answered.
+func (f *slotSearch) note(slot int, err error) {
+	switch server := f.serverOf(slot); {
+	case server == "":
+	case backend.IsTransient(err):
+		f.set.locker.silent.Store(server, true)
+		f.states[slot].outage = publicError("acquire", f.set.slots[slot], err)
+	default:
+		f.set.locker.silent.Delete(server)
+	}
+}
+
+func (f *slotSearch) isWell(slot int) bool {
+	_, silent := f.set.locker.silent.Load(f.serverOf(slot))
+	return !silent
+}
+
+// take removes up to n open slots: those of silent servers only if there are no others.
+func (f *slotSearch) take(n int) (slots []int) {
+	f.open = slices.DeleteFunc(f.open, func(slot int) bool {
+		if len(slots) == n || !f.isWell(slot) {
+			return false
+		}
+		slots = append(slots, slot)
+		return true
+	})
+	if slots == nil {
+		n = min(n, len(f.open))
+		slots, f.open = f.open[:n], f.open[n:]
+	}
+	return slots
+}
+
+// next points the set's member at the next open slot.
 func (f *slotSearch) next() (slot int) {
-	slot, f.open = f.open[0], f.open[1:]
+	slot = f.take(1)[0]
 	f.set.moveTo(f.set.slots[slot])
 	return slot
 }
 
 // dropHeld reads open slots until it finds a free one, and reports whether that is now the first.
-// Reading only saves requests, so it gets little more time than the last request took.
-func (f *slotSearch) dropHeld(ctx context.Context, took time.Duration) bool {
-	limit := min(max(4*took, minInspection), f.set.locker.opts.CommandTimeout)
+func (f *slotSearch) dropHeld(ctx context.Context) bool {
 	var free, unknown []int
-	for size := firstInspection; len(f.open) > 0 && len(free) == 0 && !f.blind && ctx.Err() == nil; size *= firstInspection {
-		batch := f.open[:min(size, len(f.open))]
-		f.open, f.blind = f.open[len(batch):], true
-		for i, result := range f.inspect(ctx, batch, limit) {
+	for size := firstInspection; len(f.open) > 0 && len(free) == 0 && !f.blind && ctx.Err() == nil; size = min(size*firstInspection, MaxSlots) {
+		batch := f.take(size)
+		f.blind = true
+		for i, result := range f.inspect(ctx, batch) {
+			f.note(batch[i], result.Err)
 			switch slot := batch[i]; {
 			case result.Err != nil:
 				unknown = append(unknown, slot)
@@ -101,7 +172,7 @@ func (f *slotSearch) dropHeld(ctx context.Context, took time.Duration) bool {
 	return len(free) > 0
 }
 
-func (f *slotSearch) inspect(ctx context.Context, slots []int, limit time.Duration) []backend.Result[backend.Snapshot] {
+func (f *slotSearch) inspect(ctx context.Context, slots []int) []backend.Result[backend.Snapshot] {
 	l := f.set.locker
 	type read struct {
 		keys   backend.Keys
@@ -116,7 +187,7 @@ func (f *slotSearch) inspect(ctx context.Context, slots []int, limit time.Durati
 		for i, r := range batch {
 			keys[i] = r.keys
 		}
-		for i, result := range l.backend.Inspect(deadline.Within(ctx, limit), keys) {
+		for i, result := range l.backend.Inspect(deadline.Within(ctx, f.limit), keys) {
 			*batch[i].result = result
 		}
 		return nil

@@ -33,6 +33,7 @@ type Locker struct {
 	leases  *lease.Scheduler
 	waiters *waitqueue.Queues
 	slots   slotQueues
+	silent  silentServers
 	orphans *cleanup.Releaser
 	tasks   *task.Group   // stopped when Close begins
 	closed  chan struct{} // closed when Close is done

@@ -47,7 +47,8 @@ func (a *acquisition) poll(ctx context.Context) error {
 
 // queue waits in order until the lease has started. A legacy key cannot change hands in memory.
 func (a *acquisition) queue(ctx context.Context) error {
-	w := a.locker.waiters.Join(a.lock.lease, a.unanswered == 0 && a.locker.legacy == nil)
+	_, isSlot := a.lock.parent.(*slotWatch) // long turns on every slot would starve other processes
+	w := a.locker.waiters.Join(a.lock.lease, a.unanswered == 0 && a.locker.legacy == nil, isSlot)
 	defer w.Leave()
 	switch outcome, outage := w.AwaitTurn(ctx, a.setHeld); {
 	case outcome == waitqueue.Head:
@@ -96,6 +97,7 @@ func (a *acquisition) waitInRedis(ctx context.Context, w *waitqueue.Waiter) erro
 			if reply.Grant.FenceID == announced.FenceID {
 				reply.Grant = announced // only the wake-up names the reserved fences
 			}
+			w.BeginTurn(reply.SentAt.Mono)
 			return a.start(reply)
 		}
 	}

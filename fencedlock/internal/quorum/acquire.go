@@ -41,6 +41,10 @@ var proposeOp = operation[backend.ProposeRequest, backend.AcquireReply]{
 				ballotOf(req.Owner).setQueued(n.index, false)
 			}
 			n.finishWrite(req.Owner, req.TTL, req.LastID, results[i].Reply.Status, results[i].Err)
+			if results[i].Reply.Status == backend.Queued && ballotOf(req.Owner).isDone() { // the release may have come first
+				n.withdrawer.add(req.Owner, req.TTL, undo{upTo: backend.AllFences})
+				n.withdrawer.start()
+			}
 		}
 		return results
 	},
@@ -224,10 +228,11 @@ func (r *round) decide(pending int) (result backend.Result[backend.AcquireReply]
 	return result, true
 }
 
-// split reports whether nobody is known to have the lock.
+// split reports whether nobody is known to have the lock. Votes that look like this proposal may
+// belong to several rivals.
 func (r *round) split() bool {
-	_, votes := mostCommon(r.others)
-	return votes < r.quorum.toKeep
+	other, votes := mostCommon(r.others)
+	return votes < r.quorum.toKeep || other.FenceID == r.req.FenceID && other.Label == r.req.Label
 }
 
 // leads decides who keeps their votes in a split: the caller with the most, then the first

@@ -196,6 +196,13 @@ func (b *ballot) voidAll(keepUntil time.Duration) (released int) {
 	return released
 }
 
+// isDone reports whether the owner's release has begun.
+func (b *ballot) isDone() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.void == backend.AllFences
+}
+
 func (b *ballot) keepRemaining(now time.Duration) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()

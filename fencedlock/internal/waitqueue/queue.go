@@ -9,6 +9,7 @@ package waitqueue
 import (
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
@@ -33,6 +34,7 @@ type localQueue struct {
 	holder  *lease.Lease      // a lease of this process with reserved fences, or nil
 	current *backend.LockInfo // the lock in the head's last reply, or nil
 	outage  error             // the head's last error since then, or nil
+	turnEnd time.Duration     // see BeginTurn
 }
 
 // New returns empty Queues. They use the Pub/Sub interfaces that b has, with channels that
@@ -64,10 +66,10 @@ func (qs *Queues) Active(key string) bool {
 }
 
 // Join appends a waiter for the pending lease l. Call Leave when it is done. canInherit
-// allows PassOn to start l.
-func (qs *Queues) Join(l *lease.Lease, canInherit bool) *Waiter {
+// allows PassOn to start l; with brief, only during the turn that BeginTurn has begun.
+func (qs *Queues) Join(l *lease.Lease, canInherit, brief bool) *Waiter {
 	w := &Waiter{
-		queues: qs, lease: l, canInherit: canInherit,
+		queues: qs, lease: l, canInherit: canInherit, brief: brief,
 		changed: make(chan struct{}, 1), inherited: make(chan backend.LockInfo, 1),
 	}
 	qs.mu.Lock()
@@ -89,7 +91,7 @@ func (qs *Queues) PassOn(from *lease.Lease) bool {
 		return false
 	}
 	w := q.waiters[0]
-	if !w.canInherit || !w.lease.Inherit(from) {
+	if !w.canInherit || w.brief && qs.now().Mono >= q.turnEnd || !w.lease.Inherit(from) {
 		return false
 	}
 	q.waiters = slices.Delete(q.waiters, 0, 1)

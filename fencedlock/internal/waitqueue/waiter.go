@@ -12,6 +12,10 @@ import (
 // handOverWait is how long the head waits for a local holder before it queues in the backend.
 const handOverWait = backend.FirstLease / 2
 
+// turnTrips is the length of a brief turn, in round trips. A lock is idle for about two while it
+// goes to another process.
+const turnTrips = 24
+
 // Waiter is one waiting call. Its methods are for that call's goroutine.
 type Waiter struct {
 	queues    *Queues
@@ -19,6 +23,7 @@ type Waiter struct {
 	lease     *lease.Lease
 	changed   chan struct{}         // its position or the queue's knowledge changed
 	inherited chan backend.LockInfo // the predecessor, after PassOn
+	brief     bool                  // see Join
 
 	// Guarded by the mutex of queues.
 	canInherit bool   // false once it talks to the backend
@@ -133,6 +138,14 @@ func (w *Waiter) giveUp(outcome Outcome, onHeld func(backend.LockInfo)) (Outcome
 		onHeld(*current)
 	}
 	return outcome, outage
+}
+
+// BeginTurn notes that the backend has granted the lock, to a request that was sent at sentAt.
+func (w *Waiter) BeginTurn(sentAt time.Duration) {
+	now := w.queues.now().Mono
+	w.queues.mu.Lock()
+	defer w.queues.mu.Unlock()
+	w.queue.turnEnd = now + turnTrips*(now-sentAt)
 }
 
 // Leave ends the wait. If the lease was granted with reserved fences, it can be handed over.
