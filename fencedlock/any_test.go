@@ -391,7 +391,7 @@ func TestOutageWhileAllSlotsAreHeld(t *testing.T) {
 				slots, l := numbered(3), d.locker(t, opts)
 				holdSlots(t, d, slots)
 				time.AfterFunc(time.Second, func() { d.fault(allDown) })
-				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+				ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second) // less than twice MaxOutage after the first poll
 				defer cancel()
 				var wg sync.WaitGroup
 				for i := range 3 {

@@ -177,11 +177,14 @@ func (q *slotQueue) deliver(slot int, r slotResult) (ok bool) {
 
 // fail ends all waits with err, unless that is an outage which spares another slot.
 func (q *slotQueue) fail(slot int, err error) {
+	states := q.currentStates() // another queue may be the one that sends the requests
 	q.locked(func() {
 		if errors.Is(err, ErrUnavailable) && !errors.Is(err, ErrClosed) {
 			q.states[slot].outage = err
-			if slices.ContainsFunc(q.states, func(s slotState) bool { return s.outage == nil }) {
-				return
+			for i, s := range states {
+				if s.outage == nil && q.states[i].outage == nil {
+					return
+				}
 			}
 		}
 		for i, w := range slices.Backward(q.waiters) {
