@@ -114,7 +114,9 @@ func TestFrozenServerSlowsOneCallAtMost(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					m, frozen := backendtest.NewHalfFrozen()
 					slots, l := []string{"ice1", "ice2", "ice3", "held", "well"}, testLocker(t, m, newSkewed(), nil)
-					m.Fault(func(ctx context.Context, c *backendtest.Call) error { return m.BeforeBatch(ctx, []*backendtest.Call{c}) })
+					m.Fault(func(ctx context.Context, c *backendtest.Call) error {
+						return m.BeforeBatch(ctx, []*backendtest.Call{c})
+					})
 					mustAcquire(t, l, "held")
 					frozen.Store(true)
 					call := func(mode waitMode) (time.Duration, error) {

@@ -74,7 +74,7 @@ func (f *slotSearch) run(ctx context.Context) (found bool, _ error) {
 				f.open = append(f.open, current)
 				current = f.next()
 			} else if s.mode != noWait && !f.isWell(current) && f.states.soonest() != nil {
-				return false, nil
+				return false, nil //nolint:nilerr // the queue waits through the outage
 			}
 		default:
 			return false, err
