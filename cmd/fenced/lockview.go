@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/fenced-go/fenced/cmd/fenced/internal/runlog"
@@ -91,6 +92,9 @@ func newLockView(s fencedlock.Status) lockView {
 	if s.Kept {
 		v.State = stateKept
 	}
+	if isTicket(s) {
+		v.Notes = append(v.Notes, "This is a ticket that waits for its receiver. It ends when it is accepted, or with its TTL.")
+	}
 	for _, n := range s.Nodes {
 		if n.Err != nil {
 			v.Notes = append(v.Notes, fmt.Sprintf("Server %s of the quorum does not answer.", n.Node))
@@ -101,15 +105,18 @@ func newLockView(s fencedlock.Status) lockView {
 	return v
 }
 
+// isTicket reports whether the lock is being handed over. A ticket claims at no store.
+func isTicket(s fencedlock.Status) bool { return strings.HasPrefix(s.Label, "ticket of ") }
+
 // disagreement explains how Redis and the store differ, or returns "". Redis was read first.
 func disagreement(s fencedlock.Status, m markView) string {
-	working := s.Held && !s.Kept
+	working := s.Held && !s.Kept && !isTicket(s)
 	switch {
 	case slices.ContainsFunc(m.Sessions, func(s sessionView) bool { return s.PID == 0 }):
 		return "A prepared transaction blocks every claim until COMMIT PREPARED or ROLLBACK PREPARED."
 	case working && m.ID < s.FenceID && len(m.Sessions) > 0:
 		return "The holder's claim waits for an older transaction. If this lasts, run fenced evict."
-	case s.Held && m.ID < s.FenceID:
+	case s.Held && !isTicket(s) && m.ID < s.FenceID:
 		return "The holder has not claimed here: it is just starting, does not use this database, or the database was restored (fenced raise)."
 	case working && m.ID > max(s.FenceID, s.Newest): // Newest covers the fences reserved for local waiters
 		return "The database refuses this holder: the lock has just changed hands, marks were raised, or another Redis or prefix locks this name."

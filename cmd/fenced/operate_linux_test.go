@@ -43,6 +43,8 @@ func TestDisagreementsAreExplained(t *testing.T) {
 		{held, markView{ID: 17}, ""},
 		{free, markView{ID: 17}, ""},
 		{held, markView{ID: 9}, "has not claimed"},
+		{fencedlock.Status{Held: true, FenceID: 10, Label: "ticket of web/7"}, markView{ID: 9}, ""},
+		{fencedlock.Status{Held: true, FenceID: 10, Label: "ticket of web/7"}, markView{ID: 9, Sessions: []sessionView{{PID: 1}}}, "former holder"},
 		{held, markView{ID: 9, Sessions: open}, "claim waits"},
 		{held, markView{ID: 18}, "refuses this holder"},
 		{free, markView{ID: 18}, "no fence as high"},
@@ -164,4 +166,12 @@ func TestMigrateAndCheck(t *testing.T) {
 	s.want("fenced check", 1, "critical eviction.*critical tables .Postgres.: a1 has a disabled")
 	s.redis.Kill(t)
 	s.want("fenced check", 1, "critical connection .Redis.*b is on trial")
+}
+
+func TestTicketIsShownAsWaitingForItsReceiver(t *testing.T) {
+	t.Parallel()
+	view := newLockView(fencedlock.Status{Held: true, FenceID: 10, Label: "ticket of web/7"})
+	if len(view.Notes) != 1 || !strings.Contains(view.Notes[0], "a ticket that waits for its receiver") {
+		t.Errorf("got the notes %q", view.Notes)
+	}
 }
