@@ -28,6 +28,8 @@ var errOvertaken = &backend.TransientError{Err: fmt.Errorf("overtaken by others 
 
 var proposeOp = operation[backend.ProposeRequest, backend.AcquireReply]{
 	urgent: true,
+	// A pass that skipped a slow node could find no majority, and would end the lock.
+	insistent: func(req backend.ProposeRequest) bool { return req.From != nil },
 	begin: func(n *node, req backend.ProposeRequest) {
 		ballotOf(req.Owner).beginWrite(n.index)
 		if req.Ticket != 0 {
@@ -35,6 +37,7 @@ var proposeOp = operation[backend.ProposeRequest, backend.AcquireReply]{
 		}
 	},
 	send: func(ctx context.Context, n *node, reqs []backend.ProposeRequest) []backend.Result[backend.AcquireReply] {
+		defer n.awaitOldHolders(reqs)()
 		results := n.propose(ctx, reqs)
 		for i, req := range reqs {
 			if results[i].Reply.Status == backend.Granted {

@@ -31,6 +31,8 @@ type vote struct {
 	released    bool  // it confirmed the release
 	queued      bool  // it may have the owner among its waiters
 
+	nextWrite chan struct{} // closed when a write finishes; made on demand
+
 	// For releases that overlap with writes.
 	releases       int  // in flight
 	severalWrites  bool // one release may not undo them all
@@ -124,10 +126,28 @@ func (b *ballot) won() (lastID int64, held bool) {
 func (b *ballot) beginWrite(node int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	v := &b.votes[node]
+	b.votes[node].beginWrite()
+}
+
+func (v *vote) beginWrite() {
 	v.unordered = v.writes > 0
 	v.writes++
 	v.severalWrites = v.severalWrites || v.releases > 0
+}
+
+// followWrite returns nil if no write is in flight to the node. Otherwise it begins another, and
+// returns a channel that is closed when the earlier one finishes.
+func (b *ballot) followWrite(node int) <-chan struct{} {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	v := &b.votes[node]
+	if v.writes == 0 {
+		return nil
+	}
+	if v.beginWrite(); v.nextWrite == nil {
+		v.nextWrite = make(chan struct{})
+	}
+	return v.nextWrite
 }
 
 // finishWrite returns true if the node may now have an unwanted lock.
@@ -135,7 +155,10 @@ func (b *ballot) finishWrite(node int, fence int64, e effect) (undo, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	v := &b.votes[node]
-	v.writes--
+	if v.writes--; v.nextWrite != nil {
+		close(v.nextWrite)
+		v.nextWrite = nil
+	}
 	switch {
 	case e == accepted:
 		v.fence = max(v.fence, fence)

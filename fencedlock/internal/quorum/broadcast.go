@@ -14,6 +14,8 @@ import (
 type operation[Request, Reply any] struct {
 	// relevant filters the requests for a node. The others get a zero result.
 	relevant func(n *node, req Request) bool
+	// insistent says that a request goes to nodes whose breaker is open, too.
+	insistent func(req Request) bool
 	// begin runs before broadcast returns, for each request that will be sent.
 	begin func(n *node, req Request)
 	// skipped runs instead if the node's breaker is open.
@@ -51,6 +53,7 @@ func (op *operation[Request, Reply]) broadcast(ctx context.Context, q *Quorum, t
 		timeout = min(timeout, time.Until(end)*9/10) // silent nodes fail before the caller gives up
 	}
 	end, force, all := time.Now().Add(timeout), q.tooFewHealthy(), slices.Clone(reqs)
+	force = force || op.insistent != nil && slices.ContainsFunc(all, op.insistent)
 	incoming := make(chan response[Reply], len(q.nodes))
 	for _, n := range q.nodes {
 		subset, omitted := op.filter(n, all)

@@ -1,6 +1,11 @@
 package quorum
 
-import "github.com/fenced-go/fenced/fencedlock/internal/backend"
+import (
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/retry"
+)
 
 // passRound is the poll of a proposal that takes the lock from another holder.
 type passRound struct{ *round }
@@ -26,6 +31,34 @@ func (r passRound) decide(pending int) (result backend.Result[backend.AcquireRep
 		result.Reply.Status = backend.Absent
 	}
 	return result, true
+}
+
+// awaitOldHolders keeps a pass from overtaking the old holder's acquire, which would leave n without
+// the lock. The old holder is not withdrawn from n until done is called. The wait is short, so that
+// the pass still arrives before the recheck of a receiver.
+func (n *node) awaitOldHolders(reqs []backend.ProposeRequest) (done func()) {
+	var delayed []backend.ProposeRequest
+	var writes []<-chan struct{}
+	for _, req := range reqs {
+		if req.From == nil {
+			continue
+		}
+		if finished := ballotOf(*req.From).followWrite(n.index); finished != nil {
+			delayed, writes = append(delayed, req), append(writes, finished)
+		}
+	}
+	if delayed == nil {
+		return func() {}
+	}
+	end := time.Now().Add(backend.RecheckAfter / 2)
+	for _, finished := range writes {
+		retry.Sleep(time.Until(end), finished, nil)
+	}
+	return func() {
+		for _, req := range delayed {
+			n.finishWrite(*req.From, req.TTL, 0, backend.Behind, nil) // it wrote nothing for the old holder
+		}
+	}
 }
 
 // retireOldHolders removes the old holder of each passed lock from the nodes that did not pass it.
