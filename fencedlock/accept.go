@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
@@ -34,8 +35,10 @@ func (e *TicketGoneError) Is(target error) bool { return target == ErrTicketGone
 // the sender's options applies.
 //
 // A ticket works once: of several receivers at most one succeeds, and the others get
-// [ErrTicketGone]. That error does not say whether the work was done. A worker should then acquire in
-// the usual way, and look. An Accept that fails for another reason, such as a store's claim, releases
+// [ErrTicketGone]. That error does not say whether the work was done. A worker should then call
+// [Locker.TryDo], and look. It should not wait: the holder may be a later ticket in its own queue.
+//
+// An Accept that fails for another reason, such as a store's claim, releases
 // what it has taken, and so may use the ticket up.
 //
 // The zero Ticket, a ticket for several resources and one made under another Options.Prefix are an
@@ -56,8 +59,8 @@ func (l *Locker) Accept(ctx context.Context, t Ticket, opts *AcquireOptions) (*L
 }
 
 // AcceptMany is [Locker.Accept] for a ticket with any number of resources: it returns with all of
-// them, or with none. If a lock other than the first by name is gone, it releases the rest. If the
-// first is gone, it touches nothing, because another receiver may be taking the rest.
+// them, or with none. If a lock is gone, it releases the rest. While somebody holds the first by name,
+// it does so only after Options.TTL, in the background: that may be a receiver who is taking the rest.
 func (l *Locker) AcceptMany(ctx context.Context, t Ticket, opts *AcquireOptions) (*LockSet, error) {
 	s, err := l.newAcceptance(ctx, t, opts, waitForLock)
 	if err == nil {
@@ -99,9 +102,10 @@ func (l *Locker) AcceptDoMany(ctx context.Context, t Ticket, opts *AcquireOption
 // Discard frees the resources of a ticket that is not needed, such as one that could not be sent. No
 // store claims. Like [Lock.Release], it works even if ctx has ended.
 //
-// It returns nil if no receiver got the ticket or ever will, an [ErrTicketGone] if it came too late,
-// and [ErrUnavailable] after up to four tries; the ticket may then last until it expires. It refuses
-// the same tickets as [Locker.AcceptMany].
+// It returns nil if no receiver got the ticket or ever will, and an [ErrTicketGone] if it came too late
+// for any lock. It frees the others all the same, so a receiver that is still taking them fails. After an
+// [ErrUnavailable], it keeps trying in the background for Options.TTL. It refuses the same tickets as
+// [Locker.AcceptMany].
 func (l *Locker) Discard(ctx context.Context, t Ticket) error {
 	if err := checkContext(ctx); err != nil {
 		return err
@@ -147,12 +151,21 @@ func (l *Locker) newAcceptance(ctx context.Context, t Ticket, opts *AcquireOptio
 }
 
 // takeTicket is take for the locks of a ticket. Racing receivers meet at the first resource, and
-// only its winner touches the others.
+// only its winner takes the others.
 func (s *setAcquisition) takeTicket(ctx context.Context) (*acquisition, error) {
 	s.beginStep()
 	first, rest := s.members[:1], s.members[1:]
 	start := func(a *acquisition) error { return a.start(a.reply) }
 	if failed, err := s.locker.pass(ctx, first, start); err != nil {
+		switch {
+		case s.mode == noWait: // Discard
+			s.discard(s.members)
+		case len(rest) == 0 || !errors.Is(err, ErrTicketGone):
+		case s.mayHaveWinner(ctx):
+			s.locker.orphans.ReleaseAfter(s.locker.opts.TTL, ticketOrphans(rest)...)
+		default:
+			s.discard(rest)
+		}
 		return failed, err
 	}
 	if failed, err := s.locker.pass(ctx, rest, start); err != nil {
@@ -165,12 +178,28 @@ func (s *setAcquisition) takeTicket(ctx context.Context) (*acquisition, error) {
 	return nil, nil
 }
 
+// mayHaveWinner reports whether another receiver may have the first resource, or may yet get a
+// majority for it. A wrong answer can fail that receiver, but never lets two win.
+func (s *setAcquisition) mayHaveWinner(ctx context.Context) bool {
+	l, first := s.locker, s.members[0]
+	result := l.backend.Inspect(l.requestContext(ctx), []backend.Keys{first.req.Keys})[0]
+	undecided := func(n backend.NodeSnapshot) bool {
+		return n.Err != nil || n.Reply.Held && strings.HasPrefix(n.Reply.Label, ticketLabel)
+	}
+	return result.Err != nil || result.Reply.Held || slices.ContainsFunc(result.Reply.Nodes, undecided)
+}
+
 // discard releases what the ticket still has of members. It does not wait.
 func (s *setAcquisition) discard(members []*acquisition) {
+	s.locker.orphans.Submit(&s.releases, ticketOrphans(members)...)
+}
+
+// ticketOrphans describes the ticket's locks that members have not taken.
+func ticketOrphans(members []*acquisition) []cleanup.Orphan {
 	var orphans []cleanup.Orphan
 	for _, a := range filter(members, func(a *acquisition) bool { return !a.granted }) {
 		req := backend.ReleaseRequest{LockRef: backend.LockRef{Owner: *a.req.From}, TTL: a.req.TTL, Foreign: true}
 		orphans = append(orphans, cleanup.Orphan{Resource: a.lock.fence.Resource, Request: req, Answered: true})
 	}
-	s.locker.orphans.Submit(&s.releases, orphans...)
+	return orphans
 }

@@ -49,8 +49,10 @@ type lockLease struct{ lock *Lock }
 // Remaining implements fencedstore.Lease.
 func (l lockLease) Remaining() time.Duration { return l.lock.Remaining() }
 
-// Released implements fencedstore.Lease.
-func (l lockLease) Released() bool { return errors.Is(l.lock.Err(), ErrReleased) }
+// Released implements fencedstore.Lease. The work of a hand-over still belongs to the lock.
+func (l lockLease) Released() bool {
+	return errors.Is(l.lock.Err(), ErrReleased) && !l.lock.handingOver.Load()
+}
 
 // Stores implements fencedstore.Lease.
 func (l lockLease) Stores() []fencedstore.Claimer { return l.lock.stores }

@@ -9,7 +9,9 @@ import (
 	"time"
 	"unique"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
+	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 	"github.com/fenced-go/fenced/fencedlock/internal/lease"
 	"github.com/fenced-go/fenced/fencedstore"
 )
@@ -19,19 +21,20 @@ import (
 // order. It stays locked until the ticket is accepted or discarded, or for validFor, which is from
 // [MinTTL] to [MaxTTL] and is never renewed. Close does not end a ticket.
 //
-// The lock's contexts end first, as in [Lock.Release], so send the ticket with another context. If
-// that fails, call [Locker.Discard]. A later Release returns nil and sends nothing; KeepFor does not
-// apply. The stores accept the lock's fence until the receiver has claimed a higher one.
+// The lock's contexts end before HandOver returns, so send the ticket with another context. If
+// that fails, call [Locker.Discard]. A later Release sends nothing; KeepFor does not apply. The stores
+// accept the lock's fence until the receiver has claimed a higher one.
 //
 // The lock stays as it was after an [ErrInvalidArgument], after the [ErrConfig] for Options.Legacy,
 // and if ctx had already ended. After any other error it is released: [ErrReleased], a *[LostError],
-// [ErrUnavailable] after up to four tries, [ErrNotReplicated], [ErrConfig]. If the error also matches
-// [fencedstore.ErrUnknownOutcome], the resource may stay locked for validFor.
+// [ErrUnavailable] after up to four tries, [ErrNotReplicated], [ErrConfig], or the error of ctx. If the
+// error also matches [fencedstore.ErrUnknownOutcome], the release goes on in the background, and the
+// resource may stay locked for validFor.
 func (k *Lock) HandOver(ctx context.Context, validFor time.Duration) (Ticket, error) {
 	if err := k.check(); err != nil {
 		return Ticket{}, err
 	}
-	return k.locker.handOver(ctx, validFor, k)
+	return k.locker.handOver(ctx, validFor, nil, k)
 }
 
 // HandOver is [Lock.HandOver] for the set: one ticket covers all locks, for [Locker.AcceptDoMany].
@@ -41,17 +44,18 @@ func (s *LockSet) HandOver(ctx context.Context, validFor time.Duration) (Ticket,
 	if err := s.check(); err != nil {
 		return Ticket{}, err
 	}
-	return s.locks[0].locker.handOver(ctx, validFor, s.locks...)
+	return s.locks[0].locker.handOver(ctx, validFor, nil, s.locks...)
 }
 
 // HandOver is [Lock.HandOver] for the function of [Locker.Do] or a variant. It hands over the
-// innermost lock or set of ctx, which ends ctx, and calls send to deliver the ticket. If send fails or
-// panics, the ticket is discarded. HandOver returns the error of the hand-over or of send, joined with
-// that of [Locker.Discard]: an [ErrTicketGone] then says that the ticket may have arrived after all.
+// innermost lock or set of ctx, and calls send to deliver the ticket. If send fails or panics, the
+// ticket is discarded. HandOver returns the error of the hand-over or of send, joined with that of
+// [Locker.Discard]: an [ErrTicketGone] then says that the ticket may have arrived after all.
 //
-// send gets a context with the values and the deadline of ctx but without fences, which lasts for
-// validFor at most. A ctx without a lock is an [ErrInvalidArgument].
-func HandOver(ctx context.Context, validFor time.Duration, send func(ctx context.Context, t Ticket) error) (err error) {
+// The lock's contexts last until send returns or the ticket expires, so send can commit a transaction
+// that began under the lock. send gets a child of ctx with the same fences: the stores refuse its
+// writes once the receiver has claimed. A ctx without a lock is an [ErrInvalidArgument].
+func HandOver(ctx context.Context, validFor time.Duration, send func(ctx context.Context, t Ticket) error) error {
 	locks := innermostLocks(ctx)
 	switch {
 	case send == nil:
@@ -59,25 +63,8 @@ func HandOver(ctx context.Context, validFor time.Duration, send func(ctx context
 	case len(locks) == 0:
 		return invalid("ctx", "carries no lock; pass the context that Do gives its function")
 	}
-	l := locks[0].locker
-	t, err := l.handOver(ctx, validFor, locks...)
-	if err != nil {
-		return err
-	}
-	if end, ok := ctx.Deadline(); ok {
-		validFor = min(validFor, time.Until(end))
-	}
-	ctx, cancel := context.WithTimeout(fencedstore.WithoutFences(context.WithoutCancel(ctx)), validFor)
-	defer cancel()
-	defer func() {
-		if err != nil {
-			if failure := l.Discard(ctx, t); failure != nil {
-				err = fmt.Errorf("%w; %w", err, failure)
-			}
-		}
-	}()
-	err = errNotReturned // stays if send panics
-	return send(ctx, t)
+	_, err := locks[0].locker.handOver(ctx, validFor, send, locks...)
+	return err
 }
 
 // innermostLocks returns the lock or the whole set that ctx works under, or nil.
@@ -93,7 +80,8 @@ func innermostLocks(ctx context.Context) []*Lock {
 	return []*Lock{own.lock}
 }
 
-func (l *Locker) handOver(ctx context.Context, validFor time.Duration, locks ...*Lock) (Ticket, error) {
+// handOver makes the ticket, and calls send unless it is nil.
+func (l *Locker) handOver(ctx context.Context, validFor time.Duration, send func(context.Context, Ticket) error, locks ...*Lock) (Ticket, error) {
 	first := locks[0]
 	if err := cmp.Or(checkContext(ctx), checkTTL("validFor", validFor), l.checkNoLegacy("hand over", first.fence.Resource)); err != nil {
 		return Ticket{}, err
@@ -109,10 +97,26 @@ func (l *Locker) handOver(ctx context.Context, validFor time.Duration, locks ...
 	if ctx.Err() != nil && (&LockSet{locks}).Err() == nil {
 		return Ticket{}, joinErrors("hand over", first.fence.Resource, contextError(ctx))
 	}
-	if err := h.run(context.WithoutCancel(ctx)); err != nil { // ctx may be the lock's own, which is about to end
+	if !h.begin() {
+		return Ticket{}, (&LockSet{locks}).Err()
+	}
+	defer h.endContexts()
+	// The contexts never outlast the lock in Redis: first the sender's, then the ticket's.
+	expiry := time.AfterFunc(first.lease.ExpiresIn(), h.endContexts)
+	defer expiry.Stop()
+	began := time.Now()
+	if err := h.run(ctx); err != nil {
 		return Ticket{}, err
 	}
-	return Ticket{unique.Make(h.ticket.encode())}, nil
+	t := Ticket{unique.Make(h.ticket.encode())}
+	if send == nil {
+		return t, nil
+	}
+	end := began.Add(h.validFor)
+	expiry.Reset(time.Until(end))
+	ctx, cancel := context.WithDeadline(ctx, end)
+	defer cancel()
+	return t, h.deliver(ctx, t, send)
 }
 
 // checkNoLegacy refuses tickets beside a legacy key, whose value derives from the holder.
@@ -129,14 +133,12 @@ type handOver struct {
 	locks    []*Lock
 	validFor time.Duration
 	ticket   ticketFields
-	members  []*acquisition // the ticket's, one for each lock; their leases never start
+	members  []*acquisition            // the ticket's, one for each lock; their leases never start
+	cancels  []context.CancelCauseFunc // of the locks' contexts
 }
 
 // run takes the place of the locks' first release, and calls its hooks.
 func (h *handOver) run(ctx context.Context) (err error) {
-	if !h.begin() {
-		return (&LockSet{h.locks}).Err()
-	}
 	err = errNotReturned // stays after a panic
 	defer func() { err = h.finish(ctx, err) }()
 	for _, k := range h.locks {
@@ -151,13 +153,21 @@ func (h *handOver) run(ctx context.Context) (err error) {
 		h.ticket.fenceID = max(h.ticket.fenceID, a.reply.Grant.FenceID)
 		return nil
 	})
-	if errors.Is(err, ErrTicketGone) {
-		return h.locks[slices.Index(h.members, failed)].lease.LossError(failed.reply.Status)
+	switch {
+	case errors.Is(err, ErrTicketGone):
+		lost, status := h.locks[slices.Index(h.members, failed)].lease, failed.reply.Status
+		if h.locker.backend.WasForced(h.locker.requestContext(ctx), []backend.LockRef{lost.Ref()})[0].Reply == backend.Forced {
+			status = backend.Forced
+		}
+		return lost.LossError(status)
+	case err != nil && ctx.Err() != nil && !matchesContext(ctx, err):
+		return failed.join(contextError(ctx), err)
 	}
 	return err
 }
 
-// begin ends the leases, and keeps releases waiting until finish. It returns false if a release has begun.
+// begin ends the leases but not their contexts, and keeps releases waiting until finish. It returns
+// false if a release has begun.
 func (h *handOver) begin() bool {
 	first := h.locks[0]
 	if first.releaseMu.Lock(); first.releaseState != releaseNotStarted {
@@ -165,16 +175,27 @@ func (h *handOver) begin() bool {
 		return false
 	}
 	for _, k := range h.locks {
-		k.releaseState = releaseStarted
+		k.handingOver.Store(true)
+		h.cancels = append(h.cancels, k.lease.TakeCancels()...)
 		k.lease.DropKeep()
-		_ = k.lease.Release(ErrReleased)
+		k.releaseState, k.releaseErr = releaseDone, k.lease.Release(ErrReleased)
 		h.locker.waiters.Forget(k.lease) // so that no release passes the lock to a local waiter
 	}
 	return true
 }
 
+// endContexts may be called again, from any goroutine.
+func (h *handOver) endContexts() {
+	for _, k := range h.locks {
+		k.handingOver.Store(false)
+	}
+	for _, cancel := range h.cancels {
+		cancel(ErrReleased)
+	}
+}
+
 func (h *handOver) newMember(k *Lock) *acquisition {
-	t := terms{Terms: lease.Terms{TTL: h.validFor}, label: "ticket of " + k.label}
+	t := terms{Terms: lease.Terms{TTL: h.validFor}, label: ticketLabel + k.label}
 	a := h.locker.newAcquisition(k.parent, k.fence.Resource, t, noWait)
 	a.op, a.req.Holder, a.req.MinFence = "hand over", h.ticket.holder, k.fence.ID+1
 	a.req.From = new(k.lease.Ref().Owner) // during local turns, Redis does not know the fence's holder
@@ -186,52 +207,78 @@ func (h *handOver) newMember(k *Lock) *acquisition {
 // finish frees the resources after an error, whether the sender or the ticket has them. It returns
 // the caller's error.
 func (h *handOver) finish(ctx context.Context, err error) error {
-	all := make([]releasing, len(h.locks))
-	for i, k := range h.locks {
-		all[i].lock = k
-		switch {
-		case err == nil:
-			k.releaseState = releaseDone
-			if k.lateAcquire != nil {
-				h.locker.orphans.Recheck(*k.lateAcquire, 0)
-			}
-		case h.members != nil && h.members[i].maybeGranted:
-			k.releaseState = releaseUncertain
+	lost, _ := errors.AsType[*LostError](err)
+	for _, k := range h.locks {
+		if lost != nil && lost.Fence == k.fence {
+			k.releaseErr = lost
+		}
+		if k.lateAcquire != nil {
+			h.locker.orphans.Recheck(*k.lateAcquire, 0)
 		}
 	}
 	h.locks[0].releaseMu.Unlock()
 	if err != nil {
-		err = h.abort(ctx, all, err)
+		err = h.abort(ctx, err)
 	}
-	lost, _ := errors.AsType[*LostError](err)
-	for _, r := range all {
-		if lost != nil && lost.Fence == r.lock.fence {
-			r.err = lost
-		}
-		r.lock.events().released(r.err)
+	for _, k := range h.locks {
+		k.events().released(k.releaseErr)
 	}
 	return err
 }
 
 // abort releases the sender's locks before the ticket's, so that no late request can make a ticket.
-func (h *handOver) abort(ctx context.Context, all []releasing, err error) error {
-	l := h.locker
-	l.releaseOnce(ctx, all)
-	if lost, ok := errors.AsType[*LostError](err); ok {
-		for _, r := range all {
-			if r.foundLoss && r.lock.fence == lost.Fence {
-				err = r.err // which knows of a forced release
-			}
-		}
-	}
-	s := &setAcquisition{locker: l}
-	s.abandon(h.members)
-	patience := l.opts.CommandTimeout
+func (h *handOver) abort(ctx context.Context, err error) error {
+	patience := h.patience(ctx)
 	if errors.Is(err, ErrUnavailable) {
 		patience = cleanup.Grace
 	}
+	h.endContexts()
+	own := make([]cleanup.Orphan, len(h.locks))
+	for i, k := range h.locks {
+		own[i] = cleanup.Orphan{Resource: k.fence.Resource, Request: k.lease.ReleaseRequest(), Answered: true}
+	}
+	s := &setAcquisition{locker: h.locker}
+	h.locker.orphans.Submit(&s.releases, own...)
+	s.abandon(h.members)
 	if left := s.releases.Wait(patience, nil); left != nil {
-		return joinErrors("hand over", left.Resource, err, fmt.Errorf("it may be locked for %v now: %w", h.validFor, fencedstore.ErrUnknownOutcome))
+		return h.unconfirmed(left.Resource, err)
 	}
 	return err
+}
+
+// deliver calls send, and discards the ticket if that fails.
+func (h *handOver) deliver(ctx context.Context, t Ticket, send func(context.Context, Ticket) error) (err error) {
+	defer func() {
+		if err == nil {
+			return
+		}
+		timeout, discarded := time.After(h.patience(ctx)), make(chan error, 1)
+		h.endContexts()
+		h.locker.tasks.Go(func() { discarded <- h.locker.Discard(ctx, t) })
+		select {
+		case failure := <-discarded:
+			if failure != nil {
+				err = fmt.Errorf("%w; %w", err, failure)
+			}
+		case <-timeout:
+			err = h.unconfirmed(h.ticket.resources[0], err)
+		}
+	}()
+	err = errNotReturned // stays if send panics
+	return send(ctx, t)
+}
+
+// patience is how long the caller waits for a clean-up. Call it before endContexts, which may end ctx.
+func (h *handOver) patience(ctx context.Context) time.Duration {
+	if ctx.Err() != nil {
+		return cleanup.Grace
+	}
+	end, _ := deadline.Within(ctx, h.locker.opts.CommandTimeout).Deadline()
+	return max(time.Until(end), cleanup.Grace)
+}
+
+// unconfirmed adds to err that the clean-up is still under way.
+func (h *handOver) unconfirmed(resource string, err error) error {
+	longest := max(h.validFor, h.locks[0].lease.Terms().TTL)
+	return joinErrors("hand over", resource, err, fmt.Errorf("it may be locked for %v now: %w", longest, fencedstore.ErrUnknownOutcome))
 }

@@ -153,3 +153,20 @@ func ExampleTicket_Resources() {
 	fmt.Println(ticket.Resources())
 	// Output: [orders stock]
 }
+
+func ExampleTicket_Value() {
+	_, ticket, stop := demoTicket("order/7")
+	defer stop()
+	stored, err := ticket.Value() // as in db.Exec("INSERT INTO outbox VALUES ($1)", ticket)
+	fmt.Println(stored == ticket.Text(), err)
+	// Output: true <nil>
+}
+
+func ExampleTicket_Scan() {
+	_, sent, stop := demoTicket("order/7")
+	defer stop()
+	var ticket fencedlock.Ticket
+	err := ticket.Scan(sent.Text()) // as in row.Scan(&ticket)
+	fmt.Println(ticket, err)
+	// Output: ticket for "order/7" <nil>
+}

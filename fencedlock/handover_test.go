@@ -15,6 +15,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 )
@@ -259,7 +260,7 @@ func TestHandOverInsideDo(t *testing.T) {
 		var ticket Ticket
 		err := handOver(func(ctx context.Context, sent Ticket) error {
 			end, _ := ctx.Deadline()
-			if _, err := fencedstore.FromContext(ctx); !errors.Is(err, fencedstore.ErrNoFence) || time.Until(end) > time.Minute {
+			if _, err := l.Acquire(ctx, "outer", nil); !errors.Is(err, ErrReentrant) || time.Until(end) > time.Minute {
 				t.Errorf("the context of send: %v, and a deadline in %v", err, time.Until(end))
 			}
 			ticket = sent
@@ -630,6 +631,185 @@ func TestHandOverCallsNoHookOfAnAcquire(t *testing.T) {
 		d.losePassReplies(1)
 		if _, err := set.HandOver(t.Context(), time.Hour); err != nil || calls > 0 {
 			t.Errorf("got %v after %d calls", err, calls)
+		}
+	})
+}
+
+func TestLockContextLastsUntilSendReturnsOrTheTicketExpires(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) {
+		t.Helper()
+		l := d.locker(t, Options{})
+		for sendTakes, want := range map[time.Duration]error{59 * time.Minute: nil, 61 * time.Minute: ErrReleased} {
+			err := l.Do(t.Context(), sendTakes.String(), nil, func(work context.Context, f fencedstore.Fence) error {
+				err := HandOver(work, time.Hour, func(ctx context.Context, _ Ticket) error {
+					pass(sendTakes)
+					if lease := fencedstore.LeaseOf(ctx, f); !errors.Is(context.Cause(work), want) || lease == nil || lease.Released() != (want != nil) {
+						t.Errorf("after %v: got %v and lease %v, want %v", sendTakes, context.Cause(work), lease, want)
+					}
+					return nil
+				})
+				if !errors.Is(context.Cause(work), ErrReleased) || !fencedstore.LeaseOf(work, f).Released() {
+					t.Errorf("after send: got %v, want ErrReleased", context.Cause(work))
+				}
+				return err
+			})
+			if err != nil {
+				t.Error(err)
+			}
+		}
+	})
+}
+
+// freeze makes the servers silent for a while.
+func (d deployment) freeze(duration time.Duration) {
+	end := time.Now().Add(duration)
+	d.fault(func(ctx context.Context, _ *backendtest.Call) error {
+		ctx, cancel := deadline.Arm(ctx)
+		defer cancel()
+		select {
+		case <-time.After(time.Until(end)):
+			return nil
+		case <-ctx.Done():
+			return backend.NoReply(ctx.Err())
+		}
+	})
+}
+
+func TestHandOverStopsWithItsCallerAndCleansUpLater(t *testing.T) {
+	t.Parallel()
+	const limit = 300 * time.Millisecond
+	for _, want := range []error{context.DeadlineExceeded, context.Canceled} {
+		for _, inSend := range []bool{false, true} {
+			t.Run(fmt.Sprint(want, ", in send: ", inSend), func(t *testing.T) {
+				t.Parallel()
+				onEachBackend(t, func(t *testing.T, d deployment) {
+					t.Helper()
+					ctx, cancel := context.WithCancel(t.Context())
+					if errors.Is(want, context.Canceled) {
+						time.AfterFunc(limit, cancel)
+					} else {
+						ctx, cancel = context.WithTimeout(ctx, limit)
+					}
+					defer cancel()
+					began := time.Now()
+					err := d.locker(t, Options{}).Do(ctx, "r", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+						if synctest.Wait(); !inSend {
+							d.freeze(10 * time.Second)
+						}
+						return HandOver(ctx, time.Hour, func(ctx context.Context, _ Ticket) error {
+							synctest.Wait()
+							d.freeze(10 * time.Second)
+							<-ctx.Done()
+							return ctx.Err()
+						})
+					})
+					if took := time.Since(began); took > 2*limit || !errors.Is(err, want) || !errors.Is(err, fencedstore.ErrUnknownOutcome) {
+						t.Errorf("got %v after %v", err, took)
+					}
+					pass(15 * time.Second)
+					d.wantLive(t, 0)
+				})
+			})
+		}
+	}
+}
+
+func TestRestOfATicketIsFreedWhenItsFirstLockIsGone(t *testing.T) {
+	t.Parallel()
+	accept := func(l *Locker, ctx context.Context, ticket Ticket) error {
+		_, err := l.AcceptMany(ctx, ticket, nil)
+		return err
+	}
+	for name, c := range map[string]struct {
+		use     func(*Locker, context.Context, Ticket) error
+		retaken []string
+		after   time.Duration
+	}{
+		"discarded":                 {use: (*Locker).Discard},
+		"discarded behind a holder": {use: (*Locker).Discard, retaken: []string{"a"}},
+		"accepted":                  {use: accept},
+		"accepted behind a holder":  {use: accept, retaken: []string{"a"}, after: 2 * DefaultTTL},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			onEachBackend(t, func(t *testing.T, d deployment) {
+				t.Helper()
+				l := d.locker(t, Options{})
+				ticket := ticketFor(t, l, "a", "b", "c")
+				status, err := l.Inspect(t.Context(), "a")
+				if err = errors.Join(err, l.ForceRelease(t.Context(), "a", status.FenceID)); err != nil {
+					t.Fatal(err)
+				}
+				if synctest.Wait(); c.retaken != nil {
+					holdAll(t, l, c.retaken...)
+				}
+				wantGone(t, c.use(d.locker(t, Options{}), t.Context(), ticket), "a")
+				pass(c.after)
+				d.wantLive(t, len(c.retaken))
+			})
+		})
+	}
+}
+
+func TestSplitVoteForATicketFreesItsSet(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := deployment(fakeQuorum(3))
+		ticket := ticketFor(t, d.locker(t, Options{}), "a", "b")
+		var receivers sync.WaitGroup
+		for i, m := range d {
+			m.Delay(func(c *backendtest.Call) time.Duration {
+				if c.Label == fmt.Sprint(i) {
+					return time.Millisecond
+				}
+				return 10 * time.Millisecond
+			})
+		}
+		for i := range d {
+			receivers.Go(func() {
+				_, err := d.locker(t, Options{Label: fmt.Sprint(i)}).AcceptMany(t.Context(), ticket, nil)
+				wantGone(t, err, "a")
+			})
+		}
+		receivers.Wait()
+		pass(time.Second)
+		d.wantLive(t, 0)
+	})
+}
+
+func TestTicketReachesTheNodeThatWasSlowToGrant(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := deployment(fakeQuorum(3))
+		l := d.locker(t, Options{})
+		d[2].Delay(func(c *backendtest.Call) time.Duration {
+			return map[backendtest.Op]time.Duration{backendtest.Propose: 20 * time.Millisecond, backendtest.Pass: 5 * time.Millisecond}[c.Op]
+		})
+		ticket, err := holdAll(t, l, "a", "b").HandOver(t.Context(), time.Hour)
+		if err != nil {
+			t.Fatal(err)
+		}
+		pass(time.Minute)
+		d[0].Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
+		if _, err := l.AcceptMany(t.Context(), ticket, nil); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestHandOverAsksASlowNodeThatHasTheLock(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := deployment(fakeQuorum(3))
+		l := d.locker(t, Options{})
+		set := holdAll(t, l, "r")
+		d[2].Wipe()
+		d[1].Delay(func(*backendtest.Call) time.Duration { return 300 * time.Millisecond })
+		holdAll(t, l, "other")
+		pass(200 * time.Millisecond) // after which other requests skip the node
+		if _, err := set.HandOver(t.Context(), time.Hour); err != nil {
+			t.Error(err)
 		}
 	})
 }

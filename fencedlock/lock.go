@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
@@ -28,6 +29,8 @@ type Lock struct {
 	// lateAcquire is set if an unanswered request may take the lock again after its release.
 	lateAcquire *cleanup.Orphan
 	unreported  bool // it stands for a ticket, and calls no hook
+	// handingOver is set while the lock's contexts outlast its lease: see [HandOver].
+	handingOver atomic.Bool
 
 	releaseMu    sync.Mutex // held during a release; guards the fields below, also those of the rest of a set
 	releaseState releaseState

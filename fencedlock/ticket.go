@@ -2,6 +2,7 @@ package fencedlock
 
 import (
 	"crypto/sha256"
+	"database/sql/driver"
 	"encoding/base64"
 	"encoding/binary"
 	"encoding/hex"
@@ -21,7 +22,7 @@ const MaxTicket = 256 << 10
 
 // Ticket is a lock, or a set of locks, on its way to another process: see [Lock.HandOver]. It is a
 // secret, since whoever has it can take the lock. Package fmt and [Ticket.LogValue] hide the
-// secret; [Ticket.Text] and the marshalling methods carry it.
+// secret; [Ticket.Text], [Ticket.Value] and the marshalling methods carry it.
 //
 // A Ticket is a value: copy it, compare it with ==, use it from several goroutines. The zero
 // Ticket is refused everywhere with an [ErrInvalidArgument].
@@ -32,6 +33,8 @@ type Ticket struct {
 
 const (
 	ticketStart = "fenced-ticket-1."
+	// ticketLabel begins the label of a ticket's locks.
+	ticketLabel = "ticket of "
 	// ticketFixedBytes is the size of the prefix's hash, the holder, the fence and the checksum.
 	ticketFixedBytes = 8 + 16 + 8 + 4
 )
@@ -138,6 +141,34 @@ func (t Ticket) MarshalBinary() ([]byte, error) { return t.MarshalText() }
 
 // UnmarshalBinary is [Ticket.UnmarshalText].
 func (t *Ticket) UnmarshalBinary(text []byte) error { return t.UnmarshalText(text) }
+
+// Value implements [driver.Valuer] by [Ticket.Text]. The zero Ticket is NULL. Like any string, it needs
+// to_jsonb($1::text) to become JSON.
+func (t Ticket) Value() (driver.Value, error) {
+	if t == (Ticket{}) {
+		return nil, nil //nolint:nilnil // NULL
+	}
+	return t.Text(), nil
+}
+
+// Scan implements [database/sql.Scanner] by [Ticket.UnmarshalText], for text, bytes and a JSON string.
+// NULL is the zero Ticket.
+func (t *Ticket) Scan(src any) error {
+	var text []byte
+	switch src := src.(type) {
+	case nil:
+	case string:
+		text = []byte(src)
+	case []byte:
+		text = src
+	default:
+		return invalid("ticket", fmt.Sprintf("cannot be scanned from a %T", src))
+	}
+	if n := len(text); n >= 2 && text[0] == '"' && text[n-1] == '"' {
+		text = text[1 : n-1]
+	}
+	return t.UnmarshalText(text)
+}
 
 // String names the ticket's first resource, and hides its secret.
 func (t Ticket) String() string {

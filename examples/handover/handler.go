@@ -54,16 +54,13 @@ func (s shop) submit(ctx context.Context, f fencedstore.Fence) error {
 	if status == "shipped" {
 		return errShipped
 	}
-	err = fencedlock.HandOver(ctx, 10*time.Minute, func(ctx context.Context, ticket fencedlock.Ticket) error {
-		return s.rdb.XAdd(ctx, &redis.XAddArgs{Stream: stream, Values: []any{"ticket", ticket}}).Err()
-	})
-	if err != nil {
+	return fencedlock.HandOver(ctx, 10*time.Minute, func(ctx context.Context, ticket fencedlock.Ticket) error {
+		if err := s.rdb.XAdd(ctx, &redis.XAddArgs{Stream: stream, Values: []any{"ticket", ticket}}).Err(); err != nil {
+			return err
+		}
+		// This write races with the worker, and could turn "shipped" back into "queued". It carries the
+		// sender's fence, so the database refuses it once the worker has accepted the ticket.
+		_, err := s.db.ExecContext(ctx, "UPDATE handover_order SET status = 'queued' WHERE name = $1", f.Resource)
 		return err
-	}
-	// This write races with the worker, and could turn "shipped" back into "queued". It carries the
-	// sender's fence, so the database refuses it once the worker has accepted the ticket.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
-	defer cancel()
-	_, err = s.db.ExecContext(ctx, "UPDATE handover_order SET status = 'queued' WHERE name = $1", f.Resource)
-	return err
+	})
 }

@@ -56,14 +56,14 @@ func wantOrder(t *testing.T, s shop, want string) {
 	}
 }
 
-// drain runs two workers until every message has been acknowledged.
-func drain(t *testing.T, s shop) {
+// drain runs n workers until every message has been acknowledged.
+func drain(t *testing.T, s shop, n int) {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
 	var workers sync.WaitGroup
 	defer workers.Wait()
 	defer stop()
-	for range 2 {
+	for range n {
 		workers.Go(func() {
 			if err := s.work(ctx, 50*time.Millisecond); err != nil {
 				t.Error(err)
@@ -118,7 +118,7 @@ func TestOrderIsShippedOnceAndThePausedSenderIsRefused(t *testing.T) {
 		if err := s.rdb.XAdd(ctx, &redis.XAddArgs{Stream: stream, Values: received[0].Values}).Err(); err != nil {
 			t.Fatal(err)
 		}
-		drain(t, s)
+		drain(t, s, 2)
 		resumeSender()
 		wantOrder(t, s, "shipped, parcels: 1")
 		wantAnswer(t, s, "409 the order has been shipped")
@@ -139,7 +139,19 @@ func TestOrderSurvivesAFailedEnqueueAndALostTicket(t *testing.T) {
 			t.Error("the order was not locked")
 		}
 		s.rdb.XAdd(ctx, &redis.XAddArgs{Stream: stream, Values: []any{"ticket", "damaged"}})
-		drain(t, s)
+		drain(t, s, 2)
+		wantOrder(t, s, "shipped, parcels: 1")
+	})
+}
+
+func TestWorkerDoesNotWaitBehindTheTicketOfALaterMessage(t *testing.T) {
+	t.Parallel()
+	redisURL, postgresURL := startServers(t)
+	onShop(t, redisURL, postgresURL, func(s shop) {
+		wantAnswer(t, s, "200 queued")
+		s.rdb.Del(t.Context(), "fenced:{order/7}:lock") // the ticket expires
+		wantAnswer(t, s, "200 queued")
+		drain(t, s, 1)
 		wantOrder(t, s, "shipped, parcels: 1")
 	})
 }

@@ -64,7 +64,9 @@ func (s shop) process(ctx context.Context, m redis.XMessage) error {
 	}
 	err = s.locker.AcceptDo(ctx, ticket, nil, s.ship)
 	if errors.Is(err, fencedlock.ErrTicketGone) { // delivered twice, or too late
-		err = s.locker.Do(ctx, ticket.Resources()[0], nil, s.ship)
+		// Do could wait for a ticket that is further back in this queue. After ErrHeld, as after
+		// any error, the message is delivered again.
+		err = s.locker.TryDo(ctx, ticket.Resources()[0], nil, s.ship)
 	}
 	return err
 }

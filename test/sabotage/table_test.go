@@ -102,6 +102,26 @@ var sabotages = []sabotage{
 		caught: []catch{{lockPkg, "TestLoserOfTheFirstResourceLeavesTheRestToTheWinner"}},
 	},
 	{
+		name:   "a receiver frees the rest of a ticket that nobody can win",
+		file:   "fencedlock/accept.go",
+		text:   "case s.mayHaveWinner(ctx):",
+		by:     "case true:",
+		caught: []catch{{lockPkg, "TestSplitVoteForATicketFreesItsSet"}},
+	},
+	{
+		name:   "a pass does not overtake the sender's acquire",
+		file:   "fencedlock/internal/quorum/acquire.go",
+		text:   "defer n.awaitOldHolders(reqs)()",
+		caught: []catch{{lockPkg, "TestTicketReachesTheNodeThatWasSlowToGrant"}},
+	},
+	{
+		name:   "a pass skips no slow node",
+		file:   "fencedlock/internal/quorum/acquire.go",
+		text:   "bool { return req.From != nil },",
+		by:     "bool { return false },",
+		caught: []catch{{lockPkg, "TestHandOverAsksASlowNodeThatHasTheLock"}},
+	},
+	{
 		name:   "a ticket has a checksum",
 		file:   "fencedlock/ticket.go",
 		text:   " || f.encode() != text",

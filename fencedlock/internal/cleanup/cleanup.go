@@ -113,13 +113,20 @@ func (r *Releaser) Retry(o Orphan, expiresIn time.Duration) {
 
 // Recheck releases o shortly after delay, in case an unanswered acquire arrives late.
 func (r *Releaser) Recheck(o Orphan, delay time.Duration) {
-	if r.backend.Capabilities().UndoesLateGrants {
-		return
+	if !r.backend.Capabilities().UndoesLateGrants {
+		r.ReleaseAfter(delay, o)
 	}
-	j := r.newJob(o, recheck)
-	j.due = r.now().Mono + delay + backend.RecheckAfter
-	j.expires += delay
-	r.submit(j)
+}
+
+// ReleaseAfter releases orphans shortly after delay, unless the tasks stop long before.
+func (r *Releaser) ReleaseAfter(delay time.Duration, orphans ...Orphan) {
+	jobs := make([]*job, len(orphans))
+	for i, o := range orphans {
+		jobs[i] = r.newJob(o, recheck)
+		jobs[i].due = r.now().Mono + delay + backend.RecheckAfter
+		jobs[i].expires += delay
+	}
+	r.submit(jobs...)
 }
 
 // ReleaseAll sends reqs now, each up to ReleaseAttempts times, and returns the error of one

@@ -2,6 +2,8 @@ package lease
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
@@ -53,6 +55,16 @@ func (l *Lease) RemoveCancel(id uint64) {
 	l.scheduler.mu.Lock()
 	defer l.scheduler.mu.Unlock()
 	delete(l.end.cancels, id)
+}
+
+// TakeCancels removes the functions of AddCancel, and leaves it to the caller to call them.
+func (l *Lease) TakeCancels() []context.CancelCauseFunc {
+	_ = l.Err() // a lease that has run out calls them itself
+	l.scheduler.mu.Lock()
+	defer l.scheduler.mu.Unlock()
+	cancels := slices.Collect(maps.Values(l.end.cancels))
+	l.end.cancels = nil
+	return cancels
 }
 
 // Release ends the lease in this process with cause. If it was lost before, Release returns
