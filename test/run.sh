@@ -18,14 +18,25 @@ trap '[ -z "$engine_wanted" ] || { engine_sweep; engine_stop; }; rm -rf "$tmp"' 
 
 step() { printf '== %s (%s s)\n' "$*" "$SECONDS"; }
 
-# go_test DIR ARG...: one package at a time. Linux may share the CPU between sessions, and
-# each Postgres backend is one: a package that keeps many busy would starve its neighbours
-# until their leases ran out.
+# One package runs at a time. Linux may share the CPU between sessions, and each Postgres
+# backend is one: a package that keeps many busy would starve its neighbours until their leases
+# ran out. With flock, the next package is built meanwhile. The time printed for a package then
+# includes the wait for its turn.
+one_at_a_time=(-p 1)
+if command -v flock >/dev/null; then
+	one_at_a_time=(-p 2 -exec "flock -o '$tmp/turn'")
+fi
+
+# The race detector would sleep for a second whenever a test binary or its child exits.
+export GORACE="atexit_sleep_ms=0 ${GORACE:-}"
+
+# go_test DIR ARG...
 go_test() {
 	local dir=$1
 	shift
 	(cd "$dir" && "$gotestsum" --format pkgname --format-icons text --format-hide-empty-pkg --hide-summary skipped \
-		--jsonfile "$(mktemp "$tmp/events.XXXXXX")" -- ${RACE:+-race} -p 1 -shuffle=on -count=1 -timeout 60m "$@") || status=1
+		--jsonfile "$(mktemp "$tmp/events.XXXXXX")" -- \
+		${RACE:+-race} "${one_at_a_time[@]}" -shuffle=on -count=1 -timeout 60m "$@") || status=1
 }
 
 # go_test_in DIR 'MODULE@VERSION...' ARG...: tests the module in DIR with other dependencies.
