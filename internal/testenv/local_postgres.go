@@ -1,6 +1,7 @@
 package testenv
 
 import (
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -121,9 +122,38 @@ func startPostgres(fill func(bin, dir, data string, who *account) error, args []
 	return c.startOnce()
 }
 
+var initdbOptions = []string{"-U", "postgres", "--auth=trust", "--encoding=UTF8", "--locale=C", "--no-sync", "--no-instructions"}
+
+// initPostgres makes an empty cluster. initdb takes a second, so its result is kept as a template
+// in the user's cache folder, if there is one.
 func initPostgres(bin, dir, data string, who *account) error {
-	return runToEnd(who.apply(command(dir, nil, filepath.Join(bin, "initdb"), "-D", data, "-U", "postgres",
-		"--auth=trust", "--encoding=UTF8", "--locale=C", "--no-sync", "--no-instructions")))
+	initdb := who.apply(command(dir, nil, filepath.Join(bin, "initdb"), append([]string{"-D", data}, initdbOptions...)...))
+	template, err := postgresTemplate(bin)
+	if err != nil {
+		return runToEnd(initdb)
+	}
+	if _, err := os.Stat(template); err == nil {
+		return errors.Join(os.Mkdir(data, 0o700), os.CopyFS(data, os.DirFS(template)), who.own(data))
+	}
+	if err := runToEnd(initdb); err != nil {
+		return err
+	}
+	_ = publish(template, data) // another process may have been quicker, or the cache is read-only
+	return nil
+}
+
+// postgresTemplate is the path of the template, which differs for each build of the server.
+func postgresTemplate(bin string) (string, error) {
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		return "", err
+	}
+	server, err := os.Stat(filepath.Join(bin, "postgres"))
+	if err != nil {
+		return "", err
+	}
+	key := sha256.Sum256(fmt.Append(nil, bin, server.Size(), server.ModTime().Unix(), initdbOptions))
+	return filepath.Join(cache, "fenced-testenv", fmt.Sprintf("postgres-data-%x", key[:8])), nil
 }
 
 func runToEnd(cmd *exec.Cmd) error {
