@@ -29,7 +29,7 @@ func TestMain(m *testing.M) {
 	if addr := os.Getenv(holderEnv); addr != "" {
 		hold(addr)
 	}
-	testenv.Main(m)
+	testenv.MainWaiting(m)
 }
 
 type quiet struct{}

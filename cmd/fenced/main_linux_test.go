@@ -28,7 +28,7 @@ func TestMain(m *testing.M) {
 	if filepath.Base(os.Args[0]) == "mysql-job" {
 		os.Exit(mysqlJob())
 	}
-	testenv.Main(m)
+	testenv.MainWaiting(m)
 }
 
 func must(t *testing.T, err error) {

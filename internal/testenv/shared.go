@@ -6,6 +6,8 @@ import (
 	"flag"
 	"os"
 	"runtime"
+	"runtime/debug"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -27,13 +29,25 @@ var shared struct {
 //	func TestMain(m *testing.M) { testenv.Main(m) }
 //
 // m is the [testing.M], or a wrapper that uses the shared server around its Run.
-func Main(m interface{ Run() int }) {
+func Main(m interface{ Run() int }) { runAndExit(m, 2) }
+
+// MainWaiting is [Main] for a package whose tests mostly wait for timers. It runs four tests
+// for each CPU at a time, or two under the race detector, where they are busier.
+func MainWaiting(m interface{ Run() int }) {
+	testsPerCPU := 4
+	if info, ok := debug.ReadBuildInfo(); !ok || slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+		testsPerCPU = 2
+	}
+	runAndExit(m, testsPerCPU)
+}
+
+func runAndExit(m interface{ Run() int }, testsPerCPU int) {
 	shared.Lock()
 	shared.main = true
 	shared.Unlock()
 	// Tests with servers mostly wait. Only the default: a flag on the command line
 	// is read later.
-	_ = flag.Set("test.parallel", strconv.Itoa(2*runtime.GOMAXPROCS(0)))
+	_ = flag.Set("test.parallel", strconv.Itoa(testsPerCPU*runtime.GOMAXPROCS(0)))
 	code := m.Run()
 	if err := stopShared(); err != nil && code == 0 {
 		_, _ = os.Stderr.WriteString("testenv: " + err.Error() + "\n")

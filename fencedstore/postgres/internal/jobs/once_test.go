@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -119,6 +120,8 @@ func TestWaitForAnotherCallerEndsInTime(t *testing.T) {
 	hasty := pgtest.OpenPool(t, pool.Config().ConnString(), pgtest.Setting("lock_timeout", "20ms"))
 	brief := pgtest.OpenPool(t, pool.Config().ConnString(), pgtest.Setting("statement_timeout", "8s"))
 	_, err := postgres.RunOnce(t.Context(), pool, "k", func(pgx.Tx) error {
+		var waits sync.WaitGroup
+		defer waits.Wait()
 		for name, wait := range map[string]func() (bool, error){
 			"lock_timeout": func() (bool, error) { return postgres.RunOnce(t.Context(), hasty, "k", never(t)) },
 			"deadline": func() (bool, error) {
@@ -128,9 +131,11 @@ func TestWaitForAnotherCallerEndsInTime(t *testing.T) {
 			},
 			"statement": func() (bool, error) { return postgres.RunOnce(t.Context(), brief, "k", never(t)) },
 		} {
-			if ran, err := wait(); ran || !errors.Is(err, postgres.ErrInProgress) || !pgtest.HasSQLState(err, "55P03") {
-				t.Errorf("%s: got %v, %v, want in progress", name, ran, err)
-			}
+			waits.Go(func() {
+				if ran, err := wait(); ran || !errors.Is(err, postgres.ErrInProgress) || !pgtest.HasSQLState(err, "55P03") {
+					t.Errorf("%s: got %v, %v, want in progress", name, ran, err)
+				}
+			})
 		}
 		return nil
 	})
