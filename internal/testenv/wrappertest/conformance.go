@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/fenced-go/fenced/fencedstore"
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/fencedstore/storetest"
@@ -121,7 +123,41 @@ CREATE FUNCTION reject() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE read_o
 CREATE TRIGGER reject BEFORE INSERT OR UPDATE OR DELETE ON kv EXECUTE FUNCTION reject();
 CREATE TRIGGER reject BEFORE INSERT OR UPDATE ON fencedstore.fence EXECUTE FUNCTION reject()`
 
+// emptyKVSQL ends what a case has left running, and undoes all that it did.
+const emptyKVSQL = `
+SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity
+	WHERE datname = current_database() AND pid <> pg_backend_pid() AND state <> 'idle';
+DROP FUNCTION IF EXISTS reject CASCADE;
+DELETE FROM fencedstore.fence; UPDATE fencedstore.floor SET fence_id = 0; DELETE FROM kv`
+
+// kvDatabases lends databases with an empty table kv to cases that run one after another.
+// Making a database costs more than most cases.
+type kvDatabases struct {
+	t    *testing.T // outlives every loan
+	free []*pgx.Conn
+}
+
+// lend returns the URL of a database, which is emptied when tb ends.
+func (d *kvDatabases) lend(tb testing.TB) string {
+	tb.Helper()
+	if len(d.free) == 0 {
+		admin, err := pgx.Connect(d.t.Context(), Database(d.t))
+		check(tb, err)
+		d.t.Cleanup(func() { _ = admin.Close(context.WithoutCancel(d.t.Context())) })
+		check(tb, errorOf(admin.Exec(d.t.Context(), "CREATE TABLE kv (key bytea PRIMARY KEY, value bytea)")))
+		d.free = append(d.free, admin)
+	}
+	admin := d.free[0]
+	d.free = d.free[1:]
+	tb.Cleanup(func() {
+		check(tb, errorOf(admin.Exec(d.t.Context(), emptyKVSQL)))
+		d.free = append(d.free, admin)
+	})
+	return admin.Config().ConnString()
+}
+
 func connectorKeepsTheContract(w Client) {
+	databases := &kvDatabases{t: w.T}
 	open := func(tb testing.TB, url string) *sqlKV {
 		tb.Helper()
 		db, store := openWrapped(tb, w.Driver, url, false)
@@ -134,9 +170,7 @@ func connectorKeepsTheContract(w Client) {
 		Reports: true,
 		New: func(tb testing.TB) fencedstore.Store {
 			tb.Helper()
-			k := open(tb, Database(tb))
-			check(tb, errorOf(k.db.ExecContext(tb.Context(), "CREATE TABLE kv (key bytea PRIMARY KEY, value bytea)")))
-			return k
+			return open(tb, databases.lend(tb))
 		},
 		Reopen: func(tb testing.TB, s fencedstore.Store) fencedstore.Store { tb.Helper(); return open(tb, urlOf(s)) },
 		LoseReply: func(tb testing.TB, s fencedstore.Store) fencedstore.Store {
