@@ -23,7 +23,8 @@ test: $(GOTESTSUM) ## test every package on real servers, installing them where 
 	@GOTESTSUM=$(CURDIR)/$(GOTESTSUM) test/run.sh $(SUITES)
 
 test-full: export FENCED_TEST_REQUIRE = all
-test-full: ## all of .ci/run, then other versions, more seeds, sabotage, fuzzing, spin and bench smoke runs
+test-full: export FENCED_TEST_FULL = 1
+test-full: ## all of .ci/run at full size, then other versions, more seeds, sabotage, fuzzing, spin and bench smoke runs
 	.ci/run
 	$(MAKE) test SUITES='real_timeouts cron rehearse incidents postgres17 debian13 mysql_versions ceph client_versions seeds sabotage bench'
 	$(MAKE) fuzz

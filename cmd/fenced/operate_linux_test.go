@@ -69,16 +69,20 @@ func TestControlCharactersAreEscaped(t *testing.T) {
 	s.want("fenced __complete status a", 0, "^:")
 }
 
-func TestListStreamsAHundredThousandLocks(t *testing.T) {
+func TestListStreamsManyLocks(t *testing.T) {
+	locks := "20000"
+	if testenv.Full() {
+		locks = "100000"
+	}
 	s := newShell(t).withPostgres()
-	s.redis.Do(t, "EVAL", "for i = 1, 100000 do redis.call('SET', 'fenced:{' .. i .. '}:lock', 'h:' .. i .. ':l') end", "0")
-	s.sql("insert into fencedstore.fence select n, n, sha256(''), now() from generate_series(1, 100000) n")
+	s.redis.Do(t, "EVAL", "for i = 1, "+locks+" do redis.call('SET', 'fenced:{' .. i .. '}:lock', 'h:' .. i .. ':l') end", "0")
+	s.sql("insert into fencedstore.fence select n, n, sha256(''), now() from generate_series(1, " + locks + ") n")
 	// The first line comes before the scan is over.
 	s.want("fenced list --json | head -1", 141, `"held"`)
 	if stats, _ := s.redis.Do(t, "INFO", "commandstats").(string); !regexp.MustCompile(`cmdstat_pttl:calls=\d{4},`).MatchString(stats) {
 		t.Errorf("too many locks were read first: %s", stats)
 	}
-	s.want("fenced list --json | jq 'select(.fence == .mark.id).fence' | sort -u | wc -l", 0, "^100000\n$")
+	s.want("fenced list --json | jq 'select(.fence == .mark.id).fence' | sort -u | wc -l", 0, "^"+locks+"\n$")
 }
 
 func TestWatchOutlastsAnOutage(t *testing.T) {

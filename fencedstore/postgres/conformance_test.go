@@ -33,6 +33,9 @@ func TestStoreKeepsTheContract(t *testing.T) {
 		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			if v.fullOnly {
+				testenv.SkipUnlessFull(t)
+			}
 			conform(t, v, dbs)
 		})
 	}
@@ -42,7 +45,7 @@ func variants() map[string]variant {
 	const mode = pgx.QueryExecModeCacheStatement
 	vs := map[string]variant{
 		"InTx":                 {mode: mode, write: writeTx(""), checks: true},
-		"InTx repeatable read": {mode: mode, write: writeTx(pgx.RepeatableRead)},
+		"InTx repeatable read": {mode: mode, write: writeTx(pgx.RepeatableRead), fullOnly: true},
 		"InTx serializable":    {mode: mode, write: writeTx(pgx.Serializable)},
 		"InTxMany":             {mode: mode, write: writeTxMany, keepsReply: true, many: true},
 		"SendBatch":            {mode: mode, write: writeBatch},
@@ -50,9 +53,9 @@ func variants() map[string]variant {
 		"Guard":                {mode: mode, write: writeGuard, keepsReply: true, ownTx: true},
 		"GuardSQL":             {mode: mode, write: writeGuardSQL, keepsReply: true, ownTx: true},
 	}
-	for _, mode := range pgtest.ExecModes {
-		vs["Exec on a pool, "+mode.String()] = variant{mode: mode, write: writeExec}
-		vs["Exec on a conn, "+mode.String()] = variant{mode: mode, write: writeExec, single: true}
+	for _, m := range pgtest.ExecModes {
+		vs["Exec on a pool, "+m.String()] = variant{mode: m, write: writeExec, fullOnly: m != mode}
+		vs["Exec on a conn, "+m.String()] = variant{mode: m, write: writeExec, single: true, fullOnly: m != pgx.QueryExecModeSimpleProtocol}
 	}
 	return vs
 }
@@ -65,6 +68,7 @@ type variant struct {
 	ownTx      bool // the test begins the transaction, so the driver sees the context first
 	many       bool // a write guards a second resource
 	checks     bool // also tests CheckDurability, which needs servers of its own
+	fullOnly   bool // another variant has the same method
 	write      func(ctx context.Context, s *kv, f fencedstore.Fence, sql string, args []any) error
 }
 

@@ -38,6 +38,18 @@ func Soak(tb testing.TB, short time.Duration) time.Duration {
 	return d
 }
 
+// Full says whether FENCED_TEST_FULL asks for all variants and for inputs of full size.
+// make test-full sets it for every suite.
+func Full() bool { return os.Getenv("FENCED_TEST_FULL") != "" }
+
+// SkipUnlessFull skips a slow variant of a test unless [Full] is true.
+func SkipUnlessFull(tb testing.TB) {
+	tb.Helper()
+	if !Full() {
+		tb.Skip("a slow variant: set FENCED_TEST_FULL, or run make test-full")
+	}
+}
+
 // Required says whether FENCED_TEST_REQUIRE demands a service: it names it, or
 // it is "all". What FENCED_TEST_MODE rules out is demanded by its name only.
 func Required(service string) bool {

@@ -191,6 +191,9 @@ func forPairs(w Client, test func(t *testing.T, p *pair)) {
 	}
 	for i, mode := range execModes {
 		w.T.Run(mode, func(t *testing.T) {
+			if i > 0 && mode != "simple_protocol" {
+				testenv.SkipUnlessFull(t)
+			}
 			p := newPair(t, w.Driver, urls, "&default_query_exec_mode="+mode)
 			p.brief = i > 0
 			test(t, p)

@@ -146,11 +146,15 @@ func TestLargeSetIsTakenOver(t *testing.T) {
 	sqlStore, err := postgres.NewSQL(db, opts)
 	pgtest.Must(t, err)
 	s := pgtest.NewStore(t, pool, opts)
-	older := claimSet(t, s, pgtest.NewFences("account/", pgtest.LargeSet, 1))
+	size := pgtest.LargeSet / 10
+	if testenv.Full() {
+		size = pgtest.LargeSet
+	}
+	older := claimSet(t, s, pgtest.NewFences("account/", size, 1))
 	for name, next := range map[string]fencedstore.Claimer{"pgx": s, "database/sql": sqlStore} {
 		var newer []fencedstore.Fence
 		err := s.InTxMany(t.Context(), older, func(tx pgx.Tx) error {
-			newer = claimSet(t, next, pgtest.NewFences("account/", pgtest.LargeSet, older[0].ID+1))
+			newer = claimSet(t, next, pgtest.NewFences("account/", size, older[0].ID+1))
 			return pgtest.Put(t.Context(), tx, name)
 		})
 		if err == nil || pgtest.Value(t, pool, name) != "" {

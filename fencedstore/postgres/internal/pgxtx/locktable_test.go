@@ -10,10 +10,12 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 func TestFullLockTableIsReportedAndRolledBack(t *testing.T) {
 	t.Parallel()
+	testenv.SkipUnlessFull(t) // the wrappers' tests fill a small table
 	pool := defaultServer(t)
 	s := pgtest.NewStore(t, pool, nil)
 	first, second := claimSet(t, s, pgtest.NewFences("a/", pgtest.LargeSet, 1)), claimSet(t, s, pgtest.NewFences("b/", pgtest.LargeSet, 1))
