@@ -33,6 +33,6 @@
 // An adapter implements [Claimer], and has the write methods that suit its store. It passes the
 // result of each write to [ReportWrite], which feeds metrics and alerts. In its tests, wrap it as a
 // [Store] and run package storetest, whose cases each check one rule of this contract. There are
-// adapters in postgres, s3compat, filestore, redisstore and memstore. httpfence carries fences to
+// adapters in postgres, mysql, s3compat, filestore, redisstore and memstore. httpfence carries fences to
 // other services, and leader issues them without Redis.
 package fencedstore

@@ -46,9 +46,7 @@ func slots(ctx context.Context, p *rounds.Program, addr string) error {
 		_, _ = fmt.Fprintf(t, "%.1f\t%.2f\t%.3f\t%.0f\t%.0f\t%.0f\t %s\n", 100*mid(busy), mid(commands), mid(jain),
 			mid(func(o outcome) float64 { return slices.Min(o.counts) }), mid(func(o outcome) float64 { return slices.Max(o.counts) }),
 			mid(func(o outcome) float64 { return o.longest.Seconds() * 1e3 }), size)
-		if s.callers > 1 { // with one, each job waits for the previous process to leave the queues
-			p.Report.AtLeast("slots_busy_"+size, over(found, busy), 0.9)
-		}
+		p.Report.AtLeast("slots_busy_"+size, over(found, busy), 0.9)
 		p.Report.AtLeast("slots_jain_"+size, over(found, jain), 0.9)
 	}
 	return t.Flush()
