@@ -13,7 +13,8 @@ import (
 )
 
 // ErrTicketGone says that a ticket has no lock any more: it was accepted or discarded, it has
-// expired, an operator has forced its release, or Redis has lost it. Facts: *TicketGoneError.
+// expired, an operator has forced its release, or Redis has lost it. For details, use errors.As
+// with *[TicketGoneError].
 var ErrTicketGone = errors.New("fencedlock: ticket gone")
 
 // TicketGoneError is an [ErrTicketGone].
@@ -36,14 +37,15 @@ func (e *TicketGoneError) Is(target error) bool { return target == ErrTicketGone
 //
 // A ticket works once: of several receivers at most one succeeds, and the others get
 // [ErrTicketGone]. That error does not say whether the work was done. A worker should then call
-// [Locker.TryDo], and look. It should not wait: the holder may be a later ticket in its own queue.
+// [Locker.TryDo], and skip what is done already. It should not wait for the lock: the holder may be a
+// later ticket in the worker's own queue.
 //
 // An Accept that fails for another reason, such as a store's claim, releases
 // what it has taken, and so may use the ticket up.
 //
 // The zero Ticket, a ticket for several resources and one made under another Options.Prefix are an
-// [ErrInvalidArgument], and Options.Legacy is an [ErrConfig]; these leave the ticket as it is. Other errors are
-// those of Acquire.
+// [ErrInvalidArgument], and Options.Legacy is an [ErrConfig]. These errors leave the ticket as it is.
+// Other errors are those of Acquire.
 func (l *Locker) Accept(ctx context.Context, t Ticket, opts *AcquireOptions) (*Lock, error) {
 	s, err := l.newAcceptance(ctx, t, opts, waitForLock)
 	if err != nil {
@@ -59,8 +61,10 @@ func (l *Locker) Accept(ctx context.Context, t Ticket, opts *AcquireOptions) (*L
 }
 
 // AcceptMany is [Locker.Accept] for a ticket with any number of resources: it returns with all of
-// them, or with none. If a lock is gone, it releases the rest. While somebody holds the first by name,
-// it does so only after Options.TTL, in the background: that may be a receiver who is taking the rest.
+// them, or with none. If one of the locks is gone, it releases the others.
+//
+// Receivers compete for the name that sorts first. If somebody holds that name, it may be a receiver
+// who is still taking the others. They are then released only after Options.TTL, in the background.
 func (l *Locker) AcceptMany(ctx context.Context, t Ticket, opts *AcquireOptions) (*LockSet, error) {
 	s, err := l.newAcceptance(ctx, t, opts, waitForLock)
 	if err == nil {
@@ -102,10 +106,10 @@ func (l *Locker) AcceptDoMany(ctx context.Context, t Ticket, opts *AcquireOption
 // Discard frees the resources of a ticket that is not needed, such as one that could not be sent. No
 // store claims. Like [Lock.Release], it works even if ctx has ended.
 //
-// It returns nil if no receiver got the ticket or ever will, and an [ErrTicketGone] if it came too late
-// for any lock. It frees the others all the same, so a receiver that is still taking them fails. After an
-// [ErrUnavailable], it keeps trying in the background for Options.TTL. It refuses the same tickets as
-// [Locker.AcceptMany].
+// It returns nil if no receiver got the ticket or ever will, and an [ErrTicketGone] if any of the
+// ticket's locks is gone. It frees the others all the same, so a receiver that is still taking them fails.
+// After an [ErrUnavailable], it keeps trying in the background for Options.TTL. It refuses the same
+// tickets as [Locker.AcceptMany].
 func (l *Locker) Discard(ctx context.Context, t Ticket) error {
 	if err := checkContext(ctx); err != nil {
 		return err

@@ -134,6 +134,7 @@
 //
 //   - [ErrHeld]: somebody else has the lock, which is normal.
 //   - [ErrLost]: this holder had the lock and has lost it.
+//   - [ErrTicketGone]: a ticket was already used, or has ended.
 //   - [ErrUnavailable]: Redis is down, loading, failing over, full or busy, and retries have not
 //     helped.
 //   - [ErrConfig]: retries cannot help until somebody corrects the configuration.
@@ -150,5 +151,6 @@
 // While it holds locks, however many, a Locker has one goroutine and one timer, and a few more
 // goroutines during renewals. From the first wait until a minute after the last, it has a goroutine
 // and a connection for wake-ups; in a Cluster or a quorum, one of each for every node. A quorum
-// also has a goroutine for each node during a call, and some that withdraw late grants.
+// also has a goroutine for each node during a call, and some that withdraw late grants. Calls that
+// wait for slots share a goroutine for each slot.
 package fencedlock

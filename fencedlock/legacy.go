@@ -30,7 +30,7 @@ const legacyPoll = 25 * time.Millisecond
 // *[HeldError] whose Legacy is true. A lock that loses its old key is lost. Renewals copy the key
 // back to a server that has restarted, and [Locker.Check] looks at the old servers too. Old callers
 // poll, so a busy resource is left free for a third of the time, in gaps of up to 250 ms. Keep the
-// option for as long as a program with the old lock may run.
+// option for as long as a program with the old lock may run. It rules out [HandOver] and [Locker.Accept].
 //
 // An old holder has no fence and claims none. So between an old holder and a new one, a pause
 // beyond the lease can do the same harm as between two old ones. docs/migrating.md has the

@@ -64,7 +64,7 @@ type Options struct {
 	// ClaimTimeout is how long the stores may take to claim a new lock, which is renewed
 	// meanwhile. If one takes longer, the lock is released, and Acquire returns the error of
 	// that store. Keep it above the time that a claim may wait for an older holder. For a Postgres
-	// store that cannot evict, that is postgres.Options.IdleTimeout. The default is
+	// or MySQL store that cannot evict, that is the holder's IdleTimeout. The default is
 	// DefaultClaimTimeout.
 	ClaimTimeout time.Duration
 	// Unfair makes waiters poll at random times instead of queueing. Any waiter may then overtake

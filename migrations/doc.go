@@ -1,6 +1,6 @@
 // Package migrations holds the SQL that package fencedstore/postgres needs in a
 // database: the schema fencedstore with its functions and the table of fences.
-// It imports nothing but the standard library.
+// It imports nothing but the standard library. Package migrations/mysql is the same for MySQL.
 //
 // Package migrations/migrate applies it with goose, safely from many processes at once.
 // Other tools take plain SQL without the Down parts from [UpFS] or [UpSQL], and sql-migrate

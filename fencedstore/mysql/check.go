@@ -15,7 +15,8 @@ import (
 //   - [ErrSchema]: the tables are missing.
 //   - [ErrRights]: the account may not claim.
 //   - [ErrReadOnly]: the server is a replica.
-//   - [ErrUnsafe]: the marks are not in InnoDB, several servers take writes, or autocommit is off.
+//   - [ErrUnsafe]: the marks are not in InnoDB, several servers take writes, autocommit is off,
+//     or completion_type is not NO_CHAIN.
 //
 // It logs the findings of [SQLStore.CheckDurability] as warnings, and also a DB that is not wrapped.
 func (s *SQLStore) Check(ctx context.Context) error {

@@ -57,7 +57,9 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 // A fence that is not the newest claim is a *[fencedstore.StaleError], a
 // *[fencedstore.FenceReusedError] or a *[fencedstore.NotClaimedError]. A statement that could end
 // the guard, such as DDL or CALL, is an ErrInvalidArgument and is not sent. Each of these rolls the
-// transaction back. After the server has rolled it back, its statements and Commit are an
+// transaction back.
+//
+// If the server rolls a transaction back, as after a deadlock, its later statements and Commit are an
 // [ErrRolledBack]. A COMMIT whose reply is lost is an ErrUnknownOutcome, which database/sql does
 // not retry. Other errors of statements stay the driver's.
 //

@@ -20,7 +20,8 @@ const pkg guard.Package = "mysql"
 // The classes of error, besides those of package fencedstore. Match them with [errors.Is].
 var (
 	// ErrBusy says that a claim gave up waiting: a guarded transaction of an older holder did not
-	// end. Nothing was claimed. For details, use [errors.As] with *[BusyError].
+	// end. Nothing was claimed. For details, use [errors.As] with *[BusyError]. [SQLStore.Raise]
+	// returns ErrBusy too, without those details.
 	ErrBusy = errors.New("an older transaction did not end")
 	// ErrPoolExhausted says that a claim's context ended while all connections were in use.
 	// Nothing was sent.

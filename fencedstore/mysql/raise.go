@@ -16,8 +16,8 @@ const raisePage = 1000
 // Call it after the database was restored, and after every failover. An id of 0 means an hour above
 // both the clock and the newest mark; that is an [ErrNumbering] unless all fences come from clocks.
 //
-// It lifts the marks in pages, and waits for the guarded transactions of each for the server's
-// innodb_lock_wait_timeout. After that it is an [ErrBusy]. After any error, call it again.
+// It lifts the marks in pages. Each page waits for its guarded transactions, and fails with an
+// [ErrBusy] after the server's innodb_lock_wait_timeout. After any error, call Raise again.
 func (s *SQLStore) Raise(ctx context.Context, id int64) (int64, error) {
 	if id < 0 || id > guard.MaxFloor {
 		return 0, pkg.Invalid("id", "must be from 0 to 2^62 - 2")

@@ -148,7 +148,7 @@ func (w *Waiter) BeginTurn(sentAt time.Duration) {
 	w.queue.turnEnd = now + turnTrips*(now-sentAt)
 }
 
-// Leave ends the wait. If the lease was granted with reserved fences, it can be handed over.
+// Leave ends the wait. If the lease was granted with reserved fences, it can be passed on.
 func (w *Waiter) Leave() {
 	if w.source != nil {
 		w.source.unregister(w.inbox)
