@@ -112,7 +112,7 @@ func (a *MySQLAddress) set(key, value string) error {
 	case "tls": // the name under which a program has registered its configuration
 		a.Params.Set(name, value)
 	case "timeout":
-		if value != "" && strings.Trim(value, "0123456789") == "" { // as Rails writes it
+		if len(value) > 2 && strings.Trim(value, "0123456789") == "" { // as Rails writes it; a smaller number may mean seconds
 			value += "ms"
 		}
 		a.Params.Set(name, value)
