@@ -44,7 +44,13 @@ func ticketFor(t *testing.T, l *Locker, resources ...string) Ticket {
 
 func (d deployment) wantLive(t *testing.T, want int) {
 	t.Helper()
-	if synctest.Wait(); d.live() != want {
+	synctest.Wait()
+	// A receiver can overtake the hand-over at a minority of nodes. Its recheck then frees those.
+	if behind := slices.DeleteFunc(slices.Clone(d), func(m *backendtest.Memory) bool { return m.Live() <= want }); len(behind) > 0 && 2*len(behind) < len(d) {
+		<-time.After(backend.RecheckAfter)
+		synctest.Wait()
+	}
+	if d.live() != want {
 		t.Errorf("got %d locks, want %d", d.live(), want)
 	}
 }
