@@ -28,13 +28,22 @@ func holdSlots(t *testing.T, d deployment, slots []string) []*Lock {
 	return locks
 }
 
-// wantIdle checks that n locks are left, and no waiter.
+// wantIdle checks that n locks are left, and no waiter. A holder that a majority has served stays in
+// the line of a slower node until its release.
 func wantIdle(t *testing.T, d deployment, n int) {
 	t.Helper()
 	pass(50 * time.Millisecond)
 	if live := d.live(); live != n {
 		t.Errorf("%d locks are left, want %d", live, n)
 	}
+	holders := map[string]bool{}
+	d.each(func(m *backendtest.Memory) {
+		m.Edit(func(model *backendtest.Model) {
+			for key, lock := range model.Locks {
+				holders[key+lock.Holder] = true
+			}
+		})
+	})
 	d.each(func(m *backendtest.Memory) {
 		m.Edit(func(model *backendtest.Model) {
 			for key, queue := range model.Queues {
@@ -43,7 +52,7 @@ func wantIdle(t *testing.T, d deployment, n int) {
 				}
 			}
 			for key, line := range model.Lines {
-				if len(line.Waiters) > 0 {
+				if slices.ContainsFunc(line.Waiters, func(w backendtest.Waiter) bool { return !holders[key+w.Holder] }) {
 					t.Errorf("%s still has waiters at a node", key)
 				}
 			}
@@ -221,6 +230,10 @@ func TestWaiterKeepsOnlyTheFirstSlotThatComesFree(t *testing.T) {
 				if !slices.Equal(claimed, []fencedstore.Fence{k.Fence()}) {
 					t.Errorf("claimed %v, want only %v", claimed, k.Fence())
 				}
+				if err := k.ReleaseNow(t.Context()); err != nil {
+					t.Error(err)
+				}
+				wantIdle(t, d, c.left-1)
 			})
 		})
 	}
