@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/fenced-go/fenced/internal/testenv"
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
@@ -35,7 +37,7 @@ func copyBillingService(t *testing.T) (program string) {
 	return build(t, dir, "billingd", "./cmd/billingd")
 }
 
-// mailProvider rejects its first request, and never answers its third.
+// mailProvider fails its first request, and never answers its third.
 type mailProvider struct {
 	mu       sync.Mutex
 	requests []string
@@ -67,23 +69,31 @@ func TestBillingServiceRunsInAnEmptyModule(t *testing.T) {
 		<-time.After(left) // at midnight UTC the service would bill a second night
 	}
 	db := testdb.New(t, pg)
-	pg.Do(t, db, readPage(t, "examples/billing/service/schema.sql")+`INSERT INTO accounts VALUES
-		(1, 'a@example.com', '2000-01-01', 10, 0), (2, 'b@example.com', '2000-01-01', 20, 0), (3, 'new@example.com', '9999-01-01', 30, 0)`)
 	provider := new(mailProvider)
 	mail := httptest.NewServer(provider)
 	t.Cleanup(mail.Close)
 	port, err := testenv.NewPort()
 	check(t, err)
 	t.Cleanup(port.Release)
-	start := func() *testenv.Process {
+	start := func(env ...string) *testenv.Process {
 		cmd := exec.CommandContext(t.Context(), program)
 		cmd.Env = append(os.Environ(), "REDIS_URL=redis://"+redis.Addr(), "DATABASE_URL="+pg.DirectURL(db), "MAIL_URL="+mail.URL, "HEALTH_ADDR="+port.Addr())
+		cmd.Env = append(cmd.Env, env...)
 		return testenv.Start(t, cmd)
 	}
 
+	for says, env := range map[string][]string{"schema.sql": nil, "MAIL_URL": {"MAIL_URL=" + strings.TrimPrefix(mail.URL, "http://")}} {
+		if p := start(env...); p.Wait(t, within) == nil || !strings.Contains(p.Output(), says) {
+			t.Errorf("want a failed start that names %s:\n%s", says, p.Output())
+		}
+	}
+	night := time.Now().UTC().AddDate(0, 0, -1).Format(time.DateOnly)
+	pg.Do(t, db, readPage(t, "examples/billing/service/schema.sql")+`INSERT INTO accounts VALUES
+		(1, 'a@example.com', '`+night+`', 10, 0), (2, 'b@example.com', '`+night+`', 20, 0), (3, 'new@example.com', '9999-01-01', 30, 0)`)
+
 	first := start()
-	testenv.Eventually(t, within, "the rejected email is sent again", func() bool { return len(provider.seen()) == 3 })
-	const lock = "fenced:{examples/billing/ledger}:lock"
+	testenv.Eventually(t, within, "the last email hangs", func() bool { return len(provider.seen()) == 3 })
+	const lock = "fenced:{billing/outbox}:lock"
 	before := redis.Do(t, "EXISTS", lock)
 	terminate(t, first)
 	if after := redis.Do(t, "EXISTS", lock); before != int64(1) || after != int64(0) {
@@ -94,17 +104,44 @@ func TestBillingServiceRunsInAnEmptyModule(t *testing.T) {
 	testenv.Eventually(t, within, "the outbox is empty", func() bool { return len(pg.Do(t, db, "SELECT 1 FROM outbox WHERE sent_at IS NULL")) == 0 })
 	awaitStatus(t, "http://"+port.Addr()+"/healthz", http.StatusOK)
 	redis.Proxy.Cut()
+	began := time.Now()
 	awaitStatus(t, "http://"+port.Addr()+"/healthz", http.StatusServiceUnavailable)
+	if took := time.Since(began); took >= 5*time.Second {
+		t.Errorf("/healthz took %v: it waited for the read timeout of go-redis", took)
+	}
 	redis.Proxy.Heal()
 	terminate(t, second)
 
-	key := "invoice/" + time.Now().UTC().AddDate(0, 0, -1).Format(time.DateOnly)
-	a, b := key+"/1 a@example.com", key+"/2 b@example.com"
-	if got, want := provider.seen(), []string{a, b, a, a}; !slices.Equal(got, want) {
-		t.Errorf("the provider got %q, want %q", got, want)
+	if !strings.Contains(first.Output(), "billed through="+night+" invoices=2") {
+		t.Errorf("the log does not report the invoices:\n%s", first.Output())
+	}
+	var want []string
+	for _, row := range pg.Do(t, db, "SELECT key || ' ' || recipient FROM outbox ORDER BY key") {
+		want = append(want, fmt.Sprint(row[0]))
+	}
+	if got := provider.seen(); len(got) != 4 || got[2] != got[3] || !slices.Equal(slices.Sorted(slices.Values(got[1:3])), want) {
+		t.Errorf("the provider got %q, want a failure, %q, and the last one again", got, want)
 	}
 	if got := fmt.Sprint(pg.Do(t, db, "SELECT balance FROM accounts ORDER BY id")); got != "[[10] [20] [0]]" {
 		t.Errorf("got the balances %s, want one fee for each open account", got)
+	}
+
+	// An account that another transaction has locked holds up the shutdown, but not beyond a second signal.
+	conn, err := pgx.Connect(t.Context(), pg.DirectURL(db))
+	check(t, err)
+	defer func() { _ = conn.Close(t.Context()) }()
+	pg.Do(t, db, "DELETE FROM invoices")
+	_, err = conn.Exec(t.Context(), "BEGIN; SELECT FROM accounts FOR UPDATE")
+	check(t, err)
+	third := start()
+	testenv.Eventually(t, within, "the invoice waits", func() bool {
+		return len(pg.Do(t, db, "SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'")) > 0
+	})
+	process, err := os.FindProcess(third.Pid())
+	check(t, err)
+	testenv.Eventually(t, within, "signals end the service", func() bool { return process.Signal(syscall.SIGTERM) != nil })
+	if err := third.Wait(t, within); err == nil || !strings.Contains(err.Error(), "terminated") {
+		t.Errorf("got %v, want an end by the second signal", err)
 	}
 }
 

@@ -2,8 +2,10 @@ package service
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"strings"
@@ -13,14 +15,15 @@ import (
 // Email is a row of the outbox. Key is its idempotency key.
 type Email struct{ Key, To, Body string }
 
-// The key names the invoice, never the fence or the attempt: every worker must send the same key.
+// The key is made once and stored with the invoice, so every worker sends the same key.
 func invoiceEmail(to string, inv Invoice) Email {
 	night := inv.Night.Format(time.DateOnly)
-	key := fmt.Sprintf("invoice/%s/%d", night, inv.AccountID)
+	key := fmt.Sprintf("invoice/%s/%d/%s", night, inv.AccountID, rand.Text())
 	return Email{Key: key, To: to, Body: fmt.Sprintf("Your invoice for %s is %d cents.", night, inv.Amount)}
 }
 
-// Mailer sends an email through a provider that delivers each key only once.
+// Mailer sends an email through a provider that delivers each key only once. It returns
+// ErrRejected if repeating the email cannot help.
 type Mailer func(ctx context.Context, e Email) error
 
 // HTTPMailer posts emails to endpoint as forms. Adapt it to your provider's API.
@@ -37,12 +40,17 @@ func HTTPMailer(endpoint string) Mailer {
 		req.Header.Set("Idempotency-Key", e.Key)
 		resp, err := client.Do(req)
 		if err != nil {
-			return err
+			return errors.Unwrap(err) // without the URL, whose query may hold a key
 		}
-		_ = resp.Body.Close()
-		if resp.StatusCode/100 != 2 {
-			return fmt.Errorf("the provider answered %s", resp.Status)
+		defer func() { _ = resp.Body.Close() }()
+		body, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10)) // reading it lets the connection be reused
+		if resp.StatusCode/100 == 2 {
+			return nil
 		}
-		return nil
+		err = fmt.Errorf("the provider answered %d: %.200q", resp.StatusCode, strings.ReplaceAll(string(body), req.URL.RawQuery, ""))
+		if resp.StatusCode == http.StatusUnprocessableEntity {
+			return fmt.Errorf("%w: %w", ErrRejected, err)
+		}
+		return err
 	}
 }

@@ -1,18 +1,22 @@
 package service
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Resource names the lock, which must cover all data that its holder writes. Every night changes
-// the same balances, so with a lock for each night, two nights could lose an update.
-const Resource = "examples/billing/ledger"
+// Resource names the ledger's lock. Emails have their own, so a slow provider blocks no writer.
+const Resource, outboxResource = "billing/ledger", "billing/outbox"
+
+// ErrRejected is a fault of one account or one email, after which the job goes on with the others.
+// Any other error ends the pass.
+var ErrRejected = errors.New("rejected")
 
 // Locker is a *fencedlock.Locker.
 type Locker interface {
@@ -21,11 +25,11 @@ type Locker interface {
 
 // Ledger is a Repository, or a fake in tests.
 type Ledger interface {
-	Unbilled(ctx context.Context, night time.Time) ([]int64, error)
+	Unbilled(ctx context.Context, night time.Time) ([]Due, error)
 	Account(ctx context.Context, id int64) (Account, error)
-	Bill(ctx context.Context, inv Invoice, balance int64, e Email) error
+	Bill(ctx context.Context, inv Invoice, e Email) error
 	Unsent(ctx context.Context) ([]Email, error)
-	MarkSent(ctx context.Context, key string) error
+	MarkSent(ctx context.Context, key, rejection string) error
 }
 
 // Job is the nightly billing. Every replica may run it at any time: each does what is left.
@@ -35,26 +39,43 @@ type Job struct {
 	Mailer Mailer
 }
 
-// Run bills the night under the lock. It returns fencedstore.ErrStale if a newer holder took over.
+// Run bills every night up to night, and then sends the emails. A worker that has lost its lock
+// gets fencedlock.ErrLost, and also fencedstore.ErrStale if the database refused it a call.
 func (j *Job) Run(ctx context.Context, night time.Time) error {
-	return j.Locker.Do(ctx, Resource, nil, func(ctx context.Context, _ fencedstore.Fence) error {
-		if err := j.BillAll(ctx, night); err != nil { // ctx carries the fence
-			return err
-		}
+	opts := &fencedlock.AcquireOptions{MaxHold: 10 * time.Minute} // a stuck worker makes way for another
+	billed := j.Locker.Do(ctx, Resource, opts, func(ctx context.Context, _ fencedstore.Fence) error {
+		return j.BillAll(ctx, night) // ctx carries the fence
+	})
+	sent := j.Locker.Do(ctx, outboxResource, opts, func(ctx context.Context, _ fencedstore.Fence) error {
 		return j.SendEmails(ctx)
 	})
+	return errors.Join(billed, sent)
 }
 
-// BillAll bills the accounts that have no invoice for night.
+// BillAll writes the invoices that are due up to night.
 func (j *Job) BillAll(ctx context.Context, night time.Time) error {
-	ids, err := j.Ledger.Unbilled(ctx, night)
+	due, err := j.Ledger.Unbilled(ctx, night)
 	if err != nil {
-		return err
+		return fmt.Errorf("billing: %w", err)
 	}
-	for _, id := range ids {
-		if err := j.Bill(ctx, night, id); err != nil {
-			return fmt.Errorf("account %d: %w", id, err) // %w keeps ErrStale visible
+	billed, rejected := 0, map[int64]bool{}
+	for _, d := range due {
+		if rejected[d.AccountID] {
+			continue // its later nights wait too, so that its invoices have no gap
 		}
+		switch err := j.Bill(ctx, d.Night, d.AccountID); {
+		case err == nil:
+			billed++
+		case errors.Is(err, ErrRejected):
+			slog.ErrorContext(ctx, "account not billed", "account", d.AccountID, "error", err)
+			rejected[d.AccountID] = true
+		default:
+			return fmt.Errorf("billing account %d: %w", d.AccountID, err) // %w keeps ErrStale visible
+		}
+	}
+	slog.InfoContext(ctx, "billed", "through", night.Format(time.DateOnly), "invoices", billed)
+	if len(rejected) > 0 {
+		return fmt.Errorf("billing: %d accounts %w", len(rejected), ErrRejected)
 	}
 	return nil
 }
@@ -69,7 +90,7 @@ func (j *Job) Bill(ctx context.Context, night time.Time, id int64) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
 	inv := Invoice{AccountID: id, Night: night, Amount: a.Fee}
-	return j.Ledger.Bill(ctx, inv, a.Balance+inv.Amount, invoiceEmail(a.Email, inv))
+	return j.Ledger.Bill(ctx, inv, invoiceEmail(a.Email, inv))
 }
 
 // SendEmails empties the outbox. A worker that stalls or dies between sending and marking causes
@@ -77,15 +98,20 @@ func (j *Job) Bill(ctx context.Context, night time.Time, id int64) error {
 func (j *Job) SendEmails(ctx context.Context) error {
 	emails, err := j.Ledger.Unsent(ctx)
 	if err != nil {
-		return err
+		return fmt.Errorf("reading the outbox: %w", err)
 	}
-	var failed error
 	for _, e := range emails {
-		if err := j.Mailer(ctx, e); err != nil { // one bad address must not hold up the others
-			failed = cmp.Or(failed, fmt.Errorf("email %s: %w", e.Key, err))
-		} else if err := j.Ledger.MarkSent(ctx, e.Key); err != nil {
-			return err
+		rejection := ""
+		if err := j.Mailer(ctx, e); errors.Is(err, ErrRejected) {
+			slog.ErrorContext(ctx, "email given up", "key", e.Key, "error", err)
+			rejection = err.Error()
+		} else if err != nil {
+			return fmt.Errorf("sending %s: %w", e.Key, err)
+		}
+		if err := j.Ledger.MarkSent(ctx, e.Key, rejection); err != nil { // also fails once ctx has ended
+			return fmt.Errorf("marking %s: %w", e.Key, err)
 		}
 	}
-	return failed
+	slog.InfoContext(ctx, "emptied the outbox", "emails", len(emails))
+	return nil
 }

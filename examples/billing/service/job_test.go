@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -53,9 +54,11 @@ func (f *fixture) guarded(ctx context.Context, fn func()) error {
 	return f.store.InTx(ctx, fence, func(*memstore.Tx) error { fn(); return nil })
 }
 
-func (f *fixture) Unbilled(ctx context.Context, _ time.Time) (ids []int64, err error) {
-	err = f.guarded(ctx, func() { ids = slices.DeleteFunc([]int64{1, 2, 3}, func(id int64) bool { return f.invoices[id] > 0 }) })
-	return ids, err
+func (f *fixture) Unbilled(ctx context.Context, night time.Time) (due []Due, err error) {
+	err = f.guarded(ctx, func() {
+		due = slices.DeleteFunc([]Due{{1, night}, {2, night}, {3, night}}, func(d Due) bool { return f.invoices[d.AccountID] > 0 })
+	})
+	return due, err
 }
 
 func (f *fixture) Account(ctx context.Context, id int64) (Account, error) {
@@ -63,7 +66,7 @@ func (f *fixture) Account(ctx context.Context, id int64) (Account, error) {
 	return Account{ID: id}, f.guarded(ctx, func() {})
 }
 
-func (f *fixture) Bill(ctx context.Context, inv Invoice, _ int64, e Email) error {
+func (f *fixture) Bill(ctx context.Context, inv Invoice, e Email) error {
 	return f.guarded(ctx, func() { f.invoices[inv.AccountID]++; f.outbox[e.Key] = e })
 }
 
@@ -76,38 +79,41 @@ func (f *fixture) Unsent(ctx context.Context) (emails []Email, err error) {
 	return emails, err
 }
 
-func (f *fixture) MarkSent(ctx context.Context, key string) error {
+func (f *fixture) MarkSent(ctx context.Context, key, _ string) error {
 	return f.guarded(ctx, func() { delete(f.outbox, key) })
 }
 
-// run runs the job, and checks its error and that it released the lock.
+// run runs the job, and checks its error and that it released its locks.
 func (f *fixture) run(ctx context.Context, t *testing.T, want error) {
 	t.Helper()
 	if err := f.Run(ctx, night); !errors.Is(err, want) {
 		t.Errorf("got %v, want %v", err, want)
 	}
-	if f.redis.Held(Resource) {
-		t.Error("the lock is still held")
+	if f.redis.Held(Resource) || f.redis.Held(outboxResource) {
+		t.Error("a lock is still held")
 	}
 }
 
-// overtake lets the lock expire, and a successor do the rest of the night.
-func (f *fixture) overtake(t *testing.T) {
+// overtake lets a lock expire, and a successor do the rest of the night.
+func (f *fixture) overtake(t *testing.T, resource string) {
 	t.Helper()
 	f.afterRead, f.afterSend = func(int64) {}, func(Email) error { return nil }
-	f.redis.Expire(Resource)
+	f.redis.Expire(resource)
 	f.run(t.Context(), t, nil)
 }
 
 // wantDone checks for one invoice each, an empty outbox, and the accounts whose emails were sent.
 func (f *fixture) wantDone(t *testing.T, accounts ...string) {
 	t.Helper()
-	var keys []string
-	for _, id := range accounts {
-		keys = append(keys, "invoice/1999-12-31/"+id)
+	var got []string
+	for _, key := range f.sent {
+		got = append(got, strings.Split(key, "/")[2])
 	}
-	if !maps.Equal(f.invoices, map[int64]int{1: 1, 2: 1, 3: 1}) || len(f.outbox) > 0 || !slices.Equal(f.sent, keys) {
-		t.Errorf("got invoices %v, outbox %v, sent %v; want one each, none, %v", f.invoices, f.outbox, f.sent, keys)
+	if keys := slices.Compact(slices.Sorted(slices.Values(f.sent))); len(keys) != 3 {
+		t.Errorf("got the keys %v, want one for each invoice", keys)
+	}
+	if !maps.Equal(f.invoices, map[int64]int{1: 1, 2: 1, 3: 1}) || len(f.outbox) > 0 || !slices.Equal(got, accounts) {
+		t.Errorf("got invoices %v, outbox %v, sent %v; want one each, none, %v", f.invoices, f.outbox, got, accounts)
 	}
 }
 
@@ -140,7 +146,7 @@ func TestShutdownFinishesTheAccountAtHand(t *testing.T) {
 func TestStaleWorkerWritesNoInvoiceAndNoEmail(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	f.afterRead = func(int64) { f.overtake(t) }
+	f.afterRead = func(int64) { f.overtake(t, Resource) }
 	f.run(t.Context(), t, fencedstore.ErrStale)
 	f.wantDone(t, "1", "2", "3")
 }
@@ -148,21 +154,29 @@ func TestStaleWorkerWritesNoInvoiceAndNoEmail(t *testing.T) {
 func TestSuccessorRepeatsAnUnmarkedEmailWithTheSameKey(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	f.afterSend = func(Email) error { f.overtake(t); return nil }
+	f.afterSend = func(Email) error { f.overtake(t, outboxResource); return nil }
 	f.run(t.Context(), t, fencedlock.ErrLost)
 	f.wantDone(t, "1", "1", "2", "3")
 }
 
-func TestRejectedEmailStaysAndHoldsUpNoOther(t *testing.T) {
+func TestFailedEmailIsSentByTheNextRun(t *testing.T) {
 	t.Parallel()
-	f, rejected := newFixture(t), errors.New("rejected")
-	f.afterSend = func(Email) error {
-		if len(f.sent) == 1 {
-			return rejected
-		}
-		return nil
-	}
-	f.run(t.Context(), t, rejected)
+	f, outage := newFixture(t), errors.New("outage")
+	f.afterSend = func(Email) error { return outage }
+	f.run(t.Context(), t, outage)
+	f.afterSend = func(Email) error { return nil }
 	f.run(t.Context(), t, nil)
-	f.wantDone(t, "1", "2", "3", "1")
+	f.wantDone(t, "1", "1", "2", "3")
+}
+
+func TestShutdownSendsNoFurtherEmail(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	f.afterSend = func(Email) error { cancel(); return ErrRejected }
+	f.run(ctx, t, context.Canceled)
+	if len(f.sent) != 1 {
+		t.Errorf("sent %v, want one email", f.sent)
+	}
 }

@@ -2,6 +2,9 @@ package service
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -13,6 +16,12 @@ type Account struct {
 	ID           int64
 	Email        string
 	Fee, Balance int64
+}
+
+// Due is a night that an account has yet to be billed for.
+type Due struct {
+	AccountID int64
+	Night     time.Time
 }
 
 // Invoice is what an account is billed for one night.
@@ -31,11 +40,12 @@ type Repository struct {
 	}
 }
 
-// Unbilled lists the accounts that have no invoice for night.
-func (r Repository) Unbilled(ctx context.Context, night time.Time) ([]int64, error) {
-	rows, _ := r.DB.Query(ctx, `SELECT id FROM accounts WHERE opened <= $1
-		AND NOT EXISTS (SELECT FROM invoices WHERE account_id = id AND night = $1) ORDER BY id`, night)
-	return pgx.CollectRows(rows, pgx.RowTo[int64]) // also returns the error of Query
+// Unbilled lists each account's nights after its last invoice, up to night.
+func (r Repository) Unbilled(ctx context.Context, night time.Time) ([]Due, error) {
+	rows, _ := r.DB.Query(ctx, `SELECT id, next + n FROM accounts,
+		LATERAL (SELECT greatest(opened, max(night) + 1) AS next FROM invoices WHERE account_id = id) i,
+		generate_series(0, $1::date - next) n ORDER BY id, n`, night)
+	return pgx.CollectRows(rows, pgx.RowToStructByPos[Due]) // also returns the error of Query
 }
 
 // Account reads one account.
@@ -45,22 +55,27 @@ func (r Repository) Account(ctx context.Context, id int64) (Account, error) {
 }
 
 // Bill stores an invoice, the new balance and the email to send, in one transaction.
-func (r Repository) Bill(ctx context.Context, inv Invoice, balance int64, e Email) error {
+func (r Repository) Bill(ctx context.Context, inv Invoice, e Email) error {
 	var b pgx.Batch
 	b.Queue("INSERT INTO invoices (account_id, night, amount) VALUES ($1, $2, $3)", inv.AccountID, inv.Night, inv.Amount)
-	b.Queue("UPDATE accounts SET balance = $2 WHERE id = $1", inv.AccountID, balance)
+	// Add to the balance, never set it: payments change it without the lock.
+	b.Queue("UPDATE accounts SET balance = balance + $2 WHERE id = $1", inv.AccountID, inv.Amount)
 	b.Queue("INSERT INTO outbox (key, recipient, body) VALUES ($1, $2, $3)", e.Key, e.To, e.Body)
-	return pgx.BeginFunc(ctx, r.DB, func(tx pgx.Tx) error { return tx.SendBatch(ctx, &b).Close() })
+	err := pgx.BeginFunc(ctx, r.DB, func(tx pgx.Tx) error { return tx.SendBatch(ctx, &b).Close() })
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && slices.Contains([]string{"22", "23", "P0"}, pg.Code[:2]) {
+		return fmt.Errorf("%w: %w", ErrRejected, err) // by a type, a constraint or a trigger
+	}
+	return err
 }
 
-// Unsent lists the emails that wait in the outbox.
+// Unsent lists the emails that wait, shuffled so that one that always fails cannot block the rest.
 func (r Repository) Unsent(ctx context.Context) ([]Email, error) {
-	rows, _ := r.DB.Query(ctx, "SELECT key, recipient, body FROM outbox WHERE sent_at IS NULL ORDER BY key")
+	rows, _ := r.DB.Query(ctx, "SELECT key, recipient, body FROM outbox WHERE sent_at IS NULL ORDER BY random()")
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[Email])
 }
 
-// MarkSent records that the provider has accepted an email.
-func (r Repository) MarkSent(ctx context.Context, key string) error {
-	_, err := r.DB.Exec(ctx, "UPDATE outbox SET sent_at = now() WHERE key = $1 AND sent_at IS NULL", key)
+// MarkSent records that the provider has accepted an email, or why it has rejected it.
+func (r Repository) MarkSent(ctx context.Context, key, rejection string) error {
+	_, err := r.DB.Exec(ctx, "UPDATE outbox SET sent_at = now(), rejection = nullif($2, '') WHERE key = $1", key, rejection)
 	return err
 }

@@ -1,7 +1,7 @@
 CREATE TABLE accounts (
   id      bigint PRIMARY KEY,
   email   text   NOT NULL,
-  opened  date   NOT NULL, -- the first night to bill
+  opened  date   NOT NULL, -- the first night to bill, however long ago
   fee     bigint NOT NULL, -- cents a night
   balance bigint NOT NULL  -- cents owed
 );
@@ -15,9 +15,10 @@ CREATE TABLE invoices (
 );
 
 CREATE TABLE outbox (
-  key       text NOT NULL, -- the idempotency key
+  key       text PRIMARY KEY, -- the idempotency key
   recipient text NOT NULL,
   body      text NOT NULL,
-  sent_at   timestamptz
+  sent_at   timestamptz,
+  rejection text -- why the provider will never deliver it
 );
 CREATE INDEX outbox_unsent ON outbox (key) WHERE sent_at IS NULL;

@@ -6,6 +6,7 @@ import (
 	"context"
 	_ "embed"
 	"errors"
+	"fmt"
 	"log/slog"
 	"time"
 
@@ -31,6 +32,9 @@ func New(ctx context.Context, rdb *redis.Client, pool *pgxpool.Pool, mailer Mail
 	if err := store.Check(ctx); err != nil { // names a missing schema or grant
 		return nil, nil, err
 	}
+	if _, err := pool.Exec(ctx, "SELECT FROM accounts, invoices, outbox LIMIT 0"); err != nil {
+		return nil, nil, fmt.Errorf("checking the tables of schema.sql: %w", err)
+	}
 	opts.Stores = append([]fencedstore.Claimer{store}, opts.Stores...) // each holder claims its fence here
 	locker, err := fencedlock.New(rdb, &opts)
 	if err != nil {
@@ -46,7 +50,7 @@ func New(ctx context.Context, rdb *redis.Client, pool *pgxpool.Pool, mailer Mail
 }
 
 // Nightly calls run with yesterday's date, now and after each midnight UTC, until ctx ends.
-// It retries a failed run until the next night is due.
+// It retries a failed run, after a wait that grows to ten minutes.
 func Nightly(ctx context.Context, run func(ctx context.Context, night time.Time) error) {
 	for backoff := time.Second; ctx.Err() == nil; {
 		today := time.Now().UTC().Truncate(24 * time.Hour)
@@ -55,7 +59,7 @@ func Nightly(ctx context.Context, run func(ctx context.Context, night time.Time)
 		if err == nil {
 			backoff = time.Second
 		} else if ctx.Err() == nil {
-			slog.ErrorContext(ctx, "billing failed", "error", err, "retry_in", backoff)
+			slog.ErrorContext(ctx, "work is left", "error", err, "retry_in", backoff)
 			wait, backoff = backoff, min(2*backoff, 10*time.Minute)
 		}
 		select {

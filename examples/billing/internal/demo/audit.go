@@ -10,7 +10,7 @@ import (
 type audit struct {
 	Accounts, Invoices int
 	Duplicates         int // invoices beyond one for an account and night
-	WrongBalances      int // accounts that do not owe what their invoices add up to
+	WrongBalances      int // accounts that do not owe one fee for each billed night
 
 	Emails, RepeatedEmails      int // delivered, and dropped by the provider
 	Statements, WrongStatements int // expected, and missing or different
@@ -22,8 +22,8 @@ func (a audit) right() bool {
 
 func auditTables(ctx context.Context, conn *pgx.Conn) (a audit, err error) {
 	err = conn.QueryRow(ctx, `SELECT (SELECT count(*) FROM accounts), count(*), count(*) - count(DISTINCT (account_id, night)),
-		(SELECT count(*) FROM accounts LEFT JOIN (SELECT account_id AS id, sum(amount) FROM invoices GROUP BY 1) billed USING (id)
-		  WHERE balance <> $1 + coalesce(sum, 0))
+		(SELECT count(*) FROM accounts LEFT JOIN (SELECT account_id AS id, count(DISTINCT night) AS nights FROM invoices GROUP BY 1) billed USING (id)
+		  WHERE balance <> $1 + fee * coalesce(nights, 0))
 		FROM invoices`, opening).Scan(&a.Accounts, &a.Invoices, &a.Duplicates, &a.WrongBalances)
 	return a, err
 }

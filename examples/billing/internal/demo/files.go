@@ -12,7 +12,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
-	"github.com/fenced-go/fenced/examples/billing/service"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 )
@@ -78,7 +77,7 @@ func (f fencedFiles) write(ctx context.Context, account int64, text string) erro
 }
 
 func (f fencedFiles) read(ctx context.Context, account int64) (string, error) {
-	o, err := f.store.Get(ctx, service.Resource, statementKey(account), nil)
+	o, err := f.store.Get(ctx, ledgerResource, statementKey(account), nil)
 	if err != nil {
 		return "", err
 	}

@@ -36,7 +36,7 @@ func newFiles(t *testing.T, unsafe bool) (context.Context, files) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	fence := fencedstore.Fence{Resource: service.Resource, ID: 1, Holder: "h"}
+	fence := fencedstore.Fence{Resource: ledgerResource, ID: 1, Holder: "h"}
 	if fenced, ok := f.(fencedFiles); ok {
 		if err := fenced.store.Claim(t.Context(), fence); err != nil {
 			t.Fatal(err)

@@ -45,7 +45,7 @@ func (w *worker) billOnce(ctx context.Context, pool *pgxpool.Pool, night time.Ti
 	w.report(asked)
 	_, err := fencedpg.RunOnce(ctx, pool, onceKey(night), func(tx pgx.Tx) error {
 		w.report(began)
-		// The key excludes only workers of this night; other nights change the same balances.
+		// The key excludes only workers of this night; a later night would catch up on the same invoices.
 		if _, err := tx.Exec(ctx, "SELECT id FROM accounts ORDER BY id FOR UPDATE"); err != nil {
 			return err
 		}
@@ -102,6 +102,6 @@ type queuedLedger struct {
 }
 
 // Bill writes in the transaction that finishes the job, so an overtaken attempt writes nothing.
-func (l queuedLedger) Bill(ctx context.Context, inv service.Invoice, balance int64, e service.Email) error {
-	return l.queue.Finish(ctx, l.job, func(tx pgx.Tx) error { return service.Repository{DB: tx}.Bill(ctx, inv, balance, e) })
+func (l queuedLedger) Bill(ctx context.Context, inv service.Invoice, e service.Email) error {
+	return l.queue.Finish(ctx, l.job, func(tx pgx.Tx) error { return service.Repository{DB: tx}.Bill(ctx, inv, e) })
 }

@@ -18,7 +18,7 @@ var lockless = map[string]*regexp.Regexp{
 		`worker 1 +account 5 refused by the store: the server ended its transaction +-\n.*` +
 		`worker 1 +finished: billed 0 accounts, nothing is left +-\n.*` +
 		`\nemails: 12 delivered, 0 repeats dropped by their idempotency key\n` +
-		`balances: 12 agree with the invoices, 0 do not\n` +
+		`balances: 12 agree with the fees, 0 do not\n` +
 		`audit: 12 accounts, 12 invoices, 0 duplicates, 1 stale writes refused\n$`),
 	modeQueue: regexp.MustCompile(`(?s)No lock: .*` +
 		`worker 1 +takes jobs +-\n.*` +
@@ -27,7 +27,7 @@ var lockless = map[string]*regexp.Regexp{
 		`worker 1 +wakes up, and writes the invoice +-\n.*` +
 		`worker 1 +account 5 refused by the store: 2 was claimed +1\n.*` +
 		`\nemails: 12 delivered, 0 repeats dropped by their idempotency key\n` +
-		`balances: 12 agree with the invoices, 0 do not\n` +
+		`balances: 12 agree with the fees, 0 do not\n` +
 		`audit: 12 accounts, 12 invoices, 0 duplicates, 1 stale writes refused\n$`),
 }
 

@@ -68,7 +68,7 @@ var safe = regexp.MustCompile(`(?s).*` +
 	`\ds  worker 1 +wakes up, and writes the invoice +-\n.*` +
 	`\ds  worker 1 +account (\d+) refused by the store: (\d+) was claimed +(\d+)\n.*` +
 	`\nemails: \d+ delivered, \d+ repeats dropped by their idempotency key\n` +
-	`balances: (\d+) agree with the invoices, 0 do not\n` +
+	`balances: (\d+) agree with the fees, 0 do not\n` +
 	`audit: (\d+) accounts, (\d+) invoices, 0 duplicates, ([1-9]\d*) stale writes refused\n$`)
 
 // checkSafe checks the story of a run that ended well.
@@ -106,8 +106,8 @@ var unsafe = regexp.MustCompile(`(?s)UNSAFE: .*` +
 	`worker 1 +read account \d+, and stalls before it writes +-\n.*` +
 	`worker 1 +wakes up, and writes the invoice +-\n.*` +
 	`worker 1 +finished: .*` +
-	`\nemails: 12 delivered, 8 repeats dropped by their idempotency key\n` +
-	`balances: \d+ agree with the invoices, [1-9]\d* do not\n` +
+	`\nemails: 20 delivered, 0 repeats dropped by their idempotency key\n` +
+	`balances: 4 agree with the fees, 8 do not\n` +
 	`audit: (\d+) accounts, (\d+) invoices, (\d+) duplicates, 0 stale writes refused\n$`)
 
 func checkUnsafe(tb testing.TB, out string) {

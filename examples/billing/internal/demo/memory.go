@@ -63,14 +63,16 @@ func (m *memoryLedger) inTx(ctx context.Context, fn func(*memstore.Tx) error) (e
 	return m.store.InTx(ctx, f, fn)
 }
 
-// Unbilled implements service.Ledger.
-func (m *memoryLedger) Unbilled(ctx context.Context, night time.Time) (ids []int64, err error) {
+// Unbilled implements service.Ledger. All accounts were opened on the story's night.
+func (m *memoryLedger) Unbilled(ctx context.Context, last time.Time) (due []service.Due, err error) {
 	err = each(ctx, m, accountPrefix, func(c customer) {
-		if !c.billed(night) {
-			ids = append(ids, c.ID)
+		for n := night; !n.After(last); n = n.AddDate(0, 0, 1) {
+			if !c.billed(n) {
+				due = append(due, service.Due{AccountID: c.ID, Night: n})
+			}
 		}
 	})
-	return ids, err
+	return due, err
 }
 
 // Account implements service.Ledger.
@@ -80,7 +82,7 @@ func (m *memoryLedger) Account(ctx context.Context, id int64) (a service.Account
 }
 
 // Bill implements service.Ledger.
-func (m *memoryLedger) Bill(ctx context.Context, inv service.Invoice, balance int64, e service.Email) error {
+func (m *memoryLedger) Bill(ctx context.Context, inv service.Invoice, e service.Email) error {
 	return m.inTx(ctx, func(tx *memstore.Tx) error {
 		var c customer
 		if err := read(tx, accountKey(inv.AccountID), &c); err != nil {
@@ -89,7 +91,7 @@ func (m *memoryLedger) Bill(ctx context.Context, inv service.Invoice, balance in
 		if c.billed(inv.Night) && !m.unsafe {
 			return errors.New("billed already")
 		}
-		c.Invoices, c.Balance = append(c.Invoices, inv), balance
+		c.Invoices, c.Balance = append(c.Invoices, inv), c.Balance+inv.Amount
 		return errors.Join(write(tx, accountKey(c.ID), c), write(tx, outboxPrefix+e.Key, e))
 	})
 }
@@ -101,21 +103,20 @@ func (m *memoryLedger) Unsent(ctx context.Context) (emails []service.Email, err 
 }
 
 // MarkSent implements service.Ledger.
-func (m *memoryLedger) MarkSent(ctx context.Context, key string) error {
+func (m *memoryLedger) MarkSent(ctx context.Context, key, _ string) error {
 	return m.inTx(ctx, func(tx *memstore.Tx) error { return tx.Write(outboxPrefix+key, nil) })
 }
 
 func (m *memoryLedger) audit(ctx context.Context) (a audit, err error) {
 	err = each(fencedstore.NewContext(ctx, m.admin), m, accountPrefix, func(c customer) {
-		owed, nights := int64(opening), map[int64]bool{}
+		nights := map[int64]bool{}
 		for _, inv := range c.Invoices {
-			owed += inv.Amount
 			nights[inv.Night.Unix()] = true
 		}
 		a.Accounts++
 		a.Invoices += len(c.Invoices)
 		a.Duplicates += len(c.Invoices) - len(nights)
-		if c.Balance != owed {
+		if c.Balance != opening+c.Fee*int64(len(nights)) {
 			a.WrongBalances++
 		}
 	})

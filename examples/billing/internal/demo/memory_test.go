@@ -69,7 +69,7 @@ func (b books) want(t *testing.T, want audit) {
 }
 
 var (
-	invoice = service.Invoice{AccountID: 1, Night: night, Amount: 10}
+	invoice = service.Invoice{AccountID: 1, Night: night, Amount: newAccount(1).Fee}
 	email   = service.Email{Key: "k", To: "a@example.com", Body: "text"}
 )
 
@@ -81,21 +81,23 @@ func TestBillStoresInvoiceBalanceAndEmailOnce(t *testing.T) {
 		if a, err := b.Account(ctx, 2); err != nil || a != newAccount(2) {
 			t.Errorf("account 2 is %+v, %v", a, err)
 		}
-		check(t, b.Bill(ctx, invoice, 510, email))
-		if err := b.Bill(ctx, invoice, 520, service.Email{Key: "second"}); err == nil {
+		check(t, b.Bill(ctx, invoice, email))
+		if err := b.Bill(ctx, invoice, service.Email{Key: "second"}); err == nil {
 			t.Error("billed twice")
 		}
 		b.want(t, audit{Accounts: 2, Invoices: 1})
-		for night, want := range map[time.Time][]int64{night: {2}, night.AddDate(0, 0, 1): {1, 2}} {
-			if ids, err := b.Unbilled(ctx, night); err != nil || !slices.Equal(ids, want) {
-				t.Errorf("unbilled on %v are %v, %v, want %v", night, ids, err, want)
+		next := night.AddDate(0, 0, 1)
+		all := []service.Due{{AccountID: 1, Night: next}, {AccountID: 2, Night: night}, {AccountID: 2, Night: next}}
+		for night, want := range map[time.Time][]service.Due{night.AddDate(0, 0, -1): nil, night: all[1:2], next: all} {
+			if due, err := b.Unbilled(ctx, night); err != nil || !slices.Equal(due, want) {
+				t.Errorf("unbilled up to %v are %v, %v, want %v", night, due, err, want)
 			}
 		}
 		for _, want := range [][]service.Email{{email}, nil} {
 			if got, err := b.Unsent(ctx); err != nil || !slices.Equal(got, want) {
 				t.Errorf("unsent are %v, %v, want %v", got, err, want)
 			}
-			check(t, b.MarkSent(ctx, email.Key))
+			check(t, b.MarkSent(ctx, email.Key, ""))
 		}
 	})
 }
@@ -109,7 +111,7 @@ func TestEveryCallNeedsTheNewestFence(t *testing.T) {
 			_, unbilled := b.Unbilled(ctx, night)
 			_, account := b.Account(ctx, 1)
 			_, unsent := b.Unsent(ctx)
-			for i, err := range []error{unbilled, account, unsent, b.Bill(ctx, invoice, 510, email), b.MarkSent(ctx, email.Key)} {
+			for i, err := range []error{unbilled, account, unsent, b.Bill(ctx, invoice, email), b.MarkSent(ctx, email.Key, "")} {
 				if !errors.Is(err, want) {
 					t.Errorf("call %d: got %v, want %v", i, err, want)
 				}
@@ -122,13 +124,13 @@ func TestEveryCallNeedsTheNewestFence(t *testing.T) {
 	})
 }
 
-func TestAuditFindsDuplicatesAndLostUpdates(t *testing.T) {
+func TestAuditFindsDuplicatesAndWrongBalances(t *testing.T) {
 	t.Parallel()
 	onBothLedgers(t, true, func(t *testing.T, b books) {
 		t.Helper()
 		ctx := b.claim(t, 1)
-		for range 3 {
-			check(t, b.Bill(ctx, invoice, 510, email))
+		for _, key := range []string{"a", "b", "c"} {
+			check(t, b.Bill(ctx, invoice, service.Email{Key: key}))
 		}
 		b.want(t, audit{Accounts: 2, Invoices: 3, Duplicates: 2, WrongBalances: 1})
 	})

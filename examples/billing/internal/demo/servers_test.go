@@ -13,7 +13,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/fenced-go/fenced/examples/billing/service"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -184,7 +183,7 @@ func TestBucketRefusesAStoppedProcess(t *testing.T) {
 	if !ok {
 		t.Fatalf("got %T", statements)
 	}
-	list, err := fenced.store.List(t.Context(), service.Resource, "statements/")
+	list, err := fenced.store.List(t.Context(), ledgerResource, "statements/")
 	if err != nil || len(list) != 12 || list[3].FenceID >= list[4].FenceID || list[4].FenceID > list[11].FenceID {
 		t.Errorf("got %+v, %v, want a newer fence from the fifth statement on", list, err)
 	}
@@ -234,7 +233,7 @@ func TestBucketThatCannotBeUsedIsOneLine(t *testing.T) {
 }
 
 // lockKey is the lock's key in Redis.
-func lockKey() string { return fmt.Sprintf("%s{%s}:lock", prefix, service.Resource) }
+func lockKey() string { return fmt.Sprintf("%s{%s}:lock", prefix, ledgerResource) }
 
 // stopped lists the children of a process that were stopped by a signal.
 func stopped(tb testing.TB, pid int) (stopped []string) {

@@ -25,7 +25,7 @@ type withStatements struct {
 //
 // A service would stop at the first refusal. This one goes on, for the story: the
 // database refuses the invoice as well.
-func (w withStatements) Bill(ctx context.Context, inv service.Invoice, balance int64, e service.Email) error {
+func (w withStatements) Bill(ctx context.Context, inv service.Invoice, e service.Email) error {
 	err := w.files.write(ctx, inv.AccountID, statement(inv))
 	if errors.Is(err, fencedstore.ErrStale) {
 		f, _ := fencedstore.FromContext(ctx) // who was refused had one
@@ -33,7 +33,7 @@ func (w withStatements) Bill(ctx context.Context, inv service.Invoice, balance i
 	} else if err != nil {
 		return fmt.Errorf("statement: %w", err)
 	}
-	return w.Ledger.Bill(ctx, inv, balance, e)
+	return w.Ledger.Bill(ctx, inv, e)
 }
 
 func statementKey(account int64) string {

@@ -79,7 +79,7 @@ func reason(err string) string {
 // audit prints the last line; scripts may read it.
 func (t *timeline) audit(a audit, refused, files int) {
 	t.printf("\nemails: %d delivered, %d repeats dropped by their idempotency key\n", a.Emails, a.RepeatedEmails)
-	t.printf("balances: %d agree with the invoices, %d do not\n", a.Accounts-a.WrongBalances, a.WrongBalances)
+	t.printf("balances: %d agree with the fees, %d do not\n", a.Accounts-a.WrongBalances, a.WrongBalances)
 	if a.Statements > 0 {
 		t.printf("statements: %d agree with the invoices, %d do not, %d stale ones refused\n", a.Statements-a.WrongStatements, a.WrongStatements, files)
 	}

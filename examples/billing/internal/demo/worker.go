@@ -18,6 +18,9 @@ import (
 const (
 	prefix  = "billing-example:" // of every key in Redis
 	maxRuns = 5
+	// namespace begins the demo's resources, so that a copy of the service can share its database.
+	namespace      = "examples/"
+	ledgerResource = namespace + service.Resource
 )
 
 // workerConfig reaches a worker process in the environment, which other users cannot read,
@@ -137,10 +140,13 @@ type watchedLocker struct {
 	w *worker
 }
 
-// Do reports the wait and the fence.
+// Do locks in the demo's namespace, and reports the wait for the ledger and its fence.
 func (l watchedLocker) Do(ctx context.Context, resource string, opts *fencedlock.AcquireOptions, fn func(context.Context, fencedstore.Fence) error) error {
+	if resource != service.Resource {
+		return l.Locker.Do(ctx, namespace+resource, opts, fn)
+	}
 	l.w.report(waiting)
-	return l.Locker.Do(ctx, resource, opts, func(ctx context.Context, f fencedstore.Fence) error {
+	return l.Locker.Do(ctx, ledgerResource, opts, func(ctx context.Context, f fencedstore.Fence) error {
 		l.w.current.Fence = f.ID
 		l.w.report(acquired)
 		return fn(ctx, f)
@@ -171,8 +177,8 @@ func (l watchedLedger) Account(ctx context.Context, id int64) (service.Account, 
 }
 
 // Bill counts the invoices.
-func (l watchedLedger) Bill(ctx context.Context, inv service.Invoice, balance int64, e service.Email) error {
-	err := l.Ledger.Bill(ctx, inv, balance, e)
+func (l watchedLedger) Bill(ctx context.Context, inv service.Invoice, e service.Email) error {
+	err := l.Ledger.Bill(ctx, inv, e)
 	if err == nil {
 		l.w.current.Billed++
 	}

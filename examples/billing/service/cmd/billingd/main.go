@@ -8,6 +8,7 @@ import (
 	"log"
 	"log/slog"
 	"net/http"
+	"net/url"
 	"os"
 	"os/signal"
 	"syscall"
@@ -32,12 +33,17 @@ func run() error {
 			return fmt.Errorf("%s is not set", name)
 		}
 	}
+	if u, err := url.Parse(os.Getenv("MAIL_URL")); err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http" {
+		return errors.New("MAIL_URL is not like https://host/path")
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+	context.AfterFunc(ctx, stop) // a second signal ends the process at once
 	redisOptions, err := redis.ParseURL(os.Getenv("REDIS_URL"))
 	if err != nil {
 		return errors.New("REDIS_URL is not like redis://host:6379") // err may quote the password
 	}
+	redisOptions.ContextTimeoutEnabled = true // or go-redis ignores the deadline of /healthz
 	rdb := redis.NewClient(redisOptions)
 	defer func() { _ = rdb.Close() }()
 	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
