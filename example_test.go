@@ -45,7 +45,7 @@ func bill(ctx context.Context, locker *fencedlock.Locker, billAccounts func(cont
 }
 
 // saveAsStaleHolder has to return a fencedstore.ErrStale.
-func saveAsStaleHolder(ctx context.Context, store *postgres.Store, save func(context.Context) error) error {
+func saveAsStaleHolder(ctx context.Context, store fencedstore.Claimer, save func(context.Context) error) error {
 	older := fencedstore.Fence{Resource: "billing/2026-12", ID: time.Now().UnixMicro(), Holder: fencedstore.NewHolder()}
 	newer := fencedstore.Fence{Resource: older.Resource, ID: older.ID + 1, Holder: fencedstore.NewHolder()}
 	if err := errors.Join(store.Claim(ctx, older), store.Claim(ctx, newer)); err != nil {

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -301,12 +300,7 @@ func TestReadmeExampleBills(t *testing.T) {
 		_, err := db.ExecContext(ctx, "INSERT INTO invoices VALUES (30)")
 		return err
 	}
-	pool, err := pgxpool.New(t.Context(), url)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer pool.Close()
-	store, err := postgres.New(pool, nil)
+	store, err := postgres.NewSQL(db, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
