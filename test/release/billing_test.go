@@ -37,7 +37,7 @@ func copyBillingService(t *testing.T) (program string) {
 	return build(t, dir, "billingd", "./cmd/billingd")
 }
 
-// mailProvider fails its first request, and never answers its third.
+// mailProvider fails its first request, and never answers its p.
 type mailProvider struct {
 	mu       sync.Mutex
 	requests []string
@@ -62,6 +62,18 @@ func (p *mailProvider) seen() []string {
 	return slices.Clone(p.requests)
 }
 
+// checkRequests compares the requests with the outbox, which is sent in any order.
+func (p *mailProvider) checkRequests(t *testing.T, pg *testenv.Postgres, db string) {
+	t.Helper()
+	var want []string
+	for _, row := range pg.Do(t, db, "SELECT key || ' ' || recipient FROM outbox ORDER BY key") {
+		want = append(want, fmt.Sprint(row[0]))
+	}
+	if got := p.seen(); len(got) != 4 || got[2] != got[3] || !slices.Equal(slices.Sorted(slices.Values(got[1:3])), want) {
+		t.Errorf("the provider got %q, want a failure, %q, and the last one again", got, want)
+	}
+}
+
 func TestBillingServiceRunsInAnEmptyModule(t *testing.T) {
 	const within = time.Minute
 	program, redis, pg := copyBillingService(t), testenv.NewRedis(t), testenv.SharedPostgres(t)
@@ -77,71 +89,76 @@ func TestBillingServiceRunsInAnEmptyModule(t *testing.T) {
 	t.Cleanup(port.Release)
 	start := func(env ...string) *testenv.Process {
 		cmd := exec.CommandContext(t.Context(), program)
-		cmd.Env = append(os.Environ(), "REDIS_URL=redis://"+redis.Addr(), "DATABASE_URL="+pg.DirectURL(db), "MAIL_URL="+mail.URL, "HEALTH_ADDR="+port.Addr())
+		cmd.Env = append(os.Environ(), "REDIS_URL=redis://"+redis.Addr()+"?read_timeout=1h", "DATABASE_URL="+pg.DirectURL(db), "MAIL_URL="+mail.URL, "HEALTH_ADDR="+port.Addr())
 		cmd.Env = append(cmd.Env, env...)
 		return testenv.Start(t, cmd)
 	}
 
-	for says, env := range map[string][]string{"schema.sql": nil, "MAIL_URL": {"MAIL_URL=" + strings.TrimPrefix(mail.URL, "http://")}} {
-		if p := start(env...); p.Wait(t, within) == nil || !strings.Contains(p.Output(), says) {
-			t.Errorf("want a failed start that names %s:\n%s", says, p.Output())
-		}
-	}
+	wantFailedStart(t, start(), "schema.sql")
+	wantFailedStart(t, start("MAIL_URL="+strings.TrimPrefix(mail.URL, "http://")), "MAIL_URL")
 	night := time.Now().UTC().AddDate(0, 0, -1).Format(time.DateOnly)
 	pg.Do(t, db, readPage(t, "examples/billing/service/schema.sql")+`INSERT INTO accounts VALUES
 		(1, 'a@example.com', '`+night+`', 10, 0), (2, 'b@example.com', '`+night+`', 20, 0), (3, 'new@example.com', '9999-01-01', 30, 0)`)
 
 	first := start()
 	testenv.Eventually(t, within, "the last email hangs", func() bool { return len(provider.seen()) == 3 })
-	const lock = "fenced:{billing/outbox}:lock"
-	before := redis.Do(t, "EXISTS", lock)
-	terminate(t, first)
-	if after := redis.Do(t, "EXISTS", lock); before != int64(1) || after != int64(0) {
-		t.Errorf("got %v locks before SIGTERM and %v after it, want 1 and 0", before, after)
-	}
+	terminateHolder(t, first, redis)
 
 	second := start()
 	testenv.Eventually(t, within, "the outbox is empty", func() bool { return len(pg.Do(t, db, "SELECT 1 FROM outbox WHERE sent_at IS NULL")) == 0 })
 	awaitStatus(t, "http://"+port.Addr()+"/healthz", http.StatusOK)
 	redis.Proxy.Cut()
-	began := time.Now()
-	awaitStatus(t, "http://"+port.Addr()+"/healthz", http.StatusServiceUnavailable)
-	if took := time.Since(began); took >= 5*time.Second {
-		t.Errorf("/healthz took %v: it waited for the read timeout of go-redis", took)
-	}
+	awaitStatus(t, "http://"+port.Addr()+"/healthz", http.StatusServiceUnavailable) // long before read_timeout
 	redis.Proxy.Heal()
 	terminate(t, second)
 
 	if !strings.Contains(first.Output(), "billed through="+night+" invoices=2") {
 		t.Errorf("the log does not report the invoices:\n%s", first.Output())
 	}
-	var want []string
-	for _, row := range pg.Do(t, db, "SELECT key || ' ' || recipient FROM outbox ORDER BY key") {
-		want = append(want, fmt.Sprint(row[0]))
-	}
-	if got := provider.seen(); len(got) != 4 || got[2] != got[3] || !slices.Equal(slices.Sorted(slices.Values(got[1:3])), want) {
-		t.Errorf("the provider got %q, want a failure, %q, and the last one again", got, want)
-	}
+	provider.checkRequests(t, pg, db)
 	if got := fmt.Sprint(pg.Do(t, db, "SELECT balance FROM accounts ORDER BY id")); got != "[[10] [20] [0]]" {
 		t.Errorf("got the balances %s, want one fee for each open account", got)
 	}
+	checkSecondSignal(t, pg, db, start)
+}
 
-	// An account that another transaction has locked holds up the shutdown, but not beyond a second signal.
+// checkSecondSignal holds up the shutdown with a locked account, and wants a second signal to end it.
+func checkSecondSignal(t *testing.T, pg *testenv.Postgres, db string, start func(...string) *testenv.Process) {
+	t.Helper()
+	const within = time.Minute
 	conn, err := pgx.Connect(t.Context(), pg.DirectURL(db))
 	check(t, err)
 	defer func() { _ = conn.Close(t.Context()) }()
 	pg.Do(t, db, "DELETE FROM invoices")
 	_, err = conn.Exec(t.Context(), "BEGIN; SELECT FROM accounts FOR UPDATE")
 	check(t, err)
-	third := start()
+	p := start()
 	testenv.Eventually(t, within, "the invoice waits", func() bool {
 		return len(pg.Do(t, db, "SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'")) > 0
 	})
-	process, err := os.FindProcess(third.Pid())
+	process, err := os.FindProcess(p.Pid())
 	check(t, err)
 	testenv.Eventually(t, within, "signals end the service", func() bool { return process.Signal(syscall.SIGTERM) != nil })
-	if err := third.Wait(t, within); err == nil || !strings.Contains(err.Error(), "terminated") {
+	if err := p.Wait(t, within); err == nil || !strings.Contains(err.Error(), "terminated") {
 		t.Errorf("got %v, want an end by the second signal", err)
+	}
+}
+
+func wantFailedStart(t *testing.T, p *testenv.Process, says string) {
+	t.Helper()
+	if p.Wait(t, time.Minute) == nil || !strings.Contains(p.Output(), says) {
+		t.Errorf("want a failed start that names %s:\n%s", says, p.Output())
+	}
+}
+
+// terminateHolder terminates a service that is sending emails, and wants it to release their lock.
+func terminateHolder(t *testing.T, p *testenv.Process, redis *testenv.Redis) {
+	t.Helper()
+	const lock = "fenced:{billing/outbox}:lock"
+	before := redis.Do(t, "EXISTS", lock)
+	terminate(t, p)
+	if after := redis.Do(t, "EXISTS", lock); before != int64(1) || after != int64(0) {
+		t.Errorf("got %v locks before SIGTERM and %v after it, want 1 and 0", before, after)
 	}
 }
 
@@ -161,7 +178,7 @@ func awaitStatus(t *testing.T, url string, want int) {
 	testenv.Eventually(t, time.Minute, fmt.Sprint(url, " answers ", want), func() bool {
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
 		check(t, err)
-		resp, err := http.DefaultClient.Do(req)
+		resp, err := (&http.Client{Timeout: 20 * time.Second}).Do(req)
 		if err != nil {
 			return false
 		}
