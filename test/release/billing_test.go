@@ -119,11 +119,11 @@ func TestBillingServiceRunsInAnEmptyModule(t *testing.T) {
 	if got := fmt.Sprint(pg.Do(t, db, "SELECT balance FROM accounts ORDER BY id")); got != "[[10] [20] [0]]" {
 		t.Errorf("got the balances %s, want one fee for each open account", got)
 	}
-	checkSecondSignal(t, pg, db, start)
+	checkSecondSignal(t, redis, pg, db, start)
 }
 
 // checkSecondSignal holds up the shutdown with a locked account, and wants a second signal to end it.
-func checkSecondSignal(t *testing.T, pg *testenv.Postgres, db string, start func(...string) *testenv.Process) {
+func checkSecondSignal(t *testing.T, redis *testenv.Redis, pg *testenv.Postgres, db string, start func(...string) *testenv.Process) {
 	t.Helper()
 	const within = time.Minute
 	conn, err := pgx.Connect(t.Context(), pg.DirectURL(db))
@@ -141,6 +141,9 @@ func checkSecondSignal(t *testing.T, pg *testenv.Postgres, db string, start func
 	testenv.Eventually(t, within, "signals end the service", func() bool { return process.Signal(syscall.SIGTERM) != nil })
 	if err := p.Wait(t, within); err == nil || !strings.Contains(err.Error(), "terminated") {
 		t.Errorf("got %v, want an end by the second signal", err)
+	}
+	if redis.Do(t, "EXISTS", "fenced:{billing/ledger}:lock") != int64(1) {
+		t.Error("the lock was released: the service waited for its job")
 	}
 }
 
