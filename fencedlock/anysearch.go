@@ -28,11 +28,11 @@ type silentServers struct{ sync.Map }
 // slotSearch looks for a free slot. It requests one at a time: taking several and giving back
 // the rest would turn other callers away from free slots.
 type slotSearch struct {
-	set    *setAcquisition
-	states slotStates
-	open   []int         // the slots that may be free, in the order to request them
-	blind  bool          // reading the slots has failed
-	limit  time.Duration // for a read, which only saves requests: little more than the last one took
+	set        *setAcquisition
+	states     slotStates
+	open       []int         // the slots that may be free, in the order to request them
+	readFailed bool          // reading the slots has failed
+	limit      time.Duration // for a read, which only saves requests: little more than the last one took
 }
 
 func newSlotSearch(s *setAcquisition) *slotSearch {
@@ -55,7 +55,7 @@ func (f *slotSearch) run(ctx context.Context) (found bool, _ error) {
 				return true, nil
 			}
 			f.states[current] = slotState{held: a.lastHeld}
-			if f.dropHeld(ctx); len(f.open) == 0 || s.mode != noWait && !slices.ContainsFunc(f.open, f.isWell) {
+			if f.dropHeld(ctx); len(f.open) == 0 || s.mode != noWait && !slices.ContainsFunc(f.open, f.isResponsive) {
 				return false, nil
 			}
 			if ctx.Err() != nil {
@@ -70,10 +70,10 @@ func (f *slotSearch) run(ctx context.Context) (found bool, _ error) {
 			if run.failures > 1 && s.mode != noWait && l.served.Load() {
 				return false, nil
 			}
-			if f.dropHeld(ctx) { // another server is well
+			if f.dropHeld(ctx) { // another server has a free slot
 				f.open = append(f.open, current)
 				current = f.next()
-			} else if s.mode != noWait && !f.isWell(current) && f.states.soonest() != nil {
+			} else if s.mode != noWait && !f.isResponsive(current) && f.states.soonest() != nil {
 				return false, nil //nolint:nilerr // the queue waits through the outage
 			}
 		default:
@@ -122,7 +122,7 @@ func (f *slotSearch) note(slot int, err error) {
 	}
 }
 
-func (f *slotSearch) isWell(slot int) bool {
+func (f *slotSearch) isResponsive(slot int) bool {
 	_, silent := f.set.locker.silent.Load(f.serverOf(slot))
 	return !silent
 }
@@ -130,7 +130,7 @@ func (f *slotSearch) isWell(slot int) bool {
 // take removes up to n open slots: those of silent servers only if there are no others.
 func (f *slotSearch) take(n int) (slots []int) {
 	f.open = slices.DeleteFunc(f.open, func(slot int) bool {
-		if len(slots) == n || !f.isWell(slot) {
+		if len(slots) == n || !f.isResponsive(slot) {
 			return false
 		}
 		slots = append(slots, slot)
@@ -153,18 +153,18 @@ func (f *slotSearch) next() (slot int) {
 // dropHeld reads open slots until it finds a free one, and reports whether that is now the first.
 func (f *slotSearch) dropHeld(ctx context.Context) bool {
 	var free, unknown []int
-	for size := firstInspection; len(f.open) > 0 && len(free) == 0 && !f.blind && ctx.Err() == nil; size = min(size*firstInspection, MaxSlots) {
+	for size := firstInspection; len(f.open) > 0 && len(free) == 0 && !f.readFailed && ctx.Err() == nil; size = min(size*firstInspection, MaxSlots) {
 		batch := f.take(size)
-		f.blind = true
+		f.readFailed = true
 		for i, result := range f.inspect(ctx, batch) {
 			f.note(batch[i], result.Err)
 			switch slot := batch[i]; {
 			case result.Err != nil:
 				unknown = append(unknown, slot)
 			case result.Reply.Held:
-				f.states[slot], f.blind = slotState{held: heldBy(f.set.slots[slot], result.Reply.LockInfo)}, false
+				f.states[slot], f.readFailed = slotState{held: heldBy(f.set.slots[slot], result.Reply.LockInfo)}, false
 			default:
-				free, f.blind = append(free, slot), false
+				free, f.readFailed = append(free, slot), false
 			}
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/lease"
 )
 
-// handOverWait is how long the head waits for a local holder before it queues in the backend.
-const handOverWait = backend.FirstLease / 2
+// passOnWait is how long the head waits for a local holder before it queues in the backend.
+const passOnWait = backend.FirstLease / 2
 
 // turnTrips is the length of a brief turn, in round trips. A lock is idle for about two while it
 // goes to another process.
@@ -70,7 +70,7 @@ func (w *Waiter) AwaitTurn(ctx context.Context, onHeld func(backend.LockInfo)) (
 		case mayAsk:
 			return Head, nil
 		case first && timeout == nil:
-			timeout = time.After(handOverWait)
+			timeout = time.After(passOnWait)
 		}
 		select {
 		case previous := <-w.inherited:

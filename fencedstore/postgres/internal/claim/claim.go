@@ -58,7 +58,7 @@ func (c *Claimer) Claim(ctx context.Context, f fencedstore.Fence) error {
 	if err := pgerr.Package.CheckCall(ctx, "claim", f); err != nil {
 		return err
 	}
-	t := contest{Plan: c.config.Plan(ctx, f), fence: f, config: &c.config}
+	t := pendingClaim{Plan: c.config.Plan(ctx, f), fence: f, config: &c.config}
 	err := c.claim(ctx, &t)
 	if err == nil && t.Evicts() {
 		c.checkEviction(ctx)
@@ -66,7 +66,7 @@ func (c *Claimer) Claim(ctx context.Context, f fencedstore.Fence) error {
 	return err
 }
 
-func (c *Claimer) claim(ctx context.Context, t *contest) error {
+func (c *Claimer) claim(ctx context.Context, t *pendingClaim) error {
 	if !c.canGroup() {
 		return c.claimAlone(ctx, t)
 	}
@@ -88,7 +88,7 @@ func (c *Claimer) claim(ctx context.Context, t *contest) error {
 const busyPause = 20 * time.Millisecond
 
 // claimAlone waits for older transactions, and gives the server's verdict.
-func (c *Claimer) claimAlone(ctx context.Context, t *contest) error {
+func (c *Claimer) claimAlone(ctx context.Context, t *pendingClaim) error {
 	for {
 		err := c.attempt(ctx, t)
 		if !errors.Is(err, pgerr.ErrBusy) || t.Lease == nil || time.Until(t.GiveUpAt) < busyPause {
@@ -102,7 +102,7 @@ func (c *Claimer) claimAlone(ctx context.Context, t *contest) error {
 	}
 }
 
-func (c *Claimer) attempt(ctx context.Context, t *contest) error {
+func (c *Claimer) attempt(ctx context.Context, t *pendingClaim) error {
 	f := t.fence
 	slot, ok := c.limiter.acquire(ctx, c.pool.Size(), t)
 	switch {

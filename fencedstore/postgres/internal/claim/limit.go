@@ -48,7 +48,7 @@ func (l *limiter) forSize(poolSize int) *semaphores {
 
 // acquire admits the next attempt of t. It fails if ctx ends, or if a busy claim must give up.
 // A poolSize of 0 is unknown, and sets no limit.
-func (l *limiter) acquire(ctx context.Context, poolSize int, t *contest) (s slot, ok bool) {
+func (l *limiter) acquire(ctx context.Context, poolSize int, t *pendingClaim) (s slot, ok bool) {
 	if poolSize == 0 || t.Lease == nil { // without a lease there is only one attempt
 		return slot{}, true
 	}
@@ -85,7 +85,7 @@ func (l *limiter) acquire(ctx context.Context, poolSize int, t *contest) (s slot
 }
 
 // probePause grows with the time since the claim began, and again since eviction became due.
-func (t *contest) probePause() time.Duration {
+func (t *pendingClaim) probePause() time.Duration {
 	pause := min(time.Since(t.Began), maxProbePause, time.Until(t.GiveUpAt)/2)
 	if t.Evicts() {
 		pause = min(pause, time.Until(t.EvictAt).Abs())

@@ -19,8 +19,8 @@ type Eviction struct {
 	PIDs    []int32
 }
 
-// contest is the state of one claim that may have to wait for older transactions.
-type contest struct {
+// pendingClaim is the state of one claim that may have to wait for older transactions.
+type pendingClaim struct {
 	takeover.Plan
 	fence  fencedstore.Fence
 	config *Config
@@ -34,13 +34,13 @@ type contest struct {
 
 // due reports whether it is time to evict, allowing for a lock_timeout that was rounded down.
 // A probe does not repeat an eviction that was refused.
-func (t *contest) due(probe bool) bool {
+func (t *pendingClaim) due(probe bool) bool {
 	return t.Evicts() && time.Until(t.EvictAt) < time.Millisecond && (!probe || t.evictErr == nil)
 }
 
 // wait is the lock_timeout of the next claim. lastConn says that other claims have no connection
 // meanwhile. A claim that will evict need not keep its place in the queue, and takes turns.
-func (t *contest) wait(lastConn bool) time.Duration {
+func (t *pendingClaim) wait(lastConn bool) time.Duration {
 	wait := t.config.LockTimeout
 	if !t.GiveUpAt.IsZero() {
 		wait = pgsql.Shorten(wait, time.Until(t.GiveUpAt))
@@ -55,7 +55,7 @@ func (t *contest) wait(lastConn bool) time.Duration {
 }
 
 // takeOver evicts and claims. If the resource stays busy, it returns busy, the claim's error.
-func (c *Claimer) takeOver(ctx context.Context, conn conn, t *contest, probe bool, busy error) error {
+func (c *Claimer) takeOver(ctx context.Context, conn conn, t *pendingClaim, probe bool, busy error) error {
 	var result struct {
 		Claimed         bool
 		Older           int64
@@ -81,14 +81,14 @@ func (c *Claimer) takeOver(ctx context.Context, conn conn, t *contest, probe boo
 	return busy
 }
 
-func (t *contest) warnCannotEvict(ctx context.Context, err error) {
+func (t *pendingClaim) warnCannotEvict(ctx context.Context, err error) {
 	if t.evictErr == nil {
 		t.config.Logger().WarnContext(ctx, "postgres: cannot evict an older holder", slog.Any("fence", t.fence), slog.Any("err", err))
 	}
 	t.evictErr = err
 }
 
-func (t *contest) report(ctx context.Context) {
+func (t *pendingClaim) report(ctx context.Context) {
 	e := t.eviction
 	if t.eviction = (Eviction{}); len(e.PIDs) == 0 {
 		return
