@@ -78,7 +78,7 @@ func belowWrapper(ctx context.Context) bool { return ctx.Value(outerWrapperKey{}
 // checkIdle returns an error if a transaction with fs cannot begin.
 func (c *guardedConn) checkIdle(fs txguard.Fences) error {
 	if c.tx != nil || c.textTx && !fs.None() {
-		return c.config().Package.Invalid("connection", "has table locks, or is in a transaction that this call is not part of: begin it with BeginTx, and use its sql.Tx")
+		return c.config().Package.Invalid("connection", "is in a transaction that this call is not part of (or, on MySQL, under LOCK TABLES): begin it with BeginTx, and use its sql.Tx")
 	}
 	return nil
 }
