@@ -12,6 +12,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
+	"github.com/fenced-go/fenced/fencedstore/internal/takeover"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/mysql/internal/sqlscan"
 )
@@ -94,25 +95,10 @@ func (*dialect) ClassifyUnguarded(err error) error { return err }
 
 // idleLimit returns what ConnectorOptions.IdleTimeout means under a lease, which may be nil.
 func (d *dialect) idleLimit(lease fencedstore.Lease) time.Duration {
-	if d.idleTimeout == 0 && !storesEvict(lease) {
+	if d.idleTimeout == 0 && !takeover.StoresEvict(lease, func(s *SQLStore) bool { return !s.opts.DisableEviction }) {
 		return DefaultIdleTimeout
 	}
 	return d.idleTimeout
-}
-
-// storesEvict reports whether the lock behind lease claims at MySQL stores, and all of them evict.
-func storesEvict(lease fencedstore.Lease) (evict bool) {
-	if lease == nil {
-		return false
-	}
-	for _, store := range lease.Stores() {
-		if s, ok := store.(*SQLStore); ok {
-			if evict = !s.opts.DisableEviction; !evict {
-				return false
-			}
-		}
-	}
-	return evict
 }
 
 // session implements [sqlwrap.Session].

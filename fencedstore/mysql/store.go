@@ -3,12 +3,14 @@ package mysql
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"fmt"
 	"sync/atomic"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
 )
 
@@ -104,27 +106,12 @@ func withConn[T any](ctx context.Context, s *SQLStore, op string, fn func(*conn)
 
 // QueryAll implements querier.
 func (c *conn) QueryAll(ctx context.Context, query string) (all [][]string, err error) {
-	rows, err := c.QueryContext(c.Unguarded(ctx), query)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = rows.Close() }()
-	columns, _ := rows.Columns() // rows.Err has the error too
-	values, targets := make([]sql.NullString, len(columns)), make([]any, len(columns))
-	for i := range values {
-		targets[i] = &values[i]
-	}
-	for rows.Next() {
-		if err := rows.Scan(targets...); err != nil {
-			return nil, err
-		}
-		row := make([]string, len(values))
-		for i, value := range values {
-			row[i] = value.String
-		}
-		all = append(all, row)
-	}
-	return all, rows.Err()
+	err = c.Raw(func(raw any) (err error) {
+		conn, _ := raw.(driver.Conn) // as sql.Conn.Raw promises
+		all, err = sqldriver.Conn{Conn: conn}.QueryAll(c.Unguarded(ctx), query)
+		return err
+	})
+	return all, err
 }
 
 // exec returns how many rows a statement has changed.

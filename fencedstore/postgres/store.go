@@ -147,19 +147,10 @@ func idleTimeout(option time.Duration, evicts func(fencedstore.Lease) bool) pggu
 }
 
 // storesEvict reports whether the lock behind lease claims at Postgres stores, and all of them evict.
-func storesEvict(lease fencedstore.Lease) (evict bool) {
-	if lease == nil {
-		return false
-	}
-	for _, store := range lease.Stores() {
-		if s, ok := store.(interface{ evicts() bool }); ok {
-			if evict = s.evicts(); !evict {
-				return false
-			}
-		}
-	}
-	return evict
-}
+func storesEvict(lease fencedstore.Lease) bool { return takeover.StoresEvict(lease, evicter.evicts) }
+
+// evicter is a Store or an SQLStore.
+type evicter interface{ evicts() bool }
 
 func (s *Store) evicts() bool { return s.claimer.Evicts() }
 

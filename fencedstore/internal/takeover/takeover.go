@@ -57,3 +57,19 @@ func (p Policy) Plan(ctx context.Context, f fencedstore.Fence) Plan {
 
 // Evicts is false once the lease is over or in doubt: only the lock's holder may evict.
 func (p *Plan) Evicts() bool { return !p.EvictAt.IsZero() && p.Lease.Remaining() > 0 }
+
+// StoresEvict reports whether the lock behind lease, which may be nil, claims at stores of type S,
+// and all of them evict.
+func StoresEvict[S any](lease fencedstore.Lease, evicts func(S) bool) (all bool) {
+	if lease == nil {
+		return false
+	}
+	for _, store := range lease.Stores() {
+		if s, ok := store.(S); ok {
+			if all = evicts(s); !all {
+				return false
+			}
+		}
+	}
+	return all
+}
