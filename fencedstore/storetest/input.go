@@ -98,7 +98,8 @@ func ended(done context.Context, what string, err error) error {
 	return refused(what+" with a context that is done", err, done.Err())
 }
 
-// endingContext gives writes less or more time than they need.
+// endingContext gives writes less or more time than they need. It times each write that is
+// done, because one slow write would otherwise give all the others too much.
 func endingContext(ctx context.Context, e Env) error {
 	const tries = 20
 	s, f := e.New(), by(alice, 5)
@@ -112,6 +113,7 @@ func endingContext(ctx context.Context, e Env) error {
 	usual := time.Since(start)
 	for i := range tries {
 		next := fmt.Sprint(i + 2)
+		start = time.Now()
 		short, cancel := context.WithTimeout(ctx, 2*usual*time.Duration(i)/tries)
 		err := s.Write(short, f, key, []byte(next))
 		cancel()
@@ -120,7 +122,7 @@ func endingContext(ctx context.Context, e Env) error {
 		}
 		switch {
 		case err == nil:
-			value = next
+			value, usual = next, time.Since(start)
 		case errors.Is(err, fencedstore.ErrUnknownOutcome):
 			f.ID++ // a copy that is still on its way could otherwise come after later writes
 			err := first(accepted("claim after an unknown outcome", s.Claim(ctx, f)),

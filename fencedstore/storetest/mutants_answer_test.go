@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
 )
@@ -67,15 +68,8 @@ func inputMutants() []mutant {
 				return write(context.WithoutCancel(ctx), f, key, value)
 			}
 		}},
-		{name: "reports the end of a context after the effect", fails: []string{"context-that-ends-leaves-one-outcome"}, wrong: func(s *toy) {
-			write := s.write
-			s.write = func(ctx context.Context, f fence, key string, value []byte) error {
-				if err := ready(ctx, f); err != nil {
-					return err
-				}
-				pause()
-				return errors.Join(write(context.WithoutCancel(ctx), f, key, value), ctx.Err())
-			}
+		{name: "reports the end of a context after the effect", fails: []string{"context-that-ends-leaves-one-outcome"}, timed: true, wrong: func(s *toy) {
+			s.write = endsAfterTheEffect(s.write)
 		}},
 		{name: "reports a done context after the effect", fails: []string{"done-context-has-no-effect"}, wrong: func(s *toy) {
 			claim := s.claim
@@ -134,5 +128,16 @@ func handleMutants() []mutant {
 			return &fencedstore.StaleError{Fence: f, Newest: f.ID}
 		}},
 		{name: "says unknown without saying of what", fails: both, lose: func(string, fence, error) error { return fencedstore.ErrUnknownOutcome }},
+	}
+}
+
+// endsAfterTheEffect makes a write that takes a while, cannot be stopped, and then returns the context's error.
+func endsAfterTheEffect(write writeFunc) writeFunc {
+	return func(ctx context.Context, f fence, key string, value []byte) error {
+		if err := ready(ctx, f); err != nil {
+			return err
+		}
+		<-time.After(time.Millisecond)
+		return errors.Join(write(context.WithoutCancel(ctx), f, key, value), ctx.Err())
 	}
 }

@@ -13,6 +13,7 @@ import (
 type mutant struct {
 	name   string
 	fails  []string
+	timed  bool                    // it shows only if timers fire on time, so it runs on a fake clock
 	wrong  func(s *toy)            // spoils a handle
 	reopen func(old *state) *state // nil: the same state
 	lose   func(op string, f fencedstore.Fence, answer error) error

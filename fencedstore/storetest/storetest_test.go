@@ -5,7 +5,9 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore/storetest"
@@ -27,14 +29,23 @@ func TestEveryMutantFailsItsCases(t *testing.T) {
 	for _, m := range mutants() {
 		t.Run(m.name, func(t *testing.T) {
 			t.Parallel()
-			for _, name := range m.fails {
-				err := storetest.Watch(t.Context(), time.Minute, time.Minute, caseByName(t, name), storetest.EnvOf(t, harness(env{m})))
-				if err == nil || errors.Is(err, storetest.ErrSkip) {
-					t.Errorf("%s: got %v, want it to fail", name, err)
-				}
-				t.Logf("%s: %v", name, err)
+			if m.timed {
+				synctest.Test(t, m.failsItsCases)
+			} else {
+				m.failsItsCases(t)
 			}
 		})
+	}
+}
+
+func (m mutant) failsItsCases(t *testing.T) {
+	t.Helper()
+	for _, name := range m.fails {
+		err := storetest.Watch(t.Context(), time.Minute, time.Minute, caseByName(t, name), storetest.EnvOf(t, harness(env{m})))
+		if err == nil || errors.Is(err, storetest.ErrSkip) {
+			t.Errorf("%s: got %v, want it to fail", name, err)
+		}
+		t.Logf("%s: %v", name, err)
 	}
 }
 
@@ -103,6 +114,32 @@ func TestCasesHasNoneThatNeedsAHarness(t *testing.T) {
 			t.Parallel()
 			if err := c.Run(t.Context(), env{}); err != nil {
 				t.Error(err)
+			}
+		})
+	}
+}
+
+// The case times writes to choose its deadlines. On a busy machine some take far longer than the others.
+func TestSlowWritesDoNotHideAnEffectAfterTheContext(t *testing.T) {
+	t.Parallel()
+	for slow := range int64(6) {
+		synctest.Test(t, func(t *testing.T) {
+			var writes atomic.Int64
+			stalls := mutant{wrong: func(s *toy) {
+				write := endsAfterTheEffect(s.write)
+				s.write = func(ctx context.Context, f fence, key string, value []byte) error {
+					if writes.Add(1) <= slow && ctx.Err() == nil {
+						select {
+						case <-time.After(time.Second):
+						case <-ctx.Done():
+							return ctx.Err()
+						}
+					}
+					return write(ctx, f, key, value)
+				}
+			}}
+			if err := caseByName(t, "context-that-ends-leaves-one-outcome").Run(t.Context(), env{stalls}); err == nil {
+				t.Errorf("with %d slow writes the case passed, want it to fail", slow)
 			}
 		})
 	}
