@@ -13,6 +13,7 @@ import (
 	"github.com/pressly/goose/v3/database"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/unguarded"
 	"github.com/fenced-go/fenced/migrations"
 )
 
@@ -50,7 +51,8 @@ type Step struct {
 // pending.
 //
 // db may be limited to one connection. Its driver may be pgx's (import _
-// "github.com/jackc/pgx/v5/stdlib"), lib/pq or bun's pgdriver.
+// "github.com/jackc/pgx/v5/stdlib"), lib/pq or bun's pgdriver. It may be a handle of
+// postgres.OpenSQL, also a Strict one. The fences of ctx are ignored.
 func Up(ctx context.Context, db *sql.DB) ([]Step, error) {
 	return up(ctx, db, migrations.FS)
 }
@@ -61,7 +63,7 @@ func Status(ctx context.Context, db *sql.DB) ([]Step, error) {
 	if err := checkArguments(ctx, db); err != nil {
 		return nil, err
 	}
-	steps, err := status(ctx, db)
+	steps, err := status(unguarded.NewContext(ctx), db)
 	if err != nil {
 		return nil, fmt.Errorf("migrate: status: %w", err)
 	}
@@ -72,7 +74,7 @@ func up(ctx context.Context, db *sql.DB, files fs.FS) ([]Step, error) {
 	if err := checkArguments(ctx, db); err != nil {
 		return nil, err
 	}
-	steps, err := apply(ctx, db, files)
+	steps, err := apply(unguarded.NewContext(ctx), db, files)
 	if err != nil {
 		return steps, fmt.Errorf("migrate: up: %w", err)
 	}

@@ -70,6 +70,7 @@ const pgParts = "fencedstore/postgres/internal/"
 // sqlParts returns what all SQL stores share, and the named internal packages of postgres.
 func sqlParts(names ...string) []string {
 	paths := overContract("internal/claimpool", "internal/group", "internal/sqldriver", "internal/sqltext", "internal/sqlwrap", "internal/takeover", "internal/txguard")
+	paths = append(paths, module+"/internal/unguarded")
 	for _, name := range names {
 		paths = append(paths, module+"/"+pgParts+name)
 	}
@@ -186,6 +187,7 @@ var layers = []layer{
 	{pkg: "internal/testenv/wrappertest", deny: []string{goRedis, aws, module + "/fencedlock"}, testing: true, why: "the store's tests use no lock"},
 	{pkg: "fencedstore/internal/group", only: []string{}, why: "it schedules calls of any kind"},
 	{pkg: "cmd/fenced", deny: []string{aws, miniredis, module + "/internal/testenv"}, why: "it talks to Redis, Postgres and MySQL only"},
+	{pkg: "internal/unguarded", only: []string{module + "/fencedstore"}, why: "wrappers and migrations share it, and do not link each other"},
 	{pkg: "internal/userinput", only: []string{}, why: "its callers bring their parsers"},
 	{pkg: "test/model", only: []string{}, why: "it knows the protocols and no code that follows them"},
 	{

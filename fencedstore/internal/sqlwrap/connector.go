@@ -9,6 +9,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+	"github.com/fenced-go/fenced/internal/unguarded"
 )
 
 // Config configures a [Connector].
@@ -82,8 +83,10 @@ func (c *Connector) isHere(store fencedstore.Claimer) bool {
 
 // route returns the fences of a call outside a transaction; none if the call passes through.
 func (c *Connector) route(ctx context.Context) (txguard.Fences, error) {
-	if h, ok := ctx.Value(handleKey{}).(*Handle); ok {
-		h.connector.Store(c)
+	if unguarded.Marked(ctx) {
+		if h, ok := ctx.Value(handleKey{}).(*Handle); ok {
+			h.connector.Store(c)
+		}
 		return txguard.Fences{}, nil
 	}
 	fs := c.db.Fences(ctx)

@@ -5,7 +5,7 @@ import (
 	"database/sql"
 	"sync/atomic"
 
-	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/unguarded"
 )
 
 // Handle is an sql.DB, wrapped or not, as a store uses it for its own statements. It is safe for
@@ -26,7 +26,7 @@ type handleKey struct{}
 
 // Unguarded returns a context whose calls pass through every Connector, even a strict one.
 func (h *Handle) Unguarded(ctx context.Context) context.Context {
-	return context.WithValue(fencedstore.WithoutFences(ctx), handleKey{}, h)
+	return context.WithValue(unguarded.NewContext(ctx), handleKey{}, h)
 }
 
 // Connector returns the Connector below the DB, or nil. If another wrapper hides the Connector, it

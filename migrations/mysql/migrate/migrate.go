@@ -7,10 +7,9 @@
 // The version table is fenced_state, which the migrations write themselves. So it is right whichever
 // tool has applied them, and the application's goose_db_version and Go migrations stay untouched.
 //
-// db is a handle of github.com/go-sql-driver/mysql, bare or from fencedstore/mysql, with or without
-// parseTime. It may be limited to one connection. The fences of a context are ignored, because DDL
-// cannot be guarded. A Strict handle therefore refuses with [fencedstore.ErrNoFence]: migrate
-// through one of sql.Open. A nil ctx or db, or a DSN without a database, is an
+// db is a handle of github.com/go-sql-driver/mysql, with or without parseTime. It may be bare or from
+// fencedstore/mysql, Strict, and limited to one connection. The fences of a context are ignored,
+// because DDL cannot be guarded. A nil ctx or db, or a DSN without a database, is an
 // [fencedstore.ErrInvalidArgument].
 package migrate
 
@@ -24,6 +23,7 @@ import (
 	"github.com/pressly/goose/v3"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/unguarded"
 	migrations "github.com/fenced-go/fenced/migrations/mysql"
 )
 
@@ -50,7 +50,7 @@ func Up(ctx context.Context, db *sql.DB) ([]Step, error) {
 	if err != nil {
 		return nil, err
 	}
-	results, err := p.Up(fencedstore.WithoutFences(ctx))
+	results, err := p.Up(unguarded.NewContext(ctx))
 	if partial, ok := errors.AsType[*goose.PartialError](err); ok {
 		results = partial.Applied
 	}
@@ -73,7 +73,7 @@ func Status(ctx context.Context, db *sql.DB) ([]Step, error) {
 		return nil, wrapError("status", err)
 	}
 	defer func() { _ = conn.Close() }()
-	installed, err := versions{}.GetLatestVersion(fencedstore.WithoutFences(ctx), conn) // goose would lock
+	installed, err := versions{}.GetLatestVersion(unguarded.NewContext(ctx), conn) // goose would lock
 	if err != nil {
 		return nil, wrapError("status", err)
 	}
@@ -110,8 +110,6 @@ func wrapError(op string, err error) error {
 		return nil
 	case hasCode(err, codeNoDatabase):
 		return invalid("db", "selects no database: name one in the DSN")
-	case errors.Is(err, fencedstore.ErrNoFence):
-		return fmt.Errorf("migrate: %s: a Strict handle cannot migrate, so pass one of sql.Open: %w", op, err)
 	case hasCode(err, codeTableDenied):
 		return fmt.Errorf("migrate: %s: the account needs SELECT on fenced_marks and fenced_state, and to install them CREATE, INSERT and UPDATE: %w", op, err)
 	}

@@ -189,17 +189,20 @@ func TestMySQLWrappedHandles(t *testing.T) {
 	t.Parallel()
 	fenced := fencedstore.NewContext(t.Context(), fencedstore.Fence{Resource: "job", ID: 1, Holder: fencedstore.NewHolder()})
 	for _, ctx := range []context.Context{t.Context(), fenced} {
-		d := newDatabase(t)
-		strict, err := mysql.OpenSQL("mysql", d.dsn, &mysql.ConnectorOptions{Strict: true})
-		must(t, err)
-		if _, err := Up(ctx, strict); !errors.Is(err, fencedstore.ErrNoFence) || !strings.Contains(err.Error(), "sql.Open") {
-			t.Errorf("Strict: got %v, want ErrNoFence with a remedy", err)
+		for _, strict := range []bool{false, true} {
+			db, err := mysql.OpenSQL("mysql", newDatabase(t).dsn, &mysql.ConnectorOptions{Strict: strict})
+			must(t, err)
+			db.SetMaxOpenConns(1)
+			wantUp(ctx, t, db, true)
+			wantUp(ctx, t, db, false)
+			if steps, err := Status(ctx, db); err != nil || !steps[0].Applied {
+				t.Errorf("Strict %v: Status: got %v and %v, want all applied", strict, steps, err)
+			}
+			if _, err := db.ExecContext(t.Context(), "DO 1"); errors.Is(err, fencedstore.ErrNoFence) != strict {
+				t.Errorf("Strict %v: a later call without a fence: got %v", strict, err)
+			}
+			must(t, db.Close())
 		}
-		db, err := mysql.OpenSQL("mysql", d.dsn, nil)
-		must(t, err)
-		db.SetMaxOpenConns(1)
-		wantUp(ctx, t, db, true)
-		must(t, errors.Join(db.Close(), strict.Close()))
 	}
 }
 

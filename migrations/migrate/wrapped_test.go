@@ -1,0 +1,48 @@
+package migrate_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/migrations/migrate"
+)
+
+func TestWrappedHandlesMigrateLikeBareOnes(t *testing.T) {
+	t.Parallel()
+	fenced := fencedstore.NewContext(t.Context(), fencedstore.Fence{Resource: "job", ID: 1, Holder: fencedstore.NewHolder()})
+	for name, ctx := range map[string]context.Context{"no fence": t.Context(), "a fence": fenced} {
+		for _, strict := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s, Strict %v", name, strict), func(t *testing.T) {
+				t.Parallel()
+				migrateWrapped(ctx, t, strict)
+			})
+		}
+	}
+}
+
+func migrateWrapped(ctx context.Context, t *testing.T, strict bool) {
+	t.Helper()
+	db, err := postgres.OpenSQL("pgx", testenv.Database(t), &postgres.ConnectorOptions{Strict: strict})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = db.Close() })
+	db.SetMaxOpenConns(1)
+	all := len(sqlFiles(t))
+	for _, want := range []int{all, 0} {
+		if steps, err := migrate.Up(ctx, db); err != nil || len(steps) != want {
+			t.Fatalf("Up: got %d steps and %v, want %d", len(steps), err, want)
+		}
+	}
+	if steps, err := migrate.Status(ctx, db); err != nil || len(steps) != all || steps[all-1].AppliedAt.IsZero() {
+		t.Errorf("Status: got %v and %v, want all applied", steps, err)
+	}
+	if _, err := db.ExecContext(t.Context(), "SELECT 1"); errors.Is(err, fencedstore.ErrNoFence) != strict {
+		t.Errorf("a later call without a fence: got %v", err)
+	}
+}
