@@ -115,6 +115,9 @@ func TestBillingServiceRunsInAnEmptyModule(t *testing.T) {
 	if !strings.Contains(first.Output(), "billed through="+night+" invoices=2") {
 		t.Errorf("the log does not report the invoices:\n%s", first.Output())
 	}
+	if fsync := fmt.Sprint(pg.Do(t, db, "SHOW fsync")[0][0]); strings.Contains(first.Output(), "fsync") != (fsync == "off") {
+		t.Errorf("fsync is %s, want a warning only if it is off:\n%s", fsync, first.Output())
+	}
 	provider.checkRequests(t, pg, db)
 	if got := fmt.Sprint(pg.Do(t, db, "SELECT balance FROM accounts ORDER BY id")); got != "[[10] [20] [0]]" {
 		t.Errorf("got the balances %s, want one fee for each open account", got)

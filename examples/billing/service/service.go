@@ -25,11 +25,11 @@ var Schema string
 
 // New checks both servers and wires the job. Close the Locker after the job has returned.
 func New(ctx context.Context, rdb *redis.Client, pool *pgxpool.Pool, mailer Mailer, opts fencedlock.Options) (*Job, *fencedlock.Locker, error) {
-	store, err := postgres.New(pool, nil)
+	store, err := postgres.New(pool, &postgres.Options{Logger: opts.Logger})
 	if err != nil {
 		return nil, nil, err
 	}
-	if err := store.Check(ctx); err != nil { // names a missing schema or grant
+	if err := store.Check(ctx); err != nil { // names a missing schema or grant, and logs settings that can lose claims
 		return nil, nil, err
 	}
 	if _, err := pool.Exec(ctx, "SELECT FROM accounts, invoices, outbox LIMIT 0"); err != nil {
