@@ -26,6 +26,9 @@ func main() {
 	switch args := os.Args[2:]; os.Args[1] {
 	case "redis":
 		writeRedis(args[0])
+	case "hold":
+		hold(args[0], args[1])
+		return
 	case "postgres":
 		writePostgres(args[0])
 	case "s3":

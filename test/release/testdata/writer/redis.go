@@ -2,6 +2,9 @@ package main
 
 import (
 	"context"
+	"fmt"
+	"io"
+	"os"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -36,4 +39,13 @@ func writeRedis(addr string) {
 	for must(locker.Inspect(deadline, resource)).Queued == 0 {
 		time.Sleep(time.Millisecond)
 	}
+}
+
+// hold waits for a lock, prints its fence ID, and releases it at the end of standard input.
+func hold(addr, resource string) {
+	locker := must(fencedlock.New(redis.NewClient(&redis.Options{Addr: addr}), &fencedlock.Options{TTL: time.Hour}))
+	lock := must(locker.Acquire(ctx, resource, nil))
+	fmt.Println(lock.Fence().ID)
+	must(io.Copy(io.Discard, os.Stdin))
+	check(lock.Release(ctx))
 }
