@@ -337,14 +337,17 @@ func TestLongCommandsEqualTxPipelined(t *testing.T) {
 
 func TestPublishReachesSubscribersOnce(t *testing.T) {
 	t.Parallel()
-	server, ctx := testenv.NewRedis(t), t.Context()
-	sub := claimed(t, server).client.Subscribe(ctx, "news")
+	const channel = "news/of/the/day" // go-redis 9.20.1 hangs on a push message of less than 36 bytes
+	server := testenv.NewRedis(t)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	sub := claimed(t, server).client.Subscribe(ctx, channel)
 	defer func() { _ = sub.Close() }()
 	_, err := sub.Receive(ctx)
 	wantErr(t, err, nil)
 	s := open(t, redis.NewClient(&redis.Options{Addr: server.Addr(), Dialer: loseEveryOtherReply()}), "")
 	publish := func(f fencedstore.Fence, text string) error {
-		return s.Pipelined(ctx, f, func(p redis.Pipeliner) error { return p.Publish(ctx, "news", text).Err() })
+		return s.Pipelined(ctx, f, func(p redis.Pipeliner) error { return p.Publish(ctx, channel, text).Err() })
 	}
 	wantErr(t, publish(fence(1), "first"), nil)
 	wantErr(t, publish(fence(1), "second"), nil)
