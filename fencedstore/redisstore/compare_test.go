@@ -337,7 +337,7 @@ func TestLongCommandsEqualTxPipelined(t *testing.T) {
 
 func TestPublishReachesSubscribersOnce(t *testing.T) {
 	t.Parallel()
-	const channel = "news/of/the/day" // go-redis 9.20.1 hangs on a push message of less than 36 bytes
+	const channel = "news/of/the/day" // go-redis 9.20.1 and 9.21.0 hang on a push message of less than 36 bytes
 	server := testenv.NewRedis(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
