@@ -114,21 +114,21 @@ func (f mixedFleet) awaitQueued(t *testing.T, resource string, n int) {
 	})
 }
 
-// releasedHolder is a process of a release that waits for a lock, and holds it until finish.
-type releasedHolder struct {
+// oldHolder is a process of an earlier release that waits for a lock, and holds it until finish.
+type oldHolder struct {
 	*testenv.Process
 	stdin io.Closer
 }
 
-func (f mixedFleet) startHolder(t *testing.T, resource string) releasedHolder {
+func (f mixedFleet) startHolder(t *testing.T, resource string) oldHolder {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), f.writer.path, "hold", f.rdb.Options().Addr, resource)
 	stdin, err := cmd.StdinPipe()
 	check(t, err)
-	return releasedHolder{testenv.Start(t, cmd), stdin}
+	return oldHolder{testenv.Start(t, cmd), stdin}
 }
 
-func (h releasedHolder) awaitFence(t *testing.T) int64 {
+func (h oldHolder) awaitFence(t *testing.T) int64 {
 	t.Helper()
 	testenv.Eventually(t, time.Minute, "the process has its lock", func() bool { return strings.Contains(h.Output(), "\n") })
 	id, err := strconv.ParseInt(strings.TrimSpace(h.Output()), 10, 64)
@@ -137,7 +137,7 @@ func (h releasedHolder) awaitFence(t *testing.T) int64 {
 }
 
 // finish waits for the lock, releases it and returns its fence ID.
-func (h releasedHolder) finish(t *testing.T) int64 {
+func (h oldHolder) finish(t *testing.T) int64 {
 	t.Helper()
 	id := h.awaitFence(t)
 	check(t, h.stdin.Close())
