@@ -18,8 +18,8 @@ import (
 // zero value mean the defaults.
 type ConnectorOptions struct {
 	// Strict refuses statements and transactions whose context has no fence, with an
-	// ErrNoFence. Statements in a guarded transaction, Ping, Prepare and the calls of an
-	// [SQLStore] still pass. By default all calls without a fence pass through unchanged.
+	// ErrNoFence. Statements in a guarded transaction, Ping, Prepare, package migrate and the calls
+	// of an [SQLStore] still pass. By default all calls without a fence pass through unchanged.
 	Strict bool
 	// IdleTimeout is [Options].IdleTimeout for guarded transactions.
 	IdleTimeout time.Duration

@@ -7,9 +7,9 @@
 // The version table is fenced_state, which the migrations write themselves. So it is right whichever
 // tool has applied them, and the application's goose_db_version and Go migrations stay untouched.
 //
-// db is a handle of github.com/go-sql-driver/mysql, with or without parseTime. It may be bare or from
-// fencedstore/mysql, Strict, and limited to one connection. The fences of a context are ignored,
-// because DDL cannot be guarded. A nil ctx or db, or a DSN without a database, is an
+// db is a handle of github.com/go-sql-driver/mysql, with or without parseTime. It may be limited to
+// one connection. It may be a handle of mysql.OpenSQL, also a Strict one. The fences of a context
+// are ignored, because DDL cannot be guarded. A nil ctx or db, or a DSN without a database, is an
 // [fencedstore.ErrInvalidArgument].
 package migrate
 
