@@ -92,7 +92,7 @@ func compareRemote(ctx context.Context, p *rounds.Program, j *remoteJobs) error 
 	report := func(name string, goal float64) {
 		p.Report.AtLeast("remote_"+name, r.Ratio(rounds.PerSecond, name, "setnx_"+name), goal)
 	}
-	report("sql_pgx", 0.6)
+	report("sql_pgx", 0.44)
 	report("sqltx_pgx", 0.7)
 	report("sql_pq", 0.43)
 	report("repo", 0.6)

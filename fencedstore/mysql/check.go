@@ -29,7 +29,7 @@ func (s *SQLStore) Check(ctx context.Context) error {
 				return nil, err
 			}
 		}
-		return c.findings(ctx)
+		return s.findings(ctx, c)
 	})
 	if err != nil {
 		return err
@@ -92,7 +92,7 @@ func (c *conn) variables(ctx context.Context, names ...string) (map[string]strin
 
 // Finding is a warning of [SQLStore.CheckDurability].
 type Finding struct {
-	// Name is what was looked at, in a word that never changes: persistence, binlog, replicas or engine.
+	// Name is what was looked at, in a word that never changes: persistence, binlog, replicas, engine or idle.
 	Name string
 	// Text states the finding, Advice what to do about it.
 	Text, Advice string
@@ -101,11 +101,39 @@ type Finding struct {
 // CheckDurability returns the settings with which a crash or a failover can lose a claim, and so
 // let an older holder in again. It also names the database's tables that cannot roll back, in which
 // an eviction leaves half a transaction. It sees replicas only with the PROCESS privilege.
+//
+// It also warns if neither the server nor the IdleTimeout of the store's DB limits an idle transaction.
 func (s *SQLStore) CheckDurability(ctx context.Context) ([]Finding, error) {
-	return withConn(ctx, s, "check", func(c *conn) ([]Finding, error) { return c.findings(ctx) })
+	return withConn(ctx, s, "check", func(c *conn) ([]Finding, error) { return s.findings(ctx, c) })
 }
 
-func (c *conn) findings(ctx context.Context) (findings []Finding, err error) {
+func (s *SQLStore) findings(ctx context.Context, c *conn) ([]Finding, error) {
+	findings, err := c.durabilityFindings(ctx)
+	d := s.dialect()
+	limited := s.opts.DisableEviction || (d != nil && d.idleTimeout != 0)
+	if err != nil || limited {
+		return findings, err
+	}
+	if limited, err = c.limitsIdle(ctx); err != nil || limited {
+		return findings, err
+	}
+	return append(findings, Finding{
+		"idle", "nothing limits an idle transaction, so a frozen holder keeps its row locks until a successor comes",
+		"set ConnectorOptions.IdleTimeout, or lower wait_timeout from its 8 hours",
+	}), nil
+}
+
+// limitsIdle reports whether the server ends an idle transaction sooner than it does by default.
+func (c *conn) limitsIdle(ctx context.Context) (bool, error) {
+	const defaultWait = 8 * 60 * 60
+	rows, err := c.QueryAll(ctx, "SHOW SESSION VARIABLES WHERE variable_name IN ('wait_timeout', 'idle_transaction_timeout', 'idle_write_transaction_timeout')")
+	return slices.ContainsFunc(rows, func(row []string) bool {
+		seconds := number(row[1])
+		return 0 < seconds && seconds < defaultWait
+	}), err
+}
+
+func (c *conn) durabilityFindings(ctx context.Context) (findings []Finding, err error) {
 	v, err := c.variables(ctx, "innodb_flush_log_at_trx_commit", "log_bin", "sync_binlog")
 	if err != nil {
 		return nil, err

@@ -65,7 +65,7 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 // not retry. Other errors of statements stay the driver's.
 //
 // In sql.Conn.Raw, the connection's method Unwrap() driver.Conn returns the driver's own,
-// which is not guarded.
+// which is not guarded. Its methods without a context are guarded by the fences that sql.DB.Conn got.
 func NewConnector(inner driver.Connector, opts *ConnectorOptions) (driver.Connector, error) {
 	return newConnector(inner, nil, opts)
 }

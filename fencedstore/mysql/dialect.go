@@ -9,7 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	mysqldriver "github.com/go-sql-driver/mysql"
+
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
 	"github.com/fenced-go/fenced/fencedstore/internal/takeover"
@@ -111,23 +114,60 @@ type session struct {
 // PreparesArgs implements [sqlwrap.Preparer].
 func (s *session) PreparesArgs() bool { return s.preparesArgs }
 
+// InTransaction implements [sqlwrap.Session]. Table locks count, since a new transaction would release them.
+func (s *session) InTransaction(ctx context.Context) (bool, error) {
+	if open, err := isLeftOpen(ctx, s.conn.Conn); open || err != nil || s.tables == nil {
+		return open, err
+	}
+	err := s.conn.Run(ctx, "SELECT 1 FROM "+s.tables.state+" AS fenced_probe LIMIT 0")
+	if _, answered := errors.AsType[*mysqldriver.MySQLError](err); answered {
+		return hasCode(err, codeNotLocked), nil
+	}
+	return false, err
+}
+
+// isLeftOpen is a [sqlwrap.Probe]. With autocommit off, every session is in a transaction, and the
+// error names that setting.
+func isLeftOpen(ctx context.Context, conn sqldriver.Conn) (bool, error) {
+	if open, err := inTransaction(ctx, conn); !open {
+		return false, err
+	}
+	rows, err := conn.QueryAll(ctx, "SELECT "+sessionColumns+" LIMIT 1")
+	if err == nil {
+		err = checkSession(rows[0])
+	}
+	if errors.Is(err, ErrUnsafe) {
+		return false, err
+	}
+	return true, nil
+}
+
+// inTransaction asks the server. Outside a transaction, a savepoint is gone before it can be released.
+func inTransaction(ctx context.Context, conn sqldriver.Conn) (bool, error) {
+	if err := conn.Run(ctx, "SAVEPOINT fenced_probe"); err != nil {
+		return false, err
+	}
+	err := conn.Run(ctx, "RELEASE SAVEPOINT fenced_probe")
+	if hasCode(err, codeNoSavepoint) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
 // beginTries is how often a transaction is begun while its first guard conflicts with a claim.
 const beginTries = 5
 
 // Begin implements [sqlwrap.Session].
-func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts *driver.TxOptions) (sqlwrap.Tx, error) {
-	if opts == nil {
-		opts = &driver.TxOptions{}
-	}
+func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxOptions) (sqlwrap.Tx, error) {
 	if fs.None() {
-		inner, err := s.conn.BeginTx(ctx, *opts)
+		inner, err := s.conn.BeginTx(ctx, opts.TxOptions)
 		if err != nil {
 			return nil, err
 		}
-		return &tx{session: s, inner: inner}, nil
+		return &tx{session: s, ctx: ctx, inner: inner}, nil
 	}
 	for try := 1; ; try++ {
-		t, err := s.beginGuarded(ctx, fs, *opts)
+		t, err := s.beginGuarded(ctx, fs, opts)
 		switch {
 		case err == nil:
 			return t, nil
@@ -140,16 +180,20 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts *driver.TxO
 	}
 }
 
-func (s *session) beginGuarded(ctx context.Context, fs txguard.Fences, opts driver.TxOptions) (*tx, error) {
-	t := &tx{session: s}
+func (s *session) beginGuarded(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxOptions) (*tx, error) {
+	t := &tx{session: s, ctx: ctx}
 	outer, err := t.applicable(ctx, fs.All[fs.Required():]) // ahead of the transaction, whose snapshot it would fix
 	if err != nil {
 		return nil, err
 	}
-	if t.inner, err = s.conn.BeginTx(ctx, opts); err != nil {
+	if t.inner, err = s.conn.BeginTx(ctx, opts.TxOptions); err != nil {
 		return nil, err
 	}
-	if err = t.lock(ctx, append(outer, fs.All[:fs.Required()]...), fs.Lease); err != nil && t.Rollback() != nil {
+	if opts.Implicit { // the driver's Commit ignores the context
+		t.inner = s.conn.EndByText(ctx)
+	}
+	err = t.lock(ctx, append(outer, fs.All[:fs.Required()]...), fs.Lease)
+	if err != nil && t.Rollback() != nil {
 		s.conn.Discard()
 	}
 	return t, err

@@ -78,7 +78,9 @@ func (e *BusyError) Error() string {
 // Is makes errors.Is(e, ErrBusy) true.
 func (e *BusyError) Is(target error) bool { return target == ErrBusy }
 
-const evictGrant = "GRANT PROCESS, CONNECTION_ADMIN ON *.* (on MariaDB: PROCESS, CONNECTION ADMIN)"
+const evictGrant = "GRANT PROCESS, CONNECTION_ADMIN ON *.* (on MariaDB: PROCESS, CONNECTION ADMIN), and on MySQL 8 or newer" +
+	" SYSTEM_USER if the holder's account has it; where these cannot be granted, as on RDS, let all holders use one account," +
+	" or set ConnectorOptions.IdleTimeout in them"
 
 // The server's error numbers.
 const (
@@ -88,6 +90,7 @@ const (
 	codeSyntax           = 1064
 	codeNoConnection     = 1094
 	codeKillDenied       = 1095
+	codeNotLocked        = 1100
 	codeTableDenied      = 1142
 	codeColumnDenied     = 1143
 	codeNoTable          = 1146

@@ -63,7 +63,7 @@ func TestMissingSetupIsNamedByEveryCall(t *testing.T) {
 func TestCheckFindsEachMissingGrant(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
-	ready := s.asAccount(mysql.Options{})
+	ready := s.open(s.server.NewAccount(t, s.name, serviceGrants...), &mysql.ConnectorOptions{IdleTimeout: time.Minute}, nil)
 	if check(t, ready.store.Check(t.Context())); ready.log.String() != "" {
 		t.Errorf("got the warnings %q", ready.log)
 	}
@@ -78,7 +78,7 @@ func TestCheckFindsEachMissingGrant(t *testing.T) {
 
 func TestCheckNamesUnsafeSettings(t *testing.T) {
 	t.Parallel()
-	s := newServiceOn(t, testenv.NewMySQL(t, "--log-bin", "--server-id=1", "--sync-binlog=0", "--innodb-flush-log-at-trx-commit=2", "--binlog-format=STATEMENT"))
+	s := newServiceOn(t, testenv.NewMySQL(t, "--log-bin", "--server-id=1", "--sync-binlog=0", "--innodb-flush-log-at-trx-commit=2", "--binlog-format=STATEMENT", "--wait-timeout=600"))
 	s.admin("CREATE TABLE legacy (a INT) ENGINE=MyISAM; CREATE VIEW seen AS SELECT 1")
 	var names []string
 	for _, f := range must(s.store.CheckDurability(t.Context()))(t) {
@@ -95,6 +95,43 @@ func TestCheckNamesUnsafeSettings(t *testing.T) {
 
 	s.admin("ALTER TABLE fenced_marks ENGINE=MyISAM")
 	wantAdvice(t, s.store.Check(t.Context()), mysql.ErrUnsafe, "ALTER TABLE fenced_marks ENGINE=InnoDB")
+}
+
+func TestCheckDurabilityWarnsWhereNothingLimitsAnIdleTransaction(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	warns := map[*service]bool{
+		s:                                  true,
+		s.withParams("wait_timeout=600"):   false,
+		s.withParams("wait_timeout=99999"): true,
+		s.with(mysql.Options{DisableEviction: true}):                            false,
+		s.open(s.dsn(), &mysql.ConnectorOptions{IdleTimeout: time.Minute}, nil): false,
+	}
+	if s.server.IsMariaDB(t) {
+		warns[s.withParams("idle_transaction_timeout=60")] = false
+	}
+	for s, want := range warns {
+		findings := must(s.store.CheckDurability(t.Context()))(t)
+		if got := slices.ContainsFunc(findings, func(f mysql.Finding) bool { return f.Name == "idle" }); got != want {
+			t.Errorf("got %v, want the finding idle: %v", findings, want)
+		}
+	}
+}
+
+// Aurora's readers have this setting, and read_only off.
+func TestServerWithReadOnlyInnoDBIsRefused(t *testing.T) {
+	t.Parallel()
+	s := newServiceOn(t, testenv.NewMySQL(t))
+	ctx := s.hold("r", 1)
+	s.server.Restart(t, "--innodb-read-only")
+	defer s.server.Restart(t, "--innodb-read-only=0") // for the clean-up
+	for what, err := range map[string]error{
+		"a read": exec(ctx, s.db, "SELECT 1"), "a write": pay(ctx, s.db, 1), "check": s.store.Check(ctx),
+		"a claim": s.takeOver("r", 2), "a repeated claim": s.takeOver("r", 1),
+	} {
+		wantClass(t, what, err, mysql.ErrReadOnly)
+	}
+	s.wantMark("r", 1)
 }
 
 func TestCheckWarnsOfAHandleThatIsNotWrapped(t *testing.T) {
@@ -279,7 +316,7 @@ func TestFirstClaimLosesToAFloorThatRisesMeanwhile(t *testing.T) {
 
 func TestCheckDurabilityFindsAReplica(t *testing.T) {
 	t.Parallel()
-	s := newServiceOn(t, testenv.NewMySQL(t, "--log-bin", "--server-id=1", "--sync-binlog=1"))
+	s := newServiceOn(t, testenv.NewMySQL(t, "--log-bin", "--server-id=1", "--sync-binlog=1", "--wait-timeout=600"))
 	replica, config := testenv.NewMySQL(t, "--server-id=2"), must(mysqldriver.ParseDSN(s.dsn()))(t)
 	_, port, _ := strings.Cut(config.Addr, ":")
 	follow := fmt.Sprintf("CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = %s, MASTER_USER = '%s', MASTER_PASSWORD = '%s', MASTER_SSL = 0", port, config.User, config.Passwd)

@@ -35,6 +35,7 @@ var _ fencedstore.Claimer = (*SQLStore)(nil)
 // Claims use at most half of db's connections, or 16 if it has no limit, and one more to evict. If
 // a wrapped db stays exhausted for 100 ms, they open up to two spare connections, and close them
 // after a second without use. For a pool of their own, pass another db with at least two connections.
+// If db is not wrapped, each claim takes two more round trips to rule out an open transaction.
 func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
 	if db == nil {
 		return nil, pkg.Invalid("db", "is nil")
@@ -43,7 +44,7 @@ func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
 	if err != nil {
 		return nil, err
 	}
-	h := sqlwrap.NewHandle(db)
+	h := sqlwrap.NewHandle(db, isLeftOpen)
 	return &SQLStore{handle: h, pool: claimpool.NewSQLPool(h), opts: o, watcher: make(chan struct{}, 1)}, nil
 }
 
@@ -77,15 +78,23 @@ func (s *SQLStore) findTables(ctx context.Context, c *conn) (*tables, error) {
 	if err != nil {
 		return nil, err
 	}
-	if wrapper := s.handle.Connector(); wrapper != nil {
-		if d, ok := wrapper.Dialect().(*dialect); ok && d.traits.Load() != nil {
-			t = d.traits.Load().tables
-		}
+	if d := s.dialect(); d != nil && d.traits.Load() != nil {
+		t = d.traits.Load().tables
 	}
 	if t == nil {
 		return nil, errNoDatabase
 	}
 	return t, nil
+}
+
+// dialect returns that of the wrapper below the store's DB, or nil.
+func (s *SQLStore) dialect() *dialect {
+	wrapper := s.handle.Connector()
+	if wrapper == nil {
+		return nil
+	}
+	d, _ := wrapper.Dialect().(*dialect)
+	return d
 }
 
 // withConn runs an operator's call.

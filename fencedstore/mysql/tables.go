@@ -115,17 +115,17 @@ func (t *tables) read(ctx context.Context, q querier, resource string) (markStat
 }
 
 // sessionColumns come with every claim and guard, because any statement may change them.
-const sessionColumns = "@@read_only, @@autocommit, @@completion_type"
+const sessionColumns = "@@read_only, @@innodb_read_only, @@autocommit, @@completion_type"
 
 // checkSession checks the values of sessionColumns.
 func checkSession(values []string) error {
 	switch {
-	case isOn(values[0]): // a lagging replica would accept a stale fence
+	case isOn(values[0]) || isOn(values[1]): // a lagging replica would accept a stale fence
 		return ErrReadOnly
-	case !isOn(values[1]): // after a deadlock, a new transaction would begin unnoticed
+	case !isOn(values[2]): // after a deadlock, a new transaction would begin unnoticed
 		return fmt.Errorf("%w: autocommit is off; add autocommit=1 to the DSN, and use BeginTx", ErrUnsafe)
-	case values[2] != "NO_CHAIN":
-		return fmt.Errorf("%w: completion_type is %s; add completion_type=0 to the DSN", ErrUnsafe, values[2])
+	case values[3] != "NO_CHAIN":
+		return fmt.Errorf("%w: completion_type is %s; add completion_type=0 to the DSN", ErrUnsafe, values[3])
 	}
 	return nil
 }

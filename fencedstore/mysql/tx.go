@@ -6,6 +6,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -22,6 +23,7 @@ import (
 // transaction, and with it the guard.
 type tx struct {
 	*session
+	ctx   context.Context // of Begin
 	inner driver.Tx
 
 	tags      []string      // the named locks to release, once for each time that they were taken
@@ -35,20 +37,28 @@ type tx struct {
 	postponed []fencedstore.Fence // joined late, are optional, and were not yet looked up
 }
 
+// diagnostics matches a text that may ask about the statement before it.
+var diagnostics = regexp.MustCompile(`(?is)\b(row_count|found_rows|warning_count|error_count)\b|\bshow\b.*\b(warnings|errors)\b`)
+
 // Admit implements [sqlwrap.Tx].
 func (t *tx) Admit(ctx context.Context, text sqltext.Text) error {
 	if err := checkKeepsGuard(text); err != nil {
 		return err
 	}
-	if err := t.settle(ctx); err != nil {
-		return err
+	// After a success the doubt is only a precaution, and the probe would change what the statement asks for.
+	postponed := t.inDoubt && t.cause == nil && diagnostics.MatchString(text.SQL)
+	if !postponed {
+		if err := t.settle(ctx); err != nil {
+			return err
+		}
 	}
 	if t.isBehind() && sqlscan.ReadsSnapshot(text.SQL) {
 		if err := t.catchUp(ctx); err != nil {
 			return err
 		}
 	}
-	t.inDoubt, t.lastSent = text.Has(sqltext.MayCommit), time.Now()
+	t.inDoubt = postponed || text.Has(sqltext.MayCommit)
+	t.lastSent = time.Now()
 	return nil
 }
 
@@ -61,8 +71,7 @@ func (t *tx) Classify(_ context.Context, err error) error {
 	return err
 }
 
-// settle returns an error unless the transaction is still open. Outside a transaction, a savepoint
-// is gone before it can be released.
+// settle returns an error unless the transaction is still open.
 func (t *tx) settle(ctx context.Context) error {
 	if idle := time.Since(t.lastSent); t.idleLimit > 0 && idle > t.idleLimit && ctx.Err() == nil {
 		if err := t.conn.Ping(ctx); err != nil {
@@ -72,15 +81,12 @@ func (t *tx) settle(ctx context.Context) error {
 	if !t.inDoubt {
 		return nil
 	}
-	err := t.conn.Run(ctx, "SAVEPOINT fenced_probe")
-	if err == nil {
-		err = t.conn.Run(ctx, "RELEASE SAVEPOINT fenced_probe")
-	}
+	open, err := inTransaction(ctx, t.conn.Conn)
 	switch {
-	case err == nil:
+	case open:
 		t.inDoubt, t.cause = false, nil
 		return nil
-	case !hasCode(err, codeNoSavepoint): // the connection is lost, which an earlier answer did not cause
+	case err != nil: // the connection is lost, which an earlier answer did not cause
 		if _, answered := errors.AsType[*mysqldriver.MySQLError](t.cause); answered {
 			return endedError{err}
 		}
@@ -160,7 +166,7 @@ func (t *tx) restoreSession() {
 }
 
 func (t *tx) runOrDiscard(query string) {
-	if t.conn.Run(context.Background(), query) != nil {
+	if t.conn.Finish(t.ctx, query) != nil {
 		t.conn.Discard()
 	}
 }

@@ -59,7 +59,7 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 // an ErrUnknownOutcome, which database/sql does not retry.
 //
 // In sql.Conn.Raw, the connection's method Unwrap() driver.Conn returns the driver's own,
-// which is not guarded.
+// which is not guarded. Its methods without a context are guarded by the fences that sql.DB.Conn got.
 func NewConnector(inner driver.Connector, opts *ConnectorOptions) (driver.Connector, error) {
 	return newConnector(inner, nil, opts)
 }
@@ -77,8 +77,10 @@ func newConnector(inner driver.Connector, dsn *string, opts *ConnectorOptions) (
 	}
 	return sqlwrap.NewConnector(inner, sqlwrap.Config{
 		Package: pkg, ErrSavepoint: ErrSavepoint, HandleOf: handleOf,
-		NewDialect: func() sqlwrap.Dialect { return dialect.New(idleTimeout(o.IdleTimeout, storesEvict)) },
-		Strict:     opts.Strict, DSN: dsn, BareDriver: opts.BareDriver,
+		NewDialect: func() sqlwrap.Dialect {
+			return dialect.New(idleTimeout(o.IdleTimeout, storesEvict), o.IdleTimeout != 0)
+		},
+		Strict: opts.Strict, DSN: dsn, BareDriver: opts.BareDriver,
 		BareDriverFor: "github.com/uptrace/bun/driver/pgdriver", // its NewListener asserts the type
 	}), nil
 }
@@ -119,7 +121,7 @@ func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
 	if o.ClaimDB != nil {
 		return nil, pkg.Invalid("ClaimDB", "is for pgx: pass the pool for claims as db")
 	}
-	h := sqlwrap.NewHandle(db)
+	h := sqlwrap.NewHandle(db, dialect.InTransaction)
 	return &SQLStore{handle: h, opts: o, claimer: claim.NewSQL(h, o.claimConfig())}, nil
 }
 

@@ -8,8 +8,10 @@ import (
 	"fmt"
 	"net/url"
 	"os"
+	"os/exec"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 )
 
@@ -176,6 +178,24 @@ func (m *MySQL) Start(tb testing.TB) {
 	tb.Helper()
 	harm(tb, "mysql", "start", m.srv.Start)
 	m.ready(tb)
+}
+
+// Restart shuts a local server down in order, and starts it on the same address and data with
+// further options.
+func (m *MySQL) Restart(tb testing.TB, args ...string) {
+	tb.Helper()
+	c, ok := m.srv.(*child)
+	if !ok {
+		tb.Fatal("testenv: only a local MySQL can be restarted")
+	}
+	harm(tb, "mysql", "stop", func() error { return c.process().ask(syscall.SIGTERM, endWithin) })
+	plain := c.command
+	c.command = func() *exec.Cmd {
+		cmd := plain()
+		cmd.Args = append(cmd.Args, args...)
+		return cmd
+	}
+	m.Start(tb)
 }
 
 // Log is the end of what the server has printed.

@@ -36,9 +36,10 @@ type fault struct {
 	delay                     time.Duration
 }
 
-// loss is an order of [Proxy.LoseReply].
+// loss is an order of [Proxy.LoseReply] or [Proxy.CutRepliesAt].
 type loss struct {
 	text []byte
+	cut  bool
 	done chan struct{}
 }
 
@@ -92,6 +93,14 @@ func (p *Proxy) LoseReply(text string) (lost <-chan struct{}) {
 	defer p.mu.Unlock()
 	p.loss = &loss{text: []byte(text), done: make(chan struct{})}
 	return p.loss.done
+}
+
+// CutRepliesAt is [Proxy.CutReplies] from the next request that contains text, as if the server
+// froze then. The limits of [Proxy.LoseReply] apply.
+func (p *Proxy) CutRepliesAt(text string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.loss = &loss{text: []byte(text), cut: true}
 }
 
 // Reset breaks every connection with a TCP reset. New ones are accepted.
@@ -234,10 +243,15 @@ func (e *exchange) passRequest(b []byte) bool {
 	}
 	seen := slices.Concat(e.tail, b)
 	e.tail = seen[max(0, len(seen)-len(p.loss.text)):]
-	if bytes.Contains(seen, p.loss.text) {
-		e.loss.Store(p.loss)
-		p.loss = nil
+	if !bytes.Contains(seen, p.loss.text) {
+		return true
 	}
+	if p.loss.cut {
+		p.fault = fault{holdReplies: true}
+	} else {
+		e.loss.Store(p.loss)
+	}
+	p.loss = nil
 	return true
 }
 

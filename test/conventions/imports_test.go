@@ -194,6 +194,7 @@ var layers = []layer{
 		pkg: "internal/testenv", only: []string{}, testing: true,
 		why: "every package's tests import it, and what tests import gets into the go.sum of users",
 	},
+	{pkg: "internal/testenv/sessiontest", only: []string{module + "/internal/testenv", module + "/fencedstore"}, testing: true, why: "it serves every SQL store"},
 	{pkg: "internal/testenv/testdb", deny: []string{goRedis, aws}, testing: true, why: "it prepares databases only"},
 	{pkg: "internal/testenv/hasservers", only: []string{module + "/internal/testenv"}, testing: true, why: "it only asks testenv"},
 	{pkg: "test/faults", only: []string{}, why: "what judges the lock and the stores uses neither"},

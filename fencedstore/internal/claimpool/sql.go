@@ -39,12 +39,11 @@ func (p *SQLPool) Acquire(ctx context.Context) (*SQLConn, func(), error) {
 }
 
 func (p *SQLPool) conn(ctx context.Context) (*sql.Conn, error) {
-	db := p.handle.DB
 	if at := p.lostReply.Load(); at == nil || time.Since(*at) > pingFor {
-		return db.Conn(ctx)
+		return p.handle.Conn(ctx)
 	}
-	for idle := db.Stats().Idle; ; idle-- {
-		conn, err := db.Conn(ctx)
+	for idle := p.handle.DB.Stats().Idle; ; idle-- {
+		conn, err := p.handle.Conn(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -81,7 +80,7 @@ type connectorSource struct{ wrapper *sqlwrap.Connector }
 func (s connectorSource) OpenSpare() (Pool[*SQLConn], func(), error) {
 	db := sql.OpenDB(struct{ driver.Connector }{s.wrapper.Connector}) // without Close: the connector stays in use
 	db.SetMaxOpenConns(1)
-	return NewSQLPool(sqlwrap.NewHandle(db)), func() { _ = db.Close() }, nil
+	return NewSQLPool(sqlwrap.NewHandle(db, nil)), func() { _ = db.Close() }, nil
 }
 
 // SQLConn is a connection of an [SQLPool].

@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// Description describes a result set, also after its rows are closed. It implements the
+// description describes a result set, also after its rows are closed. It implements the
 // RowsColumnType interfaces of package driver.
-type Description struct {
+type description struct {
 	names []string
 	types []columnType
 }
@@ -23,27 +23,13 @@ type columnType struct {
 	hasLength, hasPrecision, hasNullable bool
 }
 
-// UntypedColumns describes columns of which only the names are known.
-func UntypedColumns(names []string) *Description {
-	c := &Description{names, make([]columnType, len(names))}
-	for i := range c.types {
-		c.types[i].scanType = reflect.TypeFor[any]()
-	}
-	return c
-}
-
-// Described returns c. Rows that embed a Description are not described again.
-func (c *Description) Described() *Description { return c }
-
-func describe(rows driver.Rows) *Description {
-	if r, ok := rows.(interface{ Described() *Description }); ok {
-		return r.Described()
-	}
+func describe(rows driver.Rows) *description {
 	names := rows.Columns()
-	c := UntypedColumns(make([]string, len(names)))
+	c := &description{make([]string, len(names)), make([]columnType, len(names))}
 	for i, name := range names {
 		c.names[i] = strings.Clone(name) // pgdriver's point into a pooled buffer
 		t := &c.types[i]
+		t.scanType = reflect.TypeFor[any]()
 		if r, ok := rows.(driver.RowsColumnTypeScanType); ok {
 			t.scanType = r.ColumnTypeScanType(i)
 		}
@@ -64,25 +50,25 @@ func describe(rows driver.Rows) *Description {
 }
 
 // Columns implements driver.Rows.
-func (c *Description) Columns() []string { return slices.Clone(c.names) } // callers such as sqlx keep or change them
+func (c *description) Columns() []string { return slices.Clone(c.names) } // callers such as sqlx keep or change them
 
 // ColumnTypeScanType implements driver.RowsColumnTypeScanType.
-func (c *Description) ColumnTypeScanType(i int) reflect.Type { return c.types[i].scanType }
+func (c *description) ColumnTypeScanType(i int) reflect.Type { return c.types[i].scanType }
 
 // ColumnTypeDatabaseTypeName implements driver.RowsColumnTypeDatabaseTypeName.
-func (c *Description) ColumnTypeDatabaseTypeName(i int) string { return c.types[i].name }
+func (c *description) ColumnTypeDatabaseTypeName(i int) string { return c.types[i].name }
 
 // ColumnTypeLength implements driver.RowsColumnTypeLength.
-func (c *Description) ColumnTypeLength(i int) (length int64, ok bool) {
+func (c *description) ColumnTypeLength(i int) (length int64, ok bool) {
 	return c.types[i].length, c.types[i].hasLength
 }
 
 // ColumnTypePrecisionScale implements driver.RowsColumnTypePrecisionScale.
-func (c *Description) ColumnTypePrecisionScale(i int) (precision, scale int64, ok bool) {
+func (c *description) ColumnTypePrecisionScale(i int) (precision, scale int64, ok bool) {
 	return c.types[i].precision, c.types[i].scale, c.types[i].hasPrecision
 }
 
 // ColumnTypeNullable implements driver.RowsColumnTypeNullable.
-func (c *Description) ColumnTypeNullable(i int) (nullable, ok bool) {
+func (c *description) ColumnTypeNullable(i int) (nullable, ok bool) {
 	return c.types[i].nullable, c.types[i].hasNullable
 }

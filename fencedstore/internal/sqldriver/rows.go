@@ -15,26 +15,47 @@ type Rows struct {
 	source driver.Rows // nil once closed
 	onEnd  func(error) error
 	err    error // what onEnd returned
+	room   int   // how many more bytes may be buffered
 }
 
 type resultSet struct {
-	*Description
+	*description
 	buffered [][]driver.Value
 }
 
 // NewRows wraps source. onEnd is called once, after source is closed, with its error or
 // nil; the caller of Rows gets the error that it returns.
 func NewRows(source driver.Rows, onEnd func(error) error) *Rows {
-	return &Rows{resultSet: &resultSet{Description: describe(source)}, source: source, onEnd: onEnd}
+	return &Rows{resultSet: &resultSet{description: describe(source)}, source: source, onEnd: onEnd}
 }
 
-// valueOverhead is about what a buffered value takes beside its bytes.
-const valueOverhead = 32
+// valueOverhead is about what the server sends for a value or a row, beside the bytes of a string.
+const valueOverhead = 12
 
-// ReadAhead buffers rows until they end or take more than limit bytes. If they end, err is
-// what onEnd returned.
+func rowSize(row []driver.Value) int {
+	size := valueOverhead * (1 + len(row))
+	for _, value := range row {
+		switch v := value.(type) {
+		case []byte:
+			size += len(v)
+		case string:
+			size += len(v)
+		}
+	}
+	return size
+}
+
+// ReadAhead buffers rows until they end or take limit bytes. If they end, err is what onEnd
+// returned. Otherwise Next keeps the buffer full, because a server may give up on a client that
+// stops reading.
 func (r *Rows) ReadAhead(limit int) (ended bool, err error) {
-	for r.source != nil && limit >= 0 {
+	r.room = limit
+	r.fill()
+	return r.source == nil, r.err
+}
+
+func (r *Rows) fill() {
+	for r.source != nil && r.room > 0 {
 		set := r.resultSet
 		if len(r.later) > 0 {
 			set = r.later[len(r.later)-1]
@@ -43,19 +64,14 @@ func (r *Rows) ReadAhead(limit int) (ended bool, err error) {
 		if !r.fetch(row) {
 			continue
 		}
-		limit -= valueOverhead * (1 + len(row))
 		for i, value := range row {
-			switch v := value.(type) {
-			case []byte:
-				row[i] = bytes.Clone(v) // the driver reuses its buffer
-				limit -= len(v)
-			case string:
-				limit -= len(v)
+			if b, ok := value.([]byte); ok {
+				row[i] = bytes.Clone(b) // the driver reuses its buffer
 			}
 		}
+		r.room -= rowSize(row)
 		set.buffered = append(set.buffered, row)
 	}
-	return r.source == nil, r.err
 }
 
 // Abort ends the rows because of err, and returns what onEnd does.
@@ -73,7 +89,7 @@ func (r *Rows) fetch(dest []driver.Value) bool {
 	}
 	if more, ok := r.source.(driver.RowsNextResultSet); ok && isEOF(err) && more.HasNextResultSet() {
 		if err = more.NextResultSet(); err == nil {
-			r.later = append(r.later, &resultSet{Description: describe(r.source)})
+			r.later = append(r.later, &resultSet{description: describe(r.source)})
 			return false
 		}
 	}
@@ -101,8 +117,12 @@ func (r *Rows) streaming() bool { return r.source != nil && len(r.later) == 0 }
 // Next implements driver.Rows.
 func (r *Rows) Next(dest []driver.Value) error {
 	if len(r.buffered) > 0 {
-		copy(dest, r.buffered[0])
+		row := r.buffered[0]
+		r.buffered[0] = nil
 		r.buffered = r.buffered[1:]
+		copy(dest, row)
+		r.room += rowSize(row)
+		r.fill()
 		return nil
 	}
 	if r.streaming() && r.fetch(dest) {
@@ -116,8 +136,8 @@ func (r *Rows) HasNextResultSet() bool { return len(r.later) > 0 }
 
 // NextResultSet implements driver.RowsNextResultSet.
 func (r *Rows) NextResultSet() error {
-	for skipped := make([]driver.Value, len(r.names)); r.streaming(); {
-		r.fetch(skipped)
+	for skipped := make([]driver.Value, len(r.names)); len(r.buffered) > 0 || r.streaming(); {
+		_ = r.Next(skipped) // an error stays in r.err
 	}
 	if len(r.later) == 0 {
 		return cmp.Or(r.err, io.EOF)

@@ -43,3 +43,12 @@ func positional(args []driver.NamedValue) []driver.Value {
 	}
 	return values
 }
+
+// Named numbers the arguments of a call without a context.
+func Named(args []driver.Value) []driver.NamedValue {
+	named := make([]driver.NamedValue, len(args))
+	for i, arg := range args {
+		named[i] = driver.NamedValue{Ordinal: i + 1, Value: arg}
+	}
+	return named
+}

@@ -36,10 +36,10 @@ type Text struct {
 	Commands []Command
 	// Unterminated says that the text ends inside a string, a quoted name or a comment.
 	Unterminated bool
-	// InBlock says that the last Begin or End statement leaves a transaction block open.
-	InBlock bool
 	// Writes says that a statement is known to change rows.
 	Writes bool
+	// Reads says that the text is one query that changes no row, unless it calls a function that does.
+	Reads bool
 	// Prologue is the beginning of the text that reads and writes no data.
 	Prologue Prologue
 }

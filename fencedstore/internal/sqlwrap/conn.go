@@ -5,9 +5,11 @@ import (
 	"context"
 	"database/sql/driver"
 
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+	"github.com/fenced-go/fenced/internal/unguarded"
 )
 
 // guardedConn is a connection of a Connector. database/sql makes one call on it at a time.
@@ -15,37 +17,64 @@ type guardedConn struct {
 	Conn
 	connector *Connector
 	session   Session
-	columns   map[string]*sqldriver.Description // of the queries that a Pipeliner may send
 
-	tx     *guardedTx // the open transaction, or nil
-	textTx bool       // BEGIN was passed through as SQL text, and its block may be open
+	tx       *guardedTx // the open transaction, or nil
+	inDoubt  bool       // a call that passed through may have left another transaction open
+	checkout checkout
+}
+
+// checkout is one use of a connection, from when it leaves the pool until it returns.
+type checkout struct {
+	ctx  context.Context // of the call that took it; may be nil
+	used bool            // a statement was sent, so the session may have state of its user's
 }
 
 // DriverConn returns the driver's own connection for the argument of sql.Conn.Raw.
 func DriverConn(raw any) any {
 	if c, ok := raw.(*guardedConn); ok {
-		return c.Unwrap()
+		return c.Driver()
 	}
 	return raw
 }
 
 // Unwrap returns the driver's connection.
 func (c *guardedConn) Unwrap() driver.Conn {
+	c.inDoubt, c.checkout.used = true, true
 	if c.tx != nil {
 		c.tx.tracker.MarkUsed()
 	}
 	return c.Driver()
 }
 
-// IsValid implements driver.Validator.
-func (c *guardedConn) IsValid() bool { return !c.discarded && c.tx == nil && c.Conn.IsValid() }
+// IsValid implements driver.Validator. The pool calls it when the connection returns.
+func (c *guardedConn) IsValid() bool {
+	c.checkout.ctx = nil
+	return !c.discarded && c.tx == nil && c.Conn.IsValid()
+}
 
-// ResetSession implements driver.SessionResetter.
+// ResetSession implements driver.SessionResetter. A call without a fence may get a transaction that
+// the last user has left open, as on the bare handle. Other calls get another connection.
 func (c *guardedConn) ResetSession(ctx context.Context) error {
 	if !c.IsValid() { // an outer wrapper may not forward IsValid
 		return driver.ErrBadConn
 	}
-	return c.Conn.ResetSession(ctx)
+	c.checkout = checkout{ctx: ctx}
+	if err := c.Conn.ResetSession(ctx); err != nil || !c.inDoubt {
+		return err
+	}
+	if c.checkIdle(ctx, c.connector.db.Fences(ctx)) != nil {
+		return driver.ErrBadConn
+	}
+	return nil
+}
+
+// refuse returns err, which may be nil, of a call that was kept from the server. The call may have
+// been meant to undo a setting, so a session that its user has touched does not return to the pool.
+func (c *guardedConn) refuse(err error) error {
+	if err != nil && c.checkout.used {
+		c.Discard()
+	}
+	return err
 }
 
 // Begin implements driver.Conn.
@@ -55,43 +84,53 @@ func (c *guardedConn) Begin() (driver.Tx, error) {
 
 // BeginTx implements driver.ConnBeginTx.
 func (c *guardedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
-	var fs txguard.Fences
-	if !belowWrapper(ctx) {
-		var err error
-		fs, err = c.connector.route(ctx)
-		if err := cmp.Or(err, c.checkIdle(fs)); err != nil {
-			return nil, err
-		}
+	fs, err := c.connector.route(ctx)
+	if err != nil {
+		return nil, c.refuse(err)
 	}
-	if err := c.begin(ctx, fs, &opts); err != nil {
-		return nil, err
+	if err := c.begin(ctx, fs, TxOptions{TxOptions: opts}); err != nil {
+		return nil, c.refuse(err)
 	}
 	return c.tx, nil
 }
 
-// outerWrapperKey marks the context with which a wrapper begins a transaction. If the handle is
-// wrapped twice, the inner wrapper leaves that transaction to the outer one.
-type outerWrapperKey struct{}
-
-func belowWrapper(ctx context.Context) bool { return ctx.Value(outerWrapperKey{}) != nil }
-
-// checkIdle returns an error if a transaction with fs cannot begin.
-func (c *guardedConn) checkIdle(fs txguard.Fences) error {
-	if c.tx != nil || c.textTx && !fs.None() {
-		return c.config().Package.Invalid("connection", "is in a transaction that this call is not part of (or, on MySQL, under LOCK TABLES): begin it with BeginTx, and use its sql.Tx")
+// checkIdle returns an error if a call with fs, or one of the store's own, would run in a transaction
+// that it has not begun.
+func (c *guardedConn) checkIdle(ctx context.Context, fs txguard.Fences) error {
+	own := unguarded.Marked(ctx)
+	if c.inDoubt && c.tx == nil && (own || !fs.None()) {
+		open, err := c.session.InTransaction(ownContext(ctx))
+		switch {
+		case err != nil:
+			return guard.WithCause(ctx, err)
+		case open && own:
+			return errLeftOpen
+		case open:
+			return c.inTransactionError()
+		}
+		c.inDoubt = false
 	}
 	return nil
 }
 
-// begin opens c.tx, guarded by fs if there are any. opts is that of [Session].
-func (c *guardedConn) begin(ctx context.Context, fs txguard.Fences, opts *driver.TxOptions) error {
-	inner, err := c.session.Begin(context.WithValue(ctx, outerWrapperKey{}, true), fs, opts)
+func (c *guardedConn) inTransactionError() error {
+	return c.config().Package.Invalid("connection", "is in a transaction that this call is not part of (or, on MySQL, under LOCK TABLES): begin it with BeginTx, and use its sql.Tx")
+}
+
+// begin opens c.tx, guarded by fs if there are any.
+func (c *guardedConn) begin(ctx context.Context, fs txguard.Fences, opts TxOptions) error {
+	if c.tx != nil {
+		return c.inTransactionError()
+	}
+	if err := c.checkIdle(ctx, fs); err != nil {
+		return err
+	}
+	inner, err := c.session.Begin(ownContext(ctx), fs, opts)
 	if err != nil {
 		return err
 	}
 	tracker := txguard.NewTracker(inner, fs, &c.connector.db, !belowWrapper(ctx))
-	c.tx = &guardedTx{conn: c, inner: inner, ctx: ctx, tracker: tracker, implicit: opts == nil}
-	c.textTx = false
+	c.tx = &guardedTx{conn: c, inner: inner, ctx: ctx, tracker: tracker, opts: opts}
 	return nil
 }
 
@@ -123,12 +162,29 @@ func (c *guardedConn) PrepareContext(ctx context.Context, query string) (driver.
 
 // ExecContext implements driver.ExecerContext.
 func (c *guardedConn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
-	return c.exec(ctx, Statement{query, c.connector.dialect.Scan(query), args, false}, func() (driver.Result, error) { return c.Conn.ExecContext(ctx, query, args) })
+	st := statement{sql: query, text: c.connector.dialect.Scan(query), args: args}
+	return c.exec(ctx, st, func() (driver.Result, error) { return c.Conn.ExecContext(ctx, query, args) })
 }
 
 // QueryContext implements driver.QueryerContext.
 func (c *guardedConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
-	return c.query(ctx, Statement{query, c.connector.dialect.Scan(query), args, false}, func() (driver.Rows, error) { return c.Conn.QueryContext(ctx, query, args) })
+	st := statement{sql: query, text: c.connector.dialect.Scan(query), args: args}
+	return c.query(ctx, st, func() (driver.Rows, error) { return c.Conn.QueryContext(ctx, query, args) })
+}
+
+// Exec implements driver.Execer, for sql.Conn.Raw.
+func (c *guardedConn) Exec(query string, args []driver.Value) (driver.Result, error) {
+	return c.ExecContext(c.rawContext(), query, sqldriver.Named(args))
+}
+
+// Query implements driver.Queryer, for sql.Conn.Raw.
+func (c *guardedConn) Query(query string, args []driver.Value) (driver.Rows, error) {
+	return c.QueryContext(c.rawContext(), query, sqldriver.Named(args))
+}
+
+// rawContext gives a call without a context the fences that sql.DB.Conn got.
+func (c *guardedConn) rawContext() context.Context {
+	return context.WithoutCancel(cmp.Or(c.checkout.ctx, context.Background()))
 }
 
 // guardedStmt is a prepared statement of a guardedConn.
@@ -144,10 +200,20 @@ func (s *guardedStmt) ExecContext(ctx context.Context, args []driver.NamedValue)
 	if tx := s.conn.tx; tx != nil && s.text.Has(sqltext.ClientCopy) && !tx.tracker.Covers(ctx) { // no guard can be sent now
 		return nil, s.conn.config().Package.Invalid("ctx", "has a fence that came after the COPY began: pass it to BeginTx or PrepareContext")
 	}
-	return s.conn.exec(ctx, Statement{s.query, s.text, args, true}, func() (driver.Result, error) { return s.Stmt.ExecContext(ctx, args) })
+	return s.conn.exec(ctx, statement{s.query, s.text, args, true}, func() (driver.Result, error) { return s.Stmt.ExecContext(ctx, args) })
 }
 
 // QueryContext implements driver.StmtQueryContext.
 func (s *guardedStmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
-	return s.conn.query(ctx, Statement{s.query, s.text, args, true}, func() (driver.Rows, error) { return s.Stmt.QueryContext(ctx, args) })
+	return s.conn.query(ctx, statement{s.query, s.text, args, true}, func() (driver.Rows, error) { return s.Stmt.QueryContext(ctx, args) })
+}
+
+// Exec implements driver.Stmt, for sql.Conn.Raw.
+func (s *guardedStmt) Exec(args []driver.Value) (driver.Result, error) {
+	return s.ExecContext(s.conn.rawContext(), sqldriver.Named(args))
+}
+
+// Query implements driver.Stmt, for sql.Conn.Raw.
+func (s *guardedStmt) Query(args []driver.Value) (driver.Rows, error) {
+	return s.QueryContext(s.conn.rawContext(), sqldriver.Named(args))
 }

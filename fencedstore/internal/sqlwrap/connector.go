@@ -56,7 +56,7 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn := &guardedConn{Conn: Conn{Conn: sqldriver.Conn{Conn: inner}}, connector: c}
+	conn := &guardedConn{Conn: Conn{Conn: sqldriver.Conn{Conn: inner}}, connector: c, checkout: checkout{ctx: ctx}}
 	if conn.session, err = c.dialect.NewSession(ctx, &conn.Conn); err != nil {
 		_ = inner.Close()
 		return nil, err
@@ -87,6 +87,9 @@ func (c *Connector) route(ctx context.Context) (txguard.Fences, error) {
 		if h, ok := ctx.Value(handleKey{}).(*Handle); ok {
 			h.connector.Store(c)
 		}
+		return txguard.Fences{}, nil
+	}
+	if belowWrapper(ctx) {
 		return txguard.Fences{}, nil
 	}
 	fs := c.db.Fences(ctx)

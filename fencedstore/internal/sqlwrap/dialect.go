@@ -6,7 +6,6 @@ import (
 	"context"
 	"database/sql/driver"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 )
@@ -38,21 +37,21 @@ type Session interface {
 	// Begin begins a transaction and guards it by fs, as [txguard.Tx] specifies. Without fences
 	// it must do just what the driver does. After an error no transaction is open, or the
 	// connection is discarded.
-	//
-	// opts is nil for a transaction around one statement, which must have the session's default
-	// modes, whatever the driver's BeginTx sends.
-	Begin(ctx context.Context, fs txguard.Fences, opts *driver.TxOptions) (Tx, error)
+	Begin(ctx context.Context, fs txguard.Fences, opts TxOptions) (Tx, error)
+
+	// InTransaction asks the server whether a statement that passed through has left a transaction
+	// open, or something else that Begin would end. It changes nothing.
+	InTransaction(ctx context.Context) (bool, error)
 }
 
-// Pipeliner is a [Session] that can send the guard and a statement together, as one transaction.
-// Results and errors must be those of Begin, the statement and Commit. A method that returns
-// driver.ErrSkip has run nothing, and the wrapper takes those steps itself.
-type Pipeliner interface {
-	Exec(ctx context.Context, fs txguard.Fences, st Statement) (driver.Result, error)
-
-	// Query is called for a text that has run before. columns is how the driver described its
-	// rows then. The rows report the outcome of the transaction when they are closed.
-	Query(ctx context.Context, fs txguard.Fences, st Statement, columns *sqldriver.Description) (driver.Rows, error)
+// TxOptions describe a transaction to be begun.
+type TxOptions struct {
+	driver.TxOptions
+	// Implicit says that it is for one statement. It must have the session's default modes,
+	// whatever the driver's BeginTx sends, and its end must not outlast the context for long.
+	Implicit bool
+	// Reads says that this statement is a query, whose rows the caller may read slowly.
+	Reads bool
 }
 
 // Preparer is a [Session] whose driver may run statements with arguments only when they are prepared.
@@ -60,24 +59,6 @@ type Preparer interface {
 	// PreparesArgs reports whether the driver answers all such statements with driver.ErrSkip. The
 	// wrapper then answers so itself, and begins no transaction in vain.
 	PreparesArgs() bool
-}
-
-// Statement is a statement of the caller's.
-type Statement struct {
-	SQL  string
-	Text sqltext.Text
-	Args []driver.NamedValue
-
-	prepared bool
-}
-
-// Values returns the values of the arguments.
-func (st Statement) Values() []any {
-	values := make([]any, len(st.Args))
-	for i, arg := range st.Args {
-		values[i] = arg.Value
-	}
-	return values
 }
 
 // Tx is a transaction of a [Session]. The wrapper ends it with one Commit or one Rollback. Until
@@ -106,15 +87,3 @@ type Tx interface {
 	// Rollback rolls back. After an error the wrapper discards the connection.
 	Rollback() error
 }
-
-// Conn is the driver's connection, as a [Dialect] sees it. Nothing that it sends is guarded.
-type Conn struct {
-	sqldriver.Conn
-	discarded bool
-}
-
-// Discard makes the pool close the connection once its user is done.
-func (c *Conn) Discard() { c.discarded = true }
-
-// Driver returns the driver's own connection.
-func (c *Conn) Driver() driver.Conn { return c.Conn.Conn }

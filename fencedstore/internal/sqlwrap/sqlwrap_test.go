@@ -78,6 +78,8 @@ func (dialect) NewSession(_ context.Context, conn *sqlwrap.Conn) (sqlwrap.Sessio
 	return dialect{conn}, nil
 }
 
+func (dialect) InTransaction(context.Context) (bool, error) { return false, nil }
+
 func (dialect) ClassifyUnguarded(err error) error { return err }
 
 func (dialect) Scan(query string) sqltext.Text {
@@ -94,7 +96,7 @@ func (dialect) CheckAutocommit(text sqltext.Text) error {
 	return nil
 }
 
-func (d dialect) Begin(ctx context.Context, fs txguard.Fences, _ *driver.TxOptions) (sqlwrap.Tx, error) {
+func (d dialect) Begin(ctx context.Context, fs txguard.Fences, _ sqlwrap.TxOptions) (sqlwrap.Tx, error) {
 	t := &tx{ctx: ctx, conn: d.conn}
 	if err := d.conn.Run(ctx, "begin"); err != nil || fs.None() {
 		return t, err
@@ -217,7 +219,7 @@ func TestNothingIsSentAfterTheServerEndedTheGuard(t *testing.T) {
 		sent        string
 	}{
 		"the transaction survives": {"duplicate", nil, nil, "begin, guard a, duplicate, probe, write, commit, untag"},
-		"deadlock":                 {"deadlock", errNoTx, txguard.ErrRolledBack, "begin, guard a, deadlock, probe, rollback, untag"},
+		"deadlock":                 {"deadlock", errNoTx, txguard.ErrRolledBack, "begin, guard a, deadlock, probe, rollback, untag, close"},
 		"implicit commit":          {"alter", fencedstore.ErrInvalidArgument, txguard.ErrRolledBack, "begin, guard a, rollback, untag"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -305,7 +307,7 @@ func TestLostCommitIsUnknownAndNotRetried(t *testing.T) {
 func TestStoresOwnCallsPassThrough(t *testing.T) {
 	t.Parallel()
 	db, s := open(t, true, nil)
-	if _, err := db.ExecContext(sqlwrap.NewHandle(db).Unguarded(hold(t.Context(), "a")), "claim"); err != nil {
+	if _, err := db.ExecContext(sqlwrap.NewHandle(db, nil).Unguarded(hold(t.Context(), "a")), "claim"); err != nil {
 		t.Error(err)
 	}
 	s.want(t, "claim")

@@ -19,10 +19,10 @@ type guardedTx struct {
 	inner   Tx
 	ctx     context.Context // of BeginTx
 	tracker *txguard.Tracker
+	opts    TxOptions
 
-	implicit bool  // it was begun for one statement, and ends with that statement
-	escaped  bool  // SQL text ended it before any fence guarded it
-	err      error // why it was rolled back ahead of Commit or Rollback
+	escaped bool  // SQL text ended it before any fence guarded it
+	err     error // why it was rolled back ahead of Commit or Rollback
 }
 
 // admit returns nil if a statement may be sent. After a refusal the transaction is rolled back.
@@ -50,21 +50,22 @@ func (t *guardedTx) abortOn(err error) error {
 		return nil
 	}
 	_ = t.rollback()
-	if t.err = err; t.implicit {
+	t.err = err
+	if t.opts.Implicit {
 		t.conn.tx = nil
 	}
-	return err
+	return t.conn.refuse(err)
 }
 
 // endStatement returns the caller's error for a statement that ended with err, and ends an
 // implicit transaction.
 func (t *guardedTx) endStatement(ctx context.Context, err error) error {
 	switch {
-	case err == nil && t.implicit:
+	case err == nil && t.opts.Implicit:
 		return t.Commit()
 	case err == nil:
 		return nil
-	case t.implicit:
+	case t.opts.Implicit:
 		_ = t.Rollback() // so database/sql may retry an ErrBadConn
 	}
 	if errors.Is(err, driver.ErrSkip) { // nothing was sent, and database/sql prepares the statement
@@ -77,7 +78,7 @@ func (t *guardedTx) endStatement(ctx context.Context, err error) error {
 func (t *guardedTx) Commit() error {
 	if err := t.verify(); err != nil {
 		_ = t.Rollback()
-		return fmt.Errorf("%s: %w: %w", t.conn.config().Package, txguard.ErrRolledBack, guard.WithCause(t.ctx, err))
+		return fmt.Errorf("%s: %w: %w", t.conn.config().Package, txguard.ErrRolledBack, guard.WithCause(t.ctx, t.conn.refuse(err)))
 	}
 	t.conn.tx = nil
 	defer t.tracker.Close()
@@ -89,7 +90,11 @@ func (t *guardedTx) Commit() error {
 		return err
 	}
 	t.conn.Discard()
-	return fencedstore.ReportWrite(t.ctx, &fencedstore.UnknownOutcomeError{Op: "commit", Fence: t.tracker.First(), Err: sqldriver.NoRetry(err)})
+	err = &fencedstore.UnknownOutcomeError{Op: "commit", Fence: t.tracker.First(), Err: sqldriver.NoRetry(err)}
+	if t.opts.Reads { // it may have called a function that writes, but is not worth an alert
+		return err
+	}
+	return fencedstore.ReportWrite(t.ctx, err)
 }
 
 // verify returns why COMMIT must not be sent, or nil.
@@ -109,6 +114,9 @@ func (t *guardedTx) verify() error {
 // Rollback implements driver.Tx.
 func (t *guardedTx) Rollback() error {
 	t.conn.tx = nil
+	if t.tracker.Active() { // database/sql refuses the statements of a transaction whose context has ended
+		_ = t.conn.refuse(t.ctx.Err())
+	}
 	if t.err == nil { // otherwise abortOn has rolled back
 		return t.rollback()
 	}

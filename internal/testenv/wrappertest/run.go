@@ -15,6 +15,8 @@ import (
 	"testing"
 
 	_ "github.com/jackc/pgx/v5/stdlib" // registers the driver "pgx"
+
+	"github.com/fenced-go/fenced/internal/testenv/sessiontest"
 )
 
 // Driver is a database/sql driver, or [Repo].
@@ -97,6 +99,7 @@ func Run(t *testing.T, d Driver) {
 	run(t, d, cases)
 	if d != Repo {
 		run(t, d, sqlCases)
+		sessiontest.Run(t, sessionDatabase(d))
 	}
 }
 

@@ -51,14 +51,12 @@ func add(t *sqltext.Text, sql string, s statement) {
 	c := s.classify()
 	t.Statements++
 	t.Writes = t.Writes || writes(s.head[0])
+	t.Reads = t.Statements == 1 && s.head[0] == "select" // a WITH may go on with UPDATE
 	if t.Prologue = (sqltext.Prologue{}); t.Statements == 1 && c.Kind&sqltext.Savepoint != 0 {
 		t.Prologue = sqltext.Prologue{SQL: sql, Whole: true, Savepoints: true}
 	}
 	if c.Kind != 0 {
 		t.Commands = append(t.Commands, c)
-	}
-	if c.Kind&(sqltext.Begin|sqltext.End) != 0 {
-		t.InBlock = c.Kind&sqltext.Begin != 0 || s.chain
 	}
 }
 
@@ -73,7 +71,6 @@ type statement struct {
 	head       [3]string // the first tokens after opening parentheses, in lower case
 	executable bool      // it has an executable comment
 	begins     bool      // it has the word BEGIN
-	chain      bool      // AND CHAIN
 	setting    string    // a word with which a SET would change how transactions end
 }
 
@@ -110,7 +107,6 @@ func readStatement(l *lexer, whole bool) (s statement) {
 
 func (s *statement) note(prev, word string) {
 	s.begins = s.begins || word == "begin"
-	s.chain = s.chain || prev == "and" && word == "chain"
 	switch name := strings.Trim(word, "`\""); name {
 	case "autocommit", "completion_type":
 		s.setting = name

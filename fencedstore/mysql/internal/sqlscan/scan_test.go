@@ -66,17 +66,16 @@ func TestScanFindsWhatCouldEndAGuard(t *testing.T) {
 	}
 }
 
-func TestScanFollowsTransactionBlocks(t *testing.T) {
+func TestScanKnowsALoneQuery(t *testing.T) {
 	t.Parallel()
 	for sql, want := range map[string]bool{
-		"BEGIN":                   true,
-		"BEGIN; SELECT 1; COMMIT": false,
-		"COMMIT AND CHAIN":        true,
-		"COMMIT AND NO CHAIN":     false,
-		"CREATE PROCEDURE p() BEGIN SELECT 1; START TRANSACTION; END": false,
+		"/* a */ (SELECT 1);":                     true,
+		"SELECT 1; DELETE FROM t":                 false,
+		"DELETE FROM t; SELECT 1":                 false,
+		"WITH a AS (SELECT 1) UPDATE t SET b = 1": false,
 	} {
-		if got := sqlscan.Scan(sql, true).InBlock; got != want {
-			t.Errorf("%q: got InBlock %v, want %v", sql, got, want)
+		if got := sqlscan.Scan(sql, true).Reads; got != want {
+			t.Errorf("%q: got Reads %v, want %v", sql, got, want)
 		}
 	}
 }

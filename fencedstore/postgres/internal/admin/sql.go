@@ -26,7 +26,7 @@ func (c sqlClient) query(ctx context.Context, st pgsql.Statement, each func(row)
 }
 
 func (c sqlClient) acquire(ctx context.Context) (conn, error) {
-	acquired, err := c.handle.DB.Conn(c.handle.Unguarded(ctx))
+	acquired, err := c.handle.Conn(ctx)
 	if err != nil {
 		return nil, withContextErr(ctx, err)
 	}
@@ -75,7 +75,7 @@ func (c *sqlConn) beginWritable(ctx context.Context) (*sql.Tx, error) {
 		if others == 0 {
 			return nil, err
 		}
-		next, connErr := c.handle.DB.Conn(ctx)
+		next, connErr := c.handle.Conn(ctx)
 		if connErr != nil {
 			return nil, errors.Join(err, connErr)
 		}

@@ -18,14 +18,21 @@ import (
 
 // Postgres is the dialect of one connector.
 type Postgres struct {
-	idle pgguard.IdleFunc
+	idle           pgguard.IdleFunc
+	hasIdleTimeout bool
 
 	mu        sync.Mutex
 	lastReset time.Time // see shouldReplace
 }
 
 // New returns the dialect of a connector whose transactions have the given idle timeout.
-func New(idle pgguard.IdleFunc) *Postgres { return &Postgres{idle: idle} }
+// explicit says that an option sets it.
+func New(idle pgguard.IdleFunc, explicit bool) *Postgres {
+	return &Postgres{idle: idle, hasIdleTimeout: explicit}
+}
+
+// HasIdleTimeout reports whether the connector's options set an idle timeout.
+func (p *Postgres) HasIdleTimeout() bool { return p.hasIdleTimeout }
 
 // Scan implements [sqlwrap.Dialect].
 func (*Postgres) Scan(query string) sqltext.Text { return sqlscan.Classify(query) }
@@ -44,10 +51,12 @@ func (p *Postgres) NewSession(_ context.Context, conn *sqlwrap.Conn) (sqlwrap.Se
 	switch packageOf(conn.Driver()) {
 	case "github.com/jackc/pgx/v5/stdlib":
 		if pgxConn := pgxconn.FromDriver(conn.Driver()); pgxConn != nil {
-			return newPgxSession(s, pgxConn), nil
+			s.open = openBatched(pgxConn, s.open)
 		}
 	case "github.com/lib/pq":
 		s.open = s.openWith((&statementCache{conn: conn}).run)
+	case "github.com/uptrace/bun/driver/pgdriver":
+		s.endsByText = true
 	}
 	return s, nil
 }

@@ -5,9 +5,7 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
-	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -43,7 +41,7 @@ func connector(t *testing.T, url string, wire *pgtest.RoundTrips) driver.Connect
 	return stdlib.GetConnector(*config, stdlib.OptionShouldPing(func(context.Context, stdlib.ShouldPingParams) bool { return false }))
 }
 
-func TestGuardAddsNoRoundTripToPgxsDriver(t *testing.T) {
+func TestGuardTravelsWithBeginOnPgxsDriver(t *testing.T) {
 	t.Parallel()
 	w := wrappertest.Open(t, wrappertest.Pgx, wrappertest.Database(t), false)
 	var wire pgtest.RoundTrips
@@ -67,8 +65,8 @@ func TestGuardAddsNoRoundTripToPgxsDriver(t *testing.T) {
 		},
 	} {
 		guarded := wire.Count(t, func() error { return call(held) })
-		if bare := wire.Count(t, func() error { return call(t.Context()) }); guarded != bare {
-			t.Errorf("%s takes %d round trips, and %d without a fence", name, guarded, bare)
+		if guarded != 3 { // BEGIN, the statement, COMMIT
+			t.Errorf("%s takes %d round trips, want 3", name, guarded)
 		}
 	}
 }
@@ -123,25 +121,64 @@ func TestBareDriverKeepsTheDriversType(t *testing.T) {
 	}
 }
 
-func TestNumericOfARepeatedQueryIsTheServersText(t *testing.T) {
+// queryTracer records what pgx reports to a QueryTracer.
+type queryTracer struct{ seen []string }
+
+func (q *queryTracer) TraceQueryStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
+	q.seen = append(q.seen, data.SQL)
+	return ctx
+}
+
+func (*queryTracer) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
+
+func TestQueryTracerSeesEveryStatement(t *testing.T) {
 	t.Parallel()
 	w := wrappertest.Open(t, wrappertest.Pgx, wrappertest.Database(t), false)
-	w.DB.SetMaxOpenConns(1)
-	held, r := w.Hold(t.Context(), "r", 1), rand.New(rand.NewPCG(1, 2))
-	digits := func() string {
-		var b strings.Builder
-		for range r.IntN(14) {
-			b.WriteByte("0000123456789"[r.IntN(13)])
-		}
-		return b.String()
-	}
-	for range 300 {
-		in := fmt.Sprintf("%s0%s.%se%d", []string{"", "-"}[r.IntN(2)], digits(), digits(), r.IntN(25)-12)
-		var got, want string
-		if err := w.DB.QueryRowContext(held, "SELECT $1::text::numeric, $1::text::numeric::text", in).Scan(&got, &want); err != nil || got != want {
-			t.Fatalf("%s: got %q, %v, want %q", in, got, err, want)
+	config, err := pgx.ParseConfig(w.URL)
+	pgtest.Must(t, err)
+	tracer := &queryTracer{}
+	config.Tracer = tracer
+	db, held := wrap(t, stdlib.GetConnector(*config), nil), w.Hold(t.Context(), "r", 1)
+	for range 2 {
+		tracer.seen = nil
+		_, err := db.ExecContext(held, wrappertest.PayOne)
+		pgtest.Must(t, errors.Join(err, db.QueryRowContext(held, wrappertest.ReadBalance).Scan(new(int))))
+		if want := []string{wrappertest.PayOne, "commit", wrappertest.ReadBalance, "commit"}; !slices.Equal(tracer.seen, want) {
+			t.Errorf("got %q, want %q", tracer.seen, want)
 		}
 	}
+}
+
+func TestWriteThatFailsAfterAMigrationIsNotCommitted(t *testing.T) {
+	t.Parallel()
+	for _, mode := range []string{"cache_statement", "describe_exec", "exec", "simple_protocol"} {
+		w := wrappertest.Open(t, wrappertest.Pgx, wrappertest.Database(t)+"&default_query_exec_mode="+mode, false)
+		w.DB.SetMaxOpenConns(1)
+		held, paid := w.Hold(t.Context(), "r", 1), int64(0)
+		for i := range 4 {
+			if i == 2 {
+				pgtest.Must(t, w.Bare().Exec(t.Context(), "ALTER TABLE account ADD tags int[] DEFAULT '{1}'"))
+			}
+			if readAll(held, w.DB, wrappertest.PayOne+" RETURNING *") == nil {
+				paid++
+			}
+		}
+		if paid < 3 { // the driver's cached statement may fail once
+			t.Errorf("%s: %d of 4 writes succeeded", mode, paid)
+		}
+		w.WantBalance(100 - paid)
+	}
+}
+
+func readAll(ctx context.Context, db *sql.DB, query string) error {
+	rows, err := db.QueryContext(ctx, query)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = rows.Close() }()
+	for rows.Next() {
+	}
+	return rows.Err()
 }
 
 func TestCopyOfPgxsDriverIsGuardedByItsTransaction(t *testing.T) {

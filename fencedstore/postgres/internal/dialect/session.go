@@ -5,11 +5,13 @@ import (
 	"database/sql/driver"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 )
 
 // session implements [sqlwrap.Session] for any driver.
@@ -18,24 +20,44 @@ type session struct {
 	conn    *sqlwrap.Conn
 	opened  time.Time
 	open    openFunc
+
+	endsByText bool // the driver's Commit ignores the context
 }
 
-// openFunc begins a transaction and runs opening. After an error no transaction is open. opts is
-// that of [sqlwrap.Session].
-type openFunc func(ctx context.Context, opts *driver.TxOptions, opening []pgsql.Statement) (driver.Tx, error)
+// openFunc begins a transaction and runs opening. After an error no transaction is open.
+type openFunc func(ctx context.Context, opts sqlwrap.TxOptions, opening []pgsql.Statement) (driver.Tx, error)
+
+// InTransaction implements [sqlwrap.Session].
+func (s *session) InTransaction(ctx context.Context) (bool, error) {
+	return InTransaction(ctx, s.conn.Conn)
+}
+
+// InTransaction is a [sqlwrap.Probe].
+func InTransaction(ctx context.Context, conn sqldriver.Conn) (bool, error) {
+	if pgxConn := pgxconn.FromDriver(conn.Conn); pgxConn != nil {
+		return pgxConn.PgConn().TxStatus() != 'I', nil
+	}
+	result, err := conn.ExecContext(ctx, pgsql.InTransaction, nil)
+	if pgerr.HasCode(err, pgerr.CodeFailedTransaction) {
+		return true, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	rows, err := result.RowsAffected()
+	return rows > 0, err
+}
 
 // Begin implements [sqlwrap.Session].
-func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts *driver.TxOptions) (_ sqlwrap.Tx, err error) {
-	t := &tx{session: s, Guarder: pgguard.Guarder{Client: s.conn, Idle: s.dialect.idle, ReadOnly: opts != nil && opts.ReadOnly}}
+func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxOptions) (_ sqlwrap.Tx, err error) {
+	t := &tx{session: s, Guarder: pgguard.Guarder{Client: s.conn, Idle: s.dialect.idle, ReadOnly: opts.ReadOnly, LoneQuery: opts.Reads}}
 	if fs.None() {
-		if t.inner, err = s.conn.BeginTx(ctx, *opts); err != nil {
+		if t.inner, err = s.conn.BeginTx(ctx, opts.TxOptions); err != nil {
 			return nil, err
 		}
 		return t, nil
 	}
-	if t.ReadOnly {
-		opts = &driver.TxOptions{Isolation: opts.Isolation} // see Guarder.ReadOnly
-	}
+	opts.ReadOnly = false // see Guarder.ReadOnly
 	err = pgerr.Retry(func() error {
 		t.inner, err = s.open(ctx, opts, t.Opening(fs))
 		return err
@@ -49,13 +71,16 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts *driver.TxO
 
 // openWith returns the openFunc that uses the driver's BeginTx, and then run.
 func (s *session) openWith(run pgguard.RunFunc) openFunc {
-	return func(ctx context.Context, opts *driver.TxOptions, opening []pgsql.Statement) (driver.Tx, error) {
-		if opts == nil { // lib/pq always sends READ WRITE
-			opts, opening[0] = &driver.TxOptions{}, pgsql.ThenDefaultAccess(opening[0])
+	return func(ctx context.Context, opts sqlwrap.TxOptions, opening []pgsql.Statement) (driver.Tx, error) {
+		if opts.Implicit { // lib/pq always sends READ WRITE
+			opening[0] = pgsql.ThenDefaultAccess(opening[0])
 		}
-		inner, err := s.conn.BeginTx(ctx, *opts)
+		inner, err := s.conn.BeginTx(ctx, opts.TxOptions)
 		if err != nil {
 			return nil, err
+		}
+		if opts.Implicit && s.endsByText {
+			inner = s.conn.EndByText(ctx)
 		}
 		if err = run.All(ctx, opening...); err != nil && inner.Rollback() != nil {
 			s.conn.Discard()
@@ -70,12 +95,8 @@ func (s *session) checkReadOnly(ctx context.Context, err error) error {
 	if !pgerr.MayBeReadOnly(err) || !pgerr.HasCode(s.conn.Run(ctx, pgsql.RequireWritable), pgerr.CodeReadOnly) {
 		return err
 	}
-	return s.retryElsewhere(pgerr.AsReadOnly(err))
-}
-
-// retryElsewhere has database/sql repeat a call that met a read-only session, if that can help.
-func (s *session) retryElsewhere(err error) error {
-	if s.discardReadOnly() {
+	err = pgerr.AsReadOnly(err)
+	if s.discardReadOnly() { // database/sql repeats the call on another connection
 		return pgerr.AsBadConn(err)
 	}
 	return err

@@ -1,6 +1,8 @@
 package pgsql
 
 import (
+	"fmt"
+	"math"
 	"strings"
 	"time"
 
@@ -41,8 +43,21 @@ func ThenDefaultAccess(st Statement) Statement {
 	return st
 }
 
+// ThenSetIdle extends the first statement of a guard. It then gives the transaction the idle
+// timeout, even if the session has a lower one.
+func ThenSetIdle(st Statement, idle time.Duration) Statement {
+	limit := min(max(idle.Milliseconds(), 1), math.MaxInt32)
+	if idle == 0 {
+		limit = 0
+	}
+	st.SQL += fmt.Sprintf(", set_config('idle_in_transaction_session_timeout', '%d', true)", limit)
+	return st
+}
+
 // CallsGuard reports whether sql is a statement of [Guard] that cannot be prepared without the schema.
-func CallsGuard(sql string) bool { return sql == guardSQL || sql == guardManySQL }
+func CallsGuard(sql string) bool {
+	return strings.HasPrefix(sql, guardSQL) || strings.HasPrefix(sql, guardManySQL)
+}
 
 const (
 	guardSQL = "select fencedstore.guard($1::text, $2::int8, $3::bytea, $4::int8)"

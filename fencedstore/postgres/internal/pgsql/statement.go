@@ -22,6 +22,9 @@ const (
 	MarkTx = "select set_config('fencedstore.marked', 'on', true)"
 	// SameTx is false once a marked or guarded transaction has been replaced by another.
 	SameTx = "select concat(current_setting('fencedstore.shown', true), current_setting('fencedstore.marked', true)) <> ''"
+	// InTransaction has a row if an earlier statement began the transaction. That holds in the
+	// simple protocol, which every driver uses for an Exec without arguments.
+	InTransaction = "select where pg_catalog.now() <> pg_catalog.statement_timestamp()"
 	// RequireWritable fails if the session is read-only.
 	RequireWritable = "do $$ begin if current_setting('transaction_read_only')::bool then raise read_only_sql_transaction; end if; end $$"
 )

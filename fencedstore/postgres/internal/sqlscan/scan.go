@@ -25,7 +25,7 @@ func Classify(sql string) sqltext.Text {
 	if !strings.Contains(sql, ";") {
 		first := (&lexer{rest: sql}).next()
 		if writes := isWrite(first); writes || strings.EqualFold(first, "select") {
-			return sqltext.Text{Statements: 1, Writes: writes}
+			return sqltext.Text{Statements: 1, Writes: writes, Reads: !writes}
 		}
 	}
 	return Scan(sql)
@@ -34,6 +34,10 @@ func Classify(sql string) sqltext.Text {
 func isWrite(word string) bool {
 	is := strings.EqualFold
 	return is(word, "insert") || is(word, "update") || is(word, "delete") || is(word, "merge")
+}
+
+func isQuery(word string) bool {
+	return word == "select" || word == "with" || word == "table" || word == "values" || word == "("
 }
 
 func scan(l lexer) sqltext.Text {
@@ -54,11 +58,9 @@ func scan(l lexer) sqltext.Text {
 		}
 		t.Statements++
 		t.Writes = t.Writes || s.writes
+		t.Reads = t.Statements == 1 && isQuery(s.head[0]) && !s.writes
 		if c.Kind != 0 {
 			t.Commands = append(t.Commands, c)
-		}
-		if c.Kind&(sqltext.Begin|sqltext.End) != 0 {
-			t.InBlock = c.Kind == sqltext.Begin || s.chain
 		}
 	}
 	t.Unterminated = l.open
@@ -70,7 +72,6 @@ type statement struct {
 	head         [4]string // the first tokens, in lower case
 	concurrently bool
 	writes       bool
-	chain        bool // AND CHAIN
 	client       bool // FROM or TO, then STDIN or STDOUT: the server accepts every pairing
 }
 
@@ -103,7 +104,6 @@ func readStatement(l *lexer) statement {
 func (s *statement) note(prev, token string) {
 	is := strings.EqualFold
 	s.concurrently = s.concurrently || is(token, "concurrently")
-	s.chain = s.chain || is(prev, "and") && is(token, "chain")
 	s.client = s.client || (is(prev, "from") || is(prev, "to")) && (is(token, "stdin") || is(token, "stdout"))
 }
 

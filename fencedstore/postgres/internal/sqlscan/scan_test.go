@@ -123,13 +123,17 @@ func TestStatementsAreCountedAndClassified(t *testing.T) {
 		sql        string
 		statements int
 		kinds      sqltext.Kind
-		inBlock    bool
+		reads      bool
 	}{
+		{"select 1;", 1, 0, true},
+		{"with a as (select 1) table a", 1, 0, true},
+		{"with a as (delete from t) select 1", 1, 0, false},
+		{"show timezone", 1, 0, false},
 		{"; -- nothing", 0, 0, false},
 		{"delete from a; update b set c = ';';", 2, 0, false},
-		{"commit and chain", 1, sqltext.End, true},
+		{"commit and chain", 1, sqltext.End, false},
 		{"rollback and no chain", 1, sqltext.End, false},
-		{"commit; begin", 2, sqltext.End | sqltext.Begin, true},
+		{"commit; begin", 2, sqltext.End | sqltext.Begin, false},
 		{"begin; select; end", 3, sqltext.End | sqltext.Begin, false},
 		{"rollback work to s", 1, sqltext.Savepoint | sqltext.RollbackTo, false},
 		{"rollback; to", 2, sqltext.End, false},
@@ -151,7 +155,7 @@ func TestStatementsAreCountedAndClassified(t *testing.T) {
 				kinds |= kind
 			}
 		}
-		if text.Statements != c.statements || kinds != c.kinds || text.InBlock != c.inBlock {
+		if text.Statements != c.statements || kinds != c.kinds || text.Reads != c.reads {
 			t.Errorf("got %+v, want %+v", text, c)
 		}
 	}

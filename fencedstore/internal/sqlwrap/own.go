@@ -1,0 +1,65 @@
+package sqlwrap
+
+import (
+	"context"
+	"database/sql/driver"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
+)
+
+// Conn is the driver's connection, through which a [Dialect] sends its own statements. Nothing
+// that it sends is guarded.
+type Conn struct {
+	sqldriver.Conn
+	discarded bool
+}
+
+// Discard makes the pool close the connection once its user is done.
+func (c *Conn) Discard() { c.discarded = true }
+
+// Driver returns the driver's own connection.
+func (c *Conn) Driver() driver.Conn { return c.Conn.Conn }
+
+// finishWithin is how long [Conn.Finish] waits for the server after its context has ended.
+const finishWithin = 250 * time.Millisecond
+
+// Finish sends a statement that ends a transaction or cleans up after one, even if ctx has ended.
+// If the answer is overdue, the driver closes the connection.
+func (c *Conn) Finish(ctx context.Context, query string) error {
+	extended, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(finishWithin, cancel) })
+	defer stop()
+	if deadline, ok := ctx.Deadline(); ok { // pgdriver heeds only deadlines
+		bounded, release := context.WithTimeout(extended, max(time.Until(deadline), 0)+finishWithin)
+		defer release()
+		return c.Run(bounded, query)
+	}
+	return c.Run(extended, query)
+}
+
+// EndByText returns a driver.Tx that ends the open transaction with [Conn.Finish]. It is for drivers
+// whose own Commit and Rollback ignore the context, and keep no state.
+func (c *Conn) EndByText(ctx context.Context) driver.Tx { return textTx{ctx, c} }
+
+type textTx struct {
+	ctx  context.Context
+	conn *Conn
+}
+
+// Commit implements driver.Tx.
+func (t textTx) Commit() error { return t.conn.Finish(t.ctx, "COMMIT") }
+
+// Rollback implements driver.Tx.
+func (t textTx) Rollback() error { return t.conn.Finish(t.ctx, "ROLLBACK") }
+
+// outerWrapperKey marks the context of a wrapper's own calls. If the handle is wrapped twice, the
+// inner wrapper passes them through, and leaves their transaction to the outer one.
+type outerWrapperKey struct{}
+
+func ownContext(ctx context.Context) context.Context {
+	return context.WithValue(ctx, outerWrapperKey{}, true)
+}
+
+func belowWrapper(ctx context.Context) bool { return ctx.Value(outerWrapperKey{}) != nil }

@@ -1,0 +1,87 @@
+package mysql_test
+
+import (
+	"database/sql"
+	"errors"
+	"fmt"
+	"testing"
+
+	mysqldriver "github.com/go-sql-driver/mysql"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/mysql"
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/sessiontest"
+)
+
+func TestSessions(t *testing.T) {
+	t.Parallel()
+	const numbers = "WITH RECURSIVE d (n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM d WHERE n < 249)" +
+		" SELECT a.n * 250 + b.n + 1 AS i FROM d a, d b ORDER BY i LIMIT %d"
+	sessiontest.Run(t, sessiontest.Database{
+		Driver: "mysql",
+		Create: func(t *testing.T) string {
+			t.Helper()
+			return newService(t).dsn()
+		},
+		Proxy: func(t *testing.T, dsn string) (string, *testenv.Proxy) {
+			t.Helper()
+			return testenv.ProxyMySQL(t, dsn)
+		},
+		Wrap: func(dsn string, strict bool) (*sql.DB, error) {
+			return mysql.OpenSQL("mysql", dsn, &mysql.ConnectorOptions{Strict: strict})
+		},
+		NewStore: func(db *sql.DB) (fencedstore.Claimer, error) { return mysql.NewSQL(db, nil) },
+		Setup: []string{
+			"CREATE PROCEDURE forgets() BEGIN START TRANSACTION; " + sessiontest.Pay + "; END",
+			"CREATE PROCEDURE fails() BEGIN CALL forgets(); SIGNAL SQLSTATE '45000'; END",
+			"CREATE TABLE number (i INT PRIMARY KEY) " + fmt.Sprintf(numbers, sessiontest.LargeRows),
+		},
+		LeaveOpen:     []string{"CALL fails()", "CALL forgets()", "BEGIN"},
+		SetTenant:     "SET @tenant = 'a'",
+		ResetTenant:   "SET @tenant = NULL",
+		ReadTenant:    "SELECT @tenant",
+		SessionID:     "SELECT CONNECTION_ID()",
+		Echo:          "SELECT ?",
+		Impatient:     "SET net_write_timeout = 1",
+		LargeReads:    []string{"SELECT i, REPEAT('x', 800) FROM number ORDER BY i"},
+		OwnStatements: []string{"START TRANSACTION", "GET_LOCK", "COMMIT", "RELEASE_LOCK"},
+		Commit:        "COMMIT",
+	})
+}
+
+func TestTableLocksLeftInThePoolDoNotStopAHolder(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	s.db.SetMaxOpenConns(1)
+	check(t, exec(t.Context(), s.db, "LOCK TABLES account READ"))
+	check(t, pay(s.hold("r", 1), s.db, 1))
+	s.wantBalances("99 100 100")
+}
+
+func TestClaimOnABareHandleNamesAutocommit(t *testing.T) {
+	t.Parallel()
+	store := must(mysql.NewSQL(newService(t).bare("autocommit=0"), nil))(t)
+	wantAdvice(t, store.Claim(t.Context(), fence("r", 1)), mysql.ErrUnsafe, "autocommit=1")
+}
+
+func TestHandleMayBeWrappedTwice(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	connector := must(mysqldriver.NewConnector(must(mysqldriver.ParseDSN(s.dsn()))(t)))(t)
+	for range 2 {
+		connector = must(mysql.NewConnector(connector, nil))(t)
+	}
+	db := sql.OpenDB(connector)
+	defer func() { check(t, db.Close()) }()
+	stale, held := s.hold("r", 1), s.hold("r", 2)
+	conn := must(db.Conn(t.Context()))(t)
+	defer func() { check(t, conn.Close()) }()
+	for range 2 {
+		wantClass(t, "a stale write", pay(stale, conn, 1), fencedstore.ErrStale)
+		check(t, pay(held, conn, 1))
+	}
+	tx := must(conn.BeginTx(held, nil))(t)
+	check(t, errors.Join(pay(held, tx, 2), tx.Commit()))
+	s.wantBalances("98 99 100")
+}
