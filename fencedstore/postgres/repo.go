@@ -33,9 +33,9 @@ type RepoOptions struct {
 // It guards every call by the fences of its context: see [fencedstore.Tenures]. It is safe
 // for concurrent use if its Store is.
 //
-// Each call is a transaction of its own, in one round trip. These take three: CopyFrom, a
-// text of several statements, CALL, DO, ANALYZE, and option arguments of pgx such as a
-// QueryExecMode. What would escape the guard is a [fencedstore.ErrInvalidArgument] before
+// Each call is a transaction of its own, in one round trip. These take three: Exec without
+// arguments, CopyFrom, a text of several statements, CALL, DO, ANALYZE, and option arguments of pgx
+// such as a QueryExecMode. What would escape the guard is a [fencedstore.ErrInvalidArgument] before
 // anything is sent: transaction control as SQL text, and commands such as VACUUM that
 // cannot run in a transaction. The server refuses a COMMIT in a procedure (SQLSTATE 2D000).
 // Other errors are those of [Store.SendBatch].
@@ -98,8 +98,8 @@ func (r *Repo) Begin(ctx context.Context) (pgx.Tx, error) { return r.BeginTx(ctx
 // ends it with Commit or Rollback. Its rules and errors are those of [Store.InTx].
 //
 // If the context of a statement carries further fences, they guard the transaction from
-// that statement on. If they are refused, it is rolled back. Calls on Conn and LargeObjects add
-// no fence.
+// that statement on. If they are refused, it is rolled back. The contexts of calls on Conn and
+// LargeObjects are not seen. After those, the fences of Commit's context guard the transaction.
 func (r *Repo) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) {
 	return r.repo.BeginTx(ctx, opts)
 }

@@ -89,8 +89,8 @@ func (s *Store) SendBatch(ctx context.Context, f fencedstore.Fence, b *pgx.Batch
 
 // Exec runs one statement under the guard of f: one transaction, one round
 // trip. The tag is that of the statement; a statement that changes no row succeeds. Errors are
-// those of [Store.SendBatch]. A text of several statements, and option arguments of pgx other than
-// query rewriters, take three round trips.
+// those of [Store.SendBatch]. A text without arguments or of several statements, and option
+// arguments of pgx other than named arguments, take three round trips.
 //
 // Advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
 func (s *Store) Exec(ctx context.Context, f fencedstore.Fence, sql string, args ...any) (pgconn.CommandTag, error) {

@@ -46,38 +46,34 @@ func (r *Runner) Exec(ctx context.Context, fs txguard.Fences, sql string, args .
 
 // exec runs a text that CheckAutocommit accepts.
 func (r *Runner) exec(ctx context.Context, fs txguard.Fences, text sqltext.Text, sql string, args []any) (pgconn.CommandTag, error) {
-	if FitsBatch(text, args) {
-		tag, err := r.ExecBatched(ctx, fs, sql, args)
-		if errors.Is(err, pgerr.ErrReadOnly) { // a guard passes where only the default is read-only
-			tag, err = r.ExecBatched(ctx, fs, sql, args)
-		}
-		if !errors.Is(err, ErrNotPrepared) {
+	tag, err := r.execOnce(ctx, fs, text, sql, args)
+	if errors.Is(err, pgerr.ErrReadOnly) { // a guard passes where only the default is read-only
+		return r.execOnce(ctx, fs, text, sql, args)
+	}
+	return tag, err
+}
+
+func (r *Runner) execOnce(ctx context.Context, fs txguard.Fences, text sqltext.Text, sql string, args []any) (pgconn.CommandTag, error) {
+	if fitsBatch(text, args) && hasParameters(ctx, sql, args) {
+		tag, err := r.execBatched(ctx, fs, sql, args)
+		if !errors.Is(err, errNotPrepared) {
 			return tag, err
 		}
 	}
 	return resultInTx(ctx, r, fs, func(tx pgx.Tx) (pgconn.CommandTag, error) { return tx.Exec(ctx, sql, args...) })
 }
 
-// ErrNotPrepared says that the server refused to prepare a lone statement, and nothing has run.
+// errNotPrepared says that the server refused to prepare a lone statement, and nothing has run.
 // Sent in a transaction, the statement gets the error that it has without a guard.
-var ErrNotPrepared = errors.New("postgres: the statement was not prepared")
+var errNotPrepared = errors.New("postgres: the statement was not prepared")
 
-// ExecBatched sends the guard of fs and a text that [FitsBatch] together. It may return ErrNotPrepared.
-func (r *Runner) ExecBatched(ctx context.Context, fs txguard.Fences, sql string, args []any) (pgconn.CommandTag, error) {
-	tag, err := r.execOnce(ctx, fs, sql, args)
-	// Only in a batch does pgx cache a statement without arguments. It has now dropped the stale entry.
-	if len(args) == 0 && (pgerr.HasCode(err, pgerr.CodeNoStatement) || pgerr.HasCode(err, pgerr.CodeUnsupported)) {
-		tag, err = r.execOnce(ctx, fs, sql, args)
-	}
-	return tag, asLoneError(err)
-}
-
-func (r *Runner) execOnce(ctx context.Context, fs txguard.Fences, sql string, args []any) (pgconn.CommandTag, error) {
+// execBatched sends the guard of fs and one statement together. It may return errNotPrepared.
+func (r *Runner) execBatched(ctx context.Context, fs txguard.Fences, sql string, args []any) (pgconn.CommandTag, error) {
 	res := r.send(ctx, "exec", fs, []*pgx.QueuedQuery{{SQL: sql, Arguments: args}})
 	defer res.abandon()
 	tag, _ := res.Exec()
 	if err := res.Close(); err != nil {
-		return pgconn.CommandTag{}, err
+		return pgconn.CommandTag{}, asLoneError(err)
 	}
 	return tag, nil
 }
@@ -89,16 +85,12 @@ func asLoneError(err error) error {
 		return err
 	}
 	if code, _ := pgerr.SQLState(err); code != "" {
-		return ErrNotPrepared
+		return errNotPrepared
 	}
 	return early.Unwrap()
 }
 
-// QueryBatched is [Runner.ExecBatched] for a query. The rows report every error.
-func (r *Runner) QueryBatched(ctx context.Context, fs txguard.Fences, sql string, args []any) pgx.Rows {
-	return r.queryBatched(ctx, fs, sql, args)
-}
-
+// queryBatched is execBatched for a query. The rows report every error.
 func (r *Runner) queryBatched(ctx context.Context, fs txguard.Fences, sql string, args []any) (result *rows) {
 	res := r.send(ctx, "query", fs, []*pgx.QueuedQuery{{SQL: sql, Arguments: args}})
 	if res.closed {
@@ -145,7 +137,7 @@ func (r *Runner) send(ctx context.Context, op string, fs txguard.Fences, queries
 		if !pgguard.BehindGuard(err) {
 			err = pgguard.AsGuardError(fs, err)
 		}
-		res.end(pgerr.WrapStatement(ctx, op, fs.First(), err, conn.Sent()))
+		res.end(res.wrap(err, conn.Sent()))
 	}
 	return res
 }

@@ -1,6 +1,7 @@
 package pgxtx
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
@@ -51,8 +52,8 @@ func refuseMayCommit(command string) error {
 	return pgerr.Package.Invalid("sql", fmt.Sprintf("has a statement %s, which may end the guard with its transaction: use InTx or Repo", command))
 }
 
-// FitsBatch reports whether a call of Exec or Query means the same in a batch with its guard.
-func FitsBatch(text sqltext.Text, args []any) bool {
+// fitsBatch reports whether a call of Exec or Query means the same in a batch with its guard.
+func fitsBatch(text sqltext.Text, args []any) bool {
 	for _, arg := range args {
 		switch arg.(type) {
 		case pgx.QueryExecMode, pgx.QueryResultFormats, pgx.QueryResultFormatsByOID:
@@ -60,6 +61,24 @@ func FitsBatch(text sqltext.Text, args []any) bool {
 		}
 	}
 	return text.Statements == 1 && !text.Unterminated && !text.Has(sqltext.MayCommit|sqltext.SetTransaction)
+}
+
+// hasParameters reports whether args are sure to leave a statement with parameters. Exec sends any
+// other statement unprepared, whereas a batch would prepare it and keep it in the session.
+func hasParameters(ctx context.Context, sql string, args []any) bool {
+	if len(args) == 0 {
+		return false
+	}
+	rewriter, ok := args[0].(pgx.QueryRewriter)
+	if !ok {
+		return true
+	}
+	switch rewriter.(type) {
+	case pgx.NamedArgs, pgx.StrictNamedArgs: // these need no connection, and have no effects
+		_, rewritten, _ := rewriter.RewriteQuery(ctx, nil, sql, nil)
+		return len(rewritten) > 0
+	}
+	return false
 }
 
 // errBegins is about a batch made with Batch.BeginTx.

@@ -105,17 +105,18 @@ func (c *checkedTx) Prepare(ctx context.Context, name, sql string) (*pgconn.Stat
 // Conn implements pgx.Tx.
 func (c *checkedTx) Conn() *pgx.Conn {
 	c.state.unchecked = true
-	c.markUsed()
+	c.lend()
 	return c.Tx.Conn()
 }
 
 // LargeObjects implements pgx.Tx.
 func (c *checkedTx) LargeObjects() pgx.LargeObjects {
-	c.markUsed()
+	c.lend()
 	return c.Tx.LargeObjects()
 }
 
-func (c *checkedTx) markUsed() {
+func (c *checkedTx) lend() {
+	c.state.lent = true
 	if t := c.state.tracker; t != nil {
 		t.MarkUsed()
 	}
@@ -145,6 +146,11 @@ func (r *rootTx) Commit(ctx context.Context) error {
 		return r.state.closedError()
 	}
 	r.state.reported = true
+	if r.state.lent { // the fences of ctx stand in for those of the calls that were not seen
+		if err := r.state.admit(ctx, ordinary); err != nil {
+			return err
+		}
+	}
 	return r.state.commit(ctx)
 }
 

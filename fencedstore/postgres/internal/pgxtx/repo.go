@@ -93,12 +93,12 @@ func (r *Repo) query(ctx context.Context, fs txguard.Fences, sql string, args []
 	if err := pgguard.CheckAutocommit(text); err != nil {
 		return failedRows(err)
 	}
-	if FitsBatch(text, args) {
-		if rows := r.Runner.queryBatched(ctx, fs, sql, args); !errors.Is(rows.err, ErrNotPrepared) {
+	if fitsBatch(text, args) {
+		if rows := r.Runner.queryBatched(ctx, fs, sql, args); !errors.Is(rows.err, errNotPrepared) {
 			return rows
 		}
 	}
-	return r.queryInTx(ctx, fs, sql, args)
+	return r.queryInTx(ctx, fs, text, sql, args)
 }
 
 // SendBatch implements DBTX.

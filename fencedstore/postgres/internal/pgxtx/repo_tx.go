@@ -5,6 +5,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
@@ -16,26 +17,31 @@ func (r *Repo) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) 
 	if err != nil {
 		return nil, err
 	}
-	t, err := r.begin(ctx, fs, opts)
+	t, err := r.begin(ctx, fs, txOptions{TxOptions: opts})
 	if err != nil {
 		return nil, err
 	}
 	return t.handle(), nil
 }
 
-func (r *Repo) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions) (*transaction, error) {
-	g := &pgguard.Guarder{Idle: r.Runner.Idle, ReadOnly: opts.AccessMode == pgx.ReadOnly}
+type txOptions struct {
+	pgx.TxOptions
+	loneQuery bool // see Guarder.LoneQuery
+}
+
+func (r *Repo) begin(ctx context.Context, fs txguard.Fences, opts txOptions) (*transaction, error) {
+	g := &pgguard.Guarder{Idle: r.Runner.Idle, ReadOnly: opts.AccessMode == pgx.ReadOnly, LoneQuery: opts.loneQuery}
 	if !fs.None() {
 		if g.ReadOnly {
 			opts.AccessMode = "" // see Guarder.ReadOnly
 		}
-		return r.Runner.begin(ctx, fs, opts, g, true)
+		return r.Runner.begin(ctx, fs, opts.TxOptions, g, true)
 	}
 	conn, err := pgxconn.Acquire(ctx, r.Runner.DB)
 	if err != nil {
 		return nil, err
 	}
-	tx, err := conn.BeginTx(ctx, opts)
+	tx, err := conn.BeginTx(ctx, opts.TxOptions)
 	if err != nil {
 		conn.Release()
 		return nil, err
@@ -45,7 +51,7 @@ func (r *Repo) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions)
 
 // start begins a transaction and calls send, whose results will end it. If send panics, in
 // a tracer or a query rewriter, the transaction is rolled back.
-func (r *Repo) start(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions, send func(t *transaction)) error {
+func (r *Repo) start(ctx context.Context, fs txguard.Fences, opts txOptions, send func(t *transaction)) error {
 	t, err := r.begin(ctx, fs, opts)
 	if err != nil {
 		return err
@@ -62,8 +68,8 @@ func (r *Repo) start(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions,
 }
 
 // queryInTx runs a query in a transaction that commits when the rows are closed.
-func (r *Repo) queryInTx(ctx context.Context, fs txguard.Fences, sql string, args []any) (result *rows) {
-	err := r.start(ctx, fs, pgx.TxOptions{}, func(t *transaction) {
+func (r *Repo) queryInTx(ctx context.Context, fs txguard.Fences, text sqltext.Text, sql string, args []any) (result *rows) {
+	err := r.start(ctx, fs, txOptions{loneQuery: text.Reads}, func(t *transaction) {
 		inner, err := t.handle().Query(ctx, sql, args...)
 		result = &rows{Rows: inner, err: err, end: func() error { return t.finish(ctx, inner.Err()) }}
 		if err != nil {
@@ -78,7 +84,7 @@ func (r *Repo) queryInTx(ctx context.Context, fs txguard.Fences, sql string, arg
 
 // batchInTx runs b in a transaction that commits when the results are closed.
 func (r *Repo) batchInTx(ctx context.Context, fs txguard.Fences, b *pgx.Batch) (result pgx.BatchResults) {
-	err := r.start(ctx, fs, pgx.TxOptions{}, func(t *transaction) {
+	err := r.start(ctx, fs, txOptions{}, func(t *transaction) {
 		inner := t.handle().SendBatch(ctx, newBatch(nil, b.QueuedQueries))
 		result = &results{ctx: ctx, block: t, inner: inner, queries: b.QueuedQueries}
 	})
@@ -90,7 +96,8 @@ func (r *Repo) batchInTx(ctx context.Context, fs txguard.Fences, b *pgx.Batch) (
 
 // beginBatch runs a batch whose first query is a BEGIN, and leaves the transaction open.
 func (r *Repo) beginBatch(ctx context.Context, fs txguard.Fences, b *pgx.Batch) (result pgx.BatchResults) {
-	err := r.start(ctx, fs, pgx.TxOptions{BeginQuery: b.QueuedQueries[0].SQL}, func(t *transaction) {
+	opts := txOptions{TxOptions: pgx.TxOptions{BeginQuery: b.QueuedQueries[0].SQL}}
+	err := r.start(ctx, fs, opts, func(t *transaction) {
 		rest := &pgx.Batch{}
 		rest.Queue("select 1") // stands in for the result of BEGIN
 		rest.QueuedQueries = append(rest.QueuedQueries, b.QueuedQueries[1:]...)

@@ -3,13 +3,16 @@ package pgxtx
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
 )
 
 // results are the results of the caller's queries after a guard has passed. They keep
@@ -100,7 +103,17 @@ func (r *results) finish(err error) error {
 	// batch was sent. A pooler that has lost its server closes the connection.
 	code, _ := pgerr.SQLState(err)
 	sent := code == "" || r.conn.Sent()
-	return pgerr.WrapStatement(r.ctx, r.op, r.fence, r.conn.DropIfReadOnly(r.ctx, err), sent)
+	return r.wrap(r.conn.DropIfReadOnly(r.ctx, err), sent)
+}
+
+// wrap returns the caller's error for a batch that is its own transaction. Queries may have called
+// a function that writes, but their unknown outcome is not worth an alert.
+func (r *results) wrap(err error, sent bool) error {
+	mayWrite := func(q *pgx.QueuedQuery) bool { return !sqlscan.Classify(q.SQL).Reads }
+	if err == nil || pgerr.NotCommitted(err, sent) || slices.ContainsFunc(r.queries, mayWrite) {
+		return pgerr.WrapStatement(r.ctx, r.op, r.fence, err, sent)
+	}
+	return &fencedstore.UnknownOutcomeError{Op: r.op, Fence: r.fence, Err: guard.WithCause(r.ctx, err)}
 }
 
 // runCallbacks reads the remaining results until a callback fails.

@@ -35,6 +35,7 @@ type transaction struct {
 
 	savepoints int   // counts the nested transactions
 	unchecked  bool  // SQL may have been sent whose text was not seen
+	lent       bool  // the caller has used Conn or LargeObjects, whose contexts are not seen
 	execErr    error // of the first Exec that failed
 	ended      bool
 	result     error // once ended: nil if it was committed
