@@ -111,7 +111,7 @@ func (r *report) checkPostgres(ctx context.Context, s *servers) error {
 	if problem := s.probePGOptions(ctx); problem != "" {
 		r.add(inPostgres, fencedlock.Warning, "pooler", problem, poolerRemedy)
 	}
-	return errors.Join(r.checkDurability(ctx, store), r.checkTables(ctx, store))
+	return errors.Join(r.checkDurability(ctx, s.postgres), r.checkTables(ctx, store))
 }
 
 func (r *report) checkOptionalFunctions(ctx context.Context, store *postgres.Store) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/admin"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/dialect"
 )
 
 // Check returns an error unless the database is ready. It returns [ErrSchema] if the schema is
@@ -43,7 +44,7 @@ func (s *Store) CheckEviction(ctx context.Context) error {
 
 // Finding is a warning of [Store.CheckDurability].
 type Finding struct {
-	// Name identifies the check, and stays the same in later releases: persistence or replicas.
+	// Name identifies the check, and stays the same in later releases: persistence, replicas or idle.
 	Name string
 	// Text states the finding, Advice what to do about it.
 	Text, Advice string
@@ -51,13 +52,18 @@ type Finding struct {
 
 // CheckDurability returns the settings with which the server can lose a claim that it has
 // committed, and so let an older holder in again: fsync is off, or standbys are connected and
-// synchronous_standby_names is empty. It cannot see a standby that is disconnected.
+// synchronous_standby_names is empty. It cannot see a standby that is disconnected. It also warns
+// if neither Options.IdleTimeout nor the server limits an idle transaction.
 //
 // It needs no schema and no grant. An error means that the settings could not be read: an
 // [ErrRights] where pg_stat_replication was revoked. If Options.Logger is set, [Store.Check] logs
 // the findings and the error as warnings. It returns neither.
 func (s *Store) CheckDurability(ctx context.Context) ([]Finding, error) {
-	return admin.CheckDurability[Finding](ctx, admin.Pgx(s.claimDB()))
+	var holders admin.Client
+	if s.opts.IdleTimeout == 0 && !s.opts.DisableEviction {
+		holders = admin.Pgx(s.db)
+	}
+	return admin.CheckDurability[Finding](ctx, admin.Pgx(s.claimDB()), holders)
 }
 
 // Check is [Store.Check]. It also logs a warning if the DB is not wrapped, which is harmless if the
@@ -79,9 +85,22 @@ func (s *SQLStore) CheckEviction(ctx context.Context) error {
 	return admin.CheckEviction(ctx, admin.SQL(s.handle))
 }
 
-// CheckDurability is [Store.CheckDurability].
+// CheckDurability is [Store.CheckDurability], with the [ConnectorOptions].IdleTimeout of the store's DB.
 func (s *SQLStore) CheckDurability(ctx context.Context) ([]Finding, error) {
-	return admin.CheckDurability[Finding](ctx, admin.SQL(s.handle))
+	var holders admin.Client
+	if !s.hasIdleTimeout() && !s.opts.DisableEviction {
+		holders = admin.SQL(s.handle)
+	}
+	return admin.CheckDurability[Finding](ctx, admin.SQL(s.handle), holders)
+}
+
+func (s *SQLStore) hasIdleTimeout() bool {
+	wrapper := s.handle.Connector()
+	if wrapper == nil {
+		return false
+	}
+	d, ok := wrapper.Dialect().(*dialect.Postgres)
+	return ok && d.HasIdleTimeout()
 }
 
 // warnIfCannotEvict logs the error of check, unless eviction is off.

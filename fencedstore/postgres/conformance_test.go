@@ -130,7 +130,7 @@ func forgetAll(tb testing.TB, s fencedstore.Store) (int64, error) {
 
 func checkFsync(tb testing.TB, unsafe bool) error {
 	tb.Helper()
-	server := testenv.NewPostgres(tb, "-c", "fsync="+strconv.FormatBool(!unsafe))
+	server := testenv.NewPostgres(tb, "-c", "fsync="+strconv.FormatBool(!unsafe), "-c", "idle_in_transaction_session_timeout=1min")
 	findings, err := pgtest.NewStore(tb, pgtest.OpenPool(tb, server.DirectURL("postgres")), nil).CheckDurability(tb.Context())
 	pgtest.Must(tb, err)
 	if len(findings) > 0 {

@@ -10,8 +10,9 @@ import (
 // finding has the fields of postgres.Finding, which documents them.
 type finding = struct{ Name, Text, Advice string }
 
-// CheckDurability returns the settings with which the server can lose a committed claim.
-func CheckDurability[F ~finding](ctx context.Context, db Client) ([]F, error) {
+// CheckDurability returns the settings with which the server can lose a committed claim. Unless holders
+// is nil, it also warns if the sessions of that client may stay idle in a transaction for ever.
+func CheckDurability[F ~finding](ctx context.Context, db, holders Client) ([]F, error) {
 	const call pgerr.Call = "check durability"
 	if err := pgerr.Package.CheckContext(ctx); err != nil {
 		return nil, call.Wrap(ctx, err)
@@ -28,6 +29,18 @@ func CheckDurability[F ~finding](ctx context.Context, db Client) ([]F, error) {
 		findings = append(findings, F{
 			Name: "replicas", Text: "replication is asynchronous, so a failover can lose claims",
 			Advice: "set synchronous_standby_names, or run fenced raise after each failover",
+		})
+	}
+	limited := holders == nil
+	if !limited {
+		if err := queryRow(ctx, holders, pgsql.Statement{SQL: pgsql.LimitsIdle}, &limited); err != nil {
+			return nil, call.Wrap(ctx, err)
+		}
+	}
+	if !limited {
+		findings = append(findings, F{
+			Name: "idle", Text: "nothing limits an idle transaction, so a frozen holder keeps its row locks until a successor comes",
+			Advice: "set idle_in_transaction_session_timeout for the role, or IdleTimeout in the program",
 		})
 	}
 	return findings, nil
