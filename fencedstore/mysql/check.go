@@ -109,8 +109,7 @@ func (s *SQLStore) CheckDurability(ctx context.Context) ([]Finding, error) {
 
 func (s *SQLStore) findings(ctx context.Context, c *conn) ([]Finding, error) {
 	findings, err := c.durabilityFindings(ctx)
-	d := s.dialect()
-	limited := s.opts.DisableEviction || (d != nil && d.idleTimeout != 0)
+	limited := s.opts.DisableEviction || s.handle.HasIdleTimeout()
 	if err != nil || limited {
 		return findings, err
 	}

@@ -80,8 +80,9 @@ func newConnector(inner driver.Connector, dsn *string, opts *ConnectorOptions) (
 	}
 	return sqlwrap.NewConnector(inner, sqlwrap.Config{
 		Package: pkg, ErrSavepoint: ErrSavepoint, HandleOf: handleOf, Strict: o.Strict, DSN: dsn, BareDriver: o.BareDriver,
-		StrictExcept: "SELECT VERSION()", // of gorm.Open
-		NewDialect:   func() sqlwrap.Dialect { return &dialect{idleTimeout: o.IdleTimeout} },
+		HasIdleTimeout: o.IdleTimeout != 0,
+		StrictExcept:   "SELECT VERSION()", // of gorm.Open
+		NewDialect:     func() sqlwrap.Dialect { return &dialect{idleTimeout: o.IdleTimeout} },
 	}), nil
 }
 

@@ -111,7 +111,7 @@ type session struct {
 	conn *sqlwrap.Conn
 }
 
-// PreparesArgs implements [sqlwrap.Preparer].
+// PreparesArgs implements [sqlwrap.Session].
 func (s *session) PreparesArgs() bool { return s.preparesArgs }
 
 // InTransaction implements [sqlwrap.Session]. Table locks count, since a new transaction would release them.
@@ -126,7 +126,7 @@ func (s *session) InTransaction(ctx context.Context) (bool, error) {
 	return false, err
 }
 
-// isLeftOpen is a [sqlwrap.Probe]. With autocommit off, every session is in a transaction, and the
+// isLeftOpen is a [claimpool.Probe]. With autocommit off, every session is in a transaction, and the
 // error names that setting.
 func isLeftOpen(ctx context.Context, conn sqldriver.Conn) (bool, error) {
 	if open, err := inTransaction(ctx, conn); !open {

@@ -44,8 +44,8 @@ func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
 	if err != nil {
 		return nil, err
 	}
-	h := sqlwrap.NewHandle(db, isLeftOpen)
-	return &SQLStore{handle: h, pool: claimpool.NewSQLPool(h), opts: o, watcher: make(chan struct{}, 1)}, nil
+	h := sqlwrap.NewHandle(db)
+	return &SQLStore{handle: h, pool: claimpool.NewSQLPool(h, isLeftOpen), opts: o, watcher: make(chan struct{}, 1)}, nil
 }
 
 // conn is a connection for the store's own statements, which no wrapper guards.
@@ -78,23 +78,15 @@ func (s *SQLStore) findTables(ctx context.Context, c *conn) (*tables, error) {
 	if err != nil {
 		return nil, err
 	}
-	if d := s.dialect(); d != nil && d.traits.Load() != nil {
-		t = d.traits.Load().tables
+	if wrapper := s.handle.Connector(); wrapper != nil {
+		if d, ok := wrapper.Dialect().(*dialect); ok && d.traits.Load() != nil {
+			t = d.traits.Load().tables
+		}
 	}
 	if t == nil {
 		return nil, errNoDatabase
 	}
 	return t, nil
-}
-
-// dialect returns that of the wrapper below the store's DB, or nil.
-func (s *SQLStore) dialect() *dialect {
-	wrapper := s.handle.Connector()
-	if wrapper == nil {
-		return nil
-	}
-	d, _ := wrapper.Dialect().(*dialect)
-	return d
 }
 
 // withConn runs an operator's call.

@@ -32,7 +32,7 @@ func (s *Store) Evict(ctx context.Context, resource string) ([]int32, error) {
 
 // Evict is [Store.Evict].
 func (s *SQLStore) Evict(ctx context.Context, resource string) ([]int32, error) {
-	return admin.Evict(ctx, admin.SQL(s.handle), resource)
+	return admin.Evict(ctx, admin.SQL(s.pool), resource)
 }
 
 // DefaultForgetMax is the default of [ForgetOptions].Max.
@@ -83,7 +83,7 @@ func (s *Store) Forget(ctx context.Context, age time.Duration, opts *ForgetOptio
 
 // Forget is [Store.Forget].
 func (s *SQLStore) Forget(ctx context.Context, age time.Duration, opts *ForgetOptions) (int64, error) {
-	return forget(ctx, admin.SQL(s.handle), age, opts)
+	return forget(ctx, admin.SQL(s.pool), age, opts)
 }
 
 func forget(ctx context.Context, db admin.Client, age time.Duration, opts *ForgetOptions) (int64, error) {
@@ -106,5 +106,5 @@ func (s *Store) Raise(ctx context.Context, id int64) (int64, error) {
 
 // Raise is [Store.Raise]. A driver's own timeout can end its wait sooner: pgdriver's is 10 s by default.
 func (s *SQLStore) Raise(ctx context.Context, id int64) (int64, error) {
-	return admin.Raise(ctx, admin.SQL(s.handle), id)
+	return admin.Raise(ctx, admin.SQL(s.pool), id)
 }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/admin"
-	"github.com/fenced-go/fenced/fencedstore/postgres/internal/dialect"
 )
 
 // Check returns an error unless the database is ready. It returns [ErrSchema] if the schema is
@@ -69,10 +68,10 @@ func (s *Store) CheckDurability(ctx context.Context) ([]Finding, error) {
 // Check is [Store.Check]. It also logs a warning if the DB is not wrapped, which is harmless if the
 // DB serves only claims or [GuardSQL].
 func (s *SQLStore) Check(ctx context.Context) error {
-	if err := admin.Check(ctx, admin.SQL(s.handle)); err != nil {
+	if err := admin.Check(ctx, admin.SQL(s.pool)); err != nil {
 		return err
 	}
-	if s.handle.Connector() == nil {
+	if s.pool.Handle.Connector() == nil {
 		s.opts.logger().WarnContext(ctx, "postgres: the store's sql.DB is not from OpenSQL or NewConnector, so only GuardSQL guards writes through it")
 	}
 	s.opts.warnIfCannotEvict(ctx, s.CheckEviction)
@@ -82,25 +81,16 @@ func (s *SQLStore) Check(ctx context.Context) error {
 
 // CheckEviction is [Store.CheckEviction].
 func (s *SQLStore) CheckEviction(ctx context.Context) error {
-	return admin.CheckEviction(ctx, admin.SQL(s.handle))
+	return admin.CheckEviction(ctx, admin.SQL(s.pool))
 }
 
 // CheckDurability is [Store.CheckDurability], with the [ConnectorOptions].IdleTimeout of the store's DB.
 func (s *SQLStore) CheckDurability(ctx context.Context) ([]Finding, error) {
 	var holders admin.Client
-	if !s.hasIdleTimeout() && !s.opts.DisableEviction {
-		holders = admin.SQL(s.handle)
+	if !s.pool.Handle.HasIdleTimeout() && !s.opts.DisableEviction {
+		holders = admin.SQL(s.pool)
 	}
-	return admin.CheckDurability[Finding](ctx, admin.SQL(s.handle), holders)
-}
-
-func (s *SQLStore) hasIdleTimeout() bool {
-	wrapper := s.handle.Connector()
-	if wrapper == nil {
-		return false
-	}
-	d, ok := wrapper.Dialect().(*dialect.Postgres)
-	return ok && d.HasIdleTimeout()
+	return admin.CheckDurability[Finding](ctx, admin.SQL(s.pool), holders)
 }
 
 // warnIfCannotEvict logs the error of check, unless eviction is off.

@@ -38,7 +38,7 @@ func (s *Store) Inspect(ctx context.Context, resources ...string) ([]Mark, error
 
 // Inspect is [Store.Inspect].
 func (s *SQLStore) Inspect(ctx context.Context, resources ...string) ([]Mark, error) {
-	return admin.Inspect[Mark](ctx, admin.SQL(s.handle), resources)
+	return admin.Inspect[Mark](ctx, admin.SQL(s.pool), resources)
 }
 
 // ProtectedTable is a table with the triggers of [Protect] or [ProtectBy].
@@ -62,5 +62,5 @@ func (s *Store) ProtectedTables(ctx context.Context) ([]ProtectedTable, error) {
 
 // ProtectedTables is [Store.ProtectedTables].
 func (s *SQLStore) ProtectedTables(ctx context.Context) ([]ProtectedTable, error) {
-	return admin.ProtectedTables[ProtectedTable](ctx, admin.SQL(s.handle))
+	return admin.ProtectedTables[ProtectedTable](ctx, admin.SQL(s.pool))
 }

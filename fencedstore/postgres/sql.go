@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
@@ -77,17 +78,15 @@ func newConnector(inner driver.Connector, dsn *string, opts *ConnectorOptions) (
 	}
 	return sqlwrap.NewConnector(inner, sqlwrap.Config{
 		Package: pkg, ErrSavepoint: ErrSavepoint, HandleOf: handleOf,
-		NewDialect: func() sqlwrap.Dialect {
-			return dialect.New(idleTimeout(o.IdleTimeout, storesEvict), o.IdleTimeout != 0)
-		},
-		Strict: opts.Strict, DSN: dsn, BareDriver: opts.BareDriver,
+		NewDialect: func() sqlwrap.Dialect { return dialect.New(idleTimeout(o.IdleTimeout, storesEvict)) },
+		Strict:     opts.Strict, DSN: dsn, BareDriver: opts.BareDriver, HasIdleTimeout: o.IdleTimeout != 0,
 		BareDriverFor: "github.com/uptrace/bun/driver/pgdriver", // its NewListener asserts the type
 	}), nil
 }
 
 func handleOf(store fencedstore.Claimer) *sqlwrap.Handle {
 	if s, ok := store.(*SQLStore); ok {
-		return s.handle
+		return s.pool.Handle
 	}
 	return nil
 }
@@ -95,7 +94,7 @@ func handleOf(store fencedstore.Claimer) *sqlwrap.Handle {
 // SQLStore claims fences through database/sql, with any driver that [NewConnector]
 // supports. There is nothing to close. It is safe for concurrent use.
 type SQLStore struct {
-	handle  *sqlwrap.Handle
+	pool    *claimpool.SQLPool
 	opts    Options
 	claimer *claim.Claimer
 }
@@ -121,8 +120,8 @@ func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
 	if o.ClaimDB != nil {
 		return nil, pkg.Invalid("ClaimDB", "is for pgx: pass the pool for claims as db")
 	}
-	h := sqlwrap.NewHandle(db, dialect.InTransaction)
-	return &SQLStore{handle: h, opts: o, claimer: claim.NewSQL(h, o.claimConfig())}, nil
+	pool := claimpool.NewSQLPool(sqlwrap.NewHandle(db), dialect.InTransaction)
+	return &SQLStore{pool: pool, opts: o, claimer: claim.NewSQL(pool, o.claimConfig())}, nil
 }
 
 func (s *SQLStore) evicts() bool { return s.claimer.Evicts() }

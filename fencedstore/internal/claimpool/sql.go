@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
 )
 
@@ -19,18 +20,22 @@ const (
 	pingFor = time.Minute
 )
 
+// Probe asks the server whether conn is in a transaction.
+type Probe func(ctx context.Context, conn sqldriver.Conn) (open bool, err error)
+
 // SQLPool is the [Pool] of an sql.DB.
 type SQLPool struct {
-	handle    *sqlwrap.Handle
+	Handle    *sqlwrap.Handle
+	probe     Probe
 	lostReply atomic.Pointer[time.Time] // when a claim last had an unknown outcome
 }
 
-// NewSQLPool returns the pool of h.
-func NewSQLPool(h *sqlwrap.Handle) *SQLPool { return &SQLPool{handle: h} }
+// NewSQLPool returns the pool of h. probe is nil if nobody else uses its DB.
+func NewSQLPool(h *sqlwrap.Handle, probe Probe) *SQLPool { return &SQLPool{Handle: h, probe: probe} }
 
 // Acquire implements [Pool].
 func (p *SQLPool) Acquire(ctx context.Context) (*SQLConn, func(), error) {
-	conn, err := p.conn(ctx)
+	conn, err := p.Conn(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -38,37 +43,56 @@ func (p *SQLPool) Acquire(ctx context.Context) (*SQLConn, func(), error) {
 	return c, func() { _ = c.Close() }, nil
 }
 
-func (p *SQLPool) conn(ctx context.Context) (*sql.Conn, error) {
-	if at := p.lostReply.Load(); at == nil || time.Since(*at) > pingFor {
-		return p.handle.Conn(ctx)
-	}
-	for idle := p.handle.DB.Stats().Idle; ; idle-- {
-		conn, err := p.handle.Conn(ctx)
+// Conn returns a connection that is in no transaction.
+func (p *SQLPool) Conn(ctx context.Context) (*sql.Conn, error) {
+	ctx = p.Handle.Unguarded(ctx)
+	for others := p.Handle.DB.Stats().OpenConnections; ; others-- {
+		conn, err := p.Handle.DB.Conn(ctx)
 		if err != nil {
 			return nil, err
 		}
-		if err = conn.PingContext(ctx); err == nil {
+		err = p.check(ctx, conn)
+		if err == nil {
 			return conn, nil
 		}
 		_ = conn.Close()
-		if idle == 0 {
+		if others == 0 {
 			return nil, err
 		}
 	}
 }
 
+func (p *SQLPool) check(ctx context.Context, conn *sql.Conn) error {
+	if at := p.lostReply.Load(); at != nil && time.Since(*at) <= pingFor {
+		if err := conn.PingContext(ctx); err != nil {
+			return err
+		}
+	}
+	if p.probe == nil || p.Handle.Connector() != nil { // a wrapper knows when to ask
+		return nil
+	}
+	return conn.Raw(func(raw any) error {
+		inner, _ := raw.(driver.Conn) // as sql.Conn.Raw promises
+		open, err := p.probe(ctx, sqldriver.Conn{Conn: inner})
+		if open {
+			return sqldriver.ErrLeftOpen
+		}
+		return err
+	})
+}
+
 // Size implements [Usage].
-func (p *SQLPool) Size() int { return cmp.Or(p.handle.DB.Stats().MaxOpenConnections, unlimitedSize) }
+func (p *SQLPool) Size() int { return cmp.Or(p.Handle.DB.Stats().MaxOpenConnections, unlimitedSize) }
 
 // Exhausted implements [Usage].
 func (p *SQLPool) Exhausted() bool {
-	stats := p.handle.DB.Stats()
+	stats := p.Handle.DB.Stats()
 	return stats.MaxOpenConnections > 0 && stats.InUse >= stats.MaxOpenConnections
 }
 
 // SpareSource implements [Pool]. An sql.DB hides its connector, so only a wrapped DB has spares.
 func (p *SQLPool) SpareSource() SpareSource[*SQLConn] {
-	if c := p.handle.Connector(); c != nil {
+	if c := p.Handle.Connector(); c != nil {
 		return connectorSource{c}
 	}
 	return nil
@@ -80,7 +104,7 @@ type connectorSource struct{ wrapper *sqlwrap.Connector }
 func (s connectorSource) OpenSpare() (Pool[*SQLConn], func(), error) {
 	db := sql.OpenDB(struct{ driver.Connector }{s.wrapper.Connector}) // without Close: the connector stays in use
 	db.SetMaxOpenConns(1)
-	return NewSQLPool(sqlwrap.NewHandle(db, nil)), func() { _ = db.Close() }, nil
+	return NewSQLPool(sqlwrap.NewHandle(db), nil), func() { _ = db.Close() }, nil
 }
 
 // SQLConn is a connection of an [SQLPool].
@@ -90,10 +114,10 @@ type SQLConn struct {
 }
 
 // Unguarded returns the context for statements on the connection.
-func (c *SQLConn) Unguarded(ctx context.Context) context.Context { return c.pool.handle.Unguarded(ctx) }
+func (c *SQLConn) Unguarded(ctx context.Context) context.Context { return c.pool.Handle.Unguarded(ctx) }
 
 // PoolConns counts the open connections of the pool.
-func (c *SQLConn) PoolConns() int { return c.pool.handle.DB.Stats().OpenConnections }
+func (c *SQLConn) PoolConns() int { return c.pool.Handle.DB.Stats().OpenConnections }
 
 // NoteLostReply makes the pool test its connections for a while.
 func (c *SQLConn) NoteLostReply() { c.pool.lostReply.Store(new(time.Now())) }
@@ -103,7 +127,7 @@ func (c *SQLConn) Discard() { _ = c.Raw(func(any) error { return driver.ErrBadCo
 
 // Reconnect replaces a discarded connection by another of the pool.
 func (c *SQLConn) Reconnect(ctx context.Context) error {
-	next, err := c.pool.conn(ctx)
+	next, err := c.pool.Conn(ctx)
 	if err == nil {
 		c.Conn = next
 	}

@@ -106,6 +106,9 @@ func (c Conn) IsValid() bool {
 	return !ok || v.IsValid()
 }
 
+// ErrLeftOpen makes database/sql close a connection, which rolls its transaction back.
+var ErrLeftOpen = fmt.Errorf("%w: its last user has left a transaction open", driver.ErrBadConn)
+
 // NoRetry returns an error that matches all that err does, except driver.ErrBadConn, on
 // which database/sql would repeat the call.
 func NoRetry(err error) error {

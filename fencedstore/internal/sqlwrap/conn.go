@@ -48,7 +48,7 @@ func (c *guardedConn) Unwrap() driver.Conn {
 
 // IsValid implements driver.Validator. The pool calls it when the connection returns.
 func (c *guardedConn) IsValid() bool {
-	c.checkout.ctx = nil
+	c.checkout = checkout{}
 	return !c.discarded && c.tx == nil && c.Conn.IsValid()
 }
 
@@ -98,18 +98,20 @@ func (c *guardedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (drive
 // that it has not begun.
 func (c *guardedConn) checkIdle(ctx context.Context, fs txguard.Fences) error {
 	own := unguarded.Marked(ctx)
-	if c.inDoubt && c.tx == nil && (own || !fs.None()) {
-		open, err := c.session.InTransaction(ownContext(ctx))
-		switch {
-		case err != nil:
-			return guard.WithCause(ctx, err)
-		case open && own:
-			return errLeftOpen
-		case open:
-			return c.inTransactionError()
-		}
-		c.inDoubt = false
+	passesThrough := !own && fs.None()
+	if passesThrough || !c.inDoubt {
+		return nil
 	}
+	open, err := c.session.InTransaction(ownContext(ctx))
+	switch {
+	case err != nil:
+		return guard.WithCause(ctx, err)
+	case open && own:
+		return sqldriver.ErrLeftOpen
+	case open:
+		return c.inTransactionError()
+	}
+	c.inDoubt = false
 	return nil
 }
 

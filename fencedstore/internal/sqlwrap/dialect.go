@@ -42,6 +42,10 @@ type Session interface {
 	// InTransaction asks the server whether a statement that passed through has left a transaction
 	// open, or something else that Begin would end. It changes nothing.
 	InTransaction(ctx context.Context) (bool, error)
+
+	// PreparesArgs reports whether the driver answers all unprepared statements that have arguments
+	// with driver.ErrSkip. The wrapper then answers so itself, and begins no transaction in vain.
+	PreparesArgs() bool
 }
 
 // TxOptions describe a transaction to be begun.
@@ -52,13 +56,6 @@ type TxOptions struct {
 	Implicit bool
 	// Reads says that this statement is a query, whose rows the caller may read slowly.
 	Reads bool
-}
-
-// Preparer is a [Session] whose driver may run statements with arguments only when they are prepared.
-type Preparer interface {
-	// PreparesArgs reports whether the driver answers all such statements with driver.ErrSkip. The
-	// wrapper then answers so itself, and begins no transaction in vain.
-	PreparesArgs() bool
 }
 
 // Tx is a transaction of a [Session]. The wrapper ends it with one Commit or one Rollback. Until

@@ -3,11 +3,8 @@ package sqlwrap
 import (
 	"context"
 	"database/sql"
-	"database/sql/driver"
-	"fmt"
 	"sync/atomic"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/internal/unguarded"
 )
 
@@ -15,53 +12,14 @@ import (
 // concurrent use.
 type Handle struct {
 	DB        *sql.DB
-	probe     Probe
 	driver    *guardedDriver            // nil unless DB shows it
 	connector atomic.Pointer[Connector] // that the last call passed through
 }
 
-// Probe asks the server whether conn is in a transaction.
-type Probe func(ctx context.Context, conn sqldriver.Conn) (open bool, err error)
-
-// NewHandle returns a Handle on db. probe is nil if nobody else uses db.
-func NewHandle(db *sql.DB, probe Probe) *Handle {
+// NewHandle returns a Handle on db.
+func NewHandle(db *sql.DB) *Handle {
 	d, _ := db.Driver().(*guardedDriver)
-	return &Handle{DB: db, probe: probe, driver: d}
-}
-
-// errLeftOpen makes database/sql close the connection, which rolls the transaction back.
-var errLeftOpen = fmt.Errorf("%w: its last user has left a transaction open", driver.ErrBadConn)
-
-// Conn returns a connection that is in no transaction. A wrapper sees to that itself. Without one,
-// every connection is probed.
-func (h *Handle) Conn(ctx context.Context) (*sql.Conn, error) {
-	ctx = h.Unguarded(ctx)
-	if h.probe == nil || h.Connector() != nil {
-		return h.DB.Conn(ctx)
-	}
-	for others := h.DB.Stats().Idle; ; others-- {
-		conn, err := h.DB.Conn(ctx)
-		if err != nil {
-			return nil, err
-		}
-		err = conn.Raw(func(raw any) error { return h.checkIdle(ctx, raw) })
-		if err == nil {
-			return conn, nil
-		}
-		_ = conn.Close()
-		if others < 0 { // the last try is for a connection that was in use
-			return nil, err
-		}
-	}
-}
-
-func (h *Handle) checkIdle(ctx context.Context, raw any) error {
-	conn, _ := raw.(driver.Conn) // as sql.Conn.Raw promises
-	open, err := h.probe(ctx, sqldriver.Conn{Conn: conn})
-	if open {
-		return errLeftOpen
-	}
-	return err
+	return &Handle{DB: db, driver: d}
 }
 
 type handleKey struct{}
@@ -78,4 +36,10 @@ func (h *Handle) Connector() *Connector {
 		return c
 	}
 	return h.driver.soleConnector()
+}
+
+// HasIdleTimeout reports whether the options of the DB's wrapper set an idle timeout.
+func (h *Handle) HasIdleTimeout() bool {
+	c := h.Connector()
+	return c != nil && c.config.HasIdleTimeout
 }

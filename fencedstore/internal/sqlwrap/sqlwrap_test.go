@@ -80,6 +80,8 @@ func (dialect) NewSession(_ context.Context, conn *sqlwrap.Conn) (sqlwrap.Sessio
 
 func (dialect) InTransaction(context.Context) (bool, error) { return false, nil }
 
+func (dialect) PreparesArgs() bool { return false }
+
 func (dialect) ClassifyUnguarded(err error) error { return err }
 
 func (dialect) Scan(query string) sqltext.Text {
@@ -307,7 +309,7 @@ func TestLostCommitIsUnknownAndNotRetried(t *testing.T) {
 func TestStoresOwnCallsPassThrough(t *testing.T) {
 	t.Parallel()
 	db, s := open(t, true, nil)
-	if _, err := db.ExecContext(sqlwrap.NewHandle(db, nil).Unguarded(hold(t.Context(), "a")), "claim"); err != nil {
+	if _, err := db.ExecContext(sqlwrap.NewHandle(db).Unguarded(hold(t.Context(), "a")), "claim"); err != nil {
 		t.Error(err)
 	}
 	s.want(t, "claim")

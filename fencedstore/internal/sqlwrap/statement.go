@@ -147,7 +147,7 @@ func (c *guardedConn) beginImplicit(ctx context.Context, st statement) error {
 	if err := c.connector.dialect.CheckAutocommit(st.text); err != nil {
 		return err
 	}
-	if p, ok := c.session.(Preparer); ok && len(st.args) > 0 && !st.prepared && p.PreparesArgs() {
+	if len(st.args) > 0 && !st.prepared && c.session.PreparesArgs() {
 		return driver.ErrSkip
 	}
 	return c.begin(ctx, fs, TxOptions{Implicit: true, Reads: st.text.Reads})

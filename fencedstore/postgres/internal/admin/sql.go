@@ -10,41 +10,42 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 )
 
-// SQL returns the Client of h.
-func SQL(h *sqlwrap.Handle) Client { return sqlClient{h} }
+// SQL returns the Client of pool.
+func SQL(pool *claimpool.SQLPool) Client { return sqlClient{pool} }
 
-type sqlClient struct{ handle *sqlwrap.Handle }
+type sqlClient struct{ pool *claimpool.SQLPool }
 
 func (c sqlClient) query(ctx context.Context, st pgsql.Statement, each func(row) error) error {
-	return querySQL(c.handle.Unguarded(ctx), c.handle.DB, st, each)
+	return querySQL(c.pool.Handle.Unguarded(ctx), c.pool.Handle.DB, st, each)
 }
 
 func (c sqlClient) acquire(ctx context.Context) (conn, error) {
-	acquired, err := c.handle.Conn(ctx)
+	acquired, err := c.pool.Conn(ctx)
 	if err != nil {
 		return nil, withContextErr(ctx, err)
 	}
-	return &sqlConn{c.handle, acquired}, nil
+	return &sqlConn{c.pool, acquired}, nil
 }
 
 // sqlConn is an sql.Conn, on which database/sql never repeats a statement.
 type sqlConn struct {
-	handle *sqlwrap.Handle
-	conn   *sql.Conn
+	pool *claimpool.SQLPool
+	conn *sql.Conn
 }
 
 func (c *sqlConn) query(ctx context.Context, st pgsql.Statement, each func(row) error) error {
-	return querySQL(c.handle.Unguarded(ctx), c.conn, st, each)
+	return querySQL(c.pool.Handle.Unguarded(ctx), c.conn, st, each)
 }
 
 func (c *sqlConn) commit(ctx context.Context, st pgsql.Statement, dest ...any) (sent bool, err error) {
-	ctx = c.handle.Unguarded(ctx)
+	ctx = c.pool.Handle.Unguarded(ctx)
 	tx, err := c.beginWritable(ctx)
 	if err != nil {
 		return false, withContextErr(ctx, err)
@@ -64,7 +65,7 @@ func (c *sqlConn) commit(ctx context.Context, st pgsql.Statement, dest ...any) (
 
 // beginWritable is begin, and passes over the pool's dead connections and those to a standby.
 func (c *sqlConn) beginWritable(ctx context.Context) (*sql.Tx, error) {
-	for others := c.handle.DB.Stats().OpenConnections; ; others-- {
+	for others := c.pool.Handle.DB.Stats().OpenConnections; ; others-- {
 		tx, err := c.begin(ctx)
 		if pgerr.MayBeReadOnly(err) {
 			err = pgerr.AsReadOnly(err)
@@ -75,7 +76,7 @@ func (c *sqlConn) beginWritable(ctx context.Context) (*sql.Tx, error) {
 		if others == 0 {
 			return nil, err
 		}
-		next, connErr := c.handle.Conn(ctx)
+		next, connErr := c.pool.Conn(ctx)
 		if connErr != nil {
 			return nil, errors.Join(err, connErr)
 		}

@@ -17,9 +17,9 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 )
 
-// NewSQL returns a Claimer on the DB of h.
-func NewSQL(h *sqlwrap.Handle, config Config) *Claimer {
-	return newClaimer(sqlPool{claimpool.NewSQLPool(h), h}, config)
+// NewSQL returns a Claimer on pool.
+func NewSQL(pool *claimpool.SQLPool, config Config) *Claimer {
+	return newClaimer(sqlPool{pool, pool.Handle}, config)
 }
 
 type sqlPool struct {

@@ -18,21 +18,14 @@ import (
 
 // Postgres is the dialect of one connector.
 type Postgres struct {
-	idle           pgguard.IdleFunc
-	hasIdleTimeout bool
+	idle pgguard.IdleFunc
 
 	mu        sync.Mutex
 	lastReset time.Time // see shouldReplace
 }
 
 // New returns the dialect of a connector whose transactions have the given idle timeout.
-// explicit says that an option sets it.
-func New(idle pgguard.IdleFunc, explicit bool) *Postgres {
-	return &Postgres{idle: idle, hasIdleTimeout: explicit}
-}
-
-// HasIdleTimeout reports whether the connector's options set an idle timeout.
-func (p *Postgres) HasIdleTimeout() bool { return p.hasIdleTimeout }
+func New(idle pgguard.IdleFunc) *Postgres { return &Postgres{idle: idle} }
 
 // Scan implements [sqlwrap.Dialect].
 func (*Postgres) Scan(query string) sqltext.Text { return sqlscan.Classify(query) }

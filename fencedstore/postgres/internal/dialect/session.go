@@ -3,6 +3,7 @@ package dialect
 import (
 	"context"
 	"database/sql/driver"
+	"errors"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
@@ -27,21 +28,26 @@ type session struct {
 // openFunc begins a transaction and runs opening. After an error no transaction is open.
 type openFunc func(ctx context.Context, opts sqlwrap.TxOptions, opening []pgsql.Statement) (driver.Tx, error)
 
+// PreparesArgs implements [sqlwrap.Session].
+func (*session) PreparesArgs() bool { return false }
+
 // InTransaction implements [sqlwrap.Session].
 func (s *session) InTransaction(ctx context.Context) (bool, error) {
 	return InTransaction(ctx, s.conn.Conn)
 }
 
-// InTransaction is a [sqlwrap.Probe].
+// InTransaction is a [claimpool.Probe].
 func InTransaction(ctx context.Context, conn sqldriver.Conn) (bool, error) {
 	if pgxConn := pgxconn.FromDriver(conn.Conn); pgxConn != nil {
 		return pgxConn.PgConn().TxStatus() != 'I', nil
 	}
 	result, err := conn.ExecContext(ctx, pgsql.InTransaction, nil)
-	if pgerr.HasCode(err, pgerr.CodeFailedTransaction) {
+	switch {
+	case pgerr.HasCode(err, pgerr.CodeFailedTransaction):
 		return true, nil
-	}
-	if err != nil {
+	case errors.Is(err, driver.ErrSkip): // a wrapper that only prepares statements cannot ask
+		return false, nil
+	case err != nil:
 		return false, err
 	}
 	rows, err := result.RowsAffected()

@@ -20,8 +20,7 @@ import (
 
 // Runner runs guarded work on one DB.
 type Runner struct {
-	DB pgxconn.DB
-	// Database and Idle are needed only for transactions.
+	DB       pgxconn.DB
 	Database *txguard.Database
 	Idle     pgguard.IdleFunc
 }
