@@ -63,17 +63,21 @@ func (r frozen) ask(t *testing.T, c backendtest.Call) (string, int64) {
 	const lock, counter, queue, mark = "fenced:{r}:lock", "fenced:{r}:fence", "fenced:{r}:queue", "fenced:{r}:forced"
 	value := fmt.Sprint(c.Holder, ":", c.FenceID, ":", c.Label)
 	ttl := fmt.Sprint(c.TTL.Milliseconds())
-	var keys, args []string
+	var keys, args, waiters, counterTTL []string
+	if r.Number >= 3 {
+		waiters, counterTTL = []string{"fenced:{r}:waiters"}, []string{"600000"}
+	}
 	switch c.Op {
 	case backendtest.Acquire:
 		keys, args = []string{lock, counter, queue}, []string{c.Holder, c.Label, ttl, fmt.Sprint(c.Proposal), fmt.Sprint(c.MinFence)}
+		args = append(args, counterTTL...)
 		if c.Entry != nil {
 			args = append(args, c.Entry.Waker)
 		}
 	case backendtest.Renew:
 		keys, args = []string{lock}, []string{value, ttl}
 	case backendtest.Release:
-		keys, args = []string{lock, counter, queue}, []string{c.Holder, fmt.Sprint(c.Proposal)}
+		keys, args = []string{lock, counter, queue}, append([]string{c.Holder, fmt.Sprint(c.Proposal)}, counterTTL...)
 	case backendtest.Force:
 		keys, args = []string{lock, mark}, []string{c.Holder, c.Label, ttl, fmt.Sprint(c.FenceID)}
 	case backendtest.Inspect:
@@ -83,13 +87,20 @@ func (r frozen) ask(t *testing.T, c backendtest.Call) (string, int64) {
 	case backendtest.WasForced:
 		keys, args = []string{mark}, []string{value}
 	case backendtest.Propose:
-		keys, args = []string{lock, counter}, []string{c.Holder, c.Label, ttl, fmt.Sprint(c.Proposal), fmt.Sprint(c.LastID)}
+		keys = append([]string{lock, counter}, waiters...)
+		args = append([]string{c.Holder, c.Label, ttl, fmt.Sprint(c.Proposal), fmt.Sprint(c.LastID)}, counterTTL...)
+		if c.Ticket != 0 {
+			args = append(args, fmt.Sprint(c.Ticket), c.Waker)
+		}
 	case backendtest.Withdraw:
 		keys, args = []string{lock}, []string{c.Holder, fmt.Sprint(c.LastID)}
+		if waiters != nil {
+			keys = append([]string{lock, counter}, waiters...)
+		}
 	case backendtest.Repair:
-		keys, args = []string{lock, counter}, []string{value, ttl, fmt.Sprint(c.LastID)}
+		keys, args = []string{lock, counter}, append([]string{value, ttl, fmt.Sprint(c.LastID)}, counterTTL...)
 	case backendtest.Pass:
-		t.Fatal("no past release can pass a lock")
+		keys, args = []string{lock, counter}, append([]string{c.Holder, c.Label, ttl, fmt.Sprint(c.Proposal), c.From}, counterTTL...)
 	}
 	reply := r.srv.Do(t, slices.Concat([]string{"EVAL", r.Text(t, string(c.Op)), fmt.Sprint(len(keys))}, keys, args)...)
 	words := append(strings.Fields(fmt.Sprint(reply)), "")
@@ -108,11 +119,17 @@ type meeting struct {
 // meet plays a scene twice for each past release: either release is the one and the other.
 func meet(t *testing.T, scene func(m *meeting, one, other release)) {
 	t.Helper()
+	meetSince(t, 1, scene)
+}
+
+// meetSince is meet for the releases from the number first on.
+func meetSince(t *testing.T, first int, scene func(m *meeting, one, other release)) {
+	t.Helper()
 	srv := testenv.NewRedis(t)
 	rdb := redis.NewClient(&redis.Options{Addr: srv.Addr()})
 	defer func() { _ = rdb.Close() }()
 	now := today{redisnode.BothRoles{Voter: redisnode.NewVoter(rdb, backendtest.Timeouts)}}
-	for _, r := range testenv.Releases(t, testdata) {
+	for _, r := range testenv.Releases(t, testdata)[first-1:] {
 		old := frozen{r, srv}
 		for name, who := range map[string][2]release{r.String() + " and today": {old, now}, "today and " + r.String(): {now, old}} {
 			t.Run(name, func(t *testing.T) {
@@ -234,6 +251,28 @@ func TestNodeOfAQuorumServesTwoReleases(t *testing.T) {
 	})
 }
 
+func TestWaitersOfAQuorumGetHintsFromAnotherRelease(t *testing.T) {
+	t.Parallel()
+	meetSince(t, 3, func(m *meeting, one, other release) {
+		sub := m.rdb.Subscribe(m.Context(), "fenced:wake:ear")
+		defer func() { _ = sub.Close() }()
+		if _, err := sub.Receive(m.Context()); err != nil {
+			m.Fatal(err)
+		}
+		m.want("granted", one, backendtest.Call{Op: backendtest.Propose, Holder: "a"})
+		m.want("queued", one, backendtest.Call{Op: backendtest.Propose, Holder: "second", Ticket: 20, Waker: "ear"})
+		m.want("queued", other, backendtest.Call{Op: backendtest.Propose, Holder: "first", Ticket: 10, Waker: "ear"})
+		m.want("released", one, backendtest.Call{Op: backendtest.Withdraw, Holder: "a"})
+		for _, want := range []string{":now first", ":soon second"} {
+			got, err := sub.ReceiveTimeout(m.Context(), time.Minute)
+			if msg, ok := got.(*redis.Message); !ok || msg.Payload != want {
+				m.Fatalf("%T sent %v, %v, want %q", one, got, err, want)
+			}
+		}
+		m.want("granted", other, backendtest.Call{Op: backendtest.Propose, Holder: "first", Ticket: 10, Waker: "ear"})
+	})
+}
+
 // The steps above are single questions. This is a Locker, with all it does besides.
 func TestLockerAndEachReleaseExcludeEachOther(t *testing.T) {
 	t.Parallel()
@@ -308,7 +347,11 @@ func shareLegacyKey(t *testing.T, r testenv.Release) {
 	}
 	defer func() { _ = l.Close() }()
 	take := func() string {
-		return fmt.Sprint(srv.Do(t, "EVAL", r.Text(t, "legacy"), "1", "old:r", "0123456789abcdef0123456789abcdef:1:fenced", "60000"))
+		args := []string{"0123456789abcdef0123456789abcdef:1:fenced", "60000"}
+		if r.Number >= 3 {
+			args = []string{"0123456789abcdef0123456789abcdef", "1", "fenced", "60000"}
+		}
+		return fmt.Sprint(srv.Do(t, append([]string{"EVAL", r.Text(t, "legacy"), "1", "old:r"}, args...)...))
 	}
 	k, err := l.TryAcquire(t.Context(), "r", nil)
 	if err != nil {
@@ -349,5 +392,15 @@ func TestTicketIsAnOrdinaryLockToPastReleases(t *testing.T) {
 		pass("held", "next ticket", "next receiver")
 		m.want("released", other, backendtest.Call{Op: backendtest.Release, Holder: "operator"})
 		m.want("granted", other, backendtest.Call{Op: backendtest.Acquire, Holder: "waiter"})
+	})
+}
+
+func TestLockIsPassedBetweenReleases(t *testing.T) {
+	t.Parallel()
+	meetSince(t, 3, func(m *meeting, one, other release) {
+		m.want("granted", one, backendtest.Call{Op: backendtest.Acquire, Holder: "sender"})
+		m.want("granted", one, backendtest.Call{Op: backendtest.Pass, From: "sender", Holder: "ticket", Proposal: m.fence + 100})
+		m.want("granted", other, backendtest.Call{Op: backendtest.Pass, From: "ticket", Holder: "receiver", Proposal: m.fence + 100})
+		m.want("held", one, backendtest.Call{Op: backendtest.Pass, From: "ticket", Holder: "rival", Proposal: m.fence + 100})
 	})
 }
