@@ -67,7 +67,8 @@ func sent() map[string]string {
 		"guard_optional_args": guard(2, 1)[0], "guard_optional": guard(2, 1)[1], "guard_optional_large": guard(100, 1)[1],
 		"evict": pgsql.Evict(""), "forget": pgsql.Forget(0, 0, false), "raise": pgsql.Raise(0), "marks": pgsql.Marks(nil), "once": pgsql.Once("", 0, 0),
 		"protect": pgsql.Protect("", "", pgsql.Protection{}, 0), "protect_by": pgsql.ProtectBy("", "", "", pgsql.Protection{}, 0),
-		"unprotect": pgsql.Unprotect("", 0), "fence_rows": pgsql.FenceRows("", 0),
+		"protect_by_except_inserts": pgsql.ProtectBy("", "", "", pgsql.Protection{ExemptInserts: true}, 0),
+		"unprotect":                 pgsql.Unprotect("", 0), "fence_rows": pgsql.FenceRows("", 0),
 		"row_claim": row.Claim(), "row_update": row.Update(), "row_upsert": row.Upsert(), "row_delete": row.Delete(),
 	} {
 		texts[name] = st.SQL
@@ -277,6 +278,9 @@ func shareProtectedTable(t *testing.T, texts testenv.Release) {
 		"protect":    {"stock", f.Resource, false, false, 5000},
 		"protect_by": {"stock", "shelf", "r/", false, false, 5000},
 	}
+	if texts.Has("protect_by_except_inserts") {
+		protections["protect_by_except_inserts"] = protections["protect_by"]
+	}
 	for name, args := range protections {
 		if _, err := pool.Exec(t.Context(), old.text(name), args...); err != nil {
 			t.Fatalf("%s: %v", name, err)
@@ -462,10 +466,18 @@ func seeAndEvict(t *testing.T, texts testenv.Release) {
 // The release's DO block depends on the SQLSTATEs of fencedstore.guard, and on one of its messages.
 func TestOptionalGuardOfEachReleaseSkipsOnlyUnclaimedFences(t *testing.T) {
 	t.Parallel()
-	eachRelease(t, guardOptional, "guard_optional")
+	for _, block := range []string{"guard_optional", "guard_optional_large"} {
+		t.Run(block, func(t *testing.T) {
+			t.Parallel()
+			eachRelease(t, func(t *testing.T, texts testenv.Release) {
+				t.Helper()
+				guardOptional(t, texts, block)
+			}, block)
+		})
+	}
 }
 
-func guardOptional(t *testing.T, texts testenv.Release) {
+func guardOptional(t *testing.T, texts testenv.Release, block string) {
 	t.Helper()
 	s, pool := pgtest.SetUp(t)
 	old := frozen{t, pool, texts, ""}
@@ -487,7 +499,7 @@ func guardOptional(t *testing.T, texts testenv.Release) {
 		err := pgx.BeginFunc(t.Context(), pool, func(tx pgx.Tx) error {
 			b := &pgx.Batch{}
 			b.Queue(old.text("guard_optional_args"), append(frozenArrays(c.required, c.optional), nil, 1)...)
-			b.Queue(old.text("guard_optional"))
+			b.Queue(old.text(block))
 			b.Queue(old.text("same_tx")).QueryRow(func(row pgx.Row) error { return row.Scan(&guarded) })
 			return tx.SendBatch(t.Context(), b).Close()
 		})
@@ -515,6 +527,13 @@ func checkSchemaAsRelease(t *testing.T, texts testenv.Release) {
 	if old.scan("signal", nil, &owner, &mayTerminate, &unreachable); owner == "" || !mayTerminate {
 		t.Errorf("signal: got the owner %q, who may end sessions: %v", owner, mayTerminate)
 	}
+	if texts.Has("can_evict") {
+		var canEvict string
+		old.scan("can_evict", nil, &canEvict)
+		if want := strconv.FormatBool(unreachable == ""); canEvict != want {
+			t.Errorf("can_evict: got %s, want %s", canEvict, want)
+		}
+	}
 	pgtest.MustScript(t, pool, "create table stock (shelf text)")
 	for statement, wantTrial := range map[string]bool{
 		"select fencedstore.protect('stock', 'r')":                 false,
@@ -523,9 +542,14 @@ func checkSchemaAsRelease(t *testing.T, texts testenv.Release) {
 	} {
 		pgtest.MustScript(t, pool, statement)
 		var name string
-		var onTrial, disabled, removable bool
-		if old.scan("protected", nil, &name, &onTrial, &disabled, &removable); name != "stock" || onTrial != wantTrial || disabled {
-			t.Errorf("after %s: got %s, on trial: %v, disabled: %v", statement, name, onTrial, disabled)
+		var onTrial, disabled, removable, exempt bool
+		columns := []any{&name, &onTrial, &disabled, &removable}
+		if texts.Number >= 3 {
+			columns = append(columns, &exempt)
+		}
+		old.scan("protected", nil, columns...)
+		if name != "stock" || onTrial != wantTrial || disabled || exempt {
+			t.Errorf("after %s: got %s, on trial: %v, disabled: %v, exempt: %v", statement, name, onTrial, disabled, exempt)
 		}
 		pgtest.MustScript(t, pool, "select fencedstore.unprotect('stock')")
 	}

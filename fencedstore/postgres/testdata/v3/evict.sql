@@ -1,0 +1,1 @@
+select to_json(fencedstore.evict($1::text))
