@@ -28,10 +28,21 @@ func frozenMark(f fencedstore.Fence) string {
 	return fmt.Sprintf("%019d:%x", f.ID, hash[:16])
 }
 
+const frozenFloorKey = "fencedstore:{3560}floor"
+
+// claim returns the mark afterwards, or a list with the floor that refuses f.
+func (r frozen) claim(t *testing.T, f fencedstore.Fence) any {
+	t.Helper()
+	if r.Number < 3 {
+		return r.server.Do(t, "EVAL", r.Text(t, "claim"), "1", "fencedstore:{r}:r", frozenMark(f), "")
+	}
+	return r.server.Do(t, "EVAL", r.Text(t, "claim"), "2", "fencedstore:{r}:r", frozenFloorKey, frozenMark(f), "")
+}
+
 // wantClaim claims f, and compares the mark afterwards with that of newest.
 func (r frozen) wantClaim(t *testing.T, f, newest fencedstore.Fence) {
 	t.Helper()
-	if got := r.server.Do(t, "EVAL", r.Text(t, "claim"), "1", "fencedstore:{r}:r", frozenMark(f), ""); got != frozenMark(newest) {
+	if got := r.claim(t, f); got != frozenMark(newest) {
 		t.Fatalf("claim of fence %d: got the mark %v, want %s", f.ID, got, frozenMark(newest))
 	}
 }
@@ -39,7 +50,16 @@ func (r frozen) wantClaim(t *testing.T, f, newest fencedstore.Fence) {
 // wantIncr increments n as call seq of a lane. The reply is a list of results, or the mark that refuses f.
 func (r frozen) wantIncr(t *testing.T, f fencedstore.Fence, seq int, want string) {
 	t.Helper()
-	reply := r.server.Do(t, "EVAL", r.Text(t, "exec"), "2", "fencedstore:{r}:r", "n", frozenMark(f), "LANE", strconv.Itoa(seq), "2", "incr", "n", "")
+	var reply any
+	if r.Number < 3 {
+		reply = r.server.Do(t, "EVAL", r.Text(t, "exec"), "2", "fencedstore:{r}:r", "n", frozenMark(f), "LANE", strconv.Itoa(seq), "2", "incr", "n", "")
+	} else {
+		reply = r.server.Do(t, "EVAL", r.Text(t, "exec"), "3", "fencedstore:{r}:r", "n", "fencedstore:{r}replies:LANE",
+			"LANE", strconv.Itoa(seq), "60000", "1", "1", "1", "1", frozenMark(f), "2", "incr", "n", "")
+		if answer, _ := reply.([]any); len(answer) > 0 {
+			reply = answer[len(answer)-1]
+		}
+	}
 	if got := fmt.Sprint(reply); got != want {
 		t.Fatalf("call %d with fence %d: got %s, want %s", seq, f.ID, got, want)
 	}
@@ -74,6 +94,10 @@ func TestReleasesShareAMark(t *testing.T) {
 func TestReleasesAfterForget(t *testing.T) {
 	t.Parallel()
 	for _, r := range testenv.Releases(t, "testdata") {
+		if r.Has("forget") {
+			shareFloor(t, r)
+			continue
+		}
 		server, ctx := testenv.NewRedis(t), t.Context()
 		s, old := open(t, redis.NewClient(&redis.Options{Addr: server.Addr()}), ""), frozen{r, server}
 		forgotten, next := fence(hoursAgo(3)), fence(hoursAgo(0))
@@ -93,6 +117,26 @@ func TestReleasesAfterForget(t *testing.T) {
 		old.wantClaim(t, newest, newest) // must not inherit the time of the last claim
 		wantForgotten(t, s, nil, 0)
 	}
+}
+
+// shareFloor lets today's code and r each forget a mark of the other.
+func shareFloor(t *testing.T, r testenv.Release) {
+	t.Helper()
+	server, ctx := testenv.NewRedis(t), t.Context()
+	s, old := open(t, redis.NewClient(&redis.Options{Addr: server.Addr()}), ""), frozen{r, server}
+	first, next := fence(hoursAgo(3)), fence(hoursAgo(2))
+	old.wantClaim(t, first, first)
+	backdate(t, s)
+	wantForgotten(t, s, nil, 1)
+	if got, want := fmt.Sprint(old.claim(t, first)), fmt.Sprintf("[%019d]", first.ID); got != want {
+		t.Errorf("claim of a forgotten fence: got %s, want the floor %s", got, want)
+	}
+
+	wantErr(t, s.Claim(ctx, next), nil)
+	if got := server.Do(t, "EVAL", r.Text(t, "forget"), "2", frozenFloorKey, "fencedstore:{r}:r", frozenMark(next), ""); got != int64(1) {
+		t.Errorf("the release forgot %v marks, want 1", got)
+	}
+	wantErr(t, s.Claim(ctx, next), fencedstore.ErrStale)
 }
 
 func TestRightsOfRelease020Suffice(t *testing.T) {
