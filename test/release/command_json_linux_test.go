@@ -31,6 +31,10 @@ var queries = []struct {
 	{line: `fenced migrate status --json --postgres "$EMPTY_DB"`, mayGrow: true},
 }
 
+// unshownFields are only looked up in today's source. The first is stored but never printed, and
+// the others need a takeover or an outage.
+var unshownFields = []string{"kill_after_ms", "took_ms", "enough_ttl_ms"}
+
 // compareJSON lets both commands describe the same servers. dir has the source of the old one.
 func compareJSON(t *testing.T, dir, old, today string) {
 	t.Helper()
@@ -58,8 +62,10 @@ func compareJSON(t *testing.T, dir, old, today string) {
 	}
 	tags := run(t, dir, "git", "grep", "-hoP", `json:"\K\w+`, "--", "cmd/fenced", "fencedstore/postgres/inspect.go")
 	for name := range strings.FieldsSeq(tags) {
-		if !c.seen[name] {
-			t.Errorf("no query shows the field %s", name)
+		if slices.Contains(unshownFields, name) {
+			run(t, root, "git", "grep", "-q", `json:"`+name+`[,"]`, "--", "cmd/fenced")
+		} else if !c.seen[name] && !isInMixedSteps(name) {
+			t.Errorf("no query or step shows the field %s", name)
 		}
 	}
 }

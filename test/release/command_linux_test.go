@@ -16,13 +16,36 @@ import (
 
 func TestCommandOfEachReleaseIsKept(t *testing.T) {
 	today := build(t, root, "fenced", "./cmd/fenced")
-	t.Run("today", func(t *testing.T) { runSteps(t, today) })
-	eachRelease(t, "cmd/fenced", func(t *testing.T, _ release, dir string) {
+	t.Run("today", func(t *testing.T) {
+		t.Parallel()
+		runSteps(t, today)
+	})
+	eachRelease(t, "cmd/fenced", func(t *testing.T, r release, dir string) {
 		t.Helper()
+		t.Parallel()
 		old := build(t, dir, "fenced", "./cmd/fenced")
-		t.Run("flags", func(t *testing.T) { compareFlags(t, old, today, nil) })
-		t.Run("steps", func(t *testing.T) { runSteps(t, old) })
-		t.Run("json", func(t *testing.T) { compareJSON(t, dir, old, today) })
+		t.Run("flags", func(t *testing.T) {
+			t.Parallel()
+			compareFlags(t, old, today, nil)
+		})
+		t.Run("steps", func(t *testing.T) {
+			t.Parallel()
+			runSteps(t, old)
+		})
+		t.Run("json", func(t *testing.T) {
+			t.Parallel()
+			compareJSON(t, dir, old, today)
+		})
+		if r.number >= 3 {
+			t.Run("today after the release", func(t *testing.T) {
+				t.Parallel()
+				runMixedSteps(t, old, today)
+			})
+			t.Run("the release after today", func(t *testing.T) {
+				t.Parallel()
+				runMixedSteps(t, today, old)
+			})
+		}
 	})
 }
 
@@ -119,13 +142,15 @@ func (s shell) run(t *testing.T, fenced, line string, wantCode int) string {
 	return strings.TrimSpace(string(out))
 }
 
-// steps run in order, with the command of each release and with today's. output is a regular
-// expression for the whole standard output.
-var steps = []struct {
+// shellStep is a command line, its exit code, and a regular expression for its whole standard output.
+type shellStep struct {
 	line   string
 	code   int
 	output string
-}{
+}
+
+// steps run in order, with the command of each release and with today's.
+var steps = []shellStep{
 	{`fenced --version`, 0, `fenced version \S+`},
 	{`fenced completion bash`, 0, `.*__start_fenced.*`},
 	{`fenced nonsense`, 1, ``},
@@ -180,6 +205,11 @@ func runSteps(t *testing.T, fenced string) {
 	t.Helper()
 	s := newShell(t, testenv.SharedPostgres(t))
 	s.env = append(s.env, "QUORUM="+strings.Join([]string{s.redis.DirectAddr(), testenv.NewRedis(t).DirectAddr(), testenv.NewRedis(t).DirectAddr()}, ","))
+	s.runAll(t, fenced, steps)
+}
+
+func (s shell) runAll(t *testing.T, fenced string, steps []shellStep) {
+	t.Helper()
 	for _, step := range steps {
 		if got := s.run(t, fenced, step.line, step.code); !regexp.MustCompile(`(?s)^(?:` + step.output + `)$`).MatchString(got) {
 			t.Errorf("%s\ngot %q, want %q", step.line, got, step.output)

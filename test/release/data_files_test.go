@@ -24,3 +24,15 @@ func checkFiles(t *testing.T, w writer) {
 		t.Errorf("got %q, %v, want the release's file", got, err)
 	}
 }
+
+func checkFileFloor(t *testing.T, w writer) {
+	t.Helper()
+	if runtime.GOOS != "linux" {
+		t.Skip("filestore needs Linux")
+	}
+	dir := t.TempDir()
+	fences := w.write(t, "file-floor", dir)
+	store, err := filestore.Open(dir, nil)
+	check(t, err)
+	checkFloor(t, store, fences["forgotten"])
+}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -24,6 +25,9 @@ func checkPostgres(t *testing.T, w writer) {
 	fences := w.write(t, "postgres", url)
 	if got := server.Do(t, db, "SELECT fencedstore.version()")[0][0]; got != strconv.Itoa(w.schema) {
 		t.Fatalf("the release installed schema %s, want %d", got, w.schema)
+	}
+	if w.schema >= 9 {
+		w.write(t, "schema-9", url)
 	}
 	testdb.Migrate(t, url)
 	checkSchema(t, server, db)
@@ -47,16 +51,46 @@ func checkPostgres(t *testing.T, w writer) {
 	}
 	wantError(t, "claim below the floor", store.Claim(ctx, fences["forgotten"]), fencedstore.ErrStale)
 	checkProtection(t, pool, store, fences)
+	if w.schema >= 9 {
+		checkExemptInserts(t, pool, store)
+		checkScratchMark(t, store, fences["forgotten"])
+	}
+}
+
+func checkExemptInserts(t *testing.T, pool *pgxpool.Pool, store *postgres.Store) {
+	t.Helper()
+	tables, err := store.ProtectedTables(t.Context())
+	check(t, err)
+	if !slices.ContainsFunc(tables, func(p postgres.ProtectedTable) bool { return p.Name == "signup" && p.ExemptInserts }) {
+		t.Errorf("got %+v, want that signup exempts inserts", tables)
+	}
+	_, err = pool.Exec(t.Context(), "INSERT INTO signup VALUES ('new', 7)")
+	check(t, err)
+	wantUnguarded(t, pool, "UPDATE signup SET n = 8")
+}
+
+// checkScratchMark checks that forgetting the mark of the release's rehearsal leaves the floor alone.
+func checkScratchMark(t *testing.T, store *postgres.Store, forgotten fencedstore.Fence) {
+	t.Helper()
+	if n, err := store.Forget(t.Context(), time.Hour, nil); n != 1 {
+		t.Errorf("forgot %d marks, %v, want that of the rehearsal", n, err)
+	}
+	checkFloor(t, store, forgotten)
+}
+
+func wantUnguarded(t *testing.T, pool *pgxpool.Pool, write string) {
+	t.Helper()
+	_, err := pool.Exec(t.Context(), write)
+	if pg, ok := errors.AsType[*pgconn.PgError](err); !ok || pg.Code != "ZF004" {
+		t.Errorf("%s, unguarded: got %v, want ZF004", write, err)
+	}
 }
 
 func checkProtection(t *testing.T, pool *pgxpool.Pool, store *postgres.Store, fences map[string]fencedstore.Fence) {
 	t.Helper()
 	for _, table := range []string{"stock", "invoice"} {
 		update := "UPDATE " + table + " SET n = 8"
-		_, err := pool.Exec(t.Context(), update)
-		if pg, ok := errors.AsType[*pgconn.PgError](err); !ok || pg.Code != "ZF004" {
-			t.Errorf("unguarded write to %s: got %v, want ZF004", table, err)
-		}
+		wantUnguarded(t, pool, update)
 		checkMark(t, store, fences["stale "+table], fences[table], func(f fencedstore.Fence) error {
 			_, err := store.Exec(t.Context(), f, update)
 			return err

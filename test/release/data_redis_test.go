@@ -65,3 +65,42 @@ func checkRedisData(t *testing.T, w writer) {
 		}
 	}
 }
+
+func checkRedisFloor(t *testing.T, w writer) {
+	t.Helper()
+	addr := testenv.NewRedis(t).DirectAddr()
+	fences := w.write(t, "redis-floor", addr)
+	rdb := redis.NewClient(&redis.Options{Addr: addr})
+	defer func() { _ = rdb.Close() }()
+	store, err := redisstore.New(rdb, nil)
+	check(t, err)
+	checkFloor(t, store, fences["forgotten"])
+	if n, err := store.Forget(t.Context(), time.Hour, &redisstore.ForgetOptions{OneCounter: true}); n != 1 {
+		t.Errorf("forgot %d resources, %v, want the one that the release claimed yesterday", n, err)
+	}
+}
+
+func checkTicket(t *testing.T, w writer) {
+	t.Helper()
+	ctx, addr := t.Context(), testenv.NewRedis(t).DirectAddr()
+	sent := w.write(t, "ticket", addr)
+	rdb := redis.NewClient(&redis.Options{Addr: addr})
+	defer func() { _ = rdb.Close() }()
+	locker, err := fencedlock.New(rdb, nil)
+	check(t, err)
+	defer func() { _ = locker.Close() }()
+
+	ticket, err := fencedlock.ParseTicket(rdb.Get(ctx, "ticket").Val())
+	check(t, err)
+	set, err := locker.AcceptMany(ctx, ticket, nil)
+	check(t, err)
+	for _, f := range set.Fences() {
+		wantRising(t, sent[f.Resource].ID, f.ID)
+		delete(sent, f.Resource)
+	}
+	if len(sent) > 0 {
+		t.Errorf("the accepted set lacks %v", sent)
+	}
+	_, err = locker.AcceptMany(ctx, ticket, nil)
+	wantError(t, "second accept", err, fencedlock.ErrTicketGone)
+}

@@ -18,16 +18,20 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-func checkS3(t *testing.T, w writer) {
-	t.Helper()
-	server := testenv.NewS3(t)
-	fences := w.write(t, "s3", server.DirectURL(), server.Bucket, server.AccessKey, server.SecretKey)
-	client := s3.New(s3.Options{
+func newS3Client(server *testenv.S3) *s3.Client {
+	return s3.New(s3.Options{
 		BaseEndpoint: new(server.DirectURL()), Region: "us-east-1", UsePathStyle: true,
 		Credentials: aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
 			return aws.Credentials{AccessKeyID: server.AccessKey, SecretAccessKey: server.SecretKey}, nil
 		}),
 	})
+}
+
+func checkS3(t *testing.T, w writer) {
+	t.Helper()
+	server := testenv.NewS3(t)
+	fences := w.write(t, "s3", server.DirectURL(), server.Bucket, server.AccessKey, server.SecretKey)
+	client := newS3Client(server)
 	store, err := s3compat.Open(t.Context(), client, server.Bucket, nil)
 	check(t, err)
 	for i, entries := range []int{3, 6500, 6500}[:w.register] {
@@ -49,6 +53,23 @@ func checkS3(t *testing.T, w writer) {
 		checkObjects(t, store, fences[version], entries) // rewriting the register lost nothing
 	}
 	checkReleaseOnLaterFormat(t, w, server, client, fences["2"])
+}
+
+// checkLineage checks that the fields origin and takeovers each keep GC from deleting a lost value.
+func checkLineage(t *testing.T, w writer) {
+	t.Helper()
+	server := testenv.NewS3(t)
+	fences := w.write(t, "s3-lineage", server.DirectURL(), server.Bucket, server.AccessKey, server.SecretKey)
+	store, err := s3compat.Open(t.Context(), newS3Client(server), server.Bucket, &s3compat.Options{Grace: -1})
+	check(t, err)
+	for _, field := range []string{"origin", "takeovers"} {
+		_, err := store.GC(t.Context(), fences[field])
+		wantError(t, "GC by "+field, err, s3compat.ErrRegisterGone)
+		repaired, err := store.Repair(t.Context(), fences[field])
+		if len(repaired.Found) != 1 || repaired.Found[0].Was != "lost" {
+			t.Errorf("repair by %s: got %+v, %v, want the lost value with its key", field, repaired, err)
+		}
+	}
 }
 
 // checkLog collects the 300 objects that the release has dropped, more than a register lists.

@@ -1,6 +1,7 @@
 package release_test
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
 )
@@ -51,6 +53,14 @@ func TestDataOfEachReleaseOpens(t *testing.T) {
 		if r.has(t, "fencedstore/redisstore") {
 			t.Run("redisstore", func(t *testing.T) { checkRedisData(t, w) })
 		}
+		if r.number >= 3 {
+			t.Run("ticket", func(t *testing.T) { checkTicket(t, w) })
+			t.Run("quorum", func(t *testing.T) { checkQuorum(t, w) })
+			t.Run("mysql", func(t *testing.T) { checkMySQL(t, w) })
+			t.Run("s3 lineage", func(t *testing.T) { checkLineage(t, w) })
+			t.Run("file floor", func(t *testing.T) { checkFileFloor(t, w) })
+			t.Run("redis floor", func(t *testing.T) { checkRedisFloor(t, w) })
+		}
 	})
 }
 
@@ -68,6 +78,19 @@ func checkMark(t *testing.T, store fencedstore.Claimer, stale, current fencedsto
 	check(t, store.Claim(t.Context(), next))
 	check(t, write(next))
 	wantError(t, "write after a successor's", write(current), fencedstore.ErrStale)
+}
+
+// checkFloor checks that the floor is the ID of a fence that the release has forgotten.
+func checkFloor(t *testing.T, store fencedstore.Claimer, forgotten fencedstore.Fence) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	err := store.Claim(ctx, forgotten)
+	if stale, ok := errors.AsType[*fencedstore.StaleError](err); !ok || stale.Newest != forgotten.ID {
+		t.Errorf("claim of a forgotten fence: got %v, want the floor %d", err, forgotten.ID)
+	}
+	forgotten.ID++
+	check(t, store.Claim(ctx, forgotten))
 }
 
 func wantError(t *testing.T, what string, got, want error) {

@@ -29,6 +29,7 @@ func TestReleasedTestdataIsFrozen(t *testing.T) {
 }
 
 // The newest release has the migrations of all. TestDataOfEachReleaseOpens compares the schemas of the others.
+// The pattern also matches migrations/mysql.
 func TestReleasedMigrationsAreFrozen(t *testing.T) {
 	newest := releases[len(releases)-1]
 	if diff := run(t, root, "git", "diff", "--no-renames", "--diff-filter=a", newest.commit, "--", "migrations/*.sql"); diff != "" {

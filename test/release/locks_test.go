@@ -67,7 +67,7 @@ func (f mixedFleet) checkExpiredTicket(t *testing.T) {
 	if ok, err := f.rdb.PExpire(ctx, "fenced:{expired}:lock", time.Millisecond).Result(); !ok {
 		t.Fatalf("the ticket's lock was not found: %v", err)
 	}
-	id := waiter.awaitFence(t)
+	id := waiter.awaitID(t)
 	_, err = f.Accept(ctx, ticket, nil)
 	wantError(t, "accept under a later holder", err, fencedlock.ErrTicketGone)
 	if status, err := f.Inspect(ctx, "expired"); err != nil || status.FenceID != id {
@@ -81,8 +81,8 @@ func (f mixedFleet) checkSlots(t *testing.T) {
 	defer cancel()
 	slots := []string{"slot/0", "slot/1"}
 	stays, leaves := f.startHolder(t, slots[0]), f.startHolder(t, slots[1])
-	stays.awaitFence(t)
-	leaves.awaitFence(t)
+	stays.awaitID(t)
+	leaves.awaitID(t)
 	_, err := f.TryAcquireAny(ctx, slots, nil)
 	wantError(t, "all slots held", err, fencedlock.ErrHeld)
 
@@ -122,13 +122,19 @@ type oldHolder struct {
 
 func (f mixedFleet) startHolder(t *testing.T, resource string) oldHolder {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), f.writer.path, "hold", f.rdb.Options().Addr, resource)
+	return f.writer.start(t, "hold", f.rdb.Options().Addr, resource)
+}
+
+// start runs a command of the writer that prints an ID, and then waits for the end of its input.
+func (w writer) start(t *testing.T, args ...string) oldHolder {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), w.path, args...)
 	stdin, err := cmd.StdinPipe()
 	check(t, err)
 	return oldHolder{testenv.Start(t, cmd), stdin}
 }
 
-func (h oldHolder) awaitFence(t *testing.T) int64 {
+func (h oldHolder) awaitID(t *testing.T) int64 {
 	t.Helper()
 	testenv.Eventually(t, time.Minute, "the process has its lock", func() bool { return strings.Contains(h.Output(), "\n") })
 	id, err := strconv.ParseInt(strings.TrimSpace(h.Output()), 10, 64)
@@ -139,7 +145,7 @@ func (h oldHolder) awaitFence(t *testing.T) int64 {
 // finish waits for the lock, releases it and returns its fence ID.
 func (h oldHolder) finish(t *testing.T) int64 {
 	t.Helper()
-	id := h.awaitFence(t)
+	id := h.awaitID(t)
 	check(t, h.stdin.Close())
 	check(t, h.Wait(t, time.Minute))
 	return id

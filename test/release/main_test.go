@@ -34,6 +34,7 @@ type release struct {
 var releases = []release{
 	{version: "0.1.0", commit: "e5cb35d5b1c949ccb6194d1e372a13d9eedd9f3f", number: 1, schema: 4, register: 2},
 	{version: "0.2.0", commit: "e6e725c12f4cff59e8100b533f710fd91e3959a4", number: 2, schema: 6, register: 3},
+	{version: "0.3.0", commit: "259bed9372d4ad6a9d02d2a5d0eec7fbe63c8581", number: 3, schema: 9, register: 3},
 }
 
 func TestMain(m *testing.M) { testenv.Main(m) }

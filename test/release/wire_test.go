@@ -1,6 +1,7 @@
 package release_test
 
 import (
+	"fmt"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -44,22 +45,46 @@ var (
 	lateFailures = conversation{"fail", "lost: unknown\nlate: not claimed", `write 1 "lost" "a/ü, 100%;&"
 write 1 "late" "a/ü, 100%;&"
 `}
-	// An older service refuses fences in several headers before its handler runs.
-	largeSet = conversation{"set", "large set: invalid", ""}
+	largeSet     = conversation{"set", "large set: not claimed", largeSetRequest()}
+	acknowledged = conversation{"ack", "write: <nil>", `claim 41 "h:1" "a/ü, 100%;&" leased=false limited=true
+write 41 "h:1" "a/ü, 100%;&"
+`}
+	// A service of 0.2.0 refuses fences in several headers before its handler runs, and acknowledges nothing.
+	refusedSet     = conversation{"set", "large set: invalid", ""}
+	unacknowledged = conversation{"ack", "write: unknown", acknowledged.requests}
 )
+
+func largeSetRequest() string {
+	var others strings.Builder
+	for i := range 100 {
+		fmt.Fprintf(&others, ` 1 "h" "%0100d"`, i)
+	}
+	return "write" + others.String() + ` 1 "h" "a/ü, 100%;&"` + "\n"
+}
 
 func TestServicesOfEachReleaseTalkToThoseOfToday(t *testing.T) {
 	const sub = "contrib/grpcfence"
-	source := filepath.Join(absRoot(t), "test/release/testdata/peer/main.go")
-	today := build(t, filepath.Join(root, sub), "peer", source)
-	eachRelease(t, sub, func(t *testing.T, _ release, dir string) {
+	peer := filepath.Join(absRoot(t), "test/release/testdata/peer")
+	sources := []string{filepath.Join(peer, "main.go"), filepath.Join(peer, "v3.go")}
+	today := build(t, filepath.Join(root, sub), "peer", sources...)
+	eachRelease(t, sub, func(t *testing.T, r release, dir string) {
 		t.Helper()
-		old := build(t, filepath.Join(dir, sub), "peer", source)
+		files := sources
+		toToday := []conversation{everyKind, lateFailures, largeSet, acknowledged}
+		fromToday := toToday
+		if r.number < 3 {
+			files = sources[:1]
+			toToday = []conversation{everyKind, lateFailures}
+			fromToday = []conversation{everyKind, refusedSet, unacknowledged}
+		}
+		old := build(t, filepath.Join(dir, sub), "peer", files...)
 		for _, protocol := range []string{"http", "grpc"} {
-			t.Run(protocol+" to today", func(t *testing.T) { talk(t, protocol, old, today, everyKind) })
-			t.Run(protocol+" from today", func(t *testing.T) { talk(t, protocol, today, old, everyKind) })
-			t.Run(protocol+" failures at today", func(t *testing.T) { talk(t, protocol, old, today, lateFailures) })
-			t.Run(protocol+" set from today", func(t *testing.T) { talk(t, protocol, today, old, largeSet) })
+			for _, c := range toToday {
+				t.Run(protocol+" "+c.command+" to today", func(t *testing.T) { talk(t, protocol, old, today, c) })
+			}
+			for _, c := range fromToday {
+				t.Run(protocol+" "+c.command+" from today", func(t *testing.T) { talk(t, protocol, today, old, c) })
+			}
 		}
 	})
 }

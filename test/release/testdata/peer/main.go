@@ -4,6 +4,7 @@
 //	peer call PROTOCOL ADDRESS   makes a request of each kind, and prints the results
 //	peer fail PROTOCOL ADDRESS   makes requests whose handlers fail late
 //	peer set PROTOCOL ADDRESS    makes a request with more fences than one header holds
+//	peer ack PROTOCOL ADDRESS    makes a request that must be acknowledged; needs v3.go
 package main
 
 import (
@@ -31,9 +32,12 @@ import (
 // resource needs escaping in both headers.
 const resource = `a/ü, 100%;&`
 
+// v3.go replaces these for the command ack.
+var newHTTPClient, grpcDialOptions = httpfence.NewClient, grpcfence.DialOptions
+
 func main() {
 	slog.SetDefault(slog.New(slog.DiscardHandler))
-	client := map[string]func(fencedstore.Claimer, func(context.Context) error){"call": call, "fail": fail, "set": sendSet}[os.Args[1]]
+	client := map[string]func(fencedstore.Claimer, func(context.Context) error){"call": call, "fail": fail, "set": sendSet, "ack": writeOnce}[os.Args[1]]
 	switch isHTTP := os.Args[2] == "http"; {
 	case client == nil && isHTTP:
 		serveHTTP(listen())
@@ -124,7 +128,7 @@ func serveGRPC(listener net.Listener) {
 }
 
 func dialHTTP(url string) (fencedstore.Claimer, func(context.Context) error) {
-	client := must(httpfence.NewClient(&http.Client{}, url))
+	client := must(newHTTPClient(&http.Client{}, url))
 	return must(httpfence.NewClaimer(client, url+"/claim", nil)), func(ctx context.Context) error {
 		resp, err := client.Do(must(http.NewRequestWithContext(ctx, http.MethodPost, url+"/write", nil)))
 		if err != nil {
@@ -140,7 +144,7 @@ func dialHTTP(url string) (fencedstore.Claimer, func(context.Context) error) {
 func dialGRPC(addr string) (fencedstore.Claimer, func(context.Context) error) {
 	retry := grpc.WithDefaultServiceConfig(`{"methodConfig": [{"name": [{"service": "grpc.testing.TestService"}], "retryPolicy": {"maxAttempts": 3,
 		"initialBackoff": "0.001s", "maxBackoff": "0.001s", "backoffMultiplier": 1, "retryableStatusCodes": ["UNAVAILABLE"]}}]}`)
-	conn := must(grpc.NewClient(addr, append(grpcfence.DialOptions(), retry, grpc.WithTransportCredentials(insecure.NewCredentials()))...))
+	conn := must(grpc.NewClient(addr, append(grpcDialOptions(), retry, grpc.WithTransportCredentials(insecure.NewCredentials()))...))
 	return must(grpcfence.NewClaimer(conn, nil)), func(ctx context.Context) error {
 		_, err := pb.NewTestServiceClient(conn).EmptyCall(ctx, &pb.Empty{})
 		return err
@@ -183,11 +187,20 @@ func fail(_ fencedstore.Claimer, write func(context.Context) error) {
 }
 
 func sendSet(_ fencedstore.Claimer, write func(context.Context) error) {
-	set := []fencedstore.Tenure{{Fence: fencedstore.Fence{Resource: resource, ID: 1, Holder: "h"}}}
+	var set []fencedstore.Tenure
 	for i := range 100 {
 		set = append(set, fencedstore.Tenure{Fence: fencedstore.Fence{Resource: fmt.Sprintf("%0100d", i), ID: 1, Holder: "h"}})
 	}
+	set = append(set, fencedstore.Tenure{Fence: fencedstore.Fence{Resource: resource, ID: 1, Holder: "h"}})
 	report("large set", write(fencedstore.WithTenures(context.Background(), set...)))
+}
+
+func writeOnce(claimer fencedstore.Claimer, write func(context.Context) error) {
+	ctx, cancel := context.WithTimeout(context.Background(), claimTimeout)
+	defer cancel()
+	f := fencedstore.Fence{Resource: resource, ID: 41, Holder: "h:1"}
+	check(claimer.Claim(ctx, f))
+	report("write", write(fencedstore.NewContext(ctx, f)))
 }
 
 func report(what string, err error) {

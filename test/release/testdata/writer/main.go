@@ -20,7 +20,7 @@ var (
 const resource = `tenant/{ü}: 100% \`
 
 // later has the writers that files with a build tag add, by name.
-var later = map[string]func(location string){}
+var later = map[string]func(args []string){}
 
 func main() {
 	switch args := os.Args[2:]; os.Args[1] {
@@ -37,7 +37,7 @@ func main() {
 		useS3(args[0], args[1], args[2], args[3], args[4])
 		return
 	default:
-		later[os.Args[1]](args[0])
+		later[os.Args[1]](args)
 	}
 	check(json.NewEncoder(os.Stdout).Encode(fences))
 }

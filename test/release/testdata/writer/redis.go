@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -42,10 +43,22 @@ func writeRedis(addr string) {
 }
 
 // hold waits for a lock, prints its fence ID, and releases it at the end of standard input.
-func hold(addr, resource string) {
-	locker := must(fencedlock.New(redis.NewClient(&redis.Options{Addr: addr}), &fencedlock.Options{TTL: time.Hour}))
+// Several addresses, separated by commas, are a quorum.
+func hold(addrs, resource string) {
+	locker := must(newLocker(addrs))
 	lock := must(locker.Acquire(ctx, resource, nil))
 	fmt.Println(lock.Fence().ID)
 	must(io.Copy(io.Discard, os.Stdin))
 	check(lock.Release(ctx))
+}
+
+func newLocker(addrs string) (*fencedlock.Locker, error) {
+	var nodes []redis.UniversalClient
+	for addr := range strings.SplitSeq(addrs, ",") {
+		nodes = append(nodes, redis.NewClient(&redis.Options{Addr: addr}))
+	}
+	if len(nodes) == 1 {
+		return fencedlock.New(nodes[0], &fencedlock.Options{TTL: time.Hour})
+	}
+	return fencedlock.NewQuorum(nodes, &fencedlock.Options{TTL: time.Hour, Label: "released", NodesPersist: true})
 }

@@ -15,13 +15,17 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 )
 
-func openS3(url, bucket, accessKey, secretKey string, opts *s3compat.Options) *s3compat.Store {
-	return must(s3compat.Open(ctx, s3.New(s3.Options{
+func newS3Client(url, accessKey, secretKey string) *s3.Client {
+	return s3.New(s3.Options{
 		BaseEndpoint: &url, Region: "us-east-1", UsePathStyle: true,
 		Credentials: aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
 			return aws.Credentials{AccessKeyID: accessKey, SecretAccessKey: secretKey}, nil
 		}),
-	}), bucket, opts))
+	})
+}
+
+func openS3(url, bucket, accessKey, secretKey string, opts *s3compat.Options) *s3compat.Store {
+	return must(s3compat.Open(ctx, newS3Client(url, accessKey, secretKey), bucket, opts))
 }
 
 // useS3 makes a call of each kind with the fence, and prints their errors by name, as JSON.

@@ -17,14 +17,14 @@ func init() {
 }
 
 // writeFiles leaves a mark and a file.
-func writeFiles(dir string) {
-	store := must(filestore.Open(dir, nil))
+func writeFiles(args []string) {
+	store := must(filestore.Open(args[0], nil))
 	check(store.WriteFile(ctx, claim(store, "file", resource), "reports/total", []byte("released")))
 }
 
 // writeRedisData leaves a mark, a receipt and a counter for each way in which a name becomes a key.
-func writeRedisData(addr string) {
-	store := must(redisstore.New(redis.NewClient(&redis.Options{Addr: addr}), nil))
+func writeRedisData(args []string) {
+	store := must(redisstore.New(redis.NewClient(&redis.Options{Addr: args[0]}), nil))
 	for name, resource := range map[string]string{"plain": "orders", "tagged": resource, "stray brace": "a}b"} {
 		check(store.Pipelined(ctx, claim(store, name, resource), func(p redis.Pipeliner) error {
 			return p.IncrBy(ctx, name, 7).Err()

@@ -1,0 +1,44 @@
+package release_test
+
+import (
+	"slices"
+	"testing"
+
+	_ "github.com/go-sql-driver/mysql"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/mysql"
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/migrations/mysql/migrate"
+)
+
+func checkMySQL(t *testing.T, w writer) {
+	t.Helper()
+	ctx, dsn := t.Context(), testenv.MySQLDatabase(t)
+	fences := w.write(t, "mysql", dsn)
+	db, err := mysql.OpenSQL("mysql", dsn, nil)
+	check(t, err)
+	defer func() { _ = db.Close() }()
+	_, err = migrate.Up(ctx, db)
+	check(t, err)
+	store, err := mysql.NewSQL(db, nil)
+	check(t, err)
+	check(t, store.Check(ctx))
+
+	checkFloor(t, store, fences["forgotten"])
+	checkMark(t, store, fences["stale stock"], fences["stock"], func(f fencedstore.Fence) error {
+		_, err := db.ExecContext(fencedstore.NewContext(ctx, f), "UPDATE stock SET n = n + 1")
+		return err
+	})
+	var n int
+	if err := db.QueryRowContext(ctx, "SELECT n FROM stock").Scan(&n); n != 9 {
+		t.Errorf("got %d, %v, want the release's 7 and two accepted increments", n, err)
+	}
+
+	// The release claims and guards on the migrated tables. Its named lock tells whom to evict.
+	resource := fences["stock"].Resource
+	connection := w.start(t, "guard-mysql", dsn, resource).awaitID(t)
+	if got, err := store.Evict(ctx, resource); !slices.Equal(got, []int64{connection}) {
+		t.Errorf("evicted %v, %v, want the release's connection %d", got, err, connection)
+	}
+}

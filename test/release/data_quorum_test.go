@@ -1,0 +1,78 @@
+package release_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+// checkQuorum reads the lock, the waiter and the list of members that the release leaves at three nodes.
+func checkQuorum(t *testing.T, w writer) {
+	t.Helper()
+	ctx := t.Context()
+	var nodes []redis.UniversalClient
+	var addrs []string
+	for range 4 {
+		addr := testenv.NewRedis(t).DirectAddr()
+		rdb := redis.NewClient(&redis.Options{Addr: addr})
+		t.Cleanup(func() { _ = rdb.Close() })
+		nodes, addrs = append(nodes, rdb), append(addrs, addr)
+	}
+	members, list := nodes[:3], strings.Join(addrs[:3], ",")
+	holder := w.start(t, "hold", list, "r")
+	id := holder.awaitID(t)
+	awaitKey(t, members, "fenced:{r}:lock")
+	waiter := w.start(t, "hold", list, "r")
+	awaitKey(t, members, "fenced:{r}:waiters")
+	awaitKey(t, members, "fenced:quorums")
+	checkRegistration(t, nodes[1:], addrs[:3]) // before today's code registers the same members
+
+	holder.Kill(t)
+	waiter.Pause(t)
+	locker := newQuorum(t, members)
+	if status, err := locker.Inspect(ctx, "r"); status.FenceID != id {
+		t.Errorf("got %v, %v, want the release's fence %d", status, err, id)
+	}
+	for _, node := range members {
+		check(t, node.Del(ctx, "fenced:{r}:lock").Err())
+	}
+	_, err := locker.TryAcquire(ctx, "r", nil)
+	if held, ok := errors.AsType[*fencedlock.HeldError](err); !ok || held.Label != "released" {
+		t.Fatalf("got %v, want that the free lock is kept for the release's waiter", err)
+	}
+	waiter.Resume(t)
+	wantRising(t, id, waiter.finish(t))
+}
+
+// checkRegistration checks that a quorum of other nodes warns of the quorum at addrs.
+func checkRegistration(t *testing.T, nodes []redis.UniversalClient, addrs []string) {
+	t.Helper()
+	report, err := newQuorum(t, nodes).Check(t.Context())
+	check(t, err)
+	if want := fmt.Sprintf("%q", slices.Sorted(slices.Values(addrs))); !strings.Contains(report.String(), want) {
+		t.Errorf("got no warning of the release's quorum %s:\n%s", want, report)
+	}
+}
+
+func newQuorum(t *testing.T, nodes []redis.UniversalClient) *fencedlock.Locker {
+	t.Helper()
+	locker, err := fencedlock.NewQuorum(nodes, &fencedlock.Options{TTL: time.Hour, NodesPersist: true})
+	check(t, err)
+	t.Cleanup(func() { _ = locker.Close() })
+	return locker
+}
+
+func awaitKey(t *testing.T, nodes []redis.UniversalClient, key string) {
+	t.Helper()
+	for _, node := range nodes {
+		testenv.Eventually(t, time.Minute, "each node has "+key, func() bool { return node.Exists(t.Context(), key).Val() == 1 })
+	}
+}
