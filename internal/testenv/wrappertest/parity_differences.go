@@ -2,8 +2,9 @@ package wrappertest
 
 import (
 	"context"
+	"database/sql"
 	"errors"
-	"regexp"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -11,116 +12,111 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/testenv/parity"
 )
 
-// mismatch is the first observation of a step in which the two handles differ.
-type mismatch struct {
-	driver              Driver
-	step                step
-	inTx                bool
-	sinceAlter          int // runs of the operation since a column changed its type
-	bare, wrapped       observation
-	bareErr, wrappedErr observation // the first errors of the step
-}
-
-// difference is a deliberate exception from the rule. docs/postgres.md lists each.
-type difference struct {
-	reason   string
-	explains func(m mismatch) bool
-	diverges bool // the sessions or the data differ afterwards, which ends the comparison
-}
-
-var differences = []difference{
+// differences are deliberate, and docs/postgres.md lists each.
+var differences = []parity.Difference{
 	{
-		reason:   "COMMIT, ROLLBACK and PREPARE TRANSACTION as text would end the guard, and are refused",
-		explains: func(m mismatch) bool { return m.refuses(`(^|; )(COMMIT|ROLLBACK|PREPARE TRANSACTION '\w+')(;|$)`) },
-		diverges: true,
-	},
-	{
-		reason: "BEGIN as text, and commands that cannot run in a transaction, cannot be guarded and are refused",
-		explains: func(m mismatch) bool {
-			return !m.inTx && m.refuses(`^(BEGIN|SAVEPOINT|RELEASE|ROLLBACK TO|VACUUM|CREATE INDEX CONCURRENTLY|DISCARD ALL)`)
+		Reason: "COMMIT, ROLLBACK and PREPARE TRANSACTION as text would end the guard, and are refused",
+		Explains: func(m parity.Mismatch) bool {
+			return m.Refuses(`(^|; )(COMMIT|ROLLBACK|PREPARE TRANSACTION '\w+')(;|$)`)
 		},
-		diverges: true,
+		Diverges: true,
 	},
 	{
-		reason: "a statement outside a transaction runs in one: a procedure cannot commit, and LOCK and DECLARE pass",
-		explains: func(m mismatch) bool {
-			return m.bare.err == nil && sqlState(m.wrapped.err) == "2D000" || sqlState(m.bare.err) == "25P01" && m.wrapped.err == nil
+		Reason: "BEGIN as text, and commands that cannot run in a transaction, cannot be guarded and are refused",
+		Explains: func(m parity.Mismatch) bool {
+			return !m.InTx && m.Refuses(`^(BEGIN|SAVEPOINT|RELEASE|ROLLBACK TO|VACUUM|CREATE INDEX CONCURRENTLY|DISCARD ALL)`)
 		},
-		diverges: true,
+		Diverges: true,
 	},
 	{
-		reason: "a statement outside a transaction is rolled back if the driver cannot read its result",
-		explains: func(m mismatch) bool {
-			return !m.inTx && m.driver.Name == "pg" && m.step.kind != execStep && strings.Contains(m.step.sql, "; ") &&
-				m.bareErr.err != nil && m.bareErr.value == m.wrappedErr.value
+		Reason: "a statement outside a transaction runs in one: a procedure cannot commit, and LOCK and DECLARE pass",
+		Explains: func(m parity.Mismatch) bool {
+			return m.Bare.Err == nil && sqlState(m.Wrapped.Err) == "2D000" || sqlState(m.Bare.Err) == "25P01" && m.Wrapped.Err == nil
 		},
-		diverges: true,
+		Diverges: true,
 	},
 	{
-		reason: "outside a transaction, Query may return the error that the driver reports with the rows",
-		explains: func(m mismatch) bool {
-			return !m.inTx && m.step.kind != execStep && m.bareErr.err != nil && m.bareErr.value == m.wrappedErr.value
+		Reason: "a statement outside a transaction is rolled back if the driver cannot read its result",
+		Explains: func(m parity.Mismatch) bool {
+			return !m.InTx && m.Driver == "pg" && m.Step.Kind != parity.ExecStep && strings.Contains(m.Step.SQL, "; ") &&
+				m.BareErr.Err != nil && m.BareErr.Value == m.WrappedErr.Value
+		},
+		Diverges: true,
+	},
+	{
+		Reason: "outside a transaction, Query may return the error that the driver reports with the rows",
+		Explains: func(m parity.Mismatch) bool {
+			return !m.InTx && m.Step.Kind != parity.ExecStep && m.BareErr.Err != nil && m.BareErr.Value == m.WrappedErr.Value
 		},
 	},
 	{
-		reason: "a read-only session is taken for a former primary: it is replaced, or the error also matches ErrReadOnly",
-		explains: func(m mismatch) bool {
-			return sqlState(m.bareErr.err) == "25006" && (!m.inTx && m.wrapped.err == nil || errors.Is(m.wrappedErr.err, fencedpg.ErrReadOnly))
+		Reason: "a read-only session is taken for a former primary: it is replaced, or the error also matches ErrReadOnly",
+		Explains: func(m parity.Mismatch) bool {
+			return sqlState(m.BareErr.Err) == "25006" && (!m.InTx && m.Wrapped.Err == nil || errors.Is(m.WrappedErr.Err, fencedpg.ErrReadOnly))
 		},
-		diverges: true,
+		Diverges: true,
 	},
 	{
-		reason: "Commit of a transaction that has failed or lost its connection says that it was rolled back",
-		explains: func(m mismatch) bool {
-			return m.step.kind == commitStep && m.wrapped.err != nil && strings.Contains(m.wrapped.err.Error(), "was rolled back") &&
-				(m.bare.err != nil || m.driver.Name == "pg")
-		},
-	},
-	{
-		reason: "SET TRANSACTION works in a batch, where pgx would have described the next statement first",
-		explains: func(m mismatch) bool {
-			return m.step.kind == batchStep && sqlState(m.bare.err) == "25001" && m.wrapped.err == nil
-		},
-		diverges: true,
-	},
-	{
-		reason: "after a lone statement in a batch, pgx has other statements cached: the same error may or may not be a PrepareError",
-		explains: func(m mismatch) bool {
-			_, bare := errors.AsType[*pgconn.PrepareError](m.bareErr.err)
-			_, wrapped := errors.AsType[*pgconn.PrepareError](m.wrappedErr.err)
-			return bare != wrapped && m.inTx && sqlState(m.bareErr.err) == sqlState(m.wrappedErr.err)
+		Reason: "Commit of a transaction that has failed or lost its connection says that it was rolled back",
+		Explains: func(m parity.Mismatch) bool {
+			return m.Step.Kind == parity.CommitStep && m.Wrapped.Err != nil && strings.Contains(m.Wrapped.Err.Error(), "was rolled back") &&
+				(m.Bare.Err != nil || m.Driver == "pg")
 		},
 	},
 	{
-		reason: "after a column's type has changed, another call may meet a stale cached statement, and pgx once has no ColumnTypes",
-		explains: func(m mismatch) bool {
-			stale := sqlState(m.bareErr.err) == "0A000" || sqlState(m.wrappedErr.err) == "0A000" || strings.HasPrefix(m.step.sql, "EXECUTE")
-			return m.sinceAlter > 0 && stale || m.sinceAlter == 1 && m.driver == Pgx && m.bare.call == "ColumnType"
+		Reason: "SET TRANSACTION works in a batch, where pgx would have described the next statement first",
+		Explains: func(m parity.Mismatch) bool {
+			return m.Step.Kind == batchStep && sqlState(m.Bare.Err) == "25001" && m.Wrapped.Err == nil
 		},
-		diverges: true,
+		Diverges: true,
 	},
 	{
-		reason: "the error of a call whose context has ended is wrapped, and also matches the context's cause",
-		explains: func(m mismatch) bool {
-			ended := m.step.timeout > 0 && !errors.Is(m.bare.err, context.DeadlineExceeded) && errors.Is(m.wrapped.err, context.DeadlineExceeded) ||
-				m.step.isCanceled && errors.Is(m.wrapped.err, context.Canceled)
-			return ended && m.bare.call == m.wrapped.call && m.bare.err != nil && sqlState(m.bare.err) == sqlState(m.wrapped.err)
+		Reason: "after a lone statement in a batch, pgx has other statements cached: the same error may or may not be a PrepareError",
+		Explains: func(m parity.Mismatch) bool {
+			_, bare := errors.AsType[*pgconn.PrepareError](m.BareErr.Err)
+			_, wrapped := errors.AsType[*pgconn.PrepareError](m.WrappedErr.Err)
+			return bare != wrapped && m.InTx && sqlState(m.BareErr.Err) == sqlState(m.WrappedErr.Err)
 		},
 	},
 	{
-		reason: "a statement outside a transaction whose context ends may have been committed: ErrUnknownOutcome",
-		explains: func(m mismatch) bool {
-			lost := func(s sentinel) bool { return errors.Is(m.bare.err, s.err) && !errors.Is(m.wrapped.err, s.err) }
-			return !m.inTx && m.step.timeout > 0 && m.bare.call == m.wrapped.call && m.bare.err != nil &&
-				errors.Is(m.wrapped.err, fencedstore.ErrUnknownOutcome) &&
-				sqlState(m.bare.err) == sqlState(m.wrapped.err) && !slices.ContainsFunc(sentinels, lost)
+		Reason: "after a column's type has changed, another call may meet a stale cached statement, and pgx once has no ColumnTypes",
+		Explains: func(m parity.Mismatch) bool {
+			stale := sqlState(m.BareErr.Err) == "0A000" || sqlState(m.WrappedErr.Err) == "0A000" || strings.HasPrefix(m.Step.SQL, "EXECUTE")
+			return m.SinceAlter > 0 && stale || m.SinceAlter == 1 && m.Driver == Pgx.Name && m.Bare.Call == "ColumnType"
+		},
+		Diverges: true,
+	},
+	{
+		Reason: "the error of a call whose context has ended is wrapped, and also matches the context's cause",
+		Explains: func(m parity.Mismatch) bool {
+			ended := m.Step.Timeout > 0 && !errors.Is(m.Bare.Err, context.DeadlineExceeded) && errors.Is(m.Wrapped.Err, context.DeadlineExceeded) ||
+				m.Step.IsCanceled && errors.Is(m.Wrapped.Err, context.Canceled)
+			return ended && m.Bare.Call == m.Wrapped.Call && m.Bare.Err != nil && sqlState(m.Bare.Err) == sqlState(m.Wrapped.Err)
 		},
 	},
-}
-
-// refuses reports whether the wrapper refused a statement that matches pattern.
-func (m mismatch) refuses(pattern string) bool {
-	return errors.Is(m.wrapped.err, fencedstore.ErrInvalidArgument) && regexp.MustCompile(pattern).MatchString(m.step.sql)
+	{
+		Reason: "at repeatable read and serializable, the snapshot is taken at BEGIN",
+		Explains: func(m parity.Mismatch) bool {
+			return len(m.Before) == 2 && m.Before[0].Opts.Isolation >= sql.LevelRepeatableRead && m.Before[1].IsElsewhere
+		},
+		Diverges: true,
+	},
+	{
+		Reason: "on pgx, a statement outside a transaction is prepared even without arguments, so pgx reports a missing one",
+		Explains: func(m parity.Mismatch) bool {
+			return !m.InTx && len(m.Step.Args) == 0 && sqlState(m.Bare.Err) == "42P02" && strings.Contains(fmt.Sprint(m.Wrapped.Err), "argument count")
+		},
+	},
+	{
+		Reason: "a statement outside a transaction whose context ends may have been committed: ErrUnknownOutcome",
+		Explains: func(m parity.Mismatch) bool {
+			lost := func(sentinel error) bool { return !errors.Is(m.Wrapped.Err, sentinel) }
+			return !m.InTx && m.Step.Timeout > 0 && m.Bare.Call == m.Wrapped.Call && m.Bare.Err != nil &&
+				errors.Is(m.Wrapped.Err, fencedstore.ErrUnknownOutcome) &&
+				sqlState(m.Bare.Err) == sqlState(m.Wrapped.Err) && !slices.ContainsFunc(m.Bare.Matches, lost)
+		},
+	},
 }

@@ -7,70 +7,46 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/internal/testenv/parity"
 )
 
-// operation is a row of the table that the bare and the wrapped handle both run.
-type operation struct {
-	name  string
-	steps []step
-	alone bool // stays out of random sequences: it changes the session, is large, or differs deliberately
-	slow  bool // runs once, and alone
-}
-
-func op(name string, steps ...step) operation { return operation{name: name, steps: steps} }
-
-func alone(name string, steps ...step) operation {
-	return operation{name: name, steps: steps, alone: true}
-}
-
-func slow(name string, steps ...step) operation {
-	return operation{name: name, steps: steps, slow: true}
-}
-
-var operations = slices.Concat(
-	statementOperations, typeOperations, errorOperations, transactionOperations, modeOperations,
-	sessionOperations, timeoutOperations, largeOperations, pgxOperations, refusedOperations,
+// Short names for the tables.
+var (
+	op, alone, once, script          = parity.Op, parity.Alone, parity.Once, parity.Script
+	exec, query, queryRow, peek      = parity.Exec, parity.Query, parity.QueryRow, parity.Peek
+	begin, beginAt, commit, rollback = parity.Begin, parity.BeginAt, parity.Commit, parity.Rollback
+	readItems, addOne, duplicate     = parity.ReadItems, parity.AddOne, parity.Duplicate
 )
+
+func operationsOf(d Driver) []parity.Operation {
+	ofClient := []parity.Operation{alone("Raw", parity.Pin, parity.RawExec(addOne.SQL), parity.Unpin)}
+	if d == Repo {
+		ofClient = pgxOperations
+	}
+	return slices.Concat(parity.Operations, statementOperations, typeOperations, errorOperations, transactionOperations, modeOperations,
+		sessionOperations, timeoutOperations, largeOperations, ofClient, refusedOperations)
+}
 
 var (
-	readItems = query("SELECT * FROM item ORDER BY id")
-	addOne    = exec("UPDATE item SET qty = qty + 1 WHERE id = 1")
-	duplicate = exec("INSERT INTO item VALUES (1, 0)")
 	orphan    = exec("INSERT INTO part VALUES (0)")
 	showModes = query("SELECT current_setting('transaction_isolation'), current_setting('transaction_read_only'), current_setting('transaction_deferrable')")
 	sleep     = "SELECT 1 FROM pg_sleep(1)"
 )
 
-var statementOperations = []operation{
-	op("select", readItems),
-	op("select with arguments", query("SELECT id, qty, note FROM item WHERE id >= $1 AND qty >= $2 ORDER BY id", 1, 1)),
-	op("no rows", query("SELECT * FROM item WHERE id = $1", 0), queryRow("SELECT qty FROM item WHERE id = 0")),
+var statementOperations = []parity.Operation{
 	op("no columns", query("SELECT FROM item")),
-	op("one row", queryRow("SELECT qty FROM item WHERE id = $1", 2), queryRow("SELECT id FROM item ORDER BY id")),
-	op("rows left unread", peek("SELECT * FROM item ORDER BY id"), peek("UPDATE item SET qty = qty + 1 RETURNING 1")),
-	op("update", addOne, exec("UPDATE item SET note = $1 WHERE id > $2", "it's", 1), exec("UPDATE item SET qty = 0 WHERE false")),
-	op("insert and delete", exec("INSERT INTO item VALUES ($1, $2, $3, $4)", 4, 1, nil, "sad"), query("DELETE FROM item WHERE id = 4 RETURNING *")),
+	op("write with rows left unread", peek("UPDATE item SET qty = qty + 1 RETURNING 1")),
 	op("upsert", query("INSERT INTO item VALUES (2, 1) ON CONFLICT (id) DO UPDATE SET qty = item.qty + 1 RETURNING *")),
 	op("write in WITH", query("WITH w AS (UPDATE item SET qty = qty + 1 RETURNING *) SELECT * FROM w ORDER BY id")),
-	op("write as a query", query(addOne.sql), queryRow(addOne.sql)),
-	op("select as Exec", exec(readItems.sql), exec("SELECT * FROM item WHERE id > $1", 1)),
-	op("select for update", query("SELECT * FROM item ORDER BY id FOR UPDATE")),
-	op("several statements", exec(addOne.sql+"; UPDATE item SET note = 'all'")),
-	op("several queries", query("SELECT 1; "+addOne.sql+"; "+readItems.sql)),
-	op("several statements with arguments", exec("UPDATE item SET qty = $1; SELECT 1", 5)),
-	op("empty text", exec(""), exec(";")),
-	op("only a comment", exec("-- nothing"), query("/* nothing */")),
 	op("comments and quotes", query("/* COMMIT; */ SELECT 'a; COMMIT' AS \"b;\", $x$; END$x$, E'\\'; END'; -- ROLLBACK")),
-	op("DO and CALL", exec("DO $$ BEGIN "+addOne.sql+"; RAISE NOTICE 'hello'; END $$"), exec("CALL restock($1)", 2)),
+	op("DO and CALL", exec("DO $$ BEGIN "+addOne.SQL+"; RAISE NOTICE 'hello'; END $$"), exec("CALL restock($1)", 2)),
 	op("SHOW and EXPLAIN", query("SHOW search_path"), query("EXPLAIN (COSTS OFF) SELECT 1")),
 	op("ANALYZE", exec("ANALYZE part")),
 	op("DDL", exec("CREATE TABLE extra AS SELECT 1 AS a"), query("TABLE extra"), exec("DROP TABLE extra")),
-	op("prepared", exec("UPDATE item SET qty = qty + $1", 1).prepared(), query("SELECT * FROM item WHERE id = $1", 1).prepared()),
-	op("prepared in a transaction", queryRow("SELECT qty FROM item WHERE id = $1", 1).prepared(),
-		begin, addOne.prepared(), queryRow("SELECT qty FROM item WHERE id = $1", 1).prepared(), commit),
 }
 
-var typeOperations = []operation{
+var typeOperations = []parity.Operation{
 	op("integers and floats", query(`SELECT true, 1::int2, -2::int4, 9223372036854775807, 7::oid, 0.1::float4, 0.1::float8, 1e300::float8,
 		'NaN'::float8, '-Infinity'::float4, '-0'::float8`)),
 	op("numeric", query(`SELECT 0::numeric, 0.000, 0::numeric(5,2), 1.50::numeric(4,2), -0.00001230, 10000::numeric, 1e20, 100000000.00000000,
@@ -99,26 +75,21 @@ var typeOperations = []operation{
 	op("argument without a type", query("SELECT $1", "text"), query("SELECT $1 + 1", 1)),
 }
 
-var errorOperations = []operation{
-	op("duplicate key", duplicate, query(duplicate.sql+" RETURNING id"), duplicate.prepared()),
-	op("check constraint", exec("UPDATE item SET qty = $1", -1), query("SELECT (-1)::positive")),
+var errorOperations = []parity.Operation{
+	op("duplicate key in a query", query(duplicate.SQL+" RETURNING id")),
+	op("check constraint of a domain", query("SELECT (-1)::positive")),
 	op("deferred constraint", orphan),
-	op("deferred constraint in a query", query(orphan.sql+" RETURNING item")),
-	op("deferred constraint in one row", queryRow(orphan.sql+" RETURNING item")),
+	op("deferred constraint in a query", query(orphan.SQL+" RETURNING item")),
+	op("deferred constraint in one row", queryRow(orphan.SQL+" RETURNING item")),
 	op("deferred constraint with unread rows", peek("INSERT INTO part VALUES (0), (0) RETURNING item")),
 	op("syntax error", exec("SELEC 1"), exec("SELEC $1", 1)),
-	op("syntax error in a query", query("SELEC 1"), query("SELEC 1").prepared()),
-	op("unterminated string", exec("SELECT 'a"), query("SELECT /* a")),
-	op("unknown table", query("SELECT * FROM missing"), queryRow("SELECT 1 FROM missing WHERE $1", true)),
-	op("unknown function", exec("SELECT missing()"), exec("SELECT missing.f()")),
+	op("syntax error in a query", query("SELEC 1"), query("SELEC 1").Prepared()),
 	op("error at the first row", query("SELECT 1 / (id - 1) FROM item ORDER BY id")),
 	op("error after some rows", query("SELECT 6 / (3 - n) FROM generate_series(1, 5) n")),
 	op("error after the row that is read", queryRow("SELECT 6 / (3 - n) FROM generate_series(1, 5) n"), peek("SELECT 6 / (3 - n) FROM generate_series(1, 5) n")),
-	op("error in the second statement", exec(addOne.sql+"; SELECT 1 / 0"), query(addOne.sql+" RETURNING id; SELECT 1 / 0")),
+	op("error in the second statement", exec(addOne.SQL+"; SELECT 1 / 0"), query(addOne.SQL+" RETURNING id; SELECT 1 / 0")),
 	op("raised error", exec("DO $$ BEGIN RAISE 'no' USING ERRCODE = '40001'; END $$")),
 	op("raised lack of rights", exec("DO $$ BEGIN RAISE 'no' USING ERRCODE = '42501'; END $$")),
-	op("invalid UTF-8", exec("UPDATE item SET note = $1", "\xff"), query("SELECT '\xff'")),
-	op("zero byte", exec("UPDATE item SET note = $1", "a\x00b")),
 	op("argument that cannot be encoded", exec("UPDATE item SET qty = $1", make(chan<- int)), query("SELECT $1::int", struct{ A int }{})),
 	op("argument out of range", exec("UPDATE item SET qty = $1", int64(1)<<40), query("SELECT $1::int", "x")),
 	op("too few arguments", exec("UPDATE item SET qty = $1 WHERE id = $2", 1), query("SELECT $1::int")),
@@ -130,38 +101,25 @@ var errorOperations = []operation{
 	op("cursor outside a transaction", exec("DECLARE d CURSOR FOR SELECT 1"), exec("CLOSE ALL")),
 }
 
-var transactionOperations = []operation{
-	op("commit", begin, addOne, readItems, commit),
-	op("query first", begin, readItems, commit),
-	op("rollback", begin, addOne, rollback),
-	op("empty transactions", begin, commit, begin, rollback),
-	op("commit after an error", begin, addOne, duplicate, addOne, readItems, commit),
-	op("error in the first statement", begin, duplicate, addOne, rollback),
+var transactionOperations = []parity.Operation{
 	op("syntax error in the first statement", begin, query("SELEC 1"), addOne, commit),
-	op("encoding error in the first statement", begin, exec("UPDATE item SET qty = $1", struct{ A int }{}), addOne, commit),
 	op("deferred constraint at commit", begin, addOne, orphan, commit),
 	op("deferred constraint met", begin, exec("INSERT INTO part VALUES (9)"), exec("INSERT INTO item VALUES (9, 0) ON CONFLICT DO NOTHING"), commit),
 	op("SET CONSTRAINTS", begin, exec("SET CONSTRAINTS ALL IMMEDIATE"), orphan, commit),
-	op("savepoint", begin, addOne, exec("SAVEPOINT s"), addOne, exec("ROLLBACK TO s"), exec("RELEASE s"), readItems, commit),
-	op("savepoint first", begin, exec("SAVEPOINT s"), duplicate, exec("ROLLBACK TO SAVEPOINT s"), addOne, commit),
-	op("savepoints in one text", begin, exec("SAVEPOINT s; "+addOne.sql+"; ROLLBACK TO s; "+addOne.sql), commit),
-	op("unknown savepoint", begin, addOne, exec("ROLLBACK TO missing"), commit),
-	op("nested transactions", begin, begin, addOne, commit, begin, duplicate, rollback, begin, begin, addOne, rollback, commit, readItems, commit),
-	op("nested commit after an error", begin, begin, duplicate, commit, commit),
+	op("short RELEASE", begin, exec("SAVEPOINT s"), addOne, exec("ROLLBACK TO s"), exec("RELEASE s"), addOne, commit),
 	op("cursor", begin, exec("DECLARE c CURSOR FOR SELECT * FROM item ORDER BY id"), query("FETCH 2 c"), exec("CLOSE c"), commit),
 	op("LOCK TABLE", beginAt(sql.LevelRepeatableRead, false), exec("LOCK TABLE item"), addOne, commit, begin, exec("LOCK item NOWAIT"), commit),
 	op("SET LOCAL", begin, exec("SET LOCAL search_path = pg_catalog"), readItems, rollback, begin, exec("SET LOCAL lock_timeout = '7s'"), query("SHOW lock_timeout"), commit),
 	op("timeouts of the session", begin, addOne, query("SELECT current_setting('lock_timeout'), current_setting('statement_timeout')"), commit),
-	op("statement without the fence", begin, addOne.unfenced(), readItems.unfenced(), commit),
-	op("BEGIN in a transaction", begin, addOne, exec("BEGIN").unfenced(), commit),
+	op("BEGIN in a transaction", begin, addOne, exec("BEGIN").Unfenced(), commit),
 }
 
 // inMode looks at the modes of a transaction that the steps begin, and tries to write.
-func inMode(name string, steps ...step) operation {
+func inMode(name string, steps ...parity.Step) parity.Operation {
 	return op(name, append(steps, showModes, addOne, commit)...)
 }
 
-var modeOperations = []operation{
+var modeOperations = []parity.Operation{
 	op("modes outside a transaction", showModes),
 	inMode("default modes", begin),
 	inMode("read uncommitted", beginAt(sql.LevelReadUncommitted, false)),
@@ -180,22 +138,22 @@ var modeOperations = []operation{
 	inMode("SET TRANSACTION twice", begin, exec("SET TRANSACTION READ ONLY"), exec("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")),
 	inMode("SET TRANSACTION after SET LOCAL", begin, exec("SET LOCAL lock_timeout = '7s'"), exec("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")),
 	inMode("SET TRANSACTION after SHOW", begin, query("SHOW transaction_isolation"), exec("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")),
-	inMode("SET TRANSACTION in a longer text", begin, exec("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; "+addOne.sql)),
-	inMode("SET TRANSACTION prepared", begin, exec("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE").prepared()),
+	inMode("SET TRANSACTION in a longer text", begin, exec("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; "+addOne.SQL)),
+	inMode("SET TRANSACTION prepared", begin, exec("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE").Prepared()),
 	inMode("SET TRANSACTION too late", begin, showModes, exec("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")),
 	inMode("SET LOCAL transaction_isolation", begin, exec("SET LOCAL transaction_isolation = 'serializable'")),
 	inMode("SET LOCAL transaction_read_only", begin, exec("SET LOCAL transaction_read_only = on")),
 	inMode("SET LOCAL transaction_deferrable", begin, exec("SET LOCAL transaction_deferrable = on")),
 	op("SET TRANSACTION outside a transaction", exec("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE"), showModes),
-	op("SET TRANSACTION in a text outside a transaction", exec("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; "+addOne.sql)),
+	op("SET TRANSACTION in a text outside a transaction", exec("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; "+addOne.SQL)),
 }
 
 // withDefault changes a default of the session, and works in and outside transactions.
-func withDefault(name, set string) operation {
+func withDefault(name, set string) parity.Operation {
 	return alone(name, exec(set), showModes, addOne, begin, showModes, addOne, commit, exec("RESET ALL"), addOne)
 }
 
-var sessionOperations = []operation{
+var sessionOperations = []parity.Operation{
 	withDefault("repeatable read by default", "SET default_transaction_isolation = 'repeatable read'"),
 	withDefault("serializable by default", "SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL SERIALIZABLE"),
 	withDefault("read only by default", "SET default_transaction_read_only = on"),
@@ -206,33 +164,30 @@ var sessionOperations = []operation{
 	alone("temporary table", exec("CREATE TEMP TABLE scratch (a int) ON COMMIT DELETE ROWS"), exec("INSERT INTO scratch VALUES (1)"), query("TABLE scratch"), exec("DROP TABLE scratch")),
 	alone("PREPARE as text", exec("PREPARE p (int) AS SELECT * FROM item WHERE id = $1"), query("EXECUTE p (1)"), exec("DEALLOCATE p")),
 	alone("DEALLOCATE ALL", readItems, exec("DEALLOCATE ALL"), addOne, addOne, readItems, readItems),
-	alone("DEALLOCATE ALL before a transaction", addOne, exec("DEALLOCATE ALL").unfenced(), begin, addOne, commit),
-	alone("DISCARD ALL", addOne, readItems, exec("DISCARD ALL").unfenced(), addOne, addOne, readItems, readItems),
-	alone("session survives errors", exec("SET lock_timeout = '7s'"), duplicate.unfenced(), query("SHOW lock_timeout")),
+	alone("DEALLOCATE ALL before a transaction", addOne, exec("DEALLOCATE ALL").Unfenced(), begin, addOne, commit),
+	alone("DISCARD ALL", addOne, readItems, exec("DISCARD ALL").Unfenced(), addOne, addOne, readItems, readItems),
+	alone("session survives errors", exec("SET lock_timeout = '7s'"), duplicate.Unfenced(), query("SHOW lock_timeout")),
 }
 
-var timeoutOperations = []operation{
-	op("context that has ended", addOne.canceled()),
-	op("context that has ended before a query", readItems.canceled()),
-	alone("context that has ended in a transaction", begin, addOne.canceled(), addOne, commit),
-	slow("statement_timeout", exec("SET statement_timeout = '200ms'"), exec(sleep), exec("RESET statement_timeout")),
-	slow("statement_timeout in a transaction", begin, addOne, exec("SET LOCAL statement_timeout = '100ms'"), query(sleep), commit),
-	slow("deadline in Exec", addOne, exec(sleep).timed(), addOne),
-	slow("deadline in a query", addOne, queryRow(sleep).timed(), addOne),
-	slow("deadline in a transaction", begin, showModes, exec(sleep).timed(), commit, addOne),
+var timeoutOperations = []parity.Operation{
+	once("statement_timeout", exec("SET statement_timeout = '200ms'"), exec(sleep), exec("RESET statement_timeout")),
+	once("statement_timeout in a transaction", begin, addOne, exec("SET LOCAL statement_timeout = '100ms'"), query(sleep), commit),
+	once("deadline in Exec", addOne, exec(sleep).Timed(), addOne),
+	once("deadline in a query", addOne, queryRow(sleep).Timed(), addOne),
+	once("deadline in a transaction", begin, showModes, exec(sleep).Timed(), commit, addOne),
 }
 
-var largeOperations = []operation{
+var largeOperations = []parity.Operation{
 	alone("many rows", query("SELECT n, n * 0.01, n::text FROM generate_series(1, 3000) n")),
-	slow("wide rows", query(series(2000)), peek(series(2000)), query("SELECT repeat('x', 2000000)")),
-	slow("error after wide rows", query("SELECT lpad('', 1000), 1 / (2000 - n) FROM generate_series(1, 2000) n")),
-	slow("write with wide rows", query("INSERT INTO item SELECT n, n FROM generate_series(10, 2000) n RETURNING id, lpad('', 1000)")),
-	slow("write with wide rows left unread", peek("INSERT INTO item SELECT n, n FROM generate_series(10, 2000) n RETURNING id, lpad('', 1000)")),
-	slow("deferred constraint after wide rows", query("INSERT INTO part SELECT 0 FROM generate_series(1, 2000) RETURNING lpad('', 1000)")),
+	script("wide rows", query(series(2000)), peek(series(2000)), query("SELECT repeat('x', 2000000)")),
+	script("error after wide rows", query("SELECT lpad('', 1000), 1 / (2000 - n) FROM generate_series(1, 2000) n")),
+	script("write with wide rows", query("INSERT INTO item SELECT n, n FROM generate_series(10, 2000) n RETURNING id, lpad('', 1000)")),
+	script("write with wide rows left unread", peek("INSERT INTO item SELECT n, n FROM generate_series(10, 2000) n RETURNING id, lpad('', 1000)")),
+	script("deferred constraint after wide rows", query("INSERT INTO part SELECT 0 FROM generate_series(1, 2000) RETURNING lpad('', 1000)")),
 }
 
-var pgxOperations = []operation{
-	op("batch", sendBatch(addOne, readItems, queryRow("SELECT qty FROM item WHERE id = $1", 1), peek(readItems.sql), queryRow("SELECT 1 WHERE false"))),
+var pgxOperations = []parity.Operation{
+	op("batch", sendBatch(addOne, readItems, queryRow("SELECT qty FROM item WHERE id = $1", 1), peek(readItems.SQL), queryRow("SELECT 1 WHERE false"))),
 	op("empty batch", sendBatch()),
 	op("batch with an error", sendBatch(addOne, duplicate, readItems)),
 	op("batch with a syntax error", sendBatch(addOne, exec("SELEC 1"))),
@@ -245,16 +200,16 @@ var pgxOperations = []operation{
 	op("CopyFrom with a duplicate", copyItems([]any{7, 1}, []any{1, 1})),
 	op("CopyFrom with an encoding error", copyItems([]any{7, struct{}{}})),
 	op("CopyFrom in a transaction", begin, copyItems([]any{8, 1}), readItems, rollback),
-	op("named arguments", query("SELECT * FROM item WHERE id = @id", pgx.NamedArgs{"id": 1}).onPgx()),
-	op("mode as an argument", query("SELECT * FROM item WHERE id = $1", pgx.QueryExecModeSimpleProtocol, 1).onPgx()),
-	op("formats as an argument", query("SELECT qty FROM item WHERE id = $1", pgx.QueryResultFormats{pgx.TextFormatCode}, 1).onPgx()),
+	op("named arguments", query("SELECT * FROM item WHERE id = @id", pgx.NamedArgs{"id": 1})),
+	op("mode as an argument", query("SELECT * FROM item WHERE id = $1", pgx.QueryExecModeSimpleProtocol, 1)),
+	op("formats as an argument", query("SELECT qty FROM item WHERE id = $1", pgx.QueryResultFormats{pgx.TextFormatCode}, 1)),
 }
 
-var refusedOperations = []operation{
+var refusedOperations = []parity.Operation{
 	alone("COMMIT as text", begin, addOne, exec("COMMIT"), rollback),
 	alone("ROLLBACK as text", begin, addOne, exec("ROLLBACK"), rollback),
-	alone("BEGIN as text", exec("BEGIN; "+addOne.sql+"; COMMIT")),
-	alone("VACUUM", exec("VACUUM part").unfenced(), exec("VACUUM part")),
+	alone("BEGIN as text", exec("BEGIN; "+addOne.SQL+"; COMMIT")),
+	alone("VACUUM", exec("VACUUM part").Unfenced(), exec("VACUUM part")),
 	alone("DISCARD ALL under a fence", exec("DISCARD ALL")),
 	alone("procedure that commits", exec("CALL commits()")),
 }

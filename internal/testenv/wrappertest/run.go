@@ -6,9 +6,9 @@
 // [Client.Bare] gives the same driver without the wrapper. A case that needs a Locker or an ORM
 // belongs in test/drivers.
 //
-// The files parity*.go run the same calls on a bare and a wrapped handle, and compare all that a
-// caller can see. To cover another use, add a row to parity_operations.go. The deliberate
-// exceptions are in parity_differences.go.
+// The files parity*.go have what Postgres adds to the comparison of wrapped and bare handles in
+// package parity. To cover a use that is not plain SQL, add a row to parity_operations.go. The
+// deliberate exceptions are in parity_differences.go.
 package wrappertest
 
 import (

@@ -1,0 +1,149 @@
+package parity
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"fmt"
+	"testing"
+	"time"
+)
+
+// Kind says which call a step makes. A [Session] may know further kinds.
+type Kind string
+
+// The kinds of steps.
+const (
+	ExecStep     Kind = "Exec"
+	QueryStep    Kind = "Query"
+	RowStep      Kind = "QueryRow" // into one int64
+	BeginStep    Kind = "Begin"    // inside a transaction, a nested one
+	CommitStep   Kind = "Commit"
+	RollbackStep Kind = "Rollback"
+	PinStep      Kind = "take a sql.Conn"
+	UnpinStep    Kind = "close the sql.Conn"
+)
+
+// Step is one call on the open transaction, or else on the pinned sql.Conn, or else on the handle.
+type Step struct {
+	Kind    Kind
+	SQL     string
+	Args    []any
+	Opts    sql.TxOptions // of BeginStep
+	Batch   []Step        // of a kind that sends several statements
+	MaxRows int           // to read of each result set; zero means all
+	OneSet  bool          // Close follows the first result set
+	Timeout time.Duration // zero means that the step must not block
+
+	IsPrepared, IsCanceled, IsElsewhere bool
+	isTwice, isUnfenced                 bool
+	fn                                  func(ctx context.Context, c Call)
+}
+
+// Outside a transaction, Commit and Rollback do nothing. Inside one, Pin and Unpin do nothing.
+var (
+	Begin    = Step{Kind: BeginStep}
+	Commit   = Step{Kind: CommitStep}
+	Rollback = Step{Kind: RollbackStep}
+	Pin      = Step{Kind: PinStep}
+	Unpin    = Step{Kind: UnpinStep}
+)
+
+// Exec runs a statement.
+func Exec(text string, args ...any) Step { return Step{Kind: ExecStep, SQL: text, Args: args} }
+
+// Query reads all rows of all result sets.
+func Query(text string, args ...any) Step { return Step{Kind: QueryStep, SQL: text, Args: args} }
+
+// Peek reads one row, and closes the rest.
+func Peek(text string) Step { return Step{Kind: QueryStep, SQL: text, MaxRows: 1, OneSet: true} }
+
+// QueryRow scans one int64.
+func QueryRow(text string, args ...any) Step { return Step{Kind: RowStep, SQL: text, Args: args} }
+
+// Elsewhere runs a statement on another, bare connection, where it must succeed.
+func Elsewhere(text string) Step { return Step{Kind: QueryStep, SQL: text, IsElsewhere: true} }
+
+// BeginAt begins a transaction with options.
+func BeginAt(level sql.IsolationLevel, readOnly bool) Step {
+	return Step{Kind: BeginStep, Opts: sql.TxOptions{Isolation: level, ReadOnly: readOnly}}
+}
+
+// Do runs fn on one side after the other. What fn records in c.Out is compared.
+func Do(name string, fn func(ctx context.Context, c Call)) Step {
+	return Step{Kind: Kind(name), fn: fn}
+}
+
+// RawExec runs a statement through Raw of the pinned sql.Conn, and compares the driver's own result.
+func RawExec(text string) Step {
+	return Do("Raw "+text, func(ctx context.Context, c Call) {
+		c.Out.OK("Raw", c.SQL().Conn.Raw(func(raw any) error {
+			conn, ok := raw.(driver.ExecerContext)
+			if !ok {
+				return fmt.Errorf("%T has no ExecContext", raw)
+			}
+			result, err := conn.ExecContext(ctx, text, nil)
+			c.Out.Value("driver.Result", fmt.Sprintf("%T %+v", result, result))
+			return err
+		}))
+	})
+}
+
+// Call is what the function of [Do] works with.
+type Call struct {
+	*Side
+	T   *testing.T
+	Out *Transcript
+}
+
+// SQL returns the session of database/sql, and fails the test if the side has none.
+func (c Call) SQL() *SQLSession {
+	s, ok := c.Session.(*SQLSession)
+	if !ok {
+		c.T.Fatalf("got a %T, want a session of database/sql", c.Session)
+	}
+	return s
+}
+
+// Prepared runs the step as a prepared statement, which the handle keeps for later steps.
+func (s Step) Prepared() Step { s.IsPrepared = true; return s }
+
+// PreparedTwice prepares the statement, runs it twice, and closes it.
+func (s Step) PreparedTwice() Step { s.isTwice = true; return s.Prepared() }
+
+// Unfenced takes the fence out of the step's context.
+func (s Step) Unfenced() Step { s.isUnfenced = true; return s }
+
+// Canceled gives the step a context that has ended.
+func (s Step) Canceled() Step { s.IsCanceled = true; return s }
+
+// Timed gives the step a deadline that its statement outlasts.
+func (s Step) Timed() Step { s.Timeout = 300 * time.Millisecond; return s }
+
+// ways returns the statement as Exec and as Query, each also prepared.
+func (s Step) ways() []Step {
+	exec, query := s, s
+	exec.Kind, query.Kind = ExecStep, QueryStep
+	return []Step{exec, query, exec.PreparedTwice(), query.PreparedTwice()}
+}
+
+func (s Step) String() string {
+	text := string(s.Kind)
+	if s.IsPrepared {
+		text = "prepared " + text
+	}
+	if s.MaxRows > 0 {
+		text += fmt.Sprintf(" of %d rows", s.MaxRows)
+	}
+	switch {
+	case len(s.Batch) > 0:
+		return fmt.Sprintf("%s %v", text, s.Batch)
+	case s.Opts != sql.TxOptions{}:
+		return fmt.Sprintf("%s %+v", text, s.Opts)
+	case len(s.Args) > 0:
+		return fmt.Sprintf("%s %.100q %.60q", text, s.SQL, fmt.Sprint(s.Args))
+	case s.SQL != "":
+		return fmt.Sprintf("%s %.100q", text, s.SQL)
+	}
+	return text
+}
