@@ -67,6 +67,12 @@ var differences = []parity.Difference{
 		},
 	},
 	{
+		Reason: "Rollback of a Repo's transaction succeeds on a closed connection, which has rolled back as well",
+		Explains: func(m parity.Mismatch) bool {
+			return m.Driver == Repo.Name && m.Step.Kind == parity.RollbackStep && errors.Is(m.Bare.Err, pgconn.ErrConnClosed) && m.Wrapped.Err == nil
+		},
+	},
+	{
 		Reason: "SET TRANSACTION works in a batch, where pgx would have described the next statement first",
 		Explains: func(m parity.Mismatch) bool {
 			return m.Step.Kind == batchStep && sqlState(m.Bare.Err) == "25001" && m.Wrapped.Err == nil
