@@ -54,7 +54,9 @@ func (r *Runner) exec(ctx context.Context, fs txguard.Fences, text sqltext.Text,
 }
 
 func (r *Runner) execOnce(ctx context.Context, fs txguard.Fences, text sqltext.Text, sql string, args []any) (pgconn.CommandTag, error) {
-	if fitsBatch(text, args) && hasParameters(ctx, sql, args) {
+	// Exec sends a statement without parameters unprepared. A batch may prepare it, and keep it in the session.
+	preparedAlike := hasParameters(ctx, sql, args) || pgxconn.NeverPrepares(r.DB)
+	if preparedAlike && fitsBatch(text, args) {
 		tag, err := r.execBatched(ctx, fs, sql, args)
 		if !errors.Is(err, errNotPrepared) {
 			return tag, err

@@ -63,8 +63,7 @@ func fitsBatch(text sqltext.Text, args []any) bool {
 	return text.Statements == 1 && !text.Unterminated && !text.Has(sqltext.MayCommit|sqltext.SetTransaction)
 }
 
-// hasParameters reports whether args are sure to leave a statement with parameters. Exec sends any
-// other statement unprepared, whereas a batch would prepare it and keep it in the session.
+// hasParameters reports whether args are sure to leave a statement with parameters.
 func hasParameters(ctx context.Context, sql string, args []any) bool {
 	if len(args) == 0 {
 		return false
