@@ -248,6 +248,7 @@ suite_ceph() {
 suite_seeds() {
 	FENCED_TEST_SEED=$RANDOM go_test . -run /RandomSequences ./fencedstore/postgres/internal/dialect
 	FENCED_TEST_SEED=$RANDOM go_test test -run /RandomSequences ./drivers
+	FENCED_TEST_SEED=$RANDOM go_test . -run ParityOfOperationsAndRandom ./fencedstore/mysql
 	need_engine
 	go_test test ./faults
 	cp test/go.mod test/go.sum "$tmp"

@@ -92,7 +92,10 @@ func TestParityOfLoadData(t *testing.T) {
 	}
 	newComparison(t, server, "").Run(t,
 		Once("outside a transaction", parityLoad("d\t4\ne\t5\na\t6\n")),
-		Once("in a transaction", Begin, parityLoad("f\t7\n"), Query("SELECT * FROM tag ORDER BY id"), Rollback, Begin, parityLoad("g\t8\n"), Commit))
+		Once("in a transaction", Begin, parityLoad("f\t7\n"), Query("SELECT * FROM tag ORDER BY id"), Rollback, Begin, parityLoad("g\t8\n"), Commit),
+		Once("ROW_COUNT", Begin, parityLoad("h\t9\ni\t10\n"), Query("SELECT ROW_COUNT()"), Rollback),
+		Once("warnings", Begin, parityLoad("h\tx\n"), Query("SHOW WARNINGS"), Query("SELECT @@warning_count"), AddOne, Rollback),
+		Once("after a temporary table", Begin, Exec("CREATE TEMPORARY TABLE staged SELECT id FROM item"), Query("SELECT ROW_COUNT()"), Rollback))
 }
 
 func TestParityHasIntendedDifferences(t *testing.T) {

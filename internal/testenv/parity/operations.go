@@ -78,6 +78,7 @@ var statementOperations = []Operation{
 	Op("only a comment", Exec("-- nothing"), Query("/* nothing */")),
 	Op("prepared", Exec("UPDATE item SET qty = qty + $1", 1).Prepared(), Query("SELECT * FROM item WHERE id = $1", 1).Prepared()),
 	Op("prepared in a transaction", readQty.Prepared(), Begin, AddOne.Prepared(), readQty.Prepared(), Commit),
+	Op("bytes into a text column", Exec("UPDATE item SET note = $1", []byte("hello")).Prepared(), ReadItems),
 	Op("pinned connection", Pin, AddOne, Duplicate, AddOne.Prepared(), Begin, AddOne, Commit, Begin, AddOne, Rollback, Query("SELECT 1"), Unpin),
 	EveryWay("every way to read", Query("WITH x AS (SELECT note FROM item) SELECT * FROM x ORDER BY note"), Query("(SELECT 1) UNION (SELECT NULL)"),
 		Query("SELECT * FROM item WHERE id < 0 FOR UPDATE"), Step{SQL: ReadItems.SQL, MaxRows: 1}, Peek(ReadItems.SQL)),

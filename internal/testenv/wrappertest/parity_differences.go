@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -80,18 +79,9 @@ var differences = []parity.Difference{
 		Diverges: true,
 	},
 	{
-		Reason: "after a lone statement in a batch, pgx has other statements cached: the same error may or may not be a PrepareError",
+		Reason: "a Repo's batch in the simple protocol finds no prepared statement, and so no outdated one",
 		Explains: func(m parity.Mismatch) bool {
-			_, bare := errors.AsType[*pgconn.PrepareError](m.BareErr.Err)
-			_, wrapped := errors.AsType[*pgconn.PrepareError](m.WrappedErr.Err)
-			return bare != wrapped && m.InTx && sqlState(m.BareErr.Err) == sqlState(m.WrappedErr.Err)
-		},
-	},
-	{
-		Reason: "after a column's type has changed, another call may meet a stale cached statement, and pgx once has no ColumnTypes",
-		Explains: func(m parity.Mismatch) bool {
-			stale := sqlState(m.BareErr.Err) == "0A000" || sqlState(m.WrappedErr.Err) == "0A000" || strings.HasPrefix(m.Step.SQL, "EXECUTE")
-			return m.SinceAlter > 0 && stale || m.SinceAlter == 1 && m.Driver == Pgx.Name && m.Bare.Call == "ColumnType"
+			return m.Driver == Repo.Name && !m.InTx && m.Step.IsPrepared && m.SinceAlter > 0 && sqlState(m.BareErr.Err) == "0A000"
 		},
 		Diverges: true,
 	},
@@ -111,16 +101,10 @@ var differences = []parity.Difference{
 		Diverges: true,
 	},
 	{
-		Reason: "on pgx, a statement outside a transaction is prepared even without arguments, so pgx reports a missing one",
-		Explains: func(m parity.Mismatch) bool {
-			return !m.InTx && len(m.Step.Args) == 0 && sqlState(m.Bare.Err) == "42P02" && strings.Contains(fmt.Sprint(m.Wrapped.Err), "argument count")
-		},
-	},
-	{
-		Reason: "a statement outside a transaction whose context ends may have been committed: ErrUnknownOutcome",
+		Reason: "a Repo's batch whose context ends may have been committed: ErrUnknownOutcome",
 		Explains: func(m parity.Mismatch) bool {
 			lost := func(sentinel error) bool { return !errors.Is(m.Wrapped.Err, sentinel) }
-			return !m.InTx && m.Step.Timeout > 0 && m.Bare.Call == m.Wrapped.Call && m.Bare.Err != nil &&
+			return m.Driver == Repo.Name && !m.InTx && m.Step.Timeout > 0 && m.Bare.Call == m.Wrapped.Call && m.Bare.Err != nil &&
 				errors.Is(m.Wrapped.Err, fencedstore.ErrUnknownOutcome) &&
 				sqlState(m.Bare.Err) == sqlState(m.Wrapped.Err) && !slices.ContainsFunc(m.Bare.Matches, lost)
 		},

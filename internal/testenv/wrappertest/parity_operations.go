@@ -20,7 +20,11 @@ var (
 )
 
 func operationsOf(d Driver) []parity.Operation {
-	ofClient := []parity.Operation{alone("Raw", parity.Pin, parity.RawExec(addOne.SQL), parity.Unpin)}
+	ofClient := []parity.Operation{
+		alone("Raw", parity.Pin, parity.RawExec(addOne.SQL), parity.Unpin),
+		once("session survives bad arguments", parity.Pin, exec("CREATE TEMP TABLE scratch (a int)"), exec("INSERT INTO scratch VALUES ($1)", int64(1)<<40),
+			exec("INSERT INTO scratch VALUES ($1), ($2)", 1), query("TABLE scratch"), parity.Unpin),
+	}
 	if d == Repo {
 		ofClient = pgxOperations
 	}
