@@ -190,7 +190,11 @@ func (s *session) beginGuarded(ctx context.Context, fs txguard.Fences, opts sqlw
 		return nil, err
 	}
 	if opts.Implicit { // the driver's Commit ignores the context
-		t.inner = s.conn.EndByText(ctx)
+		text := sqlwrap.TextTx{Ctx: ctx, Conn: s.conn}
+		if s.conn.Package() != "github.com/go-sql-driver/mysql" {
+			text.Traced = t.inner
+		}
+		t.inner = text
 	}
 	err = t.lock(ctx, append(outer, fs.All[:fs.Required()]...), fs.Lease)
 	if err != nil && t.Rollback() != nil {

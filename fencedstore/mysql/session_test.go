@@ -2,6 +2,7 @@ package mysql_test
 
 import (
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"fmt"
 	"testing"
@@ -31,13 +32,16 @@ func TestSessions(t *testing.T) {
 		Wrap: func(dsn string, strict bool) (*sql.DB, error) {
 			return mysql.OpenSQL("mysql", dsn, &mysql.ConnectorOptions{Strict: strict})
 		},
-		NewStore: func(db *sql.DB) (fencedstore.Claimer, error) { return mysql.NewSQL(db, nil) },
+		NewConnector: func(inner driver.Connector) (driver.Connector, error) { return mysql.NewConnector(inner, nil) },
+		NewStore:     func(db *sql.DB) (fencedstore.Claimer, error) { return mysql.NewSQL(db, nil) },
 		Setup: []string{
 			"CREATE PROCEDURE forgets() BEGIN START TRANSACTION; " + sessiontest.Pay + "; END",
 			"CREATE PROCEDURE fails() BEGIN CALL forgets(); SIGNAL SQLSTATE '45000'; END",
+			"CREATE PROCEDURE fails_later() BEGIN SELECT 1; CALL fails(); END",
 			"CREATE TABLE number (i INT PRIMARY KEY) " + fmt.Sprintf(numbers, sessiontest.LargeRows),
 		},
-		LeaveOpen:     []string{"CALL fails()", "CALL forgets()", "BEGIN"},
+		LeaveOpen:     []string{"CALL forgets()"},
+		FailOpen:      []string{"CALL fails()", "CALL fails_later()"},
 		SetTenant:     "SET @tenant = 'a'",
 		ResetTenant:   "SET @tenant = NULL",
 		ReadTenant:    "SELECT @tenant",
@@ -50,13 +54,12 @@ func TestSessions(t *testing.T) {
 	})
 }
 
-func TestTableLocksLeftInThePoolDoNotStopAHolder(t *testing.T) {
+func TestClaimPassesOverAConnectionWithTableLocks(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
-	s.db.SetMaxOpenConns(1)
 	check(t, exec(t.Context(), s.db, "LOCK TABLES account READ"))
-	check(t, pay(s.hold("r", 1), s.db, 1))
-	s.wantBalances("99 100 100")
+	s.hold("r", 1)
+	s.with(mysql.Options{}).wantMark("r", 1)
 }
 
 func TestClaimOnABareHandleNamesAutocommit(t *testing.T) {

@@ -58,11 +58,9 @@ type Finding struct {
 // [ErrRights] where pg_stat_replication was revoked. If Options.Logger is set, [Store.Check] logs
 // the findings and the error as warnings. It returns neither.
 func (s *Store) CheckDurability(ctx context.Context) ([]Finding, error) {
-	var holders admin.Client
-	if s.opts.IdleTimeout == 0 && !s.opts.DisableEviction {
-		holders = admin.Pgx(s.db)
-	}
-	return admin.CheckDurability[Finding](ctx, admin.Pgx(s.claimDB()), holders)
+	return admin.CheckDurability[Finding](ctx, admin.Pgx(s.claimDB()), func() bool {
+		return s.opts.IdleTimeout != 0 || s.opts.DisableEviction
+	})
 }
 
 // Check is [Store.Check]. It also logs a warning if the DB is not wrapped, which is harmless if the
@@ -86,11 +84,9 @@ func (s *SQLStore) CheckEviction(ctx context.Context) error {
 
 // CheckDurability is [Store.CheckDurability], with the [ConnectorOptions].IdleTimeout of the store's DB.
 func (s *SQLStore) CheckDurability(ctx context.Context) ([]Finding, error) {
-	var holders admin.Client
-	if !s.pool.Handle.HasIdleTimeout() && !s.opts.DisableEviction {
-		holders = admin.SQL(s.pool)
-	}
-	return admin.CheckDurability[Finding](ctx, admin.SQL(s.pool), holders)
+	return admin.CheckDurability[Finding](ctx, admin.SQL(s.pool), func() bool {
+		return s.pool.Handle.HasIdleTimeout() || s.opts.DisableEviction
+	})
 }
 
 // warnIfCannotEvict logs the error of check, unless eviction is off.

@@ -60,7 +60,8 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 // an ErrUnknownOutcome, which database/sql does not retry.
 //
 // In sql.Conn.Raw, the connection's method Unwrap() driver.Conn returns the driver's own,
-// which is not guarded. Its methods without a context are guarded by the fences that sql.DB.Conn got.
+// which is not guarded. Use ExecContext there: Exec has only the fences that sql.DB.Conn got, and
+// none if that call waited for the pool to open a connection.
 func NewConnector(inner driver.Connector, opts *ConnectorOptions) (driver.Connector, error) {
 	return newConnector(inner, nil, opts)
 }

@@ -50,7 +50,8 @@ type Options struct {
 	LockTimeout time.Duration
 	// IdleTimeout is how long a guarded transaction may wait for its holder's next statement
 	// before the server ends it. It is the backstop for a paused holder that nobody evicts. The
-	// session's idle_in_transaction_session_timeout shortens it, and so does the deadline of InTx.
+	// session's idle_in_transaction_session_timeout shortens it, except around a lone query that
+	// locks no row. So does the deadline of InTx.
 	// Zero means no limit where the claims of a Locker evict, and DefaultIdleTimeout elsewhere.
 	// The least is a millisecond.
 	IdleTimeout time.Duration

@@ -5,9 +5,11 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"errors"
 	"sync/atomic"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
 )
@@ -43,24 +45,39 @@ func (p *SQLPool) Acquire(ctx context.Context) (*SQLConn, func(), error) {
 	return c, func() { _ = c.Close() }, nil
 }
 
-// Conn returns a connection that is in no transaction.
+// Conn returns a connection that is in no transaction. It passes over the others and leaves them
+// open, because their program may still send its COMMIT through the pool.
 func (p *SQLPool) Conn(ctx context.Context) (*sql.Conn, error) {
 	ctx = p.Handle.Unguarded(ctx)
-	for others := p.Handle.DB.Stats().OpenConnections; ; others-- {
+	var passedOver []*sql.Conn
+	defer func() {
+		for _, conn := range passedOver {
+			_ = conn.Close()
+		}
+	}()
+	stats := p.Handle.DB.Stats()
+	for others := stats.OpenConnections; ; others-- {
 		conn, err := p.Handle.DB.Conn(ctx)
 		if err != nil {
 			return nil, err
 		}
 		err = p.check(ctx, conn)
-		if err == nil {
+		switch {
+		case err == nil:
 			return conn, nil
+		case errors.Is(err, fencedstore.ErrInvalidArgument):
+			passedOver = append(passedOver, conn)
+		default:
+			_ = conn.Close()
 		}
-		_ = conn.Close()
-		if others == 0 {
+		noneLeft := stats.MaxOpenConnections > 0 && len(passedOver) >= stats.MaxOpenConnections
+		if others == 0 || noneLeft {
 			return nil, err
 		}
 	}
 }
+
+var errLeftOpen = &fencedstore.ArgumentError{Package: "fencedstore", Name: "db", Reason: "has no connection outside a transaction: a call has left one open"}
 
 func (p *SQLPool) check(ctx context.Context, conn *sql.Conn) error {
 	if at := p.lostReply.Load(); at != nil && time.Since(*at) <= pingFor {
@@ -68,14 +85,14 @@ func (p *SQLPool) check(ctx context.Context, conn *sql.Conn) error {
 			return err
 		}
 	}
-	if p.probe == nil || p.Handle.Connector() != nil { // a wrapper knows when to ask
-		return nil
-	}
 	return conn.Raw(func(raw any) error {
+		if p.probe == nil || p.Handle.Connector() != nil { // a wrapper knows when to ask
+			return sqlwrap.CheckIdle(ctx, raw)
+		}
 		inner, _ := raw.(driver.Conn) // as sql.Conn.Raw promises
 		open, err := p.probe(ctx, sqldriver.Conn{Conn: inner})
 		if open {
-			return sqldriver.ErrLeftOpen
+			return errLeftOpen
 		}
 		return err
 	})

@@ -9,6 +9,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
+	"reflect"
 )
 
 // OpenConnector returns the connector that sql.Open(driverName, dsn) would use.
@@ -106,8 +107,13 @@ func (c Conn) IsValid() bool {
 	return !ok || v.IsValid()
 }
 
-// ErrLeftOpen makes database/sql close a connection, which rolls its transaction back.
-var ErrLeftOpen = fmt.Errorf("%w: its last user has left a transaction open", driver.ErrBadConn)
+// Package tells drivers apart without importing them, which would register them.
+func (c Conn) Package() string {
+	if t := reflect.TypeOf(c.Conn); t.Kind() == reflect.Pointer {
+		return t.Elem().PkgPath()
+	}
+	return ""
+}
 
 // NoRetry returns an error that matches all that err does, except driver.ErrBadConn, on
 // which database/sql would repeat the call.

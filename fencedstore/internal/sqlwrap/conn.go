@@ -20,6 +20,7 @@ type guardedConn struct {
 
 	tx       *guardedTx // the open transaction, or nil
 	inDoubt  bool       // a call that passed through may have left another transaction open
+	failed   bool       // such a call has failed, so nobody is going to end that transaction
 	checkout checkout
 }
 
@@ -37,6 +38,15 @@ func DriverConn(raw any) any {
 	return raw
 }
 
+// CheckIdle returns an ErrInvalidArgument if raw, the argument of sql.Conn.Raw, is a wrapper's
+// connection with a transaction open. ctx is an Unguarded context.
+func CheckIdle(ctx context.Context, raw any) error {
+	if c, ok := raw.(*guardedConn); ok {
+		return c.checkIdle(ctx, txguard.Fences{})
+	}
+	return nil
+}
+
 // Unwrap returns the driver's connection.
 func (c *guardedConn) Unwrap() driver.Conn {
 	c.inDoubt, c.checkout.used = true, true
@@ -52,14 +62,14 @@ func (c *guardedConn) IsValid() bool {
 	return !c.discarded && c.tx == nil && c.Conn.IsValid()
 }
 
-// ResetSession implements driver.SessionResetter. A call without a fence may get a transaction that
-// the last user has left open, as on the bare handle. Other calls get another connection.
+// ResetSession implements driver.SessionResetter. It keeps a transaction that a failed call has left
+// open from claims and guarded calls. Other calls get it, as on the bare handle.
 func (c *guardedConn) ResetSession(ctx context.Context) error {
 	if !c.IsValid() { // an outer wrapper may not forward IsValid
 		return driver.ErrBadConn
 	}
 	c.checkout = checkout{ctx: ctx}
-	if err := c.Conn.ResetSession(ctx); err != nil || !c.inDoubt {
+	if err := c.Conn.ResetSession(ctx); err != nil || !c.failed {
 		return err
 	}
 	if c.checkIdle(ctx, c.connector.db.Fences(ctx)) != nil {
@@ -97,8 +107,7 @@ func (c *guardedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (drive
 // checkIdle returns an error if a call with fs, or one of the store's own, would run in a transaction
 // that it has not begun.
 func (c *guardedConn) checkIdle(ctx context.Context, fs txguard.Fences) error {
-	own := unguarded.Marked(ctx)
-	passesThrough := !own && fs.None()
+	passesThrough := fs.None() && !unguarded.Marked(ctx)
 	if passesThrough || !c.inDoubt {
 		return nil
 	}
@@ -106,12 +115,10 @@ func (c *guardedConn) checkIdle(ctx context.Context, fs txguard.Fences) error {
 	switch {
 	case err != nil:
 		return guard.WithCause(ctx, err)
-	case open && own:
-		return sqldriver.ErrLeftOpen
 	case open:
 		return c.inTransactionError()
 	}
-	c.inDoubt = false
+	c.inDoubt, c.failed = false, false
 	return nil
 }
 
@@ -184,7 +191,8 @@ func (c *guardedConn) Query(query string, args []driver.Value) (driver.Rows, err
 	return c.QueryContext(c.rawContext(), query, sqldriver.Named(args))
 }
 
-// rawContext gives a call without a context the fences that sql.DB.Conn got.
+// rawContext gives a call without a context the fences that sql.DB.Conn got. They are unknown if
+// the pool has opened the connection in the background.
 func (c *guardedConn) rawContext() context.Context {
 	return context.WithoutCancel(cmp.Or(c.checkout.ctx, context.Background()))
 }
@@ -208,14 +216,4 @@ func (s *guardedStmt) ExecContext(ctx context.Context, args []driver.NamedValue)
 // QueryContext implements driver.StmtQueryContext.
 func (s *guardedStmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
 	return s.conn.query(ctx, statement{s.query, s.text, args, true}, func() (driver.Rows, error) { return s.Stmt.QueryContext(ctx, args) })
-}
-
-// Exec implements driver.Stmt, for sql.Conn.Raw.
-func (s *guardedStmt) Exec(args []driver.Value) (driver.Result, error) {
-	return s.ExecContext(s.conn.rawContext(), sqldriver.Named(args))
-}
-
-// Query implements driver.Stmt, for sql.Conn.Raw.
-func (s *guardedStmt) Query(args []driver.Value) (driver.Rows, error) {
-	return s.QueryContext(s.conn.rawContext(), sqldriver.Named(args))
 }

@@ -54,8 +54,8 @@ type TxOptions struct {
 	// Implicit says that it is for one statement. It must have the session's default modes,
 	// whatever the driver's BeginTx sends, and its end must not outlast the context for long.
 	Implicit bool
-	// Reads says that this statement is a query, whose rows the caller may read slowly.
-	Reads bool
+	// Text is that statement.
+	Text sqltext.Text
 }
 
 // Tx is a transaction of a [Session]. The wrapper ends it with one Commit or one Rollback. Until

@@ -39,20 +39,35 @@ func (c *Conn) Finish(ctx context.Context, query string) error {
 	return c.Run(extended, query)
 }
 
-// EndByText returns a driver.Tx that ends the open transaction with [Conn.Finish]. It is for drivers
-// whose own Commit and Rollback ignore the context, and keep no state.
-func (c *Conn) EndByText(ctx context.Context) driver.Tx { return textTx{ctx, c} }
-
-type textTx struct {
-	ctx  context.Context
-	conn *Conn
+// TextTx ends a transaction with [Conn.Finish], for a driver whose own Commit and Rollback ignore
+// the context and keep no state.
+type TextTx struct {
+	Ctx  context.Context
+	Conn *Conn
+	// Traced is the transaction of a wrapper in between, or nil. It is ended afterwards, without effect.
+	Traced driver.Tx
 }
 
 // Commit implements driver.Tx.
-func (t textTx) Commit() error { return t.conn.Finish(t.ctx, "COMMIT") }
+func (t TextTx) Commit() error {
+	err := t.Conn.Finish(t.Ctx, "COMMIT")
+	switch {
+	case t.Traced == nil:
+	case err == nil:
+		_ = t.Traced.Commit()
+	default:
+		_ = t.Traced.Rollback()
+	}
+	return err
+}
 
 // Rollback implements driver.Tx.
-func (t textTx) Rollback() error { return t.conn.Finish(t.ctx, "ROLLBACK") }
+func (t TextTx) Rollback() error {
+	if t.Traced != nil {
+		defer func() { _ = t.Traced.Rollback() }()
+	}
+	return t.Conn.Finish(t.Ctx, "ROLLBACK")
+}
 
 // outerWrapperKey marks the context of a wrapper's own calls. If the handle is wrapped twice, the
 // inner wrapper passes them through, and leaves their transaction to the outer one.

@@ -27,7 +27,7 @@ func (c *guardedConn) exec(ctx context.Context, st statement, send func() (drive
 	}
 	result, err := sendIn(tx, send)
 	if tx == nil {
-		return result, c.endUnguarded(ctx, st.text, err)
+		return result, c.endUnguarded(st.text, err)
 	}
 	if err == nil && !tx.opts.Implicit {
 		return result, tx.abortOn(tx.tracker.After(ctx))
@@ -42,11 +42,12 @@ func (c *guardedConn) query(ctx context.Context, st statement, send func() (driv
 		return nil, err
 	}
 	source, err := sendIn(tx, send)
+	watched := st.text.Writes || st.text.Has(mayLeaveOpen) // its error may come among the rows
 	switch {
-	case tx == nil && err == nil && st.text.Writes: // its refusal may come in place of the first row
-		return sqldriver.NewRows(source, func(err error) error { return c.endUnguarded(ctx, st.text, err) }), nil
+	case tx == nil && err == nil && watched:
+		return sqldriver.NewRows(source, func(err error) error { return c.endUnguarded(st.text, err) }), nil
 	case tx == nil:
-		return source, c.endUnguarded(ctx, st.text, err)
+		return source, c.endUnguarded(st.text, err)
 	case err != nil:
 		return nil, tx.endStatement(ctx, err)
 	}
@@ -150,21 +151,30 @@ func (c *guardedConn) beginImplicit(ctx context.Context, st statement) error {
 	if len(st.args) > 0 && !st.prepared && c.session.PreparesArgs() {
 		return driver.ErrSkip
 	}
-	return c.begin(ctx, fs, TxOptions{Implicit: true, Reads: st.text.Reads})
+	return c.begin(ctx, fs, TxOptions{Implicit: true, Text: st.text})
 }
+
+// mayLeaveOpen are the statements after which a transaction may be open. A CALL of MySQL is Standalone.
+const mayLeaveOpen = sqltext.Begin | sqltext.End | sqltext.Standalone
 
 // endUnguarded returns the caller's error for a statement that passed through, and notes what it may
 // have done to the session's transaction.
-func (c *guardedConn) endUnguarded(ctx context.Context, text sqltext.Text, err error) error {
-	c.inDoubt = c.inDoubt || text.Has(sqltext.Begin|sqltext.End|sqltext.Standalone)
+func (c *guardedConn) endUnguarded(text sqltext.Text, err error) error {
+	if errors.Is(err, driver.ErrSkip) { // nothing was sent
+		return err
+	}
+	if text.Has(mayLeaveOpen) {
+		c.inDoubt = true
+		c.failed = c.failed || err != nil
+	}
 	switch {
-	case !text.Has(sqltext.Begin|sqltext.End) || errors.Is(err, driver.ErrSkip):
-	case c.tx != nil && belowWrapper(ctx) && text.Has(sqltext.End): // see Conn.EndByText
-		c.tx = nil
+	case !text.Has(sqltext.Begin | sqltext.End):
 	case c.tx != nil:
 		c.tx.escaped = c.tx.escaped || text.Has(sqltext.End)
 	case err != nil: // its COMMIT may never come
 		c.Discard()
+	default:
+		c.failed = false
 	}
 	if err == nil {
 		return nil

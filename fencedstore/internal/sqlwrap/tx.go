@@ -91,7 +91,7 @@ func (t *guardedTx) Commit() error {
 	}
 	t.conn.Discard()
 	err = &fencedstore.UnknownOutcomeError{Op: "commit", Fence: t.tracker.First(), Err: sqldriver.NoRetry(err)}
-	if t.opts.Reads { // it may have called a function that writes, but is not worth an alert
+	if t.opts.Text.Reads { // it may have called a function that writes, but is not worth an alert
 		return err
 	}
 	return fencedstore.ReportWrite(t.ctx, err)

@@ -3,6 +3,8 @@ package sessiontest
 import (
 	"context"
 	"database/sql"
+	"errors"
+	"os"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -34,6 +36,8 @@ func loneStatementReturnsAtItsDeadline(s *service) {
 			committed = true
 		case committed:
 			s.want("frozen in "+text, err, nil)
+		case errors.Is(err, os.ErrDeadlineExceeded): // the timer of pgdriver's socket came first
+			s.want("frozen in "+text, err, os.ErrDeadlineExceeded)
 		default:
 			s.want("frozen in "+text, err, context.DeadlineExceeded)
 		}

@@ -5,6 +5,7 @@ package sessiontest
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"testing"
 	"time"
@@ -23,13 +24,17 @@ type Database struct {
 	Proxy func(t *testing.T, dsn string) (string, *testenv.Proxy)
 	// Wrap is the store's OpenSQL.
 	Wrap func(dsn string, strict bool) (*sql.DB, error)
+	// NewConnector is the store's NewConnector.
+	NewConnector func(inner driver.Connector) (driver.Connector, error)
 	// NewStore is the store's NewSQL.
 	NewStore func(db *sql.DB) (fencedstore.Claimer, error)
 
 	// Setup runs after the table wallet is created.
 	Setup []string
-	// LeaveOpen are statements that run [Pay] and leave their transaction open. They may fail.
-	LeaveOpen []string
+	// LeaveOpen are statements that run [Pay] and leave their transaction open. FailOpen do so and fail.
+	LeaveOpen, FailOpen []string
+	// DropsOpen says that the driver's own pool closes a connection with an open transaction.
+	DropsOpen bool
 	// SetTenant, ResetTenant and ReadTenant set a variable of the session to "a", reset it and read it.
 	SetTenant, ResetTenant, ReadTenant string
 	// SessionID returns the server's number of the connection.
@@ -62,6 +67,8 @@ func Run(t *testing.T, d Database) {
 	for name, test := range map[string]func(*service){
 		"ClaimIsCommittedBesideATransactionLeftOpen": claimIsCommittedBesideATransactionLeftOpen,
 		"GuardDoesNotJoinATransactionLeftOpen":       guardDoesNotJoinATransactionLeftOpen,
+		"TransactionOfAFailedStatementIsRolledBack":  transactionOfAFailedStatementIsRolledBack,
+		"TracerBelowSeesEachTransactionEnd":          tracerBelowSeesEachTransactionEnd,
 		"TransactionAsTextWorksWithoutAFence":        transactionAsTextWorksWithoutAFence,
 		"SessionWhoseResetIsRefusedLeavesThePool":    sessionWhoseResetIsRefusedLeavesThePool,
 		"RefusalKeepsAnUnusedSession":                refusalKeepsAnUnusedSession,

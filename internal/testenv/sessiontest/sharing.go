@@ -4,13 +4,16 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"slices"
 
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
 func claimIsCommittedBesideATransactionLeftOpen(s *service) {
-	for _, statement := range s.LeaveOpen {
-		for kind, db := range map[string]*sql.DB{"wrapped": s.open(s.dsn, false), "bare": s.openBare()} {
+	for _, statement := range slices.Concat(s.LeaveOpen, s.FailOpen) {
+		wrapped := s.open(s.dsn, false)
+		wrapped.SetMaxOpenConns(2)
+		for kind, db := range map[string]*sql.DB{"wrapped": wrapped, "bare": s.openBare()} {
 			what := kind + ", " + statement
 			store := s.newStore(db)
 			old := s.holdAt(store)
@@ -26,21 +29,47 @@ func claimIsCommittedBesideATransactionLeftOpen(s *service) {
 	}
 }
 
+// The program may still commit that transaction, so it is neither joined nor ended.
 func guardDoesNotJoinATransactionLeftOpen(s *service) {
-	held := s.hold()
+	ctx, held := s.t.Context(), s.hold()
 	for _, statement := range s.LeaveOpen {
-		s.exec(s.t.Context(), s.admin, "UPDATE wallet SET balance = 100")
-		_ = try(s.t.Context(), s.db, statement)
-		s.want("from the pool, after "+statement, try(held, s.db, Pay), nil)
-		s.wantBalance(statement, "99")
-
-		conn := s.pin(s.t.Context(), s.db)
-		_ = try(s.t.Context(), conn, statement)
+		s.exec(ctx, s.admin, "UPDATE wallet SET balance = 100")
+		conn := s.pin(ctx, s.db)
+		s.exec(ctx, conn, statement)
 		s.want("on its Conn, after "+statement, try(held, conn, Pay), fencedstore.ErrInvalidArgument)
-		s.exec(s.t.Context(), conn, "ROLLBACK")
+		s.exec(ctx, conn, "ROLLBACK")
 		s.want("after the rollback of "+statement, try(held, conn, Pay), nil)
 		s.check(conn.Close())
-		s.wantBalance(statement, "98")
+		s.wantBalance(statement, "99")
+		if s.DropsOpen {
+			continue
+		}
+
+		s.exec(ctx, s.db, statement)
+		s.want("from the pool, after "+statement, try(held, s.db, Pay), fencedstore.ErrInvalidArgument)
+		next := fencedstore.Fence{Resource: "other", ID: 1, Holder: "holder"}
+		s.want("a claim without another connection", s.newStore(s.db).Claim(ctx, next), fencedstore.ErrInvalidArgument)
+		s.check(s.db.PingContext(held))
+		s.exec(ctx, s.db, Pay, "COMMIT")
+		s.wantBalance("after the commit of "+statement, "97")
+	}
+}
+
+func transactionOfAFailedStatementIsRolledBack(s *service) {
+	store := s.newStore(s.db)
+	for _, statement := range s.FailOpen {
+		for how, fail := range map[string]func() error{
+			"Exec":  func() error { return try(s.t.Context(), s.db, statement) },
+			"Query": func() error { return s.db.QueryRowContext(s.t.Context(), statement).Scan(new(any)) },
+		} {
+			s.exec(s.t.Context(), s.admin, "UPDATE wallet SET balance = 100")
+			_ = fail()
+			held := s.holdAt(store)
+			_ = fail()
+			_ = try(s.t.Context(), s.db, "DO 1") // another request, which leaves the transaction as it is
+			s.want(how+" of "+statement, try(held, s.db, Pay), nil)
+			s.wantBalance(how+" of "+statement, "99")
+		}
 	}
 }
 

@@ -68,3 +68,22 @@ func idleTimeoutAppliesWhereSuccessorsCannotEvict(w Client) {
 		})
 	}
 }
+
+// A frozen holder keeps its row locks unless the session's limit ends its transaction.
+func sessionsIdleTimeoutSparesOnlyAPlainQuery(w Client) {
+	const limit = "current_setting('idle_in_transaction_session_timeout')"
+	w = w.with("&idle_in_transaction_session_timeout=5min", fencedpg.Options{})
+	ctx, _ := w.lock(w.T.Context(), "r", 1)
+	for query, want := range map[string]string{
+		"SELECT " + limit + " FROM account":                 "0",
+		"SELECT " + limit + " FROM account FOR UPDATE":      "5min",
+		"SELECT " + limit:                                   "5min",
+		"SELECT * FROM pg_catalog." + limit:                 "5min",
+		"UPDATE account SET balance = 1 RETURNING " + limit: "5min",
+	} {
+		var got string
+		if err := w.Scan(ctx, query, &got); err != nil || got != want {
+			w.T.Errorf("%s: got %q, %v, want %q", query, got, err, want)
+		}
+	}
+}

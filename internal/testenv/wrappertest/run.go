@@ -78,18 +78,19 @@ var cases = map[string]func(Client){
 
 // sqlCases run for every Driver but Repo.
 var sqlCases = map[string]func(Client){
-	"ClaimRecoversFromAPoolOfDeadConnections": claimRecoversFromAPoolOfDeadConnections,
-	"ClaimsShareASpareConnectionAndACommit":   claimsShareASpareConnectionAndACommit,
-	"ConnectorKeepsTheContract":               connectorKeepsTheContract,
-	"DriverMigratesAndChecks":                 driverMigratesAndChecks,
-	"FenceInATransactionBegunAsTextIsRefused": fenceInATransactionBegunAsTextIsRefused,
-	"GuardedRowsAreThoseOfTheDriver":          guardedRowsAreThoseOfTheDriver,
-	"HandleBuiltOnTheDriverIsGuarded":         handleBuiltOnTheDriverIsGuarded,
-	"HandleMayBeWrappedTwice":                 handleMayBeWrappedTwice,
-	"OperatorsCallsAreThoseOfStore":           operatorsCallsAreThoseOfStore,
-	"PreparedStatementIsGuarded":              preparedStatementIsGuarded,
-	"QueryThatWritesCommitsOrSaysWhyNot":      queryThatWritesCommitsOrSaysWhyNot,
-	"ReadOnlySessionsAreReplaced":             readOnlySessionsAreReplaced,
+	"ClaimRecoversFromAPoolOfDeadConnections":  claimRecoversFromAPoolOfDeadConnections,
+	"ClaimsShareASpareConnectionAndACommit":    claimsShareASpareConnectionAndACommit,
+	"ConnectorKeepsTheContract":                connectorKeepsTheContract,
+	"DriverMigratesAndChecks":                  driverMigratesAndChecks,
+	"FenceInATransactionBegunAsTextIsRefused":  fenceInATransactionBegunAsTextIsRefused,
+	"GuardedRowsAreThoseOfTheDriver":           guardedRowsAreThoseOfTheDriver,
+	"HandleBuiltOnTheDriverIsGuarded":          handleBuiltOnTheDriverIsGuarded,
+	"HandleMayBeWrappedTwice":                  handleMayBeWrappedTwice,
+	"OperatorsCallsAreThoseOfStore":            operatorsCallsAreThoseOfStore,
+	"PreparedStatementIsGuarded":               preparedStatementIsGuarded,
+	"QueryThatWritesCommitsOrSaysWhyNot":       queryThatWritesCommitsOrSaysWhyNot,
+	"SessionsIdleTimeoutSparesOnlyAPlainQuery": sessionsIdleTimeoutSparesOnlyAPlainQuery,
+	"ReadOnlySessionsAreReplaced":              readOnlySessionsAreReplaced,
 }
 
 // Run runs each case as a parallel subtest, on a [Database] of its own. The package's TestMain

@@ -2,6 +2,7 @@ package wrappertest
 
 import (
 	"database/sql"
+	"database/sql/driver"
 	"fmt"
 	"strings"
 	"testing"
@@ -28,24 +29,26 @@ func sessionDatabase(d Driver) sessiontest.Database {
 		Wrap: func(url string, strict bool) (*sql.DB, error) {
 			return fencedpg.OpenSQL(d.Name, url, &fencedpg.ConnectorOptions{Strict: strict})
 		},
-		NewStore:    func(db *sql.DB) (fencedstore.Claimer, error) { return fencedpg.NewSQL(db, nil) },
-		LeaveOpen:   []string{"BEGIN; " + sessiontest.Pay, "BEGIN; " + sessiontest.Pay + "; SELECT 1 / 0"},
-		SetTenant:   "SET search_path = a, public",
-		ResetTenant: "RESET search_path",
-		ReadTenant:  "SELECT split_part(current_setting('search_path'), ',', 1)",
-		SessionID:   "SELECT pg_backend_pid()",
-		Echo:        "SELECT $1::int",
-		Impatient:   "SET idle_in_transaction_session_timeout = '300ms'",
+		NewConnector: func(inner driver.Connector) (driver.Connector, error) { return fencedpg.NewConnector(inner, nil) },
+		NewStore:     func(db *sql.DB) (fencedstore.Claimer, error) { return fencedpg.NewSQL(db, nil) },
+		LeaveOpen:    []string{"BEGIN; " + sessiontest.Pay},
+		FailOpen:     []string{"BEGIN; " + sessiontest.Pay + "; SELECT 1 / 0"},
+		SetTenant:    "SET search_path = a, public",
+		ResetTenant:  "RESET search_path",
+		ReadTenant:   "SELECT split_part(current_setting('search_path'), ',', 1)",
+		SessionID:    "SELECT pg_backend_pid()",
+		Echo:         "SELECT $1::int",
+		Impatient:    "SET idle_in_transaction_session_timeout = '300ms'",
 		// The server has sent the last row long before the loop ends.
 		LargeReads: []string{fmt.Sprintf("SELECT n%s FROM generate_series(1, %d) n", strings.Repeat(", n", 29), sessiontest.LargeRows)},
 		Commit:     "COMMIT",
 	}
 	switch d.Name {
 	case Pgx.Name:
+		db.DropsOpen = true
 		db.Commit = "commit"
 		db.OwnStatements = []string{"begin", "commit"}
 	case "pg":
-		db.LeaveOpen = db.LeaveOpen[:1] // it closes a connection that meets a failed transaction
 		db.OwnStatements = []string{"BEGIN", "fencedstore.guard", "COMMIT"}
 	}
 	return db

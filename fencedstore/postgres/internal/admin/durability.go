@@ -10,9 +10,9 @@ import (
 // finding has the fields of postgres.Finding, which documents them.
 type finding = struct{ Name, Text, Advice string }
 
-// CheckDurability returns the settings with which the server can lose a committed claim. Unless holders
-// is nil, it also warns if the sessions of that client may stay idle in a transaction for ever.
-func CheckDurability[F ~finding](ctx context.Context, db, holders Client) ([]F, error) {
+// CheckDurability returns the settings with which the server can lose a committed claim. It also warns if
+// a transaction may stay idle for ever. limitsIdle is called after a query, which reveals a wrapper's options.
+func CheckDurability[F ~finding](ctx context.Context, db Client, limitsIdle func() bool) ([]F, error) {
 	const call pgerr.Call = "check durability"
 	if err := pgerr.Package.CheckContext(ctx); err != nil {
 		return nil, call.Wrap(ctx, err)
@@ -31,9 +31,9 @@ func CheckDurability[F ~finding](ctx context.Context, db, holders Client) ([]F, 
 			Advice: "set synchronous_standby_names, or run fenced raise after each failover",
 		})
 	}
-	limited := holders == nil
+	limited := limitsIdle()
 	if !limited {
-		if err := queryRow(ctx, holders, pgsql.Statement{SQL: pgsql.LimitsIdle}, &limited); err != nil {
+		if err := queryRow(ctx, db, pgsql.Statement{SQL: pgsql.LimitsIdle}, &limited); err != nil {
 			return nil, call.Wrap(ctx, err)
 		}
 	}

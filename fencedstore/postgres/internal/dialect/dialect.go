@@ -3,8 +3,6 @@ package dialect
 
 import (
 	"context"
-	"database/sql/driver"
-	"reflect"
 	"sync"
 	"time"
 
@@ -41,25 +39,15 @@ func (*Postgres) ClassifyUnguarded(err error) error { return pgerr.AsUnfencedErr
 func (p *Postgres) NewSession(_ context.Context, conn *sqlwrap.Conn) (sqlwrap.Session, error) {
 	s := &session{dialect: p, conn: conn, opened: time.Now()}
 	s.open = s.openWith(conn.Run)
-	switch packageOf(conn.Driver()) {
+	switch conn.Package() {
 	case "github.com/jackc/pgx/v5/stdlib":
 		if pgxConn := pgxconn.FromDriver(conn.Driver()); pgxConn != nil {
 			s.open = openBatched(pgxConn, s.open)
 		}
 	case "github.com/lib/pq":
 		s.open = s.openWith((&statementCache{conn: conn}).run)
-	case "github.com/uptrace/bun/driver/pgdriver":
-		s.endsByText = true
 	}
 	return s, nil
-}
-
-// packageOf tells drivers apart without importing them, which would register them.
-func packageOf(conn driver.Conn) string {
-	if t := reflect.TypeOf(conn); t.Kind() == reflect.Pointer {
-		return t.Elem().PkgPath()
-	}
-	return ""
 }
 
 // shouldReplace reports whether to replace a read-only session. After a failover, new connections

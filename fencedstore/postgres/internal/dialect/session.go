@@ -13,6 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
 )
 
 // session implements [sqlwrap.Session] for any driver.
@@ -21,8 +22,6 @@ type session struct {
 	conn    *sqlwrap.Conn
 	opened  time.Time
 	open    openFunc
-
-	endsByText bool // the driver's Commit ignores the context
 }
 
 // openFunc begins a transaction and runs opening. After an error no transaction is open.
@@ -42,12 +41,16 @@ func InTransaction(ctx context.Context, conn sqldriver.Conn) (bool, error) {
 		return pgxConn.PgConn().TxStatus() != 'I', nil
 	}
 	result, err := conn.ExecContext(ctx, pgsql.InTransaction, nil)
-	switch {
-	case pgerr.HasCode(err, pgerr.CodeFailedTransaction):
+	if errors.Is(err, driver.ErrSkip) { // a wrapper that only prepares; the server logs this error
+		err = conn.Run(ctx, "savepoint fenced_probe")
+		if err == nil || pgerr.HasCode(err, pgerr.CodeNoTransaction) {
+			return err == nil, nil
+		}
+	}
+	if pgerr.HasCode(err, pgerr.CodeFailedTransaction) {
 		return true, nil
-	case errors.Is(err, driver.ErrSkip): // a wrapper that only prepares statements cannot ask
-		return false, nil
-	case err != nil:
+	}
+	if err != nil {
 		return false, err
 	}
 	rows, err := result.RowsAffected()
@@ -56,7 +59,7 @@ func InTransaction(ctx context.Context, conn sqldriver.Conn) (bool, error) {
 
 // Begin implements [sqlwrap.Session].
 func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxOptions) (_ sqlwrap.Tx, err error) {
-	t := &tx{session: s, Guarder: pgguard.Guarder{Client: s.conn, Idle: s.dialect.idle, ReadOnly: opts.ReadOnly, LoneQuery: opts.Reads}}
+	t := &tx{session: s, Guarder: pgguard.Guarder{Client: s.conn, Idle: s.dialect.idle, ReadOnly: opts.ReadOnly, PlainQuery: sqlscan.IsPlainQuery(opts.Text)}}
 	if fs.None() {
 		if t.inner, err = s.conn.BeginTx(ctx, opts.TxOptions); err != nil {
 			return nil, err
@@ -85,8 +88,8 @@ func (s *session) openWith(run pgguard.RunFunc) openFunc {
 		if err != nil {
 			return nil, err
 		}
-		if opts.Implicit && s.endsByText {
-			inner = s.conn.EndByText(ctx)
+		if opts.Implicit && s.conn.Package() == "github.com/uptrace/bun/driver/pgdriver" { // its Commit ignores the context
+			inner = sqlwrap.TextTx{Ctx: ctx, Conn: s.conn}
 		}
 		if err = run.All(ctx, opening...); err != nil && inner.Rollback() != nil {
 			s.conn.Discard()

@@ -29,6 +29,7 @@ const (
 	CodeSerialization     = "40001"
 	CodeCompletionUnknown = "40003"
 	CodeActiveTransaction = "25001"
+	CodeNoTransaction     = "25P01"
 	CodeFailedTransaction = "25P02"
 	CodeNoStatement       = "26000"
 	CodeReadOnly          = "25006"

@@ -67,9 +67,9 @@ type Guarder struct {
 	// ReadOnly says that the caller began the transaction read-only. Above read committed the guard
 	// locks a row, so the transaction must be writable until its guard has run.
 	ReadOnly bool
-	// LoneQuery says that the transaction was added around one query. The server would count a slow
-	// loop over its last rows as idle time, so the session's idle timeout does not apply.
-	LoneQuery bool
+	// PlainQuery says that the transaction was added around a query that locks no row. The server would
+	// count a slow loop over its last rows as idle time, so the session's idle timeout does not apply.
+	PlainQuery bool
 
 	restart   *restart // the last one, or nil
 	isolation string   // once it is known and final
@@ -84,7 +84,7 @@ var (
 func (g *Guarder) Opening(fs txguard.Fences) []pgsql.Statement {
 	idle := g.Idle(fs.Lease)
 	statements := pgsql.Guard(fs, idle)
-	if g.LoneQuery {
+	if g.PlainQuery {
 		statements[0] = pgsql.ThenSetIdle(statements[0], idle)
 	}
 	if g.ReadOnly {

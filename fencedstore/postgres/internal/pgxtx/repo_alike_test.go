@@ -84,7 +84,7 @@ func TestSelectThatTimesOutRaisesNoAlert(t *testing.T) {
 func TestSlowLoopOverAQueryWithOptionsOutlastsTheServersIdleLimit(t *testing.T) {
 	t.Parallel()
 	repo, ctx, admin := heldRepo(t, pgtest.Setting("idle_in_transaction_session_timeout", "300ms"))
-	rows, err := repo.Query(ctx, "select 1", pgx.QueryExecModeSimpleProtocol)
+	rows, err := repo.Query(ctx, "select 1 from pg_class", pgx.QueryExecModeSimpleProtocol)
 	pgtest.Must(t, err)
 	pgtest.Exec(t, admin, "select pg_sleep(0.6)")
 	rows.Close()

@@ -9,6 +9,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
 )
 
 // BeginTx begins a transaction that follows the fences of its statements' contexts.
@@ -26,11 +27,11 @@ func (r *Repo) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) 
 
 type txOptions struct {
 	pgx.TxOptions
-	loneQuery bool // see Guarder.LoneQuery
+	plainQuery bool // see Guarder.PlainQuery
 }
 
 func (r *Repo) begin(ctx context.Context, fs txguard.Fences, opts txOptions) (*transaction, error) {
-	g := &pgguard.Guarder{Idle: r.Runner.Idle, ReadOnly: opts.AccessMode == pgx.ReadOnly, LoneQuery: opts.loneQuery}
+	g := &pgguard.Guarder{Idle: r.Runner.Idle, ReadOnly: opts.AccessMode == pgx.ReadOnly, PlainQuery: opts.plainQuery}
 	if !fs.None() {
 		if g.ReadOnly {
 			opts.AccessMode = "" // see Guarder.ReadOnly
@@ -69,7 +70,7 @@ func (r *Repo) start(ctx context.Context, fs txguard.Fences, opts txOptions, sen
 
 // queryInTx runs a query in a transaction that commits when the rows are closed.
 func (r *Repo) queryInTx(ctx context.Context, fs txguard.Fences, text sqltext.Text, sql string, args []any) (result *rows) {
-	err := r.start(ctx, fs, txOptions{loneQuery: text.Reads}, func(t *transaction) {
+	err := r.start(ctx, fs, txOptions{plainQuery: sqlscan.IsPlainQuery(text)}, func(t *transaction) {
 		inner, err := t.handle().Query(ctx, sql, args...)
 		result = &rows{Rows: inner, err: err, end: func() error { return t.finish(ctx, inner.Err()) }}
 		if err != nil {

@@ -3,6 +3,7 @@
 package sqlscan
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
@@ -25,10 +26,31 @@ func Classify(sql string) sqltext.Text {
 	if !strings.Contains(sql, ";") {
 		first := (&lexer{rest: sql}).next()
 		if writes := isWrite(first); writes || strings.EqualFold(first, "select") {
-			return sqltext.Text{Statements: 1, Writes: writes, Reads: !writes}
+			return sqltext.Text{SQL: sql, Statements: 1, Writes: writes, Reads: !writes}
 		}
 	}
 	return Scan(sql)
+}
+
+// IsPlainQuery reports whether text reads from tables and locks no row, as far as its words show.
+// A query without FROM, or from a function, is likely to be the call of a function that writes.
+func IsPlainQuery(text sqltext.Text) (plain bool) {
+	if !text.Reads {
+		return false
+	}
+	l := lexer{rest: strings.ToLower(text.SQL)}
+	source := false // the tokens since FROM or JOIN are those of one name
+	for prev, token := "", l.next(); token != ""; prev, token = token, l.next() {
+		locks := prev == "for" && slices.Contains([]string{"update", "share", "no", "key"}, token)
+		calls := source && token == "(" && prev != "generate_series" && prev != "unnest"
+		if locks || calls {
+			return false
+		}
+		beginsName := (prev == "from" || prev == "join") && token != "(" && token != "lateral"
+		source = beginsName || (source && (token == "." || prev == "."))
+		plain = plain || token == "from" || token == "table"
+	}
+	return plain
 }
 
 func isWrite(word string) bool {
@@ -41,8 +63,8 @@ func isQuery(word string) bool {
 }
 
 func scan(l lexer) sqltext.Text {
-	var t sqltext.Text
 	sql := l.rest
+	t := sqltext.Text{SQL: sql}
 	for l.rest != "" {
 		s := readStatement(&l)
 		if s.head[0] == "" {

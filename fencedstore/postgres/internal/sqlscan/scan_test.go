@@ -197,12 +197,33 @@ func TestWritesAreToldFromReads(t *testing.T) {
 	}
 }
 
+func TestIsPlainQuery(t *testing.T) {
+	t.Parallel()
+	for sql, want := range map[string]bool{
+		`SELECT lower(a) FROM s."T" t JOIN u USING (id) WHERE a IN (1)`: true,
+		"with a as (select 'for update' from t) table a":                true,
+		"select * from (select 1) a, generate_series(1, 9)":             true,
+		"select n from generate_series(1, 9) n":                         true,
+		"select * from t FOR NO KEY UPDATE":                             false,
+		"select debit(1)":                                               false,
+		"select * from bank.debit(1)":                                   false,
+		"delete from t returning *":                                     false,
+	} {
+		if got := sqlscan.IsPlainQuery(sqlscan.Classify(sql)); got != want {
+			t.Errorf("%s: got %v, want %v", sql, got, want)
+		}
+	}
+}
+
 func FuzzScan(f *testing.F) {
 	for sql := range enders {
 		f.Add(sql)
 	}
 	f.Fuzz(func(t *testing.T, sql string) {
 		text := sqlscan.Scan(sql)
+		if sqlscan.IsPlainQuery(text) && text.Writes {
+			t.Error("a write is a plain query")
+		}
 		if quick := sqlscan.Classify(sql); quick.Statements != text.Statements || quick.Find(anyKind) != text.Find(anyKind) ||
 			quick.Prologue != text.Prologue || quick.Writes != text.Writes || !strings.HasPrefix(sql, text.Prologue.SQL) {
 			t.Errorf("Classify got %+v, Scan %+v", quick, text)
