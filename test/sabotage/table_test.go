@@ -456,9 +456,30 @@ var sabotages = []sabotage{
 	{
 		name:   "a MySQL replica is refused",
 		file:   "fencedstore/mysql/tables.go",
-		text:   "case isOn(values[0]):",
-		by:     "case false:",
+		text:   "case isOn(values[0]) ||",
+		by:     "case false ||",
 		caught: []catch{{"./fencedstore/mysql", "TestReadOnlyServerIsRefusedUntilThePoolFindsThePrimary"}},
+	},
+	{
+		name:   "a MySQL server with read-only InnoDB is refused",
+		file:   "fencedstore/mysql/tables.go",
+		text:   "|| isOn(values[1]):",
+		by:     "|| false:",
+		caught: []catch{{"./fencedstore/mysql", "TestServerWithReadOnlyInnoDBIsRefused"}},
+	},
+	{
+		name:   "a claim runs in no transaction that was left open",
+		file:   "fencedstore/internal/sqlwrap/statement.go",
+		text:   "c.inDoubt = true",
+		by:     "",
+		caught: []catch{{"./fencedstore/mysql", "TestSessions/ClaimIsCommittedBesideATransactionLeftOpen"}},
+	},
+	{
+		name:   "a session whose reset was refused leaves the pool",
+		file:   "fencedstore/internal/sqlwrap/conn.go",
+		text:   "if err != nil && c.checkout.used {",
+		by:     "if false {",
+		caught: []catch{{"./fencedstore/mysql", "TestSessions/SessionWhoseResetIsRefusedLeavesThePool"}},
 	},
 	{
 		name:   "a first MySQL claim locks the floor",

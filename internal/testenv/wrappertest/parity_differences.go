@@ -59,6 +59,13 @@ var differences = []parity.Difference{
 		Diverges: true,
 	},
 	{
+		Reason: "pgdriver closes its connection when the wrapper finds that a transaction has failed",
+		Explains: func(m parity.Mismatch) bool {
+			return m.Driver == "pg" && m.Step.Kind == parity.CommitStep && m.Bare.Err == nil && sqlState(m.Wrapped.Err) == "25P02"
+		},
+		Diverges: true,
+	},
+	{
 		Reason: "Commit of a transaction that has failed or lost its connection says that it was rolled back",
 		Explains: func(m parity.Mismatch) bool {
 			return m.Step.Kind == parity.CommitStep && m.Wrapped.Err != nil && strings.Contains(m.Wrapped.Err.Error(), "was rolled back") &&

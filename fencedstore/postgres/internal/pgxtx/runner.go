@@ -3,6 +3,7 @@
 package pgxtx
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -23,6 +24,8 @@ type Runner struct {
 	DB       pgxconn.DB
 	Database *txguard.Database
 	Idle     pgguard.IdleFunc
+
+	op string // names the call in the error of its commit; empty means "commit"
 }
 
 // InTx runs fn in a transaction that fs guard, and commits if fn returns nil.
@@ -99,6 +102,6 @@ func (r *Runner) track(conn *pgxconn.Conn, tx pgx.Tx, fs txguard.Fences, g *pggu
 	g.Client = pgguard.PgxClient{Tx: tx}
 	tracker := txguard.NewTracker(g, fs, r.Database, follow)
 	return &transaction{conn: conn, tx: tx, ownsConn: true, tracker: tracker, wrapCommit: func(ctx context.Context, err error, sent bool) error {
-		return pgerr.WrapCommit(ctx, "commit", tracker.First(), err, sent)
+		return pgerr.WrapCommit(ctx, cmp.Or(r.op, "commit"), tracker.First(), err, sent)
 	}}
 }
