@@ -144,10 +144,18 @@ func isLeftOpen(ctx context.Context, conn sqldriver.Conn) (bool, error) {
 
 // inTransaction asks the server. Outside a transaction, a savepoint is gone before it can be released.
 func inTransaction(ctx context.Context, conn sqldriver.Conn) (bool, error) {
-	if err := conn.Run(ctx, "SAVEPOINT fenced_probe"); err != nil {
+	err := conn.Run(ctx, "SAVEPOINT fenced_probe")
+	if hasCode(err, codeNotPreparable) { // MySQL, below a wrapper that only prepares
+		err = conn.Run(ctx, "SET @@transaction_isolation = @@transaction_isolation")
+		if hasCode(err, codeInTransaction) {
+			return true, nil
+		}
 		return false, err
 	}
-	err := conn.Run(ctx, "RELEASE SAVEPOINT fenced_probe")
+	if err != nil {
+		return false, err
+	}
+	err = conn.Run(ctx, "RELEASE SAVEPOINT fenced_probe")
 	if hasCode(err, codeNoSavepoint) {
 		return false, nil
 	}

@@ -98,8 +98,10 @@ const (
 	codeLockTimeout      = 1205
 	codeDeadlock         = 1213
 	codeOptionPrevents   = 1290 // read_only
+	codeNotPreparable    = 1295
 	codeNoSavepoint      = 1305
 	codeInterrupted      = 1317
+	codeInTransaction    = 1568
 	codeReadOnlyTx       = 1792
 	codeReadOnlyMode     = 1836
 	codeKilled           = 1927 // MariaDB

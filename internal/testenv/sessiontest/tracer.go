@@ -71,9 +71,11 @@ func tracerBelowSeesEachTransactionEnd(s *service) {
 	db := sql.OpenDB(connector)
 	s.t.Cleanup(func() { _ = db.Close() })
 	conn := s.pin(s.t.Context(), db)
-	s.exec(s.t.Context(), conn, "BEGIN")
+	if try(s.t.Context(), conn, "BEGIN") != nil { // MySQL cannot prepare it
+		s.exec(s.t.Context(), conn, s.LeaveOpen[0])
+	}
 	s.want("in a transaction as text", try(held, conn, Pay), fencedstore.ErrInvalidArgument)
-	s.exec(s.t.Context(), conn, "COMMIT")
+	s.exec(s.t.Context(), conn, "ROLLBACK")
 	s.want("stale", try(stale, conn, Pay), fencedstore.ErrStale)
 	s.want("held", try(held, conn, Pay), nil)
 	s.wantBalance("below a tracer", "99")
