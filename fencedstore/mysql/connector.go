@@ -64,9 +64,9 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 // [ErrRolledBack]. A COMMIT whose reply is lost is an ErrUnknownOutcome, which database/sql does
 // not retry. Other errors of statements stay the driver's.
 //
-// In sql.Conn.Raw, the connection's method Unwrap() driver.Conn returns the driver's own,
-// which is not guarded. Use ExecContext there: Exec has only the fences that sql.DB.Conn got, and
-// none if that call waited for the pool to open a connection.
+// In sql.Conn.Raw, prefer the connection's ExecContext to its Exec, which has only the fences that
+// sql.DB.Conn got, and none if that call waited for the pool to open a connection. Its method
+// Unwrap() driver.Conn returns the driver's own connection, which is not guarded.
 func NewConnector(inner driver.Connector, opts *ConnectorOptions) (driver.Connector, error) {
 	return newConnector(inner, nil, opts)
 }

@@ -75,7 +75,7 @@ func sendIn[T any](tx *guardedTx, send func() (T, error)) (T, error) {
 // its query returns. Callers seldom check the error of Close, and may write to the same rows while
 // they read.
 const (
-	// readAhead is for other statements. A larger result is streamed through the buffer.
+	// readAhead is for a statement that is not known to write. A larger result is streamed through the buffer.
 	readAhead = 16 << 20
 	// writeAhead is for a statement that writes. A larger result is refused.
 	writeAhead = 256 << 20

@@ -78,7 +78,8 @@ func (t *guardedTx) endStatement(ctx context.Context, err error) error {
 func (t *guardedTx) Commit() error {
 	if err := t.verify(); err != nil {
 		_ = t.Rollback()
-		return fmt.Errorf("%s: %w: %w", t.conn.config().Package, txguard.ErrRolledBack, guard.WithCause(t.ctx, t.conn.refuse(err)))
+		err = t.conn.refuse(err)
+		return fmt.Errorf("%s: %w: %w", t.conn.config().Package, txguard.ErrRolledBack, guard.WithCause(t.ctx, err))
 	}
 	t.conn.tx = nil
 	defer t.tracker.Close()

@@ -56,18 +56,18 @@ func (r *Runner) exec(ctx context.Context, fs txguard.Fences, text sqltext.Text,
 func (r *Runner) execOnce(ctx context.Context, fs txguard.Fences, text sqltext.Text, sql string, args []any) (pgconn.CommandTag, error) {
 	// Exec sends a statement without parameters unprepared. A batch may prepare it, and keep it in the session.
 	preparedAlike := hasParameters(ctx, sql, args) || pgxconn.NeverPrepares(r.DB)
-	runner := *r
+	runner := r
 	switch {
 	case !fitsBatch(text, args):
 	case !preparedAlike:
-		runner.op = "exec" // as with parameters
+		runner = &Runner{DB: r.DB, Database: r.Database, Idle: r.Idle, op: "exec"} // as with parameters
 	default:
 		tag, err := r.execBatched(ctx, fs, sql, args)
 		if !errors.Is(err, errNotPrepared) {
 			return tag, err
 		}
 	}
-	return resultInTx(ctx, &runner, fs, func(tx pgx.Tx) (pgconn.CommandTag, error) { return tx.Exec(ctx, sql, args...) })
+	return resultInTx(ctx, runner, fs, func(tx pgx.Tx) (pgconn.CommandTag, error) { return tx.Exec(ctx, sql, args...) })
 }
 
 // errNotPrepared says that the server refused to prepare a lone statement, and nothing has run.

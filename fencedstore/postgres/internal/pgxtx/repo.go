@@ -98,7 +98,7 @@ func (r *Repo) query(ctx context.Context, fs txguard.Fences, sql string, args []
 			return rows
 		}
 	}
-	return r.queryInTx(ctx, fs, text, sql, args)
+	return r.queryInTx(ctx, fs, text, args)
 }
 
 // SendBatch implements DBTX.

@@ -69,9 +69,9 @@ func (r *Repo) start(ctx context.Context, fs txguard.Fences, opts txOptions, sen
 }
 
 // queryInTx runs a query in a transaction that commits when the rows are closed.
-func (r *Repo) queryInTx(ctx context.Context, fs txguard.Fences, text sqltext.Text, sql string, args []any) (result *rows) {
+func (r *Repo) queryInTx(ctx context.Context, fs txguard.Fences, text sqltext.Text, args []any) (result *rows) {
 	err := r.start(ctx, fs, txOptions{plainQuery: sqlscan.IsPlainQuery(text)}, func(t *transaction) {
-		inner, err := t.handle().Query(ctx, sql, args...)
+		inner, err := t.handle().Query(ctx, text.SQL, args...)
 		result = &rows{Rows: inner, err: err, end: func() error { return t.finish(ctx, inner.Err()) }}
 		if err != nil {
 			result.Close()
