@@ -96,6 +96,9 @@ suite_packages() {
 	go_test . $(go list ./... | grep -vx "$module")
 }
 
+# The same without the slow tests.
+suite_short() { GOFLAGS="$(go env GOFLAGS) -short" suite_packages; }
+
 # Each module with the oldest versions, in its go.mod, and with the newest, in test/go.mod.
 suite_contrib() {
 	local dir

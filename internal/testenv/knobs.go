@@ -50,6 +50,14 @@ func SkipUnlessFull(tb testing.TB) {
 	}
 }
 
+// SkipIfShort skips a slow test under go test -short, as make test runs it.
+func SkipIfShort(tb testing.TB) {
+	tb.Helper()
+	if testing.Short() {
+		tb.Skip("a slow test: run without -short, or make test SUITES=packages")
+	}
+}
+
 // Required says whether FENCED_TEST_REQUIRE demands a service: it names it, or
 // it is "all". What FENCED_TEST_MODE rules out is demanded by its name only.
 func Required(service string) bool {
