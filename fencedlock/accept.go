@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
+	"github.com/fenced-go/fenced/fencedlock/internal/ticket"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -47,17 +47,17 @@ func (e *TicketGoneError) Is(target error) bool { return target == ErrTicketGone
 // [ErrInvalidArgument], and Options.Legacy is an [ErrConfig]. These errors leave the ticket as it is.
 // Other errors are those of Acquire.
 func (l *Locker) Accept(ctx context.Context, t Ticket, opts *AcquireOptions) (*Lock, error) {
-	s, err := l.newAcceptance(ctx, t, opts, waitForLock)
+	a, err := l.newAcceptance(ctx, t, opts, waitForLock)
 	if err != nil {
 		return nil, err
 	}
-	if len(s.members) > 1 {
-		return nil, invalid("ticket", fmt.Sprintf("is for %d resources; use AcceptMany or AcceptDoMany", len(s.members)))
+	if len(a.members) > 1 {
+		return nil, invalid("ticket", fmt.Sprintf("is for %d resources; use AcceptMany or AcceptDoMany", len(a.members)))
 	}
-	if err := s.run(ctx); err != nil {
+	if err := a.run(ctx); err != nil {
 		return nil, err
 	}
-	return s.members[0].lock, nil
+	return a.members[0].lock, nil
 }
 
 // AcceptMany is [Locker.Accept] for a ticket with any number of resources: it returns with all of
@@ -66,14 +66,14 @@ func (l *Locker) Accept(ctx context.Context, t Ticket, opts *AcquireOptions) (*L
 // Receivers compete for the name that sorts first. If somebody holds that name, it may be a receiver
 // who is still taking the others. They are then released only after Options.TTL, in the background.
 func (l *Locker) AcceptMany(ctx context.Context, t Ticket, opts *AcquireOptions) (*LockSet, error) {
-	s, err := l.newAcceptance(ctx, t, opts, waitForLock)
-	if err == nil {
-		err = s.run(ctx)
-	}
+	a, err := l.newAcceptance(ctx, t, opts, waitForLock)
 	if err != nil {
 		return nil, err
 	}
-	return s.lockSet(), nil
+	if err := a.run(ctx); err != nil {
+		return nil, err
+	}
+	return a.lockSet(), nil
 }
 
 // AcceptDo is [Locker.Do] with a ticket: it accepts as [Locker.Accept] does, calls fn, and releases.
@@ -86,8 +86,7 @@ func (l *Locker) AcceptDo(ctx context.Context, t Ticket, opts *AcquireOptions, f
 	if err != nil {
 		return err
 	}
-	done := l.workUnder(ctx, k, k, func(ctx context.Context) error { return fn(ctx, k.fence) })
-	return done.err()
+	return k.work(ctx, fn).err()
 }
 
 // AcceptDoMany is [Locker.DoMany] with a ticket, which it accepts as [Locker.AcceptMany] does.
@@ -99,8 +98,7 @@ func (l *Locker) AcceptDoMany(ctx context.Context, t Ticket, opts *AcquireOption
 	if err != nil {
 		return err
 	}
-	done := l.workUnder(ctx, set, set.locks[0], func(ctx context.Context) error { return fn(ctx, set.Fences()) })
-	return done.err()
+	return set.work(ctx, fn).err()
 }
 
 // Discard frees the resources of a ticket that is not needed, such as one that could not be sent. No
@@ -115,95 +113,83 @@ func (l *Locker) Discard(ctx context.Context, t Ticket) error {
 		return err
 	}
 	ctx = context.WithoutCancel(ctx)
-	s, err := l.newAcceptance(ctx, t, &AcquireOptions{Stores: []fencedstore.Claimer{}}, noWait)
+	a, err := l.newAcceptance(ctx, t, &AcquireOptions{Stores: []fencedstore.Claimer{}}, noWait)
 	if err != nil {
 		return err
 	}
-	defer s.releaseOnPanic()
-	for _, a := range s.members {
-		a.op = "discard the ticket for"
+	defer a.releaseOnPanic()
+	for _, m := range a.members {
+		m.op = "discard the ticket for"
 	}
-	if failed, err := s.takeTicket(ctx); err != nil {
-		return s.abort(ctx, failed, err)
+	if failed, err := a.takeTicket(ctx); err != nil {
+		return a.abort(ctx, failed, err)
 	}
-	s.finished = true
-	return s.lockSet().Release(ctx)
+	a.finished = true
+	return a.lockSet().Release(ctx)
 }
 
 // newAcceptance checks the arguments, and takes no lock.
-func (l *Locker) newAcceptance(ctx context.Context, t Ticket, opts *AcquireOptions, mode waitMode) (*setAcquisition, error) {
-	f, err := decodeTicket(t.Text())
+func (l *Locker) newAcceptance(ctx context.Context, t Ticket, opts *AcquireOptions, mode waitMode) (*acquisition, error) {
+	f, err := t.decode()
 	if err != nil {
 		return nil, err
 	}
-	if f.prefixHash != hashPrefix(l.opts.Prefix) {
+	if !f.HasPrefix(l.opts.Prefix) {
 		return nil, invalid("ticket", fmt.Sprintf("was made under another Options.Prefix than %q", l.opts.Prefix))
 	}
-	if err := l.checkNoLegacy("accept", f.resources[0]); err != nil {
+	if err := l.checkNoLegacy("accept", f.Resources[0]); err != nil {
 		return nil, err
 	}
-	s, err := l.newSetAcquisition(ctx, f.resources, opts, mode)
+	a, err := l.newAcquisition(ctx, f.Resources, opts, mode)
 	if err != nil {
 		return nil, err
 	}
-	for _, a := range s.members {
-		from := a.req.Owner
-		from.Holder, from.Session = f.holder, l.backend.NewSession()
-		a.op, a.req.From, a.req.MinFence = "accept", &from, f.fenceID+1
+	for _, m := range a.members {
+		from := m.req.Owner
+		from.Holder, from.Session = f.Holder, l.backend.NewSession()
+		m.op, m.req.From, m.req.MinFence = "accept", &from, f.FenceID+1
 	}
-	return s, nil
+	return a, nil
 }
 
-// takeTicket is take for the locks of a ticket. Racing receivers meet at the first resource, and
+// takeTicket is takeAll for the locks of a ticket. Racing receivers meet at the first resource, and
 // only its winner takes the others.
-func (s *setAcquisition) takeTicket(ctx context.Context) (*acquisition, error) {
-	s.beginStep()
-	first, rest := s.members[:1], s.members[1:]
-	start := func(a *acquisition) error { return a.start(a.reply) }
-	if failed, err := s.locker.pass(ctx, first, start); err != nil {
+func (a *acquisition) takeTicket(ctx context.Context) (*member, error) {
+	a.beginStep()
+	l, first, rest := a.locker, a.members[:1], a.members[1:]
+	if failed, err := l.pass(ctx, first, (*member).start); err != nil {
 		switch {
-		case s.mode == noWait: // Discard
-			s.discard(s.members)
+		case a.mode == noWait: // Discard
+			a.discard(a.members)
 		case len(rest) == 0 || !errors.Is(err, ErrTicketGone):
-		case s.mayHaveWinner(ctx):
-			s.locker.orphans.ReleaseAfter(s.locker.opts.TTL, ticketOrphans(rest)...)
+		case ticket.MayHaveWinner(l.backend.Inspect(l.requestContext(ctx), []backend.Keys{first[0].req.Keys})[0]):
+			l.orphans.ReleaseAfter(l.opts.TTL, ticketOrphans(rest)...)
 		default:
-			s.discard(rest)
+			a.discard(rest)
 		}
 		return failed, err
 	}
-	if failed, err := s.locker.pass(ctx, rest, start); err != nil {
-		s.discard(rest)
+	if failed, err := l.pass(ctx, rest, (*member).start); err != nil {
+		a.discard(rest)
 		return failed, err
 	}
-	if slices.ContainsFunc(rest, func(a *acquisition) bool { return a.attempts > 1 }) {
-		return s.renew(ctx, s.members) // Redis may have restarted in between, unnoticed by the earlier locks
+	if slices.ContainsFunc(rest, func(m *member) bool { return m.attempts > 1 }) {
+		return a.renew(ctx, a.members) // Redis may have restarted in between, unnoticed by the earlier locks
 	}
 	return nil, nil
 }
 
-// mayHaveWinner reports whether another receiver may have the first resource, or may yet get a
-// majority for it. A wrong answer can fail that receiver, but never lets two win.
-func (s *setAcquisition) mayHaveWinner(ctx context.Context) bool {
-	l, first := s.locker, s.members[0]
-	result := l.backend.Inspect(l.requestContext(ctx), []backend.Keys{first.req.Keys})[0]
-	undecided := func(n backend.NodeSnapshot) bool {
-		return n.Err != nil || n.Reply.Held && strings.HasPrefix(n.Reply.Label, ticketLabel)
-	}
-	return result.Err != nil || result.Reply.Held || slices.ContainsFunc(result.Reply.Nodes, undecided)
-}
-
 // discard releases what the ticket still has of members. It does not wait.
-func (s *setAcquisition) discard(members []*acquisition) {
-	s.locker.orphans.Submit(&s.releases, ticketOrphans(members)...)
+func (a *acquisition) discard(members []*member) {
+	a.locker.orphans.Submit(&a.releases, ticketOrphans(members)...)
 }
 
 // ticketOrphans describes the ticket's locks that members have not taken.
-func ticketOrphans(members []*acquisition) []cleanup.Orphan {
+func ticketOrphans(members []*member) []cleanup.Orphan {
 	var orphans []cleanup.Orphan
-	for _, a := range filter(members, func(a *acquisition) bool { return !a.granted }) {
-		req := backend.ReleaseRequest{LockRef: backend.LockRef{Owner: *a.req.From}, TTL: a.req.TTL, Foreign: true}
-		orphans = append(orphans, cleanup.Orphan{Resource: a.lock.fence.Resource, Request: req, Answered: true})
+	for _, m := range filter(members, func(m *member) bool { return !m.isGranted() }) {
+		req := backend.ReleaseRequest{LockRef: backend.LockRef{Owner: *m.req.From}, TTL: m.req.TTL, Foreign: true}
+		orphans = append(orphans, cleanup.Orphan{Resource: m.lock.fence.Resource, Request: req, Answered: true})
 	}
 	return orphans
 }

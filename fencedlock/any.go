@@ -2,11 +2,13 @@ package fencedlock
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
-	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/footprint"
+	"github.com/fenced-go/fenced/fencedlock/internal/retry"
+	"github.com/fenced-go/fenced/fencedlock/internal/slots"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -41,16 +43,16 @@ func (l *Locker) TryAcquireAny(ctx context.Context, resources []string, opts *Ac
 // does. So at most as many calls run at once as there are resources, not counting holders that
 // were paused and have lost their lock. The Resource of f is the slot that fn has.
 func (l *Locker) DoAny(ctx context.Context, resources []string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
-	return l.runAny(ctx, resources, opts, waitForLock, fn)
+	return l.doAny(ctx, resources, opts, waitForLock, fn)
 }
 
 // TryDoAny is DoAny without the wait: if no slot is free, it fails as [Locker.TryAcquireAny]
 // does, and fn is not called.
 func (l *Locker) TryDoAny(ctx context.Context, resources []string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
-	return l.runAny(ctx, resources, opts, noWait, fn)
+	return l.doAny(ctx, resources, opts, noWait, fn)
 }
 
-func (l *Locker) runAny(ctx context.Context, resources []string, opts *AcquireOptions, mode waitMode, fn func(ctx context.Context, f fencedstore.Fence) error) error {
+func (l *Locker) doAny(ctx context.Context, resources []string, opts *AcquireOptions, mode waitMode, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	if fn == nil {
 		return invalid("fn", "is nil")
 	}
@@ -58,123 +60,187 @@ func (l *Locker) runAny(ctx context.Context, resources []string, opts *AcquireOp
 	if err != nil {
 		return err
 	}
-	t := l.workUnder(ctx, k, k, func(ctx context.Context) error { return fn(ctx, k.fence) })
-	return t.err()
+	return k.work(ctx, fn).err()
 }
 
 // acquireAny acquires a set of one, whose member moves between the slots.
 func (l *Locker) acquireAny(ctx context.Context, resources []string, opts *AcquireOptions, mode waitMode) (*Lock, error) {
-	slots := slices.Compact(slices.Sorted(slices.Values(resources)))
+	names := slices.Compact(slices.Sorted(slices.Values(resources)))
 	switch {
-	case len(slots) == 0:
+	case len(names) == 0:
 		return nil, invalid("resources", "is empty")
-	case len(slots) == 1:
-		return l.acquireOne(ctx, slots[0], opts, mode)
-	case len(slots) > MaxSlots:
+	case len(names) == 1:
+		return l.acquireOne(ctx, names[0], opts, mode)
+	case len(names) > MaxSlots:
 		return nil, invalid("resources", fmt.Sprintf("has more than %d distinct names", MaxSlots))
 	}
-	if err := l.checkCall(ctx, "acquire", slots...); err != nil {
+	if err := l.checkCall(ctx, "acquire", names...); err != nil {
 		return nil, err
 	}
-	s, err := l.newSetAcquisition(ctx, slots[:1], opts, mode)
+	a, err := l.newAcquisition(ctx, names[:1], opts, mode)
 	if err == nil && mode != noWait {
-		err = l.checkReentry(ctx, slots[1:]...)
-	}
-	if err == nil {
-		s.slots = slots
-		err = s.run(ctx)
+		err = l.checkReentry(ctx, names[1:]...)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return s.members[0].lock, nil
+	a.slots = names
+	if err := a.run(ctx); err != nil {
+		return nil, err
+	}
+	return a.members[0].lock, nil
 }
 
 // takeAny gets one slot from Redis. It looks for a free one, unless earlier calls are waiting.
-func (s *setAcquisition) takeAny(ctx context.Context) error {
-	l, a := s.locker, s.members[0]
-	s.beginStep()
-	if s.mode != noWait && !l.opts.Unfair {
-		if w := l.slots.joinExisting(s); w != nil {
-			return s.awaitSlot(ctx, w)
+func (a *acquisition) takeAny(ctx context.Context) error {
+	l, k := a.locker, a.members[0].lock
+	a.beginStep()
+	r := slots.Request{Names: a.slots, Label: k.label, Terms: k.lease.Terms()}
+	if a.mode != noWait && !l.opts.Unfair {
+		if w := l.slots.JoinExisting(r); w != nil {
+			return a.awaitSlot(ctx, w)
 		}
 	}
-	search := newSlotSearch(s)
-	found, err := search.run(ctx)
-	if !found && err == nil && s.mode == noWait {
-		found, err = search.confirm(ctx)
+	found, states, err := l.slots.Search(ctx, seeker{a}, a.slots, a.mode != noWait)
+	if errors.Is(err, slots.ErrInterrupted) {
+		return a.members[0].join(contextError(ctx))
 	}
 	if found || err != nil {
 		return err
 	}
-	s.moveTo(s.slots[0])
-	if s.mode == noWait {
-		s.allHeld = true
-		a.reportHeld(search.states.soonest())
-		return a.lastHeld
+	seeker{a}.MoveTo(a.slots[0])
+	if a.mode == noWait {
+		a.allHeld = true
+		a.members[0].reportHeld(states.Soonest())
+		return a.members[0].lastHeld
 	}
-	return s.awaitSlot(ctx, l.slots.join(s, search.states))
+	serve := func(ctx context.Context, slot slots.Slot[*member]) { l.serveSlot(ctx, slot, r) }
+	return a.awaitSlot(ctx, l.slots.Join(r, states, serve))
 }
 
-// moveTo gives back what the member may have, and points it at another slot.
-func (s *setAcquisition) moveTo(slot string) {
-	a := s.members[0]
-	s.abandon(s.members)
-	next := s.locker.newAcquisition(a.lock.parent, slot, a.terms(), a.mode)
-	next.attempts, next.contended = a.attempts, true // one held slot is not for the Contended hook
-	*a = *next
+// seeker is an acquisition as the search for a slot sees it.
+type seeker struct{ *acquisition }
+
+// MoveTo implements [slots.Seeker].
+func (s seeker) MoveTo(slot string) {
+	s.locker.abandon(&s.releases, s.members)
+	s.members[0] = s.members[0].successor(slot)
+	s.members[0].contended = true // one held slot is not for the Contended hook
+}
+
+// Try implements [slots.Seeker].
+func (s seeker) Try(ctx context.Context) (*slots.Held, error) {
+	m := s.members[0]
+	_, err := s.locker.tryAll(ctx, s.members, m.attempts == 0)
+	return (*slots.Held)(m.lastHeld), err
+}
+
+// Retry implements [slots.Seeker].
+func (s seeker) Retry(ctx context.Context, attempt func(failures int) error) error {
+	_, err := s.locker.untilAnswered(ctx, nil, func(failures int) (*member, error) {
+		if failures > 1 && s.mode != noWait && s.locker.served.Load() {
+			return nil, nil // the queue waits through the outage
+		}
+		err := attempt(failures)
+		return s.members[0], err
+	})
+	return err
 }
 
 // reportHeld calls the Contended hook, once all slots are known to be held.
-func (a *acquisition) reportHeld(held *HeldError) {
-	a.contended = false
-	a.setHeldError(held)
+func (m *member) reportHeld(held *slots.Held) {
+	m.contended = false
+	m.setHeldError((*HeldError)(held))
 }
 
-func (a *acquisition) terms() terms { return terms{a.lock.lease.Terms(), a.lock.label, a.lock.stores} }
+// awaitSlot waits until the queue has a slot for the call.
+func (a *acquisition) awaitSlot(ctx context.Context, w *slots.Waiter[*member]) (err error) {
+	m := a.members[0]
+	defer func() { // also after a panic of a hook
+		if r, served := w.Leave(); served {
+			err = a.adopt(r)
+		}
+	}()
+	a.blocked = true
+	if held := w.Soonest(); held != nil {
+		m.reportHeld(held)
+	}
+	if done := m.events().blocked(); done != nil {
+		defer done()
+	}
+	if w.Await(ctx, m.events().slotReplied) {
+		return nil // the result is adopted above
+	}
+	states := w.States()
+	if i, outage := states.Outage(); outage != nil {
+		m.lastHeld = nil
+		return m.join(interruption(ctx), publicError("acquire", a.slots[i], outage))
+	}
+	if held := states.Soonest(); held != nil {
+		m.lastHeld, a.allHeld = (*HeldError)(held), true
+	}
+	return interruption(ctx)
+}
+
+// adopt replaces the member with the one that has won a slot, or returns the error of r.
+func (a *acquisition) adopt(r slots.Result[*member]) error {
+	m, won := a.members[0], r.Lock
+	if r.Err != nil {
+		m.lastHeld = nil
+		return r.Err
+	}
+	won.lock.adoptedBy.Store(new(m.lock.observer))
+	won.lock.stores, won.mode, won.contended = m.lock.stores, m.mode, true
+	won.attempts += m.attempts
+	a.members[0] = won
+	return nil
+}
+
+// serveSlot acquires one slot for its queue again and again, until no call is waiting. The hooks of
+// its requests only tell the queue: those of the Locker may panic or call Close, so a waiter calls them.
+func (l *Locker) serveSlot(ctx context.Context, slot slots.Slot[*member], r slots.Request) {
+	queue := observer{context.Background(), &Hooks{
+		Contended:     func(_ context.Context, held *HeldError) { slot.SetHeld((*slots.Held)(held)) },
+		Answered:      func(context.Context, string) { slot.Report(nil) },
+		RequestFailed: func(_ context.Context, _ string, err error) { slot.Report(err) },
+	}}
+	for failures := 0; ctx.Err() == nil && !l.tasks.Stopped(); {
+		a := &acquisition{locker: l, mode: waitForSlot}
+		a.members = append(a.one[:0], l.newMember(queue, slot.Name, terms{Terms: r.Terms, label: r.Label}, a.mode))
+		_, err := a.takeAll(ctx)
+		m := a.members[0]
+		if err == nil && slot.Deliver(m, m.lock.fence.ID) {
+			failures = 0
+			continue
+		}
+		if m.footprint == footprint.Queued {
+			m.footprint.Apply(footprint.OnDoubt) // a release may grant the lock to the entry
+		}
+		l.abandon(&a.releases, a.members)
+		if err != nil {
+			isOutage := errors.Is(err, ErrUnavailable) && !errors.Is(err, ErrClosed)
+			slot.Fail(err, isOutage)
+			failures++
+			_ = l.sleep(ctx, retry.Backoff(failures))
+		}
+		if ctx.Err() != nil {
+			a.releases.Wait(l.opts.CommandTimeout, l.tasks.Done())
+		}
+	}
+}
 
 // slotsHeldError adds to the error about one slot that the others are held too.
 type slotsHeldError struct {
-	slots []string
+	slots int
 	err   error
 }
 
 func (e *slotsHeldError) Error() string {
-	text := strings.TrimPrefix(e.err.Error(), prefix("acquire", e.slots[0]))
-	return fmt.Sprintf("fencedlock: all %d slots are held: %s", len(e.slots), strings.TrimPrefix(text, "fencedlock: "))
+	text := withoutPackage(e.err.Error())
+	if joined, ok := e.err.(*joinedError); ok { //nolint:errorlint // only the outermost names the call
+		text = joined.reasons()
+	}
+	return fmt.Sprintf("fencedlock: all %d slots are held: %s", e.slots, text)
 }
 
 func (e *slotsHeldError) Unwrap() error { return e.err }
-
-// slotState is why a slot cannot be had, as far as that is known.
-type slotState struct {
-	held   *HeldError
-	outage error
-}
-
-// slotStates are in the order of the slots.
-type slotStates []slotState
-
-// soonest returns the held slot with the least TTL, or nil.
-func (states slotStates) soonest() (first *HeldError) {
-	for _, s := range states {
-		if s.held != nil && (first == nil || uint64(s.held.TTL) < uint64(first.TTL)) { //nolint:gosec // a negative TTL never ends
-			first = s.held
-		}
-	}
-	return first
-}
-
-// outage returns the failure of a slot that Redis does not answer for, or nil.
-func (states slotStates) outage() error {
-	for _, s := range states {
-		if s.outage != nil {
-			return s.outage
-		}
-	}
-	return nil
-}
-
-func heldBy(resource string, by backend.LockInfo) *HeldError {
-	return &HeldError{Resource: resource, Label: by.Label, TTL: by.TTL, FenceID: by.FenceID, Kept: by.Kept}
-}

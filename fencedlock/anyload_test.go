@@ -123,7 +123,7 @@ func TestFrozenServerSlowsOneCallAtMost(t *testing.T) {
 						ctx, cancel := context.WithTimeout(t.Context(), timeout)
 						defer cancel()
 						start := time.Now()
-						err := l.runAny(ctx, slots, nil, mode, noWork)
+						err := l.doAny(ctx, slots, nil, mode, noWork)
 						return time.Since(start), err
 					}
 					var slow []time.Duration

@@ -5,9 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/health"
+	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
 )
 
 // Severity is how bad a [Finding] is.
@@ -168,4 +171,94 @@ func (r Report) err(strict Severity) error {
 		}
 	}
 	return e
+}
+
+var publicSeverities = [...]Severity{
+	health.Unknown: Unknown, health.Notice: Notice, health.Warning: Warning, health.Critical: Critical,
+}
+
+// publicReport sorts the worst findings first.
+func publicReport(r health.Report) Report {
+	report := Report{Nodes: r.Nodes}
+	for _, f := range r.Findings {
+		report.Findings = append(report.Findings, Finding{Severity: publicSeverities[f.Severity], Name: f.Name, Node: f.Node, Text: f.Text, Advice: f.Advice})
+	}
+	slices.SortStableFunc(report.Findings, func(a, b Finding) int { return cmp.Compare(b.Severity, a.Severity) })
+	return report
+}
+
+// selfTest takes resource as a holder and as a waiter do, so that every command of the
+// scripts runs once. No store claims.
+func (l *Locker) selfTest(ctx context.Context, resource string) error {
+	holding, holderErr := l.newAcquisition(ctx, []string{resource}, nil, noWait)
+	waiting, waiterErr := l.newAcquisition(ctx, []string{resource}, nil, noWait)
+	if err := cmp.Or(holderErr, waiterErr); err != nil {
+		return err
+	}
+	holder, waiter := holding.members[0], waiting.members[0]
+	if err := holder.try(ctx); err != nil {
+		return holding.abort(ctx, holder, err)
+	}
+	release := func() error { return errors.Join(holder.lock.Renew(ctx), holder.lock.Release(ctx)) }
+	if l.opts.Unfair {
+		return release()
+	}
+	waiter.contended = true                       // not an event for the hooks
+	for _, waker := range []string{"", "check"} { // as when the subscription opens late
+		waiter.enqueue(waker)
+		if err := waiter.send(ctx, nil); err != nil {
+			return errors.Join(waiting.abort(ctx, waiter, err), release())
+		}
+	}
+	return errors.Join(release(), waiting.finishSelfTest(ctx))
+}
+
+// finishSelfTest takes the lock from the queue, replaces its fence, and leaves the queue.
+func (a *acquisition) finishSelfTest(ctx context.Context) error {
+	m := a.members[0]
+	b, entry := m.locker.backend, m.req.Entry
+	if err := m.try(ctx); err != nil {
+		return a.abort(ctx, m, err)
+	}
+	refence := m.req
+	refence.Proposal, refence.MinFence = 1, m.lock.fence.ID+1 // so that the counter issues it
+	err := b.Acquire(m.locker.requestContext(ctx), []backend.AcquireRequest{refence})[0].Err
+	releaseErr := m.lock.Release(ctx)
+	if err == nil {
+		leave := m.lock.lease.ReleaseRequest()
+		leave.Entry = entry
+		err = b.Release(m.locker.requestContext(ctx), []backend.ReleaseRequest{leave})[0].Err
+	}
+	return errors.Join(publicError("check", m.lock.fence.Resource, err), releaseErr)
+}
+
+// reportSelfTest turns the error of selfTest into a finding, or returns it if Redis is
+// unavailable.
+func reportSelfTest(r *health.Report, node string, err error) error {
+	switch {
+	case errors.Is(err, ErrConfig), errors.Is(err, ErrUnexpectedReply), isLoginRefused(err):
+		r.AddRefusal(node, withoutPackage(err.Error()))
+	case errors.Is(err, ErrHeld), errors.Is(err, ErrLost): // somebody else is checking
+	case errors.Is(err, ErrNotReplicated):
+		r.Add(health.Warning, "replicas", node, withoutPackage(err.Error()), "connect the replicas that Options.Durability asks for")
+	default:
+		return err
+	}
+	return nil
+}
+
+// isLoginRefused reports whether refused logins alone make Redis unavailable.
+func isLoginRefused(err error) bool {
+	q, ok := errors.AsType[*QuorumError](err)
+	if !ok {
+		_, refused := errors.AsType[*redisnode.LoginError](err)
+		return refused
+	}
+	refusing := 0
+	for _, n := range q.Nodes {
+		if isLoginRefused(n.Err) {
+			refusing++
+		}
+	}
+	return refusing > q.Of-q.Need
 }

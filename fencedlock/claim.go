@@ -27,13 +27,13 @@ var errLateClaim = errors.New("it has not claimed within Options.ClaimTimeout")
 // errUnclaimed is of a store that ended the goroutine instead of returning.
 var errUnclaimed = errors.New("it has not returned")
 
-func (s *setAcquisition) claim(ctx context.Context) (*acquisition, error) {
-	if len(s.members) > 1 && len(s.members[0].lock.stores) > 0 {
-		return s.claimConcurrently(ctx)
+func (a *acquisition) claim(ctx context.Context) (*member, error) {
+	if len(a.members) > 1 && len(a.members[0].lock.stores) > 0 {
+		return a.claimConcurrently(ctx)
 	}
-	for _, a := range s.members {
-		if err := a.claim(ctx); err != nil {
-			return a, err
+	for _, m := range a.members {
+		if err := m.claim(ctx); err != nil {
+			return m, err
 		}
 	}
 	return nil, nil
@@ -41,15 +41,15 @@ func (s *setAcquisition) claim(ctx context.Context) (*acquisition, error) {
 
 // claimConcurrently lets a store commit claims together. The first failure or loss cancels the
 // others. A panic continues on the caller's goroutine.
-func (s *setAcquisition) claimConcurrently(ctx context.Context) (failed *acquisition, err error) {
+func (a *acquisition) claimConcurrently(ctx context.Context) (failed *member, err error) {
 	claims, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	for _, a := range s.members {
-		defer a.lock.lease.RemoveCancel(a.lock.lease.AddCancel(cancel))
+	for _, m := range a.members {
+		defer m.lock.lease.RemoveCancel(m.lock.lease.AddCancel(cancel))
 	}
 	var mu sync.Mutex
 	var panicked any
-	concurrently(s.members, func(a *acquisition) {
+	concurrently(a.members, func(m *member) {
 		result := errUnclaimed
 		defer func() {
 			mu.Lock()
@@ -58,27 +58,28 @@ func (s *setAcquisition) claimConcurrently(ctx context.Context) (failed *acquisi
 				panicked = p
 			}
 			if result != nil && err == nil {
-				failed, err = a, result
+				failed, err = m, result
 				cancel(nil)
 			}
 		}()
 		if claims.Err() != nil {
-			result = a.join(contextError(claims))
+			result = m.join(contextError(claims))
 			return
 		}
-		result = a.claim(claims)
+		result = m.claim(claims)
 	})
 	if panicked != nil {
 		panic(panicked)
 	}
-	if cause := context.Cause(claims); err != nil && ctx.Err() == nil && errors.Is(cause, ErrLost) && !errors.Is(err, fencedstore.ErrUnknownOutcome) {
+	cause := context.Cause(claims)
+	if err != nil && ctx.Err() == nil && errors.Is(cause, ErrLost) && !errors.Is(err, fencedstore.ErrUnknownOutcome) {
 		err = cause // not the cancellation that it caused
 	}
 	return failed, err
 }
 
 // concurrently calls fn for every member, and waits for all calls.
-func concurrently(members []*acquisition, fn func(*acquisition)) {
+func concurrently(members []*member, fn func(*member)) {
 	var wg sync.WaitGroup
 	for first := range min(len(members), maxConcurrentClaims) {
 		wg.Go(func() {
@@ -93,16 +94,17 @@ func concurrently(members []*acquisition, fn func(*acquisition)) {
 // claim has every store claim the fence, while the lease is renewed. If a store knows a
 // newer fence, Redis has lost data: the fence is replaced, and all stores claim again. It
 // fails if the lease has ended by then.
-func (a *acquisition) claim(ctx context.Context) error {
+func (m *member) claim(ctx context.Context) error {
 	var err error
-	for round := 0; len(a.lock.stores) > 0 && err == nil; round++ {
+	for round := 0; len(m.lock.stores) > 0 && err == nil; round++ {
 		var mark int64
-		if mark, err = a.claimAll(ctx); mark == 0 || round == claimRounds {
+		mark, err = m.claimAll(ctx)
+		if mark == 0 || round == claimRounds {
 			break
 		}
-		err = a.refence(ctx, mark)
+		err = m.refence(ctx, mark)
 	}
-	switch lost := a.lock.Err(); {
+	switch lost := m.lock.Err(); {
 	case lost == nil || errors.Is(err, lost):
 		return err
 	case err == nil:
@@ -110,14 +112,14 @@ func (a *acquisition) claim(ctx context.Context) error {
 	case ctx.Err() == nil && errors.Is(err, context.Canceled) && !errors.Is(err, fencedstore.ErrUnknownOutcome):
 		return lost // which cancelled the claims
 	default:
-		return a.join(lost, err)
+		return m.join(lost, err)
 	}
 }
 
 // claimAll has all stores claim in parallel. mark is the greatest high-water mark of
 // those that refused, 0 if a store failed for any other reason.
-func (a *acquisition) claimAll(ctx context.Context) (mark int64, err error) {
-	k := a.lock
+func (m *member) claimAll(ctx context.Context) (mark int64, err error) {
+	k := m.lock
 	ctx, cancel := k.bind(ctx)
 	defer cancel()
 	ctx, stop := context.WithTimeoutCause(ctx, k.locker.opts.ClaimTimeout, errLateClaim)
@@ -137,15 +139,15 @@ func (a *acquisition) claimAll(ctx context.Context) (mark int64, err error) {
 		if context.Cause(ctx) == errLateClaim && !errors.Is(e, errLateClaim) { //nolint:errorlint // it is that very error
 			e = fmt.Errorf("%w: %w", errLateClaim, e)
 		}
-		m := markOf(e)
-		if err == nil || m == 0 {
+		newest := markOf(e)
+		if err == nil || newest == 0 {
 			err = fmt.Errorf("fencedlock: acquire %q: store %d (%T): %w", k.fence.Resource, i, k.stores[i], e)
 		}
-		if m == 0 {
+		if newest == 0 {
 			return 0, err
 		}
 		k.events().refused(i, e)
-		mark = max(mark, m)
+		mark = max(mark, newest)
 	}
 	return mark, err
 }
@@ -181,15 +183,15 @@ func markOf(err error) int64 {
 }
 
 // refence replaces the fence by one above mark, without letting go of the lock.
-func (a *acquisition) refence(ctx context.Context, mark int64) error {
-	k := a.lock
+func (m *member) refence(ctx context.Context, mark int64) error {
+	k := m.lock
 	if mark >= backend.MaxFence-1 {
 		return publicError("acquire", k.fence.Resource, backend.ErrFenceOverflow)
 	}
 	k.lease.BeginRefence()
-	a.req.MinFence = mark + 1
-	err := a.try(ctx)
-	if a.isHeld(err) {
+	m.req.MinFence = mark + 1
+	err := m.try(ctx)
+	if m.isHeld(err) {
 		return k.lease.Lose(lease.Taken)
 	}
 	if err == nil {

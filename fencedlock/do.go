@@ -4,7 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"time"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
+	"github.com/fenced-go/fenced/fencedlock/internal/footprint"
+	"github.com/fenced-go/fenced/fencedlock/internal/lease"
+	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -22,7 +29,7 @@ import (
 // meanwhile, or could not be released, Do returns that [ErrLost] or
 // [ErrUnavailable].
 func (l *Locker) Do(ctx context.Context, resource string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
-	return l.run(ctx, resource, opts, waitForLock, fn)
+	return l.do(ctx, resource, opts, waitForLock, fn)
 }
 
 // TryDo is Do without the wait: when somebody else holds the resource it returns a
@@ -32,41 +39,250 @@ func (l *Locker) Do(ctx context.Context, resource string, opts *AcquireOptions, 
 // the replica that got the lock fails or dies, no other does the job: where it must be
 // done, use Do, and have fn skip what is done already.
 func (l *Locker) TryDo(ctx context.Context, resource string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
-	return l.run(ctx, resource, opts, noWait, fn)
+	return l.do(ctx, resource, opts, noWait, fn)
 }
 
-func (l *Locker) run(ctx context.Context, resource string, opts *AcquireOptions, mode waitMode, fn func(ctx context.Context, f fencedstore.Fence) error) error {
+func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, mode waitMode, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	if fn == nil {
 		return invalid("fn", "is nil")
 	}
-	t := l.hold(ctx, resource, opts, mode, fn)
-	return t.err()
-}
-
-// tenure is how the parts of a Do went.
-type tenure struct {
-	held                   bool // fn was called
-	acquire, work, release error
-}
-
-func (t *tenure) err() error {
-	switch {
-	case !t.held:
-		return t.acquire
-	case t.work == nil:
-		return t.release
-	case t.release == nil || errors.Is(t.work, t.release):
-		return t.work
-	}
-	return fmt.Errorf("%w; %w", t.work, t.release)
-}
-
-func (l *Locker) hold(ctx context.Context, resource string, opts *AcquireOptions, mode waitMode, fn func(ctx context.Context, f fencedstore.Fence) error) tenure {
 	k, err := l.acquireOne(ctx, resource, opts, mode)
 	if err != nil {
-		return tenure{acquire: err}
+		return err
 	}
-	return l.workUnder(ctx, k, k, func(ctx context.Context) error { return fn(ctx, k.fence) })
+	return k.work(ctx, fn).err()
+}
+
+// Acquire waits until resource is free, takes the lock, and claims its fence at every store. ctx
+// bounds only this call: the lock outlives it. opts may be nil. Waiters are served in the order of
+// arrival, unless Options.Unfair is set. Waiters of one Locker share a place, and get up to eight
+// turns in a row. A lock with less than half of its TTL left is renewed before Acquire returns it.
+//
+// If ctx ends first, the error matches ctx.Err and [fencedstore.Cause]. If the resource was held
+// when Redis last answered, it also matches [ErrHeld]. Acquire sends nothing if ctx has already
+// ended, and tries once if ctx is about to end.
+//
+// Acquire also waits while Redis is unavailable, and logs that. It returns [ErrUnavailable]
+// after Options.MaxOutage, or after up to four tries if Redis has never answered an acquire
+// of this Locker. If the reply to a request was lost, Acquire releases the lock that it may have
+// got. If Redis does not confirm that release, the error also matches
+// [fencedstore.ErrUnknownOutcome], and the resource may stay locked for one TTL.
+//
+// After any error the lock is nil and nothing is held. The error is an [ErrReentrant] if ctx itself
+// holds resource, and an [ErrLost] if the lease ended before the stores had claimed. Other errors
+// are [ErrInvalidArgument], [ErrConfig], [ErrClosed], [ErrUnexpectedReply], [ErrNotReplicated], and
+// those of the stores.
+func (l *Locker) Acquire(ctx context.Context, resource string, opts *AcquireOptions) (*Lock, error) {
+	return l.acquireOne(ctx, resource, opts, waitForLock)
+}
+
+// TryAcquire is Acquire without the wait: when somebody holds the resource it
+// returns a *[HeldError] at once. It does not overtake: if the resource is free
+// but others are waiting for it, the first of them gets it. In an outage it returns
+// [ErrUnavailable] after up to four tries.
+func (l *Locker) TryAcquire(ctx context.Context, resource string, opts *AcquireOptions) (*Lock, error) {
+	return l.acquireOne(ctx, resource, opts, noWait)
+}
+
+// acquireOne acquires a set of one.
+func (l *Locker) acquireOne(ctx context.Context, resource string, opts *AcquireOptions, mode waitMode) (*Lock, error) {
+	a, err := l.newAcquisition(ctx, []string{resource}, opts, mode)
+	if err != nil {
+		return nil, err
+	}
+	if err := a.run(ctx); err != nil {
+		return nil, err
+	}
+	return a.members[0].lock, nil
+}
+
+// acquisition is one call that acquires, up to its success or clean-up. Methods that can fail also
+// return the member at fault.
+type acquisition struct {
+	locker    *Locker
+	mode      waitMode
+	members   []*member       // sorted by resource
+	one       [1]*member      // saves a single lock an allocation
+	slots     []string        // of AcquireAny, sorted: the only member takes one of them
+	allHeld   bool            // AcquireAny gives up because no slot is free
+	releases  cleanup.Receipt // of what was given back
+	stepBegan time.Duration   // when it last began to ask Redis, or to claim
+	blocked   bool            // it waits for a holder
+	finished  bool            // the caller has the locks, or abort has run
+}
+
+// newAcquisition checks the arguments, and takes no lock. resources are sorted and distinct.
+func (l *Locker) newAcquisition(ctx context.Context, resources []string, opts *AcquireOptions, mode waitMode) (*acquisition, error) {
+	t, err := l.opts.terms(opts)
+	if err != nil {
+		return nil, err
+	}
+	if err := l.checkCall(ctx, "acquire", resources...); err != nil {
+		return nil, err
+	}
+	if limit := l.backend.Capabilities().MaxTTL; limit > 0 && t.TTL > limit {
+		return nil, invalid("AcquireOptions.TTL", fmt.Sprintf(
+			"is %v, above the %v of Options.TTL, for which a node that restarts does not vote", t.TTL, limit))
+	}
+	if mode != noWait {
+		if err := l.checkReentry(ctx, resources...); err != nil {
+			return nil, err
+		}
+	}
+	a := &acquisition{locker: l, mode: mode}
+	a.members = slices.Grow(a.one[:0], len(resources))
+	for i, resource := range resources {
+		m := l.newMember(observer{ctx, l.opts.Hooks}, resource, t, mode)
+		m.index = i
+		a.members = append(a.members, m)
+	}
+	return a, nil
+}
+
+// run acquires all locks or none, and reports that to the hooks.
+func (a *acquisition) run(ctx context.Context) error {
+	for _, m := range a.members {
+		m.events().acquiring()
+	}
+	defer a.releaseOnPanic()
+	began := a.locker.now().Mono
+	if failed, err := a.acquire(ctx); err != nil {
+		if ctx.Err() != nil {
+			failed.events().interrupted(a.pending())
+		}
+		err = a.abort(ctx, failed, err)
+		if a.allHeld && errors.Is(err, ErrHeld) {
+			err = &slotsHeldError{len(a.slots), err}
+		}
+		failed.events().acquireFailed(err)
+		return err
+	}
+	waited := a.locker.now().Mono - began
+	for _, m := range a.members {
+		m.events().acquired(Acquisition{Waited: waited, Attempts: m.attempts})
+	}
+	a.finished = true
+	return nil
+}
+
+func (a *acquisition) beginStep() { a.stepBegan, a.blocked = a.locker.now().Mono, false }
+
+// pending is how long the servers have had for the current step.
+func (a *acquisition) pending() time.Duration {
+	if a.blocked {
+		return 0
+	}
+	return a.locker.now().Mono - a.stepBegan
+}
+
+// acquire takes the locks in Redis, has the stores claim their fences, and begins the tenure.
+func (a *acquisition) acquire(ctx context.Context) (*member, error) {
+	for i, m := range a.members {
+		if done := m.events().waiting(a.mode, i, len(a.members)); done != nil {
+			defer done()
+		}
+	}
+	if failed, err := a.take(ctx); err != nil {
+		return failed, err
+	}
+	a.beginStep()
+	leases := appendLeases(make([]*lease.Lease, 0, 1), a.members) // on the stack for a single lock
+	a.locker.leases.Begin(leases...)
+	if failed, err := a.claim(ctx); err != nil {
+		return failed, err
+	}
+	short := filter(a.members, func(m *member) bool { return m.lock.lease.IsShort() }) // after slow replies or claims
+	if failed, err := a.renew(ctx, short); err != nil {
+		return failed, err
+	}
+	i, err := a.locker.leases.Hold(leases...)
+	return a.members[i], err
+}
+
+// renew retries until each lease is renewed or has ended. The end of a lease is no error here.
+func (a *acquisition) renew(ctx context.Context, members []*member) (*member, error) {
+	for batch := range slices.Chunk(members, backend.MaxBatch) {
+		for attempt := 1; ; attempt++ {
+			if ctx.Err() != nil {
+				return batch[0], batch[0].join(contextError(ctx))
+			}
+			var again []*member
+			var outage error
+			for i, failure := range a.locker.leases.Renew(ctx, appendLeases(nil, batch)...) {
+				switch err := batch[i].lock.renewError(ctx, failure); {
+				case err == nil, errors.Is(err, ErrLost):
+				case errors.Is(err, ErrUnavailable):
+					again, outage = append(again, batch[i]), err
+				default:
+					return batch[i], err
+				}
+			}
+			batch = again
+			if len(batch) == 0 {
+				break
+			}
+			if stopped := a.locker.sleep(ctx, retry.Backoff(attempt)); stopped != nil {
+				last := batch[len(batch)-1]
+				return last, last.join(stopped, outage)
+			}
+		}
+	}
+	return nil, nil
+}
+
+// abort gives back whatever the call may have taken, and returns the caller's error.
+func (a *acquisition) abort(ctx context.Context, failed *member, err error) error {
+	a.finished = true
+	held, ended := failed.isHeld(err), ctx.Err() != nil
+	refused := held || errors.Is(err, ErrTicketGone)
+	patience := cleanup.Grace
+	if refused && !ended {
+		patience = a.locker.opts.CommandTimeout // Redis has just answered
+	}
+	errs := []error{err}
+	if ended && !held {
+		if !matchesContext(ctx, err) {
+			errs = []error{contextError(ctx), err}
+		}
+		if failed.lastHeld != nil {
+			errs = append(errs, failed.lastHeld)
+		}
+	}
+	a.locker.abandon(&a.releases, a.members)
+	if left := a.releases.Wait(patience, nil); left != nil {
+		subject := "it"
+		if left.Resource != failed.lock.fence.Resource {
+			subject = fmt.Sprintf("%q", left.Resource)
+		}
+		errs = append(errs, fmt.Errorf("%s may be locked for %v now: %w", subject, left.Request.TTL, fencedstore.ErrUnknownOutcome))
+	}
+	if len(errs) == 1 {
+		return err
+	}
+	return failed.join(errs...)
+}
+
+// releaseOnPanic is deferred. If a hook or a store panics or ends the goroutine, the caller
+// has no lock to release.
+func (a *acquisition) releaseOnPanic() {
+	if a.finished {
+		return
+	}
+	for _, m := range a.members {
+		if m.attempts > 0 || m.lock.lease.State() != lease.Pending {
+			m.footprint.Apply(footprint.OnDoubt) // the panic may have cut off a reply
+		}
+	}
+	_ = a.abort(context.Background(), a.members[0], nil)
+	for _, m := range a.members {
+		a.locker.waiters.Forget(m.lock.lease)
+		m.events().released(nil)
+	}
+}
+
+// work calls fn under the lock, and releases it.
+func (k *Lock) work(ctx context.Context, fn func(ctx context.Context, f fencedstore.Fence) error) tenure {
+	return workUnder(ctx, k, k, func(ctx context.Context) error { return fn(ctx, k.fence) })
 }
 
 var errNotReturned = errors.New("fencedlock: the function panicked or ended its goroutine")
@@ -78,14 +294,13 @@ type releasable interface {
 }
 
 // workUnder calls fn and then releases k, also after a panic. first stands for k in hooks and the log.
-func (l *Locker) workUnder(ctx context.Context, k releasable, first *Lock, fn func(ctx context.Context) error) (t tenure) {
-	t.held = true
+func workUnder(ctx context.Context, k releasable, first *Lock, fn func(ctx context.Context) error) (t tenure) {
 	cancel, returned := func() {}, false
 	defer func() {
 		defer cancel()
 		t.release = k.Release(ctx)
 		if !returned && t.release != nil {
-			l.opts.Logger.WarnContext(ctx, "fencedlock: lock not released after a panic", "fence", first.fence, "err", t.release)
+			first.locker.opts.Logger.WarnContext(ctx, "fencedlock: lock not released after a panic", "fence", first.fence, "err", t.release)
 		}
 	}()
 	var work context.Context
@@ -95,4 +310,59 @@ func (l *Locker) workUnder(ctx context.Context, k releasable, first *Lock, fn fu
 	t.work = fn(work)
 	returned = true
 	return t
+}
+
+// tenure is how the work under a lock and its release went.
+type tenure struct{ work, release error }
+
+func (t tenure) err() error {
+	switch {
+	case t.work == nil:
+		return t.release
+	case t.release == nil || errors.Is(t.work, t.release):
+		return t.work
+	}
+	return fmt.Errorf("%w; %w", t.work, t.release)
+}
+
+// Elect makes one of several processes the leader. It is [Locker.Do] in a loop: it waits for
+// resource, calls fn while it holds the lock, and campaigns again after every loss. It returns when
+// ctx ends or fn resigns.
+//
+// fn should return soon after its context ends. If the lock was lost, Elect ignores fn's result and
+// campaigns again. If fn returns while the lock is held, it has resigned: Elect releases the lock
+// and returns fn's error. So handle temporary failures, such as a database that is down, inside fn.
+//
+// Elect keeps trying, with a backoff, while Redis is unreachable or a store fails to claim, even
+// for a missing schema. It reports the reason to Options.Logger and Hooks.AcquireFailed. It returns
+// at once if retries cannot help: on [ErrConfig], [ErrInvalidArgument], [ErrUnexpectedReply] and
+// [ErrClosed]. If ctx ends during a campaign, the error matches ctx.Err.
+func (l *Locker) Elect(ctx context.Context, resource string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
+	if fn == nil {
+		return invalid("fn", "is nil")
+	}
+	for try := 1; ; try++ {
+		k, err := l.acquireOne(ctx, resource, opts, waitForElection)
+		switch {
+		case err == nil:
+			t := k.work(ctx, fn)
+			err = t.err()
+			if !errors.Is(t.release, ErrLost) || errors.Is(t.release, ErrClosed) {
+				return err
+			}
+			try = 1
+		case final(err), errors.Is(err, ctx.Err()):
+			return err
+		default:
+			l.opts.Logger.WarnContext(ctx, "fencedlock: campaign failed, trying again", "resource", resource, "err", err)
+		}
+		if stopped := l.sleep(ctx, retry.Backoff(try)); stopped != nil {
+			return joinErrors("elect", resource, stopped, err)
+		}
+	}
+}
+
+// final reports whether trying again is of no use.
+func final(err error) bool {
+	return errors.Is(err, ErrConfig) || errors.Is(err, ErrInvalidArgument) || errors.Is(err, ErrUnexpectedReply) || errors.Is(err, ErrClosed)
 }

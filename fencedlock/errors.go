@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/lease"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -114,7 +116,7 @@ func (e *LostError) Error() string {
 
 // Is makes errors.Is(e, ErrLost) true, and ErrClosed for [Closed].
 func (e *LostError) Is(target error) bool {
-	return target == ErrLost || target == ErrClosed && e.Reason == Closed
+	return target == ErrLost || (target == ErrClosed && e.Reason == Closed)
 }
 
 // Unwrap returns the last failed renewal.
@@ -138,6 +140,11 @@ const (
 	// Closed says that the Locker was closed.
 	Closed
 )
+
+var publicReasons = [...]Reason{
+	lease.Expired: Expired, lease.Taken: Taken, lease.RenewFailed: RenewFailed,
+	lease.HeldTooLong: HeldTooLong, lease.Forced: Forced, lease.Closed: Closed,
+}
 
 // String names r in words.
 func (r Reason) String() string {
@@ -244,14 +251,20 @@ func joinErrors(op, resource string, errs ...error) error {
 	return &joinedError{op: op, resource: resource, errs: errs}
 }
 
-func (e *joinedError) Error() string {
+func (e *joinedError) Error() string { return prefix(e.op, e.resource) + e.reasons() }
+
+// reasons joins the texts of the errors, without naming the call again.
+func (e *joinedError) reasons() string {
 	start := prefix(e.op, e.resource)
 	texts := make([]string, len(e.errs))
 	for i, err := range e.errs {
-		texts[i] = strings.TrimPrefix(strings.TrimPrefix(err.Error(), start), "fencedlock: ")
+		texts[i] = withoutPackage(strings.TrimPrefix(err.Error(), start))
 	}
-	return start + strings.Join(texts, "; ")
+	return strings.Join(texts, "; ")
 }
+
+// withoutPackage prepares the text of an error for use within another text.
+func withoutPackage(text string) string { return strings.TrimPrefix(text, "fencedlock: ") }
 
 func (e *joinedError) Unwrap() []error { return e.errs }
 
@@ -283,4 +296,33 @@ func interruption(ctx context.Context) error {
 		return contextError(ctx)
 	}
 	return ErrClosed
+}
+
+// publicError converts the error of a backend call, which may be nil.
+func publicError(op, resource string, err error) error {
+	if backend.IsTransient(err) {
+		return &UnavailableError{Op: op, Resource: resource, Err: publicCause(op, resource, err)}
+	}
+	return publicCause(op, resource, err)
+}
+
+// publicCause is publicError for use within another error: it adds no UnavailableError.
+func publicCause(op, resource string, err error) error {
+	switch e := err.(type) { //nolint:errorlint // each level is converted by itself
+	case *backend.TransientError:
+		return publicCause(op, resource, e.Err)
+	case *backend.ConfigError:
+		return &ConfigError{Op: op, Resource: resource, Need: e.Need, Err: e.Err}
+	case *backend.ReplyError:
+		return &ReplyError{Op: op, Resource: resource, Reply: e.Reply}
+	case *backend.NotReplicatedError:
+		return &NotReplicatedError{Resource: resource, Want: e.Want, Got: e.Got, WantLocal: e.WantLocal, GotLocal: e.GotLocal}
+	case *backend.QuorumError:
+		converted := &QuorumError{Need: e.Need, Of: e.Of}
+		for _, n := range e.Nodes {
+			converted.Nodes = append(converted.Nodes, NodeError{Node: n.Addr, Err: publicCause(op, resource, n.Err)})
+		}
+		return converted
+	}
+	return err
 }

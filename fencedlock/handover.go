@@ -13,6 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
 	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 	"github.com/fenced-go/fenced/fencedlock/internal/lease"
+	"github.com/fenced-go/fenced/fencedlock/internal/ticket"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -87,11 +88,11 @@ func (l *Locker) handOver(ctx context.Context, validFor time.Duration, send func
 		return Ticket{}, err
 	}
 	h := &handOver{locker: l, locks: locks, validFor: validFor.Truncate(time.Millisecond)}
-	h.ticket = ticketFields{prefixHash: hashPrefix(l.opts.Prefix), holder: fencedstore.NewHolder()}
+	h.ticket = ticket.New(l.opts.Prefix, nil)
 	for _, k := range locks {
-		h.ticket.resources = append(h.ticket.resources, k.fence.Resource)
+		h.ticket.Resources = append(h.ticket.Resources, k.fence.Resource)
 	}
-	if size := len(h.ticket.encode()); size > MaxTicket {
+	if size := len(h.ticket.Encode()); size > MaxTicket {
 		return Ticket{}, invalid("set", fmt.Sprintf("needs a ticket of %d bytes, at most %d are allowed", size, MaxTicket))
 	}
 	if ctx.Err() != nil && (&LockSet{locks}).Err() == nil {
@@ -108,7 +109,7 @@ func (l *Locker) handOver(ctx context.Context, validFor time.Duration, send func
 	if err := h.run(ctx); err != nil {
 		return Ticket{}, err
 	}
-	t := Ticket{unique.Make(h.ticket.encode())}
+	t := Ticket{unique.Make(h.ticket.Encode())}
 	if send == nil {
 		return t, nil
 	}
@@ -132,8 +133,8 @@ type handOver struct {
 	locker   *Locker
 	locks    []*Lock
 	validFor time.Duration
-	ticket   ticketFields
-	members  []*acquisition            // the ticket's, one for each lock; their leases never start
+	ticket   ticket.Ticket
+	members  []*member                 // the ticket's, one for each lock; their leases never start
 	cancels  []context.CancelCauseFunc // of the locks' contexts
 }
 
@@ -146,16 +147,16 @@ func (h *handOver) run(ctx context.Context) (err error) {
 			return lost
 		}
 	}
-	for _, k := range h.locks {
-		h.members = append(h.members, h.newMember(k))
+	for i := range h.locks {
+		h.members = append(h.members, h.newMember(i))
 	}
-	failed, err := h.locker.pass(ctx, h.members, func(a *acquisition) error {
-		h.ticket.fenceID = max(h.ticket.fenceID, a.reply.Grant.FenceID)
+	failed, err := h.locker.pass(ctx, h.members, func(m *member) error {
+		h.ticket.FenceID = max(h.ticket.FenceID, m.reply.Grant.FenceID)
 		return nil
 	})
 	switch {
 	case errors.Is(err, ErrTicketGone):
-		lost, status := h.locks[slices.Index(h.members, failed)].lease, failed.reply.Status
+		lost, status := h.locks[failed.index].lease, failed.reply.Status
 		if h.locker.backend.WasForced(h.locker.requestContext(ctx), []backend.LockRef{lost.Ref()})[0].Reply == backend.Forced {
 			status = backend.Forced
 		}
@@ -170,7 +171,8 @@ func (h *handOver) run(ctx context.Context) (err error) {
 // false if a release has begun.
 func (h *handOver) begin() bool {
 	first := h.locks[0]
-	if first.releaseMu.Lock(); first.releaseState != releaseNotStarted {
+	first.releaseMu.Lock()
+	if first.releaseState != releaseNotStarted {
 		first.releaseMu.Unlock()
 		return false
 	}
@@ -194,14 +196,16 @@ func (h *handOver) endContexts() {
 	}
 }
 
-func (h *handOver) newMember(k *Lock) *acquisition {
-	t := terms{Terms: lease.Terms{TTL: h.validFor}, label: ticketLabel + k.label}
-	a := h.locker.newAcquisition(k.parent, k.fence.Resource, t, noWait)
-	a.op, a.req.Holder, a.req.MinFence = "hand over", h.ticket.holder, k.fence.ID+1
-	a.req.From = new(k.lease.Ref().Owner) // during local turns, Redis does not know the fence's holder
-	a.lock.unreported = true
-	a.lock.lease.SetOwner(a.req.Owner)
-	return a
+// newMember returns the ticket's member for the lock with index i. It calls no hook.
+func (h *handOver) newMember(i int) *member {
+	k := h.locks[i]
+	t := terms{Terms: lease.Terms{TTL: h.validFor}, label: ticket.Label + k.label}
+	m := h.locker.newMember(observer{k.events().values(), &noHooks}, k.fence.Resource, t, noWait)
+	m.index, m.op = i, "hand over"
+	m.req.Holder, m.req.MinFence = h.ticket.Holder, k.fence.ID+1
+	m.req.From = new(k.lease.Ref().Owner) // during local turns, Redis does not know the fence's holder
+	m.lock.lease.SetOwner(m.req.Owner)
+	return m
 }
 
 // finish frees the resources after an error, whether the sender or the ticket has them. It returns
@@ -237,10 +241,10 @@ func (h *handOver) abort(ctx context.Context, err error) error {
 	for i, k := range h.locks {
 		own[i] = cleanup.Orphan{Resource: k.fence.Resource, Request: k.lease.ReleaseRequest(), Answered: true}
 	}
-	s := &setAcquisition{locker: h.locker}
-	h.locker.orphans.Submit(&s.releases, own...)
-	s.abandon(h.members)
-	if left := s.releases.Wait(patience, nil); left != nil {
+	var releases cleanup.Receipt
+	h.locker.orphans.Submit(&releases, own...)
+	h.locker.abandon(&releases, h.members)
+	if left := releases.Wait(patience, nil); left != nil {
 		return h.unconfirmed(left.Resource, err)
 	}
 	return err
@@ -261,7 +265,7 @@ func (h *handOver) deliver(ctx context.Context, t Ticket, send func(context.Cont
 				err = fmt.Errorf("%w; %w", err, failure)
 			}
 		case <-timeout:
-			err = h.unconfirmed(h.ticket.resources[0], err)
+			err = h.unconfirmed(h.ticket.Resources[0], err)
 		}
 	}()
 	err = errNotReturned // stays if send panics
@@ -281,4 +285,39 @@ func (h *handOver) patience(ctx context.Context) time.Duration {
 func (h *handOver) unconfirmed(resource string, err error) error {
 	longest := max(h.validFor, h.locks[0].lease.Terms().TTL)
 	return joinErrors("hand over", resource, err, fmt.Errorf("it may be locked for %v now: %w", longest, fencedstore.ErrUnknownOutcome))
+}
+
+// pass takes the lock of each member from the holder req.From, and calls granted for it. It stops at
+// the first failure, which is a *TicketGoneError if that holder does not have the lock.
+func (l *Locker) pass(ctx context.Context, members []*member, granted func(*member) error) (*member, error) {
+	for batch := range slices.Chunk(members, backend.MaxBatch) {
+		failed, err := l.untilAnswered(ctx, nil, func(failures int) (*member, error) {
+			l.request(batch[0].attemptContext(ctx, failures == 0), batch)
+			var again []*member
+			for _, m := range batch {
+				switch {
+				case backend.IsTransient(m.failure):
+					again = append(again, m)
+				case m.failure != nil:
+					return m, m.failure
+				case m.reply.Status != backend.Granted:
+					return m, &TicketGoneError{Resource: m.lock.fence.Resource}
+				default:
+					if err := granted(m); err != nil {
+						return m, err
+					}
+				}
+			}
+			if len(again) == 0 {
+				return nil, nil
+			}
+			batch = again
+			return again[0], again[0].failure
+		})
+		if err != nil {
+			return failed, err
+		}
+		batch[0].events().answered()
+	}
+	return nil, nil
 }

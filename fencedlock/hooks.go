@@ -1,6 +1,7 @@
 package fencedlock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -106,6 +107,12 @@ type Acquisition struct {
 	Attempts int
 }
 
+// observer is who learns of a lock's events.
+type observer struct {
+	ctx   context.Context // whose values hooks and logs see
+	hooks *Hooks
+}
+
 // events reports the events of one lock to the hooks and the log.
 type events struct{ lock *Lock }
 
@@ -113,18 +120,12 @@ func (k *Lock) events() events { return events{k} }
 
 var noHooks Hooks
 
-func (e events) hooks() *Hooks {
-	if e.lock.unreported {
-		return &noHooks
-	}
-	if w, ok := e.lock.parent.(*slotWatch); ok && w.caller.Load() == nil {
-		return &w.hooks
-	}
-	return e.lock.locker.opts.Hooks
-}
+func (e events) observer() *observer { return cmp.Or(e.lock.adoptedBy.Load(), &e.lock.observer) }
+
+func (e events) hooks() *Hooks { return e.observer().hooks }
 
 // values returns the acquire's context without its cancellation.
-func (e events) values() context.Context { return context.WithoutCancel(e.lock.parent) }
+func (e events) values() context.Context { return context.WithoutCancel(e.observer().ctx) }
 
 // fence does not read the lock's own ID, which the acquiring goroutine may be writing.
 func (e events) fence(id int64) fencedstore.Fence {
@@ -132,7 +133,7 @@ func (e events) fence(id int64) fencedstore.Fence {
 }
 
 func (e events) log(level slog.Level, text string, fenceID int64, attrs ...slog.Attr) {
-	if logger := e.lock.locker.opts.Logger; logger.Enabled(e.lock.parent, level) {
+	if logger := e.lock.locker.opts.Logger; logger.Enabled(e.observer().ctx, level) {
 		all := append([]slog.Attr{slog.Any("fence", e.fence(fenceID)), slog.String("label", e.lock.label)}, attrs...)
 		logger.LogAttrs(e.values(), level, "fencedlock: "+text, all...)
 	}
@@ -141,7 +142,7 @@ func (e events) log(level slog.Level, text string, fenceID int64, attrs ...slog.
 func (e events) acquiring() {
 	if h := e.hooks().Acquiring; h != nil {
 		if ctx := h(e.values(), e.lock.fence.Resource); ctx != nil {
-			e.lock.parent = ctx
+			e.lock.observer.ctx = ctx
 		}
 	}
 }
@@ -172,6 +173,16 @@ func (e events) requestFailed(err error) {
 func (e events) answered() {
 	if h := e.hooks().Answered; h != nil {
 		h(e.values(), e.lock.fence.Resource)
+	}
+}
+
+// slotReplied calls the hook for a request that a slot's queue has sent.
+func (e events) slotReplied(slot string, outage error) {
+	switch h := e.hooks(); {
+	case outage == nil && h.Answered != nil:
+		h.Answered(e.values(), slot)
+	case outage != nil && h.RequestFailed != nil:
+		h.RequestFailed(e.values(), slot, outage)
 	}
 }
 

@@ -77,57 +77,52 @@ func (o *Options) withLegacy(b backend.Backend, checker health.Checker, now cloc
 
 // requestLegacy asks once for the legacy keys of granted locks, and sets each member's failure.
 // The lock comes first, so that waiters keep their order and only one of them polls.
-func (l *Locker) requestLegacy(ctx context.Context, batch []*acquisition) {
-	var asked []*acquisition
+func (l *Locker) requestLegacy(ctx context.Context, batch []*member) {
+	var asked []*member
 	var refs []backend.LockRef
-	for _, a := range batch {
-		a.failure = nil
-		if ref, ended := a.lock.lease.RequestLegacy(l.legacy.NewKeySession); ended == nil {
-			asked, refs = append(asked, a), append(refs, ref)
+	for _, m := range batch {
+		m.failure = nil
+		if ref, ended := m.lock.lease.RequestLegacy(l.legacy.NewKeySession); ended == nil {
+			asked, refs = append(asked, m), append(refs, ref)
 		}
 	}
 	for i, result := range l.legacy.Take(ctx, refs, batch[0].req.TTL) {
-		switch a, reply := asked[i], result.Reply; {
+		switch m, reply := asked[i], result.Reply; {
 		case result.Err != nil:
-			a.failure = result.Err
+			m.failure = result.Err
 		case reply.Status == backend.Granted:
-			a.lock.lease.HoldLegacy(reply.Grant.FenceID, reply.SentAt)
-			a.hasLegacy, a.lastHeld = true, nil
+			m.lock.lease.HoldLegacy(reply.Grant.FenceID, reply.SentAt)
+			m.hasLegacy, m.lastHeld = true, nil
 		default:
-			a.setHeldError(&HeldError{Resource: a.lock.fence.Resource, TTL: reply.Current.TTL, Legacy: true})
-			a.failure = a.lastHeld
+			m.setHeldError(&HeldError{Resource: m.lock.fence.Resource, TTL: reply.Current.TTL, Legacy: true})
+			m.failure = m.lastHeld
 		}
 	}
 }
 
 // yieldToLegacy leaves the legacy key of a busy resource free for a while. Old callers only
 // poll, and would never find it free between the turns of a queue.
-func (a *acquisition) yieldToLegacy(ctx context.Context) error {
-	if !a.contended {
+func (m *member) yieldToLegacy(ctx context.Context) error {
+	if !m.contended {
 		return nil
 	}
-	return a.locker.sleep(ctx, a.locker.legacy.Gap(a.req.Keys))
+	return m.locker.sleep(ctx, m.locker.legacy.Gap(m.req.Keys))
 }
 
 // waitForLegacy polls until the legacy key is taken, or the lock is lost.
-func (a *acquisition) waitForLegacy(ctx context.Context) error {
-	l := a.locker
-	for run, first := (failureRun{began: l.now().Mono}), true; ; first = false {
-		l.requestLegacy(l.attemptContext(ctx, first), []*acquisition{a})
-		var err error
-		switch {
-		case a.failure == nil:
-			a.unconfirmed = a.unconfirmed || !a.hasLegacy
-			return nil
-		case a.isHeld(a.failure):
-			err = l.sleep(ctx, legacyPoll/2+retry.Jitter(legacyPoll))
-			run = failureRun{began: l.now().Mono}
-		case backend.IsTransient(a.failure):
-			err = a.backOff(ctx, nil, &run, a.failure)
-		default:
-			err = publicError("acquire", a.lock.fence.Resource, a.failure)
+func (m *member) waitForLegacy(ctx context.Context) error {
+	l, first := m.locker, true
+	for {
+		_, err := l.untilAnswered(ctx, nil, func(int) (*member, error) {
+			l.requestLegacy(m.attemptContext(ctx, first), []*member{m})
+			first = false
+			m.unconfirmed = m.unconfirmed || !m.hasLegacy
+			return m, m.failure
+		})
+		if !m.isHeld(err) {
+			return err
 		}
-		if a.unconfirmed = true; err != nil {
+		if err := l.sleep(ctx, legacyPoll/2+retry.Jitter(legacyPoll)); err != nil {
 			return err
 		}
 	}

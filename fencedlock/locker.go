@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 
@@ -16,6 +18,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/lease"
 	"github.com/fenced-go/fenced/fencedlock/internal/legacy"
 	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
+	"github.com/fenced-go/fenced/fencedlock/internal/slots"
 	"github.com/fenced-go/fenced/fencedlock/internal/task"
 	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 	"github.com/fenced-go/fenced/fencedstore"
@@ -32,8 +35,7 @@ type Locker struct {
 	checker health.Checker
 	leases  *lease.Scheduler
 	waiters *waitqueue.Queues
-	slots   slotQueues
-	silent  silentServers
+	slots   *slots.Slots[*member]
 	orphans *cleanup.Releaser
 	tasks   *task.Group   // stopped when Close begins
 	closed  chan struct{} // closed when Close is done
@@ -93,6 +95,9 @@ func newLocker(b backend.Backend, checker health.Checker, o Options, now clock.C
 		l.legacy, l.checker = o.withLegacy(b, checker, now)
 		l.backend = l.legacy
 	}
+	l.slots = slots.New[*member](slots.Config{
+		Backend: l.backend, Prefix: o.Prefix, CommandTimeout: o.CommandTimeout, Clock: now, Tasks: l.tasks, Waiters: l.waiters,
+	})
 	l.leases = lease.NewScheduler(l.backend, now, l.onLoss)
 	l.orphans = cleanup.NewReleaser(l.backend, now, l.tasks, o.Logger)
 	return l
@@ -155,4 +160,25 @@ func (l *Locker) checkCall(ctx context.Context, op string, resources ...string) 
 		return joinErrors(op, resources[0], contextError(ctx))
 	}
 	return nil
+}
+
+// String names the Locker by its prefix.
+func (l *Locker) String() string { return fmt.Sprintf("locker of %q", l.opts.Prefix) }
+
+// Format implements [fmt.Formatter]: every verb prints what String returns, and so hides the
+// password of Redis.
+func (l *Locker) Format(s fmt.State, _ rune) {
+	if l == nil {
+		_, _ = s.Write([]byte("<nil>"))
+		return
+	}
+	_, _ = s.Write([]byte(l.String()))
+}
+
+// LogValue implements [slog.LogValuer].
+func (l *Locker) LogValue() slog.Value {
+	if l == nil {
+		return slog.Value{}
+	}
+	return slog.GroupValue(slog.String("prefix", l.opts.Prefix), slog.String("label", l.opts.Label))
 }

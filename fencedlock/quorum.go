@@ -143,7 +143,7 @@ func (e *QuorumError) Unwrap() []error {
 }
 
 func (e NodeError) Error() string {
-	return e.Node + ": " + strings.TrimPrefix(e.Err.Error(), "fencedlock: ")
+	return e.Node + ": " + withoutPackage(e.Err.Error())
 }
 
 // Unwrap returns Err.

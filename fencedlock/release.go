@@ -90,7 +90,8 @@ func (l *Locker) releaseOnce(ctx context.Context, all []releasing) {
 			continue
 		}
 		r.first, k.releaseState = k.releaseState == releaseNotStarted, max(k.releaseState, releaseStarted)
-		if r.lost = k.lease.Release(ErrReleased); r.lost == nil && k.lateAcquire == nil && l.waiters.PassOn(k.lease) {
+		r.lost = k.lease.Release(ErrReleased)
+		if r.lost == nil && k.lateAcquire == nil && l.waiters.PassOn(k.lease) {
 			k.releaseState = releaseDone
 		} else {
 			inRedis = append(inRedis, r)
@@ -131,14 +132,16 @@ func (l *Locker) sendReleases(ctx context.Context, batch []*releasing) (outage e
 		var again []*releasing
 		for i, reply := range l.backend.Release(deadline.DetachUntil(ctx, end), reqs) {
 			r := batch[i]
-			if r.reply = reply; backend.MaybeApplied(reply.Err) {
+			r.reply = reply
+			if backend.MaybeApplied(reply.Err) {
 				r.lock.releaseState = max(r.lock.releaseState, releaseUncertain)
 			}
 			if backend.IsTransient(reply.Err) {
 				again = append(again, r)
 			}
 		}
-		if batch = again; len(batch) == 0 {
+		batch = again
+		if len(batch) == 0 {
 			return nil
 		}
 		pause := retry.Backoff(attempt)
@@ -156,7 +159,8 @@ func (l *Locker) detectLosses(ctx context.Context, batch []*releasing) {
 	var refs []backend.LockRef
 	for _, r := range batch {
 		gone := r.reply.Err == nil && r.reply.Reply != backend.Released
-		if r.foundLoss = gone && r.lost == nil && r.lock.releaseState < releaseUncertain && !r.lock.lease.RanOut(); r.foundLoss {
+		r.foundLoss = gone && r.lost == nil && r.lock.releaseState < releaseUncertain && !r.lock.lease.RanOut()
+		if r.foundLoss {
 			missing, refs = append(missing, r), append(refs, r.req.LockRef)
 		}
 	}
@@ -188,7 +192,8 @@ func (r *releasing) finish() {
 		}
 	}
 	l.waiters.Forget(k.lease)
-	if r.err = cmp.Or(r.lost, err); r.err == nil || errors.Is(r.err, ErrLost) {
+	r.err = cmp.Or(r.lost, err)
+	if r.err == nil || errors.Is(r.err, ErrLost) {
 		k.releaseState, k.releaseErr = releaseDone, r.err
 	}
 }

@@ -28,7 +28,94 @@ const (
 	waitForLock
 	// waitForElection returns during an outage, so that Elect reports it and tries again.
 	waitForElection
+	// waitForSlot is waitForLock for a slot's queue. The end of its context stops no request: one that
+	// is cut short may overtake its own clean-up, and block the slot for up to a second.
+	waitForSlot
 )
+
+// untilAnswered is the retry loop of every request that can take a lock.
+//
+// attempt gets the number of failures so far, and sends once. With an error it returns the member at
+// fault. A transient error of the backend is reported to that member's hooks and to the waiters
+// behind w, which may be nil, and attempt is called again after a pause. Any other result is
+// returned, with the error in its public form.
+//
+// The loop gives up when ctx ends, when the Locker or the client is closed, and after
+// Options.MaxOutage. A call that does not wait through outages gives up after maxAttempts.
+// The loop releases nothing: the members' footprints say what the requests may have left.
+func (l *Locker) untilAnswered(ctx context.Context, w *waitqueue.Waiter, attempt func(failures int) (*member, error)) (*member, error) {
+	run := failureRun{began: l.now().Mono}
+	for {
+		failed, err := attempt(run.failures)
+		if err == nil {
+			return failed, nil
+		}
+		if !backend.IsTransient(err) {
+			return failed, failed.publicError(err)
+		}
+		if err := failed.backOff(ctx, w, &run, err); err != nil {
+			return failed, err
+		}
+	}
+}
+
+// failureRun counts the consecutive transient failures of one request.
+type failureRun struct {
+	began, reportAt time.Duration
+	failures        int
+	clientClosed    int // the latest failures with a closed client
+}
+
+// backOff sleeps after a transient failure, or returns the error that ends the acquire.
+func (m *member) backOff(ctx context.Context, w *waitqueue.Waiter, run *failureRun, failure error) error {
+	l, err := m.locker, m.publicError(failure)
+	run.failures++
+	if run.failures == 1 && ctx.Err() != nil {
+		return err // cut short, which is no sign of an outage
+	}
+	m.events().requestFailed(err)
+	m.lastHeld = nil
+	run.clientClosed++
+	if !backend.ClientClosed(failure) {
+		run.clientClosed = 0
+	}
+	elapsed := l.now().Mono - run.began
+	closed := run.clientClosed >= maxAttempts
+	tooLong := l.opts.MaxOutage > 0 && elapsed >= l.opts.MaxOutage
+	switch {
+	case closed, tooLong:
+		if closed {
+			err = m.join(err, clientClosedError{})
+		}
+		if w != nil {
+			w.DismissAll(err)
+		}
+		return err
+	case !l.exhausted(run.failures, elapsed):
+	case !m.waitsThroughOutage(elapsed):
+		return err
+	case elapsed >= run.reportAt:
+		run.reportAt = elapsed + reportOutageEvery
+		m.events().log(slog.LevelWarn, "Redis is unavailable, still waiting", 0, slog.Duration("for", elapsed), slog.Any("err", err))
+	}
+	if w != nil {
+		w.ReportOutage(err)
+	}
+	if stopped := l.sleep(ctx, retry.Backoff(run.failures)); stopped != nil {
+		return m.join(stopped, err)
+	}
+	return nil
+}
+
+func (m *member) waitsThroughOutage(elapsed time.Duration) bool {
+	switch {
+	case m.lock.Err() != nil: // lost while its fence was being replaced
+		return false
+	case m.mode == waitForElection:
+		return m.contended && elapsed < reportOutageEvery
+	}
+	return m.mode != noWait && m.locker.served.Load()
+}
 
 // clientClosedError is an ErrClosed.
 type clientClosedError struct{}
@@ -38,76 +125,22 @@ func (clientClosedError) Error() string { return "the Redis client was closed" }
 // Is makes errors.Is(e, ErrClosed) true.
 func (clientClosedError) Is(target error) bool { return target == ErrClosed }
 
-// failureRun counts the consecutive transient failures of one request.
-type failureRun struct {
-	began, reportAt time.Duration
-	failures        int
-	clientClosed    int // the latest failures with a closed client
-}
-
 // exhausted reports whether a call that does not wait should stop. It gets two attempts even
 // if they are slow, because a new client may spend the first on finding its server.
 func (l *Locker) exhausted(attempts int, elapsed time.Duration) bool {
-	return attempts >= maxAttempts || attempts >= 2 && elapsed >= l.backend.Timeouts().Request()
-}
-
-// backOff sleeps after a transient failure, or returns the error that ends the acquire. If w
-// is not nil, the waiters behind it learn of the outage.
-func (a *acquisition) backOff(ctx context.Context, w *waitqueue.Waiter, run *failureRun, failure error) error {
-	l, err := a.locker, publicError(a.op, a.lock.fence.Resource, failure)
-	if run.failures++; run.failures == 1 && ctx.Err() != nil {
-		return err // cut short, which is no sign of an outage
-	}
-	a.lock.events().requestFailed(err)
-	if run.clientClosed++; !backend.ClientClosed(failure) {
-		run.clientClosed = 0
-	}
-	a.lastHeld = nil
-	elapsed := l.now().Mono - run.began
-	switch closed := run.clientClosed >= maxAttempts; {
-	case closed, l.opts.MaxOutage > 0 && elapsed >= l.opts.MaxOutage:
-		if closed {
-			err = a.join(err, clientClosedError{})
-		}
-		if w != nil {
-			w.DismissAll(err)
-		}
-		return err
-	case !l.exhausted(run.failures, elapsed):
-	case !a.waitsThroughOutage(elapsed):
-		return err
-	case elapsed >= run.reportAt:
-		run.reportAt = elapsed + reportOutageEvery
-		a.lock.events().log(slog.LevelWarn, "Redis is unavailable, still waiting", 0, slog.Duration("for", elapsed), slog.Any("err", err))
-	}
-	if w != nil {
-		w.ReportOutage(err)
-	}
-	if stopped := l.sleep(ctx, retry.Backoff(run.failures)); stopped != nil {
-		return a.join(stopped, err)
-	}
-	return nil
-}
-
-func (a *acquisition) waitsThroughOutage(elapsed time.Duration) bool {
-	switch {
-	case a.lock.Err() != nil: // lost while its fence was being replaced
-		return false
-	case a.mode == waitForElection:
-		return a.contended && elapsed < reportOutageEvery
-	}
-	return a.mode == waitForLock && a.locker.served.Load()
+	slow := attempts >= 2 && elapsed >= l.backend.Timeouts().Request()
+	return attempts >= maxAttempts || slow
 }
 
 // attemptContext bounds one attempt. A very short wait means one attempt, not none.
-func (l *Locker) attemptContext(ctx context.Context, first bool) context.Context {
-	if _, ok := ctx.(finishRequests); ok {
-		return deadline.Detach(ctx, l.backend.Timeouts().Request())
+func (m *member) attemptContext(ctx context.Context, first bool) context.Context {
+	if m.mode == waitForSlot {
+		return deadline.Detach(ctx, m.locker.backend.Timeouts().Request())
 	}
 	if end, ok := ctx.Deadline(); ok && first && time.Until(end) < minAttempt {
 		return deadline.Detach(ctx, minAttempt)
 	}
-	return l.requestContext(ctx)
+	return m.locker.requestContext(ctx)
 }
 
 func (l *Locker) requestContext(ctx context.Context) context.Context {
@@ -122,13 +155,15 @@ func (l *Locker) sleep(ctx context.Context, d time.Duration) error {
 	return interruption(ctx)
 }
 
-// withRetries calls send up to maxAttempts times while it fails transiently.
+// withRetries calls send up to maxAttempts times while it fails transiently. It is for requests
+// of operators, which no hook sees.
 func (l *Locker) withRetries(ctx context.Context, op, resource string, send func(ctx context.Context) error) error {
 	began := l.now().Mono
 	for attempt := 1; ; attempt++ {
 		failure := send(l.requestContext(ctx))
 		err := publicError(op, resource, failure)
-		if !backend.IsTransient(failure) || l.exhausted(attempt, l.now().Mono-began) && ctx.Err() == nil {
+		exhausted := l.exhausted(attempt, l.now().Mono-began) && ctx.Err() == nil
+		if !backend.IsTransient(failure) || exhausted {
 			return err
 		}
 		if stopped := l.sleep(ctx, retry.Backoff(attempt)); stopped != nil {

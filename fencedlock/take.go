@@ -1,13 +1,14 @@
 package fencedlock
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
+	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 )
 
 const (
@@ -17,35 +18,43 @@ const (
 	firstKeep = 250 * time.Millisecond
 )
 
-// take gets all locks from Redis. It asks for them together. If one is held, it gives back
+// take gets the locks from Redis.
+func (a *acquisition) take(ctx context.Context) (*member, error) {
+	switch {
+	case a.members[0].req.From != nil:
+		return a.takeTicket(ctx)
+	case a.slots != nil:
+		err := a.takeAny(ctx)
+		return a.members[0], err
+	}
+	return a.takeAll(ctx)
+}
+
+// takeAll asks for all locks together. If one is held, it gives back
 // the others, waits for that one, and asks again.
 //
 // That could go on for ever, so after politeWaits a set keeps the locks whose names sort
 // before the one that it waits for. Keeping only those cannot deadlock. If such a wait is long,
 // the set gives them back after all, and is more patient from then on.
-func (s *setAcquisition) take(ctx context.Context) (*acquisition, error) {
-	if s.slots != nil {
-		return s.members[0], s.takeAny(ctx)
-	}
-	l, keep := s.locker, firstKeep
+func (a *acquisition) takeAll(ctx context.Context) (*member, error) {
+	l, keep := a.locker, firstKeep
 	for waits := 0; ; waits++ {
-		s.beginStep()
-		blocker, err := s.ask(ctx)
+		a.beginStep()
+		blocker, err := a.ask(ctx)
 		switch {
 		case blocker == nil || err != nil:
 			return blocker, err
-		case s.mode == noWait:
+		case a.mode == noWait:
 			return blocker, blocker.lastHeld
 		}
-		i := slices.Index(s.members, blocker)
-		before := s.members[:i]
-		s.giveBack(s.members[i+1:])
+		before := a.members[:blocker.index]
+		a.giveBack(a.members[blocker.index+1:])
 		if waits < politeWaits {
-			s.giveBack(before)
+			a.giveBack(before)
 			before = nil
 		}
 		began := l.now().Mono
-		if err := s.waitKeeping(ctx, blocker, before, keep); err != nil {
+		if err := a.waitKeeping(ctx, blocker, before, keep); err != nil {
 			return blocker, err
 		}
 		if waited := l.now().Mono - began; waited >= keep && len(before) > 0 {
@@ -55,9 +64,9 @@ func (s *setAcquisition) take(ctx context.Context) (*acquisition, error) {
 }
 
 // waitKeeping waits for blocker, and gives back the kept locks if that takes longer than limit.
-func (s *setAcquisition) waitKeeping(ctx context.Context, blocker *acquisition, kept []*acquisition, limit time.Duration) error {
-	s.blocked = true
-	if done := blocker.lock.events().blocked(); done != nil {
+func (a *acquisition) waitKeeping(ctx context.Context, blocker *member, kept []*member, limit time.Duration) error {
+	a.blocked = true
+	if done := blocker.events().blocked(); done != nil {
 		defer done()
 	}
 	if len(kept) > 0 {
@@ -65,7 +74,7 @@ func (s *setAcquisition) waitKeeping(ctx context.Context, blocker *acquisition, 
 		done := make(chan struct{})
 		timer := time.AfterFunc(limit, func() {
 			defer close(done)
-			s.giveBack(kept)
+			a.giveBack(kept)
 		})
 		defer func() {
 			if !timer.Stop() {
@@ -78,77 +87,172 @@ func (s *setAcquisition) waitKeeping(ctx context.Context, blocker *acquisition, 
 
 // ask requests the missing locks. It returns the first member that is held or has failed,
 // or nil when the set is complete.
-func (s *setAcquisition) ask(ctx context.Context) (*acquisition, error) {
-	if a := s.members[0]; len(s.members) == 1 && a.queuesAtOnce() {
-		return a, nil
+func (a *acquisition) ask(ctx context.Context) (*member, error) {
+	if m := a.members[0]; len(a.members) == 1 && m.queuesAtOnce() {
+		return m, nil
 	}
 	for {
-		if !s.releases.Overdue() { // or it would find its own locks
-			s.releases.Wait(cleanup.ReleaseTimeout(s.locker.backend.Timeouts()), ctx.Done())
+		if !a.releases.Overdue() { // or it would find its own locks
+			a.releases.Wait(cleanup.ReleaseTimeout(a.locker.backend.Timeouts()), ctx.Done())
 		}
-		missing := filter(s.members, (*acquisition).isMissing)
+		missing := filter(a.members, (*member).isMissing)
 		if len(missing) > 0 {
-			if failed, err := s.askFor(ctx, missing[:min(len(missing), backend.MaxBatch)]); failed != nil {
+			if failed, err := a.askFor(ctx, missing[:min(len(missing), backend.MaxBatch)]); failed != nil {
 				return failed, err
 			}
 			continue
 		}
 		// Redis may have restarted during a wait, unnoticed by the locks that were kept.
-		unconfirmed := filter(s.members, func(a *acquisition) bool { return a.unconfirmed })
+		unconfirmed := filter(a.members, func(m *member) bool { return m.unconfirmed })
 		if len(unconfirmed) == 0 {
 			return nil, nil
 		}
-		if failed, err := s.renew(ctx, unconfirmed); err != nil {
+		if failed, err := a.renew(ctx, unconfirmed); err != nil {
 			return failed, err
 		}
-		for _, a := range unconfirmed {
-			if a.unconfirmed = false; errors.Is(a.lock.Err(), ErrClosed) {
-				return a, ErrClosed
+		for _, m := range unconfirmed {
+			m.unconfirmed = false
+			if errors.Is(m.lock.Err(), ErrClosed) {
+				return m, ErrClosed
 			}
 		}
-		s.giveBack(filter(unconfirmed, func(a *acquisition) bool { return a.lock.Err() != nil }))
+		a.giveBack(filter(unconfirmed, func(m *member) bool { return m.lock.Err() != nil }))
 	}
 }
 
-// askFor repeats the requests of batch until one is refused, all are granted, or backOff gives
-// up. A call that waits through an outage does so for one lock, and gives back the others.
-func (s *setAcquisition) askFor(ctx context.Context, batch []*acquisition) (*acquisition, error) {
-	l := s.locker
-	if ctx.Err() != nil && s.members[0].attempts > 0 { // the first request is sent however short the wait
+// askFor repeats the requests of batch until one is refused, all are granted, or the retries end. A
+// call that waits through an outage does so for one lock, and gives back the others.
+func (a *acquisition) askFor(ctx context.Context, batch []*member) (*member, error) {
+	if ctx.Err() != nil && a.members[0].attempts > 0 { // the first request is sent however short the wait
 		return batch[0], batch[0].join(contextError(ctx))
 	}
-	for run := (failureRun{began: l.now().Mono}); len(batch) > 0; {
-		failed, err := l.tryAll(ctx, batch, run.failures == 0)
-		if err == nil {
-			batch[0].lock.events().answered()
+	var failed *member
+	return a.locker.untilAnswered(ctx, nil, func(failures int) (_ *member, err error) {
+		if failures > 0 {
+			markUnconfirmed(a.members)
+			batch = filter(batch, (*member).isMissing)
 		}
-		if failed == nil || !backend.IsTransient(err) {
-			return failed, err
+		if failures > 1 && a.mode != noWait {
+			a.giveBack(filter(a.members, func(m *member) bool { return m != failed }))
+			batch = []*member{failed}
 		}
-		if err := failed.backOff(ctx, nil, &run, err); err != nil {
-			return failed, err
+		if len(batch) == 0 {
+			return nil, nil // lost before they had their legacy keys
 		}
-		markUnconfirmed(s.members)
-		if batch = filter(batch, (*acquisition).isMissing); run.failures > 1 && s.mode != noWait {
-			s.giveBack(filter(s.members, func(a *acquisition) bool { return a != failed }))
-			batch = []*acquisition{failed}
-		}
-	}
-	return nil, nil // lost before they had their legacy keys
+		failed, err = a.locker.tryAll(ctx, batch, failures == 0)
+		return failed, err
+	})
 }
 
-// giveBack releases what members may have. They continue as new holders, which late
-// releases cannot harm.
-func (s *setAcquisition) giveBack(members []*acquisition) {
-	members = filter(members, func(a *acquisition) bool { return a.maybeGranted })
-	s.abandon(members)
-	for _, a := range members {
-		a.restart()
+// giveBack releases what members may have, and replaces them with new holders.
+func (a *acquisition) giveBack(members []*member) {
+	members = filter(members, func(m *member) bool { return m.footprint.MayHaveLock() })
+	a.locker.abandon(&a.releases, members)
+	for _, m := range members {
+		a.members[m.index] = m.successor(m.lock.fence.Resource)
 	}
 }
 
-func markUnconfirmed(members []*acquisition) {
-	for _, a := range members {
-		a.unconfirmed = a.granted
+func markUnconfirmed(members []*member) {
+	for _, m := range members {
+		m.unconfirmed = m.isGranted()
 	}
+}
+
+// tryAll asks once for the locks that batch lacks, and then for their legacy keys. It returns
+// a member that did not get both, or nil. The error is nil if the resource is held, the backend's
+// if a retry may help, and otherwise public.
+func (l *Locker) tryAll(ctx context.Context, batch []*member, first bool) (*member, error) {
+	pending := filter(batch, func(m *member) bool { return !m.isGranted() })
+	l.request(batch[0].attemptContext(ctx, first), pending)
+	for _, m := range pending {
+		if m.failure == nil {
+			m.failure = m.accept()
+		}
+	}
+	failed, err := firstFailure(pending)
+	if failed == nil && l.legacy != nil {
+		l.requestLegacy(batch[0].attemptContext(ctx, first), batch)
+		failed, err = firstFailure(batch)
+	}
+	if err == nil {
+		batch[0].events().answered()
+	}
+	return failed, err
+}
+
+// firstFailure picks the result of tryAll: a lasting error, or else a refusal, or else an outage.
+func firstFailure(batch []*member) (*member, error) {
+	var held, unavailable *member
+	for _, m := range batch {
+		switch {
+		case m.failure == nil:
+		case m.isHeld(m.failure):
+			held = cmp.Or(held, m)
+		case backend.IsTransient(m.failure):
+			unavailable = cmp.Or(unavailable, m)
+		default:
+			return m, m.publicError(m.failure)
+		}
+	}
+	if held != nil || unavailable == nil {
+		return held, nil
+	}
+	return unavailable, unavailable.failure
+}
+
+// request sends the request of each member once, and sets its reply and failure.
+func (l *Locker) request(ctx context.Context, batch []*member) {
+	if len(batch) == 1 {
+		l.requestAtServer(ctx, batch)
+		return
+	}
+	key := func(m *member) string { return m.req.Keys.Lock }
+	backend.ForEachServer(l.backend, batch, key, func(_ string, batch []*member) { l.requestAtServer(ctx, batch) })
+}
+
+func (l *Locker) requestAtServer(ctx context.Context, batch []*member) {
+	sent := l.now()
+	reqs := make([]backend.AcquireRequest, len(batch))
+	for i, m := range batch {
+		m.attempts++
+		m.req.Proposal = sent.Proposal()
+		if m.req.From != nil { // never lower, or a late request could replace the fence
+			m.req.MinFence = max(m.req.MinFence, m.req.Proposal)
+		}
+		reqs[i] = m.req
+	}
+	var behind []*member // whose proposal to pass a lock was too low
+	for i, result := range l.backend.Acquire(ctx, reqs) {
+		m := batch[i]
+		result.Reply.SentAt = cmp.Or(result.Reply.SentAt, sent)
+		m.record(result.Reply, result.Err)
+		if m.reply.Status == backend.Behind {
+			m.req.MinFence = min(max(m.reply.Counter, m.req.MinFence), backend.MaxFence) + 1
+			behind = append(behind, m)
+		}
+	}
+	if len(behind) > 0 {
+		l.requestAtServer(ctx, behind)
+	}
+}
+
+// send repeats the member's request until Redis answers. w may be nil.
+func (m *member) send(ctx context.Context, w *waitqueue.Waiter) error {
+	_, err := m.locker.untilAnswered(ctx, w, func(failures int) (*member, error) {
+		m.locker.request(m.attemptContext(ctx, failures == 0), []*member{m})
+		return m, m.failure
+	})
+	if err == nil {
+		m.events().answered()
+	}
+	return err
+}
+
+// try asks for the lock without queueing, and starts its lease or returns a *HeldError.
+func (m *member) try(ctx context.Context) error {
+	if err := m.send(ctx, nil); err != nil {
+		return err
+	}
+	return m.accept()
 }

@@ -1,19 +1,13 @@
 package fencedlock
 
 import (
-	"crypto/sha256"
 	"database/sql/driver"
-	"encoding/base64"
-	"encoding/binary"
-	"encoding/hex"
 	"fmt"
-	"hash/crc32"
 	"log/slog"
 	"strings"
 	"unique"
 
-	"github.com/fenced-go/fenced/fencedlock/internal/backend"
-	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedlock/internal/ticket"
 )
 
 // MaxTicket is the longest text of a [Ticket], in bytes. A ticket for one resource has less
@@ -31,75 +25,11 @@ type Ticket struct {
 	text unique.Handle[string]
 }
 
-const (
-	ticketStart = "fenced-ticket-1."
-	// ticketLabel begins the label of a ticket's locks.
-	ticketLabel = "ticket of "
-	// ticketFixedBytes is the size of the prefix's hash, the holder, the fence and the checksum.
-	ticketFixedBytes = 8 + 16 + 8 + 4
-)
-
-// ticketFields is what a ticket says. docs/formats.md has the layout.
-type ticketFields struct {
-	prefixHash [8]byte
-	holder     string   // in the format of fencedstore.NewHolder
-	fenceID    int64    // the highest of its locks
-	resources  []string // sorted and distinct
-}
-
-func hashPrefix(prefix string) [8]byte {
-	sum := sha256.Sum256([]byte(prefix))
-	return [8]byte(sum[:])
-}
-
-// encode returns a text whose length depends only on the resources.
-func (f ticketFields) encode() string {
-	b, _ := hex.AppendDecode(f.prefixHash[:], []byte(f.holder))
-	b = binary.BigEndian.AppendUint64(b, uint64(f.fenceID))
-	for _, resource := range f.resources {
-		b = append(binary.BigEndian.AppendUint16(b, uint16(len(resource))), resource...)
-	}
-	b = binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b))
-	return ticketStart + base64.RawURLEncoding.EncodeToString(b)
-}
-
-var errDamagedTicket = invalid("ticket", "is damaged or incomplete")
-
-// decodeTicket accepts only what encode returns. Its errors never quote the text.
-func decodeTicket(text string) (ticketFields, error) {
-	body, known := strings.CutPrefix(text, ticketStart)
-	switch {
-	case text == "":
-		return ticketFields{}, invalid("ticket", "is empty")
-	case len(text) > MaxTicket:
-		return ticketFields{}, invalid("ticket", fmt.Sprintf("has %d bytes, at most %d are allowed", len(text), MaxTicket))
-	case !known:
-		return ticketFields{}, invalid("ticket", fmt.Sprintf("does not begin with %q: it is not from Ticket.Text, or is from a later release", ticketStart))
-	}
-	b, err := base64.RawURLEncoding.DecodeString(body)
-	if err != nil || len(b) <= ticketFixedBytes {
-		return ticketFields{}, errDamagedTicket
-	}
-	f := ticketFields{prefixHash: [8]byte(b), holder: hex.EncodeToString(b[8:24]), fenceID: int64(binary.BigEndian.Uint64(b[24:]))}
-	for names, previous := b[32:len(b)-4], ""; len(names) >= 2; {
-		end := min(2+int(binary.BigEndian.Uint16(names)), len(names))
-		resource := string(names[2:end])
-		if resource <= previous || fencedstore.ValidateResource(resource) != nil || len(f.resources) == MaxResources {
-			return ticketFields{}, errDamagedTicket
-		}
-		f.resources, names, previous = append(f.resources, resource), names[end:], resource
-	}
-	if f.fenceID <= 0 || f.fenceID >= backend.MaxFence || f.encode() != text { // which checks the lengths and the checksum
-		return ticketFields{}, errDamagedTicket
-	}
-	return f, nil
-}
-
 // ParseTicket parses the result of [Ticket.Text], and ignores whitespace around it. It returns an
 // [ErrInvalidArgument] for a text that is empty, damaged, longer than [MaxTicket] or of a later format.
 func ParseTicket(text string) (Ticket, error) {
 	text = strings.TrimSpace(text)
-	if _, err := decodeTicket(text); err != nil {
+	if _, err := ticket.Decode(text, MaxTicket, MaxResources); err != nil {
 		return Ticket{}, err
 	}
 	return Ticket{unique.Make(text)}, nil
@@ -114,10 +44,14 @@ func (t Ticket) Text() string {
 	return t.text.Value()
 }
 
+func (t Ticket) decode() (ticket.Ticket, error) {
+	return ticket.Decode(t.Text(), MaxTicket, MaxResources)
+}
+
 // Resources returns the sorted names of the ticket's locks in a new slice, or nil for the zero Ticket.
 func (t Ticket) Resources() []string {
-	f, _ := decodeTicket(t.Text())
-	return f.resources
+	f, _ := t.decode()
+	return f.Resources
 }
 
 // MarshalText returns [Ticket.Text], so that a Ticket can be a field of a JSON message.

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	format "github.com/fenced-go/fenced/fencedlock/internal/ticket"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -19,7 +20,9 @@ import (
 const ticketV1 = "fenced-ticket-1.53O9ClwFv90AAQIDBAUGBwgJCgsMDQ4PAAAAAAAAACoAAWEAB29yZGVyLzfobI5o"
 
 func ticketText(fenceID int64, resources ...string) string {
-	return ticketFields{hashPrefix(DefaultPrefix), "000102030405060708090a0b0c0d0e0f", fenceID, resources}.encode()
+	t := format.New(DefaultPrefix, resources)
+	t.Holder, t.FenceID = "000102030405060708090a0b0c0d0e0f", fenceID
+	return t.Encode()
 }
 
 func TestTicketOfFormat1IsWrittenAndRead(t *testing.T) {
@@ -86,7 +89,7 @@ func TestTicketIsHiddenInLogs(t *testing.T) {
 	}
 	slog.New(slog.NewTextHandler(&out, nil)).Info("", "t", ticket, "p", &ticket, "s", struct{ T Ticket }{ticket})
 	slog.New(slog.NewJSONHandler(&out, nil)).Info("", "t", ticket, "p", &ticket)
-	if text := out.String(); strings.Contains(text, ticketStart) || !strings.Contains(text, `ticket for "a" and 1 more`) {
+	if text := out.String(); strings.Contains(text, format.Start) || !strings.Contains(text, `ticket for "a" and 1 more`) {
 		t.Errorf("got\n%s", text)
 	}
 }

@@ -121,6 +121,7 @@ var layers = []layer{
 	{pkg: lockParts + "deadline", only: []string{}, why: "it is a leaf"},
 	{pkg: lockParts + "retry", only: []string{}, why: "it is a leaf"},
 	{pkg: lockParts + "task", only: []string{}, why: "it is a leaf"},
+	{pkg: lockParts + "footprint", only: []string{}, why: "it is a leaf"},
 	{pkg: lockParts + "backend", only: parts(), why: "the interface knows no implementation"},
 	{pkg: lockParts + "backendtest", only: parts("backend"), why: "the fake shares no code with what it is compared to"},
 	{pkg: lockParts + "quorum", only: parts("backend"), why: "it knows its nodes by their interface"},
@@ -128,6 +129,8 @@ var layers = []layer{
 	{pkg: lockParts + "cleanup", only: parts("backend"), why: "it works with any backend"},
 	{pkg: lockParts + "legacy", only: parts("backend"), why: "it joins two backends, and knows neither"},
 	{pkg: lockParts + "waitqueue", only: parts("backend", "lease"), why: "it works with any backend"},
+	{pkg: lockParts + "slots", only: parts("backend", "lease", "waitqueue"), why: "it leaves each slot's lock to its caller"},
+	{pkg: lockParts + "ticket", only: parts("backend"), why: "it sends nothing"},
 	{pkg: lockParts + "redisnode", ours: parts("backend"), why: "a backend knows nothing of its callers"},
 	{pkg: lockParts + "health", ours: parts("backend", "redisnode", "quorum"), why: "it looks at servers, not at holders"},
 	{

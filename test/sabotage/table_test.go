@@ -71,8 +71,8 @@ var sabotages = []sabotage{
 	},
 	{
 		name:   "a retry of a pass never lowers its proposal",
-		file:   "fencedlock/request.go",
-		text:   "a.req.MinFence = max(a.req.MinFence, a.req.Proposal)",
+		file:   "fencedlock/take.go",
+		text:   "m.req.MinFence = max(m.req.MinFence, m.req.Proposal)",
 		caught: []catch{{lockPkg, "TestLateRequestKeepsTheFenceAfterTheClockWasSetBack"}},
 	},
 	{
@@ -91,21 +91,21 @@ var sabotages = []sabotage{
 	{
 		name:   "a failed hand-over releases its ticket",
 		file:   "fencedlock/handover.go",
-		text:   "s.abandon(h.members)",
+		text:   "h.locker.abandon(&releases, h.members)",
 		caught: []catch{{lockPkg, "TestFailedHandOverLeavesNothingLocked"}},
 	},
 	{
 		name:   "a receiver that loses the first resource leaves the rest alone",
 		file:   "fencedlock/accept.go",
-		text:   "first, start); err != nil {",
-		by:     "first, start); err != nil {\n\t\ts.discard(rest)",
+		text:   "first, (*member).start); err != nil {",
+		by:     "first, (*member).start); err != nil {\n\t\ta.discard(rest)",
 		caught: []catch{{lockPkg, "TestLoserOfTheFirstResourceLeavesTheRestToTheWinner"}},
 	},
 	{
 		name:   "a receiver frees the rest of a ticket that nobody can win",
 		file:   "fencedlock/accept.go",
-		text:   "case s.mayHaveWinner(ctx):",
-		by:     "case true:",
+		text:   "case ticket.MayHaveWinner(",
+		by:     "case true || ticket.MayHaveWinner(",
 		caught: []catch{{lockPkg, "TestSplitVoteForATicketFreesItsSet"}},
 	},
 	{
@@ -123,8 +123,8 @@ var sabotages = []sabotage{
 	},
 	{
 		name:   "a ticket has a checksum",
-		file:   "fencedlock/ticket.go",
-		text:   " || f.encode() != text",
+		file:   "fencedlock/internal/ticket/ticket.go",
+		text:   " || t.Encode() != text",
 		caught: []catch{{lockPkg, "TestBadTicketsAreRefusedWithoutBeingQuoted"}},
 	},
 	{
@@ -150,15 +150,15 @@ var sabotages = []sabotage{
 	{
 		name:   "stores claim before Acquire returns",
 		file:   "fencedlock/claim.go",
-		text:   "len(a.lock.stores) > 0",
-		by:     "len(a.lock.stores) < 0",
+		text:   "len(m.lock.stores) > 0",
+		by:     "len(m.lock.stores) < 0",
 		caught: []catch{{lockPkg, "TestEveryStoreHasClaimedWhenAcquireReturns"}},
 	},
 	{
 		name:   "the floor",
 		file:   "fencedlock/claim.go",
-		text:   "a.req.MinFence = mark + 1",
-		by:     "a.req.MinFence = 0",
+		text:   "m.req.MinFence = mark + 1",
+		by:     "m.req.MinFence = 0",
 		caught: []catch{{lockPkg, "TestStoreThatKnowsANewerFenceHealsTheLock"}, {".", "TestFloorHealsAfterDataLossWithAClockFarBehind"}},
 	},
 	{
@@ -170,7 +170,7 @@ var sabotages = []sabotage{
 	},
 	{
 		name:   "a lease counts from before the send",
-		file:   "fencedlock/request.go",
+		file:   "fencedlock/take.go",
 		text:   "cmp.Or(result.Reply.SentAt, sent)",
 		by:     "cmp.Or(result.Reply.SentAt, l.now())",
 		caught: []catch{{lockPkg, "TestLeaseCountsFromBeforeTheSend"}},
@@ -211,22 +211,21 @@ var sabotages = []sabotage{
 	},
 	{
 		name:   "what may have been acquired is given back",
-		file:   "fencedlock/acquisition.go",
-		text:   "	if a.maybeGranted {\n		return true",
-		by:     "	if a.maybeGranted {\n		return false",
+		file:   "fencedlock/member.go",
+		text:   "locked = append(locked, m.orphan())",
 		caught: []catch{{lockPkg, "TestAcquireWhoseReplyNeverComesLeavesNothingLocked"}},
 	},
 	{
 		name:   "a set that waits keeps no name after the one that it waits for",
 		file:   "fencedlock/take.go",
-		text:   "s.giveBack(s.members[i+1:])",
+		text:   "a.giveBack(a.members[blocker.index+1:])",
 		caught: []catch{{lockPkg, "TestHeldAccountDelaysNoTransferBetweenOthers"}},
 	},
 	{
 		name:   "a set confirms the names that it kept during a wait",
 		file:   "fencedlock/take.go",
-		text:   "a.unconfirmed = a.granted",
-		by:     "a.unconfirmed = false",
+		text:   "m.unconfirmed = m.isGranted()",
+		by:     "m.unconfirmed = false",
 		caught: []catch{{lockPkg, "TestKeptNameThatIsLostIsTakenAgain"}},
 	},
 	{

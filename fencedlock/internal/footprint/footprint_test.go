@@ -1,0 +1,54 @@
+package footprint
+
+import "testing"
+
+func TestWhatAHolderLeavesBehind(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name    string
+		events  []Event
+		want    State
+		release bool
+	}{
+		{"nothing sent", nil, Nothing, false},
+		{"refused", []Event{OnRefusal}, Nothing, false},
+		{"reply lost", []Event{OnDoubt}, MaybeLocked, true},
+		{"reply lost, then refused", []Event{OnDoubt, OnRefusal}, Nothing, false},
+		{"reply lost, then queued", []Event{OnDoubt, OnEnqueue}, QueuedOrLocked, true},
+		{"reply lost, and no place to pass on", []Event{OnDoubt, OnPassOn}, MaybeLocked, true},
+		{"granted", []Event{OnDoubt, OnStart}, Locked, true},
+		{"inherited from a local holder", []Event{OnStart}, Locked, true},
+		{"queued", []Event{OnRefusal, OnEnqueue, OnRefusal, OnEnqueue}, Queued, false},
+		{"queued, reply lost, then refused", []Event{OnEnqueue, OnDoubt, OnRefusal}, QueuedOrLocked, true},
+		{"granted from the queue", []Event{OnEnqueue, OnDoubt, OnStart}, Locked, true},
+		{"place passed on", []Event{OnEnqueue, OnPassOn}, Nothing, false},
+		{"place passed on with a lost reply", []Event{OnEnqueue, OnDoubt, OnPassOn}, Nothing, false},
+		{"new fence refused", []Event{OnStart, OnRefusal}, Locked, true},
+	} {
+		var s State
+		for _, e := range c.events {
+			s.Apply(e)
+		}
+		if s != c.want || s.MayHaveLock() != c.release {
+			t.Errorf("%s: got state %d and release %t, want %d and %t", c.name, s, s.MayHaveLock(), c.want, c.release)
+		}
+	}
+}
+
+// A missing entry of the table would mean Nothing, and so leave a lock behind.
+func TestOnlyProofForgetsALock(t *testing.T) {
+	t.Parallel()
+	for from := range State(len(transitions)) {
+		for e := range numEvents {
+			to := from
+			to.Apply(e)
+			refused := from == MaybeLocked && e == OnRefusal
+			passedOn := from == QueuedOrLocked && e == OnPassOn
+			mayHave := from.MayHaveLock() || e == OnDoubt || e == OnStart
+			want := mayHave && !refused && !passedOn
+			if to.MayHaveLock() != want {
+				t.Errorf("state %d, event %d: got state %d, want MayHaveLock %t", from, e, to, want)
+			}
+		}
+	}
+}

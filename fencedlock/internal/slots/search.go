@@ -1,0 +1,233 @@
+package slots
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
+)
+
+const (
+	// firstInspection is how many slots a search reads at first. Each further batch is that many
+	// times larger.
+	firstInspection = 16
+	// minInspection is the least time that such a read gets.
+	minInspection = 100 * time.Millisecond
+	// maxPasses bounds how often a call goes through slots that keep changing hands.
+	maxPasses = 12
+)
+
+// ErrInterrupted says that the context of a search ended between two slots.
+var ErrInterrupted = errors.New("the search was interrupted")
+
+// Seeker is the call that looks for a slot.
+type Seeker interface {
+	// MoveTo gives back what the call may have of its slot, and turns to another.
+	MoveTo(slot string)
+	// Try asks once for the slot. It returns nil and nil if the slot was granted.
+	Try(ctx context.Context) (*Held, error)
+	// Retry repeats attempt after transient errors, as far as the call does so before it queues.
+	Retry(ctx context.Context, attempt func(failures int) error) error
+}
+
+// search requests one slot at a time: taking several and giving back the rest would turn other
+// callers away from free slots.
+type search[L any] struct {
+	*Slots[L]
+	seeker     Seeker
+	names      []string
+	waits      bool // the call will queue, so it need not try silent servers
+	states     States
+	current    int           // the seeker's slot
+	open       []int         // the slots that may be free, in the order to request them
+	found      bool          // the seeker has its slot
+	readFailed bool          // reading the slots has failed
+	limit      time.Duration // for a read, which only saves requests: little more than the last one took
+}
+
+// Search returns true if seeker has got one of the sorted names. With false and no error, all slots
+// are held, or a call that waits is to wait through an outage.
+func (s *Slots[L]) Search(ctx context.Context, seeker Seeker, names []string, waits bool) (bool, States, error) {
+	f := &search[L]{Slots: s, seeker: seeker, names: names, waits: waits, states: make(States, len(names))}
+	f.openAll()
+	err := f.pass(ctx)
+	if !f.found && err == nil && !waits {
+		err = f.confirm(ctx)
+	}
+	return f.found, f.states, err
+}
+
+func (f *search[L]) openAll() { f.open = rand.Perm(len(f.names)) } //nolint:gosec // it only spreads callers
+
+// pass goes through the open slots once.
+func (f *search[L]) pass(ctx context.Context) error {
+	f.next()
+	return f.seeker.Retry(ctx, func(failures int) error {
+		if failures > 0 && !f.evade(ctx) {
+			return nil
+		}
+		return f.tryOpen(ctx)
+	})
+}
+
+// tryOpen requests slots until one is granted, none is left, or a request fails.
+func (f *search[L]) tryOpen(ctx context.Context) error {
+	for {
+		began := f.cfg.Clock().Mono
+		held, err := f.seeker.Try(ctx)
+		took := f.cfg.Clock().Mono - began
+		f.limit = min(max(4*took, minInspection), f.cfg.CommandTimeout)
+		f.noteServer(f.current, err)
+		switch {
+		case backend.IsTransient(err):
+			f.states[f.current].outage = err
+			return err
+		case err != nil:
+			return err
+		case held == nil:
+			f.found = true
+			return nil
+		}
+		f.states[f.current] = state{held: held}
+		f.dropHeld(ctx)
+		leaveToQueue := f.waits && !slices.ContainsFunc(f.open, f.isResponsive)
+		if len(f.open) == 0 || leaveToQueue {
+			return nil
+		}
+		if ctx.Err() != nil {
+			return ErrInterrupted
+		}
+		f.next()
+	}
+}
+
+// evade follows a failed request, and turns to a free slot of another server if there is one. It
+// returns false if the queue is to wait through the outage instead.
+func (f *search[L]) evade(ctx context.Context) bool {
+	if f.dropHeld(ctx) {
+		f.open = append(f.open, f.current)
+		f.next()
+		return true
+	}
+	return !f.waits || f.isResponsive(f.current) || f.states.Soonest() == nil
+}
+
+// confirm searches again until two passes find the same holders, which then had all slots at one
+// instant. A single pass can meet one rival in two slots, or a slot that this Locker is giving back.
+func (f *search[L]) confirm(ctx context.Context) error {
+	f.awaitEnding(ctx, f.names, f.limit)
+	for range maxPasses - 1 {
+		before := slices.Clone(f.states)
+		f.openAll()
+		f.dropHeld(ctx)
+		if ctx.Err() != nil {
+			break
+		}
+		if len(f.open) > 0 {
+			if err := f.pass(ctx); f.found || err != nil {
+				return err
+			}
+		}
+		if slices.EqualFunc(before, f.states, func(a, b state) bool { return a.held.FenceID == b.held.FenceID }) {
+			break
+		}
+	}
+	return nil
+}
+
+func (f *search[L]) serverOf(slot int) string {
+	return f.cfg.Backend.ServerOf(f.keys(f.names[slot]).Lock)
+}
+
+// noteServer records whether the server of slot has answered.
+func (f *search[L]) noteServer(slot int, err error) {
+	switch server := f.serverOf(slot); {
+	case server == "":
+	case backend.IsTransient(err):
+		f.silent.Store(server, true)
+		f.states[slot].outage = err
+	default:
+		f.silent.Delete(server)
+	}
+}
+
+func (f *search[L]) isResponsive(slot int) bool {
+	_, silent := f.silent.Load(f.serverOf(slot))
+	return !silent
+}
+
+// take removes up to n open slots: those of silent servers only if there are no others.
+func (f *search[L]) take(n int) (taken []int) {
+	f.open = slices.DeleteFunc(f.open, func(slot int) bool {
+		if len(taken) == n || !f.isResponsive(slot) {
+			return false
+		}
+		taken = append(taken, slot)
+		return true
+	})
+	if taken == nil {
+		n = min(n, len(f.open))
+		taken, f.open = f.open[:n], f.open[n:]
+	}
+	return taken
+}
+
+// next moves the seeker to the next open slot.
+func (f *search[L]) next() {
+	f.current = f.take(1)[0]
+	f.seeker.MoveTo(f.names[f.current])
+}
+
+// dropHeld reads open slots until it finds a free one, and reports whether that is now the first.
+func (f *search[L]) dropHeld(ctx context.Context) bool {
+	var free, unknown []int
+	size := firstInspection
+	for len(f.open) > 0 && len(free) == 0 && !f.readFailed && ctx.Err() == nil {
+		batch := f.take(size)
+		size = min(size*firstInspection, len(f.names))
+		failures := 0
+		for i, result := range f.inspect(ctx, batch) {
+			slot := batch[i]
+			f.noteServer(slot, result.Err)
+			switch {
+			case result.Err != nil:
+				unknown = append(unknown, slot)
+				failures++
+			case result.Reply.Held:
+				f.states[slot] = state{held: heldBy(f.names[slot], result.Reply.LockInfo)}
+			default:
+				free = append(free, slot)
+			}
+		}
+		f.readFailed = failures == len(batch)
+	}
+	f.open = slices.Concat(free, f.open, unknown)
+	return len(free) > 0
+}
+
+func (f *search[L]) inspect(ctx context.Context, slots []int) []backend.Result[backend.Snapshot] {
+	type read struct {
+		keys   backend.Keys
+		result *backend.Result[backend.Snapshot]
+	}
+	reads := make([]read, len(slots))
+	results := make([]backend.Result[backend.Snapshot], len(slots))
+	for i, slot := range slots {
+		reads[i] = read{f.keys(f.names[slot]), &results[i]}
+	}
+	backend.ForEachBatch(f.cfg.Backend, reads, func(r read) string { return r.keys.Lock }, func(batch []read) error {
+		keys := make([]backend.Keys, len(batch))
+		for i, r := range batch {
+			keys[i] = r.keys
+		}
+		for i, result := range f.cfg.Backend.Inspect(deadline.Within(ctx, f.limit), keys) {
+			*batch[i].result = result
+		}
+		return nil
+	}, nil)
+	return results
+}

@@ -1,0 +1,90 @@
+// Package slots finds a free one among several resources, the slots, and queues the calls that
+// find none. Each slot is an ordinary lock, which the package leaves to its caller to take.
+package slots
+
+import (
+	"sync"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/clock"
+	"github.com/fenced-go/fenced/fencedlock/internal/task"
+	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
+)
+
+// Config is the parts of a Locker that slots need.
+type Config struct {
+	Backend        backend.Backend
+	Prefix         string
+	CommandTimeout time.Duration
+	Clock          clock.Clock
+	Tasks          *task.Group
+	Waiters        *waitqueue.Queues
+}
+
+// Slots has the state that the calls of one Locker share. L is a granted lock. It is safe for
+// concurrent use.
+type Slots[L any] struct {
+	cfg Config
+	// silent has the servers of a Cluster that did not answer a search, and have answered none
+	// since. Their slots are tried last.
+	silent sync.Map
+
+	mu     sync.Mutex // never held during a call into another part of the Locker
+	queues map[queueKey]*queue[L]
+	ending []*queue[L] // without waiters, but perhaps with slots to give back
+}
+
+// New returns Slots without waiters.
+func New[L any](cfg Config) *Slots[L] {
+	return &Slots[L]{cfg: cfg, queues: map[queueKey]*queue[L]{}}
+}
+
+func (s *Slots[L]) keys(slot string) backend.Keys { return backend.NewKeys(s.cfg.Prefix, slot) }
+
+// Held says who has a slot. It converts to the public HeldError.
+type Held struct {
+	Resource, Label string
+	TTL             time.Duration
+	FenceID         int64
+	Kept, Legacy    bool
+}
+
+func heldBy(slot string, by backend.LockInfo) *Held {
+	return &Held{Resource: slot, Label: by.Label, TTL: by.TTL, FenceID: by.FenceID, Kept: by.Kept}
+}
+
+// state is why a slot cannot be had, as far as that is known.
+type state struct {
+	held   *Held
+	outage error
+}
+
+// States are in the order of the slots.
+type States []state
+
+// Soonest returns a copy of the holder with the least TTL, or nil.
+func (states States) Soonest() (first *Held) {
+	for _, s := range states {
+		if s.held == nil {
+			continue
+		}
+		if first == nil || uint64(s.held.TTL) < uint64(first.TTL) { //nolint:gosec // a negative TTL never ends
+			first = s.held
+		}
+	}
+	if first == nil {
+		return nil
+	}
+	return new(*first)
+}
+
+// Outage returns the index and the failure of a slot that Redis does not answer for, or a nil error.
+func (states States) Outage() (int, error) {
+	for i, s := range states {
+		if s.outage != nil {
+			return i, s.outage
+		}
+	}
+	return 0, nil
+}

@@ -1,0 +1,105 @@
+// Package ticket has the content of a hand-over's ticket and its text. docs/formats.md has the layout.
+package ticket
+
+import (
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/binary"
+	"encoding/hex"
+	"fmt"
+	"hash/crc32"
+	"slices"
+	"strings"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+const (
+	// Start begins the text of a ticket.
+	Start = "fenced-ticket-1."
+	// Label begins the label of a ticket's locks.
+	Label = "ticket of "
+	// fixedBytes is the size of the prefix's hash, the holder, the fence and the checksum.
+	fixedBytes = 8 + 16 + 8 + 4
+)
+
+// Ticket names locks that Redis keeps for a holder without a process.
+type Ticket struct {
+	prefixHash [8]byte
+	Holder     string   // in the format of fencedstore.NewHolder
+	FenceID    int64    // the highest of its locks
+	Resources  []string // sorted and distinct
+}
+
+// New returns a ticket with a new holder, and no fence yet.
+func New(prefix string, resources []string) Ticket {
+	return Ticket{prefixHash: hashPrefix(prefix), Holder: fencedstore.NewHolder(), Resources: resources}
+}
+
+func hashPrefix(prefix string) [8]byte {
+	sum := sha256.Sum256([]byte(prefix))
+	return [8]byte(sum[:])
+}
+
+// HasPrefix reports whether t was made by a Locker with that prefix of keys.
+func (t Ticket) HasPrefix(prefix string) bool { return t.prefixHash == hashPrefix(prefix) }
+
+// Encode returns a text whose length depends only on the resources.
+func (t Ticket) Encode() string {
+	b, _ := hex.AppendDecode(t.prefixHash[:], []byte(t.Holder))
+	b = binary.BigEndian.AppendUint64(b, uint64(t.FenceID))
+	for _, resource := range t.Resources {
+		b = binary.BigEndian.AppendUint16(b, uint16(len(resource)))
+		b = append(b, resource...)
+	}
+	b = binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b))
+	return Start + base64.RawURLEncoding.EncodeToString(b)
+}
+
+func invalid(reason string) error {
+	return &fencedstore.ArgumentError{Package: "fencedlock", Name: "ticket", Reason: reason}
+}
+
+var errDamaged = invalid("is damaged or incomplete")
+
+// Decode accepts only what Encode returns, within the limits. Its errors never quote the text.
+func Decode(text string, maxBytes, maxResources int) (Ticket, error) {
+	body, known := strings.CutPrefix(text, Start)
+	switch {
+	case text == "":
+		return Ticket{}, invalid("is empty")
+	case len(text) > maxBytes:
+		return Ticket{}, invalid(fmt.Sprintf("has %d bytes, at most %d are allowed", len(text), maxBytes))
+	case !known:
+		return Ticket{}, invalid(fmt.Sprintf("does not begin with %q: it is not from Ticket.Text, or is from a later release", Start))
+	}
+	b, err := base64.RawURLEncoding.DecodeString(body)
+	if err != nil || len(b) <= fixedBytes {
+		return Ticket{}, errDamaged
+	}
+	t := Ticket{prefixHash: [8]byte(b), Holder: hex.EncodeToString(b[8:24]), FenceID: int64(binary.BigEndian.Uint64(b[24:]))}
+	for names, previous := b[32:len(b)-4], ""; len(names) >= 2; {
+		end := min(2+int(binary.BigEndian.Uint16(names)), len(names))
+		resource := string(names[2:end])
+		if resource <= previous || fencedstore.ValidateResource(resource) != nil || len(t.Resources) == maxResources {
+			return Ticket{}, errDamaged
+		}
+		t.Resources = append(t.Resources, resource)
+		names, previous = names[end:], resource
+	}
+	if t.FenceID <= 0 || t.FenceID >= backend.MaxFence || t.Encode() != text { // which checks the lengths and the checksum
+		return Ticket{}, errDamaged
+	}
+	return t, nil
+}
+
+// MayHaveWinner reports whether another receiver may have the inspected lock of a ticket, or may yet
+// get a majority for it. A wrong answer can fail that receiver, but never lets two win.
+func MayHaveWinner(lock backend.Result[backend.Snapshot]) bool {
+	undecided := func(n backend.NodeSnapshot) bool {
+		hasTicket := n.Reply.Held && strings.HasPrefix(n.Reply.Label, Label)
+		return n.Err != nil || hasTicket
+	}
+	return lock.Err != nil || lock.Reply.Held || slices.ContainsFunc(lock.Reply.Nodes, undecided)
+}
