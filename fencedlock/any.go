@@ -206,7 +206,7 @@ func (l *Locker) serveSlot(ctx context.Context, slot slots.Slot[*member], r slot
 	}}
 	for failures := 0; ctx.Err() == nil && !l.tasks.Stopped(); {
 		a := &acquisition{locker: l, mode: waitForSlot}
-		a.members = append(a.one[:0], l.newMember(queue, slot.Name, terms{Terms: r.Terms, label: r.Label}, a.mode))
+		a.add(l.newMember(queue, slot.Name, terms{Terms: r.Terms, label: r.Label}, a.mode))
 		_, err := a.takeAll(ctx)
 		m := a.members[0]
 		if err == nil && slot.Deliver(m, m.lock.fence.ID) {

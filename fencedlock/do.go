@@ -101,8 +101,9 @@ func (l *Locker) acquireOne(ctx context.Context, resource string, opts *AcquireO
 type acquisition struct {
 	locker    *Locker
 	mode      waitMode
-	members   []*member       // sorted by resource
-	one       [1]*member      // saves a single lock an allocation
+	members   []*member // sorted by resource
+	first     member    // with one, saves a single lock two allocations
+	one       [1]*member
 	slots     []string        // of AcquireAny, sorted: the only member takes one of them
 	allHeld   bool            // AcquireAny gives up because no slot is free
 	releases  cleanup.Receipt // of what was given back
@@ -130,13 +131,20 @@ func (l *Locker) newAcquisition(ctx context.Context, resources []string, opts *A
 		}
 	}
 	a := &acquisition{locker: l, mode: mode}
-	a.members = slices.Grow(a.one[:0], len(resources))
-	for i, resource := range resources {
-		m := l.newMember(observer{ctx, l.opts.Hooks}, resource, t, mode)
-		m.index = i
-		a.members = append(a.members, m)
+	for _, resource := range resources {
+		a.add(l.newMember(observer{ctx, l.opts.Hooks}, resource, t, mode))
 	}
 	return a, nil
+}
+
+func (a *acquisition) add(m member) {
+	m.index = len(a.members)
+	if m.index > 0 {
+		a.members = append(a.members, new(m))
+		return
+	}
+	a.first = m
+	a.members = append(a.one[:0], &a.first)
 }
 
 // run acquires all locks or none, and reports that to the hooks.

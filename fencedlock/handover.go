@@ -205,7 +205,7 @@ func (h *handOver) newMember(i int) *member {
 	m.req.Holder, m.req.MinFence = h.ticket.Holder, k.fence.ID+1
 	m.req.From = new(k.lease.Ref().Owner) // during local turns, Redis does not know the fence's holder
 	m.lock.lease.SetOwner(m.req.Owner)
-	return m
+	return &m
 }
 
 // finish frees the resources after an error, whether the sender or the ticket has them. It returns

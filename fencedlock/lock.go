@@ -23,12 +23,13 @@ import (
 // A failed Acquire returns a nil Lock. A nil or zero Lock behaves as if it had ended with an
 // ErrInvalidArgument.
 type Lock struct {
-	locker *Locker
-	lease  *lease.Lease
-	fence  fencedstore.Fence // its ID changes while acquiring
-	label  string
-	set    *LockSet // nil for a single lock
-	stores []fencedstore.Claimer
+	locker     *Locker
+	lease      *lease.Lease
+	leaseValue lease.Lease       // what lease points to, which saves an allocation
+	fence      fencedstore.Fence // its ID changes while acquiring
+	label      string
+	set        *LockSet // nil for a single lock
+	stores     []fencedstore.Claimer
 	// observer gets the events, until a call has adopted the lock from the queue of a slot.
 	observer  observer
 	adoptedBy atomic.Pointer[observer]

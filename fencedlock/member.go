@@ -32,12 +32,13 @@ type member struct {
 	lastHeld    *HeldError // nil if the holder is not known
 }
 
-func (l *Locker) newMember(o observer, resource string, t terms, mode waitMode) *member {
+func (l *Locker) newMember(o observer, resource string, t terms, mode waitMode) member {
 	owner := backend.NewOwner(l.opts.Prefix, resource)
 	owner.Label, owner.Session, owner.CounterTTL = t.label, l.backend.NewSession(), l.opts.CounterTTL
 	k := &Lock{locker: l, fence: fencedstore.Fence{Resource: resource, Holder: owner.Holder}, label: t.label, stores: t.stores, observer: o}
-	k.lease = l.leases.NewLease(owner, t.Terms, k.events())
-	return &member{locker: l, lock: k, mode: mode, op: "acquire", req: backend.AcquireRequest{Owner: owner, TTL: t.TTL}}
+	k.leaseValue = *l.leases.NewLease(owner, t.Terms, k.events())
+	k.lease = &k.leaseValue
+	return member{locker: l, lock: k, mode: mode, op: "acquire", req: backend.AcquireRequest{Owner: owner, TTL: t.TTL}}
 }
 
 // successor returns a member for resource that continues m as a new holder, which late releases of
@@ -46,7 +47,7 @@ func (m *member) successor(resource string) *member {
 	k := m.lock
 	next := m.locker.newMember(k.observer, resource, terms{k.lease.Terms(), k.label, k.stores}, m.mode)
 	next.index, next.attempts, next.contended = m.index, m.attempts, m.contended
-	return next
+	return &next
 }
 
 func (m *member) events() events { return m.lock.events() }
