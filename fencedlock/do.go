@@ -101,9 +101,9 @@ func (l *Locker) acquireOne(ctx context.Context, resource string, opts *AcquireO
 type acquisition struct {
 	locker    *Locker
 	mode      waitMode
-	members   []*member // sorted by resource
-	first     member    // with one, saves a single lock two allocations
-	one       [1]*member
+	members   []*member       // sorted by resource
+	first     member          // storage for the first member
+	one       [1]*member      // storage for members, if there is only one
 	slots     []string        // of AcquireAny, sorted: the only member takes one of them
 	allHeld   bool            // AcquireAny gives up because no slot is free
 	releases  cleanup.Receipt // of what was given back

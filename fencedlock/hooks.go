@@ -142,7 +142,7 @@ func (e events) log(level slog.Level, text string, fenceID int64, attrs ...slog.
 func (e events) acquiring() {
 	if h := e.hooks().Acquiring; h != nil {
 		if ctx := h(e.values(), e.lock.fence.Resource); ctx != nil {
-			e.lock.observer.ctx = ctx
+			e.lock.observer.ctx = ctx //nolint:fatcontext // once for each lock
 		}
 	}
 }

@@ -30,8 +30,8 @@ func (a *acquisition) take(ctx context.Context) (*member, error) {
 	return a.takeAll(ctx)
 }
 
-// takeAll asks for all locks together. If one is held, it gives back
-// the others, waits for that one, and asks again.
+// takeAll asks for all locks together. If one is held, it gives back the others, waits for that
+// one, and asks again.
 //
 // That could go on for ever, so after politeWaits a set keeps the locks whose names sort
 // before the one that it waits for. Keeping only those cannot deadlock. If such a wait is long,

@@ -125,7 +125,7 @@ func (f *search[L]) confirm(ctx context.Context) error {
 		f.openAll()
 		f.dropHeld(ctx)
 		if ctx.Err() != nil {
-			break
+			return nil //nolint:nilerr // the last pass stands
 		}
 		if len(f.open) > 0 {
 			if err := f.pass(ctx); f.found || err != nil {
