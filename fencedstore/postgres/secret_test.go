@@ -6,10 +6,12 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"io"
 	"log/slog"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -18,6 +20,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
@@ -133,6 +136,37 @@ func TestServerShowsTheHolderInTheSimpleProtocolOnly(t *testing.T) {
 		simple := mode == pgx.QueryExecModeSimpleProtocol // the documentation says so
 		if logged := strings.Contains(pg.Log(), secret); shown != simple || logged != simple {
 			t.Errorf("%v: the holder is in pg_stat_activity: %v, in the log: %v", mode, shown, logged)
+		}
+	}
+}
+
+func TestNoErrorShowsTheHolder(t *testing.T) {
+	t.Parallel()
+	s, pool := pgtest.SetUp(t)
+	f := pgtest.Claim(t, s, "r", 2)
+	hasty := pgtest.NewStore(t, pool, &postgres.Options{LockTimeout: time.Millisecond})
+	closed := pgtest.OpenPool(t, pool.Config().ConnString())
+	closed.Close()
+	errs := map[string]error{
+		"not sent": pgtest.NewStore(t, closed, nil).Claim(t.Context(), f),
+		"unknown":  pgerr.WrapOutcome(t.Context(), "claim", f, io.EOF, true),
+		"callback": s.InTx(t.Context(), f, func(tx pgx.Tx) error { _, err := tx.Exec(t.Context(), "select 1/0"); return err }),
+		"busy": s.InTx(t.Context(), f, func(pgx.Tx) error {
+			return hasty.Claim(t.Context(), fencedstore.Fence{Resource: "r", ID: 3, Holder: f.Holder})
+		}),
+	}
+	for id := range int64(3) {
+		g := fencedstore.Fence{Resource: "r", ID: id + 1, Holder: f.Holder}
+		if g == f {
+			g.Holder += f.Holder
+		}
+		_, errs[fmt.Sprint("refused ", id)] = s.Exec(t.Context(), g, "select 1")
+	}
+	for name, err := range errs {
+		for _, format := range []string{"%v", "%+v", "%#v", "%s", "%q"} {
+			if text := fmt.Sprintf(format, err); err == nil || strings.Contains(text, f.Holder) {
+				t.Errorf("%s: %s", name, text)
+			}
 		}
 	}
 }

@@ -1,0 +1,127 @@
+package postgres_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+type checker interface {
+	Check(ctx context.Context) error
+	CheckDurability(ctx context.Context) ([]postgres.Finding, error)
+}
+
+// checkers returns a Store and a strict SQLStore that write to log.
+func checkers(t *testing.T, url string, log *strings.Builder) []checker {
+	t.Helper()
+	opts := &postgres.Options{DisableEviction: true, Logger: slog.New(slog.NewTextHandler(log, nil))}
+	db, err := postgres.OpenSQL("pgx", url, &postgres.ConnectorOptions{Strict: true})
+	pgtest.Must(t, err)
+	t.Cleanup(func() { _ = db.Close() })
+	sqlStore, err := postgres.NewSQL(db, opts)
+	pgtest.Must(t, err)
+	return []checker{pgtest.NewStore(t, pgtest.OpenPool(t, url), opts), sqlStore}
+}
+
+func TestDurabilityFindingsAreValuesAndWarnings(t *testing.T) {
+	t.Parallel()
+	primary := testenv.NewPrimary(t, "-c", "fsync=off")
+	url := primary.DirectURL("postgres")
+	pgtest.Migrate(t, url)
+	wantFindings(t, url, "persistence")
+	testenv.NewStandby(t, primary).CatchUp(t)
+	wantFindings(t, url, "persistence", "replicas")
+	primary.Do(t, "postgres", "alter system set synchronous_standby_names = 'standby'")
+	primary.Do(t, "postgres", "select pg_reload_conf()")
+	testenv.Eventually(t, pgtest.Within, "the standby is synchronous", func() bool {
+		return primary.Do(t, "postgres", "show synchronous_standby_names")[0][0] != ""
+	})
+	wantFindings(t, url, "persistence")
+}
+
+func TestDurableServerHasNoFindings(t *testing.T) {
+	t.Parallel()
+	url := testenv.NewPostgres(t, "-c", "fsync=on").DirectURL("postgres")
+	pgtest.Migrate(t, url)
+	wantFindings(t, url)
+}
+
+func wantFindings(t *testing.T, url string, want ...string) {
+	t.Helper()
+	var log strings.Builder
+	for _, s := range checkers(t, url, &log) {
+		log.Reset()
+		pgtest.Must(t, s.Check(t.Context()))
+		findings, err := s.CheckDurability(t.Context())
+		pgtest.Must(t, err)
+		var got []string
+		for _, f := range findings {
+			got = append(got, f.Name)
+			if f.Text == "" || f.Advice == "" || !strings.Contains(log.String(), f.Text) || !strings.Contains(log.String(), f.Advice) {
+				t.Errorf("%T: Check logged %q, want %+v", s, log.String(), f)
+			}
+		}
+		if !slices.Equal(got, want) || strings.Count(log.String(), "level=WARN") != len(want) {
+			t.Errorf("%T: got %v and the log %q, want %v", s, got, log.String(), want)
+		}
+	}
+}
+
+func TestCheckPassesWhereDurabilityCannotBeRead(t *testing.T) {
+	t.Parallel()
+	_, admin := pgtest.SetUp(t)
+	app := pgtest.AppRole(t, admin, "app")
+	pgtest.Exec(t, admin, pgtest.GrantAppRightsSQL+"; revoke select on pg_stat_replication from public")
+	var log strings.Builder
+	for _, s := range checkers(t, app.Config().ConnString(), &log) {
+		log.Reset()
+		if err := s.Check(t.Context()); err != nil || !strings.Contains(log.String(), "pg_stat_replication") {
+			t.Errorf("%T: got %v and the log %q, want only a warning", s, err, log.String())
+		}
+		if _, err := s.CheckDurability(t.Context()); !errors.Is(err, postgres.ErrRights) {
+			t.Errorf("%T: got %v, want ErrRights", s, err)
+		}
+		var none context.Context
+		if _, err := s.CheckDurability(none); !errors.Is(err, fencedstore.ErrInvalidArgument) {
+			t.Errorf("%T without a context: got %v, want ErrInvalidArgument", s, err)
+		}
+	}
+}
+
+func TestCheckDurabilityWarnsWhereNothingLimitsAnIdleTransaction(t *testing.T) {
+	t.Parallel()
+	_, pool := pgtest.SetUp(t)
+	for name, c := range map[string]struct {
+		params string
+		opts   postgres.Options
+		want   bool
+	}{
+		"defaults":        {want: true},
+		"the server's":    {params: "&idle_in_transaction_session_timeout=1min"},
+		"IdleTimeout":     {opts: postgres.Options{IdleTimeout: time.Minute}},
+		"DisableEviction": {opts: postgres.Options{DisableEviction: true}},
+	} {
+		url := pool.Config().ConnString() + c.params
+		db, err := postgres.OpenSQL("pgx", url, &postgres.ConnectorOptions{IdleTimeout: c.opts.IdleTimeout})
+		pgtest.Must(t, err)
+		t.Cleanup(func() { _ = db.Close() })
+		sqlStore, err := postgres.NewSQL(db, &postgres.Options{DisableEviction: c.opts.DisableEviction})
+		pgtest.Must(t, err)
+		for _, s := range []checker{pgtest.NewStore(t, pgtest.OpenPool(t, url), &c.opts), sqlStore} {
+			findings, err := s.CheckDurability(t.Context())
+			got := slices.ContainsFunc(findings, func(f postgres.Finding) bool { return f.Name == "idle" })
+			if err != nil || got != c.want {
+				t.Errorf("%s, %T: got %v, %v, want the finding idle: %v", name, s, findings, err, c.want)
+			}
+		}
+	}
+}

@@ -1,0 +1,48 @@
+package postgres_test
+
+import (
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+)
+
+// Names are bytes, also where a client of SQL takes them from a column whose collation
+// sorts them, or finds some of them equal.
+func TestNamesMayComeFromColumnsOfAnyCollation(t *testing.T) {
+	t.Parallel()
+	s, pool := pgtest.SetUp(t)
+	pgtest.MustScript(t, pool, `create collation ci (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
+		create table sorted (name text collate "en-x-icu"); create table folded (name text collate ci);
+		insert into sorted values ('a'); insert into folded values ('B')`)
+	for table, name := range map[string]string{"sorted": "a", "folded": "B"} {
+		pgtest.Claim(t, s, name, 4)
+		pgtest.Try(t, pool, []pgtest.Attempt{
+			{"claim", "select fencedstore.claim(name, 5, 'x', 1000) from " + table, ""},
+			{"claim again", "select fencedstore.claim(name, 5, 'x', 1000) from " + table, ""},
+			{"older claim", "select fencedstore.claim(name, 4, 'x', 1000) from " + table, "ZF001"},
+			{"guard", "select fencedstore.guard(name, 5, 'x') from " + table, ""},
+			{"older guard", "select fencedstore.guard(name, 4, 'x') from " + table, "ZF001"},
+			{"guard at repeatable read", "begin isolation level repeatable read; select fencedstore.guard(name, 5, 'x') from " + table, ""},
+			{"guard of many", "select fencedstore.guard_many(array_agg(name), '{5}', '{x}') from " + table, ""},
+			{"guard of many at repeatable read", "begin isolation level repeatable read; select fencedstore.guard_many(array_agg(name), '{5}', '{x}') from " + table, ""},
+			{"once", "select fencedstore.once(name) from " + table, ""},
+			{"once again", "select fencedstore.once(name) from " + table, ""},
+		})
+		err := pgx.BeginFunc(t.Context(), pool, func(tx pgx.Tx) error {
+			var holders int
+			if err := pgtest.ExecTx(t, tx, "select fencedstore.guard('"+name+"', 5, 'x')"); err != nil {
+				return err
+			}
+			err := pool.QueryRow(t.Context(), "select count(*) from "+table+", fencedstore.holders(name)").Scan(&holders)
+			if holders != 1 {
+				t.Errorf("%s: %d holders, want 1", table, holders)
+			}
+			return err
+		})
+		if err != nil {
+			t.Error(err)
+		}
+	}
+}

@@ -1,9 +1,0 @@
-package jobs_test
-
-import (
-	"testing"
-
-	"github.com/fenced-go/fenced/internal/testenv"
-)
-
-func TestMain(m *testing.M) { testenv.Main(m) }

@@ -1,0 +1,104 @@
+package postgres_test
+
+import (
+	"context"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+)
+
+func TestGuardAddsNoRoundTrip(t *testing.T) {
+	t.Parallel()
+	url := pgtest.Database(t)
+	for _, mode := range pgtest.ExecModes {
+		var wire pgtest.RoundTrips
+		pool := pgtest.OpenPool(t, url, pgtest.MaxConns(1), pgtest.ExecMode(mode), pgtest.NoPing,
+			func(c *pgxpool.Config) { c.ConnConfig.DialFunc = wire.Dial })
+		s := pgtest.NewStore(t, pool, nil)
+		f := pgtest.Claim(t, s, mode.String(), 1)
+		ctx := fencedstore.NewContext(t.Context(), f)
+		update := func(tx interface {
+			Exec(ctx context.Context, sql string, args ...any) (tag, error)
+		},
+		) error {
+			_, err := tx.Exec(ctx, pgtest.UpsertSQL, []byte("k"), []byte("v"))
+			return err
+		}
+		guarded := wire.Count(t, func() error { return s.InTx(ctx, f, func(tx pgx.Tx) error { return update(tx) }) })
+		bare := wire.Count(t, func() error { return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return update(tx) }) })
+		statement := wire.Count(t, func() error { return update(pool) })
+		describe := 0
+		if mode == pgx.QueryExecModeDescribeExec {
+			describe = 1 // of the guard, which BEGIN alone does not need
+		}
+		if guarded != bare+describe || bare != 2+statement {
+			t.Errorf("%v: InTx takes %d round trips, an unguarded transaction %d, its statement %d", mode, guarded, bare, statement)
+		}
+		for name, call := range map[string]func() error{
+			"Claim":     func() error { return s.Claim(ctx, f) },
+			"Exec":      func() error { _, err := s.Exec(ctx, f, pgtest.UpsertSQL, []byte("k"), []byte("v")); return err },
+			"SendBatch": func() error { b := &pgx.Batch{}; b.Queue("select 1"); return s.SendBatch(ctx, f, b) },
+			"Repo":      func() error { var n int; return s.Repo().QueryRow(ctx, "select 1").Scan(&n) },
+		} {
+			if got := wire.Count(t, call); got != statement {
+				t.Errorf("%v: %s takes %d round trips, a bare statement %d", mode, name, got, statement)
+			}
+		}
+	}
+}
+
+func TestOneConnectionIsEnough(t *testing.T) {
+	t.Parallel()
+	url := pgtest.Database(t)
+	for _, conns := range []int32{1, 4} {
+		pool := pgtest.OpenPool(t, url, pgtest.MaxConns(conns))
+		s := pgtest.NewStore(t, pool, nil)
+		f := pgtest.Claim(t, s, "r", int64(conns))
+		ctx, cancel := context.WithTimeout(fencedstore.NewContext(t.Context(), f), pgtest.Within)
+		defer cancel()
+		inside := make(chan struct{}, conns)
+		errs := make(chan error, conns)
+		for range conns {
+			go func() { errs <- useEverything(ctx, s, f, inside, int(conns)) }()
+		}
+		for range conns {
+			if err := <-errs; err != nil {
+				t.Errorf("%d connections: %v", conns, err)
+			}
+		}
+	}
+}
+
+// useEverything makes each call once, with all callers inside a transaction at
+// the same time.
+func useEverything(ctx context.Context, s *postgres.Store, f fencedstore.Fence, inside chan struct{}, n int) error {
+	err := s.InTx(ctx, f, func(tx pgx.Tx) error {
+		inside <- struct{}{}
+		for len(inside) < n {
+			if _, err := tx.Exec(ctx, "select pg_sleep(0.001)"); err != nil {
+				return err
+			}
+		}
+		return postgres.Guard(ctx, tx, f)
+	})
+	if err != nil {
+		return err
+	}
+	var one int
+	_, exec := s.Exec(ctx, f, "select 1")
+	_, copied := s.Repo().CopyFrom(ctx, pgx.Identifier{"kv"}, []string{"key"}, pgx.CopyFromRows(nil))
+	for _, err := range []error{
+		exec, copied, s.Claim(ctx, f), s.Check(ctx), s.SendBatch(ctx, f, &pgx.Batch{}),
+		s.Repo().QueryRow(ctx, "select 1").Scan(&one),
+	} {
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

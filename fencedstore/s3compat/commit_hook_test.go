@@ -1,0 +1,40 @@
+package s3compat_test
+
+import (
+	"bytes"
+	"net"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
+)
+
+// A tracer, for instance, that cannot cope with the answer.
+func TestPanicInTheClientKeepsWhatWasCommitted(t *testing.T) {
+	t.Parallel()
+	srv := s3test.NewFake(t)
+	s, h := s3test.OpenHooked(t, srv, &s3compat.Options{Prefix: "p"})
+	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
+	h.Put = func(*s3.PutObjectInput) func(error) error { return func(error) error { panic("tracer") } }
+	s3test.Panicked(t, func() {
+		_ = s.Put(t.Context(), s3test.By(s3test.Alice, 5), "k", bytes.NewReader(s3test.Pattern(50_000)), nil)
+	})
+	s3test.WantValue(t, s3test.Open(t, srv, &s3compat.Options{Prefix: "p"}), "k", s3test.Pattern(50_000))
+}
+
+// An HTTP client that repeats requests by itself tells only of the last one.
+func TestFailureToDialAfterARequestWasSentIsUnknown(t *testing.T) {
+	t.Parallel()
+	s, h := s3test.OpenHooked(t, s3test.NewFake(t), &s3compat.Options{Prefix: "p", SettleTimeout: s3test.Briefly})
+	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
+	h.Put = func(*s3.PutObjectInput) func(error) error {
+		return func(error) error { return &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED} }
+	}
+	err := s.Put(t.Context(), s3test.By(s3test.Alice, 5), "k", strings.NewReader("v"), nil)
+	s3test.WantErr(t, "put", err, fencedstore.ErrUnknownOutcome)
+}

@@ -1,0 +1,204 @@
+package s3compat_test
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore/s3compat"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
+)
+
+// bothCreate is a store that lets both of two creators through.
+func bothCreate(p *s3test.Proxy) {
+	p.Set(func(r *s3test.Request) s3test.Fault {
+		if s3test.Conditional(r) && raced(r) {
+			return s3test.Strip
+		}
+		return s3test.Pass
+	})
+}
+
+// bothReplace lets all writers with If-Match through, as soon as the probe has
+// let the last creators race.
+func bothReplace(p *s3test.Proxy) {
+	began := false
+	p.Set(func(r *s3test.Request) s3test.Fault {
+		began = began || raced(r) && strings.HasSuffix(r.Path, "-2")
+		if began && r.Header.Get("If-Match") != "" {
+			return s3test.Strip
+		}
+		return s3test.Pass
+	})
+}
+
+// raced reports whether a request is about a key for which creators race.
+func raced(r *s3test.Request) bool { return strings.Contains(r.Path, "-") }
+
+func TestOpenRefusesStoresThatDoNotDecideRaces(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		harm func(p *s3test.Proxy)
+		says string
+	}{
+		"two creators": {bothCreate, "of two writers that create a key at once"},
+		"two swaps":    {bothReplace, "of two writes with If-Match at once"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			_, srv, err := openVia(t, c.harm)
+			s3test.WantErr(t, "open", err, s3compat.ErrConditionsIgnored)
+			if err == nil || !strings.Contains(err.Error(), c.says) {
+				t.Errorf("got %v, want it to say %s", err, c.says)
+			}
+			if left := s3test.Objects(t, srv, ""); len(left) != 0 {
+				t.Errorf("left behind: %v", left)
+			}
+		})
+	}
+}
+
+// A loser that hears of an error of the server instead is a loser.
+func TestOpenAcceptsStoresWhoseLosersHearOfAnError(t *testing.T) {
+	t.Parallel()
+	s, _, err := openVia(t, func(p *s3test.Proxy) {
+		p.Alter(func(r *s3test.Request, resp *s3test.Response) {
+			if raced(r) && resp.Status == http.StatusPreconditionFailed {
+				resp.Status, resp.Body = http.StatusInternalServerError, []byte("<Error><Code>InternalError</Code></Error>")
+				resp.Header.Del("Content-Length")
+			}
+		})
+	})
+	s3test.WantErr(t, "open", err, nil)
+	if report := s.Report().String(); !strings.Contains(report, "the loser heard 500 InternalError") {
+		t.Errorf("got %s", report)
+	}
+}
+
+// before is a server that does something to a request before it reads the body.
+func before(t *testing.T, srv s3test.Server, fn func(in *http.Request) (after func())) s3test.Server {
+	t.Helper()
+	p := s3test.NewProxy(t, srv.URL)
+	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, in *http.Request) {
+		after := fn(in)
+		defer after()
+		p.ServeHTTP(w, in)
+	}))
+	t.Cleanup(func() { front.CloseClientConnections(); front.Close() })
+	return srv.Via(front.URL)
+}
+
+// slowWriter tells the two writers of the probe's last question apart, and has
+// the fast one arrive second.
+type slowWriter struct {
+	swaps   atomic.Int64
+	arrived chan struct{}
+}
+
+// otherSwaps is how many writes with If-Match the probe sends before.
+const otherSwaps = 12
+
+// is reports whether a request is the one that the probe sends in two halves.
+func (*slowWriter) is(in *http.Request) bool {
+	return in.Method == http.MethodPut && in.ContentLength > 100_000
+}
+
+// beats reports whether a request is the one that goes by it.
+func (s *slowWriter) beats(in *http.Request) bool {
+	if in.Method != http.MethodPut || in.Header.Get("If-Match") == "" || s.swaps.Add(1) <= otherSwaps {
+		return false
+	}
+	<-s.arrived
+	return true
+}
+
+func TestOpenRefusesAStoreThatComparesBeforeItHasTheBody(t *testing.T) {
+	t.Parallel()
+	srv := s3test.NewFake(t)
+	slow := &slowWriter{arrived: make(chan struct{})}
+	early := before(t, srv, func(in *http.Request) func() {
+		if slow.is(in) {
+			key := strings.TrimPrefix(in.URL.Path, "/"+srv.Bucket+"/")
+			if in.Header.Get("If-Match") == s3test.ETagOf(t, srv, key) {
+				in.Header.Del("If-Match")
+			}
+			close(slow.arrived)
+		} else {
+			slow.beats(in)
+		}
+		return func() {}
+	})
+	_, err := s3compat.Open(t.Context(), early.Client(), srv.Bucket, nil)
+	s3test.WantErr(t, "open", err, s3compat.ErrConditionsIgnored)
+	if err == nil || !strings.Contains(err.Error(), "half-sent") {
+		t.Errorf("got %v, want it to say half-sent", err)
+	}
+}
+
+// A store that lets others wait for a slow body is slow, not unsafe.
+func TestReportTellsOfAStoreThatWaitsForSlowWriters(t *testing.T) {
+	t.Parallel()
+	srv := s3test.NewFake(t)
+	slow, done := &slowWriter{arrived: make(chan struct{})}, make(chan struct{})
+	waits := before(t, srv, func(in *http.Request) func() {
+		if slow.is(in) {
+			close(slow.arrived)
+			return func() { close(done) }
+		}
+		if slow.beats(in) {
+			<-done
+		}
+		return func() {}
+	})
+	s, err := s3compat.Open(t.Context(), waits.Client(), srv.Bucket, &s3compat.Options{AttemptTimeout: 3 * time.Second})
+	s3test.WantErr(t, "open", err, nil)
+	if s != nil && !strings.Contains(s.Report().String(), "others wait for a write that is half-sent") {
+		t.Errorf("got %s", s.Report())
+	}
+}
+
+// A store that refuses such a write at once has not been tried.
+func TestReportTellsOfAStoreThatTakesNoSlowWrite(t *testing.T) {
+	t.Parallel()
+	s, _, err := openVia(t, func(p *s3test.Proxy) {
+		p.Set(func(r *s3test.Request) s3test.Fault {
+			if len(r.Body) > 100_000 {
+				return s3test.SayDenied
+			}
+			return s3test.Pass
+		})
+	})
+	s3test.WantErr(t, "open", err, nil)
+	if s != nil && !strings.Contains(s.Report().String(), "it heard 403 AccessDenied") {
+		t.Errorf("got %s", s.Report())
+	}
+}
+
+// A store that turns others away while a write is half-sent, with a conflict, is
+// slow in the same way.
+func TestOpenAcceptsAStoreWhoseSlowWritersTurnOthersAway(t *testing.T) {
+	t.Parallel()
+	srv := s3test.NewFake(t)
+	p := s3test.NewProxy(t, srv.URL)
+	slow, busy := &slowWriter{arrived: make(chan struct{})}, new(atomic.Bool)
+	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, in *http.Request) {
+		if slow.is(in) {
+			busy.Store(true)
+			defer busy.Store(false)
+			close(slow.arrived)
+		} else if slow.beats(in) && busy.Load() {
+			s3test.Answer(w, http.StatusConflict, "ConditionalRequestConflict")
+			return
+		}
+		p.ServeHTTP(w, in)
+	}))
+	t.Cleanup(func() { front.CloseClientConnections(); front.Close() })
+	s, err := s3compat.Open(t.Context(), srv.Via(front.URL).Client(), srv.Bucket, nil)
+	s3test.WantErr(t, "open", err, nil)
+	if s != nil && !strings.Contains(s.Report().String(), "others wait for a write that is half-sent: 409 ConditionalRequestConflict") {
+		t.Errorf("got %s", s.Report())
+	}
+}

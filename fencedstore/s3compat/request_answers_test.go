@@ -1,0 +1,219 @@
+package s3compat_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/smithy-go"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
+)
+
+// notFounds are answers of something before the store, which knows no key.
+var notFounds = map[string]string{
+	"text":     "default backend - 404",
+	"nothing":  "",
+	"html":     "<html><body><h1>404 Not Found</h1><br></body></html>",
+	"xml":      "<Error><Message>no such route</Message></Error>",
+	"NotFound": "<Error><Code>NotFound</Code></Error>",
+}
+
+func sayNotFound(p *s3test.Proxy, body string) {
+	p.Alter(func(_ *s3test.Request, resp *s3test.Response) {
+		resp.Status, resp.Body = http.StatusNotFound, []byte(body)
+		resp.Header = http.Header{"Content-Type": {"text/plain"}}
+	})
+}
+
+// Only the store knows that there is no register. A 404 of a proxy says nothing
+// about the keys of a resource.
+func TestNotFoundOfAProxyIsNotAbsence(t *testing.T) {
+	t.Parallel()
+	for name, body := range notFounds {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, p, srv := s3test.Wired(t, &s3compat.Options{SettleTimeout: s3test.Briefly})
+			f := s3test.By(s3test.Alice, 5)
+			s3test.Claim(t, s, f)
+			s3test.Put(t, s, f, "k", s3test.Pattern(20_000))
+			fresh := s3test.Open(t, srv.Via(p.URL), &s3compat.Options{Prefix: "p", SettleTimeout: s3test.Briefly})
+			sayNotFound(p, body)
+			if list, err := fresh.List(t.Context(), s3test.Resource, ""); err == nil {
+				t.Errorf("list: got %v, want an error", list)
+			}
+			_, err := fresh.Get(t.Context(), s3test.Resource, "k", nil)
+			s3test.NoVerdict(t, "get", err)
+			s3test.NoVerdict(t, "put", fresh.Put(t.Context(), f, "k", strings.NewReader("w"), nil))
+			s3test.NoVerdict(t, "claim", fresh.Claim(t.Context(), s3test.By(s3test.Bob, 6)))
+			p.Alter(nil)
+			s3test.WantValue(t, fresh, "k", s3test.Pattern(20_000))
+		})
+	}
+}
+
+// A read that a proxy has answered is made again, a write as well.
+func TestNotFoundOfAProxyPasses(t *testing.T) {
+	t.Parallel()
+	s, p, _ := s3test.Wired(t, s3test.Clone(s3test.Patient))
+	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
+	s3test.Put(t, s, s3test.By(s3test.Alice, 5), "k", []byte("one"))
+	for name, is := range map[string]func(r *s3test.Request) bool{
+		"read":  func(r *s3test.Request) bool { return r.Method == http.MethodGet },
+		"write": s3test.Conditional,
+	} {
+		left := 2
+		p.Alter(func(r *s3test.Request, resp *s3test.Response) {
+			if left > 0 && is(r) {
+				left--
+				resp.Status, resp.Body, resp.Header = http.StatusNotFound, []byte("no backend"), http.Header{}
+			}
+		})
+		s3test.Put(t, s, s3test.By(s3test.Alice, 5), "k", []byte(name))
+		s3test.WantValue(t, s, "k", []byte(name))
+		if left != 0 {
+			t.Errorf("%s: %d answers were not altered", name, left)
+		}
+	}
+}
+
+// data that a proxy says is not there is not missing.
+func TestNotFoundOfAProxyIsNoMissingData(t *testing.T) {
+	t.Parallel()
+	s, p, _ := s3test.Wired(t, nil)
+	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
+	s3test.Put(t, s, s3test.By(s3test.Alice, 5), "k", s3test.Pattern(20_000))
+	p.Alter(func(r *s3test.Request, resp *s3test.Response) {
+		if strings.Contains(r.Path, "/d/") {
+			resp.Status, resp.Body, resp.Header = http.StatusNotFound, []byte("no backend"), http.Header{}
+		}
+	})
+	_, err := s.Get(t.Context(), s3test.Resource, "k", nil)
+	s3test.NoVerdict(t, "get", err)
+}
+
+// noRole is how the credentials of a machine fail: with an answer of another
+// service than the store.
+func noRole() error {
+	return fmt.Errorf("no EC2 IMDS role found, %w", &smithy.OperationError{
+		ServiceID: "ec2imds", OperationName: "GetMetadata", Err: &smithyhttp.ResponseError{
+			Response: &smithyhttp.Response{Response: &http.Response{StatusCode: http.StatusNotFound}},
+			Err:      &smithy.GenericAPIError{Code: "NoSuchKey", Message: "request to EC2 IMDS failed"},
+		},
+	})
+}
+
+// withCredentials opens a Store whose credentials fail as soon as fail says so.
+func withCredentials(t *testing.T, srv s3test.Server, fail func() error) *s3compat.Store {
+	t.Helper()
+	client := s3.New(srv.Client().Options(), func(o *s3.Options) {
+		o.Credentials = aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
+			return aws.Credentials{AccessKeyID: srv.Access, SecretAccessKey: srv.Secret}, fail()
+		})
+	})
+	s, err := s3compat.Open(t.Context(), client, srv.Bucket, &s3compat.Options{SettleTimeout: s3test.Briefly})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// What is not sent for want of credentials has no effect, and says nothing about
+// the store.
+func TestFailureOfCredentialsIsNoAnswerOfTheStore(t *testing.T) {
+	t.Parallel()
+	for name, failure := range map[string]error{"answered by IMDS": noRole(), "expired": errors.New("the token has expired")} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			srv := s3test.NewFake(t)
+			var failing error
+			s := withCredentials(t, srv, func() error { return failing })
+			f := s3test.By(s3test.Alice, 5)
+			s3test.Claim(t, s, f)
+			s3test.Put(t, s, f, "k", []byte("v"))
+			failing = failure
+			for what, call := range map[string]func() error{
+				"get":   func() error { return s3test.Second(s.Get(t.Context(), s3test.Resource, "k", nil)) },
+				"list":  func() error { return s3test.Second(s.List(t.Context(), s3test.Resource, "")) },
+				"put":   func() error { return s.Put(t.Context(), f, "k", strings.NewReader("w"), nil) },
+				"claim": func() error { return s.Claim(t.Context(), s3test.By(s3test.Bob, 6)) },
+			} {
+				err := call()
+				s3test.NoVerdict(t, what, err)
+				s3test.WantErr(t, what, err, failure)
+				if errors.Is(err, fencedstore.ErrUnknownOutcome) {
+					t.Errorf("%s: got %v, but nothing was sent", what, err)
+				}
+			}
+			failing = nil
+			s3test.WantValue(t, s, "k", []byte("v"))
+		})
+	}
+}
+
+// A write without an answer stays in doubt when the credentials fail after it.
+func TestWriteThatWasSentBeforeCredentialsFailedIsInDoubt(t *testing.T) {
+	t.Parallel()
+	srv := s3test.NewFake(t)
+	p := s3test.NewProxy(t, srv.URL)
+	var expired atomic.Bool
+	s := withCredentials(t, srv.Via(p.URL), func() error {
+		if expired.Load() {
+			return errors.New("the token has expired")
+		}
+		return nil
+	})
+	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
+	p.Next(s3test.Conditional, s3test.DoReset)
+	p.After(func() { expired.Store(true) })
+	err := s.Put(t.Context(), s3test.By(s3test.Alice, 5), "k", strings.NewReader("v"), nil)
+	s3test.WantErr(t, "put", err, fencedstore.ErrUnknownOutcome)
+}
+
+// punctual is a server with a clock of its own, which refuses requests of another
+// time.
+func punctual(t *testing.T, srv s3test.Server, now func() time.Time) s3test.Server {
+	t.Helper()
+	const stamp = "20060102T150405Z"
+	p := s3test.NewProxy(t, srv.URL)
+	p.Alter(func(_ *s3test.Request, resp *s3test.Response) { resp.Header.Del("Date") })
+	h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Date", now().UTC().Format(http.TimeFormat))
+		signed, err := time.Parse(stamp, r.Header.Get("X-Amz-Date"))
+		if err != nil || now().Sub(signed).Abs() > 15*time.Minute {
+			s3test.Answer(w, http.StatusForbidden, "RequestTimeTooSkewed")
+			return
+		}
+		r.Header.Set("X-Amz-Date", time.Now().UTC().Format(stamp)) // which is srv's
+		p.ServeHTTP(w, r)
+	}))
+	t.Cleanup(h.Close)
+	return srv.Via(h.URL)
+}
+
+// The refusal tells the SDK the store's time, and the next request is signed with
+// it.
+func TestClockThatIsWrongIsCorrected(t *testing.T) {
+	t.Parallel()
+	var ahead atomic.Int64
+	ahead.Store(int64(time.Hour))
+	srv := punctual(t, s3test.NewFake(t), func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) })
+	s := s3test.Open(t, srv, nil)
+	ahead.Store(0)
+	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
+	ahead.Store(int64(-time.Hour))
+	s3test.Put(t, s, s3test.By(s3test.Alice, 5), "k", []byte("v"))
+	ahead.Store(int64(time.Hour))
+	s3test.WantValue(t, s, "k", []byte("v"))
+}
