@@ -139,6 +139,7 @@ func TestClaimThatCannotBeWithdrawnIsUnknown(t *testing.T) {
 
 func TestClaimWithoutADeadlineGivesUpOnASilentServer(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	s := newService(t)
 	s.paused(s.hold("r", 1), 1)
 	dsn, proxy := testenv.ProxyMySQL(t, s.dsn())

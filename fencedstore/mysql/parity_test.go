@@ -65,6 +65,9 @@ func TestParityOfOperationsAndRandomSequences(t *testing.T) {
 	} {
 		t.Run(cmp.Or(params, "defaults"), func(t *testing.T) {
 			t.Parallel()
+			if params != "" {
+				testenv.SkipIfShort(t)
+			}
 			c := newComparison(t, testenv.SharedMySQL(t), params)
 			c.Run(t, Operations...)
 			c.Run(t, parityOperations...)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // pagesPerForgottenMark cleans up a table of total marks, of which half match old.
@@ -35,6 +36,7 @@ func pagesPerForgottenMark(t *testing.T, total int, old string) float64 {
 
 func TestForgettingEverythingTakesLinearWork(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for _, old := range []string{"i > total / 2", "i % 2 = 0"} {
 		if small, large := pagesPerForgottenMark(t, 2000, old), pagesPerForgottenMark(t, 20000, old); large > 1.3*small {
 			t.Errorf("%s: %.1f pages for each mark, and %.1f among ten times as many", old, small, large)

@@ -16,6 +16,7 @@ import (
 
 func TestMarksDoNotChangeOnAStandby(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	primary := testenv.NewPrimary(t)
 	pgtest.Migrate(t, primary.DirectURL("postgres"))
 	url := testenv.NewStandby(t, primary).DirectURL("postgres")

@@ -88,6 +88,7 @@ func TestWaitingClaimsLeaveHalfOfThePool(t *testing.T) {
 
 func TestClaimsThatCannotEvictHoldUpNoTakeover(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	opts := postgres.Options{LockTimeout: time.Hour, EvictAfter: 50 * time.Millisecond}
 	onPoolOfFour(t, opts, func(t *testing.T, admin *pgxpool.Pool, s lockHolder, _ func(context.Context) error) {
 		t.Helper()

@@ -188,6 +188,7 @@ func TestTakeoverNeedsTheMigrationButNoGrant(t *testing.T) {
 
 func TestWithoutTheRightToEvictTheIdleTimeoutLetsASuccessorIn(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	admin, owner, app, other := pgtest.ReleasedSchema(t)
 	pgtest.MustScript(t, owner, migrations.UpSQL())
 	s := pgtest.NewSuccessor(t, app)

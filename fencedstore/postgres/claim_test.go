@@ -12,6 +12,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 func TestClaimWaitsForOlderTransactionsToEnd(t *testing.T) {
@@ -237,6 +238,7 @@ func TestClaimSurvivesACrashWithSynchronousCommitOff(t *testing.T) {
 // Rows and jobs carry their own marks: those of a claim and of Take survive, too.
 func TestMarksOfRowsAndJobsSurviveACrashWithSynchronousCommitOff(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	pg := pgtest.NewLazyServer(t)
 	url := pg.DirectURL("postgres")
 	pool := pgtest.OpenPool(t, url)

@@ -28,13 +28,13 @@ func TestStoreKeepsTheContract(t *testing.T) {
 	testenv.SharedPostgres(t) // without a server, skip here: a subtest must not skip its parent
 	dbs := &databases{tb: t}
 	for name, v := range variants() {
-		if testing.Short() && v.mode != pgx.QueryExecModeSimpleProtocol && name != "InTx" {
-			continue
-		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			if v.fullOnly {
 				testenv.SkipUnlessFull(t)
+			}
+			if name != "InTx" && name != "Repo" {
+				testenv.SkipIfShort(t)
 			}
 			conform(t, v, dbs)
 		})

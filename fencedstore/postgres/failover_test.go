@@ -50,6 +50,7 @@ func TestCommitWhoseAnswerIsLostIsUnknownAndARetryConverges(t *testing.T) {
 // is let in, which nobody can prevent but synchronous replication.
 func TestPromotedStandbyThatLostAClaimSaysSo(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	primary := testenv.NewPrimary(t)
 	pgtest.Migrate(t, primary.DirectURL("postgres"))
 	standby := testenv.NewStandby(t, primary)
@@ -173,6 +174,7 @@ func TestCancelledWaitForTheStandbyIsUnknown(t *testing.T) {
 // As TestCancelledWaitForTheStandbyIsUnknown, for what has no claim before.
 func TestCancelledWaitOfRowsAndJobsIsUnknownEachTime(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	pg := pgtest.NewSynchronousServer(t) // without the standby
 	look := pgtest.OpenPool(t, pg.DirectURL("postgres"))
 	pool := pgtest.OpenPool(t, pg.DirectURL("postgres"), pgtest.Setting("synchronous_commit", "on"), func(c *pgxpool.Config) {

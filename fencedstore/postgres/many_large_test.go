@@ -89,6 +89,7 @@ func waysToGuardSets(tb testing.TB, s *postgres.Store, pool *pgxpool.Pool) map[s
 
 func TestLargeSetIsGuardedOnADefaultServer(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	pool := defaultServer(t)
 	s := pgtest.NewStore(t, pool, nil)
 	fs := claimSet(t, s, pgtest.NewFences("account/", pgtest.LargeSet, 7))

@@ -145,6 +145,7 @@ func TestOppositeOrdersWithClaimsBetweenAbortNobody(t *testing.T) {
 
 func TestTrafficOverSeveralResourcesNeverStandsStill(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	const workers, rounds = 6, 40
 	s, pool := undisturbed(t)
 	names := pgtest.FindTwins(t, pool, 3)

@@ -116,6 +116,7 @@ func TestPausedCallerIsEndedAndAnotherTakesOver(t *testing.T) {
 
 func TestWaitForAnotherCallerEndsInTime(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	pool := pgtest.OpenPool(t, pgtest.Database(t))
 	hasty := pgtest.OpenPool(t, pool.Config().ConnString(), pgtest.Setting("lock_timeout", "20ms"))
 	brief := pgtest.OpenPool(t, pool.Config().ConnString(), pgtest.Setting("statement_timeout", "8s"))

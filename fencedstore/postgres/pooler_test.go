@@ -168,6 +168,7 @@ func TestTimeoutsOfTheUserAreRespected(t *testing.T) {
 // shorter than ours.
 func TestShortTimeoutsOfTheUserEndTheWait(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	s, pool := pgtest.SetUp(t)
 	names := pgtest.FindTwins(t, pool, 1)[0]
 	patient := pgtest.NewStore(t, pool, &postgres.Options{LockTimeout: pgtest.Within})

@@ -14,6 +14,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // triggers counts those of a table and of what is below it.
@@ -198,6 +199,7 @@ func TestTableThatIsRenamedStaysProtected(t *testing.T) {
 // rights.
 func TestColumnMayHaveAnyName(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	s := openShop(t, nil)
 	for i, column := range []string{
 		"a b", `quo"te`, `apo'strophe`, `back\slash`, "$f$; select 1/0 $f$", "$b$ $$", "r", "new", "column", "v_values", "%1$I", "select",
@@ -304,6 +306,7 @@ func TestProtectedPartitionedTableIsAttachedInThreeSteps(t *testing.T) {
 
 func TestProtectionSurvivesACrashWithSynchronousCommitOff(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	pg := pgtest.NewLazyServer(t)
 	url := pg.DirectURL("postgres")
 	pool := pgtest.OpenPool(t, url)

@@ -12,12 +12,14 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // The holders of TestPausedHoldersCannotHarm, whose writes nothing guards but the
 // triggers of the tables: they set by hand what a guard would have set.
 func TestPausedHoldersCannotHarmProtectedTables(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for _, level := range []pgx.TxIsoLevel{pgx.ReadCommitted, pgx.RepeatableRead, pgx.Serializable} {
 		t.Run(string(level), func(t *testing.T) {
 			t.Parallel()

@@ -49,6 +49,7 @@ func writes(t *testing.T, f fencedstore.Fence) map[string]func(*pgxpool.Pool) er
 
 func TestPoolLeavesAStandbyWhenItsAddressMoves(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	primary := testenv.NewPrimary(t)
 	url := primary.DirectURL("postgres")
 	pgtest.Migrate(t, url)

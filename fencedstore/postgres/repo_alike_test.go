@@ -13,6 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // heldRepo returns a Repo with one connection, the context of a holder, and another pool.
@@ -48,6 +49,7 @@ func TestExecWithoutArgumentsIsNotPrepared(t *testing.T) {
 
 func TestSelectThatTimesOutRaisesNoAlert(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	repo, held, admin := heldRepo(t)
 	pgtest.Exec(t, admin, "create table slept (a text)")
 	var alerts atomic.Int32

@@ -38,6 +38,7 @@ func stressTime(tb testing.TB) time.Duration {
 // holder may follow a newer one, and nobody may overwrite what it has not seen.
 func TestPausedHoldersCannotHarm(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for name, d := range map[string]design{"early guard": earlyGuard, "late guard": lateGuard} {
 		for _, level := range pgtest.IsoLevels {
 			t.Run(name+", "+string(level), func(t *testing.T) {
@@ -55,6 +56,7 @@ func TestPausedHoldersCannotHarm(t *testing.T) {
 // see the harm that it is there to see.
 func TestCheckBeforeTheWriteLetsHarmThrough(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for _, level := range pgtest.IsoLevels {
 		t.Run(string(level), func(t *testing.T) {
 			t.Parallel()
@@ -69,6 +71,7 @@ func TestCheckBeforeTheWriteLetsHarmThrough(t *testing.T) {
 // A lock service that forgets hands the same fence out twice.
 func TestRepeatedFencesAreToldApart(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	t.Run("fenced", func(t *testing.T) {
 		t.Parallel()
 		got := stress(t, pgx.ReadCommitted, &toyLock{repeats: true}, stressTime(t), earlyGuard)

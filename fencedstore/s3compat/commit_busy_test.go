@@ -118,6 +118,7 @@ func losing(t *testing.T) (ctx context.Context, s, other *s3compat.Store) {
 // refers to stays.
 func TestLastAttemptOfManyIsInDoubtWhenItsReplyIsLost(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for name, call := range map[string]func(ctx context.Context, s *s3compat.Store) error{
 		"claim": func(ctx context.Context, s *s3compat.Store) error { return s.Claim(ctx, s3test.By(s3test.Alice, 5)) },
 		"put": func(ctx context.Context, s *s3compat.Store) error {

@@ -18,6 +18,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // A reply that is lost, or that leaves open what happened, does not change the
@@ -439,6 +440,7 @@ func TestTheProxyPassesWhatItShould(t *testing.T) {
 
 func TestSettleTimeoutAlsoBoundsTheLookAtWhatCameFirst(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	s, p, srv := s3test.Wired(t, &s3compat.Options{Prefix: "p", AttemptTimeout: 3 * time.Second, SettleTimeout: 3 * time.Second})
 	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
 	s3test.Put(t, s3test.Open(t, srv, &s3compat.Options{Prefix: "p"}), s3test.By(s3test.Alice, 5), "k", []byte("v"))

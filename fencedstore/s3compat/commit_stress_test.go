@@ -208,6 +208,7 @@ func (o *oracle) check(t *testing.T, said map[string]error) {
 
 func TestStressOverALossyNetwork(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	s3test.BothServers(t, func(t *testing.T, srv s3test.Server) {
 		t.Helper()
 		o := newOracle(t, srv.URL)

@@ -78,6 +78,7 @@ func keepBusy(ctx context.Context, t *testing.T, s *s3compat.Store) (*atomic.Int
 
 func TestBusyWriterGivesWayToOneOfItsOwnTenure(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	srv, f := s3test.NewFake(t), s3test.By(s3test.Alice, 5)
 	busy := s3test.Open(t, s3test.Distant(t, srv, 10*time.Millisecond), nil)
 	far, h := s3test.OpenHooked(t, s3test.Distant(t, srv, 40*time.Millisecond), nil)

@@ -14,6 +14,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 	"github.com/fenced-go/fenced/fencedstore/storetest"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // values drives a Store through the small interface of the contract. There a
@@ -184,6 +185,7 @@ func harness(opts s3compat.Options, servers ...s3test.Server) storetest.Harness 
 // Nothing is inline, so that every value takes the way of a large one.
 func TestConformanceOnAFakeWithEveryValueAsAnObject(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	storetest.Run(t, harness(s3compat.Options{InlineLimit: -1}, s3test.NewFake(t)))
 }
 

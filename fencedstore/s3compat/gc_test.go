@@ -17,6 +17,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 func collected(t *testing.T, s *s3compat.Store, f fencedstore.Fence, want s3compat.Collected) {
@@ -336,6 +337,7 @@ func TestOwnDataThatFellOffTheListWaitsForTheNextTenure(t *testing.T) {
 // So it is with data that is read, and with all that a GC asks for.
 func TestReadsAndGCOnAConnectionThatWentSilentGoOn(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	s, p, srv := s3test.Wired(t, &s3compat.Options{AttemptTimeout: 2 * time.Second, Grace: -1})
 	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
 	s3test.Put(t, s, s3test.By(s3test.Alice, 5), "k", s3test.Pattern(20_000))

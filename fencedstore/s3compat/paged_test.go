@@ -14,6 +14,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // putMany puts value under the first n of the many keys, in one batch.
@@ -70,6 +71,7 @@ func TestPagedResourceObeysTheSameRules(t *testing.T) {
 
 func TestHundredThousandKeysFit(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	const keys = 100_000
 	srv := s3test.NewFake(t)
 	s := s3test.Open(t, srv, nil)

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // stream is a body that is never in memory as a whole. It watches the heap.
@@ -37,9 +38,7 @@ func (s *stream) Read(p []byte) (int, error) {
 // It does not run beside others, whose memory it would count.
 func TestLargeValueNeedsLittleMemory(t *testing.T) {
 	const size, bound = 256 << 20, 64 << 20
-	if testing.Short() {
-		t.Skip("writes and reads 256 MiB")
-	}
+	testenv.SkipIfShort(t)
 	one, _ := s3test.NewGateways(t)
 	s := s3test.Open(t, one, nil)
 	f := s3test.By(s3test.Alice, 5)

@@ -17,6 +17,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 func completes(r *s3test.Request) bool {
@@ -213,6 +214,7 @@ func TestDataIsSentOnceUnderAName(t *testing.T) {
 // forgotten it. The next one works.
 func TestRequestsOnAConnectionThatWentSilentAreSentAgain(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	large := s3test.Pattern(s3compat.MinPartSize + 10)
 	for name, c := range map[string]struct {
 		value []byte

@@ -13,6 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 func wantRepaired(t *testing.T, s *s3compat.Store, f fencedstore.Fence) s3compat.Repaired {
@@ -64,6 +65,7 @@ func TestRepairFindsWhatTheRegisterHasForgotten(t *testing.T) {
 
 func TestRepairKeepsTheKeysOfOtherPages(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for name, damage := range damages {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -19,6 +19,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // notFounds are answers of something before the store, which knows no key.
@@ -41,6 +42,7 @@ func sayNotFound(p *s3test.Proxy, body string) {
 // about the keys of a resource.
 func TestNotFoundOfAProxyIsNotAbsence(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for name, body := range notFounds {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

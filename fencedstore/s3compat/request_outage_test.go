@@ -16,11 +16,13 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // Each request of the probe fails in turn, before and after it has taken effect.
 func TestOpenSurvivesOneFailureOfAnyRequest(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	srv := s3test.NewFake(t)
 	requests := s3test.Open(t, srv, nil).Report().Requests
 	for name, f := range map[string]s3test.Fault{"500": s3test.Say500, "500 with effect": s3test.Do500, "reply lost": s3test.DoReset} {
@@ -64,6 +66,7 @@ var outages = []rejection{
 
 func TestOutageOfTwoSecondsIsWaitedOut(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for _, o := range outages {
 		t.Run(fmt.Sprint(o), func(t *testing.T) {
 			t.Parallel()
@@ -205,6 +208,7 @@ func TestOpenRecognisesA400AboutTheCondition(t *testing.T) {
 // MinIO locks a key, for readers too, before it reads the body of a conditional PUT.
 func TestOpenDoesNotWaitForItself(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	var locks sync.Map
 	srv := s3test.Front(t, s3test.NewFake(t), func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		v, _ := locks.LoadOrStore(r.URL.Path, new(sync.Mutex))

@@ -14,6 +14,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 func wantMany(t *testing.T, s *s3compat.Store, want int) {
@@ -205,6 +206,7 @@ func TestReaderFollowsEntriesThatWereReplaced(t *testing.T) {
 // The entries cannot be read, and at the last try they have just been replaced.
 func TestEntriesThatCannotBeReadAreNotMissing(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	s, p, srv := s3test.Wired(t, &s3compat.Options{MaxVersion: 2, CacheSize: -1, SettleTimeout: s3test.Briefly})
 	writer := s3test.Open(t, srv, &s3compat.Options{MaxVersion: 2, Prefix: "p", Grace: -1})
 	f := s3test.By(s3test.Alice, 5)

@@ -10,11 +10,13 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // The cases here are about the transaction that the wrapper puts around a lone statement.
 
 func loneStatementReturnsAtItsDeadline(s *service) {
+	testenv.SkipIfShort(s.t)
 	held := s.hold()
 	committed := false
 	for _, text := range s.OwnStatements {
@@ -64,6 +66,7 @@ func lostCommitOfASelectRaisesNoAlert(s *service) {
 }
 
 func slowLoopGetsAllRows(s *service) {
+	testenv.SkipIfShort(s.t)
 	held := s.hold()
 	conn := s.pin(held, s.db)
 	s.exec(s.t.Context(), conn, s.Impatient)

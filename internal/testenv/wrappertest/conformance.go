@@ -19,6 +19,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/fencedstore/storetest"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // lossyRelay returns a URL for database that loses one reply: the first in which a command
@@ -157,6 +158,7 @@ func (d *kvDatabases) lend(tb testing.TB) string {
 }
 
 func connectorKeepsTheContract(w Client) {
+	testenv.SkipIfShort(w.T)
 	databases := &kvDatabases{t: w.T}
 	open := func(tb testing.TB, url string) *sqlKV {
 		tb.Helper()

@@ -83,6 +83,9 @@ func forComparisons(w Client, test func(t *testing.T, c *parity.Comparison, brie
 			if i > 0 && mode != "simple_protocol" {
 				testenv.SkipUnlessFull(t)
 			}
+			if i > 0 {
+				testenv.SkipIfShort(t)
+			}
 			test(t, newComparison(t, w.Driver, urls, "&default_query_exec_mode="+mode), i > 0)
 		})
 	}

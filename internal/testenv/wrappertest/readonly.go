@@ -97,6 +97,7 @@ func readOnlySessionsAreKept(w Client) {
 }
 
 func standbyConnectionsAreKept(shared Client) {
+	testenv.SkipIfShort(shared.T)
 	t, primary := shared.T, testenv.NewPrimary(shared.T)
 	testdb.Migrate(t, primary.DirectURL("postgres"))
 	primary.Do(t, "postgres", schema+"INSERT INTO account VALUES (7, 100)")

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 func (w Client) fillTasks(n int) {
@@ -66,6 +67,7 @@ func loopOverAWriteMayUpdateItsRows(w Client) {
 
 // A loop over rows is no transaction of the caller's, so not even an explicit limit ends it.
 func slowReaderOutlastsTheIdleTimeout(w Client) {
+	testenv.SkipIfShort(w.T)
 	const size, idle = 7000, 300 * time.Millisecond
 	w.fillTasks(size)
 	w = w.with("", fencedpg.Options{IdleTimeout: idle})

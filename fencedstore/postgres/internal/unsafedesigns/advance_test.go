@@ -8,6 +8,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // Forms that raise the mark in the transaction that does the work, instead of a
@@ -20,6 +21,7 @@ const upsertGuard = "insert into naive as n values ($1, $2) on conflict (resourc
 // does its mark, and an older holder changes what it has read.
 func TestMarkThatRollsBackLosesAnUpdate(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	sc := newScene(t)
 	a, b := sc.actor(), sc.actor()
 	b.do("begin")
@@ -61,6 +63,7 @@ func TestMarkThatRollsBackLosesAnUpdate(t *testing.T) {
 // old one: it raises the mark and works on what was there before.
 func TestRaisingAtRepeatableReadWorksOnOldData(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	sc := newScene(t)
 	a, b := sc.actor(), sc.actor()
 	a.do("begin")
@@ -95,6 +98,7 @@ func TestRaisingAtRepeatableReadWorksOnOldData(t *testing.T) {
 
 func TestRaisingTwoResourcesInOppositeOrderDeadlocks(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	sc := newScene(t)
 	a, b := sc.actor(), sc.actor()
 	a.do("begin")
@@ -123,6 +127,7 @@ func TestRaisingTwoResourcesInOppositeOrderDeadlocks(t *testing.T) {
 // transactions wait for each other, or fail.
 func TestRaisingEachTimeSerializesTheHolder(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	sc := newScene(t)
 	a, b := sc.actor(), sc.actor()
 	a.do("begin")
@@ -167,6 +172,7 @@ func TestRaisingEachTimeSerializesTheHolder(t *testing.T) {
 // locks the row all the same.
 func TestUpsertGuardAcceptsAnyFirstFenceAndLocksWhenItRefuses(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	sc := newScene(t)
 	a, b := sc.actor(), sc.actor()
 	if got := a.do(upsertGuard, "new", 3); got.RowsAffected() != 1 {
@@ -188,6 +194,7 @@ func TestUpsertGuardAcceptsAnyFirstFenceAndLocksWhenItRefuses(t *testing.T) {
 // One statement has one snapshot. What comes after the wait in it is of before.
 func TestStatementThatRaisesAndReadsMissesTheOldHoldersWrites(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	sc := newScene(t)
 	a, b := sc.actor(), sc.actor()
 	const raise = "with g as (update naive set fence_id = 5 where resource = 'r' and fence_id <= 5 returning 1) "

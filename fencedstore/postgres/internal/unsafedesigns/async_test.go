@@ -23,6 +23,7 @@ const setBalance = "update account set balance = $1"
 // a second store in the lock, and both can happen in another process.
 func TestClaimThatTheFirstWriteFlushesLosesAnUpdate(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for name, write := range map[string]func(*crashScene, int64){
 		"the claim is repeated":                  (*crashScene).claimAgainAndWrite,
 		"the fence is an outer one at a service": (*crashScene).writeAtService,

@@ -10,6 +10,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 const writeFour = "update stock set value = 4 where id = 'x'"
@@ -17,6 +18,7 @@ const writeFour = "update stock set value = 4 where id = 'x'"
 // A guard that returns no row does not stop what was sent behind it.
 func TestGuardThatDoesNotRaiseLetsTheBatchGoOn(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	sc := newScene(t)
 	sc.claim()
 	pgtest.Exec(t, sc.pool, "update naive set fence_id = 5")
@@ -38,6 +40,7 @@ func TestGuardThatDoesNotRaiseLetsTheBatchGoOn(t *testing.T) {
 // and stops nothing.
 func TestGuardInACTEThatNobodyReadsStopsNothing(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for name, cte := range map[string]string{
 		"select": "with g as (select fencedstore.guard('r', 4, 'x')) ",
 		"update": "with g as (update naive set fence_id = 4 where resource = 'r' and fence_id <= 4 returning 1) ",
@@ -62,6 +65,7 @@ func TestGuardInACTEThatNobodyReadsStopsNothing(t *testing.T) {
 // no rows mean two things.
 func TestCheckInACTECannotTellStaleFromAbsent(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	sc := newScene(t)
 	a := sc.actor()
 	const cte = "with g as (select from naive where resource = 'r' and fence_id = %d for share)" +
@@ -84,6 +88,7 @@ func TestCheckInACTECannotTellStaleFromAbsent(t *testing.T) {
 // connection stays in a transaction that has failed.
 func TestBatchWithBeginAndCommitLeavesAFailedTransaction(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	sc := newScene(t)
 	sc.claim()
 	a := sc.actor()
@@ -103,6 +108,7 @@ func TestBatchWithBeginAndCommitLeavesAFailedTransaction(t *testing.T) {
 // guard of a batch in the middle of the statement.
 func TestProcedureThatCommitsEndsTheGuardOfItsBatch(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	const body = "begin commit; perform pg_advisory_xact_lock(7); " + writeFour + "; end"
 	for name, statement := range map[string]string{"call": "call work()", "do": "do $$ " + body + " $$"} {
 		sc := newScene(t)
@@ -137,6 +143,7 @@ func TestProcedureThatCommitsEndsTheGuardOfItsBatch(t *testing.T) {
 // Every statement of the batch succeeds and the commit does not. Only Close tells.
 func TestLastResultOfABatchIsNotItsOutcome(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	sc := newScene(t)
 	pgtest.CreateDeferredTables(t, sc.pool)
 	b := pgtest.BatchOf("insert into child values (1)", "select 1")
@@ -159,6 +166,7 @@ func TestLastResultOfABatchIsNotItsOutcome(t *testing.T) {
 // in turns, by the least disturbed one.
 func TestGuardInLanguageSQLCostsMoreThanTheGuard(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	sc := newScene(t)
 	a := sc.actor()
 	a.do(`create function sql_guard(p_resource text, p_fence bigint, p_holder bytea) returns void

@@ -7,6 +7,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // The check is a plain SELECT and the comparison is made in the program. A claim
@@ -14,6 +15,7 @@ import (
 // At serializable, too: old before new is a legal order.
 func TestComparingInTheProgramLetsAStaleWriteThrough(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for _, level := range pgtest.IsoLevels {
 		t.Run(string(level), func(t *testing.T) {
 			t.Parallel()
@@ -39,6 +41,7 @@ func TestComparingInTheProgramLetsAStaleWriteThrough(t *testing.T) {
 // FOR KEY SHARE does not conflict with the UPDATE of a column that is in no key.
 func TestKeyShareLockDoesNotStopAClaim(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for _, level := range pgtest.IsoLevels {
 		t.Run(string(level), func(t *testing.T) {
 			t.Parallel()
@@ -70,6 +73,7 @@ func TestKeyShareLockDoesNotStopAClaim(t *testing.T) {
 // shares its snapshot: the snapshot is older than the wait.
 func TestCheckInTheStatementThatLocksSeesTheWorldBeforeTheClaim(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for name, check := range map[string]string{
 		"one statement": "select fence_id from (select pg_advisory_xact_lock_shared(7, 0), fence_id from naive where resource = 'r' offset 0) n",
 		"CTE": "with held as materialized (select pg_advisory_xact_lock_shared(7, 0))" +
@@ -117,6 +121,7 @@ func TestCheckInTheStatementThatLocksSeesTheWorldBeforeTheClaim(t *testing.T) {
 // snapshot of the transaction's first statement.
 func TestPlainReadUnderTheLockIsOldAtHigherLevels(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for _, level := range pgtest.IsoLevels[1:] {
 		t.Run(string(level), func(t *testing.T) {
 			t.Parallel()

@@ -5,10 +5,12 @@ import (
 	"testing"
 
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 func TestClaimWithSynchronousCommitOffIsTakenBackByACrash(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	pg := pgtest.NewLazyServer(t)
 	// The log is flushed now and then all the same, so that not every crash
 	// comes in time.
@@ -38,6 +40,7 @@ func TestClaimWithSynchronousCommitOffIsTakenBackByACrash(t *testing.T) {
 // primary only. Asking again must wait again, and only a commit that wrote does.
 func TestRepeatedClaimThatDoesNotWriteDoesNotWaitForTheStandby(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	pg := pgtest.NewSynchronousServer(t) // without the standby
 	url := pg.DirectURL("postgres")
 	look := pgtest.OpenPool(t, url)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 const shareRow = "select fence_id from naive where resource = 'r' and fence_id <= $1 for share"
@@ -16,6 +17,7 @@ const shareRow = "select fence_id from naive where resource = 'r' and fence_id <
 // raise it.
 func TestShareThenRaiseDeadlocks(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	sc := newScene(t)
 	a, b := sc.actor(), sc.actor()
 	for _, session := range []actor{a, b} {
@@ -50,6 +52,7 @@ func TestShareThenRaiseDeadlocks(t *testing.T) {
 // the new row, and the claim after next waits for somebody who was refused.
 func TestRefusedShareLockStaysOnTheRow(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	sc := newScene(t)
 	a, b := sc.actor(), sc.actor()
 	b.do("begin")
@@ -83,6 +86,7 @@ func TestRefusedShareLockStaysOnTheRow(t *testing.T) {
 // kind, while the transaction goes on. InTx guards outside savepoints.
 func TestGuardInsideASavepointIsGivenUp(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for name, take := range map[string]func(sc *scene, a actor){
 		"guard":     func(sc *scene, a actor) { a.guard(sc.old) },
 		"FOR SHARE": func(_ *scene, a actor) { a.do(shareRow, 4) },

@@ -6,6 +6,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // Forms that keep the fence in the rows themselves.
@@ -28,6 +29,7 @@ func (sc *scene) items() actor {
 // The new holder has not been at the other row yet.
 func TestFenceInTheRowsDoesNotProtectAResourceOfManyRows(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	sc := newScene(t)
 	a := sc.items()
 	a.do(putItem, 1, 50, 5)
@@ -50,6 +52,7 @@ func TestFenceInTheRowsDoesNotProtectAResourceOfManyRows(t *testing.T) {
 // Strictly newer means that a holder can write once.
 func TestStrictComparisonRefusesTheHoldersOwnSecondWrite(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	sc := newScene(t)
 	a := sc.items()
 	const write = "update item set value = value + 1, fence_id = 5 where id = 1 and fence_id < 5"
@@ -70,6 +73,7 @@ func TestStrictComparisonRefusesTheHoldersOwnSecondWrite(t *testing.T) {
 // The fence goes with the row, and the old holder puts it back.
 func TestDeletedRowForgetsItsFence(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	sc := newScene(t)
 	a := sc.items()
 	a.do("delete from item where id = 1 and fence_id <= 5")
@@ -92,6 +96,7 @@ func TestDeletedRowForgetsItsFence(t *testing.T) {
 // and the roles that may claim cannot.
 func TestDeletedMarkLetsAnOlderHolderIn(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	sc := newScene(t)
 	slow := pgtest.NewFence("r", 3) // acquired first, and claims last
 	sc.claim()
