@@ -48,9 +48,6 @@ func NewClock(tb testing.TB) *Clock {
 	return c
 }
 
-// Env is the environment that puts a program under this clock.
-func (c *Clock) Env() []string { return c.env }
-
 // Set steps the clock at once, to the time of this machine plus ahead, which
 // may be negative.
 func (c *Clock) Set(tb testing.TB, ahead time.Duration) {
