@@ -3,7 +3,6 @@ package fenced_test
 import (
 	"context"
 	"errors"
-	"os"
 	"strconv"
 	"testing"
 	"time"
@@ -17,10 +16,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if spec := os.Getenv(workerEnv); spec != "" {
-		runWorker(spec)
-		return
-	}
+	workerRole.RunIfChild()
 	testenv.Main(m)
 }
 
@@ -60,7 +56,7 @@ func (e env) worker(t *testing.T, name string, change func(*setup)) *worker {
 	if change != nil {
 		change(&s)
 	}
-	return startWorker(t, s)
+	return &worker{workerRole.Start(t, s), name}
 }
 
 // brief gives a worker a lease whose end can be waited for.

@@ -1,14 +1,9 @@
 package fenced_test
 
 import (
-	"bufio"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"os"
-	"os/exec"
 	"slices"
 	"sync"
 	"testing"
@@ -25,8 +20,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// workerEnv makes this test binary a worker, with a setup as JSON.
-const workerEnv = "FENCED_TEST_WORKER"
+var workerRole = testenv.Role[setup]{Name: "worker", Run: runWorker}
 
 // resource is what the workers of one test contend for; each test has servers of
 // its own.
@@ -78,64 +72,21 @@ func (r *result) fail(err error) {
 
 // worker is a process that does what the test says, an order at a time.
 type worker struct {
-	*testenv.Process
-	name    string
-	orders  *json.Encoder
-	results chan result
-}
-
-func startWorker(tb testing.TB, s setup) *worker {
-	tb.Helper()
-	b, err := json.Marshal(s)
-	if err != nil {
-		tb.Fatal(err)
-	}
-	self, err := os.Executable()
-	if err != nil {
-		tb.Fatal(err)
-	}
-	in, orders := testenv.Pipe(tb)
-	results, out := testenv.Pipe(tb)
-	cmd := exec.CommandContext(tb.Context(), self)
-	cmd.Env = append(os.Environ(), workerEnv+"="+string(b))
-	cmd.Stdin, cmd.Stdout = in, out
-	w := &worker{name: s.Name, orders: json.NewEncoder(orders), results: make(chan result)}
-	w.Process = testenv.Start(tb, cmd)
-	_, _ = in.Close(), out.Close() // they are the process's now
-	go func() {
-		defer close(w.results)
-		for d := json.NewDecoder(results); ; {
-			var r result
-			if d.Decode(&r) != nil {
-				return
-			}
-			w.results <- r
-		}
-	}()
-	return w
+	*testenv.Child
+	name string
 }
 
 // tell gives an order. A worker that is paused finds it when it wakes up.
 func (w *worker) tell(tb testing.TB, op string, n int) {
 	tb.Helper()
-	if err := w.orders.Encode(order{op, n}); err != nil {
-		tb.Fatalf("%s: %s: %v", w.name, op, err)
-	}
+	w.Send(tb, order{op, n})
 }
 
 // hear waits for the result of the oldest order.
-func (w *worker) hear(tb testing.TB) result {
+func (w *worker) hear(tb testing.TB) (r result) {
 	tb.Helper()
-	select {
-	case r, ok := <-w.results:
-		if !ok {
-			tb.Fatalf("%s has ended: %s", w.name, w.Output())
-		}
-		return r
-	case <-time.After(patience):
-		tb.Fatalf("%s does not answer: %s", w.name, w.Output())
-		return result{}
-	}
+	w.Receive(tb, &r)
+	return r
 }
 
 func (w *worker) ask(tb testing.TB, op string, n int) result {
@@ -155,30 +106,21 @@ func (w *worker) must(tb testing.TB, op string, n int) result {
 }
 
 // runWorker is main of a worker process.
-func runWorker(spec string) {
-	var s setup
-	if err := json.Unmarshal([]byte(spec), &s); err != nil {
-		panic(err)
-	}
+func runWorker(t *testing.T, s setup, parent *testenv.Parent) {
+	t.Helper()
 	h, err := newHolder(s)
 	if err != nil {
-		panic(err)
+		t.Fatal(err)
 	}
-	orders, results := json.NewDecoder(bufio.NewReader(os.Stdin)), json.NewEncoder(os.Stdout)
-	for {
-		var o order
-		if err := orders.Decode(&o); errors.Is(err, io.EOF) {
-			return
-		} else if err != nil {
-			panic(err)
-		}
+	h.between = func() { // tells that it is half-way and waits for the next order
+		parent.Send(result{})
+		parent.Wait()
+	}
+	var o order
+	for parent.Receive(&o) {
 		var r result
-		h.between = func() { // tells that it is half-way and waits for the next order
-			_ = results.Encode(result{})
-			_ = orders.Decode(&order{})
-		}
 		r.fail(h.do(o, &r))
-		_ = results.Encode(r)
+		parent.Send(r)
 	}
 }
 

@@ -3,8 +3,6 @@ package fencedlock_test
 import (
 	"context"
 	"errors"
-	"os"
-	"os/exec"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -174,12 +172,10 @@ func TestStoppedAndKilledProcessesAheadAreOvercome(t *testing.T) {
 			t.Parallel()
 			srv := testenv.NewRedis(t)
 			k := acquire(t, locker(t, client(t, srv.Addr()), nil), "r")
-			cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^$")
-			cmd.Env = append(os.Environ(), holderEnv+"="+srv.DirectAddr())
-			child := testenv.Start(t, cmd)
+			child := holderRole.Start(t, srv.DirectAddr())
 			testenv.Eventually(t, patience, "the child queues", func() bool { return queued(t, srv) == 1 })
 			w := wait(t, srv, locker(t, client(t, srv.Addr()), nil))
-			harm(child, t)
+			harm(child.Process, t)
 			if name == "killed" {
 				testenv.Eventually(t, patience, "its connections are gone", func() bool {
 					n, _ := srv.Do(t, "PUBSUB", "CHANNELS", "fenced:wake:*").([]any)

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
-	"os/exec"
 	"runtime"
 	"strconv"
 	"strings"
@@ -21,14 +19,9 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// holderEnv makes the test binary a holder that never releases.
-const holderEnv = "FENCEDLOCK_TEST_HOLD"
-
 func TestMain(m *testing.M) {
 	redis.SetLogger(quiet{}) // it reports every connection that a test refuses
-	if addr := os.Getenv(holderEnv); addr != "" {
-		hold(addr)
-	}
+	holderRole.RunIfChild()
 	testenv.MainWaiting(m)
 }
 
@@ -319,31 +312,27 @@ func TestAcquireWhoseReplyNeverComesLeavesNothingLocked(t *testing.T) {
 	})
 }
 
-// hold is the child process: it acquires, says so, and stops for ever.
-func hold(addr string) {
+// holderRole acquires at a Redis address, sends its fence ID, and never releases.
+var holderRole = testenv.Role[string]{Name: "holder", Run: func(t *testing.T, addr string, parent *testenv.Parent) {
+	t.Helper()
 	l, err := fencedlock.New(redis.NewClient(&redis.Options{Addr: addr}), &fencedlock.Options{TTL: 2 * time.Second, Label: "child"})
-	if err == nil {
-		var k *fencedlock.Lock
-		if k, err = l.Acquire(context.Background(), "r", nil); err == nil {
-			_, _ = fmt.Fprintln(os.Stdout, "fence", k.Fence().ID)
-			select {}
-		}
+	if err != nil {
+		t.Fatal(err)
 	}
-	_, _ = fmt.Fprintln(os.Stdout, err)
-	os.Exit(1)
-}
+	k, err := l.Acquire(t.Context(), "r", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	parent.Send(k.Fence().ID)
+	parent.Wait()
+}}
 
 func TestKilledHolderBlocksForOneTTL(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
-	cmd := exec.CommandContext(t.Context(), os.Args[0])
-	cmd.Env = append(os.Environ(), holderEnv+"="+srv.DirectAddr())
-	child := testenv.Start(t, cmd)
+	child := holderRole.Start(t, srv.DirectAddr())
 	var fence int64
-	testenv.Eventually(t, patience, "the child holds the lock", func() bool {
-		_, err := fmt.Sscanf(child.Output(), "fence %d", &fence)
-		return err == nil
-	})
+	child.Receive(t, &fence)
 	l := locker(t, client(t, srv.Addr()), nil)
 	_, err := l.TryAcquire(t.Context(), "r", nil)
 	var held *fencedlock.HeldError

@@ -6,8 +6,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"os/exec"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -15,6 +13,11 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
+
+func TestMain(m *testing.M) {
+	crasherRole.RunIfChild()
+	m.Run()
+}
 
 // pauseAt runs call on a second handle until it reaches step. resume returns its result.
 func pauseAt(t *testing.T, s *Store, step string, call func(*Store) error) (resume func() error) {
@@ -112,33 +115,37 @@ func TestStaleStreamCreatesNoDirectory(t *testing.T) {
 	wantErr(t, err, fs.ErrNotExist)
 }
 
+// crash is the directory of a store, and the step at which its holder dies.
+type crash struct{ Dir, Step string }
+
+// crasherRole claims and writes, and exits with code 9 on the way.
+var crasherRole = testenv.Role[crash]{Name: "crasher", Run: func(t *testing.T, c crash, _ *testenv.Parent) {
+	t.Helper()
+	s, ctx := open(t, c.Dir), t.Context()
+	s.step = func(step string) {
+		if step == c.Step {
+			os.Exit(9)
+		}
+	}
+	t.Fatal("survived:", errors.Join(s.Claim(ctx, fence(2)), s.WriteStream(ctx, fence(2), "file", func(w io.Writer) error {
+		_, _ = io.WriteString(w, "ne")
+		s.step("halfway")
+		_, err := io.WriteString(w, "w")
+		return err
+	})))
+}}
+
 func TestKilledHolderLeavesTheOldFileOrTheNew(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	if at, dir, isChild := strings.Cut(os.Getenv("FENCED_TEST_DIE"), " "); isChild {
-		s := open(t, dir)
-		s.step = func(step string) {
-			if step == at {
-				os.Exit(9)
-			}
-		}
-		t.Fatal("survived:", errors.Join(s.Claim(ctx, fence(2)), s.WriteStream(ctx, fence(2), "file", func(w io.Writer) error {
-			_, _ = io.WriteString(w, "ne")
-			s.step("halfway")
-			_, err := io.WriteString(w, "w")
-			return err
-		})))
-	}
 	for step, want := range map[string]string{
 		"read": "old", "prepared": "old", "marked": "old", "revoked": "old",
 		"checked": "old", "halfway": "old", "staged": "old", "renamed": "new",
 	} {
 		s := seeded(t, t.TempDir())
-		cmd := exec.CommandContext(ctx, os.Args[0], "-test.run=^"+t.Name()+"$")
-		cmd.Env = append(os.Environ(), "FENCED_TEST_DIE="+step+" "+s.root)
-		child := testenv.Start(t, cmd)
+		child := crasherRole.Start(t, crash{s.root, step})
 		if err := child.Wait(t, time.Minute); child.ExitCode() != 9 {
-			t.Fatalf("%s: %v: %s", step, err, child.Output())
+			t.Fatalf("%s: got %v, want exit code 9", step, err)
 		}
 		wantFile(t, s, "file", want)
 		must(t, s.Claim(ctx, fence(3)))

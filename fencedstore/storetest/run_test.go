@@ -2,13 +2,13 @@ package storetest_test
 
 import (
 	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/storetest"
+	"github.com/fenced-go/fenced/internal/testenv" //nolint:depguard // users do not inherit the imports of a test
 )
 
 // harness makes the stores of e.
@@ -42,7 +42,7 @@ func TestRunPassesACorrectStore(t *testing.T) {
 var children = []struct {
 	name    string
 	harness func() storetest.Harness
-	passes  bool
+	verdict testenv.Verdict
 	says    []string
 }{
 	{
@@ -52,13 +52,13 @@ var children = []struct {
 			i := slices.IndexFunc(all, func(m mutant) bool { return m.name == "writes, then refuses" })
 			return harness(env{all[i]})
 		},
-		false,
+		testenv.Fail,
 		[]string{"--- FAIL: TestChild/write-refused-changes-nothing", "The rule: A refused write has no effect at all", "--- PASS: TestChild/claim-repeats"},
 	},
 	{
 		"no handles",
 		func() storetest.Harness { return storetest.Harness{New: harness(env{}).New} },
-		true,
+		testenv.Pass,
 		[]string{"--- SKIP: TestChild/reopen-keeps-marks", "--- SKIP: TestChild/unknown-write-converges", "--- SKIP: TestChild/nil-context-is-invalid", "the harness cannot show this", "--- PASS: TestChild/any-sequence"},
 	},
 	{
@@ -68,7 +68,7 @@ var children = []struct {
 			h.Skip = map[string]string{"any-sequence": "too slow here"}
 			return h
 		},
-		true,
+		testenv.Pass,
 		[]string{"--- SKIP: TestChild/any-sequence", "too slow here"},
 	},
 	{
@@ -78,13 +78,13 @@ var children = []struct {
 			h.Skip = map[string]string{"any-sequense": "misspelt"}
 			return h
 		},
-		false,
+		testenv.Fail,
 		[]string{`Skip names "any-sequense", which is no case`},
 	},
 	{
 		"no New",
 		func() storetest.Harness { return storetest.Harness{} },
-		false,
+		testenv.Fail,
 		[]string{"the harness has no New"},
 	},
 	{
@@ -96,7 +96,7 @@ var children = []struct {
 				return nil
 			}}
 		},
-		false,
+		testenv.Fail,
 		[]string{"no server", "--- FAIL: TestChild/any-sequence"},
 	},
 }
@@ -108,14 +108,12 @@ func TestRunReports(t *testing.T) {
 	for _, child := range children {
 		t.Run(child.name, func(t *testing.T) {
 			t.Parallel()
-			cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestChild$", "-test.v")
-			cmd.Env = append(os.Environ(), childEnv+"="+child.name)
-			out, err := cmd.CombinedOutput()
-			if passed := err == nil; passed != child.passes {
-				t.Errorf("passed: got %t, want %t", passed, child.passes)
+			verdict, out := testenv.RunTest(t, "TestChild", childEnv+"="+child.name)
+			if verdict != child.verdict {
+				t.Errorf("got %s, want %s", verdict, child.verdict)
 			}
 			for _, want := range child.says {
-				if !strings.Contains(string(out), want) {
+				if !strings.Contains(out, want) {
 					t.Errorf("got no %q in:\n%s", want, out)
 				}
 			}

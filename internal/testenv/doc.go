@@ -20,7 +20,13 @@
 // [Proxy] stands before each server, so that an address stays the same over
 // restarts and the network can fail. [NewPgBouncer] puts a pooler before a
 // database. [NewMySQL] and [MySQLDatabase] give MariaDB or MySQL in the same two
-// ways. [Start] runs any other program.
+// ways.
+//
+// # Child processes
+//
+// A [Role] runs the test binary as a child that exchanges messages with its test, and can
+// be paused and killed. [RunTest] runs one test in a child, to read its verdict, and
+// [StopChild] to stop it halfway. [Start] runs any other program.
 //
 // # What it does not do
 //

@@ -2,7 +2,6 @@ package testenv_test
 
 import (
 	"os"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -13,40 +12,21 @@ import (
 // readyWithin is for what starts servers in a process of its own.
 const readyWithin = 4 * time.Minute
 
-// testBinary runs one test of this binary as a process of its own, with the
-// knobs of this package set to env and to nothing else.
-func testBinary(t *testing.T, test string, env ...string) *testenv.Process {
-	t.Helper()
-	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-	cmd := exec.CommandContext(t.Context(), self, "-test.run=^"+test+"$", "-test.v", "-test.count=1")
-	for _, kv := range os.Environ() {
-		if !strings.HasPrefix(kv, "FENCED_TEST_") {
-			cmd.Env = append(cmd.Env, kv)
+// onlyKnobs returns env after settings that empty every knob of this process.
+func onlyKnobs(env ...string) []string {
+	var emptied []string
+	for _, setting := range os.Environ() {
+		if name, _, _ := strings.Cut(setting, "="); strings.HasPrefix(name, "FENCED_TEST_") {
+			emptied = append(emptied, name+"=")
 		}
 	}
-	cmd.Env = append(cmd.Env, env...)
-	return testenv.Start(t, cmd)
+	return append(emptied, env...)
 }
 
-// outcome runs one test so, and says how it ended, with its output.
-func outcome(t *testing.T, test string, env ...string) (how, output string) {
+// outcome runs one test in a child process that has no knobs but env.
+func outcome(t *testing.T, test string, env ...string) (how testenv.Verdict, output string) {
 	t.Helper()
-	p := testBinary(t, test, env...)
-	_ = p.Wait(t, readyWithin)
-	output = p.Output()
-	for _, how := range []string{"PASS", "SKIP", "FAIL"} {
-		if strings.Contains(output, "--- "+how+": "+test) {
-			if ok := p.ExitCode() == 0; ok != (how != "FAIL") {
-				t.Errorf("%s %s, but exit code %d", test, how, p.ExitCode())
-			}
-			return how, output
-		}
-	}
-	t.Fatalf("%s has no outcome: %s", test, output)
-	return "", ""
+	return testenv.RunTest(t, test, onlyKnobs(env...)...)
 }
 
 func TestKnobs(t *testing.T) {
@@ -58,7 +38,7 @@ func TestKnobs(t *testing.T) {
 	for _, c := range []struct {
 		name, test string
 		env        []string
-		want       string
+		want       testenv.Verdict
 		says       []string
 	}{
 		{"no redis", redis, []string{noRedis}, "SKIP", []string{"/nowhere", "FENCED_TEST_REDIS_SERVER", "FENCED_TEST_REDIS_URL"}},

@@ -6,4 +6,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-func TestMain(m *testing.M) { testenv.Main(m) }
+func TestMain(m *testing.M) {
+	adderRole.RunIfChild()
+	testenv.Main(m)
+}

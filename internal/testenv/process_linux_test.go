@@ -102,7 +102,7 @@ func TestServersOutlivedBy(t *testing.T) {
 
 func TestServersEndWithAKilledTestBinary(t *testing.T) {
 	t.Parallel()
-	p := testBinary(t, "TestServersOutlivedBy", "TESTENV_HOLD_SERVERS=all")
+	p := testenv.StartTest(t, "TestServersOutlivedBy", onlyKnobs("TESTENV_HOLD_SERVERS=all")...)
 	var found []string
 	testenv.Eventually(t, readyWithin, "the servers run", func() bool {
 		found = regexp.MustCompile(`servers: (\d+) (\d+)\n`).FindStringSubmatch(p.Output())

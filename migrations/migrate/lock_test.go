@@ -31,7 +31,7 @@ func TestNoLockIsLeftBehindATransactionPooler(t *testing.T) {
 	bouncer := testenv.NewPgBouncer(t, direct, "server_round_robin = 1", "default_pool_size = 4")
 	pooled := withSetting(t, bouncer.URL(t, direct), "default_query_exec_mode", "exec")
 	db, watch := open(t, pooled), open(t, direct)
-	slow := startChild(t, pooled, childSlow+"=1")
+	slow := migratorRole.Start(t, migratorConfig{URL: pooled, Slow: true})
 	testenv.Eventually(t, within, "the child is at its step", func() bool { return count(t, watch, sessionLocks) == 1 })
 	slow.Kill(t)
 	applied := make(chan int, 4)

@@ -2,12 +2,7 @@ package migrate_test
 
 import (
 	"context"
-	"database/sql"
-	"fmt"
 	"io/fs"
-	"os"
-	"os/exec"
-	"strings"
 	"testing"
 	"testing/fstest"
 	"time"
@@ -17,56 +12,38 @@ import (
 	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
-// The environment of a child process that migrates: this binary again.
-const (
-	childURL  = "FENCED_TEST_MIGRATE_URL"
-	childSlow = "FENCED_TEST_MIGRATE_SLOW" // stays in the first step for a while
-	childGate = "FENCED_TEST_MIGRATE_GATE" // waits until the test lets all go at once
-)
-
 func TestMain(m *testing.M) {
-	if url := os.Getenv(childURL); url != "" {
-		os.Exit(child(url))
-	}
+	migratorRole.RunIfChild()
 	testenv.Main(m)
 }
 
-func child(url string) int {
-	ctx, cancel := context.WithTimeout(context.Background(), within)
+type migratorConfig struct {
+	URL   string
+	Slow  bool // stays in the first step for a while
+	Gated bool // waits until the test lets all go at once
+}
+
+// migratorRole migrates, and sends the number of steps that it applied.
+var migratorRole = testenv.Role[migratorConfig]{Name: "migrator", Run: func(t *testing.T, c migratorConfig, parent *testenv.Parent) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), within)
 	defer cancel()
-	db, err := sql.Open("pgx", url)
-	if err != nil {
-		_, _ = fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	defer func() { _ = db.Close() }()
-	if os.Getenv(childGate) != "" {
+	db := open(t, c.URL)
+	if c.Gated {
 		if _, err := db.ExecContext(ctx, "SELECT pg_advisory_xact_lock_shared(1, 1)"); err != nil {
-			_, _ = fmt.Fprintln(os.Stderr, err)
-			return 1
+			t.Fatal(err)
 		}
 	}
 	var files fs.FS = migrations.FS
-	if os.Getenv(childSlow) != "" {
+	if c.Slow {
 		files = fstest.MapFS{"00001_slow.sql": step("SELECT pg_sleep(5); CREATE TABLE fencedstore.slow ();")}
 	}
 	steps, err := migrate.UpFiles(ctx, db, files)
 	if err != nil {
-		_, _ = fmt.Fprintln(os.Stderr, err)
-		return 1
+		t.Fatal(err)
 	}
-	for _, s := range steps {
-		_, _ = fmt.Fprintln(os.Stdout, "applied", s.File)
-	}
-	return 0
-}
-
-func startChild(t *testing.T, url string, env ...string) *testenv.Process {
-	t.Helper()
-	cmd := exec.CommandContext(t.Context(), os.Args[0])
-	cmd.Env = append(os.Environ(), append(env, childURL+"="+url)...)
-	return testenv.Start(t, cmd)
-}
+	parent.Send(len(steps))
+}}
 
 func TestTenProcessesMigrateAnEmptyDatabaseAtOnce(t *testing.T) {
 	t.Parallel()
@@ -97,9 +74,9 @@ func migrateTogether(t *testing.T, url string) {
 	if _, err := gate.ExecContext(t.Context(), "SELECT pg_advisory_xact_lock(1, 1)"); err != nil {
 		t.Fatal(err)
 	}
-	children := make([]*testenv.Process, 10)
+	children := make([]*testenv.Child, 10)
 	for i := range children {
-		children[i] = startChild(t, url, childGate+"=1")
+		children[i] = migratorRole.Start(t, migratorConfig{URL: url, Gated: true})
 	}
 	testenv.Eventually(t, within, "all processes are at the gate", func() bool {
 		return count(t, db, sessionLocks+" AND NOT granted") == len(children)
@@ -110,9 +87,11 @@ func migrateTogether(t *testing.T, url string) {
 	applied := 0
 	for _, c := range children {
 		if err := c.Wait(t, within); err != nil {
-			t.Fatalf("a process failed: %v: %s", err, c.Output())
+			t.Fatalf("a process failed: %v", err)
 		}
-		applied += strings.Count(c.Output(), "applied ")
+		var steps int
+		c.Receive(t, &steps)
+		applied += steps
 	}
 	if want := len(sqlFiles(t)); applied != want {
 		t.Errorf("the processes applied %d steps together, want each of %d once", applied, want)
@@ -129,7 +108,7 @@ func TestKilledMigratorBlocksOthersNoLongerThanItsStatement(t *testing.T) {
 	t.Parallel()
 	url := testenv.Database(t)
 	db := open(t, url)
-	c := startChild(t, url, childSlow+"=1")
+	c := migratorRole.Start(t, migratorConfig{URL: url, Slow: true})
 	testenv.Eventually(t, within, "the migrator is inside its step", func() bool {
 		return count(t, db, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database()"+
 			" AND query LIKE 'SELECT pg_sleep%' AND state = 'active'") == 1

@@ -1,8 +1,6 @@
 package containers_test
 
 import (
-	"os"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -92,10 +90,6 @@ func TestContainerModeServesWhateverIsAsked(t *testing.T) {
 // A machine without an engine or an image sees these as skips.
 func TestMissingContainersSayWhatHelps(t *testing.T) {
 	const test = "TestRedisContainerPausesDiesAndComesBack"
-	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
 	for _, c := range []struct {
 		name string
 		env  []string
@@ -106,13 +100,9 @@ func TestMissingContainersSayWhatHelps(t *testing.T) {
 		{"no image", []string{"FENCED_TEST_REDIS_IMAGE=fenced-test/none:local", "FENCED_TEST_NO_PULL=1"}, "images/build.sh"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			cmd := exec.CommandContext(t.Context(), self, "-test.run=^"+test+"$", "-test.v", "-test.count=1")
-			cmd.Env = append(append(os.Environ(), "FENCED_TEST_REQUIRE=", "FENCED_TEST_MODE="), c.env...)
-			p := testenv.Start(t, cmd)
-			if err := p.Wait(t, soon); err != nil {
-				t.Errorf("%v: %s", err, p.Output())
-			}
-			if out := p.Output(); !strings.Contains(out, "--- SKIP: "+test) || !strings.Contains(out, c.says) {
+			env := append([]string{"FENCED_TEST_REQUIRE=", "FENCED_TEST_MODE="}, c.env...)
+			verdict, out := testenv.RunTest(t, test, env...)
+			if verdict != testenv.Skip || !strings.Contains(out, c.says) {
 				t.Errorf("want a skip that says %q: %s", c.says, out)
 			}
 		})

@@ -15,7 +15,11 @@ import (
 	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
-func TestMain(m *testing.M) { testenv.Main(m) }
+func TestMain(m *testing.M) {
+	tellerRole.RunIfChild()
+	mysqlTellerRole.RunIfChild()
+	testenv.Main(m)
+}
 
 var accounts = testenv.Template{Prepare: func(url string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)

@@ -3,13 +3,10 @@ package drivers_test
 import (
 	"context"
 	"database/sql"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"os"
-	"os/exec"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -24,15 +21,14 @@ import (
 	mysqlmigrations "github.com/fenced-go/fenced/migrations/mysql"
 )
 
-const (
-	mysqlTellerEnv = "FENCED_TEST_MYSQL_TELLER"
-	mysqlBank      = `
-		CREATE TABLE account (id BIGINT PRIMARY KEY, balance BIGINT NOT NULL);
-		INSERT INTO account VALUES (1, 0), (2, 0), (3, 0), (4, 0);
-		CREATE TABLE journal (id BIGINT AUTO_INCREMENT PRIMARY KEY, source BIGINT, target BIGINT, amount BIGINT);
-		CREATE TABLE counter (id INT PRIMARY KEY, n BIGINT NOT NULL);
-		INSERT INTO counter VALUES (0, 0), (1, 0);`
-)
+const mysqlBank = `
+	CREATE TABLE account (id BIGINT PRIMARY KEY, balance BIGINT NOT NULL);
+	INSERT INTO account VALUES (1, 0), (2, 0), (3, 0), (4, 0);
+	CREATE TABLE journal (id BIGINT AUTO_INCREMENT PRIMARY KEY, source BIGINT, target BIGINT, amount BIGINT);
+	CREATE TABLE counter (id INT PRIMARY KEY, n BIGINT NOT NULL);
+	INSERT INTO counter VALUES (0, 0), (1, 0);`
+
+var mysqlTellerRole = testenv.Role[mysqlTellerConfig]{Name: "mysql-teller", Run: runMySQLTeller}
 
 type mysqlTellerConfig struct {
 	DSN, Redis string
@@ -85,8 +81,8 @@ func transfer(g *gorm.DB, o transferOrder, reached func(transferPoint), ignore f
 	}, &sql.TxOptions{Isolation: o.Level})
 }
 
-// runMySQLTeller makes a transfer for each order of its input, and reports on its output.
-func runMySQLTeller(t *testing.T, c mysqlTellerConfig) {
+// runMySQLTeller makes a transfer for each order, and reports on it.
+func runMySQLTeller(t *testing.T, c mysqlTellerConfig, parent *testenv.Parent) {
 	t.Helper()
 	db, err := fencedmysql.OpenSQL("mysql", c.DSN, nil)
 	check(t, err)
@@ -101,12 +97,14 @@ func runMySQLTeller(t *testing.T, c mysqlTellerConfig) {
 	if !c.Wrapped {
 		db = openSQL(t, "mysql", c.DSN)
 	}
-	g, in, out := openMySQLGORM(t, db, false), json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
-	for o := (transferOrder{}); in.Decode(&o) == nil; {
+	g := openMySQLGORM(t, db, false)
+	var o transferOrder
+	for parent.Receive(&o) {
 		var report transferReport
 		reached := func(p transferPoint) {
 			if p == o.WaitAt {
-				check(t, errors.Join(out.Encode(transferReport{WaitsAt: p}), in.Decode(&transferOrder{})))
+				parent.Send(transferReport{WaitsAt: p})
+				parent.Wait()
 			}
 		}
 		err := withAccounts(t.Context(), locker, o, func(ctx context.Context) error {
@@ -116,7 +114,7 @@ func runMySQLTeller(t *testing.T, c mysqlTellerConfig) {
 			report.Err = err.Error()
 		}
 		report.Stale, report.Aborted, report.Evicted = errors.Is(err, fencedstore.ErrStale), errors.Is(err, fencedmysql.ErrRolledBack), evicted.Swap(false)
-		check(t, out.Encode(report))
+		parent.Send(report)
 	}
 }
 
@@ -138,35 +136,19 @@ func withAccounts(ctx context.Context, locker *fencedlock.Locker, o transferOrde
 }
 
 type mysqlTeller struct {
-	*testenv.Process
-	t       *testing.T
-	orders  *json.Encoder
-	reports *json.Decoder
-}
-
-func startMySQLTeller(t *testing.T, c mysqlTellerConfig) *mysqlTeller {
-	t.Helper()
-	config, err := json.Marshal(c)
-	check(t, err)
-	stdin, orders := testenv.Pipe(t)
-	reports, stdout := testenv.Pipe(t)
-	check(t, reports.SetReadDeadline(time.Now().Add(2*time.Minute)))
-	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestPausedAndDeadlockedTransfersKeepTheTotalOnMySQL$")
-	cmd.Env, cmd.Stdin, cmd.Stdout = append(os.Environ(), mysqlTellerEnv+"="+string(config)), stdin, stdout
-	return &mysqlTeller{testenv.Start(t, cmd), t, json.NewEncoder(orders), json.NewDecoder(reports)}
+	*testenv.Child
+	t *testing.T
 }
 
 // send starts a transfer. To a teller that waits, any order means to go on.
 func (p *mysqlTeller) send(o transferOrder) {
 	p.t.Helper()
-	check(p.t, p.orders.Encode(o))
+	p.Send(p.t, o)
 }
 
 func (p *mysqlTeller) receive() (r transferReport) {
 	p.t.Helper()
-	if err := p.reports.Decode(&r); err != nil {
-		p.t.Fatalf("no report from a teller: %v\n%s", err, p.Output())
-	}
+	p.Receive(p.t, &r)
 	return r
 }
 
@@ -174,8 +156,9 @@ func (p *mysqlTeller) receive() (r transferReport) {
 func (p *mysqlTeller) advance(o transferOrder, to transferPoint) {
 	p.t.Helper()
 	o.WaitAt = to
-	if p.send(o); p.receive().WaitsAt != to {
-		p.t.Fatalf("the transfer %+v ended early\n%s", o, p.Output())
+	p.send(o)
+	if p.receive().WaitsAt != to {
+		p.t.Fatalf("the transfer %+v ended early", o)
 	}
 }
 
@@ -201,7 +184,8 @@ func (b *mysqlBranch) overtake(at transferPoint) (late transferReport, evicted b
 	for i, p := range b.tellers[1:] {
 		p.send(b.order(ids[i], ids[2+i], 0))
 		r := p.receive()
-		if evicted = evicted || r.Evicted; r.Err != "" {
+		evicted = evicted || r.Evicted
+		if r.Err != "" {
 			b.t.Errorf("a successor failed: %s", r.Err)
 		}
 	}
@@ -274,7 +258,7 @@ func runMySQLBranch(t *testing.T, wrapped bool) {
 	b := &mysqlBranch{t: t, wrapped: wrapped, random: rand.New(rand.NewPCG(42, 0))}
 	config := mysqlTellerConfig{server.DirectDSN(name), testenv.NewRedis(t).Addr(), wrapped}
 	for range 3 {
-		b.tellers = append(b.tellers, startMySQLTeller(t, config))
+		b.tellers = append(b.tellers, &mysqlTeller{mysqlTellerRole.Start(t, config), t})
 	}
 	for _, b.level = range mysqlLevels {
 		for _, incident := range []struct {
@@ -306,12 +290,6 @@ func runMySQLBranch(t *testing.T, wrapped bool) {
 
 // Not parallel with other tests, which would starve the short leases.
 func TestPausedAndDeadlockedTransfersKeepTheTotalOnMySQL(t *testing.T) {
-	if config := os.Getenv(mysqlTellerEnv); config != "" {
-		var c mysqlTellerConfig
-		check(t, json.Unmarshal([]byte(config), &c))
-		runMySQLTeller(t, c)
-		return
-	}
 	for name, wrapped := range map[string]bool{"wrapped": true, "bare": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

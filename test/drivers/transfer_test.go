@@ -1,14 +1,10 @@
 package drivers_test
 
 import (
-	"bufio"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"os/exec"
 	"sync"
 	"testing"
 	"time"
@@ -22,11 +18,12 @@ import (
 )
 
 const (
-	tellerEnv    = "FENCED_TEST_TELLER"
 	bankAccounts = 3 // so any two transfers share an account
 	bankTotal    = 3_000_000
 	tellerTTL    = 300 * time.Millisecond
 )
+
+var tellerRole = testenv.Role[tellerConfig]{Name: "teller", Run: runTeller}
 
 // tellerConfig tells a child process how to make transfers.
 type tellerConfig struct {
@@ -73,15 +70,15 @@ func openBank(t *testing.T, c tellerConfig) (bankRepo, fencedstore.Claimer) {
 	}, w.Store
 }
 
-// runTeller makes one random transfer for each line of its input. Between reading and
-// writing it reports "read" and waits for another line.
-func runTeller(t *testing.T, c tellerConfig) {
+// runTeller makes one random transfer for each message. Between reading and
+// writing it reports "read" and waits for another message.
+func runTeller(t *testing.T, c tellerConfig, parent *testenv.Parent) {
 	t.Helper()
 	repo, store := openBank(t, c)
 	locker, err := fencedlock.New(redis.NewClient(&redis.Options{Addr: c.Redis}), &fencedlock.Options{TTL: tellerTTL, Stores: []fencedstore.Claimer{store}})
 	check(t, err)
-	random, in := rand.New(rand.NewPCG(c.Seed, 0)), bufio.NewScanner(os.Stdin)
-	for in.Scan() {
+	random := rand.New(rand.NewPCG(c.Seed, 0))
+	for parent.Receive(new(string)) {
 		ids, amount := random.Perm(bankAccounts), 1+random.Int64N(1000)
 		from, to := Account{ID: int64(1 + ids[0])}, Account{ID: int64(1 + ids[1])}
 		result := "failed"
@@ -90,8 +87,8 @@ func runTeller(t *testing.T, c tellerConfig) {
 			if err := errors.Join(repo.load(ctx, &from), repo.load(ctx, &to)); err != nil {
 				return err
 			}
-			_, _ = fmt.Fprintln(os.Stdout, "read")
-			in.Scan()
+			parent.Send("read")
+			parent.Wait()
 			from.Balance, to.Balance = from.Balance-amount, to.Balance+amount
 			switch err := repo.save(ctx, from, to); {
 			case err == nil:
@@ -101,44 +98,28 @@ func runTeller(t *testing.T, c tellerConfig) {
 			}
 			return nil
 		})
-		_, _ = fmt.Fprintln(os.Stdout, result)
+		parent.Send(result)
 	}
 }
 
-type teller struct {
-	*testenv.Process
-	orders  *os.File
-	reports *bufio.Scanner
-}
-
-func startTeller(t *testing.T, c tellerConfig) *teller {
-	t.Helper()
-	config, err := json.Marshal(c)
-	check(t, err)
-	stdin, orders := testenv.Pipe(t)
-	reports, stdout := testenv.Pipe(t)
-	check(t, reports.SetReadDeadline(time.Now().Add(2*time.Minute)))
-	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestPausedTransfersKeepTheTotal$")
-	cmd.Env, cmd.Stdin, cmd.Stdout = append(os.Environ(), tellerEnv+"="+string(config)), stdin, stdout
-	return &teller{testenv.Start(t, cmd), orders, bufio.NewScanner(reports)}
-}
+type teller struct{ *testenv.Child }
 
 // step lets the teller go on, and returns its next report; "" if it does not answer.
-func (p *teller) step() string {
-	_, _ = fmt.Fprintln(p.orders)
-	p.reports.Scan()
-	return p.reports.Text()
+func (p teller) step() (report string) {
+	_ = p.TrySend("go on")
+	_ = p.TryReceive(&report)
+	return report
 }
 
 // until repeats step. A busy machine may cost a healthy teller its short lease.
-func (p *teller) until(t *testing.T, want string) {
+func (p teller) until(t *testing.T, want string) {
 	t.Helper()
 	for range 50 {
 		if p.step() == want {
 			return
 		}
 	}
-	t.Errorf("the teller never reported %q\n%s", want, p.Output())
+	t.Errorf("the teller never reported %q", want)
 }
 
 // pausedTransfers stops each teller in turn between its read and its write, until the
@@ -148,10 +129,10 @@ func pausedTransfers(t *testing.T, c tellerConfig, rounds int) (refused, wrong i
 	c.Postgres, c.Redis = database(t), testenv.NewRedis(t).Addr()
 	audit := wrappertest.Open(t, wrappertest.Repo, c.Postgres, false).Bare()
 	check(t, audit.Exec(t.Context(), fmt.Sprintf("DELETE FROM account; INSERT INTO account SELECT generate_series(1, %d), %d", bankAccounts, bankTotal/bankAccounts)))
-	tellers := make([]*teller, 3)
+	tellers := make([]teller, 3)
 	for i := range tellers {
 		c.Seed++
-		tellers[i] = startTeller(t, c)
+		tellers[i] = teller{tellerRole.Start(t, c)}
 	}
 	for round := range rounds {
 		paused := tellers[round%len(tellers)]
@@ -178,12 +159,6 @@ func pausedTransfers(t *testing.T, c tellerConfig, rounds int) (refused, wrong i
 
 // Not parallel: other tests would starve the short leases.
 func TestPausedTransfersKeepTheTotal(t *testing.T) {
-	if config := os.Getenv(tellerEnv); config != "" {
-		var c tellerConfig
-		check(t, json.Unmarshal([]byte(config), &c))
-		runTeller(t, c)
-		return
-	}
 	const rounds = 6
 	for _, client := range []string{"pgx", "database/sql", "GORM"} {
 		t.Run(client, func(t *testing.T) {

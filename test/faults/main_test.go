@@ -1,7 +1,6 @@
 package faults_test
 
 import (
-	"os"
 	"testing"
 	"time"
 
@@ -12,9 +11,6 @@ import (
 const patience = 2 * time.Minute
 
 func TestMain(m *testing.M) {
-	if spec := os.Getenv(faultWorkerEnv); spec != "" {
-		runFaultWorker(spec)
-		return
-	}
+	faultWorkerRole.RunIfChild()
 	testenv.Main(m)
 }

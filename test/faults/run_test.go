@@ -1,12 +1,11 @@
 package faults_test
 
 import (
-	"bufio"
-	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"strconv"
 	"strings"
 	"sync"
@@ -39,10 +38,10 @@ type faultRun struct {
 
 // faultProcess is a worker.
 type faultProcess struct {
-	*testenv.Process
-	stop  *os.File // closed to end it
-	heard sync.WaitGroup
-	odd   bool // it is expected to be of no use: cut off for good
+	*testenv.Child
+	heard   sync.WaitGroup
+	lastErr error // of receiving; read after heard
+	odd     bool  // it is expected to be of no use: cut off for good
 }
 
 // newFaultRun reads the knobs.
@@ -82,28 +81,15 @@ func (r *faultRun) start(name string, change func(*faultSetup)) *faultProcess {
 	if change != nil {
 		change(&s)
 	}
-	spec, err := json.Marshal(s)
-	if err != nil {
-		r.Fatal(err)
-	}
-	self, err := os.Executable()
-	if err != nil {
-		r.Fatal(err)
-	}
-	in, stop := testenv.Pipe(r)
-	lines, out := testenv.Pipe(r)
-	cmd := exec.CommandContext(r.Context(), self)
-	cmd.Env = append(os.Environ(), faultWorkerEnv+"="+string(spec))
-	cmd.Stdin, cmd.Stdout = in, out
-	p := &faultProcess{stop: stop}
-	p.Process = testenv.Start(r, cmd)
-	_, _ = in.Close(), out.Close() // they are the process's now
+	p := &faultProcess{Child: faultWorkerRole.Start(r, s)}
 	p.heard.Go(func() {
-		for s := bufio.NewScanner(lines); s.Scan(); {
+		for {
 			var o faults.Op
-			if json.Unmarshal(s.Bytes(), &o) == nil { // a kill may cut the last line short
-				r.history.Record(o)
+			p.lastErr = p.TryReceive(&o)
+			if p.lastErr != nil { // a kill may cut the last message short
+				return
 			}
+			r.history.Record(o)
 		}
 	})
 	r.workers[name] = p
@@ -177,13 +163,16 @@ func (r *faultRun) run() {
 		r.Logf("there was no time for %q", missing)
 	}
 	for _, p := range r.workers {
-		_ = p.stop.Close()
+		p.CloseInput()
 	}
 	for name, p := range r.workers {
 		if err := p.Wait(r, patience); err != nil {
-			r.Errorf("worker %s: %v: %s", name, err, p.Output())
+			r.Errorf("worker %s: %v", name, err)
 		}
 		p.heard.Wait()
+		if !errors.Is(p.lastErr, io.EOF) {
+			r.Errorf("the history of worker %s is incomplete: %v", name, p.lastErr)
+		}
 	}
 }
 

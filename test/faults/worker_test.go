@@ -3,16 +3,14 @@ package faults_test
 import (
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"hash/fnv"
-	"io"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"testing"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -23,9 +21,7 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// faultWorkerEnv makes this test binary a worker of the fault suite, with a
-// faultSetup as JSON.
-const faultWorkerEnv = "FENCED_TEST_FAULT_WORKER"
+var faultWorkerRole = testenv.Role[faultSetup]{Name: "worker", Run: runFaultWorker}
 
 // faultTTL is short, so that faults outlast it.
 const faultTTL = 400 * time.Millisecond
@@ -59,7 +55,7 @@ type faultWorker struct {
 	faultSetup
 	locker *fencedlock.Locker
 	store  register
-	out    sync.Mutex
+	parent *testenv.Parent
 	ops    atomic.Int64
 	values atomic.Int64
 }
@@ -74,19 +70,17 @@ type register interface {
 }
 
 // runFaultWorker is main of a worker process. It ends when its input does.
-func runFaultWorker(spec string) {
-	w := &faultWorker{}
-	if err := json.Unmarshal([]byte(spec), &w.faultSetup); err != nil {
-		panic(err)
-	}
-	ctx, cancel := context.WithCancel(context.Background())
+func runFaultWorker(t *testing.T, s faultSetup, parent *testenv.Parent) {
+	t.Helper()
+	w := &faultWorker{faultSetup: s, parent: parent}
+	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
-		_, _ = io.Copy(io.Discard, os.Stdin)
+		parent.Wait()
 		cancel()
 	}()
 	if err := w.open(ctx); err != nil {
 		if ctx.Err() == nil {
-			panic(err)
+			t.Fatal(err)
 		}
 		return
 	}
@@ -148,7 +142,7 @@ func (s faultSetup) newLocker(clients []redis.UniversalClient, opts *fencedlock.
 func (w *faultWorker) begin(o faults.Op) *faults.Op {
 	o.Who, o.ID = w.Name, int(w.ops.Add(1))
 	o.Began = time.Now()
-	w.tell(&o)
+	w.parent.Send(&o)
 	return &o
 }
 
@@ -157,18 +151,7 @@ func (w *faultWorker) end(o *faults.Op, err error) {
 	if err != nil {
 		o.Err = err.Error()
 	}
-	w.tell(o)
-}
-
-// tell writes one line in one call, so that a kill leaves whole lines.
-func (w *faultWorker) tell(o *faults.Op) {
-	line, err := json.Marshal(o)
-	if err != nil {
-		panic(err)
-	}
-	w.out.Lock()
-	defer w.out.Unlock()
-	_, _ = os.Stdout.Write(append(line, '\n'))
+	w.parent.Send(o)
 }
 
 // resultOf is what an error of a store or of the lock says by its contract.

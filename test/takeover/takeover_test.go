@@ -4,10 +4,7 @@ package takeover_test
 import (
 	"context"
 	"fmt"
-	"io"
 	"os"
-	"os/exec"
-	"strings"
 	"testing"
 	"time"
 
@@ -22,7 +19,10 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
-func TestMain(m *testing.M) { testenv.Main(m) }
+func TestMain(m *testing.M) {
+	stalledHolderRole.RunIfChild()
+	testenv.Main(m)
+}
 
 const (
 	within = 30 * time.Second
@@ -85,22 +85,27 @@ var stalls = map[string]func(ctx context.Context, tx pgx.Tx, stall func()) error
 	},
 }
 
-// stalledHolder is the child process. It stalls until its standard input is closed.
-func stalledHolder(t *testing.T, where, redisAddr, url string) {
+// stallConfig names one of stalls, and the servers.
+type stallConfig struct{ Where, Redis, Postgres string }
+
+var stalledHolderRole = testenv.Role[stallConfig]{Name: "holder", Run: stalledHolder}
+
+// stalledHolder sends a message when it stalls, and goes on when its input is closed.
+func stalledHolder(t *testing.T, c stallConfig, parent *testenv.Parent) {
 	t.Helper()
-	s, _ := open(t, url)
+	s, _ := open(t, c.Postgres)
 	opts := fencedlock.Options{TTL: 2 * time.Second}
 	if os.Getenv("FENCED_TEST_REAL_TIMEOUTS") != "" {
 		opts.TTL = 0
 	}
-	err := newLocker(t, redisAddr, s, opts).Do(t.Context(), "r", nil, func(ctx context.Context, f fencedstore.Fence) error {
+	err := newLocker(t, c.Redis, s, opts).Do(t.Context(), "r", nil, func(ctx context.Context, f fencedstore.Fence) error {
 		ctx = context.WithoutCancel(ctx)
 		return s.InTx(ctx, f, func(tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, upsert, "k", "stale")
 			must(t, err)
-			return stalls[where](ctx, tx, func() {
-				_, _ = fmt.Fprintln(os.Stdout, "stalled")
-				_, _ = io.Copy(io.Discard, os.Stdin)
+			return stalls[c.Where](ctx, tx, func() {
+				parent.Send("stalled")
+				parent.Wait()
 			})
 		})
 	})
@@ -111,25 +116,17 @@ func stalledHolder(t *testing.T, where, redisAddr, url string) {
 
 func TestSuccessorTakesOverFromAStoppedProcess(t *testing.T) {
 	t.Parallel()
-	if args := strings.Split(os.Getenv("FENCED_TEST_STALL"), "\n"); len(args) == 3 {
-		stalledHolder(t, args[0], args[1], args[2])
-		return
-	}
-	self := "-test.run=^" + t.Name() + "$"
 	for where := range stalls {
 		t.Run(where, func(t *testing.T) {
 			t.Parallel()
 			s, pool := setUp(t)
 			addr := testenv.NewRedis(t).Addr()
-			cmd := exec.CommandContext(t.Context(), os.Args[0], self)
-			cmd.Env = append(os.Environ(), "FENCED_TEST_STALL="+where+"\n"+addr+"\n"+pool.Config().ConnString())
-			stdin, wake := testenv.Pipe(t)
-			cmd.Stdin = stdin
-			holder := testenv.Start(t, cmd)
+			holder := stalledHolderRole.Start(t, stallConfig{where, addr, pool.Config().ConnString()})
+			holder.Receive(t, new(string))
 			testenv.Eventually(t, within, "the holder stalls", func() (ok bool) {
 				const query = "select count(*) = 1 from pg_stat_activity where datname = current_database() and state || '/' || wait_event = $1"
 				must(t, pool.QueryRow(t.Context(), query, where).Scan(&ok))
-				return ok && strings.Contains(holder.Output(), "stalled")
+				return ok
 			})
 			holder.Pause(t)
 			stopped := time.Now()
@@ -140,10 +137,10 @@ func TestSuccessorTakesOverFromAStoppedProcess(t *testing.T) {
 			}))
 			t.Logf("done %v after the stop", time.Since(stopped).Round(time.Millisecond))
 			holder.Resume(t)
-			must(t, wake.Close())
+			holder.CloseInput()
 			err := holder.Wait(t, within)
 			if got := storedValue(t, pool); err != nil || got != "successor" {
-				t.Errorf("got %q, and from the holder %v\n%s", got, err, holder.Output())
+				t.Errorf("got %q, and from the holder %v", got, err)
 			}
 		})
 	}

@@ -36,15 +36,15 @@ type stage struct {
 	db      string
 }
 
-func (s stage) deploy(t *testing.T, job string, b behavior, resource string, r *testenv.Redis) *testenv.Process {
+func (s stage) deploy(t *testing.T, job string, b behavior, resource string, r *testenv.Redis) *testenv.Child {
 	t.Helper()
 	return s.monitor.deploy(t, service{Job: job, Behavior: b, Resource: resource, Redis: r.DirectAddr(), Postgres: s.db})
 }
 
 // runOnce starts a job that pushes its metrics.
-func (s stage) runOnce(t *testing.T, job string, b behavior, r *testenv.Redis) *testenv.Process {
+func (s stage) runOnce(t *testing.T, job string, b behavior, r *testenv.Redis) *testenv.Child {
 	t.Helper()
-	return service{Job: job, Behavior: b, Resource: job, Redis: r.DirectAddr(), Postgres: s.db, Pushgateway: s.monitor.pushgateway}.start(t)
+	return serviceRole.Start(t, service{Job: job, Behavior: b, Resource: job, Redis: r.DirectAddr(), Postgres: s.db, Pushgateway: s.monitor.pushgateway})
 }
 
 // The rules take real minutes, so all incidents begin at once, each under its own label job.
@@ -158,10 +158,7 @@ func checkFirstScrape(t *testing.T, m *monitor, s service) {
 	m.deploy(t, s)
 	s.Job, s.Pushgateway = "cron", m.pushgateway
 	for _, s.Behavior = range []behavior{writeStale, tryOnce} { // the second run must not replace the first
-		cronJob := s.start(t)
-		if err := cronJob.Wait(t, within); err != nil {
-			t.Fatalf("%v: %s", err, cronJob.Output())
-		}
+		must(t, serviceRole.Start(t, s).Wait(t, within))
 	}
 	m.await(t, within, `count(push_time_seconds{job="cron"}) == 2`, true)
 	m.await(t, within, firing("FencedStaleWriteRefused", "new pod"), true)

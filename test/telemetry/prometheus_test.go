@@ -40,9 +40,9 @@ scrape_configs:
 }
 
 // deploy starts s, and has it scraped.
-func (m *monitor) deploy(t *testing.T, s service) *testenv.Process {
+func (m *monitor) deploy(t *testing.T, s service) *testenv.Child {
 	t.Helper()
-	p := s.start(t)
+	p := serviceRole.Start(t, s)
 	target := fmt.Sprintf(`[{"targets": [%q], "labels": {"job": %q}}]`, awaitOutput(t, p, `metrics at (\S+)\n`)[1], s.Job)
 	must(t, os.WriteFile(filepath.Join(m.targets, strconv.Itoa(p.Pid())+".json"), []byte(target), 0o600))
 	return p

@@ -3,13 +3,10 @@ package telemetry_test
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"log"
 	"net"
 	"net/http"
-	"os"
-	"os/exec"
 	"regexp"
 	"testing"
 	"time"
@@ -30,19 +27,13 @@ import (
 )
 
 const (
-	serviceEnv = "TELEMETRY_TEST_SERVICE"
-	within     = time.Minute
-	group      = "billing/"
-	ungrouped  = "ungrouped" // the job whose services set no groups
+	within    = time.Minute
+	group     = "billing/"
+	ungrouped = "ungrouped" // the job whose services set no groups
 )
 
 func TestMain(m *testing.M) {
-	if config := os.Getenv(serviceEnv); config != "" {
-		var s service
-		check(json.Unmarshal([]byte(config), &s))
-		s.run(context.Background())
-		return
-	}
+	serviceRole.RunIfChild()
 	testenv.Main(m)
 }
 
@@ -66,25 +57,19 @@ type service struct {
 	Pushgateway     string // if set, the service pushes its metrics, and exits after its work
 }
 
-func (s service) start(t *testing.T) *testenv.Process {
+var serviceRole = testenv.Role[service]{Name: "service", Run: func(t *testing.T, s service, _ *testenv.Parent) {
 	t.Helper()
-	config, err := json.Marshal(s)
-	must(t, err)
-	self, err := os.Executable()
-	must(t, err)
-	cmd := exec.CommandContext(t.Context(), self)
-	cmd.Env = append(os.Environ(), serviceEnv+"="+string(config))
-	return testenv.Start(t, cmd)
-}
+	s.run(t.Context())
+}}
 
 // awaitOutput returns the submatches of pattern in what p prints.
-func awaitOutput(t *testing.T, p *testenv.Process, pattern string) (match []string) {
+func awaitOutput(t *testing.T, p *testenv.Child, pattern string) (match []string) {
 	t.Helper()
 	re := regexp.MustCompile(pattern)
 	testenv.Eventually(t, within, "the service prints "+pattern, func() bool {
 		select {
 		case <-p.Exited():
-			t.Fatalf("the service has ended: %s", p.Output())
+			t.Fatal("the service has ended")
 		default:
 		}
 		match = re.FindStringSubmatch(p.Output())
