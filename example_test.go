@@ -53,3 +53,29 @@ func saveAsStaleHolder(ctx context.Context, store fencedstore.Claimer, save func
 	}
 	return save(fencedstore.NewContext(ctx, older)) // the context that Do would give it
 }
+
+// docs/adopting.md shows RepoError and billAll.
+
+// RepoError is the service's own error type.
+type RepoError struct {
+	Op  string
+	Err error
+}
+
+func (e *RepoError) Error() string { return e.Op + ": " + e.Err.Error() }
+func (e *RepoError) Unwrap() error { return e.Err }
+
+// billAll goes on after a bad account, but not after the loss of the lock.
+func billAll(ctx context.Context, accounts []int64, bill func(context.Context, int64) error) (failed error) {
+	for _, account := range accounts {
+		if ctx.Err() != nil {
+			return errors.Join(failed, context.Cause(ctx))
+		}
+		err := bill(ctx, account)
+		failed = errors.Join(failed, err)
+		if errors.Is(err, fencedstore.ErrStale) || errors.Is(err, fencedstore.ErrFenceReused) || errors.Is(err, fencedstore.ErrNotClaimed) {
+			break
+		}
+	}
+	return failed
+}

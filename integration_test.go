@@ -3,10 +3,14 @@ package fenced_test
 import (
 	"context"
 	"errors"
+	"os"
+	"regexp"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -277,6 +281,119 @@ func TestContextEndsBeforeTheLeaseWhenRedisIsUnreachable(t *testing.T) {
 	t.Error("the lease ended while the context still stood, five times out of five")
 }
 
+// gatedCommit has every commit that adds an entry wait while somebody holds the
+// gate, an advisory lock.
+const gatedCommit = "CREATE FUNCTION gate() RETURNS trigger LANGUAGE plpgsql AS " +
+	"$$BEGIN PERFORM pg_advisory_xact_lock_shared(1); RETURN NULL; END$$;" +
+	"CREATE CONSTRAINT TRIGGER gate AFTER INSERT ON entry DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION gate()"
+
+// closeGate returns when a commit waits at the gate, which opens when the
+// connection is closed.
+func (e env) closeGate(t *testing.T) *pgx.Conn {
+	t.Helper()
+	c, err := pgx.Connect(t.Context(), e.postgres.DirectURL(e.db))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.Exec(t.Context(), "SELECT pg_advisory_lock(1)"); err != nil {
+		t.Fatal(err)
+	}
+	testenv.Eventually(t, patience, "a commit waits", func() bool {
+		return e.postgres.Do(t, e.db, "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND (classid, objid) = (0, 1) AND NOT granted")[0][0] != "0"
+	})
+	return c
+}
+
+// countThroughRestarts has two workers count while Postgres is killed in a commit
+// and started again: once when the commit is undone by that, and once when it was
+// done and nobody has heard.
+func countThroughRestarts(t *testing.T, e env) {
+	t.Helper()
+	const each = 40
+	e.postgres.Do(t, e.db, gatedCommit)
+	var workers []*worker
+	for _, name := range []string{"a", "b"} {
+		workers = append(workers, e.worker(t, name, func(s *setup) { s.Postgres = e.postgres.URL(e.db) }))
+	}
+	orders := 0
+	for _, harm := range []func(*testing.T){e.undoCommit, e.loseAnswer, e.undoCommit, e.loseAnswer} {
+		for e.count(t)+4*len(workers)*each > orders*len(workers)*each { // they must not run out of work
+			orders++
+			for _, w := range workers {
+				w.tell(t, "count", each)
+			}
+		}
+		unknown := said(workers, isUnknown)
+		harm(t)
+		before := e.count(t)
+		testenv.Eventually(t, patience, "somebody has met an unknown outcome, and they count again", func() bool {
+			return said(workers, isUnknown) > unknown && e.count(t) > before
+		})
+	}
+	for _, w := range workers {
+		for range orders {
+			if r := w.hear(t); r.Err != "" {
+				t.Errorf("%s: %s", w.name, r.Err)
+			}
+		}
+	}
+	e.counted(t, orders*len(workers)*each)
+	unknown, done := said(workers, isUnknown), said(workers, wasDone)
+	if done == 0 || done == unknown {
+		t.Errorf("%d unknown outcomes, %d of them done: nothing is proven", unknown, done)
+	}
+}
+
+// counted checks that nothing is missing and nothing is there twice.
+func (e env) counted(t *testing.T, want int) {
+	t.Helper()
+	if got := e.count(t); got != want {
+		t.Errorf("the counter is %d, want %d", got, want)
+	}
+	rows := e.postgres.Do(t, e.db, "SELECT count(*) FROM entry")
+	if got, err := strconv.Atoi(rows[0][0]); err != nil || got != want {
+		t.Errorf("there are %v entries, want %d", rows, want)
+	}
+}
+
+// undoCommit kills the server in a commit, and starts it.
+func (e env) undoCommit(t *testing.T) {
+	t.Helper()
+	gate := e.closeGate(t)
+	e.postgres.Kill(t)
+	_ = gate.Close(t.Context()) // its server is gone
+	e.postgres.Start(t)
+}
+
+// loseAnswer lets the server end a commit, and kills it when it has and nobody
+// knows.
+func (e env) loseAnswer(t *testing.T) {
+	t.Helper()
+	gate := e.closeGate(t)
+	e.postgres.Proxy.CutReplies()
+	_ = gate.Close(t.Context()) // in any case it is closed
+	testenv.Eventually(t, patience, "Postgres has done what it was asked for", func() bool {
+		return e.postgres.Do(t, e.db, "SELECT count(*) FROM pg_stat_activity WHERE state = 'active' AND pid <> pg_backend_pid()")[0][0] == "0"
+	})
+	e.postgres.Proxy.Reset()
+	e.postgres.Proxy.Heal()
+	e.postgres.Kill(t)
+	e.postgres.Start(t)
+}
+
+// said counts how often workers have said something.
+func said(workers []*worker, what string) (n int) {
+	for _, w := range workers {
+		n += strings.Count(w.Output(), what+"\n")
+	}
+	return n
+}
+
+func TestNothingIsLostOrDoubledWhenPostgresIsKilled(t *testing.T) {
+	t.Parallel()
+	countThroughRestarts(t, newEnvOn(t, testenv.NewRedis(t), testenv.NewPostgres(t)))
+}
+
 func TestReadmeExampleBills(t *testing.T) {
 	t.Parallel()
 	url, rdb := testenv.Database(t), redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).Addr()})
@@ -315,4 +432,36 @@ func TestReadmeExampleBills(t *testing.T) {
 	if err := db.QueryRowContext(t.Context(), "SELECT sum(amount) FROM invoices").Scan(&n); err != nil || n != 30 {
 		t.Errorf("billed %d, %v, want 30", n, err)
 	}
+}
+
+func TestBillAllStopsAsTheGuideSays(t *testing.T) {
+	t.Parallel()
+	for cause, want := range map[error]int{
+		errors.New("bad account"): 3, fencedstore.ErrStale: 1, fencedstore.ErrFenceReused: 1, fencedstore.ErrNotClaimed: 1,
+	} {
+		calls := 0
+		err := billAll(t.Context(), []int64{1, 2, 3}, func(context.Context, int64) error { calls++; return &RepoError{"bill", cause} })
+		if !errors.Is(err, cause) || calls != want {
+			t.Errorf("got %v after %d calls, want %v after %d", err, calls, cause, want)
+		}
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	if err := billAll(ctx, []int64{1, 2}, func(context.Context, int64) error { cancel(); return nil }); !errors.Is(err, context.Canceled) {
+		t.Errorf("an unfinished job got %v, want Canceled", err)
+	}
+}
+
+func TestBillingTableOwnerCanFollowTheGuide(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("docs/adopting.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	blocks := regexp.MustCompile("(?s)```sql\n(.*?)```").FindAllStringSubmatch(string(page), 2)
+	pg := testenv.SharedPostgres(t)
+	db := testdb.New(t, pg)
+	script := "BEGIN; CREATE ROLE billing_owner; CREATE TABLE invoices (n int); ALTER TABLE invoices OWNER TO billing_owner;" +
+		blocks[0][1] + "SET LOCAL ROLE billing_owner;" + blocks[1][1] + "INSERT INTO invoices VALUES (1); ROLLBACK"
+	pg.Do(t, db, strings.ReplaceAll(script, "billing_owner", "owner_of_"+db)) // fails the test on an error
 }

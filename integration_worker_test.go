@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"sync"
 	"testing"
@@ -18,6 +19,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
 var workerRole = testenv.Role[setup]{Name: "worker", Run: runWorker}
@@ -268,4 +270,66 @@ func (h *holder) wait(r *result) error {
 		}
 	}
 	return context.Cause(h.ctx)
+}
+
+// count adds 1 to the counter n times, each time under a lock of its own. It
+// goes on through outages.
+func (h *holder) count(n int) error {
+	h.counts++
+	for i := range n {
+		if err := h.countOnce(fmt.Sprint(h.Name, "/", h.counts, "/", i)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// countOnce adds 1 for op, and says so when that had been done with an outcome
+// that was unknown.
+func (h *holder) countOnce(op string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	for {
+		err := h.locker.Do(ctx, resource, nil, func(ctx context.Context, f fencedstore.Fence) error {
+			return h.add(ctx, f, op)
+		})
+		if testdb.IsDuplicate(err) {
+			fmt.Fprintln(os.Stderr, wasDone)
+			return nil
+		}
+		if err == nil || !testenv.Backoff(ctx) {
+			return err
+		}
+	}
+}
+
+// What a worker says of a commit whose answer did not come, and of one of those
+// that turns out to have been done.
+const (
+	isUnknown = "unknown"
+	wasDone   = "done"
+)
+
+// add adds 1, once for every op. When the outcome is unknown it asks again with
+// the same fence, and the database knows whether op was done.
+func (h *holder) add(ctx context.Context, f fencedstore.Fence, op string) error {
+	for {
+		err := h.store.InTx(ctx, f, func(tx pgx.Tx) error {
+			var n int
+			if err := tx.QueryRow(ctx, "SELECT n FROM counter").Scan(&n); err != nil {
+				return err
+			}
+			if _, err := tx.Exec(ctx, "INSERT INTO entry (op, fence_id) VALUES ($1, $2)", op, f.ID); err != nil {
+				return err
+			}
+			_, err := tx.Exec(ctx, "UPDATE counter SET n = $1", n+1)
+			return err
+		})
+		if errors.Is(err, fencedstore.ErrUnknownOutcome) {
+			fmt.Fprintln(os.Stderr, isUnknown)
+		}
+		if err == nil || testdb.IsDuplicate(err) || errors.Is(err, fencedstore.ErrStale) || !testenv.Backoff(ctx) {
+			return err
+		}
+	}
 }
