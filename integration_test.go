@@ -193,6 +193,7 @@ func (e env) succeedKilled(t *testing.T, n int) time.Duration {
 }
 
 func TestCountGoesOnAfterRedisWasPaused(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	e := newEnv(t)
 	a, b := e.worker(t, "a", brief), e.worker(t, "b", nil)

@@ -376,6 +376,7 @@ func TestLateReleaseDoesNotTouchTheSuccessor(t *testing.T) {
 }
 
 func TestStuckRedisDoesNotHoldUpAnybody(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	srv := testenv.NewRedis(t)
 	l := locker(t, client(t, srv.Addr()), &fencedlock.Options{TTL: 3 * time.Second})
@@ -630,6 +631,7 @@ func TestOtherClientsWorkAndCanBeLeft(t *testing.T) {
 }
 
 func TestHostThatNeverAnswersIsLeft(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	dead := func(o *redis.Options) {
 		o.DialTimeout = time.Minute
@@ -663,6 +665,7 @@ func occupy(t *testing.T, rdb *redis.Client) (free func()) {
 }
 
 func TestCallsEndInTimeWhileThePoolIsFull(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	srv := testenv.NewRedis(t)
 	for name, call := range map[string]func(ctx context.Context, l *fencedlock.Locker, k *fencedlock.Lock) error{

@@ -26,6 +26,7 @@ func withSetting(tb testing.TB, text, name, value string) string {
 // Behind a pooler that gives every transaction another server session, the lock
 // ends with its step, also when the migrator is killed inside it.
 func TestNoLockIsLeftBehindATransactionPooler(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	direct := testenv.Database(t)
 	bouncer := testenv.NewPgBouncer(t, direct, "server_round_robin = 1", "default_pool_size = 4")

@@ -105,6 +105,7 @@ func migrateTogether(t *testing.T, url string) {
 }
 
 func TestKilledMigratorBlocksOthersNoLongerThanItsStatement(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	url := testenv.Database(t)
 	db := open(t, url)

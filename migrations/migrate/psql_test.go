@@ -57,6 +57,7 @@ func mustUp(t *testing.T, url string) []migrate.Step {
 }
 
 func TestPsqlOnALiveDatabaseChangesNothing(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	url := localDatabases(t)()
 	mustUp(t, url)
