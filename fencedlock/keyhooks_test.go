@@ -347,6 +347,7 @@ func TestHookThatHidesTheNameKeepsLocksExclusive(t *testing.T) {
 }
 
 func TestHookRewritesDurableAcquiresOnce(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	g, nodes := testenv.NewSentinels(t, 1, 0), testenv.NewRedisCluster(t, 3)
 	for i := range nodes {
@@ -396,6 +397,7 @@ func TestHookRewritesTheResendAfterReadOnlyOnce(t *testing.T) {
 }
 
 func TestHookRewritesRenewalsBesideAFullPool(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	for _, topology := range []string{"single", "cluster", "ring"} {
 		t.Run(topology, func(t *testing.T) {

@@ -157,6 +157,7 @@ func TestWaiterIsServedWithinAFewTurnsOnEveryTopology(t *testing.T) {
 }
 
 func TestShutdownUnderLoadLeavesNothingLocked(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	for _, topology := range []string{"single", "cluster", "quorum"} {
 		t.Run(topology, func(t *testing.T) {

@@ -65,6 +65,7 @@ func awaitCopies(t *testing.T, primary, replica *testenv.Redis) {
 }
 
 func TestOutageOfTheSentinelInUseLosesNoLock(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	for _, also := range []string{"nothing", "connections break", "the primary freezes"} {
 		t.Run(also, func(t *testing.T) {
@@ -97,6 +98,7 @@ func TestOutageOfTheSentinelInUseLosesNoLock(t *testing.T) {
 }
 
 func TestOutageOfAClusterPrimaryEndsSoonAfterThePromotion(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	nodes := testenv.NewRedisCluster(t, 3)
 	holder, idle := locker(t, cluster(t, nodes), outageOptions()), locker(t, cluster(t, nodes), nil)
@@ -199,6 +201,7 @@ func distantClient(t *testing.T) (*redis.Client, *testenv.Proxy) {
 }
 
 func TestSlowHandshakeIsNoOutage(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	t.Run("one server", func(t *testing.T) {
 		t.Parallel()
@@ -235,6 +238,7 @@ func TestOutageDuringASlotMigrationOnlyDelaysTheRelease(t *testing.T) {
 }
 
 func TestOutageOfASentinelPrimaryDoesNotEndAWait(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	g := testenv.NewSentinels(t, 1, 3)
 	if realTimeouts {
@@ -263,6 +267,7 @@ func TestElectOutlivesAnUnknownErrorReply(t *testing.T) {
 }
 
 func TestClosedClientEndsElectAndWaits(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	a, b := testenv.NewRedis(t).Addr(), testenv.NewRedis(t).Addr()
 	_, nodes := several(t, 3)
@@ -322,6 +327,7 @@ func TestClusterClientLeavesAnIsolatedPrimary(t *testing.T) {
 
 // A reload of the slot map asks a random node. Among so many clients, some ask the frozen one.
 func TestOutageOfAClusterPrimaryDoesNotStallSlotReloads(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	nodes := testenv.NewRedisCluster(t, 3)
 	acquire(t, locker(t, cluster(t, nodes), &fencedlock.Options{TTL: time.Hour}), "r")

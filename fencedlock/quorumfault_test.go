@@ -217,6 +217,7 @@ func directTo(tb testing.TB, servers []*testenv.Redis) (clients []redis.Universa
 
 // TestRestartedNodesDoNotVoteAtOnce is the same by the rules.
 func TestRestartedNodesDoNotVoteAtOnce(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	began := time.Now()
 	young := func() bool { return time.Since(began) < 5*time.Second } // no server votes, and they tell whole seconds
@@ -475,6 +476,7 @@ func TestLateRequestsAreHarmless(t *testing.T) {
 // TestContendersTakeTurnsWhileNodesFail has six processes contend for one lock of
 // five nodes, of which one or two are frozen at any time.
 func TestContendersTakeTurnsWhileNodesFail(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	servers, _ := several(t, 5)
 	store := memstore.New()

@@ -105,6 +105,7 @@ func TestWaiterFollowsASlotThatMoves(t *testing.T) {
 // TestWaiterInAClusterFollowsAPlannedFailover: the old primary lives on as a replica,
 // where it passes on what the new one publishes.
 func TestWaiterInAClusterFollowsAPlannedFailover(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	nodes := testenv.NewRedisCluster(t, 3)
 	fresh := func() *fencedlock.Locker { return locker(t, cluster(t, nodes), nil) }

@@ -19,6 +19,7 @@ import (
 // holds the locks for a few seconds, or for FENCED_TEST_SOAK, and wants them to be
 // renewed more often than a busy machine can.
 func TestThousandsOfLocksAreHeldUnderLoad(t *testing.T) {
+	testenv.SkipIfShort(t)
 	n := 3_000
 	hold := testenv.Soak(t, 3*time.Second)
 	if hold >= time.Minute {

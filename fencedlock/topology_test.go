@@ -112,6 +112,7 @@ func TestFailoverKeepsTheLockOrReportsItLost(t *testing.T) {
 }
 
 func TestSplitBrainIsSettledByTheStore(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	g := testenv.NewSentinels(t, 1, 3)
 	store := memstore.New()

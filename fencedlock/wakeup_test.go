@@ -14,6 +14,7 @@ import (
 // publishes, also to a waiter whom the new one does not count as a listener and
 // passes over.
 func TestGrantHeardAtAReplicaOnlyIsNone(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	old, next := testenv.NewRedis(t), testenv.NewRedis(t)
 	target := make(chan string, 1)
@@ -56,6 +57,7 @@ func TestGrantHeardAtAReplicaOnlyIsNone(t *testing.T) {
 
 // Waiters of the first release work on a fence that they hear, without asking again.
 func TestListenerAtAReplicaHearsNoFence(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	const channel = "fenced:wake:w"
 	primary, replica := testenv.NewRedis(t), testenv.NewRedis(t)

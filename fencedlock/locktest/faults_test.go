@@ -12,6 +12,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedlock/locktest"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // start returns a client with faults and one without.
@@ -273,6 +274,7 @@ func TestLockerSurvivesALostReply(t *testing.T) {
 }
 
 func TestLockEndsWhileRenewalsFail(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	for name, fault := range map[string]func(f *locktest.Faults){
 		"refused": func(f *locktest.Faults) { f.FailNext(1_000_000, nil) },

@@ -43,6 +43,7 @@ func TestClusterRedirectsThroughProxies(t *testing.T) {
 }
 
 func TestSentinelsReplaceADeadMaster(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	g := testenv.NewSentinels(t, 2, 3)
 	g.Master.Do(t, "SET", "k", "v")
@@ -67,6 +68,7 @@ func TestSentinelsReplaceADeadMaster(t *testing.T) {
 }
 
 func TestSentinelsReplaceACutMasterThatGoesOn(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	g := testenv.NewSentinels(t, 1, 3)
 	g.Master.Proxy.Cut()

@@ -10,10 +10,8 @@ import (
 )
 
 func TestProgramsHaveServersWithoutATest(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("starts three servers")
-	}
 	r, err := testenv.StartRedis("--appendonly", "no")
 	if err != nil {
 		unavailable(t, "redis", err)

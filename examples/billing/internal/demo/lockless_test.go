@@ -32,6 +32,7 @@ var lockless = map[string]*regexp.Regexp{
 }
 
 func TestStoppedProcessDoesNoHarmWithoutALock(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	for mode, story := range lockless {
 		t.Run(mode, func(t *testing.T) {

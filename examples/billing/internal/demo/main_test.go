@@ -197,6 +197,7 @@ func TestHelpExplains(t *testing.T) {
 }
 
 func TestBadFlagsAndServersAreOneLine(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	const nobody = "127.0.0.1:1"
 	for _, c := range []struct {

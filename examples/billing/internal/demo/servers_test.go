@@ -52,6 +52,7 @@ func TestDatabaseRefusesAStoppedProcess(t *testing.T) {
 }
 
 func TestUnsafeStoryBillsTwiceOnRealServers(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	_, _, flags := real(t)
 	out, _ := run(t, exitWrongBooks, append(flags, "-unsafe")...)
@@ -118,6 +119,7 @@ func TestPostgresThatIsStillStartingIsWaitedFor(t *testing.T) {
 }
 
 func TestUnreachablePostgresIsOneLine(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	redis := testenv.NewRedis(t)
 	for _, c := range []struct{ url, says string }{
@@ -162,6 +164,7 @@ func bucket(tb testing.TB) string {
 // The worker that wakes up writes the statement of its account and then the
 // invoice, and is refused twice.
 func TestBucketRefusesAStoppedProcess(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	_, _, flags := real(t)
 	addr := bucket(t)
@@ -196,6 +199,7 @@ var refusedTwice = regexp.MustCompile(`worker 1 +wakes up, and writes the invoic
 
 // Without a fence customers pay twice, and their statements say once.
 func TestUnsafeStoryLeavesWrongStatements(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	_, _, flags := real(t)
 	out, _ := run(t, exitWrongBooks, append(flags, "-s3", bucket(t), "-unsafe")...)
