@@ -2,7 +2,7 @@
 .DEFAULT_GOAL := help
 .PHONY: help demo test test-full compat model lint cross fmt bench bench-job bench-lock bench-quorum bench-postgres bench-mysql bench-s3 bench-stores compare load faults sabotage soak cover fuzz
 
-SUITES ?= packages
+SUITES ?= short
 SOAK ?= 60s
 FUZZTIME ?= 30s
 SABOTAGE ?= Sabotage
@@ -12,6 +12,8 @@ LINT_VERSION := v2.15.0
 LINT := bin/golangci-lint-$(LINT_VERSION)
 GOTESTSUM_VERSION := v1.13.0
 GOTESTSUM := bin/gotestsum-$(GOTESTSUM_VERSION)
+# Tools are always built with the same flags, so that the build cache serves every clone.
+INSTALL_TOOL := GOBIN=$(CURDIR)/bin GOFLAGS= go install
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "%-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -19,7 +21,7 @@ help: ## list the targets
 demo: ## run the billing example: a stalled worker wakes up and is refused
 	go run ./examples/billing
 
-test: $(GOTESTSUM) ## test every package on real servers, installing them where possible; RACE=1, SUITES=...
+test: $(GOTESTSUM) ## test every package on real servers, without the slow tests; installs the servers where possible; RACE=1, SUITES=...
 	@GOTESTSUM=$(CURDIR)/$(GOTESTSUM) test/run.sh $(SUITES)
 
 test-full: export FENCED_TEST_REQUIRE = all
@@ -58,11 +60,11 @@ cross: ## vet every package for Windows and macOS
 	GOOS=darwin go vet ./...
 
 $(LINT):
-	GOBIN=$(CURDIR)/bin go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(LINT_VERSION)
+	$(INSTALL_TOOL) github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(LINT_VERSION)
 	mv bin/golangci-lint $(LINT)
 
 $(GOTESTSUM):
-	GOBIN=$(CURDIR)/bin go install gotest.tools/gotestsum@$(GOTESTSUM_VERSION)
+	$(INSTALL_TOOL) gotest.tools/gotestsum@$(GOTESTSUM_VERSION)
 	mv bin/gotestsum $(GOTESTSUM)
 
 bench: bench-job bench-lock bench-quorum bench-postgres bench-mysql bench-s3 bench-stores ## compare with peers and with bare Redis, Postgres, MySQL and S3; QUICK=1 for a look

@@ -30,13 +30,20 @@ fi
 # The race detector would sleep for a second whenever a test binary or its child exits.
 export GORACE="atexit_sleep_ms=0 ${GORACE:-}"
 
+# The minutes after which a test binary times out. A long suite sets its own.
+minutes=10
+[ -z "${FENCED_TEST_FULL:-}${FENCED_TEST_SOAK:-}${FENCED_TEST_FAULTS:-}" ] || minutes=60
+
 # go_test DIR ARG...
+# The binary gets the limit as an argument. The timer of go test, which kills a binary that
+# ignores its limit, also runs while the binary waits for its turn.
 go_test() {
 	local dir=$1
 	shift
 	(cd "$dir" && "$gotestsum" --format pkgname --format-icons text --format-hide-empty-pkg --hide-summary skipped \
 		--jsonfile "$(mktemp "$tmp/events.XXXXXX")" -- \
-		${RACE:+-race} "${one_at_a_time[@]}" -shuffle=on -count=1 -timeout 60m "$@") || status=1
+		${RACE:+-race} "${one_at_a_time[@]}" -shuffle=on -count=1 -timeout "$((3 * minutes))m" \
+		"$@" -args -test.timeout "${minutes}m") || status=1
 }
 
 # go_test_in DIR 'MODULE@VERSION...' ARG...: tests the module in DIR with other dependencies.
@@ -76,28 +83,29 @@ need_engine() {
 unpacked=${XDG_CACHE_HOME:-$HOME/.cache}/fenced-testenv
 [ "$(id -u)" != 0 ] || unpacked=/var/cache/fenced-testenv
 
-# integration_with_containers builds integration_test.go in the module test, where it can
+# integration_with_containers [FLAG...] builds integration_test.go in the module test, where it can
 # get servers from testcontainers-go.
 integration_with_containers() {
 	need_engine
-	go_test test -overlay containers/overlay.json "$module"
+	go_test test -overlay containers/overlay.json "$@" "$module"
 }
 
-# Every package of the root module. If that finds no Redis or Postgres, containers stand in
-# for the integration test.
-suite_packages() {
+# test_packages [FLAG...] tests every package of the root module. If that finds no Redis or
+# Postgres, containers stand in for the integration test.
+test_packages() {
 	if go run ./internal/testenv/hasservers 2>/dev/null; then
-		go_test . ./...
+		go_test . "$@" ./...
 		return
 	fi
 	echo 'test: no local Redis or Postgres: the integration test uses containers'
-	integration_with_containers
+	integration_with_containers "$@"
 	# shellcheck disable=SC2046 # several packages
-	go_test . $(go list ./... | grep -vx "$module")
+	go_test . "$@" $(go list ./... | grep -vx "$module")
 }
 
-# The same without the slow tests.
-suite_short() { GOFLAGS="$(go env GOFLAGS) -short" suite_packages; }
+suite_short() { test_packages -short; }
+
+suite_packages() { test_packages; }
 
 # Each module with the oldest versions, in its go.mod, and with the newest, in test/go.mod.
 suite_contrib() {
@@ -112,6 +120,7 @@ suite_contrib() {
 
 # Incidents on real services, with Prometheus and the shipped rules and dashboard.
 suite_incidents() {
+	local minutes=60
 	internal/testenv/install.sh services
 	FENCED_TEST_INCIDENTS=1 go_test test ./telemetry
 }
@@ -121,7 +130,9 @@ suite_system() {
 	internal/testenv/install.sh services
 	need_engine
 	FENCED_TEST_MODE=docker integration_with_containers
-	FENCED_TEST_SEED=${FENCED_TEST_SEED:-1} go_test test ./...
+	RACE='' go_test test ./model # it starts no goroutine
+	# shellcheck disable=SC2046 # several packages
+	FENCED_TEST_SEED=${FENCED_TEST_SEED:-1} go_test test $(go list -C test ./... | grep -vx "$module/test/model")
 }
 
 # go.mod has the oldest supported clients, test/go.mod the newest.
@@ -260,14 +271,47 @@ suite_seeds() {
 }
 
 # The other suites show that the same tests pass without sabotage.
-suite_sabotage() { FENCED_TEST_SABOTAGE=1 go_test test -parallel 2 -run '^TestSabotageIsCaught$' ./sabotage; }
+suite_sabotage() {
+	local minutes=60
+	FENCED_TEST_SABOTAGE=1 go_test test -parallel 2 -run '^TestSabotageIsCaught$' ./sabotage
+}
 
 suite_bench() { go_test bench ./...; }
 
-# report_skips counts the skipped cases of each test, or says which servers were missing.
-report_skips() {
-	grep -ahoE 'testenv: no ([^\]|\\[^n])*' "$tmp"/events.* | sed 's/\\"/"/g' | sort | uniq -c ||
-		sed -nE 's|.*"Action":"skip".*"Test":"([^/"]+).*|skipped in \1|p' "$tmp"/events.* | sort | uniq -c
+# report prints the missing servers, the skipped tests by the tier that runs them, and the totals.
+# Where every server is required, as in CI, it also names the tests that skip for other reasons.
+report() {
+	local events=("$tmp"/events.*)
+	[ -e "${events[0]}" ] || return 0
+	awk -v required="${FENCED_TEST_REQUIRE:-}" '
+		function field(name) {
+			if (!match($0, "\"" name "\":\"([^\"\\\\]|\\\\.)*")) return ""
+			return substr($0, RSTART + length(name) + 4, RLENGTH - length(name) - 4)
+		}
+		!/"Test":/ { next }
+		{ action = field("Action"); test = field("Test"); id = FILENAME field("Package") " " test }
+		action == "output" && /make test-full|FENCED_TEST_(INCIDENTS|SABOTAGE)/ { why[id] = "full" }
+		action == "output" && /without -short/ { why[id] = "slow" }
+		action == "output" && /testenv: no / {
+			text = field("Output")
+			sub(/.*testenv: no /, "no ", text)
+			sub(/\\n.*/, "", text)
+			gsub(/\\"/, "\"", text)
+			why[id] = "missing"
+			lacks[id] = text
+		}
+		action ~ /^(pass|fail|skip)$/ { total[action]++ }
+		action ~ /^(fail|skip)$/ && why[id] == "missing" { missing[lacks[id]]++ }
+		action == "skip" { skipped[why[id]]++ }
+		action == "skip" && why[id] == "" { sub(/\/.*/, "", test); others[test]++ }
+		END {
+			if (required == "all") for (test in others) print "test: " others[test] " skipped in " test
+			if (skipped[""]) print "test: " skipped[""] " skipped by a condition of their own; go test -v says which"
+			if (skipped["slow"]) print "test: " skipped["slow"] " skipped as slow; make test SUITES=packages and .ci/run run them"
+			if (skipped["full"]) print "test: " skipped["full"] " skipped that only make test-full runs"
+			for (text in missing) print "test: " missing[text] " NOT RUN, " text
+			printf "test: %d passed, %d failed, %d skipped\n", total["pass"], total["fail"], total["skip"]
+		}' "${events[@]}"
 }
 
 for suite; do
@@ -278,6 +322,6 @@ for suite; do
 	step "$suite"
 	"suite_$suite"
 done
-report_skips
+report
 if [ "$status" = 0 ]; then step passed; else step FAILED; fi
 exit "$status"
