@@ -1,8 +1,6 @@
 # Linters are chosen one by one; a linter that is off stays off until it has
 # found something worth its noise.
 version: "2"
-run:
-  timeout: 15m
 linters:
   default: none
   enable:

@@ -18,7 +18,20 @@ jobs:
           fetch-depth: 0 # the release checks build the released commits
           persist-credentials: false
       - uses: actions/setup-go@v6
+        id: go
         with:
           go-version: "1.26.x"
-          cache: false # root has its own caches
-      - run: sudo env "PATH=$PATH" .ci/run # root installs the servers and builds their images
+          cache: false # it would keep the runner's caches, and the tests run as root
+      - uses: actions/cache@v4
+        with:
+          path: |
+            bin
+            ${{ runner.temp }}/cache/go-build
+            ${{ runner.temp }}/cache/go-mod
+            ${{ runner.temp }}/cache/golangci-lint
+            ${{ runner.temp }}/cache/fenced-testenv/versitygw-*
+          key: ci-${{ steps.go.outputs.go-version }}-${{ hashFiles('**/go.sum', 'Makefile', '.ci/run', '.golangci.yaml', 'internal/testenv/local_s3.go') }}
+          restore-keys: ci-${{ steps.go.outputs.go-version }}-
+      # Root installs the servers and builds their images.
+      - run: sudo env "PATH=$PATH" "XDG_CACHE_HOME=$RUNNER_TEMP/cache" "GOMODCACHE=$RUNNER_TEMP/cache/go-mod" .ci/run
+      - run: sudo chown -R "$USER" bin "$RUNNER_TEMP/cache" # the runner saves the cache
