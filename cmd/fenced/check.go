@@ -11,6 +11,8 @@ import (
 	"github.com/redis/go-redis/v9"
 	"github.com/spf13/cobra"
 
+	"github.com/fenced-go/fenced/cmd/fenced/internal/exitcode"
+	"github.com/fenced-go/fenced/cmd/fenced/internal/runner"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
@@ -49,7 +51,7 @@ func newCheck(s *servers) *cobra.Command {
 		if err := r.print(*asJSON); err != nil || len(r.Findings) == 0 || r.Findings[0].Severity < fencedlock.Critical {
 			return err
 		}
-		return &exitError{code: exitFailure}
+		return &exitcode.Error{Code: exitcode.Failure}
 	}
 	return cmd
 }
@@ -105,11 +107,11 @@ func (r *report) checkPostgres(ctx context.Context, s *servers) error {
 	default:
 		r.checkOptionalFunctions(ctx, store)
 	}
-	if grant := s.missingOnceGrant(ctx); grant != "" {
+	if grant := runner.MissingOnceGrant(ctx, s.pool); grant != "" {
 		r.add(inPostgres, fencedlock.Notice, "rights", "this role cannot use fenced run --once", grant)
 	}
-	if problem := s.probePGOptions(ctx); problem != "" {
-		r.add(inPostgres, fencedlock.Warning, "pooler", problem, poolerRemedy)
+	if problem := runner.ProbePGOptions(ctx, s.pool); problem != "" {
+		r.add(inPostgres, fencedlock.Warning, "pooler", problem, runner.PoolerRemedy)
 	}
 	return errors.Join(r.checkDurability(ctx, s.postgres), r.checkTables(ctx, store))
 }

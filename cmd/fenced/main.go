@@ -4,7 +4,6 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -17,30 +16,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/fenced-go/fenced/cmd/fenced/internal/child"
-	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/cmd/fenced/internal/exitcode"
 	"github.com/fenced-go/fenced/internal/userinput"
 )
-
-// Exit codes. Those above 1 are for run, which leaves the usual ones to its child.
-const (
-	exitFailure   = 1
-	exitHeld      = 75
-	exitLost      = 76
-	exitMaxHold   = 124
-	exitOwnError  = 125
-	exitCannotRun = 126
-	exitNotFound  = 127
-)
-
-// exitError sets the exit code. Nothing is printed if err is nil.
-type exitError struct {
-	code int
-	err  error
-	// interrupted ends the process by SIGINT instead; see [child.Interrupt].
-	interrupted, wholeGroup bool
-}
-
-func (e *exitError) Error() string { return fmt.Sprintf("exit status %d: %v", e.code, e.err) }
 
 func main() {
 	child.Main()
@@ -57,28 +35,21 @@ func reportError(cmd *cobra.Command, err error) int {
 	if err == nil {
 		return 0
 	}
-	if exit, ok := errors.AsType[*exitError](err); ok {
-		if exit.err != nil {
-			warnf("%v", exit.err)
+	if exit, ok := errors.AsType[*exitcode.Error](err); ok {
+		if exit.Err != nil {
+			warnf("%v", exit.Err)
 		}
-		if exit.interrupted {
-			child.Interrupt(exit.wholeGroup)
+		if exit.Interrupted {
+			child.Interrupt(exit.WholeGroup)
 		}
-		return exit.code
+		return exit.Code
 	}
 	warnf("%s", nameFlags(err.Error()))
 	if cmd.Name() == "run" {
-		return exitOwnError
+		return exitcode.OwnError
 	}
-	return exitFailure
+	return exitcode.Failure
 }
-
-// nameFlags replaces the library's options in text by the flags that set them.
-var nameFlags = strings.NewReplacer(
-	"AcquireOptions.KeepFor", "--keep-for", "AcquireOptions.Label", "--label", "Options.TTL", "--ttl", "Options.Prefix", "--prefix",
-	"Options.Lossy", "--quorum-lossy", "Options.NodesPersist", "--quorum-persist", "Options.Legacy.Servers", "--legacy-redis",
-	"Options.Legacy", "--legacy-key", "Options.ClaimTimeout", fencedlock.DefaultClaimTimeout.String(), "NewQuorum", "--quorum",
-).Replace
 
 func newRoot(s *servers) *cobra.Command {
 	root := &cobra.Command{
@@ -151,9 +122,3 @@ func version() string {
 	}
 	return "(devel)"
 }
-
-// discardLogger drops go-redis's log. Its failures also come back as errors.
-type discardLogger struct{}
-
-// Printf implements go-redis's logger.
-func (discardLogger) Printf(context.Context, string, ...any) {}

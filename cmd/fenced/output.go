@@ -1,16 +1,21 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
+	"log/slog"
 	"os"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"time"
 	"unicode/utf16"
 	"unicode/utf8"
 
+	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/internal/userinput"
 )
 
@@ -123,3 +128,42 @@ func oneLine(text string) string { return lineBreaks.ReplaceAllString(strings.Tr
 func warnf(format string, args ...any) {
 	_, _ = fmt.Fprintln(stderr, "fenced:", escape(oneLine(fmt.Sprintf(format, args...))))
 }
+
+// nameFlags replaces the library's options in text by the flags that set them.
+var nameFlags = strings.NewReplacer(
+	"AcquireOptions.KeepFor", "--keep-for", "AcquireOptions.Label", "--label", "Options.TTL", "--ttl", "Options.Prefix", "--prefix",
+	"Options.Lossy", "--quorum-lossy", "Options.NodesPersist", "--quorum-persist", "Options.Legacy.Servers", "--legacy-redis",
+	"Options.Legacy", "--legacy-key", "Options.ClaimTimeout", fencedlock.DefaultClaimTimeout.String(), "NewQuorum", "--quorum",
+).Replace
+
+// describe returns the text of err for a record.
+func describe(err error) string { return secrets.Redact(nameFlags(oneLine(err.Error()))) }
+
+func stderrLogger() *slog.Logger {
+	return slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
+}
+
+// terseLog prints each message of the Locker at most once a minute. It drops the one about a lost
+// lock, which the run's last message explains.
+type terseLog struct {
+	slog.Handler
+	mu      sync.Mutex
+	printed map[string]time.Time
+}
+
+// Handle implements slog.Handler.
+func (h *terseLog) Handle(ctx context.Context, record slog.Record) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if record.Message == "fencedlock: lost" || time.Since(h.printed[record.Message]) < time.Minute {
+		return nil
+	}
+	h.printed[record.Message] = time.Now()
+	return h.Handler.Handle(ctx, record)
+}
+
+// discardLogger drops go-redis's log. Its failures also come back as errors.
+type discardLogger struct{}
+
+// Printf implements go-redis's logger.
+func (discardLogger) Printf(context.Context, string, ...any) {}

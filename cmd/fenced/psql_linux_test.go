@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"maps"
 	"net/url"
 	"strings"
 	"testing"
@@ -100,21 +99,4 @@ func TestPgEnvLeadsToTheSameDatabase(t *testing.T) {
 	const query = `-XAt -c "insert into t values (1)" -c "select current_database(), current_setting('search_path'), current_setting('work_mem')"`
 	s.want(fmt.Sprintf("PGDATABASE=other PGHOSTADDR=unused fenced run job --postgres '%s' --pg-env -- psql %s", u, query), 0, "^INSERT 0 1\n"+s.db+`\|a, public\|7MB\n$`)
 	s.want("PGDATABASE=other fenced run job -- sh -c 'echo $PGDATABASE$PGHOST$PGPASSWORD'", 0, "^other\n$")
-}
-
-func TestLibpqVariables(t *testing.T) {
-	t.Setenv("PGOPTIONS", "")
-	t.Setenv("PGSERVICE", "")
-	got, err := libpqVariables("postgres://u:p@ss@a:1,[::1]:2/d?ssl=true&sslrootcert=ca")
-	want := map[string]string{
-		"PGUSER": "u", "PGPASSWORD": "p@ss", "PGHOST": "a,::1", "PGPORT": "1,2", "PGDATABASE": "d", "PGSSLMODE": "require", "PGSSLROOTCERT": "ca", "PGHOSTADDR": "",
-	}
-	if err != nil || !maps.Equal(got, want) {
-		t.Errorf("got %v, %v, want %v", got, err, want)
-	}
-	for _, address := range []string{"service=a host=b", "host=a sslpassword=b"} {
-		if _, err := libpqVariables(address); err == nil || !strings.HasPrefix(err.Error(), "--pg-env") {
-			t.Errorf("%s: got %v", address, err)
-		}
-	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/fenced-go/fenced/cmd/fenced/internal/child"
+	"github.com/fenced-go/fenced/cmd/fenced/internal/exitcode"
 	"github.com/fenced-go/fenced/cmd/fenced/internal/rehearsal"
 	"github.com/fenced-go/fenced/internal/userinput"
 )
@@ -51,7 +52,7 @@ not be checked. The database must be Postgres: --mysql is refused.`,
 			return rehearsal.Play(ctx, config)
 		})
 		if errors.Is(err, errRedisUnusable) {
-			return &exitError{code: exitFailure, err: config.Report(rehearsal.Unreachable(err))}
+			return &exitcode.Error{Code: exitcode.Failure, Err: config.Report(rehearsal.Unreachable(err))}
 		}
 		return err
 	}
@@ -102,14 +103,14 @@ func untilSignal(ctx context.Context, rehearse func(context.Context) error) erro
 		warnf("cleaning up; press Ctrl-C to skip that")
 		cancel()
 		if err = awaitCleanUp(result, signals); errors.Is(err, errCutShort) {
-			return &exitError{code: child.ExitCode(syscall.SIGINT), err: err, interrupted: true}
+			return &exitcode.Error{Code: child.ExitCode(syscall.SIGINT), Err: err, Interrupted: true}
 		}
 		if !errors.Is(err, rehearsal.ErrFailed) {
-			return &exitError{code: child.ExitCode(sig), interrupted: sig == syscall.SIGINT}
+			return &exitcode.Error{Code: child.ExitCode(sig), Interrupted: sig == syscall.SIGINT}
 		}
 	}
 	if errors.Is(err, rehearsal.ErrFailed) {
-		return &exitError{code: exitFailure}
+		return &exitcode.Error{Code: exitcode.Failure}
 	}
 	return err
 }

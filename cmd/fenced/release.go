@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/fenced-go/fenced/cmd/fenced/internal/runner"
 	"github.com/fenced-go/fenced/fencedlock"
 )
 
@@ -75,7 +76,7 @@ func (s *servers) askToStop(ctx context.Context, name string, id int64) bool {
 	if runs.RequestStop(ctx, id) != nil {
 		return false
 	}
-	patience := time.Duration(run.KillAfterMS)*time.Millisecond + stopInterval + 2*time.Second
+	patience := time.Duration(run.KillAfterMS)*time.Millisecond + runner.StopInterval + 2*time.Second
 	_ = printLines(fmt.Sprintf("Waiting up to %v for the holder to end its job; --now skips this.", patience))
 	for deadline := time.Now().Add(patience); time.Now().Before(deadline); <-time.After(100 * time.Millisecond) {
 		if status, err := s.locker.Inspect(ctx, name); err == nil && status.FenceID != id {

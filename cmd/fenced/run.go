@@ -1,8 +1,10 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strconv"
 	"strings"
 	"time"
@@ -10,7 +12,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/fenced-go/fenced/cmd/fenced/internal/exitcode"
 	"github.com/fenced-go/fenced/cmd/fenced/internal/runlog"
+	"github.com/fenced-go/fenced/cmd/fenced/internal/runner"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/userinput"
@@ -18,14 +22,8 @@ import (
 
 // runFlags are the flags of fenced run.
 type runFlags struct {
-	acquireOptions            fencedlock.AcquireOptions
-	wait, killAfter           time.Duration
-	maxHold, remember         time.Duration
-	once, legacyKey           string
-	heldCode                  uint8
-	noWait, quiet             bool
-	keepFailed, killLeftovers bool
-	noPGOptions, pgEnv        bool
+	runner.Config
+	legacyKey string
 }
 
 const runHelp = `Acquire the lock NAME, claim its fence, run the command, and release the lock when
@@ -43,7 +41,7 @@ be started.`
 var errNoDashes = errors.New("put -- between the lock's name and the command: fenced run [FLAG...] NAME -- COMMAND [ARG...]")
 
 func newRun(s *servers) *cobra.Command {
-	f := &runFlags{killAfter: 5 * time.Second, remember: 40 * 24 * time.Hour}
+	f := &runFlags{Config: runner.Config{KillAfter: 5 * time.Second, Remember: 40 * 24 * time.Hour, Warnf: warnf, Describe: describe}}
 	cmd := &cobra.Command{
 		Use: "run NAME -- COMMAND [ARG...]", Short: "Run a command under a lock", Long: runHelp,
 		Example: `  fenced run billing --once "$(date +%F)" --pg-env -- psql -v ON_ERROR_STOP=1 -f bill.sql`,
@@ -51,12 +49,11 @@ func newRun(s *servers) *cobra.Command {
 			if cmd.ArgsLenAtDash() != 1 || len(args) < 2 {
 				return errNoDashes
 			}
-			f.noWait = f.noWait || cmd.Flags().Changed("wait") && f.wait == 0
+			f.NoWait = f.NoWait || cmd.Flags().Changed("wait") && f.Wait == 0
 			if err := f.check(s, args[0]); err != nil {
 				return err
 			}
-			r := &runner{servers: s, runFlags: f, name: args[0], renewed: make(chan struct{}, 1)}
-			return r.run(cmd.Context(), args[1:])
+			return runner.Run(cmd.Context(), f.config(s, args[0]), args[1:])
 		},
 	}
 	f.addTo(cmd.Flags())
@@ -73,20 +70,20 @@ func newRun(s *servers) *cobra.Command {
 }
 
 func (f *runFlags) addTo(flags *pflag.FlagSet) {
-	flags.BoolVarP(&f.noWait, "no-wait", "n", false, "exit at once if the lock is held")
-	flags.VarP((*userinput.Duration)(&f.wait), "wait", "w", "wait at most this long for the lock (default no limit)")
-	flags.Uint8VarP(&f.heldCode, "held-exit-code", "E", exitHeld, "exit `code` if the lock is held")
-	flags.StringVar(&f.once, "once", "", "exit with 0 if a run of NAME with this `key` has succeeded, on any host")
-	flags.Var((*userinput.Duration)(&f.remember), "remember", "how long Redis keeps the last run, and without --postgres the key of --once")
-	flags.Var((*userinput.Duration)(&f.acquireOptions.KeepFor), "keep-for", "after a success, keep the lock until it is this old, to turn away late starters with --no-wait")
-	flags.BoolVar(&f.keepFailed, "keep-failed", false, "apply --keep-for after a failure too")
-	flags.Var((*userinput.Duration)(&f.maxHold), "max-hold", "end the command after this long (default no limit)")
-	flags.Var((*userinput.Duration)(&f.killAfter), "kill-after", "time between SIGTERM and SIGKILL")
-	flags.BoolVar(&f.killLeftovers, "kill-leftovers", false, "end the command's background processes when it exits, instead of waiting; daemons stay")
-	flags.BoolVarP(&f.quiet, "quiet", "q", false, "print nothing about waiting, a held lock or a skipped run")
-	flags.StringVar(&f.acquireOptions.Label, "label", "", "how others see this holder (default host/pid)")
-	flags.BoolVar(&f.pgEnv, "pg-env", false, "give the command the database of --postgres in PGHOST, PGPASSWORD and so on")
-	flags.BoolVar(&f.noPGOptions, "no-pgoptions", false, "do not set PGOPTIONS, which poolers refuse; call fencedstore.enter instead")
+	flags.BoolVarP(&f.NoWait, "no-wait", "n", false, "exit at once if the lock is held")
+	flags.VarP((*userinput.Duration)(&f.Wait), "wait", "w", "wait at most this long for the lock (default no limit)")
+	flags.Uint8VarP(&f.HeldCode, "held-exit-code", "E", exitcode.Held, "exit `code` if the lock is held")
+	flags.StringVar(&f.Once, "once", "", "exit with 0 if a run of NAME with this `key` has succeeded, on any host")
+	flags.Var((*userinput.Duration)(&f.Remember), "remember", "how long Redis keeps the last run, and without --postgres the key of --once")
+	flags.Var((*userinput.Duration)(&f.Acquire.KeepFor), "keep-for", "after a success, keep the lock until it is this old, to turn away late starters with --no-wait")
+	flags.BoolVar(&f.KeepFailed, "keep-failed", false, "apply --keep-for after a failure too")
+	flags.Var((*userinput.Duration)(&f.MaxHold), "max-hold", "end the command after this long (default no limit)")
+	flags.Var((*userinput.Duration)(&f.KillAfter), "kill-after", "time between SIGTERM and SIGKILL")
+	flags.BoolVar(&f.KillLeftovers, "kill-leftovers", false, "end the command's background processes when it exits, instead of waiting; daemons stay")
+	flags.BoolVarP(&f.Quiet, "quiet", "q", false, "print nothing about waiting, a held lock or a skipped run")
+	flags.StringVar(&f.Acquire.Label, "label", "", "how others see this holder (default host/pid)")
+	flags.BoolVar(&f.PGEnv, "pg-env", false, "give the command the database of --postgres in PGHOST, PGPASSWORD and so on")
+	flags.BoolVar(&f.NoPGOptions, "no-pgoptions", false, "do not set PGOPTIONS, which poolers refuse; call fencedstore.enter instead")
 	flags.StringVar(&f.legacyKey, "legacy-key", "", "also take this `key` of redsync or redislock, which must end with NAME")
 }
 
@@ -94,15 +91,15 @@ func (f *runFlags) addTo(flags *pflag.FlagSet) {
 func (f *runFlags) check(s *servers, name string) error {
 	prefix, endsWithName := strings.CutSuffix(f.legacyKey, name)
 	switch {
-	case min(f.wait, f.killAfter, f.maxHold) < 0:
+	case min(f.Wait, f.KillAfter, f.MaxHold) < 0:
 		return errors.New("--wait, --kill-after and --max-hold must not be negative")
-	case f.remember < time.Second:
+	case f.Remember < time.Second:
 		return errors.New("--remember must be at least 1s")
-	case strings.HasPrefix(f.once, "-"):
-		return fmt.Errorf("--once needs a key, not %s: is a shell variable unset?", f.once)
-	case f.once != "" && len(runlog.OnceKey(name, f.once)) > fencedstore.MaxResource:
+	case strings.HasPrefix(f.Once, "-"):
+		return fmt.Errorf("--once needs a key, not %s: is a shell variable unset?", f.Once)
+	case f.Once != "" && len(runlog.OnceKey(name, f.Once)) > fencedstore.MaxResource:
 		return fmt.Errorf("NAME and the key of --once may have %d bytes together, when escaped as in a URL", fencedstore.MaxResource-len(runlog.OnceKey("", "")))
-	case f.pgEnv && s.postgresURL == "":
+	case f.PGEnv && s.postgresURL == "":
 		return errors.New("--pg-env needs --postgres or FENCED_POSTGRES")
 	case f.legacyKey == "" && len(s.legacyAddrs) > 0:
 		return errors.New("--legacy-redis needs --legacy-key")
@@ -112,10 +109,33 @@ func (f *runFlags) check(s *servers, name string) error {
 	if f.legacyKey != "" {
 		s.lockOptions.Legacy = &fencedlock.Legacy{Prefix: prefix}
 	}
-	if f.acquireOptions.KeepFor > 0 && !f.noWait && f.once == "" {
+	if f.Acquire.KeepFor > 0 && !f.NoWait && f.Once == "" {
 		warnf("without --no-wait, other hosts wait for the end of --keep-for and then run the command too; see also --once")
 	}
 	return nil
+}
+
+// config completes the flags with the servers of s.
+func (f *runFlags) config(s *servers, name string) runner.Config {
+	c := f.Config
+	c.Name, c.TTL, c.PostgresURL = name, s.lockOptions.TTL, s.postgresURL
+	c.Connect = func(ctx context.Context, hooks *fencedlock.Hooks) (runner.Servers, error) {
+		s.lockOptions.Hooks = hooks
+		s.lockOptions.Logger = slog.New(&terseLog{Handler: stderrLogger().Handler(), printed: map[string]time.Time{}})
+		err := s.connect(ctx)
+		connected := runner.Servers{Locker: s.locker, Runs: s.runs(name), Pool: s.pool, Postgres: s.postgres}
+		if s.db != nil {
+			connected.Verify = s.db.verify
+		}
+		return connected, err
+	}
+	c.OpenRuns = func(ctx context.Context) (runlog.Log, bool) {
+		if s.clients == nil {
+			_ = s.connectRedis(ctx) // the run has an error to report already
+		}
+		return s.runs(name), s.locker != nil
+	}
+	return c
 }
 
 // helpFlag is --help, unless it belongs to a command that lacks its --, as in pg_dump -h db.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"io"
-	"log/slog"
 	"slices"
 	"time"
 
@@ -12,6 +11,7 @@ import (
 	"github.com/redis/go-redis/v9"
 	"github.com/spf13/pflag"
 
+	"github.com/fenced-go/fenced/cmd/fenced/internal/exitcode"
 	"github.com/fenced-go/fenced/cmd/fenced/internal/runlog"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
@@ -52,10 +52,6 @@ func (s *servers) addFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&s.mysqlURL, "mysql", "", "MySQL or MariaDB `address`, instead of --postgres: a mysql:// URL, or a DSN of the Go driver")
 }
 
-func stderrLogger() *slog.Logger {
-	return slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-}
-
 // connect connects to Redis, and to the database if one was named.
 func (s *servers) connect(ctx context.Context) error {
 	if s.hasDatabase() {
@@ -85,7 +81,7 @@ func (s *servers) connectAndRead(ctx context.Context, read func() error) error {
 	}
 	warnf("marks are not shown: %v", err)
 	s.db = nil
-	return &exitError{code: exitFailure, err: read()}
+	return &exitcode.Error{Code: exitcode.Failure, Err: read()}
 }
 
 func (s *servers) connectRedis(ctx context.Context) (err error) {

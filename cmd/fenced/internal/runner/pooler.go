@@ -1,21 +1,26 @@
-package main
+package runner
 
 import (
 	"context"
 	"errors"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-const poolerRemedy = "pass --no-pgoptions to fenced run, and call fencedstore.enter with FENCED_FENCE in each transaction"
+const probeTimeout = 5 * time.Second
 
-// probePGOptions says what goes wrong for a client that connects with PGOPTIONS, or returns "".
-func (s *servers) probePGOptions(ctx context.Context) string {
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+// PoolerRemedy solves the problems that [ProbePGOptions] finds.
+const PoolerRemedy = "pass --no-pgoptions to fenced run, and call fencedstore.enter with FENCED_FENCE in each transaction"
+
+// ProbePGOptions says what goes wrong for a client that connects with PGOPTIONS, or returns "".
+func ProbePGOptions(ctx context.Context, pool *pgxpool.Pool) string {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	config := s.pool.Config().ConnConfig
+	config := pool.Config().ConnConfig
 	config.RuntimeParams["options"] += " -c fencedstore.probe=on"
 	conn, err := pgx.ConnectConfig(ctx, config)
 	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && strings.Contains(pgErr.Message, "options") {
@@ -33,20 +38,20 @@ func (s *servers) probePGOptions(ctx context.Context) string {
 }
 
 // warnOfPooler only warns, because the command may use another address, or no libpq.
-func (s *servers) warnOfPooler(ctx context.Context) {
-	if !s.isBehindPooler(ctx) {
+func (r *runner) warnOfPooler(ctx context.Context) {
+	if !isBehindPooler(ctx, r.Pool) {
 		return
 	}
-	if problem := s.probePGOptions(ctx); problem != "" {
-		warnf("--postgres: %s; %s", problem, poolerRemedy)
+	if problem := ProbePGOptions(ctx, r.Pool); problem != "" {
+		r.Warnf("--postgres: %s; %s", problem, PoolerRemedy)
 	}
 }
 
 // isBehindPooler saves most runs a second connection. A pooler makes up the PID that it announces.
-func (s *servers) isBehindPooler(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+func isBehindPooler(ctx context.Context, pool *pgxpool.Pool) bool {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	conn, err := s.pool.Acquire(ctx)
+	conn, err := pool.Acquire(ctx)
 	if err != nil {
 		return false
 	}

@@ -1,4 +1,4 @@
-package main
+package runner
 
 import (
 	"context"
@@ -7,22 +7,24 @@ import (
 	"os"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/fenced-go/fenced/cmd/fenced/internal/child"
+	"github.com/fenced-go/fenced/cmd/fenced/internal/exitcode"
 	"github.com/fenced-go/fenced/cmd/fenced/internal/refusal"
 	"github.com/fenced-go/fenced/fencedlock"
 )
 
+// guardTimeout bounds one guarded transaction after the job.
+const guardTimeout = 10 * time.Second
+
 // finish records how the job ended, gives the lock back, and returns the exit of this process.
-func (r *runner) finish(ctx context.Context, result child.Result, stopCause *exitError) *exitError {
+func (r *runner) finish(ctx context.Context, result child.Result, stopCause *exitcode.Error) *exitcode.Error {
 	r.record.EndedAt = now()
 	if result.Interrupted {
 		result.Code = child.ExitCode(os.Interrupt)
 	}
 	o := outcome{Result: result, stopCause: stopCause}
-	if stopCause != nil && errors.Is(stopCause.err, fencedlock.ErrLost) {
-		o.lost = stopCause.err
+	if stopCause != nil && errors.Is(stopCause.Err, fencedlock.ErrLost) {
+		o.lost = stopCause.Err
 	} else {
 		o.lost = r.explainLoss(r.lock.Err())
 	}
@@ -30,12 +32,12 @@ func (r *runner) finish(ctx context.Context, result child.Result, stopCause *exi
 	o.accepted, o.refused = r.confirm(ctx, succeeded)
 
 	exit := o.exit()
-	if exit.code == 0 && !succeeded && (r.once != "" || r.acquireOptions.KeepFor > 0 && !r.keepFailed) {
-		exit.err = errors.New("the command exited with status 0 after a signal had asked it to end; that is no success, so it may run again")
+	if exit.Code == 0 && !succeeded && (r.Once != "" || r.Acquire.KeepFor > 0 && !r.KeepFailed) {
+		exit.Err = errors.New("the command exited with status 0 after a signal had asked it to end; that is no success, so it may run again")
 	}
 	recorded := r.recordEnd(ctx, exit) // first, so that the next holder sees it
 	release := r.lock.ReleaseNow
-	if succeeded && exit.code == 0 || r.keepFailed && stopCause == nil {
+	if succeeded && exit.Code == 0 || r.KeepFailed && stopCause == nil {
 		release = r.lock.Release
 	}
 	switch err := release(ctx); {
@@ -46,7 +48,7 @@ func (r *runner) finish(ctx context.Context, result child.Result, stopCause *exi
 			r.recordEnd(ctx, exit)
 		}
 	default:
-		warnf("after the command had ended: %v", err)
+		r.Warnf("after the command had ended: %v", err)
 	}
 	return exit
 }
@@ -54,14 +56,14 @@ func (r *runner) finish(ctx context.Context, result child.Result, stopCause *exi
 // confirm asks the database whether it still accepts the fence, because psql exits with 0 after a
 // refused write. It also records a success for --once.
 func (r *runner) confirm(ctx context.Context, succeeded bool) (accepted bool, refused error) {
-	record := succeeded && r.once != ""
-	if r.db != nil && (!record || r.postgres == nil) { // Postgres checks the fence as it records
+	record := succeeded && r.Once != ""
+	if r.Verify != nil && (!record || r.Postgres == nil) { // Postgres checks the fence as it records
 		err := r.verifyFence(ctx)
 		if refusal.Is(err) {
 			return false, err
 		}
 		if accepted = err == nil; !accepted {
-			warnf("after the command had ended: %v", err)
+			r.Warnf("after the command had ended: %v", err)
 		}
 	}
 	if !record {
@@ -72,21 +74,15 @@ func (r *runner) confirm(ctx context.Context, succeeded bool) (accepted bool, re
 		return false, err
 	}
 	if err != nil {
-		warnf("the command has succeeded, but --once has not recorded that, so it may run again: %v", err)
+		r.Warnf("the command has succeeded, but --once has not recorded that, so it may run again: %v", err)
 	}
-	return accepted || r.postgres != nil && err == nil, nil
+	return accepted || r.Postgres != nil && err == nil, nil
 }
 
 func (r *runner) verifyFence(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*connectTimeout)
+	ctx, cancel := context.WithTimeout(ctx, guardTimeout)
 	defer cancel()
-	return r.db.verify(ctx, r.lock.Fence())
-}
-
-func (r *runner) inGuardedTx(ctx context.Context, fn func(context.Context, pgx.Tx) error) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*connectTimeout)
-	defer cancel()
-	return r.postgres.InTx(ctx, r.lock.Fence(), func(tx pgx.Tx) error { return fn(ctx, tx) })
+	return r.Verify(ctx, r.lock.Fence())
 }
 
 // vanishedError is a lock that Redis lost before its time. The library calls that expired.
@@ -110,40 +106,40 @@ func (r *runner) explainLoss(err error) error {
 // outcome is all that is known about a job that has ended.
 type outcome struct {
 	child.Result
-	stopCause *exitError
+	stopCause *exitcode.Error
 	lost      error // the lock
 	refused   error // the fence, by the database
 	accepted  bool  // the fence, by the database after the job
 }
 
 // exit explains every exit code that is not the command's.
-func (o outcome) exit() *exitError {
-	exit := &exitError{code: exitLost, interrupted: o.Interrupted, wholeGroup: o.OnlyJobGotCtrlC}
+func (o outcome) exit() *exitcode.Error {
+	exit := &exitcode.Error{Code: exitcode.Lost, Interrupted: o.Interrupted, WholeGroup: o.OnlyJobGotCtrlC}
 	var reason error
 	switch {
 	case o.EndedBy == child.Stopped && o.stopCause != nil:
-		exit.code, reason = o.stopCause.code, o.stopCause.err
+		exit.Code, reason = o.stopCause.Code, o.stopCause.Err
 	case o.lost != nil:
 		reason = o.lost
 	case o.EndedBy == child.LeaseEnding:
 		reason = errors.New("the lock was about to be lost, because it was not renewed in time")
 	case o.EndedBy == child.SupervisorKilled:
-		exit.code, reason = o.Code, errors.New("its supervisor was killed")
+		exit.Code, reason = o.Code, errors.New("its supervisor was killed")
 	case o.refused != nil:
 		reason = errors.New("its writes may have been refused")
 	default:
-		exit.code = o.Code
+		exit.Code = o.Code
 		return exit
 	}
 	if o.EndedBy == child.NotEnded {
-		exit.err = fmt.Errorf("the command exited with status %d, but %w", o.Code, reason)
+		exit.Err = fmt.Errorf("the command exited with status %d, but %w", o.Code, reason)
 	} else {
-		exit.err = fmt.Errorf("the job was ended, with status %d: %w", o.Code, reason)
+		exit.Err = fmt.Errorf("the job was ended, with status %d: %w", o.Code, reason)
 	}
 	if o.refused != nil {
-		exit.err = fmt.Errorf("%w; the database says: %w", exit.err, o.refused)
+		exit.Err = fmt.Errorf("%w; the database says: %w", exit.Err, o.refused)
 	} else if o.accepted && o.lost != nil {
-		exit.err = fmt.Errorf("%w; the database has seen no newer holder, and has refused no write for this fence", exit.err)
+		exit.Err = fmt.Errorf("%w; the database has seen no newer holder, and has refused no write for this fence", exit.Err)
 	}
 	return exit
 }

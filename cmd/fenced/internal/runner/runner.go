@@ -1,0 +1,277 @@
+// Package runner is fenced run: it acquires a lock, runs a job under it, and records how that ended.
+package runner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/fenced-go/fenced/cmd/fenced/internal/child"
+	"github.com/fenced-go/fenced/cmd/fenced/internal/exitcode"
+	"github.com/fenced-go/fenced/cmd/fenced/internal/runlog"
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+)
+
+// StopInterval is how often a run looks whether fenced release has asked it to stop.
+const StopInterval = time.Second
+
+// Config describes one run. The fields without a comment are the flags of the same name.
+type Config struct {
+	Name, Once, PostgresURL                 string
+	TTL, Wait, KillAfter, MaxHold, Remember time.Duration
+	NoWait, Quiet, NoPGOptions, PGEnv       bool
+	KeepFailed, KillLeftovers               bool
+	HeldCode                                uint8                     // --held-exit-code
+	Acquire                                 fencedlock.AcquireOptions // --keep-for and --label
+
+	// Connect is called at most once. The Locker must have the hooks, and claim at the database.
+	Connect func(context.Context, *fencedlock.Hooks) (Servers, error)
+	// OpenRuns returns the records of Name, also if Connect was not called or the database is down.
+	OpenRuns func(context.Context) (_ runlog.Log, ok bool)
+	// Warnf prints a line. It must be safe for concurrent use.
+	Warnf func(format string, args ...any)
+	// Describe words an error for the user, without passwords.
+	Describe func(error) string
+}
+
+// Servers are the connections of a run.
+type Servers struct {
+	Locker *fencedlock.Locker
+	Runs   runlog.Log
+	// Verify returns nil if the database accepts writes under a fence. It is nil without a database.
+	Verify func(context.Context, fencedstore.Fence) error
+	// Pool and Postgres are nil without --postgres.
+	Pool     *pgxpool.Pool
+	Postgres *postgres.Store
+}
+
+// runner is the state of one run.
+type runner struct {
+	Config
+	Servers
+	lock     *fencedlock.Lock
+	renewed  chan struct{}
+	leaseEnd atomic.Pointer[time.Time]
+	record   runlog.Run
+}
+
+// Run runs argv under the lock, once in a process. It returns an *[exitcode.Error], also after a
+// success, or another error that kept the command from starting.
+func Run(ctx context.Context, config Config, argv []string) error {
+	r := &runner{Config: config, renewed: make(chan struct{}, 1)}
+	err := r.run(ctx, argv)
+	if r.record.Fence == 0 {
+		r.recordEarlyFailure(ctx, err)
+	}
+	return err
+}
+
+func (r *runner) run(ctx context.Context, argv []string) error {
+	env, err := r.newEnvironment()
+	if err != nil {
+		return err
+	}
+	path, err := lookPath(argv[0]) // a typo must not wait for the lock
+	if err != nil {
+		return cannotStart(err)
+	}
+	signals, err := child.Notify()
+	if err != nil {
+		return err
+	}
+	if err := r.acquireUntilSignal(ctx, signals); err != nil {
+		return r.abandon(ctx, err)
+	}
+	command := child.Command{Path: path, Args: argv, KillAfter: r.KillAfter, KillLeftovers: r.KillLeftovers}
+	command.Grace = min(r.KillAfter, r.TTL/4) // leaves time to retry a renewal
+	if command.Env, err = env.with(r.lock.Fence()); err != nil {
+		return r.abandon(ctx, err)
+	}
+	r.recordStart(ctx)
+	if err := r.lock.Err(); err != nil {
+		exit := &exitcode.Error{Code: exitcode.Lost, Err: err}
+		r.recordEnd(ctx, exit)
+		return r.abandon(ctx, exit)
+	}
+	result, stopCause, err := r.supervise(ctx, command, signals)
+	if err != nil {
+		exit := cannotStart(err)
+		r.recordEnd(ctx, exit)
+		return r.abandon(ctx, exit)
+	}
+	exit := r.finish(ctx, result, stopCause)
+	if env.withPGOptions && !result.Interrupted && (exit.Code != 0 || !r.Quiet) {
+		r.warnOfPooler(ctx)
+	}
+	return exit
+}
+
+// lookPath finds a command as execvp does, also through "." in PATH and without a PATH.
+func lookPath(name string) (string, error) {
+	if _, hasPath := os.LookupEnv("PATH"); !hasPath && !strings.Contains(name, "/") {
+		for _, dir := range []string{"/bin/", "/usr/bin/"} {
+			if path, err := exec.LookPath(dir + name); err == nil {
+				return path, nil
+			}
+		}
+	}
+	path, err := exec.LookPath(name)
+	if errors.Is(err, exec.ErrDot) {
+		return path, nil
+	}
+	return path, err
+}
+
+// abandon ends a run whose command has not started.
+func (r *runner) abandon(ctx context.Context, err error) error {
+	if r.lock != nil {
+		_ = r.lock.ReleaseNow(ctx) // or it expires
+	}
+	return err
+}
+
+func cannotStart(err error) *exitcode.Error {
+	switch {
+	case errors.Is(err, child.ErrSupervisor):
+		return &exitcode.Error{Code: exitcode.OwnError, Err: err}
+	case errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist):
+		return &exitcode.Error{Code: exitcode.NotFound, Err: err}
+	}
+	return &exitcode.Error{Code: exitcode.CannotRun, Err: err}
+}
+
+// acquireUntilSignal sets r.lock, perhaps also with an error. nil means that the command should run.
+func (r *runner) acquireUntilSignal(ctx context.Context, signals <-chan os.Signal) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var err error
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		err = r.acquireUnlessDone(ctx)
+	}()
+	select {
+	case sig := <-signals:
+		cancel()
+		<-done
+		return &exitcode.Error{Code: child.ExitCode(sig), Interrupted: sig == os.Interrupt}
+	case <-done:
+		if held, ok := errors.AsType[*fencedlock.HeldError](err); ok {
+			r.notef("%s", r.Describe(held))
+			return &exitcode.Error{Code: int(r.HeldCode)}
+		}
+		return err
+	}
+}
+
+func (r *runner) acquireUnlessDone(ctx context.Context) (err error) {
+	if r.Servers, err = r.Connect(ctx, r.hooks()); err != nil {
+		return err
+	}
+	if err := r.skipIfDone(ctx); err != nil { // a finished job needs no lock
+		return err
+	}
+	if err := r.acquire(ctx); err != nil {
+		return err
+	}
+	return r.skipIfDone(ctx)
+}
+
+func (r *runner) acquire(ctx context.Context) (err error) {
+	if r.NoWait {
+		r.lock, err = r.Locker.TryAcquire(ctx, r.Name, &r.Acquire)
+		return err
+	}
+	if r.Wait > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, r.Wait, fmt.Errorf("--wait of %v has passed", r.Wait))
+		defer cancel()
+	}
+	r.lock, err = r.Locker.Acquire(ctx, r.Name, &r.Acquire)
+	return err
+}
+
+func (r *runner) hooks() *fencedlock.Hooks {
+	return &fencedlock.Hooks{
+		Contended: func(_ context.Context, held *fencedlock.HeldError) {
+			switch {
+			case r.NoWait:
+			case held.Legacy:
+				r.notef("waiting for %q, held by the owner of --legacy-key", r.Name)
+			default:
+				r.notef("waiting for %q, held by %s with fence %d", r.Name, held.Label, held.FenceID)
+			}
+		},
+		Renewed: func(context.Context, fencedstore.Fence, time.Duration) {
+			select {
+			case r.renewed <- struct{}{}:
+			default:
+			}
+		},
+	}
+}
+
+// notef is Warnf for what is normal.
+func (r *runner) notef(format string, args ...any) {
+	if !r.Quiet {
+		r.Warnf(format, args...)
+	}
+}
+
+// supervise runs the job. stopCause is what made this process stop it, if anything did.
+func (r *runner) supervise(ctx context.Context, command child.Command, signals <-chan os.Signal) (result child.Result, stopCause *exitcode.Error, err error) {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	go r.awaitStopRequest(ctx, stop)
+	go func() {
+		select {
+		case <-r.lock.Done():
+			stop(&exitcode.Error{Code: exitcode.Lost, Err: r.explainLoss(r.lock.Err())})
+		case <-ctx.Done():
+		}
+	}()
+	if r.MaxHold > 0 {
+		tooLong := &exitcode.Error{Code: exitcode.MaxHold, Err: fmt.Errorf("--max-hold of %v has passed", r.MaxHold)}
+		defer time.AfterFunc(r.MaxHold, func() { stop(tooLong) }).Stop()
+	}
+	result, err = child.Run(command, child.Control{
+		Signals: signals, Stop: ctx.Done(), Remaining: r.remaining, Renewed: r.renewed,
+		Waiting: func(processes string) {
+			r.notef("the command has exited; keeping the lock and waiting for %s; see --kill-leftovers", processes)
+		},
+	})
+	stopCause, _ = errors.AsType[*exitcode.Error](context.Cause(ctx))
+	return result, stopCause, err
+}
+
+// remaining is how long the job may run without another renewal. The rest is for SIGKILL to work.
+func (r *runner) remaining() time.Duration {
+	left := r.lock.Remaining()
+	if left > 0 {
+		r.leaseEnd.Store(new(time.Now().Add(left)))
+	}
+	return left - min(r.TTL/20, 500*time.Millisecond)
+}
+
+func (r *runner) awaitStopRequest(ctx context.Context, stop context.CancelCauseFunc) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(StopInterval):
+		}
+		if requested, _ := r.Runs.StopRequested(ctx, r.lock.Fence().ID); requested { // renewals report outages
+			stop(&exitcode.Error{Code: exitcode.Lost, Err: errors.New("the lock was released by force")})
+		}
+	}
+}
