@@ -24,6 +24,7 @@ func eachLock(t *testing.T, test func(s *shell)) {
 }
 
 func TestShellHabitsWorkAsWithFlock(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	eachLock(t, func(s *shell) {
 		s.write("plain", `echo "no shebang $1"`)
@@ -78,6 +79,7 @@ func (s *shell) pid(file string) int {
 }
 
 func TestWorkerEndsBeforeTheNextJob(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	kill := func(sig syscall.Signal, target func(s *shell, holder int) int) func(*shell, int) {
 		return func(s *shell, holder int) { must(s.t, syscall.Kill(target(s, holder), sig)) }
@@ -134,6 +136,7 @@ func TestLeftoversAreAnnouncedOrKilled(t *testing.T) {
 }
 
 func TestWorkerGetsOneTerm(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t)
 	s.write("worker", `n=-6000; trap 'echo term; n=0' TERM; echo ready; while [ $n -lt 5 ]; do (trap '' TERM; sleep .05); n=$((n+1)); done; echo end`)

@@ -197,6 +197,7 @@ var deployments = map[string]func(s *shell) string{
 }
 
 func TestDeployments(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	for name, env := range deployments {
 		t.Run(name, func(t *testing.T) {

@@ -156,6 +156,7 @@ func TestMySQLMistakesPrintNoPassword(t *testing.T) {
 }
 
 func TestMySQLOverTLSAndASocket(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t)
 	s.want("for n in cert other; do openssl req -x509 -newkey rsa:2048 -nodes -keyout $n.key -out $n -subj /CN=$n -addext subjectAltName=DNS:localhost; done", 0, "")

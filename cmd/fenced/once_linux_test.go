@@ -7,6 +7,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 func TestOnceSucceedsOnce(t *testing.T) {
@@ -34,6 +36,7 @@ func TestOnceSucceedsOnce(t *testing.T) {
 }
 
 func TestStaleRunRecordsNoSuccess(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t).withPostgres()
 	s.want("fenced run job --once day -- "+psql+"-c 'select fencedstore.raise()'", 76, "status 0, but its writes may have been refused.*is stale")
@@ -41,6 +44,7 @@ func TestStaleRunRecordsNoSuccess(t *testing.T) {
 }
 
 func TestSuccessIsRecordedAfterAnOutage(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t)
 	p := s.start("fenced run job --redis "+s.redis.Addr()+" --once day -- sh -c 'echo ready; until [ -e go ]; do sleep .05; done; echo done'", "ready")
@@ -54,6 +58,7 @@ func TestSuccessIsRecordedAfterAnOutage(t *testing.T) {
 }
 
 func TestStatusShowsTheLastRun(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t)
 	s.want("fenced status job --json | jq .last_run", 0, "^null\n$")
@@ -84,6 +89,7 @@ func TestLateEndDoesNotReplaceANewerRun(t *testing.T) {
 }
 
 func TestReleasedFenceIsRefused(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t).withPostgres()
 	holder := s.start("fenced run job -- sh -c 'echo $FENCED_FENCE >fence; echo ready; exec sleep 600'", "ready")
@@ -143,6 +149,7 @@ func TestMissingGrantOfOnceIsNamed(t *testing.T) {
 }
 
 func TestOutageIsReportedOnce(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t)
 	p := s.start(strings.Replace(holdJob, "--label", "--ttl 4s --label", 1), "ready")

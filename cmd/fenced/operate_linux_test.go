@@ -10,6 +10,7 @@ import (
 )
 
 func TestStatusShowsHolderWaitersAndSessions(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t).withPostgres()
 	holder := s.start("fenced run job --label first -- "+openTransaction, "ready")

@@ -27,6 +27,7 @@ func TestPsqlIsFenced(t *testing.T) {
 const openTransaction = psql + `-c begin -c "insert into t values ('first')" -c '\! echo ready; until [ -e go ]; do sleep .05; done' -c commit`
 
 func TestSuccessorEvictsAStoppedPsql(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t).withPostgres()
 	first := s.start("fenced run job --ttl 2s -- "+openTransaction, "ready")
@@ -42,6 +43,7 @@ func TestSuccessorEvictsAStoppedPsql(t *testing.T) {
 // The script knows nothing of fences, and waits between its read and its write. Its supervisor is
 // stopped too, as on a frozen machine: otherwise it would end the job in time.
 func TestScriptOfAPausedRunCannotBillTwice(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t).withPostgres()
 	s.write("bill.sql", `SELECT NOT EXISTS (SELECT FROM t) AS due \gset
@@ -62,6 +64,7 @@ INSERT INTO t SELECT generate_series(1, 12);
 }
 
 func TestIdleLimitIsTheDatabases(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t).withPostgres()
 	const show = "fenced run job -- " + psql + "-Atc 'show idle_in_transaction_session_timeout'"
@@ -72,6 +75,7 @@ func TestIdleLimitIsTheDatabases(t *testing.T) {
 }
 
 func TestPoolerIsNamed(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	for problem, settings := range map[string][]string{"refuses": nil, "drops": {"ignore_startup_parameters = options"}} {
 		t.Run(problem, func(t *testing.T) {

@@ -162,6 +162,7 @@ func TestRehearsalWithOnlyRedis(t *testing.T) {
 }
 
 func TestRehearsalCleansUpWhenItIsEnded(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	inTransaction := func(s *shell) bool {
 		return s.sql("select count(*) from pg_locks l join pg_database d on d.oid = l.database where datname = current_database() and locktype = 'advisory' and not granted") != "[[0]]"
@@ -232,7 +233,8 @@ func TestRehearsalOnEachDeployment(t *testing.T) {
 }
 
 func TestRehearsalWithTheRightsOfAService(t *testing.T) {
-	slowRehearsal(t)
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	s := newShell(t).withPostgres()
 	s.asService()
 	s.want("fenced rehearse", 0, allScenariosPass+nothingIsLeft)
@@ -277,7 +279,8 @@ func TestOnlyClaimersForgetOnlyScratchNames(t *testing.T) {
 }
 
 func TestRehearsalFailsIfTheRoleMayNotEvict(t *testing.T) {
-	slowRehearsal(t)
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	s := newShell(t).withPostgres()
 	role := s.asService()
 	s.sql("revoke execute on function fencedstore.take_over from " + role)
@@ -289,7 +292,8 @@ func TestRehearsalFailsIfTheRoleMayNotEvict(t *testing.T) {
 }
 
 func TestRehearsalFailsIfTheGuardIsBroken(t *testing.T) {
-	slowRehearsal(t)
+	testenv.SkipIfShort(t)
+	t.Parallel()
 	s := newShell(t).withPostgres()
 	s.sql("create or replace function fencedstore.guard(p_resource text, p_fence bigint, p_holder bytea, p_left_ms bigint default null) returns void language sql as ''")
 	const stale = ": a stale write was accepted.*failed +"

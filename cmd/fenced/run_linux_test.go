@@ -42,6 +42,7 @@ func TestRunWaitsOrGivesUp(t *testing.T) {
 }
 
 func TestRunKeepsTheLockWhileItsChildHandlesASignal(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t)
 	p := s.start(`fenced run job --ttl 2s -- sh -c 'trap "sleep 3; fenced status job; exit 4" USR1; echo ready; for i in $(seq 600); do sleep .1; done'`, "ready")
@@ -111,6 +112,7 @@ func TestLegacyKeyExcludesOldHolders(t *testing.T) {
 }
 
 func TestLossShowsTheStatusAndTheReason(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t).withPostgres()
 	p := s.start("fenced run job --ttl 1h --once key -- "+openTransaction, "ready")

@@ -31,6 +31,7 @@ func (s *shell) typeKeys(steps [][2]string) {
 const ctrlC, ctrlZ = "\x03", "\x1a"
 
 func TestKeysOfATerminal(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	newShell(t).typeKeys([][2]string{
 		{"fenced run job -- sed 's/^/got /'\none\n", "got one"},
@@ -51,6 +52,7 @@ func TestKeysOfATerminal(t *testing.T) {
 const awaitParent = "until [ $(ps -o pgid= $PPID) = $(ps -o pgid= $$) ]; do sleep .01; done"
 
 func TestCtrlCStopsTheCallerAsWithFlock(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	eachLock(t, func(s *shell) {
 		s.write("dies", "echo ready; exec sleep 600")
