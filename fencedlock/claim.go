@@ -10,6 +10,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/lease"
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/lockerr"
 )
 
 const (
@@ -22,7 +23,7 @@ const (
 	maxConcurrentClaims = 128
 )
 
-var errLateClaim = errors.New("it has not claimed within Options.ClaimTimeout")
+var errLateClaim = lockerr.ErrLateClaim
 
 // errUnclaimed is of a store that ended the goroutine instead of returning.
 var errUnclaimed = errors.New("it has not returned")

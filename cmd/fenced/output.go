@@ -144,7 +144,7 @@ func stderrLogger() *slog.Logger {
 }
 
 // terseLog prints each message of the Locker at most once a minute. It drops the one about a lost
-// lock, which the run's last message explains.
+// lock, which alone has a reason, and which the run's last message explains.
 type terseLog struct {
 	slog.Handler
 	mu      sync.Mutex
@@ -153,9 +153,13 @@ type terseLog struct {
 
 // Handle implements slog.Handler.
 func (h *terseLog) Handle(ctx context.Context, record slog.Record) error {
+	isLoss := false
+	for attr := range record.Attrs {
+		isLoss = isLoss || attr.Key == "reason"
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if record.Message == "fencedlock: lost" || time.Since(h.printed[record.Message]) < time.Minute {
+	if isLoss || time.Since(h.printed[record.Message]) < time.Minute {
 		return nil
 	}
 	h.printed[record.Message] = time.Now()

@@ -49,7 +49,7 @@ const lockParts = "fencedlock/internal/"
 
 // parts returns the named internal packages of fencedlock, and the leaves that all may use.
 func parts(names ...string) []string {
-	paths := []string{module + "/fencedstore"}
+	paths := []string{module + "/fencedstore", module + "/internal/lockerr"}
 	for _, name := range append(names, "clock", "deadline", "retry", "task") {
 		paths = append(paths, module+"/"+lockParts+name)
 	}
@@ -192,6 +192,7 @@ var layers = []layer{
 	{pkg: "fencedstore/internal/group", only: []string{}, why: "it schedules calls of any kind"},
 	{pkg: "cmd/fenced", deny: []string{aws, miniredis, module + "/internal/testenv"}, why: "it talks to Redis, Postgres and MySQL only"},
 	{pkg: "internal/unguarded", only: []string{module + "/fencedstore"}, why: "wrappers and migrations share it, and do not link each other"},
+	{pkg: "internal/lockerr", only: []string{}, why: "the lock and the command share it"},
 	{pkg: "internal/userinput", only: []string{}, why: "its callers bring their parsers"},
 	{pkg: "test/model", only: []string{}, why: "it knows the protocols and no code that follows them"},
 	{

@@ -9,6 +9,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
 	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
+	"github.com/fenced-go/fenced/internal/lockerr"
 )
 
 // QuarantineError says that a node has restarted and does not vote yet.
@@ -17,6 +18,9 @@ type QuarantineError struct{ Remaining time.Duration }
 func (e *QuarantineError) Error() string {
 	return fmt.Sprintf("it has restarted, may have forgotten what it promised, and votes in %v", e.Remaining.Round(time.Millisecond))
 }
+
+// Is matches [lockerr.ErrQuarantined].
+func (e *QuarantineError) Is(target error) bool { return target == lockerr.ErrQuarantined }
 
 // quarantine keeps a restarted node from voting. A restart breaks all connections, so it is
 // enough to identify the server after each new one.

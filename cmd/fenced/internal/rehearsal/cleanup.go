@@ -34,15 +34,7 @@ func (r *rehearsal) cleanUp(ctx context.Context) {
 		names = append(names, fmt.Sprint(name))
 	}
 	if err := r.deleteMarks(ctx, names); err != nil {
-		e := Event{
-			Text:   fmt.Sprintf("marks may be left in Postgres: %v", err),
-			Remedy: "as the schema's owner, run DELETE FROM fencedstore.fence WHERE resource LIKE '" + r.id + "%';",
-		}
-		if isForbidden(err) {
-			e.Text = fmt.Sprintf("this role may not delete marks; rows left in fencedstore.fence: %d", len(names))
-			e.Remedy = strings.Replace(e.Remedy, "run ", "run fenced migrate up, or ", 1)
-		}
-		left = append(left, e)
+		left = append(left, marksLeft(r.id, len(names), err))
 	}
 	for _, e := range left {
 		e.Name, e.Outcome = "cleanup", Warning
@@ -51,6 +43,17 @@ func (r *rehearsal) cleanUp(ctx context.Context) {
 	if len(left) == 0 {
 		r.report(Event{Name: "cleanup", Outcome: Passed, Text: "nothing is left"})
 	}
+}
+
+func marksLeft(id string, count int, err error) Event {
+	statement := "DELETE FROM fencedstore.fence WHERE resource LIKE '" + id + "%';"
+	if isForbidden(err) {
+		return Event{
+			Text:   fmt.Sprintf("this role may not delete marks; rows left in fencedstore.fence: %d", count),
+			Remedy: "as the schema's owner, run fenced migrate up, or " + statement,
+		}
+	}
+	return Event{Text: fmt.Sprintf("marks may be left in Postgres: %v", err), Remedy: "as the schema's owner, run " + statement}
 }
 
 func (r *rehearsal) deleteAllKeys(ctx context.Context) error {

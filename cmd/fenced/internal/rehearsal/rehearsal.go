@@ -133,7 +133,7 @@ func (r *rehearsal) setUp(ctx context.Context) bool {
 
 // explainAddress replaces the errors that hide a wrong address of Sentinel.
 func (r *rehearsal) explainAddress(ctx context.Context, err error) error {
-	if strings.Contains(err.Error(), "unknown command") && r.director.clients[0].Do(ctx, "sentinel", "masters").Err() == nil {
+	if redisSaid(err, "unknown command") && r.director.clients[0].Do(ctx, "sentinel", "masters").Err() == nil {
 		return errSentinel
 	}
 	return explainSentinels(err)

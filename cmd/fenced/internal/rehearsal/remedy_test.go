@@ -1,0 +1,74 @@
+package rehearsal
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/lockerr"
+)
+
+// reply is an error that Redis has sent.
+type reply string
+
+func (r reply) Error() string { return string(r) }
+func (reply) RedisError()     {}
+
+func quorumOf(errs ...error) error {
+	quorum := &fencedlock.QuorumError{Need: 2, Of: 3}
+	for _, err := range errs {
+		quorum.Nodes = append(quorum.Nodes, fencedlock.NodeError{Node: "node", Err: err})
+	}
+	return &fencedlock.UnavailableError{Op: "acquire", Err: quorum}
+}
+
+func TestRemedyFollowsTheCause(t *testing.T) {
+	t.Parallel()
+	const users, unreachable = "does not replicate users", "redis: all sentinels specified in configuration are unreachable: "
+	pooling := &pgconn.PgError{Code: "08P01", Message: "transaction blocks not allowed in statement pooling mode"}
+	for name, c := range map[string]struct {
+		err  error
+		want string
+	}{
+		"rights":            {&postgres.RightsError{Role: "app", Missing: []string{"A", "B"}}, "GRANT A TO app; GRANT B TO app;"},
+		"schema":            {postgres.ErrSchema, "fenced migrate up"},
+		"standby":           {postgres.ErrReadOnly, "connect to the primary"},
+		"memory":            {reply("OOM command not allowed"), "raise maxmemory"},
+		"in a script":       {reply("ERR Error running script: -OOM command not allowed"), "raise maxmemory"},
+		"password":          {reply("WRONGPASS invalid username-password pair"), users},
+		"no password":       {reply("NOAUTH Authentication required."), users},
+		"permanent at node": {quorumOf(reply("LOADING"), &fencedlock.ConfigError{Err: reply("NOPERM no permissions")}), users},
+		"at a sentinel":     {errors.New(unreachable + "NOAUTH Authentication required."), users},
+		"replicas":          {reply("NOREPLICAS Not enough good replicas"), "min-replicas-to-write"},
+		"replica":           {reply("READONLY You can't write"), "not to a replica"},
+		"restarted node":    {quorumOf(errSilent, lockerr.ErrQuarantined), "does not vote for one TTL"},
+		"pooler":            {errors.Join(&pgconn.PgError{}, pooling), "pool_mode = transaction"},
+		"late claim":        {lockerr.ErrLateClaim, "synchronous_standby_names"},
+		"sentinel":          {errSentinel, "add ?master_name"},
+		"unknown primary":   {errors.New(unreachable + "redis: nil"), "correct master_name"},
+		"only the words":    {errors.New("OOM READONLY and votes in " + lockerr.ErrLateClaim.Error()), "fallback"},
+	} {
+		err := explainSentinels(fmt.Errorf("step: %w", c.err))
+		if got := remedyFor(err, "fallback"); !strings.Contains(got, c.want) {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestRemedyForMarksThatAreLeft(t *testing.T) {
+	t.Parallel()
+	const statement = "DELETE FROM fencedstore.fence WHERE resource LIKE 'id%';"
+	for code, want := range map[string]string{
+		"57P01": "as the schema's owner, run " + statement,
+		"42501": "as the schema's owner, run fenced migrate up, or " + statement,
+	} {
+		if got := marksLeft("id", 1, &pgconn.PgError{Code: code}).Remedy; got != want {
+			t.Errorf("%s: got %q, want %q", code, got, want)
+		}
+	}
+}

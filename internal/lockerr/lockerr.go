@@ -1,0 +1,11 @@
+// Package lockerr has the errors of fencedlock that the command recognizes, but that are no API.
+package lockerr
+
+import "errors"
+
+var (
+	// ErrLateClaim says that a store's claim has timed out.
+	ErrLateClaim = errors.New("it has not claimed within Options.ClaimTimeout")
+	// ErrQuarantined matches the error of a node that has restarted and does not vote yet.
+	ErrQuarantined = errors.New("it does not vote yet")
+)
