@@ -112,7 +112,8 @@ func (l *lister) eachPage(ctx context.Context, show func([]lockView) error) erro
 	var page []fencedlock.Status
 	flush := func() error {
 		views, err := l.withMarks(ctx, page)
-		if page = page[:0]; err != nil {
+		page = page[:0]
+		if err != nil {
 			return err
 		}
 		return show(views)
@@ -121,7 +122,8 @@ func (l *lister) eachPage(ctx context.Context, show func([]lockView) error) erro
 		if err != nil {
 			return errors.Join(flush(), err)
 		}
-		if page = append(page, status); len(page) == pageSize {
+		page = append(page, status)
+		if len(page) == pageSize {
 			if err := flush(); err != nil {
 				return err
 			}

@@ -96,7 +96,8 @@ func checkNotEmpty(flags *pflag.FlagSet) (err error) {
 			values = list.GetSlice()
 		}
 		protects := slices.Contains([]string{"redis", "postgres", "mysql", "once", "legacy-key", "legacy-redis"}, f.Name)
-		if (protects || os.Getenv(variableOf(f)) != "") && slices.ContainsFunc(values, func(v string) bool { return strings.TrimSpace(v) == "" }) {
+		needsValue := protects || os.Getenv(variableOf(f)) != ""
+		if needsValue && slices.ContainsFunc(values, func(v string) bool { return strings.TrimSpace(v) == "" }) {
 			err = fmt.Errorf("--%s is empty: is a shell variable unset?", f.Name)
 		}
 	})

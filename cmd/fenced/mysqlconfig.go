@@ -52,7 +52,8 @@ func mysqlTLS(want userinput.MySQLTLS, host string) (*tls.Config, error) {
 		if err != nil {
 			return nil, fmt.Errorf("ssl-ca: %w", err)
 		}
-		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(pem) {
+		config.RootCAs = x509.NewCertPool()
+		if !config.RootCAs.AppendCertsFromPEM(pem) {
 			return nil, fmt.Errorf("ssl-ca: %s has no PEM certificate", want.CA)
 		}
 	}

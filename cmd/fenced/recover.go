@@ -119,7 +119,8 @@ func newForget(s *servers) *cobra.Command {
 		}
 		for total := int64(0); ; {
 			n, more, err := s.db.forget(cmd.Context(), olderThan, *oneCounter)
-			if total += n; err != nil || !more {
+			total += n
+			if err != nil || !more {
 				return errors.Join(printLines(fmt.Sprintf("Marks deleted: %d", total)), err)
 			}
 		}

@@ -152,7 +152,8 @@ func (f *redisFlags) configureTLS(config *tls.Config) error {
 		if err != nil {
 			return err
 		}
-		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(pem) {
+		config.RootCAs = x509.NewCertPool()
+		if !config.RootCAs.AppendCertsFromPEM(pem) {
 			return fmt.Errorf("%s has no PEM certificate", f.ca)
 		}
 	}

@@ -49,7 +49,9 @@ func newRun(s *servers) *cobra.Command {
 			if cmd.ArgsLenAtDash() != 1 || len(args) < 2 {
 				return errNoDashes
 			}
-			f.NoWait = f.NoWait || cmd.Flags().Changed("wait") && f.Wait == 0
+			if cmd.Flags().Changed("wait") && f.Wait == 0 {
+				f.NoWait = true
+			}
 			if err := f.check(s, args[0]); err != nil {
 				return err
 			}

@@ -150,7 +150,8 @@ func (h *holder) handle(e event) {
 // complete adds what only the holder knows to the supervisor's result.
 func (h *holder) complete(r Result) Result {
 	r.OnlyJobGotCtrlC = r.OnlyJobGotCtrlC && !h.gotInterrupt
-	r.Interrupted = r.OnlyJobGotCtrlC || h.gotCtrlC || h.gotInterrupt && r.Code == ExitCode(syscall.SIGINT)
+	diedOfInterrupt := h.gotInterrupt && r.Code == ExitCode(syscall.SIGINT)
+	r.Interrupted = r.OnlyJobGotCtrlC || h.gotCtrlC || diedOfInterrupt
 	return r
 }
 
@@ -172,8 +173,12 @@ func (h *holder) killJob() (found bool) {
 // relaySuspension handles a command that job control has stopped. If it only needs the terminal and
 // we have that, it gets it. Otherwise we stop too, so that the shell notices, until fg or bg.
 func (h *holder) relaySuspension(sig syscall.Signal) {
+	if h.tty == noTerminal {
+		return
+	}
 	needsTerminal := sig == syscall.SIGTTIN || sig == syscall.SIGTTOU
-	if h.tty == noTerminal || !needsTerminal && (sig != syscall.SIGTSTP || h.tty.foreground() != h.job) {
+	gotCtrlZ := sig == syscall.SIGTSTP && h.tty.foreground() == h.job
+	if !needsTerminal && !gotCtrlZ {
 		return
 	}
 	if !needsTerminal || !h.tty.isOurs() {

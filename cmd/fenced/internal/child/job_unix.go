@@ -55,7 +55,8 @@ func newMarker() *marker {
 	syscall.CloseOnExec(ends[0])
 	_ = syscall.SetNonblock(ends[0], true)
 	const aboveScripts = 100 // scripts choose low numbers for descriptors of their own
-	if high, _, errno := syscall.Syscall(syscall.SYS_FCNTL, uintptr(ends[1]), syscall.F_DUPFD, aboveScripts); errno == 0 {
+	high, _, errno := syscall.Syscall(syscall.SYS_FCNTL, uintptr(ends[1]), syscall.F_DUPFD, aboveScripts)
+	if errno == 0 {
 		_ = syscall.Close(ends[1])
 		ends[1] = int(high)
 	}
@@ -81,7 +82,11 @@ func (m *marker) isOpen() bool {
 // such as gpg-agent does not: it has left the session, and closed the marker.
 func (s *supervisor) leftovers(hasChildren bool) string {
 	if !canListProcesses() {
-		if s.job.signal(0) || !s.ending() && s.marker.isOpen() {
+		remains := s.job.signal(0)
+		if !remains && !s.ending() {
+			remains = s.marker.isOpen()
+		}
+		if remains {
 			return "its background processes"
 		}
 		return ""
@@ -91,7 +96,8 @@ func (s *supervisor) leftovers(hasChildren bool) string {
 	}
 	// A child that ends during the scan stays visible until the next step reaps it.
 	left := descendants()
-	if includeDaemons := s.ending() && !s.spareDaemons || s.marker.isOpen(); !includeDaemons {
+	endsDaemons := s.ending() && !s.spareDaemons
+	if !endsDaemons && !s.marker.isOpen() {
 		return left.inSession().String()
 	}
 	return cmp.Or(left.String(), "its background processes") // /proc may hide those of other users

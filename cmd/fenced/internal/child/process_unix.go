@@ -70,7 +70,8 @@ func (t tree) has(p process) bool {
 func (t tree) without(skip func(process) bool) (kept tree) {
 	skipped := make(map[int]bool)
 	for _, p := range t {
-		if skipped[p.pid] = skipped[p.parent] || skip(p); !skipped[p.pid] {
+		skipped[p.pid] = skipped[p.parent] || skip(p)
+		if !skipped[p.pid] {
 			kept = append(kept, p)
 		}
 	}

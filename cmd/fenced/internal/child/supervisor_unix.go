@@ -86,7 +86,8 @@ func (s *supervisor) start(foreground bool) syscall.Errno {
 	tty := openTerminal()
 	defer tty.close()
 	var errno syscall.Errno
-	if s.job, s.marker, errno = startCommand(s.Command, foreground); errno == 0 && tty != noTerminal {
+	s.job, s.marker, errno = startCommand(s.Command, foreground)
+	if errno == 0 && tty != noTerminal {
 		_ = syscall.Setpgid(0, int(s.job)) // to see a Ctrl-C that the command handles
 	}
 	return errno
@@ -109,7 +110,8 @@ func (s *supervisor) handle(r request) {
 		s.end(Stopped)
 	case r.Signal != 0:
 		s.signal(r.Signal)
-		if !asksToEnd(r.Signal) || r.Signal == syscall.SIGHUP && !s.exited() { // HUP may mean reload
+		mayMeanReload := r.Signal == syscall.SIGHUP && !s.exited()
+		if !asksToEnd(r.Signal) || mayMeanReload {
 			return
 		}
 		s.result.AskedToEnd = true
@@ -183,8 +185,10 @@ func (s *supervisor) observe(pid int, status syscall.WaitStatus) {
 	s.result.OnlyJobGotCtrlC = s.gotCtrlC(status)
 	_ = syscall.Setpgid(0, 0)
 	s.send(event{Exited: true})
-	cutShort := s.result.AskedToEnd || s.result.OnlyJobGotCtrlC || status.Signaled() && asksToEnd(status.Signal())
-	if !s.ending() && (cutShort || s.KillLeftovers) {
+	endedBySignal := status.Signaled() && asksToEnd(status.Signal())
+	cutShort := s.result.AskedToEnd || s.result.OnlyJobGotCtrlC || endedBySignal
+	leftoversMustEnd := cutShort || s.KillLeftovers
+	if !s.ending() && leftoversMustEnd {
 		s.spareDaemons = !cutShort
 		s.endLeftovers()
 	}

@@ -33,7 +33,8 @@ func (c *canary) acquire(ctx context.Context) (err error) {
 
 func (c *canary) run(ctx context.Context) {
 	for {
-		if c.hold(ctx); ctx.Err() != nil {
+		c.hold(ctx)
+		if ctx.Err() != nil {
 			return
 		}
 		_ = c.lock.Release(ctx)

@@ -57,7 +57,8 @@ func marksLeft(id string, count int, err error) Event {
 }
 
 func (r *rehearsal) deleteAllKeys(ctx context.Context) error {
-	if len(r.names) == 0 || r.lockedOut && !r.Quorum {
+	wroteNothing := r.lockedOut && !r.Quorum
+	if len(r.names) == 0 || wroteNothing {
 		return nil
 	}
 	var groups [][]string
@@ -106,9 +107,13 @@ func (r *rehearsal) deleteKeys(ctx context.Context, enough int, groups ...[]stri
 				got.err = *last
 			}
 		}
-		if deleted += got.deleted; got.err != nil {
+		deleted += got.deleted
+		if got.err != nil {
 			err = got.err
-		} else if confirmed++; confirmed == enough {
+			continue
+		}
+		confirmed++
+		if confirmed == enough {
 			time.AfterFunc(retryPause, cancel)
 		}
 	}

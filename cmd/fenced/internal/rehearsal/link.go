@@ -53,7 +53,8 @@ func (l *link) heal() {
 func (l *link) faultsFor(server net.Addr, request []byte) (resumed <-chan struct{}, lose bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if lose = l.hit != nil && !l.hit[server.String()] && bytes.Contains(request, l.marker); lose {
+	lose = l.hit != nil && !l.hit[server.String()] && bytes.Contains(request, l.marker)
+	if lose {
 		l.hit[server.String()] = true
 	}
 	return l.resumed, lose

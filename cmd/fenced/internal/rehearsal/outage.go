@@ -29,14 +29,16 @@ type outages struct {
 func (o *outages) observe(began time.Time, err error) (since time.Time, recovered bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if resumed := o.skipPauses(); err != nil {
+	resumed := o.skipPauses()
+	if err != nil {
 		if began.After(resumed) {
 			o.begin(err)
 		}
 		return time.Time{}, false
 	}
 	since, gap := o.lastOK, time.Since(o.lastOK)
-	if recovered = o.down; recovered {
+	recovered = o.down
+	if recovered {
 		o.report(Event{
 			Name: "recovery", Outcome: Info, Subject: o.subject, Text: fmt.Sprintf("%s: working again after %v", o.subject, rounded(gap)),
 			TookMS: rounded(gap).Milliseconds(),
@@ -49,7 +51,8 @@ func (o *outages) observe(began time.Time, err error) (since time.Time, recovere
 // skipPauses takes the pauses of this process out of the current gap, and returns the end of the last.
 func (o *outages) skipPauses() (resumed time.Time) {
 	resumed, total := o.pauses.check()
-	if o.lastOK = o.lastOK.Add(total - o.paused); o.lastOK.After(time.Now()) {
+	o.lastOK = o.lastOK.Add(total - o.paused)
+	if o.lastOK.After(time.Now()) {
 		o.lastOK = time.Now()
 	}
 	o.paused = total
@@ -60,7 +63,8 @@ func (o *outages) skipPauses() (resumed time.Time) {
 func (o *outages) checkSilence(patience time.Duration) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.skipPauses(); !o.down && time.Since(o.lastOK) > patience {
+	o.skipPauses()
+	if !o.down && time.Since(o.lastOK) > patience {
 		o.begin(errSilent)
 	}
 }

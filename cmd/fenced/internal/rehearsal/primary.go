@@ -21,7 +21,8 @@ type primary struct {
 
 // observe takes the server of a successful probe. A new id at the same address is a restart.
 func (p *primary) observe(id, addr string) {
-	if id == p.id || id == "" || p.balanced && p.seen[id] {
+	isKnownPeer := p.balanced && p.seen[id]
+	if id == p.id || id == "" || isKnownPeer {
 		return
 	}
 	e := Event{Name: "primary-changed", Outcome: Info, Subject: p.subject}

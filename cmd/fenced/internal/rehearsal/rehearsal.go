@@ -143,8 +143,9 @@ func (r *rehearsal) explainAddress(ctx context.Context, err error) error {
 func isLockedOut(err error) bool {
 	refusal, ok := errors.AsType[*fencedlock.ConfigError](err)
 	outage, isOutage := errors.AsType[*fencedlock.UnavailableError](err)
-	return ok && refusal.Op == "acquire" || isOutage && outage.Op == "acquire" && redis.HasErrorPrefix(err, "READONLY") ||
-		errors.Is(err, errSentinel) || errors.Is(err, errUnknownMaster)
+	refused := ok && refusal.Op == "acquire"
+	atReplica := isOutage && outage.Op == "acquire" && redis.HasErrorPrefix(err, "READONLY")
+	return refused || atReplica || errors.Is(err, errSentinel) || errors.Is(err, errUnknownMaster)
 }
 
 // mainName serves every purpose that it can: before schema 9, a service's role cannot delete marks.
@@ -169,7 +170,8 @@ func (r *rehearsal) report(e Event) {
 	e.Text = strings.ReplaceAll(e.Text, "Options.ClaimTimeout", claimTimeout.String())
 	r.failed = r.failed || e.Outcome == Failed || e.Outcome == Unknown
 	if r.reportErr == nil {
-		if r.reportErr = r.Report(e); r.reportErr != nil {
+		r.reportErr = r.Report(e)
+		if r.reportErr != nil {
 			r.stop()
 		}
 	}

@@ -96,7 +96,10 @@ func (s *scene) wantSecondConnection(ctx context.Context, patience time.Duration
 // isSessionTimeout reports whether Postgres or a pooler has named a timeout as its reason to end a session.
 func isSessionTimeout(err error) bool {
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && (pgErr.Code == "25P03" || pgErr.Code == "25P04" || strings.Contains(pgErr.Message, "timeout"))
+	if !ok {
+		return false
+	}
+	return pgErr.Code == "25P03" || pgErr.Code == "25P04" || strings.Contains(pgErr.Message, "timeout")
 }
 
 // hang opens a guarded transaction. wake lets it continue, and returns the result of its commit.

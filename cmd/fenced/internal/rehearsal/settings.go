@@ -50,7 +50,10 @@ func (r *rehearsal) poolerBreaksStatements(ctx context.Context) bool {
 		return false
 	}
 	defer conn.Release()
-	return r.sharesSessions(ctx, conn.Conn()) && (mode == pgx.QueryExecModeDescribeExec || forwardsStatementName(ctx, conn.Conn(), r.id))
+	if !r.sharesSessions(ctx, conn.Conn()) {
+		return false
+	}
+	return mode == pgx.QueryExecModeDescribeExec || forwardsStatementName(ctx, conn.Conn(), r.id)
 }
 
 // sharesSessions reports whether a client changes its session, or meets that of another client.

@@ -29,7 +29,8 @@ func (r *rehearsal) newStore(ctx context.Context, faults *link) (*store, error) 
 	}
 	config := r.Postgres.Copy()
 	config.MinConns, config.MinIdleConns = 0, 0
-	if dial := config.ConnConfig.DialFunc; faults != nil {
+	if faults != nil {
+		dial := config.ConnConfig.DialFunc
 		config.ConnConfig.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			conn, err := dial(ctx, network, addr)
 			if err != nil {

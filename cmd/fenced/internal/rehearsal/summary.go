@@ -31,7 +31,8 @@ func (w *watch) jobsVerdict(ctx context.Context) Event {
 		defer cancel()
 		began := time.Now()
 		err := w.jobs.runOne(ctx, w.locker.Acquire)
-		if w.jobs.outages.observe(began, err); err != nil {
+		w.jobs.outages.observe(began, err)
+		if err != nil {
 			return Event{
 				Name: "jobs", Outcome: Failed, Text: fmt.Sprintf("%d ran, but none does at the end: %v", w.jobs.done, err),
 				Remedy: remedyFor(err, "if the failover was over, check that the addresses lead to the new primary; otherwise watch for longer"),
@@ -102,15 +103,16 @@ func (w *watch) claimsVerdict(ctx context.Context) Event {
 	}
 	err := w.jobs.verifyPrevious(ctx)
 	outages, _, _ := w.database.totals()
-	switch lost := w.lostClaims.Load(); {
-	case lost > 0:
+	mayHaveFailedOver := outages > 0 || w.primary.hasChanged()
+	switch {
+	case w.lostClaims.Load() > 0:
 		return Event{
 			Name: "claims", Outcome: Failed, Text: "Postgres lost confirmed claims",
 			Remedy: "run fenced raise now; then name the standby in synchronous_standby_names, or raise after every failover before services reconnect",
 		}
 	case err != nil:
 		return eventOf("claims", err)
-	case w.raised.Load() && (outages > 0 || w.primary.hasChanged()):
+	case w.raised.Load() && mayHaveFailedOver:
 		return Event{
 			Name: "claims", Outcome: Warning, Text: "the marks were raised, which is safe, but hides whether Postgres had lost claims",
 			Remedy: "to find out, watch a failover without fenced raise on servers that no service uses",
@@ -127,7 +129,8 @@ func (w *watch) ttlVerdict() Event {
 	var down bool
 	remedy := "watch for longer"
 	for _, m := range w.monitors {
-		if n, gap, stillDown := m.totals(); m.canary != nil {
+		if m.canary != nil {
+			n, gap, stillDown := m.totals()
 			count, longest, down = count+n, max(longest, gap), down || stillDown
 			remedy = m.remedy(remedy)
 		}

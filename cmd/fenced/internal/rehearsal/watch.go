@@ -118,7 +118,8 @@ func (w *watch) followPrimary(s shard, probe func(context.Context) error) func(c
 	p := &primary{subject: s.subject, report: w.report, balanced: ok && single.Options().Addr != "FailoverClient"}
 	return func(ctx context.Context) error {
 		err := probe(ctx)
-		if addr := w.routes.last(key); err == nil {
+		if err == nil {
+			addr := w.routes.last(key)
 			p.observe(addr, addr)
 		}
 		return err
@@ -182,7 +183,8 @@ func (m *monitor) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		if since, recovered := m.observe(began, err); recovered && m.canary != nil {
+		since, recovered := m.observe(began, err)
+		if recovered && m.canary != nil {
 			select {
 			case m.canary.recovered <- since:
 			default:

@@ -41,7 +41,10 @@ func askMajority(ctx context.Context, servers []redis.UniversalClient, ask func(
 		case r := <-replies:
 			if r.err != nil && !errors.Is(r.err, redis.Nil) {
 				failure = r.err
-			} else if values = append(values, r.value); len(values) == majority {
+				continue
+			}
+			values = append(values, r.value)
+			if len(values) == majority {
 				time.AfterFunc(lateReplies, cancel)
 			}
 		}

@@ -110,10 +110,18 @@ func (l Log) Last(ctx context.Context, running int64) (*Run, error) {
 		return nil, err
 	}
 	failed, err := l.get(ctx, l.key("failed"))
-	if failed != nil && (last == nil || failed.EndedAt.After(last.StartedAt) && failed.EndedAt.After(last.EndedAt)) {
-		return failed, nil // without a fence, only the hosts' clocks order the two
+	if failed != nil && endedAfter(failed, last) {
+		return failed, nil
 	}
 	return last, err
+}
+
+// endedAfter compares the hosts' clocks, because a run that failed early has no fence. last may be nil.
+func endedAfter(failed, last *Run) bool {
+	if last == nil {
+		return true
+	}
+	return failed.EndedAt.After(last.StartedAt) && failed.EndedAt.After(last.EndedAt)
 }
 
 func (l Log) lastWithLock(ctx context.Context, running int64) (*Run, error) {
@@ -122,11 +130,16 @@ func (l Log) lastWithLock(ctx context.Context, running int64) (*Run, error) {
 		return nil, err
 	}
 	ended, err := l.get(ctx, l.key("ended"))
-	if err == nil && started != nil && (running == 0 || started.Fence < running) && (ended == nil || ended.Fence < started.Fence) {
+	if err != nil || started == nil {
+		return ended, err
+	}
+	isOver := running == 0 || started.Fence < running
+	lacksEnd := ended == nil || ended.Fence < started.Fence
+	if isOver && lacksEnd {
 		started.KillAfterMS = 0
 		return started, nil
 	}
-	return ended, err
+	return ended, nil
 }
 
 // RecordSuccess keeps for ttl that run has done the work of run.Once.

@@ -102,7 +102,9 @@ func libpqVariables(address string) (map[string]string, error) {
 		return nil, fmt.Errorf("--postgres: %w", err)
 	}
 	_, hasService := settings["service"]
-	if hasService && len(settings) > 1 || !hasService && os.Getenv("PGSERVICE") != "" {
+	mixesService := hasService && len(settings) > 1
+	inheritsService := !hasService && os.Getenv("PGSERVICE") != ""
+	if mixesService || inheritsService {
 		return nil, errors.New("--pg-env: libpq prefers a service to its variables; give --postgres as service=NAME alone, or use no service and unset PGSERVICE")
 	}
 	variables := map[string]string{"PGHOSTADDR": ""} // it would override PGHOST, and pgx ignores it

@@ -32,19 +32,24 @@ func (r *runner) finish(ctx context.Context, result child.Result, stopCause *exi
 	o.accepted, o.refused = r.confirm(ctx, succeeded)
 
 	exit := o.exit()
-	if exit.Code == 0 && !succeeded && (r.Once != "" || r.Acquire.KeepFor > 0 && !r.KeepFailed) {
+	keepsOnlySuccess := r.Acquire.KeepFor > 0 && !r.KeepFailed
+	successMatters := r.Once != "" || keepsOnlySuccess
+	if exit.Code == 0 && !succeeded && successMatters {
 		exit.Err = errors.New("the command exited with status 0 after a signal had asked it to end; that is no success, so it may run again")
 	}
 	recorded := r.recordEnd(ctx, exit) // first, so that the next holder sees it
 	release := r.lock.ReleaseNow
-	if succeeded && exit.Code == 0 || r.KeepFailed && stopCause == nil {
+	keepAsSuccess := succeeded && exit.Code == 0
+	keepAnyway := r.KeepFailed && stopCause == nil
+	if keepAsSuccess || keepAnyway {
 		release = r.lock.Release
 	}
 	switch err := release(ctx); {
 	case err == nil || o.lost != nil:
 	case errors.Is(err, fencedlock.ErrLost):
 		o.lost = r.explainLoss(err)
-		if exit = o.exit(); recorded {
+		exit = o.exit()
+		if recorded {
 			r.recordEnd(ctx, exit)
 		}
 	default:
@@ -57,12 +62,14 @@ func (r *runner) finish(ctx context.Context, result child.Result, stopCause *exi
 // refused write. It also records a success for --once.
 func (r *runner) confirm(ctx context.Context, succeeded bool) (accepted bool, refused error) {
 	record := succeeded && r.Once != ""
-	if r.Verify != nil && (!record || r.Postgres == nil) { // Postgres checks the fence as it records
+	recordVerifies := record && r.Postgres != nil // Postgres checks the fence as it records
+	if r.Verify != nil && !recordVerifies {
 		err := r.verifyFence(ctx)
 		if refusal.Is(err) {
 			return false, err
 		}
-		if accepted = err == nil; !accepted {
+		accepted = err == nil
+		if !accepted {
 			r.Warnf("after the command had ended: %v", err)
 		}
 	}
@@ -76,7 +83,10 @@ func (r *runner) confirm(ctx context.Context, succeeded bool) (accepted bool, re
 	if err != nil {
 		r.Warnf("the command has succeeded, but --once has not recorded that, so it may run again: %v", err)
 	}
-	return accepted || r.Postgres != nil && err == nil, nil
+	if recordVerifies {
+		return err == nil, nil
+	}
+	return accepted, nil
 }
 
 func (r *runner) verifyFence(ctx context.Context) error {

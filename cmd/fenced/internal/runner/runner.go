@@ -110,7 +110,8 @@ func (r *runner) run(ctx context.Context, argv []string) error {
 		return r.abandon(ctx, exit)
 	}
 	exit := r.finish(ctx, result, stopCause)
-	if env.withPGOptions && !result.Interrupted && (exit.Code != 0 || !r.Quiet) {
+	mayWarn := exit.Code != 0 || !r.Quiet
+	if env.withPGOptions && !result.Interrupted && mayWarn {
 		r.warnOfPooler(ctx)
 	}
 	return exit
