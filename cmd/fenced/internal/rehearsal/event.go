@@ -2,7 +2,16 @@ package rehearsal
 
 import (
 	"errors"
+	"slices"
+	"strings"
 	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/lockerr"
 )
 
 // Outcome is the verdict of an [Event].
@@ -61,4 +70,93 @@ func rounded(d time.Duration) time.Duration {
 		return max(d.Round(time.Millisecond), time.Millisecond)
 	}
 	return d.Round(10 * time.Millisecond)
+}
+
+const (
+	runCheck = "run fenced check"
+	// noSentinel begins go-redis's error when no sentinel has named a primary.
+	noSentinel = "redis: all sentinels"
+)
+
+var (
+	errSentinel      = errors.New("the Redis address is a sentinel's, and names no primary")
+	errUnknownMaster = errors.New("the sentinels know no primary of that name")
+)
+
+// remedyFor returns fallback if the cause of err is not known.
+func remedyFor(err error, fallback string) string {
+	rights, isRights := errors.AsType[*postgres.RightsError](err)
+	switch {
+	case err == nil:
+		return fallback
+	case isRights:
+		to := " TO " + rights.Role + ";"
+		return "as an administrator, run GRANT " + strings.Join(rights.Missing, to+" GRANT ") + to
+	case errors.Is(err, postgres.ErrSchema):
+		return "run fenced migrate up as the schema's owner"
+	case errors.Is(err, postgres.ErrReadOnly):
+		return "connect to the primary"
+	case redisSaid(err, "OOM "):
+		return "free memory in Redis, or raise maxmemory"
+	case redisSaid(err, "WRONGPASS"), redisSaid(err, "NOAUTH"), redisSaid(err, "NOPERM"):
+		return "check the Redis user's password and rights on every server: Redis does not replicate users"
+	case redisSaid(err, "NOREPLICAS"):
+		return "give the primary as many replicas as min-replicas-to-write demands, also after a failover"
+	case redisSaid(err, "READONLY"):
+		return "connect to the primary of Redis, not to a replica"
+	case errors.Is(err, lockerr.ErrQuarantined):
+		return "a node that restarts empty does not vote for one TTL: wait that long before the next restart, or let all nodes sync every write and pass --quorum-persist"
+	case hasCause(err, isStatementPooling):
+		return "set pool_mode = transaction in the pooler"
+	case errors.Is(err, lockerr.ErrLateClaim):
+		return "check that Postgres answers, and that the standbys of synchronous_standby_names are up: a commit waits for them"
+	case errors.Is(err, errSentinel):
+		return "add ?master_name=NAME to the address; SENTINEL MASTERS lists the names"
+	case errors.Is(err, errUnknownMaster):
+		return "correct master_name in the address; SENTINEL MASTERS lists the names"
+	}
+	return fallback
+}
+
+// hasCause reports whether match accepts err or an error below it. Unlike errors.As, it also sees
+// the nodes of a quorum that fail permanently.
+func hasCause(err error, match func(error) bool) bool {
+	var causes []error
+	switch e := err.(type) { //nolint:errorlint // it walks the tree itself
+	case nil:
+		return false
+	case *fencedlock.QuorumError:
+		for _, node := range e.Nodes {
+			causes = append(causes, node.Err)
+		}
+	case interface{ Unwrap() []error }:
+		causes = e.Unwrap()
+	case interface{ Unwrap() error }:
+		causes = []error{e.Unwrap()}
+	}
+	return match(err) || slices.ContainsFunc(causes, func(cause error) bool { return hasCause(cause, match) })
+}
+
+// redisSaid reports whether a reply in err contains phrase. A script's error has its code in the
+// middle, and go-redis keeps the replies of sentinels only as text.
+func redisSaid(err error, phrase string) bool {
+	return hasCause(err, func(cause error) bool {
+		_, isReply := cause.(redis.Error) //nolint:errorlint // hasCause unwraps
+		hasReplies := isReply || strings.HasPrefix(cause.Error(), noSentinel)
+		return hasReplies && strings.Contains(cause.Error(), phrase)
+	})
+}
+
+// isStatementPooling reads PgBouncer's message, because all its errors have one code.
+func isStatementPooling(err error) bool {
+	pgErr, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && strings.Contains(pgErr.Message, "statement pooling mode")
+}
+
+// explainSentinels corrects go-redis, which calls sentinels unreachable that do not know a name.
+func explainSentinels(err error) error {
+	if strings.Contains(err.Error(), noSentinel) && redisSaid(err, redis.Nil.Error()) {
+		return errUnknownMaster
+	}
+	return err
 }
