@@ -60,7 +60,8 @@ func (h *histogram) quantile(q float64) time.Duration {
 	rank := uint64(q * float64(h.n))
 	seen := uint64(0)
 	for i, n := range h.counts {
-		if seen += n; seen > rank {
+		seen += n
+		if seen > rank {
 			return min(edge(i), h.most)
 		}
 	}

@@ -80,7 +80,8 @@ func (l *lastEvents) mark(key eventKey) {
 func (l *lastEvents) markIncident(key eventKey) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.times[key] = time.Now(); l.uncollected == nil {
+	l.times[key] = time.Now()
+	if l.uncollected == nil {
 		l.uncollected = make(chan struct{})
 	}
 }

@@ -82,7 +82,8 @@ func chainWait[A any](first, next func(context.Context, A) func()) func(context.
 		nextDone := next(ctx, a) // before first, so that a panic leaves no wait open
 		done := first(ctx, a)
 		return func() {
-			if done(); nextDone != nil {
+			done()
+			if nextDone != nil {
 				nextDone()
 			}
 		}

@@ -83,7 +83,8 @@ func (k *lockState) endHold() (_ trace.Span, held time.Duration) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.ended = true; k.span == nil {
+	k.ended = true
+	if k.span == nil {
 		return nil, 0
 	}
 	if k.untrack != nil {

@@ -62,7 +62,8 @@ func (t *Telemetry) createInstruments(meter metric.Meter) (failed error) {
 	}
 	newCounter := func(name, unit, help string, reasons ...attribute.KeyValue) counter {
 		c, err := meter.Int64Counter(name, metric.WithDescription(help), metric.WithUnit(unit))
-		if failed = errors.Join(failed, err); err == nil {
+		failed = errors.Join(failed, err)
+		if err == nil {
 			t.startAtZero(c, reasons)
 		}
 		return counter{c, name[strings.LastIndex(name, ".")+1:]}

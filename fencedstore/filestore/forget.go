@@ -119,7 +119,8 @@ func (s *Store) findIdle(ctx context.Context, before time.Time, limit int) (idle
 			return nil, err
 		}
 		var err error
-		if r := records(s.recordsDir() + "/" + name); len(name) == 2*sha256.Size {
+		r := records(s.recordsDir() + "/" + name)
+		if len(name) == 2*sha256.Size {
 			var m mark
 			if m, err = r.read(); err == nil && (m.forgotten || isIdle(string(r), before)) {
 				idle = append(idle, idleResource{r, m})
@@ -127,7 +128,8 @@ func (s *Store) findIdle(ctx context.Context, before time.Time, limit int) (idle
 		} else if strings.HasPrefix(name, draftPrefix) || strings.HasPrefix(name, trashPrefix) {
 			err = removeLeftover(ctx, r, before)
 		}
-		if first = cmp.Or(first, err); len(idle) == limit {
+		first = cmp.Or(first, err)
+		if len(idle) == limit {
 			s.forgetFrom.Store(&name)
 			break
 		}

@@ -173,7 +173,8 @@ func share(parent *os.File, name string, adjust func(access) access) error {
 	if err := errors.Join(parentErr, err); err != nil {
 		return err
 	}
-	if a = a.sharedLike(above); adjust != nil {
+	a = a.sharedLike(above)
+	if adjust != nil {
 		a = adjust(a)
 	}
 	return a.apply(dir)

@@ -98,7 +98,8 @@ func (r *response) start(status int) {
 
 // Write implements http.ResponseWriter.
 func (r *response) Write(p []byte) (int, error) {
-	if r.start(implicitStatus); r.state == held && len(r.body)+len(p) <= r.room() {
+	r.start(implicitStatus)
+	if r.state == held && len(r.body)+len(p) <= r.room() {
 		r.body = append(r.body, p...)
 		return len(p), nil
 	}
@@ -192,7 +193,8 @@ func (r *response) noticeError() {
 
 // release passes what is held to the server. An error says that nothing more may be written.
 func (r *response) release() error {
-	if r.noticeError(); r.state == replaced || r.state == broken {
+	r.noticeError()
+	if r.state == replaced || r.state == broken {
 		return errReplaced
 	}
 	if r.state != held {
@@ -222,12 +224,14 @@ func (r *response) release() error {
 // serve calls next, and ends its response.
 func (r *response) serve(next http.Handler, req *http.Request) {
 	defer func() {
-		if r.returned = true; r.state == held { // next has panicked, and whoever recovers may answer
+		r.returned = true
+		if r.state == held { // next has panicked, and whoever recovers may answer
 			r.state, r.body = unstarted, nil
 		}
 	}()
 	next.ServeHTTP(r.writer(), req)
-	if _ = r.release(); r.state == broken {
+	_ = r.release()
+	if r.state == broken {
 		panic(http.ErrAbortHandler)
 	}
 }

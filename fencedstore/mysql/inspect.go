@@ -70,7 +70,8 @@ func (c *conn) inspect(ctx context.Context, processes []process, resources []str
 	}
 	marks := make([]Mark, len(resources))
 	for i, row := range rows {
-		if marks[i] = (Mark{ID: number(row[0]), Sessions: sessions[i]}); row[1] != "" {
+		marks[i] = Mark{ID: number(row[0]), Sessions: sessions[i]}
+		if row[1] != "" {
 			marks[i].ClaimedAt = time.UnixMicro(number(row[1]))
 		}
 	}

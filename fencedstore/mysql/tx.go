@@ -65,7 +65,8 @@ func (t *tx) Admit(ctx context.Context, text sqltext.Text) error {
 // Classify implements [sqlwrap.Tx]. Which errors roll back depends on the server's settings, so
 // every error raises a doubt.
 func (t *tx) Classify(_ context.Context, err error) error {
-	if t.inDoubt = true; t.cause == nil {
+	t.inDoubt = true
+	if t.cause == nil {
 		t.cause = err
 	}
 	return err

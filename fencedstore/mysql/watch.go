@@ -56,7 +56,8 @@ func (w *watch) start(ctx context.Context, abandon func()) (stop func()) {
 	return func() {
 		overdue.Stop()
 		stopAbandon()
-		if finish(); !timer.Stop() {
+		finish()
+		if !timer.Stop() {
 			<-done
 		}
 	}
@@ -169,7 +170,8 @@ func (w *watch) noteEvictError(ctx context.Context, err error) {
 // report tells of the evictions of the last attempt.
 func (c *claim) report(ctx context.Context) {
 	e := c.eviction
-	if c.eviction = (Eviction{}); len(e.PIDs) == 0 {
+	c.eviction = Eviction{}
+	if len(e.PIDs) == 0 {
 		return
 	}
 	e.Fence = c.fence

@@ -68,7 +68,8 @@ func readKeywords(text string) (postgresAddress, error) {
 		if space != "" && !isPassword(key) && firstKeyword.MatchString(value) { // as in host=$UNSET dbname=shop
 			return a, fmt.Errorf("%s has no value", key)
 		}
-		if text = text[len(pair):]; isPassword(key) {
+		text = text[len(pair):]
+		if isPassword(key) {
 			pair = key + "=" + mask + " "
 		}
 		if strings.HasPrefix(value, "'") {

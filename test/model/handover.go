@@ -82,7 +82,8 @@ func (h HandOver) steps(s handOverState, happens func(handOverStep)) {
 	}
 	for k := range h.Nodes {
 		h.repair(s, k, happens)
-		if next := s; s.nodes[k].holder != nobody {
+		if s.nodes[k].holder != nobody {
+			next := s
 			next.nodes[k].holder = nobody
 			happens(handOverStep{Text: Text{"node %d: the lock of %c goes", [3]uint8{number(k), s.nodes[k].holder.letter()}}, To: next})
 		}
@@ -138,7 +139,8 @@ func (h HandOver) decide(s handOverState, p party, happens func(handOverStep)) {
 	if c.won || c.accepted.size() < h.majority() {
 		return
 	}
-	if c.won = true; p != ticket || !h.CopyTicket {
+	c.won = true
+	if p != ticket || !h.CopyTicket {
 		c.accepted = 0
 	}
 	happens(handOverStep{Text: Text{"%c has a majority: fence %d", [3]uint8{p.letter(), c.fence}}, To: s})

@@ -84,7 +84,8 @@ func (m *Model) takeTurn(now time.Duration, c *Call) (reply backend.AcquireReply
 func (m *Model) offer(now time.Duration, keys backend.Keys, me string) bool {
 	for l := m.line(keys); len(l.Waiters) > 0 && l.Waiters[0].Holder != me; l.remove(0) {
 		if !l.Offered && m.hint(keys, l.Waiters[0], backend.HintNow) {
-			if l.Offered, l.OfferedAt = true, now; len(l.Waiters) > 1 {
+			l.Offered, l.OfferedAt = true, now
+			if len(l.Waiters) > 1 {
 				m.hint(keys, l.Waiters[1], backend.HintSoon)
 			}
 		}

@@ -83,7 +83,8 @@ func (m *Model) Apply(now time.Duration, c *Call) (reply backend.AcquireReply, _
 	case c.Op == Propose:
 		return m.propose(now, c)
 	case c.Op == Inspect:
-		if c.Snapshot = (backend.Snapshot{Held: exists, Counter: m.Counters[c.Keys.Counter]}); exists {
+		c.Snapshot = backend.Snapshot{Held: exists, Counter: m.Counters[c.Keys.Counter]}
+		if exists {
 			c.Snapshot.LockInfo = l.info(now)
 		}
 	case c.Op == WasForced && m.forced[c.Keys.Lock] == c.Ref().Value():

@@ -67,7 +67,8 @@ type Receipt struct {
 func (r *Releaser) Submit(receipt *Receipt, orphans ...Orphan) {
 	jobs := make([]*job, len(orphans))
 	for i, o := range orphans {
-		if jobs[i] = r.newJob(o, releaseAndRecheck); o.Answered || r.backend.Capabilities().UndoesLateGrants {
+		jobs[i] = r.newJob(o, releaseAndRecheck)
+		if o.Answered || r.backend.Capabilities().UndoesLateGrants {
 			jobs[i].step = releaseOnce
 		}
 	}

@@ -97,7 +97,8 @@ func (w *worker) run() {
 			failures = 0
 		default:
 			timedOut := w.now().Mono-began >= w.backend.Timeouts().Command
-			if failures++; w.tasks.Stopped() && (failures >= ReleaseAttempts || timedOut) {
+			failures++
+			if w.tasks.Stopped() && (failures >= ReleaseAttempts || timedOut) {
 				w.warn(w.dropAll(batch)...)
 				return
 			}
@@ -146,7 +147,8 @@ func (w *worker) dropAll(batch []*job) []*job {
 
 func (w *worker) setQueue(queue []*job) {
 	w.jobs += len(queue) - len(w.queue)
-	if w.queue = queue; len(queue) == 0 {
+	w.queue = queue
+	if len(queue) == 0 {
 		delete(w.workers, w.server)
 	}
 }
@@ -164,7 +166,8 @@ func (w *worker) send(batch []*job) bool {
 	ok := true
 	for i, result := range w.backend.Release(ctx, reqs) {
 		j := batch[i]
-		switch j.lastErr = result.Err; {
+		j.lastErr = result.Err
+		switch {
 		case backend.IsTransient(result.Err):
 			ok = false
 		case result.Err != nil:

@@ -47,7 +47,8 @@ func (l Legacy) Check(ctx context.Context, r *Report, selfTest func(resource, no
 			silent = append(silent, backend.NodeError{Addr: l.Servers[i].Addr, Err: outages[i]})
 		}
 	}
-	if n := len(l.Servers); len(silent) > l.Quorum.Tolerance() {
+	if len(silent) > l.Quorum.Tolerance() {
+		n := len(l.Servers)
 		return cmp.Or[error](err, &backend.TransientError{Err: &backend.QuorumError{Need: n - l.Quorum.Tolerance(), Of: n, Nodes: silent}})
 	}
 	return err

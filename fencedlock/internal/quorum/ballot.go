@@ -144,7 +144,8 @@ func (b *ballot) followWrite(node int) <-chan struct{} {
 	if v.writes == 0 {
 		return nil
 	}
-	if v.beginWrite(); v.nextWrite == nil {
+	v.beginWrite()
+	if v.nextWrite == nil {
 		v.nextWrite = make(chan struct{})
 	}
 	return v.nextWrite
@@ -155,7 +156,8 @@ func (b *ballot) finishWrite(node int, fence int64, e effect) (undo, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	v := &b.votes[node]
-	if v.writes--; v.nextWrite != nil {
+	v.writes--
+	if v.nextWrite != nil {
 		close(v.nextWrite)
 		v.nextWrite = nil
 	}

@@ -164,7 +164,8 @@ func (rs *responses[Reply]) collect(ctx context.Context, polls ...poll[Reply]) [
 		select {
 		case r := <-rs.incoming:
 			rs.received = append(rs.received, r)
-			if feed(r); r.results[0].Err == nil {
+			feed(r)
+			if r.results[0].Err == nil {
 				answered++
 			}
 		case <-grace:

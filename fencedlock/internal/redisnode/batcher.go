@@ -102,7 +102,8 @@ func (n *Node) sendBatch(ctx context.Context, leader *pending) {
 	}
 	for i, result := range n.processAll(deadline.DetachUntil(ctx, leader.deadline), commands) {
 		p := leader.batch[i]
-		if p.result = result; p != leader {
+		p.result = result
+		if p != leader {
 			p.ready <- struct{}{}
 		}
 	}

@@ -75,7 +75,8 @@ func (n *Node) acquireAndWait(ctx context.Context, primary redis.UniversalClient
 	send := func() error {
 		commands := make([]command, len(reqs))
 		for i, req := range reqs {
-			if commands[i] = acquireCommand(req); withSource {
+			commands[i] = acquireCommand(req)
+			if withSource {
 				commands[i] = commands[i].withSource()
 			}
 		}

@@ -16,7 +16,8 @@ import (
 func execEach[Request, Reply any](ctx context.Context, n *Node, reqs []Request, build func(Request) command, parse func(Request, string) (Reply, error)) []backend.Result[Reply] {
 	results := make([]backend.Result[Reply], len(reqs))
 	set := func(i int, text string, err error) {
-		if results[i].Err = err; err == nil {
+		results[i].Err = err
+		if err == nil {
 			results[i].Reply, results[i].Err = parse(reqs[i], text)
 		}
 	}

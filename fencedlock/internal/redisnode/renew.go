@@ -34,7 +34,8 @@ func (n *Node) Renew(ctx context.Context, reqs []backend.RenewRequest) []backend
 	go func(done chan<- statusResults) { done <- execEach(ctx, n, reqs, renewCommand, parseRenewed) }(pooled)
 	select {
 	case results = <-pooled:
-		if pooled = nil; !isTimeout(results[0].Err) || ctx.Err() != nil {
+		pooled = nil
+		if !isTimeout(results[0].Err) || ctx.Err() != nil {
 			return results
 		}
 	case <-time.After(min(n.timeouts.Command, max(reqs[0].TTL/6, minHedgeDelay))):
@@ -46,11 +47,13 @@ func (n *Node) Renew(ctx context.Context, reqs []backend.RenewRequest) []backend
 	for pooled != nil || direct != nil {
 		select {
 		case results = <-pooled:
-			if pooled = nil; results[0].Err == nil {
+			pooled = nil
+			if results[0].Err == nil {
 				return results
 			}
 		case second := <-direct:
-			if direct = nil; copyRenewed(results, second) {
+			direct = nil
+			if copyRenewed(results, second) {
 				return results
 			}
 		case <-ctx.Done():

@@ -80,7 +80,8 @@ func (g *sentinelGuard) wrap(dial redis.DialHook) redis.DialHook {
 // probe dials once. The client then drops its connections to a former primary.
 func (g *sentinelGuard) probe(ctx context.Context, o *redis.Options) error {
 	conn, err := g.wrap(o.Dialer)(ctx, o.Network, o.Addr)
-	if discard(conn, err); err == nil {
+	discard(conn, err)
+	if err == nil {
 		g.lastProbe.Store(new(time.Now()))
 	}
 	return err

@@ -83,7 +83,8 @@ func (q *Queue[T, R]) Do(ctx context.Context, item T) (result R, sealed bool, er
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	g.items[i] = nil
-	if g.waiting--; g.waiting == 0 {
+	g.waiting--
+	if g.waiting == 0 {
 		q.closeLocked(g)
 		g.cancel()
 	}

@@ -87,7 +87,8 @@ func (t *guardedTx) Commit() error {
 	if !t.tracker.Active() {
 		return err
 	}
-	if err = guard.WithCause(t.ctx, err); !unknown {
+	err = guard.WithCause(t.ctx, err)
+	if !unknown {
 		return err
 	}
 	t.conn.Discard()

@@ -94,7 +94,8 @@ func (t *Tracker) Before(ctx context.Context, text sqltext.Text, args ...any) er
 	if !text.Has(sqltext.RollbackTo) {
 		return nil
 	}
-	if t.dropSavepointGuards(); t.pending && !text.Prologue.Whole {
+	t.dropSavepointGuards()
+	if t.pending && !text.Prologue.Whole {
 		return fmt.Errorf("%w: send ROLLBACK TO by itself", t.db.ErrSavepoint)
 	}
 	return nil

@@ -109,7 +109,8 @@ func (w *worker) serve(ctx context.Context, run func(context.Context, time.Time)
 		w.current = step{}
 		err = run(ctx, night)
 		w.reportEnd(err)
-		if runs++; err == nil || errors.Is(err, fencedstore.ErrStale) || runs == maxRuns {
+		runs++
+		if err == nil || errors.Is(err, fencedstore.ErrStale) || runs == maxRuns {
 			stop()
 		}
 		return err

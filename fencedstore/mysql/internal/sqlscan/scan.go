@@ -36,7 +36,8 @@ func scanAll(sql, escapesIn string) (t sqltext.Text) {
 		} else if l.open { // the server stops at this syntax error
 			break
 		}
-		if add(&t, sql, s); s.hasBody() {
+		add(&t, sql, s)
+		if s.hasBody() {
 			break
 		}
 	}
@@ -52,7 +53,8 @@ func add(t *sqltext.Text, sql string, s statement) {
 	t.Statements++
 	t.Writes = t.Writes || writes(s.head[0])
 	t.Reads = t.Statements == 1 && s.head[0] == "select" // a WITH may go on with UPDATE
-	if t.Prologue = (sqltext.Prologue{}); t.Statements == 1 && c.Kind&sqltext.Savepoint != 0 {
+	t.Prologue = sqltext.Prologue{}
+	if t.Statements == 1 && c.Kind&sqltext.Savepoint != 0 {
 		t.Prologue = sqltext.Prologue{SQL: sql, Whole: true, Savepoints: true}
 	}
 	if c.Kind != 0 {

@@ -90,7 +90,8 @@ func (t *pendingClaim) warnCannotEvict(ctx context.Context, err error) {
 
 func (t *pendingClaim) report(ctx context.Context) {
 	e := t.eviction
-	if t.eviction = (Eviction{}); len(e.PIDs) == 0 {
+	t.eviction = Eviction{}
+	if len(e.PIDs) == 0 {
 		return
 	}
 	t.config.Logger().WarnContext(ctx, "postgres: evicted an older holder", slog.Any("fence", e.Fence), slog.Int64("older", e.OlderID), slog.Any("pids", e.PIDs))

@@ -99,7 +99,8 @@ func (t *transaction) admit(ctx context.Context, text sqltext.Text, args ...any)
 		return failed.Err
 	}
 	if err == nil && !t.unguarded() {
-		if err = pgguard.CheckInTx(text, pgx.ErrTxClosed); t.status() == 'I' {
+		err = pgguard.CheckInTx(text, pgx.ErrTxClosed)
+		if t.status() == 'I' {
 			err = errEscaped
 		}
 	}

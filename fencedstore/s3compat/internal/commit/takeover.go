@@ -43,7 +43,8 @@ type rival struct {
 
 // lostTo records that f has lost to the version st, and leaves a notice when one is due.
 func (r *Registers) lostTo(ctx context.Context, v *rival, f fencedstore.Fence, st State) {
-	if v.losses++; v.losses < noticeAfter || time.Since(v.noticed) < noticeInterval {
+	v.losses++
+	if v.losses < noticeAfter || time.Since(v.noticed) < noticeInterval {
 		return
 	}
 	name := writerNotice
@@ -108,7 +109,8 @@ func (r *Registers) watchNotices(ctx context.Context, k *streak, f fencedstore.F
 	if now.Sub(k.last) > noticeInterval {
 		k.looked, k.commits = now, 0
 	}
-	if k.commits++; k.commits > commitsPerLook && now.Sub(k.looked) >= noticeInterval && k.looking.CompareAndSwap(false, true) {
+	k.commits++
+	if k.commits > commitsPerLook && now.Sub(k.looked) >= noticeInterval && k.looking.CompareAndSwap(false, true) {
 		k.looked, k.commits = now, 0
 		go r.lookForNotices(context.WithoutCancel(ctx), k, f)
 	}

@@ -1,6 +1,7 @@
 package object
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -70,9 +71,7 @@ func (u *Staging) putInParts(ctx context.Context, key string, en *register.Entry
 		etags[i], err = u.store.bucket.PutPart(ctx, upload, i, p)
 		return err
 	})
-	if failed := u.Wait(); err == nil {
-		err = failed
-	}
+	err = cmp.Or(err, u.Wait())
 	if err == nil {
 		en.Size, en.SHA256 = src.size, hex.EncodeToString(sum.Sum(nil))
 		en.ETag, err = u.store.bucket.CompleteUpload(ctx, upload, etags[:n], en.Size)
@@ -94,7 +93,8 @@ func (u *Staging) startParts(ctx context.Context, buf []byte, src *source, sum h
 		err = u.running.Go(ctx, partWeight, func() error {
 			return u.sendBuffer(ctx, part, func(ctx context.Context, p bucket.Payload) error { return put(ctx, index, p) })
 		})
-		if buf = nil; err == nil && !src.end {
+		buf = nil
+		if err == nil && !src.end {
 			buf, err = src.fill(u.buffers.get(size), size)
 		}
 	}

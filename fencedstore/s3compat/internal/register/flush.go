@@ -68,7 +68,8 @@ func mergeLeaf(items, changes []item) []item {
 	for _, c := range changes {
 		i, found := search(items, c.key)
 		out = append(out, items[:i]...)
-		if items = items[i:]; found {
+		items = items[i:]
+		if found {
 			items = items[1:]
 		}
 		if c.entry != nil {

@@ -132,7 +132,8 @@ func (r *Register) InlineSize() int64 {
 func (r *Register) encode() ([]byte, error) {
 	out := *r
 	var payload []byte
-	if out.Entries, payload = pack(r.Entries); r.version == VersionManifest {
+	out.Entries, payload = pack(r.Entries)
+	if r.version == VersionManifest {
 		out.Entries = nil
 	}
 	b := append(jsonLine(&out), payload...)

@@ -77,7 +77,8 @@ func (v View) distribute(ctx context.Context, branch, keys []item) ([]share, err
 		if i+1 < len(branch) {
 			n, _ = search(keys, branch[i+1].key)
 		}
-		if shares[i].keys, keys = keys[:n], keys[n:]; n > 0 {
+		shares[i].keys, keys = keys[:n], keys[n:]
+		if n > 0 {
 			wanted = append(wanted, child)
 		}
 	}
