@@ -23,7 +23,8 @@ func contest(ctx context.Context, p *rounds.Program, addr string) error {
 		for round := range rounds.Pick(p, 5, 1) {
 			for _, i := range p.Perm(len(contenders)) {
 				lock := contenders[i].name
-				if stuck[lock] > 0 || p.Quick && lock != "fenced" && lock != "bare" {
+				skipped := p.Quick && lock != "fenced" && lock != "bare"
+				if stuck[lock] > 0 || skipped {
 					continue
 				}
 				m := match{addr: addr, lock: lock, name: fmt.Sprintf("%s:%s:%d", lock, size, round), waiters: s.waiters}
@@ -195,7 +196,7 @@ func (o *outcome) judge(reports []report) error {
 	slices.SortFunc(all, func(a, b stay) int { return cmp.Compare(a.From, b.From) })
 	for i := 1; i < len(all); i++ {
 		last, next := all[i-1], all[i]
-		if last.To > next.From || next.Fence > 0 && next.Fence <= last.Fence {
+		if last.To > next.From || (next.Fence > 0 && next.Fence <= last.Fence) {
 			return errTwoInside
 		}
 		if last.who != next.who && next.Asked < last.To {

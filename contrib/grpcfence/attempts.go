@@ -43,7 +43,7 @@ func (u *unaryCall) watch(opts []grpc.CallOption) []grpc.CallOption {
 // result returns the error of a call that ended with err. If no attempt has finished, an
 // interceptor has kept the options from gRPC, and the call may have been sent.
 func (u *unaryCall) result(call remote.Call, err error) error {
-	if err == nil || u.finished.Load() > 0 && u.peer.Addr == nil {
+	if err == nil || (u.finished.Load() > 0 && u.peer.Addr == nil) {
 		return err
 	}
 	return u.failure(call, err, u.trailer)

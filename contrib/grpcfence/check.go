@@ -30,7 +30,8 @@ func (c *Claimer) CheckDurability(ctx context.Context) ([]remote.Finding, error)
 		return nil, err
 	}
 	addr, isTCP := p.Addr.(*net.TCPAddr)
-	if !isTCP || p.AuthInfo != nil && credentials.CheckSecurityLevel(p.AuthInfo, credentials.PrivacyAndIntegrity) == nil {
+	encrypted := p.AuthInfo != nil && credentials.CheckSecurityLevel(p.AuthInfo, credentials.PrivacyAndIntegrity) == nil
+	if !isTCP || encrypted {
 		return nil, nil
 	}
 	return remote.PlaintextFindings(addr.IP.String()), nil

@@ -27,7 +27,7 @@ func ServerOptions(isFenced func(fullMethod string) bool) []grpc.ServerOption {
 type interceptor struct{ isFenced func(string) bool }
 
 func (s interceptor) skips(method string) bool {
-	return isNeverFenced(method) || s.isFenced != nil && !s.isFenced(method)
+	return isNeverFenced(method) || (s.isFenced != nil && !s.isFenced(method))
 }
 
 func isNeverFenced(method string) bool {

@@ -177,7 +177,7 @@ func (f *Faults) concerns(cmd redis.Cmder) bool {
 	}
 	does := lockerDoes[script]
 	return slices.ContainsFunc(f.only, func(only string) bool {
-		return strings.EqualFold(only, name) || does != "" && only == does
+		return strings.EqualFold(only, name) || (does != "" && only == does)
 	})
 }
 

@@ -143,7 +143,7 @@ func (a access) admits(b access, perm fs.FileMode) bool {
 // writers of the directory dir can truncate.
 func (a access) writableLike(dir access) access {
 	// A group that the caller does not belong to could not be restored.
-	if dir.mode&0o022 == 0 || a.gid != dir.gid && a.gid != os.Getegid() {
+	if dir.mode&0o022 == 0 || (a.gid != dir.gid && a.gid != os.Getegid()) {
 		return access{uid: a.uid, gid: a.gid, mode: 0o600}
 	}
 	return access{uid: a.uid, gid: dir.gid, mode: 0o600 | dir.mode&0o022, acl: dir.acl}

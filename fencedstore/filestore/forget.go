@@ -77,7 +77,8 @@ func (s *Store) forget(ctx context.Context, before time.Time, opts *ForgetOption
 	var highest int64
 	for _, res := range idle {
 		id := res.mark.id
-		if id > guard.MaxFloor || id != 0 && !opts.OneCounter && !guard.IsClockID(id, time.Now()) {
+		ownNumbering := id != 0 && !opts.OneCounter && !guard.IsClockID(id, time.Now())
+		if id > guard.MaxFloor || ownNumbering {
 			return 0, fmt.Errorf("%w: %d in %q; see ForgetOptions.OneCounter", ErrNumbering, id, res.records)
 		}
 		highest = max(highest, id)

@@ -98,7 +98,7 @@ func (v view) open(name string) (*os.File, error) {
 }
 
 func isHidden(e fs.DirEntry) bool {
-	return isReserved(e.Name()) || !e.IsDir() && !e.Type().IsRegular()
+	return isReserved(e.Name()) || (!e.IsDir() && !e.Type().IsRegular())
 }
 
 type readOnlyFile interface {

@@ -175,7 +175,7 @@ func (r *response) errorHeader() string { return r.Header().Get(remote.ErrorHead
 
 // noticeError acts on a WriteError that came after the status.
 func (r *response) noticeError() {
-	if r.state != held && r.state != sent || r.errorHeader() == "" {
+	if (r.state != held && r.state != sent) || r.errorHeader() == "" {
 		return
 	}
 	if r.state == sent {

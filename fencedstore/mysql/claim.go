@@ -168,14 +168,14 @@ func (c *claim) write(ctx context.Context, conn *conn, connection int64, stateme
 	switch {
 	case w.fatal != nil && hasCode(err, codeInterrupted):
 		return w.fatal
-	case w.withdrawn && hasCode(err, codeInterrupted) || hasCode(err, codeLockTimeout, codeStatementTimeout):
+	case w.withdrawn && hasCode(err, codeInterrupted), hasCode(err, codeLockTimeout, codeStatementTimeout):
 		return errBlocked
 	case w.waited && c.Evicts() && errors.Is(err, mysqldriver.ErrInvalidConn): // the driver's readTimeout must not prevent the eviction
 		c.lost = asOutcome(ctx, "claim", c.fence, err)
 		return errBlocked
 	case mayHideCommit(err) && w.connectErr != nil:
 		err = fmt.Errorf("%w; there was no second connection to evict or to withdraw the claim: %s", err, w.connectErr.Error())
-	case err == nil && changed == 0 || hasCode(err, codeSnapshot, codeDuplicate, codeDeadlock):
+	case err == nil && changed == 0, hasCode(err, codeSnapshot, codeDuplicate, codeDeadlock):
 		return errRaced
 	}
 	return asOutcome(ctx, "claim", c.fence, err)

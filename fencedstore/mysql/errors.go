@@ -121,8 +121,8 @@ func mayHideCommit(err error) bool {
 	if !ok {
 		return err != nil && !errors.Is(err, driver.ErrBadConn) // the driver's word for "not sent"
 	}
-	return hasCode(err, codeShutdown, codeDuringCommit, codeInterrupted, codeKilled, codeSessionKilled) ||
-		2000 <= e.Number && e.Number < 3000 || strings.HasPrefix(string(e.SQLState[:]), "08")
+	ofConnection := (2000 <= e.Number && e.Number < 3000) || strings.HasPrefix(string(e.SQLState[:]), "08")
+	return ofConnection || hasCode(err, codeShutdown, codeDuringCommit, codeInterrupted, codeKilled, codeSessionKilled)
 }
 
 const migrateAdvice = "run migrate.Up of package migrations/mysql/migrate, or `fenced migrate up --mysql DSN`"

@@ -84,7 +84,8 @@ func (c *conn) oldMarks(ctx context.Context, age time.Duration, after string, li
 
 func floorAbove(old []oldMark, oneCounter bool) (floor int64, err error) {
 	for _, m := range old {
-		if m.id > guard.MaxFloor || !oneCounter && !guard.IsClockID(m.id, m.now) {
+		ownNumbering := !oneCounter && !guard.IsClockID(m.id, m.now)
+		if m.id > guard.MaxFloor || ownNumbering {
 			return 0, fmt.Errorf("%w: %d in fenced_marks; if one counter numbers all resources, set OneCounter", ErrNumbering, m.id)
 		}
 		floor = max(floor, m.id)

@@ -103,7 +103,7 @@ func (w *watch) look(ctx, pending context.Context) {
 	if evict && blocked && w.evict(ctx, conn) {
 		return
 	}
-	if over || w.fatal != nil || crowded && blocked { // other claims need the connection
+	if over || w.fatal != nil || (crowded && blocked) { // other claims need the connection
 		w.withdraw(ctx, conn, processes)
 	}
 }

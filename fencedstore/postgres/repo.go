@@ -62,7 +62,7 @@ func (s *Store) isHere(c fencedstore.Claimer) bool {
 		return false
 	}
 	pool, pooled := other.db.(*pgxpool.Pool)
-	return other == s || pooled && s.db == DB(pool)
+	return other == s || (pooled && s.db == DB(pool))
 }
 
 // Exec implements DBTX.

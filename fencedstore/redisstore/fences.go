@@ -20,7 +20,7 @@ func (s *Store) fences(ctx context.Context, f fencedstore.Fence) txguard.Fences 
 // isHere reports whether c is known to have the same marks as s.
 func (s *Store) isHere(c fencedstore.Claimer) bool {
 	other, ok := c.(*Store)
-	return ok && (other == s || other.prefix == s.prefix && reflect.ValueOf(s.client).Comparable() && other.client == s.client)
+	return ok && (other == s || (other.prefix == s.prefix && reflect.ValueOf(s.client).Comparable() && other.client == s.client))
 }
 
 // splitByTag returns the fences that one script can guard on a Cluster, and the optional ones that

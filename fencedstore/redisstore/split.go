@@ -61,7 +61,7 @@ func split(name string, words []any) ([][]any, error) {
 		}
 	}
 	for item := range slices.Chunk(words[head:], spec.width) {
-		if len(item) < spec.width || spec.valid != nil && !spec.valid(item) {
+		if len(item) < spec.width || (spec.valid != nil && !spec.valid(item)) {
 			return nil, fmt.Errorf("has a malformed item among its %d words", len(words))
 		}
 	}

@@ -17,7 +17,7 @@ type Finding struct {
 // PlaintextFindings returns the warning for fences that go to host without TLS. host is a name or
 // an IP address. A loopback host gets no warning.
 func PlaintextFindings(host string) []Finding {
-	if addr, err := netip.ParseAddr(host); err == nil && addr.IsLoopback() || strings.EqualFold(host, "localhost") {
+	if addr, err := netip.ParseAddr(host); (err == nil && addr.IsLoopback()) || strings.EqualFold(host, "localhost") {
 		return nil
 	}
 	return []Finding{{

@@ -78,7 +78,7 @@ func split(items []string) ([]string, error) {
 
 // join is the inverse of split.
 func join(values []string) (string, error) {
-	if len(values) == 0 || len(values) == 1 && !strings.Contains(values[0], partFlag) {
+	if len(values) == 0 || (len(values) == 1 && !strings.Contains(values[0], partFlag)) {
 		return single(values)
 	}
 	if len(values) > MaxParts {

@@ -91,7 +91,7 @@ type UploadOptions struct {
 
 func (o *UploadOptions) validate() error {
 	sum, err := hex.DecodeString(o.SHA256)
-	if err != nil || len(sum) != sha256.Size && o.SHA256 != "" {
+	if err != nil || (len(sum) != sha256.Size && o.SHA256 != "") {
 		return pkg.Invalid("SHA256", fmt.Sprintf("is not %d hexadecimal digits", 2*sha256.Size))
 	}
 	return (&PutOptions{ContentType: o.ContentType, Metadata: o.Metadata}).validate()

@@ -109,7 +109,7 @@ func second(e Env, s fencedstore.Store) fencedstore.Store {
 // times at most.
 func rounds(round func(i int) error) error {
 	end := time.Now().Add(500 * time.Millisecond)
-	for i := 0; i < 20 || i < 200 && time.Now().Before(end); i++ {
+	for i := 0; i < 20 || (i < 200 && time.Now().Before(end)); i++ {
 		if err := round(i); err != nil {
 			return fmt.Errorf("round %d: %w", i, err)
 		}

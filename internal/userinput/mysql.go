@@ -35,7 +35,7 @@ var (
 func IsMySQL(text string) bool {
 	text = unquote(text)
 	m := mysqlDSN.FindStringSubmatch(text)
-	return mysqlScheme.MatchString(text) || m != nil && m[2] != "" && m[3] != ""
+	return mysqlScheme.MatchString(text) || (m != nil && m[2] != "" && m[3] != "")
 }
 
 // MySQL reads a DSN of github.com/go-sql-driver/mysql, a URL, or host:port/database. It

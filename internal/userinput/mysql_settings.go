@@ -125,7 +125,7 @@ func (a *MySQLAddress) set(key, value string) error {
 		case strings.HasSuffix(name, "password") || name == "pwd" || name == "passwd":
 			return fmt.Errorf("the setting %s is not understood: write user:password@ before the host", key)
 		case camelCase.MatchString(key) && !slices.Contains(driverSettings, key):
-		case key == "time_zone" || name != "timezone" && !slices.Contains(foreignSettings, name):
+		case key == "time_zone", name != "timezone" && !slices.Contains(foreignSettings, name):
 			a.Params.Set(key, value)
 		}
 	}

@@ -39,7 +39,7 @@ func readPostgres(text string) (a postgresAddress, err error) {
 		return postgresAddress{}, err
 	}
 	for key, value := range a.settings {
-		if misplaced.MatchString(key+"=") != isPassword(key) || !isPassword(key) && misplaced.MatchString(value) {
+		if misplaced.MatchString(key+"=") != isPassword(key) || (!isPassword(key) && misplaced.MatchString(value)) {
 			return postgresAddress{}, errMisplaced
 		}
 	}

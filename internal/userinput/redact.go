@@ -45,7 +45,8 @@ func (r *Redactor) add(address, before, password, after string) {
 		decoded = password
 	}
 	const shortest, longestWord = 8, 15
-	isWord := len(decoded) < shortest || len(decoded) <= longestWord && !strings.ContainsFunc(decoded, func(r rune) bool { return !unicode.IsLetter(r) })
+	onlyLetters := !strings.ContainsFunc(decoded, func(r rune) bool { return !unicode.IsLetter(r) })
+	isWord := len(decoded) < shortest || (len(decoded) <= longestWord && onlyLetters)
 	for _, form := range []string{password, decoded, escape(password)} {
 		r.replace(before+form+after, before+mask+after)
 		if !isWord && strings.Count(address, password) == 1 {

@@ -58,8 +58,9 @@ func splitURL(text, defaultScheme string, schemes map[string]string) (u serverUR
 	u.hosts, text = cutAt(text, "/?")
 	u.path, u.query = cutAt(text, "?")
 	firstKey, _, _ := strings.Cut(u.query, "=")
+	hasAuthority := u.hosts != "" || (u.hasUser && u.scheme != "unix")
 	switch {
-	case (u.hosts != "" || u.hasUser && u.scheme != "unix") && strings.Contains(u.path+firstKey, "@"):
+	case hasAuthority && strings.Contains(u.path+firstKey, "@"):
 		return u, errSlashInPassword // its parts would pass for a port and a path, which errors show
 	case !ports.MatchString(u.hosts):
 		return u, errPort
@@ -81,7 +82,7 @@ func cutScheme(text, defaultScheme string, schemes map[string]string) (scheme, r
 	}
 	written = strings.TrimPrefix(strings.ToLower(written), "jdbc:")
 	name, driver, _ := strings.Cut(written, "+")
-	if scheme = schemes[name]; scheme == "" || !schemePattern.MatchString(written) || driver != "" && defaultScheme == "redis" {
+	if scheme = schemes[name]; scheme == "" || !schemePattern.MatchString(written) || (driver != "" && defaultScheme == "redis") {
 		return "", "", fmt.Errorf("the URL must begin with %s://", defaultScheme)
 	}
 	return scheme, rest, nil

@@ -69,7 +69,7 @@ func ExplainTLS(err error, usedTLS bool) error {
 	dropped := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 	timeout, _ := errors.AsType[net.Error](err)
 	switch {
-	case usedTLS && (dropped || timeout != nil && timeout.Timeout()):
+	case usedTLS && (dropped || (timeout != nil && timeout.Timeout())):
 		return fmt.Errorf("%w; if the server does not use TLS, write redis:// instead of rediss://", err)
 	case dropped:
 		return fmt.Errorf("%w; if the server requires TLS, write rediss://", err)

@@ -96,7 +96,8 @@ func whileBusy(ctx context.Context, until time.Time, up func() ([]*goose.Migrati
 		}
 		all = append(all, done...)
 		applied := isCode(err, codeApplied)
-		if !applied && !isCode(err, codeBusy) || time.Now().After(until) {
+		retryable := applied || isCode(err, codeBusy)
+		if !retryable || time.Now().After(until) {
 			return all, err
 		}
 		if applied { // ask again what is pending

@@ -68,7 +68,7 @@ func (h HandOver) majority() int { return h.Nodes/2 + 1 }
 
 func (h HandOver) steps(s handOverState, happens func(handOverStep)) {
 	for p := ticket; p < firstReceiver+party(h.Receivers); p++ {
-		if p == outsider && !h.Outsider || p >= firstReceiver && !s.calls[ticket].won {
+		if (p == outsider && !h.Outsider) || (p >= firstReceiver && !s.calls[ticket].won) {
 			continue
 		}
 		h.propose(s, p, happens)
@@ -95,7 +95,7 @@ func (h HandOver) propose(s handOverState, p party, happens func(handOverStep)) 
 	if p >= firstReceiver {
 		floor = s.calls[ticket].fence
 	}
-	if c.won || p >= firstReceiver && h.ForceThenAcquire && c.forced.size() < h.majority() {
+	if c.won || (p >= firstReceiver && h.ForceThenAcquire && c.forced.size() < h.majority()) {
 		return
 	}
 	for fence := max(c.fence, floor) + 1; int(fence) <= h.Highest; fence++ {
@@ -116,7 +116,7 @@ func (h HandOver) execute(s handOverState, p party, k, fence int, happens func(h
 		from = ticket
 	}
 	c, n := &s.calls[p], &s.nodes[k]
-	if !c.sent.has(fence) || n.holder != from && n.holder != p || fence <= int(n.counter) {
+	if !c.sent.has(fence) || (n.holder != from && n.holder != p) || fence <= int(n.counter) {
 		return
 	}
 	*n = handOverNode{p, uint8(fence)}

@@ -20,7 +20,7 @@ func (q Quorum) steps(s quorumState, happens happens) {
 // begin sends a request to all nodes. Attempts are alike, so they are lettered
 // in the order in which they begin.
 func (q Quorum) begin(s quorumState, i int, happens happens) {
-	if s.attempts[i].begun || i > 0 && !s.attempts[i-1].begun {
+	if s.attempts[i].begun || (i > 0 && !s.attempts[i-1].begun) {
 		return
 	}
 	var before set
@@ -44,7 +44,8 @@ func (q Quorum) begin(s quorumState, i int, happens happens) {
 // it came later: nobody learns anything from a refusal that it could not guess.
 func (q Quorum) execute(s quorumState, i, k int, happens happens) {
 	a, n := &s.attempts[i], &s.nodes[k]
-	if !a.pending.has(k) || k > 0 && !s.nodes[k-1].used || q.Locks && !n.serves(i) && !a.writing {
+	lockedOut := q.Locks && !n.serves(i) && !a.writing
+	if !a.pending.has(k) || (k > 0 && !s.nodes[k-1].used) || lockedOut {
 		return
 	}
 	ask := q.Way.ask
@@ -108,7 +109,7 @@ func (q Quorum) giveUp(s quorumState, i int, happens happens) {
 // expire has a lock go: it was released, or its lease has ended.
 func (q Quorum) expire(s quorumState, k int, happens happens) {
 	n := &s.nodes[k]
-	if n.owner == 0 || !q.Expiry && s.attempts[n.owner-1].end == open {
+	if n.owner == 0 || (!q.Expiry && s.attempts[n.owner-1].end == open) {
 		return
 	}
 	text := Text{"node %d: the lock of %c goes", [3]uint8{number(k), letter(int(n.owner) - 1)}}

@@ -85,7 +85,7 @@ func (r Restart) tick(s restartState, ticks ticks) {
 
 // begin proposes what a clock shows, which is never below 1 here.
 func (r Restart) begin(s restartState, i int, ticks ticks) {
-	if s.attempts[i].begun || i > 0 && !s.attempts[i-1].begun {
+	if s.attempts[i].begun || (i > 0 && !s.attempts[i-1].begun) {
 		return
 	}
 	var before set
@@ -105,7 +105,7 @@ func (r Restart) begin(s restartState, i int, ticks ticks) {
 // over are left out: they raise counters, and nothing is accepted for that.
 func (r Restart) execute(s restartState, i, k int, ticks ticks) {
 	a, n := &s.attempts[i], &s.nodes[k]
-	if a.left == 0 || n.wait > 0 || k > 0 && !s.nodes[k-1].used {
+	if a.left == 0 || n.wait > 0 || (k > 0 && !s.nodes[k-1].used) {
 		return
 	}
 	counter, _, ok := Propose.ask(n.counter, a.p)

@@ -182,7 +182,7 @@ func (m Store) same(at mark, i int, fence uint8) bool {
 func (m Store) guard(s *storeState, i int) bool {
 	fence := s.tenures[i].fence
 	if m.Claims {
-		return m.same(s.mark, i, fence) || m.Outer && fence > s.mark.fence
+		return m.same(s.mark, i, fence) || (m.Outer && fence > s.mark.fence)
 	}
 	if !m.raises(s.mark, i, fence) {
 		return false
@@ -194,7 +194,7 @@ func (m Store) guard(s *storeState, i int) bool {
 // read is a plain one under a claim, since that has fenced everybody older.
 func (m Store) read(s storeState, i int, occurs occurs) {
 	a := &s.tenures[i]
-	if a.read != 0 || !m.Claims && !m.guard(&s, i) {
+	if a.read != 0 || (!m.Claims && !m.guard(&s, i)) {
 		return
 	}
 	a.read = s.value + 1

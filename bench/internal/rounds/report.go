@@ -40,7 +40,7 @@ func (r *Report) Missed() int {
 
 func (l line) missed() bool {
 	value, _ := strconv.ParseFloat(l.text(), 64)
-	return l.op == "<=" && value > l.goal || l.op == ">=" && value < l.goal
+	return (l.op == "<=" && value > l.goal) || (l.op == ">=" && value < l.goal)
 }
 
 func (l line) text() string { return strconv.FormatFloat(l.value.Mid, 'f', 2, 64) }

@@ -116,11 +116,13 @@ func (w *worker) next() (batch, expired []*job, wait time.Duration) {
 	now, stopped := w.now().Mono, w.tasks.Stopped()
 	var later []*job
 	for _, j := range w.queue {
+		tooFarOff := stopped && j.due > now+backend.RecheckAfter
+		hurried := stopped && j.step != recheck
 		switch {
-		case j.step == finished, j.step == recheck && (now >= j.expires || stopped && j.due > now+backend.RecheckAfter):
+		case j.step == finished, j.step == recheck && (now >= j.expires || tooFarOff):
 		case now >= j.expires:
 			expired = append(expired, j)
-		case (j.due <= now || stopped && j.step != recheck) && len(batch) < backend.MaxBatch:
+		case (j.due <= now || hurried) && len(batch) < backend.MaxBatch:
 			batch = append(batch, j)
 		default:
 			later = append(later, j)

@@ -156,7 +156,8 @@ func (l *Lease) ReleaseRequest() backend.ReleaseRequest {
 	defer l.scheduler.mu.Unlock()
 	now := l.scheduler.now()
 	req := backend.ReleaseRequest{LockRef: l.ref, TTL: l.terms.TTL, Proposal: now.Proposal()}
-	if l.state == Released || l.state == Lost && (l.end.reason == HeldTooLong || l.end.reason == Closed) {
+	givenUp := l.state == Lost && (l.end.reason == HeldTooLong || l.end.reason == Closed)
+	if l.state == Released || givenUp {
 		req.KeepFor = l.keepRemaining(now)
 	}
 	return req
@@ -193,7 +194,7 @@ func (l *Lease) RanOut() bool {
 	l.scheduler.mu.Lock()
 	defer l.scheduler.mu.Unlock()
 	now := l.scheduler.now()
-	return l.validity.remainingMono(now) <= 0 || l.shortened && l.capByMaxHold(l.terms.TTL, now) <= 0
+	return l.validity.remainingMono(now) <= 0 || (l.shortened && l.capByMaxHold(l.terms.TTL, now) <= 0)
 }
 
 // LossError returns the error for a release whose reply was Absent, Taken or Forced.

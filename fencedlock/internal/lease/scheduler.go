@@ -120,7 +120,7 @@ func (s *Scheduler) pass() bool {
 	}
 	s.startSenders()
 	idle := s.timers.Len() == 0
-	if s.closed || idle && s.stride == MaxSleep {
+	if s.closed || (idle && s.stride == MaxSleep) {
 		s.running = false
 		return false
 	}

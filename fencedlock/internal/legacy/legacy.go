@@ -80,8 +80,10 @@ func (b *Backend) Renew(ctx context.Context, reqs []backend.RenewRequest) []back
 	go func() { renewed <- b.old.Renew(ctx, keys) }()
 	results := b.Backend.Renew(ctx, reqs)
 	for i, key := range <-renewed {
-		switch r := &results[indexes[i]]; {
-		case key.Reply == backend.Renewed || r.Err == nil && r.Reply != backend.Renewed:
+		r := &results[indexes[i]]
+		lockLost := r.Err == nil && r.Reply != backend.Renewed
+		switch {
+		case key.Reply == backend.Renewed || lockLost:
 		case key.Err == nil:
 			*r = key
 		default:

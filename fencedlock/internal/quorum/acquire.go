@@ -235,7 +235,8 @@ func (r *round) decide(pending int) (result backend.Result[backend.AcquireReply]
 // belong to several rivals.
 func (r *round) split() bool {
 	other, votes := mostCommon(r.others)
-	return votes < r.quorum.toKeep || other.FenceID == r.req.FenceID && other.Label == r.req.Label
+	looksLikeOurs := other.FenceID == r.req.FenceID && other.Label == r.req.Label
+	return votes < r.quorum.toKeep || looksLikeOurs
 }
 
 // leads decides who keeps their votes in a split: the caller with the most, then the first
@@ -243,7 +244,7 @@ func (r *round) split() bool {
 func (r *round) leads() bool {
 	other, votes := mostCommon(r.others)
 	order := cmp.Or(cmp.Compare(votes, r.yes), compareLocks(backend.LockInfo{FenceID: r.req.FenceID, Label: r.req.Label}, other))
-	return order < 0 || order == 0 && rand.N(2) == 0
+	return order < 0 || (order == 0 && rand.N(2) == 0)
 }
 
 // pause is the time for the others to withdraw, some round trips. It returns false if ctx

@@ -245,7 +245,7 @@ func (b *ballot) beginRelease(node int) {
 	defer b.mu.Unlock()
 	v := &b.votes[node]
 	if v.releases == 0 {
-		v.severalWrites = v.writes > 1 || v.writes == 1 && (v.fence > 0 || v.withdrawing)
+		v.severalWrites = v.writes > 1 || (v.writes == 1 && (v.fence > 0 || v.withdrawing))
 	}
 	v.releases++
 }

@@ -51,8 +51,9 @@ func (b *breaker) stalled(now time.Duration) bool {
 func (b *breaker) allow(now time.Duration, force bool) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	open := b.stalled(now) || b.failures > 0 && now < b.retryAt
-	if full := b.inFlight >= maxInFlight; open && full || (open || full) && !force {
+	coolingDown := b.failures > 0 && now < b.retryAt
+	open, full := b.stalled(now) || coolingDown, b.inFlight >= maxInFlight
+	if (open && full) || (!force && (open || full)) {
 		return false
 	}
 	if b.failures > 0 {

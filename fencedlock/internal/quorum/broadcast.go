@@ -53,7 +53,7 @@ func (op *operation[Request, Reply]) broadcast(ctx context.Context, q *Quorum, t
 		timeout = min(timeout, time.Until(end)*9/10) // silent nodes fail before the caller gives up
 	}
 	end, force, all := time.Now().Add(timeout), q.tooFewHealthy(), slices.Clone(reqs)
-	force = force || op.insistent != nil && slices.ContainsFunc(all, op.insistent)
+	force = force || (op.insistent != nil && slices.ContainsFunc(all, op.insistent))
 	incoming := make(chan response[Reply], len(q.nodes))
 	for _, n := range q.nodes {
 		subset, omitted := op.filter(n, all)

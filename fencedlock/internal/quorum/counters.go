@@ -23,7 +23,7 @@ func (c *counterCache) update(key string, id int64, wasBehind bool) {
 	defer c.mu.Unlock()
 	old, cached := c.byKey[key]
 	switch {
-	case id <= old || !cached && !wasBehind:
+	case id <= old || (!cached && !wasBehind):
 		return
 	case c.byKey == nil:
 		c.byKey = make(map[string]int64)

@@ -91,7 +91,7 @@ func mostCommon(locks []backend.LockInfo) (top backend.LockInfo, votes int) {
 				lock.Kept = lock.Kept || other.Kept
 			}
 		}
-		if n > votes || n == votes && compareLocks(lock, top) < 0 {
+		if n > votes || (n == votes && compareLocks(lock, top) < 0) {
 			top, votes = lock, n
 		}
 	}

@@ -47,7 +47,7 @@ func (r Registration) Addrs() []string {
 
 func (r Registration) sameServers(other Registration) bool {
 	return len(r.Members) == len(other.Members) && !slices.ContainsFunc(other.Members, func(o RegisteredMember) bool {
-		return !slices.ContainsFunc(r.Members, func(m RegisteredMember) bool { return m.Addr == o.Addr || m.RunID == o.RunID && m.RunID != "" })
+		return !slices.ContainsFunc(r.Members, func(m RegisteredMember) bool { return m.Addr == o.Addr || (m.RunID == o.RunID && m.RunID != "") })
 	})
 }
 

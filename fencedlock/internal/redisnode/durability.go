@@ -136,7 +136,7 @@ func (n *Node) checkWait(wait *redis.Cmd, want int) error {
 	switch {
 	case !ok:
 		return unexpected(fmt.Sprint(reply))
-	case int(replicas) < want || n.durability.Local && !local:
+	case int(replicas) < want || (n.durability.Local && !local):
 		return &backend.NotReplicatedError{Want: want, Got: int(replicas), WantLocal: n.durability.Local, GotLocal: local}
 	}
 	return nil

@@ -64,7 +64,7 @@ func refusedTLS(err error) bool {
 	}
 	plain, ok := errors.AsType[tls.RecordHeaderError](err)
 	_, refused := errors.AsType[*tls.CertificateVerificationError](err)
-	return refused || ok && plain.Conn != nil
+	return refused || (ok && plain.Conn != nil)
 }
 
 // transientCodes mark temporary refusals, with which the script was not
@@ -170,5 +170,5 @@ func isReadOnly(err error) bool { return err != nil && strings.HasPrefix(err.Err
 // isTimeout reports whether err is from waiting too long for a connection or a reply.
 func isTimeout(err error) bool {
 	e, ok := errors.AsType[net.Error](err)
-	return ok && e.Timeout() || errors.Is(err, redis.ErrPoolTimeout)
+	return (ok && e.Timeout()) || errors.Is(err, redis.ErrPoolTimeout)
 }

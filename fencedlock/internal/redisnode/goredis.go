@@ -83,7 +83,7 @@ func execPipeline(ctx context.Context, p redis.Pipeliner) {
 // hasOutcome reports whether cmd has an error or a reply.
 func hasOutcome(cmd redis.Cmder) bool {
 	script, ok := cmd.(*redis.Cmd)
-	return cmd.Err() != nil || ok && script.Val() != nil
+	return cmd.Err() != nil || (ok && script.Val() != nil)
 }
 
 // noSentinel reports whether a dial failed because no sentinel named the primary. Older

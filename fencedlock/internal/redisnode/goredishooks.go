@@ -31,7 +31,8 @@ func countForeignHooks(rdb redis.UniversalClient) (count int) {
 	}
 	for i := range list.Len() {
 		hook := list.Index(i).Elem()
-		if !hook.IsValid() || hook.Type() != reflect.TypeFor[dialWrapper]() && hook.Type() != reflect.TypeFor[slotsHook]() {
+		isOurs := hook.IsValid() && (hook.Type() == reflect.TypeFor[dialWrapper]() || hook.Type() == reflect.TypeFor[slotsHook]())
+		if !isOurs {
 			count++
 		}
 	}

@@ -27,7 +27,8 @@ func (n *Node) currentHooks() *hookState {
 		return &hookState{keys: new(atomic.Pointer[keyMap])}
 	}
 	count := countHooks(n.source)
-	if n.source == nil || count == h.count && (count != unknownHooks || !n.cloned) {
+	unchanged := count == h.count && (count != unknownHooks || !n.cloned)
+	if n.source == nil || unchanged {
 		return h
 	}
 	next := newHookState(n.source)

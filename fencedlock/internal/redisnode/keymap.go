@@ -93,7 +93,9 @@ func (n *Node) resolveKeys(ctx context.Context, key string) (keyMap, error) {
 	h, onServer := n.currentHooks(), n.hooksOnServer(ctx, key)
 	known := h.knownKeys()
 	sameHooks := h.foreign != unknownHooks && onServer != unknownHooks && onServer <= known.serverHooks
-	if known.probed && (!known.pipelines || sameHooks) || h.foreign == 0 && onServer == 0 && !known.rewrites {
+	upToDate := known.probed && (!known.pipelines || sameHooks)
+	unhooked := h.foreign == 0 && onServer == 0 && !known.rewrites
+	if upToDate || unhooked {
 		return known, nil
 	}
 	probe := command{key: key, args: []any{"eval", echoKey, 1, key}}

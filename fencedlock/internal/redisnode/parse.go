@@ -55,7 +55,9 @@ func parsePropose(req backend.ProposeRequest, text string) (backend.AcquireReply
 		return parsePass(req.Keys, req.FenceID, text)
 	}
 	reply, err := parseReply(req.Keys, text, backend.Granted, backend.Held, backend.Queued, backend.Behind)
-	if reply.Status == backend.Granted && reply.Grant.FenceID != req.FenceID || reply.Status == backend.Queued && req.Ticket == 0 {
+	wrongGrant := reply.Status == backend.Granted && reply.Grant.FenceID != req.FenceID
+	queuedUnasked := reply.Status == backend.Queued && req.Ticket == 0
+	if wrongGrant || queuedUnasked {
 		return backend.AcquireReply{}, unexpected(text)
 	}
 	return reply, err
@@ -63,7 +65,9 @@ func parsePropose(req backend.ProposeRequest, text string) (backend.AcquireReply
 
 func parsePass(keys backend.Keys, proposal int64, text string) (backend.AcquireReply, error) {
 	reply, err := parseReply(keys, text, backend.Granted, backend.Held, backend.Absent, backend.Behind)
-	if reply.Status == backend.Granted && reply.Grant != (backend.Grant{FenceID: proposal}) || reply.Status == backend.Behind && reply.Counter < proposal {
+	wrongGrant := reply.Status == backend.Granted && reply.Grant != backend.Grant{FenceID: proposal}
+	wrongCounter := reply.Status == backend.Behind && reply.Counter < proposal
+	if wrongGrant || wrongCounter {
 		return backend.AcquireReply{}, unexpected(text)
 	}
 	return reply, err

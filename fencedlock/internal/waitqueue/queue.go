@@ -91,7 +91,8 @@ func (qs *Queues) PassOn(from *lease.Lease) bool {
 		return false
 	}
 	w := q.waiters[0]
-	if !w.canInherit || w.brief && qs.now().Mono >= q.turnEnd || !w.lease.Inherit(from) {
+	eligible := w.canInherit && (!w.brief || qs.now().Mono < q.turnEnd)
+	if !eligible || !w.lease.Inherit(from) {
 		return false
 	}
 	q.waiters = slices.Delete(q.waiters, 0, 1)

@@ -65,7 +65,7 @@ func WithCause(ctx context.Context, err error) error {
 
 // IsNil reports whether v is nil, or a nil pointer of any type.
 func IsNil(v any) bool {
-	return v == nil || reflect.ValueOf(v).Kind() == reflect.Pointer && reflect.ValueOf(v).IsNil()
+	return v == nil || (reflect.ValueOf(v).Kind() == reflect.Pointer && reflect.ValueOf(v).IsNil())
 }
 
 // RefusedCopy is the cause of an unknown outcome whose retry got refusal. It keeps only the text,

@@ -54,7 +54,8 @@ func (db Database) Fences(ctx context.Context) Fences {
 	fs := Fences{revision: revision}
 	var optional []fencedstore.Fence
 	for i, t := range append(inner, outer...) {
-		if i < len(inner) && (t.Lease == nil || !outerApplies) || db.claimedHere(t) {
+		requiredAsInner := i < len(inner) && (t.Lease == nil || !outerApplies)
+		if requiredAsInner || db.claimedHere(t) {
 			if fs.None() {
 				fs.Lease = t.Lease
 			}

@@ -211,7 +211,7 @@ func (t *Tracker) add(f fencedstore.Fence, lease fencedstore.Lease) *guardState 
 // restartFor lets next run ahead of the guards. If other statements follow next in its text, it
 // runs next itself; the caller then repeats it.
 func (t *Tracker) restartFor(ctx context.Context, next sqltext.Prologue) error {
-	if t.used || !next.Early() || !t.Active() || next.Whole && !t.queried {
+	if t.used || !next.Early() || !t.Active() || (next.Whole && !t.queried) {
 		return nil
 	}
 	if restarted, err := t.tx.Restart(ctx, next, t.prologue, t.savepoints); !restarted || err != nil {

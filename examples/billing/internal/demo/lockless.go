@@ -52,7 +52,9 @@ func (w *worker) billOnce(ctx context.Context, pool *pgxpool.Pool, night time.Ti
 		return w.watch(&service.Job{Ledger: service.Repository{DB: tx}}).BillAll(ctx, night)
 	})
 	// A client that only finds its connection closed takes the idle timeout for the reason.
-	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && pg.Code == "25P03" || errors.Is(err, pgx.ErrTxClosed) || pgconn.SafeToRetry(err) {
+	pg, ok := errors.AsType[*pgconn.PgError](err)
+	idleTimeout := ok && pg.Code == "25P03"
+	if idleTimeout || errors.Is(err, pgx.ErrTxClosed) || pgconn.SafeToRetry(err) {
 		return errPaused
 	}
 	return err

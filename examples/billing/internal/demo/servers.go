@@ -92,7 +92,7 @@ func reachPostgres(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) 
 			return conn, nil
 		}
 		answer, answered := errors.AsType[*pgconn.PgError](err)
-		if answered && answer.Code != startingUp || ctx.Err() != nil || time.Since(began) > reachWithin {
+		if (answered && answer.Code != startingUp) || ctx.Err() != nil || time.Since(began) > reachWithin {
 			return nil, unusable("Postgres at %s:%d cannot be used: %w", cfg.Host, cfg.Port, err)
 		}
 	}

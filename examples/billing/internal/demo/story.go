@@ -65,7 +65,7 @@ func tell(ctx context.Context, cfg config, w io.Writer) (right bool, err error) 
 	a.Emails, a.RepeatedEmails = mail.count()
 	s.timeline.audit(a, s.refused, s.files)
 	right = a.right()
-	if right && (s.refused == 0 || cfg.s3 != "" && s.files == 0) {
+	if right && (s.refused == 0 || (cfg.s3 != "" && s.files == 0)) {
 		return false, errors.New("nobody was refused: the first worker woke up before its lease had ended")
 	}
 	return right, nil
@@ -120,7 +120,8 @@ func (s *story) play(ctx context.Context) (err error) {
 // billed the rest.
 func (s *story) overtaken(e event) bool {
 	onlyFirst := s.running == 1
-	return e.worker != 1 && (e.Kind == finished && e.Billed > 0 || onlyFirst)
+	billedRest := e.Kind == finished && e.Billed > 0
+	return e.worker != 1 && (billedRest || onlyFirst)
 }
 
 // patience bounds the story: the lease has to run out once.

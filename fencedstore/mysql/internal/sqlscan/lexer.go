@@ -20,7 +20,7 @@ func (l *lexer) next() string {
 		switch c := l.rest[0]; {
 		case c <= ' ':
 			l.take(1)
-		case c == '#' || strings.HasPrefix(l.rest, "--") && (len(l.rest) == 2 || l.rest[2] <= ' ' || l.rest[2] == 0x7f):
+		case c == '#', strings.HasPrefix(l.rest, "--") && (len(l.rest) == 2 || l.rest[2] <= ' ' || l.rest[2] == 0x7f):
 			_, l.rest, _ = strings.Cut(l.rest, "\n")
 		case strings.HasPrefix(l.rest, "/*"):
 			body, rest, closed := strings.Cut(l.rest[2:], "*/")
@@ -45,7 +45,7 @@ func (l *lexer) take(n int) (token string) {
 }
 
 func isWordByte(c byte) bool {
-	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || c == '_' || c == '$' || c >= 0x80
+	return ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z') || ('0' <= c && c <= '9') || c == '_' || c == '$' || c >= 0x80
 }
 
 func (l *lexer) word() string {

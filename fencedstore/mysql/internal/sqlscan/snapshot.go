@@ -10,7 +10,7 @@ func ReadsSnapshot(sql string) (reads bool) {
 	for prev, token := "", l.next(); token != "" && token != ";"; token = l.next() {
 		word, last := strings.ToLower(token), len(inSelect)-1
 		switch {
-		case word == "update" || word == "delete" || word == "share" || prev == "" && (writes(word) || word == "create"):
+		case word == "update", word == "delete", word == "share", prev == "" && (writes(word) || word == "create"):
 			return false
 		case prev == "from" && inSelect[last] && word != "dual":
 			reads = true

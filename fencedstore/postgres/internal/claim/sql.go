@@ -77,7 +77,7 @@ func (p sqlPool) Size() int {
 // Exhausted implements [claimpool.Pool].
 func (p sqlPool) Exhausted() bool {
 	below := p.below()
-	return p.sql.Exhausted() || below != nil && pgxPool{pool: below}.Exhausted() && p.handle.DB.Stats().Idle == 0
+	return p.sql.Exhausted() || (below != nil && pgxPool{pool: below}.Exhausted() && p.handle.DB.Stats().Idle == 0)
 }
 
 func (sqlPool) shared() bool { return true }

@@ -100,7 +100,7 @@ func checkKey(key string) error {
 
 // asOnceError converts err of fencedstore.once, whose wait either of the session's timeouts may end.
 func asOnceError(ctx context.Context, err error) error {
-	if pgerr.HasCode(err, pgerr.CodeLockTimeout) || pgerr.HasCode(err, pgerr.CodeCancelled) && ctx.Err() == nil {
+	if pgerr.HasCode(err, pgerr.CodeLockTimeout) || (pgerr.HasCode(err, pgerr.CodeCancelled) && ctx.Err() == nil) {
 		err = fmt.Errorf("%w: %w", pgerr.ErrInProgress, err)
 	}
 	return pgerr.AsSetupError(err)

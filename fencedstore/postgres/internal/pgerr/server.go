@@ -119,7 +119,8 @@ const maxAttempts = 3
 func Retry(try func() error) error {
 	for attempt := 1; ; attempt++ {
 		err := try()
-		if err == nil || !HasCode(err, CodeSerialization) && !HasCode(err, CodeNoStatement) || attempt == maxAttempts {
+		retryable := err != nil && (HasCode(err, CodeSerialization) || HasCode(err, CodeNoStatement))
+		if !retryable || attempt == maxAttempts {
 			return err
 		}
 	}

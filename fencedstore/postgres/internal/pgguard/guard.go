@@ -128,7 +128,7 @@ func (g *Guarder) guardAtStart(ctx context.Context, fs txguard.Fences) error {
 	if readOnly {
 		statements = slices.Insert(statements, 0, setReadWrite)
 	}
-	if readOnly || g.restart != nil && g.restart.madeWritable {
+	if readOnly || (g.restart != nil && g.restart.madeWritable) {
 		statements = append(statements, setReadOnly)
 	}
 	return g.run(ctx, statements...)

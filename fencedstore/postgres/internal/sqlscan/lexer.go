@@ -148,5 +148,5 @@ func wordLength(text string) int {
 
 // isWord reports whether a byte may be part of a word or a number.
 func isWord(c byte) bool {
-	return c == '_' || c >= 0x80 || isDigit(c) || 'a' <= c|0x20 && c|0x20 <= 'z'
+	return c == '_' || c >= 0x80 || isDigit(c) || ('a' <= c|0x20 && c|0x20 <= 'z')
 }

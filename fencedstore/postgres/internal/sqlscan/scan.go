@@ -107,7 +107,8 @@ func readStatement(l *lexer) statement {
 			s.head[i] = strings.ToLower(token)
 		}
 		// In a WITH, a statement follows a parenthesis.
-		s.writes = s.writes || (i == 0 || s.head[0] == "with" && (prev == "(" || prev == ")")) && isWrite(token)
+		beginsStatement := i == 0 || (s.head[0] == "with" && (prev == "(" || prev == ")"))
+		s.writes = s.writes || (beginsStatement && isWrite(token))
 		switch {
 		case token == "(":
 			depth++
@@ -126,7 +127,7 @@ func readStatement(l *lexer) statement {
 func (s *statement) note(prev, token string) {
 	is := strings.EqualFold
 	s.concurrently = s.concurrently || is(token, "concurrently")
-	s.client = s.client || (is(prev, "from") || is(prev, "to")) && (is(token, "stdin") || is(token, "stdout"))
+	s.client = s.client || ((is(prev, "from") || is(prev, "to")) && (is(token, "stdin") || is(token, "stdout")))
 }
 
 // inPrologue follows the server's PlannedStmtRequiresSnapshot. A FETCH needs an earlier query.

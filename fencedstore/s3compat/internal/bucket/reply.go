@@ -61,5 +61,5 @@ func IsTransient(err error) bool {
 // An answer to HEAD has no code.
 func tokenExpired(err error, head bool) bool {
 	status, code := Status(err)
-	return code == "ExpiredToken" || code == "TokenRefreshRequired" || head && status == http.StatusBadRequest
+	return code == "ExpiredToken" || code == "TokenRefreshRequired" || (head && status == http.StatusBadRequest)
 }

@@ -28,7 +28,7 @@ const (
 func (b *Bucket) Retry(ctx context.Context, try func() error) error {
 	var err error
 	end := time.Now().Add(b.SettleTimeout)
-	for i := 0; i < MaxTries || b.outage(err) && time.Now().Before(end); i++ {
+	for i := 0; i < MaxTries || (b.outage(err) && time.Now().Before(end)); i++ {
 		if over := Pause(ctx, i); over != nil {
 			if inconsistent(err) {
 				return over // too few reads have confirmed it

@@ -172,7 +172,7 @@ func IsAbsent(err error) bool {
 // IsAbsentHead is IsAbsent for an answer to HEAD, which has no body and so no code.
 func IsAbsentHead(err error) bool {
 	status, code := Status(err)
-	return IsAbsent(err) || status == http.StatusNotFound && code == "NotFound"
+	return IsAbsent(err) || (status == http.StatusNotFound && code == "NotFound")
 }
 
 // AsUnsupported turns a refusal of the condition itself into ours.

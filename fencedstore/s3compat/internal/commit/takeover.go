@@ -96,7 +96,7 @@ func (r *Registers) giveWay(ctx context.Context, k *streak, f fencedstore.Fence,
 	defer cancel()
 	for i := 1; bucket.Pause(within, i) == nil; i++ {
 		st, err := r.Read(within, f.Resource)
-		if err != nil || CheckWrite(f, st.Register) != nil || !claim && st.Seq() > base.Seq() {
+		if err != nil || CheckWrite(f, st.Register) != nil || (!claim && st.Seq() > base.Seq()) {
 			break
 		}
 	}

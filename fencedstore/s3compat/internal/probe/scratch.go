@@ -33,7 +33,8 @@ func (p *prober) write(w scratchWrite) (etag string, err error) {
 		etag, err = p.send(w)
 		got := bucket.Classify(err)
 		open = open || got == bucket.Ambiguous
-		if !open || got == bucket.Done || got != bucket.Lost && w.rival == nil {
+		mustLook := open && got != bucket.Done && (got == bucket.Lost || w.rival != nil)
+		if !mustLook {
 			return err
 		}
 		stored, info, lookErr := p.get()
@@ -84,7 +85,7 @@ const (
 // same codes for a condition and for other headers that they refuse, so it tries a plain write.
 func (p *prober) unclear(err error) error {
 	status, code := bucket.Status(err)
-	aboutHeaders := status == http.StatusNotImplemented || status == http.StatusBadRequest && badHeader[code]
+	aboutHeaders := status == http.StatusNotImplemented || (status == http.StatusBadRequest && badHeader[code])
 	if !aboutHeaders && !bucket.IsDenied(err) {
 		return err
 	}

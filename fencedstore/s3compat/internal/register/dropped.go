@@ -49,7 +49,7 @@ type logPage struct {
 
 func decodeLog(b []byte, fence int64) (*Page, error) {
 	p := new(logPage)
-	if err := json.Unmarshal(b, p); err != nil || p.Prev != nil && !p.Prev.valid(fence) {
+	if err := json.Unmarshal(b, p); err != nil || (p.Prev != nil && !p.Prev.valid(fence)) {
 		return nil, Corrupt("a page of the log is not valid")
 	}
 	if err := checkDropped(p.Dropped); err != nil {
@@ -69,7 +69,7 @@ func (d *Draft) dropReleased(maxVersion int) {
 	if r.Manifest == nil && len(r.Dropped) > 0 {
 		r.keepReferenced()
 	}
-	paged := r.Log != nil || r.Manifest != nil && r.version == VersionPaged
+	paged := r.Log != nil || (r.Manifest != nil && r.version == VersionPaged)
 	switch {
 	case paged && len(r.Dropped) > MaxDropped/2, maxVersion >= VersionPaged && d.changed && len(r.Dropped) > MaxDropped:
 		for chunk := range slices.Chunk(r.Dropped, maxLogged) {
@@ -113,7 +113,7 @@ func (r *Register) mayHaveLapsed(modified time.Time) bool {
 func (v View) walkLog(ctx context.Context, since int64, visit func(LogRef, []Dropped)) (lost *LogRef, err error) {
 	for ref := v.reg.Log; ref != nil && ref.Seq > max(since, v.reg.Collected); {
 		pages, err := v.pages.Load(ctx, []Ref{ref.Ref})
-		if errors.Is(err, ErrCorrupt) || err == nil && pages[0].log == nil {
+		if errors.Is(err, ErrCorrupt) || (err == nil && pages[0].log == nil) {
 			return ref, nil
 		}
 		if err != nil {
@@ -133,7 +133,7 @@ func (v View) Doomed(ctx context.Context, name string, modified time.Time) (bool
 	lost, err := v.walkLog(ctx, dataSeq(name), func(_ LogRef, list []Dropped) {
 		dropped = dropped || slices.ContainsFunc(list, isName)
 	})
-	if err != nil || !dropped && lost == nil {
+	if err != nil || (!dropped && lost == nil) {
 		return false, err
 	}
 	used, err := v.References(ctx)

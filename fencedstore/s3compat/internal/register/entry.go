@@ -82,7 +82,7 @@ func pack(entries map[string]*Entry) (out map[string]*Entry, payload []byte) {
 // unpack validates decoded entries, and takes the inline values out of payload.
 func unpack(entries map[string]*Entry, fence int64, payload []byte, tombstones bool) error {
 	for key, en := range entries {
-		if en == nil && !tombstones || KeyFault(key) != "" {
+		if (en == nil && !tombstones) || KeyFault(key) != "" {
 			return Corrupt("an entry is not valid")
 		}
 		if en == nil {

@@ -137,7 +137,8 @@ func decodeBranch(b []byte, fence int64) (*Page, error) {
 	}
 	items := make([]item, len(children))
 	for i, c := range children {
-		if !c.valid(fence) || KeyFault(c.Key) != "" || i > 0 && c.Key <= children[i-1].Key {
+		outOfOrder := i > 0 && c.Key <= children[i-1].Key
+		if !c.valid(fence) || KeyFault(c.Key) != "" || outOfOrder {
 			return nil, Corrupt("a branch has a wrong key, name or size")
 		}
 		items[i] = item{key: c.Key, child: &c.Ref}

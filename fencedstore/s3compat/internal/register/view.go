@@ -49,7 +49,7 @@ func (v View) open(ctx context.Context, children []item) ([][]item, error) {
 	}
 	opened := make([][]item, len(pages))
 	for i, p := range pages {
-		if len(p.items) == 0 || children[i].key != "" && children[i].key != p.items[0].key {
+		if len(p.items) == 0 || (children[i].key != "" && children[i].key != p.items[0].key) {
 			return nil, Corrupt("a page is in the wrong place")
 		}
 		opened[i] = p.items

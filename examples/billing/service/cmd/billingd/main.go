@@ -33,7 +33,7 @@ func run() error {
 			return fmt.Errorf("%s is not set", name)
 		}
 	}
-	if u, err := url.Parse(os.Getenv("MAIL_URL")); err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http" {
+	if u, err := url.Parse(os.Getenv("MAIL_URL")); err != nil || u.Host == "" || (u.Scheme != "https" && u.Scheme != "http") {
 		return errors.New("MAIL_URL is not like https://host/path")
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
