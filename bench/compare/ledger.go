@@ -7,10 +7,10 @@ import (
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
-	_ "github.com/jackc/pgx/v5/stdlib" // the driver "pgx", for migrations
+	_ "github.com/jackc/pgx/v5/stdlib" // the driver "pgx"
 
+	"github.com/fenced-go/fenced/bench/internal/database"
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
 // accounts is how many resources there are: few, so that somebody always waits
@@ -90,17 +90,8 @@ func writeGuarded(ctx context.Context, w *world, t *tenure, e entry) error {
 }
 
 // prepare makes the tables, empty, and those of the guard.
-func prepare(ctx context.Context, url string) (err error) {
-	db, err := sql.Open("pgx", url)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, db.Close()) }()
-	if _, err := migrate.Up(ctx, db); err != nil {
-		return err
-	}
-	_, err = db.ExecContext(ctx, fmt.Sprintf(schema, accounts))
-	return err
+func prepare(ctx context.Context, url string) error {
+	return database.Prepare(ctx, url, fmt.Sprintf(schema, accounts))
 }
 
 // verdict is what the oracle finds.

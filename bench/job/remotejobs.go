@@ -6,7 +6,6 @@ import (
 	"database/sql/driver"
 	"errors"
 	"net"
-	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -107,13 +106,7 @@ func (j *remoteJobs) add(name string, job func(ctx context.Context, row int) err
 }
 
 // close closes in reverse, so that a Locker goes before its store's handle.
-func (j *remoteJobs) close() error {
-	var errs []error
-	for _, c := range slices.Backward(j.closers) {
-		errs = append(errs, c())
-	}
-	return errors.Join(errs...)
-}
+func (j *remoteJobs) close() error { return rounds.CloseAll(j.closers) }
 
 func pgxWork(db postgres.DBTX) work {
 	return func(ctx context.Context, row int) error {

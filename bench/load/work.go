@@ -2,22 +2,20 @@ package main
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
-	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	_ "github.com/jackc/pgx/v5/stdlib" // the driver "pgx", for migrations
 	"github.com/redis/go-redis/v9"
 
+	"github.com/fenced-go/fenced/bench/internal/database"
+	"github.com/fenced-go/fenced/bench/internal/rounds"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
-	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
 const (
@@ -88,20 +86,11 @@ func (l *load) client(addr string) *redis.Client {
 	return rdb
 }
 
-func prepare(ctx context.Context, url string) (err error) {
-	db, err := sql.Open("pgx", url)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, db.Close()) }()
-	if _, err := migrate.Up(ctx, db); err != nil {
-		return err
-	}
-	_, err = db.ExecContext(ctx, fmt.Sprintf(`
+func prepare(ctx context.Context, url string) error {
+	return database.Prepare(ctx, url, fmt.Sprintf(`
 		DROP TABLE IF EXISTS counter;
 		CREATE TABLE counter (id int PRIMARY KEY, n bigint NOT NULL) WITH (fillfactor = 50);
 		INSERT INTO counter SELECT id, 0 FROM generate_series(0, %d) id`, guardedWorkers-1))
-	return err
 }
 
 // hold acquires what is only renewed.
@@ -181,10 +170,4 @@ func (l *load) settle(ctx context.Context) error {
 }
 
 // close closes in reverse, so that a Locker goes before its client.
-func (l *load) close() error {
-	var errs []error
-	for _, c := range slices.Backward(l.closers) {
-		errs = append(errs, c())
-	}
-	return errors.Join(errs...)
-}
+func (l *load) close() error { return rounds.CloseAll(l.closers) }

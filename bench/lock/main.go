@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -142,10 +141,4 @@ func (s *scene) add(variant string, do pair) {
 }
 
 // close closes in reverse, so that a Locker goes before its client.
-func (s *scene) close() error {
-	var errs []error
-	for _, c := range slices.Backward(s.closers) {
-		errs = append(errs, c())
-	}
-	return errors.Join(errs...)
-}
+func (s *scene) close() error { return rounds.CloseAll(s.closers) }

@@ -145,3 +145,12 @@ func profiled(cpu, mem string, f func() error) (err error) {
 	}
 	return errors.Join(f(), pprof.Lookup("allocs").WriteTo(file, 0), file.Close())
 }
+
+// CloseAll calls closers in reverse, and joins their errors.
+func CloseAll(closers []func() error) error {
+	var errs []error
+	for _, c := range slices.Backward(closers) {
+		errs = append(errs, c())
+	}
+	return errors.Join(errs...)
+}
