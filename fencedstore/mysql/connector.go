@@ -76,7 +76,7 @@ func newConnector(inner driver.Connector, dsn *string, opts *ConnectorOptions) (
 		return nil, pkg.Invalid("inner", "is nil")
 	}
 	o := *cmp.Or(opts, &ConnectorOptions{})
-	if err := checkDuration("IdleTimeout", o.IdleTimeout); err != nil {
+	if err := pkg.CheckDuration("IdleTimeout", o.IdleTimeout); err != nil {
 		return nil, err
 	}
 	return sqlwrap.NewConnector(inner, sqlwrap.Config{

@@ -3,7 +3,6 @@ package mysql
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
 	"time"
 
@@ -59,16 +58,9 @@ func (e Eviction) LogValue() slog.Value {
 // withDefaults returns opts with the defaults filled in, or what is wrong with them.
 func (opts *Options) withDefaults() (Options, error) {
 	o := *cmp.Or(opts, &Options{})
-	err := cmp.Or(checkDuration("LockTimeout", o.LockTimeout), checkDuration("EvictAfter", o.EvictAfter))
+	err := cmp.Or(pkg.CheckDuration("LockTimeout", o.LockTimeout), pkg.CheckDuration("EvictAfter", o.EvictAfter))
 	o.LockTimeout, o.EvictAfter = cmp.Or(o.LockTimeout, DefaultLockTimeout), cmp.Or(o.EvictAfter, DefaultEvictAfter)
 	return o, err
-}
-
-func checkDuration(name string, d time.Duration) error {
-	if d != 0 && d < time.Millisecond {
-		return pkg.Invalid(name, fmt.Sprintf("is %v, less than a millisecond", d))
-	}
-	return nil
 }
 
 func (opts *Options) logger() *slog.Logger { return cmp.Or(opts.Logger, slog.Default()) }

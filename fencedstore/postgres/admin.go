@@ -87,9 +87,7 @@ func (s *SQLStore) Forget(ctx context.Context, age time.Duration, opts *ForgetOp
 }
 
 func forget(ctx context.Context, db admin.Client, age time.Duration, opts *ForgetOptions) (int64, error) {
-	if opts == nil {
-		opts = &ForgetOptions{}
-	}
+	opts = cmp.Or(opts, &ForgetOptions{})
 	return admin.Forget(ctx, db, age, cmp.Or(opts.Max, DefaultForgetMax), opts.OneCounter)
 }
 

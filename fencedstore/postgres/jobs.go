@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -97,9 +98,7 @@ type Job struct {
 // NewQueue returns the queue of a table, such as pgx.Identifier{"public", "jobs"}.
 // It sends nothing. A bad argument is a [fencedstore.ErrInvalidArgument].
 func NewQueue(db DB, table pgx.Identifier, opts *QueueOptions) (*Queue, error) {
-	if opts == nil {
-		opts = &QueueOptions{}
-	}
+	opts = cmp.Or(opts, &QueueOptions{})
 	queue, err := jobs.NewQueue(db, table, opts.MaxAttempts)
 	if err != nil {
 		return nil, err

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"database/sql/driver"
@@ -70,17 +71,15 @@ func newConnector(inner driver.Connector, dsn *string, opts *ConnectorOptions) (
 	if guard.IsNil(inner) {
 		return nil, pkg.Invalid("inner", "is nil")
 	}
-	if opts == nil {
-		opts = &ConnectorOptions{}
-	}
-	o, err := (&Options{IdleTimeout: opts.IdleTimeout}).withDefaults()
-	if err != nil {
+	opts = cmp.Or(opts, &ConnectorOptions{})
+	if err := pkg.CheckDuration("IdleTimeout", opts.IdleTimeout); err != nil {
 		return nil, err
 	}
+	idle := idleTimeout(opts.IdleTimeout, storesEvict)
 	return sqlwrap.NewConnector(inner, sqlwrap.Config{
 		Package: pkg, ErrSavepoint: ErrSavepoint, HandleOf: handleOf,
-		NewDialect: func() sqlwrap.Dialect { return dialect.New(idleTimeout(o.IdleTimeout, storesEvict)) },
-		Strict:     opts.Strict, DSN: dsn, BareDriver: opts.BareDriver, HasIdleTimeout: o.IdleTimeout != 0,
+		NewDialect: func() sqlwrap.Dialect { return dialect.New(idle) },
+		Strict:     opts.Strict, DSN: dsn, BareDriver: opts.BareDriver, HasIdleTimeout: opts.IdleTimeout != 0,
 		BareDriverFor: "github.com/uptrace/bun/driver/pgdriver", // its NewListener asserts the type
 	}), nil
 }

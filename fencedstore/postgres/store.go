@@ -3,7 +3,6 @@ package postgres
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
 	"time"
 
@@ -97,26 +96,12 @@ func (e Eviction) LogValue() slog.Value {
 
 // withDefaults returns opts with the defaults filled in, or what is wrong with them.
 func (opts *Options) withDefaults() (Options, error) {
-	var c Options
-	if opts != nil {
-		c = *opts
+	c := *cmp.Or(opts, &Options{})
+	err := cmp.Or(pkg.CheckDuration("LockTimeout", c.LockTimeout), pkg.CheckDuration("IdleTimeout", c.IdleTimeout), pkg.CheckDuration("EvictAfter", c.EvictAfter))
+	if err != nil {
+		return Options{}, err
 	}
-	for _, o := range []struct {
-		name  string
-		value *time.Duration
-		zero  time.Duration
-	}{
-		{"LockTimeout", &c.LockTimeout, DefaultLockTimeout},
-		{"IdleTimeout", &c.IdleTimeout, 0},
-		{"EvictAfter", &c.EvictAfter, DefaultEvictAfter},
-	} {
-		if *o.value == 0 {
-			*o.value = o.zero
-		}
-		if *o.value != 0 && *o.value < time.Millisecond {
-			return Options{}, pkg.Invalid(o.name, fmt.Sprintf("is %v, less than a millisecond", *o.value))
-		}
-	}
+	c.LockTimeout, c.EvictAfter = cmp.Or(c.LockTimeout, DefaultLockTimeout), cmp.Or(c.EvictAfter, DefaultEvictAfter)
 	if c.ClaimDB != nil && guard.IsNil(c.ClaimDB) {
 		return Options{}, pkg.Invalid("ClaimDB", "is a nil pointer")
 	}

@@ -1,6 +1,7 @@
 package s3compat
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -63,9 +64,7 @@ type GetOptions struct {
 // larger one two. In a resource of more than some hundred keys, a few pages are read besides,
 // unless they are cached.
 func (s *Store) Get(ctx context.Context, resource, key string, opts *GetOptions) (*Object, error) {
-	if opts == nil {
-		opts = new(GetOptions)
-	}
+	opts = cmp.Or(opts, new(GetOptions))
 	if opts.Offset < 0 || opts.Length < 0 {
 		return nil, pkg.Invalid("GetOptions", "has a negative field")
 	}

@@ -105,9 +105,7 @@ func (o *UploadOptions) validate() error {
 // replaced or deleted; then presign a new upload. Other errors are those of [Store.Update].
 func (s *Store) CommitUpload(ctx context.Context, f fencedstore.Fence, key, name string, opts *UploadOptions) error {
 	const op = "commit upload"
-	if opts == nil {
-		opts = new(UploadOptions)
-	}
+	opts = cmp.Or(opts, new(UploadOptions))
 	if err := opts.validate(); err != nil {
 		return err
 	}

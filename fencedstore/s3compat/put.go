@@ -1,6 +1,7 @@
 package s3compat
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -77,9 +78,7 @@ func (s *Store) Copy(ctx context.Context, f fencedstore.Fence, from, to string) 
 // stage reads body to its end and makes an entry of it, uploading what does not
 // belong into the register.
 func (b *Batch) stage(ctx context.Context, key string, body io.Reader, opts *PutOptions) (*register.Entry, error) {
-	if opts == nil {
-		opts = new(PutOptions)
-	}
+	opts = cmp.Or(opts, new(PutOptions))
 	if err := opts.validate(); err != nil {
 		return nil, err
 	}

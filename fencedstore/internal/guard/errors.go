@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
 )
@@ -28,6 +29,14 @@ func ExplainReleased(ctx context.Context, f fencedstore.Fence, err error) error 
 		return err
 	}
 	return fmt.Errorf("%w; the context's lock was already released: for work that is not part of it, use fencedstore.WithoutFences", err)
+}
+
+// CheckDuration returns an error if the option d is set, and less than a millisecond.
+func (p Package) CheckDuration(name string, d time.Duration) error {
+	if d != 0 && d < time.Millisecond {
+		return p.Invalid(name, fmt.Sprintf("is %v, less than a millisecond", d))
+	}
+	return nil
 }
 
 // CheckContext returns an error if ctx is nil or has ended.
