@@ -139,7 +139,8 @@ func TestHandOverDoesNotWaitForASilentRedis(t *testing.T) {
 		began := time.Now()
 		_, err = k.HandOver(ctx, time.Hour)
 		t.Logf("%v: returned after %v", want, time.Since(began))
-		if cancel(); !errors.Is(err, want) || !errors.Is(err, fencedstore.ErrUnknownOutcome) {
+		cancel()
+		if !errors.Is(err, want) || !errors.Is(err, fencedstore.ErrUnknownOutcome) {
 			t.Errorf("got %v, want %v and ErrUnknownOutcome", err, want)
 		}
 		o.redis.Proxy.Heal()

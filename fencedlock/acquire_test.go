@@ -243,7 +243,8 @@ func TestLostAnswerOfAnAcquireIsAskedForAgain(t *testing.T) {
 		m := backendtest.NewMemory()
 		lose := 2
 		m.After = func(_ context.Context, c *backendtest.Call) error {
-			if lose--; c.Op == backendtest.Acquire && lose >= 0 {
+			lose--
+			if c.Op == backendtest.Acquire && lose >= 0 {
 				return backend.NoReply(errors.New("connection reset"))
 			}
 			return nil

@@ -169,12 +169,14 @@ func TestAsManyTriesAsSlotsAllSucceed(t *testing.T) {
 		for i := range slots {
 			wg.Go(func() {
 				k, err := lockers[i%3].TryAcquireAny(t.Context(), slots, nil)
-				if got[i] = k.Fence().Resource; err != nil {
+				got[i] = k.Fence().Resource
+				if err != nil {
 					t.Error(err)
 				}
 			})
 		}
-		if wg.Wait(); !slices.Equal(slices.Sorted(slices.Values(got)), slots) {
+		wg.Wait()
+		if !slices.Equal(slices.Sorted(slices.Values(got)), slots) {
 			t.Errorf("got %v, want each slot once", got)
 		}
 	})
@@ -246,7 +248,8 @@ func TestLeavingTheOtherSlotsCutsNoRequestShort(t *testing.T) {
 		locks := holdSlots(t, d, slots)
 		d.fault(func(ctx context.Context, c *backendtest.Call) error {
 			if c.Op == backendtest.Acquire && c.Entry != nil && c.Keys == backendtest.Keys(slots[0]) {
-				if pass(300 * time.Millisecond); ctx.Err() != nil {
+				pass(300 * time.Millisecond)
+				if ctx.Err() != nil {
 					t.Error("the request was cancelled")
 				}
 			}
@@ -415,7 +418,8 @@ func TestOutageWhileAllSlotsAreHeld(t *testing.T) {
 						}
 					})
 				}
-				if wg.Wait(); failures.Load() == 0 {
+				wg.Wait()
+				if failures.Load() == 0 {
 					t.Error("RequestFailed was not called")
 				}
 				if err := d.locker(t, Options{}).DoAny(t.Context(), slots, nil, noWork); !errors.Is(err, ErrUnavailable) {

@@ -41,7 +41,8 @@ func TestTryIsNotRefusedBelowTheLimit(t *testing.T) {
 				}
 			})
 		}
-		if wg.Wait(); refused.Load() > 0 {
+		wg.Wait()
+		if refused.Load() > 0 {
 			t.Errorf("%d of 450 calls were refused", refused.Load())
 		}
 	})
@@ -225,7 +226,8 @@ func TestEqualProposalsThatSplitAQuorumHaveAWinner(t *testing.T) {
 				}
 			})
 		}
-		if wg.Wait(); winners.Load() != 1 {
+		wg.Wait()
+		if winners.Load() != 1 {
 			t.Errorf("%d callers got the free lock", winners.Load())
 		}
 	})

@@ -28,7 +28,8 @@ func TestLeaseSurvivesAnOutageThatEndsJustInTime(t *testing.T) {
 			m := backendtest.NewMemory()
 			k := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 			outage(m, d)
-			if pass(time.Minute); k.Err() != nil {
+			pass(time.Minute)
+			if k.Err() != nil {
 				t.Errorf("after an outage of %v: %v", d, k.Err())
 			}
 		})
@@ -53,7 +54,8 @@ func TestWorkAfterAWaitSurvivesAStall(t *testing.T) {
 		}
 		k := <-got
 		left := k.Remaining()
-		if pass(time.Minute); left < DefaultTTL/2 || k.Err() != nil {
+		pass(time.Minute)
+		if left < DefaultTTL/2 || k.Err() != nil {
 			t.Errorf("work began with %v left, and then got %v", left, k.Err())
 		}
 	})
@@ -118,7 +120,8 @@ func TestProcessWhoseWaitersExpireKeepsItsPlace(t *testing.T) {
 		requests.Wait()
 		stop()
 		others.Wait()
-		if pass(time.Second); served.Load() < 90 || m.Live()+m.Queued() != 0 {
+		pass(time.Second)
+		if served.Load() < 90 || m.Live()+m.Queued() != 0 {
 			t.Errorf("%d of 100 served; %d locks and %d entries left", served.Load(), m.Live(), m.Queued())
 		}
 	})
@@ -140,7 +143,8 @@ func TestWaiterThatInheritsAPlaceHasItsOwnOptions(t *testing.T) {
 				k, _ := l.Acquire(t.Context(), "r", &AcquireOptions{Label: "heir", TTL: ttl})
 				got <- k
 			}()
-			if synctest.Wait(); !alreadyGranted {
+			synctest.Wait()
+			if !alreadyGranted {
 				giveUp()
 				synctest.Wait()
 			}

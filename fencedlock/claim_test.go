@@ -157,7 +157,8 @@ func TestClaimOfUnknownOutcomeIsRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tries := 0
 		s := &claims{claim: func(context.Context, fencedstore.Fence) error {
-			if tries++; tries < claimTries {
+			tries++
+			if tries < claimTries {
 				return &fencedstore.UnknownOutcomeError{Op: "claim"}
 			}
 			return nil
@@ -269,7 +270,8 @@ func TestFenceIsNotRenewedWhileItIsReplaced(t *testing.T) {
 			if c.Op != backendtest.Acquire {
 				return nil
 			}
-			if asked++; asked == 2 {
+			asked++
+			if asked == 2 {
 				pass(ttl * 3 / 4) // granted, and the answer is slow
 			}
 			return nil
@@ -343,7 +345,8 @@ func TestRenewalMayMeetTheNewFenceBeforeItsHolderDoes(t *testing.T) {
 		asked := 0
 		m.After = func(_ context.Context, c *backendtest.Call) error {
 			if c.Op == backendtest.Acquire {
-				if asked++; asked == 2 {
+				asked++
+				if asked == 2 {
 					pass(ttl / 8) // granted, and the answer is slow
 				}
 			}

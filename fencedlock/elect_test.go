@@ -130,7 +130,8 @@ func TestElectTellsWhyItDoesNotLead(t *testing.T) {
 				if resource != "r" || !errors.Is(err, ErrUnavailable) {
 					t.Errorf("%q not acquired: %v", resource, err)
 				}
-				if failed++; failed == 3 {
+				failed++
+				if failed == 3 {
 					m.Fault(nil)
 				}
 			},
@@ -234,7 +235,8 @@ func TestElectTellsItsOwnErrorsFromThoseOfTheLeader(t *testing.T) {
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl})
 		terms := 0
 		err := l.Elect(t.Context(), "leader", nil, func(ctx context.Context, _ fencedstore.Fence) error {
-			if terms++; terms > 1 {
+			terms++
+			if terms > 1 {
 				return nil
 			}
 			return l.Do(ctx, "item", nil, func(context.Context, fencedstore.Fence) error {
@@ -248,7 +250,8 @@ func TestElectTellsItsOwnErrorsFromThoseOfTheLeader(t *testing.T) {
 		for _, own := range []error{ErrConfig, ErrClosed, ErrInvalidArgument, ErrUnexpectedReply} {
 			terms = 0
 			err = l.Elect(t.Context(), "r", nil, func(context.Context, fencedstore.Fence) error {
-				if terms++; terms > 1 {
+				terms++
+				if terms > 1 {
 					return nil
 				}
 				m.Wipe()

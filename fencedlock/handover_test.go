@@ -188,7 +188,8 @@ func TestLocalTurnIsHandedOver(t *testing.T) {
 			t.Fatal("the lock was not passed on in memory")
 		}
 		ticket, err := turn.HandOver(t.Context(), time.Hour)
-		if pass(time.Minute); err != nil || len(turns) > 0 {
+		pass(time.Minute)
+		if err != nil || len(turns) > 0 {
 			t.Fatalf("got %v, and %d waiters have the lock", err, len(turns))
 		}
 		k, err := d.locker(t, Options{}).Accept(t.Context(), ticket, nil)
@@ -272,7 +273,8 @@ func TestHandOverInsideDo(t *testing.T) {
 			ticket = sent
 			return ctx.Err()
 		})
-		if d.wantLive(t, 2); err != nil || !slices.Equal(ticket.Resources(), []string{"a", "b"}) {
+		d.wantLive(t, 2)
+		if err != nil || !slices.Equal(ticket.Resources(), []string{"a", "b"}) {
 			t.Fatalf("got %v, %v", ticket, err)
 		}
 		err = l.AcceptDoMany(ctx, ticket, nil, func(ctx context.Context, _ []fencedstore.Fence) error {
@@ -280,7 +282,8 @@ func TestHandOverInsideDo(t *testing.T) {
 				return errors.Join(l.AcceptDoMany(ctx, next, nil, func(context.Context, []fencedstore.Fence) error { return nil }), errQueue)
 			})
 		})
-		if wantGone(t, err, "a"); !errors.Is(err, errQueue) {
+		wantGone(t, err, "a")
+		if !errors.Is(err, errQueue) {
 			t.Errorf("got %v, want the error of send too", err)
 		}
 		d.wantLive(t, 0)
@@ -451,7 +454,8 @@ func TestReceiverGetsAboveCounterAndMarkWithoutTakingAFreeLock(t *testing.T) {
 			if f.ID <= counter {
 				t.Errorf("%v is not above the counter", f)
 			}
-			if synctest.Wait(); wipe {
+			synctest.Wait()
+			if wipe {
 				d.each((*backendtest.Memory).Wipe)
 			}
 			if f.ID <= mark || wipe {
@@ -700,7 +704,8 @@ func TestHandOverStopsWithItsCallerAndCleansUpLater(t *testing.T) {
 					defer cancel()
 					began := time.Now()
 					err := d.locker(t, Options{}).Do(ctx, "r", nil, func(ctx context.Context, _ fencedstore.Fence) error {
-						if synctest.Wait(); !inSend {
+						synctest.Wait()
+						if !inSend {
 							d.freeze(10 * time.Second)
 						}
 						return HandOver(ctx, time.Hour, func(ctx context.Context, _ Ticket) error {
@@ -747,7 +752,8 @@ func TestRestOfATicketIsFreedWhenItsFirstLockIsGone(t *testing.T) {
 				if err = errors.Join(err, l.ForceRelease(t.Context(), "a", status.FenceID)); err != nil {
 					t.Fatal(err)
 				}
-				if synctest.Wait(); c.retaken != nil {
+				synctest.Wait()
+				if c.retaken != nil {
 					holdAll(t, l, c.retaken...)
 				}
 				wantGone(t, c.use(d.locker(t, Options{}), t.Context(), ticket), "a")

@@ -43,7 +43,8 @@ func TestHandOverOnEveryTopology(t *testing.T) {
 					}
 				})
 			}
-			if wg.Wait(); len(winners) > 1 || len(winners) == 0 && topology != "quorum" {
+			wg.Wait()
+			if len(winners) > 1 || len(winners) == 0 && topology != "quorum" {
 				t.Errorf("%d of eight receivers won", len(winners))
 			}
 		})

@@ -29,7 +29,8 @@ func (g *waitGauge) waiting(_ context.Context, w Wait) func() {
 func (g *waitGauge) add(w Wait, n int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.waits[w] += n; g.waits[w] == 0 {
+	g.waits[w] += n
+	if g.waits[w] == 0 {
 		delete(g.waits, w)
 	}
 }
@@ -94,7 +95,8 @@ func TestRequestsFailWhileAnAcquireWaitsThroughAnOutage(t *testing.T) {
 		t.Helper()
 		var failures atomic.Int32
 		l := d.locker(t, Options{TTL: ttl, Hooks: &Hooks{RequestFailed: func(_ context.Context, resource string, err error) {
-			if failures.Add(1); resource != "r" || !errors.Is(err, ErrUnavailable) {
+			failures.Add(1)
+			if resource != "r" || !errors.Is(err, ErrUnavailable) {
 				t.Errorf("the request for %q failed with %v", resource, err)
 			}
 		}}})
@@ -106,7 +108,8 @@ func TestRequestsFailWhileAnAcquireWaitsThroughAnOutage(t *testing.T) {
 		go func() { done <- l.Do(t.Context(), "r", nil, noWork) }()
 		for range 3 {
 			before := failures.Load()
-			if pass(ttl); failures.Load() == before {
+			pass(ttl)
+			if failures.Load() == before {
 				t.Errorf("no failure was reported after the first %d", before)
 			}
 		}
@@ -176,17 +179,20 @@ func TestWaiterReportsTheEndOfAnOutage(t *testing.T) {
 		t.Helper()
 		var answers atomic.Int32
 		l := d.locker(t, Options{TTL: time.Hour, Hooks: &Hooks{Answered: func(context.Context, string) { answers.Add(1) }}})
-		if mustAcquire(t, l, "r"); answers.Load() != 1 {
+		mustAcquire(t, l, "r")
+		if answers.Load() != 1 {
 			t.Errorf("a free lock took %d answers", answers.Load())
 		}
 		go func() { _ = l.Do(t.Context(), "r", nil, noWork) }()
 		pass(time.Minute)
 		for _, down := range []bool{true, false} {
-			if d.fault(nil); down {
+			d.fault(nil)
+			if down {
 				d.fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
 			}
 			before := answers.Load()
-			if pass(time.Minute); (answers.Load() == before) != down {
+			pass(time.Minute)
+			if (answers.Load() == before) != down {
 				t.Errorf("got %d answers; Redis is down: %t", answers.Load()-before, down)
 			}
 		}

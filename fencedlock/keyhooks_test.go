@@ -153,7 +153,8 @@ func (d hookedDeployment) hookedLocker(t *testing.T, h redis.Hook, late bool) (l
 			c.AddHook(h)
 		}
 	}
-	if add(&seen{}); !late {
+	add(&seen{})
+	if !late {
 		add(h)
 	}
 	if len(clients) > 1 {

@@ -98,7 +98,8 @@ func leaveNothing(t *testing.T, n int, seed uint64) {
 	callers.Wait()
 	pass(5 * time.Second)
 	for i, f := range nodes {
-		if e := f.Current(); f.Live() != 0 {
+		e := f.Current()
+		if f.Live() != 0 {
 			t.Errorf("seed %d: node %d of %d still has fence %d of %s", seed, i, n, e.FenceID, e.Holder)
 		}
 	}

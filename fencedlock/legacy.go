@@ -87,7 +87,8 @@ func (l *Locker) requestLegacy(ctx context.Context, batch []*member) {
 		}
 	}
 	for i, result := range l.legacy.Take(ctx, refs, batch[0].req.TTL) {
-		switch m, reply := asked[i], result.Reply; {
+		m, reply := asked[i], result.Reply
+		switch {
 		case result.Err != nil:
 			m.failure = result.Err
 		case reply.Status == backend.Granted:

@@ -36,7 +36,8 @@ func TestTurnsOfOneProcessArePassedInMemory(t *testing.T) {
 					ctx, cancel := k.Context(t.Context())
 					defer cancel()
 					mu.Lock()
-					if inside++; inside != 1 || k.Fence().ID <= last || holders[k.Fence().Holder] {
+					inside++
+					if inside != 1 || k.Fence().ID <= last || holders[k.Fence().Holder] {
 						t.Errorf("%d inside, fence %v after %d", inside, k.Fence(), last)
 					}
 					last = k.Fence().ID
@@ -177,7 +178,8 @@ func TestProcessHasAtMostEightTurnsInARow(t *testing.T) {
 						}
 						mu.Lock()
 						turns[l]++
-						if row++; last != l {
+						row++
+						if last != l {
 							row = 1
 						}
 						last, most = l, max(most, row)

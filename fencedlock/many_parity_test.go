@@ -215,7 +215,8 @@ func (b behaviour) run(t *testing.T, servers int, names []string) map[string]int
 		}
 		s.l = s.locker(t, b.opts)
 		ctx, cancel := context.WithCancelCause(t.Context())
-		if s.cancel = cancel; b.before != nil {
+		s.cancel = cancel
+		if b.before != nil {
 			b.before(s)
 		}
 		start := time.Now()
@@ -248,7 +249,8 @@ func (b behaviour) do(ctx context.Context, s *scene, names []string) (worked boo
 		}
 	}()
 	work := func(ctx context.Context) error {
-		if worked = true; b.work == nil {
+		worked = true
+		if b.work == nil {
 			return nil
 		}
 		return b.work(s, ctx)

@@ -247,7 +247,8 @@ func TestRandomSetsExcludeEachOtherAndAllFinish(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if pass(time.Second); d.live() != 0 {
+		pass(time.Second)
+		if d.live() != 0 {
 			t.Errorf("%d locks are left", d.live())
 		}
 	})

@@ -238,7 +238,8 @@ func TestQuorumInspectsAndForcesByMajority(t *testing.T) {
 	}
 	found := 0
 	for s, err := range admin.List(t.Context(), "") {
-		if found++; err != nil || s.Resource != "r" || s.FenceID != k.Fence().ID {
+		found++
+		if err != nil || s.Resource != "r" || s.FenceID != k.Fence().ID {
 			t.Errorf("List: %v, %v", s, err)
 		}
 	}

@@ -40,7 +40,8 @@ func TestACallerIsNotOvertakenByWhatItReservedItself(t *testing.T) {
 		nodes[1].Delay(func(*backendtest.Call) time.Duration { return time.Millisecond })
 		nodes[2].Fault(func(_ context.Context, c *backendtest.Call) error {
 			if c.Op == backendtest.Propose {
-				if asked++; asked > 1 { // it says where its counter is, and then nothing any more
+				asked++
+				if asked > 1 { // it says where its counter is, and then nothing any more
 					return &backend.TransientError{Err: errors.New("down")}
 				}
 			}

@@ -94,7 +94,8 @@ func TestThreeWhoSplitVotesHaveAWinner(t *testing.T) {
 				}
 			})
 		}
-		if all.Wait(); got.Load() != 1 {
+		all.Wait()
+		if got.Load() != 1 {
 			t.Errorf("%d got the lock, want one", got.Load())
 		}
 	})

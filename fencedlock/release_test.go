@@ -346,7 +346,8 @@ func TestCloseReleasesBesideAChannelThatIsSlowToClose(t *testing.T) {
 		m.SlowClose.Store(true)
 		var closing sync.WaitGroup
 		closing.Go(func() { _ = l.Close() })
-		if pass(time.Second); m.Live() != 0 {
+		pass(time.Second)
+		if m.Live() != 0 {
 			t.Error("the lock is still there")
 		}
 		closing.Wait()

@@ -527,7 +527,8 @@ func TestMaxHoldOfOneCallFreesTheResource(t *testing.T) {
 			if time.Since(start) != hold || lostReason(t, k.Err()) != HeldTooLong {
 				t.Errorf("MaxHold %v: free after %v, with %v", hold, time.Since(start), k.Err())
 			}
-			if pass(2 * hold); lostReason(t, k.Release(t.Context())) != HeldTooLong || next.Renew(t.Context()) != nil {
+			pass(2 * hold)
+			if lostReason(t, k.Release(t.Context())) != HeldTooLong || next.Renew(t.Context()) != nil {
 				t.Errorf("the next lock has ended too: %v", next.Err())
 			}
 		})

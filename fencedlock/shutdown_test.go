@@ -29,7 +29,8 @@ func TestCloseFreesWhatACancelledAcquireTookAfterItsRelease(t *testing.T) {
 		}
 		time.AfterFunc(backend.RecheckAfter/2, func() { m.Do(t.Context(), &late) })
 		err := l.Close()
-		if pass(backend.RecheckAfter); err != nil || m.Live() != 0 {
+		pass(backend.RecheckAfter)
+		if err != nil || m.Live() != 0 {
 			t.Errorf("Close: %v, and %d locks are left", err, m.Live())
 		}
 	})

@@ -60,7 +60,8 @@ func TestIdleStandbysAskEveryTwoSecondsAndAreWokenInOrder(t *testing.T) {
 			if err := holder.Release(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			if holder = <-got; time.Since(start) > waitqueue.FirstPoll {
+			holder = <-got
+			if time.Since(start) > waitqueue.FirstPoll {
 				t.Errorf("standby %d was served after %v", i, time.Since(start))
 			}
 			pass(time.Second)
@@ -76,7 +77,8 @@ func TestIdleStandbyReplacesACrashedHolderWhenItsLeaseEnds(t *testing.T) {
 		pass(time.Minute)
 		crash(holder)
 		end := d[0].Current().Until
-		if <-got; backendtest.Now() < end || backendtest.Now() > end+waitqueue.FirstPoll {
+		<-got
+		if backendtest.Now() < end || backendtest.Now() > end+waitqueue.FirstPoll {
 			t.Errorf("replaced %v after the end of the lease", backendtest.Now()-end)
 		}
 	})
@@ -103,7 +105,8 @@ func TestStoppedWaiterOfAQuorumCostsOneFirstLease(t *testing.T) {
 		if _, err := d.locker(t, Options{}).TryAcquire(t.Context(), "r", nil); !errors.Is(err, ErrHeld) {
 			t.Errorf("TryAcquire: got %v, want it not to overtake", err)
 		}
-		if <-got; time.Since(start) < backend.FirstLease || time.Since(start) > backend.FirstLease+waitqueue.FirstPoll {
+		<-got
+		if time.Since(start) < backend.FirstLease || time.Since(start) > backend.FirstLease+waitqueue.FirstPoll {
 			t.Errorf("served after %v", time.Since(start))
 		}
 	})
@@ -139,7 +142,8 @@ func TestLockOfAVanishedProcessEndsAtMaxHold(t *testing.T) {
 		} {
 			start := time.Now()
 			k, err := d.locker(t, Options{}).Acquire(t.Context(), "r", &AcquireOptions{MaxHold: c.maxHold, KeepFor: c.keepFor})
-			if pass(c.vanishAt); err != nil || k.Err() != nil {
+			pass(c.vanishAt)
+			if err != nil || k.Err() != nil {
 				t.Fatalf("%+v: %v, %v", c, err, k.Err())
 			}
 			crash(k)

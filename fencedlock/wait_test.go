@@ -208,7 +208,8 @@ func TestLostWakeUpCostsLessThanAFirstLease(t *testing.T) {
 			if err := k.Release(t.Context()); err != nil {
 				t.Error(err)
 			}
-			if k = <-got; time.Since(start) > 2*waitqueue.FirstPoll {
+			k = <-got
+			if time.Since(start) > 2*waitqueue.FirstPoll {
 				t.Errorf("the waiter noticed after %v", time.Since(start))
 			}
 		}

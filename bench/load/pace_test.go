@@ -17,7 +17,8 @@ func TestLateWorkIsSlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := 0
 		k := kind{"k", 1, func(context.Context, int) error {
-			if n++; n == 20 {
+			n++
+			if n == 20 {
 				pause(2 * time.Second)
 			}
 			pause(time.Millisecond)

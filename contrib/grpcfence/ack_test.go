@@ -54,7 +54,8 @@ func TestOpenStreamIsAcknowledgedByItsFirstReply(t *testing.T) {
 		stream, err := pb.NewTestServiceClient(dialStrict(t, s.addr)).StreamingOutputCall(fenced(t), req)
 		wantErr(t, err, nil)
 		_, err = stream.Recv()
-		if wantErr(t, err, want); !isFenced {
+		wantErr(t, err, want)
+		if !isFenced {
 			<-ended // the client has cancelled the stream
 		}
 	}

@@ -164,7 +164,8 @@ func TestConformance(t *testing.T) {
 				dial = append(dial, seemsDistant)
 			}
 			findings, err := newReplica(tb, memstore.New(), dial...).CheckDurability(tb.Context())
-			if wantErr(tb, err, nil); len(findings) > 0 {
+			wantErr(tb, err, nil)
+			if len(findings) > 0 {
 				return errors.New(findings[0].Text)
 			}
 			return nil
@@ -245,7 +246,8 @@ func TestRefusedRetryIsAnUnknownOutcome(t *testing.T) {
 	wantErr(t, p.Claim(t.Context(), fence(1)), nil)
 	p.lost.Store(new(func() { _ = p.store.Claim(t.Context(), fence(2)) }))
 	err := p.Write(t.Context(), fence(1), "k", []byte("applied"))
-	if wantErr(t, err, fencedstore.ErrUnknownOutcome); !strings.HasSuffix(status.Convert(err).Message(), "fence: unknown-outcome") {
+	wantErr(t, err, fencedstore.ErrUnknownOutcome)
+	if !strings.HasSuffix(status.Convert(err).Message(), "fence: unknown-outcome") {
 		t.Errorf("the call was not retried: %v", err)
 	}
 }

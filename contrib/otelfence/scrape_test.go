@@ -22,7 +22,8 @@ func TestWaitForScrape(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			began := time.Now()
-			if wantErr(t, telemetry.WaitForScrape(ctx), wantedErr); time.Since(began) != want {
+			wantErr(t, telemetry.WaitForScrape(ctx), wantedErr)
+			if time.Since(began) != want {
 				t.Errorf("waited %v, want %v", time.Since(began), want)
 			}
 		}

@@ -135,7 +135,8 @@ func TestLostLockAndItsRefusedWrite(t *testing.T) {
 	if !slices.Contains(spans[4].Attributes(), attribute.String("error.type", "lost")) {
 		t.Errorf("the lost hold has %v", spans[4].Attributes())
 	}
-	if parent.End(); len(s.spans.Ended()[5].Events()) != 1 || strings.Contains(s.collect(t), "tenant") {
+	parent.End()
+	if len(s.spans.Ended()[5].Events()) != 1 || strings.Contains(s.collect(t), "tenant") {
 		t.Error("want the refusal as an event of the caller's span, and no name in the metrics")
 	}
 }
@@ -224,7 +225,8 @@ func TestEveryOwnHookIsCalled(t *testing.T) {
 			t.Errorf("%s was called %d times", field.Name, calls)
 		}
 		if beginsWait {
-			if out[0].Call(nil); ended != 1 {
+			out[0].Call(nil)
+			if ended != 1 {
 				t.Errorf("the wait was ended %d times", ended)
 			}
 		}

@@ -228,7 +228,8 @@ func TestActsOfAQuorumAndReleasesThatKeepHaveTheirNames(t *testing.T) {
 		t.Helper()
 		before := faults.Injected()
 		faults.Only(only).FailNext(1, nil)
-		if err := do(); faults.Injected() == before {
+		err := do()
+		if faults.Injected() == before {
 			t.Errorf("%s was not seen: %v", only, err)
 		}
 		faults.Heal()

@@ -93,7 +93,8 @@ func TestWriteTouchesAMarkThatIsAnHourOld(t *testing.T) {
 		must(t, s.WriteFile(t.Context(), fence(1), "file", nil))
 	})
 	info, err := os.Stat(s.records("r").markFile(m))
-	if must(t, err); info.ModTime().Before(later.Add(markLife - time.Minute)) {
+	must(t, err)
+	if info.ModTime().Before(later.Add(markLife - time.Minute)) {
 		t.Errorf("got the time %v, want it set again", info.ModTime())
 	}
 }

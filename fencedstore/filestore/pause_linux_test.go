@@ -144,8 +144,9 @@ func TestKilledHolderLeavesTheOldFileOrTheNew(t *testing.T) {
 	} {
 		s := seeded(t, t.TempDir())
 		child := crasherRole.Start(t, crash{s.root, step})
-		if err := child.Wait(t, time.Minute); child.ExitCode() != 9 {
-			t.Fatalf("%s: got %v, want exit code 9", step, err)
+		exitErr := child.Wait(t, time.Minute)
+		if child.ExitCode() != 9 {
+			t.Fatalf("%s: got %v, want exit code 9", step, exitErr)
 		}
 		wantFile(t, s, "file", want)
 		must(t, s.Claim(ctx, fence(3)))

@@ -228,7 +228,8 @@ func TestReplacedFileKeepsItsMode(t *testing.T) {
 	for name, want := range map[string]fs.FileMode{"file": 0o770, "new": 0o600} {
 		must(t, s.WriteFile(t.Context(), fence(1), name, nil))
 		info, err := fs.Stat(s.FS(), name)
-		if must(t, err); info.Mode() != want {
+		must(t, err)
+		if info.Mode() != want {
 			t.Errorf("%s: got %v, want %v", name, info.Mode(), want)
 		}
 	}

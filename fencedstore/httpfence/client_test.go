@@ -153,7 +153,8 @@ func TestRefusedReplayIsAnUnknownOutcome(t *testing.T) {
 	_, err := send(fenced(t), client, http.MethodPatch, url, nil)
 	wantErr(t, err, nil)
 	_, err = send(fenced(t), client, http.MethodPatch, url, nil)
-	if wantErr(t, err, fencedstore.ErrUnknownOutcome); errors.Is(err, fencedstore.ErrStale) || requests.Load() != 3 {
+	wantErr(t, err, fencedstore.ErrUnknownOutcome)
+	if errors.Is(err, fencedstore.ErrStale) || requests.Load() != 3 {
 		t.Errorf("got %v after %d requests", err, requests.Load())
 	}
 }

@@ -83,7 +83,8 @@ func newReplica(tb testing.TB, store fencedstore.Store, loseReply bool) *replica
 	mux.Handle("/claim", claims)
 	mux.Handle("/", httpfence.Require(nil, p))
 	p.url = serve(tb, func(w http.ResponseWriter, r *http.Request) {
-		if mux.ServeHTTP(w, r); p.loseReply.Swap(false) {
+		mux.ServeHTTP(w, r)
+		if p.loseReply.Swap(false) {
 			panic(http.ErrAbortHandler)
 		}
 	})
@@ -98,7 +99,8 @@ func (p *replica) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodDelete {
 		value = nil
 	}
-	if f, _ := fencedstore.FromContext(r.Context()); err == nil {
+	f, _ := fencedstore.FromContext(r.Context())
+	if err == nil {
 		err = p.store.Write(r.Context(), f, r.URL.Query().Get("key"), value)
 	}
 	if err != nil && !httpfence.WriteError(w, err) {

@@ -108,7 +108,8 @@ func (w *opaqueWriter) Write(p []byte) (int, error) {
 func serveProtocol(t *testing.T, http2 bool, h http.Handler) (url string, bare, wrapped *http.Client) {
 	t.Helper()
 	server := httptest.NewUnstartedServer(h)
-	if server.EnableHTTP2 = http2; http2 {
+	server.EnableHTTP2 = http2
+	if http2 {
 		server.StartTLS()
 	} else {
 		server.Start()
@@ -204,12 +205,14 @@ func TestWriterWorksAfterRequireHasReturned(t *testing.T) {
 	t.Parallel()
 	url := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		defer func() {
-			if _ = recover(); r.URL.Path != "/late" || !httpfence.WriteError(w, stale) {
+			_ = recover()
+			if r.URL.Path != "/late" || !httpfence.WriteError(w, stale) {
 				http.Error(w, "conflict", http.StatusConflict)
 			}
 		}()
 		httpfence.Require(nil, http.HandlerFunc(func(wrapped http.ResponseWriter, r *http.Request) {
-			switch w = wrapped; r.URL.Path {
+			w = wrapped
+			switch r.URL.Path {
 			case "/panic":
 				panic("in the handler")
 			case "/late":

@@ -81,7 +81,8 @@ func TestDoRestartsADisplacedLeader(t *testing.T) {
 		store, runs := memstore.New(), 0
 		wantErr(t, newFencer(t, store).Do(t.Context(), leading, func(ctx context.Context, _ fencedstore.Fence) error {
 			f, _ := fencedstore.FromContext(ctx)
-			if runs++; runs <= c.lateClaims {
+			runs++
+			if runs <= c.lateClaims {
 				wantErr(t, store.Claim(ctx, other(f.ID+1e9)), nil)
 			}
 			return store.Write(ctx, f, "k", nil)
@@ -116,7 +117,8 @@ func TestClaimRetriesUnknownOutcomesWithinItsTimeout(t *testing.T) {
 			if left, _ := fencedstore.Remaining(ctx); left <= 0 {
 				t.Error("the claim has no lease, and could not evict")
 			}
-			if tries++; tries == 3 {
+			tries++
+			if tries == 3 {
 				<-ctx.Done()
 			}
 			return fencedstore.ErrUnknownOutcome

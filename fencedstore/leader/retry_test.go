@@ -58,7 +58,8 @@ func TestDoOutlastsAnOutageThatBeginsAtAnyRequest(t *testing.T) {
 						return nil
 					}}, 0
 					err := newFencer(t, w).Do(t.Context(), w.confirm, func(ctx context.Context, f fencedstore.Fence) error {
-						if runs++; runs == 1 {
+						runs++
+						if runs == 1 {
 							w.store = memstore.New()
 						}
 						return w.store.Write(ctx, f, "k", nil)
@@ -77,7 +78,8 @@ func TestLastingFailureIsReportedAtTheTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tries, began := 0, time.Now()
 		_, err := newFencer(t, claimFunc(func(ctx context.Context, _ fencedstore.Fence) error {
-			if tries++; tries < 10 {
+			tries++
+			if tries < 10 {
 				return io.EOF
 			}
 			<-ctx.Done() // the timeout must not hide why the others failed

@@ -48,7 +48,8 @@ func TestSuccessorEvictsAPausedHolderAndNobodyElse(t *testing.T) {
 	check(t, exec(t.Context(), reader, "SELECT * FROM fenced_marks"))
 
 	began := time.Now()
-	if s.hold("r", 2); time.Since(began) < mysql.DefaultEvictAfter {
+	s.hold("r", 2)
+	if time.Since(began) < mysql.DefaultEvictAfter {
 		t.Errorf("evicted after %v", time.Since(began))
 	}
 	want := []mysql.Eviction{{Fence: fence("r", 2), OlderID: 1, PIDs: []int64{min(firstPID, secondPID), max(firstPID, secondPID)}}}
@@ -87,7 +88,8 @@ func TestEvictionAcrossAccountsNeedsGrants(t *testing.T) {
 	}
 	wantAdvice(t, errorOf(s.asAccount(mysql.Options{}).store.Evict(t.Context(), "r")), mysql.ErrRights, "GRANT PROCESS")
 	err := takeOver()
-	if wantClass(t, "without grants", err, mysql.ErrBusy); !strings.Contains(fmt.Sprint(err), "GRANT PROCESS") {
+	wantClass(t, "without grants", err, mysql.ErrBusy)
+	if !strings.Contains(fmt.Sprint(err), "GRANT PROCESS") {
 		t.Errorf("%v does not say what to grant", err)
 	}
 	err = takeOver("PROCESS ON *.*")
@@ -298,7 +300,8 @@ func TestClaimSaysWhyItHasNoSecondConnection(t *testing.T) {
 	user, _, _ := strings.Cut(dsn, ":")
 	s.admin("ALTER USER " + user + " WITH MAX_USER_CONNECTIONS 1")
 	err := s.open(dsn, nil, &mysql.Options{LockTimeout: time.Millisecond}).store.Claim(t.Context(), fence("r", 2))
-	if wantClass(t, "the claim", err, fencedstore.ErrUnknownOutcome); !strings.Contains(fmt.Sprint(err), "max_user_connections") {
+	wantClass(t, "the claim", err, fencedstore.ErrUnknownOutcome)
+	if !strings.Contains(fmt.Sprint(err), "max_user_connections") {
 		t.Errorf("%v does not name the limit", err)
 	}
 }

@@ -27,7 +27,8 @@ func TestStatementsThatEndTheGuardAreNotSent(t *testing.T) {
 	} {
 		tx := begin(t.Context(), t, bare, sql.LevelDefault)
 		check(t, exec(ctx, tx, "SELECT 1 FROM fenced_marks WHERE resource = 'r' LOCK IN SHARE MODE"))
-		if _ = exec(ctx, tx, statement); s.isGuarded("r") {
+		_ = exec(ctx, tx, statement)
+		if s.isGuarded("r") {
 			t.Errorf("%s keeps a bare guard", statement)
 		}
 		check(t, tx.Rollback())
@@ -108,7 +109,8 @@ func TestNothingIsSentAfterADeadlock(t *testing.T) {
 				check(t, pay(ctx, tx, 1))
 				wantClass(t, "the victim", s.deadlock(func() error { return touch(ctx, tx) }), serverError(1213))
 				s.hold("r", 2)
-				if err := pay(ctx, tx, 3); wrapped {
+				err := pay(ctx, tx, 3)
+				if wrapped {
 					wantClass(t, "the next write", err, mysql.ErrRolledBack)
 					wantClass(t, "the commit", tx.Commit(), serverError(1213))
 				}
@@ -197,7 +199,8 @@ func TestRoutinesCannotHideADeadlock(t *testing.T) {
 		ctx := s.hold("r", 1)
 		tx := s.begin(ctx, sql.LevelDefault)
 		check(t, pay(ctx, tx, 1))
-		if err := s.deadlock(func() error { return exec(ctx, tx, statement) }); pay(ctx, tx, 3) == nil {
+		err := s.deadlock(func() error { return exec(ctx, tx, statement) })
+		if pay(ctx, tx, 3) == nil {
 			t.Errorf("%s returned %v, and the transaction went on", statement, err)
 		}
 		wantClass(t, "DO", exec(ctx, s.db, "DO hides()"), fencedstore.ErrInvalidArgument)
@@ -236,7 +239,8 @@ func TestEvictionIsNotBlamedOnAnEarlierError(t *testing.T) {
 	wantClass(t, "a duplicate", exec(ctx, tx, "INSERT INTO account VALUES (1, 0)"), serverError(1062))
 	check(t, errorOf(s.store.Evict(t.Context(), "r")))
 	for _, err := range []error{pay(ctx, tx, 1), tx.Commit()} {
-		if wantClass(t, "afterwards", err, mysql.ErrRolledBack); errors.Is(err, serverError(1062)) {
+		wantClass(t, "afterwards", err, mysql.ErrRolledBack)
+		if errors.Is(err, serverError(1062)) {
 			t.Errorf("%v is blamed on the duplicate", err)
 		}
 	}

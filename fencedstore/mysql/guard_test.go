@@ -187,7 +187,8 @@ func TestLateGuardDoesNotTakeTheSnapshot(t *testing.T) {
 		}
 		s.admin(fmt.Sprint("UPDATE account SET balance = ", i, " WHERE id = 2"))
 		var got int
-		if check(t, tx.QueryRowContext(ctx, "SELECT balance FROM account WHERE id = 2").Scan(&got)); got != i {
+		check(t, tx.QueryRowContext(ctx, "SELECT balance FROM account WHERE id = 2").Scan(&got))
+		if got != i {
 			t.Errorf("case %d: read %d, from before the last commit", i, got)
 		}
 		check(t, tx.Commit())
@@ -255,7 +256,8 @@ func TestGuardReturnsAfterARollbackToASavepoint(t *testing.T) {
 			}
 			continue
 		}
-		if check(t, pay(t.Context(), tx, 2)); !s.isGuarded("r") {
+		check(t, pay(t.Context(), tx, 2))
+		if !s.isGuarded("r") {
 			t.Error("the mark is not locked")
 		}
 		wantClass(t, "a write in the text of the rollback", exec(ctx, tx, "ROLLBACK TO a; DELETE FROM account"), mysql.ErrSavepoint)
@@ -342,7 +344,8 @@ func TestDefaultIdleTimeoutAppliesOnlyWithoutEviction(t *testing.T) {
 		{"no fence, afterwards", t.Context(), 500},
 	} {
 		var got int
-		if check(t, s.db.QueryRowContext(c.ctx, "SELECT @@wait_timeout").Scan(&got)); got != c.want {
+		check(t, s.db.QueryRowContext(c.ctx, "SELECT @@wait_timeout").Scan(&got))
+		if got != c.want {
 			t.Errorf("%s: got wait_timeout %d, want %d", c.what, got, c.want)
 		}
 	}
@@ -356,7 +359,8 @@ func TestStatementWithArgumentsIsGuardedOnce(t *testing.T) {
 		check(t, pay(s.hold("r", 1), s.db, 1))
 		var name string
 		var begins int
-		if check(t, s.db.QueryRowContext(t.Context(), "SHOW SESSION STATUS LIKE 'Com_begin'").Scan(&name, &begins)); begins != 1 {
+		check(t, s.db.QueryRowContext(t.Context(), "SHOW SESSION STATUS LIKE 'Com_begin'").Scan(&name, &begins))
+		if begins != 1 {
 			t.Errorf("with %q: got %d transactions, want 1", params, begins)
 		}
 	}

@@ -182,7 +182,8 @@ func (s *service) awaitBlocked(text string) {
 	s.tb.Helper()
 	seen := 0
 	testenv.Eventually(s.tb, patience, "a statement with "+text+" waits", func() bool {
-		if seen++; s.running(text) == 0 {
+		seen++
+		if s.running(text) == 0 {
 			seen = 0
 		}
 		return seen == 5

@@ -26,7 +26,8 @@ import (
 
 func wantAdvice(t *testing.T, err, class error, advice string) {
 	t.Helper()
-	if wantClass(t, advice, err, class); !strings.Contains(fmt.Sprint(err), advice) {
+	wantClass(t, advice, err, class)
+	if !strings.Contains(fmt.Sprint(err), advice) {
 		t.Errorf("%v lacks the advice %s", err, advice)
 	}
 	if strings.Count(fmt.Sprint(err), "mysql: ") != 1 {
@@ -64,7 +65,8 @@ func TestCheckFindsEachMissingGrant(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
 	ready := s.open(s.server.NewAccount(t, s.name, serviceGrants...), &mysql.ConnectorOptions{IdleTimeout: time.Minute}, nil)
-	if check(t, ready.store.Check(t.Context())); ready.log.String() != "" {
+	check(t, ready.store.Check(t.Context()))
+	if ready.log.String() != "" {
 		t.Errorf("got the warnings %q", ready.log)
 	}
 	for _, grants := range [][]string{
@@ -87,7 +89,8 @@ func TestCheckNamesUnsafeSettings(t *testing.T) {
 	if want := []string{"persistence", "binlog", "engine"}; !slices.Equal(names, want) {
 		t.Errorf("got the findings %v, want %v", names, want)
 	}
-	if check(t, s.store.Check(t.Context())); strings.Count(s.log.String(), "advice=") != 3 {
+	check(t, s.store.Check(t.Context()))
+	if strings.Count(s.log.String(), "advice=") != 3 {
 		t.Errorf("got the log %q, want three findings", s.log)
 	}
 	// Such a server still works.
@@ -360,7 +363,8 @@ func TestCheckRefusesSeveralPrimaries(t *testing.T) {
 	for rows, advice := range map[string]string{"SELECT 'wsrep_on', 'ON'": "Galera", group + "'OFF'": "single_primary_mode=ON", group + "'ON'": ""} {
 		db := sql.OpenDB(clusterNode{inner, rows})
 		err := must(mysql.NewSQL(db, &mysql.Options{Logger: slog.New(slog.DiscardHandler)}))(t).Check(t.Context())
-		if check(t, db.Close()); advice == "" {
+		check(t, db.Close())
+		if advice == "" {
 			check(t, err)
 		} else {
 			wantAdvice(t, err, mysql.ErrUnsafe, advice)

@@ -89,7 +89,8 @@ func TestForgettingBoundsTheTableOfFences(t *testing.T) {
 		if n > at {
 			t.Fatalf("%d were forgotten at once", n)
 		}
-		if forgotten += n; n < at {
+		forgotten += n
+		if n < at {
 			break
 		}
 	}

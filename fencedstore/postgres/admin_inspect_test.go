@@ -58,7 +58,8 @@ func TestEvictionIsObserved(t *testing.T) {
 		}
 	}})()
 	pgtest.BeginGuarded(t, app, pgtest.Claim(t, s.Store, t.Name(), 1))
-	if pgtest.Must(t, s.TakeOver(t.Context(), newer)); evicted.Load() != 1 {
+	pgtest.Must(t, s.TakeOver(t.Context(), newer))
+	if evicted.Load() != 1 {
 		t.Errorf("got %d sessions", evicted.Load())
 	}
 }

@@ -18,7 +18,8 @@ import (
 type fuse struct{ n int }
 
 func (f *fuse) burn(ctx context.Context) context.Context {
-	if f.n--; f.n == 0 {
+	f.n--
+	if f.n == 0 {
 		panic(pgtest.ErrCallback)
 	}
 	return ctx

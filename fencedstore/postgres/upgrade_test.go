@@ -434,7 +434,8 @@ func seeAndEvict(t *testing.T, texts testenv.Release) {
 	err := s.InTx(t.Context(), first, func(tx pgx.Tx) error {
 		pids := []uint32{tx.Conn().PgConn().PID()}
 		var busy struct{ PIDs []uint32 }
-		if old.decode("holders", &busy, "r"); !slices.Equal(busy.PIDs, pids) {
+		old.decode("holders", &busy, "r")
+		if !slices.Equal(busy.PIDs, pids) {
 			t.Errorf("holders: got %v, want %v", busy.PIDs, pids)
 		}
 		var mark struct {
@@ -519,12 +520,14 @@ func checkSchemaAsRelease(t *testing.T, texts testenv.Release) {
 	_, pool := pgtest.SetUp(t)
 	old := frozen{t, pool, texts, ""}
 	var version int
-	if old.scan("version", nil, &version); version < 6 {
+	old.scan("version", nil, &version)
+	if version < 6 {
 		t.Errorf("got schema %d, want at least 6", version)
 	}
 	var owner, unreachable string
 	var mayTerminate bool
-	if old.scan("signal", nil, &owner, &mayTerminate, &unreachable); owner == "" || !mayTerminate {
+	old.scan("signal", nil, &owner, &mayTerminate, &unreachable)
+	if owner == "" || !mayTerminate {
 		t.Errorf("signal: got the owner %q, who may end sessions: %v", owner, mayTerminate)
 	}
 	if texts.Has("can_evict") {

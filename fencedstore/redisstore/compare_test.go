@@ -202,7 +202,8 @@ func (tw twins) compare(t *testing.T, name string, fill func(redis.Pipeliner)) e
 	tx := tw.plain.TxPipeline()
 	fill(tx)
 	failure, failed := errors.AsType[*CommandError](err)
-	if all := slices.Clone(tx.Cmds()); failed && !tw.store.continueOnError { // the rest must not have run
+	all := slices.Clone(tx.Cmds())
+	if failed && !tw.store.continueOnError { // the rest must not have run
 		tx.Discard()
 		wantErr(t, tx.BatchProcess(t.Context(), all[:failure.Index+1]...), nil)
 	}

@@ -93,7 +93,8 @@ func TestRefusedRetryIsAnUnknownOutcome(t *testing.T) {
 	wantErr(t, incr(ctx, successor, fence(2), "n"), fencedstore.ErrNotClaimed) // sent twice, for NOSCRIPT
 	dial := loseFirstReply(func([]byte) { wantErr(t, successor.Claim(ctx, fence(2)), nil) })
 	err := incr(ctx, open(t, redis.NewClient(&redis.Options{Addr: server.Addr(), Dialer: dial}), ""), fence(1), "n")
-	if wantErr(t, err, fencedstore.ErrUnknownOutcome); errors.Is(err, fencedstore.ErrStale) {
+	wantErr(t, err, fencedstore.ErrUnknownOutcome)
+	if errors.Is(err, fencedstore.ErrStale) {
 		t.Errorf("an applied write is reported as refused: %v", err)
 	}
 	wantValue(t, successor, "n", "1")
@@ -202,7 +203,8 @@ func TestClaimEndsWithItsContext(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	err := s.Claim(ctx, fence(1))
-	if wantErr(t, err, context.DeadlineExceeded); errors.Is(err, fencedstore.ErrUnknownOutcome) {
+	wantErr(t, err, context.DeadlineExceeded)
+	if errors.Is(err, fencedstore.ErrUnknownOutcome) {
 		t.Errorf("the handshake never ended, so nothing was sent: got %v", err)
 	}
 }

@@ -94,7 +94,8 @@ func TestOtherFencesOfTheContext(t *testing.T) {
 			{fence(0), false, nil, nil},
 		} {
 			other, lease, want := fenceOn(fmt.Sprint(c.tag, i), 5), claimedAt{foreign}, row.want
-			if row.mark.Resource = other.Resource; row.mark.ID > 0 {
+			row.mark.Resource = other.Resource
+			if row.mark.ID > 0 {
 				wantErr(t, s.Claim(ctx, row.mark), nil)
 			}
 			if row.here {

@@ -102,7 +102,8 @@ func losing(t *testing.T) (ctx context.Context, s, other *s3compat.Store) {
 	ctx, cancel := context.WithCancel(t.Context())
 	sent := 0
 	h.Put = func(*s3.PutObjectInput) func(error) error {
-		if sent++; sent < commit.MaxLosses {
+		sent++
+		if sent < commit.MaxLosses {
 			s3test.Put(t, other, s3test.By(s3test.Alice, 5), "other", []byte("x"))
 			return nil
 		}

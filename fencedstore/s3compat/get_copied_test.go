@@ -78,7 +78,8 @@ func TestRegisterWhoseETagChangedIsWritten(t *testing.T) {
 		switch r.Header.Get("If-Match") {
 		case old:
 			r.Header.Set("If-Match", `"gone"`)
-			if sent++; sent == 1 {
+			sent++
+			if sent == 1 {
 				return s3test.Say500
 			}
 		case `"new"`:

@@ -258,7 +258,8 @@ func TestConcurrentUploadsAreCheckedOnceAndInParallel(t *testing.T) {
 	overlapped := sync.OnceFunc(func() { close(overlap) })
 	p := s3test.NewProxy(t, s3test.Front(t, srv, func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		if r.Method == http.MethodHead && strings.Contains(r.URL.Path, "/invoices/d/") {
-			if heads.Add(1); waiting.Add(1) == 8 {
+			heads.Add(1)
+			if waiting.Add(1) == 8 {
 				overlapped()
 			}
 			select {

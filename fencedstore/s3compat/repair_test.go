@@ -247,7 +247,8 @@ func TestCompressingProxyIsNotTakenForDamage(t *testing.T) {
 			}
 		})
 		err := s3test.Second(s.List(t.Context(), s3test.Resource, ""))
-		if s3test.NoVerdict(t, "list", err); !strings.Contains(fmt.Sprint(err), "gzip") {
+		s3test.NoVerdict(t, "list", err)
+		if !strings.Contains(fmt.Sprint(err), "gzip") {
 			t.Errorf("got %v, want the encoding named", err)
 		}
 		_, _ = s.Repair(t.Context(), f)

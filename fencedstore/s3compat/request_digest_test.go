@@ -98,11 +98,13 @@ func TestDataIsHashedOnceWhereTheStoreChecksItsSignature(t *testing.T) {
 			s3test.WantValue(t, s, "k", s3test.Pattern(size))
 		}
 	}
-	if write(); md5s.Load() != 0 || damage.Load() {
+	write()
+	if md5s.Load() != 0 || damage.Load() {
 		t.Errorf("%d writes had an MD5; one was left to damage: %t", md5s.Load(), damage.Load())
 	}
 	objectLock.Store(true) // turned on after Open
-	if write(); md5s.Load() != 3 {
+	write()
+	if md5s.Load() != 3 {
 		t.Errorf("%d writes had an MD5, want all three", md5s.Load())
 	}
 }

@@ -32,7 +32,8 @@ func TestOpenSurvivesOneFailureOfAnyRequest(t *testing.T) {
 			for failing := range requests {
 				n := -1
 				p.Set(func(*s3test.Request) s3test.Fault {
-					if n++; n == failing {
+					n++
+					if n == failing {
 						return f
 					}
 					return s3test.Pass

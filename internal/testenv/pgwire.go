@@ -161,7 +161,8 @@ func pgError(body []byte) error {
 		if len(field) < 2 {
 			continue
 		}
-		switch text := string(field[1:]); field[0] {
+		text := string(field[1:])
+		switch field[0] {
 		case 'S':
 			severity = text
 		case 'C':

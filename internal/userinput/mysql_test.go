@@ -92,7 +92,8 @@ func FuzzMySQL(f *testing.F) {
 				t.Errorf("%q: got %+v, %v, want what the driver reads", address, a, err)
 			}
 			var r userinput.Redactor
-			if r.Learn(address); strings.Contains(r.Redact(address), secret) {
+			r.Learn(address)
+			if strings.Contains(r.Redact(address), secret) {
 				t.Errorf("%q is shown as %q", address, r.Redact(address))
 			}
 		}
@@ -102,7 +103,8 @@ func FuzzMySQL(f *testing.F) {
 		}
 		for _, address := range addresses {
 			a, err := userinput.MySQL(address)
-			if a.Password = ""; strings.Contains(fmt.Sprint(a, err), secret) {
+			a.Password = ""
+			if strings.Contains(fmt.Sprint(a, err), secret) {
 				t.Errorf("%q: the password is in %+v, %v", address, a, err)
 			}
 		}

@@ -73,7 +73,8 @@ func TestPsqlOnALiveDatabaseChangesNothing(t *testing.T) {
 			}
 		}
 	}
-	if client(t, "psql", url, migrations.UpSQL(), "-X"); dump(t, url) != want {
+	client(t, "psql", url, migrations.UpSQL(), "-X")
+	if dump(t, url) != want {
 		t.Error("UpSQL changed the database")
 	}
 }

@@ -206,7 +206,8 @@ func TestPagesNameTestsThatExist(t *testing.T) {
 	mention := regexp.MustCompile("`((?:Test|Fuzz)[A-Z]\\w+)`")
 	for _, page := range filesWith(t, ".md") {
 		for _, m := range mention.FindAllStringSubmatch(text(t, page), -1) {
-			if named++; !declared[m[1]] {
+			named++
+			if !declared[m[1]] {
 				t.Errorf("%s: there is no %s", page, m[1])
 			}
 		}

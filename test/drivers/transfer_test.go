@@ -150,7 +150,8 @@ func pausedTransfers(t *testing.T, c tellerConfig, rounds int) (refused, wrong i
 			refused++
 		}
 		var total int64
-		if check(t, audit.Scan(t.Context(), "SELECT sum(balance)::bigint FROM account", &total)); total != bankTotal {
+		check(t, audit.Scan(t.Context(), "SELECT sum(balance)::bigint FROM account", &total))
+		if total != bankTotal {
 			wrong++
 		}
 	}

@@ -170,7 +170,8 @@ func (f failure) strike(t *testing.T, link *testenv.Proxy, first, rival recipe) 
 
 	claims, runs := 0, 0
 	failing := s.fencer(t, func() error {
-		if claims++; claims == 1 && rival != nil {
+		claims++
+		if claims == 1 && rival != nil {
 			s.tasks.Go(func() { keepCampaigning(rival) })
 		}
 		if f.claim == nil {
@@ -184,7 +185,8 @@ func (f failure) strike(t *testing.T, link *testenv.Proxy, first, rival recipe) 
 	s.tasks.Go(func() {
 		for claims == 0 && testenv.Backoff(term) { // a server that has just started may turn a candidate away
 			_ = first(term, failing, func(ctx context.Context, fence fencedstore.Fence) error {
-				if runs++; runs == 1 && f.work != nil {
+				runs++
+				if runs == 1 && f.work != nil {
 					return f.work(ctx, s, fence)
 				}
 				return s.work(ctx, fence)

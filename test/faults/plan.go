@@ -105,7 +105,7 @@ func deal(lanes []*lane, usual int, room time.Duration) {
 		more = false
 		for _, l := range lanes {
 			f := l.next(used, room)
-			if f == nil || round >= usual && used[kind(f.Name)] > 0 {
+			if f == nil || (round >= usual && used[kind(f.Name)] > 0) {
 				continue
 			}
 			l.dealt, l.least = append(l.dealt, f), l.least+f.least()

@@ -39,10 +39,12 @@ func (h *History) excerpt(b *strings.Builder, v Violation, zero time.Time) {
 	lines, left := 0, 0
 	for _, o := range h.Ops() {
 		proves := proof[opID{o.Who, o.ID}]
-		if o.Resource != v.Resource || !proves && !o.during(from, to) {
+		matters := proves || o.during(from, to)
+		if o.Resource != v.Resource || !matters {
 			continue
 		}
-		if lines++; lines > maxLines && !proves {
+		lines++
+		if lines > maxLines && !proves {
 			left++
 			continue
 		}

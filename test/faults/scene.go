@@ -114,7 +114,8 @@ func (s *scene) staleWrite() (vs []Violation) {
 		}
 	}
 	for _, o := range s.ops {
-		if o.Kind != Read || o.Result != Done || o.Value != "" && s.place[o.Value] == 0 {
+		unknownValue := o.Value != "" && s.place[o.Value] == 0
+		if o.Kind != Read || o.Result != Done || unknownValue {
 			continue
 		}
 		if late := least[s.place[o.Value]]; late.Fence != 0 && late.Fence < o.Fence {
@@ -147,7 +148,8 @@ func (s *scene) lostWrite() (vs []Violation) {
 			continue
 		}
 		n := times[o.Value]
-		if n > 1 || n == 0 && o.Result == Done {
+		missing := n == 0 && o.Result == Done
+		if n > 1 || missing {
 			vs = append(vs, found([]*Op{o}, "%q was %s, and is there %d times", o.Value, told(o.Result), n))
 		}
 	}

@@ -74,7 +74,8 @@ func (p *pair) rejoin() {
 
 // failOver has the standby take over when it is called for the second time.
 func (p *pair) failOver() {
-	if p.calls++; p.calls == 2 {
+	p.calls++
+	if p.calls == 2 {
 		p.takeOver()
 	}
 }

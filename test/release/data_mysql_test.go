@@ -31,7 +31,7 @@ func checkMySQL(t *testing.T, w writer) {
 		return err
 	})
 	var n int
-	if err := db.QueryRowContext(ctx, "SELECT n FROM stock").Scan(&n); n != 9 {
+	if err := db.QueryRowContext(ctx, "SELECT n FROM stock").Scan(&n); err != nil || n != 9 {
 		t.Errorf("got %d, %v, want the release's 7 and two accepted increments", n, err)
 	}
 

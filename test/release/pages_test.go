@@ -33,7 +33,8 @@ func follow(t *testing.T, dir string, env []string, page string) {
 	var script strings.Builder
 	var want []string
 	for _, m := range step.FindAllStringSubmatch(page, -1) {
-		if commands, file, content := m[1], m[2], m[3]; file != "" {
+		commands, file, content := m[1], m[2], m[3]
+		if file != "" {
 			fmt.Fprintf(&script, "cat >%s <<'END_OF_FILE'\n%sEND_OF_FILE\n", file, content)
 		} else {
 			script.WriteString(commands)

@@ -309,7 +309,8 @@ func countServed(ctx context.Context, request job, workers []job) (served int) {
 		})
 	}
 	for range 20 {
-		if <-time.After(3 * jobLength); request(ctx) == nil {
+		<-time.After(3 * jobLength)
+		if request(ctx) == nil {
 			served++
 		}
 	}

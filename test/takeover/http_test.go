@@ -51,7 +51,8 @@ func startAPI(t *testing.T, at func(step, value string)) (url string, pool *pgxp
 		})))
 		replica := httptest.NewServer(mux)
 		t.Cleanup(func() {
-			if replica.Close(); own.Stat().AcquireCount() == 0 {
+			replica.Close()
+			if own.Stat().AcquireCount() == 0 {
 				t.Error("a replica got no request")
 			}
 		})

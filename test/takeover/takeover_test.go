@@ -166,7 +166,8 @@ func TestDoManyClaimsInAFewCommits(t *testing.T) {
 	}
 	var n int
 	must(t, pool.QueryRow(t.Context(), "select count(distinct xmin::text) from fencedstore.fence").Scan(&n))
-	if t.Logf("%d commits", n); n > 10 {
+	t.Logf("%d commits", n)
+	if n > 10 {
 		t.Errorf("100 names took %d commits", n)
 	}
 }

@@ -108,7 +108,8 @@ func TestDialToADeadHostDelaysNeitherCallsNorClose(t *testing.T) {
 		if r.Err != nil || r.Reply.Nodes[0].Err == nil || time.Since(start) > timeouts.Command {
 			t.Errorf("got %+v after %v", r, time.Since(start))
 		}
-		if q.Close(); time.Since(start) >= timeouts.Connect {
+		q.Close()
+		if time.Since(start) >= timeouts.Connect {
 			t.Error("Close waited for the dial")
 		}
 	})

@@ -45,7 +45,8 @@ func TestScriptsAgreeWithTheModel(t *testing.T) {
 		w.model.Listeners[name] = w.model.Listeners["walk:wake:alive"]
 	}
 	for step := range 5_000 {
-		if w.step(step); t.Failed() {
+		w.step(step)
+		if t.Failed() {
 			return
 		}
 	}
@@ -141,7 +142,8 @@ func (c pausingClient) Process(ctx context.Context, cmd redis.Cmder) error {
 	left := p.PTTL(ctx, c.keys.Lock)
 	p.Persist(ctx, c.keys.Lock)
 	_, _ = p.Exec(ctx)
-	if *c.left = left.Val(); isNoScript(cmd.Err()) {
+	*c.left = left.Val()
+	if isNoScript(cmd.Err()) {
 		c.PExpire(ctx, c.keys.Lock, left.Val())
 	}
 	return cmd.Err()

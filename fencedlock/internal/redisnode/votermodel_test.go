@@ -29,7 +29,8 @@ func TestNodeScriptsAgreeWithTheModel(t *testing.T) {
 	}}
 	w.listen()
 	for step := range 6_000 {
-		if w.step(step); t.Failed() {
+		w.step(step)
+		if t.Failed() {
 			return
 		}
 	}

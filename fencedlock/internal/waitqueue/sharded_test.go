@@ -70,7 +70,8 @@ func TestTopicThatIsPassedOverTwiceIsOpenedElsewhere(t *testing.T) {
 			t.Errorf("left %q, refreshed %d times", old.Left, b.Reloads)
 		}
 		s.resubscribe(t.Context(), w)
-		if synctest.Wait(); len(old.Joined) != 1 {
+		synctest.Wait()
+		if len(old.Joined) != 1 {
 			t.Errorf("it has gone back at once, by %q", old.Joined)
 		}
 		b.Server = "new"
@@ -93,7 +94,8 @@ func TestCallerWithoutTimeLeavesTheOthersTheirConnection(t *testing.T) {
 		late := newInbox(backendtest.Keys("another").Lock, "late")
 		s.register(ctx, late)
 		s.unregister(late)
-		if synctest.Wait(); !s.subscribed(w.topic.key) || len(b.Conns) != 1 {
+		synctest.Wait()
+		if !s.subscribed(w.topic.key) || len(b.Conns) != 1 {
 			t.Fatal("the connection was broken")
 		}
 		if g := say(backend.Probe, "h 5"); g == nil || g.FenceID != 5 {

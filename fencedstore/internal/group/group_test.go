@@ -87,10 +87,12 @@ func TestGroupIsCancelledWhenItsLastCallerLeaves(t *testing.T) {
 		long, cancelLong := context.WithCancel(t.Context())
 		first, second := start(short, q, 1), start(long, q, 2)
 		ctx := <-sending
-		if cancelShort(); !(<-first).sealed || ctx.Err() != nil {
+		cancelShort()
+		if !(<-first).sealed || ctx.Err() != nil {
 			t.Errorf("after one has left, the group has %v", ctx.Err())
 		}
-		if cancelLong(); !(<-second).sealed || ctx.Err() == nil {
+		cancelLong()
+		if !(<-second).sealed || ctx.Err() == nil {
 			t.Error("the group goes on without callers")
 		}
 	})

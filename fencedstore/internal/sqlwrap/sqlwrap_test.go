@@ -64,7 +64,8 @@ func (*rows) Columns() []string { return []string{"value"} }
 func (*rows) Close() error      { return nil }
 
 func (r *rows) Next(dest []driver.Value) error {
-	if r.left--; r.left < 0 {
+	r.left--
+	if r.left < 0 {
 		return io.EOF
 	}
 	dest[0] = r.value

@@ -22,7 +22,8 @@ func innerLockOfAnotherStoreLeavesTheOuterFence(w Client) {
 		w.resetBalance()
 		balance := int64(100)
 		for name, send := range w.waysToSend(ctx, PayOne) {
-			if w.Want(what+", "+name, send(), want); want == nil {
+			w.Want(what+", "+name, send(), want)
+			if want == nil {
 				balance--
 			}
 		}

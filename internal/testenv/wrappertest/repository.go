@@ -24,7 +24,8 @@ func (w Client) WantPaymentsGuarded(pay func(ctx context.Context) map[string]err
 	balance := int64(100)
 	try := func(ctx context.Context, want error) {
 		for name, err := range pay(ctx) {
-			if w.Want(name, err, want); want == nil {
+			w.Want(name, err, want)
+			if want == nil {
 				balance--
 			}
 		}

@@ -35,7 +35,8 @@ func writeIsCommittedBeforeItsFirstRow(w Client) {
 			w.fillTasks(c.rows)
 			other, rows, unchanged := w.Bare(), 0, int64(0)
 			err := w.each(ctx, c.query, func(int64) error {
-				if rows++; rows > 1 {
+				rows++
+				if rows > 1 {
 					return nil
 				}
 				return other.Scan(ctx, "SELECT count(*) FROM task WHERE a = 0", &unchanged)

@@ -89,7 +89,9 @@ func (w Client) wantNextNumber(first context.Context, what string, add func() er
 func tableLockComesBeforeTheSnapshot(w Client) {
 	check(w.T, w.Exec(w.T.Context(), createInvoices))
 	for name, n := range numberings {
-		if n.batch && w.Driver != Repo || name == "after a comment" && w.Driver.Name == "pg" { // which bare pgdriver cannot send
+		lacksBatch := n.batch && w.Driver != Repo
+		cannotSend := name == "after a comment" && w.Driver.Name == "pg" // nor can bare pgdriver
+		if lacksBatch || cannotSend {
 			continue
 		}
 		w.subtest(name, func(w Client) {

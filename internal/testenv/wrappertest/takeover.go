@@ -48,7 +48,8 @@ func claimsShareASpareConnectionAndACommit(w Client) {
 	}
 	wg.Wait()
 	var commits int
-	if check(w.T, w.Scan(ctx, "SELECT count(DISTINCT xmin::text) FROM fencedstore.fence", &commits)); commits > 10 {
+	check(w.T, w.Scan(ctx, "SELECT count(DISTINCT xmin::text) FROM fencedstore.fence", &commits))
+	if commits > 10 {
 		w.T.Errorf("30 claims took %d commits", commits)
 	}
 

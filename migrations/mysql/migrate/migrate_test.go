@@ -94,7 +94,8 @@ func TestMySQLOneOfManyStartersMigrates(t *testing.T) {
 				db := open(t, d.dsn+"?"+params)
 				wg.Go(func() {
 					steps, err := Up(t.Context(), db)
-					if applied.Add(int64(len(steps))); err != nil {
+					applied.Add(int64(len(steps)))
+					if err != nil {
 						t.Error(err)
 					}
 				})

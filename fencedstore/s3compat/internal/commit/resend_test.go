@@ -176,7 +176,8 @@ func TestALookAloneIsRefutedByTheModel(t *testing.T) {
 	if looked := m.applied(); looked != 0 {
 		t.Fatalf("applied %d times before it was delivered", looked)
 	}
-	if m.deliver(); m.applied() != 1 {
+	m.deliver()
+	if m.applied() != 1 {
 		t.Error("what was on its way did not land")
 	}
 }

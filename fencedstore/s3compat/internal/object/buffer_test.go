@@ -24,7 +24,8 @@ func TestDataThatFailedOnceIsNotWrittenOver(t *testing.T) {
 		}
 		return nil
 	})
-	if next := append(u.buffers.get(0), "part 2"...); err != nil || string(abandoned) != "part 1" {
+	next := append(u.buffers.get(0), "part 2"...)
+	if err != nil || string(abandoned) != "part 1" {
 		t.Errorf("got %v; after %q the transport reads %q, want part 1", err, next, abandoned)
 	}
 }

@@ -143,7 +143,8 @@ func randomKey(rnd *rand.Rand) string {
 func (b *bucket) randomChanges(rnd *rand.Rand, d *Draft) {
 	deletes := []int{1, 1, 9}[rnd.IntN(3)]
 	for range []int{0, 1, 5, 40, 600}[rnd.IntN(5)] {
-		switch key, dice := randomKey(rnd), rnd.IntN(12); {
+		key, dice := randomKey(rnd), rnd.IntN(12)
+		switch {
 		case rnd.IntN(8000) == 0:
 			b.must(d.Clear(b.t.Context()))
 			clear(b.want)
@@ -151,7 +152,8 @@ func (b *bucket) randomChanges(rnd *rand.Rand, d *Draft) {
 			b.delete(d, key)
 		case dice == 10:
 			source, err := d.Get(b.t.Context(), randomKey(rnd))
-			if b.must(err); source != nil {
+			b.must(err)
+			if source != nil {
 				b.put(d, key, source)
 			}
 		case dice == 11:
@@ -213,7 +215,8 @@ func TestEveryVersionConvertsToEveryOther(t *testing.T) {
 		})
 		used := b.noteUse()
 		b.check("", randomKey(rnd))
-		if seen[b.reg.version] = true; b.reg.version > maxVersion {
+		seen[b.reg.version] = true
+		if b.reg.version > maxVersion {
 			t.Fatalf("version %d was written under %d", b.reg.version, maxVersion)
 		}
 		for _, d := range b.reg.Dropped {
@@ -281,7 +284,8 @@ func TestTreeShrinksWithItsKeys(t *testing.T) {
 	}
 	keepEvery(20)
 	b.now = b.now.Add(time.Hour)
-	if b.commit(VersionPaged, b.sweep(time.Minute)); b.reg.version != VersionInline {
+	b.commit(VersionPaged, b.sweep(time.Minute))
+	if b.reg.version != VersionInline {
 		t.Errorf("%d keys take version %d", len(b.want), b.reg.version)
 	}
 }

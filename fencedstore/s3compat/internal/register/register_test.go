@@ -322,7 +322,8 @@ func FuzzNames(f *testing.F) {
 		if back, ok := Unescape(Escape(s)); !ok || back != s {
 			t.Fatalf("%q comes back as %q", s, back)
 		}
-		if dataSeq(s); DataFence(s) != 0 && (!strings.HasPrefix(s, "d/") || strings.Count(s, "/") != 2) {
+		dataSeq(s)
+		if DataFence(s) != 0 && (!strings.HasPrefix(s, "d/") || strings.Count(s, "/") != 2) {
 			t.Fatalf("%q passes as the name of data", s)
 		}
 	})
