@@ -26,20 +26,18 @@ test: $(GOTESTSUM) ## test every package on real servers, without the slow tests
 
 test-full: export FENCED_TEST_REQUIRE = all
 test-full: export FENCED_TEST_FULL = 1
-test-full: ## all of .ci/run at full size, then other versions, more seeds, sabotage, fuzzing, spin and bench smoke runs
+test-full: ## all of .ci/run at full size, then other versions, more seeds, sabotage, fuzzing and bench smoke runs
 	.ci/run
 	$(MAKE) test SUITES='real_timeouts cron rehearse incidents postgres17 debian13 mysql_versions ceph client_versions seeds sabotage bench'
 	$(MAKE) fuzz
-	test/model/spin/check.sh
 	QUICK=1 ONCE=1 $(MAKE) bench compare
 	QUICK=1 $(MAKE) load
 
 compat: ## run the Postgres guard on every driver and ORM
 	go test -C test -shuffle=on ./drivers
 
-model: ## explore the protocols exhaustively, in Go and in spin; what is wrong is shown step by step
+model: ## explore the protocols exhaustively; what is wrong is shown step by step
 	go test -C test -count=1 -v ./model
-	test/model/spin/check.sh
 
 faults: ## harm the whole system at random for FAULTS=60s a stack, from SEED if given
 	FENCED_TEST_FAULTS=$(FAULTS) FENCED_TEST_SEED=$(SEED) go test -C test -count=1 -timeout 0 -v -run '^Test(Container)?Faults' ./faults

@@ -255,12 +255,12 @@ tests_that_call() {
 # The tests of s3compat that use a real server, on Ceph RGW.
 suite_ceph() {
 	FENCED_TEST_MODE=url go_test . -exec "'$PWD/internal/testenv/ceph.sh'" -p 1 \
-		-run "$(tests_that_call testenv.NewS3 fencedstore/s3compat)" ./fencedstore/s3compat{,/internal/{bucket,commit,object,probe}}
+		-run "$(tests_that_call testenv.NewS3 fencedstore/s3compat)" ./fencedstore/s3compat
 }
 
 # Random seeds for the wrappers, and for the fault suite on the newest go-redis and on the oldest.
 suite_seeds() {
-	FENCED_TEST_SEED=$RANDOM go_test . -run /RandomSequences ./fencedstore/postgres/internal/dialect
+	FENCED_TEST_SEED=$RANDOM go_test . -run /RandomSequences ./fencedstore/postgres
 	FENCED_TEST_SEED=$RANDOM go_test test -run /RandomSequences ./drivers
 	FENCED_TEST_SEED=$RANDOM go_test . -run ParityOfOperationsAndRandom ./fencedstore/mysql
 	need_engine

@@ -355,8 +355,8 @@ var sabotages = []sabotage{
 	{
 		name:   "the fences of outer locks guard too",
 		file:   "fencedstore/internal/txguard/fences.go",
-		text:   "append(inner, outer...) {\n\t\tif i <",
-		by:     "inner {\n\t\tif i <",
+		text:   "append(inner, outer...) {\n\t\trequiredAsInner",
+		by:     "inner {\n\t\trequiredAsInner",
 		caught: []catch{{driversPkg, "TestLostOuterLockRefusesTheInnerWrite"}},
 	},
 	{
@@ -425,7 +425,7 @@ var sabotages = []sabotage{
 	{
 		name:   "a MySQL transaction is probed after an error",
 		file:   "fencedstore/mysql/tx.go",
-		text:   "if t.inDoubt = true; t.cause == nil {",
+		text:   "t.inDoubt = true\n\tif t.cause == nil {",
 		by:     "if t.cause == nil {",
 		caught: []catch{{"./fencedstore/mysql", "TestNothingIsSentAfterADeadlock"}},
 	},
@@ -774,15 +774,15 @@ var sabotages = []sabotage{
 	{
 		name:   "an HTTP error replaces held output",
 		file:   "fencedstore/httpfence/response.go",
-		text:   "r.state != held && r.state != sent || r.errorHeader() == \"\"",
+		text:   "(r.state != held && r.state != sent) || r.errorHeader() == \"\"",
 		by:     "r.state != sent || r.errorHeader() == \"\"",
 		caught: []catch{{"./fencedstore/httpfence", "TestErrorAfterTheResponseHasBegun"}},
 	},
 	{
 		name:   "an HTTP error aborts sent output",
 		file:   "fencedstore/httpfence/response.go",
-		text:   "r.release(); r.state == broken",
-		by:     "r.release(); false",
+		text:   "r.release()\n\tif r.state == broken",
+		by:     "r.release()\n\tif false",
 		caught: []catch{{"./fencedstore/httpfence", "TestErrorAfterTheResponseHasBegun"}},
 	},
 	{
@@ -863,7 +863,7 @@ var sabotages = []sabotage{
 	},
 	{
 		name:   "a run looks for a success again under the lock",
-		file:   "cmd/fenced/acquire.go",
+		file:   "cmd/fenced/internal/runner/runner.go",
 		text:   "return r.skipIfDone(ctx)",
 		by:     "return nil",
 		caught: []catch{{commandPkg, "TestOnceSucceedsOnce"}},
