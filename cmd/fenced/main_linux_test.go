@@ -130,6 +130,7 @@ func (s *shell) want(line string, code int, pattern string) {
 }
 
 func TestInputAsTyped(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t).withPostgres()
 	_, port, _ := strings.Cut(s.redis.DirectAddr(), ":")

@@ -63,6 +63,7 @@ func (s *shell) mysql(query string) string {
 }
 
 func TestMySQLMigrateAndCheck(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t).withMySQL("")
 	s.want("fenced check", 1, "^critical schema .MySQL.*remedy: run fenced migrate up")
@@ -105,6 +106,7 @@ func TestMySQLStatusEvictAndRelease(t *testing.T) {
 }
 
 func TestMySQLRaiseAndForget(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t).withMySQL(migrations.UpSQL())
 	rows := make([]string, 2500)

@@ -136,6 +136,7 @@ func TestStatusShowsARunThatCouldNotStart(t *testing.T) {
 }
 
 func TestMissingGrantOfOnceIsNamed(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t).withPostgres()
 	role := s.db + "_job"

@@ -107,6 +107,7 @@ func TestListOnATerminalSortsAndRedraws(t *testing.T) {
 }
 
 func TestCheckSaysWhatItLeftOut(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t).withPostgres()
 	s.want("FENCED_POSTGRES= fenced check", 0, "skipped .Postgres.*FENCED_POSTGRES")

@@ -10,6 +10,7 @@ import (
 )
 
 func TestPsqlIsFenced(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t).withPostgres()
 	const insert = `-c "insert into t values ('v')"`
@@ -95,6 +96,7 @@ func TestPoolerIsNamed(t *testing.T) {
 }
 
 func TestPgEnvLeadsToTheSameDatabase(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t).withPostgres()
 	u, err := url.Parse(testenv.SharedPostgres(t).DirectURL(s.db))

@@ -198,6 +198,7 @@ func TestRehearsalCleansUpWhenItIsEnded(t *testing.T) {
 }
 
 func TestRehearsalRefusesBadInput(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t).withPostgres()
 	s.want("fenced rehearse --watch 10", 1, "unit is missing")

@@ -27,6 +27,7 @@ func TestRunPassesStreamsFenceAndStatus(t *testing.T) {
 }
 
 func TestRunWaitsOrGivesUp(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t)
 	holder := s.start(holdJob, "ready")
@@ -63,6 +64,7 @@ func TestCommandWithoutDashesIsRefused(t *testing.T) {
 }
 
 func TestBadFlagsAreNamed(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t).withPostgres()
 	for flags, want := range map[string]string{
