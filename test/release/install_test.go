@@ -35,7 +35,7 @@ func TestServiceKeepsItsVersions(t *testing.T) {
 			writeFile(t, dir, "fenced.go", "package main\n\nimport _ \""+module+"/"+pkg+"\"\n")
 			run(t, dir, "go", "mod", "edit", "-require="+module+"@v0.0.0", "-replace="+module+"="+absRoot(t))
 			run(t, dir, "go", "mod", "tidy")
-			run(t, dir, "go", "build")
+			build(t, dir, "service")
 
 			after := linkedModules(t, dir)
 			delete(after, module)
@@ -68,7 +68,7 @@ func TestServiceKeepsItsVersionsWithContrib(t *testing.T) {
 			writeFile(t, dir, "fenced.go", "package main\n\nimport _ \""+path+"\"\n")
 			run(t, dir, "go", "mod", "edit", "-require="+path+"@v0.0.0", "-replace="+path+"="+absRoot(t)+"/contrib/"+name, "-replace="+module+"="+absRoot(t))
 			run(t, dir, "go", "mod", "tidy")
-			run(t, dir, "go", "build")
+			build(t, dir, "service")
 
 			after := linkedModules(t, dir)
 			maps.DeleteFunc(after, func(path, _ string) bool { return strings.HasPrefix(path, module) })
@@ -104,9 +104,17 @@ func publish(t *testing.T) {
 	t.Setenv("GONOSUMDB", module)
 }
 
-func TestBillingRunsWhenInstalledFromGit(t *testing.T) {
-	redis, database := testenv.NewRedis(t), testenv.Database(t)
+// The subtests share one snapshot: each further one is a new version, which is compiled anew.
+func TestInstallFromGit(t *testing.T) {
 	publish(t)
+	t.Run("billing", checkInstalledBilling)
+	t.Run("contrib modules", checkInstalledContrib)
+	t.Run("rehearsal", checkInstalledRehearsal)
+	t.Run("README and getting started", checkReadmeAndGettingStarted)
+}
+
+func checkInstalledBilling(t *testing.T) {
+	redis, database := testenv.NewRedis(t), testenv.Database(t)
 	bin := t.TempDir()
 	t.Setenv("GOBIN", bin)
 	// -trimpath lets the build cache serve the next run, whose module cache is elsewhere.
@@ -120,12 +128,11 @@ func TestBillingRunsWhenInstalledFromGit(t *testing.T) {
 
 // Importers ignore a module's replace directive, so the root version that it requires must exist
 // and be new enough.
-func TestContribModulesInstallFromGit(t *testing.T) {
+func checkInstalledContrib(t *testing.T) {
 	files, err := filepath.Glob(root + "/contrib/*/go.mod")
 	if err != nil || len(files) == 0 {
 		t.Fatalf("%d modules: %v", len(files), err)
 	}
-	publish(t)
 	manual := readPage(t, "docs/monitoring.md") + readPage(t, "docs/apis.md")
 	for _, file := range files {
 		dir, path := t.TempDir(), module+"/contrib/"+filepath.Base(filepath.Dir(file))
@@ -139,8 +146,7 @@ func TestContribModulesInstallFromGit(t *testing.T) {
 	}
 }
 
-func TestRehearsalWithTheInstalledCommand(t *testing.T) {
-	publish(t)
+func checkInstalledRehearsal(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("GOBIN", dir)
 	run(t, dir, "go", "install", "-modcacherw", "-trimpath", module+"/cmd/fenced@main")

@@ -53,7 +53,7 @@ func follow(t *testing.T, dir string, env []string, page string) {
 }
 
 // Servers of the test stand in for the README's containers. All else is as it is written.
-func TestReadmeAndGettingStartedEndWithARefusedStaleWrite(t *testing.T) {
+func checkReadmeAndGettingStarted(t *testing.T) {
 	const redisAddr, postgresURL = "127.0.0.1:6379", "postgres://postgres@127.0.0.1:5432/postgres"
 	pages := readPage(t, "README.md") + readPage(t, "docs/getting-started.md")
 	container := regexp.MustCompile(`(?m)^docker run -d -p (127\.0\.0\.1:\d+):.*\n`)
@@ -69,7 +69,6 @@ func TestReadmeAndGettingStartedEndWithARefusedStaleWrite(t *testing.T) {
 	database := server.NewDatabase(t)
 	pages = strings.NewReplacer(redisAddr, testenv.NewRedis(t).DirectAddr(), postgresURL, server.DirectURL(database)).Replace(pages)
 
-	publish(t)
 	follow(t, t.TempDir(), append(os.Environ(), "GOFLAGS="+run(t, ".", "go", "env", "GOFLAGS")+" -modcacherw -trimpath"), pages)
 	if got := fmt.Sprint(server.Do(t, database, "SELECT balance FROM wallet")); got != "[[70]]" {
 		t.Errorf("the database has the balance %s, want 70", got)
