@@ -20,14 +20,13 @@ func TestTurnsOfOneProcessArePassedInMemory(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := backendtest.NewMemory()
-		s := &claims{claim: func(context.Context, fencedstore.Fence) error { return nil }}
+		s := &claims{claim: noWork}
 		first := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
 		var mu sync.Mutex
 		var order []*Locker
-		last := first.Fence().ID
+		last, inside := first.Fence().ID, 0
 		holders := map[string]bool{}
 		var wg sync.WaitGroup
-		inside := 0
 		for range 8 {
 			l := testLocker(t, m, newSkewed(), &Options{Stores: []fencedstore.Claimer{s}})
 			for range 8 {
