@@ -36,14 +36,15 @@ func TestSuccessorEvictsAPausedHolderAndNobodyElse(t *testing.T) {
 	var evictions []mysql.Eviction
 	s := newService(t).asAccount(mysql.Options{Hooks: &mysql.Hooks{Evicted: func(_ context.Context, e mysql.Eviction) { evictions = append(evictions, e) }}})
 	old := s.hold("r", 1)
+	// A claim ends sessions by rising ID, and stops when it is through. So this one connects first.
+	finished := must(s.db.Conn(t.Context()))(t)
+	defer func() { _ = finished.Close() }()
+	check(t, exec(old, finished, "SELECT 1"))
 	first, firstPID := s.paused(old, 1)
 	_, secondPID := s.paused(old, 2)
 	otherResource, _ := s.paused(s.hold("other", 1), 3)
 	elsewhere := newService(t)
 	otherDatabase, _ := elsewhere.paused(elsewhere.hold("r", 1), 1)
-	finished := must(s.db.Conn(t.Context()))(t)
-	defer func() { _ = finished.Close() }()
-	check(t, exec(old, finished, "SELECT 1"))
 	reader := s.begin(t.Context(), sql.LevelDefault)
 	check(t, exec(t.Context(), reader, "SELECT * FROM fenced_marks"))
 
