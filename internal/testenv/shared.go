@@ -31,10 +31,10 @@ var shared struct {
 // m is the [testing.M], or a wrapper that uses the shared server around its Run.
 func Main(m interface{ Run() int }) { runAndExit(m, 2) }
 
-// MainWaiting is [Main] for a package whose tests mostly wait for timers. It runs four tests
+// MainWaiting is [Main] for a package whose tests mostly wait for timers. It runs eight tests
 // for each CPU at a time, or two under the race detector, where they are busier.
 func MainWaiting(m interface{ Run() int }) {
-	testsPerCPU := 4
+	testsPerCPU := 8
 	if info, ok := debug.ReadBuildInfo(); !ok || slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
 		testsPerCPU = 2
 	}
