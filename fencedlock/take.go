@@ -241,7 +241,10 @@ func (l *Locker) requestAtServer(ctx context.Context, batch []*member) {
 func (m *member) send(ctx context.Context, w *waitqueue.Waiter) error {
 	_, err := m.locker.untilAnswered(ctx, w, func(failures int) (*member, error) {
 		m.locker.request(m.attemptContext(ctx, failures == 0), []*member{m})
-		return m, m.failure
+		if backend.IsTransient(m.failure) {
+			return m, m.failure
+		}
+		return m, publicError("acquire", m.lock.fence.Resource, m.failure) // callers see this Op under Accept too
 	})
 	if err == nil {
 		m.events().answered()
