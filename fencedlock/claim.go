@@ -23,8 +23,6 @@ const (
 	maxConcurrentClaims = 128
 )
 
-var errLateClaim = lockerr.ErrLateClaim
-
 // errUnclaimed is of a store that ended the goroutine instead of returning.
 var errUnclaimed = errors.New("it has not returned")
 
@@ -123,7 +121,7 @@ func (m *member) claimAll(ctx context.Context) (mark int64, err error) {
 	k := m.lock
 	ctx, cancel := k.bind(ctx)
 	defer cancel()
-	ctx, stop := context.WithTimeoutCause(ctx, k.locker.opts.ClaimTimeout, errLateClaim)
+	ctx, stop := context.WithTimeoutCause(ctx, k.locker.opts.ClaimTimeout, lockerr.ErrLateClaim)
 	defer stop()
 	errs := make([]error, len(k.stores))
 	var wg sync.WaitGroup
@@ -137,8 +135,8 @@ func (m *member) claimAll(ctx context.Context) (mark int64, err error) {
 		if e == nil {
 			continue
 		}
-		if context.Cause(ctx) == errLateClaim && !errors.Is(e, errLateClaim) { //nolint:errorlint // it is that very error
-			e = fmt.Errorf("%w: %w", errLateClaim, e)
+		if context.Cause(ctx) == lockerr.ErrLateClaim && !errors.Is(e, lockerr.ErrLateClaim) { //nolint:errorlint // it is that very error
+			e = fmt.Errorf("%w: %w", lockerr.ErrLateClaim, e)
 		}
 		newest := markOf(e)
 		if err == nil || newest == 0 {

@@ -33,9 +33,9 @@ const (
 	waitForSlot
 )
 
-// untilAnswered is the retry loop of every request that can take a lock.
+// untilAnswered is the retry loop of the requests that acquire or pass a lock.
 //
-// attempt gets the number of failures so far, and sends once. With an error it returns the member at
+// attempt gets the number of failures so far, and stops at its first. With an error it returns the member at
 // fault. A transient error of the backend is reported to that member's hooks and to the waiters
 // behind w, which may be nil, and attempt is called again after a pause. Any other result is
 // returned, with the error in its public form.

@@ -160,8 +160,7 @@ func markUnconfirmed(members []*member) {
 }
 
 // tryAll asks once for the locks that batch lacks, and then for their legacy keys. It returns
-// a member that did not get both, or nil. The error is nil if the resource is held, the backend's
-// if a retry may help, and otherwise public.
+// a member that did not get both, or nil. The error is nil if the resource is held.
 func (l *Locker) tryAll(ctx context.Context, batch []*member, first bool) (*member, error) {
 	pending := filter(batch, func(m *member) bool { return !m.isGranted() })
 	l.request(batch[0].attemptContext(ctx, first), pending)
@@ -192,7 +191,7 @@ func firstFailure(batch []*member) (*member, error) {
 		case backend.IsTransient(m.failure):
 			unavailable = cmp.Or(unavailable, m)
 		default:
-			return m, m.publicError(m.failure)
+			return m, m.failure
 		}
 	}
 	if held != nil || unavailable == nil {
