@@ -14,7 +14,7 @@
 //	Store    holders claim their fences at a store, whatever the lock hands out.
 //	         The store may crash, and lose what it has not flushed.
 //	Leader   leaders of any election choose their own fences.
-//	HandOver a lock passes from a sender to a ticket, and on to one receiver.
+//	HandOver a lock passes from a sender to a ticket, on to one receiver, and back if its work fails.
 //
 // [Check] applies the rules about fences to a history of the real thing.
 //

@@ -11,6 +11,8 @@ type HandOver struct {
 	Nodes     int
 	Receivers int // 1 or 2
 	Outsider  bool
+	// Retry lets the work of A fail: A then passes the lock back to the ticket.
+	Retry bool
 	// Highest bounds the fences. The sender has fence 1.
 	Highest int
 
@@ -19,6 +21,8 @@ type HandOver struct {
 	ForceThenAcquire bool
 	// CopyTicket is a wrong way: a ticket is copied to the nodes that lack it, as a held lock is.
 	CopyTicket bool
+	// RenewTicket is a wrong way: after failed work, A also puts the ticket on nodes that are free.
+	RenewTicket bool
 }
 
 // party is a holder in a HandOver.
@@ -29,11 +33,12 @@ const (
 	sender
 	ticket
 	outsider
+	retry // the call with which A passes the lock back
 	firstReceiver
 	parties = firstReceiver + 2
 )
 
-func (p party) letter() uint8 { return " STOAB"[p] }
+func (p party) letter() uint8 { return " STORAB"[p] }
 
 type handOverState struct {
 	nodes [maxNodes]handOverNode
@@ -68,7 +73,7 @@ func (h HandOver) majority() int { return h.Nodes/2 + 1 }
 
 func (h HandOver) steps(s handOverState, happens func(handOverStep)) {
 	for p := ticket; p < firstReceiver+party(h.Receivers); p++ {
-		if (p == outsider && !h.Outsider) || (p >= firstReceiver && !s.calls[ticket].won) {
+		if !h.mayCall(s, p) {
 			continue
 		}
 		h.propose(s, p, happens)
@@ -90,10 +95,31 @@ func (h HandOver) steps(s handOverState, happens func(handOverStep)) {
 	}
 }
 
+// mayCall keeps the states few: with both a retry and an outsider, O and B start after A has won.
+func (h HandOver) mayCall(s handOverState, p party) bool {
+	isLate := h.Retry && h.Outsider && (p == outsider || p == firstReceiver+1)
+	if isLate {
+		return s.calls[firstReceiver].won
+	}
+	switch p {
+	case ticket:
+		return true
+	case outsider:
+		return h.Outsider
+	case retry:
+		return h.Retry && s.calls[firstReceiver].won
+	default:
+		return s.calls[ticket].won
+	}
+}
+
 func (h HandOver) propose(s handOverState, p party, happens func(handOverStep)) {
 	c, floor := s.calls[p], uint8(1)
 	if p >= firstReceiver {
 		floor = s.calls[ticket].fence
+	}
+	if p == retry {
+		floor = s.calls[firstReceiver].fence
 	}
 	if c.won || (p >= firstReceiver && h.ForceThenAcquire && c.forced.size() < h.majority()) {
 		return
@@ -108,18 +134,22 @@ func (h HandOver) propose(s handOverState, p party, happens func(handOverStep)) 
 
 // execute is pass.lua, and for an ordinary acquire propose.lua.
 func (h HandOver) execute(s handOverState, p party, k, fence int, happens func(handOverStep)) {
-	from := nobody
+	from, to := nobody, p
 	switch {
 	case p == ticket:
 		from = sender
+	case p == retry && h.RenewTicket && s.nodes[k].holder == nobody:
+		to = ticket
+	case p == retry:
+		from, to = firstReceiver, ticket
 	case p >= firstReceiver && !h.ForceThenAcquire:
 		from = ticket
 	}
 	c, n := &s.calls[p], &s.nodes[k]
-	if !c.sent.has(fence) || (n.holder != from && n.holder != p) || fence <= int(n.counter) {
+	if !c.sent.has(fence) || (n.holder != from && n.holder != to) || fence <= int(n.counter) {
 		return
 	}
-	*n = handOverNode{p, uint8(fence)}
+	*n = handOverNode{to, uint8(fence)}
 	if n.counter == c.fence && !c.won {
 		c.accepted.add(k)
 	}
@@ -166,7 +196,8 @@ func (h HandOver) repair(s handOverState, k int, happens func(handOverStep)) {
 
 func (s handOverState) lacks() (broken Rule) {
 	t, o, receivers := s.calls[ticket], s.calls[outsider], s.calls[firstReceiver:]
-	if receivers[0].won && receivers[1].won {
+	isRetry := s.calls[retry].fence > 0 && receivers[1].fence > receivers[0].fence
+	if receivers[0].won && receivers[1].won && !isRetry {
 		broken |= SingleUse
 	}
 	if t.won && o.won && t.fence == o.fence {

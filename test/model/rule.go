@@ -25,7 +25,7 @@ const (
 	Served
 	// Undisturbed: a deposed leader's claim never replaces that of a successor.
 	Undisturbed
-	// SingleUse: at most one receiver accepts a ticket.
+	// SingleUse: at most one receiver accepts a ticket, until it has passed the lock back.
 	SingleUse
 	// Unbroken: no other tenure lies between a ticket and its receiver.
 	Unbroken
