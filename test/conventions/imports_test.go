@@ -124,7 +124,7 @@ var layers = []layer{
 	{pkg: lockParts + "footprint", only: []string{}, why: "it is a leaf"},
 	{pkg: lockParts + "backend", only: parts(), why: "the interface knows no implementation"},
 	{pkg: lockParts + "backendtest", only: parts("backend"), why: "the fake shares no code with what it is compared to"},
-	{pkg: lockParts + "quorum", only: parts("backend"), why: "it knows its nodes by their interface"},
+	{pkg: lockParts + "quorum", only: parts("backend", "ticket"), why: "it knows its nodes by their interface"},
 	{pkg: lockParts + "lease", only: parts("backend"), why: "it works with any backend"},
 	{pkg: lockParts + "cleanup", only: parts("backend"), why: "it works with any backend"},
 	{pkg: lockParts + "legacy", only: parts("backend"), why: "it joins two backends, and knows neither"},

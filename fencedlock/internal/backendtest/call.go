@@ -40,6 +40,7 @@ type Call struct {
 	Ticket        int64 // of a proposal that waits
 	Waker         string
 	From          string // for Pass, the old holder
+	Vote          bool   // for Pass: it goes to a node of a quorum
 
 	Reply    backend.AcquireReply // most operations set only its Status
 	Snapshot backend.Snapshot
@@ -72,6 +73,10 @@ func (c *Call) Send(ctx context.Context, s Server) {
 	case Propose:
 		grant(s.Propose(ctx, []backend.ProposeRequest{{Owner: ref.Owner, TTL: c.TTL, FenceID: c.Proposal, LastID: c.LastID, Ticket: c.Ticket, Waker: c.Waker}}))
 	case Pass:
+		if c.Vote {
+			grant(s.Propose(ctx, []backend.ProposeRequest{{Owner: ref.Owner, TTL: c.TTL, FenceID: c.Proposal, From: &backend.Owner{Holder: c.From}}}))
+			return
+		}
 		grant(s.Acquire(ctx, []backend.AcquireRequest{{Owner: ref.Owner, TTL: c.TTL, Proposal: c.Proposal, From: &backend.Owner{Holder: c.From}}}))
 	case Renew:
 		set(s.Renew(ctx, []backend.RenewRequest{{LockRef: ref, TTL: c.TTL}}))

@@ -265,6 +265,9 @@ func (m *Model) pass(now time.Duration, c *Call, l Lock) (backend.AcquireReply, 
 	case newest >= c.Proposal:
 		return backend.AcquireReply{Status: backend.Behind, Counter: newest}, nil
 	default:
+		if c.Vote && l.Holder != c.Holder {
+			m.Counters[c.Keys.Passed()] = l.FenceID
+		}
 		m.Counters[c.Keys.Counter], l = c.Proposal, c.lock(c.Proposal, until)
 	}
 	l.Until = until

@@ -72,7 +72,7 @@ func (m *Memory) Force(ctx context.Context, r backend.ForceRequest) (backend.Acq
 func (m *Memory) Propose(ctx context.Context, reqs []backend.ProposeRequest) []backend.Result[backend.AcquireReply] {
 	return grants(ctx, m, reqs, func(r backend.ProposeRequest) *Call {
 		if r.From != nil {
-			return Call{Op: Pass, TTL: r.TTL, Proposal: r.FenceID, From: r.From.Holder}.by(r.Owner)
+			return Call{Op: Pass, TTL: r.TTL, Proposal: r.FenceID, From: r.From.Holder, Vote: true}.by(r.Owner)
 		}
 		return Call{Op: Propose, TTL: r.TTL, Proposal: r.FenceID, LastID: r.LastID, Ticket: r.Ticket, Waker: r.Waker}.by(r.Owner)
 	})

@@ -158,6 +158,9 @@ func (r *round) conclude(ctx context.Context) (pause time.Duration, again bool) 
 		q.withdraw(req.Owner, req.TTL, r.req.LastID)
 		return 0, false
 	case backend.Held:
+		if more && r.dropSpentTickets(ctx) {
+			return 0, true
+		}
 		if pause, ok := r.pause(ctx, r.number); ok && more && r.leads() {
 			return pause, true
 		}

@@ -41,7 +41,8 @@ func counterTTL(o backend.Owner) int64 {
 
 func acquireCommand(req backend.AcquireRequest) command {
 	if req.From != nil {
-		return passCommand(req.From.Holder, req.Owner, req.TTL, max(req.Proposal, req.MinFence))
+		return passScript.call(2, req.Keys.Lock, req.Keys.Counter,
+			req.Holder, req.Label, req.TTL.Milliseconds(), max(req.Proposal, req.MinFence), req.From.Holder, counterTTL(req.Owner))
 	}
 	b := &buffer[backend.AcquireRequest]{req: req, ttl: req.TTL.Milliseconds(), counterTTL: counterTTL(req.Owner)}
 	r := &b.req
@@ -71,7 +72,8 @@ func releaseCommand(req backend.ReleaseRequest) command {
 
 func proposeCommand(req backend.ProposeRequest) command {
 	if req.From != nil {
-		return passCommand(req.From.Holder, req.Owner, req.TTL, req.FenceID)
+		return passScript.call(3, req.Keys.Lock, req.Keys.Counter, req.Keys.Passed(),
+			req.Holder, req.Label, req.TTL.Milliseconds(), req.FenceID, req.From.Holder, counterTTL(req.Owner))
 	}
 	b := &buffer[backend.ProposeRequest]{req: req, ttl: req.TTL.Milliseconds(), counterTTL: counterTTL(req.Owner)}
 	r := &b.req
@@ -81,10 +83,6 @@ func proposeCommand(req backend.ProposeRequest) command {
 		args = append(args, &r.Ticket, &r.Waker)
 	}
 	return command{proposeScript, r.Keys.Lock, args}
-}
-
-func passCommand(from string, to backend.Owner, ttl time.Duration, fenceID int64) command {
-	return passScript.call(2, to.Keys.Lock, to.Keys.Counter, to.Holder, to.Label, ttl.Milliseconds(), fenceID, from, counterTTL(to))
 }
 
 func keepCommand(o backend.Owner, d time.Duration) command {

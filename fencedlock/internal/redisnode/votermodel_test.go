@@ -88,6 +88,9 @@ func (w *nodeWalk) step(n int) {
 	w.compareWakeUps(n)
 	w.compare(n, key)
 	w.compareLine(n, key)
+	if got, _ := w.rdb.Get(w.t.Context(), key.Passed()).Int64(); got != w.model.Counters[key.Passed()] {
+		w.t.Errorf("step %d: passed on %d, want %d", n, got, w.model.Counters[key.Passed()])
+	}
 }
 
 func (w *nodeWalk) compareLine(n int, key backend.Keys) {
@@ -133,7 +136,7 @@ func (w *nodeWalk) proposal(key backend.Keys) *backendtest.Call {
 		c.Op, c.FenceID = backendtest.Repair, c.Proposal
 		c.LastID = min(c.LastID, backend.MaxFence-1)
 	case 2:
-		c.Op, c.From, c.Ticket = backendtest.Pass, string("abc"[w.rnd.IntN(3)]), 0
+		c.Op, c.From, c.Ticket, c.Vote = backendtest.Pass, string("abc"[w.rnd.IntN(3)]), 0, true
 	}
 	return c
 }

@@ -94,12 +94,27 @@ func Decode(text string, maxBytes, maxResources int) (Ticket, error) {
 	return t, nil
 }
 
+// Holds reports whether lock is a ticket's.
+func Holds(lock backend.LockInfo) bool { return strings.HasPrefix(lock.Label, Label) }
+
+// LockIn returns the lock of s if it is a ticket's. Where a quorum shows no holder but a node is
+// silent, the newest ticket on any other counts: the silent one may have it too.
+func LockIn(s backend.Snapshot) (lock backend.LockInfo, ok bool) {
+	anySilent := slices.ContainsFunc(s.Nodes, func(n backend.NodeSnapshot) bool { return n.Err != nil })
+	if s.Held || !anySilent {
+		return s.LockInfo, Holds(s.LockInfo)
+	}
+	for _, n := range s.Nodes {
+		if Holds(n.Reply.LockInfo) && n.Reply.FenceID > lock.FenceID {
+			lock, ok = n.Reply.LockInfo, true
+		}
+	}
+	return lock, ok
+}
+
 // MayHaveWinner reports whether another receiver may have the inspected lock of a ticket, or may yet
 // get a majority for it. A wrong answer can fail that receiver, but never lets two win.
 func MayHaveWinner(lock backend.Result[backend.Snapshot]) bool {
-	undecided := func(n backend.NodeSnapshot) bool {
-		hasTicket := n.Reply.Held && strings.HasPrefix(n.Reply.Label, Label)
-		return n.Err != nil || hasTicket
-	}
+	undecided := func(n backend.NodeSnapshot) bool { return n.Err != nil || Holds(n.Reply.LockInfo) }
 	return lock.Err != nil || lock.Reply.Held || slices.ContainsFunc(lock.Reply.Nodes, undecided)
 }
