@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
@@ -36,9 +37,8 @@ func (e *TicketGoneError) Is(target error) bool { return target == ErrTicketGone
 // the sender's options applies.
 //
 // A ticket works once: of several receivers at most one succeeds, and the others get
-// [ErrTicketGone]. That error does not say whether the work was done. A worker should then call
-// [Locker.TryDo], and skip what is done already. It should not wait for the lock: the holder may be a
-// later ticket in the worker's own queue.
+// [ErrTicketGone]. That error does not say whether the work was done. The worker of a queue should
+// call [Locker.DoTicket] instead, which handles retries and second deliveries.
 //
 // An Accept that fails for another reason, such as a store's claim, releases
 // what it has taken, and so may use the ticket up.
@@ -104,19 +104,25 @@ func (l *Locker) AcceptDoMany(ctx context.Context, t Ticket, opts *AcquireOption
 // Discard frees the resources of a ticket that is not needed, such as one that could not be sent. No
 // store claims. Like [Lock.Release], it works even if ctx has ended.
 //
-// It returns nil if no receiver got the ticket or ever will, and an [ErrTicketGone] if any of the
+// It returns nil if no receiver has the ticket's locks or will get them from it, and an [ErrTicketGone] if any of the
 // ticket's locks is gone. It frees the others all the same, so a receiver that is still taking them fails.
-// After an [ErrUnavailable], it keeps trying in the background for Options.TTL. It refuses the same
-// tickets as [Locker.AcceptMany].
+// After an [ErrUnavailable], it keeps trying in the background until the ticket ends, or until
+// Close. It refuses the same tickets as [Locker.AcceptMany].
 func (l *Locker) Discard(ctx context.Context, t Ticket) error {
 	if err := checkContext(ctx); err != nil {
 		return err
 	}
+	return l.discard(ctx, t, MaxTTL, nil)
+}
+
+// discard ends t, which lasts for at most ttl. If d is not nil, its ticket gets the locks.
+func (l *Locker) discard(ctx context.Context, t Ticket, ttl time.Duration, d *delivery) error {
 	ctx = context.WithoutCancel(ctx)
 	a, err := l.newAcceptance(ctx, t, &AcquireOptions{Stores: []fencedstore.Claimer{}}, noWait)
 	if err != nil {
 		return err
 	}
+	a.ticketTTL = ttl
 	defer a.releaseOnPanic()
 	for _, m := range a.members {
 		m.op = "discard the ticket for"
@@ -125,7 +131,7 @@ func (l *Locker) Discard(ctx context.Context, t Ticket) error {
 		return a.abort(ctx, failed, err)
 	}
 	a.finished = true
-	return a.lockSet().Release(ctx)
+	return d.returnLocks(ctx, a.lockSet())
 }
 
 // newAcceptance checks the arguments, and takes no lock.
@@ -144,6 +150,7 @@ func (l *Locker) newAcceptance(ctx context.Context, t Ticket, opts *AcquireOptio
 	if err != nil {
 		return nil, err
 	}
+	a.ticketTTL = MaxTTL // the text does not say
 	for _, m := range a.members {
 		from := m.req.Owner
 		from.Holder, from.Session = f.Holder, l.backend.NewSession()
@@ -162,8 +169,9 @@ func (a *acquisition) takeTicket(ctx context.Context) (*member, error) {
 		case a.mode == noWait: // Discard
 			a.discard(a.members)
 		case len(rest) == 0 || !errors.Is(err, ErrTicketGone):
+		case a.delivery != nil: // see freeLeftovers
 		case ticket.MayHaveWinner(l.backend.Inspect(l.requestContext(ctx), []backend.Keys{first[0].req.Keys})[0]):
-			l.orphans.ReleaseAfter(l.opts.TTL, ticketOrphans(rest)...)
+			l.orphans.ReleaseAfter(l.opts.TTL, a.ticketOrphans(rest)...)
 		default:
 			a.discard(rest)
 		}
@@ -181,14 +189,14 @@ func (a *acquisition) takeTicket(ctx context.Context) (*member, error) {
 
 // discard releases what the ticket still has of members. It does not wait.
 func (a *acquisition) discard(members []*member) {
-	a.locker.orphans.Submit(&a.releases, ticketOrphans(members)...)
+	a.locker.orphans.Submit(&a.releases, a.ticketOrphans(members)...)
 }
 
 // ticketOrphans describes the ticket's locks that members have not taken.
-func ticketOrphans(members []*member) []cleanup.Orphan {
+func (a *acquisition) ticketOrphans(members []*member) []cleanup.Orphan {
 	var orphans []cleanup.Orphan
 	for _, m := range filter(members, func(m *member) bool { return !m.isGranted() }) {
-		req := backend.ReleaseRequest{LockRef: backend.LockRef{Owner: *m.req.From}, TTL: m.req.TTL, Foreign: true}
+		req := backend.ReleaseRequest{LockRef: backend.LockRef{Owner: *m.req.From}, TTL: a.ticketTTL, Foreign: true}
 		orphans = append(orphans, cleanup.Orphan{Resource: m.lock.fence.Resource, Request: req, Answered: true})
 	}
 	return orphans

@@ -105,6 +105,8 @@ type acquisition struct {
 	first     member          // storage for the first member
 	one       [1]*member      // storage for members, if there is only one
 	slots     []string        // of AcquireAny, sorted: the only member takes one of them
+	delivery  *delivery       // of DoTicket
+	ticketTTL time.Duration   // how long the ticket that it accepts may last at most
 	allHeld   bool            // AcquireAny gives up because no slot is free
 	releases  cleanup.Receipt // of what was given back
 	stepBegan time.Duration   // when it last began to ask Redis, or to claim
@@ -256,18 +258,35 @@ func (a *acquisition) abort(ctx context.Context, failed *member, err error) erro
 			errs = append(errs, failed.lastHeld)
 		}
 	}
-	a.locker.abandon(&a.releases, a.members)
-	if left := a.releases.Wait(patience, nil); left != nil {
-		subject := "it"
-		if left.Resource != failed.lock.fence.Resource {
-			subject = fmt.Sprintf("%q", left.Resource)
-		}
-		errs = append(errs, fmt.Errorf("%s may be locked for %v now: %w", subject, left.Request.TTL, fencedstore.ErrUnknownOutcome))
+	if err := a.undo(ctx, failed, patience); err != nil {
+		errs = append(errs, err)
 	}
 	if len(errs) == 1 {
 		return err
 	}
 	return failed.join(errs...)
+}
+
+// undo releases what the call may have taken, or returns it to the ticket of DoTicket.
+func (a *acquisition) undo(ctx context.Context, failed *member, patience time.Duration) error {
+	if d := a.delivery; d != nil && !d.end.IsZero() {
+		if set := a.lockSet(); set.Err() == nil {
+			return d.returnLocks(ctx, set)
+		}
+	}
+	a.locker.abandon(&a.releases, a.members)
+	left := a.releases.Wait(patience, nil)
+	if left == nil {
+		return nil
+	}
+	subject, span := "it", fmt.Sprintf("for %v now", left.Request.TTL)
+	if left.Resource != failed.lock.fence.Resource {
+		subject = fmt.Sprintf("%q", left.Resource)
+	}
+	if left.Request.Foreign && left.Request.TTL == MaxTTL {
+		span = "until the ticket ends"
+	}
+	return fmt.Errorf("%s may be locked %s: %w", subject, span, fencedstore.ErrUnknownOutcome)
 }
 
 // releaseOnPanic is deferred. If a hook or a store panics or ends the goroutine, the caller

@@ -14,7 +14,7 @@
 //
 // Do acquires the lock, claims its fence at every store, calls the function, and releases the lock.
 // The function's context carries the fence, and ends when the lock is lost. To do these steps
-// yourself, use [Locker.Acquire] and [Lock]. [HandOver] and [Locker.AcceptDo] pass a held lock to
+// yourself, use [Locker.Acquire] and [Lock]. [HandOver] and [Locker.DoTicket] pass a held lock to
 // another process.
 //
 // # Guarantees
@@ -123,6 +123,7 @@
 //   - :fence, the counter
 //   - :queue, the waiters; on a node of a quorum, :waiters
 //   - :forced, which tells the old holder of a forced release
+//   - :passed, on a node of a quorum: the newest fence that was handed over
 //
 // A node of a quorum also lists the quorums that use it in <prefix>quorums. A Locker with waiters
 // listens on the channel <prefix>wake:<id>, or in a Cluster of Redis 7 or newer on

@@ -18,7 +18,7 @@ import (
 )
 
 // HandOver ends the lock in this process, and returns a ticket with which one other process can
-// take it: see [Locker.AcceptDo]. The resource is never free in between, and its waiters keep their
+// take it: see [Locker.DoTicket]. The resource is never free in between, and its waiters keep their
 // order. It stays locked until the ticket is accepted or discarded, or for validFor, which is from
 // [MinTTL] to [MaxTTL] and is never renewed. Close does not end a ticket.
 //
@@ -38,7 +38,7 @@ func (k *Lock) HandOver(ctx context.Context, validFor time.Duration) (Ticket, er
 	return k.locker.handOver(ctx, validFor, nil, k)
 }
 
-// HandOver is [Lock.HandOver] for the set: one ticket covers all locks, for [Locker.AcceptDoMany].
+// HandOver is [Lock.HandOver] for the set: one ticket covers all locks.
 // If any lock was lost, the others are released. A set whose ticket would be longer than [MaxTicket]
 // is an [ErrInvalidArgument].
 func (s *LockSet) HandOver(ctx context.Context, validFor time.Duration) (Ticket, error) {
@@ -52,10 +52,11 @@ func (s *LockSet) HandOver(ctx context.Context, validFor time.Duration) (Ticket,
 // innermost lock or set of ctx, and calls send to deliver the ticket. If send fails or panics, the
 // ticket is discarded. HandOver returns the error of the hand-over or of send, joined with that of
 // [Locker.Discard]: an [ErrTicketGone] then says that the ticket may have arrived after all.
+// Inside [Locker.DoTicket], the lock of a discarded ticket goes back to the worker's own ticket.
 //
 // The lock's contexts last until send returns or the ticket expires, so send can commit a transaction
 // that began under the lock. send gets a child of ctx with the same fences: the stores refuse its
-// writes once the receiver has claimed. A ctx without a lock is an [ErrInvalidArgument].
+// writes once the receiver has claimed, so write before you send. A ctx without a lock is an [ErrInvalidArgument].
 func HandOver(ctx context.Context, validFor time.Duration, send func(ctx context.Context, t Ticket) error) error {
 	locks := innermostLocks(ctx)
 	switch {
@@ -258,7 +259,7 @@ func (h *handOver) deliver(ctx context.Context, t Ticket, send func(context.Cont
 		}
 		timeout, discarded := time.After(h.patience(ctx)), make(chan error, 1)
 		h.endContexts()
-		h.locker.tasks.Go(func() { discarded <- h.locker.Discard(ctx, t) })
+		h.locker.tasks.Go(func() { discarded <- h.locker.discard(ctx, t, h.validFor, h.locks[0].delivery) })
 		select {
 		case failure := <-discarded:
 			if failure != nil {

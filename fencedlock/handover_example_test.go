@@ -70,6 +70,20 @@ func ExampleLockSet_HandOver() {
 	// Output: ticket for "account/1" and 1 more <nil>
 }
 
+func ExampleLocker_DoTicket() {
+	locker, ticket, stop := demoTicket("order/7")
+	defer stop()
+	ctx := context.Background()
+	for _, result := range []error{errors.New("the carrier is down"), nil} { // the queue tries twice
+		err := locker.DoTicket(ctx, ticket, nil, func(context.Context, []fencedstore.Fence) error { return result })
+		status, _ := locker.Inspect(ctx, "order/7")
+		fmt.Printf("error: %v, locked: %v\n", err, status.Held)
+	}
+	// Output:
+	// error: the carrier is down, locked: true
+	// error: <nil>, locked: false
+}
+
 func ExampleLocker_Accept() {
 	locker, ticket, stop := demoTicket("order/7")
 	defer stop()

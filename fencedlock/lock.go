@@ -28,7 +28,8 @@ type Lock struct {
 	leaseValue lease.Lease       // what lease points to, which saves an allocation
 	fence      fencedstore.Fence // its ID changes while acquiring
 	label      string
-	set        *LockSet // nil for a single lock
+	set        *LockSet  // nil for a single lock
+	delivery   *delivery // only in the first lock of a DoTicket
 	stores     []fencedstore.Claimer
 	// observer gets the events, until a call has adopted the lock from the queue of a slot.
 	observer  observer

@@ -21,6 +21,8 @@ const (
 // take gets the locks from Redis.
 func (a *acquisition) take(ctx context.Context) (*member, error) {
 	switch {
+	case a.delivery != nil:
+		return a.takeForDelivery(ctx)
 	case a.members[0].req.From != nil:
 		return a.takeTicket(ctx)
 	case a.slots != nil:
@@ -47,6 +49,7 @@ func (a *acquisition) takeAll(ctx context.Context) (*member, error) {
 		case a.mode == noWait:
 			return blocker, blocker.lastHeld
 		}
+		a.freeLeftovers(ctx)
 		before := a.members[:blocker.index]
 		a.giveBack(a.members[blocker.index+1:])
 		if waits < politeWaits {
@@ -81,6 +84,9 @@ func (a *acquisition) waitKeeping(ctx context.Context, blocker *member, kept []*
 				<-done
 			}
 		}()
+	}
+	if a.delivery != nil {
+		return blocker.waitUnlessTicketStays(ctx)
 	}
 	return blocker.wait(ctx)
 }

@@ -1,0 +1,182 @@
+package fencedlock
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
+	"github.com/fenced-go/fenced/fencedlock/internal/retry"
+	"github.com/fenced-go/fenced/fencedlock/internal/ticket"
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// ticketPatience is the age up to which DoTicket expects a ticket in its way to be accepted.
+const ticketPatience = 5 * time.Second
+
+// DoTicket is the call for a queue's worker: it takes the lock or set of a ticket, calls fn as
+// [Locker.DoMany] does, and releases. Acknowledge the message if it returns nil. After an error, have
+// the queue deliver the message again. fn may pass the lock on with [HandOver].
+//
+// If fn fails or panics, or a store fails to claim, the lock goes back to the ticket, and the next
+// delivery continues under it. It stays with the ticket until the end that the sender chose. Call
+// [Locker.Discard] when no delivery will follow.
+//
+// If the ticket is gone, as after a crash or a second delivery, DoTicket waits for the lock in line,
+// and releases it however fn ends. So fn must skip what is done already, and other holders may have
+// come in between. If a ticket in the way is more than five seconds old, DoTicket returns a
+// *[HeldError]: that ticket's message may be waiting for this worker.
+//
+// DoTicket refuses the same tickets as [Locker.AcceptMany]. Its other errors are those of DoMany. An
+// [ErrTicketGone] is never about t.
+func (l *Locker) DoTicket(ctx context.Context, t Ticket, opts *AcquireOptions, fn func(ctx context.Context, fences []fencedstore.Fence) error) error {
+	if fn == nil {
+		return invalid("fn", "is nil")
+	}
+	a, err := l.newAcceptance(ctx, t, opts, waitForLock)
+	if err != nil {
+		return err
+	}
+	d := &delivery{locker: l, ticket: t}
+	a.delivery = d
+	if err := a.run(ctx); err != nil {
+		return err
+	}
+	d.LockSet = a.lockSet()
+	d.locks[0].delivery = d
+	return workUnder(ctx, d, d.locks[0], func(ctx context.Context) error {
+		err := fn(ctx, d.Fences())
+		d.succeeded = err == nil
+		return err
+	}).err()
+}
+
+// delivery is the state of one call of DoTicket.
+type delivery struct {
+	*LockSet  // nil while acquiring
+	locker    *Locker
+	ticket    Ticket
+	end       time.Time        // of the ticket; zero if it is gone
+	leftovers []cleanup.Orphan // what a ticket that is gone may still have, except its first lock
+	succeeded bool
+	returned  atomic.Bool // the ticket has the locks again
+}
+
+// takeForDelivery takes the locks from the ticket, or else waits for them.
+func (a *acquisition) takeForDelivery(ctx context.Context) (*member, error) {
+	d, first := a.delivery, a.members[0]
+	a.beginStep()
+	end, err := first.ticketEnd(ctx)
+	if err != nil {
+		return first, err
+	}
+	failed, err := a.takeTicket(ctx)
+	if err == nil {
+		d.end = end
+	}
+	if !errors.Is(err, ErrTicketGone) {
+		return failed, err
+	}
+	failed.events().log(slog.LevelWarn, "the ticket is gone, waiting for the lock", 0)
+	d.leftovers = a.ticketOrphans(a.members[1:])
+	a.locker.abandon(&a.releases, a.members)
+	for _, m := range a.members {
+		a.members[m.index] = m.successor(m.lock.fence.Resource)
+	}
+	return a.takeAll(ctx)
+}
+
+// ticketEnd asks Redis when the ticket that has m's lock ends. It returns the zero time if none has it.
+func (m *member) ticketEnd(ctx context.Context) (end time.Time, _ error) {
+	_, err := m.locker.untilAnswered(ctx, nil, func(failures int) (*member, error) {
+		asked := time.Now()
+		lock := m.locker.backend.Inspect(m.attemptContext(ctx, failures == 0), []backend.Keys{m.req.Keys})[0]
+		if held, ok := ticket.LockIn(lock.Reply); ok {
+			end = asked.Add(held.TTL)
+		}
+		return m, lock.Err
+	})
+	return end, err
+}
+
+// freeLeftovers keeps a call from waiting for its own ticket. While the call has the first lock, no
+// other receiver is taking the rest.
+func (a *acquisition) freeLeftovers(ctx context.Context) {
+	d := a.delivery
+	if d == nil || len(d.leftovers) == 0 || !a.members[0].isGranted() {
+		return
+	}
+	a.locker.orphans.Submit(&a.releases, d.leftovers...)
+	d.leftovers = nil
+	a.releases.Wait(a.locker.opts.CommandTimeout, ctx.Done())
+}
+
+// waitUnlessTicketStays is wait, but returns a *HeldError behind a ticket that is older than ticketPatience.
+func (m *member) waitUnlessTicketStays(ctx context.Context) error {
+	wait, stop := context.WithCancel(ctx)
+	defer stop()
+	found := make(chan *HeldError, 1)
+	l, resource, keys := m.locker, m.lock.fence.Resource, m.req.Keys
+	go func() {
+		defer stop()
+		if held, ok := l.awaitIdleTicket(wait, keys); ok {
+			found <- &HeldError{Resource: resource, Label: held.Label, TTL: held.TTL, FenceID: held.FenceID}
+		}
+	}()
+	err := m.wait(wait)
+	if err != nil && ctx.Err() == nil && len(found) > 0 {
+		m.setHeldError(<-found)
+		return m.lastHeld
+	}
+	return err
+}
+
+// awaitIdleTicket returns the lock once it is a ticket older than ticketPatience, or false when ctx ends.
+func (l *Locker) awaitIdleTicket(ctx context.Context, keys backend.Keys) (backend.LockInfo, bool) {
+	var fenceID int64
+	var firstSeen time.Time // a fence may be ahead of the clock
+	for {
+		lock := l.backend.Inspect(l.requestContext(ctx), []backend.Keys{keys})[0]
+		held, isTicket := ticket.LockIn(lock.Reply)
+		if held.FenceID != fenceID {
+			fenceID, firstSeen = held.FenceID, time.Now()
+		}
+		age := max(time.Since(firstSeen), time.Since(fencedstore.Fence{ID: fenceID}.Time()))
+		if isTicket && age >= ticketPatience {
+			return held, true
+		}
+		if !retry.Sleep(time.Second, ctx.Done(), nil) {
+			return held, false
+		}
+	}
+}
+
+// Release ends the delivery. Only a job that has succeeded frees its locks.
+func (d *delivery) Release(ctx context.Context) error {
+	switch {
+	case !d.succeeded:
+		return d.returnLocks(ctx, d.LockSet)
+	case d.returned.Load(): // after a failed send, whose error fn has ignored
+		return d.locker.Discard(ctx, d.ticket)
+	}
+	return d.LockSet.Release(ctx)
+}
+
+// returnLocks passes set back to the ticket. It releases set if d is nil, or the ticket has ended.
+func (d *delivery) returnLocks(ctx context.Context, set *LockSet) error {
+	if d == nil || time.Until(d.end) < MinTTL || set.Err() != nil {
+		return set.Release(ctx)
+	}
+	h := &handOver{locker: d.locker, locks: set.locks, validFor: time.Until(d.end).Truncate(time.Millisecond)}
+	h.ticket, _ = d.ticket.decode() // newAcceptance has checked it
+	if !h.begin() {
+		return set.Release(ctx)
+	}
+	h.endContexts()
+	err := h.run(context.WithoutCancel(ctx))
+	d.returned.Store(err == nil)
+	return err
+}
