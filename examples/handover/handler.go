@@ -29,8 +29,6 @@ func (s shop) handler() http.Handler {
 		switch {
 		case err == nil:
 			_, _ = fmt.Fprintln(w, "queued")
-		case errors.Is(err, fencedstore.ErrStale):
-			_, _ = fmt.Fprintln(w, "a worker has taken over")
 		case errors.Is(err, fencedlock.ErrHeld):
 			http.Error(w, "the order is in progress", http.StatusConflict)
 		case errors.Is(err, errShipped):
@@ -54,13 +52,8 @@ func (s shop) submit(ctx context.Context, f fencedstore.Fence) error {
 	if status == "shipped" {
 		return errShipped
 	}
+	// All writes come before the message: a worker may take the lock as soon as it is sent.
 	return fencedlock.HandOver(ctx, 10*time.Minute, func(ctx context.Context, ticket fencedlock.Ticket) error {
-		if err := s.rdb.XAdd(ctx, &redis.XAddArgs{Stream: stream, Values: []any{"ticket", ticket}}).Err(); err != nil {
-			return err
-		}
-		// This write races with the worker, and could turn "shipped" back into "queued". It carries the
-		// sender's fence, so the database refuses it once the worker has accepted the ticket.
-		_, err := s.db.ExecContext(ctx, "UPDATE handover_order SET status = 'queued' WHERE name = $1", f.Resource)
-		return err
+		return s.rdb.XAdd(ctx, &redis.XAddArgs{Stream: stream, Values: []any{"ticket", ticket}}).Err()
 	})
 }

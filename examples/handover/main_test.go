@@ -95,12 +95,12 @@ func (stallAfterSend) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	}
 }
 
-func TestOrderIsShippedOnceAndThePausedSenderIsRefused(t *testing.T) {
+func TestOrderIsShippedOnceWhileItsSenderIsPaused(t *testing.T) {
 	t.Parallel()
 	if args := testenv.ChildArgs(); args != nil {
 		onShop(t, args[0], args[1], func(s shop) {
 			s.rdb.AddHook(stallAfterSend{})
-			wantAnswer(t, s, "200 a worker has taken over")
+			wantAnswer(t, s, "200 queued")
 		})
 		return
 	}
@@ -134,7 +134,7 @@ func TestOrderSurvivesAFailedEnqueueAndALostTicket(t *testing.T) {
 		wantAnswer(t, s, "503 try again")
 		s.rdb.Del(ctx, stream)
 		wantAnswer(t, s, "200 queued")
-		wantOrder(t, s, "queued, parcels: 0")
+		wantOrder(t, s, "new, parcels: 0")
 		if s.rdb.Del(ctx, "fenced:{order/7}:lock").Val() != 1 {
 			t.Error("the order was not locked")
 		}
@@ -144,8 +144,9 @@ func TestOrderSurvivesAFailedEnqueueAndALostTicket(t *testing.T) {
 	})
 }
 
-func TestWorkerDoesNotWaitBehindTheTicketOfALaterMessage(t *testing.T) {
+func TestLoneWorkerGetsPastTheTicketOfALaterMessage(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	redisURL, postgresURL := startServers(t)
 	onShop(t, redisURL, postgresURL, func(s shop) {
 		wantAnswer(t, s, "200 queued")

@@ -62,28 +62,23 @@ func (s shop) process(ctx context.Context, m redis.XMessage) error {
 		log.Printf("message %s is dropped: %v", m.ID, err)
 		return nil
 	}
-	err = s.locker.AcceptDo(ctx, ticket, nil, s.ship)
-	if errors.Is(err, fencedlock.ErrTicketGone) { // delivered twice, or too late
-		// Do could wait for a ticket that is further back in this queue. After ErrHeld, as after
-		// any error, the message is delivered again.
-		err = s.locker.TryDo(ctx, ticket.Resources()[0], nil, s.ship)
-	}
-	return err
+	return s.locker.DoTicket(ctx, ticket, nil, s.ship)
 }
 
 // ship sends one parcel, unless an earlier holder has done so.
-func (s shop) ship(ctx context.Context, f fencedstore.Fence) error {
+func (s shop) ship(ctx context.Context, fences []fencedstore.Fence) error {
+	order := fences[0].Resource
 	var status string
-	if err := s.db.QueryRowContext(ctx, "SELECT status FROM handover_order WHERE name = $1", f.Resource).Scan(&status); err != nil {
+	if err := s.db.QueryRowContext(ctx, "SELECT status FROM handover_order WHERE name = $1", order).Scan(&status); err != nil {
 		return err
 	}
 	if status == "shipped" {
-		log.Printf("%s was shipped before", f.Resource)
+		log.Printf("%s was shipped before", order)
 		return nil
 	}
-	if _, err := s.db.ExecContext(ctx, "UPDATE handover_order SET status = 'shipped', parcels = parcels + 1 WHERE name = $1", f.Resource); err != nil {
+	if _, err := s.db.ExecContext(ctx, "UPDATE handover_order SET status = 'shipped', parcels = parcels + 1 WHERE name = $1", order); err != nil {
 		return err
 	}
-	log.Printf("%s is shipped", f.Resource)
+	log.Printf("%s is shipped", order)
 	return nil
 }
