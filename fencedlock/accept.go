@@ -104,8 +104,8 @@ func (l *Locker) AcceptDoMany(ctx context.Context, t Ticket, opts *AcquireOption
 // Discard frees the resources of a ticket that is not needed, such as one that could not be sent. No
 // store claims. Like [Lock.Release], it works even if ctx has ended.
 //
-// It returns nil if no receiver has the ticket's locks or will get them from it, and an [ErrTicketGone] if any of the
-// ticket's locks is gone. It frees the others all the same, so a receiver that is still taking them fails.
+// It returns nil if no receiver has the ticket's locks or will get them from it, and an [ErrTicketGone]
+// if any of them is gone. It frees the others all the same, so a receiver that is still taking them fails.
 // After an [ErrUnavailable], it keeps trying in the background until the ticket ends, or until
 // Close. It refuses the same tickets as [Locker.AcceptMany].
 func (l *Locker) Discard(ctx context.Context, t Ticket) error {

@@ -56,7 +56,8 @@ func (s *LockSet) HandOver(ctx context.Context, validFor time.Duration) (Ticket,
 //
 // The lock's contexts last until send returns or the ticket expires, so send can commit a transaction
 // that began under the lock. send gets a child of ctx with the same fences: the stores refuse its
-// writes once the receiver has claimed, so write before you send. A ctx without a lock is an [ErrInvalidArgument].
+// writes once the receiver has claimed, so write before you send. A ctx without a lock is an
+// [ErrInvalidArgument].
 func HandOver(ctx context.Context, validFor time.Duration, send func(ctx context.Context, t Ticket) error) error {
 	locks := innermostLocks(ctx)
 	switch {

@@ -110,11 +110,15 @@ func (*process) NextRetry(*river.Job[stage]) time.Time { return time.Now().Add(1
 // Work implements river.Worker as docs/handover.md does.
 func (p *process) Work(ctx context.Context, job *river.Job[stage]) error {
 	return p.locker.DoTicket(ctx, job.Args.Ticket, nil, func(ctx context.Context, fences []fencedstore.Fence) error {
-		if err := p.before(job); err != nil {
-			return err
-		}
-		return p.runStage(ctx, fences, job.Args)
+		return p.run(ctx, fences, job)
 	})
+}
+
+func (p *process) run(ctx context.Context, fences []fencedstore.Fence, job *river.Job[stage]) error {
+	if err := p.before(job); err != nil {
+		return err
+	}
+	return p.runStage(ctx, fences, job.Args)
 }
 
 // runStage records a stage unless it is done, and enqueues the next in the same transaction.
