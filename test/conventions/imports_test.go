@@ -132,7 +132,7 @@ var layers = []layer{
 	{pkg: lockParts + "slots", only: parts("backend", "lease", "waitqueue"), why: "it leaves each slot's lock to its caller"},
 	{pkg: lockParts + "ticket", only: parts("backend"), why: "it sends nothing"},
 	{pkg: lockParts + "redisnode", ours: parts("backend"), why: "a backend knows nothing of its callers"},
-	{pkg: lockParts + "health", ours: parts("backend", "redisnode", "quorum"), why: "it looks at servers, not at holders"},
+	{pkg: lockParts + "health", ours: parts("backend", "redisnode", "quorum", "ticket"), why: "it looks at servers, not at holders"},
 	{
 		pkg: "fencedlock/locktest", deny: []string{pgxModule, goose, aws, testcontainers}, testing: true,
 		why: "a fake Redis is all that unit tests of users need",
