@@ -39,14 +39,14 @@ func start(rdb redis.UniversalClient, url string) (*sql.DB, *fencedlock.Locker, 
 }
 
 func bill(ctx context.Context, locker *fencedlock.Locker, billAccounts func(context.Context) error) error {
-	return locker.Do(ctx, "billing/2026-12", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+	return locker.Do(ctx, "ledger", nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		return billAccounts(ctx) // your code on db: db.ExecContext(ctx, …), db.BeginTx(ctx, …)
 	})
 }
 
 // saveAsStaleHolder has to return a fencedstore.ErrStale.
 func saveAsStaleHolder(ctx context.Context, store fencedstore.Claimer, save func(context.Context) error) error {
-	older := fencedstore.Fence{Resource: "billing/2026-12", ID: time.Now().UnixMicro(), Holder: fencedstore.NewHolder()}
+	older := fencedstore.Fence{Resource: "ledger", ID: time.Now().UnixMicro(), Holder: fencedstore.NewHolder()}
 	newer := fencedstore.Fence{Resource: older.Resource, ID: older.ID + 1, Holder: fencedstore.NewHolder()}
 	if err := errors.Join(store.Claim(ctx, older), store.Claim(ctx, newer)); err != nil {
 		return err
