@@ -50,7 +50,8 @@ var (
 type Error struct {
 	// Op is what was asked for: "claim", "put", "get", …
 	Op string
-	// Bucket and Key name the object, which is the register or the data.
+	// Bucket and Key name the object, which is the register or the data. With
+	// [fencedstore.ErrNotFound], Key is the caller's key or upload name that is absent.
 	Bucket, Key string
 	// Fence is that of the call; zero where it needs none.
 	Fence fencedstore.Fence
@@ -98,15 +99,24 @@ func validateKey(key string) error {
 	return nil
 }
 
+// notFoundError tells wrapError which key is absent.
+type notFoundError struct{ key string }
+
+func (e *notFoundError) Error() string { return fencedstore.ErrNotFound.Error() }
+func (e *notFoundError) Unwrap() error { return fencedstore.ErrNotFound }
+
 // wrapFenced is wrapError for the register of f.
 func (s *Store) wrapFenced(op string, f fencedstore.Fence, err error) error {
 	return s.wrapError(op, s.layout.Key(f.Resource), f, err)
 }
 
-// wrapError says where err happened; a resource's name is in the key.
+// wrapError says where err happened.
 func (s *Store) wrapError(op, key string, f fencedstore.Fence, err error) error {
 	if err == nil {
 		return nil
+	}
+	if absent, ok := errors.AsType[*notFoundError](err); ok {
+		key, err = absent.key, fencedstore.ErrNotFound
 	}
 	return &Error{Op: op, Bucket: s.bucket.Name, Key: key, Fence: f, Err: err}
 }

@@ -89,7 +89,7 @@ func (s *Store) find(ctx context.Context, resource, key string, fn func(*registe
 		case err != nil:
 			return err
 		case en == nil:
-			return fencedstore.ErrNotFound
+			return &notFoundError{key}
 		}
 		return fn(en)
 	})
