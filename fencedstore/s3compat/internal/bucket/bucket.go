@@ -67,6 +67,8 @@ type Bucket struct {
 	// toldETags says that an answer to CompleteMultipartUpload was once seen to have the
 	// object's real ETag.
 	toldETags atomic.Bool
+	// slowTransfers counts the requests with data that have run for longer than AttemptTimeout.
+	slowTransfers atomic.Int64
 }
 
 // New returns a Bucket. It sends nothing.

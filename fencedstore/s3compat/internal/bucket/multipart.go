@@ -69,7 +69,9 @@ func (b *Bucket) CompleteUpload(ctx context.Context, u Upload, partETags []strin
 		in.IfNoneMatch = aws.String("*")
 	}
 	told := ""
-	err := b.RetryWithTimeout(ctx, min(size, maxJoin), func(ctx context.Context) error {
+	err := b.Retry(ctx, func() error {
+		ctx, cancel := context.WithTimeout(ctx, b.timeFor(min(size, maxJoin)))
+		defer cancel()
 		out, err := send(ctx, b, b.api.CompleteMultipartUpload, in)
 		if err == nil {
 			told, _ = StrongETag(aws.ToString(out.ETag))

@@ -3,6 +3,7 @@ package bucket
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"time"
 
@@ -15,9 +16,11 @@ const (
 	// MaxTries bounds the tries of a request, unless they fail in an outage. The pauses in
 	// between add up to about a second.
 	MaxTries = 8
-	// minRate is how fast data has to move, in bytes a second. A request that is
-	// slower is taken for one whose connection is dead.
+	// minRate is how fast data has to move, in bytes a second. Slow transfers share it. A request
+	// that is slower is taken for one whose connection is dead.
 	minRate = 64 << 10
+	// maxSharing bounds how many times longer a transfer may take than it may alone.
+	maxSharing = 64
 	// maxJoin is for how many bytes a store is given time to join the parts of an upload.
 	// AWS speaks of minutes.
 	maxJoin = 600 * minRate
@@ -72,7 +75,7 @@ func (b *Bucket) outage(err error) bool {
 	return overloaded(status, code)
 }
 
-// timeFor is how long one request with size bytes of data may take. It does not
+// timeFor is how long size bytes of data may take, alone on the link. It does not
 // look at how the data moves: what a transport has read of a body may still wait in
 // its buffers, which hold megabytes.
 func (b *Bucket) timeFor(size int64) time.Duration {
@@ -83,10 +86,46 @@ func (b *Bucket) timeFor(size int64) time.Duration {
 // SDK it would last as long as its connection.
 func (b *Bucket) RetryWithTimeout(ctx context.Context, size int64, try func(ctx context.Context) error) error {
 	return b.Retry(ctx, func() error {
-		within, cancel := context.WithTimeout(ctx, b.timeFor(size))
+		within, cancel := context.WithTimeout(ctx, b.timeFor(size*maxSharing))
 		defer cancel()
-		return try(within)
+		if size == 0 {
+			return try(within)
+		}
+		return b.transfer(within, size, try)
 	})
+}
+
+// transfer calls try, and ends it once AttemptTimeout has passed and then its share of minRate
+// would have moved size bytes.
+func (b *Bucket) transfer(ctx context.Context, size int64, try func(ctx context.Context) error) error {
+	within, cancel := context.WithCancel(ctx)
+	defer cancel()
+	slow := time.AfterFunc(b.AttemptTimeout, func() {
+		b.waitForShare(within, size)
+		cancel()
+	})
+	defer slow.Stop()
+	err := try(within)
+	if errors.Is(err, context.Canceled) && within.Err() != nil && ctx.Err() == nil {
+		return fmt.Errorf("s3compat: a transfer of %d bytes was too slow: %w", size, context.DeadlineExceeded)
+	}
+	return err
+}
+
+// waitForShare returns when size bytes have had their time, or ctx ends. Only transfers that wait
+// here share minRate, so those that a fast link carries do not delay the end of a dead one.
+func (b *Bucket) waitForShare(ctx context.Context, size int64) {
+	const ticksPerSecond = 10
+	b.slowTransfers.Add(1)
+	defer b.slowTransfers.Add(-1)
+	ticks := time.Tick(time.Second / ticksPerSecond)
+	for ; size > 0; size -= minRate / ticksPerSecond / b.slowTransfers.Load() {
+		select {
+		case <-ticks:
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 // Pauses before a repetition are random, up to a bound that doubles.

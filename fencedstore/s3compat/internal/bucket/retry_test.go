@@ -2,7 +2,10 @@ package bucket
 
 import (
 	"context"
+	"errors"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/service/s3"
@@ -27,6 +30,38 @@ func TestMoreDataHasMoreTime(t *testing.T) {
 	large := ends(100 * minRate)
 	if small := ends(0); !large.After(small) {
 		t.Errorf("the large one ends at %v, the small one, begun later, at %v", large, small)
+	}
+}
+
+// Silent transfers have their time together. Quick ones beside them add none.
+func TestSilentTransfersEndAfterTheirCommonTime(t *testing.T) {
+	t.Parallel()
+	for _, silent := range []int64{1, 16} {
+		synctest.Test(t, func(t *testing.T) {
+			const size = 2 * minRate
+			b, began := New(nil, defaults), time.Now()
+			busy, stop := context.WithCancel(t.Context())
+			var quick, stuck sync.WaitGroup
+			for range 8 {
+				quick.Go(func() {
+					for busy.Err() == nil {
+						_ = b.transfer(busy, size, func(context.Context) error { <-time.After(time.Second); return nil })
+					}
+				})
+			}
+			for range silent {
+				stuck.Go(func() {
+					err := b.transfer(t.Context(), size, func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
+					took, want := time.Since(began), b.timeFor(silent*size)
+					if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) || (took-want).Abs() > time.Second {
+						t.Errorf("one of %d: got %v after %v, want a timeout after %v", silent, err, took, want)
+					}
+				})
+			}
+			stuck.Wait()
+			stop()
+			quick.Wait()
+		})
 	}
 }
 
