@@ -241,8 +241,8 @@ func TestGCPassesOverALostLog(t *testing.T) {
 }
 
 // No name gives these away: all values were staged at the version that comes back. But the
-// object of a restored register is younger than the time in its bytes.
-func TestGCRefusesAfterARestoreThatNamesDoNotShow(t *testing.T) {
+// object of a restored register is younger than the time in its bytes, as is that of a copied one.
+func TestGCKeepsValuesAfterARestoreThatNamesDoNotShow(t *testing.T) {
 	t.Parallel()
 	for _, sameTenure := range []bool{false, true} {
 		srv := s3test.NewFake(t)
@@ -258,7 +258,10 @@ func TestGCRefusesAfterARestoreThatNamesDoNotShow(t *testing.T) {
 		for id := range int64(40) {
 			f = claimAs(t, s, 6+id)
 		}
-		wantRefusedGC(t, s, srv, f)
+		collected(t, s, f, s3compat.Collected{Waiting: 10})
+		if found := wantRepaired(t, s, f).Found; len(found) != 10 {
+			t.Errorf("found %+v, want the ten values", found)
+		}
 	}
 }
 

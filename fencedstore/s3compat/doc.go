@@ -43,7 +43,7 @@
 // If the bucket loses a register, or an older register is restored, the fence is lost with it. A
 // Store that has seen the newer register returns [ErrRegisterGone]. A new process cannot detect the
 // loss when it claims, nor can a Store that has seen 65,536 other registers since. [Store.GC] then
-// refuses to remove the values that the register has forgotten, and [Store.Repair] finds them.
+// keeps the values that the register has forgotten, and [Store.Repair] finds them.
 //
 // A provider whose conditional writes are atomic only most of the time, or only on one front end,
 // can pass the tests of Open. Run package storetest against yours.

@@ -25,7 +25,7 @@ type Collected struct {
 	// Uploads counts the unfinished multipart uploads that were aborted.
 	Uploads int
 	// Waiting counts what was left for a later [Store.GC]: garbage within the grace period, and
-	// uncommitted data of the caller's own tenure.
+	// uncommitted data of the caller's own tenure. It also counts what is left for [Store.Repair].
 	Waiting int
 }
 
@@ -42,6 +42,9 @@ type Collected struct {
 // GC removes nothing if it cannot tell what is in use. It returns an [ErrCorrupt] if a page of keys
 // is lost, and an [ErrRegisterGone] if objects show that the register was deleted or replaced by an
 // older one. Then call [Store.Repair].
+//
+// After a register was copied or restored, or a Repair has seen damage, an uncommitted upload from
+// before may be a value that has lost its key. GC leaves it to Repair, and collects the rest.
 //
 // Any holder may collect, at any time. If GC fails, the result still counts what it has removed,
 // and the next GC continues from there.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"log/slog"
 	"strings"
 	"testing"
 	"time"
@@ -61,31 +60,4 @@ func TestSamplesOfTheManual(t *testing.T) {
 	d, err := store.PresignGet(ctx, f.Resource, "total.csv", time.Minute, nil)
 	s3test.WantErr(t, "presign", err, nil)
 	fetch(t, d, []byte("100"))
-}
-
-func recoverValues(ctx context.Context, store *s3compat.Store, f fencedstore.Fence) error {
-	repaired, err := store.Repair(ctx, f)
-	if err != nil {
-		return err
-	}
-	slog.InfoContext(ctx, "repaired", "unreadable", repaired.Unreadable, "missing", repaired.Missing, "damaged", repaired.Damaged)
-	candidates := map[string][]string{}
-	for _, found := range repaired.Found {
-		candidates[found.Was] = append(candidates[found.Was], found.Key)
-	}
-	return store.Update(ctx, f, func(b *s3compat.Batch) error {
-		for was, keys := range candidates {
-			if was == "" || len(keys) > 1 {
-				continue
-			}
-			_, err := store.Head(ctx, f.Resource, was)
-			if errors.Is(err, fencedstore.ErrNotFound) {
-				err = errors.Join(b.Copy(keys[0], was), b.Delete(keys[0]))
-			}
-			if err != nil {
-				return err
-			}
-		}
-		return nil
-	})
 }

@@ -2,6 +2,7 @@ package s3compat
 
 import (
 	"context"
+	"math"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
@@ -14,7 +15,7 @@ import (
 // key.
 const LostAndFound = "lost+found/"
 
-// Repaired is what a [Store.Repair] has found.
+// Repaired is what a [Store.Repair] has found, or would find.
 type Repaired struct {
 	// Unreadable are the ranges of keys whose pages are missing or corrupt. The keys themselves are
 	// lost, but some of their values may be in Found.
@@ -32,8 +33,8 @@ type Repaired struct {
 // KeyRange is a range of keys that includes From and excludes To. An empty To means no end.
 type KeyRange struct{ From, To string }
 
-// Found is a value that a lost page or register may have referred to. It may also be one that was
-// replaced, deleted or never committed.
+// Found is a value that had no key. It may have lost its key in the accident. It may also have been
+// replaced, deleted, or refused as a stale write.
 type Found struct {
 	// Key is the value's new key: [LostAndFound] and an ID, followed by a slash and Was if that
 	// fits.
@@ -46,13 +47,15 @@ type Found struct {
 
 // Repair makes f's resource usable again after the bucket has lost objects, or the register was
 // deleted or replaced by an older one. In one commit it keeps every readable key, and removes the
-// other keys. Each value without a key gets a new key below [LostAndFound]. So do uncommitted
-// uploads of older fences, which look the same. It deletes no object. Copy the found values that
-// you want, and delete their keys.
+// other keys. It deletes no object.
 //
-// Restore what you can from a backup first. Repair lists all objects of the resource, and reads
-// and writes all its pages, but does not check values against their checksums. Errors are those
-// of [Store.Update].
+// Once Repair has seen damage, every value without a key gets one below [LostAndFound]: replaced,
+// deleted and refused values too. An uncommitted upload of an older fence counts as damage, since
+// a forgotten value looks the same. Copy the found values that you want, and delete their keys.
+//
+// Restore what you can from a backup first, and see [Store.PreviewRepair]. Repair lists all objects
+// of the resource, and reads and writes all its pages, but does not check values against their
+// checksums. Errors are those of [Store.Update].
 func (s *Store) Repair(ctx context.Context, f fencedstore.Fence) (Repaired, error) {
 	const op = "repair"
 	if err := s.checkWritable(ctx, f); err != nil {
@@ -66,6 +69,26 @@ func (s *Store) Repair(ctx context.Context, f fencedstore.Fence) (Repaired, erro
 	if err = fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, err)); err != nil {
 		return Repaired{}, err
 	}
+	return repairedOf(report), nil
+}
+
+// PreviewRepair returns what [Store.Repair] would report to a new holder. It needs no fence, writes
+// nothing, and works with Options.ReadOnly. An upload that a current holder has yet to commit counts
+// as damage. Errors are those of [Store.List].
+func (s *Store) PreviewRepair(ctx context.Context, resource string) (Repaired, error) {
+	var report repair.Report
+	err := s.view(ctx, resource, func(st commit.State) (err error) {
+		d := s.registers.NewDraft(st, fencedstore.Fence{Resource: resource, ID: math.MaxInt64})
+		report, err = repair.Run(ctx, s.bucket, s.layout.Folder(resource), d, LostAndFound)
+		return err
+	})
+	if err != nil {
+		return Repaired{}, s.wrapError("preview repair", s.layout.Key(resource), fencedstore.Fence{}, err)
+	}
+	return repairedOf(report), nil
+}
+
+func repairedOf(report repair.Report) Repaired {
 	r := Repaired{Missing: report.Missing, Damaged: report.Damaged}
 	for _, keys := range report.Unreadable {
 		r.Unreadable = append(r.Unreadable, KeyRange(keys))
@@ -73,5 +96,5 @@ func (s *Store) Repair(ctx context.Context, f fencedstore.Fence) (Repaired, erro
 	for _, found := range report.Found {
 		r.Found = append(r.Found, Found(found))
 	}
-	return r, nil
+	return r
 }

@@ -25,6 +25,28 @@ func wantRepaired(t *testing.T, s *s3compat.Store, f fencedstore.Fence) s3compat
 	return r
 }
 
+// repairAndMoveBack acts as an operator who knows that the only candidate for an absent key is right.
+func repairAndMoveBack(t *testing.T, s *s3compat.Store, f fencedstore.Fence) {
+	t.Helper()
+	candidates := map[string][]string{}
+	for _, found := range wantRepaired(t, s, f).Found {
+		candidates[found.Was] = append(candidates[found.Was], found.Key)
+	}
+	list, err := s.List(t.Context(), f.Resource, "")
+	s3test.WantErr(t, "list", err, nil)
+	for _, info := range list {
+		delete(candidates, info.Key)
+	}
+	s3test.WantErr(t, "move back", s.Update(t.Context(), f, func(b *s3compat.Batch) (err error) {
+		for was, keys := range candidates {
+			if was != "" && len(keys) == 1 {
+				err = errors.Join(err, b.Copy(keys[0], was), b.Delete(keys[0]))
+			}
+		}
+		return err
+	}), nil)
+}
+
 // wantCollectable wants GC to work again, and to leave n objects in the end.
 func wantCollectable(t *testing.T, srv s3test.Server, n int) {
 	t.Helper()
@@ -48,9 +70,7 @@ func TestRepairFindsWhatTheRegisterHasForgotten(t *testing.T) {
 			f := claimAs(t, s, 10)
 			s3test.Put(t, s, f, "März/0", []byte("written since"))
 			wantRefusedGC(t, s, srv, f)
-			if err := recoverValues(t.Context(), s, f); err != nil {
-				t.Fatal(err)
-			}
+			repairAndMoveBack(t, s, f)
 			wantCollectable(t, srv, 10)
 			s3test.WantValue(t, s, "März/0", []byte("written since"))
 			for i := 1; i < 10; i++ {
@@ -112,8 +132,7 @@ func TestRepairReadsLeavesThatNothingRefersTo(t *testing.T) {
 			s3test.WantErr(t, "fill", putMany(t.Context(), s, f, 600, "v"), nil)
 			s3test.Remove(t, srv, map[string]string{"register": registerKey, "root": pagesOf(t, srv, "fenced-branch")[0]}[lost])
 			s = restart(t, srv, 1)
-			err := recoverValues(t.Context(), s, claimAs(t, s, 6))
-			s3test.WantErr(t, "recover", err, nil)
+			repairAndMoveBack(t, s, claimAs(t, s, 6))
 			wantCollectable(t, srv, -1)
 			wantMany(t, s, 600)
 			if o := s3test.WantValue(t, s, long, s3test.Pattern(20_000)); o.Metadata["a"] != "b" || o.SHA256 == "" {
@@ -182,7 +201,7 @@ func TestRepairFindsValuesThatLookUncommitted(t *testing.T) {
 	}
 }
 
-func TestRecipeLeavesTheChoiceBetweenTwoValues(t *testing.T) {
+func TestRepairFindsTwoValuesOfAKeyInOrder(t *testing.T) {
 	t.Parallel()
 	srv, long := s3test.NewFake(t), strings.Repeat("ü", s3compat.MaxKey/2)
 	s := restart(t, srv, 0)
@@ -193,7 +212,7 @@ func TestRecipeLeavesTheChoiceBetweenTwoValues(t *testing.T) {
 	s3test.Remove(t, srv, registerKey)
 	s = restart(t, srv, 1)
 	f = claimAs(t, s, 6)
-	s3test.WantErr(t, "recover", recoverValues(t.Context(), s, f), nil)
+	repairAndMoveBack(t, s, f)
 	s3test.WantValue(t, s, long, s3test.Pattern(20_002))
 	s3test.WantErr(t, "twice", s3test.Second(s.Head(t.Context(), s3test.Resource, "twice")), fencedstore.ErrNotFound)
 	found := wantRepaired(t, s, f).Found
@@ -216,7 +235,7 @@ func TestRepairReadsThePredecessorOfALostPage(t *testing.T) {
 	leaves := pagesOf(t, srv, `{"statements/`)
 	s3test.Remove(t, srv, leaves[len(leaves)-1])
 	s = restart(t, srv, 0)
-	s3test.WantErr(t, "recover", recoverValues(t.Context(), s, claimAs(t, s, 6)), nil)
+	repairAndMoveBack(t, s, claimAs(t, s, 6))
 	wantMany(t, s, 600)
 	if list, err := s.List(t.Context(), s3test.Resource, s3compat.LostAndFound); err != nil || len(list) != 0 {
 		t.Errorf("%d values are left over, %v", len(list), err)

@@ -552,8 +552,8 @@ var sabotages = []sabotage{
 	{
 		name:   "the claim writes before the holder reads",
 		file:   "fencedstore/s3compat/internal/commit/claim.go",
-		text:   "st, err = r.swap(ctx, \"claim\", f, st, r.newDraft(st, f))\n",
-		by:     "c, _ := r.newDraft(st, f).Finish(ctx, 3)\nst.Register = c.Register\n",
+		text:   "st, err = r.swap(ctx, \"claim\", f, st, r.NewDraft(st, f))\n",
+		by:     "c, _ := r.NewDraft(st, f).Finish(ctx, 3)\nst.Register = c.Register\n",
 		caught: []catch{{s3Pkg, "TestWriteInFlightDuringAClaim"}},
 	},
 	{
@@ -618,6 +618,13 @@ var sabotages = []sabotage{
 		text:   "!g.view.Suspects(fenceID) {",
 		by:     "false {",
 		caught: []catch{{s3Pkg, "TestGCRefusesAfterTheRegisterWentBack"}},
+	},
+	{
+		name:   "GC leaves doubtful objects to Repair",
+		file:   "fencedstore/s3compat/internal/register/sweep.go",
+		text:   "case fence <= s.reg.Doubt:",
+		by:     "case false:",
+		caught: []catch{{s3Pkg, "TestGCKeepsValuesAfterARestoreThatNamesDoNotShow"}},
 	},
 	{
 		name:   "the probe of a store that is opened",

@@ -25,7 +25,7 @@ func (r *Registers) Claim(ctx context.Context, f fencedstore.Fence) error {
 		if err = checkClaim(f, st.Register); err != nil {
 			return err
 		}
-		st, err = r.swap(ctx, "claim", f, st, r.newDraft(st, f))
+		st, err = r.swap(ctx, "claim", f, st, r.NewDraft(st, f))
 		if err == nil {
 			r.sessions.keep(sess, st)
 			return checkClaim(f, st.Register)

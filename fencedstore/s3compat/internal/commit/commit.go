@@ -146,7 +146,7 @@ var errOutdated = errors.New("s3compat: the remembered register may be outdated"
 
 // draft applies the writes to base. A write that fails gets its error and is left out.
 func (c *committer) draft(ctx context.Context) (*register.Draft, error) {
-	d := c.r.newDraft(c.base, c.f)
+	d := c.r.NewDraft(c.base, c.f)
 	for i := 0; i < len(c.writes); i++ {
 		err := c.writes[i].apply(ctx, d)
 		if err == nil {
@@ -160,15 +160,16 @@ func (c *committer) draft(ctx context.Context) (*register.Draft, error) {
 		}
 		c.writes[i].err = err
 		c.writes = append(c.writes[:i:i], c.writes[i+1:]...)
-		d, i = c.r.newDraft(c.base, c.f), -1
+		d, i = c.r.NewDraft(c.base, c.f), -1
 	}
 	return d, nil
 }
 
-func (r *Registers) newDraft(base State, f fencedstore.Fence) *register.Draft {
+// NewDraft begins the version that f would write after base.
+func (r *Registers) NewDraft(base State, f fencedstore.Fence) *register.Draft {
 	d := register.NewDraft(base.Register, f, r.cfg.Now(), pageLoader{r, f.Resource})
 	if base.restored {
-		d.Suspect(max(base.Register.Fence, f.ID-1))
+		d.Doubt(max(base.Register.Fence, f.ID-1))
 	}
 	return d
 }

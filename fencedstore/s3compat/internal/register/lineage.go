@@ -77,3 +77,6 @@ func (v View) Suspects(fenceID int64) bool { return fenceID < v.reg.Origin }
 func (d *Draft) Suspect(fenceID int64) {
 	d.reg.Origin = max(d.reg.Origin, min(fenceID, math.MaxInt64-1)+1)
 }
+
+// Doubt makes GC keep the orphans of a fence and older ones, without refusing to run.
+func (d *Draft) Doubt(fenceID int64) { d.reg.Doubt = max(d.reg.Doubt, fenceID) }

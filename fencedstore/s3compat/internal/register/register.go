@@ -64,6 +64,8 @@ type Register struct {
 	Lapsed string `json:"lapsed,omitempty"`
 	// Origin is the oldest fence whose objects the register can account for, 0 if it is not known.
 	Origin int64 `json:"origin,omitempty,string"`
+	// Doubt is the newest fence whose objects may have lost their keys. GC leaves them to a repair.
+	Doubt int64 `json:"doubt,omitempty,string"`
 	// Takeovers are some of the claims that changed the fence, oldest first.
 	Takeovers []Takeover `json:"takeovers,omitempty"`
 

@@ -11,9 +11,6 @@ import (
 // KeyRange is the keys from From up to, and without, To. An empty To means no end.
 type KeyRange struct{ From, To string }
 
-// Contains reports whether key is in the range.
-func (r KeyRange) Contains(key string) bool { return key >= r.From && (key < r.To || r.To == "") }
-
 // unpage moves all entries into the register, however many they are. If lost is not nil, it
 // passes over pages that are missing or corrupt, and adds their keys to lost.
 func (d *Draft) unpage(ctx context.Context, lost *[]KeyRange) error {
@@ -65,49 +62,49 @@ func (d *Draft) collect(ctx context.Context, items []item, end string, all map[s
 	return nil
 }
 
-// Damage is what [Draft.Salvage] has found.
-type Damage struct {
-	// Lost are the keys of pages that cannot be read.
-	Lost []KeyRange
-	// Orphans may be what a lost page or register referred to, oldest first.
-	Orphans []string
-	// Replaced are dropped objects, among which may be older versions of lost pages.
-	Replaced []string
+// Salvage makes the draft write all readable entries to new pages. It returns the keys of the
+// pages that cannot be read.
+func (d *Draft) Salvage(ctx context.Context) (lost []KeyRange, err error) {
+	d.changed = true
+	d.Doubt(d.reg.Origin - 1) // GC need not refuse any more
+	d.reg.Origin = 0
+	err = d.unpage(ctx, &lost)
+	return lost, err
 }
 
-// Salvage makes the draft write all readable entries to new pages, and compares them with the
-// names of all objects. The caller must give each orphan a key or release it: the draft no longer
-// calls any forgotten.
-func (d *Draft) Salvage(ctx context.Context, names []string) (Damage, error) {
-	var damage Damage
-	if err := d.unpage(ctx, &damage.Lost); err != nil {
-		return damage, err
-	}
-	d.changed = true
-	names = slices.Sorted(slices.Values(names))
+// Keyless follows Salvage, and takes the names of all objects. If the caller has seen damage, or
+// the names show some, it returns every object without a key, oldest first. The draft then no
+// longer lists any as dropped: the caller must give each a key, or release it.
+func (d *Draft) Keyless(ctx context.Context, names []string, damaged bool) ([]string, error) {
 	s, err := d.NewSweep(ctx, time.Time{})
 	if err != nil {
-		return damage, err
+		return nil, err
 	}
 	for _, name := range d.released {
 		s.used[name] = true
 	}
-	forgotten, lost := s.Forgotten(names), len(damage.Lost) > 0
-	for _, name := range names {
+	if !damaged && !s.showsDamage(names) {
+		return nil, nil
+	}
+	used, err := d.references(ctx, true)
+	if err != nil {
+		return nil, err
+	}
+	d.released, d.reg.Dropped, d.reg.Log, d.reg.Takeovers = nil, nil, nil, nil
+	d.Doubt(d.reg.Fence) // the operator may yet restore objects
+	return slices.DeleteFunc(slices.Sorted(slices.Values(names)), func(name string) bool {
+		fence := DataFence(name)
+		return used[name] || fence == 0 || fence > d.reg.Fence
+	}), nil
+}
+
+// showsDamage reports whether the log is broken, or an object may be a value that has lost its key.
+func (s *Sweep) showsDamage(names []string) bool {
+	return s.lostLog != nil || len(s.Forgotten(names)) > 0 || slices.ContainsFunc(names, func(name string) bool {
 		_, isCopy := copiedValue(name)
-		_, isForgotten := slices.BinarySearch(forgotten, name)
-		underWay := DataFence(name) == d.reg.Fence && !lost && !d.Suspects(d.reg.Fence)
-		switch _, dropped := s.expired[name]; {
-		case isForgotten, s.isOrphan(name) && !isCopy && !underWay:
-			damage.Orphans = append(damage.Orphans, name)
-		case dropped && lost:
-			damage.Replaced = append(damage.Replaced, name)
-		}
-	}
-	if len(forgotten) > 0 {
-		d.reg.Origin, d.reg.Takeovers = 0, nil
-	}
-	return damage, nil
+		abandoned := DataFence(name) < s.reg.Fence && !isCopy
+		return s.isOrphan(name) && (abandoned || DataFence(name) <= s.reg.Doubt)
+	})
 }
 
 // Release lists an orphan as dropped.

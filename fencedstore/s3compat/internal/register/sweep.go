@@ -12,7 +12,7 @@ type Verdict int
 // The verdicts.
 const (
 	Keep   Verdict = iota // it is in use, or may be about to be
-	Wait                  // it is garbage that a later GC removes
+	Wait                  // it is left for a later GC, or for a repair
 	Remove                // it is garbage whose grace period has passed
 )
 
@@ -84,6 +84,8 @@ func (s *Sweep) Judge(name string, modified *time.Time) Verdict {
 	case isCopy && s.used[sum] && (modified == nil || s.limit.Sub(*modified) < MaxLinkLife):
 		return Keep // its value has moved to another entry, and a link may still work
 	case dropped:
+	case fence <= s.reg.Doubt:
+		return Wait
 	case fence < s.reg.Fence && isCopy: // its value was dropped at the latest with this version
 		if expired = (Dropped{At: s.reg.At}).Before(s.limit); !expired {
 			s.copies = append(s.copies, name)

@@ -45,9 +45,8 @@ func (r *repairer) examine(ctx context.Context, name string) (orphan, error) {
 	return o, nil
 }
 
-// adopt gives keys to the values in orphans, and to what older pages have of the lost keys.
-func (r *repairer) adopt(ctx context.Context, damage register.Damage) error {
-	names := slices.Concat(damage.Replaced, damage.Orphans)
+// adopt gives keys to the values in some objects, and releases the pages among them.
+func (r *repairer) adopt(ctx context.Context, names []string) error {
 	objects := make([]orphan, len(names))
 	err := parallel.Each(ctx, len(names), object.MaxParallel, func(i int) (err error) {
 		objects[i], err = r.examine(ctx, names[i])
@@ -56,18 +55,13 @@ func (r *repairer) adopt(ctx context.Context, damage register.Damage) error {
 	if err != nil {
 		return err
 	}
-	for _, o := range objects[:len(damage.Replaced)] {
-		maps.DeleteFunc(o.entries, func(key string, _ *register.Entry) bool {
-			return !slices.ContainsFunc(damage.Lost, func(lost register.KeyRange) bool { return lost.Contains(key) })
-		})
-	}
 	described, keyOf := map[string]*register.Entry{}, map[string]string{} // a leaf knows more than the object
 	for _, o := range objects {
 		for key, en := range o.entries {
 			described[en.Data], keyOf[en.Data] = en, max(key, keyOf[en.Data])
 		}
 	}
-	for _, o := range objects[len(damage.Replaced):] {
+	for _, o := range objects {
 		if o.value == nil {
 			r.draft.Release(o.name)
 		} else {
@@ -82,7 +76,8 @@ func (r *repairer) adopt(ctx context.Context, damage register.Damage) error {
 func (r *repairer) adoptInline(ctx context.Context, leaves []orphan) error {
 	taken := map[[2]string]bool{}
 	for _, o := range slices.Backward(leaves) {
-		for key, en := range o.entries {
+		for _, key := range slices.Sorted(maps.Keys(o.entries)) { // so that a preview has the same keys
+			en := o.entries[key]
 			current, err := r.draft.Get(ctx, key)
 			if err != nil {
 				return err

@@ -35,15 +35,20 @@ func Run(ctx context.Context, b *bucket.Bucket, folder string, d *register.Draft
 	for _, o := range listed {
 		sizes[strings.TrimPrefix(o.Key, folder)] = o.Size
 	}
-	damage, err := d.Salvage(ctx, slices.Collect(maps.Keys(sizes)))
+	lost, err := d.Salvage(ctx)
 	if err != nil {
 		return Report{}, err
 	}
-	r := &repairer{bucket: b, folder: folder, draft: d, prefix: prefix, report: Report{Unreadable: damage.Lost}, was: map[string]string{}}
+	r := &repairer{bucket: b, folder: folder, draft: d, prefix: prefix, report: Report{Unreadable: lost}, was: map[string]string{}}
 	if err := r.checkValues(ctx, sizes); err != nil {
 		return Report{}, err
 	}
-	if err := r.adopt(ctx, damage); err != nil {
+	damaged := len(lost)+len(r.report.Missing)+len(r.report.Damaged) > 0
+	keyless, err := d.Keyless(ctx, slices.Collect(maps.Keys(sizes)), damaged)
+	if err != nil {
+		return Report{}, err
+	}
+	if err := r.adopt(ctx, keyless); err != nil {
 		return Report{}, err
 	}
 	err = d.Range(ctx, prefix, "", func(key string, _ *register.Entry) bool {
