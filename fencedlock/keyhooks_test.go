@@ -404,7 +404,7 @@ func TestHookRewritesRenewalsBesideAFullPool(t *testing.T) {
 		t.Run(topology, func(t *testing.T) {
 			t.Parallel()
 			rdb := startHooked(t, topology).connect(t)[0]
-			l := locker(t, rdb, &fencedlock.Options{RenewEvery: 3 * time.Second}) // longer than a hedged renewal takes
+			l := locker(t, rdb, outageOptions())
 			rdb.AddHook(keyHook{t: t, rename: prefixWith("app:"), skipsPipelines: true})
 			locks := holdMany(t, l)
 			var mu sync.Mutex
@@ -458,7 +458,10 @@ func TestHookThatLeavesKeysAloneKeepsPipelines(t *testing.T) {
 	trips := &scriptTrips{}
 	l, _ := startHooked(t, "single").hookedLocker(t, trips, false)
 	for i := range 1000 {
-		acquire(t, l, strconv.Itoa(i))
+		// With the default TTL, a slow machine would count renewals too.
+		if _, err := l.Acquire(t.Context(), strconv.Itoa(i), &fencedlock.AcquireOptions{TTL: time.Hour}); err != nil {
+			t.Fatal(err)
+		}
 	}
 	if n := trips.Swap(0); n != 1001 {
 		t.Errorf("1000 acquires took %d round trips, want one each and one to load the script", n)

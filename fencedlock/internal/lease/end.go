@@ -105,7 +105,7 @@ func (l *Lease) finish(err error) {
 	s := l.scheduler
 	l.end.err = err
 	s.timers.remove(l)
-	s.ready.remove(l)
+	l.dequeue()
 	if l.end.done != nil {
 		close(l.end.done)
 	}

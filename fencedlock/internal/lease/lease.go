@@ -69,6 +69,7 @@ type Lease struct {
 	end         ending
 
 	timerSlot, readySlot heapSlot
+	queue                *serverQueue // nil unless it waits for a sender
 }
 
 // NewLease returns a Pending lease for owner.
@@ -135,7 +136,7 @@ func (l *Lease) start(grant backend.Grant, v Validity, now clock.Instant) bool {
 	}
 	l.grant, l.validity = grant, v
 	l.renewal = renewalState{due: l.firstRenewal(now), attempt: l.renewal.attempt + 1}
-	s.ready.remove(l)
+	l.dequeue()
 	s.schedule(l, now)
 	return true
 }
@@ -194,7 +195,7 @@ func (l *Lease) BeginRefence() {
 	if l.state.apply(onRefence) {
 		l.renewal.replyBy = 0
 		l.renewal.attempt++
-		l.scheduler.ready.remove(l)
+		l.dequeue()
 	}
 }
 

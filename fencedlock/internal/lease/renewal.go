@@ -80,7 +80,7 @@ func (l *Lease) tick(now clock.Instant) {
 		l.backOff(context.DeadlineExceeded, now)
 	}
 	if r.replyBy == 0 && l.state != Refencing && now.Mono+l.slack() >= r.due {
-		l.scheduler.ready.put(l, l.expiresAt(now))
+		l.enqueue(now)
 	}
 	l.scheduler.schedule(l, now)
 }
@@ -125,7 +125,7 @@ func (l *Lease) expiresAt(now clock.Instant) time.Duration {
 func (l *Lease) nextTick(now clock.Instant) time.Duration {
 	end := now.Mono + l.capByMaxHold(l.expiresAt(now)-now.Mono, now)
 	switch {
-	case l.state == Refencing, l.readySlot.index >= 0:
+	case l.state == Refencing, l.queue != nil:
 		return end
 	case l.renewal.replyBy > 0:
 		return min(end, l.renewal.replyBy)
@@ -166,7 +166,7 @@ func (l *Lease) extend(sent, now clock.Instant) {
 		return // sent before the jump
 	}
 	l.renewal = renewalState{due: l.nextRenewal(), attempt: l.renewal.attempt}
-	l.scheduler.ready.remove(l)
+	l.dequeue()
 }
 
 // backOff plans the retry of a failed renewal. The pauses grow, and shrink again towards the
@@ -176,13 +176,6 @@ func (l *Lease) backOff(err error, now clock.Instant) {
 	wait := min(ttl/60<<min(r.failures, 5), ttl/15, max((l.expiresAt(now)-now.Mono)/4, ttl/300))
 	r.failures++
 	r.lastErr, r.replyBy, r.due = err, 0, now.Mono+wait/2+retry.Jitter(wait/2)
-}
-
-// postpone plans the retry of a renewal that was not sent.
-func (l *Lease) postpone(now clock.Instant) {
-	r := &l.renewal
-	wait := min(l.validity.TTL/12, l.scheduler.timeouts.Command/2)
-	r.lastErr, r.replyBy, r.due = cmp.Or(r.lastErr, errThrottled), 0, now.Mono+wait/2+retry.Jitter(wait/2)
 }
 
 // firstRenewal is when to renew after a grant.

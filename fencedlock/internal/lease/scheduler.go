@@ -28,17 +28,14 @@ type Scheduler struct {
 	// renewEarly is for backends that repair on renewal: a new lock may be missing on
 	// servers that still had its predecessor.
 	renewEarly bool
-	throttle   throttle
 	notifier   notifier
 	wg         sync.WaitGroup // the goroutine and the senders
 
-	mu       sync.Mutex
-	closed   bool
-	timers   leaseHeap    // all running leases, by nextTick
-	ready    leaseHeap    // those that wait for a sender, by expiry
-	ended    []endedLease // for unlock
-	senders  int
-	starting int // senders that have not taken their batch yet
+	mu     sync.Mutex
+	closed bool
+	timers leaseHeap               // all running leases, by nextTick
+	queues map[string]*serverQueue // by server
+	ended  []endedLease            // for unlock
 
 	running bool
 	timer   *time.Timer
@@ -54,7 +51,7 @@ func NewScheduler(b backend.Backend, now clock.Clock, onLoss func(*Lease, Reason
 	return &Scheduler{
 		backend: b, timeouts: b.Timeouts(), now: now, onLoss: onLoss, renewEarly: b.Capabilities().RepairsOnRenew,
 		timers: leaseHeap{slot: func(l *Lease) *heapSlot { return &l.timerSlot }},
-		ready:  leaseHeap{slot: func(l *Lease) *heapSlot { return &l.readySlot }},
+		queues: map[string]*serverQueue{},
 	}
 }
 
@@ -118,7 +115,7 @@ func (s *Scheduler) pass() bool {
 	for _, l := range s.popDue(now) {
 		l.tick(now)
 	}
-	s.startSenders()
+	s.serveQueues()
 	idle := s.timers.Len() == 0
 	if s.closed || (idle && s.stride == MaxSleep) {
 		s.running = false

@@ -56,6 +56,33 @@ func overload(t *testing.T, server string) {
 	})
 }
 
+// Beside a full pool, each renewal takes the command timeout, and then the time for a new connection.
+func TestSlowServerOfSeveralLosesNoLease(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const ttl = 30 * time.Second
+		s, b := newTestScheduler(t)
+		b.Router = func(string) string { return "one" }
+		leases := make([]*Lease, 30)
+		for i := range leases {
+			leases[i] = hold(t, s, Terms{TTL: ttl, RenewEvery: 500 * time.Millisecond})
+			<-time.After(10 * time.Millisecond)
+		}
+		b.BeforeBatch = func(context.Context, []*backendtest.Call) error {
+			<-time.After(3 * backendtest.Timeouts.Command / 2)
+			return nil
+		}
+		for second := range 120 {
+			<-time.After(time.Second)
+			for _, l := range leases {
+				if left, err := l.Remaining(); left < ttl*2/3 {
+					t.Fatalf("after %d s a lease has %v left, %v; want two thirds of %v", second, left, err, ttl)
+				}
+			}
+		}
+	})
+}
+
 // TestWaitForASenderEndsWithTheLease has locks wait for a sender that never comes.
 func TestWaitForASenderEndsWithTheLease(t *testing.T) {
 	t.Parallel()
@@ -64,7 +91,8 @@ func TestWaitForASenderEndsWithTheLease(t *testing.T) {
 		s, _ := newTestScheduler(t)
 		terms := termsFor(ttl)
 		s.mu.Lock()
-		s.senders = maxSenders
+		q := s.queueFor("")
+		q.senders = maxSenders
 		s.mu.Unlock()
 		k, released := hold(t, s, terms), hold(t, s, terms)
 		start := time.Now()
@@ -78,10 +106,9 @@ func TestWaitForASenderEndsWithTheLease(t *testing.T) {
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if n := s.timers.Len() + s.ready.Len(); n > 0 {
+		if n := s.timers.Len() + q.ready.Len(); n > 0 {
 			t.Errorf("%d places left", n)
 		}
-		s.senders = 0
 	})
 }
 

@@ -2,90 +2,111 @@ package lease
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/clock"
 )
 
-// maxSenders bounds the batches in flight that are younger than the command timeout.
+// maxSenders bounds a server's batches in flight that are younger than the command timeout.
 const maxSenders = 8
 
+// serverQueue has the due renewals of one server, so that a silent server delays no other. The
+// Scheduler's mutex guards it.
+type serverQueue struct {
+	ready    leaseHeap // the leases that wait for a sender, by expiry
+	senders  int
+	starting int // senders that have not taken their batch yet
+}
+
+// queueFor returns the queue of the server that has key. The mutex is held.
+func (s *Scheduler) queueFor(key string) *serverQueue {
+	server := s.backend.ServerOf(key)
+	q := s.queues[server]
+	if q == nil {
+		q = &serverQueue{ready: leaseHeap{slot: func(l *Lease) *heapSlot { return &l.readySlot }}}
+		s.queues[server] = q
+	}
+	return q
+}
+
+// enqueue makes the lease wait for a sender, or updates its place.
+func (l *Lease) enqueue(now clock.Instant) {
+	if l.queue == nil {
+		l.queue = l.scheduler.queueFor(l.Key())
+	}
+	l.queue.ready.put(l, l.expiresAt(now))
+}
+
+// dequeue undoes enqueue, if the lease is waiting.
+func (l *Lease) dequeue() {
+	if l.queue != nil {
+		l.queue.ready.remove(l)
+		l.queue = nil
+	}
+}
+
+// serveQueues starts the senders of all servers, and forgets idle servers. The mutex is held.
+func (s *Scheduler) serveQueues() {
+	for server, q := range s.queues {
+		s.startSenders(q)
+		if q.senders == 0 && q.ready.Len() == 0 {
+			delete(s.queues, server)
+		}
+	}
+}
+
 // startSenders starts a goroutine for each batch that is ready. The mutex is held.
-func (s *Scheduler) startSenders() {
-	for s.ready.Len() > s.starting*backend.MaxBatch && s.senders < maxSenders && !s.closed {
-		s.senders++
-		s.starting++
+func (s *Scheduler) startSenders(q *serverQueue) {
+	for q.ready.Len() > q.starting*backend.MaxBatch && q.senders < maxSenders && !s.closed {
+		q.senders++
+		q.starting++
 		s.wg.Add(1)
-		go s.runSender()
+		go s.runSender(q)
 	}
 }
 
 // runSender sends one batch. It frees its place when the reply is overdue, and before it
 // calls observers, so that neither holds up other renewals.
-func (s *Scheduler) runSender() {
-	batch := s.takeBatch()
-	overdue := time.AfterFunc(s.timeouts.Command, s.freeSender)
-	backend.ForEachServer(s.backend, batch, (*attempt).key, s.sendTo)
+func (s *Scheduler) runSender(q *serverQueue) {
+	batch := s.takeBatch(q)
+	overdue := time.AfterFunc(s.timeouts.Command, func() { s.freeSender(q) })
+	if len(batch) > 0 { // the leases may have ended meanwhile
+		ctx, cancel := context.WithTimeout(context.Background(), s.timeouts.Request())
+		s.renew(ctx, batch)
+		cancel()
+	}
 	if overdue.Stop() {
-		s.freeSender()
+		s.freeSender(q)
 	}
 	s.wg.Done()
 	s.notifier.notify(batch)
 }
 
-func (s *Scheduler) freeSender() {
+func (s *Scheduler) freeSender(q *serverQueue) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.senders--
-	s.startSenders()
+	q.senders--
+	s.startSenders(q)
 }
 
 // takeBatch takes the leases that expire first. Under overload all leases then get shorter,
 // but none runs out.
-func (s *Scheduler) takeBatch() []*attempt {
+func (s *Scheduler) takeBatch(q *serverQueue) []*attempt {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.starting--
+	q.starting--
 	now := s.now()
-	batch := make([]*attempt, min(s.ready.Len(), backend.MaxBatch))
+	batch := make([]*attempt, min(q.ready.Len(), backend.MaxBatch))
 	for i := range batch {
-		l := s.ready.popMin()
+		l := q.ready.leases[0]
+		l.dequeue()
 		l.renewal.attempt++
 		l.renewal.replyBy = now.Mono + min(l.validity.TTL/6, s.timeouts.Command)
 		batch[i] = l.newAttempt(l.renewal.attempt, now)
 		s.schedule(l, now)
 	}
 	return batch
-}
-
-// sendTo renews the leases of one server, or postpones them while it is silent.
-func (s *Scheduler) sendTo(server string, batch []*attempt) {
-	if server != "" { // one of several
-		if !s.throttle.begin(server, s.now().Mono) {
-			s.postpone(batch)
-			return
-		}
-		defer func() {
-			replied := slices.ContainsFunc(batch, func(a *attempt) bool { return backend.Replied(a.result.Err) })
-			s.throttle.finish(server, replied, s.now().Mono)
-		}()
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), s.timeouts.Request())
-	defer cancel()
-	s.renew(ctx, batch)
-}
-
-func (s *Scheduler) postpone(batch []*attempt) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	now := s.now()
-	for _, a := range batch {
-		if l := a.lease; l.end.err == nil && a.number == l.renewal.attempt {
-			l.postpone(now)
-			s.schedule(l, now)
-		}
-	}
 }
 
 // renew sends a batch and applies its results.
