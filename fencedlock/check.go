@@ -221,7 +221,7 @@ func (a *acquisition) finishSelfTest(ctx context.Context) error {
 		return a.abort(ctx, m, err)
 	}
 	refence := m.req
-	refence.Proposal, refence.MinFence = 1, m.lock.fence.ID+1 // so that the counter issues it
+	refence.Proposal, refence.MinFence = m.lock.fence.ID, m.lock.fence.ID+1 // so that the counter issues it
 	err := b.Acquire(m.locker.requestContext(ctx), []backend.AcquireRequest{refence})[0].Err
 	releaseErr := m.lock.Release(ctx)
 	if err == nil {

@@ -106,15 +106,16 @@ type Options struct {
 	// DefaultConnectTimeout.
 	ConnectTimeout time.Duration
 	// MaxOutage is how long Acquire and Do keep trying while Redis is unavailable, before they
-	// return ErrUnavailable. By default they wait until their context ends.
+	// return ErrUnavailable. By default they wait until their context ends, but return ErrConfig
+	// once Redis has refused their login for 10 s.
 	MaxOutage time.Duration
 	// Legacy makes every lock exclude the holders of redsync, redislock or a similar library, while
 	// a service moves from it. The default is to ignore them.
 	Legacy *Legacy
-	// CounterTTL is how long Redis keeps the last fence ID of a resource, in about 130 bytes.
-	// After that the next ID comes from the client's clock. So IDs rise without a store as long as
-	// the clients' clocks differ by less than CounterTTL. It is a minute at least. The default
-	// is DefaultCounterTTL.
+	// CounterTTL is how long Redis keeps the last fence ID of a resource after issuing it, in about
+	// 130 bytes. An ID that is ahead of the clock stays longer by its lead. After that the next ID
+	// comes from the client's clock. So IDs rise without a store as long as the clients' clocks
+	// differ by less than CounterTTL. It is a minute at least. The default is DefaultCounterTTL.
 	CounterTTL time.Duration
 }
 

@@ -558,11 +558,8 @@ func TestCounterExpiresWhicheverWayItRises(t *testing.T) {
 			})
 		}
 		l := locker(t, nodes[0], &opts)
-		servers[0].Do(t, "SET", opts.Prefix+"{ahead}:fence", "9000000000000000") // by hand, without an end
-		for _, resource := range []string{"ahead", "fresh"} {
-			acquire(t, l, resource)
-			wantExpiry(resource)
-		}
+		acquire(t, l, "fresh")
+		wantExpiry("fresh")
 
 		k := acquire(t, l, "passed on")
 		servers[0].Do(t, "RPUSH", opts.Prefix+"{passed on}:queue", "waiter::1000:label")
@@ -581,6 +578,73 @@ func TestCounterExpiresWhicheverWayItRises(t *testing.T) {
 			t.Fatal(err)
 		}
 		wantExpiry("voted")
+	}
+}
+
+func TestCounterOutlivesItsLeadOverTheClock(t *testing.T) {
+	t.Parallel()
+	const lead = 48 * time.Hour
+	servers, nodes := several(t, 3)
+	single := locker(t, nodes[0], &fencedlock.Options{Prefix: "single:"})
+	voting := quorum(t, nodes, &fencedlock.Options{Prefix: "quorum:", NodesPersist: true})
+	end := time.Now().Add(lead + fencedlock.DefaultCounterTTL)
+	wantExpiry := func(after, key string) {
+		t.Helper()
+		testenv.Eventually(t, patience, key+" outlives its lead after "+after, func() bool {
+			left := time.Duration(millisecondsLeft(t, servers[0], key)) * time.Millisecond
+			return (left - time.Until(end)).Abs() < time.Minute
+		})
+		servers[0].Do(t, "PERSIST", key) // the next step must set the expiry itself
+	}
+	setAhead := func(key string) string {
+		for _, srv := range servers {
+			srv.Do(t, "SET", key, strconv.FormatInt(end.Add(-fencedlock.DefaultCounterTTL).UnixMicro(), 10))
+		}
+		return key
+	}
+
+	key := setAhead("single:{r}:fence")
+	k := acquire(t, single, "r")
+	wantExpiry("an acquire", key)
+	servers[0].Do(t, "RPUSH", "single:{r}:queue", "waiter::1000:label")
+	release(t, k)
+	wantExpiry("a release to a waiter", key)
+
+	key = setAhead("quorum:{r}:fence")
+	k = acquire(t, voting, "r")
+	wantExpiry("a vote", key)
+	for _, srv := range servers {
+		testenv.Eventually(t, patience, "every node has the lock", func() bool { return srv.Do(t, "EXISTS", "quorum:{r}:lock") == int64(1) })
+	}
+	servers[0].Do(t, "DEL", key, "quorum:{r}:lock")
+	if err := k.Renew(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	wantExpiry("a repair", key)
+
+	for prefix, l := range map[string]*fencedlock.Locker{"single:": single, "quorum:": voting} {
+		key = setAhead(prefix + "{passed}:fence")
+		k = acquire(t, l, "passed")
+		wantExpiry("an acquire", key)
+		if _, err := k.HandOver(t.Context(), time.Minute); err != nil {
+			t.Fatal(err)
+		}
+		wantExpiry("a hand-over", key)
+	}
+}
+
+func TestCounterOfCheckHasNoLead(t *testing.T) {
+	t.Parallel()
+	srv := testenv.NewRedis(t)
+	if _, err := locker(t, client(t, srv.Addr()), nil).Check(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	keys, _ := srv.Do(t, "KEYS", "*:fence").([]any)
+	if len(keys) != 1 {
+		t.Fatalf("got the counters %v, want one", keys)
+	}
+	if left := millisecondsLeft(t, srv, fmt.Sprint(keys[0])); left > (fencedlock.DefaultCounterTTL + time.Minute).Milliseconds() {
+		t.Errorf("the counter stays for %d ms, want %v", left, fencedlock.DefaultCounterTTL)
 	}
 }
 

@@ -15,7 +15,8 @@ type Owner struct {
 	Holder  string // secret
 	Label   string
 	Session Session
-	// CounterTTL is how long the counter stays after this owner's grant; 0 for the default.
+	// CounterTTL is how long the counter stays after this owner's grant, beyond its lead over
+	// the clock; 0 for the default.
 	CounterTTL time.Duration
 }
 
@@ -67,7 +68,7 @@ func (e *QueueEntry) Value(o Owner) string {
 type AcquireRequest struct {
 	Owner
 	TTL      time.Duration
-	Proposal int64       // the fence to issue unless the counter is ahead
+	Proposal int64       // the clock's fence, to issue unless the counter is ahead
 	MinFence int64       // the lowest fence that the stores accept, or 0
 	Entry    *QueueEntry // joins the queue if the lock is held; may be nil
 	// From, if not nil, is the holder to take the lock from. The fence is then exactly the higher
@@ -85,7 +86,7 @@ type RenewRequest struct {
 type ReleaseRequest struct {
 	LockRef
 	TTL      time.Duration // of the lease
-	Proposal int64         // the fence for the next waiter
+	Proposal int64         // the clock's fence, for the next waiter
 	KeepFor  time.Duration // if positive, the resource stays locked that long
 	Entry    *QueueEntry   // leaves the queue; may be nil
 	Foreign  bool          // another process took the lock, so the Session knows nothing of it

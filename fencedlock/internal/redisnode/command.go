@@ -39,10 +39,21 @@ func counterTTL(o backend.Owner) int64 {
 	return cmp.Or(o.CounterTTL, backend.DefaultCounterTTL).Milliseconds()
 }
 
+// maxLead keeps the expiry of a counter within a time.Duration. grant.lua has the same value.
+const maxLead = 100 * 365 * 24 * time.Hour
+
+// counterTTLAt is counterTTL plus the lead of fenceID over the clock, for scripts that set the
+// counter to that fence. If the counter expired sooner, the clock would issue a lower fence.
+func counterTTLAt(o backend.Owner, fenceID int64) int64 {
+	lead := (fenceID - time.Now().UnixMicro()) / 1000
+	return counterTTL(o) + min(max(lead, 0), maxLead.Milliseconds())
+}
+
 func acquireCommand(req backend.AcquireRequest) command {
 	if req.From != nil {
+		fenceID := max(req.Proposal, req.MinFence)
 		return passScript.call(2, req.Keys.Lock, req.Keys.Counter,
-			req.Holder, req.Label, req.TTL.Milliseconds(), max(req.Proposal, req.MinFence), req.From.Holder, counterTTL(req.Owner))
+			req.Holder, req.Label, req.TTL.Milliseconds(), fenceID, req.From.Holder, counterTTLAt(req.Owner, fenceID))
 	}
 	b := &buffer[backend.AcquireRequest]{req: req, ttl: req.TTL.Milliseconds(), counterTTL: counterTTL(req.Owner)}
 	r := &b.req
@@ -73,9 +84,9 @@ func releaseCommand(req backend.ReleaseRequest) command {
 func proposeCommand(req backend.ProposeRequest) command {
 	if req.From != nil {
 		return passScript.call(3, req.Keys.Lock, req.Keys.Counter, req.Keys.Passed(),
-			req.Holder, req.Label, req.TTL.Milliseconds(), req.FenceID, req.From.Holder, counterTTL(req.Owner))
+			req.Holder, req.Label, req.TTL.Milliseconds(), req.FenceID, req.From.Holder, counterTTLAt(req.Owner, req.FenceID))
 	}
-	b := &buffer[backend.ProposeRequest]{req: req, ttl: req.TTL.Milliseconds(), counterTTL: counterTTL(req.Owner)}
+	b := &buffer[backend.ProposeRequest]{req: req, ttl: req.TTL.Milliseconds(), counterTTL: counterTTLAt(req.Owner, req.LastID)}
 	r := &b.req
 	args := append(b.args[:0], "evalsha", proposeScript.sha, 3, &r.Keys.Lock, &r.Keys.Counter, r.Keys.Waiters(),
 		&r.Holder, &r.Label, &b.ttl, &r.FenceID, &r.LastID, &b.counterTTL)
@@ -123,7 +134,7 @@ func asWithdrawals(reqs []backend.ReleaseRequest) []backend.WithdrawRequest {
 
 func repairCommand(r backend.RepairRequest) command {
 	r.Label = repairLabel(r)
-	return mendScript.call(2, r.Keys.Lock, r.Keys.Counter, r.Value(), r.TTL.Milliseconds(), r.LastID, counterTTL(r.Owner))
+	return mendScript.call(2, r.Keys.Lock, r.Keys.Counter, r.Value(), r.TTL.Milliseconds(), r.LastID, counterTTLAt(r.Owner, r.LastID))
 }
 
 func repairLabel(r backend.RepairRequest) string {

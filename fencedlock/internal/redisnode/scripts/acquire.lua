@@ -1,13 +1,12 @@
 -- KEYS[1] the lock, holder:fence:label, expires with the lease
--- KEYS[2] the counter, the newest fence issued, expires some time after it was
---   last used. Losing it is harmless: the next fence is proposed from the clock,
---   which is above the fences of that long ago.
+-- KEYS[2] the counter, the newest fence issued, expires some time after the clock
+--   has passed it. Losing it then is harmless: the next fence is proposed from the clock.
 -- KEYS[3] the queue, a list of holder:waker:ttl:label in the order of arrival;
 --   expires when nobody in it has asked for a while
 -- ARGV[1] holder  ARGV[2] label  ARGV[3] lease in ms
--- ARGV[4] proposal: the fence to issue when the counter is not already there
+-- ARGV[4] proposal: the clock in microseconds, the fence to issue when the counter is not already there
 -- ARGV[5] least: the smallest fence that the stores still accept; 0 for any
--- ARGV[6] for how long the counter stays, in ms
+-- ARGV[6] for how long the counter stays beyond its lead over the clock, in ms
 -- ARGV[7] waker, of a caller that queues when the lock is not free; may be absent
 -- ARGV[8] its entry with another waker, which it has had so far; may be absent
 --
@@ -28,7 +27,7 @@ if not lock and ARGV[5] == '0' and #ARGV[4] <= 18 and redis.call('LLEN', KEYS[3]
     return 'granted ' .. ARGV[4]
   end
 end
-local counterTTL = ARGV[6]
+local counterTTL, clock = ARGV[6], ARGV[4]
 -- include grant.lua
 
 -- held answers a caller that does not get the lock, and sees to its place.

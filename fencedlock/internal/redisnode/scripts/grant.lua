@@ -1,5 +1,13 @@
 -- include below.lua
 
+-- lifeOf is for how long a counter at fence stays, in ms: counterTTL, and its lead over the
+-- clock, of up to 100 years. See also counterTTLAt in command.go.
+local function lifeOf(fence)
+  local lead = math.floor((tonumber(fence) - tonumber(clock)) / 1000)
+  if lead <= 0 then return counterTTL end
+  return string.format('%.0f', tonumber(counterTTL) + math.min(lead, 3153600000000))
+end
+
 -- mint returns a fence above every older one: the one proposed, or the next of
 -- the counter. With spare it also reserves as many after it, and returns how
 -- many with a space before it. In place of a fence it may return what is broken;
@@ -9,11 +17,11 @@ local function mint(fence, spare)
   local counter = redis.call('GET', KEYS[2])
   if counter and counter ~= '0' and not string.find(counter, '^[1-9]%d*$') then return nil, 'broken counter' end
   if not counter or below(counter, fence) then
-    redis.call('SET', KEYS[2], fence, 'PX', counterTTL)
+    redis.call('SET', KEYS[2], fence, 'PX', lifeOf(fence))
   elseif below(counter, '4611686018427387903') then
     redis.call('INCR', KEYS[2])
-    redis.call('PEXPIRE', KEYS[2], counterTTL)
     fence = redis.call('GET', KEYS[2])
+    redis.call('PEXPIRE', KEYS[2], lifeOf(fence))
   else
     return nil, 'broken counter'
   end

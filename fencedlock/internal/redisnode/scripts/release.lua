@@ -1,7 +1,7 @@
 -- KEYS[1] the lock  KEYS[2] the counter  KEYS[3] the queue; see acquire.lua
 -- ARGV[1] holder
--- ARGV[2] proposal: the fence for the next in the queue
--- ARGV[3] for how long the counter stays, in ms
+-- ARGV[2] proposal: the clock in microseconds, the fence for the next in the queue
+-- ARGV[3] for how long the counter stays beyond its lead over the clock, in ms
 -- ARGV[4…] the holder's own entries in the queue, to leave it; may be absent
 --
 -- released | absent | taken
@@ -16,7 +16,7 @@ if redis.call('LLEN', KEYS[3]) == 0 then
   redis.call('DEL', KEYS[1])
   return 'released'
 end
-local counterTTL = ARGV[3]
+local counterTTL, clock = ARGV[3], ARGV[2]
 -- include grant.lua
 
 -- A full server refuses a script whose first write needs memory, but none after another.
