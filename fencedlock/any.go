@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/footprint"
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedlock/internal/slots"
@@ -21,7 +22,8 @@ const MaxSlots = 1024
 //
 // It picks a free slot at random. If all are held, it queues for each, keeps the first that it
 // gets, and leaves the other queues in the background. Calls of one Locker with the same slots
-// and options share those places, and are served in the order of arrival.
+// and options share those places, and are served in the order of arrival. A call that has queued
+// returns [ErrConfig] if a go-redis hook takes a part of the key from ctx.
 //
 // Each slot is an ordinary lock, and opts apply to the one that is kept. Only that one is claimed
 // at the stores; if a claim fails, the call fails. If ctx holds any of the slots, the error is an
@@ -98,7 +100,7 @@ func (a *acquisition) takeAny(ctx context.Context) error {
 	r := slots.Request{Names: a.slots, Label: k.label, Terms: k.lease.Terms()}
 	if a.mode != noWait && !l.opts.Unfair {
 		if w := l.slots.JoinExisting(r); w != nil {
-			return a.awaitSlot(ctx, w)
+			return a.takeFromQueue(ctx, w)
 		}
 	}
 	found, states, err := l.slots.Search(ctx, seeker{a}, a.slots, a.mode != noWait)
@@ -115,7 +117,7 @@ func (a *acquisition) takeAny(ctx context.Context) error {
 		return a.members[0].lastHeld
 	}
 	serve := func(ctx context.Context, slot slots.Slot[*member]) { l.serveSlot(ctx, slot, r) }
-	return a.awaitSlot(ctx, l.slots.Join(r, states, serve))
+	return a.takeFromQueue(ctx, l.slots.Join(r, states, serve))
 }
 
 // seeker is an acquisition as the search for a slot sees it.
@@ -151,6 +153,26 @@ func (s seeker) Retry(ctx context.Context, attempt func(failures int) error) err
 func (m *member) reportHeld(held *slots.Held) {
 	m.contended = false
 	m.setHeldError((*HeldError)(held))
+}
+
+var errKeyFromContext = &backend.ConfigError{Need: "a go-redis hook must rewrite keys in the same way for every context"}
+
+// takeFromQueue waits for a slot. The queue asks without the values of ctx, so a hook that reads
+// them would have it take another key than the caller's.
+func (a *acquisition) takeFromQueue(ctx context.Context, w *slots.Waiter[*member]) error {
+	if err := a.awaitSlot(ctx, w); err != nil {
+		return err
+	}
+	a.beginStep()
+	l, m := a.locker, a.members[0]
+	_, err := l.untilAnswered(ctx, nil, func(int) (*member, error) {
+		depends, err := l.backend.DependsOnContext(l.requestContext(ctx), m.req.Keys.Lock)
+		if depends {
+			return m, errKeyFromContext
+		}
+		return m, err
+	})
+	return err
 }
 
 // awaitSlot waits until the queue has a slot for the call.

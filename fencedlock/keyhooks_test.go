@@ -434,6 +434,79 @@ func TestHookRewritesRenewalsBesideAFullPool(t *testing.T) {
 	}
 }
 
+type tenantKey struct{}
+
+// tenantHook is a keyHook that takes its prefix from the context.
+type tenantHook struct{ keyHook }
+
+func (h tenantHook) forContext(ctx context.Context) keyHook {
+	tenant, _ := ctx.Value(tenantKey{}).(string)
+	h.rename = prefixWith(tenant)
+	return h.keyHook
+}
+
+func (h tenantHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+	return func(ctx context.Context, cmd redis.Cmder) error { return h.forContext(ctx).ProcessHook(next)(ctx, cmd) }
+}
+
+func (h tenantHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []redis.Cmder) error {
+		return h.forContext(ctx).ProcessPipelineHook(next)(ctx, cmds)
+	}
+}
+
+func TestWaitForASlotRefusesAKeyThatDependsOnTheContext(t *testing.T) {
+	t.Parallel()
+	for _, topology := range []string{"single", "cluster", "ring", "quorum"} {
+		t.Run(topology, func(t *testing.T) {
+			t.Parallel()
+			d := startHooked(t, topology)
+			for name, h := range map[string]keyHook{"in place": {t: t}, "copy": {t: t, copies: true}} {
+				l, _ := d.hookedLocker(t, tenantHook{h}, false)
+				ctx, slots := context.WithValue(t.Context(), tenantKey{}, "tenant:"), []string{name + "1", name + "2"}
+				for _, slot := range slots {
+					if _, err := l.Acquire(ctx, slot, &fencedlock.AcquireOptions{TTL: 20 * time.Second}); err != nil {
+						t.Fatal(err)
+					}
+				}
+				if _, err := l.AcquireAny(ctx, slots, nil); !errors.Is(err, fencedlock.ErrConfig) {
+					t.Errorf("%s: the third caller got %v, want ErrConfig", name, err)
+				}
+			}
+		})
+	}
+}
+
+func TestWaitForASlotWorksUnderAFixedKeyPrefix(t *testing.T) {
+	t.Parallel()
+	for _, topology := range []string{"single", "quorum"} {
+		t.Run(topology, func(t *testing.T) {
+			t.Parallel()
+			clients, contended := startHooked(t, topology).connect(t), make(chan struct{}, 1)
+			for _, c := range clients {
+				c.AddHook(keyHook{t: t, rename: prefixWith("app:")})
+			}
+			opts := &fencedlock.Options{Hooks: &fencedlock.Hooks{
+				Contended: func(context.Context, *fencedlock.HeldError) { contended <- struct{}{} },
+			}}
+			l := locker(t, clients[0], opts)
+			if len(clients) > 1 {
+				opts.NodesPersist = true
+				l = quorum(t, clients, opts)
+			}
+			first, _ := acquire(t, l, "a"), acquire(t, l, "b")
+			waited := make(chan acquired, 1)
+			go func() {
+				k, err := l.AcquireAny(t.Context(), []string{"a", "b"}, nil)
+				waited <- acquired{lock: k, err: err}
+			}()
+			<-contended
+			release(t, first)
+			wantWhereScriptRunLooks(t, clients, got(t, <-waited))
+		})
+	}
+}
+
 // scriptTrips counts the round trips that carry scripts.
 type scriptTrips struct{ atomic.Int64 }
 

@@ -60,6 +60,9 @@ type Locks interface {
 	WasForced(ctx context.Context, locks []LockRef) []Result[Status]
 	// Inspect reads the state of resources.
 	Inspect(ctx context.Context, keys []Keys) []Result[Snapshot]
+	// DependsOnContext reports whether hooks of the client give key another name under ctx than
+	// under a context without values. It sends nothing if there are no hooks.
+	DependsOnContext(ctx context.Context, key string) (bool, error)
 	// Scan yields batches of matching keys, some twice, until yield returns false. It
 	// needs no deadline.
 	Scan(ctx context.Context, pattern string, yield func(keys []string) bool) error

@@ -139,6 +139,9 @@ func (m *Memory) Identify(context.Context) (backend.Identity, error) {
 // Dials implements [backend.Voter].
 func (m *Memory) Dials() uint64 { return locked(m, func() uint64 { return m.dials }) }
 
+// DependsOnContext implements [backend.Locks].
+func (*Memory) DependsOnContext(context.Context, string) (bool, error) { return false, nil }
+
 // ServerOf implements [backend.Backend].
 func (m *Memory) ServerOf(key string) string {
 	if m.Router == nil {

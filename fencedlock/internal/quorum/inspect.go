@@ -86,3 +86,25 @@ func (q *Quorum) Scan(ctx context.Context, pattern string, yield func(keys []str
 	}
 	return nil
 }
+
+// DependsOnContext implements [backend.Locks]. The first node that answers decides.
+func (q *Quorum) DependsOnContext(ctx context.Context, key string) (bool, error) {
+	results := make(chan backend.Result[bool], len(q.nodes))
+	for _, n := range q.nodes {
+		q.tasks.Go(func() {
+			depends, err := n.Voter.DependsOnContext(ctx, key)
+			results <- backend.Result[bool]{Reply: depends, Err: err}
+		})
+	}
+	var failure error
+	for range q.nodes {
+		result := <-results
+		if result.Err == nil {
+			return result.Reply, nil
+		}
+		if !backend.IsTransient(failure) { // a retry may reach that node
+			failure = result.Err
+		}
+	}
+	return false, failure
+}

@@ -130,6 +130,30 @@ func (n *Node) resolveNames(ctx context.Context, key string) (keyMap, error) {
 	return m, nil
 }
 
+// DependsOnContext implements [backend.Locks].
+func (n *Node) DependsOnContext(ctx context.Context, key string) (bool, error) {
+	h := n.currentHooks()
+	if h.foreign == 0 && n.hooksOnServer(ctx, key) == 0 {
+		return false, nil
+	}
+	ctx, cancel := deadline.Arm(ctx)
+	defer cancel()
+	probe := command{key: key, args: []any{"eval", echoKey, 1, key}}
+	withValues, err := n.process(ctx, probe)
+	untouched := withValues == key && !h.knownKeys().rewrites
+	if err != nil || untouched {
+		return false, n.observe(err)
+	}
+	without, err := n.process(valuelessContext{ctx}, probe)
+	return err == nil && without != withValues, n.observe(err)
+}
+
+// valuelessContext ends with its parent, but hides the parent's values.
+type valuelessContext struct{ context.Context }
+
+// Value implements [context.Context].
+func (valuelessContext) Value(any) any { return nil }
+
 var errTwoRewrites = &backend.ConfigError{Need: "with Options.Durability, hooks may rewrite keys on the Cluster client or on its nodes, not on both"}
 
 // forClusterNode returns commands as node must get them. The hooks that rewrite keys may be on
