@@ -64,9 +64,12 @@ func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, 
 //
 // Acquire also waits while Redis is unavailable, and logs that. It returns [ErrUnavailable]
 // after Options.MaxOutage, or after up to four tries if Redis has never answered an acquire
-// of this Locker. If the reply to a request was lost, Acquire releases the lock that it may have
-// got. If Redis does not confirm that release, the error also matches
-// [fencedstore.ErrUnknownOutcome], and the resource may stay locked for one TTL.
+// of this Locker. If Redis refuses a login that has worked before, Acquire returns [ErrConfig] after
+// 10 s, unless MaxOutage is set.
+//
+// If the reply to a request was lost, Acquire releases the lock that it may have got. If Redis does
+// not confirm that release, the error also matches [fencedstore.ErrUnknownOutcome], and the resource
+// may stay locked for one TTL.
 //
 // After any error the lock is nil and nothing is held. The error is an [ErrReentrant] if ctx itself
 // holds resource, and an [ErrLost] if the lease ended before the stores had claimed. Other errors
@@ -360,10 +363,11 @@ func (t tenure) err() error {
 // campaigns again. If fn returns while the lock is held, it has resigned: Elect releases the lock
 // and returns fn's error. So handle temporary failures, such as a database that is down, inside fn.
 //
-// Elect keeps trying, with a backoff, while Redis is unreachable or a store fails to claim, even
-// for a missing schema. It reports the reason to Options.Logger and Hooks.AcquireFailed. It returns
-// at once if retries cannot help: on [ErrConfig], [ErrInvalidArgument], [ErrUnexpectedReply] and
-// [ErrClosed]. If ctx ends during a campaign, the error matches ctx.Err.
+// Elect keeps trying, with a backoff, while Redis is unreachable or refuses a login that has worked
+// before, and while a store fails to claim, even for a missing schema. It reports the reason to
+// Options.Logger and Hooks.AcquireFailed. It returns at once if retries cannot help: on any other
+// [ErrConfig], and on [ErrInvalidArgument], [ErrUnexpectedReply] and [ErrClosed]. If ctx ends during
+// a campaign, the error matches ctx.Err.
 func (l *Locker) Elect(ctx context.Context, resource string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	if fn == nil {
 		return invalid("fn", "is nil")
@@ -389,7 +393,10 @@ func (l *Locker) Elect(ctx context.Context, resource string, opts *AcquireOption
 	}
 }
 
-// final reports whether trying again is of no use.
+// final reports whether trying again is of no use. A login that has worked before may work again.
 func final(err error) bool {
+	if errors.Is(err, ErrConfig) && isLoginRefused(err) {
+		return false
+	}
 	return errors.Is(err, ErrConfig) || errors.Is(err, ErrInvalidArgument) || errors.Is(err, ErrUnexpectedReply) || errors.Is(err, ErrClosed)
 }

@@ -65,8 +65,9 @@
 // # Outages
 //
 // Renewals are retried until the lease ends, on a new connection if the client's pool gives
-// no reply. Waiters wait until their context ends, or for [Options.MaxOutage]. A release
-// that fails continues in the background.
+// no reply. Waiters wait until their context ends, or for [Options.MaxOutage]. Without that
+// option, a login that is refused for 10 s ends their wait. A release that fails continues
+// in the background.
 //
 // # Quorum
 //

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -154,6 +155,22 @@ func TestRefusedLoginDoesNotEndTheWaitOfAStandby(t *testing.T) {
 			if err := <-ended; err != nil {
 				t.Errorf("%s: got %v, want the lock", name, err)
 			}
+		}
+	})
+}
+
+func TestRefusedLoginThatLastsEndsDo(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	forEachLoginFault(t, func(t *testing.T, s loginScene) {
+		t.Helper()
+		l := s.locker(t, s.user, fencedlock.Options{})
+		release(t, acquire(t, l, "r"))
+		s.apply(t, s.refuse)
+		ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second)
+		defer cancel()
+		if err := l.Do(ctx, "r", nil, noWork); !errors.Is(err, fencedlock.ErrConfig) || errors.Is(err, fencedlock.ErrUnavailable) {
+			t.Errorf("got %v, want ErrConfig", err)
 		}
 	})
 }

@@ -18,6 +18,8 @@ const (
 	minAttempt = 50 * time.Millisecond
 	// reportOutageEvery is how often a waiter reports that Redis is still unavailable.
 	reportOutageEvery = 15 * time.Second
+	// maxRefusedLogin is how long a waiter takes a refused login for a rotation of passwords.
+	maxRefusedLogin = 10 * time.Second
 )
 
 // waitMode is what an acquire does when the resource is held or Redis is unavailable.
@@ -41,7 +43,8 @@ const (
 // returned, with the error in its public form.
 //
 // The loop gives up when ctx ends, when the Locker or the client is closed, and after
-// Options.MaxOutage. A call that does not wait through outages gives up after maxAttempts.
+// Options.MaxOutage or else maxRefusedLogin. A call that does not wait through outages gives up
+// after maxAttempts.
 // The loop releases nothing: the members' footprints say what the requests may have left.
 func (l *Locker) untilAnswered(ctx context.Context, w *waitqueue.Waiter, attempt func(failures int) (*member, error)) (*member, error) {
 	run := failureRun{began: l.now().Mono}
@@ -63,7 +66,19 @@ func (l *Locker) untilAnswered(ctx context.Context, w *waitqueue.Waiter, attempt
 type failureRun struct {
 	began, reportAt time.Duration
 	failures        int
-	clientClosed    int // the latest failures with a closed client
+	clientClosed    int           // the latest failures with a closed client
+	refusing        bool          // the latest failure was a refused login
+	refusedAt       time.Duration // the first of those in a row
+}
+
+// refusedFor notes a failure, and returns for how long Redis has only refused the login.
+func (r *failureRun) refusedFor(err error, now time.Duration) time.Duration {
+	refused := isLoginRefused(err)
+	if !refused || !r.refusing {
+		r.refusedAt = now
+	}
+	r.refusing = refused
+	return now - r.refusedAt
 }
 
 // backOff sleeps after a transient failure, or returns the error that ends the acquire.
@@ -79,13 +94,17 @@ func (m *member) backOff(ctx context.Context, w *waitqueue.Waiter, run *failureR
 	if !backend.ClientClosed(failure) {
 		run.clientClosed = 0
 	}
-	elapsed := l.now().Mono - run.began
+	now := l.now().Mono
+	elapsed, refused := now-run.began, run.refusedFor(err, now)
 	closed := run.clientClosed >= maxAttempts
 	tooLong := l.opts.MaxOutage > 0 && elapsed >= l.opts.MaxOutage
+	lockedOut := l.opts.MaxOutage == 0 && refused >= maxRefusedLogin
 	switch {
-	case closed, tooLong:
+	case closed, tooLong, lockedOut:
 		if closed {
 			err = m.join(err, clientClosedError{})
+		} else if lockedOut {
+			err = m.lockedOutError(failure)
 		}
 		if w != nil {
 			w.DismissAll(err)
@@ -105,6 +124,13 @@ func (m *member) backOff(ctx context.Context, w *waitqueue.Waiter, run *failureR
 		return m.join(stopped, err)
 	}
 	return nil
+}
+
+// lockedOutError is the ErrConfig for a login that Redis keeps refusing.
+func (m *member) lockedOutError(failure error) error {
+	resource := m.lock.fence.Resource
+	need := "Redis must accept the login, it has refused it for " + maxRefusedLogin.String()
+	return &ConfigError{Op: m.op, Resource: resource, Need: need, Err: publicCause(m.op, resource, failure)}
 }
 
 func (m *member) waitsThroughOutage(elapsed time.Duration) bool {
