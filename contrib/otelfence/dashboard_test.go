@@ -1,0 +1,87 @@
+package otelfence_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+// rateQueries returns the dashboard's queries that have a rate, with their variables filled in.
+func rateQueries(t *testing.T) (queries []string) {
+	t.Helper()
+	var dashboard struct {
+		Panels []struct{ Targets []struct{ Expr string } }
+	}
+	file, err := os.ReadFile("dashboard.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := json.Unmarshal(file, &dashboard); err != nil {
+		t.Fatal(err)
+	}
+	variables := strings.NewReplacer("$__rate_interval", "2m", "$job", ".*", "$group", ".*")
+	for _, panel := range dashboard.Panels {
+		for _, target := range panel.Targets {
+			if strings.Contains(target.Expr, "rate(") {
+				queries = append(queries, variables.Replace(target.Expr))
+			}
+		}
+	}
+	return queries
+}
+
+// A histogram has no series before its first event, so its first sample is not zero.
+func TestDashboardCountsTheFirstSampleOfASeries(t *testing.T) {
+	if _, err := exec.LookPath("promtool"); err != nil {
+		testenv.Missing(t, "promtool", err.Error())
+	}
+	type object = map[string]any
+	var tests []object
+	for _, query := range rateQueries(t) {
+		name, outcome := regexp.MustCompile(`rate\((\w+)`).FindStringSubmatch(query)[1], "error"
+		if strings.HasPrefix(query, "histogram_quantile") {
+			_, query, _ = strings.Cut(strings.TrimSuffix(query, ")"), ",")
+			outcome = "acquired"
+		}
+		for _, c := range []struct {
+			name, values, up string
+			want             int // events in 20 minutes
+		}{
+			{"a first event", "_x8 3x12", "1x20", 3},
+			{"a process that is scraped once", "_x8 3 stale", "_x8 1 stale", 3},
+			{"a run that pushes", "_x8 3x12", "_x20", 3},
+			{"later events", "_x8 3x2 5x9", "1x20", 5},
+			{"a failed scrape", "0 0 0 0 0 0 3x2 stale 3x10", "1x8 0 1x10", 3},
+		} {
+			tests = append(tests, object{
+				"name": name + ": " + c.name, "interval": "1m",
+				"input_series": []object{
+					{"series": fmt.Sprintf(`%s{job="j", instance="i", fenced_outcome=%q}`, name, outcome), "values": c.values},
+					{"series": `up{job="j", instance="i"}`, "values": c.up},
+				},
+				"promql_expr_test": []object{{
+					"expr": fmt.Sprintf("round(60 * sum_over_time(sum(%s)[20m:1m]))", query), "eval_time": "20m",
+					"exp_samples": []object{{"labels": "{}", "value": c.want}},
+				}},
+			})
+		}
+	}
+	text, err := json.Marshal(object{"tests": tests}) // JSON is YAML
+	if err != nil || len(tests) == 0 {
+		t.Fatalf("got %d tests, %v", len(tests), err)
+	}
+	file := filepath.Join(t.TempDir(), "tests.yaml")
+	if err := os.WriteFile(file, text, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := exec.CommandContext(t.Context(), "promtool", "test", "rules", file).CombinedOutput(); err != nil {
+		t.Errorf("%v: %s", err, out)
+	}
+}
