@@ -71,7 +71,8 @@ func New(resource string, stores []fencedstore.Claimer, opts *Options) (*Fencer,
 // should end with the leadership.
 //
 // If fn returns a store's refusal of that fence and the elector still confirms the leader, Do
-// calls fn again with a new fence, up to three times. fn must then read its data anew. A
+// calls fn again with a new fence, up to three times. fn must then read its data anew. The
+// context of a refused call ends when that call returns, with its error as the cause. A
 // [fencedstore.ErrNotClaimed] counts as such a refusal only if one of the Fencer's stores has lost
 // the claim. If the leader was deposed, the error matches both the refusal and [ErrDeposed].
 //
@@ -85,7 +86,7 @@ func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx contex
 		return err
 	}
 	for try := 1; ; try++ {
-		result := fn(fencedstore.NewContext(ctx, f), f)
+		result := run(ctx, f, fn)
 		refused, newest, _ := guard.AsRefusal(result)
 		if refused != f || try == maxTries {
 			return result
@@ -103,6 +104,17 @@ func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx contex
 			return errors.Join(result, err)
 		}
 	}
+}
+
+// run calls fn. If f is refused, it ends the context of fn, which otherwise ends with ctx.
+func run(ctx context.Context, f fencedstore.Fence, fn func(context.Context, fencedstore.Fence) error) (err error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer func() {
+		if refused, _, _ := guard.AsRefusal(err); refused == f {
+			cancel(err)
+		}
+	}()
+	return fn(fencedstore.NewContext(ctx, f), f)
 }
 
 // Claim returns a new fence that all stores have claimed, or [ErrDeposed]. Stores may evict older

@@ -178,3 +178,26 @@ func TestNilContextAndNilStoreAreInvalid(t *testing.T) {
 		t.Errorf("got %d requests, want none", w.requests)
 	}
 }
+
+func TestContextOfARefusedRunHasEndedBeforeTheNextClaim(t *testing.T) {
+	t.Parallel()
+	var runs []context.Context
+	w := &world{store: memstore.New(), fail: func(int) error {
+		if len(runs) == 1 && runs[0].Err() == nil {
+			t.Error("the context of the refused run lives on")
+		}
+		return nil
+	}}
+	err := newFencer(t, w).Do(t.Context(), w.confirm, func(ctx context.Context, f fencedstore.Fence) error {
+		runs = append(runs, ctx)
+		if len(runs) == 1 {
+			w.store = memstore.New()
+		}
+		return w.store.Write(ctx, f, "k", nil)
+	})
+	if err != nil || len(runs) != 2 {
+		t.Fatalf("got %v after %d runs, want 2 runs", err, len(runs))
+	}
+	wantErr(t, context.Cause(runs[0]), fencedstore.ErrNotClaimed)
+	wantErr(t, runs[1].Err(), nil) // it ends with the caller's
+}
