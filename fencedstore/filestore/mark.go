@@ -1,12 +1,14 @@
 package filestore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"hash/crc32"
 	"io/fs"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -58,29 +60,47 @@ func parseMark(name string) (mark, bool) {
 	return m, err == nil && id >= 0 && m.name() == name
 }
 
+// parseMarks returns the marks, the highest first. It fails unless that ID has exactly one holder.
+func parseMarks(names []string) ([]mark, bool) {
+	marks := make([]mark, len(names))
+	for i, name := range names {
+		var ok bool
+		if marks[i], ok = parseMark(name); !ok {
+			return nil, false
+		}
+	}
+	slices.SortFunc(marks, func(a, b mark) int { return cmp.Or(cmp.Compare(b.id, a.id), cmp.Compare(b.nonce, a.nonce)) })
+	isRival := func(m mark) bool { return m.id == marks[0].id && m.holder != marks[0].holder }
+	return marks, len(marks) > 0 && !slices.ContainsFunc(marks, isRival)
+}
+
 func (m mark) matches(f fencedstore.Fence) bool {
 	return m.id == f.ID && m.holder == guard.HolderHash(f)
 }
 
 // read returns the mark, which is zero for a resource that was never claimed.
 func (r records) read() (mark, error) {
+	m, _, err := r.readAll()
+	return m, err
+}
+
+// readAll also returns the lower marks, which are there after a backup was copied over r.
+func (r records) readAll() (highest mark, lower []mark, _ error) {
 	for try := 0; ; try++ {
 		names, err := listDir(r.markDir())
 		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 			if _, err = os.Lstat(string(r)); errors.Is(err, fs.ErrNotExist) {
-				return mark{}, nil
+				return mark{}, nil, nil
 			}
 		}
 		if err != nil {
-			return mark{}, fmt.Errorf("read %q: %w", r.markDir(), err)
+			return mark{}, nil, fmt.Errorf("read %q: %w", r.markDir(), err)
 		}
-		if len(names) == 1 {
-			if m, ok := parseMark(names[0]); ok {
-				return m, nil
-			}
+		if marks, ok := parseMarks(names); ok {
+			return marks[0], marks[1:], nil
 		}
 		if try == listTries {
-			return mark{}, &CorruptError{Path: string(r), Reason: fmt.Sprintf("want one mark of format 1, found %q", names)}
+			return mark{}, nil, &CorruptError{Path: string(r), Reason: fmt.Sprintf("want a highest mark, and only marks of format 1, found %q", names)}
 		}
 		<-time.After(time.Duration(try) * 100 * time.Microsecond)
 	}
@@ -117,6 +137,9 @@ func (r records) check(f fencedstore.Fence) (mark, error) {
 // swap is a compare-and-swap: names never repeat, so it returns fs.ErrNotExist if old is no
 // longer the mark. A Forget that has left old can no longer move r afterwards.
 func (r records) swap(ctx context.Context, old, next mark) error {
+	if err := r.removeLower(ctx, old); err != nil {
+		return err
+	}
 	if old.forgotten {
 		if err := removeDir(ctx, r.trash(old)); err != nil {
 			return err
@@ -124,4 +147,28 @@ func (r records) swap(ctx context.Context, old, next mark) error {
 	}
 	preserve(r.markFile(old))
 	return os.Rename(r.markFile(old), r.markFile(next))
+}
+
+// removeLower deletes the marks below m, or returns fs.ErrNotExist if m is no longer the mark.
+// Otherwise a listing that misses m while it is renamed would find one of them.
+func (r records) removeLower(ctx context.Context, m mark) error {
+	highest, lower, err := r.readAll()
+	if err != nil {
+		return err
+	}
+	if highest != m {
+		return fs.ErrNotExist
+	}
+	for _, other := range lower {
+		if _, err := os.Lstat(r.markFile(m)); err != nil { // other may be the new name of m
+			return err
+		}
+		if err := errors.Join(revoke(ctx, r.staging(other)), removeDir(ctx, r.trash(other))); err != nil {
+			return err
+		}
+		if err := os.Remove(r.markFile(other)); err != nil {
+			return err
+		}
+	}
+	return nil
 }

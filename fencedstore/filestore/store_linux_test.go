@@ -243,7 +243,8 @@ func TestDamagedMarkRefusesWritesAndClaims(t *testing.T) {
 	for name, damage := range map[string]func(markFile string) error{
 		"deleted":      os.Remove,
 		"no directory": func(file string) error { return os.RemoveAll(filepath.Dir(file)) },
-		"doubled":      func(file string) error { return os.Link(file, filepath.Dir(file)+"/"+mark{}.name()) },
+		"two holders":  func(file string) error { return os.Link(file, filepath.Dir(file)+"/"+mark{id: 1}.name()) },
+		"one of two":   func(file string) error { return os.Link(file, file+"0") },
 		"lowered":      rename("1.0."),
 		"later format": rename("2.1."),
 	} {
