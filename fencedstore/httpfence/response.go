@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"maps"
+	"math"
 	"net"
 	"net/http"
 	"net/url"
@@ -17,8 +18,8 @@ import (
 )
 
 const (
-	maxHeld  = 4096 // bytes of a body; the size of net/http's own buffer
-	sniffLen = 512  // what net/http's ReadFrom copies before it sends the header
+	maxHeld = 4096 // bytes of a body; the size of net/http's own buffer
+	minHeld = 512  // of a longer body: its last value ends there, even if white space follows
 
 	implicitStatus = 0 // the handler has not called WriteHeader; some writers then detect the content type
 )
@@ -30,21 +31,22 @@ type responseState int
 const (
 	unstarted responseState = iota
 	held                    // the status and the body so far can still be taken back
-	sent                    // passed to the server
+	sent                    // passed to the server, except for the end of the body
 	final                   // sent with an error, or hijacked: nothing is watched
 	replaced                // an error was sent in place of the held response
 	broken                  // an error came after the response was sent
 )
 
 // response keeps a late [WriteError] from being lost. It holds back the start of a response, to
-// send the error instead; after that it aborts. It sees the error in the header map, which
-// middleware between Require and the handler passes on.
+// send the error instead. After that it holds back the end, so that an aborted body is incomplete.
+// It sees the error in the header map, which middleware between Require and the handler passes on.
 type response struct {
 	http.ResponseWriter
 	state  responseState
 	status int
 	header http.Header // as of the status
-	body   []byte
+	body   []byte      // held back
+	room   int64       // how many more bytes the server would accept
 	// returned says that the handler has returned. Echo, for one, writes its errors after that.
 	returned bool
 }
@@ -89,6 +91,7 @@ func (r *response) WriteHeader(status int) {
 func (r *response) start(status int) {
 	if r.state == unstarted {
 		r.state, r.status, r.header = held, status, r.Header().Clone()
+		r.room = bodyLimit(status, r.header)
 	}
 	if r.returned { // nobody would send it later
 		_ = r.release()
@@ -96,12 +99,24 @@ func (r *response) start(status int) {
 	r.noticeError()
 }
 
+// bodyLimit returns the length beyond which the server fails writes.
+func bodyLimit(status int, header http.Header) int64 {
+	if status == http.StatusNoContent || status == http.StatusNotModified {
+		return 0
+	}
+	if length := header.Get("Content-Length"); length != "" {
+		n, _ := strconv.ParseInt(length, 10, 64)
+		return n
+	}
+	return math.MaxInt64
+}
+
 // Write implements http.ResponseWriter.
 func (r *response) Write(p []byte) (int, error) {
 	r.start(implicitStatus)
-	if r.state == held && len(r.body)+len(p) <= r.room() {
-		r.body = append(r.body, p...)
-		return len(p), nil
+	r.room -= int64(len(p))
+	if r.isWatched() && !r.returned && r.room >= 0 {
+		return r.hold(p)
 	}
 	if err := r.release(); err != nil {
 		return 0, err
@@ -109,29 +124,26 @@ func (r *response) Write(p []byte) (int, error) {
 	return r.ResponseWriter.Write(p)
 }
 
-// room is how much of the body is held. It leaves writes that must fail to the server.
-func (r *response) room() int {
-	if r.status == http.StatusNoContent || r.status == http.StatusNotModified {
-		return 0
+// hold adds p to the held body. If that gets too long, it sends all but the last minHeld bytes.
+func (r *response) hold(p []byte) (int, error) {
+	if len(r.body)+len(p) <= maxHeld {
+		r.body = append(r.body, p...)
+		return len(p), nil
 	}
-	if length := r.header.Get("Content-Length"); length != "" {
-		n, _ := strconv.Atoi(length)
-		return min(n, maxHeld)
+	direct := max(len(p)-minHeld, 0)
+	if err := r.send(len(r.body) - max(minHeld-len(p), 0)); err != nil {
+		return 0, err
 	}
-	return maxHeld
+	if n, err := r.ResponseWriter.Write(p[:direct]); err != nil {
+		return n, err
+	}
+	r.body = append(r.body, p[direct:]...)
+	return len(p), nil
 }
 
-// ReadFrom implements io.ReaderFrom, so that the server can use sendfile.
+// ReadFrom implements io.ReaderFrom, by which some middleware recognises the writer of HTTP/1.
 func (r *response) ReadFrom(src io.Reader) (int64, error) {
-	start, err := io.Copy(struct{ io.Writer }{r}, io.LimitReader(src, sniffLen))
-	if err != nil || start < sniffLen {
-		return start, err
-	}
-	if err := r.release(); err != nil {
-		return start, err
-	}
-	rest, err := io.Copy(r.ResponseWriter, src)
-	return start + rest, err
+	return io.Copy(struct{ io.Writer }{r}, src)
 }
 
 // FlushError is what http.ResponseController calls.
@@ -173,9 +185,11 @@ func (h hijackable) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 
 func (r *response) errorHeader() string { return r.Header().Get(remote.ErrorHeader) }
 
+func (r *response) isWatched() bool { return r.state == held || r.state == sent }
+
 // noticeError acts on a WriteError that came after the status.
 func (r *response) noticeError() {
-	if (r.state != held && r.state != sent) || r.errorHeader() == "" {
+	if !r.isWatched() || r.errorHeader() == "" {
 		return
 	}
 	if r.state == sent {
@@ -191,17 +205,33 @@ func (r *response) noticeError() {
 	r.ResponseWriter.WriteHeader(cmp.Or(statusOf[remote.Reason(facts.Get("reason"))], http.StatusServiceUnavailable))
 }
 
-// release passes what is held to the server. An error says that nothing more may be written.
-func (r *response) release() error {
+// release passes all that is held to the server. An error says that nothing more may be written.
+func (r *response) release() error { return r.send(len(r.body)) }
+
+// send passes the held status and the first n held bytes to the server.
+func (r *response) send(n int) error {
 	r.noticeError()
 	if r.state == replaced || r.state == broken {
 		return errReplaced
 	}
-	if r.state != held {
+	if r.state == held {
+		r.state = sent
+		defer maps.Copy(r.Header(), r.rewindHeader())
+		if r.status != implicitStatus {
+			r.ResponseWriter.WriteHeader(r.status)
+		}
+	}
+	if n == 0 {
 		return nil
 	}
-	r.state = sent
-	// The server must see the header as it was at the status. What was set later may be a trailer.
+	_, err := r.ResponseWriter.Write(r.body[:n])
+	r.body = slices.Delete(r.body, 0, n)
+	return err
+}
+
+// rewindHeader makes the header what it was at the status. It returns what was set later, which may
+// be a trailer.
+func (r *response) rewindHeader() http.Header {
 	header, later := r.Header(), http.Header{}
 	for name, values := range header {
 		if !slices.Equal(values, r.header[name]) {
@@ -210,23 +240,15 @@ func (r *response) release() error {
 		}
 	}
 	maps.Copy(header, r.header)
-	defer maps.Copy(header, later)
-	if r.status != implicitStatus {
-		r.ResponseWriter.WriteHeader(r.status)
-	}
-	if len(r.body) == 0 {
-		return nil
-	}
-	_, err := r.ResponseWriter.Write(r.body)
-	return err
+	return later
 }
 
 // serve calls next, and ends its response.
 func (r *response) serve(next http.Handler, req *http.Request) {
 	defer func() {
-		r.returned = true
+		r.returned, r.body = true, nil
 		if r.state == held { // next has panicked, and whoever recovers may answer
-			r.state, r.body = unstarted, nil
+			r.state = unstarted
 		}
 	}()
 	next.ServeHTTP(r.writer(), req)

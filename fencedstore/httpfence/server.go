@@ -26,8 +26,9 @@ const (
 //
 // If the resource depends on the body, pass a nil resource and call [remote.For] in next.
 //
-// The response acknowledges the fences. next gets a wrapped writer, which holds back up to 4 KiB
-// until it is flushed, so that [WriteError] can replace that output.
+// The response acknowledges the fences. next gets a wrapped writer, which holds back the last
+// output, up to 4 KiB, until next flushes or returns. [WriteError] can thus replace a short response,
+// and leave a long one incomplete.
 func Require(resource func(*http.Request) string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, err := remote.NewContext(r.Context(), r.Header[remote.FenceHeader])

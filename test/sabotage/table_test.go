@@ -809,7 +809,7 @@ var sabotages = []sabotage{
 	{
 		name:   "an HTTP error replaces held output",
 		file:   "fencedstore/httpfence/response.go",
-		text:   "(r.state != held && r.state != sent) || r.errorHeader() == \"\"",
+		text:   "!r.isWatched() || r.errorHeader() == \"\"",
 		by:     "r.state != sent || r.errorHeader() == \"\"",
 		caught: []catch{{"./fencedstore/httpfence", "TestErrorAfterTheResponseHasBegun"}},
 	},
@@ -819,6 +819,13 @@ var sabotages = []sabotage{
 		text:   "r.release()\n\tif r.state == broken",
 		by:     "r.release()\n\tif false",
 		caught: []catch{{"./fencedstore/httpfence", "TestErrorAfterTheResponseHasBegun"}},
+	},
+	{
+		name:   "the end of an HTTP body is held back",
+		file:   "fencedstore/httpfence/response.go",
+		text:   "minHeld = 512",
+		by:     "minHeld = 0",
+		caught: []catch{{"./fencedstore/httpfence", "TestDecoderGetsADocumentOnlyIfNoErrorFollows"}},
 	},
 	{
 		name:   "a redirected write is not refused",

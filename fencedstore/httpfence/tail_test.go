@@ -1,0 +1,83 @@
+package httpfence_test
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/httpfence"
+)
+
+// documentWriters are the ways in which a handler can write a body.
+var documentWriters = map[string]func(w http.ResponseWriter, body string){
+	"at once": func(w http.ResponseWriter, body string) { _, _ = io.WriteString(w, body) },
+	"in pieces": func(w http.ResponseWriter, body string) {
+		for piece := range slices.Chunk([]byte(body), 100) {
+			_, _ = w.Write(piece)
+		}
+	},
+	"copied": func(w http.ResponseWriter, body string) {
+		_, _ = io.CopyN(w, strings.NewReader(body), int64(len(body)))
+	},
+	"with its length": func(w http.ResponseWriter, body string) {
+		w.Header().Set("Content-Length", strconv.Itoa(len(body)))
+		_, _ = io.WriteString(w, body)
+	},
+	"after a flush": func(w http.ResponseWriter, body string) {
+		_ = http.NewResponseController(w).Flush()
+		_, _ = io.WriteString(w, body)
+	},
+}
+
+func document(size int) string {
+	var text strings.Builder
+	for i := 0; text.Len() < size; i++ {
+		text.WriteString(strconv.Itoa(i))
+	}
+	return text.String()[:size]
+}
+
+// A decoder stops at the end of its value, so it never sees that a response breaks off after that.
+func TestDecoderGetsADocumentOnlyIfNoErrorFollows(t *testing.T) {
+	t.Parallel()
+	h := httpfence.Require(nil, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		size, _ := strconv.Atoi(r.FormValue("size"))
+		documentWriters[r.FormValue("how")](w, strconv.Quote(document(size))+"\n")
+		if r.FormValue("refuse") == "true" {
+			httpfence.WriteError(w, stale)
+		}
+	}))
+	for _, http2 := range []bool{false, true} {
+		url, _, client := serveProtocol(t, http2, h)
+		decode := func(how string, size int, refuse bool) (got string, err error) {
+			query := fmt.Sprintf("?how=%s&size=%d&refuse=%v", strings.ReplaceAll(how, " ", "+"), size, refuse)
+			req, err := http.NewRequestWithContext(fenced(t), http.MethodPost, url+query, nil)
+			wantErr(t, err, nil)
+			resp, err := client.Do(req)
+			if err != nil {
+				return "", err
+			}
+			defer func() { _ = resp.Body.Close() }()
+			err = json.NewDecoder(resp.Body).Decode(&got)
+			return got, err
+		}
+		for how := range documentWriters {
+			for _, size := range []int{10, 4093, 4094, 4500, 8190, 20_000, 100_000} {
+				if got, err := decode(how, size, false); err != nil || got != document(size) {
+					t.Errorf("HTTP2 %v, %d bytes %s: got %d bytes, %v", http2, size, how, len(got), err)
+				}
+				_, err := decode(how, size, true)
+				if !errors.Is(err, fencedstore.ErrStale) && !errors.Is(err, fencedstore.ErrUnknownOutcome) {
+					t.Errorf("HTTP2 %v, %d bytes %s, refused: got %v", http2, size, how, err)
+				}
+			}
+		}
+	}
+}
