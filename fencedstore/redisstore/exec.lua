@@ -47,8 +47,18 @@ end
 -- Redis checks maxmemory only at a script's first write, and only if that write can grow. An HDEL
 -- of nothing therefore lets the commands through that cannot.
 local begun = grows or redis.pcall('HDEL', KEYS[1], '')
-if not failed(begun) then begun = redis.pcall('HSET', KEYS[1], lane, prefix) end
 if failed(begun) then return reject(begun.err) end
+-- The time keeps Forget from the marks in use. A user may lack the right to TIME.
+local now = redis.pcall('TIME')[1]
+if now then
+  begun = redis.pcall('HSET', KEYS[1], lane, prefix, 'claimed', now)
+else
+  begun = redis.pcall('HSET', KEYS[1], lane, prefix)
+end
+if failed(begun) then return reject(begun.err) end
+for i = 2, now and fences or 0 do
+  if redis.call('HGET', KEYS[i], 'mark') == ARGV[settings + i] then redis.call('HSET', KEYS[i], 'claimed', now) end
+end
 
 -- cjson keeps 14 digits of a number, and Lua 53 bits. Longer numbers become text.
 local function isLong(value) return type(value) == 'number' and (value >= 1e14 or value <= -1e14) end

@@ -32,15 +32,16 @@ type ForgetOptions struct {
 	OneCounter bool
 }
 
-// Forget deletes the marks of resources whose newest fence was first claimed more than age ago,
-// by the server's clock, and returns how many it deleted. age is at least an hour. Call it
-// periodically, and repeat it until it returns less than ForgetOptions.Max. It scans the keys of
-// each primary, and resumes where the last call on s stopped. It works on a full server.
+// Forget deletes the marks of resources that were neither claimed nor written to for age, by the
+// server's clock, and returns how many it deleted. age is at least an hour. Call it periodically,
+// and repeat it until it returns less than ForgetOptions.Max. It scans the keys of each primary,
+// and resumes where the last call on s stopped. It works on a full server.
 //
 // Older holders stay locked out. Forgotten resources share a floor, on a Cluster one for each slot:
 // the highest fence that was forgotten. On a resource without a mark, a fence that does not exceed
 // the floor is a *[fencedstore.StaleError] with the floor as Newest. That includes a forgotten
-// holder that is still at work: it has to acquire again.
+// holder that is still at work: it has to acquire again. Writes of releases 0.2.0 and 0.3.0, and of
+// a user who may not run TIME, do not keep a mark.
 //
 // Release 0.2.0 does not read the floor. It refuses the writes of a forgotten holder, but accepts a
 // new claim of any older fence, and then its writes. Call Forget once no such process claims here.

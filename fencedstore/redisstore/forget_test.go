@@ -144,6 +144,29 @@ func TestForgetSparesAMarkThatWasClaimedMeanwhile(t *testing.T) {
 	wantErr(t, incr(ctx, s, fence(2), "n"), nil)
 }
 
+func TestForgetSparesHoldersThatStillWrite(t *testing.T) {
+	t.Parallel()
+	clock, ctx := testenv.NewClock(t), t.Context()
+	s := open(t, redis.NewClient(&redis.Options{Addr: testenv.NewRedisWithClock(t, clock).Addr()}), "")
+	id := hoursAgo(0)
+	leader, outer, idle, foreign := fenceOn("leader", id), fenceOn("outer", id), fenceOn("idle", id), fenceOn("foreign", id)
+	wantErr(t, errors.Join(s.Claim(ctx, leader), s.Claim(ctx, outer), s.Claim(ctx, idle), incr(ctx, s, idle, "n")), nil)
+	all := ctx
+	for _, f := range []fencedstore.Fence{foreign, outer, leader} {
+		all = fencedstore.NewContext(all, f)
+	}
+	clock.Set(t, 48*time.Hour)
+	wantErr(t, incr(all, s, leader, "n"), nil)
+	wantErr(t, incr(ctx, s, fenceOn("idle", id-1), "n"), fencedstore.ErrStale) // a refused write is no use
+	wantForgotten(t, s, nil, 1)
+	wantErr(t, errors.Join(incr(ctx, s, leader, "n"), incr(ctx, s, outer, "n")), nil)
+	clock.Set(t, 50*time.Hour)
+	wantForgotten(t, s, nil, 2)
+	if n := s.client.Exists(ctx, s.markKey("foreign")).Val(); n != 0 {
+		t.Error("a fence that was skipped has got a key")
+	}
+}
+
 func TestFloorNeverFalls(t *testing.T) {
 	t.Parallel()
 	server, ctx := testenv.NewRedis(t), t.Context()

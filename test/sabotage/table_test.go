@@ -794,6 +794,13 @@ var sabotages = []sabotage{
 		caught: []catch{{"./fencedstore/redisstore", "TestForgetSparesAMarkThatWasClaimedMeanwhile"}},
 	},
 	{
+		name:   "Forget spares a Redis mark that guards writes",
+		file:   "fencedstore/redisstore/exec.lua",
+		text:   "prefix, 'claimed', now)",
+		by:     "prefix)",
+		caught: []catch{{"./fencedstore/redisstore", "TestForgetSparesHoldersThatStillWrite"}},
+	},
+	{
 		name:   "an HTTP request needs the fence of its resource",
 		file:   "fencedstore/httpfence/server.go",
 		text:   "ctx, err = remote.For(ctx, resource(r))",
