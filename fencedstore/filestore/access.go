@@ -33,13 +33,29 @@ func readAccess(f *os.File) (access, error) {
 	if err != nil {
 		return access{}, err
 	}
+	a := accessWithoutACL(info)
+	a.acl, err = readACL(f)
+	return a, err
+}
+
+// access returns that of the existing file. It goes by path, because fgetxattr refuses the
+// descriptors of openPath.
+func (t *target) access() (_ access, err error) {
+	a := accessWithoutACL(t.info)
+	a.acl, err = readACLAt(procPath(t.file))
+	if errors.Is(err, fs.ErrNotExist) { // no /proc
+		a.acl, err = readACLAt(t.file.Name())
+	}
+	return a, err
+}
+
+func accessWithoutACL(info fs.FileInfo) access {
 	node := inodeOf(info)
 	a := access{uid: node.uid, gid: node.gid, mode: info.Mode().Perm()}
 	if info.IsDir() {
 		a.mode |= info.Mode() & (fs.ModeSetgid | fs.ModeSticky)
 	}
-	a.acl, err = readACL(f)
-	return a, err
+	return a
 }
 
 // apply gives a to f, which the caller owns. Where the caller may not set the group, the group
@@ -49,6 +65,11 @@ func (a access) apply(f *os.File) error {
 	if err != nil {
 		return err
 	}
+	return a.replace(now, f)
+}
+
+// replace is apply for a caller that knows the access that f has now.
+func (a access) replace(now access, f *os.File) error {
 	if now.gid != a.gid {
 		if err := f.Chown(-1, a.gid); isNotAllowed(err) {
 			a = a.withoutGroup()
@@ -149,11 +170,13 @@ func (a access) writableLike(dir access) access {
 	return access{uid: a.uid, gid: dir.gid, mode: 0o600 | dir.mode&0o022, acl: dir.acl}
 }
 
+// accessAt is readAccess for a directory of the records, whose name no other directory ever gets.
 func accessAt(path string) (access, error) {
-	f, err := openPath(nil, path)
+	info, err := os.Lstat(path)
 	if err != nil {
 		return access{}, err
 	}
-	defer release(f)
-	return readAccess(f)
+	a := accessWithoutACL(info)
+	a.acl, err = readACLAt(path)
+	return a, err
 }

@@ -23,6 +23,8 @@ type stagedFile struct {
 	final   access // what it has once it is published
 	gid     int    // the group that it was created with
 	hidden  bool   // it gets final only after its rename
+
+	published bool
 }
 
 // stage creates the file that will replace t.
@@ -32,7 +34,7 @@ func (s *Store) stage(t *target, staging string) (_ *stagedFile, err error) {
 		return nil, err
 	}
 	if t.file != nil {
-		if f.final, err = readAccess(t.file); err != nil {
+		if f.final, err = t.access(); err != nil {
 			return nil, err
 		}
 	}
@@ -115,7 +117,7 @@ func (f *stagedFile) prepare() (access, error) {
 		return access{}, err
 	}
 	f.gid = inherited.gid
-	return inherited, errors.Join(inherited.writableLike(f.staging).apply(f.file), f.file.Truncate(1))
+	return inherited, errors.Join(inherited.writableLike(f.staging).replace(inherited, f.file), f.file.Truncate(1))
 }
 
 // fill lets fn write the file. A claim cannot revoke a descriptor, so the writer ends with fn.
@@ -137,7 +139,7 @@ func (f *stagedFile) fill(ctx context.Context, fn func(io.Writer) error) error {
 // the file stays private until reveal.
 func (f *stagedFile) seal(t *target, path []access) (err error) {
 	if t.file != nil {
-		if f.final, err = readAccess(t.file); err != nil {
+		if f.final, err = t.access(); err != nil {
 			return err
 		}
 	}
@@ -166,7 +168,12 @@ func (f *stagedFile) reveal() error {
 }
 
 // discard closes the file, and deletes it unless it was published.
-func (f *stagedFile) discard() { _, _ = f.file.Close(), os.Remove(f.path) }
+func (f *stagedFile) discard() {
+	_ = f.file.Close()
+	if !f.published {
+		_ = os.Remove(f.path)
+	}
+}
 
 // writer keeps its first error, so that a caller who ignores it cannot publish a partial file.
 type writer struct {

@@ -113,27 +113,28 @@ func setTimes(path string, t time.Time) error {
 	return asError(errno)
 }
 
-// readACL goes by path, because fgetxattr refuses the descriptors of openPath.
 func readACL(f *os.File) (acl, error) {
-	value, err := getxattr(procPath(f), aclAttribute)
-	if errors.Is(err, fs.ErrNotExist) { // no /proc
-		value, err = getxattr(f.Name(), aclAttribute)
-	}
-	if errors.Is(err, syscall.ENODATA) || errors.Is(err, syscall.EOPNOTSUPP) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	return parseACL(value)
+	return getACL(func(value []byte) (int, error) {
+		n, _, errno := syscall.Syscall6(syscall.SYS_FGETXATTR,
+			f.Fd(), uintptr(unsafe.Pointer(cString(aclAttribute))), uintptr(unsafe.Pointer(&value[0])), uintptr(len(value)), 0, 0)
+		return int(n), asError(errno)
+	})
 }
 
-func getxattr(path, name string) ([]byte, error) {
+func readACLAt(path string) (acl, error) {
+	return getACL(func(value []byte) (int, error) { return syscall.Getxattr(path, aclAttribute, value) })
+}
+
+func getACL(getxattr func(value []byte) (int, error)) (acl, error) {
 	for size := 128; ; size *= 8 { // the kernel's limit is 64 KiB
 		value := make([]byte, size)
-		n, err := syscall.Getxattr(path, name, value)
-		if !errors.Is(err, syscall.ERANGE) {
-			return value[:max(n, 0)], err
+		switch n, err := getxattr(value); {
+		case err == nil:
+			return parseACL(value[:n])
+		case errors.Is(err, syscall.ENODATA), errors.Is(err, syscall.EOPNOTSUPP):
+			return nil, nil
+		case !errors.Is(err, syscall.ERANGE):
+			return nil, err
 		}
 	}
 }

@@ -22,6 +22,8 @@ func createUnnamed(*os.File, fs.FileMode) (*os.File, error)      { return nil, e
 func linkUnnamed(*os.File, string) error                         { return errNotLinux }
 func setTimes(string, time.Time) error                           { return errNotLinux }
 func readACL(*os.File) (acl, error)                              { return nil, errNotLinux }
+func readACLAt(string) (acl, error)                              { return nil, errNotLinux }
+func procPath(*os.File) string                                   { return "" }
 func writeACL(*os.File, acl) error                               { return errNotLinux }
 func inodeOf(fs.FileInfo) inode                                  { return inode{} }
 func checkWritable(string) error                                 { return errNotLinux }

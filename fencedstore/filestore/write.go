@@ -78,10 +78,12 @@ func (s *Store) publish(ctx context.Context, f fencedstore.Fence, name string, f
 	if err := errors.Join(file.seal(t, path), guard.ContextErr(ctx)); err != nil {
 		return err
 	}
+	release(t.file) // or the old file would outlive the rename as an orphan
 	s.step("staged")
 	if err := renameAt(t.dir, file.path, t.base); err != nil {
 		return renameOutcome(err)
 	}
+	file.published = true
 	s.step("renamed")
 	return uncertain(errors.Join(file.reveal(), t.dir.Sync()))
 }
