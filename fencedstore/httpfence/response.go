@@ -44,12 +44,18 @@ type response struct {
 	http.ResponseWriter
 	state  responseState
 	status int
-	header http.Header // as of the status
-	body   []byte      // held back
-	room   int64       // how many more bytes the server would accept
+	header []field // as of the status
+	body   []byte  // held back
+	room   int64   // how many more bytes the server would accept
 	// returned says that the handler has returned. Echo, for one, writes its errors after that.
 	returned bool
 	request  requestBody
+}
+
+// field is an entry of a header. A list of them is cheaper than a second map.
+type field struct {
+	name   string
+	values []string
 }
 
 // writer returns r with the optional interfaces of the server's writer.
@@ -91,8 +97,12 @@ func (r *response) WriteHeader(status int) {
 // start holds the status and the header, unless the response has already begun.
 func (r *response) start(status int) {
 	if r.state == unstarted {
-		r.state, r.status, r.header = held, status, r.Header().Clone()
-		r.room = bodyLimit(status, r.header)
+		header := r.Header()
+		r.state, r.status, r.room = held, status, bodyLimit(status, header)
+		r.header = make([]field, 0, len(header))
+		for name, values := range header {
+			r.header = append(r.header, field{name, values})
+		}
 	}
 	if r.returned { // nobody would send it later
 		_ = r.release()
@@ -105,7 +115,7 @@ func bodyLimit(status int, header http.Header) int64 {
 	if status == http.StatusNoContent || status == http.StatusNotModified {
 		return 0
 	}
-	if length := header.Get("Content-Length"); length != "" {
+	if length := first(header["Content-Length"]); length != "" {
 		n, _ := strconv.ParseInt(length, 10, 64)
 		return n
 	}
@@ -184,7 +194,15 @@ func (h hijackable) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return conn, rw, err
 }
 
-func (r *response) errorHeader() string { return r.Header().Get(remote.ErrorHeader) }
+func (r *response) errorHeader() string { return first(r.Header()[remote.ErrorHeader]) }
+
+// first spares Header.Get the work of making a canonical name canonical.
+func first(values []string) string {
+	if len(values) == 0 {
+		return ""
+	}
+	return values[0]
+}
 
 func (r *response) isWatched() bool { return r.state == held || r.state == sent }
 
@@ -217,7 +235,9 @@ func (r *response) send(n int) error {
 	}
 	if r.state == held {
 		r.state = sent
-		defer maps.Copy(r.Header(), r.rewindHeader())
+		if r.isHeaderChanged() {
+			defer maps.Copy(r.Header(), r.rewindHeader())
+		}
 		if r.status != implicitStatus {
 			r.ResponseWriter.WriteHeader(r.status)
 		}
@@ -230,17 +250,25 @@ func (r *response) send(n int) error {
 	return err
 }
 
-// rewindHeader makes the header what it was at the status. It returns what was set later, which may
-// be a trailer.
-func (r *response) rewindHeader() http.Header {
-	header, later := r.Header(), http.Header{}
-	for name, values := range header {
-		if !slices.Equal(values, r.header[name]) {
-			later[name] = values
-			delete(header, name)
+func (r *response) isHeaderChanged() bool {
+	header := r.Header()
+	for _, f := range r.header {
+		if values, ok := header[f.name]; !ok || !slices.Equal(values, f.values) {
+			return true
 		}
 	}
-	maps.Copy(header, r.header)
+	return len(header) != len(r.header)
+}
+
+// rewindHeader makes the header what it was at the status. It returns the later header, which may
+// have trailers.
+func (r *response) rewindHeader() http.Header {
+	header := r.Header()
+	later := maps.Clone(header)
+	clear(header)
+	for _, f := range r.header {
+		header[f.name] = f.values
+	}
 	return later
 }
 
