@@ -3,7 +3,7 @@ package redisstore
 import (
 	"context"
 	"errors"
-	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
@@ -34,16 +34,16 @@ func (s *Store) exec(ctx context.Context, fences txguard.Fences, b *batch) ([]an
 	if err != nil {
 		return nil, d.fail(ctx, err)
 	}
-	switch answer, _ := reply.([]any); {
-	case len(answer) == 2 && answer[0] == "ran":
-		if replies, ok := answer[1].([]any); ok && b.isAnsweredBy(replies) {
-			return replies, nil
+	switch answer := reply.(type) {
+	case []any:
+		if b.isAnsweredBy(answer) {
+			return answer, nil
 		}
-	case len(answer) == 1 && answer[0] == "expired":
+	case int64:
 		return nil, d.unknown(errExpired)
-	case len(answer) == 3 && answer[0] == "refused":
-		stored, _ := answer[2].(string)
-		if i, ok := answer[1].(int64); ok && i >= 0 && i < int64(len(fences.All)) {
+	case string:
+		index, stored, _ := strings.Cut(answer, ":")
+		if i, err := strconv.Atoi(index); err == nil && i >= 0 && i < len(fences.All) {
 			d.discount()
 			return nil, d.fail(ctx, s.explainRefusal(ctx, fences.All[i], stored))
 		}
@@ -78,5 +78,5 @@ func (s *Store) sendBatch(ctx context.Context, d *delivery, l lane, fences txgua
 		keys, ttl = append(keys, s.repliesKey(keys[0], l)), s.receiptTTL.Milliseconds()
 	}
 	settings := []any{l.id, l.seq, ttl, b.grows, !s.continueOnError, len(fences.All), fences.Required()}
-	return execScript.run(ctx, s.client, d, keys, slices.Concat(settings, marks, b.args))
+	return execScript.run(ctx, s.client, d, keys, settings, marks, b.args)
 }

@@ -1,13 +1,13 @@
 -- KEYS: the hash of each fence, the keys of the commands, then the key for long replies, if any.
 -- ARGV: the settings below, the mark of each fence, each command as its length and words, then ''.
--- Returns {'ran', replies}, {'expired'}, or {'refused', index of the fence, its stored mark}.
+-- Returns the replies; or 0 if they have expired; or as a refusal INDEX:MARK of a fence, from 0.
 local lane, seq, ttl = ARGV[1], ARGV[2], ARGV[3] -- ttl is 0 without a key for long replies
 local grows, stopAtError = ARGV[4] == '1', ARGV[5] == '1'
-local fences, required = tonumber(ARGV[6]), tonumber(ARGV[7])
+local fences, required = tonumber(ARGV[6]), ARGV[7]
 local settings, longKey = 7, ttl ~= '0' and KEYS[#KEYS]
 
 local stored = redis.pcall('HMGET', KEYS[1], 'mark', lane)
-if failed(stored) then return reject(stored.err) end
+if stored.err then return reject(stored.err) end
 
 -- A lane's receipt is SEQUENCE:REPLIES of its latest call. Long replies are in a key that expires.
 local prefix = seq .. ':'
@@ -17,19 +17,19 @@ if stored[2] then
   if tonumber(latest) > tonumber(seq) then return reject('ERR overtaken by a later call') end
   if latest == seq then
     if receipt == prefix then receipt = longKey and redis.call('GET', longKey) end
-    if not receipt or string.sub(receipt, 1, #prefix) ~= prefix then return {'expired'} end
-    return {'ran', cjson.decode(string.sub(receipt, #prefix + 1))}
+    if not receipt or string.sub(receipt, 1, #prefix) ~= prefix then return 0 end
+    return cjson.decode(string.sub(receipt, #prefix + 1))
   end
 end
 
 for i = 1, fences do
   local own, mark = ARGV[settings + i], stored[1]
   if i > 1 then mark = redis.pcall('HGET', KEYS[i], 'mark') end
-  if failed(mark) then return reject(mark.err) end
   if mark ~= own then
+    if failed(mark) then return reject(mark.err) end
     local unclaimed = not mark or #mark == #own and string.match(mark, '^%d+():%x+$') == 20
       and string.sub(mark, 1, 19) < string.sub(own, 1, 19)
-    if i <= required or not unclaimed then return {'refused', i - 1, mark or ''} end
+    if i <= tonumber(required) or not unclaimed then return (i - 1) .. ':' .. (mark or '') end
   end
 end
 
@@ -61,12 +61,8 @@ for i = 2, now and fences or 0 do
 end
 
 -- cjson keeps 14 digits of a number, and Lua 53 bits. Longer numbers become text.
-local function isLong(value) return type(value) == 'number' and (value >= 1e14 or value <= -1e14) end
 local function exact(reply, name, key, field)
-  if name == 'bitfield' and not failed(reply) then
-    for n, value in ipairs(reply) do reply[n] = exact(value) end
-  end
-  if not isLong(reply) then return reply end
+  if type(reply) ~= 'number' or (reply < 1e14 and reply > -1e14) then return reply end
   if name == 'hincrby' then return redis.call('HGET', key, field) end
   if name == 'incr' or name == 'incrby' or name == 'decr' or name == 'decrby' then return redis.call('GET', key) end
   return string.format('%.0f', reply)
@@ -76,8 +72,11 @@ local replies = {}
 i = first
 while i < #ARGV do
   local last = i + tonumber(ARGV[i])
-  local reply = redis.pcall(unpack(ARGV, i + 1, last))
-  replies[#replies + 1] = exact(reply, ARGV[i + 1], ARGV[i + 2], ARGV[i + 3]) or false
+  local name, reply = ARGV[i + 1], redis.pcall(unpack(ARGV, i + 1, last))
+  if name == 'bitfield' then
+    for n, value in ipairs(reply) do reply[n] = exact(value) end
+  end
+  replies[#replies + 1] = exact(reply, name, ARGV[i + 2], ARGV[i + 3]) or false
   if stopAtError and failed(reply) then break end
   i = last + 1
 end
@@ -87,4 +86,4 @@ local receipt = prefix .. cjson.encode(replies)
 if #receipt <= 64 or not longKey or failed(redis.pcall('SET', longKey, receipt, 'PX', ttl)) then
   redis.call('HSET', KEYS[1], lane, receipt)
 end
-return {'ran', replies}
+return replies

@@ -36,7 +36,9 @@ func (s *Store) floorKey(markKey string, slotted bool) string {
 }
 
 func formatMark(f fencedstore.Fence) string {
-	return fmt.Sprintf("%019d:%s", f.ID, guard.HolderHash(f))
+	const zeros = "0000000000000000000"
+	id := strconv.FormatInt(f.ID, 10)
+	return zeros[len(id):] + id + ":" + guard.HolderHash(f)
 }
 
 var (

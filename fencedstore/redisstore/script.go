@@ -30,14 +30,21 @@ func newScript(body string) script {
 	return script{source, redis.NewScript(source).Hash()}
 }
 
-// run runs the script, and returns the error of go-redis.
-func (s script) run(ctx context.Context, c redis.Cmdable, d *delivery, keys []string, args []any) (any, error) {
+// run runs the script with all lists of args, and returns the error of go-redis.
+func (s script) run(ctx context.Context, c redis.Cmdable, d *delivery, keys []string, args ...[]any) (any, error) {
 	send := func(name, script string) (any, error) {
-		words := append(make([]any, 0, 4+len(keys)+len(args)), name, script, len(keys))
+		size := 4 + len(keys)
+		for _, list := range args {
+			size += len(list)
+		}
+		words := append(make([]any, 0, size), name, script, len(keys))
 		for _, key := range keys {
 			words = append(words, key)
 		}
-		cmd := &observedCmd{redis.NewCmd(ctx, append(append(words, args...), d)...), d}
+		for _, list := range args {
+			words = append(words, list...)
+		}
+		cmd := &observedCmd{redis.NewCmd(ctx, append(words, d)...), d}
 		cmd.SetFirstKeyPos(3)
 		// Only in a pipeline does go-redis call SetErr after each attempt.
 		if _, err := c.Pipelined(ctx, func(p redis.Pipeliner) error { return p.Process(ctx, cmd) }); err != nil {
