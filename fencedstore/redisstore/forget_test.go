@@ -151,10 +151,7 @@ func TestForgetSparesHoldersThatStillWrite(t *testing.T) {
 	id := hoursAgo(0)
 	leader, outer, idle, foreign := fenceOn("leader", id), fenceOn("outer", id), fenceOn("idle", id), fenceOn("foreign", id)
 	wantErr(t, errors.Join(s.Claim(ctx, leader), s.Claim(ctx, outer), s.Claim(ctx, idle), incr(ctx, s, idle, "n")), nil)
-	all := ctx
-	for _, f := range []fencedstore.Fence{foreign, outer, leader} {
-		all = fencedstore.NewContext(all, f)
-	}
+	all := fencedstore.NewContext(fencedstore.NewContext(fencedstore.NewContext(ctx, foreign), outer), leader)
 	clock.Set(t, 48*time.Hour)
 	wantErr(t, incr(all, s, leader, "n"), nil)
 	wantErr(t, incr(ctx, s, fenceOn("idle", id-1), "n"), fencedstore.ErrStale) // a refused write is no use
