@@ -206,7 +206,7 @@ func TestCheckWarnsOfAPlainClientOnAClusterNode(t *testing.T) {
 func TestCheckWarnsOfAQuorumWithOtherNodes(t *testing.T) {
 	t.Parallel()
 	servers, clients := several(t, 5)
-	opts := &fencedlock.Options{NodesPersist: true}
+	opts := &fencedlock.Options{NodesPersist: true, CommandTimeout: patience} // a registration that times out waits for minutes
 	first := quorum(t, clients[:3], opts)
 	for name, l := range map[string]*fencedlock.Locker{
 		"the same nodes":      first,
