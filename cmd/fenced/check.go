@@ -31,7 +31,7 @@ type report struct {
 }
 
 func (r *report) add(server string, severity fencedlock.Severity, name, text, remedy string) {
-	r.Findings = append(r.Findings, finding{severity, name, server, nameFlags(oneLine(text)), nameFlags(remedy)})
+	r.Findings = append(r.Findings, finding{severity, name, server, plain(text), nameFlags(remedy)})
 }
 
 func newCheck(s *servers) *cobra.Command {

@@ -22,7 +22,7 @@ const pageSize = 1000
 func newStatus(s *servers) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "status NAME", Short: "Show who holds a lock, the database's mark, and how the last run ended",
-		Args: cobra.ExactArgs(1), ValidArgsFunction: s.completeName,
+		Args: oneName, ValidArgsFunction: s.completeName,
 	}
 	asJSON := cmd.Flags().Bool("json", false, "print JSON")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -50,7 +50,7 @@ type lister struct {
 func newList(s *servers) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "list [PREFIX]", Short: "List the held locks, sorted on a terminal",
-		Args: cobra.MaximumNArgs(1), ValidArgsFunction: s.completeName,
+		Args: optionalPrefix, ValidArgsFunction: s.completeName,
 	}
 	l, interval := &lister{servers: s}, 2*time.Second
 	cmd.Flags().BoolVar(&l.asJSON, "json", false, "print one JSON object for each lock")
@@ -67,7 +67,7 @@ func newList(s *servers) *cobra.Command {
 				err = printLines("")
 				<-time.After(interval)
 				if err := l.list(cmd.Context()); err != nil { // a watch outlasts an outage
-					warnf("%v", err)
+					warnf("%s", describe(err))
 				}
 			}
 			return err

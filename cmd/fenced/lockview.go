@@ -55,7 +55,12 @@ func (s *servers) inspect(ctx context.Context, name string) (lockView, error) {
 	}
 	view := views[0]
 	if view.LastRun, err = s.runs(name).Last(ctx, status.FenceID); err != nil {
-		view.Notes = append(view.Notes, "The last run cannot be read: "+err.Error())
+		view.Notes = append(view.Notes, "The last run cannot be read: "+describe(err))
+	}
+	wasClaimed := view.Mark != nil && !view.Mark.ClaimedAt.IsZero()
+	wasLocked := status.Held || status.Newest != 0
+	if !wasLocked && !wasClaimed && view.LastRun == nil && err == nil {
+		view.Notes = append(view.Notes, "No use of this name is on record: check its spelling, --prefix and --redis.")
 	}
 	return view, nil
 }
@@ -185,6 +190,10 @@ func runDetails(run runlog.Run) []string {
 		who += fmt.Sprintf(", key %q", run.Once)
 	}
 	lines := []string{field("last run", who), field("started", run.StartedAt.Format(time.RFC3339))}
+	exitedWell := run.ExitCode != nil && *run.ExitCode == 0
+	if run.Done && !exitedWell {
+		lines = append(lines, field("done", "yes: the work has succeeded all the same"))
+	}
 	if run.ExitCode == nil {
 		return append(lines, field("ended", "not recorded: fenced was killed, or cut off from Redis"))
 	}

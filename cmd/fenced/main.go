@@ -37,14 +37,14 @@ func reportError(cmd *cobra.Command, err error) int {
 	}
 	if exit, ok := errors.AsType[*exitcode.Error](err); ok {
 		if exit.Err != nil {
-			warnf("%v", exit.Err)
+			warnf("%s", describe(exit.Err))
 		}
 		if exit.Interrupted {
 			child.Interrupt(exit.WholeGroup)
 		}
 		return exit.Code
 	}
-	warnf("%s", nameFlags(err.Error()))
+	warnf("%s", describe(err))
 	if cmd.Name() == "run" {
 		return exitcode.OwnError
 	}
@@ -78,8 +78,9 @@ Each global flag can also come from the environment: --redis from FENCED_REDIS,
 		},
 	}
 	root.SetErr(stderr)
+	root.SetFlagErrorFunc(pointToHelp)
 	s.addFlags(root.PersistentFlags())
-	root.AddCommand(newRun(s), newList(s), newStatus(s), newCheck(s), newRehearse(s), newRelease(s), newEvict(s), newRaise(s), newForget(s), newMigrate(s))
+	root.AddCommand(newRun(s), newRuns(s), newList(s), newStatus(s), newCheck(s), newRehearse(s), newRelease(s), newEvict(s), newRaise(s), newForget(s), newMigrate(s))
 	return root
 }
 

@@ -111,14 +111,26 @@ func (s *shell) await(p *testenv.Process, text string) {
 			s.t.Logf("output: %q", p.Output())
 		}
 	}()
-	testenv.Eventually(s.t, within, "the output has "+text, func() bool { return strings.Contains(p.Output(), text) })
+	testenv.Eventually(s.t, within, "the output has "+text, func() bool { return strings.Contains(unwrapped(p), text) })
+}
+
+var continuation = regexp.MustCompile(`\n {9,}(remedy: )?`)
+
+// unwrapped returns the output of p with each text of a rehearsal on one line.
+func unwrapped(p *testenv.Process) string {
+	return continuation.ReplaceAllStringFunc(p.Output(), func(start string) string {
+		if strings.HasSuffix(start, "remedy: ") {
+			return start
+		}
+		return " "
+	})
 }
 
 // wantExit also checks that no password or terminal escape was printed.
 func (s *shell) wantExit(p *testenv.Process, code int, pattern string) {
 	s.t.Helper()
 	_ = p.Wait(s.t, 2*within)
-	out := p.Output()
+	out := unwrapped(p)
 	if p.ExitCode() != code || !regexp.MustCompile("(?s)"+pattern).MatchString(out) || strings.Contains(out, "sesame") || strings.ContainsAny(out, "\x1b\u009b") {
 		s.t.Errorf("got exit %d and %.2000q, want %d and %s", p.ExitCode(), out, code, pattern)
 	}
@@ -207,6 +219,7 @@ func TestDeployments(t *testing.T) {
 			export := "export " + env(s) + "; "
 			s.want(export+"fenced run a -- fenced run b -- fenced run c --prefix other: -- fenced list --json | jq -r .name | sort", 0, "(^|\n)a\nb\n$")
 			s.want(export+"for i in 1 2; do fenced run d -q --once key -- echo $i 2>/dev/null; done; fenced status d --json | jq .last_run.exit_code", 0, "^1\n0\n$")
+			s.want(export+"fenced run e -- false 2>/dev/null; fenced runs --json | jq -j '.name, (.failures | length)'", 0, "^a0b0d0e1$")
 		})
 	}
 }

@@ -73,6 +73,8 @@ func (d mysqlDatabase) verify(ctx context.Context, f fencedstore.Fence) error {
 	return tx.Commit()
 }
 
+func (d mysqlDatabase) closeIdle() { d.db.SetMaxIdleConns(0) }
+
 func (d mysqlDatabase) inspect(ctx context.Context, names ...string) ([]markView, error) {
 	marks, err := d.store.Inspect(ctx, names...)
 	return convert(marks, func(m mysql.Mark) markView {

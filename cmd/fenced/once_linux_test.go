@@ -73,8 +73,8 @@ func TestStatusShowsTheLastRun(t *testing.T) {
 	const countKeys = "local n = 0; for _, key in ipairs(redis.call('KEYS', ARGV[1])) do local ttl = redis.call('TTL', key); " +
 		"if ttl > ARGV[2] - 600 and ttl <= ARGV[2] + 0 then n = n + 1 end end; return n"
 	job, other := s.redis.Do(t, "EVAL", countKeys, "0", "fenced:run/job/*", fmt.Sprint(40*24*3600)), s.redis.Do(t, "EVAL", countKeys, "0", "fenced:run/other/*", "3600")
-	if got := fmt.Sprint(job, other); got != "2 3" {
-		t.Errorf("records with the right expiry: got %s, want 2 3", got)
+	if got := fmt.Sprint(job, other); got != "4 3" {
+		t.Errorf("records with the right expiry: got %s, want 4 3", got)
 	}
 }
 
@@ -122,15 +122,19 @@ func TestJobThatWasAskedToEndIsNoSuccess(t *testing.T) {
 	const run = "fenced run job -n --once day --keep-for 1h -- "
 	p := s.start(run+`sh -c 'trap "exit 0" TERM; echo ready; for i in $(seq 6000); do sleep .1; done 2>/dev/null'`, "ready")
 	must(t, syscall.Kill(p.Pid(), syscall.SIGTERM))
-	s.wantExit(p, 0, "no success")
-	s.want("fenced status job && "+run+"echo again", 0, "exit +0\nerror +[^\n]*no success.*again\n$")
+	s.wantExit(p, 143, "no success")
+	s.want("fenced status job && "+run+"echo again", 0, "exit +143\nerror +[^\n]*no success.*again\n$")
+
+	p = s.start(`fenced run other -- sh -c 'trap "exit 0" TERM; echo ready; for i in $(seq 6000); do sleep .1; done 2>/dev/null'`, "ready")
+	must(t, syscall.Kill(p.Pid(), syscall.SIGTERM))
+	s.wantExit(p, 0, "^ready\n$")
 }
 
 func TestStatusShowsARunThatCouldNotStart(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)
 	const status = "; fenced status job"
-	s.want("fenced run job -- true; fenced run job --label b -- ./missing"+status, 0, "last run b\n.*exit +127\nerror +[^\n]*missing")
+	s.want("fenced run job -- true; fenced run job --label b -- ./missing"+status, 0, "last run b\n.*exit +127\nerror +the command was not found")
 	s.want("fenced run job --postgres 127.0.0.1:1 -- true"+status, 0, "exit +125\nerror +cannot use Postgres")
 	s.want("fenced run job -n --keep-for 1h -- true; fenced run job -n -- true"+status, 0, "exit +0\n$")
 }

@@ -15,7 +15,6 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
-	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/internal/userinput"
 )
 
@@ -129,22 +128,19 @@ func warnf(format string, args ...any) {
 	_, _ = fmt.Fprintln(stderr, "fenced:", escape(oneLine(fmt.Sprintf(format, args...))))
 }
 
-// nameFlags replaces the library's options in text by the flags that set them.
-var nameFlags = strings.NewReplacer(
-	"AcquireOptions.KeepFor", "--keep-for", "AcquireOptions.Label", "--label", "Options.TTL", "--ttl", "Options.Prefix", "--prefix",
-	"Options.Lossy", "--quorum-lossy", "Options.NodesPersist", "--quorum-persist", "Options.Legacy.Servers", "--legacy-redis",
-	"Options.Legacy", "--legacy-key", "Options.ClaimTimeout", fencedlock.DefaultClaimTimeout.String(), "NewQuorum", "--quorum",
-).Replace
-
-// describe returns the text of err for a record.
-func describe(err error) string { return secrets.Redact(nameFlags(oneLine(err.Error()))) }
-
 func stderrLogger() *slog.Logger {
-	return slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	reword := func(_ []string, attr slog.Attr) slog.Attr {
+		if _, isError := attr.Value.Any().(error); isError || attr.Key == slog.MessageKey {
+			attr.Value = slog.StringValue(plain(attr.Value.String()))
+		}
+		return attr
+	}
+	return slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: slog.LevelWarn, ReplaceAttr: reword}))
 }
 
 // terseLog prints each message of the Locker at most once a minute. It drops the one about a lost
-// lock, which alone has a reason, and which the run's last message explains.
+// lock, which alone has a reason, and which the run's last message explains. It also drops the one about
+// the tenure that a failed run has ended itself.
 type terseLog struct {
 	slog.Handler
 	mu      sync.Mutex
@@ -155,7 +151,7 @@ type terseLog struct {
 func (h *terseLog) Handle(ctx context.Context, record slog.Record) error {
 	isLoss := false
 	for attr := range record.Attrs {
-		isLoss = isLoss || attr.Key == "reason"
+		isLoss = isLoss || attr.Key == "reason" || attr.Key == "ended"
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -67,6 +67,8 @@ func (d postgresDatabase) verify(ctx context.Context, f fencedstore.Fence) error
 	return d.s.postgres.InTx(ctx, f, func(pgx.Tx) error { return nil })
 }
 
+func (d postgresDatabase) closeIdle() { d.s.pool.Reset() }
+
 func (d postgresDatabase) inspect(ctx context.Context, names ...string) ([]markView, error) {
 	marks, err := d.s.postgres.Inspect(ctx, names...)
 	return convert(marks, func(m postgres.Mark) markView {

@@ -40,7 +40,7 @@ func addConfirmation(cmd *cobra.Command) (confirm func(plan ...string) error) {
 func newEvict(s *servers) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "evict NAME", Short: "End the database sessions that block a claim",
-		Args: cobra.ExactArgs(1), ValidArgsFunction: s.completeName,
+		Args: oneName, ValidArgsFunction: s.completeName,
 	}
 	confirm := addConfirmation(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -134,7 +134,7 @@ func newForget(s *servers) *cobra.Command {
 func newRelease(s *servers) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "release NAME --fence ID", Short: "Take a lock away from a holder that hangs",
-		Args: cobra.ExactArgs(1), ValidArgsFunction: s.completeName,
+		Args: oneName, ValidArgsFunction: s.completeName,
 	}
 	id, confirm := cmd.Flags().Int64("fence", 0, "the holder's fence `ID`, from fenced status"), addConfirmation(cmd)
 	atOnce := cmd.Flags().Bool("now", false, "do not let fenced run end its job first")
@@ -176,20 +176,14 @@ func (s *servers) release(ctx context.Context, name string, id int64, askFirst b
 		return err
 	}
 	// The holder has released the lock itself. Only a newer claim makes the database refuse its fence.
-	lock, err := s.locker.TryAcquire(ctx, name, nil)
-	if errors.Is(err, fencedlock.ErrHeld) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	return lock.Release(ctx)
+	return runner.ClaimIfFree(ctx, s.locker, name)
 }
 
 // askToStop reports whether the tenure id is a fenced run. If so, it has had its time to stop.
 func (s *servers) askToStop(ctx context.Context, name string, id int64) bool {
 	runs := s.runs(name)
 	run, _ := runs.Started(ctx) // ForceRelease works without records
-	if run == nil || run.Fence != id {
+	if run.Fence != id {
 		return false
 	}
 	if runs.RequestStop(ctx, id) != nil {

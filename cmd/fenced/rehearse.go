@@ -3,10 +3,10 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 	"time"
 
@@ -132,7 +132,7 @@ func awaitCleanUp(result <-chan error, signals <-chan os.Signal) error {
 }
 
 func printEvent(e rehearsal.Event, asJSON, withTime bool) error {
-	e.Text = nameFlags(oneLine(e.Text))
+	e.Text = plain(e.Text)
 	if asJSON {
 		return printJSON(e)
 	}
@@ -140,9 +140,10 @@ func printEvent(e rehearsal.Event, asJSON, withTime bool) error {
 	if withTime {
 		stamp = e.Time.Format("15:04:05.000Z07:00 ")
 	}
-	lines := []string{stamp + field(string(e.Outcome), e.Name+": "+e.Text)}
+	head := stamp + field(string(e.Outcome), "")
+	lines := wrap(head, e.Name+": "+e.Text)
 	if e.Remedy != "" {
-		lines = append(lines, fmt.Sprintf("%*s%s", len(stamp), "", field("", "remedy: "+e.Remedy)))
+		lines = append(lines, wrap(strings.Repeat(" ", len(head)), "remedy: "+e.Remedy)...)
 	}
 	return printLines(lines...)
 }

@@ -19,7 +19,7 @@ func (s *shell) withSentinels(group *testenv.Sentinels) *shell {
 
 func wantNo(t *testing.T, p *testenv.Process, text string) {
 	t.Helper()
-	if strings.Contains(p.Output(), text) {
+	if strings.Contains(unwrapped(p), text) {
 		t.Errorf("got %q in %s", text, p.Output())
 	}
 }

@@ -246,7 +246,7 @@ func TestRehearsalWithTheRightsOfAService(t *testing.T) {
 	p := s.start("fenced rehearse", "DELETE")
 	s.wantExit(p, 0, allScenariosPass+"warning +cleanup: this role may not delete marks; rows left in fencedstore.fence: 1\n +remedy: [^\n]*fenced migrate up")
 	wantNo(t, p, "fenced forget")
-	s.sql(regexp.MustCompile("DELETE .*").FindString(p.Output()))
+	s.sql(regexp.MustCompile("DELETE .*").FindString(unwrapped(p)))
 	s.wantNothingLeft()
 }
 

@@ -29,10 +29,12 @@ type runFlags struct {
 const runHelp = `Acquire the lock NAME, claim its fence, run the command, and release the lock when
 the command and its background processes have ended.
 
-The command gets FENCED_FENCE and FENCED_FENCE_ID. With --postgres, psql and other
-libpq clients are fenced on protected tables. With --mysql, only Go programs that
-use the fence are; the mysql client is not. If the lock is lost, the command and
-all that it has started are ended.
+Flags go before the --; all that follows it belongs to the command. The command gets
+FENCED_FENCE and FENCED_FENCE_ID, and with --once FENCED_ONCE_KEY.
+
+With --postgres, psql and other libpq clients are fenced on protected tables. With
+--mysql, only Go programs that use the fence are; the mysql client is not. If the
+lock is lost, the command and all that it has started are ended.
 
 Exits with the command's status, or 75 if the lock is held, 76 if it was lost, 124
 after --max-hold, 125 on fenced's own errors, and 126 or 127 if the command cannot
@@ -41,13 +43,16 @@ be started.`
 var errNoDashes = errors.New("put -- between the lock's name and the command: fenced run [FLAG...] NAME -- COMMAND [ARG...]")
 
 func newRun(s *servers) *cobra.Command {
-	f := &runFlags{Config: runner.Config{KillAfter: 5 * time.Second, Remember: 40 * 24 * time.Hour, Warnf: warnf, Describe: describe}}
+	f := &runFlags{Config: runner.Config{KillAfter: runner.DefaultKillAfter, Remember: 40 * 24 * time.Hour, Warnf: warnf, Describe: describe}}
 	cmd := &cobra.Command{
-		Use: "run NAME -- COMMAND [ARG...]", Short: "Run a command under a lock", Long: runHelp,
+		Use: "run NAME [flags] -- COMMAND [ARG...]", Short: "Run a command under a lock", Long: runHelp,
 		Example: `  fenced run billing --once "$(date +%F)" --pg-env -- psql -v ON_ERROR_STOP=1 -f bill.sql`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.ArgsLenAtDash() != 1 || len(args) < 2 {
 				return errNoDashes
+			}
+			if cmd.Flags().Changed("wait") && cmd.Flags().Changed("no-wait") {
+				return errors.New("give either --wait or --no-wait")
 			}
 			if cmd.Flags().Changed("wait") && f.Wait == 0 {
 				f.NoWait = true
@@ -60,13 +65,12 @@ func newRun(s *servers) *cobra.Command {
 	}
 	f.addTo(cmd.Flags())
 	cmd.Flags().StringArrayVar(&s.legacyAddrs, "legacy-redis", nil, "`address` of the server of --legacy-key; repeat it for several (default --redis)")
-	cmd.MarkFlagsMutuallyExclusive("no-wait", "wait")
 	cmd.Flags().VarPF(&helpFlag{flags: cmd.Flags()}, "help", "h", "help for run").NoOptDefVal = "true"
 	cmd.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		if cmd.Flags().NArg() > 1 {
 			return fmt.Errorf("%w; %w", err, errNoDashes)
 		}
-		return err
+		return pointToHelp(cmd, err)
 	})
 	return cmd
 }
@@ -76,7 +80,7 @@ func (f *runFlags) addTo(flags *pflag.FlagSet) {
 	flags.VarP((*userinput.Duration)(&f.Wait), "wait", "w", "wait at most this long for the lock (default no limit)")
 	flags.Uint8VarP(&f.HeldCode, "held-exit-code", "E", exitcode.Held, "exit `code` if the lock is held")
 	flags.StringVar(&f.Once, "once", "", "exit with 0 if a run of NAME with this `key` has succeeded, on any host")
-	flags.Var((*userinput.Duration)(&f.Remember), "remember", "how long Redis keeps the last run, and without --postgres the key of --once")
+	flags.Var((*userinput.Duration)(&f.Remember), "remember", "how long Redis keeps the record of this run, and so without --postgres the key of --once")
 	flags.Var((*userinput.Duration)(&f.Acquire.KeepFor), "keep-for", "after a success, keep the lock until it is this old, to turn away late starters with --no-wait")
 	flags.BoolVar(&f.KeepFailed, "keep-failed", false, "apply --keep-for after a failure too")
 	flags.Var((*userinput.Duration)(&f.MaxHold), "max-hold", "end the command after this long (default no limit)")
@@ -127,7 +131,7 @@ func (f *runFlags) config(s *servers, name string) runner.Config {
 		err := s.connect(ctx)
 		connected := runner.Servers{Locker: s.locker, Runs: s.runs(name), Pool: s.pool, Postgres: s.postgres}
 		if s.db != nil {
-			connected.Verify = s.db.verify
+			connected.Verify, connected.CloseIdle = s.db.verify, s.db.closeIdle
 		}
 		return connected, err
 	}

@@ -81,7 +81,7 @@ func (s *servers) connectAndRead(ctx context.Context, read func() error) error {
 	if err == nil {
 		return read()
 	}
-	warnf("marks are not shown: %v", err)
+	warnf("marks are not shown: %s", describe(err))
 	s.db = nil
 	return &exitcode.Error{Code: exitcode.Failure, Err: read()}
 }
@@ -144,6 +144,8 @@ type database interface {
 	claimer() fencedstore.Claimer
 	// verify returns nil if the database accepts writes under f.
 	verify(ctx context.Context, f fencedstore.Fence) error
+	// closeIdle closes the idle connections. Later calls connect again.
+	closeIdle()
 	inspect(ctx context.Context, names ...string) ([]markView, error)
 	// evict returns the IDs of the sessions that it has ended.
 	evict(ctx context.Context, name string) ([]int64, error)

@@ -39,11 +39,11 @@ func TestCommandOfEachReleaseIsKept(t *testing.T) {
 		if r.number >= 3 {
 			t.Run("today after the release", func(t *testing.T) {
 				t.Parallel()
-				runMixedSteps(t, old, today)
+				runMixedSteps(t, old, today, today)
 			})
 			t.Run("the release after today", func(t *testing.T) {
 				t.Parallel()
-				runMixedSteps(t, today, old)
+				runMixedSteps(t, today, old, today)
 			})
 		}
 	})

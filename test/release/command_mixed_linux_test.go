@@ -13,7 +13,7 @@ import (
 )
 
 // mixedSteps have what the command offers since 0.3.0. They run twice: either of fenced and $OTHER
-// is the command of a release, and the other is today's.
+// is the command of a release, and the other is $TODAY.
 var mixedSteps = []shellStep{
 	// The records ended, failed, started, once and stop.
 	{
@@ -28,6 +28,14 @@ var mixedSteps = []shellStep{
 	},
 	{`$OTHER run 'a/b c' --once 'k/1 %' -- echo first; fenced run 'a/b c' --once 'k/1 %' -- echo second`, 0, `first`},
 	{`export FENCED_POSTGRES=; $OTHER run 'a/b c' --once 'k/2 %' -- echo first; fenced run 'a/b c' --once 'k/2 %' -- echo second`, 0, `first`},
+	{`$OTHER run mixed --once k -- echo first; FENCED_POSTGRES= $TODAY run mixed --once k -- echo second`, 0, `first`},
+	{`$TODAY run mixed --once l -- echo first; FENCED_POSTGRES= fenced run mixed --once l -- echo second`, 0, `first`},
+	{`export FENCED_POSTGRES=; $OTHER run mixed --once m -- false; fenced run mixed --once m -- echo second`, 0, `second`},
+	{`$TODAY run mixed --once m -- echo third`, 0, ``},
+	{`$OTHER run seen --once a -- true; $OTHER run seen --once a --postgres 127.0.0.1:1 -- true; $TODAY status seen --json`, 0, `.*"exit_code":0,.*`},
+	{`$TODAY runs seen --max-age 1h`, 0, `NAME[^\n]*\nseen +succeeded +a [^\n]* 0`},
+	{`$OTHER run seen --once b -- TOKEN=sesame; { $TODAY status seen; $TODAY runs seen --json; } | grep -c 'not found'`, 0, `2`},
+	{`{ $TODAY status seen; $TODAY runs seen --json; } | grep sesame`, 1, ``},
 	{`$OTHER run stopped --ttl 1h --kill-after 10m -- sh -c 'echo $FENCED_FENCE_ID; exec sleep 30' |
 		{ read id; fenced release stopped --fence $id --yes; }; exit ${PIPESTATUS[0]}`, 76, `.*up to 10m.*`},
 
@@ -56,10 +64,10 @@ var mysqlSteps = []shellStep{
 	{`$OTHER raise --to 4000000000000000 --yes >/dev/null; fenced run held -- printenv FENCED_FENCE_ID`, 0, `4000000\d{9}`},
 }
 
-func runMixedSteps(t *testing.T, other, fenced string) {
+func runMixedSteps(t *testing.T, other, fenced, today string) {
 	t.Helper()
 	s := newShell(t, testenv.SharedPostgres(t))
-	s.env = append(s.env, "OTHER="+other)
+	s.env = append(s.env, "OTHER="+other, "TODAY="+today)
 	s.runAll(t, fenced, mixedSteps)
 
 	ctx, dsn := t.Context(), testenv.MySQLDatabase(t)

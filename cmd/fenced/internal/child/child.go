@@ -66,8 +66,8 @@ type Result struct {
 	Code int
 	// EndedBy is NotEnded if the job was left to finish.
 	EndedBy Cause
-	// AskedToEnd says that SIGTERM, SIGINT or SIGQUIT was forwarded. Many programs then exit with 0.
-	AskedToEnd bool
+	// AskedToEnd is the SIGTERM, SIGINT or SIGQUIT that was forwarded, or 0. Many programs then exit with 0.
+	AskedToEnd syscall.Signal
 	// Interrupted says that Ctrl-C or SIGINT ended the job: call [Interrupt] instead of exiting.
 	Interrupted bool
 	// OnlyJobGotCtrlC says that a Ctrl-C reached only the job, because the job had the terminal.

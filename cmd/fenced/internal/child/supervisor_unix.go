@@ -114,7 +114,7 @@ func (s *supervisor) handle(r request) {
 		if !asksToEnd(r.Signal) || mayMeanReload {
 			return
 		}
-		s.result.AskedToEnd = true
+		s.result.AskedToEnd = r.Signal
 		s.sentTerm = s.sentTerm || r.Signal == syscall.SIGTERM
 		if s.exited() && !s.ending() {
 			s.result.Code = ExitCode(r.Signal) // the job is cut short
@@ -186,7 +186,7 @@ func (s *supervisor) observe(pid int, status syscall.WaitStatus) {
 	_ = syscall.Setpgid(0, 0)
 	s.send(event{Exited: true})
 	endedBySignal := status.Signaled() && asksToEnd(status.Signal())
-	cutShort := s.result.AskedToEnd || s.result.OnlyJobGotCtrlC || endedBySignal
+	cutShort := s.result.AskedToEnd != 0 || s.result.OnlyJobGotCtrlC || endedBySignal
 	leftoversMustEnd := cutShort || s.KillLeftovers
 	if !s.ending() && leftoversMustEnd {
 		s.spareDaemons = !cutShort

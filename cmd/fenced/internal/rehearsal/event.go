@@ -52,7 +52,7 @@ func eventOf(name string, err error) Event {
 	if v, ok := errors.AsType[*violation](err); ok {
 		return Event{Name: name, Outcome: Failed, Text: v.text, Remedy: v.remedy}
 	}
-	return Event{Name: name, Outcome: Unknown, Text: err.Error(), Remedy: remedyFor(err, runCheck)}
+	return Event{Name: name, Outcome: Unknown, Text: err.Error(), Remedy: RemedyFor(err, runCheck)}
 }
 
 // Unreachable is the verdict of a rehearsal for which Config.OpenRedis could not reach Redis.
@@ -60,7 +60,7 @@ func Unreachable(err error) Event {
 	err = explainSentinels(err)
 	return Event{
 		Time: time.Now(), Name: "setup", Outcome: Unknown, Text: err.Error(),
-		Remedy: remedyFor(err, "check the address, and that the server runs"),
+		Remedy: RemedyFor(err, "check the address, and that the server runs"),
 	}
 }
 
@@ -83,8 +83,8 @@ var (
 	errUnknownMaster = errors.New("the sentinels know no primary of that name")
 )
 
-// remedyFor returns fallback if the cause of err is not known.
-func remedyFor(err error, fallback string) string {
+// RemedyFor returns fallback if the cause of err is not known.
+func RemedyFor(err error, fallback string) string {
 	rights, isRights := errors.AsType[*postgres.RightsError](err)
 	switch {
 	case err == nil:

@@ -54,7 +54,7 @@ func TestRemedyFollowsTheCause(t *testing.T) {
 		"only the words":    {errors.New("OOM READONLY and votes in " + lockerr.ErrLateClaim.Error()), "fallback"},
 	} {
 		err := explainSentinels(fmt.Errorf("step: %w", c.err))
-		if got := remedyFor(err, "fallback"); !strings.Contains(got, c.want) {
+		if got := RemedyFor(err, "fallback"); !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/fenced-go/fenced/cmd/fenced/internal/runner"
 )
 
 var errSilent = errors.New("no answer")
@@ -72,7 +74,7 @@ func (o *outages) checkSilence(patience time.Duration) {
 
 // begin reports an outage, and later each new cause that has a remedy of its own.
 func (o *outages) begin(err error) {
-	e := Event{Name: "cause", Outcome: Info, Subject: o.subject, Text: fmt.Sprintf("%s: %v", o.subject, err), Remedy: remedyFor(err, "")}
+	e := Event{Name: "cause", Outcome: Info, Subject: o.subject, Text: fmt.Sprintf("%s: %v", o.subject, err), Remedy: RemedyFor(err, "")}
 	switch {
 	case !o.down:
 		o.down, o.told = true, map[string]bool{"": true}
@@ -89,7 +91,7 @@ func (o *outages) begin(err error) {
 func (o *outages) remedy(fallback string) string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return remedyFor(o.cause, fallback)
+	return RemedyFor(o.cause, fallback)
 }
 
 // totals includes an outage that has not ended.
@@ -106,6 +108,15 @@ func (o *outages) totals() (count int, longest time.Duration, down bool) {
 // two thirds of the lease are left. The rest is for the lease's margin and the pause between retries.
 func enoughTTL(outage time.Duration) time.Duration {
 	return (outage * 8 / 5).Truncate(time.Second) + time.Second
+}
+
+// enoughTTLForRun is a TTL with which a job of fenced run outlasts an outage.
+func enoughTTLForRun(outage time.Duration) time.Duration {
+	ttl := enoughTTL(outage)
+	for enoughTTL(outage+runner.Reserve(ttl)) > ttl {
+		ttl += time.Second
+	}
+	return ttl
 }
 
 // pauses finds the times in which this process did not run. They say nothing about the servers.

@@ -74,7 +74,7 @@ func (s *scene) hungTransaction(ctx context.Context) (Event, error) {
 	}
 	e := passed(took, fmt.Sprintf("a successor took over after %v, with a lease of %v; %s", took, s.lease, how))
 	if err := s.second.store.postgres.CheckEviction(ctx); errors.Is(err, postgres.ErrRights) || errors.Is(err, postgres.ErrSchema) {
-		e.Outcome, e.Text, e.Remedy = Warning, e.Text+"; eviction does not always work", remedyFor(err, runCheck)
+		e.Outcome, e.Text, e.Remedy = Warning, e.Text+"; eviction does not always work", RemedyFor(err, runCheck)
 	}
 	return e, s.wantPowerless(ctx, older, newer)
 }
@@ -133,7 +133,7 @@ func (s *scene) explainBlocked(ctx context.Context, err error) error {
 		return err
 	case isBusy:
 		cause := cmp.Or(s.second.store.postgres.CheckEviction(ctx), busy.EvictErr, err)
-		return &violation{text + ": it could not be evicted", remedyFor(cause, runCheck)}
+		return &violation{text + ": it could not be evicted", RemedyFor(cause, runCheck)}
 	case errors.Is(err, context.DeadlineExceeded):
 		return &violation{text + ": the claim got no answer", poolSizeRemedy}
 	}

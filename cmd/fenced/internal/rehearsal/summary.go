@@ -35,7 +35,7 @@ func (w *watch) jobsVerdict(ctx context.Context) Event {
 		if err != nil {
 			return Event{
 				Name: "jobs", Outcome: Failed, Text: fmt.Sprintf("%d ran, but none does at the end: %v", w.jobs.done, err),
-				Remedy: remedyFor(err, "if the failover was over, check that the addresses lead to the new primary; otherwise watch for longer"),
+				Remedy: RemedyFor(err, "if the failover was over, check that the addresses lead to the new primary; otherwise watch for longer"),
 			}
 		}
 	}
@@ -152,6 +152,10 @@ func (w *watch) ttlVerdict() Event {
 	e.TookMS, e.EnoughTTLMS = rounded(longest).Milliseconds(), enough.Milliseconds()
 	if enough > w.Lock.TTL {
 		e.Outcome, e.Remedy = Warning, fmt.Sprintf("raise the TTL of your services to %v, or shorten the failover", enough)
+	}
+	if forRun := enoughTTLForRun(longest); forRun > w.Lock.TTL {
+		e.Outcome, e.Remedy = Warning, cmp.Or(e.Remedy, fmt.Sprintf("raise --ttl of fenced run to %v, or shorten the failover", forRun))
+		e.Text += fmt.Sprintf("; fenced run ends its job before the lease ends, and needs %v", forRun)
 	}
 	return e
 }

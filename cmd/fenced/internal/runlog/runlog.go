@@ -1,37 +1,34 @@
-// Package runlog keeps in Redis what fenced run remembers beside the lock: the last run of a name,
-// the keys of --once, and requests to stop. Every key expires.
+// Package runlog keeps in Redis what fenced run remembers beside the lock: one record for each name
+// and key of --once, the last run of a name, and requests to stop. Every key expires.
 package runlog
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 )
 
-// Run is one run of a command. Its JSON is stored, and printed by status.
-type Run struct {
-	// Fence is 0 for a run that failed before it had the lock.
-	Fence     int64     `json:"fence,omitempty"`
-	Label     string    `json:"label"`
-	Once      string    `json:"once,omitempty"`
-	StartedAt time.Time `json:"started_at"`
-	// KillAfterMS is how long the job may take to end after a request to stop.
-	KillAfterMS int64 `json:"kill_after_ms,omitempty"`
-	// EndedAt and ExitCode are missing if fenced was killed or cut off.
-	EndedAt  time.Time `json:"ended_at,omitzero"`
-	ExitCode *int      `json:"exit_code,omitempty"`
-	// Error explains an ExitCode that is not the command's.
-	Error string `json:"error,omitempty"`
-}
+// The kinds of records. A key's record is of kindTried until it succeeds, because 0.3.0 takes any
+// record of kindOnce for a success. Runs without --once have the empty key.
+const (
+	kindTried = "tried/"
+	kindOnce  = "once/"
+	kindStop  = "stop"
+	// Copies of a name's newest start, end and early failure, which are found without a scan.
+	kindStarted = "started"
+	kindEnded   = "ended"
+	kindFailed  = "failed"
+)
 
 // Log is the records of one name.
 type Log struct {
@@ -47,137 +44,233 @@ func New(servers []redis.UniversalClient, prefix, name string) Log { return Log{
 func (l Log) key(kind string) string { return l.prefix + "run/" + url.PathEscape(l.name) + "/" + kind }
 
 // OnceKey names the success of key among those of all names, in Redis and in Postgres.
-func OnceKey(name, key string) string { return Log{name: name}.onceKey(key) }
+func OnceKey(name, key string) string { return Log{name: name}.key(kindOnce + url.PathEscape(key)) }
 
-func (l Log) onceKey(key string) string { return l.key("once/" + url.PathEscape(key)) }
-
-// putScript sets a value that begins with a fence, unless the old value has a higher one.
+// putScript sets a value that begins with a fence, unless the old value has a higher one, or has the
+// same and is the only one with an end.
 var putScript = redis.NewScript(`
-local old = tonumber(string.match(redis.call('GET', KEYS[1]) or '', '^%d+'))
-if old and old > tonumber(string.match(ARGV[1], '^%d+')) then return 0 end
+local function rank(value)
+  return tonumber(string.match(value, '^%d+')) or -1, string.find(value, '"ended_at":', 1, true)
+end
+local old, oldEnd = rank(redis.call('GET', KEYS[1]) or '')
+local new, newEnd = rank(ARGV[1])
+if old > new or (old == new and oldEnd and not newEnd) then return 0 end
 redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[2])
 return 1`)
 
-func (l Log) put(ctx context.Context, key string, run Run, ttl time.Duration) error {
-	data, err := json.Marshal(run)
+func (l Log) put(ctx context.Context, run Run, ttl time.Duration, kinds ...string) error {
+	data, err := json.Marshal(run.withoutCommand())
 	if err != nil {
 		return err
 	}
 	value := strconv.FormatInt(run.Fence, 10) + ":" + string(data)
-	_, err = askMajority(ctx, l.servers, func(ctx context.Context, server redis.UniversalClient) (string, error) {
-		return "", putScript.Run(ctx, server, []string{key}, value, ttl.Milliseconds()).Err()
+	_, err = askMajority(ctx, l.servers, timeout, func(ctx context.Context, server redis.UniversalClient) (values, error) {
+		for _, kind := range kinds {
+			if err := putScript.Run(ctx, server, []string{l.key(kind)}, value, ttl.Milliseconds()).Err(); err != nil {
+				return nil, err
+			}
+		}
+		if run.Done {
+			server.Del(ctx, l.key(kindTried+url.PathEscape(run.Once))) // if it stays, the success outranks it
+		}
+		return nil, nil
 	})
 	return err
 }
 
-// get returns the run with the highest fence, or nil.
-func (l Log) get(ctx context.Context, key string) (newest *Run, _ error) {
-	values, err := askMajority(ctx, l.servers, func(ctx context.Context, server redis.UniversalClient) (string, error) {
-		return server.Get(ctx, key).Result()
-	})
-	if err != nil {
-		return nil, err
-	}
-	for _, value := range slices.DeleteFunc(values, func(v string) bool { return v == "" }) {
-		var run Run
-		if _, data, _ := strings.Cut(value, ":"); json.Unmarshal([]byte(data), &run) != nil {
-			return nil, fmt.Errorf("the key %s has a value that this release cannot read", key)
-		}
-		if newest == nil || cmp.Or(cmp.Compare(run.Fence, newest.Fence), run.StartedAt.Compare(newest.StartedAt)) > 0 {
-			newest = &run
-		}
-	}
-	return newest, nil
-}
-
-// Record keeps run for ttl: as the newest start, the newest end, or the newest early failure.
+// Record keeps run for ttl, as the record of its key and as the last run.
 func (l Log) Record(ctx context.Context, run Run, ttl time.Duration) error {
+	own, last := kindTried, kindEnded
 	switch {
+	case run.Done:
+		own = kindOnce
 	case run.Fence == 0:
-		return l.put(ctx, l.key("failed"), run, ttl)
+		last = kindFailed
 	case run.EndedAt.IsZero():
-		return l.put(ctx, l.key("started"), run, ttl)
+		last = kindStarted
 	}
-	return l.put(ctx, l.key("ended"), run, ttl)
+	return l.put(ctx, run, ttl, own+url.PathEscape(run.Once), last)
 }
 
-// Started returns the newest start, or nil.
-func (l Log) Started(ctx context.Context) (*Run, error) { return l.get(ctx, l.key("started")) }
-
-// Last returns the newest run that is over, or nil. running is the fence of the lock's holder.
-func (l Log) Last(ctx context.Context, running int64) (*Run, error) {
-	last, err := l.lastWithLock(ctx, running)
-	if err != nil {
-		return nil, err
-	}
-	failed, err := l.get(ctx, l.key("failed"))
-	if failed != nil && endedAfter(failed, last) {
-		return failed, nil
-	}
-	return last, err
-}
-
-// endedAfter compares the hosts' clocks, because a run that failed early has no fence. last may be nil.
-func endedAfter(failed, last *Run) bool {
-	if last == nil {
-		return true
-	}
-	return failed.EndedAt.After(last.StartedAt) && failed.EndedAt.After(last.EndedAt)
-}
-
-func (l Log) lastWithLock(ctx context.Context, running int64) (*Run, error) {
-	started, err := l.Started(ctx)
-	if err != nil {
-		return nil, err
-	}
-	ended, err := l.get(ctx, l.key("ended"))
-	if err != nil || started == nil {
-		return ended, err
-	}
-	isOver := running == 0 || started.Fence < running
-	lacksEnd := ended == nil || ended.Fence < started.Fence
-	if isOver && lacksEnd {
-		started.KillAfterMS = 0
-		return started, nil
-	}
-	return ended, nil
-}
-
-// RecordSuccess keeps for ttl that run has done the work of run.Once.
-func (l Log) RecordSuccess(ctx context.Context, run Run, ttl time.Duration) error {
-	return l.put(ctx, l.onceKey(run.Once), run, ttl)
-}
-
-// Succeeded reports whether a run has done the work of key.
-func (l Log) Succeeded(ctx context.Context, key string) (bool, error) {
-	run, err := l.get(ctx, l.onceKey(key))
-	return run != nil, err
+// MarkDone turns the record of an attempt into the success that Postgres has for its key.
+func (l Log) MarkDone(ctx context.Context, run Run, ttl time.Duration) error {
+	run.Done, run.InPostgres = true, true
+	return l.put(ctx, run, ttl, kindOnce+url.PathEscape(run.Once))
 }
 
 // RequestStop asks the run with fence to end its job, and release its lock.
 func (l Log) RequestStop(ctx context.Context, fence int64) error {
-	return l.put(ctx, l.key("stop"), Run{Fence: fence}, time.Minute)
+	return l.put(ctx, Run{Fence: fence}, time.Minute, kindStop)
 }
 
 // StopRequested reports whether the run with fence was asked to stop.
 func (l Log) StopRequested(ctx context.Context, fence int64) (bool, error) {
-	run, err := l.get(ctx, l.key("stop"))
-	return run != nil && run.Fence == fence, err
+	records, err := l.read(ctx, kindStop)
+	return records[kindStop].Fence == fence, err
+}
+
+// Started returns the newest start, or the zero Run.
+func (l Log) Started(ctx context.Context) (Run, error) {
+	records, err := l.read(ctx, kindStarted)
+	return records[kindStarted], err
+}
+
+// Result returns the record of key: its success, or else its newest attempt, or nil.
+func (l Log) Result(ctx context.Context, key string) (*Run, error) {
+	escaped := url.PathEscape(key)
+	records, err := l.read(ctx, kindOnce+escaped, kindTried+escaped, kindEnded, kindFailed) // 0.3.0 may have left only a copy
+	runs := records.byKey(0)[key]
+	if len(runs) == 0 {
+		return nil, err
+	}
+	return new(result(runs)), nil
+}
+
+// Last returns the newest run that is over, or nil. If its key is done, it returns that success.
+// running is the fence of the lock's holder, or 0.
+func (l Log) Last(ctx context.Context, running int64) (*Run, error) {
+	records, err := l.read(ctx, kindStarted, kindEnded, kindFailed)
+	if err != nil {
+		return nil, err
+	}
+	var candidates []Run
+	for key, runs := range records.byKey(running) {
+		if key != "" {
+			record, err := l.Result(ctx, key)
+			if err != nil {
+				return nil, err
+			}
+			if record != nil && record.Done {
+				runs = []Run{*record}
+			}
+		}
+		candidates = append(candidates, runs...)
+	}
+	return latest(candidates), nil
+}
+
+// values are the stored texts of one server, by their keys.
+type values map[string]string
+
+// fetch adds the keys that exist.
+func (v values) fetch(ctx context.Context, server redis.Cmdable, keys []string) error {
+	pipe := server.Pipeline()
+	replies := make([]*redis.StringCmd, len(keys))
+	for i, key := range keys {
+		replies[i] = pipe.Get(ctx, key)
+	}
+	if _, err := pipe.Exec(ctx); err != nil && !errors.Is(err, redis.Nil) {
+		return err
+	}
+	for i, reply := range replies {
+		if err := reply.Err(); err == nil {
+			v[keys[i]] = reply.Val()
+		} else if !errors.Is(err, redis.Nil) {
+			return err
+		}
+	}
+	return nil
+}
+
+func (l Log) read(ctx context.Context, kinds ...string) (Records, error) {
+	var keys []string
+	for _, kind := range kinds {
+		keys = append(keys, l.key(kind))
+	}
+	replies, err := askMajority(ctx, l.servers, timeout, func(ctx context.Context, server redis.UniversalClient) (values, error) {
+		found := values{}
+		return found, found.fetch(ctx, server, keys)
+	})
+	if err != nil {
+		return nil, err
+	}
+	all, err := l.merge(replies)
+	return all[l.name], err
+}
+
+// merge returns the newest of each record that the servers have, by name.
+func (l Log) merge(replies []values) (map[string]Records, error) {
+	all := map[string]Records{}
+	for _, reply := range replies {
+		for key, value := range reply {
+			escaped, kind, _ := strings.Cut(strings.TrimPrefix(key, l.prefix+"run/"), "/")
+			name, nameErr := url.PathUnescape(escaped)
+			run, err := decode(kind, value)
+			if err != nil || nameErr != nil {
+				return nil, fmt.Errorf("upgrade fenced, or delete the Redis key %s, which this release cannot read", key)
+			}
+			if all[name] == nil {
+				all[name] = Records{}
+			}
+			if compare(run, all[name][kind]) >= 0 {
+				all[name][kind] = run
+			}
+		}
+	}
+	return all, nil
+}
+
+var globCharacter = regexp.MustCompile(`[\\*?\[\]]`)
+
+// Scan returns all records of the names that begin with the Log's, by name.
+func (l Log) Scan(ctx context.Context) (map[string]Records, error) {
+	pattern := globCharacter.ReplaceAllString(strings.TrimSuffix(l.key(""), "/"), `\$0`) + "*"
+	replies, err := askMajority(ctx, l.servers, scanTimeout, func(ctx context.Context, server redis.UniversalClient) (values, error) {
+		keys, err := scan(ctx, server, pattern)
+		found := values{}
+		for page := range slices.Chunk(keys, pageSize) {
+			if err == nil {
+				err = found.fetch(ctx, server, page)
+			}
+		}
+		return found, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	all, err := l.merge(replies)
+	for _, records := range all {
+		delete(records, kindStop)
+	}
+	return all, err
+}
+
+// scan returns the matching keys of a server, or of all primaries of a Cluster.
+func scan(ctx context.Context, server redis.Cmdable, pattern string) (keys []string, err error) {
+	cluster, isCluster := server.(*redis.ClusterClient)
+	if !isCluster {
+		found := server.Scan(ctx, 0, pattern, pageSize).Iterator()
+		for found.Next(ctx) {
+			keys = append(keys, found.Val())
+		}
+		return keys, found.Err()
+	}
+	var mu sync.Mutex
+	err = cluster.ForEachMaster(ctx, func(ctx context.Context, primary *redis.Client) error {
+		found, err := scan(ctx, primary, pattern)
+		mu.Lock()
+		defer mu.Unlock()
+		keys = append(keys, found...)
+		return err
+	})
+	return keys, err
 }
 
 const (
-	timeout = 3 * time.Second
+	timeout     = 3 * time.Second
+	scanTimeout = 5 * time.Minute
+	pageSize    = 1000
 	// lateReplies is how long the rest of a quorum may take after its majority. A record on all
 	// servers survives the restart of one.
 	lateReplies = 100 * time.Millisecond
 )
 
-// askMajority returns the replies of at least a majority of servers. A missing key is "".
-func askMajority(ctx context.Context, servers []redis.UniversalClient, ask func(context.Context, redis.UniversalClient) (string, error)) ([]string, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+// askMajority returns the replies of at least a majority of servers.
+func askMajority(ctx context.Context, servers []redis.UniversalClient, limit time.Duration, ask func(context.Context, redis.UniversalClient) (values, error)) ([]values, error) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	type reply struct {
-		value string
+		value values
 		err   error
 	}
 	replies := make(chan reply, len(servers))
@@ -187,26 +280,26 @@ func askMajority(ctx context.Context, servers []redis.UniversalClient, ask func(
 			replies <- reply{value, err}
 		}()
 	}
-	var values []string
+	var answers []values
 	var failure error
 	majority := len(servers)/2 + 1
 	for pending := len(servers); pending > 0; pending-- {
 		select {
 		case <-ctx.Done():
-			failure, pending = fmt.Errorf("no reply from Redis: %w", ctx.Err()), 0
+			failure, pending = errors.New("no reply from Redis"), 0
 		case r := <-replies:
-			if r.err != nil && !errors.Is(r.err, redis.Nil) {
+			if r.err != nil {
 				failure = r.err
 				continue
 			}
-			values = append(values, r.value)
-			if len(values) == majority {
+			answers = append(answers, r.value)
+			if len(answers) == majority {
 				time.AfterFunc(lateReplies, cancel)
 			}
 		}
 	}
-	if len(values) < majority {
+	if len(answers) < majority {
 		return nil, failure
 	}
-	return values, nil
+	return answers, nil
 }

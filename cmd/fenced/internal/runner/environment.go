@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/fenced-go/fenced/cmd/fenced/internal/runlog"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/userinput"
@@ -55,6 +56,9 @@ func (r *runner) newEnvironment() (*environment, error) {
 	env := &environment{variables: map[string]string{}, outer: outer, withPGOptions: r.PostgresURL != "" && !r.NoPGOptions}
 	if r.PGEnv {
 		env.variables, err = libpqVariables(r.PostgresURL)
+	}
+	if r.Once != "" && err == nil {
+		env.variables["FENCED_ONCE_KEY"] = runlog.OnceKey(r.Name, r.Once)
 	}
 	return env, err
 }

@@ -28,65 +28,113 @@ func (r *runner) finish(ctx context.Context, result child.Result, stopCause *exi
 	} else {
 		o.lost = r.explainLoss(r.lock.Err())
 	}
-	succeeded := result.Code == 0 && result.EndedBy == child.NotEnded && !result.AskedToEnd
+	succeeded := result.Code == 0 && result.EndedBy == child.NotEnded && result.AskedToEnd == 0
 	o.accepted, o.refused = r.confirm(ctx, succeeded)
+	r.record.Done = succeeded && o.refused == nil
 
 	exit := o.exit()
 	keepsOnlySuccess := r.Acquire.KeepFor > 0 && !r.KeepFailed
 	successMatters := r.Once != "" || keepsOnlySuccess
 	if exit.Code == 0 && !succeeded && successMatters {
 		exit.Err = errors.New("the command exited with status 0 after a signal had asked it to end; that is no success, so it may run again")
+		if r.Once != "" {
+			exit.Code = child.ExitCode(result.AskedToEnd)
+		}
 	}
 	recorded := r.recordEnd(ctx, exit) // first, so that the next holder sees it
-	release := r.lock.ReleaseNow
-	keepAsSuccess := succeeded && exit.Code == 0
-	keepAnyway := r.KeepFailed && stopCause == nil
-	if keepAsSuccess || keepAnyway {
-		release = r.lock.Release
-	}
-	switch err := release(ctx); {
+	err := r.release(ctx, o, exit)
+	lost, isLost := errors.AsType[*fencedlock.LostError](err)
+	switch {
 	case err == nil || o.lost != nil:
-	case errors.Is(err, fencedlock.ErrLost):
+	case isLost && lost.Reason != fencedlock.RenewFailed: // such a lease has outlasted the job
 		o.lost = r.explainLoss(err)
 		exit = o.exit()
 		if recorded {
 			r.recordEnd(ctx, exit)
 		}
 	default:
-		r.Warnf("after the command had ended: %v", err)
+		r.Warnf("after the command had ended: %s", r.Describe(err))
 	}
 	return exit
 }
 
+// release frees the lock, or keeps it for --keep-for.
+func (r *runner) release(ctx context.Context, o outcome, exit *exitcode.Error) error {
+	keepAsSuccess := r.record.Done && exit.Code == 0
+	keepAnyway := r.KeepFailed && r.Acquire.KeepFor > 0 && o.stopCause == nil
+	claimFollows := o.stopCause != nil && errors.Is(o.stopCause.Err, errStopRequested) // by fenced release
+	mayStillWrite := r.Verify != nil && !r.record.Done && o.refused == nil
+	release := r.lock.ReleaseNow
+	switch {
+	case keepAsSuccess || keepAnyway:
+		release = r.lock.Release
+	case mayStillWrite && !claimFollows && r.endTenure(ctx):
+		_ = release(ctx) // frees the legacy key
+		return nil
+	}
+	var err error
+	end := time.Now().Add(min(r.lock.Remaining(), recordPatience))
+	r.retryUntil(end, func() bool {
+		err = release(ctx)
+		return !errors.Is(err, fencedlock.ErrUnavailable)
+	})
+	return err
+}
+
+// endTenure claims a newer fence, and reports whether that has freed the lock. The server goes on with
+// the statement of a client that was killed, and would commit it after the release.
+func (r *runner) endTenure(ctx context.Context) bool {
+	err := r.Locker.ForceRelease(ctx, r.Name, r.lock.Fence().ID)
+	mismatch, isLost := errors.AsType[*fencedlock.FenceMismatchError](err)
+	switch {
+	case isLost && mismatch.Got == 0:
+		err = ClaimIfFree(ctx, r.Locker, r.Name)
+	case isLost: // the successor claims
+		err = nil
+	}
+	if err != nil {
+		r.Warnf("the database may accept the job's writes until the next run: %s", r.Describe(err))
+	}
+	return err == nil && !isLost
+}
+
+// ClaimIfFree makes the database refuse the fences of all former holders. A holder does so itself.
+func ClaimIfFree(ctx context.Context, locker *fencedlock.Locker, name string) error {
+	lock, err := locker.TryAcquire(ctx, name, nil)
+	if errors.Is(err, fencedlock.ErrHeld) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return lock.Release(ctx)
+}
+
 // confirm asks the database whether it still accepts the fence, because psql exits with 0 after a
-// refused write. It also records a success for --once.
+// refused write. With --once, recording a success in Postgres is that question.
 func (r *runner) confirm(ctx context.Context, succeeded bool) (accepted bool, refused error) {
-	record := succeeded && r.Once != ""
-	recordVerifies := record && r.Postgres != nil // Postgres checks the fence as it records
-	if r.Verify != nil && !recordVerifies {
-		err := r.verifyFence(ctx)
-		if refusal.Is(err) {
-			return false, err
+	var err error
+	switch {
+	case r.Verify == nil:
+		return false, nil
+	case succeeded && r.record.InPostgres:
+		r.retryUntil(time.Now().Add(recordPatience), func() bool {
+			err = r.addKey(ctx)
+			return err == nil || refusal.Is(err)
+		})
+		if err != nil && !refusal.Is(err) {
+			r.record.InPostgres = false
+			err = fmt.Errorf("only Redis can keep this success: %w", err)
 		}
-		accepted = err == nil
-		if !accepted {
-			r.Warnf("after the command had ended: %v", err)
-		}
+	default:
+		err = r.verifyFence(ctx)
 	}
-	if !record {
-		return accepted, nil
-	}
-	err := r.recordSuccess(ctx)
 	if refusal.Is(err) {
 		return false, err
 	}
 	if err != nil {
-		r.Warnf("the command has succeeded, but --once has not recorded that, so it may run again: %v", err)
+		r.Warnf("after the command had ended: %s", r.Describe(err))
 	}
-	if recordVerifies {
-		return err == nil, nil
-	}
-	return accepted, nil
+	return err == nil, nil
 }
 
 func (r *runner) verifyFence(ctx context.Context) error {

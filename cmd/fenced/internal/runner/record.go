@@ -12,7 +12,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/fenced-go/fenced/cmd/fenced/internal/exitcode"
-	"github.com/fenced-go/fenced/cmd/fenced/internal/refusal"
 	"github.com/fenced-go/fenced/cmd/fenced/internal/runlog"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
@@ -21,22 +20,47 @@ func now() time.Time { return time.Now().UTC().Truncate(time.Millisecond) }
 
 func (r *runner) newRecord() runlog.Run {
 	host, _ := os.Hostname()
-	return runlog.Run{Label: cmp.Or(r.Acquire.Label, fmt.Sprintf("%s/%d", host, os.Getpid())), Once: r.Once, StartedAt: now()}
+	label := cmp.Or(r.Acquire.Label, fmt.Sprintf("%s/%d", host, os.Getpid()))
+	return runlog.Run{Label: label, Host: cmp.Or(host, "unknown"), Once: r.Once, StartedAt: now()}
 }
 
 func (r *runner) recordStart(ctx context.Context) {
 	r.record = r.newRecord()
 	r.record.Fence, r.record.KillAfterMS = r.lock.Fence().ID, r.KillAfter.Milliseconds()
+	r.record.InPostgres = r.Once != "" && r.Postgres != nil
 	if err := r.Runs.Record(ctx, r.record, r.Remember); err != nil {
-		r.Warnf("the start of this run is not recorded: %v", err)
+		r.Warnf("the start of this run is not recorded: %s", r.Describe(err))
 	}
 }
 
-// recordEnd reports whether Redis has the record.
+// recordPatience is how long the end of a run waits for a server at most.
+const recordPatience = time.Minute
+
+// retryUntil calls try until it returns true, the deadline has passed, or a signal arrives.
+func (r *runner) retryUntil(deadline time.Time, try func() bool) {
+	for pause := 100 * time.Millisecond; !try() && time.Until(deadline) > pause; pause = min(2*pause, time.Second) {
+		select {
+		case <-r.signals:
+			return
+		case <-time.After(pause):
+		}
+	}
+}
+
+// recordEnd reports whether Redis has the record. It tries while the lease lasts, and for longer if
+// nothing else keeps a success of --once.
 func (r *runner) recordEnd(ctx context.Context, exit *exitcode.Error) bool {
-	err := r.Runs.Record(ctx, r.withExit(r.record, exit), r.Remember)
+	patience, problem := min(r.lock.Remaining(), recordPatience), "the end of this run is not recorded"
+	if r.record.Done && r.Once != "" && !r.record.InPostgres {
+		patience, problem = recordPatience, "the command has succeeded, but that is not recorded, so it may run again"
+	}
+	var err error
+	r.retryUntil(time.Now().Add(patience), func() bool {
+		err = r.Runs.Record(ctx, r.withExit(r.record, exit), r.Remember)
+		return err == nil
+	})
 	if err != nil {
-		r.Warnf("the end of this run is not recorded: %v", err)
+		r.Warnf("%s: %s", problem, r.Describe(err))
 	}
 	return err == nil
 }
@@ -59,27 +83,27 @@ func (r *runner) recordEarlyFailure(ctx context.Context, err error) {
 	if exit.Err == nil { // held, skipped or signalled
 		return
 	}
-	if runs, ok := r.OpenRuns(ctx); ok {
-		_ = runs.Record(ctx, r.withExit(r.newRecord(), exit), r.Remember) // the caller reports err
+	runs, ok := r.OpenRuns(ctx)
+	if !ok {
+		return
 	}
+	if r.Once != "" {
+		if record, err := runs.Result(ctx, r.Once); err != nil || (record != nil && record.Done) {
+			return
+		}
+	}
+	_ = runs.Record(ctx, r.withExit(r.newRecord(), exit), r.Remember) // the caller reports err
 }
 
-// A run with --once looks for its key before it acquires, and again under the lock (skipIfDone). It
-// adds the key after its job has succeeded, and before it releases (recordSuccess, from confirm).
-// With --postgres the keys are there, and adding one checks the fence. Otherwise they are in Redis.
-
-// recordPatience is how long a success waits for the server that must record it.
-const recordPatience = time.Minute
+// A run with --once reads its key's record before it acquires, and again under the lock (skipIfDone).
+// With --postgres, a success is first added there, under the fence (addKey) or by the job itself.
 
 // skipIfDone returns the exit of a run whose key of --once has succeeded.
 func (r *runner) skipIfDone(ctx context.Context) error {
 	if r.Once == "" {
 		return nil
 	}
-	done, err := r.hasKey(ctx)
-	if errors.Is(err, postgres.ErrRights) {
-		err = errors.Join(err, errors.New(MissingOnceGrant(ctx, r.Pool)))
-	}
+	done, err := r.isDone(ctx)
 	if err != nil {
 		return fmt.Errorf("--once: %w", err)
 	}
@@ -90,36 +114,59 @@ func (r *runner) skipIfDone(ctx context.Context) error {
 	return &exitcode.Error{}
 }
 
+func (r *runner) isDone(ctx context.Context) (bool, error) {
+	inPostgres, err := r.hasKey(ctx)
+	if err != nil {
+		return false, err
+	}
+	record, err := r.Runs.Result(ctx, r.Once)
+	switch {
+	case inPostgres:
+		if record != nil && !record.Done {
+			_ = r.Runs.MarkDone(ctx, *record, r.Remember) // or the next run does
+		}
+		return true, nil
+	case record == nil:
+		return false, err
+	case r.Postgres != nil:
+		return record.Done && !record.InPostgres, nil
+	case !record.Done && record.InPostgres && r.lock != nil:
+		return false, fmt.Errorf("%s has tried the key %q with Postgres, which alone knows whether it is done; set FENCED_POSTGRES here too", record.Host, r.Once)
+	}
+	return record.Done, nil
+}
+
+// peekTimeout is how long a run without the lock waits for a job that has the key in an open transaction.
+const peekTimeout = time.Second
+
+// hasKey reports whether Postgres has the key. Only the answer under the lock is final.
 func (r *runner) hasKey(ctx context.Context) (bool, error) {
 	if r.Postgres == nil {
-		return r.Runs.Succeeded(ctx, r.Once)
+		return false, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, recordPatience)
+	patience := recordPatience
+	if r.lock == nil {
+		patience = peekTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	notDone := errors.New("not done") // rolls the key back
 	_, err := postgres.RunOnce(ctx, r.Pool, runlog.OnceKey(r.Name, r.Once), func(pgx.Tx) error { return notDone })
-	if errors.Is(err, notDone) {
+	isSlow := errors.Is(err, postgres.ErrInProgress) || ctx.Err() != nil
+	switch {
+	case err == nil:
+		return true, nil
+	case errors.Is(err, notDone), isSlow && r.lock == nil:
 		return false, nil
-	}
-	return err == nil, err
-}
-
-// recordSuccess records the key of --once, and tries again unless the database refuses the fence.
-func (r *runner) recordSuccess(ctx context.Context) error {
-	deadline := time.Now().Add(recordPatience)
-	for pause := 100 * time.Millisecond; ; pause = min(2*pause, 2*time.Second) {
-		err := r.addKey(ctx)
-		if err == nil || refusal.Is(err) || time.Now().After(deadline) {
-			return err
+	case errors.Is(err, postgres.ErrRights):
+		if grant := MissingOnceGrant(ctx, r.Pool); grant != "" {
+			err = errors.New("the role lacks a right; as an administrator, run " + grant)
 		}
-		<-time.After(pause)
 	}
+	return false, err
 }
 
 func (r *runner) addKey(ctx context.Context) error {
-	if r.Postgres == nil {
-		return r.Runs.RecordSuccess(ctx, r.record, r.Remember)
-	}
 	ctx, cancel := context.WithTimeout(ctx, guardTimeout)
 	defer cancel()
 	return r.Postgres.InTx(ctx, r.lock.Fence(), func(tx pgx.Tx) error {

@@ -25,6 +25,18 @@ import (
 // StopInterval is how often a run looks whether fenced release has asked it to stop.
 const StopInterval = time.Second
 
+// DefaultKillAfter is the default of --kill-after.
+const DefaultKillAfter = 5 * time.Second
+
+// Reserve is the end of a lease that a job cannot use, with [DefaultKillAfter].
+func Reserve(ttl time.Duration) time.Duration { return grace(DefaultKillAfter, ttl) + killTime(ttl) }
+
+// grace is the time between SIGTERM and SIGKILL when a lease ends. It leaves time to retry a renewal.
+func grace(killAfter, ttl time.Duration) time.Duration { return min(killAfter, ttl/4) }
+
+// killTime is the time for SIGKILL to work.
+func killTime(ttl time.Duration) time.Duration { return min(ttl/20, 500*time.Millisecond) }
+
 // Config describes one run. The fields without a comment are the flags of the same name.
 type Config struct {
 	Name, Once, PostgresURL                 string
@@ -50,6 +62,8 @@ type Servers struct {
 	Runs   runlog.Log
 	// Verify returns nil if the database accepts writes under a fence. It is nil without a database.
 	Verify func(context.Context, fencedstore.Fence) error
+	// CloseIdle closes the idle connections to the database. It is nil without a database.
+	CloseIdle func()
 	// Pool and Postgres are nil without --postgres.
 	Pool     *pgxpool.Pool
 	Postgres *postgres.Store
@@ -60,6 +74,7 @@ type runner struct {
 	Config
 	Servers
 	lock     *fencedlock.Lock
+	signals  <-chan os.Signal
 	renewed  chan struct{}
 	leaseEnd atomic.Pointer[time.Time]
 	record   runlog.Run
@@ -83,17 +98,16 @@ func (r *runner) run(ctx context.Context, argv []string) error {
 	}
 	path, err := lookPath(argv[0]) // a typo must not wait for the lock
 	if err != nil {
-		return cannotStart(err)
+		return cannotStart(argv[0], err)
 	}
-	signals, err := child.Notify()
-	if err != nil {
+	if r.signals, err = child.Notify(); err != nil {
 		return err
 	}
-	if err := r.acquireUntilSignal(ctx, signals); err != nil {
+	if err := r.acquireUntilSignal(ctx); err != nil {
 		return r.abandon(ctx, err)
 	}
 	command := child.Command{Path: path, Args: argv, KillAfter: r.KillAfter, KillLeftovers: r.KillLeftovers}
-	command.Grace = min(r.KillAfter, r.TTL/4) // leaves time to retry a renewal
+	command.Grace = grace(r.KillAfter, r.TTL)
 	if command.Env, err = env.with(r.lock.Fence()); err != nil {
 		return r.abandon(ctx, err)
 	}
@@ -103,9 +117,9 @@ func (r *runner) run(ctx context.Context, argv []string) error {
 		r.recordEnd(ctx, exit)
 		return r.abandon(ctx, exit)
 	}
-	result, stopCause, err := r.supervise(ctx, command, signals)
+	result, stopCause, err := r.supervise(ctx, command)
 	if err != nil {
-		exit := cannotStart(err)
+		exit := cannotStart(argv[0], err)
 		r.recordEnd(ctx, exit)
 		return r.abandon(ctx, exit)
 	}
@@ -141,18 +155,25 @@ func (r *runner) abandon(ctx context.Context, err error) error {
 	return err
 }
 
-func cannotStart(err error) *exitcode.Error {
-	switch {
-	case errors.Is(err, child.ErrSupervisor):
+func cannotStart(name string, err error) *exitcode.Error {
+	if errors.Is(err, child.ErrSupervisor) {
 		return &exitcode.Error{Code: exitcode.OwnError, Err: err}
-	case errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist):
-		return &exitcode.Error{Code: exitcode.NotFound, Err: err}
 	}
-	return &exitcode.Error{Code: exitcode.CannotRun, Err: err}
+	remedy := "check its spelling and PATH"
+	if variable, _, isAssignment := strings.Cut(name, "="); isAssignment {
+		name, remedy = variable+"=***", "no shell reads it, so set variables before fenced"
+	}
+	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist) {
+		return &exitcode.Error{Code: exitcode.NotFound, Err: fmt.Errorf("the command %q was not found; %s", name, remedy)}
+	}
+	for errors.Unwrap(err) != nil { // the wrappers repeat the name
+		err = errors.Unwrap(err)
+	}
+	return &exitcode.Error{Code: exitcode.CannotRun, Err: fmt.Errorf("the command %q cannot be started: %w; it must be an executable file", name, err)}
 }
 
 // acquireUntilSignal sets r.lock, perhaps also with an error. nil means that the command should run.
-func (r *runner) acquireUntilSignal(ctx context.Context, signals <-chan os.Signal) error {
+func (r *runner) acquireUntilSignal(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var err error
@@ -162,7 +183,7 @@ func (r *runner) acquireUntilSignal(ctx context.Context, signals <-chan os.Signa
 		err = r.acquireUnlessDone(ctx)
 	}()
 	select {
-	case sig := <-signals:
+	case sig := <-r.signals:
 		cancel()
 		<-done
 		return &exitcode.Error{Code: child.ExitCode(sig), Interrupted: sig == os.Interrupt}
@@ -193,18 +214,25 @@ func (r *runner) acquire(ctx context.Context) (err error) {
 		r.lock, err = r.Locker.TryAcquire(ctx, r.Name, &r.Acquire)
 		return err
 	}
+	tooLong := fmt.Errorf("--wait of %v has passed before the servers had answered; wait longer, or run fenced check", r.Wait)
 	if r.Wait > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, r.Wait, fmt.Errorf("--wait of %v has passed", r.Wait))
+		ctx, cancel = context.WithTimeoutCause(ctx, r.Wait, tooLong)
 		defer cancel()
 	}
 	r.lock, err = r.Locker.Acquire(ctx, r.Name, &r.Acquire)
+	if errors.Is(err, tooLong) && !errors.Is(err, fencedlock.ErrHeld) {
+		return tooLong
+	}
 	return err
 }
 
 func (r *runner) hooks() *fencedlock.Hooks {
 	return &fencedlock.Hooks{
 		Contended: func(_ context.Context, held *fencedlock.HeldError) {
+			if r.CloseIdle != nil {
+				r.CloseIdle()
+			}
 			switch {
 			case r.NoWait:
 			case held.Legacy:
@@ -230,7 +258,7 @@ func (r *runner) notef(format string, args ...any) {
 }
 
 // supervise runs the job. stopCause is what made this process stop it, if anything did.
-func (r *runner) supervise(ctx context.Context, command child.Command, signals <-chan os.Signal) (result child.Result, stopCause *exitcode.Error, err error) {
+func (r *runner) supervise(ctx context.Context, command child.Command) (result child.Result, stopCause *exitcode.Error, err error) {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	go r.awaitStopRequest(ctx, stop)
@@ -246,7 +274,7 @@ func (r *runner) supervise(ctx context.Context, command child.Command, signals <
 		defer time.AfterFunc(r.MaxHold, func() { stop(tooLong) }).Stop()
 	}
 	result, err = child.Run(command, child.Control{
-		Signals: signals, Stop: ctx.Done(), Remaining: r.remaining, Renewed: r.renewed,
+		Signals: r.signals, Stop: ctx.Done(), Remaining: r.remaining, Renewed: r.renewed,
 		Waiting: func(processes string) {
 			r.notef("the command has exited; keeping the lock and waiting for %s; see --kill-leftovers", processes)
 		},
@@ -255,14 +283,16 @@ func (r *runner) supervise(ctx context.Context, command child.Command, signals <
 	return result, stopCause, err
 }
 
-// remaining is how long the job may run without another renewal. The rest is for SIGKILL to work.
+// remaining is how long the job may run without another renewal.
 func (r *runner) remaining() time.Duration {
 	left := r.lock.Remaining()
 	if left > 0 {
 		r.leaseEnd.Store(new(time.Now().Add(left)))
 	}
-	return left - min(r.TTL/20, 500*time.Millisecond)
+	return left - killTime(r.TTL)
 }
+
+var errStopRequested = errors.New("the lock was released by force")
 
 func (r *runner) awaitStopRequest(ctx context.Context, stop context.CancelCauseFunc) {
 	for {
@@ -272,7 +302,7 @@ func (r *runner) awaitStopRequest(ctx context.Context, stop context.CancelCauseF
 		case <-time.After(StopInterval):
 		}
 		if requested, _ := r.Runs.StopRequested(ctx, r.lock.Fence().ID); requested { // renewals report outages
-			stop(&exitcode.Error{Code: exitcode.Lost, Err: errors.New("the lock was released by force")})
+			stop(&exitcode.Error{Code: exitcode.Lost, Err: errStopRequested})
 		}
 	}
 }

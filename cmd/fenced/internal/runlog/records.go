@@ -1,0 +1,161 @@
+package runlog
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/fenced-go/fenced/cmd/fenced/internal/exitcode"
+)
+
+// Run is one run of a command. Its JSON is stored, and printed by status and runs.
+type Run struct {
+	// Fence is 0 for a run that failed before it had the lock.
+	Fence     int64     `json:"fence,omitempty"`
+	Label     string    `json:"label"`
+	Once      string    `json:"once,omitempty"`
+	StartedAt time.Time `json:"started_at"`
+	// KillAfterMS is how long the job may take to end after a request to stop.
+	KillAfterMS int64 `json:"kill_after_ms,omitempty"`
+	// EndedAt and ExitCode are missing if fenced was killed or cut off.
+	EndedAt  time.Time `json:"ended_at,omitzero"`
+	ExitCode *int      `json:"exit_code,omitempty"`
+	// Error explains an ExitCode that is not the command's.
+	Error string `json:"error,omitempty"`
+	// Host is missing in the records of 0.3.0, and so are the fields below.
+	Host string `json:"host,omitempty"`
+	// Done says that the work is done, whatever ExitCode says.
+	Done bool `json:"done,omitempty"`
+	// InPostgres says that Postgres knows best whether the key Once is done.
+	InPostgres bool `json:"in_postgres,omitempty"`
+}
+
+// Time is the end of the run, or its start if no end is recorded.
+func (r Run) Time() time.Time { return cmp.Or(r.EndedAt, r.StartedAt) }
+
+// withoutCommand replaces the errors that quote the command line, which may have a secret.
+func (r Run) withoutCommand() Run {
+	switch {
+	case r.Error == "" || r.ExitCode == nil:
+	case *r.ExitCode == exitcode.NotFound:
+		r.Error = "the command was not found"
+	case *r.ExitCode == exitcode.CannotRun:
+		r.Error = "the command cannot be started"
+	}
+	return r
+}
+
+// decode reads a stored value, and completes a record of 0.3.0.
+func decode(kind, value string) (run Run, err error) {
+	_, data, _ := strings.Cut(value, ":")
+	err = json.Unmarshal([]byte(data), &run)
+	exitedWell := run.ExitCode != nil && *run.ExitCode == 0 && run.Error == ""
+	switch {
+	case run.Host != "":
+	case strings.HasPrefix(kind, kindOnce):
+		run.Done, run.ExitCode, run.KillAfterMS = true, new(0), 0
+	case exitedWell: // without Postgres, there is also a record of kindOnce
+		run.Done, run.InPostgres = true, run.Once != ""
+	}
+	return run.withoutCommand(), err
+}
+
+// compare orders runs by their fences, and the records of one run by how much they know.
+func compare(a, b Run) int {
+	return cmp.Or(cmp.Compare(a.Fence, b.Fence), falseFirst(a.Done, b.Done), a.StartedAt.Compare(b.StartedAt),
+		falseFirst(b.InPostgres, a.InPostgres), a.EndedAt.Compare(b.EndedAt))
+}
+
+func falseFirst(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return 1
+	}
+	return -1
+}
+
+// isAfter compares the hosts' clocks only where a run has no fence. b may be nil.
+func isAfter(a Run, b *Run) bool {
+	switch {
+	case b == nil:
+		return true
+	case a.Fence == 0 || b.Fence == 0:
+		return a.Time().After(b.Time())
+	}
+	return compare(a, *b) > 0
+}
+
+// latest returns the run after all others, or nil.
+func latest(runs []Run) (last *Run) {
+	for _, run := range slices.SortedFunc(slices.Values(runs), compare) {
+		if isAfter(run, last) {
+			last = &run
+		}
+	}
+	return last
+}
+
+// Records are records of one name, by the last part of their keys in Redis.
+type Records map[string]Run
+
+// byKey groups the runs by the key of --once. It leaves out a run that is still at work under the
+// fence running, which is 0 if the lock is free.
+func (rs Records) byKey(running int64) map[string][]Run {
+	groups := map[string][]Run{}
+	for run := range maps.Values(rs) {
+		isAtWork := running != 0 && run.Fence >= running && run.EndedAt.IsZero() && !run.Done
+		if !isAtWork {
+			run.KillAfterMS = 0
+			groups[run.Once] = append(groups[run.Once], run)
+		}
+	}
+	return groups
+}
+
+// result is the record of a key, given its runs: the success, or else the newest attempt.
+func result(runs []Run) Run {
+	newest := slices.MaxFunc(runs, compare)
+	for _, run := range slices.Backward(slices.SortedFunc(slices.Values(runs), compare)) {
+		overruled := run.InPostgres && run.Fence < newest.Fence // Postgres had lost or forgotten the key
+		if run.Done && !overruled {
+			return run
+		}
+	}
+	return newest
+}
+
+// Job says whether the runs of a name get their work done. It is the JSON of fenced runs.
+type Job struct {
+	Name        string `json:"name"`
+	LastSuccess *Run   `json:"last_success,omitempty"`
+	// Failures has the newest attempt of each key that is not done, oldest first. Runs without a key
+	// count as one key, which any later success settles.
+	Failures []Run `json:"failures"`
+}
+
+// Job sums up all records of name. running is the fence of the lock's holder, or 0.
+func (rs Records) Job(name string, running int64) Job {
+	job := Job{Name: name, Failures: []Run{}}
+	groups := rs.byKey(running)
+	keyless := groups[""]
+	delete(groups, "")
+	successes := slices.DeleteFunc(slices.Clone(keyless), func(run Run) bool { return !run.Done })
+	for runs := range maps.Values(groups) {
+		if run := result(runs); run.Done {
+			successes = append(successes, run)
+		} else {
+			job.Failures = append(job.Failures, run)
+		}
+	}
+	job.LastSuccess = latest(successes)
+	if last := latest(keyless); last != nil && isAfter(*last, job.LastSuccess) {
+		job.Failures = append(job.Failures, *last)
+	}
+	slices.SortFunc(job.Failures, func(a, b Run) int { return cmp.Or(a.Time().Compare(b.Time()), compare(a, b)) })
+	return job
+}

@@ -1,0 +1,91 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"regexp"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+
+	"github.com/fenced-go/fenced/cmd/fenced/internal/rehearsal"
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+)
+
+// nameFlags replaces the library's options in text by the flags that set them.
+var nameFlags = strings.NewReplacer(
+	"AcquireOptions.KeepFor", "--keep-for", "AcquireOptions.Label", "--label", "Options.TTL", "--ttl", "Options.Prefix", "--prefix",
+	"Options.Lossy", "--quorum-lossy", "Options.NodesPersist", "--quorum-persist", "Options.Legacy.Servers", "--legacy-redis",
+	"Options.Legacy", "--legacy-key", "Options.ClaimTimeout", fencedlock.DefaultClaimTimeout.String(), "NewQuorum", "--quorum",
+	"Store.CheckEviction", "fenced check", "name this store in the lock's Options.Stores, or call Claim first", "was the database restored?",
+	context.DeadlineExceeded.Error(), "no answer in time",
+).Replace
+
+// goNames matches the packages and types that begin a part of an error's text.
+var goNames = regexp.MustCompile(`(^|[:;] |\()(?:(?:fencedlock|fencedstore|postgres|mysql|migrate|redis|store \d+ \(\S+\)): )+`)
+
+// plain words a text of the library for an operator, on one line.
+func plain(text string) string { return nameFlags(goNames.ReplaceAllString(oneLine(text), "$1")) }
+
+// describe says what happened and, where the cause is known, what to do. It hides passwords.
+func describe(err error) string {
+	remedy := ""
+	_, isNetwork := errors.AsType[*net.OpError](err)
+	if isNetwork || errors.Is(err, errRedisUnusable) {
+		remedy = checkConnection
+	}
+	if errors.Is(err, fencedlock.ErrFenceMismatch) {
+		remedy = "fenced status shows the current fence"
+	}
+	text := err.Error()
+	hasRemedy := errors.Is(err, postgres.ErrRights) || errors.Is(err, postgres.ErrSchema)
+	if remedy = rehearsal.RemedyFor(err, remedy); remedy != "" && !hasRemedy {
+		text += "; " + remedy
+	}
+	return secrets.Redact(plain(text))
+}
+
+func pointToHelp(cmd *cobra.Command, err error) error {
+	return fmt.Errorf("%w; see %s --help", err, cmd.CommandPath())
+}
+
+func oneName(cmd *cobra.Command, args []string) error {
+	if len(args) != 1 {
+		return fmt.Errorf("give the name of one lock: %s", cmd.UseLine())
+	}
+	return nil
+}
+
+// optionalPrefix only warns of a pattern, because a name may have any character.
+func optionalPrefix(cmd *cobra.Command, args []string) error {
+	if len(args) > 1 {
+		return fmt.Errorf("give at most one prefix: %s", cmd.UseLine())
+	}
+	if prefix := strings.Join(args, ""); strings.ContainsAny(prefix, "*?") {
+		warnf("%q is taken as the beginning of a name, not as a pattern: leave out * and ?", prefix)
+	}
+	return nil
+}
+
+const lineWidth = 100
+
+// wrap breaks text at spaces. The first line begins with head, and the others are indented as far.
+func wrap(head, text string) []string {
+	lines := []string{head}
+	for i, word := range strings.Split(escape(text), " ") {
+		last := &lines[len(lines)-1]
+		switch {
+		case i == 0:
+			*last += word
+		case utf8.RuneCountInString(*last+" "+word) <= lineWidth:
+			*last += " " + word
+		default:
+			lines = append(lines, strings.Repeat(" ", len(head))+word)
+		}
+	}
+	return lines
+}

@@ -1,0 +1,64 @@
+package main
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+var goWords = regexp.MustCompile(`fencedlock|fencedstore:|[ (](postgres|redis|mysql|exec|migrate):\s|\*\w+\.|Options|context |arg\(s\)`)
+
+func TestErrorsSpeakToOperators(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	server := testenv.SharedPostgres(t)
+	s.env = append(s.env, "EMPTY="+server.DirectURL(server.NewDatabase(t)))
+	s.want("fenced run busy -- true", 0, "")
+	s.start(psql+`-c begin -c 'lock fencedstore.fence' -c '\! echo ready; sleep 600'`, "ready")
+	for _, c := range []struct {
+		args string
+		code int
+		want string
+	}{
+		{"run busy --wait 50ms -- true", 125, "--wait of 50ms has passed before the servers had answered; wait longer"},
+		{"run job -n -w 1s -- true", 125, "either --wait or --no-wait"},
+		{"run job --postgres $EMPTY -- true", 125, "fenced migrate up"},
+		{"run job --postgres $EMPTY --once k -- true", 125, "fenced migrate up"},
+		{"run job --postgres 127.0.0.1:1 -- true", 125, "check the address"},
+		{"run job -- missing", 127, `"missing" was not found; check`},
+		{"run job -- /", 126, "must be an executable file"},
+		{"run job --ttl 1ms -- true", 125, "--ttl is 1ms"},
+		{"status", 1, "give the name of one lock: fenced status NAME"},
+		{"evict a b", 1, "give the name of one lock"},
+		{"status job --nope", 1, "see fenced status --help"},
+		{"status job --redis 127.0.0.1:1", 1, "check the address"},
+		{"release job --fence 1", 1, "fenced status shows"},
+		{"runs a b", 1, "at most one prefix"},
+		{"runs --max-age 0", 1, "must be positive"},
+	} {
+		p := testenv.Start(t, s.command("fenced "+c.args))
+		s.wantExit(p, c.code, "^fenced: [^\n]*"+c.want+"[^\n]*\n$")
+		if out := p.Output(); goWords.MatchString(out) || strings.Count(out, c.want) != 1 {
+			t.Errorf("%s: got %s", c.args, out)
+		}
+	}
+}
+
+func TestMistakesDoNotLookHealthy(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.want("fenced run billing -- true; fenced status biling", 0, "note +No use of this name")
+	s.want("fenced status billing", 0, "exit +0\n$")
+	s.want("fenced list 'billing/*'; fenced runs 'bill*'", 0, "^fenced: [^\n]*not as a pattern.*not as a pattern")
+	s.want("fenced run --help", 0, `\n  fenced run NAME \[flags\] -- COMMAND \[ARG...\]\n`)
+}
+
+func TestRehearsalFitsATerminal(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.want("{ fenced rehearse --ttl 1s; fenced rehearse --watch 1s; fenced rehearse --redis 127.0.0.1:1; } | grep -E '.{101}'", 1, "^$")
+}

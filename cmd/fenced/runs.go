@@ -1,0 +1,116 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/fenced-go/fenced/cmd/fenced/internal/exitcode"
+	"github.com/fenced-go/fenced/cmd/fenced/internal/runlog"
+	"github.com/fenced-go/fenced/internal/userinput"
+)
+
+func newRuns(s *servers) *cobra.Command {
+	cmd := &cobra.Command{Use: "runs [PREFIX]", Short: "Show each job's last success, and the failures that no success has settled", Args: optionalPrefix}
+	var maxAge time.Duration
+	asJSON := cmd.Flags().Bool("json", false, "print one JSON object for each job")
+	cmd.Flags().Var((*userinput.Duration)(&maxAge), "max-age", "exit 1 if a job has not succeeded within this time, a key has failed within it and is not done, or no job matches")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if cmd.Flags().Changed("max-age") && maxAge <= 0 {
+			return errors.New("--max-age must be positive, as in --max-age 26h")
+		}
+		jobs, err := s.jobs(cmd.Context(), strings.Join(args, ""))
+		if err != nil {
+			return err
+		}
+		if *asJSON {
+			err = printJSON(jobs...)
+		} else {
+			err = printLines(jobTable(jobs)...)
+		}
+		if err != nil {
+			return err
+		}
+		if healthy := warnOfJobs(jobs, maxAge); !healthy && maxAge > 0 {
+			return &exitcode.Error{Code: exitcode.Failure}
+		}
+		return nil
+	}
+	return cmd
+}
+
+// jobs returns the jobs whose names begin with prefix, sorted.
+func (s *servers) jobs(ctx context.Context, prefix string) (jobs []runlog.Job, _ error) {
+	if err := s.connectRedis(ctx); err != nil {
+		return nil, err
+	}
+	all, err := s.runs(prefix).Scan(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the runs: %w", err)
+	}
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		status, err := s.locker.Inspect(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		jobs = append(jobs, all[name].Job(name, status.FenceID))
+	}
+	return jobs, nil
+}
+
+// warnOfJobs prints what is wrong. maxAge is 0 for no limit.
+func warnOfJobs(jobs []runlog.Job, maxAge time.Duration) (healthy bool) {
+	var problems []string
+	if len(jobs) == 0 {
+		problems = append(problems, "no job matches: check the name, --prefix and --redis")
+	}
+	for _, job := range jobs {
+		isOverdue := job.LastSuccess == nil || time.Since(job.LastSuccess.Time()) > maxAge
+		if maxAge > 0 && isOverdue {
+			problems = append(problems, fmt.Sprintf("%q has not succeeded within %v", job.Name, maxAge))
+		}
+		for _, run := range job.Failures {
+			if maxAge > 0 && run.Once != "" && time.Since(run.Time()) <= maxAge {
+				problems = append(problems, fmt.Sprintf("%q has failed with the key %q: run it again", job.Name, run.Once))
+			}
+		}
+	}
+	for _, problem := range problems {
+		warnf("%s", problem)
+	}
+	return len(problems) == 0
+}
+
+func jobTable(jobs []runlog.Job) []string {
+	var text strings.Builder
+	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
+	row := func(cells ...string) { _, _ = fmt.Fprintln(w, strings.Join(convert(cells, escape), "\t")) }
+	runRow := func(name, result string, run runlog.Run) {
+		exit := "unknown"
+		if run.ExitCode != nil {
+			exit = fmt.Sprint(*run.ExitCode)
+		}
+		row(name, result, cmp.Or(run.Once, "-"), cmp.Or(run.Host, run.Label), run.Time().Format(time.RFC3339), exit)
+	}
+	row("NAME", "RESULT", "KEY", "HOST", "TIME", "EXIT")
+	for _, job := range jobs {
+		if job.LastSuccess == nil {
+			row(job.Name, "no success", "-", "-", "-", "-")
+		} else {
+			runRow(job.Name, "succeeded", *job.LastSuccess)
+		}
+		for _, run := range job.Failures {
+			runRow(job.Name, "failed", run)
+		}
+	}
+	_ = w.Flush()
+	return strings.Split(strings.TrimSuffix(text.String(), "\n"), "\n")
+}

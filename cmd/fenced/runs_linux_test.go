@@ -1,0 +1,43 @@
+package main
+
+import (
+	"fmt"
+	"syscall"
+	"testing"
+	"time"
+)
+
+func TestRunsShowsSuccessesAndFailures(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	s.want("fenced runs", 0, "no job matches")
+	s.want("fenced runs --max-age 1h --json", 1, "^fenced: no job matches[^\n]*\n$")
+	s.want("fenced run bill/a --once 9 -- sh -c 'exit 3'; fenced runs", 0, "\nbill/a +no success [^\n]*\nbill/a +failed +9 +\\S+ +2\\S+Z +3\n$")
+	s.want("fenced run bill/a --once 1 -- true; fenced runs --max-age 1h", 1, `succeeded +1 .*failed +9 .*has failed with the key "9"`)
+	s.want("fenced run bill/a --once 9 -- true; fenced runs --max-age 1h", 0, "^NAME[^\n]*\nbill/a +succeeded +9 [^\n]* 0\n$")
+	s.want("fenced runs --max-age 1ns", 1, "has not succeeded within 1ns")
+
+	const summary = "; fenced runs other --json --max-age 1h | jq -c '[.name, .last_success.exit_code, [.failures[].exit_code]]'"
+	s.want("fenced run other -- true; fenced run other -- false"+summary, 0, `^\["other",0,\[1\]\]\n$`)
+	s.want("fenced run other -- ./missing 2>/dev/null"+summary, 0, `^\["other",0,\[127\]\]\n$`)
+	s.want("fenced run other -- true"+summary, 0, `^\["other",0,\[\]\]\n$`)
+	s.want("fenced runs bill/ --json | jq --arg host $HOSTNAME '.last_success.host == $host'", 0, "^true\n$")
+	s.want("fenced run x --prefix '[p]*' -- true; fenced runs --prefix '[p]*' --json | jq -r .name", 0, "^x\n$")
+}
+
+func TestRunsTellsAJobAtWorkFromAKilledOne(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	s.want("fenced run job --once 1 -- true", 0, "")
+	p := s.start("fenced run job --once 2 -- "+untilGo, "ready")
+	s.want("fenced runs --max-age 1h", 0, "succeeded[^\n]*\n$")
+	must(t, syscall.Kill(p.Pid(), syscall.SIGKILL))
+	s.want(releaseJob+" --now --yes >/dev/null; fenced runs --max-age 1h", 1, "failed +2 [^\n]* unknown\n")
+}
+
+func TestOldFailureIsListedButRaisesNoAlert(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	s.redis.Do(t, "SET", "fenced:run/job/tried/old", fmt.Sprintf(`1:{"fence":1,"host":"h","once":"old","started_at":%q}`, time.Now().Add(-2*time.Hour).Format(time.RFC3339)))
+	s.want("fenced run job --once new -- true; fenced runs --max-age 1h", 0, "succeeded +new .*failed +old ")
+}
