@@ -22,31 +22,33 @@ var nameFlags = strings.NewReplacer(
 	"Options.Lossy", "--quorum-lossy", "Options.NodesPersist", "--quorum-persist", "Options.Legacy.Servers", "--legacy-redis",
 	"Options.Legacy", "--legacy-key", "Options.ClaimTimeout", fencedlock.DefaultClaimTimeout.String(), "NewQuorum", "--quorum",
 	"Store.CheckEviction", "fenced check", "name this store in the lock's Options.Stores, or call Claim first", "was the database restored?",
-	context.DeadlineExceeded.Error(), "no answer in time",
+	"migrate.Up or ", "", "nodes has ", "--redis has ", "id must be", "--to must be", context.DeadlineExceeded.Error(), "no answer in time",
 ).Replace
 
 // goNames matches the packages and types that begin a part of an error's text.
-var goNames = regexp.MustCompile(`(^|[:;] |\()(?:(?:fencedlock|fencedstore|postgres|mysql|migrate|redis|store \d+ \(\S+\)): )+`)
+var goNames = regexp.MustCompile(`(^|[:;] |\(|but )(?:(?:fencedlock|fencedstore|postgres|mysql|migrate|redis|strconv\.\w+|store \d+ \(\S+\)): )+`)
 
 // plain words a text of the library for an operator, on one line.
 func plain(text string) string { return nameFlags(goNames.ReplaceAllString(oneLine(text), "$1")) }
 
 // describe says what happened and, where the cause is known, what to do. It hides passwords.
 func describe(err error) string {
-	remedy := ""
+	var remedy string
 	_, isNetwork := errors.AsType[*net.OpError](err)
-	if isNetwork || errors.Is(err, errRedisUnusable) {
-		remedy = checkConnection
-	}
-	if errors.Is(err, fencedlock.ErrFenceMismatch) {
+	switch {
+	case errors.Is(err, postgres.ErrRights), errors.Is(err, postgres.ErrSchema), errors.Is(err, fencedlock.ErrConfig): // they have one
+	case errors.Is(err, fencedlock.ErrFenceMismatch):
 		remedy = "fenced status shows the current fence"
+	case isNetwork, errors.Is(err, errRedisUnusable):
+		remedy = rehearsal.RemedyFor(err, checkConnection)
+	default:
+		remedy = rehearsal.RemedyFor(err, "")
 	}
-	text := err.Error()
-	hasRemedy := errors.Is(err, postgres.ErrRights) || errors.Is(err, postgres.ErrSchema)
-	if remedy = rehearsal.RemedyFor(err, remedy); remedy != "" && !hasRemedy {
+	text := plain(secrets.Redact(err.Error())) // before a password can be reworded
+	if remedy != "" {
 		text += "; " + remedy
 	}
-	return secrets.Redact(plain(text))
+	return secrets.Redact(text)
 }
 
 func pointToHelp(cmd *cobra.Command, err error) error {

@@ -8,7 +8,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-var goWords = regexp.MustCompile(`fencedlock|fencedstore:|[ (](postgres|redis|mysql|exec|migrate):\s|\*\w+\.|Options|context |arg\(s\)`)
+var goWords = regexp.MustCompile(`fencedlock|fencedstore:|[ (](postgres|redis|mysql|exec|migrate):\s|\*\w+\.|Options|strconv|migrate\.Up|context |arg\(s\)`)
 
 func TestErrorsSpeakToOperators(t *testing.T) {
 	testenv.SkipIfShort(t)
@@ -16,7 +16,7 @@ func TestErrorsSpeakToOperators(t *testing.T) {
 	s := newShell(t).withPostgres()
 	server := testenv.SharedPostgres(t)
 	s.env = append(s.env, "EMPTY="+server.DirectURL(server.NewDatabase(t)))
-	s.want("fenced run busy -- true", 0, "")
+	s.want(`fenced run job -- sh -c 'fenced release job --fence $FENCED_FENCE_ID --now --yes >/dev/null'`, 76, "status 0, but fence ")
 	s.start(psql+`-c begin -c 'lock fencedstore.fence' -c '\! echo ready; sleep 600'`, "ready")
 	for _, c := range []struct {
 		args string
@@ -27,7 +27,9 @@ func TestErrorsSpeakToOperators(t *testing.T) {
 		{"run job -n -w 1s -- true", 125, "either --wait or --no-wait"},
 		{"run job --postgres $EMPTY -- true", 125, "fenced migrate up"},
 		{"run job --postgres $EMPTY --once k -- true", 125, "fenced migrate up"},
-		{"run job --postgres 127.0.0.1:1 -- true", 125, "check the address"},
+		{"run job --postgres 127.0.0.1:1 -- true", 125, "connection refused"},
+		{"run job -E 999 -- true", 125, "out of range"},
+		{"list --quorum", 1, "--redis has 1"},
 		{"run job -- missing", 127, `"missing" was not found; check`},
 		{"run job -- /", 126, "must be an executable file"},
 		{"run job --ttl 1ms -- true", 125, "--ttl is 1ms"},

@@ -105,6 +105,19 @@ func TestMySQLStatusEvictAndRelease(t *testing.T) {
 	s.wantExit(holder, 76, "released by force")
 }
 
+func TestMySQLWaiterKeepsNoConnection(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withMySQL(migrations.UpSQL())
+	holder := s.start("env FENCED_MYSQL= fenced run job -- "+untilGo, "ready")
+	waiter := s.start("fenced run job -- mysql-job", "waiting")
+	testenv.Eventually(t, within, "the waiter has no connection", func() bool {
+		return s.mysql("SELECT COUNT(*) FROM information_schema.processlist WHERE db = DATABASE() AND id <> CONNECTION_ID()") == "[[0]]"
+	})
+	s.write("go", "")
+	s.wantExit(holder, 0, "")
+	s.wantExit(waiter, 0, "^fenced: waiting[^\n]*\n$")
+}
+
 func TestMySQLRaiseAndForget(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()

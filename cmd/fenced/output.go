@@ -121,7 +121,10 @@ func redactJSON(data string) string {
 	})
 }
 
-func oneLine(text string) string { return lineBreaks.ReplaceAllString(strings.TrimSpace(text), " ") }
+// oneLine also drops a repeated line: pgx has one for each attempt to connect.
+func oneLine(text string) string {
+	return strings.Join(slices.Compact(lineBreaks.Split(strings.TrimSpace(text), -1)), " ")
+}
 
 // warnf writes one line to standard error.
 func warnf(format string, args ...any) {

@@ -45,7 +45,7 @@ func (r *runner) finish(ctx context.Context, result child.Result, stopCause *exi
 	err := r.release(ctx, o, exit)
 	lost, isLost := errors.AsType[*fencedlock.LostError](err)
 	switch {
-	case err == nil || o.lost != nil:
+	case err == nil || o.lost != nil || o.EndedBy == child.LeaseEnding: // exit explains it
 	case isLost && lost.Reason != fencedlock.RenewFailed: // such a lease has outlasted the job
 		o.lost = r.explainLoss(err)
 		exit = o.exit()
@@ -91,6 +91,9 @@ func (r *runner) endTenure(ctx context.Context) bool {
 		err = ClaimIfFree(ctx, r.Locker, r.Name)
 	case isLost: // the successor claims
 		err = nil
+	}
+	if errors.Is(err, fencedlock.ErrUnavailable) {
+		err = errors.New("no newer fence is to be had from Redis")
 	}
 	if err != nil {
 		r.Warnf("the database may accept the job's writes until the next run: %s", r.Describe(err))
