@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/footprint"
@@ -157,14 +158,20 @@ func (m *member) reportHeld(held *slots.Held) {
 
 var errKeyFromContext = &backend.ConfigError{Need: "a go-redis hook must rewrite keys in the same way for every context"}
 
+// checkHooksEvery is how long a check of the hooks counts for other calls too.
+const checkHooksEvery = time.Second
+
 // takeFromQueue waits for a slot. The queue asks without the values of ctx, so a hook that reads
 // them would have it take another key than the caller's.
 func (a *acquisition) takeFromQueue(ctx context.Context, w *slots.Waiter[*member]) error {
 	if err := a.awaitSlot(ctx, w); err != nil {
 		return err
 	}
-	a.beginStep()
 	l, m := a.locker, a.members[0]
+	if l.now().Mono < time.Duration(l.checkHooksAt.Load()) {
+		return nil
+	}
+	a.beginStep()
 	_, err := l.untilAnswered(ctx, nil, func(int) (*member, error) {
 		depends, err := l.backend.DependsOnContext(l.requestContext(ctx), m.req.Keys.Lock)
 		if depends {
@@ -172,6 +179,9 @@ func (a *acquisition) takeFromQueue(ctx context.Context, w *slots.Waiter[*member
 		}
 		return m, err
 	})
+	if err == nil {
+		l.checkHooksAt.Store(int64(l.now().Mono + checkHooksEvery))
+	}
 	return err
 }
 

@@ -544,6 +544,47 @@ func TestHookThatLeavesKeysAloneKeepsPipelines(t *testing.T) {
 	}
 }
 
+// evalCount counts the scripts that are sent as text, as the questions about hooks are.
+type evalCount struct{ scriptTrips }
+
+func (c *evalCount) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+	return func(ctx context.Context, cmd redis.Cmder) error {
+		if cmd.Name() == "eval" {
+			c.Add(1)
+		}
+		return next(ctx, cmd)
+	}
+}
+
+func (*evalCount) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return next
+}
+
+func TestHookThatLeavesKeysAloneCostsWaitersForASlotLittle(t *testing.T) {
+	t.Parallel()
+	evals := &evalCount{}
+	l, _ := startHooked(t, "single").hookedLocker(t, evals, false)
+	began := time.Now()
+	var wg sync.WaitGroup
+	for range 8 {
+		wg.Go(func() {
+			for range 50 {
+				err := l.DoAny(t.Context(), []string{"a", "b"}, nil, func(context.Context, fencedstore.Fence) error {
+					<-time.After(time.Millisecond)
+					return nil
+				})
+				if err != nil {
+					t.Error(err)
+				}
+			}
+		})
+	}
+	wg.Wait()
+	if limit := 20 + 4*int64(time.Since(began).Seconds()); evals.Load() > limit {
+		t.Errorf("400 jobs sent %d EVALs, want at most %d", evals.Load(), limit)
+	}
+}
+
 func TestSetUnderAHookThatRewritesPipelinesTooTakesFewRoundTrips(t *testing.T) {
 	t.Parallel()
 	g := testenv.NewSentinels(t, 1, 0)

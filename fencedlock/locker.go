@@ -42,6 +42,8 @@ type Locker struct {
 	// served says that Redis has answered an acquire. Until then a failure is more likely a
 	// wrong address than an outage.
 	served atomic.Bool
+	// checkHooksAt is when takeFromQueue next checks the go-redis hooks, on the monotonic clock.
+	checkHooksAt atomic.Int64
 }
 
 // New returns a Locker that keeps its locks in the Redis of rdb. It sends
