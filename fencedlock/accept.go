@@ -151,12 +151,17 @@ func (l *Locker) newAcceptance(ctx context.Context, t Ticket, opts *AcquireOptio
 		return nil, err
 	}
 	a.ticketTTL = MaxTTL // the text does not say
+	a.takeFrom(f)
+	return a, nil
+}
+
+// takeFrom makes the members ask for the locks of t.
+func (a *acquisition) takeFrom(t ticket.Ticket) {
 	for _, m := range a.members {
 		from := m.req.Owner
-		from.Holder, from.Session = f.Holder, l.backend.NewSession()
-		m.op, m.req.From, m.req.MinFence = "accept", &from, f.FenceID+1
+		from.Holder, from.Session = t.Holder, a.locker.backend.NewSession()
+		m.op, m.req.From, m.req.MinFence = "accept", &from, t.FenceID+1
 	}
-	return a, nil
 }
 
 // takeTicket is takeAll for the locks of a ticket. Racing receivers meet at the first resource, and

@@ -23,12 +23,13 @@ const ticketPatience = 5 * time.Second
 //
 // If fn fails or panics, or a store fails to claim, the lock goes back to the ticket, and the next
 // delivery continues under it. It stays with the ticket until the end that the sender chose. Call
-// [Locker.Discard] when no delivery will follow.
+// [Locker.Discard] when no delivery will follow. To give the lock back, DoTicket waits through an
+// outage of Redis while ctx and the lease last. A lock that is lost, as by MaxHold or Close, ends the ticket.
 //
 // If the ticket is gone, as after a crash or a second delivery, DoTicket waits for the lock in line,
 // and releases it however fn ends. So fn must skip what is done already, and other holders may have
-// come in between. If a ticket in the way is more than five seconds old, DoTicket returns a
-// *[HeldError]: that ticket's message may be waiting for this worker.
+// come in between. If another ticket in the way has waited for a worker for five seconds, DoTicket
+// returns a *[HeldError]: that ticket's message may be waiting for this worker.
 //
 // DoTicket refuses the same tickets as [Locker.AcceptMany]. Its other errors are those of DoMany. An
 // [ErrTicketGone] is never about t.
@@ -40,7 +41,7 @@ func (l *Locker) DoTicket(ctx context.Context, t Ticket, opts *AcquireOptions, f
 	if err != nil {
 		return err
 	}
-	d := &delivery{locker: l, ticket: t}
+	d := &delivery{acquisition: a, locker: l, ticket: t}
 	a.delivery = d
 	if err := a.run(ctx); err != nil {
 		return err
@@ -56,46 +57,83 @@ func (l *Locker) DoTicket(ctx context.Context, t Ticket, opts *AcquireOptions, f
 
 // delivery is the state of one call of DoTicket.
 type delivery struct {
-	*LockSet  // nil while acquiring
-	locker    *Locker
-	ticket    Ticket
-	end       time.Time        // of the ticket; zero if it is gone
-	leftovers []cleanup.Orphan // what a ticket that is gone may still have, except its first lock
-	succeeded bool
-	returned  atomic.Bool // the ticket has the locks again
+	*LockSet    // nil while acquiring
+	acquisition *acquisition
+	locker      *Locker
+	ticket      Ticket
+	end         time.Time        // of the ticket; zero if it is gone
+	leftovers   []cleanup.Orphan // what a ticket that is gone may still have, except its first lock
+	succeeded   bool
+	returned    atomic.Bool // the ticket has the locks again
 }
 
 // takeForDelivery takes the locks from the ticket, or else waits for them.
 func (a *acquisition) takeForDelivery(ctx context.Context) (*member, error) {
-	d, first := a.delivery, a.members[0]
+	failed, err := a.acceptDelivery(ctx)
+	if !errors.Is(err, ErrTicketGone) {
+		return failed, err
+	}
+	failed.events().log(slog.LevelWarn, "the ticket is gone, waiting for the lock", 0)
+	a.delivery.leftovers = a.ticketOrphans(a.members[1:])
+	a.startOver()
+	blocker, waitErr := a.takeAll(ctx)
+	if blocker != a.members[0] || !blocker.isHeld(waitErr) || ctx.Err() != nil {
+		return blocker, waitErr
+	}
+	// The ticket in the way may be this one, after another delivery has failed.
+	a.startOver()
+	own, _ := a.delivery.ticket.decode() // newAcceptance has checked it
+	a.takeFrom(own)
+	if failed, err = a.acceptDelivery(ctx); errors.Is(err, ErrTicketGone) {
+		return blocker, waitErr
+	}
+	return failed, err
+}
+
+// startOver replaces the members by ones that have asked for nothing.
+func (a *acquisition) startOver() {
+	a.locker.abandon(&a.releases, a.members)
+	for _, m := range a.members {
+		a.members[m.index] = m.successor(m.lock.fence.Resource)
+	}
+}
+
+// acceptDelivery is takeTicket, and notes the ticket's end.
+func (a *acquisition) acceptDelivery(ctx context.Context) (*member, error) {
+	first := a.members[0]
 	a.beginStep()
 	end, err := first.ticketEnd(ctx)
 	if err != nil {
 		return first, err
 	}
-	failed, err := a.takeTicket(ctx)
-	if err == nil {
-		d.end = end
+	// On a quorum, an accept that is given up halfway ends the ticket. So it may outlast ctx by one request.
+	accept, stop := context.WithCancel(context.WithoutCancel(ctx))
+	defer stop()
+	defer context.AfterFunc(ctx, func() {
+		retry.Sleep(a.locker.backend.Timeouts().Request(), accept.Done(), nil)
+		stop()
+	})()
+	failed, err := a.takeTicket(accept)
+	switch {
+	case err == nil:
+		a.delivery.end = end
+	case accept.Err() != nil:
+		err = failed.join(contextError(ctx))
 	}
-	if !errors.Is(err, ErrTicketGone) {
-		return failed, err
-	}
-	failed.events().log(slog.LevelWarn, "the ticket is gone, waiting for the lock", 0)
-	d.leftovers = a.ticketOrphans(a.members[1:])
-	a.locker.abandon(&a.releases, a.members)
-	for _, m := range a.members {
-		a.members[m.index] = m.successor(m.lock.fence.Resource)
-	}
-	return a.takeAll(ctx)
+	return failed, err
 }
 
-// ticketEnd asks Redis when the ticket that has m's lock ends. It returns the zero time if none has it.
+// ticketEnd asks Redis when the ticket that has m's lock ends. It returns a *TicketGoneError if
+// a process has the lock, and the zero time if it is free.
 func (m *member) ticketEnd(ctx context.Context) (end time.Time, _ error) {
 	_, err := m.locker.untilAnswered(ctx, nil, func(failures int) (*member, error) {
 		asked := time.Now()
 		lock := m.locker.backend.Inspect(m.attemptContext(ctx, failures == 0), []backend.Keys{m.req.Keys})[0]
-		if held, ok := ticket.LockIn(lock.Reply); ok {
+		held, isTicket := ticket.LockIn(lock.Reply)
+		if isTicket {
 			end = asked.Add(held.TTL)
+		} else if lock.Reply.Held {
+			return m, &TicketGoneError{Resource: m.lock.fence.Resource}
 		}
 		return m, lock.Err
 	})
@@ -158,9 +196,15 @@ func (l *Locker) awaitIdleTicket(ctx context.Context, keys backend.Keys) (backen
 func (d *delivery) Release(ctx context.Context) error {
 	switch {
 	case !d.succeeded:
+		if !d.end.IsZero() {
+			_, _ = d.acquisition.renew(ctx, d.acquisition.members) // waits through an outage, which may be why fn has failed
+		}
 		return d.returnLocks(ctx, d.LockSet)
 	case d.returned.Load(): // after a failed send, whose error fn has ignored
-		return d.locker.Discard(ctx, d.ticket)
+		if err := d.locker.Discard(ctx, d.ticket); !errors.Is(err, ErrTicketGone) {
+			return err
+		}
+		return nil
 	}
 	return d.LockSet.Release(ctx)
 }

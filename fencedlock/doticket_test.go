@@ -145,6 +145,13 @@ func TestFailedJobKeepsItsLockUntilTheTicketEndsOrIsDiscarded(t *testing.T) {
 					return nil
 				})
 			},
+			func(ticket Ticket) error { // also if its own ticket has ended meanwhile
+				return l.DoTicket(t.Context(), ticket, nil, func(ctx context.Context, _ []fencedstore.Fence) error {
+					_ = HandOver(ctx, time.Hour, func(context.Context, Ticket) error { return errJob })
+					pass(2 * time.Hour)
+					return nil
+				})
+			},
 		} {
 			ticket := ticketFor(t, l, names...)
 			if err := l.DoTicket(t.Context(), ticket, nil, failJob); !errors.Is(err, errJob) {
@@ -163,25 +170,116 @@ func TestFailedJobKeepsItsLockUntilTheTicketEndsOrIsDiscarded(t *testing.T) {
 	})
 }
 
-func TestDuplicateDeliveryNeitherOverlapsNorEndsTheTicket(t *testing.T) {
+func TestDuplicateDeliveryContinuesAfterTheAttemptThatItHasWaitedFor(t *testing.T) {
 	t.Parallel()
 	onEachTicket(t, func(t *testing.T, d deployment, names []string) {
 		t.Helper()
 		l := d.locker(t, Options{})
 		ticket := ticketFor(t, l, names...)
-		var wg sync.WaitGroup
-		wg.Go(func() {
-			_ = l.DoTicket(t.Context(), ticket, nil, func(context.Context, []fencedstore.Fence) error { pass(20 * time.Second); return errJob })
-		})
+		first := make(chan error, 1)
+		go func() {
+			first <- l.DoTicket(t.Context(), ticket, nil, func(context.Context, []fencedstore.Fence) error { pass(20 * time.Second); return errJob })
+		}()
 		pass(time.Second)
-		err := d.locker(t, Options{}).DoTicket(t.Context(), ticket, nil, failJob)
-		if !errors.Is(err, ErrHeld) {
-			t.Errorf("got %v, want ErrHeld", err)
+		began := time.Now()
+		err := d.locker(t, Options{}).DoTicket(t.Context(), ticket, nil, func(context.Context, []fencedstore.Fence) error {
+			if len(first) == 0 {
+				t.Error("two deliveries ran at once")
+			}
+			return errJob
+		})
+		if err != errJob { //nolint:errorlint // and nothing else
+			t.Errorf("got %v, want the job's error", err)
 		}
-		wg.Wait()
+		if err := <-first; !errors.Is(err, errJob) {
+			t.Errorf("the first delivery: got %v, want the job's error", err)
+		}
+		wantTicket(t, l, time.Hour-time.Since(began)-time.Second, names...)
 		pass(2 * DefaultTTL)
 		if err := l.AcceptDoMany(t.Context(), ticket, nil, finishJob); err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+func TestDeliveryThatRacesWithAReturnKeepsTheTicketsEnd(t *testing.T) {
+	t.Parallel()
+	onEachTicket(t, func(t *testing.T, d deployment, names []string) {
+		t.Helper()
+		var slow atomic.Bool
+		d.each(func(m *backendtest.Memory) {
+			m.After = func(_ context.Context, c *backendtest.Call) error {
+				if c.Op == backendtest.Inspect && slow.Load() {
+					pass(200 * time.Millisecond) // the first attempt fails meanwhile
+				}
+				return nil
+			}
+		})
+		l := d.locker(t, Options{})
+		ticket, began := ticketFor(t, l, names...), time.Now()
+		go func() {
+			_ = l.DoTicket(t.Context(), ticket, nil, func(context.Context, []fencedstore.Fence) error { pass(time.Second); return errJob })
+		}()
+		pass(900 * time.Millisecond)
+		slow.Store(true)
+		if err := d.locker(t, Options{}).DoTicket(t.Context(), ticket, nil, failJob); !errors.Is(err, errJob) {
+			t.Errorf("got %v, want the job's error", err)
+		}
+		pass(time.Second)
+		slow.Store(false)
+		wantTicket(t, l, time.Hour-time.Since(began), names...)
+	})
+}
+
+func TestShutdownDuringTheAcceptKeepsTheTicket(t *testing.T) {
+	t.Parallel()
+	onEachTicket(t, func(t *testing.T, d deployment, names []string) {
+		t.Helper()
+		l := d.locker(t, Options{})
+		ticket := ticketFor(t, l, names...)
+		synctest.Wait()
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		d.fault(func(_ context.Context, c *backendtest.Call) error {
+			if c.Op == backendtest.Pass {
+				cancel()
+				pass(time.Millisecond)
+			}
+			return nil
+		})
+		err := l.DoTicket(ctx, ticket, nil, func(ctx context.Context, _ []fencedstore.Fence) error { return ctx.Err() })
+		if !errors.Is(err, context.Canceled) || errors.Is(err, ErrUnavailable) {
+			t.Errorf("got %v, want the context's error", err)
+		}
+		pass(time.Minute)
+		wantTicket(t, l, 59*time.Minute, names...)
+	})
+}
+
+func TestJobThatFailsInAnOutageKeepsItsLockWhileTheLeaseLasts(t *testing.T) {
+	t.Parallel()
+	onEachTicket(t, func(t *testing.T, d deployment, names []string) {
+		t.Helper()
+		l := d.locker(t, Options{})
+		for outage, keeps := range map[time.Duration]bool{DefaultTTL / 2: true, 3 * DefaultTTL: false} {
+			ticket, began := ticketFor(t, l, names...), time.Now()
+			err := l.DoTicket(t.Context(), ticket, nil, func(context.Context, []fencedstore.Fence) error {
+				synctest.Wait()
+				d.fault(isDown)
+				time.AfterFunc(outage, func() { d.fault(nil) })
+				return errJob
+			})
+			if !errors.Is(err, errJob) || errors.Is(err, ErrLost) == keeps || time.Since(began) > 2*DefaultTTL {
+				t.Errorf("an outage of %v: got %v after %v", outage, err, time.Since(began))
+			}
+			pass(5 * DefaultTTL)
+			if keeps {
+				wantTicket(t, l, time.Hour-time.Since(began), names...)
+			}
+			if err := l.Discard(t.Context(), ticket); (err == nil) != keeps {
+				t.Errorf("an outage of %v: Discard returned %v", outage, err)
+			}
+			d.wantLive(t, 0)
 		}
 	})
 }
