@@ -61,7 +61,11 @@ func (s *servers) jobs(ctx context.Context, prefix string) (jobs []runlog.Job, _
 		if err != nil {
 			return nil, err
 		}
-		jobs = append(jobs, all[name].Job(name, status.FenceID))
+		job, err := s.runs(name).Job(ctx, all[name], status.FenceID)
+		if err != nil {
+			return nil, fmt.Errorf("cannot read the runs: %w", err)
+		}
+		jobs = append(jobs, job)
 	}
 	return jobs, nil
 }
@@ -70,7 +74,7 @@ func (s *servers) jobs(ctx context.Context, prefix string) (jobs []runlog.Job, _
 func warnOfJobs(jobs []runlog.Job, maxAge time.Duration) (healthy bool) {
 	var problems []string
 	if len(jobs) == 0 {
-		problems = append(problems, "no job matches: check the name, --prefix and --redis")
+		problems = append(problems, "no job matches: check the name, --prefix and --redis; records also expire, and are gone if Redis has lost its data")
 	}
 	for _, job := range jobs {
 		isOverdue := job.LastSuccess == nil || time.Since(job.LastSuccess.Time()) > maxAge

@@ -5,12 +5,14 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 func TestRunsShowsSuccessesAndFailures(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)
-	s.want("fenced runs", 0, "no job matches")
+	s.want("fenced runs", 0, "no job matches.*Redis has lost")
 	s.want("fenced runs --max-age 1h --json", 1, "^fenced: no job matches[^\n]*\n$")
 	s.want("fenced run bill/a --once 9 -- sh -c 'exit 3'; fenced runs", 0, "\nbill/a +no success [^\n]*\nbill/a +failed +9 +\\S+ +2\\S+Z +3\n$")
 	s.want("fenced run bill/a --once 1 -- true; fenced runs --max-age 1h", 1, `succeeded +1 .*failed +9 .*has failed with the key "9"`)
@@ -40,4 +42,32 @@ func TestOldFailureIsListedButRaisesNoAlert(t *testing.T) {
 	s := newShell(t)
 	s.redis.Do(t, "SET", "fenced:run/job/tried/old", fmt.Sprintf(`1:{"fence":1,"host":"h","once":"old","started_at":%q}`, time.Now().Add(-2*time.Hour).Format(time.RFC3339)))
 	s.want("fenced run job --once new -- true; fenced runs --max-age 1h", 0, "succeeded +new .*failed +old ")
+}
+
+func TestRetryAtWorkIsNoFailure(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	s.want("fenced run job --once 1 -- true; fenced run job --once 2 -- false", 1, "")
+	p := s.start("fenced run job --once 2 -n --keep-for 1h --keep-failed -- sh -c \""+untilGo+"; exit 3\"", "ready")
+	s.want("fenced runs --max-age 1h", 0, "succeeded[^\n]*\n$")
+	s.write("go", "")
+	s.wantExit(p, 3, "")
+	s.want("fenced runs --max-age 1h", 1, "failed +2 [^\n]* 3\n.*run it again")
+}
+
+func TestRetryThatFailsBeforeTheLockIsTheNewestAttempt(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	s.want("fenced run job --once 1 -- false; fenced run job --once 2 -- true; fenced run job --once 1 -- ./missing", 127, "")
+	s.want("fenced runs --max-age 1h", 1, "failed +1 [^\n]* 127\n")
+}
+
+func TestRunThatEndsOrStartsDuringRunsIsNotKilled(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	s := newShell(t)
+	s.want("fenced run job --once first -- true; fenced run keyless -- true", 0, "")
+	s.start(`bash -c 'echo ready; for i in $(seq 2000); do fenced run job --once $i -- true; fenced run keyless -- true; done'`, "ready")
+	s.redis.Proxy.Delay(20 * time.Millisecond) // runs begin and end between two requests
+	s.want("for i in $(seq 15); do fenced runs --max-age 1h --redis "+s.redis.Addr()+" | sed -n /failed/p; done", 0, "^$")
 }

@@ -36,6 +36,11 @@ type Run struct {
 // Time is the end of the run, or its start if no end is recorded.
 func (r Run) Time() time.Time { return cmp.Or(r.EndedAt, r.StartedAt) }
 
+// isAtWork takes the fence of the lock's holder, which is 0 if the lock is free.
+func (r Run) isAtWork(running int64) bool {
+	return running != 0 && r.Fence >= running && r.EndedAt.IsZero() && !r.Done
+}
+
 // withoutCommand replaces the errors that quote the command line, which may have a secret.
 func (r Run) withoutCommand() Run {
 	switch {
@@ -108,8 +113,7 @@ type Records map[string]Run
 func (rs Records) byKey(running int64) map[string][]Run {
 	groups := map[string][]Run{}
 	for run := range maps.Values(rs) {
-		isAtWork := running != 0 && run.Fence >= running && run.EndedAt.IsZero() && !run.Done
-		if !isAtWork {
+		if !run.isAtWork(running) {
 			run.KillAfterMS = 0
 			groups[run.Once] = append(groups[run.Once], run)
 		}
@@ -133,23 +137,22 @@ func result(runs []Run) Run {
 type Job struct {
 	Name        string `json:"name"`
 	LastSuccess *Run   `json:"last_success,omitempty"`
-	// Failures has the newest attempt of each key that is not done, oldest first. Runs without a key
-	// count as one key, which any later success settles.
+	// Failures has the newest attempt of each key that is neither done nor at work, oldest first.
+	// Runs without a key count as one key, which any later success settles.
 	Failures []Run `json:"failures"`
 }
 
-// Job sums up all records of name. running is the fence of the lock's holder, or 0.
-func (rs Records) Job(name string, running int64) Job {
+// job sums up all records of name. Unfinished runs with at least the fence running are at work.
+func (rs Records) job(name string, running int64) Job {
 	job := Job{Name: name, Failures: []Run{}}
-	groups := rs.byKey(running)
-	keyless := groups[""]
+	groups, keyless := rs.byKey(0), rs.byKey(running)[""]
 	delete(groups, "")
 	successes := slices.DeleteFunc(slices.Clone(keyless), func(run Run) bool { return !run.Done })
 	for runs := range maps.Values(groups) {
 		if run := result(runs); run.Done {
 			successes = append(successes, run)
-		} else {
-			job.Failures = append(job.Failures, run)
+		} else if !run.isAtWork(running) {
+			job.Failures = append(job.Failures, *latest(runs)) // perhaps a failure before the lock
 		}
 	}
 	job.LastSuccess = latest(successes)

@@ -3,10 +3,12 @@
 package runlog
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/url"
 	"regexp"
 	"slices"
@@ -115,10 +117,19 @@ func (l Log) Started(ctx context.Context) (Run, error) {
 	return records[kindStarted], err
 }
 
+// readKey returns the records of key, and the copies that may be of any key.
+func (l Log) readKey(ctx context.Context, key string) (Records, error) {
+	escaped := url.PathEscape(key)
+	return l.read(ctx, kindOnce+escaped, kindTried+escaped, kindEnded, kindFailed)
+}
+
 // Result returns the record of key: its success, or else its newest attempt, or nil.
 func (l Log) Result(ctx context.Context, key string) (*Run, error) {
-	escaped := url.PathEscape(key)
-	records, err := l.read(ctx, kindOnce+escaped, kindTried+escaped, kindEnded, kindFailed) // 0.3.0 may have left only a copy
+	records, err := l.readKey(ctx, key)
+	maps.DeleteFunc(records, func(kind string, run Run) bool {
+		isCopy := kind == kindEnded || kind == kindFailed
+		return isCopy && run.Host != "" // 0.3.0 may have left only a copy
+	})
 	runs := records.byKey(0)[key]
 	if len(runs) == 0 {
 		return nil, err
@@ -147,6 +158,26 @@ func (l Log) Last(ctx context.Context, running int64) (*Run, error) {
 		candidates = append(candidates, runs...)
 	}
 	return latest(candidates), nil
+}
+
+// Job sums up and updates the records that Scan has found. running is the fence of the lock's holder after
+// the scan, or 0. A run that has released the lock by then has recorded its end, unless it was killed.
+func (l Log) Job(ctx context.Context, scanned Records, running int64) (Job, error) {
+	next := int64(1) // a run that began after the scan has at least this fence
+	for run := range maps.Values(scanned) {
+		next = max(next, run.Fence+1)
+	}
+	running = min(cmp.Or(running, next), next)
+	for _, run := range scanned.job(l.name, running).Failures {
+		if run.EndedAt.IsZero() {
+			newer, err := l.readKey(ctx, run.Once)
+			if err != nil {
+				return Job{}, err
+			}
+			maps.Copy(scanned, newer)
+		}
+	}
+	return scanned.job(l.name, running), nil
 }
 
 // values are the stored texts of one server, by their keys.
