@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -74,22 +75,130 @@ func TestScriptOfTheManualBillsOnce(t *testing.T) {
 	s := newShell(t).withPostgres()
 	s.sql("create table customer as select 1 id; create table invoice (id int, day date); select fencedstore.protect('invoice', 'a b')")
 	s.write("bill.sql", manualBlock(t, "FENCED_ONCE_KEY")+`\! echo committed; sleep 600`)
-	const run = "fenced run 'a b' --ttl 3s --once 1/2 --pg-env -- psql -X -v ON_ERROR_STOP=1 -f bill.sql"
+	const run = "fenced run 'a b' --ttl 3s --once 2001-02-03 --pg-env -- psql -X -v ON_ERROR_STOP=1 -f bill.sql"
 	p := s.start(run, "committed")
 	must(t, syscall.Kill(p.Pid(), syscall.SIGKILL))
 	s.want(run, 0, "^fenced: skipped")
 	s.want("FENCED_POSTGRES= "+run[:strings.Index(run, "--pg-env")]+"-- echo ran", 0, "^fenced: skipped")
-	s.want("fenced run 'a b' -q --once other -- false; fenced runs", 0, "a b +succeeded +1/2 .*unknown\n")
-	if got := s.sql("select count(*) from invoice"); got != "[[1]]" {
-		t.Errorf("got %s bills, want 1", got)
+	s.want("fenced run 'a b' -q --once other -- false; fenced runs", 0, "a b +succeeded +2001-02-03 .*unknown\n")
+	if got := s.sql("select day::text from invoice"); got != "[[2001-02-03]]" {
+		t.Errorf("got the bills %s, want one for the key's day", got)
 	}
+}
+
+// manualScriptWith returns the manual's bill.sql with other work.
+func manualScriptWith(t *testing.T, work string) string {
+	t.Helper()
+	return regexp.MustCompile("INSERT INTO invoice.*").ReplaceAllLiteralString(manualBlock(t, "FENCED_ONCE_KEY"), work)
+}
+
+// withRole makes all clients use a role that may call only functions, which are separated by spaces.
+func (s *shell) withRole(functions string) {
+	role := s.db + "_job"
+	s.sql("create role " + role + "; grant usage on schema fencedstore to " + role)
+	s.t.Cleanup(func() { s.sql("drop owned by " + role + "; drop role " + role) })
+	for function := range strings.FieldsSeq(functions) {
+		s.sql("grant execute on function fencedstore." + function + " to " + role)
+	}
+	s.env = append(s.env, "PGOPTIONS=-c role="+role)
+}
+
+func TestScriptOfTheManualDoesNotBlockItsRetry(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.withRole("version claim guard guard_many holders claim_many take_over evict_older terminate once enter")
+	s.write("bill.sql", manualScriptWith(t, "\\echo ready\nSELECT pg_sleep(600);"))
+	p := s.start("fenced run job --once day -- "+psql+"-f bill.sql", "ready")
+	s.awaitSQL(sessions+"wait_event = 'PgSleep'", "[[1]]")
+	must(t, syscall.Kill(p.Pid(), syscall.SIGTERM))
+	s.wantExit(p, 143, "")
+	s.want("PGOPTIONS+=' -c lock_timeout=1s' fenced run job --once day -- echo again", 0, "^again\n$")
+}
+
+func TestKeyInAnOpenTransactionHasARemedy(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.start(psql+`-c begin -c "select fencedstore.once('run/job/once/day')" -c '\! echo ready; sleep 600'`, "ready")
+	s.want("PGOPTIONS='-c lock_timeout=100ms' fenced run job --once day -- echo ran", 125, "^fenced: --once: [^:]*pg_terminate_backend[^:]*fencedstore.enter")
+}
+
+func TestFailedClaimKeepsTheStatusOfTheJob(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	const warning = "may accept the job's writes"
+	for name, c := range map[string]struct {
+		fault func(s *shell, postgres *testenv.Proxy, p *testenv.Process)
+		code  int
+	}{
+		"Postgres is down": {func(_ *shell, postgres *testenv.Proxy, _ *testenv.Process) { postgres.Refuse() }, 3},
+		"TERM while Postgres is down": {func(s *shell, postgres *testenv.Proxy, p *testenv.Process) {
+			postgres.Refuse()
+			must(s.t, syscall.Kill(p.Pid(), syscall.SIGTERM))
+			s.await(p, warning)
+		}, 143},
+		"the claim is an error": {func(s *shell, _ *testenv.Proxy, _ *testenv.Process) {
+			s.sql("alter table fencedstore.fence add check (false) not valid")
+		}, 3},
+		"Redis's reply is lost": {func(s *shell, _ *testenv.Proxy, p *testenv.Process) {
+			s.want("fenced run other -- false", 1, "") // loads the scripts
+			s.redis.Proxy.CutRepliesAt("{job}")
+			s.write("go", "")
+			s.await(p, warning)
+			s.redis.Proxy.Heal()
+		}, 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, server := newShell(t).withPostgres(), testenv.SharedPostgres(t)
+			proxy, err := testenv.NewProxy(server.DirectAddr())
+			must(t, err)
+			t.Cleanup(func() { _ = proxy.Close() })
+			address := strings.Replace(server.DirectURL(s.db), server.DirectAddr(), proxy.Addr(), 1)
+			s.write("job", untilGo+"; exit 3")
+			p := s.start("fenced run job --once day --ttl 1h --redis "+s.redis.Addr()+" --postgres '"+address+"' -- sh job", "ready")
+			c.fault(s, proxy, p)
+			s.write("go", "")
+			s.wantExit(p, c.code, warning)
+			wantNo(t, p, "by force")
+			s.want("fenced status job", 0, fmt.Sprintf("exit +%d\n$", c.code))
+		})
+	}
+}
+
+func TestNestedRunDoesNotInheritTheKey(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	s.want("fenced run outer --once day -- fenced run inner -- printenv FENCED_ONCE_KEY", 1, "^$")
+}
+
+func TestDeletedRecordAllowsARerun(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	s.want("fenced run job --once day -- true", 0, "^$")
+	s.redis.Do(t, "DEL", "fenced:run/job/once/day")
+	s.want("fenced run job --once day -- echo again", 0, "^again\n$")
+}
+
+func TestSuccessInPostgresWaitsForRedisBeyondTheLease(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	p := s.start("fenced run job --once day --ttl 4s --kill-after 1ms --redis "+s.redis.Addr()+" -- "+untilGo, "ready")
+	s.redis.Proxy.Refuse()
+	s.write("go", "")
+	s.await(p, "done")
+	s.want("sleep 8", 0, "") // longer than the lease and one attempt
+	s.redis.Proxy.Heal()
+	s.wantExit(p, 0, "")
+	s.want("fenced runs --max-age 1h", 0, "succeeded[^\n]* 0\n$")
 }
 
 func TestWaitersKeepNoConnection(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t).withPostgres()
-	s.write("bill.sql", strings.Replace(manualBlock(t, "FENCED_ONCE_KEY"), "INSERT INTO invoice SELECT id, current_date FROM customer;", `\! `+untilGo, 1))
+	s.write("bill.sql", manualScriptWith(t, `\! `+untilGo))
 	holder := s.start("fenced run job --once day -- "+psql+"-f bill.sql", "ready")
 	const wait = "env PGAPPNAME=waiter fenced run job "
 	skipper, runner := s.start(wait+"--once day -- echo ran", "waiting"), s.start(wait+"-- echo ran", "waiting")

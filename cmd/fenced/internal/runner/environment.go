@@ -25,6 +25,8 @@ import (
 // fencesVariable has the fences of all enclosing runs, separated by spaces.
 const fencesVariable = "FENCED_FENCES"
 
+const onceVariable = "FENCED_ONCE_KEY"
+
 // outerFences returns the fences of the runs that enclose a run of name.
 func outerFences(name string) ([]fencedstore.Fence, error) {
 	var fences []fencedstore.Fence
@@ -55,12 +57,15 @@ func (r *runner) newEnvironment() (*environment, error) {
 	}
 	env := &environment{variables: map[string]string{}, outer: outer, withPGOptions: r.PostgresURL != "" && !r.NoPGOptions}
 	if r.PGEnv {
-		env.variables, err = libpqVariables(r.PostgresURL)
+		if env.variables, err = libpqVariables(r.PostgresURL); err != nil {
+			return nil, err
+		}
 	}
-	if r.Once != "" && err == nil {
-		env.variables["FENCED_ONCE_KEY"] = runlog.OnceKey(r.Name, r.Once)
+	env.variables[onceVariable] = "" // with an enclosing run's key, the job could mark that run as done
+	if r.Once != "" {
+		env.variables[onceVariable] = runlog.OnceKey(r.Name, r.Once)
 	}
-	return env, err
+	return env, nil
 }
 
 // with returns the whole environment of a command that runs under f.

@@ -64,13 +64,12 @@ func (r *runner) release(ctx context.Context, o outcome, exit *exitcode.Error) e
 	keepAnyway := r.KeepFailed && r.Acquire.KeepFor > 0 && o.stopCause == nil
 	claimFollows := o.stopCause != nil && errors.Is(o.stopCause.Err, errStopRequested) // by fenced release
 	mayStillWrite := r.Verify != nil && !r.record.Done && o.refused == nil
-	release := r.lock.ReleaseNow
+	release, forced := r.lock.ReleaseNow, false
 	switch {
 	case keepAsSuccess || keepAnyway:
 		release = r.lock.Release
-	case mayStillWrite && !claimFollows && r.endTenure(ctx):
-		_ = release(ctx) // frees the legacy key
-		return nil
+	case mayStillWrite && !claimFollows:
+		forced = r.endTenure(ctx) // leaves the legacy key, and after an error perhaps the lock
 	}
 	var err error
 	end := time.Now().Add(min(r.lock.Remaining(), recordPatience))
@@ -78,12 +77,16 @@ func (r *runner) release(ctx context.Context, o outcome, exit *exitcode.Error) e
 		err = release(ctx)
 		return !errors.Is(err, fencedlock.ErrUnavailable)
 	})
+	if forced && errors.Is(err, fencedlock.ErrLost) {
+		return nil
+	}
 	return err
 }
 
-// endTenure claims a newer fence, and reports whether that has freed the lock. The server goes on with
-// the statement of a client that was killed, and would commit it after the release.
-func (r *runner) endTenure(ctx context.Context) bool {
+// endTenure claims a newer fence. The server goes on with the statement of a client that was killed, and
+// would commit it after the release. forced is false only if the lock was lost before: a ForceRelease
+// that fails may have ended the tenure too.
+func (r *runner) endTenure(ctx context.Context) (forced bool) {
 	err := r.Locker.ForceRelease(ctx, r.Name, r.lock.Fence().ID)
 	mismatch, isLost := errors.AsType[*fencedlock.FenceMismatchError](err)
 	switch {
@@ -98,7 +101,7 @@ func (r *runner) endTenure(ctx context.Context) bool {
 	if err != nil {
 		r.Warnf("the database may accept the job's writes until the next run: %s", r.Describe(err))
 	}
-	return err == nil && !isLost
+	return !isLost
 }
 
 // ClaimIfFree makes the database refuse the fences of all former holders. A holder does so itself.

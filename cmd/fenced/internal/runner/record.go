@@ -47,12 +47,15 @@ func (r *runner) retryUntil(deadline time.Time, try func() bool) {
 	}
 }
 
-// recordEnd reports whether Redis has the record. It tries while the lease lasts, and for longer if
-// nothing else keeps a success of --once.
+// recordEnd reports whether Redis has the record. It tries while the lease lasts, and for longer after
+// a success of --once.
 func (r *runner) recordEnd(ctx context.Context, exit *exitcode.Error) bool {
 	patience, problem := min(r.lock.Remaining(), recordPatience), "the end of this run is not recorded"
-	if r.record.Done && r.Once != "" && !r.record.InPostgres {
-		patience, problem = recordPatience, "the command has succeeded, but that is not recorded, so it may run again"
+	if r.record.Done && r.Once != "" {
+		patience, problem = recordPatience, "the command has succeeded, but only Postgres has recorded that"
+		if !r.record.InPostgres {
+			problem = "the command has succeeded, but that is not recorded, so it may run again"
+		}
 	}
 	var err error
 	r.retryUntil(time.Now().Add(patience), func() bool {
@@ -158,6 +161,9 @@ func (r *runner) hasKey(ctx context.Context) (bool, error) {
 		return true, nil
 	case errors.Is(err, notDone), isSlow && r.lock == nil:
 		return false, nil
+	case errors.Is(err, postgres.ErrInProgress):
+		err = errors.New("an open transaction of an earlier run still has the key; wait for it, or find it in pg_stat_activity and end it " +
+			"with pg_terminate_backend; fenced ends it by itself if the job calls fencedstore.enter first")
 	case errors.Is(err, postgres.ErrRights):
 		if grant := MissingOnceGrant(ctx, r.Pool); grant != "" {
 			err = errors.New("the role lacks a right; as an administrator, run " + grant)
