@@ -110,7 +110,11 @@ func setFromEnvironment(flags *pflag.FlagSet) (err error) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		name := variableOf(f)
 		if value := strings.TrimSpace(os.Getenv(name)); value != "" && !f.Changed && err == nil {
-			if err = f.Value.Set(value); err != nil {
+			err = f.Value.Set(value)
+			if err != nil && f.Value.Type() == "bool" {
+				err = errors.New("write true or false")
+			}
+			if err != nil {
 				err = fmt.Errorf("%s: %w", name, err)
 			}
 		}

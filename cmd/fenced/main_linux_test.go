@@ -157,7 +157,6 @@ func TestInputAsTyped(t *testing.T) {
 	s.want("fenced run job --ttl 5 -- true", 125, "unit is missing")
 	s.want("FENCED_TTL=5 fenced list", 1, "FENCED_TTL: the unit is missing")
 	s.want("fenced run job true", 125, "NAME -- COMMAND")
-	s.want("fenced run '' -- true", 125, "resource is empty")
 	s.want("fenced list --redis rediss://$FENCED_REDIS?dial_timeout=1s", 1, "(?i)TLS")
 	s.want("FENCED_REDIS= fenced list", 1, "--redis or FENCED_REDIS")
 	s.want("fenced list --redis $FENCED_REDIS,$FENCED_REDIS", 1, "need --quorum")

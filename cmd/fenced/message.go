@@ -23,10 +23,11 @@ var nameFlags = strings.NewReplacer(
 	"Options.Legacy", "--legacy-key", "Options.ClaimTimeout", fencedlock.DefaultClaimTimeout.String(), "NewQuorum", "--quorum",
 	"Store.CheckEviction", "fenced check", "name this store in the lock's Options.Stores, or call Claim first", "was the database restored?",
 	"migrate.Up or ", "", "nodes has ", "--redis has ", "id must be", "--to must be", context.DeadlineExceeded.Error(), "no answer in time",
+	"resource is empty", "NAME is empty: is a shell variable unset?", "(rights missing: ", "(",
 ).Replace
 
 // goNames matches the packages and types that begin a part of an error's text.
-var goNames = regexp.MustCompile(`(^|[:;] |\(|but )(?:(?:fencedlock|fencedstore|postgres|mysql|migrate|redis|strconv\.\w+|store \d+ \(\S+\)): )+`)
+var goNames = regexp.MustCompile(`(^|[:;] |\(|but )(?:(?:fencedlock|fencedstore|postgres|mysql|migrate|redis|strconv\.\w+|store \d+ \(\S+\)|once "run/\S+"): )+`)
 
 // plain words a text of the library for an operator, on one line.
 func plain(text string) string { return nameFlags(goNames.ReplaceAllString(oneLine(text), "$1")) }
@@ -36,6 +37,8 @@ func describe(err error) string {
 	var remedy string
 	_, isNetwork := errors.AsType[*net.OpError](err)
 	switch {
+	case strings.Contains(err.Error(), "no permissions to run the 'scan' command"): // Redis has one code for all rights
+		return "the Redis user may not list keys; give it the right +scan on every server"
 	case errors.Is(err, postgres.ErrRights), errors.Is(err, postgres.ErrSchema), errors.Is(err, fencedlock.ErrConfig): // they have one
 	case errors.Is(err, fencedlock.ErrFenceMismatch):
 		remedy = "fenced status shows the current fence"

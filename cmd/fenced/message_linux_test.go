@@ -33,6 +33,11 @@ func TestErrorsSpeakToOperators(t *testing.T) {
 		{"run job -- missing", 127, `"missing" was not found; check`},
 		{"run job -- /", 126, "must be an executable file"},
 		{"run job --ttl 1ms -- true", 125, "--ttl is 1ms"},
+		{"run a --once -- true", 125, "--once needs a key"},
+		{"run -- true", 125, "give the name of one lock"},
+		{"run '' -- true", 125, "NAME is empty"},
+		{"list --redis rediss://$FENCED_REDIS --redis-ca missing", 1, "--redis-ca: open missing"},
+		{"list --redis rediss://$FENCED_REDIS --redis-cert missing", 1, "--redis-cert or --redis-key: open missing"},
 		{"status", 1, "give the name of one lock: fenced status NAME"},
 		{"evict a b", 1, "give the name of one lock"},
 		{"status job --nope", 1, "see fenced status --help"},
@@ -47,6 +52,28 @@ func TestErrorsSpeakToOperators(t *testing.T) {
 			t.Errorf("%s: got %s", c.args, out)
 		}
 	}
+}
+
+func TestErrorsNameTheirCause(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.write("crlf", "#!/bin/sh\r")
+	s.want("fenced run job -- ./crlf", 127, "interpreter.*CRLF")
+	s.want("fenced status ''", 1, "NAME is empty")
+	s.want("FENCED_QUORUM=yes fenced list", 1, "^fenced: FENCED_QUORUM: write true or false\n$")
+	s.redis.Do(t, "ACL", "SETUSER", "worker", "on", ">pw", "~*", "&*", "+@all", "-scan")
+	s.want("fenced list --redis worker:pw@$FENCED_REDIS", 1, `\+scan`)
+	s.want("fenced runs --redis worker:pw@$FENCED_REDIS", 1, `\+scan`)
+	s.withRole("version")
+	for _, args := range []string{"status job", "forget --yes", "raise --yes", "run job -- true", "run job --once day -- true"} {
+		p := testenv.Start(t, s.command("! fenced "+args))
+		s.wantExit(p, 0, "GRANT|rights missing")
+		if out := p.Output(); strings.Count(out, "rights missing") > 1 || strings.Contains(out, "Marks deleted") {
+			t.Errorf("%s: got %s", args, out)
+		}
+	}
+	s.sql("alter function fencedstore.once rename to gone")
+	s.want("fenced run job --once day -- true", 125, "^fenced: --once: schema")
 }
 
 func TestMistakesDoNotLookHealthy(t *testing.T) {

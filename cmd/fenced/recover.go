@@ -123,6 +123,9 @@ func newForget(s *servers) *cobra.Command {
 		for total := int64(0); ; {
 			n, more, err := s.db.forget(cmd.Context(), olderThan, *oneCounter)
 			total += n
+			if err != nil && total == 0 {
+				return err
+			}
 			if err != nil || !more {
 				return errors.Join(printLines(fmt.Sprintf("Marks deleted: %d", total)), err)
 			}

@@ -52,11 +52,14 @@ func (f *redisFlags) open(ctx context.Context, flagName string) (clients []redis
 	}
 	for _, addr := range addrs {
 		d, err := userinput.Redis(addr, f.parseDeployment)
-		if err == nil {
-			err = f.configureTLS(d.tls)
+		if err == nil && d.tls == nil && f.ca+f.cert+f.key != "" {
+			err = errors.New("TLS certificates need a rediss:// URL")
 		}
 		if err != nil {
 			return clients, fmt.Errorf("%s: %w", flagName, err)
+		}
+		if err := f.configureTLS(d.tls); err != nil {
+			return clients, err
 		}
 		if !f.quorum { // a quorum works while some servers are down
 			client, err := d.probe(ctx)
@@ -144,23 +147,20 @@ func (d *deployment) probe(ctx context.Context) (redis.UniversalClient, error) {
 }
 
 func (f *redisFlags) configureTLS(config *tls.Config) error {
-	if config == nil && f.ca+f.cert+f.key != "" {
-		return errors.New("TLS certificates need a rediss:// URL")
-	}
 	if f.ca != "" {
 		pem, err := os.ReadFile(f.ca)
 		if err != nil {
-			return err
+			return fmt.Errorf("--redis-ca: %w", err)
 		}
 		config.RootCAs = x509.NewCertPool()
 		if !config.RootCAs.AppendCertsFromPEM(pem) {
-			return fmt.Errorf("%s has no PEM certificate", f.ca)
+			return fmt.Errorf("--redis-ca: %s has no PEM certificate", f.ca)
 		}
 	}
 	if f.cert+f.key != "" {
 		pair, err := tls.LoadX509KeyPair(cmp.Or(f.cert, f.key), cmp.Or(f.key, f.cert)) // one file may have both
 		if err != nil {
-			return err
+			return fmt.Errorf("--redis-cert or --redis-key: %w", err)
 		}
 		config.Certificates = []tls.Certificate{pair}
 	}

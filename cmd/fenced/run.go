@@ -48,7 +48,12 @@ func newRun(s *servers) *cobra.Command {
 		Use: "run NAME [flags] -- COMMAND [ARG...]", Short: "Run a command under a lock", Long: runHelp,
 		Example: `  fenced run billing --once "$(date +%F)" --pg-env -- psql -v ON_ERROR_STOP=1 -f bill.sql`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if cmd.ArgsLenAtDash() != 1 || len(args) < 2 {
+			switch names := cmd.ArgsLenAtDash(); {
+			case strings.HasPrefix(f.Once, "-"): // it may have taken the --
+				return fmt.Errorf("--once needs a key, not %s: is a shell variable unset?", f.Once)
+			case names == 0:
+				return oneName(cmd, nil)
+			case names != 1 || len(args) < 2:
 				return errNoDashes
 			}
 			if cmd.Flags().Changed("wait") && cmd.Flags().Changed("no-wait") {
@@ -101,8 +106,6 @@ func (f *runFlags) check(s *servers, name string) error {
 		return errors.New("--wait, --kill-after and --max-hold must not be negative")
 	case f.Remember < time.Second:
 		return errors.New("--remember must be at least 1s")
-	case strings.HasPrefix(f.Once, "-"):
-		return fmt.Errorf("--once needs a key, not %s: is a shell variable unset?", f.Once)
 	case f.Once != "" && len(runlog.OnceKey(name, f.Once)) > fencedstore.MaxResource:
 		return fmt.Errorf("NAME and the key of --once may have %d bytes together, when escaped as in a URL", fencedstore.MaxResource-len(runlog.OnceKey("", "")))
 	case f.PGEnv && s.postgresURL == "":

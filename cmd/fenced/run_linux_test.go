@@ -54,7 +54,7 @@ func TestRunKeepsTheLockWhileItsChildHandlesASignal(t *testing.T) {
 func TestCommandWithoutDashesIsRefused(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)
-	for _, args := range []string{"backup pg_dump -h db shop", "pg_dump -h db shop", "backup pg_dump -U app", "backup df --help", "backup ls -h -- a", "-- true"} {
+	for _, args := range []string{"backup pg_dump -h db shop", "pg_dump -h db shop", "backup pg_dump -U app", "backup df --help", "backup ls -h -- a"} {
 		s.want("fenced run "+args, 125, "^fenced: [^\n]*put -- between[^\n]*\n$")
 	}
 	s.want("fenced -- true", 1, "put -- between")

@@ -159,6 +159,10 @@ func cannotStart(name string, err error) *exitcode.Error {
 	if errors.Is(err, child.ErrSupervisor) {
 		return &exitcode.Error{Code: exitcode.OwnError, Err: err}
 	}
+	if _, isLookup := errors.AsType[*exec.Error](err); !isLookup && errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf("the interpreter of %q was not found; check its #! line, which must not end with CRLF", name)
+		return &exitcode.Error{Code: exitcode.NotFound, Err: err}
+	}
 	remedy := "check its spelling and PATH"
 	if variable, _, isAssignment := strings.Cut(name, "="); isAssignment {
 		name, remedy = variable+"=***", "no shell reads it, so set variables before fenced"
