@@ -9,6 +9,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/redis/go-redis/v9"
 	"github.com/spf13/cobra"
 
 	"github.com/fenced-go/fenced/cmd/fenced/internal/rehearsal"
@@ -37,8 +38,6 @@ func describe(err error) string {
 	var remedy string
 	_, isNetwork := errors.AsType[*net.OpError](err)
 	switch {
-	case strings.Contains(err.Error(), "no permissions to run the 'scan' command"): // Redis has one code for all rights
-		return "the Redis user may not list keys; give it the right +scan on every server"
 	case errors.Is(err, postgres.ErrRights), errors.Is(err, postgres.ErrSchema), errors.Is(err, fencedlock.ErrConfig): // they have one
 	case errors.Is(err, fencedlock.ErrFenceMismatch):
 		remedy = "fenced status shows the current fence"
@@ -52,6 +51,14 @@ func describe(err error) string {
 		text += "; " + remedy
 	}
 	return secrets.Redact(text)
+}
+
+// nameScanRight words a refused listing, whose other rights every command needs.
+func nameScanRight(err error) error {
+	if refusal, ok := errors.AsType[redis.Error](err); ok && redis.HasErrorPrefix(refusal, "NOPERM") {
+		return errors.New("the Redis user may not list keys; on every server it needs +scan, and the rights that fenced check asks for")
+	}
+	return err
 }
 
 func pointToHelp(cmd *cobra.Command, err error) error {

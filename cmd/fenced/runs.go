@@ -54,7 +54,7 @@ func (s *servers) jobs(ctx context.Context, prefix string) (jobs []runlog.Job, _
 	}
 	all, err := s.runs(prefix).Scan(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("cannot read the runs: %w", err)
+		return nil, fmt.Errorf("cannot read the runs: %w", nameScanRight(err))
 	}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		status, err := s.locker.Inspect(ctx, name)
