@@ -47,6 +47,11 @@ var plainHandlers = map[string]http.HandlerFunc{
 		w.Header().Set("Ignored", "1")
 		w.Header().Set("Sum", "4")
 	},
+	"late-edit": func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Kept", "1")
+		w.WriteHeader(http.StatusCreated)
+		w.Header()["Kept"][0] = "2"
+	},
 	"body-not-allowed": func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusNoContent)
 		if _, err := fmt.Fprint(w, "body"); err == nil {

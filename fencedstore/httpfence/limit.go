@@ -18,9 +18,10 @@ type requestBody struct {
 	cutOff atomic.Bool
 }
 
-// watch puts b in place of the body of req.
+// watch puts b in place of the body of req, if the rest of it could hold up the connection.
 func (b *requestBody) watch(req *http.Request) {
-	if req.Body == nil || req.Body == http.NoBody {
+	_, buffered := req.Body.(io.Seeker)
+	if buffered || req.ProtoMajor != 1 || req.Body == nil || req.Body == http.NoBody {
 		return
 	}
 	b.ReadCloser, req.Body = req.Body, b

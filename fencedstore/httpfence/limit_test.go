@@ -58,3 +58,27 @@ func TestBodyLimitsWorkAsWithoutRequire(t *testing.T) {
 		}
 	}
 }
+
+type bufferedBody struct{ *strings.Reader }
+
+func (bufferedBody) Close() error { return nil }
+
+func TestBodyIsNotWrappedWhereNoConnectionCanBeClosed(t *testing.T) {
+	t.Parallel()
+	for http2, body := range map[bool]io.ReadCloser{false: bufferedBody{strings.NewReader("a")}, true: io.NopCloser(strings.NewReader("a"))} {
+		h := httpfence.Require(nil, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			if r.Body != body {
+				t.Errorf("HTTP2 %v: got a %T, want the %T", http2, r.Body, body)
+			}
+		}))
+		url, _, client := serveProtocol(t, http2, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			r.Body = body
+			h.ServeHTTP(w, r)
+		}))
+		req, err := http.NewRequestWithContext(fenced(t), http.MethodPost, url, nil)
+		wantErr(t, err, nil)
+		resp, err := client.Do(req)
+		wantErr(t, err, nil)
+		wantErr(t, resp.Body.Close(), nil)
+	}
+}

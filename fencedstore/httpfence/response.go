@@ -44,18 +44,12 @@ type response struct {
 	http.ResponseWriter
 	state  responseState
 	status int
-	header []field // as of the status
-	body   []byte  // held back
-	room   int64   // how many more bytes the server would accept
+	header http.Header // as of the status
+	body   []byte      // held back
+	room   int64       // how many more bytes the server would accept
 	// returned says that the handler has returned. Echo, for one, writes its errors after that.
 	returned bool
 	request  requestBody
-}
-
-// field is an entry of a header. A list of them is cheaper than a second map.
-type field struct {
-	name   string
-	values []string
 }
 
 // writer returns r with the optional interfaces of the server's writer.
@@ -97,12 +91,8 @@ func (r *response) WriteHeader(status int) {
 // start holds the status and the header, unless the response has already begun.
 func (r *response) start(status int) {
 	if r.state == unstarted {
-		header := r.Header()
-		r.state, r.status, r.room = held, status, bodyLimit(status, header)
-		r.header = make([]field, 0, len(header))
-		for name, values := range header {
-			r.header = append(r.header, field{name, values})
-		}
+		r.state, r.status, r.header = held, status, r.Header().Clone()
+		r.room = bodyLimit(status, r.header)
 	}
 	if r.returned { // nobody would send it later
 		_ = r.release()
@@ -235,7 +225,7 @@ func (r *response) send(n int) error {
 	}
 	if r.state == held {
 		r.state = sent
-		if r.isHeaderChanged() {
+		if !maps.EqualFunc(r.Header(), r.header, slices.Equal) {
 			defer maps.Copy(r.Header(), r.rewindHeader())
 		}
 		if r.status != implicitStatus {
@@ -250,31 +240,22 @@ func (r *response) send(n int) error {
 	return err
 }
 
-func (r *response) isHeaderChanged() bool {
-	header := r.Header()
-	for _, f := range r.header {
-		if values, ok := header[f.name]; !ok || !slices.Equal(values, f.values) {
-			return true
-		}
-	}
-	return len(header) != len(r.header)
-}
-
 // rewindHeader makes the header what it was at the status. It returns the later header, which may
 // have trailers.
 func (r *response) rewindHeader() http.Header {
 	header := r.Header()
 	later := maps.Clone(header)
 	clear(header)
-	for _, f := range r.header {
-		header[f.name] = f.values
-	}
+	maps.Copy(header, r.header)
 	return later
 }
 
 // serve calls next, and ends its response.
 func (r *response) serve(next http.Handler, req *http.Request) {
 	defer func() {
+		if r.state == sent { // if next has panicked, whoever recovers ends the response as complete
+			_ = r.release()
+		}
 		r.returned, r.body = true, nil
 		if r.state == held { // next has panicked, and whoever recovers may answer
 			r.state = unstarted

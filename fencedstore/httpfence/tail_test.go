@@ -81,3 +81,26 @@ func TestDecoderGetsADocumentOnlyIfNoErrorFollows(t *testing.T) {
 		}
 	}
 }
+
+func TestRecoveredPanicKeepsTheEndOfAResponseUnlessItWasRefused(t *testing.T) {
+	t.Parallel()
+	for refusal, want := range map[error]error{nil: nil, stale: fencedstore.ErrUnknownOutcome} {
+		h := httpfence.Require(nil, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			_, _ = io.WriteString(w, strconv.Quote(document(10_000)))
+			httpfence.WriteError(w, refusal)
+			panic("after the response")
+		}))
+		url, _, client := serveProtocol(t, false, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			defer func() { _ = recover() }()
+			h.ServeHTTP(w, r)
+		}))
+		req, err := http.NewRequestWithContext(fenced(t), http.MethodPost, url, nil)
+		wantErr(t, err, nil)
+		resp, err := client.Do(req)
+		if err == nil {
+			err = json.NewDecoder(resp.Body).Decode(new(string))
+			_ = resp.Body.Close()
+		}
+		wantErr(t, err, want)
+	}
+}
