@@ -166,7 +166,7 @@ func (r records) removeLower(ctx context.Context, m mark) error {
 		if err := errors.Join(revoke(ctx, r.staging(other)), removeDir(ctx, r.trash(other))); err != nil {
 			return err
 		}
-		if err := os.Remove(r.markFile(other)); err != nil {
+		if err := os.Remove(r.markFile(other)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}

@@ -84,3 +84,16 @@ func TestHighestFloorCountsAfterARestore(t *testing.T) {
 	_, err := os.Stat(string(s.records("r")))
 	wantErr(t, err, os.ErrNotExist)
 }
+
+func TestWriteRevokesAStagingDirectoryThatWasRestored(t *testing.T) {
+	t.Parallel()
+	s, backup, ctx := seeded(t, t.TempDir()), t.TempDir(), t.Context()
+	resume := pauseAt(t, s, "staged", func(s *Store) error { return s.WriteFile(ctx, fence(1), "file", []byte("stale")) })
+	copyOver(t, s.root, backup)
+	must(t, s.Claim(ctx, fence(2)))
+	copyOver(t, backup, s.root)
+	must(t, s.WriteFile(ctx, fence(2), "file", []byte("new")))
+	wantErr(t, resume(), fencedstore.ErrStale)
+	wantFile(t, s, "file", "new")
+	wantOneMark(t, s.records("r"))
+}

@@ -23,7 +23,13 @@ const (
 // revocation; instead f takes a new one through the mark, which fails if f was overtaken.
 func (s *Store) findStaging(ctx context.Context, f fencedstore.Fence) (string, error) {
 	r := s.records(f.Resource)
-	m, err := r.check(f)
+	m, lower, err := r.readAll()
+	if err == nil && !m.matches(f) {
+		m, err = r.check(f)
+	}
+	if err == nil && len(lower) > 0 { // a restore has brought back their staging directories
+		err = r.removeLower(ctx, m)
+	}
 	if err != nil {
 		return "", err
 	}
