@@ -58,9 +58,9 @@ type Options struct {
 	// the size of a value of unknown length. Zero means DefaultPartSize; the least is
 	// MinPartSize.
 	PartSize int
-	// AttemptTimeout bounds one request, after which it is sent again. Requests that transfer
-	// values or pages get one more second for each 64 KiB that they carry together; raise
-	// AttemptTimeout on slower links.
+	// AttemptTimeout bounds one request, after which it is sent again. A request that transfers a
+	// value or a page, or writes a register, gets one more second for each 64 KiB. After a timeout,
+	// it gets twice that, also for the store's other slow transfers. Raise AttemptTimeout on slower links.
 	// Zero means DefaultAttemptTimeout; the least is a millisecond.
 	AttemptTimeout time.Duration
 	// SettleTimeout bounds how long a request is repeated while the store is down or

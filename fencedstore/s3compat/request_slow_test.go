@@ -18,7 +18,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-func TestUploadsThatShareASlowLinkAreSentOnce(t *testing.T) {
+func TestUploadsThatShareASlowLinkAreRepeatedAtMostOnce(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
 	const values, size, rate, chunk = 16, 128 << 10, 320 << 10, 16 << 10
@@ -47,7 +47,24 @@ func TestUploadsThatShareASlowLinkAreSentOnce(t *testing.T) {
 		}
 		return err
 	}), nil)
-	if got := uploads.Load(); got != values {
-		t.Errorf("got %d uploads, want %d", got, values)
+	if got := uploads.Load(); got > 2*values {
+		t.Errorf("got %d uploads, want at most %d", got, 2*values)
+	}
+}
+
+func TestLargeRegisterHasTimeForItsData(t *testing.T) {
+	t.Parallel()
+	testenv.SkipIfShort(t)
+	const timeout = 500 * time.Millisecond
+	srv := s3test.Front(t, s3test.NewFake(t), func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if strings.HasSuffix(r.URL.Path, "/register") && r.ContentLength > 128<<10 {
+			<-time.After(2 * timeout)
+		}
+		next.ServeHTTP(w, r)
+	})
+	s := s3test.Open(t, srv, &s3compat.Options{AttemptTimeout: timeout, SettleTimeout: timeout})
+	f := claimAs(t, s, 5)
+	for i := range 17 { // the last one passes 128 KiB
+		s3test.Put(t, s, f, fmt.Sprint(i), s3test.Pattern(7800))
 	}
 }

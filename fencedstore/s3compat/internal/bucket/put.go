@@ -67,14 +67,16 @@ func (b *Bucket) put(ctx context.Context, o Object, p Payload, over string) (eta
 }
 
 // PutIf writes an object with one request: over the version with etag, or where nothing is if
-// etag is empty. [Classify] tells what an error means.
-func (b *Bucket) PutIf(ctx context.Context, o Object, body []byte, etag string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, b.AttemptTimeout)
-	defer cancel()
+// etag is empty. [Classify] tells what an error means. last is the error of the previous try, if any.
+func (b *Bucket) PutIf(ctx context.Context, o Object, body []byte, etag string, last error) (string, error) {
 	in := b.newPut(o, body)
 	b.setCondition(in, etag)
 	request, sent := new(sending), time.Now()
-	out, err := send(ctx, b, b.api.PutObject, in, request.watch)
+	var out *s3.PutObjectOutput
+	err := b.tryWithTimeout(ctx, int64(len(body)), last, func(ctx context.Context) (err error) {
+		out, err = send(ctx, b, b.api.PutObject, in, request.watch)
+		return err
+	})
 	if err != nil {
 		return "", request.wrap(err)
 	}

@@ -85,14 +85,27 @@ func (b *Bucket) timeFor(size int64) time.Duration {
 // RetryWithTimeout is Retry for a request with size bytes of data. Each try has a time limit; in the
 // SDK it would last as long as its connection.
 func (b *Bucket) RetryWithTimeout(ctx context.Context, size int64, try func(ctx context.Context) error) error {
+	var last error
 	return b.Retry(ctx, func() error {
-		within, cancel := context.WithTimeout(ctx, b.timeFor(size*maxSharing))
-		defer cancel()
-		if size == 0 {
-			return try(within)
-		}
-		return b.transfer(within, size, try)
+		last = b.tryWithTimeout(ctx, size, last, try)
+		return last
 	})
+}
+
+// tryWithTimeout calls try once. last is the error of the previous try. A dead connection and a
+// slow, shared link look the same at first, so only a try after a timeout waits for its share.
+func (b *Bucket) tryWithTimeout(ctx context.Context, size int64, last error, try func(ctx context.Context) error) error {
+	limit := b.timeFor(size)
+	if errors.Is(last, context.DeadlineExceeded) {
+		size *= 2 // the kernel still sends what it has buffered of the previous try
+		limit = b.timeFor(size * maxSharing)
+	}
+	within, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	if size == 0 {
+		return try(within)
+	}
+	return b.transfer(within, size, try)
 }
 
 // transfer calls try, and ends it once AttemptTimeout has passed and then its share of minRate

@@ -65,6 +65,59 @@ func TestSilentTransfersEndAfterTheirCommonTime(t *testing.T) {
 	}
 }
 
+// New connections work, so the first tries must not wait for each other.
+func TestDeadConnectionsEndAfterTheirOwnTime(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const size = 4 * minRate
+		b, began := New(nil, defaults), time.Now()
+		var uploads sync.WaitGroup
+		for range 16 {
+			uploads.Go(func() {
+				dead := true
+				err := b.RetryWithTimeout(t.Context(), size, func(ctx context.Context) error {
+					if dead {
+						<-ctx.Done()
+					}
+					dead = false
+					return ctx.Err()
+				})
+				if took := time.Since(began); err != nil || took > b.timeFor(size)+time.Second {
+					t.Errorf("got %v after %v, want success after %v", err, took, b.timeFor(size))
+				}
+			})
+		}
+		uploads.Wait()
+	})
+}
+
+// The link carries all uploads, and what was buffered of their first tries.
+func TestTriesAfterATimeoutHaveTimeForBothCopies(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const count, size = 16, 4 * minRate
+		b := New(nil, defaults)
+		var uploads sync.WaitGroup
+		for range count {
+			uploads.Go(func() {
+				tries := 0
+				err := b.RetryWithTimeout(t.Context(), size, func(ctx context.Context) error {
+					tries++
+					select {
+					case <-time.After(2 * count * size / minRate * time.Second):
+					case <-ctx.Done():
+					}
+					return ctx.Err()
+				})
+				if err != nil || tries != 2 {
+					t.Errorf("got %v after %d tries, want success after 2", err, tries)
+				}
+			})
+		}
+		uploads.Wait()
+	})
+}
+
 // ending is an API that notes how long it may take to end an upload.
 type ending struct {
 	API

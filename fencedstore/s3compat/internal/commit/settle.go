@@ -117,7 +117,7 @@ func (r *Registers) looking(ctx, within context.Context) (context.Context, conte
 func (r *Registers) send(ctx context.Context, a *attempt) (etag string, got bucket.Outcome) {
 	o := bucket.Object{Key: a.key, ContentType: "application/octet-stream", Metadata: register.Metadata(a.next.Fence)}
 	o.Metadata[register.MetaWrite] = a.next.Write
-	etag, err := r.bucket.PutIf(ctx, o, a.body, a.base.etag)
+	etag, err := r.bucket.PutIf(ctx, o, a.body, a.base.etag, a.err)
 	a.note(err)
 	return etag, bucket.Classify(err)
 }

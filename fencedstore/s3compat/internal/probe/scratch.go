@@ -59,7 +59,7 @@ func (p *prober) send(w scratchWrite) (etag string, err error) {
 		onAnswer := w.onSend()
 		defer func() { onAnswer(err) }()
 	}
-	return p.bucket.PutIf(p.ctx, p.object(), w.body, w.etag)
+	return p.bucket.PutIf(p.ctx, p.object(), w.body, w.etag, nil)
 }
 
 func (p *prober) object() bucket.Object {
