@@ -160,7 +160,7 @@ func (b *Batch) Copy(from, to string) error {
 	b.write.Changes = append(b.write.Changes, func(ctx context.Context, d *register.Draft) error {
 		source, err := d.Get(ctx, from)
 		if source == nil {
-			return cmp.Or[error](err, &notFoundError{from})
+			return cmp.Or[error](err, &notFoundError{key: from})
 		}
 		d.Put(to, source)
 		return nil

@@ -1,6 +1,7 @@
 package s3compat
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -57,9 +58,14 @@ type Error struct {
 	Fence fencedstore.Fence
 	// Err is what went wrong.
 	Err error
+
+	resource string // of an absent key; an object's key has it already
 }
 
 func (e *Error) Error() string {
+	if e.resource != "" {
+		return fmt.Sprintf("s3compat: %s, bucket %q, resource %q, key %q: %v", e.Op, e.Bucket, e.resource, e.Key, e.Err)
+	}
 	return fmt.Sprintf("s3compat: %s, bucket %q, key %q: %v", e.Op, e.Bucket, e.Key, e.Err)
 }
 
@@ -99,8 +105,8 @@ func validateKey(key string) error {
 	return nil
 }
 
-// notFoundError tells wrapError which key is absent.
-type notFoundError struct{ key string }
+// notFoundError tells wrapError which key is absent. A call with a fence may omit the resource.
+type notFoundError struct{ resource, key string }
 
 func (e *notFoundError) Error() string { return fencedstore.ErrNotFound.Error() }
 func (e *notFoundError) Unwrap() error { return fencedstore.ErrNotFound }
@@ -116,7 +122,7 @@ func (s *Store) wrapError(op, key string, f fencedstore.Fence, err error) error 
 		return nil
 	}
 	if absent, ok := errors.AsType[*notFoundError](err); ok {
-		key, err = absent.key, fencedstore.ErrNotFound
+		return &Error{Op: op, Bucket: s.bucket.Name, Key: absent.key, Fence: f, Err: fencedstore.ErrNotFound, resource: cmp.Or(absent.resource, f.Resource)}
 	}
 	return &Error{Op: op, Bucket: s.bucket.Name, Key: key, Fence: f, Err: err}
 }

@@ -31,5 +31,8 @@ func TestErrNotFoundNamesTheCallersKey(t *testing.T) {
 		if !ok || !errors.Is(err, fencedstore.ErrNotFound) || e.Key != key || !strings.Contains(err.Error(), key) {
 			t.Errorf("got %v, want an ErrNotFound that names %s", err, key)
 		}
+		if !strings.Contains(err.Error(), f.Resource) {
+			t.Errorf("got %v, want it to name the resource", err)
+		}
 	}
 }

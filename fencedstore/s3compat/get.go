@@ -89,7 +89,7 @@ func (s *Store) find(ctx context.Context, resource, key string, fn func(*registe
 		case err != nil:
 			return err
 		case en == nil:
-			return &notFoundError{key}
+			return &notFoundError{resource: resource, key: key}
 		}
 		return fn(en)
 	})

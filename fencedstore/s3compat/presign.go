@@ -126,7 +126,7 @@ func (s *Store) CommitUpload(ctx context.Context, f fencedstore.Fence, key, name
 				return headErr
 			}
 			if doomed, err := d.Doomed(ctx, name, head.Modified); err != nil || doomed {
-				return cmp.Or[error](err, &notFoundError{name})
+				return cmp.Or[error](err, &notFoundError{key: name})
 			}
 			d.Put(key, &register.Entry{
 				Size: head.Size, SHA256: strings.ToLower(opts.SHA256), Type: opts.ContentType,
@@ -141,7 +141,7 @@ func (s *Store) CommitUpload(ctx context.Context, f fencedstore.Fence, key, name
 func (s *Store) headUpload(ctx context.Context, f fencedstore.Fence, name string) (bucket.Info, error) {
 	head, err := s.bucket.Head(ctx, s.layout.Folder(f.Resource)+name)
 	if bucket.IsAbsentHead(err) {
-		return head, &notFoundError{name}
+		return head, &notFoundError{key: name}
 	}
 	return head, guard.WithCause(ctx, err)
 }
