@@ -52,10 +52,12 @@ type Found struct {
 // Once Repair has seen damage, every value without a key gets one below [LostAndFound]: replaced,
 // deleted and refused values too. An uncommitted upload of an older fence counts as damage, since
 // a forgotten value looks the same. Copy the found values that you want, and delete their keys.
+// Uncommitted uploads of f are left alone, unless a page was lost or f's own register was restored.
+// Objects of fences newer than f are never found.
 //
-// Restore what you can from a backup first, and see [Store.PreviewRepair]. Repair lists all objects
-// of the resource, and reads and writes all its pages, but does not check values against their
-// checksums. Errors are those of [Store.Update].
+// First end all programs that write or collect, restore what you can from a backup, and see
+// [Store.PreviewRepair]. Repair lists all objects of the resource, and reads and writes all its
+// pages, but does not check values against their checksums. Errors are those of [Store.Update].
 func (s *Store) Repair(ctx context.Context, f fencedstore.Fence) (Repaired, error) {
 	const op = "repair"
 	if err := s.checkWritable(ctx, f); err != nil {
@@ -74,7 +76,7 @@ func (s *Store) Repair(ctx context.Context, f fencedstore.Fence) (Repaired, erro
 
 // PreviewRepair returns what [Store.Repair] would report to a new holder. It needs no fence, writes
 // nothing, and works with Options.ReadOnly. An upload that a current holder has yet to commit counts
-// as damage. Errors are those of [Store.List].
+// as damage. The report of a resource that does not exist is empty. Errors are those of [Store.List].
 func (s *Store) PreviewRepair(ctx context.Context, resource string) (Repaired, error) {
 	var report repair.Report
 	err := s.view(ctx, resource, func(st commit.State) (err error) {

@@ -2,6 +2,7 @@ package s3compat_test
 
 import (
 	"bytes"
+	"errors"
 	"net/http"
 	"reflect"
 	"slices"
@@ -164,5 +165,83 @@ func TestPreviewRepairOnlyReads(t *testing.T) {
 				t.Errorf("got %+v after the preview %+v, want the ten values in both", got, preview)
 			}
 		})
+	}
+}
+
+func TestRepairLeavesTheHoldersUnfinishedUploadAlone(t *testing.T) {
+	t.Parallel()
+	srv, ctx, value := s3test.NewFake(t), t.Context(), s3test.Pattern(20_000)
+	s := s3test.Open(t, srv, &s3compat.Options{Prefix: "p", Grace: -1, Presigner: s3.NewPresignClient(srv.Client())})
+	f := claimAs(t, s, 5)
+	s3test.Put(t, s, f, "gone", value)
+	s3test.Remove(t, srv, s3test.Objects(t, srv, "p/invoices/d/")[0])
+	u, err := s.PresignPut(ctx, f, time.Minute)
+	s3test.WantErr(t, "presign", err, nil)
+	s3test.Send(t, u, value)
+	for range 2 {
+		if r := wantRepaired(t, s, f); len(r.Found) != 0 {
+			t.Fatalf("found %+v", r.Found)
+		}
+		collect(t, s, f)
+	}
+	s3test.WantErr(t, "commit", s.CommitUpload(ctx, f, "k", u.Name, nil), nil)
+	s3test.WantValue(t, s, "k", value)
+}
+
+func TestRepairFindsTheHoldersOwnValueAfterARestore(t *testing.T) {
+	t.Parallel()
+	srv, value := s3test.NewFake(t), s3test.Pattern(20_000)
+	s := restart(t, srv, -1)
+	f := claimAs(t, s, 5)
+	backup := s3test.Download(t, srv, registerKey)
+	s3test.Put(t, s, f, "k", value)
+	s3test.Overwrite(t, srv, registerKey, backup)
+	s = restart(t, srv, 0)
+	wantFound(t, srv, wantRepaired(t, s, claimAs(t, s, 5)), value)
+}
+
+func TestRepairFindsThePreviousValueOnceADamagedObjectIsDeleted(t *testing.T) {
+	t.Parallel()
+	srv, previous := s3test.NewFake(t), s3test.Pattern(20_000)
+	s := restart(t, srv, 0)
+	f := claimAs(t, s, 5)
+	s3test.Put(t, s, f, "k", previous)
+	s3test.Put(t, s, f, "k", s3test.Pattern(30_000))
+	object := s3test.Objects(t, srv, "p/invoices/d/")[1]
+	s3test.Overwrite(t, srv, object, make([]byte, 30_000))
+	if r := wantRepaired(t, s, claimAs(t, s, 6)); len(r.Damaged)+len(r.Found) != 0 {
+		t.Fatalf("got %+v, want damage of the same size to go unseen", r)
+	}
+	s3test.Remove(t, srv, object)
+	wantFound(t, srv, wantRepaired(t, s, claimAs(t, s, 7)), previous)
+}
+
+func TestSecondRepairDoesNotNestFoundKeys(t *testing.T) {
+	t.Parallel()
+	srv := s3test.NewFake(t)
+	s := restart(t, srv, 0)
+	f := claimAs(t, s, 5)
+	s3test.WantErr(t, "fill", putMany(t.Context(), s, f, 600, "v"), nil)
+	s3test.WantErr(t, "refill", putMany(t.Context(), s, f, 600, "w"), nil)
+	for id := range int64(2) {
+		before := s3test.Objects(t, srv, "p/invoices/d/")
+		s3test.Put(t, s, f, "gone", s3test.Pattern(20_000))
+		s3test.Remove(t, srv, slices.DeleteFunc(s3test.Objects(t, srv, "p/invoices/d/"), func(key string) bool {
+			return slices.Contains(before, key) || len(s3test.Download(t, srv, key)) != 20_000
+		})[0])
+		f = claimAs(t, s, 6+id)
+		all := wantRepaired(t, s, f).Found
+		if len(all) < 600 {
+			t.Fatalf("found %d values, want the 600 replaced ones", len(all))
+		}
+		s3test.WantErr(t, "delete", s.Update(t.Context(), f, func(b *s3compat.Batch) (err error) {
+			for _, found := range all {
+				if strings.Count(found.Key, s3compat.LostAndFound) != 1 || strings.Contains(found.Was, s3compat.LostAndFound) {
+					t.Fatalf("found %+v", found)
+				}
+				err = errors.Join(err, b.Delete(found.Key))
+			}
+			return err
+		}), nil)
 	}
 }

@@ -29,6 +29,7 @@ type Draft struct {
 	released  []string          // data and pages that lost a reference
 	changed   bool
 	compact   bool
+	lostOwn   bool // a lost page or register may have had values of the draft's own fence
 	written   map[Ref]NewPage
 }
 

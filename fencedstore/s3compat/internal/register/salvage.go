@@ -67,14 +67,18 @@ func (d *Draft) collect(ctx context.Context, items []item, end string, all map[s
 func (d *Draft) Salvage(ctx context.Context) (lost []KeyRange, err error) {
 	d.changed = true
 	d.Doubt(d.reg.Origin - 1) // GC need not refuse any more
+	// Doubt comes from a restore, or from a repair, which leaves neither origin nor takeovers.
+	restored := d.reg.Doubt >= d.reg.Fence && (d.reg.Origin != 0 || len(d.reg.Takeovers) > 0)
 	d.reg.Origin = 0
 	err = d.unpage(ctx, &lost)
+	d.lostOwn = restored || len(lost) > 0
 	return lost, err
 }
 
 // Keyless follows Salvage, and takes the names of all objects. If the caller has seen damage, or
 // the names show some, it returns every object without a key, oldest first. The draft then no
-// longer lists any as dropped: the caller must give each a key, or release it.
+// longer lists any as dropped: the caller must give each a key, or release it. Uploads that the
+// draft's own fence may yet commit are left out.
 func (d *Draft) Keyless(ctx context.Context, names []string, damaged bool) ([]string, error) {
 	s, err := d.NewSweep(ctx, time.Time{})
 	if err != nil {
@@ -82,6 +86,9 @@ func (d *Draft) Keyless(ctx context.Context, names []string, damaged bool) ([]st
 	}
 	for _, name := range d.released {
 		s.used[name] = true
+	}
+	if !d.lostOwn {
+		names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return DataFence(name) == d.reg.Fence && s.isOrphan(name) })
 	}
 	if !damaged && !s.showsDamage(names) {
 		return nil, nil

@@ -58,7 +58,7 @@ func (r *repairer) adopt(ctx context.Context, names []string) error {
 	described, keyOf := map[string]*register.Entry{}, map[string]string{} // a leaf knows more than the object
 	for _, o := range objects {
 		for key, en := range o.entries {
-			described[en.Data], keyOf[en.Data] = en, max(key, keyOf[en.Data])
+			described[en.Data], keyOf[en.Data] = en, max(r.oldKey(key), keyOf[en.Data])
 		}
 	}
 	for _, o := range objects {
@@ -82,7 +82,7 @@ func (r *repairer) adoptInline(ctx context.Context, leaves []orphan) error {
 			if err != nil {
 				return err
 			}
-			if value := [2]string{key, en.SHA256}; en.Inline() && !taken[value] && (current == nil || current.SHA256 != en.SHA256) {
+			if value := [2]string{r.oldKey(key), en.SHA256}; en.Inline() && !taken[value] && (current == nil || current.SHA256 != en.SHA256) {
 				taken[value] = true
 				r.put(o.name, key, en)
 			}
@@ -94,10 +94,19 @@ func (r *repairer) adoptInline(ctx context.Context, leaves []orphan) error {
 // put stores en, which was found in the object name.
 func (r *repairer) put(name, was string, en *register.Entry) {
 	id := r.prefix + strings.ReplaceAll(strings.TrimPrefix(name, register.DataPrefix), "/", "-")
+	was = r.oldKey(was)
 	key := id + "/" + was
-	if was == "" || register.KeyFault(key) != "" {
+	if _, taken := r.was[key]; taken || was == "" || register.KeyFault(key) != "" {
 		key = fmt.Sprint(id, "-", len(r.was))
 	}
 	r.draft.Put(key, en)
 	r.was[key] = was
+}
+
+// oldKey returns key without the prefixes and IDs that repairs have put before it.
+func (r *repairer) oldKey(key string) string {
+	for strings.HasPrefix(key, r.prefix) {
+		_, key, _ = strings.Cut(key[len(r.prefix):], "/")
+	}
+	return key
 }

@@ -52,8 +52,7 @@ func Run(ctx context.Context, b *bucket.Bucket, folder string, d *register.Draft
 		return Report{}, err
 	}
 	err = d.Range(ctx, prefix, "", func(key string, _ *register.Entry) bool {
-		_, was, _ := strings.Cut(key[len(prefix):], "/")
-		r.report.Found = append(r.report.Found, Found{key, cmp.Or(r.was[key], was)})
+		r.report.Found = append(r.report.Found, Found{key, cmp.Or(r.was[key], r.oldKey(key))})
 		return true
 	})
 	return r.report, err
