@@ -32,10 +32,11 @@ type ForgetOptions struct {
 	OneCounter bool
 }
 
-// Forget deletes the marks of resources that were neither claimed nor written to for age, by the
-// server's clock, and returns how many it deleted. age is at least an hour. Call it periodically,
-// and repeat it until it returns less than ForgetOptions.Max. It scans the keys of each primary,
-// and resumes where the last call on s stopped. It works on a full server.
+// Forget deletes the marks of resources that had neither a new fence nor a write for age, by the
+// server's clock, and returns how many it deleted. A repeated claim of the same fence does not
+// count. age is at least an hour. Call it periodically, and repeat it until it returns less than
+// ForgetOptions.Max. It scans the keys of each primary, and resumes where the last call on s
+// stopped. It works on a full server.
 //
 // Older holders stay locked out. Forgotten resources share a floor, on a Cluster one for each slot:
 // the highest fence that was forgotten. On a resource without a mark, a fence that does not exceed
