@@ -68,7 +68,8 @@ func New(resource string, stores []fencedstore.Claimer, opts *Options) (*Fencer,
 }
 
 // Do gets a fence as [Fencer.Claim] does, and calls fn with a context that carries it. ctx
-// should end with the leadership.
+// should end with the leadership. The context of a call that is not refused stays alive, and in
+// memory, until ctx ends, so give each term its own ctx.
 //
 // If fn returns a store's refusal of that fence and the elector still confirms the leader, Do
 // calls fn again with a new fence, up to three times. fn must then read its data anew. The
