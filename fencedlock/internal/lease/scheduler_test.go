@@ -63,14 +63,16 @@ func TestSlowServerOfSeveralLosesNoLease(t *testing.T) {
 		const ttl = 30 * time.Second
 		s, b := newTestScheduler(t)
 		b.Router = func(string) string { return "one" }
+		b.BeforeBatch = func(_ context.Context, calls []*backendtest.Call) error {
+			if calls[0].Op == backendtest.Renew {
+				<-time.After(3 * backendtest.Timeouts.Command / 2)
+			}
+			return nil
+		}
 		leases := make([]*Lease, 30)
 		for i := range leases {
 			leases[i] = hold(t, s, Terms{TTL: ttl, RenewEvery: 500 * time.Millisecond})
 			<-time.After(10 * time.Millisecond)
-		}
-		b.BeforeBatch = func(context.Context, []*backendtest.Call) error {
-			<-time.After(3 * backendtest.Timeouts.Command / 2)
-			return nil
 		}
 		for second := range 120 {
 			<-time.After(time.Second)
