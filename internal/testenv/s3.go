@@ -103,6 +103,7 @@ func (s *S3) probe() error {
 	if err != nil {
 		return err
 	}
+	req.Close = true // Ceph follows its answer to HEAD with a last chunk, which would spoil the next probe
 	resp, err := http.DefaultTransport.RoundTrip(req)
 	if err != nil {
 		return err
