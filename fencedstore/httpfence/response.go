@@ -105,7 +105,7 @@ func bodyLimit(status int, header http.Header) int64 {
 	if status == http.StatusNoContent || status == http.StatusNotModified {
 		return 0
 	}
-	if length := first(header["Content-Length"]); length != "" {
+	if length := header.Get("Content-Length"); length != "" {
 		n, _ := strconv.ParseInt(length, 10, 64)
 		return n
 	}
@@ -184,15 +184,7 @@ func (h hijackable) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return conn, rw, err
 }
 
-func (r *response) errorHeader() string { return first(r.Header()[remote.ErrorHeader]) }
-
-// first spares Header.Get the work of making a canonical name canonical.
-func first(values []string) string {
-	if len(values) == 0 {
-		return ""
-	}
-	return values[0]
-}
+func (r *response) errorHeader() string { return r.Header().Get(remote.ErrorHeader) }
 
 func (r *response) isWatched() bool { return r.state == held || r.state == sent }
 

@@ -40,7 +40,7 @@ func Require(resource func(*http.Request) string, next http.Handler) http.Handle
 			WriteError(w, err)
 			return
 		}
-		w.Header()[remote.AckHeader] = []string{ack}
+		w.Header().Set(remote.AckHeader, ack)
 		(&response{ResponseWriter: w}).serve(next, r.WithContext(ctx))
 	})
 }

@@ -36,9 +36,7 @@ func (s *Store) floorKey(markKey string, slotted bool) string {
 }
 
 func formatMark(f fencedstore.Fence) string {
-	const zeros = "0000000000000000000"
-	id := strconv.FormatInt(f.ID, 10)
-	return zeros[len(id):] + id + ":" + guard.HolderHash(f)
+	return fmt.Sprintf("%019d:%s", f.ID, guard.HolderHash(f))
 }
 
 var (
