@@ -32,7 +32,8 @@ const ticketPatience = 5 * time.Second
 // returns a *[HeldError]: that ticket's message may be waiting for this worker.
 //
 // DoTicket refuses the same tickets as [Locker.AcceptMany]. Its other errors are those of DoMany. An
-// [ErrTicketGone] is never about t.
+// [ErrTicketGone] is never about t. If ctx ends while it takes the ticket, it first waits for the
+// request in flight.
 func (l *Locker) DoTicket(ctx context.Context, t Ticket, opts *AcquireOptions, fn func(ctx context.Context, fences []fencedstore.Fence) error) error {
 	if fn == nil {
 		return invalid("fn", "is nil")
@@ -41,7 +42,7 @@ func (l *Locker) DoTicket(ctx context.Context, t Ticket, opts *AcquireOptions, f
 	if err != nil {
 		return err
 	}
-	d := &delivery{acquisition: a, locker: l, ticket: t}
+	d := &delivery{acquisition: a, ticket: t}
 	a.delivery = d
 	if err := a.run(ctx); err != nil {
 		return err
@@ -59,7 +60,6 @@ func (l *Locker) DoTicket(ctx context.Context, t Ticket, opts *AcquireOptions, f
 type delivery struct {
 	*LockSet    // nil while acquiring
 	acquisition *acquisition
-	locker      *Locker
 	ticket      Ticket
 	end         time.Time        // of the ticket; zero if it is gone
 	leftovers   []cleanup.Orphan // what a ticket that is gone may still have, except its first lock
@@ -201,7 +201,7 @@ func (d *delivery) Release(ctx context.Context) error {
 		}
 		return d.returnLocks(ctx, d.LockSet)
 	case d.returned.Load(): // after a failed send, whose error fn has ignored
-		if err := d.locker.Discard(ctx, d.ticket); !errors.Is(err, ErrTicketGone) {
+		if err := d.acquisition.locker.Discard(ctx, d.ticket); !errors.Is(err, ErrTicketGone) {
 			return err
 		}
 		return nil
@@ -214,7 +214,7 @@ func (d *delivery) returnLocks(ctx context.Context, set *LockSet) error {
 	if d == nil || time.Until(d.end) < MinTTL || set.Err() != nil {
 		return set.Release(ctx)
 	}
-	h := &handOver{locker: d.locker, locks: set.locks, validFor: time.Until(d.end).Truncate(time.Millisecond)}
+	h := &handOver{locker: d.acquisition.locker, locks: set.locks, validFor: time.Until(d.end).Truncate(time.Millisecond)}
 	h.ticket, _ = d.ticket.decode() // newAcceptance has checked it
 	if !h.begin() {
 		return set.Release(ctx)

@@ -213,7 +213,7 @@ func (l *Locker) request(ctx context.Context, batch []*member) {
 		return
 	}
 	key := func(m *member) string { return m.req.Keys.Lock }
-	backend.ForEachServer(l.backend, batch, key, func(_ string, batch []*member) { l.requestAtServer(ctx, batch) })
+	backend.ForEachServer(l.backend, batch, key, func(batch []*member) { l.requestAtServer(ctx, batch) })
 }
 
 func (l *Locker) requestAtServer(ctx context.Context, batch []*member) {

@@ -110,18 +110,18 @@ type Capabilities struct {
 
 // ForEachServer groups items by the server of their key, and calls f for the groups in
 // parallel, so that a silent server delays no other.
-func ForEachServer[T any](b Backend, items []T, key func(T) string, f func(server string, items []T)) {
+func ForEachServer[T any](b Backend, items []T, key func(T) string, f func(items []T)) {
 	groups := make(map[string][]T, 1)
 	for _, item := range items {
 		server := b.ServerOf(key(item))
 		groups[server] = append(groups[server], item)
 	}
 	var wg sync.WaitGroup
-	for server, group := range groups {
+	for _, group := range groups {
 		if len(groups) == 1 {
-			f(server, group)
+			f(group)
 		} else {
-			wg.Go(func() { f(server, group) })
+			wg.Go(func() { f(group) })
 		}
 	}
 	wg.Wait()
@@ -133,7 +133,7 @@ const batchesInFlight = 4
 // ForEachBatch is ForEachServer in batches of MaxBatch, a few at once. After send has returned
 // an error for a server, its remaining batches go to skip instead.
 func ForEachBatch[T any](b Backend, items []T, key func(T) string, send func(batch []T) error, skip func(batch []T, err error)) {
-	ForEachServer(b, items, key, func(_ string, items []T) {
+	ForEachServer(b, items, key, func(items []T) {
 		if len(items) <= MaxBatch {
 			_ = send(items)
 			return

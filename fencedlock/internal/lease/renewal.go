@@ -58,7 +58,7 @@ func (s *Scheduler) Renew(ctx context.Context, leases ...*Lease) []error {
 		s.mu.Unlock()
 		batch = append(batch, attempts[i])
 	}
-	backend.ForEachServer(s.backend, batch, (*attempt).key, func(_ string, batch []*attempt) { s.renew(deadline.Within(ctx, timeout), batch) })
+	backend.ForEachServer(s.backend, batch, (*attempt).key, func(batch []*attempt) { s.renew(deadline.Within(ctx, timeout), batch) })
 	failures := make([]error, len(leases))
 	for i, a := range attempts {
 		if a != nil {

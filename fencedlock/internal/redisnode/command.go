@@ -51,9 +51,7 @@ func counterTTLAt(o backend.Owner, fenceID int64) int64 {
 
 func acquireCommand(req backend.AcquireRequest) command {
 	if req.From != nil {
-		fenceID := max(req.Proposal, req.MinFence)
-		return passScript.call(2, req.Keys.Lock, req.Keys.Counter,
-			req.Holder, req.Label, req.TTL.Milliseconds(), fenceID, req.From.Holder, counterTTLAt(req.Owner, fenceID))
+		return passCommand(req.From.Holder, req.Owner, req.TTL, max(req.Proposal, req.MinFence))
 	}
 	b := &buffer[backend.AcquireRequest]{req: req, ttl: req.TTL.Milliseconds(), counterTTL: counterTTL(req.Owner)}
 	r := &b.req
@@ -83,8 +81,7 @@ func releaseCommand(req backend.ReleaseRequest) command {
 
 func proposeCommand(req backend.ProposeRequest) command {
 	if req.From != nil {
-		return passScript.call(3, req.Keys.Lock, req.Keys.Counter, req.Keys.Passed(),
-			req.Holder, req.Label, req.TTL.Milliseconds(), req.FenceID, req.From.Holder, counterTTLAt(req.Owner, req.FenceID))
+		return passCommand(req.From.Holder, req.Owner, req.TTL, req.FenceID, req.Keys.Passed())
 	}
 	b := &buffer[backend.ProposeRequest]{req: req, ttl: req.TTL.Milliseconds(), counterTTL: counterTTLAt(req.Owner, req.LastID)}
 	r := &b.req
@@ -94,6 +91,12 @@ func proposeCommand(req backend.ProposeRequest) command {
 		args = append(args, &r.Ticket, &r.Waker)
 	}
 	return command{proposeScript, r.Keys.Lock, args}
+}
+
+// passCommand takes the key Passed in moreKeys, at a node of a quorum.
+func passCommand(from string, to backend.Owner, ttl time.Duration, fenceID int64, moreKeys ...any) command {
+	args := []any{to.Holder, to.Label, ttl.Milliseconds(), fenceID, from, counterTTLAt(to, fenceID)}
+	return passScript.call(2+len(moreKeys), to.Keys.Lock, slices.Concat([]any{to.Keys.Counter}, moreKeys, args)...)
 }
 
 func keepCommand(o backend.Owner, d time.Duration) command {
