@@ -88,8 +88,8 @@ bench-s3: ## fenced objects against bare ones
 bench-stores: ## fenced files, HTTP requests and Redis writes against bare ones
 	cd bench && go run ./stores
 
-compare: ## count what is lost under each lock when holders are paused; QUICK=1 for a look, UPDATE=1 writes docs/benchmarks.md
-	cd bench && go run ./compare -svg $(if $(UPDATE),../docs/compare.svg -readme ../docs/benchmarks.md,compare.svg)
+compare: ## count what is lost under each lock when holders are paused; QUICK=1 for a look, UPDATE=1 writes docs/internals/benchmarks.md
+	cd bench && go run ./compare -svg $(if $(UPDATE),../docs/compare.svg -readme ../docs/internals/benchmarks.md,compare.svg)
 
 load: ## keep the machine busy for a minute: latencies, no error, nothing that grows; QUICK=1 for ten seconds
 	cd bench && go run ./load

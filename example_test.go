@@ -15,7 +15,7 @@ import (
 	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
-// The README and docs/unit-tests.md show these functions, and the integration tests run them.
+// The README and docs/locks.md show these functions, and the integration tests run them.
 
 func installSchema(ctx context.Context, db *sql.DB) error {
 	_, err := migrate.Up(ctx, db)
@@ -54,7 +54,7 @@ func saveAsStaleHolder(ctx context.Context, store fencedstore.Claimer, save func
 	return save(fencedstore.NewContext(ctx, older)) // the context that Do would give it
 }
 
-// docs/adopting.md shows RepoError and billAll.
+// docs/getting-started.md shows RepoError and billAll.
 
 // RepoError is the service's own error type.
 type RepoError struct {

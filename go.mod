@@ -2,7 +2,7 @@ module github.com/fenced-go/fenced
 
 go 1.26.0
 
-// Minimum versions: raising one raises it for every importer. See docs/dependencies.md.
+// Minimum versions: raising one raises it for every importer. See docs/internals/dependencies.md.
 require (
 	github.com/alicebob/miniredis/v2 v2.40.0
 	github.com/aws/aws-sdk-go-v2 v1.41.5

@@ -455,7 +455,7 @@ func TestBillAllStopsAsTheGuideSays(t *testing.T) {
 
 func TestBillingTableOwnerCanFollowTheGuide(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("docs/adopting.md")
+	page, err := os.ReadFile("docs/getting-started.md")
 	if err != nil {
 		t.Fatal(err)
 	}

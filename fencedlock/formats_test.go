@@ -8,7 +8,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// Later versions of what is in Redis begin with a colon: docs/formats.md. This
+// Later versions of what is in Redis begin with a colon: docs/internals/formats.md. This
 // one refuses such a lock, and skips such an entry in the queue.
 
 func TestLockOfALaterFormatIsRefusedAndKept(t *testing.T) {

@@ -33,7 +33,7 @@ const legacyPoll = 25 * time.Millisecond
 // option for as long as a program with the old lock may run. It rules out [HandOver] and [Locker.Accept].
 //
 // An old holder has no fence and claims none. So between an old holder and a new one, a pause
-// beyond the lease can do the same harm as between two old ones. docs/migrating.md has the
+// beyond the lease can do the same harm as between two old ones. docs/locks.md has the
 // steps of a rollout.
 type Legacy struct {
 	// Servers are clients of the old lock's servers and database: one client of any kind, or one

@@ -52,7 +52,7 @@ type Locker struct {
 // Any go-redis hook that works with redis.Script.Run works here, also if it is added later. A
 // go-redis hook must wait for the command that it forwards. A hook that rewrites keys must do so in
 // the same way for every context; large sets need it to rewrite pipelines too. See
-// docs/dependencies.md.
+// docs/internals/dependencies.md.
 //
 // The caller closes rdb, after the Locker. The Locker uses a *redis.Client through a copy that
 // shares its connections. The copy honours deadlines whatever ContextTimeoutEnabled says, and

@@ -16,7 +16,7 @@ var loggedFences = []fencedstore.Fence{
 	{Resource: "account/2", ID: 42, Holder: loggedHolder},
 }
 
-// This is a limit that Fence.LogValue and docs/security.md state, not a promise.
+// This is a limit that Fence.LogValue and docs/production.md state, not a promise.
 func TestNestedFenceShowsItsHolderInLogs(t *testing.T) {
 	t.Parallel()
 	f := loggedFences[0]

@@ -23,7 +23,7 @@
 //
 // The role that migrates owns the schema. The migrations revoke what ALTER DEFAULT PRIVILEGES would
 // grant. PUBLIC gets only fencedstore.forget_scratch, which refuses a role that may not claim.
-// docs/postgres-setup.md lists the grants for each feature.
+// docs/postgres.md lists the grants for each feature.
 //
 // Migration 5 grants its functions to the roles that may claim at that time, migration 6
 // grants fencedstore.marks to those that may call holders, and migration 7 grants

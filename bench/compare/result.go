@@ -35,7 +35,7 @@ func (r result) markdown() string {
 		r.when.Format("2006-01-02"), r.machine, r.versions)
 }
 
-// The lines of docs/benchmarks.md between which the result is written.
+// The lines of docs/internals/benchmarks.md between which the result is written.
 const (
 	begins = "<!-- written by make compare -->\n"
 	ends   = "<!-- until here -->\n"

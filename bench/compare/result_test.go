@@ -97,7 +97,7 @@ func TestHarmUnderFencedIsAnError(t *testing.T) {
 	}
 }
 
-// TestPageShowsOneRun compares the table of docs/benchmarks.md with the chart beside
+// TestPageShowsOneRun compares the table of docs/internals/benchmarks.md with the chart beside
 // it, which are written together.
 func TestPageShowsOneRun(t *testing.T) {
 	t.Parallel()
@@ -124,10 +124,10 @@ func TestPageShowsOneRun(t *testing.T) {
 
 var rowOf = regexp.MustCompile(`^\| ([^|:]+): ([^|]+) \| (\d+) \| (\d+) \((\d+)\) \| (\d+) \| (\d+) \| (\d+) \| (\d+) \| \*\*(\d+)\*\* \|$`)
 
-// published reads the table of docs/benchmarks.md back.
+// published reads the table of docs/internals/benchmarks.md back.
 func published(t *testing.T) (rows []row) {
 	t.Helper()
-	b, err := os.ReadFile("../../docs/benchmarks.md")
+	b, err := os.ReadFile("../../docs/internals/benchmarks.md")
 	if err != nil {
 		t.Fatal(err)
 	}

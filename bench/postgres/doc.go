@@ -26,7 +26,7 @@
 //	enter     a batch of fencedstore.enter and UPDATE, on the same table
 //	claim     Store.Claim with a new fence, every connection on its own resource
 //
-// docs/design.md says which of these let an older holder through. They are measured
+// docs/internals/design.md says which of these let an older holder through. They are measured
 // under one fence, with a fence for each row, and over a network that adds a
 // millisecond; and once more for the log bytes, row versions and multixacts that
 // they leave behind. What triggers add to a guarded statement is measured on

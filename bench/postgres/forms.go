@@ -8,7 +8,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// What people write instead of the guard. Not all of it is safe: docs/design.md
+// What people write instead of the guard. Not all of it is safe: docs/internals/design.md
 // says what each lets through.
 
 const (

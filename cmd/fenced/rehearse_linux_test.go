@@ -70,7 +70,7 @@ func (s *shell) asService() (role string) {
 	role = "app_" + strings.ToLower(rand.Text())
 	s.sql("create role " + role + " login password 'sesame'")
 	s.t.Cleanup(func() { s.sql("drop owned by " + role + "; drop role " + role) })
-	s.sql(strings.ReplaceAll(manualText(s.t, "postgres-setup.md", "GRANT USAGE[^`]*"), "TO app;", "TO "+role+";"))
+	s.sql(strings.ReplaceAll(manualText(s.t, "postgres.md", "GRANT USAGE[^`]*"), "TO app;", "TO "+role+";"))
 	u, err := url.Parse(server.DirectURL(s.db))
 	must(s.t, err)
 	u.User = url.UserPassword(role, "sesame")

@@ -7,5 +7,5 @@
 // stream keeps the fences that it was opened with, and each of its writes is checked.
 //
 // A fence is a secret, but it does not authenticate the caller: use TLS, and authenticate callers
-// as usual. docs/apis.md in the main module has the wire format and the limits.
+// as usual. docs/stores.md in the main module has the wire format and the limits.
 package grpcfence

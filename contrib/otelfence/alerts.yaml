@@ -1,4 +1,4 @@
-# Prometheus rules for the metrics of otelfence. docs/monitoring.md has the remedies.
+# Prometheus rules for the metrics of otelfence. docs/operating.md has the remedies.
 #
 # A rule for single events has two halves. The time of the last event also shows what happened
 # before a process's first scrape. increase() covers services with an older otelfence, which do
@@ -62,7 +62,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A write or an acquire may or may not have taken effect.
-          description: If a shutdown cancelled the write, see "Shutting down" in docs/locking.md.
+          description: If a shutdown cancelled the write, see "Shutting down" in docs/locks.md.
       - alert: FencedRenewalsFailing
         expr: sum by (job) (rate(fenced_lock_renewal_failures_total[2m])) > 0
         for: 5m

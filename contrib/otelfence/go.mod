@@ -2,7 +2,7 @@ module github.com/fenced-go/fenced/contrib/otelfence
 
 go 1.26.0
 
-// Minimum versions: raising one raises it for every importer. See docs/dependencies.md.
+// Minimum versions: raising one raises it for every importer. See docs/internals/dependencies.md.
 require (
 	github.com/fenced-go/fenced v0.0.0-20261226112603-975c04713443
 	github.com/redis/go-redis/v9 v9.14.1

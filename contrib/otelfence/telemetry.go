@@ -1,5 +1,5 @@
 // Package otelfence reports locks and stores to OpenTelemetry, as spans and metrics.
-// docs/monitoring.md in the main module lists them, alerts.yaml has Prometheus rules, and
+// docs/operating.md in the main module lists them, alerts.yaml has Prometheus rules, and
 // dashboard.json is for Grafana.
 package otelfence
 

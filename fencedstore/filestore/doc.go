@@ -7,6 +7,6 @@
 //
 // [Store.Forget] removes the records of finished resources, and [Store.Check] looks at the set-up.
 //
-// The store's records are in the subdirectory .fenced. docs/files.md has their layout and the
+// The store's records are in the subdirectory .fenced. docs/stores.md has their layout and the
 // store's limits.
 package filestore

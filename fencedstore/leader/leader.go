@@ -6,7 +6,7 @@
 // an ID above its successor's. If a fast clock gives it such an ID anyway, the second confirmation
 // keeps it from working. So safety does not depend on clocks.
 //
-// docs/leader.md has a recipe for each elector.
+// docs/quorum.md has a recipe for each elector.
 package leader
 
 import (

@@ -51,10 +51,10 @@
 //
 // Most programs need none of the other ways to guard a write: [Store.Exec], [Store.SendBatch],
 // [Guard], [GuardSQL] and their forms for several fences (docs/postgres.md), or [Protect],
-// [ProtectBy] and the row mode of [Store.Rows] (docs/protected-tables.md). [RunOnce] and [Queue]
-// need no lock (docs/jobs.md). docs/postgres-setup.md covers grants, eviction and poolers.
+// [ProtectBy] and the row mode of [Store.Rows] (docs/postgres.md). [RunOnce] and [Queue]
+// need no lock (docs/postgres.md). docs/postgres.md covers grants, eviction and poolers.
 //
 // # Names
 //
-// A resource name may be any bytes. docs/resources.md says how Postgres stores and locks it.
+// A resource name may be any bytes. docs/guarantees.md says how Postgres stores and locks it.
 package postgres

@@ -54,7 +54,7 @@ type ProtectOptions struct {
 // Protect assigns a whole table to a resource. The database then refuses every change of the table,
 // from any client, unless the resource's newest fence guards the transaction. Guarded work of this
 // package needs nothing else; other clients call fencedstore.guard or fencedstore.enter.
-// docs/protected-tables.md says what is refused and what is not.
+// docs/postgres.md says what is refused and what is not.
 //
 // table is a name as in SQL, with a schema and quotes where needed. Partitions, and
 // tables that inherit from it, are protected with it. Protect may be called again at any time, and
@@ -66,7 +66,7 @@ type ProtectOptions struct {
 // table cannot be protected without its parent (55000), because it could be changed through the
 // parent.
 //
-// Call Protect as the table's owner, with the grants that docs/postgres-setup.md lists for
+// Call Protect as the table's owner, with the grants that docs/postgres.md lists for
 // protecting a table. It is one statement, so it can be part of a migration's transaction, which
 // must be READ COMMITTED (ZF005). In SQL it is fencedstore.protect(table, resource).
 //

@@ -9,7 +9,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// What docs/protected-tables.md lists as still possible, and that what it says closes
+// What docs/postgres.md lists as still possible, and that what it says closes
 // it does.
 func TestWhatProtectionLeavesOpen(t *testing.T) {
 	t.Parallel()

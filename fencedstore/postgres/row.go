@@ -15,7 +15,7 @@ import (
 // RowTable is a table in row mode: each of its rows is a resource and carries its own
 // mark, in the columns that [FenceRows] adds. A write raises the mark of its row, and
 // needs neither a claim before it nor a guard. Row mode is advanced use, and weaker
-// than a guard: docs/protected-tables.md says when it is enough.
+// than a guard: docs/postgres.md says when it is enough.
 //
 // Every call is one transaction and one round trip; for several writes in one transaction, use SQL.
 // The fence's Resource is the caller's name for the row, and is not sent. If ctx carries the fence,

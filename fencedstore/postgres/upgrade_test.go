@@ -30,7 +30,7 @@ import (
 //
 // Statements and functions may change. What a release has sent may not: leave its folder
 // alone, and if a test fails now, give the schema a new function beside the old one
-// (docs/formats.md, which also says how to add a release).
+// (docs/internals/formats.md, which also says how to add a release).
 
 // TestFreeze makes a folder of testdata if it is told to. One that exists is never changed.
 func TestFreeze(t *testing.T) {

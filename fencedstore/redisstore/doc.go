@@ -5,5 +5,5 @@
 // failover, or a restart without appendfsync always, can lose a claim together with the writes
 // after it. The previous holder can then write again until the next claim.
 //
-// docs/redis-data.md has the key layout and the limits.
+// docs/stores.md has the key layout and the limits.
 package redisstore

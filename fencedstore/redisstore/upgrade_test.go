@@ -15,7 +15,7 @@ import (
 )
 
 // testdata has the scripts of each release. Here they and those of today use one resource, as
-// during a rolling update. The scripts of a release never change: see docs/formats.md.
+// during a rolling update. The scripts of a release never change: see docs/internals/formats.md.
 
 // frozen is a past release. Its keys, marks and arguments are written out.
 type frozen struct {

@@ -14,7 +14,7 @@
 // Small values live in the register itself. Larger ones are uploaded to names
 // that are used once, in parts when they are large, and become visible when the
 // register refers to them. So values are not stored under their own names. docs/s3.md is the
-// manual, and docs/s3-layout.md describes all that is stored.
+// manual, and docs/internals/s3-layout.md describes all that is stored.
 //
 // # Guarantees
 //

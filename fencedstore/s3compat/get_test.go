@@ -468,7 +468,7 @@ func TestRegisterThatIsGoneHoweverTheStorePutsIt(t *testing.T) {
 	}
 }
 
-// This is a limit that doc.go and docs/s3-layout.md name, not a promise: only who has
+// This is a limit that doc.go and docs/internals/s3-layout.md name, not a promise: only who has
 // seen a register notices that a lifecycle rule has removed it.
 func TestNewProcessStartsFromNothingWhenTheRegisterIsGone(t *testing.T) {
 	t.Parallel()

@@ -15,18 +15,18 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// recipe is the script of docs/s3-layout.md, with a stand-in for the AWS command
+// recipe is the script of docs/internals/s3-layout.md, with a stand-in for the AWS command
 // line.
 func recipe(t *testing.T, resource, key string) string {
 	t.Helper()
-	doc, err := os.ReadFile("../../docs/s3-layout.md")
+	doc, err := os.ReadFile("../../docs/internals/s3-layout.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, script, ok := strings.Cut(string(doc), "```sh\n")
 	script, _, ok2 := strings.Cut(script, "```")
 	if !ok || !ok2 || !strings.Contains(script, "resource=billing%2F2026-12\nkey=total.csv\n") {
-		t.Fatalf("docs/s3-layout.md has no such recipe:\n%s", script)
+		t.Fatalf("docs/internals/s3-layout.md has no such recipe:\n%s", script)
 	}
 	script = strings.Replace(script, "billing%2F2026-12\nkey=total.csv", resource+"\nkey="+key, 1)
 	return "set -eu\naws() { cp \"store/${3#s3://bucket/}\" \"$4\"; }\n" + script

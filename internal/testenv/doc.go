@@ -10,7 +10,7 @@
 //
 // FENCED_TEST_MODE pins one of them. Where none can serve, the test is skipped
 // and the skip says what to set or install; FENCED_TEST_REQUIRE turns that into
-// a failure. docs/testing.md lists every knob.
+// a failure. docs/internals/testing.md lists every knob.
 //
 // # What a test gets
 //

@@ -98,6 +98,6 @@ func remedy(service string) string {
 	case "disk":
 		return "be root on Linux, where file systems can be mounted"
 	default:
-		return "see docs/testing.md"
+		return "see docs/internals/testing.md"
 	}
 }

@@ -173,7 +173,7 @@ func TestLinksLeadSomewhere(t *testing.T) {
 
 func TestCodeNamesPagesThatExist(t *testing.T) {
 	t.Parallel()
-	page := regexp.MustCompile(`\bdocs/[\w-]+\.md`)
+	page := regexp.MustCompile(`\bdocs/[\w/-]+\.md`)
 	for _, name := range append(filesWith(t, ".go", ".sh", ".yaml", ".mod", ".lua"), "Makefile") {
 		for _, target := range page.FindAllString(text(t, name), -1) {
 			if !exists(target) {
@@ -219,11 +219,11 @@ func TestPagesNameTestsThatExist(t *testing.T) {
 
 func TestEveryFaultInTheGuaranteesHasATest(t *testing.T) {
 	t.Parallel()
-	evidence := text(t, "docs/evidence.md")
+	evidence := text(t, "docs/internals/evidence.md")
 	rows := regexp.MustCompile(`(?m)^\| (.*?) \|`).FindAllStringSubmatch(text(t, "docs/guarantees.md"), -1)
 	for _, m := range rows {
 		if fault := m[1]; fault != "fault" && !strings.Contains(evidence, "\n- "+fault+": `Test") {
-			t.Errorf("docs/evidence.md names no test for %q", fault)
+			t.Errorf("docs/internals/evidence.md names no test for %q", fault)
 		}
 	}
 	if len(rows) < 10 {

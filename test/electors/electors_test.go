@@ -1,4 +1,4 @@
-// Package electors_test runs the recipes of docs/leader.md. etcd and ZooKeeper are
+// Package electors_test runs the recipes of docs/quorum.md. etcd and ZooKeeper are
 // real servers. The Kubernetes API is a fake, under client-go's real leader election.
 package electors_test
 

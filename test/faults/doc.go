@@ -1,7 +1,7 @@
 // Package faults plans harm, records what the harmed did, and judges it.
 //
 // The package itself needs no servers. Its tests named Faults apply it to the whole
-// system; docs/testing.md says how to run them.
+// system; docs/internals/testing.md says how to run them.
 //
 //	Plan     which fault begins when, and for how long, from a seed
 //	Run      carries a plan out

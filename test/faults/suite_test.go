@@ -13,7 +13,7 @@ import (
 )
 
 // The fault suite: workers that acquire and write all the time, faults at random
-// instants on everything below them, and an oracle. See docs/testing.md.
+// instants on everything below them, and an oracle. See docs/internals/testing.md.
 
 // withPostgres gives a run a Postgres of its own, and harms it.
 func (r *faultRun) withPostgres(p *testenv.Postgres) (db string) {

@@ -107,7 +107,7 @@ func (p *process) startWorking(t *testing.T) {
 // NextRetry implements river.Worker.
 func (*process) NextRetry(*river.Job[stage]) time.Time { return time.Now().Add(100 * time.Millisecond) }
 
-// Work implements river.Worker as docs/handover.md does.
+// Work implements river.Worker as docs/locks.md does.
 func (p *process) Work(ctx context.Context, job *river.Job[stage]) error {
 	return p.locker.DoTicket(ctx, job.Args.Ticket, nil, func(ctx context.Context, fences []fencedstore.Fence) error {
 		return p.run(ctx, fences, job)

@@ -133,7 +133,7 @@ func checkInstalledContrib(t *testing.T) {
 	if err != nil || len(files) == 0 {
 		t.Fatalf("%d modules: %v", len(files), err)
 	}
-	manual := readPage(t, "docs/monitoring.md") + readPage(t, "docs/apis.md")
+	manual := readPage(t, "docs/operating.md") + readPage(t, "docs/stores.md")
 	for _, file := range files {
 		dir, path := t.TempDir(), module+"/contrib/"+filepath.Base(filepath.Dir(file))
 		writeFile(t, dir, "main.go", "package main\n\nimport _ \""+path+"\"\n\nfunc main() {}\n")
@@ -154,5 +154,5 @@ func checkInstalledRehearsal(t *testing.T) {
 	database := testenv.Database(t)
 	run(t, dir, "./fenced", "migrate", "up", "--postgres", database)
 	env := []string{"PATH=" + dir + ":" + os.Getenv("PATH"), "FENCED_REDIS=" + testenv.NewRedis(t).Addr(), "FENCED_POSTGRES=" + database}
-	follow(t, dir, env, readPage(t, "docs/runbook.md"))
+	follow(t, dir, env, readPage(t, "docs/operating.md"))
 }

@@ -1,4 +1,4 @@
-// Package rollout_test runs the steps of docs/migrating.md with the real redsync, redislock
+// Package rollout_test runs the steps of docs/locks.md with the real redsync, redislock
 // and gocron.
 package rollout_test
 
@@ -127,7 +127,7 @@ func TestWithoutLegacyBothLibrariesHoldOneName(t *testing.T) {
 			t.Fatalf("the old lock was not taken: %v", err)
 		}
 		if _, err := newLocker(t, servers[0], nil).TryAcquire(t.Context(), name, nil); err != nil {
-			t.Errorf("got %v: docs/migrating.md says that both hold the name", err)
+			t.Errorf("got %v: docs/locks.md says that both hold the name", err)
 		}
 	})
 }

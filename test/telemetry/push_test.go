@@ -15,7 +15,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// startPushing and deleteOldRuns are the set-up in docs/monitoring.md.
+// startPushing and deleteOldRuns are the set-up in docs/operating.md.
 
 // startPushing pushes every 15 s, and once more in stop.
 func startPushing(gateway, job string, registry *prometheus.Registry) (stop func() error) {

@@ -25,7 +25,7 @@ import (
 //
 // Scripts may change. What a release has sent may not: leave its folder alone, and if a
 // test fails now, have the new script work together with the old one, or make a new format
-// (docs/formats.md, which also says how to add a release).
+// (docs/internals/formats.md, which also says how to add a release).
 
 const testdata = "../../testdata"
 

@@ -1,4 +1,4 @@
-// Package ticket has the content of a hand-over's ticket and its text. docs/formats.md has the layout.
+// Package ticket has the content of a hand-over's ticket and its text. docs/internals/formats.md has the layout.
 package ticket
 
 import (

@@ -3,5 +3,5 @@
 // Each test plays one interleaving twice: with SQL that looks right and lets an older
 // holder through, and with the guard. Nothing is left to chance: a step begins when the
 // step before has ended, or when the server says that it waits for a lock. The table in
-// docs/design.md lists the designs.
+// docs/internals/design.md lists the designs.
 package unsafedesigns

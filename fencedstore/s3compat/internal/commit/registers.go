@@ -1,5 +1,5 @@
 // Package commit reads and replaces registers: claims, group commits, and writes whose replies
-// were lost. docs/s3-layout.md describes the protocol.
+// were lost. docs/internals/s3-layout.md describes the protocol.
 package commit
 
 import (

@@ -1,5 +1,5 @@
 // Package register is the format of what s3compat stores: the register of a resource, the
-// pages of its manifest, and its log of dropped data. docs/s3-layout.md specifies the bytes.
+// pages of its manifest, and its log of dropped data. docs/internals/s3-layout.md specifies the bytes.
 //
 // A [View] reads one version, and a [Draft] makes the next. The package does no I/O: pages
 // come from a [Loader], and new ones are handed to the caller.
