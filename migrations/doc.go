@@ -19,11 +19,31 @@
 // If CREATE SCHEMA finds that the schema exists, somebody else has created it and may have tampered
 // with it. Do not use it.
 //
+// With golang-migrate, use the source iofs.New(migrations.UpFS(), "."), and give it an
+// x-migrations-table of its own.
+//
+// With sql-migrate, add the output of "fenced migrate sql --sql-migrate" or of [SQLMigrateScript]
+// as one of your migrations. Or use an HttpFileSystemMigrationSource on
+// http.FS(migrations.SQLMigrateFS()), in a MigrationSet with its own TableName.
+//
 // # Rights
 //
 // The role that migrates owns the schema. The migrations revoke what ALTER DEFAULT PRIVILEGES would
 // grant. PUBLIC gets only fencedstore.forget_scratch, which refuses a role that may not claim.
-// docs/postgres.md lists the grants for each feature.
+// Other roles need no right on the schema's tables. They need USAGE on the schema, and EXECUTE on
+// the functions of the features that they use:
+//
+//   - claims and guards: version, claim, guard, guard_many, holders
+//   - grouped claims and eviction, without which claims still work: claim_many, take_over,
+//     evict_older, terminate
+//   - RunOnce and Once: once
+//   - fences sent as text: enter, guard
+//   - writing in row mode: row_guard
+//   - Inspect, and the commands status, list and evict: marks
+//   - operators: evict, raise, forget, forget_once
+//   - protecting a table, as its owner: protect, protect_by, protect_by_except_inserts, unprotect,
+//     install, take, guards, cap, enforce, by_column
+//   - enabling row mode, as the table's owner: fence_rows, take, guards, cap, fence_row
 //
 // Migration 5 grants its functions to the roles that may claim at that time, migration 6
 // grants fencedstore.marks to those that may call holders, and migration 7 grants

@@ -64,9 +64,15 @@ func (e *BusyError) Unwrap() error { return e.Err }
 // own with Options.ClaimDB.
 var ErrPoolExhausted = pgerr.ErrPoolExhausted
 
-// ErrLockTableFull says that the server had no room for another lock. Each guarded fence takes a
-// slot in a table that all sessions share. The call had no effect, and may be repeated when other
-// transactions have ended.
+// ErrLockTableFull says that the server had no room for another lock. The call had no effect, and
+// may be repeated when other transactions have ended. Other sessions can fail with SQLSTATE 53200
+// at the same moment.
+//
+// A guard takes two slots of the server's lock table for each resource, or one in sets of more than
+// 32. All sessions share the table, which has at least max_locks_per_transaction × max_connections
+// slots. The defaults give 6,400, and the server lends spare memory beyond that: Postgres 15 fits
+// one set of 10,000 fences, but not always two. max_locks_per_transaction = 256 leaves room for
+// two. The change needs a restart, of the standbys first.
 var ErrLockTableFull = pgerr.ErrLockTableFull
 
 // ErrSavepoint says that [Guard] was called inside a savepoint: a rollback to the savepoint would
@@ -140,8 +146,8 @@ func (e *RightsError) Is(target error) bool { return target == ErrRights }
 // have changed a protected table, but its transaction showed no fence of the
 // resource. See [Protect].
 type UnfencedError struct {
-	// Resource is the resource whose fence was missing, escaped as docs/guarantees.md describes. For
-	// a TRUNCATE of a table of [ProtectBy], it is the prefix followed by a *.
+	// Resource is the resource whose fence was missing, escaped as the package overview says under
+	// Names. For a TRUNCATE of a table of [ProtectBy], it is the prefix followed by a *.
 	Resource string
 	// Err is the server's error. It names the table.
 	Err error

@@ -42,6 +42,9 @@ import (
 // claim. But a stale holder goes on reading, and keeps its row locks, until it is refused. That is
 // why this package guards first.
 //
+// Guard cannot be replaced by a SELECT of the mark before the UPDATE, which lets a stale write
+// through at any isolation level.
+//
 // Advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
 func Guard(ctx context.Context, tx pgx.Tx, f fencedstore.Fence) error {
 	return guardTx(ctx, tx, f)

@@ -32,6 +32,9 @@ type Session struct {
 
 // Inspect returns the marks of resources, in their order and in one round trip. It needs schema 6
 // ([ErrSchema]) and EXECUTE on fencedstore.marks ([ErrRights]).
+//
+// Inspect reads the server's whole lock table for each resource that has an open transaction. It
+// can take minutes for a large set that is being written.
 func (s *Store) Inspect(ctx context.Context, resources ...string) ([]Mark, error) {
 	return admin.Inspect[Mark](ctx, admin.Pgx(s.db), resources)
 }

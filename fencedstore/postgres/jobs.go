@@ -38,6 +38,15 @@ var ErrInProgress = pgerr.ErrInProgress
 //
 // It takes two round trips besides those of fn. A committed key stays until the schema's function
 // forget_once deletes it.
+//
+// A long transaction keeps dead rows from being vacuumed. For more than a few seconds of work, use
+// a [Queue].
+//
+// With database/sql or an ORM, begin the transaction with this statement, after any guard. It
+// returns true if the caller should do the work. The server ends a caller that is idle for
+// p_left_ms.
+//
+//	SELECT fencedstore.once('billing/2026-12', p_left_ms => 30000)
 func RunOnce(ctx context.Context, db DB, key string, fn func(tx pgx.Tx) error) (ran bool, err error) {
 	return jobs.RunOnce(ctx, db, key, fn)
 }
@@ -75,8 +84,8 @@ func Once(ctx context.Context, tx pgx.Tx, key string) (first bool, err error) {
 // hand out the same attempt twice. A crash cannot cause that, even if the session has
 // synchronous_commit off.
 //
-// A Queue needs SELECT and UPDATE on the table, and not the schema fencedstore. It is safe for
-// concurrent use if the DB is.
+// A Queue has no priorities, and does not use LISTEN and NOTIFY. It needs SELECT and UPDATE on the
+// table, and not the schema fencedstore. It is safe for concurrent use if the DB is.
 type Queue struct{ queue *jobs.Queue }
 
 // QueueOptions change a [Queue]. A nil *QueueOptions and the zero value mean the
@@ -116,6 +125,8 @@ func NewQueue(db DB, table pgx.Identifier, opts *QueueOptions) (*Queue, error) {
 // It is one round trip, or three where default_transaction_isolation is not read
 // committed. After an ErrUnknownOutcome jobs may be taken that no worker knows of: they
 // are due again when the lease ends.
+//
+// Each call is a commit, so take several jobs at a time.
 //
 // In a table that is partitioned by due, other workers may move a job to another
 // partition while it is being looked at, which is a 40001: nothing was handed out, and

@@ -29,7 +29,8 @@ const DefaultProtectTimeout = 5 * time.Second
 type ProtectOptions struct {
 	// WarnOnly refuses nothing, and counts what would be refused, by role, table and reason, in the
 	// view fencedstore.warnings. Use it to roll out protection. Names of resources are cut to 500
-	// characters.
+	// characters. At repeatable read and above, each such transaction adds a row to the table
+	// fencedstore.warned.
 	WarnOnly bool
 	// Always also refuses sessions in which session_replication_role is replica. Leave it off on a
 	// table that receives logical replication, whose first copy and TRUNCATE would be refused.
@@ -45,16 +46,26 @@ type ProtectOptions struct {
 	LockTimeout time.Duration
 	// ExemptInserts lets new rows into a table of ProtectBy without a fence, for resources that
 	// nobody has locked yet. That covers INSERT, COPY, and the rows that an upsert or a MERGE
-	// inserts; the rows that they update or delete are still checked. A holder can then no longer
-	// rely on a row staying absent. It needs schema 7 ([ErrSchema]). Calls other than ProtectBy
-	// refuse it with a [fencedstore.ErrInvalidArgument].
+	// inserts, and WarnOnly records none of them. Updates, deletes and moves to another partition
+	// are still checked, also for a row that the transaction has just inserted.
+	//
+	// Anyone can then add rows to a locked resource, so a holder cannot rely on a row staying
+	// absent. Do not exempt a table whose rows are summed. A stale holder that uses its guard is
+	// still refused by that guard.
+	//
+	// In two cases a row can move to another resource with only the old resource's fence, because
+	// the triggers see a delete and an insert. One is a MERGE where the column is generated. The
+	// other is a move below a partition that was added later and has a partition key of its own.
+	//
+	// The exemption covers all partitions, also later ones, until the table is protected again
+	// without it. It needs schema 7 ([ErrSchema]). Calls other than ProtectBy refuse it with a
+	// [fencedstore.ErrInvalidArgument].
 	ExemptInserts bool
 }
 
 // Protect assigns a whole table to a resource. The database then refuses every change of the table,
 // from any client, unless the resource's newest fence guards the transaction. Guarded work of this
 // package needs nothing else; other clients call fencedstore.guard or fencedstore.enter.
-// docs/postgres.md says what is refused and what is not.
 //
 // table is a name as in SQL, with a schema and quotes where needed. Partitions, and
 // tables that inherit from it, are protected with it. Protect may be called again at any time, and
@@ -66,13 +77,52 @@ type ProtectOptions struct {
 // table cannot be protected without its parent (55000), because it could be changed through the
 // parent.
 //
-// Call Protect as the table's owner, with the grants that docs/postgres.md lists for
-// protecting a table. It is one statement, so it can be part of a migration's transaction, which
-// must be READ COMMITTED (ZF005). In SQL it is fencedstore.protect(table, resource).
+// Call Protect as the table's owner, with the grants that package migrations lists for protecting a
+// table. It is one statement, so it can be part of a migration's transaction, which must be READ
+// COMMITTED (ZF005). In SQL it is fencedstore.protect(table, resource).
 //
 // A bad argument is a [fencedstore.ErrInvalidArgument]. After a [fencedstore.ErrUnknownOutcome],
 // call Protect again. The server's errors include 55P03 (still busy after LockTimeout), 42P01 (no
 // such table) and 42809 (not a table).
+//
+// # Other clients
+//
+// A guard shows its fence to the triggers in a setting of the transaction. Other clients do the
+// same with the text of [fencedstore.Fence.String]. Bind the text as a parameter, because it
+// contains the secret holder:
+//
+//	BEGIN;
+//	SELECT fencedstore.enter($1);
+//	UPDATE stock SET …;
+//	COMMIT;
+//
+// Functions that run in the transaction can read the setting. Changing it by hand gains nothing,
+// because the triggers compare it with the mark. For a client that cannot be changed, see
+// [PGOptions].
+//
+// # Gaps
+//
+// Row locks, sequences and large objects are not covered, and a statement that matches no row may
+// pass. These writes are possible too:
+//
+//   - The table's owner can drop the triggers, or rewrite rows with ALTER TABLE. Run the service
+//     under another role.
+//   - A role with the right TRIGGER, which GRANT ALL includes, can replace the triggers. Revoke it.
+//   - A role that may set session_replication_role can switch triggers off. See
+//     [ProtectOptions].Always.
+//   - Anyone can TRUNCATE a partition that was attached later, by its name. Call Protect again, or
+//     grant no rights on partitions.
+//   - Anyone can write to an INHERITS child that was created later, by its name. Call Protect
+//     again.
+//   - If the table was attached to an unprotected parent, anyone can write through the parent.
+//     Protect the root.
+//   - Under [ProtectBy], anyone can MERGE rows across partitions if a BEFORE UPDATE trigger changes
+//     the key and its name sorts after zz_fence_move. Rename that trigger.
+//
+// BEFORE STATEMENT triggers whose names sort before a_fence run before the check. They must have no
+// effects outside the database, which a refusal could not roll back.
+//
+// Logical replication and restores of pg_dump work; --data-only needs --disable-triggers.
 func Protect(ctx context.Context, db Execer, table, resource string, opts *ProtectOptions) error {
 	if err := fencedstore.ValidateResource(resource); err != nil {
 		return err
@@ -98,6 +148,9 @@ func Protect(ctx context.Context, db Execer, table, resource string, opts *Prote
 // this way. If column is generated, every changed row of a partitioned table is checked,
 // after the change. Call ProtectBy again after adding partitions that are partitioned by
 // further columns.
+//
+// A statement searches all fences of its transaction for each resource that it changes, so changing
+// 10,000 resources takes seconds.
 //
 // When the column is renamed, call ProtectBy in the same migration: otherwise the server
 // refuses every change of the table (42703), also with WarnOnly.

@@ -38,7 +38,7 @@ func TestProtectRefusesATableThatIsReachedThroughItsParent(t *testing.T) {
 	}
 }
 
-// What docs/postgres.md lists as still possible.
+// What the comment of Protect lists as still possible.
 func TestTableThatIsAttachedToAnUnprotectedOneIsReachedThroughIt(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUp(t)
@@ -201,7 +201,7 @@ func TestPartitionsByATypeOfTheOwner(t *testing.T) {
 	}
 }
 
-// What docs/postgres.md lists as still possible.
+// What the comment of Protect lists as still possible.
 func TestMergeMovesRowsWhereATriggerComesAfterOurs(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUp(t)

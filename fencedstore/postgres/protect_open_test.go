@@ -9,7 +9,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// What docs/postgres.md lists as still possible, and that what it says closes
+// What the comment of Protect lists as still possible, and that what it says closes
 // it does.
 func TestWhatProtectionLeavesOpen(t *testing.T) {
 	t.Parallel()

@@ -33,17 +33,39 @@ type RepoOptions struct {
 // It guards every call by the fences of its context: see [fencedstore.Tenures]. It is safe
 // for concurrent use if its Store is.
 //
-// Each call is a transaction of its own, in one round trip. These take three: Exec without
-// arguments, CopyFrom, a text of several statements, CALL, DO, ANALYZE, and option arguments of pgx
-// such as a QueryExecMode. What would escape the guard is a [fencedstore.ErrInvalidArgument] before
-// anything is sent: transaction control as SQL text, and commands such as VACUUM that
-// cannot run in a transaction. The server refuses a COMMIT in a procedure (SQLSTATE 2D000).
-// Other errors are those of [Store.SendBatch].
+// Each call is a transaction of its own. What would escape the guard is a
+// [fencedstore.ErrInvalidArgument] before anything is sent: transaction control as SQL text, and
+// commands such as VACUUM that cannot run in a transaction. The server refuses a COMMIT in a
+// procedure (SQLSTATE 2D000). Other errors are those of [Store.SendBatch].
 //
 // Reads are guarded too: a stale holder gets an error instead of data. Check Rows.Err after the
 // last Next or Close, or the error of Row.Scan: it reports a refusal, and whether a query that
 // writes was committed. Rows must be closed, as with pgx: they hold a connection, and keep a newer
 // claim waiting. If Scan cannot convert a value, the query's writes are still committed.
+//
+// # Round trips
+//
+// The guard shares a batch with the statement, so most calls take one round trip. These take three:
+//
+//   - CopyFrom, CALL, DO, ANALYZE and a text of several statements
+//   - a call with option arguments of pgx, such as a QueryExecMode
+//   - Exec without arguments or with the caller's own query rewriter, unless the pool has the mode
+//     exec or simple_protocol
+//
+// pgx describes a batch's statements in an extra round trip: new statements in the modes
+// cache_statement and cache_describe, and all statements each time in describe_exec.
+//
+// # Differences from the pool
+//
+// The package overview lists those of all wrappers. A Repo has these too:
+//
+//   - A statement that shares a batch with its guard goes to pgx's batch tracer. An argument that
+//     cannot be encoded closes the connection, and the simple protocol finds no prepared statement.
+//   - If the context ends during a batch, the error is an ErrUnknownOutcome.
+//   - If a callback of a batch fails and the batch was committed, the error is a *[CallbackError].
+//   - Rollback on a lost connection returns nil.
+//   - On a single connection, a Repo does not close the connection after it has refused a call.
+//     Reset that session's settings on the connection itself.
 type Repo struct{ repo *pgxtx.Repo }
 
 // Repo returns the *[Repo] with default options. For a repository that calls Begin, use

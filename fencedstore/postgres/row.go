@@ -14,8 +14,8 @@ import (
 
 // RowTable is a table in row mode: each of its rows is a resource and carries its own
 // mark, in the columns that [FenceRows] adds. A write raises the mark of its row, and
-// needs neither a claim before it nor a guard. Row mode is advanced use, and weaker
-// than a guard: docs/postgres.md says when it is enough.
+// needs neither a claim before it nor a guard, so the Locker needs no Stores. Row mode is advanced
+// use, and has the limits below.
 //
 // Every call is one transaction and one round trip; for several writes in one transaction, use SQL.
 // The fence's Resource is the caller's name for the row, and is not sent. If ctx carries the fence,
@@ -31,11 +31,34 @@ import (
 //
 // After any error but an unknown outcome, the row's data is unchanged.
 //
-// Where the session has synchronous_commit off, a crash of the server can undo the last
-// writes together with the marks that they set: older holders may then write to those
-// rows again. Call [RowTable.Claim] for a mark that survives a crash.
-//
 // A RowTable is safe for concurrent use where its [Store] is.
+//
+// # Limits
+//
+// Row mode is weaker than a guard:
+//
+//   - Reads are protected only after [RowTable.Claim].
+//   - An older holder can insert a row that a newer holder found missing.
+//   - Writes that leave the mark's columns alone pass, as do writes to child tables created later.
+//   - A Locker does not see the marks of rows, so it cannot go above them. If a row's mark is ahead
+//     of Redis and of the holder's clock, new holders get ErrStale until the clock has passed it.
+//   - Where the session has synchronous_commit off, a crash of the server can undo the last writes
+//     together with their marks. Older holders may then write to those rows again. Call
+//     RowTable.Claim for a mark that survives a crash.
+//
+// # Row mode in SQL
+//
+// Other clients set the mark's columns from the fence's ID, which needs a bigint, and its holder:
+//
+//	UPDATE account SET balance = $3, fence_id = $1, fence_holder = sha256($2)
+//	 WHERE id = 7 AND fencedstore.row_guard(fence_id, fence_holder, $1, sha256($2))
+//
+// row_guard raises ZF001 if a newer fence has written the row, and ZF002 if another holder with the
+// same ID has. So a refusal ends a batch, and zero rows mean that there is no such row. In INSERT …
+// ON CONFLICT DO UPDATE, row_guard goes into the WHERE.
+//
+// A DELETE would remove the mark, so set fence_deleted instead. When no holder of such rows can
+// still be at work, delete them after SET LOCAL fencedstore.purge = on.
 type RowTable struct {
 	table *rowmode.Table
 }

@@ -23,11 +23,12 @@ type ConnectorOptions struct {
 	// ErrNoFence. Statements in a guarded transaction, Ping, Prepare, package migrate and the calls
 	// of an [SQLStore] still pass. By default all calls without a fence pass through unchanged.
 	Strict bool
-	// IdleTimeout is [Options].IdleTimeout for guarded transactions.
+	// IdleTimeout is [Options].IdleTimeout for guarded transactions. Zero means no limit if all
+	// Postgres stores of the fence's lock can evict, and DefaultIdleTimeout otherwise.
 	IdleTimeout time.Duration
 	// BareDriver makes sql.DB.Driver return the underlying driver, for code that asserts its type.
-	// Handles that are built on that driver are not guarded. By default sql.DB.Driver returns a
-	// guarded driver.
+	// bun's listener does not need it. Handles that are built on that driver are not guarded. By
+	// default sql.DB.Driver returns a guarded driver.
 	BareDriver bool
 }
 
@@ -50,19 +51,63 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 // [NewSQL] makes the store that claims them. A bad argument is a
 // [fencedstore.ErrInvalidArgument].
 //
-// For a holder that has not been overtaken, the handle does what the driver does; docs/postgres.md
-// lists the differences. A statement outside a transaction gets one of its own, which is committed
-// before the rows are handed out. A transaction is guarded when it begins. If the context of a
+// For a holder that has not been overtaken, the handle does what the driver does; the package
+// overview lists the differences. A transaction is guarded when it begins. If the context of a
 // statement carries further fences, they guard the transaction from that statement on. If they are
 // refused, it is rolled back.
 //
-// Refusals are those of [Store.InTx], and SQL that would escape the guard is refused as by
-// a [Repo]. Other errors of statements stay the driver's. A COMMIT whose reply is lost is
-// an ErrUnknownOutcome, which database/sql does not retry.
+// Refusals are those of [Store.InTx], and SQL that would escape the guard is refused as by a
+// [Repo]. Other errors of statements stay the driver's. A COMMIT whose reply is lost is an
+// ErrUnknownOutcome, which database/sql does not retry.
+//
+// # Round trips and tracers
+//
+// The guard adds these round trips:
+//
+//   - on pgx's driver, none to a transaction, and two to a statement outside a transaction
+//   - on lib/pq, one and three; behind a pooler, two and four
+//   - on pgdriver, or on any driver below another wrapper, as many as one statement takes, and two
+//     more outside a transaction
+//
+// A tracer for database/sql may be above or below the wrapper, or be built on sql.DB.Driver. On
+// pgx's driver the guard shares a batch with BEGIN, so pgx reports both to its batch tracer.
+//
+// # Large results
+//
+// A statement outside a transaction gets a transaction of its own. Its rows are buffered, and
+// handed out after the commit. A write that returns more than 256 MiB is an ErrInvalidArgument; run
+// it in a transaction.
+//
+// A read of more than 16 MiB is streamed, and its transaction stays open meanwhile. The server
+// would take a slow loop over the last rows for idleness, so the session's
+// idle_in_transaction_session_timeout does not apply to a lone SELECT from tables. It still applies
+// to queries that may lock rows: those with FOR UPDATE or FOR SHARE, without FROM, or with a
+// function as the source. The limit of [ConnectorOptions].IdleTimeout always applies, and the loop
+// fails with SQLSTATE 25P03 if its last few MiB take longer.
+//
+// # Sessions
+//
+//   - If a call without a fence leaves a transaction open, as BEGIN as SQL text does, claims take
+//     another connection. A guarded call that gets this connection is an ErrInvalidArgument, and
+//     the transaction goes on.
+//   - If such a call fails and its connection returns to the pool, the wrapper closes the
+//     connection before a claim or a guarded call would get it. That rolls the transaction back.
+//   - If the wrapper refuses a call on a sql.Conn or sql.Tx that has run a statement, it closes the
+//     connection when the caller gives it back, because the call may have been a deferred RESET. It
+//     does the same when the context of such a guarded sql.Tx ends.
+//
+// # Raw connections and COPY
 //
 // In sql.Conn.Raw, prefer the connection's ExecContext to its Exec, which has only the fences that
-// sql.DB.Conn got, and none if that call waited for the pool to open a connection. Its method
-// Unwrap() driver.Conn returns the driver's own connection, which is not guarded.
+// sql.DB.Conn got. Exec has none if that call waited for the pool to open a connection, and Strict
+// then refuses it. The connection's method Unwrap() driver.Conn returns the driver's own
+// connection, which is not guarded. To guard a COPY:
+//
+//   - With lib/pq, prepare COPY … FROM STDIN as usual, in a transaction of the lock's context.
+//   - With pgx's driver, take a sql.Conn and call its BeginTx with the lock's context. In Raw, call
+//     Unwrap, and CopyFrom on the pgx connection. Then commit.
+//   - pgdriver.CopyFrom and CopyTo panic on any wrapped handle. Take a bun.Conn of a bare handle,
+//     call its BeginTx and [GuardSQL], copy on the Conn, and commit.
 func NewConnector(inner driver.Connector, opts *ConnectorOptions) (driver.Connector, error) {
 	return newConnector(inner, nil, opts)
 }
@@ -92,7 +137,8 @@ func handleOf(store fencedstore.Claimer) *sqlwrap.Handle {
 }
 
 // SQLStore claims fences through database/sql, with any driver that [NewConnector]
-// supports. There is nothing to close. It is safe for concurrent use.
+// supports. There is nothing to close. It is safe for concurrent use. Its own calls are never
+// guarded, so they also work on a Strict handle and under a lock.
 type SQLStore struct {
 	pool    *claimpool.SQLPool
 	opts    Options
@@ -109,6 +155,9 @@ var _ fencedstore.Claimer = (*SQLStore)(nil)
 // exhausted, as [Options].ClaimDB describes. If another wrapper such as a tracer lies above the
 // connector, or with BareDriver, call Check once to enable them. To give claims a pool of their
 // own, pass a separate db.
+//
+// If db is not wrapped, each claim first asks the server whether a transaction is open. That costs
+// a round trip, except on pgx's driver.
 func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
 	if db == nil {
 		return nil, pkg.Invalid("db", "is nil")

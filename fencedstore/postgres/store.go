@@ -47,12 +47,18 @@ type Options struct {
 	// *[BusyError]. The context's deadline, the session's lock_timeout and three quarters of its
 	// statement_timeout shorten it. Zero means DefaultLockTimeout; the least is a millisecond.
 	LockTimeout time.Duration
-	// IdleTimeout is how long a guarded transaction may wait for its holder's next statement
-	// before the server ends it. It is the backstop for a paused holder that nobody evicts. The
-	// session's idle_in_transaction_session_timeout shortens it, except around a lone query that
-	// locks no row. So does the deadline of InTx.
-	// Zero means no limit where the claims of a Locker evict, and DefaultIdleTimeout elsewhere.
-	// The least is a millisecond.
+	// IdleTimeout is how long a guarded transaction may wait for its holder's next statement before
+	// the server ends it. It is the backstop for a paused holder that nobody evicts. The session's
+	// idle_in_transaction_session_timeout shortens it, except around a lone query that locks no
+	// row. So does the deadline of InTx. The least is a millisecond.
+	//
+	// Zero means no limit once the store has made a Locker's claim and can evict, and
+	// DefaultIdleTimeout otherwise. The store checks whether it can evict when a Locker claims, at
+	// most once a minute. A transaction with only this package's statements has a limit of 5 s.
+	//
+	// A session is not idle while it runs a statement, sends rows that the holder does not read, or
+	// waits for the rest of a COPY or a large batch. On Postgres 17 and newer, the setting
+	// transaction_timeout bounds those too.
 	IdleTimeout time.Duration
 	// EvictAfter is how long a lock holder's claim waits for the transactions of older
 	// holders before it ends their sessions. A short deadline evicts sooner, but never a
@@ -188,6 +194,11 @@ func (s *Store) claimDB() DB {
 // ErrInvalidFence, an [ErrSchema], an [ErrRights], an [ErrReadOnly], an [ErrPoolExhausted], or an
 // ErrUnknownOutcome when the answer did not arrive. Repeating a claim is safe, and waits for no
 // transaction.
+//
+// A claim waits only for the transactions that have the guard when it is queued, and a claim that
+// will be refused does not queue. It evicts only while its lease runs and its fence is the newer
+// one, and only transactions that guard its resource. But Postgres can signal only whole sessions:
+// if a session starts other work between the last check and the signal, that work is ended instead.
 //
 // A claim takes one round trip, or three where default_transaction_isolation is not read
 // committed. Concurrent claims on a *pgxpool.Pool share a round trip; the pool's hooks and tracers

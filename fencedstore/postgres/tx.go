@@ -16,9 +16,9 @@ import (
 // has ended. It uses one connection and as many round trips as an unguarded
 // transaction: BEGIN and the guard travel together.
 //
-// If ctx carries f, its other fences guard the transaction too; see "Nested locks" in
-// docs/postgres.md. This holds for every call that takes a fence. [fencedstore.WithoutFences]
-// leaves them out.
+// If ctx carries f, its other fences guard the transaction too; see "Nested locks" in the package
+// overview. This holds for every call that takes a fence, so inside a large set each call guards
+// the whole set. [fencedstore.WithoutFences] leaves the other fences out.
 //
 // fn must send what belongs to the transaction through tx: anything else is not guarded.
 // Savepoints (tx.Begin) are fine. If fn calls tx.Commit, InTx returns the result of that commit. If

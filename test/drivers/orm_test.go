@@ -38,6 +38,13 @@ func connect(url string, rdb *redis.Client) (*sql.DB, *fencedlock.Locker, error)
 	return db, locker, err
 }
 
+func charge(ctx context.Context, locker *fencedlock.Locker, db *sql.DB) error {
+	return locker.Do(ctx, "account/7", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+		_, err := db.ExecContext(ctx, "UPDATE account SET balance = balance - 10 WHERE id = 7")
+		return err
+	})
+}
+
 func TestOneConnectionOfLibpqClaimsAndWrites(t *testing.T) {
 	t.Parallel()
 	rdb := redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).Addr()})
@@ -45,8 +52,9 @@ func TestOneConnectionOfLibpqClaimsAndWrites(t *testing.T) {
 	check(t, err)
 	defer func() { _, _, _ = locker.Close(), db.Close(), rdb.Close() }()
 	db.SetMaxOpenConns(1)
-	check(t, errorOf(db.ExecContext(t.Context(), "SELECT fencedstore.protect('account', 'r')")))
-	check(t, locker.Do(t.Context(), "r", nil, func(ctx context.Context, _ fencedstore.Fence) error { return wrappertest.PayPrepared(ctx, db) }))
+	check(t, errorOf(db.ExecContext(t.Context(), "SELECT fencedstore.protect('account', 'account/7')")))
+	check(t, charge(t.Context(), locker, db))
+	check(t, locker.Do(t.Context(), "account/7", nil, func(ctx context.Context, _ fencedstore.Fence) error { return wrappertest.PayPrepared(ctx, db) }))
 }
 
 func openGORM(tb testing.TB, db *sql.DB, prepare bool) *gorm.DB {

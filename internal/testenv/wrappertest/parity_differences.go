@@ -14,7 +14,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/parity"
 )
 
-// differences are deliberate, and docs/postgres.md lists each.
+// differences are deliberate, and the documentation of package postgres lists each.
 var differences = []parity.Difference{
 	{
 		Reason: "COMMIT, ROLLBACK and PREPARE TRANSACTION as text would end the guard, and are refused",
