@@ -108,6 +108,8 @@ func (l *Locker) AcceptDoMany(ctx context.Context, t Ticket, opts *AcquireOption
 // if any of them is gone. It frees the others all the same, so a receiver that is still taking them fails.
 // After an [ErrUnavailable], it keeps trying in the background until the ticket ends, or until
 // Close. It refuses the same tickets as [Locker.AcceptMany].
+//
+// While an attempt of [Locker.DoTicket] is running, the ticket counts as gone.
 func (l *Locker) Discard(ctx context.Context, t Ticket) error {
 	if err := checkContext(ctx); err != nil {
 		return err

@@ -18,19 +18,37 @@ import (
 const MaxSlots = 1024
 
 // AcquireAny is [Locker.Acquire] for whichever of several resources, the slots, is free. The
-// Resource of the lock's fence says which. Duplicates and order are ignored. An empty list, a
-// bad name and more than [MaxSlots] are an [ErrInvalidArgument] before anything is sent.
+// Resource of the lock's fence says which. Duplicates and order are ignored, and with one name the
+// call is Acquire. An empty list, a bad name and more than [MaxSlots] are an [ErrInvalidArgument]
+// before anything is sent.
 //
-// It picks a free slot at random. If all are held, it queues for each, keeps the first that it
-// gets, and leaves the other queues in the background. Calls of one Locker with the same slots
-// and options share those places, and are served in the order of arrival. A call that has queued
-// returns [ErrConfig] if a go-redis hook takes a part of the key from ctx.
+// Each slot is an ordinary lock. opts apply to the slot that the call gets, and the stores claim
+// only that slot. All callers must use the same names: while a rollout changes the list, the limit
+// is the number of names in both lists together.
 //
-// Each slot is an ordinary lock, and opts apply to the one that is kept. Only that one is claimed
-// at the stores; if a claim fails, the call fails. If ctx holds any of the slots, the error is an
-// [ErrReentrant], because holders that all wait for a second slot would deadlock.
+// AcquireAny picks a free slot at random. If all are held, it queues for each, keeps the first that
+// it gets, and leaves the other queues in the background. For a round trip or two, other Lockers
+// may then find a second slot held.
 //
-// Hooks see one acquire. Acquiring, Waiting and Blocked get the name that sorts first.
+// Calls of one Locker with the same slots and options share their places in the queues, and are
+// served in the order of arrival. Only Stores may differ, so do not put a request ID into Label. A
+// process with only one waiting caller starts a job about every two round trips at best, however
+// many slots there are. For more, run several callers on one Locker.
+//
+// The errors are those of Acquire, with these differences:
+//
+//   - If a store fails to claim, the slot is released, and no other slot is tried.
+//   - If ctx holds any of the slots, the error is an [ErrReentrant], because holders that all wait
+//     for a second slot would deadlock.
+//   - If ctx ends during the wait, the error also matches [ErrHeld], or [ErrUnavailable] if Redis
+//     does not answer for some slot.
+//   - If one server of a Cluster is down, the calls that meet it first are slow. The Locker then
+//     tries its slots last. Options.MaxOutage ends a wait only if no slot can be reached.
+//   - A call that has queued returns [ErrConfig] if a go-redis hook takes a part of the key from
+//     ctx.
+//
+// [Hooks] see one acquire. Acquiring, Waiting and Blocked get the name that sorts first, and
+// Acquired and the later hooks get the slot itself. Contended is called only if all slots are held.
 func (l *Locker) AcquireAny(ctx context.Context, resources []string, opts *AcquireOptions) (*Lock, error) {
 	return l.acquireAny(ctx, resources, opts, waitForLock)
 }
@@ -38,6 +56,9 @@ func (l *Locker) AcquireAny(ctx context.Context, resources []string, opts *Acqui
 // TryAcquireAny is AcquireAny without the wait. If all slots are held, the error wraps the
 // *[HeldError] of the one with the least TTL. If no slot is free but Redis has not answered for
 // some, it returns [ErrUnavailable].
+//
+// It refuses when two passes over the slots find the same holders, or after twelve passes if slots
+// keep changing hands. If ctx holds one of the slots, it takes another.
 func (l *Locker) TryAcquireAny(ctx context.Context, resources []string, opts *AcquireOptions) (*Lock, error) {
 	return l.acquireAny(ctx, resources, opts, noWait)
 }
@@ -51,6 +72,15 @@ func (l *Locker) DoAny(ctx context.Context, resources []string, opts *AcquireOpt
 
 // TryDoAny is DoAny without the wait: if no slot is free, it fails as [Locker.TryAcquireAny]
 // does, and fn is not called.
+//
+// With [AcquireOptions.KeepFor], N slots are a quota of N starts in that time. Give all callers the
+// same KeepFor, and a TTL as long as KeepFor; in a quorum, raise Options.TTL too. With a shorter
+// TTL, the TTL of the *[HeldError] understates the wait while a holder is at work. [Locker.DoAny]
+// waits for its turn instead. More than N calls can start in these cases:
+//
+//   - A holder is killed, and its TTL is shorter than KeepFor.
+//   - A hand-over or [Lock.ReleaseNow] drops KeepFor.
+//   - A claim is slow. KeepFor counts from the grant in Redis, so add the longest claim to it.
 func (l *Locker) TryDoAny(ctx context.Context, resources []string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	return l.doAny(ctx, resources, opts, noWait, fn)
 }

@@ -35,6 +35,7 @@ func ExampleLocker_DoAny() {
 	// <nil>
 }
 
+// Two slots that are each kept for a minute allow two calls a minute.
 func ExampleLocker_TryDoAny() {
 	locker, stop := demoSlots()
 	defer stop()

@@ -62,7 +62,7 @@ func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, 
 // when Redis last answered, it also matches [ErrHeld]. Acquire sends nothing if ctx has already
 // ended, and tries once if ctx is about to end.
 //
-// Acquire also waits while Redis is unavailable, and logs that. It returns [ErrUnavailable]
+// Acquire also waits while Redis is unavailable, and logs that every 15 s. It returns [ErrUnavailable]
 // after Options.MaxOutage, or after up to four tries if Redis has never answered an acquire
 // of this Locker. If Redis refuses a login that has worked before, Acquire returns [ErrConfig] after
 // 10 s, unless MaxOutage is set.
@@ -82,7 +82,7 @@ func (l *Locker) Acquire(ctx context.Context, resource string, opts *AcquireOpti
 // TryAcquire is Acquire without the wait: when somebody holds the resource it
 // returns a *[HeldError] at once. It does not overtake: if the resource is free
 // but others are waiting for it, the first of them gets it. In an outage it returns
-// [ErrUnavailable] after up to four tries.
+// [ErrUnavailable] after up to four tries, which take about 12 s if dials hang.
 func (l *Locker) TryAcquire(ctx context.Context, resource string, opts *AcquireOptions) (*Lock, error) {
 	return l.acquireOne(ctx, resource, opts, noWait)
 }

@@ -110,10 +110,35 @@
 // Locks are not reentrant. Waiting for a resource that the call's own context holds is an
 // [ErrReentrant].
 //
+// # Hand-over
+//
+// [HandOver] turns a held lock into a [Ticket], and [Locker.DoTicket] takes it in another process,
+// with a higher fence. The stores accept the sender's fence until the receiver has claimed, so give
+// both Lockers the same stores. For [Hooks], a hand-over or a return to the ticket is a release,
+// and taking a ticket is an acquire. [Locker.ForceRelease] ends a ticket.
+//
+// A failover can lose a ticket. It can also lose an acceptance, so that the ticket works again; the
+// stores then refuse one of the receivers. [Options.Durability] applies to both steps, and makes
+// that rarer. [NewQuorum] lists the limits of tickets in a quorum.
+//
 // # Moving from another library
 //
 // redsync and redislock use other keys, so their holders and a Locker's do not exclude each
-// other. Set [Options.Legacy] while both run.
+// other. Set [Options.Legacy] while both run. Their names correspond as follows:
+//
+//	redsync                 bsm/redislock              fencedlock
+//	New(pool)               New                        New
+//	New(pools...)                                      NewQuorum
+//	LockContext             Obtain, RetryStrategy      Do, Acquire
+//	TryLockContext          Obtain                     TryDo, TryAcquire
+//	WithTries               LimitRetry                 a deadline on the context of Acquire
+//	WithExpiry              the ttl argument           Options.TTL, or AcquireOptions.MaxHold
+//	ExtendContext           Refresh                    automatic
+//	Until                   TTL                        Lock.Remaining
+//	UnlockContext           Release                    Lock.Release, which Do calls
+//	ErrTaken, ErrFailed     ErrNotObtained             ErrHeld
+//	ErrLockAlreadyExpired   ErrLockNotHeld             ErrLost, and the context ends
+//	                        Metadata                   Options.Label
 //
 // # Keys and rights
 //

@@ -18,22 +18,41 @@ import (
 const ticketPatience = 5 * time.Second
 
 // DoTicket is the call for a queue's worker: it takes the lock or set of a ticket, calls fn as
-// [Locker.DoMany] does, and releases. Acknowledge the message if it returns nil. After an error, have
-// the queue deliver the message again. fn may pass the lock on with [HandOver].
+// [Locker.DoMany] does, and releases. Acknowledge the message if it returns nil. After an error,
+// have the queue deliver the message again. opts may be nil; nothing of the sender's options
+// applies.
 //
-// If fn fails or panics, or a store fails to claim, the lock goes back to the ticket, and the next
-// delivery continues under it. It stays with the ticket until the end that the sender chose. Call
-// [Locker.Discard] when no delivery will follow. To give the lock back, DoTicket waits through an
-// outage of Redis while ctx and the lease last. A lock that is lost, as by MaxHold or Close, ends the ticket.
+// What becomes of the lock depends on how fn ends:
 //
-// If the ticket is gone, as after a crash or a second delivery, DoTicket waits for the lock in line,
-// and releases it however fn ends. So fn must skip what is done already, and other holders may have
-// come in between. If another ticket in the way has waited for a worker for five seconds, DoTicket
-// returns a *[HeldError]: that ticket's message may be waiting for this worker.
+//   - If fn returns nil, the lock is released.
+//   - If fn fails or panics, or a store fails to claim, the lock goes back to the ticket, and the
+//     next delivery continues under it. For that step, DoTicket waits through an outage of Redis
+//     while ctx and the lease last.
+//   - If fn calls [HandOver] for a next stage, the lock goes to the new ticket. If sending fails,
+//     the lock goes back to t.
+//   - If the lock is lost, as by MaxHold, Close or an outage beyond the TTL, or if HandOver fails
+//     before it sends, the resource is free and the ticket is gone.
 //
-// DoTicket refuses the same tickets as [Locker.AcceptMany]. Its other errors are those of DoMany. An
-// [ErrTicketGone] is never about t. If ctx ends while it takes the ticket, it first waits for the
-// request in flight.
+// Lost replies are retried, and do not use a ticket up. Retries do not extend a ticket: it ends
+// when the sender chose. Call [Locker.Discard] when no delivery will follow.
+//
+// If the ticket is gone, as after a crash or a second delivery, DoTicket logs a warning, waits for
+// the lock in line, and releases it however fn ends. So fn must skip what is done already, and
+// other holders may have come in between. A second delivery that arrives during an attempt waits
+// for that attempt. If the attempt fails, the second delivery continues with the ticket five
+// seconds later.
+//
+// DoTicket does not keep waiting behind another ticket, whose message may need this worker. Once
+// that ticket is five seconds old, DoTicket returns a *[HeldError]. This repeats for as long as
+// later tickets each wait that long. So run at least two workers, and let the queue go on to other
+// messages after an error.
+//
+// Use DoTicket in all workers of a queue. A second delivery to [Locker.AcceptDoMany] can free a
+// part of a set between two attempts.
+//
+// DoTicket refuses the same tickets as [Locker.AcceptMany]. Its other errors are those of DoMany.
+// An [ErrTicketGone] is never about t. If ctx ends while it takes the ticket, it first waits for
+// the request in flight.
 func (l *Locker) DoTicket(ctx context.Context, t Ticket, opts *AcquireOptions, fn func(ctx context.Context, fences []fencedstore.Fence) error) error {
 	if fn == nil {
 		return invalid("fn", "is nil")

@@ -29,8 +29,9 @@ import (
 // The lock stays as it was after an [ErrInvalidArgument], after the [ErrConfig] for Options.Legacy,
 // and if ctx had already ended. After any other error it is released: [ErrReleased], a *[LostError],
 // [ErrUnavailable] after up to four tries, [ErrNotReplicated], [ErrConfig], or the error of ctx. If the
-// error also matches [fencedstore.ErrUnknownOutcome], the release goes on in the background, and the
-// resource may stay locked for validFor.
+// error also matches [fencedstore.ErrUnknownOutcome], the release goes on in the background until
+// Close, and the resource may stay locked for validFor. If ctx ends during the call, HandOver may wait
+// up to Options.CommandTimeout for the request in flight.
 func (k *Lock) HandOver(ctx context.Context, validFor time.Duration) (Ticket, error) {
 	if err := k.check(); err != nil {
 		return Ticket{}, err
@@ -58,6 +59,10 @@ func (s *LockSet) HandOver(ctx context.Context, validFor time.Duration) (Ticket,
 // that began under the lock. send gets a child of ctx with the same fences: the stores refuse its
 // writes once the receiver has claimed, so write before you send. A ctx without a lock is an
 // [ErrInvalidArgument].
+//
+// With an outbox, or a queue in the same database, send can commit the writes and the message in
+// one transaction. If the outcome of that commit is unknown, the ticket is discarded too. A worker
+// that gets the message still does the job, because DoTicket then waits for the lock.
 func HandOver(ctx context.Context, validFor time.Duration, send func(ctx context.Context, t Ticket) error) error {
 	locks := innermostLocks(ctx)
 	switch {

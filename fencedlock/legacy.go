@@ -21,20 +21,29 @@ import (
 // holder sends no wake-up.
 const legacyPoll = 25 * time.Millisecond
 
-// Legacy describes the lock that a service used before this package: redsync, bsm/redislock,
-// or any other that sets one key with SET NX and an expiry. Those libraries use different keys, so
-// by default an old holder and a Locker can hold the same name at once.
+// Legacy describes the lock that a service used before this package: redsync, bsm/redislock, or any
+// other that sets one key with SET NX and an expiry. Those libraries use different keys, so by
+// default an old holder and a Locker can hold the same name at once.
 //
 // With Options.Legacy, every lock also takes the old key before the stores claim. It renews, keeps
 // and releases both keys together. Acquire waits for an old holder, and TryAcquire returns a
-// *[HeldError] whose Legacy is true. A lock that loses its old key is lost. Renewals copy the key
-// back to a server that has restarted, and [Locker.Check] looks at the old servers too. Old callers
-// poll, so a busy resource is left free for a third of the time, in gaps of up to 250 ms. Keep the
-// option for as long as a program with the old lock may run. It rules out [HandOver] and [Locker.Accept].
+// *[HeldError] whose Legacy is true. A lock that loses its old key is lost. Keep the option for as
+// long as a program with the old lock may run. docs/locks.md has the steps of a rollout.
 //
-// An old holder has no fence and claims none. So between an old holder and a new one, a pause
-// beyond the lease can do the same harm as between two old ones. docs/locks.md has the
-// steps of a rollout.
+// While the option is set:
+//
+//   - An old holder has no fence and claims none. So between an old holder and a new one, a pause
+//     beyond the lease can do the same harm as between two old ones.
+//   - A new holder that crashes blocks old holders for Options.TTL, so set that to the old expiry.
+//   - Old callers poll, so a busy resource is left free for a third of the time, in gaps of up to
+//     250 ms.
+//   - [Locker.Check] looks at the old servers too. Restart them one at a time, and wait for
+//     Options.RenewEvery in between: renewals copy the key back.
+//   - [Locker.Inspect], [Locker.List] and [Locker.ForceRelease] ignore the old key.
+//   - [HandOver] and the calls that take a [Ticket] return [ErrConfig].
+//
+// Do not take the old lock inside [Locker.Do] instead. Nothing would renew it, and its loss would
+// not end the context.
 type Legacy struct {
 	// Servers are clients of the old lock's servers and database: one client of any kind, or one
 	// for each pool of redsync. A lock needs the old key at a majority of them. The caller closes

@@ -23,7 +23,8 @@ type Status struct {
 	// [Locker.ForceRelease]. While waiters of one Locker take turns, the current turn's ID may be
 	// up to seven higher.
 	FenceID int64
-	// Label is the label of the holder with FenceID, by default host/pid.
+	// Label is the label of the holder with FenceID, by default host/pid. The label of a [Ticket] is
+	// "ticket of " and the sender's label.
 	Label string
 	// Since is when the tenure began, by the clock of its holder: see
 	// [fencedstore.Fence.Time].

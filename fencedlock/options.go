@@ -59,7 +59,7 @@ type Options struct {
 	Prefix string
 	// Label names this process to people: in the errors that other Lockers get, in
 	// Inspect, and in logs. At most MaxLabel bytes of printable text. The default is
-	// host/pid.
+	// host/pid. Do not begin it with "ticket of ", or the lock passes for a [Ticket].
 	Label string
 	// Stores claim the fence of every new lock, in parallel, before Acquire
 	// returns it. The default is none. A store that is not listed refuses your writes, and still
@@ -100,6 +100,9 @@ type Options struct {
 	// CommandTimeout is how long Redis may take to answer one command, from 1 ms to a minute.
 	// After it, the command is sent again. A Cluster or a Ring first looks for a new primary,
 	// for up to ConnectTimeout. The default is DefaultCommandTimeout.
+	//
+	// The defaults of both timeouts work up to a round trip of about 600 ms. Beyond 500 ms, a waiter
+	// may confirm its grant too late, and queue again.
 	CommandTimeout time.Duration
 	// ConnectTimeout is the further time that an attempt may take to get a connection: the
 	// wait for the pool, dialling, TLS and login. It is from 1 ms to a minute. The default is
@@ -107,7 +110,7 @@ type Options struct {
 	ConnectTimeout time.Duration
 	// MaxOutage is how long Acquire and Do keep trying while Redis is unavailable, before they
 	// return ErrUnavailable. By default they wait until their context ends, but return ErrConfig
-	// once Redis has refused their login for 10 s.
+	// once Redis has refused their login for 10 s. Set MaxOutage if a password rotation takes longer.
 	MaxOutage time.Duration
 	// Legacy makes every lock exclude the holders of redsync, redislock or a similar library, while
 	// a service moves from it. The default is to ignore them.
@@ -135,7 +138,11 @@ type AcquireOptions struct {
 	// about the same time. With Do or Acquire, the next host would wait and then run the job again.
 	//
 	// It also applies after failed work, unless you call [Lock.ReleaseNow], and to locks that Close
-	// releases. The lock of a holder that vanishes still ends with its TTL.
+	// releases. The lock of a holder that vanishes still ends with its TTL. In a quorum, restarts can
+	// end a kept lock early: see [NewQuorum].
+	//
+	// The end of KeepFor wakes nobody, so a waiter can take up to two seconds to notice. A waiter
+	// that has KeepFor itself polls more often.
 	KeepFor time.Duration
 	// Stores replace those of Options; to have none, pass an empty slice.
 	Stores []fencedstore.Claimer
@@ -143,6 +150,9 @@ type AcquireOptions struct {
 	// acquisition, the lock ends with reason HeldTooLong and the resource is freed, without a call
 	// of Release. If the holder vanishes, Redis ends the lock at MaxHold too (after half a second
 	// at least), or after its TTL if that is sooner.
+	//
+	// If such a lock must outlast its process, release it with KeepFor. Or set TTL to the same
+	// duration as MaxHold, and exit without Close.
 	MaxHold time.Duration
 }
 

@@ -33,6 +33,20 @@ const (
 //
 // Everything else is as with [New], except that waiters of several processes are ordered by
 // their clocks, and that Options.Durability is refused.
+//
+// Restart one node at a time, and wait until [Locker.Check] has no finding named "quorum". Renewals
+// copy held locks back to the node. Two kinds of lock are not renewed, and so can end early:
+//
+//   - A lock that [AcquireOptions.KeepFor] keeps ends once a majority has lost it, even if the
+//     restarts are minutes apart. To survive one restart, the release copies the lock to all nodes,
+//     and keeps trying for about a second. A node misses its copy if it is unreachable for that
+//     second, or still has the vote of a crashed host. If the releasing process dies in that
+//     second, only a bare majority may have the lock.
+//   - A [Ticket] is never copied to nodes that lack it, so nodes that restart or are down can end
+//     it. Receivers that race can split the vote, which also ends the ticket.
+//
+// A node that misses the [Locker.ForceRelease] of a ticket keeps the ticket, and blocks the
+// resource while another node is down.
 func NewQuorum(nodes []redis.UniversalClient, opts *Options) (*Locker, error) {
 	o, err := opts.complete()
 	if err != nil {

@@ -16,7 +16,11 @@ const MaxTicket = 256 << 10
 
 // Ticket is a lock, or a set of locks, on its way to another process: see [Lock.HandOver]. It is a
 // secret, since whoever has it can take the lock. Package fmt and [Ticket.LogValue] hide the
-// secret; [Ticket.Text], [Ticket.Value] and the marshalling methods carry it.
+// secret; [Ticket.Text], [Ticket.Value] and the marshalling methods carry it. The JSON handler of
+// slog prints a Ticket that is inside a struct, so give a message that you log a LogValue method.
+//
+// To send a Ticket, use [Ticket.Text] and [ParseTicket], or a field of this type in JSON or gob. In
+// SQL it can be an argument and a target of Scan, for text, varchar and bytea.
 //
 // A Ticket is a value: copy it, compare it with ==, use it from several goroutines. The zero
 // Ticket is refused everywhere with an [ErrInvalidArgument].

@@ -26,11 +26,14 @@
 // The holder notices the loss at its next renewal. To make it notice at once, call Renew on the
 // lock.
 //
+// To test a hand-over, end a ticket with [Server.Expire], or select the requests of both sides with
+// [Faults.Only] and [Pass].
+//
 // # What it does not do
 //
 // The server is miniredis, an imitation of Redis. It can show that a program handles a lost lock,
 // but not that the lock itself is correct. It runs under one mutex, so do not measure speed on it.
-// TTLs run by the clock of the process.
+// Test sets of more than 2,000 names on a real Redis. TTLs run by the clock of the process.
 //
 // # Errors
 //

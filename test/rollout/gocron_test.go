@@ -16,6 +16,12 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 )
 
+// scheduleBilling is the recipe for gocron that docs/locks.md points to. gocron's Locker interface
+// cannot pass anything to the job, so the task takes the lock itself.
+//
+// gocron passes the job's name to its locker; without WithName, that is the full name of the task's
+// function. During a rollout, use that name as the resource, and the key prefix of the old locker
+// as Legacy.Prefix.
 func scheduleBilling(s gocron.Scheduler, locker *fencedlock.Locker, bill func(context.Context, fencedstore.Fence) error) (gocron.Job, error) {
 	opts := &fencedlock.AcquireOptions{KeepFor: time.Minute} // above the clock skew, below the interval
 	return s.NewJob(gocron.CronJob("0 2 * * *", false), gocron.NewTask(func(ctx context.Context) error {
