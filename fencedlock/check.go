@@ -125,7 +125,7 @@ func (e *CheckError) Is(target error) bool { return target == ErrConfig }
 //   - slots of a Cluster that no node serves
 //   - client settings that can block renewals
 //   - in a quorum, nodes that do not answer, do not vote yet, are one server under two names, or
-//     have served another set of nodes in the last hour
+//     have served another set of nodes in the last hour, as they have after you replace a node
 //
 // To test the rights, Check takes a lock of its own on each server, as a holder and as a waiter. In
 // a quorum it also records the list of nodes. Otherwise it only reads. A setting that it may not

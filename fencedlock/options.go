@@ -79,13 +79,13 @@ type Options struct {
 	Durability Durability
 	// Lossy is for [NewQuorum]. It is how many nodes may restart empty between two acquisitions
 	// without a fence being repeated. It raises the majority of N nodes to (N+Lossy+1)/2, rounded
-	// up, and lets a restarted node vote at once. With the default, 0, a restarted node waits
-	// before it votes.
+	// up, which is four of five for 1 or 2. It also lets a restarted node vote at once. With the
+	// default, 0, a restarted node waits before it votes.
 	Lossy int
 	// NodesPersist is for [NewQuorum]. It says that every node keeps its data across a restart
 	// (appendonly yes, appendfsync always), and so may vote at once. By default a restarted node
 	// does not vote until it has been up for the TTL (a second at least) plus two seconds. It
-	// cannot be set together with Lossy.
+	// cannot be set together with Lossy. [Locker.Check] verifies the nodes' settings.
 	NodesPersist bool
 	// Strict makes [Locker.Check] return an error for findings of this severity or
 	// worse. By default it never does.

@@ -27,6 +27,9 @@ const (
 // and NodesPersist. Each node is the *redis.Client of one server. Connect without a proxy, which
 // could hide a restart.
 //
+// Calls do not wait for a node that is down. A Locker notices a dead node within
+// Options.CommandTimeout; until then, callers that split the remaining votes can be delayed.
+//
 // A Cluster, a Ring, a Sentinel client and a repeated address are an [ErrInvalidArgument]. Two
 // other mistakes show only when the nodes are used, as an [ErrConfig] from [Locker.Acquire]: two
 // names for the same server, and a copy of a client, such as its WithTimeout returns.

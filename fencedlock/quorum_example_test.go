@@ -8,6 +8,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/memstore"
 )
 
 // Three independent servers, of which one may be down.
@@ -37,4 +38,19 @@ func ExampleNewQuorum() {
 	// Output:
 	// held by a majority: true true
 	// <nil>
+}
+
+// A service gives a quorum its stores, as it does with one Redis.
+func ExampleNewQuorum_stores() {
+	store := memstore.New()
+	nodes := []redis.UniversalClient{
+		redis.NewClient(&redis.Options{Addr: "redis-a:6379"}),
+		redis.NewClient(&redis.Options{Addr: "redis-b:6379"}),
+		redis.NewClient(&redis.Options{Addr: "redis-c:6379"}),
+	}
+	locker, err := fencedlock.NewQuorum(nodes, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
+	if err != nil {
+		panic(err)
+	}
+	defer func() { _ = locker.Close() }()
 }

@@ -6,7 +6,11 @@
 // an ID above its successor's. If a fast clock gives it such an ID anyway, the second confirmation
 // keeps it from working. So safety does not depend on clocks.
 //
-// docs/quorum.md has a recipe for each elector.
+// Do not use the elector's revisions, zxids or resourceVersion as fence IDs instead. They fall when
+// the elector is restored. They are also far below IDs from a clock, so one Forget makes them stale
+// on every new resource.
+//
+// docs/quorum.md links to a recipe for each elector.
 package leader
 
 import (
@@ -67,17 +71,27 @@ func New(resource string, stores []fencedstore.Claimer, opts *Options) (*Fencer,
 	return &Fencer{resource: resource, stores: slices.Clone(stores), timeout: cmp.Or(opts.ClaimTimeout, DefaultClaimTimeout)}, nil
 }
 
-// Do gets a fence as [Fencer.Claim] does, and calls fn with a context that carries it. ctx
-// should end with the leadership. The context of a call that is not refused stays alive, and in
-// memory, until ctx ends, so give each term its own ctx.
+// Do gets a fence as [Fencer.Claim] does, and calls fn with a context that carries it. ctx should
+// end with the leadership. Resign whenever Do returns. Otherwise the elector keeps a leader that
+// does not work.
 //
-// If fn returns a store's refusal of that fence and the elector still confirms the leader, Do
-// calls fn again with a new fence, up to three times. fn must then read its data anew. The
-// context of a refused call ends when that call returns, with its error as the cause. A
-// [fencedstore.ErrNotClaimed] counts as such a refusal only if one of the Fencer's stores has lost
-// the claim. If the leader was deposed, the error matches both the refusal and [ErrDeposed].
+// Do retries a failure of confirm or of a store's claim until [Options.ClaimTimeout], with the
+// exceptions that Claim lists. It returns [ErrDeposed] if confirm returns false.
 //
-// Resign whenever Do returns. Otherwise the elector keeps a leader that does not work.
+// A store can refuse the real leader, because a deposed leader with a fast clock can land one late
+// claim. So if fn returns a refusal of its fence and the elector still confirms the leader, Do
+// calls fn again with a new fence, up to three times. fn must then read its data anew. If the
+// leader was deposed, the error matches both the refusal and ErrDeposed. These errors are refusals:
+//
+//   - [fencedstore.ErrStale] and [fencedstore.ErrFenceReused].
+//   - [fencedstore.ErrNotClaimed], if one of the Fencer's stores has lost the claim. Otherwise the
+//     store that refused is missing from the Fencer, and Do returns the error.
+//
+// Do returns any other result of fn.
+//
+// The context of a refused call ends when that call returns, with its error as the cause. The
+// context of any other call stays alive, and in memory, until ctx ends, so give each term its own
+// ctx.
 func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	if fn == nil {
 		return pkg.Invalid("fn", "is nil")

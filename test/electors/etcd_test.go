@@ -12,6 +12,11 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
+// leadWithEtcd is the recipe for one term with etcd. docs/quorum.md shows how to call it.
+//
+// Each term has its own session, and closing the session resigns. Election.Resign is not enough: if
+// its context has ended or its request fails, the session keeps the key alive. A failed Campaign
+// can leave its key too.
 func leadWithEtcd(ctx context.Context, client *clientv3.Client, name string, fencer *leader.Fencer, work workFunc) error {
 	lease, err := client.Grant(ctx, int64(ttl.Seconds()))
 	if err != nil {
@@ -33,6 +38,7 @@ func leadWithEtcd(ctx context.Context, client *clientv3.Client, name string, fen
 	return fencer.Do(ctx, confirmEtcd(client, election), work)
 }
 
+// confirmEtcd belongs to the recipe. Its request is linearizable.
 func confirmEtcd(client *clientv3.Client, election *concurrency.Election) leader.ConfirmFunc {
 	owned := clientv3.Compare(clientv3.CreateRevision(election.Key()), "=", election.Rev())
 	return func(ctx context.Context) (bool, error) {

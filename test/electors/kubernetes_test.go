@@ -23,6 +23,14 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 )
 
+// leadWithLease is the recipe for one term with a Kubernetes Lease. docs/quorum.md shows how to
+// call it. Give each process a random identity.
+//
+// client-go renews the Lease until the context of Run ends, even after OnStartedLeading has
+// returned, so the recipe ends that context itself.
+//
+// When ctx ends, the recipe resigns while work is still returning. The last writes of work are
+// refused once a successor has claimed.
 func leadWithLease(ctx context.Context, lock *resourcelock.LeaseLock, fencer *leader.Fencer, work workFunc) error {
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -48,6 +56,7 @@ func leadWithLease(ctx context.Context, lock *resourcelock.LeaseLock, fencer *le
 	}
 }
 
+// confirmLease asks the API server. IsLeader and informers would read a cache.
 func confirmLease(lock *resourcelock.LeaseLock) leader.ConfirmFunc {
 	var term *coordination.Lease // as first confirmed
 	return func(ctx context.Context) (bool, error) {

@@ -15,6 +15,13 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
+// leadWithZooKeeper is the recipe for one term with ZooKeeper. docs/quorum.md shows how to call it.
+//
+// Each term has its own connection, because a failed Lock or Unlock can leave a node that lasts as
+// long as the session.
+//
+// When ctx ends, the recipe resigns while work is still returning. The last writes of work are
+// refused once a successor has claimed.
 func leadWithZooKeeper(ctx context.Context, servers []string, acl []zk.ACL, name string, fencer *leader.Fencer, work workFunc) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -36,6 +43,7 @@ func leadWithZooKeeper(ctx context.Context, servers []string, acl []zk.ACL, name
 	return fencer.Do(ctx, confirmZooKeeper(conn, path, term), work)
 }
 
+// confirmZooKeeper belongs to the recipe. It looks for the node of this term.
 func confirmZooKeeper(conn *zk.Conn, path, term string) leader.ConfirmFunc {
 	return func(context.Context) (bool, error) {
 		nodes, _, err := conn.Children(path)
