@@ -14,9 +14,12 @@ import (
 //
 //   - [ErrSchema]: the tables are missing.
 //   - [ErrRights]: the account may not claim.
-//   - [ErrReadOnly]: the server is a replica.
-//   - [ErrUnsafe]: the marks are not in InnoDB, several servers take writes, autocommit is off,
-//     or completion_type is not NO_CHAIN.
+//   - [ErrReadOnly]: read_only is on, or innodb_read_only as on Aurora's readers. A lagging replica
+//     would accept a stale fence.
+//   - [ErrUnsafe]: the marks are not in InnoDB, so a guard would lock nothing.
+//   - ErrUnsafe: several servers take writes, as in Galera, and row locks are local to a server.
+//   - ErrUnsafe: autocommit is off or completion_type is not NO_CHAIN, so the wrapper cannot tell
+//     where a transaction ends.
 //
 // It logs the findings of [SQLStore.CheckDurability] as warnings, and also a DB that is not wrapped.
 func (s *SQLStore) Check(ctx context.Context) error {
@@ -98,11 +101,17 @@ type Finding struct {
 	Text, Advice string
 }
 
-// CheckDurability returns the settings with which a crash or a failover can lose a claim, and so
-// let an older holder in again. It also names the database's tables that cannot roll back, in which
-// an eviction leaves half a transaction. It sees replicas only with the PROCESS privilege.
+// CheckDurability returns the settings with which the server can lose a claim, and so let an older
+// holder in again, or with which a paused holder does harm. The findings are:
 //
-// It also warns if neither the server nor the IdleTimeout of the store's DB limits an idle transaction.
+//   - persistence: innodb_flush_log_at_trx_commit is 0 or 2, so a crash can lose claims.
+//   - binlog: the binary log is on and sync_binlog is not 1, with the same risk.
+//   - replicas: a failover can lose claims, also with semi-synchronous replicas. Call
+//     [SQLStore.Raise] after each. Replicas are visible only with the PROCESS privilege.
+//   - engine: the database has tables that cannot roll back, as in MyISAM, Aria or MEMORY. An
+//     eviction leaves half a transaction in them.
+//   - idle: neither the server nor the IdleTimeout of the store's DB limits an idle transaction, so
+//     a frozen holder keeps its row locks. A wait_timeout of 8 hours or more counts as no limit.
 func (s *SQLStore) CheckDurability(ctx context.Context) ([]Finding, error) {
 	return withConn(ctx, s, "check", func(c *conn) ([]Finding, error) { return s.findings(ctx, c) })
 }

@@ -22,8 +22,11 @@ type ConnectorOptions struct {
 	Strict bool
 	// IdleTimeout is how long a guarded transaction may wait for its holder's next statement
 	// before the server closes the connection. It is the backstop for a paused holder that nobody
-	// can evict, and is rounded up to seconds. Zero means no limit where the claims of a Locker
-	// evict, and DefaultIdleTimeout elsewhere. A limit costs two round trips per transaction.
+	// can evict, and is rounded up to seconds. A limit costs two round trips per transaction.
+	//
+	// Zero means no limit under a Locker whose MySQL stores evict. It means DefaultIdleTimeout with
+	// DisableEviction, and for a fence that does not come from a Locker in this process, as under
+	// "fenced run" or behind an API.
 	IdleTimeout time.Duration
 	// BareDriver makes sql.DB.Driver return the wrapped driver, for code that asserts its type.
 	// Handles that are built on that driver are not guarded. By default they are.
@@ -50,10 +53,13 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 // are in the database that the connector selects. A bad argument is an
 // [fencedstore.ErrInvalidArgument].
 //
-// For a holder that has not been overtaken, the handle does what the driver does; docs/mysql.md
-// lists the differences. A statement outside a transaction gets one of its own, which is committed
-// before the rows are handed out. A transaction is guarded when it begins. If the context of a
-// statement carries further fences, they guard the transaction from that statement on.
+// For a holder that has not been overtaken, the handle does what the driver does; the package
+// overview lists the differences. A statement outside a transaction gets one of its own, which is
+// committed before the rows are handed out. A transaction is guarded when it begins. If the context
+// of a statement carries further fences, they guard the transaction from that statement on.
+//
+// A guard adds two round trips to a transaction, and four to a statement outside one. Each further
+// 64 fences of a set add about one.
 //
 // A fence that is not the newest claim is a *[fencedstore.StaleError], a
 // *[fencedstore.FenceReusedError] or a *[fencedstore.NotClaimedError]. A statement that could end

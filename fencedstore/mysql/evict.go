@@ -17,6 +17,18 @@ import (
 //
 // An account may end its own connections. For those of other accounts it needs PROCESS and
 // CONNECTION_ADMIN, or gets an [ErrRights]. A bad name is an ErrInvalidFence.
+//
+// These limits hold for a claim's eviction too:
+//
+//   - On MySQL 8 and newer, ending a connection of an account with SYSTEM_USER needs that
+//     privilege.
+//   - RDS cannot grant CONNECTION_ADMIN. An operator there can end a session that
+//     [SQLStore.Inspect] shows with CALL mysql.rds_kill(ID). [ConnectorOptions].IdleTimeout ends it
+//     by itself.
+//   - A guard is found by a named lock that begins with "fenced:". After RELEASE_ALL_LOCKS(), its
+//     transaction cannot be evicted.
+//   - KILL ends a whole connection. If the connection starts other work between the last check and
+//     the KILL, that work is ended instead.
 func (s *SQLStore) Evict(ctx context.Context, resource string) ([]int64, error) {
 	if err := fencedstore.ValidateResource(resource); err != nil {
 		return nil, err

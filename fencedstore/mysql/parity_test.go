@@ -245,7 +245,7 @@ var (
 	parityCommitted = Elsewhere("SELECT qty FROM item WHERE id = 1") // 10 at first
 )
 
-// parityDifferences are deliberate, and docs/mysql.md lists each.
+// parityDifferences are deliberate, and the package overview lists each.
 var parityDifferences = []Difference{
 	parityDifference("DDL is refused", parityPassed, parityRefused, Exec("CREATE TABLE other (n INT)")),
 	parityDifference("TRUNCATE is refused", parityPassed, parityRefused, Exec("TRUNCATE item")),
