@@ -39,7 +39,7 @@ func addConfirmation(cmd *cobra.Command) (confirm func(plan ...string) error) {
 
 func newEvict(s *servers) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "evict NAME", Short: "End the database sessions that block a claim",
+		Use: "evict NAME", Short: "End the database sessions that block a claim", Long: evictHelp,
 		Args: oneName, ValidArgsFunction: s.completeName,
 	}
 	confirm := addConfirmation(cmd)
@@ -75,7 +75,7 @@ func newEvict(s *servers) *cobra.Command {
 }
 
 func newRaise(s *servers) *cobra.Command {
-	cmd := &cobra.Command{Use: "raise", Short: "Make all issued fences stale, after the database was restored", Args: cobra.NoArgs}
+	cmd := &cobra.Command{Use: "raise", Short: "Make all issued fences stale, after the database was restored", Long: raiseHelp, Args: cobra.NoArgs}
 	to, confirm := cmd.Flags().Int64("to", 0, "the new mark, as an `ID`, for fences that do not come from a clock"), addConfirmation(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := s.connectDatabase(cmd.Context()); err != nil {
@@ -136,7 +136,7 @@ func newForget(s *servers) *cobra.Command {
 
 func newRelease(s *servers) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "release NAME --fence ID", Short: "Take a lock away from a holder that hangs",
+		Use: "release NAME --fence ID", Short: "Take a lock away from a holder that hangs", Long: releaseHelp,
 		Args: oneName, ValidArgsFunction: s.completeName,
 	}
 	id, confirm := cmd.Flags().Int64("fence", 0, "the holder's fence `ID`, from fenced status"), addConfirmation(cmd)

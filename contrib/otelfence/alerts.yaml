@@ -1,8 +1,10 @@
 # Prometheus rules for the metrics of otelfence. docs/operating.md has the remedies.
 #
-# A rule for single events has two halves. The time of the last event also shows what happened
-# before a process's first scrape. increase() covers services with an older otelfence, which do
-# not export that time, and those whose clock is behind.
+# The rules need the label job, and a scrape at least once a minute.
+#
+# An alert for a single event lasts 15 minutes. Its rule has two halves. The time of the last event
+# also shows what happened before a process's first scrape. increase() covers services with an older
+# otelfence, which do not export that time, and those whose clock is behind.
 groups:
   - name: fenced
     rules:
@@ -94,6 +96,9 @@ groups:
           (fenced:redis_outage:start_time and fenced:redis_failure:time unless fenced:redis_answer:time > fenced:redis_outage:start_time)
           or
           (fenced:redis_failure:time unless fenced:redis_answer:time > fenced:redis_failure:time)
+      # Fires when an outage has lasted for 3 minutes, and ends with the next answer, or 15 minutes after
+      # the last failure. A periodic job fires it with its second failed run at the earliest. A Redis
+      # Cluster that answers for some names fires only FencedAcquireFailed or FencedWaiterStuck.
       - alert: FencedRedisUnavailable
         expr: max by (job) ((fenced:redis_failure:time > time() - 900) - fenced:redis_outage:start_time) >= 180
         labels: {severity: critical}
@@ -101,6 +106,7 @@ groups:
           summary: Acquires keep failing to reach Redis, so jobs do not run.
 
       # Only an age that still grows counts: a Pushgateway keeps the last one of a killed process.
+      # That age stops counting after 3 minutes.
       - record: fenced:live_wait_age:seconds
         expr: |
           max by (job, fenced_group) (
@@ -117,7 +123,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A lock has been held for {{ $value | humanizeDuration }}. Its holder may hang.
-      # Others, of any job, wait or were turned away. The alert then lasts as long as the hold.
+      # A long hold while others have waited for a minute or were turned away. They may be of any job,
+      # and are matched by group, not by name. The alert then lasts as long as the hold.
       - alert: FencedHolderStuck
         expr: |
           fenced:long_hold_age:seconds and on (fenced_group) (
@@ -130,7 +137,8 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A lock has been held for {{ $value | humanizeDuration }}, and others do not get it. Its holder may hang.
-      # The holder may be another service, or export nothing.
+      # A wait outlasts Options.LongHold by a minute, and the service has no lock that old. The holder
+      # may be another service, or export nothing.
       - alert: FencedWaiterStuck
         expr: |
           fenced:live_wait_age:seconds > on (job) group_left max by (job) (fenced_lock_hold_threshold_seconds)

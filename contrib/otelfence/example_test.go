@@ -1,6 +1,10 @@
 package otelfence_test
 
 import (
+	"context"
+	"log"
+	"time"
+
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/contrib/otelfence"
@@ -19,4 +23,21 @@ func Example() {
 		panic(err)
 	}
 	defer func() { _ = locker.Close() }()
+}
+
+// A service that exits, such as after ErrStale, first lets Prometheus collect its last events.
+func ExampleTelemetry_WaitForScrape() {
+	telemetry, err := otelfence.New(nil)
+	if err != nil {
+		panic(err)
+	}
+	defer telemetry.Close()
+
+	// The service works here, and keeps serving its metrics.
+
+	ctx, cancel := context.WithTimeout(context.Background(), 25*time.Second) // above the scrape interval
+	defer cancel()
+	if err := telemetry.WaitForScrape(ctx); err != nil {
+		log.Println("the last events were not scraped:", err)
+	}
 }

@@ -13,6 +13,9 @@ const responseTime = time.Second
 // has passed, or there were no events, it returns at once. Keep serving the metrics meanwhile, and
 // give ctx a deadline above the scrape interval. If ctx ends first, it returns ctx.Err. It also
 // works after Close.
+//
+// log.Fatal and os.Exit skip deferred calls, so call WaitForScrape before them. Any request for the
+// metrics ends the wait, so of two Prometheus servers only one may see the events.
 func (t *Telemetry) WaitForScrape(ctx context.Context) error {
 	next, collected := t.lastEvents.collection()
 	if next != nil {

@@ -1,6 +1,3 @@
-// Package otelfence reports locks and stores to OpenTelemetry, as spans and metrics.
-// docs/operating.md in the main module lists them, alerts.yaml has Prometheus rules, and
-// dashboard.json is for Grafana.
 package otelfence
 
 import (
@@ -34,6 +31,9 @@ type Options struct {
 	// Groups are prefixes of resource names, such as "billing/". Metrics get the attribute
 	// fenced.group, with the longest prefix that matches or "other". By default, metrics say
 	// nothing about resource names. A final "*" is ignored in matching.
+	//
+	// Put all slots of one DoAny into one group. Give services that share a lock the same group for
+	// it, because the alert FencedHolderStuck matches a holder with its waiters by group.
 	Groups []string
 	// LongHold is the age at which the alert rules report a hold or a wait. Set it above the
 	// longest healthy hold of this service. It is only exported as a metric, and ends no lock. It

@@ -154,5 +154,6 @@ func checkInstalledRehearsal(t *testing.T) {
 	database := testenv.Database(t)
 	run(t, dir, "./fenced", "migrate", "up", "--postgres", database)
 	env := []string{"PATH=" + dir + ":" + os.Getenv("PATH"), "FENCED_REDIS=" + testenv.NewRedis(t).Addr(), "FENCED_POSTGRES=" + database}
-	follow(t, dir, env, readPage(t, "docs/operating.md"))
+	_, rehearsing, _ := strings.Cut(readPage(t, "docs/operating.md"), "\n## Rehearsing\n")
+	follow(t, dir, env, rehearsing)
 }

@@ -15,9 +15,13 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// startPushing and deleteOldRuns are the set-up in docs/operating.md.
-
-// startPushing pushes every 15 s, and once more in stop.
+// startPushing is the recipe for a job that may end between two scrapes. It pushes to a Pushgateway
+// every 15 s, and once more in stop. gateway is a URL such as http://pushgateway:9091. Have
+// Prometheus scrape the gateway with honor_labels: true.
+//
+// Each run has its own instance, or its push would replace that of another run. The gateway forgets
+// nothing, so each run also deletes old runs. Use no space in job: it arrives as "+", and old runs
+// are then not found.
 func startPushing(gateway, job string, registry *prometheus.Registry) (stop func() error) {
 	client := &http.Client{Timeout: 10 * time.Second}
 	pusher := push.New(gateway, job).Client(client).Gatherer(registry).Grouping("instance", rand.Text())
