@@ -1,5 +1,3 @@
-// Command fenced runs a command under a fenced lock, and inspects and repairs locks and marks.
-// docs/command.md is its manual.
 package main
 
 import (

@@ -23,14 +23,7 @@ import (
 func newRehearse(s *servers) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "rehearse", Short: "Play failures on your own servers, or watch a failover; exit 1 if a guarantee failed", Args: cobra.NoArgs,
-		Long: `Play failures on your own servers: a paused holder, a hung transaction, a forced release,
-a lost lock, a lost reply, and a counter behind the mark.
-
-With --watch, hold a canary lock and run small jobs while you trigger a failover or a restart.
-
-Use the addresses, roles and --ttl of your services. Only scratch names are touched, and no
-server is stopped, flushed or configured. The exit code is 1 if a guarantee failed or could
-not be checked. The database must be Postgres: --mysql is refused.`,
+		Long: rehearseHelp,
 	}
 	var length time.Duration
 	asJSON := cmd.Flags().Bool("json", false, "print one JSON object for each line")

@@ -26,20 +26,6 @@ type runFlags struct {
 	legacyKey string
 }
 
-const runHelp = `Acquire the lock NAME, claim its fence, run the command, and release the lock when
-the command and its background processes have ended.
-
-Flags go before the --; all that follows it belongs to the command. The command gets
-FENCED_FENCE and FENCED_FENCE_ID, and with --once FENCED_ONCE_KEY.
-
-With --postgres, psql and other libpq clients are fenced on protected tables. With
---mysql, only Go programs that use the fence are; the mysql client is not. If the
-lock is lost, the command and all that it has started are ended.
-
-Exits with the command's status, or 75 if the lock is held, 76 if it was lost, 124
-after --max-hold, 125 on fenced's own errors, and 126 or 127 if the command cannot
-be started.`
-
 var errNoDashes = errors.New("put -- between the lock's name and the command: fenced run [FLAG...] NAME -- COMMAND [ARG...]")
 
 func newRun(s *servers) *cobra.Command {

@@ -19,7 +19,7 @@ import (
 )
 
 func newRuns(s *servers) *cobra.Command {
-	cmd := &cobra.Command{Use: "runs [PREFIX]", Short: "Show each job's last success, and the failures that no success has settled", Args: optionalPrefix}
+	cmd := &cobra.Command{Use: "runs [PREFIX]", Short: "Show each job's last success, and the failures that no success has settled", Long: runsHelp, Args: optionalPrefix}
 	var maxAge time.Duration
 	asJSON := cmd.Flags().Bool("json", false, "print one JSON object for each job")
 	cmd.Flags().Var((*userinput.Duration)(&maxAge), "max-age", "exit 1 if a job has not succeeded within this time, a key has failed within it and is not done, or no job matches")
