@@ -30,6 +30,13 @@ type ClientOptions struct {
 // connection. A refusal becomes the error that the service's store gave. If a call with fences was
 // sent, a status that leaves its outcome open, such as Unavailable, becomes a
 // [fencedstore.ErrUnknownOutcome]. status.Code works on both kinds of error.
+//
+// If the client sends a call again and the copy is refused, the outcome is unknown too. A handler's
+// own ResourceExhausted is returned as it is. Refusals and unknown outcomes also reach
+// [fencedstore.Observe] in the caller's process.
+//
+// A retry policy still repeats a call whose connection broke, so list only idempotent methods in
+// it.
 func DialOptions() []grpc.DialOption { return DialOptionsWith(nil) }
 
 // DialOptionsWith is [DialOptions] with options, which may be nil.

@@ -7,5 +7,9 @@
 // stream keeps the fences that it was opened with, and each of its writes is checked.
 //
 // A fence is a secret, but it does not authenticate the caller: use TLS, and authenticate callers
-// as usual. docs/stores.md in the main module has the wire format and the limits.
+// as usual. In the main module, docs/stores.md has the limits, and docs/internals/formats.md the
+// wire format.
+//
+// grpc-go plans to lower its default limit for headers to 8 KB, so set grpc.MaxHeaderListSize at a
+// service that gets large sets of fences.
 package grpcfence

@@ -19,6 +19,8 @@ import (
 //
 // isFenced selects the methods, by names such as /ledger.v1.Ledger/Close; the others are left
 // alone. nil selects all. Claims, health checks and reflection are never fenced.
+//
+// If a handler's unknown outcome is the status of a backend, its code, message and details pass on.
 func ServerOptions(isFenced func(fullMethod string) bool) []grpc.ServerOption {
 	s := interceptor{isFenced}
 	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(s.unary), grpc.ChainStreamInterceptor(s.stream)}

@@ -52,6 +52,8 @@ type Finding struct {
 // an older holder in again: a file system that keeps nothing or does not flush, records that every
 // user can delete, and a root inside that of another store. It cannot see a disk that ignores
 // flushes. An error means that a setting could not be read; the other findings come with it.
+//
+// The unsafe file systems are tmpfs, overlayfs, and any with a mount option such as nobarrier.
 func (s *Store) CheckDurability(ctx context.Context) ([]Finding, error) {
 	if err := pkg.CheckContext(ctx); err != nil {
 		return nil, err

@@ -17,6 +17,9 @@ import (
 // Claim implements [fencedstore.Claimer]. It waits for no other holder, and deletes the
 // unfinished files of older ones. On a full disk it deletes those files first, even if the claim
 // then fails.
+//
+// A successor thus gets the space of those files even while their writers hang. Claim cannot free
+// the files of other resources, nor files that it may not write, such as root's.
 func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error {
 	if err := checkCall(ctx, f); err != nil {
 		return fmt.Errorf("filestore: claim: %w", err)

@@ -19,6 +19,9 @@ type ClientOptions struct {
 // NewClient returns a copy of client that sends fences to origins through a [Transport]. client
 // may be nil. The copy's Transport enforces the client's Timeout, and starts it again for each
 // redirect.
+//
+// Set Timeout on client, not on the copy. Otherwise net/http replaces the error of a timeout, which
+// then no longer matches ErrUnknownOutcome.
 func NewClient(client *http.Client, origins ...string) (*http.Client, error) {
 	return NewClientWith(client, nil, origins...)
 }

@@ -5,5 +5,5 @@
 // errors with [WriteError]. The service's own store checks the fence.
 //
 // A fence is a secret, but it does not authenticate the caller: use TLS, and authenticate callers
-// as usual. docs/stores.md has the wire format and the limits.
+// as usual. docs/stores.md has the limits, and docs/internals/formats.md the wire format.
 package httpfence

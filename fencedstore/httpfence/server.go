@@ -26,9 +26,32 @@ const (
 //
 // If the resource depends on the body, pass a nil resource and call [remote.For] in next.
 //
-// The response acknowledges the fences. next gets a wrapped writer, which holds back the last
-// output, up to 4 KiB, until next flushes or returns. [WriteError] can thus replace a short response,
-// and leave a long one incomplete.
+// The response acknowledges the fences. That shows that next had them, not that it used a guarded
+// store.
+//
+// # Late errors
+//
+// A handler may write its response and then fail to commit. So next gets a wrapped writer, which
+// holds back the last output until next flushes or returns. The effect of [WriteError] depends on
+// what next has done before:
+//
+//   - After up to 4 KiB, the caller gets the error in place of the response.
+//   - After more, the caller gets an ErrUnknownOutcome, from the request or from the body. At least
+//     the last 512 bytes are missing, so a decoder fails too.
+//   - After a flush the error is the same, but all that was flushed arrives. So callers must read a
+//     streamed body to its end. A body that was flushed up to its Content-Length cannot be taken
+//     back.
+//
+// next must write to that writer, and call WriteError before Require returns. In chi, Require is an
+// ordinary middleware. With gin and echo, put it around the router: gin's middleware keeps the
+// outer writer, and echo calls its error handler after all middleware.
+//
+// # Side effects
+//
+// Require cannot see http.MaxBytesReader, only that next has stopped in the middle of the request's
+// body, as it also may after malformed JSON. Require then closes the HTTP/1 connection, unless the
+// response was flushed or exceeds 4 KiB. To notice this, it wraps an HTTP/1 body that is not an
+// io.Seeker. Its writer does not use sendfile.
 func Require(resource func(*http.Request) string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, err := remote.NewContext(r.Context(), r.Header[remote.FenceHeader])

@@ -25,6 +25,12 @@ import (
 //   - its answer is lost, or its response body breaks off
 //   - its status is 5xx; the error then wraps a *[StatusError]
 //   - it fails after a redirect that may have come after the write
+//   - the client sends it again, and the copy is refused
+//
+// A 307 or 308 from outside [Require], such as a proxy's, comes before the write, so the next
+// request's error is returned as it is.
+//
+// Refusals and unknown outcomes also reach [fencedstore.Observe] in the caller's process.
 type Transport struct {
 	base    http.RoundTripper
 	origins []origin

@@ -40,9 +40,10 @@ func (e *CommandError) Unwrap() error { return e.Err }
 // TxPipelined. But redis.Nil is an error of its own command only, and a failed command stops the
 // rest unless Options.ContinueOnError is set. The client's timeouts apply.
 //
-// If ctx carries f, its other fences guard the commands too. A fence whose lock lacks this store in
-// its Stores is skipped, unless the store knows that fence or a newer one. To be guarded by f
-// alone, pass [fencedstore.WithoutFences].
+// If ctx carries f, its other fences guard the commands too. If a fence's lock has this store in
+// its Stores, or a store with the same client and prefix, Redis must know the fence, or the call is
+// an ErrNotClaimed. Any other fence is skipped, unless the store knows that fence or a newer one.
+// To be guarded by f alone, pass [fencedstore.WithoutFences].
 //
 // It takes non-blocking commands on strings, keys, hashes, lists, sets, sorted sets and streams,
 // and PUBLISH. On a Cluster all keys and guarding fences need the hash tag of f.Resource. Anything

@@ -86,6 +86,11 @@ func For(ctx context.Context, resource string) (context.Context, error) {
 // the error is a [fencedstore.ErrNoFence].
 //
 // A caller that holds a large set uses Only to send just the fences that a request depends on.
+//
+// Each fence costs the service's store a check, and headers are limited. With names as long as a
+// UUID, one header line holds 91 fences. nginx's default large_client_header_buffers hold about
+// 350, and beyond that it answers 400. [MaxParts] lines hold about 10,900, and beyond that the call
+// is a [fencedstore.ErrInvalidFence].
 func Only(ctx context.Context, resources ...string) (context.Context, error) {
 	if ctx == nil {
 		return nil, errNilContext()

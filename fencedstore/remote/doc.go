@@ -6,5 +6,5 @@
 // The protocol only carries a fence. The receiving service's own store checks it, inside the
 // write: a check in middleware would be outdated by the time that a paused handler writes.
 //
-// docs/stores.md specifies the wire format.
+// docs/internals/formats.md specifies the wire format.
 package remote

@@ -13,6 +13,9 @@ import (
 //
 // Use it with a client that retries above the fenced transport or interceptor, such as resty. Such
 // a client returns only its last error, which would say that nothing was written.
+//
+// Retries below the fenced transport, as in httpfence.NewClient(retrying.StandardClient(), origin),
+// do not need OneWrite.
 func OneWrite(ctx context.Context) context.Context {
 	if ctx == nil {
 		return nil // the request reports that

@@ -141,7 +141,7 @@ func TestReplicaThatDiesAfterItsCommitIsAnUnknownOutcome(t *testing.T) {
 func TestDocumentedCurlSession(t *testing.T) {
 	t.Parallel()
 	url, _ := startAPI(t, func(string, string) {})
-	page, err := os.ReadFile("../../docs/stores.md")
+	page, err := os.ReadFile("../../docs/internals/formats.md")
 	must(t, err)
 	steps := regexp.MustCompile("(?m)^\\$ (curl .*)\n([^$`]+)").FindAllStringSubmatch(string(page), -1)
 	if len(steps) < 4 {
