@@ -107,7 +107,7 @@ func TestScriptOfTheManualDoesNotBlockItsRetry(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	s := newShell(t).withPostgres()
-	s.withRole("version claim guard guard_many holders claim_many take_over evict_older terminate once enter")
+	s.env = append(s.env, "FENCED_POSTGRES="+s.newRole(s.db+"_job"))
 	s.write("bill.sql", manualScriptWith(t, "\\echo ready\nSELECT pg_sleep(600);"))
 	p := s.start("fenced run job --once day -- "+psql+"-f bill.sql", "ready")
 	s.awaitSQL(sessions+"wait_event = 'PgSleep'", "[[1]]")

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"fmt"
 	"net"
-	"net/url"
 	"os"
 	"regexp"
 	"slices"
@@ -66,16 +65,10 @@ func manualText(t *testing.T, page, pattern string) string {
 // asService switches to a new role and a new Redis user, which have only the manual's rights.
 func (s *shell) asService() (role string) {
 	s.t.Helper()
-	server := testenv.SharedPostgres(s.t)
 	role = "app_" + strings.ToLower(rand.Text())
-	s.sql("create role " + role + " login password 'sesame'")
-	s.t.Cleanup(func() { s.sql("drop owned by " + role + "; drop role " + role) })
-	s.sql(strings.ReplaceAll(manualText(s.t, "postgres.md", "GRANT USAGE[^`]*"), "TO app;", "TO "+role+";"))
-	u, err := url.Parse(server.DirectURL(s.db))
-	must(s.t, err)
-	u.User = url.UserPassword(role, "sesame")
+	address := s.newRole(role)
 	s.redis.Do(s.t, strings.Fields(strings.Replace(manualText(s.t, "redis.md", "ACL SETUSER worker.*"), "PASSWORD", "sesame", 1))...)
-	s.env = append(s.env, "FENCED_POSTGRES="+u.String(), "FENCED_REDIS=redis://worker:sesame@"+s.redis.DirectAddr())
+	s.env = append(s.env, "FENCED_POSTGRES="+address, "FENCED_REDIS=redis://worker:sesame@"+s.redis.DirectAddr())
 	return role
 }
 
