@@ -15,7 +15,7 @@ import (
 	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
-// The README and docs/locks.md show these functions, and the integration tests run them.
+// The README and docs/locks.md show parts of these functions, and the integration tests run them.
 
 func installSchema(ctx context.Context, db *sql.DB) error {
 	_, err := migrate.Up(ctx, db)
@@ -33,7 +33,7 @@ func start(rdb redis.UniversalClient, url string) (*sql.DB, *fencedlock.Locker, 
 		return nil, nil, err
 	}
 	locker, err := fencedlock.New(rdb, &fencedlock.Options{
-		Stores: []fencedstore.Claimer{store}, // each holder claims its fence here before it begins
+		Stores: []fencedstore.Claimer{store}, // each holder records its fence here before it begins
 	})
 	return db, locker, err
 }
@@ -54,7 +54,7 @@ func saveAsStaleHolder(ctx context.Context, store fencedstore.Claimer, save func
 	return save(fencedstore.NewContext(ctx, older)) // the context that Do would give it
 }
 
-// docs/getting-started.md shows RepoError and billAll.
+// docs/errors.md shows the loop of billAll. It sees ErrStale only because RepoError has Unwrap.
 
 // RepoError is the service's own error type.
 type RepoError struct {

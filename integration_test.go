@@ -3,8 +3,6 @@ package fenced_test
 import (
 	"context"
 	"errors"
-	"os"
-	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -451,18 +449,4 @@ func TestBillAllStopsAsTheGuideSays(t *testing.T) {
 	if err := billAll(ctx, []int64{1, 2}, func(context.Context, int64) error { cancel(); return nil }); !errors.Is(err, context.Canceled) {
 		t.Errorf("an unfinished job got %v, want Canceled", err)
 	}
-}
-
-func TestBillingTableOwnerCanFollowTheGuide(t *testing.T) {
-	t.Parallel()
-	page, err := os.ReadFile("docs/getting-started.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	blocks := regexp.MustCompile("(?s)```sql\n(.*?)```").FindAllStringSubmatch(string(page), 2)
-	pg := testenv.SharedPostgres(t)
-	db := testdb.New(t, pg)
-	script := "BEGIN; CREATE ROLE billing_owner; CREATE TABLE invoices (n int); ALTER TABLE invoices OWNER TO billing_owner;" +
-		blocks[0][1] + "SET LOCAL ROLE billing_owner;" + blocks[1][1] + "INSERT INTO invoices VALUES (1); ROLLBACK"
-	pg.Do(t, db, strings.ReplaceAll(script, "billing_owner", "owner_of_"+db)) // fails the test on an error
 }

@@ -70,7 +70,9 @@ type Options struct {
 	// ClaimDB is a pool for claims, on the same database; it stays the caller's. By default
 	// claims use the Store's DB. If that is a *pgxpool.Pool and stays exhausted for 100 ms,
 	// they open up to two spare connections, and close them after a second without use. To
-	// forbid that, set ClaimDB to the same pool.
+	// forbid that, set ClaimDB to the same pool. Claims that get no connection of ClaimDB wait,
+	// and fail with ErrPoolExhausted when their context ends. Set ClaimDB if DB is a wrapper around
+	// a pool, because claims through such a wrapper get no spares and never share a commit.
 	ClaimDB DB
 	// Logger gets a warning for each eviction, and when an eviction is not possible. Nil means
 	// slog.Default(). Check logs the findings of CheckDurability only if Logger is set.
@@ -160,6 +162,15 @@ var _ fencedstore.Claimer = (*Store)(nil)
 
 // New returns a Store on db, which stays the caller's. It sends nothing; see
 // [Store.Check]. A bad argument is a [fencedstore.ErrInvalidArgument].
+//
+// No call needs two connections at once, so a pool of one works. A claim commits by itself, and
+// needs a connection even if its caller has a transaction open. Up to 128 concurrent claims share
+// one statement and commit.
+//
+// A claim that waits for an older holder occupies a connection. A Locker's waiting claims take at
+// most half of the pool: two connections if the pool has fewer than four, and 16 of a *sql.DB
+// without a limit. Further claims try again within about a second, and still evict after
+// EvictAfter. The limit does not apply to claims without a lease, or behind a wrapper around a pool.
 func New(db DB, opts *Options) (*Store, error) {
 	if guard.IsNil(db) {
 		return nil, pkg.Invalid("db", "is nil")

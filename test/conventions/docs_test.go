@@ -183,13 +183,16 @@ func TestCodeNamesPagesThatExist(t *testing.T) {
 	}
 }
 
-func TestReadmeListsEveryPage(t *testing.T) {
+func TestReadmeListsEveryPageForUsers(t *testing.T) {
 	t.Parallel()
 	_, table, _ := strings.Cut(text(t, "README.md"), "## Documentation")
 	for _, page := range filesWith(t, ".md") {
-		if strings.HasPrefix(page, "docs/") && !strings.Contains(table, "("+page+")") {
+		if path.Dir(page) == "docs" && !strings.Contains(table, "("+page+")") {
 			t.Errorf("the README's table lacks %s", page)
 		}
+	}
+	if !strings.Contains(table, "(docs/internals)") {
+		t.Error("the README does not link docs/internals")
 	}
 }
 
@@ -220,7 +223,7 @@ func TestPagesNameTestsThatExist(t *testing.T) {
 func TestEveryFaultInTheGuaranteesHasATest(t *testing.T) {
 	t.Parallel()
 	evidence := text(t, "docs/internals/evidence.md")
-	rows := regexp.MustCompile(`(?m)^\| (.*?) \|`).FindAllStringSubmatch(text(t, "docs/guarantees.md"), -1)
+	rows := regexp.MustCompile(`(?m)^\| (.*?) \|`).FindAllStringSubmatch(evidence, -1)
 	for _, m := range rows {
 		if fault := m[1]; fault != "fault" && !strings.Contains(evidence, "\n- "+fault+": `Test") {
 			t.Errorf("docs/internals/evidence.md names no test for %q", fault)

@@ -110,7 +110,7 @@ func TestInstallFromGit(t *testing.T) {
 	t.Run("billing", checkInstalledBilling)
 	t.Run("contrib modules", checkInstalledContrib)
 	t.Run("rehearsal", checkInstalledRehearsal)
-	t.Run("README and getting started", checkReadmeAndGettingStarted)
+	t.Run("required pages", checkRequiredPages)
 }
 
 func checkInstalledBilling(t *testing.T) {

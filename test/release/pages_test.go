@@ -14,8 +14,8 @@ import (
 )
 
 var (
-	// A shell block, or a Go block under a heading that ends with the name of its file.
-	step     = regexp.MustCompile("(?s)```sh\n(.*?)```|`(\\w+\\.go)`\n\n```go\n(.*?)```")
+	// A shell block, or a Go block after a line that ends with the name of its file and a colon.
+	step     = regexp.MustCompile("(?s)```sh\n(.*?)```|`(\\w+\\.go)`:\n\n```go\n(.*?)```")
 	expected = regexp.MustCompile("(?m)^# (.*)")
 )
 
@@ -52,25 +52,29 @@ func follow(t *testing.T, dir string, env []string, page string) {
 	}
 }
 
-// Servers of the test stand in for the README's containers. All else is as it is written.
-func checkReadmeAndGettingStarted(t *testing.T) {
-	const redisAddr, postgresURL = "127.0.0.1:6379", "postgres://postgres@127.0.0.1:5432/postgres"
-	pages := readPage(t, "README.md") + readPage(t, "docs/getting-started.md")
+// Servers of the test stand in for the containers. All else is as it is written.
+func checkRequiredPages(t *testing.T) {
+	const redisAddr, postgresAddr = "127.0.0.1:6379", "127.0.0.1:5432"
+	const superuserURL = "postgres://postgres@" + postgresAddr + "/postgres"
+	pages := readPage(t, "README.md") + readPage(t, "docs/getting-started.md") + readPage(t, "docs/production.md")
 	container := regexp.MustCompile(`(?m)^docker run -d -p (127\.0\.0\.1:\d+):.*\n`)
 	started := container.FindAllStringSubmatch(pages, -1)
-	if len(started) != 2 || started[0][1] != redisAddr || !strings.Contains(postgresURL, started[1][1]) {
-		t.Fatalf("the README starts %q, want servers for %s and %s", started, redisAddr, postgresURL)
+	if len(started) != 2 || started[0][1] != redisAddr || started[1][1] != postgresAddr {
+		t.Fatalf("the pages start %q, want servers for %s and %s", started, redisAddr, postgresAddr)
 	}
 	pages = container.ReplaceAllString(pages, "")
-	if other := strings.NewReplacer(redisAddr, "", postgresURL, "").Replace(pages); regexp.MustCompile(`127\.0\.0\.1|localhost`).MatchString(other) {
-		t.Fatal("the pages name a server that the README does not start")
+	if other := strings.NewReplacer(redisAddr, "", postgresAddr, "").Replace(pages); regexp.MustCompile(`127\.0\.0\.1|localhost`).MatchString(other) {
+		t.Fatal("the pages name a server that they do not start")
 	}
-	server := testenv.SharedPostgres(t)
-	database := server.NewDatabase(t)
-	pages = strings.NewReplacer(redisAddr, testenv.NewRedis(t).DirectAddr(), postgresURL, server.DirectURL(database)).Replace(pages)
+	server := testenv.NewPostgres(t) // the pages create roles
+	pages = strings.NewReplacer(
+		redisAddr, testenv.NewRedis(t).DirectAddr(), superuserURL, server.DirectURL("postgres"), postgresAddr, server.DirectAddr(),
+	).Replace(pages)
 
-	follow(t, t.TempDir(), append(os.Environ(), "GOFLAGS="+run(t, ".", "go", "env", "GOFLAGS")+" -modcacherw -trimpath"), pages)
-	if got := fmt.Sprint(server.Do(t, database, "SELECT balance FROM wallet")); got != "[[70]]" {
-		t.Errorf("the database has the balance %s, want 70", got)
+	bin := t.TempDir()
+	goFlags := run(t, ".", "go", "env", "GOFLAGS") + " -modcacherw -trimpath"
+	follow(t, t.TempDir(), append(os.Environ(), "GOFLAGS="+goFlags, "GOBIN="+bin, "PATH="+bin+":"+os.Getenv("PATH")), pages)
+	if got := fmt.Sprint(server.Do(t, "bank", "SELECT balance FROM account")); got != "[[80]]" {
+		t.Errorf("the database has the balance %s, want 80: 100 - 30 + 5 + 5", got)
 	}
 }
