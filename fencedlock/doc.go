@@ -157,7 +157,7 @@
 //
 // # Errors
 //
-// Match these with [errors.Is]; docs/errors.md lists all errors and their remedies.
+// Match these with [errors.Is]; docs/errors.md has their remedies.
 //
 //   - [ErrHeld]: somebody else has the lock, which is normal.
 //   - [ErrLost]: this holder had the lock and has lost it.

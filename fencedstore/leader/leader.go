@@ -26,7 +26,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 )
 
-// ErrDeposed says that the elector did not confirm the leader.
+// ErrDeposed says that the elector did not confirm the leader. Resign, and campaign again.
 var ErrDeposed = errors.New("leader: no longer the leader")
 
 // DefaultClaimTimeout is the default of [Options.ClaimTimeout].
