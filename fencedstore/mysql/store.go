@@ -35,6 +35,7 @@ var _ fencedstore.Claimer = (*SQLStore)(nil)
 // Claims use at most half of db's connections, or 16 if it has no limit, and one more to evict. If
 // a wrapped db stays exhausted for 100 ms, they open up to two spare connections, and close them
 // after a second without use. For a pool of their own, pass another db with at least two connections.
+// Leave room for the spares below max_connections and max_user_connections.
 // If db is not wrapped, each claim takes two more round trips to rule out an open transaction.
 func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
 	if db == nil {
