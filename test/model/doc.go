@@ -4,7 +4,7 @@
 // from a state; [Model.Explore] visits every state there is and gives, for each
 // [Rule] that can be broken, a shortest way to break it.
 //
-// There are five of them:
+// These are:
 //
 //	Quorum   a majority of independent nodes agrees on a fence. Besides the way
 //	         that fencedlock goes there are the ones that look as good and are
@@ -13,6 +13,7 @@
 //	         time, which tells how long such a node has to keep from voting.
 //	Store    holders claim their fences at a store, whatever the lock hands out.
 //	         The store may crash, and lose what it has not flushed.
+//	OneTx    a fence for one transaction, whose claim is not flushed.
 //	Leader   leaders of any election choose their own fences.
 //	HandOver a lock passes from a sender to a ticket, on to one receiver, and back if its work fails.
 //
