@@ -27,6 +27,11 @@ const (
 var errUnclaimed = errors.New("it has not returned")
 
 func (a *acquisition) claim(ctx context.Context) (*member, error) {
+	if a.tx != nil {
+		if claimed, err := a.tx.claimAndBegin(ctx, a); claimed || err != nil {
+			return a.members[0], err
+		}
+	}
 	if len(a.members) > 1 && len(a.members[0].lock.stores) > 0 {
 		return a.claimConcurrently(ctx)
 	}
@@ -152,9 +157,13 @@ func (m *member) claimAll(ctx context.Context) (mark int64, err error) {
 }
 
 func claimOne(ctx context.Context, k *Lock, i int, s fencedstore.Claimer) error {
-	began := k.locker.now().Mono
+	began, f := k.locker.now().Mono, k.fence
+	if k.tx != nil && s == k.tx.store {
+		secret := k.tx.tenure(k)
+		ctx, f = fencedstore.WithTenures(ctx, secret), secret.Fence
+	}
 	for try := 1; ; try++ {
-		err := s.Claim(ctx, k.fence)
+		err := s.Claim(ctx, f)
 		if err == nil {
 			k.events().claimed(i, k.locker.now().Mono-began)
 			return nil

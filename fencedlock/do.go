@@ -109,6 +109,7 @@ type acquisition struct {
 	one       [1]*member      // storage for members, if there is only one
 	slots     []string        // of AcquireAny, sorted: the only member takes one of them
 	delivery  *delivery       // of DoTicket
+	tx        *txClaim        // of DoTx
 	ticketTTL time.Duration   // how long the ticket that it accepts may last at most
 	allHeld   bool            // AcquireAny gives up because no slot is free
 	releases  cleanup.Receipt // of what was given back

@@ -30,6 +30,7 @@ type Lock struct {
 	label      string
 	set        *LockSet  // nil for a single lock
 	delivery   *delivery // only in the first lock of a DoTicket
+	tx         *txClaim  // of DoTx, from when the stores claim
 	stores     []fencedstore.Claimer
 	// observer gets the events, until a call has adopted the lock from the queue of a slot.
 	observer  observer
@@ -169,6 +170,9 @@ func (l lockLease) Released() bool {
 
 // Stores implements fencedstore.Lease.
 func (l lockLease) Stores() []fencedstore.Claimer { return l.lock.stores }
+
+// IsForOneTx is for onetx.Owns.
+func (l lockLease) IsForOneTx() bool { return l.lock.tx != nil }
 
 // checkReentry returns a *ReentrantError if ctx holds any of the sorted resources.
 func (l *Locker) checkReentry(ctx context.Context, resources ...string) error {

@@ -63,6 +63,18 @@ func (l *Locker) doMany(ctx context.Context, resources []string, opts *AcquireOp
 }
 
 func (l *Locker) acquireMany(ctx context.Context, resources []string, opts *AcquireOptions, mode waitMode) (*LockSet, error) {
+	a, err := l.newSetAcquisition(ctx, resources, opts, mode)
+	if err != nil {
+		return nil, err
+	}
+	if err := a.run(ctx); err != nil {
+		return nil, err
+	}
+	return a.lockSet(), nil
+}
+
+// newSetAcquisition is newAcquisition for resources as the caller gives them.
+func (l *Locker) newSetAcquisition(ctx context.Context, resources []string, opts *AcquireOptions, mode waitMode) (*acquisition, error) {
 	if len(resources) == 0 {
 		return nil, invalid("resources", "is empty")
 	}
@@ -73,14 +85,7 @@ func (l *Locker) acquireMany(ctx context.Context, resources []string, opts *Acqu
 			return nil, invalid("resources", fmt.Sprintf("has more than %d distinct names", MaxResources))
 		}
 	}
-	a, err := l.newAcquisition(ctx, slices.Sorted(maps.Keys(distinct)), opts, mode)
-	if err != nil {
-		return nil, err
-	}
-	if err := a.run(ctx); err != nil {
-		return nil, err
-	}
-	return a.lockSet(), nil
+	return l.newAcquisition(ctx, slices.Sorted(maps.Keys(distinct)), opts, mode)
 }
 
 func (a *acquisition) lockSet() *LockSet {
@@ -151,6 +156,11 @@ func (s *LockSet) Context(parent context.Context) (context.Context, context.Canc
 	for i, k := range s.locks {
 		tenures[i] = k.asTenure()
 	}
+	return s.bind(parent, tenures)
+}
+
+// bind returns a child of parent that carries tenures, and ends when any lock does.
+func (s *LockSet) bind(parent context.Context, tenures []fencedstore.Tenure) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(fencedstore.WithTenures(parent, tenures...))
 	ids := make([]uint64, len(s.locks))
 	for i, k := range s.locks {

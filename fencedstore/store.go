@@ -1,6 +1,10 @@
 package fencedstore
 
-import "context"
+import (
+	"context"
+
+	"github.com/fenced-go/fenced/internal/onetx"
+)
 
 // Claimer is a store at which a holder claims its fence, before the holder reads or writes.
 //
@@ -39,3 +43,7 @@ type Store interface {
 	// can change a value after the reader's claim.
 	Read(ctx context.Context, key string) ([]byte, error)
 }
+
+// TxStore is a database in which fencedlock.DoTx can run a transaction of type T. A *postgres.Store
+// is one for pgx.Tx, and a *postgres.SQLStore for *sql.Tx. Other modules cannot implement it.
+type TxStore[T any] interface{ onetx.Store[T] }

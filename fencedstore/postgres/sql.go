@@ -14,6 +14,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/claim"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/dialect"
+	"github.com/fenced-go/fenced/internal/onetx"
 )
 
 // ConnectorOptions change [NewConnector] and [OpenSQL]. A nil *ConnectorOptions and the
@@ -140,6 +141,7 @@ func handleOf(store fencedstore.Claimer) *sqlwrap.Handle {
 // supports. There is nothing to close. It is safe for concurrent use. Its own calls are never
 // guarded, so they also work on a Strict handle and under a lock.
 type SQLStore struct {
+	sqlTxStore
 	pool    *claimpool.SQLPool
 	opts    Options
 	claimer *claim.Claimer
@@ -170,7 +172,9 @@ func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
 		return nil, pkg.Invalid("ClaimDB", "is for pgx: pass the pool for claims as db")
 	}
 	pool := claimpool.NewSQLPool(sqlwrap.NewHandle(db), dialect.InTransaction)
-	return &SQLStore{pool: pool, opts: o, claimer: claim.NewSQL(pool, o.claimConfig())}, nil
+	s := &SQLStore{pool: pool, opts: o, claimer: claim.NewSQL(pool, o.claimConfig())}
+	s.sqlTxStore = onetx.NewBase(sqlDriver{store: s})
+	return s, nil
 }
 
 func (s *SQLStore) evicts() bool { return s.claimer.Evicts() }

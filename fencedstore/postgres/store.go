@@ -18,6 +18,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxtx"
+	"github.com/fenced-go/fenced/internal/onetx"
 )
 
 const pkg = pgerr.Package
@@ -151,6 +152,7 @@ func (s *Store) evicts() bool { return s.claimer.Evicts() }
 // Store guards work in one Postgres database. There is nothing to close.
 // It is safe for concurrent use if its DB is a pool, but not if it is a single connection.
 type Store struct {
+	pgxTxStore
 	db       DB
 	opts     Options
 	claimer  *claim.Claimer
@@ -180,6 +182,7 @@ func New(db DB, opts *Options) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{db: db, opts: o}
+	s.pgxTxStore = onetx.NewBase(pgxDriver{store: s})
 	s.database = &txguard.Database{Package: pkg, IsHere: s.isHere, ErrSavepoint: ErrSavepoint}
 	s.claimer = claim.NewPgx(s.claimDB(), o.ClaimDB == nil, o.claimConfig())
 	s.runner = &pgxtx.Runner{DB: db, Database: s.database, Idle: idleTimeout(o.IdleTimeout, func(fencedstore.Lease) bool { return s.claimer.Evicts() })}

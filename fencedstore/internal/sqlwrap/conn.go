@@ -98,10 +98,19 @@ func (c *guardedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (drive
 	if err != nil {
 		return nil, c.refuse(err)
 	}
-	if err := c.begin(ctx, fs, TxOptions{TxOptions: opts}); err != nil {
+	txOpts := TxOptions{TxOptions: opts}
+	one, isOne := ctx.Value(oneTxKey{}).(*OneTx)
+	if isOne {
+		txOpts.Claim = one.Claim
+	}
+	if err := c.begin(ctx, fs, txOpts); err != nil {
 		return nil, c.refuse(err)
 	}
-	return c.tx, nil
+	if !isOne || fs.None() { // below another wrapper
+		return c.tx, nil
+	}
+	one.guarded = true
+	return observedTx{c.tx, one}, nil
 }
 
 // checkIdle returns an error if a call with fs, or one of the store's own, would run in a transaction

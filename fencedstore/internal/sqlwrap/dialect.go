@@ -56,6 +56,9 @@ type TxOptions struct {
 	Implicit bool
 	// Text is that statement.
 	Text sqltext.Text
+	// Claim, unless nil, is to be committed in the round trip of BEGIN. A session that cannot do that
+	// fails. Its caller has another way, so no observer learns of an error.
+	Claim *txguard.Statement
 }
 
 // Tx is a transaction of a [Session]. The wrapper ends it with one Commit or one Rollback. Until

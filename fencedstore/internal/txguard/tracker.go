@@ -8,6 +8,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
+	"github.com/fenced-go/fenced/internal/onetx"
 )
 
 // Tracker keeps a transaction guarded. It follows the fences of the statements' contexts, and
@@ -167,6 +168,9 @@ func (t *Tracker) join(ctx context.Context) error {
 	}
 	fs := t.db.Fences(ctx)
 	for i, f := range fs.All {
+		if t.hasSecretCopy(ctx, f) {
+			continue
+		}
 		required := i < fs.Required()
 		g := t.find(f)
 		if g != nil && g.status != retired && (g.required || !required) {
@@ -183,6 +187,16 @@ func (t *Tracker) join(ctx context.Context) error {
 	}
 	t.checked = fs.revision
 	return nil
+}
+
+// hasSecretCopy reports whether f belongs to a DoTx, and t is its transaction. All fences of that
+// call have one secret holder, and come first.
+func (t *Tracker) hasSecretCopy(ctx context.Context, f fencedstore.Fence) bool {
+	if !t.Active() || !onetx.Owns(fencedstore.LeaseOf(ctx, f)) {
+		return false
+	}
+	f.Holder = t.First().Holder
+	return t.find(f) != nil
 }
 
 func (t *Tracker) find(f fencedstore.Fence) *guardState {

@@ -29,7 +29,11 @@ func openBatched(conn *pgx.Conn, byDriver openFunc) openFunc {
 			return byDriver(ctx, opts, opening)
 		}
 		b := &pgx.Batch{}
-		b.BeginTx(pgx.TxOptions{IsoLevel: level})
+		if opts.Claim != nil {
+			b = pgxconn.ClaimThenBegin(pgsql.Statement(*opts.Claim), pgx.TxOptions{IsoLevel: level})
+		} else {
+			b.BeginTx(pgx.TxOptions{IsoLevel: level})
+		}
 		pgxconn.Queue(b, opening...)
 		inner, err := pgxconn.Begin(ctx, conn, b)
 		return pgxTx{ctx, inner}, err

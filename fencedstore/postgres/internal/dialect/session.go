@@ -71,6 +71,9 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxO
 		t.inner, err = s.open(ctx, opts, t.Opening(fs))
 		return err
 	})
+	if err != nil && opts.Claim != nil {
+		return nil, err
+	}
 	if err != nil {
 		return nil, pgerr.WrapBegin(ctx, fs.First(), pgguard.AsGuardError(fs, s.checkReadOnly(ctx, err)))
 	}
@@ -81,6 +84,9 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxO
 // openWith returns the openFunc that uses the driver's BeginTx, and then run.
 func (s *session) openWith(run pgguard.RunFunc) openFunc {
 	return func(ctx context.Context, opts sqlwrap.TxOptions, opening []pgsql.Statement) (driver.Tx, error) {
+		if opts.Claim != nil {
+			return nil, errors.ErrUnsupported
+		}
 		if opts.Implicit { // lib/pq always sends READ WRITE
 			opening[0] = pgsql.ThenDefaultAccess(opening[0])
 		}

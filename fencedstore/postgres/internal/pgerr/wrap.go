@@ -7,14 +7,28 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/internal/onetx"
 )
 
 // Wrap wraps err of a call that certainly had no effect.
 func Wrap(ctx context.Context, op string, f fencedstore.Fence, err error) error {
 	if r, ok := errors.AsType[*refusal](AsUnfencedError(err)); ok {
+		if isBesideDoTx(ctx, r) {
+			return &fencedstore.ArgumentError{Package: string(Package), Name: "ctx", Reason: besideDoTx, Err: r}
+		}
 		return guard.ExplainReleased(ctx, f, observe(ctx, op, r))
 	}
 	return Package.Wrap(ctx, op, f, asLockTableError(err))
+}
+
+const besideDoTx = "belongs to DoTx, whose fence works only in its transaction: use the tx that its function gets," +
+	" or fencedstore.WithoutFences for work that is not part of it"
+
+// isBesideDoTx reports whether err refuses the fence that DoTx has put into ctx. The database knows
+// only the secret copy.
+func isBesideDoTx(ctx context.Context, err error) bool {
+	reused, ok := errors.AsType[*fencedstore.FenceReusedError](err)
+	return ok && onetx.Owns(fencedstore.LeaseOf(ctx, reused.Fence))
 }
 
 // WrapOutcome wraps err, which may be nil, of a call that may have had an effect. For sent, see

@@ -27,6 +27,16 @@ func Begin(ctx context.Context, db Sender, b *pgx.Batch) (pgx.Tx, error) {
 	return tx, nil
 }
 
+// ClaimThenBegin returns a batch that commits claim in a transaction of its own, and then begins
+// another with opts. Its pgx.Tx stands for whichever of the two is open.
+func ClaimThenBegin(claim pgsql.Statement, opts pgx.TxOptions) *pgx.Batch {
+	b, begin := &pgx.Batch{}, &pgx.Batch{}
+	b.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted, CommitQuery: opts.CommitQuery})
+	begin.BeginTx(opts)
+	Queue(b, claim, pgsql.Statement{SQL: "commit"}, pgsql.Statement{SQL: begin.QueuedQueries[0].SQL})
+	return b
+}
+
 // Commit commits unless ctx has ended. sent says that an error may hide a commit.
 func (c *Conn) Commit(ctx context.Context, tx pgx.Tx) (sent bool, err error) {
 	if ctx.Err() != nil {

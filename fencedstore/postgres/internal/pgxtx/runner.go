@@ -17,6 +17,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+	"github.com/fenced-go/fenced/internal/onetx"
 )
 
 // Runner runs guarded work on one DB.
@@ -36,12 +37,42 @@ func (r *Runner) InTx(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions
 	if fn == nil {
 		return pgerr.Package.Invalid("fn", "is nil")
 	}
-	idle := func(lease fencedstore.Lease) time.Duration { return pgsql.Timeout(ctx, r.Idle(lease)) }
-	t, err := r.begin(ctx, fs, opts, &pgguard.Guarder{Idle: idle}, false)
+	run, err := r.Begin(ctx, fs, opts)
 	if err != nil {
 		return err
 	}
-	return t.run(ctx, fn)
+	return run(ctx, fn)
+}
+
+// Begin is the first half of [Runner.InTx], and returns the second.
+func (r *Runner) Begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions) (onetx.Run[pgx.Tx], error) {
+	t, err := r.begin(ctx, fs, opts, r.guarder(ctx), false)
+	if err != nil {
+		return nil, err
+	}
+	return t.run, nil
+}
+
+// ClaimAndBegin is [Runner.Begin] on conn, which it takes over, with claim in the same round trip.
+// It returns nil after any error.
+func (r *Runner) ClaimAndBegin(ctx context.Context, conn *pgxconn.Conn, claim pgsql.Statement, fs txguard.Fences, opts pgx.TxOptions) (run onetx.Run[pgx.Tx]) {
+	defer func() { // also when a tracer panics
+		if run == nil {
+			conn.Release()
+		}
+	}()
+	g, b := r.guarder(ctx), pgxconn.ClaimThenBegin(claim, opts)
+	pgxconn.Queue(b, g.Opening(fs)...)
+	tx, err := pgxconn.Begin(ctx, conn, b)
+	if err != nil {
+		return nil
+	}
+	return r.track(conn, tx, fs, g, false).run
+}
+
+// guarder returns a Guarder whose transaction does not stay idle beyond the deadline of ctx.
+func (r *Runner) guarder(ctx context.Context) *pgguard.Guarder {
+	return &pgguard.Guarder{Idle: func(lease fencedstore.Lease) time.Duration { return pgsql.Timeout(ctx, r.Idle(lease)) }}
 }
 
 // Run is the rest of [Runner.InTx] for a transaction that another package has begun on conn, with

@@ -1,0 +1,157 @@
+package fencedlock
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/lockerr"
+	"github.com/fenced-go/fenced/internal/onetx"
+)
+
+// DoTx locks resources as [Locker.DoMany] does, calls fn in one guarded transaction of store, and
+// releases the locks. It commits if fn returns nil, and rolls back if fn fails or panics, or a lock
+// is lost. It never calls fn twice: after a serialization failure, call DoTx again.
+//
+// Choose it for a job that is one transaction. It sends the claim together with BEGIN, which saves
+// a round trip and a wait for the disk. It saves nothing, and otherwise behaves the same, if the lock
+// has another store, the pool is exhausted, the driver is not pgx, the store has a ClaimDB, or there
+// are more than 128 resources. store is added to the lock's stores if it is not among them. No
+// other of them may be on the same database.
+//
+// Send every statement through tx. The database refuses any other use of fn's context, or of the fence
+// in it, with an [ErrInvalidArgument] that also matches [fencedstore.ErrFenceReused]. That includes
+// reads, and locks that are taken inside fn. The lock's other stores accept the fence as usual.
+//
+// DoTx returns nil if the transaction was committed. Unlike Do, it does so even if the release then
+// fails or finds the lock lost; that goes to Options.Logger and Hooks.Lost. After an error nothing was
+// committed, with two exceptions:
+//
+//   - a [fencedstore.ErrUnknownOutcome] says that the answer to COMMIT may have been lost
+//   - a *postgres.CallbackError says that fn called tx.Commit itself, and failed afterwards
+//
+// The claim becomes durable with the first write that is committed after it. So if the transaction
+// writes nothing and the database crashes soon after, the previous holder can be accepted again.
+// For the same reason fn must not lower synchronous_commit; a session that has it lower is safe.
+func DoTx[T any](ctx context.Context, l *Locker, store fencedstore.TxStore[T], resources []string, opts *AcquireOptions, fn func(ctx context.Context, tx T) error) error {
+	switch {
+	case l == nil:
+		return invalid("locker", "is nil")
+	case isNil(store) || onetx.DriverOf(store) == nil:
+		return invalid("store", "is nil or was not made by its constructor")
+	case fn == nil:
+		return invalid("fn", "is nil")
+	}
+	driver := onetx.DriverOf(store)
+	claimer, _ := driver.Claimer().(fencedstore.Claimer) // as Driver promises
+	a, err := l.newSetAcquisition(ctx, resources, l.withStore(opts, claimer), waitForLock)
+	if err != nil {
+		return err
+	}
+	var run onetx.Run[T] // of a transaction that is open, and that fn has not got yet
+	a.tx = &txClaim{store: claimer, holder: fencedstore.NewHolder(), cancel: func() {}, begin: func(ctx context.Context) bool {
+		run = driver.ClaimAndBegin(ctx)
+		return run != nil
+	}}
+	defer func() {
+		if run != nil {
+			_ = run(ctx, func(T) error { return errNotRun })
+		}
+		a.tx.cancel()
+	}()
+	if err := a.run(ctx); err != nil {
+		return a.tx.explain(a, err)
+	}
+	set := a.lockSet()
+	t := workUnder(ctx, set, set.locks[0], func(ctx context.Context) (err error) {
+		finish := run
+		run = nil
+		if finish == nil {
+			if finish, err = driver.Begin(fencedstore.WithTenures(ctx, a.tx.tenures(set)...)); err != nil {
+				return err
+			}
+		}
+		return finish(ctx, func(tx T) error { return fn(ctx, tx) })
+	})
+	if t.work == nil && t.release != nil {
+		l.opts.Logger.WarnContext(ctx, "fencedlock: the transaction was committed, but the release failed", "fences", set, "err", t.release)
+		return nil
+	}
+	return t.err()
+}
+
+var errNotRun = errors.New("fencedlock: the function was not called")
+
+// withStore returns a copy of opts, which may be nil, whose stores include store.
+func (l *Locker) withStore(opts *AcquireOptions, store fencedstore.Claimer) *AcquireOptions {
+	o := *cmp.Or(opts, &AcquireOptions{})
+	if o.Stores == nil {
+		o.Stores = l.opts.Stores
+	}
+	if !slices.Contains(o.Stores, store) {
+		o.Stores = append(slices.Clip(o.Stores), store)
+	}
+	return &o
+}
+
+// txClaim is how an acquisition of DoTx claims at the transaction's store. It claims copies of the
+// fences with a secret holder, which only that transaction uses. A crash that undoes a claim also
+// ends the transaction, so the claim needs no flush.
+type txClaim struct {
+	store  fencedstore.Claimer
+	holder string
+	begin  func(ctx context.Context) (claimed bool)
+	cancel context.CancelFunc // ends the context of begin
+}
+
+// tenure returns the secret copy of k's tenure.
+func (c *txClaim) tenure(k *Lock) fencedstore.Tenure {
+	t := k.asTenure()
+	t.Fence.Holder = c.holder
+	return t
+}
+
+func (c *txClaim) tenures(set *LockSet) []fencedstore.Tenure {
+	tenures := make([]fencedstore.Tenure, len(set.locks))
+	for i, k := range set.locks {
+		tenures[i] = c.tenure(k)
+	}
+	return tenures
+}
+
+// claimAndBegin tries the quick way. Without an error, the ordinary claims follow unless claimed is true.
+func (c *txClaim) claimAndBegin(ctx context.Context, a *acquisition) (claimed bool, err error) {
+	set, first := a.lockSet(), a.members[0]
+	for _, k := range set.locks {
+		k.tx = c
+	}
+	if len(first.lock.stores) > 1 { // a write to another store could outlive a crash of this one
+		return false, nil
+	}
+	began := a.locker.now().Mono
+	ctx, c.cancel = set.bind(ctx, c.tenures(set))
+	timeout := time.AfterFunc(a.locker.opts.ClaimTimeout, c.cancel) // no deadline: ctx goes on with the transaction
+	claimed = c.begin(ctx)
+	if !timeout.Stop() {
+		return false, first.join(fmt.Errorf("store 0 (%T): %w: %w", c.store, lockerr.ErrLateClaim, context.DeadlineExceeded))
+	}
+	if claimed {
+		for _, k := range set.locks {
+			k.events().claimed(0, a.locker.now().Mono-began)
+		}
+	}
+	return claimed, nil
+}
+
+// explain adds advice to the error of a failed acquisition. Two stores on one database claim the
+// same ID with different holders.
+func (c *txClaim) explain(a *acquisition, err error) error {
+	if len(a.members[0].lock.stores) == 1 || !errors.Is(err, fencedstore.ErrFenceReused) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", invalid("store", "shares its database with another of the lock's stores: pass that one, or leave it out with AcquireOptions.Stores"), err)
+}

@@ -1,0 +1,92 @@
+package sqlwrap
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+)
+
+// OneTx is the transaction of fencedlock.DoTx. It reaches the wrapper in the context of BeginTx, and
+// learns there how the transaction ends: sql.ErrTxDone does not say whether it was committed.
+type OneTx struct {
+	Package guard.Package
+	// Callback makes the error of a function that has committed, and then failed.
+	Callback func(err error) error
+	// Claim is that of [TxOptions].
+	Claim *txguard.Statement
+	// Conn is closed when the transaction has ended, or could not begin. It may be nil.
+	Conn *sql.Conn
+
+	tx          *sql.Tx
+	guarded     bool
+	commitTried bool
+	commitErr   error
+}
+
+type oneTxKey struct{}
+
+// Beginner is an sql.DB or an sql.Conn.
+type Beginner interface {
+	BeginTx(ctx context.Context, opts *sql.TxOptions) (*sql.Tx, error)
+}
+
+// Begin begins the transaction, guarded by the fences of ctx. Unless it fails, call Run.
+func (o *OneTx) Begin(ctx context.Context, db Beginner, opts *sql.TxOptions) (err error) {
+	defer func() { // also when a tracer panics
+		if o.tx == nil || !o.guarded {
+			o.end()
+		}
+	}()
+	if o.tx, err = db.BeginTx(context.WithValue(ctx, oneTxKey{}, o), opts); err != nil {
+		return guard.WithCause(ctx, err)
+	}
+	if !o.guarded {
+		return o.Package.Invalid("store", "is on a handle that guards nothing: DoTx needs one from OpenSQL or NewConnector")
+	}
+	return nil
+}
+
+// Run is an onetx.Run.
+func (o *OneTx) Run(ctx context.Context, fn func(tx *sql.Tx) error) error {
+	defer o.end()
+	err := fn(o.tx)
+	if err == nil && !o.commitTried {
+		return guard.WithCause(ctx, o.tx.Commit())
+	}
+	switch {
+	case err == nil:
+		return o.commitErr
+	case o.commitTried && o.commitErr == nil:
+		return o.Callback(err)
+	case errors.Is(o.commitErr, fencedstore.ErrUnknownOutcome) && !errors.Is(err, fencedstore.ErrUnknownOutcome):
+		return fmt.Errorf("%w; %w", err, o.commitErr)
+	}
+	return err
+}
+
+func (o *OneTx) end() {
+	if o.tx != nil {
+		_ = o.tx.Rollback()
+	}
+	if o.Conn != nil {
+		_ = o.Conn.Close()
+	}
+}
+
+// observedTx is the driver.Tx of a OneTx.
+type observedTx struct {
+	*guardedTx
+	one *OneTx
+}
+
+// Commit implements driver.Tx.
+func (t observedTx) Commit() error {
+	t.one.commitErr = t.guardedTx.Commit()
+	t.one.commitTried = true
+	return t.one.commitErr
+}

@@ -1,0 +1,100 @@
+package postgres
+
+import (
+	"context"
+	"database/sql"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+	"github.com/fenced-go/fenced/internal/onetx"
+)
+
+// Embedding these makes a store a [fencedstore.TxStore].
+type (
+	pgxTxStore = onetx.Base[pgx.Tx]
+	sqlTxStore = onetx.Base[*sql.Tx]
+)
+
+var (
+	_ fencedstore.TxStore[pgx.Tx]  = (*Store)(nil)
+	_ fencedstore.TxStore[*sql.Tx] = (*SQLStore)(nil)
+)
+
+// WithTxOptions returns s as an argument for fencedlock.DoTx, whose transaction then has opts. The
+// rules of [Store.InTxOptions] apply.
+func (s *Store) WithTxOptions(opts pgx.TxOptions) fencedstore.TxStore[pgx.Tx] {
+	return onetx.NewBase(pgxDriver{s, opts})
+}
+
+// WithTxOptions returns s as an argument for fencedlock.DoTx, whose transaction then has opts.
+func (s *SQLStore) WithTxOptions(opts sql.TxOptions) fencedstore.TxStore[*sql.Tx] {
+	return onetx.NewBase(sqlDriver{s, opts})
+}
+
+// pgxDriver implements [onetx.Driver].
+type pgxDriver struct {
+	store *Store
+	opts  pgx.TxOptions
+}
+
+func (d pgxDriver) Claimer() any { return d.store }
+
+func (d pgxDriver) Begin(ctx context.Context) (onetx.Run[pgx.Tx], error) {
+	return d.store.runner.Begin(ctx, d.store.database.Fences(ctx), d.opts)
+}
+
+func (d pgxDriver) ClaimAndBegin(ctx context.Context) onetx.Run[pgx.Tx] {
+	s := d.store
+	claim, ok := s.claimer.Unflushed(ctx)
+	if !ok || s.opts.ClaimDB != nil { // the working role may have no right to claim
+		return nil
+	}
+	wait, stop := s.claimer.UntilExhausted(ctx)
+	defer stop()
+	conn, err := pgxconn.Acquire(wait, s.db)
+	if err != nil {
+		return nil
+	}
+	stop()
+	return s.runner.ClaimAndBegin(ctx, conn, claim, s.database.Fences(ctx), d.opts)
+}
+
+// sqlDriver implements [onetx.Driver].
+type sqlDriver struct {
+	store *SQLStore
+	opts  sql.TxOptions
+}
+
+func (d sqlDriver) Claimer() any { return d.store }
+
+func (d sqlDriver) Begin(ctx context.Context) (onetx.Run[*sql.Tx], error) {
+	tx := &sqlwrap.OneTx{Package: pkg, Callback: pgerr.New.Callback}
+	if err := tx.Begin(ctx, d.store.pool.Handle.DB, &d.opts); err != nil {
+		return nil, err
+	}
+	return tx.Run, nil
+}
+
+func (d sqlDriver) ClaimAndBegin(ctx context.Context) onetx.Run[*sql.Tx] {
+	claim, ok := d.store.claimer.Unflushed(ctx)
+	if !ok {
+		return nil
+	}
+	wait, stop := d.store.claimer.UntilExhausted(ctx)
+	defer stop()
+	conn, err := d.store.pool.Handle.DB.Conn(wait)
+	if err != nil {
+		return nil
+	}
+	stop()
+	tx := &sqlwrap.OneTx{Package: pkg, Callback: pgerr.New.Callback, Claim: (*txguard.Statement)(&claim), Conn: conn}
+	if tx.Begin(ctx, conn, &d.opts) != nil {
+		return nil
+	}
+	return tx.Run
+}

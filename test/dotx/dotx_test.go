@@ -1,0 +1,394 @@
+package dotx_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/memstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+// outcome describes how a call ends.
+func outcome(call func() error) (text string) {
+	defer func() {
+		if p := recover(); p != nil {
+			text = fmt.Sprint("panic: ", p)
+		}
+	}()
+	err := call()
+	text = fmt.Sprint("failed: ", err != nil)
+	for _, class := range []error{errWork, context.Canceled, fencedstore.ErrInvalidArgument, fencedstore.ErrUnknownOutcome, fencedstore.ErrNoFence} {
+		text += fmt.Sprint(" ", errors.Is(err, class))
+	}
+	var server interface{ SQLState() string }
+	if errors.As(err, &server) {
+		text += " " + server.SQLState()
+	}
+	return text
+}
+
+// afterDeposit is work that deposits, and then ends as then does.
+func afterDeposit(then work) work {
+	return func(ctx context.Context, tx handle) error {
+		if err := tx.exec(ctx, deposit); err != nil {
+			return err
+		}
+		return then(ctx, tx)
+	}
+}
+
+func TestEndsAsATransactionUnderDoMany(t *testing.T) {
+	cases := map[string]struct {
+		work     work
+		deposits int
+	}{
+		"commit":    {statements(deposit), 1},
+		"no write":  {statements(balance), 0},
+		"error":     {afterDeposit(func(context.Context, handle) error { return errWork }), 0},
+		"panic":     {afterDeposit(func(context.Context, handle) error { panic("boom") }), 0},
+		"bad SQL":   {statements(deposit, "SELECT 1/0"), 0},
+		"swallowed": {afterDeposit(func(ctx context.Context, tx handle) error { _ = tx.exec(ctx, "SELECT 1/0"); return nil }), 0},
+		"rollback":  {afterDeposit(func(ctx context.Context, tx handle) error { return tx.rollback(ctx) }), 0},
+		"COMMIT":    {statements(deposit, "COMMIT", deposit), 0},
+		"savepoint": {statements(deposit, "SAVEPOINT s", deposit, "ROLLBACK TO s", deposit), 2},
+		"isolation": {statements("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE", deposit), 1},
+		"deferred":  {statements(deposit, "CREATE TABLE d (n int UNIQUE INITIALLY DEFERRED)", "INSERT INTO d VALUES (1), (1)"), 0},
+	}
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s, want := newSite(t), 100
+		c := s.open(t, w, config{})
+		for name, job := range cases {
+			for _, names := range [][]string{one, two} {
+				got := outcome(func() error { return c.doTx(t.Context(), names, job.work) })
+				underDo := outcome(func() error { return c.do(t.Context(), names, job.work) })
+				want += 2 * job.deposits
+				if sum := s.query(t, balance); got != underDo || sum != fmt.Sprint(want) {
+					t.Fatalf("%s on %v: got %q and the balance %s, want %q and %d", name, names, got, sum, underDo, want)
+				}
+			}
+		}
+	})
+}
+
+func TestFunctionThatCommitsItselfIsNotMisreported(t *testing.T) {
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s := newSite(t)
+		c := s.open(t, w, config{})
+		must(t, c.doTx(t.Context(), one, afterDeposit(func(ctx context.Context, tx handle) error {
+			defer func() { _ = tx.rollback(ctx) }()
+			return tx.commit(ctx)
+		})))
+		err := c.doTx(t.Context(), one, afterDeposit(func(ctx context.Context, tx handle) error {
+			return errors.Join(tx.commit(ctx), errWork)
+		}))
+		if _, ok := errors.AsType[*postgres.CallbackError](err); !ok || !errors.Is(err, errWork) {
+			t.Errorf("got %v, want a CallbackError", err)
+		}
+		s.wantBalance(t, "102")
+	})
+}
+
+func TestCancelledJobIsRolledBack(t *testing.T) {
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s := newSite(t)
+		c := s.open(t, w, config{})
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		err := c.doTx(ctx, one, afterDeposit(func(context.Context, handle) error { cancel(); return nil }))
+		if !errors.Is(err, context.Canceled) || errors.Is(err, fencedstore.ErrUnknownOutcome) {
+			t.Errorf("got %v, want only context.Canceled", err)
+		}
+		must(t, c.doTx(t.Context(), one, statements(deposit)))
+		s.wantBalance(t, "101")
+	})
+}
+
+// A caller that repeats a transfer after an error must not make it twice.
+func TestCommitIsASuccessWhateverTheReleaseFinds(t *testing.T) {
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s, lost := newSite(t), make(chan struct{})
+		hooks := &fencedlock.Hooks{Lost: func(context.Context, *fencedlock.LostError) { close(lost) }}
+		c := s.open(t, w, config{lock: fencedlock.Options{Hooks: hooks}})
+		resume := paused(t, c.doTx, one, statements(deposit))
+		s.redis.Do(t, "FLUSHALL")
+		must(t, resume())
+		s.wantBalance(t, "101")
+		select {
+		case <-lost:
+		case <-time.After(patience):
+			t.Error("the loss was not reported")
+		}
+	})
+}
+
+func TestContextIsRefusedBesideTheTransaction(t *testing.T) {
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s := newSite(t)
+		c := s.open(t, w, config{})
+		for name, beside := range map[string]func(ctx context.Context) error{
+			"statement":   func(ctx context.Context) error { return c.db.exec(ctx, deposit) },
+			"nested Do":   func(ctx context.Context) error { return c.do(ctx, []string{"other"}, statements(deposit)) },
+			"nested DoTx": func(ctx context.Context) error { return c.doTx(ctx, []string{"other"}, statements(deposit)) },
+			"claim": func(ctx context.Context) error {
+				f, _ := fencedstore.FromContext(ctx)
+				return c.store.Claim(ctx, f)
+			},
+		} {
+			for _, names := range [][]string{one, two} {
+				err := c.doTx(t.Context(), names, afterDeposit(func(ctx context.Context, _ handle) error { return beside(ctx) }))
+				if !errors.Is(err, fencedstore.ErrInvalidArgument) || !errors.Is(err, fencedstore.ErrFenceReused) || !strings.Contains(err.Error(), "use the tx") {
+					t.Errorf("%s under %v: got %v", name, names, err)
+				}
+			}
+		}
+		err := c.doTx(t.Context(), one, func(ctx context.Context, _ handle) error { return c.doTx(ctx, one, statements(deposit)) })
+		if !errors.Is(err, fencedlock.ErrReentrant) {
+			t.Errorf("the same name again: got %v", err)
+		}
+		s.wantBalance(t, "100")
+	})
+}
+
+func TestOuterLockGuardsTheTransaction(t *testing.T) {
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s := newSite(t)
+		c := s.open(t, w, config{})
+		must(t, c.locker.Do(t.Context(), "leader", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+			return c.doTx(ctx, two, statements(deposit))
+		}))
+		deposed := c.olderHolder(t, "leader")
+		c.olderHolder(t, "leader")
+		err := c.doTx(deposed, one, func(context.Context, handle) error { return errWork })
+		if stale, ok := errors.AsType[*fencedstore.StaleError](err); !ok || stale.Fence.Resource != "leader" {
+			t.Errorf("got %v, want the leader's fence to be stale", err)
+		}
+		s.wantBalance(t, "101")
+	})
+}
+
+func TestProtectedTableAcceptsTheTransaction(t *testing.T) {
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s := newSite(t)
+		s.query(t, "SELECT fencedstore.protect('account', 'account/1')")
+		c := s.open(t, w, config{})
+		must(t, c.doTx(t.Context(), two, statements(deposit)))
+		if err := c.doTx(t.Context(), []string{"account/2"}, statements(deposit)); !errors.Is(err, fencedstore.ErrNoFence) {
+			t.Errorf("under another name: got %v", err)
+		}
+		s.wantBalance(t, "101")
+	})
+}
+
+func TestEvictsAndIsEvictedByOrdinaryHolders(t *testing.T) {
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s := newSite(t)
+		older, newer := s.open(t, w, config{}), s.open(t, w, config{store: postgres.Options{EvictAfter: time.Millisecond}})
+		for _, names := range [][]string{one, two} {
+			for _, pair := range [][2]func(context.Context, []string, work) error{{older.do, newer.doTx}, {older.doTx, newer.do}, {older.doTx, newer.doTx}} {
+				resume := paused(t, pair[0], names, statements("UPDATE account SET balance = 0"))
+				s.redis.Do(t, "FLUSHALL")
+				must(t, pair[1](t.Context(), names, statements(deposit)))
+				if resume() == nil {
+					t.Errorf("%v: the older holder has committed", names)
+				}
+			}
+		}
+		stale := older.olderHolder(t, one[0])
+		must(t, newer.doTx(t.Context(), one, statements(deposit)))
+		if err := older.db.exec(stale, deposit); !errors.Is(err, fencedstore.ErrStale) {
+			t.Errorf("got %v, want ErrStale", err)
+		}
+		s.wantBalance(t, "107")
+	})
+}
+
+func TestEvictsAHolderThatHasTheLastConnection(t *testing.T) {
+	forEach(t, []way{pgxQuick, sqlQuick, sqlOrdinary}, func(t *testing.T, w way) {
+		s := newSite(t)
+		c := s.open(t, w, config{poolSize: 1, store: postgres.Options{EvictAfter: time.Millisecond}})
+		resume := paused(t, c.doTx, one, statements("UPDATE account SET balance = 0"))
+		s.redis.Do(t, "FLUSHALL")
+		other, result := s.open(t, w, config{}), make(chan error, 1)
+		go func() { result <- c.doTx(t.Context(), one, statements(deposit)) }()
+		testenv.Eventually(t, patience, "the eviction", func() bool {
+			return s.query(t, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND query LIKE 'UPDATE account%'") == "0"
+		})
+		if resume() == nil {
+			t.Error("the older holder has committed")
+		}
+		must(t, errors.Join(<-result, other.doTx(t.Context(), one, statements(deposit))))
+		s.wantBalance(t, "102")
+	})
+}
+
+func TestEveryIsolationLevelSeesTheLastWriteOfTheOlderHolder(t *testing.T) {
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s := newSite(t)
+		older, c := s.open(t, w, config{}), s.open(t, w, config{store: postgres.Options{EvictAfter: patience}})
+		want := 100
+		for level, name := range map[sql.IsolationLevel]pgx.TxIsoLevel{
+			sql.LevelReadCommitted: pgx.ReadCommitted, sql.LevelRepeatableRead: pgx.RepeatableRead, sql.LevelSerializable: pgx.Serializable,
+		} {
+			resume := paused(t, older.doTx, one, statements(deposit))
+			s.redis.Do(t, "FLUSHALL")
+			got, result := "", make(chan error, 1)
+			read := work(func(ctx context.Context, tx handle) error {
+				return tx.scan(ctx, &got, "SELECT current_setting('transaction_isolation') || ' ' || ("+balance+")")
+			})
+			go func() {
+				if c.pgxStore != nil {
+					result <- fencedlock.DoTx(t.Context(), c.locker, c.pgxStore.WithTxOptions(pgx.TxOptions{IsoLevel: name}), one, nil, read.onPgx)
+				} else {
+					result <- fencedlock.DoTx(t.Context(), c.locker, c.sqlStore.WithTxOptions(sql.TxOptions{Isolation: level}), one, nil, read.onSQL)
+				}
+			}()
+			testenv.Eventually(t, patience, "a claim that waits", func() bool {
+				return s.query(t, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'advisory'") != "0"
+			})
+			must(t, errors.Join(resume(), <-result))
+			want++
+			if got != fmt.Sprint(name, " ", want) {
+				t.Errorf("got %q, want %s and %d", got, name, want)
+			}
+		}
+	})
+}
+
+// The observer is process-wide, so this test has names of its own.
+func TestRaisedMarkIsHealedWithOneClaimAndNoRefusedWrite(t *testing.T) {
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s, names := newSite(t), []string{"healed/1/" + string(w), "healed/2/" + string(w)}
+		var claims, healed, refused atomic.Int64
+		count := func(n *atomic.Int64, f fencedstore.Fence) {
+			if slices.Contains(names, f.Resource) {
+				n.Add(1)
+			}
+		}
+		defer fencedstore.Observe(fencedstore.Observer{WriteRefused: func(_ context.Context, f fencedstore.Fence, _ error) { count(&refused, f) }})()
+		c := s.open(t, w, config{lock: fencedlock.Options{Hooks: &fencedlock.Hooks{
+			Claimed: func(_ context.Context, f fencedstore.Fence, _ int, _ time.Duration) { count(&claims, f) },
+			Healed:  func(_ context.Context, f fencedstore.Fence, _ int64) { count(&healed, f) },
+		}}})
+		for i := range names {
+			ahead := fencedstore.Fence{Resource: names[i], ID: time.Now().Add(time.Hour).UnixMicro(), Holder: "restored"}
+			must(t, c.store.Claim(t.Context(), ahead))
+			must(t, c.doTx(t.Context(), names[:i+1], statements(deposit)))
+		}
+		must(t, c.doTx(t.Context(), names, statements(deposit)))
+		if got := fmt.Sprint(claims.Load(), healed.Load(), refused.Load()); got != "5 2 0" {
+			t.Errorf("got %s claims, heals and refused writes, want 5 2 0", got)
+		}
+		s.wantBalance(t, "103")
+	})
+}
+
+func TestOtherStoreOfTheLockAcceptsTheContextsFence(t *testing.T) {
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s, other := newSite(t), memstore.New()
+		c := s.open(t, w, config{lock: fencedlock.Options{Stores: []fencedstore.Claimer{other}}})
+		must(t, c.doTx(t.Context(), one, afterDeposit(func(ctx context.Context, _ handle) error {
+			f, _ := fencedstore.FromContext(ctx)
+			return other.Write(ctx, f, "k", []byte("v"))
+		})))
+		s.wantBalance(t, "101")
+	})
+}
+
+func TestHookThatPanicsLeavesNoTransactionOpen(t *testing.T) {
+	forEach(t, quickWays, func(t *testing.T, w way) {
+		s := newSite(t)
+		var armed atomic.Bool
+		c := s.open(t, w, config{poolSize: 1, lock: fencedlock.Options{Hooks: &fencedlock.Hooks{
+			Acquired: func(context.Context, fencedstore.Fence, fencedlock.Acquisition) {
+				if armed.Swap(false) {
+					panic("boom")
+				}
+			},
+		}}})
+		armed.Store(true)
+		if got := outcome(func() error { return c.doTx(t.Context(), one, statements(deposit)) }); got != "panic: boom" {
+			t.Fatalf("got %s", got)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		must(t, c.doTx(ctx, one, statements(deposit)))
+		s.wantBalance(t, "101")
+	})
+}
+
+func TestBadArgumentsAreRefusedBeforeTheFunction(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	c, twin := s.open(t, sqlQuick, config{}), s.open(t, sqlQuick, config{})
+	bare, err := sql.Open("pgx", s.url())
+	must(t, err)
+	defer func() { _ = bare.Close() }()
+	onBare, err := postgres.NewSQL(bare, &postgres.Options{DisableEviction: true})
+	must(t, err)
+	ctx, fn := t.Context(), statements(deposit).onSQL
+	noStores := &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{}}
+	for name, err := range map[string]error{
+		"no locker":              fencedlock.DoTx(ctx, nil, c.sqlStore, one, nil, fn),
+		"no store":               fencedlock.DoTx(ctx, c.locker, nil, one, nil, fn),
+		"nil store":              fencedlock.DoTx(ctx, c.locker, (*postgres.SQLStore)(nil), one, nil, fn),
+		"zero store":             fencedlock.DoTx(ctx, c.locker, &postgres.SQLStore{}, one, nil, fn),
+		"no names":               fencedlock.DoTx(ctx, c.locker, c.sqlStore, nil, nil, fn),
+		"no function":            fencedlock.DoTx(ctx, c.locker, c.sqlStore, one, nil, nil),
+		"unwrapped handle":       fencedlock.DoTx(ctx, c.locker, onBare, one, noStores, fn),
+		"two stores, a database": fencedlock.DoTx(ctx, c.locker, twin.sqlStore, one, nil, fn),
+	} {
+		if !errors.Is(err, fencedstore.ErrInvalidArgument) {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+	s.wantBalance(t, "100")
+	must(t, fencedlock.DoTx(ctx, c.locker, twin.sqlStore, one, noStores, fn))
+	s.wantBalance(t, "101")
+}
+
+func TestLoadThroughEveryQueryModeAndAPooler(t *testing.T) {
+	forEach(t, quickWays, func(t *testing.T, w way) {
+		s := newSite(t)
+		pooled := testenv.NewPgBouncer(t, s.url()).URL(t, s.url())
+		var wg sync.WaitGroup
+		for _, with := range []config{
+			{mode: pgx.QueryExecModeCacheStatement}, {mode: pgx.QueryExecModeCacheDescribe}, {mode: pgx.QueryExecModeDescribeExec},
+			{mode: pgx.QueryExecModeExec, url: pooled}, {mode: pgx.QueryExecModeSimpleProtocol, url: pooled},
+		} {
+			with.poolSize = 2
+			c := s.open(t, w, with)
+			for _, names := range [][]string{one, two, one, two} {
+				wg.Go(func() {
+					for range 5 {
+						if err := c.doTx(t.Context(), names, readThenDeposit); err != nil {
+							t.Error(with.mode, err)
+						}
+					}
+				})
+			}
+		}
+		wg.Wait()
+		s.wantBalance(t, "200")
+	})
+}
+
+func readThenDeposit(ctx context.Context, tx handle) error {
+	var n int
+	if err := tx.scan(ctx, &n, "SELECT balance FROM account WHERE id = $1", 1); err != nil {
+		return err
+	}
+	return tx.exec(ctx, "UPDATE account SET balance = $1 WHERE id = 1", n+1)
+}

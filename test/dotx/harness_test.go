@@ -1,0 +1,353 @@
+// Package dotx_test runs fencedlock.DoTx on real servers, with pgx and database/sql, on its quick
+// and its ordinary way.
+package dotx_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"log/slog"
+	"net"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
+	_ "github.com/lib/pq"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
+)
+
+func TestMain(m *testing.M) {
+	workerRole.RunIfChild()
+	testenv.Main(m)
+}
+
+const (
+	patience = time.Minute
+	tables   = `CREATE TABLE account (id int PRIMARY KEY, balance int NOT NULL);
+		INSERT INTO account SELECT n, 100 FROM generate_series(1, 4) n`
+	deposit = "UPDATE account SET balance = balance + 1 WHERE id = 1"
+	balance = "SELECT balance FROM account WHERE id = 1"
+)
+
+var (
+	one     = []string{"account/1"}
+	two     = []string{"account/2", "account/1"}
+	errWork = errors.New("the work has failed")
+	quiet   = slog.New(slog.DiscardHandler)
+)
+
+// way is a client library, and how DoTx claims through it.
+type way string
+
+const (
+	pgxQuick    way = "pgx"
+	pgxOrdinary way = "pgx with ClaimDB"
+	sqlQuick    way = "sql on pgx"
+	sqlOrdinary way = "sql on pq"
+)
+
+var (
+	allWays   = []way{pgxQuick, pgxOrdinary, sqlQuick, sqlOrdinary}
+	quickWays = []way{pgxQuick, sqlQuick}
+)
+
+func forEach(t *testing.T, ways []way, test func(t *testing.T, w way)) {
+	t.Helper()
+	t.Parallel()
+	for _, w := range ways {
+		t.Run(string(w), func(t *testing.T) {
+			t.Parallel()
+			test(t, w)
+		})
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// site is a Redis and a database with four accounts of 100.
+type site struct {
+	redis    *testenv.Redis
+	postgres *testenv.Postgres
+	database string
+}
+
+func newSite(t *testing.T) site { t.Helper(); return newSiteOn(t, testenv.SharedPostgres(t)) }
+
+func newSiteOn(t *testing.T, server *testenv.Postgres) site {
+	t.Helper()
+	s := site{testenv.NewRedis(t), server, testdb.New(t, server)}
+	s.query(t, tables)
+	return s
+}
+
+func (s site) url() string { return s.postgres.DirectURL(s.database) }
+
+// query returns the first value, if there is any.
+func (s site) query(t *testing.T, query string) string {
+	t.Helper()
+	if rows := s.postgres.Do(t, s.database, query); len(rows) > 0 {
+		return rows[0][0]
+	}
+	return ""
+}
+
+func (s site) wantBalance(t *testing.T, want string) {
+	t.Helper()
+	if got := s.query(t, balance); got != want {
+		t.Errorf("the balance is %s, want %s", got, want)
+	}
+}
+
+// config describes a client. The zero value has the defaults.
+type config struct {
+	url      string
+	poolSize int
+	mode     pgx.QueryExecMode
+	store    postgres.Options
+	lock     fencedlock.Options
+}
+
+// client is a Locker with a store. Its calls hide the library.
+type client struct {
+	locker *fencedlock.Locker
+	store  fencedstore.Claimer
+	db     handle // guarded by the context
+	trips  atomic.Int64
+	closes []func()
+
+	pgxStore *postgres.Store
+	sqlStore *postgres.SQLStore
+	sqlDB    *sql.DB
+}
+
+// open returns a client that has made its first claim, which is never a quick one.
+func (s site) open(t *testing.T, w way, c config) *client {
+	t.Helper()
+	if c.url == "" {
+		c.url = s.url()
+	}
+	cl, err := newClient(w, s.redis.DirectAddr(), c)
+	must(t, err)
+	t.Cleanup(cl.close)
+	must(t, cl.doTx(t.Context(), []string{"warm-up"}, func(context.Context, handle) error { return nil }))
+	return cl
+}
+
+func newClient(w way, redisAddr string, c config) (*client, error) {
+	cl := &client{}
+	c.store.Logger = quiet
+	if err := cl.openStore(w, c); err != nil {
+		return nil, err
+	}
+	rdb := redis.NewClient(&redis.Options{Addr: redisAddr})
+	c.lock.Stores, c.lock.Logger = append(c.lock.Stores, cl.store), quiet
+	var err error
+	cl.locker, err = fencedlock.New(rdb, &c.lock)
+	cl.closes = append(cl.closes, func() { _, _ = cl.locker.Close(), rdb.Close() })
+	return cl, err
+}
+
+func (c *client) openStore(w way, with config) error {
+	pool, err := pgxpool.ParseConfig(with.url)
+	if err != nil {
+		return err
+	}
+	pool.ConnConfig.DialFunc = c.dial
+	pool.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false }
+	if with.mode != 0 {
+		pool.ConnConfig.DefaultQueryExecMode = with.mode
+	}
+	if with.poolSize != 0 {
+		pool.MaxConns = int32(with.poolSize)
+	}
+	if w == pgxQuick || w == pgxOrdinary {
+		return c.openPgx(w, pool, with.store)
+	}
+	noPing := stdlib.OptionShouldPing(func(context.Context, stdlib.ShouldPingParams) bool { return false })
+	connector, err := postgres.NewConnector(stdlib.GetConnector(*pool.ConnConfig, noPing), nil)
+	if w == sqlQuick {
+		c.sqlDB = sql.OpenDB(connector)
+	} else {
+		c.sqlDB, err = postgres.OpenSQL("postgres", with.url, nil)
+	}
+	if err != nil {
+		return err
+	}
+	c.sqlDB.SetMaxOpenConns(with.poolSize)
+	c.closes = append(c.closes, func() { _ = c.sqlDB.Close() })
+	c.sqlStore, err = postgres.NewSQL(c.sqlDB, &with.store)
+	c.store, c.db = c.sqlStore, sqlHandle{c.sqlDB}
+	return err
+}
+
+func (c *client) openPgx(w way, config *pgxpool.Config, opts postgres.Options) error {
+	pool, err := pgxpool.NewWithConfig(context.Background(), config)
+	if err != nil {
+		return err
+	}
+	c.closes = append(c.closes, pool.Close)
+	if w == pgxOrdinary {
+		opts.ClaimDB = pool
+	}
+	if c.pgxStore, err = postgres.New(pool, &opts); err != nil {
+		return err
+	}
+	c.store, c.db = c.pgxStore, pgxHandle{c.pgxStore.Repo()}
+	return nil
+}
+
+func (c *client) close() {
+	for _, closeOne := range c.closes {
+		closeOne()
+	}
+}
+
+// dial counts writes, each of which is one round trip of pgx.
+func (c *client) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+	return countedConn{conn, &c.trips}, err
+}
+
+type countedConn struct {
+	net.Conn
+	writes *atomic.Int64
+}
+
+func (c countedConn) Write(b []byte) (int, error) {
+	c.writes.Add(1)
+	return c.Conn.Write(b)
+}
+
+type work func(ctx context.Context, tx handle) error
+
+func (c *client) doTx(ctx context.Context, names []string, fn work) error {
+	if c.pgxStore != nil {
+		return fencedlock.DoTx(ctx, c.locker, c.pgxStore, names, nil, fn.onPgx)
+	}
+	return fencedlock.DoTx(ctx, c.locker, c.sqlStore, names, nil, fn.onSQL)
+}
+
+// do is the same job under DoMany.
+func (c *client) do(ctx context.Context, names []string, fn work) error {
+	return c.locker.DoMany(ctx, names, nil, func(ctx context.Context, fences []fencedstore.Fence) error {
+		if c.pgxStore != nil {
+			return c.pgxStore.InTxMany(ctx, fences, func(tx pgx.Tx) error { return fn.onPgx(ctx, tx) })
+		}
+		tx, err := c.sqlDB.BeginTx(ctx, nil)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = tx.Rollback() }()
+		if err := fn.onSQL(ctx, tx); err != nil {
+			return err
+		}
+		return tx.Commit()
+	})
+}
+
+func (w work) onPgx(ctx context.Context, tx pgx.Tx) error  { return w(ctx, pgxHandle{tx}) }
+func (w work) onSQL(ctx context.Context, tx *sql.Tx) error { return w(ctx, sqlHandle{tx}) }
+
+// statements is work that sends them in turn.
+func statements(queries ...string) work {
+	return func(ctx context.Context, tx handle) error {
+		for _, query := range queries {
+			if err := tx.exec(ctx, query); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+// handle is a transaction or a pool. Only a transaction can end.
+type handle interface {
+	exec(ctx context.Context, query string, args ...any) error
+	scan(ctx context.Context, dest any, query string, args ...any) error
+	commit(ctx context.Context) error
+	rollback(ctx context.Context) error
+}
+
+type pgxHandle struct{ db postgres.DBTX }
+
+func (h pgxHandle) exec(ctx context.Context, query string, args ...any) error {
+	_, err := h.db.Exec(ctx, query, args...)
+	return err
+}
+
+func (h pgxHandle) scan(ctx context.Context, dest any, query string, args ...any) error {
+	return h.db.QueryRow(ctx, query, args...).Scan(dest)
+}
+
+func (h pgxHandle) commit(ctx context.Context) error   { return h.db.(pgx.Tx).Commit(ctx) }
+func (h pgxHandle) rollback(ctx context.Context) error { return h.db.(pgx.Tx).Rollback(ctx) }
+
+type sqlHandle struct {
+	db interface {
+		ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+		QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
+	}
+}
+
+func (h sqlHandle) exec(ctx context.Context, query string, args ...any) error {
+	_, err := h.db.ExecContext(ctx, query, args...)
+	return err
+}
+
+func (h sqlHandle) scan(ctx context.Context, dest any, query string, args ...any) error {
+	return h.db.QueryRowContext(ctx, query, args...).Scan(dest)
+}
+
+func (h sqlHandle) commit(context.Context) error   { return h.db.(*sql.Tx).Commit() }
+func (h sqlHandle) rollback(context.Context) error { return h.db.(*sql.Tx).Rollback() }
+
+// olderHolder returns the context of a holder that has claimed name, and believes that it still has the lock.
+func (c *client) olderHolder(t *testing.T, name string) context.Context {
+	t.Helper()
+	lock, err := c.locker.Acquire(t.Context(), name, nil)
+	must(t, err)
+	must(t, lock.Release(t.Context()))
+	return fencedstore.NewContext(t.Context(), lock.Fence())
+}
+
+// paused runs a job up to the end of its statements. resume lets it commit, and returns its result.
+func paused(t *testing.T, call func(context.Context, []string, work) error, names []string, fn work) (resume func() error) {
+	t.Helper()
+	reached, woken, result := make(chan struct{}), make(chan struct{}), make(chan error, 1)
+	go func() {
+		result <- call(t.Context(), names, func(ctx context.Context, tx handle) error {
+			if err := fn(ctx, tx); err != nil {
+				return err
+			}
+			close(reached)
+			select {
+			case <-woken:
+			case <-t.Context().Done():
+			}
+			return nil
+		})
+	}()
+	select {
+	case <-reached:
+	case err := <-result:
+		t.Fatalf("the job has ended early: %v", err)
+	}
+	return func() error {
+		close(woken)
+		return <-result
+	}
+}
