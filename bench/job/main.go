@@ -20,6 +20,8 @@
 //
 // Each is compared with setnx_NAME, the same job under SET NX on a bare handle of its driver.
 //
+// Both settings end with one transaction of a SELECT and an UPDATE, under SET NX, Do and DoTx.
+//
 // SETTING=local or SETTING=remote in the environment runs only that setting.
 package main
 
@@ -91,7 +93,10 @@ func runLocal(ctx context.Context, p *rounds.Program) (err error) {
 	if err != nil {
 		return err
 	}
-	return errors.Join(compare(ctx, p, j), j.verify(ctx), j.locker.Close())
+	if err := errors.Join(compare(ctx, p, j), j.verify(ctx), j.locker.Close()); err != nil {
+		return err
+	}
+	return withTxJobs(ctx, rdb, pool, func(j *txJobs) error { return j.compareLocal(ctx, p) })
 }
 
 func compare(ctx context.Context, p *rounds.Program, j *jobs) error {

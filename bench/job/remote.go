@@ -39,7 +39,10 @@ func runRemote(ctx context.Context, p *rounds.Program) (err error) {
 	if err := checkLatency(ctx, p, rdb, j.pool); err != nil {
 		return err
 	}
-	return errors.Join(compareRemote(ctx, p, j), verifyUpdates(ctx, j.pool, j.done))
+	if err := errors.Join(compareRemote(ctx, p, j), verifyUpdates(ctx, j.pool, j.done)); err != nil {
+		return err
+	}
+	return withTxJobs(ctx, rdb, j.pool, func(j *txJobs) error { return j.compareRemote(ctx, p) })
 }
 
 // checkLatency prints what a round trip and a commit take, and fails if a delay has no effect.
