@@ -1,5 +1,4 @@
-// Command transfer moves money between two accounts, under a lock on each. Its repository
-// is plain database/sql and knows nothing of fences.
+// Command transfer moves money between two accounts, in one transaction under a lock on each.
 //
 //	go run ./examples/transfer -redis redis://127.0.0.1:6379 -postgres postgres://127.0.0.1:5432/bank
 package main
@@ -24,48 +23,29 @@ import (
 const schema = `CREATE TABLE IF NOT EXISTS transfer_account (id bigint PRIMARY KEY, balance bigint NOT NULL);
 	INSERT INTO transfer_account VALUES (1, 100), (2, 100) ON CONFLICT DO NOTHING`
 
-type accounts struct{ db *sql.DB }
-
-func (a accounts) balance(ctx context.Context, id int64) (balance int64, err error) {
-	if err := a.db.QueryRowContext(ctx, "SELECT balance FROM transfer_account WHERE id = $1", id).Scan(&balance); err != nil {
-		return 0, fmt.Errorf("account %d: %w", id, err)
-	}
-	return balance, nil
-}
-
-func (a accounts) save(ctx context.Context, balances map[int64]int64) error {
-	tx, err := a.db.BeginTx(ctx, nil)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = tx.Rollback() }()
-	for id, balance := range balances {
-		if _, err := tx.ExecContext(ctx, "UPDATE transfer_account SET balance = $2 WHERE id = $1", id, balance); err != nil {
+// transfer locks every account that it writes. If it is paused and loses either lock to another
+// transfer, the database does not let it commit.
+func transfer(ctx context.Context, locker *fencedlock.Locker, store *postgres.SQLStore, from, to, amount int64) error {
+	names := []string{fmt.Sprint("transfer_account/", from), fmt.Sprint("transfer_account/", to)}
+	return fencedlock.DoTx(ctx, locker, store, names, nil, func(ctx context.Context, tx *sql.Tx) error {
+		if err := add(ctx, tx, from, -amount); err != nil {
 			return err
 		}
-	}
-	return tx.Commit()
-}
-
-// transfer locks every account that it writes. If it is paused and loses either lock to
-// another transfer, the database refuses its save with fencedstore.ErrStale.
-func transfer(ctx context.Context, locker *fencedlock.Locker, repo accounts, from, to, amount int64) error {
-	resources := []string{fmt.Sprint("transfer_account/", from), fmt.Sprint("transfer_account/", to)}
-	return locker.DoMany(ctx, resources, nil, func(ctx context.Context, _ []fencedstore.Fence) error {
-		source, sourceErr := repo.balance(ctx, from)
-		target, targetErr := repo.balance(ctx, to)
-		if err := errors.Join(sourceErr, targetErr); err != nil {
-			return err
-		}
-		if source < amount {
-			return fmt.Errorf("account %d has only %d", from, source)
-		}
-		if err := repo.save(ctx, map[int64]int64{from: source - amount, to: target + amount}); err != nil {
-			return err
-		}
-		log.Printf("moved %d: account %d has %d, account %d has %d", amount, from, source-amount, to, target+amount)
-		return nil
+		return add(ctx, tx, to, amount)
 	})
+}
+
+// add reads a balance, and writes the next. Only the lock keeps others from writing in between.
+func add(ctx context.Context, tx *sql.Tx, id, amount int64) error {
+	var balance int64
+	if err := tx.QueryRowContext(ctx, "SELECT balance FROM transfer_account WHERE id = $1", id).Scan(&balance); err != nil {
+		return fmt.Errorf("account %d: %w", id, err)
+	}
+	if balance+amount < 0 {
+		return fmt.Errorf("account %d has only %d", id, balance)
+	}
+	_, err := tx.ExecContext(ctx, "UPDATE transfer_account SET balance = $2 WHERE id = $1", id, balance+amount)
+	return err
 }
 
 func run(ctx context.Context, redisURL, postgresURL string, from, to, amount int64) error {
@@ -98,7 +78,7 @@ func run(ctx context.Context, redisURL, postgresURL string, from, to, amount int
 		return err
 	}
 	defer func() { _ = locker.Close() }()
-	return transfer(ctx, locker, accounts{db}, from, to, amount)
+	return transfer(ctx, locker, store, from, to, amount)
 }
 
 func main() {
@@ -111,4 +91,5 @@ func main() {
 	if err := run(context.Background(), *redisURL, *postgresURL, *from, *to, *amount); err != nil {
 		log.Fatal(err)
 	}
+	log.Printf("moved %d from account %d to account %d", *amount, *from, *to)
 }
