@@ -23,11 +23,32 @@ const (
 	faultsPkg   = "./test/faults"
 	commandPkg  = "./cmd/fenced"
 	driversPkg  = "./test/drivers"
+	doTxPkg     = "./test/dotx"
 	everySQL    = "migrations/*.sql" // a later migration may define a function anew
 )
 
 // sabotages are the pieces that the promise stands on.
 var sabotages = []sabotage{
+	{
+		name:   "the fence of DoTx is a secret of its transaction",
+		file:   "fencedlock/dotx.go",
+		text:   "t.Fence.Holder = c.holder",
+		caught: []catch{{doTxPkg, "TestContextIsRefusedBesideTheTransaction"}},
+	},
+	{
+		name:   "DoTx flushes its claim if the lock has another store",
+		file:   "fencedlock/dotx.go",
+		text:   "if len(first.lock.stores) > 1 {",
+		by:     "if false {",
+		caught: []catch{{doTxPkg, "TestClaimIsFlushedUnlessTheCommitCanStandInForIt"}},
+	},
+	{
+		name:   "DoTx flushes its claim if its commit is not flushed",
+		file:   "fencedstore/postgres/internal/pgsql/claim.go",
+		text:   "setting in ('on', 'remote_apply')",
+		by:     "true",
+		caught: []catch{{doTxPkg, "TestClaimIsFlushedUnlessTheCommitCanStandInForIt"}},
+	},
 	{
 		name:   "the release compares the holder",
 		file:   "fencedlock/internal/redisnode/scripts/release.lua",
