@@ -14,8 +14,8 @@
 //
 // Do acquires the lock, claims its fence at every store, calls the function, and releases the lock.
 // The function's context carries the fence, and ends when the lock is lost. To do these steps
-// yourself, use [Locker.Acquire] and [Lock]. [HandOver] and [Locker.DoTicket] pass a held lock to
-// another process.
+// yourself, use [Locker.Acquire] and [Lock]. [DoTx] is a cheaper Do for one Postgres transaction.
+// [HandOver] and [Locker.DoTicket] pass a held lock to another process.
 //
 // # Guarantees
 //
