@@ -234,7 +234,7 @@ func (h *holder) stubborn() (context.Context, context.CancelFunc) {
 func (h *holder) get() (n int, err error) {
 	ctx, cancel := h.stubborn()
 	defer cancel()
-	err = h.store.Repo().QueryRow(ctx, "SELECT n FROM counter").Scan(&n)
+	err = h.store.RepoWith(nil).QueryRow(ctx, "SELECT n FROM counter").Scan(&n)
 	return n, err
 }
 

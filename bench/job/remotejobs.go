@@ -79,7 +79,7 @@ func (j *remoteJobs) addRepo(ctx context.Context, config *pgxpool.Config) (err e
 	if err != nil {
 		return err
 	}
-	return j.addPair("repo", store, pgxWork(j.pool), pgxWork(store.Repo()))
+	return j.addPair("repo", store, pgxWork(j.pool), pgxWork(store.RepoWith(nil)))
 }
 
 // addPair adds the variant name, which claims at store, and its baseline setnx_name.

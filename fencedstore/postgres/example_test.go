@@ -166,10 +166,10 @@ func ExampleOpenSQL() {
 
 // A repository on sqlc's DBTX is guarded by handing it Repo; each call finds its
 // fence in the context.
-func ExampleStore_Repo() {
-	var store *fencedpg.Store // from New
-	var f fencedstore.Fence   // from the lock
-	repo := store.Repo()      // in real life: db.New(store.Repo())
+func ExampleRepo() {
+	var store *fencedpg.Store   // from New
+	var f fencedstore.Fence     // from the lock
+	repo := store.RepoWith(nil) // with sqlc: db.New(repo)
 	ctx := fencedstore.NewContext(context.Background(), f)
 	tag, err := repo.Exec(ctx, "update account set closed = true where id = $1", 7)
 	switch {

@@ -68,8 +68,10 @@ type RepoOptions struct {
 //     Reset that session's settings on the connection itself.
 type Repo struct{ repo *pgxtx.Repo }
 
-// Repo returns the *[Repo] with default options. For a repository that calls Begin, use
-// [Store.RepoWith].
+// Repo returns a *[Repo] with default options, which refuses every call without a fence.
+//
+// Deprecated: Use [Store.RepoWith]. With nil options it returns the same Repo, as a type that also
+// has Begin and BeginTx.
 func (s *Store) Repo() DBTX { return s.RepoWith(nil) }
 
 // RepoWith returns a [Repo] on the Store's DB. opts may be nil.

@@ -36,7 +36,7 @@ func TestRepositoryIsGuardedByItsDB(t *testing.T) {
 		t.Fatal(err)
 	}
 	store := newStore(t, pool, nil)
-	guarded, shared := &InvoiceRepo{db: store.Repo()}, newInvoiceRepo(store)
+	guarded, shared := &InvoiceRepo{db: store.RepoWith(nil)}, newInvoiceRepo(store)
 	f := claimed(t, store, 5)
 	held := fencedstore.NewContext(t.Context(), f)
 	if err := guarded.Save(held, 1, 10); err != nil {

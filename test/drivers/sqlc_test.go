@@ -15,7 +15,7 @@ import (
 )
 
 // withdrawRepo guards each query by the fence in its context:
-// q := pgxdb.New(store.Repo()).
+// q := pgxdb.New(store.RepoWith(nil)).
 func withdrawRepo(ctx context.Context, q *pgxdb.Queries, f fencedstore.Fence, id, amount int64) error {
 	ctx = fencedstore.NewContext(ctx, f) // a lock's context has it already
 	_, err := q.Withdraw(ctx, pgxdb.WithdrawParams{ID: id, Amount: amount})
@@ -48,7 +48,7 @@ func withdrawStandard(ctx context.Context, db *sql.DB, q *stddb.Queries, f fence
 
 func sqlcRepo(tb testing.TB, url string) way {
 	tb.Helper()
-	q := pgxdb.New(newStore(tb, openPool(tb, url), nil).Repo())
+	q := pgxdb.New(newStore(tb, openPool(tb, url), nil).RepoWith(nil))
 	return way{pay: func(ctx context.Context, f fencedstore.Fence, amount int64) error {
 		return withdrawRepo(ctx, q, f, 7, amount)
 	}}
@@ -80,7 +80,7 @@ func TestGeneratedQueriesAreGuarded(t *testing.T) {
 	pool := openPool(t, database(t))
 	s := newStore(t, pool, nil)
 	f := claimed(t, s, 5)
-	q := pgxdb.New(s.Repo())
+	q := pgxdb.New(s.RepoWith(nil))
 	all := func(ctx context.Context) map[string]error {
 		_, one := q.Balance(ctx, 7)
 		_, execRows := q.Withdraw(ctx, pgxdb.WithdrawParams{ID: 7, Amount: 1})

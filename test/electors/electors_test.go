@@ -55,7 +55,7 @@ func stoppedLeaderIsRefused(t *testing.T, start func(testing.TB) string, lead fu
 			if len(results) == 0 {
 				meanwhile()
 			}
-			_, err := store.Repo().Exec(context.WithoutCancel(leading), "insert into log values ($1)", name)
+			_, err := store.RepoWith(nil).Exec(context.WithoutCancel(leading), "insert into log values ($1)", name)
 			results = append(results, err)
 			return err
 		})

@@ -63,7 +63,7 @@ func (p postgresRegister) read(ctx context.Context, f fencedstore.Fence) (value 
 			return tx.QueryRow(ctx, registerRead, f.Resource).Scan(&value)
 		})
 	}
-	err = p.Repo().QueryRow(fencedstore.NewContext(ctx, f), registerRead, f.Resource).Scan(&value)
+	err = p.RepoWith(nil).QueryRow(fencedstore.NewContext(ctx, f), registerRead, f.Resource).Scan(&value)
 	return value, err
 }
 

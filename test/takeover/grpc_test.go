@@ -35,7 +35,7 @@ func TestStoppedCallerOfAGRPCStream(t *testing.T) {
 	stoppedHolderIsRefused(t, func() (string, func() string) {
 		s, pool := setUp(t)
 		server := grpc.NewServer(grpcfence.ServerOptions(nil)...)
-		pb.RegisterTestServiceServer(server, uploadService{db: s.Repo()})
+		pb.RegisterTestServiceServer(server, uploadService{db: s.RepoWith(nil)})
 		must(t, grpcfence.RegisterClaimService(server, []fencedstore.Claimer{s}, nil, func(context.Context, string) error { return nil }))
 		listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 		must(t, err)

@@ -90,7 +90,7 @@ func Calls(ctx context.Context, s *postgres.Store, f fencedstore.Fence) map[stri
 		"claim": func() error { return s.Claim(ctx, f) },
 		"exec":  func() error { _, err := s.Exec(ctx, f, "select 1"); return err },
 		"batch": func() error { b := &pgx.Batch{}; b.Queue("select 1"); return s.SendBatch(ctx, f, b) },
-		"query": func() error { var n int; return s.Repo().QueryRow(ctx, "select 1").Scan(&n) },
+		"query": func() error { var n int; return s.RepoWith(nil).QueryRow(ctx, "select 1").Scan(&n) },
 	}
 }
 

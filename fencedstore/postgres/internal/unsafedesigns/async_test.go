@@ -81,7 +81,7 @@ func (sc *crashScene) claimReadAndCrash(claim func(context.Context, fencedstore.
 	sc.newer = pgtest.NewFence("r", sc.old.ID+1)
 	ctx := pgtest.LeaseContext(sc.tb.Context(), sc.newer)
 	pgtest.Must(sc.tb, claim(ctx, sc.newer))
-	pgtest.Must(sc.tb, sc.s.Repo().QueryRow(ctx, "select balance from account").Scan(&read))
+	pgtest.Must(sc.tb, sc.s.RepoWith(nil).QueryRow(ctx, "select balance from account").Scan(&read))
 	sc.pg.Kill(sc.tb)
 	sc.pg.Start(sc.tb)
 	sc.pool.Reset()
@@ -130,7 +130,7 @@ func (sc *crashScene) writeAtService(balance int64) {
 	sc.tb.Helper()
 	written := make(chan error, 1)
 	service := httptest.NewServer(httpfence.Require(nil, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		written <- pgtest.ErrorOf(sc.s.Repo().Exec(r.Context(), setBalance, balance))
+		written <- pgtest.ErrorOf(sc.s.RepoWith(nil).Exec(r.Context(), setBalance, balance))
 	})))
 	defer service.Close()
 	client, err := httpfence.NewClient(service.Client(), service.URL)
