@@ -45,6 +45,8 @@
 //     install, take, guards, cap, enforce, by_column
 //   - enabling row mode, as the table's owner: fence_rows, take, guards, cap, fence_row
 //
+// The command "fenced grants ROLE" prints the statements for the usual kinds of role.
+//
 // Migration 5 grants its functions to the roles that may claim at that time, migration 6
 // grants fencedstore.marks to those that may call holders, and migration 7 grants
 // protect_by_except_inserts to those that may call protect_by. fencedstore.evict needs the

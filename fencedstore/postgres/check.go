@@ -50,9 +50,13 @@ type Finding struct {
 }
 
 // CheckDurability returns the settings with which the server can lose a claim that it has
-// committed, and so let an older holder in again: fsync is off, or standbys are connected and
-// synchronous_standby_names is empty. It cannot see a standby that is disconnected. It also warns
-// if neither Options.IdleTimeout nor the server limits an idle transaction.
+// committed, and so let an older holder in again, or with which a paused holder does harm:
+//
+//   - persistence: fsync is off, so a power loss can lose claims.
+//   - replicas: a standby or subscriber is connected and synchronous_standby_names is empty, so a
+//     failover can lose claims. A disconnected standby is not seen.
+//   - idle: neither Options.IdleTimeout nor the server limits an idle transaction, so a frozen
+//     holder keeps its row locks until a successor evicts it.
 //
 // It needs no schema and no grant. An error means that the settings could not be read: an
 // [ErrRights] where pg_stat_replication was revoked. If Options.Logger is set, [Store.Check] logs
