@@ -15,6 +15,7 @@
 //	         The store may crash, and lose what it has not flushed.
 //	OneTx    a fence for one transaction, whose claim is not flushed.
 //	Leader   leaders of any election choose their own fences.
+//	Object   holders replace an ordinary S3 object, by uploads that a register fences.
 //	HandOver a lock passes from a sender to a ticket, on to one receiver, and back if its work fails.
 //
 // [Check] applies the rules about fences to a history of the real thing.

@@ -1,0 +1,231 @@
+package model
+
+// Object is an ordinary S3 object that holders read, change and write. Each adds an entry of its
+// own, or writes equal bytes. Any holder may stop at any step, and its requests may arrive late
+// and more than once. The zero value of each flag is the way of s3compat, on a kind store.
+type Object struct {
+	Tenures int
+
+	// What the store does.
+	Conditions bool // it honours If-Match on a completion
+	ByStart    bool // of two uploads the one that began later wins, not the one that ends later
+	Loses      bool // a lifecycle rule aborts an upload, or a gateway dies inside a completion
+	Replays    bool // a second completion publishes the upload again
+	Stalls     bool // a completion may run for longer than a claim waits
+
+	// Forms that were rejected.
+	IfMatchAlone bool // a holder checks the register, and sends a PUT with If-Match
+	SkipsRecords bool // a claim ignores the record
+	Aborts       bool // a claim aborts the upload instead of completing it
+	TrustsAnswer bool // the answer to a completion counts, without a look at the object
+	NeverGivesUp bool // a claim waits for the object without an end
+	KeepsRecord  bool // a write succeeds once its object shows, without the removal of its record
+}
+
+type objectStep uint8
+
+const (
+	objectIdle      objectStep = iota
+	objectFinishing            // its claim has replaced the register
+	objectAwaiting             // and has sent a completion
+	objectHolding
+	objectRead
+	objectUploaded
+	objectCommitted
+	objectShown
+	objectAcknowledged
+	objectFailed
+)
+
+type uploadPhase uint8
+
+const (
+	uploadNone uploadPhase = iota
+	uploadOpen
+	uploadJoining
+	uploadDone
+	uploadLost
+)
+
+// objectWriter is a holder with its one upload. Contents are sets of entries, and their own ETags.
+type objectWriter struct {
+	at         objectStep
+	finds      uint8 // the record that its claim has found
+	next, over uint8 // what it writes, and the condition
+	upload     uploadPhase
+	sent       bool  // a completion is on its way
+	began      uint8 // how many uploads had begun, with this one
+}
+
+type objectState struct {
+	fence, record   uint8 // the register; a holder's number is its fence
+	content, writer uint8 // the object
+	returned        uint8 // the newest fence whose claim has returned
+	uploads         uint8
+	writers         [maxTenures]objectWriter
+}
+
+type objectOccurs = func(Step[objectState])
+
+// Model is the protocol as steps.
+func (m Object) Model() Model[objectState] {
+	return Model[objectState]{Steps: m.steps, Lacks: m.lacks}
+}
+
+func (m Object) steps(s objectState, occurs objectOccurs) {
+	for i := range m.Tenures {
+		m.claim(s, i, occurs)
+		m.write(s, i, occurs)
+		m.complete(s, i, occurs)
+		phase := s.writers[i].upload
+		if m.Loses && (phase == uploadOpen || phase == uploadJoining) {
+			to := s
+			to.writers[i].upload = uploadLost
+			occurs(to.after("the store loses %c's upload", i))
+		}
+	}
+}
+
+func (s objectState) after(format string, i int) Step[objectState] {
+	return Step[objectState]{Text: Text{format, [3]uint8{letter(i)}}, To: s}
+}
+
+func (m Object) claim(s objectState, i int, occurs objectOccurs) {
+	w := &s.writers[i]
+	switch {
+	case w.at == objectIdle && s.fence < number(i):
+		s.fence, w.at = number(i), objectFinishing
+		if !m.SkipsRecords {
+			w.finds = s.record
+		}
+		occurs(s.after("%c replaces the register", i))
+	case w.at == objectFinishing && w.finds == 0:
+		w.at, s.returned = objectHolding, max(s.returned, number(i))
+		occurs(s.after("%c's claim returns", i))
+	case w.at == objectFinishing && m.Aborts:
+		if older := &s.writers[w.finds-1]; older.upload == uploadOpen {
+			older.upload = uploadLost
+		}
+		s.removeRecord(i)
+		occurs(s.after("%c aborts the recorded upload", i))
+	case w.at == objectFinishing:
+		s.writers[w.finds-1].sent, w.at = true, objectAwaiting
+		occurs(s.after("%c sends a completion of the recorded upload", i))
+	case w.at == objectAwaiting && m.mayGoOn(s, w.finds):
+		s.removeRecord(i)
+		occurs(s.after("%c is done with the recorded upload", i))
+	}
+}
+
+// mayGoOn reports whether a claim may remove the record of an upload.
+func (m Object) mayGoOn(s objectState, record uint8) bool {
+	phase := s.writers[record-1].upload
+	switch {
+	case s.writer == record:
+		return true
+	case phase == uploadOpen:
+		return false
+	case phase == uploadJoining: // a store may report success meanwhile
+		return m.TrustsAnswer || m.Stalls
+	}
+	return !m.NeverGivesUp
+}
+
+// removeRecord is a commit of a claim, which fails if the fence is stale.
+func (s *objectState) removeRecord(i int) {
+	w := &s.writers[i]
+	w.finds, w.at = 0, objectFailed
+	if s.fence == number(i) {
+		s.record, w.at = 0, objectFinishing
+	}
+}
+
+func (m Object) write(s objectState, i int, occurs objectOccurs) {
+	w := &s.writers[i]
+	current := s.fence == number(i)
+	switch {
+	case w.at == objectHolding:
+		w.at, w.next, w.over = objectRead, s.content, s.content
+		occurs(s.after("%c reads, and changes nothing", i))
+		w.next |= 1 << i
+		occurs(s.after("%c reads, and adds its entry", i))
+	case w.at == objectRead:
+		s.uploads++
+		w.at, w.upload, w.began = objectUploaded, uploadOpen, s.uploads
+		if !m.IfMatchAlone { // the library does not know what the holder has read
+			w.over = s.content
+		}
+		occurs(s.after("%c uploads", i))
+	case w.at == objectUploaded && current:
+		w.at, w.sent = objectCommitted, true
+		if m.IfMatchAlone {
+			occurs(s.after("%c finds its fence in the register, and sends its PUT", i))
+			return
+		}
+		s.record = number(i)
+		occurs(s.after("%c commits its upload, and sends a completion", i))
+	case w.at == objectCommitted && s.writer == number(i):
+		w.at = objectShown
+		occurs(s.after("%c sees its object", i))
+	case w.at == objectShown && (current || m.KeepsRecord):
+		if current {
+			s.record = 0
+		}
+		w.at = objectAcknowledged
+		occurs(s.after("%c's write returns nil", i))
+	}
+}
+
+// complete has the store's steps. A completion first takes the upload, and later shows the object.
+func (m Object) complete(s objectState, i int, occurs objectOccurs) {
+	w := &s.writers[i]
+	replayed := m.Replays && w.upload == uploadDone
+	superseded := m.ByStart && s.writer != 0 && s.writers[s.writer-1].began > w.began
+	refused := (m.Conditions || m.IfMatchAlone) && s.content != w.over
+	switch {
+	case w.sent && (w.upload == uploadOpen || replayed):
+		w.upload = uploadJoining
+		occurs(s.after("the store begins to write %c's upload", i))
+	case w.upload != uploadJoining:
+	case superseded, refused:
+		w.upload = uploadLost
+		occurs(s.after("the store drops %c's upload", i))
+	default:
+		late := s.returned > number(i) && s.writer != number(i)
+		s.content, s.writer, w.upload = w.next, number(i), uploadDone
+		step := s.after("%c's upload becomes the object", i)
+		if late {
+			step.Breaks = NoStaleWrite
+		}
+		occurs(step)
+	}
+}
+
+func (m Object) lacks(s objectState) (broken Rule) {
+	for i, w := range s.writers {
+		if w.at == objectAcknowledged && w.next&^s.content&(1<<i) != 0 {
+			broken |= NoLostUpdate
+		}
+	}
+	if s.fence != 0 && !m.claimEnds(s, map[objectState]bool{}) {
+		broken |= Served
+	}
+	return broken
+}
+
+// claimEnds reports whether the newest claim can return, if only it and the store take steps.
+func (m Object) claimEnds(s objectState, seen map[objectState]bool) (ends bool) {
+	if s.returned == s.fence {
+		return true
+	}
+	if seen[s] {
+		return false
+	}
+	seen[s] = true
+	follow := func(step Step[objectState]) { ends = ends || m.claimEnds(step.To, seen) }
+	m.claim(s, int(s.fence)-1, follow)
+	for i := range m.Tenures {
+		m.complete(s, i, follow)
+	}
+	return ends
+}
