@@ -4,17 +4,22 @@
 //
 //	store, err := s3compat.Open(ctx, client, "reports", nil)
 //	...
-//	err = store.Put(ctx, f, "total.csv", body, nil)
+//	err = store.Publish(ctx, f, "charts/index.yaml", body, nil)
+//
+// There are two ways to write. [Store.Publish] writes an ordinary object under its own key, which
+// any S3 client can read. [Store.Put] and [Store.Update] write values in a private layout, where
+// several keys can change in one step; those values are read through this package.
 //
 // Each resource has one register: an object with the fence and a random write ID in its bytes. The
 // register is changed only by small conditional PUTs, and is never deleted. A fence ID in each
 // object's metadata would not be enough. An ETag is a hash of the bytes, so a stale If-Match still
 // passes after a newer holder has written equal bytes or changed only the metadata.
 //
-// Small values live in the register itself. Larger ones are uploaded to names
-// that are used once, in parts when they are large, and become visible when the
-// register refers to them. So values are not stored under their own names. docs/s3.md is the
-// manual, and docs/internals/s3-layout.md describes all that is stored.
+// Publish commits a multipart upload in the register before it completes the upload, and a claim
+// finishes every upload that it finds there. In the private layout, small values live in the
+// register itself. Larger ones are uploaded to names that are used once, and become visible when
+// the register refers to them. docs/s3.md is the manual, and docs/internals/s3-layout.md describes
+// all that is stored.
 //
 // # Guarantees
 //
@@ -36,9 +41,16 @@
 // of holders so that they cannot bypass it: on AWS a bucket policy can demand
 // s3:if-match or s3:if-none-match for the registers, see docs/s3.md.
 //
+// A call guards only the fence that it is given, and not the other fences of its context. Under
+// DoMany or nested locks, the loss of another lock does not make S3 refuse the write.
+//
+// There is no Forget: a resource's register stays when its keys are deleted. Customer-provided
+// encryption keys (SSE-C) are not supported.
+//
 // A write is atomic within one resource only. Commits to a resource run one after another, and
 // concurrent calls of one Store share them. Beyond some hundred keys the entries move to a tree of
-// immutable pages, which a Store caches. A page that a commit replaces is garbage until a GC.
+// immutable pages, which a Store caches. A page that a commit replaces is garbage until a GC. A resource
+// is tested with 100,000 keys; List, Clear and GC take time in proportion to the keys.
 //
 // If the bucket loses a register, or an older register is restored, the fence is lost with it. A
 // Store that has seen the newer register returns [ErrRegisterGone]. A new process cannot detect the
@@ -63,6 +75,11 @@
 // nothing was changed. That includes the refusals [fencedstore.ErrStale],
 // [fencedstore.ErrFenceReused] and [fencedstore.ErrNotClaimed].
 //
+// Throttling, 5xx answers and lost connections are retried until the context ends, and each request
+// for at most Options.SettleTimeout. After ExpiredToken, the client's credentials are fetched again.
+// A silent upload is given up only slowly (see Options.AttemptTimeout), so give large writes a
+// deadline. A download that is cut, or silent for AttemptTimeout, goes on where it stopped.
+//
 // An object counts as absent only if the store answers NoSuchKey. A 404 without
 // that code is taken for a proxy's: the request is repeated, and if the 404
 // remains it is returned as an ordinary error. If the credentials fail before anything is sent, the
@@ -71,6 +88,9 @@
 // # Stores
 //
 // [Open] tests what each endpoint and bucket support, and decides nothing by the vendor's name.
+// A bucket policy that demands a condition on every write works, if it exempts the parts of uploads
+// by s3:ObjectCreationOperation. Object Lock works too.
+//
 // Versioned buckets work, but not on Ceph 16; expire old versions of registers by a lifecycle rule,
 // and never the current one. On a store with eventual reads across regions, ask for strong ones in
 // the client's options.
@@ -80,5 +100,6 @@
 // A [Store] is safe for concurrent use by goroutines, and any number of Stores in
 // any number of processes may use one bucket. Writers of one tenure do not lose
 // each other's changes: a commit that loses a race is applied again, on top of the winner's. If two
-// of them put the same key, one of the two values remains.
+// of them put the same key, one of the two values remains. If two Stores publish the same key at
+// once, one call may fail with [ErrContended].
 package s3compat

@@ -22,7 +22,9 @@ var (
 	ErrStaleReads = s3err.ErrStaleReads
 	// ErrRegisterGone says that a register was deleted, or replaced by an older one. This Store
 	// does not create it again, because that would let every older holder in. From [Store.GC] it
-	// says that the register has forgotten values: see [Store.Repair].
+	// says that the register has forgotten values: see [Store.Repair]. A Store that knew the newer
+	// register refuses every call until the replacement has reached as many commits. In a new
+	// process only GC fails.
 	ErrRegisterGone = s3err.ErrRegisterGone
 	// ErrCorrupt says that what was read is not what was written. If objects are lost, see
 	// [Store.Repair].
@@ -31,10 +33,11 @@ var (
 	// format that this one cannot read. For details, use errors.As with *[VersionError].
 	ErrVersion = s3err.ErrVersion
 	// ErrTooLarge says that a value has too many parts, or that the entries of
-	// a resource would take more than MaxManifest under Options.MaxVersion 2.
+	// a resource would take more than MaxManifest under Options.MaxVersion 2. From [Store.Publish]
+	// it can also say that the resource's unfinished writes have over 12,000 parts or 1,000 keys.
 	ErrTooLarge = register.ErrTooLarge
 	// ErrContended says that a claim or a commit lost to other writers too
-	// often. It had no effect.
+	// often, or that another process wrote the key of a [Store.Publish]. It had no effect.
 	ErrContended = s3err.ErrContended
 	// ErrInvalidKey says that a key is malformed. It is a [fencedstore.ErrInvalidArgument].
 	// For details, use errors.As with *[InvalidKeyError].
@@ -92,7 +95,7 @@ type VersionError struct {
 }
 
 func (e *VersionError) Error() string {
-	return fmt.Sprintf("s3compat: the register has format version %d, the greatest known is %d", e.Version, register.VersionPaged)
+	return fmt.Sprintf("s3compat: the register has format version %d, the greatest known is %d", e.Version, register.VersionPublishing)
 }
 
 // Is makes errors.Is(e, ErrVersion) true.

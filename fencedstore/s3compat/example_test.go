@@ -67,6 +67,24 @@ func Example() {
 	// 100
 }
 
+func ExampleStore_Publish() {
+	store, stop := exampleStore()
+	defer stop()
+	ctx := context.Background()
+	older := fencedstore.Fence{Resource: "report", ID: 41, Holder: fencedstore.NewHolder()}
+	newer := fencedstore.Fence{Resource: "report", ID: 42, Holder: fencedstore.NewHolder()}
+	if err := errors.Join(store.Claim(ctx, older), store.Claim(ctx, newer)); err != nil { // a Locker does this
+		log.Fatal(err)
+	}
+	opts := &s3compat.PublishOptions{ContentType: "text/csv", CacheControl: "max-age=60"}
+	fmt.Println("by 42:", store.Publish(ctx, newer, "reports/latest.csv", strings.NewReader("100"), opts))
+	err := store.Publish(ctx, older, "reports/latest.csv", strings.NewReader("90"), opts)
+	fmt.Println("41 is stale:", errors.Is(err, fencedstore.ErrStale))
+	// Output:
+	// by 42: <nil>
+	// 41 is stale: true
+}
+
 func ExampleStore_Update() {
 	store, stop := exampleStore()
 	defer stop()

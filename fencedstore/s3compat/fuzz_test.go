@@ -78,6 +78,11 @@ func FuzzReplies(f *testing.F) {
 	f.Add(uint16(200), `W/"e"`, "", "", "", small.Body)
 	f.Add(uint16(200), `"e"`, "", "", "", sample(f, 7000, 2).Body)
 	f.Add(uint16(200), `"e"`, "", "", "", sample(f, 1000, 3).Body)
+	unfinished := register.NewDraft(nil, testFence, time.Unix(1, 0), nil)
+	if err := unfinished.SetRecord("k", &register.Record{Fence: 1, Write: "w", Upload: "u", Parts: []string{"e"}}); err != nil {
+		f.Fatal(err)
+	}
+	f.Add(uint16(200), `"e"`, "", "", "", commitOf(f, unfinished, 3).Body)
 	f.Add(uint16(206), `"x-3"`, "", "5", "bytes 1-2/1099511627776", []byte("ab"))
 	f.Add(uint16(412), "", "", "", "", []byte("<Error><Code>PreconditionFailed</Code></Error>"))
 	f.Add(uint16(409), "", "", "", "", []byte("<Error><Code>ConditionalRequestConflict</Code></Error>"))
@@ -104,6 +109,7 @@ func FuzzReplies(f *testing.F) {
 		_ = s.Claim(ctx, newer)
 		_ = s.Put(ctx, testFence, "k", strings.NewReader("v"), nil)
 		_ = s.Put(ctx, testFence, "k", bytes.NewReader(make([]byte, DefaultInlineLimit+1)), nil)
+		_ = s.Publish(ctx, testFence, "k", strings.NewReader("v"), nil)
 		_, _ = s.GC(ctx, testFence)
 		checkRead(ctx, t, s, testFence.Resource, body)
 	})

@@ -44,7 +44,11 @@ type Collected struct {
 // older one. Then call [Store.Repair].
 //
 // After a register was copied or restored, or a Repair has seen damage, an uncommitted upload from
-// before may be a value that has lost its key. GC leaves it to Repair, and collects the rest.
+// before may be a value that has lost its key. GC counts it as Waiting, and collects the rest. The
+// same goes for the copies that PresignGet has made, and under MaxVersion 2 for the objects beyond
+// the 256. To remove them, call Repair under a new fence and delete what it finds.
+//
+// GC does not look at the objects of [Store.Publish], whose abandoned uploads a claim removes.
 //
 // Any holder may collect, at any time. If GC fails, the result still counts what it has removed,
 // and the next GC continues from there.

@@ -389,7 +389,7 @@ func TestRegisterOfALaterReleaseIsLeftAlone(t *testing.T) {
 	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
 	p.Alter(func(r *s3test.Request, resp *s3test.Response) {
 		if r.Method == http.MethodGet {
-			resp.Body = []byte("fenced-register 4 something=new\nand so on\n")
+			resp.Body = []byte("fenced-register 5 something=new\nand so on\n")
 			resp.Header.Del("Content-Length")
 		}
 	})

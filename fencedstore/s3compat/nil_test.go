@@ -25,6 +25,7 @@ func TestNilContextAndFunctionAreRefused(t *testing.T) {
 		"Open":          s3test.Second(s3compat.Open(none, fake.Client(), fake.Bucket, nil)),
 		"Claim":         s.Claim(none, f),
 		"Put":           s.Put(none, f, "k", body(), nil),
+		"Publish":       s.Publish(none, f, "k", body(), nil),
 		"Delete":        s.Delete(none, f, "k"),
 		"Copy":          s.Copy(none, f, "k", "l"),
 		"Update":        s.Update(none, f, work),

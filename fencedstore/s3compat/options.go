@@ -60,7 +60,8 @@ type Options struct {
 	PartSize int
 	// AttemptTimeout bounds one request, after which it is sent again. A request that transfers a
 	// value or a page, or writes a register, gets one more second for each 64 KiB. After a timeout,
-	// it gets twice that, also for the store's other slow transfers. Raise AttemptTimeout on slower links.
+	// it gets twice that, also for the store's other slow transfers. On a link so slow that first
+	// tries time out, values are sent twice: raise AttemptTimeout.
 	// Zero means DefaultAttemptTimeout; the least is a millisecond.
 	AttemptTimeout time.Duration
 	// SettleTimeout bounds how long a request is repeated while the store is down or
@@ -81,7 +82,8 @@ type Options struct {
 	CacheSize int
 	// MaxVersion is the newest register format that is written: 2 or 3. Zero means 3. Set it to 2
 	// while programs of 0.1.0 use the same resources, because they refuse format 3. Each commit
-	// then sends all entries, and a write to a register of format 3 converts it back.
+	// then sends all entries, and a write to a register of format 3 converts it back. Whatever
+	// MaxVersion says, a register has format 4 while a [Store.Publish] is unfinished.
 	MaxVersion int
 	// ReadOnly opens a Store for credentials that cannot write. Open does not probe the
 	// store, and claims and writes fail with [ErrReadOnly].
@@ -94,7 +96,7 @@ type Options struct {
 	// BucketKeyEnabled asks for an S3 Bucket Key with aws:kms, which saves requests to KMS.
 	BucketKeyEnabled bool
 	// ACL is the canned ACL of every object, for bucket policies that demand one, such as
-	// bucket-owner-full-control. Empty means none.
+	// bucket-owner-full-control. It needs the right s3:PutObjectAcl. Empty means none.
 	ACL types.ObjectCannedACL
 }
 

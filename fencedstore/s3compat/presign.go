@@ -37,6 +37,8 @@ type Upload struct {
 // against what this Store already knows; [Store.CommitUpload] makes the binding check. Nothing is
 // recorded, and an upload that is never committed is garbage of f's tenure.
 //
+// On a bucket with Object Lock, the client that uploads must add Content-MD5.
+//
 // Keep expires within the Options.Grace of every Store that runs GC. Otherwise the Upload can work
 // a second time, after its value was committed, deleted and collected. CommitUpload would accept
 // that second object, while a GC that is still running may remove it.

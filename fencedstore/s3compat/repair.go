@@ -34,12 +34,13 @@ type Repaired struct {
 type KeyRange struct{ From, To string }
 
 // Found is a value that had no key. It may have lost its key in the accident. It may also have been
-// replaced, deleted, or refused as a stale write.
+// replaced, deleted, or refused as a stale write. It may lack its Metadata and its checksum. An
+// inline value that was only in a lost register or page cannot be found.
 type Found struct {
 	// Key is the value's new key: [LostAndFound] and an ID, followed by a slash and Was if that
 	// fits.
 	Key string
-	// Was is the key under which it was put. It is empty for a presigned upload, and for most
+	// Was is the key of its Put, not that of a later Copy. It is empty for a presigned upload, and for most
 	// values that release 0.2.0 or older has written. If it is too long to be part of Key, only the
 	// first Repair reports it.
 	Was string
@@ -56,8 +57,21 @@ type Found struct {
 // Objects of fences newer than f are never found.
 //
 // First end all programs that write or collect, restore what you can from a backup, and see
-// [Store.PreviewRepair]. Repair lists all objects of the resource, and reads and writes all its
-// pages, but does not check values against their checksums. Errors are those of [Store.Update].
+// [Store.PreviewRepair]. docs/s3.md has the steps. Repair lists all objects of the resource, and reads
+// and writes all its pages. It does not look at the objects of [Store.Publish]. Errors are those of
+// [Store.Update].
+//
+// Special cases:
+//   - Repair compares sizes, not checksums. If reading a value is an [ErrCorrupt] that the report does
+//     not list, and you cannot restore the value, delete its object: $data in the shell recipe of
+//     docs/internals/s3-layout.md. Repair then sees it as missing, and offers its predecessors.
+//   - If you restore a missing object later, acquire the lock anew and call Repair again. GC keeps the
+//     object until then.
+//   - A second Repair brings back the found values that you have deleted, unless a GC after
+//     Options.Grace has run in between.
+//   - A GC does not notice a missing value and removes its predecessor. A GC that has begun can still
+//     delete what Repair revives.
+//   - To start over, call Repair and then [Batch.Clear]. If only pages are lost, Clear is enough.
 func (s *Store) Repair(ctx context.Context, f fencedstore.Fence) (Repaired, error) {
 	const op = "repair"
 	if err := s.checkWritable(ctx, f); err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/commit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/object"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/probe"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/publish"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
@@ -24,6 +25,7 @@ type Store struct {
 	bucket    *bucket.Bucket
 	objects   *object.Store
 	registers *commit.Registers
+	publisher *publish.Publisher
 }
 
 var _ fencedstore.Claimer = (*Store)(nil)
@@ -74,6 +76,10 @@ func newStore(api API, name string, opts *Options) (*Store, error) {
 		Now:          func() time.Time { return s.now() },
 		VersionError: func(version int) error { return &VersionError{Version: version} },
 	})
+	s.publisher = &publish.Publisher{
+		Bucket: s.bucket, Objects: s.objects, Registers: s.registers, Layout: s.layout,
+		Now: func() time.Time { return s.now() },
+	}
 	return s, nil
 }
 
@@ -86,12 +92,19 @@ func (s *Store) Report() Report { return s.report }
 // committing first, Claim asks them to pause, and tries again until it succeeds, ctx ends, or it
 // has lost a thousand times: an [ErrContended].
 //
+// Claim also ends each unfinished [Store.Publish] of the resource. It completes an upload that was
+// committed, waits for its object, and aborts the other uploads of older holders. If that fails,
+// the error is a [fencedstore.ErrUnknownOutcome], and the next claim goes on from there.
+//
 // Claim creates a missing register, unless this Store has seen it before: that is an
 // [ErrRegisterGone].
 func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error {
-	err := s.checkWritable(ctx, f)
+	if err := s.checkWritable(ctx, f); err != nil {
+		return s.wrapFenced("claim", f, err)
+	}
+	unfinished, err := s.registers.Claim(ctx, f)
 	if err == nil {
-		err = s.registers.Claim(ctx, f)
+		err = s.publisher.FinishAll(ctx, f, unfinished)
 	}
 	return s.wrapFenced("claim", f, err)
 }

@@ -21,6 +21,7 @@ import (
 
 func TestMain(m *testing.M) {
 	stalledHolderRole.RunIfChild()
+	indexerRole.RunIfChild()
 	testenv.Main(m)
 }
 

@@ -20,11 +20,21 @@ const MaxParts = 10_000
 type Upload struct{ Key, ID string }
 
 // CreateUpload begins a multipart upload.
-func (b *Bucket) CreateUpload(ctx context.Context, o Object) (Upload, error) {
+func (b *Bucket) CreateUpload(ctx context.Context, o Object) (u Upload, err error) {
+	err = b.RetryWithTimeout(ctx, 0, func(ctx context.Context) (err error) {
+		u, err = b.CreateUploadOnce(ctx, o)
+		return err
+	})
+	return u, err
+}
+
+// CreateUploadOnce is CreateUpload with one request.
+func (b *Bucket) CreateUploadOnce(ctx context.Context, o Object) (Upload, error) {
 	in := b.newInput(o)
-	out, err := call(ctx, b, b.api.CreateMultipartUpload, &s3.CreateMultipartUploadInput{
+	out, err := send(ctx, b, b.api.CreateMultipartUpload, &s3.CreateMultipartUploadInput{
 		Bucket: in.Bucket, Key: in.Key, ContentType: in.ContentType, Metadata: in.Metadata, ACL: in.ACL,
 		ServerSideEncryption: in.ServerSideEncryption, SSEKMSKeyId: in.SSEKMSKeyId, BucketKeyEnabled: in.BucketKeyEnabled,
+		ContentEncoding: optional(o.ContentEncoding), ContentDisposition: optional(o.ContentDisposition), CacheControl: optional(o.CacheControl),
 	})
 	if err != nil {
 		return Upload{}, err
@@ -61,16 +71,13 @@ func partNumber(index int) *int32 {
 // the object itself. It also looks until a reply was once seen to have the ETag that readers
 // see, which some stores get wrong.
 func (b *Bucket) CompleteUpload(ctx context.Context, u Upload, partETags []string, size int64) (string, error) {
-	in := &s3.CompleteMultipartUploadInput{Bucket: &b.Name, Key: &u.Key, UploadId: &u.ID, MultipartUpload: new(types.CompletedMultipartUpload)}
-	for i, etag := range partETags {
-		in.MultipartUpload.Parts = append(in.MultipartUpload.Parts, types.CompletedPart{PartNumber: partNumber(i), ETag: optional(etag)})
-	}
+	in := b.newCompletion(u, partETags)
 	if b.Traits.NeedsCondition {
 		in.IfNoneMatch = aws.String("*")
 	}
 	told := ""
 	err := b.Retry(ctx, func() error {
-		ctx, cancel := context.WithTimeout(ctx, b.timeFor(min(size, maxJoin)))
+		ctx, cancel := context.WithTimeout(ctx, b.JoinTime(size))
 		defer cancel()
 		out, err := send(ctx, b, b.api.CompleteMultipartUpload, in)
 		if err == nil {
@@ -91,6 +98,14 @@ func (b *Bucket) CompleteUpload(ctx context.Context, u Upload, partETags []strin
 		b.toldETags.Store(true)
 	}
 	return head.ETag, nil
+}
+
+func (b *Bucket) newCompletion(u Upload, partETags []string) *s3.CompleteMultipartUploadInput {
+	in := &s3.CompleteMultipartUploadInput{Bucket: &b.Name, Key: &u.Key, UploadId: &u.ID, MultipartUpload: new(types.CompletedMultipartUpload)}
+	for i, etag := range partETags {
+		in.MultipartUpload.Parts = append(in.MultipartUpload.Parts, types.CompletedPart{PartNumber: partNumber(i), ETag: optional(etag)})
+	}
+	return in
 }
 
 // AbortUpload frees the parts of an upload, also of one that has ended.

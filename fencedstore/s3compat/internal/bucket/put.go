@@ -20,6 +20,8 @@ type Object struct {
 	Key         string
 	ContentType string
 	Metadata    map[string]string
+	// Only multipart uploads get these headers.
+	ContentEncoding, ContentDisposition, CacheControl string
 }
 
 // Put writes an object under a new key with one request, and returns its ETag. A retry needs

@@ -14,8 +14,8 @@ import (
 const MaxLosses = 1000
 
 // Claim writes the register of f's resource again under f, or creates it. It does not take the
-// session's turn, and so never waits for a write.
-func (r *Registers) Claim(ctx context.Context, f fencedstore.Fence) error {
+// session's turn, and so never waits for a write. It returns the records that f has to finish.
+func (r *Registers) Claim(ctx context.Context, f fencedstore.Fence) (map[string]*register.Record, error) {
 	sess := r.sessions.enter(f.Resource)
 	defer r.sessions.leave(sess)
 	var v rival
@@ -23,12 +23,12 @@ func (r *Registers) Claim(ctx context.Context, f fencedstore.Fence) error {
 	for err == nil && v.losses < MaxLosses {
 		r.sessions.keep(sess, st)
 		if err = checkClaim(f, st.Register); err != nil {
-			return err
+			return nil, err
 		}
 		st, err = r.swap(ctx, "claim", f, st, r.NewDraft(st, f))
 		if err == nil {
 			r.sessions.keep(sess, st)
-			return checkClaim(f, st.Register)
+			return st.Register.Publishing, checkClaim(f, st.Register)
 		}
 		if errors.Is(err, errLost) {
 			if err = checkClaim(f, st.Register); err == nil {
@@ -37,7 +37,7 @@ func (r *Registers) Claim(ctx context.Context, f fencedstore.Fence) error {
 			}
 		}
 	}
-	return givenUp(ctx, err)
+	return nil, givenUp(ctx, err)
 }
 
 // givenUp is the error of a claim or a commit that stops trying: err, which alone says

@@ -70,19 +70,25 @@ func (u *Staging) Add(ctx context.Context, en *register.Entry, v Value) (inline 
 	return en.Size, nil
 }
 
-// upload makes first and the rest of src the data of en.
-func (u *Staging) upload(ctx context.Context, en *register.Entry, v Value, first []byte, src *source) error {
+// firstPart returns first and more of src, up to a whole part.
+func (u *Staging) firstPart(v Value, first []byte, src *source) (buf []byte, whole bool, err error) {
 	partSize := max(u.store.partSize, int(min((v.SizeHint-1)/bucket.MaxParts+1, math.MaxInt)))
 	size := max(v.SizeHint, src.size)
 	if rest, ok := v.Body.(interface{ Len() int }); ok { // as of bytes.Reader
 		size = src.size + int64(max(rest.Len(), 0))
 	}
 	room := int(min(size, int64(partSize)-1)) + 1 // one more byte, to see the end
-	buf, err := src.fill(append(u.buffers.get(room), first...), partSize)
+	buf, err = src.fill(append(u.buffers.get(room), first...), partSize)
+	return buf, len(buf) == partSize, err
+}
+
+// upload makes first and the rest of src the data of en.
+func (u *Staging) upload(ctx context.Context, en *register.Entry, v Value, first []byte, src *source) error {
+	buf, whole, err := u.firstPart(v, first, src)
 	if err != nil {
 		return err
 	}
-	if len(buf) == partSize {
+	if whole {
 		return u.putInParts(ctx, v.Key, en, buf, src)
 	}
 	en.Size = src.size

@@ -6,7 +6,9 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
-	"hash"
+	"io"
+	"net/http"
+	"slices"
 	"sync"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -65,16 +67,11 @@ func (u *Staging) putInParts(ctx context.Context, key string, en *register.Entry
 	if err != nil {
 		return err
 	}
-	var etags [bucket.MaxParts]string
 	sum := sha256.New()
-	n, err := u.startParts(ctx, first, src, sum, func(ctx context.Context, i int, p bucket.Payload) (err error) {
-		etags[i], err = u.store.bucket.PutPart(ctx, upload, i, p)
-		return err
-	})
-	err = cmp.Or(err, u.Wait())
+	etags, err := u.sendParts(ctx, upload, first, src, sum)
 	if err == nil {
 		en.Size, en.SHA256 = src.size, hex.EncodeToString(sum.Sum(nil))
-		en.ETag, err = u.store.bucket.CompleteUpload(ctx, upload, etags[:n], en.Size)
+		en.ETag, err = u.store.bucket.CompleteUpload(ctx, upload, etags, en.Size)
 	}
 	if err != nil {
 		u.broken = append(u.broken, upload)
@@ -82,14 +79,49 @@ func (u *Staging) putInParts(ctx context.Context, key string, en *register.Entry
 	return err
 }
 
+// PutParts sends body as the parts of an upload, and returns their ETags and their size in all.
+func (s *Store) PutParts(ctx context.Context, upload bucket.Upload, body io.Reader, sizeHint int64) (etags []string, size int64, err error) {
+	u := s.Stage(ctx, fencedstore.Fence{}, 0) // it names no object
+	defer u.Close(true)
+	src := &source{r: body}
+	first, _, err := u.firstPart(Value{Body: body, SizeHint: sizeHint}, nil, src)
+	if err != nil {
+		return nil, 0, err
+	}
+	if len(first) > 0 {
+		etags, err = u.sendParts(ctx, upload, first, src, io.Discard)
+		return etags, src.size, err
+	}
+	etags = make([]string, 1)
+	err = u.sendBuffer(ctx, first, func(ctx context.Context, p bucket.Payload) (err error) {
+		etags[0], err = s.bucket.PutPart(ctx, upload, 0, p)
+		return err
+	})
+	if status, _ := bucket.Status(err); status == http.StatusLengthRequired { // gofakes3 takes no part in place of an empty one
+		return nil, 0, nil
+	}
+	return etags, 0, err
+}
+
+// sendParts sends first and the rest of src in parts as large as first, and returns their ETags.
+func (u *Staging) sendParts(ctx context.Context, upload bucket.Upload, first []byte, src *source, sum io.Writer) ([]string, error) {
+	var etags [bucket.MaxParts]string
+	n, err := u.startParts(ctx, first, src, sum, func(ctx context.Context, i int, p bucket.Payload) (err error) {
+		etags[i], err = u.store.bucket.PutPart(ctx, upload, i, p)
+		return err
+	})
+	err = cmp.Or(err, u.Wait())
+	return slices.Clone(etags[:n]), err
+}
+
 // startParts reads and hashes parts, and has put send each in the background. It returns their number.
-func (u *Staging) startParts(ctx context.Context, buf []byte, src *source, sum hash.Hash, put func(context.Context, int, bucket.Payload) error) (n int, err error) {
+func (u *Staging) startParts(ctx context.Context, buf []byte, src *source, sum io.Writer, put func(context.Context, int, bucket.Payload) error) (n int, err error) {
 	for size := len(buf); err == nil && len(buf) > 0; n++ {
 		if n == bucket.MaxParts {
-			return n, fmt.Errorf("%w: more than %d parts of %d bytes; say PutOptions.Size or raise Options.PartSize", register.ErrTooLarge, n, size)
+			return n, fmt.Errorf("%w: more than %d parts of %d bytes; give the call a Size, or raise Options.PartSize", register.ErrTooLarge, n, size)
 		}
 		index, part := n, buf
-		sum.Write(part)
+		_, _ = sum.Write(part)
 		err = u.running.Go(ctx, partWeight, func() error {
 			return u.sendBuffer(ctx, part, func(ctx context.Context, p bucket.Payload) error { return put(ctx, index, p) })
 		})

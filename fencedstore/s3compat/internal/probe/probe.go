@@ -14,6 +14,9 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
 )
 
+// scratchFolder holds the probe's objects. No resource has this folder.
+const scratchFolder = "~probe/"
+
 // Check is one question to a store, with its answer.
 type Check struct {
 	Name   string
@@ -38,7 +41,7 @@ type Findings struct {
 
 // Run tests the store, and sets the traits of b. It fails closed. With readOnly it sends one read.
 func Run(ctx context.Context, b *bucket.Bucket, layout register.Layout, readOnly bool) (Findings, error) {
-	folder, name := layout.Root()+"~probe/", rand.Text() // no resource has this folder
+	folder, name := layout.Root()+scratchFolder, rand.Text()
 	key := folder + name
 	p := &prober{bucket: b, ctx: ctx, key: key, found: &Findings{Key: key}}
 	var err error

@@ -16,7 +16,7 @@ var (
 	ErrTooLarge = errors.New("s3compat: too large")
 )
 
-// VersionError says that a register has a later format than [VersionPaged].
+// VersionError says that a register has a later format than [VersionPublishing].
 type VersionError struct{ Version int }
 
 func (e *VersionError) Error() string { return fmt.Sprintf("register format %d", e.Version) }

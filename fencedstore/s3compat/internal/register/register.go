@@ -25,6 +25,8 @@ const (
 	// VersionPaged has a tree of pages with recent changes in the register, or a log of
 	// dropped data, or both.
 	VersionPaged = 3
+	// VersionPublishing is any of the others with records of unfinished writes.
+	VersionPublishing = 4
 )
 
 // Limits of the format.
@@ -68,8 +70,10 @@ type Register struct {
 	Doubt int64 `json:"doubt,omitempty,string"`
 	// Takeovers are some of the claims that changed the fence, oldest first.
 	Takeovers []Takeover `json:"takeovers,omitempty"`
+	// Publishing has the unfinished writes of ordinary objects, by their keys in the bucket.
+	Publishing map[string]*Record `json:"publishing,omitempty"`
 
-	version int
+	version int // of the entries; see storedVersion
 	size    int64
 }
 
@@ -93,6 +97,7 @@ func (r *Register) next(f fencedstore.Fence, now time.Time) *Register {
 		n.History = append(slices.Clone(r.History), r.Write)
 		n.History = n.History[max(0, len(n.History)-MaxHistory):]
 		n.Entries, n.Dropped = maps.Clone(r.Entries), slices.Clone(r.Dropped)
+		n.Publishing = maps.Clone(r.Publishing)
 	}
 	if n.Entries == nil {
 		n.Entries = map[string]*Entry{}
@@ -139,7 +144,7 @@ func (r *Register) encode() ([]byte, error) {
 		out.Entries = nil
 	}
 	b := append(jsonLine(&out), payload...)
-	b = append(fmt.Appendf(nil, "%s %d sha256=%s\n", magic, r.version, checksum(b)), b...)
+	b = append(fmt.Appendf(nil, "%s %d sha256=%s\n", magic, r.storedVersion(), checksum(b)), b...)
 	if len(b) > MaxSize {
 		return nil, fmt.Errorf("%w: the register would have %d bytes, at most %d are allowed", ErrTooLarge, len(b), MaxSize)
 	}
@@ -200,7 +205,7 @@ func parseHead(head string) (version int, sum string, err error) {
 	switch {
 	case err != nil || version < 1:
 		return 0, "", Corrupt("it has no version")
-	case version > VersionPaged:
+	case version > VersionPublishing:
 		return 0, "", &VersionError{Version: version}
 	}
 	sum, ok := strings.CutPrefix(fields[len(fields)-1], "sha256=")
@@ -212,6 +217,9 @@ func parseHead(head string) (version int, sum string, err error) {
 
 // check validates what was decoded, and cuts the inline values out of payload.
 func (r *Register) check(payload []byte) error {
+	if err := r.checkRecords(); err != nil {
+		return err
+	}
 	switch {
 	case r.Fence < 1 || r.Seq < 1 || r.Holder == "" || r.Write == "" || r.Resource == "":
 		return Corrupt("a field is missing")

@@ -62,7 +62,7 @@ func mustEncode(tb testing.TB, e *Register) []byte {
 
 func TestRegisterComesBackAsItWas(t *testing.T) {
 	t.Parallel()
-	for _, want := range []*Register{sample(), spilled(), paged()} {
+	for _, want := range []*Register{sample(), spilled(), paged(), publishing(sample()), publishing(spilled()), publishing(paged())} {
 		b := mustEncode(t, want)
 		got, err := Decode(b)
 		if err != nil {
@@ -224,7 +224,10 @@ func FuzzDecode(f *testing.F) {
 	f.Add(mustEncode(f, (*Register)(nil).next(testFence, time.Unix(1, 0))))
 	f.Add(mustEncode(f, spilled()))
 	f.Add(mustEncode(f, paged()))
-	f.Add([]byte("fenced-register 4 \n"))
+	f.Add(mustEncode(f, publishing(sample())))
+	f.Add(mustEncode(f, publishing(spilled())))
+	f.Add(mustEncode(f, publishing(paged())))
+	f.Add([]byte("fenced-register 5 \n"))
 	f.Add([]byte("fenced-register 1 sha256=\n{}\n"))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		for _, b := range [][]byte{b, resigned(b, "", "")} {
@@ -245,6 +248,9 @@ func FuzzDecode(f *testing.F) {
 			}
 			if back.Fence != e.Fence || back.Seq != e.Seq || !maps.EqualFunc(back.Entries, e.Entries, func(a, b *Entry) bool { return a == b || bytes.Equal(a.Value, b.Value) }) {
 				t.Fatalf("got %+v, want %+v", back, e)
+			}
+			if !maps.EqualFunc(back.Publishing, e.Publishing, func(a, b *Record) bool { return bytes.Equal(jsonLine(a), jsonLine(b)) }) {
+				t.Fatalf("got the records %+v, want %+v", back.Publishing, e.Publishing)
 			}
 		}
 	})

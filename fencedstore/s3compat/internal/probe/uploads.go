@@ -1,0 +1,100 @@
+package probe
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"net/http"
+
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
+)
+
+// Uploads tests that a completed multipart upload shows with its metadata, and cannot be completed
+// again over a newer object. It reports whether the store accepts conditions on a completion.
+func Uploads(ctx context.Context, b *bucket.Bucket, layout register.Layout) (conditional bool, err error) {
+	p := &uploadProber{prober: prober{bucket: b, ctx: ctx, key: layout.Root() + scratchFolder + rand.Text()}, conditional: true}
+	defer p.remove()
+	older, err := p.publish()
+	if err != nil {
+		return false, err
+	}
+	newer, err := p.publish()
+	if err != nil {
+		return false, err
+	}
+	older.Over = p.etag // an ETag can come back, so a condition must not be what protects
+	err = b.Retry(ctx, func() error {
+		answer := b.Complete(ctx, p.key, older)
+		status, _ := bucket.Status(answer)
+		if bucket.Retryable(answer) && status != http.StatusInternalServerError { // Ceph's answer to an upload that is gone
+			return answer
+		}
+		return nil
+	})
+	if err != nil {
+		return false, err
+	}
+	shown, err := b.Published(ctx, p.key)
+	if err == nil && shown.Write != newer.Write {
+		err = fmt.Errorf("%w: a second completion of an upload replaces a newer object", s3err.ErrConditionsUnsupported)
+	}
+	return p.conditional, err
+}
+
+type uploadProber struct {
+	prober
+
+	conditional bool // no condition has been refused
+}
+
+var errNotShown = fmt.Errorf("%w: a completed upload does not show with its metadata", s3err.ErrStaleReads)
+
+// publish replaces the scratch object by an upload of one part.
+func (p *uploadProber) publish() (r *register.Record, err error) {
+	body := bucket.NewPayload(fresh())
+	r = &register.Record{Write: rand.Text(), Parts: make([]string, 1), Over: p.etag, Conditional: p.conditional}
+	u, err := p.bucket.CreateUpload(p.ctx, bucket.Object{Key: p.key, Metadata: map[string]string{register.MetaPublish: r.Write}})
+	if err != nil {
+		return nil, err
+	}
+	r.Upload = u.ID
+	err = p.bucket.RetryWithTimeout(p.ctx, 0, func(ctx context.Context) (err error) {
+		r.Parts[0], err = p.bucket.PutPart(ctx, u, 0, body)
+		return err
+	})
+	if err == nil {
+		err = p.complete(r)
+	}
+	if err != nil {
+		ctx, cancel := bucket.CleanUpContext(p.ctx)
+		defer cancel()
+		_ = p.bucket.AbortUpload(ctx, u)
+	}
+	return r, err
+}
+
+// complete completes an upload, without its condition if the store refuses that.
+func (p *uploadProber) complete(r *register.Record) error {
+	var shown bucket.Shown
+	var failed error
+	answer := p.bucket.Retry(p.ctx, func() error {
+		answer := p.bucket.Complete(p.ctx, p.key, r)
+		shown, failed = p.bucket.Published(p.ctx, p.key)
+		if failed != nil || shown.Write == r.Write {
+			return nil
+		}
+		return answer
+	})
+	if r.Conditional && bucket.RefusesUpload(answer) {
+		p.conditional, r.Conditional = false, false
+		return p.complete(r)
+	}
+	p.etag = shown.ETag
+	if shown.Write == r.Write {
+		return nil
+	}
+	return cmp.Or(failed, answer, errNotShown)
+}

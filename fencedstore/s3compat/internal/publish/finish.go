@@ -1,0 +1,173 @@
+package publish
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/object"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/parallel"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+)
+
+// patience is how long an object may take to show after its upload has ended, beyond the time for
+// joining its parts. It covers clocks that are each off by a minute.
+const patience = 3 * time.Minute
+
+// FinishAll ends the writes that the claim of f has found in the register.
+func (p *Publisher) FinishAll(ctx context.Context, f fencedstore.Fence, records map[string]*register.Record) error {
+	keys := slices.Collect(maps.Keys(records))
+	err := parallel.Each(ctx, len(keys), object.MaxParallel, func(i int) error {
+		t, r := target{f, keys[i]}, records[keys[i]]
+		switch {
+		case r.Committed():
+			return p.finish(ctx, t, r)
+		case r.Fence == f.ID: // the claim is repeated, and its holder still uploads
+			return nil
+		}
+		p.sweep(ctx, t, r)
+		return p.remove(ctx, t, r)
+	})
+	if err == nil || isRefusal(err) {
+		return err
+	}
+	return &fencedstore.UnknownOutcomeError{Op: "claim", Fence: f, Err: guard.WithCause(ctx, withoutEffect(err))}
+}
+
+// sweep tries to abort the uploads of a key, except that of r, which is not committed.
+func (p *Publisher) sweep(ctx context.Context, t target, r *register.Record) {
+	ids, _ := p.Bucket.UploadsOf(ctx, t.key)
+	// While the register has r, no later write of the key has begun an upload.
+	if current, _ := p.reread(ctx, t, r); current == nil {
+		return
+	}
+	for _, id := range ids {
+		if id != r.Upload {
+			_ = p.Bucket.AbortUpload(ctx, bucket.Upload{Key: t.key, ID: id})
+		}
+	}
+}
+
+// finish ends the committed write of another call, and removes its record.
+func (p *Publisher) finish(ctx context.Context, t target, r *register.Record) error {
+	shown, err := p.Bucket.Published(ctx, t.key)
+	if err == nil && shown.Write != r.Write {
+		err = (&completion{Publisher: p, target: t, record: r}).run(ctx)
+	}
+	if err == nil {
+		err = p.remove(ctx, t, r)
+	}
+	if err != nil && !isRefusal(err) {
+		return fmt.Errorf("finishing the upload %q of the key %q: %w", r.Upload, t.key, withoutEffect(err))
+	}
+	return err
+}
+
+// completion completes a committed upload until its object shows, or never will.
+type completion struct {
+	*Publisher
+	target
+
+	record  *register.Record
+	untried bool // no completion of the upload can have had an effect yet
+
+	shown   bool  // the object was seen
+	refusal error // the answer to the only completion, which had no effect
+}
+
+// progress is what a completion has achieved.
+type progress int
+
+const (
+	stillOpen progress = iota // the upload is open, and worth another try
+	awaited                   // it has ended, and its object may yet show
+	settled                   // its object has shown, or never will
+)
+
+func (c *completion) run(ctx context.Context) error {
+	for i := 0; ; i++ {
+		if err := bucket.Pause(ctx, i); err != nil {
+			return c.waiting(err)
+		}
+		var got progress
+		var failed error // of requests that were retried already
+		err := c.Bucket.Retry(ctx, func() error {
+			answer := c.Bucket.Complete(ctx, c.key, c.record)
+			got, failed = c.judge(ctx, answer)
+			if failed == nil && got == stillOpen {
+				return answer
+			}
+			return nil
+		})
+		err = cmp.Or(failed, err)
+		if err != nil || got == settled {
+			return c.waiting(err)
+		}
+	}
+}
+
+// waiting adds to an error for how long claims will wait.
+func (c *completion) waiting(err error) error {
+	if err == nil || isRefusal(err) || c.record.Until.IsZero() {
+		return err
+	}
+	return fmt.Errorf("the upload has ended without its object, so claims wait for it until %s: %w", c.record.Until.Format(time.RFC3339), err)
+}
+
+// judge follows a completion. It goes by what readers see, and only then by the answer.
+func (c *completion) judge(ctx context.Context, answer error) (progress, error) {
+	only := c.untried
+	c.untried = only && bucket.Classify(answer) == bucket.Again
+	shown, err := c.Bucket.Published(ctx, c.key)
+	c.shown = shown.Write == c.record.Write
+	if err != nil || c.shown {
+		return settled, err
+	}
+	current, err := c.reread(ctx, c.target, c.record)
+	if current == nil {
+		return settled, err
+	}
+	c.record = current
+	replaced := shown.ETag != current.Over // by a program that is not fenced
+	upload := bucket.Upload{Key: c.key, ID: current.Upload}
+	switch {
+	case bucket.RefusesUpload(answer), replaced && bucket.IsConflict(answer):
+		if err := c.Bucket.AbortUpload(ctx, upload); err != nil {
+			return stillOpen, errors.Join(answer, err)
+		}
+		if only {
+			c.refusal = answer
+			return settled, nil
+		}
+	case bucket.Retryable(answer) && !c.Bucket.IsUnlisted(ctx, upload): // Ceph answers 500 for one that is gone
+		return stillOpen, nil
+	}
+	if replaced || (!current.Until.IsZero() && c.Now().After(current.Until)) {
+		return settled, nil
+	}
+	return awaited, c.startWaiting(ctx)
+}
+
+// startWaiting sets the time for which claims wait for the object of an upload that has ended. A
+// completion that still runs looks the same as one that died, or as an abort. The time is in the
+// register, so that claims with short deadlines add up.
+func (c *completion) startWaiting(ctx context.Context) error {
+	if !c.record.Until.IsZero() {
+		return nil
+	}
+	timed := *c.record
+	timed.Until = c.Now().Add(patience + c.Bucket.JoinTime(timed.Size)).UTC()
+	return c.commit(ctx, c.target, func(d *register.Draft) error {
+		if !d.Record(c.key).Is(&timed) {
+			return nil
+		}
+		return d.SetRecord(c.key, &timed)
+	})
+}

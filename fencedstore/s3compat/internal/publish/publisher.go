@@ -1,0 +1,101 @@
+// Package publish fences ordinary objects. A store completes a multipart upload only once, so the
+// register fences the upload: only an upload that was committed there is ever completed, and a claim
+// finishes those that it finds. docs/internals/s3-layout.md describes the protocol.
+package publish
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/commit"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/object"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/probe"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+)
+
+// Publisher writes the ordinary objects of one bucket. It is safe for concurrent use.
+type Publisher struct {
+	Bucket    *bucket.Bucket
+	Objects   *object.Store
+	Registers *commit.Registers
+	Layout    register.Layout
+	// Now tells the time of the store.
+	Now func() time.Time
+
+	turns       sync.Map             // a channel for each target in use, which is closed after the use
+	conditional atomic.Pointer[bool] // what the probe has found; nil until it has passed
+}
+
+// target is a key under one fence. A successor never waits for the turn of an older holder.
+type target struct {
+	f   fencedstore.Fence
+	key string
+}
+
+// takeTurn waits until no other call uses t.
+func (p *Publisher) takeTurn(ctx context.Context, t target) (release func(), err error) {
+	mine := make(chan struct{})
+	for {
+		other, taken := p.turns.LoadOrStore(t, mine)
+		if !taken {
+			return func() { p.turns.Delete(t); close(mine) }, nil
+		}
+		select {
+		case <-other.(chan struct{}): //nolint:forcetypeassert // the map has no other values
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// probe tests the store until it has passed once, and reports whether completions get a condition.
+func (p *Publisher) probe(ctx context.Context) (conditional bool, err error) {
+	if found := p.conditional.Load(); found != nil {
+		return *found, nil
+	}
+	release, err := p.takeTurn(ctx, target{})
+	if err != nil {
+		return false, err
+	}
+	defer release()
+	if found := p.conditional.Load(); found != nil {
+		return *found, nil
+	}
+	conditional, err = probe.Uploads(ctx, p.Bucket, p.Layout)
+	if err == nil {
+		p.conditional.Store(&conditional)
+	}
+	return conditional, err
+}
+
+// commit changes the records of t's resource under its fence.
+func (p *Publisher) commit(ctx context.Context, t target, change func(*register.Draft) error) error {
+	return p.Registers.Commit(ctx, op, t.f, commit.Write{Changes: []commit.Change{func(_ context.Context, d *register.Draft) error {
+		return change(d)
+	}}})
+}
+
+// remove takes the record r out of the register.
+func (p *Publisher) remove(ctx context.Context, t target, r *register.Record) error {
+	return p.commit(ctx, t, func(d *register.Draft) error {
+		d.RemoveRecord(t.key, r)
+		return nil
+	})
+}
+
+// reread returns the current state of the record r, or nil if it was removed. It fails if the
+// register refuses t's fence.
+func (p *Publisher) reread(ctx context.Context, t target, r *register.Record) (*register.Record, error) {
+	st, err := p.Registers.Read(ctx, t.f.Resource)
+	if err == nil {
+		err = commit.CheckWrite(t.f, st.Register)
+	}
+	if err != nil || !st.Register.Publishing[t.key].Is(r) {
+		return nil, err
+	}
+	return st.Register.Publishing[t.key], nil
+}

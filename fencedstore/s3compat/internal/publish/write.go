@@ -1,0 +1,192 @@
+package publish
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
+)
+
+const op = "publish"
+
+var errOtherWriter = fmt.Errorf("%w: another process has written the key meanwhile", s3err.ErrContended)
+
+// write is one call of [Publisher.Write].
+type write struct {
+	*Publisher
+	target
+
+	record register.Record // the register gets copies
+	litter bool            // the key may have abandoned uploads
+}
+
+// Write uploads body as o, commits the upload, and completes it. It adds to the metadata of o.
+func (p *Publisher) Write(ctx context.Context, f fencedstore.Fence, o bucket.Object, body io.Reader, sizeHint int64) error {
+	conditional, err := p.probe(ctx)
+	if err != nil {
+		return fmt.Errorf("testing the store's multipart uploads: %w", err)
+	}
+	w := &write{Publisher: p, target: target{f, o.Key}, record: register.Record{Fence: f.ID, Write: rand.Text()}}
+	release, err := p.takeTurn(ctx, w.target)
+	if err != nil {
+		return err
+	}
+	defer release()
+	if err := w.announce(ctx); err != nil {
+		return withoutEffect(err)
+	}
+	abandoned := true
+	defer func() {
+		if abandoned {
+			w.abandon(ctx)
+		}
+	}()
+	w.record.Conditional = conditional
+	if err := w.upload(ctx, o, body, sizeHint); err != nil {
+		return w.explain(ctx, err)
+	}
+	abandoned = false // if a hook of the client panics, the commit may have taken effect
+	if err := w.commitUpload(ctx); err != nil {
+		abandoned = !errors.Is(err, fencedstore.ErrUnknownOutcome)
+		return err
+	}
+	return w.complete(ctx)
+}
+
+// unfinishedError says that an earlier write of the key has to be finished first.
+type unfinishedError struct{ record *register.Record }
+
+func (*unfinishedError) Error() string { return "s3compat: an earlier write is unfinished" }
+
+// announce makes the write the only one of its key. From then on, a successor knows where to
+// look for an abandoned upload.
+func (w *write) announce(ctx context.Context) error {
+	announced := w.record
+	for {
+		err := w.commit(ctx, w.target, func(d *register.Draft) error {
+			earlier := d.Record(w.key)
+			if earlier.Committed() {
+				return &unfinishedError{earlier}
+			}
+			w.litter = earlier != nil
+			return d.SetRecord(w.key, &announced)
+		})
+		unfinished, ok := errors.AsType[*unfinishedError](err)
+		if !ok {
+			return err
+		}
+		if err := w.finish(ctx, w.target, unfinished.record); err != nil {
+			return err
+		}
+	}
+}
+
+// upload sends the parts, and fills in the record.
+func (w *write) upload(ctx context.Context, o bucket.Object, body io.Reader, sizeHint int64) error {
+	previous, err := w.Bucket.Published(ctx, w.key)
+	if err != nil {
+		return err
+	}
+	w.record.Over = previous.ETag
+	o.Metadata[register.MetaPublish] = w.record.Write
+	var u bucket.Upload
+	err = w.Bucket.RetryWithTimeout(ctx, 0, func(ctx context.Context) (err error) {
+		u, err = w.Bucket.CreateUploadOnce(ctx, o)
+		w.litter = w.litter || bucket.Classify(err) == bucket.Ambiguous
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	w.record.Upload = u.ID
+	if w.litter {
+		w.sweep(ctx, w.target, &w.record)
+	}
+	w.record.Parts, w.record.Size, err = w.Objects.PutParts(ctx, u, body, sizeHint)
+	return err
+}
+
+// explain replaces the error of an upload that another writer has aborted.
+func (w *write) explain(ctx context.Context, err error) error {
+	if !bucket.IsUploadGone(err) {
+		return err
+	}
+	current, readErr := w.reread(ctx, w.target, &w.record)
+	switch {
+	case isRefusal(readErr):
+		return readErr
+	case readErr == nil && current == nil:
+		return errOtherWriter
+	}
+	return err
+}
+
+// commitUpload is the fenced step. Afterwards anybody may complete the upload.
+func (w *write) commitUpload(ctx context.Context) error {
+	committed := w.record
+	return w.commit(ctx, w.target, func(d *register.Draft) error {
+		if !d.Record(w.key).Is(&committed) {
+			return errOtherWriter
+		}
+		return d.SetRecord(w.key, &committed)
+	})
+}
+
+// abandon removes what a write has left that was never committed. The next claim does the rest.
+func (w *write) abandon(ctx context.Context) {
+	ctx, cancel := bucket.CleanUpContext(ctx)
+	defer cancel()
+	if w.record.Upload == "" && w.litter {
+		w.sweep(ctx, w.target, &w.record)
+	}
+	if w.record.Upload != "" {
+		err := w.Bucket.AbortUpload(ctx, bucket.Upload{Key: w.key, ID: w.record.Upload})
+		if bucket.Retryable(err) {
+			return
+		}
+	}
+	_ = w.remove(ctx, w.target, &w.record)
+}
+
+// complete publishes the committed upload. Only the removal of its record shows that no
+// successor has given up on it, so success needs that too.
+func (w *write) complete(ctx context.Context) error {
+	c := &completion{Publisher: w.Publisher, target: w.target, record: &w.record, untried: true}
+	err := c.run(ctx)
+	if err == nil {
+		err = w.remove(ctx, w.target, &w.record)
+	}
+	switch {
+	case isRefusal(err): // not wrapped: a refusal would say that nothing has changed
+		err = errors.New("a newer holder has taken over the committed write")
+	case err != nil:
+	case c.shown:
+		return nil
+	case bucket.Classify(c.refusal) == bucket.Lost:
+		return errOtherWriter
+	case c.refusal != nil:
+		return c.refusal
+	default:
+		err = errors.New("the upload has ended, but the key has another object")
+	}
+	return &fencedstore.UnknownOutcomeError{Op: op, Fence: w.f, Err: withoutEffect(err)}
+}
+
+// withoutEffect is the error of a commit whose outcome does not decide that of the call.
+func withoutEffect(err error) error {
+	if unknown, ok := errors.AsType[*fencedstore.UnknownOutcomeError](err); ok {
+		return cmp.Or(unknown.Err, err)
+	}
+	return err
+}
+
+func isRefusal(err error) bool {
+	return errors.Is(err, fencedstore.ErrStale) || errors.Is(err, fencedstore.ErrFenceReused) || errors.Is(err, fencedstore.ErrNotClaimed)
+}

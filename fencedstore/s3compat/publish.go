@@ -1,0 +1,132 @@
+package s3compat
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"io/fs"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+)
+
+// PublishOptions are the headers of an object. A nil *PublishOptions and the zero value mean the
+// defaults. Texts are UTF-8 without control characters.
+type PublishOptions struct {
+	// ContentType is the media type. Empty means application/octet-stream, as in the SDK.
+	ContentType string
+	// ContentEncoding, ContentDisposition and CacheControl are the headers of these names. Empty
+	// means none.
+	ContentEncoding, ContentDisposition, CacheControl string
+	// Metadata becomes the x-amz-meta- headers, and has at most 2,000 bytes in all. Publish adds
+	// or replaces the name "fenced-write".
+	Metadata map[string]string
+	// Size is as in [PutOptions]: only a body of more than 10 000 times Options.PartSize needs it.
+	Size int64
+}
+
+// Publish writes an ordinary object under key, which is a whole key of the bucket. Any S3 client can
+// read the object. The body may have any size, and needs at most five times Options.PartSize of
+// memory. The object gets the encryption and the ACL of the Store's [Options], and keeps nothing of
+// the object that it replaces.
+//
+// When Publish returns nil, readers see the object. Once a newer fence of the resource is claimed,
+// no request of this call changes the object. Always write a key under the same resource: two
+// resources do not fence each other. There is no fenced delete, and several keys change one by one.
+// Concurrent calls for one key take turns.
+//
+// The object is a multipart upload, so its ETag is not the MD5 of its content. The first call of a
+// Store tests in about ten requests that the store completes an upload only once.
+//
+// Errors are those of [Store.Update], and:
+//   - [ErrInvalidKey] for a key below Options.Prefix, with a control character, or with a segment
+//     that is empty, "." or "..".
+//   - [ErrContended] if another process has written the key during the call.
+//   - [ErrConditionsUnsupported] or [ErrStaleReads] if the store fails the test.
+//
+// After a [fencedstore.ErrUnknownOutcome] the object may have changed, or may still change until
+// the next claim or the next Publish of the key returns. After any other error it has not changed.
+func (s *Store) Publish(ctx context.Context, f fencedstore.Fence, key string, body io.Reader, opts *PublishOptions) error {
+	const op = "publish"
+	opts = cmp.Or(opts, new(PublishOptions))
+	err := cmp.Or(s.checkWritable(ctx, f), s.validateObjectKey(key), opts.validate())
+	if err == nil && guard.IsNil(body) {
+		err = pkg.Invalid("body", "is nil")
+	}
+	if err != nil {
+		return s.wrapError(op, key, f, err)
+	}
+	err = s.publisher.Write(ctx, f, opts.object(key), body, opts.Size)
+	return fencedstore.ReportWrite(ctx, s.wrapError(op, key, f, guard.WithCause(ctx, err)))
+}
+
+// validateObjectKey also refuses what a store on a file system would take for another key.
+func (s *Store) validateObjectKey(key string) error {
+	switch {
+	case register.KeyFault(key) != "":
+		return validateKey(key)
+	case !isHeaderText(key):
+		return &InvalidKeyError{Reason: "has a control character"}
+	case !fs.ValidPath(key), key == ".":
+		return &InvalidKeyError{Reason: `has a segment that is empty, "." or ".."`}
+	case strings.HasPrefix(key+"/", s.layout.Root()):
+		return &InvalidKeyError{Reason: fmt.Sprintf("lies in the store's own prefix %q", s.layout.Prefix)}
+	}
+	return nil
+}
+
+// maxObjectMetadata leaves room for the write ID in S3's 2 KiB.
+const maxObjectMetadata = 2000
+
+func (o *PublishOptions) validate() error {
+	for _, header := range [][2]string{
+		{"ContentType", o.ContentType}, {"ContentEncoding", o.ContentEncoding},
+		{"ContentDisposition", o.ContentDisposition}, {"CacheControl", o.CacheControl},
+	} {
+		if !isHeaderText(header[1]) {
+			return pkg.Invalid(header[0], "is not UTF-8 without control characters")
+		}
+	}
+	size := 0
+	for name, value := range o.Metadata {
+		if !isHeaderName(name) || !isHeaderText(value) {
+			return pkg.Invalid("Metadata", fmt.Sprintf("has an entry %q that cannot be a header", name))
+		}
+		size += len(name) + len(value)
+	}
+	switch {
+	case size > maxObjectMetadata:
+		return pkg.Invalid("Metadata", fmt.Sprintf("has %d bytes, at most %d are allowed", size, maxObjectMetadata))
+	case o.Size < 0:
+		return pkg.Invalid("Size", "is negative")
+	}
+	return nil
+}
+
+func isHeaderText(s string) bool {
+	return utf8.ValidString(s) && !strings.ContainsFunc(s, unicode.IsControl)
+}
+
+func isHeaderName(s string) bool {
+	return s != "" && printable(s) && !strings.ContainsAny(s, ` "(),/:;<=>?@[\]{}`)
+}
+
+// object returns the headers, with metadata of its own.
+func (o *PublishOptions) object(key string) bucket.Object {
+	metadata := map[string]string{}
+	for name, value := range o.Metadata {
+		if !strings.EqualFold(name, register.MetaPublish) { // as when the caller has copied the old object's
+			metadata[name] = value
+		}
+	}
+	return bucket.Object{
+		Key: key, ContentType: cmp.Or(o.ContentType, "application/octet-stream"), Metadata: metadata,
+		ContentEncoding: o.ContentEncoding, ContentDisposition: o.ContentDisposition, CacheControl: o.CacheControl,
+	}
+}

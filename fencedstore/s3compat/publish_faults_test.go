@@ -1,0 +1,467 @@
+package s3compat_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+// Positions in writeSteps.
+const (
+	createStep   = 2
+	commitStep   = 4
+	completeStep = 5
+)
+
+// failAt lets one of Alice's next requests suffer fault, and all that follow it rest.
+func (s *site) failAt(step int, fault, rest s3test.Fault) {
+	n := -1
+	s.proxy.Set(func(r *s3test.Request) s3test.Fault {
+		if stepOf(r) == "" {
+			return s3test.Pass
+		}
+		n++
+		switch {
+		case n < step:
+			return s3test.Pass
+		case n == step:
+			return fault
+		}
+		return rest
+	})
+}
+
+// crashAt runs a call of Alice's Store, whose process seems to end: no request after one has an effect.
+func (s *site) crashAt(step int, last s3test.Fault, call func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(s.t.Context(), s3test.Within)
+	defer cancel()
+	s.failAt(step, last, s3test.SayDenied)
+	defer s.proxy.Set(nil)
+	return call(ctx)
+}
+
+func (s *site) crashInWrite(step int, last s3test.Fault) error {
+	return s.crashAt(step, last, func(ctx context.Context) error {
+		return s.alice.Publish(ctx, s.older, s.key, strings.NewReader("new"), nil)
+	})
+}
+
+// leaveCommitted leaves a committed upload, whose completion the proxy can deliver later.
+func (s *site) leaveCommitted() {
+	s.t.Helper()
+	wantOnly(s.t, "the write that crashes", s.crashInWrite(completeStep, s3test.Late), fencedstore.ErrUnknownOutcome)
+}
+
+func (s *site) claimWithin(store *s3compat.Store, f fencedstore.Fence, d time.Duration) error {
+	ctx, cancel := context.WithTimeout(s.t.Context(), d)
+	defer cancel()
+	return store.Claim(ctx, f)
+}
+
+// The last request of the crashed holder is executed at once, after the successor's claim, or
+// after the successor has written the old bytes again.
+func TestClaimFinishesAPublishThatCrashedAtAnyStep(t *testing.T) {
+	t.Parallel()
+	eachSite(t, func(t *testing.T, s *site) {
+		for step, name := range writeSteps {
+			for _, arrives := range []string{"at once", "after the claim", "after the write"} {
+				what := fmt.Sprintf("step %d (%s) arrives %s", step, name, arrives)
+				s.reset()
+				last, committed := s3test.Late, step > commitStep
+				if arrives == "at once" {
+					last, committed = s3test.DoReset, step >= commitStep
+				}
+				err := s.crashInWrite(step, last)
+				if err == nil || errors.Is(err, fencedstore.ErrUnknownOutcome) != (step >= commitStep) {
+					t.Errorf("%s: got %v, want an error that is an unknown outcome from the commit on", what, err)
+				}
+				s3test.WantErr(t, what, s.claimWithin(s.bob, s.newer, s3test.Within), nil)
+				s.wantTidy(what)
+				want := map[bool]string{false: "old", true: "new"}[committed]
+				s.want(what, want)
+				if arrives == "after the write" {
+					want = "old"
+					s3test.WantErr(t, what, s.publish(s.bob, s.newer, want), nil)
+				}
+				s.proxy.Deliver()
+				s.want(what+", and has arrived", want)
+			}
+		}
+	})
+}
+
+func TestClaimThatCrashesAtAnyStepIsFinishedByTheNext(t *testing.T) {
+	t.Parallel()
+	eachSite(t, func(t *testing.T, s *site) {
+		for step, name := range []string{"GET", "commit", "HEAD", "complete", "HEAD", "commit"} {
+			for _, last := range []s3test.Fault{s3test.Late, s3test.DoReset} {
+				what := fmt.Sprintf("step %d (%s), fault %d", step, name, last)
+				s.reset()
+				s.leaveCommitted()
+				err := s.crashAt(step, last, func(ctx context.Context) error { return s.alice.Claim(ctx, s.newer) })
+				if err == nil || errors.Is(err, fencedstore.ErrUnknownOutcome) != (step > 0) {
+					t.Errorf("%s: got %v, want an error that is an unknown outcome after the read", what, err)
+				}
+				s.newer.ID++
+				s3test.WantErr(t, what, s.claimWithin(s.bob, s.newer, s3test.Within), nil)
+				s.want(what, "new")
+				s3test.WantErr(t, what, s.publish(s.bob, s.newer, "old"), nil)
+				s.proxy.Deliver()
+				s.want(what, "old")
+				s.wantTidy(what)
+			}
+		}
+	})
+}
+
+func TestPublishSurvivesALostRequestOrReplyAtAnyStep(t *testing.T) {
+	t.Parallel()
+	eachSite(t, func(t *testing.T, s *site) {
+		for step, name := range writeSteps {
+			for _, fault := range []s3test.Fault{s3test.DoReset, s3test.Do500, s3test.Say500, s3test.Say429, s3test.Late} {
+				what := fmt.Sprintf("step %d (%s), fault %d", step, name, fault)
+				s.reset()
+				s.failAt(step, fault, s3test.Pass)
+				s3test.WantErr(t, what, s.publish(s.alice, s.older, "new"), nil)
+				s.want(what, "new")
+				s.wantTidy(what)
+				if fault == s3test.Late {
+					s3test.WantErr(t, what, s.publish(s.alice, s.older, "old"), nil)
+					s.proxy.Deliver()
+					s.want(what+" has arrived", "old")
+				}
+			}
+		}
+	})
+}
+
+func TestHolderThatIsPausedAtAnyStepChangesNothingAfterTheTakeover(t *testing.T) {
+	t.Parallel()
+	eachSite(t, func(t *testing.T, s *site) {
+		for step, name := range writeSteps {
+			what := fmt.Sprintf("step %d (%s)", step, name)
+			s.reset()
+			s.failAt(step, s3test.Hold, s3test.Pass)
+			s.proxy.After(func() {
+				s3test.WantErr(t, what, errors.Join(s.bob.Claim(t.Context(), s.newer), s.publish(s.bob, s.newer, "old")), nil)
+			})
+			want := fencedstore.ErrStale
+			if step > commitStep {
+				want = fencedstore.ErrUnknownOutcome
+			}
+			wantOnly(t, what, s.publish(s.alice, s.older, "new"), want)
+			s.want(what, "old")
+			s.wantTidy(what)
+		}
+	})
+}
+
+func TestStaleHolderCannotPublishAKeyThatItsSuccessorNeverSaw(t *testing.T) {
+	t.Parallel()
+	eachSite(t, func(t *testing.T, s *site) {
+		s3test.Remove(t, s.srv, s.key)
+		s.failAt(commitStep, s3test.Hold, s3test.Pass)
+		s.proxy.After(func() { s3test.WantErr(t, "claim", s.bob.Claim(t.Context(), s.newer), nil) })
+		wantOnly(t, "during the takeover", s.publish(s.alice, s.older, "new"), fencedstore.ErrStale)
+		wantOnly(t, "after it", s.publish(s.alice, s.older, "new"), fencedstore.ErrStale)
+		if keys := s3test.Objects(t, s.srv, s.key); len(keys) > 0 {
+			t.Errorf("the bucket has %q", keys)
+		}
+		s.wantTidy("afterwards")
+	})
+}
+
+func TestSuccessorInTheSameProcessDoesNotWaitForAnOlderUpload(t *testing.T) {
+	t.Parallel()
+	s := fakeSite(t)
+	takeOver := func() error {
+		return errors.Join(s.alice.Claim(t.Context(), s.newer), s.publish(s.alice, s.newer, "newer"))
+	}
+	wantOnly(t, "the older write", s.alice.Publish(t.Context(), s.older, s.key, stalling(takeOver), nil), fencedstore.ErrStale)
+	s.want("afterwards", "newer")
+}
+
+func TestLateCompletionRacesTheSuccessor(t *testing.T) {
+	t.Parallel()
+	testenv.SkipIfShort(t)
+	eachSite(t, func(t *testing.T, s *site) {
+		for range 20 {
+			s.reset()
+			s.leaveCommitted()
+			delivered := make(chan int)
+			go func() { delivered <- s.proxy.Deliver() }()
+			s3test.WantErr(t, "claim", s.claimWithin(s.bob, s.newer, s3test.Within), nil)
+			s.want("after the claim", "new")
+			s3test.WantErr(t, "publish", s.publish(s.bob, s.newer, "old"), nil)
+			<-delivered
+			s.want("after the write", "old")
+		}
+	})
+}
+
+func TestPublishAfterAnUnknownOutcomeComesLast(t *testing.T) {
+	t.Parallel()
+	eachSite(t, func(t *testing.T, s *site) {
+		for step := createStep; step < len(writeSteps); step++ {
+			for _, last := range []s3test.Fault{s3test.Late, s3test.DoReset} {
+				what := fmt.Sprintf("step %d, fault %d", step, last)
+				s.reset()
+				_ = s.crashInWrite(step, last)
+				s3test.WantErr(t, what, s.publish(s.alice, s.older, "again"), nil)
+				s.wantTidy(what)
+				s.proxy.Deliver()
+				s.want(what, "again")
+			}
+		}
+	})
+}
+
+// A claim that was paused lists the uploads of a later holder.
+func TestStaleClaimAbortsNoUploadOfItsSuccessor(t *testing.T) {
+	t.Parallel()
+	s := fakeSite(t)
+	_ = s.crashInWrite(commitStep, s3test.SayDenied)
+	third := s.newer
+	third.ID++
+	uploading, resume, result := make(chan struct{}), make(chan struct{}), make(chan error)
+	s.proxy.Next(func(r *s3test.Request) bool { return strings.Contains(r.Query, "uploads") }, s3test.Hold)
+	s.proxy.After(func() {
+		s3test.WantErr(t, "the third claim", s.bob.Claim(t.Context(), third), nil)
+		go func() {
+			result <- s.bob.Publish(t.Context(), third, s.key, stalling(func() error { close(uploading); <-resume; return nil }), nil)
+		}()
+		<-uploading
+	})
+	wantOnly(t, "the second claim", s.alice.Claim(t.Context(), s.newer), fencedstore.ErrStale)
+	if n := len(s.uploads()); n != 1 {
+		t.Errorf("got %d uploads, want that of the third holder", n)
+	}
+	close(resume)
+	s3test.WantErr(t, "the third holder's write", <-result, nil)
+}
+
+// wantWaiting has store claim until it has noted for how long it will wait, and gives up then.
+func (s *site) wantWaiting(store *s3compat.Store) {
+	s.t.Helper()
+	ctx, cancel := context.WithCancel(s.t.Context())
+	defer cancel()
+	result := make(chan error, 1)
+	go func() { result <- store.Claim(ctx, s.newer) }()
+	testenv.Eventually(s.t, s3test.Within, "the claim waits", func() bool {
+		reg, err := s3compat.ReadRegister(ctx, s.bob, s.newer.Resource)
+		return len(result) > 0 || (err == nil && reg.Publishing[s.key] != nil && !reg.Publishing[s.key].Until.IsZero())
+	})
+	cancel()
+	wantOnly(s.t, "the claim that waits", <-result, fencedstore.ErrUnknownOutcome)
+	s.newer.ID++
+	s3compat.SetNow(store, func() time.Time { return time.Now().Add(2 * time.Minute) })
+	wantOnly(s.t, "a claim two minutes later", s.claimWithin(store, s.newer, s3test.Briefly), fencedstore.ErrUnknownOutcome)
+}
+
+func fourMinutesLater() time.Time { return time.Now().Add(4 * time.Minute) }
+
+func TestClaimOutwaitsAnUploadThatALifecycleRuleHasAborted(t *testing.T) {
+	t.Parallel()
+	eachSite(t, func(t *testing.T, s *site) {
+		s.leaveCommitted()
+		_, err := s.srv.Client().AbortMultipartUpload(t.Context(), &s3.AbortMultipartUploadInput{Bucket: &s.srv.Bucket, Key: &s.key, UploadId: s.uploads()[0].UploadId})
+		s3test.WantErr(t, "abort", err, nil)
+		s.wantWaiting(s.bob)
+		s3compat.SetNow(s.alice, fourMinutesLater)
+		s.newer.ID++
+		s3test.WantErr(t, "a claim of another process, after the time", s.claimWithin(s.alice, s.newer, s3test.Within), nil)
+		s.proxy.Deliver()
+		s.want("afterwards", "old")
+		s.wantTidy("afterwards")
+	})
+}
+
+// whileJoining returns a Store that is told "done" for each completion of the site's key, as
+// versitygw says while another completion runs, and after a gateway has died inside one.
+func (s *site) whileJoining() *s3compat.Store {
+	return s3test.Open(s.t, s3test.Front(s.t, s.srv, func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if r.Method == http.MethodPost && r.URL.Query().Has("uploadId") && strings.HasSuffix(r.URL.Path, s.key) {
+			_, _ = fmt.Fprint(w, `<CompleteMultipartUploadResult><ETag>"e-1"</ETag></CompleteMultipartUploadResult>`)
+			return
+		}
+		next.ServeHTTP(w, r)
+	}), &s3compat.Options{Prefix: s.prefix})
+}
+
+func TestClaimWaitsForACompletionThatStillRuns(t *testing.T) {
+	t.Parallel()
+	s := fakeSite(t)
+	s.leaveCommitted()
+	successor := s.whileJoining()
+	s.wantWaiting(successor)
+	s.proxy.Deliver()
+	s3test.WantErr(t, "claim", s.claimWithin(successor, s.newer, s3test.Within), nil)
+	s.want("afterwards", "new")
+	s.wantTidy("afterwards")
+}
+
+func TestConditionStopsACompletionThatOutlastsTheWait(t *testing.T) {
+	t.Parallel()
+	one, two := s3test.NewGateways(t)
+	if one == two {
+		t.Skip("a server that is given by URL may ignore conditions on a completion")
+	}
+	s := newSite(t, one, two)
+	s.leaveCommitted()
+	successor := s.whileJoining()
+	s.wantWaiting(successor)
+	s3compat.SetNow(successor, fourMinutesLater)
+	s3test.WantErr(t, "claim", s.claimWithin(successor, s.newer, s3test.Within), nil)
+	s3test.WantErr(t, "publish", s.publish(s.bob, s.newer, "newer"), nil)
+	s.proxy.Deliver()
+	s.want("afterwards", "newer")
+}
+
+func TestUnfencedWriterBlocksNoClaim(t *testing.T) {
+	t.Parallel()
+	eachSite(t, func(t *testing.T, s *site) {
+		for _, step := range []int{completeStep, completeStep + 1} {
+			for name, interfere := range map[string]func(){
+				"overwrite": func() { s3test.Overwrite(t, s.srv, s.key, []byte("unfenced")) },
+				"delete":    func() { s3test.Remove(t, s.srv, s.key) },
+			} {
+				what := fmt.Sprintf("%s before step %d", name, step)
+				s.reset()
+				_ = s.crashInWrite(step, s3test.SayDenied)
+				interfere()
+				s3test.WantErr(t, what, s.claimWithin(s.bob, s.newer, s3test.Within), nil)
+				s.wantTidy(what)
+			}
+		}
+	})
+}
+
+func TestPublishThatAnUnfencedWriterOverwritesIsNoSuccess(t *testing.T) {
+	t.Parallel()
+	eachSite(t, func(t *testing.T, s *site) {
+		s.proxy.Next(isCompletion, s3test.Stall)
+		s.proxy.After(func() { s3test.Overwrite(t, s.srv, s.key, []byte("unfenced")) })
+		wantOnly(t, "publish", s.publish(s.alice, s.older, "new"), fencedstore.ErrUnknownOutcome)
+		s.wantTidy("afterwards")
+	})
+}
+
+func TestRefusedCompletionIsAnOrdinaryErrorAndBlocksNoClaim(t *testing.T) {
+	t.Parallel()
+	eachSite(t, func(t *testing.T, s *site) {
+		s.proxy.Next(isCompletion, s3test.SayDenied)
+		err := s.publish(s.alice, s.older, "new")
+		if _, ok := errors.AsType[s3.ResponseError](err); !ok || errors.Is(err, fencedstore.ErrUnknownOutcome) {
+			t.Errorf("got %v, want the store's refusal", err)
+		}
+		s.want("afterwards", "old")
+		s.wantTidy("afterwards")
+
+		s.key += "/below a file" // which a store on a file system cannot have
+		if err := s.publish(s.alice, s.older, "new"); errors.Is(err, fencedstore.ErrUnknownOutcome) {
+			t.Errorf("got %v, want a success or a refusal", err)
+		}
+		s.wantTidy("after an impossible key")
+	})
+}
+
+func TestClaimWithoutRightsToTheKeyFailsAndKeepsTheRecord(t *testing.T) {
+	t.Parallel()
+	s := fakeSite(t)
+	s.leaveCommitted()
+	narrow := s3test.Open(t, s3test.Rejecting(t, s.srv, func(r *http.Request) (int, string) {
+		if r.URL.Path == "/tests/"+s.key {
+			return http.StatusForbidden, "AccessDenied"
+		}
+		return 0, ""
+	}), &s3compat.Options{Prefix: s.prefix})
+	err := narrow.Claim(t.Context(), s.newer)
+	wantOnly(t, "claim", err, fencedstore.ErrUnknownOutcome)
+	if !strings.Contains(fmt.Sprint(err), s.key+`": `) {
+		t.Errorf("got %v, want the key in it", err)
+	}
+	s3test.Claim(t, s.bob, s.newer)
+	s.want("afterwards", "new")
+}
+
+func TestPublishProbesTheStoreFirst(t *testing.T) {
+	t.Parallel()
+	isCompletion := func(r *http.Request) bool { return r.Method == http.MethodPost && r.URL.Query().Has("uploadId") }
+	hasCondition := func(r *http.Request) bool { return r.Header.Get("If-Match")+r.Header.Get("If-None-Match") != "" }
+	type handler = func(http.ResponseWriter, *http.Request, http.Handler)
+	for name, c := range map[string]struct {
+		store func(srv s3test.Server) handler
+		want  error
+	}{
+		"refuses conditions on a completion": {store: func(s3test.Server) handler {
+			return func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+				if isCompletion(r) && hasCondition(r) {
+					s3test.Answer(w, http.StatusNotImplemented, "NotImplemented")
+					return
+				}
+				next.ServeHTTP(w, r)
+			}
+		}},
+		"demands them": {store: func(s3test.Server) handler {
+			return func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+				if isCompletion(r) && !hasCondition(r) {
+					s3test.Answer(w, http.StatusForbidden, "AccessDenied")
+					return
+				}
+				next.ServeHTTP(w, r)
+			}
+		}},
+		"drops the metadata of uploads": {want: s3compat.ErrStaleReads, store: func(s3test.Server) handler {
+			return func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+				r.Header.Del("X-Amz-Meta-Fenced-Write")
+				next.ServeHTTP(w, r)
+			}
+		}},
+		"completes twice": {want: s3compat.ErrConditionsUnsupported, store: func(srv s3test.Server) handler {
+			var completed []string
+			return func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+				if id := r.URL.Query().Get("uploadId"); isCompletion(r) {
+					if slices.Contains(completed, id) {
+						s3test.Overwrite(t, srv, strings.TrimPrefix(r.URL.Path, "/tests/"), []byte("the older upload"))
+					}
+					completed = append(completed, id)
+				}
+				next.ServeHTTP(w, r)
+			}
+		}},
+	} {
+		srv, f := s3test.NewFake(t), s3test.By(s3test.Alice, 5)
+		var scratch atomic.Int64
+		handle := c.store(srv)
+		s := s3test.Open(t, s3test.Front(t, srv, func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+			if strings.Contains(r.URL.Path, "~probe") {
+				scratch.Add(1)
+			}
+			handle(w, r, next)
+		}), nil)
+		s3test.Claim(t, s, f)
+		wantOnly(t, name, s.Publish(t.Context(), f, "k", strings.NewReader("v"), nil), c.want)
+		probed := scratch.Load()
+		wantOnly(t, name+", again", s.Publish(t.Context(), f, "k", strings.NewReader("v"), nil), c.want)
+		want := []string{"fenced/invoices/register"}
+		if c.want == nil {
+			want = append(want, "k")
+		}
+		if got := s3test.Objects(t, srv, ""); !slices.Equal(got, want) || (scratch.Load() == probed) != (c.want == nil) {
+			t.Errorf("%s: got the objects %q, want %q, and another probe only after a failure", name, got, want)
+		}
+	}
+}

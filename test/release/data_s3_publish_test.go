@@ -1,0 +1,77 @@
+package release_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+// dyingClient cancels a call in place of its completion of the key "index".
+type dyingClient struct {
+	*s3.Client
+
+	die context.CancelFunc
+}
+
+// CompleteMultipartUpload implements [s3compat.API].
+func (c dyingClient) CompleteMultipartUpload(ctx context.Context, in *s3.CompleteMultipartUploadInput, opts ...func(*s3.Options)) (*s3.CompleteMultipartUploadOutput, error) {
+	if *in.Key == "index" {
+		c.die()
+	}
+	return c.Client.CompleteMultipartUpload(ctx, in, opts...)
+}
+
+// checkUnfinishedPublish checks that the release does not claim past a committed upload, and
+// works again once today's code has finished it.
+func checkUnfinishedPublish(t *testing.T, w writer) {
+	t.Helper()
+	server := testenv.NewS3(t)
+	client := newS3Client(server)
+	ctx, die := context.WithCancel(t.Context())
+	defer die()
+	dying, err := s3compat.Open(ctx, dyingClient{client, die}, server.Bucket, nil)
+	check(t, err)
+	store, err := s3compat.Open(ctx, client, server.Bucket, nil)
+	check(t, err)
+	f := fencedstore.Fence{Resource: "r", ID: 1, Holder: fencedstore.NewHolder()}
+	releaseGets := func(when, want string) {
+		f.ID++
+		text, err := f.MarshalText()
+		check(t, err)
+		var results map[string]string
+		out := run(t, ".", w.path, "use-s3", server.DirectURL(), server.Bucket, server.AccessKey, server.SecretKey, string(text))
+		check(t, json.Unmarshal([]byte(out), &results))
+		for _, call := range []string{"list", "claim", "put"} {
+			if !strings.HasSuffix(results[call], want) {
+				t.Errorf("%s: the release's %s: got %s, want %s", when, call, results[call], want)
+			}
+		}
+	}
+	check(t, dying.Claim(ctx, f))
+	wantError(t, "the write that dies", dying.Publish(ctx, f, "index", strings.NewReader("committed"), nil), fencedstore.ErrUnknownOutcome)
+	releaseGets("while the write is unfinished", fmt.Sprintf("the register has format version 4, the greatest known is %d", w.register))
+
+	f.ID++
+	check(t, store.Claim(t.Context(), f))
+	o, err := client.GetObject(t.Context(), &s3.GetObjectInput{Bucket: &server.Bucket, Key: new("index")})
+	check(t, err)
+	if got := readAll(t, o.Body); got != "committed" {
+		t.Errorf("after today's claim the object has %q", got)
+	}
+	releaseGets("after today's claim", "<nil>")
+
+	f.ID++
+	check(t, store.Claim(t.Context(), f))
+	check(t, store.Publish(t.Context(), f, "index", strings.NewReader("whole"), nil))
+	published := f
+	releaseGets("after a whole write", "<nil>")
+	wantError(t, "a write after the release's claim", store.Publish(t.Context(), published, "index", strings.NewReader("stale"), nil), fencedstore.ErrStale)
+}
