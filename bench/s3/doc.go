@@ -16,6 +16,9 @@
 // of which the one in as many requests is what to compare with.
 // The requests of each operation are counted, on the way to the server.
 //
+// Store.Publish is compared with a bare PutObject of 4 KiB and of 32 MiB. ONLY=publish
+// measures only that.
+//
 // With values of 10 KiB under random keys, it counts the bytes of a call in resources of 100 to
 // 100,000 keys. With 20 ms added to each round trip, it compares 32 writers of one resource with
 // bare PUTs, and times claims against a holder that writes in a loop.

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"os"
 	"time"
 
 	"github.com/fenced-go/fenced/bench/internal/rounds"
@@ -18,6 +19,9 @@ func run(ctx context.Context, p *rounds.Program) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, server.Stop()) }()
+	if err := publish(ctx, p, server); err != nil || os.Getenv("ONLY") == "publish" {
+		return err
+	}
 	b, err := newBucket(ctx, server)
 	if err != nil {
 		return err

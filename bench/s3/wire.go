@@ -22,7 +22,7 @@ type wire struct {
 
 // RoundTrip implements [http.RoundTripper].
 func (w *wire) RoundTrip(req *http.Request) (*http.Response, error) {
-	if !strings.HasSuffix(req.URL.Path, "/claim") { // a busy writer looks there by the clock, and no call waits for it
+	if !strings.HasSuffix(req.URL.Path, "/claim") && !strings.HasSuffix(req.URL.Path, "/write") { // a busy writer looks there by the clock, and no call waits for it
 		w.requests.Add(1)
 	}
 	w.travel()
