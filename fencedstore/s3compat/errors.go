@@ -34,7 +34,8 @@ var (
 	ErrVersion = s3err.ErrVersion
 	// ErrTooLarge says that a value has too many parts, or that the entries of
 	// a resource would take more than MaxManifest under Options.MaxVersion 2. From [Store.Publish]
-	// it can also say that the resource's unfinished writes have over 12,000 parts or 1,000 keys.
+	// it can also say that too many writes of the resource are unfinished at once: there is room for
+	// some hundred, with about 12,000 parts in all.
 	ErrTooLarge = register.ErrTooLarge
 	// ErrContended says that a claim or a commit lost to other writers too
 	// often, or that another process wrote the key of a [Store.Publish]. It had no effect.

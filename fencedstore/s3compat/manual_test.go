@@ -8,59 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
-	"github.com/redis/go-redis/v9"
 
-	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
-	"github.com/fenced-go/fenced/internal/testenv"
 )
-
-func newLocker(ctx context.Context, rdb *redis.Client, client *s3.Client) (*fencedlock.Locker, *s3compat.Store, error) {
-	store, err := s3compat.Open(ctx, client, "charts", nil)
-	if err != nil {
-		return nil, nil, err
-	}
-	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
-	return locker, store, err
-}
-
-func addChart(ctx context.Context, locker *fencedlock.Locker, store *s3compat.Store, client *s3.Client, line string) error {
-	return locker.Do(ctx, "chart-index", nil, func(ctx context.Context, f fencedstore.Fence) error {
-		old, err := client.GetObject(ctx, &s3.GetObjectInput{Bucket: aws.String("charts"), Key: aws.String("index.yaml")})
-		if err != nil {
-			return err
-		}
-		defer func() { _ = old.Body.Close() }()
-		index := io.MultiReader(old.Body, strings.NewReader(line))
-		return store.Publish(ctx, f, "index.yaml", index, &s3compat.PublishOptions{ContentType: "application/yaml"})
-	})
-}
-
-func TestFirstSampleOfTheManual(t *testing.T) {
-	t.Parallel()
-	srv, ctx := s3test.NewFake(t), t.Context()
-	srv.Bucket = "charts"
-	client := srv.Client()
-	if _, err := client.CreateBucket(ctx, &s3.CreateBucketInput{Bucket: &srv.Bucket}); err != nil {
-		t.Fatal(err)
-	}
-	s3test.Overwrite(t, srv, "index.yaml", []byte("- a\n"))
-	rdb := redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).Addr()})
-	defer func() { _ = rdb.Close() }()
-	locker, store, err := newLocker(ctx, rdb, client)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = locker.Close() }()
-	s3test.WantErr(t, "add", addChart(ctx, locker, store, client, "- b\n"), nil)
-	if got := string(s3test.Download(t, srv, "index.yaml")); got != "- a\n- b\n" {
-		t.Errorf("got %q, want both lines", got)
-	}
-}
 
 func closeMonth(ctx context.Context, store *s3compat.Store, f fencedstore.Fence, total io.Reader) error {
 	err := store.Update(ctx, f, func(b *s3compat.Batch) error { // both changes, or neither

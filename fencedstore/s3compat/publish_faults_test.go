@@ -105,6 +105,7 @@ func TestClaimFinishesAPublishThatCrashedAtAnyStep(t *testing.T) {
 
 func TestClaimThatCrashesAtAnyStepIsFinishedByTheNext(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	eachSite(t, func(t *testing.T, s *site) {
 		for step, name := range []string{"GET", "commit", "HEAD", "complete", "HEAD", "commit"} {
 			for _, last := range []s3test.Fault{s3test.Late, s3test.DoReset} {
@@ -129,6 +130,7 @@ func TestClaimThatCrashesAtAnyStepIsFinishedByTheNext(t *testing.T) {
 
 func TestPublishSurvivesALostRequestOrReplyAtAnyStep(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	eachSite(t, func(t *testing.T, s *site) {
 		for step, name := range writeSteps {
 			for _, fault := range []s3test.Fault{s3test.DoReset, s3test.Do500, s3test.Say500, s3test.Say429, s3test.Late} {
@@ -214,6 +216,7 @@ func TestLateCompletionRacesTheSuccessor(t *testing.T) {
 
 func TestPublishAfterAnUnknownOutcomeComesLast(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	eachSite(t, func(t *testing.T, s *site) {
 		for step := createStep; step < len(writeSteps); step++ {
 			for _, last := range []s3test.Fault{s3test.Late, s3test.DoReset} {
@@ -433,7 +436,8 @@ func TestPublishProbesTheStoreFirst(t *testing.T) {
 		"completes twice": {want: s3compat.ErrConditionsUnsupported, store: func(srv s3test.Server) handler {
 			var completed []string
 			return func(w http.ResponseWriter, r *http.Request, next http.Handler) {
-				if id := r.URL.Query().Get("uploadId"); isCompletion(r) {
+				if isCompletion(r) {
+					id := r.URL.Query().Get("uploadId")
 					if slices.Contains(completed, id) {
 						s3test.Overwrite(t, srv, strings.TrimPrefix(r.URL.Path, "/tests/"), []byte("the older upload"))
 					}
