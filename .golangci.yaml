@@ -82,7 +82,7 @@ linters:
         contract:
           list-mode: strict
           files: ["**/fencedstore/*.go", "**/fencedstore/storetest/*.go", "**/fencedstore/memstore/*.go"]
-          allow: [$gostd, github.com/fenced-go/fenced/fencedstore]
+          allow: [$gostd, github.com/fenced-go/fenced/fencedstore, github.com/fenced-go/fenced/internal/onetx]
         objects:
           list-mode: strict
           files: ["**/fencedstore/s3compat/**"]

@@ -36,18 +36,21 @@ func (s *SQLStore) WithTxOptions(opts sql.TxOptions) fencedstore.TxStore[*sql.Tx
 	return onetx.NewBase(sqlDriver{s, opts})
 }
 
-// pgxDriver implements [onetx.Driver].
+// pgxDriver begins the transactions of DoTx on a Store.
 type pgxDriver struct {
 	store *Store
 	opts  pgx.TxOptions
 }
 
+// Claimer implements [onetx.Driver].
 func (d pgxDriver) Claimer() any { return d.store }
 
+// Begin implements [onetx.Driver].
 func (d pgxDriver) Begin(ctx context.Context) (onetx.Run[pgx.Tx], error) {
 	return d.store.runner.Begin(ctx, d.store.database.Fences(ctx), d.opts)
 }
 
+// ClaimAndBegin implements [onetx.Driver].
 func (d pgxDriver) ClaimAndBegin(ctx context.Context) onetx.Run[pgx.Tx] {
 	s := d.store
 	claim, ok := s.claimer.Unflushed(ctx)
@@ -64,14 +67,16 @@ func (d pgxDriver) ClaimAndBegin(ctx context.Context) onetx.Run[pgx.Tx] {
 	return s.runner.ClaimAndBegin(ctx, conn, claim, s.database.Fences(ctx), d.opts)
 }
 
-// sqlDriver implements [onetx.Driver].
+// sqlDriver begins the transactions of DoTx on an SQLStore.
 type sqlDriver struct {
 	store *SQLStore
 	opts  sql.TxOptions
 }
 
+// Claimer implements [onetx.Driver].
 func (d sqlDriver) Claimer() any { return d.store }
 
+// Begin implements [onetx.Driver].
 func (d sqlDriver) Begin(ctx context.Context) (onetx.Run[*sql.Tx], error) {
 	tx := &sqlwrap.OneTx{Package: pkg, Callback: pgerr.New.Callback}
 	if err := tx.Begin(ctx, d.store.pool.Handle.DB, &d.opts); err != nil {
@@ -80,6 +85,7 @@ func (d sqlDriver) Begin(ctx context.Context) (onetx.Run[*sql.Tx], error) {
 	return tx.Run, nil
 }
 
+// ClaimAndBegin implements [onetx.Driver].
 func (d sqlDriver) ClaimAndBegin(ctx context.Context) onetx.Run[*sql.Tx] {
 	claim, ok := d.store.claimer.Unflushed(ctx)
 	if !ok {

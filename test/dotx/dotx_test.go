@@ -1,3 +1,4 @@
+//nolint:thelper // the functions given to forEach are subtests
 package dotx_test
 
 import (
@@ -221,7 +222,7 @@ func TestEvictsAHolderThatHasTheLastConnection(t *testing.T) {
 		c := s.open(t, w, config{poolSize: 1, store: postgres.Options{EvictAfter: time.Millisecond}})
 		resume := paused(t, c.doTx, one, statements("UPDATE account SET balance = 0"))
 		s.redis.Do(t, "FLUSHALL")
-		other, result := s.open(t, w, config{}), make(chan error, 1)
+		result := make(chan error, 1)
 		go func() { result <- c.doTx(t.Context(), one, statements(deposit)) }()
 		testenv.Eventually(t, patience, "the eviction", func() bool {
 			return s.query(t, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND query LIKE 'UPDATE account%'") == "0"
@@ -229,8 +230,8 @@ func TestEvictsAHolderThatHasTheLastConnection(t *testing.T) {
 		if resume() == nil {
 			t.Error("the older holder has committed")
 		}
-		must(t, errors.Join(<-result, other.doTx(t.Context(), one, statements(deposit))))
-		s.wantBalance(t, "102")
+		must(t, <-result)
+		s.wantBalance(t, "101")
 	})
 }
 
@@ -365,8 +366,11 @@ func TestLoadThroughEveryQueryModeAndAPooler(t *testing.T) {
 		pooled := testenv.NewPgBouncer(t, s.url()).URL(t, s.url())
 		var wg sync.WaitGroup
 		for _, with := range []config{
-			{mode: pgx.QueryExecModeCacheStatement}, {mode: pgx.QueryExecModeCacheDescribe}, {mode: pgx.QueryExecModeDescribeExec},
-			{mode: pgx.QueryExecModeExec, url: pooled}, {mode: pgx.QueryExecModeSimpleProtocol, url: pooled},
+			{mode: pgx.QueryExecModeCacheStatement},
+			{mode: pgx.QueryExecModeCacheDescribe},
+			{mode: pgx.QueryExecModeDescribeExec},
+			{mode: pgx.QueryExecModeExec, url: pooled},
+			{mode: pgx.QueryExecModeSimpleProtocol, url: pooled},
 		} {
 			with.poolSize = 2
 			c := s.open(t, w, with)

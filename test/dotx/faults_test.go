@@ -1,3 +1,4 @@
+//nolint:thelper // the functions given to forEach are subtests
 package dotx_test
 
 import (

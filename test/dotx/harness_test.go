@@ -190,7 +190,7 @@ func (c *client) openStore(w way, with config) error {
 	c.sqlDB.SetMaxOpenConns(with.poolSize)
 	c.closes = append(c.closes, func() { _ = c.sqlDB.Close() })
 	c.sqlStore, err = postgres.NewSQL(c.sqlDB, &with.store)
-	c.store, c.db = c.sqlStore, sqlHandle{c.sqlDB}
+	c.store, c.db = c.sqlStore, sqlHandle{db: c.sqlDB}
 	return err
 }
 
@@ -206,7 +206,7 @@ func (c *client) openPgx(w way, config *pgxpool.Config, opts postgres.Options) e
 	if c.pgxStore, err = postgres.New(pool, &opts); err != nil {
 		return err
 	}
-	c.store, c.db = c.pgxStore, pgxHandle{c.pgxStore.Repo()}
+	c.store, c.db = c.pgxStore, pgxHandle{db: c.pgxStore.RepoWith(nil)}
 	return nil
 }
 
@@ -259,8 +259,8 @@ func (c *client) do(ctx context.Context, names []string, fn work) error {
 	})
 }
 
-func (w work) onPgx(ctx context.Context, tx pgx.Tx) error  { return w(ctx, pgxHandle{tx}) }
-func (w work) onSQL(ctx context.Context, tx *sql.Tx) error { return w(ctx, sqlHandle{tx}) }
+func (w work) onPgx(ctx context.Context, tx pgx.Tx) error  { return w(ctx, pgxHandle{tx, tx}) }
+func (w work) onSQL(ctx context.Context, tx *sql.Tx) error { return w(ctx, sqlHandle{tx, tx}) }
 
 // statements is work that sends them in turn.
 func statements(queries ...string) work {
@@ -282,7 +282,10 @@ type handle interface {
 	rollback(ctx context.Context) error
 }
 
-type pgxHandle struct{ db postgres.DBTX }
+type pgxHandle struct {
+	db postgres.DBTX
+	tx pgx.Tx
+}
 
 func (h pgxHandle) exec(ctx context.Context, query string, args ...any) error {
 	_, err := h.db.Exec(ctx, query, args...)
@@ -293,14 +296,15 @@ func (h pgxHandle) scan(ctx context.Context, dest any, query string, args ...any
 	return h.db.QueryRow(ctx, query, args...).Scan(dest)
 }
 
-func (h pgxHandle) commit(ctx context.Context) error   { return h.db.(pgx.Tx).Commit(ctx) }
-func (h pgxHandle) rollback(ctx context.Context) error { return h.db.(pgx.Tx).Rollback(ctx) }
+func (h pgxHandle) commit(ctx context.Context) error   { return h.tx.Commit(ctx) }
+func (h pgxHandle) rollback(ctx context.Context) error { return h.tx.Rollback(ctx) }
 
 type sqlHandle struct {
 	db interface {
 		ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 		QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 	}
+	tx *sql.Tx
 }
 
 func (h sqlHandle) exec(ctx context.Context, query string, args ...any) error {
@@ -312,8 +316,8 @@ func (h sqlHandle) scan(ctx context.Context, dest any, query string, args ...any
 	return h.db.QueryRowContext(ctx, query, args...).Scan(dest)
 }
 
-func (h sqlHandle) commit(context.Context) error   { return h.db.(*sql.Tx).Commit() }
-func (h sqlHandle) rollback(context.Context) error { return h.db.(*sql.Tx).Rollback() }
+func (h sqlHandle) commit(context.Context) error   { return h.tx.Commit() }
+func (h sqlHandle) rollback(context.Context) error { return h.tx.Rollback() }
 
 // olderHolder returns the context of a holder that has claimed name, and believes that it still has the lock.
 func (c *client) olderHolder(t *testing.T, name string) context.Context {
