@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// The code that docs/postgres.md shows is code that runs here.
+// The code that docs/postgres.md shows is code that runs here, or in the test of examples/transfer.
 func TestDocumentedCodeIsWhatRuns(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("*_test.go")
@@ -16,7 +16,7 @@ func TestDocumentedCodeIsWhatRuns(t *testing.T) {
 		t.Fatal(err)
 	}
 	var all strings.Builder
-	for _, name := range files {
+	for _, name := range append(files, "../../examples/transfer/main.go") {
 		all.WriteString(read(t, name))
 	}
 	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(read(t, "../../docs/postgres.md"), -1)
@@ -30,11 +30,12 @@ func TestDocumentedCodeIsWhatRuns(t *testing.T) {
 	}
 }
 
+// read returns a file without its indentation.
 func read(tb testing.TB, name string) string {
 	tb.Helper()
 	data, err := os.ReadFile(name)
 	if err != nil {
 		tb.Fatal(err)
 	}
-	return string(data)
+	return strings.ReplaceAll(string(data), "\t", "")
 }
