@@ -66,6 +66,7 @@ func DoTx[T any](ctx context.Context, l *Locker, store fencedstore.TxStore[T], r
 	if err := a.run(ctx); err != nil {
 		return a.tx.explain(a, err)
 	}
+	a.tx.acquired = true
 	set := a.lockSet()
 	t := workUnder(ctx, set, set.locks[0], func(ctx context.Context) (err error) {
 		finish := run
@@ -106,6 +107,8 @@ type txClaim struct {
 	holder string
 	begin  func(ctx context.Context) (claimed bool)
 	cancel context.CancelFunc // ends the context of begin
+	// acquired is set before the work begins. Until then, a refused fence is no mistake of the caller's.
+	acquired bool
 }
 
 // tenure returns the secret copy of k's tenure.

@@ -172,7 +172,7 @@ func (l lockLease) Released() bool {
 func (l lockLease) Stores() []fencedstore.Claimer { return l.lock.stores }
 
 // IsForOneTx is for onetx.Owns.
-func (l lockLease) IsForOneTx() bool { return l.lock.tx != nil }
+func (l lockLease) IsForOneTx() bool { return l.lock.tx != nil && l.lock.tx.acquired }
 
 // checkReentry returns a *ReentrantError if ctx holds any of the sorted resources.
 func (l *Locker) checkReentry(ctx context.Context, resources ...string) error {

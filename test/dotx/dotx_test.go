@@ -351,7 +351,7 @@ func TestBadArgumentsAreRefusedBeforeTheFunction(t *testing.T) {
 		"unwrapped handle":       fencedlock.DoTx(ctx, c.locker, onBare, one, noStores, fn),
 		"two stores, a database": fencedlock.DoTx(ctx, c.locker, twin.sqlStore, one, nil, fn),
 	} {
-		if !errors.Is(err, fencedstore.ErrInvalidArgument) {
+		if !errors.Is(err, fencedstore.ErrInvalidArgument) || strings.Contains(err.Error(), "use the tx") {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}
