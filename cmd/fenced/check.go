@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"slices"
 
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/redis/go-redis/v9"
 	"github.com/spf13/cobra"
 
@@ -113,7 +114,7 @@ func (r *report) checkPostgres(ctx context.Context, s *servers) error {
 	if problem := runner.ProbePGOptions(ctx, s.pool); problem != "" {
 		r.add(inPostgres, fencedlock.Warning, "pooler", problem, runner.PoolerRemedy)
 	}
-	return errors.Join(r.checkDurability(ctx, s.postgres), r.checkTables(ctx, store))
+	return errors.Join(r.checkPublicRights(ctx, s.pool), r.checkDurability(ctx, s.postgres), r.checkTables(ctx, store))
 }
 
 func (r *report) checkOptionalFunctions(ctx context.Context, store *postgres.Store) {
@@ -126,6 +127,19 @@ func (r *report) checkOptionalFunctions(ctx context.Context, store *postgres.Sto
 	if err := store.CheckEviction(ctx); errors.Is(err, postgres.ErrRights) {
 		r.add(inPostgres, fencedlock.Warning, "rights", "a paused holder can delay its successor: "+err.Error(), runGrant)
 	}
+}
+
+// checkPublicRights finds what a restore without privileges leaves behind.
+func (r *report) checkPublicRights(ctx context.Context, pool *pgxpool.Pool) error {
+	var open bool
+	err := pool.QueryRow(ctx, `select exists (select from pg_proc where pronamespace = to_regnamespace('fencedstore')
+		and proname = 'raise' and has_function_privilege('public', oid, 'execute'))`).Scan(&open)
+	if open {
+		r.add(inPostgres, fencedlock.Warning, "rights", "every role that uses the schema may call the operators' functions",
+			"give each role what fenced grants prints, and then run: REVOKE ALL ON ALL FUNCTIONS IN SCHEMA fencedstore FROM PUBLIC;"+
+				" GRANT EXECUTE ON FUNCTION fencedstore.forget_scratch TO PUBLIC")
+	}
+	return err
 }
 
 func (r *report) checkDurability(ctx context.Context, store *postgres.Store) error {

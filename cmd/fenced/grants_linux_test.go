@@ -124,3 +124,19 @@ func TestGrantsNeedNoServerAndRefuseBadInput(t *testing.T) {
 		s.want("fenced grants "+args, 1, "^fenced: [^\n]*"+want+"[^\n]*\n$")
 	}
 }
+
+// pg_restore --no-acl leaves every function with the default, which lets PUBLIC execute it.
+func TestCheckFindsOperatorsFunctionsThatEveryRoleMayCall(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.sql("grant execute on all functions in schema fencedstore to public")
+	s.want("fenced check", 0, "warning +rights [^\n]*every role")
+	s.want("fenced check | grep -o 'REVOKE.*' | "+psql+"-q -v ON_ERROR_STOP=1; fenced check | grep 'every role'", 1, "^$")
+}
+
+func TestMigrateNamesTheRoleThatItNeeds(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.asService()
+	s.want("fenced migrate status", 1, "as the role that owns")
+}

@@ -16,8 +16,7 @@ Exits with the command's status, or 75 if the lock is held, 76 if it was lost, 1
 after --max-hold, 125 on fenced's own errors, and 126 or 127 if the command cannot
 be started.
 
-For signals, daemons and the records of --once, see
-go doc github.com/fenced-go/fenced/cmd/fenced.`
+For signals, daemons and the records of --once, read cmd/fenced/doc.go in fenced's source.`
 
 const runsHelp = `Show each job's last success, and the newest attempt of every --once key that is not done.
 Another key's success does not hide a failed key. Of the runs without --once, the newest

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 
@@ -104,6 +105,9 @@ func (d postgresDatabase) migrations(ctx context.Context, do func(context.Contex
 	db := stdlib.OpenDBFromPool(d.s.pool)
 	defer func() { _ = db.Close() }()
 	steps, err := do(ctx, db)
+	if refusal, ok := errors.AsType[*pgconn.PgError](err); ok && refusal.Code == "42501" { // insufficient_privilege
+		err = fmt.Errorf("%w; connect as the role that owns the schema fencedstore, or that may create it", err)
+	}
 	return convert(steps, func(s migrate.Step) migrationView { return newMigrationView(s.Version, s.File, !s.AppliedAt.IsZero()) }), err
 }
 
