@@ -20,7 +20,8 @@ const MaxTicket = 256 << 10
 // slog prints a Ticket that is inside a struct, so give a message that you log a LogValue method.
 //
 // To send a Ticket, use [Ticket.Text] and [ParseTicket], or a field of this type in JSON or gob. In
-// SQL it can be an argument and a target of Scan, for text, varchar and bytea.
+// SQL it can be an argument and a target of Scan, for text, varchar and bytea. The text for order/7
+// has 76 bytes.
 //
 // A Ticket is a value: copy it, compare it with ==, use it from several goroutines. The zero
 // Ticket is refused everywhere with an [ErrInvalidArgument].

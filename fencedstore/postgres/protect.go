@@ -45,9 +45,9 @@ type ProtectOptions struct {
 	// shorten it. Zero means DefaultProtectTimeout; the least is a millisecond.
 	LockTimeout time.Duration
 	// ExemptInserts lets new rows into a table of ProtectBy without a fence, for resources that
-	// nobody has locked yet. That covers INSERT, COPY, and the rows that an upsert or a MERGE
-	// inserts, and WarnOnly records none of them. Updates, deletes and moves to another partition
-	// are still checked, also for a row that the transaction has just inserted.
+	// nobody has locked yet. That covers INSERT, COPY, ON CONFLICT DO NOTHING, and the rows that an
+	// upsert or a MERGE inserts, and WarnOnly records none of them. Updates, deletes and moves to
+	// another partition are still checked, also for a row that the transaction has just inserted.
 	//
 	// Anyone can then add rows to a locked resource, so a holder cannot rely on a row staying
 	// absent. Do not exempt a table whose rows are summed. A stale holder that uses its guard is

@@ -223,7 +223,7 @@ func (s *Store) claimDB() DB {
 func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error { return s.claimer.Claim(ctx, f) }
 
 // WatchReplication makes connections of cfg notice commits whose wait for a synchronous
-// standby was cancelled: the server reports them as successful, with only a warning.
+// standby was cancelled: the server reports them as successful, with only a warning (01000).
 // [RunOnce], and a call of a [Store], a [RowTable] or a [Queue], then returns an
 // ErrUnknownOutcome that also matches [ErrNotReplicated]. Repeating the call waits for the standby
 // again. The server waits only for transactions that write, so claims always write, and so do calls
