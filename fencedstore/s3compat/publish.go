@@ -48,7 +48,8 @@ type PublishOptions struct {
 //   - [ErrInvalidKey] for a key below Options.Prefix, with a control character, or with a segment
 //     that is empty, "." or "..".
 //   - [ErrContended] if another process has written the key during the call.
-//   - [ErrConditionsUnsupported] or [ErrStaleReads] if the store fails the test.
+//   - [ErrConditionsUnsupported] or [ErrStaleReads] if the store fails the test, or refuses a
+//     condition that holds.
 //
 // After a [fencedstore.ErrUnknownOutcome] the object may have changed, or may still change until
 // the next claim or the next Publish of the key returns. After any other error it has not changed.

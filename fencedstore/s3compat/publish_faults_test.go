@@ -333,6 +333,64 @@ func TestConditionStopsACompletionThatOutlastsTheWait(t *testing.T) {
 	s.want("afterwards", "newer")
 }
 
+// The gateway is killed once the upload has left the listing, which is usually while it joins the parts.
+func TestClaimOutlivesAGatewayThatDiesInsideACompletion(t *testing.T) {
+	t.Parallel()
+	testenv.SkipIfShort(t)
+	survivor := testenv.NewS3(t)
+	if survivor.Given() {
+		t.Skip("a server that is given by URL is never killed")
+	}
+	doomed := survivor.Gateway(t)
+	two := s3test.Server{URL: survivor.DirectURL(), Bucket: survivor.Bucket, Access: survivor.AccessKey, Secret: survivor.SecretKey}
+	s := newSite(t, two.Via(doomed.DirectURL()), two)
+	large := strings.Repeat("v", 64<<20)
+	completing := false
+	s.proxy.Set(func(r *s3test.Request) s3test.Fault {
+		switch {
+		case completing:
+			return s3test.SayDenied
+		case isCompletion(r):
+			completing = true
+			return s3test.Late
+		}
+		return s3test.Pass
+	})
+	wantOnly(t, "publish", s.alice.Publish(t.Context(), s.older, s.key, strings.NewReader(large), nil), fencedstore.ErrUnknownOutcome)
+	delivered := make(chan int)
+	go func() { delivered <- s.proxy.Deliver() }()
+	testenv.Eventually(t, s3test.Within, "the completion runs", func() bool { return len(s.uploads()) == 0 })
+	doomed.Kill(t)
+	<-delivered
+	var hours atomic.Int64
+	s3compat.SetNow(s.bob, func() time.Time { return time.Now().Add(time.Duration(hours.Add(1)) * time.Hour) })
+	s3test.WantErr(t, "claim", s.claimWithin(s.bob, s.newer, s3test.Within), nil)
+	got := s.content()
+	t.Logf("the old object was kept: %t", got == "old")
+	if got != "old" && got != large {
+		t.Errorf("the object has %d bytes, which are neither the old nor the new", len(got))
+	}
+	s3test.WantErr(t, "the next write", s.publish(s.bob, s.newer, "newer"), nil)
+	s.want("afterwards", "newer")
+	s.wantTidy("afterwards")
+}
+
+func TestFailedConditionOfACompletionNamesItsCause(t *testing.T) {
+	t.Parallel()
+	s := fakeSite(t)
+	strict := s3test.Open(t, s3test.Rejecting(t, s.srv, func(r *http.Request) (int, string) {
+		if r.Method == http.MethodPost && r.URL.Query().Has("uploadId") && strings.HasSuffix(r.URL.Path, s.key) {
+			return http.StatusPreconditionFailed, "PreconditionFailed"
+		}
+		return 0, ""
+	}), &s3compat.Options{Prefix: s.prefix})
+	wantOnly(t, "the object is unchanged", s.publish(strict, s.older, "new"), s3compat.ErrConditionsUnsupported)
+	s.wantTidy("after an unchanged object")
+	overwrite := stalling(func() error { s3test.Overwrite(t, s.srv, s.key, []byte("unfenced")); return nil })
+	wantOnly(t, "it was replaced", strict.Publish(t.Context(), s.older, s.key, overwrite, nil), s3compat.ErrContended)
+	s.wantTidy("after a replaced object")
+}
+
 func TestUnfencedWriterBlocksNoClaim(t *testing.T) {
 	t.Parallel()
 	eachSite(t, func(t *testing.T, s *site) {

@@ -15,6 +15,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/object"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/parallel"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
 )
 
 // patience is how long an object may take to show after its upload has ended, beyond the time for
@@ -79,7 +80,7 @@ type completion struct {
 	untried bool // no completion of the upload can have had an effect yet
 
 	shown   bool  // the object was seen
-	refusal error // the answer to the only completion, which had no effect
+	refusal error // why the only completion had no effect
 }
 
 // progress is what a completion has achieved.
@@ -143,7 +144,7 @@ func (c *completion) judge(ctx context.Context, answer error) (progress, error) 
 			return stillOpen, errors.Join(answer, err)
 		}
 		if only {
-			c.refusal = answer
+			c.refusal = explainRefusal(answer, replaced)
 			return settled, nil
 		}
 	case bucket.Retryable(answer) && !c.Bucket.IsUnlisted(ctx, upload): // Ceph answers 500 for one that is gone
@@ -153,6 +154,17 @@ func (c *completion) judge(ctx context.Context, answer error) (progress, error) 
 		return settled, nil
 	}
 	return awaited, c.startWaiting(ctx)
+}
+
+// explainRefusal gives a class to a completion whose condition has failed.
+func explainRefusal(answer error, replaced bool) error {
+	switch {
+	case bucket.Classify(answer) != bucket.Lost:
+		return answer
+	case replaced:
+		return errOtherWriter
+	}
+	return fmt.Errorf("%w: a condition fails although the object has not changed; is there a delete marker? %w", s3err.ErrConditionsUnsupported, answer)
 }
 
 // startWaiting sets the time for which claims wait for the object of an upload that has ended. A

@@ -169,8 +169,6 @@ func (w *write) complete(ctx context.Context) error {
 	case err != nil:
 	case c.shown:
 		return nil
-	case bucket.Classify(c.refusal) == bucket.Lost:
-		return errOtherWriter
 	case c.refusal != nil:
 		return c.refusal
 	default:
