@@ -244,7 +244,9 @@ func TestStaleClaimAbortsNoUploadOfItsSuccessor(t *testing.T) {
 	s.proxy.After(func() {
 		s3test.WantErr(t, "the third claim", s.bob.Claim(t.Context(), third), nil)
 		go func() {
-			result <- s.bob.Publish(t.Context(), third, s.key, stalling(func() error { close(uploading); <-resume; return nil }), nil)
+			ctx, cancel := context.WithTimeout(t.Context(), s3test.Within)
+			defer cancel()
+			result <- s.bob.Publish(ctx, third, s.key, stalling(func() error { close(uploading); <-resume; return nil }), nil)
 		}()
 		<-uploading
 	})
