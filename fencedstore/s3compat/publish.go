@@ -87,8 +87,10 @@ const maxObjectMetadata = 2000
 
 func (o *PublishOptions) validate() error {
 	for _, header := range [][2]string{
-		{"ContentType", o.ContentType}, {"ContentEncoding", o.ContentEncoding},
-		{"ContentDisposition", o.ContentDisposition}, {"CacheControl", o.CacheControl},
+		{"ContentType", o.ContentType},
+		{"ContentEncoding", o.ContentEncoding},
+		{"ContentDisposition", o.ContentDisposition},
+		{"CacheControl", o.CacheControl},
 	} {
 		if !isHeaderText(header[1]) {
 			return pkg.Invalid(header[0], "is not UTF-8 without control characters")

@@ -76,6 +76,7 @@ func (s *site) claimWithin(store *s3compat.Store, f fencedstore.Fence, d time.Du
 func TestClaimFinishesAPublishThatCrashedAtAnyStep(t *testing.T) {
 	t.Parallel()
 	eachSite(t, func(t *testing.T, s *site) {
+		t.Helper()
 		for step, name := range writeSteps {
 			for _, arrives := range []string{"at once", "after the claim", "after the write"} {
 				what := fmt.Sprintf("step %d (%s) arrives %s", step, name, arrives)
@@ -107,6 +108,7 @@ func TestClaimThatCrashesAtAnyStepIsFinishedByTheNext(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
 	eachSite(t, func(t *testing.T, s *site) {
+		t.Helper()
 		for step, name := range []string{"GET", "commit", "HEAD", "complete", "HEAD", "commit"} {
 			for _, last := range []s3test.Fault{s3test.Late, s3test.DoReset} {
 				what := fmt.Sprintf("step %d (%s), fault %d", step, name, last)
@@ -132,6 +134,7 @@ func TestPublishSurvivesALostRequestOrReplyAtAnyStep(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
 	eachSite(t, func(t *testing.T, s *site) {
+		t.Helper()
 		for step, name := range writeSteps {
 			for _, fault := range []s3test.Fault{s3test.DoReset, s3test.Do500, s3test.Say500, s3test.Say429, s3test.Late} {
 				what := fmt.Sprintf("step %d (%s), fault %d", step, name, fault)
@@ -153,6 +156,7 @@ func TestPublishSurvivesALostRequestOrReplyAtAnyStep(t *testing.T) {
 func TestHolderThatIsPausedAtAnyStepChangesNothingAfterTheTakeover(t *testing.T) {
 	t.Parallel()
 	eachSite(t, func(t *testing.T, s *site) {
+		t.Helper()
 		for step, name := range writeSteps {
 			what := fmt.Sprintf("step %d (%s)", step, name)
 			s.reset()
@@ -174,6 +178,7 @@ func TestHolderThatIsPausedAtAnyStepChangesNothingAfterTheTakeover(t *testing.T)
 func TestStaleHolderCannotPublishAKeyThatItsSuccessorNeverSaw(t *testing.T) {
 	t.Parallel()
 	eachSite(t, func(t *testing.T, s *site) {
+		t.Helper()
 		s3test.Remove(t, s.srv, s.key)
 		s.failAt(commitStep, s3test.Hold, s3test.Pass)
 		s.proxy.After(func() { s3test.WantErr(t, "claim", s.bob.Claim(t.Context(), s.newer), nil) })
@@ -200,6 +205,7 @@ func TestLateCompletionRacesTheSuccessor(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
 	eachSite(t, func(t *testing.T, s *site) {
+		t.Helper()
 		for range 20 {
 			s.reset()
 			s.leaveCommitted()
@@ -218,6 +224,7 @@ func TestPublishAfterAnUnknownOutcomeComesLast(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
 	eachSite(t, func(t *testing.T, s *site) {
+		t.Helper()
 		for step := createStep; step < len(writeSteps); step++ {
 			for _, last := range []s3test.Fault{s3test.Late, s3test.DoReset} {
 				what := fmt.Sprintf("step %d, fault %d", step, last)
@@ -281,6 +288,7 @@ func fourMinutesLater() time.Time { return time.Now().Add(4 * time.Minute) }
 func TestClaimOutwaitsAnUploadThatALifecycleRuleHasAborted(t *testing.T) {
 	t.Parallel()
 	eachSite(t, func(t *testing.T, s *site) {
+		t.Helper()
 		s.leaveCommitted()
 		_, err := s.srv.Client().AbortMultipartUpload(t.Context(), &s3.AbortMultipartUploadInput{Bucket: &s.srv.Bucket, Key: &s.key, UploadId: s.uploads()[0].UploadId})
 		s3test.WantErr(t, "abort", err, nil)
@@ -396,6 +404,7 @@ func TestFailedConditionOfACompletionNamesItsCause(t *testing.T) {
 func TestUnfencedWriterBlocksNoClaim(t *testing.T) {
 	t.Parallel()
 	eachSite(t, func(t *testing.T, s *site) {
+		t.Helper()
 		for _, step := range []int{completeStep, completeStep + 1} {
 			for name, interfere := range map[string]func(){
 				"overwrite": func() { s3test.Overwrite(t, s.srv, s.key, []byte("unfenced")) },
@@ -415,6 +424,7 @@ func TestUnfencedWriterBlocksNoClaim(t *testing.T) {
 func TestPublishThatAnUnfencedWriterOverwritesIsNoSuccess(t *testing.T) {
 	t.Parallel()
 	eachSite(t, func(t *testing.T, s *site) {
+		t.Helper()
 		s.proxy.Next(isCompletion, s3test.Stall)
 		s.proxy.After(func() { s3test.Overwrite(t, s.srv, s.key, []byte("unfenced")) })
 		wantOnly(t, "publish", s.publish(s.alice, s.older, "new"), fencedstore.ErrUnknownOutcome)
@@ -425,6 +435,7 @@ func TestPublishThatAnUnfencedWriterOverwritesIsNoSuccess(t *testing.T) {
 func TestRefusedCompletionIsAnOrdinaryErrorAndBlocksNoClaim(t *testing.T) {
 	t.Parallel()
 	eachSite(t, func(t *testing.T, s *site) {
+		t.Helper()
 		s.proxy.Next(isCompletion, s3test.SayDenied)
 		err := s.publish(s.alice, s.older, "new")
 		if _, ok := errors.AsType[s3.ResponseError](err); !ok || errors.Is(err, fencedstore.ErrUnknownOutcome) {
@@ -460,15 +471,18 @@ func TestClaimWithoutRightsToTheKeyFailsAndKeepsTheRecord(t *testing.T) {
 	s.want("afterwards", "new")
 }
 
-func TestPublishProbesTheStoreFirst(t *testing.T) {
-	t.Parallel()
+// oddStore is a handler before a fake, and what Publish says of it.
+type oddStore struct {
+	store func(srv s3test.Server) func(http.ResponseWriter, *http.Request, http.Handler)
+	want  error
+}
+
+func oddStores(t *testing.T) map[string]oddStore {
+	t.Helper()
 	isCompletion := func(r *http.Request) bool { return r.Method == http.MethodPost && r.URL.Query().Has("uploadId") }
 	hasCondition := func(r *http.Request) bool { return r.Header.Get("If-Match")+r.Header.Get("If-None-Match") != "" }
 	type handler = func(http.ResponseWriter, *http.Request, http.Handler)
-	for name, c := range map[string]struct {
-		store func(srv s3test.Server) handler
-		want  error
-	}{
+	return map[string]oddStore{
 		"refuses conditions on a completion": {store: func(s3test.Server) handler {
 			return func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 				if isCompletion(r) && hasCondition(r) {
@@ -506,7 +520,12 @@ func TestPublishProbesTheStoreFirst(t *testing.T) {
 				next.ServeHTTP(w, r)
 			}
 		}},
-	} {
+	}
+}
+
+func TestPublishProbesTheStoreFirst(t *testing.T) {
+	t.Parallel()
+	for name, c := range oddStores(t) {
 		srv, f := s3test.NewFake(t), s3test.By(s3test.Alice, 5)
 		var scratch atomic.Int64
 		handle := c.store(srv)

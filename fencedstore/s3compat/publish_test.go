@@ -199,6 +199,7 @@ func TestPublishShowsWhatABarePutObjectShows(t *testing.T) {
 		return &s
 	}
 	eachSite(t, func(t *testing.T, s *site) {
+		t.Helper()
 		for _, c := range []struct {
 			name string
 			size int
@@ -235,6 +236,7 @@ func TestPublishShowsWhatABarePutObjectShows(t *testing.T) {
 func TestPublishReplacesAnObjectInEightRequests(t *testing.T) {
 	t.Parallel()
 	eachSite(t, func(t *testing.T, s *site) {
+		t.Helper()
 		copied := map[string]string{"Fenced-Write": "of the old object"}
 		err := s.alice.Publish(t.Context(), s.older, s.key, strings.NewReader("new"), &s3compat.PublishOptions{Metadata: copied})
 		s3test.WantErr(t, "publish", err, nil)
@@ -307,6 +309,7 @@ func afterOnePart(fn stalling) io.Reader {
 func TestPublishOfABrokenBodyLeavesNothing(t *testing.T) {
 	t.Parallel()
 	eachSite(t, func(t *testing.T, s *site) {
+		t.Helper()
 		err := s.alice.Publish(t.Context(), s.older, s.key, afterOnePart(func() error { return io.ErrUnexpectedEOF }), nil)
 		wantOnly(t, "an error", err, io.ErrUnexpectedEOF)
 		s.wantTidy("after an error")
@@ -326,6 +329,7 @@ func TestPublishOfABrokenBodyLeavesNothing(t *testing.T) {
 func TestConcurrentPublishesTakeTurnsByKey(t *testing.T) {
 	t.Parallel()
 	eachSite(t, func(t *testing.T, s *site) {
+		t.Helper()
 		var wg sync.WaitGroup
 		for i := range 6 {
 			wg.Go(func() { s3test.WantErr(t, "one key", s.publish(s.alice, s.older, "new"), nil) })
@@ -347,6 +351,7 @@ func TestConcurrentPublishesTakeTurnsByKey(t *testing.T) {
 func TestLaterPublishOfAnotherProcessWithTheSameFenceWins(t *testing.T) {
 	t.Parallel()
 	eachSite(t, func(t *testing.T, s *site) {
+		t.Helper()
 		err := s.alice.Publish(t.Context(), s.older, s.key, afterOnePart(func() error { return s.publish(s.bob, s.older, "later") }), nil)
 		wantOnly(t, "the earlier write", err, s3compat.ErrContended)
 		s.want("afterwards", "later")

@@ -84,7 +84,7 @@ func (p *uploadProber) complete(r *register.Record) error {
 		answer := p.bucket.Complete(p.ctx, p.key, r)
 		shown, failed = p.bucket.Published(p.ctx, p.key)
 		if failed != nil || shown.Write == r.Write {
-			return nil
+			return nil //nolint:nilerr // failed was retried already, and is returned below
 		}
 		return answer
 	})

@@ -45,7 +45,7 @@ func (p *Publisher) takeTurn(ctx context.Context, t target) (release func(), err
 			return func() { p.turns.Delete(t); close(mine) }, nil
 		}
 		select {
-		case <-other.(chan struct{}): //nolint:forcetypeassert // the map has no other values
+		case <-other.(chan struct{}): //nolint:errcheck // the map has no other values
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
