@@ -23,9 +23,13 @@ import (
 // are more than 128 resources. store is added to the lock's stores if it is not among them. No
 // other of them may be on the same database.
 //
-// Send every statement through tx. The database refuses any other use of fn's context, or of the fence
-// in it, with an [ErrInvalidArgument] that also matches [fencedstore.ErrFenceReused]. That includes
-// reads, and locks that are taken inside fn. The lock's other stores accept the fence as usual.
+// Send every statement through tx. With fn's context, a wrapped handle, a Repo and the store refuse
+// reads and writes, with an [ErrInvalidArgument] that also matches [fencedstore.ErrFenceReused]. A bare
+// pool or handle cannot notice that mistake, and runs the statement unguarded and outside the
+// transaction. The lock's other stores accept the context's fence as usual.
+//
+// A lock that is taken inside fn guards the transaction too, from the first statement that has that
+// lock's context. [HandOver] is refused.
 //
 // DoTx returns nil if the transaction was committed. Unlike Do, it does so even if the release then
 // fails or finds the lock lost; that goes to Options.Logger and Hooks.Lost. After an error nothing was
@@ -34,9 +38,9 @@ import (
 //   - a [fencedstore.ErrUnknownOutcome] says that the answer to COMMIT may have been lost
 //   - a *postgres.CallbackError says that fn called tx.Commit itself, and failed afterwards
 //
-// The claim becomes durable with the first write that is committed after it. So if the transaction
-// writes nothing and the database crashes soon after, the previous holder can be accepted again.
-// For the same reason fn must not lower synchronous_commit; a session that has it lower is safe.
+// The transaction's commit also makes the claim durable. So if the transaction changes no row and the
+// database crashes soon after, the previous holder can be accepted again. For the same reason, fn must
+// not lower synchronous_commit. If the session has it lower already, DoTx flushes the claim as Do does.
 func DoTx[T any](ctx context.Context, l *Locker, store fencedstore.TxStore[T], resources []string, opts *AcquireOptions, fn func(ctx context.Context, tx T) error) error {
 	switch {
 	case l == nil:

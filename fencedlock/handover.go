@@ -94,6 +94,9 @@ func (l *Locker) handOver(ctx context.Context, validFor time.Duration, send func
 	if err := cmp.Or(checkContext(ctx), checkTTL("validFor", validFor), l.checkNoLegacy("hand over", first.fence.Resource)); err != nil {
 		return Ticket{}, err
 	}
+	if first.tx != nil {
+		return Ticket{}, invalid("ctx", "belongs to DoTx, whose transaction cannot commit after a hand-over: use Do")
+	}
 	h := &handOver{locker: l, locks: locks, validFor: validFor.Truncate(time.Millisecond)}
 	h.ticket = ticket.New(l.opts.Prefix, nil)
 	for _, k := range locks {

@@ -111,7 +111,8 @@
 // # Locks inside a transaction
 //
 // If a statement's context has a fence that its transaction lacks, that fence guards the
-// transaction from that statement until it ends, even if the lock is released sooner.
+// transaction from that statement until it ends, even if the lock is released sooner. That holds for
+// the wrappers and fencedlock.DoTx, but not for [Store.InTx], whose fences are fixed when it begins.
 //
 //   - Inside a savepoint, the wrappers guard again after a rollback to an earlier savepoint, and at
 //     the commit. Send ROLLBACK TO by itself, or it is an [ErrSavepoint].

@@ -9,6 +9,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/dialect"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 	"github.com/fenced-go/fenced/internal/onetx"
@@ -88,7 +89,7 @@ func (d sqlDriver) Begin(ctx context.Context) (onetx.Run[*sql.Tx], error) {
 // ClaimAndBegin implements [onetx.Driver].
 func (d sqlDriver) ClaimAndBegin(ctx context.Context) onetx.Run[*sql.Tx] {
 	claim, ok := d.store.claimer.Unflushed(ctx)
-	if !ok {
+	if !ok || !dialect.CanClaim(d.store.pool.Handle) {
 		return nil
 	}
 	wait, stop := d.store.claimer.UntilExhausted(ctx)

@@ -20,7 +20,9 @@ import (
 // overview. This holds for every call that takes a fence, so inside a large set each call guards
 // the whole set. [fencedstore.WithoutFences] leaves the other fences out.
 //
-// fn must send what belongs to the transaction through tx: anything else is not guarded.
+// fn must send what belongs to the transaction through tx: anything else is not guarded. Nor does a
+// lock that fn takes guard tx. For that, begin the transaction through [Store.RepoWith].
+//
 // Savepoints (tx.Begin) are fine. If fn calls tx.Commit, InTx returns the result of that commit. If
 // fn calls tx.Rollback, InTx returns fn's error or pgx.ErrTxClosed. COMMIT, ROLLBACK and similar
 // statements as SQL text are refused with a [fencedstore.ErrInvalidArgument], and roll the

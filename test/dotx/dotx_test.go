@@ -4,6 +4,7 @@ package dotx_test
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"fmt"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/lib/pq"
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
@@ -395,4 +397,108 @@ func readThenDeposit(ctx context.Context, tx handle) error {
 		return err
 	}
 	return tx.exec(ctx, "UPDATE account SET balance = $1 WHERE id = 1", n+1)
+}
+
+// The inner lock is released before the commit, so only its guard keeps the next holder from reading too early.
+func TestLockTakenInsideGuardsTheTransaction(t *testing.T) {
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s := newSite(t)
+		var wg sync.WaitGroup
+		for i := range 4 {
+			c := s.open(t, w, config{store: postgres.Options{EvictAfter: patience}})
+			wg.Go(func() {
+				for range 10 {
+					err := c.doTx(t.Context(), []string{fmt.Sprint("order/", i)}, func(ctx context.Context, tx handle) error {
+						err := c.locker.Do(ctx, one[0], nil, func(ctx context.Context, _ fencedstore.Fence) error { return readThenDeposit(ctx, tx) })
+						return errors.Join(err, tx.exec(ctx, "SELECT pg_sleep(0.005)"))
+					})
+					if err != nil {
+						t.Error(err)
+					}
+				}
+			})
+		}
+		wg.Wait()
+		s.wantBalance(t, "140")
+	})
+}
+
+func TestLockCannotBeHandedOverBeforeTheCommit(t *testing.T) {
+	forEach(t, quickWays, func(t *testing.T, w way) {
+		s := newSite(t)
+		c := s.open(t, w, config{})
+		must(t, c.doTx(t.Context(), one, afterDeposit(func(ctx context.Context, _ handle) error {
+			err := fencedlock.HandOver(ctx, time.Minute, func(context.Context, fencedlock.Ticket) error { return errWork })
+			if !errors.Is(err, fencedstore.ErrInvalidArgument) {
+				t.Errorf("got %v", err)
+			}
+			return nil
+		})))
+		s.wantBalance(t, "101")
+	})
+}
+
+// tracedConnector counts the failures of BeginTx, as a tracer above the wrapper would.
+type tracedConnector struct {
+	driver.Connector
+	failures *atomic.Int64
+}
+
+func (c tracedConnector) Connect(ctx context.Context) (driver.Conn, error) {
+	conn, err := c.Connector.Connect(ctx)
+	whole, _ := conn.(contextConn)
+	return tracedConn{whole, c.failures}, err
+}
+
+type contextConn interface {
+	driver.Conn
+	driver.ConnBeginTx
+	driver.ExecerContext
+	driver.QueryerContext
+	driver.NamedValueChecker
+}
+
+type tracedConn struct {
+	contextConn
+	failures *atomic.Int64
+}
+
+func (c tracedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
+	tx, err := c.contextConn.BeginTx(ctx, opts)
+	if err != nil {
+		c.failures.Add(1)
+	}
+	return tx, err
+}
+
+func TestTracerSeesNoFailureOnADriverThatIsNotQuick(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	inner, err := pq.NewConnector(s.url())
+	must(t, err)
+	connector, err := postgres.NewConnector(inner, nil)
+	must(t, err)
+	var failures atomic.Int64
+	db := sql.OpenDB(tracedConnector{connector, &failures})
+	defer func() { _ = db.Close() }()
+	store, err := postgres.NewSQL(db, nil)
+	must(t, err)
+	locker, opts := s.open(t, sqlOrdinary, config{}).locker, &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{store}}
+	for range 3 {
+		must(t, fencedlock.DoTx(t.Context(), locker, store, one, opts, statements(deposit).onSQL))
+	}
+	if n := failures.Load(); n != 0 {
+		t.Errorf("BeginTx has failed %d times", n)
+	}
+	s.wantBalance(t, "103")
+}
+
+func TestFunctionThatRollsBackIsToldSo(t *testing.T) {
+	forEach(t, allWays, func(t *testing.T, w way) {
+		err := newSite(t).open(t, w, config{}).doTx(t.Context(), one, func(ctx context.Context, tx handle) error { return tx.rollback(ctx) })
+		closed := errors.Is(err, sql.ErrTxDone) || errors.Is(err, pgx.ErrTxClosed)
+		if !closed || !strings.Contains(err.Error(), "rolled the transaction back") {
+			t.Errorf("got %v", err)
+		}
+	})
 }

@@ -56,7 +56,7 @@ func (o *OneTx) Run(ctx context.Context, fn func(tx *sql.Tx) error) error {
 	defer o.end()
 	err := fn(o.tx)
 	if err == nil && !o.commitTried {
-		return guard.WithCause(ctx, o.tx.Commit())
+		return o.commit(ctx)
 	}
 	switch {
 	case err == nil:
@@ -67,6 +67,14 @@ func (o *OneTx) Run(ctx context.Context, fn func(tx *sql.Tx) error) error {
 		return fmt.Errorf("%w; %w", err, o.commitErr)
 	}
 	return err
+}
+
+func (o *OneTx) commit(ctx context.Context) error {
+	err := o.tx.Commit()
+	if !o.commitTried && errors.Is(err, sql.ErrTxDone) && ctx.Err() == nil {
+		return fmt.Errorf("%s: the function rolled the transaction back: %w", o.Package, err)
+	}
+	return guard.WithCause(ctx, err)
 }
 
 func (o *OneTx) end() {

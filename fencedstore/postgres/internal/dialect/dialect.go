@@ -4,6 +4,7 @@ package dialect
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
@@ -16,7 +17,8 @@ import (
 
 // Postgres is the dialect of one connector.
 type Postgres struct {
-	idle pgguard.IdleFunc
+	idle    pgguard.IdleFunc
+	batches atomic.Bool
 
 	mu        sync.Mutex
 	lastReset time.Time // see shouldReplace
@@ -24,6 +26,16 @@ type Postgres struct {
 
 // New returns the dialect of a connector whose transactions have the given idle timeout.
 func New(idle pgguard.IdleFunc) *Postgres { return &Postgres{idle: idle} }
+
+// CanClaim reports whether h is known to be wrapped, and on a driver that can send a claim with BEGIN.
+func CanClaim(h *sqlwrap.Handle) bool {
+	c := h.Connector()
+	if c == nil {
+		return false
+	}
+	p, ok := c.Dialect().(*Postgres)
+	return ok && p.batches.Load()
+}
 
 // Scan implements [sqlwrap.Dialect].
 func (*Postgres) Scan(query string) sqltext.Text { return sqlscan.Classify(query) }
@@ -43,6 +55,7 @@ func (p *Postgres) NewSession(_ context.Context, conn *sqlwrap.Conn) (sqlwrap.Se
 	case "github.com/jackc/pgx/v5/stdlib":
 		if pgxConn := pgxconn.FromDriver(conn.Driver()); pgxConn != nil {
 			s.open = openBatched(pgxConn, s.open)
+			p.batches.Store(true)
 		}
 	case "github.com/lib/pq":
 		s.open = s.openWith((&statementCache{conn: conn}).run)

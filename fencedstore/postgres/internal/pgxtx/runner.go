@@ -37,16 +37,17 @@ func (r *Runner) InTx(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions
 	if fn == nil {
 		return pgerr.Package.Invalid("fn", "is nil")
 	}
-	run, err := r.Begin(ctx, fs, opts)
+	t, err := r.begin(ctx, fs, opts, r.guarder(ctx), false)
 	if err != nil {
 		return err
 	}
-	return run(ctx, fn)
+	return t.run(ctx, fn)
 }
 
-// Begin is the first half of [Runner.InTx], and returns the second.
+// Begin is the first half of [Runner.InTx], and returns the second. Unlike there, the fences of the
+// statements' contexts join the transaction.
 func (r *Runner) Begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions) (onetx.Run[pgx.Tx], error) {
-	t, err := r.begin(ctx, fs, opts, r.guarder(ctx), false)
+	t, err := r.begin(ctx, fs, opts, r.guarder(ctx), true)
 	if err != nil {
 		return nil, err
 	}
@@ -67,7 +68,7 @@ func (r *Runner) ClaimAndBegin(ctx context.Context, conn *pgxconn.Conn, claim pg
 	if err != nil {
 		return nil
 	}
-	return r.track(conn, tx, fs, g, false).run
+	return r.track(conn, tx, fs, g, true).run
 }
 
 // guarder returns a Guarder whose transaction does not stay idle beyond the deadline of ctx.
