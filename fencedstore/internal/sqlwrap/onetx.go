@@ -22,6 +22,7 @@ type OneTx struct {
 	// Conn is closed when the transaction has ended, or could not begin. It may be nil.
 	Conn *sql.Conn
 
+	ctx         context.Context // of Begin; its end rolls back
 	tx          *sql.Tx
 	guarded     bool
 	commitTried bool
@@ -42,6 +43,7 @@ func (o *OneTx) Begin(ctx context.Context, db Beginner, opts *sql.TxOptions) (er
 			o.end()
 		}
 	}()
+	o.ctx = ctx
 	if o.tx, err = db.BeginTx(context.WithValue(ctx, oneTxKey{}, o), opts); err != nil {
 		return guard.WithCause(ctx, err)
 	}
@@ -52,11 +54,11 @@ func (o *OneTx) Begin(ctx context.Context, db Beginner, opts *sql.TxOptions) (er
 }
 
 // Run is an onetx.Run.
-func (o *OneTx) Run(ctx context.Context, fn func(tx *sql.Tx) error) error {
+func (o *OneTx) Run(_ context.Context, fn func(tx *sql.Tx) error) error {
 	defer o.end()
 	err := fn(o.tx)
 	if err == nil && !o.commitTried {
-		return o.commit(ctx)
+		return o.commit()
 	}
 	switch {
 	case err == nil:
@@ -69,12 +71,12 @@ func (o *OneTx) Run(ctx context.Context, fn func(tx *sql.Tx) error) error {
 	return err
 }
 
-func (o *OneTx) commit(ctx context.Context) error {
+func (o *OneTx) commit() error {
 	err := o.tx.Commit()
-	if !o.commitTried && errors.Is(err, sql.ErrTxDone) && ctx.Err() == nil {
+	if !o.commitTried && errors.Is(err, sql.ErrTxDone) && o.ctx.Err() == nil {
 		return fmt.Errorf("%s: the function rolled the transaction back: %w", o.Package, err)
 	}
-	return guard.WithCause(ctx, err)
+	return guard.WithCause(o.ctx, err)
 }
 
 func (o *OneTx) end() {
