@@ -151,7 +151,7 @@ func TestContextIsRefusedBesideTheTransaction(t *testing.T) {
 			},
 		} {
 			for _, names := range [][]string{one, two} {
-				err := c.doTx(t.Context(), names, afterDeposit(func(ctx context.Context, _ handle) error { return beside(ctx) }))
+				err := c.doTx(t.Context(), names, func(ctx context.Context, _ handle) error { return beside(ctx) })
 				if !errors.Is(err, fencedstore.ErrInvalidArgument) || !errors.Is(err, fencedstore.ErrFenceReused) || !strings.Contains(err.Error(), "use the tx") {
 					t.Errorf("%s under %v: got %v", name, names, err)
 				}
