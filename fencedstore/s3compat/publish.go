@@ -28,18 +28,19 @@ type PublishOptions struct {
 	// or replaces the name "fenced-write".
 	Metadata map[string]string
 	// Size is as in [PutOptions]: only a body of more than 10 000 times Options.PartSize needs it.
+	// Such a size makes the parts larger.
 	Size int64
 }
 
 // Publish writes an ordinary object under key, which is a whole key of the bucket. Any S3 client can
-// read the object. The body may have any size, and needs at most five times Options.PartSize of
-// memory. The object gets the encryption and the ACL of the Store's [Options], and keeps nothing of
+// read the object. The body may have any size, and needs the memory of at most five parts; see
+// PublishOptions.Size. Publish does not interrupt a Read of the body, even if ctx has ended. The object gets the encryption and the ACL of the Store's [Options], and keeps nothing of
 // the object that it replaces.
 //
 // When Publish returns nil, readers see the object. Once a newer fence of the resource is claimed,
 // no request of this call changes the object. Always write a key under the same resource: two
 // resources do not fence each other. There is no fenced delete, and several keys change one by one.
-// Concurrent calls for one key take turns.
+// Concurrent calls for one key take turns. Under one fence, 128 calls run at once and the others wait.
 //
 // The object is a multipart upload, so its ETag is not the MD5 of its content. The first call of a
 // Store tests in about ten requests that the store completes an upload only once.

@@ -78,6 +78,11 @@ type completion struct {
 
 	record  *register.Record
 	untried bool // no completion of the upload can have had an effect yet
+	// maxWait, unless 0, limits the wait for the object of an upload that has ended.
+	maxWait time.Duration
+
+	abortedFor    error // the answer with which its completions kept failing
+	unconditional bool  // the store has refused a condition that holds
 
 	shown   bool  // the object was seen
 	refusal error // why the only completion had no effect
@@ -88,30 +93,52 @@ type progress int
 
 const (
 	stillOpen progress = iota // the upload is open, and worth another try
+	changed                   // the next completion will go differently
 	awaited                   // it has ended, and its object may yet show
 	settled                   // its object has shown, or never will
 )
 
 func (c *completion) run(ctx context.Context) error {
+	var giveUpAt time.Time
 	for i := 0; ; i++ {
 		if err := bucket.Pause(ctx, i); err != nil {
 			return c.waiting(err)
 		}
-		var got progress
-		var failed error // of requests that were retried already
-		err := c.Bucket.Retry(ctx, func() error {
-			answer := c.Bucket.Complete(ctx, c.key, c.record)
-			got, failed = c.judge(ctx, answer)
-			if failed == nil && got == stillOpen {
-				return answer
-			}
-			return nil
-		})
-		err = cmp.Or(failed, err)
-		if err != nil || got == settled {
+		got, err := c.attempt(ctx)
+		switch {
+		case err != nil || got == settled:
 			return c.waiting(err)
+		case got != awaited || c.maxWait == 0:
+		case giveUpAt.IsZero():
+			giveUpAt = time.Now().Add(c.maxWait)
+		case time.Now().After(giveUpAt):
+			return c.waiting(cmp.Or(c.abortedFor, errNotShown))
 		}
 	}
+}
+
+// attempt sends completions until one ends the upload, or retries are used up. If only the completions
+// have failed by then, it aborts the upload, which would otherwise block all claims.
+func (c *completion) attempt(ctx context.Context) (got progress, _ error) {
+	var failed error // of requests that were retried already
+	err := c.Bucket.Retry(ctx, func() error {
+		record := *c.record
+		record.Conditional = record.Conditional && !c.unconditional
+		answer := c.Bucket.Complete(ctx, c.key, &record)
+		got, failed = c.judge(ctx, answer)
+		if failed == nil && got == stillOpen {
+			return answer
+		}
+		return nil
+	})
+	if err == nil || c.abortedFor != nil || bucket.Ended(ctx) != nil || bucket.Classify(err) != bucket.Ambiguous {
+		return got, cmp.Or(failed, err)
+	}
+	if abortErr := c.Bucket.AbortUpload(ctx, bucket.Upload{Key: c.key, ID: c.record.Upload}); abortErr != nil {
+		return got, errors.Join(err, abortErr)
+	}
+	c.abortedFor = err
+	return changed, nil
 }
 
 // waiting adds to an error for how long claims will wait.
@@ -136,9 +163,13 @@ func (c *completion) judge(ctx context.Context, answer error) (progress, error) 
 		return settled, err
 	}
 	c.record = current
-	replaced := shown.ETag != current.Over // by a program that is not fenced
+	replaced := c.isReplaced(ctx, shown)
 	upload := bucket.Upload{Key: c.key, ID: current.Upload}
+	keyIsFree := current.Over == "" && !replaced
 	switch {
+	case keyIsFree && !c.unconditional && bucket.Classify(answer) == bucket.Lost: // versitygw, over a delete marker
+		c.unconditional, c.untried = true, only
+		return changed, nil
 	case bucket.RefusesUpload(answer), replaced && bucket.IsConflict(answer):
 		if err := c.Bucket.AbortUpload(ctx, upload); err != nil {
 			return stillOpen, errors.Join(answer, err)
@@ -156,6 +187,15 @@ func (c *completion) judge(ctx context.Context, answer error) (progress, error) 
 	return awaited, c.startWaiting(ctx)
 }
 
+// isReplaced reports whether a program that is not fenced has changed or deleted the previous object.
+func (c *completion) isReplaced(ctx context.Context, shown bucket.Shown) bool {
+	if shown.ETag != "" || c.record.Over == "" {
+		return shown.ETag != c.record.Over
+	}
+	_, _, err := c.Bucket.Get(ctx, c.key, 0) // the 404 of a HEAD may be a proxy's
+	return bucket.IsAbsent(err)
+}
+
 // explainRefusal gives a class to a completion whose condition has failed.
 func explainRefusal(answer error, replaced bool) error {
 	switch {
@@ -164,7 +204,7 @@ func explainRefusal(answer error, replaced bool) error {
 	case replaced:
 		return errOtherWriter
 	}
-	return fmt.Errorf("%w: a condition fails although the object has not changed; is there a delete marker? %w", s3err.ErrConditionsUnsupported, answer)
+	return fmt.Errorf("%w: a condition fails although the object has not changed: %w", s3err.ErrConditionsUnsupported, answer)
 }
 
 // startWaiting sets the time for which claims wait for the object of an upload that has ended. A

@@ -5,6 +5,7 @@ package publish
 
 import (
 	"context"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -26,7 +27,7 @@ type Publisher struct {
 	// Now tells the time of the store.
 	Now func() time.Time
 
-	turns       sync.Map             // a channel for each target in use, which is closed after the use
+	turns       sync.Map             // a channel for each target or slot in use, which is closed after the use
 	conditional atomic.Pointer[bool] // what the probe has found; nil until it has passed
 }
 
@@ -36,20 +37,49 @@ type target struct {
 	key string
 }
 
-// takeTurn waits until no other call uses t.
-func (p *Publisher) takeTurn(ctx context.Context, t target) (release func(), err error) {
-	mine := make(chan struct{})
+// maxWrites is how many writes of one fence run at once. Their records fit a register even with the
+// longest keys, unless they have very many parts.
+const maxWrites = 128
+
+// slot is one of the maxWrites places of a fence.
+type slot struct {
+	f fencedstore.Fence
+	n int
+}
+
+// takeSlot waits until fewer than maxWrites calls write under f.
+func (p *Publisher) takeSlot(ctx context.Context, f fencedstore.Fence) (release func(), err error) {
+	for n := range maxWrites {
+		if release, _ := p.tryTurn(slot{f, n}); release != nil {
+			return release, nil
+		}
+	}
+	return p.takeTurn(ctx, slot{f, rand.N(maxWrites)})
+}
+
+// takeTurn waits until no other call uses what, a target or a slot.
+func (p *Publisher) takeTurn(ctx context.Context, what any) (release func(), err error) {
 	for {
-		other, taken := p.turns.LoadOrStore(t, mine)
-		if !taken {
-			return func() { p.turns.Delete(t); close(mine) }, nil
+		release, freed := p.tryTurn(what)
+		if release != nil {
+			return release, nil
 		}
 		select {
-		case <-other.(chan struct{}): //nolint:errcheck // the map has no other values
+		case <-freed:
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
 	}
+}
+
+// tryTurn returns release if what is free, and otherwise a channel to wait on.
+func (p *Publisher) tryTurn(what any) (release func(), freed <-chan struct{}) {
+	mine := make(chan struct{})
+	other, taken := p.turns.LoadOrStore(what, mine)
+	if taken {
+		return nil, other.(chan struct{}) //nolint:errcheck // the map has no other values
+	}
+	return func() { p.turns.Delete(what); close(mine) }, nil
 }
 
 // probe tests the store until it has passed once, and reports whether completions get a condition.

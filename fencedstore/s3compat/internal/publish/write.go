@@ -16,7 +16,10 @@ import (
 
 const op = "publish"
 
-var errOtherWriter = fmt.Errorf("%w: another process has written the key meanwhile", s3err.ErrContended)
+var (
+	errOtherWriter = fmt.Errorf("%w: another process has written the key meanwhile", s3err.ErrContended)
+	errNotShown    = errors.New("the key does not show the new object")
+)
 
 // write is one call of [Publisher.Write].
 type write struct {
@@ -39,6 +42,11 @@ func (p *Publisher) Write(ctx context.Context, f fencedstore.Fence, o bucket.Obj
 		return err
 	}
 	defer release()
+	releaseSlot, err := p.takeSlot(ctx, f)
+	if err != nil {
+		return err
+	}
+	defer releaseSlot()
 	if err := w.announce(ctx); err != nil {
 		return withoutEffect(err)
 	}
@@ -158,7 +166,7 @@ func (w *write) abandon(ctx context.Context) {
 // complete publishes the committed upload. Only the removal of its record shows that no
 // successor has given up on it, so success needs that too.
 func (w *write) complete(ctx context.Context) error {
-	c := &completion{Publisher: w.Publisher, target: w.target, record: &w.record, untried: true}
+	c := &completion{Publisher: w.Publisher, target: w.target, record: &w.record, untried: true, maxWait: w.Bucket.SettleTimeout}
 	err := c.run(ctx)
 	if err == nil {
 		err = w.remove(ctx, w.target, &w.record)
@@ -172,7 +180,7 @@ func (w *write) complete(ctx context.Context) error {
 	case c.refusal != nil:
 		return c.refusal
 	default:
-		err = errors.New("the upload has ended, but the key has another object")
+		err = fmt.Errorf("the upload has ended: %w", errNotShown)
 	}
 	return &fencedstore.UnknownOutcomeError{Op: op, Fence: w.f, Err: withoutEffect(err)}
 }

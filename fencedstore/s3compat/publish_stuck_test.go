@@ -1,0 +1,108 @@
+package s3compat_test
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
+)
+
+// rejecting returns a Store that gives up soon, and for whose requests on the site's key reject may answer.
+func (s *site) rejecting(reject func(r *http.Request) (status int, code string)) *s3compat.Store {
+	return s3test.Open(s.t, s3test.Rejecting(s.t, s.srv, func(r *http.Request) (int, string) {
+		if !strings.HasSuffix(r.URL.Path, s.key) {
+			return 0, ""
+		}
+		return reject(r)
+	}), &s3compat.Options{Prefix: s.prefix, SettleTimeout: s3test.Briefly})
+}
+
+func asksToComplete(r *http.Request) bool {
+	return r.Method == http.MethodPost && r.URL.Query().Has("uploadId")
+}
+
+// versitygw answers so for a key that is a folder, and when the joined object does not fit its disk.
+func TestCompletionThatAlwaysFailsBlocksNoClaimForGood(t *testing.T) {
+	t.Parallel()
+	eachSite(t, func(t *testing.T, s *site) {
+		t.Helper()
+		store := s.rejecting(func(r *http.Request) (int, string) {
+			if asksToComplete(r) {
+				return http.StatusInternalServerError, "InternalError"
+			}
+			return 0, ""
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), s3test.Within)
+		defer cancel()
+		wantOnly(t, "publish", store.Publish(ctx, s.older, s.key, strings.NewReader("new"), nil), fencedstore.ErrUnknownOutcome)
+		if ctx.Err() != nil {
+			t.Error("Publish has waited for as long as claims do")
+		}
+		s3compat.SetNow(store, fourMinutesLater)
+		s3test.WantErr(t, "a claim after the time", s.claimWithin(store, s.newer, s3test.Within), nil)
+		s.want("afterwards", "old")
+		s.wantTidy("afterwards")
+	})
+}
+
+// On a versioned bucket, versitygw takes a delete marker for an object.
+func TestPublishCreatesAKeyThatHasADeleteMarker(t *testing.T) {
+	t.Parallel()
+	s := fakeSite(t)
+	s3test.Remove(t, s.srv, s.key)
+	store := s.rejecting(func(r *http.Request) (int, string) {
+		if asksToComplete(r) && r.Header.Get("If-None-Match") != "" {
+			return http.StatusPreconditionFailed, "PreconditionFailed"
+		}
+		return 0, ""
+	})
+	s3test.WantErr(t, "publish", s.publish(store, s.older, "new"), nil)
+	s.want("afterwards", "new")
+	s.wantTidy("afterwards")
+}
+
+func TestBare404OfAProxyDoesNotEndTheWaitForACompletion(t *testing.T) {
+	t.Parallel()
+	s := fakeSite(t)
+	s.leaveCommitted()
+	s.wantWaiting(s.rejecting(func(r *http.Request) (int, string) {
+		switch {
+		case asksToComplete(r):
+			return http.StatusNotFound, "NoSuchUpload"
+		case r.Method == http.MethodHead:
+			return http.StatusNotFound, ""
+		}
+		return 0, ""
+	}))
+}
+
+func TestMorePublishesThanFitTheRegisterWaitTheirTurn(t *testing.T) {
+	t.Parallel()
+	const calls = 300 // of 2 KiB each
+	s := fakeSite(t)
+	s3test.Claim(t, s.bob, s.newer)
+	folder := strings.Repeat("folder/", 140)
+	var failed atomic.Int64
+	var wg sync.WaitGroup
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	for i := range calls {
+		wg.Go(func() {
+			if err := s.bob.Publish(ctx, s.newer, fmt.Sprint(folder, i), strings.NewReader("v"), nil); err != nil && failed.Add(1) == 1 {
+				t.Errorf("the first failure: %.200s", strings.ReplaceAll(err.Error(), folder, ""))
+			}
+		})
+	}
+	wg.Wait()
+	if n := len(s3test.Objects(t, s.srv, folder)); n != calls {
+		t.Errorf("got %d objects, want %d", n, calls)
+	}
+}
