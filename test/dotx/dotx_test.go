@@ -402,14 +402,15 @@ func readThenDeposit(ctx context.Context, tx handle) error {
 // The inner lock is released before the commit, so only its guard keeps the next holder from reading too early.
 func TestLockTakenInsideGuardsTheTransaction(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		s := newSite(t)
+		// The process knows such locks by name alone, and lets no other test evict a holder of that name.
+		s, wallet := newSite(t), "wallet/"+string(w)
 		var wg sync.WaitGroup
 		for i := range 4 {
 			c := s.open(t, w, config{store: postgres.Options{EvictAfter: patience}})
 			wg.Go(func() {
 				for range 10 {
 					err := c.doTx(t.Context(), []string{fmt.Sprint("order/", i)}, func(ctx context.Context, tx handle) error {
-						err := c.locker.Do(ctx, one[0], nil, func(ctx context.Context, _ fencedstore.Fence) error { return readThenDeposit(ctx, tx) })
+						err := c.locker.Do(ctx, wallet, nil, func(ctx context.Context, _ fencedstore.Fence) error { return readThenDeposit(ctx, tx) })
 						return errors.Join(err, tx.exec(ctx, "SELECT pg_sleep(0.005)"))
 					})
 					if err != nil {
