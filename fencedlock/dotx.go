@@ -69,7 +69,7 @@ func DoTx[T any](ctx context.Context, l *Locker, store fencedstore.TxStore[T], r
 		a.tx.cancel()
 	}()
 	if err := a.run(ctx); err != nil {
-		return a.tx.explain(a, err)
+		return a.explainSharedDatabase(err)
 	}
 	a.tx.acquired = true
 	set := a.lockSet()
@@ -155,9 +155,9 @@ func (c *txClaim) claimAndBegin(ctx context.Context, a *acquisition) (claimed bo
 	return claimed, nil
 }
 
-// explain adds advice to the error of a failed acquisition. Two stores on one database claim the
-// same ID with different holders.
-func (c *txClaim) explain(a *acquisition, err error) error {
+// explainSharedDatabase adds advice to the error of a failed DoTx. Two stores on one database
+// claim the same ID with different holders.
+func (a *acquisition) explainSharedDatabase(err error) error {
 	if len(a.members[0].lock.stores) == 1 || !errors.Is(err, fencedstore.ErrFenceReused) {
 		return err
 	}

@@ -54,8 +54,11 @@ func (d pgxDriver) Begin(ctx context.Context) (onetx.Run[pgx.Tx], error) {
 // ClaimAndBegin implements [onetx.Driver].
 func (d pgxDriver) ClaimAndBegin(ctx context.Context) onetx.Run[pgx.Tx] {
 	s := d.store
+	if s.opts.ClaimDB != nil { // the working role may have no right to claim
+		return nil
+	}
 	claim, ok := s.claimer.Unflushed(ctx)
-	if !ok || s.opts.ClaimDB != nil { // the working role may have no right to claim
+	if !ok {
 		return nil
 	}
 	wait, stop := s.claimer.UntilExhausted(ctx)
@@ -64,7 +67,6 @@ func (d pgxDriver) ClaimAndBegin(ctx context.Context) onetx.Run[pgx.Tx] {
 	if err != nil {
 		return nil
 	}
-	stop()
 	return s.runner.ClaimAndBegin(ctx, conn, claim, s.database.Fences(ctx), d.opts)
 }
 
@@ -88,8 +90,11 @@ func (d sqlDriver) Begin(ctx context.Context) (onetx.Run[*sql.Tx], error) {
 
 // ClaimAndBegin implements [onetx.Driver].
 func (d sqlDriver) ClaimAndBegin(ctx context.Context) onetx.Run[*sql.Tx] {
+	if !dialect.CanClaim(d.store.pool.Handle) {
+		return nil
+	}
 	claim, ok := d.store.claimer.Unflushed(ctx)
-	if !ok || !dialect.CanClaim(d.store.pool.Handle) {
+	if !ok {
 		return nil
 	}
 	wait, stop := d.store.claimer.UntilExhausted(ctx)
@@ -98,7 +103,6 @@ func (d sqlDriver) ClaimAndBegin(ctx context.Context) onetx.Run[*sql.Tx] {
 	if err != nil {
 		return nil
 	}
-	stop()
 	tx := &sqlwrap.OneTx{Package: pkg, Callback: pgerr.New.Callback, Claim: (*txguard.Statement)(&claim), Conn: conn}
 	if tx.Begin(ctx, conn, &d.opts) != nil {
 		return nil
