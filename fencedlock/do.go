@@ -58,6 +58,10 @@ func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, 
 // arrival, unless Options.Unfair is set. Waiters of one Locker share a place, and get up to eight
 // turns in a row. A lock with less than half of its TTL left is renewed before Acquire returns it.
 //
+// The lock alone guards no write, because ctx does not carry its fence. Give your queries the
+// context from [Lock.Context], as the example "LockAndUnlock" does. If a lock with stores is
+// released, and nobody has asked for its context or its fence, the Locker logs a warning, once.
+//
 // If ctx ends first, the error matches ctx.Err and [fencedstore.Cause]. If the resource was held
 // when Redis last answered, it also matches [ErrHeld]. Acquire sends nothing if ctx has already
 // ended, and tries once if ctx is about to end.
@@ -175,6 +179,8 @@ func (a *acquisition) run(ctx context.Context) error {
 	for _, m := range a.members {
 		m.events().acquired(Acquisition{Waited: waited, Attempts: m.attempts})
 	}
+	first := a.members[0].lock
+	first.unused.Store(len(first.stores) > 0)
 	a.finished = true
 	return nil
 }

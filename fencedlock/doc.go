@@ -14,7 +14,7 @@
 //
 // Do acquires the lock, claims its fence at every store, calls the function, and releases the lock.
 // The function's context carries the fence, and ends when the lock is lost. To do these steps
-// yourself, use [Locker.Acquire] and [Lock]. [DoTx] is a cheaper Do for one Postgres transaction.
+// yourself, use [Locker.Acquire] and [Lock.Context]. [DoTx] is a cheaper Do for one Postgres transaction.
 // [HandOver] and [Locker.DoTicket] pass a held lock to another process.
 //
 // # Guarantees
@@ -129,8 +129,8 @@
 //	redsync                 bsm/redislock              fencedlock
 //	New(pool)               New                        New
 //	New(pools...)                                      NewQuorum
-//	LockContext             Obtain, RetryStrategy      Do, Acquire
-//	TryLockContext          Obtain                     TryDo, TryAcquire
+//	LockContext             Obtain, RetryStrategy      Do, or Acquire and Lock.Context
+//	TryLockContext          Obtain                     TryDo, or TryAcquire and Lock.Context
 //	WithTries               LimitRetry                 a deadline on the context of Acquire
 //	WithExpiry              the ttl argument           Options.TTL, or AcquireOptions.MaxHold
 //	ExtendContext           Refresh                    automatic

@@ -39,6 +39,9 @@ type Lock struct {
 	lateAcquire *cleanup.Orphan
 	// handingOver is set while the lock's contexts outlast its lease: see [HandOver].
 	handingOver atomic.Bool
+	// unused is set while the lock has claimed in a store, and its holder has not asked for the
+	// context or the fence. The first lock stands for a set.
+	unused atomic.Bool
 
 	releaseMu    sync.Mutex // held during a release; guards the fields below, also those of the rest of a set
 	releaseState releaseState
@@ -58,6 +61,14 @@ func (k *Lock) check() error {
 // Fence returns the lock's fence. It stays the same after the lock has ended, and stores accept it
 // until a successor has claimed.
 func (k *Lock) Fence() fencedstore.Fence {
+	if k != nil {
+		k.unused.Store(false)
+	}
+	return k.peekFence()
+}
+
+// peekFence is Fence for printing, which does not count as a use of the lock.
+func (k *Lock) peekFence() fencedstore.Fence {
 	if k == nil {
 		return fencedstore.Fence{}
 	}
@@ -133,6 +144,7 @@ func (k *Lock) Context(parent context.Context) (context.Context, context.CancelF
 	if k.check() != nil {
 		return noLockContext(parent)
 	}
+	k.unused.Store(false)
 	return k.bind(k.events().working(parent))
 }
 
@@ -201,7 +213,7 @@ func (l *Locker) blockedBy(ctx context.Context, k *Lock) bool {
 }
 
 // String names the lock's tenure, without its holder.
-func (k *Lock) String() string { return fmt.Sprintf("lock with %v", k.Fence()) }
+func (k *Lock) String() string { return fmt.Sprintf("lock with %v", k.peekFence()) }
 
 // Format implements [fmt.Formatter]: every verb prints what String returns, and so hides the holder.
 func (k *Lock) Format(s fmt.State, _ rune) {

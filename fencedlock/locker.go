@@ -42,6 +42,8 @@ type Locker struct {
 	// served says that Redis has answered an acquire. Until then a failure is more likely a
 	// wrong address than an outage.
 	served atomic.Bool
+	// warnedUnused says that warnIfUnused has logged its warning.
+	warnedUnused atomic.Bool
 	// checkHooksAt is when takeFromQueue next checks the go-redis hooks, on the monotonic clock.
 	checkHooksAt atomic.Int64
 }

@@ -117,6 +117,14 @@ func (s *LockSet) check() error {
 
 // Fences returns the fences of the locks, sorted by resource, in a new slice.
 func (s *LockSet) Fences() []fencedstore.Fence {
+	if s.check() == nil {
+		s.locks[0].unused.Store(false)
+	}
+	return s.peekFences()
+}
+
+// peekFences is Fences for printing, which does not count as a use of the locks.
+func (s *LockSet) peekFences() []fencedstore.Fence {
 	if s == nil {
 		return nil
 	}
@@ -151,6 +159,7 @@ func (s *LockSet) Context(parent context.Context) (context.Context, context.Canc
 	if s.check() != nil {
 		return noLockContext(parent)
 	}
+	s.locks[0].unused.Store(false)
 	parent = s.locks[0].events().working(parent)
 	tenures := make([]fencedstore.Tenure, len(s.locks))
 	for i, k := range s.locks {
@@ -209,7 +218,9 @@ func (e *setError) Error() string {
 func (e *setError) Unwrap() []error { return e.errs }
 
 // Format implements [fmt.Formatter]: every verb prints the fences, without their holders.
-func (s *LockSet) Format(w fmt.State, _ rune) { _, _ = fmt.Fprintf(w, "locks with %v", s.Fences()) }
+func (s *LockSet) Format(w fmt.State, _ rune) {
+	_, _ = fmt.Fprintf(w, "locks with %v", s.peekFences())
+}
 
 // LogValue implements [slog.LogValuer] by [fencedstore.LogFences].
-func (s *LockSet) LogValue() slog.Value { return fencedstore.LogFences(s.Fences()...) }
+func (s *LockSet) LogValue() slog.Value { return fencedstore.LogFences(s.peekFences()...) }

@@ -134,6 +134,9 @@ func (s *shell) wantExit(p *testenv.Process, code int, pattern string) {
 	if p.ExitCode() != code || !regexp.MustCompile("(?s)"+pattern).MatchString(out) || strings.Contains(out, "sesame") || strings.ContainsAny(out, "\x1b\u009b") {
 		s.t.Errorf("got exit %d and %.2000q, want %d and %s", p.ExitCode(), out, code, pattern)
 	}
+	if strings.Contains(out, "Lock.Context") {
+		s.t.Errorf("got %.2000q, with advice that is for Go programs", out)
+	}
 }
 
 func (s *shell) want(line string, code int, pattern string) {

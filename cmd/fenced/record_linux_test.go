@@ -253,3 +253,14 @@ func TestOutageAfterTheJobKeepsItsStatus(t *testing.T) {
 	s.write("go", "")
 	s.wantExit(p, 0, "not recorded")
 }
+
+func TestFailedJobWhoseLockIsGoneIsShutOut(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.write("job", "echo $FENCED_FENCE_ID > id; "+untilGo+"; exit 3")
+	job := s.start("fenced run job -- sh job", "ready")
+	s.redis.Do(t, "FLUSHALL")
+	s.write("go", "")
+	s.wantExit(job, 76, "^ready\ndone\nfenced: [^\n]*lost[^\n]*\n$")
+	s.want("test $(fenced status job --json | jq .mark.id) -gt $(cat id)", 0, "^$")
+}

@@ -112,6 +112,7 @@ func ClaimIfFree(ctx context.Context, locker *fencedlock.Locker, name string) er
 	} else if err != nil {
 		return err
 	}
+	_ = lock.Fence() // the claim was the purpose: no warning about an unused lock
 	return lock.Release(ctx)
 }
 

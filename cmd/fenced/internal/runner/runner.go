@@ -150,6 +150,7 @@ func lookPath(name string) (string, error) {
 // abandon ends a run whose command has not started.
 func (r *runner) abandon(ctx context.Context, err error) error {
 	if r.lock != nil {
+		_ = r.lock.Fence()         // nothing was written: no warning about an unused lock
 		_ = r.lock.ReleaseNow(ctx) // or it expires
 	}
 	return err
