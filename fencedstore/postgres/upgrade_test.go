@@ -63,6 +63,7 @@ func sent() map[string]string {
 	}
 	for name, st := range map[string]pgsql.Statement{
 		"claim": pgsql.Claim(f, 0), "claim_many": pgsql.ClaimMany(nil), "take_over": pgsql.TakeOver(f, 0, 0), "holders": pgsql.Holders(""),
+		"claim_unflushed": pgsql.ClaimUnflushed(f, 0), "claim_many_unflushed": pgsql.ClaimManyUnflushed(nil),
 		"guard": guard(1, 0)[0], "guard_caller": pgsql.GuardOutsideSavepoints(txguard.Fences{All: []fencedstore.Fence{f}}, 0)[0], "guard_many": guard(2, 0)[0],
 		"guard_optional_args": guard(2, 1)[0], "guard_optional": guard(2, 1)[1], "guard_optional_large": guard(100, 1)[1],
 		"evict": pgsql.Evict(""), "forget": pgsql.Forget(0, 0, false), "raise": pgsql.Raise(0), "marks": pgsql.Marks(nil), "once": pgsql.Once("", 0, 0),
@@ -420,6 +421,22 @@ func claimGroup(t *testing.T, texts testenv.Release) {
 	if err := s.InTx(t.Context(), newer, pgtest.Noop); err != nil {
 		t.Errorf("after a skipped claim: %v", err)
 	}
+}
+
+func TestUnflushedClaimsOfEachReleaseCount(t *testing.T) {
+	t.Parallel()
+	eachRelease(t, claimUnflushed, "claim_unflushed")
+}
+
+func claimUnflushed(t *testing.T, texts testenv.Release) {
+	t.Helper()
+	s, pool := pgtest.SetUp(t)
+	old := frozen{t, pool, texts, ""}
+	first, second, third := pgtest.Claim(t, s, "r", 1), pgtest.NewFence("r", 2), pgtest.NewFence("r", 3)
+	old.scan("claim_unflushed", []any{second.Resource, second.ID, []byte(second.Holder), pgtest.Within.Milliseconds()}, nil)
+	refuses(t, "after an unflushed claim", today{s}, first, second)
+	old.scan("claim_many_unflushed", frozenArrays(third), nil)
+	refuses(t, "after an unflushed group claim", today{s}, second, third)
 }
 
 func TestEachReleaseSeesAndEvictsAHolderOfToday(t *testing.T) {
