@@ -56,8 +56,15 @@ func (r frozen) wantIncr(t *testing.T, f fencedstore.Fence, seq int, want string
 	} else {
 		reply = r.server.Do(t, "EVAL", r.Text(t, "exec"), "3", "fencedstore:{r}:r", "n", "fencedstore:{r}replies:LANE",
 			"LANE", strconv.Itoa(seq), "60000", "1", "1", "1", "1", frozenMark(f), "2", "incr", "n", "")
-		if answer, _ := reply.([]any); len(answer) > 0 {
+	}
+	switch answer := reply.(type) {
+	case []any:
+		if r.Number == 3 && len(answer) > 0 { // a word comes first
 			reply = answer[len(answer)-1]
+		}
+	case string:
+		if r.Number >= 4 { // the index of the refused fence comes first
+			want = "0:" + want
 		}
 	}
 	if got := fmt.Sprint(reply); got != want {
