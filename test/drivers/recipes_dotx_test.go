@@ -1,0 +1,201 @@
+package drivers_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jmoiron/sqlx"
+	"github.com/jmoiron/sqlx/reflectx"
+	"gorm.io/gorm"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedlock/locktest"
+	"github.com/fenced-go/fenced/fencedstore"
+	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+// gormInTx is the manual's recipe for GORM inside DoTx.
+func gormInTx(ctx context.Context, gormDB *gorm.DB, tx *sql.Tx) *gorm.DB {
+	g := gormDB.WithContext(ctx)
+	g.Statement.ConnPool = tx
+	return g
+}
+
+// sqlxInTx is the manual's recipe for sqlx inside DoTx.
+func sqlxInTx(sqlxDB *sqlx.DB, tx *sql.Tx) *sqlx.Tx {
+	sqlx.BindDriver("", sqlx.DOLLAR) // only sqlx can give a Tx a driver name
+	return &sqlx.Tx{Tx: tx, Mapper: sqlxDB.Mapper}
+}
+
+// txService has a wrapped handle on a database whose accounts are protected.
+type txService struct {
+	t      *testing.T
+	db     *sql.DB
+	store  *fencedpg.SQLStore
+	locker *fencedlock.Locker
+	rival  *fencedpg.Store
+}
+
+func newTxService(t *testing.T, driver string) *txService {
+	t.Helper()
+	url := database(t)
+	db := openWrapped(t, driver, url)
+	check(t, errorOf(db.ExecContext(t.Context(), "SELECT fencedstore.protect('account', 'account/7')")))
+	store, err := fencedpg.NewSQL(db, nil)
+	check(t, err)
+	locker := locktest.Start(t).Locker(t, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
+	rival := newStore(t, openPool(t, url), &fencedpg.Options{LockTimeout: 20 * time.Millisecond})
+	return &txService{t, db, store, locker, rival}
+}
+
+// txFunc is the function of a DoTx.
+type txFunc = func(ctx context.Context, tx *sql.Tx) error
+
+func (s *txService) doTx(fn txFunc) error {
+	return fencedlock.DoTx(s.t.Context(), s.locker, s.store, []string{"account/7"}, nil, fn)
+}
+
+func (s *txService) wantBalance(after string, want int) {
+	s.t.Helper()
+	var got int
+	check(s.t, s.db.QueryRowContext(s.t.Context(), "SELECT balance FROM account WHERE id = 7").Scan(&got))
+	if got != want {
+		s.t.Errorf("after %s: got the balance %d, want %d", after, got, want)
+	}
+}
+
+// overtake claims a newer fence than that of ctx. The lock stays held, so only Postgres stops a write.
+func (s *txService) overtake(ctx context.Context) {
+	s.t.Helper()
+	successor, err := fencedstore.FromContext(ctx)
+	check(s.t, err)
+	successor.ID++
+	successor.Holder = fencedstore.NewHolder()
+	testenv.Eventually(s.t, time.Minute, "the holder is evicted", func() bool {
+		err = claimOrEvict(s.t.Context(), s.rival, successor)
+		return !errors.Is(err, fencedpg.ErrBusy)
+	})
+	check(s.t, err)
+}
+
+// wantOneTransaction checks that pay, which withdraws 1, shares the fate of DoTx's transaction.
+func (s *txService) wantOneTransaction(pay txFunc) {
+	s.t.Helper()
+	check(s.t, s.doTx(pay))
+	s.wantBalance("a commit", 99)
+
+	err := s.doTx(func(ctx context.Context, tx *sql.Tx) error {
+		check(s.t, pay(ctx, tx))
+		return errUndo
+	})
+	if !errors.Is(err, errUndo) {
+		s.t.Errorf("got %v, want the function's error", err)
+	}
+	s.wantBalance("an error", 99)
+
+	err = s.doTx(func(ctx context.Context, tx *sql.Tx) error {
+		check(s.t, pay(ctx, tx))
+		s.overtake(ctx)
+		if pay(ctx, tx) == nil {
+			s.t.Error("a write passed after a successor's claim")
+		}
+		return nil
+	})
+	if err == nil {
+		s.t.Error("DoTx returned nil after a successor's claim")
+	}
+	s.wantBalance("a successor's claim", 99)
+}
+
+// gormPayments each withdraw 1.
+var gormPayments = map[string]func(g *gorm.DB) error{
+	"default transaction": func(g *gorm.DB) error { return payGORM(g, 1) },
+	"nested transactions": func(g *gorm.DB) error {
+		err := undoTwice(func() error {
+			return g.Transaction(func(g *gorm.DB) error { return errors.Join(payGORM(g, 1), errUndo) })
+		})
+		return errors.Join(err, g.Transaction(func(g *gorm.DB) error { return payGORM(g, 1) }))
+	},
+	"associations and batches": func(g *gorm.DB) error {
+		customers := []Customer{{Email: "ann", Purchases: []Purchase{{Cents: 5}}}, {Email: "bob"}}
+		return errors.Join(
+			g.Exec("TRUNCATE customers CASCADE").Error,
+			g.CreateInBatches(&customers, 1).Error,
+			g.Preload("Purchases").Find(&customers).Error,
+			payGORM(g, 1),
+		)
+	},
+}
+
+func TestGORMWorksInsideDoTx(t *testing.T) {
+	t.Parallel()
+	forDrivers(t, func(t *testing.T, driver string) {
+		t.Helper()
+		for name, pay := range gormPayments {
+			t.Run(name, func(t *testing.T) {
+				for _, prepare := range []bool{false, true} {
+					s := newTxService(t, driver)
+					gormDB := openGORM(t, s.db, prepare)
+					check(t, gormDB.AutoMigrate(&Customer{}, &Purchase{}))
+					s.wantOneTransaction(func(ctx context.Context, tx *sql.Tx) error {
+						return pay(gormInTx(ctx, gormDB, tx))
+					})
+					// The shared handle must not keep the finished transaction.
+					check(t, gormDB.First(&Account{}).Error)
+				}
+			})
+		}
+	})
+}
+
+// payment needs the mapper of its handle, which reads the tag "col".
+type payment struct {
+	Account int64 `col:"id"`
+	Amount  int64 `col:"balance"`
+}
+
+const namedPay = "UPDATE account SET balance = balance - :balance WHERE id = :id"
+
+// sqlxPayments each withdraw 1.
+var sqlxPayments = map[string]func(ctx context.Context, x *sqlx.Tx) error{
+	"named": func(ctx context.Context, x *sqlx.Tx) error {
+		return errorOf(x.NamedExecContext(ctx, namedPay, payment{7, 1}))
+	},
+	"prepared": func(ctx context.Context, x *sqlx.Tx) error {
+		stmt, err := x.PrepareNamedContext(ctx, namedPay)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = stmt.Close() }()
+		return errorOf(stmt.ExecContext(ctx, payment{7, 1}))
+	},
+	"Rebind and StructScan": func(ctx context.Context, x *sqlx.Tx) error {
+		query := x.Rebind("UPDATE account SET balance = balance - ? RETURNING *")
+		return x.QueryRowxContext(ctx, query, 1).StructScan(&payment{})
+	},
+	"Unsafe, without a context": func(_ context.Context, x *sqlx.Tx) error {
+		return x.Unsafe().Get(&payment{}, "UPDATE account SET balance = balance - 1 RETURNING *, 0 AS extra")
+	},
+}
+
+func TestSQLXWorksInsideDoTx(t *testing.T) {
+	t.Parallel()
+	forDrivers(t, func(t *testing.T, driver string) {
+		t.Helper()
+		for name, pay := range sqlxPayments {
+			t.Run(name, func(t *testing.T) {
+				s := newTxService(t, driver)
+				sqlxDB := sqlx.NewDb(s.db, "postgres")
+				sqlxDB.Mapper = reflectx.NewMapperFunc("col", strings.ToLower)
+				s.wantOneTransaction(func(ctx context.Context, tx *sql.Tx) error {
+					return pay(ctx, sqlxInTx(sqlxDB, tx))
+				})
+			})
+		}
+	})
+}
