@@ -1,0 +1,86 @@
+package drivers_test
+
+import (
+	"context"
+	"testing"
+
+	"github.com/jmoiron/sqlx"
+	"gorm.io/driver/mysql"
+	"gorm.io/gorm"
+	"gorm.io/gorm/logger"
+)
+
+const mysqlEvents = "CREATE TABLE events (id BIGINT PRIMARY KEY, wall DATETIME(3), zoned TIMESTAMP(3) NULL)"
+
+// compareOnMySQL runs a program on a library that is opened as usual, and on one that is opened as
+// docs/mysql.md says, outside and inside a lock.
+func compareOnMySQL[L any](t *testing.T, usual func(t *testing.T, dsn string) L, recipe func(s *mysqlService, dsn string) L, program func(context.Context, L) transcript) {
+	t.Helper()
+	for _, params := range []string{"loc=UTC", "loc=America%2FLima", "loc=America%2FLima&interpolateParams=true"} {
+		t.Run(params, func(t *testing.T) {
+			t.Parallel()
+			start := func() (*mysqlService, string) {
+				s := newMySQLService(t, params)
+				s.admin(mysqlEvents)
+				return s, s.server.DirectDSN(s.name) + "?parseTime=true&" + params
+			}
+			_, dsn := start()
+			want := program(t.Context(), usual(t, dsn))
+			want.wantParts(t, "[{1 2030-0", "pay: [], <nil>", "*mysql.MySQLError")
+
+			outside := program(t.Context(), recipe(start()))
+			outside.wantSame(t, want)
+
+			s, dsn := start()
+			library := recipe(s, dsn)
+			s.holding(t.Context(), "acct/7", func(ctx context.Context) {
+				inside := program(ctx, library)
+				inside.wantSame(t, want)
+			})
+		})
+	}
+}
+
+func TestRecipeForSQLXChangesNothingOnMySQL(t *testing.T) {
+	t.Parallel()
+	usual := func(t *testing.T, dsn string) sqlx.ExtContext {
+		t.Helper()
+		x, err := sqlx.ConnectContext(t.Context(), "mysql", dsn)
+		check(t, err)
+		closeAtEnd(t, x)
+		return x
+	}
+	recipe := func(s *mysqlService, _ string) sqlx.ExtContext {
+		db := s.db
+		return sqlx.NewDb(db, "mysql")
+	}
+	compareOnMySQL(t, usual, recipe, runSQLX)
+}
+
+func runMySQLGORM(ctx context.Context, g *gorm.DB) (seen transcript) {
+	g = g.Session(&gorm.Session{Context: ctx, Logger: logger.Discard})
+	seen.note("create", g.Create(&Event{1, noon, noon}).Error)
+	var event Event
+	err := g.First(&event).Error
+	seen.note("first", err, event)
+	// ToSQL and the log print times in the DSN's loc.
+	seen.note("ToSQL", nil, g.ToSQL(func(g *gorm.DB) *gorm.DB { return g.Find(&Event{}, "wall = ?", noon) }))
+	seen.note("pay", payGORM(g, 1))
+	seen.note("duplicate", g.Create(&event).Error)
+	return seen
+}
+
+func TestRecipeForGORMChangesNothingOnMySQL(t *testing.T) {
+	t.Parallel()
+	usual := func(t *testing.T, dsn string) *gorm.DB {
+		t.Helper()
+		return openUsualGORM(t, mysql.Open(dsn))
+	}
+	recipe := func(s *mysqlService, dsn string) *gorm.DB {
+		db := s.db
+		g, err := gorm.Open(mysql.New(mysql.Config{Conn: db, DSN: dsn}))
+		check(s.t, err)
+		return g
+	}
+	compareOnMySQL(t, usual, recipe, runMySQLGORM)
+}
