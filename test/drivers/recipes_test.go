@@ -39,7 +39,7 @@ func TestDocumentedRecipesAreWhatRuns(t *testing.T) {
 		tests.WriteString(read(t, name))
 	}
 	recipe := regexp.MustCompile("`((?:&?(?:sqlx|gorm|bun|ent)\\.\\w+[({]|g[ .][^`]*=)[^`]*)`")
-	for _, page := range []string{"docs/postgres.md"} {
+	for _, page := range []string{"docs/postgres.md", "docs/mysql.md"} {
 		found := recipe.FindAllStringSubmatch(read(t, "../../"+page), -1)
 		if len(found) == 0 {
 			t.Errorf("%s has no recipe", page)
