@@ -64,8 +64,10 @@ func TestAPIIsCompatibleWithEachRelease(t *testing.T) {
 			}
 		}
 	}
-	eachRelease(t, "go.mod", func(t *testing.T, r release, dir string) {
+	eachRelease(t, "go.mod", func(t *testing.T, r release) {
 		t.Helper()
+		dir := t.TempDir() // this test changes the files
+		r.cloneTo(t, dir)
 		for _, sub := range r.modules(t) {
 			// The check must be able to fail: this function is the only break that it may find.
 			pkg := sub

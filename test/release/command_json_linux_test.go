@@ -18,6 +18,8 @@ var queries = []struct {
 	code int
 	// mayGrow allows more lines than the release prints.
 	mayGrow bool
+	// since is the number of the first release that has the query.
+	since int
 }{
 	{line: `fenced status job --json`},
 	{line: `fenced status kept --json`},
@@ -29,19 +31,26 @@ var queries = []struct {
 	{line: `fenced check --json --postgres "$EMPTY_DB"`, code: 1},
 	{line: `fenced migrate status --json`, mayGrow: true},
 	{line: `fenced migrate status --json --postgres "$EMPTY_DB"`, mayGrow: true},
+	{line: `fenced status daily --json`, since: 4},
+	{line: `fenced runs --json`, since: 4},
+	{line: `fenced runs daily --json --max-age 1h`, code: 1, since: 4},
 }
 
 // unshownFields are only looked up in today's source. The first is stored but never printed, and
 // the others need a takeover or an outage.
 var unshownFields = []string{"kill_after_ms", "took_ms", "enough_ttl_ms"}
 
-// compareJSON lets both commands describe the same servers. dir has the source of the old one.
-func compareJSON(t *testing.T, dir, old, today string) {
+// compareJSON lets both commands describe the same servers. old is the command of r.
+func compareJSON(t *testing.T, r release, old, today string) {
 	t.Helper()
 	s := newShell(t, testenv.NewPostgres(t, "-c", "max_prepared_transactions=1"))
 	s.run(t, old, `fenced run kept --keep-for 1h -- true`, 0)
 	s.run(t, old, `fenced run prepared -- bash -c 'sql "begin; select fencedstore.enter(\$\$$FENCED_FENCE\$\$); prepare transaction \$\$p\$\$"'`, 0)
 	defer s.run(t, old, `sql "rollback prepared 'p'"`, 0) // or the database cannot be dropped
+	if r.number >= 4 {
+		s.run(t, old, `fenced run daily --once monday -- false`, 1)
+		s.run(t, old, `fenced run daily --once tuesday -- true`, 0)
+	}
 	await := func(pattern string) {
 		testenv.Eventually(t, time.Minute, "the status has "+pattern, func() bool {
 			return regexp.MustCompile(pattern).MatchString(s.run(t, old, `fenced status job --json`, 0))
@@ -54,17 +63,20 @@ func compareJSON(t *testing.T, dir, old, today string) {
 
 	c := comparison{seen: make(map[string]bool)}
 	for _, q := range queries {
+		if r.number < q.since {
+			continue
+		}
 		before, got, after := s.run(t, old, q.line, q.code), s.run(t, today, q.line, q.code), s.run(t, old, q.line, q.code)
 		beforeLines, gotLines := decodeLines(t, before), decodeLines(t, got)
 		if !c.keeps("", gotLines, beforeLines, decodeLines(t, after)) || !q.mayGrow && len(gotLines) != len(beforeLines) {
 			t.Errorf("%s\ngot:\n%s\nthe release prints:\n%s", q.line, got, before)
 		}
 	}
-	tags := run(t, dir, "git", "grep", "-hoP", `json:"\K\w+`, "--", "cmd/fenced", "fencedstore/postgres/inspect.go")
+	tags := run(t, r.checkout(t), "git", "grep", "-hoP", `json:"\K\w+`, "--", "cmd/fenced", "fencedstore/postgres/inspect.go")
 	for name := range strings.FieldsSeq(tags) {
 		if slices.Contains(unshownFields, name) {
 			run(t, root, "git", "grep", "-q", `json:"`+name+`[,"]`, "--", "cmd/fenced")
-		} else if !c.seen[name] && !isInMixedSteps(name) {
+		} else if !c.seen[name] && !isInMixedSteps(r, name) {
 			t.Errorf("no query or step shows the field %s", name)
 		}
 	}

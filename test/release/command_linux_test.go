@@ -20,10 +20,10 @@ func TestCommandOfEachReleaseIsKept(t *testing.T) {
 		t.Parallel()
 		runSteps(t, today)
 	})
-	eachRelease(t, "cmd/fenced", func(t *testing.T, r release, dir string) {
+	eachRelease(t, "cmd/fenced", func(t *testing.T, r release) {
 		t.Helper()
 		t.Parallel()
-		old := build(t, dir, "fenced", "./cmd/fenced")
+		old := r.program(t, "./cmd/fenced")
 		t.Run("flags", func(t *testing.T) {
 			t.Parallel()
 			compareFlags(t, old, today, nil)
@@ -34,16 +34,16 @@ func TestCommandOfEachReleaseIsKept(t *testing.T) {
 		})
 		t.Run("json", func(t *testing.T) {
 			t.Parallel()
-			compareJSON(t, dir, old, today)
+			compareJSON(t, r, old, today)
 		})
 		if r.number >= 3 {
 			t.Run("today after the release", func(t *testing.T) {
 				t.Parallel()
-				runMixedSteps(t, old, today, today)
+				runMixedSteps(t, r, old, today, today)
 			})
 			t.Run("the release after today", func(t *testing.T) {
 				t.Parallel()
-				runMixedSteps(t, today, old, today)
+				runMixedSteps(t, r, today, old, today)
 			})
 		}
 	})

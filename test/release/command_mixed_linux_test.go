@@ -12,20 +12,31 @@ import (
 	"github.com/fenced-go/fenced/migrations/mysql/migrate"
 )
 
+// lastRunSteps show the records ended, failed and started, with the fields that r knows. They run as mixedSteps do.
+func lastRunSteps(r release) []shellStep {
+	var host, inPostgres string
+	if r.number >= 4 {
+		host = `,"host":"[^"]+"`
+		inPostgres = `,"in_postgres":true`
+	}
+	return []shellStep{
+		{
+			`$OTHER run 'a/b c' --label me --once k -- sh -c 'exit 7'; fenced status 'a/b c' --json`, 0,
+			`.*"last_run":\{"fence":\d+,"label":"me","once":"k","started_at":"2[^"]+","ended_at":"2[^"]+","exit_code":7` + host + inPostgres + `\}.*`,
+		},
+		{`$OTHER run early -- ./missing; fenced status early --json`, 0, `.*"last_run":\{"label":.*"exit_code":127,"error":"[^"].*`},
+		{
+			`(export RUNNER=$BASHPID; exec $OTHER run killed --label me -- sh -c 'echo $FENCED_FENCE_ID >id; kill -KILL $RUNNER')
+		fenced release killed --fence $(cat id) --now --yes >/dev/null; fenced status killed --json`, 0,
+			`.*"last_run":\{"fence":\d+,"label":"me","started_at":"2[^"]+"` + host + `\}.*`,
+		},
+	}
+}
+
 // mixedSteps have what the command offers since 0.3.0. They run twice: either of fenced and $OTHER
 // is the command of a release, and the other is $TODAY.
 var mixedSteps = []shellStep{
-	// The records ended, failed, started, once and stop.
-	{
-		`$OTHER run 'a/b c' --label me --once k -- sh -c 'exit 7'; fenced status 'a/b c' --json`, 0,
-		`.*"last_run":\{"fence":\d+,"label":"me","once":"k","started_at":"2[^"]+","ended_at":"2[^"]+","exit_code":7\}.*`,
-	},
-	{`$OTHER run early -- ./missing; fenced status early --json`, 0, `.*"last_run":\{"label":.*"exit_code":127,"error":"[^"].*`},
-	{
-		`(export RUNNER=$BASHPID; exec $OTHER run killed --label me -- sh -c 'echo $FENCED_FENCE_ID >id; kill -KILL $RUNNER')
-		fenced release killed --fence $(cat id) --now --yes >/dev/null; fenced status killed --json`, 0,
-		`.*"last_run":\{"fence":\d+,"label":"me","started_at":"2[^"]+"\}.*`,
-	},
+	// The records once and stop.
 	{`$OTHER run 'a/b c' --once 'k/1 %' -- echo first; fenced run 'a/b c' --once 'k/1 %' -- echo second`, 0, `first`},
 	{`export FENCED_POSTGRES=; $OTHER run 'a/b c' --once 'k/2 %' -- echo first; fenced run 'a/b c' --once 'k/2 %' -- echo second`, 0, `first`},
 	{`$OTHER run mixed --once k -- echo first; FENCED_POSTGRES= $TODAY run mixed --once k -- echo second`, 0, `first`},
@@ -49,6 +60,38 @@ var mixedSteps = []shellStep{
 	},
 }
 
+// mixedStepsSince4 have what 0.4.0 has added. They run as mixedSteps do.
+var mixedStepsSince4 = []shellStep{
+	// The second run replaces the copies started and ended, so only tried/ has the failure.
+	{`$OTHER run daily --label me --once 'k/1 %' -- sh -c 'exit 3'`, 3, ``},
+	{`$OTHER run daily --label me --once k2 -- true`, 0, ``},
+	{
+		`fenced runs daily --json`, 0,
+		`\{"name":"daily",.*"last_success":\{[^}]*"once":"k2",[^}]*"host":"[^"]+","done":true,"in_postgres":true[^}]*\},.*` +
+			`"failures":\[\{[^}]*"once":"k/1 %",[^}]*"exit_code":3,"host":"[^"]+","in_postgres":true[^}]*\}\].*`,
+	},
+	{`fenced runs daily --max-age 1h >/dev/null`, 1, ``},
+
+	// A host without Postgres skips a key that is done, and refuses a key that only Postgres can judge.
+	{`FENCED_POSTGRES= fenced run daily --once k2 -- echo again`, 0, ``},
+	{`FENCED_POSTGRES= fenced run daily --once 'k/1 %' -- echo again`, 125, ``},
+	{`fenced run daily --once 'k/1 %' -- echo again && $OTHER runs daily --max-age 1h >/dev/null`, 0, `again`},
+
+	// Runs without --once have the empty key. The last run replaces their copies.
+	{`$OTHER run keyless -- true; $OTHER run keyless -- sh -c 'exit 4'; $OTHER run keyless --once k -- sh -c 'exit 5'`, 5, ``},
+	{`fenced runs keyless --json`, 0, `.*"last_success":\{[^}]*"done":true[^}]*\},.*"failures":\[\{[^}]*"exit_code":4,[^}]*\},\{[^}]*"exit_code":5,.*`},
+
+	// A job records its own success under FENCED_ONCE_KEY, and then fails.
+	{`fenced run 'a/b c' --once 'k/3 %' -- printenv FENCED_ONCE_KEY`, 0, `run/a%2Fb%20c/once/k%2F3%20%25`},
+	{`$OTHER run 'a/b c' --once 'k/4 %' -- bash -c 'sql "select fencedstore.once(\$\$$FENCED_ONCE_KEY\$\$)"; exit 3'`, 3, `t`},
+	{`fenced run 'a/b c' --once 'k/4 %' -- echo again`, 0, ``},
+
+	{`export RUNNER=$$; exec fenced run asked --once k -- sh -c 'trap "exit 0" TERM; kill -TERM $RUNNER; while :; do sleep 0.1; done'`, 143, ``},
+	{`for kind in service operator owner; do sql "$(fenced grants "$(sql 'select current_user')" --for $kind)" || exit; done`, 0, ``},
+	{`fenced grants app`, 0, `.*GRANT USAGE ON SCHEMA fencedstore TO "?app"?;.*GRANT EXECUTE .*fencedstore\.claim\b.*`},
+	{`fenced grants app --for nobody`, 1, ``},
+}
+
 // mysqlSteps run on today's tables, while today's code has a guarded transaction on the resource held.
 var mysqlSteps = []shellStep{
 	{`fenced migrate up >/dev/null && fenced migrate status --json`, 0, `\{"version":1,"file":"00001_fences.sql","state":"applied"\}.*`},
@@ -64,11 +107,15 @@ var mysqlSteps = []shellStep{
 	{`$OTHER raise --to 4000000000000000 --yes >/dev/null; fenced run held -- printenv FENCED_FENCE_ID`, 0, `4000000\d{9}`},
 }
 
-func runMixedSteps(t *testing.T, other, fenced, today string) {
+func runMixedSteps(t *testing.T, r release, other, fenced, today string) {
 	t.Helper()
 	s := newShell(t, testenv.SharedPostgres(t))
 	s.env = append(s.env, "OTHER="+other, "TODAY="+today)
+	s.runAll(t, fenced, lastRunSteps(r))
 	s.runAll(t, fenced, mixedSteps)
+	if r.number >= 4 {
+		s.runAll(t, fenced, mixedStepsSince4)
+	}
 
 	ctx, dsn := t.Context(), testenv.MySQLDatabase(t)
 	db, err := mysql.OpenSQL("mysql", dsn, &mysql.ConnectorOptions{IdleTimeout: time.Hour})
@@ -88,6 +135,7 @@ func runMixedSteps(t *testing.T, other, fenced, today string) {
 }
 
 // isInMixedSteps reports whether a step expects the JSON field name.
-func isInMixedSteps(name string) bool {
-	return slices.ContainsFunc(slices.Concat(mixedSteps, mysqlSteps), func(s shellStep) bool { return strings.Contains(s.output, `"`+name+`":`) })
+func isInMixedSteps(r release, name string) bool {
+	all := slices.Concat(lastRunSteps(r), mixedSteps, mysqlSteps)
+	return slices.ContainsFunc(all, func(s shellStep) bool { return strings.Contains(s.output, `"`+name+`":`) })
 }

@@ -52,6 +52,29 @@ func checkQuorum(t *testing.T, w writer) {
 	wantRising(t, id, waiter.finish(t))
 }
 
+// checkUsedTicket has one node with a ticket that the release has used, and one node that is down.
+// Only the key :passed of the third node shows that the ticket may be removed.
+func checkUsedTicket(t *testing.T, w writer) {
+	t.Helper()
+	servers := []*testenv.Redis{testenv.NewRedis(t), testenv.NewRedis(t), testenv.NewRedis(t)}
+	var nodes []redis.UniversalClient
+	var addrs []string
+	for _, server := range servers {
+		rdb := redis.NewClient(&redis.Options{Addr: server.DirectAddr()})
+		t.Cleanup(func() { _ = rdb.Close() })
+		nodes = append(nodes, rdb)
+		addrs = append(addrs, server.DirectAddr())
+	}
+	receiver := w.write(t, "used-ticket", strings.Join(addrs, ","))["receiver"]
+	awaitKey(t, nodes[:1], "fenced:{r}:lock")
+	awaitKey(t, nodes[1:], "fenced:{r}:passed")
+
+	servers[2].Kill(t)
+	lock, err := newQuorum(t, nodes).TryAcquire(t.Context(), "r", nil)
+	check(t, err)
+	wantRising(t, receiver.ID, lock.Fence().ID)
+}
+
 // checkRegistration checks that a quorum of other nodes warns of the quorum at addrs.
 func checkRegistration(t *testing.T, nodes []redis.UniversalClient, addrs []string) {
 	t.Helper()

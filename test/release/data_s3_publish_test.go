@@ -29,8 +29,8 @@ func (c dyingClient) CompleteMultipartUpload(ctx context.Context, in *s3.Complet
 	return c.Client.CompleteMultipartUpload(ctx, in, opts...)
 }
 
-// checkUnfinishedPublish checks that the release does not claim past a committed upload, and
-// works again once today's code has finished it.
+// checkUnfinishedPublish checks that the release does not claim past a committed upload. A release
+// that knows the register finishes the upload. An older one works again once today's code has done so.
 func checkUnfinishedPublish(t *testing.T, w writer) {
 	t.Helper()
 	server := testenv.NewS3(t)
@@ -57,13 +57,18 @@ func checkUnfinishedPublish(t *testing.T, w writer) {
 	}
 	check(t, dying.Claim(ctx, f))
 	wantError(t, "the write that dies", dying.Publish(ctx, f, "index", strings.NewReader("committed"), nil), fencedstore.ErrUnknownOutcome)
-	releaseGets("while the write is unfinished", fmt.Sprintf("the register has format version 4, the greatest known is %d", w.register))
+	if w.register < 4 {
+		releaseGets("while the write is unfinished", fmt.Sprintf("the register has format version 4, the greatest known is %d", w.register))
+	} else {
+		releaseGets("while the write is unfinished", "<nil>")
+		if got := readObject(t, client, server.Bucket, "index"); got != "committed" {
+			t.Errorf("after the release's claim the object has %q", got)
+		}
+	}
 
 	f.ID++
 	check(t, store.Claim(t.Context(), f))
-	o, err := client.GetObject(t.Context(), &s3.GetObjectInput{Bucket: &server.Bucket, Key: new("index")})
-	check(t, err)
-	if got := readAll(t, o.Body); got != "committed" {
+	if got := readObject(t, client, server.Bucket, "index"); got != "committed" {
 		t.Errorf("after today's claim the object has %q", got)
 	}
 	releaseGets("after today's claim", "<nil>")

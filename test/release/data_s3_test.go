@@ -34,12 +34,11 @@ func checkS3(t *testing.T, w writer) {
 	client := newS3Client(server)
 	store, err := s3compat.Open(t.Context(), client, server.Bucket, nil)
 	check(t, err)
-	for i, entries := range []int{3, 6500, 6500}[:w.register] {
+	// Version 4 lasts only while a Publish is unfinished; see checkReleasedPublish.
+	for i, entries := range []int{3, 6500, 6500}[:min(w.register, 3)] {
 		version := strconv.Itoa(i + 1)
 		key := "fenced/tenant%2F%7B%C3%BC%7D%3A%20100%25%20%5C" + version + "/register"
-		register, err := client.GetObject(t.Context(), &s3.GetObjectInput{Bucket: &server.Bucket, Key: &key})
-		check(t, err)
-		got := readAll(t, register.Body)
+		got := readObject(t, client, server.Bucket, key)
 		if !strings.HasPrefix(got, "fenced-register "+version+" ") || strings.Contains(got, `"log":`) != (version == "3") {
 			t.Fatalf("the release wrote %.200q, want version %s, and a log only in 3", got, version)
 		}
@@ -69,6 +68,23 @@ func checkLineage(t *testing.T, w writer) {
 		if len(repaired.Found) != 1 || repaired.Found[0].Was != "lost" {
 			t.Errorf("repair by %s: got %+v, %v, want the lost value with its key", field, repaired, err)
 		}
+	}
+}
+
+// checkDoubt checks that the field doubt outlasts a claim, and keeps GC from deleting a restored value.
+func checkDoubt(t *testing.T, w writer) {
+	t.Helper()
+	ctx, server := t.Context(), testenv.NewS3(t)
+	f := w.write(t, "s3-doubt", server.DirectURL(), server.Bucket, server.AccessKey, server.SecretKey)["doubt"]
+	store, err := s3compat.Open(ctx, newS3Client(server), server.Bucket, &s3compat.Options{Grace: -1})
+	check(t, err)
+	f.ID++
+	check(t, store.Claim(ctx, f))
+	if collected, err := store.GC(ctx, f); err != nil || collected.Objects != 0 || collected.Waiting != 1 {
+		t.Errorf("GC: got %+v, %v, want that the restored object waits", collected, err)
+	}
+	if repaired, err := store.Repair(ctx, f); len(repaired.Found) != 1 || repaired.Found[0].Was != "lost" {
+		t.Errorf("repair: got %+v, %v, want the restored value with its key", repaired, err)
 	}
 }
 
@@ -138,6 +154,13 @@ func checkObjects(t *testing.T, store *s3compat.Store, f fencedstore.Fence, entr
 			t.Fatalf("%s: got checksum %s, want %s", info.Key, info.SHA256, want)
 		}
 	}
+}
+
+func readObject(t *testing.T, client *s3.Client, bucket, key string) string {
+	t.Helper()
+	o, err := client.GetObject(t.Context(), &s3.GetObjectInput{Bucket: &bucket, Key: &key})
+	check(t, err)
+	return readAll(t, o.Body)
 }
 
 func readAll(t *testing.T, body io.ReadCloser) string {

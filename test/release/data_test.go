@@ -21,8 +21,10 @@ type writer struct {
 	path string
 }
 
-func buildWriter(t *testing.T, r release, dir string) writer {
+func buildWriter(t *testing.T, r release) writer {
 	t.Helper()
+	dir := t.TempDir() // the shared checkout must not get the writer's source
+	r.cloneTo(t, dir)
 	check(t, os.CopyFS(filepath.Join(dir, "writer"), os.DirFS("testdata/writer")))
 	var tags []string
 	for _, earlier := range releases[:slices.Index(releases, r)+1] {
@@ -40,9 +42,9 @@ func (w writer) write(t *testing.T, args ...string) map[string]fencedstore.Fence
 }
 
 func TestDataOfEachReleaseOpens(t *testing.T) {
-	eachRelease(t, "fencedstore", func(t *testing.T, r release, dir string) {
+	eachRelease(t, "fencedstore", func(t *testing.T, r release) {
 		t.Helper()
-		w := buildWriter(t, r, dir)
+		w := buildWriter(t, r)
 		t.Run("redis", func(t *testing.T) { checkRedis(t, w) })
 		t.Run("locks beside today's", func(t *testing.T) { checkMixedLocks(t, w) })
 		t.Run("postgres", func(t *testing.T) { checkPostgres(t, w) })
@@ -61,6 +63,11 @@ func TestDataOfEachReleaseOpens(t *testing.T) {
 			t.Run("s3 lineage", func(t *testing.T) { checkLineage(t, w) })
 			t.Run("file floor", func(t *testing.T) { checkFileFloor(t, w) })
 			t.Run("redis floor", func(t *testing.T) { checkRedisFloor(t, w) })
+		}
+		if r.number >= 4 {
+			t.Run("s3 publish", func(t *testing.T) { checkReleasedPublish(t, w) })
+			t.Run("s3 doubt", func(t *testing.T) { checkDoubt(t, w) })
+			t.Run("used ticket", func(t *testing.T) { checkUsedTicket(t, w) })
 		}
 	})
 }

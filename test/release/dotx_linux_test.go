@@ -22,9 +22,9 @@ import (
 
 func TestDoTxSharesNamesWithReleasedHolders(t *testing.T) {
 	t.Parallel()
-	eachRelease(t, "cmd/fenced", func(t *testing.T, _ release, dir string) {
+	eachRelease(t, "cmd/fenced", func(t *testing.T, r release) {
 		t.Helper()
-		ctx, command := t.Context(), build(t, dir, "fenced", "./cmd/fenced")
+		ctx, command := t.Context(), r.program(t, "./cmd/fenced")
 		lock, db := testenv.NewRedis(t), testenv.SharedPostgres(t)
 		url := db.DirectURL(testdb.New(t, db))
 		released := func(args ...string) (string, error) {

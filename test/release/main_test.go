@@ -35,9 +35,10 @@ var releases = []release{
 	{version: "0.1.0", commit: "e5cb35d5b1c949ccb6194d1e372a13d9eedd9f3f", number: 1, schema: 4, register: 2},
 	{version: "0.2.0", commit: "e6e725c12f4cff59e8100b533f710fd91e3959a4", number: 2, schema: 6, register: 3},
 	{version: "0.3.0", commit: "259bed9372d4ad6a9d02d2a5d0eec7fbe63c8581", number: 3, schema: 9, register: 3},
+	{version: "0.4.0", commit: "84af5b08acac2d649ae9b1ccda110ea26f42a5d7", number: 4, schema: 9, register: 4},
 }
 
-func TestMain(m *testing.M) { testenv.Main(m) }
+func TestMain(m *testing.M) { testenv.Main(withSharedDir{m}) }
 
 // run runs a program in dir and returns its standard output. A failure ends the test.
 func run(t *testing.T, dir, program string, args ...string) string {
@@ -63,33 +64,30 @@ func (r release) has(t *testing.T, path string) bool {
 	return len(r.files(t, path)) > 0
 }
 
-// eachRelease runs test for each release that has path, with a temporary folder of its files.
-func eachRelease(t *testing.T, path string, test func(t *testing.T, r release, dir string)) {
+// eachRelease runs test for each release that has path.
+func eachRelease(t *testing.T, path string, test func(t *testing.T, r release)) {
 	t.Helper()
 	matching := slices.DeleteFunc(slices.Clone(releases), func(r release) bool { return !r.has(t, path) })
 	if len(matching) == 0 {
 		t.Fatalf("no release has %s", path)
 	}
 	for _, r := range matching {
-		t.Run(r.version, func(t *testing.T) { test(t, r, r.checkout(t)) })
+		t.Run(r.version, func(t *testing.T) { test(t, r) })
 	}
 }
 
 // build builds a package or a file with the module in dir, and returns the path of the program.
-// With -trimpath, all checkouts share the build cache.
 func build(t *testing.T, dir, name string, args ...string) string {
 	t.Helper()
 	program := filepath.Join(t.TempDir(), name)
-	run(t, dir, "go", append([]string{"build", "-trimpath", "-ldflags=-s", "-o", program}, args...)...)
+	buildTo(t, dir, program, args...)
 	return program
 }
 
-func (r release) checkout(t *testing.T) string {
+// buildTo uses -trimpath, with which all checkouts share the build cache.
+func buildTo(t *testing.T, dir, program string, args ...string) {
 	t.Helper()
-	dir := t.TempDir()
-	run(t, root, "git", "clone", "--quiet", "--no-checkout", ".", dir)
-	run(t, dir, "git", "checkout", "--quiet", r.commit)
-	return dir
+	run(t, dir, "go", append([]string{"build", "-trimpath", "-ldflags=-s", "-o", program}, args...)...)
 }
 
 func absRoot(t *testing.T) string {

@@ -67,7 +67,7 @@ func TestServicesOfEachReleaseTalkToThoseOfToday(t *testing.T) {
 	peer := filepath.Join(absRoot(t), "test/release/testdata/peer")
 	sources := []string{filepath.Join(peer, "main.go"), filepath.Join(peer, "v3.go")}
 	today := build(t, filepath.Join(root, sub), "peer", sources...)
-	eachRelease(t, sub, func(t *testing.T, r release, dir string) {
+	eachRelease(t, sub, func(t *testing.T, r release) {
 		t.Helper()
 		files := sources
 		toToday := []conversation{everyKind, lateFailures, largeSet, acknowledged}
@@ -77,7 +77,7 @@ func TestServicesOfEachReleaseTalkToThoseOfToday(t *testing.T) {
 			toToday = []conversation{everyKind, lateFailures}
 			fromToday = []conversation{everyKind, refusedSet, unacknowledged}
 		}
-		old := build(t, filepath.Join(dir, sub), "peer", files...)
+		old := build(t, filepath.Join(r.checkout(t), sub), "peer", files...)
 		for _, protocol := range []string{"http", "grpc"} {
 			for _, c := range toToday {
 				t.Run(protocol+" "+c.command+" to today", func(t *testing.T) { talk(t, protocol, old, today, c) })

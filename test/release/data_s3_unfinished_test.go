@@ -1,0 +1,119 @@
+package release_test
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+// countingClient counts the completions of uploads.
+type countingClient struct {
+	*s3.Client
+
+	completions atomic.Int64
+}
+
+// CompleteMultipartUpload implements [s3compat.API].
+func (c *countingClient) CompleteMultipartUpload(ctx context.Context, in *s3.CompleteMultipartUploadInput, opts ...func(*s3.Options)) (*s3.CompleteMultipartUploadOutput, error) {
+	c.completions.Add(1)
+	return c.Client.CompleteMultipartUpload(ctx, in, opts...)
+}
+
+// unfinishedWrites is a bucket in which a release has left a Publish in each state.
+type unfinishedWrites struct {
+	*s3compat.Store
+	client *countingClient
+	bucket string
+}
+
+// checkReleasedPublish lets today's code take over the release's registers of version 4.
+func checkReleasedPublish(t *testing.T, w writer) {
+	t.Helper()
+	server := testenv.NewS3(t)
+	fences := w.write(t, "s3-publish", server.DirectURL(), server.Bucket, server.AccessKey, server.SecretKey)
+	client := &countingClient{Client: newS3Client(server)}
+	store, err := s3compat.Open(t.Context(), client, server.Bucket, nil)
+	check(t, err)
+	u := unfinishedWrites{store, client, server.Bucket}
+
+	// This record has every field. A claim would wait for its object for minutes.
+	u.checkRecordIsKept(t, fences["aborted"])
+	u.checkTakeover(t, fences["announced"], "old", 0)
+	u.checkTakeover(t, fences["committed"], "new", 1)
+	u.checkTakeover(t, fences["completed"], "new", 0) // the metadata fenced-write shows that it is done
+}
+
+// checkRecordIsKept checks that a write of today's code loses no field of the release's record.
+func (u unfinishedWrites) checkRecordIsKept(t *testing.T, f fencedstore.Fence) {
+	t.Helper()
+	_, before := u.readRecord(t, f.Resource)
+	fields := []string{"conditional", "fence", "over", "parts", "size", "until", "upload", "write"}
+	if got := slices.Sorted(maps.Keys(before)); !slices.Equal(got, fields) {
+		t.Fatalf("the release wrote the fields %v, want %v", got, fields)
+	}
+	check(t, u.Put(t.Context(), f, "new", strings.NewReader("new"), nil))
+	version, after := u.readRecord(t, f.Resource)
+	if version != "4" {
+		t.Errorf("got version %s, want 4", version)
+	}
+	for _, field := range fields {
+		if !reflect.DeepEqual(after[field], before[field]) {
+			t.Errorf("field %s: got %v, want %v", field, after[field], before[field])
+		}
+	}
+}
+
+// checkTakeover claims the next fence. That must end the write, and keep the resource's entries.
+func (u unfinishedWrites) checkTakeover(t *testing.T, f fencedstore.Fence, wantContent string, wantCompletions int64) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	key := f.Resource
+	if version, record := u.readRecord(t, key); version != "4" || record == nil {
+		t.Fatalf("%s: the release wrote version %s and the record %v, want 4 and a record", key, version, record)
+	}
+	u.client.completions.Store(0)
+	check(t, u.Claim(ctx, fencedstore.Fence{Resource: f.Resource, ID: f.ID + 1, Holder: fencedstore.NewHolder()}))
+
+	if got := u.client.completions.Load(); got != wantCompletions {
+		t.Errorf("%s: the claim sent %d completions, want %d", key, got, wantCompletions)
+	}
+	if got := readObject(t, u.client.Client, u.bucket, key); got != wantContent {
+		t.Errorf("%s: the object has %q, want %q", key, got, wantContent)
+	}
+	uploads, err := u.client.ListMultipartUploads(ctx, &s3.ListMultipartUploadsInput{Bucket: &u.bucket, Prefix: &key})
+	check(t, err)
+	if len(uploads.Uploads) > 0 {
+		t.Errorf("%s: %d uploads are still open", key, len(uploads.Uploads))
+	}
+	if version, record := u.readRecord(t, key); version != "3" || record != nil {
+		t.Errorf("%s: got version %s and the record %v, want 3 and no record", key, version, record)
+	}
+	if list, err := u.List(ctx, f.Resource, "entry/"); len(list) != 500 {
+		t.Errorf("%s: got %d entries, %v, want 500", key, len(list), err)
+	}
+	wantError(t, key+": a write with the release's fence", u.Publish(ctx, f, key, strings.NewReader("stale"), nil), fencedstore.ErrStale)
+}
+
+// readRecord returns the version of a resource's register, and its record for the key of the same name.
+func (u unfinishedWrites) readRecord(t *testing.T, name string) (version string, record map[string]any) {
+	t.Helper()
+	header, rest, _ := strings.Cut(readObject(t, u.client.Client, u.bucket, "fenced/"+name+"/register"), "\n")
+	var register struct {
+		Publishing map[string]map[string]any `json:"publishing"`
+	}
+	check(t, json.NewDecoder(strings.NewReader(rest)).Decode(&register))
+	return strings.Fields(header)[1], register.Publishing[name]
+}
