@@ -68,7 +68,8 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 //
 // If the server rolls a transaction back, as after a deadlock, its later statements and Commit are an
 // [ErrRolledBack]. A COMMIT whose reply is lost is an ErrUnknownOutcome, which database/sql does
-// not retry. Other errors of statements stay the driver's.
+// not retry. The refusal of a protected table is an ErrNoFence. Other errors of statements stay
+// the driver's.
 //
 // In sql.Conn.Raw, prefer the connection's ExecContext to its Exec, which has only the fences that
 // sql.DB.Conn got, and none if that call waited for the pool to open a connection. Its method

@@ -94,7 +94,7 @@ func checkKeepsGuard(text sqltext.Text) error {
 }
 
 // ClassifyUnguarded implements [sqlwrap.Dialect].
-func (*dialect) ClassifyUnguarded(err error) error { return err }
+func (*dialect) ClassifyUnguarded(err error) error { return asUnfencedError(err) }
 
 // idleLimit returns what ConnectorOptions.IdleTimeout means under a lease, which may be nil.
 func (d *dialect) idleLimit(lease fencedstore.Lease) time.Duration {

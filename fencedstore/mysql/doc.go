@@ -10,7 +10,8 @@
 //		return err // a fencedstore.ErrStale once a successor has the lock
 //	})
 //
-// Package migrations/mysql has the two tables that it needs. docs/mysql.md is the manual.
+// Package migrations/mysql has the two tables that it needs. [Protect] makes the server refuse writes
+// that lack the lock's context. docs/mysql.md is the manual.
 //
 // # How it works
 //

@@ -97,10 +97,12 @@ const (
 	codeDuringCommit     = 1180
 	codeLockTimeout      = 1205
 	codeDeadlock         = 1213
+	codeNeedsPrivilege   = 1227
 	codeOptionPrevents   = 1290 // read_only
 	codeNotPreparable    = 1295
 	codeNoSavepoint      = 1305
 	codeInterrupted      = 1317
+	codeBinlogNeedsSuper = 1419
 	codeInTransaction    = 1568
 	codeReadOnlyTx       = 1792
 	codeReadOnlyMode     = 1836

@@ -88,6 +88,19 @@ func (s *service) admin(statements string) [][]string {
 	return s.server.Do(s.tb, s.name, statements)
 }
 
+// newReplica starts a server that follows the service's, which needs a binary log.
+func (s *service) newReplica() *testenv.MySQL {
+	s.tb.Helper()
+	replica, config := testenv.NewMySQL(s.tb, "--server-id=2"), must(mysqldriver.ParseDSN(s.dsn()))(s.tb)
+	_, port, _ := strings.Cut(config.Addr, ":")
+	follow := fmt.Sprintf("CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = %s, MASTER_USER = '%s', MASTER_PASSWORD = '%s', MASTER_SSL = 0", port, config.User, config.Passwd)
+	if !replica.IsMariaDB(s.tb) {
+		follow = strings.NewReplacer("MASTER TO", "REPLICATION SOURCE TO", "MASTER", "SOURCE").Replace(follow) + ", GET_SOURCE_PUBLIC_KEY = 1"
+	}
+	replica.Do(s.tb, "", follow+"; START REPLICA")
+	return replica
+}
+
 func fence(resource string, id int64) fencedstore.Fence {
 	return fencedstore.Fence{Resource: resource, ID: id, Holder: fmt.Sprint("holder-", id)}
 }

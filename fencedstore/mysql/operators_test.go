@@ -320,13 +320,7 @@ func TestFirstClaimLosesToAFloorThatRisesMeanwhile(t *testing.T) {
 func TestCheckDurabilityFindsAReplica(t *testing.T) {
 	t.Parallel()
 	s := newServiceOn(t, testenv.NewMySQL(t, "--log-bin", "--server-id=1", "--sync-binlog=1", "--wait-timeout=600"))
-	replica, config := testenv.NewMySQL(t, "--server-id=2"), must(mysqldriver.ParseDSN(s.dsn()))(t)
-	_, port, _ := strings.Cut(config.Addr, ":")
-	follow := fmt.Sprintf("CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = %s, MASTER_USER = '%s', MASTER_PASSWORD = '%s', MASTER_SSL = 0", port, config.User, config.Passwd)
-	if !replica.IsMariaDB(t) {
-		follow = strings.NewReplacer("MASTER TO", "REPLICATION SOURCE TO", "MASTER", "SOURCE").Replace(follow) + ", GET_SOURCE_PUBLIC_KEY = 1"
-	}
-	replica.Do(t, "", follow+"; START REPLICA")
+	s.newReplica()
 	testenv.Eventually(t, patience, "the replica is the only finding", func() bool {
 		findings := must(s.store.CheckDurability(t.Context()))(t)
 		return len(findings) == 1 && findings[0].Name == "replicas"

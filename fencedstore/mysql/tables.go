@@ -39,7 +39,8 @@ func currentTables(ctx context.Context, q querier) (*tables, error) {
 }
 
 // tag is the expression for the named lock that a connection holds while it guards resource. Named
-// locks are global to a server, and their names have at most 64 characters.
+// locks are global to a server, and their names have at most 64 characters. The triggers of protected
+// tables build the same name.
 func (t *tables) tag(resource, connection string) string {
 	return fmt.Sprintf("CONCAT('%s', %s)", t.tagPrefix(resource), connection)
 }

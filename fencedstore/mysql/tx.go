@@ -69,7 +69,7 @@ func (t *tx) Classify(_ context.Context, err error) error {
 	if t.cause == nil {
 		t.cause = err
 	}
-	return err
+	return asUnfencedError(err)
 }
 
 // settle returns an error unless the transaction is still open.

@@ -36,6 +36,7 @@ compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || has initdb || packag
 # The core package has no system service. It would replace a MySQL that is installed.
 has mariadbd || has mysqld || [ -x /usr/sbin/mariadbd ] || [ -x /usr/sbin/mysqld ] ||
 	[ -n "${FENCED_TEST_MYSQL_BIN:-}" ] || packages+=(mariadb-server-core)
+has mariadb-dump || has mysqldump || packages+=(mariadb-client)
 has pgbouncer || [ -x /usr/sbin/pgbouncer ] || [ -n "${FENCED_TEST_PGBOUNCER:-}" ] || packages+=(pgbouncer)
 has cc || packages+=(gcc libc6-dev) # the race detector, and clocks that tests step
 has jq || packages+=(jq)

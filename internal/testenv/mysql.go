@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"net"
 	"net/url"
 	"os"
 	"os/exec"
@@ -152,6 +153,22 @@ func (m *MySQL) cleanup(tb testing.TB, drop func()) {
 			drop()
 		}
 	})
+}
+
+// Client returns the command line of a client program, "mysql" or "mysqldump", with the options that
+// connect it to the server itself.
+func (m *MySQL) Client(tb testing.TB, program string) []string {
+	tb.Helper()
+	names := map[string][]string{"mysql": {"mariadb", "mysql"}, "mysqldump": {"mariadb-dump", "mysqldump"}}[program]
+	host, port, _ := net.SplitHostPort(m.DirectAddr())
+	password, _ := m.admin.Password()
+	for _, name := range names {
+		if path, err := exec.LookPath(name); err == nil {
+			return []string{path, "--no-defaults", "--protocol=tcp", "--host=" + host, "--port=" + port, "--user=" + m.admin.Username(), "--password=" + password}
+		}
+	}
+	Missing(tb, "mysql", "found no "+program+", which Debian has in mariadb-client")
+	return nil
 }
 
 // Pause stops the server as SIGSTOP does: connections stay, nothing answers.

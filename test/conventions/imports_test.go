@@ -192,6 +192,7 @@ var layers = []layer{
 	{pkg: "fencedstore/internal/group", only: []string{}, why: "it schedules calls of any kind"},
 	{pkg: "cmd/fenced", deny: []string{aws, miniredis, module + "/internal/testenv"}, why: "it talks to Redis, Postgres and MySQL only"},
 	{pkg: "internal/unguarded", only: []string{module + "/fencedstore"}, why: "wrappers and migrations share it, and do not link each other"},
+	{pkg: "internal/triggers", only: []string{module + "/fencedstore"}, why: "the MySQL store runs its SQL, and the command prints it"},
 	{pkg: "internal/onetx", only: []string{}, why: "the lock and the stores share it"},
 	{pkg: "internal/lockerr", only: []string{}, why: "the lock and the command share it"},
 	{pkg: "internal/userinput", only: []string{}, why: "its callers bring their parsers"},

@@ -465,6 +465,27 @@ var sabotages = []sabotage{
 		caught: []catch{{"./fencedstore/mysql", "TestStoreKeepsTheContract"}},
 	},
 	{
+		name:   "a MySQL trigger checks the row's old lock too",
+		file:   "internal/triggers/triggers.go",
+		text:   "before + after",
+		by:     "after",
+		caught: []catch{{"./fencedstore/mysql", "TestProtectByNeedsTheLockOfEachRow"}},
+	},
+	{
+		name:   "a stand-in protects a MySQL table while its trigger is replaced",
+		file:   "internal/triggers/triggers.go",
+		text:   "\"DROP TRIGGER IF EXISTS \"+name,\n",
+		by:     "\"DROP TRIGGER IF EXISTS \"+name, \"DROP TRIGGER \"+name+standIn, \"CREATE TRIGGER \"+name+standIn+definition,\n",
+		caught: []catch{{"./fencedstore/mysql", "TestTableStaysProtectedWhereverAScriptStops"}},
+	},
+	{
+		name:   "calls of Protect on one MySQL table take turns",
+		file:   "fencedstore/mysql/protect.go",
+		text:   "granted := false",
+		by:     "granted := true",
+		caught: []catch{{"./fencedstore/mysql", "TestConcurrentProtectsLetNoWriteThrough"}},
+	},
+	{
 		name:   "MySQL guards lock in one order",
 		file:   "fencedstore/mysql/guard.go",
 		text:   "return cmp.Compare(a.Resource, b.Resource)",

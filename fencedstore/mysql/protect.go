@@ -1,0 +1,157 @@
+package mysql
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+
+	mysqldriver "github.com/go-sql-driver/mysql"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/internal/triggers"
+	"github.com/fenced-go/fenced/internal/unguarded"
+)
+
+// Protect assigns a whole table to a resource. Three triggers then refuse every INSERT, UPDATE and
+// DELETE of a row, from any client, unless the resource's fence guards the transaction. Through a
+// wrapped handle, the refusal is a [fencedstore.ErrNoFence]. Other clients get SQLSTATE ZF004. It undoes
+// only its statement, and leaves a transaction open.
+//
+// table is a bare name, without quotes, in the database that db selects. The fence tables must be in
+// the same database. db needs the TRIGGER and SELECT privileges, and with a binary log also SUPER or the setting
+// log_bin_trust_function_creators. The triggers run as db's account, so keep that account.
+// `fenced triggers` prints the same statements, for an administrator or a migration tool.
+//
+// Protect replaces the earlier settings, and leaves other triggers alone. A protected table stays
+// protected meanwhile, also if the call fails. Calls from several processes take turns. Each of
+// its statements waits up to 5 s for the transactions that use the table, and new ones wait behind
+// it, or fail with a deadlock. So call it in a migration, and not at each start.
+//
+// A bad argument is a [fencedstore.ErrInvalidArgument], and so is a table that was renamed while it was
+// protected: first call [Unprotect] with the old name. A missing privilege is an [ErrRights]. The
+// server's errors include 1146 (no such table) and 1205 (still busy). After that one, and after a
+// [fencedstore.ErrUnknownOutcome], call Protect again.
+//
+// # Gaps
+//
+// These changes fire no trigger, and are not refused:
+//
+//   - TRUNCATE, and DDL such as DROP PARTITION
+//   - the cascades of foreign keys
+//   - writes after an online schema change has swapped the table for a copy without triggers
+//
+// The triggers look for the named lock of a guard, and do not read the mark. They stop mistakes, but
+// not a client that takes that lock by hand.
+func Protect(ctx context.Context, db *sql.DB, table, resource string) error {
+	script, err := triggers.Protect(table, resource)
+	if err != nil {
+		return err
+	}
+	return alterTriggers(ctx, db, "protect", table, script)
+}
+
+// ProtectBy is [Protect] for an InnoDB table whose rows belong to different resources. The name of
+// a row's resource is prefix followed by the row's value of column, as fmt.Sprint prints it. An
+// UPDATE needs guards for the row's resource before and after the change. A row with NULL in the
+// column cannot be written.
+//
+// The column is an integer without ZEROFILL, or CHAR, VARCHAR, TEXT or ENUM in any character set.
+// Text counts as it is stored, whatever the collation ignores. A new row needs its lock too, so the
+// program must know the value beforehand, and AUTO_INCREMENT does not fit.
+//
+// column is a bare name, without quotes. The server's error is 1054 if it does not exist. When you
+// rename the column, call ProtectBy again: until then the server refuses every write.
+func ProtectBy(ctx context.Context, db *sql.DB, table, column, prefix string) error {
+	script, err := triggers.ProtectBy(table, column, prefix)
+	if err != nil {
+		return err
+	}
+	return alterTriggers(ctx, db, "protect", table, script)
+}
+
+// Unprotect undoes [Protect] and [ProtectBy], and has their errors. table is the name under which
+// the table was protected. If there is no such table, or it is not protected, nothing happens.
+func Unprotect(ctx context.Context, db *sql.DB, table string) error {
+	script, err := triggers.Unprotect(table)
+	if err != nil {
+		return err
+	}
+	return alterTriggers(ctx, db, "unprotect", table, script)
+}
+
+// alterTriggers runs script in a session of its own.
+func alterTriggers(ctx context.Context, db *sql.DB, op, table string, script triggers.Script) error {
+	if db == nil {
+		return pkg.Invalid("db", "is nil")
+	}
+	if err := pkg.CheckContext(ctx); err != nil {
+		return err
+	}
+	ctx = unguarded.NewContext(ctx)
+	conn, err := db.Conn(ctx)
+	if err == nil {
+		defer discard(conn)
+		err = runScript(ctx, conn, op, table, script)
+	}
+	if hasCode(err, codeTableDenied, codeColumnDenied, codeNeedsPrivilege, codeBinlogNeedsSuper) {
+		err = fmt.Errorf("%w: have an administrator run the statements of `fenced triggers`: %w", ErrRights, err)
+	}
+	if err != nil {
+		return fmt.Errorf("mysql: %s %q: %w", op, table, guard.WithCause(ctx, err))
+	}
+	return nil
+}
+
+// discard ends the session, and with it its settings and named locks.
+func discard(conn *sql.Conn) {
+	_ = conn.Raw(func(any) error { return driver.ErrBadConn })
+}
+
+func runScript(ctx context.Context, conn *sql.Conn, op, table string, script triggers.Script) error {
+	if _, err := conn.ExecContext(ctx, "SET "+triggers.Settings); err != nil {
+		return err
+	}
+	if err := awaitTurn(ctx, conn, table); err != nil {
+		return err
+	}
+	var obstacle sql.NullString
+	if err := conn.QueryRowContext(ctx, "SELECT "+script.Obstacle+" LIMIT 1").Scan(&obstacle); err != nil {
+		return err
+	}
+	if obstacle.Valid {
+		return pkg.Invalid("table", "is refused: "+obstacle.String)
+	}
+	for _, statement := range script.Statements {
+		_, err := conn.ExecContext(ctx, statement)
+		if mayHideCommit(err) {
+			return &fencedstore.UnknownOutcomeError{Op: op, Err: err}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitTurn keeps two scripts for one table apart, which could drop each other's triggers.
+func awaitTurn(ctx context.Context, conn *sql.Conn, table string) error {
+	query := "SELECT GET_LOCK(CONCAT('" + triggers.Prefix(table) + "', LEFT(SHA2(COALESCE(DATABASE(), '-'), 256), 32)), 1) <=> 1 LIMIT 1"
+	for granted := false; !granted; {
+		if err := conn.QueryRowContext(ctx, query).Scan(&granted); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// asUnfencedError makes the refusal of a protected table an ErrNoFence, whose own text would mislead.
+func asUnfencedError(err error) error {
+	e, ok := errors.AsType[*mysqldriver.MySQLError](err)
+	if !ok || string(e.SQLState[:]) != triggers.SQLState || errors.Is(err, fencedstore.ErrNoFence) {
+		return err
+	}
+	return fmt.Errorf("mysql: no fence was shown: %w%.0w", err, fencedstore.ErrNoFence)
+}

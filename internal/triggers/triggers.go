@@ -1,0 +1,191 @@
+// Package triggers writes the SQL that protects a table in MySQL or MariaDB. Package
+// fencedstore/mysql runs it, and the command prints it.
+package triggers
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// SQLState is that of a refused write, as in Postgres.
+const SQLState = "ZF004"
+
+// namePattern is a regular expression for the names of our triggers.
+const namePattern = "^fenced_[0-9a-f]{16}_"
+
+var events = []string{"insert", "update", "delete"}
+
+// Script changes the triggers of one table. It needs a session with Settings, and can be repeated
+// after a failure.
+type Script struct {
+	// Obstacle is an SQL expression: the reason why the statements must not run, or NULL.
+	Obstacle string
+	// Statements have no closing semicolon, but may contain others.
+	Statements []string
+}
+
+// Settings keep names intact, and keep a statement that waits for an open transaction from blocking
+// the table for long.
+const Settings = "character_set_client = utf8mb4, lock_wait_timeout = 5"
+
+// Protect assigns a whole table to a resource.
+func Protect(table, resource string) (Script, error) {
+	if err := checkName("table", table); err != nil {
+		return Script{}, err
+	}
+	if err := fencedstore.ValidateResource(resource); err != nil {
+		return Script{}, err
+	}
+	check := requireGuard(table, resource, "")
+	return Script{
+		Obstacle:   firstOf(renamedTo(table), renamedFrom(table)),
+		Statements: replace(table, "BEFORE", map[string]string{"insert": check, "update": check, "delete": check}),
+	}, nil
+}
+
+// ProtectBy assigns each row to the resource that is named by prefix and the value of column. It
+// checks after the change, when the value is final. So the table must be able to roll back.
+func ProtectBy(table, column, prefix string) (Script, error) {
+	if err := checkName("table", table); err != nil {
+		return Script{}, err
+	}
+	if err := checkName("column", column); err != nil {
+		return Script{}, err
+	}
+	if len(prefix) > fencedstore.MaxResource {
+		return Script{}, invalid("prefix", fmt.Sprintf("has %d bytes, more than a resource", len(prefix)))
+	}
+	before := requireGuard(table, prefix, "OLD."+identifier(column))
+	after := requireGuard(table, prefix, "NEW."+identifier(column))
+	return Script{
+		Obstacle:   firstOf(renamedTo(table), renamedFrom(table), notInnoDB(table)),
+		Statements: replace(table, "AFTER", map[string]string{"insert": after, "update": before + after, "delete": before}),
+	}, nil
+}
+
+// Unprotect drops the triggers that were made for the name table, also if the table was renamed since.
+func Unprotect(table string) (Script, error) {
+	if err := checkName("table", table); err != nil {
+		return Script{}, err
+	}
+	s := Script{Obstacle: renamedTo(table)}
+	for _, event := range events {
+		name := Prefix(table) + event
+		s.Statements = append(s.Statements, "DROP TRIGGER IF EXISTS "+name, "DROP TRIGGER IF EXISTS "+name+standIn)
+	}
+	return s, nil
+}
+
+// Prefix begins the names of a table's triggers, which must be short and unique in the database.
+func Prefix(table string) string {
+	sum := sha256.Sum256([]byte(table))
+	return fmt.Sprintf("fenced_%x_", sum[:8])
+}
+
+const standIn = "_next"
+
+// replace returns the statements that set the trigger of each event. MySQL cannot replace a trigger
+// or roll DDL back, so a stand-in protects the table in between, and after a failure.
+func replace(table, timing string, checks map[string]string) (statements []string) {
+	for _, event := range events {
+		name := Prefix(table) + event
+		definition := fmt.Sprintf(" %s %s ON %s FOR EACH ROW\nBEGIN\n%sEND", timing, strings.ToUpper(event), identifier(table), checks[event])
+		statements = append(statements,
+			"CREATE TRIGGER IF NOT EXISTS "+name+standIn+definition,
+			"DROP TRIGGER IF EXISTS "+name,
+			"CREATE TRIGGER "+name+definition,
+			"DROP TRIGGER "+name+standIn)
+	}
+	return statements
+}
+
+// guardCheck asks for the named lock that a guard holds as long as its transaction. A NULL resource
+// gives a name that nobody holds. In a trigger, DATABASE() is the table's. MySQL takes messages of
+// up to 128 characters.
+const guardCheck = `  IF NOT (IS_USED_LOCK(CONCAT('fenced:', COALESCE(LEFT(SHA2(CONCAT(CAST(HEX(DATABASE()) AS BINARY), ':',
+      %s), 256), 32), '-'), ':', CONNECTION_ID())) <=> CONNECTION_ID()) THEN
+    BEGIN
+      DECLARE message TEXT CHARSET utf8mb4 DEFAULT LEFT(CONCAT(%s), 128);
+      SIGNAL SQLSTATE '` + SQLState + `' SET MESSAGE_TEXT = message;
+    END;
+  END IF;
+`
+
+// requireGuard returns SQL that fails unless the transaction is guarded for a resource. That is
+// name, followed by the value of column unless column is empty.
+func requireGuard(table, name, column string) string {
+	resource := literal("_binary", name)
+	message := literal("_utf8mb4", printable("a write to "+table+" needs the lock "+name))
+	if column != "" {
+		value := "CONVERT(" + column + " USING utf8mb4)"
+		resource += ", CAST(" + value + " AS BINARY)"
+		message += ", COALESCE(" + value + ", 'NULL')"
+	}
+	return fmt.Sprintf(guardCheck, resource, message)
+}
+
+// renamedTo finds triggers on the table that were made for another name, and would stay.
+func renamedTo(table string) string {
+	return fmt.Sprintf("(SELECT 'the table was renamed while it was protected: first unprotect its old name'\n"+
+		"  FROM information_schema.triggers WHERE trigger_schema = DATABASE() AND trigger_name REGEXP '%s'\n"+
+		"  AND trigger_name NOT REGEXP '^%s' AND %s LIMIT 1)", namePattern, Prefix(table), isTable("event_object_table", table))
+}
+
+// renamedFrom finds triggers that were made for this name, and that another table would lose.
+func renamedFrom(table string) string {
+	return fmt.Sprintf("(SELECT 'a renamed table still has the triggers of this name: unprotect this name and then protect both tables'\n"+
+		"  FROM information_schema.triggers WHERE trigger_schema = DATABASE()\n"+
+		"  AND trigger_name REGEXP '^%s' AND NOT (%s) LIMIT 1)", Prefix(table), isTable("event_object_table", table))
+}
+
+func notInnoDB(table string) string {
+	return fmt.Sprintf("(SELECT 'only a table in InnoDB can be protected by a column'\n"+
+		"  FROM information_schema.tables WHERE table_schema = DATABASE() AND engine <> 'InnoDB'\n"+
+		"  AND %s LIMIT 1)", isTable("table_name", table))
+}
+
+// isTable compares a column of information_schema with a name, as the server compares names of tables.
+func isTable(column, table string) string {
+	const fold = "CAST(IF(@@lower_case_table_names, LOWER(%[1]s), %[1]s) AS BINARY)"
+	return fmt.Sprintf(fold, column) + "\n    = " + fmt.Sprintf(fold, literal("_utf8mb4", table))
+}
+
+func firstOf(reasons ...string) string { return "COALESCE(" + strings.Join(reasons, ",\n") + ")" }
+
+func checkName(argument, name string) error {
+	switch {
+	case name == "":
+		return invalid(argument, "is empty")
+	case !utf8.ValidString(name) || strings.ContainsRune(name, 0):
+		return invalid(argument, "is no name that MySQL allows")
+	}
+	return nil
+}
+
+func invalid(argument, reason string) error {
+	return &fencedstore.ArgumentError{Package: "mysql", Name: argument, Reason: reason}
+}
+
+func identifier(name string) string { return "`" + strings.ReplaceAll(name, "`", "``") + "`" }
+
+var plain = regexp.MustCompile(`^[\w ./:-]+$`)
+
+// literal is readable where that is safe in every sql_mode, and hexadecimal otherwise.
+func literal(charset, text string) string {
+	if plain.MatchString(text) {
+		return charset + "'" + text + "'"
+	}
+	return fmt.Sprintf("%s X'%x'", charset, text)
+}
+
+// printable escapes control characters and invalid bytes.
+func printable(text string) string {
+	quoted := strconv.Quote(text)
+	return quoted[1 : len(quoted)-1]
+}
