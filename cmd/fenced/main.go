@@ -78,7 +78,7 @@ Each global flag can also come from the environment: --redis from FENCED_REDIS,
 	root.SetErr(stderr)
 	root.SetFlagErrorFunc(pointToHelp)
 	s.addFlags(root.PersistentFlags())
-	root.AddCommand(newRun(s), newRuns(s), newList(s), newStatus(s), newCheck(s), newRehearse(s), newRelease(s), newEvict(s), newRaise(s), newForget(s), newMigrate(s), newGrants(s))
+	root.AddCommand(newRun(s), newRuns(s), newList(s), newStatus(s), newCheck(s), newRehearse(s), newRelease(s), newEvict(s), newRaise(s), newForget(s), newMigrate(s), newGrants(s), newTriggers(s))
 	return root
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/mysql"
+	"github.com/fenced-go/fenced/internal/triggers"
 	"github.com/fenced-go/fenced/internal/userinput"
 	"github.com/fenced-go/fenced/migrations/mysql/migrate"
 )
@@ -127,10 +128,39 @@ func (d mysqlDatabase) check(ctx context.Context, r *report) error {
 	case err != nil:
 		return err
 	}
-	r.add(inMySQL, fencedlock.Notice, "tables", "MySQL has no protected tables, so only handles of package fencedstore/mysql are fenced", "")
+	if err := d.checkTables(ctx, r); err != nil {
+		return err
+	}
 	findings, err := store.CheckDurability(ctx)
 	for _, f := range findings {
 		r.add(inMySQL, fencedlock.Warning, f.Name, f.Text, f.Advice)
+	}
+	return err
+}
+
+// checkTables lists the protected tables, and asks whether a replica would run their triggers.
+func (d mysqlDatabase) checkTables(ctx context.Context, r *report) error {
+	tables, err := triggers.List(ctx, d.db)
+	if err != nil {
+		return err
+	}
+	for _, t := range tables {
+		if t.Unfinished {
+			r.add(inMySQL, fencedlock.Critical, "tables", t.Name+" has an incomplete set of fence triggers", "protect it again")
+		} else {
+			r.add(inMySQL, fencedlock.Notice, "tables", t.Name+" is protected", "")
+		}
+	}
+	severity := fencedlock.Critical
+	if len(tables) == 0 {
+		severity = fencedlock.Warning
+		r.add(inMySQL, fencedlock.Notice, "tables", "this account sees no protected table, and other tables accept a write that drops the lock's context",
+			"see fenced triggers --help; if tables are protected already, check with an account that has TRIGGER on them")
+	}
+	var logsStatements bool
+	err = d.db.QueryRowContext(ctx, "SELECT @@log_bin AND 'STATEMENT' IN (@@global.binlog_format, @@binlog_format) LIMIT 1").Scan(&logsStatements)
+	if logsStatements {
+		r.add(inMySQL, severity, "replication", "binlog_format is STATEMENT, so a replica stops at the first write to a protected table", "set it to ROW or MIXED")
 	}
 	return err
 }

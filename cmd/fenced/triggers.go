@@ -1,0 +1,94 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/fenced-go/fenced/internal/triggers"
+)
+
+// scriptFormat is how a tool finds the end of a statement that contains semicolons.
+type scriptFormat struct{ head, statement, tail string }
+
+// scriptFormats has the values of --for.
+var scriptFormats = map[string]scriptFormat{
+	"mysql":          {"DELIMITER ;;\n", "%s;;\n", "DELIMITER ;\n"},
+	"goose":          {"-- +goose Up\n", "-- +goose StatementBegin\n%s;\n-- +goose StatementEnd\n", ""},
+	"golang-migrate": {"", "%s;\n", ""},
+}
+
+const triggersHelp = `Print the statements that protect a table in MySQL or MariaDB. This needs no server, and
+changes nothing. Run them in the database of fenced's tables, as an account that may create
+triggers and that you will keep. They replace the table's earlier settings.
+
+  fenced triggers TABLE NAME                every write needs the lock NAME
+  fenced triggers TABLE PREFIX --by COLUMN  a row's lock is PREFIX followed by its COLUMN
+  fenced triggers TABLE --drop              the table is open again
+
+TABLE and COLUMN are bare names, without SQL's quotes or a database.
+If a statement fails, a protected table stays protected. Remove the cause, and run all again.`
+
+func newTriggers(s *servers) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "triggers TABLE [NAME]", Short: "Print the statements that protect a MySQL table", Long: triggersHelp,
+		Example:           "  fenced triggers orders order/ --by id | mysql shop",
+		ValidArgsFunction: cobra.NoFileCompletions,
+	}
+	column := cmd.Flags().String("by", "", "the `column` whose value ends the name of each row's lock")
+	drop := cmd.Flags().Bool("drop", false, "unprotect the table")
+	tool := cmd.Flags().String("for", "mysql", "`tool` that runs the statements: mysql, goose or golang-migrate")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		format, ok := scriptFormats[*tool]
+		if !ok {
+			return errors.New("--for must be mysql, goose or golang-migrate")
+		}
+		if s.postgresURL != "" && s.mysqlURL == "" {
+			return errors.New("these triggers are for MySQL; in Postgres, call fencedstore.protect")
+		}
+		var script triggers.Script
+		var err error
+		switch byColumn := cmd.Flags().Changed("by"); {
+		case *drop && !byColumn && len(args) == 1:
+			script, err = triggers.Unprotect(args[0])
+		case *drop || len(args) != 2:
+			return errors.New("usage: fenced triggers TABLE NAME, TABLE PREFIX --by COLUMN, or TABLE --drop")
+		case byColumn:
+			script, err = triggers.ProtectBy(args[0], *column, args[1])
+		default:
+			script, err = triggers.Protect(args[0], args[1])
+		}
+		if err != nil {
+			return err
+		}
+		if names := args[0] + " " + *column; escape(names) != names { // tools read a script line by line
+			return errors.New("the name of the table or column has an unprintable character or a password")
+		}
+		_, err = fmt.Fprint(cmd.OutOrStdout(), format.text(script))
+		return err
+	}
+	return cmd
+}
+
+// text also restores the session, which a migration tool may share with its program. Outside a
+// stored program SQL cannot raise an error, so an obstacle becomes an invalid sql_mode, which the
+// server quotes.
+func (f scriptFormat) text(script triggers.Script) string {
+	statements := slices.Concat([]string{
+		"SET @fenced_charset = @@character_set_client, @fenced_lock_wait = @@lock_wait_timeout",
+		"SET sql_mode = COALESCE(" + script.Obstacle + ", @@sql_mode)",
+		"SET " + triggers.Settings,
+	}, script.Statements, []string{
+		"SET character_set_client = @fenced_charset, lock_wait_timeout = @fenced_lock_wait",
+	})
+	var b strings.Builder
+	b.WriteString(f.head)
+	for _, statement := range statements {
+		fmt.Fprintf(&b, f.statement, statement)
+	}
+	b.WriteString(f.tail)
+	return b.String()
+}

@@ -1,0 +1,155 @@
+package drivers_test
+
+import (
+	"context"
+	"errors"
+	"os/exec"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/fstest"
+
+	golangmigrate "github.com/golang-migrate/migrate/v4"
+	_ "github.com/golang-migrate/migrate/v4/database/mysql"
+	"github.com/golang-migrate/migrate/v4/source/iofs"
+	"github.com/pressly/goose/v3"
+	"gorm.io/gorm"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	fencedmysql "github.com/fenced-go/fenced/fencedstore/mysql"
+)
+
+// withdrawal takes 1 from account 7, and calls pause between its read and its write.
+type withdrawal func(ctx context.Context, g *gorm.DB, pause func()) error
+
+func withdrawWithoutContext(ctx context.Context, g *gorm.DB, pause func()) error {
+	var a Account
+	if err := g.WithContext(ctx).First(&a, 7).Error; err != nil {
+		return err
+	}
+	pause()
+	return g.Model(&a).Update("balance", a.Balance-1).Error
+}
+
+func withdrawWithContext(ctx context.Context, g *gorm.DB, pause func()) error {
+	return withdrawWithoutContext(ctx, g.WithContext(ctx), pause)
+}
+
+// overtaken runs a withdrawal whose holder is paused while a successor makes another.
+func (s *mysqlService) overtaken(g *gorm.DB, withdraw withdrawal) (late, successor error) {
+	s.holding(s.t.Context(), "account/7", func(ctx context.Context) {
+		late = withdraw(ctx, g, func() {
+			s.takeOver("account/7")
+			successor = s.rival.Do(s.t.Context(), "account/7", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+				return withdraw(ctx, g, func() {})
+			})
+		})
+	})
+	return late, successor
+}
+
+func TestProtectedTableOnMySQLFindsAWriteWithoutContext(t *testing.T) {
+	t.Parallel()
+	s := newMySQLService(t, "")
+	g := openMySQLGORM(t, s.db, false)
+	late, successor := s.overtaken(g, withdrawWithoutContext)
+	check(t, errors.Join(late, successor))
+	s.wantBalance(99) // an open table has acknowledged two withdrawals, and lost one
+
+	check(t, fencedmysql.ProtectBy(t.Context(), s.db, "account", "id", "account/"))
+	s.holding(t.Context(), "account/7", func(ctx context.Context) {
+		s.want("its first use, without any pause", withdrawWithoutContext(ctx, g, func() {}), fencedstore.ErrNoFence)
+	})
+	s.wantBalance(99)
+
+	const pauses = 10
+	for range pauses {
+		late, successor = s.overtaken(g, withdrawWithContext)
+		s.want("the paused holder of the corrected service", late, fencedstore.ErrStale)
+		check(t, successor)
+	}
+	s.wantBalance(99 - pauses)
+}
+
+func TestHoldersOnMySQLLoseNothingWhileTheirTableIsProtectedAgain(t *testing.T) {
+	t.Parallel()
+	s := newMySQLService(t, "")
+	g := openMySQLGORM(t, s.db, true)
+	var acknowledged atomic.Int64
+	var workers sync.WaitGroup
+	for range 3 {
+		workers.Go(func() {
+			for range 20 {
+				err := s.locker.Do(t.Context(), "account/7", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+					return withdrawWithContext(ctx, g, func() {})
+				})
+				s.want("a holder", err, nil)
+				if err == nil {
+					acknowledged.Add(1)
+				}
+			}
+		})
+	}
+	for range 3 {
+		s.want("Protect", fencedmysql.Protect(t.Context(), s.db, "account", "account/7"), nil)
+		s.want("ProtectBy", fencedmysql.ProtectBy(t.Context(), s.db, "account", "id", "account/"), nil)
+	}
+	workers.Wait()
+	s.wantBalance(100 - int(acknowledged.Load()))
+}
+
+// mysqlMigrators apply one migration, as each tool's own command does.
+var mysqlMigrators = map[string]func(t *testing.T, dsn, file string, script []byte){
+	"goose": func(t *testing.T, dsn, file string, script []byte) {
+		t.Helper()
+		files := fstest.MapFS{file + ".sql": {Data: script}}
+		p, err := goose.NewProvider(goose.DialectMySQL, openSQL(t, "mysql", dsn+"?parseTime=true"), files, goose.WithDisableVersioning(true))
+		check(t, err)
+		_, err = p.Up(t.Context())
+		check(t, err)
+	},
+	"golang-migrate": func(t *testing.T, dsn, file string, script []byte) {
+		t.Helper()
+		source, err := iofs.New(fstest.MapFS{file + ".up.sql": {Data: script}}, ".")
+		check(t, err)
+		m, err := golangmigrate.NewWithSourceInstance("iofs", source, "mysql://"+dsn+"?x-migrations-table=version_"+file)
+		check(t, err)
+		defer func() { _, _ = m.Close() }()
+		check(t, m.Up())
+	},
+}
+
+func TestMigrationToolsRunTheTriggersOnMySQL(t *testing.T) {
+	t.Parallel()
+	fenced := filepath.Join(t.TempDir(), "fenced")
+	if out, err := exec.CommandContext(t.Context(), "go", "build", "-C", "../..", "-o", fenced, "./cmd/fenced").CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	for tool, apply := range mysqlMigrators {
+		t.Run(tool, func(t *testing.T) {
+			t.Parallel()
+			s := newMySQLService(t, "")
+			const table, pay = "a -- b; ${HOME} é", "UPDATE `a -- b; ${HOME} é` SET balance = balance - 1"
+			s.admin("RENAME TABLE account TO `" + table + "`")
+			migrate := func(file string, args ...string) {
+				command := exec.CommandContext(t.Context(), fenced, append([]string{"triggers", "--for", tool, table}, args...)...)
+				command.Env = []string{}
+				script, err := command.Output()
+				check(t, err)
+				apply(t, s.server.DirectDSN(s.name), file, script)
+			}
+			write := func(ctx context.Context) error {
+				_, err := s.db.ExecContext(ctx, pay)
+				return err
+			}
+
+			migrate("1_protect", "ledger")
+			migrate("2_protect_by", "account/", "--by", "id")
+			s.want("without a fence", write(t.Context()), fencedstore.ErrNoFence)
+			s.holding(t.Context(), "account/7", func(ctx context.Context) { s.want("the holder", write(ctx), nil) })
+			migrate("3_unprotect", "--drop")
+			s.want("on the open table", write(t.Context()), nil)
+		})
+	}
+}
