@@ -160,13 +160,25 @@ func TestLockThatGuardedNothingIsReportedOnce(t *testing.T) {
 	}
 }
 
-func TestCorrectProgramsAreNotReported(t *testing.T) {
+func wantNoWarning(t *testing.T, programs map[string]func(program)) {
+	t.Helper()
+	for name, run := range programs {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			if lines := runProgram(t, run); len(lines) != 0 {
+				t.Errorf("got %q, want no warning", lines)
+			}
+		})
+	}
+}
+
+func TestCorrectProgramsWithCallbacksAreNotReported(t *testing.T) {
 	t.Parallel()
 	errJob := errors.New("the job failed")
 	one := func(context.Context, fencedstore.Fence) error { return nil }
 	many := func(context.Context, []fencedstore.Fence) error { return nil }
 	names := []string{"a", "b"}
-	for name, run := range map[string]func(program){
+	wantNoWarning(t, map[string]func(program){
 		"Do":       func(p program) { p.want(p.Do(p.Context(), "a", nil, one), nil) },
 		"Elect":    func(p program) { p.want(p.Elect(p.Context(), "a", nil, one), nil) },
 		"DoMany":   func(p program) { p.want(p.DoMany(p.Context(), names, nil, many), nil) },
@@ -185,6 +197,12 @@ func TestCorrectProgramsAreNotReported(t *testing.T) {
 			late := &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{failsAfter{400 * time.Millisecond, errJob}}}
 			p.want(p.DoTicket(p.Context(), ticket, late, many), errJob)
 		},
+	})
+}
+
+func TestCorrectProgramsThatReleaseAreNotReported(t *testing.T) {
+	t.Parallel()
+	wantNoWarning(t, map[string]func(program){
 		"Lock.Context": func(p program) {
 			lock := p.lock()
 			_, cancel := lock.Context(p.Context())
@@ -227,14 +245,7 @@ func TestCorrectProgramsAreNotReported(t *testing.T) {
 			p.release(lock)
 		},
 		"Close": func(p program) { p.lock() },
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			if lines := runProgram(t, run); len(lines) != 0 {
-				t.Errorf("got %q, want no warning", lines)
-			}
-		})
-	}
+	})
 }
 
 // failsAfter is a store whose claims fail slowly.

@@ -103,7 +103,7 @@ func TestConcurrentProtectsLetNoWriteThrough(t *testing.T) {
 	for len(done) == 0 && !t.Failed() {
 		s.wantClosed("meanwhile")
 	}
-	<-done
+	check(t, <-done)
 	s.wantTriggers("3")
 }
 
