@@ -35,6 +35,13 @@ func checkMySQL(t *testing.T, w writer) {
 		t.Errorf("got %d, %v, want the release's 7 and two accepted increments", n, err)
 	}
 
+	// The release writes to a table that today's code has protected.
+	check(t, mysql.Protect(ctx, db, "stock", "protected"))
+	w.start(t, "write-protected-mysql", dsn).awaitID(t)
+	if err := db.QueryRowContext(ctx, "SELECT n FROM stock").Scan(&n); err != nil || n != 10 {
+		t.Errorf("got %d, %v, want only the release's guarded increment", n, err)
+	}
+
 	// The release claims and guards on the migrated tables. Its named lock tells whom to evict.
 	resource := fences["stock"].Resource
 	connection := w.start(t, "guard-mysql", dsn, resource).awaitID(t)

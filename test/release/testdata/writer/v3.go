@@ -33,6 +33,7 @@ func init() {
 	later["schema-9"] = writeSchema9
 	later["mysql"] = writeMySQL
 	later["guard-mysql"] = guardMySQL
+	later["write-protected-mysql"] = writeProtectedMySQL
 	later["s3-lineage"] = writeLineage
 }
 
@@ -110,6 +111,18 @@ func guardMySQL(args []string) {
 	check(tx.QueryRow("SELECT CONNECTION_ID()").Scan(&id))
 	fmt.Println(id)
 	must(io.Copy(io.Discard, os.Stdin))
+}
+
+// writeProtectedMySQL increments the stock without a fence, which must fail, and then with one.
+func writeProtectedMySQL(args []string) {
+	const increment = "UPDATE stock SET n = n + 1"
+	db := must(mysql.OpenSQL("mysql", args[0], nil))
+	f := claimID(must(mysql.NewSQL(db, nil)), "protected", 200)
+	if _, err := db.ExecContext(ctx, increment); err == nil {
+		panic("a write without a fence was accepted")
+	}
+	must(db.ExecContext(fencedstore.NewContext(ctx, f), increment))
+	fmt.Println(f.ID)
 }
 
 // writeLineage leaves two resources whose registers have lost the value "lost". Only the register's
