@@ -60,7 +60,8 @@ func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, 
 //
 // The lock alone guards no write, because ctx does not carry its fence. Give your queries the
 // context from [Lock.Context], as the example "LockAndUnlock" does. If a lock with stores is
-// released, and nobody has asked for its context or its fence, the Locker logs a warning, once.
+// released or reaches MaxHold, and nobody has asked for its context or its fence, the Locker logs a
+// warning, once. For a lock that is not meant to guard a write, call [Lock.Fence].
 //
 // If ctx ends first, the error matches ctx.Err and [fencedstore.Cause]. If the resource was held
 // when Redis last answered, it also matches [ErrHeld]. Acquire sends nothing if ctx has already

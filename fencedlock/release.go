@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"log/slog"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
@@ -75,17 +74,8 @@ func (l *Locker) release(ctx context.Context, locks ...*Lock) []releasing {
 			r.lock.events().released(r.err)
 		}
 	}
-	l.warnIfUnused(locks[0])
+	locks[0].events().warnIfUnused()
 	return all
-}
-
-// warnIfUnused reports the Locker's first lock whose fence cannot have reached any write.
-func (l *Locker) warnIfUnused(k *Lock) {
-	if !k.unused.Load() || l.warnedUnused.Swap(true) {
-		return
-	}
-	k.events().log(slog.LevelWarn, "the lock guarded no write: give your queries the context from Lock.Context, "+
-		"or acquire it with empty AcquireOptions.Stores; this is logged only once", k.fence.ID)
 }
 
 // releaseOnce skips the locks whose release is done. The first lock's mutex stands for a set.

@@ -40,6 +40,7 @@ func (u *unusedLog) all() []string {
 type program struct {
 	*testing.T
 	*fencedlock.Locker
+	lost chan struct{} // gets the calls of Hooks.Lost
 }
 
 // runProgram returns the warnings about unused locks. The Locker has hooks that see each fence, as
@@ -48,20 +49,21 @@ func runProgram(t *testing.T, run func(program)) []string {
 	t.Helper()
 	rdb, disconnect := connect()
 	defer disconnect()
-	log := &unusedLog{}
+	log, lost := &unusedLog{}, make(chan struct{}, 1)
 	locker, err := fencedlock.New(rdb, &fencedlock.Options{
 		Stores: []fencedstore.Claimer{memstore.New()},
 		Logger: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug})),
 		Hooks: &fencedlock.Hooks{
 			Acquired: func(context.Context, fencedstore.Fence, fencedlock.Acquisition) {},
 			Released: func(context.Context, fencedstore.Fence, time.Duration) {},
+			Lost:     func(context.Context, *fencedlock.LostError) { lost <- struct{}{} },
 			Working:  func(_, parent context.Context) context.Context { return parent },
 		},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := program{t, locker}
+	p := program{t, locker, lost}
 	run(p)
 	p.want(locker.Close(), nil)
 	return log.all()
@@ -157,6 +159,23 @@ func TestLockThatGuardedNothingIsReportedOnce(t *testing.T) {
 				t.Errorf("got %q, want one warning that names the resource", lines)
 			}
 		})
+	}
+}
+
+func TestLockThatIsLeftToExpireIsReportedToo(t *testing.T) {
+	t.Parallel()
+	for _, isUsed := range []bool{false, true} {
+		lines := runProgram(t, func(p program) {
+			lock, err := p.Acquire(p.Context(), "a", &fencedlock.AcquireOptions{MaxHold: time.Second})
+			p.want(err, nil)
+			if isUsed {
+				p.Log(lock.Fence())
+			}
+			<-p.lost
+		})
+		if (len(lines) == 0) != isUsed {
+			t.Errorf("got %q, and the lock was used: %v", lines, isUsed)
+		}
 	}
 }
 

@@ -153,6 +153,22 @@ func TestGORMWorksInsideDoTx(t *testing.T) {
 	})
 }
 
+// This is why the manual rules g.Begin out.
+func TestBeginOfGORMInsideDoTxCommitsTheWorkSoFar(t *testing.T) {
+	t.Parallel()
+	s := newTxService(t, "pgx")
+	gormDB := openGORM(t, s.db, false)
+	err := s.doTx(func(ctx context.Context, tx *sql.Tx) error {
+		g := gormInTx(ctx, gormDB, tx)
+		check(t, payGORM(g, 1))
+		return g.Begin().Commit().Error
+	})
+	if _, committed := errors.AsType[*fencedpg.CallbackError](err); !committed || !errors.Is(err, gorm.ErrInvalidTransaction) {
+		t.Errorf("got %v, want GORM's error in a CallbackError", err)
+	}
+	s.wantBalance("the Commit of g.Begin", 99)
+}
+
 // payment needs the mapper of its handle, which reads the tag "col".
 type payment struct {
 	Account int64 `col:"id"`
