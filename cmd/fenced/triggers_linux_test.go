@@ -12,7 +12,7 @@ import (
 
 // withMySQLClient adds the program mysql, which connects to the shell's database whichever it is given.
 func (s *shell) withMySQLClient(server *testenv.MySQL) *shell {
-	s.write("mysql", "#!/bin/sh\nexec "+strings.Join(server.Client(s.t, "mysql"), " ")+" --skip-column-names "+s.db)
+	s.write("mysql", "#!/bin/sh\nexec "+strings.Join(server.Client(s.t, "mysql"), " ")+" --unbuffered --skip-column-names "+s.db)
 	return s
 }
 
@@ -20,8 +20,8 @@ func TestMySQLManualProtectsTables(t *testing.T) {
 	t.Parallel()
 	manual, err := os.ReadFile("../../docs/mysql.md")
 	must(t, err)
-	blocks := regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(string(manual), -1)
-	protect, migrateData := blocks[0][1], blocks[1][1]
+	blocks := regexp.MustCompile("(?s)```(?:sh\n|sql\nDO)(.*?)```").FindAllStringSubmatch(string(manual), -1)
+	protect, admitScript := blocks[0][1], "DO"+blocks[1][1]
 	s := newShell(t).withMySQL(migrations.UpSQL() + "CREATE TABLE stock (n INT);").withMySQLClient(testenv.SharedMySQL(t))
 	s.mysql("ALTER TABLE invoice ADD account INT DEFAULT 7")
 	s.want("fenced check", 0, "notice +tables .MySQL.: this account sees no protected table")
@@ -29,7 +29,9 @@ func TestMySQLManualProtectsTables(t *testing.T) {
 	for range 2 {
 		s.want("set -e; "+protect, 0, "^$")
 	}
-	s.want("fenced check", 0, "notice +tables .MySQL.: invoice is protected\nnotice +tables .MySQL.: stock is protected\n")
+	for _, params := range []string{"", "?charset=binary"} {
+		s.want("fenced check --mysql $FENCED_MYSQL"+params, 0, "notice +tables .MySQL.: invoice is protected\nnotice +tables .MySQL.: stock is protected\n")
+	}
 	server := testenv.SharedMySQL(t)
 	seen := map[bool]string{true: "stock is protected", false: "sees no protected table[^\n]*\n +remedy: [^\n]*TRIGGER"}[server.IsMariaDB(t)]
 	s.want("fenced check --mysql '"+server.NewAccount(t, s.db, "SELECT, INSERT, UPDATE, DELETE ON *")+"'", 0, seen)
@@ -37,11 +39,11 @@ func TestMySQLManualProtectsTables(t *testing.T) {
 	s.want("fenced run other -- mysql-job", 1, "a write to invoice needs the lock account/7")
 	s.want("fenced run account/7 -- mysql-job", 0, "^$")
 
-	s.write("fix.sql", "INSERT INTO stock VALUES (2);")
-	s.want(migrateData, 0, "^$")
+	s.write("fix.sql", admitScript+"INSERT INTO stock VALUES (2); SELECT 'ready'; DO SLEEP(600)")
+	script := s.start("fenced run inventory -- sh -c 'mysql < fix.sql'", "ready")
 	s.want("echo 'DELETE FROM stock' | mysql", 1, "ZF004")
-	s.write("fix.sql", "DELETE FROM misspelt")
-	s.want(migrateData, 1, "ERROR 1146")
+	s.want(`fenced release inventory --fence $(fenced status inventory --json | jq .fence) -y`, 0, "Released")
+	s.wantExit(script, 76, "released by force")
 	s.want("echo 'DELETE FROM stock' | mysql", 1, "ZF004")
 	if got := s.mysql("SELECT n, paid FROM stock, invoice"); got != "[[2 1]]" {
 		t.Errorf("got %s, want the migration's row and the holder's write", got)
@@ -64,7 +66,7 @@ func TestMySQLClientStopsAtAnObstacle(t *testing.T) {
 	s := newShell(t).withMySQL(migrations.UpSQL()).withMySQLClient(testenv.SharedMySQL(t))
 	s.want("fenced triggers invoice job | mysql", 0, "^$")
 	s.mysql("RENAME TABLE invoice TO archive; CREATE TABLE invoice (id INT); CREATE TABLE plain (id INT) ENGINE=MyISAM")
-	s.want("fenced triggers archive job | mysql", 1, "ERROR 1231[^\n]*first unprotect its old name")
+	s.want("fenced triggers archive job | mysql", 1, "ERROR 1231[^\n]*first unprotect that name")
 	s.want("fenced triggers invoice job | mysql", 1, "ERROR 1231[^\n]*then protect both tables")
 	s.want("fenced triggers plain job/ --by id | mysql", 1, "ERROR 1231[^\n]*InnoDB")
 	s.want("fenced check | grep tables..MySQL", 0, "^[^\n]*: archive is protected\n$")

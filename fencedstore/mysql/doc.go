@@ -70,7 +70,8 @@
 //
 // A lock that is taken inside a transaction guards the transaction from the first statement with
 // the lock's context. The transaction's next plain SELECT, or else its Commit, checks the outer
-// locks of that context whose Stores lack this store.
+// locks of that context whose Stores lack this store. Until then, protected tables do not count
+// those locks.
 //
 // At repeatable read, which is the default, a transaction that has read before it took the lock
 // cannot see what the last holder wrote. Its next plain SELECT, or else its Commit, is an

@@ -17,18 +17,19 @@ import (
 
 // Protect assigns a whole table to a resource. Three triggers then refuse every INSERT, UPDATE and
 // DELETE of a row, from any client, unless the resource's fence guards the transaction. Through a
-// wrapped handle, the refusal is a [fencedstore.ErrNoFence]. Other clients get SQLSTATE ZF004. It undoes
-// only its statement, and leaves a transaction open.
+// wrapped handle, the refusal is a [fencedstore.ErrNoFence]. Other clients get SQLSTATE ZF004. A refusal
+// undoes only its statement, and the transaction stays open.
 //
 // table is a bare name, without quotes, in the database that db selects. The fence tables must be in
-// the same database. db needs the TRIGGER and SELECT privileges, and with a binary log also SUPER or the setting
-// log_bin_trust_function_creators. The triggers run as db's account, so keep that account.
+// the same database. db needs the TRIGGER and SELECT privileges, and with a binary log also SUPER or
+// the setting log_bin_trust_function_creators. The triggers run as db's account, so keep that account.
 // `fenced triggers` prints the same statements, for an administrator or a migration tool.
 //
 // Protect replaces the earlier settings, and leaves other triggers alone. A protected table stays
-// protected meanwhile, also if the call fails. Calls from several processes take turns. Each of
-// its statements waits up to 5 s for the transactions that use the table, and new ones wait behind
-// it, or fail with a deadlock. So call it in a migration, and not at each start.
+// protected meanwhile, also if the call fails. Calls from several processes take turns. Each
+// statement waits up to 5 s for the open transactions on the table. New ones wait behind it,
+// and either can fail with a deadlock or error 1615. So call Protect in a migration, and not at each
+// start.
 //
 // A bad argument is a [fencedstore.ErrInvalidArgument], and so is a table that was renamed while it was
 // protected: first call [Unprotect] with the old name. A missing privilege is an [ErrRights]. The
@@ -58,9 +59,10 @@ func Protect(ctx context.Context, db *sql.DB, table, resource string) error {
 // UPDATE needs guards for the row's resource before and after the change. A row with NULL in the
 // column cannot be written.
 //
-// The column is an integer without ZEROFILL, or CHAR, VARCHAR, TEXT or ENUM in any character set.
-// Text counts as it is stored, whatever the collation ignores. A new row needs its lock too, so the
-// program must know the value beforehand, and AUTO_INCREMENT does not fit.
+// The column is an integer without ZEROFILL, MariaDB's UUID, or CHAR, VARCHAR, TEXT or ENUM in any
+// character set. Another type or engine is a [fencedstore.ErrInvalidArgument]. Text counts as it is
+// stored, whatever the collation ignores, and a BOOLEAN is 0 or 1. A new row needs its lock too, so
+// the program must know the value beforehand, and AUTO_INCREMENT does not fit.
 //
 // column is a bare name, without quotes. The server's error is 1054 if it does not exist. When you
 // rename the column, call ProtectBy again: until then the server refuses every write.

@@ -77,10 +77,12 @@ func TestTableStaysProtectedWhereverAScriptStops(t *testing.T) {
 		for range 2 { // a second attempt stops at the same place
 			for i, statement := range script.Statements[:stop+1] {
 				s.admin(statement)
-				if i == stop || i%4 == 0 {
-					s.wantClosed(fmt.Sprint("after statement ", i))
-				}
+				s.wantClosed(fmt.Sprint("after statement ", i))
 			}
+		}
+		want := triggers.Table{Name: "account", Unfinished: stop < len(script.Statements)-1}
+		if got := must(triggers.List(t.Context(), s.db))(t); len(got) != 1 || got[0] != want {
+			t.Errorf("after statement %d: got %+v, want %+v", stop, got, want)
 		}
 	}
 }
@@ -139,6 +141,16 @@ func TestProtectRefusesBadInputWithoutEffect(t *testing.T) {
 	wantUnfenced(t, "a whole table in MyISAM", exec(ctx, s.db, "INSERT INTO plain VALUES (1)"), "ledger")
 	if rows := s.admin("SELECT * FROM plain"); len(rows) != 0 {
 		t.Errorf("a refused write has left %v", rows)
+	}
+}
+
+func TestProtectByRefusesAColumnThatNamesNoLock(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	for _, column := range []string{"BINARY(16)", "VARBINARY(9)", "INT(5) ZEROFILL", "DECIMAL(9, 2)", "DOUBLE", "DATE", "DATETIME", "BIT(8)"} {
+		s.admin("DROP TABLE IF EXISTS t; CREATE TABLE t (Owner " + column + ")")
+		wantClass(t, column, mysql.ProtectBy(t.Context(), s.db, "t", "oWNER", "k/"), fencedstore.ErrInvalidArgument)
+		s.wantTriggers("0")
 	}
 }
 

@@ -188,6 +188,23 @@ func TestProtectedTableKnowsNestedAndLateLocks(t *testing.T) {
 	})
 }
 
+func TestRefusalOfALateOuterLockNamesTheRemedy(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	check(t, mysql.Protect(t.Context(), s.db, "account", "outer"))
+	check(t, errors.Join(s.takeOver("outer", 1), s.takeOver("inner", 1)))
+	holder := s.leased(fencedstore.NewContext(t.Context(), fence("outer", 1)), fence("inner", 1))
+
+	tx := s.begin(t.Context(), sql.LevelReadCommitted)
+	err := pay(holder, tx, 1)
+	check(t, tx.Rollback())
+	wantUnfenced(t, "locks after the transaction", err, "outer")
+	if !strings.Contains(fmt.Sprint(err), "before beginning the transaction") {
+		t.Errorf("got %v, want the remedy", err)
+	}
+	check(t, pay(holder, s.begin(holder, sql.LevelReadCommitted), 1))
+}
+
 func TestProtectByNeedsTheLockOfEachRow(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
@@ -243,6 +260,7 @@ func TestRowLockIsNamedAsGoPrintsTheValue(t *testing.T) {
 		"TINYINT":                            {-128, 0},
 		"BIGINT":                             {int64(-1 << 63), int64(1<<63 - 1)},
 		"BIGINT UNSIGNED":                    {uint64(1<<64 - 1)},
+		"UUID":                               {"0b9e6f0e-5d6a-4c1b-9d55-2f1f6c1f0a11"},
 		"CHAR(36)":                           {"0b9e6f0e-5d6a-4c1b-9d55-2f1f6c1f0a11", "a"},
 		"VARCHAR(300) CHARSET utf8mb4":       {"Zoë", "", "😀", "a ", `'"\%s`, "a\x00\n", strings.Repeat("é", 250)},
 		"VARCHAR(20) CHARSET latin1":         {"Zoë €"},
@@ -254,6 +272,9 @@ func TestRowLockIsNamedAsGoPrintsTheValue(t *testing.T) {
 		t.Run(column, func(t *testing.T) {
 			t.Parallel()
 			s := newService(t)
+			if column == "UUID" && !s.server.IsMariaDB(t) {
+				column = "VARCHAR(36)" // MySQL has no such type
+			}
 			s.admin("CREATE TABLE t (k " + column + ")")
 			check(t, mysql.ProtectBy(t.Context(), s.db, "t", "k", "é/"))
 			for _, value := range values {
@@ -273,7 +294,7 @@ func quote(name string) string { return "`" + strings.ReplaceAll(name, "`", "``"
 
 func TestNamesOfAProtectedTableStayText(t *testing.T) {
 	t.Parallel()
-	for _, params := range []string{"multiStatements=true", "charset=latin1", "sql_mode='ANSI,NO_BACKSLASH_ESCAPES'", "interpolateParams=true"} {
+	for _, params := range []string{"multiStatements=true", "charset=latin1", "charset=binary", "sql_mode='ANSI,NO_BACKSLASH_ESCAPES'", "interpolateParams=true"} {
 		t.Run(params, func(t *testing.T) {
 			t.Parallel()
 			s := newService(t)

@@ -69,7 +69,11 @@ func (t *tx) Classify(_ context.Context, err error) error {
 	if t.cause == nil {
 		t.cause = err
 	}
-	return asUnfencedError(err)
+	err = asUnfencedError(err)
+	if len(t.postponed) > 0 && errors.Is(err, fencedstore.ErrNoFence) {
+		return fmt.Errorf("%w; if that is an outer lock of the context, take it before beginning the transaction with its context", err)
+	}
+	return err
 }
 
 // settle returns an error unless the transaction is still open.

@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -64,7 +65,7 @@ func ProtectBy(table, column, prefix string) (Script, error) {
 	before := requireGuard(table, prefix, "OLD."+identifier(column))
 	after := requireGuard(table, prefix, "NEW."+identifier(column))
 	return Script{
-		Obstacle:   firstOf(renamedTo(table), renamedFrom(table), notInnoDB(table)),
+		Obstacle:   firstOf(renamedTo(table), renamedFrom(table), notInnoDB(table), wrongType(table, column)),
 		Statements: replace(table, "AFTER", map[string]string{"insert": after, "update": before + after, "delete": before}),
 	}, nil
 }
@@ -91,18 +92,18 @@ func Prefix(table string) string {
 const standIn = "_next"
 
 // replace returns the statements that set the trigger of each event. MySQL cannot replace a trigger
-// or roll DDL back, so a stand-in protects the table in between, and after a failure.
-func replace(table, timing string, checks map[string]string) (statements []string) {
+// or roll DDL back, so stand-ins protect the table in between, and after a failure. They go last,
+// so that List can tell an unfinished script.
+func replace(table, timing string, checks map[string]string) []string {
+	var addStandIns, swap, dropStandIns []string
 	for _, event := range events {
 		name := Prefix(table) + event
 		definition := fmt.Sprintf(" %s %s ON %s FOR EACH ROW\nBEGIN\n%sEND", timing, strings.ToUpper(event), identifier(table), checks[event])
-		statements = append(statements,
-			"CREATE TRIGGER IF NOT EXISTS "+name+standIn+definition,
-			"DROP TRIGGER IF EXISTS "+name,
-			"CREATE TRIGGER "+name+definition,
-			"DROP TRIGGER "+name+standIn)
+		addStandIns = append(addStandIns, "CREATE TRIGGER IF NOT EXISTS "+name+standIn+definition)
+		swap = append(swap, "DROP TRIGGER IF EXISTS "+name, "CREATE TRIGGER "+name+definition)
+		dropStandIns = append(dropStandIns, "DROP TRIGGER "+name+standIn)
 	}
-	return statements
+	return slices.Concat(addStandIns, swap, dropStandIns)
 }
 
 // guardCheck asks for the named lock that a guard holds as long as its transaction. A NULL resource
@@ -129,34 +130,6 @@ func requireGuard(table, name, column string) string {
 	}
 	return fmt.Sprintf(guardCheck, resource, message)
 }
-
-// renamedTo finds triggers on the table that were made for another name, and would stay.
-func renamedTo(table string) string {
-	return fmt.Sprintf("(SELECT 'the table was renamed while it was protected: first unprotect its old name'\n"+
-		"  FROM information_schema.triggers WHERE trigger_schema = DATABASE() AND trigger_name REGEXP '%s'\n"+
-		"  AND trigger_name NOT REGEXP '^%s' AND %s LIMIT 1)", namePattern, Prefix(table), isTable("event_object_table", table))
-}
-
-// renamedFrom finds triggers that were made for this name, and that another table would lose.
-func renamedFrom(table string) string {
-	return fmt.Sprintf("(SELECT 'a renamed table still has the triggers of this name: unprotect this name and then protect both tables'\n"+
-		"  FROM information_schema.triggers WHERE trigger_schema = DATABASE()\n"+
-		"  AND trigger_name REGEXP '^%s' AND NOT (%s) LIMIT 1)", Prefix(table), isTable("event_object_table", table))
-}
-
-func notInnoDB(table string) string {
-	return fmt.Sprintf("(SELECT 'only a table in InnoDB can be protected by a column'\n"+
-		"  FROM information_schema.tables WHERE table_schema = DATABASE() AND engine <> 'InnoDB'\n"+
-		"  AND %s LIMIT 1)", isTable("table_name", table))
-}
-
-// isTable compares a column of information_schema with a name, as the server compares names of tables.
-func isTable(column, table string) string {
-	const fold = "CAST(IF(@@lower_case_table_names, LOWER(%[1]s), %[1]s) AS BINARY)"
-	return fmt.Sprintf(fold, column) + "\n    = " + fmt.Sprintf(fold, literal("_utf8mb4", table))
-}
-
-func firstOf(reasons ...string) string { return "COALESCE(" + strings.Join(reasons, ",\n") + ")" }
 
 func checkName(argument, name string) error {
 	switch {

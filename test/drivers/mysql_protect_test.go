@@ -10,6 +10,7 @@ import (
 	"testing"
 	"testing/fstest"
 
+	mysqldriver "github.com/go-sql-driver/mysql"
 	golangmigrate "github.com/golang-migrate/migrate/v4"
 	_ "github.com/golang-migrate/migrate/v4/database/mysql"
 	"github.com/golang-migrate/migrate/v4/source/iofs"
@@ -72,6 +73,9 @@ func TestProtectedTableOnMySQLFindsAWriteWithoutContext(t *testing.T) {
 	s.wantBalance(99 - pauses)
 }
 
+// errMySQLReprepare is how MySQL fails a prepared statement whose table keeps changing.
+var errMySQLReprepare = &mysqldriver.MySQLError{Number: 1615}
+
 func TestHoldersOnMySQLLoseNothingWhileTheirTableIsProtectedAgain(t *testing.T) {
 	t.Parallel()
 	s := newMySQLService(t, "")
@@ -84,9 +88,10 @@ func TestHoldersOnMySQLLoseNothingWhileTheirTableIsProtectedAgain(t *testing.T) 
 				err := s.locker.Do(t.Context(), "account/7", nil, func(ctx context.Context, _ fencedstore.Fence) error {
 					return withdrawWithContext(ctx, g, func() {})
 				})
-				s.want("a holder", err, nil)
 				if err == nil {
 					acknowledged.Add(1)
+				} else {
+					s.want("a holder", err, errMySQLReprepare)
 				}
 			}
 		})

@@ -474,8 +474,8 @@ var sabotages = []sabotage{
 	{
 		name:   "a stand-in protects a MySQL table while its trigger is replaced",
 		file:   "internal/triggers/triggers.go",
-		text:   "\"DROP TRIGGER IF EXISTS \"+name,\n",
-		by:     "\"DROP TRIGGER IF EXISTS \"+name, \"DROP TRIGGER \"+name+standIn, \"CREATE TRIGGER \"+name+standIn+definition,\n",
+		text:   "addStandIns, swap, dropStandIns)",
+		by:     "swap, addStandIns, dropStandIns)",
 		caught: []catch{{"./fencedstore/mysql", "TestTableStaysProtectedWhereverAScriptStops"}},
 	},
 	{
