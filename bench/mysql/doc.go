@@ -12,5 +12,11 @@
 //	set       the same under a set of 100 fences
 //	claim     SQLStore.Claim with a new fence, every connection on its own resource
 //
+// Then one connection updates 1 and 1,000 rows of one account, with a fence, in these tables:
+//
+//	open      without triggers
+//	whole     under Protect
+//	by        under ProtectBy
+//
 // The DSN has the driver's defaults, so it prepares each UPDATE before it runs it.
 package main

@@ -51,7 +51,7 @@ func run(ctx context.Context, p *rounds.Program) (err error) {
 			return err
 		}
 	}
-	return nil
+	return protectedTables(ctx, p, b)
 }
 
 // createDatabase makes the database bank, and returns the server's version.
