@@ -51,7 +51,8 @@ func newTriggers(s *servers) *cobra.Command {
 		}
 		var script triggers.Script
 		var err error
-		switch byColumn := cmd.Flags().Changed("by"); {
+		byColumn := cmd.Flags().Changed("by")
+		switch {
 		case *drop && !byColumn && len(args) == 1:
 			script, err = triggers.Unprotect(args[0])
 		case *drop || len(args) != 2:
@@ -64,7 +65,8 @@ func newTriggers(s *servers) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if names := args[0] + " " + *column; escape(names) != names { // tools read a script line by line
+		names := args[0] + " " + *column
+		if escape(names) != names { // tools read a script line by line
 			return errors.New("the name of the table or column has an unprintable character or a password")
 		}
 		_, err = fmt.Fprint(cmd.OutOrStdout(), format.text(script))
