@@ -160,13 +160,13 @@ func TestBeginOfGORMInsideDoTxCommitsTheWorkSoFar(t *testing.T) {
 	gormDB := openGORM(t, s.db, false)
 	err := s.doTx(func(ctx context.Context, tx *sql.Tx) error {
 		g := gormInTx(ctx, gormDB, tx)
-		check(t, payGORM(g, 1))
+		check(t, payGORM(g, 30))
 		return g.Begin().Commit().Error
 	})
 	if _, committed := errors.AsType[*fencedpg.CallbackError](err); !committed || !errors.Is(err, gorm.ErrInvalidTransaction) {
 		t.Errorf("got %v, want GORM's error in a CallbackError", err)
 	}
-	s.wantBalance("the Commit of g.Begin", 99)
+	s.wantBalance("the Commit of g.Begin", 70)
 }
 
 // payment needs the mapper of its handle, which reads the tag "col".

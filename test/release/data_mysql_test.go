@@ -37,7 +37,7 @@ func checkMySQL(t *testing.T, w writer) {
 
 	// The release writes to a table that today's code has protected.
 	check(t, mysql.Protect(ctx, db, "stock", "protected"))
-	w.start(t, "write-protected-mysql", dsn).awaitID(t)
+	w.write(t, "write-protected-mysql", dsn)
 	if err := db.QueryRowContext(ctx, "SELECT n FROM stock").Scan(&n); err != nil || n != 10 {
 		t.Errorf("got %d, %v, want only the release's guarded increment", n, err)
 	}

@@ -122,7 +122,6 @@ func writeProtectedMySQL(args []string) {
 		panic("a write without a fence was accepted")
 	}
 	must(db.ExecContext(fencedstore.NewContext(ctx, f), increment))
-	fmt.Println(f.ID)
 }
 
 // writeLineage leaves two resources whose registers have lost the value "lost". Only the register's
