@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -15,25 +14,16 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 )
 
-// unusedLog keeps the lines that name Lock.Context.
-type unusedLog struct {
-	mu    sync.Mutex
-	lines []string
-}
-
-func (u *unusedLog) Write(line []byte) (int, error) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if strings.Contains(string(line), "Lock.Context") {
-		u.lines = append(u.lines, string(line))
+// linesWith returns the lines that contain text.
+func (l *loginLog) linesWith(text string) (lines []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for line := range strings.Lines(l.text.String()) {
+		if strings.Contains(line, text) {
+			lines = append(lines, line)
+		}
 	}
-	return len(line), nil
-}
-
-func (u *unusedLog) all() []string {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	return u.lines
+	return lines
 }
 
 // program uses a Locker that has a store.
@@ -49,7 +39,7 @@ func runProgram(t *testing.T, run func(program)) []string {
 	t.Helper()
 	rdb, disconnect := connect()
 	defer disconnect()
-	log, lost := &unusedLog{}, make(chan struct{}, 1)
+	log, lost := &loginLog{}, make(chan struct{}, 1)
 	locker, err := fencedlock.New(rdb, &fencedlock.Options{
 		Stores: []fencedstore.Claimer{memstore.New()},
 		Logger: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug})),
@@ -66,7 +56,7 @@ func runProgram(t *testing.T, run func(program)) []string {
 	p := program{t, locker, lost}
 	run(p)
 	p.want(locker.Close(), nil)
-	return log.all()
+	return log.linesWith("Lock.Context")
 }
 
 func (p program) want(got, want error) {

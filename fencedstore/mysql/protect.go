@@ -138,7 +138,7 @@ func runScript(ctx context.Context, conn *sql.Conn, op, table string, script tri
 	return nil
 }
 
-// awaitTurn keeps two scripts for one table apart, which could drop each other's triggers.
+// awaitTurn takes a named lock for the table. Two scripts at once could drop each other's triggers.
 func awaitTurn(ctx context.Context, conn *sql.Conn, table string) error {
 	query := "SELECT GET_LOCK(CONCAT('" + triggers.Prefix(table) + "', LEFT(SHA2(COALESCE(DATABASE(), '-'), 256), 32)), 1) <=> 1 LIMIT 1"
 	for granted := false; !granted; {

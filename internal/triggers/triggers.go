@@ -62,11 +62,11 @@ func ProtectBy(table, column, prefix string) (Script, error) {
 	if len(prefix) > fencedstore.MaxResource {
 		return Script{}, invalid("prefix", fmt.Sprintf("has %d bytes, more than a resource", len(prefix)))
 	}
-	before := requireGuard(table, prefix, "OLD."+identifier(column))
-	after := requireGuard(table, prefix, "NEW."+identifier(column))
+	oldRow := requireGuard(table, prefix, "OLD."+identifier(column))
+	newRow := requireGuard(table, prefix, "NEW."+identifier(column))
 	return Script{
 		Obstacle:   firstOf(renamedTo(table), renamedFrom(table), notInnoDB(table), wrongType(table, column)),
-		Statements: replace(table, "AFTER", map[string]string{"insert": after, "update": before + after, "delete": before}),
+		Statements: replace(table, "AFTER", map[string]string{"insert": newRow, "update": oldRow + newRow, "delete": oldRow}),
 	}, nil
 }
 
@@ -92,8 +92,8 @@ func Prefix(table string) string {
 const standIn = "_next"
 
 // replace returns the statements that set the trigger of each event. MySQL cannot replace a trigger
-// or roll DDL back, so stand-ins protect the table in between, and after a failure. They go last,
-// so that List can tell an unfinished script.
+// or roll DDL back, so stand-ins protect the table in between, and after a failure. They are dropped
+// last, so that List can tell an unfinished script.
 func replace(table, timing string, checks map[string]string) []string {
 	var addStandIns, swap, dropStandIns []string
 	for _, event := range events {

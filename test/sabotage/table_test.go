@@ -467,8 +467,8 @@ var sabotages = []sabotage{
 	{
 		name:   "a MySQL trigger checks the row's old lock too",
 		file:   "internal/triggers/triggers.go",
-		text:   "before + after",
-		by:     "after",
+		text:   "oldRow + newRow",
+		by:     "newRow",
 		caught: []catch{{"./fencedstore/mysql", "TestProtectByNeedsTheLockOfEachRow"}},
 	},
 	{
