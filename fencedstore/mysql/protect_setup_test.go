@@ -20,7 +20,7 @@ import (
 
 func (s *service) wantTriggers(want string) {
 	s.tb.Helper()
-	if got := s.admin("SELECT COUNT(*) FROM information_schema.triggers WHERE trigger_schema = DATABASE()")[0][0]; got != want {
+	if got := s.admin("SELECT COUNT(*) FROM information_schema.triggers WHERE event_object_schema = DATABASE()")[0][0]; got != want {
 		s.tb.Errorf("got %s triggers, want %s", got, want)
 	}
 }
@@ -61,7 +61,7 @@ func TestTriggersHaveTheDocumentedNames(t *testing.T) {
 	s := newService(t)
 	check(t, mysql.Protect(t.Context(), s.db, "account", "ledger"))
 	got := s.admin("SELECT REPLACE(trigger_name, LEFT(SHA2('account', 256), 16), 'HASH') AS name" +
-		" FROM information_schema.triggers WHERE trigger_schema = DATABASE() ORDER BY name")
+		" FROM information_schema.triggers WHERE event_object_schema = DATABASE() ORDER BY name")
 	if want := "[[fenced_HASH_delete] [fenced_HASH_insert] [fenced_HASH_update]]"; fmt.Sprint(got) != want {
 		t.Errorf("got %v, want %s", got, want)
 	}
@@ -151,6 +151,17 @@ func TestProtectByRefusesAColumnThatNamesNoLock(t *testing.T) {
 		s.admin("DROP TABLE IF EXISTS t; CREATE TABLE t (Owner " + column + ")")
 		wantClass(t, column, mysql.ProtectBy(t.Context(), s.db, "t", "oWNER", "k/"), fencedstore.ErrInvalidArgument)
 		s.wantTriggers("0")
+	}
+}
+
+// A scan of all databases opens every table of the server, and shows the session in each database.
+func TestObstaclesScanOnlyTheirDatabase(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	script := must(triggers.ProtectBy("account", "id", "account/"))(t)
+	plan := fmt.Sprint(s.admin("EXPLAIN SELECT " + script.Obstacle))
+	if s.server.IsMariaDB(t) && strings.Count(plan, "Scanned 1 database") != strings.Count(script.Obstacle, "information_schema") {
+		t.Errorf("got the plan %s, want one database for each view", plan)
 	}
 }
 
@@ -287,7 +298,7 @@ func TestDumpRestoresUnderAnotherName(t *testing.T) {
 		check(t, pay(s.holdAll(1, resources...), s.db, 1))
 		name := s.name + "_é"
 		s.admin("CREATE DATABASE `" + name + "`")
-		defer s.admin("DROP DATABASE `" + name + "`")
+		defer s.server.DropDatabase(t, name)
 		dump := runClient(t, nil, s.server.Client(t, "mysqldump"), s.name)
 		runClient(t, dump, s.server.Client(t, "mysql"), "--default-character-set=utf8mb4", name)
 

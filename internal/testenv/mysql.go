@@ -124,9 +124,22 @@ func (m *MySQL) NewDatabase(tb testing.TB) string {
 				_, _ = mysqlExec(m.DirectDSN(""), "KILL "+row[0]) // it may have ended
 			}
 		}
-		m.Do(tb, "", "DROP DATABASE IF EXISTS "+name)
+		m.DropDatabase(tb, name)
 	})
 	return name
+}
+
+// DropDatabase fails the test unless the database's tables are gone. MariaDB sometimes leaves a
+// backup of a trigger file behind, and then cannot remove the folder.
+func (m *MySQL) DropDatabase(tb testing.TB, name string) {
+	tb.Helper()
+	_, err := mysqlExec(m.DirectDSN(""), "DROP DATABASE IF EXISTS `"+name+"`")
+	if err == nil {
+		return
+	}
+	if left := m.Do(tb, "", "SHOW TABLES FROM `"+name+"`"); len(left) > 0 {
+		tb.Fatalf("testenv: mysql: drop %s: %v", name, err)
+	}
 }
 
 // NewAccount makes an account with a password, and returns its DSN for db, directly at the

@@ -17,7 +17,7 @@ type Table struct {
 func List(ctx context.Context, db *sql.DB) (tables []Table, err error) {
 	rows, err := db.QueryContext(ctx, "SELECT CAST(event_object_table AS BINARY) AS name,"+
 		" COUNT(DISTINCT event_manipulation) <> 3 OR COUNT(*) <> 3"+
-		" FROM information_schema.triggers WHERE trigger_schema = DATABASE() AND trigger_name REGEXP _utf8mb4'"+namePattern+"'"+
+		" FROM information_schema.triggers WHERE event_object_schema = DATABASE() AND trigger_name REGEXP _utf8mb4'"+namePattern+"'"+
 		" GROUP BY name ORDER BY name")
 	if err != nil {
 		return nil, err

@@ -11,7 +11,7 @@ import (
 // renamedTo finds triggers on the table that were made for another name, and would stay.
 func renamedTo(table string) string {
 	return reasonIf("the table was protected under another name: first unprotect that name", "triggers",
-		"trigger_schema = DATABASE()",
+		"event_object_schema = DATABASE()",
 		isTable("event_object_table", table),
 		"trigger_name REGEXP _utf8mb4'"+namePattern+"'",
 		"trigger_name NOT REGEXP _utf8mb4'^"+Prefix(table)+"'")
@@ -20,7 +20,7 @@ func renamedTo(table string) string {
 // renamedFrom finds triggers that were made for this name, and that another table would lose.
 func renamedFrom(table string) string {
 	return reasonIf("a renamed table still has the triggers of this name: unprotect this name and then protect both tables", "triggers",
-		"trigger_schema = DATABASE()",
+		"event_object_schema = DATABASE()",
 		"NOT ("+isTable("event_object_table", table)+")",
 		"trigger_name REGEXP _utf8mb4'^"+Prefix(table)+"'")
 }
