@@ -52,7 +52,8 @@ func (s *LockSet) HandOver(ctx context.Context, validFor time.Duration) (Ticket,
 // HandOver is [Lock.HandOver] for the function of [Locker.Do] or a variant. It hands over the
 // innermost lock or set of ctx, and calls send to deliver the ticket. If send fails or panics, the
 // ticket is discarded. HandOver returns the error of the hand-over or of send, joined with that of
-// [Locker.Discard]: an [ErrTicketGone] then says that the ticket may have arrived after all.
+// [Locker.Discard]: an [ErrTicketGone] then says that the ticket may have arrived after all, and a
+// [fencedstore.ErrUnknownOutcome] that it may still lock the resource, as when the Locker was closed.
 // Inside [Locker.DoTicket], the lock of a discarded ticket goes back to the worker's own ticket.
 //
 // The lock's contexts last until send returns or the ticket expires, so send can commit a transaction
@@ -275,6 +276,10 @@ func (h *handOver) deliver(ctx context.Context, t Ticket, send func(context.Cont
 			if failure != nil {
 				err = fmt.Errorf("%w; %w", err, failure)
 			}
+			explained := errors.Is(failure, ErrTicketGone) || errors.Is(failure, fencedstore.ErrUnknownOutcome)
+			if failure != nil && !explained {
+				err = h.unconfirmed(h.ticket.Resources[0], err)
+			}
 		case <-timeout:
 			err = h.unconfirmed(h.ticket.Resources[0], err)
 		}
@@ -292,7 +297,7 @@ func (h *handOver) patience(ctx context.Context) time.Duration {
 	return max(time.Until(end), cleanup.Grace)
 }
 
-// unconfirmed adds to err that the clean-up is still under way.
+// unconfirmed adds to err that the clean-up has failed, or is still under way.
 func (h *handOver) unconfirmed(resource string, err error) error {
 	longest := max(h.validFor, h.locks[0].lease.Terms().TTL)
 	return joinErrors("hand over", resource, err, fmt.Errorf("it may be locked for %v now: %w", longest, fencedstore.ErrUnknownOutcome))

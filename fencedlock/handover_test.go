@@ -291,6 +291,36 @@ func TestHandOverInsideDo(t *testing.T) {
 	})
 }
 
+func TestTicketThatCannotBeDiscardedIsAnUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	errQueue := errors.New("the queue is down")
+	for _, obstacle := range []error{ErrClosed, ErrConfig} {
+		t.Run(obstacle.Error(), func(t *testing.T) {
+			t.Parallel()
+			onEachBackend(t, func(t *testing.T, d deployment) {
+				t.Helper()
+				l := d.locker(t, Options{})
+				err := l.Do(t.Context(), "r", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+					return HandOver(ctx, time.Hour, func(context.Context, Ticket) error {
+						synctest.Wait()
+						if errors.Is(obstacle, ErrClosed) {
+							return errors.Join(errQueue, l.Close())
+						}
+						d.each(func(m *backendtest.Memory) {
+							m.Fault(func(context.Context, *backendtest.Call) error { return &backend.ConfigError{Need: "a right"} })
+						})
+						return errQueue
+					})
+				})
+				if !errors.Is(err, errQueue) || !errors.Is(err, obstacle) || !errors.Is(err, fencedstore.ErrUnknownOutcome) {
+					t.Errorf("got %v, want the error of send, %v and an unknown outcome", err, obstacle)
+				}
+				d.wantLive(t, 1)
+			})
+		})
+	}
+}
+
 func TestMisuseLeavesLockAndTicketAlone(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) {
