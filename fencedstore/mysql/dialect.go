@@ -145,6 +145,9 @@ func isLeftOpen(ctx context.Context, conn sqldriver.Conn) (bool, error) {
 // inTransaction asks the server. Outside a transaction, a savepoint is gone before it can be released.
 func inTransaction(ctx context.Context, conn sqldriver.Conn) (bool, error) {
 	err := conn.Run(ctx, "SAVEPOINT fenced_probe")
+	if hasCode(err, codeEngineLacks) { // the transaction has used an engine without savepoints, such as Aria
+		return true, nil
+	}
 	if hasCode(err, codeNotPreparable) { // MySQL, below a wrapper that only prepares
 		err = conn.Run(ctx, "SET @@transaction_isolation = @@transaction_isolation")
 		if hasCode(err, codeInTransaction) {

@@ -245,3 +245,33 @@ func TestEvictionIsNotBlamedOnAnEarlierError(t *testing.T) {
 		}
 	}
 }
+
+// MariaDB sets no savepoint in a transaction that has used an Aria table.
+func TestTransactionThatHasReadAriaGoesOnAfterAnError(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	ctx := s.hold("r", 1)
+	var hasAria bool
+	check(t, s.db.QueryRowContext(ctx, "SELECT COUNT(*) FROM information_schema.engines WHERE engine = 'Aria'").Scan(&hasAria))
+	if hasAria {
+		s.admin("CREATE TABLE rate (n INT) ENGINE=Aria")
+	} else {
+		s.admin("CREATE TABLE rate (n INT) ENGINE=MyISAM")
+	}
+	for _, db := range []*sql.DB{s.bare(""), s.db} {
+		tx := begin(ctx, t, db, sql.LevelDefault)
+		check(t, exec(ctx, tx, "SELECT * FROM rate"))
+		check(t, pay(ctx, tx, 1))
+		wantClass(t, "a duplicate", exec(ctx, tx, "INSERT INTO account VALUES (1, 0)"), serverError(1062))
+		check(t, pay(ctx, tx, 2))
+		check(t, tx.Commit())
+	}
+	s.wantBalances("98 98 100")
+
+	tx := s.begin(ctx, sql.LevelDefault)
+	check(t, exec(ctx, tx, "SELECT * FROM rate"))
+	check(t, pay(ctx, tx, 1))
+	wantClass(t, "the victim", s.deadlock(func() error { return pay(ctx, tx, 2) }), serverError(1213))
+	wantClass(t, "a write after a deadlock", pay(ctx, tx, 3), mysql.ErrRolledBack)
+	s.wantBalances("98 98 100")
+}

@@ -94,6 +94,7 @@ const (
 	codeTableDenied      = 1142
 	codeColumnDenied     = 1143
 	codeNoTable          = 1146
+	codeEngineLacks      = 1178
 	codeDuringCommit     = 1180
 	codeLockTimeout      = 1205
 	codeDeadlock         = 1213
