@@ -114,6 +114,9 @@ type session struct {
 // PreparesArgs implements [sqlwrap.Session].
 func (s *session) PreparesArgs() bool { return s.preparesArgs }
 
+// Abandon implements [sqlwrap.Session]. The driver has no pool of its own.
+func (*session) Abandon(context.Context) {}
+
 // InTransaction implements [sqlwrap.Session]. Table locks count, since a new transaction would release them.
 func (s *session) InTransaction(ctx context.Context) (bool, error) {
 	if open, err := isLeftOpen(ctx, s.conn.Conn); open || err != nil || s.tables == nil {

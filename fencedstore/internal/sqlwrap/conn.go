@@ -56,6 +56,14 @@ func (c *guardedConn) Unwrap() driver.Conn {
 	return c.Driver()
 }
 
+// Close implements driver.Conn.
+func (c *guardedConn) Close() error {
+	if c.discarded {
+		c.session.Abandon(ownContext(context.Background()))
+	}
+	return c.Conn.Close()
+}
+
 // IsValid implements driver.Validator. The pool calls it when the connection returns.
 func (c *guardedConn) IsValid() bool {
 	c.checkout = checkout{}

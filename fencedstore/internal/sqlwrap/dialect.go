@@ -43,6 +43,10 @@ type Session interface {
 	// open, or something else that Begin would end. It changes nothing.
 	InTransaction(ctx context.Context) (bool, error)
 
+	// Abandon is called before a discarded connection is closed. It keeps a pool below the driver
+	// from using the session again.
+	Abandon(ctx context.Context)
+
 	// PreparesArgs reports whether the driver answers all unprepared statements that have arguments
 	// with driver.ErrSkip. The wrapper then answers so itself, and begins no transaction in vain.
 	PreparesArgs() bool

@@ -81,6 +81,8 @@ func (dialect) NewSession(_ context.Context, conn *sqlwrap.Conn) (sqlwrap.Sessio
 
 func (dialect) InTransaction(context.Context) (bool, error) { return false, nil }
 
+func (dialect) Abandon(context.Context) {}
+
 func (dialect) PreparesArgs() bool { return false }
 
 func (dialect) ClassifyUnguarded(err error) error { return err }

@@ -116,7 +116,9 @@ func (t *guardedTx) verify() error {
 // Rollback implements driver.Tx.
 func (t *guardedTx) Rollback() error {
 	t.conn.tx = nil
-	if t.tracker.Active() { // database/sql refuses the statements of a transaction whose context has ended
+	// database/sql refuses the statements of a transaction whose context has ended. A lone statement
+	// fails as on the bare handle, unless the end of its lock has cut it off.
+	if t.tracker.Active() && (!t.opts.Implicit || txguard.LeaseOver(t.ctx)) {
 		_ = t.conn.refuse(t.ctx.Err())
 	}
 	if t.err == nil { // otherwise abortOn has rolled back

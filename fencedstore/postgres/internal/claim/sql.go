@@ -100,7 +100,7 @@ func (c sqlConn) query(ctx context.Context, st pgsql.Statement, explicit bool) (
 		if !pgerr.MayBeReadOnly(err) {
 			return value, err
 		}
-		c.Discard()
+		c.discard(ctx)
 		if others == 0 {
 			return "", pgerr.AsReadOnly(err)
 		}
@@ -108,6 +108,17 @@ func (c sqlConn) query(ctx context.Context, st pgsql.Statement, explicit bool) (
 			return "", errors.Join(pgerr.AsReadOnly(err), connErr)
 		}
 	}
+}
+
+// discard closes the session for good, also if a pgx pool lies below the DB.
+func (c sqlConn) discard(ctx context.Context) {
+	_ = c.withPgxConn(func(conn *pgx.Conn) error {
+		if conn == nil {
+			return nil
+		}
+		return conn.Close(ctx)
+	})
+	c.Discard()
 }
 
 func (c sqlConn) queryOnce(ctx context.Context, st pgsql.Statement, explicit bool) (value string, err error) {

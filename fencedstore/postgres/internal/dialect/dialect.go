@@ -15,6 +15,13 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
 )
 
+// The packages of the drivers.
+const (
+	pgxDriver = "github.com/jackc/pgx/v5/stdlib"
+	libPQ     = "github.com/lib/pq"
+	bunDriver = "github.com/uptrace/bun/driver/pgdriver"
+)
+
 // Postgres is the dialect of one connector.
 type Postgres struct {
 	idle    pgguard.IdleFunc
@@ -52,12 +59,12 @@ func (p *Postgres) NewSession(_ context.Context, conn *sqlwrap.Conn) (sqlwrap.Se
 	s := &session{dialect: p, conn: conn, opened: time.Now()}
 	s.open = s.openWith(conn.Run)
 	switch conn.Package() {
-	case "github.com/jackc/pgx/v5/stdlib":
+	case pgxDriver:
 		if pgxConn := pgxconn.FromDriver(conn.Driver()); pgxConn != nil {
-			s.open = openBatched(pgxConn, s.open)
+			s.open = s.openBatched(pgxConn, s.open)
 			p.batches.Store(true)
 		}
-	case "github.com/lib/pq":
+	case libPQ:
 		s.open = s.openWith((&statementCache{conn: conn}).run)
 	}
 	return s, nil

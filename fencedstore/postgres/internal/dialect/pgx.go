@@ -22,7 +22,7 @@ var isolationLevels = map[sql.IsolationLevel]pgx.TxIsoLevel{
 
 // openBatched sends BEGIN and the guard as one batch of pgx. It leaves other isolation levels, and
 // broken connections, to the driver.
-func openBatched(conn *pgx.Conn, byDriver openFunc) openFunc {
+func (s *session) openBatched(conn *pgx.Conn, byDriver openFunc) openFunc {
 	return func(ctx context.Context, opts sqlwrap.TxOptions, opening []pgsql.Statement) (driver.Tx, error) {
 		level, known := isolationLevels[sql.IsolationLevel(opts.Isolation)]
 		if !known || conn.IsClosed() {
@@ -36,6 +36,9 @@ func openBatched(conn *pgx.Conn, byDriver openFunc) openFunc {
 		}
 		pgxconn.Queue(b, opening...)
 		inner, err := pgxconn.Begin(ctx, conn, b)
+		if opts.Implicit {
+			return implicitTx{pgxTx{ctx, inner}, s.conn}, err
+		}
 		return pgxTx{ctx, inner}, err
 	}
 }
@@ -51,3 +54,12 @@ func (t pgxTx) Commit() error { return t.tx.Commit(t.ctx) }
 
 // Rollback implements driver.Tx.
 func (t pgxTx) Rollback() error { return t.tx.Rollback(t.ctx) }
+
+// implicitTx is the transaction around a lone statement.
+type implicitTx struct {
+	pgxTx
+	conn *sqlwrap.Conn
+}
+
+// Rollback implements driver.Tx. After the context has ended, pgx's own would close the connection.
+func (t implicitTx) Rollback() error { return t.conn.Finish(t.ctx, "rollback") }

@@ -30,6 +30,21 @@ type openFunc func(ctx context.Context, opts sqlwrap.TxOptions, opening []pgsql.
 // PreparesArgs implements [sqlwrap.Session].
 func (*session) PreparesArgs() bool { return false }
 
+// abandonWithin bounds Abandon, which delays the caller who gives the connection back.
+const abandonWithin = 250 * time.Millisecond
+
+// Abandon implements [sqlwrap.Session]. A connection of stdlib.GetPoolConnector goes back to pgx's
+// pool, which reuses it unless it is closed or in a transaction.
+func (s *session) Abandon(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, abandonWithin)
+	defer cancel()
+	if conn := pgxconn.FromDriver(s.conn.Driver()); conn != nil {
+		_ = conn.Close(ctx)
+	} else if name := s.conn.Package(); name != libPQ && name != bunDriver { // a wrapper may hide pgx
+		_ = s.conn.Run(ctx, "begin")
+	}
+}
+
 // InTransaction implements [sqlwrap.Session].
 func (s *session) InTransaction(ctx context.Context) (bool, error) {
 	return InTransaction(ctx, s.conn.Conn)
@@ -94,7 +109,7 @@ func (s *session) openWith(run pgguard.RunFunc) openFunc {
 		if err != nil {
 			return nil, err
 		}
-		if opts.Implicit && s.conn.Package() == "github.com/uptrace/bun/driver/pgdriver" { // its Commit ignores the context
+		if opts.Implicit && s.conn.Package() == bunDriver { // its Commit ignores the context
 			inner = sqlwrap.TextTx{Ctx: ctx, Conn: s.conn}
 		}
 		if err = run.All(ctx, opening...); err != nil && inner.Rollback() != nil {
