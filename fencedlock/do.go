@@ -13,6 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/lease"
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/lockorder"
 )
 
 // Do acquires resource as [Locker.Acquire] does, calls fn, and releases the lock. It also releases
@@ -178,6 +179,7 @@ func (a *acquisition) run(ctx context.Context) error {
 	}
 	waited := a.locker.now().Mono - began
 	for _, m := range a.members {
+		m.lock.acquiredAt = lockorder.Now()
 		m.events().acquired(Acquisition{Waited: waited, Attempts: m.attempts})
 	}
 	first := a.members[0].lock

@@ -36,7 +36,8 @@ import (
 // fails or finds the lock lost; that goes to Options.Logger and Hooks.Lost. After an error nothing was
 // committed, with two exceptions:
 //
-//   - a [fencedstore.ErrUnknownOutcome] says that the answer to COMMIT may have been lost
+//   - a [fencedstore.ErrUnknownOutcome] says that COMMIT may have happened, unless fn itself returned
+//     that error; an acquire or a claim without an answer never causes it
 //   - a *postgres.CallbackError says that fn called tx.Commit itself, and failed afterwards
 //
 // The transaction's commit also makes the claim durable. So if the transaction changes no row and the
@@ -69,7 +70,7 @@ func DoTx[T any](ctx context.Context, l *Locker, store fencedstore.TxStore[T], r
 		a.tx.cancel()
 	}()
 	if err := a.run(ctx); err != nil {
-		return a.explainSharedDatabase(err)
+		return withoutUnknownOutcome(a.explainSharedDatabase(err))
 	}
 	a.tx.acquired = true
 	set := a.lockSet()
@@ -91,6 +92,33 @@ func DoTx[T any](ctx context.Context, l *Locker, store fencedstore.TxStore[T], r
 }
 
 var errNotRun = errors.New("fencedlock: the function was not called")
+
+// withoutUnknownOutcome hides the unknown outcome of an acquire or a claim, which the caller of DoTx
+// would take for that of the transaction.
+func withoutUnknownOutcome(err error) error {
+	if errors.Is(err, fencedstore.ErrUnknownOutcome) {
+		return notRunError{err}
+	}
+	return err
+}
+
+// notRunError matches all that its cause does, except an unknown outcome.
+type notRunError struct{ cause error }
+
+func (e notRunError) Error() string {
+	return fmt.Sprintf("%v: %s", errNotRun, withoutPackage(e.cause.Error()))
+}
+
+// Is implements errors.Is.
+func (e notRunError) Is(target error) bool {
+	return target != fencedstore.ErrUnknownOutcome && errors.Is(e.cause, target)
+}
+
+// As implements errors.As.
+func (e notRunError) As(target any) bool {
+	_, wantsUnknown := target.(**fencedstore.UnknownOutcomeError)
+	return !wantsUnknown && errors.As(e.cause, target)
+}
 
 // withStore returns a copy of opts, which may be nil, whose stores include store.
 func (l *Locker) withStore(opts *AcquireOptions, store fencedstore.Claimer) *AcquireOptions {

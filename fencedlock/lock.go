@@ -14,6 +14,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
 	"github.com/fenced-go/fenced/fencedlock/internal/lease"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/lockorder"
 )
 
 // Lock is one tenure of one resource. It is renewed until it is released or lost. If you never call
@@ -32,6 +33,7 @@ type Lock struct {
 	delivery   *delivery // only in the first lock of a DoTicket
 	tx         *txClaim  // of DoTx, from when the stores claim
 	stores     []fencedstore.Claimer
+	acquiredAt lockorder.Moment
 	// observer gets the events, until a call has adopted the lock from the queue of a slot.
 	observer  observer
 	adoptedBy atomic.Pointer[observer]
@@ -185,6 +187,9 @@ func (l lockLease) Stores() []fencedstore.Claimer { return l.lock.stores }
 
 // IsForOneTx is for onetx.Owns.
 func (l lockLease) IsForOneTx() bool { return l.lock.tx != nil && l.lock.tx.acquired }
+
+// AcquiredAt is for lockorder.AcquiredBefore.
+func (l lockLease) AcquiredAt() lockorder.Moment { return l.lock.acquiredAt }
 
 // checkReentry returns a *ReentrantError if ctx holds any of the sorted resources.
 func (l *Locker) checkReentry(ctx context.Context, resources ...string) error {

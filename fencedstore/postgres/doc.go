@@ -111,10 +111,10 @@
 // # Locks inside a transaction
 //
 // If a statement's context has a fence that its transaction lacks, that fence guards the
-// transaction from that statement until it ends, even if the lock is released sooner. That holds for
-// the wrappers and fencedlock.DoTx, but not for [Store.InTx], whose fences are fixed when it begins.
+// transaction from that statement until it ends, even if the lock is released sooner. [Store.InTx]
+// takes only the fences of locks that were acquired inside the transaction, and that have its store.
 //
-//   - Inside a savepoint, the wrappers guard again after a rollback to an earlier savepoint, and at
+//   - Inside a savepoint, the guard is repeated after a rollback to an earlier savepoint, and at
 //     the commit. Send ROLLBACK TO by itself, or it is an [ErrSavepoint].
 //   - If the same resource is locked again before the transaction ends, the transaction blocks that
 //     claim, which fails with an ErrInvalidArgument after Options.EvictAfter. Hold all locks with

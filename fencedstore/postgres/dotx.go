@@ -26,8 +26,8 @@ var (
 	_ fencedstore.TxStore[*sql.Tx] = (*SQLStore)(nil)
 )
 
-// WithTxOptions returns s as an argument for fencedlock.DoTx, whose transaction then has opts. The
-// rules of [Store.InTxOptions] apply.
+// WithTxOptions returns s as an argument for fencedlock.DoTx, whose transaction then has opts. It may
+// be read-only at every isolation level.
 func (s *Store) WithTxOptions(opts pgx.TxOptions) fencedstore.TxStore[pgx.Tx] {
 	return onetx.NewBase(pgxDriver{s, opts})
 }

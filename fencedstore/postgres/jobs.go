@@ -36,6 +36,8 @@ var ErrInProgress = pgerr.ErrInProgress
 // the database lacks the function fencedstore.once, [ErrRights] that the role may not use
 // it.
 //
+// If fn takes a lock, pass a [Repo] as db: a bare pool or connection cannot guard the transaction.
+//
 // It takes two round trips besides those of fn. A committed key stays until the schema's function
 // forget_once deletes it.
 //
@@ -164,6 +166,8 @@ var ErrJobDone = pgerr.ErrJobDone
 // lease ends; [Queue.Postpone] gives it back sooner. A 40001 of fn or of COMMIT is returned: repeat
 // the call. fn may be nil; otherwise the rules for the function of [RunOnce] apply to it. A job
 // whose Attempt is below 1 was never taken, and is a [fencedstore.ErrInvalidArgument].
+//
+// If fn takes a lock, pass a [Repo] to [NewQueue]: a bare pool cannot guard the transaction.
 func (q *Queue) Finish(ctx context.Context, j Job, fn func(tx pgx.Tx) error) error {
 	return q.queue.Finish(ctx, jobs.Job(j), fn)
 }

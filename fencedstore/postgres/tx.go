@@ -20,8 +20,11 @@ import (
 // overview. This holds for every call that takes a fence, so inside a large set each call guards
 // the whole set. [fencedstore.WithoutFences] leaves the other fences out.
 //
-// fn must send what belongs to the transaction through tx: anything else is not guarded. Nor does a
-// lock that fn takes guard tx. For that, begin the transaction through [Store.RepoWith].
+// fn must send what belongs to the transaction through tx: anything else is not guarded.
+//
+// A lock that fn takes guards tx too, if it has this store among its Stores. Send the statements
+// with that lock's context; "Locks inside a transaction" in the package overview has the rules. Any
+// other fence in a statement's context is ignored.
 //
 // Savepoints (tx.Begin) are fine. If fn calls tx.Commit, InTx returns the result of that commit. If
 // fn calls tx.Rollback, InTx returns fn's error or pgx.ErrTxClosed. COMMIT, ROLLBACK and similar
@@ -37,6 +40,7 @@ import (
 //
 //   - the refusal of a protected table is wrapped in an *[UnfencedError]
 //   - the error of a read-only session is wrapped in an [ErrReadOnly]
+//   - after the context has ended the session, the error also matches the context's error
 //   - an error after a successful tx.Commit is wrapped in a *[CallbackError]
 //
 // If the answer to COMMIT is lost, the error is a [fencedstore.ErrUnknownOutcome]. Every error but

@@ -194,6 +194,7 @@ var layers = []layer{
 	{pkg: "internal/unguarded", only: []string{module + "/fencedstore"}, why: "wrappers and migrations share it, and do not link each other"},
 	{pkg: "internal/triggers", only: []string{module + "/fencedstore"}, why: "the MySQL store runs its SQL, and the command prints it"},
 	{pkg: "internal/onetx", only: []string{}, why: "the lock and the stores share it"},
+	{pkg: "internal/lockorder", only: []string{}, why: "the lock and the stores share it"},
 	{pkg: "internal/lockerr", only: []string{}, why: "the lock and the command share it"},
 	{pkg: "internal/userinput", only: []string{}, why: "its callers bring their parsers"},
 	{pkg: "test/model", only: []string{}, why: "it knows the protocols and no code that follows them"},
@@ -317,7 +318,8 @@ func TestImportsPointDownwards(t *testing.T) {
 	for _, l := range layers {
 		path := module + "/" + l.pkg
 		for _, dep := range below(g, path) {
-			if g[dep].Standard || dep == module+"/internal/onetx" { // a leaf, and part of the contract
+			inContract := dep == module+"/internal/onetx" || dep == module+"/internal/lockorder" // both are leaves
+			if g[dep].Standard || inContract {
 				continue
 			}
 			if l.only != nil && !slices.Contains(l.only, dep) || l.ours != nil && within(dep, module) && !slices.Contains(l.ours, dep) {

@@ -418,9 +418,22 @@ var sabotages = []sabotage{
 	{
 		name:   "a fence that joins an open transaction guards it",
 		file:   "fencedstore/internal/txguard/tracker.go",
-		text:   "if !t.follow || ",
-		by:     "if t.used || !t.follow || ",
+		text:   "if t.follow == nil || ",
+		by:     "if t.used || t.follow == nil || ",
 		caught: []catch{{postgresPkg, "TestWrappersOnPgx/FenceThatJoinsAnOpenTransactionGuardsIt"}},
+	},
+	{
+		name:   "a lock that is taken inside InTx guards it",
+		file:   "fencedstore/internal/txguard/fences.go",
+		text:   "if !earlier && ",
+		by:     "if false && !earlier && ",
+		caught: []catch{{doTxPkg, "TestLockTakenInsideInTxLosesNoUpdate"}},
+	},
+	{
+		name:   "a discarded session does not return to a pool below the driver",
+		file:   "fencedstore/internal/sqlwrap/conn.go",
+		text:   "c.session.Abandon(ownContext(context.Background()))",
+		caught: []catch{{postgresPkg, "TestDiscardedSessionDoesNotReturnToPgxsPool"}},
 	},
 	{
 		name:   "a guard is repeated after a rollback to a savepoint",

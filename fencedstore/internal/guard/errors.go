@@ -72,6 +72,15 @@ func WithCause(ctx context.Context, err error) error {
 	return fmt.Errorf("%w (%w)", err, cause)
 }
 
+// WithContextErr is [WithCause], and also adds ctx.Err. It is for the error of a transaction that ctx
+// has ended behind the back of a statement. err is not nil.
+func WithContextErr(ctx context.Context, err error) error {
+	if ended := ctx.Err(); ended != nil && !errors.Is(err, ended) {
+		err = fmt.Errorf("%w (%w)", err, ended)
+	}
+	return WithCause(ctx, err)
+}
+
 // IsNil reports whether v is nil, or a nil pointer of any type.
 func IsNil(v any) bool {
 	return v == nil || (reflect.ValueOf(v).Kind() == reflect.Pointer && reflect.ValueOf(v).IsNil())

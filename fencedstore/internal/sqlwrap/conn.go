@@ -155,7 +155,11 @@ func (c *guardedConn) begin(ctx context.Context, fs txguard.Fences, opts TxOptio
 	if err != nil {
 		return err
 	}
-	tracker := txguard.NewTracker(inner, fs, &c.connector.db, !belowWrapper(ctx))
+	var follow txguard.Source
+	if !belowWrapper(ctx) {
+		follow = c.connector.db.Fences
+	}
+	tracker := txguard.NewTracker(inner, fs, &c.connector.db, follow)
 	c.tx = &guardedTx{conn: c, inner: inner, ctx: ctx, tracker: tracker, opts: opts}
 	return nil
 }

@@ -67,6 +67,8 @@ func (o *OneTx) Run(_ context.Context, fn func(tx *sql.Tx) error) error {
 		return o.Callback(err)
 	case errors.Is(o.commitErr, fencedstore.ErrUnknownOutcome) && !errors.Is(err, fencedstore.ErrUnknownOutcome):
 		return fmt.Errorf("%w; %w", err, o.commitErr)
+	case errors.Is(err, sql.ErrTxDone):
+		return guard.WithContextErr(o.ctx, err)
 	}
 	return err
 }

@@ -71,7 +71,8 @@ func (t *guardedTx) endStatement(ctx context.Context, err error) error {
 	if errors.Is(err, driver.ErrSkip) { // nothing was sent, and database/sql prepares the statement
 		return err
 	}
-	return guard.WithCause(ctx, t.inner.Classify(ctx, err))
+	err = guard.WithCause(ctx, t.inner.Classify(ctx, err))
+	return guard.WithCause(t.ctx, err)
 }
 
 // Commit implements driver.Tx.

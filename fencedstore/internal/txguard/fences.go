@@ -7,6 +7,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/internal/lockorder"
 )
 
 // Fences guard one transaction.
@@ -30,6 +31,9 @@ func (fs Fences) First() fencedstore.Fence { return fs.All[0] }
 
 // Required counts the fences that must have been claimed.
 func (fs Fences) Required() int { return len(fs.All) - fs.Optional }
+
+// Source returns the fences that a statement's context adds to an open transaction.
+type Source func(statement context.Context) Fences
 
 // Database is the database of a call.
 type Database struct {
@@ -66,6 +70,26 @@ func (db Database) Fences(ctx context.Context) Fences {
 	}
 	fs.All, fs.Optional = append(fs.All, optional...), len(optional)
 	return fs
+}
+
+// TakenInside returns the [Source] of a transaction that begins now with ctx, and was given its
+// fences as arguments. Only a lock that is acquired later, and claims here, joins that transaction:
+// the caller has chosen among the earlier locks.
+func (db Database) TakenInside(ctx context.Context) Source {
+	began := lockorder.Now()
+	return func(statement context.Context) Fences {
+		if statement.Err() != nil { // the statement will not be sent
+			return Fences{}
+		}
+		fs := Fences{revision: fencedstore.RevisionOf(statement)}
+		for _, t := range slices.Concat(fencedstore.Tenures(statement)) {
+			earlier := lockorder.AcquiredBefore(t.Lease, began) || fencedstore.LeaseOf(ctx, t.Fence) != nil
+			if !earlier && db.claimedHere(t) && !t.Lease.Released() {
+				fs.All, fs.Lease = append(fs.All, t.Fence), t.Lease
+			}
+		}
+		return fs
+	}
 }
 
 // Given returns the fences of a call that has fences as arguments, which are required. If ctx

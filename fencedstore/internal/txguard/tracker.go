@@ -18,7 +18,7 @@ import (
 type Tracker struct {
 	tx     Tx
 	db     *Database
-	follow bool // the fences of the statements' contexts join
+	follow Source // nil if no fence joins
 
 	guards  []guardState
 	index   map[fencedstore.Fence]int // into guards; built when it is needed
@@ -50,9 +50,9 @@ const (
 	retired // a rollback may have dropped the guard, and the lock was released
 )
 
-// NewTracker tracks tx, which guarded has guarded since it began. With follow, the fences of
-// the statements' contexts join the transaction. Call [Tracker.Close] when tx ends.
-func NewTracker(tx Tx, guarded Fences, db *Database, follow bool) *Tracker {
+// NewTracker tracks tx, which guarded has guarded since it began. follow may be nil. Call
+// [Tracker.Close] when tx ends.
+func NewTracker(tx Tx, guarded Fences, db *Database, follow Source) *Tracker {
 	t := &Tracker{tx: tx, db: db, follow: follow, queried: !guarded.None(), lease: guarded.Lease, checked: guarded.revision, guards: make([]guardState, len(guarded.All))}
 	for i, f := range guarded.All {
 		t.guards[i] = guardState{fence: f, status: held, required: i < guarded.Required()}
@@ -163,10 +163,10 @@ func (t *Tracker) retireReleased() {
 
 // join adds the fences of ctx as pending guards.
 func (t *Tracker) join(ctx context.Context) error {
-	if !t.follow || fencedstore.RevisionOf(ctx) == t.checked {
+	if t.follow == nil || fencedstore.RevisionOf(ctx) == t.checked {
 		return nil
 	}
-	fs := t.db.Fences(ctx)
+	fs := t.follow(ctx)
 	for i, f := range fs.All {
 		if t.hasSecretCopy(ctx, f) {
 			continue

@@ -31,12 +31,10 @@ type txOptions struct {
 }
 
 func (r *Repo) begin(ctx context.Context, fs txguard.Fences, opts txOptions) (*transaction, error) {
-	g := &pgguard.Guarder{Idle: r.Runner.Idle, ReadOnly: opts.AccessMode == pgx.ReadOnly, PlainQuery: opts.plainQuery}
+	g := &pgguard.Guarder{Idle: r.Runner.Idle, PlainQuery: opts.plainQuery}
+	writable, follow := deferReadOnly(g, opts.TxOptions), r.Runner.Database.Fences
 	if !fs.None() {
-		if g.ReadOnly {
-			opts.AccessMode = "" // see Guarder.ReadOnly
-		}
-		return r.Runner.begin(ctx, fs, opts.TxOptions, g, true)
+		return r.Runner.begin(ctx, fs, writable, g, follow)
 	}
 	conn, err := pgxconn.Acquire(ctx, r.Runner.DB)
 	if err != nil {
@@ -47,7 +45,7 @@ func (r *Repo) begin(ctx context.Context, fs txguard.Fences, opts txOptions) (*t
 		conn.Release()
 		return nil, err
 	}
-	return r.Runner.track(conn, tx, fs, g, true), nil
+	return r.Runner.track(conn, tx, fs, g, follow), nil
 }
 
 // start begins a transaction and calls send, whose results will end it. If send panics, in

@@ -29,7 +29,7 @@ type Runner struct {
 	op string // names the call in the error of its commit; empty means "commit"
 }
 
-// InTx runs fn in a transaction that fs guard, and commits if fn returns nil.
+// InTx runs fn in a transaction that fs guard, and commits if fn returns nil. Locks that fn takes join it.
 func (r *Runner) InTx(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions, fn func(tx pgx.Tx) error) error {
 	if err := pgerr.Package.CheckCall(ctx, "begin", fs.All...); err != nil {
 		return err
@@ -37,17 +37,19 @@ func (r *Runner) InTx(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions
 	if fn == nil {
 		return pgerr.Package.Invalid("fn", "is nil")
 	}
-	t, err := r.begin(ctx, fs, opts, r.guarder(ctx), false)
+	t, err := r.begin(ctx, fs, opts, r.guarder(ctx), r.Database.TakenInside(ctx))
 	if err != nil {
 		return err
 	}
 	return t.run(ctx, fn)
 }
 
-// Begin is the first half of [Runner.InTx], and returns the second. Unlike there, the fences of the
-// statements' contexts join the transaction.
+// Begin is the first half of [Runner.InTx], and returns the second. Unlike there, all fences of the
+// statements' contexts join the transaction, and it may be read-only at every isolation level.
 func (r *Runner) Begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions) (onetx.Run[pgx.Tx], error) {
-	t, err := r.begin(ctx, fs, opts, r.guarder(ctx), true)
+	g := r.guarder(ctx)
+	opts = deferReadOnly(g, opts)
+	t, err := r.begin(ctx, fs, opts, g, r.Database.Fences)
 	if err != nil {
 		return nil, err
 	}
@@ -62,18 +64,28 @@ func (r *Runner) ClaimAndBegin(ctx context.Context, conn *pgxconn.Conn, claim pg
 			conn.Release()
 		}
 	}()
-	g, b := r.guarder(ctx), pgxconn.ClaimThenBegin(claim, opts)
+	g := r.guarder(ctx)
+	b := pgxconn.ClaimThenBegin(claim, deferReadOnly(g, opts))
 	pgxconn.Queue(b, g.Opening(fs)...)
 	tx, err := pgxconn.Begin(ctx, conn, b)
 	if err != nil {
 		return nil
 	}
-	return r.track(conn, tx, fs, g, true).run
+	return r.track(conn, tx, fs, g, r.Database.Fences).run
 }
 
 // guarder returns a Guarder whose transaction does not stay idle beyond the deadline of ctx.
 func (r *Runner) guarder(ctx context.Context) *pgguard.Guarder {
 	return &pgguard.Guarder{Idle: func(lease fencedstore.Lease) time.Duration { return pgsql.Timeout(ctx, r.Idle(lease)) }}
+}
+
+// deferReadOnly returns the options for BEGIN, and leaves a read-only mode to g: see Guarder.ReadOnly.
+func deferReadOnly(g *pgguard.Guarder, opts pgx.TxOptions) pgx.TxOptions {
+	g.ReadOnly = opts.AccessMode == pgx.ReadOnly
+	if g.ReadOnly {
+		opts.AccessMode = ""
+	}
+	return opts
 }
 
 // Run is the rest of [Runner.InTx] for a transaction that another package has begun on conn, with
@@ -82,7 +94,11 @@ func Run(ctx context.Context, conn *pgxconn.Conn, tx pgx.Tx, wrap WrapCommitFunc
 	if fn == nil {
 		fn = func(pgx.Tx) error { return nil }
 	}
-	t := &transaction{conn: conn, tx: tx, wrapCommit: wrap}
+	t := &transaction{conn: conn, tx: tx}
+	if root, ok := tx.(*rootTx); ok { // of a Repo, whose guards may end it
+		t = root.state
+	}
+	t.isJob, t.wrapCommit = true, wrap
 	err = t.run(ctx, fn)
 	return t.committed(), err
 }
@@ -102,7 +118,7 @@ func resultInTx[T any](ctx context.Context, r *Runner, fs txguard.Fences, call f
 
 // begin takes a connection, which the transaction gives back, and sends BEGIN together with
 // the guard of fs. follow is that of [txguard.NewTracker].
-func (r *Runner) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions, g *pgguard.Guarder, follow bool) (t *transaction, err error) {
+func (r *Runner) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions, g *pgguard.Guarder, follow txguard.Source) (t *transaction, err error) {
 	conn, err := pgxconn.Acquire(ctx, r.DB)
 	if err != nil {
 		return nil, pgerr.Wrap(ctx, "begin", fs.First(), err)
@@ -130,7 +146,7 @@ func (r *Runner) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOption
 }
 
 // track returns a transaction that owns conn.
-func (r *Runner) track(conn *pgxconn.Conn, tx pgx.Tx, fs txguard.Fences, g *pgguard.Guarder, follow bool) *transaction {
+func (r *Runner) track(conn *pgxconn.Conn, tx pgx.Tx, fs txguard.Fences, g *pgguard.Guarder, follow txguard.Source) *transaction {
 	g.Client = pgguard.PgxClient{Tx: tx}
 	tracker := txguard.NewTracker(g, fs, r.Database, follow)
 	return &transaction{conn: conn, tx: tx, ownsConn: true, tracker: tracker, wrapCommit: func(ctx context.Context, err error, sent bool) error {

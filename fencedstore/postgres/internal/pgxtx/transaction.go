@@ -31,7 +31,8 @@ type transaction struct {
 	tx         pgx.Tx
 	wrapCommit WrapCommitFunc
 	ownsConn   bool             // its end releases conn
-	tracker    *txguard.Tracker // nil for work without fences, such as RunOnce
+	tracker    *txguard.Tracker // nil for a job on a bare DB
+	isJob      bool             // of RunOnce or Queue.Finish, so it is checked even without a fence
 
 	savepoints int   // counts the nested transactions
 	unchecked  bool  // SQL may have been sent whose text was not seen
@@ -57,6 +58,9 @@ func (t *transaction) run(ctx context.Context, fn func(tx pgx.Tx) error) error {
 	if err == nil {
 		return t.commit(ctx)
 	}
+	if !t.ended && t.tx.Conn().IsClosed() { // the server ends a transaction that is idle beyond the deadline
+		err = guard.WithContextErr(ctx, err)
+	}
 	t.abort(ctx, err)
 	switch {
 	case t.committed():
@@ -74,7 +78,7 @@ func (t *transaction) handle() pgx.Tx { return &rootTx{checkedTx{t.tx, t}} }
 func (t *transaction) committed() bool { return t.ended && t.result == nil }
 
 // unguarded reports whether t is a transaction of a Repo, and has met no fence.
-func (t *transaction) unguarded() bool { return t.tracker != nil && !t.tracker.Active() }
+func (t *transaction) unguarded() bool { return !t.isJob && !t.tracker.Active() }
 
 // status is 'T' in a transaction, 'E' in a failed one, and 'I' outside any.
 func (t *transaction) status() byte { return t.tx.Conn().PgConn().TxStatus() }
@@ -145,7 +149,7 @@ func (t *transaction) verify(ctx context.Context) error {
 		return nil
 	}
 	same := t.status() != 'I'
-	if (t.unchecked || txguard.LeaseOver(ctx)) && t.status() == 'T' && (t.tracker == nil || t.tracker.Holds()) {
+	if (t.unchecked || txguard.LeaseOver(ctx)) && t.status() == 'T' && (t.isJob || t.tracker.Holds()) {
 		if err := t.tx.QueryRow(ctx, pgsql.SameTx).Scan(&same); err != nil {
 			return err
 		}

@@ -1,0 +1,119 @@
+//nolint:thelper // the functions given to forEach are subtests
+package dotx_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+// wantOnly fails unless err matches class, and says that nothing was committed.
+func wantOnly(t *testing.T, err, class error) {
+	t.Helper()
+	_, details := errors.AsType[*fencedstore.UnknownOutcomeError](err)
+	if !errors.Is(err, class) || errors.Is(err, fencedstore.ErrUnknownOutcome) || details {
+		t.Errorf("got %v, want %v and no unknown outcome", err, class)
+	}
+}
+
+func notRun(t *testing.T) work {
+	return func(context.Context, handle) error {
+		t.Error("the function was called")
+		return nil
+	}
+}
+
+func TestCancelledClaimIsNoUnknownOutcome(t *testing.T) {
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s := newSite(t)
+		older, c := s.open(t, w, config{}), s.open(t, w, config{store: postgres.Options{EvictAfter: patience}})
+		resume := paused(t, older.doTx, one, statements(deposit))
+		s.redis.Do(t, "FLUSHALL")
+		ctx, cancel := context.WithCancel(t.Context())
+		result := make(chan error, 1)
+		go func() { result <- c.doTx(ctx, one, notRun(t)) }()
+		testenv.Eventually(t, patience, "a claim of the ordinary way", func() bool {
+			return s.query(t, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'advisory'
+				AND query_start < now() - interval '300 ms'`) != "0"
+		})
+		cancel()
+		wantOnly(t, <-result, context.Canceled)
+		must(t, resume())
+	})
+}
+
+func TestAcquireWithoutAnAnswerIsNoUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	c := s.open(t, pgxQuick, config{})
+	s.redis.Pause(t)
+	defer s.redis.Resume(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+	defer cancel()
+	wantOnly(t, c.doTx(ctx, one, notRun(t)), context.DeadlineExceeded)
+}
+
+func TestStatementWithoutTheContextIsToldOfTheDeadline(t *testing.T) {
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s := newSite(t)
+		c := s.open(t, w, config{})
+		late := func(call func(context.Context, []string, work) error, then work) error {
+			ctx, cancel := context.WithTimeoutCause(t.Context(), 2*time.Second, errors.New("too slow"))
+			defer cancel()
+			return call(ctx, one, afterDeposit(func(_ context.Context, tx handle) error {
+				<-ctx.Done()
+				testenv.Eventually(t, patience, "the end of the transaction", func() bool {
+					return s.query(t, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction'") == "0"
+				})
+				return then(t.Context(), tx)
+			}))
+		}
+		wantOnly(t, late(c.doTx, statements(deposit)), context.DeadlineExceeded)
+		if w == pgxQuick {
+			wantOnly(t, late(c.do, statements(deposit)), context.DeadlineExceeded)
+		}
+		err := late(c.doTx, func(context.Context, handle) error { return errWork })
+		if err != errWork { //nolint:errorlint // the function's own error stays as it is
+			t.Errorf("got %v, want %v", err, errWork)
+		}
+		s.wantBalance(t, "100")
+	})
+}
+
+func TestReadOnlyTransactionWorksAtEveryLevel(t *testing.T) {
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s := newSite(t)
+		c := s.open(t, w, config{})
+		for level, name := range map[sql.IsolationLevel]pgx.TxIsoLevel{
+			sql.LevelReadCommitted: pgx.ReadCommitted, sql.LevelRepeatableRead: pgx.RepeatableRead, sql.LevelSerializable: pgx.Serializable,
+		} {
+			readOnly := func(fn work) error {
+				if c.pgxStore != nil {
+					return fencedlock.DoTx(t.Context(), c.locker, c.pgxStore.WithTxOptions(pgx.TxOptions{IsoLevel: name, AccessMode: pgx.ReadOnly}), one, nil, fn.onPgx)
+				}
+				return fencedlock.DoTx(t.Context(), c.locker, c.sqlStore.WithTxOptions(sql.TxOptions{Isolation: level, ReadOnly: true}), one, nil, fn.onSQL)
+			}
+			var got string
+			err := readOnly(func(ctx context.Context, tx handle) error {
+				return tx.scan(ctx, &got, "SELECT current_setting('transaction_isolation')")
+			})
+			if err != nil || got != string(name) {
+				t.Errorf("%s: got %q, %v", name, got, err)
+			}
+			var refusal interface{ SQLState() string }
+			if err := readOnly(statements(deposit)); !errors.As(err, &refusal) || refusal.SQLState() != "25006" || errors.Is(err, postgres.ErrReadOnly) {
+				t.Errorf("a write at %s: got %v, want the server's 25006", name, err)
+			}
+		}
+		s.wantBalance(t, "100")
+	})
+}

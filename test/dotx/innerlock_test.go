@@ -1,0 +1,236 @@
+package dotx_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/memstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+)
+
+// The tests here are about locks that are taken inside InTx, which keeps the rule of DoTx.
+
+type inTxFunc func(ctx context.Context, s *postgres.Store, f fencedstore.Fence, fn func(pgx.Tx) error) error
+
+var formsOfInTx = map[string]inTxFunc{
+	"InTx": func(ctx context.Context, s *postgres.Store, f fencedstore.Fence, fn func(pgx.Tx) error) error {
+		return s.InTx(ctx, f, fn)
+	},
+	"InTxOptions": func(ctx context.Context, s *postgres.Store, f fencedstore.Fence, fn func(pgx.Tx) error) error {
+		return s.InTxOptions(ctx, f, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, fn)
+	},
+	"InTxMany": func(ctx context.Context, s *postgres.Store, f fencedstore.Fence, fn func(pgx.Tx) error) error {
+		return s.InTxMany(ctx, []fencedstore.Fence{f}, fn)
+	},
+	"InTxManyOptions": func(ctx context.Context, s *postgres.Store, f fencedstore.Fence, fn func(pgx.Tx) error) error {
+		return s.InTxManyOptions(ctx, []fencedstore.Fence{f}, pgx.TxOptions{}, fn)
+	},
+}
+
+// inTx runs fn in InTx, under a new lock on name.
+func (c *client) inTx(ctx context.Context, name string, fn work) error {
+	return c.locker.Do(ctx, name, nil, func(ctx context.Context, f fencedstore.Fence) error {
+		return c.pgxStore.InTx(ctx, f, func(tx pgx.Tx) error { return fn.onPgx(ctx, tx) })
+	})
+}
+
+// hold returns the context of a new lock, which is held until the test ends. The context does not end.
+func (c *client) hold(ctx context.Context, t *testing.T, name string, opts *fencedlock.AcquireOptions) (context.Context, *fencedlock.Lock) {
+	t.Helper()
+	lock, err := c.locker.Acquire(ctx, name, opts)
+	must(t, err)
+	held, cancel := lock.Context(ctx)
+	t.Cleanup(cancel)
+	return context.WithoutCancel(held), lock
+}
+
+// overtake claims a newer fence behind the back of lock.
+func (c *client) overtake(t *testing.T, lock *fencedlock.Lock) {
+	t.Helper()
+	f := lock.Fence()
+	f.ID, f.Holder = f.ID+1, fencedstore.NewHolder()
+	must(t, c.store.Claim(t.Context(), f))
+}
+
+// The inner lock is released before the commit, so only its guard keeps the next holder from reading too early.
+func TestLockTakenInsideInTxLosesNoUpdate(t *testing.T) {
+	t.Parallel()
+	for form, inTx := range formsOfInTx {
+		t.Run(form, func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t)
+			var wg sync.WaitGroup
+			for i := range 4 {
+				c := s.open(t, pgxQuick, config{store: postgres.Options{EvictAfter: patience}})
+				job := func(ctx context.Context, f fencedstore.Fence) error {
+					return inTx(ctx, c.pgxStore, f, func(tx pgx.Tx) error {
+						h := pgxHandle{tx, tx}
+						err := c.locker.Do(ctx, t.Name(), nil, func(ctx context.Context, _ fencedstore.Fence) error { return readThenDeposit(ctx, h) })
+						return errors.Join(err, h.exec(ctx, "SELECT pg_sleep(0.005)"))
+					})
+				}
+				wg.Go(func() {
+					for range 10 {
+						if err := c.locker.Do(t.Context(), fmt.Sprint("order/", i), nil, job); err != nil {
+							t.Error(err)
+						}
+					}
+				})
+			}
+			wg.Wait()
+			s.wantBalance(t, "140")
+		})
+	}
+}
+
+func TestOvertakenLockInsideInTxRollsItBack(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	c := s.open(t, pgxQuick, config{})
+	elsewhere := &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{memstore.New()}}
+	for what, further := range map[string]func(ctx context.Context) context.Context{
+		"its own context": func(ctx context.Context) context.Context { return ctx },
+		"below a lock about another store": func(ctx context.Context) context.Context {
+			ctx, _ = c.hold(ctx, t, "file", elsewhere)
+			return ctx
+		},
+	} {
+		err := c.inTx(t.Context(), "order", afterDeposit(func(ctx context.Context, tx handle) error {
+			ctx, lock := c.hold(ctx, t, t.Name()+what, nil)
+			c.overtake(t, lock)
+			_ = tx.exec(further(ctx), deposit)
+			return nil
+		}))
+		if !errors.Is(err, fencedstore.ErrStale) {
+			t.Errorf("%s: got %v, want ErrStale", what, err)
+		}
+	}
+	s.wantBalance(t, "100")
+}
+
+// Each of these locks would be refused if it guarded the transaction.
+func TestInTxIgnoresOtherLocksOfAStatementsContext(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	c := s.open(t, pgxQuick, config{})
+	earlier, lock := c.hold(t.Context(), t, "earlier", nil)
+	c.overtake(t, lock)
+	for what, statementContext := range map[string]func(ctx context.Context) context.Context{
+		"a lock about another store": func(ctx context.Context) context.Context {
+			ctx, _ = c.hold(ctx, t, "file", &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{memstore.New()}})
+			return ctx
+		},
+		"a lock that has ended": func(ctx context.Context) context.Context {
+			ctx, lock := c.hold(ctx, t, "ended", nil)
+			must(t, lock.Release(ctx))
+			c.overtake(t, lock)
+			return ctx
+		},
+		"WithoutFences": func(ctx context.Context) context.Context {
+			ctx, lock := c.hold(ctx, t, "left out", nil)
+			c.overtake(t, lock)
+			return fencedstore.WithoutFences(ctx)
+		},
+		"a lock from before the transaction": func(context.Context) context.Context { return earlier },
+		"an earlier lock around a new one": func(context.Context) context.Context {
+			ctx, _ := c.hold(earlier, t, t.Name(), nil)
+			return ctx
+		},
+		"a fence without a lock": func(ctx context.Context) context.Context { return fencedstore.NewContext(ctx, lock.Fence()) },
+	} {
+		err := c.inTx(t.Context(), "order", func(ctx context.Context, tx handle) error { return tx.exec(statementContext(ctx), deposit) })
+		if err != nil {
+			t.Errorf("%s: %v", what, err)
+		}
+	}
+	s.wantBalance(t, "106")
+}
+
+func TestInTxIsGuardedOnlyByTheFenceThatItWasGiven(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	c := s.open(t, pgxQuick, config{})
+	outer, overtaken := c.hold(t.Context(), t, "outer", nil)
+	c.overtake(t, overtaken)
+	both, lock := c.hold(outer, t, "inner", nil)
+	send := func(ctx context.Context) func(pgx.Tx) error {
+		return func(tx pgx.Tx) error { return pgxHandle{tx, tx}.exec(ctx, deposit) }
+	}
+	must(t, c.pgxStore.InTx(outer, lock.Fence(), send(outer)))
+	must(t, c.pgxStore.InTx(fencedstore.WithoutFences(both), lock.Fence(), send(both)))
+	s.wantBalance(t, "102")
+}
+
+func TestInTxGoesOnAfterAStatementThatALostLockKeptFromTheServer(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	c := s.open(t, pgxQuick, config{})
+	must(t, c.inTx(t.Context(), "order", afterDeposit(func(ctx context.Context, tx handle) error {
+		err := c.locker.Do(ctx, t.Name(), &fencedlock.AcquireOptions{MaxHold: fencedlock.MinTTL}, func(ctx context.Context, _ fencedstore.Fence) error {
+			<-ctx.Done()
+			return tx.exec(ctx, deposit)
+		})
+		if !errors.Is(err, fencedlock.ErrLost) {
+			t.Errorf("got %v, want ErrLost", err)
+		}
+		return nil
+	})))
+	s.wantBalance(t, "101")
+}
+
+// onRepo returns the calls that keep the rule only on a Repo. Each may be made once for an id.
+func onRepo(t *testing.T, s site, c *client) map[string]func(id int64, fn func(pgx.Tx) error) error {
+	t.Helper()
+	s.query(t, `CREATE TABLE jobs (id bigint PRIMARY KEY, attempt bigint DEFAULT 1, due timestamptz DEFAULT now(), done_at timestamptz);
+		INSERT INTO jobs SELECT generate_series(0, 9)`)
+	repo := c.pgxStore.RepoWith(&postgres.RepoOptions{AllowUnfenced: true})
+	queue, err := postgres.NewQueue(repo, pgx.Identifier{"jobs"}, nil)
+	must(t, err)
+	return map[string]func(int64, func(pgx.Tx) error) error{
+		"RunOnce": func(id int64, fn func(pgx.Tx) error) error {
+			_, err := postgres.RunOnce(t.Context(), repo, fmt.Sprint(id), fn)
+			return err
+		},
+		"Finish": func(id int64, fn func(pgx.Tx) error) error {
+			return queue.Finish(t.Context(), postgres.Job{ID: id, Attempt: 1}, fn)
+		},
+	}
+}
+
+func TestLockTakenInsideAJobOnARepoGuardsIt(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	c := s.open(t, pgxQuick, config{})
+	for name, call := range onRepo(t, s, c) {
+		must(t, call(1, func(tx pgx.Tx) error {
+			err := c.locker.Do(t.Context(), t.Name()+name, nil, func(ctx context.Context, _ fencedstore.Fence) error {
+				return readThenDeposit(ctx, pgxHandle{tx, tx})
+			})
+			const guards = "SELECT count(*) FROM pg_locks WHERE classid = 1179538243 AND database = (SELECT oid FROM pg_database WHERE datname = current_database())"
+			if got := s.query(t, guards); got == "0" {
+				t.Errorf("%s: no guard outlasts the inner lock", name)
+			}
+			return err
+		}))
+		wantOnly(t, call(4, func(tx pgx.Tx) error { return statements(deposit, "COMMIT").onPgx(t.Context(), tx) }), fencedstore.ErrInvalidArgument)
+		for id, ignored := range map[int64]bool{2: false, 3: true} {
+			wantOnly(t, call(id, func(tx pgx.Tx) error {
+				ctx, lock := c.hold(t.Context(), t, fmt.Sprint(t.Name(), name, id), nil)
+				c.overtake(t, lock)
+				err := pgxHandle{tx, tx}.exec(ctx, deposit)
+				if ignored {
+					return nil
+				}
+				return err
+			}), fencedstore.ErrStale)
+		}
+	}
+	s.wantBalance(t, "102")
+}
