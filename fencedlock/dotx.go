@@ -59,7 +59,7 @@ func DoTx[T any](ctx context.Context, l *Locker, store fencedstore.TxStore[T], r
 		return err
 	}
 	var run onetx.Run[T] // of a transaction that is open, and that fn has not got yet
-	a.tx = &txClaim{store: claimer, holder: fencedstore.NewHolder(), cancel: func() {}, begin: func(ctx context.Context) bool {
+	a.tx = &txClaim{store: claimer, driver: driver, holder: fencedstore.NewHolder(), cancel: func() {}, begin: func(ctx context.Context) bool {
 		run = driver.ClaimAndBegin(ctx)
 		return run != nil
 	}}
@@ -137,6 +137,7 @@ func (l *Locker) withStore(opts *AcquireOptions, store fencedstore.Claimer) *Acq
 // ends the transaction, so the claim needs no flush.
 type txClaim struct {
 	store  fencedstore.Claimer
+	driver interface{ CanClaim() bool }
 	holder string
 	begin  func(ctx context.Context) (claimed bool)
 	cancel context.CancelFunc // ends the context of begin
@@ -161,14 +162,17 @@ func (c *txClaim) tenures(set *LockSet) []fencedstore.Tenure {
 
 // claimAndBegin tries the quick way. Without an error, the ordinary claims follow unless claimed is true.
 func (c *txClaim) claimAndBegin(ctx context.Context, a *acquisition) (claimed bool, err error) {
-	set, first := a.lockSet(), a.members[0]
-	for _, k := range set.locks {
-		k.tx = c
+	first := a.members[0]
+	for _, m := range a.members {
+		m.lock.tx = c
 	}
 	if len(first.lock.stores) > 1 { // a write to another store could outlive a crash of this one
 		return false, nil
 	}
-	began := a.locker.now().Mono
+	if !c.driver.CanClaim() {
+		return false, nil
+	}
+	set, began := a.lockSet(), a.locker.now().Mono
 	ctx, c.cancel = set.bind(ctx, c.tenures(set))
 	timeout := time.AfterFunc(a.locker.opts.ClaimTimeout, c.cancel) // no deadline: ctx goes on with the transaction
 	claimed = c.begin(ctx)

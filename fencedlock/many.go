@@ -78,6 +78,9 @@ func (l *Locker) newSetAcquisition(ctx context.Context, resources []string, opts
 	if len(resources) == 0 {
 		return nil, invalid("resources", "is empty")
 	}
+	if len(resources) == 1 {
+		return l.newAcquisition(ctx, resources, opts, mode)
+	}
 	distinct := make(map[string]bool)
 	for _, resource := range resources {
 		distinct[resource] = true

@@ -51,12 +51,14 @@ func (d pgxDriver) Begin(ctx context.Context) (onetx.Run[pgx.Tx], error) {
 	return d.store.runner.Begin(ctx, d.store.database.Fences(ctx), d.opts)
 }
 
+// CanClaim implements [onetx.Driver]. With a ClaimDB, the working role may have no right to claim.
+func (d pgxDriver) CanClaim() bool {
+	return d.store.opts.ClaimDB == nil && d.store.claimer.PrefersUnflushed()
+}
+
 // ClaimAndBegin implements [onetx.Driver].
 func (d pgxDriver) ClaimAndBegin(ctx context.Context) onetx.Run[pgx.Tx] {
 	s := d.store
-	if s.opts.ClaimDB != nil { // the working role may have no right to claim
-		return nil
-	}
 	claim, ok := s.claimer.Unflushed(ctx)
 	if !ok {
 		return nil
@@ -88,11 +90,13 @@ func (d sqlDriver) Begin(ctx context.Context) (onetx.Run[*sql.Tx], error) {
 	return tx.Run, nil
 }
 
+// CanClaim implements [onetx.Driver].
+func (d sqlDriver) CanClaim() bool {
+	return dialect.CanClaim(d.store.pool.Handle) && d.store.claimer.PrefersUnflushed()
+}
+
 // ClaimAndBegin implements [onetx.Driver].
 func (d sqlDriver) ClaimAndBegin(ctx context.Context) onetx.Run[*sql.Tx] {
-	if !dialect.CanClaim(d.store.pool.Handle) {
-		return nil
-	}
 	claim, ok := d.store.claimer.Unflushed(ctx)
 	if !ok {
 		return nil

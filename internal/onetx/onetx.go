@@ -14,8 +14,10 @@ type Driver[T any] interface {
 	Claimer() any
 	// Begin begins a transaction whose fences have been claimed.
 	Begin(ctx context.Context) (Run[T], error)
+	// CanClaim reports whether ClaimAndBegin is worth trying now.
+	CanClaim() bool
 	// ClaimAndBegin first claims the inner fences of ctx, in the same round trip and without a
-	// flush. It returns nil if that fails or is not worth trying, and tells no observer.
+	// flush. It returns nil if that fails, and tells no observer.
 	ClaimAndBegin(ctx context.Context) Run[T]
 }
 

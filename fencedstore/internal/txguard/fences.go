@@ -95,7 +95,7 @@ func (db Database) TakenInside(ctx context.Context) Source {
 // Given returns the fences of a call that has fences as arguments, which are required. If ctx
 // carries any of them, its fences for other resources guard the call too.
 func (db Database) Given(ctx context.Context, given ...fencedstore.Fence) Fences {
-	fs := Fences{All: given, Lease: fencedstore.LeaseOf(ctx, given[0])}
+	fs := Fences{All: given, Lease: fencedstore.LeaseOf(ctx, given[0]), revision: fencedstore.RevisionOf(ctx)}
 	required, optional := db.Others(ctx, given...)
 	if len(required)+len(optional) > 0 {
 		fs.All, fs.Optional = slices.Concat(given, required, optional), len(optional)

@@ -200,6 +200,9 @@ func (t *Tracker) hasSecretCopy(ctx context.Context, f fencedstore.Fence) bool {
 }
 
 func (t *Tracker) find(f fencedstore.Fence) *guardState {
+	if len(t.guards) > 0 && t.guards[0].fence == f { // most transactions have no other
+		return &t.guards[0]
+	}
 	if t.index == nil {
 		t.index = make(map[fencedstore.Fence]int, len(t.guards))
 		for i, g := range t.guards {

@@ -12,13 +12,15 @@ import (
 // turns to Claim. Only Claim has a spare connection, and evicts.
 const unflushedWait = 100 * time.Millisecond
 
-// Unflushed returns the statement with which DoTx claims the inner fences of ctx, or false if Claim
-// is the better way.
+// PrefersUnflushed reports whether DoTx should try Unflushed before Claim. On an exhausted pool,
+// grouped claims are cheaper. And only Claim keeps Evicts up to date.
+func (c *Claimer) PrefersUnflushed() bool {
+	return !c.pool.Exhausted() && !c.isEvictionCheckDue()
+}
+
+// Unflushed returns the statement with which DoTx claims the inner fences of ctx, or false if one
+// statement cannot claim them.
 func (c *Claimer) Unflushed(ctx context.Context) (pgsql.Statement, bool) {
-	// On an exhausted pool, grouped claims are cheaper. And only Claim keeps Evicts up to date.
-	if c.pool.Exhausted() || c.isEvictionCheckDue() {
-		return pgsql.Statement{}, false
-	}
 	inner, _ := fencedstore.Tenures(ctx)
 	if len(inner) == 1 {
 		return pgsql.ClaimUnflushed(inner[0].Fence, min(unflushedWait, c.config.LockTimeout)), true
