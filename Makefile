@@ -1,6 +1,6 @@
 # Targets with a text after ## are listed by `make help`.
 .DEFAULT_GOAL := help
-.PHONY: help demo test test-full compat model lint cross fmt bench bench-job bench-lock bench-quorum bench-postgres bench-mysql bench-s3 bench-stores compare load faults sabotage soak cover fuzz
+.PHONY: help demo check test test-full compat model lint cross fmt bench bench-job bench-lock bench-quorum bench-postgres bench-mysql bench-s3 bench-stores compare load faults sabotage soak cover fuzz
 
 SUITES ?= short
 SOAK ?= 60s
@@ -20,6 +20,9 @@ help: ## list the targets
 
 demo: ## run the billing example: a stalled worker wakes up and is refused
 	go run ./examples/billing
+
+check: $(LINT) $(GOTESTSUM) ## lint and test, with the race detector, what has changed since BASE=main, and the conventions
+	@GOFLAGS="$$(go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -vet=off" LINT=$(CURDIR)/$(LINT) $(MAKE) -s test RACE=1 SUITES=changed
 
 test: $(GOTESTSUM) ## test every package on real servers, without the slow tests; installs the servers where possible; RACE=1, SUITES=...
 	@GOTESTSUM=$(CURDIR)/$(GOTESTSUM) test/run.sh $(SUITES)

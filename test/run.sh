@@ -107,6 +107,36 @@ suite_short() { test_packages -short; }
 
 suite_packages() { test_packages; }
 
+# changed_packages prints the folder of each package that differs from BASE, committed or not. An
+# internal package brings the package above it, which has most of its tests.
+changed_packages() {
+	local base file dir
+	base=$(git merge-base HEAD "${BASE:-main}") || return
+	{ git diff --name-only "$base"; git ls-files --others --exclude-standard; } | while read -r file; do
+		dir=$(dirname "$file")
+		[[ $file != *.md ]] || continue
+		dir=${dir%%/testdata*}
+		for dir in "$dir" "${dir%%/internal/*}"; do
+			[ "$dir" != . ] || [[ $file = *.go ]] || continue
+			if compgen -G "$dir/*.go" >/dev/null; then echo "$PWD/$dir"; fi
+		done
+	done
+}
+
+# The linter and the short tests for what has changed, and the conventions.
+suite_changed() {
+	local dirs root packages
+	dirs=$(changed_packages && echo "$PWD/test/conventions")
+	dirs=$(sort -u <<<"$dirs" | while read -r dir; do go list -C "$dir" -f '{{.Module.Dir}}:{{.Dir}}'; done)
+	while read -r root; do
+		packages=$(sed -n "s|^$root:$root|.|p" <<<"$dirs")
+		# shellcheck disable=SC2086 # several packages
+		(cd "$root" && GOFLAGS="$(go env GOFLAGS) -race" "${LINT:?run make check}" run --allow-parallel-runners $packages) </dev/null || status=1
+		# shellcheck disable=SC2086
+		go_test "$root" -short $packages </dev/null
+	done < <(cut -d: -f1 <<<"$dirs" | sort -u)
+}
+
 # Each module with the oldest versions, in its go.mod, and with the newest, in test/go.mod.
 suite_contrib() {
 	local dir
@@ -137,7 +167,7 @@ suite_system() {
 
 # go.mod has the oldest supported clients, test/go.mod the newest.
 suite_newest_clients() {
-	local client packages newest
+	local client packages newest RACE= # the other suites look for races in the same code
 	while read -r client packages; do
 		newest=$(go list -C test -m "$client")
 		if [ "$newest" = "$(go list -m "$client")" ]; then
@@ -278,7 +308,8 @@ suite_sabotage() {
 
 suite_bench() { go_test bench ./...; }
 
-# report prints the missing servers, the skipped tests by the tier that runs them, and the totals.
+# report prints the missing servers, the skipped tests by the tier that runs them, the failed tests,
+# and the totals.
 # Where every server is required, as in CI, it also names the tests that skip for other reasons.
 report() {
 	local events=("$tmp"/events.*)
@@ -288,7 +319,10 @@ report() {
 			if (!match($0, "\"" name "\":\"([^\"\\\\]|\\\\.)*")) return ""
 			return substr($0, RSTART + length(name) + 4, RLENGTH - length(name) - 4)
 		}
-		!/"Test":/ { next }
+		!/"Test":/ {
+			if (field("Action") == "fail" && !failedIn[FILENAME field("Package")]) failed[++failures] = field("Package")
+			next
+		}
 		{ action = field("Action"); test = field("Test"); id = FILENAME field("Package") " " test }
 		action == "output" && /make test-full|FENCED_TEST_(INCIDENTS|SABOTAGE)/ { why[id] = "full" }
 		action == "output" && /without -short/ { why[id] = "slow" }
@@ -301,6 +335,7 @@ report() {
 			lacks[id] = text
 		}
 		action ~ /^(pass|fail|skip)$/ { total[action]++ }
+		action == "fail" { failed[++failures] = field("Package") " " test; failedIn[FILENAME field("Package")] = 1 }
 		action ~ /^(fail|skip)$/ && why[id] == "missing" { missing[lacks[id]]++ }
 		action == "skip" { skipped[why[id]]++ }
 		action == "skip" && why[id] == "" { sub(/\/.*/, "", test); others[test]++ }
@@ -310,6 +345,7 @@ report() {
 			if (skipped["slow"]) print "test: " skipped["slow"] " skipped as slow; make test SUITES=packages and .ci/run run them"
 			if (skipped["full"]) print "test: " skipped["full"] " skipped that only make test-full runs"
 			for (text in missing) print "test: " missing[text] " NOT RUN, " text
+			for (i = 1; i <= failures; i++) print "test: FAILED " failed[i]
 			printf "test: %d passed, %d failed, %d skipped\n", total["pass"], total["fail"], total["skip"]
 		}' "${events[@]}"
 }

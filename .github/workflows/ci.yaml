@@ -12,6 +12,10 @@ jobs:
   ci:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        half: [packages, system]
     steps:
       - uses: actions/checkout@v5
         with:
@@ -30,8 +34,8 @@ jobs:
             ${{ runner.temp }}/cache/go-mod
             ${{ runner.temp }}/cache/golangci-lint
             ${{ runner.temp }}/cache/fenced-testenv/versitygw-*
-          key: ci-${{ steps.go.outputs.go-version }}-${{ hashFiles('**/go.sum', 'Makefile', '.ci/run', '.golangci.yaml', 'internal/testenv/local_s3.go') }}
-          restore-keys: ci-${{ steps.go.outputs.go-version }}-
+          key: ci-${{ matrix.half }}-${{ steps.go.outputs.go-version }}-${{ hashFiles('**/go.sum', 'Makefile', '.ci/run', '.golangci.yaml', 'internal/testenv/local_s3.go') }}
+          restore-keys: ci-${{ matrix.half }}-${{ steps.go.outputs.go-version }}-
       # Root installs the servers and builds their images.
-      - run: sudo env "PATH=$PATH" "XDG_CACHE_HOME=$RUNNER_TEMP/cache" "GOMODCACHE=$RUNNER_TEMP/cache/go-mod" .ci/run
+      - run: sudo env "PATH=$PATH" "XDG_CACHE_HOME=$RUNNER_TEMP/cache" "GOMODCACHE=$RUNNER_TEMP/cache/go-mod" .ci/run ${{ matrix.half }}
       - run: sudo chown -R "$USER" bin "$RUNNER_TEMP/cache" # the runner saves the cache
