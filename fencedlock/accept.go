@@ -63,8 +63,9 @@ func (l *Locker) Accept(ctx context.Context, t Ticket, opts *AcquireOptions) (*L
 // AcceptMany is [Locker.Accept] for a ticket with any number of resources: it returns with all of
 // them, or with none. If one of the locks is gone, it releases the others.
 //
-// Receivers compete for the name that sorts first. If somebody holds that name, it may be a receiver
-// who is still taking the others. They are then released only after Options.TTL, in the background.
+// Receivers compete for the name that sorts first. If somebody else holds that name, a receiver may
+// still be taking the other locks. AcceptMany then releases them only after Options.TTL, in the
+// background.
 func (l *Locker) AcceptMany(ctx context.Context, t Ticket, opts *AcquireOptions) (*LockSet, error) {
 	a, err := l.newAcceptance(ctx, t, opts, waitForLock)
 	if err != nil {
@@ -104,12 +105,13 @@ func (l *Locker) AcceptDoMany(ctx context.Context, t Ticket, opts *AcquireOption
 // Discard frees the resources of a ticket that is not needed, such as one that could not be sent. No
 // store claims. Like [Lock.Release], it works even if ctx has ended.
 //
-// It returns nil if no receiver has the ticket's locks or will get them from it, and an [ErrTicketGone]
-// if any of them is gone. It frees the others all the same, so a receiver that is still taking them fails.
-// After an [ErrUnavailable], it keeps trying in the background until the ticket ends, or until
-// Close. It refuses the same tickets as [Locker.AcceptMany].
+// After nil, no receiver has got a lock from the ticket, and none will. An [ErrTicketGone] says
+// that one of the locks was gone. Discard still frees the other locks, so a receiver that is taking
+// them fails. After an [ErrUnavailable], it keeps trying in the background until the ticket ends,
+// or until Close. It refuses the same tickets as [Locker.AcceptMany].
 //
-// While an attempt of [Locker.DoTicket] is running, the ticket counts as gone.
+// While an attempt of [Locker.DoTicket] is running, Discard returns ErrTicketGone and frees
+// nothing. If the attempt then fails, the ticket locks its resources again.
 func (l *Locker) Discard(ctx context.Context, t Ticket) error {
 	if err := checkContext(ctx); err != nil {
 		return err

@@ -23,8 +23,8 @@ const MaxSlots = 1024
 // before anything is sent.
 //
 // Each slot is an ordinary lock. opts apply to the slot that the call gets, and the stores claim
-// only that slot. All callers must use the same names: while a rollout changes the list, the limit
-// is the number of names in both lists together.
+// only that slot. All callers must use the same names: while a rollout changes the list, every name
+// of the old or the new list is a slot.
 //
 // AcquireAny picks a free slot at random. If all are held, it queues for each, keeps the first that
 // it gets, and leaves the other queues in the background. For a round trip or two, other Lockers
@@ -42,8 +42,8 @@ const MaxSlots = 1024
 //     for a second slot would deadlock.
 //   - If ctx ends during the wait, the error also matches [ErrHeld], or [ErrUnavailable] if Redis
 //     does not answer for some slot.
-//   - If one server of a Cluster is down, the calls that meet it first are slow. The Locker then
-//     tries its slots last. Options.MaxOutage ends a wait only if no slot can be reached.
+//   - If one server of a Cluster is down, the first calls that reach it are slow. The Locker then
+//     tries that server's slots last. Options.MaxOutage ends a wait only if no slot can be reached.
 //   - A call that has queued returns [ErrConfig] if a go-redis hook takes a part of the key from
 //     ctx.
 //
@@ -63,9 +63,9 @@ func (l *Locker) TryAcquireAny(ctx context.Context, resources []string, opts *Ac
 	return l.acquireAny(ctx, resources, opts, noWait)
 }
 
-// DoAny is [Locker.Do] for one of several resources, which it acquires as [Locker.AcquireAny]
-// does. So at most as many calls run at once as there are resources, not counting holders that
-// were paused and have lost their lock. The Resource of f is the slot that fn has.
+// DoAny is [Locker.Do] for one of several resources, which it acquires as [Locker.AcquireAny] does.
+// So N resources allow N calls at once. A paused holder that has lost its lock may be running
+// beside them. The Resource of f is the slot that fn has.
 func (l *Locker) DoAny(ctx context.Context, resources []string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	return l.doAny(ctx, resources, opts, waitForLock, fn)
 }

@@ -33,12 +33,11 @@ func (l *Locker) Do(ctx context.Context, resource string, opts *AcquireOptions, 
 	return l.do(ctx, resource, opts, waitForLock, fn)
 }
 
-// TryDo is Do without the wait: when somebody else holds the resource it returns a
-// *[HeldError] at once, and fn is not called. It is for a job that starts on every
-// replica of a service but that only one of them should do; with Do, each would do it in
-// turn. [AcquireOptions.KeepFor] also turns away replicas that start a little late. If
-// the replica that got the lock fails or dies, no other does the job: where it must be
-// done, use Do, and have fn skip what is done already.
+// TryDo is Do without the wait: when somebody else holds the resource it returns a *[HeldError] at
+// once, and fn is not called. Use it for a job that starts on every replica of a service, and
+// should run on only one. With Do, each replica would run it in turn. [AcquireOptions.KeepFor] also
+// turns away replicas that start a little late. If the replica that got the lock fails or dies, no
+// other runs the job. For a job that must be done, use Do, and have fn skip finished work.
 func (l *Locker) TryDo(ctx context.Context, resource string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	return l.do(ctx, resource, opts, noWait, fn)
 }
@@ -321,7 +320,7 @@ func (a *acquisition) releaseOnPanic() {
 }
 
 // work calls fn under the lock, and releases it.
-func (k *Lock) work(ctx context.Context, fn func(ctx context.Context, f fencedstore.Fence) error) tenure {
+func (k *Lock) work(ctx context.Context, fn func(ctx context.Context, f fencedstore.Fence) error) workResult {
 	return workUnder(ctx, k, k, func(ctx context.Context) error { return fn(ctx, k.fence) })
 }
 
@@ -334,7 +333,7 @@ type releasable interface {
 }
 
 // workUnder calls fn and then releases k, also after a panic. first stands for k in hooks and the log.
-func workUnder(ctx context.Context, k releasable, first *Lock, fn func(ctx context.Context) error) (t tenure) {
+func workUnder(ctx context.Context, k releasable, first *Lock, fn func(ctx context.Context) error) (t workResult) {
 	cancel, returned := func() {}, false
 	defer func() {
 		defer cancel()
@@ -352,10 +351,10 @@ func workUnder(ctx context.Context, k releasable, first *Lock, fn func(ctx conte
 	return t
 }
 
-// tenure is how the work under a lock and its release went.
-type tenure struct{ work, release error }
+// workResult is how the work under a lock and its release went.
+type workResult struct{ work, release error }
 
-func (t tenure) err() error {
+func (t workResult) err() error {
 	switch {
 	case t.work == nil:
 		return t.release

@@ -32,8 +32,8 @@
 // clocks are not far behind. The safety of writes does not depend on this: the store decides.
 //
 // Every key expires. A lock lasts for its lease, a queue for 30 seconds after a waiter last asked,
-// and a counter for Options.CounterTTL after the last acquisition, plus its lead over the clock. A
-// holder that is killed blocks others for one TTL.
+// and a counter for Options.CounterTTL after the last acquisition. A counter that is ahead of the
+// clock lasts longer by that much. A holder that is killed blocks others for one TTL.
 //
 // # Waiting
 //

@@ -27,7 +27,7 @@ func TestEveryExportedFunctionHasAnExampleWithItsOutput(t *testing.T) {
 				runs := func(e *doc.Example) bool { return e.Output != "" }
 				switch {
 				case !ast.IsExported(f.Name) || slices.Contains(unshown, f.Name):
-				case f.Name == "DoTx": // it needs Postgres, which the lock's tests may not import: examples/transfer runs it
+				case f.Name == "DoTx" && len(f.Examples) > 0: // an output needs Postgres, which the lock's tests may not import
 				case !slices.ContainsFunc(f.Examples, runs):
 					t.Errorf("%s: %s%s has no example with an output", p.Name, of, f.Name)
 				default:

@@ -34,7 +34,8 @@ const ticketPatience = 5 * time.Second
 //     before it sends, the resource is free and the ticket is gone.
 //
 // Lost replies are retried, and do not use a ticket up. Retries do not extend a ticket: it ends
-// when the sender chose. Call [Locker.Discard] when no delivery will follow.
+// when the sender chose. Call [Locker.Discard] when no delivery will follow, after DoTicket has
+// returned.
 //
 // If the ticket is gone, as after a crash or a second delivery, DoTicket logs a warning, waits for
 // the lock in line, and releases it however fn ends. So fn must skip what is done already, and
@@ -43,16 +44,16 @@ const ticketPatience = 5 * time.Second
 // seconds later.
 //
 // DoTicket does not keep waiting behind another ticket, whose message may need this worker. Once
-// that ticket is five seconds old, DoTicket returns a *[HeldError]. This repeats for as long as
-// later tickets each wait that long. So run at least two workers, and let the queue go on to other
-// messages after an error.
+// that ticket is five seconds old, DoTicket returns a *[HeldError]. Retries get the same error for
+// as long as later tickets wait over five seconds. So check for finished work before DoTicket,
+// retry after a random delay, and run more workers than there are busy resources.
 //
 // Use DoTicket in all workers of a queue. A second delivery to [Locker.AcceptDoMany] can free a
 // part of a set between two attempts.
 //
 // DoTicket refuses the same tickets as [Locker.AcceptMany]. Its other errors are those of DoMany.
-// An [ErrTicketGone] is never about t. If ctx ends while it takes the ticket, it first waits for
-// the request in flight.
+// An [ErrTicketGone] can only come from fn, such as from its HandOver. If ctx ends while DoTicket
+// takes the ticket, it waits for the request in flight before it returns.
 func (l *Locker) DoTicket(ctx context.Context, t Ticket, opts *AcquireOptions, fn func(ctx context.Context, fences []fencedstore.Fence) error) error {
 	if fn == nil {
 		return invalid("fn", "is nil")

@@ -16,13 +16,14 @@ import (
 // DoTx locks resources as [Locker.DoMany] does, calls fn in one guarded transaction of store, and
 // releases the locks. It commits if fn returns nil, and rolls back if fn fails or panics, or a lock
 // is lost. It never calls fn twice: after a serialization failure, call DoTx again.
-// The program examples/transfer shows it.
 //
 // Choose it for a job that is one transaction. It sends the claim together with BEGIN, which saves
-// a round trip and a wait for the disk. It saves nothing, and otherwise behaves the same, if the lock
-// has another store, the pool is exhausted, the driver is not pgx, the store has a ClaimDB, or there
-// are more than 128 resources. store is added to the lock's stores if it is not among them. No
-// other of them may be on the same database.
+// a round trip and a wait for the disk. DoTx is correct but no faster than Do if the lock has
+// another store, the pool is exhausted, the driver is not pgx, the store has a ClaimDB, or there
+// are more than 128 resources.
+//
+// store is added to the lock's stores if it is missing there. The lock must not have a second store
+// on the same database.
 //
 // Send every statement through tx. With fn's context, a wrapped handle, a Repo and the store refuse
 // reads and writes, with an [ErrInvalidArgument] that also matches [fencedstore.ErrFenceReused]. A bare
@@ -30,19 +31,21 @@ import (
 // transaction. The lock's other stores accept the context's fence as usual.
 //
 // A lock that is taken inside fn guards the transaction too, from the first statement that has that
-// lock's context. [HandOver] is refused.
+// lock's context. [HandOver] is refused inside fn, and so is another DoTx on the same database:
+// lock all resources in one call.
 //
-// DoTx returns nil if the transaction was committed. Unlike Do, it does so even if the release then
-// fails or finds the lock lost; that goes to Options.Logger and Hooks.Lost. After an error nothing was
-// committed, with two exceptions:
+// DoTx returns nil if the transaction was committed. Unlike Do, it returns nil even if the release
+// then fails or finds the lock lost, and tells only Options.Logger and Hooks.Lost. After an error
+// nothing was committed, with two exceptions:
 //
 //   - a [fencedstore.ErrUnknownOutcome] says that COMMIT may have happened, unless fn itself returned
 //     that error; an acquire or a claim without an answer never causes it
 //   - a *postgres.CallbackError says that fn called tx.Commit itself, and failed afterwards
 //
-// The transaction's commit also makes the claim durable. So if the transaction changes no row and the
-// database crashes soon after, the previous holder can be accepted again. For the same reason, fn must
-// not lower synchronous_commit. If the session has it lower already, DoTx flushes the claim as Do does.
+// The transaction's commit also makes the claim durable. So if the transaction changes no row and
+// the database crashes soon after, the previous holder can be accepted again. For the same reason,
+// fn must not lower synchronous_commit. If the session starts with a lower setting, DoTx flushes
+// the claim as Do does.
 func DoTx[T any](ctx context.Context, l *Locker, store fencedstore.TxStore[T], resources []string, opts *AcquireOptions, fn func(ctx context.Context, tx T) error) error {
 	switch {
 	case l == nil:

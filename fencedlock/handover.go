@@ -26,12 +26,12 @@ import (
 // that fails, call [Locker.Discard]. A later Release sends nothing; KeepFor does not apply. The stores
 // accept the lock's fence until the receiver has claimed a higher one.
 //
-// The lock stays as it was after an [ErrInvalidArgument], after the [ErrConfig] for Options.Legacy,
-// and if ctx had already ended. After any other error it is released: [ErrReleased], a *[LostError],
-// [ErrUnavailable] after up to four tries, [ErrNotReplicated], [ErrConfig], or the error of ctx. If the
-// error also matches [fencedstore.ErrUnknownOutcome], the release goes on in the background until
-// Close, and the resource may stay locked for validFor. If ctx ends during the call, HandOver may wait
-// up to Options.CommandTimeout for the request in flight.
+// The caller keeps the lock after an [ErrInvalidArgument], after the [ErrConfig] for
+// Options.Legacy, and if ctx had already ended. Any other error releases the lock: [ErrReleased], a
+// *[LostError], [ErrUnavailable] after up to four tries, [ErrNotReplicated], [ErrConfig], or the
+// error of ctx. If the error also matches [fencedstore.ErrUnknownOutcome], the release goes on in
+// the background until Close, and the resource may stay locked for validFor. If ctx ends during the
+// call, HandOver may wait up to Options.CommandTimeout for the request in flight.
 func (k *Lock) HandOver(ctx context.Context, validFor time.Duration) (Ticket, error) {
 	if err := k.check(); err != nil {
 		return Ticket{}, err
@@ -51,10 +51,13 @@ func (s *LockSet) HandOver(ctx context.Context, validFor time.Duration) (Ticket,
 
 // HandOver is [Lock.HandOver] for the function of [Locker.Do] or a variant. It hands over the
 // innermost lock or set of ctx, and calls send to deliver the ticket. If send fails or panics, the
-// ticket is discarded. HandOver returns the error of the hand-over or of send, joined with that of
-// [Locker.Discard]: an [ErrTicketGone] then says that the ticket may have arrived after all, and a
-// [fencedstore.ErrUnknownOutcome] that it may still lock the resource, as when the Locker was closed.
-// Inside [Locker.DoTicket], the lock of a discarded ticket goes back to the worker's own ticket.
+// ticket is discarded. Inside [Locker.DoTicket], the lock of a discarded ticket goes back to the
+// worker's own ticket.
+//
+// HandOver returns the error of the hand-over or of send, joined with the error of
+// [Locker.Discard]. After an [ErrTicketGone], the ticket may have arrived after all. After a
+// [fencedstore.ErrUnknownOutcome], as when the Locker was closed, the ticket may still lock the
+// resource.
 //
 // The lock's contexts last until send returns or the ticket expires, so send can commit a transaction
 // that began under the lock. send gets a child of ctx with the same fences: the stores refuse its

@@ -106,10 +106,9 @@ func (k *Lock) Remaining() time.Duration {
 	return left
 }
 
-// Renew renews the lock for its full TTL now. Locks are renewed automatically;
-// Renew is for a holder that wants to be sure of its lock before it does something
-// long or expensive. It tries once, within the timeouts of Options, and stops when ctx or the lease
-// ends.
+// Renew renews the lock for its full TTL now. Locks are renewed automatically; call Renew to
+// confirm the lock before a long or expensive step. It tries once, within the timeouts of Options,
+// and stops when ctx or the lease ends.
 //
 // It returns nil if Redis confirmed the lock, a *[LostError] if the lock was lost, [ErrReleased]
 // after Release, and an [ErrUnavailable] if Redis did not answer. If ctx has ended, the error also

@@ -19,10 +19,11 @@ const MaxResources = 10_000
 // with none. Duplicates are ignored. An empty list, a bad name and more than
 // [MaxResources] are an [ErrInvalidArgument] before anything is sent.
 //
-// It asks for up to 256 locks in one round trip, and they may be on different servers. If one
-// is held, it gives back the others and waits for that one, so a busy resource does not block
-// the rest. After three such waits it keeps some locks while it waits, so that smaller sets
-// cannot starve it. Two calls never deadlock. A lock that is lost during a wait is taken again.
+// It asks for up to 256 locks in one round trip, and they may be on different servers. If a
+// resource is held, it gives back the other locks and waits for that resource, so a busy resource
+// does not block the rest. After three such waits it keeps some locks while it waits, so that
+// smaller sets cannot starve it. Two calls never deadlock. A lock that is lost during a wait is
+// taken again.
 //
 // opts apply to each lock. MaxHold and KeepFor count from when the set is complete. Only then
 // do the stores claim, up to 128 fences at once. Hooks are called for each lock, but AcquireFailed
@@ -31,8 +32,8 @@ func (l *Locker) AcquireMany(ctx context.Context, resources []string, opts *Acqu
 	return l.acquireMany(ctx, resources, opts, waitForLock)
 }
 
-// TryAcquireMany is AcquireMany without the wait: if any resource is held, it gives back the
-// others and returns that one's *[HeldError]. Two calls for the same resources at the same
+// TryAcquireMany is AcquireMany without the wait: if any resource is held, it gives back the other
+// locks and returns a *[HeldError] for that resource. Two calls for the same resources at the same
 // moment may both be refused.
 func (l *Locker) TryAcquireMany(ctx context.Context, resources []string, opts *AcquireOptions) (*LockSet, error) {
 	return l.acquireMany(ctx, resources, opts, noWait)
@@ -45,8 +46,8 @@ func (l *Locker) DoMany(ctx context.Context, resources []string, opts *AcquireOp
 	return l.doMany(ctx, resources, opts, waitForLock, fn)
 }
 
-// TryDoMany is DoMany without the wait: if any resource is held, it gives back the others
-// and returns that one's *[HeldError], and fn is not called.
+// TryDoMany is DoMany without the wait: if any resource is held, it gives back the other locks and
+// returns a *[HeldError] for that resource. fn is then not called.
 func (l *Locker) TryDoMany(ctx context.Context, resources []string, opts *AcquireOptions, fn func(ctx context.Context, fences []fencedstore.Fence) error) error {
 	return l.doMany(ctx, resources, opts, noWait, fn)
 }
@@ -100,7 +101,7 @@ func (a *acquisition) lockSet() *LockSet {
 }
 
 // work calls fn under the locks, and releases them.
-func (s *LockSet) work(ctx context.Context, fn func(ctx context.Context, fences []fencedstore.Fence) error) tenure {
+func (s *LockSet) work(ctx context.Context, fn func(ctx context.Context, fences []fencedstore.Fence) error) workResult {
 	return workUnder(ctx, s, s.locks[0], func(ctx context.Context) error { return fn(ctx, s.Fences()) })
 }
 

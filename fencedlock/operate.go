@@ -215,9 +215,9 @@ func (e *FenceMismatchError) Is(target error) bool { return target == ErrFenceMi
 // releases the lock to the next waiter. An [ErrFenceMismatch] says that the resource is free, or
 // that another tenure has begun. Other errors are those of [Locker.Acquire].
 //
-// Waiters of one Locker pass a lock to each other without asking Redis. Those turns count as one
-// tenure here, and the current turn is ended. Further turns may begin for half a second, but the
-// stores refuse them too, and they end as the old holder's lock does.
+// Waiters of one Locker pass a lock to each other without asking Redis. ForceRelease treats those
+// turns as one tenure, and ends the current turn. For half a second, that Locker may begin further
+// turns. The stores refuse their writes too, and their locks end with reason Forced.
 //
 // If a store fails to claim, the lock is still released in Redis, but that store may go on
 // accepting the old holder. When the store is back, acquire and release the resource once.

@@ -45,8 +45,8 @@ type Options struct {
 	// from MinTTL to MaxTTL; fractions of a millisecond are cut off. The
 	// default is DefaultTTL. It does not limit how long a lock can be held.
 	TTL time.Duration
-	// RenewEvery is how often a held lock is renewed, 1 ms at least. It must leave
-	// time for the answer within the TTL. The default is a third of the TTL.
+	// RenewEvery is how often a held lock is renewed, 1 ms at least. It must be short enough for the
+	// answer to arrive within the TTL. The default is a third of the TTL.
 	RenewEvery time.Duration
 	// MaxHold limits how long a lock can be held. The lock is then lost with reason HeldTooLong,
 	// and others get the resource after the release, or at most one TTL later. By default there is
@@ -57,9 +57,9 @@ type Options struct {
 	// DefaultPrefix. Stores do not see the prefix. If Lockers with different prefixes share a
 	// store, give their resources different names, or they make each other's fences stale.
 	Prefix string
-	// Label names this process to people: in the errors that other Lockers get, in
-	// Inspect, and in logs. At most MaxLabel bytes of printable text. The default is
-	// host/pid. Do not begin it with "ticket of ", or the lock passes for a [Ticket].
+	// Label names this process to people: in the errors that other Lockers get, in Inspect, and in
+	// logs. At most MaxLabel bytes of printable text. The default is host/pid. Do not begin it with
+	// "ticket of ", or others mistake the lock for a [Ticket].
 	Label string
 	// Stores claim the fence of every new lock, in parallel, before Acquire
 	// returns it. The default is none. A store that is not listed refuses your writes, and still

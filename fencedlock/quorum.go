@@ -49,7 +49,8 @@ const (
 //     it. Receivers that race can split the vote, which also ends the ticket.
 //
 // A node that misses the [Locker.ForceRelease] of a ticket keeps the ticket, and blocks the
-// resource while another node is down.
+// resource while another node is down. A hand-over is an [ErrLost] if only a bare majority has the
+// lock, and one of those nodes does not answer within Options.CommandTimeout.
 func NewQuorum(nodes []redis.UniversalClient, opts *Options) (*Locker, error) {
 	o, err := opts.complete()
 	if err != nil {

@@ -36,8 +36,8 @@ func (t Tenure) released() bool { return t.Lease != nil && t.Lease.Released() }
 type contextKey struct{}
 
 // NewContext returns a child of ctx that carries f in addition to the fences of ctx. If ctx has a
-// fence for the same resource, f replaces it. If that fence equals f, its lease is kept. NewContext
-// panics on a nil parent, as package context does.
+// fence for the same resource, f replaces it. If ctx already has f, the child keeps its lease.
+// NewContext panics on a nil parent, as package context does.
 func NewContext(ctx context.Context, f Fence) context.Context {
 	lease, _ := fromContext(ctx).find(f)
 	return WithTenures(ctx, Tenure{Fence: f, Lease: lease})
@@ -127,9 +127,9 @@ func LeaseOf(ctx context.Context, f Fence) Lease {
 	return lease
 }
 
-// Revision lets a store avoid calling [Tenures] for every statement. While the revision of a
-// context equals an earlier one, Tenures has no fence that the store has not seen since then.
-// Compare revisions with ==. The zero value stands for no fences.
+// Revision lets a store avoid calling [Tenures] for every statement. If a context has the same
+// revision as an earlier context, it has no new fence. Compare revisions with ==. The zero value
+// stands for no fences.
 type Revision struct {
 	tenures       *tenures
 	innerReleased bool // brings released outer fences back

@@ -1,8 +1,8 @@
 // Package fencedstore defines the contract of a fenced store: one that itself
 // refuses the writes of a holder that has lost its lock.
 //
-// A lock cannot do that. Its holder may be paused for longer than the lease
-// lasts and wake up believing that it still holds; docs/guarantees.md shows the sequence.
+// A lock cannot do that. Its holder may be paused for longer than the lease, and then carry on;
+// docs/guarantees.md shows the sequence.
 //
 // Every tenure has a [Fence]. Its holder claims the fence at the store before reading
 // anything, and shows it with every write. The store keeps one high-water mark per
@@ -10,16 +10,16 @@
 //
 // # Guarantees
 //
-// Once a newer holder's claim has returned, no older holder changes the
-// resource, whatever the lock service, clocks, networks or garbage collectors
-// do, as long as the store keeps its data. That holds even against a lock
-// service that hands out arbitrary IDs, because the store decides.
+// Once a newer holder's claim has returned, no older holder changes the resource, whatever the lock
+// service, clocks, networks or garbage collectors do, as long as the store keeps its data. That
+// holds even against a lock service that hands out arbitrary IDs, because the store decides. The
+// Publish of package s3compat has an exception, which its comment describes.
 //
 // # What it does not do
 //
-// Only what checks the fence is protected. An email, or a call to a service that
-// does not check it, is not. Two stores cannot be fenced in one atomic step. What
-// a holder read before its claim may have changed since.
+// Only what checks the fence is protected. An email is not protected, nor is a call to a service
+// that ignores the fence. Two stores cannot be fenced in one atomic step. What a holder read before
+// its claim may have changed since.
 //
 // # Errors
 //

@@ -9,10 +9,9 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 )
 
-// Evict ends the server sessions that have a guarded transaction open on the
-// resource. It returns their process IDs, which may be
-// none. Their transactions are rolled back, or, where COMMIT is under way already, have
-// an unknown outcome. Other sessions are left alone, including claims that wait. Prepared
+// Evict ends the server sessions that have a guarded transaction open on the resource. It returns
+// their process IDs, which may be none. Their transactions are rolled back; a COMMIT that is under
+// way has an unknown outcome. Other sessions are left alone, including claims that wait. Prepared
 // transactions have no session to end: see [BusyError].Prepared.
 //
 // A lock holder's claim evicts by itself: see [Options].EvictAfter. Evict is for operators,
@@ -72,11 +71,10 @@ type ForgetOptions struct {
 // Other fences, and those ahead of the server's clock, are an [ErrNumbering] unless OneCounter is
 // set.
 //
-// Without EXECUTE on fencedstore.forget, which holders do not need, the error is an
-// [ErrRights]. Other errors are a [fencedstore.ErrInvalidArgument], and an
-// ErrUnknownOutcome if the answer to COMMIT did not arrive or, with [WatchReplication],
-// if its wait for a standby was cancelled: a failover may then bring the marks back.
-// Calling again does no harm.
+// Without EXECUTE on fencedstore.forget, which holders do not need, the error is an [ErrRights].
+// Other errors are a [fencedstore.ErrInvalidArgument], and an ErrUnknownOutcome if the answer to
+// COMMIT did not arrive. With [WatchReplication], a cancelled wait for a standby is an unknown
+// outcome too, because a failover may bring the marks back. Calling again does no harm.
 func (s *Store) Forget(ctx context.Context, age time.Duration, opts *ForgetOptions) (int64, error) {
 	return forget(ctx, admin.Pgx(s.db), age, opts)
 }

@@ -146,8 +146,8 @@ func (e *RightsError) Is(target error) bool { return target == ErrRights }
 // have changed a protected table, but its transaction showed no fence of the
 // resource. See [Protect].
 type UnfencedError struct {
-	// Resource is the resource whose fence was missing, escaped as the package overview says under
-	// Names. For a TRUNCATE of a table of [ProtectBy], it is the prefix followed by a *.
+	// Resource is the resource whose fence was missing, escaped as [Store.Claim] says under "Names".
+	// For a TRUNCATE of a table of [ProtectBy], it is the prefix followed by a *.
 	Resource string
 	// Err is the server's error. It names the table.
 	Err error

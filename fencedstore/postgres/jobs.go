@@ -27,14 +27,13 @@ var ErrInProgress = pgerr.ErrInProgress
 // the transaction of a paused caller after DefaultIdleTimeout, or after the time that ctx has left
 // if that is less.
 //
-// fn may end the transaction only as [Store.InTx] says, and must send all its work
-// through tx: what it does elsewhere may happen more than once. An error of fn is returned
-// as it is. An ErrUnknownOutcome means that the answer to COMMIT did not arrive: call
-// again with the same key, and ran is false if fn's work was committed after all. Every
-// other error but a *[CallbackError] means that nothing was done. A bad argument is a
-// [fencedstore.ErrInvalidArgument]; a key has from 1 to 512 bytes. [ErrSchema] means that
-// the database lacks the function fencedstore.once, [ErrRights] that the role may not use
-// it.
+// fn may end the transaction only as [Store.InTx] says, and must send all its work through tx: what
+// it does elsewhere may happen more than once. An error of fn is returned as it is. An
+// ErrUnknownOutcome means that the answer to COMMIT did not arrive: call again with the same key,
+// and ran is false if fn's work was committed after all. Any other error means that nothing was
+// done, unless it is a *[CallbackError]. A bad argument is a [fencedstore.ErrInvalidArgument]; a
+// key has from 1 to 512 bytes. [ErrSchema] means that the database lacks the function
+// fencedstore.once, [ErrRights] that the role may not use it.
 //
 // If fn takes a lock, pass a [Repo] as db: a bare pool or connection cannot guard the transaction.
 //
@@ -130,9 +129,8 @@ func NewQueue(db DB, table pgx.Identifier, opts *QueueOptions) (*Queue, error) {
 //
 // Each call is a commit, so take several jobs at a time.
 //
-// In a table that is partitioned by due, other workers may move a job to another
-// partition while it is being looked at, which is a 40001: nothing was handed out, and
-// the call may be repeated.
+// In a table that is partitioned by due, Take fails with SQLSTATE 40001 if another worker moves a
+// job to another partition meanwhile. Nothing was handed out, so repeat the call.
 func (q *Queue) Take(ctx context.Context, n int, lease time.Duration) ([]Job, error) {
 	taken, err := q.queue.Take(ctx, n, lease)
 	if err != nil {
@@ -172,9 +170,9 @@ func (q *Queue) Finish(ctx context.Context, j Job, fn func(tx pgx.Tx) error) err
 	return q.queue.Finish(ctx, jobs.Job(j), fn)
 }
 
-// Postpone makes a job due d from now, if the attempt is the latest and has not finished
-// the job. That extends the lease of work that goes on or, with a short d (0 at least),
-// gives the job back. Errors are those of [Queue.Finish], and [ErrJobDone].
+// Postpone makes a job due d from now, if the attempt is the latest and has not finished the job.
+// Use a long d to extend the lease, or a short d to give the job back. d must not be negative.
+// Errors are those of [Queue.Finish], and [ErrJobDone].
 func (q *Queue) Postpone(ctx context.Context, j Job, d time.Duration) error {
 	return q.queue.Postpone(ctx, jobs.Job(j), d)
 }

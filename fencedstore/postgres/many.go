@@ -11,11 +11,10 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// InTxMany is [Store.InTx] for work on several resources at once: every one of fs is the
-// newest claim of its resource from before fn begins until the transaction has ended.
-// Each must have been claimed. The order of fs does not matter: all transactions lock
-// their resources in the same order, so that two of them never deadlock, whatever claims
-// are queued between them.
+// InTxMany is [Store.InTx] for work on several resources at once: all of fs guard the transaction.
+// Each fence must have been claimed. The order of fs does not matter: all transactions lock their
+// resources in the same order, so that two of them never deadlock, whatever claims are queued
+// between them.
 //
 // An empty list and a resource that is named twice are a *[FencesError], before anything
 // is sent. A refusal names the first fence in fs that was refused; an ErrUnknownOutcome

@@ -67,10 +67,10 @@ type ProtectOptions struct {
 // from any client, unless the resource's newest fence guards the transaction. Guarded work of this
 // package needs nothing else; other clients call fencedstore.guard or fencedstore.enter.
 //
-// table is a name as in SQL, with a schema and quotes where needed. Partitions, and
-// tables that inherit from it, are protected with it. Protect may be called again at any time, and
-// replaces the earlier settings. Until then, partitions that were attached later are checked row by
-// row.
+// table is a name as in SQL, with a schema and quotes where needed. Partitions, and tables that
+// inherit from it, are protected with it. Protect may be called again at any time, and replaces the
+// earlier settings. Partitions that are attached later are checked row by row, until you call
+// Protect again.
 //
 // A protected partitioned table cannot be attached to another table (42710). To attach it,
 // unprotect it, attach it and protect its new parent, all in one transaction. A partition or child

@@ -57,7 +57,7 @@ type RepoOptions struct {
 //
 // # Differences from the pool
 //
-// The package overview lists those of all wrappers. A Repo has these too:
+// [NewConnector] lists the differences that all wrappers have. A Repo has these too:
 //
 //   - A statement that shares a batch with its guard goes to pgx's batch tracer. An argument that
 //     cannot be encoded closes the connection, and the simple protocol finds no prepared statement.
@@ -121,9 +121,10 @@ func (r *Repo) Begin(ctx context.Context) (pgx.Tx, error) { return r.BeginTx(ctx
 // BeginTx begins a transaction that the fences of ctx guard, in one round trip. The caller
 // ends it with Commit or Rollback. Its rules and errors are those of [Store.InTx].
 //
-// If the context of a statement carries further fences, they guard the transaction from
-// that statement on. If they are refused, it is rolled back. The contexts of calls on Conn and
-// LargeObjects are not seen. After those, the fences of Commit's context guard the transaction.
+// If the context of a statement carries further fences, they guard the transaction from that
+// statement on. If they are refused, the transaction is rolled back. A Repo cannot see the contexts
+// of calls on tx.Conn and tx.LargeObjects. After such a call, the fences of Commit's context guard
+// the transaction instead.
 func (r *Repo) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) {
 	return r.repo.BeginTx(ctx, opts)
 }

@@ -52,14 +52,46 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 // [NewSQL] makes the store that claims them. A bad argument is a
 // [fencedstore.ErrInvalidArgument].
 //
-// For a holder that has not been overtaken, the handle does what the driver does; the package
-// overview lists the differences. A transaction is guarded when it begins. If the context of a
-// statement carries further fences, they guard the transaction from that statement on. If they are
-// refused, it is rolled back.
+// A transaction is guarded when it begins. If the context of a statement carries further fences,
+// they guard the transaction from that statement on. If they are refused, the transaction is rolled
+// back. [Store.InTx] has the rules for nested locks.
 //
 // Refusals are those of [Store.InTx], and SQL that would escape the guard is refused as by a
 // [Repo]. Other errors of statements stay the driver's. A COMMIT whose reply is lost is an
 // ErrUnknownOutcome, which database/sql does not retry.
+//
+// # Differences from the bare driver
+//
+// For a holder that has not been overtaken, the handle returns the same rows, results and errors as
+// the driver. Under a fence there are these exceptions, which apply to a [Repo] too. The later
+// sections apply only to the handle.
+//
+// Statements:
+//
+//   - COMMIT, ROLLBACK and PREPARE TRANSACTION as SQL text are an ErrInvalidArgument, and the
+//     transaction is rolled back.
+//   - Outside a transaction, BEGIN and savepoints as SQL text, VACUUM, DISCARD ALL and CREATE INDEX
+//     CONCURRENTLY are an ErrInvalidArgument. If the wrapper passes calls without a fence,
+//     [fencedstore.WithoutFences] runs them unguarded.
+//   - Any other statement outside a transaction runs in a transaction of its own. So a procedure
+//     that commits gets SQLSTATE 2D000, LOCK is accepted, and a result that the driver cannot read
+//     rolls the statement back. An error among the rows may come from Query instead of Rows.Err.
+//   - The role of a SET ROLE needs the grants for guards if it is set for the session, or before a
+//     lock that is taken inside the transaction.
+//   - A transaction that is idle for long may be ended: see [Options].IdleTimeout.
+//
+// Errors:
+//
+//   - A lost reply to a commit is an ErrUnknownOutcome, and is never retried. That includes a
+//     SELECT, which can call a function that writes, but metrics and alerts leave a SELECT out.
+//   - Any other error after the context has ended is wrapped, and also matches the context's cause.
+//   - Commit of a failed transaction, or on a lost connection, always returns an error, which may
+//     not be the driver's. pgdriver also closes the connection.
+//   - A read-only session is taken for a former primary, and is replaced. A claim, a lone statement
+//     or the start of a transaction is then repeated, but a callback never is. If new sessions are
+//     read-only too, the error is an [ErrReadOnly].
+//   - Only the wrapper's own guard causes an ErrStale. If the caller's SQL fails with ZF001 to
+//     ZF003, as fencedstore.row_guard can, the error is about another fence and stays the driver's.
 //
 // # Round trips and tracers
 //
@@ -91,11 +123,12 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 //   - If a call without a fence leaves a transaction open, as BEGIN as SQL text does, claims take
 //     another connection. A guarded call that gets this connection is an ErrInvalidArgument, and
 //     the transaction goes on.
-//   - If such a call fails and its connection returns to the pool, the wrapper closes the
-//     connection before a claim or a guarded call would get it. That rolls the transaction back.
+//   - If a call without a fence fails and leaves a transaction open, its connection may return to
+//     the pool. The wrapper closes that connection before a claim or a guarded call would get it.
+//     That rolls the transaction back.
 //   - If the wrapper refuses a call on a sql.Conn or sql.Tx that has run a statement, it closes the
 //     connection when the caller gives it back, because the call may have been a deferred RESET. It
-//     does the same when the context of such a guarded sql.Tx ends.
+//     also closes the connection if the context of a guarded sql.Tx ends after a statement.
 //
 // # Raw connections and COPY
 //

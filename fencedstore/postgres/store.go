@@ -49,9 +49,9 @@ type Options struct {
 	// statement_timeout shorten it. Zero means DefaultLockTimeout; the least is a millisecond.
 	LockTimeout time.Duration
 	// IdleTimeout is how long a guarded transaction may wait for its holder's next statement before
-	// the server ends it. It is the backstop for a paused holder that nobody evicts. The session's
-	// idle_in_transaction_session_timeout shortens it, except around a lone query that locks no
-	// row. So does the deadline of InTx. The least is a millisecond.
+	// the server ends it. It is the backstop for a paused holder that nobody evicts. The deadline of
+	// InTx shortens it. The session's idle_in_transaction_session_timeout shortens it too, except
+	// around a lone query that locks no row. The least is a millisecond.
 	//
 	// Zero means no limit once the store has made a Locker's claim and can evict, and
 	// DefaultIdleTimeout otherwise. The store checks whether it can evict when a Locker claims, at
@@ -61,10 +61,9 @@ type Options struct {
 	// waits for the rest of a COPY or a large batch. On Postgres 17 and newer, the setting
 	// transaction_timeout bounds those too.
 	IdleTimeout time.Duration
-	// EvictAfter is how long a lock holder's claim waits for the transactions of older
-	// holders before it ends their sessions. A short deadline evicts sooner, but never a
-	// holder younger than EvictAfter. Zero means DefaultEvictAfter; the least
-	// is a millisecond.
+	// EvictAfter is how long a lock holder's claim waits for the transactions of older holders before
+	// it ends their sessions. A claim with a short deadline evicts sooner, but only holders that
+	// claimed at least EvictAfter ago. Zero means DefaultEvictAfter; the least is a millisecond.
 	EvictAfter time.Duration
 	// DisableEviction makes claims end no session.
 	DisableEviction bool
@@ -170,9 +169,10 @@ var _ fencedstore.Claimer = (*Store)(nil)
 // one statement and commit.
 //
 // A claim that waits for an older holder occupies a connection. A Locker's waiting claims take at
-// most half of the pool: two connections if the pool has fewer than four, and 16 of a *sql.DB
-// without a limit. Further claims try again within about a second, and still evict after
-// EvictAfter. The limit does not apply to claims without a lease, or behind a wrapper around a pool.
+// most half of the pool. They may take two connections of a pool with fewer than four, and 16 of a
+// *sql.DB without a limit. Further claims try again within about a second, and still evict after
+// EvictAfter. The limit does not apply to claims without a lease, or behind a wrapper around a
+// pool.
 func New(db DB, opts *Options) (*Store, error) {
 	if guard.IsNil(db) {
 		return nil, pkg.Invalid("db", "is nil")
@@ -220,6 +220,20 @@ func (s *Store) claimDB() DB {
 //
 // A claim is at least as durable as with synchronous_commit = on, even if the session has it off.
 // It also waits for a transaction that the same caller has left open under an older fence.
+//
+// # Names
+//
+// A resource name may be any bytes, and the schema stores it as text. Valid UTF-8 stays as it is,
+// except that a backslash is doubled. A NUL or an invalid byte becomes \xNN. No two names have the
+// same text. Names beyond ASCII need the database encoding UTF8.
+//
+// Claims and guards take advisory locks with the class 1179538243 and a 32-bit hash of the name. Do
+// not use that class for other locks. If two names have the same hash, a claim of one also waits
+// for the open transactions of the other, but never evicts them.
+//
+// A guard tells such names apart by a longer hash, which triggers and sets of more than 32 fences
+// do not record. A paused transaction of those kinds cannot be evicted while another name with the
+// same hash has a mark. Set IdleTimeout to bound that wait.
 func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error { return s.claimer.Claim(ctx, f) }
 
 // WatchReplication makes connections of cfg notice commits whose wait for a synchronous

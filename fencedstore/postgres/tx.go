@@ -9,22 +9,20 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// InTx runs fn in a transaction guarded by f: f is the newest claim of its
-// resource from before fn begins until the transaction has ended. It commits
-// when fn returns nil, and returns nil only when the server has acknowledged
-// that. It rolls back when fn returns an error, when it panics, and when ctx
-// has ended. It uses one connection and as many round trips as an unguarded
-// transaction: BEGIN and the guard travel together.
+// InTx runs fn in a transaction guarded by f, so no newer holder can claim the resource until the
+// transaction has ended. It commits when fn returns nil, and returns nil only when the server has
+// acknowledged the commit. It rolls back when fn returns an error, when it panics, and when ctx has
+// ended. It uses one connection and as many round trips as an unguarded transaction: BEGIN and the
+// guard travel together.
 //
-// If ctx carries f, its other fences guard the transaction too; see "Nested locks" in the package
-// overview. This holds for every call that takes a fence, so inside a large set each call guards
-// the whole set. [fencedstore.WithoutFences] leaves the other fences out.
+// If ctx carries f, its other fences guard the transaction too; see "Nested locks" below. This
+// holds for every call that takes a fence, so inside a large set each call guards the whole set.
+// [fencedstore.WithoutFences] leaves the other fences out.
 //
 // fn must send what belongs to the transaction through tx: anything else is not guarded.
 //
 // A lock that fn takes guards tx too, if it has this store among its Stores. Send the statements
-// with that lock's context; "Locks inside a transaction" in the package overview has the rules. Any
-// other fence in a statement's context is ignored.
+// with that lock's context; see "Locks inside a transaction" below.
 //
 // Savepoints (tx.Begin) are fine. If fn calls tx.Commit, InTx returns the result of that commit. If
 // fn calls tx.Rollback, InTx returns fn's error or pgx.ErrTxClosed. COMMIT, ROLLBACK and similar
@@ -43,22 +41,64 @@ import (
 //   - after the context has ended the session, the error also matches the context's error
 //   - an error after a successful tx.Commit is wrapped in a *[CallbackError]
 //
-// If the answer to COMMIT is lost, the error is a [fencedstore.ErrUnknownOutcome]. Every error but
-// that and a CallbackError means that nothing was committed. errors.As finds the server's error as
-// a *pgconn.PgError.
+// If the answer to COMMIT is lost, the error is a [fencedstore.ErrUnknownOutcome]. Apart from an
+// unknown outcome and a CallbackError, every error means that nothing was committed. errors.As
+// finds the server's error as a *pgconn.PgError.
 //
 // If a statement of fn is refused for a row's fence or another resource's, the error stays the
 // server's, and is not an ErrStale. After SQLSTATE 40001, fn is not run again. A nil fn is a
 // [fencedstore.ErrInvalidArgument].
+//
+// # Nested locks
+//
+// A context carries the fences of all enclosing locks (see [fencedstore.Tenures]). A call is an
+// ErrStale if the database has a newer claim for any of them. What happens to a fence that the
+// database does not know depends on whether the fence is required:
+//
+//   - A fence is required if its lock's Stores has the store that was made from this handle. If no
+//     lock has that store, the fences of the innermost lock or set are required. An unknown
+//     required fence is an ErrNotClaimed.
+//   - All other fences are optional, and cost one more statement. An unknown optional fence is
+//     skipped, also if the database has lost or forgotten its mark.
+//
+// # Locks inside a transaction
+//
+// A lock that is taken inside a transaction guards it from the first statement that has the lock's
+// context. The guard lasts until the transaction ends, even if the lock is released sooner. InTx
+// ignores all other fences in a statement's context: those of earlier locks, and of locks without
+// this store. A [Repo], a handle from [OpenSQL] and DoTx take those fences too.
+//
+//   - Inside a savepoint, the guard is repeated after a rollback to an earlier savepoint, and at
+//     the commit. Send ROLLBACK TO by itself, or it is an [ErrSavepoint].
+//   - If the same resource is locked again before the transaction ends, the transaction blocks that
+//     claim, which fails with an ErrInvalidArgument after Options.EvictAfter. Hold all locks with
+//     DoMany instead.
+//   - At repeatable read and serializable, a lock that is taken after the snapshot is an
+//     ErrInvalidArgument, because the transaction cannot see what the last holder wrote.
 func (s *Store) InTx(ctx context.Context, f fencedstore.Fence, fn func(tx pgx.Tx) error) error {
 	return s.InTxOptions(ctx, f, pgx.TxOptions{}, fn)
 }
 
-// InTxOptions is [Store.InTx] with an isolation level and access mode. Every
-// level is guarded. At repeatable read and serializable the guard locks the row
-// of the fence, which a read-only transaction may not do (SQLSTATE 25006).
+// InTxOptions is [Store.InTx] with an isolation level and access mode. Every level is guarded.
 //
 // Advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
+//
+// # Isolation levels
+//
+// Claims run at read committed, whatever default_transaction_isolation says. At repeatable read and
+// serializable, the snapshot may be older than the guard's advisory lock, so the guard also locks
+// the row of the mark. That has these effects:
+//
+//   - If a claim came in between, the guard fails with SQLSTATE 40001. The methods of a [Store] and
+//     the wrappers, which are [Repo] and [OpenSQL], then begin again, twice at most. A 40001 from
+//     the caller's statements or from COMMIT is returned.
+//   - A read-only transaction of InTxOptions fails with SQLSTATE 25006. The wrappers and DoTx make
+//     the transaction read-only after the guard, which works.
+//   - The guard takes the snapshot when the transaction begins, and DEFERRABLE does not wait.
+//   - For a SET TRANSACTION or LOCK TABLE before the first query, the wrappers and [Store.InTx]
+//     begin anew. They repeat the earlier settings, savepoints and table locks, and guard
+//     afterwards. So the snapshot follows the table lock, except after a savepoint in a read-only
+//     transaction. A holder cannot be evicted while it waits for that table lock.
 func (s *Store) InTxOptions(ctx context.Context, f fencedstore.Fence, opts pgx.TxOptions, fn func(tx pgx.Tx) error) error {
 	return s.runner.InTx(ctx, s.database.Given(ctx, f), opts, fn)
 }

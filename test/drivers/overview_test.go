@@ -2,6 +2,7 @@ package drivers_test
 
 import (
 	"context"
+	"database/sql"
 	"testing"
 
 	"github.com/redis/go-redis/v9"
@@ -27,6 +28,11 @@ func TestOverviewOfOpenSQLRuns(t *testing.T) {
 	check(t, errorOf(db.ExecContext(ctx, "SELECT fencedstore.protect('account', 'account/7')")))
 	err = locker.Do(ctx, "account/7", nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		_, err := db.ExecContext(ctx, "UPDATE account SET balance = balance - 10 WHERE id = 7")
+		return err
+	})
+	check(t, err)
+	err = fencedlock.DoTx(ctx, locker, store, []string{"account/7"}, nil, func(ctx context.Context, tx *sql.Tx) error {
+		_, err := tx.ExecContext(ctx, "UPDATE account SET balance = balance - 10 WHERE id = 7")
 		return err
 	})
 	check(t, err)

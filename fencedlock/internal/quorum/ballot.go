@@ -11,14 +11,14 @@ import (
 // ballot records what each node may have of one owner. A write is a request that may put
 // the lock on a node. Replies may come late, out of order, or never.
 type ballot struct {
-	mu        sync.Mutex
-	votes     []vote        // by node
-	proposed  int64         // the highest fence proposed or reserved
-	seen      int64         // the highest fence in any reply
-	granted   int64         // the highest fence that a majority granted or reserved
-	void      int64         // fences up to this one are unwanted
-	keepUntil time.Duration // for KeepFor
-	ticket    int64         // its rank among the waiters, or 0
+	mu           sync.Mutex
+	votes        []vote        // by node
+	proposed     int64         // the highest fence proposed or reserved
+	seen         int64         // the highest fence in any reply
+	granted      int64         // the highest fence that a majority granted or reserved
+	withdrawUpTo int64         // grants up to this fence must be withdrawn
+	keepUntil    time.Duration // for KeepFor
+	ticket       int64         // its rank among the waiters, or 0
 }
 
 // vote is the state of one node.
@@ -120,7 +120,7 @@ func (b *ballot) setWon(lastID int64) {
 func (b *ballot) won() (lastID int64, held bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.granted, b.granted > b.void
+	return b.granted, b.granted > b.withdrawUpTo
 }
 
 func (b *ballot) beginWrite(node int) {
@@ -170,19 +170,21 @@ func (b *ballot) finishWrite(node int, fence int64, e effect) (undo, bool) {
 		v.fence = 0
 	}
 	switch {
-	case !v.unwanted(b.void):
+	case !v.unwanted(b.withdrawUpTo):
 	case v.releases > 0:
 		v.writeDuring = true // finishRelease decides
 	case v.writeCancelled && e == accepted:
 		v.clear()
 	default:
 		v.withdrawing = true
-		return undo{upTo: b.void, recheck: v.clear()}, true
+		return undo{upTo: b.withdrawUpTo, recheck: v.clear()}, true
 	}
 	return undo{}, false
 }
 
-func (v *vote) unwanted(void int64) bool { return v.writes == 0 && v.fence != 0 && v.fence <= void }
+func (v *vote) unwanted(withdrawUpTo int64) bool {
+	return v.writes == 0 && v.fence != 0 && v.fence <= withdrawUpTo
+}
 
 func (v *vote) clear() (replyLost bool) {
 	replyLost = v.replyLost
@@ -195,9 +197,9 @@ func (v *vote) clear() (replyLost bool) {
 func (b *ballot) voidUpTo(id int64) (undos map[int]undo) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.void = max(b.void, id)
+	b.withdrawUpTo = max(b.withdrawUpTo, id)
 	for i := range b.votes {
-		if v := &b.votes[i]; v.unwanted(b.void) {
+		if v := &b.votes[i]; v.unwanted(b.withdrawUpTo) {
 			if undos == nil {
 				undos = make(map[int]undo)
 			}
@@ -212,7 +214,7 @@ func (b *ballot) voidUpTo(id int64) (undos map[int]undo) {
 func (b *ballot) voidAll(keepUntil time.Duration) (released int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.void, b.keepUntil = backend.AllFences, keepUntil
+	b.withdrawUpTo, b.keepUntil = backend.AllFences, keepUntil
 	for _, v := range b.votes {
 		if v.released {
 			released++
@@ -225,7 +227,7 @@ func (b *ballot) voidAll(keepUntil time.Duration) (released int) {
 func (b *ballot) isDone() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.void == backend.AllFences
+	return b.withdrawUpTo == backend.AllFences
 }
 
 func (b *ballot) keepRemaining(now time.Duration) time.Duration {
