@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"sync"
 	"testing"
 	"time"
@@ -29,7 +30,10 @@ func TestMain(m *testing.M) {
 	testenv.Main(m)
 }
 
-const within = time.Minute
+const (
+	within            = time.Minute
+	workersPerProcess = 3 // more than the busy names of any test
+)
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -71,7 +75,7 @@ type process struct {
 	locker *fencedlock.Locker
 	queue  *river.Client[pgx.Tx]
 	// before runs under the lock, ahead of a stage's work.
-	before func(*river.Job[stage]) error
+	before func(context.Context, *river.Job[stage]) error
 }
 
 func connect(t *testing.T, s servers) *process {
@@ -79,7 +83,7 @@ func connect(t *testing.T, s servers) *process {
 	pool, err := pgxpool.New(t.Context(), s.Postgres)
 	must(t, err)
 	t.Cleanup(pool.Close)
-	p := &process{pool: pool, before: func(*river.Job[stage]) error { return nil }}
+	p := &process{pool: pool, before: func(context.Context, *river.Job[stage]) error { return nil }}
 	p.store, err = postgres.New(pool, nil)
 	must(t, err)
 	rdb := redis.NewClient(&redis.Options{Addr: s.Redis})
@@ -89,7 +93,7 @@ func connect(t *testing.T, s servers) *process {
 	workers := river.NewWorkers()
 	river.AddWorker(workers, p)
 	p.queue, err = river.NewClient(riverpgxv5.New(pool), &river.Config{
-		Workers: workers, Queues: map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: 2}},
+		Workers: workers, Queues: map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: workersPerProcess}},
 		FetchCooldown: 10 * time.Millisecond, FetchPollInterval: 50 * time.Millisecond,
 		JobTimeout: 20 * time.Second, Logger: slog.New(slog.DiscardHandler),
 	})
@@ -108,14 +112,34 @@ func (p *process) startWorking(t *testing.T) {
 func (*process) NextRetry(*river.Job[stage]) time.Time { return time.Now().Add(100 * time.Millisecond) }
 
 // Work implements river.Worker as docs/locks.md does.
-func (p *process) Work(ctx context.Context, job *river.Job[stage]) error {
-	return p.locker.DoTicket(ctx, job.Args.Ticket, nil, func(ctx context.Context, fences []fencedstore.Fence) error {
+func (p *process) Work(ctx context.Context, job *river.Job[stage]) (err error) {
+	var done bool
+	defer func() {
+		cancelled := errors.Is(errors.Join(err, context.Cause(ctx)), &river.JobCancelError{})
+		if done || cancelled || job.Attempt >= job.MaxAttempts {
+			_ = p.locker.Discard(ctx, job.Args.Ticket)
+		}
+	}()
+	done, err = p.isDone(ctx, job.Args)
+	if done || err != nil {
+		return err
+	}
+	err = p.locker.DoTicket(ctx, job.Args.Ticket, nil, func(ctx context.Context, fences []fencedstore.Fence) error {
 		return p.run(ctx, fences, job)
 	})
+	if errors.Is(err, fencedlock.ErrHeld) {
+		return river.JobSnooze(rand.N(5 * time.Second))
+	}
+	return err
+}
+
+func (p *process) isDone(ctx context.Context, s stage) (done bool, err error) {
+	err = p.pool.QueryRow(ctx, "select exists (select from step where job = $1 and stage = $2)", s.Job, s.Stage).Scan(&done)
+	return done, err
 }
 
 func (p *process) run(ctx context.Context, fences []fencedstore.Fence, job *river.Job[stage]) error {
-	if err := p.before(job); err != nil {
+	if err := p.before(ctx, job); err != nil {
 		return err
 	}
 	return p.runStage(ctx, fences, job.Args)
@@ -123,8 +147,7 @@ func (p *process) run(ctx context.Context, fences []fencedstore.Fence, job *rive
 
 // runStage records a stage unless it is done, and enqueues the next in the same transaction.
 func (p *process) runStage(ctx context.Context, fences []fencedstore.Fence, s stage) error {
-	var done bool
-	err := p.pool.QueryRow(ctx, "select exists (select from step where job = $1 and stage = $2)", s.Job, s.Stage).Scan(&done)
+	done, err := p.isDone(ctx, s)
 	if err != nil || done {
 		return err
 	}
@@ -193,7 +216,7 @@ func TestStagesOfAJobStayTogetherThroughRetries(t *testing.T) {
 	}
 }
 
-func failTwice(job *river.Job[stage]) error {
+func failTwice(_ context.Context, job *river.Job[stage]) error {
 	switch job.Attempt {
 	case 1:
 		return errors.New("the carrier is down")
@@ -206,7 +229,7 @@ func failTwice(job *river.Job[stage]) error {
 var stuckWorkerRole = testenv.Role[servers]{Name: "stuck worker", Run: func(t *testing.T, s servers, parent *testenv.Parent) {
 	t.Helper()
 	worker := connect(t, s)
-	worker.before = func(job *river.Job[stage]) error {
+	worker.before = func(_ context.Context, job *river.Job[stage]) error {
 		parent.Send(job.ID)
 		select {}
 	}

@@ -1,0 +1,193 @@
+package queues_test
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/riverqueue/river"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+// lastStage is the stage that releases its lock.
+const lastStage = 2
+
+// ticketFor locks name, and returns a ticket that outlasts the test.
+func (p *process) ticketFor(t *testing.T, name string) (ticket fencedlock.Ticket) {
+	t.Helper()
+	must(t, p.locker.Do(t.Context(), name, nil, func(ctx context.Context, _ fencedstore.Fence) error {
+		return fencedlock.HandOver(ctx, time.Hour, func(_ context.Context, sent fencedlock.Ticket) error {
+			ticket = sent
+			return nil
+		})
+	}))
+	return ticket
+}
+
+// goneTicketFor returns a ticket in the state that a crashed worker leaves.
+func (p *process) goneTicketFor(t *testing.T, name string) fencedlock.Ticket {
+	t.Helper()
+	ticket := p.ticketFor(t, name)
+	must(t, p.locker.Discard(t.Context(), ticket))
+	return ticket
+}
+
+// enqueue sends the last stage of job, and returns the ID of the message.
+func (p *process) enqueue(t *testing.T, job int, ticket fencedlock.Ticket, maxAttempts int) int64 {
+	t.Helper()
+	inserted, err := p.queue.Insert(t.Context(), stage{job, lastStage, ticket}, &river.InsertOpts{MaxAttempts: maxAttempts})
+	must(t, err)
+	return inserted.Job.ID
+}
+
+func (p *process) awaitMessage(t *testing.T, condition string) {
+	t.Helper()
+	testenv.Eventually(t, within, "a message has "+condition, func() bool { return p.count(t, "river_job where "+condition) > 0 })
+}
+
+func (p *process) wantFree(t *testing.T, name string) {
+	t.Helper()
+	err := p.locker.TryDo(t.Context(), name, nil, func(context.Context, fencedstore.Fence) error { return nil })
+	if err != nil {
+		t.Errorf("got %v, want %s to be free", err, name)
+	}
+}
+
+func TestCrashedJobsRunBesideBusySlots(t *testing.T) {
+	t.Parallel()
+	s := startServers(t)
+	p := connect(t, s)
+	slots := []string{"slot/1", "slot/2"}
+	for job, slot := range slots {
+		p.enqueue(t, job, p.goneTicketFor(t, slot), 1)
+	}
+
+	ctx, stop := context.WithCancel(t.Context())
+	var senders sync.WaitGroup
+	defer senders.Wait()
+	defer stop()
+	var lastJob atomic.Int64
+	lastJob.Store(int64(len(slots)))
+	for range 4 {
+		sender := connect(t, s)
+		senders.Go(func() {
+			for ctx.Err() == nil {
+				err := sender.locker.DoAny(ctx, slots, nil, func(ctx context.Context, f fencedstore.Fence) error {
+					return sender.runStage(ctx, []fencedstore.Fence{f}, stage{Job: int(lastJob.Add(1)), Stage: lastStage - 1})
+				})
+				if err != nil && ctx.Err() == nil {
+					t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	testenv.Eventually(t, within, "later tickets have both slots", func() bool { return p.count(t, "river_job") == 2*len(slots) })
+	p.startWorking(t)
+	testenv.Eventually(t, within, "both crashed jobs are done", func() bool { return p.count(t, "step where job < 2") == len(slots) })
+}
+
+func TestJobBehindAWaitingTicketKeepsItsAttempts(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	p := connect(t, startServers(t))
+	p.enqueue(t, 0, p.goneTicketFor(t, "a"), 1)
+	later := p.ticketFor(t, "a")
+	p.startWorking(t)
+	p.awaitMessage(t, "metadata ? 'snoozes'")
+
+	p.enqueue(t, 1, later, 1)
+	p.awaitEmptyQueue(t)
+	if got := p.count(t, "step"); got != 2 {
+		t.Errorf("got %d steps, want one of each job", got)
+	}
+}
+
+func TestFinishedJobDoesNotWaitForItsName(t *testing.T) {
+	t.Parallel()
+	p := connect(t, startServers(t))
+	p.startWorking(t)
+	ticket := p.ticketFor(t, "a")
+	p.enqueue(t, 0, ticket, 1)
+	p.awaitEmptyQueue(t)
+
+	later := p.ticketFor(t, "a")
+	p.enqueue(t, 0, ticket, 1)
+	p.awaitEmptyQueue(t)
+	if err := p.locker.Discard(t.Context(), later); err != nil {
+		t.Errorf("got %v, want the later ticket to keep its lock", err)
+	}
+}
+
+func TestNameIsFreeOnceNoDeliveryFollows(t *testing.T) {
+	t.Parallel()
+	failure := errors.New("the carrier is down")
+	for name, c := range map[string]struct {
+		attempt func(context.Context, *process, *river.Job[stage]) error
+		want    string
+	}{
+		"the last attempt fails": {
+			func(context.Context, *process, *river.Job[stage]) error { return failure },
+			"state = 'discarded' and attempt = 2",
+		},
+		"the last attempt panics": {
+			func(context.Context, *process, *river.Job[stage]) error { panic("a bug") },
+			"state = 'discarded' and attempt = 2",
+		},
+		"the job cancels itself": {
+			func(context.Context, *process, *river.Job[stage]) error { return river.JobCancel(failure) },
+			"state = 'cancelled' and attempt = 1",
+		},
+		"the job is cancelled during an attempt": {cancelFromOutside, "state = 'cancelled' and attempt = 1"},
+		"an attempt fails after its commit": {
+			func(ctx context.Context, p *process, job *river.Job[stage]) error {
+				return errors.Join(p.runStage(ctx, fencesOf(ctx), job.Args), failure)
+			},
+			"state = 'completed' and attempt = 2",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p := connect(t, startServers(t))
+			p.before = func(ctx context.Context, job *river.Job[stage]) error { return c.attempt(ctx, p, job) }
+			p.startWorking(t)
+			p.enqueue(t, 0, p.ticketFor(t, "a"), 2)
+			p.awaitMessage(t, c.want)
+			p.wantFree(t, "a")
+		})
+	}
+}
+
+func fencesOf(ctx context.Context) []fencedstore.Fence {
+	f, _ := fencedstore.FromContext(ctx)
+	return []fencedstore.Fence{f}
+}
+
+// cancelFromOutside cancels a running job as another process would. That process's Discard frees nothing.
+func cancelFromOutside(ctx context.Context, p *process, job *river.Job[stage]) error {
+	if err := p.locker.Discard(ctx, job.Args.Ticket); !errors.Is(err, fencedlock.ErrTicketGone) {
+		return errors.Join(errors.New("the ticket is not gone during its attempt"), err)
+	}
+	if _, err := p.queue.JobCancel(context.WithoutCancel(ctx), job.ID); err != nil {
+		return err
+	}
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func TestCancelledMessageThatWaitsNeedsDiscard(t *testing.T) {
+	t.Parallel()
+	p := connect(t, startServers(t))
+	ticket := p.ticketFor(t, "a")
+	_, err := p.queue.JobCancel(t.Context(), p.enqueue(t, 0, ticket, 1))
+	must(t, err)
+	p.awaitMessage(t, "state = 'cancelled' and attempt = 0")
+	must(t, p.locker.Discard(t.Context(), ticket))
+	p.wantFree(t, "a")
+}
