@@ -88,6 +88,7 @@ const (
 	checkConnection = "check the address, the credentials, and that the server runs"
 	runMigrate      = "run fenced migrate up as the schema's owner"
 	runGrant        = "run the GRANT as an administrator"
+	noIdleLimit     = "nothing limits an idle transaction, so a frozen holder keeps its row locks until a successor comes"
 )
 
 func (r *report) checkPostgres(ctx context.Context, s *servers) error {
@@ -114,7 +115,7 @@ func (r *report) checkPostgres(ctx context.Context, s *servers) error {
 	if problem := runner.ProbePGOptions(ctx, s.pool); problem != "" {
 		r.add(inPostgres, fencedlock.Warning, "pooler", problem, runner.PoolerRemedy)
 	}
-	return errors.Join(r.checkPublicRights(ctx, s.pool), r.checkDurability(ctx, s.postgres), r.checkTables(ctx, store))
+	return errors.Join(r.checkPublicRights(ctx, s.pool), r.checkDurability(ctx, store), r.checkPausedHolders(ctx, store, s.pool), r.checkTables(ctx, store))
 }
 
 func (r *report) checkOptionalFunctions(ctx context.Context, store *postgres.Store) {
@@ -124,9 +125,23 @@ func (r *report) checkOptionalFunctions(ctx context.Context, store *postgres.Sto
 	case errors.Is(err, postgres.ErrRights):
 		r.add(inPostgres, fencedlock.Notice, "rights", "this role cannot list marks", "GRANT EXECUTE ON FUNCTION fencedstore.marks to it")
 	}
+}
+
+// checkPausedHolders finds what a frozen holder keeps. Where claims cannot evict, the library limits
+// idle transactions by itself.
+func (r *report) checkPausedHolders(ctx context.Context, store *postgres.Store, pool *pgxpool.Pool) error {
 	if err := store.CheckEviction(ctx); errors.Is(err, postgres.ErrRights) {
-		r.add(inPostgres, fencedlock.Warning, "rights", "a paused holder can delay its successor: "+err.Error(), runGrant)
+		text := fmt.Sprintf("a paused holder can delay its successor, and Go programs limit an idle transaction to %v: %v", postgres.DefaultIdleTimeout, err)
+		r.add(inPostgres, fencedlock.Warning, "rights", text, runGrant)
+		return nil
 	}
+	var unlimited bool // transaction_timeout is new in version 17
+	err := pool.QueryRow(ctx, `select current_setting('idle_in_transaction_session_timeout') = '0'
+		and coalesce(current_setting('transaction_timeout', true), '0') = '0'`).Scan(&unlimited)
+	if unlimited {
+		r.add(inPostgres, fencedlock.Warning, "idle", noIdleLimit, "set idle_in_transaction_session_timeout for the role, or IdleTimeout in the program")
+	}
+	return err
 }
 
 // checkPublicRights finds what a restore without privileges leaves behind.

@@ -135,6 +135,17 @@ func (d mysqlDatabase) check(ctx context.Context, r *report) error {
 	for _, f := range findings {
 		r.add(inMySQL, fencedlock.Warning, f.Name, f.Text, f.Advice)
 	}
+	return errors.Join(err, d.checkIdleLimit(ctx, r))
+}
+
+// checkIdleLimit warns unless the server ends an idle transaction sooner than after its default of 8 hours.
+func (d mysqlDatabase) checkIdleLimit(ctx context.Context, r *report) error {
+	err := d.db.QueryRowContext(ctx, "SHOW SESSION VARIABLES WHERE variable_name IN ('wait_timeout', 'idle_transaction_timeout', 'idle_write_transaction_timeout')"+
+		" AND value + 0 BETWEEN 1 AND 8 * 3600 - 1").Scan(new(string), new(string))
+	if errors.Is(err, sql.ErrNoRows) {
+		r.add(inMySQL, fencedlock.Warning, "idle", noIdleLimit, "set ConnectorOptions.IdleTimeout, or lower wait_timeout from its 8 hours")
+		return nil
+	}
 	return err
 }
 

@@ -32,7 +32,7 @@ func (s *SQLStore) Check(ctx context.Context) error {
 				return nil, err
 			}
 		}
-		return s.findings(ctx, c)
+		return c.durabilityFindings(ctx)
 	})
 	if err != nil {
 		return err
@@ -95,14 +95,14 @@ func (c *conn) variables(ctx context.Context, names ...string) (map[string]strin
 
 // Finding is a warning of [SQLStore.CheckDurability].
 type Finding struct {
-	// Name is what was looked at, in a word that never changes: persistence, binlog, replicas, engine or idle.
+	// Name is what was looked at, in a word that never changes: persistence, binlog, replicas or engine.
 	Name string
 	// Text states the finding, Advice what to do about it.
 	Text, Advice string
 }
 
 // CheckDurability returns the settings with which the server can lose a claim, and so let an older
-// holder in again, or with which a paused holder does harm. The findings are:
+// holder in again, or with which an eviction does harm. The findings are:
 //
 //   - persistence: innodb_flush_log_at_trx_commit is 0 or 2, so a crash can lose claims.
 //   - binlog: the binary log is on and sync_binlog is not 1, with the same risk.
@@ -110,35 +110,8 @@ type Finding struct {
 //     [SQLStore.Raise] after each. Replicas are visible only with the PROCESS privilege.
 //   - engine: the database has tables that cannot roll back, as in MyISAM, Aria or MEMORY. An
 //     eviction leaves half a transaction in them.
-//   - idle: neither the server nor the IdleTimeout of the store's DB limits an idle transaction, so
-//     a frozen holder keeps its row locks. A wait_timeout of 8 hours or more counts as no limit.
 func (s *SQLStore) CheckDurability(ctx context.Context) ([]Finding, error) {
-	return withConn(ctx, s, "check", func(c *conn) ([]Finding, error) { return s.findings(ctx, c) })
-}
-
-func (s *SQLStore) findings(ctx context.Context, c *conn) ([]Finding, error) {
-	findings, err := c.durabilityFindings(ctx)
-	limited := s.opts.DisableEviction || s.handle.HasIdleTimeout()
-	if err != nil || limited {
-		return findings, err
-	}
-	if limited, err = c.limitsIdle(ctx); err != nil || limited {
-		return findings, err
-	}
-	return append(findings, Finding{
-		"idle", "nothing limits an idle transaction, so a frozen holder keeps its row locks until a successor comes",
-		"set ConnectorOptions.IdleTimeout, or lower wait_timeout from its 8 hours",
-	}), nil
-}
-
-// limitsIdle reports whether the server ends an idle transaction sooner than it does by default.
-func (c *conn) limitsIdle(ctx context.Context) (bool, error) {
-	const defaultWait = 8 * 60 * 60
-	rows, err := c.QueryAll(ctx, "SHOW SESSION VARIABLES WHERE variable_name IN ('wait_timeout', 'idle_transaction_timeout', 'idle_write_transaction_timeout')")
-	return slices.ContainsFunc(rows, func(row []string) bool {
-		seconds := number(row[1])
-		return 0 < seconds && seconds < defaultWait
-	}), err
+	return withConn(ctx, s, "check", func(c *conn) ([]Finding, error) { return c.durabilityFindings(ctx) })
 }
 
 func (c *conn) durabilityFindings(ctx context.Context) (findings []Finding, err error) {

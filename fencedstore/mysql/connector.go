@@ -88,9 +88,8 @@ func newConnector(inner driver.Connector, dsn *string, opts *ConnectorOptions) (
 	}
 	return sqlwrap.NewConnector(inner, sqlwrap.Config{
 		Package: pkg, ErrSavepoint: ErrSavepoint, HandleOf: handleOf, Strict: o.Strict, DSN: dsn, BareDriver: o.BareDriver,
-		HasIdleTimeout: o.IdleTimeout != 0,
-		StrictExcept:   "SELECT VERSION()", // of gorm.Open
-		NewDialect:     func() sqlwrap.Dialect { return &dialect{idleTimeout: o.IdleTimeout} },
+		StrictExcept: "SELECT VERSION()", // of gorm.Open
+		NewDialect:   func() sqlwrap.Dialect { return &dialect{idleTimeout: o.IdleTimeout} },
 	}), nil
 }
 

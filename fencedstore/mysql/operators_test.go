@@ -64,7 +64,7 @@ func TestMissingSetupIsNamedByEveryCall(t *testing.T) {
 func TestCheckFindsEachMissingGrant(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
-	ready := s.open(s.server.NewAccount(t, s.name, serviceGrants...), &mysql.ConnectorOptions{IdleTimeout: time.Minute}, nil)
+	ready := s.open(s.server.NewAccount(t, s.name, serviceGrants...), nil, nil)
 	check(t, ready.store.Check(t.Context()))
 	if ready.log.String() != "" {
 		t.Errorf("got the warnings %q", ready.log)
@@ -80,7 +80,7 @@ func TestCheckFindsEachMissingGrant(t *testing.T) {
 
 func TestCheckNamesUnsafeSettings(t *testing.T) {
 	t.Parallel()
-	s := newServiceOn(t, testenv.NewMySQL(t, "--log-bin", "--server-id=1", "--sync-binlog=0", "--innodb-flush-log-at-trx-commit=2", "--binlog-format=STATEMENT", "--wait-timeout=600"))
+	s := newServiceOn(t, testenv.NewMySQL(t, "--log-bin", "--server-id=1", "--sync-binlog=0", "--innodb-flush-log-at-trx-commit=2", "--binlog-format=STATEMENT"))
 	s.admin("CREATE TABLE legacy (a INT) ENGINE=MyISAM; CREATE VIEW seen AS SELECT 1")
 	var names []string
 	for _, f := range must(s.store.CheckDurability(t.Context()))(t) {
@@ -100,24 +100,11 @@ func TestCheckNamesUnsafeSettings(t *testing.T) {
 	wantAdvice(t, s.store.Check(t.Context()), mysql.ErrUnsafe, "ALTER TABLE fenced_marks ENGINE=InnoDB")
 }
 
-func TestCheckDurabilityWarnsWhereNothingLimitsAnIdleTransaction(t *testing.T) {
+// A service may refuse to start on any finding.
+func TestDefaultServerAndOptionsHaveNoFindings(t *testing.T) {
 	t.Parallel()
-	s := newService(t)
-	warns := map[*service]bool{
-		s:                                  true,
-		s.withParams("wait_timeout=600"):   false,
-		s.withParams("wait_timeout=99999"): true,
-		s.with(mysql.Options{DisableEviction: true}):                            false,
-		s.open(s.dsn(), &mysql.ConnectorOptions{IdleTimeout: time.Minute}, nil): false,
-	}
-	if s.server.IsMariaDB(t) {
-		warns[s.withParams("idle_transaction_timeout=60")] = false
-	}
-	for s, want := range warns {
-		findings := must(s.store.CheckDurability(t.Context()))(t)
-		if got := slices.ContainsFunc(findings, func(f mysql.Finding) bool { return f.Name == "idle" }); got != want {
-			t.Errorf("got %v, want the finding idle: %v", findings, want)
-		}
+	if findings := must(newService(t).store.CheckDurability(t.Context()))(t); len(findings) > 0 {
+		t.Errorf("got %v, want no finding", findings)
 	}
 }
 
@@ -319,7 +306,7 @@ func TestFirstClaimLosesToAFloorThatRisesMeanwhile(t *testing.T) {
 
 func TestCheckDurabilityFindsAReplica(t *testing.T) {
 	t.Parallel()
-	s := newServiceOn(t, testenv.NewMySQL(t, "--log-bin", "--server-id=1", "--sync-binlog=1", "--wait-timeout=600"))
+	s := newServiceOn(t, testenv.NewMySQL(t, "--log-bin", "--server-id=1", "--sync-binlog=1"))
 	s.newReplica()
 	testenv.Eventually(t, patience, "the replica is the only finding", func() bool {
 		findings := must(s.store.CheckDurability(t.Context()))(t)

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
@@ -97,31 +96,18 @@ func TestCheckPassesWhereDurabilityCannotBeRead(t *testing.T) {
 	}
 }
 
-func TestCheckDurabilityWarnsWhereNothingLimitsAnIdleTransaction(t *testing.T) {
+// A service may refuse to start on any finding.
+func TestDefaultServerAndOptionsHaveNoFindings(t *testing.T) {
 	t.Parallel()
-	_, pool := pgtest.SetUp(t)
-	for name, c := range map[string]struct {
-		params string
-		opts   postgres.Options
-		want   bool
-	}{
-		"defaults":        {want: true},
-		"the server's":    {params: "&idle_in_transaction_session_timeout=1min"},
-		"IdleTimeout":     {opts: postgres.Options{IdleTimeout: time.Minute}},
-		"DisableEviction": {opts: postgres.Options{DisableEviction: true}},
-	} {
-		url := pool.Config().ConnString() + c.params
-		db, err := postgres.OpenSQL("pgx", url, &postgres.ConnectorOptions{IdleTimeout: c.opts.IdleTimeout})
-		pgtest.Must(t, err)
-		t.Cleanup(func() { _ = db.Close() })
-		sqlStore, err := postgres.NewSQL(db, &postgres.Options{DisableEviction: c.opts.DisableEviction})
-		pgtest.Must(t, err)
-		for _, s := range []checker{pgtest.NewStore(t, pgtest.OpenPool(t, url), &c.opts), sqlStore} {
-			findings, err := s.CheckDurability(t.Context())
-			got := slices.ContainsFunc(findings, func(f postgres.Finding) bool { return f.Name == "idle" })
-			if err != nil || got != c.want {
-				t.Errorf("%s, %T: got %v, %v, want the finding idle: %v", name, s, findings, err, c.want)
-			}
+	url := testenv.NewPostgres(t, "-c", "fsync=on").DirectURL("postgres")
+	db, err := postgres.OpenSQL("pgx", url, nil)
+	pgtest.Must(t, err)
+	t.Cleanup(func() { _ = db.Close() })
+	sqlStore, err := postgres.NewSQL(db, nil)
+	pgtest.Must(t, err)
+	for _, s := range []checker{pgtest.NewStore(t, pgtest.OpenPool(t, url), nil), sqlStore} {
+		if findings, err := s.CheckDurability(t.Context()); err != nil || len(findings) > 0 {
+			t.Errorf("%T: got %v, %v, want no finding", s, findings, err)
 		}
 	}
 }

@@ -43,28 +43,24 @@ func (s *Store) CheckEviction(ctx context.Context) error {
 
 // Finding is a warning of [Store.CheckDurability].
 type Finding struct {
-	// Name identifies the check, and stays the same in later releases: persistence, replicas or idle.
+	// Name identifies the check, and stays the same in later releases: persistence or replicas.
 	Name string
 	// Text states the finding, Advice what to do about it.
 	Text, Advice string
 }
 
 // CheckDurability returns the settings with which the server can lose a claim that it has
-// committed, and so let an older holder in again, or with which a paused holder does harm:
+// committed, and so let an older holder in again:
 //
 //   - persistence: fsync is off, so a power loss can lose claims.
 //   - replicas: a standby or subscriber is connected and synchronous_standby_names is empty, so a
 //     failover can lose claims. A disconnected standby is not seen.
-//   - idle: neither Options.IdleTimeout nor the server limits an idle transaction, so a frozen
-//     holder keeps its row locks until a successor evicts it.
 //
 // It needs no schema and no grant. An error means that the settings could not be read: an
 // [ErrRights] where pg_stat_replication was revoked. If Options.Logger is set, [Store.Check] logs
 // the findings and the error as warnings. It returns neither.
 func (s *Store) CheckDurability(ctx context.Context) ([]Finding, error) {
-	return admin.CheckDurability[Finding](ctx, admin.Pgx(s.claimDB()), func() bool {
-		return s.opts.IdleTimeout != 0 || s.opts.DisableEviction
-	})
+	return admin.CheckDurability[Finding](ctx, admin.Pgx(s.claimDB()))
 }
 
 // Check is [Store.Check]. It also logs a warning if the DB is not wrapped, which is harmless if the
@@ -86,11 +82,9 @@ func (s *SQLStore) CheckEviction(ctx context.Context) error {
 	return admin.CheckEviction(ctx, admin.SQL(s.pool))
 }
 
-// CheckDurability is [Store.CheckDurability], with the [ConnectorOptions].IdleTimeout of the store's DB.
+// CheckDurability is [Store.CheckDurability].
 func (s *SQLStore) CheckDurability(ctx context.Context) ([]Finding, error) {
-	return admin.CheckDurability[Finding](ctx, admin.SQL(s.pool), func() bool {
-		return s.pool.Handle.HasIdleTimeout() || s.opts.DisableEviction
-	})
+	return admin.CheckDurability[Finding](ctx, admin.SQL(s.pool))
 }
 
 // warnIfCannotEvict logs the error of check, unless eviction is off.

@@ -158,7 +158,7 @@ func newConnector(inner driver.Connector, dsn *string, opts *ConnectorOptions) (
 	return sqlwrap.NewConnector(inner, sqlwrap.Config{
 		Package: pkg, ErrSavepoint: ErrSavepoint, HandleOf: handleOf,
 		NewDialect: func() sqlwrap.Dialect { return dialect.New(idle) },
-		Strict:     opts.Strict, DSN: dsn, BareDriver: opts.BareDriver, HasIdleTimeout: opts.IdleTimeout != 0,
+		Strict:     opts.Strict, DSN: dsn, BareDriver: opts.BareDriver,
 		BareDriverFor: "github.com/uptrace/bun/driver/pgdriver", // its NewListener asserts the type
 	}), nil
 }

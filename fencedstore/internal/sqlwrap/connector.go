@@ -23,8 +23,6 @@ type Config struct {
 	Strict bool
 	// StrictExcept is a query that passes all the same, because it touches no data.
 	StrictExcept string
-	// HasIdleTimeout says that an option limits the idle time of guarded transactions.
-	HasIdleTimeout bool
 	// HandleOf returns the Handle through which a store claims, or nil for other stores.
 	HandleOf func(fencedstore.Claimer) *Handle
 	// DSN is the data source name of the wrapped connector, if that is known.

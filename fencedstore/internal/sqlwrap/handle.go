@@ -37,9 +37,3 @@ func (h *Handle) Connector() *Connector {
 	}
 	return h.driver.soleConnector()
 }
-
-// HasIdleTimeout reports whether the options of the DB's wrapper set an idle timeout.
-func (h *Handle) HasIdleTimeout() bool {
-	c := h.Connector()
-	return c != nil && c.config.HasIdleTimeout
-}

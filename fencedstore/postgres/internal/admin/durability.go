@@ -10,9 +10,8 @@ import (
 // finding has the fields of postgres.Finding, which documents them.
 type finding = struct{ Name, Text, Advice string }
 
-// CheckDurability returns the settings with which the server can lose a committed claim. It also warns if
-// a transaction may stay idle for ever. limitsIdle is called after a query, which reveals a wrapper's options.
-func CheckDurability[F ~finding](ctx context.Context, db Client, limitsIdle func() bool) ([]F, error) {
+// CheckDurability returns the settings with which the server can lose a committed claim.
+func CheckDurability[F ~finding](ctx context.Context, db Client) ([]F, error) {
 	const call pgerr.Call = "check durability"
 	if err := pgerr.Package.CheckContext(ctx); err != nil {
 		return nil, call.Wrap(ctx, err)
@@ -29,18 +28,6 @@ func CheckDurability[F ~finding](ctx context.Context, db Client, limitsIdle func
 		findings = append(findings, F{
 			Name: "replicas", Text: "replication is asynchronous, so a failover can lose claims",
 			Advice: "set synchronous_standby_names, or run fenced raise after each failover",
-		})
-	}
-	limited := limitsIdle()
-	if !limited {
-		if err := queryRow(ctx, db, pgsql.Statement{SQL: pgsql.LimitsIdle}, &limited); err != nil {
-			return nil, call.Wrap(ctx, err)
-		}
-	}
-	if !limited {
-		findings = append(findings, F{
-			Name: "idle", Text: "nothing limits an idle transaction, so a frozen holder keeps its row locks until a successor comes",
-			Advice: "set idle_in_transaction_session_timeout for the role, or IdleTimeout in the program",
 		})
 	}
 	return findings, nil

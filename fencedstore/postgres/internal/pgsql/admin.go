@@ -32,9 +32,6 @@ select (table owner)::regrole::text, (table owner) in (select oid from actor), c
 // Durability returns whether fsync is off, and whether there are standbys but none is synchronous.
 const Durability = `select current_setting('fsync') = 'off', current_setting('synchronous_standby_names') = '' and exists (select from pg_stat_replication)`
 
-// LimitsIdle returns whether the session ends a transaction that stays idle. transaction_timeout is new in version 17.
-const LimitsIdle = `select current_setting('idle_in_transaction_session_timeout') <> '0' or coalesce(current_setting('transaction_timeout', true), '0') <> '0'`
-
 // OwnModes are the modes of a transaction that changes marks, whatever the session's defaults are.
 const OwnModes = "set transaction isolation level read committed, read write"
 

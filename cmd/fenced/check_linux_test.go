@@ -1,0 +1,38 @@
+package main
+
+import (
+	"testing"
+
+	"github.com/fenced-go/fenced/internal/testenv"
+	migrations "github.com/fenced-go/fenced/migrations/mysql"
+)
+
+const idleFindings = `fenced check --json | jq -j '.findings[] | select(.name == "idle") | .severity'`
+
+func TestCheckWarnsWhereNothingLimitsAnIdleTransaction(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.want(idleFindings, 0, "^warning$")
+	s.want("export PGOPTIONS='-c idle_in_transaction_session_timeout=1min'; "+idleFindings, 0, "^$")
+
+	s = newShell(t).withMySQL(migrations.UpSQL())
+	settings := map[string]string{"wait_timeout=28800": "warning", "wait_timeout=99999": "warning", "wait_timeout=600": ""}
+	if testenv.SharedMySQL(t).IsMariaDB(t) {
+		settings["idle_transaction_timeout=60"] = ""
+	}
+	for setting, want := range settings {
+		s.want(`export FENCED_MYSQL="${FENCED_MYSQL%%\?*}?`+setting+`"; `+idleFindings, 0, "^"+want+"$")
+	}
+}
+
+func TestCheckNamesTheIdleLimitOfRolesThatCannotEvict(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	owner, first := s.db+"_owner", s.newRole(s.db+"_first")
+	s.newRole(s.db + "_second")
+	s.newRole(owner)
+	s.sql("alter function fencedstore.evict_older owner to " + owner)
+	s.env = append(s.env, "FENCED_POSTGRES="+first)
+	s.want("fenced check", 0, "idle transaction to 30s[^\n]*_second.*GRANT pg_signal_backend TO "+owner)
+	s.want(idleFindings, 0, "^$")
+}
