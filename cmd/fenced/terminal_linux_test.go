@@ -40,6 +40,7 @@ func TestKeysOfATerminal(t *testing.T) {
 		{ctrlC, "<130>"},
 		{"fenced run job -n -- sed 's/^/got /;q7' /dev/tty </dev/null\nthree\n", "<7>"},
 		{"sh -c 'fenced run job -n -- true && read code && exit $code'\n9\n", "<9>"}, // the terminal was given back
+		{`fenced run job --once day -- sh -c 'trap "" TERM; ` + awaitParent + "; kill 0'\n", "<0>"},
 		{"fenced run job -- sh -c 'sleep 600 &'\n", "waiting for sleep"},
 		{ctrlC, "<130>"},
 		{"fenced run job -n --keep-for 1h -- true; for i in 1 2; do fenced run job -- true; done\n", "waiting for \""},

@@ -66,7 +66,8 @@ type Result struct {
 	Code int
 	// EndedBy is NotEnded if the job was left to finish.
 	EndedBy Cause
-	// AskedToEnd is the SIGTERM, SIGINT or SIGQUIT that was forwarded, or 0. Many programs then exit with 0.
+	// AskedToEnd is the SIGTERM, SIGINT or SIGQUIT that the holder or the supervisor got, or 0.
+	// Many programs then exit with 0.
 	AskedToEnd syscall.Signal
 	// Interrupted says that Ctrl-C or SIGINT ended the job: call [Interrupt] instead of exiting.
 	Interrupted bool

@@ -3,6 +3,7 @@
 package child
 
 import (
+	"cmp"
 	"fmt"
 	"io/fs"
 	"os"
@@ -22,6 +23,7 @@ func Run(c Command, control Control) (Result, error) {
 	adoptOrphans()
 	children := catch(syscall.SIGCHLD)
 	defer signal.Stop(children)
+	endSignal := noteEndSignal()
 	conn, err := h.startSupervisor(c.Env)
 	if err != nil {
 		return Result{}, fmt.Errorf("%w: %w", ErrSupervisor, err)
@@ -40,6 +42,7 @@ func Run(c Command, control Control) (Result, error) {
 	defer h.tty.takeFrom(h.job)
 	switch {
 	case last.Done != nil:
+		last.Done.AskedToEnd = cmp.Or(last.Done.AskedToEnd, endSignal()) // the job may have ended before it was forwarded
 		return h.complete(*last.Done), nil
 	case last.StartFailed != 0:
 		if foreground {

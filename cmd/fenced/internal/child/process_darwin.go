@@ -18,3 +18,5 @@ func adoptOrphans() {}
 func canListProcesses() bool { return false }
 
 func listProcesses() []process { return nil }
+
+func flushSignals() {}

@@ -1,12 +1,15 @@
 package child
 
 import (
+	"context"
 	"fmt"
 	"os"
+	"os/signal"
 	"strconv"
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 )
 
 // groupAttr also ends the command if the supervisor is killed.
@@ -29,6 +32,31 @@ func setName(name string) { _ = os.WriteFile("/proc/self/comm", []byte(name), 0)
 func adoptOrphans() {
 	const setChildSubreaper = 36 // PR_SET_CHILD_SUBREAPER
 	_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, setChildSubreaper, 1, 0)
+}
+
+// flushSignals waits, for a second at most, until Go has handled the signals up to SIGTERM that were
+// sent before. The kernel hands out lower numbers first, and a thread finishes one handler before the
+// next. So it sends a higher, unused signal to the process, and then to each thread.
+func flushSignals() {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	echo := make(chan os.Signal, 1)
+	signal.Notify(echo, syscall.SIGVTALRM)
+	defer signal.Stop(echo)
+	await := func(sendErr error) {
+		if sendErr == nil {
+			select {
+			case <-echo:
+			case <-ctx.Done():
+			}
+		}
+	}
+	await(syscall.Kill(os.Getpid(), syscall.SIGVTALRM))
+	threads, _ := os.ReadDir("/proc/self/task")
+	for _, thread := range threads {
+		id, _ := strconv.Atoi(thread.Name())
+		await(syscall.Tgkill(os.Getpid(), id, syscall.SIGVTALRM))
+	}
 }
 
 // canListProcesses is false if /proc is missing, or has the numbers of another PID namespace.

@@ -26,6 +26,19 @@ func catch(wanted ...os.Signal) chan os.Signal {
 	return signals
 }
 
+// noteEndSignal returns a function, to be called once, that returns the first SIGINT, SIGQUIT or
+// SIGTERM that was sent to this process in between, or 0.
+func noteEndSignal() func() syscall.Signal {
+	ends := catch(syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM)
+	return func() syscall.Signal {
+		flushSignals()
+		signal.Stop(ends) // waits for a signal that is on its way to the channel
+		close(ends)
+		sig, _ := (<-ends).(syscall.Signal)
+		return sig
+	}
+}
+
 // asksToEnd reports whether sig is how people and service managers end a job.
 func asksToEnd(sig syscall.Signal) bool {
 	return slices.Contains([]syscall.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGKILL}, sig)

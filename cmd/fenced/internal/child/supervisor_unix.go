@@ -3,6 +3,7 @@
 package child
 
 import (
+	"cmp"
 	"os"
 	"os/signal"
 	"runtime"
@@ -59,14 +60,16 @@ type supervisor struct {
 
 func (s *supervisor) run(start startRequest, lease time.Duration) {
 	s.Command, s.leaseEnd = start.Command, time.Now().Add(lease)
-	// Only the holder's requests count. Signals are caught, because the job would inherit ignoring them.
+	// Only the holder's requests end the job. Signals are caught, because the job would inherit ignoring them.
 	catch(syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)
 	s.interrupts = catch(syscall.SIGINT)
+	endSignal := noteEndSignal()
 	children := catch(syscall.SIGCHLD)
 	if errno := s.start(start.Foreground); errno != 0 {
 		s.send(event{StartFailed: errno})
 		return
 	}
+	inJobsGroup := ownGroup() == s.job // where a script's "kill 0" reaches this process too
 	s.send(event{Started: s.job})
 	for s.step() {
 		select {
@@ -78,6 +81,9 @@ func (s *supervisor) run(start startRequest, lease time.Duration) {
 			}
 			s.handle(r)
 		}
+	}
+	if !inJobsGroup { // a shutdown signals every process, and perhaps the holder last
+		s.result.AskedToEnd = cmp.Or(s.result.AskedToEnd, endSignal())
 	}
 	s.send(event{Done: &s.result})
 }
