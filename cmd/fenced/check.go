@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/redis/go-redis/v9"
 	"github.com/spf13/cobra"
 
 	"github.com/fenced-go/fenced/cmd/fenced/internal/exitcode"
+	"github.com/fenced-go/fenced/cmd/fenced/internal/rehearsal"
 	"github.com/fenced-go/fenced/cmd/fenced/internal/runner"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
@@ -87,7 +89,7 @@ func (r *report) checkRedis(ctx context.Context, s *servers) error {
 const (
 	checkConnection = "check the address, the credentials, and that the server runs"
 	runMigrate      = "run fenced migrate up as the schema's owner"
-	runGrant        = "run the GRANT as an administrator"
+	runGrants       = "as the schema's owner, run what `fenced grants ROLE` prints"
 	noIdleLimit     = "nothing limits an idle transaction, so a frozen holder keeps its row locks until a successor comes"
 )
 
@@ -101,7 +103,7 @@ func (r *report) checkPostgres(ctx context.Context, s *servers) error {
 	case errors.Is(err, postgres.ErrSchema):
 		r.add(inPostgres, fencedlock.Critical, "schema", "schema fencedstore is missing or too old", runMigrate)
 	case errors.Is(err, postgres.ErrRights):
-		r.add(inPostgres, fencedlock.Critical, "rights", err.Error(), runGrant)
+		r.add(inPostgres, fencedlock.Critical, "rights", "this role cannot claim and guard", rehearsal.RemedyFor(err, runGrants))
 	case errors.Is(err, postgres.ErrReadOnly):
 		r.add(inPostgres, fencedlock.Critical, "role", "the session is read-only", "connect to the primary")
 	case err != nil:
@@ -109,8 +111,10 @@ func (r *report) checkPostgres(ctx context.Context, s *servers) error {
 	default:
 		r.checkOptionalFunctions(ctx, store)
 	}
-	if grant := runner.MissingOnceGrant(ctx, s.pool); grant != "" {
-		r.add(inPostgres, fencedlock.Notice, "rights", "this role cannot use fenced run --once", grant)
+	var mayUseOnce bool
+	err = s.pool.QueryRow(ctx, "select has_function_privilege('fencedstore.once(text, bigint, bigint)', 'execute')").Scan(&mayUseOnce)
+	if err == nil && !mayUseOnce { // an error is about the schema, which has its finding
+		r.add(inPostgres, fencedlock.Notice, "rights", "this role cannot use fenced run --once", runGrants)
 	}
 	if problem := runner.ProbePGOptions(ctx, s.pool); problem != "" {
 		r.add(inPostgres, fencedlock.Warning, "pooler", problem, runner.PoolerRemedy)
@@ -123,7 +127,7 @@ func (r *report) checkOptionalFunctions(ctx context.Context, store *postgres.Sto
 	case errors.Is(err, postgres.ErrSchema):
 		r.add(inPostgres, fencedlock.Warning, "schema", "migrations are pending", runMigrate)
 	case errors.Is(err, postgres.ErrRights):
-		r.add(inPostgres, fencedlock.Notice, "rights", "this role cannot list marks", "GRANT EXECUTE ON FUNCTION fencedstore.marks to it")
+		r.add(inPostgres, fencedlock.Notice, "rights", "this role cannot list marks", rehearsal.RemedyFor(err, runGrants))
 	}
 }
 
@@ -132,7 +136,8 @@ func (r *report) checkOptionalFunctions(ctx context.Context, store *postgres.Sto
 func (r *report) checkPausedHolders(ctx context.Context, store *postgres.Store, pool *pgxpool.Pool) error {
 	if err := store.CheckEviction(ctx); errors.Is(err, postgres.ErrRights) {
 		text := fmt.Sprintf("a paused holder can delay its successor, and Go programs limit an idle transaction to %v: %v", postgres.DefaultIdleTimeout, err)
-		r.add(inPostgres, fencedlock.Warning, "rights", text, runGrant)
+		remedy := rehearsal.RemedyFor(err, runGrants)
+		r.add(inPostgres, fencedlock.Warning, "rights", strings.TrimSuffix(text, ": "+remedy), remedy)
 		return nil
 	}
 	var unlimited bool // transaction_timeout is new in version 17

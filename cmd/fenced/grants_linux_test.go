@@ -36,9 +36,9 @@ func TestGrantsLetAServiceWorkButNotOperate(t *testing.T) {
 	s.want("fenced status job", 0, "free.*mark")
 
 	holder := s.start("fenced run job -- "+psql+`-c begin -c "insert into t values ('b')" -c '\! echo ready; sleep 600'`, "ready")
-	s.want("fenced evict job --yes", 1, "GRANT EXECUTE ON FUNCTION fencedstore.evict ")
-	s.want("fenced raise --yes", 1, "GRANT EXECUTE ON FUNCTION fencedstore.raise ")
-	s.want("fenced forget --older-than 30d --yes", 1, "GRANT EXECUTE ON FUNCTION fencedstore.forget ")
+	s.want("fenced evict job --yes", 1, "`fenced grants app_\\w+ --for operator`")
+	s.want("fenced raise --yes", 1, "`fenced grants app_\\w+ --for operator`")
+	s.want("fenced forget --older-than 30d --yes", 1, "`fenced grants app_\\w+ --for operator`")
 	s.want(psql+`-c "select fencedstore.forget_once(now(), 1)"`, 1, "permission denied for function forget_once")
 	s.want(psql+`-c "select fencedstore.unprotect('t')"`, 1, "permission denied for function unprotect")
 
@@ -79,7 +79,7 @@ func TestGrantsLetAnOwnerProtectButNotClaim(t *testing.T) {
 		select from fencedstore.unprotect('a');
 		select from fencedstore.fence_rows('a');`)
 	s.want(psql+"-qAt -v ON_ERROR_STOP=1 -f protect.sql", 0, `^\s*ZF004\s*$`)
-	s.want("fenced check", 1, "GRANT EXECUTE ON FUNCTION fencedstore.claim ")
+	s.want("fenced check", 1, "remedy: [^\n]*`fenced grants "+role+"`")
 }
 
 func TestGrantsDecideAboutEveryFunction(t *testing.T) {
@@ -139,4 +139,17 @@ func TestMigrateNamesTheRoleThatItNeeds(t *testing.T) {
 	s := newShell(t).withPostgres()
 	s.asService()
 	s.want("fenced migrate status", 1, "as the role that owns")
+}
+
+func TestRemedyOfAMissingRightWorksAsPrinted(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	role := `Ü "x" $a 'b ` + s.db
+	s.env = append(s.env, "AS=--postgres="+s.newRole(role))
+	for _, command := range []string{"check", "status job", "raise --yes", "forget --yes", "evict job --yes"} {
+		s.sql("drop owned by " + pgx.Identifier{role}.Sanitize())
+		s.want(`fenced run job --once day "$AS" -- true`, 125, "`fenced grants ROLE`")
+		s.want("fenced "+command+` "$AS" >out 2>&1; eval "$(grep -m1 -o 'fenced grants [^`+"`"+`]*' out)" | `+psql+"-q -v ON_ERROR_STOP=1", 0, "^$")
+		s.want("fenced "+command+` "$AS"`, 0, "")
+	}
 }

@@ -25,7 +25,22 @@ func main() {
 	var s servers
 	cmd, err := newRoot(&s).ExecuteC()
 	s.close()
+	if err != nil && !cmd.HasParent() {
+		err = cmp.Or(checkLeadingFlags(cmd, os.Args[1:]), err)
+	}
 	os.Exit(reportError(cmd, err))
+}
+
+// checkLeadingFlags parses the flags before a command's name. cobra takes that name for the value of
+// an unknown flag, and then calls the next word an unknown command.
+func checkLeadingFlags(root *cobra.Command, args []string) error {
+	root.InitDefaultHelpFlag()
+	root.InitDefaultVersionFlag()
+	root.Flags().SetInterspersed(false)
+	if err := root.ParseFlags(args); err != nil {
+		return pointToHelp(root, fmt.Errorf("%w; a command's flags follow its name", err))
+	}
+	return nil
 }
 
 // reportError prints the error of cmd, if any, and returns the exit code.

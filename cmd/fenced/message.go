@@ -24,7 +24,7 @@ var nameFlags = strings.NewReplacer(
 	"Options.Legacy", "--legacy-key", "Options.ClaimTimeout", fencedlock.DefaultClaimTimeout.String(), "NewQuorum", "--quorum",
 	"Store.CheckEviction", "fenced check", "name this store in the lock's Options.Stores, or call Claim first", "was the database restored?",
 	"migrate.Up or ", "", "nodes has ", "--redis has ", "id must be", "--to must be", context.DeadlineExceeded.Error(), "no answer in time",
-	"resource is empty", "NAME is empty: is a shell variable unset?", "(rights missing: ", "(",
+	"resource is empty", "NAME is empty: is a shell variable unset?",
 ).Replace
 
 // goNames matches the packages and types that begin a part of an error's text.
@@ -46,7 +46,7 @@ func describe(err error) string {
 	default:
 		remedy = rehearsal.RemedyFor(err, "")
 	}
-	text := plain(secrets.Redact(err.Error())) // before a password can be reworded
+	text := plain(secrets.Redact(rehearsal.TextOf(err))) // before a password can be reworded
 	if remedy != "" {
 		text += "; " + remedy
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"net/url"
 	"regexp"
 	"strings"
 	"testing"
@@ -31,6 +32,17 @@ func TestErrorsSpeakToOperators(t *testing.T) {
 		{"run job -E 999 -- true", 125, "out of range"},
 		{"list --quorum", 1, "--redis has 1"},
 		{"run job -- missing", 127, `"missing" was not found; check`},
+		{"run job -- 'echo hi'", 127, "sh -c"},
+		{"run job -- 'A=1 true'", 127, "sh -c"},
+		{`run job --once $(date "+%F %T") -- true`, 125, "quote a value that has spaces"},
+		{"run job --", 125, "give the command after the --"},
+		{"--no-wait run job -- true", 1, "--no-wait; a command's flags follow its name"},
+		{"--json status job", 1, "--json; a command's flags follow its name"},
+		{"-n run job -- true", 1, "flags follow its name"},
+		{"rnu --no-wait job -- true", 1, `unknown command "rnu"`},
+		{`list --redis "redis://u:open sesame@$FENCED_REDIS"`, 1, "--redis: an address is not valid; write a space in a password as %20"},
+		{`list --redis "redis://u:1 sesame%zz x@$FENCED_REDIS"`, 1, "%20"},
+		{`list --quorum --redis "$FENCED_REDIS,redis://:open sesame@$FENCED_REDIS"`, 1, "%20"},
 		{"run job -- /", 126, "must be an executable file"},
 		{"run job --ttl 1ms -- true", 125, "--ttl is 1ms"},
 		{"run a --once -- true", 125, "--once needs a key"},
@@ -67,8 +79,8 @@ func TestErrorsNameTheirCause(t *testing.T) {
 	s.withRole("version")
 	for _, args := range []string{"status job", "forget --yes", "raise --yes", "run job -- true", "run job --once day -- true"} {
 		p := testenv.Start(t, s.command("! fenced "+args))
-		s.wantExit(p, 0, "GRANT|rights missing")
-		if out := p.Output(); strings.Count(out, "rights missing") > 1 || strings.Contains(out, "Marks deleted") {
+		s.wantExit(p, 0, "rights missing.*`fenced grants ")
+		if out := p.Output(); strings.Count(out, "rights missing") > 1 || strings.Count(out, "fenced grants") > 1 || strings.Contains(out, "Marks deleted") {
 			t.Errorf("%s: got %s", args, out)
 		}
 	}
@@ -90,4 +102,19 @@ func TestRehearsalFitsATerminal(t *testing.T) {
 	t.Parallel()
 	s := newShell(t).withPostgres()
 	s.want("{ fenced rehearse --ttl 1s; fenced rehearse --watch 1s; fenced rehearse --redis 127.0.0.1:1; } | grep -E '.{101}'", 1, "^$")
+}
+
+func TestWrongRoleOrDatabaseHasNoRemarkOnTLS(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	address, err := url.Parse(testenv.SharedPostgres(t).DirectURL(s.db))
+	must(t, err)
+	address.RawQuery = "sslmode=prefer"
+	for _, setting := range []string{"user=nobody", "dbname=nobody"} {
+		for _, command := range []string{"migrate status", "check", "rehearse"} {
+			p := testenv.Start(t, s.command("fenced "+command+" --postgres '"+address.String()+"&"+setting+"'"))
+			s.wantExit(p, 1, address.Port()+`[^\n]*FATAL: [^\n]*"nobody"`)
+			wantNo(t, p, "TLS")
+		}
+	}
 }

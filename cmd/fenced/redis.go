@@ -41,18 +41,23 @@ func splitAddresses(flags []string) []string {
 	return addrs
 }
 
+const escapeSpace = "write a space in a password as %20"
+
 // open returns one client, or one for each server of a quorum.
 func (f *redisFlags) open(ctx context.Context, flagName string) (clients []redis.UniversalClient, _ error) {
 	addrs := splitAddresses(f.addrs)
-	switch {
-	case len(addrs) == 0:
+	if len(addrs) == 0 {
 		return nil, errors.New("name the server with --redis or FENCED_REDIS")
-	case len(addrs) > 1 && !f.quorum:
-		return nil, errors.New("several --redis addresses need --quorum; for more nodes of a Cluster or Sentinel, add addr=HOST:PORT to one URL's query")
 	}
-	for _, addr := range addrs {
+	for i, addr := range addrs {
 		d, err := userinput.Redis(addr, f.parseDeployment)
-		if err == nil && d.tls == nil && f.ca+f.cert+f.key != "" {
+		mayHavePartOfPassword := strings.Contains(strings.Join(addrs[i+1:], ""), "@") && !strings.Contains(addr, "@")
+		switch {
+		case err != nil && mayHavePartOfPassword: // err may quote that part
+			err = errors.New("an address is not valid; " + escapeSpace)
+		case len(addrs) > 1 && !f.quorum:
+			return nil, errors.New("several --redis addresses need --quorum; for more nodes of a Cluster or Sentinel, add addr=HOST:PORT to one URL's query; " + escapeSpace)
+		case err == nil && d.tls == nil && f.ca+f.cert+f.key != "":
 			err = errors.New("TLS certificates need a rediss:// URL")
 		}
 		if err != nil {

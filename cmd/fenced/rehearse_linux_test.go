@@ -204,7 +204,7 @@ func TestRehearsalRefusesBadInput(t *testing.T) {
 	s.want("fenced rehearse --json --redis u:sesame@$FENCED_REDIS", 1, `"setup","outcome":"unknown".*WRONGPASS[^\n]*\n[^\n]*nothing is left`)
 	role := s.asService()
 	s.sql("revoke execute on function fencedstore.claim from " + role)
-	s.want("fenced rehearse", 1, "^unknown +setup: [^\n]*\n +remedy: [^\n]*GRANT EXECUTE ON FUNCTION fencedstore.claim TO "+role+";\n"+nothingIsLeft)
+	s.want("fenced rehearse", 1, "^unknown +setup: [^\n]*\n +remedy: [^\n]*`fenced grants "+role+"` prints\n"+nothingIsLeft)
 	s.sql("alter schema fencedstore rename to other")
 	s.want("fenced rehearse --watch 1h", 1, "unknown +setup: [^\n]*\n +remedy: run fenced migrate up")
 	s.wantNoKeys(s.redis)
@@ -278,10 +278,10 @@ func TestRehearsalFailsIfTheRoleMayNotEvict(t *testing.T) {
 	s := newShell(t).withPostgres()
 	role := s.asService()
 	s.sql("revoke execute on function fencedstore.take_over from " + role)
-	grant := "GRANT EXECUTE ON FUNCTION fencedstore.take_over TO " + role + ";"
+	grant := "`fenced grants " + role + "` prints"
 	s.want("fenced rehearse", 1, "passed +paused-holder.*\nfailed +hung-transaction: [^\n]*\n +remedy: [^\n]*"+grant+"\npassed +forced-release.*passed +counter-behind")
 	s.want("fenced rehearse --postgres \"$FENCED_POSTGRES&idle_in_transaction_session_timeout=1s\"", 0, "warning +hung-transaction: [^\n]*a timeout had ended[^\n]*\n[^\n]*"+grant)
-	s.sql(grant)
+	s.sql("grant execute on function fencedstore.take_over to " + role)
 	s.want("fenced rehearse", 0, allScenariosPass)
 }
 

@@ -39,8 +39,12 @@ func newRun(s *servers) *cobra.Command {
 				return fmt.Errorf("--once needs a key, not %s: is a shell variable unset?", f.Once)
 			case names == 0:
 				return oneName(cmd, nil)
-			case names != 1 || len(args) < 2:
+			case names < 0:
 				return errNoDashes
+			case names > 1:
+				return fmt.Errorf("there are %d words before the --, where only NAME and flags belong: quote a value that has spaces", names)
+			case len(args) < 2:
+				return fmt.Errorf("give the command after the --: %s", cmd.UseLine())
 			}
 			if cmd.Flags().Changed("wait") && cmd.Flags().Changed("no-wait") {
 				return errors.New("give either --wait or --no-wait")
@@ -84,10 +88,14 @@ func (f *runFlags) addTo(flags *pflag.FlagSet) {
 	flags.StringVar(&f.legacyKey, "legacy-key", "", "also take this `key` of redsync or redislock, which must end with NAME")
 }
 
-// check refuses flags that cannot work, and passes the legacy key to s.
+// check refuses a name and flags that cannot work, before any record is written. It passes the legacy key to s.
 func (f *runFlags) check(s *servers, name string) error {
 	prefix, endsWithName := strings.CutSuffix(f.legacyKey, name)
 	switch {
+	case name == "":
+		return errors.New("NAME is empty: is a shell variable unset?")
+	case len(name) > fencedstore.MaxResource:
+		return fmt.Errorf("NAME has %d bytes, and may have %d", len(name), fencedstore.MaxResource)
 	case min(f.Wait, f.KillAfter, f.MaxHold) < 0:
 		return errors.New("--wait, --kill-after and --max-hold must not be negative")
 	case f.Remember < time.Second:

@@ -54,9 +54,10 @@ func TestRunKeepsTheLockWhileItsChildHandlesASignal(t *testing.T) {
 func TestCommandWithoutDashesIsRefused(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)
-	for _, args := range []string{"backup pg_dump -h db shop", "pg_dump -h db shop", "backup pg_dump -U app", "backup df --help", "backup ls -h -- a"} {
+	for _, args := range []string{"backup pg_dump -h db shop", "pg_dump -h db shop", "backup pg_dump -U app", "backup df --help"} {
 		s.want("fenced run "+args, 125, "^fenced: [^\n]*put -- between[^\n]*\n$")
 	}
+	s.want("fenced run backup ls -h -- a", 125, "^fenced: [^\n]*2 words before the --[^\n]*\n$")
 	s.want("fenced -- true", 1, "put -- between")
 	for _, args := range []string{"run -h", "run job --help", "run job -h -- true", "help run"} {
 		s.want("fenced "+args, 0, "^Acquire the lock.*--help +help for run\n")

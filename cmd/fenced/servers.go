@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/fenced-go/fenced/cmd/fenced/internal/exitcode"
+	"github.com/fenced-go/fenced/cmd/fenced/internal/rehearsal"
 	"github.com/fenced-go/fenced/cmd/fenced/internal/runlog"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
@@ -51,7 +52,7 @@ func (s *servers) addFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&s.lockOptions.Prefix, "prefix", fencedlock.DefaultPrefix, "prefix of the Redis keys")
 	flags.Var((*userinput.Duration)(&s.lockOptions.TTL), "ttl", "how long a lock outlives a holder that has vanished")
 	flags.StringVar(&s.postgresURL, "postgres", "", "Postgres `address`: a URL, or key=value pairs")
-	flags.StringVar(&s.mysqlURL, "mysql", "", "MySQL or MariaDB `address`, instead of --postgres: a mysql:// URL, or a DSN of the Go driver")
+	flags.StringVar(&s.mysqlURL, "mysql", "", "MySQL or MariaDB `address`, instead of --postgres: a mysql:// URL, or a DSN of the Go driver; only Redis then remembers a key of --once")
 }
 
 // connect connects to Redis, and to the database if one was named.
@@ -225,7 +226,7 @@ func (r *report) checkDatabase(ctx context.Context, s *servers) {
 		err = s.db.check(ctx, r)
 	}
 	if err != nil {
-		r.add(server, fencedlock.Critical, "connection", err.Error(), checkConnection)
+		r.add(server, fencedlock.Critical, "connection", rehearsal.TextOf(err), checkConnection)
 	}
 }
 

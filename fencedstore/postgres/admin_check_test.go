@@ -31,9 +31,10 @@ func TestCheckNamesTheRightsToGrantUntilAllAreThere(t *testing.T) {
 		if !errors.Is(err, postgres.ErrRights) || !errors.As(err, &rights) || granted > 10 {
 			t.Fatalf("after %d grants: %v", granted, err)
 		}
-		_, command, _ := strings.Cut(err.Error(), "run ")
-		command, _, _ = strings.Cut(command, ";") // one at a time, as the text says it
-		pgtest.Exec(t, admin, command)
+		if !strings.Contains(err.Error(), "`fenced grants '"+pool.Config().ConnConfig.User+"'`") {
+			t.Errorf("got %v, want the remedy fenced grants", err)
+		}
+		pgtest.Exec(t, admin, "grant "+rights.Missing[0]+" to "+rights.Role) // one at a time
 		granted++
 	}
 	if granted != 6 {
@@ -146,7 +147,7 @@ func TestCallsSayThatTheSchemaOrARightIsMissing(t *testing.T) {
 	}{
 		"no schema":   {pgtest.OpenPool(t, testenv.Database(t)), postgres.ErrSchema, "3F000", "migrate.Up"},
 		"no function": {withEmptySchema(t), postgres.ErrSchema, "42883", "migrate.Up"},
-		"no right":    {pgtest.AppRole(t, admin, "app"), postgres.ErrRights, "42501", "permission denied for schema fencedstore"},
+		"no right":    {pgtest.AppRole(t, admin, "app"), postgres.ErrRights, "42501", "`fenced grants "},
 	} {
 		for name, call := range guardedCalls(t, pgtest.NewStore(t, c.pool, nil), c.pool, pgtest.NewFence("r", 1)) {
 			if err := call(); !errors.Is(err, c.want) || !pgtest.HasSQLState(err, c.code) || !strings.Contains(err.Error(), c.text) {

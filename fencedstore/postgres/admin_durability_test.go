@@ -86,8 +86,8 @@ func TestCheckPassesWhereDurabilityCannotBeRead(t *testing.T) {
 		if err := s.Check(t.Context()); err != nil || !strings.Contains(log.String(), "pg_stat_replication") {
 			t.Errorf("%T: got %v and the log %q, want only a warning", s, err, log.String())
 		}
-		if _, err := s.CheckDurability(t.Context()); !errors.Is(err, postgres.ErrRights) {
-			t.Errorf("%T: got %v, want ErrRights", s, err)
+		if _, err := s.CheckDurability(t.Context()); !errors.Is(err, postgres.ErrRights) || !strings.Contains(err.Error(), "GRANT SELECT ON pg_stat_replication") {
+			t.Errorf("%T: got %v, want ErrRights with its GRANT", s, err)
 		}
 		var none context.Context
 		if _, err := s.CheckDurability(none); !errors.Is(err, fencedstore.ErrInvalidArgument) {

@@ -107,8 +107,10 @@ func TestEvictNamesTheRightThatIsMissing(t *testing.T) {
 	if err := refused("no EXECUTE"); !errors.As(err, &rights) {
 		t.Fatalf("no EXECUTE: %v", err)
 	}
-	_, command, _ := strings.Cut(rights.Error(), "run ")
-	pgtest.Exec(t, admin, command)
+	if !strings.Contains(rights.Error(), " --for operator`") {
+		t.Errorf("no EXECUTE: got %v, want the grants of an operator", rights)
+	}
+	pgtest.Exec(t, admin, "grant "+rights.Missing[0]+" to "+rights.Role)
 	pgtest.Exec(t, admin, "alter function fencedstore.evict(text) owner to "+keeperName)
 	superuser := pgtest.BeginGuarded(t, admin, f)
 	if err := refused("a superuser's session"); !strings.Contains(err.Error(), "superuser") {
@@ -120,7 +122,7 @@ func TestEvictNamesTheRightThatIsMissing(t *testing.T) {
 	if err := refused("another role's session"); !errors.As(err, &rights) {
 		t.Fatalf("another role's session: %v", err)
 	}
-	_, command, _ = strings.Cut(rights.Error(), "run ")
+	_, command, _ := strings.Cut(rights.Error(), "run ")
 	pgtest.Exec(t, admin, command)
 	if pids, err := s.Evict(t.Context(), "r"); err != nil || len(pids) != 1 || pids[0] != pgtest.PID(holder) {
 		t.Errorf("after %s: %v, %v", command, pids, err)

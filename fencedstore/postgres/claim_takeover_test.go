@@ -181,7 +181,8 @@ func TestTakeoverNeedsTheMigrationButNoGrant(t *testing.T) {
 	pgtest.Exec(t, owner, "revoke execute on function fencedstore.take_over from "+pgtest.RoleOf(app))
 	pgtest.BeginGuarded(t, app, newer)
 	s.WantBusy(t, pgtest.NewFence("r", 3), postgres.ErrRights)
-	if err := s.CheckEviction(t.Context()); !errors.Is(err, postgres.ErrRights) || !strings.Contains(err.Error(), "take_over") {
+	err := s.CheckEviction(t.Context())
+	if rights, ok := errors.AsType[*postgres.RightsError](err); !ok || rights.Missing[0] != "EXECUTE ON FUNCTION fencedstore.take_over" {
 		t.Errorf("got %v, want the missing grant", err)
 	}
 }

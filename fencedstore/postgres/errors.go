@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -130,14 +132,23 @@ type RightsError struct {
 	Missing []string
 }
 
+// Error names the command that prints the missing grants, or else the grants themselves.
 func (e *RightsError) Error() string {
-	var b strings.Builder
-	b.WriteString("postgres: rights missing: run")
-	for _, right := range e.Missing {
-		fmt.Fprintf(&b, " GRANT %s TO %s;", right, e.Role)
+	const prefix = "postgres: rights missing: "
+	if !strings.Contains(strings.Join(e.Missing, ""), " fencedstore") {
+		return prefix + "as an administrator, run GRANT " + strings.Join(e.Missing, " TO "+e.Role+"; GRANT ") + " TO " + e.Role + ";"
 	}
-	return b.String()
+	args := e.Role
+	if name, isQuoted := strings.CutPrefix(args, `"`); isQuoted { // from SQL's quotes to the shell's
+		args = "'" + strings.NewReplacer(`""`, `"`, "'", `'\''`).Replace(strings.TrimSuffix(name, `"`)) + "'"
+	}
+	if slices.ContainsFunc(e.Missing, operatorRight.MatchString) {
+		args += " --for operator"
+	}
+	return prefix + pgerr.RunGrants(args)
 }
+
+var operatorRight = regexp.MustCompile(`\.(evict|raise|forget)$`)
 
 // Is makes errors.Is(e, ErrRights) true.
 func (e *RightsError) Is(target error) bool { return target == ErrRights }

@@ -295,7 +295,7 @@ func ExampleSchemaError() {
 func ExampleRightsError() {
 	err := &fencedpg.RightsError{Role: "app", Missing: []string{"USAGE ON SCHEMA fencedstore", "EXECUTE ON FUNCTION fencedstore.claim"}}
 	_, _ = fmt.Fprintln(os.Stdout, err)
-	// Output: postgres: rights missing: run GRANT USAGE ON SCHEMA fencedstore TO app; GRANT EXECUTE ON FUNCTION fencedstore.claim TO app;
+	// Output: postgres: rights missing: as the schema's owner, run what `fenced grants app` prints
 }
 
 func ExampleUnfencedError() {

@@ -2,6 +2,7 @@ package rehearsal
 
 import (
 	"errors"
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -52,8 +53,24 @@ func eventOf(name string, err error) Event {
 	if v, ok := errors.AsType[*violation](err); ok {
 		return Event{Name: name, Outcome: Failed, Text: v.text, Remedy: v.remedy}
 	}
-	return Event{Name: name, Outcome: Unknown, Text: err.Error(), Remedy: RemedyFor(err, runCheck)}
+	return Event{Name: name, Outcome: Unknown, Text: TextOf(err), Remedy: RemedyFor(err, runCheck)}
 }
+
+// TextOf returns the text of err. If Postgres has refused a connection, it leaves out pgx's other
+// attempts that reached a server, such as one with TLS.
+func TextOf(err error) string {
+	text := err.Error()
+	if connect, ok := errors.AsType[*pgconn.ConnectError](err); ok && isAnswer(connect) {
+		for _, attempt := range causes(connect.Unwrap()) {
+			if _, isNetwork := errors.AsType[net.Error](attempt); !isNetwork && !isAnswer(attempt) {
+				text = strings.Replace(text, attempt.Error(), "", 1)
+			}
+		}
+	}
+	return text
+}
+
+func isAnswer(err error) bool { return errors.As(err, new(*pgconn.PgError)) }
 
 // Unreachable is the verdict of a rehearsal for which Config.OpenRedis could not reach Redis.
 func Unreachable(err error) Event {
@@ -90,8 +107,7 @@ func RemedyFor(err error, fallback string) string {
 	case err == nil:
 		return fallback
 	case isRights:
-		to := " TO " + rights.Role + ";"
-		return "as an administrator, run GRANT " + strings.Join(rights.Missing, to+" GRANT ") + to
+		return strings.TrimPrefix(rights.Error(), postgres.ErrRights.Error()+": ")
 	case errors.Is(err, postgres.ErrSchema):
 		return "run fenced migrate up as the schema's owner"
 	case errors.Is(err, postgres.ErrReadOnly):
@@ -118,23 +134,25 @@ func RemedyFor(err error, fallback string) string {
 	return fallback
 }
 
-// hasCause reports whether match accepts err or an error below it. Unlike errors.As, it also sees
-// the nodes of a quorum that fail permanently.
+// hasCause reports whether match accepts err or an error below it.
 func hasCause(err error, match func(error) bool) bool {
-	var causes []error
+	return err != nil && (match(err) || slices.ContainsFunc(causes(err), func(cause error) bool { return hasCause(cause, match) }))
+}
+
+// causes returns the errors right below err. Unlike errors.As, it also sees the nodes of a quorum
+// that fail permanently.
+func causes(err error) (below []error) {
 	switch e := err.(type) { //nolint:errorlint // it walks the tree itself
-	case nil:
-		return false
 	case *fencedlock.QuorumError:
 		for _, node := range e.Nodes {
-			causes = append(causes, node.Err)
+			below = append(below, node.Err)
 		}
 	case interface{ Unwrap() []error }:
-		causes = e.Unwrap()
+		below = e.Unwrap()
 	case interface{ Unwrap() error }:
-		causes = []error{e.Unwrap()}
+		below = []error{e.Unwrap()}
 	}
-	return match(err) || slices.ContainsFunc(causes, func(cause error) bool { return hasCause(cause, match) })
+	return below
 }
 
 // redisSaid reports whether a reply in err contains phrase. A script's error has its code in the

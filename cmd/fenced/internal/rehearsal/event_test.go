@@ -36,6 +36,7 @@ func TestRemedyFollowsTheCause(t *testing.T) {
 		want string
 	}{
 		"rights":            {&postgres.RightsError{Role: "app", Missing: []string{"A", "B"}}, "GRANT A TO app; GRANT B TO app;"},
+		"grants":            {&postgres.RightsError{Role: "app", Missing: []string{"USAGE ON SCHEMA fencedstore"}}, "fenced grants app"},
 		"schema":            {postgres.ErrSchema, "fenced migrate up"},
 		"standby":           {postgres.ErrReadOnly, "connect to the primary"},
 		"memory":            {reply("OOM command not allowed"), "raise maxmemory"},

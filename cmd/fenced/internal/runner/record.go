@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/fenced-go/fenced/cmd/fenced/internal/exitcode"
 	"github.com/fenced-go/fenced/cmd/fenced/internal/runlog"
@@ -164,10 +163,6 @@ func (r *runner) hasKey(ctx context.Context) (bool, error) {
 	case errors.Is(err, postgres.ErrInProgress):
 		err = errors.New("an open transaction of an earlier run still has the key; wait for it, or find it in pg_stat_activity and end it " +
 			"with pg_terminate_backend; fenced ends it by itself if the job calls fencedstore.enter first")
-	case errors.Is(err, postgres.ErrRights):
-		if grant := MissingOnceGrant(ctx, r.Pool); grant != "" {
-			err = errors.New("the role lacks a right; as an administrator, run " + grant)
-		}
 	}
 	return false, err
 }
@@ -179,11 +174,4 @@ func (r *runner) addKey(ctx context.Context) error {
 		_, err := postgres.Once(ctx, tx, runlog.OnceKey(r.Name, r.Once))
 		return err
 	})
-}
-
-// MissingOnceGrant returns the GRANT that --once needs, or "" if the role has it or that is unknown.
-func MissingOnceGrant(ctx context.Context, pool *pgxpool.Pool) (grant string) {
-	_ = pool.QueryRow(ctx, `select format('GRANT EXECUTE ON FUNCTION fencedstore.once TO %I', current_user)
-		where not has_function_privilege('fencedstore.once(text, bigint, bigint)', 'execute')`).Scan(&grant)
-	return grant
 }

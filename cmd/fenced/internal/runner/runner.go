@@ -164,9 +164,9 @@ func cannotStart(name string, err error) *exitcode.Error {
 		err = fmt.Errorf("the interpreter of %q was not found; check its #! line, which must not end with CRLF", name)
 		return &exitcode.Error{Code: exitcode.NotFound, Err: err}
 	}
-	remedy := "check its spelling and PATH"
+	remedy := "check its spelling and PATH; no shell reads it, so pass a command line to sh -c"
 	if variable, _, isAssignment := strings.Cut(name, "="); isAssignment {
-		name, remedy = variable+"=***", "no shell reads it, so set variables before fenced"
+		name, remedy = variable+"=***", "no shell reads it, so set variables before fenced, or pass the line to sh -c"
 	}
 	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist) {
 		return &exitcode.Error{Code: exitcode.NotFound, Err: fmt.Errorf("the command %q was not found; %s", name, remedy)}

@@ -107,14 +107,14 @@ func (c *catalogue) schemaError(want int) error {
 	return pgerr.New.Schema(0, want)
 }
 
-// explainRights adds the GRANT for function to err, if err is about a right and a GRANT would help.
+// explainRights words err as the rights that function needs, if err is about a right and a GRANT would help.
 func explainRights(ctx context.Context, db querier, function string, err error) error {
 	var c catalogue
 	if !pgerr.HasCode(err, pgerr.CodePrivilege) || c.read(ctx, db) != nil {
 		return err
 	}
 	if rights := c.missingRights(function); rights != nil {
-		return fmt.Errorf("%w (%w)", rights, err)
+		return fmt.Errorf("%w%.0w", rights, err) // wraps err without its vaguer remedy
 	}
 	return err
 }

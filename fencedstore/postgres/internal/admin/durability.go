@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
@@ -17,8 +18,12 @@ func CheckDurability[F ~finding](ctx context.Context, db Client) ([]F, error) {
 		return nil, call.Wrap(ctx, err)
 	}
 	var noFsync, async bool
-	if err := queryRow(ctx, db, pgsql.Statement{SQL: pgsql.Durability}, &noFsync, &async); err != nil {
-		return nil, call.Wrap(ctx, pgerr.AsSetupError(err))
+	err := queryRow(ctx, db, pgsql.Statement{SQL: pgsql.Durability}, &noFsync, &async)
+	if pgerr.HasCode(err, pgerr.CodePrivilege) { // fenced grants has only the rights in the schema
+		err = fmt.Errorf("%w: %w; GRANT SELECT ON pg_stat_replication to the role", pgerr.ErrRights, err)
+	}
+	if err != nil {
+		return nil, call.Wrap(ctx, err)
 	}
 	var findings []F
 	if noFsync {

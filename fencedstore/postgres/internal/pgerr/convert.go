@@ -47,9 +47,14 @@ func AsSetupError(err error) error {
 	case CodeNoFunction:
 		return fmt.Errorf("%w (%w)", New.Schema(0, BaseSchema), err)
 	case CodePrivilege:
-		return fmt.Errorf("%w: %w", ErrRights, err)
+		return fmt.Errorf("%w: %w; %s", ErrRights, err, RunGrants("ROLE"))
 	}
 	return err
+}
+
+// RunGrants words the remedy for a missing right in the schema. args are those of the command.
+func RunGrants(args string) string {
+	return "as the schema's owner, run what `fenced grants " + args + "` prints"
 }
 
 // AsUnfencedError converts err of any statement. The refusal of a protected table that was shown
