@@ -18,7 +18,7 @@ hostname $1
 for dir in /run /dev/shm /etc/cron.d /var/spool/cron/crontabs /usr/local/bin /srv; do mount -t tmpfs -o mode=755 none $dir; done
 mount --bind empty /etc/crontab
 ln -s $PWD/fenced /usr/local/bin/fenced
-mkdir /srv/billing; cp bill.sql /srv/billing
+mkdir /srv/billing; cp bill.sql remind.sql /srv/billing
 crontab jobs
 exec faketime '2030-01-01 01:59:55' cron -f`
 
@@ -31,6 +31,7 @@ func TestCrontabOfTheManual(t *testing.T) {
 			s := newShell(t).withPostgres()
 			s.sql("create sequence attempt; select fencedstore.protect('t', 'billing')")
 			s.write("bill.sql", fmt.Sprintf("select 1 / (nextval('attempt') > %d)::int; insert into t values ('billed');", failures))
+			s.write("remind.sql", "insert into t values ('reminded');")
 			s.write("empty", "")
 			s.write("host", cronHost)
 			crontab := manualBlock(t, "* * *") // only the addresses are ours
@@ -45,18 +46,18 @@ func TestCrontabOfTheManual(t *testing.T) {
 				p := testenv.Start(t, s.command("PATH=$PATH:/usr/sbin exec unshare --mount --uts --pid --fork --kill-child --mount-proc sh host "+host))
 				defer func() { t.Logf("%s: %s", host, p.Output()) }()
 			}
-			testenv.Eventually(t, within, "both hosts have started fenced", func() bool {
+			testenv.Eventually(t, within, "both hosts have started both runs of both jobs", func() bool {
 				stats, _ := s.redis.Do(t, "INFO", "commandstats").(string)
-				return regexp.MustCompile(`cmdstat_cluster(\|slots)?:calls=2,`).MatchString(stats)
+				return regexp.MustCompile(`cmdstat_cluster(\|slots)?:calls=8,`).MatchString(stats)
 			})
 			testenv.Eventually(t, within, "both have ended", func() bool {
 				clients, _ := s.redis.Do(t, "CLIENT", "LIST").(string)
 				return strings.Count(clients, "\n") == 1
 			})
-			if got, want := s.sql("select (select last_value from attempt), count(*) from t"), fmt.Sprintf("[[%d 1]]", failures+1); got != want {
+			if got, want := s.sql("select (select last_value from attempt), string_agg(v, ' ' order by v) from t"), fmt.Sprintf("[[%d billed reminded]]", failures+1); got != want {
 				t.Errorf("attempts and bills: got %s, want %s", got, want)
 			}
-			s.want("fenced status billing", 0, `last run host-[ab]/\d+, fence \d+, key "2\d{3}-\d\d-\d\d".*exit +0`)
+			s.want("fenced status billing/charge", 0, `last run host-[ab]/\d+, fence \d+, key "2\d{3}-\d\d-\d\d".*exit +0`)
 		})
 	}
 }

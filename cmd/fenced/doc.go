@@ -18,11 +18,11 @@
 // services.
 //
 // --postgres takes key=value pairs or a URL, also a URL of SQLAlchemy or JDBC. In the password of
-// any URL, write / as %2F.
+// any URL, write / as %2F, and for Redis a space as %20.
 //
-// --mysql takes the place of --postgres in every command except grants and rehearse. Its account
-// needs the grants of a service, and DELETE for forget. It takes a URL, or a DSN of the Go driver
-// with the password as it is:
+// --mysql takes the place of --postgres in every command except grants and rehearse, but only Redis
+// then remembers a key of --once. Its account needs the grants of a service, and DELETE for forget.
+// It takes a URL, or a DSN of the Go driver with the password as it is:
 //
 //	mysql://user:password@host/billing
 //	mysql://user@localhost/billing?socket=/run/mysqld/mysqld.sock
@@ -82,7 +82,8 @@
 // silent database, run warns and keeps its exit code.
 //
 // A run that waits for its lock keeps no connection to the database. Runs of different names can be
-// nested. The command of an inner run does not get the outer FENCED_ONCE_KEY.
+// nested. The command of an inner run does not get the outer FENCED_ONCE_KEY. Its FENCED_FENCE is
+// the inner fence, and FENCED_FENCES has all fences, outermost first, separated by spaces.
 //
 // # Limits of run
 //
@@ -102,9 +103,9 @@
 //
 // # Records of runs
 //
-// A job succeeds if it exits with 0, and fenced has neither ended it nor forwarded TERM, INT or
-// QUIT to it. With --once, a command that exits with 0 after such a signal gives the exit code 128
-// + the signal.
+// A job succeeds if it exits with 0, fenced has not ended it, and neither fenced nor job-supervisor
+// has got TERM, INT or QUIT while it ran. With --once, a command that exits with 0 after such a
+// signal gives the exit code 128 + the signal. fenced cannot see a signal that goes to the job alone.
 //
 // Redis keeps one record for each name and key: the success, or else the newest attempt. --once,
 // status and runs read the record. It lasts for --remember, or until Redis loses its data. It never

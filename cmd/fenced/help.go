@@ -26,7 +26,8 @@ neither is the key that it retries.
 With --max-age, a failed key that you give up stops alerting after that time.
 
 PREFIX is the beginning of a name, not a pattern. A job whose records have expired is not
-listed, and any other job with the prefix hides that it is missing.
+listed, and any other job with the prefix hides that it is missing. A job with a record
+that cannot be read is left out, and runs then exits with 1.
 
 runs reads only Redis, where it needs the right +scan.`
 

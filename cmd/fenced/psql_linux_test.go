@@ -91,6 +91,7 @@ func TestPoolerIsNamed(t *testing.T) {
 			s.want("fenced run job --no-pgoptions --pg-env -- psql -X -v ON_ERROR_STOP=1 -f bill.sql", 3, "HINT: +Call fencedstore.enter")
 			s.write("bill.sql", strings.Replace(manualBlock(t, "UPDATE stock"), "UPDATE stock SET count = 0", "INSERT INTO t VALUES ('v')", 1))
 			s.want("fenced run job --no-pgoptions --pg-env -- psql -X -v ON_ERROR_STOP=1 -f bill.sql", 0, "INSERT 0 1\nCOMMIT\n$")
+			s.want("fenced run job --no-pgoptions -- fenced run job/a --no-pgoptions --pg-env -- psql -X -v ON_ERROR_STOP=1 -f bill.sql", 0, "INSERT 0 1\nCOMMIT\n$")
 		})
 	}
 }

@@ -264,3 +264,41 @@ func TestFailedJobWhoseLockIsGoneIsShutOut(t *testing.T) {
 	s.wantExit(job, 76, "^ready\ndone\nfenced: [^\n]*lost[^\n]*\n$")
 	s.want("test $(fenced status job --json | jq .mark.id) -gt $(cat id)", 0, "^$")
 }
+
+func TestTickAfterTheCommitKeepsTheExitOfALaterStep(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.write("bill.sql", manualScriptWith(t, ""))
+	s.write("job", psql+"-q -f bill.sql; "+untilGo+"; exit 3")
+	const run = "fenced run job -q --once day -- "
+	s.want(run+"false", 1, "^$")
+	p := s.start(run+"sh job", "ready")
+	s.want(run+"echo again; fenced status job | grep killed", 1, "^$")
+	s.write("go", "")
+	s.wantExit(p, 3, "done\n$")
+	s.want("fenced status job", 0, "done +yes.*exit +3\n$")
+	s.want("FENCED_POSTGRES= "+run+"echo again; fenced run job --once next -- ./missing; fenced run job --once next -- false; fenced runs", 0, "^fenced[^\n]*\nNAME.*succeeded +day [^\n]* 3\n")
+}
+
+// The lines of the crontab run as cron runs them, but with the test's own paths.
+func TestJobsOfTheManualShareALock(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.sql("create table customer as select 1 id; create table invoice (id int, day date); select fencedstore.protect('invoice', 'billing')")
+	s.write("bill.sql", manualBlock(t, "FENCED_ONCE_KEY"))
+	var tick string
+	for _, m := range regexp.MustCompile(`(?m)^\S+ \S+ \* \* \* (.*)`).FindAllStringSubmatch(manualBlock(t, "* * *"), -1) {
+		tick += strings.NewReplacer(`\%`, "%", "/srv/billing/", "", "date", "date -d 2001-02-03").Replace(m[1]) + " & "
+	}
+	check, _, _ := strings.Cut(strings.TrimPrefix(manualBlock(t, "$ fenced runs"), "$ "), "\n")
+
+	s.write("remind.sql", "SELECT 1 / 0;")
+	s.want(tick+tick+"wait; fenced run billing -- true; "+check, 1, `billing/charge +succeeded .*"billing/remind" has not succeeded`)
+	s.write("remind.sql", manualScriptWith(t, "INSERT INTO invoice VALUES (2);"))
+	s.want(tick+tick+"wait", 0, "^$")
+	s.want(check, 0, "^NAME[^\n]*\nbilling/charge +succeeded[^\n]*\nbilling/remind +succeeded[^\n]*\n$")
+	if got := s.sql("select id, coalesce(day::text, '-') from invoice order by id"); got != "[[1 2001-02-03] [2 -]]" {
+		t.Errorf("got the rows %s, want one of each job", got)
+	}
+}

@@ -15,6 +15,8 @@ import (
 
 	"github.com/fenced-go/fenced/cmd/fenced/internal/exitcode"
 	"github.com/fenced-go/fenced/cmd/fenced/internal/runlog"
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/userinput"
 )
 
@@ -27,10 +29,12 @@ func newRuns(s *servers) *cobra.Command {
 		if cmd.Flags().Changed("max-age") && maxAge <= 0 {
 			return errors.New("--max-age must be positive, as in --max-age 26h")
 		}
-		jobs, err := s.jobs(cmd.Context(), strings.Join(args, ""))
-		if err != nil {
-			return err
+		prefix := strings.Join(args, "")
+		jobs, readErr := s.jobs(cmd.Context(), prefix)
+		if readErr != nil && len(jobs) == 0 {
+			return readErr
 		}
+		var err error
 		if *asJSON {
 			err = printJSON(jobs...)
 		} else {
@@ -39,24 +43,33 @@ func newRuns(s *servers) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if healthy := warnOfJobs(jobs, maxAge); !healthy && maxAge > 0 {
-			return &exitcode.Error{Code: exitcode.Failure}
+		if len(jobs) == 0 {
+			warnf("no job matches %q under the --prefix %q: check both, and --redis; records also expire, and are gone if Redis has lost its data",
+				prefix, cmp.Or(s.lockOptions.Prefix, fencedlock.DefaultPrefix))
 		}
-		return nil
+		healthy := warnOfJobs(jobs, maxAge) && len(jobs) > 0
+		if !healthy && maxAge > 0 {
+			return &exitcode.Error{Code: exitcode.Failure, Err: readErr}
+		}
+		return readErr
 	}
 	return cmd
 }
 
-// jobs returns the jobs whose names begin with prefix, sorted.
+// jobs returns the jobs whose names begin with prefix, sorted. If the records of some jobs cannot be
+// read, it returns the other jobs and an error.
 func (s *servers) jobs(ctx context.Context, prefix string) (jobs []runlog.Job, _ error) {
 	if err := s.connectRedis(ctx); err != nil {
 		return nil, err
 	}
-	all, err := s.runs(prefix).Scan(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("cannot read the runs: %w", nameScanRight(err))
+	all, scanErr := s.runs(prefix).Scan(ctx)
+	if scanErr != nil {
+		scanErr = fmt.Errorf("cannot read the runs: %w", nameScanRight(scanErr))
 	}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if fencedstore.ValidateResource(name) != nil { // 0.3.0 and 0.4.0 record a refused name
+			continue
+		}
 		status, err := s.locker.Inspect(ctx, name)
 		if err != nil {
 			return nil, err
@@ -67,15 +80,12 @@ func (s *servers) jobs(ctx context.Context, prefix string) (jobs []runlog.Job, _
 		}
 		jobs = append(jobs, job)
 	}
-	return jobs, nil
+	return jobs, scanErr
 }
 
 // warnOfJobs prints what is wrong. maxAge is 0 for no limit.
 func warnOfJobs(jobs []runlog.Job, maxAge time.Duration) (healthy bool) {
 	var problems []string
-	if len(jobs) == 0 {
-		problems = append(problems, "no job matches: check the name, --prefix and --redis; records also expire, and are gone if Redis has lost its data")
-	}
 	for _, job := range jobs {
 		isOverdue := job.LastSuccess == nil || time.Since(job.LastSuccess.Time()) > maxAge
 		if maxAge > 0 && isOverdue {

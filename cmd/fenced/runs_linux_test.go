@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -70,4 +71,48 @@ func TestRunThatEndsOrStartsDuringRunsIsNotKilled(t *testing.T) {
 	s.start(`bash -c 'echo ready; for i in $(seq 2000); do fenced run job --once $i -- true; fenced run keyless -- true; done'`, "ready")
 	s.redis.Proxy.Delay(20 * time.Millisecond) // runs begin and end between two requests
 	s.want("for i in $(seq 15); do fenced runs --max-age 1h --redis "+s.redis.Addr()+" | sed -n /failed/p; done", 0, "^$")
+}
+
+func TestOddRecordDoesNotHideTheRest(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	const refused = `0:{"host":"h","exit_code":125}`
+	s.redis.Do(t, "MSET", "fenced:run//failed", refused, "fenced:run/"+strings.Repeat("n", 2000)+"/failed", refused)
+	s.want("fenced run job -- true; fenced runs --max-age 1h", 0, "^NAME[^\n]*\njob +succeeded[^\n]*\n$")
+	s.redis.Do(t, "MSET", "fenced:run/later/ended", "1:later", "fenced:run/later/failed", refused, "fenced:run/%/ended", refused)
+	s.want("fenced runs", 1, "^NAME[^\n]*\njob +succeeded[^\n]*\nfenced: [^\n]*run/%/ended[^\n]*run/later/ended[^\n]*\n$")
+	s.want("fenced runs later --json", 1, "^fenced: [^\n]*run/later/ended[^\n]*\n$")
+}
+
+func TestRunsNamesWhatItLookedFor(t *testing.T) {
+	t.Parallel()
+	newShell(t).want("FENCED_PREFIX=app: fenced runs bill", 0, `no job matches "bill" under the --prefix "app:"`)
+}
+
+func TestRetiredJobStopsAlertingAsTheManualSays(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	s.write("redis-cli", `PATH=${PATH#*:} exec redis-cli -u "redis://$FENCED_REDIS" "$@"`)
+	s.want("fenced run billing/remind --once 1 -- true; fenced run billing/remind --once 2 -- false; fenced run billing/reminder -- true", 0, "^$")
+	s.want("fenced runs billing/ --max-age 1h", 1, "run it again")
+	s.want(manualBlock(t, "redis-cli"), 0, "")
+	s.want("fenced runs billing/ --max-age 1h", 0, "^NAME[^\n]*\nbilling/reminder +succeeded[^\n]*\n$")
+}
+
+func TestAnyNameOrKeyWorksOrLeavesNoTrace(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	s.want(`fenced run "$UNSET" -- true`, 125, "NAME is empty")
+	s.want(`fenced run "$UNSET" --once day -- ./missing`, 125, "NAME is empty")
+	s.want("fenced run $(printf %02000d 0) -- true", 125, "2000 bytes")
+	s.want("fenced run job --once ' ' -- true", 125, "--once is empty")
+	if got := fmt.Sprint(s.redis.Do(t, "KEYS", "*")); got != "[]" {
+		t.Errorf("refused calls have left the keys %.200s", got)
+	}
+	for _, odd := range []string{`$'a\xff'`, `$'a\xfe'`, `$'a\xef\xbf\xbd'`, `$'b\n\e'`, `'{*}/%2F"\'`, "..", `'"ended_at":'`} {
+		run, runs := "fenced run "+odd+" -q --once "+odd+" -- ", "; fenced runs --max-age 1h"
+		s.want(run+"./missing; "+run+"false"+runs, 1, "failed [^\n]* 1\n.*run it again\n$")
+		s.want(run+"echo 1; "+run+"echo 2; fenced run "+odd+" --once next -- true"+runs, 0, "^1\nNAME[^\n]*\n([^\n]* succeeded [^\n]*\n)+$")
+	}
+	s.want(`fenced run job --once $'\xff' -- false; fenced run job --once $'\xfe' -- true; fenced runs job --max-age 1h`, 1, `failed with the key "\\xff"`)
 }

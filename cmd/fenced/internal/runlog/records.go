@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"encoding/json"
 	"maps"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/fenced-go/fenced/cmd/fenced/internal/exitcode"
 )
@@ -36,10 +38,13 @@ type Run struct {
 // Time is the end of the run, or its start if no end is recorded.
 func (r Run) Time() time.Time { return cmp.Or(r.EndedAt, r.StartedAt) }
 
-// isAtWork takes the fence of the lock's holder, which is 0 if the lock is free.
-func (r Run) isAtWork(running int64) bool {
-	return running != 0 && r.Fence >= running && r.EndedAt.IsZero() && !r.Done
+// isRunning reports whether r has no end and still holds the lock, whose fence is running, or 0 if it is free.
+func (r Run) isRunning(running int64) bool {
+	return running != 0 && r.Fence >= running && r.EndedAt.IsZero()
 }
+
+// isAtWork reports whether r is running and has not yet done its work.
+func (r Run) isAtWork(running int64) bool { return r.isRunning(running) && !r.Done }
 
 // withoutCommand replaces the errors that quote the command line, which may have a secret.
 func (r Run) withoutCommand() Run {
@@ -57,6 +62,9 @@ func (r Run) withoutCommand() Run {
 func decode(kind, value string) (run Run, err error) {
 	_, data, _ := strings.Cut(value, ":")
 	err = json.Unmarshal([]byte(data), &run)
+	if _, escaped, isOwn := strings.Cut(kind, "/"); isOwn && err == nil {
+		run.Once, err = url.PathUnescape(escaped) // JSON has replaced the bytes that are not UTF-8
+	}
 	exitedWell := run.ExitCode != nil && *run.ExitCode == 0 && run.Error == ""
 	switch {
 	case run.Host != "":
@@ -126,9 +134,15 @@ func result(runs []Run) Run {
 	newest := slices.MaxFunc(runs, compare)
 	for _, run := range slices.Backward(slices.SortedFunc(slices.Values(runs), compare)) {
 		overruled := run.InPostgres && run.Fence < newest.Fence // Postgres had lost or forgotten the key
-		if run.Done && !overruled {
-			return run
+		if !run.Done || overruled {
+			continue
 		}
+		for _, end := range runs { // MarkDone may have come while the run was at work
+			if run.ExitCode == nil && end.ExitCode != nil && end.Fence == run.Fence {
+				run.EndedAt, run.ExitCode, run.Error = end.EndedAt, end.ExitCode, end.Error
+			}
+		}
+		return run
 	}
 	return newest
 }
@@ -144,6 +158,9 @@ type Job struct {
 
 // job sums up all records of name. Unfinished runs with at least the fence running are at work.
 func (rs Records) job(name string, running int64) Job {
+	maps.DeleteFunc(rs, func(kind string, run Run) bool { // copies that cannot tell their key
+		return !strings.Contains(kind, "/") && strings.ContainsRune(run.Once, utf8.RuneError)
+	})
 	job := Job{Name: name, Failures: []Run{}}
 	groups, keyless := rs.byKey(0), rs.byKey(running)[""]
 	delete(groups, "")

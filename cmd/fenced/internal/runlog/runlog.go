@@ -72,7 +72,7 @@ func (l Log) put(ctx context.Context, run Run, ttl time.Duration, kinds ...strin
 				return nil, err
 			}
 		}
-		if run.Done {
+		if run.Done && !run.EndedAt.IsZero() { // otherwise the attempt may yet record its end
 			server.Del(ctx, l.key(kindTried+url.PathEscape(run.Once))) // if it stays, the success outranks it
 		}
 		return nil, nil
@@ -151,7 +151,7 @@ func (l Log) Last(ctx context.Context, running int64) (*Run, error) {
 			if err != nil {
 				return nil, err
 			}
-			if record != nil && record.Done {
+			if record != nil && record.Done && !record.isRunning(running) {
 				runs = []Run{*record}
 			}
 		}
@@ -219,16 +219,17 @@ func (l Log) read(ctx context.Context, kinds ...string) (Records, error) {
 	return all[l.name], err
 }
 
-// merge returns the newest of each record that the servers have, by name.
+// merge returns the newest of each record that the servers have, by name. It leaves out the names
+// with a record that it cannot read, and names those records in its error.
 func (l Log) merge(replies []values) (map[string]Records, error) {
-	all := map[string]Records{}
+	all, unreadable := map[string]Records{}, map[string]string{}
 	for _, reply := range replies {
 		for key, value := range reply {
 			escaped, kind, _ := strings.Cut(strings.TrimPrefix(key, l.prefix+"run/"), "/")
 			name, nameErr := url.PathUnescape(escaped)
 			run, err := decode(kind, value)
 			if err != nil || nameErr != nil {
-				return nil, fmt.Errorf("upgrade fenced, or delete the Redis key %s, which this release cannot read", key)
+				unreadable[key] = name
 			}
 			if all[name] == nil {
 				all[name] = Records{}
@@ -238,12 +239,18 @@ func (l Log) merge(replies []values) (map[string]Records, error) {
 			}
 		}
 	}
-	return all, nil
+	var errs []error
+	for _, key := range slices.Sorted(maps.Keys(unreadable)) {
+		delete(all, unreadable[key])
+		errs = append(errs, fmt.Errorf("upgrade fenced, or delete the Redis key %s, which this release cannot read", key))
+	}
+	return all, errors.Join(errs...)
 }
 
 var globCharacter = regexp.MustCompile(`[\\*?\[\]]`)
 
-// Scan returns all records of the names that begin with the Log's, by name.
+// Scan returns all records of the names that begin with the Log's, by name. With an error about
+// single records, it also returns the other names.
 func (l Log) Scan(ctx context.Context) (map[string]Records, error) {
 	pattern := globCharacter.ReplaceAllString(strings.TrimSuffix(l.key(""), "/"), `\$0`) + "*"
 	replies, err := askMajority(ctx, l.servers, scanTimeout, func(ctx context.Context, server redis.UniversalClient) (values, error) {

@@ -145,7 +145,7 @@ func libpqVariables(address string) (map[string]string, error) {
 const probeTimeout = 5 * time.Second
 
 // PoolerRemedy solves the problems that [ProbePGOptions] finds.
-const PoolerRemedy = "pass --no-pgoptions to fenced run, and call fencedstore.enter with FENCED_FENCE in each transaction"
+const PoolerRemedy = "pass --no-pgoptions to fenced run, and call fencedstore.enter with each fence of FENCED_FENCES in each transaction"
 
 // ProbePGOptions says what goes wrong for a client that connects with PGOPTIONS, or returns "".
 func ProbePGOptions(ctx context.Context, pool *pgxpool.Pool) string {
