@@ -49,7 +49,6 @@ type response struct {
 	room   int64       // how many more bytes the server would accept
 	// returned says that the handler has returned. Echo, for one, writes its errors after that.
 	returned bool
-	request  requestBody
 }
 
 // writer returns r with the optional interfaces of the server's writer.
@@ -253,11 +252,7 @@ func (r *response) serve(next http.Handler, req *http.Request) {
 			r.state = unstarted
 		}
 	}()
-	r.request.watch(req)
 	next.ServeHTTP(r.writer(), req)
-	if r.state != sent { // the server deals with an unread body when it sends the header
-		r.request.closeIfCutOff(r.ResponseWriter)
-	}
 	_ = r.release()
 	if r.state == broken {
 		panic(http.ErrAbortHandler)

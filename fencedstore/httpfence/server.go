@@ -43,15 +43,11 @@ const (
 //     back.
 //
 // next must write to that writer, and call WriteError before Require returns. In chi, Require is an
-// ordinary middleware. With gin and echo, put it around the router: gin's middleware keeps the
-// outer writer, and echo calls its error handler after all middleware.
+// ordinary middleware. With gin and echo, let a ServeMux send the writing routes through Require to
+// the router: gin's middleware keeps the outer writer, and echo handles errors after all middleware.
 //
-// # Side effects
-//
-// Require cannot see http.MaxBytesReader, only that next has stopped in the middle of the request's
-// body, as it also may after malformed JSON. Require then closes the HTTP/1 connection, unless the
-// response was flushed or exceeds 4 KiB. To notice this, it wraps an HTTP/1 body that is not an
-// io.Seeker. Its writer does not use sendfile.
+// The writer does not use sendfile, and does not close the connection at the limit of a
+// http.MaxBytesReader. Put http.MaxBytesHandler around Require for that.
 func Require(resource func(*http.Request) string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, err := remote.NewContext(r.Context(), r.Header[remote.FenceHeader])
