@@ -87,11 +87,7 @@ func New(resource string, stores []fencedstore.Claimer, opts *Options) (*Fencer,
 //   - [fencedstore.ErrNotClaimed], if one of the Fencer's stores has lost the claim. Otherwise the
 //     store that refused is missing from the Fencer, and Do returns the error.
 //
-// Do returns any other result of fn.
-//
-// The context of a refused call ends when that call returns, with its error as the cause. The
-// context of any other call stays alive, and in memory, until ctx ends, so give each term its own
-// ctx.
+// Do returns any other result of fn. The context of fn ends only with ctx, so fn must stop its own goroutines.
 func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	if fn == nil {
 		return pkg.Invalid("fn", "is nil")
@@ -101,7 +97,7 @@ func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx contex
 		return err
 	}
 	for try := 1; ; try++ {
-		result := run(ctx, f, fn)
+		result := fn(fencedstore.NewContext(ctx, f), f)
 		refused, newest, _ := guard.AsRefusal(result)
 		if refused != f || try == maxTries {
 			return result
@@ -119,17 +115,6 @@ func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx contex
 			return errors.Join(result, err)
 		}
 	}
-}
-
-// run calls fn. If f is refused, it ends the context of fn, which otherwise ends with ctx.
-func run(ctx context.Context, f fencedstore.Fence, fn func(context.Context, fencedstore.Fence) error) (err error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer func() {
-		if refused, _, _ := guard.AsRefusal(err); refused == f {
-			cancel(err)
-		}
-	}()
-	return fn(fencedstore.NewContext(ctx, f), f)
 }
 
 // Claim returns a new fence that all stores have claimed, or [ErrDeposed]. Stores may evict older

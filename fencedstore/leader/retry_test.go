@@ -179,25 +179,22 @@ func TestNilContextAndNilStoreAreInvalid(t *testing.T) {
 	}
 }
 
-func TestContextOfARefusedRunHasEndedBeforeTheNextClaim(t *testing.T) {
+// A context of its own would stay in the memory of the term's context, once for each call.
+func TestDoDerivesNoContextThatTheTermMustKeep(t *testing.T) {
 	t.Parallel()
-	var runs []context.Context
-	w := &world{store: memstore.New(), fail: func(int) error {
-		if len(runs) == 1 && runs[0].Err() == nil {
-			t.Error("the context of the refused run lives on")
+	term := t.Context()
+	w, runs := &world{store: memstore.New(), fail: func(int) error { return nil }}, 0
+	wantErr(t, newFencer(t, w).Do(term, w.confirm, func(ctx context.Context, f fencedstore.Fence) error {
+		runs++
+		if ctx.Done() != term.Done() {
+			t.Errorf("run %d has a context that can end by itself", runs)
 		}
-		return nil
-	}}
-	err := newFencer(t, w).Do(t.Context(), w.confirm, func(ctx context.Context, f fencedstore.Fence) error {
-		runs = append(runs, ctx)
-		if len(runs) == 1 {
+		if runs == 1 {
 			w.store = memstore.New()
 		}
 		return w.store.Write(ctx, f, "k", nil)
-	})
-	if err != nil || len(runs) != 2 {
-		t.Fatalf("got %v after %d runs, want 2 runs", err, len(runs))
+	}), nil)
+	if runs != 2 {
+		t.Errorf("got %d runs, want a refused one and another", runs)
 	}
-	wantErr(t, context.Cause(runs[0]), fencedstore.ErrNotClaimed)
-	wantErr(t, runs[1].Err(), nil) // it ends with the caller's
 }
