@@ -197,7 +197,8 @@ var layers = []layer{
 	{pkg: "internal/lockorder", only: []string{}, why: "the lock and the stores share it"},
 	{pkg: "internal/lockerr", only: []string{}, why: "the lock and the command share it"},
 	{pkg: "internal/userinput", only: []string{}, why: "its callers bring their parsers"},
-	{pkg: "test/model", only: []string{}, why: "it knows the protocols and no code that follows them"},
+	{pkg: "internal/completion", only: []string{}, why: "s3compat and the model share it"},
+	{pkg: "test/model", only: []string{module + "/internal/completion"}, why: "it knows the protocols, and no code that does I/O"},
 	{
 		pkg: "internal/testenv", only: []string{}, testing: true,
 		why: "every package's tests import it, and what tests import gets into the go.sum of users",

@@ -1,5 +1,7 @@
 package model
 
+import "github.com/fenced-go/fenced/internal/completion"
+
 // Object is an ordinary S3 object that holders read, change and write. Each adds an entry of its
 // own, or writes equal bytes. Any holder may stop at any step, and its requests may arrive late
 // and more than once. The zero value of each flag is the way of s3compat, on a kind store.
@@ -19,6 +21,8 @@ type Object struct {
 	Aborts       bool // a claim aborts the upload instead of completing it
 	TrustsAnswer bool // the answer to a completion counts, without a look at the object
 	NeverGivesUp bool // a claim waits for the object without an end
+	AbortsLate   bool // a claim aborts when its retries are used up
+	AbortsFirst  bool // a writer whose completions have failed aborts without taking back its commit
 	KeepsRecord  bool // a write succeeds once its object shows, without the removal of its record
 }
 
@@ -32,6 +36,8 @@ const (
 	objectRead
 	objectUploaded
 	objectCommitted
+	objectRefused // it has committed, and all its completions have failed
+	objectAborting
 	objectShown
 	objectAcknowledged
 	objectFailed
@@ -111,24 +117,56 @@ func (m Object) claim(s objectState, i int, occurs objectOccurs) {
 	case w.at == objectFinishing:
 		s.writers[w.finds-1].sent, w.at = true, objectAwaiting
 		occurs(s.after("%c sends a completion of the recorded upload", i))
-	case w.at == objectAwaiting && m.mayGoOn(s, w.finds):
-		s.removeRecord(i)
-		occurs(s.after("%c is done with the recorded upload", i))
+	case w.at == objectAwaiting:
+		for _, facts := range m.observe(s, w.finds) {
+			to := s
+			switch completion.Next(facts) { //nolint:exhaustive // the other actions try again
+			case completion.Done:
+				to.removeRecord(i)
+				occurs(to.after("%c is done with the recorded upload", i))
+			case completion.Abort, completion.Withdraw:
+				occurs(to.abort(w.finds, i))
+			}
+		}
 	}
 }
 
-// mayGoOn reports whether a claim may remove the record of an upload.
-func (m Object) mayGoOn(s objectState, record uint8) bool {
-	phase := s.writers[record-1].upload
-	switch {
-	case s.writer == record:
-		return true
-	case phase == uploadOpen:
-		return false
-	case phase == uploadJoining: // a store may report success meanwhile
-		return m.TrustsAnswer || m.Stalls
+// abort ends an upload. During its completion, that destroys the object.
+func (s objectState) abort(upload uint8, by int) Step[objectState] {
+	phase := &s.writers[upload-1].upload
+	destroys := *phase == uploadJoining
+	if *phase == uploadOpen {
+		*phase = uploadLost
 	}
-	return !m.NeverGivesUp
+	step := s.after("%c aborts an upload", by)
+	if destroys {
+		step.Breaks = NoLostUpdate
+	}
+	return step
+}
+
+// answersIn has what stores say to a completion in each phase. Some report success while another one runs.
+var answersIn = [...][]completion.Answer{
+	uploadOpen:    {completion.Busy, completion.Broken, completion.Denied},
+	uploadJoining: {completion.Busy, completion.Broken, completion.Denied, completion.Ended},
+	uploadDone:    {completion.Ended},
+	uploadLost:    {completion.Ended},
+}
+
+// observe returns all that a claim may learn from a completion of the recorded upload.
+func (m Object) observe(s objectState, record uint8) (all []completion.Facts) {
+	w := s.writers[record-1]
+	for _, answer := range answersIn[w.upload] {
+		all = append(all, completion.Facts{
+			Answer:       answer,
+			Shown:        s.writer == record || (m.TrustsAnswer && answer == completion.Ended),
+			Replaced:     s.content != w.over,
+			Alone:        m.AbortsLate && answer == completion.Broken,
+			OutOfRetries: true,
+			WaitIsOver:   !m.NeverGivesUp && (w.upload != uploadJoining || m.Stalls),
+		})
+	}
+	return all
 }
 
 // removeRecord is a commit of a claim, which fails if the fence is stale.
@@ -164,6 +202,20 @@ func (m Object) write(s objectState, i int, occurs objectOccurs) {
 		}
 		s.record = number(i)
 		occurs(s.after("%c commits its upload, and sends a completion", i))
+		w.at, w.sent = objectRefused, false
+		occurs(s.after("%c commits its upload, and the store fails its completions", i))
+	case w.at == objectRefused && (current || m.AbortsFirst):
+		if completion.Next(completion.Facts{Answer: completion.Broken, Alone: true, OutOfRetries: true}) != completion.Withdraw {
+			return
+		}
+		if !m.AbortsFirst {
+			s.record = 0
+		}
+		w.at = objectAborting
+		occurs(s.after("%c gives up its upload", i))
+	case w.at == objectAborting:
+		w.at = objectFailed
+		occurs(s.abort(number(i), i))
 	case w.at == objectCommitted && s.writer == number(i):
 		w.at = objectShown
 		occurs(s.after("%c sees its object", i))

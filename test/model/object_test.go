@@ -25,6 +25,8 @@ func TestRejectedWaysToFenceAnObject(t *testing.T) {
 		"a claim ignores the record":           {model.Object{SkipsRecords: true}, model.NoLostUpdate},
 		"and a condition does not make up":     {model.Object{SkipsRecords: true, Conditions: true}, model.NoStaleWrite},
 		"a claim aborts":                       {model.Object{Aborts: true}, model.NoLostUpdate},
+		"a claim aborts after its retries":     {model.Object{AbortsLate: true}, model.NoLostUpdate},
+		"a writer aborts a committed upload":   {model.Object{AbortsFirst: true}, model.NoLostUpdate},
 		"a claim trusts the answer":            {model.Object{TrustsAnswer: true}, model.NoLostUpdate},
 		"a claim never gives up":               {model.Object{NeverGivesUp: true, Loses: true}, model.Served},
 		"the store completes twice":            {model.Object{Replays: true}, model.NoLostUpdate},

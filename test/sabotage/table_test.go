@@ -691,15 +691,15 @@ var sabotages = []sabotage{
 	{
 		name:   "an upload is committed before it is completed",
 		file:   "fencedstore/s3compat/internal/publish/write.go",
-		text:   "if err := w.commitUpload(ctx); err != nil {",
+		text:   "if err := w.replaceRecord(ctx, w.record); err != nil {",
 		by:     "if err := error(nil); err != nil {",
 		caught: []catch{{s3Pkg, "TestClaimFinishesAPublishThatCrashedAtAnyStep"}},
 	},
 	{
 		name:   "a completion is judged by the object, not by its answer",
 		file:   "fencedstore/s3compat/internal/publish/finish.go",
-		text:   "c.shown = shown.Write == c.record.Write",
-		by:     "c.shown = answer == nil",
+		text:   "if err != nil || shown.Write == sent.Write {",
+		by:     "if err != nil || answer == nil {",
 		caught: []catch{{s3Pkg, "TestClaimWaitsForACompletionThatStillRuns"}},
 	},
 	{
@@ -708,6 +708,20 @@ var sabotages = []sabotage{
 		text:   "c.Now().After(current.Until)",
 		by:     "false",
 		caught: []catch{{s3Pkg, "TestClaimOutwaitsAnUploadThatALifecycleRuleHasAborted"}},
+	},
+	{
+		name:   "an upload is not aborted beside a completion without an answer",
+		file:   "fencedstore/s3compat/internal/publish/finish.go",
+		text:   "c.facts.Alone && !mayRun,",
+		by:     "c.facts.Alone || mayRun,",
+		caught: []catch{{s3Pkg, "TestSlowCompletionIsNeverAborted"}},
+	},
+	{
+		name:   "a writer takes back its commit before it aborts",
+		file:   "fencedstore/s3compat/internal/publish/write.go",
+		text:   "if err := w.replaceRecord(ctx, announced); err != nil {",
+		by:     "if err := error(nil); err != nil {",
+		caught: []catch{{s3Pkg, "TestSuccessorCompletesNoUploadThatItsWriterIsAborting"}},
 	},
 	{
 		name:   "a completion has a condition",

@@ -3,11 +3,14 @@ package bucket
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+	"github.com/fenced-go/fenced/internal/completion"
 )
 
 // Shown identifies the ordinary object under a key. It is zero if there is none.
@@ -17,12 +20,21 @@ type Shown struct {
 }
 
 // Published tells which object readers find under key.
+// A proxy that decompresses the object tells no length, and marks the store's ETag as weak.
 func (b *Bucket) Published(ctx context.Context, key string) (Shown, error) {
-	info, err := b.Head(ctx, key)
-	if IsAbsentHead(err) {
-		return Shown{}, nil
+	var out *s3.HeadObjectOutput
+	err := b.RetryWithTimeout(ctx, 0, func(ctx context.Context) (err error) {
+		out, err = send(ctx, b, b.api.HeadObject, &s3.HeadObjectInput{Bucket: &b.Name, Key: &key})
+		if IsAbsentHead(err) {
+			out, err = nil, nil
+		}
+		return err
+	})
+	if err != nil || out == nil {
+		return Shown{}, err
 	}
-	return Shown{ETag: info.ETag, Write: info.Metadata[register.MetaPublish]}, err
+	etag, err := StrongETag(strings.TrimPrefix(aws.ToString(out.ETag), "W/"))
+	return Shown{ETag: etag, Write: out.Metadata[register.MetaPublish]}, err
 }
 
 // Complete completes the upload of a record with one request. A success proves nothing: stores
@@ -53,7 +65,11 @@ func RefusesUpload(answer error) bool {
 
 // UploadsOf returns the IDs of the open uploads of exactly one key.
 func (b *Bucket) UploadsOf(ctx context.Context, key string) (ids []string, err error) {
-	uploads, err := b.ListUploads(ctx, key)
+	prefix := key
+	if b.IsDirectory() { // it lists only folders
+		prefix = key[:strings.LastIndex(key, "/")+1]
+	}
+	uploads, err := b.ListUploads(ctx, prefix)
 	for _, u := range uploads {
 		if u.Key == key {
 			ids = append(ids, u.ID)
@@ -62,8 +78,25 @@ func (b *Bucket) UploadsOf(ctx context.Context, key string) (ids []string, err e
 	return ids, err
 }
 
-// IsUnlisted reports whether a listing shows that an upload is not open.
-func (b *Bucket) IsUnlisted(ctx context.Context, u Upload) bool {
+// ReadAnswer classifies the answer to a completion of u. replaced says that the key has changed.
+func (b *Bucket) ReadAnswer(ctx context.Context, u Upload, answer error, replaced bool) completion.Answer {
+	_, code := Status(answer)
+	switch {
+	case answer == nil, code == "NoSuchUpload":
+		return completion.Ended
+	case Classify(answer) == Lost, code == "InvalidPart":
+		return completion.Invalid
+	case code == "ConditionalRequestConflict", replaced && conflicts[code]: // AWS then wants a new upload
+		return completion.Invalid
+	}
 	ids, err := b.UploadsOf(ctx, u.Key)
-	return err == nil && !slices.Contains(ids, u.ID)
+	switch {
+	case err == nil && !slices.Contains(ids, u.ID): // Ceph answers 500 for an upload that is gone
+		return completion.Ended
+	case !Retryable(answer):
+		return completion.Denied
+	case code == "InternalError":
+		return completion.Broken
+	}
+	return completion.Busy
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -16,6 +17,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/parallel"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
+	"github.com/fenced-go/fenced/internal/completion"
 )
 
 // patience is how long an object may take to show after its upload has ended, beyond the time for
@@ -39,7 +41,7 @@ func (p *Publisher) FinishAll(ctx context.Context, f fencedstore.Fence, records 
 	if err == nil || isRefusal(err) {
 		return err
 	}
-	return &fencedstore.UnknownOutcomeError{Op: "claim", Fence: f, Err: guard.WithCause(ctx, withoutEffect(err))}
+	return &fencedstore.UnknownOutcomeError{Op: "claim", Fence: f, Err: guard.WithCause(ctx, unwrapUnknown(err))}
 }
 
 // sweep tries to abort the uploads of a key, except that of r, which is not committed.
@@ -60,135 +62,136 @@ func (p *Publisher) sweep(ctx context.Context, t target, r *register.Record) {
 func (p *Publisher) finish(ctx context.Context, t target, r *register.Record) error {
 	shown, err := p.Bucket.Published(ctx, t.key)
 	if err == nil && shown.Write != r.Write {
-		err = (&completion{Publisher: p, target: t, record: r}).run(ctx)
+		err = (&completer{Publisher: p, target: t, record: r}).run(ctx)
 	}
 	if err == nil {
 		err = p.remove(ctx, t, r)
 	}
 	if err != nil && !isRefusal(err) {
-		return fmt.Errorf("finishing the upload %q of the key %q: %w", r.Upload, t.key, withoutEffect(err))
+		return fmt.Errorf("finishing the upload %q of the key %q: %w", r.Upload, t.key, unwrapUnknown(err))
 	}
 	return err
 }
 
-// completion completes a committed upload until its object shows, or never will.
-type completion struct {
+// completer completes a committed upload until its object shows, or never will.
+type completer struct {
 	*Publisher
 	target
 
 	record  *register.Record
-	untried bool // no completion of the upload can have had an effect yet
-	// maxWait, unless 0, limits the wait for the object of an upload that has ended.
-	maxWait time.Duration
+	maxWait time.Duration // unless 0, limits the wait for the object of an upload that has ended
 
-	abortedFor    error // the answer with which its completions kept failing
+	facts         completion.Facts
+	answer        error // to the last completion
 	unconditional bool  // the store has refused a condition that holds
-
-	shown   bool  // the object was seen
-	refusal error // why the only completion had no effect
+	broken        bool  // an answer was an internal error
 }
 
-// progress is what a completion has achieved.
-type progress int
-
-const (
-	stillOpen progress = iota // the upload is open, and worth another try
-	changed                   // the next completion will go differently
-	awaited                   // it has ended, and its object may yet show
-	settled                   // its object has shown, or never will
-)
-
-func (c *completion) run(ctx context.Context) error {
+// run returns without an error if the next action is Done or Withdraw.
+func (c *completer) run(ctx context.Context) error {
 	var giveUpAt time.Time
 	for i := 0; ; i++ {
 		if err := bucket.Pause(ctx, i); err != nil {
-			return c.waiting(err)
+			return c.advise(err)
 		}
-		got, err := c.attempt(ctx)
-		switch {
-		case err != nil || got == settled:
-			return c.waiting(err)
-		case got != awaited || c.maxWait == 0:
-		case giveUpAt.IsZero():
-			giveUpAt = time.Now().Add(c.maxWait)
-		case time.Now().After(giveUpAt):
-			return c.waiting(cmp.Or(c.abortedFor, errNotShown))
+		if err := c.attempt(ctx); err != nil {
+			return c.advise(err)
+		}
+		switch completion.Next(c.facts) {
+		case completion.Done, completion.Withdraw:
+			return nil
+		case completion.Leave, completion.Retry, completion.Abort:
+			return c.advise(c.answer)
+		case completion.DropCondition:
+			c.unconditional = true
+		case completion.WaitForObject:
+			if err := c.startWaiting(ctx); err != nil {
+				return c.advise(err)
+			}
+			giveUpAt = cmp.Or(giveUpAt, time.Now().Add(c.maxWait))
+			if c.maxWait > 0 && time.Now().After(giveUpAt) {
+				return c.advise(errNotShown)
+			}
 		}
 	}
 }
 
-// attempt sends completions until one ends the upload, or retries are used up. If only the completions
-// have failed by then, it aborts the upload, which would otherwise block all claims.
-func (c *completion) attempt(ctx context.Context) (got progress, _ error) {
+// attempt sends completions until the next action is neither Retry nor Abort.
+func (c *completer) attempt(ctx context.Context) error {
 	var failed error // of requests that were retried already
 	err := c.Bucket.Retry(ctx, func() error {
-		record := *c.record
-		record.Conditional = record.Conditional && !c.unconditional
-		answer := c.Bucket.Complete(ctx, c.key, &record)
-		got, failed = c.judge(ctx, answer)
-		if failed == nil && got == stillOpen {
-			return answer
+		failed = c.try(ctx)
+		if failed == nil && completion.Next(c.facts) == completion.Retry {
+			return c.answer
 		}
 		return nil
 	})
-	if err == nil || c.abortedFor != nil || bucket.Ended(ctx) != nil || bucket.Classify(err) != bucket.Ambiguous {
-		return got, cmp.Or(failed, err)
+	if failed != nil || (err != nil && bucket.Ended(ctx) != nil) {
+		return cmp.Or(failed, err)
 	}
-	if abortErr := c.Bucket.AbortUpload(ctx, bucket.Upload{Key: c.key, ID: c.record.Upload}); abortErr != nil {
-		return got, errors.Join(err, abortErr)
+	c.facts.OutOfRetries = err != nil
+	if completion.Next(c.facts) != completion.Abort {
+		return nil
 	}
-	c.abortedFor = err
-	return changed, nil
+	if err := c.Bucket.AbortUpload(ctx, bucket.Upload{Key: c.key, ID: c.record.Upload}); err != nil {
+		return errors.Join(c.answer, err)
+	}
+	c.facts.Answer = completion.Ended
+	return nil
 }
 
-// waiting adds to an error for how long claims will wait.
-func (c *completion) waiting(err error) error {
-	if err == nil || isRefusal(err) || c.record.Until.IsZero() {
+// try sends one completion, and gathers the facts.
+func (c *completer) try(ctx context.Context) error {
+	sent := *c.record
+	sent.Conditional = sent.Conditional && !c.unconditional
+	answer := c.Bucket.Complete(ctx, c.key, &sent)
+	shown, err := c.Bucket.Published(ctx, c.key)
+	if err != nil || shown.Write == sent.Write {
+		c.facts.Shown = err == nil
+		return err
+	}
+	current, err := c.reread(ctx, c.target, c.record)
+	if current == nil {
+		c.facts.Forgotten = err == nil
+		return err
+	}
+	replaced := c.isReplaced(ctx, shown)
+	kind := c.Bucket.ReadAnswer(ctx, bucket.Upload{Key: c.key, ID: sent.Upload}, answer, replaced)
+	outcome := bucket.Classify(answer)
+	mayRun := kind == completion.Ended && outcome != bucket.Refused
+	if kind == completion.Busy {
+		mayRun = outcome == bucket.Ambiguous
+	}
+	c.record, c.answer = current, answer
+	c.broken = c.broken || kind == completion.Broken
+	c.facts = completion.Facts{
+		Answer:       kind,
+		Replaced:     replaced,
+		DeleteMarker: sent.Over == "" && !replaced && !c.unconditional && outcome == bucket.Lost,
+		Alone:        c.facts.Alone && !mayRun,
+		WaitIsOver:   !current.Until.IsZero() && c.Now().After(current.Until),
+	}
+	return nil
+}
+
+// advise adds to an error how long claims will wait, or how an operator ends the upload.
+func (c *completer) advise(err error) error {
+	status, _ := bucket.Status(c.answer)
+	switch {
+	case isRefusal(err):
+		return err
+	case c.facts.Answer != completion.Ended && status != 0:
+		quote := strings.NewReplacer("'", `'\''`).Replace
+		return fmt.Errorf("%w; if claims still fail after 15 minutes, run: aws s3api abort-multipart-upload --bucket='%s' --key='%s' --upload-id='%s'",
+			err, quote(c.Bucket.Name), quote(c.key), quote(c.record.Upload))
+	case c.record.Until.IsZero():
 		return err
 	}
 	return fmt.Errorf("the upload has ended without its object, so claims wait for it until %s: %w", c.record.Until.Format(time.RFC3339), err)
 }
 
-// judge follows a completion. It goes by what readers see, and only then by the answer.
-func (c *completion) judge(ctx context.Context, answer error) (progress, error) {
-	only := c.untried
-	c.untried = only && bucket.Classify(answer) == bucket.Again
-	shown, err := c.Bucket.Published(ctx, c.key)
-	c.shown = shown.Write == c.record.Write
-	if err != nil || c.shown {
-		return settled, err
-	}
-	current, err := c.reread(ctx, c.target, c.record)
-	if current == nil {
-		return settled, err
-	}
-	c.record = current
-	replaced := c.isReplaced(ctx, shown)
-	upload := bucket.Upload{Key: c.key, ID: current.Upload}
-	keyIsFree := current.Over == "" && !replaced
-	switch {
-	case keyIsFree && !c.unconditional && bucket.Classify(answer) == bucket.Lost: // versitygw, over a delete marker
-		c.unconditional, c.untried = true, only
-		return changed, nil
-	case bucket.RefusesUpload(answer), replaced && bucket.IsConflict(answer):
-		if err := c.Bucket.AbortUpload(ctx, upload); err != nil {
-			return stillOpen, errors.Join(answer, err)
-		}
-		if only {
-			c.refusal = explainRefusal(answer, replaced)
-			return settled, nil
-		}
-	case bucket.Retryable(answer) && !c.Bucket.IsUnlisted(ctx, upload): // Ceph answers 500 for one that is gone
-		return stillOpen, nil
-	}
-	if replaced || (!current.Until.IsZero() && c.Now().After(current.Until)) {
-		return settled, nil
-	}
-	return awaited, c.startWaiting(ctx)
-}
-
 // isReplaced reports whether a program that is not fenced has changed or deleted the previous object.
-func (c *completion) isReplaced(ctx context.Context, shown bucket.Shown) bool {
+func (c *completer) isReplaced(ctx context.Context, shown bucket.Shown) bool {
 	if shown.ETag != "" || c.record.Over == "" {
 		return shown.ETag != c.record.Over
 	}
@@ -198,11 +201,12 @@ func (c *completion) isReplaced(ctx context.Context, shown bucket.Shown) bool {
 
 // explainRefusal gives a class to a completion whose condition has failed.
 func explainRefusal(answer error, replaced bool) error {
+	conditionFailed := bucket.Classify(answer) == bucket.Lost
 	switch {
-	case bucket.Classify(answer) != bucket.Lost:
-		return answer
-	case replaced:
+	case bucket.IsConflict(answer), conditionFailed && replaced:
 		return errOtherWriter
+	case !conditionFailed:
+		return answer
 	}
 	return fmt.Errorf("%w: a condition fails although the object has not changed: %w", s3err.ErrConditionsUnsupported, answer)
 }
@@ -210,7 +214,7 @@ func explainRefusal(answer error, replaced bool) error {
 // startWaiting sets the time for which claims wait for the object of an upload that has ended. A
 // completion that still runs looks the same as one that died, or as an abort. The time is in the
 // register, so that claims with short deadlines add up.
-func (c *completion) startWaiting(ctx context.Context) error {
+func (c *completer) startWaiting(ctx context.Context) error {
 	if !c.record.Until.IsZero() {
 		return nil
 	}

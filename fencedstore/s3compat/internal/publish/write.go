@@ -12,6 +12,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
+	"github.com/fenced-go/fenced/internal/completion"
 )
 
 const op = "publish"
@@ -48,7 +49,7 @@ func (p *Publisher) Write(ctx context.Context, f fencedstore.Fence, o bucket.Obj
 	}
 	defer releaseSlot()
 	if err := w.announce(ctx); err != nil {
-		return withoutEffect(err)
+		return unwrapUnknown(err)
 	}
 	abandoned := true
 	defer func() {
@@ -60,8 +61,8 @@ func (p *Publisher) Write(ctx context.Context, f fencedstore.Fence, o bucket.Obj
 	if err := w.upload(ctx, o, body, sizeHint); err != nil {
 		return w.explain(ctx, err)
 	}
-	abandoned = false // if a hook of the client panics, the commit may have taken effect
-	if err := w.commitUpload(ctx); err != nil {
+	abandoned = false                                      // if a hook of the client panics, the commit may have taken effect
+	if err := w.replaceRecord(ctx, w.record); err != nil { // the fenced step: now anybody may complete the upload
 		abandoned = !errors.Is(err, fencedstore.ErrUnknownOutcome)
 		return err
 	}
@@ -136,14 +137,14 @@ func (w *write) explain(ctx context.Context, err error) error {
 	return err
 }
 
-// commitUpload is the fenced step. Afterwards anybody may complete the upload.
-func (w *write) commitUpload(ctx context.Context) error {
-	committed := w.record
+// replaceRecord commits r in place of the write's record.
+func (w *write) replaceRecord(ctx context.Context, r register.Record) error {
+	mine := w.record
 	return w.commit(ctx, w.target, func(d *register.Draft) error {
-		if !d.Record(w.key).Is(&committed) {
+		if !d.Record(w.key).Is(&mine) {
 			return errOtherWriter
 		}
-		return d.SetRecord(w.key, &committed)
+		return d.SetRecord(w.key, &r)
 	})
 }
 
@@ -166,27 +167,44 @@ func (w *write) abandon(ctx context.Context) {
 // complete publishes the committed upload. Only the removal of its record shows that no
 // successor has given up on it, so success needs that too.
 func (w *write) complete(ctx context.Context) error {
-	c := &completion{Publisher: w.Publisher, target: w.target, record: &w.record, untried: true, maxWait: w.Bucket.SettleTimeout}
+	c := &completer{Publisher: w.Publisher, target: w.target, record: &w.record, maxWait: w.Bucket.SettleTimeout}
+	c.facts.Alone = true
 	err := c.run(ctx)
-	if err == nil {
+	withdraws := completion.Next(c.facts) == completion.Withdraw
+	if err == nil && withdraws {
+		err = w.withdraw(ctx)
+	} else if err == nil {
 		err = w.remove(ctx, w.target, &w.record)
 	}
 	switch {
 	case isRefusal(err): // not wrapped: a refusal would say that nothing has changed
 		err = errors.New("a newer holder has taken over the committed write")
 	case err != nil:
-	case c.shown:
+	case c.facts.Shown:
 		return nil
-	case c.refusal != nil:
-		return c.refusal
+	case withdraws && c.broken:
+		err = c.answer
+	case withdraws:
+		return explainRefusal(c.answer, c.facts.Replaced)
 	default:
 		err = fmt.Errorf("the upload has ended: %w", errNotShown)
 	}
-	return &fencedstore.UnknownOutcomeError{Op: op, Fence: w.f, Err: withoutEffect(err)}
+	return &fencedstore.UnknownOutcomeError{Op: op, Fence: w.f, Err: unwrapUnknown(err)}
 }
 
-// withoutEffect is the error of a commit whose outcome does not decide that of the call.
-func withoutEffect(err error) error {
+// withdraw takes back the commit before the abort, so that no successor completes the upload meanwhile.
+func (w *write) withdraw(ctx context.Context) error {
+	announced := register.Record{Fence: w.f.ID, Write: rand.Text()}
+	if err := w.replaceRecord(ctx, announced); err != nil {
+		return err
+	}
+	w.record.Write = announced.Write
+	w.abandon(ctx)
+	return nil
+}
+
+// unwrapUnknown strips an UnknownOutcomeError from err.
+func unwrapUnknown(err error) error {
 	if unknown, ok := errors.AsType[*fencedstore.UnknownOutcomeError](err); ok {
 		return cmp.Or(unknown.Err, err)
 	}

@@ -1,0 +1,139 @@
+package s3compat_test
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
+)
+
+func asksToAbort(r *http.Request) bool {
+	return r.Method == http.MethodDelete && r.URL.Query().Has("uploadId")
+}
+
+// Ceph answers 500 while another completion joins the parts. An abort then destroys the object.
+func TestSlowCompletionIsNeverAborted(t *testing.T) {
+	t.Parallel()
+	for code, status := range map[string]int{"InternalError": 500, "SlowDown": 503, "AccessDenied": 403} {
+		t.Run(code, func(t *testing.T) {
+			t.Parallel()
+			s := fakeSite(t)
+			var joining atomic.Bool
+			store := s.rejecting(func(r *http.Request) (int, string) {
+				switch {
+				case asksToAbort(r):
+					t.Error("the upload was aborted")
+				case asksToComplete(r) && joining.Swap(true):
+					return status, code
+				case asksToComplete(r):
+					return http.StatusGatewayTimeout, ""
+				}
+				return 0, ""
+			})
+			wantOnly(t, "publish", s.publish(store, s.older, "new"), fencedstore.ErrUnknownOutcome)
+			wantOnly(t, "a claim meanwhile", s.claimWithin(store, s.newer, s3test.Within), fencedstore.ErrUnknownOutcome)
+			s3test.WantErr(t, "a claim after the recovery", s.claimWithin(s.bob, s.newer, s3test.Within), nil)
+			s.want("afterwards", "new")
+			s.wantTidy("afterwards")
+		})
+	}
+}
+
+func TestSuccessorCompletesNoUploadThatItsWriterIsAborting(t *testing.T) {
+	t.Parallel()
+	for code, status := range map[string]int{"InternalError": 500, "AccessDenied": 403} {
+		s := fakeSite(t)
+		var claimed atomic.Bool
+		store := s.rejecting(func(r *http.Request) (int, string) {
+			if asksToAbort(r) {
+				s3test.WantErr(t, code, s.claimWithin(s.bob, s.newer, s3test.Within), nil)
+				claimed.Store(true)
+			}
+			if asksToComplete(r) {
+				return status, code
+			}
+			return 0, ""
+		})
+		if err := s.publish(store, s.older, "new"); err == nil || !claimed.Load() {
+			t.Errorf("%s: got %v, want an error and an abort", code, err)
+		}
+		s.want(code, "old")
+		s.wantTidy(code)
+	}
+}
+
+func TestClaimNamesTheCommandThatAbortsADeadWritersUpload(t *testing.T) {
+	t.Parallel()
+	s := fakeSite(t)
+	s.key += "'s copy"
+	s.leaveCommitted()
+	store := s.rejecting(func(r *http.Request) (int, string) {
+		if asksToComplete(r) {
+			return http.StatusInternalServerError, "InternalError"
+		}
+		return 0, ""
+	})
+	want := fmt.Sprintf(`aws s3api abort-multipart-upload --bucket='tests' --key='%s' --upload-id='%s'`,
+		strings.ReplaceAll(s.key, "'", `'\''`), *s.uploads()[0].UploadId)
+	err := s.claimWithin(store, s.newer, s3test.Within)
+	wantOnly(t, "claim", err, fencedstore.ErrUnknownOutcome)
+	if !strings.HasSuffix(fmt.Sprint(err), want) {
+		t.Errorf("got %v, want it to end with %s", err, want)
+	}
+}
+
+// After any write of the key, AWS answers 409 to each conditional completion of an earlier upload.
+func TestUploadThatAlwaysConflictsIsAborted(t *testing.T) {
+	t.Parallel()
+	s := fakeSite(t)
+	store := s.rejecting(func(r *http.Request) (int, string) {
+		if asksToComplete(r) && len(s.uploads()) > 0 {
+			return http.StatusConflict, "ConditionalRequestConflict"
+		}
+		return 0, ""
+	})
+	wantOnly(t, "publish", s.publish(store, s.older, "new"), s3compat.ErrContended)
+	s.wantTidy("after the writer")
+	s.reset()
+	s.leaveCommitted()
+	s.wantWaiting(store)
+	s3compat.SetNow(store, fourMinutesLater)
+	s3test.WantErr(t, "a claim after the time", s.claimWithin(store, s.newer, s3test.Within), nil)
+	s.want("afterwards", "old")
+	s.wantTidy("after the claim")
+}
+
+// Cloudflare decompresses an object for a client that does not ask for gzip.
+func TestPublishBehindAProxyThatDecompresses(t *testing.T) {
+	t.Parallel()
+	one, two := s3test.NewGateways(t)
+	s := newSite(t, one, two)
+	store := s3test.Open(t, s3test.Front(t, s.srv, func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if r.Method != http.MethodHead || !strings.HasSuffix(r.URL.Path, s.key) {
+			next.ServeHTTP(w, r)
+			return
+		}
+		answer := httptest.NewRecorder()
+		next.ServeHTTP(answer, r)
+		maps.Copy(w.Header(), answer.Header())
+		w.Header().Del("Content-Length")
+		w.Header().Set("ETag", "W/"+w.Header().Get("ETag"))
+		w.WriteHeader(answer.Code)
+	}), &s3compat.Options{Prefix: s.prefix})
+	ctx, cancel := context.WithTimeout(t.Context(), s3test.Within)
+	defer cancel()
+	s3test.WantErr(t, "publish", store.Publish(ctx, s.older, s.key, strings.NewReader("zipped"), &s3compat.PublishOptions{ContentEncoding: "gzip"}), nil)
+	s.reset()
+	s.leaveCommitted()
+	s3test.WantErr(t, "claim", store.Claim(ctx, s.newer), nil)
+	s.want("afterwards", "new")
+	s.wantTidy("afterwards")
+}

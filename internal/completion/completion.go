@@ -1,0 +1,63 @@
+// Package completion decides what follows a request to complete the upload of an ordinary S3
+// object. docs/internals/s3-layout.md has the same rows. s3compat and the model of its protocol call it.
+package completion
+
+// Answer is what the store has said to a completion.
+type Answer int
+
+// The answers.
+const (
+	Ended   Answer = iota // a success, or the upload is not open
+	Busy                  // an error that may pass, or no answer
+	Broken                // the store's own internal error
+	Denied                // a refusal of this request
+	Invalid               // a refusal that every completion of the upload gets
+)
+
+// Facts are what the caller knows after a completion.
+type Facts struct {
+	Answer       Answer
+	Shown        bool // readers see the upload's object
+	Forgotten    bool // the register no longer has the record
+	Replaced     bool // an unfenced program has changed or deleted the previous object
+	DeleteMarker bool // the condition has failed although the key is free
+	Alone        bool // the caller is the writer, and each of its completions is known to have failed
+	OutOfRetries bool
+	WaitIsOver   bool // the record's time for waiting has passed
+}
+
+// Action is the caller's next step.
+type Action int
+
+// The actions.
+const (
+	Done          Action = iota // the object has shown, or never will
+	Retry                       // send the completion again
+	DropCondition               // send it again without its condition
+	Withdraw                    // take the upload out of the register, then abort it
+	Abort                       // abort the upload, and decide again with the answer Ended
+	Leave                       // fail, and leave the upload to the next claim
+	WaitForObject               // a completion may still run
+)
+
+// Next aborts only an upload that no completion can be joining. Some stores destroy the object otherwise.
+func Next(f Facts) Action {
+	mayPass := f.Answer == Busy || f.Answer == Broken
+	switch {
+	case f.Shown, f.Forgotten:
+		return Done
+	case f.DeleteMarker:
+		return DropCondition
+	case mayPass && !f.OutOfRetries:
+		return Retry
+	case f.Alone && f.Answer != Busy:
+		return Withdraw
+	case f.Answer == Ended && (f.Replaced || f.WaitIsOver):
+		return Done
+	case f.Answer == Ended:
+		return WaitForObject
+	case f.Answer == Invalid:
+		return Abort
+	}
+	return Leave
+}
