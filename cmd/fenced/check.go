@@ -89,7 +89,7 @@ func (r *report) checkRedis(ctx context.Context, s *servers) error {
 const (
 	checkConnection = "check the address, the credentials, and that the server runs"
 	runMigrate      = "run fenced migrate up as the schema's owner"
-	runGrants       = "as the schema's owner, run what `fenced grants ROLE` prints"
+	runGrants       = "as the schema's owner, run what `fenced grants ROLE` prints" // where the library does not know the role
 	noIdleLimit     = "nothing limits an idle transaction, so a frozen holder keeps its row locks until a successor comes"
 )
 
@@ -114,7 +114,7 @@ func (r *report) checkPostgres(ctx context.Context, s *servers) error {
 	var mayUseOnce bool
 	err = s.pool.QueryRow(ctx, "select has_function_privilege('fencedstore.once(text, bigint, bigint)', 'execute')").Scan(&mayUseOnce)
 	if err == nil && !mayUseOnce { // an error is about the schema, which has its finding
-		r.add(inPostgres, fencedlock.Notice, "rights", "this role cannot use fenced run --once", runGrants)
+		r.add(inPostgres, fencedlock.Notice, "rights", "this role cannot use fenced run --once", s.grantsRemedy(ctx))
 	}
 	if problem := runner.ProbePGOptions(ctx, s.pool); problem != "" {
 		r.add(inPostgres, fencedlock.Warning, "pooler", problem, runner.PoolerRemedy)

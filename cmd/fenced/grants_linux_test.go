@@ -146,10 +146,10 @@ func TestRemedyOfAMissingRightWorksAsPrinted(t *testing.T) {
 	s := newShell(t).withPostgres()
 	role := `Ü "x" $a 'b ` + s.db
 	s.env = append(s.env, "AS=--postgres="+s.newRole(role))
-	for _, command := range []string{"check", "status job", "raise --yes", "forget --yes", "evict job --yes"} {
+	for _, command := range []string{"check", "status job", "raise --yes", "forget --yes", "evict job --yes", "run job --once day -- true", "run job -- true"} {
 		s.sql("drop owned by " + pgx.Identifier{role}.Sanitize())
-		s.want(`fenced run job --once day "$AS" -- true`, 125, "`fenced grants ROLE`")
-		s.want("fenced "+command+` "$AS" >out 2>&1; eval "$(grep -m1 -o 'fenced grants [^`+"`"+`]*' out)" | `+psql+"-q -v ON_ERROR_STOP=1", 0, "^$")
-		s.want("fenced "+command+` "$AS"`, 0, "")
+		s.want(`fenced run job --once day "$AS" -- true`, 125, "`fenced grants 'Ü ")
+		s.want(`fenced "$AS" `+command+` >out 2>&1; eval "$(grep -m1 -o 'fenced grants [^`+"`"+`]*' out)" | `+psql+"-q -v ON_ERROR_STOP=1", 0, "^$")
+		s.want(`fenced "$AS" `+command, 0, "")
 	}
 }

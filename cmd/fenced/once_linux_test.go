@@ -148,8 +148,8 @@ func TestMissingGrantOfOnceIsNamed(t *testing.T) {
 		"; revoke execute on function fencedstore.once from " + role)
 	t.Cleanup(func() { s.sql("drop owned by " + role + "; drop role " + role) })
 	s.env = append(s.env, "PGOPTIONS=-c role="+role)
-	s.want("fenced check", 0, "cannot use fenced run --once\n[^\n]*`fenced grants ROLE`")
-	s.want("fenced run job --once day -- echo ran", 125, "function once.*`fenced grants ROLE`")
+	s.want("fenced check", 0, "cannot use fenced run --once\n[^\n]*`fenced grants "+role+"`")
+	s.want("fenced run job --once day -- echo ran", 125, "function once.*`fenced grants "+role+"`")
 }
 
 func TestOutageIsReportedOnce(t *testing.T) {

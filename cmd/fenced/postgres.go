@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 
+	"github.com/fenced-go/fenced/cmd/fenced/internal/rehearsal"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/userinput"
@@ -51,6 +52,17 @@ func (s *servers) connectPostgres(ctx context.Context) error {
 	}
 	s.db = postgresDatabase{s}
 	return nil
+}
+
+// grantsRemedy is runGrants with the session's role.
+func (s *servers) grantsRemedy(ctx context.Context) string {
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	rights := &postgres.RightsError{Missing: []string{"USAGE ON SCHEMA fencedstore"}} // all rights of a service have one remedy
+	if err := s.pool.QueryRow(ctx, "select quote_ident(current_user)").Scan(&rights.Role); err != nil {
+		return runGrants
+	}
+	return rehearsal.RemedyFor(rights, runGrants)
 }
 
 // postgresDatabase implements [database]. Its pool is in servers, because --once and PGOPTIONS use it too.

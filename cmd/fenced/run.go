@@ -17,6 +17,7 @@ import (
 	"github.com/fenced-go/fenced/cmd/fenced/internal/runner"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/userinput"
 )
 
@@ -55,7 +56,11 @@ func newRun(s *servers) *cobra.Command {
 			if err := f.check(s, args[0]); err != nil {
 				return err
 			}
-			return runner.Run(cmd.Context(), f.config(s, args[0]), args[1:])
+			err := runner.Run(cmd.Context(), f.config(s, args[0]), args[1:])
+			if errors.Is(err, postgres.ErrRights) && s.pool != nil {
+				return errors.New(strings.Replace(err.Error(), runGrants, s.grantsRemedy(cmd.Context()), 1))
+			}
+			return err
 		},
 	}
 	f.addTo(cmd.Flags())
