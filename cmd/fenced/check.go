@@ -132,19 +132,21 @@ func (r *report) checkOptionalFunctions(ctx context.Context, store *postgres.Sto
 }
 
 // checkPausedHolders finds what a frozen holder keeps. Where claims cannot evict, the library limits
-// idle transactions by itself.
+// idle transactions by itself, but not those of other clients.
 func (r *report) checkPausedHolders(ctx context.Context, store *postgres.Store, pool *pgxpool.Pool) error {
+	const setLimit = "set idle_in_transaction_session_timeout for the role"
+	idleText, idleRemedy := noIdleLimit, setLimit+", or IdleTimeout in the program"
 	if err := store.CheckEviction(ctx); errors.Is(err, postgres.ErrRights) {
 		text := fmt.Sprintf("a paused holder can delay its successor, and Go programs limit an idle transaction to %v: %v", postgres.DefaultIdleTimeout, err)
 		remedy := rehearsal.RemedyFor(err, runGrants)
 		r.add(inPostgres, fencedlock.Warning, "rights", strings.TrimSuffix(text, ": "+remedy), remedy)
-		return nil
+		idleText, idleRemedy = "psql and other jobs of fenced run have no idle limit, so a frozen job keeps its row locks", setLimit
 	}
 	var unlimited bool // transaction_timeout is new in version 17
 	err := pool.QueryRow(ctx, `select current_setting('idle_in_transaction_session_timeout') = '0'
 		and coalesce(current_setting('transaction_timeout', true), '0') = '0'`).Scan(&unlimited)
 	if unlimited {
-		r.add(inPostgres, fencedlock.Warning, "idle", noIdleLimit, "set idle_in_transaction_session_timeout for the role, or IdleTimeout in the program")
+		r.add(inPostgres, fencedlock.Warning, "idle", idleText, idleRemedy)
 	}
 	return err
 }
