@@ -46,9 +46,10 @@ func TestCrontabOfTheManual(t *testing.T) {
 				p := testenv.Start(t, s.command("PATH=$PATH:/usr/sbin exec unshare --mount --uts --pid --fork --kill-child --mount-proc sh host "+host))
 				defer func() { t.Logf("%s: %s", host, p.Output()) }()
 			}
-			testenv.Eventually(t, within, "both hosts have started both runs of both jobs", func() bool {
+			runs := 4 + 2 + failures // an outer run for each host and job, and an inner run for each attempt
+			testenv.Eventually(t, within, "both hosts have started all their runs", func() bool {
 				stats, _ := s.redis.Do(t, "INFO", "commandstats").(string)
-				return regexp.MustCompile(`cmdstat_cluster(\|slots)?:calls=8,`).MatchString(stats)
+				return regexp.MustCompile(fmt.Sprintf(`cmdstat_cluster(\|slots)?:calls=%d,`, runs)).MatchString(stats)
 			})
 			testenv.Eventually(t, within, "both have ended", func() bool {
 				clients, _ := s.redis.Do(t, "CLIENT", "LIST").(string)

@@ -74,7 +74,7 @@ func TestScriptOfTheManualBillsOnce(t *testing.T) {
 	t.Parallel()
 	s := newShell(t).withPostgres()
 	s.sql("create table customer as select 1 id; create table invoice (id int, day date); select fencedstore.protect('invoice', 'a b')")
-	s.write("bill.sql", manualBlock(t, "FENCED_ONCE_KEY")+`\! echo committed; sleep 600`)
+	s.write("bill.sql", manualBlock(t, "fencedstore.once(")+`\! echo committed; sleep 600`)
 	const run = "fenced run 'a b' --ttl 3s --once 2001-02-03 --pg-env -- psql -X -v ON_ERROR_STOP=1 -f bill.sql"
 	p := s.start(run, "committed")
 	must(t, syscall.Kill(p.Pid(), syscall.SIGKILL))
@@ -89,7 +89,7 @@ func TestScriptOfTheManualBillsOnce(t *testing.T) {
 // manualScriptWith returns the manual's bill.sql with other work.
 func manualScriptWith(t *testing.T, work string) string {
 	t.Helper()
-	return regexp.MustCompile("INSERT INTO invoice.*").ReplaceAllLiteralString(manualBlock(t, "FENCED_ONCE_KEY"), work)
+	return regexp.MustCompile("INSERT INTO invoice.*").ReplaceAllLiteralString(manualBlock(t, "fencedstore.once("), work)
 }
 
 // withRole makes all clients use a role that may call only functions, which are separated by spaces.
@@ -280,18 +280,68 @@ func TestTickAfterTheCommitKeepsTheExitOfALaterStep(t *testing.T) {
 	s.want("FENCED_POSTGRES= "+run+"echo again; fenced run job --once next -- ./missing; fenced run job --once next -- false; fenced runs", 0, "^fenced[^\n]*\nNAME.*succeeded +day [^\n]* 3\n")
 }
 
-// The lines of the crontab run as cron runs them, but with the test's own paths.
+// manualJobs returns the commands of the manual's crontab as cron runs them on day, but with the test's own paths.
+func manualJobs(t *testing.T, day string) (jobs []string) {
+	t.Helper()
+	for _, m := range regexp.MustCompile(`(?m)^\S+ \S+ \* \* \* (.*)`).FindAllStringSubmatch(manualBlock(t, "* * *"), -1) {
+		jobs = append(jobs, strings.NewReplacer(`\%`, "%", "/srv/billing/", "", "date", "date -d "+day).Replace(m[1]))
+	}
+	return jobs
+}
+
+// manualAlert returns the manual's command that checks the jobs.
+func manualAlert(t *testing.T) string {
+	t.Helper()
+	line, _, _ := strings.Cut(strings.TrimPrefix(manualBlock(t, "$ fenced runs"), "$ "), "\n")
+	return line
+}
+
+// withBilling adds the manual's bill.sql and its tables.
+func (s *shell) withBilling() *shell {
+	s.sql("create table customer as select 1 id; create table invoice (id int, day date); select fencedstore.protect('invoice', 'billing')")
+	s.write("bill.sql", manualBlock(s.t, "fencedstore.once("))
+	return s
+}
+
+func TestAlertOfTheManualShowsALostNight(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	for cause, lose := range map[string]func(s *shell, job string){
+		"Postgres is down": func(s *shell, job string) {
+			s.want("FENCED_POSTGRES=127.0.0.1:1 "+job, 125, "cannot use Postgres")
+		},
+		"the lock stays held": func(s *shell, job string) {
+			holder := s.start("fenced run billing -- "+untilGo, "ready")
+			s.want(job+" & until fenced status billing --json | jq -e '.waiters > 0'; do sleep .05; done; kill $!; wait $!", 143, "")
+			s.write("go", "")
+			s.wantExit(holder, 0, "done")
+		},
+		"the lock's holder is asked to end": func(s *shell, job string) {
+			s.write("psql", `trap "exit 0" TERM; kill $(fenced status billing --json | jq -r '.holder | split("/")[1]'); while :; do sleep .05; done`)
+			s.want(job+"; code=$?; rm psql; exit $code", 143, "no success")
+		},
+	} {
+		t.Run(cause, func(t *testing.T) {
+			t.Parallel()
+			s := newShell(t).withPostgres().withBilling()
+			lost := manualJobs(t, "2001-02-03")[0]
+			lose(s, lost)
+			s.want(manualJobs(t, "2001-02-04")[0], 0, "^$")
+			s.want(manualAlert(t), 1, `"billing/charge" has failed with the key "2001-02-03"`)
+			s.want(lost+" && "+manualAlert(t), 0, "^NAME[^\n]*\nbilling/charge +succeeded[^\n]*\n$")
+			if got := s.sql("select day::text from invoice order by day"); got != "[[2001-02-03] [2001-02-04]]" {
+				t.Errorf("got the days %s, want each once", got)
+			}
+		})
+	}
+}
+
 func TestJobsOfTheManualShareALock(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	s := newShell(t).withPostgres()
-	s.sql("create table customer as select 1 id; create table invoice (id int, day date); select fencedstore.protect('invoice', 'billing')")
-	s.write("bill.sql", manualBlock(t, "FENCED_ONCE_KEY"))
-	var tick string
-	for _, m := range regexp.MustCompile(`(?m)^\S+ \S+ \* \* \* (.*)`).FindAllStringSubmatch(manualBlock(t, "* * *"), -1) {
-		tick += strings.NewReplacer(`\%`, "%", "/srv/billing/", "", "date", "date -d 2001-02-03").Replace(m[1]) + " & "
-	}
-	check, _, _ := strings.Cut(strings.TrimPrefix(manualBlock(t, "$ fenced runs"), "$ "), "\n")
+	s := newShell(t).withPostgres().withBilling()
+	tick := strings.Join(manualJobs(t, "2001-02-03"), " & ") + " & "
+	check := manualAlert(t)
 
 	s.write("remind.sql", "SELECT 1 / 0;")
 	s.want(tick+tick+"wait; fenced run billing -- true; "+check, 1, `billing/charge +succeeded .*"billing/remind" has not succeeded`)
