@@ -21,8 +21,9 @@ import (
 //
 // fn must send what belongs to the transaction through tx: anything else is not guarded.
 //
-// A lock that fn takes guards tx too, if it has this store among its Stores. Send the statements
-// with that lock's context; see "Locks inside a transaction" below.
+// A lock that fn takes guards tx too, if its Stores have a Store or SQLStore of this database, or a
+// type that embeds one. Send the statements with that lock's context; see "Locks inside a
+// transaction" below.
 //
 // Savepoints (tx.Begin) are fine. If fn calls tx.Commit, InTx returns the result of that commit. If
 // fn calls tx.Rollback, InTx returns fn's error or pgx.ErrTxClosed. COMMIT, ROLLBACK and similar
@@ -65,9 +66,12 @@ import (
 //
 // A lock that is taken inside a transaction guards it from the first statement that has the lock's
 // context. The guard lasts until the transaction ends, even if the lock is released sooner. InTx
-// ignores all other fences in a statement's context: those of earlier locks, and of locks without
-// this store. A [Repo], a handle from [OpenSQL] and DoTx take those fences too.
+// ignores all other fences in a statement's context: those of earlier locks, of released locks, and
+// of locks without such a store. A [Repo], a handle from [OpenSQL] and DoTx take those fences too.
 //
+//   - The lock's next holder waits for the transaction, and may evict it. So commit soon after the
+//     release.
+//   - After SET LOCAL ROLE, the guard needs that role to have the rights of a service.
 //   - Inside a savepoint, the guard is repeated after a rollback to an earlier savepoint, and at
 //     the commit. Send ROLLBACK TO by itself, or it is an [ErrSavepoint].
 //   - If the same resource is locked again before the transaction ends, the transaction blocks that

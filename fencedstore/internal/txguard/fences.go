@@ -40,6 +40,8 @@ type Database struct {
 	Package guard.Package
 	// IsHere reports whether a store is known to claim in this database. Nil knows no store.
 	IsHere func(fencedstore.Claimer) bool
+	// MayBeHere reports whether a store is for this kind of database. Only TakenInside needs it.
+	MayBeHere func(fencedstore.Claimer) bool
 	// ErrSavepoint is the store's error for a guard that a rollback would drop.
 	ErrSavepoint error
 }
@@ -73,8 +75,8 @@ func (db Database) Fences(ctx context.Context) Fences {
 }
 
 // TakenInside returns the [Source] of a transaction that begins now with ctx, and was given its
-// fences as arguments. Only a lock that is acquired later, and claims here, joins that transaction:
-// the caller has chosen among the earlier locks.
+// fences as arguments. Only a lock that is acquired later, and may claim here, joins that
+// transaction: the caller has chosen among the earlier locks.
 func (db Database) TakenInside(ctx context.Context) Source {
 	began := lockorder.Now()
 	return func(statement context.Context) Fences {
@@ -82,12 +84,18 @@ func (db Database) TakenInside(ctx context.Context) Source {
 			return Fences{}
 		}
 		fs := Fences{revision: fencedstore.RevisionOf(statement)}
+		var optional []fencedstore.Fence
 		for _, t := range slices.Concat(fencedstore.Tenures(statement)) {
 			earlier := lockorder.AcquiredBefore(t.Lease, began) || fencedstore.LeaseOf(ctx, t.Fence) != nil
-			if !earlier && db.claimedHere(t) && !t.Lease.Released() {
+			switch {
+			case earlier, t.Lease == nil, t.Lease.Released():
+			case db.claimedHere(t):
 				fs.All, fs.Lease = append(fs.All, t.Fence), t.Lease
+			case slices.ContainsFunc(t.Lease.Stores(), db.MayBeHere):
+				optional, fs.Lease = append(optional, t.Fence), t.Lease
 			}
 		}
+		fs.All, fs.Optional = append(fs.All, optional...), len(optional)
 		return fs
 	}
 }
