@@ -72,7 +72,7 @@ type committer struct {
 	sess   *session // whose turn it has
 	op     string
 	f      fencedstore.Fence
-	writes []*write // those that have not failed by themselves
+	writes []*pendingWrite // those that have not failed by themselves
 
 	base       State
 	remembered bool   // base was not read for this commit, and may be outdated
@@ -134,7 +134,7 @@ func (c *committer) prepare(ctx context.Context) error {
 		return nil
 	}
 	c.prepared = c.base.etag
-	writes := slices.DeleteFunc(slices.Clone(c.writes), func(w *write) bool { return w.Prepare == nil })
+	writes := slices.DeleteFunc(slices.Clone(c.writes), func(w *pendingWrite) bool { return w.Prepare == nil })
 	return parallel.Each(ctx, len(writes), object.MaxParallel, func(i int) error {
 		writes[i].Prepare(ctx)
 		return nil

@@ -16,8 +16,8 @@ import (
 // maxGroup bounds the writes that share one commit.
 const maxGroup = 1024
 
-// write is a Write on its way.
-type write struct {
+// pendingWrite is a Write waiting for its group commit.
+type pendingWrite struct {
 	Write
 
 	ctx context.Context //nolint:containedctx // the caller's; its group has another
@@ -26,7 +26,7 @@ type write struct {
 	err error
 }
 
-func (w *write) apply(ctx context.Context, d *register.Draft) error {
+func (w *pendingWrite) apply(ctx context.Context, d *register.Draft) error {
 	if err := bucket.Ended(w.ctx); err != nil {
 		return guard.WithCause(w.ctx, err)
 	}
@@ -45,10 +45,10 @@ type groupResult struct {
 }
 
 // newQueue returns the queue in which writes to a resource gather while a commit is in flight.
-func (r *Registers) newQueue(resource string) *group.Queue[*write, groupResult] {
-	return &group.Queue[*write, groupResult]{
+func (r *Registers) newQueue(resource string) *group.Queue[*pendingWrite, groupResult] {
+	return &group.Queue[*pendingWrite, groupResult]{
 		MaxSize: maxGroup, MaxDelay: time.Minute,
-		Send: func(ctx context.Context, seal func() []*write) (result groupResult) {
+		Send: func(ctx context.Context, seal func() []*pendingWrite) (result groupResult) {
 			defer func() { result.panicked = recover() }()
 			return groupResult{err: r.commitGroup(ctx, resource, seal)}
 		},
@@ -59,10 +59,10 @@ func (r *Registers) newQueue(resource string) *group.Queue[*write, groupResult] 
 func (r *Registers) Commit(ctx context.Context, op string, f fencedstore.Fence, changes Write) error {
 	sess := r.sessions.enter(f.Resource)
 	defer r.sessions.leave(sess)
-	w := &write{Write: changes, ctx: ctx, op: op, f: f}
+	w := &pendingWrite{Write: changes, ctx: ctx, op: op, f: f}
 	if done, ok := sess.queue.TryAlone(); ok {
 		defer done()
-		if err := r.commitGroup(ctx, f.Resource, func() []*write { return []*write{w} }); err != nil {
+		if err := r.commitGroup(ctx, f.Resource, func() []*pendingWrite { return []*pendingWrite{w} }); err != nil {
 			return err
 		}
 		return w.err
@@ -89,7 +89,7 @@ func (r *Registers) Queued(resource string) int {
 }
 
 // commitGroup waits for the turn, and commits the writes that have gathered by then, fence by fence.
-func (r *Registers) commitGroup(ctx context.Context, resource string, seal func() []*write) error {
+func (r *Registers) commitGroup(ctx context.Context, resource string, seal func() []*pendingWrite) error {
 	sess, err := r.sessions.begin(ctx, resource)
 	if err != nil {
 		return err
@@ -97,14 +97,14 @@ func (r *Registers) commitGroup(ctx context.Context, resource string, seal func(
 	defer r.sessions.end(sess)
 	for writes := seal(); len(writes) > 0; {
 		f := writes[0].f
-		r.commitAll(ctx, sess, slices.DeleteFunc(slices.Clone(writes), func(w *write) bool { return w.f != f }))
-		writes = slices.DeleteFunc(writes, func(w *write) bool { return w.f == f })
+		r.commitAll(ctx, sess, slices.DeleteFunc(slices.Clone(writes), func(w *pendingWrite) bool { return w.f != f }))
+		writes = slices.DeleteFunc(writes, func(w *pendingWrite) bool { return w.f == f })
 	}
 	return nil
 }
 
 // commitAll commits writes with one fence, and sets their errors.
-func (r *Registers) commitAll(ctx context.Context, sess *session, writes []*write) {
+func (r *Registers) commitAll(ctx context.Context, sess *session, writes []*pendingWrite) {
 	c := &committer{r: r, sess: sess, op: writes[0].op, f: writes[0].f, writes: writes}
 	if len(writes) > 1 {
 		c.op = "commit"
@@ -115,7 +115,7 @@ func (r *Registers) commitAll(ctx context.Context, sess *session, writes []*writ
 		case err == nil, w.err != nil && !errors.Is(w.err, fencedstore.ErrNotFound):
 		case len(writes) > 1 && errors.Is(err, register.ErrTooLarge): // some may fit
 			w.err = nil
-			r.commitAll(ctx, sess, []*write{w})
+			r.commitAll(ctx, sess, []*pendingWrite{w})
 		default: // also for a key that was missed: a write of the group may have deleted it
 			w.err = err
 		}
