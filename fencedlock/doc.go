@@ -2,7 +2,7 @@
 // grows with every tenure, and that a store can check.
 //
 // A lock says who should work. It cannot stop a holder that is paused for longer than its lease,
-// and then carries on. A store that checks the fence can: docs/guarantees.md shows how.
+// and then carries on. A store that checks the fence can: [docs/guarantees.md] shows how.
 //
 // Most programs need only [New] and [Locker.Do]:
 //
@@ -153,11 +153,11 @@
 //
 // A node of a quorum also lists the quorums that use it in <prefix>quorums. A Locker with waiters
 // listens on the channel <prefix>wake:<id>, or in a Cluster of Redis 7 or newer on
-// <prefix>{<resource>}:wake:<id>. docs/redis.md has the ACL rights.
+// <prefix>{<resource>}:wake:<id>. [docs/redis.md] has the ACL rights.
 //
 // # Errors
 //
-// Match these with [errors.Is]; docs/errors.md has their remedies.
+// Match these with [errors.Is]; [docs/errors.md] has their remedies.
 //
 //   - [ErrHeld]: somebody else has the lock, which is normal.
 //   - [ErrLost]: this holder had the lock and has lost it.
@@ -180,4 +180,8 @@
 // and a connection for wake-ups; in a Cluster or a quorum, one of each for every node. A quorum
 // also has a goroutine for each node during a call, and some that withdraw late grants. Calls that
 // wait for slots share a goroutine for each slot.
+//
+// [docs/errors.md]: https://github.com/fenced-go/fenced/blob/main/docs/errors.md
+// [docs/guarantees.md]: https://github.com/fenced-go/fenced/blob/main/docs/guarantees.md
+// [docs/redis.md]: https://github.com/fenced-go/fenced/blob/main/docs/redis.md
 package fencedlock

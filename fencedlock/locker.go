@@ -54,7 +54,7 @@ type Locker struct {
 // Any go-redis hook that works with redis.Script.Run works here, also if it is added later. A
 // go-redis hook must wait for the command that it forwards. A hook that rewrites keys must do so in
 // the same way for every context; large sets need it to rewrite pipelines too. See
-// docs/internals/dependencies.md.
+// [docs/internals/dependencies.md].
 //
 // The caller closes rdb, after the Locker. The Locker uses a *redis.Client through a copy that
 // shares its connections. The copy honours deadlines whatever ContextTimeoutEnabled says, and
@@ -71,6 +71,8 @@ type Locker struct {
 //
 // New returns an [ErrInvalidArgument] for a nil client and for options that
 // cannot be used.
+//
+// [docs/internals/dependencies.md]: https://github.com/fenced-go/fenced/blob/main/docs/internals/dependencies.md
 func New(rdb redis.UniversalClient, opts *Options) (*Locker, error) {
 	if isNil(rdb) {
 		return nil, invalid("rdb", "is nil")

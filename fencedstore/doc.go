@@ -2,7 +2,7 @@
 // refuses the writes of a holder that has lost its lock.
 //
 // A lock cannot do that. Its holder may be paused for longer than the lease, and then carry on;
-// docs/guarantees.md shows the sequence.
+// [docs/guarantees.md] shows the sequence.
 //
 // Every tenure has a [Fence]. Its holder claims the fence at the store before reading
 // anything, and shows it with every write. The store keeps one high-water mark per
@@ -35,4 +35,6 @@
 // [Store] and run package storetest, whose cases each check one rule of this contract. There are
 // adapters in postgres, mysql, s3compat, filestore, redisstore and memstore. httpfence carries fences to
 // other services, and leader issues them without Redis.
+//
+// [docs/guarantees.md]: https://github.com/fenced-go/fenced/blob/main/docs/guarantees.md
 package fencedstore

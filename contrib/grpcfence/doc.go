@@ -7,9 +7,12 @@
 // stream keeps the fences that it was opened with, and each of its writes is checked.
 //
 // A fence is a secret, but it does not authenticate the caller: use TLS, and authenticate callers
-// as usual. In the main module, docs/stores.md has the limits, and docs/internals/formats.md the
+// as usual. In the main module, [docs/stores.md] has the limits, and [docs/internals/formats.md] the
 // wire format.
 //
 // grpc-go plans to lower its default limit for headers to 8 KB, so set grpc.MaxHeaderListSize at a
 // service that gets large sets of fences.
+//
+// [docs/internals/formats.md]: https://github.com/fenced-go/fenced/blob/main/docs/internals/formats.md
+// [docs/stores.md]: https://github.com/fenced-go/fenced/blob/main/docs/stores.md
 package grpcfence

@@ -1,6 +1,6 @@
 // Package otelfence reports locks and stores to OpenTelemetry, as metrics and spans. Call [New]
 // once, and give [Telemetry.Hooks] to each Locker. alerts.yaml has Prometheus rules, and
-// dashboard.json is for Grafana. docs/operating.md in the main module says what to do when an alert
+// dashboard.json is for Grafana. [docs/operating.md] in the main module says what to do when an alert
 // fires.
 //
 // # Metrics
@@ -102,4 +102,6 @@
 //
 // A process that crashes, is killed or is no longer a target still loses its last events. Its
 // successor reports an eviction, but cannot tell an expired lock from a released one.
+//
+// [docs/operating.md]: https://github.com/fenced-go/fenced/blob/main/docs/operating.md
 package otelfence

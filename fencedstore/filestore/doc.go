@@ -7,8 +7,8 @@
 //
 // [Store.Forget] removes the records of finished resources, and [Store.Check] looks at the set-up.
 //
-// The store's records are in the subdirectory .fenced; docs/internals/formats.md has their layout.
-// docs/stores.md has a complete program.
+// The store's records are in the subdirectory .fenced; [docs/internals/formats.md] has their layout.
+// [docs/stores.md] has a complete program.
 //
 // # Permissions
 //
@@ -67,4 +67,7 @@
 //     inherit the outer store's marks, so end the outer holders before you split a store.
 //   - An empty .fenced.RANDOM appears briefly in the root at the first claim, and beside new files
 //     where O_TMPFILE or /proc is missing. A crash can leave it there.
+//
+// [docs/internals/formats.md]: https://github.com/fenced-go/fenced/blob/main/docs/internals/formats.md
+// [docs/stores.md]: https://github.com/fenced-go/fenced/blob/main/docs/stores.md
 package filestore

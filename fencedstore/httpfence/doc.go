@@ -5,5 +5,8 @@
 // errors with [WriteError]. The service's own store checks the fence.
 //
 // A fence is a secret, but it does not authenticate the caller: use TLS, and authenticate callers
-// as usual. docs/stores.md has the limits, and docs/internals/formats.md the wire format.
+// as usual. [docs/stores.md] has the limits, and [docs/internals/formats.md] the wire format.
+//
+// [docs/internals/formats.md]: https://github.com/fenced-go/fenced/blob/main/docs/internals/formats.md
+// [docs/stores.md]: https://github.com/fenced-go/fenced/blob/main/docs/stores.md
 package httpfence

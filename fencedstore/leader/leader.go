@@ -10,7 +10,9 @@
 // the elector is restored. They are also far below IDs from a clock, so one Forget makes them stale
 // on every new resource.
 //
-// docs/quorum.md links to a recipe for each elector.
+// [docs/quorum.md] links to a recipe for each elector.
+//
+// [docs/quorum.md]: https://github.com/fenced-go/fenced/blob/main/docs/quorum.md
 package leader
 
 import (

@@ -11,7 +11,7 @@
 //	})
 //
 // Package migrations/mysql has the two tables that it needs. [Protect] makes the server refuse writes
-// that lack the lock's context. docs/mysql.md is the manual.
+// that lack the lock's context. [docs/mysql.md] is the manual.
 //
 // # How it works
 //
@@ -30,7 +30,7 @@
 // For a holder that has not been overtaken, a wrapped handle gives the same rows, results and
 // errors as a bare one. Under a fence there are these exceptions:
 //
-//   - Statements that could end the guard are an ErrInvalidArgument; docs/mysql.md lists them. So
+//   - Statements that could end the guard are an ErrInvalidArgument; [docs/mysql.md] lists them. So
 //     is a statement with a typing error in its first word, which never reaches the server.
 //   - After the server has rolled a transaction back, its later statements are an [ErrRolledBack].
 //   - A statement outside a transaction runs in one. Several statements in one text succeed or fail
@@ -76,4 +76,6 @@
 // At repeatable read, which is the default, a transaction that has read before it took the lock
 // cannot see what the last holder wrote. Its next plain SELECT, or else its Commit, is an
 // ErrInvalidArgument. Use sql.LevelReadCommitted for such transactions.
+//
+// [docs/mysql.md]: https://github.com/fenced-go/fenced/blob/main/docs/mysql.md
 package mysql

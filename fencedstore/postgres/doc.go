@@ -73,4 +73,8 @@
 // Most programs need none of the other ways to guard a write: [Store.Exec], [Store.SendBatch],
 // [Guard], [GuardSQL], their forms for several fences, and the row mode of [RowTable]. [RunOnce]
 // and [Queue] need no lock. [docs/postgres.md] covers the server's set-up, eviction and poolers.
+//
+// [docs/errors.md]: https://github.com/fenced-go/fenced/blob/main/docs/errors.md
+// [docs/guarantees.md]: https://github.com/fenced-go/fenced/blob/main/docs/guarantees.md
+// [docs/postgres.md]: https://github.com/fenced-go/fenced/blob/main/docs/postgres.md
 package postgres

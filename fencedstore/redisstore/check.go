@@ -13,7 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 )
 
-// ErrEviction says that the server may evict marks.
+// ErrEviction says that the server may evict marks. If it has the locks too, only noeviction is safe.
 var ErrEviction = errors.New("redisstore: maxmemory-policy must be noeviction or volatile-*")
 
 // Check returns [ErrEviction] if a primary can evict keys that have no TTL, and Redis's NOPERM if the

@@ -5,7 +5,7 @@
 // failover, or a restart without appendfsync always, can lose a claim together with the writes
 // after it. The previous holder can then write again until the next claim.
 //
-// docs/stores.md shows its use, and docs/internals/formats.md has the key layout.
+// [docs/stores.md] shows its use, and [docs/internals/formats.md] has the key layout.
 //
 // # Differences from TxPipelined
 //
@@ -48,4 +48,7 @@
 // Options.ReceiptTTL. They stay in the mark's hash until the caller's next write or the next claim.
 //
 // Ring clients are refused, and go-redis hooks that rewrite keys are not supported.
+//
+// [docs/internals/formats.md]: https://github.com/fenced-go/fenced/blob/main/docs/internals/formats.md
+// [docs/stores.md]: https://github.com/fenced-go/fenced/blob/main/docs/stores.md
 package redisstore

@@ -6,5 +6,7 @@
 // The protocol only carries a fence. The receiving service's own store checks it, inside the
 // write: a check in middleware would be outdated by the time that a paused handler writes.
 //
-// docs/internals/formats.md specifies the wire format.
+// [docs/internals/formats.md] specifies the wire format.
+//
+// [docs/internals/formats.md]: https://github.com/fenced-go/fenced/blob/main/docs/internals/formats.md
 package remote

@@ -18,7 +18,7 @@
 // Publish commits a multipart upload in the register before it completes the upload, and a claim
 // finishes every upload that it finds there. In the private layout, small values live in the
 // register itself. Larger ones are uploaded to names that are used once, and become visible when
-// the register refers to them. docs/s3.md is the manual, and docs/internals/s3-layout.md describes
+// the register refers to them. [docs/s3.md] is the manual, and [docs/internals/s3-layout.md] describes
 // all that is stored.
 //
 // # Guarantees
@@ -39,7 +39,7 @@
 //
 // It protects only against writers that use this package. Restrict the credentials
 // of holders so that they cannot bypass it: on AWS a bucket policy can demand
-// s3:if-match or s3:if-none-match for the registers, see docs/s3.md.
+// s3:if-match or s3:if-none-match for the registers, see [docs/s3.md].
 //
 // A call guards only the fence that it is given, and not the other fences of its context. Under
 // DoMany or nested locks, the loss of another lock does not make S3 refuse the write.
@@ -102,4 +102,7 @@
 // each other's changes: a commit that loses a race is applied again, on top of the winner's. If two
 // of them put the same key, one of the two values remains. If two Stores publish the same key at
 // once, one call may fail with [ErrContended].
+//
+// [docs/internals/s3-layout.md]: https://github.com/fenced-go/fenced/blob/main/docs/internals/s3-layout.md
+// [docs/s3.md]: https://github.com/fenced-go/fenced/blob/main/docs/s3.md
 package s3compat

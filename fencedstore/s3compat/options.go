@@ -59,9 +59,9 @@ type Options struct {
 	// MinPartSize.
 	PartSize int
 	// AttemptTimeout bounds one request, after which it is sent again. A request that transfers a
-	// value or a page, or writes a register, gets one more second for each 64 KiB. After a timeout,
-	// it gets twice that, also for the store's other slow transfers. On a link so slow that first
-	// tries time out, values are sent twice: raise AttemptTimeout.
+	// value or a page, or writes a register, gets one more second for each 64 KiB. A retry after a
+	// timeout gets twice as long, and longer while other slow transfers run. On a link so slow that
+	// first tries time out, values are sent twice: raise AttemptTimeout.
 	// Zero means DefaultAttemptTimeout; the least is a millisecond.
 	AttemptTimeout time.Duration
 	// SettleTimeout bounds how long a request is repeated while the store is down or

@@ -42,6 +42,8 @@ type PublishOptions struct {
 // resources do not fence each other. There is no fenced delete, and several keys change one by one.
 // Concurrent calls for one key take turns. Under one fence, 128 calls run at once and the others wait.
 //
+// The one exception is a provider that needs many minutes to join an upload: see [docs/s3.md].
+//
 // The object is a multipart upload, so its ETag is not the MD5 of its content. The first call of a
 // Store tests in about ten requests that the store completes an upload only once.
 //
@@ -54,6 +56,8 @@ type PublishOptions struct {
 //
 // After a [fencedstore.ErrUnknownOutcome] the object may have changed, or may still change until
 // the next claim or the next Publish of the key returns. After any other error it has not changed.
+//
+// [docs/s3.md]: https://github.com/fenced-go/fenced/blob/main/docs/s3.md
 func (s *Store) Publish(ctx context.Context, f fencedstore.Fence, key string, body io.Reader, opts *PublishOptions) error {
 	const op = "publish"
 	opts = cmp.Or(opts, new(PublishOptions))

@@ -57,14 +57,14 @@ type Found struct {
 // Objects of fences newer than f are never found.
 //
 // First end all programs that write or collect, restore what you can from a backup, and see
-// [Store.PreviewRepair]. docs/s3.md has the steps. Repair lists all objects of the resource, and reads
+// [Store.PreviewRepair]. [docs/s3.md] has the steps. Repair lists all objects of the resource, and reads
 // and writes all its pages. It does not look at the objects of [Store.Publish]. Errors are those of
 // [Store.Update].
 //
 // Special cases:
 //   - Repair compares sizes, not checksums. If reading a value is an [ErrCorrupt] that the report does
 //     not list, and you cannot restore the value, delete its object: $data in the shell recipe of
-//     docs/internals/s3-layout.md. Repair then sees it as missing, and offers its predecessors.
+//     [docs/internals/s3-layout.md]. Repair then sees it as missing, and offers its predecessors.
 //   - If you restore a missing object later, acquire the lock anew and call Repair again. GC keeps the
 //     object until then.
 //   - A second Repair brings back the found values that you have deleted, unless a GC after
@@ -72,6 +72,9 @@ type Found struct {
 //   - A GC does not notice a missing value and removes its predecessor. A GC that has begun can still
 //     delete what Repair revives.
 //   - To start over, call Repair and then [Batch.Clear]. If only pages are lost, Clear is enough.
+//
+// [docs/internals/s3-layout.md]: https://github.com/fenced-go/fenced/blob/main/docs/internals/s3-layout.md
+// [docs/s3.md]: https://github.com/fenced-go/fenced/blob/main/docs/s3.md
 func (s *Store) Repair(ctx context.Context, f fencedstore.Fence) (Repaired, error) {
 	const op = "repair"
 	if err := s.checkWritable(ctx, f); err != nil {

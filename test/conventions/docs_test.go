@@ -183,6 +183,30 @@ func TestCodeNamesPagesThatExist(t *testing.T) {
 	}
 }
 
+// pkg.go.dev shows a page's bare name as text.
+func TestPublicCommentsLinkThePagesThatTheyName(t *testing.T) {
+	t.Parallel()
+	public := regexp.MustCompile(`^(fencedlock|fencedstore|migrations|contrib)/`)
+	pageName := regexp.MustCompile(`docs/[\w/-]+\.md`)
+	for _, name := range filesWith(t, ".go") {
+		if !public.MatchString(name) || strings.Contains(name, "/internal/") || strings.HasSuffix(name, "_test.go") {
+			continue
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(root, name), nil, parser.ParseComments)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, group := range file.Comments {
+			links := new(comment.Parser).Parse(group.Text()).Links
+			for _, page := range pageName.FindAllString(group.Text(), -1) {
+				if !slices.ContainsFunc(links, func(l *comment.LinkDef) bool { return l.Used && strings.HasSuffix(l.URL, "/"+page) }) {
+					t.Errorf("%s names %s without a link", name, page)
+				}
+			}
+		}
+	}
+}
+
 func TestReadmeListsEveryPageForUsers(t *testing.T) {
 	t.Parallel()
 	_, table, _ := strings.Cut(text(t, "README.md"), "## Documentation")
