@@ -89,6 +89,7 @@ linters:
           allow:
             - $gostd
             - github.com/fenced-go/fenced/fencedstore
+            - github.com/fenced-go/fenced/internal/completion
             - github.com/fenced-go/fenced/internal/testenv
             - github.com/aws/aws-sdk-go-v2
             - github.com/aws/smithy-go
