@@ -1,8 +1,10 @@
 package s3compat_test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"maps"
 	"net/http"
 	"net/http/httptest"
@@ -12,6 +14,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 )
 
@@ -54,6 +57,8 @@ func TestSuccessorCompletesNoUploadThatItsWriterIsAborting(t *testing.T) {
 		var claimed atomic.Bool
 		store := s.rejecting(func(r *http.Request) (int, string) {
 			if asksToAbort(r) {
+				s.wantWaiting(s.bob)
+				s3compat.SetNow(s.bob, fourMinutesLater)
 				s3test.WantErr(t, code, s.claimWithin(s.bob, s.newer, s3test.Within), nil)
 				claimed.Store(true)
 			}
@@ -68,6 +73,73 @@ func TestSuccessorCompletesNoUploadThatItsWriterIsAborting(t *testing.T) {
 		s.want(code, "old")
 		s.wantTidy(code)
 	}
+}
+
+// A store may still execute a completion that it has answered with 500.
+func TestClaimFailsUntilAWithdrawnUploadIsAborted(t *testing.T) {
+	t.Parallel()
+	s := fakeSite(t)
+	store := s.rejecting(func(r *http.Request) (int, string) {
+		if asksToComplete(r) || asksToAbort(r) {
+			return http.StatusInternalServerError, "InternalError"
+		}
+		return 0, ""
+	})
+	wantOnly(t, "publish", s.publish(store, s.older, "new"), fencedstore.ErrUnknownOutcome)
+	s3compat.SetNow(store, fourMinutesLater)
+	wantOnly(t, "a claim that cannot abort", s.claimWithin(store, s.newer, s3test.Within), fencedstore.ErrUnknownOutcome)
+	s.wantWaiting(s.bob)
+	if n := len(s.uploads()); n != 0 {
+		t.Errorf("%d uploads are open", n)
+	}
+}
+
+// versitygw answers 500 for a key that is a folder, and a job's deadline may be shorter than the retries.
+func TestWriterThatIsCancelledWhileTheStoreFailsBlocksNoClaimForGood(t *testing.T) {
+	t.Parallel()
+	s := fakeSite(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var completions atomic.Int64
+	store := s3test.Open(t, s3test.Rejecting(t, s.srv, func(r *http.Request) (int, string) {
+		if asksToComplete(r) && strings.HasSuffix(r.URL.Path, s.key) {
+			completions.Add(1)
+			return http.StatusInternalServerError, "InternalError"
+		}
+		if completions.Load() == bucket.MaxTries {
+			cancel()
+		}
+		return 0, ""
+	}), &s3compat.Options{Prefix: s.prefix})
+	wantOnly(t, "publish", store.Publish(ctx, s.older, s.key, strings.NewReader("new"), nil), fencedstore.ErrUnknownOutcome)
+	s.wantWaiting(store)
+	s3compat.SetNow(store, fourMinutesLater)
+	s3test.WantErr(t, "a claim after the time", s.claimWithin(store, s.newer, s3test.Within), nil)
+	s.want("afterwards", "old")
+	s.wantTidy("afterwards")
+}
+
+func TestRefusedWriterSeesThatAnotherProcessHasCompletedItsUpload(t *testing.T) {
+	t.Parallel()
+	s := fakeSite(t)
+	var completion atomic.Pointer[http.Request]
+	store := s3test.Open(t, s3test.Front(t, s.srv, func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		switch {
+		case !strings.HasSuffix(r.URL.Path, s.key):
+		case asksToComplete(r):
+			body, _ := io.ReadAll(r.Body)
+			copied := r.Clone(t.Context())
+			copied.Body = io.NopCloser(bytes.NewReader(body))
+			completion.Store(copied)
+			s3test.Answer(w, http.StatusForbidden, "AccessDenied")
+			return
+		case asksToAbort(r):
+			next.ServeHTTP(httptest.NewRecorder(), completion.Load())
+		}
+		next.ServeHTTP(w, r)
+	}), &s3compat.Options{Prefix: s.prefix})
+	s3test.WantErr(t, "publish", s.publish(store, s.older, "new"), nil)
+	s.want("afterwards", "new")
 }
 
 func TestClaimNamesTheCommandThatAbortsADeadWritersUpload(t *testing.T) {

@@ -21,7 +21,7 @@ type Facts struct {
 	Forgotten    bool // the register no longer has the record
 	Replaced     bool // an unfenced program has changed or deleted the previous object
 	DeleteMarker bool // the condition has failed although the key is free
-	Alone        bool // the caller is the writer, and each of its completions is known to have failed
+	Alone        bool // the caller is the writer, and each of its completions has had an error for its answer
 	OutOfRetries bool
 	WaitIsOver   bool // the record's time for waiting has passed
 }
@@ -34,13 +34,12 @@ const (
 	Done          Action = iota // the object has shown, or never will
 	Retry                       // send the completion again
 	DropCondition               // send it again without its condition
-	Withdraw                    // take the upload out of the register, then abort it
-	Abort                       // abort the upload, and decide again with the answer Ended
+	Withdraw                    // forbid further completions in the register, then abort the upload
 	Leave                       // fail, and leave the upload to the next claim
 	WaitForObject               // a completion may still run
 )
 
-// Next aborts only an upload that no completion can be joining. Some stores destroy the object otherwise.
+// Next withdraws only an upload that no completion can be joining. Some stores destroy the object otherwise.
 func Next(f Facts) Action {
 	mayPass := f.Answer == Busy || f.Answer == Broken
 	switch {
@@ -50,14 +49,12 @@ func Next(f Facts) Action {
 		return DropCondition
 	case mayPass && !f.OutOfRetries:
 		return Retry
-	case f.Alone && f.Answer != Busy:
+	case f.Answer == Invalid, f.Alone && f.Answer != Busy:
 		return Withdraw
 	case f.Answer == Ended && (f.Replaced || f.WaitIsOver):
 		return Done
 	case f.Answer == Ended:
 		return WaitForObject
-	case f.Answer == Invalid:
-		return Abort
 	}
 	return Leave
 }

@@ -24,7 +24,7 @@ func TestNext(t *testing.T) {
 		"the writer is denied":                  {Facts{Answer: Denied, Alone: true}, Withdraw},
 		"a claim is denied":                     {Facts{Answer: Denied}, Leave},
 		"the writer's upload is invalid":        {Facts{Answer: Invalid, Alone: true}, Withdraw},
-		"a claim finds it invalid":              {Facts{Answer: Invalid}, Abort},
+		"a claim finds it invalid":              {Facts{Answer: Invalid}, Withdraw},
 	} {
 		if got := Next(c.facts); got != c.want {
 			t.Errorf("%s: got action %d, want %d", name, got, c.want)

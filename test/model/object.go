@@ -22,7 +22,7 @@ type Object struct {
 	TrustsAnswer bool // the answer to a completion counts, without a look at the object
 	NeverGivesUp bool // a claim waits for the object without an end
 	AbortsLate   bool // a claim aborts when its retries are used up
-	AbortsFirst  bool // a writer whose completions have failed aborts without taking back its commit
+	AbortsFirst  bool // a writer whose completions have failed aborts without marking its record
 	KeepsRecord  bool // a write succeeds once its object shows, without the removal of its record
 }
 
@@ -60,6 +60,7 @@ type objectWriter struct {
 	next, over uint8 // what it writes, and the condition
 	upload     uploadPhase
 	sent       bool  // a completion is on its way
+	withdrawn  bool  // its record forbids completions
 	began      uint8 // how many uploads had begun, with this one
 }
 
@@ -114,6 +115,9 @@ func (m Object) claim(s objectState, i int, occurs objectOccurs) {
 		}
 		s.removeRecord(i)
 		occurs(s.after("%c aborts the recorded upload", i))
+	case w.at == objectFinishing && s.writers[w.finds-1].withdrawn:
+		w.at = objectAwaiting
+		occurs(s.abort(w.finds, i))
 	case w.at == objectFinishing:
 		s.writers[w.finds-1].sent, w.at = true, objectAwaiting
 		occurs(s.after("%c sends a completion of the recorded upload", i))
@@ -124,7 +128,7 @@ func (m Object) claim(s objectState, i int, occurs objectOccurs) {
 			case completion.Done:
 				to.removeRecord(i)
 				occurs(to.after("%c is done with the recorded upload", i))
-			case completion.Abort, completion.Withdraw:
+			case completion.Withdraw:
 				occurs(to.abort(w.finds, i))
 			}
 		}
@@ -208,10 +212,7 @@ func (m Object) write(s objectState, i int, occurs objectOccurs) {
 		if completion.Next(completion.Facts{Answer: completion.Broken, Alone: true, OutOfRetries: true}) != completion.Withdraw {
 			return
 		}
-		if !m.AbortsFirst {
-			s.record = 0
-		}
-		w.at = objectAborting
+		w.at, w.withdrawn = objectAborting, !m.AbortsFirst
 		occurs(s.after("%c gives up its upload", i))
 	case w.at == objectAborting:
 		w.at = objectFailed

@@ -691,15 +691,15 @@ var sabotages = []sabotage{
 	{
 		name:   "an upload is committed before it is completed",
 		file:   "fencedstore/s3compat/internal/publish/write.go",
-		text:   "if err := w.replaceRecord(ctx, w.record); err != nil {",
+		text:   "if err := w.commitUpload(ctx); err != nil {",
 		by:     "if err := error(nil); err != nil {",
 		caught: []catch{{s3Pkg, "TestClaimFinishesAPublishThatCrashedAtAnyStep"}},
 	},
 	{
 		name:   "a completion is judged by the object, not by its answer",
 		file:   "fencedstore/s3compat/internal/publish/finish.go",
-		text:   "if err != nil || shown.Write == sent.Write {",
-		by:     "if err != nil || answer == nil {",
+		text:   "c.facts.Shown = shown.Write == c.record.Write",
+		by:     "c.facts.Shown = answer == nil",
 		caught: []catch{{s3Pkg, "TestClaimWaitsForACompletionThatStillRuns"}},
 	},
 	{
@@ -712,15 +712,15 @@ var sabotages = []sabotage{
 	{
 		name:   "an upload is not aborted beside a completion without an answer",
 		file:   "fencedstore/s3compat/internal/publish/finish.go",
-		text:   "c.facts.Alone && !mayRun,",
-		by:     "c.facts.Alone || mayRun,",
+		text:   "c.facts.Alone = false",
+		by:     "",
 		caught: []catch{{s3Pkg, "TestSlowCompletionIsNeverAborted"}},
 	},
 	{
-		name:   "a writer takes back its commit before it aborts",
-		file:   "fencedstore/s3compat/internal/publish/write.go",
-		text:   "if err := w.replaceRecord(ctx, announced); err != nil {",
-		by:     "if err := error(nil); err != nil {",
+		name:   "a writer marks its record before it aborts",
+		file:   "fencedstore/s3compat/internal/publish/finish.go",
+		text:   "return c.amend(ctx, &withdrawn)",
+		by:     "return c.Bucket.AbortUpload(ctx, bucket.Upload{Key: c.key, ID: withdrawn.Upload})",
 		caught: []catch{{s3Pkg, "TestSuccessorCompletesNoUploadThatItsWriterIsAborting"}},
 	},
 	{

@@ -62,7 +62,8 @@ func (p *Publisher) sweep(ctx context.Context, t target, r *register.Record) {
 func (p *Publisher) finish(ctx context.Context, t target, r *register.Record) error {
 	shown, err := p.Bucket.Published(ctx, t.key)
 	if err == nil && shown.Write != r.Write {
-		err = (&completer{Publisher: p, target: t, record: r}).run(ctx)
+		c := &completer{Publisher: p, target: t, record: r}
+		err = c.advise(c.run(ctx))
 	}
 	if err == nil {
 		err = p.remove(ctx, t, r)
@@ -81,42 +82,50 @@ type completer struct {
 	record  *register.Record
 	maxWait time.Duration // unless 0, limits the wait for the object of an upload that has ended
 
-	facts         completion.Facts
-	answer        error // to the last completion
-	unconditional bool  // the store has refused a condition that holds
-	broken        bool  // an answer was an internal error
+	facts          completion.Facts
+	answer         error // to the last completion
+	unconditional  bool  // the store has refused a condition that holds
+	internalErrors int
+	refusal        error // why no completion has had an effect
 }
 
-// run returns without an error if the next action is Done or Withdraw.
 func (c *completer) run(ctx context.Context) error {
 	var giveUpAt time.Time
 	for i := 0; ; i++ {
-		if err := bucket.Pause(ctx, i); err != nil {
-			return c.advise(err)
+		err := bucket.Pause(ctx, i)
+		if err == nil {
+			err = c.attempt(ctx)
 		}
-		if err := c.attempt(ctx); err != nil {
-			return c.advise(err)
+		if err != nil {
+			return err
 		}
 		switch completion.Next(c.facts) {
-		case completion.Done, completion.Withdraw:
+		case completion.Done:
 			return nil
-		case completion.Leave, completion.Retry, completion.Abort:
-			return c.advise(c.answer)
+		case completion.Leave, completion.Retry:
+			return c.answer
 		case completion.DropCondition:
 			c.unconditional = true
+		case completion.Withdraw:
+			if c.facts.Alone && c.internalErrors == 0 {
+				c.refusal = explainRefusal(c.answer, c.facts.Replaced)
+			}
+			giveUpAt = time.Now()
+			err = c.withdraw(ctx)
 		case completion.WaitForObject:
-			if err := c.startWaiting(ctx); err != nil {
-				return c.advise(err)
-			}
 			giveUpAt = cmp.Or(giveUpAt, time.Now().Add(c.maxWait))
+			err = c.startWaiting(ctx)
 			if c.maxWait > 0 && time.Now().After(giveUpAt) {
-				return c.advise(errNotShown)
+				err = cmp.Or(err, c.answer, errNotShown)
 			}
+		}
+		if err != nil {
+			return err
 		}
 	}
 }
 
-// attempt sends completions until the next action is neither Retry nor Abort.
+// attempt sends completions until the next action is not Retry.
 func (c *completer) attempt(ctx context.Context) error {
 	var failed error // of requests that were retried already
 	err := c.Bucket.Retry(ctx, func() error {
@@ -126,63 +135,66 @@ func (c *completer) attempt(ctx context.Context) error {
 		}
 		return nil
 	})
-	if failed != nil || (err != nil && bucket.Ended(ctx) != nil) {
+	if bucket.Ended(ctx) != nil {
 		return cmp.Or(failed, err)
 	}
 	c.facts.OutOfRetries = err != nil
-	if completion.Next(c.facts) != completion.Abort {
-		return nil
-	}
-	if err := c.Bucket.AbortUpload(ctx, bucket.Upload{Key: c.key, ID: c.record.Upload}); err != nil {
-		return errors.Join(c.answer, err)
-	}
-	c.facts.Answer = completion.Ended
-	return nil
+	return failed
 }
 
-// try sends one completion, and gathers the facts.
+// try sends one completion, or aborts a withdrawn upload, and gathers the facts.
 func (c *completer) try(ctx context.Context) error {
-	sent := *c.record
-	sent.Conditional = sent.Conditional && !c.unconditional
-	answer := c.Bucket.Complete(ctx, c.key, &sent)
+	upload := bucket.Upload{Key: c.key, ID: c.record.Upload}
+	var answer error
+	if !c.record.Withdrawn {
+		answer = c.complete(ctx)
+	} else if err := c.Bucket.AbortUpload(ctx, upload); err != nil {
+		return errors.Join(c.answer, err)
+	}
 	shown, err := c.Bucket.Published(ctx, c.key)
-	if err != nil || shown.Write == sent.Write {
-		c.facts.Shown = err == nil
+	c.facts.Shown = shown.Write == c.record.Write
+	if err != nil || c.facts.Shown {
 		return err
 	}
 	current, err := c.reread(ctx, c.target, c.record)
 	if current == nil {
-		c.facts.Forgotten = err == nil
+		c.facts.Forgotten = true
 		return err
 	}
 	replaced := c.isReplaced(ctx, shown)
-	kind := c.Bucket.ReadAnswer(ctx, bucket.Upload{Key: c.key, ID: sent.Upload}, answer, replaced)
-	outcome := bucket.Classify(answer)
-	mayRun := kind == completion.Ended && outcome != bucket.Refused
-	if kind == completion.Busy {
-		mayRun = outcome == bucket.Ambiguous
-	}
-	c.record, c.answer = current, answer
-	c.broken = c.broken || kind == completion.Broken
+	c.record = current
 	c.facts = completion.Facts{
-		Answer:       kind,
+		Answer:       c.Bucket.ReadAnswer(ctx, upload, answer, replaced),
 		Replaced:     replaced,
-		DeleteMarker: sent.Over == "" && !replaced && !c.unconditional && outcome == bucket.Lost,
-		Alone:        c.facts.Alone && !mayRun,
-		WaitIsOver:   !current.Until.IsZero() && c.Now().After(current.Until),
+		DeleteMarker: current.Over == "" && !replaced && !c.unconditional && bucket.Classify(answer) == bucket.Lost,
+		Alone:        c.facts.Alone && answer != nil,
+		WaitIsOver:   c.refusal != nil || (!current.Until.IsZero() && c.Now().After(current.Until)),
 	}
 	return nil
 }
 
+// complete sends one completion, and notes whether it may still run.
+func (c *completer) complete(ctx context.Context) error {
+	sent := *c.record
+	sent.Conditional = sent.Conditional && !c.unconditional
+	c.answer = c.Bucket.Complete(ctx, c.key, &sent)
+	switch _, code := bucket.Status(c.answer); {
+	case code == "InternalError":
+		c.internalErrors++
+	case c.answer == nil, code == "NoSuchUpload", bucket.Classify(c.answer) == bucket.Ambiguous:
+		c.facts.Alone = false
+	}
+	return c.answer
+}
+
 // advise adds to an error how long claims will wait, or how an operator ends the upload.
 func (c *completer) advise(err error) error {
-	status, _ := bucket.Status(c.answer)
 	switch {
-	case isRefusal(err):
+	case err == nil, isRefusal(err):
 		return err
-	case c.facts.Answer != completion.Ended && status != 0:
+	case c.facts.Answer != completion.Ended && !c.record.Withdrawn:
 		quote := strings.NewReplacer("'", `'\''`).Replace
-		return fmt.Errorf("%w; if claims still fail after 15 minutes, run: aws s3api abort-multipart-upload --bucket='%s' --key='%s' --upload-id='%s'",
+		return fmt.Errorf("%w; if claims still fail after 15 minutes, run with your endpoint: aws s3api abort-multipart-upload --bucket='%s' --key='%s' --upload-id='%s'",
 			err, quote(c.Bucket.Name), quote(c.key), quote(c.record.Upload))
 	case c.record.Until.IsZero():
 		return err
@@ -220,10 +232,26 @@ func (c *completer) startWaiting(ctx context.Context) error {
 	}
 	timed := *c.record
 	timed.Until = c.Now().Add(patience + c.Bucket.JoinTime(timed.Size)).UTC()
-	return c.commit(ctx, c.target, func(d *register.Draft) error {
-		if !d.Record(c.key).Is(&timed) {
+	return c.amend(ctx, &timed)
+}
+
+// withdraw marks the record before the abort, so that no successor completes the upload meanwhile.
+func (c *completer) withdraw(ctx context.Context) error {
+	withdrawn := *c.record
+	withdrawn.Withdrawn = true
+	return c.amend(ctx, &withdrawn)
+}
+
+// amend commits a new state of the record, unless the record was removed.
+func (c *completer) amend(ctx context.Context, r *register.Record) error {
+	err := c.commit(ctx, c.target, func(d *register.Draft) error {
+		if !d.Record(c.key).Is(r) {
 			return nil
 		}
-		return d.SetRecord(c.key, &timed)
+		return d.SetRecord(c.key, r)
 	})
+	if err == nil {
+		c.record = r
+	}
+	return unwrapUnknown(err)
 }

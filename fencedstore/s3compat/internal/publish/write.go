@@ -12,7 +12,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
-	"github.com/fenced-go/fenced/internal/completion"
 )
 
 const op = "publish"
@@ -61,8 +60,8 @@ func (p *Publisher) Write(ctx context.Context, f fencedstore.Fence, o bucket.Obj
 	if err := w.upload(ctx, o, body, sizeHint); err != nil {
 		return w.explain(ctx, err)
 	}
-	abandoned = false                                      // if a hook of the client panics, the commit may have taken effect
-	if err := w.replaceRecord(ctx, w.record); err != nil { // the fenced step: now anybody may complete the upload
+	abandoned = false // if a hook of the client panics, the commit may have taken effect
+	if err := w.commitUpload(ctx); err != nil {
 		abandoned = !errors.Is(err, fencedstore.ErrUnknownOutcome)
 		return err
 	}
@@ -137,14 +136,14 @@ func (w *write) explain(ctx context.Context, err error) error {
 	return err
 }
 
-// replaceRecord commits r in place of the write's record.
-func (w *write) replaceRecord(ctx context.Context, r register.Record) error {
-	mine := w.record
+// commitUpload is the fenced step. Afterwards anybody may complete the upload.
+func (w *write) commitUpload(ctx context.Context) error {
+	committed := w.record
 	return w.commit(ctx, w.target, func(d *register.Draft) error {
-		if !d.Record(w.key).Is(&mine) {
+		if !d.Record(w.key).Is(&committed) {
 			return errOtherWriter
 		}
-		return d.SetRecord(w.key, &r)
+		return d.SetRecord(w.key, &committed)
 	})
 }
 
@@ -170,10 +169,13 @@ func (w *write) complete(ctx context.Context) error {
 	c := &completer{Publisher: w.Publisher, target: w.target, record: &w.record, maxWait: w.Bucket.SettleTimeout}
 	c.facts.Alone = true
 	err := c.run(ctx)
-	withdraws := completion.Next(c.facts) == completion.Withdraw
-	if err == nil && withdraws {
-		err = w.withdraw(ctx)
-	} else if err == nil {
+	if err != nil && bucket.Ended(ctx) != nil && c.facts.Alone && c.internalErrors >= bucket.MaxTries { // no claim could abort it
+		cleanUp, cancel := bucket.CleanUpContext(ctx)
+		defer cancel()
+		_ = c.withdraw(cleanUp)
+	}
+	err = c.advise(err)
+	if err == nil {
 		err = w.remove(ctx, w.target, &w.record)
 	}
 	switch {
@@ -182,25 +184,12 @@ func (w *write) complete(ctx context.Context) error {
 	case err != nil:
 	case c.facts.Shown:
 		return nil
-	case withdraws && c.broken:
-		err = c.answer
-	case withdraws:
-		return explainRefusal(c.answer, c.facts.Replaced)
+	case c.refusal != nil && !c.facts.Forgotten:
+		return c.refusal
 	default:
 		err = fmt.Errorf("the upload has ended: %w", errNotShown)
 	}
 	return &fencedstore.UnknownOutcomeError{Op: op, Fence: w.f, Err: unwrapUnknown(err)}
-}
-
-// withdraw takes back the commit before the abort, so that no successor completes the upload meanwhile.
-func (w *write) withdraw(ctx context.Context) error {
-	announced := register.Record{Fence: w.f.ID, Write: rand.Text()}
-	if err := w.replaceRecord(ctx, announced); err != nil {
-		return err
-	}
-	w.record.Write = announced.Write
-	w.abandon(ctx)
-	return nil
 }
 
 // unwrapUnknown strips an UnknownOutcomeError from err.

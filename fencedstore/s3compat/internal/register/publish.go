@@ -22,6 +22,8 @@ type Record struct {
 	Over string `json:"over,omitempty"`
 	// Conditional says that a completion has Over as its condition.
 	Conditional bool `json:"conditional,omitempty"`
+	// Withdrawn says that nobody may complete the upload, and anybody may abort it.
+	Withdrawn bool `json:"withdrawn,omitempty"`
 	// Until is when claims stop waiting for the object. It is zero while the upload is open.
 	Until time.Time `json:"until,omitzero"`
 }
@@ -29,7 +31,7 @@ type Record struct {
 // MetaPublish is the metadata by which an ordinary object shows which write made it.
 const MetaPublish = "fenced-write"
 
-// Committed reports whether anybody may complete the upload. r may be nil.
+// Committed reports whether a completion of the upload may have been sent. r may be nil.
 func (r *Record) Committed() bool { return r != nil && r.Upload != "" }
 
 // Is reports whether r, which may be nil, is a state of the same write as other.
