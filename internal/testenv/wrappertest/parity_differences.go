@@ -52,6 +52,12 @@ var differences = []parity.Difference{
 		},
 	},
 	{
+		Reason: "in a failed transaction, pgx's statement cache decides whether Query or the rows report 25P02",
+		Explains: func(m parity.Mismatch) bool {
+			return m.InTx && m.BareErr.Call != m.WrappedErr.Call && sqlState(m.BareErr.Err) == "25P02" && sqlState(m.WrappedErr.Err) == "25P02"
+		},
+	},
+	{
 		Reason: "a read-only session is taken for a former primary: it is replaced, or the error also matches ErrReadOnly",
 		Explains: func(m parity.Mismatch) bool {
 			return sqlState(m.BareErr.Err) == "25006" && (!m.InTx && m.Wrapped.Err == nil || errors.Is(m.WrappedErr.Err, fencedpg.ErrReadOnly))
