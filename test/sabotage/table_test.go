@@ -425,8 +425,8 @@ var sabotages = []sabotage{
 	{
 		name:   "a lock that is taken inside InTx guards it",
 		file:   "fencedstore/internal/txguard/fences.go",
-		text:   "if !earlier && ",
-		by:     "if false && !earlier && ",
+		text:   "case earlier, t.Lease == nil,",
+		by:     "case true, earlier, t.Lease == nil,",
 		caught: []catch{{doTxPkg, "TestLockTakenInsideInTxLosesNoUpdate"}},
 	},
 	{
@@ -635,7 +635,7 @@ var sabotages = []sabotage{
 	{
 		name:   "writes of different fences do not share an S3 commit",
 		file:   "fencedstore/s3compat/internal/commit/group.go",
-		text:   "slices.DeleteFunc(slices.Clone(writes), func(w *write) bool { return w.f != f }))",
+		text:   "slices.DeleteFunc(slices.Clone(writes), func(w *pendingWrite) bool { return w.f != f }))",
 		by:     "writes)",
 		caught: []catch{{s3Pkg, "TestWriteOfAnOlderFenceDoesNotRideWithAGroup"}},
 	},
