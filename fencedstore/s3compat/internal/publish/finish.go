@@ -167,7 +167,7 @@ func (c *completer) try(ctx context.Context) error {
 		Answer:       c.Bucket.ReadAnswer(ctx, upload, answer, replaced),
 		Replaced:     replaced,
 		DeleteMarker: current.Over == "" && !replaced && !c.unconditional && bucket.Classify(answer) == bucket.Lost,
-		Alone:        c.facts.Alone && answer != nil,
+		Alone:        c.facts.Alone && !current.Withdrawn,
 		WaitIsOver:   c.refusal != nil || (!current.Until.IsZero() && c.Now().After(current.Until)),
 	}
 	return nil
