@@ -168,9 +168,14 @@ func (c *completer) try(ctx context.Context) error {
 		Replaced:     replaced,
 		DeleteMarker: current.Over == "" && !replaced && !c.unconditional && bucket.Classify(answer) == bucket.Lost,
 		Alone:        c.facts.Alone && !current.Withdrawn,
-		WaitIsOver:   c.refusal != nil || (!current.Until.IsZero() && c.Now().After(current.Until)),
+		WaitIsOver:   c.isWaitOver(current),
 	}
 	return nil
+}
+
+// isWaitOver reports whether no completion can still show the object of an upload that has ended.
+func (c *completer) isWaitOver(current *register.Record) bool {
+	return c.refusal != nil || (!current.Until.IsZero() && c.Now().After(current.Until))
 }
 
 // complete sends one completion, and notes whether it may still run.
