@@ -144,21 +144,26 @@ func TestRefusedWriterSeesThatAnotherProcessHasCompletedItsUpload(t *testing.T) 
 
 func TestClaimNamesTheCommandThatAbortsADeadWritersUpload(t *testing.T) {
 	t.Parallel()
-	s := fakeSite(t)
-	s.key += "'s copy"
-	s.leaveCommitted()
-	store := s.rejecting(func(r *http.Request) (int, string) {
-		if asksToComplete(r) {
+	for _, dropsConnection := range []bool{false, true} {
+		s := fakeSite(t)
+		s.key += "'s copy"
+		s.leaveCommitted()
+		store := s.rejecting(func(r *http.Request) (int, string) {
+			if !asksToComplete(r) {
+				return 0, ""
+			}
+			if dropsConnection {
+				hangUp(r)
+			}
 			return http.StatusInternalServerError, "InternalError"
+		})
+		want := fmt.Sprintf(`aws s3api abort-multipart-upload --bucket='tests' --key='%s' --upload-id='%s'`,
+			strings.ReplaceAll(s.key, "'", `'\''`), *s.uploads()[0].UploadId)
+		err := s.claimWithin(store, s.newer, s3test.Within)
+		wantOnly(t, "claim", err, fencedstore.ErrUnknownOutcome)
+		if !strings.HasSuffix(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want it to end with %s", err, want)
 		}
-		return 0, ""
-	})
-	want := fmt.Sprintf(`aws s3api abort-multipart-upload --bucket='tests' --key='%s' --upload-id='%s'`,
-		strings.ReplaceAll(s.key, "'", `'\''`), *s.uploads()[0].UploadId)
-	err := s.claimWithin(store, s.newer, s3test.Within)
-	wantOnly(t, "claim", err, fencedstore.ErrUnknownOutcome)
-	if !strings.HasSuffix(fmt.Sprint(err), want) {
-		t.Errorf("got %v, want it to end with %s", err, want)
 	}
 }
 
