@@ -87,6 +87,7 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 //   - Any other error after the context has ended is wrapped, and also matches the context's cause.
 //   - Commit of a failed transaction, or on a lost connection, always returns an error, which may
 //     not be the driver's. pgdriver also closes the connection.
+//   - In a failed transaction, SQLSTATE 25P02 may come from Query instead of Rows.Err, or the reverse.
 //   - A read-only session is taken for a former primary, and is replaced. A claim, a lone statement
 //     or the start of a transaction is then repeated, but a callback never is. If new sessions are
 //     read-only too, the error is an [ErrReadOnly].
