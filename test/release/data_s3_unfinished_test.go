@@ -58,13 +58,13 @@ func checkReleasedPublish(t *testing.T, w writer) {
 // checkRecordIsKept checks that a write of today's code loses no field of the release's record.
 func (u unfinishedWrites) checkRecordIsKept(t *testing.T, f fencedstore.Fence) {
 	t.Helper()
-	_, before := u.readRecord(t, f.Resource)
+	_, before := readRecord(t, u.client.Client, u.bucket, f.Resource)
 	fields := []string{"conditional", "fence", "over", "parts", "size", "until", "upload", "write"}
 	if got := slices.Sorted(maps.Keys(before)); !slices.Equal(got, fields) {
 		t.Fatalf("the release wrote the fields %v, want %v", got, fields)
 	}
 	check(t, u.Put(t.Context(), f, "new", strings.NewReader("new"), nil))
-	version, after := u.readRecord(t, f.Resource)
+	version, after := readRecord(t, u.client.Client, u.bucket, f.Resource)
 	if version != "4" {
 		t.Errorf("got version %s, want 4", version)
 	}
@@ -81,7 +81,7 @@ func (u unfinishedWrites) checkTakeover(t *testing.T, f fencedstore.Fence, wantC
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	key := f.Resource
-	if version, record := u.readRecord(t, key); version != "4" || record == nil {
+	if version, record := readRecord(t, u.client.Client, u.bucket, key); version != "4" || record == nil {
 		t.Fatalf("%s: the release wrote version %s and the record %v, want 4 and a record", key, version, record)
 	}
 	u.client.completions.Store(0)
@@ -98,7 +98,7 @@ func (u unfinishedWrites) checkTakeover(t *testing.T, f fencedstore.Fence, wantC
 	if len(uploads.Uploads) > 0 {
 		t.Errorf("%s: %d uploads are still open", key, len(uploads.Uploads))
 	}
-	if version, record := u.readRecord(t, key); version != "3" || record != nil {
+	if version, record := readRecord(t, u.client.Client, u.bucket, key); version != "3" || record != nil {
 		t.Errorf("%s: got version %s and the record %v, want 3 and no record", key, version, record)
 	}
 	if list, err := u.List(ctx, f.Resource, "entry/"); len(list) != 500 {
@@ -108,9 +108,9 @@ func (u unfinishedWrites) checkTakeover(t *testing.T, f fencedstore.Fence, wantC
 }
 
 // readRecord returns the version of a resource's register, and its record for the key of the same name.
-func (u unfinishedWrites) readRecord(t *testing.T, name string) (version string, record map[string]any) {
+func readRecord(t *testing.T, client *s3.Client, bucket, name string) (version string, record map[string]any) {
 	t.Helper()
-	header, rest, _ := strings.Cut(readObject(t, u.client.Client, u.bucket, "fenced/"+name+"/register"), "\n")
+	header, rest, _ := strings.Cut(readObject(t, client, bucket, "fenced/"+name+"/register"), "\n")
 	var register struct {
 		Publishing map[string]map[string]any `json:"publishing"`
 	}

@@ -69,6 +69,9 @@ func TestDataOfEachReleaseOpens(t *testing.T) {
 			t.Run("s3 doubt", func(t *testing.T) { checkDoubt(t, w) })
 			t.Run("used ticket", func(t *testing.T) { checkUsedTicket(t, w) })
 		}
+		if r.number == 4 {
+			t.Run("s3 withdrawn", func(t *testing.T) { checkWithdrawnPublish(t, w) })
+		}
 	})
 }
 
