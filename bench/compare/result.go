@@ -65,7 +65,7 @@ func (r result) save(page, svg string) error {
 	return os.WriteFile(page, []byte(before+begins+r.markdown()+ends+after), 0o644)
 }
 
-// machine describes this one, and how busy it is already.
+// machine names the CPUs and the platform.
 func machine() string {
 	model := "an unknown CPU"
 	if f, err := os.Open("/proc/cpuinfo"); err == nil {
@@ -77,11 +77,7 @@ func machine() string {
 			}
 		}
 	}
-	busy := "?"
-	if b, err := os.ReadFile("/proc/loadavg"); err == nil {
-		busy, _, _ = strings.Cut(string(b), " ")
-	}
-	return fmt.Sprintf("%d × %s, %s/%s, load %s before it began", runtime.NumCPU(), model, runtime.GOOS, runtime.GOARCH, busy)
+	return fmt.Sprintf("%d × %s, %s/%s", runtime.NumCPU(), model, runtime.GOOS, runtime.GOARCH)
 }
 
 // compared are the modules whose versions matter.
