@@ -528,13 +528,13 @@ func (s *scriptTrips) count(cmd redis.Cmder) {
 
 func TestHookThatLeavesKeysAloneKeepsPipelines(t *testing.T) {
 	t.Parallel()
-	trips := &scriptTrips{}
-	l, _ := startHooked(t, "single").hookedLocker(t, trips, false)
+	srv := testenv.NewRedis(t)
+	rdb, trips := client(t, srv.Addr()), &scriptTrips{}
+	rdb.AddHook(trips)
+	// With the defaults, a slow machine would count renewals and repeated commands too.
+	l := locker(t, rdb, &fencedlock.Options{TTL: time.Hour, CommandTimeout: patience})
 	for i := range 1000 {
-		// With the default TTL, a slow machine would count renewals too.
-		if _, err := l.Acquire(t.Context(), strconv.Itoa(i), &fencedlock.AcquireOptions{TTL: time.Hour}); err != nil {
-			t.Fatal(err)
-		}
+		acquire(t, l, strconv.Itoa(i))
 	}
 	if n := trips.Swap(0); n != 1001 {
 		t.Errorf("1000 acquires took %d round trips, want one each and one to load the script", n)
