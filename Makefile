@@ -22,7 +22,7 @@ demo: ## run the billing example: a stalled worker wakes up and is refused
 	go run ./examples/billing
 
 check: $(LINT) $(GOTESTSUM) ## lint and test, with the race detector, what has changed since BASE=main, and the conventions
-	@GOFLAGS="$$(go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -vet=off" LINT=$(CURDIR)/$(LINT) $(MAKE) -s test RACE=1 SUITES=changed
+	@GOFLAGS="$$(go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -vet=off" LINTER=$(CURDIR)/$(LINT) $(MAKE) -s test RACE=1 SUITES=changed
 
 test: $(GOTESTSUM) ## test every package on real servers, without the slow tests; installs the servers where possible; RACE=1, SUITES=...
 	@GOTESTSUM=$(CURDIR)/$(GOTESTSUM) test/run.sh $(SUITES)

@@ -131,7 +131,7 @@ suite_changed() {
 	while read -r root; do
 		packages=$(sed -n "s|^$root:$root|.|p" <<<"$dirs")
 		# shellcheck disable=SC2086 # several packages
-		(cd "$root" && GOFLAGS="$(go env GOFLAGS) -race" "${LINT:?run make check}" run --allow-parallel-runners $packages) </dev/null || status=1
+		(cd "$root" && GOFLAGS="$(go env GOFLAGS) -race" "${LINTER:?run make check}" run --allow-parallel-runners $packages) </dev/null || status=1
 		# shellcheck disable=SC2086
 		go_test "$root" -short $packages </dev/null
 	done < <(cut -d: -f1 <<<"$dirs" | sort -u)
