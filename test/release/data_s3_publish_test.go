@@ -2,7 +2,6 @@ package release_test
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
@@ -44,11 +43,7 @@ func checkUnfinishedPublish(t *testing.T, w writer) {
 	f := fencedstore.Fence{Resource: "r", ID: 1, Holder: fencedstore.NewHolder()}
 	releaseGets := func(when, want string) {
 		f.ID++
-		text, err := f.MarshalText()
-		check(t, err)
-		var results map[string]string
-		out := run(t, ".", w.path, "use-s3", server.DirectURL(), server.Bucket, server.AccessKey, server.SecretKey, string(text))
-		check(t, json.Unmarshal([]byte(out), &results))
+		results := w.useS3(t, server, f)
 		for _, call := range []string{"list", "claim", "put"} {
 			if !strings.HasSuffix(results[call], want) {
 				t.Errorf("%s: the release's %s: got %s, want %s", when, call, results[call], want)

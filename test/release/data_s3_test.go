@@ -3,7 +3,6 @@ package release_test
 import (
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"fmt"
 	"io"
 	"strconv"
@@ -104,8 +103,6 @@ func checkLog(t *testing.T, client *s3.Client, bucket string, f fencedstore.Fenc
 func checkReleaseOnLaterFormat(t *testing.T, w writer, server *testenv.S3, client *s3.Client, written fencedstore.Fence) {
 	t.Helper()
 	f := fencedstore.Fence{Resource: written.Resource, ID: written.ID + 10, Holder: fencedstore.NewHolder()}
-	text, err := f.MarshalText()
-	check(t, err)
 	count := func() int {
 		out, err := client.ListObjectsV2(t.Context(), &s3.ListObjectsV2Input{Bucket: &server.Bucket})
 		check(t, err)
@@ -121,9 +118,7 @@ func checkReleaseOnLaterFormat(t *testing.T, w writer, server *testenv.S3, clien
 		check(t, store.Claim(t.Context(), f))
 		check(t, store.Put(t.Context(), f, "new", strings.NewReader("new"), nil))
 		before := count()
-		var results map[string]string
-		out := run(t, ".", w.path, "use-s3", server.DirectURL(), server.Bucket, server.AccessKey, server.SecretKey, string(text))
-		check(t, json.Unmarshal([]byte(out), &results))
+		results := w.useS3(t, server, f)
 		for _, call := range []string{"list", "gc", "claim", "put"} {
 			if !strings.HasSuffix(results[call], want) {
 				t.Errorf("format %d: the release's %s: got %s, want %s", maxVersion, call, results[call], want)

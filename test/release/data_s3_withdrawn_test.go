@@ -2,7 +2,6 @@ package release_test
 
 import (
 	"context"
-	"encoding/json"
 	"strings"
 	"testing"
 
@@ -45,16 +44,14 @@ func checkWithdrawnPublish(t *testing.T, w writer) {
 	server := testenv.NewS3(t)
 	client := newS3Client(server)
 	f := fencedstore.Fence{Resource: "index", ID: 1, Holder: fencedstore.NewHolder()}
-	successor, err := fencedstore.Fence{Resource: f.Resource, ID: 2, Holder: fencedstore.NewHolder()}.MarshalText()
-	check(t, err)
+	successor := fencedstore.Fence{Resource: f.Resource, ID: 2, Holder: fencedstore.NewHolder()}
 
 	var results map[string]string
 	takeOver := func() {
 		if _, record := readRecord(t, client, server.Bucket, "index"); record["withdrawn"] != true {
 			t.Errorf("got the record %v, want a withdrawn one", record)
 		}
-		out := run(t, ".", w.path, "use-s3", server.DirectURL(), server.Bucket, server.AccessKey, server.SecretKey, string(successor))
-		check(t, json.Unmarshal([]byte(out), &results))
+		results = w.useS3(t, server, successor)
 	}
 	store, err := s3compat.Open(t.Context(), refusedClient{client, takeOver}, server.Bucket, nil)
 	check(t, err)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // writer is testdata/writer, built against a release.
@@ -39,6 +40,17 @@ func (w writer) write(t *testing.T, args ...string) map[string]fencedstore.Fence
 	var fences map[string]fencedstore.Fence
 	check(t, json.Unmarshal([]byte(run(t, ".", w.path, args...)), &fences))
 	return fences
+}
+
+// useS3 has the release list, collect garbage, claim and put with f. It returns each call's error as text.
+func (w writer) useS3(t *testing.T, server *testenv.S3, f fencedstore.Fence) map[string]string {
+	t.Helper()
+	text, err := f.MarshalText()
+	check(t, err)
+	out := run(t, ".", w.path, "use-s3", server.DirectURL(), server.Bucket, server.AccessKey, server.SecretKey, string(text))
+	var results map[string]string
+	check(t, json.Unmarshal([]byte(out), &results))
+	return results
 }
 
 func TestDataOfEachReleaseOpens(t *testing.T) {
