@@ -14,6 +14,7 @@ go_redis=github.com/redis/go-redis/v9
 status=0
 engine_wanted=
 tmp=$(mktemp -d)
+remedies=$tmp/remedies # a line for each missing server or tool: how to get it
 trap '[ -z "$engine_wanted" ] || { engine_sweep; engine_stop; }; rm -rf "$tmp"' EXIT
 
 step() { printf '== %s (%s s)\n' "$*" "$SECONDS"; }
@@ -62,9 +63,10 @@ go_test_with() { go_test_in . "$@"; }
 # otel VERSION: the modules of OpenTelemetry that are released together.
 otel() { echo go.opentelemetry.io/otel{,/metric,/trace,/sdk,/sdk/metric}@"$1"; }
 
-# missing SERVICE WHY: a failure if FENCED_TEST_REQUIRE demands the service.
+# missing SERVICE WHY REMEDY: the run is incomplete, or fails if FENCED_TEST_REQUIRE demands the service.
 missing() {
 	echo "test: no $1: $2"
+	echo "$3" >>"$remedies"
 	case ,${FENCED_TEST_REQUIRE:-}, in *,all,* | *,"$1",*) status=1 ;; esac
 }
 
@@ -223,7 +225,7 @@ suite_postgres17() {
 	local url
 	need_engine
 	if ! test/containers/images/build.sh postgres17 || ! url=$(engine_postgres fenced-test/postgres17:local); then
-		missing postgres17 'it takes root and a Docker engine'
+		missing postgres17 'it takes root and a Docker engine' 'install Docker and be root for Postgres 17'
 		return
 	fi
 	# Tests that kill or configure their server take a local one. Two cannot run: the local
@@ -237,7 +239,7 @@ suite_debian13() {
 	local dir=$unpacked/debian13
 	if ! [ -x "$dir/bin/pgbouncer" ] && # made last
 		! internal/testenv/debian13.sh -p valkey-server -p redis-server -p pgbouncer "$dir" valkey-{server,tools} redis-{server,tools} pgbouncer; then
-		missing debian13 'its packages cannot be unpacked'
+		missing debian13 'its packages cannot be unpacked' 'unpack Valkey, Redis and PgBouncer with internal/testenv/debian13.sh'
 		return
 	fi
 	FENCED_TEST_REDIS_SERVER=$dir/bin/valkey-server go_test . ./fencedlock/... ./fencedstore/redisstore
@@ -257,7 +259,7 @@ suite_mysql_versions() {
 test_on_mysql() {
 	local dir=$unpacked/$1-$2
 	if ! [ -x "$dir/bin/$3" ] && ! internal/testenv/debian13.sh -s "$1" -p "$3" "$dir" "$2"; then
-		missing mysql_versions "$2 of Debian $1 cannot be unpacked"
+		missing mysql_versions "$2 of Debian $1 cannot be unpacked" "unpack $2 of Debian $1 with internal/testenv/debian13.sh"
 		return
 	fi
 	step "$("$dir/bin/$3" --no-defaults --version | sed "s|.*/$3 *|$3 |; s| for .*||")"
@@ -308,46 +310,21 @@ suite_sabotage() {
 
 suite_bench() { go_test bench ./...; }
 
-# report prints the missing servers, the skipped tests by the tier that runs them, the failed tests,
-# and the totals.
-# Where every server is required, as in CI, it also names the tests that skip for other reasons.
 report() {
 	local events=("$tmp"/events.*)
 	[ -e "${events[0]}" ] || return 0
-	awk -v required="${FENCED_TEST_REQUIRE:-}" '
-		function field(name) {
-			if (!match($0, "\"" name "\":\"([^\"\\\\]|\\\\.)*")) return ""
-			return substr($0, RSTART + length(name) + 4, RLENGTH - length(name) - 4)
-		}
-		!/"Test":/ {
-			if (field("Action") == "fail" && !failedIn[FILENAME field("Package")]) failed[++failures] = field("Package")
-			next
-		}
-		{ action = field("Action"); test = field("Test"); id = FILENAME field("Package") " " test }
-		action == "output" && /make test-full|FENCED_TEST_(INCIDENTS|SABOTAGE)/ { why[id] = "full" }
-		action == "output" && /without -short/ { why[id] = "slow" }
-		action == "output" && /testenv: no / {
-			text = field("Output")
-			sub(/.*testenv: no /, "no ", text)
-			sub(/\\n.*/, "", text)
-			gsub(/\\"/, "\"", text)
-			why[id] = "missing"
-			lacks[id] = text
-		}
-		action ~ /^(pass|fail|skip)$/ { total[action]++ }
-		action == "fail" { failed[++failures] = field("Package") " " test; failedIn[FILENAME field("Package")] = 1 }
-		action ~ /^(fail|skip)$/ && why[id] == "missing" { missing[lacks[id]]++ }
-		action == "skip" { skipped[why[id]]++ }
-		action == "skip" && why[id] == "" { sub(/\/.*/, "", test); others[test]++ }
-		END {
-			if (required == "all") for (test in others) print "test: " others[test] " skipped in " test
-			if (skipped[""]) print "test: " skipped[""] " skipped by a condition of their own; go test -v says which"
-			if (skipped["slow"]) print "test: " skipped["slow"] " skipped as slow; make test SUITES=packages and .ci/run run them"
-			if (skipped["full"]) print "test: " skipped["full"] " skipped that only make test-full runs"
-			for (text in missing) print "test: " missing[text] " NOT RUN, " text
-			for (i = 1; i <= failures; i++) print "test: FAILED " failed[i]
-			printf "test: %d passed, %d failed, %d skipped\n", total["pass"], total["fail"], total["skip"]
-		}' "${events[@]}"
+	awk -v required="${FENCED_TEST_REQUIRE:-}" -v remedies="$remedies" -f test/report.awk "${events[@]}"
+}
+
+# verdict prints the last line of a run.
+verdict() {
+	if [ "$status" != 0 ]; then
+		step FAILED
+	elif [ -s "$remedies" ]; then
+		step "INCOMPLETE, some tests did not run: $(sort -u "$remedies" | paste -sd ';' - | sed 's/;/; /g')"
+	else
+		step passed
+	fi
 }
 
 for suite; do
@@ -359,5 +336,5 @@ for suite; do
 	"suite_$suite"
 done
 report
-if [ "$status" = 0 ]; then step passed; else step FAILED; fi
+verdict
 exit "$status"

@@ -72,13 +72,22 @@ func Required(service string) bool {
 // is required, a skip otherwise. Both say why, and what would help.
 func Missing(tb testing.TB, service, why string) {
 	tb.Helper()
-	msg := "testenv: no " + service + ": " + why + "; " + remedy(service)
+	missingWithRemedy(tb, service, why, remedy(service))
+}
+
+// missingWithRemedy is [Missing] for a case that the service's usual remedy does not fix.
+// test/report.awk reads the message, which must be one line.
+func missingWithRemedy(tb testing.TB, service, why, remedy string) {
+	tb.Helper()
+	msg := "testenv: no " + service + ": " + strings.ReplaceAll(why, "\n", " ") + "; " + remedy
 	if Required(service) {
 		tb.Fatal(msg + " (FENCED_TEST_REQUIRE does not let it be skipped)")
 	}
 	tb.Skip(msg)
 }
 
+// remedy says how to get a service. The text has no semicolon, and the last line of make test
+// repeats it up to the first comma.
 func remedy(service string) string {
 	switch service {
 	case "redis":
@@ -88,16 +97,20 @@ func remedy(service string) string {
 	case "mysql":
 		return "install mariadb-server-core, or set FENCED_TEST_MYSQL_BIN or FENCED_TEST_MYSQL_URL"
 	case "s3":
-		return "run internal/testenv/install.sh, or set FENCED_TEST_S3_SERVER or FENCED_TEST_S3_URL"
+		return "install versitygw with internal/testenv/install.sh, or set FENCED_TEST_S3_SERVER or FENCED_TEST_S3_URL"
 	case "pgbouncer":
 		return "install pgbouncer, or set FENCED_TEST_PGBOUNCER"
 	case "docker":
-		return "start a Docker engine; test/containers/images/build.sh makes the images without a registry"
+		return "install and start Docker, for which test/containers/images/build.sh makes the images without a registry"
 	case "nginx", "etcd", "zookeeper", "promtool", "prometheus", "pushgateway":
-		return "run internal/testenv/install.sh services"
+		return "install " + service + " with internal/testenv/install.sh services"
 	case "disk":
 		return "be root on Linux, where file systems can be mounted"
+	case "namespaces":
+		return "be root on Linux, where unshare can make namespaces"
+	case "clock":
+		return "install gcc and libc6-dev on Linux"
 	default:
-		return "see docs/internals/testing.md"
+		return "install " + service
 	}
 }

@@ -75,7 +75,7 @@ func (s *S3) Given() bool { return s.dir == "" }
 func (s *S3) Gateway(tb testing.TB) *S3 {
 	tb.Helper()
 	if s.Given() {
-		Missing(tb, "s3", "with a second gateway: "+errNotOurs.Error())
+		missingWithRemedy(tb, "s3", "with a second gateway: "+errNotOurs.Error(), "use a local s3 in place of a URL")
 	}
 	other, err := startGateway(s.dir)
 	if err != nil {

@@ -1,0 +1,86 @@
+# Reads the events of go test -json. Prints the skipped tests by the tier that runs them, the missing
+# servers and tools, the failed tests, and the totals.
+#
+# required   FENCED_TEST_REQUIRE. With "all", as in CI, tests that skip for other reasons are named.
+# remedies   a file that gets a line for each missing server or tool: how to get it
+
+function field(name) {
+	if (!match($0, "\"" name "\":\"([^\"\\\\]|\\\\.)*")) return ""
+	return substr($0, RSTART + length(name) + 4, RLENGTH - length(name) - 4)
+}
+
+# missingMessage returns the message of testenv.Missing in a line of output.
+function missingMessage(line) {
+	sub(/.*testenv: no /, "no ", line)
+	sub(/\\n$/, "", line)
+	gsub(/\\"/, "\"", line)
+	return line
+}
+
+# saveRemedy saves the last part of such a message, without the alternatives.
+function saveRemedy(message) {
+	sub(/.*; /, "", message)
+	sub(/, .*/, "", message)
+	print message >>remedies
+}
+
+{
+	action = field("Action")
+	package = field("Package")
+	test = field("Test")
+	id = FILENAME package " " test
+}
+
+# go test splits a long line into several events.
+action == "output" {
+	line = unfinished[id] field("Output")
+	delete unfinished[id]
+	if (line !~ /\\n$/) {
+		unfinished[id] = line
+		next
+	}
+	if (line ~ /make test-full|FENCED_TEST_(INCIDENTS|SABOTAGE)/) why[id] = "full"
+	if (line ~ /without -short/) why[id] = "slow"
+	if (line ~ /testenv: no /) {
+		why[id] = "missing"
+		lacks[id] = missingMessage(line)
+	}
+}
+
+action !~ /^(pass|fail|skip)$/ { next }
+
+# The end of a package. An example cannot skip itself, so TestMain leaves it out and prints why.
+test == "" {
+	if (action == "fail" && !failedIn[FILENAME package]) failed[++failures] = package
+	if (why[id] == "missing") examples[package] = lacks[id]
+	next
+}
+
+{ total[action]++ }
+action == "fail" {
+	failed[++failures] = package " " test
+	failedIn[FILENAME package] = 1
+}
+action != "pass" && why[id] == "missing" { missing[lacks[id]]++ }
+action == "skip" { skipped[why[id]]++ }
+action == "skip" && why[id] == "" {
+	sub(/\/.*/, "", test)
+	others[test]++
+}
+
+END {
+	if (required == "all") for (test in others) print "test: " others[test] " skipped in " test
+	if (skipped[""]) print "test: " skipped[""] " skipped by a condition of their own; go test -v says which"
+	if (skipped["slow"]) print "test: " skipped["slow"] " skipped as slow; make test SUITES=packages and .ci/run run them"
+	if (skipped["full"]) print "test: " skipped["full"] " skipped that only make test-full runs"
+	for (message in missing) {
+		print "test: " missing[message] " NOT RUN, " message
+		saveRemedy(message)
+	}
+	for (package in examples) {
+		print "test: examples of " package " NOT RUN, " examples[package]
+		saveRemedy(examples[package])
+	}
+	for (i = 1; i <= failures; i++) print "test: FAILED " failed[i]
+	printf "test: %d passed, %d failed, %d skipped\n", total["pass"], total["fail"], total["skip"]
+}
