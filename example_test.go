@@ -2,47 +2,13 @@ package fenced_test
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"time"
 
-	_ "github.com/jackc/pgx/v5/stdlib" // the driver "pgx"
-	"github.com/redis/go-redis/v9"
-
-	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/postgres"
-	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
-// The README and docs/locks.md show parts of these functions, and the integration tests run them.
-
-func installSchema(ctx context.Context, db *sql.DB) error {
-	_, err := migrate.Up(ctx, db)
-	return err
-}
-
-// start is called once, when the service starts; Close the Locker when it ends.
-func start(rdb redis.UniversalClient, url string) (*sql.DB, *fencedlock.Locker, error) {
-	db, err := postgres.OpenSQL("pgx", url, nil) // was sql.Open("pgx", url)
-	if err != nil {
-		return nil, nil, err
-	}
-	store, err := postgres.NewSQL(db, nil)
-	if err != nil {
-		return nil, nil, err
-	}
-	locker, err := fencedlock.New(rdb, &fencedlock.Options{
-		Stores: []fencedstore.Claimer{store}, // each holder records its fence here before it begins
-	})
-	return db, locker, err
-}
-
-func bill(ctx context.Context, locker *fencedlock.Locker, billAccounts func(context.Context) error) error {
-	return locker.Do(ctx, "ledger", nil, func(ctx context.Context, _ fencedstore.Fence) error {
-		return billAccounts(ctx) // your code on db: db.ExecContext(ctx, …), db.BeginTx(ctx, …)
-	})
-}
+// docs/locks.md shows saveAsStaleHolder, and the integration tests run it.
 
 // saveAsStaleHolder has to return a fencedstore.ErrStale.
 func saveAsStaleHolder(ctx context.Context, store fencedstore.Claimer, save func(context.Context) error) error {

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
@@ -393,18 +392,14 @@ func TestNothingIsLostOrDoubledWhenPostgresIsKilled(t *testing.T) {
 	countThroughRestarts(t, newEnvOn(t, testenv.NewRedis(t), testenv.NewPostgres(t)))
 }
 
-func TestReadmeExampleBills(t *testing.T) {
+func TestRecipeForAStaleHolderIsRefused(t *testing.T) {
 	t.Parallel()
-	url, rdb := testenv.Database(t), redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).Addr()})
-	defer func() { _ = rdb.Close() }()
-	db, locker, err := start(rdb, url)
+	server := testenv.SharedPostgres(t)
+	db, err := postgres.OpenSQL("pgx", server.DirectURL(testdb.New(t, server)), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = errors.Join(locker.Close(), db.Close()) }()
-	if err := installSchema(t.Context(), db); err != nil {
-		t.Fatal(err)
-	}
+	defer func() { _ = db.Close() }()
 	if _, err := db.ExecContext(t.Context(), "CREATE TABLE invoices (amount int)"); err != nil {
 		t.Fatal(err)
 	}
@@ -424,12 +419,9 @@ func TestReadmeExampleBills(t *testing.T) {
 	if !saved || !errors.Is(err, fencedstore.ErrStale) {
 		t.Errorf("a stale holder got %v, want ErrStale from its write", err)
 	}
-	if err := bill(t.Context(), locker, billAccounts); err != nil {
-		t.Fatal(err)
-	}
 	var n int
-	if err := db.QueryRowContext(t.Context(), "SELECT sum(amount) FROM invoices").Scan(&n); err != nil || n != 30 {
-		t.Errorf("billed %d, %v, want 30", n, err)
+	if err := db.QueryRowContext(t.Context(), "SELECT count(*) FROM invoices").Scan(&n); err != nil || n != 0 {
+		t.Errorf("got %d invoices, %v, want none", n, err)
 	}
 }
 

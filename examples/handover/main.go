@@ -1,8 +1,8 @@
 // Command handover takes the lock of an order in an HTTP handler, and has a worker in another
 // process ship the order and release the lock. The ticket travels through a Redis Stream.
 //
-//	go run ./examples/handover -postgres postgres://127.0.0.1:5432/shop serve
-//	go run ./examples/handover -postgres postgres://127.0.0.1:5432/shop work
+//	go run ./examples/handover -postgres postgres://postgres@127.0.0.1:5432/postgres serve
+//	go run ./examples/handover -postgres postgres://postgres@127.0.0.1:5432/postgres work
 //	curl -X POST http://127.0.0.1:8080/orders/7
 package main
 
@@ -104,7 +104,7 @@ func run(role, redisURL, postgresURL, addr string) error {
 
 func main() {
 	redisURL := flag.String("redis", "redis://127.0.0.1:6379", "URL of Redis")
-	postgresURL := flag.String("postgres", "postgres://127.0.0.1:5432/shop", "URL of a Postgres database")
+	postgresURL := flag.String("postgres", "postgres://postgres@127.0.0.1:5432/postgres", "URL of a Postgres database")
 	addr := flag.String("listen", "127.0.0.1:8080", "address to serve on")
 	flag.Parse()
 	if err := run(flag.Arg(0), *redisURL, *postgresURL, *addr); err != nil {

@@ -1,6 +1,6 @@
 // Command transfer moves money between two accounts, in one transaction under a lock on each.
 //
-//	go run ./examples/transfer -redis redis://127.0.0.1:6379 -postgres postgres://127.0.0.1:5432/bank
+//	go run ./examples/transfer -redis redis://127.0.0.1:6379 -postgres postgres://postgres@127.0.0.1:5432/postgres
 package main
 
 import (
@@ -83,7 +83,7 @@ func run(ctx context.Context, redisURL, postgresURL string, from, to, amount int
 
 func main() {
 	redisURL := flag.String("redis", "redis://127.0.0.1:6379", "URL of Redis")
-	postgresURL := flag.String("postgres", "postgres://127.0.0.1:5432/bank", "URL of a Postgres database")
+	postgresURL := flag.String("postgres", "postgres://postgres@127.0.0.1:5432/postgres", "URL of a Postgres database")
 	from := flag.Int64("from", 1, "account to take from")
 	to := flag.Int64("to", 2, "account to pay into")
 	amount := flag.Int64("amount", 10, "amount to move")

@@ -209,13 +209,13 @@ func TestPublicCommentsLinkThePagesThatTheyName(t *testing.T) {
 
 func TestReadmeListsEveryPageForUsers(t *testing.T) {
 	t.Parallel()
-	_, table, _ := strings.Cut(text(t, "README.md"), "## Documentation")
+	readme := text(t, "README.md")
 	for _, page := range filesWith(t, ".md") {
-		if path.Dir(page) == "docs" && !strings.Contains(table, "("+page+")") {
-			t.Errorf("the README's table lacks %s", page)
+		if path.Dir(page) == "docs" && !strings.Contains(readme, "("+page+")") {
+			t.Errorf("the README does not link %s", page)
 		}
 	}
-	if !strings.Contains(table, "(docs/internals)") {
+	if !strings.Contains(readme, "(docs/internals)") {
 		t.Error("the README does not link docs/internals")
 	}
 }

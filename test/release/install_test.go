@@ -82,19 +82,26 @@ func TestServiceKeepsItsVersionsWithContrib(t *testing.T) {
 	}
 }
 
-// publish commits the working tree to a clone, and makes the go command fetch the
-// module from there.
+// snapshot returns a clone whose branch main has the working tree, committed or not.
+func snapshot(t *testing.T) (clone string) {
+	t.Helper()
+	clone = filepath.Join(t.TempDir(), "fenced")
+	run(t, root, "git", "clone", "--quiet", ".", clone)
+	run(t, clone, "git", "checkout", "--quiet", "-B", "main")
+	run(t, clone, "git", "--work-tree="+absRoot(t), "add", "--all")
+	run(t, clone, "git", "-c", "user.name=test", "-c", "user.email=test@example.com", "commit", "--quiet", "--allow-empty", "--message=snapshot")
+	run(t, clone, "git", "reset", "--quiet", "--hard")
+	run(t, clone, "git", "clean", "--quiet", "--force", "-d")
+	return clone
+}
+
+// publish makes the go command fetch the module from a snapshot.
 func publish(t *testing.T) {
 	t.Helper()
-	repo, config := t.TempDir(), t.TempDir()
-	run(t, root, "git", "clone", "--quiet", ".", repo)
-	run(t, repo, "git", "checkout", "--quiet", "-B", "main")
-	writeFile(t, config, "git", "[user]\nname = test\nemail = test@example.com\n"+
-		"[url \"file://"+repo+"\"]\ninsteadOf = https://"+module+"\n")
+	config := t.TempDir()
+	writeFile(t, config, "git", "[url \"file://"+snapshot(t)+"\"]\ninsteadOf = https://"+module+"\n")
 	t.Setenv("GIT_CONFIG_GLOBAL", filepath.Join(config, "git"))
 	t.Setenv("GIT_ALLOW_PROTOCOL", "file")
-	run(t, repo, "git", "--work-tree="+absRoot(t), "add", "--all")
-	run(t, repo, "git", "commit", "--quiet", "--allow-empty", "--message=snapshot")
 
 	// The snapshot stays out of the user's module cache, which only serves the dependencies.
 	downloads := filepath.Join(run(t, ".", "go", "env", "GOMODCACHE"), "cache", "download")
@@ -104,13 +111,13 @@ func publish(t *testing.T) {
 	t.Setenv("GONOSUMDB", module)
 }
 
+// The go command packs the module into a zip, as for a published one, and builds from that.
 // The subtests share one snapshot: each further one is a new version, which is compiled anew.
 func TestInstallFromGit(t *testing.T) {
 	publish(t)
 	t.Run("billing", checkInstalledBilling)
 	t.Run("contrib modules", checkInstalledContrib)
-	t.Run("rehearsal", checkInstalledRehearsal)
-	t.Run("required pages", checkRequiredPages)
+	t.Run("command", checkInstalledCommand)
 }
 
 func checkInstalledBilling(t *testing.T) {
@@ -133,12 +140,11 @@ func checkInstalledContrib(t *testing.T) {
 	if err != nil || len(files) == 0 {
 		t.Fatalf("%d modules: %v", len(files), err)
 	}
-	manual := readPage(t, "docs/operating.md") + readPage(t, "docs/stores.md")
 	for _, file := range files {
 		dir, path := t.TempDir(), module+"/contrib/"+filepath.Base(filepath.Dir(file))
 		writeFile(t, dir, "main.go", "package main\n\nimport _ \""+path+"\"\n\nfunc main() {}\n")
 		run(t, dir, "go", "mod", "init", "example.com/service")
-		if !strings.Contains(manual, "\ngo get "+module+"@main "+path+"@main\n") {
+		if !strings.Contains(readPage(t, "docs/install.md"), "\ngo mod edit -replace "+path+"=") {
 			t.Errorf("the manual does not show how to get %s", path)
 		}
 		run(t, dir, "go", "get", "-modcacherw", path+"@main")
@@ -146,14 +152,15 @@ func checkInstalledContrib(t *testing.T) {
 	}
 }
 
-func checkInstalledRehearsal(t *testing.T) {
+func checkInstalledCommand(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("GOBIN", dir)
 	run(t, dir, "go", "install", "-modcacherw", "-trimpath", module+"/cmd/fenced@main")
 
 	database := testenv.Database(t)
 	run(t, dir, "./fenced", "migrate", "up", "--postgres", database)
-	env := []string{"PATH=" + dir + ":" + os.Getenv("PATH"), "FENCED_REDIS=" + testenv.NewRedis(t).Addr(), "FENCED_POSTGRES=" + database}
-	_, rehearsing, _ := strings.Cut(readPage(t, "docs/operating.md"), "\n## Rehearsing\n")
-	follow(t, dir, env, rehearsing)
+	out := run(t, dir, "./fenced", "run", "job", "--redis", testenv.NewRedis(t).Addr(), "--postgres", database, "--", "echo", "ran")
+	if out != "ran" {
+		t.Errorf("got %q, want the job's output", out)
+	}
 }

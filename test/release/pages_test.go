@@ -52,29 +52,119 @@ func follow(t *testing.T, dir string, env []string, page string) {
 	}
 }
 
-// Servers of the test stand in for the containers. All else is as it is written.
-func checkRequiredPages(t *testing.T) {
-	const redisAddr, postgresAddr = "127.0.0.1:6379", "127.0.0.1:5432"
-	const superuserURL = "postgres://postgres@" + postgresAddr + "/postgres"
-	pages := readPage(t, "README.md") + readPage(t, "docs/getting-started.md") + readPage(t, "docs/production.md")
-	container := regexp.MustCompile(`(?m)^docker run -d -p (127\.0\.0\.1:\d+):.*\n`)
-	started := container.FindAllStringSubmatch(pages, -1)
+// The addresses of docs/install.md.
+const (
+	redisAddr    = "127.0.0.1:6379"
+	postgresAddr = "127.0.0.1:5432"
+	superuserURL = "postgres://postgres@" + postgresAddr + "/postgres"
+)
+
+// newcomer has a clone, and the servers that docs/install.md starts. Servers of the test stand in
+// for the containers, on other ports. All else is as the pages print it.
+type newcomer struct {
+	clone     string
+	env       []string
+	postgres  *testenv.Postgres
+	addresses *strings.Replacer
+}
+
+func newNewcomer(t *testing.T) newcomer {
+	t.Helper()
+	started := regexp.MustCompile(`(?m)^docker run -d -p (127\.0\.0\.1:\d+):`).FindAllStringSubmatch(readPage(t, "docs/install.md"), -1)
 	if len(started) != 2 || started[0][1] != redisAddr || started[1][1] != postgresAddr {
-		t.Fatalf("the pages start %q, want servers for %s and %s", started, redisAddr, postgresAddr)
-	}
-	pages = container.ReplaceAllString(pages, "")
-	if other := strings.NewReplacer(redisAddr, "", postgresAddr, "").Replace(pages); regexp.MustCompile(`127\.0\.0\.1|localhost`).MatchString(other) {
-		t.Fatal("the pages name a server that they do not start")
+		t.Fatalf("docs/install.md starts %q, want servers for %s and %s", started, redisAddr, postgresAddr)
 	}
 	server := testenv.NewPostgres(t) // the pages create roles
-	pages = strings.NewReplacer(
-		redisAddr, testenv.NewRedis(t).DirectAddr(), superuserURL, server.DirectURL("postgres"), postgresAddr, server.DirectAddr(),
-	).Replace(pages)
-
 	bin := t.TempDir()
-	goFlags := run(t, ".", "go", "env", "GOFLAGS") + " -modcacherw -trimpath"
-	follow(t, t.TempDir(), append(os.Environ(), "GOFLAGS="+goFlags, "GOBIN="+bin, "PATH="+bin+":"+os.Getenv("PATH")), pages)
-	if got := fmt.Sprint(server.Do(t, "bank", "SELECT balance FROM account")); got != "[[80]]" {
+	return newcomer{
+		clone:    snapshot(t),
+		postgres: server,
+		addresses: strings.NewReplacer(
+			redisAddr, testenv.NewRedis(t).DirectAddr(), superuserURL, server.DirectURL("postgres"), postgresAddr, server.DirectAddr(),
+		),
+		env: append(os.Environ(),
+			"GOFLAGS="+run(t, ".", "go", "env", "GOFLAGS")+" -trimpath", // all clones share the build cache
+			"GOBIN="+bin, "PATH="+bin+":"+os.Getenv("PATH"),
+			"MAKEFLAGS=", "SUITES=", // make test runs no suite again
+		),
+	}
+}
+
+// follow begins in the clone.
+func (n newcomer) follow(t *testing.T, pages string) {
+	t.Helper()
+	other := strings.NewReplacer(redisAddr, "", postgresAddr, "").Replace(pages)
+	if regexp.MustCompile(`127\.0\.0\.1|localhost`).MatchString(other) {
+		t.Fatal("the pages name a server that docs/install.md does not start")
+	}
+	follow(t, n.clone, n.env, n.addresses.Replace(pages))
+}
+
+// shellBlock returns commands and their expected output as a page has them.
+func shellBlock(lines ...string) string { return "```sh\n" + strings.Join(lines, "\n") + "\n```\n" }
+
+// lineOf returns the first line of a file that begins with prefix, apart from the marks of a comment.
+func lineOf(t *testing.T, file, prefix string) string {
+	t.Helper()
+	m := regexp.MustCompile(`(?m)^(?://\t)?(` + regexp.QuoteMeta(prefix) + `.*)`).FindStringSubmatch(readPage(t, file))
+	if m == nil {
+		t.Fatalf("%s has no line with %q", file, prefix)
+	}
+	return m[1]
+}
+
+// The subtests run in order, on one pair of servers.
+func TestPagesWorkFromAClone(t *testing.T) {
+	n := newNewcomer(t)
+	t.Run("README", func(t *testing.T) { n.follow(t, readPage(t, "README.md")) })
+	t.Run("tutorial and checklist", n.followTutorial)
+	t.Run("command and runbook", n.followRunbook)
+	t.Run("examples", n.runExamples)
+	t.Run("installing", n.followInstalling)
+	if changes := run(t, n.clone, "git", "status", "--porcelain"); changes != "" {
+		t.Errorf("the pages have changed the clone:\n%s", changes)
+	}
+}
+
+func (n newcomer) followTutorial(t *testing.T) {
+	n.follow(t, readPage(t, "docs/getting-started.md")+readPage(t, "docs/production.md"))
+	if got := fmt.Sprint(n.postgres.Do(t, "bank", "SELECT balance FROM account")); got != "[[80]]" {
 		t.Errorf("the database has the balance %s, want 80: 100 - 30 + 5 + 5", got)
 	}
+}
+
+func (n newcomer) followRunbook(t *testing.T) {
+	n.follow(t, shellBlock(lineOf(t, "docs/command.md", "export "), "fenced migrate up", "fenced run billing -- echo ran", "# ran"))
+
+	runbook := readPage(t, "docs/operating.md")
+	opening, _, _ := strings.Cut(runbook, "\n## ")
+	_, rehearsing, _ := strings.Cut(runbook, "\n## Rehearsing\n")
+	n.follow(t, opening+rehearsing)
+}
+
+func (n newcomer) runExamples(t *testing.T) {
+	n.follow(t, shellBlock(
+		lineOf(t, "examples/billing/README.md", "go run ./examples/billing -redis"),
+		"# 0 duplicates, 1 stale writes refused",
+		lineOf(t, "examples/transfer/main.go", "go run ./examples/transfer"),
+	))
+}
+
+// followInstalling ends with a build for which the clone is gone.
+func (n newcomer) followInstalling(t *testing.T) {
+	page, _, _ := strings.Cut(readPage(t, "docs/install.md"), "\n## Servers for the examples\n")
+	inClone, inModule, found := strings.Cut(page, "\nImport a package of fenced in your code.")
+	library, contrib, _ := strings.Cut(inModule, "\n### OpenTelemetry and gRPC\n")
+	if !found || contrib == "" {
+		t.Fatal("docs/install.md has other steps than this test knows")
+	}
+	importing := func(file, pkg string) string {
+		return fmt.Sprintf("`%s`:\n\n```go\npackage main\n\nimport _ %q\n```\n", file, module+"/"+pkg)
+	}
+	n.follow(t, inClone+
+		shellBlock("mkdir ../service", "cd ../service", "go mod init example.com/service")+
+		"`main.go`:\n\n```go\npackage main\n\nfunc main() { println(\"built\") }\n```\n"+
+		importing("lock.go", "fencedlock")+library+
+		importing("otel.go", "contrib/otelfence")+importing("grpc.go", "contrib/grpcfence")+contrib+
+		shellBlock(`mv "$clone" "$clone.gone"`, `trap 'mv "$clone.gone" "$clone"' EXIT`, "go run .", "# built"))
 }

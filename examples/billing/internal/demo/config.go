@@ -125,7 +125,7 @@ invoice; another takes over and finishes; then the first wakes up.
 
   billing                    the late write is refused, the books are right
   billing -unsafe            the same without a fence: invoices twice, exit code 3
-  billing -redis redis://127.0.0.1:6379 -postgres postgres://127.0.0.1:5432/billing
+  billing -redis redis://127.0.0.1:6379 -postgres postgres://postgres@127.0.0.1:5432/postgres
                              on real servers: each worker is a process, and the
                              stall is a real SIGSTOP; goes with -unsafe, too
   billing -redis … -postgres … -s3 http://accesskey:secretkey@127.0.0.1:7070/bucket
