@@ -12,8 +12,10 @@ LINT_VERSION := v2.15.0
 LINT := bin/golangci-lint-$(LINT_VERSION)
 GOTESTSUM_VERSION := v1.13.0
 GOTESTSUM := bin/gotestsum-$(GOTESTSUM_VERSION)
-# Tools are always built with the same flags, so that the build cache serves every clone.
-INSTALL_TOOL := GOBIN=$(CURDIR)/bin GOFLAGS= go install
+# Tools and tests are built with the flags of .ci/run and internal/testenv/install.sh, so that all
+# share the build cache, as do all clones. Nobody debugs these builds, and the linter vets the code.
+BUILD_FLAGS := -trimpath -gcflags=all=-dwarf=false -vet=off
+INSTALL_TOOL := GOBIN=$(CURDIR)/bin GOFLAGS='$(BUILD_FLAGS)' go install
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "%-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -22,10 +24,10 @@ demo: ## run the billing example: a stalled worker wakes up and is refused
 	go run ./examples/billing
 
 check: $(LINT) $(GOTESTSUM) ## lint and test, with the race detector, what has changed since BASE=main, and the conventions
-	@GOFLAGS="$$(go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -vet=off" LINTER=$(CURDIR)/$(LINT) $(MAKE) -s test RACE=1 SUITES=changed
+	@LINTER=$(CURDIR)/$(LINT) $(MAKE) -s test RACE=1 SUITES=changed
 
 test: $(GOTESTSUM) ## test every package on real servers, without the slow tests; installs the servers where possible; RACE=1, SUITES=...
-	@GOTESTSUM=$(CURDIR)/$(GOTESTSUM) test/run.sh $(SUITES)
+	@GOFLAGS="$$(go env GOFLAGS) $(BUILD_FLAGS)" GOTESTSUM=$(CURDIR)/$(GOTESTSUM) test/run.sh $(SUITES)
 
 test-full: export FENCED_TEST_REQUIRE = all
 test-full: export FENCED_TEST_FULL = 1

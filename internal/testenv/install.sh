@@ -14,7 +14,7 @@ cd "$(dirname "$0")"
 has() { command -v "$1" >/dev/null; }
 
 # s3 builds the server into the user's cache folder, where local_s3.go looks.
-# Once built it stays; it takes two or three minutes of one core.
+# Once built it stays; it takes a minute or two of one core.
 s3() {
 	local version cache bin
 	version=$(sed -n 's/^const GatewayVersion = "\(.*\)"$/\1/p' local_s3.go)
@@ -25,10 +25,19 @@ s3() {
 	bin=$cache/fenced-testenv/versitygw-$version
 	! has versitygw && ! [ -x "$bin/versitygw" ] || return 0
 	echo "install: versitygw $version"
-	(cd / && GOBIN=$bin GOFLAGS='' go install "github.com/versity/versitygw/cmd/versitygw@$version") 2>&1 |
+	# The standard library gets the flags of make test, which then finds it in the build cache.
+	# The rest is not optimized: that halves the build, and little of it ever runs.
+	local flags=(-trimpath -ldflags=-s -gcflags=all=-dwarf=false -gcflags='github.com/...=-dwarf=false -N -l')
+	(cd / && GOBIN=$bin GOFLAGS='' go install "${flags[@]}" "github.com/versity/versitygw/cmd/versitygw@$version") 2>&1 |
 		sed '/^go: downloading /d' || echo "install: versitygw $version could not be built"
 }
-[ -n "${FENCED_TEST_S3_SERVER:-}${FENCED_TEST_S3_URL:-}" ] || s3
+
+# The build runs beside apt-get, and the script ends when both are done.
+log=$(mktemp)
+trap 'wait; rm -f "$log"' EXIT
+if [ -z "${FENCED_TEST_S3_SERVER:-}${FENCED_TEST_S3_URL:-}" ]; then
+	s3 &
+fi
 
 packages=()
 has redis-server || packages+=(redis-server)
@@ -67,15 +76,17 @@ if [ "$(id -u)" != 0 ] || ! has apt-get; then
 	exit 0
 fi
 echo "install: ${packages[*]}"
-log=$(mktemp)
-trap 'rm -f "$log"' EXIT
 export DEBIAN_FRONTEND=noninteractive
 apt-get update >"$log" 2>&1 || true # an old list may do
 case " ${packages[*]} " in
 *' docker.io '*) ! apt-cache show docker-cli >/dev/null 2>&1 || packages+=(docker-cli) ;; # apart since Debian 13
 esac
-for package in "${packages[@]}"; do # one by one: one that fails must not take the others along
-	apt-get install -y --no-install-recommends "$package" >>"$log" 2>&1 </dev/null || {
+apt_install() { apt-get install -y --no-install-recommends "$@" >>"$log" 2>&1 </dev/null; }
+if apt_install "${packages[@]}"; then
+	exit 0
+fi
+for package in "${packages[@]}"; do # one that fails must not take the others along
+	apt_install "$package" || {
 		echo "install: $package could not be installed:"
 		tail -3 "$log"
 	}
