@@ -59,9 +59,9 @@ func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, 
 // turns in a row. A lock with less than half of its TTL left is renewed before Acquire returns it.
 //
 // The lock alone guards no write, because ctx does not carry its fence. Give your queries the
-// context from [Lock.Context], as the example "LockAndUnlock" does. If a lock with stores is
-// released or reaches MaxHold, and nobody has asked for its context or its fence, the Locker logs a
-// warning, once. For a lock that is not meant to guard a write, call [Lock.Fence].
+// context from [Lock.Context], as the example "LockAndUnlock" does. [Options].Logger gets a warning
+// about a lock that has guarded nothing. For a lock that is not meant to guard a write, call
+// [Lock.Fence] and not Lock.Context.
 //
 // If ctx ends first, the error matches ctx.Err and [fencedstore.Cause]. If the resource was held
 // when Redis last answered, it also matches [ErrHeld]. Acquire sends nothing if ctx has already
@@ -181,8 +181,7 @@ func (a *acquisition) run(ctx context.Context) error {
 		m.lock.acquiredAt = lockorder.Now()
 		m.events().acquired(Acquisition{Waited: waited, Attempts: m.attempts})
 	}
-	first := a.members[0].lock
-	first.unused.Store(len(first.stores) > 0)
+	a.trackUsage()
 	a.finished = true
 	return nil
 }
@@ -337,11 +336,13 @@ func workUnder(ctx context.Context, k releasable, first *Lock, fn func(ctx conte
 	cancel, returned := func() {}, false
 	defer func() {
 		defer cancel()
+		first.checkUsage(!returned || t.work != nil)
 		t.release = k.Release(ctx)
 		if !returned && t.release != nil {
 			first.locker.opts.Logger.WarnContext(ctx, "fencedlock: lock not released after a panic", "fence", first.fence, "err", t.release)
 		}
 	}()
+	first.usage.inFunction.Store(true)
 	var work context.Context
 	work, cancel = k.Context(ctx) // calls a hook, which may panic
 	t.work = errNotReturned

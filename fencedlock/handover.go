@@ -95,7 +95,8 @@ func innermostLocks(ctx context.Context) []*Lock {
 // handOver makes the ticket, and calls send unless it is nil.
 func (l *Locker) handOver(ctx context.Context, validFor time.Duration, send func(context.Context, Ticket) error, locks ...*Lock) (Ticket, error) {
 	first := locks[0]
-	first.unused.Store(false) // the receiver does the work
+	first.usage.askedFence.Store(true) // the receiver does the work
+	first.usage.stopWatching()
 	if err := cmp.Or(checkContext(ctx), checkTTL("validFor", validFor), l.checkNoLegacy("hand over", first.fence.Resource)); err != nil {
 		return Ticket{}, err
 	}

@@ -265,14 +265,6 @@ func (e events) released(err error) {
 	}
 }
 
-// warnIfUnused reports the Locker's first lock whose fence cannot have reached any write.
-func (e events) warnIfUnused() {
-	if !e.lock.unused.Load() || e.lock.locker.warnedUnused.Swap(true) {
-		return
-	}
-	e.log(slog.LevelWarn, "the lock guarded no write: give your queries the context from Lock.Context; this is logged only once", e.lock.fence.ID)
-}
-
 // LossError implements [lease.Observer].
 func (e events) LossError(fenceID int64, reason lease.Reason, renewErr error) error {
 	return &LostError{Fence: e.fence(fenceID), Reason: publicReasons[reason], Err: publicCause("renew", e.lock.fence.Resource, renewErr)}
@@ -282,9 +274,7 @@ func (e events) LossError(fenceID int64, reason lease.Reason, renewErr error) er
 func (e events) Lost(err error) {
 	lost, _ := errors.AsType[*LostError](err)
 	e.log(slog.LevelWarn, "lost", lost.Fence.ID, slog.String("reason", lost.Reason.String()), slog.Any("err", lost.Err))
-	if lost.Reason == HeldTooLong { // with MaxHold, a release may never come
-		e.warnIfUnused()
-	}
+	e.lock.checkUsageAtLoss(lost.Reason)
 	if h := e.hooks().Lost; h != nil {
 		h(e.values(), lost)
 	}

@@ -41,9 +41,7 @@ type Lock struct {
 	lateAcquire *cleanup.Orphan
 	// handingOver is set while the lock's contexts outlast its lease: see [HandOver].
 	handingOver atomic.Bool
-	// unused is set while the lock has claimed in a store, and its holder has not asked for the
-	// context or the fence. The first lock stands for a set.
-	unused atomic.Bool
+	usage       usage
 
 	releaseMu    sync.Mutex // held during a release; guards the fields below, also those of the rest of a set
 	releaseState releaseState
@@ -64,7 +62,7 @@ func (k *Lock) check() error {
 // until a successor has claimed.
 func (k *Lock) Fence() fencedstore.Fence {
 	if k != nil {
-		k.unused.Store(false)
+		k.usage.askedFence.Store(true)
 	}
 	return k.peekFence()
 }
@@ -145,7 +143,7 @@ func (k *Lock) Context(parent context.Context) (context.Context, context.CancelF
 	if k.check() != nil {
 		return noLockContext(parent)
 	}
-	k.unused.Store(false)
+	k.usage.askedContext.Store(true)
 	return k.bind(k.events().working(parent))
 }
 

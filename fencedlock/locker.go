@@ -17,6 +17,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/health"
 	"github.com/fenced-go/fenced/fencedlock/internal/lease"
 	"github.com/fenced-go/fenced/fencedlock/internal/legacy"
+	"github.com/fenced-go/fenced/fencedlock/internal/quota"
 	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
 	"github.com/fenced-go/fenced/fencedlock/internal/slots"
 	"github.com/fenced-go/fenced/fencedlock/internal/task"
@@ -42,8 +43,8 @@ type Locker struct {
 	// served says that Redis has answered an acquire. Until then a failure is more likely a
 	// wrong address than an outage.
 	served atomic.Bool
-	// warnedUnused says that warnIfUnused has logged its warning.
-	warnedUnused atomic.Bool
+	// unusedWarnings limits the warnings of checkUsage.
+	unusedWarnings quota.Names
 	// checkHooksAt is when takeFromQueue next checks the go-redis hooks, on the monotonic clock.
 	checkHooksAt atomic.Int64
 }

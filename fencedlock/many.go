@@ -122,7 +122,7 @@ func (s *LockSet) check() error {
 // Fences returns the fences of the locks, sorted by resource, in a new slice.
 func (s *LockSet) Fences() []fencedstore.Fence {
 	if s.check() == nil {
-		s.locks[0].unused.Store(false)
+		s.locks[0].usage.askedFence.Store(true)
 	}
 	return s.peekFences()
 }
@@ -163,7 +163,7 @@ func (s *LockSet) Context(parent context.Context) (context.Context, context.Canc
 	if s.check() != nil {
 		return noLockContext(parent)
 	}
-	s.locks[0].unused.Store(false)
+	s.locks[0].usage.askedContext.Store(true)
 	parent = s.locks[0].events().working(parent)
 	tenures := make([]fencedstore.Tenure, len(s.locks))
 	for i, k := range s.locks {

@@ -96,6 +96,18 @@ type Options struct {
 	// label and the values of the acquire's context. Events that may need attention are warnings,
 	// and the rest are at debug level. The secret holder is never logged. A handler must not call
 	// the Locker. By default nothing is logged.
+	//
+	// The warning "the lock guarded no write" comes when a lock with stores is released or reaches
+	// MaxHold, in two cases:
+	//
+	//   - The holder has asked for neither the lock's context nor its fence.
+	//   - The holder has the context, all stores are Postgres or MySQL, and this process has guarded no
+	//     statement with the fence. A read counts too. The warning is left out after a hand-over, after
+	//     an error of the function of Do or a variant, and after your own Release with a lost lock
+	//     or an ended context.
+	//
+	// A name gets that warning once a day. Names that begin alike, such as order/1 and order/2, get
+	// ten warnings a day together, and the Locker logs at most 200 a day.
 	Logger *slog.Logger
 	// CommandTimeout is how long Redis may take to answer one command, from 1 ms to a minute.
 	// After it, the command is sent again. A Cluster or a Ring first looks for a new primary,

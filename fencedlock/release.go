@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
@@ -74,7 +75,8 @@ func (l *Locker) release(ctx context.Context, locks ...*Lock) []releasing {
 			r.lock.events().released(r.err)
 		}
 	}
-	locks[0].events().warnIfUnused()
+	foundLoss := slices.ContainsFunc(all, func(r releasing) bool { return errors.Is(r.err, ErrLost) })
+	locks[0].checkUsage(foundLoss || ctx.Err() != nil)
 	return all
 }
 

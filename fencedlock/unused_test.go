@@ -33,15 +33,21 @@ type program struct {
 	lost chan struct{} // gets the calls of Hooks.Lost
 }
 
-// runProgram returns the warnings about unused locks. The Locker has hooks that see each fence, as
-// those of otelfence do.
+// runProgram is runProgramOn with a store that reports no guards.
 func runProgram(t *testing.T, run func(program)) []string {
+	t.Helper()
+	return runProgramOn(t, memstore.New(), run)
+}
+
+// runProgramOn returns the warnings about unused locks. The Locker has hooks that see each fence, as
+// those of otelfence do.
+func runProgramOn(t *testing.T, store fencedstore.Claimer, run func(program)) []string {
 	t.Helper()
 	rdb, disconnect := connect()
 	defer disconnect()
 	log, lost := &loginLog{}, make(chan struct{}, 1)
 	locker, err := fencedlock.New(rdb, &fencedlock.Options{
-		Stores: []fencedstore.Claimer{memstore.New()},
+		Stores: []fencedstore.Claimer{store},
 		Logger: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug})),
 		Hooks: &fencedlock.Hooks{
 			Acquired: func(context.Context, fencedstore.Fence, fencedlock.Acquisition) {},

@@ -12,10 +12,16 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
+	"github.com/fenced-go/fenced/internal/guardwatch"
 )
+
+// guardReporter lets a Locker warn of a lock under which no guard has run.
+type guardReporter = guardwatch.Reporter
 
 // SQLStore claims fences in one database. There is nothing to close. It is safe for concurrent use.
 type SQLStore struct {
+	guardReporter
+
 	handle *sqlwrap.Handle
 	pool   *claimpool.SQLPool
 	opts   Options

@@ -18,6 +18,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxtx"
+	"github.com/fenced-go/fenced/internal/guardwatch"
 	"github.com/fenced-go/fenced/internal/onetx"
 )
 
@@ -148,9 +149,13 @@ type evicter interface{ evicts() bool }
 
 func (s *Store) evicts() bool { return s.claimer.Evicts() }
 
+// guardReporter lets a Locker warn of a lock under which no guard has run.
+type guardReporter = guardwatch.Reporter
+
 // Store guards work in one Postgres database. There is nothing to close.
 // It is safe for concurrent use if its DB is a pool, but not if it is a single connection.
 type Store struct {
+	guardReporter
 	pgxTxStore
 	db       DB
 	opts     Options

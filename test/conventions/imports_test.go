@@ -121,6 +121,7 @@ var layers = []layer{
 	{pkg: lockParts + "deadline", only: []string{}, why: "it is a leaf"},
 	{pkg: lockParts + "retry", only: []string{}, why: "it is a leaf"},
 	{pkg: lockParts + "task", only: []string{}, why: "it is a leaf"},
+	{pkg: lockParts + "quota", only: []string{}, why: "it is a leaf"},
 	{pkg: lockParts + "footprint", only: []string{}, why: "it is a leaf"},
 	{pkg: lockParts + "backend", only: parts(), why: "the interface knows no implementation"},
 	{pkg: lockParts + "backendtest", only: parts("backend"), why: "the fake shares no code with what it is compared to"},
@@ -193,6 +194,7 @@ var layers = []layer{
 	{pkg: "cmd/fenced", deny: []string{aws, miniredis, module + "/internal/testenv"}, why: "it talks to Redis, Postgres and MySQL only"},
 	{pkg: "internal/unguarded", only: []string{module + "/fencedstore"}, why: "wrappers and migrations share it, and do not link each other"},
 	{pkg: "internal/triggers", only: []string{module + "/fencedstore"}, why: "the MySQL store runs its SQL, and the command prints it"},
+	{pkg: "internal/guardwatch", only: []string{module + "/fencedstore"}, why: "the lock and the stores share it"},
 	{pkg: "internal/onetx", only: []string{}, why: "the lock and the stores share it"},
 	{pkg: "internal/lockorder", only: []string{}, why: "the lock and the stores share it"},
 	{pkg: "internal/lockerr", only: []string{}, why: "the lock and the command share it"},
@@ -313,14 +315,16 @@ func TestEveryPackageHasARule(t *testing.T) {
 	}
 }
 
+// inContract is what the lock and the stores share beside fencedstore. Any package may import it.
+var inContract = []string{module + "/internal/guardwatch", module + "/internal/lockorder", module + "/internal/onetx"}
+
 func TestImportsPointDownwards(t *testing.T) {
 	t.Parallel()
 	g := graph(t)
 	for _, l := range layers {
 		path := module + "/" + l.pkg
 		for _, dep := range below(g, path) {
-			inContract := dep == module+"/internal/onetx" || dep == module+"/internal/lockorder" // both are leaves
-			if g[dep].Standard || inContract {
+			if g[dep].Standard || slices.Contains(inContract, dep) {
 				continue
 			}
 			if l.only != nil && !slices.Contains(l.only, dep) || l.ours != nil && within(dep, module) && !slices.Contains(l.ours, dep) {

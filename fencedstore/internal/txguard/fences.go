@@ -7,6 +7,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/internal/guardwatch"
 	"github.com/fenced-go/fenced/internal/lockorder"
 )
 
@@ -35,7 +36,7 @@ func (fs Fences) Required() int { return len(fs.All) - fs.Optional }
 // Source returns the fences that a statement's context adds to an open transaction.
 type Source func(statement context.Context) Fences
 
-// Database is the database of a call.
+// Database is the database of a call. Its methods that return [Fences] report them to guardwatch.
 type Database struct {
 	Package guard.Package
 	// IsHere reports whether a store is known to claim in this database. Nil knows no store.
@@ -71,6 +72,7 @@ func (db Database) Fences(ctx context.Context) Fences {
 		}
 	}
 	fs.All, fs.Optional = append(fs.All, optional...), len(optional)
+	guardwatch.Report(fs.All...)
 	return fs
 }
 
@@ -96,6 +98,7 @@ func (db Database) TakenInside(ctx context.Context) Source {
 			}
 		}
 		fs.All, fs.Optional = append(fs.All, optional...), len(optional)
+		guardwatch.Report(fs.All...)
 		return fs
 	}
 }
@@ -108,6 +111,7 @@ func (db Database) Given(ctx context.Context, given ...fencedstore.Fence) Fences
 	if len(required)+len(optional) > 0 {
 		fs.All, fs.Optional = slices.Concat(given, required, optional), len(optional)
 	}
+	guardwatch.Report(fs.All...)
 	return fs
 }
 

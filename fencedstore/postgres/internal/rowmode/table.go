@@ -15,6 +15,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+	"github.com/fenced-go/fenced/internal/guardwatch"
 )
 
 // Table is a table in row mode. See postgres.RowTable for the contract.
@@ -114,6 +115,8 @@ func (t *Table) run(ctx context.Context, op string, f fencedstore.Fence, st pgsq
 	// Only fences that were claimed here guard the row too: row mode needs no right to guard.
 	others, _ := t.database.Others(ctx, f)
 	fs := txguard.Fences{All: others}
+	guardwatch.Report(f)
+	guardwatch.Report(others...)
 	var r result
 	var guardErr, scanErr error
 	err = conn.Autocommit(ctx, func() error {

@@ -1,0 +1,82 @@
+package fencedlock
+
+import (
+	"log/slog"
+	"sync/atomic"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/guardwatch"
+)
+
+// usage is what a lock knows about the use of its fence, for the warning that it has guarded nothing.
+// The first lock stands for a set.
+type usage struct {
+	claimed      atomic.Bool // the holder has got the lock, and it has stores
+	askedContext atomic.Bool
+	askedFence   atomic.Bool
+	inFunction   atomic.Bool // the holder is the function of Do or a variant
+	// watch is set while the lock can tell whether a guard has run.
+	watch atomic.Pointer[guardwatch.Watch]
+}
+
+// trackUsage is called when the locks are acquired.
+func (a *acquisition) trackUsage() {
+	first := a.members[0].lock
+	wantsWarnings := a.locker.opts.Logger.Enabled(first.events().observer().ctx, slog.LevelWarn)
+	if len(first.stores) == 0 || !wantsWarnings {
+		return
+	}
+	first.usage.claimed.Store(true)
+	if a.tx != nil || !guardwatch.AllReport(first.stores) { // DoTx always guards
+		return
+	}
+	fences := make([]fencedstore.Fence, len(a.members))
+	for i, m := range a.members {
+		fences[i] = m.lock.fence
+	}
+	first.usage.watch.Store(guardwatch.Start(fences))
+}
+
+// stopWatching also excuses a holder that has asked for the context, and has run no guard yet.
+func (u *usage) stopWatching() {
+	if w := u.watch.Swap(nil); w != nil {
+		w.Stop()
+	}
+}
+
+// isUnused reports whether the lock is known to have guarded nothing.
+func (u *usage) isUnused() bool {
+	if !u.askedContext.Load() {
+		// A holder that takes only the fence may pass it to another process.
+		return u.claimed.Load() && !u.askedFence.Load()
+	}
+	w := u.watch.Load()
+	return w != nil && !w.Guarded()
+}
+
+// checkUsage warns of an unused lock when the holder's work is over. Work that was cut short may
+// not have reached its first query.
+func (k *Lock) checkUsage(cutShort bool) {
+	if cutShort {
+		k.usage.stopWatching()
+	}
+	unused := k.usage.isUnused()
+	k.usage.stopWatching()
+	if unused && k.locker.unusedWarnings.Allow(k.fence.Resource, k.locker.now().Mono) {
+		k.events().log(slog.LevelWarn, unusedWarning, k.fence.ID)
+	}
+}
+
+// checkUsageAtLoss provides for a lock that is never released.
+func (k *Lock) checkUsageAtLoss(reason Reason) {
+	switch {
+	case k.usage.inFunction.Load(): // the function's result decides
+	case reason == HeldTooLong:
+		k.checkUsage(false)
+	default:
+		k.usage.stopWatching()
+	}
+}
+
+const unusedWarning = "the lock guarded no write: the queries lack the context from Do or Lock.Context, " +
+	"or their database handle is not wrapped"

@@ -1,0 +1,184 @@
+// Package droppedcontext_test checks, on real servers, that a job which writes without its lock's
+// fence is noticed, and that a correct job is not reported.
+package droppedcontext_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+
+	_ "github.com/go-sql-driver/mysql"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/mysql"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
+	"github.com/fenced-go/fenced/migrations/mysql/migrate"
+)
+
+func TestMain(m *testing.M) { testenv.Main(m) }
+
+const (
+	createUsers = "CREATE TABLE users (id int PRIMARY KEY, hash varchar(100) NOT NULL)"
+	seedUsers   = "INSERT INTO users VALUES (1, 'old')"
+	readHash    = "SELECT hash FROM users WHERE id = 1"
+	writeHash   = "UPDATE users SET hash = 'rehashed' WHERE id = 1"
+)
+
+// service has a table that its handlers write without a lock, and a Locker that claims there.
+type service struct {
+	db     *sql.DB // wrapped
+	bare   *sql.DB
+	strict *sql.DB
+	pool   *pgxpool.Pool // nil on MySQL
+	store  fencedstore.Claimer
+	locker *fencedlock.Locker
+	log    *logText
+	// protect is the manual's recipe.
+	protect func(t *testing.T, db *sql.DB)
+}
+
+func newPostgresService(t *testing.T) *service {
+	t.Helper()
+	server := testenv.SharedPostgres(t)
+	url := server.DirectURL(testdb.New(t, server))
+	s := &service{
+		bare:    closing(sql.Open("pgx", url))(t),
+		strict:  closing(openForJob(url))(t),
+		pool:    must(pgxpool.New(t.Context(), url))(t),
+		protect: protectInPostgres,
+	}
+	t.Cleanup(s.pool.Close)
+	s.db = closing(openOnPool(s.pool))(t)
+	s.store = must(postgres.NewSQL(s.db, nil))(t)
+	s.start(t)
+	return s
+}
+
+func newMySQLService(t *testing.T) *service {
+	t.Helper()
+	dsn := testenv.MySQLDatabase(t)
+	s := &service{
+		db:      closing(mysql.OpenSQL("mysql", dsn, nil))(t),
+		bare:    closing(sql.Open("mysql", dsn))(t),
+		strict:  closing(mysql.OpenSQL("mysql", dsn, &mysql.ConnectorOptions{Strict: true}))(t),
+		protect: protectInMySQL,
+	}
+	must(migrate.Up(t.Context(), s.db))(t)
+	s.store = must(mysql.NewSQL(s.db, nil))(t)
+	s.start(t)
+	return s
+}
+
+func (s *service) start(t *testing.T) {
+	t.Helper()
+	want(t, exec(t.Context(), s.db, createUsers), nil)
+	want(t, exec(t.Context(), s.db, seedUsers), nil)
+	rdb := redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).DirectAddr()})
+	t.Cleanup(func() { _ = rdb.Close() })
+	s.log = &logText{}
+	s.locker = closing(fencedlock.New(rdb, &fencedlock.Options{
+		Stores: []fencedstore.Claimer{s.store},
+		Logger: slog.New(slog.NewTextHandler(s.log, nil)),
+	}))(t)
+}
+
+func onEachDatabase(t *testing.T, test func(t *testing.T, s *service)) {
+	t.Helper()
+	for name, newService := range map[string]func(*testing.T) *service{"Postgres": newPostgresService, "MySQL": newMySQLService} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, newService(t))
+		})
+	}
+}
+
+// do runs job under the lock name.
+func (s *service) do(ctx context.Context, name string, job func(context.Context) error) error {
+	return s.locker.Do(ctx, name, nil, func(ctx context.Context, _ fencedstore.Fence) error { return job(ctx) })
+}
+
+func (s *service) write(ctx context.Context) error { return exec(ctx, s.db, writeHash) }
+
+func (s *service) read(ctx context.Context) error {
+	var hash string
+	return s.db.QueryRowContext(ctx, readHash).Scan(&hash)
+}
+
+func (s *service) wantHash(t *testing.T, want string) {
+	t.Helper()
+	var got string
+	if err := s.db.QueryRowContext(t.Context(), readHash).Scan(&got); err != nil || got != want {
+		t.Errorf("got the hash %q, %v, want %q", got, err, want)
+	}
+}
+
+func (s *service) wantNoWarning(t *testing.T) {
+	t.Helper()
+	if got := s.log.warnings(); len(got) > 0 {
+		t.Errorf("got %q, want no warning", got)
+	}
+}
+
+// logText is a log that a test reads while it is written.
+type logText struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+// Write implements io.Writer.
+func (l *logText) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(p)
+}
+
+// warnings returns the lines about locks that have guarded nothing.
+func (l *logText) warnings() (lines []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for line := range strings.Lines(l.text.String()) {
+		if strings.Contains(line, "the lock guarded no write") {
+			lines = append(lines, line)
+		}
+	}
+	return lines
+}
+
+func exec(ctx context.Context, db *sql.DB, statement string) error {
+	_, err := db.ExecContext(ctx, statement)
+	return err
+}
+
+func want(t *testing.T, got, want error) {
+	t.Helper()
+	if !errors.Is(got, want) {
+		t.Fatalf("got %v, want %v", got, want)
+	}
+}
+
+func must[T any](v T, err error) func(*testing.T) T {
+	return func(t *testing.T) T {
+		t.Helper()
+		want(t, err, nil)
+		return v
+	}
+}
+
+// closing is must for a value that is closed when the test ends.
+func closing[T interface{ Close() error }](v T, err error) func(*testing.T) T {
+	return func(t *testing.T) T {
+		t.Helper()
+		want(t, err, nil)
+		t.Cleanup(func() { _ = v.Close() })
+		return v
+	}
+}
