@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strconv"
 
 	"github.com/go-redsync/redsync/v4"
@@ -43,7 +44,7 @@ func newJobs(rdb *redis.Client, pool *pgxpool.Pool) (*jobs, error) {
 	if err != nil {
 		return nil, err
 	}
-	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
+	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}, Logger: slog.Default()})
 	return &jobs{rdb: rdb, pool: pool, store: store, locker: locker, peer: redsync.New(redsyncpool.NewPool(rdb))}, err
 }
 

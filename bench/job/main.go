@@ -1,6 +1,7 @@
 // Command job measures a whole job: take a lock, update one row, give the lock back. Each row
-// has a lock of its own, and nobody waits for one. Clients have default options, the pool has
-// 16 connections, and every commit is synced to the disk.
+// has a lock of its own, and nobody waits for one. Clients have default options, except that
+// the Locker of the variant fenced has a logger, as in production. The pool has 16 connections, and
+// every commit is synced to the disk.
 //
 //	setnx     SET NX, a bare UPDATE, and a script that releases
 //	fenced    Locker.Do with a Store: acquire, claim, Store.Exec, release
