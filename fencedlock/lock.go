@@ -143,7 +143,7 @@ func (k *Lock) Context(parent context.Context) (context.Context, context.CancelF
 	if k.check() != nil {
 		return noLockContext(parent)
 	}
-	k.usage.askedContext.Store(true)
+	k.usage.parent.Store(new(parent))
 	return k.bind(k.events().working(parent))
 }
 

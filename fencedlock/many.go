@@ -163,7 +163,7 @@ func (s *LockSet) Context(parent context.Context) (context.Context, context.Canc
 	if s.check() != nil {
 		return noLockContext(parent)
 	}
-	s.locks[0].usage.askedContext.Store(true)
+	s.locks[0].usage.parent.Store(new(parent))
 	parent = s.locks[0].events().working(parent)
 	tenures := make([]fencedstore.Tenure, len(s.locks))
 	for i, k := range s.locks {

@@ -102,12 +102,15 @@ type Options struct {
 	//
 	//   - The holder has asked for neither the lock's context nor its fence.
 	//   - The holder has the context, all stores are Postgres or MySQL, and this process has guarded no
-	//     statement with the fence. A read counts too. The warning is left out after a hand-over, after
-	//     an error of the function of Do or a variant, and after your own Release with a lost lock
-	//     or an ended context.
+	//     statement with the fence. A read counts too. A store of your own type counts as Postgres or
+	//     MySQL only if it embeds the pointer to that store.
 	//
-	// A name gets that warning once a day. Names that begin alike, such as order/1 and order/2, get
-	// ten warnings a day together, and the Locker logs at most 200 a day.
+	// The second case leaves out a lock that is handed over, and work that may have ended before its
+	// first query. With Do and its variants, that is a function that returns an error. With Acquire, it
+	// is a lock that was lost, or for which the parent of Lock.Context has ended.
+	//
+	// A name gets the warning once a day. Names that differ in one word, such as order/1 and order/2,
+	// get ten warnings a day together, and the Locker logs at most 200 a day.
 	Logger *slog.Logger
 	// CommandTimeout is how long Redis may take to answer one command, from 1 ms to a minute.
 	// After it, the command is sent again. A Cluster or a Ring first looks for a new primary,

@@ -75,8 +75,8 @@ func (l *Locker) release(ctx context.Context, locks ...*Lock) []releasing {
 			r.lock.events().released(r.err)
 		}
 	}
-	foundLoss := slices.ContainsFunc(all, func(r releasing) bool { return errors.Is(r.err, ErrLost) })
-	locks[0].checkUsage(foundLoss || ctx.Err() != nil)
+	wasLost := slices.ContainsFunc(all, func(r releasing) bool { return errors.Is(r.err, ErrLost) })
+	locks[0].checkUsageAtRelease(wasLost)
 	return all
 }
 

@@ -72,6 +72,19 @@ func lockingCalls(query func(context.Context) error) map[string]func(program) er
 		"DoTicket":     func(p program) error { return p.DoTicket(p.Context(), p.ticket(), nil, many) },
 		"Acquire":      func(p program) error { return p.workAndRelease(p.lock(), query) },
 		"AcquireMany":  func(p program) error { return p.workAndRelease(p.set(), query) },
+		"Acquire, released with its own context": func(p program) error {
+			lock := p.lock()
+			ctx, cancel := lock.Context(p.Context())
+			defer cancel()
+			return errors.Join(query(ctx), lock.Release(ctx))
+		},
+		"AcquireMany, released with its own cancelled context": func(p program) error {
+			set := p.set()
+			ctx, cancel := set.Context(p.Context())
+			err := query(ctx)
+			cancel()
+			return errors.Join(err, set.Release(ctx))
+		},
 		"Acquire, with a logged fence": func(p program) error {
 			lock := p.lock()
 			p.Log(lock.Fence())
@@ -159,7 +172,7 @@ func TestWorkThatWasCutShortIsNotReported(t *testing.T) {
 			_, cancel := lock.Context(request)
 			defer cancel()
 			disconnect()
-			p.want(lock.Release(request), nil)
+			p.release(lock)
 		},
 	} {
 		wantNoWarningOnSQL(t, name, run)

@@ -1,6 +1,7 @@
 package fencedlock
 
 import (
+	"context"
 	"log/slog"
 	"sync/atomic"
 
@@ -11,10 +12,11 @@ import (
 // usage is what a lock knows about the use of its fence, for the warning that it has guarded nothing.
 // The first lock stands for a set.
 type usage struct {
-	claimed      atomic.Bool // the holder has got the lock, and it has stores
-	askedContext atomic.Bool
-	askedFence   atomic.Bool
-	inFunction   atomic.Bool // the holder is the function of Do or a variant
+	claimed    atomic.Bool // the holder has got the lock, and it has stores
+	askedFence atomic.Bool
+	inFunction atomic.Bool // the holder is the function of Do or a variant
+	// parent is the last argument of Lock.Context, or nil if the holder has not asked for the context.
+	parent atomic.Pointer[context.Context]
 	// watch is set while the lock can tell whether a guard has run.
 	watch atomic.Pointer[guardwatch.Watch]
 }
@@ -46,7 +48,7 @@ func (u *usage) stopWatching() {
 
 // isUnused reports whether the lock is known to have guarded nothing.
 func (u *usage) isUnused() bool {
-	if !u.askedContext.Load() {
+	if u.parent.Load() == nil {
 		// A holder that takes only the fence may pass it to another process.
 		return u.claimed.Load() && !u.askedFence.Load()
 	}
@@ -67,6 +69,13 @@ func (k *Lock) checkUsage(cutShort bool) {
 	}
 }
 
+// checkUsageAtRelease excuses a holder whose context has ended during the work.
+func (k *Lock) checkUsageAtRelease(wasLost bool) {
+	parent := k.usage.parent.Load()
+	wasCancelled := parent != nil && (*parent).Err() != nil
+	k.checkUsage(wasLost || wasCancelled)
+}
+
 // checkUsageAtLoss provides for a lock that is never released.
 func (k *Lock) checkUsageAtLoss(reason Reason) {
 	switch {
@@ -78,5 +87,5 @@ func (k *Lock) checkUsageAtLoss(reason Reason) {
 	}
 }
 
-const unusedWarning = "the lock guarded no write: the queries lack the context from Do or Lock.Context, " +
-	"or their database handle is not wrapped"
+const unusedWarning = "the lock guarded no write: if the job has sent queries, " +
+	"they lack the context from Do or Lock.Context, or their database handle is not wrapped"

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"log/slog"
 	"testing"
 
 	"entgo.io/ent/dialect"
@@ -34,7 +35,7 @@ func connect(url string, rdb *redis.Client) (*sql.DB, *fencedlock.Locker, error)
 	if err != nil {
 		return nil, nil, err
 	}
-	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
+	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}, Logger: slog.Default()})
 	return db, locker, err
 }
 

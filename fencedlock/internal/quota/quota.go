@@ -10,8 +10,8 @@ import (
 
 const (
 	period = 24 * time.Hour
-	// maxPerFamily keeps a job that has many names from using up the warnings of other jobs.
-	maxPerFamily = 10
+	// maxPerPrefix keeps a job that has many names from using up the warnings of other jobs.
+	maxPerPrefix = 10
 	maxInTotal   = 200
 )
 
@@ -21,7 +21,8 @@ type Names struct {
 	mu        sync.Mutex
 	periodEnd time.Duration
 	warned    map[string]bool
-	perFamily map[string]int
+	// nextWords counts, for each prefix of the warned names, the different words that follow it.
+	nextWords map[string]int
 }
 
 // Allow reports whether to warn about name, and counts that warning. now is on a monotonic clock.
@@ -31,26 +32,40 @@ func (n *Names) Allow(name string, now time.Duration) bool {
 	if n.warned == nil || now >= n.periodEnd {
 		n.periodEnd = now + period
 		n.warned = make(map[string]bool)
-		n.perFamily = make(map[string]int)
+		n.nextWords = make(map[string]int)
 	}
-	if n.warned[name] || n.perFamily[family(name)] == maxPerFamily || len(n.warned) == maxInTotal {
+	if n.warned[name] || len(n.warned) == maxInTotal {
 		return false
 	}
 	name = strings.Clone(name) // it may be a part of a large text
+
+	// The name adds a word to its longest known prefix, and to each longer one.
+	grown := prefixes(name)
+	for len(grown) > 1 && n.nextWords[grown[1]] > 0 {
+		grown = grown[1:]
+	}
+	if len(grown) > 0 && n.nextWords[grown[0]] == maxPerPrefix {
+		return false
+	}
+	for _, prefix := range grown {
+		n.nextWords[prefix]++
+	}
 	n.warned[name] = true
-	n.perFamily[family(name)]++
 	return true
 }
 
-// family returns the beginning that the names of one job are likely to share: "user/" for
-// "user/ann", and "order-" for "order-17". It drops the last part of a path, and everything from the
-// first word that has a digit.
-func family(name string) string {
-	if i := strings.LastIndexAny(name, "/:"); i >= 0 {
-		name = name[:i+1]
+// prefixes returns the text before each word of name, shortest first: "shop:" and "shop:order-" for
+// "shop:order-17". It leaves out the empty prefix if the first word has no digit, because such a
+// word names a job.
+func prefixes(name string) []string {
+	var all []string
+	for i, r := range name {
+		if len(all) == 0 && unicode.IsDigit(r) {
+			all = append(all, "")
+		}
+		if strings.ContainsRune("/:.-_ ", r) {
+			all = append(all, name[:i+1])
+		}
 	}
-	if i := strings.IndexFunc(name, unicode.IsDigit); i >= 0 {
-		name = strings.TrimRightFunc(name[:i], unicode.IsLetter)
-	}
-	return name
+	return all
 }
