@@ -134,17 +134,20 @@ func TestReadmeShowsTheOutput(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, shown, _ := strings.Cut(string(readme), "```text\n")
+	_, shown, _ := strings.Cut(string(readme), "\ngo run ./examples/billing\n")
 	shown, _, _ = strings.Cut(shown, "```")
 	out, _ := run(t, 0)
-	varying := regexp.MustCompile(` *\d+\.\d{3}s|\d{16}`) // times and fences
-	out = varying.ReplaceAllString(out, "")
-	for line := range strings.Lines(varying.ReplaceAllString(shown, "")) {
-		if !strings.Contains(out, line) {
-			t.Errorf("the README has %q, which is not in:\n%s", line, out)
+	rest := out
+	for line := range strings.Lines(shown) {
+		var found bool
+		_, rest, found = strings.Cut(rest, strings.Trim(line, "# \n"))
+		if !found {
+			t.Fatalf("the README has %q, which is missing or out of order in:\n%s", line, out)
 		}
 	}
-	checkSafe(t, shown, "12")
+	if rest != "\n" {
+		t.Errorf("the README's lines end before the audit: %q", rest)
+	}
 }
 
 func TestStoryWithManyWorkersAndAccounts(t *testing.T) {
