@@ -29,6 +29,9 @@ func TestAnyOnEveryTopology(t *testing.T) {
 	for _, topology := range append([]string{"legacy", "locktest"}, topologies...) {
 		t.Run(topology, func(t *testing.T) {
 			t.Parallel()
+			if topology != "single" && topology != "cluster" && topology != "locktest" {
+				testenv.SkipIfShort(t)
+			}
 			var newLocker func() *fencedlock.Locker
 			most := fencedlock.MaxSlots
 			switch topology {

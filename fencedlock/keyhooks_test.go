@@ -205,6 +205,9 @@ func TestHooksThatWorkWithScriptRunWorkWithTheLocker(t *testing.T) {
 	for _, topology := range []string{"single", "sentinel", "cluster", "ring", "quorum"} {
 		t.Run(topology, func(t *testing.T) {
 			t.Parallel()
+			if topology != "single" {
+				testenv.SkipIfShort(t)
+			}
 			d := startHooked(t, topology)
 			for name, h := range map[string]keyHook{
 				"in place":       {rename: prefixWith("app:")},

@@ -12,6 +12,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // lateWire loses answers, and delivers some of the questions long after their caller has
@@ -55,6 +56,7 @@ func (w *lateWire) between(m *backendtest.Memory) {
 // lock is free soon after, at every node, and not only when its lease ends.
 func TestNothingIsLeftByQuestionsThatArriveLate(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for _, n := range []int{1, 3, 5} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			t.Parallel()

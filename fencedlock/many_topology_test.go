@@ -45,6 +45,9 @@ func TestManyOnEveryTopology(t *testing.T) {
 	for _, topology := range topologies {
 		t.Run(topology, func(t *testing.T) {
 			t.Parallel()
+			if topology != "single" && topology != "quorum" {
+				testenv.SkipIfShort(t)
+			}
 			newLocker := startTopology(t, topology)
 			lockers := [2]*fencedlock.Locker{newLocker(), newLocker()}
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)

@@ -167,6 +167,7 @@ func TestOneServerUnderTwoNamesIsRefused(t *testing.T) {
 
 func TestMajorityIsOfTheConfiguredNodes(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for _, c := range []struct{ nodes, lossy, need int }{{3, 0, 2}, {4, 0, 3}, {5, 0, 3}, {6, 0, 4}, {3, 1, 3}, {3, 2, 3}, {5, 1, 4}, {5, 2, 4}, {5, 4, 5}} {
 		servers, clients := several(t, c.nodes)
 		for _, srv := range servers[c.need:] {

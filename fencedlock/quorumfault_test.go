@@ -375,6 +375,7 @@ func TestTwoMinoritiesHoldNothing(t *testing.T) {
 // a lock that all five have: the one that is stepped ahead forgets it.
 func TestClocksOfNodesThatStepDoNotMatter(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	var clocks []*testenv.Clock
 	var servers []*testenv.Redis
 	for range 5 {

@@ -17,6 +17,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/lease"
 	"github.com/fenced-go/fenced/fencedlock/internal/quorum"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // proposals counts what all nodes were asked.
@@ -626,6 +627,7 @@ func TestRepeatedReleaseDoesNotTakeItsOwnWithdrawalForALoss(t *testing.T) {
 
 // Requests and answers are delayed, lost or not sent, while five want one lock.
 func TestNothingIsLeftAfterRandomFaults(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for seed := range uint64(100) {
 		synctest.Test(t, func(t *testing.T) { faultsLeaveNothing(t, seed) })
 	}

@@ -481,6 +481,7 @@ func TestNewPrimaryBehindTheSameAddressIsUsed(t *testing.T) {
 
 func TestEveryKeyOfManyOneOffNamesExpires(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	srv := testenv.NewRedis(t)
 	l := locker(t, client(t, srv.Addr()), nil)
 	const names = 10_000

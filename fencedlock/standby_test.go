@@ -11,6 +11,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 func TestWaiterIsServedBesideAProcessThatLoops(t *testing.T) {
@@ -184,6 +185,7 @@ func TestTurnDoesNotInheritALeaseThatEndsAtMaxHold(t *testing.T) {
 
 func TestManyStandbysThatStartTogetherDoNotMakeAQuorumRefuseCalls(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		d, names := deployment(fakeQuorum(3)), numbered(5000)
 		if _, err := d.locker(t, Options{}).AcquireMany(t.Context(), names, nil); err != nil {

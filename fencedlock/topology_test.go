@@ -263,6 +263,7 @@ func TestLockIsKeptWhileItsSlotMoves(t *testing.T) {
 
 func TestReplicasAreNeverAsked(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	nodes := testenv.NewRedisCluster(t, 3)
 	var replicas []*testenv.Redis
 	for i := range nodes {

@@ -27,6 +27,7 @@ func TestCheckWarnsWhereNothingLimitsAnIdleTransaction(t *testing.T) {
 
 func TestCheckNamesTheIdleLimitOfRolesThatCannotEvict(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	s := newShell(t).withPostgres()
 	owner, first := s.db+"_owner", s.newRole(s.db+"_first")
 	s.newRole(s.db + "_second")

@@ -64,6 +64,7 @@ func TestGrantsLetAnOperatorRecover(t *testing.T) {
 
 func TestGrantsLetAnOwnerProtectButNotClaim(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	s := newShell(t).withPostgres()
 	role := s.db + "_owner"
 	address := s.newRole(role, "--for owner")
@@ -128,6 +129,7 @@ func TestGrantsNeedNoServerAndRefuseBadInput(t *testing.T) {
 // pg_restore --no-acl leaves every function with the default, which lets PUBLIC execute it.
 func TestCheckFindsOperatorsFunctionsThatEveryRoleMayCall(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	s := newShell(t).withPostgres()
 	s.sql("grant execute on all functions in schema fencedstore to public")
 	s.want("fenced check", 0, "warning +rights [^\n]*every role")
@@ -143,6 +145,7 @@ func TestMigrateNamesTheRoleThatItNeeds(t *testing.T) {
 
 func TestRemedyOfAMissingRightWorksAsPrinted(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	s := newShell(t).withPostgres()
 	role := `Ü "x" $a 'b ` + s.db
 	s.env = append(s.env, "AS=--postgres="+s.newRole(role))

@@ -106,6 +106,7 @@ func TestRehearsalFitsATerminal(t *testing.T) {
 
 func TestWrongRoleOrDatabaseHasNoRemarkOnTLS(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	s := newShell(t).withPostgres()
 	address, err := url.Parse(testenv.SharedPostgres(t).DirectURL(s.db))
 	must(t, err)

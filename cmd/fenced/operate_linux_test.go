@@ -71,6 +71,7 @@ func TestControlCharactersAreEscaped(t *testing.T) {
 }
 
 func TestListStreamsManyLocks(t *testing.T) {
+	testenv.SkipIfShort(t)
 	locks := "20000"
 	if testenv.Full() {
 		locks = "100000"

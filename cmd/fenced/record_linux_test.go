@@ -212,6 +212,7 @@ func TestWaitersKeepNoConnection(t *testing.T) {
 
 func TestBrokenHostDoesNotHideASuccess(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	s := newShell(t).withPostgres()
 	s.want("fenced run job --once day -- true; fenced run job --once day --postgres 127.0.0.1:1 -- true", 125, "cannot use Postgres")
 	s.want("fenced status job", 0, `key "day".*exit +0\n$`)
@@ -267,6 +268,7 @@ func TestFailedJobWhoseLockIsGoneIsShutOut(t *testing.T) {
 
 func TestTickAfterTheCommitKeepsTheExitOfALaterStep(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	s := newShell(t).withPostgres()
 	s.write("bill.sql", manualScriptWith(t, ""))
 	s.write("job", psql+"-q -f bill.sql; "+untilGo+"; exit 3")

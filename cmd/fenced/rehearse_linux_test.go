@@ -245,6 +245,7 @@ func TestRehearsalWithTheRightsOfAService(t *testing.T) {
 
 func TestMarksOfAKilledRehearsalLeaveNoFloor(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	s := newShell(t).withPostgres()
 	s.start("fenced rehearse --watch 1h", watching).Kill(t)
 	s.sql("select fencedstore.claim('job', 7, 'holder', 1000)")
@@ -257,6 +258,7 @@ func TestMarksOfAKilledRehearsalLeaveNoFloor(t *testing.T) {
 
 func TestOnlyClaimersForgetOnlyScratchNames(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	s := newShell(t).withPostgres()
 	role := s.asService()
 	const id = "rehearsal-0123456789abcdef"

@@ -101,6 +101,7 @@ func TestRetiredJobStopsAlertingAsTheManualSays(t *testing.T) {
 
 func TestAnyNameOrKeyWorksOrLeavesNoTrace(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	s := newShell(t)
 	s.want(`fenced run "$UNSET" -- true`, 125, "NAME is empty")
 	s.want(`fenced run "$UNSET" --once day -- ./missing`, 125, "NAME is empty")

@@ -164,6 +164,7 @@ func TestEvictedHolderKnowsThatItDidNotCommit(t *testing.T) {
 
 func TestTakeoverNeedsTheMigrationButNoGrant(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	_, owner, app, _ := pgtest.ReleasedSchema(t)
 	s := pgtest.NewSuccessor(t, app)
 	pgtest.Must(t, s.Check(t.Context()))

@@ -33,7 +33,7 @@ func TestStoreKeepsTheContract(t *testing.T) {
 			if v.fullOnly {
 				testenv.SkipUnlessFull(t)
 			}
-			if name != "InTx" && name != "Repo" {
+			if name != "InTx" {
 				testenv.SkipIfShort(t)
 			}
 			conform(t, v, dbs)

@@ -140,6 +140,7 @@ func TestOuterFencesOfALargeSetApplyOnlyIfClaimed(t *testing.T) {
 
 func TestLargeSetIsTakenOver(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	pool := defaultServer(t)
 	opts := &postgres.Options{EvictAfter: 10 * time.Millisecond}
 	db := openConnector(t, pool)

@@ -25,6 +25,9 @@ func TestGuardedWorkThroughATransactionPooler(t *testing.T) {
 	for _, mode := range pgtest.ExecModes {
 		t.Run(mode.String(), func(t *testing.T) {
 			t.Parallel()
+			if mode != pgx.QueryExecModeExec {
+				testenv.SkipIfShort(t)
+			}
 			bouncer, direct := pgtest.NewPooler(t, 3)
 			if mode == pgx.QueryExecModeCacheStatement {
 				if !keepsStatements(bouncer) {

@@ -10,12 +10,14 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // A statement meets the triggers of the table that it names. What names a parent
 // would change a child that is protected alone.
 func TestProtectRefusesATableThatIsReachedThroughItsParent(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for name, c := range map[string]struct{ create, table string }{
 		"partition": {"create table stock (region text) partition by list (region);" +
 			" create table stock_eu partition of stock for values in ('eu')", "stock_eu"},

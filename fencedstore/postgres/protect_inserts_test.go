@@ -11,6 +11,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+	"github.com/fenced-go/fenced/internal/testenv"
 	"github.com/fenced-go/fenced/migrations"
 )
 
@@ -57,6 +58,7 @@ func (s *shop) tryOn(t *testing.T, table string, attempts []pgtest.Attempt) {
 
 func TestExemptTableTakesNewRowsAndGuardsOldOnes(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	s := openLedger(t, postgres.ProtectOptions{})
 	const upsert = "insert into TABLE values %s on conflict (id, shard) do update set v = 1"
 	const merge = "merge into TABLE t using (values %s) n(id) on t.id = n.id when not matched then insert values (n.id, 1, 'b') when matched then %s"
@@ -93,6 +95,7 @@ func TestExemptTableTakesNewRowsAndGuardsOldOnes(t *testing.T) {
 
 func TestRowThatMovesToAnotherPartitionIsNoExemptInsert(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	s := openLedger(t, postgres.ProtectOptions{})
 	const merge = "merge into TABLE t using (values (1), (2)) n(id) on t.id = n.id when not matched then insert values (n.id, 1, 'b') when matched then update set "
 	holder := s.enter("tenant/a")

@@ -11,6 +11,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 type account struct {
@@ -126,6 +127,7 @@ func TestRowWhoseKeyTheDatabaseNumbersIsBroughtBack(t *testing.T) {
 // Two holders write one row at the same time; whoever waited sees the other.
 func TestRowCallsThatWaitSeeTheOtherHolder(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for _, level := range []string{"read committed", "repeatable read", "serializable"} {
 		rows, pool := pgtest.SetUpAccounts(t, pgtest.Setting("default_transaction_isolation", level))
 		for name, call := range pgtest.RowCalls() {

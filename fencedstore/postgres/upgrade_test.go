@@ -229,6 +229,7 @@ func refuses(t *testing.T, what string, r release, old, next fencedstore.Fence) 
 
 func TestRowsAreSharedByReleases(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	eachRelease(t, shareRows)
 }
 
@@ -266,6 +267,7 @@ func shareRows(t *testing.T, texts testenv.Release) {
 
 func TestTableProtectedByAnotherReleaseLetsInWhoShowsAFence(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	eachRelease(t, shareProtectedTable)
 }
 
@@ -332,6 +334,7 @@ func shareOnce(t *testing.T, texts testenv.Release) {
 // What operators call, and what a process asks when it starts.
 func TestOtherStatementsOfEachReleaseWork(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	eachRelease(t, runOtherStatements)
 }
 
@@ -484,6 +487,7 @@ func seeAndEvict(t *testing.T, texts testenv.Release) {
 // The release's DO block depends on the SQLSTATEs of fencedstore.guard, and on one of its messages.
 func TestOptionalGuardOfEachReleaseSkipsOnlyUnclaimedFences(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for _, block := range []string{"guard_optional", "guard_optional_large"} {
 		t.Run(block, func(t *testing.T) {
 			t.Parallel()
@@ -529,6 +533,7 @@ func guardOptional(t *testing.T, texts testenv.Release, block string) {
 
 func TestChecksOfEachReleaseUnderstandTheSchema(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	eachRelease(t, checkSchemaAsRelease, "protected")
 }
 

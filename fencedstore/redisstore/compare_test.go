@@ -231,6 +231,7 @@ func (tw twins) compare(t *testing.T, name string, fill func(redis.Pipeliner)) e
 
 func TestPipelinedEqualsTxPipelined(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for name, c := range map[string]struct {
 		client redis.Options
 		opts   *Options

@@ -17,6 +17,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 const registerKey = "p/invoices/register"
@@ -116,6 +117,7 @@ func TestGCRefusesAfterTheRegisterWentBack(t *testing.T) {
 // A job that runs every minute and collects once a day.
 func TestGCRefusesManyTenuresAfterTheAccident(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for name, accident := range accidents {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -189,6 +191,7 @@ var damages = map[string]func(tb testing.TB, srv s3test.Server, key string){
 
 func TestClearWorksWithALostPage(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for name, damage := range damages {
 		for _, page := range []string{`{"statements/`, "fenced-branch"} {
 			t.Run(name+" "+page[:3], func(t *testing.T) {
@@ -215,6 +218,7 @@ func TestClearWorksWithALostPage(t *testing.T) {
 
 func TestGCPassesOverALostLog(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for name, damage := range damages {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

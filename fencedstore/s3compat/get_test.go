@@ -17,6 +17,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/commit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 func TestRanges(t *testing.T) {
@@ -482,6 +483,7 @@ func TestNewProcessStartsFromNothingWhenTheRegisterIsGone(t *testing.T) {
 // Work on many other resources does not make a Store forget that it knew one.
 func TestRegisterThatIsGoneIsNotedAfterWorkOnManyOthers(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	srv := s3test.NewFake(t)
 	s := s3test.Open(t, srv, &s3compat.Options{Prefix: "p"})
 	s3test.Claim(t, s, s3test.By(s3test.Bob, 6))

@@ -50,6 +50,7 @@ func mirror(t *testing.T, srv s3test.Server, dir string) {
 
 func TestAShellReadsAValue(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for _, tool := range []string{"bash", "jq", "head", "tail", "sed", "grep", "sha256sum", "cut"} {
 		if _, err := exec.LookPath(tool); err != nil {
 			testenv.Missing(t, tool, err.Error())

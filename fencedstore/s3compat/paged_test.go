@@ -191,6 +191,7 @@ func TestFormatFollowsMaxVersion(t *testing.T) {
 
 func TestNightlyReplacementIsCollected(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	const files = 300
 	srv := s3test.NewFake(t)
 	s, night := s3test.Open(t, srv, &s3compat.Options{InlineLimit: -1}), time.Now()

@@ -17,6 +17,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 func TestPresignedUploadIsVisibleOnlyWhenCommitted(t *testing.T) {
@@ -197,6 +198,7 @@ func TestUploadThatFellOffTheListIsNotCommitted(t *testing.T) {
 // never committed. A younger one is none of them.
 func TestUploadIsCommittedWhenItIsYoungerThanWhatFellOffTheList(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	srv, f := s3test.NewFake(t), s3test.By(s3test.Alice, 5)
 	s := s3test.Open(t, srv, &s3compat.Options{MaxVersion: 2, InlineLimit: -1, Presigner: s3.NewPresignClient(srv.Client())})
 	s3test.Claim(t, s, f)

@@ -75,6 +75,7 @@ func (s *site) claimWithin(store *s3compat.Store, f fencedstore.Fence, d time.Du
 // after the successor has written the old bytes again.
 func TestClaimFinishesAPublishThatCrashedAtAnyStep(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	eachSite(t, func(t *testing.T, s *site) {
 		t.Helper()
 		for step, name := range writeSteps {

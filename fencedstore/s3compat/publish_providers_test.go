@@ -16,6 +16,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 func asksToAbort(r *http.Request) bool {
@@ -25,6 +26,7 @@ func asksToAbort(r *http.Request) bool {
 // Ceph answers 500 while another completion joins the parts. An abort then destroys the object.
 func TestSlowCompletionIsNeverAborted(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for code, status := range map[string]int{"InternalError": 500, "SlowDown": 503, "AccessDenied": 403} {
 		t.Run(code, func(t *testing.T) {
 			t.Parallel()

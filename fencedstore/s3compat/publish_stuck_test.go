@@ -13,6 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // rejecting returns a Store that gives up soon, and for whose requests on the site's key reject may answer.
@@ -32,6 +33,7 @@ func asksToComplete(r *http.Request) bool {
 // versitygw answers so for a key that is a folder, and when the joined object does not fit its disk.
 func TestCompletionThatAlwaysFailsBlocksNoClaimForGood(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	eachSite(t, func(t *testing.T, s *site) {
 		t.Helper()
 		store := s.rejecting(func(r *http.Request) (int, string) {

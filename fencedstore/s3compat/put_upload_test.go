@@ -63,6 +63,7 @@ func TestLargeValueTakesOneRequestMoreThanItsData(t *testing.T) {
 // Without a reply the object itself is asked.
 func TestLargeValueWhoseLastReplyIsLost(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	s3test.BothServers(t, func(t *testing.T, srv s3test.Server) {
 		t.Helper()
 		p := s3test.NewProxy(t, srv.URL)
@@ -81,6 +82,7 @@ func TestLargeValueWhoseLastReplyIsLost(t *testing.T) {
 // time. The fake tells a wrong one by itself.
 func TestLargeValueOfAStoreThatTellsWrongETags(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for name, reply := range map[string]string{
 		"wrong":   "",
 		"missing": "<CompleteMultipartUploadResult></CompleteMultipartUploadResult>",

@@ -18,6 +18,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // demanding is a bucket whose policy denies creating an object without these headers. As on
@@ -41,6 +42,7 @@ func demanding(t *testing.T, headers map[string]string) s3test.Server {
 
 func TestPolicyThatDemandsHeaders(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	const sse = "X-Amz-Server-Side-Encryption"
 	for name, c := range map[string]struct {
 		opts    s3compat.Options

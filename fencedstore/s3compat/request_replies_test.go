@@ -18,6 +18,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 func replace(resp *s3test.Response, status int, body string) {
@@ -120,6 +121,7 @@ func (k *tokens) open(t *testing.T, cached bool) *s3compat.Store {
 
 func TestExpiredTokenIsReplacedAtAnyRequest(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	value := s3test.Pattern(s3compat.MinPartSize + 1)
 	for request := range int64(10) { // claim: 2; put: begin, 2 parts, end, HEAD, commit; get: 2
 		k := new(tokens)

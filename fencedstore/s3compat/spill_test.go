@@ -141,6 +141,7 @@ func TestRegisterThatIsFullIsClaimed(t *testing.T) {
 // when its outcome is unknown.
 func TestEntriesOfACommitThatFailed(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for _, c := range []struct {
 		name string
 		f    s3test.Fault
@@ -231,6 +232,7 @@ func TestEntriesThatCannotBeReadAreNotMissing(t *testing.T) {
 
 func TestEntriesThatAreMissingOrChangedAreCorrupt(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for name, change := range map[string]func(resp *s3test.Response){
 		"missing": func(resp *s3test.Response) {
 			resp.Status, resp.Body = 404, []byte("<Error><Code>NoSuchKey</Code></Error>")

@@ -184,6 +184,7 @@ func TestFailedStepKeepsTheEarlierOnes(t *testing.T) {
 
 func TestLockIsFreedOnItsOwnConnectionUnderLoad(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	db := open(t, testenv.Database(t))
 	db.SetMaxOpenConns(10)
 	ctx, cancel := context.WithCancel(t.Context())

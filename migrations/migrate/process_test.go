@@ -54,6 +54,7 @@ func TestTenProcessesMigrateAnEmptyDatabaseAtOnce(t *testing.T) {
 // keep the processes apart.
 func TestTenProcessesMigrateAnOldDatabaseAtOnce(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	url := testenv.Database(t)
 	db := open(t, url)
 	if _, err := migrate.Up(t.Context(), db); err != nil {

@@ -95,6 +95,7 @@ func concat(t *testing.T, files fs.FS, pattern string) string {
 
 func TestUpContinuesWhereAnotherToolStopped(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	newDatabase := localDatabases(t)
 	reference := newDatabase()
 	all := len(mustUp(t, reference))

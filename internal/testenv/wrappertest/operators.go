@@ -44,6 +44,9 @@ func operatorsCallsAreThoseOfStore(w Client) {
 			},
 		} {
 			w.T.Run(name+"/"+kind, func(t *testing.T) {
+				if kind == "Store" { // which has tests of its own
+					testenv.SkipIfShort(t)
+				}
 				// A guard would refuse this fence, since nobody has claimed it.
 				ctx := fencedstore.NewContext(t.Context(), fencedstore.Fence{Resource: "unclaimed", ID: 1, Holder: "h"})
 				play(ctx, operatorScene{Open(t, Repo, Database(t), false), func(url string) operator { return open(t, url) }})

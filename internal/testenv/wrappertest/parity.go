@@ -92,6 +92,7 @@ func forComparisons(w Client, test func(t *testing.T, c *parity.Comparison, brie
 }
 
 func wrappedHandleDoesWhatTheBareOneDoes(w Client) {
+	testenv.SkipIfShort(w.T)
 	forComparisons(w, func(t *testing.T, c *parity.Comparison, brief bool) {
 		t.Helper()
 		c.Run(t, slices.DeleteFunc(operationsOf(w.Driver), func(op parity.Operation) bool { return brief && op.IsAlone })...)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 const (
@@ -87,6 +88,7 @@ func (w Client) wantNextNumber(first context.Context, what string, add func() er
 }
 
 func tableLockComesBeforeTheSnapshot(w Client) {
+	testenv.SkipIfShort(w.T)
 	check(w.T, w.Exec(w.T.Context(), createInvoices))
 	for name, n := range numberings {
 		lacksBatch := n.batch && w.Driver != Repo
