@@ -36,6 +36,10 @@ func TestCommandOfEachReleaseIsKept(t *testing.T) {
 			t.Parallel()
 			compareJSON(t, r, old, today)
 		})
+		t.Run("nested", func(t *testing.T) {
+			t.Parallel()
+			runNestedSteps(t, old, today)
+		})
 		if r.number >= 3 {
 			t.Run("today after the release", func(t *testing.T) {
 				t.Parallel()
@@ -169,6 +173,7 @@ var steps = []shellStep{
 	{`fenced run job echo`, 125, ``},
 	{`fenced run job --no-wait --wait 1s -- echo ran`, 125, ``},
 	{`fenced run job -- fenced run job -- echo ran`, 125, ``},
+	{`FENCED_FENCES=:later fenced run job -- echo ran`, 125, ``},
 	{`fenced run job --redis-ca ca.pem -- echo ran`, 125, ``},
 	{`touch plain; fenced run job -- ./plain`, 126, ``},
 	{`fenced run job -- ./missing`, 127, ``},

@@ -92,6 +92,13 @@ var mixedStepsSince4 = []shellStep{
 	{`fenced grants app --for nobody`, 1, ``},
 }
 
+// mixedStepsSince5 have what 0.5.0 has added. They run as mixedSteps do.
+var mixedStepsSince5 = []shellStep{
+	// JSON cannot tell these keys apart, so only the name of the record has them.
+	{`export FENCED_POSTGRES=; $OTHER run bytes --once $'\xff' -- echo first; fenced run bytes --once $'\xff' -- echo second`, 0, `first`},
+	{`FENCED_POSTGRES= fenced run bytes --once $'\xfe' -- echo other`, 0, `other`},
+}
+
 // mysqlSteps run on today's tables, while today's code has a guarded transaction on the resource held.
 var mysqlSteps = []shellStep{
 	{`fenced migrate up >/dev/null && fenced migrate status --json`, 0, `\{"version":1,"file":"00001_fences.sql","state":"applied"\}.*`},
@@ -107,6 +114,66 @@ var mysqlSteps = []shellStep{
 	{`$OTHER raise --to 4000000000000000 --yes >/dev/null; fenced run held -- printenv FENCED_FENCE_ID`, 0, `4000000\d{9}`},
 }
 
+// triggerSteps have the protected tables of 0.5.0. They run after mysqlSteps, and mysql is the server's client.
+var triggerSteps = []shellStep{
+	{`mysql -e 'CREATE TABLE orders (id int); CREATE TABLE stock (n int)'`, 0, ``},
+	{`$OTHER triggers orders order/ --by id | mysql && $OTHER triggers stock inventory | mysql`, 0, ``},
+	{`fenced check --json`, 0, `.*` + tableFinding("notice", "orders") + `.*` + tableFinding("notice", "stock") + `.*`},
+	{`mysql -e 'INSERT INTO stock VALUES (1)' 2>&1`, 1, refusal},
+	{`mysql -e "` + admit("inventory") + `INSERT INTO stock VALUES (1)"`, 0, ``},
+	{`mysql -e "` + admit("order/7") + `INSERT INTO orders VALUES (7)"`, 0, ``},
+	{`mysql -e "` + admit("order/7") + `INSERT INTO orders VALUES (8)" 2>&1`, 1, refusal},
+
+	// The script stops before it drops its stand-ins. The next script replaces all six triggers.
+	{`$OTHER triggers stock inventory | grep -v '^DROP .*_next' | mysql; fenced check --json`, 1, `.*` + tableFinding("critical", "stock") + `.*`},
+	{`fenced triggers stock depot | mysql && $OTHER check --json`, 0, `.*` + tableFinding("notice", "stock") + `.*`},
+	{`mysql -e "` + admit("inventory") + `DELETE FROM stock" 2>&1`, 1, refusal},
+	{`mysql -e "` + admit("depot") + `DELETE FROM stock"`, 0, ``},
+
+	{`fenced triggers orders --drop | mysql && $OTHER triggers stock --drop | mysql && mysql -e 'SHOW TRIGGERS'`, 0, ``},
+	{`fenced triggers stock depot --for goose`, 0, `-- \+goose Up\n.*-- \+goose StatementBegin\nCREATE TRIGGER .*END;\n-- \+goose StatementEnd.*`},
+	{`fenced triggers stock depot --for golang-migrate`, 0, `SET .*;\nCREATE TRIGGER .*END;\n.*`},
+	{`fenced triggers stock depot --for nothing`, 1, ``},
+	{`fenced triggers stock`, 1, ``},
+}
+
+// refusal matches the client's output for a write that a trigger refuses.
+const refusal = `.*\(ZF004\).*`
+
+// tableFinding matches the finding of fenced check for a protected table.
+func tableFinding(severity, table string) string {
+	return `\{"severity":"` + severity + `","name":"tables","server":"MySQL","text":"[^"]*\b` + table + `\b`
+}
+
+// admit returns the manual's statement that lets a script write to the tables of a resource.
+func admit(resource string) string {
+	return `DO GET_LOCK(CONCAT('fenced:', LEFT(SHA2(CONCAT(HEX(DATABASE()), ':', '` + resource + `'), 256), 32), ':', CONNECTION_ID()), 0); `
+}
+
+// nestedSteps pass FENCED_FENCES from $OTHER to fenced.
+var nestedSteps = []shellStep{
+	{`$OTHER run 'a b' -- fenced run c -- $OTHER run d -- printenv FENCED_FENCES`, 0, `\d+:[^: ]+:a%20b \d+:[^: ]+:c \d+:[^: ]+:d`},
+
+	// An inner run that missed the outer fence would find the lock held, and exit with 75.
+	{`$OTHER run 'a b' -- $OTHER run c -- fenced run 'a b' --no-wait -- echo ran`, 125, ``},
+
+	// Only the inner run sets PGOPTIONS, and the table needs the outer fence.
+	{`$OTHER run job --no-pgoptions -- fenced run inner -- bash -c 'sql "insert into t values (1) returning v"'`, 0, `1`},
+}
+
+// runNestedSteps runs the command of a release around today's, and the reverse.
+func runNestedSteps(t *testing.T, old, today string) {
+	t.Helper()
+	s := newShell(t, testenv.SharedPostgres(t))
+	nest := func(t *testing.T, outer, inner string) {
+		t.Helper()
+		s.env = append(s.env, "OTHER="+outer) // the last value counts
+		s.runAll(t, inner, nestedSteps)
+	}
+	t.Run("the release around today", func(t *testing.T) { nest(t, old, today) })
+	t.Run("today around the release", func(t *testing.T) { nest(t, today, old) })
+}
+
 func runMixedSteps(t *testing.T, r release, other, fenced, today string) {
 	t.Helper()
 	s := newShell(t, testenv.SharedPostgres(t))
@@ -116,8 +183,14 @@ func runMixedSteps(t *testing.T, r release, other, fenced, today string) {
 	if r.number >= 4 {
 		s.runAll(t, fenced, mixedStepsSince4)
 	}
+	if r.number >= 5 {
+		s.runAll(t, fenced, mixedStepsSince5)
+	}
 
-	ctx, dsn := t.Context(), testenv.MySQLDatabase(t)
+	ctx := t.Context()
+	server := testenv.SharedMySQL(t)
+	database := server.NewDatabase(t)
+	dsn := server.DirectDSN(database)
 	db, err := mysql.OpenSQL("mysql", dsn, &mysql.ConnectorOptions{IdleTimeout: time.Hour})
 	check(t, err)
 	defer func() { _ = db.Close() }()
@@ -132,6 +205,11 @@ func runMixedSteps(t *testing.T, r release, other, fenced, today string) {
 	defer func() { _ = tx.Rollback() }()
 	s.env = append(s.env, "FENCED_POSTGRES=", "FENCED_MYSQL="+dsn)
 	s.runAll(t, fenced, mysqlSteps)
+	if r.number >= 5 {
+		client := strings.Join(server.Client(t, "mysql"), " ")
+		s.env = append(s.env, `BASH_FUNC_mysql%%=() { `+client+` "$@" `+database+`; }`)
+		s.runAll(t, fenced, triggerSteps)
+	}
 }
 
 // isInMixedSteps reports whether a step expects the JSON field name.

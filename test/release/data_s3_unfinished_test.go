@@ -38,28 +38,32 @@ type unfinishedWrites struct {
 	bucket string
 }
 
+func openUnfinishedWrites(t *testing.T, server *testenv.S3) unfinishedWrites {
+	t.Helper()
+	client := &countingClient{Client: newS3Client(server)}
+	store, err := s3compat.Open(t.Context(), client, server.Bucket, nil)
+	check(t, err)
+	return unfinishedWrites{store, client, server.Bucket}
+}
+
 // checkReleasedPublish lets today's code take over the release's registers of version 4.
 func checkReleasedPublish(t *testing.T, w writer) {
 	t.Helper()
 	server := testenv.NewS3(t)
 	fences := w.write(t, "s3-publish", server.DirectURL(), server.Bucket, server.AccessKey, server.SecretKey)
-	client := &countingClient{Client: newS3Client(server)}
-	store, err := s3compat.Open(t.Context(), client, server.Bucket, nil)
-	check(t, err)
-	u := unfinishedWrites{store, client, server.Bucket}
+	u := openUnfinishedWrites(t, server)
 
-	// This record has every field. A claim would wait for its object for minutes.
-	u.checkRecordIsKept(t, fences["aborted"])
+	// This record has every field but withdrawn. A claim would wait for its object for minutes.
+	u.checkRecordIsKept(t, fences["aborted"], []string{"conditional", "fence", "over", "parts", "size", "until", "upload", "write"})
 	u.checkTakeover(t, fences["announced"], "old", 0)
 	u.checkTakeover(t, fences["committed"], "new", 1)
 	u.checkTakeover(t, fences["completed"], "new", 0) // the metadata fenced-write shows that it is done
 }
 
 // checkRecordIsKept checks that a write of today's code loses no field of the release's record.
-func (u unfinishedWrites) checkRecordIsKept(t *testing.T, f fencedstore.Fence) {
+func (u unfinishedWrites) checkRecordIsKept(t *testing.T, f fencedstore.Fence, fields []string) {
 	t.Helper()
 	_, before := readRecord(t, u.client.Client, u.bucket, f.Resource)
-	fields := []string{"conditional", "fence", "over", "parts", "size", "until", "upload", "write"}
 	if got := slices.Sorted(maps.Keys(before)); !slices.Equal(got, fields) {
 		t.Fatalf("the release wrote the fields %v, want %v", got, fields)
 	}
@@ -93,11 +97,7 @@ func (u unfinishedWrites) checkTakeover(t *testing.T, f fencedstore.Fence, wantC
 	if got := readObject(t, u.client.Client, u.bucket, key); got != wantContent {
 		t.Errorf("%s: the object has %q, want %q", key, got, wantContent)
 	}
-	uploads, err := u.client.ListMultipartUploads(ctx, &s3.ListMultipartUploadsInput{Bucket: &u.bucket, Prefix: &key})
-	check(t, err)
-	if len(uploads.Uploads) > 0 {
-		t.Errorf("%s: %d uploads are still open", key, len(uploads.Uploads))
-	}
+	wantNoUploads(t, u.client.Client, u.bucket, key)
 	if version, record := readRecord(t, u.client.Client, u.bucket, key); version != "3" || record != nil {
 		t.Errorf("%s: got version %s and the record %v, want 3 and no record", key, version, record)
 	}
@@ -105,6 +105,15 @@ func (u unfinishedWrites) checkTakeover(t *testing.T, f fencedstore.Fence, wantC
 		t.Errorf("%s: got %d entries, %v, want 500", key, len(list), err)
 	}
 	wantError(t, key+": a write with the release's fence", u.Publish(ctx, f, key, strings.NewReader("stale"), nil), fencedstore.ErrStale)
+}
+
+func wantNoUploads(t *testing.T, client *s3.Client, bucket, key string) {
+	t.Helper()
+	uploads, err := client.ListMultipartUploads(t.Context(), &s3.ListMultipartUploadsInput{Bucket: &bucket, Prefix: &key})
+	check(t, err)
+	if len(uploads.Uploads) > 0 {
+		t.Errorf("%s: %d uploads are still open", key, len(uploads.Uploads))
+	}
 }
 
 // readRecord returns the version of a resource's register, and its record for the key of the same name.

@@ -71,3 +71,49 @@ func checkWithdrawnPublish(t *testing.T, w writer) {
 		t.Errorf("got version %s and the record %v, want 1 and no record", version, record)
 	}
 }
+
+// checkWithdrawnByRelease lets today's code take over from a release that has died just before its
+// abort. The claim must abort the upload, and send no completion.
+func checkWithdrawnByRelease(t *testing.T, w writer) {
+	t.Helper()
+	server := testenv.NewS3(t)
+	f := w.write(t, "s3-withdrawn", server.DirectURL(), server.Bucket, server.AccessKey, server.SecretKey)["index"]
+	u := openUnfinishedWrites(t, server)
+	u.checkRecordIsKept(t, f, []string{"conditional", "fence", "over", "parts", "size", "upload", "withdrawn", "write"})
+	replaceIndex(t, u.client.Client, server.Bucket)
+	u.checkTakeover(t, f, "unfenced", 0)
+}
+
+// checkWithdrawnByToday lets a release that knows the field withdrawn take over just before today's
+// writer aborts. The release's process fails if its claim sends a completion.
+func checkWithdrawnByToday(t *testing.T, w writer) {
+	t.Helper()
+	server := testenv.NewS3(t)
+	client := newS3Client(server)
+	takeOver := func() {
+		replaceIndex(t, client, server.Bucket)
+		w.write(t, "claim-withdrawn-s3", server.DirectURL(), server.Bucket, server.AccessKey, server.SecretKey)
+		wantNoUploads(t, client, server.Bucket, "index")
+	}
+	store, err := s3compat.Open(t.Context(), refusedClient{client, takeOver}, server.Bucket, nil)
+	check(t, err)
+	f := fencedstore.Fence{Resource: "index", ID: 1, Holder: fencedstore.NewHolder()}
+	check(t, store.Claim(t.Context(), f))
+
+	err = store.Publish(t.Context(), f, "index", strings.NewReader("withdrawn"), nil)
+	wantError(t, "the withdrawn write", err, fencedstore.ErrUnknownOutcome)
+	if got := readObject(t, client, server.Bucket, "index"); got != "unfenced" {
+		t.Errorf("the object has %q, want what it had before the release's claim", got)
+	}
+	if version, record := readRecord(t, client, server.Bucket, "index"); version != "1" || record != nil {
+		t.Errorf("got version %s and the record %v, want 1 and no record", version, record)
+	}
+}
+
+// replaceIndex writes the key "index" without a fence. Otherwise a claim that has aborted the upload
+// would wait for its object for minutes.
+func replaceIndex(t *testing.T, client *s3.Client, bucket string) {
+	t.Helper()
+	_, err := client.PutObject(t.Context(), &s3.PutObjectInput{Bucket: &bucket, Key: new("index"), Body: strings.NewReader("unfenced")})
+	check(t, err)
+}

@@ -84,6 +84,11 @@ func TestDataOfEachReleaseOpens(t *testing.T) {
 		if r.number == 4 {
 			t.Run("s3 withdrawn", func(t *testing.T) { checkWithdrawnPublish(t, w) })
 		}
+		if r.number >= 5 {
+			t.Run("s3 withdrawn by the release", func(t *testing.T) { checkWithdrawnByRelease(t, w) })
+			t.Run("s3 withdrawn by today", func(t *testing.T) { checkWithdrawnByToday(t, w) })
+			t.Run("mysql triggers", func(t *testing.T) { checkTriggers(t, w) })
+		}
 	})
 }
 

@@ -2,6 +2,10 @@ package release_test
 
 import (
 	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -23,9 +27,72 @@ func TestReleasedTestdataIsFrozen(t *testing.T) {
 			}
 		}
 		if !found {
-			t.Errorf("release %s has no folder testdata/v%d", r.version, r.number)
+			t.Run(r.version+" needs no folder", func(t *testing.T) { checkTextsAreInherited(t, r) })
 		}
 	}
+}
+
+// checkTextsAreInherited freezes the release's scripts and statements in a copy, and compares
+// them with the folders of earlier releases.
+func checkTextsAreInherited(t *testing.T, r release) {
+	t.Helper()
+	dir := t.TempDir()
+	r.cloneTo(t, dir)
+	t.Setenv("FENCED_TEST_FREEZE", "sent")
+	run(t, dir, "go", "test", "-trimpath", "-vet=off", "-count=1", "-run=^TestFreeze$", "./fencedlock/internal/redisnode", "./fencedstore/postgres")
+
+	sent := map[string]map[string]string{
+		"fencedlock":             readTexts(t, filepath.Join(dir, "fencedlock/testdata/sent/*.lua")),
+		"fencedstore/postgres":   readTexts(t, filepath.Join(dir, "fencedstore/postgres/testdata/sent/*.sql")),
+		"fencedstore/redisstore": readRedisStoreScripts(t, dir),
+	}
+	for pkg, texts := range sent {
+		if len(texts) == 0 {
+			t.Errorf("%s: found no scripts or statements", pkg)
+		}
+		inherited := r.inheritedTexts(t, pkg)
+		for name, text := range texts {
+			if text != inherited[name] {
+				t.Errorf("%s is new or changed, but there is no folder %s/testdata/v%d", name, pkg, r.number)
+			}
+		}
+	}
+}
+
+// inheritedTexts returns the newest text of each name in the folders that earlier releases have in pkg.
+func (r release) inheritedTexts(t *testing.T, pkg string) map[string]string {
+	t.Helper()
+	texts := make(map[string]string)
+	for _, earlier := range releases[:slices.Index(releases, r)] {
+		maps.Copy(texts, readTexts(t, filepath.Join(root, pkg, "testdata", fmt.Sprint("v", earlier.number), "*.*")))
+	}
+	return texts
+}
+
+// readRedisStoreScripts returns the scripts of redisstore in a checkout, each after its prelude.
+func readRedisStoreScripts(t *testing.T, dir string) map[string]string {
+	t.Helper()
+	scripts := readTexts(t, filepath.Join(dir, "fencedstore/redisstore/*.lua"))
+	prelude := scripts["prelude.lua"]
+	delete(scripts, "prelude.lua")
+	for name, script := range scripts {
+		scripts[name] = prelude + script
+	}
+	return scripts
+}
+
+// readTexts returns the files that match pattern, by their base names.
+func readTexts(t *testing.T, pattern string) map[string]string {
+	t.Helper()
+	paths, err := filepath.Glob(pattern)
+	check(t, err)
+	texts := make(map[string]string)
+	for _, path := range paths {
+		text, err := os.ReadFile(path)
+		check(t, err)
+		texts[filepath.Base(path)] = string(text)
+	}
+	return texts
 }
 
 // The newest release has the migrations of all. TestDataOfEachReleaseOpens compares the schemas of the others.

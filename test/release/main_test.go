@@ -36,6 +36,7 @@ var releases = []release{
 	{version: "0.2.0", commit: "e6e725c12f4cff59e8100b533f710fd91e3959a4", number: 2, schema: 6, register: 3},
 	{version: "0.3.0", commit: "259bed9372d4ad6a9d02d2a5d0eec7fbe63c8581", number: 3, schema: 9, register: 3},
 	{version: "0.4.0", commit: "84af5b08acac2d649ae9b1ccda110ea26f42a5d7", number: 4, schema: 9, register: 4},
+	{version: "0.5.0", commit: "27752771a7dc20c67db96b183ef64224c7062ea5", number: 5, schema: 9, register: 4},
 }
 
 func TestMain(m *testing.M) { testenv.Main(withSharedDir{m}) }

@@ -16,6 +16,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 )
 
@@ -63,19 +64,14 @@ func (c *stallingClient) CompleteMultipartUpload(ctx context.Context, in *s3.Com
 }
 
 // writeUnfinished leaves a Publish of "new" over "old" in each state. The state is the name of
-// the resource, and the key of the object. Each resource has enough entries for a tree of pages.
+// the resource, and the key of the object.
 func writeUnfinished(args []string) {
 	store := openS3(args[0], args[1], args[2], args[3], nil)
 	client := &stallingClient{Client: newS3Client(args[0], args[2], args[3]), stalled: make(chan struct{})}
 	stalling := must(s3compat.Open(ctx, client, args[1], nil))
 	for _, state := range []string{"announced", "committed", "completed", "aborted"} {
 		f := claimID(store, state, 100)
-		check(store.Update(ctx, f, func(b *s3compat.Batch) error {
-			for i := range 500 {
-				check(b.Put(ctx, fmt.Sprint("entry/", i), strings.NewReader("inline"), nil))
-			}
-			return nil
-		}))
+		putEntries(store, f)
 		check(store.Publish(ctx, f, state, strings.NewReader("old"), nil))
 		go func() {
 			err := stalling.Publish(ctx, f, state, strings.NewReader("new"), nil)
@@ -83,6 +79,16 @@ func writeUnfinished(args []string) {
 		}()
 		<-client.stalled
 	}
+}
+
+// putEntries gives a resource enough entries for a tree of pages.
+func putEntries(store *s3compat.Store, f fencedstore.Fence) {
+	check(store.Update(ctx, f, func(b *s3compat.Batch) error {
+		for i := range 500 {
+			check(b.Put(ctx, fmt.Sprint("entry/", i), strings.NewReader("inline"), nil))
+		}
+		return nil
+	}))
 }
 
 // writeDoubt restores the object of the value "lost" after a repair has removed its key. Only the
