@@ -33,7 +33,10 @@ type SQLStore struct {
 	forgetAfter atomic.Pointer[string] // the resource, in hexadecimal, at which Forget has stopped
 }
 
-var _ fencedstore.Claimer = (*SQLStore)(nil)
+var (
+	_ fencedstore.Claimer = (*SQLStore)(nil)
+	_ guardwatch.Store    = (*SQLStore)(nil)
+)
 
 // NewSQL returns an SQLStore on db, which stays the caller's and is usually that of [OpenSQL].
 // It sends nothing; see [SQLStore.Check]. A bad argument is an [fencedstore.ErrInvalidArgument].

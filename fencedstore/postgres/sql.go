@@ -14,6 +14,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/claim"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/dialect"
+	"github.com/fenced-go/fenced/internal/guardwatch"
 	"github.com/fenced-go/fenced/internal/onetx"
 )
 
@@ -182,7 +183,10 @@ type SQLStore struct {
 	claimer *claim.Claimer
 }
 
-var _ fencedstore.Claimer = (*SQLStore)(nil)
+var (
+	_ fencedstore.Claimer = (*SQLStore)(nil)
+	_ guardwatch.Store    = (*SQLStore)(nil)
+)
 
 // NewSQL returns an SQLStore that claims through db, usually the handle from [OpenSQL]. It sends
 // nothing, and the caller closes db. Of opts, IdleTimeout does not apply and ClaimDB must be nil. A

@@ -164,7 +164,10 @@ type Store struct {
 	database *txguard.Database
 }
 
-var _ fencedstore.Claimer = (*Store)(nil)
+var (
+	_ fencedstore.Claimer = (*Store)(nil)
+	_ guardwatch.Store    = (*Store)(nil)
+)
 
 // New returns a Store on db, which stays the caller's. It sends nothing; see
 // [Store.Check]. A bad argument is a [fencedstore.ErrInvalidArgument].

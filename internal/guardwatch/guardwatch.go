@@ -10,15 +10,18 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Reporter is embedded by the stores whose guards call [Report].
+// Store is a store whose guards call [Report].
+type Store interface{ reportsGuards() }
+
+// Reporter is embedded to implement [Store].
 type Reporter struct{}
 
 func (Reporter) reportsGuards() {}
 
-// AllReport reports whether every store embeds a [Reporter].
+// AllReport reports whether each of stores is a [Store].
 func AllReport(stores []fencedstore.Claimer) bool {
 	for _, store := range stores {
-		if _, ok := store.(interface{ reportsGuards() }); !ok {
+		if _, ok := store.(Store); !ok {
 			return false
 		}
 	}
