@@ -151,6 +151,7 @@ func TestWorkerGetsOneTerm(t *testing.T) {
 }
 
 func TestOrphansAreReapedInAContainer(t *testing.T) {
+	testenv.SkipIfShort(t) // some systems give namespaces only to root
 	t.Parallel()
 	s := newShell(t)
 	const container = "unshare --map-root-user --pid --fork "

@@ -91,6 +91,14 @@ func manualBlock(t *testing.T, text string) string {
 }
 
 func (s *shell) command(line string) *exec.Cmd {
+	for _, tool := range []string{"jq", "openssl", "pgrep"} {
+		if !strings.Contains(line, tool+" ") {
+			continue
+		}
+		if _, err := exec.LookPath(tool); err != nil {
+			testenv.Missing(s.t, tool, err.Error())
+		}
+	}
 	cmd := exec.CommandContext(s.t.Context(), "bash", "-o", "pipefail", "-c", line)
 	cmd.Dir, cmd.Env = s.dir, s.env
 	return cmd

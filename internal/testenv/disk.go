@@ -24,9 +24,11 @@ type Disk struct {
 const diskMount = "disk"
 
 // NewDisk mounts a file system in memory that holds size bytes, and ends the test
-// as missing "disk" where that is not allowed: it takes root, and Linux.
+// as missing "disk" where that is not allowed: it takes root, and Linux. With -short it skips the
+// test, so that make test is complete without root.
 func NewDisk(tb testing.TB, size int) *Disk {
 	tb.Helper()
+	SkipIfShort(tb)
 	sweep()
 	who, err := postgresAccount()
 	if err != nil {
