@@ -43,6 +43,7 @@ func TestKnobs(t *testing.T) {
 	}{
 		{"no redis", redis, []string{noRedis}, "SKIP", []string{"/nowhere", "FENCED_TEST_REDIS_SERVER", "FENCED_TEST_REDIS_URL"}},
 		{"no postgres", postgres, []string{noPostgres}, "SKIP", []string{"/nowhere", "FENCED_TEST_POSTGRES_BIN", "FENCED_TEST_POSTGRES_URL"}},
+		{"no primary", "TestStandbyFollowsLagsAndIsPromoted", []string{noPostgres}, "SKIP", []string{"no postgres", "install postgresql"}},
 		{"no mysql", mysql, []string{noMySQL}, "SKIP", []string{"/nowhere", "FENCED_TEST_MYSQL_BIN", "FENCED_TEST_MYSQL_URL"}},
 		{"mysql required", mysql, []string{noMySQL, "FENCED_TEST_REQUIRE=mysql"}, "FAIL", []string{"FENCED_TEST_REQUIRE"}},
 		{"not a mysql URL", mysql, []string{"FENCED_TEST_MYSQL_URL=u:hunter2@tcp(127.0.0.1)/d"}, "FAIL", []string{"FENCED_TEST_MYSQL_URL"}},

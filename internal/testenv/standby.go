@@ -20,7 +20,7 @@ type Standby struct {
 // one that a standby can follow.
 func NewPrimary(tb testing.TB, args ...string) *Postgres {
 	tb.Helper()
-	return NewPostgresFrom(tb, local{}, args...)
+	return postgresOn(tb, startFrom(tb, "postgres", local{}, func(p Provider) (Server, error) { return p.Postgres(args) }))
 }
 
 // NewStandby copies a server, starts the copy as its standby, named "standby",
