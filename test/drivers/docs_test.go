@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// The code that docs/postgres.md shows is code that runs here, or in the test of examples/transfer.
+// The code that docs/postgres.md shows is code that runs here, in droppedcontext, or in the test of examples/transfer.
 func TestDocumentedCodeIsWhatRuns(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("*_test.go")
@@ -16,7 +16,7 @@ func TestDocumentedCodeIsWhatRuns(t *testing.T) {
 		t.Fatal(err)
 	}
 	var all strings.Builder
-	for _, name := range append(files, "../../examples/transfer/main.go") {
+	for _, name := range append(files, "../../examples/transfer/main.go", "../droppedcontext/recipes_test.go") {
 		all.WriteString(read(t, name))
 	}
 	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(read(t, "../../docs/postgres.md"), -1)
