@@ -16,11 +16,11 @@ import (
 )
 
 // guardReporter lets a Locker warn of a lock under which no guard has run.
-type guardReporter = guardwatch.Reporter
+type guardReporter = guardwatch.Reporter //nolint:unused // it is only embedded
 
 // SQLStore claims fences in one database. There is nothing to close. It is safe for concurrent use.
 type SQLStore struct {
-	guardReporter
+	guardReporter //nolint:unused // it implements guardwatch.Store
 
 	handle *sqlwrap.Handle
 	pool   *claimpool.SQLPool

@@ -176,7 +176,7 @@ func handleOf(store fencedstore.Claimer) *sqlwrap.Handle {
 // supports. There is nothing to close. It is safe for concurrent use. Its own calls are never
 // guarded, so they also work on a Strict handle and under a lock.
 type SQLStore struct {
-	guardReporter
+	guardReporter //nolint:unused // it implements guardwatch.Store
 	sqlTxStore
 	pool    *claimpool.SQLPool
 	opts    Options

@@ -150,12 +150,12 @@ type evicter interface{ evicts() bool }
 func (s *Store) evicts() bool { return s.claimer.Evicts() }
 
 // guardReporter lets a Locker warn of a lock under which no guard has run.
-type guardReporter = guardwatch.Reporter
+type guardReporter = guardwatch.Reporter //nolint:unused // it is only embedded
 
 // Store guards work in one Postgres database. There is nothing to close.
 // It is safe for concurrent use if its DB is a pool, but not if it is a single connection.
 type Store struct {
-	guardReporter
+	guardReporter //nolint:unused // it implements guardwatch.Store
 	pgxTxStore
 	db       DB
 	opts     Options
