@@ -67,8 +67,9 @@ func (c *conn) checkTables(ctx context.Context) error {
 	return err
 }
 
+// inDatabase names no collation, because that of the column depends on lower_case_table_names.
 func (c *conn) inDatabase() string {
-	return "table_schema = CONVERT(X'" + c.database + "' USING utf8mb4) COLLATE utf8mb4_bin"
+	return "table_schema = _utf8mb4 X'" + c.database + "'"
 }
 
 // checkOnePrimary refuses clusters in which several servers take writes: row locks are local to a server.

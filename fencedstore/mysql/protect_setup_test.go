@@ -228,12 +228,10 @@ func TestTablesThatDifferInCaseAreProtectedAsTheServerSeesThem(t *testing.T) {
 		check(t, mysql.Unprotect(ctx, s.db, "Account"))
 		s.wantClosed("after the other table was unprotected")
 	}
-	if s.server.IsMariaDB(t) { // MySQL takes this option only when its data is initialized
-		s = newServiceOn(t, testenv.NewMySQL(t, "--lower-case-table-names=1"))
-		check(t, errors.Join(mysql.Protect(ctx, s.db, "Account", "old"), mysql.Protect(ctx, s.db, "Account", "ledger")))
-		check(t, pay(s.hold("ledger", 1), s.db, 1))
-		s.wantClosed("with names in lower case")
-	}
+	s = newServiceOn(t, testenv.NewMySQL(t, "--lower-case-table-names=1"))
+	check(t, errors.Join(mysql.Protect(ctx, s.db, "Account", "old"), mysql.Protect(ctx, s.db, "Account", "ledger")))
+	check(t, pay(s.hold("ledger", 1), s.db, 1))
+	s.wantClosed("with names in lower case")
 }
 
 // newLoggingService has a server with a binary log.

@@ -18,6 +18,7 @@ type mysqld struct {
 	base    string   // the folder with share and lib
 	version string   // as --version prints it
 	who     *account // never root: every local user can know the password
+	fixed   []string // options that MySQL takes only if its data was initialized with them
 }
 
 // findMySQL looks in FENCED_TEST_MYSQL_BIN, or else on the PATH and in /usr/sbin.
@@ -61,6 +62,7 @@ func (d *mysqld) options() []string {
 		"--innodb-buffer-pool-size=64M", "--innodb-log-buffer-size=2M",
 		"--innodb-use-native-aio=0", // the kernel's limit is shared by all servers
 	}
+	args = append(args, d.fixed...)
 	if d.isMariaDB() {
 		// From 11.4 on, TLS would make a new key at each start.
 		return append(args, "--innodb-log-file-size=16M", "--skip-ssl")
@@ -79,6 +81,11 @@ func (local) mysql(args []string) (Server, error) {
 	d, err := findMySQL()
 	if err != nil {
 		return nil, err
+	}
+	for _, arg := range args {
+		if strings.HasPrefix(arg, "--lower-case-table-names") {
+			d.fixed = append(d.fixed, arg)
+		}
 	}
 	c, err := newChild("mysql")
 	if err != nil {
