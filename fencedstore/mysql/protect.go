@@ -6,6 +6,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
+	"slices"
 
 	mysqldriver "github.com/go-sql-driver/mysql"
 
@@ -23,10 +24,12 @@ import (
 // table is a bare name, without quotes, in the database that db selects. The fence tables must be in
 // the same database. db needs the TRIGGER and SELECT privileges, and with a binary log also SUPER or
 // the setting log_bin_trust_function_creators. The triggers run as db's account, so keep that account.
+// On MariaDB the account itself needs TRIGGER and SELECT, because a trigger runs without roles.
 // `fenced triggers` prints the same statements, for an administrator or a migration tool.
 //
-// Protect replaces the earlier settings, and leaves other triggers alone. A protected table stays
-// protected meanwhile, also if the call fails. Calls from several processes take turns. Each
+// Protect replaces the earlier settings, also if a tool has renamed their triggers. It leaves your
+// own triggers alone. A protected table stays protected meanwhile, also if the call fails.
+// Calls from several processes take turns. Each
 // statement waits up to 5 s for the open transactions on the table. New ones wait behind it,
 // and either can fail with a deadlock or error 1615. So call Protect in a migration, and not at each
 // start.
@@ -43,6 +46,12 @@ import (
 //   - TRUNCATE, and DDL such as DROP PARTITION
 //   - the cascades of foreign keys
 //   - writes after an online schema change has swapped the table for a copy without triggers
+//
+// These writes fire the trigger, but pass:
+//
+//   - Under [ProtectBy], a write by a trigger or function whose CONTINUE HANDLER swallows the refusal.
+//   - A write after a rollback to a savepoint has dropped the guard. The guard's named lock lasts
+//     until the transaction ends.
 //
 // The triggers look for the named lock of a guard, and do not read the mark. They stop mistakes, but
 // not a client that takes that lock by hand.
@@ -76,6 +85,9 @@ func ProtectBy(ctx context.Context, db *sql.DB, table, column, prefix string) er
 
 // Unprotect undoes [Protect] and [ProtectBy], and has their errors. table is the name under which
 // the table was protected. If there is no such table, or it is not protected, nothing happens.
+//
+// The server can hide a table's triggers from an account without the TRIGGER privilege. If the
+// table or its triggers were renamed, Unprotect then finds nothing to drop, and returns nil.
 func Unprotect(ctx context.Context, db *sql.DB, table string) error {
 	script, err := triggers.Unprotect(table)
 	if err != nil {
@@ -126,7 +138,14 @@ func runScript(ctx context.Context, conn *sql.Conn, op, table string, script tri
 	if obstacle.Valid {
 		return pkg.Invalid("table", "is refused: "+obstacle.String)
 	}
-	for _, statement := range script.Statements {
+	if err := checkTriggerRights(ctx, conn, script); err != nil {
+		return err
+	}
+	drops, err := strayDrops(ctx, conn, table)
+	if err != nil {
+		return err
+	}
+	for _, statement := range slices.Concat(script.Statements, drops) {
 		_, err := conn.ExecContext(ctx, statement)
 		if mayHideCommit(err) {
 			return &fencedstore.UnknownOutcomeError{Op: op, Err: err}
@@ -136,6 +155,43 @@ func runScript(ctx context.Context, conn *sql.Conn, op, table string, script tri
 		}
 	}
 	return nil
+}
+
+// checkTriggerRights fails if the account could create the triggers, but they could not run.
+func checkTriggerRights(ctx context.Context, conn *sql.Conn, script triggers.Script) error {
+	if script.Probe != "" {
+		if _, err := conn.ExecContext(ctx, script.Probe); err != nil {
+			return err
+		}
+	}
+	if script.DependsOnRole == "" {
+		return nil
+	}
+	var dependsOnRole bool
+	if err := conn.QueryRowContext(ctx, "SELECT "+script.DependsOnRole+" LIMIT 1").Scan(&dependsOnRole); err != nil {
+		return err
+	}
+	if dependsOnRole {
+		return fmt.Errorf("%w: MariaDB runs a trigger without roles, so grant TRIGGER and SELECT to the account itself", ErrRights)
+	}
+	return nil
+}
+
+// strayDrops returns the statements that drop the table's triggers that a tool has renamed.
+func strayDrops(ctx context.Context, conn *sql.Conn, table string) (statements []string, err error) {
+	rows, err := conn.QueryContext(ctx, triggers.Strays(table)+allRows)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = rows.Close() }()
+	for rows.Next() {
+		var name string
+		if err := rows.Scan(&name); err != nil {
+			return nil, err
+		}
+		statements = append(statements, triggers.Drop(name))
+	}
+	return statements, rows.Err()
 }
 
 // awaitTurn takes a named lock for the table. Two scripts at once could drop each other's triggers.

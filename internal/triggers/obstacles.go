@@ -37,7 +37,7 @@ func wrongType(table, column string) string {
 	return reasonIf("the column must be text or an integer without ZEROFILL", "columns",
 		"table_schema = DATABASE()",
 		isTable("table_name", table),
-		"CAST(LOWER(column_name) AS BINARY) = CAST(LOWER("+literal("_utf8mb4", column)+") AS BINARY)",
+		isColumn(column),
 		"(column_type LIKE '%int(%zerofill' OR CONVERT(data_type USING utf8mb4) NOT REGEXP _utf8mb4'^((tiny|small|medium|big)?int|.*char|.*text|enum|uuid)$')")
 }
 
@@ -47,6 +47,11 @@ func reasonIf(reason, view string, conditions ...string) string {
 }
 
 func firstOf(reasons ...string) string { return "COALESCE(" + strings.Join(reasons, ",\n") + ")" }
+
+// isColumn compares column_name with a name, in which case never matters.
+func isColumn(column string) string {
+	return "CAST(LOWER(column_name) AS BINARY) = CAST(LOWER(" + literal("_utf8mb4", column) + ") AS BINARY)"
+}
 
 // isTable compares a column of information_schema with a name, as the server compares names of tables.
 func isTable(column, table string) string {

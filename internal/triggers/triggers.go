@@ -27,6 +27,12 @@ var events = []string{"insert", "update", "delete"}
 type Script struct {
 	// Obstacle is an SQL expression: the reason why the statements must not run, or NULL.
 	Obstacle string
+	// DependsOnRole, unless it is empty, is an SQL condition. If it is true, the account could create
+	// the triggers, but they would refuse every write.
+	DependsOnRole string
+	// Probe, unless it is empty, is a query without rows that runs before the statements. It fails if
+	// the account may not read what the triggers read. The server would notice that only at each write.
+	Probe string
 	// Statements have no closing semicolon, but may contain others.
 	Statements []string
 }
@@ -45,8 +51,9 @@ func Protect(table, resource string) (Script, error) {
 	}
 	check := requireGuard(table, resource, "")
 	return Script{
-		Obstacle:   firstOf(renamedTo(table), renamedFrom(table)),
-		Statements: replace(table, "BEFORE", map[string]string{"insert": check, "update": check, "delete": check}),
+		Obstacle:      firstOf(renamedTo(table), renamedFrom(table)),
+		DependsOnRole: dependsOnRole(table, ""),
+		Statements:    replace(table, "BEFORE", map[string]string{"insert": check, "update": check, "delete": check}),
 	}, nil
 }
 
@@ -65,8 +72,10 @@ func ProtectBy(table, column, prefix string) (Script, error) {
 	oldRow := requireGuard(table, prefix, "OLD."+identifier(column))
 	newRow := requireGuard(table, prefix, "NEW."+identifier(column))
 	return Script{
-		Obstacle:   firstOf(renamedTo(table), renamedFrom(table), notInnoDB(table), wrongType(table, column)),
-		Statements: replace(table, "AFTER", map[string]string{"insert": newRow, "update": oldRow + newRow, "delete": oldRow}),
+		Obstacle:      firstOf(renamedTo(table), renamedFrom(table), notInnoDB(table), wrongType(table, column)),
+		DependsOnRole: dependsOnRole(table, column),
+		Probe:         "SELECT " + identifier(column) + " FROM " + identifier(table) + " LIMIT 0",
+		Statements:    replace(table, "AFTER", map[string]string{"insert": newRow, "update": oldRow + newRow, "delete": oldRow}),
 	}, nil
 }
 
@@ -82,6 +91,9 @@ func Unprotect(table string) (Script, error) {
 	}
 	return s, nil
 }
+
+// Drop returns the statement that drops a trigger.
+func Drop(name string) string { return "DROP TRIGGER IF EXISTS " + identifier(name) }
 
 // Prefix begins the names of a table's triggers, which must be short and unique in the database.
 func Prefix(table string) string {

@@ -1,0 +1,27 @@
+package triggers
+
+// dependsOnRole returns an SQL condition: the server is MariaDB, and the session's role may be the
+// only source of a right that the triggers need. MariaDB runs a trigger without the roles of its
+// account. column is the column that the triggers read, or empty.
+func dependsOnRole(table, column string) string {
+	granted := grantedToAccount("TRIGGER", table, "")
+	if column != "" {
+		granted += " AND " + grantedToAccount("SELECT", table, column)
+	}
+	return "FALSE /*M! OR (CURRENT_ROLE() IS NOT NULL AND NOT (" + granted + ")) */" // MySQL skips the comment
+}
+
+// grantedToAccount returns an SQL condition: the account itself, or PUBLIC, has a privilege on the
+// table. Unless column is empty, a privilege on that column counts too.
+func grantedToAccount(privilege, table, column string) string {
+	onTable := " WHERE table_schema = DATABASE() AND " + isTable("table_name", table)
+	const from = "SELECT grantee, privilege_type FROM information_schema."
+	grants := from + "user_privileges" +
+		" UNION ALL " + from + "schema_privileges WHERE DATABASE() LIKE table_schema" +
+		" UNION ALL " + from + "table_privileges" + onTable
+	if column != "" {
+		grants += " UNION ALL " + from + "column_privileges" + onTable + " AND " + isColumn(column)
+	}
+	return "EXISTS (SELECT 1 FROM (" + grants + ") g WHERE privilege_type = '" + privilege + "'" +
+		" AND CAST(REPLACE(grantee, '''', '') AS BINARY) IN (CAST(CURRENT_USER() AS BINARY), 'PUBLIC@'))"
+}
