@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -12,13 +11,17 @@ import (
 )
 
 // scriptFormat is how a tool finds the end of a statement that contains semicolons.
-type scriptFormat struct{ head, statement, tail string }
+type scriptFormat struct {
+	head, statement, tail string
+	// down begins the part of the same file that undoes the script, if the tool has such a part.
+	down string
+}
 
 // scriptFormats has the values of --for.
 var scriptFormats = map[string]scriptFormat{
-	"mysql":          {"DELIMITER ;;\n", "%s;;\n", "DELIMITER ;\n"},
-	"goose":          {"-- +goose Up\n", "-- +goose StatementBegin\n%s;\n-- +goose StatementEnd\n", ""},
-	"golang-migrate": {"", "%s;\n", ""},
+	"mysql":          {head: "DELIMITER ;;\n", statement: "%s;;\n", tail: "DELIMITER ;\n"},
+	"goose":          {head: "-- +goose Up\n", statement: "-- +goose StatementBegin\n%s;\n-- +goose StatementEnd\n", down: "\n-- +goose Down\n"},
+	"golang-migrate": {statement: "%s;\n"},
 }
 
 const triggersHelp = `Print the statements that protect a table in MySQL or MariaDB. This needs no server, and
@@ -30,7 +33,14 @@ triggers and that you will keep. They replace the table's earlier settings.
   fenced triggers TABLE --drop              the table is open again
 
 TABLE and COLUMN are bare names, without SQL's quotes or a database.
-If a statement fails, a protected table stays protected. Remove the cause, and run all again.`
+If a statement fails, a protected table stays protected. Remove the cause, and run all again.
+
+On MariaDB, the account itself needs TRIGGER and SELECT. If only its role has them, the
+statements succeed, and then every write to the table fails.
+
+With --for goose, the file's Down part unprotects the table. After --drop, the Down part
+fails, because the earlier settings are not known. For golang-migrate, make the down file
+with a second call.`
 
 func newTriggers(s *servers) *cobra.Command {
 	cmd := &cobra.Command{
@@ -69,28 +79,53 @@ func newTriggers(s *servers) *cobra.Command {
 		if escape(names) != names { // tools read a script line by line
 			return errors.New("the name of the table or column has an unprintable character or a password")
 		}
-		_, err = fmt.Fprint(cmd.OutOrStdout(), format.text(script))
+		down, err := format.downPart(args[0], *drop)
+		if err != nil {
+			return err
+		}
+		_, err = fmt.Fprint(cmd.OutOrStdout(), format.head, format.text(sessionStatements(args[0], script)...), down, format.tail)
 		return err
 	}
 	return cmd
 }
 
-// text also restores the session, which a migration tool may share with its program. Outside a
-// stored program SQL cannot raise an error, so an obstacle becomes an invalid sql_mode, which the
-// server quotes.
-func (f scriptFormat) text(script triggers.Script) string {
-	statements := slices.Concat([]string{
+// sessionStatements run a script, and then restore the session, which a migration tool may share with
+// its program. Outside a stored program SQL cannot raise an error on a condition. So an obstacle
+// becomes an invalid sql_mode, which the server quotes.
+func sessionStatements(table string, script triggers.Script) []string {
+	statements := []string{
 		"SET @fenced_charset = @@character_set_client, @fenced_lock_wait = @@lock_wait_timeout",
-		"SET sql_mode = COALESCE(" + script.Obstacle + ", @@sql_mode)",
+		"SET sql_mode = COALESCE(" + script.Obstacle + ",\n" + triggers.StraysObstacle(table) + ", @@sql_mode)",
 		"SET " + triggers.Settings,
-	}, script.Statements, []string{
-		"SET character_set_client = @fenced_charset, lock_wait_timeout = @fenced_lock_wait",
-	})
+	}
+	if script.Probe != "" {
+		statements = append(statements, script.Probe)
+	}
+	statements = append(statements, script.Statements...)
+	return append(statements, "SET character_set_client = @fenced_charset, lock_wait_timeout = @fenced_lock_wait")
+}
+
+// downPart undoes the script for a table. Without this part, goose would report success and change nothing.
+func (f scriptFormat) downPart(table string, upDrops bool) (string, error) {
+	if f.down == "" {
+		return "", nil
+	}
+	if upDrops {
+		const refusal = "SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'to protect the table again, replace this statement by those of fenced triggers'"
+		return f.down + f.text(refusal), nil
+	}
+	script, err := triggers.Unprotect(table)
+	if err != nil {
+		return "", err
+	}
+	const warning = "-- This part unprotects the table. If an earlier migration protected it, use that migration's statements here.\n"
+	return f.down + warning + f.text(sessionStatements(table, script)...), nil
+}
+
+func (f scriptFormat) text(statements ...string) string {
 	var b strings.Builder
-	b.WriteString(f.head)
 	for _, statement := range statements {
 		fmt.Fprintf(&b, f.statement, statement)
 	}
-	b.WriteString(f.tail)
 	return b.String()
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	mysqldriver "github.com/go-sql-driver/mysql"
+
 	"github.com/fenced-go/fenced/internal/testenv"
 	migrations "github.com/fenced-go/fenced/migrations/mysql"
 )
@@ -70,6 +72,28 @@ func TestMySQLClientStopsAtAnObstacle(t *testing.T) {
 	s.want("fenced triggers invoice job | mysql", 1, "ERROR 1231[^\n]*then protect both tables")
 	s.want("fenced triggers plain job/ --by id | mysql", 1, "ERROR 1231[^\n]*InnoDB")
 	s.want("fenced check | grep tables..MySQL", 0, "^[^\n]*: archive is protected\n$")
+}
+
+func TestMySQLClientStopsAtRenamedTriggers(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withMySQL(migrations.UpSQL()).withMySQLClient(testenv.SharedMySQL(t))
+	s.want(`fenced triggers invoice job | sed -E 's/(TRIGGER fenced_\w+(insert|update|delete)) /\1_gho /' | mysql`, 0, "^$")
+	for _, args := range []string{"other", "--drop"} {
+		s.want("fenced triggers invoice "+args+" | mysql", 1, "ERROR 1231[^\n]*a tool has renamed")
+	}
+}
+
+func TestMySQLClientStopsIfTheTriggersCouldNotReadTheColumn(t *testing.T) {
+	t.Parallel()
+	server := testenv.SharedMySQL(t)
+	s := newShell(t).withMySQL(migrations.UpSQL()).withMySQLClient(server)
+	account, err := mysqldriver.ParseDSN(server.NewAccount(t, s.db, "TRIGGER ON *"))
+	must(t, err)
+	s.want("sed -i -E 's/--user=\\S+ --password=\\S+/--user="+account.User+" --password="+account.Passwd+"/' mysql", 0, "^$")
+	s.want("fenced triggers invoice invoice/ --by id | mysql", 1, "ERROR 114[23][^\n]*SELECT command denied")
+	if got := s.mysql("SHOW TRIGGERS"); got != "[]" {
+		t.Errorf("got the triggers %s, want none", got)
+	}
 }
 
 func TestMySQLCheckFindsWhatBreaksAProtectedTable(t *testing.T) {

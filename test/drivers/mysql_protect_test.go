@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -125,12 +126,62 @@ var mysqlMigrators = map[string]func(t *testing.T, dsn, file string, script []by
 	},
 }
 
-func TestMigrationToolsRunTheTriggersOnMySQL(t *testing.T) {
-	t.Parallel()
+// buildCommand returns the path of the program fenced.
+func buildCommand(t *testing.T) string {
+	t.Helper()
 	fenced := filepath.Join(t.TempDir(), "fenced")
 	if out, err := exec.CommandContext(t.Context(), "go", "build", "-C", "../..", "-o", fenced, "./cmd/fenced").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
+	return fenced
+}
+
+// printTriggers returns the output of fenced triggers.
+func printTriggers(t *testing.T, fenced string, args ...string) []byte {
+	t.Helper()
+	command := exec.CommandContext(t.Context(), fenced, append([]string{"triggers"}, args...)...)
+	command.Env = []string{}
+	script, err := command.Output()
+	check(t, err)
+	return script
+}
+
+func TestGooseDownUnprotectsOrFailsOnMySQL(t *testing.T) {
+	t.Parallel()
+	fenced := buildCommand(t)
+	s := newMySQLService(t, "")
+	files := fstest.MapFS{
+		"1_protect.sql":   {Data: printTriggers(t, fenced, "--for", "goose", "account", "account/", "--by", "id")},
+		"2_unprotect.sql": {Data: printTriggers(t, fenced, "--for", "goose", "account", "--drop")},
+	}
+	p, err := goose.NewProvider(goose.DialectMySQL, openSQL(t, "mysql", s.server.DirectDSN(s.name)+"?parseTime=true"), files)
+	check(t, err)
+	write := func() error {
+		_, err := s.db.ExecContext(t.Context(), "UPDATE account SET balance = balance - 1")
+		return err
+	}
+
+	_, err = p.UpByOne(t.Context())
+	check(t, err)
+	s.want("after up", write(), fencedstore.ErrNoFence)
+	_, err = p.Down(t.Context())
+	check(t, err)
+	s.want("after down", write(), nil)
+
+	_, err = p.Up(t.Context())
+	check(t, err)
+	_, err = p.Down(t.Context())
+	if refusal, ok := errors.AsType[*mysqldriver.MySQLError](err); !ok || !strings.Contains(refusal.Message, "fenced triggers") {
+		t.Errorf("down of --drop: got %v, want an error that names fenced triggers", err)
+	}
+	if version, err := p.GetDBVersion(t.Context()); err != nil || version != 2 {
+		t.Errorf("got the version %d and %v, want 2 while the table is open", version, err)
+	}
+}
+
+func TestMigrationToolsRunTheTriggersOnMySQL(t *testing.T) {
+	t.Parallel()
+	fenced := buildCommand(t)
 	for tool, apply := range mysqlMigrators {
 		t.Run(tool, func(t *testing.T) {
 			t.Parallel()
@@ -138,10 +189,7 @@ func TestMigrationToolsRunTheTriggersOnMySQL(t *testing.T) {
 			const table, pay = "a -- b; ${HOME} é", "UPDATE `a -- b; ${HOME} é` SET balance = balance - 1"
 			s.admin("RENAME TABLE account TO `" + table + "`")
 			migrate := func(file string, args ...string) {
-				command := exec.CommandContext(t.Context(), fenced, append([]string{"triggers", "--for", tool, table}, args...)...)
-				command.Env = []string{}
-				script, err := command.Output()
-				check(t, err)
+				script := printTriggers(t, fenced, append([]string{"--for", tool, table}, args...)...)
 				apply(t, s.server.DirectDSN(s.name), file, script)
 			}
 			write := func(ctx context.Context) error {
