@@ -3,6 +3,7 @@ package migrate_test
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"net/url"
 	"strings"
@@ -78,6 +79,35 @@ func TestSchemaOfAnotherRoleIsRefused(t *testing.T) {
 		}
 		if _, err := migrate.Status(t.Context(), admin); (err == nil) != (name == "schema") { // which only says what is there
 			t.Errorf("%s: status: %v", name, err)
+		}
+	}
+}
+
+// pg_repack adds a trigger and drops it again. The catalogue's flags stay set until a VACUUM.
+func TestVersionTableIsRefusedOnlyForWhatItHasNow(t *testing.T) {
+	t.Parallel()
+	for what, create := range map[string]string{
+		"TRIGGER": "CREATE TRIGGER extra BEFORE UPDATE ON fencedstore.goose_version FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()",
+		"RULE":    "CREATE RULE extra AS ON UPDATE TO fencedstore.goose_version DO NOTHING",
+	} {
+		db := open(t, testenv.Database(t))
+		upAndStatus := func() []error {
+			_, upErr := migrate.Up(t.Context(), db)
+			_, statusErr := migrate.Status(t.Context(), db)
+			return []error{upErr, statusErr}
+		}
+		if err := errors.Join(upAndStatus()...); err != nil {
+			t.Fatal(err)
+		}
+		mustExec(t, db, create)
+		for _, err := range upAndStatus() {
+			if err == nil || !strings.Contains(err.Error(), "not a plain table") {
+				t.Errorf("with a %s: got %v, want a refusal", what, err)
+			}
+		}
+		mustExec(t, db, "DROP "+what+" extra ON fencedstore.goose_version")
+		if err := errors.Join(upAndStatus()...); err != nil {
+			t.Errorf("after the %s was dropped: %v", what, err)
 		}
 	}
 }

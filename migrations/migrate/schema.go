@@ -45,7 +45,8 @@ SELECT pg_catalog.pg_get_userbyid(nspowner), pg_catalog.pg_get_userbyid(nspowner
   FROM pg_catalog.pg_namespace WHERE nspname = $1`
 
 // checkTable refuses a version table that could run somebody's code when it is read or
-// written.
+// written. The flags relhastriggers and relhasrules would not do, because they stay set after a
+// trigger or rule was dropped, as by pg_repack.
 func checkTable(ctx context.Context, db *sql.DB) error {
 	strange, err := exists(ctx, db, strangeSQL, migrations.TableName)
 	if err == nil && strange {
@@ -57,7 +58,9 @@ func checkTable(ctx context.Context, db *sql.DB) error {
 const strangeSQL = `
 SELECT EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
                 WHERE c.oid = to_regclass($1)
-                  AND (c.relkind <> 'r' OR c.relowner <> n.nspowner OR c.relrowsecurity OR c.relhastriggers OR c.relhasrules))`
+                  AND (c.relkind <> 'r' OR c.relowner <> n.nspowner OR c.relrowsecurity
+                       OR EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = c.oid)
+                       OR EXISTS (SELECT FROM pg_catalog.pg_rewrite WHERE ev_class = c.oid)))`
 
 // adopt records the versions that are installed but missing from goose's table, as after
 // psql -f or a schema-only dump. It writes only if there are any.
