@@ -108,13 +108,24 @@ func (p *probe) setting(config, info string) (string, bool) {
 	return v, ok
 }
 
+// whyUnknown explains a setting that neither CONFIG nor a field of INFO has told.
+func (p *probe) whyUnknown(field string) string {
+	if p.info == nil {
+		return "CONFIG and INFO are denied"
+	}
+	return "CONFIG is denied, and INFO does not show " + field
+}
+
 func (p *probe) checkEviction(r *Report) {
-	policy, ok1 := p.setting("maxmemory-policy", "maxmemory_policy")
-	limit, ok2 := p.setting("maxmemory", "maxmemory")
+	policy, hasPolicy := p.setting("maxmemory-policy", "maxmemory_policy")
+	limit, hasLimit := p.setting("maxmemory", "maxmemory")
 	switch {
-	case !ok1 || !ok2:
-		r.Add(Unknown, "eviction", p.node, "CONFIG and INFO are denied", "make sure that maxmemory-policy is noeviction")
+	case !hasPolicy:
+		r.Add(Unknown, "eviction", p.node, p.whyUnknown("maxmemory_policy"), "make sure that maxmemory-policy is noeviction")
 	case policy == "noeviction":
+	case !hasLimit:
+		r.Add(Unknown, "eviction", p.node, "maxmemory-policy is "+policy+", which evicts locks and counters at a memory limit that the server does not show",
+			"set the eviction policy to noeviction in the provider's console")
 	case limit == "0":
 		r.Add(Notice, "eviction", p.node, "maxmemory-policy is "+policy+", without effect as there is no maxmemory", "set it to noeviction")
 	default:
@@ -128,7 +139,7 @@ func (p *probe) checkPersistence(r *Report) {
 	const advice = "set appendonly yes, or be sure that every store claims"
 	switch {
 	case !ok:
-		r.Add(Unknown, "persistence", p.node, "CONFIG and INFO are denied", advice)
+		r.Add(Unknown, "persistence", p.node, p.whyUnknown("aof_enabled"), advice)
 	case aof == "yes" || aof == "1":
 		if p.config["appendfsync"] == "no" {
 			r.Add(Notice, "persistence", p.node, "appendfsync is no: a power failure forgets the last half minute", "set it to everysec")
@@ -158,7 +169,7 @@ func (p *probe) checkReplicas(r *Report) {
 	least, ok := p.config["min-replicas-to-write"]
 	switch {
 	case err != nil && !ok:
-		r.Add(Unknown, "replicas", p.node, "CONFIG and INFO are denied", "with replicas, set min-replicas-to-write")
+		r.Add(Unknown, "replicas", p.node, p.whyUnknown("connected_slaves"), "with replicas, set min-replicas-to-write")
 	case n == 0:
 	case !ok:
 		r.Add(Unknown, "replicas", p.node, fmt.Sprintf("there are %d replicas, and CONFIG is denied", n), "set min-replicas-to-write to 1 or more")
