@@ -50,7 +50,8 @@ type ProtectedTable struct {
 	Name string
 	// OnTrial says that unguarded writes are only recorded.
 	OnTrial bool
-	// Disabled says that a trigger does not fire in ordinary sessions.
+	// Disabled says that a trigger of the table, or of a partition or child table below it, does not
+	// fire in ordinary sessions.
 	Disabled bool
 	// Removable says that the connected role could replace or drop the triggers.
 	Removable bool
@@ -58,7 +59,8 @@ type ProtectedTable struct {
 	ExemptInserts bool
 }
 
-// ProtectedTables lists the protected tables and partitions by name. It needs no rights.
+// ProtectedTables lists the protected tables and partitions by name. A partition that was added after
+// the last [Protect] has no entry of its own. It needs no rights.
 func (s *Store) ProtectedTables(ctx context.Context) ([]ProtectedTable, error) {
 	return admin.ProtectedTables[ProtectedTable](ctx, admin.Pgx(s.db))
 }
