@@ -41,7 +41,7 @@ func describe(err error) string {
 	case errors.Is(err, postgres.ErrRights), errors.Is(err, postgres.ErrSchema), errors.Is(err, fencedlock.ErrConfig): // they have one
 	case errors.Is(err, fencedlock.ErrFenceMismatch):
 		remedy = "fenced status shows the current fence"
-	case isNetwork, errors.Is(err, errRedisUnusable):
+	case isNetwork, errors.Is(err, rehearsal.ErrRedisUnusable):
 		remedy = rehearsal.RemedyFor(err, checkConnection)
 	default:
 		remedy = rehearsal.RemedyFor(err, "")

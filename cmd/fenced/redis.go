@@ -16,6 +16,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/fenced-go/fenced/cmd/fenced/internal/rehearsal"
 	"github.com/fenced-go/fenced/internal/userinput"
 )
 
@@ -127,8 +128,6 @@ func (f *redisFlags) dialer(timeout time.Duration, config *tls.Config) func(cont
 	}
 }
 
-var errRedisUnusable = errors.New("cannot use Redis")
-
 // probe returns a client, also with an error. For a node of a Cluster it is a Cluster client.
 func (d *deployment) probe(ctx context.Context) (redis.UniversalClient, error) {
 	client := d.newClient()
@@ -148,7 +147,7 @@ func (d *deployment) probe(ctx context.Context) (redis.UniversalClient, error) {
 	if _, answered := errors.AsType[redis.Error](err); answered {
 		return client, nil
 	}
-	return client, fmt.Errorf("%w at %s: %w", errRedisUnusable, cmp.Or(d.url.Host, d.url.Path), userinput.ExplainTLS(err, d.tls != nil))
+	return client, fmt.Errorf("%w at %s: %w", rehearsal.ErrRedisUnusable, cmp.Or(d.url.Host, d.url.Path), userinput.ExplainTLS(err, d.tls != nil))
 }
 
 func (f *redisFlags) configureTLS(config *tls.Config) error {

@@ -44,7 +44,7 @@ func newRehearse(s *servers) *cobra.Command {
 			}
 			return rehearsal.Play(ctx, config)
 		})
-		if errors.Is(err, errRedisUnusable) {
+		if errors.Is(err, rehearsal.ErrRedisUnusable) {
 			return &exitcode.Error{Code: exitcode.Failure, Err: config.Report(rehearsal.Unreachable(err))}
 		}
 		return err

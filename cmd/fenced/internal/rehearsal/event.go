@@ -1,6 +1,7 @@
 package rehearsal
 
 import (
+	"crypto/tls"
 	"errors"
 	"net"
 	"slices"
@@ -96,6 +97,9 @@ const (
 )
 
 var (
+	// ErrRedisUnusable marks the failure of the command's first request to Redis.
+	ErrRedisUnusable = errors.New("cannot use Redis")
+
 	errSentinel      = errors.New("the Redis address is a sentinel's, and names no primary")
 	errUnknownMaster = errors.New("the sentinels know no primary of that name")
 )
@@ -112,6 +116,8 @@ func RemedyFor(err error, fallback string) string {
 		return "run fenced migrate up as the schema's owner"
 	case errors.Is(err, postgres.ErrReadOnly):
 		return "connect to the primary"
+	case IsUntrustedRedis(err):
+		return TrustRedis
 	case redisSaid(err, "OOM "):
 		return "free memory in Redis, or raise maxmemory"
 	case redisSaid(err, "WRONGPASS"), redisSaid(err, "NOAUTH"), redisSaid(err, "NOPERM"):
@@ -132,6 +138,16 @@ func RemedyFor(err error, fallback string) string {
 		return "correct master_name in the address; SENTINEL MASTERS lists the names"
 	}
 	return fallback
+}
+
+// TrustRedis is the remedy if [IsUntrustedRedis] is true.
+const TrustRedis = "pass the server's CA certificate with --redis-ca, and use a host name that the certificate has; " +
+	"if the provider offers no CA, add ?skip_verify=true to the address, which checks no certificate"
+
+// IsUntrustedRedis reports whether the certificate of a Redis could not be verified.
+func IsUntrustedRedis(err error) bool {
+	fromRedis := errors.Is(err, ErrRedisUnusable) || errors.Is(err, fencedlock.ErrUnavailable)
+	return fromRedis && hasCause(err, func(cause error) bool { return errors.As(cause, new(*tls.CertificateVerificationError)) })
 }
 
 // hasCause reports whether match accepts err or an error below it.
