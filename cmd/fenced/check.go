@@ -47,7 +47,7 @@ func newCheck(s *servers) *cobra.Command {
 		} else if err := r.checkRedis(cmd.Context(), s); redis.HasErrorPrefix(err, "OOM") {
 			r.add("Redis", fencedlock.Critical, "connection", err.Error(), "free memory, or raise maxmemory")
 		} else if err != nil {
-			r.add("Redis", fencedlock.Critical, "connection", err.Error(), checkConnection)
+			r.add("Redis", fencedlock.Critical, "connection", err.Error(), connectionRemedy(err))
 		}
 		r.checkDatabase(cmd.Context(), s)
 		slices.SortStableFunc(r.Findings, func(a, b finding) int { return cmp.Compare(b.Severity, a.Severity) })
@@ -93,6 +93,14 @@ const (
 	noIdleLimit     = "nothing limits an idle transaction, so a frozen holder keeps its row locks until a successor comes"
 )
 
+// connectionRemedy is the remedy for a Redis that could not be checked.
+func connectionRemedy(err error) string {
+	if rehearsal.IsUntrustedRedis(err) {
+		return rehearsal.TrustRedis
+	}
+	return checkConnection
+}
+
 func (r *report) checkPostgres(ctx context.Context, s *servers) error {
 	// Check would log what this command reports.
 	store, err := postgres.New(s.pool, &postgres.Options{DisableEviction: true, Logger: slog.New(slog.DiscardHandler)})
@@ -119,6 +127,7 @@ func (r *report) checkPostgres(ctx context.Context, s *servers) error {
 	if problem := runner.ProbePGOptions(ctx, s.pool); problem != "" {
 		r.add(inPostgres, fencedlock.Warning, "pooler", problem, runner.PoolerRemedy)
 	}
+	r.checkBalancing(ctx, s.pool)
 	return errors.Join(r.checkPublicRights(ctx, s.pool), r.checkDurability(ctx, store), r.checkPausedHolders(ctx, store, s.pool), r.checkTables(ctx, store))
 }
 
@@ -187,7 +196,7 @@ func (r *report) checkTables(ctx context.Context, store *postgres.Store) error {
 		}
 		switch {
 		case t.Disabled:
-			add(fencedlock.Critical, t.Name+" has a disabled fence trigger", "protect it again")
+			add(fencedlock.Critical, t.Name+" has a disabled fence trigger, of its own or in a partition", "protect it again; for a partition, protect the table at the top")
 		case t.OnTrial:
 			add(fencedlock.Warning, t.Name+" is on trial, and accepts stale writes", "read fencedstore.warnings, then protect it without p_warn")
 		case t.Removable:
