@@ -95,8 +95,12 @@ may have lost commits, before the services reconnect. Every mark rises to an hou
 the clock or the newest mark, whichever is higher.
 
 In Postgres, raise waits up to a minute for guarded transactions. If it then fails with
-55P03, look for pg_dump, and in pg_prepared_xacts. In MySQL, it waits as long as
-innodb_lock_wait_timeout allows.
+55P03, look for pg_dump, and in pg_prepared_xacts. Otherwise it rewrites all marks, which
+takes minutes for millions of them. Claims and guarded writes wait for both steps. In
+MySQL, raise rewrites 1,000 marks at a time, and waits as long as innodb_lock_wait_timeout
+allows.
+
+raise resets the age of every mark, so run fenced forget before it, and not after it.
 
 If your fences count from 1 instead of coming from a clock, raise fails; in Postgres, with
 ZF006. Pass an ID above all that were issued, as in --to 5000, or in SQL
@@ -104,7 +108,9 @@ fencedstore.raise(5000). If you have both kinds of fence, do the same, and then 
 release each clock-based resource once. Clock-based resources that the backup lacks stay
 uncovered.
 
-With logical replication in Postgres, leave the schema fencedstore out of publications.
-Run fenced migrate up and fenced raise on a subscriber before it takes over.
+To move a Postgres database by logical replication, publish all tables, as docs/postgres.md
+shows. That needs no raise. If you publish only some tables, add fencedstore.once, or work
+that was done once is done again. Then run fenced migrate up on the subscriber before you
+subscribe, and fenced raise before the subscriber takes over.
 
 Tables in row mode and other stores need further steps: see docs/operating.md.`

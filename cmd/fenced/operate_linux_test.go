@@ -182,3 +182,11 @@ func TestTicketIsShownAsWaitingForItsReceiver(t *testing.T) {
 		t.Errorf("got the notes %q", view.Notes)
 	}
 }
+
+// raise holds the table of marks while it rewrites them, which no timeout ends.
+func TestRaisePromisesNoLimitForThePause(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.want("fenced raise", 1, "wait until all marks are rewritten.*minutes.*fenced forget")
+	s.want("fenced raise 2>&1 | grep 'pause for up to'", 1, "^$")
+}

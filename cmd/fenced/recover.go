@@ -85,11 +85,17 @@ func newRaise(s *servers) *cobra.Command {
 		if *to != 0 {
 			target = fmt.Sprint(*to)
 		}
-		effect := "All current holders will be refused. Guarded writes pause for up to a minute."
+		plan := []string{"This lifts every mark in " + s.db.String() + " to " + target + ", and cannot be undone."}
 		if s.postgres != nil {
-			effect += " Tables in row mode are not changed."
+			plan = append(plan,
+				"All current holders will be refused. Tables in row mode are not changed.",
+				"Claims and guarded writes wait until all marks are rewritten. For millions of marks that takes minutes.",
+			)
+		} else {
+			plan = append(plan, "All current holders will be refused. Claims and guarded writes wait while their page of marks is rewritten.")
 		}
-		if err := confirm("This lifts every mark in "+s.db.String()+" to "+target+", and cannot be undone.", effect); err != nil {
+		plan = append(plan, "If you want to run fenced forget, run it first: raise resets the age of every mark.")
+		if err := confirm(plan...); err != nil {
 			return err
 		}
 		n, err := s.db.raise(cmd.Context(), *to)

@@ -94,8 +94,10 @@ func forget(ctx context.Context, db admin.Client, age time.Duration, opts *Forge
 // above both the clock and the newest mark. That needs fences that come from clocks, and is
 // otherwise an [ErrNumbering]. Tables in row mode are not changed.
 //
-// It waits up to a minute for guarded transactions, and new ones wait for it. The role needs
-// EXECUTE on fencedstore.raise. After an unknown outcome, call it again.
+// It waits up to a minute for guarded transactions, and then rewrites all marks, which takes minutes
+// for millions of them. Claims and new transactions wait for both steps. Raise resets the age of every
+// mark, so call [Store.Forget] first. The role needs EXECUTE on fencedstore.raise. After an unknown
+// outcome, call it again.
 func (s *Store) Raise(ctx context.Context, id int64) (int64, error) {
 	return admin.Raise(ctx, admin.Pgx(s.db), id)
 }

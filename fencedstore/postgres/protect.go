@@ -123,7 +123,10 @@ type ProtectOptions struct {
 // BEFORE STATEMENT triggers whose names sort before a_fence run before the check. They must have no
 // effects outside the database, which a refusal could not roll back.
 //
-// Logical replication and restores of pg_dump work; --data-only needs --disable-triggers.
+// The protection survives logical replication, pg_upgrade, pg_repack and a restore of the whole
+// database. A table that was swapped for a copy, or restored without the schema fencedstore, must be
+// protected again. A restore with --data-only needs --disable-triggers. Before it, truncate
+// fencedstore.floor and fencedstore.goose_version, in which the migrations have left rows.
 func Protect(ctx context.Context, db Execer, table, resource string, opts *ProtectOptions) error {
 	if err := fencedstore.ValidateResource(resource); err != nil {
 		return err

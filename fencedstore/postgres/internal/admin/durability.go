@@ -32,7 +32,7 @@ func CheckDurability[F ~finding](ctx context.Context, db Client) ([]F, error) {
 	if async {
 		findings = append(findings, F{
 			Name: "replicas", Text: "replication is asynchronous, so a failover can lose claims",
-			Advice: "set synchronous_standby_names, or run fenced raise after each failover",
+			Advice: "set synchronous_standby_names, or run fenced raise after each failover, before the services reconnect",
 		})
 	}
 	return findings, nil

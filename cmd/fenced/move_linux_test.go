@@ -1,0 +1,115 @@
+package main
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
+)
+
+const (
+	billDecember = `fenced run job --quiet --once december -- ` + psql + `-qAt -v ON_ERROR_STOP=1 -f bill.sql`
+	onNewServer  = `export FENCED_POSTGRES=$NEW; `
+)
+
+// move is a database that has billed December, and an empty database on another server.
+type move struct {
+	*shell
+	old, next *testenv.Postgres
+	nextDB    string
+}
+
+func newMove(t *testing.T) *move {
+	t.Helper()
+	m := &move{shell: newShell(t), old: testenv.NewPrimary(t), next: testenv.NewPrimary(t), nextDB: "moved"}
+	m.db = testdb.New(t, m.old)
+	m.next.Do(t, "", "create database "+m.nextDB)
+	m.env = append(m.env, "FENCED_POSTGRES="+m.old.DirectURL(m.db), "OLD="+m.old.DirectURL(m.db), "NEW="+m.next.DirectURL(m.nextDB))
+	m.old.Do(t, m.db, `create table bill (month text); create table trial (v int);
+		select fencedstore.protect('bill', 'job'), fencedstore.protect('trial', 'trial', p_warn => true); insert into trial values (1)`)
+	m.write("bill.sql", "insert into bill select 'december' where fencedstore.once('december')")
+	m.want(billDecember+" && fenced run job -- sh -c 'echo $FENCED_FENCE >stale' && fenced run job -- true", 0, "^$")
+	return m
+}
+
+// awaitCopy returns when the subscription has copied all its tables.
+func (m *move) awaitCopy() {
+	m.t.Helper()
+	testenv.Eventually(m.t, within, "all tables are copied", func() bool {
+		return m.next.Do(m.t, m.nextDB, "select bool_and(srsubstate in ('s', 'r')) from pg_subscription_rel")[0][0] == "t"
+	})
+}
+
+// wantNothingLost checks the keys, the marks, the protection and the trial of the new database.
+func (m *move) wantNothingLost() {
+	m.t.Helper()
+	m.redis.Do(m.t, "FLUSHALL") // so that only the database knows what is done
+	m.want(onNewServer+psql+`-c "select fencedstore.enter('$(cat stale)')"`, 1, "stale")
+	m.want(onNewServer+billDecember+" && fenced run job -- "+psql+"-qAt -f bill.sql -c 'select count(*) from bill'", 0, "(^|\n)1\n$")
+	m.want(onNewServer+psql+"-c 'delete from bill'", 1, "is refused")
+	m.want(onNewServer+psql+"-c 'delete from trial' && fenced migrate up", 0, "DELETE 1.*up to date")
+	// A later migration adds such a row.
+	m.next.Do(m.t, m.nextDB, "insert into fencedstore.goose_version (version_id, is_applied) values (99, true)")
+}
+
+// postgresManual returns the one match of a pattern's group in docs/postgres.md.
+func postgresManual(t *testing.T, pattern string) string {
+	t.Helper()
+	manual, err := os.ReadFile("../../docs/postgres.md")
+	must(t, err)
+	found := regexp.MustCompile(pattern).FindAllStringSubmatch(string(manual), -1)
+	if len(found) != 1 {
+		t.Fatalf("the manual has %d matches of %s, want one", len(found), pattern)
+	}
+	return found[0][1]
+}
+
+// wantQuietSuccess runs commands of which none may print an error. psql goes on after one.
+func (m *move) wantQuietSuccess(commands string) {
+	m.t.Helper()
+	out, err := m.command("set -e; " + commands).CombinedOutput()
+	if err != nil || strings.Contains(strings.ToLower(string(out)), "error") {
+		m.t.Fatalf("%s: got %v and %s", commands, err, out)
+	}
+}
+
+func TestManualMovesADatabaseByLogicalReplication(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	m := newMove(t)
+	m.wantQuietSuccess(postgresManual(t, "```sh\n([^`]*CREATE SUBSCRIPTION[^`]*)```"))
+	m.awaitCopy()
+	m.wantQuietSuccess(postgresManual(t, "```sh\n([^`]*DROP SUBSCRIPTION[^`]*)```"))
+	m.wantNothingLost()
+}
+
+func TestHelpOfRaiseMovesSomeTablesWithTheirKeys(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	m := newMove(t)
+	advice := regexp.MustCompile(`If you publish only some tables, add ([\w.]+),`).FindStringSubmatch(raiseHelp)
+	if advice == nil {
+		t.Fatalf("the help names no table that a publication needs: %s", raiseHelp)
+	}
+	m.wantQuietSuccess(`fenced migrate up --postgres "$NEW"
+		pg_dump --schema-only --table=bill --table=trial "$OLD" | psql "$NEW"
+		psql "$OLD" -c "create publication move for table bill, trial, ` + advice[1] + `"
+		psql "$NEW" -c "create subscription move connection '$OLD' publication move"`)
+	m.awaitCopy()
+	m.wantQuietSuccess(`psql "$NEW" -c "drop subscription move"; fenced raise --yes --postgres "$NEW"`)
+	m.wantNothingLost()
+}
+
+func TestManualRestoresDataIntoAMigratedDatabase(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	m := newMove(t)
+	m.wantQuietSuccess(`fenced migrate up --postgres "$NEW"
+		pg_dump --schema-only --table=bill --table=trial "$OLD" | psql "$NEW"
+		psql "$NEW" -c "` + postgresManual(t, "`(TRUNCATE fencedstore[^`]*)`") + `"
+		pg_dump --format=custom "$OLD" | pg_restore --data-only --disable-triggers --dbname="$NEW"`)
+	m.wantNothingLost()
+}
