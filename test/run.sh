@@ -249,6 +249,16 @@ suite_debian13() {
 	FENCED_TEST_PGBOUNCER=$dir/bin/pgbouncer FENCED_TEST_REHEARSE=1 go_test . -run 'Rehearsal.*(Pooler|PgBouncer)' ./cmd/fenced
 }
 
+# Pgpool-II before a primary and a standby.
+suite_pgpool() {
+	local dir=$unpacked/trixie-pgpool2
+	if ! [ -x "$dir/bin/pgpool" ] && ! internal/testenv/debian13.sh -p pgpool "$dir" pgpool2; then
+		missing pgpool 'its package cannot be unpacked' 'unpack pgpool2 with internal/testenv/debian13.sh'
+		return
+	fi
+	FENCED_TEST_PGPOOL=$dir/bin/pgpool go_test . -run Pgpool ./cmd/fenced
+}
+
 # MariaDB 11 of Debian 13, and Oracle's MySQL, which only Debian unstable has.
 suite_mysql_versions() {
 	test_on_mysql trixie mariadb-server-core mariadbd
