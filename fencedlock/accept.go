@@ -15,7 +15,8 @@ import (
 
 // ErrTicketGone says that a ticket has no lock any more: it was accepted or discarded, it has
 // expired, an operator has forced its release, or Redis has lost it. For details, use errors.As
-// with *[TicketGoneError].
+// with *[TicketGoneError]. If nodes of a quorum did not answer and may have had the ticket, the
+// error also wraps a *[QuorumError].
 var ErrTicketGone = errors.New("fencedlock: ticket gone")
 
 // TicketGoneError is an [ErrTicketGone].

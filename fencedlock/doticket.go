@@ -93,7 +93,7 @@ func (a *acquisition) takeForDelivery(ctx context.Context) (*member, error) {
 	if !errors.Is(err, ErrTicketGone) {
 		return failed, err
 	}
-	failed.events().log(slog.LevelWarn, "the ticket is gone, waiting for the lock", 0)
+	failed.events().log(slog.LevelWarn, "the ticket is gone, waiting for the lock", 0, slog.Any("err", err))
 	a.delivery.leftovers = a.ticketOrphans(a.members[1:])
 	a.startOver()
 	blocker, waitErr := a.takeAll(ctx)

@@ -102,7 +102,8 @@ type LostError struct {
 	Fence fencedstore.Fence
 	// Reason says why the lock ended.
 	Reason Reason
-	// Err is the last failed renewal, nil when there was none.
+	// Err is the last failed renewal, nil when there was none. After a hand-over that has failed for
+	// lack of a quorum's nodes, it wraps the *[QuorumError] that names them.
 	Err error
 }
 
@@ -131,7 +132,8 @@ const (
 	Expired Reason = iota + 1
 	// Taken says that Redis names another holder.
 	Taken
-	// RenewFailed says that the lease ran out while renewals failed.
+	// RenewFailed says that the lease ran out while renewals failed, or that a hand-over needed a
+	// node of a quorum that did not answer.
 	RenewFailed
 	// HeldTooLong says that MaxHold was reached.
 	HeldTooLong

@@ -172,15 +172,30 @@ func (h *handOver) run(ctx context.Context) (err error) {
 	})
 	switch {
 	case errors.Is(err, ErrTicketGone):
-		lost, status := h.locks[failed.index].lease, failed.reply.Status
-		if h.locker.backend.WasForced(h.locker.requestContext(ctx), []backend.LockRef{lost.Ref()})[0].Reply == backend.Forced {
-			status = backend.Forced
-		}
-		return lost.LossError(status)
+		return h.lossError(ctx, failed)
 	case err != nil && ctx.Err() != nil && !matchesContext(ctx, err):
 		return failed.join(contextError(ctx), err)
 	}
 	return err
+}
+
+// lossError says why Redis has not passed a lock to m, the ticket's member.
+func (h *handOver) lossError(ctx context.Context, m *member) error {
+	own := h.locks[m.index].lease
+	if h.locker.backend.WasForced(h.locker.requestContext(ctx), []backend.LockRef{own.Ref()})[0].Reply == backend.Forced {
+		return own.LossError(backend.Forced)
+	}
+	err := own.LossError(m.reply.Status)
+	if lost, ok := errors.AsType[*LostError](err); ok && m.reply.Undecided != nil {
+		lost.Reason = RenewFailed
+		lost.Err = errors.Join(m.failedNodes(), lost.Err)
+	}
+	return err
+}
+
+// failedNodes returns the *QuorumError of the nodes that could have granted m's last request, or nil.
+func (m *member) failedNodes() error {
+	return publicCause(m.op, m.lock.fence.Resource, m.reply.Undecided)
 }
 
 // begin ends the leases but not their contexts, and keeps releases waiting until finish. It returns
@@ -320,6 +335,8 @@ func (l *Locker) pass(ctx context.Context, members []*member, granted func(*memb
 					again = append(again, m)
 				case m.failure != nil:
 					return m, m.failure
+				case m.reply.Undecided != nil:
+					return m, m.join(&TicketGoneError{Resource: m.lock.fence.Resource}, m.failedNodes())
 				case m.reply.Status != backend.Granted:
 					return m, &TicketGoneError{Resource: m.lock.fence.Resource}
 				default:

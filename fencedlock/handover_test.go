@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -854,4 +856,121 @@ func TestHandOverAsksASlowNodeThatHasTheLock(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+// silenceOneOfTwo leaves the locks on two of three nodes, and makes "node 1" silent.
+func (d deployment) silenceOneOfTwo() {
+	d[2].Wipe()
+	d[1].Delay(func(*backendtest.Call) time.Duration { return time.Minute })
+}
+
+func wantSilentNode(t *testing.T, err error) {
+	t.Helper()
+	q, ok := errors.AsType[*QuorumError](err)
+	if !ok || len(q.Nodes) != 1 || q.Nodes[0].Node != "node 1" || !strings.Contains(err.Error(), "node 1") {
+		t.Errorf("got %v, want a QuorumError that names node 1", err)
+	}
+	if errors.Is(err, ErrUnavailable) || errors.Is(err, fencedstore.ErrUnknownOutcome) {
+		t.Errorf("got %v, want an error that leaves no doubt about the lock", err)
+	}
+}
+
+func TestHandOverNamesTheSilentNodeThatEndsItsLock(t *testing.T) {
+	t.Parallel()
+	for name, send := range map[string]func(context.Context, deployment, *Locker) error{
+		"a set": func(ctx context.Context, d deployment, l *Locker) error {
+			set, err := l.AcquireMany(ctx, []string{"a", "b"}, nil)
+			if err != nil {
+				return err
+			}
+			synctest.Wait()
+			d.silenceOneOfTwo()
+			_, err = set.HandOver(ctx, time.Hour)
+			return err
+		},
+		"inside Do": func(ctx context.Context, d deployment, l *Locker) error {
+			return l.Do(ctx, "a", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+				synctest.Wait()
+				d.silenceOneOfTwo()
+				return HandOver(ctx, time.Hour, func(context.Context, Ticket) error { return errJob })
+			})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				d := deployment(fakeQuorum(3))
+				err := send(t.Context(), d, d.locker(t, Options{TTL: time.Hour}))
+				d[1].Fault(nil)
+				pass(5 * time.Minute)
+				lost, ok := errors.AsType[*LostError](err)
+				if !ok || lost.Reason != RenewFailed || strings.Contains(err.Error(), "expired") {
+					t.Fatalf("got %v, want a LostError with RenewFailed", err)
+				}
+				wantSilentNode(t, err)
+				wantSilentNode(t, lost) // which hooks and the log get
+				d.wantLive(t, 0)
+			})
+		})
+	}
+}
+
+func TestReceiverNamesTheSilentNodeThatEndsItsTicket(t *testing.T) {
+	t.Parallel()
+	for name, receive := range map[string]func(*Locker, context.Context, Ticket) error{
+		"Discard":  (*Locker).Discard,
+		"AcceptDo": func(l *Locker, ctx context.Context, t Ticket) error { return l.AcceptDo(ctx, t, nil, noWork) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				d := deployment(fakeQuorum(3))
+				l := d.locker(t, Options{})
+				ticket := ticketFor(t, l, "r")
+				d.silenceOneOfTwo()
+				err := receive(l, t.Context(), ticket)
+				wantGone(t, err, "r")
+				wantSilentNode(t, err)
+				d[1].Fault(nil)
+				pass(5 * time.Minute)
+			})
+		})
+	}
+}
+
+func TestDoTicketLogsTheSilentNodeThatEndsItsTicket(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := deployment(fakeQuorum(3))
+		var log strings.Builder
+		l := d.locker(t, Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		ticket := ticketFor(t, l, "r")
+		d.silenceOneOfTwo()
+		if err := l.DoTicket(t.Context(), ticket, nil, finishJob); err != nil {
+			t.Error(err)
+		}
+		d[1].Fault(nil)
+		pass(5 * time.Minute)
+		synctest.Wait()
+		if !regexp.MustCompile("the ticket is gone.*node 1").MatchString(log.String()) {
+			t.Errorf("got the log %q, want a warning that names node 1", &log)
+		}
+	})
+}
+
+func TestHandOverBlamesNoSilentNodeForALockThatIsGone(t *testing.T) {
+	t.Parallel()
+	for _, nodes := range []int{3, 4} {
+		synctest.Test(t, func(t *testing.T) {
+			d := deployment(fakeQuorum(nodes))
+			set := holdAll(t, d.locker(t, Options{}), "r")
+			d[0].Wipe()
+			d[2].Wipe()
+			d[1].Fault(isDown)
+			_, err := set.HandOver(t.Context(), time.Hour)
+			if lost, ok := errors.AsType[*LostError](err); !ok || lost.Reason != Expired || lost.Err != nil {
+				t.Errorf("%d nodes: got %v, want Expired without a cause", nodes, err)
+			}
+		})
+	}
 }

@@ -50,7 +50,9 @@ const (
 //
 // A node that misses the [Locker.ForceRelease] of a ticket keeps the ticket, and blocks the
 // resource while another node is down. A hand-over is an [ErrLost] if only a bare majority has the
-// lock, and one of those nodes does not answer within Options.CommandTimeout.
+// lock, and one of those nodes does not answer within Options.CommandTimeout. Its reason is then
+// [RenewFailed]. A receiver in the same situation gets an [ErrTicketGone]. Both errors wrap a
+// *[QuorumError] that names the node.
 func NewQuorum(nodes []redis.UniversalClient, opts *Options) (*Locker, error) {
 	o, err := opts.complete()
 	if err != nil {
@@ -124,7 +126,7 @@ func quorumClients(nodes []redis.UniversalClient) ([]*redis.Client, error) {
 }
 
 // QuorumError says that too few nodes of a quorum have answered. It is wrapped in an
-// [ErrUnavailable].
+// [ErrUnavailable], or in the [ErrLost] or [ErrTicketGone] of a lock that has ended for that reason.
 type QuorumError struct {
 	// Need is how many nodes must agree, and Of is the number of nodes.
 	Need, Of int

@@ -78,6 +78,9 @@ type AcquireReply struct {
 	Counter  int64    // if Behind
 	// SentAt is when the deciding round began, for a backend that may need several.
 	SentAt clock.Instant
+	// Undecided comes with Absent if nodes of a quorum have failed, and their votes could have granted
+	// the request. It names those nodes.
+	Undecided error
 }
 
 // Snapshot is the state of one resource.

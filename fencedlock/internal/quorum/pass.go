@@ -27,6 +27,8 @@ func (r passRound) decide(pending int) (result backend.Result[backend.AcquireRep
 		return result, false
 	case voted < q.majority:
 		result.Err = r.failure()
+	case lacking <= q.Tolerance():
+		result.Reply = backend.AcquireReply{Status: backend.Absent, Undecided: r.failure()}
 	default:
 		result.Reply.Status = backend.Absent
 	}
