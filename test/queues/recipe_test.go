@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/riverqueue/river"
 
 	"github.com/fenced-go/fenced/fencedlock"
@@ -160,6 +161,49 @@ func TestNameIsFreeOnceNoDeliveryFollows(t *testing.T) {
 			p.enqueue(t, 0, p.ticketFor(t, "a"), 2)
 			p.awaitMessage(t, c.want)
 			p.wantFree(t, "a")
+		})
+	}
+}
+
+func TestTicketOutlastsALastAttemptThatRiverDoesNotCount(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		attempt func(context.Context) error
+		stop    func(*river.Client[pgx.Tx], context.Context) error
+	}{
+		"another lock is held": {
+			func(context.Context) error { return &fencedlock.HeldError{Resource: "b"} },
+			(*river.Client[pgx.Tx]).Stop,
+		},
+		"the job snoozes": {
+			func(context.Context) error { return river.JobSnooze(time.Hour) },
+			(*river.Client[pgx.Tx]).Stop,
+		},
+		"a shutdown interrupts the job": {
+			func(ctx context.Context) error {
+				<-ctx.Done()
+				return ctx.Err()
+			},
+			(*river.Client[pgx.Tx]).StopAndCancel,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p := connect(t, startServers(t))
+			var began atomic.Bool
+			p.before = func(ctx context.Context, _ *river.Job[stage]) error {
+				began.Store(true)
+				return c.attempt(ctx)
+			}
+			p.startWorking(t)
+			ticket := p.ticketFor(t, "a")
+			p.enqueue(t, 0, ticket, 1)
+			testenv.Eventually(t, within, "the attempt has begun", began.Load)
+			must(t, c.stop(p.queue, t.Context()))
+			p.awaitMessage(t, "state in ('available', 'scheduled') and attempt = 0")
+			if err := p.locker.Discard(t.Context(), ticket); err != nil {
+				t.Errorf("got %v, want the ticket to keep its lock for the next delivery", err)
+			}
 		})
 	}
 }

@@ -116,7 +116,11 @@ func (p *process) Work(ctx context.Context, job *river.Job[stage]) (err error) {
 	var done bool
 	defer func() {
 		cancelled := errors.Is(errors.Join(err, context.Cause(ctx)), &river.JobCancelError{})
-		if done || cancelled || job.Attempt >= job.MaxAttempts {
+		// River does not count an attempt that snoozes, or that a shutdown interrupts.
+		snoozed := errors.Is(err, &river.JobSnoozeError{})
+		interrupted := errors.Is(ctx.Err(), context.Canceled) && errors.Is(err, context.Canceled)
+		last := job.Attempt >= job.MaxAttempts && !snoozed && !interrupted
+		if done || cancelled || last {
 			_ = p.locker.Discard(ctx, job.Args.Ticket)
 		}
 	}()
