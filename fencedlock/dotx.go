@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -42,6 +43,9 @@ import (
 //     that error; an acquire or a claim without an answer never causes it
 //   - a *postgres.CallbackError says that fn called tx.Commit itself, and failed afterwards
 //
+// If the end of ctx keeps the transaction from committing, the error matches ctx.Err and
+// [fencedstore.Cause]. An error that fn has made itself is returned as it is.
+//
 // The transaction's commit also makes the claim durable. So if the transaction changes no row and
 // the database crashes soon after, the previous holder can be accepted again. For the same reason,
 // fn must not lower synchronous_commit. If the session starts with a lower setting, DoTx flushes
@@ -73,7 +77,7 @@ func DoTx[T any](ctx context.Context, l *Locker, store fencedstore.TxStore[T], r
 		a.tx.cancel()
 	}()
 	if err := a.run(ctx); err != nil {
-		return withoutUnknownOutcome(a.explainSharedDatabase(err))
+		return withoutUnknownOutcome(ctx, a.explainSharedDatabase(err))
 	}
 	a.tx.acquired = true
 	set := a.lockSet()
@@ -97,9 +101,10 @@ func DoTx[T any](ctx context.Context, l *Locker, store fencedstore.TxStore[T], r
 var errNotRun = errors.New("fencedlock: the function was not called")
 
 // withoutUnknownOutcome hides the unknown outcome of an acquire or a claim, which the caller of DoTx
-// would take for that of the transaction.
-func withoutUnknownOutcome(err error) error {
-	if errors.Is(err, fencedstore.ErrUnknownOutcome) {
+// would take for that of the transaction. The error may also quote another call's unknown outcome,
+// if that has ended ctx.
+func withoutUnknownOutcome(ctx context.Context, err error) error {
+	if errors.Is(err, fencedstore.ErrUnknownOutcome) || errors.Is(context.Cause(ctx), fencedstore.ErrUnknownOutcome) {
 		return notRunError{err}
 	}
 	return err
@@ -108,8 +113,14 @@ func withoutUnknownOutcome(err error) error {
 // notRunError matches all that its cause does, except an unknown outcome.
 type notRunError struct{ cause error }
 
+// Error rewords the unknown outcome of the cause, so that nobody reads it as that of the transaction.
 func (e notRunError) Error() string {
-	return fmt.Sprintf("%v: %s", errNotRun, withoutPackage(e.cause.Error()))
+	text := strings.ReplaceAll(e.cause.Error(), fencedstore.ErrUnknownOutcome.Error(), "no answer")
+	if unknown, ok := errors.AsType[*fencedstore.UnknownOutcomeError](e.cause); ok {
+		start := &fencedstore.UnknownOutcomeError{Op: unknown.Op, Fence: unknown.Fence}
+		text = strings.ReplaceAll(text, start.Error(), "no answer to the "+unknown.Op)
+	}
+	return fmt.Sprintf("%v, so nothing was committed: %s", errNotRun, withoutPackage(text))
 }
 
 // Is implements errors.Is.

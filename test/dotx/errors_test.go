@@ -5,6 +5,8 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -22,6 +24,15 @@ func wantOnly(t *testing.T, err, class error) {
 	_, details := errors.AsType[*fencedstore.UnknownOutcomeError](err)
 	if !errors.Is(err, class) || errors.Is(err, fencedstore.ErrUnknownOutcome) || details {
 		t.Errorf("got %v, want %v and no unknown outcome", err, class)
+	}
+}
+
+// wantNotRun is wantOnly for a call that has not run its function. The text must agree with the class.
+func wantNotRun(t *testing.T, err, class error) {
+	t.Helper()
+	wantOnly(t, err, class)
+	if strings.Contains(fmt.Sprint(err), "unknown") {
+		t.Errorf("got %q, want a text that calls nothing unknown", err)
 	}
 }
 
@@ -46,7 +57,7 @@ func TestCancelledClaimIsNoUnknownOutcome(t *testing.T) {
 				AND query_start < now() - interval '300 ms'`) != "0"
 		})
 		cancel()
-		wantOnly(t, <-result, context.Canceled)
+		wantNotRun(t, <-result, context.Canceled)
 		must(t, resume())
 	})
 }
@@ -59,7 +70,77 @@ func TestAcquireWithoutAnAnswerIsNoUnknownOutcome(t *testing.T) {
 	defer s.redis.Resume(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
-	wantOnly(t, c.doTx(ctx, one, notRun(t)), context.DeadlineExceeded)
+	wantNotRun(t, c.doTx(ctx, one, notRun(t)), context.DeadlineExceeded)
+}
+
+func TestUnknownOutcomeOfAnotherCallIsNotThatOfDoTx(t *testing.T) {
+	t.Parallel()
+	c := newSite(t).open(t, pgxQuick, config{})
+	c.hold(t.Context(), t, one[0], nil)
+	ctx, cancel := context.WithTimeoutCause(t.Context(), 300*time.Millisecond, &fencedstore.UnknownOutcomeError{Op: "commit"})
+	defer cancel()
+	err := c.doTx(ctx, one, notRun(t))
+	wantOnly(t, err, context.DeadlineExceeded)
+	if !strings.Contains(fmt.Sprint(err), "nothing was committed") {
+		t.Errorf("got %q, want a text that says that nothing was committed", err)
+	}
+}
+
+func TestCancellationWithACauseMatchesTheContextsError(t *testing.T) {
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s := newSite(t)
+		c := s.open(t, w, config{})
+		await := func(condition string, want bool) {
+			testenv.Eventually(t, patience, condition, func() bool {
+				return want == (s.query(t, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND "+condition) != "0")
+			})
+		}
+		interrupted := func(ctx context.Context, tx handle, cancel func()) error {
+			result := make(chan error, 1)
+			go func() { result <- tx.exec(ctx, "SELECT pg_sleep(2)") }()
+			await("wait_event = 'PgSleep'", true)
+			cancel()
+			defer await("wait_event = 'PgSleep'", false)
+			return <-result
+		}
+		calls := map[string]func(context.Context, []string, work) error{"DoTx": c.doTx}
+		if w == pgxQuick {
+			calls["InTxMany"] = c.do
+		}
+		for what, fn := range map[string]func(ctx context.Context, tx handle, cancel func()) error{
+			"returns nil at once": func(_ context.Context, _ handle, cancel func()) error {
+				cancel()
+				return nil
+			},
+			"returns nil after database/sql has rolled back": func(_ context.Context, _ handle, cancel func()) error {
+				cancel()
+				if c.sqlDB != nil {
+					await("state = 'idle in transaction'", false)
+				}
+				return nil
+			},
+			"returns the error of a statement": interrupted,
+			"ignores the error of a statement": func(ctx context.Context, tx handle, cancel func()) error {
+				_ = interrupted(ctx, tx, cancel)
+				return nil
+			},
+		} {
+			for name, call := range calls {
+				ctx, cancel := context.WithCancelCause(t.Context())
+				err := call(ctx, one, afterDeposit(func(ctx context.Context, tx handle) error {
+					return fn(ctx, tx, func() { cancel(errWork) })
+				}))
+				cancel(nil)
+				if !errors.Is(err, context.Canceled) || errors.Is(err, fencedstore.ErrUnknownOutcome) {
+					t.Errorf("the function of %s %s: got %v, want context.Canceled and no unknown outcome", name, what, err)
+				}
+				if !errors.Is(err, errWork) {
+					t.Errorf("the function of %s %s: got %v, want the cause too", name, what, err)
+				}
+			}
+		}
+		s.wantBalance(t, "100")
+	})
 }
 
 func TestStatementWithoutTheContextIsToldOfTheDeadline(t *testing.T) {

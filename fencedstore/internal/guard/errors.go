@@ -73,8 +73,11 @@ func WithCause(ctx context.Context, err error) error {
 }
 
 // WithContextErr is [WithCause], and also adds ctx.Err. It is for the error of a transaction that ctx
-// has ended behind the back of a statement. err is not nil.
+// has ended, which database/sql and some drivers report without ctx.Err. err may be nil.
 func WithContextErr(ctx context.Context, err error) error {
+	if err == nil {
+		return nil
+	}
 	if ended := ctx.Err(); ended != nil && !errors.Is(err, ended) {
 		err = fmt.Errorf("%w (%w)", err, ended)
 	}

@@ -131,7 +131,7 @@ func (c *guardedConn) checkIdle(ctx context.Context, fs txguard.Fences) error {
 	open, err := c.session.InTransaction(ownContext(ctx))
 	switch {
 	case err != nil:
-		return guard.WithCause(ctx, err)
+		return guard.WithContextErr(ctx, err)
 	case open:
 		return c.inTransactionError()
 	}

@@ -45,7 +45,7 @@ func (o *OneTx) Begin(ctx context.Context, db Beginner, opts *sql.TxOptions) (er
 	}()
 	o.ctx = ctx
 	if o.tx, err = db.BeginTx(context.WithValue(ctx, oneTxKey{}, o), opts); err != nil {
-		return guard.WithCause(ctx, err)
+		return guard.WithContextErr(ctx, err)
 	}
 	if !o.guarded {
 		return o.Package.Invalid("store", "is on a handle that guards nothing: DoTx needs one from OpenSQL or NewConnector")
@@ -78,7 +78,7 @@ func (o *OneTx) commit() error {
 	if !o.commitTried && errors.Is(err, sql.ErrTxDone) && o.ctx.Err() == nil {
 		return fmt.Errorf("%s: the function rolled the transaction back: %w", o.Package, err)
 	}
-	return guard.WithCause(o.ctx, err)
+	return guard.WithContextErr(o.ctx, err)
 }
 
 func (o *OneTx) end() {
