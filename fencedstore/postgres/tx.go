@@ -71,14 +71,25 @@ import (
 //
 //   - The lock's next holder waits for the transaction, and may evict it. So commit soon after the
 //     release.
-//   - After SET LOCAL ROLE, the guard needs that role to have the rights of a service.
+//   - Each guard stays in the server's lock table until the transaction ends. With default settings,
+//     a batch that locks one account after another gets an [ErrLockTableFull] after some thousand
+//     accounts. Commit in smaller batches.
+//   - After SET LOCAL ROLE, the guard needs that role to have the rights of a service. That holds
+//     for any inner lock with a Postgres store, even one of another database.
 //   - Inside a savepoint, the guard is repeated after a rollback to an earlier savepoint, and at
 //     the commit. Send ROLLBACK TO by itself, or it is an [ErrSavepoint].
 //   - If the same resource is locked again before the transaction ends, the transaction blocks that
 //     claim, which fails with an ErrInvalidArgument after Options.EvictAfter. Hold all locks with
-//     DoMany instead.
+//     DoMany instead. Another caller in the same process can get that error too, if it locks the
+//     resource while the transaction is open.
 //   - At repeatable read and serializable, a lock that is taken after the snapshot is an
 //     ErrInvalidArgument, because the transaction cannot see what the last holder wrote.
+//
+// An inner lock may protect no data of the transaction, such as a slot that limits the calls to an
+// API. Under such a lock, give the statements a context from [fencedstore.WithoutFences]. The lock
+// then does not guard them, and none of these rules applies. The fences that InTx began with still
+// guard the transaction. A lock with empty, non-nil AcquireOptions.Stores has the same effect, and
+// causes no warning about a lock that has guarded nothing.
 func (s *Store) InTx(ctx context.Context, f fencedstore.Fence, fn func(tx pgx.Tx) error) error {
 	return s.InTxOptions(ctx, f, pgx.TxOptions{}, fn)
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -186,6 +187,39 @@ func TestInTxIgnoresOtherLocksOfAStatementsContext(t *testing.T) {
 		}
 	}
 	s.wantBalance(t, "106")
+}
+
+// The slot limits calls to an API, and protects no row. So one transaction may take it many times.
+func TestWithoutFencesKeepsAnInnerLockOutOfInTx(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	c := s.open(t, pgxQuick, config{store: postgres.Options{EvictAfter: 100 * time.Millisecond}})
+	takeSlotTwice := func(level pgx.TxIsoLevel, opts *fencedlock.AcquireOptions, statementContext func(context.Context) context.Context) error {
+		return c.locker.Do(t.Context(), "order", nil, func(ctx context.Context, f fencedstore.Fence) error {
+			return c.pgxStore.InTxOptions(ctx, f, pgx.TxOptions{IsoLevel: level}, func(tx pgx.Tx) error {
+				for range 2 {
+					err := c.locker.DoAny(ctx, []string{t.Name()}, opts, func(ctx context.Context, _ fencedstore.Fence) error {
+						return pgxHandle{tx, tx}.exec(statementContext(ctx), deposit)
+					})
+					if err != nil {
+						return err
+					}
+				}
+				const guards = "SELECT count(*) FROM pg_locks WHERE classid = 1179538243 AND database = (SELECT oid FROM pg_database WHERE datname = current_database())"
+				if got := s.query(t, guards); got != "1" {
+					t.Errorf("%s: got %s guards, want only that of the outer lock", level, got)
+				}
+				return nil
+			})
+		})
+	}
+	withFences := func(ctx context.Context) context.Context { return ctx }
+	for _, level := range []pgx.TxIsoLevel{pgx.ReadCommitted, pgx.RepeatableRead} {
+		wantOnly(t, takeSlotTwice(level, nil, withFences), fencedstore.ErrInvalidArgument)
+		must(t, takeSlotTwice(level, nil, fencedstore.WithoutFences))
+		must(t, takeSlotTwice(level, &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{}}, withFences))
+	}
+	s.wantBalance(t, "108")
 }
 
 func TestInTxIsGuardedOnlyByTheFenceThatItWasGiven(t *testing.T) {
