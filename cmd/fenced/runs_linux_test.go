@@ -93,10 +93,10 @@ func TestRetiredJobStopsAlertingAsTheManualSays(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)
 	s.write("redis-cli", `PATH=${PATH#*:} exec redis-cli -u "redis://$FENCED_REDIS" "$@"`)
-	s.want("fenced run billing/remind --once 1 -- true; fenced run billing/remind --once 2 -- false; fenced run billing/reminder -- true", 0, "^$")
-	s.want("fenced runs billing/ --max-age 1h", 1, "run it again")
+	s.want("fenced run orders/remind --once 1 -- true; fenced run orders/remind --once 2 -- false; fenced run orders/reminder -- true", 0, "^$")
+	s.want("fenced runs orders/ --max-age 1h", 1, "run it again")
 	s.want(manualBlock(t, "redis-cli"), 0, "")
-	s.want("fenced runs billing/ --max-age 1h", 0, "^NAME[^\n]*\nbilling/reminder +succeeded[^\n]*\n$")
+	s.want("fenced runs orders/ --max-age 1h", 0, "^NAME[^\n]*\norders/reminder +succeeded[^\n]*\n$")
 }
 
 func TestAnyNameOrKeyWorksOrLeavesNoTrace(t *testing.T) {

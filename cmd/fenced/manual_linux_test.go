@@ -1,0 +1,171 @@
+package main
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+// cronForm is one of the manual's two ways to write a job in a crontab.
+type cronForm struct {
+	job, lock string // the names of the form's first job
+	// crontab and alert are texts that find the form's blocks in the manual.
+	crontab, alert string
+}
+
+var (
+	plainForm  = cronForm{job: "billing", lock: "billing", crontab: "* * *", alert: "$ fenced runs"}
+	nestedForm = cronForm{job: "orders/ship", lock: "orders", crontab: "sh -c", alert: "fenced runs orders/"}
+)
+
+// jobs returns the commands of the crontab as cron runs them on day, but with the test's own paths.
+func (f cronForm) jobs(t *testing.T, day string) (jobs []string) {
+	t.Helper()
+	asOnDay := strings.NewReplacer(`\%`, "%", "/srv/"+f.lock+"/", "", "date", "date -d "+day)
+	for _, m := range regexp.MustCompile(`(?m)^\S+ \S+ \* \* \* (.*)`).FindAllStringSubmatch(manualBlock(t, f.crontab), -1) {
+		jobs = append(jobs, asOnDay.Replace(m[1]))
+	}
+	return jobs
+}
+
+// byHand returns the first job's command as an operator types it to repeat day.
+func (f cronForm) byHand(t *testing.T, day string) string {
+	t.Helper()
+	return withKey(f.jobs(t, day)[0], day)
+}
+
+// withKey puts day in the place of the call of date in command.
+func withKey(command, day string) string {
+	return regexp.MustCompile(`"\$\(date [^)]*\)"`).ReplaceAllLiteralString(strings.TrimSpace(command), day)
+}
+
+// check returns the manual's command that checks the jobs.
+func (f cronForm) check(t *testing.T) string {
+	t.Helper()
+	line, _, _ := strings.Cut(strings.TrimPrefix(manualBlock(t, f.alert), "$ "), "\n")
+	return line
+}
+
+// withBilling adds the manual's table, which lock protects, and its script for the first job of each form.
+func (s *shell) withBilling(lock string) *shell {
+	s.sql(manualBlock(s.t, "CREATE TABLE invoice"))
+	s.sql("create table customer as select 1 id; select fencedstore.protect('invoice', '" + lock + "')")
+	s.write("bill.sql", manualBlock(s.t, "fencedstore.once("))
+	s.write("ship.sql", manualBlock(s.t, "fencedstore.once("))
+	return s
+}
+
+func (s *shell) wantBilledDays(want string) {
+	s.t.Helper()
+	if got := s.sql("select day::text from invoice order by day"); got != want {
+		s.t.Errorf("got the days %s, want %s", got, want)
+	}
+}
+
+func TestFirstSampleOfTheManualRunsAsPrinted(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.env = append(s.env, "TMPDIR="+s.dir)
+	_, setUp, _ := strings.Cut(manualBlock(t, "export "), "\n") // only the addresses are ours
+	run := strings.Replace(manualBlock(t, "fenced run billing"), "date", "date -d 2001-02-03", 1)
+	s.want("set -e\n"+setUp+run+run, 0, `billed\s+\(1 row\)\s+fenced: skipped[^\n]*\n$`)
+}
+
+func TestFirstSampleOfTheManualRepeatsANightOfItsCrontab(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	s := newShell(t).withPostgres().withBilling("billing")
+	job := plainForm.jobs(t, "2001-02-03")[0]
+	s.sql("alter table customer rename to away")
+	s.want(job, 3, "does not exist")
+	s.sql("alter table away rename to customer")
+	s.want(withKey(manualBlock(t, "fenced run billing"), "2001-02-03"), 0, "COMMIT")
+	s.want(plainForm.check(t), 0, "^NAME[^\n]*\nbilling +succeeded[^\n]*\n$")
+	s.want(job, 0, "^$")
+	s.wantBilledDays("[[2001-02-03]]")
+}
+
+func TestTableOfTheManualStopsAJobThatHasChangedItsForm(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	s := newShell(t).withPostgres().withBilling("billing")
+	nested := func(day string) string { return strings.ReplaceAll(nestedForm.jobs(t, day)[0], "orders", "billing") }
+	s.want(plainForm.jobs(t, "2001-02-03")[0], 0, "^$")
+	s.want(nested("2001-02-03"), 3, "duplicate key")
+	s.want(nested("2001-02-04"), 0, "^$")
+	s.wantBilledDays("[[2001-02-03] [2001-02-04]]")
+}
+
+// stopWhileWaiting ends job while it waits for a holder of lock. Then it lets the holder end with code.
+func (s *shell) stopWhileWaiting(job, lock string, code int) {
+	holder := s.start(fmt.Sprintf(`fenced run %s -- sh -c "%s; exit %d"`, lock, untilGo, code), "ready")
+	s.want(job+" & until fenced status "+lock+" --json | jq -e '.waiters > 0'; do sleep .05; done; kill $!; wait $!", 143, "")
+	s.write("go", "")
+	s.wantExit(holder, code, "done")
+}
+
+func TestAlertOfTheManualShowsALostNight(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	postgresIsDown := func(s *shell, job, _ string) {
+		s.want("FENCED_POSTGRES=127.0.0.1:1 "+job, 125, "cannot use Postgres")
+	}
+	holderIsAskedToEnd := func(s *shell, job, lock string) {
+		s.write("psql", `trap "exit 0" TERM; kill $(fenced status `+lock+` --json | jq -r '.holder | split("/")[1]'); while :; do sleep .05; done`)
+		s.want(job+"; code=$?; rm psql; exit $code", 143, "no success")
+	}
+	lockStaysHeld := func(s *shell, job, lock string) { s.stopWhileWaiting(job, lock, 0) }
+	for name, c := range map[string]struct {
+		form cronForm
+		lose func(s *shell, job, lock string)
+	}{
+		"plain, Postgres is down":                   {plainForm, postgresIsDown},
+		"plain, the lock's holder is asked to end":  {plainForm, holderIsAskedToEnd},
+		"nested, Postgres is down":                  {nestedForm, postgresIsDown},
+		"nested, the lock's holder is asked to end": {nestedForm, holderIsAskedToEnd},
+		"nested, the lock stays held":               {nestedForm, lockStaysHeld},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			form := c.form
+			s := newShell(t).withPostgres().withBilling(form.lock)
+			lost := form.jobs(t, "2001-02-03")[0]
+			c.lose(s, lost, form.lock)
+			s.want(form.jobs(t, "2001-02-04")[0], 0, "^$")
+			s.want(form.check(t), 1, `"`+form.job+`" has failed with the key "2001-02-03"`)
+			s.want(form.byHand(t, "2001-02-03")+" && "+form.check(t), 0, "^NAME[^\n]*\n"+form.job+" +succeeded[^\n]*\n$")
+			s.want(lost, 0, "^$")
+			s.wantBilledDays("[[2001-02-03] [2001-02-04]]")
+		})
+	}
+}
+
+func TestAlertOfTheManualShowsNoSuccessForAPlainJobThatOnlyWaited(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	s := newShell(t).withPostgres().withBilling("billing")
+	s.stopWhileWaiting(plainForm.jobs(t, "2001-02-03")[0], "billing", 3)
+	s.want(plainForm.check(t), 1, `"billing" has not succeeded[^\n]*\n$`)
+	s.want(plainForm.byHand(t, "2001-02-03")+" && "+plainForm.check(t), 0, "billing +succeeded +2001-02-03")
+	s.wantBilledDays("[[2001-02-03]]")
+}
+
+func TestJobsOfTheManualShareALock(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	s := newShell(t).withPostgres().withBilling("orders")
+	tick := strings.Join(nestedForm.jobs(t, "2001-02-03"), " & ") + " & "
+	check := nestedForm.check(t)
+
+	s.write("remind.sql", "SELECT 1 / 0;")
+	s.want(tick+tick+"wait; fenced run orders -- true; "+check, 1, `orders/ship +succeeded .*"orders/remind" has not succeeded`)
+	s.write("remind.sql", manualScriptWith(t, "INSERT INTO invoice VALUES (2);"))
+	s.want(tick+tick+"wait", 0, "^$")
+	s.want(check, 0, "^NAME[^\n]*\norders/remind +succeeded[^\n]*\norders/ship +succeeded[^\n]*\n$")
+	if got := s.sql("select customer_id, coalesce(day::text, '-') from invoice order by customer_id"); got != "[[1 2001-02-03] [2 -]]" {
+		t.Errorf("got the rows %s, want one of each job", got)
+	}
+}
