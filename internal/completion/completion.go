@@ -21,7 +21,7 @@ type Facts struct {
 	Forgotten    bool // the register no longer has the record
 	Replaced     bool // an unfenced program has changed or deleted the previous object
 	DeleteMarker bool // the condition has failed although the key is free
-	Alone        bool // the caller is the writer, and each of its completions has had an error for its answer
+	Alone        bool // the caller is the writer, and no answer has left a completion running or told of one
 	OutOfRetries bool
 	WaitIsOver   bool // the record's time for waiting has passed
 }

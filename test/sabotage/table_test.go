@@ -717,6 +717,13 @@ var sabotages = []sabotage{
 		caught: []catch{{s3Pkg, "TestSlowCompletionIsNeverAborted"}},
 	},
 	{
+		name:   "an upload is not aborted while Ceph joins it",
+		file:   "fencedstore/s3compat/internal/publish/completer.go",
+		text:   " && !strings.Contains(c.answer.Error(), inProgress)",
+		by:     "",
+		caught: []catch{{s3Pkg, "TestWriterLeavesAnUploadThatACompletionMayBeJoining"}},
+	},
+	{
 		name:   "a writer marks its record before it aborts",
 		file:   "fencedstore/s3compat/internal/publish/completer.go",
 		text:   "return c.amend(ctx, &withdrawn)",

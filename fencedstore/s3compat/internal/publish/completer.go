@@ -18,6 +18,10 @@ import (
 // joining its parts. It covers clocks that are each off by a minute.
 const patience = 3 * time.Minute
 
+// inProgress is in the message of Ceph's InternalError while another request joins the parts. That
+// request may be the writer's own, if a load balancer has sent it twice.
+const inProgress = "already in progress"
+
 // completer completes a committed upload until its object shows, or never will.
 type completer struct {
 	*Publisher
@@ -128,7 +132,7 @@ func (c *completer) complete(ctx context.Context) error {
 	sent.Conditional = sent.Conditional && !c.unconditional
 	c.answer = c.Bucket.Complete(ctx, c.key, &sent)
 	switch _, code := bucket.Status(c.answer); {
-	case code == "InternalError":
+	case code == "InternalError" && !strings.Contains(c.answer.Error(), inProgress):
 		c.internalErrors++
 	case c.answer == nil, code == "NoSuchUpload", bucket.Classify(c.answer) == bucket.Ambiguous:
 		c.facts.Alone = false

@@ -1,0 +1,117 @@
+package s3compat_test
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	"github.com/aws/smithy-go"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+// failure is an answer to a completion. Without a code it comes from a proxy, and its body is no XML.
+type failure struct {
+	status        int
+	code, message string
+}
+
+var (
+	diskFull      = failure{http.StatusInsufficientStorage, "InsufficientStorage", "No space left on device."}
+	accessDenied  = failure{http.StatusForbidden, "AccessDenied", "Access Denied."}
+	internalError = failure{http.StatusInternalServerError, "InternalError", "Please try again."}
+	inProgress    = failure{http.StatusInternalServerError, "InternalError", "This multipart completion is already in progress"}
+	noReply       = failure{status: http.StatusGatewayTimeout}
+)
+
+func (f failure) in200() failure {
+	f.status = http.StatusOK
+	return f
+}
+
+func (f failure) send(w http.ResponseWriter, r *http.Request) {
+	_, _ = io.Copy(io.Discard, r.Body)
+	w.WriteHeader(f.status)
+	if f.code == "" {
+		_, _ = io.WriteString(w, f.message)
+		return
+	}
+	_, _ = fmt.Fprintf(w, "<Error><Code>%s</Code><Message>%s</Message></Error>", f.code, f.message)
+}
+
+// failing returns a Store that gives up soon. Its completions of the site's key get the failures in
+// turn, and then the last one again. If handled returns true, it has answered a request itself.
+func (s *site) failing(handled func(w http.ResponseWriter, r *http.Request, next http.Handler) bool, failures ...failure) *s3compat.Store {
+	var sent atomic.Int64
+	return s3test.Open(s.t, s3test.Front(s.t, s.srv, func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		switch {
+		case handled != nil && handled(w, r, next):
+		case asksToComplete(r) && strings.HasSuffix(r.URL.Path, s.key):
+			turn := min(int(sent.Add(1)), len(failures))
+			failures[turn-1].send(w, r)
+		default:
+			next.ServeHTTP(w, r)
+		}
+	}), &s3compat.Options{Prefix: s.prefix, SettleTimeout: s3test.Briefly})
+}
+
+// wantLeftToTheNextClaim wants an upload that was neither withdrawn nor aborted.
+func (s *site) wantLeftToTheNextClaim() {
+	s.t.Helper()
+	if n := len(s.uploads()); n != 1 {
+		s.t.Fatalf("got %d open uploads, want the writer's", n)
+	}
+	s3test.WantErr(s.t, "a claim after the recovery", s.claimWithin(s.bob, s.newer, s3test.Within), nil)
+	s.want("afterwards", "new")
+	s.wantTidy("afterwards")
+}
+
+func TestWriterLeavesAnUploadThatACompletionMayBeJoining(t *testing.T) {
+	t.Parallel()
+	for name, failures := range map[string][]failure{
+		"Ceph joins a repeated request":    {inProgress},
+		"it says so in a 200":              {inProgress.in200()},
+		"it says so once, and then fails":  {inProgress, internalError},
+		"it says so once, and is full":     {inProgress, diskFull},
+		"it says so once, and then denies": {inProgress, accessDenied},
+		"a reply was lost before a 507":    {noReply, diskFull},
+		"a 507 without a body":             {{status: http.StatusInsufficientStorage}},
+		"the 507 of a proxy":               {{status: http.StatusInsufficientStorage, message: "cannot buffer the request for a retry"}},
+		"an unknown error in a 200":        {{http.StatusOK, "BackendTimeout", "No answer in time."}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := fakeSite(t)
+			wantOnly(t, "publish", s.publish(s.failing(nil, failures...), s.older, "new"), fencedstore.ErrUnknownOutcome)
+			s.wantLeftToTheNextClaim()
+		})
+	}
+}
+
+// Ceph gives the same answer whenever it cannot lock an upload: while it joins the parts, and if the upload is gone.
+func TestCephSaysThatACompletionIsInProgress(t *testing.T) {
+	t.Parallel()
+	server := testenv.NewS3(t)
+	srv := s3test.Server{URL: server.DirectURL(), Bucket: server.Bucket, Access: server.AccessKey, Secret: server.SecretKey}
+	_, err := srv.Client().CompleteMultipartUpload(t.Context(), &s3.CompleteMultipartUploadInput{
+		Bucket: &srv.Bucket, Key: new(s3test.FreshPrefix()), UploadId: new("2~gone"),
+		MultipartUpload: &types.CompletedMultipartUpload{Parts: []types.CompletedPart{{PartNumber: new(int32(1)), ETag: new(strings.Repeat("0", 32))}}},
+	}, func(o *s3.Options) { o.RetryMaxAttempts = 1 })
+	answer, ok := errors.AsType[smithy.APIError](err)
+	if !ok {
+		t.Fatalf("got %v, want an error of the store", err)
+	}
+	if answer.ErrorCode() == inProgress.code && answer.ErrorMessage() != inProgress.message {
+		t.Errorf("got the message %q, want %q", answer.ErrorMessage(), inProgress.message)
+	}
+	t.Log(answer)
+}
