@@ -97,6 +97,31 @@ func TestWriterLeavesAnUploadThatACompletionMayBeJoining(t *testing.T) {
 	}
 }
 
+// A load balancer has sent the completion twice, and passes on the failure of one copy. The other
+// copy is joining the parts. Meanwhile versitygw neither lists nor aborts the upload.
+func TestRefusalOfAnUploadThatIsNotListedIsAnUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	for _, refusal := range []failure{diskFull, accessDenied} {
+		t.Run(refusal.code, func(t *testing.T) {
+			t.Parallel()
+			s := fakeSite(t)
+			store := s.failing(func(w http.ResponseWriter, r *http.Request, _ http.Handler) bool {
+				switch {
+				case r.Method == http.MethodGet && r.URL.Query().Has("uploads"):
+					_, _ = io.WriteString(w, "<ListMultipartUploadsResult><Bucket>tests</Bucket></ListMultipartUploadsResult>")
+				case asksToAbort(r) && strings.HasSuffix(r.URL.Path, s.key):
+					s3test.Answer(w, http.StatusNotFound, "NoSuchUpload")
+				default:
+					return false
+				}
+				return true
+			}, refusal)
+			wantOnly(t, "publish", s.publish(store, s.older, "new"), fencedstore.ErrUnknownOutcome)
+			s.wantLeftToTheNextClaim()
+		})
+	}
+}
+
 // Ceph gives the same answer whenever it cannot lock an upload: while it joins the parts, and if the upload is gone.
 func TestCephSaysThatACompletionIsInProgress(t *testing.T) {
 	t.Parallel()

@@ -42,6 +42,8 @@ const (
 // Next withdraws only an upload that no completion can be joining. Some stores destroy the object otherwise.
 func Next(f Facts) Action {
 	mayPass := f.Answer == Busy || f.Answer == Broken
+	// Ended is no failure, because versitygw does not list an upload while it joins the parts.
+	failed := f.Answer == Broken || f.Answer == Denied
 	switch {
 	case f.Shown, f.Forgotten:
 		return Done
@@ -49,7 +51,7 @@ func Next(f Facts) Action {
 		return DropCondition
 	case mayPass && !f.OutOfRetries:
 		return Retry
-	case f.Answer == Invalid, f.Alone && f.Answer != Busy:
+	case f.Answer == Invalid, f.Alone && failed:
 		return Withdraw
 	case f.Answer == Ended && (f.Replaced || f.WaitIsOver):
 		return Done

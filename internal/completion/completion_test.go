@@ -12,7 +12,7 @@ func TestNext(t *testing.T) {
 		"another caller has finished":           {Facts{Answer: Broken, Forgotten: true}, Done},
 		"a delete marker":                       {Facts{Answer: Invalid, DeleteMarker: true, Alone: true}, DropCondition},
 		"a success without the object":          {Facts{Answer: Ended}, WaitForObject},
-		"a refusal has ended the upload":        {Facts{Answer: Ended, Alone: true}, Withdraw},
+		"a refused upload is not listed":        {Facts{Answer: Ended, Alone: true}, WaitForObject},
 		"the wait is over":                      {Facts{Answer: Ended, WaitIsOver: true}, Done},
 		"an unfenced program has written":       {Facts{Answer: Ended, Replaced: true}, Done},
 		"an open upload outlasts the wait":      {Facts{Answer: Broken, WaitIsOver: true, Replaced: true}, Retry},

@@ -214,6 +214,14 @@ func (m Object) write(s objectState, i int, occurs objectOccurs) {
 		}
 		w.at, w.withdrawn = objectAborting, !m.AbortsFirst
 		occurs(s.after("%c gives up its upload", i))
+	case w.at == objectCommitted && w.upload == uploadJoining && current:
+		// A load balancer has repeated the completion, and one copy was refused. No listing has the upload.
+		if completion.Next(completion.Facts{Answer: completion.Ended, Alone: true}) != completion.Withdraw {
+			return
+		}
+		w.at = objectAborting
+		w.withdrawn = true
+		occurs(s.after("%c gives up its upload after the refusal of a copy", i))
 	case w.at == objectAborting:
 		w.at = objectFailed
 		occurs(s.abort(number(i), i))

@@ -724,6 +724,13 @@ var sabotages = []sabotage{
 		caught: []catch{{s3Pkg, "TestWriterLeavesAnUploadThatACompletionMayBeJoining"}},
 	},
 	{
+		name:   "a refusal is not certain if the upload is not listed",
+		file:   "internal/completion/completion.go",
+		text:   "f.Alone && failed",
+		by:     "f.Alone && (failed || f.Answer == Ended)",
+		caught: []catch{{s3Pkg, "TestRefusalOfAnUploadThatIsNotListedIsAnUnknownOutcome"}},
+	},
+	{
 		name:   "a writer marks its record before it aborts",
 		file:   "fencedstore/s3compat/internal/publish/completer.go",
 		text:   "return c.amend(ctx, &withdrawn)",
