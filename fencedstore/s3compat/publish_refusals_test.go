@@ -75,6 +75,51 @@ func (s *site) wantLeftToTheNextClaim() {
 	s.wantTidy("afterwards")
 }
 
+func TestWriterWithdrawsAnUploadThatTheStoreRefusesWithAServerError(t *testing.T) {
+	t.Parallel()
+	for name, refusal := range map[string]failure{
+		"versitygw is full":       diskFull,
+		"a 507 without a message": {http.StatusInsufficientStorage, "InsufficientCapacity", ""},
+		"MinIO is full":           {http.StatusInsufficientStorage, "XMinioStorageFull", "Too little room."},
+		"a full disk in a 200":    diskFull.in200(),
+		"a quota in a 200":        {http.StatusOK, "QuotaExceeded", "Over the quota."},
+		"a small part in a 200":   {http.StatusOK, "EntityTooSmall", "A part is too small."},
+		"missing rights in a 200": accessDenied.in200(),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := fakeSite(t)
+			store := s.failing(nil, refusal)
+			err := s.publish(store, s.older, "new")
+			answer, ok := errors.AsType[smithy.APIError](err)
+			if !ok || answer.ErrorCode() != refusal.code {
+				t.Fatalf("got %v, want the store's %s", err, refusal.code)
+			}
+			wantOnly(t, "publish", err, answer)
+			s.wantTidy("after the writer")
+			s3test.WantErr(t, "claim", s.claimWithin(store, s.newer, s3test.Within), nil)
+			s.want("afterwards", "old")
+		})
+	}
+}
+
+// The joined copy of another upload may have taken the room.
+func TestPublishOutlastsADiskThatIsFullForAMoment(t *testing.T) {
+	t.Parallel()
+	s := fakeSite(t)
+	var completions atomic.Int64
+	store := s.failing(func(w http.ResponseWriter, r *http.Request, next http.Handler) bool {
+		hasRoom := asksToComplete(r) && strings.HasSuffix(r.URL.Path, s.key) && completions.Add(1) > 2
+		if hasRoom {
+			next.ServeHTTP(w, r)
+		}
+		return hasRoom
+	}, diskFull)
+	s3test.WantErr(t, "publish", s.publish(store, s.older, "new"), nil)
+	s.want("afterwards", "new")
+	s.wantTidy("afterwards")
+}
+
 func TestWriterLeavesAnUploadThatACompletionMayBeJoining(t *testing.T) {
 	t.Parallel()
 	for name, failures := range map[string][]failure{
@@ -95,6 +140,29 @@ func TestWriterLeavesAnUploadThatACompletionMayBeJoining(t *testing.T) {
 			s.wantLeftToTheNextClaim()
 		})
 	}
+}
+
+// A request of the writer may still be on its way.
+func TestClaimLeavesAnUploadForWhichTheStoreHasNoRoom(t *testing.T) {
+	t.Parallel()
+	s := fakeSite(t)
+	s.leaveCommitted()
+	wantOnly(t, "claim", s.claimWithin(s.failing(nil, diskFull), s.newer, s3test.Within), fencedstore.ErrUnknownOutcome)
+	s.wantLeftToTheNextClaim()
+}
+
+// A store may still execute a completion that it has answered with 500.
+func TestRefusalAfterAnInternalErrorIsAnUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	s := fakeSite(t)
+	store := s.failing(nil, internalError, diskFull)
+	wantOnly(t, "publish", s.publish(store, s.older, "new"), fencedstore.ErrUnknownOutcome)
+	if uploads, records := len(s.uploads()), s.records(); uploads != 0 || records != 1 {
+		t.Fatalf("got %d uploads and %d records, want only a record that claims wait for", uploads, records)
+	}
+	s3compat.SetNow(store, fourMinutesLater)
+	s3test.WantErr(t, "a claim after the time", s.claimWithin(store, s.newer, s3test.Within), nil)
+	s.want("afterwards", "old")
 }
 
 // A load balancer has sent the completion twice, and passes on the failure of one copy. The other

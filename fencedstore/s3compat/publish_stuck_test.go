@@ -30,7 +30,7 @@ func asksToComplete(r *http.Request) bool {
 	return r.Method == http.MethodPost && r.URL.Query().Has("uploadId")
 }
 
-// versitygw answers so for a key that is a folder, and when the joined object does not fit its disk.
+// versitygw answers so for a key that is a folder.
 func TestCompletionThatAlwaysFailsBlocksNoClaimForGood(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

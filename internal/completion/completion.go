@@ -9,7 +9,7 @@ type Answer int
 const (
 	Ended   Answer = iota // a success, or the upload is not open
 	Busy                  // an error that may pass, or no answer
-	Broken                // the store's own internal error
+	Broken                // the store's own internal error, or a refusal that may pass
 	Denied                // a refusal of this request
 	Invalid               // a refusal that every completion of the upload gets
 )

@@ -731,6 +731,20 @@ var sabotages = []sabotage{
 		caught: []catch{{s3Pkg, "TestRefusalOfAnUploadThatIsNotListedIsAnUnknownOutcome"}},
 	},
 	{
+		name:   "a writer withdraws an upload that does not fit",
+		file:   "fencedstore/s3compat/internal/bucket/publish.go",
+		text:   "if isRefusalIn5xx(err) {",
+		by:     "if false {",
+		caught: []catch{{s3Pkg, "TestWriterWithdrawsAnUploadThatTheStoreRefusesWithAServerError"}},
+	},
+	{
+		name:   "a proxy's 507 is no refusal",
+		file:   "fencedstore/s3compat/internal/bucket/publish.go",
+		text:   "answer.ErrorMessage() == http.StatusText(status)",
+		by:     "answer == nil",
+		caught: []catch{{s3Pkg, "TestWriterLeavesAnUploadThatACompletionMayBeJoining"}},
+	},
+	{
 		name:   "a writer marks its record before it aborts",
 		file:   "fencedstore/s3compat/internal/publish/completer.go",
 		text:   "return c.amend(ctx, &withdrawn)",

@@ -2,12 +2,15 @@ package bucket
 
 import (
 	"context"
+	"errors"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/smithy-go"
 
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 	"github.com/fenced-go/fenced/internal/completion"
@@ -51,7 +54,35 @@ func (b *Bucket) Complete(ctx context.Context, key string, r *register.Record) e
 	ctx, cancel := context.WithTimeout(ctx, b.JoinTime(r.Size))
 	defer cancel()
 	_, err := send(ctx, b, b.api.CompleteMultipartUpload, in)
+	if isRefusalIn5xx(err) {
+		return &transientError{err}
+	}
 	return err
+}
+
+// refusals are the codes with which a store declines a completion for lack of room or rights, or for its size.
+var refusals = map[string]bool{
+	"AccessDenied":        true,
+	"EntityTooLarge":      true,
+	"EntityTooSmall":      true,
+	"InsufficientStorage": true,
+	"QuotaExceeded":       true,
+	"XMinioStorageFull":   true,
+}
+
+// isRefusalIn5xx reports whether a completion has had no effect although its status is that of a
+// server error: the store is full, or its refusal came in the body of a 200.
+func isRefusalIn5xx(err error) bool {
+	status, code := Status(err)
+	answer, ok := errors.AsType[smithy.APIError](err)
+	if !ok || status < http.StatusInternalServerError {
+		return false
+	}
+	// Without an error of S3 in the body, the SDK makes one of the status. A proxy's 507 proves nothing.
+	if answer.ErrorMessage() == http.StatusText(status) {
+		return false
+	}
+	return status == http.StatusInsufficientStorage || refusals[code]
 }
 
 // JoinTime is how long the store is given to join parts of size bytes in all.
@@ -95,7 +126,7 @@ func (b *Bucket) ReadAnswer(ctx context.Context, u Upload, answer error, replace
 		return completion.Ended
 	case !Retryable(answer):
 		return completion.Denied
-	case code == "InternalError":
+	case code == "InternalError", IsTransient(answer):
 		return completion.Broken
 	}
 	return completion.Busy

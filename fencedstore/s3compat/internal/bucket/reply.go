@@ -43,7 +43,7 @@ func checkBody(ctx context.Context, in middleware.DeserializeInput, next middlew
 	return out, meta, nil
 }
 
-// transientError is a refusal whose cause has been dealt with, such as an expired token. The
+// transientError is a refusal whose cause may pass, such as an expired token or a full disk. The
 // request had no effect, and is worth a few more tries.
 type transientError struct{ err error }
 
