@@ -1,6 +1,7 @@
 package s3compat_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
+	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
@@ -186,6 +188,62 @@ func TestRefusalOfAnUploadThatIsNotListedIsAnUnknownOutcome(t *testing.T) {
 			}, refusal)
 			wantOnly(t, "publish", s.publish(store, s.older, "new"), fencedstore.ErrUnknownOutcome)
 			s.wantLeftToTheNextClaim()
+		})
+	}
+}
+
+// publishUntil cancels a Publish at a later request than its last completion. Each completion gets the failure.
+func (s *site) publishUntil(completions int64, later string, f failure) {
+	s.t.Helper()
+	ctx, cancel := context.WithCancel(s.t.Context())
+	defer cancel()
+	var sent atomic.Int64
+	store := s.failing(func(_ http.ResponseWriter, r *http.Request, _ http.Handler) bool {
+		if asksToComplete(r) && strings.HasSuffix(r.URL.Path, s.key) {
+			sent.Add(1)
+		}
+		cancels := sent.Load() == completions && r.Method == later && ctx.Err() == nil
+		if cancels {
+			_, _ = io.Copy(io.Discard, r.Body) // until then, the server does not notice that the client has left
+			cancel()
+			<-r.Context().Done()
+		}
+		return cancels
+	}, f)
+	wantOnly(s.t, "publish", store.Publish(ctx, s.older, s.key, strings.NewReader("new"), nil), fencedstore.ErrUnknownOutcome)
+}
+
+func TestCancelledWriterWithdrawsOnlyWhatNoCompletionCanBeJoining(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		failure     failure
+		completions int64
+		during      string
+		withdraws   bool
+	}{
+		"after one refusal":            {accessDenied, 1, http.MethodHead, true},
+		"after one 507":                {diskFull, 1, http.MethodHead, true},
+		"between two of them":          {diskFull, 2, http.MethodGet, true},
+		"after many internal errors":   {internalError, bucket.MaxTries, http.MethodGet, true},
+		"after one internal error":     {internalError, 1, http.MethodHead, false},
+		"after a few internal errors":  {internalError, 2, http.MethodGet, false},
+		"before the answer to a retry": {diskFull, 2, http.MethodPost, false},
+		"while Ceph joins the parts":   {inProgress, bucket.MaxTries, http.MethodHead, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := fakeSite(t)
+			s.publishUntil(c.completions, c.during, c.failure)
+			if !c.withdraws {
+				s.wantLeftToTheNextClaim()
+				return
+			}
+			store := s.failing(nil, c.failure)
+			s.wantWaiting(store)
+			s3compat.SetNow(store, fourMinutesLater)
+			s3test.WantErr(t, "a claim after the time", s.claimWithin(store, s.newer, s3test.Within), nil)
+			s.want("afterwards", "old")
+			s.wantTidy("afterwards")
 		})
 	}
 }

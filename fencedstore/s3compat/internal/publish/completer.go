@@ -73,6 +73,19 @@ func (c *completer) run(ctx context.Context) error {
 	}
 }
 
+// giveUp takes the writer's last step after ctx has ended. No claim may withdraw an upload that the
+// store keeps refusing, so the writer must.
+func (c *completer) giveUp(ctx context.Context) {
+	// After only a few internal errors, the next claim will probably complete the upload.
+	c.facts.OutOfRetries = c.internalErrors == 0 || c.internalErrors >= bucket.MaxTries
+	if completion.Next(c.facts) != completion.Withdraw {
+		return
+	}
+	ctx, cancel := bucket.CleanUpContext(ctx)
+	defer cancel()
+	_ = c.withdraw(ctx)
+}
+
 // attempt sends completions until the next action is not Retry.
 func (c *completer) attempt(ctx context.Context) error {
 	var failed error // of requests that were retried already
@@ -106,7 +119,7 @@ func (c *completer) try(ctx context.Context) error {
 	}
 	current, err := c.reread(ctx, c.target, c.record)
 	if current == nil {
-		c.facts.Forgotten = true
+		c.facts.Forgotten = err == nil
 		return err
 	}
 	replaced := c.isReplaced(ctx, shown)
@@ -136,6 +149,8 @@ func (c *completer) complete(ctx context.Context) error {
 		c.internalErrors++
 	case c.answer == nil, code == "NoSuchUpload", bucket.Classify(c.answer) == bucket.Ambiguous:
 		c.facts.Alone = false
+	case bucket.IsTransient(c.answer), bucket.Classify(c.answer) == bucket.Refused:
+		c.facts.Answer = completion.Denied // for giveUp, if ctx ends before the other facts are known
 	}
 	return c.answer
 }

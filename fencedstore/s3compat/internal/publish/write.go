@@ -169,10 +169,8 @@ func (w *write) complete(ctx context.Context) error {
 	c := &completer{Publisher: w.Publisher, target: w.target, record: &w.record, maxWait: w.Bucket.SettleTimeout}
 	c.facts.Alone = true
 	err := c.run(ctx)
-	if err != nil && bucket.Ended(ctx) != nil && c.facts.Alone && c.internalErrors >= bucket.MaxTries { // no claim could abort it
-		cleanUp, cancel := bucket.CleanUpContext(ctx)
-		defer cancel()
-		_ = c.withdraw(cleanUp)
+	if err != nil && bucket.Ended(ctx) != nil {
+		c.giveUp(ctx)
 	}
 	err = c.advise(err)
 	if err == nil {
