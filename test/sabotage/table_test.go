@@ -740,8 +740,8 @@ var sabotages = []sabotage{
 	{
 		name:   "a proxy's 507 is no refusal",
 		file:   "fencedstore/s3compat/internal/bucket/publish.go",
-		text:   "answer.ErrorMessage() == http.StatusText(status)",
-		by:     "answer == nil",
+		text:   "hasStoreError(err) && (",
+		by:     "(",
 		caught: []catch{{s3Pkg, "TestWriterLeavesAnUploadThatACompletionMayBeJoining"}},
 	},
 	{

@@ -2,7 +2,6 @@ package bucket
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"slices"
 	"strings"
@@ -10,7 +9,6 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
-	"github.com/aws/smithy-go"
 
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 	"github.com/fenced-go/fenced/internal/completion"
@@ -71,18 +69,10 @@ var refusals = map[string]bool{
 }
 
 // isRefusalIn5xx reports whether a completion has had no effect although its status is that of a
-// server error: the store is full, or its refusal came in the body of a 200.
+// server error: the store is full, or its refusal came in the body of a 200. A proxy's 507 proves nothing.
 func isRefusalIn5xx(err error) bool {
 	status, code := Status(err)
-	answer, ok := errors.AsType[smithy.APIError](err)
-	if !ok || status < http.StatusInternalServerError {
-		return false
-	}
-	// Without an error of S3 in the body, the SDK makes one of the status. A proxy's 507 proves nothing.
-	if answer.ErrorMessage() == http.StatusText(status) {
-		return false
-	}
-	return status == http.StatusInsufficientStorage || refusals[code]
+	return hasStoreError(err) && (status == http.StatusInsufficientStorage || refusals[code])
 }
 
 // JoinTime is how long the store is given to join parts of size bytes in all.

@@ -25,16 +25,32 @@ func findErrorIn200(o *s3.Options) {
 	})
 }
 
+// storeErrorHeader is how checkBody marks a 200 or a 507 whose body is an error of S3. The code cannot
+// tell: for a proxy's 507 the SDK makes up the code with which versitygw says that it is full.
+const storeErrorHeader = "Fenced-Store-Error"
+
+// hasStoreError reports whether checkBody has marked the answer in err.
+func hasStoreError(err error) bool {
+	answer, ok := errors.AsType[*smithyhttp.ResponseError](err)
+	return ok && answer.Response != nil && answer.Response.Header.Get(storeErrorHeader) != ""
+}
+
 func checkBody(ctx context.Context, in middleware.DeserializeInput, next middleware.DeserializeHandler) (middleware.DeserializeOutput, middleware.Metadata, error) {
 	out, meta, err := next.HandleDeserialize(ctx, in)
 	resp, ok := out.RawResponse.(*smithyhttp.Response)
-	if err != nil || !ok || resp.StatusCode != http.StatusOK || resp.Body == http.NoBody {
+	if err != nil || !ok || resp.Body == http.NoBody {
 		return out, meta, err
+	}
+	if resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusInsufficientStorage {
+		return out, meta, nil
 	}
 	var read bytes.Buffer
 	root, _ := smithyxml.FetchRootElement(xml.NewDecoder(io.TeeReader(io.LimitReader(resp.Body, maxPreamble), &read)))
 	if root.Name.Local == "Error" {
-		resp.StatusCode = http.StatusInternalServerError
+		resp.Header.Set(storeErrorHeader, "true")
+		if resp.StatusCode == http.StatusOK {
+			resp.StatusCode = http.StatusInternalServerError
+		}
 	}
 	resp.Body = struct {
 		io.Reader
