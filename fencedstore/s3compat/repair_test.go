@@ -8,7 +8,6 @@ import (
 	"reflect"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
@@ -144,7 +143,7 @@ func TestRepairReadsLeavesThatNothingRefersTo(t *testing.T) {
 
 func TestRepairListsKeysWhoseDataIsGone(t *testing.T) {
 	t.Parallel()
-	s, p, srv := s3test.Wired(t, &s3compat.Options{SettleTimeout: time.Millisecond})
+	s, p, srv := s3test.Wired(t, &s3compat.Options{SettleTimeout: s3test.Briefly})
 	f := claimAs(t, s, 5)
 	putTen(t, s, f, 1)
 	s3test.Remove(t, srv, s3test.Objects(t, srv, "p/invoices/d/")[3])

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
@@ -70,7 +69,7 @@ func TestListingThatContradictsItselfIsAnError(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s, p, _ := s3test.Wired(t, &s3compat.Options{SettleTimeout: time.Millisecond})
+			s, p, _ := s3test.Wired(t, &s3compat.Options{SettleTimeout: s3test.Briefly})
 			s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
 			answer := func(query string) {
 				p.Alter(func(r *s3test.Request, resp *s3test.Response) {
