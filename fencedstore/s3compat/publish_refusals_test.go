@@ -50,9 +50,12 @@ func (f failure) send(w http.ResponseWriter, r *http.Request) {
 	_, _ = fmt.Fprintf(w, "<Error><Code>%s</Code><Message>%s</Message></Error>", f.code, f.message)
 }
 
+// interceptor returns true if it has answered a request itself.
+type interceptor func(w http.ResponseWriter, r *http.Request, next http.Handler) bool
+
 // failing returns a Store that gives up soon. Its completions of the site's key get the failures in
-// turn, and then the last one again. If handled returns true, it has answered a request itself.
-func (s *site) failing(handled func(w http.ResponseWriter, r *http.Request, next http.Handler) bool, failures ...failure) *s3compat.Store {
+// turn, and then the last one again. handled may be nil.
+func (s *site) failing(handled interceptor, failures ...failure) *s3compat.Store {
 	var sent atomic.Int64
 	return s3test.Open(s.t, s3test.Front(s.t, s.srv, func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		switch {
@@ -175,16 +178,12 @@ func TestRefusalOfAnUploadThatIsNotListedIsAnUnknownOutcome(t *testing.T) {
 		t.Run(refusal.code, func(t *testing.T) {
 			t.Parallel()
 			s := fakeSite(t)
-			store := s.failing(func(w http.ResponseWriter, r *http.Request, _ http.Handler) bool {
-				switch {
-				case r.Method == http.MethodGet && r.URL.Query().Has("uploads"):
+			store := s.failing(func(w http.ResponseWriter, r *http.Request, next http.Handler) bool {
+				if r.Method == http.MethodGet && r.URL.Query().Has("uploads") {
 					_, _ = io.WriteString(w, "<ListMultipartUploadsResult><Bucket>tests</Bucket></ListMultipartUploadsResult>")
-				case asksToAbort(r) && strings.HasSuffix(r.URL.Path, s.key):
-					s3test.Answer(w, http.StatusNotFound, "NoSuchUpload")
-				default:
-					return false
+					return true
 				}
-				return true
+				return s.refuseAbort(w, r, next)
 			}, refusal)
 			wantOnly(t, "publish", s.publish(store, s.older, "new"), fencedstore.ErrUnknownOutcome)
 			s.wantLeftToTheNextClaim()
@@ -192,13 +191,48 @@ func TestRefusalOfAnUploadThatIsNotListedIsAnUnknownOutcome(t *testing.T) {
 	}
 }
 
+// The other copy of a repeated completion begins to join the parts just before the writer's abort.
+func TestRefusalIsAnUnknownOutcomeIfTheAbortFindsNoUpload(t *testing.T) {
+	t.Parallel()
+	for _, refusal := range []failure{diskFull, accessDenied} {
+		t.Run(refusal.code, func(t *testing.T) {
+			t.Parallel()
+			s := fakeSite(t)
+			store := s.failing(s.refuseAbort, refusal)
+			wantOnly(t, "publish", s.publish(store, s.older, "new"), fencedstore.ErrUnknownOutcome)
+			if n := s.records(); n != 1 {
+				t.Errorf("got %d records, want one that claims wait for", n)
+			}
+		})
+	}
+}
+
+func TestCancelledWriterLeavesItsRecordIfTheAbortFindsNoUpload(t *testing.T) {
+	t.Parallel()
+	s := fakeSite(t)
+	s.publishUntil(s.refuseAbort, 1, http.MethodHead, diskFull)
+	s.wantWaiting(s.failing(s.refuseAbort, diskFull))
+}
+
+// refuseAbort answers an abort as versitygw does while it joins the parts.
+func (s *site) refuseAbort(w http.ResponseWriter, r *http.Request, _ http.Handler) bool {
+	isAbort := asksToAbort(r) && strings.HasSuffix(r.URL.Path, s.key)
+	if isAbort {
+		s3test.Answer(w, http.StatusNotFound, "NoSuchUpload")
+	}
+	return isAbort
+}
+
 // publishUntil cancels a Publish at a later request than its last completion. Each completion gets the failure.
-func (s *site) publishUntil(completions int64, later string, f failure) {
+func (s *site) publishUntil(handled interceptor, completions int64, later string, f failure) {
 	s.t.Helper()
 	ctx, cancel := context.WithCancel(s.t.Context())
 	defer cancel()
 	var sent atomic.Int64
-	store := s.failing(func(_ http.ResponseWriter, r *http.Request, _ http.Handler) bool {
+	store := s.failing(func(w http.ResponseWriter, r *http.Request, next http.Handler) bool {
+		if handled != nil && handled(w, r, next) {
+			return true
+		}
 		if asksToComplete(r) && strings.HasSuffix(r.URL.Path, s.key) {
 			sent.Add(1)
 		}
@@ -213,6 +247,28 @@ func (s *site) publishUntil(completions int64, later string, f failure) {
 	wantOnly(s.t, "publish", store.Publish(ctx, s.older, s.key, strings.NewReader("new"), nil), fencedstore.ErrUnknownOutcome)
 }
 
+func TestCancelledWriterLeavesNothingAfterRefusals(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		failure     failure
+		completions int64
+		during      string
+	}{
+		"after one refusal":   {accessDenied, 1, http.MethodHead},
+		"after one 507":       {diskFull, 1, http.MethodHead},
+		"between two of them": {diskFull, 2, http.MethodGet},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := fakeSite(t)
+			s.publishUntil(nil, c.completions, c.during, c.failure)
+			s.wantTidy("after the writer")
+			s3test.WantErr(t, "claim", s.claimWithin(s.failing(nil, c.failure), s.newer, s3test.Within), nil)
+			s.want("afterwards", "old")
+		})
+	}
+}
+
 func TestCancelledWriterWithdrawsOnlyWhatNoCompletionCanBeJoining(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -221,9 +277,6 @@ func TestCancelledWriterWithdrawsOnlyWhatNoCompletionCanBeJoining(t *testing.T) 
 		during      string
 		withdraws   bool
 	}{
-		"after one refusal":            {accessDenied, 1, http.MethodHead, true},
-		"after one 507":                {diskFull, 1, http.MethodHead, true},
-		"between two of them":          {diskFull, 2, http.MethodGet, true},
 		"after many internal errors":   {internalError, bucket.MaxTries, http.MethodGet, true},
 		"after one internal error":     {internalError, 1, http.MethodHead, false},
 		"after a few internal errors":  {internalError, 2, http.MethodGet, false},
@@ -233,7 +286,7 @@ func TestCancelledWriterWithdrawsOnlyWhatNoCompletionCanBeJoining(t *testing.T) 
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := fakeSite(t)
-			s.publishUntil(c.completions, c.during, c.failure)
+			s.publishUntil(nil, c.completions, c.during, c.failure)
 			if !c.withdraws {
 				s.wantLeftToTheNextClaim()
 				return

@@ -745,6 +745,13 @@ var sabotages = []sabotage{
 		caught: []catch{{s3Pkg, "TestWriterLeavesAnUploadThatACompletionMayBeJoining"}},
 	},
 	{
+		name:   "a refusal is certain only if the abort finds the upload",
+		file:   "fencedstore/s3compat/internal/publish/completer.go",
+		text:   "c.refusal = nil",
+		by:     "",
+		caught: []catch{{s3Pkg, "TestRefusalIsAnUnknownOutcomeIfTheAbortFindsNoUpload"}},
+	},
+	{
 		name:   "a writer marks its record before it aborts",
 		file:   "fencedstore/s3compat/internal/publish/completer.go",
 		text:   "return c.amend(ctx, &withdrawn)",

@@ -110,9 +110,16 @@ func (b *Bucket) newCompletion(u Upload, partETags []string) *s3.CompleteMultipa
 
 // AbortUpload frees the parts of an upload, also of one that has ended.
 func (b *Bucket) AbortUpload(ctx context.Context, u Upload) error {
-	_, err := call(ctx, b, b.api.AbortMultipartUpload, &s3.AbortMultipartUploadInput{Bucket: &b.Name, Key: &u.Key, UploadId: &u.ID})
-	if IsAbsent(err) {
-		return nil
-	}
+	_, err := b.AbortIfOpen(ctx, u)
 	return err
+}
+
+// AbortIfOpen is AbortUpload, and also reports whether the store has found the upload.
+// versitygw does not find an upload while it joins the parts.
+func (b *Bucket) AbortIfOpen(ctx context.Context, u Upload) (found bool, err error) {
+	_, err = call(ctx, b, b.api.AbortMultipartUpload, &s3.AbortMultipartUploadInput{Bucket: &b.Name, Key: &u.Key, UploadId: &u.ID})
+	if IsAbsent(err) {
+		return false, nil
+	}
+	return err == nil, err
 }

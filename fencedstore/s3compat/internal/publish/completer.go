@@ -55,7 +55,7 @@ func (c *completer) run(ctx context.Context) error {
 		case completion.DropCondition:
 			c.unconditional = true
 		case completion.Withdraw:
-			if c.facts.Alone && c.internalErrors == 0 {
+			if c.onlyRefused() {
 				c.refusal = explainRefusal(c.answer, c.facts.Replaced)
 			}
 			giveUpAt = time.Now()
@@ -83,7 +83,25 @@ func (c *completer) giveUp(ctx context.Context) {
 	}
 	ctx, cancel := bucket.CleanUpContext(ctx)
 	defer cancel()
-	_ = c.withdraw(ctx)
+	if err := c.withdraw(ctx); err != nil {
+		return
+	}
+	if !c.onlyRefused() {
+		return
+	}
+	found, _ := c.Bucket.AbortIfOpen(ctx, c.upload())
+	if found {
+		_ = c.remove(ctx, c.target, c.record) // so that no claim waits for the object
+	}
+}
+
+// onlyRefused reports whether the caller is the writer, and the store has refused each of its completions.
+func (c *completer) onlyRefused() bool {
+	return c.facts.Alone && c.internalErrors == 0
+}
+
+func (c *completer) upload() bucket.Upload {
+	return bucket.Upload{Key: c.key, ID: c.record.Upload}
 }
 
 // attempt sends completions until the next action is not Retry.
@@ -105,11 +123,10 @@ func (c *completer) attempt(ctx context.Context) error {
 
 // try sends one completion, or aborts a withdrawn upload, and gathers the facts.
 func (c *completer) try(ctx context.Context) error {
-	upload := bucket.Upload{Key: c.key, ID: c.record.Upload}
 	var answer error
 	if !c.record.Withdrawn {
 		answer = c.complete(ctx)
-	} else if err := c.Bucket.AbortUpload(ctx, upload); err != nil {
+	} else if err := c.abort(ctx); err != nil {
 		return errors.Join(c.answer, err)
 	}
 	shown, err := c.Bucket.Published(ctx, c.key)
@@ -125,13 +142,23 @@ func (c *completer) try(ctx context.Context) error {
 	replaced := c.isReplaced(ctx, shown)
 	c.record = current
 	c.facts = completion.Facts{
-		Answer:       c.Bucket.ReadAnswer(ctx, upload, answer, replaced),
+		Answer:       c.Bucket.ReadAnswer(ctx, c.upload(), answer, replaced),
 		Replaced:     replaced,
 		DeleteMarker: current.Over == "" && !replaced && !c.unconditional && bucket.Classify(answer) == bucket.Lost,
 		Alone:        c.facts.Alone && !current.Withdrawn,
 		WaitIsOver:   c.isWaitOver(current),
 	}
 	return nil
+}
+
+// abort ends a withdrawn upload. If the upload has ended already, a refusal proves nothing: a load
+// balancer may have repeated the completion, and the other copy may be joining the parts.
+func (c *completer) abort(ctx context.Context) error {
+	found, err := c.Bucket.AbortIfOpen(ctx, c.upload())
+	if !found && c.facts.Answer != completion.Invalid {
+		c.refusal = nil
+	}
+	return err
 }
 
 // isWaitOver reports whether no completion can still show the object of an upload that has ended.
