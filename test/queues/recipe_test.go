@@ -186,6 +186,13 @@ func TestTicketOutlastsALastAttemptThatRiverDoesNotCount(t *testing.T) {
 			},
 			(*river.Client[pgx.Tx]).StopAndCancel,
 		},
+		"the interrupted job returns the cause": {
+			func(ctx context.Context) error {
+				<-ctx.Done()
+				return context.Cause(ctx)
+			},
+			(*river.Client[pgx.Tx]).StopAndCancel,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -206,6 +213,24 @@ func TestTicketOutlastsALastAttemptThatRiverDoesNotCount(t *testing.T) {
 			}
 		})
 	}
+}
+
+// River counts that attempt, unless it has a SoftStopTimeout.
+func TestNameIsFreeIfTheClientsContextEndsTheLastAttempt(t *testing.T) {
+	t.Parallel()
+	p := connect(t, startServers(t))
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	p.before = func(ctx context.Context, _ *river.Job[stage]) error {
+		cancel()
+		<-ctx.Done()
+		return ctx.Err()
+	}
+	p.enqueue(t, 0, p.ticketFor(t, "a"), 1)
+	must(t, p.queue.Start(ctx))
+	p.awaitMessage(t, "state = 'discarded' and attempt = 1")
+	<-p.queue.Stopped()
+	p.wantFree(t, "a")
 }
 
 func fencesOf(ctx context.Context) []fencedstore.Fence {

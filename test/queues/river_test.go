@@ -115,10 +115,12 @@ func (*process) NextRetry(*river.Job[stage]) time.Time { return time.Now().Add(1
 func (p *process) Work(ctx context.Context, job *river.Job[stage]) (err error) {
 	var done bool
 	defer func() {
-		cancelled := errors.Is(errors.Join(err, context.Cause(ctx)), &river.JobCancelError{})
-		// River does not count an attempt that snoozes, or that a shutdown interrupts.
+		cause := context.Cause(ctx)
+		cancelled := errors.Is(errors.Join(err, cause), &river.JobCancelError{})
+		// River does not count an attempt that snoozes, or that River interrupts with a cause of its own.
 		snoozed := errors.Is(err, &river.JobSnoozeError{})
-		interrupted := errors.Is(ctx.Err(), context.Canceled) && errors.Is(err, context.Canceled)
+		stopping := errors.Is(ctx.Err(), context.Canceled) && !errors.Is(cause, context.Canceled)
+		interrupted := stopping && (errors.Is(err, context.Canceled) || errors.Is(err, cause))
 		last := job.Attempt >= job.MaxAttempts && !snoozed && !interrupted
 		if done || cancelled || last {
 			_ = p.locker.Discard(ctx, job.Args.Ticket)
