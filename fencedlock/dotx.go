@@ -43,8 +43,8 @@ import (
 //     that error; an acquire or a claim without an answer never causes it
 //   - a *postgres.CallbackError says that fn called tx.Commit itself, and failed afterwards
 //
-// If the end of ctx keeps the transaction from committing, the error matches ctx.Err and
-// [fencedstore.Cause]. An error that fn has made itself is returned as it is.
+// If fn returns nil but the end of ctx prevents the commit, the error matches ctx.Err and
+// [fencedstore.Cause].
 //
 // The transaction's commit also makes the claim durable. So if the transaction changes no row and
 // the database crashes soon after, the previous holder can be accepted again. For the same reason,
@@ -52,6 +52,8 @@ import (
 // the claim as Do does.
 func DoTx[T any](ctx context.Context, l *Locker, store fencedstore.TxStore[T], resources []string, opts *AcquireOptions, fn func(ctx context.Context, tx T) error) error {
 	switch {
+	case ctx == nil:
+		return invalid("ctx", "is nil")
 	case l == nil:
 		return invalid("locker", "is nil")
 	case isNil(store) || onetx.DriverOf(store) == nil:
@@ -63,7 +65,7 @@ func DoTx[T any](ctx context.Context, l *Locker, store fencedstore.TxStore[T], r
 	claimer, _ := driver.Claimer().(fencedstore.Claimer) // as Driver promises
 	a, err := l.newSetAcquisition(ctx, resources, l.withStore(opts, claimer), waitForLock)
 	if err != nil {
-		return err
+		return withoutUnknownOutcome(ctx, err)
 	}
 	var run onetx.Run[T] // of a transaction that is open, and that fn has not got yet
 	a.tx = &txClaim{store: claimer, driver: driver, holder: fencedstore.NewHolder(), cancel: func() {}, begin: func(ctx context.Context) bool {

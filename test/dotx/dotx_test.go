@@ -343,7 +343,9 @@ func TestBadArgumentsAreRefusedBeforeTheFunction(t *testing.T) {
 	must(t, err)
 	ctx, fn := t.Context(), statements(deposit).onSQL
 	noStores := &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{}}
+	var noContext context.Context
 	for name, err := range map[string]error{
+		"no context":             fencedlock.DoTx(noContext, c.locker, c.sqlStore, one, nil, fn),
 		"no locker":              fencedlock.DoTx(ctx, nil, c.sqlStore, one, nil, fn),
 		"no store":               fencedlock.DoTx(ctx, c.locker, nil, one, nil, fn),
 		"nil store":              fencedlock.DoTx(ctx, c.locker, (*postgres.SQLStore)(nil), one, nil, fn),

@@ -79,10 +79,12 @@ func TestUnknownOutcomeOfAnotherCallIsNotThatOfDoTx(t *testing.T) {
 	c.hold(t.Context(), t, one[0], nil)
 	ctx, cancel := context.WithTimeoutCause(t.Context(), 300*time.Millisecond, &fencedstore.UnknownOutcomeError{Op: "commit"})
 	defer cancel()
-	err := c.doTx(ctx, one, notRun(t))
-	wantOnly(t, err, context.DeadlineExceeded)
-	if !strings.Contains(fmt.Sprint(err), "nothing was committed") {
-		t.Errorf("got %q, want a text that says that nothing was committed", err)
+	for _, ends := range []string{"while DoTx waits", "before DoTx"} {
+		err := c.doTx(ctx, one, notRun(t))
+		wantOnly(t, err, context.DeadlineExceeded)
+		if !strings.Contains(fmt.Sprint(err), "nothing was committed") {
+			t.Errorf("the context ends %s: got %q, want a text that says that nothing was committed", ends, err)
+		}
 	}
 }
 
