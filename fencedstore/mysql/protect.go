@@ -111,7 +111,8 @@ func alterTriggers(ctx context.Context, db *sql.DB, op, table string, script tri
 		err = runScript(ctx, conn, op, table, script)
 	}
 	if hasCode(err, codeTableDenied, codeColumnDenied, codeNeedsPrivilege, codeBinlogNeedsSuper) {
-		err = fmt.Errorf("%w: have an administrator run the statements of `fenced triggers`: %w", ErrRights, err)
+		const remedy = "grant the privilege to the account itself and not to a role, or have an administrator run the statements of `fenced triggers`"
+		err = fmt.Errorf("%w: %s: %w", ErrRights, remedy, err)
 	}
 	if err != nil {
 		return fmt.Errorf("mysql: %s %q: %w", op, table, guard.WithCause(ctx, err))
@@ -138,8 +139,13 @@ func runScript(ctx context.Context, conn *sql.Conn, op, table string, script tri
 	if obstacle.Valid {
 		return pkg.Invalid("table", "is refused: "+obstacle.String)
 	}
-	if err := checkTriggerRights(ctx, conn, script); err != nil {
+	if err := leaveRole(ctx, conn, script); err != nil {
 		return err
+	}
+	if script.Probe != "" {
+		if _, err := conn.ExecContext(ctx, script.Probe); err != nil {
+			return err
+		}
 	}
 	drops, err := strayDrops(ctx, conn, table)
 	if err != nil {
@@ -157,13 +163,9 @@ func runScript(ctx context.Context, conn *sql.Conn, op, table string, script tri
 	return nil
 }
 
-// checkTriggerRights fails if the account could create the triggers, but they could not run.
-func checkTriggerRights(ctx context.Context, conn *sql.Conn, script triggers.Script) error {
-	if script.Probe != "" {
-		if _, err := conn.ExecContext(ctx, script.Probe); err != nil {
-			return err
-		}
-	}
+// leaveRole deactivates a role of MariaDB that may be the only source of a right. The triggers
+// would run without the role, so the server must refuse to create them.
+func leaveRole(ctx context.Context, conn *sql.Conn, script triggers.Script) error {
 	if script.DependsOnRole == "" {
 		return nil
 	}
@@ -171,10 +173,11 @@ func checkTriggerRights(ctx context.Context, conn *sql.Conn, script triggers.Scr
 	if err := conn.QueryRowContext(ctx, "SELECT "+script.DependsOnRole+" LIMIT 1").Scan(&dependsOnRole); err != nil {
 		return err
 	}
-	if dependsOnRole {
-		return fmt.Errorf("%w: MariaDB runs a trigger without roles, so grant TRIGGER and SELECT to the account itself", ErrRights)
+	if !dependsOnRole {
+		return nil
 	}
-	return nil
+	_, err := conn.ExecContext(ctx, "SET ROLE NONE")
+	return err
 }
 
 // strayDrops returns the statements that drop the table's triggers that a tool has renamed.

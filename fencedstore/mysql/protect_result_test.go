@@ -62,6 +62,21 @@ func TestProtectNeedsTheRightsThatItsTriggersNeed(t *testing.T) {
 	}
 }
 
+// information_schema does not show the account this grant.
+func TestProtectAcceptsTheRightsOfPublicBesideARole(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	if !s.server.IsMariaDB(t) {
+		t.Skip("only MariaDB has PUBLIC")
+	}
+	dsn := s.server.NewAccount(t, s.name, "INSERT ON *")
+	s.giveDefaultRole(dsn, []string{"UPDATE ON *"})
+	s.admin("GRANT TRIGGER, SELECT ON * TO PUBLIC")
+	t.Cleanup(func() { s.admin("REVOKE TRIGGER, SELECT ON * FROM PUBLIC") })
+	migrator := s.open(dsn, nil, nil).db
+	s.wantProtectedOrUntouched(mysql.ProtectBy(t.Context(), migrator, "account", "id", "account/"), nil, "account/1")
+}
+
 // giveDefaultRole gives the account of dsn a new role, which is active when the account logs in.
 func (s *service) giveDefaultRole(dsn string, grants []string) {
 	s.tb.Helper()

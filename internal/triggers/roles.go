@@ -11,8 +11,8 @@ func dependsOnRole(table, column string) string {
 	return "FALSE /*M! OR (CURRENT_ROLE() IS NOT NULL AND NOT (" + granted + ")) */" // MySQL skips the comment
 }
 
-// grantedToAccount returns an SQL condition: the account itself, or PUBLIC, has a privilege on the
-// table. Unless column is empty, a privilege on that column counts too.
+// grantedToAccount returns an SQL condition: information_schema shows that the account itself has a
+// privilege on the table. Unless column is empty, a privilege on that column counts too.
 func grantedToAccount(privilege, table, column string) string {
 	onTable := " WHERE table_schema = DATABASE() AND " + isTable("table_name", table)
 	const from = "SELECT grantee, privilege_type FROM information_schema."
@@ -23,5 +23,5 @@ func grantedToAccount(privilege, table, column string) string {
 		grants += " UNION ALL " + from + "column_privileges" + onTable + " AND " + isColumn(column)
 	}
 	return "EXISTS (SELECT 1 FROM (" + grants + ") g WHERE privilege_type = '" + privilege + "'" +
-		" AND CAST(REPLACE(grantee, '''', '') AS BINARY) IN (CAST(CURRENT_USER() AS BINARY), 'PUBLIC@'))"
+		" AND CAST(REPLACE(grantee, '''', '') AS BINARY) = CAST(CURRENT_USER() AS BINARY))"
 }

@@ -27,8 +27,8 @@ var events = []string{"insert", "update", "delete"}
 type Script struct {
 	// Obstacle is an SQL expression: the reason why the statements must not run, or NULL.
 	Obstacle string
-	// DependsOnRole, unless it is empty, is an SQL condition. If it is true, the account could create
-	// the triggers, but they would refuse every write.
+	// DependsOnRole, unless it is empty, is an SQL condition. If it is true, run the statements
+	// without the session's role. Otherwise they may create triggers that refuse every write.
 	DependsOnRole string
 	// Probe, unless it is empty, is a query without rows that runs before the statements. It fails if
 	// the account may not read what the triggers read. The server would notice that only at each write.
