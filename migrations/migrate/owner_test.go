@@ -111,3 +111,12 @@ func TestVersionTableIsRefusedOnlyForWhatItHasNow(t *testing.T) {
 		}
 	}
 }
+
+func TestPlainVersionTableNeedsNoRightOnPgRewrite(t *testing.T) {
+	t.Parallel()
+	link := testenv.Database(t)
+	mustExec(t, open(t, link), "REVOKE SELECT ON pg_rewrite FROM PUBLIC")
+	if _, err := migrate.Up(t.Context(), open(t, newRole(t, link, "owner"))); err != nil {
+		t.Fatal(err)
+	}
+}

@@ -45,22 +45,28 @@ SELECT pg_catalog.pg_get_userbyid(nspowner), pg_catalog.pg_get_userbyid(nspowner
   FROM pg_catalog.pg_namespace WHERE nspname = $1`
 
 // checkTable refuses a version table that could run somebody's code when it is read or
-// written. The flags relhastriggers and relhasrules would not do, because they stay set after a
-// trigger or rule was dropped, as by pg_repack.
+// written.
 func checkTable(ctx context.Context, db *sql.DB) error {
-	strange, err := exists(ctx, db, strangeSQL, migrations.TableName)
-	if err == nil && strange {
-		err = fmt.Errorf("%s is not a plain table of the schema's owner", migrations.TableName)
+	// The flags stay set after a trigger or rule was dropped, as by pg_repack. They are asked first,
+	// because a hardened database may hide pg_trigger and pg_rewrite.
+	for _, hasCode := range []string{flagsSQL, triggersAndRulesSQL} {
+		strange, err := exists(ctx, db, fmt.Sprintf(strangeSQL, hasCode), migrations.TableName)
+		if err != nil || !strange {
+			return err
+		}
 	}
-	return err
+	return fmt.Errorf("%s is not a plain table of the schema's owner; if pg_repack is at work on it, try again later", migrations.TableName)
 }
 
-const strangeSQL = `
+const (
+	strangeSQL = `
 SELECT EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
                 WHERE c.oid = to_regclass($1)
-                  AND (c.relkind <> 'r' OR c.relowner <> n.nspowner OR c.relrowsecurity
-                       OR EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = c.oid)
-                       OR EXISTS (SELECT FROM pg_catalog.pg_rewrite WHERE ev_class = c.oid)))`
+                  AND (c.relkind <> 'r' OR c.relowner <> n.nspowner OR c.relrowsecurity OR %s))`
+	flagsSQL            = "c.relhastriggers OR c.relhasrules"
+	triggersAndRulesSQL = `EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = c.oid)
+                    OR EXISTS (SELECT FROM pg_catalog.pg_rewrite WHERE ev_class = c.oid)`
+)
 
 // adopt records the versions that are installed but missing from goose's table, as after
 // psql -f or a schema-only dump. It writes only if there are any.
