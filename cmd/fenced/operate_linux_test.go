@@ -190,3 +190,11 @@ func TestRaisePromisesNoLimitForThePause(t *testing.T) {
 	s.want("fenced raise", 1, "wait until all marks are rewritten.*minutes.*fenced forget")
 	s.want("fenced raise 2>&1 | grep 'pause for up to'", 1, "^$")
 }
+
+func TestRaiseToAnIDPromisesNothingOfHigherFences(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.want("fenced raise", 1, "All current holders will be refused")
+	s.want("fenced raise --to 5000", 1, "A holder with a higher ID is still accepted")
+	s.want("fenced raise --to 5000 2>&1 | grep 'All current holders'", 1, "^$")
+}

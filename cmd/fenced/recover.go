@@ -82,17 +82,19 @@ func newRaise(s *servers) *cobra.Command {
 			return err
 		}
 		target := "an hour above the clock and the newest mark"
+		effect := "All current holders will be refused."
 		if *to != 0 {
 			target = fmt.Sprint(*to)
+			effect = "Holders with a lower ID will be refused. A holder with a higher ID is still accepted."
 		}
-		plan := []string{"This lifts every mark in " + s.db.String() + " to " + target + ", and cannot be undone."}
+		plan := []string{"This lifts every mark in " + s.db.String() + " to " + target + ", and cannot be undone.", effect}
 		if s.postgres != nil {
 			plan = append(plan,
-				"All current holders will be refused. Tables in row mode are not changed.",
+				"Tables in row mode are not changed.",
 				"Claims and guarded writes wait until all marks are rewritten. For millions of marks that takes minutes.",
 			)
 		} else {
-			plan = append(plan, "All current holders will be refused. Claims and guarded writes wait while their page of marks is rewritten.")
+			plan = append(plan, "Claims and guarded writes wait while their page of marks is rewritten.")
 		}
 		plan = append(plan, "If you want to run fenced forget, run it first: raise resets the age of every mark.")
 		if err := confirm(plan...); err != nil {
