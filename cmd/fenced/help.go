@@ -94,11 +94,10 @@ const raiseHelp = `Make all issued fences stale. Run this after a restore of the
 may have lost commits, before the services reconnect. Every mark rises to an hour above
 the clock or the newest mark, whichever is higher.
 
-In Postgres, raise waits up to a minute for guarded transactions. If it then fails with
-55P03, look for pg_dump, and in pg_prepared_xacts. Otherwise it rewrites all marks, which
-takes minutes for millions of them. Claims and guarded writes wait for both steps. In
-MySQL, raise rewrites 1,000 marks at a time, and waits as long as innodb_lock_wait_timeout
-allows.
+In Postgres, raise waits up to a minute for guarded transactions. It then rewrites all
+marks, which takes minutes for millions of them. Claims and guarded writes wait for both
+steps. If raise fails with 55P03, look for pg_dump, and in pg_prepared_xacts. In MySQL,
+raise rewrites 1,000 marks at a time, and waits as long as innodb_lock_wait_timeout allows.
 
 raise resets the age of every mark, so run fenced forget before it, and not after it.
 
@@ -110,7 +109,7 @@ uncovered.
 
 To move a Postgres database by logical replication, publish all tables, as docs/postgres.md
 shows. That needs no raise. If you publish only some tables, add fencedstore.once, or work
-that was done once is done again. Then run fenced migrate up on the subscriber before you
-subscribe, and fenced raise before the subscriber takes over.
+that was done once is done again. In that case, run fenced migrate up on the subscriber before
+you subscribe, and fenced raise before the subscriber takes over.
 
 Tables in row mode and other stores need further steps: see docs/operating.md.`

@@ -38,8 +38,9 @@ func newMove(t *testing.T) *move {
 // awaitCopy returns when the subscription has copied all its tables.
 func (m *move) awaitCopy() {
 	m.t.Helper()
+	pending := postgresManual(m.t, "`(SELECT [^`]*pg_subscription_rel[^`]*)`")
 	testenv.Eventually(m.t, within, "all tables are copied", func() bool {
-		return m.next.Do(m.t, m.nextDB, "select bool_and(srsubstate in ('s', 'r')) from pg_subscription_rel")[0][0] == "t"
+		return len(m.next.Do(m.t, m.nextDB, pending)) == 0
 	})
 }
 

@@ -38,9 +38,9 @@ If a statement fails, a protected table stays protected. Remove the cause, and r
 On MariaDB, the account itself needs TRIGGER and SELECT. If only its role has them, the
 statements succeed, and then every write to the table fails.
 
-With --for goose, the file's Down part unprotects the table. After --drop, the Down part
-fails, because the earlier settings are not known. For golang-migrate, make the down file
-with a second call.`
+With --for goose, the file's Down part unprotects the table, even if an earlier migration
+protected it. After --drop, the Down part fails, because the earlier settings are not known.
+For golang-migrate, make the down file with a second call.`
 
 func newTriggers(s *servers) *cobra.Command {
 	cmd := &cobra.Command{
