@@ -51,9 +51,10 @@ import (
 // fn must not lower synchronous_commit. If the session starts with a lower setting, DoTx flushes
 // the claim as Do does.
 func DoTx[T any](ctx context.Context, l *Locker, store fencedstore.TxStore[T], resources []string, opts *AcquireOptions, fn func(ctx context.Context, tx T) error) error {
+	if err := checkContext(ctx); err != nil {
+		return err
+	}
 	switch {
-	case ctx == nil:
-		return invalid("ctx", "is nil")
 	case l == nil:
 		return invalid("locker", "is nil")
 	case isNil(store) || onetx.DriverOf(store) == nil:
