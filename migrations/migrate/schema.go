@@ -47,13 +47,15 @@ SELECT pg_catalog.pg_get_userbyid(nspowner), pg_catalog.pg_get_userbyid(nspowner
 // checkTable refuses a version table that could run somebody's code when it is read or
 // written.
 func checkTable(ctx context.Context, db *sql.DB) error {
-	// The flags stay set after a trigger or rule was dropped, as by pg_repack. They are asked first,
-	// because a hardened database may hide pg_trigger and pg_rewrite.
-	for _, hasCode := range []string{flagsSQL, triggersAndRulesSQL} {
-		strange, err := exists(ctx, db, fmt.Sprintf(strangeSQL, hasCode), migrations.TableName)
-		if err != nil || !strange {
-			return err
-		}
+	// Read the table's flags first, because a hardened database may hide pg_trigger and pg_rewrite.
+	suspect, err := exists(ctx, db, fmt.Sprintf(strangeSQL, flagsSQL), migrations.TableName)
+	if err != nil || !suspect {
+		return err
+	}
+	// A flag stays set after its trigger or rule was dropped, as by pg_repack.
+	strange, err := exists(ctx, db, fmt.Sprintf(strangeSQL, triggersAndRulesSQL), migrations.TableName)
+	if err != nil || !strange {
+		return err
 	}
 	return fmt.Errorf("%s is not a plain table of the schema's owner; if pg_repack is at work on it, try again later", migrations.TableName)
 }
