@@ -117,8 +117,9 @@ func (p *process) Work(ctx context.Context, job *river.Job[stage]) (err error) {
 	defer func() {
 		cause := context.Cause(ctx)
 		cancelled := errors.Is(errors.Join(err, cause), &river.JobCancelError{})
-		// River does not count an attempt that snoozes, or that River interrupts with a cause of its own.
+		// River does not count an attempt that snoozes, or that River interrupts while it stops.
 		snoozed := errors.Is(err, &river.JobSnoozeError{})
+		// If River stops, the cause is River's own error. If you cancel the context of Start, it is not.
 		stopping := errors.Is(ctx.Err(), context.Canceled) && !errors.Is(cause, context.Canceled)
 		interrupted := stopping && (errors.Is(err, context.Canceled) || errors.Is(err, cause))
 		last := job.Attempt >= job.MaxAttempts && !snoozed && !interrupted
