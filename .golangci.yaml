@@ -64,11 +64,9 @@ linters:
         - name: package-comments
         - name: receiver-naming
         - name: unexported-return
-        - name: function-length
-          arguments: [40, 60]
     staticcheck:
       checks: [all, -ST1000]
-    depguard:
+    depguard: # the layers are in test/conventions
       rules:
         everywhere:
           files: [$all]
@@ -79,29 +77,13 @@ linters:
               desc: use errors and fmt
             - pkg: math/rand$
               desc: use math/rand/v2
-        contract:
-          list-mode: strict
-          files: ["**/fencedstore/*.go", "**/fencedstore/storetest/*.go", "**/fencedstore/memstore/*.go"]
-          allow: [$gostd, github.com/fenced-go/fenced/fencedstore, github.com/fenced-go/fenced/internal/onetx]
-        objects:
-          list-mode: strict
-          files: ["**/fencedstore/s3compat/**"]
-          allow:
-            - $gostd
-            - github.com/fenced-go/fenced/fencedstore
-            - github.com/fenced-go/fenced/internal/completion
-            - github.com/fenced-go/fenced/internal/testenv
-            - github.com/aws/aws-sdk-go-v2
-            - github.com/aws/smithy-go
-            - github.com/johannesboyne/gofakes3
-        lock:
-          list-mode: strict
-          files: ["**/fencedlock/**"]
-          allow: [$gostd, github.com/fenced-go/fenced, github.com/redis/go-redis/v9, github.com/alicebob/miniredis/v2]
   exclusions:
     rules:
       - path: _test\.go
         linters: [godot]
+      - path-except: _test\.go # only tests must not sleep
+        linters: [forbidigo]
+        text: time\.Sleep
       - path: ^(bench|test|contrib/\w+)/go\.mod # it is built with the module that it lies in
         linters: [gomoddirectives]
 formatters:

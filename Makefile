@@ -23,7 +23,7 @@ help: ## list the targets
 demo: ## run the billing example: a stalled worker wakes up and is refused
 	go run ./examples/billing
 
-check: $(LINT) $(GOTESTSUM) ## lint and test, with the race detector, what has changed since BASE=main, and the conventions
+check: $(LINT) $(GOTESTSUM) ## lint and test, with the race detector, what has changed since BASE=main; check the conventions and the sabotage rows
 	@LINTER=$(CURDIR)/$(LINT) $(MAKE) -s test RACE=1 SUITES=changed
 
 test: $(GOTESTSUM) ## test every package on real servers, without the slow tests; installs the servers where possible; RACE=1, SUITES=...

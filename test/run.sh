@@ -125,10 +125,11 @@ changed_packages() {
 	done
 }
 
-# The linter and the short tests for what has changed, and the conventions.
+# The linter and the short tests for what has changed, the conventions, and the check for
+# sabotage rows whose text is gone.
 suite_changed() {
 	local dirs root packages
-	dirs=$(changed_packages && echo "$PWD/test/conventions")
+	dirs=$(changed_packages && echo "$PWD/test/conventions" && echo "$PWD/test/sabotage")
 	dirs=$(sort -u <<<"$dirs" | while read -r dir; do go list -C "$dir" -f '{{.Module.Dir}}:{{.Dir}}'; done)
 	while read -r root; do
 		packages=$(sed -n "s|^$root:$root|.|p" <<<"$dirs")

@@ -27,7 +27,6 @@ const (
 	goose          = "github.com/pressly/goose"
 	mysqlDriver    = "github.com/go-sql-driver/mysql"
 	aws            = "github.com/aws"
-	gofakes3       = "github.com/johannesboyne/gofakes3"
 	testcontainers = "github.com/testcontainers"
 )
 
@@ -38,6 +37,8 @@ type layer struct {
 	only []string
 	// ours: like only, but other modules are not limited.
 	ours []string
+	// clients: the only other modules that our code in and below the package imports; nil means no limit.
+	clients []string
 	// deny: none of these, directly or through others.
 	deny []string
 	// testing: the package is made for tests and may import "testing".
@@ -95,7 +96,7 @@ var layers = []layer{
 		why: "users of a store may have another lock, and migrate with another tool",
 	},
 	{
-		pkg: "fencedstore/s3compat", deny: []string{goRedis, miniredis, pgxModule, goose, testcontainers, gofakes3, module + "/fencedlock"},
+		pkg: "fencedstore/s3compat", clients: []string{aws}, deny: []string{module + "/fencedlock"},
 		why: "users of an object store have no database, and may have another lock",
 	},
 	{pkg: "fencedstore/s3compat/internal/bucket", deny: s3Layers("object", "commit", "probe"), why: "it is the lowest layer with I/O"},
@@ -114,7 +115,7 @@ var layers = []layer{
 	{pkg: "fencedstore/httpfence", only: overContract("remote"), why: "a service may have any store, a caller any lock"},
 	{pkg: "fencedstore/redisstore", ours: overContract("internal/txguard", "internal/sqltext"), deny: []string{miniredis, pgxModule, aws}, why: "its users may have another lock"},
 	{
-		pkg: "fencedlock", deny: []string{pgxModule, goose, aws, testcontainers, miniredis},
+		pkg: "fencedlock", clients: []string{goRedis},
 		why: "users of the lock may have another store",
 	},
 	{pkg: lockParts + "clock", only: []string{}, why: "it is a leaf"},
@@ -135,7 +136,7 @@ var layers = []layer{
 	{pkg: lockParts + "redisnode", ours: parts("backend"), why: "a backend knows nothing of its callers"},
 	{pkg: lockParts + "health", ours: parts("backend", "redisnode", "quorum", "ticket"), why: "it looks at servers, not at holders"},
 	{
-		pkg: "fencedlock/locktest", deny: []string{pgxModule, goose, aws, testcontainers}, testing: true,
+		pkg: "fencedlock/locktest", clients: []string{goRedis, miniredis}, testing: true,
 		why: "a fake Redis is all that unit tests of users need",
 	},
 	{pkg: "migrations/mysql", only: []string{}, why: "the SQL is used with the migration tool of the application"},
@@ -334,7 +335,27 @@ func TestImportsPointDownwards(t *testing.T) {
 				t.Errorf("%s imports %s: %s", path, dep, l.why)
 			}
 		}
+		for _, client := range clientsOf(g, path) {
+			if l.clients != nil && !slices.ContainsFunc(l.clients, func(c string) bool { return within(client, c) }) {
+				t.Errorf("%s imports %s: %s", path, client, l.why)
+			}
+		}
 	}
+}
+
+// clientsOf returns the packages of other modules that our code in and below root imports directly.
+func clientsOf(g map[string]pkg, root string) (clients []string) {
+	for _, path := range append(below(g, root), root) {
+		if !within(path, module) {
+			continue
+		}
+		for _, dep := range g[path].Imports {
+			if !g[dep].Standard && !within(dep, module) {
+				clients = append(clients, dep)
+			}
+		}
+	}
+	return clients
 }
 
 func TestProductionCodeDoesNotLinkTesting(t *testing.T) {
