@@ -164,8 +164,11 @@ func (l *Locker) newAcceptance(ctx context.Context, t Ticket, opts *AcquireOptio
 func (a *acquisition) takeFrom(t ticket.Ticket) {
 	for _, m := range a.members {
 		from := m.req.Owner
-		from.Holder, from.Session = t.Holder, a.locker.backend.NewSession()
-		m.op, m.req.From, m.req.MinFence = "accept", &from, t.FenceID+1
+		from.Holder = t.Holder
+		from.Session = a.locker.backend.NewSession()
+		m.op = "accept"
+		m.req.From = &from
+		m.req.MinFence = t.FenceID + 1
 	}
 }
 
@@ -173,7 +176,9 @@ func (a *acquisition) takeFrom(t ticket.Ticket) {
 // only its winner takes the others.
 func (a *acquisition) takeTicket(ctx context.Context) (*member, error) {
 	a.beginStep()
-	l, first, rest := a.locker, a.members[:1], a.members[1:]
+	l := a.locker
+	first := a.members[:1]
+	rest := a.members[1:]
 	if failed, err := l.pass(ctx, first, (*member).start); err != nil {
 		switch {
 		case a.mode == noWait: // Discard

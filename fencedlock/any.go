@@ -126,7 +126,8 @@ func (l *Locker) acquireAny(ctx context.Context, resources []string, opts *Acqui
 
 // takeAny gets one slot from Redis. It looks for a free one, unless earlier calls are waiting.
 func (a *acquisition) takeAny(ctx context.Context) error {
-	l, k := a.locker, a.members[0].lock
+	l := a.locker
+	k := a.members[0].lock
 	a.beginStep()
 	r := slots.Request{Names: a.slots, Label: k.label, Terms: k.lease.Terms()}
 	if a.mode != noWait && !l.opts.Unfair {
@@ -197,7 +198,8 @@ func (a *acquisition) takeFromQueue(ctx context.Context, w *slots.Waiter[*member
 	if err := a.awaitSlot(ctx, w); err != nil {
 		return err
 	}
-	l, m := a.locker, a.members[0]
+	l := a.locker
+	m := a.members[0]
 	if l.now().Mono < time.Duration(l.checkHooksAt.Load()) {
 		return nil
 	}
@@ -239,20 +241,24 @@ func (a *acquisition) awaitSlot(ctx context.Context, w *slots.Waiter[*member]) (
 		return m.join(interruption(ctx), publicError("acquire", a.slots[i], outage))
 	}
 	if held := states.Soonest(); held != nil {
-		m.lastHeld, a.allHeld = (*HeldError)(held), true
+		m.lastHeld = (*HeldError)(held)
+		a.allHeld = true
 	}
 	return interruption(ctx)
 }
 
 // adopt replaces the member with the one that has won a slot, or returns the error of r.
 func (a *acquisition) adopt(r slots.Result[*member]) error {
-	m, won := a.members[0], r.Lock
+	m := a.members[0]
+	won := r.Lock
 	if r.Err != nil {
 		m.lastHeld = nil
 		return r.Err
 	}
 	won.lock.adoptedBy.Store(new(m.lock.observer))
-	won.lock.stores, won.mode, won.contended = m.lock.stores, m.mode, true
+	won.lock.stores = m.lock.stores
+	won.mode = m.mode
+	won.contended = true
 	won.attempts += m.attempts
 	a.members[0] = won
 	return nil

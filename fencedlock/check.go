@@ -195,7 +195,8 @@ func (l *Locker) selfTest(ctx context.Context, resource string) error {
 	if err := cmp.Or(holderErr, waiterErr); err != nil {
 		return err
 	}
-	holder, waiter := holding.members[0], waiting.members[0]
+	holder := holding.members[0]
+	waiter := waiting.members[0]
 	if err := holder.try(ctx); err != nil {
 		return holding.abort(ctx, holder, err)
 	}
@@ -216,12 +217,14 @@ func (l *Locker) selfTest(ctx context.Context, resource string) error {
 // finishSelfTest takes the lock from the queue, replaces its fence, and leaves the queue.
 func (a *acquisition) finishSelfTest(ctx context.Context) error {
 	m := a.members[0]
-	b, entry := m.locker.backend, m.req.Entry
+	b := m.locker.backend
+	entry := m.req.Entry
 	if err := m.try(ctx); err != nil {
 		return a.abort(ctx, m, err)
 	}
 	refence := m.req
-	refence.Proposal, refence.MinFence = m.lock.fence.ID, m.lock.fence.ID+1 // so that the counter issues it
+	refence.Proposal = m.lock.fence.ID
+	refence.MinFence = m.lock.fence.ID + 1 // so that the counter issues it
 	err := b.Acquire(m.locker.requestContext(ctx), []backend.AcquireRequest{refence})[0].Err
 	releaseErr := m.lock.Release(ctx)
 	if err == nil {

@@ -62,7 +62,8 @@ func (a *acquisition) claimConcurrently(ctx context.Context) (failed *member, er
 				panicked = p
 			}
 			if result != nil && err == nil {
-				failed, err = m, result
+				failed = m
+				err = result
 				cancel(nil)
 			}
 		}()
@@ -157,10 +158,12 @@ func (m *member) claimAll(ctx context.Context) (mark int64, err error) {
 }
 
 func claimOne(ctx context.Context, k *Lock, i int, s fencedstore.Claimer) error {
-	began, f := k.locker.now().Mono, k.fence
+	began := k.locker.now().Mono
+	f := k.fence
 	if k.tx != nil && s == k.tx.store {
 		secret := k.tx.tenure(k)
-		ctx, f = fencedstore.WithTenures(ctx, secret), secret.Fence
+		ctx = fencedstore.WithTenures(ctx, secret)
+		f = secret.Fence
 	}
 	for try := 1; ; try++ {
 		err := s.Claim(ctx, f)

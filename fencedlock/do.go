@@ -186,7 +186,10 @@ func (a *acquisition) run(ctx context.Context) error {
 	return nil
 }
 
-func (a *acquisition) beginStep() { a.stepBegan, a.blocked = a.locker.now().Mono, false }
+func (a *acquisition) beginStep() {
+	a.stepBegan = a.locker.now().Mono
+	a.blocked = false
+}
 
 // pending is how long the servers have had for the current step.
 func (a *acquisition) pending() time.Duration {
@@ -233,7 +236,8 @@ func (a *acquisition) renew(ctx context.Context, members []*member) (*member, er
 				switch err := batch[i].lock.renewError(ctx, failure); {
 				case err == nil, errors.Is(err, ErrLost):
 				case errors.Is(err, ErrUnavailable):
-					again, outage = append(again, batch[i]), err
+					again = append(again, batch[i])
+					outage = err
 				default:
 					return batch[i], err
 				}
@@ -254,7 +258,8 @@ func (a *acquisition) renew(ctx context.Context, members []*member) (*member, er
 // abort gives back whatever the call may have taken, and returns the caller's error.
 func (a *acquisition) abort(ctx context.Context, failed *member, err error) error {
 	a.finished = true
-	held, ended := failed.isHeld(err), ctx.Err() != nil
+	held := failed.isHeld(err)
+	ended := ctx.Err() != nil
 	refused := held || errors.Is(err, ErrTicketGone)
 	patience := cleanup.Grace
 	if refused && !ended {
@@ -290,7 +295,8 @@ func (a *acquisition) undo(ctx context.Context, failed *member, patience time.Du
 	if left == nil {
 		return nil
 	}
-	subject, span := "it", fmt.Sprintf("for %v now", left.Request.TTL)
+	subject := "it"
+	span := fmt.Sprintf("for %v now", left.Request.TTL)
 	if left.Resource != failed.lock.fence.Resource {
 		subject = fmt.Sprintf("%q", left.Resource)
 	}
@@ -333,7 +339,8 @@ type releasable interface {
 
 // workUnder calls fn and then releases k, also after a panic. first stands for k in hooks and the log.
 func workUnder(ctx context.Context, k releasable, first *Lock, fn func(ctx context.Context) error) (t workResult) {
-	cancel, returned := func() {}, false
+	cancel := func() {}
+	returned := false
 	defer func() {
 		defer cancel()
 		first.checkUsage(!returned || t.work != nil)

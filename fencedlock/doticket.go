@@ -177,7 +177,9 @@ func (m *member) waitUnlessTicketStays(ctx context.Context) error {
 	wait, stop := context.WithCancel(ctx)
 	defer stop()
 	found := make(chan *HeldError, 1)
-	l, resource, keys := m.locker, m.lock.fence.Resource, m.req.Keys
+	l := m.locker
+	resource := m.lock.fence.Resource
+	keys := m.req.Keys
 	go func() {
 		defer stop()
 		if held, ok := l.awaitIdleTicket(wait, keys); ok {
@@ -200,7 +202,8 @@ func (l *Locker) awaitIdleTicket(ctx context.Context, keys backend.Keys) (backen
 		lock := l.backend.Inspect(l.requestContext(ctx), []backend.Keys{keys})[0]
 		held, isTicket := ticket.LockIn(lock.Reply)
 		if held.FenceID != fenceID {
-			fenceID, firstSeen = held.FenceID, time.Now()
+			fenceID = held.FenceID
+			firstSeen = time.Now()
 		}
 		age := max(time.Since(firstSeen), time.Since(fencedstore.Fence{ID: fenceID}.Time()))
 		if isTicket && age >= ticketPatience {

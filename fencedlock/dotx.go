@@ -189,7 +189,8 @@ func (c *txClaim) claimAndBegin(ctx context.Context, a *acquisition) (claimed bo
 	if !c.driver.CanClaim() {
 		return false, nil
 	}
-	set, began := a.lockSet(), a.locker.now().Mono
+	set := a.lockSet()
+	began := a.locker.now().Mono
 	ctx, c.cancel = set.bind(ctx, c.tenures(set))
 	timeout := time.AfterFunc(a.locker.opts.ClaimTimeout, c.cancel) // no deadline: ctx goes on with the transaction
 	claimed = c.begin(ctx)

@@ -279,7 +279,8 @@ func prefix(op, resource string) string {
 
 // contextError is why ctx ended, as an error that matches both ctx.Err and its cause.
 func contextError(ctx context.Context) error {
-	err, cause := ctx.Err(), fencedstore.Cause(ctx)
+	err := ctx.Err()
+	cause := fencedstore.Cause(ctx)
 	if errors.Is(cause, err) {
 		return cause
 	}

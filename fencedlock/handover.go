@@ -211,7 +211,8 @@ func (h *handOver) begin() bool {
 		k.handingOver.Store(true)
 		h.cancels = append(h.cancels, k.lease.TakeCancels()...)
 		k.lease.DropKeep()
-		k.releaseState, k.releaseErr = releaseDone, k.lease.Release(ErrReleased)
+		k.releaseState = releaseDone
+		k.releaseErr = k.lease.Release(ErrReleased)
 		h.locker.waiters.Forget(k.lease) // so that no release passes the lock to a local waiter
 	}
 	return true
@@ -232,8 +233,10 @@ func (h *handOver) newMember(i int) *member {
 	k := h.locks[i]
 	t := terms{Terms: lease.Terms{TTL: h.validFor}, label: ticket.Label + k.label}
 	m := h.locker.newMember(observer{k.events().values(), &noHooks}, k.fence.Resource, t, noWait)
-	m.index, m.op = i, "hand over"
-	m.req.Holder, m.req.MinFence = h.ticket.Holder, k.fence.ID+1
+	m.index = i
+	m.op = "hand over"
+	m.req.Holder = h.ticket.Holder
+	m.req.MinFence = k.fence.ID + 1
 	m.req.From = new(k.lease.Ref().Owner) // during local turns, Redis does not know the fence's holder
 	m.lock.lease.SetOwner(m.req.Owner)
 	return &m
@@ -287,7 +290,8 @@ func (h *handOver) deliver(ctx context.Context, t Ticket, send func(context.Cont
 		if err == nil {
 			return
 		}
-		timeout, discarded := time.After(h.patience(ctx)), make(chan error, 1)
+		timeout := time.After(h.patience(ctx))
+		discarded := make(chan error, 1)
 		h.endContexts()
 		h.locker.tasks.Go(func() { discarded <- h.locker.discard(ctx, t, h.validFor, h.locks[0].delivery) })
 		select {

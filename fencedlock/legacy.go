@@ -94,17 +94,20 @@ func (l *Locker) requestLegacy(ctx context.Context, batch []*member) {
 	for _, m := range batch {
 		m.failure = nil
 		if ref, ended := m.lock.lease.RequestLegacy(l.legacy.NewKeySession); ended == nil {
-			asked, refs = append(asked, m), append(refs, ref)
+			asked = append(asked, m)
+			refs = append(refs, ref)
 		}
 	}
 	for i, result := range l.legacy.Take(ctx, refs, batch[0].req.TTL) {
-		m, reply := asked[i], result.Reply
+		m := asked[i]
+		reply := result.Reply
 		switch {
 		case result.Err != nil:
 			m.failure = result.Err
 		case reply.Status == backend.Granted:
 			m.lock.lease.HoldLegacy(reply.Grant.FenceID, reply.SentAt)
-			m.hasLegacy, m.lastHeld = true, nil
+			m.hasLegacy = true
+			m.lastHeld = nil
 		default:
 			m.setHeldError(&HeldError{Resource: m.lock.fence.Resource, TTL: reply.Current.TTL, Legacy: true})
 			m.failure = m.lastHeld
@@ -123,7 +126,8 @@ func (m *member) yieldToLegacy(ctx context.Context) error {
 
 // waitForLegacy polls until the legacy key is taken, or the lock is lost.
 func (m *member) waitForLegacy(ctx context.Context) error {
-	l, first := m.locker, true
+	l := m.locker
+	first := true
 	for {
 		_, err := l.untilAnswered(ctx, nil, func(int) (*member, error) {
 			l.requestLegacy(m.attemptContext(ctx, first), []*member{m})

@@ -95,7 +95,8 @@ func (l *Locker) newSetAcquisition(ctx context.Context, resources []string, opts
 func (a *acquisition) lockSet() *LockSet {
 	set := &LockSet{make([]*Lock, len(a.members))}
 	for i, m := range a.members {
-		set.locks[i], m.lock.set = m.lock, set
+		set.locks[i] = m.lock
+		m.lock.set = set
 	}
 	return set
 }

@@ -34,7 +34,9 @@ type member struct {
 
 func (l *Locker) newMember(o observer, resource string, t terms, mode waitMode) member {
 	owner := backend.NewOwner(l.opts.Prefix, resource)
-	owner.Label, owner.Session, owner.CounterTTL = t.label, l.backend.NewSession(), l.opts.CounterTTL
+	owner.Label = t.label
+	owner.Session = l.backend.NewSession()
+	owner.CounterTTL = l.opts.CounterTTL
 	k := &Lock{locker: l, fence: fencedstore.Fence{Resource: resource, Holder: owner.Holder}, label: t.label, stores: t.stores, observer: o}
 	k.leaseValue = *l.leases.NewLease(owner, t.Terms, k.events())
 	k.lease = &k.leaseValue
@@ -46,7 +48,9 @@ func (l *Locker) newMember(o observer, resource string, t terms, mode waitMode) 
 func (m *member) successor(resource string) *member {
 	k := m.lock
 	next := m.locker.newMember(k.observer, resource, terms{k.lease.Terms(), k.label, k.stores}, m.mode)
-	next.index, next.attempts, next.contended = m.index, m.attempts, m.contended
+	next.index = m.index
+	next.attempts = m.attempts
+	next.contended = m.contended
 	return &next
 }
 
@@ -71,7 +75,8 @@ func (m *member) enqueue(waker string) {
 
 // record notes the result of a request.
 func (m *member) record(reply backend.AcquireReply, failure error) {
-	m.reply, m.failure = reply, failure
+	m.reply = reply
+	m.failure = failure
 	if reply.Status == backend.Granted || backend.MaybeApplied(failure) {
 		m.footprint.Apply(footprint.OnDoubt)
 	}
@@ -103,7 +108,9 @@ func (m *member) start() error {
 	if !k.lease.Start(m.reply.Grant, lease.Validity{Start: m.reply.SentAt, TTL: m.req.TTL}) {
 		return cmp.Or(k.lease.Err(), ErrClosed)
 	}
-	k.fence.ID, m.req.Entry, m.lastHeld = m.reply.Grant.FenceID, nil, nil
+	k.fence.ID = m.reply.Grant.FenceID
+	m.req.Entry = nil
+	m.lastHeld = nil
 	m.footprint.Apply(footprint.OnStart)
 	return nil
 }

@@ -148,7 +148,8 @@ func (l *Locker) inspectAll(ctx context.Context, names []string, seen map[string
 		resource, ok := backend.ResourceOf(l.opts.Prefix, name)
 		if _, twice := seen[name]; ok && !twice {
 			seen[name] = struct{}{}
-			resources, keys = append(resources, resource), append(keys, backend.NewKeys(l.opts.Prefix, resource))
+			resources = append(resources, resource)
+			keys = append(keys, backend.NewKeys(l.opts.Prefix, resource))
 		}
 	}
 	found := make([]Status, len(keys))
@@ -250,7 +251,8 @@ func (l *Locker) ForceRelease(ctx context.Context, resource string, fenceID int6
 // takeOver replaces the tenure with the given fence ID. It returns a *HeldError if there is
 // another tenure, or none.
 func (m *member) takeOver(ctx context.Context, fenceID int64) error {
-	l, resource := m.locker, m.lock.fence.Resource
+	l := m.locker
+	resource := m.lock.fence.Resource
 	m.attempts++
 	var reply backend.AcquireReply
 	err := l.withRetries(ctx, "force the release of", resource, func(ctx context.Context) (err error) {

@@ -204,7 +204,8 @@ func (o *Options) complete() (Options, error) {
 		c.Hooks = &Hooks{}
 	}
 	hooks := *c.Hooks
-	c.Hooks, c.Stores = &hooks, slices.Clone(c.Stores)
+	c.Hooks = &hooks
+	c.Stores = slices.Clone(c.Stores)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -289,7 +290,8 @@ func (t *terms) merge(a *AcquireOptions) error {
 		return invalid("AcquireOptions.MaxHold", "must not be negative")
 	}
 	if a.MaxHold > 0 {
-		t.MaxHold, t.FreeAtMaxHold = a.MaxHold, true
+		t.MaxHold = a.MaxHold
+		t.FreeAtMaxHold = true
 	}
 	if label := strings.TrimRight(a.Label, " "); label != "" {
 		t.label = label

@@ -120,7 +120,8 @@ func quorumClients(nodes []redis.UniversalClient) ([]*redis.Client, error) {
 		if first, twice := addrs[addr]; twice {
 			return nil, invalid(name, fmt.Sprintf("is the same server as nodes[%d], %s", first, addr))
 		}
-		addrs[addr], clients[i] = i, c
+		addrs[addr] = i
+		clients[i] = c
 	}
 	return clients, nil
 }

@@ -87,12 +87,14 @@ func (l *Locker) releaseOnce(ctx context.Context, all []releasing) {
 	defer mu.Unlock()
 	var inRedis []*releasing
 	for i := range all {
-		r, k := &all[i], all[i].lock
+		r := &all[i]
+		k := all[i].lock
 		if k.releaseState == releaseDone {
 			r.err = k.releaseErr
 			continue
 		}
-		r.first, k.releaseState = k.releaseState == releaseNotStarted, max(k.releaseState, releaseStarted)
+		r.first = k.releaseState == releaseNotStarted
+		k.releaseState = max(k.releaseState, releaseStarted)
 		r.lost = k.lease.Release(ErrReleased)
 		if r.lost == nil && k.lateAcquire == nil && l.waiters.PassOn(k.lease) {
 			k.releaseState = releaseDone
@@ -120,7 +122,8 @@ func (l *Locker) releaseBatch(ctx context.Context, batch []*releasing) error {
 
 func skipReleases(batch []*releasing, outage error) {
 	for _, r := range batch {
-		r.req, r.reply.Err = r.lock.lease.ReleaseRequest(), outage
+		r.req = r.lock.lease.ReleaseRequest()
+		r.reply.Err = outage
 	}
 }
 
@@ -164,7 +167,8 @@ func (l *Locker) detectLosses(ctx context.Context, batch []*releasing) {
 		gone := r.reply.Err == nil && r.reply.Reply != backend.Released
 		r.foundLoss = gone && r.lost == nil && r.lock.releaseState < releaseUncertain && !r.lock.lease.RanOut()
 		if r.foundLoss {
-			missing, refs = append(missing, r), append(refs, r.req.LockRef)
+			missing = append(missing, r)
+			refs = append(refs, r.req.LockRef)
 		}
 	}
 	if len(missing) == 0 {
@@ -179,7 +183,8 @@ func (l *Locker) detectLosses(ctx context.Context, batch []*releasing) {
 
 // finish turns the reply into the caller's error, and leaves a failed release to the background.
 func (r *releasing) finish() {
-	k, l := r.lock, r.lock.locker
+	k := r.lock
+	l := r.lock.locker
 	if k.lateAcquire != nil {
 		l.orphans.Recheck(*k.lateAcquire, r.req.KeepFor)
 	}
@@ -197,6 +202,7 @@ func (r *releasing) finish() {
 	l.waiters.Forget(k.lease)
 	r.err = cmp.Or(r.lost, err)
 	if r.err == nil || errors.Is(r.err, ErrLost) {
-		k.releaseState, k.releaseErr = releaseDone, r.err
+		k.releaseState = releaseDone
+		k.releaseErr = r.err
 	}
 }

@@ -83,7 +83,8 @@ func (r *failureRun) refusedFor(err error, now time.Duration) time.Duration {
 
 // backOff sleeps after a transient failure, or returns the error that ends the acquire.
 func (m *member) backOff(ctx context.Context, w *waitqueue.Waiter, run *failureRun, failure error) error {
-	l, err := m.locker, m.publicError(failure)
+	l := m.locker
+	err := m.publicError(failure)
 	run.failures++
 	if run.failures == 1 && ctx.Err() != nil {
 		return err // cut short, which is no sign of an outage
@@ -95,7 +96,8 @@ func (m *member) backOff(ctx context.Context, w *waitqueue.Waiter, run *failureR
 		run.clientClosed = 0
 	}
 	now := l.now().Mono
-	elapsed, refused := now-run.began, run.refusedFor(err, now)
+	elapsed := now - run.began
+	refused := run.refusedFor(err, now)
 	closed := run.clientClosed >= maxAttempts
 	tooLong := l.opts.MaxOutage > 0 && elapsed >= l.opts.MaxOutage
 	lockedOut := l.opts.MaxOutage == 0 && refused >= maxRefusedLogin

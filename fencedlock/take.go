@@ -39,7 +39,8 @@ func (a *acquisition) take(ctx context.Context) (*member, error) {
 // before the one that it waits for. Keeping only those cannot deadlock. If such a wait is long,
 // the set gives them back after all, and is more patient from then on.
 func (a *acquisition) takeAll(ctx context.Context) (*member, error) {
-	l, keep := a.locker, firstKeep
+	l := a.locker
+	keep := firstKeep
 	for waits := 0; ; waits++ {
 		a.beginStep()
 		blocker, err := a.ask(ctx)

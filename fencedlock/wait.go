@@ -62,7 +62,8 @@ func (m *member) queue(ctx context.Context) error {
 		}
 		return err
 	case outcome == waitqueue.Inherited:
-		m.req.Owner, m.lock.fence.ID = m.lock.lease.Ref().Owner, m.lock.lease.Grant().FenceID
+		m.req.Owner = m.lock.lease.Ref().Owner
+		m.lock.fence.ID = m.lock.lease.Grant().FenceID
 		m.lastHeld = nil
 		m.footprint.Apply(footprint.OnStart)
 		return nil
@@ -95,7 +96,8 @@ func (m *member) waitInRedis(ctx context.Context, w *waitqueue.Waiter) error {
 				return interruption(ctx)
 			}
 		case m.req.Label != m.lock.label: // of an inherited place; a new fence rewrites it
-			m.req.Label, m.req.MinFence = m.lock.label, reply.Grant.FenceID+1
+			m.req.Label = m.lock.label
+			m.req.MinFence = reply.Grant.FenceID + 1
 			m.lock.lease.SetOwner(m.req.Owner)
 		default:
 			if reply.Grant.FenceID == announced.FenceID {
@@ -110,7 +112,8 @@ func (m *member) waitInRedis(ctx context.Context, w *waitqueue.Waiter) error {
 // passPlace leaves the queue entry, and a lock that may have been granted to it, to the next
 // local waiter if there is one.
 func (m *member) passPlace(w *waitqueue.Waiter) {
-	orphans, o := m.locker.orphans, m.orphan()
+	orphans := m.locker.orphans
+	o := m.orphan()
 	p := &waitqueue.Place{Request: m.req, Unanswered: m.unanswered}
 	p.Release = func() {
 		orphans.Release(o)
@@ -119,7 +122,8 @@ func (m *member) passPlace(w *waitqueue.Waiter) {
 		}
 	}
 	if w.PassPlace(p) {
-		m.req.Entry, m.unanswered = nil, 0
+		m.req.Entry = nil
+		m.unanswered = 0
 		m.footprint.Apply(footprint.OnPassOn)
 	}
 }
@@ -134,7 +138,8 @@ func (m *member) takePlace(w *waitqueue.Waiter) {
 		m.locker.orphans.Recheck(m.orphan(), 0)
 	}
 	p.Request.TTL = m.req.TTL
-	m.req, m.unanswered = p.Request, p.Unanswered
+	m.req = p.Request
+	m.unanswered = p.Unanswered
 	m.footprint.Apply(footprint.OnEnqueue)
 	if p.Unanswered > 0 {
 		m.footprint.Apply(footprint.OnDoubt)

@@ -155,7 +155,8 @@ func Remaining(ctx context.Context) (left time.Duration, known bool) {
 			continue
 		}
 		if d := t.Lease.Remaining(); !known || d < left {
-			left, known = d, true
+			left = d
+			known = true
 		}
 	}
 	return left, known

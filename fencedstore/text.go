@@ -139,7 +139,8 @@ func unescape(s string) (string, bool) {
 			if hi < 0 || lo < 0 || plain(byte(hi<<4|lo)) {
 				return "", false
 			}
-			c, i = byte(hi<<4|lo), i+2
+			c = byte(hi<<4 | lo)
+			i = i + 2
 		} else if !plain(c) {
 			return "", false
 		}

@@ -144,12 +144,14 @@ func (r *report) checkOptionalFunctions(ctx context.Context, store *postgres.Sto
 // idle transactions by itself, but not those of other clients.
 func (r *report) checkPausedHolders(ctx context.Context, store *postgres.Store, pool *pgxpool.Pool) error {
 	const setLimit = "set idle_in_transaction_session_timeout for the role"
-	idleText, idleRemedy := noIdleLimit, setLimit+", or IdleTimeout in the program"
+	idleText := noIdleLimit
+	idleRemedy := setLimit + ", or IdleTimeout in the program"
 	if err := store.CheckEviction(ctx); errors.Is(err, postgres.ErrRights) {
 		text := fmt.Sprintf("a paused holder can delay its successor, and Go programs limit an idle transaction to %v: %v", postgres.DefaultIdleTimeout, err)
 		remedy := rehearsal.RemedyFor(err, runGrants)
 		r.add(inPostgres, fencedlock.Warning, "rights", strings.TrimSuffix(text, ": "+remedy), remedy)
-		idleText, idleRemedy = "psql and other jobs of fenced run have no idle limit, so a frozen job keeps its row locks", setLimit
+		idleText = "psql and other jobs of fenced run have no idle limit, so a frozen job keeps its row locks"
+		idleRemedy = setLimit
 	}
 	var unlimited bool // transaction_timeout is new in version 17
 	err := pool.QueryRow(ctx, `select current_setting('idle_in_transaction_session_timeout') = '0'

@@ -52,7 +52,8 @@ func newList(s *servers) *cobra.Command {
 		Use: "list [PREFIX]", Short: "List the held locks, sorted on a terminal",
 		Args: optionalPrefix, ValidArgsFunction: s.completeName,
 	}
-	l, interval := &lister{servers: s}, 2*time.Second
+	l := &lister{servers: s}
+	interval := 2 * time.Second
 	cmd.Flags().BoolVar(&l.asJSON, "json", false, "print one JSON object for each lock")
 	cmd.Flags().Var((*userinput.Duration)(&interval), "interval", "pause between the listings of --watch")
 	cmd.Flags().BoolVarP(&l.watch, "watch", "w", false, "list again and again; a terminal is redrawn, a pipe gets an empty line in between")

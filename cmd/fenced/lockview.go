@@ -66,9 +66,11 @@ func (s *servers) inspect(ctx context.Context, name string) (lockView, error) {
 }
 
 func (s *servers) withMarks(ctx context.Context, statuses []fencedlock.Status) ([]lockView, error) {
-	views, names := make([]lockView, len(statuses)), make([]string, len(statuses))
+	views := make([]lockView, len(statuses))
+	names := make([]string, len(statuses))
 	for i, status := range statuses {
-		views[i], names[i] = newLockView(status), status.Resource
+		views[i] = newLockView(status)
+		names[i] = status.Resource
 	}
 	if s.db == nil {
 		return views, nil
@@ -92,7 +94,8 @@ func age(since time.Time) milliseconds { return milliseconds(max(time.Since(sinc
 func newLockView(s fencedlock.Status) lockView {
 	v := lockView{Name: s.Resource, State: stateFree, Fence: s.FenceID, Holder: s.Label, TTL: milliseconds(s.TTL.Milliseconds()), Waiters: s.Queued}
 	if s.Held {
-		v.State, v.Age = stateHeld, age(s.Since)
+		v.State = stateHeld
+		v.Age = age(s.Since)
 	}
 	if s.Kept {
 		v.State = stateKept
@@ -149,9 +152,11 @@ func (t table) header() string {
 
 func (t table) rows(views []lockView) (lines []string) {
 	for _, v := range views {
-		mark, sessions := "-", "-"
+		mark := "-"
+		sessions := "-"
 		if v.Mark != nil {
-			mark, sessions = fmt.Sprint(v.Mark.ID), fmt.Sprint(len(v.Mark.Sessions))
+			mark = fmt.Sprint(v.Mark.ID)
+			sessions = fmt.Sprint(len(v.Mark.Sessions))
 		}
 		lines = append(lines, t.line(escape(v.Name), v.State, v.Fence, v.Age, v.TTL, v.Waiters, mark, sessions, cmp.Or(v.Holder, "-")))
 		for _, note := range v.Notes {
@@ -218,7 +223,8 @@ func markDetails(m markView) []string {
 		}
 		since := ", open for "
 		if s.User != "" { // MySQL tells only when the state began
-			text, since = fmt.Sprintf("connection %d, user %q at %s, %s", s.PID, s.User, s.Host, s.State), " for "
+			text = fmt.Sprintf("connection %d, user %q at %s, %s", s.PID, s.User, s.Host, s.State)
+			since = " for "
 		}
 		if !s.Since.IsZero() {
 			text += since + age(s.Since).String()

@@ -31,12 +31,14 @@ func newMigrationScript(s *servers) *cobra.Command {
 	annotate := cmd.Flags().Bool("sql-migrate", false, "add the annotations that rubenv/sql-migrate needs")
 	dialect := cmd.Flags().String("dialect", "", "`name` of the database: postgres, mysql or mariadb (default mysql with --mysql, otherwise postgres)")
 	cmd.RunE = func(*cobra.Command, []string) error {
-		script, annotated := migrations.UpSQL, migrations.SQLMigrateScript
+		script := migrations.UpSQL
+		annotated := migrations.SQLMigrateScript
 		switch name := strings.ToLower(strings.TrimSpace(*dialect)); {
 		case name == "" && s.mysqlURL != "" && s.postgresURL != "":
 			return errTwoDatabases
 		case name == "mysql", name == "mariadb", name == "" && s.mysqlURL != "":
-			script, annotated = mysqlmigrations.UpSQL, mysqlmigrations.SQLMigrateScript
+			script = mysqlmigrations.UpSQL
+			annotated = mysqlmigrations.SQLMigrateScript
 		case name != "" && name != "postgres" && name != "postgresql":
 			return errors.New("--dialect must be postgres, mysql or mariadb")
 		}

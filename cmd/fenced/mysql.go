@@ -193,7 +193,11 @@ func mysqlConfig(address string) (*mysqldriver.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	config.User, config.Passwd, config.Net, config.Addr, config.DBName = a.User, a.Password, a.Net, a.Addr, a.Database
+	config.User = a.User
+	config.Passwd = a.Password
+	config.Net = a.Net
+	config.Addr = a.Addr
+	config.DBName = a.Database
 	config.Timeout = cmp.Or(config.Timeout, connectTimeout)
 	config.Logger = &mysqldriver.NopLogger{} // its failures also come back as errors
 	config.AllowFallbackToPlaintext = config.AllowFallbackToPlaintext || a.TLS.Mode == userinput.TLSPreferred

@@ -44,7 +44,8 @@ func newEvict(s *servers) *cobra.Command {
 	}
 	confirm := addConfirmation(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		ctx, name := cmd.Context(), args[0]
+		ctx := cmd.Context()
+		name := args[0]
 		if err := s.connectDatabase(ctx); err != nil {
 			return err
 		}
@@ -76,7 +77,8 @@ func newEvict(s *servers) *cobra.Command {
 
 func newRaise(s *servers) *cobra.Command {
 	cmd := &cobra.Command{Use: "raise", Short: "Make all issued fences stale, after the database was restored", Long: raiseHelp, Args: cobra.NoArgs}
-	to, confirm := cmd.Flags().Int64("to", 0, "the new mark, as an `ID`, for fences that do not come from a clock"), addConfirmation(cmd)
+	to := cmd.Flags().Int64("to", 0, "the new mark, as an `ID`, for fences that do not come from a clock")
+	confirm := addConfirmation(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := s.connectDatabase(cmd.Context()); err != nil {
 			return err
@@ -114,7 +116,8 @@ func newRaise(s *servers) *cobra.Command {
 
 func newForget(s *servers) *cobra.Command {
 	cmd := &cobra.Command{Use: "forget", Short: "Delete the marks of names that are no longer used", Args: cobra.NoArgs}
-	olderThan, confirm := 30*24*time.Hour, addConfirmation(cmd)
+	olderThan := 30 * 24 * time.Hour
+	confirm := addConfirmation(cmd)
 	cmd.Flags().Var((*userinput.Duration)(&olderThan), "older-than", "age of the last claim, at least 1h")
 	oneCounter := cmd.Flags().Bool("one-counter", false, "all fences come from one counter, not from clocks")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -147,10 +150,12 @@ func newRelease(s *servers) *cobra.Command {
 		Use: "release NAME --fence ID", Short: "Take a lock away from a holder that hangs", Long: releaseHelp,
 		Args: oneName, ValidArgsFunction: s.completeName,
 	}
-	id, confirm := cmd.Flags().Int64("fence", 0, "the holder's fence `ID`, from fenced status"), addConfirmation(cmd)
+	id := cmd.Flags().Int64("fence", 0, "the holder's fence `ID`, from fenced status")
+	confirm := addConfirmation(cmd)
 	atOnce := cmd.Flags().Bool("now", false, "do not let fenced run end its job first")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		ctx, name := cmd.Context(), args[0]
+		ctx := cmd.Context()
+		name := args[0]
 		if *id <= 0 {
 			return errors.New("--fence needs the ID that fenced status shows")
 		}

@@ -37,7 +37,8 @@ func splitAddresses(flags []string) []string {
 	}
 	addrs := strings.Fields(all)
 	if n := len(addrs); n > 1 && strings.ContainsAny(addrs[0][:1], `"'`) && strings.Count(all, addrs[0][:1]) == 2 { // a quoted list
-		addrs[0], addrs[n-1] = addrs[0][1:], strings.TrimSuffix(addrs[n-1], addrs[0][:1])
+		addrs[0] = addrs[0][1:]
+		addrs[n-1] = strings.TrimSuffix(addrs[n-1], addrs[0][:1])
 	}
 	return addrs
 }

@@ -56,7 +56,8 @@ func (s *servers) rehearsalConfig() (config rehearsal.Config, err error) {
 	if s.mysqlURL != "" {
 		return config, errors.New("rehearse supports Postgres only, not --mysql; to rehearse Redis alone, write FENCED_MYSQL= fenced rehearse")
 	}
-	config.Quorum, config.Lock = s.redis.quorum, s.lockOptions
+	config.Quorum = s.redis.quorum
+	config.Lock = s.lockOptions
 	config.OpenRedis = func(ctx context.Context, wrap func(net.Conn) net.Conn) ([]redis.UniversalClient, error) {
 		flags := s.redis
 		flags.wrap = wrap

@@ -126,14 +126,17 @@ func (f *runFlags) check(s *servers, name string) error {
 // config completes the flags with the servers of s.
 func (f *runFlags) config(s *servers, name string) runner.Config {
 	c := f.Config
-	c.Name, c.TTL, c.PostgresURL = name, s.lockOptions.TTL, s.postgresURL
+	c.Name = name
+	c.TTL = s.lockOptions.TTL
+	c.PostgresURL = s.postgresURL
 	c.Connect = func(ctx context.Context, hooks *fencedlock.Hooks) (runner.Servers, error) {
 		s.lockOptions.Hooks = hooks
 		s.lockOptions.Logger = slog.New(&terseLog{Handler: stderrLogger().Handler(), printed: map[string]time.Time{}})
 		err := s.connect(ctx)
 		connected := runner.Servers{Locker: s.locker, Runs: s.runs(name), Pool: s.pool, Postgres: s.postgres}
 		if s.db != nil {
-			connected.Verify, connected.CloseIdle = s.db.verify, s.db.closeIdle
+			connected.Verify = s.db.verify
+			connected.CloseIdle = s.db.closeIdle
 		}
 		return connected, err
 	}

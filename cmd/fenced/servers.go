@@ -112,7 +112,8 @@ func (s *servers) openLegacy(ctx context.Context) ([]redis.UniversalClient, erro
 		return s.clients, nil
 	}
 	flags := s.redis
-	flags.addrs, flags.quorum = s.legacyAddrs, len(splitAddresses(s.legacyAddrs)) > 1
+	flags.addrs = s.legacyAddrs
+	flags.quorum = len(splitAddresses(s.legacyAddrs)) > 1
 	return s.open(ctx, flags, "--legacy-redis")
 }
 

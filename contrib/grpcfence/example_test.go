@@ -38,7 +38,8 @@ func Example() {
 			panic(err)
 		}
 	}
-	ctx, store := context.Background(), memstore.New()
+	ctx := context.Background()
+	store := memstore.New()
 	server := grpc.NewServer(grpcfence.ServerOptions(nil)...)
 	pb.RegisterTestServiceServer(server, ledger{store: store})
 	check(grpcfence.RegisterClaimService(server, []fencedstore.Claimer{store}, nil, func(_ context.Context, resource string) error {

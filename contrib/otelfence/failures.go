@@ -49,7 +49,8 @@ func (t *Telemetry) callerGaveUp(ctx context.Context, k *lockState, resource str
 	case !k.interrupted:
 		return false
 	}
-	group, unavailable := t.groupOf(resource), errors.Is(err, fencedlock.ErrUnavailable)
+	group := t.groupOf(resource)
+	unavailable := errors.Is(err, fencedlock.ErrUnavailable)
 	if unavailable && t.lastEvents.at(eventKey{event: t.requestFailures.event, group: group}).After(k.began) {
 		return false
 	}
@@ -67,7 +68,8 @@ func (t *Telemetry) acquireFailed(ctx context.Context, resource string, err erro
 	if k == nil {
 		k = &lockState{began: time.Now()}
 	}
-	f, took := fencedstore.Fence{Resource: resource}, time.Since(k.began)
+	f := fencedstore.Fence{Resource: resource}
+	took := time.Since(k.began)
 	excused := k.interrupted
 	switch {
 	case errors.Is(err, fencedlock.ErrHeld):

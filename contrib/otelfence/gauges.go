@@ -103,7 +103,8 @@ func (l *lastEvents) collect() map[eventKey]time.Time {
 	defer l.mu.Unlock()
 	if l.uncollected != nil {
 		close(l.uncollected)
-		l.uncollected, l.collected = nil, time.Now()
+		l.uncollected = nil
+		l.collected = time.Now()
 	}
 	return maps.Clone(l.times)
 }
@@ -117,7 +118,9 @@ type gauges struct {
 
 // createGauges registers callbacks for good, because a job's last export may follow Close.
 func (t *Telemetry) createGauges(meter metric.Meter, longHold time.Duration) error {
-	t.waits.open, t.holds.open, t.lastEvents.times = map[phaseKey]*list.List{}, map[phaseKey]*list.List{}, map[eventKey]time.Time{}
+	t.waits.open = map[phaseKey]*list.List{}
+	t.holds.open = map[phaseKey]*list.List{}
+	t.lastEvents.times = map[eventKey]time.Time{}
 	t.blockers.open = map[phaseKey]*list.List{}
 	waiters, failed := meter.Int64ObservableUpDownCounter("fenced.lock.waiters", metric.WithDescription("Locks that are being acquired."), metric.WithUnit("{lock}"))
 	seconds := func(name, help string) metric.Float64ObservableGauge {
@@ -136,7 +139,8 @@ func (t *Telemetry) createGauges(meter metric.Meter, longHold time.Duration) err
 		o.ObserveFloat64(threshold, longHold.Seconds())
 		for _, group := range t.allGroups() {
 			for _, election := range []bool{false, true} {
-				key, labels := phaseKey{group, election}, groupLabels(group, electionKey.Bool(election))
+				key := phaseKey{group, election}
+				labels := groupLabels(group, electionKey.Bool(election))
 				count, _ := t.waits.read(key)
 				_, waited := t.blockers.read(key)
 				_, held := t.holds.read(key)

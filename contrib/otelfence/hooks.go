@@ -112,7 +112,8 @@ func (t *Telemetry) blocked(ctx context.Context, _ string) (done func()) {
 
 func (t *Telemetry) interrupted(ctx context.Context, _ string, pending time.Duration) {
 	if k := t.lockOf(ctx); k != nil {
-		k.interrupted, k.pending = true, pending
+		k.interrupted = true
+		k.pending = pending
 	}
 }
 

@@ -48,7 +48,8 @@ func (t *Telemetry) beginHold(ctx context.Context, k *lockState, f fencedstore.F
 	if k.ended {
 		return
 	}
-	k.span, k.acquired = t.startLockSpan(ctx, holdSpan, 0, f), time.Now()
+	k.span = t.startLockSpan(ctx, holdSpan, 0, f)
+	k.acquired = time.Now()
 	if !k.wait.Expiring {
 		k.untrack = t.holds.begin(phaseKey{t.groupOf(f.Resource), k.wait.Election}, k.acquired)
 	}

@@ -97,7 +97,8 @@ func (t *Telemetry) working(ctx, parent context.Context) context.Context {
 	k := t.lockOf(ctx)
 	t.beginWork(k)
 	hold := k.holdSpan()
-	current, caller := trace.SpanContextFromContext(parent), trace.SpanContextFromContext(ctx)
+	current := trace.SpanContextFromContext(parent)
+	caller := trace.SpanContextFromContext(ctx)
 	switch {
 	case hold == nil, current.IsValid() && !current.Equal(caller):
 		return parent

@@ -161,7 +161,8 @@ func ExampleServer_Expire() {
 func ExampleServer_Steal() {
 	t := &test{}
 	defer t.end()
-	server, store := locktest.Start(t), memstore.New()
+	server := locktest.Start(t)
+	store := memstore.New()
 	locker := server.Locker(t, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
 	err := locker.Do(t.Context(), "invoices", nil, func(ctx context.Context, f fencedstore.Fence) error {
 		successor := server.Steal(t, "invoices")

@@ -101,7 +101,8 @@ func (f *Faults) FailNext(n int, err error) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.fail, f.failErr = n, err
+	f.fail = n
+	f.failErr = err
 }
 
 // LoseReply lets the next n commands run, but loses their answers: the caller gets
@@ -125,7 +126,10 @@ func (f *Faults) Delay(d time.Duration) {
 func (f *Faults) Heal() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.fail, f.failErr, f.lose, f.delay = 0, nil, 0, 0
+	f.fail = 0
+	f.failErr = nil
+	f.lose = 0
+	f.delay = 0
 }
 
 // Injected returns how many commands have failed or lost their reply so far.
@@ -284,7 +288,8 @@ func wait(ctx context.Context, d time.Duration) error {
 	}
 	err := error(nil)
 	if end, ok := ctx.Deadline(); ok && time.Until(end) < d {
-		d, err = time.Until(end), context.DeadlineExceeded
+		d = time.Until(end)
+		err = context.DeadlineExceeded
 	}
 	t := time.NewTimer(d)
 	defer t.Stop()

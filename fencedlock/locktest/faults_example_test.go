@@ -16,7 +16,8 @@ import (
 func ExampleNewFaults() {
 	t := &test{}
 	defer t.end()
-	server, faults := locktest.Start(t), locktest.NewFaults()
+	server := locktest.Start(t)
+	faults := locktest.NewFaults()
 	locker := server.Locker(t, nil, faults)
 	lock, err := locker.Acquire(t.Context(), "invoices", nil)
 	if err != nil {
@@ -36,7 +37,8 @@ func ExampleNewFaults() {
 func ExampleFaults_Only() {
 	t := &test{}
 	defer t.end()
-	server, faults := locktest.Start(t), locktest.NewFaults()
+	server := locktest.Start(t)
+	faults := locktest.NewFaults()
 	rdb := server.Client(t, faults)
 
 	faults.Only("get").FailNext(1, nil)
@@ -51,7 +53,8 @@ func ExampleFaults_Only() {
 func ExampleFaults_FailNext() {
 	t := &test{}
 	defer t.end()
-	server, faults := locktest.Start(t), locktest.NewFaults()
+	server := locktest.Start(t)
+	faults := locktest.NewFaults()
 	rdb := server.Client(t, faults)
 
 	faults.FailNext(2, errors.New("broken"))
@@ -68,7 +71,8 @@ func ExampleFaults_FailNext() {
 func ExampleServerError() {
 	t := &test{}
 	defer t.end()
-	server, faults := locktest.Start(t), locktest.NewFaults()
+	server := locktest.Start(t)
+	faults := locktest.NewFaults()
 	locker := server.Locker(t, nil, faults)
 
 	faults.Only(locktest.Acquire).FailNext(1, locktest.ServerError("READONLY You can't write against a read only replica."))
@@ -81,7 +85,8 @@ func ExampleServerError() {
 func ExampleFaults_Delay() {
 	t := &test{}
 	defer t.end()
-	server, faults := locktest.Start(t), locktest.NewFaults()
+	server := locktest.Start(t)
+	faults := locktest.NewFaults()
 	locker := server.Locker(t, nil, faults)
 
 	faults.Delay(time.Minute)
@@ -95,7 +100,8 @@ func ExampleFaults_Delay() {
 func ExampleFaults_Heal() {
 	t := &test{}
 	defer t.end()
-	server, faults := locktest.Start(t), locktest.NewFaults()
+	server := locktest.Start(t)
+	faults := locktest.NewFaults()
 	rdb := server.Client(t, faults)
 
 	faults.FailNext(1000, nil)
@@ -111,7 +117,8 @@ func ExampleFaults_Heal() {
 func ExampleFaults_Injected() {
 	t := &test{}
 	defer t.end()
-	server, faults := locktest.Start(t), locktest.NewFaults()
+	server := locktest.Start(t)
+	faults := locktest.NewFaults()
 	locker := server.Locker(t, nil, faults)
 
 	faults.Only(locktest.Release).LoseReply(1)

@@ -94,7 +94,8 @@ func (s *Server) Held(resource string) bool { return len(s.locks(resource)) > 0 
 // prefix. The holder learns of it at its next renewal. Expire reports whether
 // there was a lock. It may take half a second, as [Server.Steal] does.
 func (s *Server) Expire(resource string) bool {
-	expired, locks := false, s.locks(resource)
+	expired := false
+	locks := s.locks(resource)
 	s.endLocks(locks, func() {
 		for _, key := range locks {
 			expired = s.mini.Del(key) || expired

@@ -110,7 +110,8 @@ func (a access) applyMode(f *os.File, now access) error {
 	if want := a.acl.withMode(a.mode); !slices.Equal(want, now.acl) {
 		err := writeACL(f, want)
 		if errors.Is(err, syscall.EINVAL) { // without its entries, the mask would go to the group
-			a.mode, err = a.mode&^0o070, writeACL(f, nil)
+			a.mode = a.mode &^ 0o070
+			err = writeACL(f, nil)
 		}
 		if err != nil {
 			return err
@@ -129,7 +130,8 @@ func (a access) sharedLike(parent access) access {
 	}
 	a.uid = parent.uid
 	if parent.mode&0o020 != 0 {
-		a.gid, a.acl = parent.gid, parent.acl
+		a.gid = parent.gid
+		a.acl = parent.acl
 		a.mode |= parent.mode & 0o070
 	}
 	if parent.mode&0o002 != 0 {

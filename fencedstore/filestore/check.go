@@ -111,7 +111,8 @@ func findMount(mountinfo, path string) (found mount) {
 		}
 		at := strings.TrimSuffix(unescape.Replace(place[4]), "/") + "/"
 		if strings.HasPrefix(path+"/", at) && len(at) >= longest {
-			found, longest = mount{fsType: system[0], options: strings.Split(system[2], ",")}, len(at)
+			found = mount{fsType: system[0], options: strings.Split(system[2], ",")}
+			longest = len(at)
 		}
 	}
 	return found

@@ -129,11 +129,14 @@ func preserve(markFile string) {
 	if err != nil || !info.Mode().IsRegular() {
 		return
 	}
-	now, node := time.Now(), inodeOf(info)
+	now := time.Now()
+	node := inodeOf(info)
 	isOld := info.ModTime().Before(now.Add(markLife/2)) || node.accessed.Before(now) || now.Sub(node.changed) > time.Hour
 	if info.Size() == 0 {
 		if f, err := openWrite(markFile); err == nil {
-			_, _, isOld = f.Truncate(1), f.Close(), true
+			_ = f.Truncate(1)
+			_ = f.Close()
+			isOld = true
 		}
 	}
 	if isOld && setTimes(markFile, now.Add(markLife)) != nil && info.ModTime().Before(now) {

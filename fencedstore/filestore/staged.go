@@ -151,7 +151,8 @@ func (f *stagedFile) seal(t *target, path []access) (err error) {
 	}
 	a := f.final
 	if f.hidden {
-		a.mode, a.acl = a.mode&0o700, nil
+		a.mode = a.mode & 0o700
+		a.acl = nil
 	}
 	if err := a.apply(f.file); err != nil {
 		return err
@@ -206,6 +207,7 @@ func (w *writer) Write(p []byte) (n int, _ error) {
 func (w *writer) close() (written int64, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	err, w.err = w.err, fs.ErrClosed
+	err = w.err
+	w.err = fs.ErrClosed
 	return w.written, err
 }

@@ -46,9 +46,11 @@ func checkFileSystem(dir string) error {
 // openAt opens name in dir, or an absolute name if dir is nil. Unlike os.Root it follows no
 // symbolic link: one that stays inside the root could still lead to the records.
 func openAt(dir *os.File, name string, flags int, perm fs.FileMode) (*os.File, error) {
-	dirfd, path := atFDCWD, name
+	dirfd := atFDCWD
+	path := name
 	if dir != nil {
-		dirfd, path = int(dir.Fd()), dir.Name()+"/"+name
+		dirfd = int(dir.Fd())
+		path = dir.Name() + "/" + name
 	}
 	var fd int
 	err := retryEINTR(func() (err error) {
@@ -89,7 +91,9 @@ func createUnnamed(dir *os.File, perm fs.FileMode) (*os.File, error) {
 
 // linkUnnamed gives a name to the result of createUnnamed. It needs /proc.
 func linkUnnamed(f *os.File, path string) error {
-	cwd, from, to := atFDCWD, cString(procPath(f)), cString(path)
+	cwd := atFDCWD
+	from := cString(procPath(f))
+	to := cString(path)
 	return retryEINTR(func() error {
 		_, _, errno := syscall.Syscall6(syscall.SYS_LINKAT,
 			uintptr(cwd), uintptr(unsafe.Pointer(from)), uintptr(cwd), uintptr(unsafe.Pointer(to)), atSymlinkFollow, 0)

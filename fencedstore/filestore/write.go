@@ -114,7 +114,10 @@ func (s *Store) Remove(ctx context.Context, f fencedstore.Fence, name string) (e
 		if err != nil {
 			return err
 		}
-		defer func() { _, _ = temp.Close(), os.Remove(temp.Name()) }()
+		defer func() {
+			_ = temp.Close()
+			_ = os.Remove(temp.Name())
+		}()
 		s.step("staged")
 		if err := renameAt(t.dir, t.base, temp.Name()); err != nil { // onto a file, so a directory cannot move
 			return renameOutcome(err)

@@ -34,7 +34,8 @@ func NewClientWith(client *http.Client, opts *ClientOptions, origins ...string) 
 		return nil, err
 	}
 	t.timeout = c.Timeout
-	c.Transport, c.Timeout = t, 0
+	c.Transport = t
+	c.Timeout = 0
 	return &c, nil
 }
 

@@ -90,7 +90,9 @@ func (r *response) WriteHeader(status int) {
 // start holds the status and the header, unless the response has already begun.
 func (r *response) start(status int) {
 	if r.state == unstarted {
-		r.state, r.status, r.header = held, status, r.Header().Clone()
+		r.state = held
+		r.status = status
+		r.header = r.Header().Clone()
 		r.room = bodyLimit(status, r.header)
 	}
 	if r.returned { // nobody would send it later
@@ -247,7 +249,8 @@ func (r *response) serve(next http.Handler, req *http.Request) {
 		if r.state == sent { // if next has panicked, whoever recovers ends the response as complete
 			_ = r.release()
 		}
-		r.returned, r.body = true, nil
+		r.returned = true
+		r.body = nil
 		if r.state == held { // next has panicked, and whoever recovers may answer
 			r.state = unstarted
 		}

@@ -62,7 +62,8 @@ func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error {
 }
 
 func (st *state) claim(f fencedstore.Fence) error {
-	newest, claim := st.marks[f.Resource], markOf(f)
+	newest := st.marks[f.Resource]
+	claim := markOf(f)
 	switch {
 	case claim.id < newest.id:
 		return &fencedstore.StaleError{Fence: f, Newest: newest.id}
@@ -76,7 +77,8 @@ func (st *state) claim(f fencedstore.Fence) error {
 // guard returns nil when f is its resource's newest claim. It never raises the
 // mark.
 func (st *state) guard(f fencedstore.Fence) error {
-	newest, shown := st.marks[f.Resource], markOf(f)
+	newest := st.marks[f.Resource]
+	shown := markOf(f)
 	switch {
 	case shown.id < newest.id:
 		return &fencedstore.StaleError{Fence: f, Newest: newest.id}

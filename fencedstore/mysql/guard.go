@@ -70,10 +70,13 @@ func (t *tx) readMarks(ctx context.Context, fences []fencedstore.Fence, lock boo
 	for first := 0; first < len(fences); first += maxUnion {
 		var selects []string
 		for i := first; i < min(first+maxUnion, len(fences)); i++ {
-			tagging, locking := "0", ""
+			tagging := "0"
+			locking := ""
 			if lock {
 				tag := t.tables.tag(fences[i].Resource, "CONNECTION_ID()")
-				t.tags, tagging, locking = append(t.tags, tag), "GET_LOCK("+tag+", 0)", " LOCK IN SHARE MODE"
+				t.tags = append(t.tags, tag)
+				tagging = "GET_LOCK(" + tag + ", 0)"
+				locking = " LOCK IN SHARE MODE"
 			}
 			selects = append(selects, fmt.Sprintf("(SELECT %d, fence_id, HEX(holder), %s, %s FROM %s WHERE resource = %s%s)",
 				i, tagging, sessionColumns, t.tables.marks, literal(fences[i].Resource), locking))

@@ -36,7 +36,8 @@ func (t *tx) catchUp(ctx context.Context) error {
 	if err == nil {
 		err = t.lockMarks(ctx, applicable)
 	}
-	t.unseen, t.postponed = nil, nil
+	t.unseen = nil
+	t.postponed = nil
 	return t.wrapLateError(ctx, first, err)
 }
 

@@ -59,7 +59,8 @@ func (e Eviction) LogValue() slog.Value {
 func (opts *Options) withDefaults() (Options, error) {
 	o := *cmp.Or(opts, &Options{})
 	err := cmp.Or(pkg.CheckDuration("LockTimeout", o.LockTimeout), pkg.CheckDuration("EvictAfter", o.EvictAfter))
-	o.LockTimeout, o.EvictAfter = cmp.Or(o.LockTimeout, DefaultLockTimeout), cmp.Or(o.EvictAfter, DefaultEvictAfter)
+	o.LockTimeout = cmp.Or(o.LockTimeout, DefaultLockTimeout)
+	o.EvictAfter = cmp.Or(o.EvictAfter, DefaultEvictAfter)
 	return o, err
 }
 

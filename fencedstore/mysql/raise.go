@@ -33,7 +33,8 @@ func (s *SQLStore) Raise(ctx context.Context, id int64) (int64, error) {
 		for after, more := "", true; err == nil && more; {
 			var n int64
 			n, after, err = c.raisePage(ctx, id, after)
-			lifted, more = lifted+n, after != ""
+			lifted = lifted + n
+			more = after != ""
 		}
 		return lifted, err
 	})

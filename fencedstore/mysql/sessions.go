@@ -33,7 +33,8 @@ type process struct {
 // every query of that table while some statement has an emoji or a binary argument.
 func (c *conn) processes(ctx context.Context) ([]process, error) {
 	rows, err := c.QueryAll(ctx, "SHOW PROCESSLIST") // Id, User, Host, db, Command, Time, State, Info
-	list, now := make([]process, len(rows)), time.Now().Truncate(time.Second)
+	list := make([]process, len(rows))
+	now := time.Now().Truncate(time.Second)
 	for i, row := range rows {
 		since := now.Add(-time.Duration(number(row[5])) * time.Second)
 		list[i] = process{Session{PID: number(row[0]), State: row[4], Since: since, User: row[1], Host: row[2]}, row[7]}

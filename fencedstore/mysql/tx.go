@@ -89,7 +89,8 @@ func (t *tx) settle(ctx context.Context) error {
 	open, err := inTransaction(ctx, t.conn.Conn)
 	switch {
 	case open:
-		t.inDoubt, t.cause = false, nil
+		t.inDoubt = false
+		t.cause = nil
 		return nil
 	case err != nil: // the connection is lost, which an earlier answer did not cause
 		if _, answered := errors.AsType[*mysqldriver.MySQLError](t.cause); answered {
@@ -167,7 +168,8 @@ func (t *tx) restoreSession() {
 	if t.idleLimit > 0 {
 		t.runOrDiscard("SET @@wait_timeout = @fenced_wait")
 	}
-	t.tags, t.idleLimit = nil, 0
+	t.tags = nil
+	t.idleLimit = 0
 }
 
 func (t *tx) runOrDiscard(query string) {

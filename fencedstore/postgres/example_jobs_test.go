@@ -15,7 +15,8 @@ import (
 
 // Every replica asks each month; one of them bills.
 func ExampleRunOnce() {
-	ctx, pool := context.Background(), new(pgxpool.Pool) // from pgxpool.New
+	ctx := context.Background()
+	pool := new(pgxpool.Pool) // from pgxpool.New
 	ran, err := fencedpg.RunOnce(ctx, pool, "billing/2026-12", func(tx pgx.Tx) error {
 		_, err := tx.Exec(ctx, "insert into invoices select '2026-12', id, usage from accounts")
 		return err
@@ -35,7 +36,8 @@ func ExampleRunOnce() {
 // A worker takes jobs, works for as long as its lease lasts, and finishes each in
 // the transaction that writes its results.
 func ExampleQueue() {
-	ctx, pool := context.Background(), new(pgxpool.Pool) // from pgxpool.New
+	ctx := context.Background()
+	pool := new(pgxpool.Pool) // from pgxpool.New
 	queue, err := fencedpg.NewQueue(pool, pgx.Identifier{"jobs"}, &fencedpg.QueueOptions{MaxAttempts: 5})
 	if err != nil {
 		log.Fatal(err)

@@ -21,7 +21,8 @@ import (
 // A holder claims its fence, and then works under the guard of it. f comes from
 // a lock: fencedlock.Lock.Fence.
 func Example() {
-	ctx, f := context.Background(), fencedstore.Fence{}
+	ctx := context.Background()
+	f := fencedstore.Fence{}
 	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
 	if err != nil {
 		log.Fatal(err)

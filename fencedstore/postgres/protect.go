@@ -193,7 +193,8 @@ func Unprotect(ctx context.Context, db Execer, table string, opts *ProtectOption
 // resolve checks the arguments that all calls with ProtectOptions have, and fills in the defaults.
 func (opts *ProtectOptions) resolve(db Execer, table string) (p pgsql.Protection, wait time.Duration, err error) {
 	if opts != nil {
-		p, wait = pgsql.Protection{WarnOnly: opts.WarnOnly, Always: opts.Always, ExemptInserts: opts.ExemptInserts}, opts.LockTimeout
+		p = pgsql.Protection{WarnOnly: opts.WarnOnly, Always: opts.Always, ExemptInserts: opts.ExemptInserts}
+		wait = opts.LockTimeout
 	}
 	switch wait = cmp.Or(wait, DefaultProtectTimeout); {
 	case guard.IsNil(db):

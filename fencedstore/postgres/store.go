@@ -110,7 +110,8 @@ func (opts *Options) withDefaults() (Options, error) {
 	if err != nil {
 		return Options{}, err
 	}
-	c.LockTimeout, c.EvictAfter = cmp.Or(c.LockTimeout, DefaultLockTimeout), cmp.Or(c.EvictAfter, DefaultEvictAfter)
+	c.LockTimeout = cmp.Or(c.LockTimeout, DefaultLockTimeout)
+	c.EvictAfter = cmp.Or(c.EvictAfter, DefaultEvictAfter)
 	if c.ClaimDB != nil && guard.IsNil(c.ClaimDB) {
 		return Options{}, pkg.Invalid("ClaimDB", "is a nil pointer")
 	}

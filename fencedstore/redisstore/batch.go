@@ -32,7 +32,8 @@ func newBatch(cmds []redis.Cmder, prefix string) (*batch, error) {
 
 // add returns an error whose text completes a sentence about cmd.
 func (b *batch) add(cmd redis.Cmder, prefix string) error {
-	name, words := cmd.Name(), cmd.Args()
+	name := cmd.Name()
+	words := cmd.Args()
 	spec, err := checkCommand(name, words)
 	if err != nil {
 		return err
@@ -58,7 +59,8 @@ func (b *batch) add(cmd redis.Cmder, prefix string) error {
 	for _, part := range parts {
 		b.args = append(append(b.args, len(part), name), part[1:]...)
 	}
-	b.parts, b.grows = append(b.parts, len(parts)), b.grows || spec.grows
+	b.parts = append(b.parts, len(parts))
+	b.grows = b.grows || spec.grows
 	return err
 }
 

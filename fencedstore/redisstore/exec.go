@@ -70,12 +70,14 @@ func (s *Store) sendBatch(ctx context.Context, d *delivery, l lane, fences txgua
 	keys := make([]string, 0, len(fences.All)+len(b.keys)+1)
 	marks := make([]any, 0, len(fences.All))
 	for _, f := range fences.All {
-		keys, marks = append(keys, s.markKey(f.Resource)), append(marks, formatMark(f))
+		keys = append(keys, s.markKey(f.Resource))
+		marks = append(marks, formatMark(f))
 	}
 	keys = append(keys, b.keys...)
 	var ttl int64
 	if expiring {
-		keys, ttl = append(keys, s.repliesKey(keys[0], l)), s.receiptTTL.Milliseconds()
+		keys = append(keys, s.repliesKey(keys[0], l))
+		ttl = s.receiptTTL.Milliseconds()
 	}
 	settings := []any{l.id, l.seq, ttl, b.grows, !s.continueOnError, len(fences.All), fences.Required()}
 	return execScript.run(ctx, s.client, d, keys, settings, marks, b.args)

@@ -132,7 +132,8 @@ func (m *markSearch) run(ctx context.Context) error {
 	var cursor uint64
 	if from := m.store.forgetFrom.Swap(nil); from != nil {
 		if i := slices.IndexFunc(primaries, func(p primary) bool { return p.addr == from.addr }); i >= 0 {
-			primaries, cursor = slices.Concat(primaries[i:], primaries[:i+1]), from.cursor
+			primaries = slices.Concat(primaries[i:], primaries[:i+1])
+			cursor = from.cursor
 		}
 	}
 	for _, p := range primaries {

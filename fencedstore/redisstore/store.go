@@ -86,7 +86,8 @@ func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error {
 	if err := pkg.CheckCall(ctx, "claim", f); err != nil {
 		return err
 	}
-	d, done := &delivery{op: "claim", fence: f}, make(chan error, 1)
+	d := &delivery{op: "claim", fence: f}
+	done := make(chan error, 1)
 	go func() { done <- s.claim(ctx, d, f) }() // by default go-redis ignores ctx while it waits for a reply
 	select {
 	case err := <-done:
@@ -97,7 +98,8 @@ func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error {
 }
 
 func (s *Store) claim(ctx context.Context, d *delivery, f fencedstore.Fence) error {
-	key, mark := s.markKey(f.Resource), formatMark(f)
+	key := s.markKey(f.Resource)
+	mark := formatMark(f)
 	var (
 		floorKey string
 		reply    any

@@ -56,7 +56,8 @@ func NewSplitCall(ctx context.Context, isThere func(fencedstore.Claimer) bool) (
 		if i < len(outer) && (t.Lease == nil || isThere == nil || !slices.ContainsFunc(t.Lease.Stores(), isThere)) {
 			item += outerFlag
 		}
-		items, c.fences = append(items, item), append(c.fences, t.Fence)
+		items = append(items, item)
+		c.fences = append(c.fences, t.Fence)
 	}
 	var err error
 	if c.values, err = split(items); err != nil {

@@ -30,7 +30,8 @@ var ErrSnapshotExpired = errors.New("s3compat: the snapshot has expired")
 func (s *Store) FS(ctx context.Context, resource string) (fs.FS, error) {
 	snap := &snapshot{ctx: ctx, s: s, resource: resource}
 	err := s.view(ctx, resource, func(st commit.State) error {
-		snap.seq, snap.view = st.Seq(), s.registers.ViewOf(resource, st)
+		snap.seq = st.Seq()
+		snap.view = s.registers.ViewOf(resource, st)
 		return nil
 	})
 	if err != nil {
@@ -98,7 +99,9 @@ func (snap *snapshot) list(dir string) ([]fs.DirEntry, error) {
 			}
 			name, _, nested := strings.Cut(key[len(prefix):], "/")
 			if nested {
-				en, from, more = nil, prefix+name+"0", true // "0" follows "/"
+				en = nil
+				from = prefix + name + "0"
+				more = true // "0" follows "/"
 			}
 			found[name] = fs.FileInfoToDirEntry(fileInfo{path: path.Join(dir, name), entry: en})
 			return !nested

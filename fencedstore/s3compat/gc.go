@@ -78,7 +78,8 @@ func (g *collector) run(ctx context.Context) error {
 		if err := commit.CheckWrite(g.f, st.Register); err != nil {
 			return err
 		}
-		g.view, g.limit = g.s.registers.ViewOf(g.f.Resource, st), g.s.now().Add(-g.s.opts.Grace)
+		g.view = g.s.registers.ViewOf(g.f.Resource, st)
+		g.limit = g.s.now().Add(-g.s.opts.Grace)
 		g.sweep, err = g.view.NewSweep(ctx, g.limit)
 		return err
 	})

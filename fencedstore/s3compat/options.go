@@ -119,7 +119,8 @@ func (o *Options) withDefaults() (Options, error) {
 	if full.SSEKMSKeyID = strings.TrimSpace(full.SSEKMSKeyID); full.SSEKMSKeyID != "" {
 		full.ServerSideEncryption = cmp.Or(full.ServerSideEncryption, types.ServerSideEncryptionAwsKms)
 	}
-	full.InlineLimit, full.Grace = max(full.InlineLimit, -1), max(full.Grace, 0)
+	full.InlineLimit = max(full.InlineLimit, -1)
+	full.Grace = max(full.Grace, 0)
 	return full, full.validate()
 }
 

@@ -9,7 +9,8 @@ import (
 func Bench(b *testing.B, h Harness) {
 	b.Helper()
 	b.Run("Claim", func(b *testing.B) {
-		s, f := h.New(b), by(alice, 0)
+		s := h.New(b)
+		f := by(alice, 0)
 		b.ReportAllocs()
 		for b.Loop() {
 			f.ID++
@@ -19,7 +20,9 @@ func Bench(b *testing.B, h Harness) {
 		}
 	})
 	b.Run("Write", func(b *testing.B) {
-		s, f, value := h.New(b), by(alice, 1), make([]byte, 100)
+		s := h.New(b)
+		f := by(alice, 1)
+		value := make([]byte, 100)
 		if err := s.Claim(b.Context(), f); err != nil {
 			b.Fatal(err)
 		}
@@ -31,7 +34,8 @@ func Bench(b *testing.B, h Harness) {
 		}
 	})
 	b.Run("Read", func(b *testing.B) {
-		s, f := h.New(b), by(alice, 1)
+		s := h.New(b)
+		f := by(alice, 1)
 		err := first(s.Claim(b.Context(), f), s.Write(b.Context(), f, key, make([]byte, 100)))
 		if err != nil {
 			b.Fatal(err)

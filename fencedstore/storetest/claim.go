@@ -57,7 +57,8 @@ func claimEqual(ctx context.Context, e Env) error {
 }
 
 func claimRepeats(ctx context.Context, e Env) error {
-	s, f := e.New(), by(alice, 5)
+	s := e.New()
+	f := by(alice, 5)
 	return first(
 		accepted("claim 5", s.Claim(ctx, f)),
 		accepted("claim 5 again", s.Claim(ctx, f)),
@@ -81,7 +82,8 @@ func claimSkips(ctx context.Context, e Env) error {
 }
 
 func claimRefused(ctx context.Context, e Env) error {
-	s, f := e.New(), by(alice, 5)
+	s := e.New()
+	f := by(alice, 5)
 	return first(
 		accepted("claim 5", s.Claim(ctx, f)),
 		accepted("write 5", s.Write(ctx, f, key, []byte("a"))),

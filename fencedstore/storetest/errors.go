@@ -25,8 +25,11 @@ func errorCases() []Case {
 }
 
 func errorFacts(ctx context.Context, e Env) error {
-	s, newest := e.New(), by(bob, 5)
-	stale, reused, above := by(alice, 4), by(alice, 5), by(alice, 6)
+	s := e.New()
+	newest := by(bob, 5)
+	stale := by(alice, 4)
+	reused := by(alice, 5)
+	above := by(alice, 6)
 	nowhere := on("nothing claimed", 4, alice)
 	return first(
 		isNotClaimed("write on a new resource", s.Write(ctx, nowhere, key, []byte("a")), nowhere, 0),

@@ -43,7 +43,8 @@ func guardCases() []Case {
 }
 
 func writeLower(ctx context.Context, e Env) error {
-	s, old := e.New(), by(alice, 4)
+	s := e.New()
+	old := by(alice, 4)
 	return first(
 		accepted("claim 4", s.Claim(ctx, old)),
 		accepted("write 4", s.Write(ctx, old, key, []byte("a"))),
@@ -80,7 +81,8 @@ func writeUnclaimed(ctx context.Context, e Env) error {
 }
 
 func writeAbove(ctx context.Context, e Env) error {
-	s, f := e.New(), by(alice, 5)
+	s := e.New()
+	f := by(alice, 5)
 	return first(
 		accepted("claim 5", s.Claim(ctx, f)),
 		refused("write 9, another holder", s.Write(ctx, by(bob, 9), key, []byte("b")), fencedstore.ErrNotClaimed),
@@ -127,7 +129,8 @@ func writeRefused(ctx context.Context, e Env) error {
 }
 
 func writeAgain(ctx context.Context, e Env) error {
-	s, f := e.New(), by(alice, 5)
+	s := e.New()
+	f := by(alice, 5)
 	if err := accepted("claim 5", s.Claim(ctx, f)); err != nil {
 		return err
 	}

@@ -70,7 +70,8 @@ func doneContext(ctx context.Context, e Env) error {
 	cancel()
 	late, cancel := context.WithDeadline(ctx, time.Unix(0, 0))
 	defer cancel()
-	s, f := e.New(), by(alice, 5)
+	s := e.New()
+	f := by(alice, 5)
 	return first(
 		accepted("claim 5", s.Claim(ctx, f)),
 		accepted("write 5", s.Write(ctx, f, key, []byte("kept"))),
@@ -102,11 +103,13 @@ func ended(done context.Context, what string, err error) error {
 // done, because one slow write would otherwise give all the others too much.
 func endingContext(ctx context.Context, e Env) error {
 	const tries = 20
-	s, f := e.New(), by(alice, 5)
+	s := e.New()
+	f := by(alice, 5)
 	if err := first(accepted("claim 5", s.Claim(ctx, f)), accepted("write 5", s.Write(ctx, f, key, []byte("0")))); err != nil {
 		return err
 	}
-	start, value := time.Now(), "1"
+	start := time.Now()
+	value := "1"
 	if err := accepted("write 5", s.Write(ctx, f, key, []byte(value))); err != nil {
 		return err
 	}
@@ -122,7 +125,8 @@ func endingContext(ctx context.Context, e Env) error {
 		}
 		switch {
 		case err == nil:
-			value, usual = next, time.Since(start)
+			value = next
+			usual = time.Since(start)
 		case errors.Is(err, fencedstore.ErrUnknownOutcome):
 			f.ID++ // a copy that is still on its way could otherwise come after later writes
 			err := first(accepted("claim after an unknown outcome", s.Claim(ctx, f)),

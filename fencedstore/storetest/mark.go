@@ -50,7 +50,8 @@ func markCases() []Case {
 }
 
 func markNeverFalls(ctx context.Context, e Env) error {
-	s, f := e.New(), by(alice, 5)
+	s := e.New()
+	f := by(alice, 5)
 	if err := first(
 		accepted("claim 5", s.Claim(ctx, f)),
 		refused("claim 3", s.Claim(ctx, by(bob, 3)), fencedstore.ErrStale),
@@ -75,7 +76,8 @@ func markNeverFalls(ctx context.Context, e Env) error {
 }
 
 func markOutlivesData(ctx context.Context, e Env) error {
-	s, f := e.New(), by(bob, 5)
+	s := e.New()
+	f := by(bob, 5)
 	return first(
 		accepted("claim 4", s.Claim(ctx, by(alice, 4))),
 		accepted("write 4", s.Write(ctx, by(alice, 4), key, []byte("a"))),
@@ -90,7 +92,9 @@ func markOutlivesData(ctx context.Context, e Env) error {
 }
 
 func markPerResource(ctx context.Context, e Env) error {
-	s, old, newer := e.New(), by(alice, 4), by(bob, 5)
+	s := e.New()
+	old := by(alice, 4)
+	newer := by(bob, 5)
 	return first(
 		accepted("claim 4", s.Claim(ctx, old)),
 		accepted("write 4", s.Write(ctx, old, "written by 4", []byte("a"))),
@@ -106,7 +110,9 @@ func markPerResource(ctx context.Context, e Env) error {
 }
 
 func resourcesIndependent(ctx context.Context, e Env) error {
-	s, high, low := e.New(), on("east", 9, alice), on("west", 2, bob)
+	s := e.New()
+	high := on("east", 9, alice)
+	low := on("west", 2, bob)
 	return first(
 		accepted("claim 9 on east", s.Claim(ctx, high)),
 		refused("write 2 on west, not claimed there", s.Write(ctx, low, key, []byte("b")), fencedstore.ErrNotClaimed),
@@ -172,7 +178,8 @@ func holderNames(ctx context.Context, e Env) error {
 		{long, long + "1"},
 	} {
 		r := fmt.Sprint("resource ", i)
-		mine, other := on(r, 5, pair[0]), on(r, 5, pair[1])
+		mine := on(r, 5, pair[0])
+		other := on(r, 5, pair[1])
 		what := fmt.Sprintf("claimed by %.20q", pair[0])
 		if err := first(
 			accepted("claim, to be "+what, s.Claim(ctx, mine)),

@@ -28,7 +28,10 @@ func testReports(t *testing.T, h Harness) {
 			t.Errorf("%s: got %v with refusals and unknown outcomes %v, want %v with %v", what, err, got, want, reports)
 		}
 	}
-	s, ctx, f, value := h.New(t), t.Context(), on(name, 5, alice), []byte("v")
+	s := h.New(t)
+	ctx := t.Context()
+	f := on(name, 5, alice)
+	value := []byte("v")
 	expect("claim", s.Claim(ctx, f), nil, [2]int32{})
 	expect("write", s.Write(ctx, f, key, value), nil, [2]int32{})
 	expect("stale claim", s.Claim(ctx, on(name, 4, bob)), fencedstore.ErrStale, [2]int32{})

@@ -55,7 +55,8 @@ func nilContext(ctx context.Context, e harnessEnv) error {
 		return ErrSkip
 	}
 	var none context.Context
-	s, f := e.New(), by(alice, 5)
+	s := e.New()
+	f := by(alice, 5)
 	return first(
 		accepted("claim 5", s.Claim(ctx, f)),
 		accepted("write 5", s.Write(ctx, f, key, []byte("kept"))),
@@ -88,7 +89,8 @@ func rejectedWrite(ctx context.Context, e harnessEnv) error {
 	if e.h.ReadOnly == nil {
 		return ErrSkip
 	}
-	s, f := e.New(), by(alice, 5)
+	s := e.New()
+	f := by(alice, 5)
 	if err := first(
 		accepted("claim 5", s.Claim(ctx, f)),
 		accepted("write 5", s.Write(ctx, f, key, []byte("kept"))),
@@ -126,7 +128,8 @@ func appliedWrite(ctx context.Context, e harnessEnv) error {
 	if e.h.Interrupt == nil {
 		return ErrSkip
 	}
-	s, f := e.New(), by(alice, 5)
+	s := e.New()
+	f := by(alice, 5)
 	if err := accepted("claim 5", s.Claim(ctx, f)); err != nil {
 		return err
 	}
@@ -153,7 +156,10 @@ func forgottenHolders(ctx context.Context, e harnessEnv) error {
 		return ErrSkip
 	}
 	id := time.Now().Add(-48 * time.Hour).UnixMicro()
-	s, low, high, next := e.New(), by(alice, id), on("reports", id+10, bob), by(bob, id+11)
+	s := e.New()
+	low := by(alice, id)
+	high := on("reports", id+10, bob)
+	next := by(bob, id+11)
 	other := second(e, s) // opened first, so that it cannot have read the floor at its start
 	forgets := func(want int64) error {
 		if n, err := e.h.Forget(e.tb, s); n != want || err != nil {

@@ -53,7 +53,8 @@ func firstClaimsRace(ctx context.Context, e Env) error {
 	s := e.New()
 	s2 := second(e, s)
 	return rounds(func(i int) error {
-		low, high := on(fmt.Sprint("r", i), 1, alice), on(fmt.Sprint("r", i), 2, bob)
+		low := on(fmt.Sprint("r", i), 1, alice)
+		high := on(fmt.Sprint("r", i), 2, bob)
 		claimLow := func() error { return s.Claim(ctx, low) }
 		claimHigh := func() error { return s2.Claim(ctx, high) }
 		var lowErr, highErr error
@@ -84,7 +85,8 @@ func equalClaimsRace(ctx context.Context, e Env) error {
 	s := e.New()
 	s2 := second(e, s)
 	return rounds(func(i int) error {
-		winner, loser := on(fmt.Sprint("r", i), 5, alice), on(fmt.Sprint("r", i), 5, bob)
+		winner := on(fmt.Sprint("r", i), 5, alice)
+		loser := on(fmt.Sprint("r", i), 5, bob)
 		errs := together(
 			func() error { return s.Claim(ctx, winner) },
 			func() error { return s2.Claim(ctx, loser) },
@@ -152,11 +154,14 @@ func takeovers(ctx context.Context, e Env, next func(s fencedstore.Store, f fenc
 	s := e.New()
 	s2 := second(e, s)
 	return rounds(func(i int) error {
-		old, newer, k := on(fmt.Sprint("r", i), 1, alice), on(fmt.Sprint("r", i), 2, bob), fmt.Sprint("k", i)
+		old := on(fmt.Sprint("r", i), 1, alice)
+		newer := on(fmt.Sprint("r", i), 2, bob)
+		k := fmt.Sprint("k", i)
 		if err := accepted("claim 1", s.Claim(ctx, old)); err != nil {
 			return err
 		}
-		writing, claimed := make(chan struct{}), make(chan struct{})
+		writing := make(chan struct{})
+		claimed := make(chan struct{})
 		var value []byte
 		errs := together(
 			func() (err error) {
@@ -212,7 +217,8 @@ func claimDrainsKeys(ctx context.Context, e Env) error {
 	s := e.New()
 	handles := []fencedstore.Store{s, second(e, s)}
 	return rounds(func(i int) error {
-		old, newer := on(fmt.Sprint("r", i), 1, alice), on(fmt.Sprint("r", i), 2, bob)
+		old := on(fmt.Sprint("r", i), 1, alice)
+		newer := on(fmt.Sprint("r", i), 2, bob)
 		if err := accepted("claim 1", s.Claim(ctx, old)); err != nil {
 			return err
 		}

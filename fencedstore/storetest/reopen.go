@@ -22,7 +22,9 @@ func reopenCases() []Case {
 }
 
 func reopenMarks(ctx context.Context, e Env) error {
-	s, old, newest := e.New(), by(alice, 4), by(bob, 5)
+	s := e.New()
+	old := by(alice, 4)
+	newest := by(bob, 5)
 	if err := first(
 		accepted("claim 4", s.Claim(ctx, old)),
 		accepted("claim 5", s.Claim(ctx, newest)),
@@ -45,7 +47,8 @@ func reopenMarks(ctx context.Context, e Env) error {
 }
 
 func reopenValues(ctx context.Context, e Env) error {
-	s, f := e.New(), by(alice, 5)
+	s := e.New()
+	f := by(alice, 5)
 	if err := first(
 		accepted("claim 5", s.Claim(ctx, f)),
 		accepted("write", s.Write(ctx, f, key, []byte("a"))),

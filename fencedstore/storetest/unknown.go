@@ -24,7 +24,8 @@ func unknownCases() []Case {
 }
 
 func unknownWrite(ctx context.Context, e Env) error {
-	s, f := e.New(), by(alice, 5)
+	s := e.New()
+	f := by(alice, 5)
 	if err := accepted("claim 5", s.Claim(ctx, f)); err != nil {
 		return err
 	}
@@ -44,7 +45,9 @@ func unknownWrite(ctx context.Context, e Env) error {
 }
 
 func unknownClaim(ctx context.Context, e Env) error {
-	s, old, f := e.New(), by(alice, 4), by(bob, 5)
+	s := e.New()
+	old := by(alice, 4)
+	f := by(bob, 5)
 	if err := accepted("claim 4", s.Claim(ctx, old)); err != nil {
 		return err
 	}

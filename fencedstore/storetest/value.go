@@ -37,7 +37,8 @@ func valueCases() []Case {
 }
 
 func valuesExact(ctx context.Context, e Env) error {
-	s, f := e.New(), by(alice, 5)
+	s := e.New()
+	f := by(alice, 5)
 	every := make([]byte, 256)
 	for i := range every {
 		every[i] = byte(i)
@@ -58,7 +59,8 @@ func valuesExact(ctx context.Context, e Env) error {
 }
 
 func absentNotFound(ctx context.Context, e Env) error {
-	s, f := e.New(), by(alice, 5)
+	s := e.New()
+	f := by(alice, 5)
 	return first(
 		absent(ctx, s, key),
 		accepted("claim 5", s.Claim(ctx, f)),
@@ -69,7 +71,8 @@ func absentNotFound(ctx context.Context, e Env) error {
 }
 
 func nilDeletes(ctx context.Context, e Env) error {
-	s, f := e.New(), by(alice, 5)
+	s := e.New()
+	f := by(alice, 5)
 	return first(
 		accepted("claim 5", s.Claim(ctx, f)),
 		accepted("delete what is absent", s.Write(ctx, f, key, nil)),
@@ -86,7 +89,8 @@ func nilDeletes(ctx context.Context, e Env) error {
 }
 
 func emptyIsValue(ctx context.Context, e Env) error {
-	s, f := e.New(), by(alice, 5)
+	s := e.New()
+	f := by(alice, 5)
 	return first(
 		accepted("claim 5", s.Claim(ctx, f)),
 		accepted("write an empty value", s.Write(ctx, f, key, []byte{})),
@@ -98,7 +102,8 @@ func emptyIsValue(ctx context.Context, e Env) error {
 }
 
 func valuesCopied(ctx context.Context, e Env) error {
-	s, f := e.New(), by(alice, 5)
+	s := e.New()
+	f := by(alice, 5)
 	mine := []byte("written")
 	if err := first(
 		accepted("claim 5", s.Claim(ctx, f)),

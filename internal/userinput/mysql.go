@@ -78,9 +78,12 @@ func splitMySQL(text string) (u serverURL, network string, isURL bool, err error
 	case hasAddr, m != nil && m[3] == "" && m[4] != "" && !strings.Contains(text, "://"):
 		u.user, u.password, _ = strings.Cut(m[1], ":")
 		if isURL = scheme != ""; isURL { // golang-migrate's mysql://user@tcp(host)/database
-			u.user, u.password = escape(u.user), escape(u.password)
+			u.user = escape(u.user)
+			u.password = escape(u.password)
 		}
-		u.hosts, u.path, u.query = m[3], m[4], m[5]
+		u.hosts = m[3]
+		u.path = m[4]
+		u.query = m[5]
 		return u, cmp.Or(m[2], "tcp"), isURL, nil
 	case firstKeyword.MatchString(text):
 		return u, "", false, errors.New("write mysql://user:password@host/database, or user:password@tcp(host)/database")
@@ -98,7 +101,8 @@ func (a *MySQLAddress) completeAddr() error {
 		return nil
 	}
 	if path, err := url.PathUnescape(a.Addr); err == nil && strings.HasPrefix(path, "/") {
-		a.Net, a.Addr = "unix", path
+		a.Net = "unix"
+		a.Addr = path
 		return nil
 	}
 	if strings.Contains(a.Addr, ":") && net.ParseIP(a.Addr) != nil {

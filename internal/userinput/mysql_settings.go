@@ -102,7 +102,8 @@ func (a *MySQLAddress) set(key, value string) error {
 	case "password":
 		a.Password = value
 	case "socket", "unixsocket", "socketpath":
-		a.Net, a.Addr = "unix", strings.Trim(value, "()")
+		a.Net = "unix"
+		a.Addr = strings.Trim(value, "()")
 	case "sslca", "sslrootcert":
 		a.TLS.CA = value
 	case "sslcert":
@@ -137,7 +138,8 @@ const tlsAdvice = "write ssl-mode=DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VE
 // complete derives the mode from the files, and takes a registered configuration out of params.
 func (t *MySQLTLS) complete(params url.Values) error {
 	if t.Key == "" && t.CA == "" { // Prisma's sslcert is the CA
-		t.CA, t.Cert = t.Cert, ""
+		t.CA = t.Cert
+		t.Cert = ""
 	}
 	if (t.Cert == "") != (t.Key == "") {
 		return errors.New("ssl-cert and ssl-key need each other")

@@ -64,7 +64,10 @@ func readKeywords(text string) (postgresAddress, error) {
 		if m == nil {
 			return a, errors.New("write key=value pairs, and put a value with spaces in single quotes")
 		}
-		pair, key, space, value := m[0], m[1], m[2], m[3]
+		pair := m[0]
+		key := m[1]
+		space := m[2]
+		value := m[3]
 		if space != "" && !isPassword(key) && firstKeyword.MatchString(value) { // as in host=$UNSET dbname=shop
 			return a, fmt.Errorf("%s has no value", key)
 		}
@@ -120,7 +123,8 @@ func splitHosts(list string) (hosts, ports string) {
 		if colon := strings.LastIndexByte(host, ':'); colon > strings.LastIndexByte(host, ']') {
 			host, port = host[:colon], host[colon+1:]
 		}
-		allHosts, allPorts = append(allHosts, strings.Trim(host, "[]")), append(allPorts, port)
+		allHosts = append(allHosts, strings.Trim(host, "[]"))
+		allPorts = append(allPorts, port)
 	}
 	return strings.Join(allHosts, ","), strings.Join(allPorts, ",")
 }

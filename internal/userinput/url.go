@@ -53,7 +53,10 @@ func splitURL(text, defaultScheme string, schemes map[string]string) (u serverUR
 	}
 	if at := strings.LastIndexByte(text[:end], '@'); at >= 0 {
 		user, password, _ := strings.Cut(text[:at], ":")
-		u.hasUser, u.user, u.password, text = true, escape(user), escape(password), text[at+1:]
+		u.hasUser = true
+		u.user = escape(user)
+		u.password = escape(password)
+		text = text[at+1:]
 	}
 	u.hosts, text = cutAt(text, "/?")
 	u.path, u.query = cutAt(text, "?")

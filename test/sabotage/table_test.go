@@ -621,7 +621,7 @@ var sabotages = []sabotage{
 	{
 		name:   "a write whose reply was lost is sent again until the register has moved",
 		file:   "fencedstore/s3compat/internal/commit/settle.go",
-		text:   "case bucket.Ambiguous:\n\t\ta.open, a.unanswered = true, true\n",
+		text:   "case bucket.Ambiguous:\n\t\ta.open = true\n\t\ta.unanswered = true\n",
 		by:     "case bucket.Ambiguous:\n\t\treturn State{}, true, a.err\n",
 		caught: []catch{{s3Pkg, "TestLostAndAmbiguousRepliesAreSettled"}},
 	},

@@ -58,7 +58,8 @@ func (j *Job) BillAll(ctx context.Context, night time.Time) error {
 	if err != nil {
 		return fmt.Errorf("billing: %w", err)
 	}
-	billed, rejected := 0, map[int64]bool{}
+	billed := 0
+	rejected := map[int64]bool{}
 	for _, d := range due {
 		if rejected[d.AccountID] {
 			continue // its later nights wait too, so that its invoices have no gap

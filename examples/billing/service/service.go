@@ -60,7 +60,8 @@ func Nightly(ctx context.Context, run func(ctx context.Context, night time.Time)
 			backoff = time.Second
 		} else if ctx.Err() == nil {
 			slog.ErrorContext(ctx, "work is left", "error", err, "retry_in", backoff)
-			wait, backoff = backoff, min(2*backoff, 10*time.Minute)
+			wait = backoff
+			backoff = min(2*backoff, 10*time.Minute)
 		}
 		select {
 		case <-time.After(wait):

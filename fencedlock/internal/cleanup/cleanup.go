@@ -72,7 +72,8 @@ func (r *Releaser) Submit(receipt *Receipt, orphans ...Orphan) {
 			jobs[i].step = releaseOnce
 		}
 	}
-	receipt.jobs, receipt.overdue = append(receipt.jobs, jobs...), receipt.overdue && len(jobs) == 0
+	receipt.jobs = append(receipt.jobs, jobs...)
+	receipt.overdue = receipt.overdue && len(jobs) == 0
 	r.submit(jobs...)
 }
 
@@ -107,8 +108,10 @@ func (r *Releaser) Release(o Orphan) { r.submit(r.newJob(o, releaseOnce)) }
 
 // Retry continues a release that has just failed, until the lock has expired.
 func (r *Releaser) Retry(o Orphan, expiresIn time.Duration) {
-	j, now := r.newJob(o, releaseOnce), r.now().Mono
-	j.due, j.expires = now+min(retry.Backoff(1), expiresIn/2), now+expiresIn
+	j := r.newJob(o, releaseOnce)
+	now := r.now().Mono
+	j.due = now + min(retry.Backoff(1), expiresIn/2)
+	j.expires = now + expiresIn
 	r.submit(j)
 }
 
@@ -157,7 +160,8 @@ func (r *Releaser) releaseBatch(reqs []backend.ReleaseRequest) error {
 		var err error
 		for i, result := range r.backend.Release(ctx, reqs) {
 			if result.Err != nil {
-				failed, err = append(failed, reqs[i]), result.Err
+				failed = append(failed, reqs[i])
+				err = result.Err
 			}
 		}
 		if err == nil || attempt == ReleaseAttempts || !retry.Sleep(retry.Backoff(attempt), nil, ctx.Done()) {

@@ -58,7 +58,8 @@ func (r *Releaser) submit(jobs ...*job) {
 		w := r.workers[servers[i]]
 		if w == nil {
 			w = &worker{Releaser: r, server: servers[i], added: make(chan struct{}, 1)}
-			r.workers[w.server], started = w, append(started, w)
+			r.workers[w.server] = w
+			started = append(started, w)
 		}
 		w.queue = append(w.queue, j)
 		task.Notify(w.added)
@@ -113,7 +114,8 @@ func (w *worker) run() {
 func (w *worker) next() (batch, expired []*job, wait time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	now, stopped := w.now().Mono, w.tasks.Stopped()
+	now := w.now().Mono
+	stopped := w.tasks.Stopped()
 	var later []*job
 	for _, j := range w.queue {
 		tooFarOff := stopped && j.due > now+backend.RecheckAfter
@@ -163,7 +165,8 @@ func (w *worker) send(batch []*job) bool {
 	now := w.now()
 	for i, j := range batch {
 		reqs[i] = j.Request
-		reqs[i].Proposal, reqs[i].KeepFor = now.Proposal(), max(j.keepUntil-now.Mono, 0)
+		reqs[i].Proposal = now.Proposal()
+		reqs[i].KeepFor = max(j.keepUntil-now.Mono, 0)
 	}
 	ok := true
 	for i, result := range w.backend.Release(ctx, reqs) {
@@ -188,7 +191,8 @@ func (j *job) advance(status backend.Status, now time.Duration) {
 		close(j.confirmed)
 	}
 	if j.step == releaseAndRecheck && (status != backend.Released || j.Duplicated) {
-		j.step, j.due = recheck, now+backend.RecheckAfter
+		j.step = recheck
+		j.due = now + backend.RecheckAfter
 	} else {
 		j.step = finished
 	}

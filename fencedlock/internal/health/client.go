@@ -18,7 +18,8 @@ func checkClient(r *Report, rdb redis.UniversalClient, ttl time.Duration) {
 	switch c := rdb.(type) {
 	case *redis.Client:
 		o := c.Options()
-		maxActive, limiter = o.MaxActiveConns, o.Limiter
+		maxActive = o.MaxActiveConns
+		limiter = o.Limiter
 		if redisnode.UsesSentinel(c) && (o.ReadTimeout <= 0 || o.ReadTimeout > ttl/3) {
 			add(Warning, "ReadTimeout is off or above a third of the TTL, and leaving a silent sentinel takes that long", "lower ReadTimeout, or raise the TTL")
 		}
@@ -39,7 +40,8 @@ func checkClient(r *Report, rdb redis.UniversalClient, ttl time.Duration) {
 			add(Notice, "a failover is noticed only when the ClusterSlots function reports it", "with Sentinel, use redis.NewFailoverClient")
 		}
 	case *redis.Ring:
-		maxActive, limiter = c.Options().MaxActiveConns, c.Options().Limiter
+		maxActive = c.Options().MaxActiveConns
+		limiter = c.Options().Limiter
 		add(Warning, "a Ring moves names away from a server that it cannot reach, which loses their locks", "use a Cluster, Sentinel or a quorum")
 	default:
 		add(Warning, fmt.Sprintf("a %T hides the go-redis client, so a silent server or a full pool cannot be bypassed", rdb), "pass the go-redis client itself")

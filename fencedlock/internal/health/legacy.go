@@ -30,7 +30,8 @@ type LegacyServer struct {
 // Check implements [Checker]. It fails if no majority of the servers answers.
 func (l Legacy) Check(ctx context.Context, r *Report, selfTest func(resource, node string)) error {
 	err := l.Checker.Check(ctx, r, selfTest)
-	reports, outages := make([]Report, len(l.Servers)), make([]error, len(l.Servers))
+	reports := make([]Report, len(l.Servers))
+	outages := make([]error, len(l.Servers))
 	var wg sync.WaitGroup
 	for i := range l.Servers {
 		wg.Go(func() { outages[i] = l.checkServer(ctx, i, &reports[i]) })
@@ -56,7 +57,8 @@ func (l Legacy) Check(ctx context.Context, r *Report, selfTest func(resource, no
 
 // checkServer returns the error of a server that does not answer.
 func (l Legacy) checkServer(ctx context.Context, index int, r *Report) error {
-	server, key := l.Servers[index], l.Prefix+testResource
+	server := l.Servers[index]
+	key := l.Prefix + testResource
 	owner := backend.Owner{Keys: backend.Keys{Lock: key}, Holder: fencedstore.NewHolder(), Label: "check"}
 	switch err := l.Quorum.TryNode(ctx, index, owner); {
 	case backend.IsTransient(err):

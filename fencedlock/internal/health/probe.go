@@ -59,7 +59,8 @@ func probeServer(ctx context.Context, node redis.UniversalClient, t backend.Time
 	}
 	sent := time.Now()
 	server, err := node.Time(ctx).Result()
-	p.skew, p.timeErr = server.Sub(sent.Add(time.Since(sent)/2)), err
+	p.skew = server.Sub(sent.Add(time.Since(sent) / 2))
+	p.timeErr = err
 	return p
 }
 
@@ -183,7 +184,8 @@ func (p *probe) checkCluster(r *Report) {
 	if p.info["cluster_enabled"] != "1" {
 		return
 	}
-	state, assigned := redisnode.InfoField(p.slots, "cluster_state"), redisnode.InfoField(p.slots, "cluster_slots_ok")
+	state := redisnode.InfoField(p.slots, "cluster_state")
+	assigned := redisnode.InfoField(p.slots, "cluster_slots_ok")
 	switch {
 	case p.slots == "":
 		r.Add(Unknown, "cluster", p.node, "CLUSTER INFO is denied", "make sure that every slot is served")

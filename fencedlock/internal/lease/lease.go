@@ -24,7 +24,8 @@ type Terms struct {
 // vanishes ends at MaxHold too. It leaves at least a first lease, for slow replies.
 func (t *Terms) LimitTTL() {
 	if ttl := t.ttlFor(t.longestHold()); ttl < t.TTL {
-		t.TTL, t.RenewEvery = ttl, min(t.RenewEvery, ttl/3)
+		t.TTL = ttl
+		t.RenewEvery = min(t.RenewEvery, ttl/3)
 	}
 }
 
@@ -134,7 +135,8 @@ func (l *Lease) start(grant backend.Grant, v Validity, now clock.Instant) bool {
 	if s.closed || !l.state.apply(onGrant) {
 		return false
 	}
-	l.grant, l.validity = grant, v
+	l.grant = grant
+	l.validity = v
 	l.renewal = renewalState{due: l.firstRenewal(now), attempt: l.renewal.attempt + 1}
 	l.dequeue()
 	s.schedule(l, now)
@@ -150,7 +152,8 @@ const maxInheritAge = backend.FirstLease
 func (l *Lease) Inherit(prev *Lease) bool {
 	l.scheduler.mu.Lock()
 	defer l.scheduler.mu.Unlock()
-	now, v := l.scheduler.now(), prev.validity
+	now := l.scheduler.now()
+	v := prev.validity
 	if prev.grant.Reserved < 1 || prev.keepRemaining(now) > 0 || prev.renewal.lastErr != nil || prev.terms.TTL > l.terms.TTL {
 		return false
 	}
@@ -174,7 +177,9 @@ func (l *Lease) SetOwner(o backend.Owner) {
 
 // setOwner leaves Keys alone: it is equal, and Key reads it without the mutex.
 func (l *Lease) setOwner(o backend.Owner) {
-	l.ref.Holder, l.ref.Label, l.ref.Session = o.Holder, o.Label, o.Session
+	l.ref.Holder = o.Holder
+	l.ref.Label = o.Label
+	l.ref.Session = o.Session
 }
 
 // IsShort reports whether too little of the TTL is left to begin work.
@@ -205,7 +210,8 @@ func (s *Scheduler) Begin(leases ...*Lease) {
 	defer s.mu.Unlock()
 	now := s.now()
 	for _, l := range leases {
-		l.begun, l.begunAt = true, now.Mono
+		l.begun = true
+		l.begunAt = now.Mono
 		if l.terms.MaxHold > 0 && l.end.err == nil {
 			s.schedule(l, now)
 		}

@@ -97,7 +97,8 @@ func (l *Lease) expire(now clock.Instant) bool {
 	case l.validity.ClockJumped(now):
 		if r.confirmBy == 0 {
 			r.confirmBy = now.Mono + min(l.terms.TTL/3, l.validity.remainingMono(now))
-			r.due, r.replyBy = now.Mono, 0
+			r.due = now.Mono
+			r.replyBy = 0
 		}
 		over = now.Mono >= r.confirmBy
 	default:
@@ -172,10 +173,13 @@ func (l *Lease) extend(sent, now clock.Instant) {
 // backOff plans the retry of a failed renewal. The pauses grow, and shrink again towards the
 // end of the lease, so that a server that returns late is still reached.
 func (l *Lease) backOff(err error, now clock.Instant) {
-	r, ttl := &l.renewal, l.validity.TTL
+	r := &l.renewal
+	ttl := l.validity.TTL
 	wait := min(ttl/60<<min(r.failures, 5), ttl/15, max((l.expiresAt(now)-now.Mono)/4, ttl/300))
 	r.failures++
-	r.lastErr, r.replyBy, r.due = err, 0, now.Mono+wait/2+retry.Jitter(wait/2)
+	r.lastErr = err
+	r.replyBy = 0
+	r.due = now.Mono + wait/2 + retry.Jitter(wait/2)
 }
 
 // firstRenewal is when to renew after a grant.

@@ -84,7 +84,8 @@ func (s *Scheduler) schedule(l *Lease, now clock.Instant) {
 	case due < s.wakeAt:
 		// Advancing a timer wakes the network poller's thread. With many short leases,
 		// short strides cost less than a reset for each.
-		s.wakeAt, s.busy = due, true
+		s.wakeAt = due
+		s.busy = true
 		s.stride = min(s.stride, max(due-now.Mono, minStride))
 		s.timer.Reset(due - now.Mono)
 	case due < s.wakeAt+s.stride:
@@ -93,7 +94,8 @@ func (s *Scheduler) schedule(l *Lease, now clock.Instant) {
 }
 
 func (s *Scheduler) start(due time.Duration, now clock.Instant) {
-	s.running, s.offset = true, now.Wall-now.Mono
+	s.running = true
+	s.offset = now.Wall - now.Mono
 	s.stride = min(max(due-now.Mono, minStride), MaxSleep)
 	s.busy = s.stride < MaxSleep
 	s.wakeAt = min(due, now.Mono+MaxSleep)

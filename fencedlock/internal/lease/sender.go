@@ -134,7 +134,8 @@ func (s *Scheduler) detectForced(ctx context.Context, batch []*attempt) {
 	var refs []backend.LockRef
 	for _, a := range batch {
 		if a.result.Reply == backend.Absent || a.result.Reply == backend.Taken {
-			missing, refs = append(missing, a), append(refs, a.req.LockRef)
+			missing = append(missing, a)
+			refs = append(refs, a.req.LockRef)
 		}
 	}
 	if len(missing) == 0 {

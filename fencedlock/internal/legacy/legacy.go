@@ -73,7 +73,8 @@ func (b *Backend) Renew(ctx context.Context, reqs []backend.RenewRequest) []back
 	var keys []backend.RenewRequest
 	for i, req := range reqs {
 		if req.Legacy.FenceID != 0 {
-			indexes, keys = append(indexes, i), append(keys, backend.RenewRequest{LockRef: b.keyOf(req.LockRef), TTL: req.TTL})
+			indexes = append(indexes, i)
+			keys = append(keys, backend.RenewRequest{LockRef: b.keyOf(req.LockRef), TTL: req.TTL})
 		}
 	}
 	renewed := make(chan []backend.Result[backend.Status], 1)
@@ -102,7 +103,8 @@ func (b *Backend) Release(ctx context.Context, reqs []backend.ReleaseRequest) []
 		if req.Legacy.Session == nil {
 			continue
 		}
-		indexes, keys = append(indexes, i), append(keys, backend.ReleaseRequest{LockRef: b.keyOf(req.LockRef), TTL: req.TTL, KeepFor: req.KeepFor})
+		indexes = append(indexes, i)
+		keys = append(keys, backend.ReleaseRequest{LockRef: b.keyOf(req.LockRef), TTL: req.TTL, KeepFor: req.KeepFor})
 		if req.Legacy.FenceID != 0 {
 			b.gaps.record(req.Keys.Lock, b.now().Mono-sessionOf(req.LockRef).takenAt)
 		}

@@ -107,7 +107,8 @@ func (q *Quorum) newRound(req backend.AcquireRequest, number int, result *backen
 	id := r.ballot.nextProposal(max(r.sentAt.Proposal(), req.Proposal, req.MinFence, q.counters.get(req.Keys.Counter)+1), reserve)
 	r.req = backend.ProposeRequest{Owner: req.Owner, TTL: req.TTL, FenceID: id, LastID: id + reserve, From: req.From}
 	if req.Entry != nil {
-		r.req.Ticket, r.req.Waker = r.ballot.takeTicket(r.sentAt.Proposal()), req.Entry.Waker
+		r.req.Ticket = r.ballot.takeTicket(r.sentAt.Proposal())
+		r.req.Waker = req.Entry.Waker
 	}
 	return r
 }
@@ -127,7 +128,9 @@ func (q *Quorum) poll(ctx context.Context, rounds []*round) {
 		if r.req.From != nil {
 			p = passRound{r}
 		}
-		reqs, polls, results = append(reqs, r.req), append(polls, p), append(results, r.result)
+		reqs = append(reqs, r.req)
+		polls = append(polls, p)
+		results = append(results, r.result)
 		timeout = min(timeout, q.nodeTimeout(r.req.TTL))
 	}
 	rs := proposeOp.broadcast(ctx, q, timeout, reqs...)
@@ -141,7 +144,9 @@ func (q *Quorum) poll(ctx context.Context, rounds []*round) {
 // conclude acts on the round's result. It reports whether another round follows, and after
 // what pause.
 func (r *round) conclude(ctx context.Context) (pause time.Duration, again bool) {
-	q, req, more := r.quorum, r.request, r.number < maxRounds
+	q := r.quorum
+	req := r.request
+	more := r.number < maxRounds
 	switch r.result.Reply.Status {
 	case backend.Granted:
 		r.ballot.setWon(r.req.LastID)
@@ -205,7 +210,8 @@ func (r *round) add(n *node, result backend.Result[backend.AcquireReply]) {
 	case backend.Behind:
 		r.behind++
 	case backend.Held, backend.Queued:
-		r.others, r.place = append(r.others, reply.Current), max(r.place, reply.Position)
+		r.others = append(r.others, reply.Current)
+		r.place = max(r.place, reply.Position)
 	default:
 	}
 }

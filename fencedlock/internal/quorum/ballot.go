@@ -165,7 +165,8 @@ func (b *ballot) finishWrite(node int, fence int64, e effect) (undo, bool) {
 	case e == accepted:
 		v.fence = max(v.fence, fence)
 	case e == unknown:
-		v.fence, v.replyLost = max(v.fence, fence), true
+		v.fence = max(v.fence, fence)
+		v.replyLost = true
 	case e == foreign && fence > v.fence && !v.replyLost && !v.unordered:
 		v.fence = 0
 	}
@@ -188,7 +189,8 @@ func (v *vote) unwanted(withdrawUpTo int64) bool {
 
 func (v *vote) clear() (replyLost bool) {
 	replyLost = v.replyLost
-	v.fence, v.replyLost = 0, false
+	v.fence = 0
+	v.replyLost = false
 	return replyLost
 }
 
@@ -214,7 +216,8 @@ func (b *ballot) voidUpTo(id int64) (undos map[int]undo) {
 func (b *ballot) voidAll(keepUntil time.Duration) (released int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.withdrawUpTo, b.keepUntil = backend.AllFences, keepUntil
+	b.withdrawUpTo = backend.AllFences
+	b.keepUntil = keepUntil
 	for _, v := range b.votes {
 		if v.released {
 			released++
@@ -264,7 +267,8 @@ func (b *ballot) finishRelease(node int, result backend.Result[backend.Status]) 
 	}
 	found := result.Reply == backend.Released
 	overtaken := (!found || v.severalWrites) && v.writeDuring && v.writes == 0
-	v.released, v.queued = v.released || found, false
+	v.released = v.released || found
+	v.queued = false
 	v.writeCancelled = found && v.writes == 1 && v.fence == 0 && !v.severalWrites
 	v.writeDuring = false
 	replyLost := v.writes == 0 && v.clear() // otherwise the last write decides

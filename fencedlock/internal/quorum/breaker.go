@@ -52,7 +52,8 @@ func (b *breaker) allow(now time.Duration, force bool) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	coolingDown := b.failures > 0 && now < b.retryAt
-	open, full := b.stalled(now) || coolingDown, b.inFlight >= maxInFlight
+	open := b.stalled(now) || coolingDown
+	full := b.inFlight >= maxInFlight
 	if (open && full) || (!force && (open || full)) {
 		return false
 	}
@@ -87,11 +88,13 @@ func (b *breaker) record(replied bool, began, now time.Duration) (changed bool) 
 	switch {
 	case replied:
 		changed = b.failures > 0
-		b.failures, b.silentSince = 0, now
+		b.failures = 0
+		b.silentSince = now
 	case b.failures == 0 || began >= b.lastFailure:
 		changed = b.failures == 0
 		b.failures++
-		b.lastFailure, b.retryAt = now, now+b.cooldown()
+		b.lastFailure = now
+		b.retryAt = now + b.cooldown()
 	}
 	return changed
 }

@@ -52,7 +52,9 @@ func (op *operation[Request, Reply]) broadcast(ctx context.Context, q *Quorum, t
 	if end, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(end)*9/10) // silent nodes fail before the caller gives up
 	}
-	end, force, all := time.Now().Add(timeout), q.tooFewHealthy(), slices.Clone(reqs)
+	end := time.Now().Add(timeout)
+	force := q.tooFewHealthy()
+	all := slices.Clone(reqs)
 	force = force || (op.insistent != nil && slices.ContainsFunc(all, op.insistent))
 	incoming := make(chan response[Reply], len(q.nodes))
 	for _, n := range q.nodes {
@@ -109,7 +111,8 @@ func forEach[Request any](n *node, reqs []Request, f func(*node, Request)) {
 
 // tooFewHealthy reports whether a majority needs nodes whose breaker is open.
 func (q *Quorum) tooFewHealthy() bool {
-	healthy, now := 0, q.now()
+	healthy := 0
+	now := q.now()
 	for _, n := range q.nodes {
 		if n.breaker.healthy(now) && !n.refusing.Load() {
 			healthy++
@@ -134,8 +137,10 @@ var errStraggler = backend.NoReply(errors.New("no reply in time after a majority
 func (rs *responses[Reply]) collect(ctx context.Context, polls ...poll[Reply]) []backend.Result[Reply] {
 	ctx, cancel := deadline.Arm(ctx)
 	defer cancel()
-	results, decided := make([]backend.Result[Reply], len(polls)), make([]bool, len(polls))
-	pending, answered := rs.pending(), 0
+	results := make([]backend.Result[Reply], len(polls))
+	decided := make([]bool, len(polls))
+	pending := rs.pending()
+	answered := 0
 	feed := func(r response[Reply]) {
 		pending--
 		for i, p := range polls {

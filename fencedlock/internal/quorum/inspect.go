@@ -60,7 +60,8 @@ func merge(nodes []backend.NodeSnapshot, need int) backend.Snapshot {
 		locks = slices.DeleteFunc(locks, func(l backend.LockInfo) bool { return compareLocks(l, top) != 0 })
 		slices.SortFunc(locks, compareTTLs)
 		top.TTL = locks[votes-need].TTL
-		s.Held, s.LockInfo = true, top
+		s.Held = true
+		s.LockInfo = top
 	}
 	return s
 }

@@ -42,9 +42,11 @@ func track[Reply any](ctx context.Context, n *node, send func() []backend.Result
 		n.quarantine.markSeen()
 	}
 	if n.breaker.record(replied, began, n.quorum.now()) {
-		level, text := slog.LevelWarn, "fencedlock: a node of the quorum does not answer"
+		level := slog.LevelWarn
+		text := "fencedlock: a node of the quorum does not answer"
 		if replied {
-			level, text = slog.LevelDebug, "fencedlock: a node of the quorum answers again"
+			level = slog.LevelDebug
+			text = "fencedlock: a node of the quorum answers again"
 		}
 		n.quorum.config.Logger.Log(context.WithoutCancel(ctx), level, text, "node", n.Addr, "err", err)
 	}
@@ -96,7 +98,9 @@ func (n *node) finishWrite(o backend.Owner, ttl time.Duration, lastID int64, sta
 
 // TryNode makes the member with the given index accept, renew and withdraw a lock of o.
 func (q *Quorum) TryNode(ctx context.Context, index int, o backend.Owner) error {
-	n, id, ttl := q.nodes[index], q.config.Clock().Proposal(), q.config.TTL
+	n := q.nodes[index]
+	id := q.config.Clock().Proposal()
+	ttl := q.config.TTL
 	if !n.breaker.allow(q.now(), true) {
 		return errSkipped
 	}

@@ -14,7 +14,8 @@ type passRound struct{ *round }
 // then withdraws its votes, so that nobody can take the lock from that holder any more. Waiting for
 // the other nodes instead would block a resource that those which answer can grant anew.
 func (r passRound) decide(pending int) (result backend.Result[backend.AcquireReply], ok bool) {
-	q, lacking := r.quorum, r.absent+r.taken
+	q := r.quorum
+	lacking := r.absent + r.taken
 	voted := r.yes + r.behind + lacking
 	switch {
 	case r.yes >= q.majority:
@@ -46,7 +47,8 @@ func (n *node) awaitOldHolders(reqs []backend.ProposeRequest) (done func()) {
 			continue
 		}
 		if finished := ballotOf(*req.From).followWrite(n.index); finished != nil {
-			delayed, writes = append(delayed, req), append(writes, finished)
+			delayed = append(delayed, req)
+			writes = append(writes, finished)
 		}
 	}
 	if delayed == nil {

@@ -92,7 +92,8 @@ func mostCommon(locks []backend.LockInfo) (top backend.LockInfo, votes int) {
 			}
 		}
 		if n > votes || (n == votes && compareLocks(lock, top) < 0) {
-			top, votes = lock, n
+			top = lock
+			votes = n
 		}
 	}
 	return top, votes

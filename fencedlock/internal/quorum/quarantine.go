@@ -103,7 +103,9 @@ func (q *quarantine) record(id backend.Identity, dials uint64) {
 		}
 		q.votesAt = now + q.period - max(uptime, 0)
 	}
-	q.runID, q.dials, q.lastSeen = id.RunID, dials, now
+	q.runID = id.RunID
+	q.dials = dials
+	q.lastSeen = now
 }
 
 // markSeen records a reply of the identified run.

@@ -60,7 +60,8 @@ func (r Registration) line() string {
 
 // registerIfDue registers in the background.
 func (q *Quorum) registerIfDue() {
-	due, now := q.registerAt.Load(), q.now()
+	due := q.registerAt.Load()
+	now := q.now()
 	if now < time.Duration(due) || !q.registerAt.CompareAndSwap(due, int64(now+registerEvery)) || q.tasks.Stopped() {
 		return
 	}

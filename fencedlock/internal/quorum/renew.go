@@ -26,7 +26,9 @@ func (q *Quorum) Renew(ctx context.Context, reqs []backend.RenewRequest) []backe
 	}
 	rs := renewOp.broadcast(ctx, q, timeout, reqs...)
 	results := rs.collect(ctx, polls...)
-	reqs, decided := slices.Clone(reqs), slices.Clone(results) // visit outlives the call
+	// The function of visit can run after Renew has returned, so it gets copies.
+	reqs = slices.Clone(reqs)
+	decided := slices.Clone(results)
 	rs.visit(func(r response[backend.Status]) {
 		var repairs []backend.RepairRequest
 		for i, req := range reqs {

@@ -56,7 +56,8 @@ func (w *withdrawer) add(o backend.Owner, ttl time.Duration, u undo) {
 	d := &withdrawal{undo: u, owner: o, due: now, expires: now + min(max(ttl, q.config.TTL), maxWithdrawalAge)}
 	w.mu.Lock()
 	if old := w.pending[d.key()]; old != nil {
-		d.upTo, d.recheck = max(d.upTo, old.upTo), d.recheck || old.recheck
+		d.upTo = max(d.upTo, old.upTo)
+		d.recheck = d.recheck || old.recheck
 	} else if len(w.pending) >= maxWithdrawals {
 		w.mu.Unlock()
 		q.config.Logger.Warn("fencedlock: a node of the quorum may keep a lock that nobody holds; it expires by itself", "node", w.node.Addr, "key", o.Keys.Lock)
@@ -148,7 +149,8 @@ func (w *withdrawer) send(batch []*withdrawal) (answered bool) {
 		case failed:
 			d.due = now + retry.Backoff(2)
 		case d.recheck && !d.answered:
-			d.answered, d.due = true, now+backend.RecheckAfter
+			d.answered = true
+			d.due = now + backend.RecheckAfter
 		default:
 			delete(w.pending, d.key())
 		}

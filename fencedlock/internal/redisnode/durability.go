@@ -88,7 +88,8 @@ func (n *Node) acquireAndWait(ctx context.Context, primary redis.UniversalClient
 	if withSource = slices.ContainsFunc(acquires, func(r backend.Result[string]) bool { return isNoScript(r.Err) }); withSource {
 		_ = send()
 	}
-	results, shortfall := make(acquireResults, len(reqs)), n.checkWait(wait, replicas)
+	results := make(acquireResults, len(reqs))
+	shortfall := n.checkWait(wait, replicas)
 	for i, req := range reqs {
 		r := &results[i]
 		if r.Err = n.observe(acquires[i].Err); r.Err == nil {
@@ -97,7 +98,8 @@ func (n *Node) acquireAndWait(ctx context.Context, primary redis.UniversalClient
 			n.ReloadTopology(ctx) // a node's client does not tell the Cluster's
 		}
 		if r.Reply.Status == backend.Granted && shortfall != nil {
-			r.Reply, r.Err = backend.AcquireReply{}, backend.MarkApplied(shortfall)
+			r.Reply = backend.AcquireReply{}
+			r.Err = backend.MarkApplied(shortfall)
 		}
 	}
 	return results

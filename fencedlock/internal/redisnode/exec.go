@@ -73,7 +73,8 @@ func (n *Node) execAll(ctx context.Context, commands []command) []backend.Result
 	var evals []command
 	for i, r := range results {
 		if isNoScript(r.Err) {
-			indexes, evals = append(indexes, i), append(evals, commands[i].withSource())
+			indexes = append(indexes, i)
+			evals = append(evals, commands[i].withSource())
 		}
 	}
 	if len(evals) > 0 {
@@ -93,7 +94,8 @@ func (n *Node) process(ctx context.Context, c command) (string, error) {
 		return "", err
 	}
 	h := n.currentHooks()
-	rdb, cmd := n.client(h), n.newCmd(ctx, h, c)
+	rdb := n.client(h)
+	cmd := n.newCmd(ctx, h, c)
 	if n.cloned {
 		_ = rdb.Process(ctx, cmd)
 	} else if err := n.await(ctx, c.key, func(ctx context.Context) { _ = rdb.Process(ctx, cmd) }); err != nil {

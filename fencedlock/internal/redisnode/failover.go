@@ -74,7 +74,8 @@ var errPrimaryChanged = errors.New("no reply, and the key has a new primary")
 func (n *Node) await(ctx context.Context, key string, send func(context.Context)) error {
 	ctx, cancel := deadline.Arm(ctx)
 	defer cancel() // stops the client's own retries
-	server, guard := n.ServerOf(key), n.guardSlots(ctx, key)
+	server := n.ServerOf(key)
+	guard := n.guardSlots(ctx, key)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

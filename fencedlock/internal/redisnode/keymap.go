@@ -90,7 +90,8 @@ const echoKey = "return KEYS[1]"
 // resolveKeys returns what the hooks do to keys. If the application has hooks, the first call
 // asks Redis for the name of key, alone and in a pipeline. The error is not classified.
 func (n *Node) resolveKeys(ctx context.Context, key string) (keyMap, error) {
-	h, onServer := n.currentHooks(), n.hooksOnServer(ctx, key)
+	h := n.currentHooks()
+	onServer := n.hooksOnServer(ctx, key)
 	known := h.knownKeys()
 	sameHooks := h.foreign != unknownHooks && onServer != unknownHooks && onServer <= known.serverHooks
 	upToDate := known.probed && (!known.pipelines || sameHooks)
@@ -110,7 +111,8 @@ func (n *Node) resolveKeys(ctx context.Context, key string) (keyMap, error) {
 	}
 	m.pipelines = piped.Reply == actual
 	m.rewrites = m.rewrites || h.knownKeys().rewrites || !m.pipelines
-	m.probed, m.serverHooks = true, onServer
+	m.probed = true
+	m.serverHooks = onServer
 	h.keys.Store(new(m))
 	return m, nil
 }

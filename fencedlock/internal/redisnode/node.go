@@ -42,7 +42,9 @@ func New(rdb redis.UniversalClient, timeouts backend.Timeouts, durability Durabi
 	n.hooks.Store(newHookState(rdb)) // before the clone is made, so that no hook is missed
 	if c, ok := rdb.(*redis.Client); ok {
 		clone := cloneClient(c, timeouts.Command)
-		n.rdb, n.cloned, n.pools = clone, true, withAllPools(clone, c)
+		n.rdb = clone
+		n.cloned = true
+		n.pools = withAllPools(clone, c)
 		if UsesSentinel(c) {
 			n.sentinel = guardSentinel(c)
 		}

@@ -89,7 +89,8 @@ func parseReply(keys backend.Keys, text string, allowed ...backend.Status) (back
 		}
 	case backend.Behind:
 		counter, err := fencedstore.ParseID(rest)
-		reply.Counter, ok = counter, err == nil
+		reply.Counter = counter
+		ok = err == nil
 	default:
 		ok = text == word
 	}

@@ -37,7 +37,8 @@ func cutChannel(channel string) (stem, waker string) {
 // from a rewritten key as grant.lua does.
 func (n *Node) Subscribe(ctx context.Context, channel string) (backend.Subscription, error) {
 	prefix, waker := cutChannel(channel)
-	h, key := n.currentHooks(), prefix+"{wake}:lock"
+	h := n.currentHooks()
+	key := prefix + "{wake}:lock"
 	names, err := n.resolveNames(ctx, key)
 	if err != nil {
 		return nil, err

@@ -68,7 +68,8 @@ func (n *Node) Renew(ctx context.Context, reqs []backend.RenewRequest) []backend
 func copyRenewed(dst, src statusResults) (copied bool) {
 	for i, r := range src {
 		if r.Reply == backend.Renewed {
-			dst[i], copied = r, true
+			dst[i] = r
+			copied = true
 		}
 	}
 	return copied
@@ -87,7 +88,8 @@ func (n *Node) renewDirectly(ctx context.Context, reqs []backend.RenewRequest) s
 	if n.sentinel != nil {
 		direct.AddHook(dialWrapper(n.sentinel.wrap))
 	}
-	node, h := &Node{rdb: direct, cloned: true, timeouts: n.timeouts}, n.currentHooks()
+	node := &Node{rdb: direct, cloned: true, timeouts: n.timeouts}
+	h := n.currentHooks()
 	switch keys := h.knownKeys(); {
 	case n.cloned:
 		node.hooks.Store(&hookState{foreign: h.foreign, keys: h.keys})

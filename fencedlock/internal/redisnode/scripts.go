@@ -43,7 +43,8 @@ func loadScript(name string) *script {
 		source = strings.Replace(source, "-- include "+include+".lua\n", readScript(include), 1)
 	}
 	sha := redis.NewScript(source).Hash()
-	scriptNamesByText[sha], scriptNamesByText[source] = name, name
+	scriptNamesByText[sha] = name
+	scriptNamesByText[source] = name
 	return &script{sha: sha, source: source}
 }
 

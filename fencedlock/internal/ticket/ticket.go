@@ -86,7 +86,8 @@ func Decode(text string, maxBytes, maxResources int) (Ticket, error) {
 			return Ticket{}, errDamaged
 		}
 		t.Resources = append(t.Resources, resource)
-		names, previous = names[end:], resource
+		names = names[end:]
+		previous = resource
 	}
 	if t.FenceID <= 0 || t.FenceID >= backend.MaxFence || t.Encode() != text { // which checks the lengths and the checksum
 		return Ticket{}, errDamaged
@@ -106,7 +107,8 @@ func LockIn(s backend.Snapshot) (lock backend.LockInfo, ok bool) {
 	}
 	for _, n := range s.Nodes {
 		if Holds(n.Reply.LockInfo) && n.Reply.FenceID > lock.FenceID {
-			lock, ok = n.Reply.LockInfo, true
+			lock = n.Reply.LockInfo
+			ok = true
 		}
 	}
 	return lock, ok

@@ -48,17 +48,21 @@ func (w *Waiter) AwaitWakeUp(ctx context.Context, reply backend.AcquireReply) (b
 	if w.queue.current == nil {
 		w.queue.notifyAll()
 	}
-	w.queue.current, w.queue.outage = new(reply.Current), nil
+	w.queue.current = new(reply.Current)
+	w.queue.outage = nil
 	qs.mu.Unlock()
 	qs.sharded.resubscribe(ctx, w.inbox)
 
 	now := qs.now().Mono
 	if id := reply.Current.FenceID; id != w.seenFence {
-		w.seenFence, w.seenSince = id, now
+		w.seenFence = id
+		w.seenSince = now
 	}
-	pause, alerts := w.pollInterval(reply), (<-chan struct{})(nil)
+	pause := w.pollInterval(reply)
+	alerts := (<-chan struct{})(nil)
 	if w.listening && now-w.seenSince >= idleAfter {
-		pause, alerts = idleInterval(reply), w.inbox.alerts
+		pause = idleInterval(reply)
+		alerts = w.inbox.alerts
 	}
 	if keepFor := w.lease.Terms().KeepFor; now-w.seenSince < keepFor && !reply.Current.Kept {
 		pause = min(pause, keepInterval(reply, keepFor))
@@ -85,7 +89,8 @@ func (w *Waiter) AwaitWakeUp(ctx context.Context, reply backend.AcquireReply) (b
 
 // idleInterval ends with the holder's lease at the latest, since a crash sends no wake-up.
 func idleInterval(reply backend.AcquireReply) time.Duration {
-	d, ttl := IdlePoll+retry.Jitter(IdlePoll/8), reply.Current.TTL
+	d := IdlePoll + retry.Jitter(IdlePoll/8)
+	ttl := reply.Current.TTL
 	switch {
 	case ttl < 0:
 		return d
@@ -104,7 +109,8 @@ func keepInterval(reply backend.AcquireReply, keepFor time.Duration) time.Durati
 // pollInterval grows with the position and with the time waited. A lost wake-up delays
 // everybody behind, so the first two poll faster, and also when the current lease ends.
 func (w *Waiter) pollInterval(reply backend.AcquireReply) time.Duration {
-	polls, ttl := w.polls, reply.Current.TTL
+	polls := w.polls
+	ttl := reply.Current.TTL
 	if ttl >= 0 && ttl <= backend.FirstLease {
 		polls = min(polls, 1) // the lock changes hands quickly, or a wake-up was lost
 	}

@@ -80,13 +80,15 @@ func (l *listener) register(ctx context.Context, in *inbox) {
 	var starting []*connection
 	for _, c := range l.conns {
 		if !c.running && !l.tasks.Stopped() {
-			c.running, starting = true, append(starting, c)
+			c.running = true
+			starting = append(starting, c)
 		}
 	}
 	if len(starting) > 0 && len(starting) == len(l.conns) {
 		l.settled = make(chan struct{})
 	}
-	settled, subscribed := l.settled, l.open >= l.need
+	settled := l.settled
+	subscribed := l.open >= l.need
 	l.mu.Unlock()
 	for _, c := range starting {
 		l.tasks.Go(c.run)
@@ -169,7 +171,8 @@ func (l *listener) receive(sub backend.Subscription) (delivered bool, _ error) {
 			l.inboxes.deliver(event.Payload, probed || l.mode != backend.Direct)
 			l.mu.Unlock()
 			if !isHint(event.Payload) {
-				probed, delivered = false, true
+				probed = false
+				delivered = true
 			}
 		}
 	}

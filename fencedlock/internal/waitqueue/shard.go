@@ -107,7 +107,8 @@ func (s *shard) handle(event backend.Event) []string {
 		if t.missed {
 			t.inboxes.hintAll()
 		}
-		t.confirmed, t.missed = true, false
+		t.confirmed = true
+		t.missed = false
 		closeOnce(t.settled)
 	case event.Kind == backend.Unsubscribed:
 		if t.confirmed {
@@ -127,14 +128,18 @@ func (s *shard) handle(event backend.Event) []string {
 
 // moved detaches a topic that now belongs to another server. The mutex is held.
 func (s *shard) moved(t *topic) {
-	t.lastServer, t.lastTried = s.server, s.now().Mono
+	t.lastServer = s.server
+	t.lastTried = s.now().Mono
 	s.pubsub.ReloadTopology(context.Background())
 	s.detach(t)
 }
 
 // detach wakes the waiters of t, which then resubscribe. The mutex is held.
 func (s *shard) detach(t *topic) {
-	t.shard, t.confirmed, t.missed, t.probed = nil, false, true, false
+	t.shard = nil
+	t.confirmed = false
+	t.missed = true
+	t.probed = false
 	closeOnce(t.settled)
 	t.inboxes.hintAll()
 	s.dropIfUnused(t)

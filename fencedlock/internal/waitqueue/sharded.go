@@ -82,7 +82,8 @@ func (l *shardedListener) register(ctx context.Context, in *inbox) bool {
 		t = &topic{key: in.key, channel: strings.TrimSuffix(in.key, "lock") + "wake:" + l.id, inboxes: inboxes{}}
 		l.topics[in.key] = t
 	}
-	in.topic, t.inboxes[in.holder] = t, in
+	in.topic = t
+	t.inboxes[in.holder] = in
 	l.mu.Unlock()
 
 	awaitSubscription(ctx, l.tasks, l.subscribe(t, server))
@@ -100,7 +101,8 @@ func (l *shardedListener) unregister(in *inbox) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if t := in.topic; t != nil {
-		in.topic, t.lastUsed = nil, l.now().Mono
+		in.topic = nil
+		t.lastUsed = l.now().Mono
 		delete(t.inboxes, in.holder)
 		l.dropIfUnused(t)
 	}
@@ -115,7 +117,8 @@ func (l *shardedListener) resubscribe(ctx context.Context, in *inbox) {
 		l.mu.Unlock()
 		return
 	}
-	lastServer, lastTried := t.lastServer, t.lastTried
+	lastServer := t.lastServer
+	lastTried := t.lastTried
 	l.mu.Unlock()
 	// Each loss wakes the waiters, so without the delay they would spin.
 	if server, ok := l.pubsub.ShardOf(ctx, t.key); ok && (server != lastServer || l.now().Mono-lastTried >= resubscribeDelay) {
@@ -136,8 +139,12 @@ func (l *shardedListener) subscribe(t *topic, server string) <-chan struct{} {
 		s = &shard{shardedListener: l, server: server, lastSweep: now}
 		l.shards[server] = s
 	}
-	settled, conn := make(chan struct{}), s.conn
-	t.shard, t.settled, t.lastServer, t.lastTried = s, settled, server, now
+	settled := make(chan struct{})
+	conn := s.conn
+	t.shard = s
+	t.settled = settled
+	t.lastServer = server
+	t.lastTried = now
 	l.mu.Unlock()
 	switch {
 	case !running:

@@ -115,7 +115,9 @@ func (qs *Queues) Obstacle(key string) (*backend.LockInfo, error) {
 
 func (qs *Queues) obstacle(q *localQueue) (*backend.LockInfo, error) {
 	qs.mu.Lock()
-	holder, current, outage := q.holder, q.current, q.outage
+	holder := q.holder
+	current := q.current
+	outage := q.outage
 	qs.mu.Unlock()
 	switch {
 	case holder != nil:
@@ -170,7 +172,9 @@ func (w *Waiter) remove() bool {
 	q.waiters = slices.Delete(q.waiters, i, i+1)
 	if w.place != nil && len(q.waiters) > 0 {
 		next := q.waiters[0]
-		next.place, next.canInherit, w.place = w.place, false, nil
+		next.place = w.place
+		next.canInherit = false
+		w.place = nil
 	}
 	grant := w.lease.Grant()
 	if grant.FenceID != 0 {

@@ -124,7 +124,8 @@ func (q *Queue[T, R]) seal(g *group[T, R]) []T {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.closeLocked(g)
-	g.sealed, q.last = true, flight{time.Now().Add(q.MaxDelay), g.done}
+	g.sealed = true
+	q.last = flight{time.Now().Add(q.MaxDelay), g.done}
 	items := make([]T, 0, g.waiting)
 	for _, item := range g.items {
 		if item != nil {

@@ -65,7 +65,9 @@ func (t *Text) Append(next Text) {
 			p.SQL += "\n;"
 		}
 		p.SQL += next.Prologue.SQL
-		p.Whole, p.Locks, p.SetsMode = next.Prologue.Whole, p.Locks || next.Prologue.Locks, p.SetsMode || next.Prologue.SetsMode
+		p.Whole = next.Prologue.Whole
+		p.Locks = p.Locks || next.Prologue.Locks
+		p.SetsMode = p.SetsMode || next.Prologue.SetsMode
 		p.Savepoints = p.Savepoints || next.Prologue.Savepoints
 	}
 	t.Statements += next.Statements

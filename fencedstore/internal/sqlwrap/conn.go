@@ -49,7 +49,8 @@ func CheckIdle(ctx context.Context, raw any) error {
 
 // Unwrap returns the driver's connection.
 func (c *guardedConn) Unwrap() driver.Conn {
-	c.inDoubt, c.checkout.used = true, true
+	c.inDoubt = true
+	c.checkout.used = true
 	if c.tx != nil {
 		c.tx.tracker.MarkUsed()
 	}
@@ -135,7 +136,8 @@ func (c *guardedConn) checkIdle(ctx context.Context, fs txguard.Fences) error {
 	case open:
 		return c.inTransactionError()
 	}
-	c.inDoubt, c.failed = false, false
+	c.inDoubt = false
+	c.failed = false
 	return nil
 }
 

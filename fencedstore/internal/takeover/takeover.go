@@ -50,7 +50,8 @@ func (p Policy) Plan(ctx context.Context, f fencedstore.Fence) Plan {
 	// Callers whose deadlines are shorter than the grace period must get through, too.
 	budget := plan.GiveUpAt.Sub(now)
 	if latest := budget - min(budget/2, ExitWait); latest < p.EvictAfter {
-		plan.EvictAt, plan.MinAge = now.Add(latest), p.EvictAfter
+		plan.EvictAt = now.Add(latest)
+		plan.MinAge = p.EvictAfter
 	}
 	return plan
 }

@@ -71,7 +71,8 @@ func (db Database) Fences(ctx context.Context) Fences {
 			optional = append(optional, t.Fence)
 		}
 	}
-	fs.All, fs.Optional = append(fs.All, optional...), len(optional)
+	fs.All = append(fs.All, optional...)
+	fs.Optional = len(optional)
 	guardwatch.Report(fs.All...)
 	return fs
 }
@@ -92,12 +93,15 @@ func (db Database) TakenInside(ctx context.Context) Source {
 			switch {
 			case earlier, t.Lease == nil, t.Lease.Released():
 			case db.claimedHere(t):
-				fs.All, fs.Lease = append(fs.All, t.Fence), t.Lease
+				fs.All = append(fs.All, t.Fence)
+				fs.Lease = t.Lease
 			case slices.ContainsFunc(t.Lease.Stores(), db.MayBeHere):
-				optional, fs.Lease = append(optional, t.Fence), t.Lease
+				optional = append(optional, t.Fence)
+				fs.Lease = t.Lease
 			}
 		}
-		fs.All, fs.Optional = append(fs.All, optional...), len(optional)
+		fs.All = append(fs.All, optional...)
+		fs.Optional = len(optional)
 		guardwatch.Report(fs.All...)
 		return fs
 	}
@@ -109,7 +113,8 @@ func (db Database) Given(ctx context.Context, given ...fencedstore.Fence) Fences
 	fs := Fences{All: given, Lease: fencedstore.LeaseOf(ctx, given[0]), revision: fencedstore.RevisionOf(ctx)}
 	required, optional := db.Others(ctx, given...)
 	if len(required)+len(optional) > 0 {
-		fs.All, fs.Optional = slices.Concat(given, required, optional), len(optional)
+		fs.All = slices.Concat(given, required, optional)
+		fs.Optional = len(optional)
 	}
 	guardwatch.Report(fs.All...)
 	return fs

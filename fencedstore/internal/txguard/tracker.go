@@ -143,7 +143,8 @@ func (t *Tracker) dropSavepointGuards() {
 	}
 	for i, g := range t.guards {
 		if g.status == held && g.inSavepoint {
-			t.guards[i].status, t.pending = pending, true
+			t.guards[i].status = pending
+			t.pending = true
 		}
 	}
 }
@@ -156,7 +157,8 @@ func (t *Tracker) retireReleased() {
 	}
 	for i, g := range t.guards {
 		if g.status == pending && g.inSavepoint && g.lease != nil && g.lease.Released() {
-			t.guards[i].status, t.checked = retired, fencedstore.Revision{}
+			t.guards[i].status = retired
+			t.checked = fencedstore.Revision{}
 		}
 	}
 }
@@ -182,8 +184,11 @@ func (t *Tracker) join(ctx context.Context) error {
 		if g == nil {
 			g = t.add(f, fencedstore.LeaseOf(ctx, f))
 		}
-		g.status, g.required, g.inSavepoint = pending, required, false
-		t.pending, t.lease = true, fs.Lease
+		g.status = pending
+		g.required = required
+		g.inSavepoint = false
+		t.pending = true
+		t.lease = fs.Lease
 	}
 	t.checked = fs.revision
 	return nil
@@ -236,7 +241,8 @@ func (t *Tracker) restartFor(ctx context.Context, next sqltext.Prologue) error {
 	}
 	t.queried = false
 	for i := range t.guards {
-		t.guards[i].status, t.pending = pending, true
+		t.guards[i].status = pending
+		t.pending = true
 	}
 	if next.Whole {
 		return nil
@@ -264,7 +270,8 @@ func (t *Tracker) guardPending(ctx context.Context) error {
 	}
 	for i, g := range t.guards {
 		if g.status == pending {
-			t.guards[i].status, t.guards[i].inSavepoint = held, at == InSavepoint
+			t.guards[i].status = held
+			t.guards[i].inSavepoint = at == InSavepoint
 		}
 	}
 	t.pending = false

@@ -125,7 +125,8 @@ func (h *holder) watch(events <-chan event, children <-chan os.Signal) (last eve
 func (h *holder) forward(sig os.Signal) {
 	n, _ := sig.(syscall.Signal)
 	if n == syscall.SIGINT {
-		h.gotInterrupt, h.gotCtrlC = true, h.gotCtrlC || h.tty.isOurs()
+		h.gotInterrupt = true
+		h.gotCtrlC = h.gotCtrlC || h.tty.isOurs()
 	}
 	if n == syscall.SIGTERM { // timeout(1) signals its child, and then the child's group
 		if time.Since(h.lastTerm) < 100*time.Millisecond {

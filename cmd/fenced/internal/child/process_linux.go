@@ -92,6 +92,7 @@ func parseStat(stat string, ownSession int) (p process, ok bool) {
 	var state string
 	var session int
 	_, err := fmt.Sscan(stat[:start]+stat[end+1:], &p.pid, &state, &p.parent, &p.group, &session)
-	p.name, p.sameSession = stat[start+1:end], session == ownSession
+	p.name = stat[start+1 : end]
+	p.sameSession = session == ownSession
 	return p, err == nil && p.pid > 0
 }

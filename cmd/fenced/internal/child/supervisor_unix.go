@@ -59,7 +59,8 @@ type supervisor struct {
 }
 
 func (s *supervisor) run(start startRequest, lease time.Duration) {
-	s.Command, s.leaseEnd = start.Command, time.Now().Add(lease)
+	s.Command = start.Command
+	s.leaseEnd = time.Now().Add(lease)
 	// Only the holder's requests end the job. Signals are caught, because the job would inherit ignoring them.
 	catch(syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)
 	s.interrupts = catch(syscall.SIGINT)
@@ -77,7 +78,8 @@ func (s *supervisor) run(start startRequest, lease time.Duration) {
 		case <-time.After(s.pause()):
 		case r, open := <-s.requests:
 			if !open { // the holder was killed
-				s.requests, r.Stop = nil, true
+				s.requests = nil
+				r.Stop = true
 			}
 			s.handle(r)
 		}
@@ -184,7 +186,8 @@ func (s *supervisor) observe(pid int, status syscall.WaitStatus) {
 		s.send(event{Suspended: status.StopSignal()})
 		return
 	}
-	s.exitedAt, s.result.Code = time.Now(), status.ExitStatus()
+	s.exitedAt = time.Now()
+	s.result.Code = status.ExitStatus()
 	if status.Signaled() {
 		s.result.Code = ExitCode(status.Signal())
 	}
@@ -214,7 +217,8 @@ func (s *supervisor) end(cause Cause) {
 	if s.ending() {
 		return
 	}
-	s.result.EndedBy, s.killAt = cause, time.Now().Add(s.KillAfter)
+	s.result.EndedBy = cause
+	s.killAt = time.Now().Add(s.KillAfter)
 	s.signal(syscall.SIGTERM)
 	s.signal(syscall.SIGCONT)
 }

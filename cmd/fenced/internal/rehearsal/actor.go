@@ -113,7 +113,8 @@ func (r *rehearsal) newStore(ctx context.Context, faults *link) (*store, error) 
 		return s, nil
 	}
 	config := r.Postgres.Copy()
-	config.MinConns, config.MinIdleConns = 0, 0
+	config.MinConns = 0
+	config.MinIdleConns = 0
 	if faults != nil {
 		dial := config.ConnConfig.DialFunc
 		config.ConnConfig.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {

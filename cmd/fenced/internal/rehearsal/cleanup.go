@@ -37,7 +37,8 @@ func (r *rehearsal) cleanUp(ctx context.Context) {
 		left = append(left, marksLeft(r.id, len(names), err))
 	}
 	for _, e := range left {
-		e.Name, e.Outcome = "cleanup", Warning
+		e.Name = "cleanup"
+		e.Outcome = Warning
 		r.report(e)
 	}
 	if len(left) == 0 {

@@ -36,7 +36,8 @@ func (l *link) pause() {
 func (l *link) loseReply(marker string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.marker, l.hit = []byte(marker), map[string]bool{}
+	l.marker = []byte(marker)
+	l.hit = map[string]bool{}
 }
 
 // heal ends all faults.
@@ -46,7 +47,8 @@ func (l *link) heal() {
 	if l.resumed != nil {
 		close(l.resumed)
 	}
-	l.resumed, l.hit = nil, nil
+	l.resumed = nil
+	l.hit = nil
 }
 
 // faultsFor returns what a request must wait for, if anything, and whether its reply is to be lost.

@@ -39,7 +39,8 @@ func (o *outages) observe(began time.Time, err error) (since time.Time, recovere
 		}
 		return time.Time{}, false
 	}
-	since, gap := o.lastOK, time.Since(o.lastOK)
+	since = o.lastOK
+	gap := time.Since(o.lastOK)
 	recovered = o.down
 	if recovered {
 		o.report(Event{
@@ -47,7 +48,10 @@ func (o *outages) observe(began time.Time, err error) (since time.Time, recovere
 			TookMS: rounded(gap).Milliseconds(),
 		})
 	}
-	o.lastOK, o.down, o.cause, o.longest = time.Now(), false, nil, max(o.longest, gap)
+	o.lastOK = time.Now()
+	o.down = false
+	o.cause = nil
+	o.longest = max(o.longest, gap)
 	return since, recovered
 }
 
@@ -77,13 +81,16 @@ func (o *outages) begin(err error) {
 	e := Event{Name: "cause", Outcome: Info, Subject: o.subject, Text: fmt.Sprintf("%s: %v", o.subject, err), Remedy: RemedyFor(err, "")}
 	switch {
 	case !o.down:
-		o.down, o.told = true, map[string]bool{"": true}
+		o.down = true
+		o.told = map[string]bool{"": true}
 		o.count++
-		e.Name, e.Text = "outage", fmt.Sprintf("%s: last worked %v ago: %v", o.subject, rounded(time.Since(o.lastOK)), err)
+		e.Name = "outage"
+		e.Text = fmt.Sprintf("%s: last worked %v ago: %v", o.subject, rounded(time.Since(o.lastOK)), err)
 	case o.told[e.Remedy]:
 		return
 	}
-	o.cause, o.told[e.Remedy] = err, true
+	o.cause = err
+	o.told[e.Remedy] = true
 	o.report(e)
 }
 
@@ -143,7 +150,8 @@ func (p *pauses) check() (resumed time.Time, total time.Duration) {
 	now := time.Now()
 	// A shorter gap cannot pass for a silence.
 	if gap := now.Sub(p.lastRan); gap > minPatience-jobEvery {
-		p.resumed, p.total = now, p.total+gap
+		p.resumed = now
+		p.total = p.total + gap
 		p.report(Event{
 			Name: "paused", Outcome: Info, Text: fmt.Sprintf("this command did not run for %v, which counts as no outage", rounded(gap)),
 			TookMS: rounded(gap).Milliseconds(),

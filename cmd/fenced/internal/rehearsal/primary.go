@@ -34,13 +34,16 @@ func (p *primary) observe(id, addr string) {
 	switch {
 	case p.id == "":
 		p.seen = map[string]bool{}
-		e.Name, e.Text = "primary", fmt.Sprintf("%s: the primary is %s", p.subject, addr)
+		e.Name = "primary"
+		e.Text = fmt.Sprintf("%s: the primary is %s", p.subject, addr)
 	case addr == p.addr:
 		e.Text = fmt.Sprintf("%s: the primary at %s has restarted or was replaced", p.subject, addr)
 	default:
 		e.Text = fmt.Sprintf("%s: the primary is now %s, and was %s", p.subject, addr, p.addr)
 	}
-	p.id, p.addr, p.seen[id] = id, addr, true
+	p.id = id
+	p.addr = addr
+	p.seen[id] = true
 	p.report(e)
 }
 

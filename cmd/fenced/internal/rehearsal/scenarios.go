@@ -74,7 +74,9 @@ func (s *scene) hungTransaction(ctx context.Context) (Event, error) {
 	}
 	e := passed(took, fmt.Sprintf("a successor took over after %v, with a lease of %v; %s", took, s.lease, how))
 	if err := s.second.store.postgres.CheckEviction(ctx); errors.Is(err, postgres.ErrRights) || errors.Is(err, postgres.ErrSchema) {
-		e.Outcome, e.Text, e.Remedy = Warning, e.Text+"; eviction does not always work", RemedyFor(err, runCheck)
+		e.Outcome = Warning
+		e.Text = e.Text + "; eviction does not always work"
+		e.Remedy = RemedyFor(err, runCheck)
 	}
 	return e, s.wantPowerless(ctx, older, newer)
 }
@@ -104,7 +106,9 @@ func isSessionTimeout(err error) bool {
 
 // hang opens a guarded transaction. wake lets it continue, and returns the result of its commit.
 func (s *scene) hang(ctx context.Context, f fencedstore.Fence) (wake func() error, _ error) {
-	open, woken, result := make(chan struct{}), make(chan struct{}), make(chan error, 1)
+	open := make(chan struct{})
+	woken := make(chan struct{})
+	result := make(chan error, 1)
 	go func() {
 		result <- s.first.store.postgres.InTx(ctx, f, func(tx pgx.Tx) error {
 			close(open)

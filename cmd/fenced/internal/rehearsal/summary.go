@@ -19,7 +19,8 @@ func (w *watch) summarize(ctx context.Context) {
 	jobs := w.jobsVerdict(lastLook)
 	err := w.finishCanaries(lastLook)
 	ttl = w.allowForLosses(ttl)
-	lock, claims := w.lockVerdict(ttl, err), w.claimsVerdict(ctx)
+	lock := w.lockVerdict(ttl, err)
+	claims := w.claimsVerdict(ctx)
 	for _, e := range []Event{jobs, lock, claims, ttl} {
 		w.report(e)
 	}
@@ -60,7 +61,8 @@ func (w *watch) finishCanaries(ctx context.Context) (err error) {
 
 func (w *watch) losses() (all, pausedAway int) {
 	for _, c := range w.canaries {
-		all, pausedAway = all+c.losses, pausedAway+c.pausedAway
+		all = all + c.losses
+		pausedAway = pausedAway + c.pausedAway
 	}
 	return all, pausedAway
 }
@@ -73,7 +75,8 @@ func (w *watch) allowForLosses(ttl Event) Event {
 	}
 	e := Event{Name: "ttl", Outcome: Warning, TookMS: ttl.TookMS}
 	if losses == pausedAway {
-		e.Text, e.Remedy = "the canary lock was lost while this command was paused, which says nothing about the TTL", "watch again without a pause"
+		e.Text = "the canary lock was lost while this command was paused, which says nothing about the TTL"
+		e.Remedy = "watch again without a pause"
 		return e
 	}
 	e.Text = fmt.Sprintf("the canary lock was lost although no outage came near the TTL of %v: Redis lost the lock or its renewals", w.Lock.TTL)
@@ -131,7 +134,9 @@ func (w *watch) ttlVerdict() Event {
 	for _, m := range w.monitors {
 		if m.canary != nil {
 			n, gap, stillDown := m.totals()
-			count, longest, down = count+n, max(longest, gap), down || stillDown
+			count = count + n
+			longest = max(longest, gap)
+			down = down || stillDown
 			remedy = m.remedy(remedy)
 		}
 	}
@@ -139,22 +144,29 @@ func (w *watch) ttlVerdict() Event {
 	e := Event{Name: "ttl", Outcome: Passed}
 	switch {
 	case w.lostData.Load():
-		e.Outcome, e.Text, e.Remedy = Warning, "Redis lost locks, so no TTL would have been enough", keepDataRemedy
+		e.Outcome = Warning
+		e.Text = "Redis lost locks, so no TTL would have been enough"
+		e.Remedy = keepDataRemedy
 		return e
 	case down:
-		e.Outcome, e.Text, e.Remedy = Unknown, fmt.Sprintf("the outage of Redis has not ended after %v", rounded(longest)), remedy
+		e.Outcome = Unknown
+		e.Text = fmt.Sprintf("the outage of Redis has not ended after %v", rounded(longest))
+		e.Remedy = remedy
 		return e
 	case count == 0:
 		e.Text = "renewals worked throughout"
 		return e
 	}
 	e.Text = fmt.Sprintf("renewals failed for up to %v, so a TTL of %v would have been enough; it is %v", rounded(longest), enough, w.Lock.TTL)
-	e.TookMS, e.EnoughTTLMS = rounded(longest).Milliseconds(), enough.Milliseconds()
+	e.TookMS = rounded(longest).Milliseconds()
+	e.EnoughTTLMS = enough.Milliseconds()
 	if enough > w.Lock.TTL {
-		e.Outcome, e.Remedy = Warning, fmt.Sprintf("raise the TTL of your services to %v, or shorten the failover", enough)
+		e.Outcome = Warning
+		e.Remedy = fmt.Sprintf("raise the TTL of your services to %v, or shorten the failover", enough)
 	}
 	if forRun := enoughTTLForRun(longest); forRun > w.Lock.TTL {
-		e.Outcome, e.Remedy = Warning, cmp.Or(e.Remedy, fmt.Sprintf("raise --ttl of fenced run to %v, or shorten the failover", forRun))
+		e.Outcome = Warning
+		e.Remedy = cmp.Or(e.Remedy, fmt.Sprintf("raise --ttl of fenced run to %v, or shorten the failover", forRun))
 		e.Text += fmt.Sprintf("; fenced run ends its job before the lease ends, and needs %v", forRun)
 	}
 	return e

@@ -98,7 +98,8 @@ func (w *watch) addShard(ctx context.Context, s shard) error {
 	if w.Quorum { // it refuses longer leases
 		p.ttl = w.Lock.TTL
 	}
-	w.canaries, w.jobs.names = append(w.canaries, c), append(w.jobs.names, s.job)
+	w.canaries = append(w.canaries, c)
+	w.jobs.names = append(w.jobs.names, s.job)
 	probe := p.probe
 	if !w.Quorum {
 		probe = w.followPrimary(s, probe)
@@ -127,7 +128,8 @@ func (w *watch) followPrimary(s shard, probe func(context.Context) error) func(c
 }
 
 func (w *watch) addDatabase(ctx context.Context) {
-	w.database, w.primary = w.newOutages("Postgres"), &primary{subject: "Postgres", report: w.report}
+	w.database = w.newOutages("Postgres")
+	w.primary = &primary{subject: "Postgres", report: w.report}
 	probe := func(ctx context.Context) error {
 		started, addr, err := w.store.identify(ctx)
 		if err == nil {

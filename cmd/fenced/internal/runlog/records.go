@@ -69,9 +69,12 @@ func decode(kind, value string) (run Run, err error) {
 	switch {
 	case run.Host != "":
 	case strings.HasPrefix(kind, kindOnce):
-		run.Done, run.ExitCode, run.KillAfterMS = true, new(0), 0
+		run.Done = true
+		run.ExitCode = new(0)
+		run.KillAfterMS = 0
 	case exitedWell: // without Postgres, there is also a record of kindOnce
-		run.Done, run.InPostgres = true, run.Once != ""
+		run.Done = true
+		run.InPostgres = run.Once != ""
 	}
 	return run.withoutCommand(), err
 }
@@ -139,7 +142,9 @@ func result(runs []Run) Run {
 		}
 		for _, end := range runs { // MarkDone may have come while the run was at work
 			if run.ExitCode == nil && end.ExitCode != nil && end.Fence == run.Fence {
-				run.EndedAt, run.ExitCode, run.Error = end.EndedAt, end.ExitCode, end.Error
+				run.EndedAt = end.EndedAt
+				run.ExitCode = end.ExitCode
+				run.Error = end.Error
 			}
 		}
 		return run
@@ -162,7 +167,8 @@ func (rs Records) job(name string, running int64) Job {
 		return !strings.Contains(kind, "/") && strings.ContainsRune(run.Once, utf8.RuneError)
 	})
 	job := Job{Name: name, Failures: []Run{}}
-	groups, keyless := rs.byKey(0), rs.byKey(running)[""]
+	groups := rs.byKey(0)
+	keyless := rs.byKey(running)[""]
 	delete(groups, "")
 	successes := slices.DeleteFunc(slices.Clone(keyless), func(run Run) bool { return !run.Done })
 	for runs := range maps.Values(groups) {

@@ -82,7 +82,8 @@ func (l Log) put(ctx context.Context, run Run, ttl time.Duration, kinds ...strin
 
 // Record keeps run for ttl, as the record of its key and as the last run.
 func (l Log) Record(ctx context.Context, run Run, ttl time.Duration) error {
-	own, last := kindTried, kindEnded
+	own := kindTried
+	last := kindEnded
 	switch {
 	case run.Done:
 		own = kindOnce
@@ -96,7 +97,8 @@ func (l Log) Record(ctx context.Context, run Run, ttl time.Duration) error {
 
 // MarkDone turns the record of an attempt into the success that Postgres has for its key.
 func (l Log) MarkDone(ctx context.Context, run Run, ttl time.Duration) error {
-	run.Done, run.InPostgres = true, true
+	run.Done = true
+	run.InPostgres = true
 	return l.put(ctx, run, ttl, kindOnce+url.PathEscape(run.Once))
 }
 
@@ -222,7 +224,8 @@ func (l Log) read(ctx context.Context, kinds ...string) (Records, error) {
 // merge returns the newest of each record that the servers have, by name. It leaves out the names
 // with a record that it cannot read, and names those records in its error.
 func (l Log) merge(replies []values) (map[string]Records, error) {
-	all, unreadable := map[string]Records{}, map[string]string{}
+	all := map[string]Records{}
+	unreadable := map[string]string{}
 	for _, reply := range replies {
 		for key, value := range reply {
 			escaped, kind, _ := strings.Cut(strings.TrimPrefix(key, l.prefix+"run/"), "/")
@@ -324,7 +327,8 @@ func askMajority(ctx context.Context, servers []redis.UniversalClient, limit tim
 	for pending := len(servers); pending > 0; pending-- {
 		select {
 		case <-ctx.Done():
-			failure, pending = errors.New("no reply from Redis"), 0
+			failure = errors.New("no reply from Redis")
+			pending = 0
 		case r := <-replies:
 			if r.err != nil {
 				failure = r.err

@@ -71,7 +71,8 @@ func (r *runner) newEnvironment() (*environment, error) {
 // with returns the whole environment of a command that runs under f.
 func (e *environment) with(f fencedstore.Fence) ([]string, error) {
 	changes := maps.Clone(e.variables)
-	changes["FENCED_FENCE"], changes["FENCED_FENCE_ID"] = f.String(), strconv.FormatInt(f.ID, 10)
+	changes["FENCED_FENCE"] = f.String()
+	changes["FENCED_FENCE_ID"] = strconv.FormatInt(f.ID, 10)
 	changes[fencesVariable] = strings.TrimSpace(os.Getenv(fencesVariable) + " " + f.String())
 	if e.withPGOptions {
 		shown, err := postgres.PGOptions(append(e.outer, f)...)

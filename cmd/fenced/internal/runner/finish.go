@@ -64,7 +64,8 @@ func (r *runner) release(ctx context.Context, o outcome, exit *exitcode.Error) e
 	keepAnyway := r.KeepFailed && r.Acquire.KeepFor > 0 && o.stopCause == nil
 	claimFollows := o.stopCause != nil && errors.Is(o.stopCause.Err, errStopRequested) // by fenced release
 	mayStillWrite := r.Verify != nil && !r.record.Done && o.refused == nil
-	release, forced := r.lock.ReleaseNow, false
+	release := r.lock.ReleaseNow
+	forced := false
 	switch {
 	case keepAsSuccess || keepAnyway:
 		release = r.lock.Release
@@ -183,13 +184,15 @@ func (o outcome) exit() *exitcode.Error {
 	var reason error
 	switch {
 	case o.EndedBy == child.Stopped && o.stopCause != nil:
-		exit.Code, reason = o.stopCause.Code, o.stopCause.Err
+		exit.Code = o.stopCause.Code
+		reason = o.stopCause.Err
 	case o.lost != nil:
 		reason = o.lost
 	case o.EndedBy == child.LeaseEnding:
 		reason = errors.New("the lock was about to be lost, because it was not renewed in time")
 	case o.EndedBy == child.SupervisorKilled:
-		exit.Code, reason = o.Code, errors.New("its supervisor was killed")
+		exit.Code = o.Code
+		reason = errors.New("its supervisor was killed")
 	case o.refused != nil:
 		reason = errors.New("its writes may have been refused")
 	default:

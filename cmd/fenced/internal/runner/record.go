@@ -25,7 +25,8 @@ func (r *runner) newRecord() runlog.Run {
 
 func (r *runner) recordStart(ctx context.Context) {
 	r.record = r.newRecord()
-	r.record.Fence, r.record.KillAfterMS = r.lock.Fence().ID, r.KillAfter.Milliseconds()
+	r.record.Fence = r.lock.Fence().ID
+	r.record.KillAfterMS = r.KillAfter.Milliseconds()
 	r.record.InPostgres = r.Once != "" && r.Postgres != nil
 	if err := r.Runs.Record(ctx, r.record, r.Remember); err != nil {
 		r.Warnf("the start of this run is not recorded: %s", r.Describe(err))
@@ -49,9 +50,11 @@ func (r *runner) retryUntil(deadline time.Time, try func() bool) {
 // recordEnd reports whether Redis has the record. It tries while the lease lasts, and for longer after
 // a success of --once.
 func (r *runner) recordEnd(ctx context.Context, exit *exitcode.Error) bool {
-	patience, problem := min(r.lock.Remaining(), recordPatience), "the end of this run is not recorded"
+	patience := min(r.lock.Remaining(), recordPatience)
+	problem := "the end of this run is not recorded"
 	if r.record.Done && r.Once != "" {
-		patience, problem = recordPatience, "the command has succeeded, but only Postgres has recorded that"
+		patience = recordPatience
+		problem = "the command has succeeded, but only Postgres has recorded that"
 		if !r.record.InPostgres {
 			problem = "the command has succeeded, but that is not recorded, so it may run again"
 		}
@@ -68,7 +71,9 @@ func (r *runner) recordEnd(ctx context.Context, exit *exitcode.Error) bool {
 }
 
 func (r *runner) withExit(run runlog.Run, exit *exitcode.Error) runlog.Run {
-	run.EndedAt, run.ExitCode, run.KillAfterMS = cmp.Or(run.EndedAt, now()), &exit.Code, 0
+	run.EndedAt = cmp.Or(run.EndedAt, now())
+	run.ExitCode = &exit.Code
+	run.KillAfterMS = 0
 	if exit.Err != nil {
 		run.Error = r.Describe(exit.Err)
 	}

@@ -166,7 +166,8 @@ func cannotStart(name string, err error) *exitcode.Error {
 	}
 	remedy := "check its spelling and PATH; no shell reads it, so pass a command line to sh -c"
 	if variable, _, isAssignment := strings.Cut(name, "="); isAssignment {
-		name, remedy = variable+"=***", "no shell reads it, so set variables before fenced, or pass the line to sh -c"
+		name = variable + "=***"
+		remedy = "no shell reads it, so set variables before fenced, or pass the line to sh -c"
 	}
 	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist) {
 		return &exitcode.Error{Code: exitcode.NotFound, Err: fmt.Errorf("the command %q was not found; %s", name, remedy)}

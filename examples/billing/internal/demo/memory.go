@@ -91,7 +91,8 @@ func (m *memoryLedger) Bill(ctx context.Context, inv service.Invoice, e service.
 		if c.billed(inv.Night) && !m.unsafe {
 			return errors.New("billed already")
 		}
-		c.Invoices, c.Balance = append(c.Invoices, inv), c.Balance+inv.Amount
+		c.Invoices = append(c.Invoices, inv)
+		c.Balance = c.Balance + inv.Amount
 		return errors.Join(write(tx, accountKey(c.ID), c), write(tx, outboxPrefix+e.Key, e))
 	})
 }

@@ -46,7 +46,8 @@ func startProcess(ctx context.Context, c workerConfig, tell func(event)) (*proce
 	}
 	p := &process{cmd: exec.CommandContext(ctx, self)}
 	p.cmd.Env = append(os.Environ(), workerEnv+"="+string(b))
-	p.cmd.Cancel, p.cmd.WaitDelay = p.interrupt, endWithin
+	p.cmd.Cancel = p.interrupt
+	p.cmd.WaitDelay = endWithin
 	p.cmd.Stderr = os.Stderr
 	if p.stdin, err = p.cmd.StdinPipe(); err != nil {
 		return nil, err

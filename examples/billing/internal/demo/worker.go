@@ -87,7 +87,8 @@ func (w *worker) runOnServers(ctx context.Context) error {
 	}
 	defer func() { _ = locker.Close() }()
 	if w.Unsafe {
-		job.Locker, job.Ledger = &naiveLock{rdb, w.TTL}, service.Repository{DB: pool}
+		job.Locker = &naiveLock{rdb, w.TTL}
+		job.Ledger = service.Repository{DB: pool}
 	}
 	if statements != nil {
 		job.Ledger = withStatements{job.Ledger, statements, w.tell}

@@ -24,7 +24,8 @@ func (l *lexer) next() string {
 			_, l.rest, _ = strings.Cut(l.rest, "\n")
 		case strings.HasPrefix(l.rest, "/*"):
 			body, rest, closed := strings.Cut(l.rest[2:], "*/")
-			l.rest, l.open = rest, !closed
+			l.rest = rest
+			l.open = !closed
 			if strings.HasPrefix(body, "!") || strings.HasPrefix(body, "M!") {
 				return executable
 			}

@@ -90,7 +90,8 @@ func readStatement(l *lexer, whole bool) (s statement) {
 		word := strings.ToLower(token)
 		switch {
 		case s.head[0] == "set" && s.head[1] == "statement" && word == "for": // MariaDB's prefix to any statement
-			s.head, i = [3]string{}, 0
+			s.head = [3]string{}
+			i = 0
 			continue
 		case i == 1 && s.head[0] == "create" && (word == "or" || word == "replace"):
 			continue
@@ -102,7 +103,8 @@ func readStatement(l *lexer, whole bool) (s statement) {
 			break
 		}
 		s.note(prev, word)
-		i, prev = i+1, word
+		i = i + 1
+		prev = word
 	}
 	return s
 }

@@ -8,7 +8,8 @@ func ReadsSnapshot(sql string) (reads bool) {
 	l := lexer{rest: sql, escapesIn: `'"`}
 	inSelect := []bool{false} // for each open parenthesis; EXTRACT and TRIM have a FROM too
 	for prev, token := "", l.next(); token != "" && token != ";"; token = l.next() {
-		word, last := strings.ToLower(token), len(inSelect)-1
+		word := strings.ToLower(token)
+		last := len(inSelect) - 1
 		switch {
 		case word == "update", word == "delete", word == "share", prev == "" && (writes(word) || word == "create"):
 			return false

@@ -83,7 +83,8 @@ type catalogue struct {
 func (c *catalogue) read(ctx context.Context, db querier) error {
 	var functions, executable string
 	err := queryRow(ctx, db, pgsql.Statement{SQL: pgsql.Catalogue}, &c.role, &c.readOnly, &c.schema, &c.usage, &functions, &executable)
-	c.functions, c.executable = strings.Split(functions, "\n"), strings.Split(executable, "\n")
+	c.functions = strings.Split(functions, "\n")
+	c.executable = strings.Split(executable, "\n")
 	return err
 }
 

@@ -49,7 +49,9 @@ type Claimer struct {
 
 func newClaimer(pool pool, config Config) *Claimer {
 	c := &Claimer{pool: pool, config: config, firstCheck: make(chan struct{}, 1)}
-	c.groups.MaxSize, c.groups.MaxDelay, c.groups.Send = maxGroupSize, maxGroupDelay, c.sendGroup
+	c.groups.MaxSize = maxGroupSize
+	c.groups.MaxDelay = maxGroupDelay
+	c.groups.Send = c.sendGroup
 	return c
 }
 

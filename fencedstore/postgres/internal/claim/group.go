@@ -54,10 +54,12 @@ func (c *Claimer) sendGroup(ctx context.Context, seal func() []fencedstore.Fence
 	}
 	defer release()
 	queued := seal()
-	fs, byResource := queued[:0], make(map[string]fencedstore.Fence, len(queued))
+	fs := queued[:0]
+	byResource := make(map[string]fencedstore.Fence, len(queued))
 	for _, f := range queued {
 		if _, twice := byResource[f.Resource]; !twice {
-			fs, byResource[f.Resource] = append(fs, f), f
+			fs = append(fs, f)
+			byResource[f.Resource] = f
 		}
 	}
 	if len(fs) == 0 {

@@ -66,7 +66,8 @@ func (l *limiter) acquire(ctx context.Context, poolSize int, t *pendingClaim) (s
 	if t.busy == nil {
 		probe = sem.probe
 	} else {
-		paused, giveUp = time.After(t.probePause()), time.After(time.Until(t.GiveUpAt))
+		paused = time.After(t.probePause())
+		giveUp = time.After(time.Until(t.GiveUpAt))
 	}
 	for {
 		select {

@@ -57,7 +57,9 @@ func (p pgxPool) SpareSource() claimpool.SpareSource[conn] {
 // OpenSpare implements [claimpool.SpareSource].
 func (p pgxPool) OpenSpare() (claimpool.Pool[conn], func(), error) {
 	config := p.pool.Config()
-	config.MaxConns, config.MinConns, config.MinIdleConns = 1, 0, 0
+	config.MaxConns = 1
+	config.MinConns = 0
+	config.MinIdleConns = 0
 	spare, err := pgxpool.NewWithConfig(context.Background(), config)
 	return pgxPool{pool: spare}, spare.Close, err
 }

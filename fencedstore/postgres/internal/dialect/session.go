@@ -92,7 +92,8 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxO
 	if err != nil {
 		return nil, pgerr.WrapBegin(ctx, fs.First(), pgguard.AsGuardError(fs, s.checkReadOnly(ctx, err)))
 	}
-	t.lease, t.lastSent = fs.Lease, time.Now()
+	t.lease = fs.Lease
+	t.lastSent = time.Now()
 	return t, nil
 }
 

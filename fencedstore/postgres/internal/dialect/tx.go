@@ -41,7 +41,8 @@ func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) 
 
 // Admit implements [sqlwrap.Tx].
 func (t *tx) Admit(_ context.Context, text sqltext.Text) error {
-	t.lastSent, t.setsMode = time.Now(), t.setsMode || text.Has(sqltext.SetTransaction|sqltext.Begin)
+	t.lastSent = time.Now()
+	t.setsMode = t.setsMode || text.Has(sqltext.SetTransaction|sqltext.Begin)
 	return pgguard.CheckInTx(text, sql.ErrTxDone)
 }
 

@@ -68,7 +68,8 @@ func onceStatement(ctx context.Context, key string, idle time.Duration) pgsql.St
 // beginOnce sends BEGIN and fencedstore.once together.
 func beginOnce(ctx context.Context, conn *pgxconn.Conn, key string) (tx pgx.Tx, first bool, err error) {
 	err = conn.Retry(ctx, func() error {
-		b, st := &pgx.Batch{}, onceStatement(ctx, key, pgsql.DefaultIdle)
+		b := &pgx.Batch{}
+		st := onceStatement(ctx, key, pgsql.DefaultIdle)
 		b.BeginTx(pgx.TxOptions{})
 		b.Queue(st.SQL, st.Args...).QueryRow(func(row pgx.Row) error { return row.Scan(&first) })
 		b.Queue(pgsql.MarkTx)

@@ -25,7 +25,8 @@ func (g *Guarder) Restart(ctx context.Context, next sqltext.Prologue, replay []t
 	} else if !needed || err != nil {
 		return false, err
 	}
-	g.restart, g.isolation = &restart{}, ""
+	g.restart = &restart{}
+	g.isolation = ""
 	if err := g.Client.Run(ctx, "rollback and chain"); err != nil {
 		return false, err
 	}

@@ -51,7 +51,9 @@ func fenceArgs(f fencedstore.Fence, timeout time.Duration) []any {
 
 // arrayArgs are the resources, IDs and holders of fs as three parameters.
 func arrayArgs(fs []fencedstore.Fence) []any {
-	resources, ids, holders := make([]string, len(fs)), make([]string, len(fs)), make([]string, len(fs))
+	resources := make([]string, len(fs))
+	ids := make([]string, len(fs))
+	holders := make([]string, len(fs))
 	for i, f := range fs {
 		resources[i] = EncodeResource(f.Resource)
 		ids[i] = strconv.FormatInt(f.ID, 10)

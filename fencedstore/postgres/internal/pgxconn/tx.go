@@ -16,7 +16,8 @@ var errNoTx = errors.New("the DB does not pass on Batch.BeginTx")
 // Begin sends a batch that begins a transaction. After an error the transaction has ended.
 func Begin(ctx context.Context, db Sender, b *pgx.Batch) (pgx.Tx, error) {
 	br := db.SendBatch(ctx, b)
-	tx, err := br.Tx(), br.Close()
+	tx := br.Tx()
+	err := br.Close()
 	if tx == nil {
 		return nil, errors.Join(err, errNoTx)
 	}
@@ -30,7 +31,8 @@ func Begin(ctx context.Context, db Sender, b *pgx.Batch) (pgx.Tx, error) {
 // ClaimThenBegin returns a batch that commits claim in a transaction of its own, and then begins
 // another with opts. Its pgx.Tx stands for whichever of the two is open.
 func ClaimThenBegin(claim pgsql.Statement, opts pgx.TxOptions) *pgx.Batch {
-	b, begin := &pgx.Batch{}, &pgx.Batch{}
+	b := &pgx.Batch{}
+	begin := &pgx.Batch{}
 	b.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted, CommitQuery: opts.CommitQuery})
 	begin.BeginTx(opts)
 	Queue(b, claim, pgsql.Statement{SQL: "commit"}, pgsql.Statement{SQL: begin.QueuedQueries[0].SQL})

@@ -32,7 +32,8 @@ type txOptions struct {
 
 func (r *Repo) begin(ctx context.Context, fs txguard.Fences, opts txOptions) (*transaction, error) {
 	g := &pgguard.Guarder{Idle: r.Runner.Idle, PlainQuery: opts.plainQuery}
-	writable, follow := deferReadOnly(g, opts.TxOptions), r.Runner.Database.Fences
+	writable := deferReadOnly(g, opts.TxOptions)
+	follow := r.Runner.Database.Fences
 	if !fs.None() {
 		return r.Runner.begin(ctx, fs, writable, g, follow)
 	}

@@ -144,7 +144,8 @@ func (r *results) abandon() {
 }
 
 func (r *results) end(err error) {
-	r.closed, r.err = true, err
+	r.closed = true
+	r.err = err
 	if r.block != nil {
 		r.block.end(r.ctx, err)
 		return

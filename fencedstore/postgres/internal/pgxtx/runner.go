@@ -98,7 +98,8 @@ func Run(ctx context.Context, conn *pgxconn.Conn, tx pgx.Tx, wrap WrapCommitFunc
 	if root, ok := tx.(*rootTx); ok { // of a Repo, whose guards may end it
 		t = root.state
 	}
-	t.isJob, t.wrapCommit = true, wrap
+	t.isJob = true
+	t.wrapCommit = wrap
 	err = t.run(ctx, fn)
 	return t.committed(), err
 }

@@ -193,7 +193,8 @@ func (t *transaction) end(ctx context.Context, result error) {
 	if t.ended {
 		return
 	}
-	t.ended, t.result = true, result
+	t.ended = true
+	t.result = result
 	if t.tracker != nil {
 		defer t.tracker.Close()
 	}

@@ -106,7 +106,8 @@ func (s *lexer) skipString(escapes bool) {
 			i++
 		}
 	}
-	s.rest, s.open = "", true
+	s.rest = ""
+	s.open = true
 }
 
 // skipDollars skips a string between $tag$ and $tag$, or one character.
@@ -127,7 +128,8 @@ func (s *lexer) skipDollars() {
 // skipPast skips n bytes, and then everything up to and including end.
 func (s *lexer) skipPast(n int, end string) {
 	_, rest, found := strings.Cut(s.rest[n:], end)
-	s.rest, s.open = rest, !found
+	s.rest = rest
+	s.open = !found
 }
 
 // digits counts the digits that a text begins with. The server ends a number there, too,

@@ -74,7 +74,8 @@ func scan(l lexer) sqltext.Text {
 		if p := &t.Prologue; t.Statements == 0 || p.Whole {
 			if p.Whole = s.inPrologue(c.Kind) && !l.open; p.Whole {
 				p.SQL = sql[:len(sql)-len(l.rest)]
-				p.Locks, p.SetsMode = p.Locks || s.head[0] == "lock", p.SetsMode || c.Kind&(sqltext.SetTransaction|sqltext.Begin) != 0
+				p.Locks = p.Locks || s.head[0] == "lock"
+				p.SetsMode = p.SetsMode || c.Kind&(sqltext.SetTransaction|sqltext.Begin) != 0
 				p.Savepoints = p.Savepoints || c.Kind == sqltext.Savepoint
 			}
 		}

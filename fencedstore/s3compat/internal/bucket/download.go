@@ -69,7 +69,9 @@ func (d *Download) request() (out *s3.GetObjectOutput, err error) {
 			cancel()
 			return err
 		}
-		d.body, d.cancel, d.silence = out.Body, cancel, time.AfterFunc(d.bucket.AttemptTimeout, cancel)
+		d.body = out.Body
+		d.cancel = cancel
+		d.silence = time.AfterFunc(d.bucket.AttemptTimeout, cancel)
 		d.silence.Stop()
 		return nil
 	})
@@ -103,7 +105,9 @@ func (d *Download) readOnce(p []byte) (int, error) {
 	n, err := d.body.Read(p)
 	d.silence.Stop()
 	if n > 0 {
-		d.rest.Offset, d.rest.Length, d.tries = d.rest.Offset+int64(n), d.rest.Length-int64(n), 0
+		d.rest.Offset = d.rest.Offset + int64(n)
+		d.rest.Length = d.rest.Length - int64(n)
+		d.tries = 0
 	}
 	if errors.Is(err, context.Canceled) && d.ctx.Err() == nil {
 		err = errSilent

@@ -93,7 +93,8 @@ func (b *Bucket) Head(ctx context.Context, key string) (info Info, err error) {
 	var absent error
 	err = b.RetryWithTimeout(ctx, 0, func(ctx context.Context) (err error) {
 		if info, err = b.HeadOnce(ctx, key); IsAbsentHead(err) {
-			absent, err = err, nil
+			absent = err
+			err = nil
 		}
 		return err
 	})

@@ -27,7 +27,8 @@ func (b *Bucket) Published(ctx context.Context, key string) (Shown, error) {
 	err := b.RetryWithTimeout(ctx, 0, func(ctx context.Context) (err error) {
 		out, err = send(ctx, b, b.api.HeadObject, &s3.HeadObjectInput{Bucket: &b.Name, Key: &key})
 		if IsAbsentHead(err) {
-			out, err = nil, nil
+			out = nil
+			err = nil
 		}
 		return err
 	})

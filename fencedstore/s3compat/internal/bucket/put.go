@@ -58,7 +58,8 @@ func (b *Bucket) put(ctx context.Context, o Object, p Payload, over string) (eta
 		b.setCondition(in, over)
 	}
 	err = b.withDigest(p, func(md5 *string, opts ...func(*s3.Options)) error {
-		in.Body, in.ContentMD5 = bytes.NewReader(p.Bytes), md5
+		in.Body = bytes.NewReader(p.Bytes)
+		in.ContentMD5 = md5
 		out, err := send(ctx, b, b.api.PutObject, in, opts...)
 		if err == nil {
 			etag, err = StrongETag(aws.ToString(out.ETag))
@@ -73,7 +74,8 @@ func (b *Bucket) put(ctx context.Context, o Object, p Payload, over string) (eta
 func (b *Bucket) PutIf(ctx context.Context, o Object, body []byte, etag string, last error) (string, error) {
 	in := b.newPut(o, body)
 	b.setCondition(in, etag)
-	request, sent := new(sending), time.Now()
+	request := new(sending)
+	sent := time.Now()
 	var out *s3.PutObjectOutput
 	err := b.tryWithTimeout(ctx, int64(len(body)), last, func(ctx context.Context) (err error) {
 		out, err = send(ctx, b, b.api.PutObject, in, request.watch)
@@ -90,7 +92,8 @@ func (b *Bucket) PutIf(ctx context.Context, o Object, body []byte, etag string, 
 // a signature would have to read all of it first.
 func (b *Bucket) StreamIf(ctx context.Context, o Object, body []byte, stream io.Reader, etag string) error {
 	in := b.newPut(o, body)
-	in.Body, in.ContentLength = stream, new(int64(len(body)))
+	in.Body = stream
+	in.ContentLength = new(int64(len(body)))
 	b.setCondition(in, etag)
 	_, err := send(ctx, b, b.api.PutObject, in, func(o *s3.Options) {
 		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
@@ -121,7 +124,8 @@ func (b *Bucket) newInput(o Object) *s3.PutObjectInput {
 // newPut is newInput with a body and its digest.
 func (b *Bucket) newPut(o Object, body []byte) *s3.PutObjectInput {
 	in := b.newInput(o)
-	in.Body, in.ContentMD5 = bytes.NewReader(body), b.contentMD5(body)
+	in.Body = bytes.NewReader(body)
+	in.ContentMD5 = b.contentMD5(body)
 	return in
 }
 

@@ -160,7 +160,8 @@ func (c *committer) draft(ctx context.Context) (*register.Draft, error) {
 		}
 		c.writes[i].err = err
 		c.writes = append(c.writes[:i:i], c.writes[i+1:]...)
-		d, i = c.r.NewDraft(c.base, c.f), -1
+		d = c.r.NewDraft(c.base, c.f)
+		i = -1
 	}
 	return d, nil
 }

@@ -98,7 +98,8 @@ func (r *Registers) try(ctx, within context.Context, a *attempt) (afterwards Sta
 	case bucket.Refused:
 		return State{}, true, a.refused(bucket.AsUnsupported(a.err))
 	case bucket.Ambiguous:
-		a.open, a.unanswered = true, true
+		a.open = true
+		a.unanswered = true
 	case bucket.Again:
 		if bucket.IsTransient(a.err) && a.exhausted() {
 			return State{}, true, a.refused(a.err)

@@ -107,11 +107,13 @@ func (r *Registers) giveWay(ctx context.Context, k *streak, f fencedstore.Fence,
 func (r *Registers) watchNotices(ctx context.Context, k *streak, f fencedstore.Fence) {
 	now := time.Now()
 	if now.Sub(k.last) > noticeInterval {
-		k.looked, k.commits = now, 0
+		k.looked = now
+		k.commits = 0
 	}
 	k.commits++
 	if k.commits > commitsPerLook && now.Sub(k.looked) >= noticeInterval && k.looking.CompareAndSwap(false, true) {
-		k.looked, k.commits = now, 0
+		k.looked = now
+		k.commits = 0
 		go r.lookForNotices(context.WithoutCancel(ctx), k, f)
 	}
 }

@@ -18,7 +18,9 @@ func (b *buffers) get(n int) []byte {
 	defer b.mu.Unlock()
 	var buf []byte
 	if last := len(b.spare) - 1; last >= 0 {
-		buf, b.spare[last], b.spare = b.spare[last], nil, b.spare[:last]
+		buf = b.spare[last]
+		b.spare[last] = nil
+		b.spare = b.spare[:last]
 	} else if shared, ok := sharedBuffers.Get().(*[]byte); ok {
 		buf = *shared
 	}

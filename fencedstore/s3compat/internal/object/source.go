@@ -19,7 +19,8 @@ func (src *source) fill(buf []byte, n int) ([]byte, error) {
 			buf = append(make([]byte, 0, min(n, max(4*cap(buf), bytes.MinRead))), buf...)
 		}
 		got, err := src.r.Read(buf[len(buf):min(cap(buf), n)])
-		buf, src.size = buf[:len(buf)+got], src.size+int64(got)
+		buf = buf[:len(buf)+got]
+		src.size = src.size + int64(got)
 		if src.end = err == io.EOF; err != nil && !src.end { // what wraps it is the error of a body that broke
 			return buf, err
 		}

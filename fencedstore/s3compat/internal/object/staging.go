@@ -66,7 +66,8 @@ func (u *Staging) Add(ctx context.Context, en *register.Entry, v Value) (inline 
 		return 0, guard.WithCause(ctx, u.upload(ctx, en, v, first, src))
 	}
 	en.Value = bytes.Clone(first) // without the buffer's spare room
-	en.Size, en.SHA256 = src.size, bucket.NewPayload(first).SHA256()
+	en.Size = src.size
+	en.SHA256 = bucket.NewPayload(first).SHA256()
 	return en.Size, nil
 }
 

@@ -70,7 +70,8 @@ func (u *Staging) putInParts(ctx context.Context, key string, en *register.Entry
 	sum := sha256.New()
 	etags, err := u.sendParts(ctx, upload, first, src, sum)
 	if err == nil {
-		en.Size, en.SHA256 = src.size, hex.EncodeToString(sum.Sum(nil))
+		en.Size = src.size
+		en.SHA256 = hex.EncodeToString(sum.Sum(nil))
 		en.ETag, err = u.store.bucket.CompleteUpload(ctx, upload, etags, en.Size)
 	}
 	if err != nil {
@@ -120,7 +121,8 @@ func (u *Staging) startParts(ctx context.Context, buf []byte, src *source, sum i
 		if n == bucket.MaxParts {
 			return n, fmt.Errorf("%w: more than %d parts of %d bytes; give the call a Size, or raise Options.PartSize", register.ErrTooLarge, n, size)
 		}
-		index, part := n, buf
+		index := n
+		part := buf
 		_, _ = sum.Write(part)
 		err = u.running.Go(ctx, partWeight, func() error {
 			return u.sendBuffer(ctx, part, func(ctx context.Context, p bucket.Payload) error { return put(ctx, index, p) })
@@ -135,7 +137,8 @@ func (u *Staging) startParts(ctx context.Context, buf []byte, src *source, sum i
 
 // sendBuffer retries a request that sends buf. The caller must not use buf again.
 func (u *Staging) sendBuffer(ctx context.Context, buf []byte, try func(context.Context, bucket.Payload) error) error {
-	p, tries := bucket.NewPayload(buf), 0
+	p := bucket.NewPayload(buf)
+	tries := 0
 	err := u.store.bucket.RetryWithTimeout(ctx, int64(len(buf)), func(ctx context.Context) error {
 		tries++
 		return try(ctx, p)

@@ -33,7 +33,8 @@ func fresh() []byte { return []byte("fenced probe " + rand.Text() + "\n") }
 
 // wrote records an accepted write and reads it back.
 func (p *prober) wrote(body []byte, etag string) (string, error) {
-	p.stored, p.etag = body, etag
+	p.stored = body
+	p.etag = etag
 	return "ETag " + etag, p.intact()
 }
 
@@ -152,7 +153,8 @@ func (p *prober) equalBytes() error {
 }
 
 func (p *prober) matchStale() (string, error) {
-	previous, body := p.etag, fresh()
+	previous := p.etag
+	body := fresh()
 	etag, err := p.put(previous, body)
 	if err != nil {
 		return "", p.unclear(err)

@@ -41,7 +41,8 @@ type Findings struct {
 
 // Run tests the store, and sets the traits of b. It fails closed. With readOnly it sends one read.
 func Run(ctx context.Context, b *bucket.Bucket, layout register.Layout, readOnly bool) (Findings, error) {
-	folder, name := layout.Root()+scratchFolder, rand.Text()
+	folder := layout.Root() + scratchFolder
+	name := rand.Text()
 	key := folder + name
 	p := &prober{bucket: b, ctx: ctx, key: key, found: &Findings{Key: key}}
 	var err error

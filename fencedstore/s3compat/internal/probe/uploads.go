@@ -89,7 +89,8 @@ func (p *uploadProber) complete(r *register.Record) error {
 		return answer
 	})
 	if r.Conditional && bucket.RefusesUpload(answer) {
-		p.conditional, r.Conditional = false, false
+		p.conditional = false
+		r.Conditional = false
 		return p.complete(r)
 	}
 	p.etag = shown.ETag

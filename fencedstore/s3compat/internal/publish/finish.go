@@ -18,7 +18,8 @@ import (
 func (p *Publisher) FinishAll(ctx context.Context, f fencedstore.Fence, records map[string]*register.Record) error {
 	keys := slices.Collect(maps.Keys(records))
 	err := parallel.Each(ctx, len(keys), object.MaxParallel, func(i int) error {
-		t, r := target{f, keys[i]}, records[keys[i]]
+		t := target{f, keys[i]}
+		r := records[keys[i]]
 		switch {
 		case r.Committed():
 			return p.finish(ctx, t, r)

@@ -55,7 +55,8 @@ func NewDraft(base *Register, f fencedstore.Fence, now time.Time, pages Loader) 
 // Put sets key to a copy of en that bears the draft's fence and time.
 func (d *Draft) Put(key string, en *Entry) {
 	stamped := *en
-	stamped.Fence, stamped.At = d.reg.Fence, d.reg.At
+	stamped.Fence = d.reg.Fence
+	stamped.At = d.reg.At
 	d.set(key, &stamped)
 }
 
@@ -68,7 +69,8 @@ func (d *Draft) set(key string, en *Entry) {
 	} else {
 		d.shadowing[key] = nil
 	}
-	d.reg.Entries[key], d.changed = en, true
+	d.reg.Entries[key] = en
+	d.changed = true
 }
 
 func (d *Draft) release(en *Entry) {
@@ -115,7 +117,8 @@ func (v View) CanCompact() bool { return v.reg.Manifest != nil && len(v.reg.Entr
 // Compact makes the draft move recent changes into the manifest.
 func (d *Draft) Compact() {
 	if d.CanCompact() {
-		d.changed, d.compact = true, true
+		d.changed = true
+		d.compact = true
 	}
 }
 
@@ -143,7 +146,8 @@ func (d *Draft) Finish(ctx context.Context, maxVersion int) (*Commit, error) {
 }
 
 func (d *Draft) needsFlush() bool {
-	r, weight := d.reg, 0
+	r := d.reg
+	weight := 0
 	for key, en := range r.Entries {
 		weight += item{key: key, entry: en}.weight()
 	}
@@ -171,7 +175,9 @@ func (d *Draft) finishUnpaged(ctx context.Context) (*Commit, error) {
 	if ref.Size > MaxPageSize {
 		return nil, fmt.Errorf("%w: the entries would have %d bytes, at most %d are allowed", ErrTooLarge, ref.Size, MaxPageSize)
 	}
-	d.reg.Entries, d.reg.Manifest, d.reg.version = nil, &ref, VersionManifest
+	d.reg.Entries = nil
+	d.reg.Manifest = &ref
+	d.reg.version = VersionManifest
 	return d.commit(VersionManifest)
 }
 

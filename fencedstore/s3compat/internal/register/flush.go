@@ -24,13 +24,16 @@ func (d *Draft) flush(ctx context.Context) error {
 		return err
 	}
 	if !isBranch(items) && weigh(items) <= pageSize {
-		r.Entries, r.Manifest = entriesOf(items), nil
+		r.Entries = entriesOf(items)
+		r.Manifest = nil
 		return nil
 	}
 	for items = d.split(items); len(items) > 1; {
 		items = d.split(items)
 	}
-	r.Entries, r.Manifest, r.version = map[string]*Entry{}, items[0].child, VersionPaged
+	r.Entries = map[string]*Entry{}
+	r.Manifest = items[0].child
+	r.version = VersionPaged
 	return nil
 }
 
@@ -53,7 +56,8 @@ func (d *Draft) merge(ctx context.Context, items, changes []item) ([]item, error
 		case len(run) > 0 && weigh(run) < minPageSize:
 			sub, err = d.take(ctx, child)
 		default:
-			out, run = append(append(out, d.split(run)...), child), nil
+			out = append(append(out, d.split(run)...), child)
+			run = nil
 		}
 		if err != nil {
 			return nil, err
@@ -100,13 +104,15 @@ func (d *Draft) split(items []item) (children []item) {
 	}
 	for left := weigh(items); len(items) > 0; {
 		target := left / ((left + pageSize - 1) / pageSize)
-		n, weight := 0, 0
+		n := 0
+		weight := 0
 		for ; n < len(items) && (n < least || weight < target); n++ {
 			weight += items[n].weight()
 		}
 		ref := d.write(&Page{items: slices.Clone(items[:n])})
 		children = append(children, item{key: items[0].key, child: &ref})
-		items, left = items[n:], left-weight
+		items = items[n:]
+		left = left - weight
 	}
 	return children
 }

@@ -50,14 +50,17 @@ func (r *Register) contradicts(fence, seq int64) bool {
 // Forgotten returns those of all names in a resource that were written under versions which the
 // register does not descend from, oldest first.
 func (s *Sweep) Forgotten(names []string) (forgotten []string) {
-	later, sameFence, fence := int64(math.MaxInt64), int64(math.MaxInt64), int64(0) // least versions
+	later := int64(math.MaxInt64)
+	sameFence := int64(math.MaxInt64)
+	fence := int64(0) // least versions
 	for _, name := range slices.Backward(slices.Sorted(slices.Values(names))) {
 		seq := dataSeq(name)
 		if DataFence(name) == 0 {
 			continue
 		}
 		if DataFence(name) != fence {
-			fence, later = DataFence(name), sameFence
+			fence = DataFence(name)
+			later = sameFence
 		}
 		if seq > 0 {
 			sameFence = min(sameFence, seq)

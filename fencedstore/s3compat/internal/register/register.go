@@ -96,15 +96,20 @@ func (r *Register) next(f fencedstore.Fence, now time.Time) *Register {
 		*n = *r
 		n.History = append(slices.Clone(r.History), r.Write)
 		n.History = n.History[max(0, len(n.History)-MaxHistory):]
-		n.Entries, n.Dropped = maps.Clone(r.Entries), slices.Clone(r.Dropped)
+		n.Entries = maps.Clone(r.Entries)
+		n.Dropped = slices.Clone(r.Dropped)
 		n.Publishing = maps.Clone(r.Publishing)
 	}
 	if n.Entries == nil {
 		n.Entries = map[string]*Entry{}
 	}
 	previous := n.Fence
-	n.Resource, n.Fence, n.Holder = Escape(f.Resource), f.ID, HolderHash(f)
-	n.Seq, n.Write, n.At = n.Seq+1, rand.Text(), now.UTC().Format(time.RFC3339Nano)
+	n.Resource = Escape(f.Resource)
+	n.Fence = f.ID
+	n.Holder = HolderHash(f)
+	n.Seq = n.Seq + 1
+	n.Write = rand.Text()
+	n.At = now.UTC().Format(time.RFC3339Nano)
 	if previous != n.Fence {
 		n.recordTakeover(previous)
 	}

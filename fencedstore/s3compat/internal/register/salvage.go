@@ -24,7 +24,8 @@ func (d *Draft) unpage(ctx context.Context, lost *[]KeyRange) error {
 	clear(d.shadowing)
 	maps.Copy(all, d.reg.Entries)
 	maps.DeleteFunc(all, func(_ string, en *Entry) bool { return en == nil })
-	d.reg.Entries, d.reg.Manifest = all, nil
+	d.reg.Entries = all
+	d.reg.Manifest = nil
 	return nil
 }
 
@@ -97,7 +98,10 @@ func (d *Draft) Keyless(ctx context.Context, names []string, damaged bool) ([]st
 	if err != nil {
 		return nil, err
 	}
-	d.released, d.reg.Dropped, d.reg.Log, d.reg.Takeovers = nil, nil, nil, nil
+	d.released = nil
+	d.reg.Dropped = nil
+	d.reg.Log = nil
+	d.reg.Takeovers = nil
 	d.Doubt(d.reg.Fence) // the operator may yet restore objects
 	return slices.DeleteFunc(slices.Sorted(slices.Values(names)), func(name string) bool {
 		fence := DataFence(name)

@@ -30,7 +30,8 @@ type scan struct {
 }
 
 func (s *scan) run(ctx context.Context) error {
-	s.recent, s.ahead = s.within(itemsOf(s.reg.Entries)), 1
+	s.recent = s.within(itemsOf(s.reg.Entries))
+	s.ahead = 1
 	if err := s.walk(ctx, s.root()); err != nil {
 		return err
 	}
@@ -72,7 +73,8 @@ func (s *scan) walk(ctx context.Context, items []item) error {
 		if err != nil {
 			return err
 		}
-		items, s.ahead = items[n:], min(2*s.ahead, maxReadAhead)
+		items = items[n:]
+		s.ahead = min(2*s.ahead, maxReadAhead)
 	}
 	return nil
 }

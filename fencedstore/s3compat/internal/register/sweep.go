@@ -128,7 +128,8 @@ func (d *Draft) Forget(s *Sweep) {
 	}
 	for _, ref := range s.log {
 		if ref.Seq > r.Collected {
-			d.released, collected = append(d.released, ref.Data), max(collected, ref.Seq)
+			d.released = append(d.released, ref.Data)
+			collected = max(collected, ref.Seq)
 		}
 	}
 	if r.Collected = collected; r.Log.Seq <= r.Collected {

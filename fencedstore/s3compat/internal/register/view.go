@@ -123,7 +123,8 @@ func (v View) references(ctx context.Context, copies bool) (map[string]bool, err
 		if !en.Inline() {
 			names[en.Data] = true
 		} else if copies {
-			names[CopyName(en)], names[en.SHA256] = true, true
+			names[CopyName(en)] = true
+			names[en.SHA256] = true
 		}
 		return true
 	}}

@@ -55,10 +55,12 @@ func (r *repairer) adopt(ctx context.Context, names []string) error {
 	if err != nil {
 		return err
 	}
-	described, keyOf := map[string]*register.Entry{}, map[string]string{} // a leaf knows more than the object
+	described := map[string]*register.Entry{}
+	keyOf := map[string]string{} // a leaf knows more than the object
 	for _, o := range objects {
 		for key, en := range o.entries {
-			described[en.Data], keyOf[en.Data] = en, max(r.oldKey(key), keyOf[en.Data])
+			described[en.Data] = en
+			keyOf[en.Data] = max(r.oldKey(key), keyOf[en.Data])
 		}
 	}
 	for _, o := range objects {

@@ -75,7 +75,8 @@ func (r *repairer) checkValues(ctx context.Context, sizes map[string]int64) erro
 		switch size, listed := sizes[en.Data]; {
 		case en.Inline():
 		case !listed:
-			keys, names = append(keys, key), append(names, en.Data)
+			keys = append(keys, key)
+			names = append(names, en.Data)
 		case size != en.Size:
 			r.report.Damaged = append(r.report.Damaged, key)
 		}
