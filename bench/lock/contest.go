@@ -146,7 +146,7 @@ func (m match) drain(ctx context.Context, c *crew, o *outcome) error {
 	if _, err := c.hear(); err != nil {
 		return err
 	}
-	<-time.After(settle)
+	time.Sleep(settle)
 	began := time.Now()
 	if err := release(ctx); err != nil {
 		return err

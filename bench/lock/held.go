@@ -124,10 +124,10 @@ func holdMany(ctx context.Context, o order) (report, error) {
 	if err := takeAll(ctx, o, take); err != nil {
 		return report{}, err
 	}
-	<-time.After(ttl / 3) // by then renewals are under way
+	time.Sleep(ttl / 3) // by then renewals are under way
 	h := heldReport{For: o.For}
 	sent, cpu, server := w.sent.Load(), cpuTime(), serverCPU(ctx, rdb)
-	<-time.After(o.For)
+	time.Sleep(o.For)
 	h.Commands, h.CPU = w.sent.Load()-sent, cpuTime()-cpu
 	h.Server = serverCPU(ctx, rdb) - server
 	h.Goroutines, h.Memory, h.Lost = runtime.NumGoroutine(), resident(), lost.Load()

@@ -120,7 +120,7 @@ func workInSlots(ctx context.Context, o order) (r report, err error) {
 				t := tenure{Waiter: i, Asked: time.Now().UnixNano()}
 				errs[i] = locker.DoAny(ctx, names, nil, func(_ context.Context, f fencedstore.Fence) error {
 					t.Slot, t.Fence, t.From = f.Resource, f.ID, time.Now().UnixNano()
-					<-time.After(slotJob)
+					time.Sleep(slotJob)
 					t.To = time.Now().UnixNano()
 					return nil
 				})

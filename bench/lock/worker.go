@@ -148,7 +148,7 @@ func (w *worker) tenure(ctx context.Context, name string) (tenure, error) {
 		return t, err
 	}
 	t.Fence, t.From = fence, time.Now().UnixNano()
-	<-time.After(hold)
+	time.Sleep(hold)
 	t.To = time.Now().UnixNano()
 	err = release(ctx)
 	t.At = time.Now().UnixNano()
@@ -161,7 +161,7 @@ func ping(ctx context.Context, o order) (report, error) {
 	defer func() { _ = rdb.Close() }()
 	var took []time.Duration
 	for range 200 {
-		<-time.After(hold)
+		time.Sleep(hold)
 		began := time.Now()
 		if err := rdb.Ping(ctx).Err(); err != nil {
 			return report{}, err

@@ -81,7 +81,7 @@ func claimAgainst(ctx context.Context, older, newer *s3compat.Store) (seconds fl
 		}
 		stopped <- err
 	}()
-	<-time.After(rand.N(15 * latency))
+	time.Sleep(rand.N(15 * latency))
 	began := time.Now()
 	if err := newer.Claim(ctx, fence("takeover")); err != nil {
 		return 0, err

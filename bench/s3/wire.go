@@ -36,7 +36,7 @@ func (w *wire) RoundTrip(req *http.Request) (*http.Response, error) {
 
 func (w *wire) travel() {
 	if w.latency > 0 {
-		<-time.After(w.latency / 2)
+		time.Sleep(w.latency / 2)
 	}
 }
 

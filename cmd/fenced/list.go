@@ -66,7 +66,7 @@ func newList(s *servers) *cobra.Command {
 			err := l.list(cmd.Context())
 			for l.watch && err == nil {
 				err = printLines("")
-				<-time.After(interval)
+				time.Sleep(interval)
 				if err := l.list(cmd.Context()); err != nil { // a watch outlasts an outage
 					warnf("%s", describe(err))
 				}

@@ -207,7 +207,7 @@ func (s *servers) askToStop(ctx context.Context, name string, id int64) bool {
 	}
 	patience := time.Duration(run.KillAfterMS)*time.Millisecond + runner.StopInterval + 2*time.Second
 	_ = printLines(fmt.Sprintf("Waiting up to %v for the holder to end its job; --now skips this.", patience))
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); <-time.After(100 * time.Millisecond) {
+	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
 		if status, err := s.locker.Inspect(ctx, name); err == nil && status.FenceID != id {
 			break
 		}

@@ -110,7 +110,7 @@ func (s *Server) endLocks(keys []string, end func()) {
 	reserved := slices.ContainsFunc(keys, s.hasReservedFences)
 	end()
 	if reserved {
-		<-time.After(backend.FirstLease)
+		time.Sleep(backend.FirstLease)
 	}
 }
 

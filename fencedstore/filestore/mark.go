@@ -102,7 +102,7 @@ func (r records) readAll() (highest mark, lower []mark, _ error) {
 		if try == listTries {
 			return mark{}, nil, &CorruptError{Path: string(r), Reason: fmt.Sprintf("want a highest mark, and only marks of format 1, found %q", names)}
 		}
-		<-time.After(time.Duration(try) * 100 * time.Microsecond)
+		time.Sleep(time.Duration(try) * 100 * time.Microsecond)
 	}
 }
 

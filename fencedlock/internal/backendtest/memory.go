@@ -105,7 +105,7 @@ func (m *Memory) Fault(before Hook) { m.Edit(func(*Model) { m.before = before })
 func (m *Memory) Delay(of func(*Call) time.Duration) {
 	m.Fault(func(_ context.Context, c *Call) error {
 		if d := of(c); d > 0 {
-			<-time.After(d)
+			time.Sleep(d)
 		}
 		return nil
 	})

@@ -53,7 +53,7 @@ func (s *subscription) Receive() (backend.Event, error) {
 // Close implements [backend.Subscription].
 func (s *subscription) Close() {
 	if s.memory.SlowClose.Load() {
-		<-time.After(3 * time.Second)
+		time.Sleep(3 * time.Second)
 	}
 	s.memory.Edit(func(model *Model) {
 		if model.Listeners[s.channel] == s.messages {

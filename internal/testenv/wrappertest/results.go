@@ -74,7 +74,7 @@ func slowReaderOutlastsTheIdleTimeout(w Client) {
 	w = w.with("", fencedpg.Options{IdleTimeout: idle})
 	ctx, _ := w.lock(w.T.Context(), "r", 1)
 	for _, query := range []string{"SELECT * FROM task", "DELETE FROM task RETURNING *"} {
-		rows, pause := 0, sync.OnceFunc(func() { <-time.After(2 * idle) })
+		rows, pause := 0, sync.OnceFunc(func() { time.Sleep(2 * idle) })
 		err := w.each(ctx, query, func(int64) error { rows++; pause(); return nil })
 		if err != nil || rows != size {
 			w.T.Errorf("%s: got %d rows, %v, want %d", query, rows, err, size)

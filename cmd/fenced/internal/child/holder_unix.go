@@ -170,7 +170,7 @@ func (h *holder) killJob() (found bool) {
 		}
 		found = found || len(left) > 1 || left[0].pid != h.supervisor
 		left.kill()
-		<-time.After(pause)
+		time.Sleep(pause)
 	}
 }
 
@@ -203,7 +203,7 @@ func (h *holder) suspend() {
 	}
 	// Another thread may take the signal. There is no SIGCONT to wait for where no shell
 	// controls us, because the kernel then drops the signal.
-	<-time.After(200 * time.Millisecond)
+	time.Sleep(200 * time.Millisecond)
 	select {
 	case <-h.ctrlZ:
 	default:

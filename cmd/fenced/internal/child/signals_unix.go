@@ -57,7 +57,7 @@ func Interrupt(wholeGroup bool) {
 	} else {
 		_ = syscall.Kill(os.Getpid(), syscall.SIGINT)
 	}
-	<-time.After(time.Second) // another thread may take the signal
+	time.Sleep(time.Second) // another thread may take the signal
 }
 
 // terminal is a descriptor. Its methods do nothing unless it is the controlling terminal.

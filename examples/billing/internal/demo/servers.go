@@ -86,7 +86,7 @@ func poolConfig(addr string) (*pgxpool.Config, error) {
 
 // reachPostgres waits for a server that has only just been started.
 func reachPostgres(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
-	for began := time.Now(); ; <-time.After(reachWithin / 20) {
+	for began := time.Now(); ; time.Sleep(reachWithin / 20) {
 		conn, err := pgx.ConnectConfig(ctx, cfg)
 		if err == nil {
 			return conn, nil

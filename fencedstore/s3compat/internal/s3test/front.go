@@ -39,9 +39,9 @@ func Rejecting(tb testing.TB, srv Server, reject func(r *http.Request) (status i
 func Distant(tb testing.TB, srv Server, roundTrip time.Duration) Server {
 	tb.Helper()
 	return Front(tb, srv, func(w http.ResponseWriter, r *http.Request, next http.Handler) {
-		<-time.After(roundTrip / 2)
+		time.Sleep(roundTrip / 2)
 		next.ServeHTTP(w, r) // small answers are buffered until the handler returns
-		<-time.After(roundTrip / 2)
+		time.Sleep(roundTrip / 2)
 	})
 }
 
