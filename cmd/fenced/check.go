@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/fenced-go/fenced/cmd/fenced/internal/exitcode"
-	"github.com/fenced-go/fenced/cmd/fenced/internal/rehearsal"
+	"github.com/fenced-go/fenced/cmd/fenced/internal/explain"
 	"github.com/fenced-go/fenced/cmd/fenced/internal/runner"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
@@ -95,8 +95,8 @@ const (
 
 // connectionRemedy is the remedy for a Redis that could not be checked.
 func connectionRemedy(err error) string {
-	if rehearsal.IsUntrustedRedis(err) {
-		return rehearsal.TrustRedis
+	if explain.IsUntrustedRedis(err) {
+		return explain.TrustRedis
 	}
 	return checkConnection
 }
@@ -111,7 +111,7 @@ func (r *report) checkPostgres(ctx context.Context, s *servers) error {
 	case errors.Is(err, postgres.ErrSchema):
 		r.add(inPostgres, fencedlock.Critical, "schema", "schema fencedstore is missing or too old", runMigrate)
 	case errors.Is(err, postgres.ErrRights):
-		r.add(inPostgres, fencedlock.Critical, "rights", "this role cannot claim and guard", rehearsal.RemedyFor(err, runGrants))
+		r.add(inPostgres, fencedlock.Critical, "rights", "this role cannot claim and guard", explain.Remedy(err, runGrants))
 	case errors.Is(err, postgres.ErrReadOnly):
 		r.add(inPostgres, fencedlock.Critical, "role", "the session is read-only", "connect to the primary")
 	case err != nil:
@@ -136,7 +136,7 @@ func (r *report) checkOptionalFunctions(ctx context.Context, store *postgres.Sto
 	case errors.Is(err, postgres.ErrSchema):
 		r.add(inPostgres, fencedlock.Warning, "schema", "migrations are pending", runMigrate)
 	case errors.Is(err, postgres.ErrRights):
-		r.add(inPostgres, fencedlock.Notice, "rights", "this role cannot list marks", rehearsal.RemedyFor(err, runGrants))
+		r.add(inPostgres, fencedlock.Notice, "rights", "this role cannot list marks", explain.Remedy(err, runGrants))
 	}
 }
 
@@ -148,7 +148,7 @@ func (r *report) checkPausedHolders(ctx context.Context, store *postgres.Store, 
 	idleRemedy := setLimit + ", or IdleTimeout in the program"
 	if err := store.CheckEviction(ctx); errors.Is(err, postgres.ErrRights) {
 		text := fmt.Sprintf("a paused holder can delay its successor, and Go programs limit an idle transaction to %v: %v", postgres.DefaultIdleTimeout, err)
-		remedy := rehearsal.RemedyFor(err, runGrants)
+		remedy := explain.Remedy(err, runGrants)
 		r.add(inPostgres, fencedlock.Warning, "rights", strings.TrimSuffix(text, ": "+remedy), remedy)
 		idleText = "psql and other jobs of fenced run have no idle limit, so a frozen job keeps its row locks"
 		idleRemedy = setLimit

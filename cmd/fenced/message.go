@@ -12,7 +12,7 @@ import (
 	"github.com/redis/go-redis/v9"
 	"github.com/spf13/cobra"
 
-	"github.com/fenced-go/fenced/cmd/fenced/internal/rehearsal"
+	"github.com/fenced-go/fenced/cmd/fenced/internal/explain"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
@@ -41,12 +41,12 @@ func describe(err error) string {
 	case errors.Is(err, postgres.ErrRights), errors.Is(err, postgres.ErrSchema), errors.Is(err, fencedlock.ErrConfig): // they have one
 	case errors.Is(err, fencedlock.ErrFenceMismatch):
 		remedy = "fenced status shows the current fence"
-	case isNetwork, errors.Is(err, rehearsal.ErrRedisUnusable):
-		remedy = rehearsal.RemedyFor(err, checkConnection)
+	case isNetwork, errors.Is(err, explain.ErrRedisUnusable):
+		remedy = explain.Remedy(err, checkConnection)
 	default:
-		remedy = rehearsal.RemedyFor(err, "")
+		remedy = explain.Remedy(err, "")
 	}
-	text := plain(secrets.Redact(rehearsal.TextOf(err))) // before a password can be reworded
+	text := plain(secrets.Redact(explain.Text(err))) // before a password can be reworded
 	if remedy != "" {
 		text += "; " + remedy
 	}

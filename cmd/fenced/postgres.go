@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 
-	"github.com/fenced-go/fenced/cmd/fenced/internal/rehearsal"
+	"github.com/fenced-go/fenced/cmd/fenced/internal/explain"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/userinput"
@@ -62,7 +62,7 @@ func (s *servers) grantsRemedy(ctx context.Context) string {
 	if err := s.pool.QueryRow(ctx, "select quote_ident(current_user)").Scan(&rights.Role); err != nil {
 		return runGrants
 	}
-	return rehearsal.RemedyFor(rights, runGrants)
+	return explain.Remedy(rights, runGrants)
 }
 
 // postgresDatabase implements [database]. Its pool is in servers, because --once and PGOPTIONS use it too.

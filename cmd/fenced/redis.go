@@ -16,7 +16,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/fenced-go/fenced/cmd/fenced/internal/rehearsal"
+	"github.com/fenced-go/fenced/cmd/fenced/internal/explain"
 	"github.com/fenced-go/fenced/internal/userinput"
 )
 
@@ -148,7 +148,7 @@ func (d *deployment) probe(ctx context.Context) (redis.UniversalClient, error) {
 	if _, answered := errors.AsType[redis.Error](err); answered {
 		return client, nil
 	}
-	return client, fmt.Errorf("%w at %s: %w", rehearsal.ErrRedisUnusable, cmp.Or(d.url.Host, d.url.Path), userinput.ExplainTLS(err, d.tls != nil))
+	return client, fmt.Errorf("%w at %s: %w", explain.ErrRedisUnusable, cmp.Or(d.url.Host, d.url.Path), userinput.ExplainTLS(err, d.tls != nil))
 }
 
 func (f *redisFlags) configureTLS(config *tls.Config) error {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/fenced-go/fenced/cmd/fenced/internal/child"
 	"github.com/fenced-go/fenced/cmd/fenced/internal/exitcode"
+	"github.com/fenced-go/fenced/cmd/fenced/internal/explain"
 	"github.com/fenced-go/fenced/cmd/fenced/internal/rehearsal"
 	"github.com/fenced-go/fenced/internal/userinput"
 )
@@ -44,7 +45,7 @@ func newRehearse(s *servers) *cobra.Command {
 			}
 			return rehearsal.Play(ctx, config)
 		})
-		if errors.Is(err, rehearsal.ErrRedisUnusable) {
+		if errors.Is(err, explain.ErrRedisUnusable) {
 			return &exitcode.Error{Code: exitcode.Failure, Err: config.Report(rehearsal.Unreachable(err))}
 		}
 		return err

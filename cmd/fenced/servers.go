@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/fenced-go/fenced/cmd/fenced/internal/exitcode"
-	"github.com/fenced-go/fenced/cmd/fenced/internal/rehearsal"
+	"github.com/fenced-go/fenced/cmd/fenced/internal/explain"
 	"github.com/fenced-go/fenced/cmd/fenced/internal/runlog"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
@@ -227,7 +227,7 @@ func (r *report) checkDatabase(ctx context.Context, s *servers) {
 		err = s.db.check(ctx, r)
 	}
 	if err != nil {
-		r.add(server, fencedlock.Critical, "connection", rehearsal.TextOf(err), checkConnection)
+		r.add(server, fencedlock.Critical, "connection", explain.Text(err), checkConnection)
 	}
 }
 

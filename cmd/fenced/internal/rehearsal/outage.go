@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/fenced-go/fenced/cmd/fenced/internal/explain"
 	"github.com/fenced-go/fenced/cmd/fenced/internal/runner"
 )
 
@@ -78,7 +79,7 @@ func (o *outages) checkSilence(patience time.Duration) {
 
 // begin reports an outage, and later each new cause that has a remedy of its own.
 func (o *outages) begin(err error) {
-	e := Event{Name: "cause", Outcome: Info, Subject: o.subject, Text: fmt.Sprintf("%s: %v", o.subject, err), Remedy: RemedyFor(err, "")}
+	e := Event{Name: "cause", Outcome: Info, Subject: o.subject, Text: fmt.Sprintf("%s: %v", o.subject, err), Remedy: explain.Remedy(err, "")}
 	switch {
 	case !o.down:
 		o.down = true
@@ -98,7 +99,7 @@ func (o *outages) begin(err error) {
 func (o *outages) remedy(fallback string) string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return RemedyFor(o.cause, fallback)
+	return explain.Remedy(o.cause, fallback)
 }
 
 // totals includes an outage that has not ended.

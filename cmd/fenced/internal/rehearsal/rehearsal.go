@@ -20,6 +20,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/redis/go-redis/v9"
 
+	"github.com/fenced-go/fenced/cmd/fenced/internal/explain"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 )
@@ -133,10 +134,10 @@ func (r *rehearsal) setUp(ctx context.Context) bool {
 
 // explainAddress replaces the errors that hide a wrong address of Sentinel.
 func (r *rehearsal) explainAddress(ctx context.Context, err error) error {
-	if redisSaid(err, "unknown command") && r.director.clients[0].Do(ctx, "sentinel", "masters").Err() == nil {
-		return errSentinel
+	if explain.RedisSaid(err, "unknown command") && r.director.clients[0].Do(ctx, "sentinel", "masters").Err() == nil {
+		return explain.ErrSentinel
 	}
-	return explainSentinels(err)
+	return explain.Sentinels(err)
 }
 
 // isLockedOut reports whether Redis has refused an acquire for good.
@@ -145,7 +146,7 @@ func isLockedOut(err error) bool {
 	outage, isOutage := errors.AsType[*fencedlock.UnavailableError](err)
 	refused := ok && refusal.Op == "acquire"
 	atReplica := isOutage && outage.Op == "acquire" && redis.HasErrorPrefix(err, "READONLY")
-	return refused || atReplica || errors.Is(err, errSentinel) || errors.Is(err, errUnknownMaster)
+	return refused || atReplica || errors.Is(err, explain.ErrSentinel) || errors.Is(err, explain.ErrUnknownMaster)
 }
 
 // mainName serves every purpose that it can: before schema 9, a service's role cannot delete marks.

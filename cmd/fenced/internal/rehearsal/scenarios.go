@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/fenced-go/fenced/cmd/fenced/internal/explain"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
@@ -76,7 +77,7 @@ func (s *scene) hungTransaction(ctx context.Context) (Event, error) {
 	if err := s.second.store.postgres.CheckEviction(ctx); errors.Is(err, postgres.ErrRights) || errors.Is(err, postgres.ErrSchema) {
 		e.Outcome = Warning
 		e.Text = e.Text + "; eviction does not always work"
-		e.Remedy = RemedyFor(err, runCheck)
+		e.Remedy = explain.Remedy(err, runCheck)
 	}
 	return e, s.wantPowerless(ctx, older, newer)
 }
@@ -137,7 +138,7 @@ func (s *scene) explainBlocked(ctx context.Context, err error) error {
 		return err
 	case isBusy:
 		cause := cmp.Or(s.second.store.postgres.CheckEviction(ctx), busy.EvictErr, err)
-		return &violation{text + ": it could not be evicted", RemedyFor(cause, runCheck)}
+		return &violation{text + ": it could not be evicted", explain.Remedy(cause, runCheck)}
 	case errors.Is(err, context.DeadlineExceeded):
 		return &violation{text + ": the claim got no answer", poolSizeRemedy}
 	}

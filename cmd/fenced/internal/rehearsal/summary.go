@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/fenced-go/fenced/cmd/fenced/internal/explain"
 )
 
 // summarize takes a last look at the servers, and reports the verdicts of a watch.
@@ -36,7 +38,7 @@ func (w *watch) jobsVerdict(ctx context.Context) Event {
 		if err != nil {
 			return Event{
 				Name: "jobs", Outcome: Failed, Text: fmt.Sprintf("%d ran, but none does at the end: %v", w.jobs.done, err),
-				Remedy: RemedyFor(err, "if the failover was over, check that the addresses lead to the new primary; otherwise watch for longer"),
+				Remedy: explain.Remedy(err, "if the failover was over, check that the addresses lead to the new primary; otherwise watch for longer"),
 			}
 		}
 	}

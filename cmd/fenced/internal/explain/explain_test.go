@@ -1,4 +1,4 @@
-package rehearsal
+package explain
 
 import (
 	"errors"
@@ -47,29 +47,16 @@ func TestRemedyFollowsTheCause(t *testing.T) {
 		"at a sentinel":     {errors.New(unreachable + "NOAUTH Authentication required."), users},
 		"replicas":          {reply("NOREPLICAS Not enough good replicas"), "min-replicas-to-write"},
 		"replica":           {reply("READONLY You can't write"), "not to a replica"},
-		"restarted node":    {quorumOf(errSilent, lockerr.ErrQuarantined), "does not vote for one TTL"},
+		"restarted node":    {quorumOf(errors.New("no answer"), lockerr.ErrQuarantined), "does not vote for one TTL"},
 		"pooler":            {errors.Join(&pgconn.PgError{}, pooling), "pool_mode = transaction"},
 		"late claim":        {lockerr.ErrLateClaim, "synchronous_standby_names"},
-		"sentinel":          {errSentinel, "add ?master_name"},
+		"sentinel":          {ErrSentinel, "add ?master_name"},
 		"unknown primary":   {errors.New(unreachable + "redis: nil"), "correct master_name"},
 		"only the words":    {errors.New("OOM READONLY and votes in " + lockerr.ErrLateClaim.Error()), "fallback"},
 	} {
-		err := explainSentinels(fmt.Errorf("step: %w", c.err))
-		if got := RemedyFor(err, "fallback"); !strings.Contains(got, c.want) {
+		err := Sentinels(fmt.Errorf("step: %w", c.err))
+		if got := Remedy(err, "fallback"); !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
-		}
-	}
-}
-
-func TestRemedyForMarksThatAreLeft(t *testing.T) {
-	t.Parallel()
-	const statement = "DELETE FROM fencedstore.fence WHERE resource LIKE 'id%';"
-	for code, want := range map[string]string{
-		"57P01": "as the schema's owner, run " + statement,
-		"42501": "as the schema's owner, run fenced migrate up, or " + statement,
-	} {
-		if got := marksLeft("id", 1, &pgconn.PgError{Code: code}).Remedy; got != want {
-			t.Errorf("%s: got %q, want %q", code, got, want)
 		}
 	}
 }

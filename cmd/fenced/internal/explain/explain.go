@@ -1,0 +1,138 @@
+// Package explain words the errors of the library and of the servers for an operator, and names
+// their remedies.
+package explain
+
+import (
+	"crypto/tls"
+	"errors"
+	"net"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/lockerr"
+)
+
+var (
+	// ErrRedisUnusable marks the failure of the command's first request to Redis.
+	ErrRedisUnusable = errors.New("cannot use Redis")
+	// ErrSentinel means that the address of a sentinel was given as the address of a Redis.
+	ErrSentinel = errors.New("the Redis address is a sentinel's, and names no primary")
+	// ErrUnknownMaster means that master_name in the address is wrong.
+	ErrUnknownMaster = errors.New("the sentinels know no primary of that name")
+)
+
+// noSentinel begins go-redis's error when no sentinel has named a primary.
+const noSentinel = "redis: all sentinels"
+
+// Text returns the text of err. pgx tries several ways to connect, such as with and without TLS.
+// If Postgres has refused a connection, Text leaves out the other tries that reached a server.
+func Text(err error) string {
+	text := err.Error()
+	if connect, ok := errors.AsType[*pgconn.ConnectError](err); ok && isAnswer(connect) {
+		for _, attempt := range causes(connect.Unwrap()) {
+			if _, isNetwork := errors.AsType[net.Error](attempt); !isNetwork && !isAnswer(attempt) {
+				text = strings.Replace(text, attempt.Error(), "", 1)
+			}
+		}
+	}
+	return text
+}
+
+func isAnswer(err error) bool { return errors.As(err, new(*pgconn.PgError)) }
+
+// Remedy says what to do about err. It returns fallback if the cause of err is not known.
+func Remedy(err error, fallback string) string {
+	rights, isRights := errors.AsType[*postgres.RightsError](err)
+	switch {
+	case err == nil:
+		return fallback
+	case isRights:
+		return strings.TrimPrefix(rights.Error(), postgres.ErrRights.Error()+": ")
+	case errors.Is(err, postgres.ErrSchema):
+		return "run fenced migrate up as the schema's owner"
+	case errors.Is(err, postgres.ErrReadOnly):
+		return "connect to the primary"
+	case IsUntrustedRedis(err):
+		return TrustRedis
+	case RedisSaid(err, "OOM "):
+		return "free memory in Redis, or raise maxmemory"
+	case RedisSaid(err, "WRONGPASS"), RedisSaid(err, "NOAUTH"), RedisSaid(err, "NOPERM"):
+		return "check the Redis user's password and rights on every server: Redis does not replicate users"
+	case RedisSaid(err, "NOREPLICAS"):
+		return "give the primary as many replicas as min-replicas-to-write demands, also after a failover"
+	case RedisSaid(err, "READONLY"):
+		return "connect to the primary of Redis, not to a replica"
+	case errors.Is(err, lockerr.ErrQuarantined):
+		return "a node that restarts empty does not vote for one TTL: wait that long before the next restart, or let all nodes sync every write and pass --quorum-persist"
+	case hasCause(err, isStatementPooling):
+		return "set pool_mode = transaction in the pooler"
+	case errors.Is(err, lockerr.ErrLateClaim):
+		return "check that Postgres answers, and that the standbys of synchronous_standby_names are up: a commit waits for them"
+	case errors.Is(err, ErrSentinel):
+		return "add ?master_name=NAME to the address; SENTINEL MASTERS lists the names"
+	case errors.Is(err, ErrUnknownMaster):
+		return "correct master_name in the address; SENTINEL MASTERS lists the names"
+	}
+	return fallback
+}
+
+// TrustRedis is the remedy if [IsUntrustedRedis] is true.
+const TrustRedis = "pass the server's CA certificate with --redis-ca, and use a host name that the certificate has; " +
+	"if the provider offers no CA, add ?skip_verify=true to the address, which checks no certificate"
+
+// IsUntrustedRedis reports whether the certificate of a Redis could not be verified.
+func IsUntrustedRedis(err error) bool {
+	fromRedis := errors.Is(err, ErrRedisUnusable) || errors.Is(err, fencedlock.ErrUnavailable)
+	return fromRedis && hasCause(err, func(cause error) bool { return errors.As(cause, new(*tls.CertificateVerificationError)) })
+}
+
+// hasCause reports whether match accepts err or an error below it.
+func hasCause(err error, match func(error) bool) bool {
+	return err != nil && (match(err) || slices.ContainsFunc(causes(err), func(cause error) bool { return hasCause(cause, match) }))
+}
+
+// causes returns the errors right below err. Unlike errors.As, it also sees the nodes of a quorum
+// that fail permanently.
+func causes(err error) (below []error) {
+	switch e := err.(type) { //nolint:errorlint // it walks the tree itself
+	case *fencedlock.QuorumError:
+		for _, node := range e.Nodes {
+			below = append(below, node.Err)
+		}
+	case interface{ Unwrap() []error }:
+		below = e.Unwrap()
+	case interface{ Unwrap() error }:
+		below = []error{e.Unwrap()}
+	}
+	return below
+}
+
+// RedisSaid reports whether a reply in err contains phrase. A script's error has its code in the
+// middle, and go-redis keeps the replies of sentinels only as text.
+func RedisSaid(err error, phrase string) bool {
+	return hasCause(err, func(cause error) bool {
+		_, isReply := cause.(redis.Error) //nolint:errorlint // hasCause unwraps
+		hasReplies := isReply || strings.HasPrefix(cause.Error(), noSentinel)
+		return hasReplies && strings.Contains(cause.Error(), phrase)
+	})
+}
+
+// isStatementPooling reads PgBouncer's message, because all its errors have one code.
+func isStatementPooling(err error) bool {
+	pgErr, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && strings.Contains(pgErr.Message, "statement pooling mode")
+}
+
+// Sentinels returns [ErrUnknownMaster] if the sentinels do not know the name of the primary, and
+// otherwise err. go-redis calls such sentinels unreachable.
+func Sentinels(err error) error {
+	if strings.Contains(err.Error(), noSentinel) && RedisSaid(err, redis.Nil.Error()) {
+		return ErrUnknownMaster
+	}
+	return err
+}
