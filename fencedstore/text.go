@@ -140,7 +140,7 @@ func unescape(s string) (string, bool) {
 				return "", false
 			}
 			c = byte(hi<<4 | lo)
-			i = i + 2
+			i += 2
 		} else if !plain(c) {
 			return "", false
 		}

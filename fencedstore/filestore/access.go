@@ -109,8 +109,9 @@ func (a access) withoutGroup() access {
 func (a access) applyMode(f *os.File, now access) error {
 	if want := a.acl.withMode(a.mode); !slices.Equal(want, now.acl) {
 		err := writeACL(f, want)
-		if errors.Is(err, syscall.EINVAL) { // without its entries, the mask would go to the group
-			a.mode = a.mode &^ 0o070
+		if errors.Is(err, syscall.EINVAL) {
+			// Drop the ACL, and the group bits too: they hold its mask, which the group would get.
+			a.mode &^= 0o070
 			err = writeACL(f, nil)
 		}
 		if err != nil {
@@ -122,8 +123,9 @@ func (a access) applyMode(f *os.File, now access) error {
 	return f.Chmod(a.mode)
 }
 
-// sharedLike lets those who can write the directory parent write a too. That gives nothing away,
-// since they can already replace what is in parent, unless it is sticky.
+// sharedLike returns a with write access for everyone who can write the directory parent. Those
+// users gain nothing, since they can already replace the entries of parent. They cannot do so in a
+// sticky parent, so a is then returned unchanged.
 func (a access) sharedLike(parent access) access {
 	if parent.mode&fs.ModeSticky != 0 {
 		return a

@@ -121,9 +121,9 @@ func createMarkFile(path string) error {
 	return f.Sync()
 }
 
-// preserve keeps clean-up jobs from deleting a mark, which they would as an empty file or as an
-// old file. It gets one sparse byte, and times in the future. Only its owner can set those; other
-// users set the present. The mark is valid either way, so errors are ignored.
+// preserve protects a mark file from clean-up jobs that delete empty or old files. It gives the file
+// one sparse byte, and timestamps in the future. Only the file's owner can set future timestamps, so
+// other users set the current time. The mark is valid either way, so errors are ignored.
 func preserve(markFile string) {
 	info, err := os.Lstat(markFile)
 	if err != nil || !info.Mode().IsRegular() {

@@ -135,8 +135,8 @@ func (f *stagedFile) fill(ctx context.Context, fn func(io.Writer) error) error {
 }
 
 // seal gives the file its final access and syncs it. path has the directories between the root
-// and t. If one of them keeps out a user who could now read the file in the staging directory,
-// the file stays private until reveal.
+// and t. If any of these directories keeps out a user who could read the file while it is in the
+// staging directory, the file stays private until reveal.
 func (f *stagedFile) seal(t *target, path []access) (err error) {
 	if t.file != nil {
 		if f.final, err = t.access(); err != nil {
@@ -147,11 +147,11 @@ func (f *stagedFile) seal(t *target, path []access) (err error) {
 		return !dir.admits(f.staging, maySearch) && !dir.admits(f.final, mayRead)
 	})
 	if f.gid != f.staging.gid && f.final.gid != f.staging.gid {
-		_ = f.file.Chown(-1, f.gid) // the group that stays if the final one cannot be set
+		_ = f.file.Chown(-1, f.gid) // the file keeps this group if its final group cannot be set
 	}
 	a := f.final
 	if f.hidden {
-		a.mode = a.mode & 0o700
+		a.mode &= 0o700
 		a.acl = nil
 	}
 	if err := a.apply(f.file); err != nil {

@@ -44,7 +44,7 @@ func checkFileSystem(dir string) error {
 }
 
 // openAt opens name in dir, or an absolute name if dir is nil. Unlike os.Root it follows no
-// symbolic link: one that stays inside the root could still lead to the records.
+// symbolic link, because even a link that stays inside the root could lead to the records.
 func openAt(dir *os.File, name string, flags int, perm fs.FileMode) (*os.File, error) {
 	dirfd := atFDCWD
 	path := name

@@ -119,7 +119,8 @@ func (s *Store) Remove(ctx context.Context, f fencedstore.Fence, name string) (e
 			_ = os.Remove(temp.Name())
 		}()
 		s.step("staged")
-		if err := renameAt(t.dir, t.base, temp.Name()); err != nil { // onto a file, so a directory cannot move
+		// A directory cannot be renamed onto a file, so this rename never removes a directory.
+		if err := renameAt(t.dir, t.base, temp.Name()); err != nil {
 			return renameOutcome(err)
 		}
 		s.step("renamed")

@@ -95,7 +95,7 @@ func (r *response) start(status int) {
 		r.header = r.Header().Clone()
 		r.room = bodyLimit(status, r.header)
 	}
-	if r.returned { // nobody would send it later
+	if r.returned { // the handler has returned, so nothing would send a held response
 		_ = r.release()
 	}
 	r.noticeError()

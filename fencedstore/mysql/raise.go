@@ -30,11 +30,14 @@ func (s *SQLStore) Raise(ctx context.Context, id int64) (int64, error) {
 		if err == nil {
 			err = c.raiseFloor(ctx, "raise", id) // first, so that no lower mark can be added behind a page
 		}
-		for after, more := "", true; err == nil && more; {
+		var after string
+		for err == nil {
 			var n int64
 			n, after, err = c.raisePage(ctx, id, after)
-			lifted = lifted + n
-			more = after != ""
+			lifted += n
+			if after == "" { // the end of the table
+				break
+			}
 		}
 		return lifted, err
 	})

@@ -92,7 +92,8 @@ func (t *tx) settle(ctx context.Context) error {
 		t.inDoubt = false
 		t.cause = nil
 		return nil
-	case err != nil: // the connection is lost, which an earlier answer did not cause
+	case err != nil:
+		// The connection is lost. An earlier error that the server sent is not the cause of the loss.
 		if _, answered := errors.AsType[*mysqldriver.MySQLError](t.cause); answered {
 			return endedError{err}
 		}

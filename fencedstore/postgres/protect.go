@@ -196,7 +196,8 @@ func (opts *ProtectOptions) resolve(db Execer, table string) (p pgsql.Protection
 		p = pgsql.Protection{WarnOnly: opts.WarnOnly, Always: opts.Always, ExemptInserts: opts.ExemptInserts}
 		wait = opts.LockTimeout
 	}
-	switch wait = cmp.Or(wait, DefaultProtectTimeout); {
+	wait = cmp.Or(wait, DefaultProtectTimeout)
+	switch {
 	case guard.IsNil(db):
 		err = pkg.Invalid("db", "is nil")
 	case table == "":

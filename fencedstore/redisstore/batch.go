@@ -30,7 +30,7 @@ func newBatch(cmds []redis.Cmder, prefix string) (*batch, error) {
 	return b, nil
 }
 
-// add returns an error whose text completes a sentence about cmd.
+// add appends cmd to the batch. The text of its error completes a sentence whose subject is cmd.
 func (b *batch) add(cmd redis.Cmder, prefix string) error {
 	name := cmd.Name()
 	words := cmd.Args()
@@ -60,7 +60,9 @@ func (b *batch) add(cmd redis.Cmder, prefix string) error {
 		b.args = append(append(b.args, len(part), name), part[1:]...)
 	}
 	b.parts = append(b.parts, len(parts))
-	b.grows = b.grows || spec.grows
+	if spec.grows {
+		b.grows = true
+	}
 	return err
 }
 

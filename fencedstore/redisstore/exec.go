@@ -64,8 +64,8 @@ func (s *Store) fitToSlot(ctx context.Context, fences txguard.Fences, b *batch) 
 	return near, s.checkUnclaimed(ctx, f, far)
 }
 
-// sendBatch calls exec.lua. Without expiring it does not name the key for long replies, whose
-// absence keeps a script from running while its slot migrates.
+// sendBatch calls exec.lua. If expiring is false, the call leaves out the key for long replies:
+// while a slot migrates, Redis does not run a script that names this key if the key is absent.
 func (s *Store) sendBatch(ctx context.Context, d *delivery, l lane, fences txguard.Fences, b *batch, expiring bool) (any, error) {
 	keys := make([]string, 0, len(fences.All)+len(b.keys)+1)
 	marks := make([]any, 0, len(fences.All))

@@ -91,7 +91,8 @@ func (snap *snapshot) stat(name string) (fileInfo, error) {
 func (snap *snapshot) list(dir string) ([]fs.DirEntry, error) {
 	prefix := strings.TrimPrefix(dir+"/", "./")
 	found := map[string]fs.DirEntry{}
-	for from, more := prefix, true; more; {
+	from := prefix
+	for more := true; more; {
 		more = false
 		err := snap.view.Range(snap.ctx, prefix, from, func(key string, en *register.Entry) bool {
 			if !isFileName(key) {
@@ -100,8 +101,8 @@ func (snap *snapshot) list(dir string) ([]fs.DirEntry, error) {
 			name, _, nested := strings.Cut(key[len(prefix):], "/")
 			if nested {
 				en = nil
-				from = prefix + name + "0"
-				more = true // "0" follows "/"
+				from = prefix + name + "0" // skips the subdirectory, since "0" is the byte after "/"
+				more = true
 			}
 			found[name] = fs.FileInfoToDirEntry(fileInfo{path: path.Join(dir, name), entry: en})
 			return !nested

@@ -116,7 +116,8 @@ func (o *Options) withDefaults() (Options, error) {
 	full.Grace = cmp.Or(full.Grace, DefaultGrace)
 	full.CacheSize = cmp.Or(full.CacheSize, DefaultCacheSize)
 	full.MaxVersion = cmp.Or(full.MaxVersion, register.VersionPaged)
-	if full.SSEKMSKeyID = strings.TrimSpace(full.SSEKMSKeyID); full.SSEKMSKeyID != "" {
+	full.SSEKMSKeyID = strings.TrimSpace(full.SSEKMSKeyID)
+	if full.SSEKMSKeyID != "" {
 		full.ServerSideEncryption = cmp.Or(full.ServerSideEncryption, types.ServerSideEncryptionAwsKms)
 	}
 	full.InlineLimit = max(full.InlineLimit, -1)

@@ -99,8 +99,8 @@ func ended(done context.Context, what string, err error) error {
 	return refused(what+" with a context that is done", err, done.Err())
 }
 
-// endingContext gives writes less or more time than they need. It times each write that is
-// done, because one slow write would otherwise give all the others too much.
+// endingContext gives writes timeouts from zero to about twice the usual duration. It measures that
+// duration again at each successful write, so that one slow write cannot make all timeouts too long.
 func endingContext(ctx context.Context, e Env) error {
 	const tries = 20
 	s := e.New()

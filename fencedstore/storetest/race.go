@@ -194,7 +194,8 @@ func writeUntilRefused(ctx context.Context, stores []fencedstore.Store, f fenced
 	for w, s := range stores {
 		writers[w] = func() error {
 			defer begin() // also after a failure, so that nobody waits
-			for n, late := 0, 0; late < 1000; n++ {
+			late := 0     // writes since claimed was closed
+			for n := 0; late < 1000; n++ {
 				select {
 				case <-claimed:
 					late++
@@ -211,8 +212,8 @@ func writeUntilRefused(ctx context.Context, stores []fencedstore.Store, f fenced
 	return func() error { return first(together(writers...)...) }
 }
 
-// claimDrainsKeys lets a newer holder claim while an older one makes keys and deletes
-// them, one after the other. Which keys there are then stays.
+// claimDrainsKeys lets a newer holder claim while an older holder creates and deletes keys in turn.
+// Once the claim has returned, no key may appear or disappear.
 func claimDrainsKeys(ctx context.Context, e Env) error {
 	s := e.New()
 	handles := []fencedstore.Store{s, second(e, s)}

@@ -64,10 +64,7 @@ func readKeywords(text string) (postgresAddress, error) {
 		if m == nil {
 			return a, errors.New("write key=value pairs, and put a value with spaces in single quotes")
 		}
-		pair := m[0]
-		key := m[1]
-		space := m[2]
-		value := m[3]
+		pair, key, space, value := m[0], m[1], m[2], m[3]
 		if space != "" && !isPassword(key) && firstKeyword.MatchString(value) { // as in host=$UNSET dbname=shop
 			return a, fmt.Errorf("%s has no value", key)
 		}

@@ -64,7 +64,7 @@ func splitURL(text, defaultScheme string, schemes map[string]string) (u serverUR
 	hasAuthority := u.hosts != "" || (u.hasUser && u.scheme != "unix")
 	switch {
 	case hasAuthority && strings.Contains(u.path+firstKey, "@"):
-		return u, errSlashInPassword // its parts would pass for a port and a path, which errors show
+		return u, errSlashInPassword // errors would show the password's parts as a port and a path
 	case !ports.MatchString(u.hosts):
 		return u, errPort
 	}

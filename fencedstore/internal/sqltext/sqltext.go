@@ -66,13 +66,21 @@ func (t *Text) Append(next Text) {
 		}
 		p.SQL += next.Prologue.SQL
 		p.Whole = next.Prologue.Whole
-		p.Locks = p.Locks || next.Prologue.Locks
-		p.SetsMode = p.SetsMode || next.Prologue.SetsMode
-		p.Savepoints = p.Savepoints || next.Prologue.Savepoints
+		if next.Prologue.Locks {
+			p.Locks = true
+		}
+		if next.Prologue.SetsMode {
+			p.SetsMode = true
+		}
+		if next.Prologue.Savepoints {
+			p.Savepoints = true
+		}
 	}
 	t.Statements += next.Statements
 	t.Commands = append(t.Commands, next.Commands...)
-	t.Writes = t.Writes || next.Writes
+	if next.Writes {
+		t.Writes = true
+	}
 }
 
 // Command is a statement that is not ordinary.

@@ -122,8 +122,8 @@ func (c *guardedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (drive
 	return observedTx{c.tx, one}, nil
 }
 
-// checkIdle returns an error if a call with fs, or one of the store's own, would run in a transaction
-// that it has not begun.
+// checkIdle returns an error if a call would run in a transaction that the call has not begun. It
+// checks only calls that have fences in fs, and the store's own calls.
 func (c *guardedConn) checkIdle(ctx context.Context, fs txguard.Fences) error {
 	passesThrough := fs.None() && !unguarded.Marked(ctx)
 	if passesThrough || !c.inDoubt {

@@ -77,9 +77,9 @@ func (db Database) Fences(ctx context.Context) Fences {
 	return fs
 }
 
-// TakenInside returns the [Source] of a transaction that begins now with ctx, and was given its
-// fences as arguments. Only a lock that is acquired later, and may claim here, joins that
-// transaction: the caller has chosen among the earlier locks.
+// TakenInside returns the [Source] for a transaction that begins now with ctx and gets its fences
+// as arguments. A lock joins the transaction only if the lock is acquired later and may claim in this
+// database. Earlier locks stay out, because the caller has already chosen among them.
 func (db Database) TakenInside(ctx context.Context) Source {
 	began := lockorder.Now()
 	return func(statement context.Context) Fences {
@@ -107,8 +107,8 @@ func (db Database) TakenInside(ctx context.Context) Source {
 	}
 }
 
-// Given returns the fences of a call that has fences as arguments, which are required. If ctx
-// carries any of them, its fences for other resources guard the call too.
+// Given returns the fences of a call that takes fences as arguments. The given fences are required.
+// If ctx carries any given fence, the fences of ctx for other resources guard the call too.
 func (db Database) Given(ctx context.Context, given ...fencedstore.Fence) Fences {
 	fs := Fences{All: given, Lease: fencedstore.LeaseOf(ctx, given[0]), revision: fencedstore.RevisionOf(ctx)}
 	required, optional := db.Others(ctx, given...)

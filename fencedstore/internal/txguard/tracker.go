@@ -136,7 +136,8 @@ func (t *Tracker) BeforeCommit(ctx context.Context) error {
 	return t.guardPending(ctx)
 }
 
-// dropSavepointGuards assumes the worst of a rollback: a guard that is still held passes again.
+// dropSavepointGuards marks every guard that was taken inside a savepoint as pending, since a
+// rollback may have dropped it. Repeating a guard that is still held is harmless: it passes again.
 func (t *Tracker) dropSavepointGuards() {
 	if !t.savepoints {
 		return
@@ -230,8 +231,9 @@ func (t *Tracker) add(f fencedstore.Fence, lease fencedstore.Lease) *guardState 
 	return &t.guards[len(t.guards)-1]
 }
 
-// restartFor lets next run ahead of the guards. If other statements follow next in its text, it
-// runs next itself; the caller then repeats it.
+// restartFor restarts the transaction if the prologue next has to run ahead of the guards. If other
+// statements follow next in the same text, restartFor also runs next. The prologue then runs a
+// second time, when the caller sends the whole text.
 func (t *Tracker) restartFor(ctx context.Context, next sqltext.Prologue) error {
 	if t.used || !next.Early() || !t.Active() || (next.Whole && !t.queried) {
 		return nil
@@ -247,7 +249,9 @@ func (t *Tracker) restartFor(ctx context.Context, next sqltext.Prologue) error {
 	if next.Whole {
 		return nil
 	}
-	t.savepoints = t.savepoints || next.Savepoints
+	if next.Savepoints {
+		t.savepoints = true
+	}
 	if err := t.tx.Run(ctx, next.SQL); err != nil {
 		t.used = true
 		return &StatementError{err}

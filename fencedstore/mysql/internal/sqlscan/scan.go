@@ -76,14 +76,18 @@ type statement struct {
 	setting    string    // a word with which a SET would change how transactions end
 }
 
-// readStatement reads up to and including the semicolon that ends a statement. Unless whole, it
-// stops at the first word of an ordinary one.
+// readStatement reads up to and including the semicolon that ends a statement. If whole is false,
+// it stops at the first word of an ordinary statement.
 func readStatement(l *lexer, whole bool) (s statement) {
-	for i, prev, token := 0, "", l.next(); token != "" && token != ";"; token = l.next() {
+	i := 0 // the position of the next word in the statement
+	var prev string
+	for token := l.next(); token != "" && token != ";"; token = l.next() {
 		if i == 0 && token == "(" {
 			continue
 		}
-		s.executable = s.executable || token == executable
+		if token == executable {
+			s.executable = true
+		}
 		if isOrdinary(s.head[0]) {
 			continue
 		}
@@ -103,7 +107,7 @@ func readStatement(l *lexer, whole bool) (s statement) {
 			break
 		}
 		s.note(prev, word)
-		i = i + 1
+		i++
 		prev = word
 	}
 	return s

@@ -6,8 +6,11 @@ import "strings"
 // transaction's snapshot if it has none. In doubt it says no.
 func ReadsSnapshot(sql string) (reads bool) {
 	l := lexer{rest: sql, escapesIn: `'"`}
-	inSelect := []bool{false} // for each open parenthesis; EXTRACT and TRIM have a FROM too
-	for prev, token := "", l.next(); token != "" && token != ";"; token = l.next() {
+	// inSelect says, for each level of parentheses, whether the level has a SELECT. A FROM alone does
+	// not prove a read, because EXTRACT and TRIM have a FROM too.
+	inSelect := []bool{false}
+	var prev string
+	for token := l.next(); token != "" && token != ";"; token = l.next() {
 		word := strings.ToLower(token)
 		last := len(inSelect) - 1
 		switch {

@@ -78,5 +78,5 @@ func (c *Claimer) sendGroup(ctx context.Context, seal func() []fencedstore.Fence
 	case errors.Is(err, pgerr.ErrSchema) || errors.Is(err, pgerr.ErrRights):
 		c.groupsMissing.Store(new(time.Now()))
 	}
-	return groupResult{} // one fence may be the cause
+	return groupResult{} // a single fence may have caused the error, so each caller claims alone
 }

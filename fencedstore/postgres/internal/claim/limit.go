@@ -58,7 +58,7 @@ func (l *limiter) acquire(ctx context.Context, poolSize int, t *pendingClaim) (s
 		return slot{semaphore: sem.wait}, true
 	default:
 	}
-	if !t.skipped && t.busy == nil { // probably free
+	if !t.skipped && t.busy == nil { // the resource is probably free
 		return slot{probe: true}, true
 	}
 	var probe chan struct{}

@@ -42,7 +42,9 @@ func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) 
 // Admit implements [sqlwrap.Tx].
 func (t *tx) Admit(_ context.Context, text sqltext.Text) error {
 	t.lastSent = time.Now()
-	t.setsMode = t.setsMode || text.Has(sqltext.SetTransaction|sqltext.Begin)
+	if text.Has(sqltext.SetTransaction | sqltext.Begin) {
+		t.setsMode = true
+	}
 	return pgguard.CheckInTx(text, sql.ErrTxDone)
 }
 

@@ -17,8 +17,9 @@ type restart struct {
 	madeWritable bool   // it is to be read-only again after the guard
 }
 
-// Restart implements [txguard.Tx]. The guard's query takes the transaction's snapshot. After that
-// the server refuses other modes, and a table lock does not show what it waited for.
+// Restart implements [txguard.Tx]. A restart is needed because the guard's query takes the
+// transaction's snapshot. From then on the server refuses to change the transaction's modes, and
+// reads after a table lock miss the commits that the lock waited for.
 func (g *Guarder) Restart(ctx context.Context, next sqltext.Prologue, replay []txguard.Statement, inSavepoint bool) (restarted bool, err error) {
 	if needed, err := g.needsRestart(ctx, next, inSavepoint); pgerr.HasCode(err, pgerr.CodeFailedTransaction) {
 		return false, nil

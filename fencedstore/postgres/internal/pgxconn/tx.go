@@ -29,7 +29,7 @@ func Begin(ctx context.Context, db Sender, b *pgx.Batch) (pgx.Tx, error) {
 }
 
 // ClaimThenBegin returns a batch that commits claim in a transaction of its own, and then begins
-// another with opts. Its pgx.Tx stands for whichever of the two is open.
+// a second transaction with opts. The batch's pgx.Tx stands for whichever transaction is open.
 func ClaimThenBegin(claim pgsql.Statement, opts pgx.TxOptions) *pgx.Batch {
 	b := &pgx.Batch{}
 	begin := &pgx.Batch{}

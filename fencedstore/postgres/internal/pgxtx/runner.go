@@ -95,7 +95,7 @@ func Run(ctx context.Context, conn *pgxconn.Conn, tx pgx.Tx, wrap WrapCommitFunc
 		fn = func(pgx.Tx) error { return nil }
 	}
 	t := &transaction{conn: conn, tx: tx}
-	if root, ok := tx.(*rootTx); ok { // of a Repo, whose guards may end it
+	if root, ok := tx.(*rootTx); ok { // a Repo began tx, and the Repo's guards may end the transaction
 		t = root.state
 	}
 	t.isJob = true

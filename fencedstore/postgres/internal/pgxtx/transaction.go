@@ -188,7 +188,7 @@ func (t *transaction) abort(ctx context.Context, cause error) {
 	t.end(ctx, cause)
 }
 
-// end records the result, and rolls back unless that is nil. Only the first call counts.
+// end records the result, and rolls back if the result is an error. Only the first call counts.
 func (t *transaction) end(ctx context.Context, result error) {
 	if t.ended {
 		return

@@ -93,8 +93,8 @@ func (s *lexer) skipComment() {
 	s.open = true
 }
 
-// skipString skips to the next quote. A quote that is doubled ends one string and
-// begins another, which comes to the same.
+// skipString skips to the next quote. A doubled quote needs no special case: it is read as the end
+// of one string and the start of another, which skips the same text.
 func (s *lexer) skipString(escapes bool) {
 	s.escapes = escapes
 	for i := 1; i < len(s.rest); i++ {

@@ -40,7 +40,8 @@ func IsPlainQuery(text sqltext.Text) (plain bool) {
 	}
 	l := lexer{rest: strings.ToLower(text.SQL)}
 	source := false // the tokens since FROM or JOIN are those of one name
-	for prev, token := "", l.next(); token != ""; prev, token = token, l.next() {
+	var prev string
+	for token := l.next(); token != ""; token = l.next() {
 		locks := prev == "for" && slices.Contains([]string{"update", "share", "no", "key"}, token)
 		calls := source && token == "(" && prev != "generate_series" && prev != "unnest"
 		if locks || calls {
@@ -48,7 +49,10 @@ func IsPlainQuery(text sqltext.Text) (plain bool) {
 		}
 		beginsName := (prev == "from" || prev == "join") && token != "(" && token != "lateral"
 		source = beginsName || (source && (token == "." || prev == "."))
-		plain = plain || token == "from" || token == "table"
+		if token == "from" || token == "table" {
+			plain = true
+		}
+		prev = token
 	}
 	return plain
 }
@@ -72,15 +76,24 @@ func scan(l lexer) sqltext.Text {
 		}
 		c := s.classify()
 		if p := &t.Prologue; t.Statements == 0 || p.Whole {
-			if p.Whole = s.inPrologue(c.Kind) && !l.open; p.Whole {
+			p.Whole = s.inPrologue(c.Kind) && !l.open
+			if p.Whole {
 				p.SQL = sql[:len(sql)-len(l.rest)]
-				p.Locks = p.Locks || s.head[0] == "lock"
-				p.SetsMode = p.SetsMode || c.Kind&(sqltext.SetTransaction|sqltext.Begin) != 0
-				p.Savepoints = p.Savepoints || c.Kind == sqltext.Savepoint
+				if s.head[0] == "lock" {
+					p.Locks = true
+				}
+				if c.Kind&(sqltext.SetTransaction|sqltext.Begin) != 0 {
+					p.SetsMode = true
+				}
+				if c.Kind == sqltext.Savepoint {
+					p.Savepoints = true
+				}
 			}
 		}
 		t.Statements++
-		t.Writes = t.Writes || s.writes
+		if s.writes {
+			t.Writes = true
+		}
 		t.Reads = t.Statements == 1 && isQuery(s.head[0]) && !s.writes
 		if c.Kind != 0 {
 			t.Commands = append(t.Commands, c)
@@ -103,13 +116,17 @@ func readStatement(l *lexer) statement {
 	var s statement
 	is := strings.EqualFold
 	depth := 0
-	for i, prev, token := 0, "", l.next(); token != "" && token != ";"; i, prev, token = i+1, token, l.next() {
+	i := 0 // the position of token in the statement
+	var prev string
+	for token := l.next(); token != "" && token != ";"; token = l.next() {
 		if i < len(s.head) {
 			s.head[i] = strings.ToLower(token)
 		}
 		// In a WITH, a statement follows a parenthesis.
 		beginsStatement := i == 0 || (s.head[0] == "with" && (prev == "(" || prev == ")"))
-		s.writes = s.writes || (beginsStatement && isWrite(token))
+		if beginsStatement && isWrite(token) {
+			s.writes = true
+		}
 		switch {
 		case token == "(":
 			depth++
@@ -121,6 +138,8 @@ func readStatement(l *lexer) statement {
 		default:
 			s.note(prev, token)
 		}
+		i++
+		prev = token
 	}
 	return s
 }
@@ -160,10 +179,12 @@ func (s *statement) createsRoutine() bool {
 // skipRoutineBody skips the statements after BEGIN ATOMIC, and their END. Unlike the END of
 // a CASE, that stands where a statement would start.
 func skipRoutineBody(l *lexer) {
-	for prev, token := ";", l.next(); token != ""; prev, token = token, l.next() {
+	prev := ";"
+	for token := l.next(); token != ""; token = l.next() {
 		if prev == ";" && strings.EqualFold(token, "end") {
 			return
 		}
+		prev = token
 	}
 }
 

@@ -51,7 +51,8 @@ func (b *Bucket) Open(ctx context.Context, key string, span Span) (*Download, er
 	return d, nil
 }
 
-// request asks for the rest. The answer has to begin in time.
+// request asks for the unread rest of the span. The attempt's timeout covers only the start of the
+// response, not the reading of its body.
 func (d *Download) request() (out *s3.GetObjectOutput, err error) {
 	in := &s3.GetObjectInput{Bucket: &d.bucket.Name, Key: &d.key}
 	if !d.rest.Whole() {
@@ -105,8 +106,8 @@ func (d *Download) readOnce(p []byte) (int, error) {
 	n, err := d.body.Read(p)
 	d.silence.Stop()
 	if n > 0 {
-		d.rest.Offset = d.rest.Offset + int64(n)
-		d.rest.Length = d.rest.Length - int64(n)
+		d.rest.Offset += int64(n)
+		d.rest.Length -= int64(n)
 		d.tries = 0
 	}
 	if errors.Is(err, context.Canceled) && d.ctx.Err() == nil {

@@ -21,7 +21,8 @@ type Shown struct {
 }
 
 // Published tells which object readers find under key.
-// A proxy that decompresses the object tells no length, and marks the store's ETag as weak.
+// It needs no length and accepts a weak ETag, because a proxy that decompresses the object omits
+// the length and marks the store's ETag as weak.
 func (b *Bucket) Published(ctx context.Context, key string) (Shown, error) {
 	var out *s3.HeadObjectOutput
 	err := b.RetryWithTimeout(ctx, 0, func(ctx context.Context) (err error) {

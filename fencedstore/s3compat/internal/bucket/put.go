@@ -51,7 +51,8 @@ func (b *Bucket) Overwrite(ctx context.Context, o Object, body []byte) error {
 	return err
 }
 
-// put sends data. over is the condition of PutIf, in case the store needs one.
+// put uploads p with one request. If the store needs a condition on every write, put sends over,
+// which has the meaning of PutIf's etag.
 func (b *Bucket) put(ctx context.Context, o Object, p Payload, over string) (etag string, err error) {
 	in := b.newInput(o)
 	if b.Traits.NeedsCondition {

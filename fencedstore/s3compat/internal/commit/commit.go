@@ -161,7 +161,7 @@ func (c *committer) draft(ctx context.Context) (*register.Draft, error) {
 		c.writes[i].err = err
 		c.writes = append(c.writes[:i:i], c.writes[i+1:]...)
 		d = c.r.NewDraft(c.base, c.f)
-		i = -1
+		i = -1 // start again with the remaining writes
 	}
 	return d, nil
 }

@@ -84,8 +84,8 @@ func (r *Registers) settle(ctx context.Context, a *attempt) (State, error) {
 	}
 }
 
-// try sends the attempt once, and may then read until within ends. It says whether the
-// outcome is final.
+// try sends the attempt once, and reports whether the outcome is final. If the write lost its race,
+// try reads the register, with the time limit that looking derives from within.
 func (r *Registers) try(ctx, within context.Context, a *attempt) (afterwards State, final bool, err error) {
 	etag, got := r.send(ctx, a)
 	switch got {

@@ -20,8 +20,10 @@ func (src *source) fill(buf []byte, n int) ([]byte, error) {
 		}
 		got, err := src.r.Read(buf[len(buf):min(cap(buf), n)])
 		buf = buf[:len(buf)+got]
-		src.size = src.size + int64(got)
-		if src.end = err == io.EOF; err != nil && !src.end { // what wraps it is the error of a body that broke
+		src.size += int64(got)
+		// Only a bare io.EOF ends the body. An error that wraps io.EOF comes from a body that broke.
+		src.end = err == io.EOF
+		if err != nil && !src.end {
 			return buf, err
 		}
 	}

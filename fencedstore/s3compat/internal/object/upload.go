@@ -115,7 +115,8 @@ func (u *Staging) sendParts(ctx context.Context, upload bucket.Upload, first []b
 	return slices.Clone(etags[:n]), err
 }
 
-// startParts reads and hashes parts, and has put send each in the background. It returns their number.
+// startParts reads and hashes the parts, and calls put for each part in the background. It returns
+// the number of parts.
 func (u *Staging) startParts(ctx context.Context, buf []byte, src *source, sum io.Writer, put func(context.Context, int, bucket.Payload) error) (n int, err error) {
 	for size := len(buf); err == nil && len(buf) > 0; n++ {
 		if n == bucket.MaxParts {
@@ -143,7 +144,7 @@ func (u *Staging) sendBuffer(ctx context.Context, buf []byte, try func(context.C
 		tries++
 		return try(ctx, p)
 	})
-	if err == nil && tries == 1 { // else the transport may still read what it could not send
+	if err == nil && tries == 1 { // after a failed try, the transport may still be reading buf
 		u.buffers.put(buf)
 	}
 	return err

@@ -76,7 +76,7 @@ func (p *uploadProber) publish() (r *register.Record, err error) {
 	return r, err
 }
 
-// complete completes an upload, without its condition if the store refuses that.
+// complete completes an upload. If the store refuses the condition, it tries again without a condition.
 func (p *uploadProber) complete(r *register.Record) error {
 	var shown bucket.Shown
 	var failed error

@@ -13,7 +13,7 @@ const (
 )
 
 // flush moves the register's entries into the manifest, a copy-on-write B+ tree. It writes only
-// the pages on the way to changed keys. What fits one page moves back into the register.
+// the pages on the way to changed keys. If all entries fit one page, they move back into the register.
 func (d *Draft) flush(ctx context.Context) error {
 	r := d.reg
 	items, err := d.merge(ctx, d.root(), itemsOf(r.Entries))
@@ -104,15 +104,14 @@ func (d *Draft) split(items []item) (children []item) {
 	}
 	for left := weigh(items); len(items) > 0; {
 		target := left / ((left + pageSize - 1) / pageSize)
-		n := 0
-		weight := 0
+		var n, weight int
 		for ; n < len(items) && (n < least || weight < target); n++ {
 			weight += items[n].weight()
 		}
 		ref := d.write(&Page{items: slices.Clone(items[:n])})
 		children = append(children, item{key: items[0].key, child: &ref})
 		items = items[n:]
-		left = left - weight
+		left -= weight
 	}
 	return children
 }

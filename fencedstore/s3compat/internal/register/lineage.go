@@ -47,12 +47,13 @@ func (r *Register) contradicts(fence, seq int64) bool {
 	})
 }
 
-// Forgotten returns those of all names in a resource that were written under versions which the
-// register does not descend from, oldest first.
+// Forgotten takes the names of all objects in a resource. It returns, oldest first, the orphans that
+// were written under versions from which the register does not descend.
 func (s *Sweep) Forgotten(names []string) (forgotten []string) {
-	later := int64(math.MaxInt64)
-	sameFence := int64(math.MaxInt64)
-	fence := int64(0) // least versions
+	// The loop visits the names from the newest fence to the oldest.
+	var fence int64                        // the fence of the current name
+	var leastSeen int64 = math.MaxInt64    // the least version among the names so far
+	var leastOfNewer int64 = math.MaxInt64 // the least version among the names of newer fences
 	for _, name := range slices.Backward(slices.Sorted(slices.Values(names))) {
 		seq := dataSeq(name)
 		if DataFence(name) == 0 {
@@ -60,12 +61,12 @@ func (s *Sweep) Forgotten(names []string) (forgotten []string) {
 		}
 		if DataFence(name) != fence {
 			fence = DataFence(name)
-			later = sameFence
+			leastOfNewer = leastSeen
 		}
 		if seq > 0 {
-			sameFence = min(sameFence, seq)
+			leastSeen = min(leastSeen, seq)
 		}
-		if fence < s.reg.Fence && s.isOrphan(name) && (seq > later || s.reg.contradicts(fence, seq)) {
+		if fence < s.reg.Fence && s.isOrphan(name) && (seq > leastOfNewer || s.reg.contradicts(fence, seq)) {
 			forgotten = append(forgotten, name)
 		}
 	}

@@ -107,7 +107,7 @@ func (r *Register) next(f fencedstore.Fence, now time.Time) *Register {
 	n.Resource = Escape(f.Resource)
 	n.Fence = f.ID
 	n.Holder = HolderHash(f)
-	n.Seq = n.Seq + 1
+	n.Seq++
 	n.Write = rand.Text()
 	n.At = now.UTC().Format(time.RFC3339Nano)
 	if previous != n.Fence {

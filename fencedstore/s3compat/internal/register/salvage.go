@@ -76,10 +76,10 @@ func (d *Draft) Salvage(ctx context.Context) (lost []KeyRange, err error) {
 	return lost, err
 }
 
-// Keyless follows Salvage, and takes the names of all objects. If the caller has seen damage, or
-// the names show some, it returns every object without a key, oldest first. The draft then no
-// longer lists any as dropped: the caller must give each a key, or release it. Uploads that the
-// draft's own fence may yet commit are left out.
+// Keyless must be called after Salvage, with the names of all objects. If the caller has seen damage
+// or the names show damage, Keyless returns every object without a key, oldest first. The draft then
+// lists no object as dropped, so the caller must give each returned object a key or release the
+// object. Uploads that the draft's own fence may yet commit are left out.
 func (d *Draft) Keyless(ctx context.Context, names []string, damaged bool) ([]string, error) {
 	s, err := d.NewSweep(ctx, time.Time{})
 	if err != nil {

@@ -108,8 +108,8 @@ func (s *Sweep) NeedsCommit() bool {
 		slices.ContainsFunc(s.reg.Dropped, func(d Dropped) bool { return d.Before(s.limit) })
 }
 
-// Forget takes what has expired off the list and the log, and starts the grace period of unused
-// copies. Everything that s judged Remove must have been deleted.
+// Forget removes expired records from the Dropped list and from the log, and starts the grace period
+// of unused copies. The caller must have deleted every object for which s gave the verdict Remove.
 func (d *Draft) Forget(s *Sweep) {
 	d.released = append(d.released, s.copies...)
 	done := map[Dropped]bool{}
@@ -132,7 +132,8 @@ func (d *Draft) Forget(s *Sweep) {
 			collected = max(collected, ref.Seq)
 		}
 	}
-	if r.Collected = collected; r.Log.Seq <= r.Collected {
+	r.Collected = collected
+	if r.Log.Seq <= r.Collected {
 		r.Log = nil
 	}
 }

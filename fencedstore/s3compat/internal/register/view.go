@@ -116,7 +116,8 @@ func (v View) References(ctx context.Context) (map[string]bool, error) {
 	return v.references(ctx, false)
 }
 
-// references is References, and if asked the checksums and copies of inline values.
+// references implements References. If copies is true, the result also has the checksum of each
+// inline value and the name of its copy.
 func (v View) references(ctx context.Context, copies bool) (map[string]bool, error) {
 	names := map[string]bool{}
 	s := &scan{View: v, page: func(ref Ref) { names[ref.Data] = true }, yield: func(_ string, en *Entry) bool {

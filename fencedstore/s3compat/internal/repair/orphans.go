@@ -55,8 +55,10 @@ func (r *repairer) adopt(ctx context.Context, names []string) error {
 	if err != nil {
 		return err
 	}
+	// A leaf page's entry says more about a value than the value's object does, so collect the
+	// entries and their keys by object name.
 	described := map[string]*register.Entry{}
-	keyOf := map[string]string{} // a leaf knows more than the object
+	keyOf := map[string]string{}
 	for _, o := range objects {
 		for key, en := range o.entries {
 			described[en.Data] = en

@@ -67,8 +67,8 @@ type repairer struct {
 	was    map[string]string // the old keys, by new key
 }
 
-// checkValues compares the keys with the sizes of a listing, and deletes those whose data the store
-// calls absent. The listing alone may be behind.
+// checkValues compares each key's entry with the object sizes from a listing. It deletes a key whose
+// object is not listed only if a read confirms that the object is absent: a listing may be out of date.
 func (r *repairer) checkValues(ctx context.Context, sizes map[string]int64) error {
 	var keys, names []string // of data that is not listed
 	err := r.draft.Range(ctx, "", "", func(key string, en *register.Entry) bool {
@@ -88,7 +88,8 @@ func (r *repairer) checkValues(ctx context.Context, sizes map[string]int64) erro
 	absent := make([]bool, len(keys))
 	err = parallel.Each(ctx, len(keys), object.MaxParallel, func(i int) error {
 		_, err := r.read(ctx, names[i], 0)
-		if absent[i] = bucket.IsAbsent(err); absent[i] {
+		absent[i] = bucket.IsAbsent(err)
+		if absent[i] {
 			return nil
 		}
 		return err
