@@ -172,13 +172,12 @@ func (a *acquisition) takeFrom(t ticket.Ticket) {
 	}
 }
 
-// takeTicket is takeAll for the locks of a ticket. Racing receivers meet at the first resource, and
-// only its winner takes the others.
+// takeTicket is takeAll for the locks of a ticket. Racing receivers compete for the first resource,
+// and only the winner takes the other resources.
 func (a *acquisition) takeTicket(ctx context.Context) (*member, error) {
 	a.beginStep()
 	l := a.locker
-	first := a.members[:1]
-	rest := a.members[1:]
+	first, rest := a.members[:1], a.members[1:]
 	if failed, err := l.pass(ctx, first, (*member).start); err != nil {
 		switch {
 		case a.mode == noWait: // Discard

@@ -192,8 +192,9 @@ var errKeyFromContext = &backend.ConfigError{Need: "a go-redis hook must rewrite
 // checkHooksEvery is how long a check of the hooks counts for other calls too.
 const checkHooksEvery = time.Second
 
-// takeFromQueue waits for a slot. The queue asks without the values of ctx, so a hook that reads
-// them would have it take another key than the caller's.
+// takeFromQueue waits for a slot, and then checks that the key does not depend on ctx. The queue
+// sends its requests without the values of ctx, so a go-redis hook that reads those values would
+// make the queue lock the wrong key.
 func (a *acquisition) takeFromQueue(ctx context.Context, w *slots.Waiter[*member]) error {
 	if err := a.awaitSlot(ctx, w); err != nil {
 		return err
@@ -247,7 +248,7 @@ func (a *acquisition) awaitSlot(ctx context.Context, w *slots.Waiter[*member]) (
 	return interruption(ctx)
 }
 
-// adopt replaces the member with the one that has won a slot, or returns the error of r.
+// adopt replaces the call's member with the member that has won a slot, or returns r.Err.
 func (a *acquisition) adopt(r slots.Result[*member]) error {
 	m := a.members[0]
 	won := r.Lock

@@ -187,8 +187,8 @@ func publicReport(r health.Report) Report {
 	return report
 }
 
-// selfTest takes resource as a holder and as a waiter do, so that every command of the
-// scripts runs once. No store claims.
+// selfTest acquires resource first as a holder and then as a waiter, so that every command of the
+// scripts runs once. It claims the fences at no store.
 func (l *Locker) selfTest(ctx context.Context, resource string) error {
 	holding, holderErr := l.newAcquisition(ctx, []string{resource}, nil, noWait)
 	waiting, waiterErr := l.newAcquisition(ctx, []string{resource}, nil, noWait)
@@ -222,9 +222,10 @@ func (a *acquisition) finishSelfTest(ctx context.Context) error {
 	if err := m.try(ctx); err != nil {
 		return a.abort(ctx, m, err)
 	}
+	// The proposal is too low, so that the counter has to issue the new fence.
 	refence := m.req
 	refence.Proposal = m.lock.fence.ID
-	refence.MinFence = m.lock.fence.ID + 1 // so that the counter issues it
+	refence.MinFence = m.lock.fence.ID + 1
 	err := b.Acquire(m.locker.requestContext(ctx), []backend.AcquireRequest{refence})[0].Err
 	releaseErr := m.lock.Release(ctx)
 	if err == nil {

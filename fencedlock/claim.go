@@ -43,8 +43,9 @@ func (a *acquisition) claim(ctx context.Context) (*member, error) {
 	return nil, nil
 }
 
-// claimConcurrently lets a store commit claims together. The first failure or loss cancels the
-// others. A panic continues on the caller's goroutine.
+// claimConcurrently claims the members' fences in parallel, so that a store can commit the claims
+// together. The first failed claim or lost lock cancels the other claims. A panic continues on the
+// caller's goroutine.
 func (a *acquisition) claimConcurrently(ctx context.Context) (failed *member, err error) {
 	claims, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -78,7 +79,7 @@ func (a *acquisition) claimConcurrently(ctx context.Context) (failed *member, er
 	}
 	cause := context.Cause(claims)
 	if err != nil && ctx.Err() == nil && errors.Is(cause, ErrLost) && !errors.Is(err, fencedstore.ErrUnknownOutcome) {
-		err = cause // not the cancellation that it caused
+		err = cause // report the loss, not the cancellation that the loss caused
 	}
 	return failed, err
 }

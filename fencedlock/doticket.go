@@ -172,7 +172,8 @@ func (a *acquisition) freeLeftovers(ctx context.Context) {
 	a.releases.Wait(a.locker.opts.CommandTimeout, ctx.Done())
 }
 
-// waitUnlessTicketStays is wait, but returns a *HeldError behind a ticket that is older than ticketPatience.
+// waitUnlessTicketStays waits for the lock as wait does. It gives up with a *HeldError if a ticket
+// older than ticketPatience holds the lock.
 func (m *member) waitUnlessTicketStays(ctx context.Context) error {
 	wait, stop := context.WithCancel(ctx)
 	defer stop()

@@ -177,13 +177,14 @@ func (c *txClaim) tenures(set *LockSet) []fencedstore.Tenure {
 	return tenures
 }
 
-// claimAndBegin tries the quick way. Without an error, the ordinary claims follow unless claimed is true.
+// claimAndBegin tries to claim the fences and begin the transaction in one step. If it returns false
+// and no error, the caller must make the ordinary claims.
 func (c *txClaim) claimAndBegin(ctx context.Context, a *acquisition) (claimed bool, err error) {
 	first := a.members[0]
 	for _, m := range a.members {
 		m.lock.tx = c
 	}
-	if len(first.lock.stores) > 1 { // a write to another store could outlive a crash of this one
+	if len(first.lock.stores) > 1 { // a crash could undo the unflushed claim, but not a write to another store
 		return false, nil
 	}
 	if !c.driver.CanClaim() {

@@ -198,8 +198,8 @@ func (m *member) failedNodes() error {
 	return publicCause(m.op, m.lock.fence.Resource, m.reply.Undecided)
 }
 
-// begin ends the leases but not their contexts, and keeps releases waiting until finish. It returns
-// false if a release has begun.
+// begin ends the leases but not their contexts. It leaves releaseMu locked, so that releases wait
+// until finish is called. It returns false, with the mutex unlocked, if a release has already begun.
 func (h *handOver) begin() bool {
 	first := h.locks[0]
 	first.releaseMu.Lock()
@@ -211,8 +211,8 @@ func (h *handOver) begin() bool {
 		k.handingOver.Store(true)
 		h.cancels = append(h.cancels, k.lease.TakeCancels()...)
 		k.lease.DropKeep()
-		k.releaseState = releaseDone
 		k.releaseErr = k.lease.Release(ErrReleased)
+		k.releaseState = releaseDone
 		h.locker.waiters.Forget(k.lease) // so that no release passes the lock to a local waiter
 	}
 	return true

@@ -132,7 +132,9 @@ func (m *member) waitForLegacy(ctx context.Context) error {
 		_, err := l.untilAnswered(ctx, nil, func(int) (*member, error) {
 			l.requestLegacy(m.attemptContext(ctx, first), []*member{m})
 			first = false
-			m.unconfirmed = m.unconfirmed || !m.hasLegacy
+			if !m.hasLegacy {
+				m.unconfirmed = true
+			}
 			return m, m.failure
 		})
 		if !m.isHeld(err) {

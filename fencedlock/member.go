@@ -43,8 +43,8 @@ func (l *Locker) newMember(o observer, resource string, t terms, mode waitMode) 
 	return member{locker: l, lock: k, mode: mode, op: "acquire", req: backend.AcquireRequest{Owner: owner, TTL: t.TTL}}
 }
 
-// successor returns a member for resource that continues m as a new holder, which late releases of
-// m cannot harm.
+// successor returns a member that continues the work of m on resource. The new member has its own
+// holder, so a late release of m cannot remove its lock.
 func (m *member) successor(resource string) *member {
 	k := m.lock
 	next := m.locker.newMember(k.observer, resource, terms{k.lease.Terms(), k.label, k.stores}, m.mode)

@@ -80,7 +80,8 @@ func (l *Locker) release(ctx context.Context, locks ...*Lock) []releasing {
 	return all
 }
 
-// releaseOnce skips the locks whose release is done. The first lock's mutex stands for a set.
+// releaseOnce releases the locks whose release is not done yet. The first lock's mutex guards the
+// whole set.
 func (l *Locker) releaseOnce(ctx context.Context, all []releasing) {
 	mu := &all[0].lock.releaseMu
 	mu.Lock()
@@ -88,13 +89,15 @@ func (l *Locker) releaseOnce(ctx context.Context, all []releasing) {
 	var inRedis []*releasing
 	for i := range all {
 		r := &all[i]
-		k := all[i].lock
+		k := r.lock
 		if k.releaseState == releaseDone {
 			r.err = k.releaseErr
 			continue
 		}
-		r.first = k.releaseState == releaseNotStarted
-		k.releaseState = max(k.releaseState, releaseStarted)
+		if k.releaseState == releaseNotStarted {
+			r.first = true
+			k.releaseState = releaseStarted
+		}
 		r.lost = k.lease.Release(ErrReleased)
 		if r.lost == nil && k.lateAcquire == nil && l.waiters.PassOn(k.lease) {
 			k.releaseState = releaseDone
@@ -159,7 +162,8 @@ func (l *Locker) sendReleases(ctx context.Context, batch []*releasing) (outage e
 }
 
 // detectLosses marks the locks that were gone before their release, and asks whether an operator
-// ended them. A lock that is missing after its lease has run out may have lasted through its work.
+// ended them. A missing lock whose lease has run out by now is not marked, because the lock may
+// have expired only after the work was done.
 func (l *Locker) detectLosses(ctx context.Context, batch []*releasing) {
 	var missing []*releasing
 	var refs []backend.LockRef
@@ -184,7 +188,7 @@ func (l *Locker) detectLosses(ctx context.Context, batch []*releasing) {
 // finish turns the reply into the caller's error, and leaves a failed release to the background.
 func (r *releasing) finish() {
 	k := r.lock
-	l := r.lock.locker
+	l := k.locker
 	if k.lateAcquire != nil {
 		l.orphans.Recheck(*k.lateAcquire, r.req.KeepFor)
 	}

@@ -32,12 +32,12 @@ func (a *acquisition) take(ctx context.Context) (*member, error) {
 	return a.takeAll(ctx)
 }
 
-// takeAll asks for all locks together. If one is held, it gives back the others, waits for that
-// one, and asks again.
+// takeAll asks for all locks together. If a lock is held, takeAll gives back the other locks, waits
+// for the held lock (the blocker), and asks again.
 //
-// That could go on for ever, so after politeWaits a set keeps the locks whose names sort
-// before the one that it waits for. Keeping only those cannot deadlock. If such a wait is long,
-// the set gives them back after all, and is more patient from then on.
+// This loop could go on for ever, so after politeWaits waits the set keeps the locks whose names
+// sort before the blocker. Keeping only those locks cannot deadlock. If the wait is long, the set
+// gives them back after all, and keeps its locks longer during later waits.
 func (a *acquisition) takeAll(ctx context.Context) (*member, error) {
 	l := a.locker
 	keep := firstKeep

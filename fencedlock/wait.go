@@ -95,7 +95,8 @@ func (m *member) waitInRedis(ctx context.Context, w *waitqueue.Waiter) error {
 			if announced, ok = w.AwaitWakeUp(ctx, reply); !ok {
 				return interruption(ctx)
 			}
-		case m.req.Label != m.lock.label: // of an inherited place; a new fence rewrites it
+		case m.req.Label != m.lock.label:
+			// An inherited place has the previous waiter's label. Asking for a new fence rewrites the label.
 			m.req.Label = m.lock.label
 			m.req.MinFence = reply.Grant.FenceID + 1
 			m.lock.lease.SetOwner(m.req.Owner)
@@ -128,7 +129,7 @@ func (m *member) passPlace(w *waitqueue.Waiter) {
 	}
 }
 
-// takePlace continues where the previous head gave up, if it did.
+// takePlace takes over the place in the Redis queue that the previous head left, if there is any.
 func (m *member) takePlace(w *waitqueue.Waiter) {
 	p := w.TakePlace()
 	if p == nil {

@@ -41,7 +41,7 @@ func (s *stalls) add(group string, pending time.Duration) (tooLong bool) {
 	return pending > 0 && pending >= remaining
 }
 
-// callerGaveUp reports whether an acquire failed by its caller's doing, and not by a server's.
+// callerGaveUp reports whether the caller, and not a server, made an acquire fail.
 func (t *Telemetry) callerGaveUp(ctx context.Context, k *lockState, resource string, err error) bool {
 	switch {
 	case errors.Is(err, context.Canceled), errors.Is(err, fencedlock.ErrClosed):

@@ -116,7 +116,7 @@ type gauges struct {
 	lastEvents   lastEvents
 }
 
-// createGauges registers callbacks for good, because a job's last export may follow Close.
+// createGauges registers a callback and never removes it, because a job's last export may follow Close.
 func (t *Telemetry) createGauges(meter metric.Meter, longHold time.Duration) error {
 	t.waits.open = map[phaseKey]*list.List{}
 	t.holds.open = map[phaseKey]*list.List{}

@@ -91,8 +91,8 @@ func spanAttributes(f fencedstore.Fence, more ...attribute.KeyValue) trace.SpanS
 // outerKey has the context that a hold's span was put into.
 type outerKey struct{}
 
-// working makes the hold's span the current one, unless the caller has started another since the
-// acquire. ctx is that of the lock's hooks.
+// working makes the hold's span the current span of parent, unless the caller has started another
+// span since the acquire. ctx is the context that the lock's hooks get.
 func (t *Telemetry) working(ctx, parent context.Context) context.Context {
 	k := t.lockOf(ctx)
 	t.beginWork(k)
@@ -102,7 +102,7 @@ func (t *Telemetry) working(ctx, parent context.Context) context.Context {
 	switch {
 	case hold == nil, current.IsValid() && !current.Equal(caller):
 		return parent
-	case k.wait.Election: // a leader's whole term would be one trace, which is sampled or dropped as one
+	case k.wait.Election: // a leader's whole term would be a single trace, sampled or dropped as a whole
 		return parent
 	case hold.SpanContext().Equal(caller): // from a no-op provider; it would hide the caller's span
 		return parent

@@ -157,7 +157,7 @@ func ExampleServer_Expire() {
 }
 
 // Another holder takes over in the middle of the work, and the store refuses the
-// one that does not know it.
+// write of the old holder, which has not noticed.
 func ExampleServer_Steal() {
 	t := &test{}
 	defer t.end()

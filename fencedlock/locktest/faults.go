@@ -280,13 +280,14 @@ func (f *Faults) loseReply(cmd redis.Cmder, err error) error {
 	return err
 }
 
-// wait looks at the deadline as well: a Locker's contexts have one that their
-// Done does not fire at, since go-redis puts it on the socket.
+// wait sleeps for d, or until ctx ends or its deadline passes. It checks the
+// deadline itself, because a Locker's contexts do not close Done at their
+// deadline: they rely on go-redis to put the deadline on the socket.
 func wait(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return nil
 	}
-	err := error(nil)
+	var err error
 	if end, ok := ctx.Deadline(); ok && time.Until(end) < d {
 		d = time.Until(end)
 		err = context.DeadlineExceeded

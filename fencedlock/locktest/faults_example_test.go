@@ -33,7 +33,7 @@ func ExampleNewFaults() {
 	// <nil> <nil>
 }
 
-// Only makes the other commands of a program work.
+// Only limits the faults to the named commands. All other commands work.
 func ExampleFaults_Only() {
 	t := &test{}
 	defer t.end()
@@ -49,7 +49,7 @@ func ExampleFaults_Only() {
 	// true
 }
 
-// FailNext does not send what it fails.
+// A command that FailNext fails never reaches the server.
 func ExampleFaults_FailNext() {
 	t := &test{}
 	defer t.end()
@@ -67,7 +67,7 @@ func ExampleFaults_FailNext() {
 	// 1 <nil>
 }
 
-// A server that may not write now is no reason to give a lock up.
+// Acquire tries again when the server is read-only for a moment.
 func ExampleServerError() {
 	t := &test{}
 	defer t.end()
@@ -113,7 +113,7 @@ func ExampleFaults_Heal() {
 	// true
 }
 
-// Injected tells that a test has shown what it was to show.
+// Injected lets a test check that its fault really happened.
 func ExampleFaults_Injected() {
 	t := &test{}
 	defer t.end()

@@ -98,7 +98,9 @@ func (s *Server) Expire(resource string) bool {
 	locks := s.locks(resource)
 	s.endLocks(locks, func() {
 		for _, key := range locks {
-			expired = s.mini.Del(key) || expired
+			if s.mini.Del(key) {
+				expired = true
+			}
 		}
 	})
 	return expired

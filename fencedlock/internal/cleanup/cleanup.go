@@ -73,7 +73,9 @@ func (r *Releaser) Submit(receipt *Receipt, orphans ...Orphan) {
 		}
 	}
 	receipt.jobs = append(receipt.jobs, jobs...)
-	receipt.overdue = receipt.overdue && len(jobs) == 0
+	if len(jobs) > 0 {
+		receipt.overdue = false
+	}
 	r.submit(jobs...)
 }
 

@@ -108,9 +108,10 @@ func (w *worker) run() {
 	}
 }
 
-// next returns the jobs to send, in rotation, or else how long to wait. If both are zero,
-// the worker has been removed. After a stop, only a recheck still waits for its time: the late
-// request would otherwise keep the lock for its TTL.
+// next returns the jobs to send, and moves them to the back of the queue. If no job is due, it
+// returns how long to wait. An empty batch with no wait means that the worker has been removed.
+// After a stop, only rechecks still wait until they are due: a recheck sent early could miss the
+// late acquire, which would then keep the lock for its TTL.
 func (w *worker) next() (batch, expired []*job, wait time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -185,7 +186,8 @@ func (w *worker) send(batch []*job) bool {
 	return ok
 }
 
-// advance moves j on after a reply. If the lock was not there, its acquire may still arrive.
+// advance moves j to its next step after a reply. If the lock was not there, its acquire may still
+// arrive, so a releaseAndRecheck job goes on to its recheck.
 func (j *job) advance(status backend.Status, now time.Duration) {
 	if j.step != recheck {
 		close(j.confirmed)

@@ -175,7 +175,8 @@ func (l *Lease) SetOwner(o backend.Owner) {
 	l.setOwner(o)
 }
 
-// setOwner leaves Keys alone: it is equal, and Key reads it without the mutex.
+// setOwner copies the identity of o, but not o.Keys. The keys are the same for both owners, and
+// Key reads them without the mutex.
 func (l *Lease) setOwner(o backend.Owner) {
 	l.ref.Holder = o.Holder
 	l.ref.Label = o.Label

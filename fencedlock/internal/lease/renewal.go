@@ -85,8 +85,8 @@ func (l *Lease) tick(now clock.Instant) {
 	l.scheduler.schedule(l, now)
 }
 
-// expire ends the lease if its time is up, and reports that. After a clock jump it makes a
-// renewal due at once.
+// expire ends the lease if its time is up, and reports whether it did. After a clock jump it makes
+// a renewal due at once.
 func (l *Lease) expire(now clock.Instant) bool {
 	r := &l.renewal
 	var over bool

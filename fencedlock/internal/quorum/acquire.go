@@ -150,7 +150,8 @@ func (r *round) conclude(ctx context.Context) (pause time.Duration, again bool) 
 	switch r.result.Reply.Status {
 	case backend.Granted:
 		r.ballot.setWon(r.req.LastID)
-		q.withdraw(req.Owner, req.TTL, r.req.FenceID-1) // so that those nodes can be repaired
+		// Withdraw the votes of earlier rounds, so that the nodes that have them can be repaired.
+		q.withdraw(req.Owner, req.TTL, r.req.FenceID-1)
 		q.counters.update(req.Keys.Counter, r.req.LastID, r.behind > 0)
 		return 0, false
 	case backend.Behind:
@@ -176,7 +177,8 @@ func (r *round) conclude(ctx context.Context) (pause time.Duration, again bool) 
 		return 0, false
 	default:
 	}
-	// Others may reach more nodes. But an owner that replaces its fence has a lock to lose.
+	// The round has failed. Withdraw its votes, because other callers may reach more nodes. An owner
+	// that replaces its fence keeps the votes, because a withdrawal would cost it the lock that it has.
 	if req.MinFence == 0 {
 		q.withdraw(req.Owner, req.TTL, r.req.LastID)
 	}

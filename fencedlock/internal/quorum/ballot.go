@@ -267,11 +267,17 @@ func (b *ballot) finishRelease(node int, result backend.Result[backend.Status]) 
 	}
 	found := result.Reply == backend.Released
 	overtaken := (!found || v.severalWrites) && v.writeDuring && v.writes == 0
-	v.released = v.released || found
+	if found {
+		v.released = true
+	}
 	v.queued = false
 	v.writeCancelled = found && v.writes == 1 && v.fence == 0 && !v.severalWrites
 	v.writeDuring = false
-	replyLost := v.writes == 0 && v.clear() // otherwise the last write decides
+	// While a write is in flight, the vote stays, and finishWrite decides what to withdraw.
+	replyLost := false
+	if v.writes == 0 {
+		replyLost = v.clear()
+	}
 	return undo{upTo: backend.AllFences, recheck: replyLost}, overtaken || replyLost
 }
 

@@ -55,7 +55,9 @@ func (op *operation[Request, Reply]) broadcast(ctx context.Context, q *Quorum, t
 	end := time.Now().Add(timeout)
 	force := q.tooFewHealthy()
 	all := slices.Clone(reqs)
-	force = force || (op.insistent != nil && slices.ContainsFunc(all, op.insistent))
+	if !force && op.insistent != nil {
+		force = slices.ContainsFunc(all, op.insistent)
+	}
 	incoming := make(chan response[Reply], len(q.nodes))
 	for _, n := range q.nodes {
 		subset, omitted := op.filter(n, all)

@@ -10,9 +10,9 @@ import (
 // passRound is the poll of a proposal that takes the lock from another holder.
 type passRound struct{ *round }
 
-// decide replies Absent if a majority has answered and too few of them had the lock. The round
-// then withdraws its votes, so that nobody can take the lock from that holder any more. Waiting for
-// the other nodes instead would block a resource that those which answer can grant anew.
+// decide replies Absent if a majority has answered and too few of those nodes had the lock. The
+// round then withdraws its votes, so that nobody can take the lock from the old holder any more.
+// Waiting for the silent nodes instead would block a resource that the answering nodes can grant anew.
 func (r passRound) decide(pending int) (result backend.Result[backend.AcquireReply], ok bool) {
 	q := r.quorum
 	lacking := r.absent + r.taken

@@ -88,12 +88,13 @@ func mostCommon(locks []backend.LockInfo) (top backend.LockInfo, votes int) {
 		for _, other := range locks {
 			if compareLocks(lock, other) == 0 {
 				n++
-				lock.Kept = lock.Kept || other.Kept
+				if other.Kept {
+					lock.Kept = true
+				}
 			}
 		}
 		if n > votes || (n == votes && compareLocks(lock, top) < 0) {
-			top = lock
-			votes = n
+			top, votes = lock, n
 		}
 	}
 	return top, votes

@@ -26,7 +26,7 @@ func (q *Quorum) Renew(ctx context.Context, reqs []backend.RenewRequest) []backe
 	}
 	rs := renewOp.broadcast(ctx, q, timeout, reqs...)
 	results := rs.collect(ctx, polls...)
-	// The function of visit can run after Renew has returned, so it gets copies.
+	// The callback of visit can run after Renew has returned, so it works on copies.
 	reqs = slices.Clone(reqs)
 	decided := slices.Clone(results)
 	rs.visit(func(r response[backend.Status]) {

@@ -57,7 +57,9 @@ func (w *withdrawer) add(o backend.Owner, ttl time.Duration, u undo) {
 	w.mu.Lock()
 	if old := w.pending[d.key()]; old != nil {
 		d.upTo = max(d.upTo, old.upTo)
-		d.recheck = d.recheck || old.recheck
+		if old.recheck {
+			d.recheck = true
+		}
 	} else if len(w.pending) >= maxWithdrawals {
 		w.mu.Unlock()
 		q.config.Logger.Warn("fencedlock: a node of the quorum may keep a lock that nobody holds; it expires by itself", "node", w.node.Addr, "key", o.Keys.Lock)
@@ -143,7 +145,9 @@ func (w *withdrawer) send(batch []*withdrawal) (answered bool) {
 			ballotOf(d.owner).setReleased(n.index)
 		}
 		failed := backend.IsTransient(results[i].Err)
-		answered = answered || !failed
+		if !failed {
+			answered = true
+		}
 		switch {
 		case w.pending[d.key()] != d: // replaced by a newer one
 		case failed:

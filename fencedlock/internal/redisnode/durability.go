@@ -85,7 +85,8 @@ func (n *Node) acquireAndWait(ctx context.Context, primary redis.UniversalClient
 		return acquires[0].Err
 	}
 	n.retryReadOnly(ctx, send(), true, send)
-	if withSource = slices.ContainsFunc(acquires, func(r backend.Result[string]) bool { return isNoScript(r.Err) }); withSource {
+	if slices.ContainsFunc(acquires, func(r backend.Result[string]) bool { return isNoScript(r.Err) }) {
+		withSource = true
 		_ = send()
 	}
 	results := make(acquireResults, len(reqs))
@@ -95,7 +96,7 @@ func (n *Node) acquireAndWait(ctx context.Context, primary redis.UniversalClient
 		if r.Err = n.observe(acquires[i].Err); r.Err == nil {
 			r.Reply, r.Err = parseAcquire(req, acquires[i].Reply)
 		} else if strings.HasPrefix(r.Err.Error(), "MOVED ") {
-			n.ReloadTopology(ctx) // a node's client does not tell the Cluster's
+			n.ReloadTopology(ctx) // the client of a single node does not tell the Cluster client about the move
 		}
 		if r.Reply.Status == backend.Granted && shortfall != nil {
 			r.Reply = backend.AcquireReply{}

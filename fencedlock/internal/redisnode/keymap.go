@@ -110,7 +110,9 @@ func (n *Node) resolveKeys(ctx context.Context, key string) (keyMap, error) {
 		return known, piped.Err
 	}
 	m.pipelines = piped.Reply == actual
-	m.rewrites = m.rewrites || h.knownKeys().rewrites || !m.pipelines
+	if h.knownKeys().rewrites || !m.pipelines {
+		m.rewrites = true
+	}
 	m.probed = true
 	m.serverHooks = onServer
 	h.keys.Store(new(m))

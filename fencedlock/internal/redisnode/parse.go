@@ -88,9 +88,10 @@ func parseReply(keys backend.Keys, text string, allowed ...backend.Status) (back
 			reply.Position, ok = parseCount(extra[0])
 		}
 	case backend.Behind:
-		counter, err := fencedstore.ParseID(rest)
-		reply.Counter = counter
-		ok = err == nil
+		if counter, err := fencedstore.ParseID(rest); err == nil {
+			reply.Counter = counter
+			ok = true
+		}
 	default:
 		ok = text == word
 	}

@@ -79,7 +79,9 @@ func Decode(text string, maxBytes, maxResources int) (Ticket, error) {
 		return Ticket{}, errDamaged
 	}
 	t := Ticket{prefixHash: [8]byte(b), Holder: hex.EncodeToString(b[8:24]), FenceID: int64(binary.BigEndian.Uint64(b[24:]))}
-	for names, previous := b[32:len(b)-4], ""; len(names) >= 2; {
+	names := b[32 : len(b)-4]
+	previous := ""
+	for len(names) >= 2 {
 		end := min(2+int(binary.BigEndian.Uint16(names)), len(names))
 		resource := string(names[2:end])
 		if resource <= previous || fencedstore.ValidateResource(resource) != nil || len(t.Resources) == maxResources {

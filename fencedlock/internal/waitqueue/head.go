@@ -59,7 +59,7 @@ func (w *Waiter) AwaitWakeUp(ctx context.Context, reply backend.AcquireReply) (b
 		w.seenSince = now
 	}
 	pause := w.pollInterval(reply)
-	alerts := (<-chan struct{})(nil)
+	var alerts <-chan struct{}
 	if w.listening && now-w.seenSince >= idleAfter {
 		pause = idleInterval(reply)
 		alerts = w.inbox.alerts

@@ -153,9 +153,9 @@ func (c *connection) setSubscription(sub backend.Subscription, hint bool) {
 
 var errOnReplica = errors.New("subscribed on a replica")
 
-// receive delivers messages until sub breaks or is idle. On a primary a grant follows each
-// probe. A subscriber on a replica is not counted and gets only probes, so two in a row mean
-// that the primary has changed.
+// receive delivers messages until sub breaks or is idle. On a primary, a grant follows each probe.
+// The primary does not count a subscriber on a replica, and sends that subscriber only probes. So
+// two probes in a row mean that the primary has changed.
 func (l *listener) receive(sub backend.Subscription) (delivered bool, _ error) {
 	for probed := false; l.needed(); {
 		event, err := sub.Receive()

@@ -121,7 +121,9 @@ func (s *shard) handle(event backend.Event) []string {
 		t.probed = true
 	default:
 		t.inboxes.deliver(event.Payload, t.probed)
-		t.probed = t.probed && isHint(event.Payload)
+		if !isHint(event.Payload) {
+			t.probed = false
+		}
 	}
 	return nil
 }

@@ -120,7 +120,7 @@ func (l *shardedListener) resubscribe(ctx context.Context, in *inbox) {
 	lastServer := t.lastServer
 	lastTried := t.lastTried
 	l.mu.Unlock()
-	// Each loss wakes the waiters, so without the delay they would spin.
+	// Each lost subscription wakes the waiters, so without resubscribeDelay they would spin.
 	if server, ok := l.pubsub.ShardOf(ctx, t.key); ok && (server != lastServer || l.now().Mono-lastTried >= resubscribeDelay) {
 		l.subscribe(t, server)
 	}
@@ -151,7 +151,7 @@ func (l *shardedListener) subscribe(t *topic, server string) <-chan struct{} {
 		l.tasks.Go(func() { s.run(t.key) })
 	case conn != nil:
 		l.tasks.Go(func() {
-			// Not the caller's deadline: its expiry would break the shared connection.
+			// The caller's context is not used, because its deadline would break the shared connection.
 			ctx, cancel := context.WithTimeout(context.Background(), l.timeout)
 			defer cancel()
 			if conn.Subscribe(ctx, t.channel) != nil {

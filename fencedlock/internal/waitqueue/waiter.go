@@ -55,7 +55,8 @@ const (
 // reply.
 func (w *Waiter) AwaitTurn(ctx context.Context, onHeld func(backend.LockInfo)) (_ Outcome, outage error) {
 	var timeout <-chan time.Time
-	for reported, timedOut := false, false; ; {
+	var reported, timedOut bool
+	for {
 		if !reported {
 			if current, _ := w.queues.obstacle(w.queue); current != nil {
 				reported = true

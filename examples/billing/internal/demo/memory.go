@@ -92,7 +92,7 @@ func (m *memoryLedger) Bill(ctx context.Context, inv service.Invoice, e service.
 			return errors.New("billed already")
 		}
 		c.Invoices = append(c.Invoices, inv)
-		c.Balance = c.Balance + inv.Amount
+		c.Balance += inv.Amount
 		return errors.Join(write(tx, accountKey(c.ID), c), write(tx, outboxPrefix+e.Key, e))
 	})
 }

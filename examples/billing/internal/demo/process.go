@@ -32,9 +32,9 @@ type process struct {
 	once  sync.Once
 }
 
-// startProcess runs this program again, as a worker. Its standard output is one
-// event a line; a line on its standard input ends its stall, and the end of that
-// input ends the worker.
+// startProcess runs this program again, as a worker. The worker prints one event
+// per line. A line on its standard input ends its stall, and the worker exits when
+// its standard input is closed.
 func startProcess(ctx context.Context, c workerConfig, tell func(event)) (*process, error) {
 	self, err := os.Executable()
 	if err != nil {
