@@ -366,6 +366,25 @@ func TestStatementWithArgumentsIsGuardedOnce(t *testing.T) {
 	}
 }
 
+// The wrapper knows the driver by the package of its connection type. It would take an unknown type
+// for a tracer, whose transaction needs a second commit.
+func TestStatementOnThePlainDriverCommitsOnce(t *testing.T) {
+	t.Parallel()
+	s := newService(t).withParams("")
+	s.db.SetMaxOpenConns(1)
+	ctx := s.hold("r", 1)
+	countCommits := func() (commits int) {
+		var name string
+		check(t, s.db.QueryRowContext(t.Context(), "SHOW SESSION STATUS LIKE 'Com_commit'").Scan(&name, &commits))
+		return commits
+	}
+	before := countCommits()
+	check(t, pay(ctx, s.db, 1))
+	if got := countCommits() - before; got != 1 {
+		t.Errorf("got %d commits, want 1", got)
+	}
+}
+
 func TestLostCommitIsUnknownAndNotRetried(t *testing.T) {
 	t.Parallel()
 	s := newService(t)

@@ -139,6 +139,17 @@ func wantRejected(t *testing.T, err error, code string) {
 	}
 }
 
+// Only "user_script" in its text tells an error that a script has raised from a rejection of the script.
+func TestErrorFromInsideAScriptIsNoRejection(t *testing.T) {
+	t.Parallel()
+	rdb := redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).Addr()})
+	t.Cleanup(func() { _ = rdb.Close() })
+	err := rdb.Eval(t.Context(), "redis.call('SET', KEYS[1], 1) error({err = 'OOM halfway'})", []string{"n"}).Err()
+	if !redis.HasErrorPrefix(err, "OOM ") || isRejection(err) {
+		t.Errorf("got %v, want an OOM that does not count as a rejection", err)
+	}
+}
+
 func TestRejectedRetriesAreADefiniteFailure(t *testing.T) {
 	t.Parallel()
 	host, port, _ := strings.Cut(testenv.NewRedis(t, "--repl-diskless-sync-delay", "3600").DirectAddr(), ":")
