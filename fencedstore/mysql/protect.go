@@ -214,5 +214,5 @@ func asUnfencedError(err error) error {
 	if !ok || string(e.SQLState[:]) != triggers.SQLState || errors.Is(err, fencedstore.ErrNoFence) {
 		return err
 	}
-	return fmt.Errorf("mysql: no fence was shown: %w%.0w", err, fencedstore.ErrNoFence)
+	return guard.AlsoMatch(fmt.Errorf("mysql: no fence was shown: %w", err), fencedstore.ErrNoFence)
 }

@@ -94,3 +94,12 @@ func IsNil(v any) bool {
 func RefusedCopy(refusal error) error {
 	return errors.New("it was sent again, and the copy was refused: " + refusal.Error())
 }
+
+// AlsoMatch returns an error with the text of err, in which errors.Is and errors.As find both err
+// and hidden.
+func AlsoMatch(err, hidden error) error { return &alsoMatch{err, hidden} }
+
+type alsoMatch struct{ err, hidden error }
+
+func (e *alsoMatch) Error() string   { return e.err.Error() }
+func (e *alsoMatch) Unwrap() []error { return []error{e.err, e.hidden} }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 )
@@ -108,14 +109,15 @@ func (c *catalogue) schemaError(want int) error {
 	return pgerr.New.Schema(0, want)
 }
 
-// explainRights words err as the rights that function needs, if err is about a right and a GRANT would help.
+// explainRights returns an error that names the rights which the role lacks for function. It returns
+// err if err is about something else, or if no GRANT would help.
 func explainRights(ctx context.Context, db querier, function string, err error) error {
 	var c catalogue
 	if !pgerr.HasCode(err, pgerr.CodePrivilege) || c.read(ctx, db) != nil {
 		return err
 	}
 	if rights := c.missingRights(function); rights != nil {
-		return fmt.Errorf("%w%.0w", rights, err) // wraps err without its vaguer remedy
+		return guard.AlsoMatch(rights, err) // the text of err has a vaguer remedy
 	}
 	return err
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 )
 
 // A call makes its error in two steps. The first depends on the statement that failed:
@@ -42,8 +43,8 @@ func AsFenceError(f fencedstore.Fence, err error) error {
 // schema or function becomes an ErrSchema, and a missing right an ErrRights.
 func AsSetupError(err error) error {
 	switch code, _ := SQLState(err); code {
-	case CodeNoSchema: // the server's text adds nothing: %.0w wraps its error without printing it
-		return fmt.Errorf("%w%.0w", New.NoSchema(BaseSchema), err)
+	case CodeNoSchema:
+		return guard.AlsoMatch(New.NoSchema(BaseSchema), err) // the server's text adds nothing
 	case CodeNoFunction:
 		return fmt.Errorf("%w (%w)", New.Schema(0, BaseSchema), err)
 	case CodePrivilege:
