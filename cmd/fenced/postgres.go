@@ -54,7 +54,18 @@ func (s *servers) connectPostgres(ctx context.Context) error {
 	return nil
 }
 
-// grantsRemedy is runGrants with the session's role.
+// nameRole puts the session's role into the remedy for a missing right. Claims and guards do not
+// know the role. Other errors are returned as they are.
+func (s *servers) nameRole(ctx context.Context, err error) error {
+	refusal, isRefusal := errors.AsType[*pgconn.PgError](err)
+	_, hasRole := errors.AsType[*postgres.RightsError](err)
+	if !errors.Is(err, postgres.ErrRights) || !isRefusal || hasRole {
+		return err
+	}
+	return fmt.Errorf("%w: %w; %s", postgres.ErrRights, refusal, s.grantsRemedy(ctx))
+}
+
+// grantsRemedy says how the session's role gets the rights of a service.
 func (s *servers) grantsRemedy(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()

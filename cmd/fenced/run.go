@@ -17,7 +17,6 @@ import (
 	"github.com/fenced-go/fenced/cmd/fenced/internal/runner"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/userinput"
 )
 
@@ -57,10 +56,7 @@ func newRun(s *servers) *cobra.Command {
 				return err
 			}
 			err := runner.Run(cmd.Context(), f.config(s, args[0]), args[1:])
-			if errors.Is(err, postgres.ErrRights) && s.pool != nil {
-				return errors.New(strings.Replace(err.Error(), runGrants, s.grantsRemedy(cmd.Context()), 1))
-			}
-			return err
+			return s.nameRole(cmd.Context(), err)
 		},
 	}
 	f.addTo(cmd.Flags())
