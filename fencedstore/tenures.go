@@ -53,7 +53,9 @@ func (ts *tenures) find(f Fence) (lease Lease, isOuter bool) {
 			if t.Fence == f {
 				return t.Lease, level != ts
 			}
-			replaced = replaced || t.Fence.Resource == f.Resource
+			if t.Fence.Resource == f.Resource {
+				replaced = true
+			}
 		}
 		if replaced {
 			break

@@ -140,8 +140,8 @@ func (r *report) checkOptionalFunctions(ctx context.Context, store *postgres.Sto
 	}
 }
 
-// checkPausedHolders finds what a frozen holder keeps. Where claims cannot evict, the library limits
-// idle transactions by itself, but not those of other clients.
+// checkPausedHolders warns if a frozen holder can keep its locks in Postgres. If claims cannot evict,
+// the library limits its own idle transactions, but it cannot limit those of psql and other clients.
 func (r *report) checkPausedHolders(ctx context.Context, store *postgres.Store, pool *pgxpool.Pool) error {
 	const setLimit = "set idle_in_transaction_session_timeout for the role"
 	idleText := noIdleLimit

@@ -200,7 +200,9 @@ func mysqlConfig(address string) (*mysqldriver.Config, error) {
 	config.DBName = a.Database
 	config.Timeout = cmp.Or(config.Timeout, connectTimeout)
 	config.Logger = &mysqldriver.NopLogger{} // its failures also come back as errors
-	config.AllowFallbackToPlaintext = config.AllowFallbackToPlaintext || a.TLS.Mode == userinput.TLSPreferred
+	if a.TLS.Mode == userinput.TLSPreferred {
+		config.AllowFallbackToPlaintext = true
+	}
 	if a.TLS.Mode > userinput.TLSDisabled {
 		host, _, _ := net.SplitHostPort(a.Addr)
 		config.TLS, err = mysqlTLS(a.TLS, cmp.Or(host, "localhost"))

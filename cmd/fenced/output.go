@@ -154,7 +154,9 @@ type terseLog struct {
 func (h *terseLog) Handle(ctx context.Context, record slog.Record) error {
 	isLoss := false
 	for attr := range record.Attrs {
-		isLoss = isLoss || attr.Key == "reason" || attr.Key == "ended"
+		if attr.Key == "reason" || attr.Key == "ended" {
+			isLoss = true
+		}
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -36,9 +36,15 @@ func splitAddresses(flags []string) []string {
 		all = strings.ReplaceAll(all, ",", " ")
 	}
 	addrs := strings.Fields(all)
-	if n := len(addrs); n > 1 && strings.ContainsAny(addrs[0][:1], `"'`) && strings.Count(all, addrs[0][:1]) == 2 { // a quoted list
+	if len(addrs) < 2 {
+		return addrs
+	}
+	quote := addrs[0][:1]
+	isQuotedList := strings.ContainsAny(quote, `"'`) && strings.Count(all, quote) == 2
+	if isQuotedList {
+		last := len(addrs) - 1
 		addrs[0] = addrs[0][1:]
-		addrs[n-1] = strings.TrimSuffix(addrs[n-1], addrs[0][:1])
+		addrs[last] = strings.TrimSuffix(addrs[last], quote)
 	}
 	return addrs
 }

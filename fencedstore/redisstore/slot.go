@@ -34,7 +34,8 @@ func slotOf(key string) uint16 {
 // slotTags has, for each slot, the least positive number whose decimal text is in that slot.
 var slotTags = sync.OnceValue(func() *[slotCount]int32 {
 	var tags [slotCount]int32
-	for n, found := int32(1), 0; found < slotCount; n++ {
+	found := 0
+	for n := int32(1); found < slotCount; n++ {
 		if slot := slotOf(strconv.Itoa(int(n))); tags[slot] == 0 {
 			tags[slot] = n
 			found++

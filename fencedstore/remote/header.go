@@ -65,7 +65,8 @@ func split(items []string) ([]string, error) {
 	rest := header
 	for len(rest) > room {
 		end := strings.LastIndexByte(rest[:room+1], ',') // every fence is shorter than room
-		values, rest = append(values, rest[:end]), rest[end+1:]
+		values = append(values, rest[:end])
+		rest = rest[end+1:]
 	}
 	if values = append(values, rest); len(values) > MaxParts {
 		return nil, invalidHeader(fmt.Sprintf("of all fences has %d bytes, too many for %d headers: choose some with remote.Only", len(header), MaxParts))

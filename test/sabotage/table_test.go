@@ -515,8 +515,8 @@ var sabotages = []sabotage{
 	{
 		name:   "a late MySQL guard probes its transaction",
 		file:   "fencedstore/mysql/late.go",
-		text:   "t.inDoubt = t.inDoubt || at != txguard.AtStart",
-		by:     "",
+		text:   "if at != txguard.AtStart {",
+		by:     "if false {",
 		caught: []catch{{"./fencedstore/mysql", "TestTransactionThatEndedBeforeItsLockCannotBeGuarded"}},
 	},
 	{
@@ -649,8 +649,8 @@ var sabotages = []sabotage{
 	{
 		name:   "an upload that GC may be deleting is not committed",
 		file:   "fencedstore/s3compat/internal/register/dropped.go",
-		text:   "dropped = dropped || slices.ContainsFunc(list, isName)",
-		by:     "_ = list",
+		text:   "if slices.ContainsFunc(list, isName) {",
+		by:     "if false {",
 		caught: []catch{{s3Pkg, "TestUploadThatFellOffTheListIsNotCommitted"}},
 	},
 	{

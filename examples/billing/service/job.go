@@ -12,7 +12,10 @@ import (
 )
 
 // Resource names the ledger's lock. Emails have their own, so a slow provider blocks no writer.
-const Resource, outboxResource = "billing/ledger", "billing/outbox"
+const (
+	Resource       = "billing/ledger"
+	outboxResource = "billing/outbox"
+)
 
 // ErrRejected is a fault of one account or one email, after which the job goes on with the others.
 // Any other error ends the pass.

@@ -67,7 +67,10 @@ func (q Quorum) checkNode(ctx context.Context, index int, r *Report) {
 	}
 	p := probeServer(ctx, q.Clients[index], q.Quorum.Timeouts())
 	p.report(r)
-	if aof, fsync := p.config["appendonly"], p.config["appendfsync"]; q.NodesPersist && p.unreachable == nil && (aof != "yes" || fsync != "always") {
+	aof := p.config["appendonly"]
+	fsync := p.config["appendfsync"]
+	syncsEveryWrite := aof == "yes" && fsync == "always"
+	if q.NodesPersist && p.unreachable == nil && !syncsEveryWrite {
 		r.Add(Critical, "persistence", addr, fmt.Sprintf("Options.NodesPersist is set, and appendonly is %q, appendfsync %q", aof, fsync),
 			"set them to yes and always, or do without the option")
 	}

@@ -36,7 +36,9 @@ func (l *Lease) newAttempt(number uint32, now clock.Instant) *attempt {
 	ttl := l.terms.TTL
 	if l.begun {
 		ttl = l.terms.ttlFor(max(l.capByMaxHold(ttl, now), l.keepRemaining(now)))
-		l.shortened = l.shortened || ttl < l.terms.TTL
+		if ttl < l.terms.TTL {
+			l.shortened = true
+		}
 	}
 	return &attempt{lease: l, number: number, fenceID: l.grant.FenceID, req: backend.RenewRequest{LockRef: l.ref, TTL: ttl}}
 }

@@ -132,7 +132,9 @@ func (b *ballot) beginWrite(node int) {
 func (v *vote) beginWrite() {
 	v.unordered = v.writes > 0
 	v.writes++
-	v.severalWrites = v.severalWrites || v.releases > 0
+	if v.releases > 0 {
+		v.severalWrites = true
+	}
 }
 
 // followWrite returns nil if no write is in flight to the node. Otherwise it begins another, and

@@ -45,7 +45,9 @@ func (t *tally) count(n *node, status backend.Status, err error) {
 
 func (t *tally) fail(n *node, err error) {
 	t.errs = append(t.errs, backend.NodeError{Addr: n.Addr, Err: err})
-	t.maybeApplied = t.maybeApplied || backend.MaybeApplied(err)
+	if backend.MaybeApplied(err) {
+		t.maybeApplied = true
+	}
 }
 
 // gone reports whether too many nodes lack the lock for it to be held.

@@ -73,7 +73,9 @@ func (w *withdrawer) add(o backend.Owner, ttl time.Duration, u undo) {
 func (w *withdrawer) start() {
 	w.mu.Lock()
 	launch := len(w.pending) > 0 && !w.running
-	w.running = w.running || launch
+	if launch {
+		w.running = true
+	}
 	w.mu.Unlock()
 	if launch {
 		w.node.quorum.tasks.Go(w.run)

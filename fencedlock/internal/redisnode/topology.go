@@ -103,7 +103,8 @@ func (n *Node) Scan(ctx context.Context, pattern string, yield func(keys []strin
 		pattern = "*{" + rest + "*" // matches whether or not a hook prefixes the pattern, too
 	}
 	for _, primary := range primaries {
-		for cursor, more := uint64(0), true; more; more = cursor != 0 {
+		var cursor uint64
+		for {
 			var keys []string
 			step, cancel := context.WithTimeout(ctx, n.timeouts.Request())
 			keys, cursor, err = primary.Scan(step, cursor, pattern, scanCount).Result()
@@ -116,6 +117,9 @@ func (n *Node) Scan(ctx context.Context, pattern string, yield func(keys []strin
 			}
 			if len(keys) > 0 && !yield(keys) {
 				return nil
+			}
+			if cursor == 0 {
+				break
 			}
 		}
 	}

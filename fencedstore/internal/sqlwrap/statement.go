@@ -165,12 +165,16 @@ func (c *guardedConn) endUnguarded(text sqltext.Text, err error) error {
 	}
 	if text.Has(mayLeaveOpen) {
 		c.inDoubt = true
-		c.failed = c.failed || err != nil
+		if err != nil {
+			c.failed = true
+		}
 	}
 	switch {
 	case !text.Has(sqltext.Begin | sqltext.End):
 	case c.tx != nil:
-		c.tx.escaped = c.tx.escaped || text.Has(sqltext.End)
+		if text.Has(sqltext.End) {
+			c.tx.escaped = true
+		}
 	case err != nil: // its COMMIT may never come
 		c.Discard()
 	default:

@@ -135,7 +135,9 @@ func (db Database) Others(ctx context.Context, given ...fencedstore.Fence) (requ
 	for _, t := range append(inner, outer...) {
 		switch f, isGiven := byResource[t.Fence.Resource]; {
 		case isGiven:
-			carried = carried || f == t.Fence
+			if f == t.Fence {
+				carried = true
+			}
 		case db.claimedHere(t):
 			required = append(required, t.Fence)
 		default:

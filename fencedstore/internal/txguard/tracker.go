@@ -87,11 +87,15 @@ func (t *Tracker) Before(ctx context.Context, text sqltext.Text, args ...any) er
 	}
 	switch {
 	case !text.Prologue.Whole:
-		t.used = t.used || text.Statements > 0
+		if text.Statements > 0 {
+			t.used = true
+		}
 	case !t.used:
 		t.prologue = append(t.prologue, Statement{text.Prologue.SQL, args})
 	}
-	t.savepoints = t.savepoints || text.Has(sqltext.Savepoint)
+	if text.Has(sqltext.Savepoint) {
+		t.savepoints = true
+	}
 	if !text.Has(sqltext.RollbackTo) {
 		return nil
 	}

@@ -126,9 +126,11 @@ func (h *holder) forward(sig os.Signal) {
 	n, _ := sig.(syscall.Signal)
 	if n == syscall.SIGINT {
 		h.gotInterrupt = true
-		h.gotCtrlC = h.gotCtrlC || h.tty.isOurs()
+		if h.tty.isOurs() {
+			h.gotCtrlC = true
+		}
 	}
-	if n == syscall.SIGTERM { // timeout(1) signals its child, and then the child's group
+	if n == syscall.SIGTERM { // timeout(1) sends it twice: to its child, and then to the child's group
 		if time.Since(h.lastTerm) < 100*time.Millisecond {
 			return
 		}
@@ -153,7 +155,9 @@ func (h *holder) handle(e event) {
 
 // complete adds what only the holder knows to the supervisor's result.
 func (h *holder) complete(r Result) Result {
-	r.OnlyJobGotCtrlC = r.OnlyJobGotCtrlC && !h.gotInterrupt
+	if h.gotInterrupt {
+		r.OnlyJobGotCtrlC = false
+	}
 	diedOfInterrupt := h.gotInterrupt && r.Code == ExitCode(syscall.SIGINT)
 	r.Interrupted = r.OnlyJobGotCtrlC || h.gotCtrlC || diedOfInterrupt
 	return r
@@ -168,7 +172,9 @@ func (h *holder) killJob() (found bool) {
 		if len(left) == 0 {
 			return found
 		}
-		found = found || len(left) > 1 || left[0].pid != h.supervisor
+		if len(left) > 1 || left[0].pid != h.supervisor {
+			found = true
+		}
 		left.kill()
 		time.Sleep(pause)
 	}

@@ -61,7 +61,8 @@ type supervisor struct {
 func (s *supervisor) run(start startRequest, lease time.Duration) {
 	s.Command = start.Command
 	s.leaseEnd = time.Now().Add(lease)
-	// Only the holder's requests end the job. Signals are caught, because the job would inherit ignoring them.
+	// Only the holder's requests end the job, so signals must have no effect here. They are caught
+	// and not ignored, because a job inherits ignored signals.
 	catch(syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)
 	s.interrupts = catch(syscall.SIGINT)
 	endSignal := noteEndSignal()
@@ -123,7 +124,9 @@ func (s *supervisor) handle(r request) {
 			return
 		}
 		s.result.AskedToEnd = r.Signal
-		s.sentTerm = s.sentTerm || r.Signal == syscall.SIGTERM
+		if r.Signal == syscall.SIGTERM {
+			s.sentTerm = true
+		}
 		if s.exited() && !s.ending() {
 			s.result.Code = ExitCode(r.Signal) // the job is cut short
 			s.endLeftovers()
@@ -212,7 +215,7 @@ func (s *supervisor) endLeftovers() {
 	s.signal(syscall.SIGCONT)
 }
 
-// end ends the whole job, unless that has begun.
+// end tells the whole job to end, unless the job is already ending.
 func (s *supervisor) end(cause Cause) {
 	if s.ending() {
 		return

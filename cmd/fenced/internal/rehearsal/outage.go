@@ -29,7 +29,8 @@ type outages struct {
 	longest time.Duration // also of gaps that were too short for an outage
 }
 
-// observe takes the result of an attempt. If that has ended an outage, it returns the outage's start.
+// observe records the result of an attempt. If the attempt ends an outage, observe returns when the
+// outage began.
 func (o *outages) observe(began time.Time, err error) (since time.Time, recovered bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -77,7 +78,7 @@ func (o *outages) checkSilence(patience time.Duration) {
 	}
 }
 
-// begin reports an outage, and later each new cause that has a remedy of its own.
+// begin reports the start of an outage. During the outage, it reports an error only if its remedy is new.
 func (o *outages) begin(err error) {
 	e := Event{Name: "cause", Outcome: Info, Subject: o.subject, Text: fmt.Sprintf("%s: %v", o.subject, err), Remedy: explain.Remedy(err, "")}
 	switch {
@@ -144,15 +145,16 @@ func (p *pauses) run(ctx context.Context) {
 	}
 }
 
-// check also notices a pause that has only just ended.
+// check returns the end of this process's last pause, and the length of all its pauses. It also
+// notices a pause that has only just ended.
 func (p *pauses) check() (resumed time.Time, total time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
-	// A shorter gap cannot pass for a silence.
+	// A shorter pause cannot be mistaken for a server that does not answer.
 	if gap := now.Sub(p.lastRan); gap > minPatience-jobEvery {
 		p.resumed = now
-		p.total = p.total + gap
+		p.total += gap
 		p.report(Event{
 			Name: "paused", Outcome: Info, Text: fmt.Sprintf("this command did not run for %v, which counts as no outage", rounded(gap)),
 			TookMS: rounded(gap).Milliseconds(),

@@ -24,7 +24,8 @@ type primary struct {
 	seen     map[string]bool
 }
 
-// observe takes the server of a successful probe. A new id at the same address is a restart.
+// observe records which server has answered a probe, and reports a change. A new id at the same
+// address means a restart.
 func (p *primary) observe(id, addr string) {
 	isKnownPeer := p.balanced && p.seen[id]
 	if id == p.id || id == "" || isKnownPeer {
@@ -114,7 +115,8 @@ func (r *rehearsal) findShards(ctx context.Context) ([]shard, error) {
 		return nil, err
 	}
 	const perShard = 3
-	for i, missing := 0, perShard*len(names); missing > 0 && i < maxCandidates; i++ {
+	missing := perShard * len(names)
+	for i := 0; missing > 0 && i < maxCandidates; i++ {
 		suffix := fmt.Sprint("/", i)
 		primary, err := cluster.MasterForKey(ctx, r.key(r.id+suffix, "lock"))
 		if err != nil {

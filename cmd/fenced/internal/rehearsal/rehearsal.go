@@ -169,7 +169,9 @@ func (r *rehearsal) report(e Event) {
 		e.Time = time.Now()
 	}
 	e.Text = strings.ReplaceAll(e.Text, "Options.ClaimTimeout", claimTimeout.String())
-	r.failed = r.failed || e.Outcome == Failed || e.Outcome == Unknown
+	if e.Outcome == Failed || e.Outcome == Unknown {
+		r.failed = true
+	}
 	if r.reportErr == nil {
 		r.reportErr = r.Report(e)
 		if r.reportErr != nil {

@@ -76,7 +76,7 @@ func (s *scene) hungTransaction(ctx context.Context) (Event, error) {
 	e := passed(took, fmt.Sprintf("a successor took over after %v, with a lease of %v; %s", took, s.lease, how))
 	if err := s.second.store.postgres.CheckEviction(ctx); errors.Is(err, postgres.ErrRights) || errors.Is(err, postgres.ErrSchema) {
 		e.Outcome = Warning
-		e.Text = e.Text + "; eviction does not always work"
+		e.Text += "; eviction does not always work"
 		e.Remedy = explain.Remedy(err, runCheck)
 	}
 	return e, s.wantPowerless(ctx, older, newer)

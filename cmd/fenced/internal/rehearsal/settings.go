@@ -58,7 +58,8 @@ func (r *rehearsal) poolerBreaksStatements(ctx context.Context) bool {
 
 // sharesSessions reports whether a client changes its session, or meets that of another client.
 func (r *rehearsal) sharesSessions(ctx context.Context, conn *pgx.Conn) bool {
-	const query, rounds = "select pg_backend_pid()", 5
+	const query = "select pg_backend_pid()"
+	const rounds = 5
 	var first int64
 	if conn.QueryRow(ctx, query).Scan(&first) != nil || first == int64(conn.PgConn().PID()) { // a pooler makes up its PID
 		return false

@@ -63,13 +63,13 @@ func (w *watch) finishCanaries(ctx context.Context) (err error) {
 
 func (w *watch) losses() (all, pausedAway int) {
 	for _, c := range w.canaries {
-		all = all + c.losses
-		pausedAway = pausedAway + c.pausedAway
+		all += c.losses
+		pausedAway += c.pausedAway
 	}
 	return all, pausedAway
 }
 
-// allowForLosses keeps a TTL from passing with which the canary was lost.
+// allowForLosses turns a passed verdict on the TTL into a warning if the canary was lost.
 func (w *watch) allowForLosses(ttl Event) Event {
 	losses, pausedAway := w.losses()
 	if losses == 0 || ttl.Outcome != Passed {
@@ -136,9 +136,11 @@ func (w *watch) ttlVerdict() Event {
 	for _, m := range w.monitors {
 		if m.canary != nil {
 			n, gap, stillDown := m.totals()
-			count = count + n
+			count += n
 			longest = max(longest, gap)
-			down = down || stillDown
+			if stillDown {
+				down = true
+			}
 			remedy = m.remedy(remedy)
 		}
 	}

@@ -58,7 +58,7 @@ func (r Run) withoutCommand() Run {
 	return r
 }
 
-// decode reads a stored value, and completes a record of 0.3.0.
+// decode reads a stored record. In a record of 0.3.0, it fills the fields that the release lacked.
 func decode(kind, value string) (run Run, err error) {
 	_, data, _ := strings.Cut(value, ":")
 	err = json.Unmarshal([]byte(data), &run)
@@ -67,7 +67,7 @@ func decode(kind, value string) (run Run, err error) {
 	}
 	exitedWell := run.ExitCode != nil && *run.ExitCode == 0 && run.Error == ""
 	switch {
-	case run.Host != "":
+	case run.Host != "": // a newer record, which is complete
 	case strings.HasPrefix(kind, kindOnce):
 		run.Done = true
 		run.ExitCode = new(0)
@@ -132,7 +132,7 @@ func (rs Records) byKey(running int64) map[string][]Run {
 	return groups
 }
 
-// result is the record of a key, given its runs: the success, or else the newest attempt.
+// result picks the run that stands for a key: its success, or else its newest attempt.
 func result(runs []Run) Run {
 	newest := slices.MaxFunc(runs, compare)
 	for _, run := range slices.Backward(slices.SortedFunc(slices.Values(runs), compare)) {
@@ -161,9 +161,10 @@ type Job struct {
 	Failures []Run `json:"failures"`
 }
 
-// job sums up all records of name. Unfinished runs with at least the fence running are at work.
+// job sums up all records of name. An unfinished run is still at work if its fence ID is running or
+// higher.
 func (rs Records) job(name string, running int64) Job {
-	maps.DeleteFunc(rs, func(kind string, run Run) bool { // copies that cannot tell their key
+	maps.DeleteFunc(rs, func(kind string, run Run) bool { // JSON has damaged the key in these copies
 		return !strings.Contains(kind, "/") && strings.ContainsRune(run.Once, utf8.RuneError)
 	})
 	job := Job{Name: name, Failures: []Run{}}

@@ -221,8 +221,8 @@ func (l Log) read(ctx context.Context, kinds ...string) (Records, error) {
 	return all[l.name], err
 }
 
-// merge returns the newest of each record that the servers have, by name. It leaves out the names
-// with a record that it cannot read, and names those records in its error.
+// merge combines the servers' replies by job name, and keeps the newest copy of each record. It
+// leaves out a job that has an unreadable record, and lists such records in its error.
 func (l Log) merge(replies []values) (map[string]Records, error) {
 	all := map[string]Records{}
 	unreadable := map[string]string{}

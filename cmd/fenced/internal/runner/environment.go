@@ -126,7 +126,9 @@ func libpqVariables(address string) (map[string]string, error) {
 	variables := map[string]string{"PGHOSTADDR": ""} // it would override PGHOST, and pgx ignores it
 	var options []string
 	for _, key := range slices.Sorted(maps.Keys(settings)) {
-		switch name, value := libpqVariable[key], settings[key]; {
+		name := libpqVariable[key]
+		value := settings[key]
+		switch {
 		case name != "":
 			variables[name] = value
 		case key == "ssl" && value == "true": // JDBC's spelling; sslmode sorts after it, and wins

@@ -70,7 +70,7 @@ func (r *runner) release(ctx context.Context, o outcome, exit *exitcode.Error) e
 	case keepAsSuccess || keepAnyway:
 		release = r.lock.Release
 	case mayStillWrite && !claimFollows:
-		forced = r.endTenure(ctx) // leaves the legacy key, and after an error perhaps the lock
+		forced = r.endTenure(ctx) // the legacy key must still be released, and after an error perhaps the lock
 	}
 	var err error
 	end := time.Now().Add(min(r.lock.Remaining(), recordPatience))
@@ -178,7 +178,7 @@ type outcome struct {
 	accepted  bool  // the fence, by the database after the job
 }
 
-// exit explains every exit code that is not the command's.
+// exit returns the exit code of the run. If the code is not the command's own, its Err says why.
 func (o outcome) exit() *exitcode.Error {
 	exit := &exitcode.Error{Code: exitcode.Lost, Interrupted: o.Interrupted, WholeGroup: o.OnlyJobGotCtrlC}
 	var reason error

@@ -47,8 +47,8 @@ func (r *runner) retryUntil(deadline time.Time, try func() bool) {
 	}
 }
 
-// recordEnd reports whether Redis has the record. It tries while the lease lasts, and for longer after
-// a success of --once.
+// recordEnd writes the end of the run to Redis, and reports whether that worked. It retries while the
+// lease lasts, and for longer after a success of --once.
 func (r *runner) recordEnd(ctx context.Context, exit *exitcode.Error) bool {
 	patience := min(r.lock.Remaining(), recordPatience)
 	problem := "the end of this run is not recorded"

@@ -51,7 +51,9 @@ func add(t *sqltext.Text, sql string, s statement) {
 	}
 	c := s.classify()
 	t.Statements++
-	t.Writes = t.Writes || writes(s.head[0])
+	if writes(s.head[0]) {
+		t.Writes = true
+	}
 	t.Reads = t.Statements == 1 && s.head[0] == "select" // a WITH may go on with UPDATE
 	t.Prologue = sqltext.Prologue{}
 	if t.Statements == 1 && c.Kind&sqltext.Savepoint != 0 {
@@ -114,7 +116,9 @@ func readStatement(l *lexer, whole bool) (s statement) {
 }
 
 func (s *statement) note(prev, word string) {
-	s.begins = s.begins || word == "begin"
+	if word == "begin" {
+		s.begins = true
+	}
 	switch name := strings.Trim(word, "`\""); name {
 	case "autocommit", "completion_type":
 		s.setting = name

@@ -35,7 +35,9 @@ type tx struct {
 func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) error {
 	t.lease = fs.Lease
 	err := t.Guarder.Guard(ctx, fs, at)
-	t.maybeFailed = t.maybeFailed || err != nil
+	if err != nil {
+		t.maybeFailed = true
+	}
 	return err
 }
 

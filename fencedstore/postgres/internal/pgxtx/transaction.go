@@ -86,7 +86,9 @@ func (t *transaction) status() byte { return t.tx.Conn().PgConn().TxStatus() }
 // describe returns what a statement of the caller's does, as far as its text shows that.
 func (t *transaction) describe(sql string, args []any) sqltext.Text {
 	text := sqlscan.Classify(sql)
-	t.unchecked = t.unchecked || (hidesText(sql, args) && len(text.Commands) == 0)
+	if hidesText(sql, args) && len(text.Commands) == 0 {
+		t.unchecked = true
+	}
 	return text
 }
 

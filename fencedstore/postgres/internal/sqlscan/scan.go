@@ -146,8 +146,12 @@ func readStatement(l *lexer) statement {
 
 func (s *statement) note(prev, token string) {
 	is := strings.EqualFold
-	s.concurrently = s.concurrently || is(token, "concurrently")
-	s.client = s.client || ((is(prev, "from") || is(prev, "to")) && (is(token, "stdin") || is(token, "stdout")))
+	if is(token, "concurrently") {
+		s.concurrently = true
+	}
+	if (is(prev, "from") || is(prev, "to")) && (is(token, "stdin") || is(token, "stdout")) {
+		s.client = true
+	}
 }
 
 // inPrologue follows the server's PlannedStmtRequiresSnapshot. A FETCH needs an earlier query.

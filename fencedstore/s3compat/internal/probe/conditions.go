@@ -51,7 +51,9 @@ func (p *prober) intact() error {
 	case err != nil:
 		return err
 	}
-	p.found.Versioned = p.found.Versioned || info.Versioned
+	if info.Versioned {
+		p.found.Versioned = true
+	}
 	etag, err := bucket.StrongETag(info.ETag)
 	switch {
 	case err != nil:

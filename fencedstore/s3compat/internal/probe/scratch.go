@@ -32,7 +32,9 @@ func (p *prober) write(w scratchWrite) (etag string, err error) {
 	failed := p.bucket.Retry(p.ctx, func() error {
 		etag, err = p.send(w)
 		got := bucket.Classify(err)
-		open = open || got == bucket.Ambiguous
+		if got == bucket.Ambiguous {
+			open = true
+		}
 		mustLook := open && got != bucket.Done && (got == bucket.Lost || w.rival != nil)
 		if !mustLook {
 			return err

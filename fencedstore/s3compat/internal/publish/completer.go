@@ -169,7 +169,9 @@ func (c *completer) isWaitOver(current *register.Record) bool {
 // complete sends one completion, and notes whether it may still run.
 func (c *completer) complete(ctx context.Context) error {
 	sent := *c.record
-	sent.Conditional = sent.Conditional && !c.unconditional
+	if c.unconditional {
+		sent.Conditional = false
+	}
 	c.answer = c.Bucket.Complete(ctx, c.key, &sent)
 	switch _, code := bucket.Status(c.answer); {
 	case code == "InternalError" && !strings.Contains(c.answer.Error(), inProgress):

@@ -107,7 +107,9 @@ func (w *write) upload(ctx context.Context, o bucket.Object, body io.Reader, siz
 	var u bucket.Upload
 	err = w.Bucket.RetryWithTimeout(ctx, 0, func(ctx context.Context) (err error) {
 		u, err = w.Bucket.CreateUploadOnce(ctx, o)
-		w.litter = w.litter || bucket.Classify(err) == bucket.Ambiguous
+		if bucket.Classify(err) == bucket.Ambiguous {
+			w.litter = true
+		}
 		return err
 	})
 	if err != nil {

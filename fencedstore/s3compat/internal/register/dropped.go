@@ -131,7 +131,9 @@ func (v View) Doomed(ctx context.Context, name string, modified time.Time) (bool
 	isName := func(d Dropped) bool { return d.Data == name }
 	dropped := v.reg.mayHaveLapsed(modified) || slices.ContainsFunc(v.reg.Dropped, isName)
 	lost, err := v.walkLog(ctx, dataSeq(name), func(_ LogRef, list []Dropped) {
-		dropped = dropped || slices.ContainsFunc(list, isName)
+		if slices.ContainsFunc(list, isName) {
+			dropped = true
+		}
 	})
 	if err != nil || (!dropped && lost == nil) {
 		return false, err

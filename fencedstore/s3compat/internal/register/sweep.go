@@ -60,7 +60,9 @@ func (s *Sweep) note(list []Dropped) bool {
 		expired := d.Before(s.limit)
 		others, seen := s.expired[d.Data]
 		s.expired[d.Data] = expired && (others || !seen)
-		all = all && expired
+		if !expired {
+			all = false
+		}
 	}
 	return all
 }
