@@ -515,8 +515,8 @@ var sabotages = []sabotage{
 	{
 		name:   "a late MySQL guard probes its transaction",
 		file:   "fencedstore/mysql/late.go",
-		text:   "if at != txguard.AtStart {",
-		by:     "if false {",
+		text:   "if at != txguard.AtStart { // the wrapper",
+		by:     "if false { // the wrapper",
 		caught: []catch{{"./fencedstore/mysql", "TestTransactionThatEndedBeforeItsLockCannotBeGuarded"}},
 	},
 	{
