@@ -38,7 +38,7 @@ func (r *report) add(server string, severity fencedlock.Severity, name, text, re
 }
 
 func newCheck(s *servers) *cobra.Command {
-	cmd := &cobra.Command{Use: "check", Short: "Check the servers' settings, rights and schema; exit 1 on a critical finding", Args: cobra.NoArgs}
+	cmd := &cobra.Command{Use: "check", Short: "Check server settings, permissions and schema; exit with 1 on a critical problem", Args: cobra.NoArgs}
 	asJSON := cmd.Flags().Bool("json", false, "print JSON")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		r := &report{Findings: []finding{}}

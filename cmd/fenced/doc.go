@@ -1,177 +1,307 @@
-// Command fenced runs a command under a fenced lock, and inspects and repairs locks and marks.
-// docs/command.md teaches the common uses, and "fenced COMMAND --help" lists the flags. This is the
-// reference for the rest.
+// Command fenced runs a command under a fenced lock. It also inspects and repairs locks and marks.
+// docs/command.md teaches the common uses, and "fenced COMMAND --help" lists the flags. This page
+// is the reference for everything else.
 //
 // # Addresses
 //
 // --redis takes these forms:
 //
 //	host:6379                                one server, or any node of a Cluster
-//	redis://user:password@host:6379/0        the same; also valkey://
+//	redis://user:password@host:6379/0        the same as a URL; valkey:// also works
 //	rediss://host:6380                       TLS; see --redis-ca, --redis-cert, --redis-key
 //	a:6379?addr=b:6379&addr=c:6379           several nodes of a Cluster
 //	a:26379?master_name=main&addr=b:26379    Sentinel
-//	a:6379,b:6379,c:6379                     a quorum, with --quorum
+//	a:6379,b:6379,c:6379                     independent servers, with --quorum
 //
-// With Sentinel, a password before the host is that of the sentinels, and &password= gives that of
-// Redis. With a quorum, --ttl, --quorum-persist and --quorum-lossy must match the options of your
-// services.
+// With Sentinel, the password before the host is the password of the sentinels. To give the
+// password of Redis itself, add &password= to the address. With --quorum, the flags --ttl,
+// --quorum-persist and --quorum-lossy must match the options of your services.
 //
-// --postgres takes key=value pairs or a URL, also a URL of SQLAlchemy or JDBC. In the password of
-// any URL, write / as %2F, and for Redis a space as %20.
+// --postgres takes key=value pairs or a URL. The URLs of SQLAlchemy and JDBC work too. In the
+// password of any URL, write / as %2F. In a Redis password, also write a space as %20.
 //
-// --mysql takes the place of --postgres in every command except grants and rehearse, but only Redis
-// then remembers a key of --once. Its account needs the grants of a service, and DELETE for forget.
-// It takes a URL, or a DSN of the Go driver with the password as it is:
+// --mysql takes the place of --postgres in every command except "fenced grants" and
+// "fenced rehearse". The MySQL account needs the same grants as a service. For "fenced forget", the
+// account also needs DELETE. --mysql takes a URL, or a DSN of the Go driver. In a DSN, do not
+// escape the password.
 //
 //	mysql://user:password@host/billing
 //	mysql://user@localhost/billing?socket=/run/mysqld/mysqld.sock
 //	user:password@tcp(host:3306)/billing
 //	user@unix(/run/mysqld/mysqld.sock)/billing
 //
-// The scheme can also be mariadb://, or one of Rails, SQLAlchemy and JDBC. The usual settings of
-// other clients, such as reconnect and connection_limit, are ignored. All other settings go to the
-// driver, which sets those that it does not know as session variables. Connecting may take 5 s, or
-// as long as the setting timeout says.
+// The URL can also begin with mariadb://, or with a scheme that Rails, SQLAlchemy or JDBC uses.
+// fenced ignores the usual settings of other clients, such as reconnect and connection_limit. It
+// passes all other settings to the driver. If the driver does not know a setting, the driver sets
+// it as a session variable. The timeout for connecting is 5 s. To change it, add the setting
+// "timeout" to the address.
 //
-// A call uses one database, so giving both is an error. An empty --postgres or --mysql is an error
-// too; to leave the database out for one call, write "FENCED_POSTGRES= fenced ...". DATABASE_URL is
-// not read. If the marks cannot be read, status and list show Redis alone, and exit with 1.
+// Each call of fenced uses one database, so it is an error to give both --postgres and --mysql. An
+// empty value for either flag is an error too. To use no database in one call, empty the
+// environment variable:
+//
+//	FENCED_POSTGRES= fenced ...
+//
+// fenced does not read DATABASE_URL. If "fenced status" or "fenced list" cannot read the marks from
+// the database, the command shows only the data from Redis, and exits with 1.
 //
 // # TLS for MySQL
 //
-// These settings of the address choose the mode. If there are several, the strictest wins.
+// The following settings in the address choose the TLS mode. If the address has several of them,
+// the strictest setting wins.
 //
-//   - Off: ssl-mode=DISABLED or tls=false. This is the default of a DSN and of a socket.
-//   - Unverified, if the server has TLS: ssl-mode=PREFERRED or tls=preferred. This is the default
-//     of a URL.
-//   - Required, but unverified: ssl-mode=REQUIRED, tls=skip-verify, useSSL=true or
-//     sslaccept=accept_invalid_certs.
-//   - Verify the CA: ssl-mode=VERIFY_CA. This is the default with ssl-ca.
-//   - Verify the CA and the host's name: ssl-mode=VERIFY_IDENTITY, tls=true, sslaccept=strict or
-//     ssl={"rejectUnauthorized":true}.
+//   - No TLS: ssl-mode=DISABLED or tls=false. This is the default for a DSN and for a socket.
+//   - TLS if the server offers it, without verifying the certificate: ssl-mode=PREFERRED or
+//     tls=preferred. This is the default for a URL.
+//   - Always TLS, without verifying the certificate: ssl-mode=REQUIRED, tls=skip-verify,
+//     useSSL=true or sslaccept=accept_invalid_certs.
+//   - Always TLS, and verify the CA: ssl-mode=VERIFY_CA. This is the default if you set ssl-ca.
+//   - Always TLS, and verify the CA and the host's name: ssl-mode=VERIFY_IDENTITY, tls=true,
+//     sslaccept=strict or ssl={"rejectUnauthorized":true}.
 //
-// ssl-ca, ssl-cert and ssl-key name PEM files. sslcert alone is the CA, as in Prisma.
+// The settings ssl-ca, ssl-cert and ssl-key name PEM files. If sslcert is the only file in the
+// address, fenced reads that file as the CA, as Prisma does.
 //
-// # The job of run
+// # The job of "fenced run"
 //
-// The job is the command and all that it starts, such as the gzip of "> >(gzip)". run keeps the
-// lock until the job has ended. Like flock, it does not wait for a daemon that has left the session
-// and closed its inherited descriptors, such as gpg-agent. With --kill-leftovers, the rest of the
-// command's session is ended when the command exits, and other sessions stay.
+// The job is the command and all processes that the command starts, including background processes.
+// fenced keeps the lock until the whole job has ended.
 //
-// To end a job, a process named job-supervisor sends TERM. It sends KILL after --kill-after, or
-// before the lease ends if that is sooner. The job is ended in these cases:
+// Like flock, fenced does not wait for a daemon such as gpg-agent. A process counts as a daemon if
+// it has left the command's Unix session and has closed the file descriptors that it inherited.
 //
-//   - The lock is lost, --max-hold has passed, or fenced is killed.
-//   - Redis does not answer, or fenced is stopped, as by Ctrl-Z. TERM is then sent when the lease
-//     has only --kill-after left, or a quarter of the TTL if that is less.
-//   - An operator runs fenced release without --now.
+// With --kill-leftovers, fenced does not wait for background processes. When the command exits,
+// fenced ends the other processes in the command's Unix session. Processes in other sessions keep
+// running.
 //
-// Signals to fenced have these effects:
+// fenced starts a helper process named job-supervisor, which ends the job in these cases:
 //
-//   - TERM, INT and QUIT are forwarded once. When the command has exited, the rest of the job is
-//     ended.
-//   - Ctrl-C acts as INT. Afterwards fenced ends by INT, so that a calling script or loop stops.
-//   - HUP, USR1 and USR2 are forwarded.
+//   - The lock is lost.
+//   - The job has run for longer than --max-hold.
+//   - fenced is killed.
+//   - An operator runs "fenced release" without --now.
+//   - The lease is about to end, because fenced cannot renew it. That happens if Redis does not
+//     answer, or if fenced is suspended, for example by Ctrl-Z.
 //
-// A database goes on with the statement of a client that was killed. So after a job that has not
-// succeeded, run claims a newer fence before it frees the lock. As in any takeover, a guarded
-// transaction gets a moment to end, and is then evicted. There is no such claim while Redis is
-// down, or for a lock that --keep-failed keeps. If the claim fails, which can take a minute with a
-// silent database, run warns and keeps its exit code.
+// job-supervisor first sends TERM. It sends KILL after the time that --kill-after sets, 5 s by
+// default. If the lease ends sooner, job-supervisor sends KILL just before the lease ends.
 //
-// A run that waits for its lock keeps no connection to the database. Runs of different names can be
-// nested. The command of an inner run does not get the outer FENCED_ONCE_KEY. Its FENCED_FENCE is
-// the inner fence, and FENCED_FENCES has all fences, outermost first, separated by spaces.
+// When fenced cannot renew the lease, the job gets TERM about 5 s before the lease ends. That time
+// is the value of --kill-after, but at most a quarter of the TTL.
 //
-// # Limits of run
+// If a client is killed, the database continues to run the client's statement. So after a job has
+// failed, fenced claims a newer fence before it frees the lock. As with any new holder, this claim
+// gives an open guarded transaction a moment to end, and then evicts it. fenced makes no such claim
+// while Redis is down, or if --keep-failed keeps the lock.
 //
-//   - The job can overlap its successor if the whole machine is paused, if Redis loses the lock, or
-//     if both fenced and its supervisor are killed.
-//   - fenced cannot end the processes of other users, such as those of sudo, and waits for them. It
-//     does not see work that a daemon does for the job, as with docker run.
+// If that claim fails, fenced prints a warning. The failed claim does not change the exit code of
+// "fenced run". If the database does not answer, the claim can take a minute to fail.
+//
+// While fenced waits for the lock, it keeps no connection to the database.
+//
+// You can nest calls of "fenced run" if their locks have different names. In the inner command, the
+// environment variables have these values:
+//
+//   - FENCED_FENCE is the fence of the inner lock.
+//   - FENCED_FENCES has the fences of all the locks, separated by spaces. The outermost fence is
+//     first.
+//   - FENCED_ONCE_KEY is set only if the inner "fenced run" has its own --once.
+//
+// # Signals
+//
+// fenced forwards these signals:
+//
+//   - TERM, INT and QUIT ask the job to end. fenced forwards each signal once. When the command has
+//     exited, fenced ends the job's remaining processes. fenced records the run as failed, even if
+//     the job exits with 0.
+//   - HUP, USR1 and USR2 are only forwarded. They do not make the run fail. There is one exception:
+//     if the command has already exited, HUP ends the job's remaining processes, and the run fails.
+//
+// With --once, fenced does not exit with 0 after TERM, INT or QUIT. If the command exits with 0,
+// fenced exits with 128 plus the signal's number.
+//
+// Ctrl-C has the same effect as INT. Afterwards, fenced ends itself with INT, so that a script or
+// loop that has called fenced stops too.
+//
+// Ctrl-\ at a terminal sends QUIT only to the command's processes, and not to fenced. So the run
+// still succeeds if the command exits with 0. However, if you have redirected fenced's standard
+// input or output, fenced itself receives the QUIT, and the run fails.
+//
+// fenced does not notice a signal that you send only to the job's processes. When fenced runs
+// without a terminal, for example under systemd, the run also fails if job-supervisor receives
+// TERM, INT or QUIT.
+//
+// # Limits of "fenced run"
+//
+//   - The job can still be running when the next holder starts its job. That can happen if the
+//     whole machine is paused, if Redis loses the lock, or if both fenced and job-supervisor are
+//     killed.
+//   - fenced cannot end the processes of other users, such as a process that sudo has started.
+//     fenced waits for those processes.
+//   - fenced does not see work that a daemon does for the job, such as the container of "docker
+//     run".
 //   - On macOS, fenced ends only the command's process group.
-//   - Where successors cannot evict in Postgres, the open transaction of a paused machine blocks
-//     them. Set idle_in_transaction_session_timeout for the role, or in your own PGOPTIONS.
-//   - options= in a client's connection string replaces PGOPTIONS, so protected tables refuse its
-//     writes.
-//   - PGOPTIONS may have 10,000 bytes, which is about 100 nested runs with short names.
-//   - With --mysql, run claims the fence before the job, and exits with 76 if the database refuses
-//     the fence afterwards. Only a wrapped handle is fenced. Its transactions may be idle for 30 s;
-//     for longer pauses, raise mysql.ConnectorOptions.IdleTimeout.
+//   - If the next holder's Postgres role lacks the grants to evict, an open transaction on a paused
+//     machine blocks that holder. To limit the wait, set idle_in_transaction_session_timeout for
+//     the job's role, or in your own PGOPTIONS.
+//   - If a client's connection string has options=, the client ignores PGOPTIONS, and so sends no
+//     fence. Protected tables, which require a fence, then refuse the client's writes.
+//   - PGOPTIONS can have at most 10,000 bytes. That is enough for about 100 nested runs with short
+//     names.
+//   - With --mysql, fenced claims the fence before the job starts, and checks the fence again after
+//     the job has ended. If the database then refuses the fence, fenced exits with 76.
+//   - With --mysql, a job's writes are fenced only if the job is a Go program that opens the
+//     database with fenced's package mysql. The transactions of such a program may be idle for
+//     30 s. To allow longer pauses, raise mysql.ConnectorOptions.IdleTimeout.
 //
 // # Records of runs
 //
-// A job succeeds if it exits with 0, fenced has not ended it, and neither fenced nor job-supervisor
-// has got TERM, INT or QUIT while it ran. With --once, a command that exits with 0 after such a
-// signal gives the exit code 128 + the signal. fenced cannot see a signal that goes to the job alone.
+// A run succeeds if all of these conditions hold:
 //
-// Redis keeps one record for each name and key: the success, or else the newest attempt. --once,
-// status and runs read the record. It lasts for --remember, or until Redis loses its data. It never
-// has the command line.
+//   - The command has exited with 0.
+//   - fenced has not ended the job.
+//   - fenced has not received TERM, INT or QUIT while the job ran.
+//   - The database, if there is one, has not refused the fence after the job.
 //
-// With --postgres, a success is also written to fencedstore.once, under the fence, and stays until
-// fencedstore.forget_once deletes it. Its key there is FENCED_ONCE_KEY: run/NAME/once/KEY, with the
-// name and the key escaped as in a URL. A script that records this key itself should call
-// fencedstore.enter first. Otherwise the transaction of a killed client keeps the key, and a retry
-// waits for a minute and exits with 125.
+// "fenced run NAME --once KEY" skips the job if a run with the same name and key has succeeded. The
+// key is a text that you choose, such as today's date.
 //
-// What --once does depends on the earlier runs of the key:
+// Redis keeps one record for each name and key. The record describes the successful run. If no run
+// has succeeded, it describes the newest attempt. "fenced run --once", "fenced status" and
+// "fenced runs" read these records. A record expires after the time that --remember sets, and is
+// gone sooner if Redis loses its data. A record never contains the command line.
 //
-//   - After a success without --postgres, every host skips the job.
-//   - After a success with --postgres, a host with that flag skips the job while Postgres has the
-//     key. Other hosts skip it while Redis has the record.
-//   - After an attempt with --postgres of which Redis knows no success, a host with that flag asks
-//     Postgres, and corrects the record if the job had committed. Other hosts exit with 125.
+// With --mysql, only Redis has the record. So if Redis loses its data, the job runs again for a key
+// that has already succeeded.
 //
-// A skipped run does not restore a record that Redis has lost, so runs alerts until the next key
-// succeeds.
+// With --postgres, fenced also records the success of a key in the table fencedstore.once, in a
+// guarded transaction. The row stays until you delete it with the SQL function
+// fencedstore.forget_once. The row's key is run/NAME/once/KEY, in which NAME and KEY are escaped as
+// in a URL. The job gets this text in FENCED_ONCE_KEY.
 //
-// If a server is down when the job ends, fenced tries for a minute to record a success of --once.
-// It tries to record any other end, and to free the lock, while the lease lasts and for a minute at
-// most. A signal ends each of these waits.
+// A script can record the key itself, so that its work and the record of its success commit
+// together. docs/command.md has a whole script. In the transaction, first pass the fence to the SQL
+// function fencedstore.enter, which guards the transaction:
+//
+//	SELECT fencedstore.enter(:'fence');  -- the value of FENCED_FENCE
+//	SELECT fencedstore.once(:'key');     -- the value of FENCED_ONCE_KEY
+//
+// Without fencedstore.enter, fenced cannot evict the transaction if the script is killed. The open
+// transaction then keeps the key locked. The next run waits for a minute, and then exits with 125.
+//
+// What --once does depends on the earlier runs with the same key:
+//
+//   - A run without --postgres has succeeded. Every host then skips the job.
+//   - A run with --postgres has succeeded. A host that uses --postgres skips the job for as long as
+//     Postgres has the key. Other hosts skip the job for as long as Redis has the record.
+//   - A run with --postgres has started, but Redis has no record of its success. A host that uses
+//     --postgres asks Postgres whether the job has committed the key. If so, the host corrects the
+//     record in Redis and skips the job. Other hosts cannot ask Postgres, so they exit with 125.
+//
+// If Redis has lost the record of a success, a skipped run does not write the record again. So
+// "fenced runs --max-age" reports a problem until the job succeeds with a new key.
+//
+// If a server is down when the job ends, fenced retries:
+//
+//   - After a success with --once, fenced tries for a minute to record the success.
+//   - After any other result, fenced keeps trying to record the result. It gives up when the lease
+//     ends, or after a minute if that is sooner.
+//   - fenced also keeps trying to free the lock, with the same time limit.
+//
+// A signal to fenced ends the current wait.
 //
 // # JSON
 //
-// status prints the last run, or the success of that run's key, as last_run. runs prints name,
-// last_success and failures for each job. A run has these fields:
+// With --json, "fenced status" prints the last run in the field last_run. If the last run had a
+// key, and another run with that key has succeeded, last_run is the successful run. "fenced runs"
+// prints the fields name, last_success and failures for each job. In both commands, a run has these
+// fields:
 //
-//	label, host, once, started_at   who ran which key, and when
-//	fence                           missing if the run failed before it had the lock
-//	ended_at, exit_code             missing if fenced was killed
-//	error                           explains an exit code that is not the command's
-//	done                            the work has succeeded, whatever the exit code
-//	in_postgres                     Postgres decides whether the key is done
+//	label, host          the holder's label, and the machine on which it ran
+//	once                 the key of --once
+//	started_at           the time at which the run started
+//	fence                the fence ID; missing if the run failed before it had the lock
+//	ended_at, exit_code  missing if fenced was killed
+//	error                the reason, if the exit code comes from fenced and not from the command
+//	done                 true if the work has succeeded, even if the exit code is not 0
+//	in_postgres          true if Postgres, and not Redis, decides whether the key has succeeded
 //
-// A session in MySQL has user and host, and its since is when its state began.
+// "fenced status" also prints the database sessions that have a guarded transaction open, in
+// mark.sessions. In MySQL, each session has the fields user and host. Its field "since" is the time
+// at which the session entered its current state.
 //
-// A line of rehearse has time, name, outcome and text. Where they apply, it also has remedy,
-// subject, enough_ttl_ms, and took_ms for a takeover or an outage.
+// "fenced rehearse" prints each line of its report with the fields time, name, outcome and text.
+// Some lines have more fields:
+//
+//	remedy         what to do about the problem
+//	subject        what the line is about: a server, or the jobs
+//	enough_ttl_ms  a TTL that is long enough for the longest outage
+//	took_ms        the duration of a takeover or an outage
+//
+// # Raising marks with two kinds of fence ID
+//
+// A fence's ID is normally the current time in microseconds. IDs from another lock service may
+// count 1, 2, 3 and so on. If one database has resources of both kinds, do this after a restore:
+//
+//  1. Run "fenced raise --to ID", with an ID that is higher than every ID that the other lock
+//     service has issued.
+//  2. Acquire and release each resource whose IDs are times, so that the resource gets a new mark.
+//
+// The backup has no mark for a resource that was first used after the backup was made, so you may
+// miss that resource in step 2. If the resource's IDs are times, step 1 does not protect it either.
+// An old holder can then claim the resource, until a newer holder has claimed it.
 //
 // # What a rehearsal uses
 //
-// Holders have a lease of 2 s, or --ttl if that is shorter. A real takeover takes longer by the
-// rest of your TTL. Several rehearsals can run at once.
+// In the scenarios of "fenced rehearse", holders have a lease of 2 s. If --ttl is shorter, they use
+// --ttl. A real takeover waits for your real lease to end. So with a TTL of 30 s, a real takeover
+// takes up to 28 s longer than the rehearsal shows. Several rehearsals can run at the same time.
 //
-// hung-transaction keeps one connection to Postgres for about 3 s, or 7 s if eviction fails. Its
-// successor's claim takes a second connection. If a pooler has no second connection, the scenario
-// ends after about 1 s, for which other clients wait. If the command is stopped, Postgres ends its
+// The scenario hung-transaction occupies one connection to Postgres for about 3 s, or for 7 s if
+// eviction fails. The successor's claim needs a second connection. If a connection pooler cannot
+// provide a second connection, the scenario fails after about 1 s. During that second, the pooler's
+// other clients must wait too. If fenced is suspended during the scenario, Postgres ends the open
 // transaction after 10 s.
 //
-// --watch holds a canary lock with --ttl, one on each shard of a Cluster. It runs up to five
-// guarded jobs a second, and probes each server up to ten times a second. An outage is an error, or
-// a silence of one second plus twice the time of the first job. Time in which the command itself
-// was paused does not count. The timeline names each primary, and has primary-changed after a
-// failover, also after one without an outage. Redis is known by its address, so a failover behind a
-// proxy or a virtual IP has no such line.
+// With --watch, fenced holds a test lock, called the canary, with the TTL that --ttl sets. In a
+// Redis Cluster, fenced holds one canary on each shard. fenced also runs up to five guarded jobs a
+// second, and probes each server up to ten times a second.
 //
-// A second Ctrl-C skips the clean-up, as kill -9 does. Keys then expire within ten minutes or the
-// TTL, and so do the keys on a server that is down. Marks stay, and fenced forget deletes them
-// without raising the floor. So never give a real resource such a name: rehearsal- and 16 hex
-// digits, alone or followed by /canary, /job, or / and a number.
+// fenced reports an outage if a probe or a job fails, or if it gets no answer for about a second.
+// To allow for a slow network, fenced adds twice the duration of the first job to that second. Time
+// during which fenced itself was paused does not count.
 //
-// Before schema 9, a service's role cannot delete marks, and fenced forget raises the floor to
-// their clock-based IDs. Run fenced migrate up first, or run the DELETE of the line cleanup as the
-// schema's owner.
+// While it watches, fenced prints a line that names each primary. After a failover, it prints a
+// line named "primary-changed", even if there was no outage. fenced identifies a Redis server by
+// its address. So fenced prints no such line for a Redis failover behind a proxy or a virtual IP.
+//
+// # What a rehearsal can leave behind
+//
+// A rehearsal deletes its Redis keys and its marks at the end. A second Ctrl-C skips this clean-up,
+// and so does kill -9. The keys then expire within ten minutes, or within the TTL if the TTL is
+// longer. The keys on a server that was down during the clean-up expire in the same way. The marks
+// stay until "fenced forget" deletes them.
+//
+// The resources of a rehearsal have these names, in which ID is 16 hex digits and N is a number:
+//
+//	rehearsal-ID
+//	rehearsal-ID/canary
+//	rehearsal-ID/job
+//	rehearsal-ID/N
+//
+// Never give a real resource such a name, because the database could accept an old holder of that
+// resource again. Normally, "fenced forget" remembers the highest fence ID that it has deleted.
+// That ID is called the floor, and serves as the mark of every resource that has no mark. For the
+// names above, "fenced forget" deletes the marks but does not raise the floor.
+//
+// If your database lacks fenced's migration 9, the clean-up has two problems:
+//
+//   - A service's role cannot delete marks, so the rehearsal leaves its marks behind.
+//   - "fenced forget" later raises the floor to the IDs of those marks, which are times in
+//     microseconds. If your own fence IDs count from 1, the database then refuses them for every
+//     new resource.
+//
+// To avoid both problems, run "fenced migrate up" before the rehearsal. Or delete the marks
+// afterwards, as the schema's owner. The rehearsal prints the DELETE statement in its line named
+// "cleanup".
 package main

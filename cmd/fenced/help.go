@@ -2,114 +2,201 @@ package main
 
 // The texts of --help. docs/command.md has the common cases, and leaves the others to these.
 
-const runHelp = `Acquire the lock NAME, claim its fence, run the command, and release the lock when
-the command and its background processes have ended.
+const runHelp = `Acquire the lock NAME, claim its fence, run the command, and release the lock.
 
-Flags go before the --; all that follows it belongs to the command. The command gets
-FENCED_FENCE and FENCED_FENCE_ID, and with --once FENCED_ONCE_KEY.
+The job is the command and all processes that the command starts. fenced keeps the lock
+until the whole job has ended. If the lock is lost, fenced ends the job with TERM, and then
+with KILL.
 
-With --postgres, psql and other libpq clients are fenced on protected tables. With
---mysql, only Go programs that use the fence are; the mysql client is not. If the
-lock is lost, the command and all that it has started are ended.
+Put fenced's flags before the "--". Everything after the "--" belongs to the command.
 
-Exits with the command's status, or 75 if the lock is held, 76 if it was lost, 124
-after --max-hold, 125 on fenced's own errors, and 126 or 127 if the command cannot
-be started.
+Use --once KEY for work that must succeed only once. The key is a text that you choose, such
+as today's date. If a run with the same NAME and key has succeeded on any host, fenced skips
+the command and exits with 0. Redis remembers the success for the time that --remember sets.
+With --postgres, Postgres remembers the success too. MySQL does not remember successes.
 
-For signals, daemons and the records of --once, read cmd/fenced/doc.go in fenced's source.`
+The command gets these environment variables:
 
-const runsHelp = `Show each job's last success, and the newest attempt of every --once key that is not done.
-Another key's success does not hide a failed key. Of the runs without --once, the newest
-failure since the last success is shown. A run that is still at work is no failure, and
-neither is the key that it retries.
+  FENCED_FENCE     the whole fence, which includes a secret
+  FENCED_FENCE_ID  the fence's ID
+  FENCED_ONCE_KEY  the text run/NAME/once/KEY, if you pass --once
 
-With --max-age, a failed key that you give up stops alerting after that time.
+With --postgres, fenced also puts the fence into PGOPTIONS. Postgres then checks the fence
+when psql or another libpq client writes to a protected table. A protected table is a table
+whose triggers refuse every write that lacks the current fence.
 
-PREFIX is the beginning of a name, not a pattern. A job whose records have expired is not
-listed, and any other job with the prefix hides that it is missing. A job with a record
-that cannot be read is left out, and runs then exits with 1.
+With --mysql, the writes of the mysql client are not fenced. Only a Go program can make
+fenced writes. The program must open the database with fenced's package mysql, and put
+FENCED_FENCE into its context. docs/command.md shows the code.
 
-runs reads only Redis, where it needs the right +scan.`
+fenced exits with the command's exit code, except in these cases:
 
-const rehearseHelp = `Play failures on your own servers. Use the addresses, roles and --ttl of your services.
-Only scratch names are touched, and no server is stopped, flushed or configured.
+  75        Another holder has the lock, and you passed --no-wait, or --wait has run out.
+  76        The lock was lost, or the database refuses the fence.
+  124       The job ran for longer than --max-hold.
+  125       fenced itself failed.
+  126, 127  The command cannot be started, or was not found.
 
-The database must be Postgres. Without --postgres, a store in memory checks the fences.
---mysql is refused; to rehearse Redis alone, write FENCED_MYSQL= fenced rehearse.
+If fenced receives TERM, INT or QUIT, it records the run as failed, even if the job exits
+with 0. For more about signals, daemons and --once, read cmd/fenced/doc.go in fenced's source.`
 
-The scenarios, and what must follow:
+const runsHelp = `Show the results of the jobs that were started with "fenced run". A job's name is the name
+of its lock. A key is the value of "fenced run --once KEY", such as a date.
 
-  paused-holder     The holder's connections send nothing. A successor gets the lock
-                    after the lease, and the holder's write is refused.
-  hung-transaction  The same inside a transaction, with --postgres. The successor gets
-                    past the transaction within 5 s, and the holder cannot commit.
-  forced-release    A holder that keeps renewing is released by force. Its write is refused.
-  lost-lock         The lock and its counter are deleted. After a successor's claim, the
-                    holder's write is refused.
-  lost-reply        The replies to an acquire, a claim and a commit are lost. The holder
-                    gets its lock, and the commit's outcome is unknown.
-  counter-behind    The mark is raised above the counter. The next fence is above the mark.
+For each job, the output shows these runs:
 
-With --watch, hold a canary lock and run small jobs while you trigger a failover or a
-restart. These verdicts follow at the end, also after Ctrl-C:
+  * The last run that succeeded.
+  * The newest failed run of each key that has not succeeded yet. The success of another key
+    does not remove this line.
+  * The newest failed run without --once, if the job has not succeeded since then.
 
-  jobs      How many ran, and their longest outage. Fails if none can run at the end.
-  lock      Whether the canary survived. A loss costs work but no guarded data, and is
-            only a warning.
-  claims    Fails if Postgres has lost a confirmed claim, as a promoted asynchronous
-            standby can. A fenced raise during the watch hides that, and gives a warning.
-  ttl       The TTL that outlasts the longest outage of Redis. Warns if --ttl is lower, if
-            fenced run would have ended its job, or if the canary was lost.
+A run that is still in progress does not count as failed. While a run retries a key, the
+earlier failures of that key are not shown.
 
-Both modes first warn of settings that the command gets past, but a service would not:
+Use --max-age for alerts. With --max-age 26h, the exit code is 1 in three cases:
 
-  pooler    A pooler shares sessions, and cannot serve the default_query_exec_mode of the
-            Postgres address.
-  address   The Postgres address has several hosts and no connect_timeout. The command
-            itself uses 5 s.
-  eviction  Redis evicts keys. Only a user with +info sees that, so also run fenced check
-            as an operator.
+  * A job has not succeeded in the last 26 hours.
+  * A run with a key has failed in the last 26 hours, and that key has not succeeded yet.
+    If you never retry the key, this failure stops counting after 26 hours.
+  * No job matches PREFIX.
 
-Exits with 1 if a line is failed or unknown, or if the rehearsal could not start. Unknown
-means that an error prevented the check. Otherwise exits with 0, or with 128 + the signal
-after Ctrl-C, TERM or HUP.`
+PREFIX is the beginning of a job's name, not a pattern. A job whose records have expired in
+Redis is not listed. So "fenced runs bill --max-age 26h" can pass if only bill-report has run,
+although the job bill has not run. Check each important job by its full name, and let no other
+job's name begin with that name.
 
-const releaseHelp = `Take a lock away from a holder that hangs. fenced status shows the holder's fence ID.
+If a record of a job cannot be read, the job is not listed, and the exit code is 1.
 
-The database of --postgres or --mysql refuses the old holder at once. Other stores keep
-accepting its writes until a successor has claimed. The holder learns of the loss at its
-next renewal.
+This command reads only Redis. The Redis user needs the ACL permission +scan.`
 
-A job of fenced run is ended before the lock is freed, unless you pass --now.`
+const rehearseHelp = `Test how locks behave during failures, on your own servers. Pass the same addresses, roles
+and --ttl that your services use. The command uses only temporary locks, whose names begin
+with "rehearsal-". It never stops, flushes or configures a server.
 
-const evictHelp = `End the database sessions that block a claim of NAME.
+The database must be Postgres, so --mysql is an error. Without --postgres, a store in memory
+checks the fences. If FENCED_MYSQL is set, you can still test Redis alone:
 
-A lock's claim evicts older holders by itself, if its role has the grant. A claim that is
-made without a lock evicts nobody. It returns a BusyError that names the sessions.
+  FENCED_MYSQL= fenced rehearse
 
-In Postgres, a prepared transaction has no session. End it with COMMIT PREPARED or
-ROLLBACK PREPARED; BusyError.Prepared names it.`
+Without --watch, the command simulates these failures, and checks each result:
 
-const raiseHelp = `Make all issued fences stale. Run this after a restore of the database, or a failover that
-may have lost commits, before the services reconnect. Every mark rises to an hour above
-the clock or the newest mark, whichever is higher.
+  paused-holder     The holder's connections stop sending. A successor must get the lock
+                    after the lease has ended. The holder's write must be refused.
+  hung-transaction  The holder pauses inside a transaction. The successor's claim must
+                    succeed within 5 s, and the holder's commit must fail. This scenario
+                    needs --postgres.
+  forced-release    The lock is released by force while its holder keeps renewing it. The
+                    holder's write must be refused.
+  lost-lock         The lock is deleted from Redis, and so is the counter that keeps fence
+                    IDs rising. After a successor has claimed, the holder's write must be
+                    refused.
+  lost-reply        The replies to an acquire, a claim and a commit are lost. The holder must
+                    still get its lock. The commit must return ErrUnknownOutcome.
+  counter-behind    The store's mark is raised above the counter in Redis. The next fence
+                    must still be higher than the mark.
 
-In Postgres, raise waits up to a minute for guarded transactions. It then rewrites all
-marks, which takes minutes for millions of them. Claims and guarded writes wait for both
-steps. If raise fails with 55P03, look for pg_dump, and in pg_prepared_xacts. In MySQL,
-raise rewrites 1,000 marks at a time, and waits as long as innodb_lock_wait_timeout allows.
+With --watch, you trigger a real failover or restart yourself. Meanwhile, the command holds a
+test lock, called the canary, and runs small jobs. When the time is over or you press Ctrl-C,
+the command prints these results:
 
-raise resets the age of every mark, so run fenced forget before it, and not after it.
+  jobs      Shows how many jobs ran, and their longest outage. The check fails if no job can
+            run at the end.
+  lock      Shows whether the canary was lost. A lost lock interrupts work, but guarded data
+            stays safe. So a loss is only a warning.
+  claims    Fails if Postgres has lost a claim that it had confirmed. That can happen when an
+            asynchronous standby is promoted. If somebody runs "fenced raise" after such a
+            failover, lost claims cannot be detected, and the result is a warning.
+  ttl       Shows a TTL that is long enough for the longest outage of Redis. The result is a
+            warning if --ttl is shorter, if "fenced run" would have ended its job during the
+            outage, or if the canary was lost.
 
-If your fences count from 1 instead of coming from a clock, raise fails; in Postgres, with
-ZF006. Pass an ID above all that were issued, as in --to 5000, or in SQL
-fencedstore.raise(5000). If you have both kinds of fence, do the same, and then acquire and
-release each clock-based resource once. Clock-based resources that the backup lacks stay
-uncovered.
+Every rehearsal begins with a check for settings that would harm your services, even if the
+rehearsal passes. Each of these warnings comes with a remedy:
+
+  pooler    Postgres is behind a connection pooler that breaks prepared statements. A service
+            that uses the same address would fail. The pgx setting default_query_exec_mode in
+            the address decides whether a service prepares statements.
+  address   The Postgres address has several hosts and no connect_timeout. A service would
+            wait for minutes if a host does not answer. This command waits for only 5 s.
+  eviction  Redis deletes keys when its memory is full. The command can detect this setting
+            only if the Redis user has the ACL permission +info. If your services lack that
+            permission, also run "fenced check" as a Redis user that has it.
+
+The exit code is 1 if any result is "failed" or "unknown", or if the rehearsal could not start.
+"unknown" means that an error prevented the check. Otherwise the exit code is 0. After Ctrl-C,
+TERM or HUP, the command exits with 128 plus the signal's number in place of 0.`
+
+const releaseHelp = `Take a lock away from a holder that hangs. First run "fenced status NAME" to see the holder's
+fence ID. Then pass that ID as --fence.
+
+The database that you name with --postgres or --mysql refuses the old holder at once. Other
+stores accept the old holder's writes until a successor has claimed. The old holder notices
+the loss when it next tries to renew the lock.
+
+If the holder is a "fenced run", this command first asks that process to end its job. The job
+gets TERM, and then KILL. This command waits for the job to end, and then frees the lock. To
+free the lock without that wait, pass --now.`
+
+const evictHelp = `End the database sessions that block a claim of NAME. These are the sessions that have a
+guarded transaction open on NAME. Their transactions are rolled back, even if the holder is
+healthy.
+
+You rarely need this command. When a new holder acquires a lock, its claim evicts older
+holders automatically, if its database role has the necessary grants.
+
+A program can also call Store.Claim itself, without a lock. Such a claim evicts nobody. If
+sessions block the claim, it returns a BusyError that lists those sessions.
+
+In Postgres, a prepared transaction has no session, so this command cannot end it. The field
+BusyError.Prepared has the transaction's name. End the transaction with COMMIT PREPARED or
+ROLLBACK PREPARED.`
+
+const forgetHelp = `Delete the marks of resources that are no longer used, so that the table of marks stays small.
+
+The database still refuses the old holders of those resources. It remembers the highest
+fence ID that was deleted, and uses that ID as the mark of every resource that has no mark.
+
+This works only if the fence IDs of all resources rise together. The IDs of fenced's own
+locks do rise together, because they are the current time in microseconds. If your IDs are
+not times, the command fails. Pass --one-counter if a single counter issues the IDs for all
+your resources.`
+
+const raiseHelp = `Make all fences that have been issued so far stale.
+
+Run this command after you restore the database, or after a failover that may have lost
+commits. Run it before your services reconnect.
+
+A fence's ID is normally the current time in microseconds. The command takes the current time
+or the highest mark, whichever is higher, and adds one hour. It sets every mark to the result.
+
+The command also resets the age of every mark, and "fenced forget" deletes only old marks. So
+if you want to run "fenced forget", run it first.
+
+In Postgres, the command waits up to a minute for guarded transactions to end. Then it rewrites
+all marks, which takes minutes if there are millions of marks. Claims and guarded writes are
+blocked during both steps. If the wait times out, the error has the code 55P03. Then look for a
+running pg_dump, or for a prepared transaction in the view pg_prepared_xacts. When the dump or
+the transaction has ended, run the command again.
+
+In MySQL, the command rewrites 1,000 marks at a time. Each batch waits for guarded transactions
+for as long as innodb_lock_wait_timeout allows.
+
+If your fences come from another lock service, their IDs may count 1, 2, 3 and so on. The
+command then fails, in Postgres with the code ZF006. Pass an ID that is higher than every ID
+that has been issued. For example, use one of these lines:
+
+  fenced raise --to 5000
+  SELECT fencedstore.raise(5000);  -- in Postgres
+
+If only some of your resources have such IDs, read cmd/fenced/doc.go in fenced's source.
 
 To move a Postgres database by logical replication, publish all tables, as docs/postgres.md
-shows. That needs no raise. If you publish only some tables, add fencedstore.once, or work
-that was done once is done again. In that case, run fenced migrate up on the subscriber before
-you subscribe, and fenced raise before the subscriber takes over.
+shows. You then do not need this command. A move of only some tables needs three steps:
 
-Tables in row mode and other stores need further steps: see docs/operating.md.`
+  1. Run "fenced migrate up" on the subscriber before you subscribe.
+  2. If you publish only some tables, add fencedstore.once, which is fenced's table of finished
+     work. Without that table, work that must run only once would run again.
+  3. Run "fenced raise" on the subscriber before the subscriber takes over.
+
+This command does not repair other stores, such as S3. It also does not repair tables in row
+mode, which keep a fence in each row. docs/operating.md has the steps for both.`

@@ -49,14 +49,15 @@ type lister struct {
 
 func newList(s *servers) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "list [PREFIX]", Short: "List the held locks, sorted on a terminal",
+		Use: "list [PREFIX]", Short: "List the locks that are held",
+		Long: "List the locks that are held. The list is sorted by name only if the output is a terminal.",
 		Args: optionalPrefix, ValidArgsFunction: s.completeName,
 	}
 	l := &lister{servers: s}
 	interval := 2 * time.Second
 	cmd.Flags().BoolVar(&l.asJSON, "json", false, "print one JSON object for each lock")
-	cmd.Flags().Var((*userinput.Duration)(&interval), "interval", "pause between the listings of --watch")
-	cmd.Flags().BoolVarP(&l.watch, "watch", "w", false, "list again and again; a terminal is redrawn, a pipe gets an empty line in between")
+	cmd.Flags().Var((*userinput.Duration)(&interval), "interval", "time between two lists with --watch")
+	cmd.Flags().BoolVarP(&l.watch, "watch", "w", false, "print the list repeatedly; on a terminal each list replaces the last, and in a pipe an empty line separates the lists")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if interval < 100*time.Millisecond {
 			return errors.New("--interval must be at least 100ms")

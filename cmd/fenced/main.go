@@ -70,8 +70,9 @@ func newRoot(s *servers) *cobra.Command {
 		Short: "Run commands under fenced locks, and inspect and repair those locks",
 		Long: `Run commands under fenced locks, and inspect and repair those locks.
 
-Each global flag can also come from the environment: --redis from FENCED_REDIS,
---redis-ca from FENCED_REDIS_CA. Prefer that for addresses with passwords.`,
+You can also set each global flag with an environment variable. For example, FENCED_REDIS
+sets --redis, and FENCED_REDIS_CA sets --redis-ca. Use the variable if an address has a
+password, because other users of the machine can see a command's arguments.`,
 		Version:       version(),
 		SilenceErrors: true,
 		SilenceUsage:  true,

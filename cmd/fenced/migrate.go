@@ -27,9 +27,9 @@ func newMigrate(s *servers) *cobra.Command {
 }
 
 func newMigrationScript(s *servers) *cobra.Command {
-	cmd := &cobra.Command{Use: "sql", Short: "Print the migrations as one up-only script", Args: cobra.NoArgs}
+	cmd := &cobra.Command{Use: "sql", Short: "Print all migrations as one SQL script, without their Down parts", Args: cobra.NoArgs}
 	annotate := cmd.Flags().Bool("sql-migrate", false, "add the annotations that rubenv/sql-migrate needs")
-	dialect := cmd.Flags().String("dialect", "", "`name` of the database: postgres, mysql or mariadb (default mysql with --mysql, otherwise postgres)")
+	dialect := cmd.Flags().String("dialect", "", "`name` of the SQL dialect: postgres, mysql or mariadb (default mysql with --mysql, otherwise postgres)")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		script := migrations.UpSQL
 		annotated := migrations.SQLMigrateScript

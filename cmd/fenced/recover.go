@@ -23,7 +23,7 @@ import (
 
 // addConfirmation gives cmd the flag --yes. confirm shows a plan, and returns nil if it may go ahead.
 func addConfirmation(cmd *cobra.Command) (confirm func(plan ...string) error) {
-	yes := cmd.Flags().BoolP("yes", "y", false, "do not ask")
+	yes := cmd.Flags().BoolP("yes", "y", false, "do not ask for confirmation")
 	return func(plan ...string) error {
 		if err := printLines(plan...); err != nil || *yes {
 			return err
@@ -77,7 +77,7 @@ func newEvict(s *servers) *cobra.Command {
 
 func newRaise(s *servers) *cobra.Command {
 	cmd := &cobra.Command{Use: "raise", Short: "Make all issued fences stale, after the database was restored", Long: raiseHelp, Args: cobra.NoArgs}
-	to := cmd.Flags().Int64("to", 0, "the new mark, as an `ID`, for fences that do not come from a clock")
+	to := cmd.Flags().Int64("to", 0, "raise the marks to this fence `ID`; use this flag if your fence IDs are not times")
 	confirm := addConfirmation(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := s.connectDatabase(cmd.Context()); err != nil {
@@ -115,11 +115,11 @@ func newRaise(s *servers) *cobra.Command {
 }
 
 func newForget(s *servers) *cobra.Command {
-	cmd := &cobra.Command{Use: "forget", Short: "Delete the marks of names that are no longer used", Args: cobra.NoArgs}
+	cmd := &cobra.Command{Use: "forget", Short: "Delete the marks of resources that are no longer used", Long: forgetHelp, Args: cobra.NoArgs}
 	olderThan := 30 * 24 * time.Hour
 	confirm := addConfirmation(cmd)
-	cmd.Flags().Var((*userinput.Duration)(&olderThan), "older-than", "age of the last claim, at least 1h")
-	oneCounter := cmd.Flags().Bool("one-counter", false, "all fences come from one counter, not from clocks")
+	cmd.Flags().Var((*userinput.Duration)(&olderThan), "older-than", "delete a mark only if its last claim is older than this time; the minimum is 1h")
+	oneCounter := cmd.Flags().Bool("one-counter", false, "declare that your fence IDs are not times, and that a single counter issues them for all resources")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if olderThan < time.Hour {
 			return errors.New("--older-than must be at least 1h")
@@ -150,9 +150,9 @@ func newRelease(s *servers) *cobra.Command {
 		Use: "release NAME --fence ID", Short: "Take a lock away from a holder that hangs", Long: releaseHelp,
 		Args: oneName, ValidArgsFunction: s.completeName,
 	}
-	id := cmd.Flags().Int64("fence", 0, "the holder's fence `ID`, from fenced status")
+	id := cmd.Flags().Int64("fence", 0, "the holder's fence `ID`, which \"fenced status NAME\" shows")
 	confirm := addConfirmation(cmd)
-	atOnce := cmd.Flags().Bool("now", false, "do not let fenced run end its job first")
+	atOnce := cmd.Flags().Bool("now", false, "free the lock at once, and do not wait until \"fenced run\" has ended its job")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
 		name := args[0]

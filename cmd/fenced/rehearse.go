@@ -23,12 +23,12 @@ import (
 
 func newRehearse(s *servers) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "rehearse", Short: "Play failures on your own servers, or watch a failover; exit 1 if a guarantee failed", Args: cobra.NoArgs,
+		Use: "rehearse", Short: "Simulate failures on your servers, or watch a failover; exit with 1 if a check fails", Args: cobra.NoArgs,
 		Long: rehearseHelp,
 	}
 	var length time.Duration
-	asJSON := cmd.Flags().Bool("json", false, "print one JSON object for each line")
-	cmd.Flags().VarP((*userinput.Duration)(&length), "watch", "w", "watch for this long, or until Ctrl-C, instead of playing failures")
+	asJSON := cmd.Flags().Bool("json", false, "print each line of the report as a JSON object")
+	cmd.Flags().VarP((*userinput.Duration)(&length), "watch", "w", "watch a real failover for this long, or until Ctrl-C, and simulate no failures")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		watch := cmd.Flags().Changed("watch")
 		if watch && length < time.Second {

@@ -60,7 +60,7 @@ func newRun(s *servers) *cobra.Command {
 		},
 	}
 	f.addTo(cmd.Flags())
-	cmd.Flags().StringArrayVar(&s.legacyAddrs, "legacy-redis", nil, "`address` of the server of --legacy-key; repeat it for several (default --redis)")
+	cmd.Flags().StringArrayVar(&s.legacyAddrs, "legacy-redis", nil, "`address` of the Redis server that has --legacy-key; repeat the flag for several servers (default --redis)")
 	cmd.Flags().VarPF(&helpFlag{flags: cmd.Flags()}, "help", "h", "help for run").NoOptDefVal = "true"
 	cmd.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		if cmd.Flags().NArg() > 1 {
@@ -72,21 +72,21 @@ func newRun(s *servers) *cobra.Command {
 }
 
 func (f *runFlags) addTo(flags *pflag.FlagSet) {
-	flags.BoolVarP(&f.NoWait, "no-wait", "n", false, "exit at once if the lock is held")
+	flags.BoolVarP(&f.NoWait, "no-wait", "n", false, "exit at once if another holder has the lock")
 	flags.VarP((*userinput.Duration)(&f.Wait), "wait", "w", "wait at most this long for the lock (default no limit)")
-	flags.Uint8VarP(&f.HeldCode, "held-exit-code", "E", exitcode.Held, "exit `code` if the lock is held")
-	flags.StringVar(&f.Once, "once", "", "exit with 0 if a run of NAME with this `key` has succeeded, on any host")
-	flags.Var((*userinput.Duration)(&f.Remember), "remember", "how long Redis keeps the record of this run, and so without --postgres the key of --once")
-	flags.Var((*userinput.Duration)(&f.Acquire.KeepFor), "keep-for", "after a success, keep the lock until it is this old, to turn away late starters with --no-wait")
+	flags.Uint8VarP(&f.HeldCode, "held-exit-code", "E", exitcode.Held, "exit with this `code` if another holder has the lock")
+	flags.StringVar(&f.Once, "once", "", "skip the command and exit with 0 if a run of NAME with this `key` has succeeded on any host")
+	flags.Var((*userinput.Duration)(&f.Remember), "remember", "how long Redis remembers this run; without --postgres, --once runs the same key again after this time")
+	flags.Var((*userinput.Duration)(&f.Acquire.KeepFor), "keep-for", "after a success, keep the lock for this time, counted from the acquire; other hosts with --no-wait then skip the job")
 	flags.BoolVar(&f.KeepFailed, "keep-failed", false, "apply --keep-for after a failure too")
-	flags.Var((*userinput.Duration)(&f.MaxHold), "max-hold", "end the command after this long (default no limit)")
-	flags.Var((*userinput.Duration)(&f.KillAfter), "kill-after", "time between SIGTERM and SIGKILL")
-	flags.BoolVar(&f.KillLeftovers, "kill-leftovers", false, "end the command's background processes when it exits, instead of waiting; daemons stay")
+	flags.Var((*userinput.Duration)(&f.MaxHold), "max-hold", "end the job if it runs for longer than this time (default no limit)")
+	flags.Var((*userinput.Duration)(&f.KillAfter), "kill-after", "time between TERM and KILL when fenced ends the job")
+	flags.BoolVar(&f.KillLeftovers, "kill-leftovers", false, "when the command exits, end its background processes and do not wait for them; daemons keep running")
 	flags.BoolVarP(&f.Quiet, "quiet", "q", false, "print nothing about waiting, a held lock or a skipped run")
-	flags.StringVar(&f.Acquire.Label, "label", "", "how others see this holder (default host/pid)")
-	flags.BoolVar(&f.PGEnv, "pg-env", false, "give the command the database of --postgres in PGHOST, PGPASSWORD and so on")
-	flags.BoolVar(&f.NoPGOptions, "no-pgoptions", false, "do not set PGOPTIONS, which poolers refuse; call fencedstore.enter instead")
-	flags.StringVar(&f.legacyKey, "legacy-key", "", "also take this `key` of redsync or redislock, which must end with NAME")
+	flags.StringVar(&f.Acquire.Label, "label", "", "name of this holder in the output of \"fenced status\" and \"fenced list\" (default host/pid)")
+	flags.BoolVar(&f.PGEnv, "pg-env", false, "pass the address of --postgres to the command, in PGHOST, PGPASSWORD and the other libpq variables")
+	flags.BoolVar(&f.NoPGOptions, "no-pgoptions", false, "do not set PGOPTIONS, which poolers refuse; your SQL must then pass the fence to fencedstore.enter in each transaction")
+	flags.StringVar(&f.legacyKey, "legacy-key", "", "also lock this Redis `key`, which your redsync or redislock programs use; the key must end with NAME")
 }
 
 // check refuses a name and flags that cannot work, before any record is written. It passes the legacy key to s.

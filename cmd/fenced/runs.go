@@ -21,10 +21,10 @@ import (
 )
 
 func newRuns(s *servers) *cobra.Command {
-	cmd := &cobra.Command{Use: "runs [PREFIX]", Short: "Show each job's last success, and the failures that no success has settled", Long: runsHelp, Args: optionalPrefix}
+	cmd := &cobra.Command{Use: "runs [PREFIX]", Short: "Show each job's last success, and the failed runs that still need a retry", Long: runsHelp, Args: optionalPrefix}
 	var maxAge time.Duration
 	asJSON := cmd.Flags().Bool("json", false, "print one JSON object for each job")
-	cmd.Flags().Var((*userinput.Duration)(&maxAge), "max-age", "exit 1 if a job has not succeeded within this time, a key has failed within it and is not done, or no job matches")
+	cmd.Flags().Var((*userinput.Duration)(&maxAge), "max-age", "exit with 1 if a job has not succeeded within this time; see above for the other two cases")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if cmd.Flags().Changed("max-age") && maxAge <= 0 {
 			return errors.New("--max-age must be positive, as in --max-age 26h")

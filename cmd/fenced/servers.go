@@ -46,13 +46,13 @@ func (s *servers) addFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&s.redis.ca, "redis-ca", "", "PEM `file` of the CA that signed Redis's certificate")
 	flags.StringVar(&s.redis.cert, "redis-cert", "", "PEM `file` of the client certificate")
 	flags.StringVar(&s.redis.key, "redis-key", "", "PEM `file` of the client key")
-	flags.BoolVar(&s.redis.quorum, "quorum", false, "the --redis addresses are independent servers of a quorum")
-	flags.BoolVar(&s.lockOptions.NodesPersist, "quorum-persist", false, "all servers of the quorum sync every write")
-	flags.IntVar(&s.lockOptions.Lossy, "quorum-lossy", 0, "how many servers of the quorum may restart empty")
-	flags.StringVar(&s.lockOptions.Prefix, "prefix", fencedlock.DefaultPrefix, "prefix of the Redis keys")
-	flags.Var((*userinput.Duration)(&s.lockOptions.TTL), "ttl", "how long a lock outlives a holder that has vanished")
+	flags.BoolVar(&s.redis.quorum, "quorum", false, "treat the --redis addresses as independent servers, of which a majority must grant each lock")
+	flags.BoolVar(&s.lockOptions.NodesPersist, "quorum-persist", false, "declare that every server of the quorum writes each change to disk at once (appendfsync always)")
+	flags.IntVar(&s.lockOptions.Lossy, "quorum-lossy", 0, "stay safe if this many quorum servers lose their data in a restart; each lock then needs a larger majority (Options.Lossy)")
+	flags.StringVar(&s.lockOptions.Prefix, "prefix", fencedlock.DefaultPrefix, "prefix of the Redis keys; it must equal Options.Prefix in your services")
+	flags.Var((*userinput.Duration)(&s.lockOptions.TTL), "ttl", "time after which a lock expires if its holder stops renewing it")
 	flags.StringVar(&s.postgresURL, "postgres", "", "Postgres `address`: a URL, or key=value pairs")
-	flags.StringVar(&s.mysqlURL, "mysql", "", "MySQL or MariaDB `address`, instead of --postgres: a mysql:// URL, or a DSN of the Go driver; only Redis then remembers a key of --once")
+	flags.StringVar(&s.mysqlURL, "mysql", "", "MySQL or MariaDB `address`, in place of --postgres: a mysql:// URL, or a DSN of the Go driver")
 }
 
 // connect connects to Redis, and to the database if one was named.

@@ -24,23 +24,34 @@ var scriptFormats = map[string]scriptFormat{
 	"golang-migrate": {statement: "%s;\n"},
 }
 
-const triggersHelp = `Print the statements that protect a table in MySQL or MariaDB. This needs no server, and
-changes nothing. Run them in the database of fenced's tables, as an account that may create
-triggers and that you will keep. They replace the table's earlier settings.
+const triggersHelp = `Print the SQL statements that protect a table in MySQL or MariaDB. A protected table has
+triggers that refuse every write that lacks the current fence. This command does not connect
+to a server, and changes nothing.
 
-  fenced triggers TABLE NAME                every write needs the lock NAME
-  fenced triggers TABLE PREFIX --by COLUMN  a row's lock is PREFIX followed by its COLUMN
-  fenced triggers TABLE --drop              the table is open again
+  fenced triggers TABLE NAME                Every write needs the lock NAME.
+  fenced triggers TABLE PREFIX --by COLUMN  Each row needs its own lock. The lock's name is
+                                            PREFIX followed by the row's value in COLUMN.
+  fenced triggers TABLE --drop              The table is no longer protected.
 
-TABLE and COLUMN are bare names, without SQL's quotes or a database.
-If a statement fails, a protected table stays protected. Remove the cause, and run all again.
+Write TABLE and COLUMN without SQL quotes, and without the name of a database.
 
-On MariaDB, the account itself needs TRIGGER and SELECT. If only its role has them, the
-statements succeed, and then every write to the table fails.
+Run the statements in the database that has fenced's tables. Use an account that may create
+triggers. Do not drop that account later, because the triggers run as that account.
 
-With --for goose, the file's Down part unprotects the table, even if an earlier migration
-protected it. After --drop, the Down part fails, because the earlier settings are not known.
-For golang-migrate, make the down file with a second call.`
+On MariaDB, grant TRIGGER and SELECT directly to the account. If the account has these
+privileges only through a role, the statements succeed, but all writes to the table fail.
+
+If the table is already protected, the statements replace its earlier settings. If a statement
+fails, such a table stays protected. Fix the cause, and run all statements again.
+
+With --for goose, the output is a migration file with an Up part and a Down part. The Down part
+removes the protection, even if an earlier migration had protected the table. In a file that you
+make with --drop, the Down part always fails, because fenced does not know the earlier settings.
+
+With --for golang-migrate, the output is only the up file. To make the down file, run this
+command again with the arguments that undo the change. For example:
+
+  fenced triggers TABLE --drop --for golang-migrate`
 
 func newTriggers(s *servers) *cobra.Command {
 	cmd := &cobra.Command{
@@ -48,8 +59,8 @@ func newTriggers(s *servers) *cobra.Command {
 		Example:           "  fenced triggers orders order/ --by id | mysql shop",
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
-	column := cmd.Flags().String("by", "", "the `column` whose value ends the name of each row's lock")
-	drop := cmd.Flags().Bool("drop", false, "unprotect the table")
+	column := cmd.Flags().String("by", "", "give each row its own lock, whose name is PREFIX followed by the value of this `column`")
+	drop := cmd.Flags().Bool("drop", false, "print the statements that remove the protection")
 	tool := cmd.Flags().String("for", "mysql", "`tool` that runs the statements: mysql, goose or golang-migrate")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		format, ok := scriptFormats[*tool]

@@ -1,107 +1,164 @@
 // Package otelfence reports locks and stores to OpenTelemetry, as metrics and spans. Call [New]
-// once, and give [Telemetry.Hooks] to each Locker. alerts.yaml has Prometheus rules, and
-// dashboard.json is for Grafana. [docs/operating.md] in the main module says what to do when an alert
-// fires.
+// once, and give [Telemetry.Hooks] to each Locker.
+//
+// The file alerts.yaml has alert rules for Prometheus, and dashboard.json is a dashboard for
+// Grafana. [docs/operating.md] in the main module says what to do when an alert fires.
+//
+// # Terms
+//
+// This page uses these terms:
+//
+//   - A set is several locks that one call acquires together, such as Locker.DoMany.
+//   - A ticket is a lock that its holder has handed over with Lock.HandOver, and that no other
+//     process has accepted yet. Tickets usually travel in a message queue. A ticket is gone if it
+//     can no longer be accepted, for example because it has expired.
+//   - A group is all resources whose names begin with one of the prefixes in [Options.Groups].
+//     Metrics have the group in the attribute fenced.group. They never have a resource's name as an
+//     attribute.
+//   - An election is a call of Locker.Elect, which holds a lock for as long as the process is the
+//     leader.
 //
 // # Metrics
 //
-// Resource names are not used as attributes; see [Options.Groups]. These metrics describe the
-// stores:
+// These metrics describe the stores:
 //
-//   - fenced.store.refused_writes counts refusals, by fenced.reason: stale, reused or not_claimed.
-//     A stale write is one that fenced has kept out of your data.
-//   - fenced.store.evictions counts the sessions of older holders that claims have ended.
-//   - fenced.unknown_outcomes counts the writes and acquires whose answer was lost. A lone SELECT
-//     does not count.
+//   - fenced.store.refused_writes counts the writes that a store has refused. The attribute
+//     fenced.reason is "stale", "reused" or "not_claimed". "stale" means that fenced has kept an
+//     old holder's write out of your data.
+//   - fenced.store.evictions counts the database sessions of older holders that claims have ended.
+//   - fenced.unknown_outcomes counts the writes and acquires whose answer was lost. A SELECT
+//     outside a transaction is not counted.
 //
-// A refusal by an API is counted in the service and in its caller, so sum by service. A holder that
-// notices its loss first sends no write, and counts only as a loss. Refusals of psql and other
-// clients show as SQLSTATE ZF001 in the Postgres log.
+// If your HTTP or gRPC service refuses a fence, both that service and its caller count the refusal.
+// A total over all services would count the refusal twice, so show each service separately.
 //
-// These metrics describe the locks. Times are in seconds.
+// If a holder notices that it has lost its lock before it writes, the holder sends no write. That
+// case counts only in fenced.lock.losses. These metrics also miss the refused writes of psql and
+// other clients. Look for SQLSTATE ZF001 in the Postgres log to find those writes.
 //
-//   - fenced.lock.wait.duration is the time to acquire and claim, by fenced.outcome: acquired,
-//     held, gone (for ErrTicketGone), canceled or error.
-//   - fenced.lock.hold.duration is the time until the release, hand-over or loss.
+// These metrics describe the locks. All times are in seconds.
+//
+//   - fenced.lock.wait.duration is the time to acquire a lock and claim its fence. The attribute
+//     fenced.outcome is "acquired", "held" (another holder has the lock), "gone" (the ticket is
+//     gone), "canceled" or "error".
+//   - fenced.lock.hold.duration is the time from acquiring a lock until the lock is released,
+//     handed over or lost.
 //   - fenced.lock.held is the number of locks that are held now.
-//   - fenced.lock.waiters is the number of locks that are being acquired now. Each name of a set
-//     counts.
-//   - fenced.lock.hold.age and fenced.lock.wait.age say how long the oldest hold and the oldest
-//     wait have lasted, or are 0. The wait of a set counts for the name in its way.
-//   - fenced.lock.hold.threshold is [Options.LongHold].
-//   - fenced.lock.losses counts lost locks, by fenced.reason: expired, taken, renew_failed,
-//     held_too_long, forced or closed.
-//   - fenced.lock.acquire_errors counts failed acquires. It leaves out contention, tickets that are
-//     gone, and callers that gave up.
-//   - fenced.lock.request_failures counts the requests of acquires that found Redis unavailable.
-//   - fenced.lock.renewal_failures counts failed renewals. Locks are lost if these last for a TTL.
-//   - fenced.lock.healed_fences counts the fences that were replaced because a store knew a higher
-//     one.
+//   - fenced.lock.waiters is the number of locks that are being acquired now. A set of three locks
+//     counts as three.
+//   - fenced.lock.hold.age is the age of the oldest lock that is held now, or 0 if no lock is held.
+//   - fenced.lock.wait.age is the age of the oldest wait that is in progress, or 0 if nobody waits.
+//     A set waits for one lock at a time, and its wait is reported in the group of that lock.
+//   - fenced.lock.hold.threshold is the value of [Options.LongHold].
+//   - fenced.lock.losses counts lost locks. The attribute fenced.reason is "expired", "taken",
+//     "renew_failed", "held_too_long", "forced" or "closed".
+//   - fenced.lock.acquire_errors counts the acquires that have failed. An acquire is not counted if
+//     another holder has the lock, if the ticket is gone, or if the caller gave up.
+//   - fenced.lock.request_failures counts each request that an acquire has sent while Redis was
+//     unavailable. An acquire that keeps retrying raises this counter, even if the acquire succeeds
+//     in the end.
+//   - fenced.lock.renewal_failures counts failed renewals. A lock is lost if its renewals keep
+//     failing for one TTL.
+//   - fenced.lock.healed_fences counts the fences that were replaced because a store had a higher
+//     mark.
 //
-// fenced.last_event.time is the Unix time of the last event, by fenced.event. That attribute is the
-// last word of a counter's name, such as losses; or held, for an acquire that was turned away; or
-// answered, for an acquire that Redis answered.
+// fenced.last_event.time is the Unix time at which each kind of event last happened. The attribute
+// fenced.event names the kind, and has one of these values:
 //
-// The waiters and both ages have the attribute fenced.election, which is true for Elect. The
-// duration of a wait has that attribute only for Elect.
+//   - The last part of a counter's name means that the counter has risen. For example, "losses"
+//     stands for fenced.lock.losses.
+//   - "held" means that an acquire has failed because another holder had the lock.
+//   - "answered" means that Redis has answered a request of an acquire.
 //
-// A failed wait and a lost hold have the attribute error.type, on their duration and their span:
-// lost, config, not_replicated, unavailable, unexpected_reply, stale, reused, timeout,
-// unknown_outcome or _OTHER. Contention, cancellation and a ticket that is gone are not errors.
+// The attribute fenced.election is true for an election. fenced.lock.waiters, fenced.lock.hold.age
+// and fenced.lock.wait.age always have this attribute. fenced.lock.wait.duration has the attribute
+// only for an election.
 //
-// A caller's deadline counts as an error when Redis is unavailable. It also counts once the
-// requests and claims of a group that were cut off add up to 1 s without a success, or to 100 ms
-// before the first success of the process. So a frozen server raises an alert even if every caller
-// has a short deadline.
+// # What counts as an error
+//
+// If an acquire fails or a lock is lost, its duration metric and its span get the attribute
+// error.type. The value is "lost", "config", "not_replicated", "unavailable", "unexpected_reply",
+// "stale", "reused", "timeout", "unknown_outcome" or "_OTHER".
+//
+// An acquire does not count as an error if another holder has the lock, if the caller cancels, or
+// if the ticket is gone. An acquire that reaches its caller's deadline counts as an error in only
+// two cases:
+//
+//   - Redis was unavailable during the acquire.
+//   - Redis or a store seems to be frozen.
+//
+// To detect a frozen server, this package measures how long each acquire had been waiting for a
+// server's answer when the deadline came. It adds up these times for each group. A successful
+// acquire resets the group's sum. When the sum reaches 1 s, deadlines count as errors. Until the
+// process has its first success in the group, the limit is 100 ms. So a frozen server fires an
+// alert even if every caller has a short deadline.
 //
 // # Spans
 //
-// fenced.wait, fenced.claim and fenced.hold are children of the caller's span. They have the
-// resource and, once it is granted, the fence ID. An error or a panic of the function of Do, other
-// than a cancellation, is the status of fenced.hold.
+// The spans fenced.wait, fenced.claim and fenced.hold are children of the caller's span. They have
+// the resource's name as an attribute. After the lock is granted, they also have the fence ID. If
+// the function that you pass to Do returns an error or panics, fenced.hold gets an error status. A
+// cancellation does not set that status.
 //
-// Work under the context of Do or Lock.Context is a child of fenced.hold, with two exceptions:
+// If you start a span with the context from Do or Lock.Context, your span is a child of
+// fenced.hold. There are two exceptions:
 //
-//   - Lock.Context keeps a span that you have started since the acquire.
-//   - Elect keeps the caller's span, so that a leader's whole term does not become one trace.
+//   - You acquire a lock, start a span of your own, and pass that span's context to Lock.Context.
+//     Your span then stays the parent of later spans.
+//   - In an election, the caller's span stays the parent. Otherwise, all the work of a leader would
+//     become one trace.
 //
-// In a set, only the first 16 names and the name whose wait failed have spans, with the attribute
-// fenced.set.size. The work is a child of the first name's hold.
+// In a set, only the first 16 locks get spans. If the wait for a lock fails, that lock gets a span
+// too. These spans have the attribute fenced.set.size. The spans of your work are children of the
+// first lock's fenced.hold.
 //
-// An eviction is an event on the acquirer's span. A refused write or an unknown outcome is an event
-// on the writer's span or, if that has ended with the lock, on the caller's span.
+// An eviction is an event on the span of the caller that acquires the lock. A refused write or an
+// unknown outcome is an event on the span that made the write. If that span has already ended
+// together with the lock, the event goes to the caller's span.
 //
-// Package leader uses no Locker, so it has no spans and no lock metrics. Its writes are reported.
+// Package leader uses no Locker, so it has no spans and no lock metrics. The store metrics do
+// include its writes.
 //
 // # Alerts
 //
-// The comments in alerts.yaml say when each rule fires. These events fire no alert:
+// The comments in alerts.yaml say when each rule fires. No alert fires in these cases:
 //
-//   - The long holds and waits of Elect.
-//   - The age and the end of a lock with AcquireOptions.MaxHold, unless work ran under it, by Do or
-//     Lock.Context.
-//   - An acquire that is cancelled, or that reaches its caller's deadline while the servers answer.
-//   - A ticket that is gone, or that nobody accepts. No process holds the lock of a ticket, so no
-//     metric shows its age: watch the delay of the queue. Callers that wait behind a ticket can
-//     still fire FencedWaiterStuck or FencedSlowAcquire.
+//   - An election holds its lock, or waits for its lock, for a long time.
+//   - A lock with AcquireOptions.MaxHold is held for a long time, or expires at MaxHold. Such a
+//     lock is meant to expire. But if you run work under that lock with Do or Lock.Context, the
+//     alerts apply as usual.
+//   - An acquire is cancelled, or reaches its caller's deadline while the servers answer normally.
+//   - A ticket is gone, or nobody accepts a ticket.
+//
+// No process holds the lock of a ticket, so no metric shows a ticket's age. Monitor the delay of
+// the message queue that carries your tickets. Callers that wait for the lock of a ticket can still
+// fire the alerts FencedWaiterStuck and FencedSlowAcquire.
 //
 // # Dashboard
 //
-// The dashboard shows traffic, latency, errors and saturation. Its rates spread the first sample of
-// a series over 5 minutes. That sample is the first job or error of a process, or a run that has
-// pushed to a Pushgateway. If Prometheus itself was down for more than 5 minutes, all series count
-// as new, and the rates show a peak.
+// The dashboard shows traffic, latency, errors and saturation.
+//
+// Prometheus's rate function misses the events that are already counted in the first sample of a
+// series. Examples are the first job or the first error of a process, and everything that a short
+// job pushes to a Pushgateway. The dashboard adds these events to its rates, as if they were spread
+// evenly over 5 minutes.
+//
+// If Prometheus itself was down for more than 5 minutes, the dashboard treats every series as new.
+// The rates then show a false peak.
 //
 // # Processes that exit
 //
-// A service that is scraped calls [Telemetry.WaitForScrape] before it exits.
+// If Prometheus scrapes your service, call [Telemetry.WaitForScrape] before the service exits.
+// Otherwise, Prometheus misses the service's last events.
 //
-// A job that may end between two scrapes, such as a CronJob, must export periodically and before it
-// exits. With OTLP, give each run its own service.instance.id, and shut down the MeterProvider. For
-// a Pushgateway, test/telemetry/push_test.go in the repository has the recipe.
+// A short job, such as a CronJob, can end between two scrapes. Such a job must export its metrics
+// periodically, and again before it exits. With OTLP, give each run its own service.instance.id,
+// and shut down the MeterProvider before the job exits. For a Pushgateway, follow the example in
+// test/telemetry/push_test.go in the repository.
 //
-// A process that crashes, is killed or is no longer a target still loses its last events. Its
-// successor reports an eviction, but cannot tell an expired lock from a released one.
+// A process still loses its last events if it crashes, if it is killed, or if Prometheus has
+// stopped scraping it. The next holder of its lock reports an eviction, if there was one. But the
+// next holder cannot tell whether the lock had expired or was released.
 //
 // [docs/operating.md]: https://github.com/fenced-go/fenced/blob/main/docs/operating.md
 package otelfence
