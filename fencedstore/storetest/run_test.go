@@ -8,7 +8,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/storetest"
-	"github.com/fenced-go/fenced/internal/testenv" //nolint:depguard // users do not inherit the imports of a test
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // harness makes the stores of e.
