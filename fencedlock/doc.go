@@ -1,8 +1,9 @@
-// Package fencedlock acquires locks in Redis that carry a fence: a number that
-// grows with every tenure, and that a store can check.
+// Package fencedlock acquires locks in Redis, and gives each holder a fence. A fence is a number
+// that rises with each acquisition, and that a store can check.
 //
-// A lock says who should work. It cannot stop a holder that is paused for longer than its lease,
-// and then carries on. A store that checks the fence can: [docs/guarantees.md] shows how.
+// A lock says who should work. But a holder may be paused for longer than its lease, and then
+// continue to write. A lock cannot stop that holder. A store that checks the fence refuses the late
+// writes: [docs/guarantees.md] shows how.
 //
 // Most programs need only [New] and [Locker.Do]:
 //
@@ -12,119 +13,150 @@
 //		return store.Write(ctx, f, "invoice/7", []byte("30"))
 //	})
 //
-// Do acquires the lock, claims its fence at every store, calls the function, and releases the lock.
-// The function's context carries the fence, and ends when the lock is lost. To do these steps
-// yourself, use [Locker.Acquire] and [Lock.Context]. [DoTx] is a cheaper Do for one Postgres transaction.
-// [HandOver] and [Locker.DoTicket] pass a held lock to another process.
+// Do acquires the lock, claims the fence at every store, calls the function, and releases the lock.
+// The function's context carries the fence, and ends when the lock is lost. There are other ways to
+// use a lock:
+//
+//   - [Locker.Acquire] and [Lock.Context] let you do these steps yourself.
+//   - [DoTx] is a cheaper Do for one Postgres transaction.
+//   - [HandOver] and [Locker.DoTicket] pass a held lock to another process.
 //
 // # Guarantees
 //
-// As long as Redis keeps its data, and its clock is not set ahead, at most one holder
-// believes that it has a resource. A holder counts its lease from just before it sent the command,
-// less a margin of 1 % and 2 ms. It uses the monotonic or the wall clock, whichever has advanced
-// further. When that time has passed the lock is lost, whatever Redis or the network do. Clocks of
-// different machines are never compared.
+// At most one holder believes that it has a resource. This is true as long as Redis keeps its data,
+// and the clock of Redis is not set ahead.
 //
-// Fence IDs of a resource grow with every tenure. A new ID is one more than the
-// greatest of these: the counter in Redis, the client's clock in microseconds, and
-// the mark of any store that refused an older fence. So IDs keep growing even when
-// Redis loses its data, provided that a store has claimed the earlier IDs, or that the clients'
-// clocks are not far behind. The safety of writes does not depend on this: the store decides.
+// A holder measures its own lease. The lease starts just before the holder sends the command that
+// acquires or renews the lock. For safety, the holder shortens the lease by 1 % of the TTL plus 2
+// ms. The holder reads both the monotonic clock and the wall clock, and uses the clock that has
+// advanced further. When the lease has ended, the lock is lost, whatever Redis or the network do.
+// Clocks of different machines are never compared.
 //
-// Every key expires. A lock lasts for its lease, a queue for 30 seconds after a waiter last asked,
-// and a counter for Options.CounterTTL after the last acquisition. A counter that is ahead of the
-// clock lasts longer by that much. A holder that is killed blocks others for one TTL.
+// A fence's ID is normally the current time in microseconds. A counter in Redis keeps the ID
+// rising. To be precise, a new ID is one more than the greatest of these numbers:
+//
+//   - the resource's counter in Redis
+//   - the client's clock, in microseconds
+//   - the mark of any store that has refused an older fence
+//
+// So IDs keep rising even when Redis loses its data, if one of two conditions is met: a store knows
+// the earlier IDs from their claims, or the clients' clocks are not far behind. Writes stay safe
+// even if IDs do not rise, because the store decides which fence may write.
+//
+// Every key in Redis expires:
+//
+//   - A lock expires at the end of its lease. So a holder that is killed blocks others for one TTL.
+//   - A queue of waiters expires 30 seconds after the last request of a waiter.
+//   - A counter expires when Options.CounterTTL has passed since the last acquisition. If the
+//     counter is ahead of the clock, the difference is added to that time.
 //
 // # Waiting
 //
-// [Locker.Acquire] queues when the resource is held, and is served in the order
-// of arrival. A release grants the lock to the first in the queue in the same
-// step, and tells it:
+// If the resource is held, [Locker.Acquire] waits in a queue. Waiters get the lock in the order of
+// their arrival. Suppose that A holds the lock, and that B is first in the queue:
 //
-//	holder A            Redis                    waiter B             waiter C
-//	                    A, queue B C
-//	release ──────────▶ B for half a second ───▶ wake-up
-//	                    B for its TTL     ◀───── confirm
-//	                    C for half a second ◀─── release
-//	                                        ─────────────────────────▶ wake-up
+//  1. A releases the lock. In the same step, Redis reserves the lock for B for half a second.
+//  2. Redis sends B a wake-up message.
+//  3. B confirms the reservation, and Redis extends the lock to B's full TTL.
+//  4. B begins its work.
 //
-// B confirms the grant before its work begins. A waiter whose process has died is skipped. A waiter
-// that is stopped, or whose wake-up was lost, delays the others by at most half a second, or by its
-// TTL if that is shorter. Waiters also poll, so that nothing depends on wake-ups alone. While the
-// holder stays the same, they poll every two seconds and when its lease would end.
+// A waiter whose process has died is skipped. If a waiter is paused, or its wake-up message is
+// lost, the other waiters are delayed by at most half a second. If that waiter's TTL is shorter,
+// the delay is at most the TTL. Waiters also poll Redis, so nothing depends on wake-up messages
+// alone. While the holder stays the same, waiters poll every two seconds, and also when the
+// holder's lease would end.
 //
-// The queue is kept in Redis: if Redis loses its data, the order is lost, too. A
-// waiter that Redis took for dead, because its connection broke, rejoins at the
-// end of the queue. TryAcquire never queues and never overtakes: a free resource that has waiters
-// goes to the first waiter.
+// The queue is kept in Redis. If Redis loses its data, the order of the waiters is lost too. If a
+// waiter's connection breaks, Redis may treat the waiter as dead. The waiter then joins the queue
+// again, at the end.
 //
-// Waiters of one Locker share a place in the queue, which stays when one of them gives up. They
-// pass the lock to each other in memory, for up to eight turns in a row. Each turn has its own
-// fence.
+// TryAcquire never joins the queue, and never gets the lock ahead of a waiter. If a free resource
+// has waiters, the first waiter gets the lock.
+//
+// The waiters of one Locker share one place in the queue. The place stays when one of these waiters
+// gives up. They pass the lock to each other in memory, for up to eight turns in a row. Each turn
+// has its own fence.
 //
 // # Outages
 //
-// Renewals are retried until the lease ends, on a new connection if the client's pool gives
-// no reply. Waiters wait until their context ends, or for [Options.MaxOutage]. Without that
-// option, a login that is refused for 10 s ends their wait. A release that fails continues
-// in the background.
+// While Redis is unavailable, a Locker behaves as follows:
+//
+//   - A renewal is retried until the lease ends. If the connections of the client's pool give no
+//     reply, the renewal uses a new connection.
+//   - A waiter keeps waiting until its context ends. If you set [Options.MaxOutage], the waiter
+//     gives up after that time, with [ErrUnavailable].
+//   - Redis may begin to refuse the client's password, for example during a password rotation. A
+//     waiter then gives up after 10 s, with [ErrConfig]. If you set MaxOutage, that limit applies
+//     in place of the 10 s.
+//   - A release that fails is retried in the background.
 //
 // # Quorum
 //
-// [NewQuorum] keeps the same locks at a majority of three or more independent
-// servers, for when one server, even with replicas, is not enough. Any minority of
-// them may be down; calls do not wait for it. The client proposes a fence, and a
-// node accepts it only if it is above every fence that the node has accepted
-// before:
+// Use [NewQuorum] if one Redis server is not enough, even with replicas. A quorum consists of three
+// or more independent servers, called nodes. A client holds a lock when a majority of the nodes has
+// granted the lock. Any minority of the nodes may be down, and calls do not wait for those nodes.
 //
-//	holder A             node 1        node 2        node 3 (down)
-//	propose 41 ────────▶ 41 ✓    ────▶ 41 ✓    ────▶
-//	A has fence 41
-//	propose 42 (by B) ─▶ held by A ──▶ held by A
-//	release ───────────▶ free    ────▶ free
-//	propose 41 (late) ─▶ refused
+// The client proposes a fence to the nodes. A node accepts the fence only if it is higher than
+// every fence that the node has accepted before. In this example, one of three nodes is down:
 //
-// A node that has restarted may have forgotten what it accepted, so it does not
-// vote until it has been up for the TTL (a second at least) plus two seconds; see
-// [Options.NodesPersist] and [Options.Lossy]. Waiters are served in the order in
-// which they began to wait, by their own clocks. [Locker.Inspect] shows what each
-// node says.
+//  1. A proposes fence 41. Two nodes accept the fence, so A holds the lock.
+//  2. B proposes fence 42. Both nodes refuse, because A holds the lock.
+//  3. A releases the lock.
+//  4. A delayed copy of A's proposal arrives. The nodes refuse the copy, because they have already
+//     accepted 41.
+//
+// A node that has restarted may have forgotten the fences that it accepted. So the node grants no
+// lock until it has been up for the TTL plus two seconds. That delay is at least three seconds.
+// [Options.NodesPersist] and [Options.Lossy] remove this delay.
+//
+// In a quorum, waiters get the lock in the order in which they began to wait. Each waiter reads
+// that time from its own clock. [Locker.Inspect] shows the state of a lock on each node.
 //
 // # What it does not do
 //
-// Only writes that check the fence are protected. When a lock is lost, its context ends, but the
-// function keeps running until it returns. If Redis has a maxmemory-policy that evicts keys, it
-// evicts locks too.
+// A write is protected only if a store checks its fence. When a lock is lost, the lock's context
+// ends, but your function keeps running until it returns. If Redis has a maxmemory-policy that
+// evicts keys, Redis can delete locks too.
 //
 // # Several locks
 //
-// [Locker.DoMany] and [Locker.AcquireMany] take several locks, all or none, and cannot
-// deadlock. Calls of Do can also be nested: the inner context carries the
-// fences of both. Nest them in the byte order of their names, because
-// deadlocks are not detected: two callers that each hold what the other waits for go on
-// waiting until a context ends.
+// [Locker.DoMany] and [Locker.AcquireMany] take several locks together, and cannot deadlock. You
+// get either all of the locks or none.
 //
-// [Locker.DoAny] and [Locker.AcquireAny] take whichever of several locks is free, so that at
-// most that many callers work at once.
+// You can also nest calls of Do. The inner context then carries the fences of both locks. Nest the
+// calls in the byte order of the resource names, because deadlocks are not detected. If two callers
+// each hold the lock that the other caller waits for, both wait until a context ends.
 //
-// Locks are not reentrant. Waiting for a resource that the call's own context holds is an
-// [ErrReentrant].
+// [Locker.DoAny] and [Locker.AcquireAny] get a list of resources, and lock any one resource that is
+// free. They work like a semaphore: with N resources, at most N callers work at once.
+//
+// Locks are not reentrant. If a call would wait for a lock that its own context already holds, the
+// call returns [ErrReentrant].
 //
 // # Hand-over
 //
-// [HandOver] turns a held lock into a [Ticket], and [Locker.DoTicket] takes it in another process,
-// with a higher fence. The stores accept the sender's fence until the receiver has claimed, so give
-// both Lockers the same stores. For [Hooks], a hand-over or a return to the ticket is a release,
-// and taking a ticket is an acquire. [Locker.ForceRelease] ends a ticket.
+// A hand-over passes a held lock to another process. The sender calls [HandOver], and gets a
+// [Ticket]: a secret value that stands for the lock. The sender sends the ticket to the receiver,
+// for example through a job queue. The receiver calls [Locker.DoTicket], which takes the lock with
+// a higher fence.
 //
-// A failover can lose a ticket. It can also lose an acceptance, so that the ticket works again; the
-// stores then refuse one of the receivers. [Options.Durability] applies to both steps, and makes
-// that rarer. [NewQuorum] lists the limits of tickets in a quorum.
+// A store accepts the sender's fence until the receiver has claimed at that store. So give both
+// Lockers the same stores. [Locker.ForceRelease] makes a ticket invalid.
+//
+// The callbacks in [Hooks] see a hand-over as a release, and see the taking of a ticket as an
+// acquisition. If the receiver's function fails, DoTicket gives the lock back to the ticket, so
+// that the job can be retried. The callbacks see that step as a release too.
+//
+// In a failover, Redis can lose a ticket. Redis can also forget that a receiver has taken a ticket,
+// so that a second receiver can take the same ticket. The stores then refuse one of the two
+// receivers. [Options.Durability] makes both failures rarer. [NewQuorum] lists the limits of
+// tickets in a quorum.
 //
 // # Moving from another library
 //
-// redsync and redislock use other keys, so their holders and a Locker's do not exclude each
-// other. Set [Options.Legacy] while both run. Their names correspond as follows:
+// redsync and redislock use other Redis keys than a Locker does. So their locks and a Locker's
+// locks do not exclude each other. Set [Options.Legacy] while the old library and this package are
+// both in use. This table shows which names correspond:
 //
 //	redsync                 bsm/redislock              fencedlock
 //	New(pool)               New                        New
@@ -142,44 +174,54 @@
 //
 // # Keys and rights
 //
-// The keys of a resource begin with <prefix>{<resource>}, so that all are in one Cluster slot.
-// Braces and % in the name are escaped as %XX. The keys end in:
+// The Redis keys of a resource begin with <prefix>{<resource>}, so all of them are in one hash slot
+// of a Redis Cluster. Braces and % in the resource's name are escaped as %XX. Each key has one of
+// these endings:
 //
-//   - :lock, which holds holder:fence:label
-//   - :fence, the counter
-//   - :queue, the waiters; on a node of a quorum, :waiters
-//   - :forced, which tells the old holder of a forced release
-//   - :passed, on a node of a quorum: the newest fence that was handed over
+//   - :lock is the lock, with the value holder:fence:label.
+//   - :fence is the counter.
+//   - :queue lists the waiters. On a node of a quorum, this key ends in :waiters.
+//   - :forced tells the old holder that its lock was released by force.
+//   - :passed has the newest fence that was handed over. Only the nodes of a quorum have this key.
 //
-// A node of a quorum also lists the quorums that use it in <prefix>quorums. A Locker with waiters
-// listens on the channel <prefix>wake:<id>, or in a Cluster of Redis 7 or newer on
-// <prefix>{<resource>}:wake:<id>. [docs/redis.md] has the ACL rights.
+// Each node of a quorum also has the key <prefix>quorums, which lists the quorums that use the
+// node.
+//
+// A Locker with waiters subscribes to the channel <prefix>wake:<id>. In a Cluster of Redis 7 or
+// newer, the channel is <prefix>{<resource>}:wake:<id>. [docs/redis.md] lists the ACL rights that a
+// Locker needs.
 //
 // # Errors
 //
-// Match these with [errors.Is]; [docs/errors.md] has their remedies.
+// Match these errors with [errors.Is]. [docs/errors.md] says what to do about each error.
 //
 //   - [ErrHeld]: somebody else has the lock, which is normal.
 //   - [ErrLost]: this holder had the lock and has lost it.
-//   - [ErrTicketGone]: a ticket was already used, or has ended.
+//   - [ErrTicketGone]: the ticket was already used, or is no longer valid.
 //   - [ErrUnavailable]: Redis is down, loading, failing over, full or busy, and retries have not
 //     helped.
 //   - [ErrConfig]: retries cannot help until somebody corrects the configuration.
-//   - [ErrInvalidArgument] and [ErrClosed]: a mistake of the caller.
+//   - [ErrInvalidArgument] and [ErrClosed]: the caller has made a mistake.
 //
 // If a reply of Redis was lost, an error of Acquire can also match [fencedstore.ErrUnknownOutcome].
-// The resource may then stay locked for one TTL, although nobody holds it. The same error from a
-// store is about that store's claim or write.
+// The resource may then stay locked for one TTL, although nobody holds it. A store can return
+// ErrUnknownOutcome too. That error means that the store's claim or write may or may not have
+// happened.
 //
 // # Concurrency
 //
-// A [Locker] and a [Lock] are safe for concurrent use. An idle Locker has no goroutine.
+// A [Locker] and a [Lock] are safe for concurrent use. An idle Locker has no goroutine. A busy
+// Locker has these goroutines:
 //
-// While it holds locks, however many, a Locker has one goroutine and one timer, and a few more
-// goroutines during renewals. From the first wait until a minute after the last, it has a goroutine
-// and a connection for wake-ups; in a Cluster or a quorum, one of each for every node. A quorum
-// also has a goroutine for each node during a call, and some that withdraw late grants. Calls that
-// wait for slots share a goroutine for each slot.
+//   - While the Locker holds any number of locks, it has one goroutine and one timer. Renewals
+//     briefly add a few goroutines.
+//   - One goroutine and one connection receive wake-up messages. They start when the first call
+//     waits, and end a minute after the last wait. In a Cluster or a quorum, every node gets such a
+//     goroutine and connection.
+//   - In a quorum, a call uses one goroutine for each node. Further goroutines release the locks
+//     that nodes have granted too late.
+//   - While calls of DoAny or AcquireAny wait, each of their resources has one goroutine. The calls
+//     share these goroutines.
 //
 // [docs/errors.md]: https://github.com/fenced-go/fenced/blob/main/docs/errors.md
 // [docs/guarantees.md]: https://github.com/fenced-go/fenced/blob/main/docs/guarantees.md

@@ -1,40 +1,50 @@
-// Package fencedstore defines the contract of a fenced store: one that itself
-// refuses the writes of a holder that has lost its lock.
+// Package fencedstore defines the contract of a fenced store. A fenced store refuses the writes of
+// a holder that has lost its lock to a newer holder.
 //
-// A lock cannot do that. Its holder may be paused for longer than the lease, and then carry on;
-// [docs/guarantees.md] shows the sequence.
+// A lock alone cannot stop those writes. A holder may be paused for longer than its lease, and then
+// continue to write. [docs/guarantees.md] shows the sequence.
 //
-// Every tenure has a [Fence]. Its holder claims the fence at the store before reading
-// anything, and shows it with every write. The store keeps one high-water mark per
-// resource, the newest fence claimed, and compares.
+// Each acquisition of a lock gets a new [Fence]. The holder claims the fence at the store before it
+// reads anything, and then sends the fence with every write. For each resource, the store keeps a
+// mark: the newest fence that was claimed. The store compares the fence of each write with the
+// mark.
 //
 // # Guarantees
 //
-// Once a newer holder's claim has returned, no older holder changes the resource, whatever the lock
-// service, clocks, networks or garbage collectors do, as long as the store keeps its data. That
-// holds even against a lock service that hands out arbitrary IDs, because the store decides. The
-// Publish of package s3compat has an exception, which its comment describes.
+// Once a newer holder's claim has returned, no older holder changes the resource, as long as the
+// store keeps its data. This is true whatever the lock service, clocks, networks or garbage
+// collectors do. It is true even if the lock service issues arbitrary IDs, because the store
+// decides which fence may write.
+//
+// Store.Publish in package s3compat has one exception to this guarantee. The comment of that method
+// describes the exception.
 //
 // # What it does not do
 //
-// Only what checks the fence is protected. An email is not protected, nor is a call to a service
-// that ignores the fence. Two stores cannot be fenced in one atomic step. What a holder read before
-// its claim may have changed since.
+// An action is protected only if its receiver checks the fence. So an email is not protected, and
+// neither is a call to a service that ignores the fence. Two stores cannot be fenced in one atomic
+// step. If a holder reads data before its claim, the data may have changed by the time of the
+// claim.
 //
 // # Errors
 //
-// [ErrStale], [ErrFenceReused] and [ErrNotClaimed] are refusals: nothing happened.
-// [ErrInvalidArgument], [ErrInvalidFence] and [ErrNoFence] are mistakes of the caller, and the call
-// has no effect. [ErrUnknownOutcome] is neither success nor failure: the call may or may not have
-// taken effect.
+//   - [ErrStale], [ErrFenceReused] and [ErrNotClaimed] mean that the store has refused the fence.
+//     The call had no effect.
+//   - [ErrInvalidArgument], [ErrInvalidFence] and [ErrNoFence] mean that the caller has made a
+//     mistake. The call had no effect.
+//   - [ErrUnknownOutcome] means that the call may or may not have taken effect.
 //
 // # Writing an adapter
 //
-// An adapter implements [Claimer], and has the write methods that suit its store. It passes the
-// result of each write to [ReportWrite], which feeds metrics and alerts. In its tests, wrap it as a
-// [Store] and run package storetest, whose cases each check one rule of this contract. There are
-// adapters in postgres, mysql, s3compat, filestore, redisstore and memstore. httpfence carries fences to
-// other services, and leader issues them without Redis.
+// An adapter is a package that fences one kind of store. It implements [Claimer], and has the write
+// methods that suit its store. It passes the result of each write to [ReportWrite], so that metrics
+// and alerts see the result.
+//
+// To test an adapter, wrap it as a [Store] and run package storetest. Each test case of storetest
+// checks one rule of this contract.
+//
+// The packages postgres, mysql, s3compat, filestore, redisstore and memstore are adapters. Package
+// httpfence carries fences to other services. Package leader issues fences without Redis.
 //
 // [docs/guarantees.md]: https://github.com/fenced-go/fenced/blob/main/docs/guarantees.md
 package fencedstore

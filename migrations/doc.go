@@ -1,58 +1,73 @@
-// Package migrations holds the SQL that package fencedstore/postgres needs in a
-// database: the schema fencedstore with its functions and the table of fences.
-// It imports nothing but the standard library. Package migrations/mysql is the same for MySQL.
+// Package migrations has the SQL that package fencedstore/postgres needs in a database. The SQL
+// creates the schema fencedstore, with its functions and the table of marks. This package imports
+// only the standard library. For MySQL, use package migrations/mysql.
 //
-// Package migrations/migrate applies it with goose, safely from many processes at once.
-// Other tools take plain SQL without the Down parts from [UpFS] or [UpSQL], and sql-migrate
-// from [SQLMigrateFS] or [SQLMigrateScript]. All ways give the same schema, and each can
-// continue where another stopped.
+// You can apply the migrations in several ways. All ways give the same schema, and each way can
+// continue where another way stopped.
 //
-// With psql, in the folder of these files (it skips the Down parts, and what is applied):
+//   - Package migrations/migrate applies the migrations with goose. Many processes may call it at
+//     once.
+//   - For sql-migrate, use [SQLMigrateFS] or [SQLMigrateScript].
+//   - For other tools, [UpFS] and [UpSQL] return plain SQL. That SQL lacks the Down parts, which
+//     undo the migrations.
+//
+// With psql, run this command in the folder of the SQL files. The command skips the Down parts, and
+// skips the migrations that are already applied:
 //
 //	cat *.sql | psql "$URL" -v ON_ERROR_STOP=1
 //
-// With the goose command, which needs the schema for its version table:
+// With the goose command, create the schema first, because goose keeps its version table there:
 //
 //	psql "$URL" -c 'CREATE SCHEMA fencedstore'
 //	goose -table fencedstore.goose_version postgres "$URL" up
 //
-// If CREATE SCHEMA finds that the schema exists, somebody else has created it and may have tampered
-// with it. Do not use it.
+// If CREATE SCHEMA reports that the schema already exists, do not use that schema. Somebody else
+// has created it, and may have tampered with it.
 //
-// With golang-migrate, use the source iofs.New(migrations.UpFS(), "."), and give it an
-// x-migrations-table of its own.
+// With golang-migrate, use the source iofs.New(migrations.UpFS(), "."). Set x-migrations-table to a
+// table that only these migrations use.
 //
-// With sql-migrate, add the output of "fenced migrate sql --sql-migrate" or of [SQLMigrateScript]
-// as one of your migrations. Or use an HttpFileSystemMigrationSource on
-// http.FS(migrations.SQLMigrateFS()), in a MigrationSet with its own TableName.
+// With sql-migrate, you have two choices:
+//
+//   - Add the output of "fenced migrate sql --sql-migrate" or of [SQLMigrateScript] as one of your
+//     migrations.
+//   - Use an HttpFileSystemMigrationSource on http.FS(migrations.SQLMigrateFS()), in a MigrationSet
+//     with its own TableName.
 //
 // # Rights
 //
-// The role that migrates owns the schema. The migrations revoke what ALTER DEFAULT PRIVILEGES would
-// grant. PUBLIC gets only fencedstore.forget_scratch, which refuses a role that may not claim.
+// The role that runs the migrations owns the schema. The migrations revoke the rights that ALTER
+// DEFAULT PRIVILEGES would grant. PUBLIC may execute only the function fencedstore.forget_scratch.
+// That function refuses a caller that has no right to claim.
+//
 // Other roles need no right on the schema's tables. They need USAGE on the schema, and EXECUTE on
-// the functions of the features that they use:
+// some functions. The command "fenced grants ROLE" prints the GRANT statements for the usual kinds
+// of role. This list gives the functions for each feature:
 //
 //   - claims and guards: version, claim, guard, guard_many, holders
-//   - grouped claims and eviction, without which claims still work: claim_many, take_over,
+//   - several claims in one commit, and eviction (both are optional): claim_many, take_over,
 //     evict_older, terminate
 //   - RunOnce and Once: once
-//   - fences sent as text: enter, guard
-//   - writing in row mode: row_guard
-//   - Inspect, and the commands status, list and evict: marks
-//   - operators: evict, raise, forget, forget_once
-//   - protecting a table, as its owner: protect, protect_by, protect_by_except_inserts, unprotect,
-//     install, take, guards, cap, enforce, by_column
+//   - guards in SQL that get the fence as text: enter, guard
+//   - writes in row mode, where each row has its own mark (see postgres.RowTable): row_guard
+//   - Inspect, and the commands "fenced status", "fenced list" and "fenced evict": marks
+//   - repairs and clean-up by an operator: evict, raise, forget, forget_once
+//   - protecting a table, as the table's owner: protect, protect_by, protect_by_except_inserts,
+//     unprotect, install, take, guards, cap, enforce, by_column
 //   - enabling row mode, as the table's owner: fence_rows, take, guards, cap, fence_row
 //
-// The command "fenced grants ROLE" prints the statements for the usual kinds of role.
+// Three migrations grant their new functions to existing roles:
 //
-// Migration 5 grants its functions to the roles that may claim at that time, migration 6
-// grants fencedstore.marks to those that may call holders, and migration 7 grants
-// protect_by_except_inserts to those that may call protect_by. fencedstore.evict needs the
-// schema's owner to be a member of pg_signal_backend.
+//   - Migration 5 grants its functions to the roles that may call claim at that time.
+//   - Migration 6 grants marks to the roles that may call holders.
+//   - Migration 7 grants protect_by_except_inserts to the roles that may call protect_by.
+//
+// The function fencedstore.evict works only if the schema's owner is a member of pg_signal_backend.
 //
 // # Protecting tables in a migration
+//
+// A protected table refuses writes that have no guard. Your own migrations can call the following
+// functions to protect a table, to remove the protection, or to enable row mode:
 //
 //	SET lock_timeout = '2s'; -- at most 5 s, see below
 //	SELECT fencedstore.protect('stock', 'stock');
@@ -61,19 +76,22 @@
 //	SELECT fencedstore.unprotect('stock');
 //	SELECT fencedstore.fence_rows('account');
 //
-// Each may be called again and replaces the earlier settings. Each waits for the transactions that
-// use the table, and blocks new transactions meanwhile. It gives up after 5 seconds (p_wait_ms) or
-// lock_timeout, whichever is less. In resource names and prefixes, write every backslash twice.
+// You may call each function again, and the new call replaces the earlier settings. Each call waits
+// for the transactions that use the table, and blocks new transactions while it waits. The call
+// gives up after 5 seconds, or after lock_timeout if that is shorter. The argument p_wait_ms
+// changes the 5 seconds. In resource names and prefixes, write every backslash twice.
 //
 // # Going down
 //
-// A Down part runs only by itself and in a transaction, as with goose down.
-// The first migration's Down part drops the table of fences and with it every high-water
-// mark: older holders would be let in again. Stop all holders first. The other Down parts have
-// these effects:
+// To undo a migration, run its Down part in a transaction that runs no Up part, as "goose down"
+// does. Otherwise the Down part does nothing.
 //
-//   - 00002_protect leaves every table unprotected.
-//   - 00003_rows leaves the columns of row mode in place.
-//   - 00004_once loses the keys of RunOnce.
-//   - Later ones lose nothing. Tables that exempt inserts keep doing so below 00007_inserts.
+// The Down part of the first migration drops the table of marks. Older holders could then claim and
+// write again, so stop all holders first. The other Down parts have these effects:
+//
+//   - Undoing 00002_protect removes the protection from every table.
+//   - Undoing 00003_rows does not drop the columns that row mode has added to your tables.
+//   - Undoing 00004_once deletes the keys that RunOnce has recorded.
+//   - Undoing a later migration loses no data. If you undo 00007_inserts, a table that was
+//     protected with protect_by_except_inserts still accepts an INSERT without a fence.
 package migrations

@@ -1,17 +1,23 @@
-// Package grpcfence carries fences over gRPC, so that a service refuses a caller that has lost
-// its lock.
+// Package grpcfence carries fences over gRPC, so that a service refuses a caller that has lost its
+// lock.
 //
-// The caller dials with [DialOptions] and puts a [Claimer] among its lock's stores. The service
-// uses [ServerOptions] and [RegisterClaimService]. A handler calls [remote.For] with the resource
-// that it changes, writes through the service's own store, and returns that store's error. A
-// stream keeps the fences that it was opened with, and each of its writes is checked.
+// The caller dials with [DialOptions], and adds a [Claimer] to its lock's Options.Stores. The
+// service uses [ServerOptions] and [RegisterClaimService]. Each handler of the service does three
+// things:
 //
-// A fence is a secret, but it does not authenticate the caller: use TLS, and authenticate callers
-// as usual. In the main module, [docs/stores.md] has the limits, and [docs/internals/formats.md] the
-// wire format.
+//  1. It calls [remote.For] with the resource that it will change.
+//  2. It writes through the service's own store, which checks the fence.
+//  3. It returns the error of that store.
 //
-// grpc-go plans to lower its default limit for headers to 8 KB, so set grpc.MaxHeaderListSize at a
-// service that gets large sets of fences.
+// A stream keeps the fences that it was opened with. The store checks those fences at each write of
+// the stream's handler.
+//
+// A fence is a secret, but it does not authenticate the caller. Use TLS, and authenticate callers
+// as usual. In the main module, [docs/stores.md] lists the limits, and [docs/internals/formats.md]
+// specifies the wire format.
+//
+// Fences are sent in headers, and grpc-go plans to lower its default limit for headers to 8 KB. If
+// callers send many fences in one request, set grpc.MaxHeaderListSize in the service.
 //
 // [docs/internals/formats.md]: https://github.com/fenced-go/fenced/blob/main/docs/internals/formats.md
 // [docs/stores.md]: https://github.com/fenced-go/fenced/blob/main/docs/stores.md

@@ -1,13 +1,7 @@
-// Package locktest helps to test programs that use package fencedlock: a Redis
-// in the test's own process, and faults on the way to it.
+// Package locktest helps you to test programs that use package fencedlock. A [Server] is a Redis
+// that runs in the test's own process. [Faults] makes requests to Redis fail.
 //
-//	test                        holder                 locktest.Server
-//	                            Acquire ─────────────▶ lock, fence 41
-//	Steal ───────────────────────────────────────────▶ lock, fence 42
-//	                            next renewal ────────▶ taken
-//	                            its context ends, *fencedlock.LostError
-//
-// A unit test of a job that loses its lock half way:
+// This unit test runs a job that loses its lock before it writes:
 //
 //	server, store := locktest.Start(t), memstore.New()
 //	locker := server.Locker(t, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
@@ -23,22 +17,31 @@
 //		t.Errorf("got %v, want the store to refuse the job", err)
 //	}
 //
-// The holder notices the loss at its next renewal. To make it notice at once, call Renew on the
-// lock.
+// [Server.Steal] gives the lock to another holder, with a higher fence. The old holder notices the
+// loss at its next renewal. Its context then ends with a *fencedlock.LostError. To make the holder
+// notice the loss at once, call Renew on the lock.
 //
-// To test a hand-over, end a ticket with [Server.Expire], or select the requests of both sides with
-// [Faults.Only] and [Pass].
+// In a hand-over, fencedlock.HandOver turns a lock into a value, the ticket, with which another
+// process takes the lock. You can test two kinds of failure:
+//
+//   - To make a ticket expire, call [Server.Expire] with the ticket's resource.
+//   - To make requests of a hand-over fail, call [Faults.Only] with [Pass], and then set a fault
+//     such as [Faults.FailNext]. The fault then affects only the requests that create, take or
+//     discard a ticket.
 //
 // # What it does not do
 //
-// The server is miniredis, an imitation of Redis. It can show that a program handles a lost lock,
-// but not that the lock itself is correct. It runs under one mutex, so do not measure speed on it.
-// Test sets of more than 2,000 names on a real Redis. TTLs run by the clock of the process.
+// The server is miniredis, an imitation of Redis. It can show that a program handles a lost lock.
+// It cannot show that the lock itself is correct.
+//
+// The server runs all commands under one mutex, so do not measure speed on it. If a test locks more
+// than 2,000 resources in one call, use a real Redis. TTLs expire in real time, by the clock of the
+// process.
 //
 // # Errors
 //
-// The faults of [Faults.FailNext] and [Faults.LoseReply] match [ErrInjected], unless the test
-// passes an error of its own; see [ServerError].
+// The errors that [Faults.FailNext] and [Faults.LoseReply] inject match [ErrInjected], unless the
+// test passes an error of its own. To imitate an error reply of Redis, pass a [ServerError].
 //
 // # Concurrency
 //

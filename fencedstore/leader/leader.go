@@ -1,14 +1,29 @@
-// Package leader gives fences to a leader that was elected elsewhere: by etcd, ZooKeeper or a
-// Kubernetes Lease. It needs no Redis, only a callback that asks the elector.
+// Package leader gives fences to a leader that was elected by another system, such as etcd,
+// ZooKeeper or a Kubernetes Lease. That system is called the elector. This package needs no Redis.
+// It needs only a callback that asks the elector whether this process is still the leader.
 //
-// The leader chooses an ID from its clock, confirms that it still leads, claims the fence at
-// every store, and confirms again. The first confirmation keeps a deposed leader from choosing
-// an ID above its successor's. If a fast clock gives it such an ID anyway, the second confirmation
-// keeps it from working. So safety does not depend on clocks.
+// A leader gets its fence in four steps:
 //
-// Do not use the elector's revisions, zxids or resourceVersion as fence IDs instead. They fall when
-// the elector is restored. They are also far below IDs from a clock, so one Forget makes them stale
-// on every new resource.
+//  1. The leader chooses the fence's ID from its clock.
+//  2. The leader asks the elector to confirm that it is still the leader.
+//  3. The leader claims the fence at every store.
+//  4. The leader asks the elector to confirm again.
+//
+// A former leader must not work with a higher ID than its successor has. Both confirmations prevent
+// that, so safety does not depend on clocks:
+//
+//   - If a former leader chooses its ID later than its successor did, step 2 fails.
+//   - If a leader's clock is ahead, an ID that it chose earlier can still be the higher ID. If that
+//     leader is replaced before it claims, step 4 fails, and the leader does not begin its work.
+//
+// Do not use the elector's own numbers as fence IDs, such as revisions, zxids or a resourceVersion.
+// There are two reasons:
+//
+//   - These numbers go down when the elector is restored from a backup.
+//   - These numbers are far below the IDs that come from a clock. When a store's method Forget
+//     deletes old marks, the store remembers the highest deleted ID. On every resource without a
+//     mark, the store then refuses lower IDs as stale. So after Forget has deleted one ID from a
+//     clock, the elector's numbers are stale on every new resource.
 //
 // [docs/quorum.md] links to a recipe for each elector.
 //

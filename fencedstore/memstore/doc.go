@@ -1,42 +1,47 @@
-// Package memstore keeps fenced values in memory: the reference
-// implementation of [fencedstore.Store], for tests, examples and reading.
+// Package memstore keeps fenced values in memory. It is the reference implementation of
+// [fencedstore.Store]. Use it in tests and examples, or read it to learn how a store works.
 //
-//	holder A, fence 41         mark                     holder B, fence 42
-//	Claim ───────────────────▶ 41
-//	InTx: begin, read a
-//	~ paused ~                 42 ◀──────────────────── Claim returns at once
-//	                                                    InTx: read a, write a
-//	write a, end of fn ──────▶ *StaleError, nothing of it is kept
+// In this example, the store refuses a holder that was paused:
+//
+//  1. Holder A claims fence 41, begins a transaction with [Store.InTx], and reads a key. Then A is
+//     paused.
+//  2. Holder B claims fence 42. The claim returns at once. B reads and writes the same key.
+//  3. A continues and writes the key. A's InTx returns a *fencedstore.StaleError, and the store
+//     keeps no write of that transaction.
 //
 // # Guarantees
 //
-// The store keeps the whole contract, and package storetest runs against it. [Store.InTx] is all or
-// nothing over several keys, and serializable.
+// The store follows every rule of package fencedstore, and passes the tests of package storetest. A
+// transaction of [Store.InTx] is atomic over several keys, and is serializable.
 //
-// A claim does not wait. A transaction collects its writes and takes effect in one step
-// at its end, where the fence is checked again. So after a claim older transactions can
-// no longer commit, and one that is stuck for ever blocks no successor.
+// A claim does not wait for open transactions. A transaction collects its writes in memory. At its
+// end, the transaction checks the fence again and applies all writes in one step. So the
+// transactions of older holders cannot commit after a claim. A transaction that never ends does not
+// block a successor.
 //
 // # Testing a repository
 //
-// The store keeps keys and values, and runs no SQL. To test a job whose repository is on Postgres,
-// put an interface between the job and the repository, and implement it on this package too. To
-// seed data, claim any fence and write with it; keys belong to no resource. To test an unknown
-// outcome, have the repository return an *UnknownOutcomeError after it has written.
+// The store keeps keys and values, and runs no SQL. To test a job whose repository uses Postgres,
+// let the job call the repository through an interface. Then write a second implementation of that
+// interface, which uses this package.
+//
+// To create test data, claim any fence and write with that fence. Any resource name will do,
+// because a key does not belong to a resource. To test an unknown outcome, let the repository
+// write, and then return a *fencedstore.UnknownOutcomeError.
 //
 // # What it does not do
 //
-// It lives in one process and ends with it. It is not made for speed or for
-// many keys: one lock guards everything.
+// The data exists in one process, and is lost when that process ends. The store is not made for
+// speed or for many keys, because all calls share one mutex.
 //
 // # Errors
 //
-// The errors are those of package fencedstore, plus [ErrInvalidKey], [ErrConflict] and [ErrTxDone].
-// A call whose context is done has no effect, and its error matches both ctx.Err and
+// The store returns the errors of package fencedstore, and also [ErrInvalidKey], [ErrConflict] and
+// [ErrTxDone]. A call whose context is done has no effect. Its error matches both ctx.Err and
 // [fencedstore.Cause].
 //
 // # Concurrency
 //
-// A [Store] is safe for concurrent use, and so are several handles on one
-// state. A [Tx] belongs to one goroutine.
+// A [Store] is safe for concurrent use. [Store.Handle] returns a second Store with the same data,
+// and you may use both Stores concurrently. Use a [Tx] from one goroutine only.
 package memstore

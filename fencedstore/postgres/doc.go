@@ -1,5 +1,6 @@
-// Package postgres makes a Postgres database refuse a lock holder that was paused for too long. It
-// needs the schema of package migrations. The samples import it as fencedpg.
+// Package postgres makes a Postgres database refuse a lock holder that was paused for too long. The
+// database needs the schema of package migrations. The samples below import this package as
+// fencedpg.
 //
 // Open the database, make a store, and give the store to the Locker:
 //
@@ -9,27 +10,30 @@
 //	...
 //	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
 //
-// With a pgx pool, the store comes from [New]. Then guard your statements in one of three ways.
+// If you use a pgx pool, make the store with [New]. Then guard your statements in one of the
+// following three ways.
 //
 // # Keep your repository layer
 //
-// A handle from [OpenSQL] guards every call that has the lock's context, also through an ORM:
+// A *sql.DB from [OpenSQL] guards every call that has the lock's context, including the calls of an
+// ORM:
 //
 //	err = locker.Do(ctx, "account/7", nil, func(ctx context.Context, _ fencedstore.Fence) error {
 //		_, err := db.ExecContext(ctx, "UPDATE account SET balance = balance - 10 WHERE id = 7")
 //		return err
 //	})
 //
-// With pgx, a [Repo] does the same in place of the pool:
+// With pgx, give your code a [Repo] in place of the pool. A Repo guards calls in the same way:
 //
 //	repo := &InvoiceRepo{db: store.RepoWith(&fencedpg.RepoOptions{AllowUnfenced: true})}
 //
-// [NewConnector] lists how these wrappers differ from the bare driver.
+// [NewConnector] lists how these two wrappers differ from a driver that is not wrapped.
 //
 // # Lock for one transaction
 //
-// [github.com/fenced-go/fenced/fencedlock.DoTx] takes the locks, begins and commits. It is the
-// fastest way. With a store from New, tx is a pgx.Tx:
+// [github.com/fenced-go/fenced/fencedlock.DoTx] takes the locks, begins a transaction, calls your
+// function, and commits. It is the fastest of the three ways. In this sample, tx is a *sql.Tx. If
+// the store comes from New, tx is a pgx.Tx.
 //
 //	err = fencedlock.DoTx(ctx, locker, store, []string{"account/7"}, nil, func(ctx context.Context, tx *sql.Tx) error {
 //		_, err := tx.ExecContext(ctx, "UPDATE account SET balance = balance - 10 WHERE id = 7")
@@ -38,7 +42,7 @@
 //
 // # Pass the fence yourself
 //
-// On pgx, [Store.InTx] takes the fence as an argument, and guards one transaction:
+// With pgx, [Store.InTx] takes the fence as an argument, and guards one transaction:
 //
 //	return store.InTx(ctx, f, func(tx pgx.Tx) error {
 //		_, err := tx.Exec(ctx, "UPDATE account SET balance = balance - $1 WHERE id = $2", amount, id)
@@ -47,32 +51,49 @@
 //
 // # Claim and guard
 //
-// A holder claims its fence once, before it reads anything; a Locker calls [Store.Claim] for it.
-// The claim raises the resource's mark, and waits for the transactions of older holders or evicts
-// them. The guard is the first statement of each transaction. It checks that the fence is the
-// newest claim, and blocks newer claims until the transaction ends.
+// A holder claims its fence once, before it reads anything. A Locker does this for you by calling
+// [Store.Claim]. The claim raises the resource's mark. If older holders have open transactions, the
+// claim waits for those transactions or evicts them.
 //
-// Once Claim has returned nil, no transaction guarded by an older fence reads or commits. This
-// holds at every isolation level, with or without the lock service, as long as the server keeps its
-// commits: see [docs/guarantees.md]. It does not cover statements without a guard. [Protect] and
-// [ProtectBy] make a table refuse those.
+// The guard is the first statement of each transaction. It checks that the fence is the newest
+// claim, and blocks newer claims until the transaction ends.
 //
-// [Store.InTx] has the rules for nested locks, and [Store.InTxOptions] the rules for isolation
-// levels. They apply to all three ways.
+// Once Claim has returned nil, no transaction that is guarded by an older fence can read or commit.
+// This is true at every isolation level, and even without the lock service. The only condition is
+// that the server does not lose committed data: see [docs/guarantees.md].
+//
+// The guarantee does not cover statements without a guard. [Protect] and [ProtectBy] make a table
+// refuse writes without a guard.
+//
+// The comment of [Store.InTx] has the rules for nested locks. The comment of [Store.InTxOptions]
+// has the rules for isolation levels. These rules apply to all three ways of guarding.
 //
 // # Errors
 //
-// A refused call changes nothing. After [fencedstore.ErrStale] or [fencedstore.ErrFenceReused],
-// stop: another holder has claimed. [fencedstore.ErrNotClaimed] means that the database does not
-// know the fence. After [fencedstore.ErrUnknownOutcome] the work may have been committed, and after
-// a [CallbackError] it was. Every other error means that nothing was committed. See
-// [docs/errors.md], and call [Store.Check] at start-up to find a missing schema or grant.
+//   - [fencedstore.ErrStale] and [fencedstore.ErrFenceReused] mean that another holder has claimed
+//     the resource. The call changed nothing. Stop your work.
+//   - [fencedstore.ErrNotClaimed] means that the database does not know the fence. The call changed
+//     nothing.
+//   - [fencedstore.ErrUnknownOutcome] means that the work may or may not have been committed.
+//   - A [CallbackError] means that the work was committed. After the commit, your callback failed,
+//     or a result could not be read. For example, your function called tx.Commit and then returned
+//     an error. Do not repeat the call.
+//   - Every other error means that nothing was committed.
+//
+// [docs/errors.md] says what to do about each error. Call [Store.Check] at start-up to find a
+// missing schema or grant.
 //
 // # Advanced use
 //
-// Most programs need none of the other ways to guard a write: [Store.Exec], [Store.SendBatch],
-// [Guard], [GuardSQL], their forms for several fences, and the row mode of [RowTable]. [RunOnce]
-// and [Queue] need no lock. [docs/postgres.md] covers the server's set-up, eviction and poolers.
+// There are more ways to guard a write, which most programs do not need:
+//
+//   - [Store.Exec], [Store.SendBatch], [Guard] and [GuardSQL] take one fence as an argument. There
+//     are also variants that take several fences.
+//   - [RowTable] treats each row of a table as a resource, and keeps the mark in that row. This is
+//     called row mode.
+//
+// [RunOnce] and [Queue] need no lock. [docs/postgres.md] covers the server's set-up, eviction and
+// connection poolers.
 //
 // [docs/errors.md]: https://github.com/fenced-go/fenced/blob/main/docs/errors.md
 // [docs/guarantees.md]: https://github.com/fenced-go/fenced/blob/main/docs/guarantees.md

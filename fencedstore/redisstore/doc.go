@@ -1,53 +1,74 @@
-// Package redisstore fences data that is kept in Redis. One script checks the fences and runs the
-// commands, in one round trip, on a single server, Sentinel or Cluster.
+// Package redisstore fences data that is kept in Redis. One Lua script checks the fences and runs
+// your commands, in one round trip. The store works with a single server, with Sentinel and with a
+// Cluster.
 //
-// Its guarantee is weaker than that of the other stores. Redis replicates asynchronously, so a
-// failover, or a restart without appendfsync always, can lose a claim together with the writes
-// after it. The previous holder can then write again until the next claim.
+// This store gives a weaker guarantee than the other stores, because Redis can lose a claim,
+// together with the writes that followed the claim. That can happen in a failover, because Redis
+// replicates asynchronously. It can also happen in a restart, unless Redis has the setting
+// "appendfsync always". The previous holder can then write again until the next claim.
 //
-// [docs/stores.md] shows its use, and [docs/internals/formats.md] has the key layout.
+// [docs/stores.md] shows how to use the store. [docs/internals/formats.md] has the layout of its
+// keys.
 //
 // # Differences from TxPipelined
 //
-// [Store.Pipelined] gives the same results and the same data as go-redis's TxPipelined, except:
+// [Store.Pipelined] gives the same results and writes the same data as TxPipelined of go-redis,
+// with these exceptions:
 //
-//   - A command that fails while it runs, as with WRONGTYPE, stops the rest. With
-//     Options.ContinueOnError the rest runs, as in MULTI.
-//   - redis.Nil is an error of its own command only.
-//   - A command with too few words, such as SAdd of an empty slice, is an ErrInvalidArgument in
-//     place of EXECABORT. Nothing runs.
-//   - A command that the server denies or does not know is a plain error, and nothing runs. On
-//     Redis 6.2 it fails in its turn.
-//   - A full server still runs a list made only of writes that need no memory, such as DEL, LPOP
-//     and XACK.
-//   - Do returns RESP2 values, so a score is a string.
-//   - Some commands are limited to [MaxArgs] words.
-//   - Blocking commands, scripts, SORT, commands of modules, and BITFIELD beyond 53 bits are an
-//     ErrInvalidArgument.
+//   - If a command fails while it runs, for example with WRONGTYPE, the later commands do not run.
+//     With Options.ContinueOnError, the later commands run, as they do in MULTI.
+//   - If a command returns redis.Nil, only that command has the error. Pipelined does not return
+//     redis.Nil.
+//   - If a command has too few arguments, such as SAdd with an empty slice, the call fails with
+//     ErrInvalidArgument in place of EXECABORT. No command runs.
+//   - If the server denies a command or does not know it, the call fails with an ordinary error,
+//     and no command runs. Redis 6.2 cannot check this in advance, so there the earlier commands
+//     run before the bad command fails.
+//   - A server that has reached maxmemory still runs the commands, if all of them are writes that
+//     need no memory, such as DEL, LPOP and XACK.
+//   - The method Do of the redis.Pipeliner returns RESP2 values. For example, the score of a sorted
+//     set is a string.
+//   - Some commands are limited to [MaxArgs] words. The command's name and each argument count as
+//     one word.
+//   - The call fails with ErrInvalidArgument if it has a blocking command, a script, SORT, a
+//     command of a module, or a BITFIELD of more than 53 bits.
 //
 // # Cluster
 //
-// Keys must have the hash tag that the resource's name would have as a key. All fences that guard
-// one call need the same tag too, as {bank}/a and {bank}/b have. Otherwise the call is an
-// ErrInvalidArgument. A fence that may be skipped (see [Store.Pipelined]) can have another tag, and
-// then costs one more round trip.
+// In a Cluster, the keys and the resource's name must have the same hash tag. The hash tag is the
+// text in braces, or the whole name if the name has no braces. For example, the resources bank and
+// {bank}/a can both write the key {bank}:total. If several fences guard one call, all their
+// resources need the same hash tag, as {bank}/a and {bank}/b have. A call that breaks these rules
+// fails with ErrInvalidArgument.
 //
-// While a slot migrates, its writes and the first claim of a resource can fail with TRYAGAIN, and
-// [Store.Forget] can leave its marks for a later call.
+// There is one exception. The context may carry the fence of another lock that does not have this
+// store in its Stores (see [Store.Pipelined]). The resource of that fence may have another hash
+// tag. The call then needs one more round trip.
 //
-// A server has one floor of forgotten marks, and a Cluster has up to one for each slot. So floors
-// do not carry over if the keys are copied from one kind to the other.
+// While the Cluster moves a hash slot to another node, writes to that hash slot can fail with
+// TRYAGAIN. The first claim of a resource can fail in the same way. [Store.Forget] may skip the
+// marks in that hash slot, and a later call of Forget deletes them.
+//
+// When Forget deletes marks, it stores the highest deleted fence, called the floor. The floor keeps
+// old holders from claiming a resource whose mark was deleted. A single server has one floor, but a
+// Cluster has a separate floor for each hash slot. So the floors stop working if you copy the keys
+// from a single server to a Cluster, or the other way round. End all old holders before you use
+// such a copy.
 //
 // # Rights and clients
 //
-// An ACL user needs EVAL, EVALSHA, GET, SET, TIME, HGET, HMGET, HSET, HKEYS and HDEL, and the keys
-// fencedstore:*. Forget also needs SCAN, HSETNX and DEL. [Store.Check] needs INFO, and uses CONFIG
-// GET if it may.
+// An ACL user needs access to the keys fencedstore:*, and needs these commands:
 //
-// Without the right to SET, and while a slot migrates, long replies do not expire after
-// Options.ReceiptTTL. They stay in the mark's hash until the caller's next write or the next claim.
+//   - Claims and writes need EVAL, EVALSHA, GET, SET, TIME, HGET, HMGET, HSET, HKEYS and HDEL.
+//   - Forget also needs SCAN, HSETNX and DEL.
+//   - [Store.Check] needs INFO. It also uses CONFIG GET if that command is allowed.
 //
-// Ring clients are refused, and go-redis hooks that rewrite keys are not supported.
+// The store saves the replies of each call in Redis, so that a retry by go-redis does not run the
+// commands twice. Long replies normally expire after Options.ReceiptTTL. They do not expire if the
+// user may not run SET, or if the hash slot is being moved. The replies then stay in the Redis hash
+// that has the mark, until the caller's next write or the next claim.
+//
+// The store refuses a redis.Ring client. It does not support go-redis hooks that rewrite keys.
 //
 // [docs/internals/formats.md]: https://github.com/fenced-go/fenced/blob/main/docs/internals/formats.md
 // [docs/stores.md]: https://github.com/fenced-go/fenced/blob/main/docs/stores.md

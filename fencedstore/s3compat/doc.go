@@ -1,4 +1,4 @@
-// Package s3compat fences objects on any S3-compatible store.
+// Package s3compat fences objects in any S3-compatible service, called the provider below.
 //
 // Open a [Store] once, add it to the lock's Stores, and write with the holder's fence:
 //
@@ -6,102 +6,149 @@
 //	...
 //	err = store.Publish(ctx, f, "charts/index.yaml", body, nil)
 //
-// There are two ways to write. [Store.Publish] writes an ordinary object under its own key, which
-// any S3 client can read. [Store.Put] and [Store.Update] write values in a private layout, where
-// several keys can change in one step; those values are read through this package.
+// There are two ways to write:
 //
-// Each resource has one register: an object with the fence and a random write ID in its bytes. The
-// register is changed only by small conditional PUTs, and is never deleted. A fence ID in each
-// object's metadata would not be enough. An ETag is a hash of the bytes, so a stale If-Match still
-// passes after a newer holder has written equal bytes or changed only the metadata.
+//   - [Store.Publish] writes an ordinary object under the key that you give. Any S3 client can read
+//     the object.
+//   - [Store.Put] and [Store.Update] write values in a private layout, which you read through this
+//     package. In the private layout, several keys can change in one step.
 //
-// Publish commits a multipart upload in the register before it completes the upload, and a claim
-// finishes every upload that it finds there. In the private layout, small values live in the
-// register itself. Larger ones are uploaded to names that are used once, and become visible when
-// the register refers to them. [docs/s3.md] is the manual, and [docs/internals/s3-layout.md] describes
-// all that is stored.
+// For each resource, the Store keeps one object called the register. The register's content
+// includes the mark and a random ID of the latest write. The Store changes the register only with
+// small conditional PUTs, and never deletes the register. Each such change is called a commit.
+//
+// A fence ID in the metadata of each object would not be enough, because an ETag is a hash of the
+// content only. Suppose that a newer holder writes the same bytes again, or changes only the
+// metadata. The ETag then stays the same, so the If-Match of a stale holder still passes.
+//
+// Publish works in three steps:
+//
+//  1. It uploads the object in parts, as a multipart upload.
+//  2. It records the upload in the register. This commit checks the fence.
+//  3. It asks the provider to join the parts (CompleteMultipartUpload).
+//
+// If a holder stops after step 2, the next claim finds the upload in the register, and does step 3.
+//
+// In the private layout, small values are stored inside the register. A larger value is uploaded as
+// an object whose name is never used again. The value becomes visible when a commit makes the
+// register refer to that object.
+//
+// [docs/s3.md] is the manual. [docs/internals/s3-layout.md] describes everything that is stored in
+// the bucket.
 //
 // # Guarantees
 //
-// When Claim has returned nil, no commit of an older fence succeeds any more, and
-// what is read from then on stays until the holder itself changes it. A refused
-// call changes nothing that anybody can see. A [Store.Update] of several keys is
-// one step. This needs three things of a store, and [Open] tests them: PUT with
-// If-None-Match: *, PUT with If-Match, and reads that show what was written.
+// When Claim has returned nil, no commit with an older fence can succeed. From then on, only this
+// holder or a newer holder can change the data. [Store.Publish] describes the one exception. A
+// refused call changes nothing that anybody can see. A [Store.Update] of several keys is atomic.
 //
-// A lost reply is not mistaken for a refusal. The Store turns off the SDK's retries, because the
-// retry of a conditional write would be refused by the write's own effect. Instead it resends the
-// same request until the register's ETag has changed, after which no copy of the request can
-// succeed. The register lists its last 65 write IDs, which tell whether a copy did. The upload of a
-// value that fits one request is resent under a new name.
+// These guarantees need three features of the provider, which [Open] tests:
+//
+//   - PUT with If-None-Match: *
+//   - PUT with If-Match
+//   - reads that return the latest write
+//
+// The Store does not mistake a lost reply for a refusal. The SDK's retries would make that mistake:
+// if a conditional PUT succeeds and its reply is lost, the retry fails its condition. So the Store
+// turns the SDK's retries off, and resends the PUT itself until the register's ETag has changed.
+// After that change, no copy of the PUT can succeed. The register lists the IDs of its last 65
+// writes, so the Store can see whether one of the copies has succeeded.
+//
+// Uploads of values in the private layout are retried differently. If a value fits into one
+// request, each retry uploads the value under a new object name. So a late copy cannot replace the
+// object.
 //
 // # What it does not do
 //
-// It protects only against writers that use this package. Restrict the credentials
-// of holders so that they cannot bypass it: on AWS a bucket policy can demand
-// s3:if-match or s3:if-none-match for the registers, see [docs/s3.md].
+// The Store fences only writers that use this package. Restrict the credentials of holders so that
+// they cannot bypass the Store. On AWS, a bucket policy can demand s3:if-match or s3:if-none-match
+// for the registers: see [docs/s3.md].
 //
-// A call guards only the fence that it is given, and not the other fences of its context. Under
-// DoMany or nested locks, the loss of another lock does not make S3 refuse the write.
+// A call checks only the fence that you pass as its argument. It ignores the other fences in its
+// context. So if you hold several locks, through DoMany or nesting, and lose one of the other
+// locks, the write still succeeds.
 //
-// There is no Forget: a resource's register stays when its keys are deleted. Customer-provided
-// encryption keys (SSE-C) are not supported.
+// This package has no Forget method. A resource's register stays in the bucket even after all its
+// keys are deleted. Customer-provided encryption keys (SSE-C) are not supported.
 //
-// A write is atomic within one resource only. Commits to a resource run one after another, and
-// concurrent calls of one Store share them. Beyond some hundred keys the entries move to a tree of
-// immutable pages, which a Store caches. A page that a commit replaces is garbage until a GC. A resource
-// is tested with 100,000 keys; List, Clear and GC take time in proportion to the keys.
+// A write is atomic within one resource only. The commits of one resource run one after another. A
+// Store combines concurrent calls for the same resource into one commit.
 //
-// If the bucket loses a register, or an older register is restored, the fence is lost with it. A
-// Store that has seen the newer register returns [ErrRegisterGone]. A new process cannot detect the
-// loss when it claims, nor can a Store that has seen 65,536 other registers since. [Store.GC] then
-// keeps the values that the register has forgotten, and [Store.Repair] finds them.
+// If a resource has more than a few hundred keys, its index of keys moves from the register to a
+// tree of immutable objects, called pages. A Store caches the pages. When a commit replaces a page,
+// the old page stays in the bucket until [Store.GC] deletes it. The tests cover a resource with
+// 100,000 keys. List, Clear and GC take time in proportion to the number of keys.
 //
-// A provider whose conditional writes are atomic only most of the time, or only on one front end,
-// can pass the tests of Open. Run package storetest against yours.
+// If the bucket loses a register, or an older register is restored, the resource's mark is lost
+// too. A Store that remembers the newer register then returns [ErrRegisterGone]. A Store remembers
+// a register until it has seen 65,536 other registers. Any other Store, such as the Store of a new
+// process, cannot detect the loss when it claims. After such a loss, the bucket can have values
+// that the register no longer lists. GC does not delete those values. Call [Store.Repair] to find
+// them.
 //
-// A value is compared with its checksum only if it is inline, or is read from start to end. A range
-// is checked by position and size. If the value's ETag has changed and it has at most 64 MiB, the
-// first ranged read checks the whole value. Every write carries a digest, so that the store refuses
-// one that was damaged.
+// Open cannot detect every faulty provider. A provider can pass the tests of Open although its
+// conditional writes are atomic only most of the time, or only within one of its servers. So run
+// package storetest against your provider.
+//
+// Checksums protect the data as follows:
+//
+//   - Every write carries a checksum, so the provider refuses data that was damaged on the way.
+//   - A read verifies the value's checksum if the value is stored inside the register, or if you
+//     read the value from start to end.
+//   - If you read a range of any other value, the Store normally checks only the position and the
+//     size of the range.
+//   - If the ETag of a value has changed, and the value has at most 64 MiB, the first read of a
+//     range verifies the whole value.
 //
 // # Errors
 //
-// Every error that is not about an argument is an *[Error], which names the bucket, key and fence.
-// It wraps an error of package fencedstore, of this package or of the SDK.
+// Except for errors about an invalid argument, every error is an *[Error], which names the bucket,
+// the key and the fence. An Error wraps an error of package fencedstore, of this package or of the
+// SDK.
 //
-// After a [fencedstore.ErrUnknownOutcome], the write may have taken effect, or may still do so
-// until the next claim or commit by any holder. Its uploaded data stays. Any other error means that
-// nothing was changed. That includes the refusals [fencedstore.ErrStale],
+// After a [fencedstore.ErrUnknownOutcome], the write may have taken effect. The write may also take
+// effect later, until any holder makes the next claim or commit. The data that the call has
+// uploaded stays in the bucket.
+//
+// Any other error means that nothing was changed. This includes [fencedstore.ErrStale],
 // [fencedstore.ErrFenceReused] and [fencedstore.ErrNotClaimed].
 //
-// Throttling, 5xx answers and lost connections are retried until the context ends, and each request
-// for at most Options.SettleTimeout. After ExpiredToken, the client's credentials are fetched again.
-// A silent upload is given up only slowly (see Options.AttemptTimeout), so give large writes a
-// deadline. A download that is cut, or silent for AttemptTimeout, goes on where it stopped.
+// The Store handles failures of the provider as follows:
 //
-// An object counts as absent only if the store answers NoSuchKey. A 404 without
-// that code is taken for a proxy's: the request is repeated, and if the 404
-// remains it is returned as an ordinary error. If the credentials fail before anything is sent, the
-// error is an ordinary one too.
+//   - After throttling, a 5xx answer or a lost connection, the Store retries the request. The
+//     retries of one request stop after Options.SettleTimeout, or earlier if the context ends.
+//   - After ExpiredToken, the Store fetches the client's credentials again.
+//   - If an upload gets no answer, the Store waits a long time before it gives up (see
+//     Options.AttemptTimeout). So use a context with a deadline for large writes.
+//   - If a download breaks, or gets no data for AttemptTimeout, the Store resumes the download
+//     where it stopped.
+//   - An object counts as absent only if the provider answers with the code NoSuchKey. A 404
+//     without that code may come from a proxy, so the Store repeats the request. If the answer is
+//     still 404, the Store returns an ordinary error, which does not say that the object is absent.
+//   - If the client cannot get credentials before anything is sent, the Store returns an ordinary
+//     error, and not ErrUnknownOutcome.
 //
 // # Stores
 //
-// [Open] tests what each endpoint and bucket support, and decides nothing by the vendor's name.
-// A bucket policy that demands a condition on every write works, if it exempts the parts of uploads
-// by s3:ObjectCreationOperation. Object Lock works too.
+// [Open] tests what each endpoint and bucket support. It decides nothing by the provider's name.
 //
-// Versioned buckets work, but not on Ceph 16; expire old versions of registers by a lifecycle rule,
-// and never the current one. On a store with eventual reads across regions, ask for strong ones in
-// the client's options.
+//   - A bucket policy may demand a condition on every write. The policy must then use
+//     s3:ObjectCreationOperation to exempt the parts of multipart uploads.
+//   - Buckets with Object Lock work.
+//   - Versioned buckets work, except on Ceph 16. Use a lifecycle rule to expire the old versions of
+//     registers. Never let the current version of a register expire.
+//   - Some providers have eventually consistent reads across regions. With such a provider, ask for
+//     strongly consistent reads in the client's options.
 //
 // # Concurrency
 //
-// A [Store] is safe for concurrent use by goroutines, and any number of Stores in
-// any number of processes may use one bucket. Writers of one tenure do not lose
-// each other's changes: a commit that loses a race is applied again, on top of the winner's. If two
-// of them put the same key, one of the two values remains. If two Stores publish the same key at
-// once, one call may fail with [ErrContended].
+// A [Store] is safe for concurrent use. Any number of Stores in any number of processes may use one
+// bucket.
+//
+// Writers that use the same fence do not lose each other's changes. If two commits race, the Store
+// applies the losing commit again, after the winning commit. If two writers put the same key, one
+// of the two values remains. If two Stores publish the same key at once, one call may fail with
+// [ErrContended].
 //
 // [docs/internals/s3-layout.md]: https://github.com/fenced-go/fenced/blob/main/docs/internals/s3-layout.md
 // [docs/s3.md]: https://github.com/fenced-go/fenced/blob/main/docs/s3.md

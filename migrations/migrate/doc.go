@@ -1,39 +1,49 @@
-// Package migrate brings the schema of package migrations into a database, with
-// goose, from any number of processes at once. Call [Up] where your other migrations
-// run, with their role: the service's should not own the schema.
+// Package migrate applies the migrations of package migrations to a Postgres database, with goose.
+// Any number of processes may do so at once.
 //
-//	pod A            database                          pod B
-//	Up ────────────▶ version 0: something to do
-//	                 version 0: something to do ◀───── Up
-//	BEGIN; lock ───▶ A's, until COMMIT
-//	                 busy, ask again in 1 s ◀───────── BEGIN; lock
-//	step 1; COMMIT ▶ version 1
-//	                 version 1: nothing to do ◀─────── step 1?
+// Call [Up] where your other migrations run, and use the same database role as for those
+// migrations. That role will own the schema. Do not use your service's role, because the service
+// should not own the schema.
+//
+// If two processes, A and B, call Up at once, this happens:
+//
+//  1. Both processes see that a migration is missing.
+//  2. A begins a transaction, and takes the migration lock.
+//  3. B finds that the lock is taken, and tries again after a second.
+//  4. A applies the migration and commits, which frees the lock.
+//  5. B sees that the migration is already applied, and skips it.
 //
 // # Guarantees
 //
-// Each step runs once, in a transaction of its own together with the record of
-// it. When there is nothing to do, Up takes no lock and waits for nobody. It leaves a newer schema
-// alone, so an older release can restart while a newer release migrates.
+// Each migration runs once, in a transaction of its own. The same transaction records that the
+// migration has run. If no migration is missing, Up takes no lock and waits for nobody. Up does not
+// change a schema that is newer than its own migrations. So an older release of your program can
+// restart while a newer release migrates.
 //
-// The lock is an advisory lock (key [LockID]) of the step's transaction, taken by its
-// first statement. Waiting for it holds no transaction open. The server frees it when the
-// transaction or its connection ends: a migrator that was killed blocks others only until
-// the statement that it was running has ended. If a migrator is paused between two
-// statements, the server ends its transaction after a minute, or after the session's own
-// idle_in_transaction_session_timeout. Up waits for another migrator until LockTimeout has passed
-// or the context ends. The files of migrations.FS do not take the lock, so another tool that runs
-// them needs a lock of its own.
+// The migration lock is an advisory lock with the key [LockID]. The first statement of each
+// migration's transaction takes the lock. The server frees the lock when the transaction or its
+// connection ends.
+//
+//   - A process that waits for the lock keeps no transaction open. It waits until [LockTimeout] has
+//     passed or its context ends.
+//   - If a process is killed while it has the lock, other processes wait only until its current
+//     statement has ended.
+//   - If a process is paused between two statements, the server ends its transaction after a
+//     minute. If the session sets idle_in_transaction_session_timeout, that timeout applies
+//     instead.
+//
+// The SQL files in migrations.FS do not take the lock. If you run those files with another tool,
+// that tool needs a lock of its own.
 //
 // # Poolers
 //
 // Up keeps no state in the session, so it works behind a pooler in transaction mode, such as
-// PgBouncer. The driver must not rely on prepared statements that the pooler does not support. For
-// pgx, put default_query_exec_mode=exec into the URL.
+// PgBouncer. If the pooler does not support prepared statements, the driver must not rely on them.
+// For pgx, put default_query_exec_mode=exec into the URL.
 //
 // # Rights
 //
-// The role needs CREATE on the database for the first migration and owns the
-// schema afterwards. [Up] refuses a schema that belongs to another role, since somebody
-// could have prepared it. For the rights of the application see package migrations.
+// For the first migration, the role needs CREATE on the database. Afterwards, the role owns the
+// schema. [Up] refuses a schema that belongs to another role, because somebody could have tampered
+// with that schema. Package migrations lists the rights that your application needs.
 package migrate

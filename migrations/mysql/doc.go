@@ -1,25 +1,32 @@
-// Package mysql holds the SQL that package fencedstore/mysql needs in a MySQL or MariaDB database:
-// the tables fenced_marks and fenced_state. It imports nothing but the standard library.
+// Package mysql has the SQL that package fencedstore/mysql needs in a MySQL or MariaDB database.
+// The SQL creates the tables fenced_marks and fenced_state. This package imports only the standard
+// library.
 //
-// Package migrations/mysql/migrate applies it with goose, safely from many processes at once.
-// Other tools take it from [FS], [UpFS], [UpSQL] or [SQLMigrateScript]. MySQL cannot roll DDL back,
-// so every statement may be run again, and the last one of each migration records its version in
-// fenced_state. All ways give the same tables, and each can continue where another stopped.
+// Package migrations/mysql/migrate applies the migrations with goose. Many processes may call that
+// package at once. For other tools, get the SQL from [FS], [UpFS], [UpSQL] or [SQLMigrateScript].
+// All ways give the same tables, and each way can continue where another way stopped.
 //
-// With the mysql or mariadb client, in the folder of these files:
+// MySQL cannot roll DDL back, so a migration can stop halfway. For that reason, every statement is
+// safe to run again. The last statement of each migration records the migration's version in
+// fenced_state.
+//
+// With the mysql or mariadb client, run this command in the folder of the SQL files:
 //
 //	cat *.sql | mysql shop
 //
-// With the goose command, which needs parseTime, and a version table apart from the application's:
+// With the goose command, set parseTime, and use a different version table than your application
+// uses:
 //
 //	goose -table fenced_goose_version mysql 'user:password@tcp(host)/shop?parseTime=true' up
 //
-// With golang-migrate, pass [UpFS] to its source iofs, and add x-migrations-table=fenced_migrations
-// to the URL. A handle that you open for it yourself needs multiStatements=true.
+// With golang-migrate, use the source iofs.New with [UpFS], and add
+// x-migrations-table=fenced_migrations to the URL. If you open the *sql.DB for golang-migrate
+// yourself, put multiStatements=true into the DSN.
 //
 // # Rights
 //
-// The account that migrates needs CREATE, SELECT, INSERT and UPDATE on both tables. A service needs:
+// The account that runs the migrations needs CREATE, SELECT, INSERT and UPDATE on both tables. A
+// service needs these rights:
 //
 //	GRANT SELECT, INSERT, UPDATE ON shop.fenced_marks TO service;
 //	GRANT SELECT, UPDATE ON shop.fenced_state TO service;
@@ -27,6 +34,7 @@
 //
 // # Going down
 //
-// The files have no Down parts, because the mysql client would run them too. To uninstall, stop all
-// holders and drop both tables. That deletes every high-water mark, and lets older holders in again.
+// The files have no Down parts that undo a migration, because the mysql client would run those
+// parts too. To uninstall, stop all holders and then drop both tables. Dropping the tables deletes
+// every mark, so older holders could claim and write again.
 package mysql

@@ -4,13 +4,15 @@
 //		return err
 //	}
 //
-// The version table is fenced_state, which the migrations write themselves. So it is right whichever
-// tool has applied them, and the application's goose_db_version and Go migrations stay untouched.
+// The migrations record their own version in the table fenced_state. So the version is correct
+// whichever tool has applied the migrations. [Up] does not touch your application's
+// goose_db_version table, and does not run your application's Go migrations.
 //
-// db is a handle of github.com/go-sql-driver/mysql, with or without parseTime. It may be limited to
-// one connection. It may be a handle of mysql.OpenSQL, also a Strict one. The fences of a context
-// are ignored, because DDL cannot be guarded. A nil ctx or db, or a DSN without a database, is an
-// [fencedstore.ErrInvalidArgument].
+// db must use the driver github.com/go-sql-driver/mysql, with or without parseTime. db may be
+// limited to one connection. db may also come from mysql.OpenSQL, even with the option Strict.
+//
+// Up ignores the fences in ctx, because DDL cannot be guarded. Up returns
+// [fencedstore.ErrInvalidArgument] if ctx or db is nil, or if the DSN names no database.
 package migrate
 
 import (
