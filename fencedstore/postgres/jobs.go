@@ -36,6 +36,7 @@ var ErrInProgress = pgerr.ErrInProgress
 // fencedstore.once, [ErrRights] that the role may not use it.
 //
 // If fn takes a lock, pass a [Repo] as db: a bare pool or connection cannot guard the transaction.
+// Unless ctx already has a fence, that Repo needs [RepoOptions].AllowUnfenced.
 //
 // It takes two round trips besides those of fn. A committed key stays until the schema's function
 // forget_once deletes it.
@@ -166,6 +167,7 @@ var ErrJobDone = pgerr.ErrJobDone
 // whose Attempt is below 1 was never taken, and is a [fencedstore.ErrInvalidArgument].
 //
 // If fn takes a lock, pass a [Repo] to [NewQueue]: a bare pool cannot guard the transaction.
+// Unless ctx already has a fence, that Repo needs [RepoOptions].AllowUnfenced.
 func (q *Queue) Finish(ctx context.Context, j Job, fn func(tx pgx.Tx) error) error {
 	return q.queue.Finish(ctx, jobs.Job(j), fn)
 }
