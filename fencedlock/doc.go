@@ -23,8 +23,9 @@
 //
 // # Guarantees
 //
-// At most one holder believes that it has a resource. This is true as long as Redis keeps its data,
-// and the clock of Redis is not set ahead.
+// For each resource, at most one holder has a valid lease at any time. This is true as long as
+// Redis keeps its data, and the clock of Redis is not set ahead. But a holder whose lease has ended
+// may still be running its function, so the store must check each write.
 //
 // A holder measures its own lease. The lease starts just before the holder sends the command that
 // acquires or renews the lock. For safety, the holder shortens the lease by 1 % of the TTL plus 2
@@ -47,8 +48,9 @@
 //
 //   - A lock expires at the end of its lease. So a holder that is killed blocks others for one TTL.
 //   - A queue of waiters expires 30 seconds after the last request of a waiter.
-//   - A counter expires when Options.CounterTTL has passed since the last acquisition. If the
-//     counter is ahead of the clock, the difference is added to that time.
+//   - A counter expires when [Options.CounterTTL] has passed since the last acquisition. If the
+//     last fence ID was ahead of the clock, for example by an hour, the counter expires an hour
+//     later.
 //
 // # Waiting
 //
@@ -73,9 +75,10 @@
 // TryAcquire never joins the queue, and never gets the lock ahead of a waiter. If a free resource
 // has waiters, the first waiter gets the lock.
 //
-// The waiters of one Locker share one place in the queue. The place stays when one of these waiters
-// gives up. They pass the lock to each other in memory, for up to eight turns in a row. Each turn
-// has its own fence.
+// The waiters of one Locker share one place in the queue. If one of these waiters gives up, the
+// others keep the place. When the Locker gets the lock, up to eight of its waiters hold the lock
+// one after another, each with its own fence. The Locker then returns the lock to Redis, so that
+// the next process in the queue gets its turn.
 //
 // # Outages
 //
@@ -106,8 +109,13 @@
 //     accepted 41.
 //
 // A node that has restarted may have forgotten the fences that it accepted. So the node grants no
-// lock until it has been up for the TTL plus two seconds. That delay is at least three seconds.
-// [Options.NodesPersist] and [Options.Lossy] remove this delay.
+// lock until it has been up for the TTL plus two seconds. That delay is at least three seconds. To
+// remove the delay, set one of these two options:
+//
+//   - Set [Options.NodesPersist] if every node writes each change to disk at once (appendfsync
+//     always).
+//   - Set [Options.Lossy] to the number of nodes that may restart empty. Each lock then needs more
+//     nodes: with Lossy set to 1, four of five nodes must grant the lock.
 //
 // In a quorum, waiters get the lock in the order in which they began to wait. Each waiter reads
 // that time from its own clock. [Locker.Inspect] shows the state of a lock on each node.
@@ -144,13 +152,18 @@
 // Lockers the same stores. [Locker.ForceRelease] makes a ticket invalid.
 //
 // The callbacks in [Hooks] see a hand-over as a release, and see the taking of a ticket as an
-// acquisition. If the receiver's function fails, DoTicket gives the lock back to the ticket, so
-// that the job can be retried. The callbacks see that step as a release too.
+// acquisition. If the receiver's function fails, DoTicket makes the ticket valid again, and the
+// resource stays locked. So you can retry the job with the same ticket. The callbacks see that step
+// as a release too.
 //
-// In a failover, Redis can lose a ticket. Redis can also forget that a receiver has taken a ticket,
-// so that a second receiver can take the same ticket. The stores then refuse one of the two
-// receivers. [Options.Durability] makes both failures rarer. [NewQuorum] lists the limits of
-// tickets in a quorum.
+// A failover of Redis can cause two problems:
+//
+//   - Redis loses a ticket.
+//   - Redis forgets that a receiver has taken a ticket, so a second receiver can take the same
+//     ticket. The stores then refuse one of the two receivers.
+//
+// To make these problems rarer, set [Options.Durability], which waits until a lock has reached
+// Redis's replicas or disk. The comment of [NewQuorum] lists the limits of tickets in a quorum.
 //
 // # Moving from another library
 //
@@ -184,8 +197,9 @@
 //   - :forced tells the old holder that its lock was released by force.
 //   - :passed has the newest fence that was handed over. Only the nodes of a quorum have this key.
 //
-// Each node of a quorum also has the key <prefix>quorums, which lists the quorums that use the
-// node.
+// Each node of a quorum also has the key <prefix>quorums, in which Lockers record their lists of
+// nodes. Lockers with different lists do not exclude each other. [Locker.Check] reads the key to
+// warn you of that mistake.
 //
 // A Locker with waiters subscribes to the channel <prefix>wake:<id>. In a Cluster of Redis 7 or
 // newer, the channel is <prefix>{<resource>}:wake:<id>. [docs/redis.md] lists the ACL rights that a

@@ -37,17 +37,19 @@
 // # Rights
 //
 // The role that runs the migrations owns the schema. The migrations revoke the rights that ALTER
-// DEFAULT PRIVILEGES would grant. PUBLIC may execute only the function fencedstore.forget_scratch.
-// That function refuses a caller that has no right to claim.
+// DEFAULT PRIVILEGES would grant. PUBLIC may execute only one function, fencedstore.forget_scratch,
+// with which "fenced rehearse" deletes its own test marks. You need not revoke that grant, because
+// the function checks that its caller has the right to claim.
 //
 // Other roles need no right on the schema's tables. They need USAGE on the schema, and EXECUTE on
 // some functions. The command "fenced grants ROLE" prints the GRANT statements for the usual kinds
 // of role. This list gives the functions for each feature:
 //
 //   - claims and guards: version, claim, guard, guard_many, holders
-//   - several claims in one commit, and eviction (both are optional): claim_many, take_over,
-//     evict_older, terminate
-//   - RunOnce and Once: once
+//   - several claims in one commit (optional): claim_many
+//   - automatic eviction (optional; without these grants, a claim waits for the old holder's
+//     transaction): take_over, evict_older, terminate
+//   - work that must commit only once, with postgres.RunOnce or postgres.Once: the function once
 //   - guards in SQL that get the fence as text: enter, guard
 //   - writes in row mode, where each row has its own mark (see postgres.RowTable): row_guard
 //   - Inspect, and the commands "fenced status", "fenced list" and "fenced evict": marks
@@ -59,10 +61,18 @@
 // Three migrations grant their new functions to existing roles:
 //
 //   - Migration 5 grants its functions to the roles that may call claim at that time.
-//   - Migration 6 grants marks to the roles that may call holders.
+//   - Migration 6 grants fencedstore.marks to the roles that may call fencedstore.holders.
 //   - Migration 7 grants protect_by_except_inserts to the roles that may call protect_by.
 //
-// The function fencedstore.evict works only if the schema's owner is a member of pg_signal_backend.
+// With the grants above, a claim can evict the sessions of its own role. If several roles take
+// locks, a claim must also be able to evict the sessions of the other roles. For that, a superuser
+// must run this statement, with the name of the schema's owner:
+//
+//	GRANT pg_signal_backend TO schema_owner;
+//
+// The command "fenced evict" and the function fencedstore.evict always act as the schema's owner.
+// So they need this grant even if only one role takes locks, unless the owner has that role's
+// rights.
 //
 // # Protecting tables in a migration
 //
@@ -79,12 +89,17 @@
 // You may call each function again, and the new call replaces the earlier settings. Each call waits
 // for the transactions that use the table, and blocks new transactions while it waits. The call
 // gives up after 5 seconds, or after lock_timeout if that is shorter. The argument p_wait_ms
-// changes the 5 seconds. In resource names and prefixes, write every backslash twice.
+// changes the 5 seconds.
+//
+// If a resource name or a prefix has a backslash, write the backslash twice in these SQL calls,
+// because fenced stores names in that escaped form. For example, the resource a\b is 'a\\b' in SQL.
+// Do not escape the names that you pass to fenced's Go functions.
 //
 // # Going down
 //
-// To undo a migration, run its Down part in a transaction that runs no Up part, as "goose down"
-// does. Otherwise the Down part does nothing.
+// To undo a migration, use "goose down". Or run only the Down part of the migration's file, inside
+// a transaction. The Down part does nothing outside a transaction, or after an Up part in the same
+// transaction. So it is safe to run a whole file with psql.
 //
 // The Down part of the first migration drops the table of marks. Older holders could then claim and
 // write again, so stop all holders first. The other Down parts have these effects:

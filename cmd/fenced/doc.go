@@ -86,13 +86,16 @@
 // job-supervisor first sends TERM. It sends KILL after the time that --kill-after sets, 5 s by
 // default. If the lease ends sooner, job-supervisor sends KILL just before the lease ends.
 //
-// When fenced cannot renew the lease, the job gets TERM about 5 s before the lease ends. That time
-// is the value of --kill-after, but at most a quarter of the TTL.
+// If fenced cannot renew the lease, job-supervisor sends TERM early, so that the job is gone when
+// the lease ends. The time between TERM and KILL is then at most a quarter of the TTL. With the
+// default flags, the job gets TERM about 5 s before the lease ends.
 //
-// If a client is killed, the database continues to run the client's statement. So after a job has
-// failed, fenced claims a newer fence before it frees the lock. As with any new holder, this claim
-// gives an open guarded transaction a moment to end, and then evicts it. fenced makes no such claim
-// while Redis is down, or if --keep-failed keeps the lock.
+// A failed job can leave a statement running in the database. For example, if psql is killed during
+// an UPDATE, the database continues the UPDATE, and could commit it after the lock is free. To
+// prevent that late commit, fenced claims a newer fence after a failed job, and only then frees the
+// lock. As with any new holder, this claim gives an open guarded transaction a moment to end, and
+// then evicts it. fenced makes no such claim while Redis is down, or if --keep-failed keeps the
+// lock.
 //
 // If that claim fails, fenced prints a warning. The failed claim does not change the exit code of
 // "fenced run". If the database does not answer, the claim can take a minute to fail.
@@ -117,8 +120,9 @@
 //   - HUP, USR1 and USR2 are only forwarded. They do not make the run fail. There is one exception:
 //     if the command has already exited, HUP ends the job's remaining processes, and the run fails.
 //
-// With --once, fenced does not exit with 0 after TERM, INT or QUIT. If the command exits with 0,
-// fenced exits with 128 plus the signal's number.
+// If the command exits with 0 after TERM, INT or QUIT, the run is recorded as failed, but fenced's
+// exit code depends on --once. Without --once, fenced exits with 0. With --once, fenced exits with
+// 128 plus the signal's number.
 //
 // Ctrl-C has the same effect as INT. Afterwards, fenced ends itself with INT, so that a script or
 // loop that has called fenced stops too.
@@ -151,8 +155,9 @@
 //   - With --mysql, fenced claims the fence before the job starts, and checks the fence again after
 //     the job has ended. If the database then refuses the fence, fenced exits with 76.
 //   - With --mysql, a job's writes are fenced only if the job is a Go program that opens the
-//     database with fenced's package mysql. The transactions of such a program may be idle for
-//     30 s. To allow longer pauses, raise mysql.ConnectorOptions.IdleTimeout.
+//     database with fenced's package mysql. If the program leaves a guarded transaction idle for
+//     30 s, the server closes the connection and rolls the transaction back. To allow longer
+//     pauses, raise mysql.ConnectorOptions.IdleTimeout.
 //
 // # Records of runs
 //
@@ -160,7 +165,7 @@
 //
 //   - The command has exited with 0.
 //   - fenced has not ended the job.
-//   - fenced has not received TERM, INT or QUIT while the job ran.
+//   - No signal has asked the job to end. The section "Signals" lists those signals.
 //   - The database, if there is one, has not refused the fence after the job.
 //
 // "fenced run NAME --once KEY" skips the job if a run with the same name and key has succeeded. The
@@ -191,12 +196,14 @@
 //
 // What --once does depends on the earlier runs with the same key:
 //
-//   - A run without --postgres has succeeded. Every host then skips the job.
-//   - A run with --postgres has succeeded. A host that uses --postgres skips the job for as long as
-//     Postgres has the key. Other hosts skip the job for as long as Redis has the record.
-//   - A run with --postgres has started, but Redis has no record of its success. A host that uses
-//     --postgres asks Postgres whether the job has committed the key. If so, the host corrects the
-//     record in Redis and skips the job. Other hosts cannot ask Postgres, so they exit with 125.
+//   - If a run without --postgres has succeeded, every host skips the job for as long as Redis has
+//     the record.
+//   - If a run with --postgres has succeeded, a host that uses --postgres skips the job for as long
+//     as Postgres has the key. Other hosts skip the job for as long as Redis has the record.
+//   - If a run with --postgres has started, and Redis has no record of its success, only Postgres
+//     knows whether the job has committed the key. A host that uses --postgres asks Postgres. If
+//     Postgres has the key, the host corrects the record in Redis and skips the job. Other hosts
+//     cannot ask Postgres, so they exit with 125.
 //
 // If Redis has lost the record of a success, a skipped run does not write the record again. So
 // "fenced runs --max-age" reports a problem until the job succeeds with a new key.
@@ -208,14 +215,17 @@
 //     ends, or after a minute if that is sooner.
 //   - fenced also keeps trying to free the lock, with the same time limit.
 //
-// A signal to fenced ends the current wait.
+// If fenced receives a signal while it retries one of these steps, fenced gives up only that step,
+// and continues with the next step.
 //
 // # JSON
 //
-// With --json, "fenced status" prints the last run in the field last_run. If the last run had a
-// key, and another run with that key has succeeded, last_run is the successful run. "fenced runs"
-// prints the fields name, last_success and failures for each job. In both commands, a run has these
-// fields:
+// With --json, "fenced status" prints the last run in the field last_run. With --once, a success
+// takes priority: if the key of the last run has succeeded, last_run shows that success, even if a
+// later attempt with the same key has failed.
+//
+// "fenced runs" prints the fields name, last_success and failures for each job. In both commands, a
+// run has these fields:
 //
 //	label, host          the holder's label, and the machine on which it ran
 //	once                 the key of --once
@@ -223,8 +233,11 @@
 //	fence                the fence ID; missing if the run failed before it had the lock
 //	ended_at, exit_code  missing if fenced was killed
 //	error                the reason, if the exit code comes from fenced and not from the command
-//	done                 true if the work has succeeded, even if the exit code is not 0
+//	done                 true if the run counts as a success, so that --once skips its key
 //	in_postgres          true if Postgres, and not Redis, decides whether the key has succeeded
+//
+// A run can have done set to true although its exit_code is not 0. For example, a script commits
+// its key in Postgres and then fails. The next run finds the key, and corrects the record.
 //
 // "fenced status" also prints the database sessions that have a guarded transaction open, in
 // mark.sessions. In MySQL, each session has the fields user and host. Its field "since" is the time
@@ -247,9 +260,11 @@
 //     service has issued.
 //  2. Acquire and release each resource whose IDs are times, so that the resource gets a new mark.
 //
-// The backup has no mark for a resource that was first used after the backup was made, so you may
-// miss that resource in step 2. If the resource's IDs are times, step 1 does not protect it either.
-// An old holder can then claim the resource, until a newer holder has claimed it.
+// In step 2, include the resources that were first used after the backup was made. The restored
+// database does not list those resources, so look for their names elsewhere, such as in your logs.
+// Step 1 does not protect a resource whose IDs are times, because such IDs are far higher than the
+// ID that you pass to --to. If you miss a resource, an old holder can claim it until a newer holder
+// has claimed it.
 //
 // # What a rehearsal uses
 //
@@ -267,9 +282,9 @@
 // Redis Cluster, fenced holds one canary on each shard. fenced also runs up to five guarded jobs a
 // second, and probes each server up to ten times a second.
 //
-// fenced reports an outage if a probe or a job fails, or if it gets no answer for about a second.
-// To allow for a slow network, fenced adds twice the duration of the first job to that second. Time
-// during which fenced itself was paused does not count.
+// fenced reports an outage if a probe or a job fails, or if an answer takes too long. The time
+// limit is about 1 s plus twice the duration of the first job, so a slow network gets a higher
+// limit. Time during which fenced itself was paused does not count.
 //
 // While it watches, fenced prints a line that names each primary. After a failover, it prints a
 // line named "primary-changed", even if there was no outage. fenced identifies a Redis server by
@@ -294,7 +309,9 @@
 // That ID is called the floor, and serves as the mark of every resource that has no mark. For the
 // names above, "fenced forget" deletes the marks but does not raise the floor.
 //
-// If your database lacks fenced's migration 9, the clean-up has two problems:
+// The clean-up needs the ninth migration of fenced's schema, 00009_scratch.sql. Run "fenced migrate
+// status" to see whether your database has it. Without that migration, the clean-up has two
+// problems:
 //
 //   - A service's role cannot delete marks, so the rehearsal leaves its marks behind.
 //   - "fenced forget" later raises the floor to the IDs of those marks, which are times in

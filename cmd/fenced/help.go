@@ -19,7 +19,9 @@ The command gets these environment variables:
 
   FENCED_FENCE     the whole fence, which includes a secret
   FENCED_FENCE_ID  the fence's ID
-  FENCED_ONCE_KEY  the text run/NAME/once/KEY, if you pass --once
+  FENCED_ONCE_KEY  with --once, the name under which fenced records the success, such as
+                   "run/billing/once/2026-12-01"; a script can use this name to record the
+                   success in its own Postgres transaction
 
 With --postgres, fenced also puts the fence into PGOPTIONS. Postgres then checks the fence
 when psql or another libpq client writes to a protected table. A protected table is a table
@@ -37,8 +39,9 @@ fenced exits with the command's exit code, except in these cases:
   125       fenced itself failed.
   126, 127  The command cannot be started, or was not found.
 
-If fenced receives TERM, INT or QUIT, it records the run as failed, even if the job exits
-with 0. For more about signals, daemons and --once, read cmd/fenced/doc.go in fenced's source.`
+If fenced receives TERM, INT or QUIT while the job runs, it records the run as failed, even if
+the job exits with 0. For more about signals, daemons and --once, read cmd/fenced/doc.go in
+fenced's source.`
 
 const runsHelp = `Show the results of the jobs that were started with "fenced run". A job's name is the name
 of its lock. A key is the value of "fenced run --once KEY", such as a date.
@@ -46,8 +49,8 @@ of its lock. A key is the value of "fenced run --once KEY", such as a date.
 For each job, the output shows these runs:
 
   * The last run that succeeded.
-  * The newest failed run of each key that has not succeeded yet. The success of another key
-    does not remove this line.
+  * For each key without a success, the newest failed run. The success of another key does
+    not remove this line.
   * The newest failed run without --once, if the job has not succeeded since then.
 
 A run that is still in progress does not count as failed. While a run retries a key, the
@@ -60,10 +63,12 @@ Use --max-age for alerts. With --max-age 26h, the exit code is 1 in three cases:
     If you never retry the key, this failure stops counting after 26 hours.
   * No job matches PREFIX.
 
-PREFIX is the beginning of a job's name, not a pattern. A job whose records have expired in
-Redis is not listed. So "fenced runs bill --max-age 26h" can pass if only bill-report has run,
-although the job bill has not run. Check each important job by its full name, and let no other
-job's name begin with that name.
+PREFIX is the beginning of a job's name, not a pattern. For example, "bill" matches the jobs
+bill and bill-report.
+
+A job is not listed if it has never run, or if its records in Redis have expired. --max-age
+does not notice the missing job as long as another job matches PREFIX. So check each important
+job by its full name, and let no other job's name begin with that name.
 
 If a record of a job cannot be read, the job is not listed, and the exit code is 1.
 
@@ -107,15 +112,18 @@ the command prints these results:
             asynchronous standby is promoted. If somebody runs "fenced raise" after such a
             failover, lost claims cannot be detected, and the result is a warning.
   ttl       Shows a TTL that is long enough for the longest outage of Redis. The result is a
-            warning if --ttl is shorter, if "fenced run" would have ended its job during the
-            outage, or if the canary was lost.
+            warning in three cases:
+              * --ttl is shorter than the TTL that is shown.
+              * --ttl is too short for "fenced run", which needs a longer TTL because it ends
+                its job a few seconds before the lease ends.
+              * Redis has lost a lock before its lease ended. No TTL prevents such a loss.
 
 Every rehearsal begins with a check for settings that would harm your services, even if the
 rehearsal passes. Each of these warnings comes with a remedy:
 
   pooler    Postgres is behind a connection pooler that breaks prepared statements. A service
-            that uses the same address would fail. The pgx setting default_query_exec_mode in
-            the address decides whether a service prepares statements.
+            that uses the same address would fail. To turn prepared statements off in the
+            driver pgx, add default_query_exec_mode=exec to the address.
   address   The Postgres address has several hosts and no connect_timeout. A service would
             wait for minutes if a host does not answer. This command waits for only 5 s.
   eviction  Redis deletes keys when its memory is full. The command can detect this setting
@@ -134,7 +142,8 @@ stores accept the old holder's writes until a successor has claimed. The old hol
 the loss when it next tries to renew the lock.
 
 If the holder is a "fenced run", this command first asks that process to end its job. The job
-gets TERM, and then KILL. This command waits for the job to end, and then frees the lock. To
+gets TERM, and then KILL. This command waits for the job to end, but at most for the job's
+--kill-after plus 3 s. Then the command frees the lock, even if the job is still running. To
 free the lock without that wait, pass --now.`
 
 const evictHelp = `End the database sessions that block a claim of NAME. These are the sessions that have a
@@ -147,9 +156,9 @@ holders automatically, if its database role has the necessary grants.
 A program can also call Store.Claim itself, without a lock. Such a claim evicts nobody. If
 sessions block the claim, it returns a BusyError that lists those sessions.
 
-In Postgres, a prepared transaction has no session, so this command cannot end it. The field
-BusyError.Prepared has the transaction's name. End the transaction with COMMIT PREPARED or
-ROLLBACK PREPARED.`
+In Postgres, a two-phase commit (PREPARE TRANSACTION) leaves a transaction that has no session.
+This command cannot end such a transaction. Run "fenced status NAME" to see the transaction's
+name. Then end the transaction with COMMIT PREPARED or ROLLBACK PREPARED.`
 
 const forgetHelp = `Delete the marks of resources that are no longer used, so that the table of marks stays small.
 
@@ -161,7 +170,7 @@ locks do rise together, because they are the current time in microseconds. If yo
 not times, the command fails. Pass --one-counter if a single counter issues the IDs for all
 your resources.`
 
-const raiseHelp = `Make all fences that have been issued so far stale.
+const raiseHelp = `Make the database refuse all existing fences as stale.
 
 Run this command after you restore the database, or after a failover that may have lost
 commits. Run it before your services reconnect.
@@ -191,12 +200,14 @@ that has been issued. For example, use one of these lines:
 If only some of your resources have such IDs, read cmd/fenced/doc.go in fenced's source.
 
 To move a Postgres database by logical replication, publish all tables, as docs/postgres.md
-shows. You then do not need this command. A move of only some tables needs three steps:
+shows. You then do not need this command.
+
+If you publish only some tables, add fencedstore.once, fenced's table of finished work, to the
+publication. Without that table, work that must run only once would run again. Such a move also
+needs these two steps:
 
   1. Run "fenced migrate up" on the subscriber before you subscribe.
-  2. If you publish only some tables, add fencedstore.once, which is fenced's table of finished
-     work. Without that table, work that must run only once would run again.
-  3. Run "fenced raise" on the subscriber before the subscriber takes over.
+  2. Run "fenced raise" on the subscriber before the subscriber takes over.
 
 This command does not repair other stores, such as S3. It also does not repair tables in row
 mode, which keep a fence in each row. docs/operating.md has the steps for both.`

@@ -77,7 +77,7 @@ func (f *runFlags) addTo(flags *pflag.FlagSet) {
 	flags.Uint8VarP(&f.HeldCode, "held-exit-code", "E", exitcode.Held, "exit with this `code` if another holder has the lock")
 	flags.StringVar(&f.Once, "once", "", "skip the command and exit with 0 if a run of NAME with this `key` has succeeded on any host")
 	flags.Var((*userinput.Duration)(&f.Remember), "remember", "how long Redis remembers this run; without --postgres, --once runs the same key again after this time")
-	flags.Var((*userinput.Duration)(&f.Acquire.KeepFor), "keep-for", "after a success, keep the lock for this time, counted from the acquire; other hosts with --no-wait then skip the job")
+	flags.Var((*userinput.Duration)(&f.Acquire.KeepFor), "keep-for", "if the job succeeds, fenced exits but leaves the lock held until this long after it got the lock; meanwhile, other hosts with --no-wait skip the job")
 	flags.BoolVar(&f.KeepFailed, "keep-failed", false, "apply --keep-for after a failure too")
 	flags.Var((*userinput.Duration)(&f.MaxHold), "max-hold", "end the job if it runs for longer than this time (default no limit)")
 	flags.Var((*userinput.Duration)(&f.KillAfter), "kill-after", "time between TERM and KILL when fenced ends the job")
@@ -85,7 +85,7 @@ func (f *runFlags) addTo(flags *pflag.FlagSet) {
 	flags.BoolVarP(&f.Quiet, "quiet", "q", false, "print nothing about waiting, a held lock or a skipped run")
 	flags.StringVar(&f.Acquire.Label, "label", "", "name of this holder in the output of \"fenced status\" and \"fenced list\" (default host/pid)")
 	flags.BoolVar(&f.PGEnv, "pg-env", false, "pass the address of --postgres to the command, in PGHOST, PGPASSWORD and the other libpq variables")
-	flags.BoolVar(&f.NoPGOptions, "no-pgoptions", false, "do not set PGOPTIONS, which poolers refuse; your SQL must then pass the fence to fencedstore.enter in each transaction")
+	flags.BoolVar(&f.NoPGOptions, "no-pgoptions", false, "do not put the fence into PGOPTIONS, which connection poolers refuse; begin each transaction with SELECT fencedstore.enter('<value of FENCED_FENCE>') instead")
 	flags.StringVar(&f.legacyKey, "legacy-key", "", "also lock this Redis `key`, which your redsync or redislock programs use; the key must end with NAME")
 }
 

@@ -41,8 +41,9 @@ triggers. Do not drop that account later, because the triggers run as that accou
 On MariaDB, grant TRIGGER and SELECT directly to the account. If the account has these
 privileges only through a role, the statements succeed, but all writes to the table fail.
 
-If the table is already protected, the statements replace its earlier settings. If a statement
-fails, such a table stays protected. Fix the cause, and run all statements again.
+If the table is already protected, the statements replace its earlier settings. The table stays
+protected during that change. If a statement fails, some of the earlier settings may still apply.
+Fix the cause, and run all statements again.
 
 With --for goose, the output is a migration file with an Up part and a Down part. The Down part
 removes the protection, even if an earlier migration had protected the table. In a file that you

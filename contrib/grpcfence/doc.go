@@ -1,11 +1,16 @@
 // Package grpcfence carries fences over gRPC, so that a service refuses a caller that has lost its
 // lock.
 //
-// The caller dials with [DialOptions], and adds a [Claimer] to its lock's Options.Stores. The
-// service uses [ServerOptions] and [RegisterClaimService]. Each handler of the service does three
-// things:
+// The caller dials with [DialOptions], and passes the connection to [NewClaimer]. The caller adds
+// the resulting [Claimer] to its lock's Options.Stores. The Claimer then claims each new fence at
+// the service's stores.
 //
-//  1. It calls [remote.For] with the resource that it will change.
+// The service uses [ServerOptions] and [RegisterClaimService]. Each handler of the service does
+// three things:
+//
+//  1. It calls remote.For(ctx, resource) with the resource that it will change. [remote.For], from
+//     package fencedstore/remote, returns the context to write with. The call fails if the caller
+//     has sent no fence for that resource.
 //  2. It writes through the service's own store, which checks the fence.
 //  3. It returns the error of that store.
 //

@@ -23,9 +23,11 @@
 // These metrics describe the stores:
 //
 //   - fenced.store.refused_writes counts the writes that a store has refused. The attribute
-//     fenced.reason is "stale", "reused" or "not_claimed". "stale" means that fenced has kept an
-//     old holder's write out of your data.
-//   - fenced.store.evictions counts the database sessions of older holders that claims have ended.
+//     fenced.reason says why. "stale" means that fenced has kept an old holder's write out of your
+//     data. "reused" means that another holder has claimed the same fence ID, after the lock
+//     service lost its data. "not_claimed" means that the store does not know the fence.
+//   - fenced.store.evictions counts evictions. In an eviction, a new holder ends the database
+//     session of an older holder.
 //   - fenced.unknown_outcomes counts the writes and acquires whose answer was lost. A SELECT
 //     outside a transaction is not counted.
 //
@@ -65,8 +67,8 @@
 // fenced.last_event.time is the Unix time at which each kind of event last happened. The attribute
 // fenced.event names the kind, and has one of these values:
 //
-//   - The last part of a counter's name means that the counter has risen. For example, "losses"
-//     stands for fenced.lock.losses.
+//   - "losses" means that the metric fenced.lock.losses has risen. The other metrics that count
+//     events have such a value too: the last part of the metric's name, such as "evictions".
 //   - "held" means that an acquire has failed because another holder had the lock.
 //   - "answered" means that Redis has answered a request of an acquire.
 //
@@ -89,9 +91,9 @@
 //
 // To detect a frozen server, this package measures how long each acquire had been waiting for a
 // server's answer when the deadline came. It adds up these times for each group. A successful
-// acquire resets the group's sum. When the sum reaches 1 s, deadlines count as errors. Until the
-// process has its first success in the group, the limit is 100 ms. So a frozen server fires an
-// alert even if every caller has a short deadline.
+// acquire resets the group's sum. When the sum reaches 1 s, deadlines count as errors. If the
+// process has not yet acquired any lock in the group, a sum of 100 ms is enough. So a frozen server
+// fires an alert even if every caller has a short deadline.
 //
 // # Spans
 //
@@ -103,8 +105,8 @@
 // If you start a span with the context from Do or Lock.Context, your span is a child of
 // fenced.hold. There are two exceptions:
 //
-//   - You acquire a lock, start a span of your own, and pass that span's context to Lock.Context.
-//     Your span then stays the parent of later spans.
+//   - If you start a span S after the acquire, and pass the context of S to Lock.Context, later
+//     spans are children of S.
 //   - In an election, the caller's span stays the parent. Otherwise, all the work of a leader would
 //     become one trace.
 //
@@ -124,15 +126,16 @@
 // The comments in alerts.yaml say when each rule fires. No alert fires in these cases:
 //
 //   - An election holds its lock, or waits for its lock, for a long time.
-//   - A lock with AcquireOptions.MaxHold is held for a long time, or expires at MaxHold. Such a
-//     lock is meant to expire. But if you run work under that lock with Do or Lock.Context, the
-//     alerts apply as usual.
+//   - You acquire a lock with AcquireOptions.MaxHold only to let it expire, for example to limit
+//     how often something happens. That lock is held for a long time, or expires at MaxHold. This
+//     case applies only if you use neither Do nor Lock.Context with the lock.
 //   - An acquire is cancelled, or reaches its caller's deadline while the servers answer normally.
 //   - A ticket is gone, or nobody accepts a ticket.
 //
-// No process holds the lock of a ticket, so no metric shows a ticket's age. Monitor the delay of
-// the message queue that carries your tickets. Callers that wait for the lock of a ticket can still
-// fire the alerts FencedWaiterStuck and FencedSlowAcquire.
+// While a ticket waits to be accepted, its resource stays locked, but no process is the holder. So
+// no metric shows a ticket's age. Monitor the delay of the message queue that carries your tickets.
+// Other callers that wait for the resource can still fire the alerts FencedWaiterStuck and
+// FencedSlowAcquire.
 //
 // # Dashboard
 //

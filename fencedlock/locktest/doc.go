@@ -1,5 +1,6 @@
 // Package locktest helps you to test programs that use package fencedlock. A [Server] is a Redis
-// that runs in the test's own process. [Faults] makes requests to Redis fail.
+// that runs in the test's own process. The type [Faults] injects failures into a Redis client's
+// requests, such as an error or a lost reply.
 //
 // This unit test runs a job that loses its lock before it writes:
 //
@@ -25,9 +26,9 @@
 // process takes the lock. You can test two kinds of failure:
 //
 //   - To make a ticket expire, call [Server.Expire] with the ticket's resource.
-//   - To make requests of a hand-over fail, call [Faults.Only] with [Pass], and then set a fault
-//     such as [Faults.FailNext]. The fault then affects only the requests that create, take or
-//     discard a ticket.
+//   - To inject a failure into a hand-over, call faults.Only(locktest.Pass), and then set a fault
+//     such as [Faults.FailNext]. [Pass] names the requests that pass a lock on: they create, take
+//     or discard a ticket. [Faults.Only] limits the fault to those requests.
 //
 // # What it does not do
 //

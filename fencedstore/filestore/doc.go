@@ -38,7 +38,7 @@
 // root directory has the sticky bit, as /tmp does, the store does not share its records in this
 // way.
 //
-// To share records that already exist with a group, run:
+// To give a group access to the existing records, run:
 //
 //	chgrp -R GROUP .fenced; chmod -R g+rwX .fenced
 //
@@ -59,8 +59,12 @@
 //
 // tar may warn about those future times. If you search for recent files, skip .fenced.
 //
-// Exclude .fenced from a job that selects files by name or by count. Also exclude .fenced from a
-// job that uses "find -ctime", if a resource can stay unused for longer than the job's age limit.
+// Other clean-up jobs can delete marks. Exclude .fenced from these jobs:
+//
+//   - A job that deletes files by their names, such as "find -name PATTERN -delete".
+//   - A job that keeps only a fixed number of files, such as the newest 100.
+//   - A job that uses "find -ctime", if a resource can stay unused for longer than the job's age
+//     limit.
 //
 // # Backups
 //

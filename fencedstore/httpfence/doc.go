@@ -1,8 +1,9 @@
 // Package httpfence carries fences over HTTP, so that an API refuses a caller that has lost its
 // lock.
 //
-// The caller adds a [Claimer] to its lock's Options.Stores, and sends its requests with a client
-// from [NewClient].
+// The caller sends its requests with a client from [NewClient]. The caller also makes a [Claimer]
+// with [NewClaimer], and adds the Claimer to its lock's Options.Stores. The Claimer then claims
+// each new fence at the service's stores.
 //
 // The service mounts the handler from [NewClaimHandler], and wraps its own handlers in [Require].
 // Those handlers send errors with [WriteError]. The service's own store checks the fence.

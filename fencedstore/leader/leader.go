@@ -13,8 +13,9 @@
 // that, so safety does not depend on clocks:
 //
 //   - If a former leader chooses its ID later than its successor did, step 2 fails.
-//   - If a leader's clock is ahead, an ID that it chose earlier can still be the higher ID. If that
-//     leader is replaced before it claims, step 4 fails, and the leader does not begin its work.
+//   - Suppose that leader A passes step 2, and is replaced by leader B before A has claimed. If A's
+//     clock is ahead, A's ID can be higher than B's ID. But step 4 fails for A, so A does not begin
+//     its work.
 //
 // Do not use the elector's own numbers as fence IDs, such as revisions, zxids or a resourceVersion.
 // There are two reasons:

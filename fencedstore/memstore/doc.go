@@ -37,8 +37,9 @@
 // # Errors
 //
 // The store returns the errors of package fencedstore, and also [ErrInvalidKey], [ErrConflict] and
-// [ErrTxDone]. A call whose context is done has no effect. Its error matches both ctx.Err and
-// [fencedstore.Cause].
+// [ErrTxDone]. A call whose context is done has no effect. With errors.Is, the call's error matches
+// both ctx.Err() and fencedstore.Cause(ctx). The function [fencedstore.Cause] is fenced's variant
+// of context.Cause, and returns the reason why the context has ended.
 //
 // # Concurrency
 //

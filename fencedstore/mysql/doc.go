@@ -10,8 +10,12 @@
 //		return err // a fencedstore.ErrStale once a successor has the lock
 //	})
 //
-// This package needs two tables, which package migrations/mysql creates. [Protect] makes the server
-// refuse writes that lack the lock's context. [docs/mysql.md] is the manual.
+// This package needs two tables, which package migrations/mysql creates. [docs/mysql.md] is the
+// manual.
+//
+// A write without the lock's context is not checked. To make a table refuse such writes, call the
+// function [Protect], which adds triggers to the table. The command "fenced triggers" prints the
+// SQL for the same triggers.
 //
 // # How it works
 //
@@ -46,17 +50,20 @@
 //     cancelled statement is not committed. At the isolation level serializable, a SELECT locks its
 //     rows.
 //   - If you send a query outside a transaction, the wrapper buffers the rows, and returns them
-//     after the commit. So Query may return an error that the driver would report in Rows.Err. A
-//     write that returns more than 256 MiB fails with ErrInvalidArgument.
+//     after the commit. So Query may return an error that the driver would report in Rows.Err. If
+//     the query also writes, as MariaDB's DELETE ... RETURNING does, its rows may have at most
+//     256 MiB. A larger result fails with ErrInvalidArgument.
 //   - If such a query only reads, and returns more than 16 MiB, the wrapper streams the rows. The
-//     server sees the session as idle while your rows.Next loop processes the last few MiB. If that
-//     takes longer than the session's idle timeout, the query fails.
+//     server counts the session as idle once it has sent the last row, although a few MiB may still
+//     wait in network buffers. If your rows.Next loop needs longer for those rows than the server's
+//     wait_timeout or [ConnectorOptions.IdleTimeout] allows, the query fails.
 //   - ROW_COUNT(), FOUND_ROWS() and SHOW WARNINGS describe your previous statement only inside a
 //     transaction, and only if that statement did not fail.
-//   - If the reply to a commit is lost, the call returns ErrUnknownOutcome, and is never retried. A
-//     statement outside a transaction waits for that reply until 250 ms after its context has
-//     ended. Tx.Commit ignores the context, as it does with the bare driver. To limit the wait of
-//     Tx.Commit, set readTimeout in the DSN.
+//   - If the reply to a commit is lost, the call returns ErrUnknownOutcome, and is never retried.
+//     If you send a statement outside a transaction, the wrapper sends the commit. If the context
+//     ends during that commit, the wrapper waits at most 250 ms more for the reply. Tx.Commit
+//     ignores the context, as it does with the bare driver. To limit the wait of Tx.Commit, set
+//     readTimeout in the DSN.
 //   - An error of BeginTx is wrapped in another error. An error that occurs after the context has
 //     ended is wrapped too, and also matches the context's cause.
 //   - If the server is read-only, the wrapper assumes that a failover has happened, and the pool
@@ -77,29 +84,32 @@
 // The wrapper also closes a connection whose session may still have your settings. Suppose that you
 // change a setting on a sql.Conn or sql.Tx, and defer a statement that resets the setting. If the
 // wrapper refuses the deferred statement, the next user of the connection would get your setting.
-// So after a sql.Conn or sql.Tx has run any statement, the wrapper does not let the pool reuse the
-// connection in these cases:
+// To prevent that, the wrapper keeps the pool from reusing the connection in these cases:
 //
-//   - The wrapper has refused a later call on that sql.Conn or sql.Tx.
-//   - The sql.Tx is guarded, and its context has ended.
+//   - A sql.Conn or sql.Tx has run a statement, and the wrapper then refuses another call on it.
+//   - A guarded sql.Tx has run a statement, and its context then ends.
 //
 // # Nested locks
 //
 // A context carries the fences of all enclosing locks (see [fencedstore.Tenures]). A call fails
 // with ErrStale if the database has a newer claim for any of those fences.
 //
-// The rules for nested locks are the same as in package postgres, with one exception. The exception
-// concerns an outer lock whose resource has never been claimed in this database. If another holder
-// makes the first claim of that resource, the claim does not wait for your open transactions.
+// The other rules for nested locks are the same as in package postgres, where the comment of
+// Store.InTx lists them. There is one difference. An outer lock may have no mark in this database,
+// because the lock's Options.Stores lacks the MySQL store. If another holder then makes the first
+// claim of that resource here, the claim does not wait for your open transactions. So those
+// transactions can still commit after the claim. To prevent that, add the store to the outer lock's
+// Options.Stores.
 //
 // You can take a lock inside an open transaction. The lock then guards the transaction from the
 // first statement that has the lock's context. Two checks are delayed in that case, until the
 // transaction's next plain SELECT. A plain SELECT reads a table, and has no FOR UPDATE or FOR
 // SHARE. If there is no plain SELECT, the checks run at Commit.
 //
-//   - The first check concerns outer locks that do not have this store in their Stores. The wrapper
-//     checks their fences only at that SELECT or Commit. Until then, tables that use [Protect]
-//     ignore those fences.
+//   - The first check tests whether the fence of an outer lock is stale. This check is delayed only
+//     if the outer lock's Options.Stores lacks the MySQL store. Until the check has run, the outer
+//     fence does not guard the transaction. So if you have used [Protect] to assign a table to the
+//     outer lock's resource, that table refuses your writes until then.
 //   - The second check concerns the isolation level repeatable read, which is the default. If the
 //     transaction has read data before it took the lock, the transaction cannot see what the
 //     previous holder wrote. The SELECT or Commit then fails with ErrInvalidArgument. Use

@@ -10,8 +10,10 @@
 //	...
 //	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
 //
-// If you use a pgx pool, make the store with [New]. Then guard your statements in one of the
-// following three ways.
+// If you use a pgx pool, make the store with [New] in place of NewSQL.
+//
+// With either kind of store, you must also guard your statements. The next three sections show
+// three ways to do that. Choose one of them.
 //
 // # Keep your repository layer
 //
@@ -23,9 +25,14 @@
 //		return err
 //	})
 //
-// With pgx, give your code a [Repo] in place of the pool. A Repo guards calls in the same way:
+// With pgx, use a [Repo] in place of the pool. A Repo has the pool's query methods, and guards
+// every call that has the lock's context. In this sample, InvoiceRepo is your own type, and its
+// field db used to hold the pool:
 //
 //	repo := &InvoiceRepo{db: store.RepoWith(&fencedpg.RepoOptions{AllowUnfenced: true})}
+//
+// AllowUnfenced lets calls without the lock's context run unguarded, as they do with OpenSQL. By
+// default, a Repo refuses those calls.
 //
 // [NewConnector] lists how these two wrappers differ from a driver that is not wrapped.
 //
@@ -75,9 +82,9 @@
 //   - [fencedstore.ErrNotClaimed] means that the database does not know the fence. The call changed
 //     nothing.
 //   - [fencedstore.ErrUnknownOutcome] means that the work may or may not have been committed.
-//   - A [CallbackError] means that the work was committed. After the commit, your callback failed,
-//     or a result could not be read. For example, your function called tx.Commit and then returned
-//     an error. Do not repeat the call.
+//   - A [CallbackError] means that the work was committed, but an error followed. For example, the
+//     function that you passed to InTx called tx.Commit itself, and then returned an error. Or a
+//     result could not be read after the commit. Do not repeat the call.
 //   - Every other error means that nothing was committed.
 //
 // [docs/errors.md] says what to do about each error. Call [Store.Check] at start-up to find a
@@ -92,8 +99,10 @@
 //   - [RowTable] treats each row of a table as a resource, and keeps the mark in that row. This is
 //     called row mode.
 //
-// [RunOnce] and [Queue] need no lock. [docs/postgres.md] covers the server's set-up, eviction and
-// connection poolers.
+// Two helpers need no lock. [RunOnce] commits the work for a key only once, such as the bill for
+// one night. A [Queue] gives each row of a table of jobs to one worker at a time.
+//
+// [docs/postgres.md] covers the server's set-up, eviction and connection poolers.
 //
 // [docs/errors.md]: https://github.com/fenced-go/fenced/blob/main/docs/errors.md
 // [docs/guarantees.md]: https://github.com/fenced-go/fenced/blob/main/docs/guarantees.md

@@ -28,8 +28,10 @@
 //     need no memory, such as DEL, LPOP and XACK.
 //   - The method Do of the redis.Pipeliner returns RESP2 values. For example, the score of a sorted
 //     set is a string.
-//   - Some commands are limited to [MaxArgs] words. The command's name and each argument count as
-//     one word.
+//   - The store can send at most 7,900 words in one command ([MaxArgs]). The command's name and
+//     each argument count as one word. The store splits a longer list of keys, members or fields,
+//     as in SADD, into several commands. If a longer command cannot be split, such as MSETNX or
+//     XADD, the call fails with ErrInvalidArgument.
 //   - The call fails with ErrInvalidArgument if it has a blocking command, a script, SORT, a
 //     command of a module, or a BITFIELD of more than 53 bits.
 //
@@ -41,9 +43,8 @@
 // resources need the same hash tag, as {bank}/a and {bank}/b have. A call that breaks these rules
 // fails with ErrInvalidArgument.
 //
-// There is one exception. The context may carry the fence of another lock that does not have this
-// store in its Stores (see [Store.Pipelined]). The resource of that fence may have another hash
-// tag. The call then needs one more round trip.
+// There is one exception, which concerns nested locks. The comment of [Store.Pipelined] describes
+// it.
 //
 // While the Cluster moves a hash slot to another node, writes to that hash slot can fail with
 // TRYAGAIN. The first claim of a resource can fail in the same way. [Store.Forget] may skip the
@@ -64,9 +65,7 @@
 //   - [Store.Check] needs INFO. It also uses CONFIG GET if that command is allowed.
 //
 // The store saves the replies of each call in Redis, so that a retry by go-redis does not run the
-// commands twice. Long replies normally expire after Options.ReceiptTTL. They do not expire if the
-// user may not run SET, or if the hash slot is being moved. The replies then stay in the Redis hash
-// that has the mark, until the caller's next write or the next claim.
+// commands twice. The comment of [Options.ReceiptTTL] says how long the replies stay there.
 //
 // The store refuses a redis.Ring client. It does not support go-redis hooks that rewrite keys.
 //

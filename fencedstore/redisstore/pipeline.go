@@ -50,6 +50,11 @@ func (e *CommandError) Unwrap() error { return e.Err }
 // else, such as a command with too few words, is a [fencedstore.ErrInvalidArgument], and no
 // command runs.
 //
+// On a Cluster, ctx may also carry the fence of an unrelated lock, such as an outer lock whose
+// Options.Stores lacks this store. That lock's resource may have another hash tag. Pipelined then
+// reads the resource's mark first, in one more round trip. It skips the fence if the store knows
+// neither that fence nor a newer one. Otherwise the call fails.
+//
 // go-redis's retries never apply the commands twice. But if you call Pipelined again after a
 // [fencedstore.ErrUnknownOutcome], they may run twice. After an [ErrCommand], the commands before
 // the failed one have taken effect. Any other error means that no command ran.

@@ -35,9 +35,13 @@ type Options struct {
 	Prefix string
 	// ContinueOnError also runs the commands after a failed one, as MULTI does.
 	ContinueOnError bool
-	// ReceiptTTL is how long Redis keeps the replies of a call for go-redis's retries, unless they
-	// are only a few bytes. A later retry changes nothing, and is a [fencedstore.ErrUnknownOutcome].
-	// Zero means DefaultReceiptTTL; the least is a millisecond.
+	// ReceiptTTL is how long Redis keeps the replies of a call for go-redis's retries. A later retry
+	// changes nothing, and is a [fencedstore.ErrUnknownOutcome]. Zero means DefaultReceiptTTL; the
+	// least is a millisecond.
+	//
+	// Replies of up to about 60 bytes do not expire. They stay in the Redis hash that has the mark,
+	// until the caller's next write or the next claim. Longer replies stay there too if an ACL denies
+	// the SET that would store them, or while a Cluster moves the hash slot.
 	ReceiptTTL time.Duration
 	// Logger gets the warnings of [Store.Check]. Nil means [slog.Default].
 	Logger *slog.Logger

@@ -1,8 +1,16 @@
 // Package remote is the protocol that carries fences, claims and refusals between services. The
 // protocol does not depend on a transport. Packages httpfence and grpcfence are built on it.
 //
-// Applications need only [For], [Only], [OneWrite], [Options], [Finding] and the errors. You need
-// the rest of this package only to add a transport.
+// An application needs only these parts of the package, and its errors:
+//
+//   - A handler calls [For] to select the fence of the resource that it will change.
+//   - A caller that holds many locks calls [Only] to send just some of the fences.
+//   - A caller whose client retries requests calls [OneWrite], so that a refused retry does not
+//     hide that an earlier attempt may have succeeded.
+//   - [Options] sets the highest fence ID that is accepted, and the logger.
+//   - A [Finding] is a warning about a client's settings.
+//
+// You need the rest of this package only to add a transport.
 //
 // The protocol carries a fence, but does not check it against the mark. The receiving service's own
 // store does that check, atomically with the write. A check in middleware would not be safe,

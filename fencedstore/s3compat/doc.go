@@ -39,8 +39,12 @@
 // # Guarantees
 //
 // When Claim has returned nil, no commit with an older fence can succeed. From then on, only this
-// holder or a newer holder can change the data. [Store.Publish] describes the one exception. A
-// refused call changes nothing that anybody can see. A [Store.Update] of several keys is atomic.
+// holder or a newer holder can change the data. A refused call changes nothing that anybody can
+// see. A [Store.Update] of several keys is atomic.
+//
+// There is one exception, which concerns only [Store.Publish]. If the provider needs many minutes
+// to join the parts of an upload, an older holder's object can still appear after a newer claim.
+// [docs/s3.md] has the details.
 //
 // These guarantees need three features of the provider, which [Open] tests:
 //
@@ -50,9 +54,12 @@
 //
 // The Store does not mistake a lost reply for a refusal. The SDK's retries would make that mistake:
 // if a conditional PUT succeeds and its reply is lost, the retry fails its condition. So the Store
-// turns the SDK's retries off, and resends the PUT itself until the register's ETag has changed.
-// After that change, no copy of the PUT can succeed. The register lists the IDs of its last 65
-// writes, so the Store can see whether one of the copies has succeeded.
+// turns the SDK's retries off, and handles a lost reply in two steps:
+//
+//  1. The Store resends the PUT until the register has a new ETag. Every copy of the PUT demands
+//     the old ETag, so no copy that is still on its way can succeed after that change.
+//  2. The Store looks for the ID of its write in the register, which lists the last 65 writes. If
+//     the ID is there, one of the copies has succeeded.
 //
 // Uploads of values in the private layout are retried differently. If a value fits into one
 // request, each retry uploads the value under a new object name. So a late copy cannot replace the
@@ -80,11 +87,12 @@
 // 100,000 keys. List, Clear and GC take time in proportion to the number of keys.
 //
 // If the bucket loses a register, or an older register is restored, the resource's mark is lost
-// too. A Store that remembers the newer register then returns [ErrRegisterGone]. A Store remembers
-// a register until it has seen 65,536 other registers. Any other Store, such as the Store of a new
-// process, cannot detect the loss when it claims. After such a loss, the bucket can have values
-// that the register no longer lists. GC does not delete those values. Call [Store.Repair] to find
-// them.
+// too. A Store that has seen the newer register then returns [ErrRegisterGone]. A Store that has
+// not seen the newer register, such as the Store of a new process, cannot detect the loss when it
+// claims. A Store also forgets a register after it has seen 65,536 other registers.
+//
+// After such a loss, the bucket can have values that the register no longer lists. GC does not
+// delete those values. Call [Store.Repair] to find them.
 //
 // Open cannot detect every faulty provider. A provider can pass the tests of Open although its
 // conditional writes are atomic only most of the time, or only within one of its servers. So run
@@ -97,8 +105,9 @@
 //     read the value from start to end.
 //   - If you read a range of any other value, the Store normally checks only the position and the
 //     size of the range.
-//   - If the ETag of a value has changed, and the value has at most 64 MiB, the first read of a
-//     range verifies the whole value.
+//   - A value's object can get a new ETag after the write, for example if somebody copies the
+//     bucket, re-encrypts the object or overwrites it. The first read of a range then verifies the
+//     whole value, if the value has at most 64 MiB.
 //
 // # Errors
 //
@@ -132,8 +141,9 @@
 //
 // [Open] tests what each endpoint and bucket support. It decides nothing by the provider's name.
 //
-//   - A bucket policy may demand a condition on every write. The policy must then use
-//     s3:ObjectCreationOperation to exempt the parts of multipart uploads.
+//   - A bucket policy may deny every write that has no If-Match or If-None-Match. But the parts of
+//     a multipart upload cannot have these headers, so the policy must exempt the parts. On AWS,
+//     add "Bool": {"s3:ObjectCreationOperation": "true"} to the Condition of the Deny statement.
 //   - Buckets with Object Lock work.
 //   - Versioned buckets work, except on Ceph 16. Use a lifecycle rule to expire the old versions of
 //     registers. Never let the current version of a register expire.
