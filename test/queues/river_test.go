@@ -119,8 +119,7 @@ func (p *process) Work(ctx context.Context, job *river.Job[stage]) (err error) {
 		cancelled := errors.Is(errors.Join(err, cause), &river.JobCancelError{})
 		// River does not count an attempt that snoozes, or that River interrupts while it stops.
 		snoozed := errors.Is(err, &river.JobSnoozeError{})
-		// When River stops, it cancels ctx with an error of its own as the cause. That does not
-		// happen if you cancel the context that you gave to river.Client.Start.
+		// River's StopAndCancel gives ctx a cause other than context.Canceled.
 		stopping := errors.Is(ctx.Err(), context.Canceled) && !errors.Is(cause, context.Canceled)
 		interrupted := stopping && (errors.Is(err, context.Canceled) || errors.Is(err, cause))
 		last := job.Attempt >= job.MaxAttempts && !snoozed && !interrupted
