@@ -80,8 +80,8 @@
 // functions to protect a table, to remove the protection, or to enable row mode:
 //
 //	SET lock_timeout = '2s'; -- at most 5 s, see below
-//	SELECT fencedstore.protect('stock', 'stock');
-//	SELECT fencedstore.protect_by('invoice', 'tenant', 'tenant/', p_warn => true);
+//	SELECT fencedstore.protect('stock', 'inventory'); -- table, resource
+//	SELECT fencedstore.protect_by('invoice', 'tenant', 'tenant/', p_warn => true); -- table, column, prefix
 //	SELECT fencedstore.protect_by_except_inserts('balance', 'account', 'account/');
 //	SELECT fencedstore.unprotect('stock');
 //	SELECT fencedstore.fence_rows('account');
