@@ -14,7 +14,8 @@ import (
 // AsFenceError if the statement compares the call's fence, AsSetupError if it only calls the
 // schema, AsUnfencedError if it is the caller's. The second is in wrap.go.
 
-// refusal has the text of verdict, and also matches cause.
+// refusal has the text of verdict, and also matches cause. Unlike an error from [guard.AlsoMatch],
+// its type tells the functions in wrap.go that the call was refused.
 type refusal struct{ verdict, cause error }
 
 func (e *refusal) Error() string   { return e.verdict.Error() }
