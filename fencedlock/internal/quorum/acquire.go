@@ -29,7 +29,9 @@ var errOvertaken = &backend.TransientError{Err: fmt.Errorf("overtaken by others 
 var proposeOp = operation[backend.ProposeRequest, backend.AcquireReply]{
 	urgent: true,
 	// A pass that skipped a slow node could find no majority, and would end the lock.
-	insistent: func(req backend.ProposeRequest) bool { return req.From != nil },
+	insistent: func(_ *node, reqs []backend.ProposeRequest) bool {
+		return slices.ContainsFunc(reqs, func(req backend.ProposeRequest) bool { return req.From != nil })
+	},
 	begin: func(n *node, req backend.ProposeRequest) {
 		ballotOf(req.Owner).beginWrite(n.index)
 		if req.Ticket != 0 {

@@ -42,6 +42,13 @@ func (b *breaker) failing() bool {
 	return b.failures > 0
 }
 
+// frozen reports whether the node owes a reply, and is either failing or silent for longer than patience.
+func (b *breaker) frozen(now, patience time.Duration) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.inFlight > 0 && (b.failures > 0 || now-b.silentSince > patience)
+}
+
 func (b *breaker) stalled(now time.Duration) bool {
 	return b.inFlight > 0 && now-b.silentSince > stallAfter
 }

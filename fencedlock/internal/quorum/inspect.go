@@ -8,6 +8,8 @@ import (
 )
 
 var inspectOp = operation[backend.Keys, backend.Snapshot]{
+	// Without a slow node's answer, a lock on a bare majority would look free.
+	insistent: func(n *node, _ []backend.Keys) bool { return !n.breaker.failing() },
 	send: func(ctx context.Context, n *node, keys []backend.Keys) []backend.Result[backend.Snapshot] {
 		return n.Voter.Inspect(ctx, keys)
 	},

@@ -9,6 +9,15 @@ import (
 )
 
 var renewOp = operation[backend.RenewRequest, backend.Status]{
+	// Any node may be needed, because another may have lost the lock. But a batch waits for its
+	// slowest renewal, so a frozen node must not use up the leases that do not need that node.
+	insistent: func(n *node, reqs []backend.RenewRequest) bool {
+		patience := n.quorum.Timeouts().Command
+		for _, req := range reqs {
+			patience = min(patience, req.TTL/3)
+		}
+		return !n.breaker.frozen(n.quorum.now(), patience)
+	},
 	send: func(ctx context.Context, n *node, reqs []backend.RenewRequest) []backend.Result[backend.Status] {
 		return n.Voter.Renew(ctx, reqs)
 	},

@@ -1,0 +1,124 @@
+package fencedlock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+)
+
+// holdBesideASlowNode returns a lock that one of three nodes has lost. Another node has a round
+// trip of 400 ms, and has owed a reply for 150 ms.
+func holdBesideASlowNode(t *testing.T) (*Locker, *Lock) {
+	t.Helper()
+	nodes := fakeQuorum(3)
+	l := quorumLocker(t, nodes, newSkewed(), nil)
+	k := mustAcquire(t, l, "r")
+	pass(2 * time.Second) // past the early first renewal
+	nodes[0].Wipe()
+	nodes[1].Delay(func(*backendtest.Call) time.Duration { return 400 * time.Millisecond })
+	mustAcquire(t, l, "other")
+	pass(150 * time.Millisecond)
+	return l, k
+}
+
+func TestRenewAsksASlowNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		_, k := holdBesideASlowNode(t)
+		if err := k.Renew(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestInspectAsksASlowNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l, k := holdBesideASlowNode(t)
+		status, err := l.Inspect(t.Context(), "r")
+		if err != nil || status.FenceID != k.Fence().ID {
+			t.Errorf("got %v, %v, want the fence %d", status, err, k.Fence().ID)
+		}
+	})
+}
+
+func TestForceReleaseAsksASlowNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l, k := holdBesideASlowNode(t)
+		if err := l.ForceRelease(t.Context(), "r", k.Fence().ID); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestRenewAsksANodeThatHasJustComeBack(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		nodes := fakeQuorum(3)
+		k := mustAcquire(t, quorumLocker(t, nodes, newSkewed(), nil), "r")
+		pass(2 * time.Second)
+		nodes[0].Wipe()
+		nodes[1].Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
+		if err := k.Renew(t.Context()); !errors.Is(err, ErrUnavailable) {
+			t.Fatalf("got %v while the node is down, want ErrUnavailable", err)
+		}
+		nodes[1].Fault(nil)
+		if err := k.Renew(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// Each request to a frozen node occupies a goroutine and a connection until it times out.
+func TestRenewalsSpareAFrozenNodeThatTheyDoNotNeed(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		nodes := fakeQuorum(3)
+		k := mustAcquire(t, quorumLocker(t, nodes, newSkewed(), nil), "r")
+		synctest.Wait() // all nodes have the lock
+		var asked atomic.Int64
+		nodes[0].Fault(func(ctx context.Context, _ *backendtest.Call) error {
+			asked.Add(1)
+			return backendtest.Hang(ctx)
+		})
+		for range 1000 {
+			if err := k.Renew(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			pass(10 * time.Millisecond)
+		}
+		if n := asked.Load(); n > 150 {
+			t.Errorf("the frozen node was asked %d times in 1000 renewals", n)
+		}
+	})
+}
+
+// All locks of a Locker share the goroutines and the batches of renewals.
+func TestLocksThatNeedAFrozenNodeCostNoOtherLock(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		nodes := fakeQuorum(3)
+		l := quorumLocker(t, nodes, newSkewed(), nil)
+		for i := range 200 {
+			mustAcquire(t, l, fmt.Sprint(i))
+			pass(50 * time.Millisecond)
+		}
+		nodes[0].Wipe()
+		nodes[1].Fault(func(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) })
+		healthy, err := l.Acquire(t.Context(), "healthy", &AcquireOptions{TTL: time.Second})
+		if err != nil {
+			t.Fatal(err)
+		}
+		pass(DefaultTTL)
+		if err := healthy.Err(); err != nil {
+			t.Errorf("a lock on the two nodes that answer: %v", err)
+		}
+	})
+}
