@@ -36,6 +36,7 @@ func TestReleasedTestdataIsFrozen(t *testing.T) {
 // them with the folders of earlier releases.
 func checkTextsAreInherited(t *testing.T, r release) {
 	t.Helper()
+	r.skipIfInBetween(t, releases)
 	dir := t.TempDir()
 	r.cloneTo(t, dir)
 	t.Setenv("FENCED_TEST_FREEZE", "sent")

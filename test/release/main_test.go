@@ -37,6 +37,7 @@ var releases = []release{
 	{version: "0.3.0", commit: "259bed9372d4ad6a9d02d2a5d0eec7fbe63c8581", number: 3, schema: 9, register: 3},
 	{version: "0.4.0", commit: "84af5b08acac2d649ae9b1ccda110ea26f42a5d7", number: 4, schema: 9, register: 4},
 	{version: "0.5.0", commit: "27752771a7dc20c67db96b183ef64224c7062ea5", number: 5, schema: 9, register: 4},
+	{version: "0.6.0", commit: "4a829d4e806d97b254544a432a931033ac84c11b", number: 6, schema: 9, register: 4},
 }
 
 func TestMain(m *testing.M) { testenv.Main(withSharedDir{m}) }
@@ -65,7 +66,8 @@ func (r release) has(t *testing.T, path string) bool {
 	return len(r.files(t, path)) > 0
 }
 
-// eachRelease runs test for each release that has path.
+// eachRelease runs test for the first and the last release that have path, and at full size for
+// those in between too.
 func eachRelease(t *testing.T, path string, test func(t *testing.T, r release)) {
 	t.Helper()
 	matching := slices.DeleteFunc(slices.Clone(releases), func(r release) bool { return !r.has(t, path) })
@@ -73,7 +75,18 @@ func eachRelease(t *testing.T, path string, test func(t *testing.T, r release)) 
 		t.Fatalf("no release has %s", path)
 	}
 	for _, r := range matching {
-		t.Run(r.version, func(t *testing.T) { test(t, r) })
+		t.Run(r.version, func(t *testing.T) {
+			r.skipIfInBetween(t, matching)
+			test(t, r)
+		})
+	}
+}
+
+// skipIfInBetween leaves the release to make test-full, unless it is the first or the last of all.
+func (r release) skipIfInBetween(t *testing.T, all []release) {
+	t.Helper()
+	if r != all[0] && r != all[len(all)-1] {
+		testenv.SkipUnlessFull(t)
 	}
 }
 
