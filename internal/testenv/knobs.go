@@ -108,6 +108,8 @@ func remedy(service string) string {
 		return "be root on Linux, where file systems can be mounted"
 	case "namespaces":
 		return "be root on Linux, where unshare can make namespaces"
+	case "process":
+		return "use Linux or another Unix, where processes can be paused"
 	case "clock":
 		return "install gcc and libc6-dev on Linux"
 	default:

@@ -1,4 +1,4 @@
-//go:build !linux
+//go:build !unix
 
 package testenv
 
@@ -9,15 +9,15 @@ import (
 	"os/exec"
 )
 
-// errLinux says what is missing elsewhere: the descendants of a process, and
+// errUnix says what is missing elsewhere: the descendants of a process, and
 // signals to them. Everything else works.
-var errLinux = fmt.Errorf("pausing a process needs Linux: %w", errors.ErrUnsupported)
+var errUnix = fmt.Errorf("pausing a process needs Unix: %w", errors.ErrUnsupported)
 
 func startChild(cmd *exec.Cmd) error { return cmd.Start() }
 
-func stopTree(root int) ([]int, error) { return []int{root}, errLinux }
+func stopTree(root int) ([]int, error) { return []int{root}, errUnix }
 
-func resumeTree(int) error { return errLinux }
+func resumeTree(int) error { return errUnix }
 
 func killAll(pids []int) {
 	for _, pid := range pids {
