@@ -1,6 +1,6 @@
 # Targets with a text after ## are listed by `make help`.
 .DEFAULT_GOAL := help
-.PHONY: help demo check test test-full compat model lint cross fmt bench bench-job bench-lock bench-quorum bench-postgres bench-mysql bench-s3 bench-stores compare load faults sabotage soak cover fuzz
+.PHONY: help demo check test test-full flakes compat model lint cross fmt bench bench-job bench-lock bench-quorum bench-postgres bench-mysql bench-s3 bench-stores compare load faults sabotage soak cover fuzz
 
 SUITES ?= short
 SOAK ?= 60s
@@ -15,7 +15,7 @@ GOTESTSUM := bin/gotestsum-$(GOTESTSUM_VERSION)
 # Tools and tests are built with the flags of .ci/run and internal/testenv/install.sh, so that all
 # share the build cache, as do all clones. Nobody debugs these builds, and the linter vets the code.
 BUILD_FLAGS := -trimpath -gcflags=all=-dwarf=false -vet=off
-INSTALL_TOOL := GOBIN=$(CURDIR)/bin GOFLAGS='$(BUILD_FLAGS)' go install
+INSTALL_TOOL := GOBIN="$(CURDIR)/bin" GOFLAGS='$(BUILD_FLAGS)' go install
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "%-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -24,10 +24,10 @@ demo: ## run the billing example: a stalled worker wakes up and is refused
 	go run ./examples/billing
 
 check: $(LINT) $(GOTESTSUM) ## lint and test, with the race detector, what has changed since BASE=main; check the conventions and the sabotage rows
-	@LINTER=$(CURDIR)/$(LINT) $(MAKE) -s test RACE=1 SUITES=changed
+	@LINTER="$(CURDIR)/$(LINT)" $(MAKE) -s test RACE=1 SUITES=changed
 
 test: $(GOTESTSUM) ## test every package on real servers, without the slow tests; installs the servers where possible; RACE=1, SUITES=...
-	@GOFLAGS="$$(go env GOFLAGS) $(BUILD_FLAGS)" GOTESTSUM=$(CURDIR)/$(GOTESTSUM) test/run.sh $(SUITES)
+	@GOFLAGS="$$(go env GOFLAGS) $(BUILD_FLAGS)" GOTESTSUM="$(CURDIR)/$(GOTESTSUM)" test/run.sh $(SUITES)
 
 test-full: export FENCED_TEST_REQUIRE = all
 test-full: export FENCED_TEST_FULL = 1
@@ -37,6 +37,9 @@ test-full: ## all of .ci/run at full size, then other versions, more seeds, sabo
 	$(MAKE) fuzz
 	QUICK=1 ONCE=1 $(MAKE) bench compare
 	QUICK=1 $(MAKE) load
+
+flakes: ## repeat the short tests ROUNDS=20 times, with GOMAXPROCS from 2 to 16, and every third time beside busy loops
+	@$(MAKE) -s test SUITES=flakes
 
 compat: ## run the Postgres guard on every driver and ORM
 	go test -C test -shuffle=on ./drivers
@@ -53,7 +56,7 @@ sabotage: ## remove each piece that protects, and see that a test fails
 lint: $(LINT) ## run the linters, pinned; the first time builds them (3 min)
 	$(LINT) run --allow-parallel-runners ./...
 	$(LINT) fmt --diff ./...
-	set -e; for module in bench test contrib/*/; do (cd $$module && $(CURDIR)/$(LINT) run --allow-parallel-runners ./...); done
+	set -e; for module in bench test contrib/*/; do (cd $$module && "$(CURDIR)/$(LINT)" run --allow-parallel-runners ./...); done
 
 fmt: $(LINT) ## format the code
 	$(LINT) fmt ./...

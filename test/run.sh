@@ -2,6 +2,8 @@
 # Runs test suites with one line per package, and details only on failure. It installs and
 # starts what they need, as far as it may. The Makefile groups the suites into tiers.
 #
+# The suite short must work on macOS: with bash 3.2, and without GNU tools.
+#
 # usage: [RACE=1] run.sh SUITE...      each suite is a function suite_NAME below
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -92,20 +94,73 @@ integration_with_containers() {
 	go_test test -overlay containers/overlay.json "$@" "$module"
 }
 
-# test_packages [FLAG...] tests every package of the root module. If that finds no Redis or
-# Postgres, containers stand in for the integration test.
+# The servers that the tests share in place of missing local ones.
+redis_url=${FENCED_TEST_REDIS_URL:-}
+postgres_url=${FENCED_TEST_POSTGRES_URL:-}
+
+# share_containers LOCAL starts a container for each server that the list LOCAL lacks. If it
+# cannot, the tests say what they miss.
+share_containers() {
+	local image
+	[ "${FENCED_TEST_MODE:-auto}" = auto ] && engine_answers >/dev/null || return 0
+	if [[ $1 != *redis* && -z $redis_url ]]; then
+		image=$(engine_image redis redis:7.4-alpine "${FENCED_TEST_REDIS_IMAGE:-}") &&
+			redis_url=$(engine_redis "$image") || echo 'test: Redis does not start in a container'
+	fi
+	if [[ $1 != *postgres* && -z $postgres_url ]]; then
+		image=$(engine_image postgres postgres:17-alpine "${FENCED_TEST_POSTGRES_IMAGE:-}") &&
+			postgres_url=$(engine_postgres "$image") || echo 'test: Postgres does not start in a container'
+	fi
+}
+
+# test_packages [FLAG...] tests every package of the root module. Containers stand in for a missing
+# Redis or Postgres: the integration test starts its own, and the other tests share one of each.
 test_packages() {
-	if go run ./internal/testenv/hasservers 2>/dev/null; then
+	local servers
+	servers=$(go run ./internal/testenv/hasservers)
+	if [[ $servers = *redis*postgres* ]]; then
 		go_test . "$@" ./...
 		return
 	fi
-	echo 'test: no local Redis or Postgres: the integration test uses containers'
+	echo 'test: no local Redis or Postgres: the tests use containers where they can'
 	integration_with_containers "$@"
+	share_containers "$servers"
+	# A shared Redis serves one test at a time. Only the examples get it: other tests reconfigure their Redis.
+	FENCED_TEST_REDIS_URL=$redis_url FENCED_TEST_POSTGRES_URL=$postgres_url go_test . "$@" -parallel 1 ./examples/...
 	# shellcheck disable=SC2046 # several packages
-	go_test . "$@" $(go list ./... | grep -vx "$module")
+	FENCED_TEST_POSTGRES_URL=$postgres_url go_test . "$@" $(go list ./... | grep -vx -e "$module" -e "$module/examples/.*")
 }
 
 suite_short() { test_packages -short; }
+
+# beside_busy_loops COMMAND... runs a command while two loops for each CPU keep the machine busy.
+beside_busy_loops() {
+	local loops=() count=$((2 * $(getconf _NPROCESSORS_ONLN)))
+	touch "$tmp/busy"
+	while [ ${#loops[@]} -lt "$count" ]; do
+		while [ -e "$tmp/busy" ] && kill -0 $$ 2>/dev/null; do :; done &
+		loops+=("$!")
+	done
+	"$@"
+	rm "$tmp/busy"
+	wait "${loops[@]}"
+}
+
+# The short tests again and again, to find those that depend on the machine's speed or cores.
+suite_flakes() {
+	local round procs choices=(2 16 8 12 4) minutes=30
+	[[ ${ROUNDS:=20} =~ ^[1-9][0-9]*$ ]] || { echo "test: ROUNDS=$ROUNDS is not a positive number" >&2; exit 2; }
+	for ((round = 1; round <= ROUNDS; round++)); do
+		procs=${choices[round % ${#choices[@]}]}
+		if ((round % 3 == 0)); then
+			step "round $round of $ROUNDS, GOMAXPROCS=$procs, beside busy loops"
+			GOMAXPROCS=$procs beside_busy_loops suite_short
+		else
+			step "round $round of $ROUNDS, GOMAXPROCS=$procs"
+			GOMAXPROCS=$procs suite_short
+		fi
+	done
+}
 
 suite_packages() { test_packages; }
 
@@ -229,10 +284,9 @@ suite_postgres17() {
 		missing postgres17 'it takes root and a Docker engine' 'install Docker and be root for Postgres 17'
 		return
 	fi
-	# Tests that kill or configure their server take a local one. Two cannot run: the local
-	# pg_dump is older, and the server cannot reach itself by its published port.
-	FENCED_TEST_POSTGRES_URL=$url go_test . -skip '^(TestDumpAndRestoreKeepTheProtection|TestSubscriberReceivesWhatAHolderWrote)$' \
-		./fencedstore/postgres/... ./migrations/...
+	# Tests that kill or configure their server take a local one. One cannot run: the local
+	# pg_dump is older.
+	FENCED_TEST_POSTGRES_URL=$url go_test . -skip '^TestDumpAndRestoreKeepTheProtection$' ./fencedstore/postgres/... ./migrations/...
 }
 
 # Valkey 8, Redis 8 and PgBouncer 1.24.

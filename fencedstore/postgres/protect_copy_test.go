@@ -23,6 +23,7 @@ func TestDumpAndRestoreKeepTheProtection(t *testing.T) {
 	if err != nil {
 		testenv.Missing(t, "postgres", "pg_dump is not on the PATH")
 	}
+	requireDumpOfServerVersion(t, path, s.admin)
 	cmd := exec.CommandContext(t.Context(), path, "--inserts", s.admin.Config().ConnString())
 	dump, err := cmd.Output()
 	if err != nil {
@@ -49,6 +50,23 @@ func TestDumpAndRestoreKeepTheProtection(t *testing.T) {
 	}
 }
 
+// requireDumpOfServerVersion ends the test unless pg_dump has the server's major version. An older
+// pg_dump refuses the server, and the server may refuse the output of a newer one.
+func requireDumpOfServerVersion(t *testing.T, pgDump string, server *pgxpool.Pool) {
+	t.Helper()
+	var major string
+	if err := server.QueryRow(t.Context(), "select left(current_setting('server_version_num'), -4)").Scan(&major); err != nil {
+		t.Fatal(err)
+	}
+	version, err := exec.CommandContext(t.Context(), pgDump, "--version").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !strings.HasPrefix(string(version), "pg_dump (PostgreSQL) "+major) {
+		testenv.Missing(t, "postgres", "the pg_dump on the PATH is not of the server's version "+major)
+	}
+}
+
 // A subscriber's own protection leaves alone what replication applies.
 func TestSubscriberReceivesWhatAHolderWrote(t *testing.T) {
 	t.Parallel()
@@ -71,8 +89,8 @@ func TestSubscriberReceivesWhatAHolderWrote(t *testing.T) {
 // protects it.
 func subscribe(tb testing.TB, source, target *pgxpool.Pool) {
 	tb.Helper()
-	var level string
-	if err := source.QueryRow(tb.Context(), "show wal_level").Scan(&level); err != nil {
+	var level, port string
+	if err := source.QueryRow(tb.Context(), "select current_setting('wal_level'), current_setting('port')").Scan(&level, &port); err != nil {
 		tb.Fatal(err)
 	}
 	if level != "logical" {
@@ -83,6 +101,7 @@ func subscribe(tb testing.TB, source, target *pgxpool.Pool) {
 	if err != nil {
 		tb.Fatal(err)
 	}
+	u.Host = "127.0.0.1:" + port // a server in a container cannot reach its published port
 	pgtest.MustScript(tb, target, "create table inv (id int primary key, v int); insert into inv select n, 0 from generate_series(1, 10) n")
 	if err := postgres.Protect(tb.Context(), target, "inv", "inv", nil); err != nil {
 		tb.Fatal(err)

@@ -110,7 +110,7 @@ func TestGivenRedis(t *testing.T) {
 
 func TestGivenPostgresWithAPassword(t *testing.T) {
 	t.Parallel()
-	p := testenv.NewPostgres(t)
+	p := testenv.NewPrimary(t) // never a given server, whose login rules would be lost
 	p.Do(t, "", `CREATE ROLE app LOGIN SUPERUSER PASSWORD 'two words'`)
 	file := p.Do(t, "", "SHOW hba_file")[0][0]
 	p.Do(t, "", `COPY (VALUES ('host all app all scram-sha-256'), ('host all all all trust')) TO '`+file+`'`)

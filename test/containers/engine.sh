@@ -4,7 +4,17 @@
 engine_dir=${TMPDIR:-/var/tmp}/fenced-docker
 engine_pid=
 
-engine_answers() { timeout 10 docker version -f '{{.Server.Version}}' 2>/dev/null </dev/null; }
+# engine_answers prints the engine's version, or fails within ten seconds. macOS has no timeout program.
+engine_answers() {
+	local client deadline=$((SECONDS + 10))
+	docker version -f '{{.Server.Version}}' </dev/null &
+	client=$!
+	while kill -0 "$client"; do
+		[ "$SECONDS" -lt "$deadline" ] || kill -9 "$client"
+		sleep 0.1
+	done
+	wait "$client"
+} 2>/dev/null
 
 # engine_start uses the engine that answers, or starts one, as root. It fails,
 # and says why, when there will be none.
@@ -39,7 +49,7 @@ engine_try() {
 		--iptables=false --ip6tables=false --ip-forward=false --ip-masq=false \
 		--pidfile "$engine_dir/docker.pid" -H "$DOCKER_HOST" "$@" >"$engine_dir/log" 2>&1 </dev/null &
 	engine_pid=$!
-	for _ in $(seq 300); do
+	for _ in {1..300}; do
 		if version=$(engine_answers); then
 			echo "engine: started $version"
 			return 0
@@ -68,24 +78,53 @@ engine_sweep() {
 	[ -z "$left" ] || docker rm -fv $left >/dev/null || true
 }
 
-# engine_postgres IMAGE starts a server as internal/testenv does and prints its URL.
-# engine_sweep removes it.
-engine_postgres() {
-	local id port setting args=()
-	docker image inspect "$1" >/dev/null 2>&1 </dev/null || return 1
-	for setting in fsync=off full_page_writes=off wal_level=logical max_connections=200 jit=off; do
-		args+=(-c "$setting")
-	done
-	id=$(docker run -d --label fenced.test=true -e POSTGRES_HOST_AUTH_METHOD=trust \
-		-p 127.0.0.1::5432 "$1" postgres "${args[@]}" </dev/null) || return 1
-	port=$(docker port "$id" 5432/tcp </dev/null | sed -n 's/^127.0.0.1://p')
-	for _ in $(seq 1200); do # its first start, for itself, is on no port
-		if docker exec "$id" psql -h 127.0.0.1 -U postgres -qAt -c 'select 1' >/dev/null 2>&1 </dev/null; then
-			echo "postgres://postgres@127.0.0.1:$port/postgres?sslmode=disable"
-			return 0
+engine_has() { docker image inspect "$1" >/dev/null 2>&1 </dev/null; }
+
+# engine_image SERVICE OFFICIAL CHOSEN prints the image to use, and pulls it if it may. It
+# chooses as engine.go does: CHOSEN unless that is empty, else the built image, else OFFICIAL.
+engine_image() {
+	local image=fenced-test/$1:local
+	engine_has "$image" || image=$2
+	image=${3:-$image}
+	if ! engine_has "$image"; then
+		[ -z "${FENCED_TEST_NO_PULL:-}" ] || return 1
+		docker pull -q "$image" >&2 </dev/null || return 1
+	fi
+	echo "$image"
+}
+
+# engine_serve PORT PROBE ARG... calls docker run with the arguments, waits until the command PROBE
+# succeeds in the container, and prints the address of PORT. engine_sweep removes the container.
+engine_serve() {
+	local port=$1 probe=$2 id deadline=$((SECONDS + 180))
+	shift 2
+	id=$(docker run -d --pull never --label fenced.test=true -p "127.0.0.1::$port" "$@" </dev/null) || return 1
+	while [ "$SECONDS" -lt "$deadline" ] && [ -n "$(docker ps -q --filter "id=$id")" ]; do
+		if docker exec "$id" sh -c "$probe" >/dev/null 2>&1 </dev/null; then
+			docker port "$id" "$port/tcp" </dev/null
+			return
 		fi
 		sleep 0.1
 	done
 	docker logs "$id" >&2 </dev/null
 	return 1
+}
+
+# engine_postgres IMAGE starts a server as internal/testenv does, and prints its URL.
+engine_postgres() {
+	local address setting args=()
+	for setting in fsync=off full_page_writes=off wal_level=logical max_connections=200 jit=off dynamic_shared_memory_type=mmap; do
+		args+=(-c "$setting")
+	done
+	# The probe uses TCP, because the image first starts a server for itself, on no port.
+	address=$(engine_serve 5432 'psql -h 127.0.0.1 -U postgres -c "select 1"' \
+		-e POSTGRES_HOST_AUTH_METHOD=trust "$1" postgres "${args[@]}") || return 1
+	echo "postgres://postgres@$address/postgres?sslmode=disable"
+}
+
+# engine_redis IMAGE starts a server that keeps nothing on disk, and prints its URL.
+engine_redis() {
+	local address
+	address=$(engine_serve 6379 'redis-cli ping' "$1" redis-server --save '' --protected-mode no) || return 1
+	echo "redis://$address"
 }

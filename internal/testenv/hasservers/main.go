@@ -1,22 +1,26 @@
-// Hasservers exits with 0 if tests can get a Redis and a Postgres without containers.
+// Hasservers prints "redis" and "postgres", each if tests can get that server without a container.
 package main
 
 import (
 	"errors"
-	"log"
+	"fmt"
+	"os"
 
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 func main() {
-	if err := errors.Join(stop(testenv.StartRedis()), stop(testenv.StartPostgres())); errors.Is(err, testenv.ErrUnavailable) {
-		log.Fatal(err) // the tests report other errors
+	if available(testenv.StartRedis()) {
+		_, _ = fmt.Fprintln(os.Stdout, "redis")
+	}
+	if available(testenv.StartPostgres()) {
+		_, _ = fmt.Fprintln(os.Stdout, "postgres")
 	}
 }
 
-func stop(server interface{ Stop() error }, startErr error) error {
-	if startErr != nil {
-		return startErr
+func available(server interface{ Stop() error }, startErr error) bool {
+	if startErr == nil {
+		_ = server.Stop()
 	}
-	return server.Stop()
+	return !errors.Is(startErr, testenv.ErrUnavailable) // the tests report other errors
 }
