@@ -23,8 +23,12 @@ var shared struct {
 	templates []string // databases that outlive their test
 }
 
-// Main runs the tests, two for each CPU at a time, stops the servers that they
-// shared, and exits. A package that uses a shared server, as by [Database], calls it:
+// maxParallel bounds the tests that run at a time. What they share does not grow with the CPUs:
+// a server's connections, the disk, and the virtual machine of Docker.
+const maxParallel = 16
+
+// Main runs the tests, two for each CPU at a time up to [maxParallel], stops the servers
+// that they shared, and exits. A package that uses a shared server, as by [Database], calls it:
 //
 //	func TestMain(m *testing.M) { testenv.Main(m) }
 //
@@ -47,7 +51,7 @@ func runAndExit(m interface{ Run() int }, testsPerCPU int) {
 	shared.Unlock()
 	// Tests with servers mostly wait. Only the default: a flag on the command line
 	// is read later.
-	_ = flag.Set("test.parallel", strconv.Itoa(testsPerCPU*runtime.GOMAXPROCS(0)))
+	_ = flag.Set("test.parallel", strconv.Itoa(min(testsPerCPU*runtime.GOMAXPROCS(0), maxParallel)))
 	code := m.Run()
 	if err := stopShared(); err != nil && code == 0 {
 		_, _ = os.Stderr.WriteString("testenv: " + err.Error() + "\n")
