@@ -63,7 +63,7 @@ func (e *events) hooks() *fencedlock.Hooks {
 		Released: func(ctx context.Context, _ fencedstore.Fence, _ time.Duration) { e.note(ctx, "released") },
 		Lost:     func(ctx context.Context, _ *fencedlock.LostError) { e.note(ctx, "lost") },
 		Renewed: func(ctx context.Context, _ fencedstore.Fence, left time.Duration) {
-			if left <= 0 || left > time.Second {
+			if left <= 0 || left > fencedlock.DefaultTTL {
 				e.t.Errorf("renewed for %v", left)
 			}
 			e.note(ctx, "renewed")
@@ -110,7 +110,7 @@ func TestEveryEventReachesItsHookAndTheLogWithTheValuesOfTheCaller(t *testing.T)
 	store := memstore.New()
 	e, log, faults := &events{t: t, seen: map[string]int{}}, newLines(), locktest.NewFaults()
 	l := srv.Locker(t, &fencedlock.Options{
-		TTL: time.Second, RenewEvery: 20 * time.Millisecond, Label: "worker 7", Hooks: e.hooks(),
+		RenewEvery: 20 * time.Millisecond, Label: "worker 7", Hooks: e.hooks(),
 		Stores: []fencedstore.Claimer{store}, Logger: slog.New(log),
 	}, faults)
 	ctx, cancel := context.WithCancel(context.WithValue(t.Context(), tenant{}, "acme"))

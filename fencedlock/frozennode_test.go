@@ -74,8 +74,7 @@ func TestOperatorsDoNotWaitForAFrozenNode(t *testing.T) {
 }
 
 // TestLocksAtOtherNodesOutliveAFrozenOne: renewals of both are due together.
-func TestLocksAtOtherNodesOutliveAFrozenOne(t *testing.T) {
-	t.Parallel()
+func TestLocksAtOtherNodesOutliveAFrozenOne(t *testing.T) { // not parallel: its leases must be short
 	for name, opts := range map[string]redis.ClusterOptions{
 		"as it comes": {}, "with deadlines": {ContextTimeoutEnabled: true},
 	} {

@@ -798,8 +798,7 @@ func TestNameIsKeptInAFullRedis(t *testing.T) {
 
 // TestFullRedisPassesLocksOn: whoever waits need not sit out a TTL, and an operator can end a
 // tenure.
-func TestFullRedisPassesLocksOn(t *testing.T) {
-	t.Parallel()
+func TestFullRedisPassesLocksOn(t *testing.T) { // not parallel: a waiter that misses its first lease cannot queue again
 	srv := testenv.NewRedis(t)
 	fresh := func() *fencedlock.Locker { return locker(t, client(t, srv.Addr()), nil) }
 	k := acquire(t, fresh(), "r")

@@ -241,7 +241,8 @@ func TestTemporaryRefusalsAreUnavailable(t *testing.T) {
 				}
 				return bulk("granted 42")
 			})
-			l := locker(t, client(t, f.addr), nil)
+			// The server would count a try that has timed out too late, or never.
+			l := locker(t, client(t, f.addr), &fencedlock.Options{CommandTimeout: patience})
 			k := acquire(t, l, "r")
 			mu.Lock()
 			refusing = true

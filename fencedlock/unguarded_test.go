@@ -91,7 +91,7 @@ func lockingCalls(query func(context.Context) error) map[string]func(program) er
 			return p.workAndRelease(lock, query)
 		},
 		"Do, which ignores the loss": func(p program) error {
-			err := p.Do(p.Context(), "a", &fencedlock.AcquireOptions{MaxHold: time.Second}, func(ctx context.Context, _ fencedstore.Fence) error {
+			err := p.Do(p.Context(), "a", &fencedlock.AcquireOptions{MaxHold: briefHold}, func(ctx context.Context, _ fencedstore.Fence) error {
 				<-p.lost
 				return query(ctx)
 			})
@@ -99,7 +99,7 @@ func lockingCalls(query func(context.Context) error) map[string]func(program) er
 			return nil
 		},
 		"Acquire, left to MaxHold": func(p program) error {
-			lock, err := p.Acquire(p.Context(), "a", &fencedlock.AcquireOptions{MaxHold: 2 * time.Second})
+			lock, err := p.Acquire(p.Context(), "a", &fencedlock.AcquireOptions{MaxHold: briefHold})
 			p.want(err, nil)
 			ctx, cancel := lock.Context(p.Context())
 			defer cancel()
@@ -151,7 +151,7 @@ func TestWorkThatWasCutShortIsNotReported(t *testing.T) {
 			p.want(p.DoTicket(p.Context(), p.ticket(), nil, func(context.Context, []fencedstore.Fence) error { return errJob }), errJob)
 		},
 		"error after MaxHold": func(p program) {
-			p.want(p.Do(p.Context(), "a", &fencedlock.AcquireOptions{MaxHold: time.Second}, func(context.Context, fencedstore.Fence) error {
+			p.want(p.Do(p.Context(), "a", &fencedlock.AcquireOptions{MaxHold: briefHold}, func(context.Context, fencedstore.Fence) error {
 				<-p.lost
 				return errJob
 			}), errJob)

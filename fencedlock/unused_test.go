@@ -26,6 +26,9 @@ func (l *loginLog) linesWith(text string) (lines []string) {
 	return lines
 }
 
+// briefHold is a MaxHold that a test can wait for. The acquire must fit into it, on a busy machine too.
+const briefHold = 4 * time.Second
+
 // program uses a Locker that has a store.
 type program struct {
 	*testing.T
@@ -47,8 +50,9 @@ func runProgramOn(t *testing.T, store fencedstore.Claimer, run func(program)) []
 	defer disconnect()
 	log, lost := &loginLog{}, make(chan struct{}, 1)
 	locker, err := fencedlock.New(rdb, &fencedlock.Options{
-		Stores: []fencedstore.Claimer{store},
-		Logger: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug})),
+		CommandTimeout: patience,
+		Stores:         []fencedstore.Claimer{store},
+		Logger:         slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug})),
 		Hooks: &fencedlock.Hooks{
 			Acquired: func(context.Context, fencedstore.Fence, fencedlock.Acquisition) {},
 			Released: func(context.Context, fencedstore.Fence, time.Duration) {},
@@ -162,7 +166,7 @@ func TestLockThatIsLeftToExpireIsReportedToo(t *testing.T) {
 	t.Parallel()
 	for _, isUsed := range []bool{false, true} {
 		lines := runProgram(t, func(p program) {
-			lock, err := p.Acquire(p.Context(), "a", &fencedlock.AcquireOptions{MaxHold: time.Second})
+			lock, err := p.Acquire(p.Context(), "a", &fencedlock.AcquireOptions{MaxHold: briefHold})
 			p.want(err, nil)
 			if isUsed {
 				p.Log(lock.Fence())

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -180,27 +182,36 @@ func (s *service) wantMark(resource string, want int64) {
 }
 
 // running counts the statements in the database that contain text.
-func (s *service) running(text string) (n int) {
+func (s *service) running(text string) int {
+	s.tb.Helper()
+	return len(s.connectionsRunning(text))
+}
+
+// connectionsRunning returns the IDs of the database's connections whose statement contains text.
+func (s *service) connectionsRunning(text string) (ids []string) {
 	s.tb.Helper()
 	for _, row := range s.admin("SHOW FULL PROCESSLIST") {
 		if row[3] == s.name && strings.Contains(row[7], text) {
-			n++
+			ids = append(ids, row[0])
 		}
 	}
-	return n
+	return ids
 }
 
 // awaitBlocked returns when a statement that contains text waits for a row.
 func (s *service) awaitBlocked(text string) {
 	s.tb.Helper()
-	seen := 0
 	testenv.Eventually(s.tb, patience, "a statement with "+text+" waits", func() bool {
-		seen++
-		if s.running(text) == 0 {
-			seen = 0
-		}
-		return seen == 5
+		return slices.ContainsFunc(s.connectionsRunning(text), s.waitsForARow)
 	})
+}
+
+// waitsForARow asks InnoDB, because the process list also shows statements that have yet to reach
+// their row. The table innodb_trx would not do: it is not refreshed while any test polls it.
+func (s *service) waitsForARow(connection string) bool {
+	s.tb.Helper()
+	_, transactions, _ := strings.Cut(s.admin("SHOW ENGINE INNODB STATUS")[0][2], "LIST OF TRANSACTIONS")
+	return regexp.MustCompile(`LOCK WAIT .*\n\w+ thread id ` + connection + ",").MatchString(transactions)
 }
 
 const claimText = "fenced claim"

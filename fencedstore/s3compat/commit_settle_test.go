@@ -496,8 +496,7 @@ func TestConditionThatFailsOnAnUnchangedRegisterNamesVersioning(t *testing.T) {
 	f := s3test.By(s3test.Alice, 5)
 	s3test.Claim(t, s, f)
 	refusing.Store(true)
-	ctx, cancel := context.WithTimeout(t.Context(), s3compat.DefaultSettleTimeout/3)
-	defer cancel()
+	ctx := t.Context() // a call that went on until SettleTimeout would have an unknown outcome
 	for name, err := range map[string]error{
 		"put":         s3test.Putting(ctx, s, f, "k")(),
 		"claim":       s.Claim(ctx, s3test.By(s3test.Bob, 6)),

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"net/http"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -36,27 +35,47 @@ func TestBusyHolderGivesWayToAClaim(t *testing.T) {
 	s3test.WantErr(t, "older put", <-stopped, fencedstore.ErrStale)
 }
 
+// lookCounter counts calls as a Store makes them. A proxy would see a cancelled read late.
+type lookCounter struct {
+	*s3.Client
+	looks, reads atomic.Int64
+}
+
+func (c *lookCounter) HeadObject(ctx context.Context, in *s3.HeadObjectInput, opts ...func(*s3.Options)) (*s3.HeadObjectOutput, error) {
+	if strings.HasSuffix(*in.Key, "/claim") { // the first of a look's two requests
+		c.looks.Add(1)
+	}
+	return c.Client.HeadObject(ctx, in, opts...)
+}
+
+func (c *lookCounter) GetObject(ctx context.Context, in *s3.GetObjectInput, opts ...func(*s3.Options)) (*s3.GetObjectOutput, error) {
+	c.reads.Add(1)
+	return c.Client.GetObject(ctx, in, opts...)
+}
+
 func TestNoticeOfAClaimThatNeverComesStopsNobody(t *testing.T) {
 	t.Parallel()
-	s, p, srv := s3test.Wired(t, nil)
+	srv := s3test.NewFake(t)
+	client := &lookCounter{Client: srv.Client()}
+	s, err := s3compat.Open(t.Context(), client, srv.Bucket, &s3compat.Options{Prefix: "p"})
+	if err != nil {
+		t.Fatal(err)
+	}
 	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
-	_, err := srv.Client().PutObject(t.Context(), &s3.PutObjectInput{
+	_, err = client.PutObject(t.Context(), &s3.PutObjectInput{
 		Bucket: &srv.Bucket, Key: new("p/invoices/claim"), Body: bytes.NewReader(nil), Metadata: map[string]string{"fence-id": "99"},
 	})
 	s3test.WantErr(t, "notice", err, nil)
-	p.Take()
-	var looks, puts, pauses int
+	client.reads.Store(0)
+	var looks, puts, pauses int64
 	for end := time.Now().Add(3 * s3test.Within); looks < 4 && time.Now().Before(end); puts++ {
 		s3test.Put(t, s, s3test.By(s3test.Alice, 5), "k", nil)
-		seen := p.Take()
-		if slices.ContainsFunc(seen, s3test.IsNoticeLook) {
-			looks++
-		}
-		if slices.ContainsFunc(seen, func(r *s3test.Request) bool { return r.Method == http.MethodGet }) {
+		looks = client.looks.Load()
+		if client.reads.Swap(0) > 0 {
 			pauses++
 		}
 	}
-	if looks != 4 || pauses != 1 || puts < 4*looks {
+	if looks < 4 || pauses != 1 || puts < 4*looks {
 		t.Errorf("%d puts, %d looks, %d pauses, want one pause and a look for every 4 puts at most", puts, looks, pauses)
 	}
 }

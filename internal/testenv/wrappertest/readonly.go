@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/url"
 	"sync/atomic"
+	"time"
 
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
@@ -77,11 +78,14 @@ func (w Client) wantConnectionsKept(ctx context.Context, database string, verify
 			if err := w.Exec(w.T.Context(), "SELECT 1"); err != nil {
 				w.T.Fatal(err)
 			}
+			began := time.Now()
 			for range 10 {
 				verify(w, call(w.Handle))
 			}
-			if got := connections.Load() - 1; got > 3 {
-				w.T.Errorf("ten calls opened %d new connections, want at most 3", got)
+			took := time.Since(began)
+			want := 3 + int64(took/time.Second) // a handle looks for a new primary once a second
+			if got := connections.Load() - 1; got > want {
+				w.T.Errorf("ten calls in %v opened %d new connections, want at most %d", took, got, want)
 			}
 		})
 	}
