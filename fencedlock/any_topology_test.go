@@ -41,7 +41,8 @@ func TestAnyOnEveryTopology(t *testing.T) {
 				newLocker = func() *fencedlock.Locker { return locker(t, rdb, opts) }
 			case "locktest":
 				server := locktest.Start(t)
-				newLocker, most = func() *fencedlock.Locker { return server.Locker(t, nil) }, 20 // its scripts are slow
+				newLocker = func() *fencedlock.Locker { return server.Locker(t, &fencedlock.Options{CommandTimeout: patience}) }
+				most = 20 // its scripts are slow
 			default:
 				newLocker = startTopology(t, topology)
 			}

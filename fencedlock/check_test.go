@@ -63,7 +63,7 @@ func TestCheckFindsWhatLosesLocks(t *testing.T) {
 func TestCheckFindsThatLocalWaitsForTooLong(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t, "--appendonly", "yes")
-	l := locker(t, client(t, srv.Addr()), &fencedlock.Options{Durability: fencedlock.Durability{Local: true}})
+	l := locker(t, client(t, srv.Addr()), &fencedlock.Options{Durability: fencedlock.Durability{Local: true}, CommandTimeout: patience})
 	for fsync, want := range map[string]fencedlock.Severity{"everysec": fencedlock.Warning, "always": 0} {
 		srv.Do(t, "CONFIG", "SET", "appendfsync", fsync)
 		if got := worst(t, l, "persistence"); got != want {

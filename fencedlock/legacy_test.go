@@ -93,7 +93,7 @@ func TestLegacyKeyIsRenewedKeptAndReleasedWithTheLock(t *testing.T) {
 		t.Errorf("Release: %v, and the old server has %v", err, old[0].Do(t, "KEYS", "*"))
 	}
 
-	if _, err := l.Acquire(t.Context(), "expiring", &fencedlock.AcquireOptions{MaxHold: time.Second}); err != nil {
+	if _, err := l.Acquire(t.Context(), "expiring", &fencedlock.AcquireOptions{MaxHold: briefHold}); err != nil {
 		t.Fatal(err)
 	}
 	awaitNoKeys(t, old...)
@@ -129,7 +129,7 @@ func TestLockIsLostWithItsLegacyKey(t *testing.T) {
 
 func TestLeaseEndsWhenTheLegacyKeyCannotBeRenewed(t *testing.T) {
 	t.Parallel()
-	l, old := legacyLocker(t, 1, fencedlock.Options{TTL: 2 * time.Second})
+	l, old := legacyLocker(t, 1, fencedlock.Options{TTL: briefHold})
 	k := acquire(t, l, "r")
 	old[0].Proxy.Refuse()
 	awaitNoKeys(t, old...)
@@ -301,7 +301,7 @@ func TestLegacyHolderIsReportedWithoutWaitingForAFrozenServer(t *testing.T) {
 
 func TestCheckLooksAtTheLegacyServers(t *testing.T) {
 	t.Parallel()
-	l, old := legacyLocker(t, 3, fencedlock.Options{})
+	l, old := legacyLocker(t, 3, fencedlock.Options{CommandTimeout: patience})
 	if got := worst(t, l, "legacy"); got != 0 {
 		t.Errorf("all are well: got %v", got)
 	}

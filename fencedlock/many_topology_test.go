@@ -17,14 +17,17 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// startTopology starts servers, and returns a function that makes Lockers on them.
+// startTopology starts servers, and returns a function that makes Lockers on them. On a busy
+// machine, a batch of hundreds of locks can take longer than the default CommandTimeout.
 func startTopology(t *testing.T, topology string) (newLocker func() *fencedlock.Locker) {
 	t.Helper()
 	var rdb redis.UniversalClient
 	switch topology {
 	case "quorum":
 		_, clients := several(t, 3)
-		return func() *fencedlock.Locker { return quorum(t, clients, &fencedlock.Options{NodesPersist: true}) }
+		return func() *fencedlock.Locker {
+			return quorum(t, clients, &fencedlock.Options{NodesPersist: true, CommandTimeout: patience})
+		}
 	case "cluster":
 		rdb = cluster(t, testenv.NewRedisCluster(t, 3))
 	case "sentinel":
@@ -35,7 +38,7 @@ func startTopology(t *testing.T, topology string) (newLocker func() *fencedlock.
 		rdb = redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).Addr()})
 	}
 	t.Cleanup(func() { _ = rdb.Close() })
-	return func() *fencedlock.Locker { return locker(t, rdb, nil) }
+	return func() *fencedlock.Locker { return locker(t, rdb, &fencedlock.Options{CommandTimeout: patience}) }
 }
 
 var topologies = []string{"single", "sentinel", "cluster", "ring", "quorum"}

@@ -90,8 +90,7 @@ func serve(t *testing.T, last *fencedlock.Lock, waits ...<-chan acquired) {
 	}
 }
 
-func TestRedisServesWaitersInOrder(t *testing.T) {
-	t.Parallel()
+func TestRedisServesWaitersInOrder(t *testing.T) { // not parallel: a waiter that misses its first lease queues again
 	srv := testenv.NewRedis(t)
 	k := acquire(t, locker(t, client(t, srv.Addr()), nil), "r")
 	var waits []<-chan acquired

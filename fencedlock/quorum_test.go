@@ -277,7 +277,7 @@ func TestQuorumInspectsAndForcesByMajority(t *testing.T) {
 func TestForceReleaseNamesWhatAMajorityHolds(t *testing.T) {
 	t.Parallel()
 	servers, clients := several(t, 5)
-	l := quorum(t, clients, nil)
+	l := quorum(t, clients, &fencedlock.Options{NodesPersist: true, CommandTimeout: patience}) // after a timeout, a free resource counts as released
 	for i, srv := range servers[:2] {
 		srv.Do(t, "SET", lockKey, fmt.Sprintf("gone%d:%d:gone", i, 7), "PX", "600000")
 	}

@@ -33,6 +33,7 @@ const (
 	lockKey    = "fenced:{r}:lock"
 	counterKey = "fenced:{r}:fence"
 	patience   = 20 * time.Second // of a test, on a busy machine
+	briefHold  = 4 * time.Second  // a TTL or MaxHold that a test can wait for, and that a slow acquire fits into
 )
 
 // client returns a go-redis client with default options, as callers make it.
@@ -808,6 +809,7 @@ func TestFullRedisPassesLocksOn(t *testing.T) { // not parallel: a waiter that m
 		t.Fatalf("Redis is not full, the test shows nothing: %v", err)
 	}
 	release(t, k)
+	testenv.Eventually(t, patience, "the first waiter is served", func() bool { return len(a) > 0 })
 	first := <-a
 	if first.err != nil {
 		t.Fatal(first.err)

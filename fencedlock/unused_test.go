@@ -26,9 +26,6 @@ func (l *loginLog) linesWith(text string) (lines []string) {
 	return lines
 }
 
-// briefHold is a MaxHold that a test can wait for. The acquire must fit into it, on a busy machine too.
-const briefHold = 4 * time.Second
-
 // program uses a Locker that has a store.
 type program struct {
 	*testing.T
