@@ -213,11 +213,14 @@ suite_incidents() {
 	FENCED_TEST_INCIDENTS=1 go_test test ./telemetry
 }
 
+# integration_test.go on servers from testcontainers-go, even if there are local ones.
+suite_integration() { FENCED_TEST_MODE=docker integration_with_containers; }
+
 # The module test, with one seed of the fault suite.
 suite_system() {
 	internal/testenv/install.sh services
 	need_engine
-	FENCED_TEST_MODE=docker integration_with_containers
+	suite_integration
 	RACE='' go_test test ./model # it starts no goroutine
 	# shellcheck disable=SC2046 # several packages
 	FENCED_TEST_SEED=${FENCED_TEST_SEED:-1} go_test test $(go list -C test ./... | grep -vx "$module/test/model")

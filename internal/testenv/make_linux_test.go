@@ -1,0 +1,72 @@
+package testenv_test
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestMakeSharesAContainerForEachMissingServer(t *testing.T) {
+	t.Parallel()
+	const redis = "redis://127.0.0.1:6379"
+	const postgres = "postgres://postgres@127.0.0.1:5432/postgres?sslmode=disable"
+	for name, c := range map[string]struct{ env, want []string }{
+		"local servers": {
+			env:  []string{"SERVERS=redis postgres"},
+			want: []string{"all"},
+		},
+		"no local server": {
+			want: []string{"integration", "examples " + redis + " " + postgres, "others " + postgres},
+		},
+		"a local Postgres": {
+			env:  []string{"SERVERS=postgres"},
+			want: []string{"integration", "examples " + redis, "others"},
+		},
+		"no image": {
+			env:  []string{"FENCED_TEST_NO_PULL=1"},
+			want: []string{"integration", "examples", "others"},
+		},
+		"no engine": {
+			env:  []string{"ENGINE=false"},
+			want: []string{"integration", "examples", "others"},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			runs, output := runMake(t, "test", c.env...)
+			if !slices.Equal(runs, c.want) {
+				t.Errorf("got the runs %q, want %q:\n%s", runs, c.want, output)
+			}
+		})
+	}
+}
+
+func TestMakeFlakesVariesGOMAXPROCS(t *testing.T) {
+	t.Parallel()
+	runs, output := runMake(t, "flakes", "SERVERS=redis postgres", "ROUNDS=5")
+	want := []string{"all 16", "all 8", "all 12", "all 4", "all 2"}
+	if !slices.Equal(runs, want) || strings.Count(output, "beside busy loops") != 1 {
+		t.Errorf("got the runs %q, want %q, one beside busy loops:\n%s", runs, want, output)
+	}
+}
+
+// runMake makes a target with stubs of go and docker. It returns a line for each run of tests:
+// the packages, the URLs of servers, and GOMAXPROCS.
+func runMake(t *testing.T, target string, env ...string) (runs []string, output string) {
+	t.Helper()
+	dir := filepath.Join(t.TempDir(), "my code")
+	cmd := exec.CommandContext(t.Context(), "bash", "testdata/stubbed-make.sh", dir, target)
+	cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), "HOME=" + dir}, env...)
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v:\n%s", err, out)
+	}
+	for _, match := range regexp.MustCompile(`(?m)^run: (.*)`).FindAllSubmatch(out, -1) {
+		runs = append(runs, string(match[1]))
+	}
+	return runs, string(out)
+}
