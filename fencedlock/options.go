@@ -117,7 +117,8 @@ type Options struct {
 	// for up to ConnectTimeout. The default is DefaultCommandTimeout.
 	//
 	// The defaults of both timeouts work up to a round trip of about 600 ms. Beyond 500 ms, a waiter
-	// may confirm its grant too late, and queue again.
+	// may confirm its grant too late, and queue again. In a quorum, a node also gets only a fifth of
+	// the TTL to connect and answer.
 	CommandTimeout time.Duration
 	// ConnectTimeout is the further time that an attempt may take to get a connection: the
 	// wait for the pool, dialling, TLS and login. It is from 1 ms to a minute. The default is

@@ -94,7 +94,7 @@ func TestRenewalsSpareAFrozenNodeThatTheyDoNotNeed(t *testing.T) {
 			}
 			pass(10 * time.Millisecond)
 		}
-		if n := asked.Load(); n > 150 {
+		if n := asked.Load(); n > 100 {
 			t.Errorf("the frozen node was asked %d times in 1000 renewals", n)
 		}
 	})
@@ -119,6 +119,26 @@ func TestLocksThatNeedAFrozenNodeCostNoOtherLock(t *testing.T) {
 		pass(DefaultTTL)
 		if err := healthy.Err(); err != nil {
 			t.Errorf("a lock on the two nodes that answer: %v", err)
+		}
+	})
+}
+
+func TestCallsSkipASlowNodeThatTheyDoNotNeed(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		nodes := fakeQuorum(3)
+		l := quorumLocker(t, nodes, newSkewed(), nil)
+		nodes[1].Delay(func(*backendtest.Call) time.Duration { return 400 * time.Millisecond })
+		k := mustAcquire(t, l, "r")
+		pass(150 * time.Millisecond)
+		_, held := l.Inspect(t.Context(), "r")
+		_, free := l.Inspect(t.Context(), "free")
+		if err := errors.Join(held, free, k.Renew(t.Context())); err != nil {
+			t.Fatal(err)
+		}
+		pass(500 * time.Millisecond)
+		if n := nodes[1].Count(backendtest.Inspect) + nodes[1].Count(backendtest.Renew); n != 0 {
+			t.Errorf("the slow node got %d requests", n)
 		}
 	})
 }

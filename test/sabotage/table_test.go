@@ -164,8 +164,8 @@ var sabotages = []sabotage{
 	{
 		name:   "a pass skips no slow node",
 		file:   "fencedlock/internal/quorum/acquire.go",
-		text:   "bool { return req.From != nil },",
-		by:     "bool { return false },",
+		text:   "bool { return req.From != nil }",
+		by:     "bool { return false }",
 		caught: []catch{{lockPkg, "TestHandOverAsksASlowNodeThatHasTheLock"}},
 	},
 	{

@@ -2,26 +2,49 @@ package quorum
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 )
 
-var inspectOp = operation[backend.Keys, backend.Snapshot]{
-	// Without a slow node's answer, a lock on a bare majority would look free.
-	insistent: func(n *node, _ []backend.Keys) bool { return !n.breaker.failing() },
+type inspectOperation = operation[backend.Keys, backend.Snapshot]
+
+var inspectOp = inspectOperation{
 	send: func(ctx context.Context, n *node, keys []backend.Keys) []backend.Result[backend.Snapshot] {
 		return n.Voter.Inspect(ctx, keys)
 	},
 }
 
-// Inspect implements [backend.Locks]. It waits for all nodes.
+// insistentInspectOp also asks slow nodes.
+var insistentInspectOp = inspectOperation{
+	send:      inspectOp.send,
+	insistent: func(n *node, _ []backend.Keys) bool { return !n.breaker.failing() },
+}
+
+// Inspect implements [backend.Locks]. It waits for all nodes that it asks.
 func (q *Quorum) Inspect(ctx context.Context, keys []backend.Keys) []backend.Result[backend.Snapshot] {
+	results := q.inspect(ctx, &inspectOp, keys)
+	if slices.ContainsFunc(results, mayBeHeldAtSkippedNode) {
+		return q.inspect(ctx, &insistentInspectOp, keys)
+	}
+	return results
+}
+
+// mayBeHeldAtSkippedNode reports whether a lock looks free only for want of a skipped node's answer.
+func mayBeHeldAtSkippedNode(result backend.Result[backend.Snapshot]) bool {
+	nodes := result.Reply.Nodes
+	seen := slices.ContainsFunc(nodes, func(n backend.NodeSnapshot) bool { return n.Reply.Held })
+	skipped := slices.ContainsFunc(nodes, func(n backend.NodeSnapshot) bool { return errors.Is(n.Err, errSkipped) })
+	return !result.Reply.Held && seen && skipped
+}
+
+func (q *Quorum) inspect(ctx context.Context, op *inspectOperation, keys []backend.Keys) []backend.Result[backend.Snapshot] {
 	polls := make([]poll[backend.Snapshot], len(keys))
 	for i := range polls {
 		polls[i] = &inspectPoll{tally: tally{quorum: q}, nodes: make([]backend.NodeSnapshot, len(q.nodes))}
 	}
-	return inspectOp.broadcast(ctx, q, q.Timeouts().Request(), keys...).collect(ctx, polls...)
+	return op.broadcast(ctx, q, q.Timeouts().Request(), keys...).collect(ctx, polls...)
 }
 
 type inspectPoll struct {

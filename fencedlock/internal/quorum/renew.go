@@ -2,15 +2,25 @@ package quorum
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 )
 
-var renewOp = operation[backend.RenewRequest, backend.Status]{
-	// Any node may be needed, because another may have lost the lock. But a batch waits for its
-	// slowest renewal, so a frozen node must not use up the leases that do not need that node.
+type renewOperation = operation[backend.RenewRequest, backend.Status]
+
+var renewOp = renewOperation{
+	send: func(ctx context.Context, n *node, reqs []backend.RenewRequest) []backend.Result[backend.Status] {
+		return n.Voter.Renew(ctx, reqs)
+	},
+}
+
+// insistentRenewOp also asks slow nodes. A batch waits for its slowest renewal, so a frozen node
+// stays out: it would use up the leases that do not need it.
+var insistentRenewOp = renewOperation{
+	send: renewOp.send,
 	insistent: func(n *node, reqs []backend.RenewRequest) bool {
 		patience := n.quorum.Timeouts().Command
 		for _, req := range reqs {
@@ -18,22 +28,38 @@ var renewOp = operation[backend.RenewRequest, backend.Status]{
 		}
 		return !n.breaker.frozen(n.quorum.now(), patience)
 	},
-	send: func(ctx context.Context, n *node, reqs []backend.RenewRequest) []backend.Result[backend.Status] {
-		return n.Voter.Renew(ctx, reqs)
-	},
 }
 
 // Renew implements [backend.Locks]. It also copies renewed locks to the nodes that lack
 // them, or a long-held lock would lose its nodes one restart after another. A repaired node
 // counts from the next renewal.
 func (q *Quorum) Renew(ctx context.Context, reqs []backend.RenewRequest) []backend.Result[backend.Status] {
+	results := q.renew(ctx, &renewOp, reqs)
+	if !slices.ContainsFunc(results, lacksSkippedNode) {
+		return results
+	}
+	for i, again := range q.renew(ctx, &insistentRenewOp, reqs) {
+		if lacksSkippedNode(results[i]) {
+			results[i] = again
+		}
+	}
+	return results
+}
+
+// lacksSkippedNode reports whether a request has failed without asking all nodes.
+func lacksSkippedNode(result backend.Result[backend.Status]) bool {
+	failure, ok := errors.AsType[*backend.QuorumError](result.Err)
+	return ok && slices.ContainsFunc(failure.Nodes, func(n backend.NodeError) bool { return errors.Is(n.Err, errSkipped) })
+}
+
+func (q *Quorum) renew(ctx context.Context, op *renewOperation, reqs []backend.RenewRequest) []backend.Result[backend.Status] {
 	timeout := q.Timeouts().Request()
 	polls := make([]poll[backend.Status], len(reqs))
 	for i, req := range reqs {
 		polls[i] = &renewPoll{tally{quorum: q}}
 		timeout = min(timeout, q.nodeTimeout(req.TTL))
 	}
-	rs := renewOp.broadcast(ctx, q, timeout, reqs...)
+	rs := op.broadcast(ctx, q, timeout, reqs...)
 	results := rs.collect(ctx, polls...)
 	// The callback of visit can run after Renew has returned, so it works on copies.
 	reqs = slices.Clone(reqs)
