@@ -46,7 +46,7 @@ var proposeOp = operation[backend.ProposeRequest, backend.AcquireReply]{
 				ballotOf(req.Owner).setQueued(n.index, false)
 			}
 			n.finishWrite(req.Owner, req.TTL, req.LastID, results[i].Reply.Status, results[i].Err)
-			if results[i].Reply.Status == backend.Queued && ballotOf(req.Owner).isDone() { // the release may have come first
+			if results[i].Reply.Status == backend.Queued && ballotOf(req.Owner).finishQueueing(n.index) {
 				n.withdrawer.add(req.Owner, req.TTL, undo{upTo: backend.AllFences})
 				n.withdrawer.start()
 			}

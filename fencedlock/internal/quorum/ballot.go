@@ -34,7 +34,9 @@ type vote struct {
 	nextWrite chan struct{} // closed when a write finishes; made on demand
 
 	// For releases that overlap with writes.
+	releaseDue     bool // a release is about to be sent
 	releases       int  // in flight
+	queuedDuring   bool // it reported the owner as a waiter while a release was in flight
 	severalWrites  bool // one release may not undo them all
 	writeDuring    bool // a write finished while a release was in flight
 	writeCancelled bool // a release has undone the one write in flight
@@ -174,6 +176,7 @@ func (b *ballot) finishWrite(node int, fence int64, e effect) (undo, bool) {
 	}
 	switch {
 	case !v.unwanted(b.withdrawUpTo):
+	case v.releaseDue: // a withdrawal could overtake that release, which would then report a loss
 	case v.releases > 0:
 		v.writeDuring = true // finishRelease decides
 	case v.writeCancelled && e == accepted:
@@ -228,11 +231,17 @@ func (b *ballot) voidAll(keepUntil time.Duration) (released int) {
 	return released
 }
 
-// isDone reports whether the owner's release has begun.
-func (b *ballot) isDone() bool {
+// finishQueueing is for a reply that has the owner among the node's waiters. It returns true if
+// that entry must be withdrawn now, because the owner's release may have come first.
+func (b *ballot) finishQueueing(node int) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.withdrawUpTo == backend.AllFences
+	v := &b.votes[node]
+	if v.releases > 0 {
+		v.queuedDuring = true // finishRelease decides
+		return false
+	}
+	return b.withdrawUpTo == backend.AllFences && !v.releaseDue
 }
 
 func (b *ballot) keepRemaining(now time.Duration) time.Duration {
@@ -241,10 +250,27 @@ func (b *ballot) keepRemaining(now time.Duration) time.Duration {
 	return max(b.keepUntil-now, 0)
 }
 
-func (b *ballot) mayHave(node int) bool {
+func (v *vote) needsRelease() bool { return v.releaseDue || v.writes > 0 || v.fence > 0 || v.queued }
+
+func (b *ballot) needsRelease(node int) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.votes[node].writes > 0 || b.votes[node].fence > 0 || b.votes[node].queued
+	return b.votes[node].needsRelease()
+}
+
+// announceRelease holds withdrawals back. Call beginRelease or skipRelease for each node that needs the release.
+func (b *ballot) announceRelease() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for i := range b.votes {
+		b.votes[i].releaseDue = b.votes[i].needsRelease()
+	}
+}
+
+func (b *ballot) skipRelease(node int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.votes[node].releaseDue = false
 }
 
 func (b *ballot) beginRelease(node int) {
@@ -254,6 +280,7 @@ func (b *ballot) beginRelease(node int) {
 	if v.releases == 0 {
 		v.severalWrites = v.writes > 1 || (v.writes == 1 && (v.fence > 0 || v.withdrawing))
 	}
+	v.releaseDue = false
 	v.releases++
 }
 
@@ -272,7 +299,9 @@ func (b *ballot) finishRelease(node int, result backend.Result[backend.Status]) 
 	if found {
 		v.released = true
 	}
+	requeued := v.queuedDuring
 	v.queued = false
+	v.queuedDuring = false
 	v.writeCancelled = found && v.writes == 1 && v.fence == 0 && !v.severalWrites
 	v.writeDuring = false
 	// While a write is in flight, the vote stays, and finishWrite decides what to withdraw.
@@ -280,7 +309,7 @@ func (b *ballot) finishRelease(node int, result backend.Result[backend.Status]) 
 	if v.writes == 0 {
 		replyLost = v.clear()
 	}
-	return undo{upTo: backend.AllFences, recheck: replyLost}, overtaken || replyLost
+	return undo{upTo: backend.AllFences, recheck: replyLost}, overtaken || replyLost || requeued
 }
 
 // setReleased records that a node has dropped the lock, or keeps it until it expires.

@@ -14,10 +14,11 @@ const KeepAttempts = 6
 
 var releaseOp = operation[backend.ReleaseRequest, backend.Status]{
 	relevant: func(n *node, req backend.ReleaseRequest) bool {
-		return req.Foreign || ballotOf(req.Owner).mayHave(n.index)
+		return req.Foreign || ballotOf(req.Owner).needsRelease(n.index)
 	},
 	begin: func(n *node, req backend.ReleaseRequest) { ballotOf(req.Owner).beginRelease(n.index) },
 	skipped: func(n *node, req backend.ReleaseRequest) {
+		ballotOf(req.Owner).skipRelease(n.index)
 		n.withdrawer.add(req.Owner, max(req.TTL, req.KeepFor), undo{upTo: backend.AllFences, recheck: true})
 	},
 	send: func(ctx context.Context, n *node, reqs []backend.ReleaseRequest) []backend.Result[backend.Status] {
@@ -41,6 +42,7 @@ func (q *Quorum) Release(ctx context.Context, reqs []backend.ReleaseRequest) []b
 			keepUntil = q.now() + req.KeepFor
 		}
 		granted, _ := ballotOf(req.Owner).won()
+		ballotOf(req.Owner).announceRelease()
 		polls[i] = &releasePoll{tally{quorum: q, yes: ballotOf(req.Owner).voidAll(keepUntil)}, granted > 0 || req.Foreign}
 	}
 	rs := releaseOp.broadcast(ctx, q, q.Timeouts().Request(), reqs...)
