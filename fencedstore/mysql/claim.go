@@ -57,6 +57,7 @@ type claim struct {
 	busy     BusyError // as last seen
 	eviction Eviction  // not yet reported, if it has PIDs
 	lost     error     // the unknown outcome of a statement that may still be queued
+	replaced bool      // the last attempt has discarded a read-only session
 }
 
 // Why an attempt has to be repeated.
@@ -70,7 +71,7 @@ func (c *claim) run(ctx context.Context) error {
 		err := c.attempt(ctx)
 		c.report(ctx) // hooks may need the connection
 		switch {
-		case errors.Is(err, ErrReadOnly) && reconnects > 0: // every pooled connection may lead to a former primary
+		case c.replaced && reconnects > 0: // every pooled connection may lead to a former primary
 			reconnects--
 		case !errors.Is(err, errRaced) && !errors.Is(err, errBlocked):
 			return err
@@ -83,13 +84,15 @@ func (c *claim) run(ctx context.Context) error {
 }
 
 func (c *claim) attempt(ctx context.Context) (err error) {
+	c.replaced = false
 	conn, err := c.connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer func() {
-		if errors.Is(err, ErrReadOnly) {
+		if errors.Is(err, ErrReadOnly) && conn.AllowReplacement(conn.PoolConns()) {
 			conn.Discard()
+			c.replaced = true
 		}
 		conn.release()
 	}()

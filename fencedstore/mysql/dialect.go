@@ -185,9 +185,12 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxO
 		switch {
 		case err == nil:
 			return t, nil
-		case errors.Is(err, ErrReadOnly): // after a failover, a new connection reaches the new primary
-			s.conn.Discard()
-			return nil, retryable{wrapGuardError(ctx, fs.First(), err)}
+		case errors.Is(err, ErrReadOnly):
+			err = wrapGuardError(ctx, fs.First(), err)
+			if s.conn.DiscardReadOnly() {
+				return nil, retryable{err}
+			}
+			return nil, err
 		case !hasCode(err, codeSnapshot, codeDeadlock) || try == beginTries:
 			return nil, wrapGuardError(ctx, fs.First(), err)
 		}

@@ -67,7 +67,8 @@
 //   - An error of BeginTx is wrapped in another error. An error that occurs after the context has
 //     ended is wrapped too, and also matches the context's cause.
 //   - If the server is read-only, the wrapper assumes that a failover has happened, and the pool
-//     reconnects. If the new connection is read-only too, the call fails with [ErrReadOnly].
+//     reconnects. If the new connection is read-only too, the call fails with [ErrReadOnly],
+//     and the pool keeps its new connections for a second.
 //
 // # Sessions
 //

@@ -62,7 +62,7 @@ func (t *tx) checkSnapshot(ctx context.Context, fences []fencedstore.Fence) erro
 
 func (t *tx) wrapLateError(ctx context.Context, f fencedstore.Fence, err error) error {
 	if errors.Is(err, ErrReadOnly) {
-		t.conn.Discard()
+		t.conn.DiscardReadOnly()
 	}
 	return wrapGuardError(ctx, f, err)
 }

@@ -91,7 +91,7 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 //   - In a failed transaction, SQLSTATE 25P02 may come from Query instead of Rows.Err, or the reverse.
 //   - A read-only session is taken for a former primary, and is replaced. A claim, a lone statement
 //     or the start of a transaction is then repeated, but a callback never is. If new sessions are
-//     read-only too, the error is an [ErrReadOnly].
+//     read-only too, the error is an [ErrReadOnly], and they are kept for a second.
 //   - Only the wrapper's own guard causes an ErrStale. If the caller's SQL fails with ZF001 to
 //     ZF003, as fencedstore.row_guard can, the error is about another fence and stays the driver's.
 //

@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -30,6 +31,10 @@ type SQLPool struct {
 	Handle    *sqlwrap.Handle
 	probe     Probe
 	lostReply atomic.Pointer[time.Time] // when a claim last had an unknown outcome
+
+	mu           sync.Mutex
+	toReplace    int // how many more read-only sessions may be replaced
+	lastReplaced time.Time
 }
 
 // NewSQLPool returns the pool of h. probe is nil if nobody else uses its DB.
@@ -135,6 +140,25 @@ func (c *SQLConn) Unguarded(ctx context.Context) context.Context { return c.pool
 
 // PoolConns counts the open connections of the pool.
 func (c *SQLConn) PoolConns() int { return c.pool.Handle.DB.Stats().OpenConnections }
+
+// AllowReplacement reports whether to replace a read-only session of a pool with poolConns sessions,
+// and counts the replacement. After a failover, all those sessions may lead to the former primary.
+// A further read-only session shows that reconnecting does not help, so replacements then pause
+// for [sqlwrap.ResetEvery]. Sessions are counted because a DB that is not wrapped hides their age.
+func (c *SQLConn) AllowReplacement(poolConns int) bool {
+	p := c.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if time.Since(p.lastReplaced) > sqlwrap.ResetEvery {
+		p.toReplace = poolConns
+	}
+	if p.toReplace == 0 {
+		return false
+	}
+	p.toReplace--
+	p.lastReplaced = time.Now()
+	return true
+}
 
 // NoteLostReply makes the pool test its connections for a while.
 func (c *SQLConn) NoteLostReply() { c.pool.lostReply.Store(new(time.Now())) }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql/driver"
 	"io"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
@@ -40,6 +41,7 @@ type Connector struct {
 	dialect Dialect
 	db      txguard.Database
 	driver  guardedDriver
+	resets  resetClock
 }
 
 // NewConnector wraps inner.
@@ -56,7 +58,8 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn := &guardedConn{Conn: Conn{Conn: sqldriver.Conn{Conn: inner}}, connector: c, checkout: checkout{ctx: ctx}}
+	own := Conn{Conn: sqldriver.Conn{Conn: inner}, opened: time.Now(), resets: &c.resets}
+	conn := &guardedConn{Conn: own, connector: c, checkout: checkout{ctx: ctx}}
 	if conn.session, err = c.dialect.NewSession(ctx, &conn.Conn); err != nil {
 		_ = inner.Close()
 		return nil, err

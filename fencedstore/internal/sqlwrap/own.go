@@ -13,6 +13,8 @@ import (
 type Conn struct {
 	sqldriver.Conn
 	discarded bool
+	opened    time.Time
+	resets    *resetClock // of the Connector
 }
 
 // Discard makes the pool close the connection once its user is done.

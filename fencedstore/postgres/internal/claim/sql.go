@@ -32,7 +32,7 @@ func (p sqlPool) acquire(ctx context.Context, lane claimpool.Lane) (conn, func()
 		return claimpool.Acquire(ctx, p, lane)
 	}
 	c, release, err := claimpool.Acquire(ctx, p.sql, lane)
-	return sqlConn{c}, release, err
+	return sqlConn{SQLConn: c}, release, err
 }
 
 // below returns the pgx pool from which the DB takes its connections, or nil. The connector of
@@ -54,10 +54,10 @@ func (p sqlPool) below() *pgxpool.Pool {
 	return nil
 }
 
-// Acquire implements [claimpool.Pool].
+// Acquire implements [claimpool.Pool] for a DB on a pgx pool.
 func (p sqlPool) Acquire(ctx context.Context) (conn, func(), error) {
 	c, release, err := p.sql.Acquire(ctx)
-	return sqlConn{c}, release, err
+	return sqlConn{SQLConn: c, sizeBelow: p.Size()}, release, err
 }
 
 // SpareSource implements [claimpool.Pool] for a DB on a pgx pool. The DB's connector would wait
@@ -82,13 +82,19 @@ func (p sqlPool) Exhausted() bool {
 
 func (sqlPool) shared() bool { return true }
 
-type sqlConn struct{ *claimpool.SQLConn }
+type sqlConn struct {
+	*claimpool.SQLConn
+	sizeBelow int // of a pgx pool, whose idle sessions the DB does not count
+}
 
 func (sqlConn) sent() bool { return true }
 
+// sessions is the most sessions that the pool may have now.
+func (c sqlConn) sessions() int { return max(c.PoolConns(), c.sizeBelow) }
+
 func (c sqlConn) query(ctx context.Context, st pgsql.Statement, explicit bool) (string, error) {
 	ctx = c.Unguarded(ctx)
-	for others := c.PoolConns(); ; others-- {
+	for others := c.sessions(); ; others-- {
 		var value string
 		err := pgerr.Retry(func() (err error) {
 			value, err = c.queryOnce(ctx, st, explicit)
@@ -100,10 +106,10 @@ func (c sqlConn) query(ctx context.Context, st pgsql.Statement, explicit bool) (
 		if !pgerr.MayBeReadOnly(err) {
 			return value, err
 		}
-		c.discard(ctx)
-		if others == 0 {
+		if others == 0 || !c.AllowReplacement(c.sessions()) {
 			return "", pgerr.AsReadOnly(err)
 		}
+		c.discard(ctx)
 		if connErr := c.Reconnect(ctx); connErr != nil {
 			return "", errors.Join(pgerr.AsReadOnly(err), connErr)
 		}

@@ -3,9 +3,7 @@ package dialect
 
 import (
 	"context"
-	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
@@ -26,9 +24,6 @@ const (
 type Postgres struct {
 	idle    pgguard.IdleFunc
 	batches atomic.Bool
-
-	mu        sync.Mutex
-	lastReset time.Time // see shouldReplace
 }
 
 // New returns the dialect of a connector whose transactions have the given idle timeout.
@@ -56,7 +51,7 @@ func (*Postgres) ClassifyUnguarded(err error) error { return pgerr.AsUnfencedErr
 // NewSession implements [sqlwrap.Dialect]. The short cuts for pgx and lib/pq apply only to their
 // own connections, so that a wrapper in between sees every statement.
 func (p *Postgres) NewSession(_ context.Context, conn *sqlwrap.Conn) (sqlwrap.Session, error) {
-	s := &session{dialect: p, conn: conn, opened: time.Now()}
+	s := &session{dialect: p, conn: conn}
 	s.open = s.openWith(conn.Run)
 	switch conn.Package() {
 	case pgxDriver:
@@ -68,15 +63,4 @@ func (p *Postgres) NewSession(_ context.Context, conn *sqlwrap.Conn) (sqlwrap.Se
 		s.open = s.openWith((&statementCache{conn: conn}).run)
 	}
 	return s, nil
-}
-
-// shouldReplace reports whether to replace a read-only session. After a failover, new connections
-// reach the new primary. Sessions opened since the last reset are kept until the next one is due.
-func (p *Postgres) shouldReplace(opened time.Time) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if time.Since(p.lastReset) > pgxconn.ResetEvery {
-		p.lastReset = time.Now()
-	}
-	return !opened.After(p.lastReset)
 }

@@ -20,7 +20,6 @@ import (
 type session struct {
 	dialect *Postgres
 	conn    *sqlwrap.Conn
-	opened  time.Time
 	open    openFunc
 }
 
@@ -127,15 +126,8 @@ func (s *session) checkReadOnly(ctx context.Context, err error) error {
 		return err
 	}
 	err = pgerr.AsReadOnly(err)
-	if s.discardReadOnly() { // database/sql repeats the call on another connection
+	if s.conn.DiscardReadOnly() { // database/sql repeats the call on another connection
 		return pgerr.AsBadConn(err)
 	}
 	return err
-}
-
-func (s *session) discardReadOnly() (discarded bool) {
-	if discarded = s.dialect.shouldReplace(s.opened); discarded {
-		s.conn.Discard()
-	}
-	return discarded
 }

@@ -56,7 +56,7 @@ func (t *tx) Classify(ctx context.Context, err error) error {
 	if t.rolledBack {
 		err = t.session.checkReadOnly(ctx, err)
 	} else if pgerr.HasCode(err, pgerr.CodeReadOnly) && !t.ReadOnly && !t.setsMode {
-		t.session.discardReadOnly()
+		t.session.conn.DiscardReadOnly()
 		err = pgerr.AsReadOnly(err)
 	}
 	return pgerr.AsUnfencedError(err)

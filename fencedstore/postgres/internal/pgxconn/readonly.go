@@ -50,8 +50,8 @@ func (c *Conn) DropIfReadOnly(ctx context.Context, err error) error {
 	return pgerr.AsReadOnly(err)
 }
 
-// ResetEvery bounds how often a pool reconnects, so that a database that stays read-only stays usable.
-const ResetEvery = time.Second
+// resetEvery bounds how often a pool reconnects, so that a database that stays read-only stays usable.
+const resetEvery = time.Second
 
 // recentResets maps a *pgxpool.Pool to a *sync.Once. It is global because RunOnce has no store.
 var recentResets sync.Map
@@ -61,6 +61,6 @@ func resetPool(pool *pgxpool.Pool) {
 	once, _ := entry.(*sync.Once)
 	once.Do(func() {
 		pool.Reset()
-		time.AfterFunc(ResetEvery, func() { recentResets.Delete(pool) })
+		time.AfterFunc(resetEvery, func() { recentResets.Delete(pool) })
 	})
 }
