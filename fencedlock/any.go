@@ -11,6 +11,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/footprint"
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedlock/internal/slots"
+	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -31,9 +32,9 @@ const MaxSlots = 1024
 // may then find a second slot held.
 //
 // Calls of one Locker with the same slots and options share their places in the queues, and are
-// served in the order of arrival. Only Stores may differ, so do not put a request ID into Label. A
-// process with only one waiting caller starts a job about every two round trips at best, however
-// many slots there are. For more, run several callers on one Locker.
+// served in the order of arrival. Only Stores and MaxWait may differ, so do not put a request ID into
+// Label. A process with only one waiting caller starts a job about every two round trips at best,
+// however many slots there are. For more, run several callers on one Locker.
 //
 // The errors are those of Acquire, with these differences:
 //
@@ -233,11 +234,20 @@ func (a *acquisition) awaitSlot(ctx context.Context, w *slots.Waiter[*member]) (
 	if done := m.events().blocked(); done != nil {
 		defer done()
 	}
-	if w.Await(ctx, m.events().slotReplied) {
+	began := a.locker.now().Mono
+	served, overdue := w.Await(ctx, waitqueue.LimitIn(a.maxWait), m.events().slotReplied)
+	a.heldUp = a.locker.now().Mono - began
+	if served {
 		return nil // the result is adopted above
 	}
 	states := w.States()
-	if i, outage := states.Outage(); outage != nil {
+	i, outage := states.Outage()
+	if overdue != nil {
+		m.lastHeld = (*HeldError)(overdue)
+		a.allHeld = outage == nil
+		return m.lastHeld
+	}
+	if outage != nil {
 		m.lastHeld = nil
 		return m.join(interruption(ctx), publicError("acquire", a.slots[i], outage))
 	}

@@ -36,7 +36,7 @@ func (a *acquisition) claim(ctx context.Context) (*member, error) {
 		return a.claimConcurrently(ctx)
 	}
 	for _, m := range a.members {
-		if err := m.claim(ctx); err != nil {
+		if err := m.claim(ctx, a); err != nil {
 			return m, err
 		}
 	}
@@ -72,7 +72,7 @@ func (a *acquisition) claimConcurrently(ctx context.Context) (failed *member, er
 			result = m.join(contextError(claims))
 			return
 		}
-		result = m.claim(claims)
+		result = m.claim(claims, a)
 	})
 	if panicked != nil {
 		panic(panicked)
@@ -100,11 +100,11 @@ func concurrently(members []*member, fn func(*member)) {
 // claim has every store claim the fence, while the lease is renewed. If a store knows a
 // newer fence, Redis has lost data: the fence is replaced, and all stores claim again. It
 // fails if the lease has ended by then.
-func (m *member) claim(ctx context.Context) error {
+func (m *member) claim(ctx context.Context, a *acquisition) error {
 	var err error
 	for round := 0; len(m.lock.stores) > 0 && err == nil; round++ {
 		var mark int64
-		mark, err = m.claimAll(ctx)
+		mark, err = m.claimAll(ctx, a)
 		if mark == 0 || round == claimRounds {
 			break
 		}
@@ -124,7 +124,8 @@ func (m *member) claim(ctx context.Context) error {
 
 // claimAll has all stores claim in parallel. mark is the greatest high-water mark of
 // those that refused, 0 if a store failed for any other reason.
-func (m *member) claimAll(ctx context.Context) (mark int64, err error) {
+func (m *member) claimAll(ctx context.Context, a *acquisition) (mark int64, err error) {
+	defer a.watchClaim().stop()
 	k := m.lock
 	ctx, cancel := k.bind(ctx)
 	defer cancel()

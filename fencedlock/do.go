@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
@@ -19,8 +20,8 @@ import (
 // Do acquires resource as [Locker.Acquire] does, calls fn, and releases the lock. It also releases
 // if fn panics or calls runtime.Goexit. fn is called only after every store has claimed the fence.
 //
-// ctx bounds both the wait and the work. To bound the wait alone, call
-// [Locker.Acquire] with a context of its own, and work under [Lock.Context].
+// ctx bounds both the wait and the work. If ctx has a deadline, also set [Options].MaxWait, which
+// bounds the wait alone.
 //
 // fn gets the lock's fence and a context made by [Lock.Context] from ctx. It should return soon
 // after that context ends. The lock is renewed until fn returns, even if ctx has ended.
@@ -65,7 +66,8 @@ func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, 
 //
 // If ctx ends first, the error matches ctx.Err and [fencedstore.Cause]. If the resource was held
 // when Redis last answered, it also matches [ErrHeld]. Acquire sends nothing if ctx has already
-// ended, and tries once if ctx is about to end.
+// ended, and tries once if ctx is about to end. After [Options].MaxWait, the error is an ErrHeld
+// that matches no error of a context.
 //
 // Acquire also waits while Redis is unavailable, and logs that every 15 s. It returns [ErrUnavailable]
 // after Options.MaxOutage, or after up to four tries if Redis has never answered an acquire
@@ -119,6 +121,9 @@ type acquisition struct {
 	allHeld   bool            // AcquireAny gives up because no slot is free
 	releases  cleanup.Receipt // of what was given back
 	stepBegan time.Duration   // when it last began to ask Redis, or to claim
+	maxWait   time.Duration   // 0 for no limit
+	heldUp    time.Duration   // how long it has waited for holders
+	freeOnce  sync.Once       // of freeStuckLocks
 	blocked   bool            // it waits for a holder
 	finished  bool            // the caller has the locks, or abort has run
 }
@@ -142,6 +147,9 @@ func (l *Locker) newAcquisition(ctx context.Context, resources []string, opts *A
 		}
 	}
 	a := &acquisition{locker: l, mode: mode}
+	if mode == waitForLock {
+		a.maxWait = t.maxWait
+	}
 	for _, resource := range resources {
 		a.add(l.newMember(observer{ctx, l.opts.Hooks}, resource, t, mode))
 	}
@@ -165,7 +173,8 @@ func (a *acquisition) run(ctx context.Context) error {
 	}
 	defer a.releaseOnPanic()
 	began := a.locker.now().Mono
-	if failed, err := a.acquire(ctx); err != nil {
+	if failed, err := a.acquire(ctx, began); err != nil {
+		a.members[0].lock.checkOverload(ctx)
 		if ctx.Err() != nil {
 			failed.events().interrupted(a.pending())
 		}
@@ -200,7 +209,7 @@ func (a *acquisition) pending() time.Duration {
 }
 
 // acquire takes the locks in Redis, has the stores claim their fences, and begins the tenure.
-func (a *acquisition) acquire(ctx context.Context) (*member, error) {
+func (a *acquisition) acquire(ctx context.Context, began time.Duration) (*member, error) {
 	for i, m := range a.members {
 		if done := m.events().waiting(a.mode, i, len(a.members)); done != nil {
 			defer done()
@@ -209,6 +218,7 @@ func (a *acquisition) acquire(ctx context.Context) (*member, error) {
 	if failed, err := a.take(ctx); err != nil {
 		return failed, err
 	}
+	a.noteLateStart(ctx, began)
 	a.beginStep()
 	leases := appendLeases(make([]*lease.Lease, 0, 1), a.members) // on the stack for a single lock
 	a.locker.leases.Begin(leases...)
@@ -374,7 +384,7 @@ func (t workResult) err() error {
 
 // Elect makes one of several processes the leader. It is [Locker.Do] in a loop: it waits for
 // resource, calls fn while it holds the lock, and campaigns again after every loss. It returns when
-// ctx ends or fn resigns.
+// ctx ends or fn resigns. MaxWait does not apply.
 //
 // fn should return soon after its context ends. If the lock was lost, Elect ignores fn's result and
 // campaigns again. If fn returns while the lock is held, it has resigned: Elect releases the lock

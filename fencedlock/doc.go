@@ -176,7 +176,7 @@
 //	New(pools...)                                      NewQuorum
 //	LockContext             Obtain, RetryStrategy      Do, or Acquire and Lock.Context
 //	TryLockContext          Obtain                     TryDo, or TryAcquire and Lock.Context
-//	WithTries               LimitRetry                 a deadline on the context of Acquire
+//	WithTries               LimitRetry                 Options.MaxWait
 //	WithExpiry              the ttl argument           Options.TTL, or AcquireOptions.MaxHold
 //	ExtendContext           Refresh                    automatic
 //	Until                   TTL                        Lock.Remaining

@@ -11,6 +11,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedlock/internal/ticket"
+	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -174,7 +175,7 @@ func (a *acquisition) freeLeftovers(ctx context.Context) {
 
 // waitUnlessTicketStays waits for the lock as wait does. It gives up with a *HeldError if a ticket
 // older than ticketPatience holds the lock.
-func (m *member) waitUnlessTicketStays(ctx context.Context) error {
+func (m *member) waitUnlessTicketStays(ctx context.Context, limit waitqueue.Limit) error {
 	wait, stop := context.WithCancel(ctx)
 	defer stop()
 	found := make(chan *HeldError, 1)
@@ -187,7 +188,7 @@ func (m *member) waitUnlessTicketStays(ctx context.Context) error {
 			found <- &HeldError{Resource: resource, Label: held.Label, TTL: held.TTL, FenceID: held.FenceID}
 		}
 	}()
-	err := m.wait(wait)
+	err := m.wait(wait, limit)
 	if err != nil && ctx.Err() == nil && len(found) > 0 {
 		m.setHeldError(<-found)
 		return m.lastHeld

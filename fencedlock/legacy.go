@@ -15,6 +15,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/quorum"
 	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
+	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 )
 
 // legacyPoll is the mean pause between two requests for a legacy key that is held. Its
@@ -125,7 +126,7 @@ func (m *member) yieldToLegacy(ctx context.Context) error {
 }
 
 // waitForLegacy polls until the legacy key is taken, or the lock is lost.
-func (m *member) waitForLegacy(ctx context.Context) error {
+func (m *member) waitForLegacy(ctx context.Context, limit waitqueue.Limit) error {
 	l := m.locker
 	first := true
 	for {
@@ -137,10 +138,10 @@ func (m *member) waitForLegacy(ctx context.Context) error {
 			}
 			return m, m.failure
 		})
-		if !m.isHeld(err) {
+		if !m.isHeld(err) || limit.Reached() {
 			return err
 		}
-		if err := l.sleep(ctx, legacyPoll/2+retry.Jitter(legacyPoll)); err != nil {
+		if err := l.sleep(ctx, limit.Cap(legacyPoll/2+retry.Jitter(legacyPoll))); err != nil {
 			return err
 		}
 	}

@@ -80,6 +80,19 @@ func TestLegacyHolderTurnsAwayAllCallsBeforeAnyClaim(t *testing.T) {
 	}
 }
 
+func TestMaxWaitEndsTheWaitForALegacyHolder(t *testing.T) {
+	t.Parallel()
+	l, old := legacyLocker(t, 1, fencedlock.Options{MaxWait: 50 * time.Millisecond, CommandTimeout: patience})
+	old[0].Do(t, "SET", "old:r", "theirs", "PX", "600000")
+	_, err := l.Acquire(t.Context(), "r", nil)
+	if held, ok := errors.AsType[*fencedlock.HeldError](err); !ok || !held.Legacy {
+		t.Errorf("got %v, want a HeldError of the old lock", err)
+	}
+	if left := listed(t, l, ""); len(left) > 0 {
+		t.Errorf("still locked: %v", left)
+	}
+}
+
 func TestLegacyKeyIsRenewedKeptAndReleasedWithTheLock(t *testing.T) {
 	t.Parallel()
 	l, old := legacyLocker(t, 1, fencedlock.Options{TTL: time.Hour, RenewEvery: 20 * time.Millisecond})

@@ -42,6 +42,7 @@ type Lock struct {
 	// handingOver is set while the lock's contexts outlast its lease: see [HandOver].
 	handingOver atomic.Bool
 	usage       usage
+	lateStart   atomic.Pointer[lateStart] // nil after checkOverload
 
 	releaseMu    sync.Mutex // held during a release; guards the fields below, also those of the rest of a set
 	releaseState releaseState

@@ -45,6 +45,8 @@ type Locker struct {
 	served atomic.Bool
 	// unusedWarnings limits the warnings of checkUsage.
 	unusedWarnings quota.Names
+	// overloadWarnings limits those of checkOverload.
+	overloadWarnings quota.Names
 	// checkHooksAt is when takeFromQueue next checks the go-redis hooks, on the monotonic clock.
 	checkHooksAt atomic.Int64
 }

@@ -17,9 +17,7 @@ type Locks struct{ locker *fencedlock.Locker }
 
 // Lock returns the context for the work under the lock, and the function that unlocks.
 func (l Locks) Lock(ctx context.Context, name string) (context.Context, func() error, error) {
-	wait, stop := context.WithTimeout(ctx, 10*time.Second) // limits the wait, not the work
-	defer stop()
-	lock, err := l.locker.Acquire(wait, name, nil)
+	lock, err := l.locker.Acquire(ctx, name, &fencedlock.AcquireOptions{MaxWait: 500 * time.Millisecond})
 	if err != nil {
 		return ctx, nil, err
 	}

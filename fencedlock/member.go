@@ -47,7 +47,7 @@ func (l *Locker) newMember(o observer, resource string, t terms, mode waitMode) 
 // holder, so a late release of m cannot remove its lock.
 func (m *member) successor(resource string) *member {
 	k := m.lock
-	next := m.locker.newMember(k.observer, resource, terms{k.lease.Terms(), k.label, k.stores}, m.mode)
+	next := m.locker.newMember(k.observer, resource, terms{Terms: k.lease.Terms(), label: k.label, stores: k.stores}, m.mode)
 	next.index = m.index
 	next.attempts = m.attempts
 	next.contended = m.contended

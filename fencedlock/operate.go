@@ -233,7 +233,7 @@ func (l *Locker) ForceRelease(ctx context.Context, resource string, fenceID int6
 	defer a.releaseOnPanic()
 	m := a.members[0]
 	if err = m.takeOver(ctx, fenceID); err == nil {
-		err = m.claim(ctx)
+		err = m.claim(ctx, a)
 	}
 	if m.isHeld(err) {
 		_ = a.abort(ctx, m, err)

@@ -52,6 +52,17 @@ type Options struct {
 	// and others get the resource after the release, or at most one TTL later. By default there is
 	// no limit.
 	MaxHold time.Duration
+	// MaxWait limits how long a call waits for other holders. The call then returns an [ErrHeld],
+	// and nothing stays locked or queued. For a set, it limits all waits together. [Locker.Elect]
+	// ignores it. By default there is no limit.
+	//
+	// Unlike a deadline, it never cancels a request to Redis, the claim or the work, so the call may
+	// take a few round trips longer. Once the Locker has noticed an outage of Redis, MaxOutage
+	// applies instead. With Legacy, a call may also sit out one gap for old callers.
+	//
+	// Set it if your calls have deadlines, for example to half of their time. Otherwise an overloaded
+	// resource serves few calls, because each gets the lock just before its deadline.
+	MaxWait time.Duration
 	// Prefix begins every key and channel in Redis; end it with a delimiter.
 	// It has at most 128 bytes, none of them a brace. The default is
 	// DefaultPrefix. Stores do not see the prefix. If Lockers with different prefixes share a
@@ -70,6 +81,9 @@ type Options struct {
 	// that store. Keep it above the time that a claim may wait for an older holder. For a Postgres
 	// or MySQL store that cannot evict, that is the holder's IdleTimeout. The default is
 	// DefaultClaimTimeout.
+	//
+	// If a store ignores its context, the lock is released a second later, even that of a ticket.
+	// Acquire still waits for that store, and then fails.
 	ClaimTimeout time.Duration
 	// Unfair makes waiters poll at random times instead of queueing. Any waiter may then overtake
 	// any other, but a waiter that has gone delays nobody. The default is a queue, first come,
@@ -111,6 +125,10 @@ type Options struct {
 	//
 	// A name gets the warning once a day. Names that differ in one word, such as order/1 and order/2,
 	// get ten warnings a day together, and the Locker logs at most 200 a day.
+	//
+	// The warning "the deadline ended under the lock" asks for MaxWait. It comes if a call has spent
+	// over half of its time behind other holders, and its deadline then passes during the claim or the
+	// work. It has the same limits, which are counted separately.
 	Logger *slog.Logger
 	// CommandTimeout is how long Redis may take to answer one command, from 1 ms to a minute.
 	// After it, the command is sent again. A Cluster or a Ring first looks for a new primary,
@@ -170,13 +188,16 @@ type AcquireOptions struct {
 	// If such a lock must outlast its process, release it with KeepFor. Or set TTL to the same
 	// duration as MaxHold, and exit without Close.
 	MaxHold time.Duration
+	// MaxWait replaces Options.MaxWait.
+	MaxWait time.Duration
 }
 
 // terms are the options of one acquisition, checked and complete.
 type terms struct {
 	lease.Terms
-	label  string
-	stores []fencedstore.Claimer
+	label   string
+	stores  []fencedstore.Claimer
+	maxWait time.Duration
 }
 
 // complete returns o with defaults filled in, or what is wrong with it.
@@ -227,6 +248,9 @@ func (o *Options) validate() error {
 	if o.MaxHold < 0 {
 		return invalid("Options.MaxHold", "must not be negative")
 	}
+	if o.MaxWait < 0 {
+		return invalid("Options.MaxWait", "must not be negative")
+	}
 	if o.MaxOutage < 0 {
 		return invalid("Options.MaxOutage", "must not be negative")
 	}
@@ -260,7 +284,7 @@ func (o *Options) timeouts() backend.Timeouts {
 
 // terms merges the options of one call into those of the Locker.
 func (o *Options) terms(a *AcquireOptions) (terms, error) {
-	t := terms{Terms: lease.Terms{TTL: o.TTL, RenewEvery: o.RenewEvery, MaxHold: o.MaxHold}, label: o.Label, stores: o.Stores}
+	t := terms{Terms: lease.Terms{TTL: o.TTL, RenewEvery: o.RenewEvery, MaxHold: o.MaxHold}, label: o.Label, stores: o.Stores, maxWait: o.MaxWait}
 	if a != nil {
 		if err := t.merge(a); err != nil {
 			return terms{}, err
@@ -294,6 +318,10 @@ func (t *terms) merge(a *AcquireOptions) error {
 		t.MaxHold = a.MaxHold
 		t.FreeAtMaxHold = true
 	}
+	if a.MaxWait < 0 {
+		return invalid("AcquireOptions.MaxWait", "must not be negative")
+	}
+	t.maxWait = cmp.Or(a.MaxWait, t.maxWait)
 	if label := strings.TrimRight(a.Label, " "); label != "" {
 		t.label = label
 		if err := checkLabel("AcquireOptions.Label", t.label); err != nil {

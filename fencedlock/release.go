@@ -65,6 +65,9 @@ type releasing struct {
 
 // release releases locks in few round trips, and calls the hooks, which may release again.
 func (l *Locker) release(ctx context.Context, locks ...*Lock) []releasing {
+	if parent := locks[0].usage.parent.Load(); parent != nil {
+		locks[0].checkOverload(*parent)
+	}
 	all := make([]releasing, len(locks))
 	for i, k := range locks {
 		all[i].lock = k

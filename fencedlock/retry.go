@@ -16,6 +16,8 @@ const (
 	maxAttempts = 4
 	// minAttempt is the time for the first attempt if the context leaves less.
 	minAttempt = 50 * time.Millisecond
+	// maxHiccup is how long a healthy Redis on a busy machine may leave a waiter without a reply.
+	maxHiccup = 250 * time.Millisecond
 	// reportOutageEvery is how often a waiter reports that Redis is still unavailable.
 	reportOutageEvery = 15 * time.Second
 	// maxRefusedLogin is how long a waiter takes a refused login for a rotation of passwords.
@@ -86,6 +88,9 @@ func (m *member) backOff(ctx context.Context, w *waitqueue.Waiter, run *failureR
 	l := m.locker
 	err := m.publicError(failure)
 	run.failures++
+	if run.failures == 1 && m.isWaitCutShort(ctx, w, run.began, failure) {
+		return l.sleep(ctx, maxHiccup) // until ctx ends
+	}
 	if run.failures == 1 && ctx.Err() != nil {
 		return err // cut short, which is no sign of an outage
 	}
@@ -126,6 +131,23 @@ func (m *member) backOff(ctx context.Context, w *waitqueue.Waiter, run *failureR
 		return m.join(stopped, err)
 	}
 	return nil
+}
+
+// isWaitCutShort reports whether a request for a held resource has failed only because ctx left it
+// too little time. A socket or a quorum gives up a little before the deadline.
+func (m *member) isWaitCutShort(ctx context.Context, w *waitqueue.Waiter, sentAt time.Duration, failure error) bool {
+	took := m.locker.now().Mono - sentAt
+	silence := took
+	if w != nil {
+		silence = w.ReportSilence(sentAt)
+	}
+	behindHolder := m.mode != noWait && m.lastHeld != nil
+	if !behindHolder || backend.Replied(failure) || silence >= maxHiccup {
+		return false
+	}
+	end, hasDeadline := ctx.Deadline()
+	aboutToEnd := hasDeadline && time.Until(end) <= took/4
+	return aboutToEnd || ctx.Err() != nil
 }
 
 // lockedOutError is the ErrConfig for a login that Redis keeps refusing.

@@ -41,6 +41,7 @@ func (a *acquisition) take(ctx context.Context) (*member, error) {
 func (a *acquisition) takeAll(ctx context.Context) (*member, error) {
 	l := a.locker
 	keep := firstKeep
+	var limit waitqueue.Limit
 	for waits := 0; ; waits++ {
 		a.beginStep()
 		blocker, err := a.ask(ctx)
@@ -48,6 +49,10 @@ func (a *acquisition) takeAll(ctx context.Context) (*member, error) {
 		case blocker == nil || err != nil:
 			return blocker, err
 		case a.mode == noWait:
+			return blocker, blocker.lastHeld
+		case waits == 0:
+			limit = waitqueue.LimitIn(a.maxWait)
+		case limit.Reached() && blocker.lastHeld != nil:
 			return blocker, blocker.lastHeld
 		}
 		a.freeLeftovers(ctx)
@@ -58,17 +63,21 @@ func (a *acquisition) takeAll(ctx context.Context) (*member, error) {
 			before = nil
 		}
 		began := l.now().Mono
-		if err := a.waitKeeping(ctx, blocker, before, keep); err != nil {
+		if err := a.waitKeeping(ctx, blocker, before, keep, limit); err != nil {
 			return blocker, err
 		}
-		if waited := l.now().Mono - began; waited >= keep && len(before) > 0 {
+		waited := l.now().Mono - began
+		if blocker.contended {
+			a.heldUp += waited
+		}
+		if waited >= keep && len(before) > 0 {
 			keep = 2 * waited
 		}
 	}
 }
 
-// waitKeeping waits for blocker, and gives back the kept locks if that takes longer than limit.
-func (a *acquisition) waitKeeping(ctx context.Context, blocker *member, kept []*member, limit time.Duration) error {
+// waitKeeping waits for blocker, and gives back the kept locks if that takes longer than keep.
+func (a *acquisition) waitKeeping(ctx context.Context, blocker *member, kept []*member, keep time.Duration, limit waitqueue.Limit) error {
 	a.blocked = true
 	if done := blocker.events().blocked(); done != nil {
 		defer done()
@@ -76,7 +85,7 @@ func (a *acquisition) waitKeeping(ctx context.Context, blocker *member, kept []*
 	if len(kept) > 0 {
 		markUnconfirmed(kept)
 		done := make(chan struct{})
-		timer := time.AfterFunc(limit, func() {
+		timer := time.AfterFunc(keep, func() {
 			defer close(done)
 			a.giveBack(kept)
 		})
@@ -87,9 +96,9 @@ func (a *acquisition) waitKeeping(ctx context.Context, blocker *member, kept []*
 		}()
 	}
 	if a.delivery != nil {
-		return blocker.waitUnlessTicketStays(ctx)
+		return blocker.waitUnlessTicketStays(ctx, limit)
 	}
-	return blocker.wait(ctx)
+	return blocker.wait(ctx, limit)
 }
 
 // ask requests the missing locks. It returns the first member that is held or has failed,

@@ -15,15 +15,16 @@ func (m *member) queuesAtOnce() bool {
 	return !m.isGranted() && m.mode != noWait && !l.opts.Unfair && l.waiters.Active(m.req.Keys.Lock)
 }
 
-// wait returns when the lock and its legacy key are taken, or the lock was lost in between.
-func (m *member) wait(ctx context.Context) (err error) {
+// wait returns when the lock and its legacy key are taken, or the lock was lost in between. If the
+// resource is still held at the limit, it returns m.lastHeld.
+func (m *member) wait(ctx context.Context, limit waitqueue.Limit) (err error) {
 	switch {
 	case m.isGranted():
-		return m.waitForLegacy(ctx)
+		return m.waitForLegacy(ctx, limit)
 	case m.locker.opts.Unfair:
-		err = m.poll(ctx)
+		err = m.poll(ctx, limit)
 	default:
-		err = m.queue(ctx)
+		err = m.queue(ctx, limit)
 	}
 	if err != nil || m.locker.legacy == nil {
 		return err
@@ -31,36 +32,44 @@ func (m *member) wait(ctx context.Context) (err error) {
 	if err := m.yieldToLegacy(ctx); err != nil {
 		return err
 	}
-	return m.waitForLegacy(ctx)
+	return m.waitForLegacy(ctx, limit)
 }
 
 // poll asks at random instants until the lease has started.
-func (m *member) poll(ctx context.Context) error {
+func (m *member) poll(ctx context.Context, limit waitqueue.Limit) error {
 	for {
-		if err := m.locker.sleep(ctx, waitqueue.UnfairPollInterval(m.lastHeld.TTL)); err != nil {
+		pause := limit.Cap(waitqueue.UnfairPollInterval(m.lastHeld.TTL))
+		if err := m.locker.sleep(ctx, pause); err != nil {
 			return err
 		}
-		if err := m.try(ctx); !m.isHeld(err) {
+		if err := m.try(ctx); !m.isHeld(err) || limit.Reached() {
 			return err
 		}
 	}
 }
 
 // queue waits in order until the lease has started. A legacy key cannot change hands in memory.
-func (m *member) queue(ctx context.Context) error {
+func (m *member) queue(ctx context.Context, limit waitqueue.Limit) error {
 	canInherit := m.unanswered == 0 && m.locker.legacy == nil
 	brief := m.mode == waitForSlot // long turns on every slot would starve other processes
 	w := m.locker.waiters.Join(m.lock.lease, canInherit, brief)
 	defer w.Leave()
-	outcome, outage := w.AwaitTurn(ctx, m.setHeld)
+	outcome, outage := w.AwaitTurn(ctx, limit, m.setHeld)
 	switch {
 	case outcome == waitqueue.Head:
 		m.takePlace(w)
-		err := m.waitInRedis(ctx, w)
-		if err != nil && ctx.Err() != nil {
+		err := m.waitInRedis(ctx, w, limit)
+		overdue := m.isHeld(err)
+		interrupted := err != nil && ctx.Err() != nil
+		if overdue || interrupted {
 			m.passPlace(w)
 		}
+		if overdue && m.footprint == footprint.Queued {
+			m.footprint.Apply(footprint.OnDoubt) // so the call waits until its entry is removed
+		}
 		return err
+	case outcome == waitqueue.Overdue:
+		return m.lastHeld
 	case outcome == waitqueue.Inherited:
 		m.req.Owner = m.lock.lease.Ref().Owner
 		m.lock.fence.ID = m.lock.lease.Grant().FenceID
@@ -80,7 +89,7 @@ func (m *member) queue(ctx context.Context) error {
 
 // waitInRedis holds the process's place in the Redis queue until the lock is granted. A
 // wake-up only prompts the next request, which extends the short first lease to the TTL.
-func (m *member) waitInRedis(ctx context.Context, w *waitqueue.Waiter) error {
+func (m *member) waitInRedis(ctx context.Context, w *waitqueue.Waiter, limit waitqueue.Limit) error {
 	w.Subscribe(ctx)
 	var announced backend.Grant // by a wake-up
 	for {
@@ -91,8 +100,12 @@ func (m *member) waitInRedis(ctx context.Context, w *waitqueue.Waiter) error {
 		switch reply := m.reply; {
 		case reply.Status != backend.Granted:
 			m.setHeld(reply.Current)
+			w.ReportHeld(reply.Current)
+			if limit.Reached() {
+				return m.lastHeld
+			}
 			var ok bool
-			if announced, ok = w.AwaitWakeUp(ctx, reply); !ok {
+			if announced, ok = w.AwaitWakeUp(ctx, reply, limit); !ok {
 				return interruption(ctx)
 			}
 		case m.req.Label != m.lock.label:

@@ -8,6 +8,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock/internal/lease"
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
+	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 )
 
 // maxPendingReplies is how many replies a waiter can be behind before further ones are dropped.
@@ -229,9 +230,10 @@ func (w *Waiter[L]) Soonest() *Held {
 // States returns why the slots cannot be had.
 func (w *Waiter[L]) States() States { return w.queue.currentStates() }
 
-// Await waits until Leave has a result, or returns false. Meanwhile it passes each [Slot.Report] to
-// report, which so runs on the caller's goroutine.
-func (w *Waiter[L]) Await(ctx context.Context, report func(slot string, outage error)) bool {
+// Await waits until Leave has a result, or returns false. If it gives up at the limit, it also returns
+// a holder. Meanwhile it passes each [Slot.Report] to report, which so runs on the caller's goroutine.
+func (w *Waiter[L]) Await(ctx context.Context, limit waitqueue.Limit, report func(slot string, outage error)) (served bool, overdue *Held) {
+	alarm := limit.Alarm()
 	for {
 		select {
 		case r := <-w.replies:
@@ -242,11 +244,17 @@ func (w *Waiter[L]) Await(ctx context.Context, report func(slot string, outage e
 				r := <-w.replies
 				report(r.slot, r.outage)
 			}
-			return true
+			return true, nil
+		case <-alarm:
+			reachable := slices.DeleteFunc(w.States(), func(s state) bool { return s.outage != nil })
+			if held := reachable.Soonest(); held != nil {
+				return false, held
+			}
+			alarm = time.After(waitqueue.OverduePoll)
 		case <-ctx.Done():
-			return false
+			return false, nil
 		case <-w.queue.cfg.Tasks.Done():
-			return false
+			return false, nil
 		}
 	}
 }

@@ -40,17 +40,21 @@ func (w *Waiter) Waker() string {
 	return waker
 }
 
-// AwaitWakeUp shares the head's reply with the other waiters, and sleeps until it is time to
-// ask again. It returns the grant if a wake-up named one, and false if it was interrupted.
-func (w *Waiter) AwaitWakeUp(ctx context.Context, reply backend.AcquireReply) (backend.Grant, bool) {
-	qs := w.queues
-	qs.mu.Lock()
+// ReportHeld tells the other waiters which lock the head's request has found.
+func (w *Waiter) ReportHeld(current backend.LockInfo) {
+	w.queues.mu.Lock()
+	defer w.queues.mu.Unlock()
 	if w.queue.current == nil {
 		w.queue.notifyAll()
 	}
-	w.queue.current = new(reply.Current)
-	w.queue.outage = nil
-	qs.mu.Unlock()
+	w.queue.current = &current
+	w.queue.answered()
+}
+
+// AwaitWakeUp sleeps until it is time to ask again, at the limit at the latest. It returns the grant
+// if a wake-up named one, and false if it was interrupted.
+func (w *Waiter) AwaitWakeUp(ctx context.Context, reply backend.AcquireReply, limit Limit) (backend.Grant, bool) {
+	qs := w.queues
 	qs.sharded.resubscribe(ctx, w.inbox)
 
 	now := qs.now().Mono
@@ -67,6 +71,7 @@ func (w *Waiter) AwaitWakeUp(ctx context.Context, reply backend.AcquireReply) (b
 	if keepFor := w.lease.Terms().KeepFor; now-w.seenSince < keepFor && !reply.Current.Kept {
 		pause = min(pause, keepInterval(reply, keepFor))
 	}
+	pause = limit.Cap(pause)
 	t := time.NewTimer(pause)
 	defer t.Stop()
 	w.polls++
@@ -130,6 +135,18 @@ func UnfairPollInterval(ttl time.Duration) time.Duration {
 		ttl = MaxPoll
 	}
 	return time.Millisecond + retry.Jitter(min(ttl, MaxPoll))
+}
+
+// ReportSilence notes that a request from sentAt got no reply. It returns for how long the requests
+// of this head and of the heads before it have got none.
+func (w *Waiter) ReportSilence(sentAt time.Duration) time.Duration {
+	now := w.queues.now().Mono
+	w.queues.mu.Lock()
+	defer w.queues.mu.Unlock()
+	if w.queue.silentSince == nil {
+		w.queue.silentSince = &sentAt
+	}
+	return now - *w.queue.silentSince
 }
 
 // ReportOutage tells the other waiters that the head's request failed with err.

@@ -35,6 +35,14 @@ type localQueue struct {
 	current *backend.LockInfo // the lock in the head's last reply, or nil
 	outage  error             // the head's last error since then, or nil
 	turnEnd time.Duration     // see BeginTurn
+	// silentSince is when the first request after the last reply was sent, or nil. See ReportSilence.
+	silentSince *time.Duration
+}
+
+// answered forgets the failures before a reply.
+func (q *localQueue) answered() {
+	q.outage = nil
+	q.silentSince = nil
 }
 
 // New returns empty Queues. They use the Pub/Sub interfaces that b has, with channels that

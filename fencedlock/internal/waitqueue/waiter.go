@@ -48,14 +48,16 @@ const (
 	Inherited                      // its lease was started by PassOn
 	Interrupted                    // ctx ended, or the task group stopped
 	Dismissed                      // the head gave up
+	Overdue                        // its Limit is reached, and the lock is held
 )
 
 // AwaitTurn waits in the local queue. It calls onHeld with the lock that is in the way, when
 // it learns of one and when it gives up. outage is set if it gives up while the head gets no
 // reply.
-func (w *Waiter) AwaitTurn(ctx context.Context, onHeld func(backend.LockInfo)) (_ Outcome, outage error) {
+func (w *Waiter) AwaitTurn(ctx context.Context, limit Limit, onHeld func(backend.LockInfo)) (_ Outcome, outage error) {
 	var timeout <-chan time.Time
 	var reported, timedOut bool
+	alarm := limit.Alarm()
 	for {
 		if !reported {
 			if current, _ := w.queues.obstacle(w.queue); current != nil {
@@ -80,6 +82,12 @@ func (w *Waiter) AwaitTurn(ctx context.Context, onHeld func(backend.LockInfo)) (
 		case <-w.changed:
 		case <-timeout:
 			timedOut = true
+		case <-alarm:
+			if current, _ := w.queues.obstacle(w.queue); current != nil {
+				onHeld(*current)
+				return w.giveUp(Overdue, onHeld)
+			}
+			alarm = time.After(OverduePoll)
 		case <-ctx.Done():
 			return w.giveUp(Interrupted, onHeld)
 		case <-w.queues.tasks.Done():
@@ -179,7 +187,7 @@ func (w *Waiter) remove() bool {
 	}
 	grant := w.lease.Grant()
 	if grant.FenceID != 0 {
-		q.outage = nil
+		q.answered()
 	}
 	if grant.Reserved > 0 {
 		q.holder = w.lease

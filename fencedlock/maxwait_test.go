@@ -1,0 +1,245 @@
+package fencedlock
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+const maxWait = 500 * time.Millisecond
+
+func noWorkOnSet(context.Context, []fencedstore.Fence) error { return nil }
+
+// waitingCall waits while "r" and "s" are held.
+type waitingCall func(ctx context.Context, l *Locker, opts *AcquireOptions) error
+
+// onEachWait runs test for each way to wait, on each backend, fair and unfair.
+func onEachWait(t *testing.T, test func(t *testing.T, d deployment, opts Options, call waitingCall)) {
+	t.Helper()
+	for name, call := range map[string]waitingCall{
+		"Do": func(ctx context.Context, l *Locker, opts *AcquireOptions) error {
+			return l.Do(ctx, "r", opts, noWork)
+		},
+		"DoMany": func(ctx context.Context, l *Locker, opts *AcquireOptions) error {
+			return l.DoMany(ctx, []string{"r", "z"}, opts, noWorkOnSet)
+		},
+		"DoAny": func(ctx context.Context, l *Locker, opts *AcquireOptions) error {
+			return l.DoAny(ctx, []string{"r", "s"}, opts, noWork)
+		},
+	} {
+		for order, unfair := range map[string]bool{"fair": false, "unfair": true} {
+			t.Run(name+"/"+order, func(t *testing.T) {
+				t.Parallel()
+				onEachBackend(t, func(t *testing.T, d deployment) { test(t, d, Options{Unfair: unfair}, call) })
+			})
+		}
+	}
+}
+
+// checkOverdue expects a plain ErrHeld from call, after about want.
+func checkOverdue(t *testing.T, want time.Duration, call func() error) {
+	t.Helper()
+	began := time.Now()
+	err := call()
+	_, held := errors.AsType[*HeldError](err)
+	others := []error{context.DeadlineExceeded, context.Canceled, ErrUnavailable, fencedstore.ErrUnknownOutcome}
+	if !held || slices.ContainsFunc(others, func(other error) bool { return errors.Is(err, other) }) {
+		t.Errorf("got %v, want only ErrHeld", err)
+	}
+	if took := time.Since(began); took < want || took > want+20*time.Millisecond {
+		t.Errorf("returned after %v, want %v", took, want)
+	}
+}
+
+func TestMaxWaitEndsEveryWaitAndLeavesNothing(t *testing.T) {
+	t.Parallel()
+	onEachWait(t, func(t *testing.T, d deployment, opts Options, call waitingCall) {
+		d.occupy(t, "r", time.Second)
+		d.occupy(t, "s", time.Second)
+		opts.MaxWait = maxWait
+		l := d.locker(t, opts)
+		var wg sync.WaitGroup
+		wg.Go(func() { checkOverdue(t, maxWait, func() error { return call(t.Context(), l, nil) }) })
+		for _, own := range []time.Duration{maxWait / 2, maxWait * 3 / 2} {
+			pass(10 * time.Millisecond)
+			wg.Go(func() {
+				checkOverdue(t, own, func() error { return call(t.Context(), l, &AcquireOptions{MaxWait: own}) })
+			})
+		}
+		wg.Wait()
+		pass(maxWait / 2) // just after the releases
+		if err := d.locker(t, Options{}).TryDoMany(t.Context(), []string{"r", "s", "z"}, nil, noWorkOnSet); err != nil {
+			t.Errorf("a later caller: %v", err)
+		}
+	})
+}
+
+func TestMaxWaitCancelsNoRequestOrClaim(t *testing.T) {
+	t.Parallel()
+	onEachWait(t, func(t *testing.T, d deployment, opts Options, call waitingCall) {
+		opts.MaxWait = time.Millisecond
+		opts.Stores = []fencedstore.Claimer{&claims{claim: workFor(time.Second)}}
+		l := d.locker(t, opts)
+		d.occupy(t, "other", time.Second)
+		_ = l.Do(t.Context(), "other", nil, noWork) // subscribes, so later calls queue at once
+		d.each(func(m *backendtest.Memory) {
+			m.Delay(func(*backendtest.Call) time.Duration { return 50 * time.Millisecond })
+		})
+		if err := call(t.Context(), l, nil); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestMaxWaitLeavesAnOutageToMaxOutage(t *testing.T) {
+	t.Parallel()
+	onEachWait(t, func(t *testing.T, d deployment, opts Options, call waitingCall) {
+		d.occupy(t, "r", time.Hour)
+		d.occupy(t, "s", time.Hour)
+		opts.MaxOutage = 5 * time.Second
+		l := d.locker(t, opts)
+		for _, outage := range []struct {
+			length time.Duration
+			want   error
+		}{{3 * time.Second, ErrHeld}, {10 * time.Second, ErrUnavailable}} {
+			began := time.Now()
+			var wg sync.WaitGroup
+			for _, limit := range []time.Duration{2 * time.Second, time.Second} {
+				wg.Go(func() {
+					err := call(t.Context(), l, &AcquireOptions{MaxWait: limit})
+					if took := time.Since(began); !errors.Is(err, outage.want) || took < 3*time.Second {
+						t.Errorf("an outage of %v: got %v after %v", outage.length, err, took)
+					}
+				})
+				pass(10 * time.Millisecond)
+			}
+			d.fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
+			pass(outage.length)
+			d.fault(nil)
+			wg.Wait()
+			pass(5 * time.Second)
+		}
+	})
+}
+
+func TestMaxWaitLimitsAllWaitsOfASet(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) {
+		d.occupy(t, "a", 300*time.Millisecond)
+		d.occupy(t, "b", 600*time.Millisecond)
+		l := d.locker(t, Options{MaxWait: maxWait})
+		checkOverdue(t, maxWait, func() error { return l.DoMany(t.Context(), []string{"a", "b"}, nil, noWorkOnSet) })
+	})
+}
+
+func TestMaxWaitLimitsDoTxAndDoTicket(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) {
+		l := d.locker(t, Options{MaxWait: maxWait})
+		var gone Ticket
+		err := l.Do(t.Context(), "r", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+			return HandOver(ctx, time.Second, func(_ context.Context, ticket Ticket) error {
+				gone = ticket
+				return nil
+			})
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		d.occupy(t, "r", time.Hour) // when the ticket has expired
+		checkOverdue(t, maxWait, func() error { return l.DoTicket(t.Context(), gone, nil, noWorkOnSet) })
+		checkOverdue(t, maxWait, func() error {
+			return DoTx(t.Context(), l, newDeafStore(), []string{"r"}, nil, func(context.Context, int) error { return nil })
+		})
+	})
+}
+
+func TestElectIgnoresMaxWait(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) {
+		d.occupy(t, "r", 5*time.Second)
+		var log warningLog
+		err := d.locker(t, Options{MaxWait: maxWait, Logger: log.logger()}).Elect(t.Context(), "r", nil, noWork)
+		if n := log.count("campaign failed"); err != nil || n != 0 {
+			t.Errorf("got %v after %d failed campaigns", err, n)
+		}
+	})
+}
+
+// A waiter that gives up leaves its place to the next waiter of its Locker.
+func TestMaxWaitKeepsTheOrderThatADeadlineKeeps(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) {
+		order := func(ctx context.Context, opts *AcquireOptions) []string {
+			d.occupy(t, "r", time.Second)
+			own := d.locker(t, Options{Label: "own"})
+			served := make(chan string, 2)
+			var wg sync.WaitGroup
+			defer wg.Wait()
+			wg.Go(func() { _ = own.Do(ctx, "r", opts, noWork) })
+			for _, l := range []*Locker{own, d.locker(t, Options{Label: "other"})} {
+				pass(10 * time.Millisecond)
+				wg.Go(func() {
+					_ = l.Do(t.Context(), "r", nil, func(context.Context, fencedstore.Fence) error {
+						served <- l.opts.Label
+						return nil
+					})
+				})
+			}
+			return []string{<-served, <-served}
+		}
+		want := order(expiringIn(t, maxWait), nil)
+		got := order(t.Context(), &AcquireOptions{MaxWait: maxWait})
+		if !slices.Equal(got, want) || got[0] != "own" {
+			t.Errorf("got %v, and %v with a deadline", got, want)
+		}
+	})
+}
+
+func TestNegativeMaxWaitIsRefused(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		_, ofLocker := (&Options{MaxWait: -1}).complete()
+		_, ofCall := deployment(fakeQuorum(1)).locker(t, Options{}).Acquire(t.Context(), "r", &AcquireOptions{MaxWait: -1})
+		for name, err := range map[string]error{"Options.MaxWait": ofLocker, "AcquireOptions.MaxWait": ofCall} {
+			if e, ok := errors.AsType[*ArgumentError](err); !ok || e.Name != name {
+				t.Errorf("%s: got %v", name, err)
+			}
+		}
+	})
+}
+
+// Two replicas get 40 requests a second, for a name that can serve ten.
+func TestMaxWaitKeepsAnOverloadedNameAtItsCapacity(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) {
+		var log warningLog
+		opts := Options{MaxWait: maxWait, Logger: log.logger()}
+		replicas := []*Locker{d.locker(t, opts), d.locker(t, opts)}
+		var served atomic.Int64
+		var wg sync.WaitGroup
+		for i := range 400 {
+			wg.Go(func() {
+				err := replicas[i%2].Do(expiringIn(t, time.Second), "r", nil, workFor(100*time.Millisecond))
+				if err == nil {
+					served.Add(1)
+				} else if !errors.Is(err, ErrHeld) {
+					t.Error(err)
+				}
+			})
+			pass(25 * time.Millisecond)
+		}
+		wg.Wait()
+		if n := log.count("WARN"); served.Load() < 100 || n != 0 {
+			t.Errorf("served %d in ten seconds, with %d warnings", served.Load(), n)
+		}
+	})
+}

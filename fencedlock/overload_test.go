@@ -1,0 +1,200 @@
+package fencedlock
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+	"github.com/fenced-go/fenced/fencedlock/internal/retry"
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// warningLog collects the warnings of a Locker.
+type warningLog struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (w *warningLog) Write(p []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.text.Write(p)
+}
+
+func (w *warningLog) logger() *slog.Logger { return slog.New(slog.NewTextHandler(w, nil)) }
+
+func (w *warningLog) count(text string) int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return strings.Count(w.text.String(), text)
+}
+
+// workFor returns a job, or a claim, that takes d unless its context ends.
+func workFor(d time.Duration) func(context.Context, fencedstore.Fence) error {
+	return func(ctx context.Context, _ fencedstore.Fence) error {
+		retry.Sleep(d, ctx.Done(), nil)
+		return ctx.Err()
+	}
+}
+
+func expiringIn(t *testing.T, d time.Duration) context.Context {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), d)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// occupy has another process hold resource for a while.
+func (d deployment) occupy(t *testing.T, resource string, length time.Duration) {
+	t.Helper()
+	k := mustAcquire(t, d.locker(t, Options{}), resource)
+	synctest.Wait()
+	time.AfterFunc(length, func() { _ = k.Release(t.Context()) })
+}
+
+func TestWarningOfADeadlineThatEndsUnderTheLock(t *testing.T) {
+	t.Parallel()
+	const ms = time.Millisecond
+	do := func(work time.Duration) func(context.Context, *Locker) {
+		return func(ctx context.Context, l *Locker) { _ = l.Do(ctx, "r", nil, workFor(work)) }
+	}
+	acquire := func(wait, parent context.Context, l *Locker) {
+		k, _ := l.Acquire(wait, "r", nil)
+		_, cancel := k.Context(parent)
+		defer cancel()
+		pass(time.Second)
+		_ = k.Release(parent)
+	}
+	for name, c := range map[string]struct {
+		heldFor time.Duration
+		call    func(ctx context.Context, l *Locker) // ctx lasts a second
+		want    int
+	}{
+		"in the work":        {900 * ms, do(200 * ms), 1},
+		"work ends in time":  {900 * ms, do(50 * ms), 0},
+		"after a short wait": {300 * ms, do(time.Second), 0},
+		"in the wait":        {1100 * ms, do(ms), 0},
+		"in the claim": {900 * ms, func(ctx context.Context, l *Locker) {
+			slow := &claims{claim: workFor(200 * ms)}
+			_, _ = l.Acquire(ctx, "r", &AcquireOptions{Stores: []fencedstore.Claimer{slow}})
+		}, 1},
+		"under a set": {900 * ms, func(ctx context.Context, l *Locker) {
+			_ = l.DoMany(ctx, []string{"a", "r"}, nil, func(ctx context.Context, f []fencedstore.Fence) error {
+				return workFor(200*ms)(ctx, f[0])
+			})
+		}, 1},
+		"under a slot": {900 * ms, func(ctx context.Context, l *Locker) {
+			_ = l.DoAny(ctx, []string{"r", "s"}, nil, workFor(200*ms))
+		}, 1},
+		"under Lock.Context": {900 * ms, func(ctx context.Context, l *Locker) { acquire(ctx, ctx, l) }, 1},
+		"deadline only for the wait": {900 * ms, func(ctx context.Context, l *Locker) {
+			acquire(ctx, context.WithoutCancel(ctx), l)
+		}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			onEachBackend(t, func(t *testing.T, d deployment) {
+				var log warningLog
+				l := d.locker(t, Options{Logger: log.logger()})
+				d.occupy(t, "s", time.Hour)
+				for range 2 { // a name is reported once
+					d.occupy(t, "r", c.heldFor)
+					c.call(expiringIn(t, time.Second), l)
+				}
+				if got := log.count("MaxWait"); got != c.want {
+					t.Errorf("got %d warnings, want %d", got, c.want)
+				}
+			})
+		})
+	}
+}
+
+func TestWarningsHaveSeparateQuotas(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) {
+		var log warningLog
+		l := d.locker(t, Options{Logger: log.logger(), Stores: []fencedstore.Claimer{&claims{}}})
+		d.occupy(t, "r", 900*time.Millisecond)
+		_ = l.Do(expiringIn(t, time.Second), "r", nil, workFor(time.Second))
+		_ = mustAcquire(t, l, "r").Release(t.Context())
+		for _, text := range []string{"MaxWait", "guarded no write"} {
+			if n := log.count(text); n != 1 {
+				t.Errorf("%d warnings say %q, want 1", n, text)
+			}
+		}
+	})
+}
+
+// stallUntil makes the servers answer nothing before end. Like a socket, a request may time out
+// just before its context does.
+func (d deployment) stallUntil(end time.Time, early time.Duration) {
+	d.fault(func(ctx context.Context, _ *backendtest.Call) error {
+		if limit, ok := ctx.Deadline(); ok && limit.Before(end) {
+			socket, cancel := context.WithDeadline(ctx, limit.Add(-early))
+			defer cancel()
+			return backendtest.Hang(socket)
+		}
+		pass(time.Until(end))
+		return nil
+	})
+}
+
+func TestDeadlineThatCutsAWaitersRequestIsNoOutage(t *testing.T) {
+	t.Parallel()
+	for name, early := range map[string]time.Duration{"context first": 0, "socket first": time.Microsecond} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			onEachBackend(t, func(t *testing.T, d deployment) {
+				d.occupy(t, "r", time.Hour)
+				var failures atomic.Int64
+				l := d.locker(t, Options{Hooks: &Hooks{RequestFailed: func(context.Context, string, error) { failures.Add(1) }}})
+				var wg sync.WaitGroup
+				for i := range 10 {
+					wg.Go(func() {
+						_, err := l.Acquire(expiringIn(t, time.Second), "r", nil)
+						if !errors.Is(err, ErrHeld) || !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrUnavailable) {
+							t.Errorf("waiter %d: %v", i, err)
+						}
+					})
+					pass(60 * time.Millisecond)
+				}
+				pass(390 * time.Millisecond)
+				d.stallUntil(time.Now().Add(200*time.Millisecond), early)
+				wg.Wait()
+				if n := failures.Load(); n != 0 {
+					t.Errorf("%d calls of RequestFailed", n)
+				}
+			})
+		})
+	}
+}
+
+// Each waiter's deadline cuts its request, so no single request shows the outage.
+func TestOverloadDoesNotHideAFrozenRedis(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) {
+		d.occupy(t, "r", time.Hour)
+		l := d.locker(t, Options{})
+		frozenAt := time.Now().Add(2 * time.Second)
+		time.AfterFunc(time.Until(frozenAt), func() { d.stallUntil(frozenAt.Add(time.Minute), time.Microsecond) })
+		var wg sync.WaitGroup
+		for range 50 {
+			wg.Go(func() {
+				_, err := l.Acquire(expiringIn(t, time.Second), "r", nil)
+				if frozen := time.Since(frozenAt); frozen > 400*time.Millisecond && !errors.Is(err, ErrUnavailable) {
+					t.Errorf("after %v: %v", frozen, err)
+				}
+			})
+			pass(60 * time.Millisecond)
+		}
+		wg.Wait()
+		d.fault(nil)
+	})
+}
