@@ -23,7 +23,14 @@
 //
 // Both settings end with one transaction of a SELECT and an UPDATE, under SET NX, Do and DoTx.
 //
-// SETTING=local or SETTING=remote in the environment runs only that setting.
+// In the overload setting, one name gets more requests than it can serve. They arrive at random
+// instants, have a deadline, and use database/sql on pgx's driver:
+//
+//	redsync   with its default retries
+//	maxwait   Locker.Do with a MaxWait of half the deadline
+//	no_limit  Locker.Do with default options
+//
+// SETTING=local, remote or overload in the environment runs only that setting.
 package main
 
 import (
@@ -58,13 +65,18 @@ func run(ctx context.Context, p *rounds.Program) error {
 		return runLocal(ctx, p)
 	case "remote":
 		return runRemote(ctx, p)
+	case "overload":
+		return runOverload(ctx, p)
 	case "":
 		if err := runLocal(ctx, p); err != nil {
 			return err
 		}
-		return runRemote(ctx, p)
+		if err := runRemote(ctx, p); err != nil {
+			return err
+		}
+		return runOverload(ctx, p)
 	default:
-		return fmt.Errorf("SETTING is %q, want local or remote", setting)
+		return fmt.Errorf("SETTING is %q, want local, remote or overload", setting)
 	}
 }
 

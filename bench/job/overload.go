@@ -1,0 +1,184 @@
+package main
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-redsync/redsync/v4"
+	redsyncpool "github.com/go-redsync/redsync/v4/redis/goredis/v9"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/bench/internal/database"
+	"github.com/fenced-go/fenced/bench/internal/rounds"
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+const (
+	slowUpdateSQL  = "UPDATE account SET balance = balance + 1 FROM pg_sleep(0.1) WHERE id = 0"
+	requestTimeout = time.Second
+	maxReplicas    = 4
+)
+
+// replica is one process of the overloaded service.
+type replica struct {
+	bare, wrapped *sql.DB
+	locker        *fencedlock.Locker
+	peer          *redsync.Redsync
+	closers       []func() error
+}
+
+// handler serves one request under the lock of that name.
+type handler func(r *replica, ctx context.Context, name string) error
+
+func runOverload(ctx context.Context, p *rounds.Program) (err error) {
+	var closers []func() error
+	defer func() { err = errors.Join(err, rounds.CloseAll(closers)) }()
+	pg, err := database.Start(ctx, fmt.Sprintf(tables, 0))
+	if err != nil {
+		return err
+	}
+	closers = append(closers, pg.Stop)
+	server, err := testenv.StartRedis("--save", "", "--appendonly", "no")
+	if err != nil {
+		return err
+	}
+	closers = append(closers, server.Stop)
+	replicas := make([]*replica, maxReplicas)
+	for i := range replicas {
+		replicas[i] = new(replica)
+		closers = append(closers, replicas[i].close)
+		if err := replicas[i].open(server.DirectAddr(), pg.DirectURL("postgres")); err != nil {
+			return err
+		}
+	}
+	job, err := fastest(func() error { return slowUpdate(ctx, replicas[0].bare) })
+	if err != nil {
+		return err
+	}
+	p.Printf("\nan overloaded name: jobs served ÷ its capacity; a job without a lock takes %v\n\n", job.Round(100*time.Microsecond))
+	for _, factor := range []int{2, 10} {
+		for _, n := range []int{1, maxReplicas} {
+			o := overload{replicas: replicas[:n], factor: factor, job: job, window: rounds.Pick(p, 5*time.Second, time.Second)}
+			o.compare(ctx, p)
+		}
+	}
+	return ctx.Err()
+}
+
+func (r *replica) open(redisAddr, url string) (err error) {
+	rdb := redis.NewClient(&redis.Options{Addr: redisAddr})
+	r.closers = append(r.closers, rdb.Close)
+	r.peer = redsync.New(redsyncpool.NewPool(rdb))
+	if r.bare, err = sql.Open("pgx", url); err != nil {
+		return err
+	}
+	r.closers = append(r.closers, r.bare.Close)
+	if r.wrapped, err = postgres.OpenSQL("pgx", url, nil); err != nil {
+		return err
+	}
+	r.closers = append(r.closers, r.wrapped.Close)
+	store, err := postgres.NewSQL(r.wrapped, nil)
+	if err != nil {
+		return err
+	}
+	if r.locker, err = fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}}); err != nil {
+		return err
+	}
+	r.closers = append(r.closers, r.locker.Close)
+	return nil
+}
+
+func (r *replica) close() error { return rounds.CloseAll(r.closers) }
+
+func slowUpdate(ctx context.Context, db *sql.DB) error {
+	_, err := db.ExecContext(ctx, slowUpdateSQL)
+	return err
+}
+
+func (r *replica) redsync(ctx context.Context, name string) error {
+	m := r.peer.NewMutex(name)
+	if err := m.LockContext(ctx); err != nil {
+		return err
+	}
+	err := slowUpdate(ctx, r.bare)
+	_, unlockErr := m.UnlockContext(context.WithoutCancel(ctx))
+	return errors.Join(err, unlockErr)
+}
+
+func fencedHandler(maxWait time.Duration) handler {
+	opts := &fencedlock.AcquireOptions{MaxWait: maxWait}
+	return func(r *replica, ctx context.Context, name string) error {
+		return r.locker.Do(ctx, name, opts, func(ctx context.Context, _ fencedstore.Fence) error { return slowUpdate(ctx, r.wrapped) })
+	}
+}
+
+// overload sends one name factor times the requests that it can serve.
+type overload struct {
+	replicas []*replica
+	factor   int
+	job      time.Duration // without a lock
+	window   time.Duration // in which jobs are counted
+}
+
+func (o overload) compare(ctx context.Context, p *rounds.Program) {
+	var peer, limited, unlimited, versus []float64
+	variants := []struct {
+		handle handler
+		shares *[]float64
+	}{
+		{(*replica).redsync, &peer},
+		{fencedHandler(requestTimeout / 2), &limited},
+		{fencedHandler(0), &unlimited},
+	}
+	for round := range rounds.Pick(p, 3, 1) {
+		seed := rand.Uint64()
+		for _, i := range p.Perm(len(variants)) {
+			v := variants[i]
+			*v.shares = append(*v.shares, o.serve(ctx, seed, v.handle))
+		}
+		versus = append(versus, limited[round]/peer[round])
+	}
+	p.Printf("  %2d times the capacity, Lockers: %d; redsync %.2f, maxwait %.2f, no_limit %.2f\n", o.factor, len(o.replicas),
+		rounds.SpreadOf(peer).Mid, rounds.SpreadOf(limited).Mid, rounds.SpreadOf(unlimited).Mid)
+	suffix := fmt.Sprintf("%dx_%d", o.factor, len(o.replicas))
+	p.Report.AtLeast("overload_vs_redsync_"+suffix, rounds.SpreadOf(versus), 1)
+	p.Report.AtLeast("overload_vs_capacity_"+suffix, rounds.SpreadOf(limited), 0.95)
+}
+
+// serve returns the share of the name's capacity that went to jobs which succeeded. It starts
+// counting when the queue has had one deadline's time to fill. A job at the edge of the window counts in part.
+func (o overload) serve(ctx context.Context, seed uint64, handle handler) float64 {
+	random := rand.New(rand.NewPCG(seed, 0))
+	name := fmt.Sprint("hot/", rand.Uint64())
+	meanGap := float64(o.job) / float64(o.factor)
+	from := time.Now().Add(requestTimeout)
+	end := from.Add(o.window + o.job)
+	var useful atomic.Int64
+	var wg sync.WaitGroup
+	for next := time.Now(); next.Before(end) && ctx.Err() == nil; {
+		time.Sleep(time.Until(next))
+		r := o.replicas[random.IntN(len(o.replicas))]
+		wg.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+			defer cancel()
+			if handle(r, ctx, name) != nil {
+				return
+			}
+			done := time.Since(from)
+			overlap := min(done, o.window) - max(done-o.job, 0)
+			useful.Add(int64(max(overlap, 0)))
+		})
+		next = next.Add(time.Duration(random.ExpFloat64() * meanGap))
+	}
+	wg.Wait()
+	return float64(useful.Load()) / float64(o.window)
+}
