@@ -110,7 +110,7 @@ func waitForOneOf(ctx context.Context, t *testing.T, lockers [2]*fencedlock.Lock
 
 func TestAnySkipsAndAwaitsTheSlotsOfOldHolders(t *testing.T) {
 	t.Parallel()
-	l, old := legacyLocker(t, 1, fencedlock.Options{})
+	l, old := legacyLocker(t, 1, fencedlock.Options{CommandTimeout: patience})
 	slots := slotNames("slot/", 3)
 	for _, slot := range slots[1:] {
 		old[0].Do(t, "SET", "old:"+slot, "old holder")

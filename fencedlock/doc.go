@@ -62,6 +62,8 @@
 //  3. B confirms the reservation, and Redis extends the lock to B's full TTL.
 //  4. B begins its work.
 //
+// A waiter gives up when its context ends, or after [Options.MaxWait].
+//
 // A waiter whose process has died is skipped. If a waiter is paused, or its wake-up message is
 // lost, the other waiters are delayed by at most half a second. If that waiter's TTL is shorter,
 // the delay is at most the TTL. Waiters also poll Redis, so nothing depends on wake-up messages
