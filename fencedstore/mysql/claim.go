@@ -100,7 +100,7 @@ func (c *claim) attempt(ctx context.Context) (err error) {
 	f := c.fence
 	current, err := conn.read(ctx, conn, f.Resource)
 	if err != nil {
-		return err
+		return explainUnansweredRead(err)
 	}
 	if current.id >= f.ID {
 		if err := current.refusal(f); err != nil {

@@ -20,8 +20,8 @@ const pkg guard.Package = "mysql"
 // The classes of error, besides those of package fencedstore. Match them with [errors.Is].
 var (
 	// ErrBusy says that a claim gave up waiting: a guarded transaction of an older holder did not
-	// end. Nothing was claimed. For details, use [errors.As] with *[BusyError]. [SQLStore.Raise]
-	// returns ErrBusy too, without those details.
+	// end, or the table of marks is locked against writes. Nothing was claimed. For details, use
+	// [errors.As] with *[BusyError]. [SQLStore.Raise] returns ErrBusy too, without those details.
 	ErrBusy = errors.New("an older transaction did not end")
 	// ErrPoolExhausted says that a claim's context ended while all connections were in use.
 	// Nothing was sent.
@@ -70,13 +70,26 @@ func (e *BusyError) Error() string {
 	case e.RollingBack:
 		return text + "; they were evicted, and the server is still rolling them back"
 	case len(e.PIDs) == 0:
-		return text + "; this account sees none of them: if another account holds them, " + evictGrant
+		return fmt.Sprintf("mysql: claim of %v: timed out on a lock, but this account sees no older guarded transaction; %s;"+
+			" if another account has such a transaction, %s", e.Fence, lockedTableAdvice, evictGrant)
 	}
 	return fmt.Sprintf("%s, connections %v", text, e.PIDs)
 }
 
 // Is makes errors.Is(e, ErrBusy) true.
 func (e *BusyError) Is(target error) bool { return target == ErrBusy }
+
+const lockedTableAdvice = "the table fenced_marks may be locked, as by OPTIMIZE TABLE or a backup: see SHOW PROCESSLIST"
+
+// explainUnansweredRead adds advice to err of a plain read of the marks, if the read may have timed
+// out. Such a read waits for no row lock. The driver reports its readTimeout as ErrInvalidConn.
+func explainUnansweredRead(err error) error {
+	clientGaveUp := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, mysqldriver.ErrInvalidConn)
+	if clientGaveUp || hasCode(err, codeLockTimeout, codeStatementTimeout, codeQueryTimeout) {
+		return fmt.Errorf("%w; if the server answers other queries, %s", err, lockedTableAdvice)
+	}
+	return err
+}
 
 const evictGrant = "GRANT PROCESS, CONNECTION_ADMIN ON *.* (on MariaDB: PROCESS, CONNECTION ADMIN), and on MySQL 8 or newer" +
 	" SYSTEM_USER if the holder's account has it; where these cannot be granted, as on RDS, let all holders use one account," +
@@ -109,6 +122,7 @@ const (
 	codeReadOnlyMode     = 1836
 	codeKilled           = 1927 // MariaDB
 	codeStatementTimeout = 1969 // MariaDB's max_statement_time
+	codeQueryTimeout     = 3024 // MySQL's max_execution_time
 	codeSessionKilled    = 3169 // MySQL
 )
 

@@ -25,7 +25,8 @@ func init() {
 }
 
 // ErrBusy says that a claim gave up waiting: a guarded transaction of an older holder did not
-// end. Nothing was claimed. For details, use [errors.As] with *[BusyError].
+// end, or maintenance has locked the table of marks. Nothing was claimed. For details, use
+// [errors.As] with *[BusyError].
 var ErrBusy = pgerr.ErrBusy
 
 // BusyError is an [ErrBusy].
@@ -33,7 +34,7 @@ type BusyError struct {
 	// Fence is the one that was not claimed.
 	Fence fencedstore.Fence
 	// PIDs are the server processes that blocked the claim, oldest transaction first. They are read
-	// just after the timeout, so the list may be empty.
+	// just after the timeout, so the list may be empty. It omits processes that lock the whole table.
 	PIDs []int32
 	// Prepared are the names of the prepared transactions that blocked the claim. They have no
 	// process, so [Store.Evict] cannot end them: use ROLLBACK PREPARED.
@@ -44,8 +45,14 @@ type BusyError struct {
 	EvictErr error
 }
 
+const lockedTableAdvice = "the table of marks may be locked, as by VACUUM FULL or REINDEX:" +
+	" look for fencedstore.fence and its index in pg_locks"
+
 func (e *BusyError) Error() string {
 	text := fmt.Sprintf("postgres: claim of %v: older guarded transactions did not end, server processes %v", e.Fence, e.PIDs)
+	if len(e.PIDs) == 0 && len(e.Prepared) == 0 {
+		text = fmt.Sprintf("postgres: claim of %v: timed out on a lock, but found no older guarded transaction; %s", e.Fence, lockedTableAdvice)
+	}
 	if len(e.Prepared) > 0 {
 		text += fmt.Sprintf(", prepared transactions %q", e.Prepared)
 	}
