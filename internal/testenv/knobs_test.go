@@ -2,6 +2,7 @@ package testenv_test
 
 import (
 	"os"
+	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -35,6 +36,10 @@ func TestKnobs(t *testing.T) {
 	const s3 = "TestS3AsksForCredentialsAndComesBackAfterAKill"
 	const mysql, noMySQL = "TestMySQLDatabasesAreEmptyAndApart", "FENCED_TEST_MYSQL_BIN=/nowhere"
 	const noRedis, noPostgres = "FENCED_TEST_REDIS_SERVER=/nowhere", "FENCED_TEST_POSTGRES_BIN=/nowhere"
+	onLocalRedis := testenv.Pass
+	if _, err := exec.LookPath("redis-server"); err != nil {
+		onLocalRedis = testenv.Skip // a child that used the URL would fail
+	}
 	for _, c := range []struct {
 		name, test string
 		env        []string
@@ -51,13 +56,12 @@ func TestKnobs(t *testing.T) {
 		{"s3 required", s3, []string{"FENCED_TEST_S3_SERVER=/nowhere", "FENCED_TEST_REQUIRE=s3"}, "FAIL", []string{"FENCED_TEST_REQUIRE"}},
 		{"not an S3 URL", s3, []string{"FENCED_TEST_S3_URL=http://hunter2@127.0.0.1:1"}, "FAIL", []string{"accesskey:secretkey"}},
 		{"unreachable S3", s3, []string{"FENCED_TEST_S3_URL=http://k:hunter2@127.0.0.1:1/b"}, "FAIL", []string{"refused"}},
-		{"no pgbouncer", "TestPgBouncerPassesSessionsOn", []string{"FENCED_TEST_PGBOUNCER=/nowhere"}, "SKIP", []string{"/nowhere", "FENCED_TEST_PGBOUNCER"}},
 		{"redis required", redis, []string{noRedis, "FENCED_TEST_REQUIRE=postgres,redis"}, "FAIL", []string{"FENCED_TEST_REQUIRE"}},
 		{"all required", postgres, []string{noPostgres, "FENCED_TEST_REQUIRE=all"}, "FAIL", []string{"FENCED_TEST_REQUIRE"}},
 		{"another required", redis, []string{noRedis, "FENCED_TEST_REQUIRE=postgres"}, "SKIP", nil},
 		{"pinned to url", redis, []string{"FENCED_TEST_MODE=url"}, "SKIP", []string{"FENCED_TEST_REDIS_URL is not set"}},
 		{"pinned to docker", redis, []string{"FENCED_TEST_MODE=docker"}, "SKIP", []string{"FENCED_TEST_MODE=docker"}},
-		{"pinned to local", redis, []string{"FENCED_TEST_MODE=local", "FENCED_TEST_REDIS_URL=redis://127.0.0.1:1"}, "PASS", nil},
+		{"pinned to local", redis, []string{"FENCED_TEST_MODE=local", "FENCED_TEST_REDIS_URL=redis://127.0.0.1:1"}, onLocalRedis, nil},
 		{"not a mode", redis, []string{"FENCED_TEST_MODE=locale"}, "FAIL", []string{"FENCED_TEST_MODE", "locale"}},
 		{"not a URL", redis, []string{"FENCED_TEST_REDIS_URL=:hunter2:"}, "FAIL", []string{"FENCED_TEST_REDIS_URL"}},
 		{"unreachable", redis, []string{"FENCED_TEST_REDIS_URL=redis://127.0.0.1:1"}, "FAIL", []string{"refused"}},
@@ -78,6 +82,15 @@ func TestKnobs(t *testing.T) {
 				t.Errorf("the output shows a password: %s", output)
 			}
 		})
+	}
+}
+
+func TestMissingPgBouncerSkips(t *testing.T) {
+	t.Parallel()
+	postgres := "FENCED_TEST_POSTGRES_URL=" + testenv.Database(t) // the child may be unable to start a server
+	how, output := outcome(t, "TestPgBouncerPassesSessionsOn", postgres, "FENCED_TEST_PGBOUNCER=/nowhere")
+	if how != testenv.Skip || !strings.Contains(output, "/nowhere") || !strings.Contains(output, "FENCED_TEST_PGBOUNCER") {
+		t.Errorf("got %s, want a skip that names the path and the knob: %s", how, output)
 	}
 }
 

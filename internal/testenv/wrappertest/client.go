@@ -217,8 +217,11 @@ func (w Client) subtest(name string, test func(w Client)) {
 }
 
 // deadline returns a context for calls that hang if the wrapper is wrong.
-func (w Client) deadline() context.Context {
-	ctx, cancel := context.WithTimeout(w.T.Context(), within)
+func (w Client) deadline() context.Context { return w.withDeadline(w.T.Context()) }
+
+// withDeadline gives one step of a test a deadline of its own.
+func (w Client) withDeadline(ctx context.Context) context.Context {
+	ctx, cancel := context.WithTimeout(ctx, within)
 	w.T.Cleanup(cancel)
 	return ctx
 }

@@ -50,18 +50,22 @@ func idleTimeoutAppliesWhereSuccessorsCannotEvict(w Client) {
 			w.URL = c.url
 			w = w.with("", c.opts)
 			ctx := w.T.Context()
+			claimBegan := time.Now()
 			if c.noLease {
 				ctx = w.Hold(ctx, name, 1)
 			} else {
 				ctx, _ = w.lock(ctx, name, 1)
 			}
+			// A claim asks for one second whether its role can evict. Without an answer, the default limit applies.
+			mayFallBack := c.opts.IdleTimeout == 0 && time.Since(claimBegan) >= time.Second
 			for what, began := range map[string]context.Context{"guarded from the start": ctx, "guarded late": w.T.Context()} {
 				var got string
 				err := w.InTx(began, func(tx Handle) error {
 					check(w.T, tx.Exec(ctx, "SELECT 1"))
 					return tx.Scan(ctx, "SHOW idle_in_transaction_session_timeout", &got)
 				})
-				if err != nil || got != c.want {
+				fellBack := mayFallBack && got == "30s"
+				if err != nil || (got != c.want && !fellBack) {
 					w.T.Errorf("%s: got %q, %v, want %q", what, got, err, c.want)
 				}
 			}

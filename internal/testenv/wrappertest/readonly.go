@@ -17,19 +17,23 @@ import (
 const readOnlyByDefault = "&default_transaction_read_only=on"
 
 func readOnlySessionRefusesWrites(w Client) {
-	ctx, _ := w.lock(w.deadline(), "r", 1)
+	ctx, _ := w.lock(w.T.Context(), "r", 1)
 	readOnly := w.with(readOnlyByDefault, fencedpg.Options{})
-	ways := readOnly.waysToSend(ctx, PayOne)
-	if readOnly.Bare().waysToSend(ctx, "UPDATE account SET balance = balance")["transaction"]() == nil {
-		delete(ways, "transaction") // lib/pq itself begins READ WRITE
-	}
-	if w.DB != nil {
-		ways["prepared"] = func() error { return PayPrepared(ctx, readOnly.DB) }
-	}
-	for name, send := range ways {
-		if err := send(); sqlState(err) != "25006" {
+	wantRefused := func(name string, err error) {
+		if sqlState(err) != "25006" {
 			w.T.Errorf("%s: got %v, want 25006", name, err)
 		}
+	}
+	bareErr := readOnly.Bare().waysToSend(w.withDeadline(ctx), "UPDATE account SET balance = balance")["transaction"]()
+	for name := range readOnly.waysToSend(ctx, PayOne) {
+		if name == "transaction" && bareErr == nil {
+			continue // lib/pq itself begins READ WRITE
+		}
+		send := readOnly.waysToSend(w.withDeadline(ctx), PayOne)[name]
+		wantRefused(name, send())
+	}
+	if w.DB != nil {
+		wantRefused("prepared", PayPrepared(w.withDeadline(ctx), readOnly.DB))
 	}
 	w.WantBalance(100)
 }

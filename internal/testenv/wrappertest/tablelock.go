@@ -142,12 +142,13 @@ func failedTableLockIsTheDriversError(w Client) {
 
 func tableLockDoesNotLetAStaleHolderWrite(w Client) {
 	check(w.T, w.Exec(w.T.Context(), createInvoices))
-	stale, _ := w.lock(w.deadline(), "r", 1)
+	stale, _ := w.lock(w.T.Context(), "r", 1)
 	w.lock(w.T.Context(), "r", 2)
 	for name, n := range numberings {
 		if !n.batch || w.Driver == Repo {
 			w.subtest(name, func(w Client) {
-				w.Want("stale", n.run(stale, w.with(n.params, fencedpg.Options{}).Handle), fencedstore.ErrStale)
+				w = w.with(n.params, fencedpg.Options{})
+				w.Want("stale", n.run(w.withDeadline(stale), w.Handle), fencedstore.ErrStale)
 			})
 		}
 	}
