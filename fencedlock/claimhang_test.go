@@ -56,7 +56,7 @@ func TestClaimThatHangsFreesTheLocks(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			onEachBackend(t, func(t *testing.T, d deployment) {
+			onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
 				var log warningLog
 				store := newDeafStore()
 				l := d.locker(t, Options{ClaimTimeout: 2 * time.Second, Stores: []fencedstore.Claimer{store}, Logger: log.logger()})

@@ -38,7 +38,7 @@ func onEachWait(t *testing.T, test func(t *testing.T, d deployment, opts Options
 		for order, unfair := range map[string]bool{"fair": false, "unfair": true} {
 			t.Run(name+"/"+order, func(t *testing.T) {
 				t.Parallel()
-				onEachBackend(t, func(t *testing.T, d deployment) { test(t, d, Options{Unfair: unfair}, call) })
+				onEachBackend(t, func(t *testing.T, d deployment) { test(t, d, Options{Unfair: unfair}, call) }) //nolint:thelper // it is the test
 			})
 		}
 	}
@@ -61,7 +61,7 @@ func checkOverdue(t *testing.T, want time.Duration, call func() error) {
 
 func TestMaxWaitEndsEveryWaitAndLeavesNothing(t *testing.T) {
 	t.Parallel()
-	onEachWait(t, func(t *testing.T, d deployment, opts Options, call waitingCall) {
+	onEachWait(t, func(t *testing.T, d deployment, opts Options, call waitingCall) { //nolint:thelper // it is the test
 		d.occupy(t, "r", time.Second)
 		d.occupy(t, "s", time.Second)
 		opts.MaxWait = maxWait
@@ -84,7 +84,7 @@ func TestMaxWaitEndsEveryWaitAndLeavesNothing(t *testing.T) {
 
 func TestMaxWaitCancelsNoRequestOrClaim(t *testing.T) {
 	t.Parallel()
-	onEachWait(t, func(t *testing.T, d deployment, opts Options, call waitingCall) {
+	onEachWait(t, func(t *testing.T, d deployment, opts Options, call waitingCall) { //nolint:thelper // it is the test
 		opts.MaxWait = time.Millisecond
 		opts.Stores = []fencedstore.Claimer{&claims{claim: workFor(time.Second)}}
 		l := d.locker(t, opts)
@@ -101,7 +101,7 @@ func TestMaxWaitCancelsNoRequestOrClaim(t *testing.T) {
 
 func TestMaxWaitLeavesAnOutageToMaxOutage(t *testing.T) {
 	t.Parallel()
-	onEachWait(t, func(t *testing.T, d deployment, opts Options, call waitingCall) {
+	onEachWait(t, func(t *testing.T, d deployment, opts Options, call waitingCall) { //nolint:thelper // it is the test
 		d.occupy(t, "r", time.Hour)
 		d.occupy(t, "s", time.Hour)
 		opts.MaxOutage = 5 * time.Second
@@ -132,7 +132,7 @@ func TestMaxWaitLeavesAnOutageToMaxOutage(t *testing.T) {
 
 func TestMaxWaitLimitsAllWaitsOfASet(t *testing.T) {
 	t.Parallel()
-	onEachBackend(t, func(t *testing.T, d deployment) {
+	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
 		d.occupy(t, "a", 300*time.Millisecond)
 		d.occupy(t, "b", 600*time.Millisecond)
 		l := d.locker(t, Options{MaxWait: maxWait})
@@ -142,7 +142,7 @@ func TestMaxWaitLimitsAllWaitsOfASet(t *testing.T) {
 
 func TestMaxWaitLimitsDoTxAndDoTicket(t *testing.T) {
 	t.Parallel()
-	onEachBackend(t, func(t *testing.T, d deployment) {
+	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
 		l := d.locker(t, Options{MaxWait: maxWait})
 		var gone Ticket
 		err := l.Do(t.Context(), "r", nil, func(ctx context.Context, _ fencedstore.Fence) error {
@@ -164,7 +164,7 @@ func TestMaxWaitLimitsDoTxAndDoTicket(t *testing.T) {
 
 func TestElectIgnoresMaxWait(t *testing.T) {
 	t.Parallel()
-	onEachBackend(t, func(t *testing.T, d deployment) {
+	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
 		d.occupy(t, "r", 5*time.Second)
 		var log warningLog
 		err := d.locker(t, Options{MaxWait: maxWait, Logger: log.logger()}).Elect(t.Context(), "r", nil, noWork)
@@ -177,7 +177,7 @@ func TestElectIgnoresMaxWait(t *testing.T) {
 // A waiter that gives up leaves its place to the next waiter of its Locker.
 func TestMaxWaitKeepsTheOrderThatADeadlineKeeps(t *testing.T) {
 	t.Parallel()
-	onEachBackend(t, func(t *testing.T, d deployment) {
+	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
 		order := func(ctx context.Context, opts *AcquireOptions) []string {
 			d.occupy(t, "r", time.Second)
 			own := d.locker(t, Options{Label: "own"})
@@ -220,7 +220,7 @@ func TestNegativeMaxWaitIsRefused(t *testing.T) {
 // Two replicas get 40 requests a second, for a name that can serve ten.
 func TestMaxWaitKeepsAnOverloadedNameAtItsCapacity(t *testing.T) {
 	t.Parallel()
-	onEachBackend(t, func(t *testing.T, d deployment) {
+	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
 		var log warningLog
 		opts := Options{MaxWait: maxWait, Logger: log.logger()}
 		replicas := []*Locker{d.locker(t, opts), d.locker(t, opts)}

@@ -100,7 +100,7 @@ func TestWarningOfADeadlineThatEndsUnderTheLock(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			onEachBackend(t, func(t *testing.T, d deployment) {
+			onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
 				var log warningLog
 				l := d.locker(t, Options{Logger: log.logger()})
 				d.occupy(t, "s", time.Hour)
@@ -118,7 +118,7 @@ func TestWarningOfADeadlineThatEndsUnderTheLock(t *testing.T) {
 
 func TestWarningsHaveSeparateQuotas(t *testing.T) {
 	t.Parallel()
-	onEachBackend(t, func(t *testing.T, d deployment) {
+	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
 		var log warningLog
 		l := d.locker(t, Options{Logger: log.logger(), Stores: []fencedstore.Claimer{&claims{}}})
 		d.occupy(t, "r", 900*time.Millisecond)
@@ -151,7 +151,7 @@ func TestDeadlineThatCutsAWaitersRequestIsNoOutage(t *testing.T) {
 	for name, early := range map[string]time.Duration{"context first": 0, "socket first": time.Microsecond} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			onEachBackend(t, func(t *testing.T, d deployment) {
+			onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
 				d.occupy(t, "r", time.Hour)
 				var failures atomic.Int64
 				l := d.locker(t, Options{Hooks: &Hooks{RequestFailed: func(context.Context, string, error) { failures.Add(1) }}})
@@ -179,7 +179,7 @@ func TestDeadlineThatCutsAWaitersRequestIsNoOutage(t *testing.T) {
 // Each waiter's deadline cuts its request, so no single request shows the outage.
 func TestOverloadDoesNotHideAFrozenRedis(t *testing.T) {
 	t.Parallel()
-	onEachBackend(t, func(t *testing.T, d deployment) {
+	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
 		d.occupy(t, "r", time.Hour)
 		l := d.locker(t, Options{})
 		frozenAt := time.Now().Add(2 * time.Second)
