@@ -210,6 +210,11 @@ func (s *service) awaitBlocked(text string) {
 // their row. The table innodb_trx would not do: it is not refreshed while any test polls it.
 func (s *service) waitsForARow(connection string) bool {
 	s.tb.Helper()
+	if !s.server.IsMariaDB(s.tb) { // MySQL's status leaves out transactions that have not written
+		const waits = "SELECT 1 FROM performance_schema.data_lock_waits JOIN performance_schema.threads" +
+			" ON thread_id = requesting_thread_id WHERE processlist_id = "
+		return len(s.admin(waits+connection)) > 0
+	}
 	_, transactions, _ := strings.Cut(s.admin("SHOW ENGINE INNODB STATUS")[0][2], "LIST OF TRANSACTIONS")
 	return regexp.MustCompile(`LOCK WAIT .*\n\w+ thread id ` + connection + ",").MatchString(transactions)
 }
