@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/fenced-go/fenced/fencedlock"
@@ -188,22 +189,41 @@ func guardLate(ctx context.Context, db *sql.DB) error {
 	return errorOf(tx.ExecContext(ctx, "SELECT 1"))
 }
 
-// The sql.DB does not count the idle sessions of a pgx pool below it.
-func TestClaimsReplaceAllReadOnlySessionsOfAPgxPool(t *testing.T) {
-	t.Parallel()
-	const size = 8
+// poolOfReadOnlySessions returns a full pool, whose new sessions can write.
+func poolOfReadOnlySessions(t *testing.T, size int) *pgxpool.Pool {
+	t.Helper()
 	pool := openPool(t, fmt.Sprint(database(t), "&pool_max_conns=", size))
-	var releases []func()
 	for range size {
 		conn, err := pool.Acquire(t.Context())
 		check(t, err)
 		defer conn.Release()
-		releases = append(releases, conn.Release)
 		check(t, errorOf(conn.Exec(t.Context(), "SET default_transaction_read_only = on")))
 	}
-	for _, release := range releases {
-		release()
+	return pool
+}
+
+// A bare handle hides the size of its pgx pool, so each failed claim must replace sessions.
+func TestClaimsDrainAPgxPoolBelowABareHandle(t *testing.T) {
+	t.Parallel()
+	const size = 8
+	db := stdlib.OpenDBFromPool(poolOfReadOnlySessions(t, size))
+	defer func() { _ = db.Close() }()
+	check(t, db.PingContext(t.Context()))
+	store, err := fencedpg.NewSQL(db, nil)
+	check(t, err)
+	job := emptyJobs(t, store)
+	for range size / 2 {
+		if err := job("r"); err != nil && !errors.Is(err, fencedpg.ErrReadOnly) {
+			t.Fatalf("got %v, want success or ErrReadOnly", err)
+		}
 	}
+	check(t, job("r"))
+}
+
+// The sql.DB does not count the idle sessions of a pgx pool below it.
+func TestClaimsReplaceAllReadOnlySessionsOfAPgxPool(t *testing.T) {
+	t.Parallel()
+	pool := poolOfReadOnlySessions(t, 8)
 	connector, err := fencedpg.NewConnector(stdlib.GetPoolConnector(pool), nil)
 	check(t, err)
 	db := sql.OpenDB(connector)

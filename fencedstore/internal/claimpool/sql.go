@@ -31,6 +31,7 @@ type SQLPool struct {
 	Handle    *sqlwrap.Handle
 	probe     Probe
 	lostReply atomic.Pointer[time.Time] // when a claim last had an unknown outcome
+	hadIdle   atomic.Bool               // the DB was seen with an idle connection
 
 	mu           sync.Mutex
 	toReplace    int // how many more read-only sessions may be replaced
@@ -61,6 +62,9 @@ func (p *SQLPool) Conn(ctx context.Context) (*sql.Conn, error) {
 		}
 	}()
 	stats := p.Handle.DB.Stats()
+	if stats.Idle > 0 {
+		p.hadIdle.Store(true)
+	}
 	for others := stats.OpenConnections; ; others-- {
 		conn, err := p.Handle.DB.Conn(ctx)
 		if err != nil {
@@ -140,6 +144,12 @@ func (c *SQLConn) Unguarded(ctx context.Context) context.Context { return c.pool
 
 // PoolConns counts the open connections of the pool.
 func (c *SQLConn) PoolConns() int { return c.pool.Handle.DB.Stats().OpenConnections }
+
+// KeepsNoIdle reports whether the DB closes each connection after use, as a DB on another pool does.
+func (c *SQLConn) KeepsNoIdle() bool {
+	stats := c.pool.Handle.DB.Stats()
+	return stats.MaxIdleClosed > 0 && stats.Idle == 0 && !c.pool.hadIdle.Load()
+}
 
 // AllowReplacement reports whether to replace a read-only session of a pool with poolConns sessions,
 // and counts the replacement. After a failover, all those sessions may lead to the former primary.

@@ -106,10 +106,15 @@ func (c sqlConn) query(ctx context.Context, st pgsql.Statement, explicit bool) (
 		if !pgerr.MayBeReadOnly(err) {
 			return value, err
 		}
-		if others == 0 || !c.AllowReplacement(c.sessions()) {
+		// A hidden pool may have any number of old sessions, so no limit fits it.
+		mayHidePool := c.sizeBelow == 0 && c.KeepsNoIdle()
+		retry := others > 0 && (mayHidePool || c.AllowReplacement(c.sessions()))
+		if retry || mayHidePool {
+			c.discard(ctx)
+		}
+		if !retry {
 			return "", pgerr.AsReadOnly(err)
 		}
-		c.discard(ctx)
 		if connErr := c.Reconnect(ctx); connErr != nil {
 			return "", errors.Join(pgerr.AsReadOnly(err), connErr)
 		}
