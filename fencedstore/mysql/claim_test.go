@@ -306,3 +306,31 @@ func TestClaimSaysWhyItHasNoSecondConnection(t *testing.T) {
 		t.Errorf("%v does not name the limit", err)
 	}
 }
+
+func TestClaimWhoseContextEndsAtALockedTableNamesIt(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	s.hold("r", 1)
+	backup, err := s.db.Conn(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = backup.Close() }()
+	if _, err := backup.ExecContext(t.Context(), "LOCK TABLES fenced_marks READ"); err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _, _ = backup.ExecContext(t.Context(), "UNLOCK TABLES") }()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	store := s.with(mysql.Options{LockTimeout: time.Hour}).store
+	claimed := background(func() error {
+		return store.Claim(ctx, fencedstore.Fence{Resource: "r", ID: 2, Holder: fencedstore.NewHolder()})
+	})
+	testenv.Eventually(t, patience, "the claim is sent", func() bool { return s.running(claimText) > 0 })
+	cancel()
+	err = <-claimed
+	named := errors.Is(err, context.Canceled) && strings.Contains(err.Error(), "fenced_marks may be locked")
+	if !named && !errors.Is(err, fencedstore.ErrUnknownOutcome) { // a busy server may miss the withdrawal
+		t.Errorf("got %v, want context.Canceled with the table's name", err)
+	}
+}
