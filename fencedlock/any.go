@@ -236,7 +236,7 @@ func (a *acquisition) awaitSlot(ctx context.Context, w *slots.Waiter[*member]) (
 	}
 	began := a.locker.now().Mono
 	served, overdue := w.Await(ctx, waitqueue.LimitIn(a.maxWait), m.events().slotReplied)
-	a.heldUp = a.locker.now().Mono - began
+	a.waits.add(m, a.locker.now().Mono-began)
 	if served {
 		return nil // the result is adopted above
 	}

@@ -169,6 +169,9 @@ func claimOne(ctx context.Context, k *Lock, i int, s fencedstore.Claimer) error 
 	}
 	for try := 1; ; try++ {
 		err := s.Claim(ctx, f)
+		if err == nil && ctx.Err() != nil && errors.Is(k.Err(), errStuckClaim) {
+			return errStuckClaim
+		}
 		if err == nil {
 			k.events().claimed(i, k.locker.now().Mono-began)
 			return nil

@@ -3,6 +3,7 @@ package fencedlock
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -71,7 +72,9 @@ func TestClaimThatHangsFreesTheLocks(t *testing.T) {
 				if n := log.count("ClaimTimeout"); n != 1 {
 					t.Errorf("%d warnings, want 1", n)
 				}
-				if err := <-stuck; !errors.Is(err, lockerr.ErrLateClaim) || !errors.Is(err, context.DeadlineExceeded) {
+				err = <-stuck
+				late := errors.Is(err, lockerr.ErrLateClaim) && errors.Is(err, context.DeadlineExceeded)
+				if !late || !strings.Contains(err.Error(), "deafStore") {
 					t.Errorf("the stuck call returned %v", err)
 				}
 				if err := successor.Release(t.Context()); err != nil {

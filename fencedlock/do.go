@@ -122,7 +122,7 @@ type acquisition struct {
 	releases  cleanup.Receipt // of what was given back
 	stepBegan time.Duration   // when it last began to ask Redis, or to claim
 	maxWait   time.Duration   // 0 for no limit
-	heldUp    time.Duration   // how long it has waited for holders
+	waits     waitStats       // how long it has waited for holders
 	freeOnce  sync.Once       // of freeStuckLocks
 	blocked   bool            // it waits for a holder
 	finished  bool            // the caller has the locks, or abort has run

@@ -26,11 +26,10 @@ func Example_requestHandler() {
 	handle := func(ctx context.Context, w http.ResponseWriter) {
 		opts := &fencedlock.AcquireOptions{MaxWait: 500 * time.Millisecond}
 		err := locker.Do(ctx, "account/42", opts, withdraw)
-		if errors.Is(err, fencedlock.ErrHeld) {
+		switch {
+		case errors.Is(err, fencedlock.ErrHeld) && !errors.Is(err, fencedlock.ErrUnavailable):
 			http.Error(w, "the account is busy", http.StatusTooManyRequests)
-			return
-		}
-		if err != nil {
+		case err != nil:
 			http.Error(w, "internal error", http.StatusInternalServerError)
 		}
 	}

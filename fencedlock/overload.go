@@ -12,13 +12,29 @@ const overloadWarning = "the deadline ended under the lock, after most of it was
 // lateStart describes a call that got its lock with less than half of its time left. The queue
 // serves the oldest waiter first, so on an overloaded name every holder starts late.
 type lateStart struct {
+	busy     *Lock // the lock of the longest wait
 	deadline time.Time
 	waited   time.Duration
 }
 
+// waitStats sums up the waits of a call for other holders.
+type waitStats struct {
+	total   time.Duration
+	longest time.Duration
+	busiest int // the index of the member with the longest wait
+}
+
+func (s *waitStats) add(m *member, waited time.Duration) {
+	s.total += waited
+	if waited > s.longest {
+		s.longest = waited
+		s.busiest = m.index
+	}
+}
+
 // noteLateStart is called when Redis has granted the locks. The first lock stands for a set.
 func (a *acquisition) noteLateStart(ctx context.Context, began time.Duration) {
-	if a.heldUp == 0 {
+	if a.waits.total == 0 {
 		return
 	}
 	deadline, ok := ctx.Deadline()
@@ -26,8 +42,9 @@ func (a *acquisition) noteLateStart(ctx context.Context, began time.Duration) {
 		return
 	}
 	total := a.locker.now().Mono - began + time.Until(deadline)
-	if a.heldUp > total/2 {
-		a.members[0].lock.lateStart.Store(&lateStart{deadline, a.heldUp})
+	if a.waits.total > total/2 {
+		late := &lateStart{busy: a.members[a.waits.busiest].lock, deadline: deadline, waited: a.waits.total}
+		a.members[0].lock.lateStart.Store(late)
 	}
 }
 
@@ -39,7 +56,7 @@ func (k *Lock) checkOverload(ctx context.Context) {
 		return
 	}
 	deadline, _ := ctx.Deadline()
-	if deadline.Equal(late.deadline) && k.locker.overloadWarnings.Allow(k.fence.Resource, k.locker.now().Mono) {
-		k.events().log(slog.LevelWarn, overloadWarning, k.fence.ID, slog.Duration("waited", late.waited))
+	if deadline.Equal(late.deadline) && k.locker.overloadWarnings.Allow(late.busy.fence.Resource, k.locker.now().Mono) {
+		late.busy.events().log(slog.LevelWarn, overloadWarning, late.busy.fence.ID, slog.Duration("waited", late.waited))
 	}
 }

@@ -111,6 +111,9 @@ func TestWarningOfADeadlineThatEndsUnderTheLock(t *testing.T) {
 				if got := log.count("MaxWait"); got != c.want {
 					t.Errorf("got %d warnings, want %d", got, c.want)
 				}
+				if got := log.count("resource=r "); got != c.want {
+					t.Errorf("%d warnings name the busy resource, want %d", got, c.want)
+				}
 			})
 		})
 	}

@@ -68,7 +68,7 @@ func (a *acquisition) takeAll(ctx context.Context) (*member, error) {
 		}
 		waited := l.now().Mono - began
 		if blocker.contended {
-			a.heldUp += waited
+			a.waits.add(blocker, waited)
 		}
 		if waited >= keep && len(before) > 0 {
 			keep = 2 * waited

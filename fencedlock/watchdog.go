@@ -13,7 +13,7 @@ import (
 // claimGrace is how long a store may take to return after Options.ClaimTimeout.
 const claimGrace = time.Second
 
-var errStuckClaim = fmt.Errorf("fencedlock: a store has ignored its context: %w: %w", lockerr.ErrLateClaim, context.DeadlineExceeded)
+var errStuckClaim = fmt.Errorf("%w, so the lock was released: %w", lockerr.ErrLateClaim, context.DeadlineExceeded)
 
 // watchdog frees the locks of a call that hangs in a claim, as on a silent connection of lib/pq.
 // The Locker would otherwise renew them for ever.
