@@ -30,6 +30,9 @@ func (s *lockSet) remove(t *Tracker) {
 // OutlivesOlderLock reports whether an older lock on the resource of f was taken and released inside
 // a transaction of this process that is still open. That transaction may be waiting for the claim
 // of f, which it blocks.
+//
+// It compares only names, because two handles may lead to one database. So a test that releases a lock
+// inside a transaction needs a name that no parallel test uses.
 func OutlivesOlderLock(f fencedstore.Fence) bool {
 	lateLocks.mu.Lock()
 	defer lateLocks.mu.Unlock()

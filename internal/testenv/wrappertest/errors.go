@@ -84,11 +84,11 @@ func unfencedWriteToAProtectedTableIsErrNoFence(w Client) {
 }
 
 func refusalOfAReleasedLockSaysSo(w Client) {
-	released, l := w.lock(w.T.Context(), "r", 1)
+	released, l := w.lock(w.T.Context(), w.T.Name(), 1)
 	l.released.Store(true)
-	lost, l := w.lock(w.T.Context(), "r", 2)
+	lost, l := w.lock(w.T.Context(), w.T.Name(), 2)
 	l.lost.Store(true)
-	w.lock(w.T.Context(), "r", 3)
+	w.lock(w.T.Context(), w.T.Name(), 3)
 	for name, send := range w.waysToSend(released, PayOne) {
 		err := send()
 		if !errors.Is(err, fencedstore.ErrStale) || !strings.Contains(err.Error(), "released") || !strings.Contains(err.Error(), "WithoutFences") {
