@@ -101,7 +101,7 @@ func TestDeadlineOfOneDoesNotFailOthers(t *testing.T) {
 	var wg sync.WaitGroup
 	cancelled, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	left := make(chan error, 60)
+	left := make(chan error, 31)
 	for i := range 30 {
 		wg.Go(func() {
 			c := acquireCall(i)
@@ -111,27 +111,28 @@ func TestDeadlineOfOneDoesNotFailOthers(t *testing.T) {
 			}
 		})
 	}
-	testenv.Eventually(t, time.Minute, "the slots are busy", func() bool {
-		b.batcher.mu.Lock()
-		defer b.batcher.mu.Unlock()
-		return len(b.batcher.waiting) > 20
-	})
-	for i := range 30 {
-		wg.Go(func() {
-			c := acquireCall(100 + i)
-			c.Send(deadline.Within(t.Context(), 50*time.Millisecond), &Voter{Node: b})
-			left <- c.Err
+	awaitQueue := func(length int) {
+		testenv.Eventually(t, time.Minute, "the callers wait for a slot", func() bool {
+			b.batcher.mu.Lock()
+			defer b.batcher.mu.Unlock()
+			return len(b.batcher.waiting) == length
 		})
+	}
+	awaitQueue(30 - maxInFlight)
+	for i := range 30 {
 		wg.Go(func() {
 			c := acquireCall(200 + i)
 			c.Send(deadline.Within(cancelled, time.Minute), &Voter{Node: b})
 			left <- c.Err
 		})
 	}
-	for i := range 60 {
-		if i == 30 { // the impatient have left by themselves
-			cancel()
-		}
+	awaitQueue(60 - maxInFlight)
+	// The impatient caller comes last: after a timeout, commands bypass the stuck slots.
+	impatient := acquireCall(100)
+	impatient.Send(deadline.Within(t.Context(), 50*time.Millisecond), &Voter{Node: b})
+	left <- impatient.Err
+	cancel()
+	for range cap(left) {
 		err := <-left
 		if !backend.IsTransient(err) || backend.MaybeApplied(err) || !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) {
 			t.Errorf("%v, want one that was not sent", err)
