@@ -57,6 +57,9 @@ func (c *Clock) Set(tb testing.TB, ahead time.Duration) {
 	if _, err := c.file.WriteAt(b[:], 0); err != nil {
 		tb.Fatal(err)
 	}
+	// Valkey 9.1 reads the wall clock again only when its last reading is a millisecond old.
+	// Polling is not possible, because a test may have stopped the server.
+	time.Sleep(2 * time.Millisecond)
 }
 
 // NewRedisWithClock is [NewRedis], always a local one, under a clock.
