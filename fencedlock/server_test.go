@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -264,6 +265,30 @@ func TestTemporaryRefusalsAreUnavailable(t *testing.T) {
 				t.Errorf("Release: %v", err)
 			}
 		})
+	}
+}
+
+// The server refuses once for each pooled connection. It does not tell the connections apart,
+// because go-redis drops a connection after this reply only from 9.19 on.
+func TestReadOnlyOfRedis62CostsNoTries(t *testing.T) {
+	t.Parallel()
+	const (
+		many    = 16
+		refusal = "-ERR Error running script (call to f_abc): @user_script:12: @user_script: 12: " +
+			"-READONLY You can't write against a read only replica.   \r\n"
+	)
+	var calls atomic.Int64
+	f := newFakeServer(t, func(args []string) string {
+		if strings.EqualFold(args[0], "evalsha") && calls.Add(1) <= many {
+			return refusal
+		}
+		return bulk("granted 42")
+	})
+	rdb := client(t, f.addr, singlePool(many))
+	l := locker(t, rdb, &fencedlock.Options{CommandTimeout: patience})
+	fill(t, rdb, many)
+	if _, err := l.TryAcquire(t.Context(), "r", nil); err != nil {
+		t.Errorf("got %v, want the lock", err)
 	}
 }
 

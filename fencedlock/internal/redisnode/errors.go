@@ -165,7 +165,14 @@ func classifyReply(err error) error {
 
 func isNoScript(err error) bool { return err != nil && strings.Contains(err.Error(), "NOSCRIPT") }
 
-func isReadOnly(err error) bool { return err != nil && strings.HasPrefix(err.Error(), "READONLY") }
+// isReadOnly reports whether a replica has refused a write. Redis 6.2 puts the script's position
+// and a hyphen before the code.
+func isReadOnly(err error) bool {
+	if err == nil {
+		return false
+	}
+	return strings.HasPrefix(err.Error(), "READONLY") || strings.Contains(err.Error(), " -READONLY ")
+}
 
 // isTimeout reports whether err is from waiting too long for a connection or a reply.
 func isTimeout(err error) bool {

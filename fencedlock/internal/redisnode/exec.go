@@ -207,6 +207,7 @@ func (n *Node) processThen(ctx context.Context, commands []command, last *redis.
 
 // retryReadOnly calls resend while pooled connections lead to a demoted primary, whose
 // address may now belong to the new one. go-redis drops a connection with each READONLY.
+// Before 9.19 it misses the READONLY of Redis 6.2, and every resend is refused again.
 func (n *Node) retryReadOnly(ctx context.Context, err error, pipelined bool, resend func() error) {
 	c, ok := n.pools.(*redis.Client)
 	if !ok || !isReadOnly(err) {
