@@ -2,6 +2,7 @@ package redisstore
 
 import (
 	"cmp"
+	"reflect"
 	"strconv"
 	"strings"
 	"time"
@@ -227,10 +228,23 @@ func (d *decoder) scores(reply any) []redis.Z {
 
 func (d *decoder) message(reply any) redis.XMessage {
 	id, fields := d.pair(reply)
-	if fields == nil { // it was deleted while it was pending
-		return redis.XMessage{ID: id}
+	message := redis.XMessage{ID: id}
+	if fields != nil { // a message that was deleted while it was pending has none
+		message.Values = mapOf(func(d *decoder, value any) any { return d.text(value) })(d, fields)
 	}
-	return redis.XMessage{ID: id, Values: mapOf(func(d *decoder, value any) any { return d.text(value) })(d, fields)}
+	if list := d.list(reply); len(list) == 4 { // XREADGROUP with CLAIM
+		message = withField(message, "MillisElapsedFromDelivery", d.integer(list[2]))
+		message = withField(message, "DeliveredCount", d.integer(list[3]))
+	}
+	return message
+}
+
+// withField sets a field of message, if the program's version of go-redis has that field.
+func withField(message redis.XMessage, name string, value int64) redis.XMessage {
+	if field := reflect.ValueOf(&message).Elem().FieldByName(name); field.CanInt() {
+		field.SetInt(value)
+	}
+	return message
 }
 
 func (d *decoder) stream(reply any) redis.XStream {
