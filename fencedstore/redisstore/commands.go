@@ -19,6 +19,7 @@ type commandSpec struct {
 }
 
 // commandSpecs has the supported commands. Below, each is NAME/ARITY, with a * unless it grows.
+// A command that Redis 6.2 lacks is also listed in exec.lua.
 var commandSpecs = func() map[string]commandSpec {
 	specs := make(map[string]commandSpec)
 	add := func(keys func([]any) []any, list string) {
@@ -30,7 +31,7 @@ var commandSpecs = func() map[string]commandSpec {
 		}
 	}
 	add(func(w []any) []any { return w[1:2] }, `
-		append/3 decr/2 decrby/3 get/2 getdel/2* getex/-2* getrange/4 getset/3 incr/2 incrby/3 incrbyfloat/3
+		append/3 decr/2 decrby/3 delex/-2* delifeq/3* get/2 getdel/2* getex/-2* getrange/4 getset/3 incr/2 incrby/3 incrbyfloat/3
 		psetex/4 set/-3 setex/4 setnx/3 setrange/4 strlen/2
 		bitcount/-2 bitfield/-2 bitpos/-3 getbit/3 setbit/4 geoadd/-5 pfadd/-2
 		expire/-3* expireat/-3* expiretime/2 persist/2* pexpire/-3* pexpireat/-3* pexpiretime/2 pttl/2 restore/-4 ttl/2 type/2
@@ -40,7 +41,8 @@ var commandSpecs = func() map[string]commandSpec {
 		sadd/-3 scard/2 sismember/3 smembers/2 smismember/-3 spop/-2* srem/-3*
 		zadd/-4 zcard/2 zcount/4 zincrby/4 zmscore/-3 zpopmax/-2* zpopmin/-2* zrange/-4 zrangebylex/-4 zrangebyscore/-4 zrank/-3
 		zrem/-3* zremrangebylex/4* zremrangebyrank/4* zremrangebyscore/4* zrevrange/-4 zrevrangebylex/-4 zrevrangebyscore/-4 zrevrank/-3 zscore/3
-		xack/-4* xadd/-5 xautoclaim/-6* xclaim/-6* xdel/-3* xlen/2 xrange/-4 xrevrange/-4 xsetid/-3 xtrim/-4*`)
+		xack/-4* xackdel/-6* xadd/-5 xautoclaim/-6* xcfgset/-2* xclaim/-6* xdel/-3* xdelex/-5*
+		xlen/2 xrange/-4 xrevrange/-4 xsetid/-3 xtrim/-4*`)
 	add(func(w []any) []any { return w[1:3] },
 		"copy/-3 geosearchstore/-8 lmove/5 rename/3* renamenx/3* rpoplpush/3 smove/4* zrangestore/-5")
 	add(func(w []any) []any { return w[1:] },
@@ -51,6 +53,7 @@ var commandSpecs = func() map[string]commandSpec {
 	add(func(w []any) []any { return countedKeys(w[1:]) }, "lmpop/-4* zmpop/-4*")
 	add(func(w []any) []any { return slices.Concat(w[1:2], countedKeys(w[2:])) }, "zdiffstore/-4 zinterstore/-4 zunionstore/-4")
 	add(pairedKeys, "mset/-3 msetnx/-3")
+	add(countedPairKeys, "msetex/-4")
 	add(streamKeys, "xreadgroup/-7*")
 	add(func([]any) []any { return nil }, "publish/3 spublish/3")
 	return specs
@@ -69,6 +72,11 @@ func pairedKeys(words []any) []any {
 		keys = append(keys, words[i])
 	}
 	return keys
+}
+
+// countedPairKeys returns the keys of the pairs after their number in words[1]. Options may follow.
+func countedPairKeys(words []any) []any {
+	return countedKeys(slices.Concat(words[1:2], pairedKeys(words[1:])))
 }
 
 // streamKeys returns the first half of the words after STREAMS.

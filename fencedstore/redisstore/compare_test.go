@@ -211,7 +211,10 @@ func (tw twins) compare(t *testing.T, name string, fill func(redis.Pipeliner)) e
 	first := slices.IndexFunc(want, func(cmd redis.Cmder) bool { return cmd.Err() != nil && !errors.Is(cmd.Err(), redis.Nil) })
 	switch {
 	case redis.HasErrorPrefix(txErr, "EXECABORT"):
-		if !errors.Is(err, fencedstore.ErrInvalidArgument) {
+		isTooNew := func(cmd redis.Cmder) bool { return cmd.Name() != "nonsense" && !knows(t, tw.plain, cmd.Name()) }
+		if slices.ContainsFunc(want, isTooNew) {
+			wantRejected(t, err, "the server cannot run")
+		} else if !errors.Is(err, fencedstore.ErrInvalidArgument) {
 			t.Fatalf("%s: got %v for %.300v, which MULTI refuses", name, err, fmt.Sprint(want))
 		}
 		want = nil
@@ -269,6 +272,76 @@ func TestPipelinedEqualsTxPipelined(t *testing.T) {
 				t.Errorf("%d lists passed, %d failed and %d were refused: want some of each", passed, failed, refused)
 			}
 		})
+	}
+}
+
+// newerCommands returns writes and options that some supported servers lack. Those that the oldest
+// go-redis lacks too are written out, with the result types of the newest.
+func newerCommands(ctx context.Context, c *redis.Client) []redis.Cmder {
+	const never int64 = 7_000_000_000 // seconds since 1970
+	p := c.Pipeline()
+	p.HSetEXWithArgs(ctx, "hash", &redis.HSetEXOptions{ExpirationType: redis.HSetEXExpirationEXAT, ExpirationVal: never}, "c", "3")
+	p.HGetEXWithArgs(ctx, "hash", &redis.HGetEXOptions{ExpirationType: redis.HGetEXExpirationEXAT, ExpirationVal: never}, "a", "none")
+	p.HExpireAt(ctx, "hash", time.Unix(never, 0), "b", "none")
+	p.HPersist(ctx, "hash", "b", "none")
+	p.HGetDel(ctx, "hash", "none", "a")
+	p.XAckDel(ctx, "stream", "g", "ACKED", "1-1", "9-1")
+	p.XAckDel(ctx, "hash", "g", "KEEPREF", "1-1")
+	p.XDelEx(ctx, "stream", "ACKED", "2-1")
+	p.XDelEx(ctx, "stream", "DELREF", "2-1", "9-1")
+	p.XTrimMaxLenMode(ctx, "stream", 0, "DELREF")
+	p.XAdd(ctx, &redis.XAddArgs{Stream: "stream", ID: "4-1", MaxLen: 1, Mode: "ACKED", Values: []string{"f", "v"}})
+	p.BitOpDiff(ctx, "bits", "a", "b")
+	return append(p.Cmds(),
+		redis.NewStatusCmd(ctx, "xcfgset", "stream", "idmp-maxsize", 10),
+		redis.NewStatusCmd(ctx, "set", "a", "new", "ifeq", "other"),
+		redis.NewStringCmd(ctx, "set", "a", "new", "ifeq", "1", "get"),
+		redis.NewStatusCmd(ctx, "set", "a", "newer", "ifne", "1"),
+		redis.NewIntCmd(ctx, "delex", "b", "ifeq", "other"),
+		redis.NewIntCmd(ctx, "delex", "b", "ifeq", "2"),
+		redis.NewCmd(ctx, "delifeq", "c", "other"),
+		redis.NewCmd(ctx, "delifeq", "c", "3"),
+		redis.NewIntCmd(ctx, "msetex", 2, "a", "x", "d", "y", "nx"),
+		redis.NewIntCmd(ctx, "msetex", 2, "a", "x", "d", "y", "exat", never),
+		redis.NewIntCmd(ctx, "msetex", 2, "a", "too few"),
+	)
+}
+
+// knows reports whether the server has the command.
+func knows(t *testing.T, c redis.UniversalClient, name string) bool {
+	t.Helper()
+	info, err := c.Do(t.Context(), "COMMAND", "INFO", name).Slice()
+	wantErr(t, err, nil)
+	return info[0] != nil
+}
+
+func TestNewerCommandsEqualTxPipelined(t *testing.T) {
+	t.Parallel()
+	for name, client := range map[string]redis.Options{
+		"defaults":      {},
+		"RESP2":         {Protocol: 2},
+		"from receipts": {Dialer: loseEveryOtherReply(), MinRetryBackoff: -1, MaxRetryBackoff: -1},
+	} {
+		tw, ctx := newTwins(t, client, nil), t.Context()
+		wantErr(t, tw.compare(t, name, func(p redis.Pipeliner) {
+			p.MSet(ctx, "a", 1, "b", 2, "c", 3)
+			p.HSet(ctx, "hash", "a", 1, "b", 2)
+			p.XGroupCreateMkStream(ctx, "stream", "g", "0")
+			for _, id := range []string{"1-1", "2-1", "3-1"} {
+				p.XAdd(ctx, &redis.XAddArgs{Stream: "stream", ID: id, Values: []string{"f", "v"}})
+			}
+			p.XReadGroup(ctx, &redis.XReadGroupArgs{Group: "g", Consumer: "c", Streams: []string{"stream", ">"}, Block: -1})
+		}), nil)
+		for i, cmd := range newerCommands(ctx, tw.plain) {
+			if client.Dialer != nil && !knows(t, tw.plain, cmd.Name()) {
+				continue // a rejection has no receipt
+			}
+			_ = tw.compare(t, name, func(p redis.Pipeliner) {
+				p.Incr(ctx, "before")
+				wantErr(t, p.Process(ctx, newerCommands(ctx, tw.plain)[i]), nil)
+				p.Incr(ctx, "after")
+			})
+		}
 	}
 }
 

@@ -22,18 +22,19 @@
 //   - If a command has too few arguments, such as SAdd with an empty slice, the call fails with
 //     ErrInvalidArgument in place of EXECABORT. No command runs.
 //   - If the server denies a command or does not know it, the call fails with an ordinary error,
-//     and no command runs. Redis 6.2 cannot check this in advance, so there the earlier commands
-//     run before the bad command fails.
+//     and no command runs. Redis 6.2 cannot check rights in advance, so there the earlier commands
+//     run before a denied or renamed command fails.
 //   - A server that has reached maxmemory still runs the commands, if all of them are writes that
 //     need no memory, such as DEL, LPOP and XACK.
 //   - The method Do of the redis.Pipeliner returns RESP2 values. For example, the score of a sorted
 //     set is a string.
 //   - The store can send at most 7,900 words in one command ([MaxArgs]). The command's name and
 //     each argument count as one word. The store splits a longer list of keys, members or fields,
-//     as in SADD, into several commands. If a longer command cannot be split, such as MSETNX or
-//     XADD, the call fails with ErrInvalidArgument.
+//     as in SADD, into several commands. If a longer command cannot be split, such as MSETNX,
+//     XADD or XACKDEL, the call fails with ErrInvalidArgument.
 //   - The call fails with ErrInvalidArgument if it has a blocking command, a script, SORT, a
-//     command of a module, or a BITFIELD of more than 53 bits.
+//     command of a module (including vector sets), a command that is newer than Redis 8.6 and
+//     Valkey 9.1, or a BITFIELD of more than 53 bits.
 //
 // # Cluster
 //

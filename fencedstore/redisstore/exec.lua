@@ -33,12 +33,27 @@ for i = 1, fences do
   end
 end
 
--- MULTI runs nothing if a command is unknown or denied. Redis 6 cannot tell beforehand.
+-- Redis 6.2 lacks acl_check_cmd and these commands. Other servers lack only acl_check_cmd, so
+-- isKnown tries the command without arguments, which fails on every server.
+local newerCommands = [[ delex delifeq expiretime hexpire hexpireat hgetdel hgetex hpersist hpexpire
+  hpexpireat hsetex lmpop msetex pexpiretime spublish xackdel xcfgset xdelex zmpop ]]
+local function isKnown(name)
+  if not string.find(newerCommands, '%s' .. name .. '%s') then return true end
+  local reply = redis.pcall(name)
+  return not (failed(reply) and string.find(reply.err, 'Unknown Redis command'))
+end
+
+-- MULTI runs nothing if a command is unknown or denied. Redis 6.2 cannot foresee a denial.
 local first = settings + fences + 1
 local i = first
-while redis.acl_check_cmd and i < #ARGV do
+while i < #ARGV do
   local last = i + tonumber(ARGV[i])
-  local known, allowed = pcall(redis.acl_check_cmd, unpack(ARGV, i + 1, last))
+  local known, allowed
+  if redis.acl_check_cmd then
+    known, allowed = pcall(redis.acl_check_cmd, unpack(ARGV, i + 1, last))
+  else
+    known, allowed = isKnown(ARGV[i + 1]), true
+  end
   if not known then return reject("ERR the server cannot run this '" .. ARGV[i + 1] .. "' command") end
   if not allowed then return reject("NOPERM the user may not run this '" .. ARGV[i + 1] .. "' command") end
   i = last + 1

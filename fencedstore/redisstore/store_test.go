@@ -188,12 +188,14 @@ func TestCommandSpecsAgreeWithRedis(t *testing.T) {
 	for _, name := range []string{"zdiffstore", "zinterstore", "zunionstore"} {
 		special[name] = []any{"a", "2", "b", "c", "aggregate", "max"}
 	}
+	special["msetex"] = []any{"2", "a", "1", "b", "2", "ex", "10"}
+	newer := map[string]bool{"delex": true, "delifeq": true, "msetex": true, "xackdel": true, "xcfgset": true, "xdelex": true}
 	for name, spec := range commandSpecs {
 		reply, err := s.client.Do(ctx, "COMMAND", "INFO", name).Slice()
 		wantErr(t, err, nil)
 		info, _ := reply[0].([]any)
 		isFieldExpiry := name[0] == 'h' && spec.arity <= -5 // needs Redis 7.4 or 8, whose flags differ
-		if info == nil && isFieldExpiry {
+		if info == nil && (isFieldExpiry || newer[name]) {
 			continue
 		}
 		if strings.HasSuffix(name, "rank") && info[1] == int64(3) { // Redis 7.2 adds an option
@@ -231,6 +233,7 @@ func TestBadInputSendsNothing(t *testing.T) {
 		func(p redis.Pipeliner) { p.Del(ctx) },
 		func(p redis.Pipeliner) { p.Del(ctx, "a", s.markKey("other")) },
 		func(p redis.Pipeliner) { p.Do(ctx, "del", []byte(s.floorKey("", false))) },
+		func(p redis.Pipeliner) { p.Do(ctx, "msetex", 2, "a", 1, s.markKey("other"), 2) },
 		func(p redis.Pipeliner) { p.Do(ctx, "del", true) },
 		func(p redis.Pipeliner) { p.Do(ctx, "xgroup", "create", "x") },
 		func(p redis.Pipeliner) { p.SAdd(ctx, "set", []string{}) },
