@@ -3,7 +3,7 @@
 // first wakes up, and writes.
 //
 //	go run ./examples/billing            the write is refused
-//	go run ./examples/billing -unsafe    a plain lock: duplicate invoices
+//	go run ./examples/billing -unsafe    a plain lock and no unique constraint: duplicate invoices
 //	go run ./examples/billing -h         real servers, other flags, and exit codes
 //
 // The code to copy is in the folder service. internal/demo only pauses its workers, prints

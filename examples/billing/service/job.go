@@ -21,6 +21,19 @@ const (
 // Any other error ends the pass.
 var ErrRejected = errors.New("rejected")
 
+// progressError is the error of a pass that has done a part of its work. Nightly retries it soon.
+type progressError struct{ error }
+
+func (e progressError) Unwrap() error { return e.error }
+
+// withProgress makes err a progressError if the pass has finished any items.
+func withProgress(finished int, err error) error {
+	if finished == 0 {
+		return err
+	}
+	return progressError{err}
+}
+
 // Locker is a *fencedlock.Locker.
 type Locker interface {
 	Do(context.Context, string, *fencedlock.AcquireOptions, func(context.Context, fencedstore.Fence) error) error
@@ -74,12 +87,12 @@ func (j *Job) BillAll(ctx context.Context, night time.Time) error {
 			slog.ErrorContext(ctx, "account not billed", "account", d.AccountID, "error", err)
 			rejected[d.AccountID] = true
 		default:
-			return fmt.Errorf("billing account %d: %w", d.AccountID, err) // %w keeps ErrStale visible
+			return withProgress(billed, fmt.Errorf("billing account %d: %w", d.AccountID, err)) // %w keeps ErrStale visible
 		}
 	}
 	slog.InfoContext(ctx, "billed", "through", night.Format(time.DateOnly), "invoices", billed)
 	if len(rejected) > 0 {
-		return fmt.Errorf("billing: %d accounts %w", len(rejected), ErrRejected)
+		return withProgress(billed, fmt.Errorf("billing: %d accounts %w", len(rejected), ErrRejected))
 	}
 	return nil
 }
@@ -104,18 +117,44 @@ func (j *Job) SendEmails(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("reading the outbox: %w", err)
 	}
+	marked := 0
+	send := j.Mailer // a provider that is down gets only one request
 	for _, e := range emails {
 		rejection := ""
-		if err := j.Mailer(ctx, e); errors.Is(err, ErrRejected) {
+		if err := send(ctx, e); errors.Is(err, ErrRejected) {
 			slog.ErrorContext(ctx, "email given up", "key", e.Key, "error", err)
 			rejection = err.Error()
 		} else if err != nil {
-			return fmt.Errorf("sending %s: %w", e.Key, err)
+			return withProgress(marked, fmt.Errorf("sending %s: %w", e.Key, err))
 		}
-		if err := j.Ledger.MarkSent(ctx, e.Key, rejection); err != nil { // also fails once ctx has ended
-			return fmt.Errorf("marking %s: %w", e.Key, err)
+		send = j.sendWithRetry // the provider is up, so a failure is probably its rate limit
+		switch err := j.Ledger.MarkSent(ctx, e.Key, rejection); {
+		case err == nil:
+			marked++
+		case errors.Is(err, ErrRejected):
+			slog.ErrorContext(ctx, "email not marked", "key", e.Key, "error", err)
+		default: // MarkSent also fails once ctx has ended
+			return withProgress(marked, fmt.Errorf("marking %s: %w", e.Key, err))
 		}
+	}
+	if marked < len(emails) {
+		return withProgress(marked, fmt.Errorf("marking: %d emails %w", len(emails)-marked, ErrRejected))
 	}
 	slog.InfoContext(ctx, "emptied the outbox", "emails", len(emails))
 	return nil
+}
+
+// sendWithRetry tries an email up to five times, with waits that add up to one second.
+func (j *Job) sendWithRetry(ctx context.Context, e Email) error {
+	for try := 1; ; try++ {
+		err := j.Mailer(ctx, e)
+		if err == nil || errors.Is(err, ErrRejected) || try == 5 {
+			return err
+		}
+		select {
+		case <-time.After(time.Duration(try) * 100 * time.Millisecond):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
 }

@@ -56,16 +56,12 @@ func (r Repository) Account(ctx context.Context, id int64) (Account, error) {
 
 // Bill stores an invoice, the new balance and the email to send, in one transaction.
 func (r Repository) Bill(ctx context.Context, inv Invoice, e Email) error {
-	var b pgx.Batch
+	b := newBatch()
 	b.Queue("INSERT INTO invoices (account_id, night, amount) VALUES ($1, $2, $3)", inv.AccountID, inv.Night, inv.Amount)
 	// Add to the balance, never set it: payments change it without the lock.
 	b.Queue("UPDATE accounts SET balance = balance + $2 WHERE id = $1", inv.AccountID, inv.Amount)
 	b.Queue("INSERT INTO outbox (key, recipient, body) VALUES ($1, $2, $3)", e.Key, e.To, e.Body)
-	err := pgx.BeginFunc(ctx, r.DB, func(tx pgx.Tx) error { return tx.SendBatch(ctx, &b).Close() })
-	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && slices.Contains([]string{"22", "23", "P0"}, pg.Code[:2]) {
-		return fmt.Errorf("%w: %w", ErrRejected, err) // by a type, a constraint or a trigger
-	}
-	return err
+	return r.commit(ctx, b)
 }
 
 // Unsent lists the emails that wait, shuffled so that one that always fails cannot block the rest.
@@ -76,6 +72,27 @@ func (r Repository) Unsent(ctx context.Context) ([]Email, error) {
 
 // MarkSent records that the provider has accepted an email, or why it has rejected it.
 func (r Repository) MarkSent(ctx context.Context, key, rejection string) error {
-	_, err := r.DB.Exec(ctx, "UPDATE outbox SET sent_at = now(), rejection = nullif($2, '') WHERE key = $1", key, rejection)
+	b := newBatch()
+	b.Queue("UPDATE outbox SET sent_at = now(), rejection = nullif($2, '') WHERE key = $1", key, rejection)
+	return r.commit(ctx, b)
+}
+
+// newBatch returns a batch that gives up on a locked row, so that one row cannot hold up the others.
+func newBatch() *pgx.Batch {
+	b := new(pgx.Batch)
+	b.Queue("SET LOCAL lock_timeout = '1s'")
+	return b
+}
+
+// commit runs b in one transaction. It returns ErrRejected if other rows may still succeed.
+func (r Repository) commit(ctx context.Context, b *pgx.Batch) error {
+	err := pgx.BeginFunc(ctx, r.DB, func(tx pgx.Tx) error { return tx.SendBatch(ctx, b).Close() })
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
+		invalid := slices.Contains([]string{"22", "23", "P0"}, pg.Code[:2]) // by a type, a constraint or a trigger
+		locked := pg.Code == "55P03" || pg.Code == "40P01"                  // lock_timeout, or a deadlock
+		if invalid || locked {
+			return fmt.Errorf("%w: %w", ErrRejected, err)
+		}
+	}
 	return err
 }

@@ -50,15 +50,16 @@ func New(ctx context.Context, rdb *redis.Client, pool *pgxpool.Pool, mailer Mail
 }
 
 // Nightly calls run with yesterday's date, now and after each midnight UTC, until ctx ends.
-// It retries a failed run, after a wait that grows to ten minutes.
+// It retries a failed run, after a wait that grows to ten minutes while the runs make no progress.
 func Nightly(ctx context.Context, run func(ctx context.Context, night time.Time) error) {
 	for backoff := time.Second; ctx.Err() == nil; {
 		today := time.Now().UTC().Truncate(24 * time.Hour)
 		err := run(ctx, today.AddDate(0, 0, -1))
 		wait := time.Until(today.AddDate(0, 0, 1))
-		if err == nil {
+		if err == nil || errors.As(err, new(progressError)) {
 			backoff = time.Second
-		} else if ctx.Err() == nil {
+		}
+		if err != nil && ctx.Err() == nil {
 			slog.ErrorContext(ctx, "work is left", "error", err, "retry_in", backoff)
 			wait = backoff
 			backoff = min(2*backoff, 10*time.Minute)

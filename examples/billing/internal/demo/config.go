@@ -32,7 +32,7 @@ func (c *config) flags() *flag.FlagSet {
 	fs.IntVar(&c.workers, "workers", 2, "workers that want to bill them, 2 to 32")
 	c.ttl = time.Second
 	fs.Var((*userinput.Duration)(&c.ttl), "ttl", "`duration` of the lease, 100ms to 1m")
-	fs.BoolVar(&c.unsafe, "unsafe", false, "lock with GET, then SET, and check no fence")
+	fs.BoolVar(&c.unsafe, "unsafe", false, "lock with GET, then SET; check no fence; drop the unique constraint")
 	fs.StringVar(&c.mode, "mode", modeLock, "what keeps workers apart: `lock`, once or queue; the latter two need -postgres and no -redis")
 	fs.StringVar(&c.redis, "redis", "", "URL or host:port of a real Redis; needs -postgres")
 	fs.StringVar(&c.postgres, "postgres", "", "URL or key=value pairs of a real Postgres; needs -redis, or -mode")
@@ -124,7 +124,8 @@ stalls for longer than its lease, between reading an account and writing the
 invoice; another takes over and finishes; then the first wakes up.
 
   billing                    the late write is refused, the books are right
-  billing -unsafe            the same without a fence: invoices twice, exit code 3
+  billing -unsafe            the same without a fence, and without the unique
+                             constraint: invoices twice, exit code 3
   billing -redis redis://127.0.0.1:6379 -postgres postgres://postgres@127.0.0.1:5432/postgres
                              on real servers: each worker is a process, and the
                              stall is a real SIGSTOP; goes with -unsafe, too

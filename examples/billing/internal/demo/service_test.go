@@ -18,6 +18,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/locktest"
 	"github.com/fenced-go/fenced/fencedstore"
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
 // deployment is the service's job on Postgres. Its three accounts owe 500, and have fees of 33, 36 and 39.
@@ -186,4 +188,66 @@ func TestDemoDoesNotMakeTheServiceStale(t *testing.T) {
 		check(t, demo.Do(t.Context(), service.Resource, nil, func(context.Context, fencedstore.Fence) error { return nil }))
 	}}
 	check(t, d.Run(t.Context(), night))
+}
+
+// runBeside runs the job while another transaction keeps the locks of sql. It wants ErrRejected.
+func (d *deployment) runBeside(t *testing.T, sql string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	tx, err := d.pool.Begin(ctx)
+	check(t, err)
+	defer func() { _ = tx.Rollback(t.Context()) }()
+	_, err = tx.Exec(ctx, sql)
+	check(t, err)
+	if err := d.Run(ctx, night); !errors.Is(err, service.ErrRejected) {
+		t.Errorf("got %v, want ErrRejected", err)
+	}
+}
+
+func TestServiceGoesOnAfterALockedAccountAndBillsItLater(t *testing.T) {
+	t.Parallel()
+	testenv.SkipIfShort(t)
+	for name, sql := range map[string]string{
+		"locked":   "SELECT FROM accounts WHERE id = 2 FOR UPDATE",
+		"updated":  "UPDATE accounts SET balance = 0 WHERE id = 2",
+		"invoiced": "INSERT INTO invoices SELECT id, opened, fee FROM accounts WHERE id = 2",
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d := deploy(t, acceptAll)
+			d.runBeside(t, sql)
+			d.want(t, balances, "533 500 539")
+			check(t, d.Run(t.Context(), night))
+			d.want(t, balances, "533 536 539")
+			d.wantRequests(t, 3)
+		})
+	}
+}
+
+func TestServiceGoesOnAfterALockedEmailAndMarksItLater(t *testing.T) {
+	t.Parallel()
+	testenv.SkipIfShort(t)
+	const unsent = "SELECT count(*)::text FROM outbox WHERE sent_at IS NULL"
+	d := deploy(t, acceptAll)
+	d.exec(t, "INSERT INTO outbox VALUES ('a', '', ''), ('b', '', '')")
+	d.runBeside(t, "SELECT FROM outbox FOR UPDATE")
+	d.wantRequests(t, 5)
+	d.want(t, unsent, "2")
+	check(t, d.Run(t.Context(), night))
+	d.want(t, unsent, "0")
+}
+
+// The README says that the unique constraint alone prevents the duplicates of -unsafe.
+func TestConstraintRefusesADuplicateInvoiceWithoutAFence(t *testing.T) {
+	t.Parallel()
+	d := deploy(t, acceptAll)
+	plain := service.Repository{DB: d.pool}
+	late := &service.Job{Ledger: afterRead{plain, func(int64) {
+		check(t, (&service.Job{Ledger: plain}).BillAll(t.Context(), night))
+	}}}
+	if err := late.Bill(t.Context(), night, 1); !testdb.IsDuplicate(err) {
+		t.Errorf("got %v, want a unique violation", err)
+	}
+	d.want(t, balances, "533 536 539")
 }
