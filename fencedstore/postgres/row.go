@@ -15,7 +15,7 @@ import (
 // RowTable is a table in row mode: each of its rows is a resource and carries its own
 // mark, in the columns that [FenceRows] adds. A write raises the mark of its row, and
 // needs neither a claim before it nor a guard, so the Locker needs no Stores. Row mode is advanced
-// use, and has the limits below.
+// use, and has the limits below. [Fencing in SQL] has a whole program.
 //
 // Every call is one transaction and one round trip; for several writes in one transaction, use SQL.
 // The fence's Resource is the caller's name for the row, and is not sent. If ctx carries the fence,
@@ -57,8 +57,20 @@ import (
 // same ID has. So a refusal ends a batch, and zero rows mean that there is no such row. In INSERT …
 // ON CONFLICT DO UPDATE, row_guard goes into the WHERE.
 //
+// Use row_guard only beside plain conditions on the table's own columns. In a join, or beside a
+// subquery, Postgres can call row_guard on rows that the statement does not write, and so refuse a
+// healthy holder. Leave row_guard out of such a statement, but still set both columns. The table's
+// triggers then raise the same errors, and only for the rows that are written.
+//
+// A wrapped handle or a [Repo] guards each statement that has the lock's context. If the lock has no
+// Stores, such a statement fails with [fencedstore.ErrNotClaimed]. Use a plain handle, or add the
+// store to the lock's Stores. If the handle allows calls without a fence, you can also pass a
+// context from [fencedstore.WithoutFences], which drops the guards of outer locks too.
+//
 // A DELETE would remove the mark, so set fence_deleted instead. When no holder of such rows can
 // still be at work, delete them after SET LOCAL fencedstore.purge = on.
+//
+// [Fencing in SQL]: https://github.com/fenced-go/fenced/blob/main/docs/sql.md
 type RowTable struct {
 	table *rowmode.Table
 }
@@ -94,6 +106,11 @@ func (t *RowTable) Update(ctx context.Context, f fencedstore.Fence, set map[stri
 // database left the row as it was. The key needs a unique index, and is written as
 // given, also where it is an identity column. A missing row has no mark, so if two holders insert
 // the same row, the older holder is refused only if it comes second.
+//
+// The key and set must make a valid new row, even if the row exists: Postgres checks the new row
+// before it looks for a conflict. If set lacks a NOT NULL column that has no default, the server's
+// error is 23502. If the defaults break a CHECK constraint, the error is 23514. To change only some
+// columns of such a row, use [RowTable.Update].
 func (t *RowTable) Upsert(ctx context.Context, f fencedstore.Fence, set map[string]any, key ...any) (bool, error) {
 	return t.table.Upsert(ctx, f, set, key)
 }
@@ -111,6 +128,22 @@ func (t *RowTable) Delete(ctx context.Context, f fencedstore.Fence, key ...any) 
 // row. It may be called again. If columns of these names exist with other types, the server's error
 // is 42804.
 //
+// If the table already has values in its own fence_id, FenceRows succeeds, but those rows have no
+// holder. Updates that set no holder then fail with 23514. To adopt the column, stop the writers
+// that set only fence_id, and run this script in one transaction, in place of FenceRows or after it:
+//
+//	DROP TRIGGER IF EXISTS a_fence_mark ON account;
+//	DROP TRIGGER IF EXISTS a_fence_mark_all ON account;
+//	ALTER TABLE account ADD COLUMN IF NOT EXISTS fence_holder bytea,
+//	  ALTER fence_id TYPE bigint USING greatest(fence_id, 0),
+//	  ALTER fence_id SET DEFAULT 0, ALTER fence_id SET NOT NULL;
+//	UPDATE account SET fence_holder = sha256(uuid_send(gen_random_uuid()))
+//	 WHERE fence_id > 0 AND fence_holder IS NULL;
+//	SELECT fencedstore.fence_rows('account');
+//
+// The script locks and rewrites the table. Each row keeps its mark, and accepts only higher fences.
+// If your old IDs are above the new ones, rename the old column before FenceRows instead.
+//
 // For a partitioned table:
 //
 //   - Later partitions are covered too, but their TRUNCATE is refused only after another call of
@@ -124,7 +157,7 @@ func (t *RowTable) Delete(ctx context.Context, f fencedstore.Fence, key ...any) 
 // A table from which others inherit is refused (55000), because its triggers do not apply
 // to their rows. If a child table is added later, the marks of the child's rows are not enforced.
 //
-// Call it as the table's owner, in a migration; in SQL it is fencedstore.fence_rows. It
+// Call FenceRows as the table's owner, in a migration; in SQL it is fencedstore.fence_rows. It
 // waits for the transactions that use the table for at most opts.LockTimeout, the only
 // option that may be set. No row is read or rewritten. Errors are those of [Protect].
 func FenceRows(ctx context.Context, db Execer, table string, opts *ProtectOptions) error {
