@@ -133,6 +133,10 @@ func checkSecondSignal(t *testing.T, redis *testenv.Redis, pg *testenv.Postgres,
 	check(t, err)
 	defer func() { _ = conn.Close(t.Context()) }()
 	pg.Do(t, db, "DELETE FROM invoices")
+	// The trigger waits for the account beyond the service's lock_timeout.
+	pg.Do(t, db, `CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql SET lock_timeout = 0
+		AS 'BEGIN PERFORM FROM accounts FOR UPDATE; RETURN NEW; END';
+		CREATE TRIGGER wait BEFORE INSERT ON invoices FOR EACH ROW EXECUTE FUNCTION wait()`)
 	_, err = conn.Exec(t.Context(), "BEGIN; SELECT FROM accounts FOR UPDATE")
 	check(t, err)
 	p := start()
