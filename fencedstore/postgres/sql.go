@@ -120,6 +120,18 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 // function as the source. The limit of [ConnectorOptions].IdleTimeout always applies, and the loop
 // fails with SQLSTATE 25P03 if its last few MiB take longer.
 //
+// # Scanning
+//
+// Since Go 1.27, pgx's driver scans into slices, maps and structs, and so does the wrapper. Buffered
+// rows are decoded with the types of their connection. To find those through a tracer, the wrapper
+// sends one empty statement on each connection that needs them.
+//
+// Under a fence, two rare scans need a transaction. Outside one, Scan fails after the commit:
+//
+//   - a type that is registered under a name with capital letters, into a slice, map or struct
+//   - an integer, float, bool, date or timestamp, into a struct that has a scanner method of
+//     pgtype, but is no sql.Scanner
+//
 // # Sessions
 //
 //   - If a call without a fence leaves a transaction open, as BEGIN as SQL text does, claims take

@@ -23,6 +23,10 @@ type resultSet struct {
 	buffered [][]driver.Value
 }
 
+// DecodeFunc scans a buffered value into dest, as the driver would have. It returns driver.ErrSkip
+// if the driver leaves that to database/sql. typeName is the column's database type name.
+type DecodeFunc func(typeName string, value driver.Value, dest any) error
+
 // NewRows wraps source. onEnd is called once, after source is closed, with its error or
 // nil; the caller of Rows gets the error that it returns.
 func NewRows(source driver.Rows, onEnd func(error) error) *Rows {
@@ -61,7 +65,7 @@ func (r *Rows) fill() {
 			set = r.later[len(r.later)-1]
 		}
 		row := make([]driver.Value, len(set.names))
-		if !r.fetch(row) {
+		if !r.gotRow(r.source.Next(row)) {
 			continue
 		}
 		for i, value := range row {
@@ -80,10 +84,9 @@ func (r *Rows) Abort(err error) error {
 	return r.err
 }
 
-// fetch reads a row from the driver. At the end of a result set it returns false, and moves
-// to the next or ends the rows.
-func (r *Rows) fetch(dest []driver.Value) bool {
-	err := r.source.Next(dest)
+// gotRow takes the driver's answer to a request for a row. At the end of a result set it returns
+// false, and moves to the next or ends the rows.
+func (r *Rows) gotRow(err error) bool {
 	if err == nil {
 		return true
 	}
@@ -114,6 +117,8 @@ func (r *Rows) end(err error) {
 // streaming reports whether the driver is still in the result set that the caller reads.
 func (r *Rows) streaming() bool { return r.source != nil && len(r.later) == 0 }
 
+func (r *Rows) errAtEnd() error { return cmp.Or(r.err, io.EOF) }
+
 // Next implements driver.Rows.
 func (r *Rows) Next(dest []driver.Value) error {
 	if len(r.buffered) > 0 {
@@ -125,10 +130,10 @@ func (r *Rows) Next(dest []driver.Value) error {
 		r.fill()
 		return nil
 	}
-	if r.streaming() && r.fetch(dest) {
+	if r.streaming() && r.gotRow(r.source.Next(dest)) {
 		return nil
 	}
-	return cmp.Or(r.err, io.EOF)
+	return r.errAtEnd()
 }
 
 // HasNextResultSet implements driver.RowsNextResultSet.
@@ -140,7 +145,7 @@ func (r *Rows) NextResultSet() error {
 		_ = r.Next(skipped) // an error stays in r.err
 	}
 	if len(r.later) == 0 {
-		return cmp.Or(r.err, io.EOF)
+		return r.errAtEnd()
 	}
 	r.resultSet, r.later = r.later[0], r.later[1:]
 	return nil

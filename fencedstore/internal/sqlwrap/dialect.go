@@ -52,6 +52,12 @@ type Session interface {
 	PreparesArgs() bool
 }
 
+// Decoder is a [Session] whose driver can scan into more types than database/sql can.
+type Decoder interface {
+	// Decode is a sqldriver.DecodeFunc. ctx is the query's context.
+	Decode(ctx context.Context, typeName string, value driver.Value, dest any) error
+}
+
 // TxOptions describe a transaction to be begun.
 type TxOptions struct {
 	driver.TxOptions

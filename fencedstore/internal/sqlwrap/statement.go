@@ -45,7 +45,8 @@ func (c *guardedConn) query(ctx context.Context, st statement, send func() (driv
 	watched := st.text.Writes || st.text.Has(mayLeaveOpen) // its error may come among the rows
 	switch {
 	case tx == nil && err == nil && watched:
-		return sqldriver.NewRows(source, func(err error) error { return c.endUnguarded(st.text, err) }), nil
+		rows := sqldriver.NewRows(source, func(err error) error { return c.endUnguarded(st.text, err) })
+		return rows.WithDriverScan(), nil
 	case tx == nil:
 		return source, c.endUnguarded(st.text, err)
 	case err != nil:
@@ -53,9 +54,9 @@ func (c *guardedConn) query(ctx context.Context, st statement, send func() (driv
 	}
 	rows := sqldriver.NewRows(source, func(err error) error { return tx.endStatement(ctx, err) })
 	if tx.opts.Implicit {
-		return c.commitAhead(st.text, rows)
+		return c.commitAhead(ctx, st.text, rows)
 	}
-	return rows, nil
+	return rows.WithDriverScan(), nil
 }
 
 // sendIn calls send. If that panics, as a driver.Valuer can, an implicit tx is rolled back. tx may be nil.
@@ -82,7 +83,13 @@ const (
 )
 
 // commitAhead reads rows to their end, which commits their implicit transaction.
-func (c *guardedConn) commitAhead(text sqltext.Text, rows *sqldriver.Rows) (driver.Rows, error) {
+func (c *guardedConn) commitAhead(ctx context.Context, text sqltext.Text, rows *sqldriver.Rows) (driver.Rows, error) {
+	var result driver.Rows = rows
+	if decoder, ok := c.session.(Decoder); ok {
+		result = rows.WithBufferedScan(func(typeName string, value driver.Value, dest any) error {
+			return decoder.Decode(ctx, typeName, value, dest)
+		})
+	}
 	limit := readAhead
 	if text.Writes {
 		limit = writeAhead
@@ -95,7 +102,7 @@ func (c *guardedConn) commitAhead(text sqltext.Text, rows *sqldriver.Rows) (driv
 	if err != nil {
 		return nil, err
 	}
-	return rows, nil
+	return result, nil
 }
 
 // enter returns the guarded transaction that st runs in, or nil if the statement passes through.

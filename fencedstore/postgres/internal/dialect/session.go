@@ -6,6 +6,8 @@ import (
 	"errors"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgtype"
+
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
@@ -21,6 +23,8 @@ type session struct {
 	dialect *Postgres
 	conn    *sqlwrap.Conn
 	open    openFunc
+
+	hiddenTypes *pgtype.Map // of a pgx connection below a tracer, once they are needed
 }
 
 // openFunc begins a transaction and runs opening. After an error no transaction is open.

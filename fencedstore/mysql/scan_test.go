@@ -1,0 +1,43 @@
+package mysql_test
+
+import (
+	"cmp"
+	"context"
+	"strings"
+	"testing"
+
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/parity"
+)
+
+// Since Go 1.27, the driver scans by itself. This test runs on each version of Go.
+func TestParityOfScans(t *testing.T) {
+	t.Parallel()
+	const columns = "flag, i, u, f, d, money, s, txt, bin, day, moment, span, yr, doc, choice, bits"
+	for _, params := range []string{"", "parseTime=true", "interpolateParams=true", "interpolateParams=true&parseTime=true"} {
+		t.Run(cmp.Or(params, "defaults"), func(t *testing.T) {
+			s := newServiceOn(t, testenv.SharedMySQL(t)).withParams(params)
+			s.admin(paritySchema)
+			s.admin("INSERT INTO typed (" + columns + `) VALUES
+				(true, 7, 7, 0.1, 0.1, 1.5, '7', '0190a0ee-bc99-7c0b-8ef8-bb6d6bb9bd38', '0123456789abcdef', '2026-03-29', '2026-03-29 02:30:00.000001', '12:30:01', 2026, '["a"]', 'x', 5),
+				(false, -9007199254740993, 18446744073709551615, 1e20, 1e20, -2, 'é', '', '', '1000-01-01', '9999-12-31', '-838:59:59', 0, 'null', 'y', 0);
+				INSERT INTO typed () VALUES ()`)
+			bare := s.bare(params)
+			held := s.hold("r", 1)
+			tx, err := s.db.BeginTx(held, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer func() { _ = tx.Rollback() }()
+			for column := range strings.SplitSeq(columns, ", ") {
+				scan := func(ctx context.Context, q parity.Querier) parity.Scans {
+					return parity.ScanAll(ctx, t, q, parity.Destinations, "SELECT "+column+" FROM typed WHERE id > ? ORDER BY id", 0)
+				}
+				want := scan(t.Context(), bare)
+				scan(t.Context(), s.db).Want(t, column+" without a lock", want)
+				scan(held, s.db).Want(t, column+" under a lock", want)
+				scan(held, tx).Want(t, column+" in a transaction", want)
+			}
+		})
+	}
+}

@@ -1,0 +1,112 @@
+package dialect
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"fmt"
+	"reflect"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+)
+
+// Decode implements [sqlwrap.Decoder] for pgx's driver. It gives the connection's own type map the
+// bytes that the server sent, and never encodes a value again.
+func (s *session) Decode(ctx context.Context, typeName string, value driver.Value, dest any) error {
+	if !isScannedByPgx(dest) {
+		return driver.ErrSkip
+	}
+	var sent []byte
+	switch v := value.(type) {
+	case nil:
+	case string:
+		sent = []byte(v)
+	case []byte:
+		sent = v
+	default: // a number, a bool or a time, which the driver has parsed
+		return errNeedsTransaction(typeName, dest)
+	}
+	types := s.typeMap(ctx)
+	if types == nil {
+		return errNeedsTransaction(typeName, dest)
+	}
+	oid, ok := typeOID(types, typeName)
+	if !ok {
+		return errNeedsTransaction(typeName, dest)
+	}
+	if oid == pgtype.ByteaOID {
+		return types.Scan(oid, pgtype.BinaryFormatCode, sent, dest)
+	}
+	return types.Scan(oid, pgtype.TextFormatCode, sent, dest)
+}
+
+func errNeedsTransaction(typeName string, dest any) error {
+	return fmt.Errorf("cannot scan a buffered %s into %T: if pgx supports that, run the query in a transaction", typeName, dest)
+}
+
+// maxPointers ends the walk along a pointer type that points to itself.
+const maxPointers = 8
+
+// isScannedByPgx reports whether pgx's driver fills dest itself, and not through database/sql.
+func isScannedByPgx(dest any) bool {
+	v := reflect.ValueOf(dest)
+	if dest == nil || (v.Kind() == reflect.Pointer && v.IsNil()) {
+		return false
+	}
+	t := v.Type()
+	for range maxPointers {
+		switch reflect.Zero(t).Interface().(type) {
+		case sql.Scanner:
+			return false
+		case pgtype.ArraySetter, pgtype.BytesScanner:
+			return true
+		}
+		if t.Kind() != reflect.Pointer {
+			break
+		}
+		t = t.Elem()
+	}
+	kind := t.Kind()
+	isList := kind == reflect.Slice && t.Elem().Kind() != reflect.Uint8
+	isRecord := kind == reflect.Struct && !t.ConvertibleTo(reflect.TypeFor[time.Time]())
+	return isList || isRecord || kind == reflect.Array || kind == reflect.Map
+}
+
+// typeOID reverses the driver's ColumnTypeDatabaseTypeName, which is the OID of an unknown type, and
+// otherwise the name in upper case. It fails for a type that was registered with capital letters.
+func typeOID(types *pgtype.Map, name string) (oid uint32, ok bool) {
+	if t, ok := types.TypeForName(strings.ToLower(name)); ok {
+		return t.OID, true
+	}
+	number, err := strconv.ParseUint(name, 10, 32)
+	return uint32(number), err == nil
+}
+
+// typeMap returns the types of the connection, or nil if pgx cannot be reached. A default map would
+// not do, because a program may have registered other codecs.
+func (s *session) typeMap(ctx context.Context) *pgtype.Map {
+	if conn := pgxconn.FromDriver(s.conn.Driver()); conn != nil {
+		return conn.TypeMap()
+	}
+	if s.hiddenTypes == nil {
+		// A tracer hides the connection, but passes arguments on. The statement's outcome does not matter.
+		probe := connProbe(func(conn *pgx.Conn) { s.hiddenTypes = conn.TypeMap() })
+		_, _ = s.conn.ExecContext(ctx, "-- fenced: find the types of pgx", []driver.NamedValue{{Ordinal: 1, Value: probe}})
+	}
+	return s.hiddenTypes
+}
+
+// connProbe is an argument that pgx calls with its connection, before it sends the statement.
+type connProbe func(*pgx.Conn)
+
+// RewriteQuery implements pgx.QueryRewriter.
+func (p connProbe) RewriteQuery(_ context.Context, conn *pgx.Conn, query string, args []any) (string, []any, error) {
+	p(conn)
+	return query, args, nil
+}

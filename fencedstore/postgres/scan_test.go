@@ -1,0 +1,218 @@
+package postgres_test
+
+import (
+	"bytes"
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/parity"
+)
+
+// Since Go 1.27, pgx's driver scans into slices, maps and structs. These tests run on each version of Go.
+
+const scanSchema = `
+CREATE TYPE mood AS ENUM ('sad', 'glad');
+CREATE TYPE pair AS (x int, label text);
+CREATE DOMAIN tags AS text[];
+CREATE TABLE two AS SELECT generate_series(1, 2) AS n`
+
+const scannedUUID = `'0190a0ee-bc99-7c0b-8ef8-bb6d6bb9bd38'`
+
+var scannedValues = []string{
+	`true`, `7::int2`, `-70000`, `9007199254740993`, `7::oid`, `0.1::float4`, `1e20::float8`, `12345678901234567890.120`,
+	`''`, `'é "a" \b'`, `'{a,b}'`, `'ab'::char(4)`, `'c'::"char"`, `''::bytea`, `'\x00ff'::bytea`, `'0123456789abcdef'::bytea`,
+	`'2026-03-29'::date`, `'2026-03-29 02:30:00.000001'::timestamp`, `'2026-03-29 02:30+05:45'::timestamptz`,
+	`'infinity'::timestamptz`, `'12:30:01.5'::time`, `'1 mon 2 days 00:00:03'::interval`,
+	scannedUUID, scannedUUID + `::uuid`, `'192.0.2.1'::inet`, `'2001:db8::/32'::cidr`, `'08:00:2b:01:02:03'::macaddr`,
+	`B'101'`, `'(1.5,2)'::point`, `'<pair><X>1</X></pair>'::xml`,
+	`'{"X": 9007199254740993, "Label": "a"}'::json`, `'{"X": 1, "Label": "a"}'::jsonb`, `'["a", null]'::jsonb`,
+	`'null'::jsonb`, `'"2026-03-29T02:30:00Z"'::jsonb`, `'[1, 2]'::jsonb`, `to_jsonb(` + scannedUUID + `::uuid)`,
+	`'{}'::text[]`, `ARRAY['a,"b" \c', 'NULL']`, `ARRAY['', NULL]`, `'{{a,b},{c,d}}'::varchar[]`, `'[0:1]={1,2}'::int2[]`,
+	`'{{1},{2}}'::int[]`, `'{9007199254740993}'::int8[]`, `'{0.1,Infinity}'::float4[]`, `'{1.10,2}'::numeric[]`, `'{t,f}'::bool[]`,
+	`ARRAY['\x00ff'::bytea, '']`, `'{2026-03-29}'::date[]`, `'{2026-03-29 02:30+05:45}'::timestamptz[]`, `'{1 hour}'::interval[]`,
+	`ARRAY[` + scannedUUID + `::uuid]`, `ARRAY['{"X": 1}'::jsonb]`, `'{192.0.2.1}'::inet[]`, `'{(1,1),(0,0);(2,2),(0,0)}'::box[]`,
+	`int4range(1, 5)`, `'empty'::int4range`, `'[2026-03-29,)'::tstzrange`, `'{[1,2),[4,5)}'::int4multirange`,
+	`'glad'::mood`, `'{sad,glad}'::mood[]`, `(1, 'a b')::pair`, `ARRAY[(1, 'a b')::pair]`, `'{a}'::tags`, `ROW(1, 'a')`,
+}
+
+var scanDestinations = append([]any{
+	new(net.IP), new(net.IPNet), new(net.HardwareAddr), new(netip.Addr), new(netip.Prefix), new([]netip.Addr), new([]time.Duration),
+	new(pgtype.Numeric), new([]pgtype.Numeric), new(pgtype.Interval), new(pgtype.Timestamptz), new(pgtype.UUID),
+	new(pgtype.Array[string]), new(pgtype.FlatArray[int64]), new(pgtype.UndecodedBytes),
+	new(pgtype.Range[int32]), new(pgtype.Range[time.Time]), new([]pgtype.Range[int32]),
+}, parity.Destinations...)
+
+// byteDestinations are byte slices that pgx fills itself, by the value that each is made for.
+var byteDestinations = map[string][]any{
+	`'\x00ff'::bytea`:       {new(pgtype.PreallocBytes)},
+	`'[0:1]={1,2}'::int2[]`: {new(pgtype.FlatArray[byte])},
+}
+
+// registerTypes adds the types of scanSchema to conn, and changes how it decodes jsonb.
+func registerTypes(ctx context.Context, conn *pgx.Conn) error {
+	keepNumbers := func(data []byte, dest any) error {
+		decoder := json.NewDecoder(bytes.NewReader(data))
+		decoder.UseNumber()
+		return decoder.Decode(dest)
+	}
+	codec := &pgtype.JSONBCodec{Marshal: json.Marshal, Unmarshal: keepNumbers}
+	conn.TypeMap().RegisterType(&pgtype.Type{Name: "jsonb", OID: pgtype.JSONBOID, Codec: codec})
+	types, err := conn.LoadTypes(ctx, []string{"mood", "_mood", "pair", "_pair"})
+	conn.TypeMap().RegisterTypes(types)
+	return err
+}
+
+// scanTracer hides the type of the connections, as tracing libraries do.
+type scanTracer struct {
+	driver.Connector
+	hidesRows bool // then database/sql converts all values
+}
+
+type forwardedConn interface {
+	driver.Conn
+	driver.ConnBeginTx
+	driver.ExecerContext
+	driver.QueryerContext
+}
+
+type scanTracerConn struct {
+	forwardedConn
+	hidesRows bool
+}
+
+func (t scanTracer) Connect(ctx context.Context) (driver.Conn, error) {
+	conn, err := t.Connector.Connect(ctx)
+	forwarded, _ := conn.(forwardedConn)
+	return scanTracerConn{forwarded, t.hidesRows}, err
+}
+
+func (c scanTracerConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
+	rows, err := c.forwardedConn.QueryContext(ctx, query, args)
+	if err == nil && c.hidesRows {
+		return struct{ driver.Rows }{rows}, nil
+	}
+	return rows, err
+}
+
+// scanHandles are handles on one connector.
+type scanHandles struct {
+	bare, wrapped *sql.DB
+	converting    *sql.DB // leaves all scans to database/sql, as the wrapper of 0.6.0 does
+}
+
+// forScanSetups runs test on several set-ups of pgx's driver. held has a fence.
+func forScanSetups(t *testing.T, test func(held context.Context, t *testing.T, h scanHandles)) {
+	t.Helper()
+	for name, setup := range map[string]struct{ simple, registers, traced, hidesRows bool }{
+		"defaults":                      {},
+		"simple protocol":               {simple: true},
+		"registered types":              {registers: true},
+		"a tracer":                      {traced: true},
+		"a tracer and registered types": {traced: true, registers: true},
+		"a tracer that wraps rows":      {traced: true, hidesRows: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			store, admin := pgtest.SetUp(t)
+			pgtest.Exec(t, admin, scanSchema)
+			config := admin.Config().ConnConfig
+			if setup.simple {
+				config.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
+			}
+			connector := stdlib.GetConnector(*config)
+			if setup.registers {
+				connector = stdlib.GetConnector(*config, stdlib.OptionAfterConnect(registerTypes))
+			}
+			if setup.traced {
+				connector = scanTracer{connector, setup.hidesRows}
+			}
+			wrapper, err := postgres.NewConnector(connector, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			open := func(c driver.Connector) *sql.DB {
+				db := sql.OpenDB(c)
+				t.Cleanup(func() { _ = db.Close() })
+				return db
+			}
+			held := fencedstore.NewContext(t.Context(), pgtest.Claim(t, store, "r", 1))
+			test(held, t, scanHandles{open(connector), open(wrapper), open(scanTracer{connector, true})})
+		})
+	}
+}
+
+func TestParityOfScans(t *testing.T) {
+	forScanSetups(t, func(held context.Context, t *testing.T, h scanHandles) { //nolint:thelper // it is the test
+		tx, err := h.wrapped.BeginTx(held, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = tx.Rollback() }()
+		for _, value := range scannedValues {
+			valueThenNull := fmt.Sprintf("SELECT CASE n WHEN 1 THEN %s END FROM two ORDER BY n", value)
+			write := "WITH touched AS (UPDATE two SET n = n WHERE false) " + valueThenNull
+			scan := func(ctx context.Context, q parity.Querier, query string) parity.Scans {
+				return parity.ScanAll(ctx, t, q, slices.Concat(scanDestinations, byteDestinations[value]), query)
+			}
+			want := scan(t.Context(), h.converting, valueThenNull)
+			maps.Copy(want, scan(t.Context(), h.bare, valueThenNull))
+
+			scan(t.Context(), h.wrapped, write).Want(t, value+" of a write without a lock", want)
+			scan(held, h.wrapped, write).Want(t, value+" of a write under a lock", want)
+			scan(held, h.wrapped, valueThenNull).Want(t, value+" under a lock", want)
+			scan(held, tx, valueThenNull).Want(t, value+" in a transaction", want)
+		}
+	})
+}
+
+// The connection is still busy with the result when the first row is scanned.
+func TestParityOfScansBeyondTheBuffer(t *testing.T) {
+	testenv.SkipIfShort(t)
+	forScanSetups(t, func(held context.Context, t *testing.T, h scanHandles) { //nolint:thelper // it is the test
+		const large = "SELECT ('[' || n || repeat(' ', 1 << 20) || ']')::json FROM generate_series(1, 20) n"
+		destinations := []any{new([]int), new(string)}
+		want := parity.ScanAll(t.Context(), t, h.bare, destinations, large)
+		parity.ScanAll(held, t, h.wrapped, destinations, large).Want(t, "20 MiB", want)
+	})
+}
+
+// cents can only be scanned by pgx.
+type cents struct{ n int64 }
+
+func (c *cents) ScanInt64(v pgtype.Int8) error {
+	c.n = v.Int64
+	return nil
+}
+
+func TestParityOfRareScansNeedsATransaction(t *testing.T) {
+	forScanSetups(t, func(held context.Context, t *testing.T, h scanHandles) { //nolint:thelper // it is the test
+		tx, err := h.wrapped.BeginTx(held, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = tx.Rollback() }()
+		const query = "SELECT 7"
+		destinations := []any{new(cents), new(int)}
+		want := parity.ScanAll(t.Context(), t, h.bare, destinations, query)
+		parity.ScanAll(held, t, tx, destinations, query).Want(t, "in a transaction", want)
+		delete(want, parity.Cell{Into: reflect.TypeFor[cents]()})
+		parity.ScanAll(held, t, h.wrapped, destinations, query).Want(t, "outside", want)
+	})
+}

@@ -1,0 +1,105 @@
+package parity
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"testing"
+	"time"
+)
+
+// Querier is a *sql.DB or a *sql.Tx.
+type Querier interface {
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
+}
+
+// recorder is an sql.Scanner that keeps all that it was given.
+type recorder []string
+
+// Scan implements sql.Scanner.
+func (r *recorder) Scan(value any) error {
+	*r = append(*r, fmt.Sprintf("%T %v", value, value))
+	return nil
+}
+
+type (
+	label  string
+	labels []label
+	moment time.Time
+	pair   struct {
+		X     int
+		Label string
+	}
+)
+
+// Destinations has a pointer to each type that every driver is asked to scan into.
+var Destinations = append([]any{
+	new(any), new(bool), new(int), new(int8), new(int32), new(int64), new(uint64), new(float32), new(float64),
+	new(string), new(label), new([]byte), new(json.RawMessage), new(time.Time), new(moment), new(time.Duration),
+	new(*string), new(*int64), new(*time.Time), new(*[]byte),
+	new(sql.NullString), new(sql.NullInt64), new(sql.NullTime), new(sql.Null[[]string]), new(recorder), new(*recorder),
+	new([]string), new(*[]string), new([]*string), new([][]string), new([2]string), new(labels), new([]any),
+	new([]bool), new([]int32), new([]int64), new([][]int), new([]float32), new([]float64), new([]time.Time), new([][]byte),
+	new([]sql.NullString), new([]recorder), new([16]byte), new([][16]byte),
+	new(map[string]any), new(map[string]string), new([]map[string]any), new(pair), new(*pair), new([]pair),
+}, newerDestinations...)
+
+// Cell names one scan: of the value in a row, into a type.
+type Cell struct {
+	Row  int
+	Into reflect.Type
+}
+
+// Scans has the values of the scans that succeeded.
+type Scans map[Cell]any
+
+// ScanAll scans each row of a query with one column into the type of each destination. A type keeps
+// its variable from row to row, as in a caller's loop, and drops out at its first error.
+func ScanAll(ctx context.Context, tb testing.TB, q Querier, destinations []any, query string, args ...any) Scans {
+	tb.Helper()
+	rows, err := q.QueryContext(ctx, query, args...)
+	if err != nil {
+		tb.Fatalf("%s: %v", query, err)
+	}
+	defer func() { _ = rows.Close() }()
+	variables := map[reflect.Type]reflect.Value{}
+	for _, dest := range destinations {
+		into := reflect.TypeOf(dest).Elem()
+		variables[into] = reflect.New(into)
+	}
+	scans := Scans{}
+	for row := 0; rows.Next(); row++ {
+		for into, variable := range variables {
+			if rows.Scan(variable.Interface()) != nil {
+				delete(variables, into)
+				continue
+			}
+			scans[Cell{row, into}] = variable.Elem().Interface()
+		}
+	}
+	if err := rows.Err(); err != nil || len(scans) == 0 {
+		tb.Fatalf("%s: %d scans succeeded: %v", query, len(scans), err)
+	}
+	return scans
+}
+
+// Want fails the test unless s has just the scans of want, with the same values.
+func (s Scans) Want(tb testing.TB, what string, want Scans) {
+	tb.Helper()
+	for cell, wanted := range want {
+		got, ok := s[cell]
+		switch {
+		case !ok:
+			tb.Errorf("%s, row %d into %v: an error, want %#v", what, cell.Row, cell.Into, wanted)
+		case !reflect.DeepEqual(got, wanted):
+			tb.Errorf("%s, row %d into %v: %#v, want %#v", what, cell.Row, cell.Into, got, wanted)
+		}
+	}
+	for cell, got := range s {
+		if _, ok := want[cell]; !ok {
+			tb.Errorf("%s, row %d into %v: %#v, want an error", what, cell.Row, cell.Into, got)
+		}
+	}
+}
