@@ -18,6 +18,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/takeover"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/mysql/internal/sqlscan"
+	"github.com/fenced-go/fenced/internal/lockorder"
 )
 
 // dialect implements [sqlwrap.Dialect] for one connector.
@@ -178,7 +179,7 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxO
 		if err != nil {
 			return nil, err
 		}
-		return &tx{session: s, ctx: ctx, inner: inner}, nil
+		return &tx{session: s, ctx: ctx, inner: inner, began: lockorder.Now()}, nil
 	}
 	for try := 1; ; try++ {
 		t, err := s.beginGuarded(ctx, fs, opts)
@@ -198,7 +199,7 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxO
 }
 
 func (s *session) beginGuarded(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxOptions) (*tx, error) {
-	t := &tx{session: s, ctx: ctx}
+	t := &tx{session: s, ctx: ctx, began: lockorder.Now()}
 	outer, err := t.applicable(ctx, fs.All[fs.Required():]) // ahead of the transaction, whose snapshot it would fix
 	if err != nil {
 		return nil, err

@@ -2,12 +2,14 @@ package mysql
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"slices"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+	"github.com/fenced-go/fenced/internal/lockorder"
 )
 
 // Guard implements [txguard.Tx]. It leaves to catchUp whatever needs a plain read. That read would
@@ -23,6 +25,7 @@ func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) 
 	t.postponed = append(t.postponed, optional...)
 	if at != txguard.AtStart {
 		t.unseen = append(t.unseen, required...)
+		t.noteNewer(ctx, optional)
 	}
 	return t.wrapLateError(ctx, fs.First(), t.lock(ctx, required, fs.Lease))
 }
@@ -31,16 +34,84 @@ func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) 
 // first plain read, or else of the commit.
 func (t *tx) catchUp(ctx context.Context) error {
 	first := slices.Concat(t.unseen, t.postponed)[0]
-	applicable, err := t.applicable(ctx, t.postponed)
-	if err == nil {
-		err = t.checkSnapshot(ctx, t.unseen)
-	}
-	if err == nil {
-		err = t.lockMarks(ctx, applicable)
-	}
+	err := t.completeGuards(ctx)
 	t.unseen = nil
 	t.postponed = nil
+	t.newer = nil
 	return t.wrapLateError(ctx, first, err)
+}
+
+func (t *tx) completeGuards(ctx context.Context) error {
+	applicable, err := t.applicable(ctx, t.postponed)
+	if err != nil {
+		return err
+	}
+	hidden, err := t.hiddenClaims(ctx, applicable)
+	if err != nil {
+		return err
+	}
+	if err := t.checkSnapshot(ctx, t.unseen); err != nil {
+		return err
+	}
+	if err := t.lockMarks(ctx, slices.Concat(applicable, hidden)); err != nil {
+		return err
+	}
+	return t.checkSnapshot(ctx, hidden)
+}
+
+// noteNewer notes the optional fences that a MySQL store may have claimed after the snapshot.
+func (t *tx) noteNewer(ctx context.Context, optional []fencedstore.Fence) {
+	for _, f := range optional {
+		lease := fencedstore.LeaseOf(ctx, f)
+		if lease == nil || lockorder.AcquiredBefore(lease, t.began) {
+			continue
+		}
+		for _, claimer := range lease.Stores() {
+			if store, ok := claimer.(*SQLStore); ok {
+				if t.newer == nil {
+					t.newer = make(map[*SQLStore][]fencedstore.Fence)
+				}
+				t.newer[store] = append(t.newer[store], f)
+			}
+		}
+	}
+}
+
+// hiddenClaims returns the fences that were claimed in this database, but are not among those that
+// the snapshot shows.
+func (t *tx) hiddenClaims(ctx context.Context, shown []fencedstore.Fence) (hidden []fencedstore.Fence, err error) {
+	for store, fences := range t.newer {
+		fences = slices.DeleteFunc(fences, func(f fencedstore.Fence) bool { return slices.Contains(shown, f) })
+		if len(fences) == 0 {
+			continue
+		}
+		same, err := t.sharesDatabase(ctx, store)
+		if err != nil {
+			return nil, err
+		}
+		if same {
+			hidden = append(hidden, fences...)
+		}
+	}
+	return hidden, nil
+}
+
+// sharesDatabase reports whether store claims in the transaction's database. Shards may have the
+// same name, so the transaction takes a random named lock, and the store looks for it.
+func (t *tx) sharesDatabase(ctx context.Context, store *SQLStore) (bool, error) {
+	if other := store.tables.Load(); other != nil && other.database != t.tables.database {
+		return false, nil
+	}
+	token := rand.Text()
+	tag := t.tables.tag(token, "0")
+	t.tags = append(t.tags, tag)
+	if err := t.conn.Run(ctx, "DO GET_LOCK("+tag+", 0)"); err != nil {
+		return false, err
+	}
+	return withConn(ctx, store, "find the database of an inner lock", func(c *conn) (bool, error) {
+		rows, err := c.QueryAll(ctx, "SELECT IS_USED_LOCK("+c.tag(token, "0")+") LIMIT 1")
+		return err == nil && rows[0][0] != "", err
+	})
 }
 
 func (t *tx) isBehind() bool { return len(t.unseen)+len(t.postponed) > 0 }

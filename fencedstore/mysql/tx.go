@@ -17,6 +17,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/mysql/internal/sqlscan"
+	"github.com/fenced-go/fenced/internal/lockorder"
 )
 
 // tx implements [sqlwrap.Tx]. It makes sure that nothing is sent once the server has ended the
@@ -25,6 +26,7 @@ type tx struct {
 	*session
 	ctx   context.Context // of Begin
 	inner driver.Tx
+	began lockorder.Moment
 
 	tags      []string      // the named locks to release, once for each time that they were taken
 	idleLimit time.Duration // if not 0, wait_timeout has to be restored
@@ -35,6 +37,8 @@ type tx struct {
 
 	unseen    []fencedstore.Fence // joined late; the snapshot may be older than their claims
 	postponed []fencedstore.Fence // joined late, are optional, and were not yet looked up
+
+	newer map[*SQLStore][]fencedstore.Fence // postponed fences that may be newer than the snapshot, by their store
 }
 
 // diagnostics matches a text that may ask about the statement before it.

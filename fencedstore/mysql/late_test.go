@@ -1,0 +1,89 @@
+package mysql_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"testing"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/mysql"
+	"github.com/fenced-go/fenced/internal/testenv"
+	migrations "github.com/fenced-go/fenced/migrations/mysql"
+)
+
+const readBalance = "SELECT balance FROM account WHERE id = 1"
+
+// payByReading is pay for account 1, as a read and a write.
+func payByReading(ctx context.Context, tx *sql.Tx) error {
+	var balance int
+	if err := tx.QueryRowContext(ctx, readBalance).Scan(&balance); err != nil {
+		return err
+	}
+	return exec(ctx, tx, "UPDATE account SET balance = ? WHERE id = 1", balance-1)
+}
+
+func TestLateLockGuardsAlikeThroughEveryStoreOfTheDatabase(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	onBareHandle := *s
+	onBareHandle.store = must(mysql.NewSQL(s.bare(""), nil))(t)
+	lockers := map[string]*service{"the same store": s, "a second handle": s.with(mysql.Options{}), "a bare handle": &onBareHandle}
+	payBlindly := func(ctx context.Context, tx *sql.Tx) error { return pay(ctx, tx, 1) }
+	for name, c := range map[string]struct {
+		level                    sql.IsolationLevel
+		claimedBefore, overtaken bool
+		work                     func(context.Context, *sql.Tx) error
+		want                     error
+	}{
+		"a new name":     {work: payByReading, want: fencedstore.ErrInvalidArgument},
+		"an old name":    {claimedBefore: true, work: payByReading, want: fencedstore.ErrInvalidArgument},
+		"no second read": {work: payBlindly, want: fencedstore.ErrInvalidArgument},
+		"overtaken":      {overtaken: true, work: payBlindly, want: fencedstore.ErrStale},
+		"read committed": {level: sql.LevelReadCommitted, work: payByReading},
+	} {
+		for through, locker := range lockers {
+			resource := name + " through " + through
+			s.admin("UPDATE account SET balance = 100")
+			if c.claimedBefore {
+				locker.hold(resource, 1)
+			}
+			outer := s.hold("outer", 1)
+			tx := s.begin(outer, c.level)
+			check(t, exec(outer, tx, readBalance))
+			check(t, pay(locker.hold(resource, 2), s.db, 1))
+			locker.hold(resource, 3)
+			if c.overtaken {
+				locker.hold(resource, 4)
+			}
+			err := c.work(locker.leased(outer, fence(resource, 3)), tx)
+			wantClass(t, resource, errors.Join(err, tx.Commit()), c.want)
+			if c.want == nil {
+				s.wantBalances("98 100 100")
+			} else {
+				s.wantBalances("99 100 100")
+			}
+		}
+	}
+}
+
+func TestLateLockOfAnotherDatabaseIsIgnored(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	shard := &service{tb: t, server: testenv.NewMySQL(t), name: s.name}
+	shard.server.Do(t, "", "CREATE DATABASE "+s.name)
+	shard.admin(migrations.UpSQL())
+	for name, other := range map[string]*service{"another name": newService(t), "another server": shard.with(mysql.Options{})} {
+		s.hold(name+", old", 1)
+		for _, resource := range []string{name + ", old", name + ", new"} {
+			outer := s.hold("outer", 1)
+			tx := s.begin(outer, sql.LevelRepeatableRead)
+			check(t, exec(outer, tx, readBalance))
+			other.hold(resource, 5)
+			check(t, payByReading(other.leased(outer, fence(resource, 5)), tx))
+			check(t, s.store.Claim(t.Context(), fence(resource, 2))) // a lock on the mark or its gap would block this
+			check(t, tx.Commit())
+		}
+	}
+	s.wantBalances("96 100 100")
+}
