@@ -145,7 +145,7 @@ func isLockedOut(err error) bool {
 	refusal, ok := errors.AsType[*fencedlock.ConfigError](err)
 	outage, isOutage := errors.AsType[*fencedlock.UnavailableError](err)
 	refused := ok && refusal.Op == "acquire"
-	atReplica := isOutage && outage.Op == "acquire" && redis.HasErrorPrefix(err, "READONLY")
+	atReplica := isOutage && outage.Op == "acquire" && explain.RedisSaid(err, "READONLY")
 	return refused || atReplica || errors.Is(err, explain.ErrSentinel) || errors.Is(err, explain.ErrUnknownMaster)
 }
 
