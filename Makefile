@@ -33,7 +33,7 @@ test-full: export FENCED_TEST_REQUIRE = all
 test-full: export FENCED_TEST_FULL = 1
 test-full: ## all of .ci/run at full size, then other versions, more seeds, sabotage, fuzzing and bench smoke runs
 	.ci/run
-	$(MAKE) test SUITES='real_timeouts cron rehearse incidents postgres17 debian13 pgpool mysql_versions ceph client_versions seeds sabotage bench'
+	$(MAKE) test SUITES='real_timeouts cron rehearse incidents newest_go newest_servers debian13 pgpool mysql_versions ceph client_versions seeds sabotage bench'
 	$(MAKE) fuzz
 	QUICK=1 ONCE=1 $(MAKE) bench compare
 	QUICK=1 $(MAKE) load

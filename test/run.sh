@@ -13,6 +13,7 @@ cd "$(dirname "$0")/.."
 gotestsum=${GOTESTSUM:?run this through make}
 module=github.com/fenced-go/fenced
 go_redis=github.com/redis/go-redis/v9
+newest_go=go1.27.3
 status=0
 engine_wanted=
 tmp=$(mktemp -d)
@@ -247,6 +248,14 @@ suite_newest_clients() {
 	go_test_with "$go_redis@v9.17.3" -run 'Hook|Clone|Cop(y|ies)|Demoted' ./fencedlock/...
 }
 
+# The wrappers against bare handles, on the newest Go. Its database/sql asks more of a driver.
+suite_newest_go_parity() {
+	local RACE= # the other suites look for races
+	GOTOOLCHAIN=$newest_go go_test . -run 'Parity|Wrappers.*Pgx/(Bare|GuardedRows)' ./fencedstore/postgres ./fencedstore/mysql
+}
+
+suite_newest_go() { GOTOOLCHAIN=$newest_go suite_short; }
+
 # The versions of go-redis between the ends, and the latest of every client.
 suite_client_versions() {
 	local version
@@ -280,16 +289,19 @@ suite_cron() {
 # fenced rehearse on each kind of deployment, and with real failovers.
 suite_rehearse() { FENCED_TEST_REHEARSE=1 go_test . -run Rehearsal ./cmd/fenced; }
 
-suite_postgres17() {
-	local url
-	need_engine
-	if ! test/containers/images/build.sh postgres17 || ! url=$(engine_postgres fenced-test/postgres17:local); then
-		missing postgres17 'it takes root and a Docker engine' 'install Docker and be root for Postgres 17'
+# Postgres 18 and Valkey 9 of Debian unstable.
+suite_newest_servers() {
+	local dir=$unpacked/sid-servers programs=(-p{postgres,initdb,pg_basebackup,pg_dump,psql,valkey-server})
+	if ! [ -x "$dir/bin/valkey-server" ] && # made last
+		! internal/testenv/debian13.sh -s sid "${programs[@]}" "$dir" postgresql{,-client}-18 valkey-{server,tools}; then
+		missing newest_servers 'their packages cannot be unpacked' 'unpack Postgres and Valkey of Debian sid with internal/testenv/debian13.sh'
 		return
 	fi
-	# Tests that kill or configure their server take a local one. One cannot run: the local
-	# pg_dump is older.
-	FENCED_TEST_POSTGRES_URL=$url go_test . -skip '^TestDumpAndRestoreKeepTheProtection$' ./fencedstore/postgres/... ./migrations/...
+	local -x PATH=$dir/bin:$PATH FENCED_TEST_POSTGRES_BIN=$dir/bin FENCED_TEST_REDIS_SERVER=$dir/bin/valkey-server
+	local -x FENCED_TEST_POSTGRES_URL='' FENCED_TEST_REDIS_URL=''
+	step "$(postgres --version), $(valkey-server --version | cut -d' ' -f1-3)"
+	go_test . . ./fencedlock/... ./fencedstore/redisstore ./fencedstore/postgres/... ./migrations/...
+	go_test_with "$(go list -C test -m -f '{{.Path}}@{{.Version}}' "$go_redis")" ./fencedstore/redisstore
 }
 
 # Valkey 8, Redis 8 and PgBouncer 1.24.
@@ -302,6 +314,7 @@ suite_debian13() {
 	fi
 	FENCED_TEST_REDIS_SERVER=$dir/bin/valkey-server go_test . ./fencedlock/... ./fencedstore/redisstore
 	FENCED_TEST_REDIS_SERVER=$dir/bin/redis-server go_test . -run 'Disk|Script|Cluster|Sentinel|Failover|Replica|Wake|Check' ./fencedlock/...
+	FENCED_TEST_REDIS_SERVER=$dir/bin/redis-server go_test . ./fencedstore/redisstore
 	FENCED_TEST_PGBOUNCER=$dir/bin/pgbouncer go_test . -run Pooler ./fencedstore/postgres/... ./migrations/...
 	FENCED_TEST_PGBOUNCER=$dir/bin/pgbouncer go_test test -run Wrappers/Pooler ./drivers
 	FENCED_TEST_PGBOUNCER=$dir/bin/pgbouncer FENCED_TEST_REHEARSE=1 go_test . -run 'Rehearsal.*(Pooler|PgBouncer)' ./cmd/fenced

@@ -44,7 +44,12 @@ func TestEnterReadsWhatFenceStringWrites(t *testing.T) {
 func TestSessionsMayReadBackslashesInStringsAsEscapes(t *testing.T) {
 	t.Parallel()
 	s, admin := pgtest.SetUp(t)
-	old := pgtest.OpenPool(t, admin.Config().ConnString(), pgtest.Setting("standard_conforming_strings", "off"))
+	var conforming string // since Postgres 19, it cannot be turned off
+	const leastConforming = "select case when current_setting('server_version_num')::int < 190000 then 'off' else 'on' end"
+	if err := admin.QueryRow(t.Context(), leastConforming).Scan(&conforming); err != nil {
+		t.Fatal(err)
+	}
+	old := pgtest.OpenPool(t, admin.Config().ConnString(), pgtest.Setting("standard_conforming_strings", conforming))
 	pgtest.Exec(t, old, "create table inv (v int); create table tenanted (tenant text)")
 	if err := postgres.Protect(t.Context(), old, "inv", `C:\inv`, nil); err != nil {
 		t.Fatal(err)

@@ -70,8 +70,12 @@ for program in ${programs[@]+"${programs[@]}"}; do
 	loader=$(find "$root/usr" -name 'ld-linux*' | head -n 1)
 	[ -n "$file" ] && [ -n "$loader" ] || fail "there is no $program"
 	mkdir -p "$root/bin"
-	printf '#!/bin/sh\nexec "%s" --library-path "%s" "%s" "$@"\n' "$loader" "$(echo "$root"/usr/lib/*-linux-gnu)" "$file" >"$root/bin/$program"
-	chmod +x "$root/bin/$program"
+	# The wrapper also takes the program's own place, where initdb looks for postgres.
+	mv "$file" "$file.elf"
+	printf '#!/bin/sh\nexec "%s" --library-path "%s" --argv0 "%s" "%s" "$@"\n' \
+		"$loader" "$(echo "$root"/usr/lib/*-linux-gnu)" "$file" "$file.elf" >"$file"
+	chmod +x "$file"
+	cp "$file" "$root/bin/$program"
 	"$root/bin/$program" --version >/dev/null || {
 		rm "$root/bin/$program" # callers take it for a finished folder
 		fail "$program does not run"

@@ -2,16 +2,14 @@
 # Builds the container images of the tests without a registry, from the Debian
 # packages of this machine: the programs, the libraries they are linked to, a
 # static busybox, and an entrypoint that does what tests need of the official one.
-# postgres17 is made of packages of Debian 13 (60 MB).
 #
-# usage: build.sh [redis] [postgres] [postgres17]        default: the first two
+# usage: build.sh [redis] [postgres]        default: both
 #
 # It needs root, for the owners of files in the image, a Docker engine, and the
 # packages redis-server, postgresql and busybox-static. An image that is up to
 # date is left alone.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
-debian13=$here/../../../internal/testenv/debian13.sh
 [ $# -gt 0 ] || set -- redis postgres
 
 fail() {
@@ -90,12 +88,6 @@ build_postgres() {
 	mkdir -p "$root"/usr/share/postgresql
 	cp -a "/usr/share/postgresql/$version" "$root/usr/share/postgresql/"
 	cp -a /usr/share/zoneinfo "$root/usr/share/"
-	import_postgres "$root" "$2" "$version"
-}
-
-# import_postgres ROOT TAG VERSION: the part that is alike for all versions.
-import_postgres() {
-	local root=$1 version=$3
 	mkdir -p "$root"/var/lib/postgresql/data "$root"/run/postgresql
 	sed -ri "s/^#?listen_addresses.*/listen_addresses = '*'/" "$root/usr/share/postgresql/$version/postgresql.conf.sample"
 	chown -R 998:998 "$root/var/lib/postgresql" "$root/run/postgresql"
@@ -116,24 +108,10 @@ new_cluster() {
 	rm -r "$1"/dev/{shm,null}
 }
 
-build_postgres17() {
-	local root=$1 file
-	skeleton "$root"
-	"$debian13" "$root" postgresql-17 postgresql-client-17 libc-bin tzdata
-	rm -rf "$root"/usr/lib/postgresql/17/lib/{llvmjit.so,bitcode}
-	for file in postgres initdb pg_ctl psql; do
-		ln -s "/usr/lib/postgresql/17/bin/$file" "$root/usr/bin/$file"
-	done
-	for file in postgres initdb psql; do # finds its libraries
-		chroot "$root" "/usr/bin/$file" --version >/dev/null || fail "$file of Debian 13 does not run"
-	done
-	import_postgres "$root" "$2" 17
-}
-
 # recipe: what decides how the image comes out.
 recipe() {
 	{
-		cat "$here"/*.sh "$debian13"
+		cat "$here"/*.sh
 		dpkg-query -W redis-server 'postgresql-*' busybox-static 2>/dev/null || true
 	} | sha256sum | cut -c1-16
 }
@@ -145,7 +123,6 @@ command -v busybox >/dev/null || fail 'install busybox-static'
 for service; do
 	case $service in
 	redis) [ -x /usr/bin/redis-server ] || fail 'install redis-server' ;;
-	postgres17) command -v apt-get >/dev/null || fail 'apt-get is needed' ;;
 	postgres) compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null || fail 'install postgresql' ;;
 	*) fail "no image is called $service" ;;
 	esac
