@@ -57,6 +57,10 @@ func After(t time.Time, ops []*Op, account Account) ([]*Op, Account) {
 			later[tenure{o.Resource, o.Holder, o.Fence}] = true
 			of = append(of, o)
 		}
+		// DoTx may commit although its acquisition is never recorded as done.
+		if o.Kind == Write && o.Path.Call == CallDoTx && o.Began.After(t) {
+			later[tenure{o.Resource, o.Holder, o.Fence}] = true
+		}
 	}
 	for _, o := range ops {
 		if o.Kind == Write && later[tenure{o.Resource, o.Holder, o.Fence}] {

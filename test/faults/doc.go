@@ -6,7 +6,8 @@
 //	Plan     which fault begins when, and for how long, from a seed
 //	Run      carries a plan out
 //	History  what the workers asked for and what they were told
-//	Judge    compares it with what the store has kept
+//	Path     the client, the call and the method of a write
+//	Judge    compares the history with what the store has kept
 //
 // # What is judged
 //

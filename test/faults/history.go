@@ -85,6 +85,19 @@ func (h *History) Unused(faults []Fault) (kinds []string) {
 	return kinds
 }
 
+// Uncovered returns those of paths that no write has shown to work: see [Path.CoveredBy].
+func (h *History) Uncovered(paths []Path) []Path {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	covered := make(map[Path]bool)
+	for _, o := range h.ops {
+		if o.Kind == Write && o.Path.CoveredBy(o.Result) {
+			covered[o.Path] = true
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(paths), func(p Path) bool { return covered[p] })
+}
+
 // Count returns how many operations of a kind ended with a result.
 func (h *History) Count(kind Kind, result Result) (n int) {
 	h.mu.Lock()

@@ -56,6 +56,25 @@ func TestHistoryTellsWhichKindsWereNeverAtWork(t *testing.T) {
 	}
 }
 
+func TestOnlyTheRightResultCoversAPath(t *testing.T) {
+	t.Parallel()
+	for call, covering := range map[faults.Call]faults.Result{faults.CallDo: faults.Done, faults.NoLock: faults.Refused} {
+		used := faults.Path{Client: faults.SQLOnPgx, Call: call, Method: faults.Statement}
+		unused := faults.Path{Client: faults.SQLOnPQ, Call: call, Method: faults.Statement}
+		for _, result := range []faults.Result{faults.Never, faults.Done, faults.Refused, faults.Failed, faults.Unknown} {
+			var h faults.History
+			h.Record(faults.Op{Kind: faults.Write, Path: used, Result: result})
+			want := []faults.Path{unused}
+			if result != covering {
+				want = append(want, used)
+			}
+			if got := h.Uncovered([]faults.Path{unused, used}); !slices.Equal(got, want) {
+				t.Errorf("after the result %q, uncovered are %q, want %q", result, got, want)
+			}
+		}
+	}
+}
+
 func TestReportShowsWhatHappenedAroundAViolation(t *testing.T) {
 	t.Parallel()
 	var s story

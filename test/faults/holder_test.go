@@ -12,55 +12,69 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// tenure is one acquisition.
-func (w *faultWorker) tenure(ctx context.Context, r *rand.Rand) {
-	o := w.begin(faults.Op{Kind: faults.Acquire, Resource: w.Resources[r.IntN(len(w.Resources))]})
-	within, cancel := context.WithTimeout(ctx, acquireWithin)
+// tenure takes locks and works under them, by one of the worker's calls.
+func (w *faultWorker) tenure(ctx context.Context, r *rand.Rand) error {
+	call := pick(r, w.calls())
+	ctx, cancel := context.WithTimeout(ctx, acquireWithin)
 	defer cancel()
-	lock, err := w.locker.Acquire(within, o.Resource, nil)
-	if err == nil {
-		o.Fence, o.Holder = lock.Fence().ID, digest(lock.Fence().Holder)
+	var working sync.WaitGroup
+	defer working.Wait()
+	hold := func(held context.Context, fences []fencedstore.Fence) {
+		for _, f := range fences {
+			work := workContext(held, r, f)
+			own := rand.New(rand.NewPCG(r.Uint64(), 0))
+			working.Go(func() { w.work(work, own, call, f) })
+		}
+		if r.IntN(2) == 0 {
+			working.Wait()
+			return
+		}
+		// The lock goes while the work goes on, as it does for a holder that does not
+		// know what has become of it.
+		rest(ctx, time.Duration(r.Int64N(int64(faultTTL/4))))
 	}
-	w.end(o, err)
-	if err != nil {
-		testenv.Backoff(ctx)
-		return
+	switch call {
+	case faults.CallAcquire:
+		return w.acquire(ctx, pick(r, w.Resources), hold)
+	case faults.CallDo:
+		return w.do(ctx, pick(r, w.Resources), hold)
+	case faults.CallDoMany:
+		return w.doMany(ctx, hold)
+	case faults.CallNested:
+		return w.doNested(ctx, hold)
+	case faults.CallDoTx:
+		return w.doTx(ctx, r)
+	case faults.NoLock:
+		return w.writeWithoutLock(ctx, r)
 	}
-	release := func() {
-		o := w.begin(faults.Op{Kind: faults.Release, Resource: o.Resource, Fence: o.Fence, Holder: o.Holder})
-		w.end(o, lock.Release(ctx))
-	}
-	work, stop := lock.Context(context.WithoutCancel(ctx))
-	defer stop()
+	return fmt.Errorf("there is no call %q", call)
+}
+
+// workContext chooses how much the work knows about the locks of held.
+func workContext(held context.Context, r *rand.Rand, f fencedstore.Fence) context.Context {
 	switch r.IntN(4) {
 	case 0: // it ends with its lock
-	case 1: // it goes on, and the store still knows when the lease ends
-		work = context.WithoutCancel(work)
-	default: // the store knows nothing but the fence
-		work = context.WithoutCancel(ctx)
+		return held
+	case 1: // the store knows nothing but the fence
+		return fencedstore.NewContext(context.Background(), f)
+	default: // it goes on, and the store still knows when the lease ends
+		return context.WithoutCancel(held)
 	}
-	if r.IntN(2) == 0 {
-		w.work(work, r, lock.Fence())
-		release()
-		return
-	}
-	// The lock goes while the work goes on, as it does for a holder that does not
-	// know what has become of it.
-	var gone sync.WaitGroup
-	after := time.Duration(r.Int64N(int64(faultTTL / 4)))
-	gone.Go(func() {
-		rest(ctx, after)
-		release()
-	})
-	w.work(work, r, lock.Fence())
-	gone.Wait()
+}
+
+// writeWithoutLock tries a write that a protected table must refuse. Its writer has read
+// nothing, so the oracle finds a lost update if the table accepts the write.
+func (w *faultWorker) writeWithoutLock(ctx context.Context, r *rand.Rand) error {
+	none := fencedstore.Fence{Resource: pick(r, w.Resources)}
+	o := w.beginWrite(w.nextPath(r, faults.NoLock), none, "unread")
+	err := w.store.write(ctx, none, o)
+	w.end(o, err)
+	return err
 }
 
 // work reads, and then writes a few times. It ends at the first error.
-func (w *faultWorker) work(ctx context.Context, r *rand.Rand, f fencedstore.Fence) {
-	of := faults.Op{Resource: f.Resource, Fence: f.ID, Holder: digest(f.Holder)}
-	of.Kind = faults.Read
-	o := w.begin(of)
+func (w *faultWorker) work(ctx context.Context, r *rand.Rand, call faults.Call, f fencedstore.Fence) {
+	o := w.begin(opUnder(faults.Read, f))
 	within, cancel := context.WithTimeout(ctx, writeWithin)
 	saw, err := w.store.read(within, f)
 	cancel()
@@ -70,8 +84,7 @@ func (w *faultWorker) work(ctx context.Context, r *rand.Rand, f fencedstore.Fenc
 		if r.IntN(2) == 0 && !rest(ctx, time.Duration(r.Int64N(int64(faultTTL/4)))) {
 			return
 		}
-		of.Kind, of.Saw, of.Value = faults.Write, saw, fmt.Sprint(w.Name, "/", w.values.Add(1))
-		o := w.begin(of)
+		o := w.beginWrite(w.nextPath(r, call), f, saw)
 		err = w.write(ctx, f, o)
 		w.end(o, err)
 		saw = o.Value
@@ -84,8 +97,11 @@ func (w *faultWorker) write(ctx context.Context, f fencedstore.Fence, o *faults.
 	giveUp := time.Now().Add(settleWithin)
 	for unknown := false; ; {
 		within, cancel := context.WithTimeout(ctx, writeWithin)
-		err := w.store.write(within, f, o.Saw, o.Value, unknown)
+		err := w.store.write(within, f, o)
 		cancel()
+		if unknown && isDuplicate(err) {
+			return nil // an earlier attempt has done it
+		}
 		result := resultOf(err)
 		if result == faults.Done || result != faults.Unknown && !unknown {
 			return err

@@ -49,6 +49,8 @@ type Op struct {
 	Value string `json:"value,omitempty"`
 	// Saw is what the writer believes to replace.
 	Saw string `json:"saw,omitempty"`
+	// Path is set for a write.
+	Path Path `json:"path,omitzero"`
 
 	Began  time.Time `json:"began"`
 	Ended  time.Time `json:"ended,omitzero"`
@@ -68,7 +70,7 @@ func (o *Op) String() string {
 	case Read:
 		text += fmt.Sprintf(" got %q", o.Value)
 	case Write:
-		text += fmt.Sprintf(" %q over %q", o.Value, o.Saw)
+		text += fmt.Sprintf(" %q over %q (%s)", o.Value, o.Saw, o.Path)
 	case Acquire, Release:
 	}
 	if o.Result == Never {

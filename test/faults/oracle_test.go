@@ -252,3 +252,18 @@ func TestStoreThatForgotIsJudgedByThoseWhoCameAfterwards(t *testing.T) {
 		t.Errorf("with a stale write at the end the oracle found %v", vs)
 	}
 }
+
+func TestUnansweredDoTxIsJudgedAfterAStoreForgot(t *testing.T) {
+	t.Parallel()
+	var s story
+	doTx := faults.Path{Call: faults.CallDoTx}
+	s.tell(faults.Op{Kind: faults.Write, Path: doTx, Fence: 1, Value: "forgotten"}, 5)
+	forgot := s.now
+	s.acquire(2)
+	s.write(2, "", "a", faults.Done)
+	s.tell(faults.Op{Kind: faults.Write, Path: doTx, Fence: 3, Saw: "a", Value: "b", Result: faults.Unknown}, 1)
+	account := faults.Account{"r": {kept(2, "", "a"), kept(3, "a", "b")}}
+	if vs := faults.Judge(faults.After(forgot, s.h.Ops(), account)); len(vs) != 0 {
+		t.Errorf("the oracle found %v, want nothing", vs)
+	}
+}

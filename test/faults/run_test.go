@@ -31,6 +31,7 @@ type faultRun struct {
 	last      *faults.Fault // comes after the plan, in its own time, if it is not nil
 	setup     faultSetup    // of every worker but for its name
 	dataNodes []string      // of Sentinel or a Cluster, including replicas
+	paths     []faults.Path // of the crew
 
 	witness *witness
 	workers map[string]*faultProcess
@@ -111,10 +112,14 @@ func (r *faultRun) crew(change func(i int, s *faultSetup)) {
 	r.startWitness(first)
 	for i := range crewSize {
 		lane := fmt.Sprint("w", i)
+		own := r.setup
+		own.Client = own.clientOf(i)
+		r.expectPaths(own)
 		life := 0
 		start := func() *faultProcess {
 			life++
 			return r.start(fmt.Sprint(lane, ".", life), func(s *faultSetup) {
+				s.Client = own.Client
 				if change != nil {
 					change(i, s)
 				}
@@ -143,7 +148,8 @@ func (r *faultRun) crew(change func(i int, s *faultSetup)) {
 	}
 }
 
-// run does the harm, waits until everybody works again, and ends the workers.
+// run does the harm, waits until everybody works again and all paths are covered, and ends
+// the workers.
 func (r *faultRun) run() {
 	r.Helper()
 	length := r.length
@@ -156,9 +162,12 @@ func (r *faultRun) run() {
 		faults.Run(r.Context(), []faults.Step{{Fault: r.last}}, &r.history)
 	}
 	healed := time.Now()
+	covered := len(r.paths) - len(r.history.Uncovered(r.paths))
+	r.Logf("%d of %d paths were covered before the last fault ended", covered, len(r.paths))
 	r.wantLife(healed, "the last fault")
 	r.Logf("seed %d: %d faults, %v until everybody wrote again; %s", r.seed, len(steps), time.Since(healed).Round(time.Millisecond), r.counts())
 	r.witness.awaitSuccess(healed)
+	r.wantCoverage()
 	if missing := r.history.Unused(r.faults); len(missing) > 0 {
 		r.Logf("there was no time for %q", missing)
 	}

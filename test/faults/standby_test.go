@@ -113,7 +113,7 @@ func onAPair(t *testing.T, synchronous string) (*faultRun, *pair, string) {
 	p := &pair{T: t, primary: testenv.NewPrimary(t), lags: synchronous == ""}
 	const db = "postgres"
 	testdb.Migrate(t, p.primary.DirectURL(db))
-	r.tables(p.primary, db)
+	r.tables(p.primary, db, postgresTables)
 	p.standby = testenv.NewStandby(t, p.primary)
 	p.primary.Do(t, "", "ALTER SYSTEM SET synchronous_standby_names = '"+synchronous+"'")
 	p.primary.Do(t, "", "SELECT pg_reload_conf()")
@@ -137,8 +137,10 @@ func firstWritable(t *testing.T, a, b string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	first.Host += "," + second.Host
-	q := first.Query()
+	q := first.Query() // lib/pq takes several servers only as parameters
+	q.Set("host", first.Hostname()+","+second.Hostname())
+	q.Set("port", first.Port()+","+second.Port())
+	first.Host = ""
 	q.Set("target_session_attrs", "read-write")
 	first.RawQuery = q.Encode()
 	return first.String()

@@ -7,32 +7,12 @@ import (
 	"testing"
 
 	"github.com/fenced-go/fenced/internal/testenv"
-	"github.com/fenced-go/fenced/internal/testenv/testdb"
 	"github.com/fenced-go/fenced/test/containers"
 	"github.com/fenced-go/fenced/test/faults"
 )
 
 // The fault suite: workers that acquire and write all the time, faults at random
 // instants on everything below them, and an oracle. See docs/internals/testing.md.
-
-// withPostgres gives a run a Postgres of its own, and harms it.
-func (r *faultRun) withPostgres(p *testenv.Postgres) (db string) {
-	r.Helper()
-	db = testdb.New(r.T, p)
-	r.tables(p, db)
-	r.setup.Postgres = p.URL(db)
-	r.harm(processFaults(r.T, "postgres", p)...)
-	return db
-}
-
-// tables makes the tables of the workers.
-func (r *faultRun) tables(p *testenv.Postgres, db string) {
-	r.Helper()
-	p.Do(r, db, registerTables)
-	for _, name := range r.resources {
-		p.Do(r, db, fmt.Sprintf("INSERT INTO register VALUES ('%s', '', 0)", name))
-	}
-}
 
 // ownWays gives every worker a way of its own to a server, so that one can be cut
 // off while the others are not.
@@ -74,6 +54,7 @@ func TestFaultsOnSentinelsAndPostgres(t *testing.T) {
 	r := newFaultRun(t)
 	group, postgres := testenv.NewSentinels(t, 2, 3), testenv.NewPostgres(t)
 	db := r.withPostgres(postgres)
+	r.protectPostgres(postgres, db)
 	nodes := append([]*testenv.Redis{group.Master}, group.Replicas...)
 	r.harmTogether("redis", nodes)
 	r.failOver(nodes, func() string { return masterOf(group) },
@@ -85,6 +66,7 @@ func TestFaultsOnSentinelsAndPostgres(t *testing.T) {
 	// the wrong side of every partition.
 	r.start("stray", func(s *faultSetup) {
 		s.Redis, s.Master = []string{group.Master.DirectAddr()}, ""
+		s.Client = faults.PgxPool
 	}).odd = true
 	r.run()
 	r.judge(journal(t, postgres, db))
@@ -129,6 +111,37 @@ func TestFaultsOnAFullDisk(t *testing.T) {
 	r.crew(nil)
 	r.run()
 	r.judge(journal(t, postgres, db))
+}
+
+func TestFaultsOnMySQL(t *testing.T) {
+	t.Parallel()
+	r := newFaultRun(t)
+	server := testenv.NewMySQL(t)
+	db := r.withMySQL(server)
+	r.runOnMySQL(server)
+	r.judge(journal(t, server, db))
+}
+
+func TestFaultsOnAProtectedMySQLTable(t *testing.T) {
+	t.Parallel()
+	r := newFaultRun(t)
+	server := testenv.NewMySQL(t)
+	db := r.withMySQL(server)
+	r.protectMySQL()
+	r.runOnMySQL(server)
+	r.judge(journal(t, server, db))
+}
+
+// runOnMySQL runs the workers on one Redis and on server.
+func (r *faultRun) runOnMySQL(server *testenv.MySQL) {
+	r.Helper()
+	redis := testenv.NewRedis(r)
+	r.harm(processFaults(r.T, "redis", redis)...)
+	r.harm(memoryFaults(r.T, "redis", redis, nil, r.resources)...)
+	toMySQL := ownWays(r, "mysql", server.DirectAddr())
+	r.setup.Redis = []string{redis.Addr()}
+	r.crew(func(i int, s *faultSetup) { s.MySQL = mysqlAtAddr(r.T, s.MySQL, toMySQL[i].Addr()) })
+	r.run()
 }
 
 func TestFaultsOnS3(t *testing.T) {

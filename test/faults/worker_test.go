@@ -43,9 +43,13 @@ type faultSetup struct {
 	Cluster bool
 	// Quorum says that Redis are independent servers.
 	Quorum bool
-	// Postgres is a URL; without it S3 is the store.
-	Postgres  string
-	S3        s3Setup
+	// One of Postgres, MySQL and S3 is the store.
+	Postgres string // a URL
+	MySQL    string // a DSN
+	S3       s3Setup
+	Client   faults.Client
+	// Protected says that the table must refuse writes without a fence.
+	Protected bool
 	Resources []string
 }
 
@@ -58,21 +62,15 @@ type faultWorker struct {
 	parent *testenv.Parent
 	ops    atomic.Int64
 	values atomic.Int64
-}
 
-// register is one value per resource, at a store that checks fences.
-type register interface {
-	fencedstore.Claimer
-	read(ctx context.Context, f fencedstore.Fence) (string, error)
-	// write replaces saw by value. repeated says that an earlier attempt may have
-	// done so already.
-	write(ctx context.Context, f fencedstore.Fence, saw, value string, repeated bool) error
+	mu      sync.Mutex
+	covered map[faults.Path]bool
 }
 
 // runFaultWorker is main of a worker process. It ends when its input does.
 func runFaultWorker(t *testing.T, s faultSetup, parent *testenv.Parent) {
 	t.Helper()
-	w := &faultWorker{faultSetup: s, parent: parent}
+	w := &faultWorker{faultSetup: s, parent: parent, covered: map[faults.Path]bool{}}
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
 		parent.Wait()
@@ -91,7 +89,9 @@ func runFaultWorker(t *testing.T, s faultSetup, parent *testenv.Parent) {
 		r := rand.New(rand.NewPCG(w.Seed, hash.Sum64()))
 		loops.Go(func() {
 			for ctx.Err() == nil {
-				w.tenure(ctx, r)
+				if err := w.tenure(ctx, r); err != nil {
+					testenv.Backoff(ctx)
+				}
 			}
 		})
 	}
@@ -101,11 +101,7 @@ func runFaultWorker(t *testing.T, s faultSetup, parent *testenv.Parent) {
 // open makes the clients. A store that must be asked first may be down.
 func (w *faultWorker) open(ctx context.Context) (err error) {
 	for {
-		if w.Postgres != "" {
-			w.store, err = newPostgresRegister(ctx, w.Postgres)
-		} else {
-			w.store, err = newS3Register(ctx, w.S3)
-		}
+		w.store, err = w.newRegister(ctx)
 		if err == nil || !testenv.Backoff(ctx) {
 			break
 		}
@@ -114,7 +110,7 @@ func (w *faultWorker) open(ctx context.Context) (err error) {
 		return err
 	}
 	w.locker, err = w.newLocker(w.clients(), &fencedlock.Options{
-		TTL: faultTTL, Label: w.Name, Stores: []fencedstore.Claimer{w.store},
+		TTL: faultTTL, Label: w.Name, Stores: []fencedstore.Claimer{w.store.claimer()},
 	})
 	return err
 }
@@ -146,12 +142,32 @@ func (w *faultWorker) begin(o faults.Op) *faults.Op {
 	return &o
 }
 
-func (w *faultWorker) end(o *faults.Op, err error) {
-	o.Ended, o.Result = time.Now(), resultOf(err)
+// beginWrite records that a write begins, which replaces saw by a new value.
+func (w *faultWorker) beginWrite(path faults.Path, f fencedstore.Fence, saw string) *faults.Op {
+	o := opUnder(faults.Write, f)
+	o.Path = path
+	o.Saw = saw
+	o.Value = fmt.Sprint(w.Name, "/", w.values.Add(1))
+	return w.begin(o)
+}
+
+func (w *faultWorker) end(o *faults.Op, err error) { w.endAt(time.Now(), o, err) }
+
+func (w *faultWorker) endAt(at time.Time, o *faults.Op, err error) {
+	o.Ended = at
+	o.Result = resultOf(err)
 	if err != nil {
 		o.Err = err.Error()
 	}
 	w.parent.Send(o)
+	if o.Kind == faults.Write && o.Path.CoveredBy(o.Result) {
+		w.markCovered(o.Path)
+	}
+}
+
+// opUnder returns an operation of the holder of f.
+func opUnder(kind faults.Kind, f fencedstore.Fence) faults.Op {
+	return faults.Op{Kind: kind, Resource: f.Resource, Fence: f.ID, Holder: digest(f.Holder)}
 }
 
 // resultOf is what an error of a store or of the lock says by its contract.
@@ -161,7 +177,8 @@ func resultOf(err error) faults.Result {
 		return faults.Done
 	case errors.Is(err, fencedstore.ErrUnknownOutcome):
 		return faults.Unknown
-	case errors.Is(err, fencedstore.ErrStale), errors.Is(err, fencedstore.ErrFenceReused), errors.Is(err, fencedstore.ErrNotClaimed):
+	case errors.Is(err, fencedstore.ErrStale), errors.Is(err, fencedstore.ErrFenceReused),
+		errors.Is(err, fencedstore.ErrNotClaimed), errors.Is(err, fencedstore.ErrNoFence):
 		return faults.Refused
 	default:
 		return faults.Failed

@@ -1,0 +1,120 @@
+package faults_test
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/test/faults"
+)
+
+// The calls by which a worker takes its locks. Each records its acquisitions and releases.
+
+// holdFunc runs under locks, which are released when it returns.
+type holdFunc func(ctx context.Context, fences []fencedstore.Fence)
+
+func (w *faultWorker) acquire(ctx context.Context, resource string, hold holdFunc) error {
+	return w.recordLocks([]string{resource}, hold, func(hold holdFunc) error {
+		lock, err := w.locker.Acquire(ctx, resource, nil)
+		if err != nil {
+			return err
+		}
+		unbounded := context.WithoutCancel(ctx)
+		held, stop := lock.Context(unbounded)
+		defer stop()
+		hold(held, []fencedstore.Fence{lock.Fence()})
+		return lock.Release(unbounded)
+	})
+}
+
+func (w *faultWorker) do(ctx context.Context, resource string, hold holdFunc) error {
+	return w.recordLocks([]string{resource}, hold, func(hold holdFunc) error {
+		return w.locker.Do(ctx, resource, nil, func(ctx context.Context, f fencedstore.Fence) error {
+			hold(ctx, []fencedstore.Fence{f})
+			return nil
+		})
+	})
+}
+
+func (w *faultWorker) doMany(ctx context.Context, hold holdFunc) error {
+	return w.recordLocks(w.Resources, hold, func(hold holdFunc) error {
+		return w.locker.DoMany(ctx, w.Resources, nil, func(ctx context.Context, fences []fencedstore.Fence) error {
+			hold(ctx, fences)
+			return nil
+		})
+	})
+}
+
+// doNested takes two locks in the order of DoMany, so that workers do not deadlock.
+func (w *faultWorker) doNested(ctx context.Context, hold holdFunc) error {
+	return w.do(ctx, slices.Min(w.Resources), func(ctx context.Context, outer []fencedstore.Fence) {
+		// The history has the error of the inner lock.
+		_ = w.do(ctx, slices.Max(w.Resources), func(ctx context.Context, inner []fencedstore.Fence) {
+			hold(ctx, slices.Concat(outer, inner))
+		})
+	})
+}
+
+// recordLocks runs call, which locks resources around hold. The time before hold is recorded
+// as their acquisition, and the time after hold as their release.
+func (w *faultWorker) recordLocks(resources []string, hold holdFunc, call func(holdFunc) error) error {
+	open := make(map[string]*faults.Op)
+	for _, resource := range resources {
+		open[resource] = w.begin(faults.Op{Kind: faults.Acquire, Resource: resource})
+	}
+	err := call(func(ctx context.Context, fences []fencedstore.Fence) {
+		for _, f := range fences {
+			o := open[f.Resource]
+			o.Fence = f.ID
+			o.Holder = digest(f.Holder)
+			w.end(o, nil)
+		}
+		hold(ctx, fences)
+		for _, f := range fences {
+			open[f.Resource] = w.begin(opUnder(faults.Release, f))
+		}
+	})
+	for _, o := range open {
+		w.end(o, err)
+	}
+	return err
+}
+
+// doTx locks one resource or all, and reads and writes once. A crash may undo the claim of a
+// transaction that has not committed. So the acquisition is recorded with the result of the
+// commit, and the read is judged only as the value that the write has seen.
+func (w *faultWorker) doTx(ctx context.Context, r *rand.Rand) error {
+	store, ok := w.store.(txRegister)
+	if !ok {
+		return errors.ErrUnsupported
+	}
+	resources := w.Resources
+	if r.IntN(2) == 0 {
+		resources = []string{pick(r, resources)}
+	}
+	acquire := w.begin(faults.Op{Kind: faults.Acquire, Resource: slices.Max(resources)})
+	var write *faults.Op
+	err := store.doTx(ctx, w.locker, resources, func(ctx context.Context, tx registerTx) error {
+		f, err := fencedstore.FromContext(ctx) // the fence of the last resource
+		if err != nil {
+			return err
+		}
+		acquire.Fence = f.ID
+		acquire.Holder = digest(f.Holder)
+		saw, err := tx.read(ctx, f)
+		if err != nil {
+			return err
+		}
+		write = w.beginWrite(w.nextPath(r, faults.CallDoTx), f, saw)
+		return linger(ctx, func() error { return tx.write(ctx, write) })
+	})
+	if write == nil {
+		w.end(acquire, err)
+		return err
+	}
+	w.endAt(write.Began, acquire, err)
+	w.end(write, err)
+	return err
+}

@@ -1,0 +1,81 @@
+package faults_test
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"math/rand/v2"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/test/faults"
+)
+
+// sqlRegister is a register behind a wrapped handle of database/sql. Only the context tells the
+// handle about fences.
+type sqlRegister struct {
+	db      *sql.DB
+	store   fencedstore.Claimer
+	queries registerQueries
+}
+
+// registerQueries are the statements of one kind of database.
+type registerQueries struct {
+	read  string // takes the resource
+	write string // takes writeArgs
+}
+
+func (s sqlRegister) claimer() fencedstore.Claimer { return s.store }
+
+func (s sqlRegister) read(ctx context.Context, f fencedstore.Fence) (value string, err error) {
+	if rand.IntN(2) == 0 {
+		err = s.db.QueryRowContext(ctx, s.queries.read, f.Resource).Scan(&value)
+		return value, err
+	}
+	err = s.inTx(ctx, func(tx sqlTx) (err error) {
+		value, err = tx.read(ctx, f)
+		return err
+	})
+	return value, err
+}
+
+func (s sqlRegister) write(ctx context.Context, _ fencedstore.Fence, o *faults.Op) error {
+	switch o.Path.Method {
+	case faults.Statement:
+		_, err := s.db.ExecContext(ctx, s.queries.write, writeArgs(o)...)
+		return err
+	case faults.Transaction:
+		return s.inTx(ctx, func(tx sqlTx) error {
+			return linger(ctx, func() error { return tx.write(ctx, o) })
+		})
+	default:
+		return fmt.Errorf("database/sql has no method %q", o.Path.Method)
+	}
+}
+
+func (s sqlRegister) inTx(ctx context.Context, fn func(sqlTx) error) error {
+	tx, err := s.db.BeginTx(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = tx.Rollback() }()
+	if err := fn(sqlTx{tx, s.queries}); err != nil {
+		return err
+	}
+	return tx.Commit()
+}
+
+// sqlTx is a registerTx of database/sql.
+type sqlTx struct {
+	tx      *sql.Tx
+	queries registerQueries
+}
+
+func (t sqlTx) read(ctx context.Context, f fencedstore.Fence) (value string, err error) {
+	err = t.tx.QueryRowContext(ctx, t.queries.read, f.Resource).Scan(&value)
+	return value, err
+}
+
+func (t sqlTx) write(ctx context.Context, o *faults.Op) error {
+	_, err := t.tx.ExecContext(ctx, t.queries.write, writeArgs(o)...)
+	return err
+}
