@@ -132,13 +132,13 @@ func (j *Job) SendEmails(ctx context.Context) error {
 		case err == nil:
 			marked++
 		case errors.Is(err, ErrRejected):
-			slog.ErrorContext(ctx, "email not marked", "key", e.Key, "error", err)
+			slog.ErrorContext(ctx, "email sent, but not marked", "key", e.Key, "error", err)
 		default: // MarkSent also fails once ctx has ended
 			return withProgress(marked, fmt.Errorf("marking %s: %w", e.Key, err))
 		}
 	}
 	if marked < len(emails) {
-		return withProgress(marked, fmt.Errorf("marking: %d emails %w", len(emails)-marked, ErrRejected))
+		return withProgress(marked, fmt.Errorf("marking %d emails as sent: %w", len(emails)-marked, ErrRejected))
 	}
 	slog.InfoContext(ctx, "emptied the outbox", "emails", len(emails))
 	return nil

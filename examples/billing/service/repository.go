@@ -61,7 +61,11 @@ func (r Repository) Bill(ctx context.Context, inv Invoice, e Email) error {
 	// Add to the balance, never set it: payments change it without the lock.
 	b.Queue("UPDATE accounts SET balance = balance + $2 WHERE id = $1", inv.AccountID, inv.Amount)
 	b.Queue("INSERT INTO outbox (key, recipient, body) VALUES ($1, $2, $3)", e.Key, e.To, e.Body)
-	return r.commit(ctx, b)
+	err := r.commit(ctx, b)
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && slices.Contains([]string{"22", "23", "P0"}, pg.Code[:2]) {
+		return fmt.Errorf("%w: %w", ErrRejected, err) // by a type, a constraint or a trigger
+	}
+	return err
 }
 
 // Unsent lists the emails that wait, shuffled so that one that always fails cannot block the rest.
@@ -84,15 +88,11 @@ func newBatch() *pgx.Batch {
 	return b
 }
 
-// commit runs b in one transaction. It returns ErrRejected if other rows may still succeed.
+// commit runs b in one transaction. It returns ErrRejected if a row is locked.
 func (r Repository) commit(ctx context.Context, b *pgx.Batch) error {
 	err := pgx.BeginFunc(ctx, r.DB, func(tx pgx.Tx) error { return tx.SendBatch(ctx, b).Close() })
-	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
-		invalid := slices.Contains([]string{"22", "23", "P0"}, pg.Code[:2]) // by a type, a constraint or a trigger
-		locked := pg.Code == "55P03" || pg.Code == "40P01"                  // lock_timeout, or a deadlock
-		if invalid || locked {
-			return fmt.Errorf("%w: %w", ErrRejected, err)
-		}
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && (pg.Code == "55P03" || pg.Code == "40P01") {
+		return fmt.Errorf("%w: %w", ErrRejected, err) // by lock_timeout, or a deadlock
 	}
 	return err
 }

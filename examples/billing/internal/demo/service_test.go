@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/fenced-go/fenced/examples/billing/service"
@@ -236,6 +237,17 @@ func TestServiceGoesOnAfterALockedEmailAndMarksItLater(t *testing.T) {
 	d.want(t, unsent, "2")
 	check(t, d.Run(t.Context(), night))
 	d.want(t, unsent, "0")
+}
+
+func TestServiceStopsSendingIfNoEmailCanBeMarked(t *testing.T) {
+	t.Parallel()
+	d := deploy(t, acceptAll)
+	d.exec(t, "ALTER TABLE outbox ADD CHECK (sent_at IS NULL)")
+	err := d.Run(t.Context(), night)
+	if refusal, ok := errors.AsType[*pgconn.PgError](err); !ok || refusal.Code != "23514" {
+		t.Errorf("got %v, want 23514", err)
+	}
+	d.wantRequests(t, 1)
 }
 
 // The README says that the unique constraint alone prevents the duplicates of -unsafe.
