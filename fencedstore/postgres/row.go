@@ -51,7 +51,8 @@ import (
 // Other clients set the mark's columns from the fence's ID, which needs a bigint, and its holder:
 //
 //	UPDATE account SET balance = $3, fence_id = $1, fence_holder = sha256($2)
-//	 WHERE id = 7 AND fencedstore.row_guard(fence_id, fence_holder, $1, sha256($2))
+//	 WHERE id = 7 AND NOT fence_deleted
+//	   AND fencedstore.row_guard(fence_id, fence_holder, $1, sha256($2))
 //
 // row_guard raises ZF001 if a newer fence has written the row, and ZF002 if another holder with the
 // same ID has. So a refusal ends a batch, and zero rows mean that there is no such row. In INSERT …
@@ -128,20 +129,25 @@ func (t *RowTable) Delete(ctx context.Context, f fencedstore.Fence, key ...any) 
 // row. It may be called again. If columns of these names exist with other types, the server's error
 // is 42804.
 //
-// If the table already has values in its own fence_id, FenceRows succeeds, but those rows have no
-// holder. Updates that set no holder then fail with 23514. To adopt the column, stop the writers
-// that set only fence_id, and run this script in one transaction, in place of FenceRows or after it:
+// If the table already has values in its own fence_id of type bigint NOT NULL, FenceRows succeeds,
+// but those rows have no holder. Updates that set no holder then fail with 23514. To adopt a column
+// of any integer type, stop the writers that set only fence_id, and run this script, in place of
+// FenceRows or after it. Leave out BEGIN and COMMIT only if your migration tool sends them.
 //
+//	BEGIN;
 //	DROP TRIGGER IF EXISTS a_fence_mark ON account;
 //	DROP TRIGGER IF EXISTS a_fence_mark_all ON account;
-//	ALTER TABLE account ADD COLUMN IF NOT EXISTS fence_holder bytea,
-//	  ALTER fence_id TYPE bigint USING greatest(fence_id, 0),
-//	  ALTER fence_id SET DEFAULT 0, ALTER fence_id SET NOT NULL;
-//	UPDATE account SET fence_holder = sha256(uuid_send(gen_random_uuid()))
-//	 WHERE fence_id > 0 AND fence_holder IS NULL;
+//	ALTER TABLE account ADD COLUMN IF NOT EXISTS fence_holder bytea;
+//	ALTER TABLE account ALTER fence_id TYPE bigint USING greatest(fence_id, 0),
+//	  ALTER fence_id SET DEFAULT 0, ALTER fence_id SET NOT NULL,
+//	  ALTER fence_holder TYPE bytea USING CASE WHEN fence_id > 0
+//	    THEN coalesce(fence_holder, sha256(uuid_send(gen_random_uuid()))) END;
 //	SELECT fencedstore.fence_rows('account');
+//	COMMIT;
 //
-// The script locks and rewrites the table. Each row keeps its mark, and accepts only higher fences.
+// The script locks and rewrites the table, and fires none of your triggers. If a view uses one of
+// the two columns, the script fails and changes nothing: drop the view after BEGIN, and create it
+// again before COMMIT. Each row keeps its mark, and accepts only higher fences.
 // If your old IDs are above the new ones, rename the old column before FenceRows instead.
 //
 // For a partitioned table:

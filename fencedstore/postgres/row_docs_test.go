@@ -110,6 +110,8 @@ func TestRowModeInSQLHasNeitherTrap(t *testing.T) {
 		wantServerError(t, pool, "ZF002", write, 42, a, 90)
 		wantRowCount(t, pool, 1, write, 42, b, 70)
 		wantRowCount(t, pool, 1, write, 42, b, 60)
+		pgtest.Exec(t, pool, "update account set fence_deleted = true")
+		wantRowCount(t, pool, 0, write, 42, b, 50)
 	}
 }
 
@@ -148,6 +150,35 @@ func TestScriptAdoptsAnOwnFenceColumn(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAdoptionFiresNoTriggerAndFailsAsAWhole(t *testing.T) {
+	t.Parallel()
+	_, pool := pgtest.SetUp(t)
+	pgtest.MustScript(t, pool, `
+		create table account (id int primary key, parent int references account initially deferred, fence_id bigint not null);
+		create view everything as table account;
+		create function fail() returns trigger language plpgsql as $$ begin raise 'fired'; end $$;
+		create trigger own after update on account execute function fail();
+		insert into account values (1, 1, 5)`)
+	pgtest.Must(t, postgres.FenceRows(t.Context(), pool, "account", nil))
+	script := readSQLSamples(t).adopt
+	err := pool.AcquireFunc(t.Context(), func(conn *pgxpool.Conn) error {
+		for statement := range strings.SplitSeq(script, ";") { // as psql sends them
+			if _, err := conn.Exec(t.Context(), statement); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if !pgtest.HasSQLState(err, "0A000") {
+		t.Errorf("beside a view: got %v, want 0A000", err)
+	}
+	wantServerError(t, pool, "ZF001", "update account set fence_id = 4")
+
+	pgtest.Exec(t, pool, "drop view everything")
+	pgtest.MustScript(t, pool, script)
+	wantRowCount(t, pool, 1, "select from account where fence_id = 5 and fence_holder is not null")
 }
 
 func TestTriggersAloneFenceAJoinOrASubquery(t *testing.T) {
