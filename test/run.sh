@@ -165,27 +165,18 @@ suite_flakes() {
 
 suite_packages() { test_packages; }
 
-# changed_packages prints the folder of each package that differs from BASE, committed or not. An
-# internal package brings the package above it, which has most of its tests.
+# changed_packages prints the folder of each package that tests a file that differs from BASE, committed or not.
 changed_packages() {
-	local base file dir
+	local base
 	base=$(git merge-base HEAD "${BASE:-main}") || return
-	{ git diff --name-only "$base"; git ls-files --others --exclude-standard; } | while read -r file; do
-		dir=$(dirname "$file")
-		[[ $file != *.md ]] || continue
-		dir=${dir%%/testdata*}
-		for dir in "$dir" "${dir%%/internal/*}"; do
-			[ "$dir" != . ] || [[ $file = *.go ]] || continue
-			if compgen -G "$dir/*.go" >/dev/null; then echo "$PWD/$dir"; fi
-		done
-	done
+	{ git diff --name-only "$base"; git ls-files --others --exclude-standard; } | test/tested-by.sh
 }
 
 # The linter and the short tests for what has changed, the conventions, and the check for
 # sabotage rows whose text is gone.
 suite_changed() {
 	local dirs root packages
-	dirs=$(changed_packages && echo "$PWD/test/conventions" && echo "$PWD/test/sabotage")
+	dirs=$(changed_packages && echo test/conventions && echo test/sabotage)
 	dirs=$(sort -u <<<"$dirs" | while read -r dir; do go list -C "$dir" -f '{{.Module.Dir}}:{{.Dir}}'; done)
 	while read -r root; do
 		packages=$(sed -n "s|^$root:$root|.|p" <<<"$dirs")

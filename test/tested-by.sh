@@ -1,0 +1,35 @@
+#!/usr/bin/env bash
+# Reads the paths of files, one on each line, and prints the folders of the packages that test them.
+# All paths are relative to the repository.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+# users_of FILE prints the folders, beside its own, that have the tests of a shared file.
+users_of() {
+	case $1 in
+	*_test.go) ;;
+	fencedstore/internal/guard/*) echo fencedstore/*/ ;;
+	fencedstore/internal/group/*) echo fencedstore/{postgres,mysql,s3compat} ;;
+	fencedstore/internal/*) echo fencedstore/{internal/sqlwrap,postgres,mysql} test/{drivers,dotx} ;;
+	fencedstore/postgres/internal/*) echo test/dotx ;;
+	fencedstore/remote/*) echo fencedstore/httpfence contrib/grpcfence ;;
+	fencedlock/internal/redisnode/scripts/*) echo fencedlock/internal/redisnode ;;
+	fencedlock/locker.go | fencedlock/internal/legacy/*) echo test/rollout ;;
+	*dotx* | *onetx*) echo test/dotx ;;
+	migrations/mysql/* | internal/triggers/*) echo migrations/mysql/migrate fencedstore/mysql ;;
+	migrations/*) echo migrations/migrate fencedstore/postgres ;;
+	internal/completion/*) echo fencedstore/s3compat test/model ;;
+	internal/guardwatch/* | internal/lock* | internal/unguarded/*) echo fencedlock fencedstore/{postgres,mysql} ;;
+	esac
+}
+
+while read -r file; do
+	[[ $file != *.md ]] || continue
+	own=$(dirname "$file")
+	own=${own%%/testdata*}
+	# The package above an internal one has most of its tests.
+	for dir in "$own" "${own%%/internal/*}" $(users_of "$file"); do
+		[ "$dir" != . ] || [[ $file = *.go ]] || continue
+		if compgen -G "$dir/*.go" >/dev/null; then echo "${dir%/}"; fi
+	done
+done
