@@ -170,6 +170,22 @@ func newTwins(t *testing.T, client redis.Options, opts *Options) twins {
 	return tw
 }
 
+func TestEmptyRepliesEqualTxPipelined(t *testing.T) {
+	t.Parallel()
+	tw, ctx := newTwins(t, redis.Options{}, nil), t.Context()
+	err := tw.compare(t, "missing keys", func(p redis.Pipeliner) {
+		p.LMPop(ctx, "left", 2, "a", "b")
+		p.ZMPop(ctx, "min", 2, "a", "b")
+		p.LPop(ctx, "a")
+		p.RPopCount(ctx, "a", 2)
+		p.LMove(ctx, "a", "b", "left", "right")
+		p.SPop(ctx, "a")
+		p.ZPopMin(ctx, "a")
+		p.GetDel(ctx, "a")
+	})
+	wantErr(t, err, nil)
+}
+
 // digests returns a digest of the value and an expiry time for each key but those of the store.
 func digests(t *testing.T, c redis.UniversalClient) map[string]string {
 	t.Helper()

@@ -2,6 +2,8 @@ package wrappertest
 
 import (
 	"context"
+	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"io"
 	"net"
@@ -102,6 +104,34 @@ func readOnlySessionsAreKept(w Client) {
 			w.T.Fatalf("got %v, want success or a refusal as read-only", err)
 		}
 	})
+}
+
+var errNoNewPrimary = errors.New("the new primary takes no connections")
+
+// connectsOnce refuses every connection after the first.
+type connectsOnce struct {
+	driver.Connector
+	used atomic.Bool
+}
+
+// Connect implements [driver.Connector].
+func (c *connectsOnce) Connect(ctx context.Context) (driver.Conn, error) {
+	if c.used.Swap(true) {
+		return nil, errNoNewPrimary
+	}
+	return c.Connector.Connect(ctx)
+}
+
+func claimReportsAFailedReconnect(w Client) {
+	ctx := w.T.Context()
+	db := sql.OpenDB(&connectsOnce{Connector: dsnConnector{w.DB.Driver(), w.URL}})
+	defer func() { _ = db.Close() }()
+	check(w.T, errorOf(db.ExecContext(ctx, "SET default_transaction_read_only = on")))
+	store, err := fencedpg.NewSQL(db, nil)
+	check(w.T, err)
+	_, _, err = acquire(ctx, "r", 1, store)
+	w.Want("the first refusal", err, fencedpg.ErrReadOnly)
+	w.Want("the reconnect", err, errNoNewPrimary)
 }
 
 func standbyConnectionsAreKept(shared Client) {

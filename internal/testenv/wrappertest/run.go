@@ -79,6 +79,7 @@ var cases = map[string]func(Client){
 // sqlCases run for every Driver but Repo.
 var sqlCases = map[string]func(Client){
 	"ClaimRecoversFromAPoolOfDeadConnections":  claimRecoversFromAPoolOfDeadConnections,
+	"ClaimReportsAFailedReconnect":             claimReportsAFailedReconnect,
 	"ClaimsShareASpareConnectionAndACommit":    claimsShareASpareConnectionAndACommit,
 	"ConnectorKeepsTheContract":                connectorKeepsTheContract,
 	"DriverMigratesAndChecks":                  driverMigratesAndChecks,
