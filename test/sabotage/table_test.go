@@ -450,6 +450,20 @@ var sabotages = []sabotage{
 		caught: []catch{{postgresPkg, "TestWrappersOnPgx/HolderOvertakenAtATableLockIsRefused"}},
 	},
 	{
+		name:   "the Postgres wrapper guards a lone statement",
+		file:   "fencedstore/postgres/internal/dialect/session.go",
+		text:   "if fs.None() {",
+		by:     "if fs.None() || opts.Implicit {",
+		caught: []catch{{faultsPkg, "TestFaultsOnOneRedisAndPostgres"}},
+	},
+	{
+		name:   "the Postgres wrapper guards a transaction",
+		file:   "fencedstore/postgres/internal/dialect/session.go",
+		text:   "if fs.None() {",
+		by:     "if fs.None() || (!opts.Implicit && opts.Claim == nil) {",
+		caught: []catch{{faultsPkg, "TestFaultsOnOneRedisAndPostgres"}},
+	},
+	{
 		name:   "a handle built on the driver is guarded",
 		file:   "fencedstore/internal/sqlwrap/driver.go",
 		text:   "if c.config.BareDriver ||",
@@ -462,6 +476,20 @@ var sabotages = []sabotage{
 		text:   "return noRetryError{err}",
 		by:     "return err",
 		caught: []catch{{"./fencedstore/internal/sqlwrap", "TestLostCommitIsUnknownAndNotRetried"}, {driversPkg, "TestWrappersOnLibpq/LostCommitIsUnknownAndNeverRetried"}},
+	},
+	{
+		name:   "the MySQL wrapper guards a lone statement",
+		file:   "fencedstore/mysql/dialect.go",
+		text:   "if fs.None() {",
+		by:     "if fs.None() || opts.Implicit {",
+		caught: []catch{{faultsPkg, "TestFaultsOnMySQL"}},
+	},
+	{
+		name:   "the MySQL wrapper guards a transaction",
+		file:   "fencedstore/mysql/dialect.go",
+		text:   "if fs.None() {",
+		by:     "if fs.None() || !opts.Implicit {",
+		caught: []catch{{faultsPkg, "TestFaultsOnMySQL"}},
 	},
 	{
 		name:   "a MySQL guard locks its mark",
