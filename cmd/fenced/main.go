@@ -92,6 +92,7 @@ password, because other users of the machine can see a command's arguments.`,
 		},
 	}
 	root.SetErr(stderr)
+	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 100"))
 	root.SetFlagErrorFunc(pointToHelp)
 	s.addFlags(root.PersistentFlags())
 	root.AddCommand(newRun(s), newRuns(s), newList(s), newStatus(s), newCheck(s), newRehearse(s), newRelease(s), newEvict(s), newRaise(s), newForget(s), newMigrate(s), newGrants(s), newTriggers(s))

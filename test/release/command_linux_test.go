@@ -55,6 +55,7 @@ func TestCommandOfEachReleaseIsKept(t *testing.T) {
 
 var (
 	helpCommands = regexp.MustCompile(`(?s)Available Commands:\n(.*?)\n\n`)
+	helpWrap     = regexp.MustCompile(`\n {10,}`) // continues the description of a flag
 	helpFlag     = regexp.MustCompile(`(?m)^ +(?:-(\w), )?--([\w-]+)( \S+)?  .*?(?:\(default (.*)\))?$`)
 )
 
@@ -85,7 +86,8 @@ func parseCommands(help string) (names []string) {
 func compareFlags(t *testing.T, old, today string, command []string) {
 	t.Helper()
 	args := append(slices.Clone(command), "--help")
-	oldHelp, newHelp := run(t, ".", old, args...), run(t, ".", today, args...)
+	oldHelp := helpWrap.ReplaceAllString(run(t, ".", old, args...), " ")
+	newHelp := helpWrap.ReplaceAllString(run(t, ".", today, args...), " ")
 	oldFlags, newFlags, commands := parseFlags(oldHelp), parseFlags(newHelp), parseCommands(oldHelp)
 	if listed := regexp.MustCompile(`(?m)^ +-`).FindAllString(oldHelp, -1); len(oldFlags) != len(listed) || command == nil && commands == nil {
 		t.Fatalf("read the flags %v and the commands %v from:\n%s", oldFlags, commands, oldHelp)
