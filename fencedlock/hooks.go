@@ -273,7 +273,11 @@ func (e events) LossError(fenceID int64, reason lease.Reason, renewErr error) er
 // Lost implements [lease.Observer].
 func (e events) Lost(err error) {
 	lost, _ := errors.AsType[*LostError](err)
-	e.log(slog.LevelWarn, "lost", lost.Fence.ID, slog.String("reason", lost.Reason.String()), slog.Any("err", lost.Err))
+	attrs := []slog.Attr{slog.String("reason", lost.Reason.String())}
+	if lost.Err != nil {
+		attrs = append(attrs, slog.Any("err", lost.Err))
+	}
+	e.log(slog.LevelWarn, "lost", lost.Fence.ID, attrs...)
 	e.lock.checkUsageAtLoss(lost.Reason)
 	if h := e.hooks().Lost; h != nil {
 		h(e.values(), lost)

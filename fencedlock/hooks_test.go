@@ -286,6 +286,22 @@ func TestHolderIsInNoTextOrLog(t *testing.T) {
 	})
 }
 
+func TestLossWithoutAnErrorLogsNone(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		m := backendtest.NewMemory()
+		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		k := mustAcquire(t, l, "r")
+		m.Steal("r")
+		<-k.Done()
+		synctest.Wait()
+		if got := log.String(); !strings.Contains(got, "fencedlock: lost") || strings.Contains(got, "err=") {
+			t.Errorf("got %q, want the loss without err", got)
+		}
+	})
+}
+
 func TestOrphanThatCannotBeReleasedIsLogged(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

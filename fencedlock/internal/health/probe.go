@@ -150,7 +150,7 @@ func (p *probe) checkPersistence(r *Report) {
 	case save == "":
 		r.Add(Warning, "persistence", p.node, "persistence is off: a restart forgets all locks", advice)
 	default:
-		r.Add(Warning, "persistence", p.node, "there are snapshots only: a restart forgets the locks since the last", advice)
+		r.Add(Warning, "persistence", p.node, "there are snapshots only: a restart forgets the locks since the last snapshot", advice)
 	}
 }
 
