@@ -85,10 +85,10 @@
 //   - A [CallbackError] means that the work was committed, but an error followed. For example, the
 //     function that you passed to InTx called tx.Commit itself, and then returned an error. Or a
 //     result could not be read after the commit. Do not repeat the call.
-//   - Every other error means that nothing was committed.
+//   - A query that writes, such as UPDATE … RETURNING, can be committed although Scan fails.
 //
-// [docs/errors.md] says what to do about each error. Call [Store.Check] at start-up to find a
-// missing schema or grant.
+// [docs/errors.md] says which errors mean that nothing was committed, and what to do about each
+// error. Call [Store.Check] at start-up to find a missing schema or grant.
 //
 // # Advanced use
 //

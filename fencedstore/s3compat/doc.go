@@ -91,8 +91,8 @@
 // not seen the newer register, such as the Store of a new process, cannot detect the loss when it
 // claims. A Store also forgets a register after it has seen 65,536 other registers.
 //
-// After such a loss, the bucket can have values that the register no longer lists. GC does not
-// delete those values. Call [Store.Repair] to find them.
+// After such a loss, the bucket can have values that the register no longer lists. GC can delete
+// those values. So after every restore, follow "Recover lost objects" in [docs/s3.md] before GC runs.
 //
 // Open cannot detect every faulty provider. A provider can pass the tests of Open although its
 // conditional writes are atomic only most of the time, or only within one of its servers. So run

@@ -48,6 +48,9 @@ type Collected struct {
 // same goes for the copies that PresignGet has made, and under MaxVersion 2 for the objects beyond
 // the 256. To remove them, call Repair under a new fence and delete what it finds.
 //
+// GC cannot recognise every restore, and may then delete values that the register lacks. So call
+// Repair after every restore, before GC runs.
+//
 // GC does not look at the objects of [Store.Publish], whose abandoned uploads a claim removes.
 //
 // Any holder may collect, at any time. If GC fails, the result still counts what it has removed,
