@@ -105,7 +105,7 @@ func TestBatchWithBeginAndCommitLeavesAFailedTransaction(t *testing.T) {
 }
 
 // A procedure and a DO block may commit where nobody has said BEGIN. That ends the
-// guard of a batch in the middle of the statement.
+// guard of a batch in the middle of the statement. Postgres 18 refuses such a commit.
 func TestProcedureThatCommitsEndsTheGuardOfItsBatch(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -118,11 +118,17 @@ func TestProcedureThatCommitsEndsTheGuardOfItsBatch(t *testing.T) {
 		b := &pgx.Batch{}
 		b.Queue("select fencedstore.guard('r', 4, $1)", []byte(sc.old.Holder))
 		b.Queue(statement)
-		done := a.waits(name, func() answer { return answer{err: a.conn.SendBatch(t.Context(), b).Close()} })
-		sc.claim()
-		pause.do("select pg_advisory_unlock(7)")
-		if got := <-done; got.err != nil || sc.value("x") != 4 {
-			t.Errorf("naive, %s: got %v, x is %d, want the stale 4 and no error", name, got.err, sc.value("x"))
+		if a.isAtLeastPostgres18() {
+			if err := a.conn.SendBatch(t.Context(), b).Close(); !pgtest.HasSQLState(err, "2D000") {
+				t.Errorf("naive, %s: got %v, want 2D000", name, err)
+			}
+		} else {
+			done := a.waits(name, func() answer { return answer{err: a.conn.SendBatch(t.Context(), b).Close()} })
+			sc.claim()
+			pause.do("select pg_advisory_unlock(7)")
+			if got := <-done; got.err != nil || sc.value("x") != 4 {
+				t.Errorf("naive, %s: got %v, x is %d, want the stale 4 and no error", name, got.err, sc.value("x"))
+			}
 		}
 
 		sc = newScene(t)
@@ -169,6 +175,9 @@ func TestGuardInLanguageSQLCostsMoreThanTheGuard(t *testing.T) {
 	testenv.SkipIfShort(t)
 	sc := newScene(t)
 	a := sc.actor()
+	if a.isAtLeastPostgres18() {
+		t.Skip("since Postgres 18, functions in LANGUAGE sql keep their plans")
+	}
 	a.do(`create function sql_guard(p_resource text, p_fence bigint, p_holder bytea) returns void
 		language sql security definer set search_path = pg_catalog, pg_temp as $$
 		select pg_advisory_xact_lock_shared(7, hashtext(p_resource));
@@ -200,4 +209,8 @@ func TestGuardInLanguageSQLCostsMoreThanTheGuard(t *testing.T) {
 	if ratio < 1.5 {
 		t.Errorf("LANGUAGE sql costs %.1f times the guard, want more than 1.5", ratio)
 	}
+}
+
+func (a actor) isAtLeastPostgres18() bool {
+	return a.number("select current_setting('server_version_num')::int") >= 180000
 }
