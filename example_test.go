@@ -8,7 +8,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// docs/locks.md shows saveAsStaleHolder, and the integration tests run it.
+// docs/testing.md shows saveAsStaleHolder, and the integration tests run it.
 
 // saveAsStaleHolder has to return a fencedstore.ErrStale.
 func saveAsStaleHolder(ctx context.Context, store fencedstore.Claimer, save func(context.Context) error) error {
