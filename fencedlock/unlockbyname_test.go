@@ -1,0 +1,79 @@
+package fencedlock_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedlock/locktest"
+)
+
+// NamedLocks is a service's own lock type that unlocks by name. docs/locks.md shows its methods.
+type NamedLocks struct{ locks Locks }
+
+var errNotLocked = errors.New("the context has no such lock")
+
+type unlockKey struct{ name string }
+
+func (n NamedLocks) Lock(ctx context.Context, name string) (context.Context, error) {
+	ctx, unlock, err := n.locks.Lock(ctx, name)
+	if err != nil {
+		return ctx, err
+	}
+	return context.WithValue(ctx, unlockKey{name}, unlock), nil
+}
+
+func (NamedLocks) Unlock(ctx context.Context, name string) error {
+	unlock, ok := ctx.Value(unlockKey{name}).(func() error)
+	if !ok {
+		return fmt.Errorf("unlock %s: %w", name, errNotLocked)
+	}
+	return unlock()
+}
+
+func newNamedLocks(t *testing.T, server *locktest.Server) NamedLocks {
+	t.Helper()
+	return NamedLocks{Locks{server.Locker(t, &fencedlock.Options{TTL: time.Hour})}}
+}
+
+func lockByName(ctx context.Context, t *testing.T, locks NamedLocks, name string) context.Context {
+	t.Helper()
+	ctx, err := locks.Lock(ctx, name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return ctx
+}
+
+func TestUnlockByNameReleasesBothNestedLocks(t *testing.T) {
+	t.Parallel()
+	server := locktest.Start(t)
+	locks := newNamedLocks(t, server)
+	ctx := lockByName(t.Context(), t, locks, "outer")
+	ctx = lockByName(ctx, t, locks, "inner")
+
+	for _, name := range []string{"inner", "outer"} {
+		if !server.Held(name) {
+			t.Errorf("%s is free before its Unlock", name)
+		}
+		if err := locks.Unlock(ctx, name); err != nil {
+			t.Errorf("%s: got %v, want nil", name, err)
+		}
+		if server.Held(name) {
+			t.Errorf("%s is still held after its Unlock", name)
+		}
+	}
+}
+
+func TestUnlockByNameRefusesANameThatTheContextLacks(t *testing.T) {
+	t.Parallel()
+	locks := newNamedLocks(t, locktest.Start(t))
+	ctx := lockByName(t.Context(), t, locks, "order/7")
+
+	if err := locks.Unlock(ctx, "order/8"); !errors.Is(err, errNotLocked) {
+		t.Errorf("got %v, want %v", err, errNotLocked)
+	}
+}
