@@ -1,0 +1,74 @@
+package droppedcontext_test
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/go-co-op/gocron/v2"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// leadScheduler replaces gocron's Elector. docs/locks.md shows its body.
+func leadScheduler(ctx context.Context, locker *fencedlock.Locker, schedule gocron.JobDefinition, task func(context.Context) error) error {
+	return locker.Elect(ctx, "scheduler", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+		s, err := gocron.NewScheduler()
+		if err != nil {
+			return err
+		}
+		_, err = s.NewJob(schedule, gocron.NewTask(task), gocron.WithContext(ctx))
+		if err != nil {
+			return errors.Join(err, s.Shutdown())
+		}
+		s.Start()
+		<-ctx.Done() // the lock is lost, or the program stops
+		return s.Shutdown()
+	})
+}
+
+// startLeader runs leadScheduler until the test ends, and returns the context of its running task.
+func (s *service) startLeader(t *testing.T) context.Context {
+	t.Helper()
+	started := make(chan context.Context, 1)
+	task := func(ctx context.Context) error {
+		started <- ctx
+		<-ctx.Done()
+		return nil
+	}
+	var leader sync.WaitGroup
+	t.Cleanup(leader.Wait)
+	leader.Go(func() {
+		once := gocron.OneTimeJob(gocron.OneTimeJobStartImmediately())
+		if err := leadScheduler(t.Context(), s.locker, once, task); err != nil {
+			t.Errorf("the leader ended with %v, want nil", err)
+		}
+	})
+	select {
+	case ctx := <-started:
+		return ctx
+	case <-time.After(time.Minute):
+		t.Fatal("the task has not started")
+		return nil
+	}
+}
+
+func TestGocronTaskOfAnOvertakenLeaderIsRefused(t *testing.T) {
+	t.Parallel()
+	onEachDatabase(t, func(t *testing.T, s *service) {
+		t.Helper()
+		ctx := s.startLeader(t)
+		want(t, exec(ctx, s.strict, "UPDATE users SET hash = 'leader'"), nil)
+
+		successor := must(fencedstore.FromContext(ctx))(t)
+		successor.ID++
+		successor.Holder = fencedstore.NewHolder()
+		want(t, s.store.Claim(t.Context(), successor), nil)
+
+		want(t, exec(ctx, s.strict, writeHash), fencedstore.ErrStale)
+		s.wantHash(t, "leader")
+	})
+}
