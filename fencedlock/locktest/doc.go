@@ -39,6 +39,9 @@
 // than 2,000 resources in one call, use a real Redis. TTLs expire in real time, by the clock of the
 // process.
 //
+// Do not use the server inside testing/synctest, where the test hangs. [docs/testing.md] says why,
+// and shows tests with SQL mocks and with a database.
+//
 // # Errors
 //
 // The errors that [Faults.FailNext] and [Faults.LoseReply] inject match [ErrInjected], unless the
@@ -47,4 +50,6 @@
 // # Concurrency
 //
 // Server and Faults are safe for concurrent use.
+//
+// [docs/testing.md]: https://github.com/fenced-go/fenced/blob/main/docs/testing.md
 package locktest
