@@ -37,7 +37,7 @@ func (s *service) startLeader(t *testing.T) context.Context {
 	task := func(ctx context.Context) error {
 		started <- ctx
 		<-ctx.Done()
-		return nil
+		return ctx.Err()
 	}
 	var leader sync.WaitGroup
 	t.Cleanup(leader.Wait)
