@@ -389,6 +389,13 @@ var sabotages = []sabotage{
 		caught: []catch{{postgresPkg, "TestForgottenResourceStillRefusesItsOlderHolders"}},
 	},
 	{
+		name:   "a Postgres trigger refuses a write without a fence",
+		file:   everySQL,
+		text:   "RAISE EXCEPTION '% on % is refused: it is fenced by",
+		by:     "RAISE NOTICE '% on % is refused: it is fenced by",
+		caught: []catch{{faultsPkg, "TestFaultsOnSentinelsAndPostgres"}},
+	},
+	{
 		name:   "a trigger compares the fence that is shown",
 		file:   everySQL,
 		text:   "AND fence_id::text = split_part(p_shown, ':', 1)\n        AND holder = sha256(decode(split_part(p_shown, ':', 2), 'hex'))",
@@ -504,6 +511,13 @@ var sabotages = []sabotage{
 		text:   "m.id == f.ID && m.holder == holderHash(f)",
 		by:     "m.id == f.ID",
 		caught: []catch{{"./fencedstore/mysql", "TestStoreKeepsTheContract"}},
+	},
+	{
+		name:   "a MySQL trigger refuses a write without a fence",
+		file:   "internal/triggers/triggers.go",
+		text:   "IF NOT (IS_USED_LOCK(",
+		by:     "IF FALSE AND NOT (IS_USED_LOCK(",
+		caught: []catch{{faultsPkg, "TestFaultsOnAProtectedMySQLTable"}},
 	},
 	{
 		name:   "a MySQL trigger checks the row's old lock too",
