@@ -3,6 +3,7 @@ package mysql
 import (
 	"cmp"
 	"context"
+	"database/sql"
 	"database/sql/driver"
 	"errors"
 	"fmt"
@@ -179,7 +180,7 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxO
 		if err != nil {
 			return nil, err
 		}
-		return &tx{session: s, ctx: ctx, inner: inner, began: lockorder.Now()}, nil
+		return &tx{session: s, ctx: ctx, inner: inner, began: lockorder.Now(), isolation: sql.IsolationLevel(opts.Isolation)}, nil
 	}
 	for try := 1; ; try++ {
 		t, err := s.beginGuarded(ctx, fs, opts)
@@ -199,7 +200,7 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxO
 }
 
 func (s *session) beginGuarded(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxOptions) (*tx, error) {
-	t := &tx{session: s, ctx: ctx, began: lockorder.Now()}
+	t := &tx{session: s, ctx: ctx, began: lockorder.Now(), isolation: sql.IsolationLevel(opts.Isolation)}
 	outer, err := t.applicable(ctx, fs.All[fs.Required():]) // ahead of the transaction, whose snapshot it would fix
 	if err != nil {
 		return nil, err

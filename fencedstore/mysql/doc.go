@@ -116,11 +116,9 @@
 //     previous holder wrote. The SELECT or Commit then fails with ErrInvalidArgument. Use
 //     sql.LevelReadCommitted for such transactions.
 //
-// Both checks also cover a lock whose store is on another handle. If the transaction does not see
-// that lock's claim, and both databases have the same name, the wrapper asks through the other
-// store whether they are one database. That takes three round trips, and fails the transaction if
-// the store does not answer. For this, Options.Stores must list the *[SQLStore] itself, and not a
-// type of yours that wraps it.
+// Both checks also cover an inner lock whose store is on another handle. If the transaction does not
+// see a claim of such a lock, the wrapper looks for the claim on a second connection. It gets that
+// connection as a claim does: see [NewSQL]. With sql.LevelReadCommitted, it needs none.
 //
 // [docs/mysql.md]: https://github.com/fenced-go/fenced/blob/main/docs/mysql.md
 package mysql

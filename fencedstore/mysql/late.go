@@ -1,8 +1,9 @@
 package mysql
 
 import (
+	"cmp"
 	"context"
-	"crypto/rand"
+	"database/sql"
 	"errors"
 	"slices"
 
@@ -59,58 +60,58 @@ func (t *tx) completeGuards(ctx context.Context) error {
 	return t.checkSnapshot(ctx, hidden)
 }
 
-// noteNewer notes the optional fences that a MySQL store may have claimed after the snapshot.
+// noteNewer notes the optional fences whose claims may be newer than the snapshot, and a store that
+// can look for them. If ctx has no such store, its innermost fence is required. That fence is the
+// newest, so checkSnapshot covers the others.
 func (t *tx) noteNewer(ctx context.Context, optional []fencedstore.Fence) {
+	if len(optional) == 0 || t.isolation == sql.LevelReadCommitted {
+		return
+	}
+	t.store = cmp.Or(t.store, t.dialect.storeIn(ctx))
+	if t.store == nil {
+		return
+	}
 	for _, f := range optional {
-		lease := fencedstore.LeaseOf(ctx, f)
-		if lease == nil || lockorder.AcquiredBefore(lease, t.began) {
+		if lease := fencedstore.LeaseOf(ctx, f); lease != nil && !lockorder.AcquiredBefore(lease, t.began) {
+			t.newer = append(t.newer, f)
+		}
+	}
+}
+
+// storeIn returns a store of the locks of ctx that claims through the connector of d, or nil.
+func (d *dialect) storeIn(ctx context.Context) *SQLStore {
+	for _, tenure := range slices.Concat(fencedstore.Tenures(ctx)) {
+		if tenure.Lease == nil {
 			continue
 		}
-		for _, claimer := range lease.Stores() {
-			if store, ok := claimer.(*SQLStore); ok {
-				if t.newer == nil {
-					t.newer = make(map[*SQLStore][]fencedstore.Fence)
-				}
-				t.newer[store] = append(t.newer[store], f)
+		for _, claimer := range tenure.Lease.Stores() {
+			store, ok := claimer.(*SQLStore)
+			if ok && store.handle.Connector() != nil && store.handle.Connector().Dialect() == d {
+				return store
 			}
 		}
 	}
+	return nil
 }
 
-// hiddenClaims returns the fences that were claimed in this database, but are not among those that
-// the snapshot shows.
-func (t *tx) hiddenClaims(ctx context.Context, shown []fencedstore.Fence) (hidden []fencedstore.Fence, err error) {
-	for store, fences := range t.newer {
-		fences = slices.DeleteFunc(fences, func(f fencedstore.Fence) bool { return slices.Contains(shown, f) })
-		if len(fences) == 0 {
-			continue
-		}
-		same, err := t.sharesDatabase(ctx, store)
-		if err != nil {
-			return nil, err
-		}
-		if same {
-			hidden = append(hidden, fences...)
-		}
+// hiddenClaims returns the fences that apply in this database, but are not among those that the
+// snapshot shows. Only a second connection can read their marks without locking them.
+func (t *tx) hiddenClaims(ctx context.Context, shown []fencedstore.Fence) ([]fencedstore.Fence, error) {
+	missing := slices.DeleteFunc(t.newer, func(f fencedstore.Fence) bool { return slices.Contains(shown, f) })
+	if len(missing) == 0 {
+		return nil, nil
 	}
-	return hidden, nil
-}
-
-// sharesDatabase reports whether store claims in the transaction's database. Shards may have the
-// same name, so the transaction takes a random named lock, and the store looks for it.
-func (t *tx) sharesDatabase(ctx context.Context, store *SQLStore) (bool, error) {
-	if other := store.tables.Load(); other != nil && other.database != t.tables.database {
-		return false, nil
-	}
-	token := rand.Text()
-	tag := t.tables.tag(token, "0")
-	t.tags = append(t.tags, tag)
-	if err := t.conn.Run(ctx, "DO GET_LOCK("+tag+", 0)"); err != nil {
-		return false, err
-	}
-	return withConn(ctx, store, "find the database of an inner lock", func(c *conn) (bool, error) {
-		rows, err := c.QueryAll(ctx, "SELECT IS_USED_LOCK("+c.tag(token, "0")+") LIMIT 1")
-		return err == nil && rows[0][0] != "", err
+	return withConn(ctx, t.store, "look for the claim of an inner lock", func(c *conn) (hidden []fencedstore.Fence, err error) {
+		for _, f := range missing {
+			current, err := c.read(ctx, c, f.Resource)
+			if err != nil {
+				return nil, err
+			}
+			if current.holder != "" && current.id >= f.ID {
+				hidden = append(hidden, f)
+			}
+		}
+		return hidden, nil
 	})
 }
 

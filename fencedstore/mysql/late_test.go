@@ -67,19 +67,34 @@ func TestLateLockGuardsAlikeThroughEveryStoreOfTheDatabase(t *testing.T) {
 	}
 }
 
+func TestLateLockOfADecoratedStoreIsFoundAlthoughThePoolIsFull(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	s.db.SetMaxOpenConns(1)
+	outer := s.hold("outer", 1)
+	tx := s.begin(outer, sql.LevelDefault)
+	check(t, exec(outer, tx, readBalance))
+	s.hold("inner", 1)
+	decorated := struct{ fencedstore.Claimer }{s.store}
+	inner := fencedstore.WithTenures(outer, fencedstore.Tenure{Fence: fence("inner", 1), Lease: &lease{store: decorated}})
+	wantClass(t, "the second read", payByReading(inner, tx), fencedstore.ErrInvalidArgument)
+}
+
 func TestLateLockOfAnotherDatabaseIsIgnored(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
 	shard := &service{tb: t, server: testenv.NewMySQL(t), name: s.name}
 	shard.server.Do(t, "", "CREATE DATABASE "+s.name)
 	shard.admin(migrations.UpSQL())
-	for name, other := range map[string]*service{"another name": newService(t), "another server": shard.with(mysql.Options{})} {
+	for name, database := range map[string]*service{"another name": newService(t), "another server": shard} {
 		s.hold(name+", old", 1)
 		for _, resource := range []string{name + ", old", name + ", new"} {
 			outer := s.hold("outer", 1)
 			tx := s.begin(outer, sql.LevelRepeatableRead)
 			check(t, exec(outer, tx, readBalance))
+			other := database.with(mysql.Options{})
 			other.hold(resource, 5)
+			check(t, other.db.Close()) // the transaction must not depend on the other database
 			check(t, payByReading(other.leased(outer, fence(resource, 5)), tx))
 			check(t, s.store.Claim(t.Context(), fence(resource, 2))) // a lock on the mark or its gap would block this
 			check(t, tx.Commit())

@@ -3,6 +3,7 @@ package mysql
 import (
 	"cmp"
 	"context"
+	"database/sql"
 	"database/sql/driver"
 	"errors"
 	"fmt"
@@ -26,7 +27,9 @@ type tx struct {
 	*session
 	ctx   context.Context // of Begin
 	inner driver.Tx
-	began lockorder.Moment
+
+	began     lockorder.Moment
+	isolation sql.IsolationLevel
 
 	tags      []string      // the named locks to release, once for each time that they were taken
 	idleLimit time.Duration // if not 0, wait_timeout has to be restored
@@ -37,8 +40,8 @@ type tx struct {
 
 	unseen    []fencedstore.Fence // joined late; the snapshot may be older than their claims
 	postponed []fencedstore.Fence // joined late, are optional, and were not yet looked up
-
-	newer map[*SQLStore][]fencedstore.Fence // postponed fences that may be newer than the snapshot, by their store
+	newer     []fencedstore.Fence // postponed, and acquired after the transaction began
+	store     *SQLStore           // of this connector, if newer has a fence
 }
 
 // diagnostics matches a text that may ask about the statement before it.
