@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -31,6 +32,8 @@ import (
 const scanSchema = `
 CREATE TYPE mood AS ENUM ('sad', 'glad');
 CREATE TYPE pair AS (x int, label text);
+CREATE SCHEMA tenant;
+CREATE TYPE tenant.pair AS (x int);
 CREATE DOMAIN tags AS text[];
 CREATE TABLE two AS SELECT generate_series(1, 2) AS n`
 
@@ -75,9 +78,14 @@ func registerTypes(ctx context.Context, conn *pgx.Conn) error {
 	}
 	codec := &pgtype.JSONBCodec{Marshal: json.Marshal, Unmarshal: keepNumbers}
 	conn.TypeMap().RegisterType(&pgtype.Type{Name: "jsonb", OID: pgtype.JSONBOID, Codec: codec})
-	types, err := conn.LoadTypes(ctx, []string{"mood", "_mood", "pair", "_pair"})
-	conn.TypeMap().RegisterTypes(types)
-	return err
+	for _, names := range [][]string{{"mood", "_mood", "public.pair", "public._pair"}, {"tenant.pair"}} {
+		types, err := conn.LoadTypes(ctx, names)
+		if err != nil {
+			return err
+		}
+		conn.TypeMap().RegisterTypes(types)
+	}
+	return nil
 }
 
 // scanTracer hides the type of the connections, as tracing libraries do.
@@ -116,6 +124,7 @@ func (c scanTracerConn) QueryContext(ctx context.Context, query string, args []d
 type scanHandles struct {
 	bare, wrapped *sql.DB
 	converting    *sql.DB // leaves all scans to database/sql, as the wrapper of 0.6.0 does
+	registers     bool
 }
 
 // forScanSetups runs test on several set-ups of pgx's driver. held has a fence.
@@ -153,7 +162,7 @@ func forScanSetups(t *testing.T, test func(held context.Context, t *testing.T, h
 				return db
 			}
 			held := fencedstore.NewContext(t.Context(), pgtest.Claim(t, store, "r", 1))
-			test(held, t, scanHandles{open(connector), open(wrapper), open(scanTracer{connector, true})})
+			test(held, t, scanHandles{open(connector), open(wrapper), open(scanTracer{connector, true}), setup.registers})
 		})
 	}
 }
@@ -171,12 +180,17 @@ func TestParityOfScans(t *testing.T) {
 			scan := func(ctx context.Context, q parity.Querier, query string) parity.Scans {
 				return parity.ScanAll(ctx, t, q, slices.Concat(scanDestinations, byteDestinations[value]), query)
 			}
-			want := scan(t.Context(), h.converting, valueThenNull)
+			converted := scan(t.Context(), h.converting, valueThenNull)
+			want := maps.Clone(converted)
 			maps.Copy(want, scan(t.Context(), h.bare, valueThenNull))
+			wantBuffered := want
+			if h.registers && strings.Contains(value, "::pair") { // its name does not tell it from tenant.pair
+				wantBuffered = converted
+			}
 
 			scan(t.Context(), h.wrapped, write).Want(t, value+" of a write without a lock", want)
-			scan(held, h.wrapped, write).Want(t, value+" of a write under a lock", want)
-			scan(held, h.wrapped, valueThenNull).Want(t, value+" under a lock", want)
+			scan(held, h.wrapped, write).Want(t, value+" of a write under a lock", wantBuffered)
+			scan(held, h.wrapped, valueThenNull).Want(t, value+" under a lock", wantBuffered)
 			scan(held, tx, valueThenNull).Want(t, value+" in a transaction", want)
 		}
 	})

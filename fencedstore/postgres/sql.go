@@ -126,11 +126,15 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 // rows are decoded with the types of their connection. To find those through a tracer, the wrapper
 // sends one empty statement on each connection that needs them.
 //
-// Under a fence, two rare scans need a transaction. Outside one, Scan fails after the commit:
+// Under a fence, some scans into a slice, map or struct that is no sql.Scanner need a transaction.
+// Outside one, Scan fails, although a write has been committed:
 //
-//   - a type that is registered under a name with capital letters, into a slice, map or struct
-//   - an integer, float, bool, date or timestamp, into a struct that has a scanner method of
-//     pgtype, but is no sql.Scanner
+//   - a type of your own that you have registered with pgx, such as a composite type or hstore;
+//     arrays of enums work if their names have no capital letters
+//   - an integer, float, bool, date or timestamp, into a type with a scanner method of pgtype
+//   - sometimes, a read of more than 16 MiB with a tracer below the wrapper
+//
+// Unlike pgx's driver, guarded rows also fill a uuid.UUID from text and bytea, as database/sql does.
 //
 // # Sessions
 //

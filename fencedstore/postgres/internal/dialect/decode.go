@@ -33,11 +33,11 @@ func (s *session) Decode(ctx context.Context, typeName string, value driver.Valu
 		return errNeedsTransaction(typeName, dest)
 	}
 	types := s.typeMap(ctx)
-	if types == nil {
-		return errNeedsTransaction(typeName, dest)
+	oid, known := typeOID(types, typeName)
+	if !known && value == nil {
+		return driver.ErrSkip
 	}
-	oid, ok := typeOID(types, typeName)
-	if !ok {
+	if !known {
 		return errNeedsTransaction(typeName, dest)
 	}
 	if oid == pgtype.ByteaOID {
@@ -78,14 +78,29 @@ func isScannedByPgx(dest any) bool {
 	return isList || isRecord || kind == reflect.Array || kind == reflect.Map
 }
 
+// firstUserOID is the lowest OID of a type that is not built into Postgres.
+const firstUserOID = 16384
+
 // typeOID reverses the driver's ColumnTypeDatabaseTypeName, which is the OID of an unknown type, and
-// otherwise the name in upper case. It fails for a type that was registered with capital letters.
+// otherwise the name in upper case. It fails for a program's registered types, whose names may repeat
+// in other schemas. Arrays of enums pass, because all are decoded alike. types may be nil.
 func typeOID(types *pgtype.Map, name string) (oid uint32, ok bool) {
+	if types == nil {
+		return 0, false
+	}
 	if t, ok := types.TypeForName(strings.ToLower(name)); ok {
-		return t.OID, true
+		return t.OID, t.OID < firstUserOID || isEnumArray(t)
 	}
 	number, err := strconv.ParseUint(name, 10, 32)
 	return uint32(number), err == nil
+}
+
+func isEnumArray(t *pgtype.Type) bool {
+	array, ok := t.Codec.(*pgtype.ArrayCodec)
+	if ok {
+		_, ok = array.ElementType.Codec.(*pgtype.EnumCodec)
+	}
+	return ok
 }
 
 // typeMap returns the types of the connection, or nil if pgx cannot be reached. A default map would
