@@ -34,6 +34,8 @@ func stressTime(tb testing.TB) time.Duration {
 type oracle struct {
 	*s3test.Proxy
 
+	fronts []*httptest.Server // those of lossy
+
 	mu       sync.Mutex
 	versions []accepted
 	pending  sync.WaitGroup
@@ -92,6 +94,7 @@ func (o *oracle) lossy(tb testing.TB) string {
 		o.ServeHTTP(w, in)
 	}))
 	tb.Cleanup(srv.Close)
+	o.fronts = append(o.fronts, srv)
 	return srv.URL
 }
 
@@ -108,6 +111,15 @@ func (o *oracle) later(in *http.Request) {
 		defer o.pending.Done()
 		o.ServeHTTP(httptest.NewRecorder(), again)
 	})
+}
+
+// drain delivers the late requests. A look for notices outlives its write, and could add one more,
+// so the fronts close first.
+func (o *oracle) drain() {
+	for _, front := range o.fronts {
+		front.Close()
+	}
+	o.pending.Wait()
 }
 
 // tally counts outcomes.
@@ -181,7 +193,7 @@ func (h *holder) unknown(err error) {
 // check compares what was said with the truth.
 func (o *oracle) check(t *testing.T, said map[string]error) {
 	t.Helper()
-	o.pending.Wait()
+	o.drain()
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	slices.SortFunc(o.versions, func(a, b accepted) int { return int(a.Seq - b.Seq) })
