@@ -54,8 +54,9 @@ type Request struct {
 
 // Proxy stands before an S3 server and does to a request what its rule says.
 type Proxy struct {
-	URL      string
-	upstream string
+	URL       string
+	upstream  string
+	transport *http.Transport
 
 	Mu      sync.Mutex
 	rule    func(r *Request) Fault
@@ -75,7 +76,8 @@ type Response struct {
 // NewProxy starts a Proxy that passes everything.
 func NewProxy(tb testing.TB, upstream string) *Proxy {
 	tb.Helper()
-	p := &Proxy{upstream: upstream}
+	p := &Proxy{upstream: upstream, transport: newTransport()}
+	tb.Cleanup(p.transport.CloseIdleConnections)
 	srv := httptest.NewServer(p)
 	tb.Cleanup(func() { srv.CloseClientConnections(); srv.Close() })
 	p.URL = srv.URL
@@ -235,7 +237,7 @@ func (p *Proxy) forward(ctx context.Context, w http.ResponseWriter, r *Request, 
 		panic(err)
 	}
 	out.Header, out.Host = r.Header.Clone(), host
-	resp, err := http.DefaultTransport.RoundTrip(out)
+	resp, err := p.transport.RoundTrip(out)
 	if err != nil {
 		w.WriteHeader(http.StatusBadGateway)
 		return
