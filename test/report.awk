@@ -1,5 +1,5 @@
 # Reads the events of go test -json. Prints the skipped tests by the tier that runs them, the missing
-# servers and tools, the failed tests, and the totals.
+# servers and tools, the failed tests, the first data race, and the totals.
 #
 # required   FENCED_TEST_REQUIRE. With "all", as in CI, tests that skip for other reasons are named.
 # remedies   a file that gets a line for each missing server or tool: how to get it
@@ -24,6 +24,19 @@ function saveRemedy(message) {
 	print message >>remedies
 }
 
+# saveRace keeps the two accesses of the first race report. go test may attribute a report to a test
+# that passes, whose output is not shown.
+function saveRace(line) {
+	if (race == "" && line ~ /^WARNING: DATA RACE/) racing = package
+	if (racing != package) return
+	if (line ~ /^(Goroutine |=========)/) {
+		racing = ""
+		return
+	}
+	sub(/\\n$/, "", line)
+	race = race line "\n"
+}
+
 {
 	action = field("Action")
 	package = field("Package")
@@ -39,6 +52,7 @@ action == "output" {
 		unfinished[id] = line
 		next
 	}
+	saveRace(line)
 	if (line ~ /make test-full|FENCED_TEST_(INCIDENTS|SABOTAGE)/) why[id] = "full"
 	if (line ~ /without -short/) why[id] = "slow"
 	if (line ~ /testenv: no /) {
@@ -82,5 +96,6 @@ END {
 		saveRemedy(examples[package])
 	}
 	for (i = 1; i <= failures; i++) print "test: FAILED " failed[i]
+	printf "%s", race
 	printf "test: %d passed, %d failed, %d skipped\n", total["pass"], total["fail"], total["skip"]
 }

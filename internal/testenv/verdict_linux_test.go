@@ -56,6 +56,18 @@ func TestLastLineOfARunGivesTheVerdict(t *testing.T) {
 	}
 }
 
+func TestRunShowsARaceReportThatBelongsToNoFailedTest(t *testing.T) {
+	t.Parallel()
+	const report = "WARNING: DATA RACE\nRead at 0x01 by goroutine 7:\n  p.first()\n"
+	const rule = "==================\n"
+	bystander := events("TestPassed", "pass", rule+report+rule+"other output")
+	failed := events("TestFailed", "fail", "race detected during execution of test")
+	output, _ := runSuite(t, "bench", bystander+failed, "")
+	if !strings.Contains(output, report) || strings.Contains(output, "other output") {
+		t.Errorf("got\n%s\nwant the race report, and no other output of the test that passed", output)
+	}
+}
+
 // runSuite runs test/run.sh in a tree whose stubs install nothing and replay the events.
 func runSuite(t *testing.T, suite, events, require string) (output string, status int) {
 	t.Helper()
