@@ -180,7 +180,9 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxO
 		if err != nil {
 			return nil, err
 		}
-		return &tx{session: s, ctx: ctx, inner: inner, began: lockorder.Now(), isolation: sql.IsolationLevel(opts.Isolation)}, nil
+		t := s.newTx(ctx, opts)
+		t.inner = inner
+		return t, nil
 	}
 	for try := 1; ; try++ {
 		t, err := s.beginGuarded(ctx, fs, opts)
@@ -199,8 +201,12 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxO
 	}
 }
 
+func (s *session) newTx(ctx context.Context, opts sqlwrap.TxOptions) *tx {
+	return &tx{session: s, ctx: ctx, began: lockorder.Now(), isolation: sql.IsolationLevel(opts.Isolation)}
+}
+
 func (s *session) beginGuarded(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxOptions) (*tx, error) {
-	t := &tx{session: s, ctx: ctx, began: lockorder.Now(), isolation: sql.IsolationLevel(opts.Isolation)}
+	t := s.newTx(ctx, opts)
 	outer, err := t.applicable(ctx, fs.All[fs.Required():]) // ahead of the transaction, whose snapshot it would fix
 	if err != nil {
 		return nil, err
