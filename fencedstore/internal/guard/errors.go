@@ -28,7 +28,8 @@ func ExplainReleased(ctx context.Context, f fencedstore.Fence, err error) error 
 	if lease := fencedstore.LeaseOf(ctx, f); lease == nil || !lease.Released() {
 		return err
 	}
-	return fmt.Errorf("%w; the context's lock was already released: for work that is not part of it, use fencedstore.WithoutFences", err)
+	return fmt.Errorf("%w; the context's lock was already released: wait for the lock's work before you release it;"+
+		" only for work that is not part of it, use fencedstore.WithoutFences", err)
 }
 
 // CheckDuration returns an error if the option d is set, and less than a millisecond.

@@ -93,6 +93,11 @@ func refusalOfAReleasedLockSaysSo(w Client) {
 		err := send()
 		if !errors.Is(err, fencedstore.ErrStale) || !strings.Contains(err.Error(), "released") || !strings.Contains(err.Error(), "WithoutFences") {
 			w.T.Errorf("%s: got %v, want an ErrStale that says released and names WithoutFences", name, err)
+			continue
+		}
+		firstAdvice, _, _ := strings.Cut(err.Error(), "WithoutFences")
+		if !strings.Contains(firstAdvice, "wait for") {
+			w.T.Errorf("%s: got %v, want the advice to wait for the work first", name, err)
 		}
 	}
 	if err := w.Exec(lost, PayOne); !errors.Is(err, fencedstore.ErrStale) || strings.Contains(err.Error(), "WithoutFences") {
