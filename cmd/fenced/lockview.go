@@ -82,6 +82,9 @@ func (s *servers) withMarks(ctx context.Context, statuses []fencedlock.Status) (
 		if note := disagreement(statuses[i], mark); note != "" {
 			v.Notes = append(v.Notes, note)
 		}
+		if s.postgres == nil && isUnclaimed(statuses[i], mark) && len(mark.Sessions) == 0 {
+			v.Notes = append(v.Notes, "The claim may also be waiting for an older transaction. "+hiddenSessions)
+		}
 		if mark.ID == v.Fence && !mark.ClaimedAt.IsZero() { // after a raise, IDs do not tell the time
 			v.Age = max(v.Age, age(mark.ClaimedAt))
 		}
@@ -116,13 +119,19 @@ func newLockView(s fencedlock.Status) lockView {
 // isTicket reports whether the lock is being handed over. A ticket claims at no store.
 func isTicket(s fencedlock.Status) bool { return strings.HasPrefix(s.Label, "ticket of ") }
 
+// isWorking reports whether the lock has a holder that may write.
+func isWorking(s fencedlock.Status) bool { return s.Held && !s.Kept && !isTicket(s) }
+
+// isUnclaimed reports whether the store lacks the claim of a working holder.
+func isUnclaimed(s fencedlock.Status, m markView) bool { return isWorking(s) && m.ID < s.FenceID }
+
 // disagreement explains how Redis and the store differ, or returns "". Redis was read first.
 func disagreement(s fencedlock.Status, m markView) string {
-	working := s.Held && !s.Kept && !isTicket(s)
+	working := isWorking(s)
 	switch {
 	case slices.ContainsFunc(m.Sessions, func(s sessionView) bool { return s.PID == 0 }):
 		return "A prepared transaction blocks every claim until COMMIT PREPARED or ROLLBACK PREPARED."
-	case working && m.ID < s.FenceID && len(m.Sessions) > 0:
+	case isUnclaimed(s, m) && len(m.Sessions) > 0:
 		return "The holder's claim waits for an older transaction. If this lasts, grant the right to end that session, then run fenced evict."
 	case s.Held && !isTicket(s) && m.ID < s.FenceID:
 		return "The holder has not claimed here: it is just starting, does not use this database, or the database was restored (fenced raise)."

@@ -26,6 +26,9 @@ import (
 	"github.com/fenced-go/fenced/migrations/mysql/migrate"
 )
 
+// hiddenSessions goes with each statement that rests on MySQL showing no session.
+const hiddenSessions = "If this account lacks the PROCESS privilege, it cannot see the transactions of other accounts."
+
 // mysqlDatabase implements [database].
 type mysqlDatabase struct {
 	name  string

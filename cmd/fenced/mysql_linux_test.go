@@ -105,6 +105,21 @@ func TestMySQLStatusEvictAndRelease(t *testing.T) {
 	s.wantExit(holder, 76, "released by force")
 }
 
+func TestMySQLSaysThatSessionsOfOtherAccountsMayBeHidden(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withMySQL(migrations.UpSQL())
+	server := testenv.SharedMySQL(t)
+	withoutProcess := " --mysql '" + server.NewAccount(t, s.db, "ALL ON *") + "'"
+	withProcess := " --mysql '" + server.NewAccount(t, s.db, "ALL ON *", "PROCESS ON *.*") + "'"
+	// The older transaction has its lock under another prefix, so the next holder need not wait for a TTL.
+	s.start("fenced run job --prefix older -- mysql-job hang", "ready")
+	s.start("env FENCED_MYSQL= fenced run job -- "+untilGo, "ready")
+
+	s.want("fenced status job"+withoutProcess, 0, "note +The holder has not claimed.*note +The claim may also be waiting.*PROCESS")
+	s.want("fenced evict job -y"+withoutProcess, 0, "^No transaction is open on job.\n.*PROCESS")
+	s.want("fenced status job"+withProcess, 0, "Sleep for \\S+\nnote +The holder's claim waits[^\n]*\n$")
+}
+
 func TestMySQLWaiterKeepsNoConnection(t *testing.T) {
 	t.Parallel()
 	s := newShell(t).withMySQL(migrations.UpSQL())

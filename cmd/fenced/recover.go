@@ -54,7 +54,11 @@ func newEvict(s *servers) *cobra.Command {
 			return err
 		}
 		if len(shown[0].Sessions) == 0 {
-			return printLines("No transaction is open on " + name + ".")
+			lines := []string{"No transaction is open on " + name + "."}
+			if s.postgres == nil {
+				lines = append(lines, hiddenSessions)
+			}
+			return printLines(lines...)
 		}
 		effect := "This ends the sessions of that fence and rolls them back, even if their holder is healthy."
 		if s.postgres != nil {
