@@ -79,11 +79,11 @@ func (s *servers) withMarks(ctx context.Context, statuses []fencedlock.Status) (
 	for i, mark := range marks {
 		v := &views[i]
 		v.Mark = &mark
+		if s.postgres == nil && isUnclaimed(statuses[i], mark) && len(mark.Sessions) == 0 {
+			v.Notes = append(v.Notes, "The claim may be waiting for an older transaction. "+hiddenSessions)
+		}
 		if note := disagreement(statuses[i], mark); note != "" {
 			v.Notes = append(v.Notes, note)
-		}
-		if s.postgres == nil && isUnclaimed(statuses[i], mark) && len(mark.Sessions) == 0 {
-			v.Notes = append(v.Notes, "The claim may also be waiting for an older transaction. "+hiddenSessions)
 		}
 		if mark.ID == v.Fence && !mark.ClaimedAt.IsZero() { // after a raise, IDs do not tell the time
 			v.Age = max(v.Age, age(mark.ClaimedAt))

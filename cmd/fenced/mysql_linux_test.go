@@ -115,7 +115,7 @@ func TestMySQLSaysThatSessionsOfOtherAccountsMayBeHidden(t *testing.T) {
 	s.start("fenced run job --prefix older -- mysql-job hang", "ready")
 	s.start("env FENCED_MYSQL= fenced run job -- "+untilGo, "ready")
 
-	s.want("fenced status job"+withoutProcess, 0, "note +The holder has not claimed.*note +The claim may also be waiting.*PROCESS")
+	s.want("fenced status job"+withoutProcess, 0, "note +The claim may be waiting.*PROCESS.*note +The holder has not claimed")
 	s.want("fenced evict job -y"+withoutProcess, 0, "^No transaction is open on job.\n.*PROCESS")
 	s.want("fenced status job"+withProcess, 0, "Sleep for \\S+\nnote +The holder's claim waits[^\n]*\n$")
 }
