@@ -117,8 +117,10 @@
 //     sql.LevelReadCommitted for such transactions.
 //
 // Both checks also cover an inner lock whose store is on another handle. If the transaction does not
-// see a claim of such a lock, the wrapper looks for the claim on a second connection. It gets that
-// connection as a claim does: see [NewSQL]. With sql.LevelReadCommitted, it needs none.
+// see a claim of such a lock, the wrapper looks for the claim on a second connection. If the pool is
+// exhausted, that connection is a spare: see [NewSQL]. If the look fails or takes a second, the
+// transaction locks the mark instead, and other claims may have to wait until the transaction ends.
+// With sql.LevelReadCommitted, no second connection is needed.
 //
 // [docs/mysql.md]: https://github.com/fenced-go/fenced/blob/main/docs/mysql.md
 package mysql

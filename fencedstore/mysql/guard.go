@@ -14,14 +14,19 @@ import (
 
 // applicable returns the optional fences that were claimed here, or overtaken. It does not lock:
 // locking a missing mark would block the first claims of other resources.
-func (t *tx) applicable(ctx context.Context, optional []fencedstore.Fence) (fences []fencedstore.Fence, err error) {
+func (t *tx) applicable(ctx context.Context, optional []fencedstore.Fence) ([]fencedstore.Fence, error) {
 	marks, err := t.readMarks(ctx, optional, false)
+	return reached(optional, marks), err
+}
+
+// reached returns the optional fences whose marks are at least as high.
+func reached(optional []fencedstore.Fence, marks []mark) (fences []fencedstore.Fence) {
 	for i, m := range marks {
 		if m.id >= optional[i].ID {
 			fences = append(fences, optional[i])
 		}
 	}
-	return fences, err
+	return fences
 }
 
 // lock is lockMarks for a holder under a lease, which may be nil.

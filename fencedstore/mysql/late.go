@@ -6,8 +6,10 @@ import (
 	"database/sql"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/internal/lockorder"
@@ -101,18 +103,39 @@ func (t *tx) hiddenClaims(ctx context.Context, shown []fencedstore.Fence) ([]fen
 	if len(missing) == 0 {
 		return nil, nil
 	}
-	return withConn(ctx, t.store, "look for the claim of an inner lock", func(c *conn) (hidden []fencedstore.Fence, err error) {
-		for _, f := range missing {
-			current, err := c.read(ctx, c, f.Resource)
-			if err != nil {
-				return nil, err
-			}
-			if current.holder != "" && current.id >= f.ID {
-				hidden = append(hidden, f)
-			}
+	marks, err := t.readMarksOutside(ctx, missing)
+	if err != nil {
+		// A locking read sees past the snapshot too, but may block claims until the transaction ends.
+		marks, err = t.readMarks(ctx, missing, true)
+	}
+	return reached(missing, marks), err
+}
+
+// outsideTimeout limits how long a transaction depends on a second connection.
+const outsideTimeout = time.Second
+
+// readMarksOutside is readMarks on a second connection.
+func (t *tx) readMarksOutside(ctx context.Context, fences []fencedstore.Fence) ([]mark, error) {
+	ctx, cancel := context.WithTimeout(ctx, outsideTimeout)
+	defer cancel()
+	// The other lane may have a claim that waits for this transaction.
+	sqlConn, release, err := claimpool.AcquireSecond(ctx, t.store.pool, claimpool.GroupLane)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	c := &conn{SQLConn: sqlConn}
+	marks := make([]mark, len(fences))
+	for i, f := range fences {
+		current, err := t.tables.read(ctx, c, f.Resource)
+		if err != nil {
+			return nil, err
 		}
-		return hidden, nil
-	})
+		if current.holder != "" { // not the floor
+			marks[i] = current.mark
+		}
+	}
+	return marks, nil
 }
 
 func (t *tx) isBehind() bool { return len(t.unseen)+len(t.postponed) > 0 }

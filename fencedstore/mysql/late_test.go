@@ -6,6 +6,8 @@ import (
 	"errors"
 	"testing"
 
+	mysqldriver "github.com/go-sql-driver/mysql"
+
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/mysql"
 	"github.com/fenced-go/fenced/internal/testenv"
@@ -29,7 +31,8 @@ func TestLateLockGuardsAlikeThroughEveryStoreOfTheDatabase(t *testing.T) {
 	onBareHandle := *s
 	onBareHandle.store = must(mysql.NewSQL(s.bare(""), nil))(t)
 	lockers := map[string]*service{"the same store": s, "a second handle": s.with(mysql.Options{}), "a bare handle": &onBareHandle}
-	payBlindly := func(ctx context.Context, tx *sql.Tx) error { return pay(ctx, tx, 1) }
+	// MariaDB 11 would itself refuse a write to account 1, which has changed since the snapshot.
+	payBlindly := func(ctx context.Context, tx *sql.Tx) error { return pay(ctx, tx, 2) }
 	for name, c := range map[string]struct {
 		level                    sql.IsolationLevel
 		claimedBefore, overtaken bool
@@ -101,4 +104,55 @@ func TestLateLockOfAnotherDatabaseIsIgnored(t *testing.T) {
 		}
 	}
 	s.wantBalances("96 100 100")
+}
+
+func TestLateLockOfAnotherDatabaseDoesNotWaitForAFullPool(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	s.db.SetMaxOpenConns(1)
+	outer := s.hold("outer", 1)
+	tx := s.begin(outer, sql.LevelDefault)
+	waits := s.db.Stats().WaitCount
+	check(t, payByReading(newService(t).leased(outer, fence("inner", 5)), tx))
+	if got := s.db.Stats().WaitCount - waits; got != 0 {
+		t.Errorf("the transaction waited %d times for the pool, whose only connection it has", got)
+	}
+	s.hold("inner", 2) // a lock on the mark's gap would block this
+	check(t, tx.Commit())
+	s.wantBalances("99 100 100")
+}
+
+func TestLateLockIsCheckedAlthoughTheServerRefusesASecondConnection(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		poolSize    int
+		claimedHere int64
+		want        error
+		balances    string
+	}{
+		"another database":            {poolSize: 1, balances: "99 100 100"},
+		"another database, no limit":  {balances: "99 100 100"},
+		"another database, same name": {poolSize: 1, claimedHere: 4, balances: "99 100 100"},
+		"this database":               {poolSize: 1, claimedHere: 5, want: fencedstore.ErrInvalidArgument, balances: "100 100 100"},
+		"overtaken":                   {poolSize: 1, claimedHere: 6, want: fencedstore.ErrStale, balances: "100 100 100"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newService(t)
+			dsn := s.server.NewAccount(t, s.name, "ALL ON *")
+			s.admin("ALTER USER " + must(mysqldriver.ParseDSN(dsn))(t).User + " WITH MAX_USER_CONNECTIONS 1")
+			limited := s.open(dsn, nil, nil)
+			limited.db.SetMaxOpenConns(c.poolSize)
+			outer, cancel := context.WithTimeout(limited.hold("outer", 1), patience)
+			defer cancel()
+			tx := limited.begin(outer, sql.LevelDefault)
+			check(t, exec(outer, tx, readBalance))
+			if c.claimedHere != 0 {
+				s.hold("inner", c.claimedHere)
+			}
+			err := payByReading(s.leased(outer, fence("inner", 5)), tx)
+			wantClass(t, "the transaction", errors.Join(err, tx.Commit()), c.want)
+			s.wantBalances(c.balances)
+		})
+	}
 }
