@@ -293,14 +293,20 @@ func TestTimeoutsOfTheDSNDoNotPreventEviction(t *testing.T) {
 	}
 }
 
+// withOneConnection returns a service whose second connection the server refuses.
+func (s *service) withOneConnection(opts mysql.Options) *service {
+	s.tb.Helper()
+	dsn := s.server.NewAccount(s.tb, s.name, serviceGrants...)
+	user, _, _ := strings.Cut(dsn, ":")
+	s.admin("ALTER USER " + user + " WITH MAX_USER_CONNECTIONS 1")
+	return s.open(dsn, nil, &opts)
+}
+
 func TestClaimSaysWhyItHasNoSecondConnection(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
 	s.paused(s.hold("r", 1), 1)
-	dsn := s.server.NewAccount(t, s.name, serviceGrants...)
-	user, _, _ := strings.Cut(dsn, ":")
-	s.admin("ALTER USER " + user + " WITH MAX_USER_CONNECTIONS 1")
-	err := s.open(dsn, nil, &mysql.Options{LockTimeout: time.Millisecond}).store.Claim(t.Context(), fence("r", 2))
+	err := s.withOneConnection(mysql.Options{LockTimeout: time.Millisecond}).store.Claim(t.Context(), fence("r", 2))
 	wantClass(t, "the claim", err, fencedstore.ErrUnknownOutcome)
 	if !strings.Contains(fmt.Sprint(err), "max_user_connections") {
 		t.Errorf("%v does not name the limit", err)

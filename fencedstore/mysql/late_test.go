@@ -6,8 +6,6 @@ import (
 	"errors"
 	"testing"
 
-	mysqldriver "github.com/go-sql-driver/mysql"
-
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/mysql"
 	"github.com/fenced-go/fenced/internal/testenv"
@@ -139,9 +137,7 @@ func TestLateLockIsCheckedAlthoughTheServerRefusesASecondConnection(t *testing.T
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newService(t)
-			dsn := s.server.NewAccount(t, s.name, "ALL ON *")
-			s.admin("ALTER USER " + must(mysqldriver.ParseDSN(dsn))(t).User + " WITH MAX_USER_CONNECTIONS 1")
-			limited := s.open(dsn, nil, nil)
+			limited := s.withOneConnection(mysql.Options{})
 			limited.db.SetMaxOpenConns(c.poolSize)
 			outer, cancel := context.WithTimeout(limited.hold("outer", 1), patience)
 			defer cancel()
