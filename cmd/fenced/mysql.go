@@ -26,7 +26,7 @@ import (
 	"github.com/fenced-go/fenced/migrations/mysql/migrate"
 )
 
-// hiddenSessions goes with each statement that rests on MySQL showing no session.
+// hiddenSessions warns that MySQL's list of sessions may be incomplete.
 const hiddenSessions = "If this account lacks the PROCESS privilege, it cannot see the transactions of other accounts."
 
 // mysqlDatabase implements [database].
