@@ -157,6 +157,12 @@ func TestReadOnlyServerIsRefusedUntilThePoolFindsThePrimary(t *testing.T) {
 	for _, call := range []func(*sql.DB) error{
 		func(db *sql.DB) error { return must(mysql.NewSQL(db, nil))(t).Claim(t.Context(), fence("r", 1)) },
 		func(db *sql.DB) error { return pay(ctx, db, 1) },
+		// The former primary has no mark of this resource.
+		func(db *sql.DB) error { return must(mysql.NewSQL(db, nil))(t).Claim(t.Context(), fence("new", 2)) },
+		func(db *sql.DB) error { return pay(fencedstore.NewContext(t.Context(), fence("new", 2)), db, 1) },
+		// The former primary has an older mark of this resource.
+		func(db *sql.DB) error { return must(mysql.NewSQL(db, nil))(t).Claim(t.Context(), fence("r", 2)) },
+		func(db *sql.DB) error { return pay(fencedstore.NewContext(t.Context(), fence("r", 2)), db, 1) },
 	} {
 		db := sql.OpenDB(must(mysql.NewConnector(must(mysqldriver.NewConnector(config))(t), nil))(t))
 		addr.Store(new(former.server.DirectAddr()))

@@ -104,7 +104,9 @@ var (
 	// Forget, name the missing grants in a *[RightsError] if a GRANT would help.
 	ErrRights = pgerr.ErrRights
 	// ErrReadOnly says that the session cannot write: the server is a standby,
-	// or default_transaction_read_only is on. Nothing was done, and a pool reconnects.
+	// or default_transaction_read_only is on. Nothing was done, and a pool reconnects. If the
+	// server also lacks the claim, as a former primary does, the error matches
+	// [fencedstore.ErrNotClaimed] too.
 	ErrReadOnly = pgerr.ErrReadOnly
 )
 

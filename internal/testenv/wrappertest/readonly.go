@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedstore"
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
@@ -43,21 +44,31 @@ func readOnlySessionRefusesWrites(w Client) {
 // counted opens database through a relay that counts connections.
 func (w Client) counted(database string) (Client, *atomic.Int64) {
 	w.T.Helper()
+	count := new(atomic.Int64)
+	return w.relayed(database, func(addr string) string {
+		count.Add(1)
+		return addr
+	}), count
+}
+
+// relayed opens database through a relay. For each connection, route gets the address of database
+// and returns the address to connect to.
+func (w Client) relayed(database string, route func(addr string) string) Client {
+	w.T.Helper()
 	u, err := url.Parse(database)
 	check(w.T, err)
 	ctx := w.T.Context()
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
 	check(w.T, err)
 	w.T.Cleanup(func() { _ = listener.Close() })
-	upstream, count := u.Host, new(atomic.Int64)
+	upstream := u.Host
 	go func() {
 		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
-			count.Add(1)
-			go forward(ctx, client, upstream)
+			go forward(ctx, client, route(upstream))
 		}
 	}()
 	u.Host = listener.Addr().String()
-	return Open(w.T, w.Driver, u.String(), false), count
+	return Open(w.T, w.Driver, u.String(), false)
 }
 
 func forward(ctx context.Context, client net.Conn, upstream string) {
@@ -146,4 +157,76 @@ func standbyConnectionsAreKept(shared Client) {
 			w.T.Fatalf("got %v, want ErrReadOnly", err)
 		}
 	})
+}
+
+// The former primary stays up, is read-only by default, and never sees the new claim.
+func guardsFollowClaimsAfterASwitchover(shared Client) {
+	testenv.SkipIfShort(shared.T)
+	t := shared.T
+	former, primary := testenv.NewPrimary(t), testenv.NewPrimary(t)
+	check(t, accounts.Prepare(former.DirectURL("postgres")))
+	check(t, accounts.Prepare(primary.DirectURL("postgres")))
+	former.Do(t, "postgres", "ALTER DATABASE postgres SET default_transaction_read_only = on")
+	claims := Open(t, shared.Driver, primary.DirectURL("postgres"), false)
+	ctx, _ := claims.lock(t.Context(), "r", 1)
+
+	const sessions = 3
+	test := func(name string, mayFail int, job func(w Client) error) {
+		shared.subtest(name, func(w Client) {
+			var moved atomic.Bool
+			w = w.relayed(former.DirectURL("postgres"), func(addr string) string {
+				if moved.Load() {
+					return primary.DirectAddr()
+				}
+				return addr
+			})
+			w.openSessions(sessions)
+			moved.Store(true)
+			err := job(w)
+			for failed := 0; err != nil && failed < mayFail; failed++ {
+				err = job(w)
+			}
+			w.Want("the job", err, nil)
+		})
+	}
+	for name := range claims.waysToSend(ctx, PayOne) {
+		test(name, 0, func(w Client) error { return w.waysToSend(w.withDeadline(ctx), PayOne)[name]() })
+	}
+	test("read", 0, func(w Client) error { return w.Scan(ctx, ReadBalance, new(int64)) })
+	// An open transaction cannot move to another session, so each old session may fail one job.
+	for _, opts := range []sql.TxOptions{{}, repeatableRead} {
+		test("fence joins at level "+opts.Isolation.String(), sessions, func(w Client) error {
+			return w.inTxOptions(w.deadline(), opts, func(tx Handle) error { return tx.Exec(ctx, PayOne) })
+		})
+		test("fence joins after a read at level "+opts.Isolation.String(), sessions, func(w Client) error {
+			return w.inTxOptions(w.deadline(), opts, func(tx Handle) error {
+				check(w.T, tx.Scan(w.deadline(), ReadBalance, new(int64)))
+				return tx.Exec(ctx, PayOne)
+			})
+		})
+	}
+}
+
+// openSessions leaves n idle connections in the pool.
+func (w Client) openSessions(n int) {
+	if w.DB != nil {
+		w.DB.SetMaxIdleConns(n)
+	}
+	for range n {
+		tx := w.mustBegin(w.deadline(), sql.TxOptions{})
+		defer func() { check(w.T, tx.rollback()) }()
+	}
+}
+
+func unclaimedFenceKeepsConnections(w Client) {
+	ctx := fencedstore.NewContext(w.T.Context(), fencedstore.Fence{Resource: "r", ID: 1, Holder: fencedstore.NewHolder()})
+	w.wantConnectionsKept(ctx, w.URL, func(w Client, err error) {
+		if !errors.Is(err, fencedstore.ErrNotClaimed) || errors.Is(err, fencedpg.ErrReadOnly) {
+			w.T.Fatalf("got %v, want only ErrNotClaimed", err)
+		}
+	})
+	readOnly := w.with(readOnlyByDefault, fencedpg.Options{})
+	err := readOnly.Exec(ctx, PayOne)
+	w.Want("a read-only session", err, fencedstore.ErrNotClaimed)
+	w.Want("a read-only session", err, fencedpg.ErrReadOnly)
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
@@ -93,11 +94,20 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxO
 		return nil, err
 	}
 	if err != nil {
-		return nil, pgerr.WrapBegin(ctx, fs.First(), pgguard.AsGuardError(fs, s.checkReadOnly(ctx, err)))
+		return nil, s.wrapBeginError(ctx, fs, err)
 	}
 	t.lease = fs.Lease
 	t.lastSent = time.Now()
 	return t, nil
+}
+
+// wrapBeginError wraps err of BEGIN or of the guard of fs.
+func (s *session) wrapBeginError(ctx context.Context, fs txguard.Fences, err error) error {
+	err = pgguard.AsGuardError(fs, s.checkReadOnly(ctx, err))
+	if errors.Is(err, driver.ErrBadConn) && errors.Is(err, fencedstore.ErrNotClaimed) {
+		return err // not reported to observers, because the next connection may accept the fence
+	}
+	return pgerr.WrapBegin(ctx, fs.First(), err)
 }
 
 // openWith returns the openFunc that uses the driver's BeginTx, and then run.
@@ -126,7 +136,7 @@ func (s *session) openWith(run pgguard.RunFunc) openFunc {
 // checkReadOnly returns err of a transaction that has ended, as an ErrReadOnly if the session is
 // read-only.
 func (s *session) checkReadOnly(ctx context.Context, err error) error {
-	if !pgerr.MayBeReadOnly(err) || !pgerr.HasCode(s.conn.Run(ctx, pgsql.RequireWritable), pgerr.CodeReadOnly) {
+	if !pgerr.MayBeFormerPrimary(err) || !pgerr.HasCode(s.conn.Run(ctx, pgsql.RequireWritable), pgerr.CodeReadOnly) {
 		return err
 	}
 	err = pgerr.AsReadOnly(err)

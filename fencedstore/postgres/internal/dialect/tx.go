@@ -38,6 +38,9 @@ func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) 
 	if err != nil {
 		t.maybeFailed = true
 	}
+	if pgerr.MayBeFormerPrimary(err) { // a failed transaction cannot ask whether the session is read-only
+		t.session.conn.DiscardReadOnly()
+	}
 	return err
 }
 

@@ -35,7 +35,11 @@ func AsFenceError(f fencedstore.Fence, err error) error {
 	case CodeReused:
 		return &refusal{&fencedstore.FenceReusedError{Fence: f}, err}
 	case CodeNotClaimed:
-		return &refusal{&fencedstore.NotClaimedError{Fence: f, Newest: mark}, err}
+		notClaimed := &fencedstore.NotClaimedError{Fence: f, Newest: mark}
+		if errors.Is(err, ErrReadOnly) { // the likelier cause comes first in the text
+			return &refusal{AsReadOnly(notClaimed), err}
+		}
+		return &refusal{notClaimed, err}
 	}
 	return err
 }

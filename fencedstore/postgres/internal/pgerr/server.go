@@ -110,6 +110,12 @@ func MayBeReadOnly(err error) bool {
 	return err != nil && (HasCode(err, CodeReadOnly) || HasCode(err, CodeUnsupported))
 }
 
+// MayBeFormerPrimary reports whether err may come from a server that a switchover has made
+// read-only. Such a server also lacks the new claims, so a guard fails there before any write does.
+func MayBeFormerPrimary(err error) bool {
+	return err != nil && (MayBeReadOnly(err) || HasCode(err, CodeNotClaimed))
+}
+
 // maxAttempts bounds Retry.
 const maxAttempts = 3
 

@@ -213,7 +213,7 @@ func (t *transaction) end(ctx context.Context, result error) {
 
 // dropIfReadOnly follows a rollback, whose caller may have kept a statement's error to itself.
 func (t *transaction) dropIfReadOnly(ctx context.Context) {
-	if pgerr.MayBeReadOnly(t.result) {
+	if pgerr.MayBeFormerPrimary(t.result) {
 		t.result = t.conn.DropIfReadOnly(ctx, t.result)
 	} else {
 		_ = t.conn.DropIfReadOnly(ctx, t.execErr)
