@@ -24,7 +24,8 @@ import (
 // bounds the wait alone.
 //
 // fn gets the lock's fence and a context made by [Lock.Context] from ctx. It should return soon
-// after that context ends. The lock is renewed until fn returns, even if ctx has ended.
+// after that context ends. The lock is renewed until fn returns, even if ctx has ended. It
+// is also renewed after a store has refused its fence, so fn should return such an error.
 //
 // Do returns the error of fn, joined with that of [Lock.Release]. So an error does
 // not mean that the work was not done: if fn returned nil but the lock was lost
@@ -380,50 +381,4 @@ func (t workResult) err() error {
 		return t.work
 	}
 	return fmt.Errorf("%w; %w", t.work, t.release)
-}
-
-// Elect makes one of several processes the leader. It is [Locker.Do] in a loop: it waits for
-// resource, calls fn while it holds the lock, and campaigns again after every loss. It returns when
-// ctx ends or fn resigns. MaxWait does not apply.
-//
-// fn should return soon after its context ends. If the lock was lost, Elect ignores fn's result and
-// campaigns again. If fn returns while the lock is held, it has resigned: Elect releases the lock
-// and returns fn's error. So handle temporary failures, such as a database that is down, inside fn.
-//
-// Elect keeps trying, with a backoff, while Redis is unreachable or refuses a login that has worked
-// before, and while a store fails to claim, even for a missing schema. It reports the reason to
-// Options.Logger and Hooks.AcquireFailed. It returns at once if retries cannot help: on any other
-// [ErrConfig], and on [ErrInvalidArgument], [ErrUnexpectedReply] and [ErrClosed]. If ctx ends during
-// a campaign, the error matches ctx.Err.
-func (l *Locker) Elect(ctx context.Context, resource string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
-	if fn == nil {
-		return invalid("fn", "is nil")
-	}
-	for try := 1; ; try++ {
-		k, err := l.acquireOne(ctx, resource, opts, waitForElection)
-		switch {
-		case err == nil:
-			t := k.work(ctx, fn)
-			err = t.err()
-			if !errors.Is(t.release, ErrLost) || errors.Is(t.release, ErrClosed) {
-				return err
-			}
-			try = 1
-		case final(err), errors.Is(err, ctx.Err()):
-			return err
-		default:
-			l.opts.Logger.WarnContext(ctx, "fencedlock: campaign failed, trying again", "resource", resource, "err", err)
-		}
-		if stopped := l.sleep(ctx, retry.Backoff(try)); stopped != nil {
-			return joinErrors("elect", resource, stopped, err)
-		}
-	}
-}
-
-// final reports whether trying again is of no use. A login that has worked before may work again.
-func final(err error) bool {
-	if errors.Is(err, ErrConfig) && isLoginRefused(err) {
-		return false
-	}
-	return errors.Is(err, ErrConfig) || errors.Is(err, ErrInvalidArgument) || errors.Is(err, ErrUnexpectedReply) || errors.Is(err, ErrClosed)
 }

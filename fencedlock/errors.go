@@ -103,7 +103,8 @@ type LostError struct {
 	// Reason says why the lock ended.
 	Reason Reason
 	// Err is the last failed renewal, nil when there was none. After a hand-over that has failed for
-	// lack of a quorum's nodes, it wraps the *[QuorumError] that names them.
+	// lack of a quorum's nodes, it wraps the *[QuorumError] that names them. If [Locker.Elect] has
+	// ended the term, it says why.
 	Err error
 }
 
@@ -137,7 +138,8 @@ const (
 	RenewFailed
 	// HeldTooLong says that MaxHold was reached.
 	HeldTooLong
-	// Forced says that an operator released the lock.
+	// Forced says that an operator released the lock, or that [Locker.Elect] did so because a store
+	// no longer accepts its fence.
 	Forced
 	// Closed says that the Locker was closed.
 	Closed

@@ -43,6 +43,8 @@ type Lock struct {
 	handingOver atomic.Bool
 	usage       usage
 	lateStart   atomic.Pointer[lateStart] // nil after checkOverload
+	// refusalLogged is set by warnOfRefusal.
+	refusalLogged atomic.Bool
 
 	releaseMu    sync.Mutex // held during a release; guards the fields below, also those of the rest of a set
 	releaseState releaseState

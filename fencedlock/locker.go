@@ -98,6 +98,7 @@ func New(rdb redis.UniversalClient, opts *Options) (*Locker, error) {
 }
 
 func newLocker(b backend.Backend, checker health.Checker, o Options, now clock.Clock) *Locker {
+	observeRefusals()
 	l := &Locker{opts: o, now: now, backend: b, checker: checker, tasks: task.NewGroup(), closed: make(chan struct{})}
 	l.waiters = waitqueue.New(b, o.Prefix, now, l.tasks)
 	if o.Legacy != nil {

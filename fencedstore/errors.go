@@ -41,11 +41,15 @@ var (
 type StaleError struct {
 	// Fence is the one that was refused.
 	Fence Fence
-	// Newest is the resource's high-water mark: the newest ID claimed.
+	// Newest is the resource's high-water mark: the newest ID claimed. After Forget has deleted the
+	// mark, it is the highest deleted ID of any resource, which can be Fence.ID.
 	Newest int64
 }
 
 func (e *StaleError) Error() string {
+	if e.Newest == e.Fence.ID {
+		return fmt.Sprintf("fencedstore: %v is stale: its mark was deleted by Forget or fenced forget; acquire the lock again", e.Fence)
+	}
 	return fmt.Sprintf("fencedstore: %v is stale: %d was claimed", e.Fence, e.Newest)
 }
 

@@ -35,6 +35,10 @@ func typed(f fencedstore.Fence) []struct {
 		text string
 	}{
 		{&fencedstore.StaleError{Fence: f, Newest: 43}, "ErrStale", `fencedstore: fence 42 on "invoices" is stale: 43 was claimed`},
+		{
+			&fencedstore.StaleError{Fence: f, Newest: 42}, "ErrStale",
+			`fencedstore: fence 42 on "invoices" is stale: its mark was deleted by Forget or fenced forget; acquire the lock again`,
+		},
 		{&fencedstore.FenceReusedError{Fence: f}, "ErrFenceReused", `fencedstore: fence 42 on "invoices" was claimed by another holder`},
 		{&fencedstore.NotClaimedError{Fence: f}, "ErrNotClaimed", `fencedstore: fence 42 on "invoices" was not claimed here, nor any other: name this store in the lock's Options.Stores, or call Claim first`},
 		{&fencedstore.NotClaimedError{Fence: f, Newest: 41}, "ErrNotClaimed", `fencedstore: fence 42 on "invoices" was not claimed here: 41 is the newest claim`},

@@ -18,6 +18,7 @@ users_of() {
 	*dotx* | *onetx*) echo test/dotx ;;
 	migrations/mysql/* | internal/triggers/*) echo migrations/mysql/migrate fencedstore/mysql ;;
 	migrations/*) echo migrations/migrate fencedstore/postgres ;;
+	internal/refusals/*) echo fencedlock fencedstore/leader ;;
 	internal/completion/*) echo fencedstore/s3compat test/model ;;
 	internal/guardwatch/* | internal/lock* | internal/unguarded/*) echo fencedlock fencedstore/{postgres,mysql} ;;
 	esac

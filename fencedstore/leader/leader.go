@@ -42,6 +42,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/internal/refusals"
 )
 
 // ErrDeposed says that the elector did not confirm the leader. Resign, and campaign again.
@@ -121,7 +122,7 @@ func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx contex
 			return result
 		}
 		if newest < f.ID {
-			lost, err := l.lostClaim(ctx, confirm, f)
+			lost, err := l.lostClaim(ctx, confirm, f, result)
 			if err != nil {
 				return errors.Join(result, err)
 			}
@@ -181,27 +182,16 @@ func (l *Fencer) claim(ctx context.Context, confirm ConfirmFunc, f fencedstore.F
 	return confirm.check(ctx)
 }
 
-// lostClaim reports whether the mark of some store is no longer f. A Claimer cannot be asked for
-// its mark, so lostClaim claims the ID below f: a refusal names the mark and changes nothing.
-func (l *Fencer) lostClaim(ctx context.Context, confirm ConfirmFunc, f fencedstore.Fence) (lost bool, err error) {
+// lostClaim reports whether some store no longer accepts f, after a refusal of f.
+func (l *Fencer) lostClaim(ctx context.Context, confirm ConfirmFunc, f fencedstore.Fence, refusal error) (lost bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, l.timeout)
 	defer cancel()
-	probe := fencedstore.Fence{Resource: f.Resource, ID: f.ID - 1, Holder: fencedstore.NewHolder()}
-	err = retry(ctx, func() error {
+	err = retry(ctx, func() (err error) {
 		if err := confirm.check(ctx); err != nil {
 			return err
 		}
-		for _, s := range l.stores {
-			err := s.Claim(guard.LeaseUntilDone(ctx, probe), probe)
-			_, newest, refused := guard.AsRefusal(err)
-			if err != nil && !refused {
-				return err
-			}
-			if lost = newest != f.ID; lost {
-				break
-			}
-		}
-		return nil
+		lost, err = refusals.ClaimLost(guard.LeaseUntilDone(ctx, f), l.stores, refusal)
+		return err
 	})
 	if err != nil {
 		return false, fmt.Errorf("leader: check the claim of %v: %w", f, err)

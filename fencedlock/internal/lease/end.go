@@ -93,10 +93,19 @@ func (l *Lease) Lose(reason Reason) error {
 	return l.end.err
 }
 
-func (l *Lease) lose(reason Reason) {
+// Revoke ends the lease as Forced, with cause in its error, unless it has ended.
+func (l *Lease) Revoke(cause error) {
+	l.scheduler.mu.Lock()
+	defer l.scheduler.unlock()
+	l.loseWith(Forced, cause)
+}
+
+func (l *Lease) lose(reason Reason) { l.loseWith(reason, l.renewal.lastErr) }
+
+func (l *Lease) loseWith(reason Reason, cause error) {
 	if l.state.apply(onLoss) {
 		l.end.reason = reason
-		l.finish(l.observer.LossError(l.grant.FenceID, reason, l.renewal.lastErr))
+		l.finish(l.observer.LossError(l.grant.FenceID, reason, cause))
 	}
 }
 

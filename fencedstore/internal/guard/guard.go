@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/refusals"
 )
 
 // Ready returns why a call with ctx and f must not start, or nil.
@@ -53,19 +54,7 @@ func Refusal(f fencedstore.Fence, newest int64) error {
 
 // AsRefusal is the inverse of [Refusal]. An unknown outcome is no refusal, whatever it wraps.
 func AsRefusal(err error) (f fencedstore.Fence, newest int64, ok bool) {
-	if errors.Is(err, fencedstore.ErrUnknownOutcome) {
-		return f, 0, false
-	}
-	if e, ok := errors.AsType[*fencedstore.StaleError](err); ok {
-		return e.Fence, e.Newest, true
-	}
-	if e, ok := errors.AsType[*fencedstore.FenceReusedError](err); ok {
-		return e.Fence, e.Fence.ID, true
-	}
-	if e, ok := errors.AsType[*fencedstore.NotClaimedError](err); ok {
-		return e.Fence, e.Newest, true
-	}
-	return f, 0, false
+	return refusals.As(err)
 }
 
 // ClaimAll claims f at each store in turn. It goes on after a refusal and reports the highest

@@ -1,0 +1,349 @@
+package fencedlock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/leader"
+)
+
+// markStore has the mark of one resource, which a test can change as an operator would.
+type markStore struct {
+	mu     sync.Mutex
+	mark   fencedstore.Fence // a floor if it has no holder
+	claims int
+	writes atomic.Int64 // accepted
+}
+
+func (s *markStore) Claim(_ context.Context, f fencedstore.Fence) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.claims++
+	if f.ID > s.mark.ID {
+		s.mark = f
+	}
+	return s.compare(f)
+}
+
+func (s *markStore) compare(f fencedstore.Fence) error {
+	switch {
+	case f == s.mark:
+		return nil
+	case f.ID > s.mark.ID:
+		return &fencedstore.NotClaimedError{Fence: f, Newest: s.mark.ID}
+	case f.ID == s.mark.ID && s.mark.Holder != "":
+		return &fencedstore.FenceReusedError{Fence: f}
+	}
+	return &fencedstore.StaleError{Fence: f, Newest: s.mark.ID}
+}
+
+// write reports under a context without the fence, as a call with an explicit fence may.
+func (s *markStore) write(f fencedstore.Fence) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	err := s.compare(f)
+	if err == nil {
+		s.writes.Add(1)
+	}
+	return fencedstore.ReportWrite(context.Background(), err)
+}
+
+func (s *markStore) apply(change markChange) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	change(&s.mark)
+}
+
+// keepWriting is a holder that ignores its errors.
+func (s *markStore) keepWriting(ctx context.Context, f fencedstore.Fence) error {
+	for ctx.Err() == nil {
+		_ = s.write(f)
+		pass(10 * time.Millisecond)
+	}
+	return context.Cause(ctx)
+}
+
+type markChange func(mark *fencedstore.Fence)
+
+func raiseMark(mark *fencedstore.Fence) { mark.ID += time.Hour.Microseconds() }
+
+// onEachRefusal runs test in a bubble, for each way in which a store comes to refuse a holder.
+func onEachRefusal(t *testing.T, test func(t *testing.T, change markChange)) {
+	t.Helper()
+	for name, change := range map[string]markChange{
+		"raise":   raiseMark,
+		"forget":  func(mark *fencedstore.Fence) { mark.Holder = "" },
+		"restore": func(mark *fencedstore.Fence) { mark.ID-- },
+		"wipe":    func(mark *fencedstore.Fence) { *mark = fencedstore.Fence{} },
+		"reuse":   func(mark *fencedstore.Fence) { mark.Holder = "other" },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) { test(t, change) })
+		})
+	}
+}
+
+func lockerOn(t *testing.T, stores ...fencedstore.Claimer) *Locker {
+	t.Helper()
+	return testLocker(t, backendtest.NewMemory(), newSkewed(), &Options{Stores: stores})
+}
+
+// campaign runs Elect until the test ends, and counts the terms.
+func campaign(t *testing.T, l *Locker, lead func(context.Context, fencedstore.Fence) error) *atomic.Int64 {
+	t.Helper()
+	terms := new(atomic.Int64)
+	var wg sync.WaitGroup
+	t.Cleanup(wg.Wait)
+	wg.Go(func() {
+		err := l.Elect(t.Context(), "r", nil, func(ctx context.Context, f fencedstore.Fence) error {
+			terms.Add(1)
+			return lead(ctx, f)
+		})
+		if !errors.Is(err, context.Canceled) {
+			t.Errorf("Elect returned %v", err)
+		}
+	})
+	return terms
+}
+
+func TestRefusedLeaderIsReplacedWithinATTL(t *testing.T) {
+	t.Parallel()
+	onEachRefusal(t, func(t *testing.T, change markChange) { //nolint:thelper // it is the test
+		for _, d := range []deployment{fakeQuorum(1), fakeQuorum(3)} {
+			store := new(markStore)
+			losses := make(chan *LostError, 100)
+			hooks := &Hooks{Lost: func(_ context.Context, err *LostError) { losses <- err }}
+			for range 3 {
+				l := d.locker(t, Options{Stores: []fencedstore.Claimer{new(markStore), store}, Hooks: hooks})
+				campaign(t, l, store.keepWriting)
+			}
+			pass(time.Second)
+			store.apply(change)
+			before := store.writes.Load()
+			pass(DefaultTTL)
+			if store.writes.Load() == before || len(losses) != 1 {
+				t.Fatalf("%d nodes: %d writes after %d losses", len(d), store.writes.Load()-before, len(losses))
+			}
+			if lost := <-losses; lost.Reason != Forced {
+				t.Errorf("got %v, want the reason Forced", lost)
+			}
+		}
+	})
+}
+
+func TestLeaderKeepsItsTermWhileItsStoresAcceptIt(t *testing.T) {
+	t.Parallel()
+	onEachRefusal(t, func(t *testing.T, change markChange) { //nolint:thelper // it is the test
+		var log warningLog
+		own := new(markStore)
+		l := deployment(fakeQuorum(1)).locker(t, Options{Stores: []fencedstore.Claimer{own}, Logger: log.logger()})
+		terms := campaign(t, l, func(ctx context.Context, f fencedstore.Fence) error {
+			unlisted := &markStore{mark: f}
+			unlisted.apply(change)
+			for ctx.Err() == nil {
+				_ = unlisted.write(f)
+				if err := own.write(f); err != nil {
+					t.Error(err)
+				}
+				pass(time.Second)
+			}
+			return ctx.Err()
+		})
+		pass(3 * DefaultTTL)
+		if terms.Load() != 1 || log.count("WARN") != 1 {
+			t.Errorf("%d terms and %d warnings, want one of each", terms.Load(), log.count("WARN"))
+		}
+	})
+}
+
+func TestRefusalOfAnotherFenceCostsALeaderNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		store := new(markStore)
+		err := lockerOn(t, store).Elect(t.Context(), "r", nil, func(ctx context.Context, f fencedstore.Fence) error {
+			_ = store.write(fencedstore.Fence{Resource: "other", ID: f.ID, Holder: f.Holder})
+			_ = store.write(fencedstore.Fence{Resource: "r", ID: f.ID - 1, Holder: f.Holder})
+			pass(DefaultTTL)
+			return context.Cause(ctx)
+		})
+		if err != nil || store.claims != 1 {
+			t.Errorf("got %v after %d claims", err, store.claims)
+		}
+	})
+}
+
+func TestLeaderThatReturnsItsRefusalResigns(t *testing.T) {
+	t.Parallel()
+	onEachRefusal(t, func(t *testing.T, change markChange) { //nolint:thelper // it is the test
+		for _, c := range []struct {
+			cleanUp time.Duration
+			format  string
+		}{{0, "job: %w"}, {time.Second, "job: %v"}, {2 * DefaultTTL, "job: %w"}} {
+			store := new(markStore)
+			var want error
+			got := lockerOn(t, store).Elect(t.Context(), "r", nil, func(_ context.Context, f fencedstore.Fence) error {
+				if want != nil {
+					return errors.New("a second term")
+				}
+				store.apply(change)
+				want = fmt.Errorf(c.format, store.write(f))
+				pass(c.cleanUp)
+				return want
+			})
+			if !errors.Is(got, want) || errors.Is(got, ErrLost) {
+				t.Errorf("%+v: got %v, want %v", c, got, want)
+			}
+		}
+	})
+}
+
+// The leader has lost the lock in Redis too, so its result is ignored, and the loss keeps its reason.
+func TestReplacedLeaderThatReturnsItsRefusalCampaignsAgain(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := backendtest.NewMemory()
+		store := new(markStore)
+		l := testLocker(t, m, newSkewed(), &Options{Stores: []fencedstore.Claimer{store}})
+		var cause error
+		err := l.Elect(t.Context(), "r", nil, func(ctx context.Context, f fencedstore.Fence) error {
+			if cause != nil {
+				return nil
+			}
+			m.Steal("r")
+			store.apply(raiseMark)
+			refused := store.write(f)
+			<-ctx.Done()
+			cause = context.Cause(ctx)
+			m.Wipe()
+			return refused
+		})
+		if lost, ok := errors.AsType[*LostError](cause); err != nil || !ok || lost.Reason != Taken {
+			t.Errorf("got %v, after a term that ended with %v", err, cause)
+		}
+	})
+}
+
+func TestOneRefusalEndsATermAfterTheStoreHasFailed(t *testing.T) {
+	t.Parallel()
+	for name, delay := range map[string]time.Duration{"with an error": 0, "by hanging": 10 * time.Minute} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				store := new(markStore)
+				var calls atomic.Int64
+				flaky := &claims{claim: func(ctx context.Context, f fencedstore.Fence) error {
+					if calls.Add(1) == 2 {
+						pass(delay)
+						return errors.New("down")
+					}
+					return store.Claim(ctx, f)
+				}}
+				terms := campaign(t, lockerOn(t, flaky), func(ctx context.Context, f fencedstore.Fence) error {
+					if calls.Load() == 1 {
+						store.apply(raiseMark)
+						_ = store.write(f)
+					}
+					<-ctx.Done()
+					return ctx.Err()
+				})
+				pass(min(delay, DefaultClaimTimeout) + DefaultTTL)
+				if terms.Load() != 2 {
+					t.Errorf("%d terms, want 2", terms.Load())
+				}
+				pass(delay)
+			})
+		})
+	}
+}
+
+func TestTermsThatAreAllRefusedBackOff(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		store := new(markStore)
+		l := deployment(fakeQuorum(1)).locker(t, Options{TTL: 200 * time.Millisecond, Stores: []fencedstore.Claimer{store}})
+		terms := campaign(t, l, func(ctx context.Context, f fencedstore.Fence) error {
+			store.apply(raiseMark)
+			return store.keepWriting(ctx, f)
+		})
+		pass(time.Minute)
+		if n := terms.Load(); n < 50 || n > 70 {
+			t.Errorf("%d terms in a minute, want about one a second", n)
+		}
+	})
+}
+
+func TestElectAndFencerRecoverFromTheSameRefusals(t *testing.T) {
+	t.Parallel()
+	onEachRefusal(t, func(t *testing.T, change markChange) { //nolint:thelper // it is the test
+		store := new(markStore)
+		runs := 0
+		work := func(_ context.Context, f fencedstore.Fence) error {
+			runs++
+			if runs == 1 {
+				store.apply(change)
+			}
+			return store.write(f)
+		}
+		fencer, err := leader.New("r", []fencedstore.Claimer{store}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = fencer.Do(t.Context(), func(context.Context) (bool, error) { return true, nil }, work)
+		if err != nil || runs != 2 {
+			t.Errorf("Fencer.Do: %v after %d runs", err, runs)
+		}
+
+		runs = 0
+		err = lockerOn(t, store).Elect(expiringIn(t, DefaultTTL), "r", nil, func(ctx context.Context, f fencedstore.Fence) error {
+			if work(ctx, f) != nil {
+				<-ctx.Done()
+			}
+			return ctx.Err()
+		})
+		if err != nil || runs != 2 {
+			t.Errorf("Elect: %v after %d runs", err, runs)
+		}
+	})
+}
+
+func TestRefusedHolderKeepsItsLockAndIsWarnedOnce(t *testing.T) {
+	t.Parallel()
+	onEachRefusal(t, func(t *testing.T, change markChange) { //nolint:thelper // it is the test
+		for length, want := range map[time.Duration]int{time.Second: 0, 2 * DefaultTTL: 1} {
+			var log warningLog
+			store := new(markStore)
+			l := deployment(fakeQuorum(1)).locker(t, Options{Stores: []fencedstore.Claimer{store}, Logger: log.logger()})
+			err := l.Do(t.Context(), "r", nil, func(ctx context.Context, f fencedstore.Fence) error {
+				store.apply(change)
+				_ = store.keepWriting(expiringIn(t, length), f)
+				return context.Cause(ctx)
+			})
+			if got := log.count("acquire it again"); err != nil || got != want || store.claims != 1 {
+				t.Errorf("a job of %v: %v, with %d warnings and %d claims", length, err, got, store.claims)
+			}
+		}
+	})
+}
+
+func TestRefusalCacheKeepsOnlyTheLastFences(t *testing.T) {
+	t.Parallel()
+	var cache refusalCache
+	const last = 2 * refusalCacheSize
+	for id := range int64(last + 1) {
+		cache.add(t.Context(), fencedstore.Fence{ID: id}, fencedstore.ErrStale)
+	}
+	for id, want := range map[int64]error{0: nil, last - refusalCacheSize: fencedstore.ErrStale, last: fencedstore.ErrStale} {
+		if got := cache.get(fencedstore.Fence{ID: id}); !errors.Is(got, want) {
+			t.Errorf("fence %d: got %v, want %v", id, got, want)
+		}
+	}
+}
