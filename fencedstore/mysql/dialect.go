@@ -44,7 +44,7 @@ func (d *dialect) NewSession(ctx context.Context, conn *sqlwrap.Conn) (sqlwrap.S
 		}
 		d.traits.CompareAndSwap(nil, t)
 	}
-	return &session{d, d.traits.Load(), conn}, nil
+	return &session{dialect: d, traits: d.traits.Load(), conn: conn}, nil
 }
 
 func probeTraits(ctx context.Context, conn *sqlwrap.Conn) (t *traits, err error) {
@@ -111,6 +111,9 @@ type session struct {
 	dialect *dialect
 	*traits
 	conn *sqlwrap.Conn
+	// mayHaveMode is set if a SET TRANSACTION without a fence may be waiting for the next transaction.
+	// Any read of a table outside a transaction would use that mode up.
+	mayHaveMode bool
 }
 
 // PreparesArgs implements [sqlwrap.Session].
@@ -121,10 +124,18 @@ func (*session) Abandon(context.Context) {}
 
 // InTransaction implements [sqlwrap.Session]. Table locks count, since a new transaction would release them.
 func (s *session) InTransaction(ctx context.Context) (bool, error) {
+	s.mayHaveMode = true // the wrapper asks after every such statement
 	if open, err := isLeftOpen(ctx, s.conn.Conn); open || err != nil || s.tables == nil {
 		return open, err
 	}
-	err := s.conn.Run(ctx, "SELECT 1 FROM "+s.tables.state+" AS fenced_probe LIMIT 0")
+	probe := "SELECT 1 FROM " + s.tables.state + " AS fenced_probe LIMIT 0"
+	stmt, err := s.conn.PrepareContext(ctx, probe) // opens the table, but does not read it
+	if err == nil {
+		return false, stmt.Close()
+	}
+	if hasCode(err, codeTooManyPrepared) {
+		err = s.conn.Run(ctx, probe)
+	}
 	if _, answered := errors.AsType[*mysqldriver.MySQLError](err); answered {
 		return hasCode(err, codeNotLocked), nil
 	}
@@ -207,11 +218,8 @@ func (s *session) newTx(ctx context.Context, opts sqlwrap.TxOptions) *tx {
 
 func (s *session) beginGuarded(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxOptions) (*tx, error) {
 	t := s.newTx(ctx, opts)
-	outer, err := t.applicable(ctx, fs.All[fs.Required():]) // ahead of the transaction, whose snapshot it would fix
-	if err != nil {
-		return nil, err
-	}
-	if t.inner, err = s.conn.BeginTx(ctx, opts.TxOptions); err != nil {
+	outer, err := t.begin(ctx, fs.All[fs.Required():], opts.TxOptions)
+	if t.inner == nil {
 		return nil, err
 	}
 	if opts.Implicit { // the driver's Commit ignores the context
@@ -221,9 +229,35 @@ func (s *session) beginGuarded(ctx context.Context, fs txguard.Fences, opts sqlw
 		}
 		t.inner = text
 	}
-	err = t.lock(ctx, append(outer, fs.All[:fs.Required()]...), fs.Lease)
+	if err == nil {
+		err = t.lock(ctx, append(outer, fs.All[:fs.Required()]...), fs.Lease)
+	}
 	if err != nil && t.Rollback() != nil {
 		s.conn.Discard()
 	}
 	return t, err
+}
+
+// begin opens t.inner, and returns the optional fences that apply. It reads their marks ahead of the
+// transaction, whose snapshot the read would fix. t.inner may be open after an error.
+func (t *tx) begin(ctx context.Context, optional []fencedstore.Fence, opts driver.TxOptions) (outer []fencedstore.Fence, err error) {
+	mustKeepMode := t.mayHaveMode && len(optional) > 0
+	t.mayHaveMode = false
+	if !mustKeepMode {
+		if outer, err = t.applicable(ctx, optional); err != nil {
+			return nil, err
+		}
+	}
+	inner, err := t.conn.BeginTx(ctx, opts)
+	if err != nil {
+		return nil, err
+	}
+	t.inner = inner
+	if !mustKeepMode {
+		return outer, nil
+	}
+	if outer, err = t.applicable(ctx, optional); err != nil {
+		return nil, err
+	}
+	return outer, t.conn.Run(ctx, "COMMIT AND CHAIN") // begins anew, in the same mode
 }

@@ -117,6 +117,7 @@ const (
 	codeNoSavepoint      = 1305
 	codeInterrupted      = 1317
 	codeBinlogNeedsSuper = 1419
+	codeTooManyPrepared  = 1461
 	codeInTransaction    = 1568
 	codeReadOnlyTx       = 1792
 	codeReadOnlyMode     = 1836

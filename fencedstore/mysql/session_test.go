@@ -1,6 +1,7 @@
 package mysql_test
 
 import (
+	"context"
 	"database/sql"
 	"database/sql/driver"
 	"errors"
@@ -62,6 +63,16 @@ func TestClaimPassesOverAConnectionWithTableLocks(t *testing.T) {
 	s.with(mysql.Options{}).wantMark("r", 1)
 }
 
+func TestTableLocksAreFoundOnAServerThatPreparesNothing(t *testing.T) {
+	t.Parallel()
+	testenv.SkipIfShort(t)
+	s := newServiceOn(t, testenv.NewMySQL(t))
+	s.admin("SET GLOBAL max_prepared_stmt_count = 0")
+	held := s.hold("r", 1)
+	check(t, exec(t.Context(), s.db, "LOCK TABLES account READ"))
+	wantClass(t, "a guarded read", exec(held, s.db, readBalance), fencedstore.ErrInvalidArgument)
+}
+
 func TestClaimOnABareHandleNamesAutocommit(t *testing.T) {
 	t.Parallel()
 	store := must(mysql.NewSQL(newService(t).bare("autocommit=0"), nil))(t)
@@ -87,4 +98,41 @@ func TestHandleMayBeWrappedTwice(t *testing.T) {
 	tx := must(conn.BeginTx(held, nil))(t)
 	check(t, errors.Join(pay(held, tx, 2), tx.Commit()))
 	s.wantBalances("98 99 100")
+}
+
+func TestSetTransactionAppliesToTheNextGuardedTransaction(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	s = s.open(s.server.NewAccount(t, s.name, serviceGrants...), nil, nil)
+	other := s.bare("")
+	held := s.hold("r", 1)
+	nested := s.leased(fencedstore.NewContext(t.Context(), fence("elsewhere", 1)), fence("r", 1))
+	for name, ctx := range map[string]context.Context{"no lock": t.Context(), "one lock": held, "an optional outer lock": nested} {
+		conn := must(s.db.Conn(t.Context()))(t)
+		const codeReadOnlyTransaction = 1792
+
+		check(t, exec(t.Context(), conn, "SET TRANSACTION READ ONLY"))
+		tx := must(conn.BeginTx(ctx, nil))(t)
+		wantClass(t, name+", a read-only transaction", pay(ctx, tx, 1), serverError(codeReadOnlyTransaction))
+		check(t, tx.Rollback())
+		check(t, pay(ctx, conn, 1))
+
+		// Of two payments, a snapshot must show the first, because the guard takes no snapshot.
+		for level, want := range map[string][2]int{"READ COMMITTED": {99, 98}, "REPEATABLE READ": {99, 99}} {
+			s.admin("UPDATE account SET balance = 100")
+			check(t, exec(t.Context(), conn, "SET TRANSACTION ISOLATION LEVEL "+level))
+			tx = must(conn.BeginTx(ctx, nil))(t)
+			var got [2]int
+			for i := range got {
+				check(t, pay(t.Context(), other, 1))
+				check(t, tx.QueryRowContext(ctx, readBalance).Scan(&got[i]))
+			}
+			check(t, tx.Commit())
+			if got != want {
+				t.Errorf("%s, %s: read %v, want %v", name, level, got, want)
+			}
+		}
+
+		check(t, conn.Close())
+	}
 }
