@@ -37,6 +37,7 @@ func (s *SQLStore) Claim(ctx context.Context, f fencedstore.Fence) error {
 		c.GiveUpAt = limit
 	}
 	err := c.run(ctx)
+	countIfByHand(ctx, f)
 	switch _, _, refused := guard.AsRefusal(err); {
 	case err == nil || refused || errors.Is(err, fencedstore.ErrUnknownOutcome):
 		return err

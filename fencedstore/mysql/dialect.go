@@ -213,7 +213,7 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxO
 }
 
 func (s *session) newTx(ctx context.Context, opts sqlwrap.TxOptions) *tx {
-	return &tx{session: s, ctx: ctx, began: lockorder.Now(), isolation: sql.IsolationLevel(opts.Isolation)}
+	return &tx{session: s, ctx: ctx, began: lockorder.Now(), claimsByHand: claimsByHand.Load(), isolation: sql.IsolationLevel(opts.Isolation)}
 }
 
 func (s *session) beginGuarded(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxOptions) (*tx, error) {

@@ -116,11 +116,18 @@
 //     previous holder wrote. The SELECT or Commit then fails with ErrInvalidArgument. Use
 //     sql.LevelReadCommitted for such transactions.
 //
-// Both checks also cover an inner lock whose store is on another handle. If the transaction does not
-// see a claim of such a lock, the wrapper looks for the claim on a second connection. If the pool is
-// exhausted, that connection is a spare: see [NewSQL]. If the look fails or takes a second, the
+// Both checks also cover a lock whose store is on another handle, wherever its fence is in the
+// context. If the transaction does not see a claim of such a lock, the wrapper looks for the claim on
+// a second connection. That connection is a spare (see [NewSQL]) if the pool is exhausted, or if no
+// lock of the context has a store on this handle. If the look fails or takes a second, the
 // transaction locks the mark instead, and other claims may have to wait until the transaction ends.
 // With sql.LevelReadCommitted, no second connection is needed.
+//
+// The wrapper does not look for the claim of a lock that has no stores, or only those of the packages
+// filestore, memstore, postgres, redisstore and s3compat. You may claim such a lock by hand, with
+// [SQLStore.Claim]. The transactions that are open in your process then look for the claims of all
+// locks that were taken inside them. If another process claims for you, add its Claimer to the
+// lock's Options.Stores. Otherwise the second check can miss that claim.
 //
 // [docs/mysql.md]: https://github.com/fenced-go/fenced/blob/main/docs/mysql.md
 package mysql

@@ -63,32 +63,28 @@ func (t *tx) completeGuards(ctx context.Context) error {
 }
 
 // noteNewer notes the optional fences whose claims may be newer than the snapshot, and a store that
-// can look for them. If ctx has no such store, its innermost fence is required. That fence is the
-// newest, so checkSnapshot covers the others.
+// can look for them. The order in ctx says nothing about the age of a fence.
 func (t *tx) noteNewer(ctx context.Context, optional []fencedstore.Fence) {
 	if len(optional) == 0 || t.isolation == sql.LevelReadCommitted {
 		return
 	}
-	t.store = cmp.Or(t.store, t.dialect.storeIn(ctx))
-	if t.store == nil {
-		return
-	}
+	t.store = cmp.Or(t.store, t.storeIn(ctx))
 	for _, f := range optional {
-		if lease := fencedstore.LeaseOf(ctx, f); lease != nil && !lockorder.AcquiredBefore(lease, t.began) {
-			t.newer = append(t.newer, f)
+		if lease := fencedstore.LeaseOf(ctx, f); !lockorder.AcquiredBefore(lease, t.began) {
+			t.newer = append(t.newer, fencedstore.Tenure{Fence: f, Lease: lease})
 		}
 	}
 }
 
-// storeIn returns a store of the locks of ctx that claims through the connector of d, or nil.
-func (d *dialect) storeIn(ctx context.Context) *SQLStore {
+// storeIn returns a store of the locks of ctx that claims through the connector of s, or nil.
+func (s *session) storeIn(ctx context.Context) *SQLStore {
 	for _, tenure := range slices.Concat(fencedstore.Tenures(ctx)) {
 		if tenure.Lease == nil {
 			continue
 		}
 		for _, claimer := range tenure.Lease.Stores() {
 			store, ok := claimer.(*SQLStore)
-			if ok && store.handle.Connector() != nil && store.handle.Connector().Dialect() == d {
+			if ok && store.handle.Connector() == s.conn.Connector() {
 				return store
 			}
 		}
@@ -99,7 +95,12 @@ func (d *dialect) storeIn(ctx context.Context) *SQLStore {
 // hiddenClaims returns the fences that apply in this database, but are not among those that the
 // snapshot shows. Only a second connection can read their marks without locking them.
 func (t *tx) hiddenClaims(ctx context.Context, shown []fencedstore.Fence) ([]fencedstore.Fence, error) {
-	missing := slices.DeleteFunc(t.newer, func(f fencedstore.Fence) bool { return slices.Contains(shown, f) })
+	var missing []fencedstore.Fence
+	for _, tenure := range t.newer {
+		if t.mayHaveNewMark(tenure.Lease) && !slices.Contains(shown, tenure.Fence) {
+			missing = append(missing, tenure.Fence)
+		}
+	}
 	if len(missing) == 0 {
 		return nil, nil
 	}
@@ -111,6 +112,12 @@ func (t *tx) hiddenClaims(ctx context.Context, shown []fencedstore.Fence) ([]fen
 	return reached(missing, marks), err
 }
 
+// mayHaveNewMark reports whether a fence may have been claimed here since the transaction began.
+// Without a lease, nothing is known about its stores.
+func (t *tx) mayHaveNewMark(lease fencedstore.Lease) bool {
+	return lease == nil || mayClaimInMySQL(lease) || claimsByHand.Load() != t.claimsByHand
+}
+
 // outsideTimeout limits how long a transaction depends on a second connection.
 const outsideTimeout = time.Second
 
@@ -118,8 +125,7 @@ const outsideTimeout = time.Second
 func (t *tx) readMarksOutside(ctx context.Context, fences []fencedstore.Fence) ([]mark, error) {
 	ctx, cancel := context.WithTimeout(ctx, outsideTimeout)
 	defer cancel()
-	// The other lane may have a claim that waits for this transaction.
-	sqlConn, release, err := claimpool.AcquireSecond(ctx, t.store.pool, claimpool.GroupLane)
+	sqlConn, release, err := t.secondConn(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -136,6 +142,16 @@ func (t *tx) readMarksOutside(ctx context.Context, fences []fencedstore.Fence) (
 		}
 	}
 	return marks, nil
+}
+
+// secondConn returns another connection to the transaction's database. Only a store knows the pool,
+// and an exhausted pool may be waiting for this transaction.
+func (t *tx) secondConn(ctx context.Context) (*claimpool.SQLConn, func(), error) {
+	const lane = claimpool.GroupLane // the other lane may have a claim that waits for this transaction
+	if t.store == nil || t.store.pool.Exhausted() {
+		return claimpool.AcquireSQLSpare(ctx, t.conn.Connector(), lane)
+	}
+	return claimpool.Acquire(ctx, t.store.pool, lane)
 }
 
 func (t *tx) isBehind() bool { return len(t.unseen)+len(t.postponed) > 0 }

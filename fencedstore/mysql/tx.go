@@ -28,8 +28,9 @@ type tx struct {
 	ctx   context.Context // of Begin
 	inner driver.Tx
 
-	began     lockorder.Moment
-	isolation sql.IsolationLevel
+	began        lockorder.Moment
+	claimsByHand uint64 // their count when the transaction began
+	isolation    sql.IsolationLevel
 
 	tags      []string      // the named locks to release, once for each time that they were taken
 	idleLimit time.Duration // if not 0, wait_timeout has to be restored
@@ -38,10 +39,10 @@ type tx struct {
 	inDoubt bool  // the transaction may have ended since it was last probed
 	cause   error // of the doubt, if that is an error
 
-	unseen    []fencedstore.Fence // joined late; the snapshot may be older than their claims
-	postponed []fencedstore.Fence // joined late, are optional, and were not yet looked up
-	newer     []fencedstore.Fence // postponed, and acquired after the transaction began
-	store     *SQLStore           // of this connector, if newer has a fence
+	unseen    []fencedstore.Fence  // joined late; the snapshot may be older than their claims
+	postponed []fencedstore.Fence  // joined late, are optional, and were not yet looked up
+	newer     []fencedstore.Tenure // postponed, and perhaps acquired after the transaction began
+	store     *SQLStore            // of this connector, or nil if no lock has one
 }
 
 // diagnostics matches a text that may ask about the statement before it.

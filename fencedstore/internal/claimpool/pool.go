@@ -79,20 +79,6 @@ func Acquire[C any](ctx context.Context, pool Pool[C], lane Lane) (conn C, relea
 	return conn, release, err
 }
 
-// AcquireSecond is Acquire for a caller that already has a connection of pool. An exhausted pool may
-// be waiting for that caller, so AcquireSecond tries the spare at once, and only once.
-func AcquireSecond[C any](ctx context.Context, pool Pool[C], lane Lane) (conn C, release func(), err error) {
-	source := pool.SpareSource()
-	if source == nil || !pool.Exhausted() {
-		return Acquire(ctx, pool, lane)
-	}
-	spare, err := acquireSpare(ctx, source, lane)
-	if err != nil {
-		return conn, nil, err
-	}
-	return spare.conn, spare.release, nil
-}
-
 // awaitSpare returns nil when ctx ends.
 func awaitSpare[C any](ctx context.Context, pool Usage, source SpareSource[C], lane Lane) *spareConn[C] {
 	for {

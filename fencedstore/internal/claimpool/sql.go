@@ -124,6 +124,15 @@ func (p *SQLPool) SpareSource() SpareSource[*SQLConn] {
 	return nil
 }
 
+// AcquireSQLSpare takes the spare of lane for the DB on wrapper. It tries to connect only once.
+func AcquireSQLSpare(ctx context.Context, wrapper *sqlwrap.Connector, lane Lane) (*SQLConn, func(), error) {
+	spare, err := acquireSpare(ctx, connectorSource{wrapper}, lane)
+	if err != nil {
+		return nil, nil, err
+	}
+	return spare.conn, spare.release, nil
+}
+
 type connectorSource struct{ wrapper *sqlwrap.Connector }
 
 // OpenSpare implements [SpareSource].

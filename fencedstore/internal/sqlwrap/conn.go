@@ -15,8 +15,7 @@ import (
 // guardedConn is a connection of a Connector. database/sql makes one call on it at a time.
 type guardedConn struct {
 	Conn
-	connector *Connector
-	session   Session
+	session Session
 
 	tx       *guardedTx // the open transaction, or nil
 	inDoubt  bool       // a call that passed through may have left another transaction open

@@ -58,8 +58,8 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	own := Conn{Conn: sqldriver.Conn{Conn: inner}, opened: time.Now(), resets: &c.resets}
-	conn := &guardedConn{Conn: own, connector: c, checkout: checkout{ctx: ctx}}
+	own := Conn{Conn: sqldriver.Conn{Conn: inner}, connector: c, opened: time.Now(), resets: &c.resets}
+	conn := &guardedConn{Conn: own, checkout: checkout{ctx: ctx}}
 	if conn.session, err = c.dialect.NewSession(ctx, &conn.Conn); err != nil {
 		_ = inner.Close()
 		return nil, err

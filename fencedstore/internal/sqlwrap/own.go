@@ -12,6 +12,7 @@ import (
 // that it sends is guarded.
 type Conn struct {
 	sqldriver.Conn
+	connector *Connector
 	discarded bool
 	opened    time.Time
 	resets    *resetClock // of the Connector
@@ -19,6 +20,9 @@ type Conn struct {
 
 // Discard makes the pool close the connection once its user is done.
 func (c *Conn) Discard() { c.discarded = true }
+
+// Connector returns the Connector that has opened c.
+func (c *Conn) Connector() *Connector { return c.connector }
 
 // Driver returns the driver's own connection.
 func (c *Conn) Driver() driver.Conn { return c.Conn.Conn }

@@ -1,0 +1,138 @@
+package mysql_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/filestore"
+	"github.com/fenced-go/fenced/fencedstore/memstore"
+	"github.com/fenced-go/fenced/fencedstore/mysql"
+	"github.com/fenced-go/fenced/internal/lockorder"
+)
+
+// orderedLease is a lease that knows when it was acquired, as that of a Locker does.
+type orderedLease struct {
+	lease
+	stores   []fencedstore.Claimer
+	acquired lockorder.Moment
+}
+
+func (l *orderedLease) Stores() []fencedstore.Claimer { return l.stores }
+func (l *orderedLease) AcquiredAt() lockorder.Moment  { return l.acquired }
+
+// newLock claims a fence at stores as a Locker does.
+func newLock(t *testing.T, name string, stores ...fencedstore.Claimer) fencedstore.Tenure {
+	t.Helper()
+	held := &orderedLease{stores: stores}
+	lock := fencedstore.Tenure{Fence: fence(name, 5), Lease: held}
+	for _, store := range stores {
+		check(t, store.Claim(under(t.Context(), lock), lock.Fence))
+	}
+	held.acquired = lockorder.Now()
+	return lock
+}
+
+// under adds locks to ctx, the outermost first.
+func under(ctx context.Context, locks ...fencedstore.Tenure) context.Context {
+	if len(locks) == 0 {
+		return ctx
+	}
+	return under(fencedstore.WithTenures(ctx, locks[0]), locks[1:]...)
+}
+
+// Lock 0 is older than the transaction, lock 1 is older than its snapshot, and lock 2 may be newer.
+// The test is not parallel, because the claims by hand of other tests would hide a fault.
+func TestOldSnapshotIsRefusedInEveryNesting(t *testing.T) {
+	s := newService(t)
+	stores := map[string]fencedstore.Claimer{
+		"same":      s.store,
+		"second":    s.with(mysql.Options{}).store,
+		"bare":      must(mysql.NewSQL(s.bare(""), nil))(t),
+		"decorated": &struct{ fencedstore.Claimer }{s.store},
+	}
+	if testing.Short() {
+		delete(stores, "bare")
+		delete(stores, "decorated")
+	}
+	for early, earlyStore := range stores {
+		for late, lateStore := range stores {
+			for _, order := range [][3]int{{0, 1, 2}, {0, 2, 1}, {1, 0, 2}, {1, 2, 0}, {2, 0, 1}, {2, 1, 0}} {
+				for readsFirst, want := range map[bool]error{true: fencedstore.ErrInvalidArgument, false: nil} {
+					name := fmt.Sprintf("%s, then %s, order %v, reads first: %t", early, late, order, readsFirst)
+					var locks [3]fencedstore.Tenure
+					locks[0] = newLock(t, name+"/0", earlyStore)
+					tx := s.begin(under(t.Context(), locks[0]), sql.LevelDefault)
+					locks[1] = newLock(t, name+"/1", earlyStore)
+					if readsFirst {
+						check(t, exec(t.Context(), tx, readBalance))
+					}
+					check(t, pay(t.Context(), s.db, 1))
+					locks[2] = newLock(t, name+"/2", lateStore)
+					err := payByReading(under(t.Context(), locks[order[0]], locks[order[1]], locks[order[2]]), tx)
+					wantClass(t, name, errors.Join(err, tx.Commit()), want)
+				}
+			}
+		}
+	}
+}
+
+func TestLateLockOfAnotherDatabaseBlocksNoClaimBesideAClaimHandle(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	here := newLock(t, "here", s.with(mysql.Options{}).store)
+	tx := s.begin(under(t.Context(), here), sql.LevelDefault)
+	elsewhere := newLock(t, "elsewhere", newService(t).store)
+	check(t, payByReading(under(t.Context(), elsewhere, here), tx))
+	check(t, s.store.Claim(t.Context(), fence("elsewhere", 1))) // a lock on the mark's gap would block this
+	check(t, tx.Commit())
+}
+
+// It is not parallel, because other tests claim by hand.
+func TestLateLockWithoutAMySQLStoreCostsNoSecondRead(t *testing.T) {
+	for name, stores := range map[string][]fencedstore.Claimer{
+		"no store":     nil,
+		"other stores": {memstore.New(), must(filestore.Open(t.TempDir(), nil))(t)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newService(t)
+			limited := s.withOneConnection(mysql.Options{})
+			outer := under(t.Context(), newLock(t, "outer", limited.store))
+			tx := limited.begin(outer, sql.LevelDefault)
+			newLock(t, "unrelated", s.store)
+			check(t, payByReading(under(outer, newLock(t, "inner", stores...)), tx))
+			check(t, s.store.Claim(t.Context(), fence("new", 1))) // without a second connection, a second read would lock this gap
+			check(t, tx.Commit())
+		})
+	}
+}
+
+// It is not parallel, because the claims of other tests would hide a fault.
+func TestOldSnapshotIsRefusedAfterAClaimByHand(t *testing.T) {
+	s := newService(t)
+	first := newLock(t, "first", s.store)
+	for name, ctxOf := range map[string]func(fencedstore.Tenure) context.Context{
+		"a lock without stores": func(k fencedstore.Tenure) context.Context { return under(t.Context(), k) },
+		"no lease":              func(k fencedstore.Tenure) context.Context { return fencedstore.NewContext(t.Context(), k.Fence) },
+		"another kind of lock": func(k fencedstore.Tenure) context.Context {
+			return fencedstore.NewLeaseContext(t.Context(), k.Fence, func() time.Duration { return time.Hour })
+		},
+	} {
+		for _, claimHasFence := range []bool{true, false} {
+			tx := s.begin(under(t.Context(), first), sql.LevelDefault)
+			check(t, exec(t.Context(), tx, readBalance))
+			late := newLock(t, fmt.Sprint(name, claimHasFence))
+			if claimHasFence {
+				check(t, s.store.Claim(ctxOf(late), late.Fence))
+			} else {
+				check(t, s.store.Claim(t.Context(), late.Fence))
+			}
+			err := payByReading(under(ctxOf(late), first), tx)
+			wantClass(t, name, errors.Join(err, tx.Commit()), fencedstore.ErrInvalidArgument)
+		}
+	}
+}
