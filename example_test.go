@@ -15,7 +15,7 @@ func saveAsStaleHolder(ctx context.Context, store fencedstore.Claimer, save func
 	older := fencedstore.Fence{Resource: "ledger", ID: time.Now().UnixMicro(), Holder: fencedstore.NewHolder()}
 	newer := fencedstore.Fence{Resource: older.Resource, ID: older.ID + 1, Holder: fencedstore.NewHolder()}
 	if err := errors.Join(store.Claim(ctx, older), store.Claim(ctx, newer)); err != nil {
-		return err
+		return errors.New("cannot claim: " + err.Error()) // not wrapped: only save may return ErrStale
 	}
 	return save(fencedstore.NewContext(ctx, older)) // the context that Do would give it
 }

@@ -423,6 +423,16 @@ func TestRecipeForAStaleHolderIsRefused(t *testing.T) {
 	if err := db.QueryRowContext(t.Context(), "SELECT count(*) FROM invoices").Scan(&n); err != nil || n != 0 {
 		t.Errorf("got %d invoices, %v, want none", n, err)
 	}
+
+	if _, err := store.Raise(t.Context(), 0); err != nil {
+		t.Fatal(err)
+	}
+	err = saveAsStaleHolder(t.Context(), store, func(ctx context.Context) error {
+		return billAccounts(fencedstore.WithoutFences(ctx))
+	})
+	if errors.Is(err, fencedstore.ErrStale) {
+		t.Errorf("after Raise, the recipe passes for a job that drops its fence: %v", err)
+	}
 }
 
 func TestBillAllStopsAsTheGuideSays(t *testing.T) {
