@@ -230,3 +230,30 @@ func TestParityOfRareScansNeedsATransaction(t *testing.T) {
 		parity.ScanAll(held, t, h.wrapped, destinations, query).Want(t, "outside", want)
 	})
 }
+
+func TestParityOfScansIntoNil(t *testing.T) {
+	forScanSetups(t, func(held context.Context, t *testing.T, h scanHandles) { //nolint:thelper // it is the test
+		if h.bare.QueryRowContext(t.Context(), "SELECT '{a}'::text[]").Scan(new([]string)) != nil {
+			return // database/sql scans, and panics on a nil Scanner
+		}
+		destinations := []any{nil}
+		for _, dest := range scanDestinations {
+			destinations = append(destinations, reflect.Zero(reflect.TypeOf(dest)).Interface())
+		}
+		tx, err := h.wrapped.BeginTx(held, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = tx.Rollback() }()
+		for _, query := range []string{"SELECT " + scannedUUID, "SELECT NULL"} {
+			for _, dest := range destinations {
+				want := h.bare.QueryRowContext(t.Context(), query).Scan(dest)
+				buffered := h.wrapped.QueryRowContext(held, query).Scan(dest)
+				streamed := tx.QueryRowContext(held, query).Scan(dest)
+				if fmt.Sprint(buffered) != fmt.Sprint(want) || fmt.Sprint(streamed) != fmt.Sprint(want) {
+					t.Errorf("%s into a nil %T: got %v, and in a transaction %v, want %v", query, dest, buffered, streamed, want)
+				}
+			}
+		}
+	})
+}

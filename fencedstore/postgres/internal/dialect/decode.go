@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"errors"
 	"fmt"
 	"reflect"
 	"strconv"
@@ -19,6 +20,9 @@ import (
 // Decode implements [sqlwrap.Decoder] for pgx's driver. It gives the connection's own type map the
 // bytes that the server sent, and never encodes a value again.
 func (s *session) Decode(ctx context.Context, typeName string, value driver.Value, dest any) error {
+	if v := reflect.ValueOf(dest); v.Kind() == reflect.Pointer && v.IsNil() {
+		return errors.New("destination pointer is nil") // as pgx says; database/sql would call a nil Scanner
+	}
 	if !isScannedByPgx(dest) {
 		return driver.ErrSkip
 	}
@@ -55,11 +59,10 @@ const maxPointers = 8
 
 // isScannedByPgx reports whether pgx's driver fills dest itself, and not through database/sql.
 func isScannedByPgx(dest any) bool {
-	v := reflect.ValueOf(dest)
-	if dest == nil || (v.Kind() == reflect.Pointer && v.IsNil()) {
+	if dest == nil {
 		return false
 	}
-	t := v.Type()
+	t := reflect.TypeOf(dest)
 	for range maxPointers {
 		switch reflect.Zero(t).Interface().(type) {
 		case sql.Scanner:
