@@ -5,6 +5,7 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"reflect"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -92,6 +93,32 @@ func TestGraceIsThatOfTheStoresClock(t *testing.T) {
 			passed.Store(int64(2 * time.Hour))
 			collected(t, s, f, s3compat.Collected{Objects: 1, Bytes: 20_000})
 		})
+	}
+}
+
+func TestStoresClockIsUsedWithoutTheSDKsSkewCorrection(t *testing.T) {
+	t.Parallel()
+	srv := s3test.NewFake(t)
+	p := s3test.NewProxy(t, srv.URL)
+	const ahead = 10 * time.Minute
+	p.Alter(func(_ *s3test.Request, resp *s3test.Response) {
+		resp.Header.Set("Date", time.Now().Add(ahead).UTC().Format(http.TimeFormat))
+	})
+	client := s3.New(srv.Via(p.URL).Client().Options(), func(o *s3.Options) {
+		if option := reflect.ValueOf(o).Elem().FieldByName("DisableClockSkewCorrection"); option.IsValid() { // older SDKs lack it
+			option.SetBool(true)
+		}
+	})
+	s, err := s3compat.Open(t.Context(), client, srv.Bucket, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f := s3test.By(s3test.Alice, 5)
+	s3test.Claim(t, s, f)
+	s3test.Put(t, s, f, "k", []byte("v"))
+	info, err := s.Head(t.Context(), f.Resource, "k")
+	if want := time.Now().Add(ahead); err != nil || info.Modified.Sub(want).Abs() > ahead/2 {
+		t.Errorf("got the time %v, %v, want about %v", info.Modified, err, want)
 	}
 }
 

@@ -44,7 +44,8 @@ func (c *Clock) observe(sent time.Time, answer smithy.Metadata) {
 	if took := time.Now().Round(0).Sub(sent.Round(0)); took.Abs() >= closeEnough { // or the clock was set meanwhile
 		return
 	}
-	ahead, ok := middleware.GetAttemptSkew(answer)
+	told, ok := middleware.GetServerTime(answer) // a client can turn the SDK's own measure of the skew off
+	ahead := time.Until(told)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.drift = c.drifted()
