@@ -125,12 +125,13 @@ func (m *member) claim(ctx context.Context, a *acquisition) error {
 // claimAll has all stores claim in parallel. mark is the greatest high-water mark of
 // those that refused, 0 if a store failed for any other reason.
 func (m *member) claimAll(ctx context.Context, a *acquisition) (mark int64, err error) {
-	defer a.watchClaim().stop()
 	k := m.lock
 	ctx, cancel := k.bind(ctx)
 	defer cancel()
 	ctx, stop := context.WithTimeoutCause(ctx, k.locker.opts.ClaimTimeout, lockerr.ErrLateClaim)
 	defer stop()
+	stopWatching := a.watchClaim(ctx)
+	defer stopWatching()
 	errs := make([]error, len(k.stores))
 	var wg sync.WaitGroup
 	for i, s := range k.stores[1:] {
@@ -170,7 +171,7 @@ func claimOne(ctx context.Context, k *Lock, i int, s fencedstore.Claimer) error 
 	for try := 1; ; try++ {
 		err := s.Claim(ctx, f)
 		if err == nil && ctx.Err() != nil && errors.Is(k.Err(), errStuckClaim) {
-			return errStuckClaim
+			return k.Err()
 		}
 		if err == nil {
 			k.events().claimed(i, k.locker.now().Mono-began)

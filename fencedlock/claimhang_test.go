@@ -40,10 +40,9 @@ func (*deafStore) ClaimAndBegin(context.Context) onetx.Run[int] {
 	return nil
 }
 
-func TestClaimThatHangsFreesTheLocks(t *testing.T) {
-	t.Parallel()
-	names := []string{"a", "r"}
-	for name, call := range map[string]func(context.Context, *Locker, *deafStore) error{
+// hangingCalls claim at a deafStore. The sets lock names.
+func hangingCalls(names []string) map[string]func(context.Context, *Locker, *deafStore) error {
+	return map[string]func(context.Context, *Locker, *deafStore) error{
 		"Do": func(ctx context.Context, l *Locker, _ *deafStore) error {
 			return l.Do(ctx, "r", &AcquireOptions{KeepFor: time.Hour}, noWork)
 		},
@@ -54,7 +53,13 @@ func TestClaimThatHangsFreesTheLocks(t *testing.T) {
 		"DoTx": func(ctx context.Context, l *Locker, store *deafStore) error {
 			return DoTx(ctx, l, store, names, nil, func(context.Context, int) error { return nil })
 		},
-	} {
+	}
+}
+
+func TestClaimThatHangsFreesTheLocks(t *testing.T) {
+	t.Parallel()
+	names := []string{"a", "r"}
+	for name, call := range hangingCalls(names) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
@@ -83,4 +88,79 @@ func TestClaimThatHangsFreesTheLocks(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestClaimThatOutlastsItsContextFreesTheLocks(t *testing.T) {
+	t.Parallel()
+	names := []string{"a", "r"}
+	for name, call := range hangingCalls(names) {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
+				store := newDeafStore()
+				l := d.locker(t, Options{ClaimTimeout: time.Hour, Stores: []fencedstore.Claimer{store}})
+				for want, cancelAfter := range map[error]time.Duration{context.Canceled: time.Second / 2, context.DeadlineExceeded: time.Minute} {
+					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+					time.AfterFunc(cancelAfter, cancel)
+					stuck := make(chan error)
+					go func() { stuck <- call(ctx, l, store) }()
+					pass(2100 * time.Millisecond)
+					if err := d.locker(t, Options{}).TryDoMany(t.Context(), names, nil, noWorkOnSet); err != nil {
+						t.Errorf("another process: %v", err)
+					}
+					if err := <-stuck; !errors.Is(err, want) || errors.Is(err, lockerr.ErrLateClaim) {
+						t.Errorf("the stuck call returned %v, want %v", err, want)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestFailedClaimOfASetFreesTheLockWhoseClaimHangs(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
+		down := errors.New("down")
+		store := &claims{claim: func(ctx context.Context, f fencedstore.Fence) error {
+			pass(time.Second)
+			if f.Resource == "a" {
+				return down
+			}
+			return newDeafStore().Claim(ctx, f)
+		}}
+		time.AfterFunc(3*time.Second, func() {
+			if n := d.live(); n != 0 {
+				t.Errorf("%d locks are left", n)
+			}
+		})
+		err := d.locker(t, Options{Stores: []fencedstore.Claimer{store}}).DoMany(t.Context(), []string{"a", "r"}, nil, noWorkOnSet)
+		if !errors.Is(err, down) {
+			t.Errorf("got %v, want the store's error", err)
+		}
+	})
+}
+
+func TestCancelledDeliveryKeepsItsTicketThroughASlowClaim(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
+		l := d.locker(t, Options{})
+		var sent Ticket
+		err := l.Do(t.Context(), "r", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+			return HandOver(ctx, DefaultTTL, func(_ context.Context, ticket Ticket) error {
+				sent = ticket
+				return nil
+			})
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		slow := &claims{claim: func(ctx context.Context, _ fencedstore.Fence) error {
+			pass(5 * time.Second)
+			return ctx.Err()
+		}}
+		err = l.DoTicket(expiringIn(t, time.Second), sent, &AcquireOptions{Stores: []fencedstore.Claimer{slow}}, noWorkOnSet)
+		if !errors.Is(err, context.DeadlineExceeded) || d.live() != 1 {
+			t.Errorf("got %v with %d locks, want the ticket's lock", err, d.live())
+		}
+	})
 }

@@ -194,7 +194,8 @@ func (c *txClaim) claimAndBegin(ctx context.Context, a *acquisition) (claimed bo
 	began := a.locker.now().Mono
 	ctx, c.cancel = set.bind(ctx, c.tenures(set))
 	timeout := time.AfterFunc(a.locker.opts.ClaimTimeout, c.cancel) // no deadline: ctx goes on with the transaction
-	defer a.watchClaim().stop()
+	stopWatching := a.watchClaim(ctx)
+	defer stopWatching()
 	claimed = c.begin(ctx)
 	if !timeout.Stop() {
 		return false, first.join(fmt.Errorf("store 0 (%T): %w: %w", c.store, lockerr.ErrLateClaim, context.DeadlineExceeded))

@@ -82,8 +82,9 @@ type Options struct {
 	// or MySQL store that cannot evict, that is the holder's IdleTimeout. The default is
 	// DefaultClaimTimeout.
 	//
-	// If a store ignores its context, the lock is released a second later, even that of a ticket.
-	// Acquire still waits for that store, and then fails.
+	// If a store ignores its context, the lock is released a second after ClaimTimeout or the end of
+	// the caller's context. Acquire still waits for that store, and then fails. [Locker.DoTicket]
+	// gives up the lock of a ticket only after ClaimTimeout.
 	ClaimTimeout time.Duration
 	// Unfair makes waiters poll at random times instead of queueing. Any waiter may then overtake
 	// any other, but a waiter that has gone delays nobody. The default is a queue, first come,

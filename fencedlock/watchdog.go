@@ -2,49 +2,55 @@ package fencedlock
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
+	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/internal/lockerr"
 )
 
-// claimGrace is how long a store may take to return after Options.ClaimTimeout.
+// claimGrace is how long a store may take to return after the context of its claim has ended.
 const claimGrace = time.Second
 
-var errStuckClaim = fmt.Errorf("%w, so the lock was released: %w", lockerr.ErrLateClaim, context.DeadlineExceeded)
+var errStuckClaim = errors.New("the lock was released")
 
-// watchdog frees the locks of a call that hangs in a claim, as on a silent connection of lib/pq.
-// The Locker would otherwise renew them for ever.
-type watchdog struct {
-	acquisition *acquisition
-	timer       *time.Timer
-}
-
-// watchClaim starts a watchdog. Stop it when the stores have returned.
-func (a *acquisition) watchClaim() watchdog {
-	timeout := a.locker.opts.ClaimTimeout
-	limit := max(timeout, timeout+claimGrace) // the sum may overflow
-	return watchdog{a, time.AfterFunc(limit, a.freeStuckLocks)}
-}
-
-func (w watchdog) stop() {
-	if !w.timer.Stop() {
-		w.acquisition.freeStuckLocks() // waits for the timer's call
+// watchClaim frees the locks of a call whose claim outlasts ctx, as on a silent connection of lib/pq.
+// The Locker would otherwise renew them for ever. Call stop when the stores have returned.
+func (a *acquisition) watchClaim(ctx context.Context) (stop func()) {
+	cancel := func() {}
+	if a.delivery != nil && !a.delivery.end.IsZero() {
+		// A cancelled delivery owes the locks to its ticket, so only ClaimTimeout frees them.
+		ctx, cancel = context.WithTimeoutCause(context.Background(), a.locker.opts.ClaimTimeout, lockerr.ErrLateClaim)
+	}
+	returned := make(chan struct{}) // unbuffered, so that stop waits for freeStuckLocks
+	stopWatching := context.AfterFunc(ctx, func() {
+		if retry.Sleep(claimGrace, returned, nil) {
+			a.freeStuckLocks(contextError(ctx))
+			<-returned
+		}
+	})
+	return func() {
+		if !stopWatching() {
+			returned <- struct{}{}
+		}
+		cancel()
 	}
 }
 
 // freeStuckLocks runs beside the claims, so it leaves the members' own state alone.
-func (a *acquisition) freeStuckLocks() {
+func (a *acquisition) freeStuckLocks(cause error) {
 	a.freeOnce.Do(func() {
+		err := fmt.Errorf("%w, so %w", cause, errStuckClaim)
 		for _, m := range a.members {
 			k := m.lock
-			_ = k.lease.Release(errStuckClaim)
+			_ = k.lease.Release(err)
 			a.locker.orphans.Release(cleanup.Orphan{Resource: k.fence.Resource, Request: k.lease.ReleaseRequest()})
 			a.locker.waiters.Forget(k.lease)
 		}
 		first := a.members[0].lock
-		first.events().log(slog.LevelWarn, "a store has not returned after ClaimTimeout, so the lock is released", first.lease.Grant().FenceID)
+		first.events().log(slog.LevelWarn, "a store has not returned after ClaimTimeout or the end of its context, so the lock is released", first.lease.Grant().FenceID)
 	})
 }
