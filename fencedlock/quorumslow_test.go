@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -141,4 +143,37 @@ func TestCallsSkipASlowNodeThatTheyDoNotNeed(t *testing.T) {
 			t.Errorf("the slow node got %d requests", n)
 		}
 	})
+}
+
+func TestRenewalWithAMajorityWaitsForNoOtherRenewal(t *testing.T) {
+	t.Parallel()
+	for _, gap := range []time.Duration{0, 10 * time.Millisecond, 30 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			nodes := fakeQuorum(3)
+			l := quorumLocker(t, nodes, newSkewed(), &Options{TTL: 4 * time.Second, RenewEvery: 3400 * time.Millisecond})
+			var needy, bystanders []*Lock
+			for i := range 50 {
+				needy = append(needy, mustAcquire(t, l, fmt.Sprint("needy/", i)))
+				bystanders = append(bystanders, mustAcquire(t, l, fmt.Sprint("bystander/", i)))
+				pass(gap)
+			}
+			pass(time.Second) // past the early first renewals
+			for _, k := range needy {
+				nodes[0].Steal(k.fence.Resource)
+			}
+			nodes[1].Fault(func(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) })
+			var renewals atomic.Int64
+			nodes[2].Fault(func(_ context.Context, c *backendtest.Call) error {
+				if c.Op == backendtest.Renew && strings.Contains(c.Keys.Lock, "bystander/") {
+					renewals.Add(1)
+				}
+				return nil
+			})
+			pass(3200 * time.Millisecond) // each was due once, and would have expired
+			lost := slices.DeleteFunc(bystanders, func(k *Lock) bool { return k.Err() == nil })
+			if len(lost) > 0 || renewals.Load() != 50 {
+				t.Errorf("acquired every %v: %d of 50 bystanders are lost, after %d renewals", gap, len(lost), renewals.Load())
+			}
+		})
+	}
 }

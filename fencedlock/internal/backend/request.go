@@ -80,6 +80,9 @@ type AcquireRequest struct {
 type RenewRequest struct {
 	LockRef
 	TTL time.Duration
+	// OnRenewed may be nil. A backend whose batch can wait for another request calls it as soon as
+	// the result of this request is Renewed, on the goroutine that has called Renew.
+	OnRenewed func()
 }
 
 // ReleaseRequest ends the owner's lock, whatever its fence.

@@ -29,6 +29,7 @@ type attempt struct {
 	req     backend.RenewRequest
 
 	result    backend.Result[backend.Status]
+	applied   bool
 	remaining time.Duration // of the lease after the reply; 0 if it had ended
 }
 

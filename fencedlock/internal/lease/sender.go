@@ -111,20 +111,32 @@ func (s *Scheduler) takeBatch(q *serverQueue) []*attempt {
 
 // renew sends a batch and applies its results.
 func (s *Scheduler) renew(ctx context.Context, batch []*attempt) {
+	sent := s.now()
 	reqs := make([]backend.RenewRequest, len(batch))
 	for i, a := range batch {
 		reqs[i] = a.req
+		reqs[i].OnRenewed = func() {
+			a.result.Reply = backend.Renewed
+			s.applyResults(sent, a)
+		}
 	}
-	sent := s.now()
 	for i, result := range s.backend.Renew(ctx, reqs) {
 		batch[i].result = result
 	}
 	s.detectForced(ctx, batch)
+	s.applyResults(sent, batch...)
+}
+
+// applyResults applies each result once.
+func (s *Scheduler) applyResults(sent clock.Instant, attempts ...*attempt) {
 	s.mu.Lock()
 	defer s.unlock()
 	now := s.now()
-	for _, a := range batch {
-		a.lease.applyResult(a, sent, now)
+	for _, a := range attempts {
+		if !a.applied {
+			a.applied = true
+			a.lease.applyResult(a, sent, now)
+		}
 	}
 }
 

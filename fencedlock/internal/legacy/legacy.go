@@ -9,6 +9,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"slices"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
@@ -71,9 +72,11 @@ func (b *Backend) Take(ctx context.Context, locks []backend.LockRef, ttl time.Du
 func (b *Backend) Renew(ctx context.Context, reqs []backend.RenewRequest) []backend.Result[backend.Status] {
 	var indexes []int
 	var keys []backend.RenewRequest
+	reqs = slices.Clone(reqs)
 	for i, req := range reqs {
 		if req.Legacy.FenceID != 0 {
 			indexes = append(indexes, i)
+			reqs[i].OnRenewed = nil // the key may not be renewed
 			keys = append(keys, backend.RenewRequest{LockRef: b.keyOf(req.LockRef), TTL: req.TTL})
 		}
 	}

@@ -17,8 +17,8 @@ var renewOp = renewOperation{
 	},
 }
 
-// insistentRenewOp also asks slow nodes. A batch waits for its slowest renewal, so a frozen node
-// stays out: it would use up the leases that do not need it.
+// insistentRenewOp also asks slow nodes. A frozen node stays out: batches that wait for it would
+// occupy the senders of the leases that do not need it.
 var insistentRenewOp = renewOperation{
 	send: renewOp.send,
 	insistent: func(n *node, reqs []backend.RenewRequest) bool {
@@ -35,13 +35,19 @@ var insistentRenewOp = renewOperation{
 // counts from the next renewal.
 func (q *Quorum) Renew(ctx context.Context, reqs []backend.RenewRequest) []backend.Result[backend.Status] {
 	results := q.renew(ctx, &renewOp, reqs)
-	if !slices.ContainsFunc(results, lacksSkippedNode) {
+	var indexes []int
+	var again []backend.RenewRequest
+	for i, result := range results {
+		if lacksSkippedNode(result) {
+			indexes = append(indexes, i)
+			again = append(again, reqs[i])
+		}
+	}
+	if len(again) == 0 {
 		return results
 	}
-	for i, again := range q.renew(ctx, &insistentRenewOp, reqs) {
-		if lacksSkippedNode(results[i]) {
-			results[i] = again
-		}
+	for i, result := range q.renew(ctx, &insistentRenewOp, again) {
+		results[indexes[i]] = result
 	}
 	return results
 }
@@ -56,7 +62,7 @@ func (q *Quorum) renew(ctx context.Context, op *renewOperation, reqs []backend.R
 	timeout := q.Timeouts().Request()
 	polls := make([]poll[backend.Status], len(reqs))
 	for i, req := range reqs {
-		polls[i] = &renewPoll{tally{quorum: q}}
+		polls[i] = &renewPoll{tally: tally{quorum: q}, onRenewed: req.OnRenewed}
 		timeout = min(timeout, q.nodeTimeout(req.TTL))
 	}
 	rs := op.broadcast(ctx, q, timeout, reqs...)
@@ -80,12 +86,18 @@ func (q *Quorum) renew(ctx context.Context, op *renewOperation, reqs []backend.R
 	return results
 }
 
-type renewPoll struct{ tally }
+type renewPoll struct {
+	tally
+	onRenewed func() // may be nil
+}
 
 func (p *renewPoll) decide(pending int) (result backend.Result[backend.Status], ok bool) {
 	switch {
 	case p.yes >= p.quorum.toKeep:
 		result.Reply = backend.Renewed
+		if p.onRenewed != nil {
+			p.onRenewed()
+		}
 	case p.gone():
 		result.Reply = p.lossStatus()
 	case pending > 0:
