@@ -11,7 +11,6 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/footprint"
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedlock/internal/slots"
-	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -130,7 +129,7 @@ func (a *acquisition) takeAny(ctx context.Context) error {
 	l := a.locker
 	k := a.members[0].lock
 	a.beginStep()
-	r := slots.Request{Names: a.slots, Label: k.label, Terms: k.lease.Terms()}
+	r := slots.Request{Names: a.slots, Label: k.label, Terms: k.lease.Terms(), MaxWait: a.maxWait}
 	if a.mode != noWait && !l.opts.Unfair {
 		if w := l.slots.JoinExisting(r); w != nil {
 			return a.takeFromQueue(ctx, w)
@@ -235,7 +234,7 @@ func (a *acquisition) awaitSlot(ctx context.Context, w *slots.Waiter[*member]) (
 		defer done()
 	}
 	began := a.locker.now().Mono
-	served, overdue := w.Await(ctx, waitqueue.LimitIn(a.maxWait), m.events().slotReplied)
+	served, overdue := w.Await(ctx, m.events().slotReplied)
 	a.waits.add(m, a.locker.now().Mono-began)
 	if served {
 		return nil // the result is adopted above
@@ -284,7 +283,7 @@ func (l *Locker) serveSlot(ctx context.Context, slot slots.Slot[*member], r slot
 		RequestFailed: func(_ context.Context, _ string, err error) { slot.Report(err) },
 	}}
 	for failures := 0; ctx.Err() == nil && !l.tasks.Stopped(); {
-		a := &acquisition{locker: l, mode: waitForSlot}
+		a := &acquisition{locker: l, mode: waitForSlot, maxWait: slot.MaxWait()}
 		a.add(l.newMember(queue, slot.Name, terms{Terms: r.Terms, label: r.Label}, a.mode))
 		_, err := a.takeAll(ctx)
 		m := a.members[0]
@@ -296,7 +295,7 @@ func (l *Locker) serveSlot(ctx context.Context, slot slots.Slot[*member], r slot
 			m.footprint.Apply(footprint.OnDoubt) // a release may grant the lock to the entry
 		}
 		l.abandon(&a.releases, a.members)
-		if err != nil {
+		if err != nil && !m.isHeld(err) {
 			isOutage := errors.Is(err, ErrUnavailable) && !errors.Is(err, ErrClosed)
 			slot.Fail(err, isOutage)
 			failures++

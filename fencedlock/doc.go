@@ -82,6 +82,10 @@
 // one after another, each with its own fence. The Locker then returns the lock to Redis, so that
 // the next process in the queue gets its turn.
 //
+// With MaxWait, a place serves only the calls that were waiting when the Locker took it. A later
+// call gets a new place, unless the turns before it take only a few round trips. So a busy process
+// does not starve a quiet one.
+//
 // # Outages
 //
 // While Redis is unavailable, a Locker behaves as follows:

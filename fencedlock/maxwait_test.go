@@ -243,3 +243,71 @@ func TestMaxWaitKeepsAnOverloadedNameAtItsCapacity(t *testing.T) {
 		}
 	})
 }
+
+// The release of a kept lock sends no wake-up, and neither does its end.
+func TestMaxWaitEndsWithALookAtTheLock(t *testing.T) {
+	t.Parallel()
+	onEachWait(t, func(t *testing.T, d deployment, opts Options, call waitingCall) { //nolint:thelper // it is the test
+		holder := d.onLocalNetwork().locker(t, Options{})
+		l := d.locker(t, opts)
+		for _, keep := range []time.Duration{time.Second, 1990 * time.Millisecond} {
+			set, err := holder.AcquireMany(t.Context(), []string{"r", "s"}, &AcquireOptions{KeepFor: keep})
+			if err != nil {
+				t.Fatal(err)
+			}
+			time.AfterFunc(900*time.Millisecond, func() { _ = set.Release(t.Context()) })
+			if err := call(t.Context(), l, &AcquireOptions{MaxWait: 2 * time.Second}); err != nil {
+				t.Errorf("kept for %v: %v", keep, err)
+			}
+			pass(time.Second)
+		}
+	})
+}
+
+func TestMaxWaitLooksAtTheSlotsBehindACallWithoutALimit(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
+		names := []string{"r", "s"}
+		set, err := d.locker(t, Options{}).AcquireMany(t.Context(), names, &AcquireOptions{KeepFor: time.Second})
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.AfterFunc(900*time.Millisecond, func() { _ = set.Release(t.Context()) })
+		d.each(func(m *backendtest.Memory) {
+			m.Delay(func(*backendtest.Call) time.Duration { return 10 * time.Millisecond })
+		})
+		l := d.locker(t, Options{})
+		var wg sync.WaitGroup
+		for _, limit := range []time.Duration{0, 1500 * time.Millisecond} {
+			wg.Go(func() {
+				if err := l.DoAny(t.Context(), names, &AcquireOptions{MaxWait: limit}, workFor(time.Second)); err != nil {
+					t.Errorf("MaxWait %v: %v", limit, err)
+				}
+			})
+			pass(100 * time.Millisecond)
+		}
+		wg.Wait()
+	})
+}
+
+func TestShortMaxWaitOnManySlotsStaysQuickAndCheap(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := deployment(fakeQuorum(1))
+		names := numbered(100)
+		if _, err := d.locker(t, Options{}).AcquireMany(t.Context(), names, nil); err != nil {
+			t.Fatal(err)
+		}
+		const limit = 10 * time.Millisecond
+		l := d.locker(t, Options{MaxWait: limit})
+		var wg sync.WaitGroup
+		for range 400 {
+			wg.Go(func() { checkOverdue(t, limit, func() error { return l.DoAny(t.Context(), names, nil, noWork) }) })
+			pass(limit / 2)
+		}
+		wg.Wait()
+		if n := d[0].Count(backendtest.Acquire) / len(names); n > 25 {
+			t.Errorf("%d requests for each slot in two seconds", n)
+		}
+	})
+}

@@ -52,9 +52,9 @@ func (m *member) poll(ctx context.Context, limit waitqueue.Limit) error {
 func (m *member) queue(ctx context.Context, limit waitqueue.Limit) error {
 	canInherit := m.unanswered == 0 && m.locker.legacy == nil
 	brief := m.mode == waitForSlot // long turns on every slot would starve other processes
-	w := m.locker.waiters.Join(m.lock.lease, canInherit, brief)
+	w := m.locker.waiters.Join(m.lock.lease, limit, canInherit, brief)
 	defer w.Leave()
-	outcome, outage := w.AwaitTurn(ctx, limit, m.setHeld)
+	outcome, outage := w.AwaitTurn(ctx, m.setHeld)
 	switch {
 	case outcome == waitqueue.Head:
 		m.takePlace(w)
@@ -105,7 +105,7 @@ func (m *member) waitInRedis(ctx context.Context, w *waitqueue.Waiter, limit wai
 				return m.lastHeld
 			}
 			var ok bool
-			if announced, ok = w.AwaitWakeUp(ctx, reply, limit); !ok {
+			if announced, ok = w.AwaitWakeUp(ctx, reply); !ok {
 				return interruption(ctx)
 			}
 		case m.req.Label != m.lock.label:
@@ -124,7 +124,7 @@ func (m *member) waitInRedis(ctx context.Context, w *waitqueue.Waiter, limit wai
 }
 
 // passPlace leaves the queue entry, and a lock that may have been granted to it, to the next
-// local waiter if there is one.
+// local waiter if it may have them.
 func (m *member) passPlace(w *waitqueue.Waiter) {
 	orphans := m.locker.orphans
 	o := m.orphan()

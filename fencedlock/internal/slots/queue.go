@@ -14,11 +14,19 @@ import (
 // maxPendingReplies is how many replies a waiter can be behind before further ones are dropped.
 const maxPendingReplies = 16
 
-// Request is what a call waits for. Calls with equal requests can use each other's locks.
+// refreshPoll is how often a waiter at its limit looks for the replies to its last requests.
+const refreshPoll = 2 * time.Millisecond
+
+// requeueInterval limits how often a queue gives up a place and takes a new one, over all its slots.
+const requeueInterval = 10 * time.Millisecond
+
+// Request is what a call waits for. Calls whose requests differ at most in MaxWait can use each
+// other's locks.
 type Request struct {
-	Names []string // sorted
-	Label string
-	Terms lease.Terms
+	Names   []string // sorted
+	Label   string
+	Terms   lease.Terms
+	MaxWait time.Duration // 0 for no limit
 }
 
 type queueKey struct {
@@ -50,7 +58,7 @@ func (s *Slots[L]) JoinExisting(r Request) *Waiter[L] {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if q := s.queues[key]; q != nil {
-		return q.add()
+		return q.add(r.MaxWait)
 	}
 	return nil
 }
@@ -62,12 +70,12 @@ func (s *Slots[L]) Join(r Request, states States, serve func(context.Context, Sl
 	s.mu.Lock()
 	if q := s.queues[key]; q != nil {
 		defer s.mu.Unlock()
-		return q.add()
+		return q.add(r.MaxWait)
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	q := &queue[L]{Slots: s, Request: r, id: key, stop: stop, done: make(chan struct{}), states: states, serving: len(r.Names)}
 	s.queues[key] = q
-	w := q.add()
+	w := q.add(r.MaxWait)
 	s.mu.Unlock()
 	for i, name := range r.Names {
 		s.cfg.Tasks.Go(func() {
@@ -79,8 +87,8 @@ func (s *Slots[L]) Join(r Request, states States, serve func(context.Context, Sl
 }
 
 // add expects the mutex to be held.
-func (q *queue[L]) add() *Waiter[L] {
-	w := &Waiter[L]{queue: q, result: make(chan Result[L], 1), replies: make(chan reply, maxPendingReplies)}
+func (q *queue[L]) add(maxWait time.Duration) *Waiter[L] {
+	w := &Waiter[L]{queue: q, maxWait: maxWait, result: make(chan Result[L], 1), replies: make(chan reply, maxPendingReplies)}
 	q.waiters = append(q.waiters, w)
 	return w
 }
@@ -139,11 +147,36 @@ func (q *queue[L]) currentStates() States {
 	return states
 }
 
+// refresh is [waitqueue.Queues.Refresh] for all slots.
+func (q *queue[L]) refresh(limit waitqueue.Limit) (pending bool) {
+	for _, name := range q.Names {
+		if q.cfg.Waiters.Refresh(q.keys(name).Lock, limit) {
+			pending = true
+		}
+	}
+	return pending
+}
+
 // Slot is a queue as the goroutine for one slot sees it.
 type Slot[L any] struct {
 	Name  string
 	queue *queue[L]
 	index int
+}
+
+// MaxWait returns how long the slot may keep a place in the backend's queue, or 0 if a waiter has no
+// limit. If a place outlasted the waiters' limits, busy processes would always be ahead of quiet ones.
+func (s Slot[L]) MaxWait() time.Duration {
+	longest := time.Duration(len(s.queue.Names)) * requeueInterval
+	s.queue.mu.Lock()
+	defer s.queue.mu.Unlock()
+	for _, w := range s.queue.waiters {
+		if w.maxWait == 0 {
+			return 0
+		}
+		longest = max(longest, w.maxWait)
+	}
+	return longest
 }
 
 // SetHeld records who has the slot.
@@ -206,6 +239,7 @@ type Waiter[L any] struct {
 	queue   *queue[L]
 	result  chan Result[L] // sent to when another goroutine removes it from the queue
 	replies chan reply
+	maxWait time.Duration
 }
 
 // Result is a granted lock, or the error that ends the wait.
@@ -232,8 +266,10 @@ func (w *Waiter[L]) States() States { return w.queue.currentStates() }
 
 // Await waits until Leave has a result, or returns false. If it gives up at the limit, it also returns
 // a holder. Meanwhile it passes each [Slot.Report] to report, which so runs on the caller's goroutine.
-func (w *Waiter[L]) Await(ctx context.Context, limit waitqueue.Limit, report func(slot string, outage error)) (served bool, overdue *Held) {
+func (w *Waiter[L]) Await(ctx context.Context, report func(slot string, outage error)) (served bool, overdue *Held) {
+	limit := waitqueue.LimitIn(w.maxWait)
 	alarm := limit.Alarm()
+	refreshing := true
 	for {
 		select {
 		case r := <-w.replies:
@@ -246,6 +282,11 @@ func (w *Waiter[L]) Await(ctx context.Context, limit waitqueue.Limit, report fun
 			}
 			return true, nil
 		case <-alarm:
+			if refreshing {
+				refreshing = w.queue.refresh(limit)
+				alarm = time.After(refreshPoll) // also after the last reply, whose lock is yet to be delivered
+				continue
+			}
 			reachable := slices.DeleteFunc(w.States(), func(s state) bool { return s.outage != nil })
 			if held := reachable.Soonest(); held != nil {
 				return false, held

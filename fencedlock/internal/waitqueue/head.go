@@ -6,6 +6,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
+	"github.com/fenced-go/fenced/fencedlock/internal/task"
 )
 
 const (
@@ -48,12 +49,35 @@ func (w *Waiter) ReportHeld(current backend.LockInfo) {
 		w.queue.notifyAll()
 	}
 	w.queue.current = &current
+	w.queue.heldAt = time.Now()
 	w.queue.answered()
+	select {
+	case <-w.queue.refresh: // this reply serves it
+	default:
+	}
+}
+
+// Refresh is for a caller outside the queue of key that has reached limit. An idle head may not know
+// that the lock is free, so Refresh makes it ask again. It returns true while the reply is worth
+// waiting for.
+func (qs *Queues) Refresh(key string, limit Limit) bool {
+	qs.mu.Lock()
+	defer qs.mu.Unlock()
+	q := qs.queues[key]
+	if q == nil || q.current == nil || q.holder != nil || q.outage != nil {
+		return false
+	}
+	isRecent := limit.end.Sub(q.heldAt) < idleAfter
+	if isRecent || time.Since(limit.end) >= idleAfter {
+		return false
+	}
+	task.Notify(q.refresh)
+	return true
 }
 
 // AwaitWakeUp sleeps until it is time to ask again, at the limit at the latest. It returns the grant
 // if a wake-up named one, and false if it was interrupted.
-func (w *Waiter) AwaitWakeUp(ctx context.Context, reply backend.AcquireReply, limit Limit) (backend.Grant, bool) {
+func (w *Waiter) AwaitWakeUp(ctx context.Context, reply backend.AcquireReply) (backend.Grant, bool) {
 	qs := w.queues
 	qs.sharded.resubscribe(ctx, w.inbox)
 
@@ -71,7 +95,7 @@ func (w *Waiter) AwaitWakeUp(ctx context.Context, reply backend.AcquireReply, li
 	if keepFor := w.lease.Terms().KeepFor; now-w.seenSince < keepFor && !reply.Current.Kept {
 		pause = min(pause, keepInterval(reply, keepFor))
 	}
-	pause = limit.Cap(pause)
+	pause = w.limit.Cap(pause)
 	t := time.NewTimer(pause)
 	defer t.Stop()
 	w.polls++
@@ -82,6 +106,8 @@ func (w *Waiter) AwaitWakeUp(ctx context.Context, reply backend.AcquireReply, li
 		case <-alerts:
 			t.Reset(min(now+pause-qs.now().Mono, backend.FirstLease+time.Millisecond))
 			alerts = nil
+		case <-w.queue.refresh:
+			return backend.Grant{}, true
 		case <-t.C:
 			return backend.Grant{}, true
 		case <-ctx.Done():

@@ -37,6 +37,10 @@ type localQueue struct {
 	turnEnd time.Duration     // see BeginTurn
 	// silentSince is when the first request after the last reply was sent, or nil. See ReportSilence.
 	silentSince *time.Duration
+	// places counts the places that heads have taken in the backend's queue. See isLatecomer.
+	places  uint64
+	heldAt  time.Time     // when current was reported
+	refresh chan struct{} // makes the head ask again; see Refresh
 }
 
 // answered forgets the failures before a reply.
@@ -75,17 +79,18 @@ func (qs *Queues) Active(key string) bool {
 
 // Join appends a waiter for the pending lease l. Call Leave when it is done. canInherit
 // allows PassOn to start l; with brief, only during the turn that BeginTurn has begun.
-func (qs *Queues) Join(l *lease.Lease, canInherit, brief bool) *Waiter {
+func (qs *Queues) Join(l *lease.Lease, limit Limit, canInherit, brief bool) *Waiter {
 	w := &Waiter{
-		queues: qs, lease: l, canInherit: canInherit, brief: brief,
+		queues: qs, lease: l, limit: limit, canInherit: canInherit, brief: brief,
 		changed: make(chan struct{}, 1), inherited: make(chan backend.LockInfo, 1),
 	}
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
 	if w.queue = qs.queues[l.Key()]; w.queue == nil {
-		w.queue = new(localQueue)
+		w.queue = &localQueue{refresh: make(chan struct{}, 1)}
 		qs.queues[l.Key()] = w.queue
 	}
+	w.placesAtJoin = w.queue.places
 	w.queue.waiters = append(w.queue.waiters, w)
 	return w
 }
@@ -99,7 +104,8 @@ func (qs *Queues) PassOn(from *lease.Lease) bool {
 		return false
 	}
 	w := q.waiters[0]
-	eligible := w.canInherit && (!w.brief || qs.now().Mono < q.turnEnd)
+	brief := w.brief || w.isLatecomer()
+	eligible := w.canInherit && (!brief || qs.now().Mono < q.turnEnd)
 	if !eligible || !w.lease.Inherit(from) {
 		return false
 	}

@@ -24,6 +24,9 @@ type Waiter struct {
 	changed   chan struct{}         // its position or the queue's knowledge changed
 	inherited chan backend.LockInfo // the predecessor, after PassOn
 	brief     bool                  // see Join
+	limit     Limit
+	// placesAtJoin is queue.places when it joined.
+	placesAtJoin uint64
 
 	// Guarded by the mutex of queues.
 	canInherit bool   // false once it talks to the backend
@@ -54,10 +57,10 @@ const (
 // AwaitTurn waits in the local queue. It calls onHeld with the lock that is in the way, when
 // it learns of one and when it gives up. outage is set if it gives up while the head gets no
 // reply.
-func (w *Waiter) AwaitTurn(ctx context.Context, limit Limit, onHeld func(backend.LockInfo)) (_ Outcome, outage error) {
+func (w *Waiter) AwaitTurn(ctx context.Context, onHeld func(backend.LockInfo)) (_ Outcome, outage error) {
 	var timeout <-chan time.Time
 	var reported, timedOut bool
-	alarm := limit.Alarm()
+	alarm := w.limit.Alarm()
 	for {
 		if !reported {
 			if current, _ := w.queues.obstacle(w.queue); current != nil {
@@ -106,6 +109,9 @@ func (w *Waiter) position(timedOut bool) (first, mayAsk bool, dismissal error) {
 	}
 	if mayAsk = timedOut || q.holder == nil || w.place != nil; mayAsk {
 		w.canInherit = false
+		if w.place == nil {
+			q.places++
+		}
 	}
 	return true, mayAsk, nil
 }

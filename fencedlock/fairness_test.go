@@ -1,0 +1,112 @@
+package fencedlock
+
+import (
+	"errors"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+)
+
+const (
+	trafficLength = 30 * time.Second
+	// trafficCapacity is how many calls a second the names can serve together.
+	trafficCapacity = 20
+)
+
+// traffic is the calls with MaxWait that some replicas send, at random instants.
+type traffic struct {
+	replicas  int
+	perSecond float64 // of all replicas together
+}
+
+// run returns how many calls were served, and their share. Several names are slots.
+func (c traffic) run(t *testing.T, d deployment, names ...string) (served, share float64) {
+	t.Helper()
+	random := rand.New(rand.NewPCG(1, uint64(c.perSecond)))
+	job := workFor(time.Duration(len(names)) * time.Second / trafficCapacity)
+	lockers := make([]*Locker, c.replicas)
+	for i := range lockers {
+		lockers[i] = d.locker(t, Options{MaxWait: maxWait})
+	}
+	var sent float64
+	var done atomic.Int64
+	var wg sync.WaitGroup
+	for began := time.Now(); time.Since(began) < trafficLength; sent++ {
+		l := lockers[random.IntN(len(lockers))]
+		wg.Go(func() {
+			err := l.DoAny(t.Context(), names, nil, job)
+			if err == nil {
+				done.Add(1)
+			} else if !errors.Is(err, ErrHeld) {
+				t.Error(err)
+			}
+		})
+		pass(time.Duration(random.ExpFloat64() / c.perSecond * float64(time.Second)))
+	}
+	wg.Wait()
+	served = float64(done.Load())
+	return served, served / sent
+}
+
+// onLocalNetwork gives each server a short round trip.
+func (d deployment) onLocalNetwork() deployment {
+	d.each(func(m *backendtest.Memory) {
+		m.Delay(func(*backendtest.Call) time.Duration { return 300 * time.Microsecond })
+	})
+	return d
+}
+
+func TestMaxWaitStarvesNoQuietReplica(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		nodes int
+		busy  traffic
+		names []string
+	}{
+		"four busy replicas":   {1, traffic{4, 40}, []string{"r"}},
+		"twenty busy replicas": {1, traffic{20, 200}, []string{"r"}},
+		"a quorum":             {3, traffic{4, 40}, []string{"r"}},
+		"slots":                {1, traffic{8, 80}, []string{"r", "s"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				d := deployment(fakeQuorum(c.nodes)).onLocalNetwork()
+				var busy, busyShare float64
+				var wg sync.WaitGroup
+				wg.Go(func() { busy, busyShare = c.busy.run(t, d, c.names...) })
+				quiet, quietShare := traffic{8, 4}.run(t, d, c.names...)
+				wg.Wait()
+				t.Logf("served: %.2f of the busy replicas' calls, and %.2f of the quiet ones'", busyShare, quietShare)
+				if quietShare < 0.8*busyShare {
+					t.Error("the quiet replicas starve")
+				}
+				if capacity := trafficCapacity * trafficLength.Seconds(); busy+quiet < 0.95*capacity {
+					t.Errorf("%v calls were served, of a capacity of %v", busy+quiet, capacity)
+				}
+			})
+		})
+	}
+}
+
+// The first waiter of a busy Locker has little time left. If each began at the end of the queue,
+// none would reach the front.
+func TestMaxWaitStarvesNoBusyReplica(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := deployment(fakeQuorum(1)).onLocalNetwork()
+		for range 3 {
+			_, stop := loopJobs(t, d.locker(t, Options{}), "r", time.Second/trafficCapacity)
+			defer stop()
+		}
+		served, _ := traffic{1, 40}.run(t, d, "r")
+		if capacity := trafficCapacity * trafficLength.Seconds(); served < capacity/4 {
+			t.Errorf("one of four replicas got %v of %v turns", served, capacity)
+		}
+	})
+}
