@@ -26,6 +26,8 @@ const (
 	slowUpdateSQL  = "UPDATE account SET balance = balance + 1 FROM pg_sleep(0.1) WHERE id = 0"
 	requestTimeout = time.Second
 	maxReplicas    = 4
+	// quietGap is the mean time between the requests of the quiet replica.
+	quietGap = time.Second
 )
 
 // replica is one process of the overloaded service.
@@ -52,7 +54,7 @@ func runOverload(ctx context.Context, p *rounds.Program) (err error) {
 		return err
 	}
 	closers = append(closers, server.Stop)
-	replicas := make([]*replica, maxReplicas)
+	replicas := make([]*replica, maxReplicas+1) // the last is the quiet one
 	for i := range replicas {
 		replicas[i] = new(replica)
 		closers = append(closers, replicas[i].close)
@@ -71,6 +73,11 @@ func runOverload(ctx context.Context, p *rounds.Program) (err error) {
 			o.compare(ctx, p)
 		}
 	}
+	o := overload{
+		replicas: replicas[:maxReplicas], quiet: replicas[maxReplicas], factor: 2, job: job,
+		window: rounds.Pick(p, 20*time.Second, 3*time.Second),
+	}
+	o.compareWithQuiet(ctx, p)
 	return ctx.Err()
 }
 
@@ -124,6 +131,7 @@ func fencedHandler(maxWait time.Duration) handler {
 // overload sends one name factor times the requests that it can serve.
 type overload struct {
 	replicas []*replica
+	quiet    *replica // may be nil; its requests come on top
 	factor   int
 	job      time.Duration // without a lock
 	window   time.Duration // in which jobs are counted
@@ -143,7 +151,7 @@ func (o overload) compare(ctx context.Context, p *rounds.Program) {
 		seed := rand.Uint64()
 		for _, i := range p.Perm(len(variants)) {
 			v := variants[i]
-			*v.shares = append(*v.shares, o.serve(ctx, seed, v.handle))
+			*v.shares = append(*v.shares, o.serve(ctx, seed, v.handle).capacity)
 		}
 		versus = append(versus, limited[round]/peer[round])
 	}
@@ -154,31 +162,88 @@ func (o overload) compare(ctx context.Context, p *rounds.Program) {
 	p.Report.AtLeast("overload_vs_capacity_"+suffix, rounds.SpreadOf(limited), 0.95)
 }
 
-// serve returns the share of the name's capacity that went to jobs which succeeded. It starts
-// counting when the queue has had one deadline's time to fill. A job at the edge of the window counts in part.
-func (o overload) serve(ctx context.Context, seed uint64, handle handler) float64 {
-	random := rand.New(rand.NewPCG(seed, 0))
+// compareWithQuiet compares the chances of a request on the quiet replica and on the busy ones.
+func (o overload) compareWithQuiet(ctx context.Context, p *rounds.Program) {
+	handlers := []handler{(*replica).redsync, fencedHandler(requestTimeout / 2)}
+	var busy, quiet, fairness, versus []float64
+	for range rounds.Pick(p, 3, 1) {
+		seed := rand.Uint64()
+		results := make([]shares, len(handlers))
+		for _, i := range p.Perm(len(handlers)) {
+			results[i] = o.serve(ctx, seed, handlers[i])
+		}
+		peer, ours := results[0], results[1]
+		busy = append(busy, ours.busy)
+		quiet = append(quiet, ours.quiet)
+		fairness = append(fairness, ours.quiet/ours.busy)
+		versus = append(versus, ours.capacity/peer.capacity)
+	}
+	p.Printf("  with a quiet replica, requests served ÷ sent: busy %.2f, quiet %.2f\n", rounds.SpreadOf(busy).Mid, rounds.SpreadOf(quiet).Mid)
+	p.Report.AtLeast("overload_quiet_vs_busy", rounds.SpreadOf(fairness), 0.8)
+	p.Report.AtLeast("overload_vs_redsync_quiet", rounds.SpreadOf(versus), 1)
+}
+
+// shares is the result of one run.
+type shares struct {
+	capacity    float64 // the part of the name's capacity that went to jobs which succeeded
+	busy, quiet float64 // requests served ÷ sent
+}
+
+// serve starts counting the capacity when the queue has had one deadline's time to fill. A job at the
+// edge of the window counts in part.
+func (o overload) serve(ctx context.Context, seed uint64, handle handler) shares {
 	name := fmt.Sprint("hot/", rand.Uint64())
-	meanGap := float64(o.job) / float64(o.factor)
 	from := time.Now().Add(requestTimeout)
 	end := from.Add(o.window + o.job)
 	var useful atomic.Int64
+	request := func(r *replica) (served bool) {
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+		defer cancel()
+		if handle(r, ctx, name) != nil {
+			return false
+		}
+		done := time.Since(from)
+		overlap := min(done, o.window) - max(done-o.job, 0)
+		useful.Add(int64(max(overlap, 0)))
+		return true
+	}
+	var result shares
 	var wg sync.WaitGroup
-	for next := time.Now(); next.Before(end) && ctx.Err() == nil; {
+	if o.quiet != nil {
+		quiet := arrivals{replicas: []*replica{o.quiet}, from: from, end: end, meanGap: quietGap, seed: seed + 1}
+		wg.Go(func() { result.quiet = quiet.send(ctx, request) })
+	}
+	busy := arrivals{replicas: o.replicas, from: time.Now(), end: end, meanGap: o.job / time.Duration(o.factor), seed: seed}
+	result.busy = busy.send(ctx, request)
+	wg.Wait()
+	result.capacity = float64(useful.Load()) / float64(o.window)
+	return result
+}
+
+// arrivals are requests at random instants, each on a random replica.
+type arrivals struct {
+	replicas  []*replica
+	from, end time.Time
+	meanGap   time.Duration
+	seed      uint64
+}
+
+// send returns the share of the requests that were served.
+func (a arrivals) send(ctx context.Context, request func(*replica) (served bool)) float64 {
+	random := rand.New(rand.NewPCG(a.seed, 0))
+	sent := 0
+	var served atomic.Int64
+	var wg sync.WaitGroup
+	for next := a.from; next.Before(a.end) && ctx.Err() == nil; sent++ {
 		time.Sleep(time.Until(next))
-		r := o.replicas[random.IntN(len(o.replicas))]
+		r := a.replicas[random.IntN(len(a.replicas))]
 		wg.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-			defer cancel()
-			if handle(r, ctx, name) != nil {
-				return
+			if request(r) {
+				served.Add(1)
 			}
-			done := time.Since(from)
-			overlap := min(done, o.window) - max(done-o.job, 0)
-			useful.Add(int64(max(overlap, 0)))
 		})
-		next = next.Add(time.Duration(random.ExpFloat64() * meanGap))
+		next = next.Add(time.Duration(random.ExpFloat64() * float64(a.meanGap)))
 	}
 	wg.Wait()
-	return float64(useful.Load()) / float64(o.window)
+	return float64(served.Load()) / float64(sent)
 }
