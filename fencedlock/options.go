@@ -130,6 +130,9 @@ type Options struct {
 	// The warning "the deadline ended under the lock" asks for MaxWait. It comes if a call has spent
 	// over half of its time behind other holders, and its deadline then passes during the claim or the
 	// work. It has the same limits, which are counted separately.
+	//
+	// The warning "the lock is still held, but a store has refused its fence" comes once for a lock
+	// that is renewed after such a refusal. The holder must acquire again to get a new fence.
 	Logger *slog.Logger
 	// CommandTimeout is how long Redis may take to answer one command, from 1 ms to a minute.
 	// After it, the command is sent again. A Cluster or a Ring first looks for a new primary,
@@ -151,7 +154,7 @@ type Options struct {
 	// a service moves from it. The default is to ignore them.
 	Legacy *Legacy
 	// CounterTTL is how long Redis keeps the last fence ID of a resource after issuing it, in about
-	// 130 bytes. An ID that is ahead of the clock stays longer by its lead. After that the next ID
+	// 170 bytes. An ID that is ahead of the clock stays longer by its lead. After that the next ID
 	// comes from the client's clock. So IDs rise without a store as long as the clients' clocks
 	// differ by less than CounterTTL. It is a minute at least. The default is DefaultCounterTTL.
 	CounterTTL time.Duration
