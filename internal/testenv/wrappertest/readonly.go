@@ -168,7 +168,14 @@ func guardsFollowClaimsAfterASwitchover(shared Client) {
 	check(t, accounts.Prepare(primary.DirectURL("postgres")))
 	former.Do(t, "postgres", "ALTER DATABASE postgres SET default_transaction_read_only = on")
 	claims := Open(t, shared.Driver, primary.DirectURL("postgres"), false)
-	ctx, _ := claims.lock(t.Context(), "r", 1)
+	ctx, _ := claims.lock(t.Context(), t.Name(), 1)
+
+	var refusals atomic.Int64
+	defer fencedstore.Observe(fencedstore.Observer{WriteRefused: func(_ context.Context, f fencedstore.Fence, _ error) {
+		if f.Resource == t.Name() {
+			refusals.Add(1)
+		}
+	}})()
 
 	const sessions = 3
 	test := func(name string, mayFail int, job func(w Client) error) {
@@ -193,6 +200,9 @@ func guardsFollowClaimsAfterASwitchover(shared Client) {
 		test(name, 0, func(w Client) error { return w.waysToSend(w.withDeadline(ctx), PayOne)[name]() })
 	}
 	test("read", 0, func(w Client) error { return w.Scan(ctx, ReadBalance, new(int64)) })
+	if n := refusals.Load(); n != 0 {
+		t.Errorf("observers saw %d refusals of calls that succeeded, want none", n)
+	}
 	// An open transaction cannot move to another session, so each old session may fail one job.
 	for _, opts := range []sql.TxOptions{{}, repeatableRead} {
 		test("fence joins at level "+opts.Isolation.String(), sessions, func(w Client) error {
