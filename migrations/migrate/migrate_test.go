@@ -337,3 +337,35 @@ func TestMissingArgumentIsAnError(t *testing.T) {
 		}
 	}
 }
+
+// outdatedCache makes to_regnamespace miss the schema in a plain query. The server's own function
+// does so for a moment after another session has committed the schema.
+const outdatedCache = `CREATE FUNCTION public.to_regnamespace(text) RETURNS regnamespace LANGUAGE sql
+	AS $$ SELECT pg_catalog.to_regnamespace($1) WHERE current_query() NOT LIKE 'SELECT%' $$`
+
+func TestUpSurvivesALostRaceForTheSchema(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	db := open(t, testenv.Database(t)+"&search_path=public,pg_catalog")
+	if _, err := db.ExecContext(ctx, outdatedCache); err != nil {
+		t.Fatal(err)
+	}
+	winner, err := db.BeginTx(ctx, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := winner.ExecContext(ctx, "CREATE SCHEMA "+migrations.Schema); err != nil {
+		t.Fatal(err)
+	}
+	done := make(chan error, 1)
+	go func() {
+		_, err := migrate.Up(ctx, db)
+		done <- err
+	}()
+	testenv.Eventually(t, within, "Up waits for the winner", func() bool {
+		return count(t, db, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'transactionid'") == 1
+	})
+	if err := errors.Join(winner.Commit(), <-done); err != nil {
+		t.Error(err)
+	}
+}

@@ -9,11 +9,22 @@ import (
 	"github.com/fenced-go/fenced/migrations"
 )
 
+// The queries in this file read the catalogue's tables. Functions such as to_regnamespace use the
+// session's cache, which can miss an object that another process has just committed.
+const (
+	schemaExistsSQL = "SELECT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname = $1)"
+	tableExistsSQL  = "SELECT EXISTS (" + tableSQL + ")"
+	// tableSQL finds the table whose name with its schema is $1.
+	tableSQL = `
+SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+ WHERE n.nspname = split_part($1, '.', 1) AND c.relname = split_part($1, '.', 2)`
+)
+
 // ensureSchema creates the schema for goose's version table. IF NOT EXISTS does not help
 // when two processes create it at once: the later one fails, but then the schema is
 // there.
 func ensureSchema(ctx context.Context, db *sql.DB) error {
-	there, err := exists(ctx, db, "SELECT to_regnamespace($1) IS NOT NULL", migrations.Schema)
+	there, err := exists(ctx, db, schemaExistsSQL, migrations.Schema)
 	if err != nil || there {
 		return err
 	}
@@ -21,7 +32,7 @@ func ensureSchema(ctx context.Context, db *sql.DB) error {
 	if err == nil {
 		return nil
 	}
-	if there, _ := exists(ctx, db, "SELECT to_regnamespace($1) IS NOT NULL", migrations.Schema); there {
+	if there, _ := exists(ctx, db, schemaExistsSQL, migrations.Schema); there {
 		return nil
 	}
 	return err
@@ -61,10 +72,7 @@ func checkTable(ctx context.Context, db *sql.DB) error {
 }
 
 const (
-	strangeSQL = `
-SELECT EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-                WHERE c.oid = to_regclass($1)
-                  AND (c.relkind <> 'r' OR c.relowner <> n.nspowner OR c.relrowsecurity OR %s))`
+	strangeSQL          = "SELECT EXISTS (" + tableSQL + " AND (c.relkind <> 'r' OR c.relowner <> n.nspowner OR c.relrowsecurity OR %s))"
 	flagsSQL            = "c.relhastriggers OR c.relhasrules"
 	triggersAndRulesSQL = `EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = c.oid)
                     OR EXISTS (SELECT FROM pg_catalog.pg_rewrite WHERE ev_class = c.oid)`
@@ -73,7 +81,7 @@ SELECT EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n 
 // adopt records the versions that are installed but missing from goose's table, as after
 // psql -f or a schema-only dump. It writes only if there are any.
 func adopt(ctx context.Context, db *sql.DB) error {
-	there, err := exists(ctx, db, "SELECT to_regclass($1) IS NOT NULL", migrations.TableName)
+	there, err := exists(ctx, db, tableExistsSQL, migrations.TableName)
 	if err != nil || !there {
 		return err
 	}
@@ -90,7 +98,8 @@ const (
 	// snapshot as the table, and without calling a function that another role may have made.
 	unrecordedSQL = `
 SELECT v, true FROM pg_catalog.pg_proc, generate_series(0, substring(prosrc FROM '[0-9]+')::int) v
- WHERE oid = to_regprocedure('fencedstore.version()') AND pg_catalog.pg_get_userbyid(proowner) = current_user
+ WHERE pronamespace = (SELECT oid FROM pg_catalog.pg_namespace WHERE nspname = 'fencedstore')
+   AND proname = 'version' AND pronargs = 0 AND pg_catalog.pg_get_userbyid(proowner) = current_user
    AND NOT EXISTS (SELECT FROM ` + migrations.TableName + ` WHERE version_id = v AND is_applied)
  ORDER BY v`
 	adoptSQL = `DO $$ BEGIN PERFORM pg_advisory_xact_lock(%d); INSERT INTO %s (version_id, is_applied) %s; END $$`
@@ -99,7 +108,7 @@ SELECT v, true FROM pg_catalog.pg_proc, generate_series(0, substring(prosrc FROM
 // appliedVersions reads goose's version table itself, because goose would create the
 // table and take the lock to answer.
 func appliedVersions(ctx context.Context, db *sql.DB) (map[int64]time.Time, error) {
-	there, err := exists(ctx, db, "SELECT to_regclass($1) IS NOT NULL", migrations.TableName)
+	there, err := exists(ctx, db, tableExistsSQL, migrations.TableName)
 	if err != nil || !there {
 		return nil, err
 	}
