@@ -161,6 +161,7 @@ This command cannot end such a transaction. Run "fenced status NAME" to see the 
 name. Then end the transaction with COMMIT PREPARED or ROLLBACK PREPARED.`
 
 const forgetHelp = `Delete the marks of resources that are no longer used, so that the table of marks stays small.
+A mark stays if a transaction is using it, or if it was too young when the command began.
 
 The database still refuses the old holders of those resources. It remembers the highest
 fence ID that was deleted, and uses that ID as the mark of every resource that has no mark.

@@ -135,8 +135,9 @@ func newForget(s *servers) *cobra.Command {
 			"Older holders stay locked out. A holder that has worked for that long will be refused too."); err != nil {
 			return err
 		}
+		cutoff := time.Now().Add(-olderThan) // fixed, so that the loop ends while more marks come of age
 		for total := int64(0); ; {
-			n, more, err := s.db.forget(cmd.Context(), olderThan, *oneCounter)
+			n, more, err := s.db.forget(cmd.Context(), max(olderThan, time.Since(cutoff)), *oneCounter)
 			total += n
 			if err != nil && total == 0 {
 				return err

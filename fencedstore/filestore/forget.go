@@ -21,7 +21,7 @@ import (
 const DefaultForgetMax = 1000
 
 // ErrNumbering says that a fence cannot be forgotten because it does not come from a clock.
-// Nothing was forgotten. See [ForgetOptions].
+// Its mark stays. See [ForgetOptions].
 var ErrNumbering = errors.New("filestore: fence not numbered by a clock")
 
 // ForgetOptions change [Store.Forget]. A nil *ForgetOptions and the zero value mean the defaults.
@@ -69,10 +69,21 @@ type idleResource struct {
 	mark    mark
 }
 
-func (s *Store) forget(ctx context.Context, before time.Time, opts *ForgetOptions) (n int64, _ error) {
-	idle, skipped := s.findIdle(ctx, before, cmp.Or(opts.Max, DefaultForgetMax))
+func (s *Store) forget(ctx context.Context, before time.Time, opts *ForgetOptions) (int64, error) {
+	return guard.ForgetUpTo(cmp.Or(opts.Max, DefaultForgetMax), func(limit int) (found []string, deleted int64, err error) {
+		idle, skipped := s.findIdle(ctx, before, limit)
+		for _, res := range idle {
+			found = append(found, string(res.records))
+		}
+		deleted, err = s.forgetIdle(ctx, idle, opts)
+		return found, deleted, cmp.Or(err, skipped)
+	})
+}
+
+// forgetIdle raises the floor to the highest mark of idle, and deletes the records that are unchanged.
+func (s *Store) forgetIdle(ctx context.Context, idle []idleResource, opts *ForgetOptions) (n int64, _ error) {
 	if len(idle) == 0 {
-		return 0, skipped
+		return 0, nil
 	}
 	var highest int64
 	for _, res := range idle {
@@ -87,6 +98,7 @@ func (s *Store) forget(ctx context.Context, before time.Time, opts *ForgetOption
 		return 0, err
 	}
 	s.step("floored")
+	var skipped error
 	for _, res := range idle {
 		if err := guard.ContextErr(ctx); err != nil {
 			return n, err

@@ -202,3 +202,22 @@ func TestNoUpdateIsLostWhileForgetRuns(t *testing.T) {
 	workers.Wait()
 	wantFile(t, s, "file", "old"+strings.Repeat("+", int(updates.Load())))
 }
+
+func TestForgetFillsItsBatchAfterALostRace(t *testing.T) {
+	t.Parallel()
+	s, ctx := open(t, t.TempDir()), t.Context()
+	for i := range 5 {
+		must(t, s.Claim(ctx, fencedstore.Fence{Resource: fmt.Sprint(i), ID: 1, Holder: "h"}))
+	}
+	age(t, s.root, day)
+	var n int64
+	resume := pauseAt(t, s, "floored", func(s *Store) (err error) {
+		n, err = s.Forget(ctx, time.Hour, &ForgetOptions{Max: 3, OneCounter: true})
+		return err
+	})
+	wantForgotten(t, open(t, s.root), &ForgetOptions{Max: 1, OneCounter: true}, 1)
+	must(t, resume())
+	if n != 3 {
+		t.Errorf("forgot %d, want 3", n)
+	}
+}

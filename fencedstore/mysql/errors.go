@@ -44,7 +44,7 @@ var (
 	// done. The text names the setting and its remedy.
 	ErrUnsafe = errors.New("unsafe setting")
 	// ErrNumbering says that a fence does not come from a clock, which [SQLStore.Forget] and
-	// [SQLStore.Raise] assume by default. Nothing was changed.
+	// [SQLStore.Raise] assume by default. The call has changed only the marks that it counts.
 	ErrNumbering = errors.New("fences are not numbered by a clock")
 )
 

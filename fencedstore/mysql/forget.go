@@ -28,7 +28,8 @@ type ForgetOptions struct {
 // Forget deletes the marks of resources whose newest fence was claimed more than age ago, and
 // returns how many it deleted. age is at least an hour. Call it now and then, until it returns less
 // than Max. Each call on a store resumes where the last one stopped, so such a round reads the table
-// at most twice. A resource with a guarded transaction open is not forgotten.
+// about twice. A resource with a guarded transaction open is not forgotten, and does not count
+// towards Max. After an error the count is a lower bound.
 //
 // Older holders stay locked out: resources without a mark share the floor, which is at least the
 // highest fence that was forgotten. A fence that does not exceed it is a *[fencedstore.StaleError].
@@ -41,24 +42,35 @@ func (s *SQLStore) Forget(ctx context.Context, age time.Duration, opts *ForgetOp
 	if err := guard.CheckForget(age, o.Max, DefaultForgetMax, pkg.Invalid); err != nil {
 		return 0, err
 	}
-	return withConn(ctx, s, "forget", func(c *conn) (int64, error) {
-		if _, err := c.readFloor(ctx); err != nil {
-			return 0, err
-		}
-		old, err := c.oldMarks(ctx, age, *cmp.Or(s.forgetAfter.Load(), new("")), cmp.Or(o.Max, DefaultForgetMax))
-		if err != nil || len(old) == 0 {
-			return 0, asSetupError(err)
-		}
-		floor, err := floorAbove(old, o.OneCounter)
-		if err != nil {
-			return 0, err
-		}
-		if err := c.raiseFloor(ctx, "forget", floor); err != nil { // first, so that no forgotten fence can return
-			return 0, err
-		}
-		s.forgetAfter.Store(&old[len(old)-1].resource)
-		return c.deleteMarks(ctx, old)
+	return guard.ForgetUpTo(cmp.Or(o.Max, DefaultForgetMax), func(limit int) (found []string, deleted int64, err error) {
+		deleted, err = withConn(ctx, s, "forget", func(c *conn) (int64, error) {
+			if _, err := c.readFloor(ctx); err != nil {
+				return 0, err
+			}
+			old, err := c.oldMarks(ctx, age, *cmp.Or(s.forgetAfter.Load(), new("")), limit)
+			if err != nil || len(old) == 0 {
+				return 0, asSetupError(err)
+			}
+			for _, m := range old {
+				found = append(found, m.resource)
+			}
+			return s.forgetMarks(ctx, c, old, o.OneCounter)
+		})
+		return found, deleted, err
 	})
+}
+
+// forgetMarks raises the floor to the highest of old, and deletes the marks that are not in use.
+func (s *SQLStore) forgetMarks(ctx context.Context, c *conn, old []oldMark, oneCounter bool) (int64, error) {
+	floor, err := floorAbove(old, oneCounter)
+	if err != nil {
+		return 0, err
+	}
+	if err := c.raiseFloor(ctx, "forget", floor); err != nil { // first, so that no forgotten fence can return
+		return 0, err
+	}
+	s.forgetAfter.Store(&old[len(old)-1].resource)
+	return c.deleteMarks(ctx, old)
 }
 
 type oldMark struct {

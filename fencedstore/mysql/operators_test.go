@@ -248,6 +248,20 @@ func TestForgetSkipsGuardedAndYoungMarks(t *testing.T) {
 	s.wantMark("r00004", id)
 }
 
+func TestForgetFillsItsBatchPastMarksInUse(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	id := s.fill(14)
+	for i := int64(2); i < 9; i++ { // more than two batches
+		begin(s.leased(t.Context(), fence(fmt.Sprintf("r%05d", i), id-i)), t, s.db, sql.LevelDefault)
+	}
+	for call, want := range []int64{3, 3, 1, 0} {
+		if n := must(s.store.Forget(t.Context(), time.Hour, &mysql.ForgetOptions{Max: 3}))(t); n != want {
+			t.Errorf("call %d forgot %d marks, want %d", call, n, want)
+		}
+	}
+}
+
 func TestForgetNeedsClocksOrOneCounter(t *testing.T) {
 	t.Parallel()
 	s := newService(t)

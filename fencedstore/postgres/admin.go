@@ -38,7 +38,7 @@ func (s *SQLStore) Evict(ctx context.Context, resource string) ([]int32, error) 
 const DefaultForgetMax = admin.MaxForget // 1000
 
 // ErrNumbering says that a fence cannot be forgotten because it does not come
-// from a clock. Nothing was forgotten. See [ForgetOptions], and [Store.Raise], which returns it
+// from a clock. Its mark stays. See [ForgetOptions], and [Store.Raise], which returns it
 // too.
 var ErrNumbering = pgerr.ErrNumbering
 
@@ -57,13 +57,14 @@ type ForgetOptions struct {
 // Forget deletes the marks of resources whose newest fence was first claimed more than
 // age ago, and returns how many it deleted. age is at least an hour. Call Forget periodically to
 // keep the table of marks small, and repeat it until it returns less than ForgetOptions.Max. Each
-// call resumes where the last call stopped, so such a round reads the table at most twice.
+// call resumes where the last call stopped, so such a round reads the table about three times.
+// After an error the count is a lower bound.
 //
 // Older holders stay locked out. All forgotten resources share one mark, the floor: the
 // highest fence that was forgotten. On a resource without a mark of its own, a fence that
 // does not exceed the floor is a *[fencedstore.StaleError] with the floor as Newest. That
 // includes a forgotten holder that is still at work: it has to acquire again. A resource
-// with a guarded transaction open is not forgotten.
+// with a guarded transaction open is not forgotten, and does not count towards Max.
 //
 // One floor works only if the fences of all resources grow together, because it would refuse new
 // tenures of a resource that counts more slowly. Fences of package fencedlock do: they are

@@ -225,3 +225,40 @@ func TestForgetMakesAFloor(t *testing.T) {
 		t.Errorf("an older holder: got %v, want stale", err)
 	}
 }
+
+func TestForgetFillsItsBatchPastMarksInUse(t *testing.T) {
+	t.Parallel()
+	s, pool := pgtest.SetUp(t)
+	var inUse []fencedstore.Fence
+	for i := range 14 {
+		f := pgtest.Claim(t, s, fmt.Sprint(i), ago(50*time.Hour))
+		if 2 <= i && i < 9 { // more than two batches
+			inUse = append(inUse, f)
+		}
+	}
+	pgtest.AgeClaims(t, pool)
+	tx := pgtest.BeginGuarded(t, pool, inUse[0])
+	for _, f := range inUse[1:] {
+		pgtest.Must(t, postgres.Guard(t.Context(), tx, f))
+	}
+	for call, want := range []int64{3, 3, 1, 0} {
+		if n := forget(t, s, &postgres.ForgetOptions{Max: 3}); n != want {
+			t.Errorf("call %d forgot %d marks, want %d", call, n, want)
+		}
+	}
+	pgtest.Must(t, tx.Commit(t.Context()))
+}
+
+func TestForgetWorksWhereLocksAreHidden(t *testing.T) {
+	t.Parallel()
+	owner, admin := pgtest.SetUp(t)
+	pgtest.Claim(t, owner, "r", ago(50*time.Hour))
+	pgtest.AgeClaims(t, admin)
+	s := pgtest.NewStore(t, pgtest.AppRole(t, admin, "janitor"), nil)
+	pgtest.Exec(t, admin, pgtest.GrantAppRightsSQL)
+	pgtest.Exec(t, admin, "grant execute on function fencedstore.forget to public")
+	pgtest.Exec(t, admin, "revoke select on pg_locks from public")
+	if n := forget(t, s, nil); n != 1 {
+		t.Errorf("forgot %d marks, want 1", n)
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,7 +20,7 @@ import (
 const DefaultForgetMax = 1000
 
 // ErrNumbering says that a fence cannot be forgotten because it does not come from a clock.
-// Nothing was forgotten. See [ForgetOptions].
+// Its mark stays. See [ForgetOptions].
 var ErrNumbering = errors.New("redisstore: fence is not numbered by a clock")
 
 // ForgetOptions change [Store.Forget]. A nil *ForgetOptions and the zero value mean the defaults.
@@ -60,14 +61,17 @@ func (s *Store) Forget(ctx context.Context, age time.Duration, opts *ForgetOptio
 	if err := cmp.Or(pkg.CheckContext(ctx), guard.CheckForget(age, opts.Max, DefaultForgetMax, pkg.Invalid)); err != nil {
 		return 0, err
 	}
-	search := &markSearch{store: s, age: age, limit: cmp.Or(opts.Max, DefaultForgetMax), oneCounter: opts.OneCounter, found: map[string]string{}}
-	switch err := search.run(ctx); {
-	case errors.Is(err, ErrNumbering):
-		return 0, err
-	case err != nil:
-		return 0, fmt.Errorf("redisstore: forget: %w", guard.WithCause(ctx, err))
-	}
-	return s.deleteMarks(ctx, search.found)
+	return guard.ForgetUpTo(cmp.Or(opts.Max, DefaultForgetMax), func(limit int) ([]string, int64, error) {
+		search := &markSearch{store: s, age: age, limit: limit, oneCounter: opts.OneCounter, found: map[string]string{}}
+		switch err := search.run(ctx); {
+		case errors.Is(err, ErrNumbering):
+			return nil, 0, err
+		case err != nil:
+			return nil, 0, fmt.Errorf("redisstore: forget: %w", guard.WithCause(ctx, err))
+		}
+		deleted, err := s.deleteMarks(ctx, search.found)
+		return slices.Collect(maps.Keys(search.found)), deleted, err
+	})
 }
 
 // deleteMarks deletes each key that still has its mark, with one script for each floor.
@@ -114,7 +118,7 @@ type scanPosition struct {
 	cursor uint64
 }
 
-// markSearch finds the marks that one Forget deletes.
+// markSearch finds the marks that one batch of Forget deletes.
 type markSearch struct {
 	store      *Store
 	age        time.Duration

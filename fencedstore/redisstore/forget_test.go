@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"strconv"
+	"sync"
 	"testing"
 	"time"
 
@@ -220,4 +221,34 @@ func TestFloorMigratesWithItsSlot(t *testing.T) {
 	if got := s.floorKey("b", true) + " " + s.floorKey("3560", true); got != "fencedstore:{20203}floor "+s.floorKey("b", false) {
 		t.Errorf("got the floors %s", got)
 	}
+}
+
+// afterMarksAreRead is a hook that runs after each pipeline of HMGET.
+type afterMarksAreRead func()
+
+func (afterMarksAreRead) DialHook(next redis.DialHook) redis.DialHook { return next }
+
+func (afterMarksAreRead) ProcessHook(next redis.ProcessHook) redis.ProcessHook { return next }
+
+func (fn afterMarksAreRead) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []redis.Cmder) error {
+		err := next(ctx, cmds)
+		if cmds[0].Name() == "hmget" {
+			fn()
+		}
+		return err
+	}
+}
+
+func TestForgetFillsItsBatchAfterALostRace(t *testing.T) {
+	t.Parallel()
+	addr := testenv.NewRedis(t).Addr()
+	s := open(t, redis.NewClient(&redis.Options{Addr: addr}), "")
+	rival := open(t, redis.NewClient(&redis.Options{Addr: addr}), "")
+	for i := range 5 {
+		wantErr(t, s.Claim(t.Context(), fenceOn(strconv.Itoa(i), hoursAgo(2))), nil)
+	}
+	backdate(t, s)
+	s.client.AddHook(afterMarksAreRead(sync.OnceFunc(func() { wantForgotten(t, rival, &ForgetOptions{Max: 1}, 1) })))
+	wantForgotten(t, s, &ForgetOptions{Max: 3}, 3)
 }

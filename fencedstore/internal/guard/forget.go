@@ -23,3 +23,29 @@ func CheckForget(age time.Duration, limit, maxLimit int, invalid func(name, reas
 	}
 	return nil
 }
+
+// ForgetBatch finds up to limit old marks, and deletes those that are not in use. It resumes where
+// the last batch stopped, and wraps around. found has a unique name for each mark.
+type ForgetBatch func(limit int) (found []string, deleted int64, err error)
+
+// ForgetUpTo repeats batch until it has deleted limit marks, or finds no further marks. Callers of
+// Forget take a lower count for the end, so the marks that a batch skips must not count.
+func ForgetUpTo(limit int, batch ForgetBatch) (total int64, _ error) {
+	seen := map[string]bool{}
+	for total < int64(limit) {
+		wanted := limit - int(total)
+		found, deleted, err := batch(wanted)
+		total += deleted
+		if err != nil || len(found) < wanted {
+			return total, err
+		}
+		seenBefore := len(seen)
+		for _, name := range found {
+			seen[name] = true
+		}
+		if len(seen) == seenBefore {
+			break
+		}
+	}
+	return total, nil
+}

@@ -21,7 +21,38 @@ func Forget(ctx context.Context, db Client, age time.Duration, limit int, oneCou
 	case limit < 1 || limit > MaxForget:
 		return 0, pgerr.Package.Invalid("Max", fmt.Sprintf("is %d, not between 1 and %d", limit, MaxForget))
 	}
-	return changeMarks(ctx, db, "forget", pgsql.Forget(age, limit, oneCounter))
+	// The SQL function skips locked marks, and does not say so. An empty batch is thus the end only if
+	// the locks cannot explain it.
+	cutoff := time.Now().Add(-age) // fixed, so that marks that come of age do not prolong the call
+	var total int64
+	maybeSkipped := 0 // marks, since the last deletion
+	for total < int64(limit) {
+		wanted := limit - int(total)
+		deleted, err := changeMarks(ctx, db, "forget", pgsql.Forget(max(age, time.Since(cutoff)), wanted, oneCounter))
+		if err != nil {
+			return total, err
+		}
+		if deleted > 0 {
+			total += deleted
+			maybeSkipped = 0
+			continue
+		}
+		maybeSkipped += wanted
+		locked, err := countLocked(ctx, db)
+		if err != nil || locked < maybeSkipped {
+			return total, err
+		}
+	}
+	return total, nil
+}
+
+// countLocked returns how many resources are locked, or 0 if a hardened database hides its locks.
+func countLocked(ctx context.Context, db Client) (locked int, err error) {
+	err = queryRow(ctx, db, pgsql.Statement{SQL: pgsql.LockedResources}, &locked)
+	if err != nil && !pgerr.HasCode(err, pgerr.CodePrivilege) {
+		return 0, pgerr.Call("forget").Wrap(ctx, err)
+	}
+	return locked, nil
 }
 
 // Raise lifts all marks to id, or above the clock for 0, and returns how many it lifted.

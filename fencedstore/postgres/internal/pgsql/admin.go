@@ -49,10 +49,17 @@ func Marks(resources []string) Statement {
 	return statement("select to_json(m) from fencedstore.marks($1::text::text[]) m", arrayLiteral(names))
 }
 
-// Forget deletes up to limit marks that are older than age, and returns their number.
+// Forget visits the next limit marks that are older than age. It deletes those that are not locked,
+// and returns their number.
 func Forget(age time.Duration, limit int, oneCounter bool) Statement {
 	return statement("select fencedstore.forget(now() - make_interval(secs => $1::float8), $2::int4, $3::bool)", age.Seconds(), limit, oneCounter)
 }
+
+// LockedResources counts the resources that are guarded, or being claimed or forgotten.
+const LockedResources = `
+select count(distinct objid) from pg_catalog.pg_locks
+ where locktype = 'advisory' and classid = 1179538243::oid and objsubid = 2
+   and database = (select oid from pg_catalog.pg_database where datname = current_database())`
 
 // Raise lifts all marks to id, or above the clock for 0, and returns how many it lifted.
 func Raise(id int64) Statement { return statement("select fencedstore.raise(nullif($1::int8, 0))", id) }
