@@ -119,7 +119,7 @@ func (e *CheckError) Is(target error) bool { return target == ErrConfig }
 // report. It finds:
 //
 //   - eviction, missing persistence, and replicas without min-replicas-to-write
-//   - missing rights
+//   - missing rights; those to the channels that wake waiters are only a [Notice]
 //   - a server that is too old, or is a replica
 //   - clocks that differ by more than a second
 //   - slots of a Cluster that no node serves
@@ -127,9 +127,9 @@ func (e *CheckError) Is(target error) bool { return target == ErrConfig }
 //   - in a quorum, nodes that do not answer, do not vote yet, are one server under two names, or
 //     have served another set of nodes in the last hour, as they have after you replace a node
 //
-// To test the rights, Check takes a lock of its own on each server, as a holder and as a waiter. In
-// a quorum it also records the list of nodes. Otherwise it only reads. A setting that it may not
-// read is reported as [Unknown].
+// To test the rights, Check takes a lock of its own on each server, as a holder and as a waiter,
+// and tries a channel of its own. In a quorum it also records the list of nodes. Otherwise it only
+// reads. A setting that it may not read is reported as [Unknown].
 //
 // Findings are not an error unless Options.Strict says so; Check then returns a
 // *[CheckError] along with the report. Other errors say that Redis cannot be used

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/redis/go-redis/v9"
+
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
@@ -222,5 +224,38 @@ func TestCheckWarnsOfAQuorumWithOtherNodes(t *testing.T) {
 	testenv.Eventually(t, patience, "the first quorum warns", func() bool { return worst(t, first, "quorum") == fencedlock.Warning })
 	if got := worst(t, second, "quorum"); got != fencedlock.Warning {
 		t.Errorf("the second quorum: got %v, want a warning", got)
+	}
+}
+
+func TestCheckNamesTheRightsThatWakeWaiters(t *testing.T) {
+	t.Parallel()
+	servers, clients := several(t, 3)
+	srv := servers[0]
+	node := testenv.NewRedisCluster(t, 1)[0]
+	cluster := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{node.Addr()}})
+	t.Cleanup(func() { _ = cluster.Close() })
+	lockers := map[string]*fencedlock.Locker{
+		"one server": locker(t, client(t, srv.Addr()), nil),
+		"quorum":     quorum(t, clients, nil),
+		"cluster":    locker(t, cluster, nil),
+	}
+	unfair := locker(t, client(t, srv.Addr()), &fencedlock.Options{Unfair: true})
+	for rule, want := range map[string]fencedlock.Severity{
+		"on": 0, "resetchannels": fencedlock.Notice, "-subscribe": fencedlock.Notice, "-publish": fencedlock.Notice,
+	} {
+		srv.Do(t, "ACL", "SETUSER", "default", "resetchannels", "&fenced:*", "+@all", rule)
+		node.Do(t, "ACL", "SETUSER", "default", "resetchannels", "&fenced:*", "+@all", rule)
+		for name, l := range lockers {
+			if got := worst(t, l, "rights"); got != want {
+				t.Errorf("%s, %s: got %v, want %v", name, rule, got, want)
+			}
+			r, err := l.Check(t.Context())
+			if want != 0 && !strings.Contains(r.String(), "&fenced:* +subscribe +publish") {
+				t.Errorf("%s, %s: got %v, %v, want the rights to grant", name, rule, r, err)
+			}
+		}
+		if got := worst(t, unfair, "rights"); got != 0 {
+			t.Errorf("waiters that only poll, %s: got %v, want no finding", rule, got)
+		}
 	}
 }

@@ -93,7 +93,7 @@ func New(rdb redis.UniversalClient, opts *Options) (*Locker, error) {
 		return nil, err
 	}
 	node := redisnode.New(rdb, o.timeouts(), redisnode.Durability(o.Durability))
-	checker := health.Deployment{Node: node, Client: rdb, Prefix: o.Prefix, TTL: o.TTL, NeedsFsync: o.Durability.Local}
+	checker := health.Deployment{Node: node, Client: rdb, Prefix: o.Prefix, TTL: o.TTL, NeedsFsync: o.Durability.Local, Unfair: o.Unfair}
 	return newLocker(node, checker, o, clock.New()), nil
 }
 

@@ -65,12 +65,13 @@ func NewQuorum(nodes []redis.UniversalClient, opts *Options) (*Locker, error) {
 	if err != nil {
 		return nil, err
 	}
-	checker := health.Quorum{Prefix: o.Prefix, Label: o.Label, TTL: o.TTL, NodesPersist: o.NodesPersist}
+	checker := health.Quorum{Prefix: o.Prefix, Label: o.Label, TTL: o.TTL, NodesPersist: o.NodesPersist, Unfair: o.Unfair}
 	var members []quorum.Member
 	for _, c := range clients {
 		voter := redisnode.NewVoter(c, o.timeouts())
 		members = append(members, quorum.Member{Addr: c.Options().Addr, Voter: voter})
 		checker.Clients = append(checker.Clients, voter.Client())
+		checker.Nodes = append(checker.Nodes, voter.Node)
 	}
 	now := clock.New()
 	q := quorum.New(members, o.quorumConfig(now))

@@ -22,6 +22,8 @@ type Deployment struct {
 	TTL    time.Duration
 	// NeedsFsync says that acquires wait for the append-only file.
 	NeedsFsync bool
+	// Unfair says that waiters only poll, and need no channels.
+	Unfair bool
 }
 
 // Check implements [Checker].
@@ -34,9 +36,13 @@ func (d Deployment) Check(ctx context.Context, r *Report, selfTest func(resource
 	}
 	r.Nodes = len(primaries)
 	resources := d.testResources(ctx, primaries)
+	reachable := true
 	for _, primary := range primaries {
 		p := probeServer(ctx, primary, d.Node.Timeouts())
 		p.report(r)
+		if p.unreachable != nil {
+			reachable = false
+		}
 		if _, single := d.Client.(*redis.Client); single && p.info["cluster_enabled"] == "1" {
 			r.Add(Warning, "client", p.node, "this is a Cluster node, and the client follows neither redirects nor failovers", "use redis.NewClusterClient")
 		}
@@ -48,6 +54,9 @@ func (d Deployment) Check(ctx context.Context, r *Report, selfTest func(resource
 		} else {
 			r.Add(Unknown, "rights", p.node, "no name was found that this server has the lock of", "see that it has slots")
 		}
+	}
+	if reachable && !d.Unfair {
+		checkChannels(ctx, r, d.Node, "", d.Prefix)
 	}
 	return nil
 }

@@ -18,9 +18,12 @@ import (
 type Quorum struct {
 	Quorum        *quorum.Quorum
 	Clients       []redis.UniversalClient // in the order of its members
+	Nodes         []*redisnode.Node       // in the same order
 	Prefix, Label string
 	TTL           time.Duration
 	NodesPersist  bool
+	// Unfair says that waiters only poll, and need no channels.
+	Unfair bool
 }
 
 // Check implements [Checker].
@@ -67,6 +70,9 @@ func (q Quorum) checkNode(ctx context.Context, index int, r *Report) {
 	}
 	p := probeServer(ctx, q.Clients[index], q.Quorum.Timeouts())
 	p.report(r)
+	if p.unreachable == nil && !q.Unfair {
+		checkChannels(ctx, r, q.Nodes[index], addr, q.Prefix)
+	}
 	aof := p.config["appendonly"]
 	fsync := p.config["appendfsync"]
 	syncsEveryWrite := aof == "yes" && fsync == "always"

@@ -59,6 +59,30 @@ func (n *Node) Subscribe(ctx context.Context, channel string) (backend.Subscript
 	return &subscription{node: n, hooks: h, sub: sub, ownChannel: func(string) string { return channel }}, nil
 }
 
+// tryPublish is a script that publishes as grant.lua does, to a channel without waiters.
+const tryPublish = `local heard = redis.pcall('PUBLISH', string.match(KEYS[1], '^[^{]*') .. 'wake:check', '?')
+return type(heard) == 'number' and 'allowed' or 'denied'`
+
+// DeniesWakeUps reports whether Redis refuses to subscribe or to publish to the channels of prefix.
+// key is a lock's key. After any other failure the result is false.
+func (n *Node) DeniesWakeUps(ctx context.Context, prefix, key string) bool {
+	if n.PubSubMode() == backend.Disabled {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, n.timeouts.Request())
+	defer cancel()
+	reply, err := n.process(ctx, command{key: key, args: []any{"eval", tryPublish, 1, key}})
+	if err == nil && reply == "denied" {
+		return true
+	}
+	sub, err := n.Subscribe(ctx, prefix+wakeInfix+"check")
+	if err != nil {
+		return redis.HasErrorPrefix(err, "NOPERM")
+	}
+	sub.Close()
+	return false
+}
+
 // ShardOf implements [backend.ShardedPubSub].
 func (n *Node) ShardOf(ctx context.Context, key string) (string, bool) {
 	if n.unsharded.Load() || n.currentHooks().knownKeys().opaque {

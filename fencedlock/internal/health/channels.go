@@ -1,0 +1,16 @@
+package health
+
+import (
+	"context"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
+)
+
+// checkChannels checks the rights that wake waiters. The self-test passes without them.
+func checkChannels(ctx context.Context, r *Report, node *redisnode.Node, addr, prefix string) {
+	if node.DeniesWakeUps(ctx, prefix, backend.NewKeys(prefix, testResource).Lock) {
+		r.Add(Notice, "rights", addr, "the user may not use the Pub/Sub channels that wake waiters, so a takeover can be many seconds slower",
+			"add to the user's ACL: &"+prefix+"* +subscribe +publish")
+	}
+}
