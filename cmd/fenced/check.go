@@ -128,7 +128,23 @@ func (r *report) checkPostgres(ctx context.Context, s *servers) error {
 		r.add(inPostgres, fencedlock.Warning, "pooler", problem, runner.PoolerRemedy)
 	}
 	r.checkBalancing(ctx, s.pool)
+	r.checkMarkCount(inPostgres, s.pool.QueryRow(ctx, "select reltuples::int8 from pg_class where oid = to_regclass('fencedstore.fence')").Scan)
 	return errors.Join(r.checkPublicRights(ctx, s.pool), r.checkDurability(ctx, store), r.checkPausedHolders(ctx, store, s.pool), r.checkTables(ctx, store))
+}
+
+// manyMarks take about 330 MB in Postgres.
+const manyMarks = 1_000_000
+
+// checkMarkCount gives a notice if the table of marks is large. scanEstimate reads the server's
+// estimate of its rows, because counting them would be slow.
+func (r *report) checkMarkCount(server string, scanEstimate func(dest ...any) error) {
+	var marks int64
+	err := scanEstimate(&marks)
+	if err != nil || marks < manyMarks { // a missing table or right has its own finding
+		return
+	}
+	r.add(server, fencedlock.Notice, "marks", fmt.Sprintf("the table of marks has about %.1f million rows, by the server's last estimate", float64(marks)/1e6),
+		"run fenced forget daily, which deletes the marks of unused names")
 }
 
 func (r *report) checkOptionalFunctions(ctx context.Context, store *postgres.Store) {

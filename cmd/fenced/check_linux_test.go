@@ -40,3 +40,21 @@ func TestCheckNamesTheIdleLimitOfRolesThatCannotEvict(t *testing.T) {
 	s.sql("alter role " + s.db + "_first set idle_in_transaction_session_timeout = '30s'")
 	s.want(idleFindings, 0, "^$")
 }
+
+// The tables are empty, so only the server's estimate can cause the notice.
+func TestCheckNamesForgetFromAMillionMarks(t *testing.T) {
+	t.Parallel()
+	const notice = `notice +marks \(\w+\): [^\n]*about 5\.0 million[^\n]*\n +remedy: [^\n]*fenced forget`
+	s := newShell(t).withPostgres()
+	s.sql("update pg_class set reltuples = 900000 where oid = 'fencedstore.fence'::regclass")
+	s.want("fenced check | grep million", 1, "^$")
+	s.sql("update pg_class set reltuples = 5000000 where oid = 'fencedstore.fence'::regclass")
+	s.want("fenced check", 0, notice)
+
+	newShell(t).withMySQL(migrations.UpSQL()).want("fenced check | grep million", 1, "^$")
+	s = newShell(t).withMySQL(migrations.UpSQL()) // another database, because MySQL caches the estimate
+	s.mysql("UPDATE mysql.innodb_table_stats SET n_rows = 5000000 WHERE database_name = DATABASE() AND table_name = 'fenced_marks'")
+	s.mysql("FLUSH TABLE fenced_marks")
+	s.mysql("RENAME TABLE fenced_marks TO moved, moved TO fenced_marks") // MariaDB reloads the statistics only now
+	s.want("fenced check", 0, notice)
+}

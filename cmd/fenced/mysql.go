@@ -134,6 +134,8 @@ func (d mysqlDatabase) check(ctx context.Context, r *report) error {
 	if err := d.checkTables(ctx, r); err != nil {
 		return err
 	}
+	const estimate = "SELECT table_rows FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = 'fenced_marks' LIMIT 1"
+	r.checkMarkCount(inMySQL, d.db.QueryRowContext(ctx, estimate).Scan)
 	findings, err := store.CheckDurability(ctx)
 	for _, f := range findings {
 		r.add(inMySQL, fencedlock.Warning, f.Name, f.Text, f.Advice)
