@@ -1094,8 +1094,8 @@ var sabotages = []sabotage{
 	{
 		name:   "a leader confirms before it looks for a lost claim",
 		file:   "fencedstore/leader/leader.go",
-		text:   "if err := confirm.check(ctx); err != nil {\n\t\t\treturn err\n\t\t}\n\t\tfor",
-		by:     "for",
+		text:   "if err := confirm.check(ctx); err != nil {\n\t\t\treturn err\n\t\t}\n\t\tlost,",
+		by:     "lost,",
 		caught: []catch{{"./fencedstore/leader", "TestDeposedLeaderLeavesALostClaimAlone"}},
 	},
 	{
