@@ -39,10 +39,6 @@ func rateQueries(t *testing.T) (queries []string) {
 
 // A histogram has no series before its first event, so its first sample is not zero.
 func TestDashboardCountsTheFirstSampleOfASeries(t *testing.T) {
-	if _, err := exec.LookPath("promtool"); err != nil {
-		testenv.Missing(t, "promtool", err.Error())
-	}
-	type object = map[string]any
 	var tests []object
 	for _, query := range rateQueries(t) {
 		name, outcome := regexp.MustCompile(`rate\((\w+)`).FindStringSubmatch(query)[1], "error"
@@ -72,6 +68,38 @@ func TestDashboardCountsTheFirstSampleOfASeries(t *testing.T) {
 				}},
 			})
 		}
+	}
+	runQueryTests(t, tests...)
+}
+
+func TestManualsQueryGivesTheShareOfCallsTurnedAway(t *testing.T) {
+	page, err := os.ReadFile("../../docs/operating.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, query, _ := strings.Cut(string(page), "```promql\n")
+	query, _, _ = strings.Cut(query, "```")
+	const series = `fenced_lock_wait_duration_seconds_count{job="j", fenced_group="g", fenced_outcome=%q}`
+	runQueryTests(t, object{
+		"interval": "1m",
+		"input_series": []object{
+			{"series": fmt.Sprintf(series, "held"), "values": "0+180x10"},
+			{"series": fmt.Sprintf(series, "acquired"), "values": "0+60x10"},
+		},
+		"promql_expr_test": []object{{
+			"expr": "round(100 * " + query + ")", "eval_time": "10m",
+			"exp_samples": []object{{"labels": `{job="j", fenced_group="g"}`, "value": 75}},
+		}},
+	})
+}
+
+type object = map[string]any
+
+// runQueryTests runs unit tests in the format of promtool.
+func runQueryTests(t *testing.T, tests ...object) {
+	t.Helper()
+	if _, err := exec.LookPath("promtool"); err != nil {
+		testenv.Missing(t, "promtool", err.Error())
 	}
 	text, err := json.Marshal(object{"tests": tests}) // JSON is YAML
 	if err != nil || len(tests) == 0 {
