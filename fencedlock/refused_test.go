@@ -214,8 +214,10 @@ func TestReplacedLeaderThatReturnsItsRefusalCampaignsAgain(t *testing.T) {
 		store := new(markStore)
 		l := testLocker(t, m, newSkewed(), &Options{Stores: []fencedstore.Claimer{store}})
 		var cause error
+		terms := 0
 		err := l.Elect(t.Context(), "r", nil, func(ctx context.Context, f fencedstore.Fence) error {
-			if cause != nil {
+			terms++
+			if terms > 1 {
 				return nil
 			}
 			m.Steal("r")
