@@ -48,9 +48,15 @@ func Forget(ctx context.Context, db Client, age time.Duration, limit int, oneCou
 
 // countLocked returns how many resources are locked, or 0 if a hardened database hides its locks.
 func countLocked(ctx context.Context, db Client) (locked int, err error) {
-	err = queryRow(ctx, db, pgsql.Statement{SQL: pgsql.LockedResources}, &locked)
+	const call pgerr.Call = "forget"
+	conn, err := acquire(ctx, db)
+	if err != nil {
+		return 0, call.Wrap(ctx, err)
+	}
+	defer conn.release() // also when a tracer panics
+	err = queryRow(ctx, conn, pgsql.Statement{SQL: pgsql.LockedResources}, &locked)
 	if err != nil && !pgerr.HasCode(err, pgerr.CodePrivilege) {
-		return 0, pgerr.Call("forget").Wrap(ctx, err)
+		return 0, call.Wrap(ctx, err)
 	}
 	return locked, nil
 }
