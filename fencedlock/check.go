@@ -161,16 +161,14 @@ func (l *Locker) Check(ctx context.Context) (Report, error) {
 
 // err returns a *CheckError with the findings of at least the given severity, or nil.
 func (r Report) err(strict Severity) error {
-	if strict == 0 || r.Worst() < strict {
+	failing := slices.DeleteFunc(slices.Clone(r.Findings), func(f Finding) bool {
+		isOptionalRight := f.Name == "rights" && f.Severity == Notice
+		return f.Severity < strict || isOptionalRight
+	})
+	if strict == 0 || len(failing) == 0 {
 		return nil
 	}
-	e := &CheckError{}
-	for i := range r.Findings {
-		if r.Findings[i].Severity >= strict {
-			e.Findings = append(e.Findings, r.Findings[i])
-		}
-	}
-	return e
+	return &CheckError{Findings: failing}
 }
 
 var publicSeverities = [...]Severity{

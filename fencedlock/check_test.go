@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -257,5 +258,21 @@ func TestCheckNamesTheRightsThatWakeWaiters(t *testing.T) {
 		if got := worst(t, unfair, "rights"); got != 0 {
 			t.Errorf("waiters that only poll, %s: got %v, want no finding", rule, got)
 		}
+	}
+}
+
+// Locks work without channels, so a program that starts only after a strict Check must start.
+func TestMissingChannelsFailNoStrictCheck(t *testing.T) {
+	t.Parallel()
+	srv := testenv.NewRedis(t)
+	l := locker(t, client(t, srv.Addr()), &fencedlock.Options{Strict: fencedlock.Unknown})
+	srv.Do(t, "ACL", "SETUSER", "default", "resetchannels")
+	report, err := l.Check(t.Context())
+	isRights := func(f fencedlock.Finding) bool { return f.Name == "rights" }
+	if !slices.ContainsFunc(report.Findings, isRights) {
+		t.Fatalf("got %v, %v, want a finding about rights", report, err)
+	}
+	if failed, ok := errors.AsType[*fencedlock.CheckError](err); ok && slices.ContainsFunc(failed.Findings, isRights) {
+		t.Errorf("the check failed with %v", failed.Findings)
 	}
 }

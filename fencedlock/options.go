@@ -103,7 +103,7 @@ type Options struct {
 	// cannot be set together with Lossy. [Locker.Check] verifies the nodes' settings.
 	NodesPersist bool
 	// Strict makes [Locker.Check] return an error for findings of this severity or
-	// worse. By default it never does.
+	// worse. By default it never does. The notice about missing Pub/Sub channels is never an error.
 	Strict Severity
 	// Hooks are called on events, for metrics and traces. The default is none.
 	Hooks *Hooks
