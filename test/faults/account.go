@@ -55,7 +55,11 @@ func After(t time.Time, ops []*Op, account Account) ([]*Op, Account) {
 	for _, o := range ops {
 		if o.Kind == Acquire && o.Result == Done && o.Ended.After(t) {
 			later[tenure{o.Resource, o.Holder, o.Fence}] = true
-			of = append(of, o)
+			// An acquisition that began earlier may have made a claim that the store has forgotten.
+			accepted := func(a Accepted) bool { return a.Fence == o.Fence && a.Holder == o.Holder }
+			if o.Began.After(t) || slices.ContainsFunc(account[o.Resource], accepted) {
+				of = append(of, o)
+			}
 		}
 		// DoTx may commit although its acquisition is never recorded as done.
 		if o.Kind == Write && o.Path.Call == CallDoTx && o.Began.After(t) {

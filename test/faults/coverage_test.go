@@ -10,6 +10,9 @@ import (
 
 // calls returns the ways in which a worker takes its locks.
 func (s faultSetup) calls() []faults.Call {
+	if s.ClaimHandle { // the manual restricts DoTx and nested locks then
+		return []faults.Call{faults.CallAcquire, faults.CallDo}
+	}
 	calls := []faults.Call{faults.CallAcquire, faults.CallDo, faults.CallDoMany, faults.CallNested}
 	if s.Postgres != "" {
 		calls = append(calls, faults.CallDoTx)

@@ -16,6 +16,9 @@
 // accepted, tells what went wrong without any trust in the lock or in the
 // adapter: see [Rules]. Each rule has a test with a history that breaks it.
 //
+// Liveness is judged after the faults, and after each of the operator's commands: no
+// worker and no name may stay in [History.Idle].
+//
 // Availability is judged by one healthy holder: it must not lose a lock that, by
 // [RenewableFor], it could have renewed.
 //

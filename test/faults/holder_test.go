@@ -107,7 +107,10 @@ func (w *faultWorker) write(ctx context.Context, f fencedstore.Fence, o *faults.
 			return err
 		}
 		unknown = true
-		if result == faults.Refused || time.Now().After(giveUp) || !testenv.Backoff(ctx) {
+		hopeless := result == faults.Refused || time.Now().After(giveUp)
+		// A leader would go on under the same fence, and this write could then overwrite its next one.
+		mayGiveUp := o.Path.Call != faults.CallElect
+		if (hopeless && mayGiveUp) || !testenv.Backoff(ctx) {
 			return &fencedstore.UnknownOutcomeError{Op: "write", Fence: f, Err: err}
 		}
 	}

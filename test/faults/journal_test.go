@@ -35,7 +35,7 @@ type sqlServer interface {
 func (r *faultRun) tables(server sqlServer, db, schema string) {
 	r.Helper()
 	server.Do(r, db, schema)
-	for _, name := range r.resources {
+	for _, name := range r.names() {
 		server.Do(r, db, fmt.Sprintf("INSERT INTO register VALUES ('%s', '', 0)", name))
 	}
 }

@@ -1,6 +1,8 @@
 package faults_test
 
 import (
+	"log"
+	"os"
 	"testing"
 	"time"
 
@@ -12,5 +14,19 @@ const patience = 2 * time.Minute
 
 func TestMain(m *testing.M) {
 	faultWorkerRole.RunIfChild()
-	testenv.Main(m)
+	testenv.Main(withBuildDir{m})
+}
+
+type withBuildDir struct{ tests *testing.M }
+
+// Run makes buildDir, runs the tests, and removes the folder.
+func (w withBuildDir) Run() int {
+	dir, err := os.MkdirTemp("", "fenced-faults-")
+	if err != nil {
+		log.Print(err)
+		return 1
+	}
+	defer func() { _ = os.RemoveAll(dir) }()
+	buildDir = dir
+	return w.tests.Run()
 }

@@ -24,14 +24,18 @@ var mysqlQueries = registerQueries{
 	write: "INSERT INTO journal (resource, value, saw, fence_id, holder) VALUES (?, ?, ?, ?, ?)",
 }
 
-func newMySQLRegister(dsn string) (register, error) {
-	db, err := mysql.OpenSQL("mysql", dsn, nil)
+func newMySQLRegister(s faultSetup) (register, error) {
+	db, err := mysql.OpenSQL("mysql", s.MySQL, nil)
 	if err != nil {
 		return nil, err
 	}
 	db.SetMaxOpenConns(maxConns)
 	db.SetMaxIdleConns(maxConns)
-	store, err := mysql.NewSQL(db, &mysql.Options{LockTimeout: lockTimeout, EvictAfter: evictAfter})
+	claimDB, err := s.handleForClaims(db, "mysql", s.MySQL)
+	if err != nil {
+		return nil, err
+	}
+	store, err := mysql.NewSQL(claimDB, &mysql.Options{LockTimeout: lockTimeout, EvictAfter: evictAfter})
 	return sqlRegister{db, store, mysqlQueries}, err
 }
 

@@ -267,3 +267,20 @@ func TestUnansweredDoTxIsJudgedAfterAStoreForgot(t *testing.T) {
 		t.Errorf("the oracle found %v, want nothing", vs)
 	}
 }
+
+// The old primary has claimed fence 9, after a raise that the standby lacks.
+func TestAcquisitionDuringAFailoverCountsOnceTheNewStoreAcceptsIt(t *testing.T) {
+	t.Parallel()
+	var s story
+	s.tell(faults.Op{Kind: faults.Acquire, Fence: 9}, 2)
+	forgot := s.now
+	s.write(9, "", "a", faults.Unknown)
+	s.acquire(2)
+	if vs := faults.Judge(faults.After(forgot, s.h.Ops(), nil)); len(vs) != 0 {
+		t.Errorf("the oracle found %v, want nothing", vs)
+	}
+	account := faults.Account{"r": {kept(9, "", "a")}}
+	if vs := faults.Judge(faults.After(forgot, s.h.Ops(), account)); len(vs) != 1 || vs[0].Rule != "issued order" {
+		t.Errorf("with an accepted write of fence 9 the oracle found %v", vs)
+	}
+}

@@ -24,6 +24,7 @@ const (
 	CallDoMany  Call = "DoMany"
 	CallNested  Call = "nested Do"
 	CallDoTx    Call = "DoTx"
+	CallElect   Call = "Elect"
 	NoLock      Call = "no lock" // a protected table must refuse the write
 )
 

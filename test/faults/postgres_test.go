@@ -39,8 +39,8 @@ type pgxRegister struct {
 	repo  *postgres.Repo
 }
 
-func newPgxRegister(ctx context.Context, url string) (txRegister, error) {
-	config, err := pgxpool.ParseConfig(url)
+func newPgxRegister(ctx context.Context, s faultSetup) (txRegister, error) {
+	config, err := pgxpool.ParseConfig(s.Postgres)
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +50,14 @@ func newPgxRegister(ctx context.Context, url string) (txRegister, error) {
 	if err != nil {
 		return nil, err
 	}
-	store, err := postgres.New(pool, postgresOptions)
+	opts := *postgresOptions
+	if s.ClaimHandle {
+		opts.ClaimDB, err = pgxpool.NewWithConfig(ctx, config.Copy())
+		if err != nil {
+			return nil, err
+		}
+	}
+	store, err := postgres.New(pool, &opts)
 	if err != nil {
 		return nil, err
 	}
@@ -120,14 +127,18 @@ type postgresSQLRegister struct {
 	txStore *postgres.SQLStore
 }
 
-func newPostgresSQLRegister(driver, url string) (txRegister, error) {
-	db, err := postgres.OpenSQL(driver, url, nil)
+func newPostgresSQLRegister(driver string, s faultSetup) (txRegister, error) {
+	db, err := postgres.OpenSQL(driver, s.Postgres, nil)
 	if err != nil {
 		return nil, err
 	}
 	db.SetMaxOpenConns(maxConns)
 	db.SetMaxIdleConns(maxConns)
-	store, err := postgres.NewSQL(db, postgresOptions)
+	claimDB, err := s.handleForClaims(db, driver, s.Postgres)
+	if err != nil {
+		return nil, err
+	}
+	store, err := postgres.NewSQL(claimDB, postgresOptions)
 	queries := registerQueries{read: postgresRead, write: postgresWrite}
 	return postgresSQLRegister{sqlRegister{db, store, queries}, store}, err
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -16,8 +17,8 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// recoverWithin bounds the time from the last fault to the next write of every
-// worker. It takes about a lease, and longer on a busy machine.
+// recoverWithin bounds the time from the last fault or command to the next write of every
+// worker and to every name. It takes about a lease, and longer on a busy machine.
 const recoverWithin = 30 * time.Second
 
 // faultRun is one run of workers, faults and judgement.
@@ -33,8 +34,9 @@ type faultRun struct {
 	dataNodes []string      // of Sentinel or a Cluster, including replicas
 	paths     []faults.Path // of the crew
 
-	witness *witness
-	workers map[string]*faultProcess
+	witness  *witness
+	operator *operator
+	workers  map[string]*faultProcess
 }
 
 // faultProcess is a worker.
@@ -67,9 +69,13 @@ func newFaultRun(t *testing.T) *faultRun {
 		r.length = length
 	}
 	r.setup.Seed, r.setup.Resources = r.seed, r.resources
+	r.setup.Loops = 2
 	t.Cleanup(r.sayHowToRepeat)
 	return r
 }
+
+// names returns all resources that are written, including the leader's.
+func (r *faultRun) names() []string { return append(slices.Clone(r.resources), leaderResource) }
 
 // harm adds faults.
 func (r *faultRun) harm(list ...faults.Fault) { r.faults = append(r.faults, list...) }
@@ -101,15 +107,17 @@ func (r *faultRun) start(name string, change func(*faultSetup)) *faultProcess {
 // waits while one holds and one is stopped.
 const crewSize = 3
 
-// crew starts the witness, and the workers, which may be paused and killed.
-// change may be nil.
+// crew starts the witness, the operator, the steady worker, and the workers that may be paused
+// and killed. change may be nil.
 func (r *faultRun) crew(change func(i int, s *faultSetup)) {
 	r.Helper()
 	first := r.setup
 	if change != nil {
 		change(0, &first)
 	}
+	r.addOperator(first)
 	r.startWitness(first)
+	r.startSteady(first)
 	for i := range crewSize {
 		lane := fmt.Sprint("w", i)
 		own := r.setup
@@ -120,6 +128,7 @@ func (r *faultRun) crew(change func(i int, s *faultSetup)) {
 			life++
 			return r.start(fmt.Sprint(lane, ".", life), func(s *faultSetup) {
 				s.Client = own.Client
+				s.Campaigns = true
 				if change != nil {
 					change(i, s)
 				}
@@ -148,8 +157,19 @@ func (r *faultRun) crew(change func(i int, s *faultSetup)) {
 	}
 }
 
-// run does the harm, waits until everybody works again and all paths are covered, and ends
-// the workers.
+// startSteady starts a worker with a separate handle for claims. It is never killed, so its pools
+// must recover from every fault of the run. It reaches the servers as the worker with setup does.
+func (r *faultRun) startSteady(setup faultSetup) {
+	r.Helper()
+	setup.Name = "steady"
+	setup.Client = setup.clientOf(int(r.seed % crewSize))
+	setup.ClaimHandle = true
+	setup.Loops = 1
+	r.start(setup.Name, func(s *faultSetup) { *s = setup })
+}
+
+// run does the harm. In the quiet phase that follows, no process is restarted: everybody must work
+// again, also after each action of the operator, and all paths must be covered. Then the workers end.
 func (r *faultRun) run() {
 	r.Helper()
 	length := r.length
@@ -158,6 +178,7 @@ func (r *faultRun) run() {
 	}
 	steps := faults.Plan(r.seed, length, r.faults)
 	faults.Run(r.Context(), steps, &r.history)
+	r.operator.running.Wait()
 	if r.last != nil {
 		faults.Run(r.Context(), []faults.Step{{Fault: r.last}}, &r.history)
 	}
@@ -167,10 +188,11 @@ func (r *faultRun) run() {
 	r.wantLife(healed, "the last fault")
 	r.Logf("seed %d: %d faults, %v until everybody wrote again; %s", r.seed, len(steps), time.Since(healed).Round(time.Millisecond), r.counts())
 	r.witness.awaitSuccess(healed)
-	r.wantCoverage()
 	if missing := r.history.Unused(r.faults); len(missing) > 0 {
 		r.Logf("there was no time for %q", missing)
 	}
+	r.wantLifeAfterEachAction()
+	r.wantCoverage()
 	for _, p := range r.workers {
 		p.CloseInput()
 	}
@@ -185,31 +207,33 @@ func (r *faultRun) run() {
 	}
 }
 
-// wantLife waits until everybody has written since an instant.
+// wantLife waits until every worker has written since an instant, and every name was written.
 func (r *faultRun) wantLife(since time.Time, what string) {
 	r.Helper()
-	if idle := r.awaitLife(since); len(idle) > 0 {
-		r.Errorf("%v have not written in the %v since %s", idle, recoverWithin, what)
-		r.tellLast(idle)
-	}
-}
-
-func (r *faultRun) awaitLife(since time.Time) (idle []string) {
-	var names []string
+	var workers []string
 	for name, p := range r.workers {
 		if !p.odd {
-			names = append(names, name)
+			workers = append(workers, name)
 		}
 	}
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for time.Since(since) < recoverWithin {
-		if idle = r.history.Idle(since, names, r.resources); len(idle) == 0 {
-			return nil
+	r.wantWrites(since, what, workers)
+}
+
+// wantWrites waits until each of workers has written since an instant, and every name was written.
+func (r *faultRun) wantWrites(since time.Time, what string, workers []string) {
+	r.Helper()
+	for {
+		idle := r.history.Idle(since, workers, r.names())
+		if len(idle) == 0 {
+			return
 		}
-		<-tick.C
+		if time.Since(since) > recoverWithin {
+			r.Errorf("%v have had no write in the %v since %s", idle, recoverWithin, what)
+			r.tellLast(idle)
+			return
+		}
+		rest(r.Context(), 20*time.Millisecond)
 	}
-	return idle
 }
 
 // tellLast shows the end of what idle workers did.

@@ -24,6 +24,20 @@ type registerQueries struct {
 	write string // takes writeArgs
 }
 
+// handleForClaims returns db, or a separate handle as in the manual.
+func (s faultSetup) handleForClaims(db *sql.DB, driver, address string) (*sql.DB, error) {
+	if !s.ClaimHandle {
+		return db, nil
+	}
+	claimDB, err := sql.Open(driver, address)
+	if err != nil {
+		return nil, err
+	}
+	claimDB.SetMaxOpenConns(4)
+	claimDB.SetMaxIdleConns(4)
+	return claimDB, nil
+}
+
 func (s sqlRegister) claimer() fencedstore.Claimer { return s.store }
 
 func (s sqlRegister) read(ctx context.Context, f fencedstore.Fence) (value string, err error) {

@@ -36,6 +36,8 @@ type registerTx interface {
 // clientOf returns the client of worker i. On Postgres, each worker has a different client.
 func (s faultSetup) clientOf(i int) faults.Client {
 	switch {
+	case s.NoLibPQ:
+		return [crewSize]faults.Client{faults.PgxPool, faults.SQLOnPgx, faults.SQLOnPgx}[i]
 	case s.Postgres != "":
 		return [crewSize]faults.Client{faults.PgxPool, faults.SQLOnPgx, faults.SQLOnPQ}[i]
 	case s.MySQL != "":
@@ -47,13 +49,13 @@ func (s faultSetup) clientOf(i int) faults.Client {
 func (s faultSetup) newRegister(ctx context.Context) (register, error) {
 	switch s.Client {
 	case faults.PgxPool:
-		return newPgxRegister(ctx, s.Postgres)
+		return newPgxRegister(ctx, s)
 	case faults.SQLOnPgx:
-		return newPostgresSQLRegister("pgx", s.Postgres)
+		return newPostgresSQLRegister("pgx", s)
 	case faults.SQLOnPQ:
-		return newPostgresSQLRegister("postgres", s.Postgres)
+		return newPostgresSQLRegister("postgres", s)
 	case faults.SQLOnMySQL:
-		return newMySQLRegister(s.MySQL)
+		return newMySQLRegister(s)
 	case faults.S3:
 		return newS3Register(ctx, s.S3)
 	}

@@ -160,7 +160,7 @@ func TestFaultsOnS3(t *testing.T) {
 		s.S3.URL = "http://" + toS3[i].Addr()
 	})
 	r.run()
-	r.judge(chains(t, direct, r.history.Ops(), r.resources))
+	r.judge(chains(t, direct, r.history.Ops(), r.names()))
 }
 
 // Here servers are harmed as containers are: frozen, killed, and taken off their

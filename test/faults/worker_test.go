@@ -48,9 +48,17 @@ type faultSetup struct {
 	MySQL    string // a DSN
 	S3       s3Setup
 	Client   faults.Client
+	// NoLibPQ says that all workers on Postgres use pgx.
+	NoLibPQ bool
 	// Protected says that the table must refuse writes without a fence.
 	Protected bool
 	Resources []string
+	// ClaimHandle says that claims have a separate handle of the database.
+	ClaimHandle bool
+	// Campaigns says that the process also runs a candidate for the leadership.
+	Campaigns bool
+	// Loops is how many goroutines take locks. They share a Locker, so that turns are passed on.
+	Loops int
 }
 
 // faultWorker acquires, reads and writes until it is told to stop, and says what
@@ -70,23 +78,37 @@ type faultWorker struct {
 // runFaultWorker is main of a worker process. It ends when its input does.
 func runFaultWorker(t *testing.T, s faultSetup, parent *testenv.Parent) {
 	t.Helper()
-	w := &faultWorker{faultSetup: s, parent: parent, covered: map[faults.Path]bool{}}
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
 		parent.Wait()
 		cancel()
 	}()
-	if err := w.open(ctx); err != nil {
-		if ctx.Err() == nil {
-			t.Fatal(err)
-		}
-		return
+	var running sync.WaitGroup
+	start := func(name string, ttl time.Duration, run func(*faultWorker, context.Context) error) {
+		w := &faultWorker{faultSetup: s, parent: parent, covered: map[faults.Path]bool{}}
+		w.Name = name
+		running.Go(func() {
+			err := w.open(ctx, ttl)
+			if err == nil {
+				err = run(w, ctx)
+			}
+			if ctx.Err() == nil {
+				t.Errorf("%s has ended early, with %v", name, err)
+			}
+		})
 	}
+	start(s.Name, faultTTL, (*faultWorker).takeLocks)
+	if s.Campaigns {
+		start(s.Name+"-leader", leaderTTL, (*faultWorker).campaign)
+	}
+	running.Wait()
+}
+
+// takeLocks runs short tenures until ctx ends.
+func (w *faultWorker) takeLocks(ctx context.Context) error {
 	var loops sync.WaitGroup
-	for i := range 2 { // they share a Locker, so that turns are passed on
-		hash := fnv.New64a()
-		_, _ = fmt.Fprint(hash, w.Name, i)
-		r := rand.New(rand.NewPCG(w.Seed, hash.Sum64()))
+	for i := range w.Loops {
+		r := w.newRand(i)
 		loops.Go(func() {
 			for ctx.Err() == nil {
 				if err := w.tenure(ctx, r); err != nil {
@@ -96,10 +118,18 @@ func runFaultWorker(t *testing.T, s faultSetup, parent *testenv.Parent) {
 		})
 	}
 	loops.Wait()
+	return ctx.Err()
+}
+
+// newRand returns the seeded choices of one of the worker's loops.
+func (w *faultWorker) newRand(loop int) *rand.Rand {
+	hash := fnv.New64a()
+	_, _ = fmt.Fprint(hash, w.Name, loop)
+	return rand.New(rand.NewPCG(w.Seed, hash.Sum64()))
 }
 
 // open makes the clients. A store that must be asked first may be down.
-func (w *faultWorker) open(ctx context.Context) (err error) {
+func (w *faultWorker) open(ctx context.Context, ttl time.Duration) (err error) {
 	for {
 		w.store, err = w.newRegister(ctx)
 		if err == nil || !testenv.Backoff(ctx) {
@@ -110,7 +140,7 @@ func (w *faultWorker) open(ctx context.Context) (err error) {
 		return err
 	}
 	w.locker, err = w.newLocker(w.clients(), &fencedlock.Options{
-		TTL: faultTTL, Label: w.Name, Stores: []fencedstore.Claimer{w.store.claimer()},
+		TTL: ttl, Label: w.Name, Stores: []fencedstore.Claimer{w.store.claimer()},
 	})
 	return err
 }

@@ -50,6 +50,17 @@ var sabotages = []sabotage{
 		caught: []catch{{doTxPkg, "TestClaimIsFlushedUnlessTheCommitCanStandInForIt"}},
 	},
 	{
+		name: "Elect ends the term of a leader that its stores refuse",
+		file: "fencedlock/elect.go",
+		text: "k.lead(ctx, fn)",
+		by:   "k.work(ctx, fn)",
+		caught: []catch{
+			{lockPkg, "TestRefusedLeaderIsReplacedWithinATTL"},
+			{faultsPkg, "TestServicesKeepWorkingThroughTheRunbook"},
+			{faultsPkg, "TestFaultsOnOneRedisAndPostgres"},
+		},
+	},
+	{
 		name:   "the release compares the holder",
 		file:   "fencedlock/internal/redisnode/scripts/release.lua",
 		text:   "if string.sub(lock, 1, #ARGV[1] + 1) ~= ARGV[1] .. ':' then return 'taken' end",

@@ -1,0 +1,51 @@
+package faults_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
+	"github.com/fenced-go/fenced/test/faults"
+)
+
+// The former primary stays up, read-only, and does not replicate. No connection breaks, so each
+// pool has to leave that server by itself. An earlier holder can still read old data there, so only
+// later holders are judged.
+func TestFaultsBeforeASwitchover(t *testing.T) {
+	t.Parallel()
+	const db = "postgres"
+	r := newFaultRun(t)
+	r.length /= 2 // the other stacks have the same faults
+	redis, primary := testenv.NewRedis(t), testenv.NewPrimary(t)
+	testdb.Migrate(t, primary.DirectURL(db))
+	r.tables(primary, db, postgresTables)
+	standby := testenv.NewStandby(t, primary)
+	var promoted time.Time
+	r.last = &faults.Fault{Name: "switch over", Begin: func() {
+		stopWrites(t, primary)
+		standby.CatchUp(t)
+		standby.Promote(t)
+		promoted = time.Now()
+	}}
+	r.setup.Redis = []string{redis.Addr()}
+	r.setup.Postgres = firstWritable(t, primary.URL(db), standby.URL(db))
+	r.setup.NoLibPQ = true // it begins transactions with READ WRITE, which overrides the server's default
+	r.crew(nil)
+	r.run()
+	r.judgeOps(faults.After(promoted, r.history.Ops(), journal(t, standby.Postgres, db)))
+}
+
+// stopWrites makes new transactions read-only, and waits for the older transactions.
+func stopWrites(t *testing.T, p *testenv.Postgres) {
+	t.Helper()
+	p.Do(t, "", "ALTER SYSTEM SET default_transaction_read_only = on")
+	p.Do(t, "", "SELECT pg_reload_conf()")
+	testenv.Eventually(t, patience, "the server is read-only", func() bool {
+		return p.Do(t, "", "SHOW default_transaction_read_only")[0][0] == "on"
+	})
+	now := p.Do(t, "", "SELECT now()")[0][0]
+	testenv.Eventually(t, patience, "the older transactions end", func() bool {
+		return len(p.Do(t, "", "SELECT pid FROM pg_stat_activity WHERE backend_type = 'client backend' AND xact_start < '"+now+"'")) == 0
+	})
+}
