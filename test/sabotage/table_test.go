@@ -61,6 +61,13 @@ var sabotages = []sabotage{
 		},
 	},
 	{
+		name:   "guards leave a former primary that lacks the claim",
+		file:   "fencedstore/postgres/internal/pgerr/server.go",
+		text:   "(MayBeReadOnly(err) || HasCode(err, CodeNotClaimed))",
+		by:     "MayBeReadOnly(err)",
+		caught: []catch{{faultsPkg, "TestFaultsBeforeASwitchover"}},
+	},
+	{
 		name:   "the release compares the holder",
 		file:   "fencedlock/internal/redisnode/scripts/release.lua",
 		text:   "if string.sub(lock, 1, #ARGV[1] + 1) ~= ARGV[1] .. ':' then return 'taken' end",
