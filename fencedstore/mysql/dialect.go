@@ -259,5 +259,5 @@ func (t *tx) begin(ctx context.Context, optional []fencedstore.Fence, opts drive
 	if outer, err = t.applicable(ctx, optional); err != nil {
 		return nil, err
 	}
-	return outer, t.conn.Run(ctx, "COMMIT AND CHAIN") // begins anew, in the same mode
+	return outer, t.conn.Run(ctx, "COMMIT AND CHAIN NO RELEASE") // begins anew, in the same mode
 }

@@ -136,3 +136,14 @@ func TestSetTransactionAppliesToTheNextGuardedTransaction(t *testing.T) {
 		check(t, conn.Close())
 	}
 }
+
+func TestChainedGuardNamesCompletionType(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	s.hold("r", 1)
+	nested := s.leased(fencedstore.NewContext(t.Context(), fence("elsewhere", 1)), fence("r", 1))
+	conn := must(s.db.Conn(t.Context()))(t)
+	defer conn.Close()
+	check(t, exec(t.Context(), conn, "SET completion_type = 2"))
+	wantClass(t, "a guarded write", pay(nested, conn, 1), mysql.ErrUnsafe)
+}
