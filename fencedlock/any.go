@@ -11,6 +11,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/footprint"
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedlock/internal/slots"
+	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -282,20 +283,27 @@ func (l *Locker) serveSlot(ctx context.Context, slot slots.Slot[*member], r slot
 		Answered:      func(context.Context, string) { slot.Report(nil) },
 		RequestFailed: func(_ context.Context, _ string, err error) { slot.Report(err) },
 	}}
+	yields := 0
 	for failures := 0; ctx.Err() == nil && !l.tasks.Stopped(); {
-		a := &acquisition{locker: l, mode: waitForSlot, maxWait: slot.MaxWait()}
+		a := &acquisition{locker: l, mode: waitForSlot}
+		if yields < waitqueue.MaxYields {
+			a.maxWait = slot.MaxWait()
+		}
 		a.add(l.newMember(queue, slot.Name, terms{Terms: r.Terms, label: r.Label}, a.mode))
 		_, err := a.takeAll(ctx)
 		m := a.members[0]
 		if err == nil && slot.Deliver(m, m.lock.fence.ID) {
 			failures = 0
+			yields = 0
 			continue
 		}
 		if m.footprint == footprint.Queued {
 			m.footprint.Apply(footprint.OnDoubt) // a release may grant the lock to the entry
 		}
 		l.abandon(&a.releases, a.members)
-		if err != nil && !m.isHeld(err) {
+		if m.isHeld(err) {
+			yields++
+		} else if err != nil {
 			isOutage := errors.Is(err, ErrUnavailable) && !errors.Is(err, ErrClosed)
 			slot.Fail(err, isOutage)
 			failures++

@@ -82,9 +82,10 @@
 // one after another, each with its own fence. The Locker then returns the lock to Redis, so that
 // the next process in the queue gets its turn.
 //
-// With MaxWait, a place serves only the calls that were waiting when the Locker took it. A later
-// call gets a new place, unless the turns before it take only a few round trips. So a busy process
-// does not starve a quiet one.
+// Once calls of a Locker have reached their MaxWait, the Locker makes room for other processes. Calls
+// with MaxWait that came after it took its place then queue anew, up to four times in a row, and its
+// turns end sooner. So a busy process does not starve a quiet one, but later calls of other processes
+// can overtake.
 //
 // # Outages
 //

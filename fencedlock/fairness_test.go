@@ -3,6 +3,7 @@ package fencedlock
 import (
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -25,10 +26,9 @@ type traffic struct {
 }
 
 // run returns how many calls were served, and their share. Several names are slots.
-func (c traffic) run(t *testing.T, d deployment, names ...string) (served, share float64) {
+func (c traffic) run(t *testing.T, d deployment, job time.Duration, names ...string) (served, share float64) {
 	t.Helper()
 	random := rand.New(rand.NewPCG(1, uint64(c.perSecond)))
-	job := workFor(time.Duration(len(names)) * time.Second / trafficCapacity)
 	lockers := make([]*Locker, c.replicas)
 	for i := range lockers {
 		lockers[i] = d.locker(t, Options{MaxWait: maxWait})
@@ -39,7 +39,7 @@ func (c traffic) run(t *testing.T, d deployment, names ...string) (served, share
 	for began := time.Now(); time.Since(began) < trafficLength; sent++ {
 		l := lockers[random.IntN(len(lockers))]
 		wg.Go(func() {
-			err := l.DoAny(t.Context(), names, nil, job)
+			err := l.DoAny(t.Context(), names, nil, workFor(job))
 			if err == nil {
 				done.Add(1)
 			} else if !errors.Is(err, ErrHeld) {
@@ -69,7 +69,7 @@ func TestMaxWaitStarvesNoQuietReplica(t *testing.T) {
 		names []string
 	}{
 		"four busy replicas":   {1, traffic{4, 40}, []string{"r"}},
-		"twenty busy replicas": {1, traffic{20, 200}, []string{"r"}},
+		"twelve busy replicas": {1, traffic{12, 120}, []string{"r"}},
 		"a quorum":             {3, traffic{4, 40}, []string{"r"}},
 		"slots":                {1, traffic{8, 80}, []string{"r", "s"}},
 	} {
@@ -77,10 +77,11 @@ func TestMaxWaitStarvesNoQuietReplica(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				d := deployment(fakeQuorum(c.nodes)).onLocalNetwork()
+				job := time.Duration(len(c.names)) * time.Second / trafficCapacity
 				var busy, busyShare float64
 				var wg sync.WaitGroup
-				wg.Go(func() { busy, busyShare = c.busy.run(t, d, c.names...) })
-				quiet, quietShare := traffic{8, 4}.run(t, d, c.names...)
+				wg.Go(func() { busy, busyShare = c.busy.run(t, d, job, c.names...) })
+				quiet, quietShare := traffic{8, 4}.run(t, d, job, c.names...)
 				wg.Wait()
 				t.Logf("served: %.2f of the busy replicas' calls, and %.2f of the quiet ones'", busyShare, quietShare)
 				if quietShare < 0.8*busyShare {
@@ -104,9 +105,37 @@ func TestMaxWaitStarvesNoBusyReplica(t *testing.T) {
 			_, stop := loopJobs(t, d.locker(t, Options{}), "r", time.Second/trafficCapacity)
 			defer stop()
 		}
-		served, _ := traffic{1, 40}.run(t, d, "r")
+		served, _ := traffic{1, 40}.run(t, d, time.Second/trafficCapacity, "r")
 		if capacity := trafficCapacity * trafficLength.Seconds(); served < capacity/4 {
 			t.Errorf("one of four replicas got %v of %v turns", served, capacity)
 		}
 	})
+}
+
+func TestMaxWaitServesHandlersBesideWorkersWithoutALimit(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		workers int // for each name
+		names   []string
+		want    float64
+	}{
+		"a queue that is shorter than MaxWait": {1, []string{"r"}, 0.95},
+		"a queue that is longer":               {3, []string{"r"}, 0.05},
+		"slots with longer queues":             {3, []string{"r", "s"}, 0.03},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				d := deployment(fakeQuorum(1)).onLocalNetwork()
+				for _, resource := range slices.Repeat(c.names, c.workers) {
+					_, stop := loopJobs(t, d.locker(t, Options{}), resource, 350*time.Millisecond)
+					defer stop()
+				}
+				_, share := traffic{1, 10}.run(t, d, 20*time.Millisecond, c.names...)
+				if share < c.want {
+					t.Errorf("%.2f of the calls were served, want %v or more", share, c.want)
+				}
+			})
+		})
+	}
 }

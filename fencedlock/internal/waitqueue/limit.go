@@ -7,14 +7,17 @@ const OverduePoll = 50 * time.Millisecond
 
 // Limit is when a call stops waiting for other holders. Unlike a context's deadline, it ends a wait
 // only while a holder is known to be in the way. The zero value is no limit.
-type Limit struct{ end time.Time }
+type Limit struct {
+	end    time.Time
+	length time.Duration
+}
 
 // LimitIn returns the Limit that is reached after d, or none if d is 0.
 func LimitIn(d time.Duration) Limit {
 	if d == 0 {
 		return Limit{}
 	}
-	return Limit{time.Now().Add(d)}
+	return Limit{end: time.Now().Add(d), length: d}
 }
 
 // Reached reports whether the time is up.

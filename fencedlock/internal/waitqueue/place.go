@@ -12,11 +12,11 @@ type Place struct {
 }
 
 // PassPlace leaves p to the next waiter once w has left. It returns false if there is none,
-// or if that waiter is a latecomer.
+// or if that waiter must take a new place.
 func (w *Waiter) PassPlace(p *Place) bool {
 	w.queues.mu.Lock()
 	defer w.queues.mu.Unlock()
-	if len(w.queue.waiters) < 2 || w.queue.waiters[1].isLatecomer() {
+	if len(w.queue.waiters) < 2 || w.queue.waiters[1].yieldPlace() {
 		return false
 	}
 	w.place = p
@@ -30,11 +30,4 @@ func (w *Waiter) TakePlace() *Place {
 	p := w.place
 	w.place = nil
 	return p
-}
-
-// isLatecomer reports whether w has a Limit, and joined after the process had taken its last place.
-// A latecomer does not get that place, and inherits the lock only during a brief turn. Otherwise a
-// busy process would stay ahead of all waiters of quiet processes until they give up. The mutex is held.
-func (w *Waiter) isLatecomer() bool {
-	return w.limit != (Limit{}) && w.placesAtJoin == w.queue.places
 }

@@ -37,10 +37,9 @@ type localQueue struct {
 	turnEnd time.Duration     // see BeginTurn
 	// silentSince is when the first request after the last reply was sent, or nil. See ReportSilence.
 	silentSince *time.Duration
-	// places counts the places that heads have taken in the backend's queue. See isLatecomer.
-	places  uint64
-	heldAt  time.Time     // when current was reported
-	refresh chan struct{} // makes the head ask again; see Refresh
+	fairness    fairness
+	heldAt      time.Time     // when current was reported
+	refresh     chan struct{} // makes the head ask again; see Refresh
 }
 
 // answered forgets the failures before a reply.
@@ -90,7 +89,7 @@ func (qs *Queues) Join(l *lease.Lease, limit Limit, canInherit, brief bool) *Wai
 		w.queue = &localQueue{refresh: make(chan struct{}, 1)}
 		qs.queues[l.Key()] = w.queue
 	}
-	w.placesAtJoin = w.queue.places
+	w.placesAtJoin = w.queue.fairness.places
 	w.queue.waiters = append(w.queue.waiters, w)
 	return w
 }
@@ -104,7 +103,7 @@ func (qs *Queues) PassOn(from *lease.Lease) bool {
 		return false
 	}
 	w := q.waiters[0]
-	brief := w.brief || w.isLatecomer()
+	brief := w.brief || w.yieldsTurn()
 	eligible := w.canInherit && (!brief || qs.now().Mono < q.turnEnd)
 	if !eligible || !w.lease.Inherit(from) {
 		return false

@@ -25,7 +25,7 @@ type Waiter struct {
 	inherited chan backend.LockInfo // the predecessor, after PassOn
 	brief     bool                  // see Join
 	limit     Limit
-	// placesAtJoin is queue.places when it joined.
+	// placesAtJoin is fairness.places when it joined.
 	placesAtJoin uint64
 
 	// Guarded by the mutex of queues.
@@ -110,7 +110,7 @@ func (w *Waiter) position(timedOut bool) (first, mayAsk bool, dismissal error) {
 	if mayAsk = timedOut || q.holder == nil || w.place != nil; mayAsk {
 		w.canInherit = false
 		if w.place == nil {
-			q.places++
+			q.fairness.places++
 		}
 	}
 	return true, mayAsk, nil
@@ -162,6 +162,7 @@ func (w *Waiter) BeginTurn(sentAt time.Duration) {
 	now := w.queues.now().Mono
 	w.queues.mu.Lock()
 	defer w.queues.mu.Unlock()
+	w.queue.fairness.granted(now)
 	w.queue.turnEnd = now + turnTrips*(now-sentAt)
 }
 
@@ -194,6 +195,8 @@ func (w *Waiter) remove() bool {
 	grant := w.lease.Grant()
 	if grant.FenceID != 0 {
 		q.answered()
+	} else if w.limit.Reached() {
+		q.fairness.turnedAway = true
 	}
 	if grant.Reserved > 0 {
 		q.holder = w.lease
