@@ -46,8 +46,9 @@ func (w *faultWorker) tenure(ctx context.Context, r *rand.Rand) error {
 		return w.doTx(ctx, r)
 	case faults.NoLock:
 		return w.writeWithoutLock(ctx, r)
+	case faults.CallElect: // see campaign
 	}
-	return fmt.Errorf("there is no call %q", call)
+	return fmt.Errorf("there is no short tenure by the call %q", call)
 }
 
 // workContext chooses how much the work knows about the locks of held.
