@@ -113,7 +113,7 @@ func (d postgresDatabase) raise(ctx context.Context, id int64) (int64, error) {
 
 func (d postgresDatabase) forget(ctx context.Context, age time.Duration, oneCounter bool) (deleted int64, more bool, err error) {
 	deleted, err = d.s.postgres.Forget(ctx, age, &postgres.ForgetOptions{OneCounter: oneCounter})
-	return deleted, deleted >= postgres.DefaultForgetMax, err
+	return deleted, deleted > 0, err
 }
 
 func (d postgresDatabase) migrateUp(ctx context.Context) ([]migrationView, error) {

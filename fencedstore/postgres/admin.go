@@ -58,6 +58,7 @@ type ForgetOptions struct {
 // age ago, and returns how many it deleted. age is at least an hour. Call Forget periodically to
 // keep the table of marks small, and repeat it until it returns less than ForgetOptions.Max. Each
 // call resumes where the last call stopped, so such a round reads the table about three times.
+// A call looks for up to two more seconds if marks in use may hide others.
 // After an error the count is a lower bound.
 //
 // Older holders stay locked out. All forgotten resources share one mark, the floor: the

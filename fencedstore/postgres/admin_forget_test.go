@@ -12,6 +12,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // ago is a fence ID as package fencedlock makes them.
@@ -261,4 +262,26 @@ func TestForgetWorksWhereLocksAreHidden(t *testing.T) {
 	if n := forget(t, s, nil); n != 1 {
 		t.Errorf("forgot %d marks, want 1", n)
 	}
+}
+
+// Each empty batch reads the whole table. The trigger counts the batches, and makes them slow.
+func TestForgetReadsALargeTableAFewTimesBesideManyLocks(t *testing.T) {
+	t.Parallel()
+	testenv.SkipIfShort(t)
+	s, pool := pgtest.SetUp(t)
+	tx := pgtest.BeginGuarded(t, pool, pgtest.Claim(t, s, "first", ago(0)))
+	for i := range 20 {
+		pgtest.Must(t, postgres.Guard(t.Context(), tx, pgtest.Claim(t, s, fmt.Sprint(i), ago(0))))
+	}
+	pgtest.Exec(t, pool, `create sequence batches;
+		create function slow() returns trigger language plpgsql as
+			$$ begin perform nextval('public.batches'), pg_sleep(0.5); return null; end $$;
+		create trigger slow before insert on fencedstore.forget_cursor execute function slow()`)
+	forget(t, s, &postgres.ForgetOptions{Max: 1})
+	var batches int
+	pgtest.Must(t, pool.QueryRow(t.Context(), "select last_value from batches").Scan(&batches))
+	if batches > 5 {
+		t.Errorf("%d batches, want 5 at most", batches)
+	}
+	pgtest.Must(t, tx.Commit(t.Context()))
 }

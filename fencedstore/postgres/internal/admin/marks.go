@@ -25,7 +25,8 @@ func Forget(ctx context.Context, db Client, age time.Duration, limit int, oneCou
 	// the locks cannot explain it.
 	cutoff := time.Now().Add(-age) // fixed, so that marks that come of age do not prolong the call
 	var total int64
-	maybeSkipped := 0 // marks, since the last deletion
+	lastDeletion := time.Now()
+	maybeSkipped := 0 // marks, since then
 	for total < int64(limit) {
 		wanted := limit - int(total)
 		deleted, err := changeMarks(ctx, db, "forget", pgsql.Forget(max(age, time.Since(cutoff)), wanted, oneCounter))
@@ -34,8 +35,12 @@ func Forget(ctx context.Context, db Client, age time.Duration, limit int, oneCou
 		}
 		if deleted > 0 {
 			total += deleted
+			lastDeletion = time.Now()
 			maybeSkipped = 0
 			continue
+		}
+		if time.Since(lastDeletion) > maxEmptyBatchTime {
+			break
 		}
 		maybeSkipped += wanted
 		locked, err := countLocked(ctx, db)
@@ -45,6 +50,10 @@ func Forget(ctx context.Context, db Client, age time.Duration, limit int, oneCou
 	}
 	return total, nil
 }
+
+// maxEmptyBatchTime limits the empty batches in a row. A batch that stops at locked marks is quick,
+// but one that finds no old mark reads the whole table.
+const maxEmptyBatchTime = 2 * time.Second
 
 // countLocked returns how many resources are locked, or 0 if a hardened database hides its locks.
 func countLocked(ctx context.Context, db Client) (locked int, err error) {
