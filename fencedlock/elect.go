@@ -23,8 +23,8 @@ import (
 // The lock is also lost if one of its stores no longer accepts its fence, as after fenced raise,
 // fenced forget or a restore. A tenth of the TTL after a write with that fence was refused, Elect
 // asks the lock's stores. If one of them refuses, the term ends with the reason [Forced]. So fn may
-// just log its errors. If fn returns the refusal, it has resigned. Elect sees only the refusals that
-// [fencedstore.Observe] sees, and not those of a child process.
+// just log its errors. If fn returns an error that wraps a refusal, it has resigned. Elect sees only the
+// refusals that [fencedstore.Observe] sees: not those of claims, or of a child process.
 //
 // Elect keeps trying, with a backoff, while Redis is unreachable or refuses a login that has worked
 // before, and while a store fails to claim, even for a missing schema. It reports the reason to
@@ -76,8 +76,8 @@ func (k *Lock) lead(ctx context.Context, fn func(ctx context.Context, f fencedst
 		defer stop()
 		return fn(ctx, f)
 	})
-	refused, _, _ := refusals.As(t.work)
-	if refused == k.fence && errors.Is(t.release, errClaimLost) {
+	_, _, returnedRefusal := refusals.As(t.work)
+	if returnedRefusal && errors.Is(t.release, errClaimLost) {
 		t.release = nil // fn has resigned, however long it took to return
 	}
 	return t
@@ -106,11 +106,13 @@ func watchTerm(ctx context.Context, k *Lock) (stop func()) {
 	}
 }
 
-func (w *termWatcher) add(_ context.Context, f fencedstore.Fence, refusal error) {
-	if f != w.lock.fence {
+// add also takes the refusal of a nested lock, because a store names only one fence of a write.
+func (w *termWatcher) add(ctx context.Context, f fencedstore.Fence, refusal error) {
+	own := w.lock.fence
+	if f != own && fencedstore.LeaseOf(ctx, own) == nil {
 		return
 	}
-	if _, mark, _ := refusals.As(refusal); mark == f.ID {
+	if _, mark, _ := refusals.As(refusal); mark == own.ID {
 		w.sameID.Store(new(refusal))
 	}
 	select {
@@ -149,7 +151,6 @@ func (w *termWatcher) check(ctx context.Context, refusal error) {
 			k.lease.Revoke(fmt.Errorf("%w: %s", errClaimLost, refusal.Error()))
 			return
 		default:
-			k.warnOfRefusal(k.fence.ID, refusal)
 			return
 		}
 	}
@@ -161,14 +162,16 @@ func (w *termWatcher) claimLost(ctx context.Context, refusal error) (bool, error
 	if err := k.Renew(ctx); err != nil { // a deposed leader must not claim
 		return false, err
 	}
+	go k.events().Renewed(k.fence.ID, k.Remaining()) // in place of the scheduled renewal, which is now postponed
 	ctx, cancel := context.WithTimeout(ctx, k.locker.opts.ClaimTimeout)
 	defer cancel()
+	_, mark, _ := refusals.As(refusal)
 	var lost bool
 	var err error
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		lost, err = refusals.ClaimLost(ctx, k.stores, refusal)
+		lost, err = refusals.ClaimLost(ctx, k.stores, k.fence, mark)
 	}()
 	select {
 	case <-done:

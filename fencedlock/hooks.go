@@ -287,9 +287,7 @@ func (e events) Lost(err error) {
 // Renewed implements [lease.Observer].
 func (e events) Renewed(fenceID int64, remaining time.Duration) {
 	e.log(slog.LevelDebug, "renewed", fenceID, slog.Duration("remaining", remaining))
-	if refusal := recentRefusals.get(e.fence(fenceID)); refusal != nil {
-		e.lock.warnOfRefusal(fenceID, refusal)
-	}
+	e.lock.warnIfRefused(fenceID)
 	if h := e.hooks().Renewed; h != nil {
 		h(e.values(), e.fence(fenceID), remaining)
 	}

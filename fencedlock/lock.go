@@ -43,7 +43,7 @@ type Lock struct {
 	handingOver atomic.Bool
 	usage       usage
 	lateStart   atomic.Pointer[lateStart] // nil after checkOverload
-	// refusalLogged is set by warnOfRefusal.
+	// refusalLogged is set by warnIfRefused.
 	refusalLogged atomic.Bool
 
 	releaseMu    sync.Mutex // held during a release; guards the fields below, also those of the rest of a set
@@ -121,6 +121,7 @@ func (k *Lock) Renew(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return joinErrors("renew", k.fence.Resource, contextError(ctx))
 	}
+	defer k.warnIfRefused(k.fence.ID) // this renewal postpones the scheduled one
 	return k.renewError(ctx, k.locker.leases.Renew(ctx, k.lease)[0])
 }
 

@@ -12,9 +12,10 @@ const refusedWarning = "the lock is still held, but a store has refused its fenc
 	"after fenced raise, fenced forget or a restore, release the lock and acquire it again; " +
 	"otherwise check that the store is among the lock's Stores"
 
-// warnOfRefusal logs only the first time for each lock.
-func (k *Lock) warnOfRefusal(fenceID int64, refusal error) {
-	if k.Err() == nil && !k.refusalLogged.Swap(true) {
+// warnIfRefused follows a renewal. It logs only once for each lock.
+func (k *Lock) warnIfRefused(fenceID int64) {
+	refusal := recentRefusals.get(k.events().fence(fenceID))
+	if refusal != nil && k.Err() == nil && !k.refusalLogged.Swap(true) {
 		k.events().log(slog.LevelWarn, refusedWarning, fenceID, slog.Any("err", refusal))
 	}
 }

@@ -1,9 +1,11 @@
 package fencedlock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -145,7 +147,9 @@ func TestLeaderKeepsItsTermWhileItsStoresAcceptIt(t *testing.T) {
 	onEachRefusal(t, func(t *testing.T, change markChange) { //nolint:thelper // it is the test
 		var log warningLog
 		own := new(markStore)
-		l := deployment(fakeQuorum(1)).locker(t, Options{Stores: []fencedstore.Claimer{own}, Logger: log.logger()})
+		var renewals atomic.Int64
+		hooks := &Hooks{Renewed: func(context.Context, fencedstore.Fence, time.Duration) { renewals.Add(1) }}
+		l := deployment(fakeQuorum(1)).locker(t, Options{Stores: []fencedstore.Claimer{own}, Logger: log.logger(), Hooks: hooks})
 		terms := campaign(t, l, func(ctx context.Context, f fencedstore.Fence) error {
 			unlisted := &markStore{mark: f}
 			unlisted.apply(change)
@@ -159,8 +163,56 @@ func TestLeaderKeepsItsTermWhileItsStoresAcceptIt(t *testing.T) {
 			return ctx.Err()
 		})
 		pass(3 * DefaultTTL)
+		if n := renewals.Load(); n < 9 {
+			t.Errorf("the hook saw %d renewals in three TTLs", n)
+		}
 		if terms.Load() != 1 || log.count("WARN") != 1 {
 			t.Errorf("%d terms and %d warnings, want one of each", terms.Load(), log.count("WARN"))
+		}
+	})
+}
+
+// A store names one fence of a write. Here that is the inner lock's, whose holder never lets go.
+func TestRefusalUnderANestedLockEndsOnlyARefusedTerm(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		outer, inner := new(markStore), new(markStore)
+		l := lockerOn(t, outer)
+		terms := campaign(t, l, func(ctx context.Context, _ fencedstore.Fence) error {
+			return l.Do(ctx, "inner", &AcquireOptions{Stores: []fencedstore.Claimer{inner}}, func(ctx context.Context, f fencedstore.Fence) error {
+				for ctx.Err() == nil {
+					_ = fencedstore.ReportWrite(ctx, inner.write(f))
+					pass(time.Second)
+				}
+				return ctx.Err()
+			})
+		})
+		pass(time.Second)
+		for i, store := range []*markStore{inner, outer} {
+			store.apply(raiseMark)
+			pass(DefaultTTL)
+			if got := terms.Load(); got != int64(i+1) {
+				t.Errorf("%d terms after %d raised marks", got, i+1)
+			}
+		}
+	})
+}
+
+// A service claims at all its stores, and reports the highest mark.
+func TestLeaderIsReplacedIfOneStoreOfAServiceRefusesIt(t *testing.T) {
+	t.Parallel()
+	onEachRefusal(t, func(t *testing.T, change markChange) { //nolint:thelper // it is the test
+		intact, changed := new(markStore), new(markStore)
+		service := &claims{claim: func(ctx context.Context, f fencedstore.Fence) error {
+			answers := []error{changed.Claim(ctx, f), intact.Claim(ctx, f)}
+			return slices.MaxFunc(answers, func(a, b error) int { return cmp.Compare(markOf(a), markOf(b)) })
+		}}
+		terms := campaign(t, lockerOn(t, service), changed.keepWriting)
+		pass(time.Second)
+		changed.apply(change)
+		pass(DefaultTTL)
+		if terms.Load() != 2 {
+			t.Errorf("%d terms, want 2", terms.Load())
 		}
 	})
 }

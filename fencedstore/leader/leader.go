@@ -122,7 +122,7 @@ func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx contex
 			return result
 		}
 		if newest < f.ID {
-			lost, err := l.lostClaim(ctx, confirm, f, result)
+			lost, err := l.lostClaim(ctx, confirm, f, newest)
 			if err != nil {
 				return errors.Join(result, err)
 			}
@@ -183,14 +183,14 @@ func (l *Fencer) claim(ctx context.Context, confirm ConfirmFunc, f fencedstore.F
 }
 
 // lostClaim reports whether some store no longer accepts f, after a refusal of f.
-func (l *Fencer) lostClaim(ctx context.Context, confirm ConfirmFunc, f fencedstore.Fence, refusal error) (lost bool, err error) {
+func (l *Fencer) lostClaim(ctx context.Context, confirm ConfirmFunc, f fencedstore.Fence, reportedMark int64) (lost bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, l.timeout)
 	defer cancel()
 	err = retry(ctx, func() (err error) {
 		if err := confirm.check(ctx); err != nil {
 			return err
 		}
-		lost, err = refusals.ClaimLost(guard.LeaseUntilDone(ctx, f), l.stores, refusal)
+		lost, err = refusals.ClaimLost(guard.LeaseUntilDone(ctx, f), l.stores, f, reportedMark)
 		return err
 	})
 	if err != nil {

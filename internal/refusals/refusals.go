@@ -4,6 +4,8 @@ package refusals
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -27,14 +29,16 @@ func As(err error) (f fencedstore.Fence, newest int64, ok bool) {
 	return f, 0, false
 }
 
-// ClaimLost reports whether one of stores no longer accepts the fence that refusal names. If not,
-// the refusal came from another store. The caller must have confirmed that it is still the leader.
+// ClaimLost reports whether one of stores no longer accepts f. If not, the refusal that has named
+// reportedMark came from another store. The caller must have confirmed that it is still the leader.
 //
-// A Claimer cannot be asked for its mark, so ClaimLost claims the ID below the fence: a refusal
-// names the mark and changes nothing. That claim has the lease that ctx has for the fence.
-func ClaimLost(ctx context.Context, stores []fencedstore.Claimer, refusal error) (bool, error) {
-	f, reportedMark, _ := As(refusal)
-	probe := fencedstore.Fence{Resource: f.Resource, ID: f.ID - 1, Holder: fencedstore.NewHolder()}
+// A Claimer cannot be asked for its mark, so ClaimLost claims the ID of f for another holder, with
+// the lease that ctx has for f. A refusal names the mark and changes nothing. A service with several
+// stores names only the highest mark. But a store that has lost the claim accepts the probe, so its
+// next refusal of f is recognized.
+func ClaimLost(ctx context.Context, stores []fencedstore.Claimer, f fencedstore.Fence, reportedMark int64) (bool, error) {
+	holder := sha256.Sum256([]byte("probe of " + f.Holder)) // the same after a lost reply
+	probe := fencedstore.Fence{Resource: f.Resource, ID: f.ID, Holder: hex.EncodeToString(holder[:16])}
 	probeCtx := fencedstore.WithTenures(ctx, fencedstore.Tenure{Fence: probe, Lease: fencedstore.LeaseOf(ctx, f)})
 	for _, s := range stores {
 		err := s.Claim(probeCtx, probe)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/refusals"
 	"github.com/fenced-go/fenced/internal/testenv"
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
@@ -166,29 +167,35 @@ func guardsFollowClaimsAfterASwitchover(shared Client) {
 	former, primary := testenv.NewPrimary(t), testenv.NewPrimary(t)
 	check(t, accounts.Prepare(former.DirectURL("postgres")))
 	check(t, accounts.Prepare(primary.DirectURL("postgres")))
+	leader := fencedstore.Fence{Resource: "leader", ID: 5, Holder: fencedstore.NewHolder()}
+	check(t, Open(t, shared.Driver, former.DirectURL("postgres"), false).Store.Claim(t.Context(), leader))
 	former.Do(t, "postgres", "ALTER DATABASE postgres SET default_transaction_read_only = on")
 	claims := Open(t, shared.Driver, primary.DirectURL("postgres"), false)
 	ctx, _ := claims.lock(t.Context(), t.Name(), 1)
 
-	var refusals atomic.Int64
+	var reported atomic.Int64
 	defer fencedstore.Observe(fencedstore.Observer{WriteRefused: func(_ context.Context, f fencedstore.Fence, _ error) {
 		if f.Resource == t.Name() {
-			refusals.Add(1)
+			reported.Add(1)
 		}
 	}})()
 
 	const sessions = 3
+	switchOver := func(w Client) Client {
+		var moved atomic.Bool
+		w = w.relayed(former.DirectURL("postgres"), func(addr string) string {
+			if moved.Load() {
+				return primary.DirectAddr()
+			}
+			return addr
+		})
+		w.openSessions(sessions)
+		moved.Store(true)
+		return w
+	}
 	test := func(name string, mayFail int, job func(w Client) error) {
 		shared.subtest(name, func(w Client) {
-			var moved atomic.Bool
-			w = w.relayed(former.DirectURL("postgres"), func(addr string) string {
-				if moved.Load() {
-					return primary.DirectAddr()
-				}
-				return addr
-			})
-			w.openSessions(sessions)
-			moved.Store(true)
+			w = switchOver(w)
 			err := job(w)
 			for failed := 0; err != nil && failed < mayFail; failed++ {
 				err = job(w)
@@ -200,9 +207,15 @@ func guardsFollowClaimsAfterASwitchover(shared Client) {
 		test(name, 0, func(w Client) error { return w.waysToSend(w.withDeadline(ctx), PayOne)[name]() })
 	}
 	test("read", 0, func(w Client) error { return w.Scan(ctx, ReadBalance, new(int64)) })
-	if n := refusals.Load(); n != 0 {
+	if n := reported.Load(); n != 0 {
 		t.Errorf("observers saw %d refusals of calls that succeeded, want none", n)
 	}
+	shared.subtest("a leader looks for its claim", func(w Client) {
+		lost, err := refusals.ClaimLost(w.deadline(), []fencedstore.Claimer{switchOver(w).Store}, leader, 0)
+		if !lost || err != nil {
+			w.T.Errorf("got %v, %v, want the verdict of the new primary", lost, err)
+		}
+	})
 	// An open transaction cannot move to another session, so each old session may fail one job.
 	for _, opts := range []sql.TxOptions{{}, repeatableRead} {
 		test("fence joins at level "+opts.Isolation.String(), sessions, func(w Client) error {

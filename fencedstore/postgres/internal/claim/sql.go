@@ -103,7 +103,7 @@ func (c sqlConn) query(ctx context.Context, st pgsql.Statement, explicit bool) (
 		if err != nil && !pgerr.NotCommitted(err, true) {
 			c.NoteLostReply()
 		}
-		if !pgerr.MayBeReadOnly(err) {
+		if !c.isReadOnly(ctx, err) {
 			return value, err
 		}
 		// A hidden pool may have any number of old sessions, so no limit fits it.
@@ -119,6 +119,14 @@ func (c sqlConn) query(ctx context.Context, st pgsql.Statement, explicit bool) (
 			return "", errors.Join(pgerr.AsReadOnly(err), connErr)
 		}
 	}
+}
+
+// isReadOnly reports whether err, which may be nil, comes from a read-only session.
+func (c sqlConn) isReadOnly(ctx context.Context, err error) bool {
+	if pgerr.MayBeOutdatedClaim(err) {
+		_, err = c.ExecContext(ctx, pgsql.RequireWritable)
+	}
+	return pgerr.MayBeReadOnly(err)
 }
 
 // discard closes the session for good, also if a pgx pool lies below the DB.

@@ -116,6 +116,10 @@ func MayBeFormerPrimary(err error) bool {
 	return err != nil && (MayBeReadOnly(err) || HasCode(err, CodeNotClaimed))
 }
 
+// MayBeOutdatedClaim reports whether err says that another holder has the ID. A leader takes that
+// as proof of its own claim, but a former primary says so too, before the statement writes.
+func MayBeOutdatedClaim(err error) bool { return err != nil && HasCode(err, CodeReused) }
+
 // maxAttempts bounds Retry.
 const maxAttempts = 3
 

@@ -36,7 +36,7 @@ func (c *Conn) RetryIfReadOnly(ctx context.Context, try func() error) error {
 // DropIfReadOnly returns err of a transaction that has ended. If the session, and not just the
 // transaction, is read-only, it returns an ErrReadOnly and has the pool reconnect.
 func (c *Conn) DropIfReadOnly(ctx context.Context, err error) error {
-	if !pgerr.MayBeFormerPrimary(err) {
+	if !pgerr.MayBeFormerPrimary(err) && !pgerr.MayBeOutdatedClaim(err) {
 		return err
 	}
 	probe := &pgx.Batch{}
