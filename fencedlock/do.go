@@ -58,7 +58,8 @@ func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, 
 // Acquire waits until resource is free, takes the lock, and claims its fence at every store. ctx
 // bounds only this call: the lock outlives it. opts may be nil. Waiters are served in the order of
 // arrival, unless Options.Unfair is set. Waiters of one Locker share a place, and get up to eight
-// turns in a row. A lock with less than half of its TTL left is renewed before Acquire returns it.
+// turns in a row. A Locker whose calls reach MaxWait lets others overtake.
+// A lock with less than half of its TTL left is renewed before Acquire returns it.
 //
 // The lock alone guards no write, because ctx does not carry its fence. Give your queries the
 // context from [Lock.Context], as the example "LockAndUnlock" does. [Options].Logger gets a warning
