@@ -143,7 +143,7 @@ func TestChainedGuardNamesCompletionType(t *testing.T) {
 	s.hold("r", 1)
 	nested := s.leased(fencedstore.NewContext(t.Context(), fence("elsewhere", 1)), fence("r", 1))
 	conn := must(s.db.Conn(t.Context()))(t)
-	defer conn.Close()
+	defer func() { _ = conn.Close() }()
 	check(t, exec(t.Context(), conn, "SET completion_type = 2"))
 	wantClass(t, "a guarded write", pay(nested, conn, 1), mysql.ErrUnsafe)
 }
