@@ -139,3 +139,24 @@ func TestMaxWaitServesHandlersBesideWorkersWithoutALimit(t *testing.T) {
 		})
 	}
 }
+
+func TestCancelledWaiterLeavesItsPlaceToACallWithMaxWait(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
+		d.occupy(t, "r", maxWait/2)
+		own := d.locker(t, Options{MaxWait: maxWait})
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		wg.Go(func() { _ = own.Do(expiringIn(t, maxWait/4), "r", nil, noWork) })
+		pass(10 * time.Millisecond)
+		wg.Go(func() {
+			if err := own.Do(t.Context(), "r", nil, noWork); err != nil {
+				t.Errorf("a later call has overtaken: %v", err)
+			}
+		})
+		pass(10 * time.Millisecond)
+		if err := d.locker(t, Options{}).Do(t.Context(), "r", nil, workFor(time.Second)); err != nil {
+			t.Error(err)
+		}
+	})
+}

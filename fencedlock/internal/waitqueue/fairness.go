@@ -11,8 +11,8 @@ const (
 )
 
 // fairness keeps a busy process from staying ahead of quiet ones, whose waiters give up at their Limit.
-// It restricts only latecomers, and only after a waiter of the process has given up. The mutex of
-// Queues guards it, and is held in all functions of this file.
+// It restricts only latecomers, and only after a waiter of the process has reached its Limit. The
+// mutex of Queues guards it, and is held in all functions of this file.
 type fairness struct {
 	places     uint64 // taken in the backend's queue
 	yields     int    // places given up since the last grant

@@ -16,7 +16,10 @@ type Place struct {
 func (w *Waiter) PassPlace(p *Place) bool {
 	w.queues.mu.Lock()
 	defer w.queues.mu.Unlock()
-	if len(w.queue.waiters) < 2 || w.queue.waiters[1].yieldPlace() {
+	if len(w.queue.waiters) < 2 {
+		return false
+	}
+	if w.limit.Reached() && w.queue.waiters[1].yieldPlace() {
 		return false
 	}
 	w.place = p
