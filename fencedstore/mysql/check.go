@@ -18,12 +18,16 @@ import (
 //     would accept a stale fence.
 //   - [ErrUnsafe]: the marks are not in InnoDB, so a guard would lock nothing.
 //   - ErrUnsafe: several servers take writes, as in Galera, and row locks are local to a server.
+//   - ErrUnsafe: the server is TiDB, where a guard would lock nothing.
 //   - ErrUnsafe: autocommit is off or completion_type is not NO_CHAIN, so the wrapper cannot tell
 //     where a transaction ends.
 //
 // It logs the findings of [SQLStore.CheckDurability] as warnings, and also a DB that is not wrapped.
 func (s *SQLStore) Check(ctx context.Context) error {
 	findings, err := withConn(ctx, s, "check", func(c *conn) ([]Finding, error) {
+		if err := c.checkNotTiDB(ctx); err != nil { // first, because no other remedy helps there
+			return nil, err
+		}
 		if _, err := c.readFloor(ctx); err != nil {
 			return nil, err
 		}
@@ -42,6 +46,16 @@ func (s *SQLStore) Check(ctx context.Context) error {
 	}
 	guard.LogFindings(ctx, s.opts.logger(), pkg, findings, nil)
 	return nil
+}
+
+// checkNotTiDB refuses TiDB, which either rejects a guard's shared lock or ignores it. Its version
+// looks like 8.0.11-TiDB-v8.5.0. The setting server-version can replace that text, so the comment counts too.
+func (c *conn) checkNotTiDB(ctx context.Context) error {
+	v, err := c.variables(ctx, "version", "version_comment")
+	if strings.Contains(v["version"], "-TiDB-") || strings.HasPrefix(v["version_comment"], "TiDB Server") {
+		return fmt.Errorf("%w: the server is TiDB, where a guard locks nothing; use MySQL or MariaDB", ErrUnsafe)
+	}
+	return err
 }
 
 // checkRights sends the writes of a claim, for no row.

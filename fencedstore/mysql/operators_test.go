@@ -334,24 +334,24 @@ func TestCheckDurabilityFindsAReplica(t *testing.T) {
 	})
 }
 
-// clusterNode answers the query for a cluster's settings with rows of its own.
+// clusterNode answers the query that names a variable with rows of its own.
 type clusterNode struct {
 	driver.Connector
-	rows string
+	variable, rows string
 }
 
 func (n clusterNode) Connect(ctx context.Context) (driver.Conn, error) {
 	conn, err := n.Connector.Connect(ctx)
-	return clusterConn{conn, n.rows}, err
+	return clusterConn{conn, n.variable, n.rows}, err
 }
 
 type clusterConn struct {
 	driver.Conn
-	rows string
+	variable, rows string
 }
 
 func (c clusterConn) Prepare(query string) (driver.Stmt, error) {
-	if strings.Contains(query, "wsrep_on") {
+	if strings.Contains(query, c.variable) {
 		query = c.rows
 	}
 	return c.Conn.Prepare(query)
@@ -362,7 +362,7 @@ func TestCheckRefusesSeveralPrimaries(t *testing.T) {
 	inner := must(mysqldriver.NewConnector(must(mysqldriver.ParseDSN(newService(t).dsn()))(t)))(t)
 	const group = "SELECT 'group_replication_group_name', 'a' UNION SELECT 'group_replication_single_primary_mode', "
 	for rows, advice := range map[string]string{"SELECT 'wsrep_on', 'ON'": "Galera", group + "'OFF'": "single_primary_mode=ON", group + "'ON'": ""} {
-		db := sql.OpenDB(clusterNode{inner, rows})
+		db := sql.OpenDB(clusterNode{inner, "wsrep_on", rows})
 		err := must(mysql.NewSQL(db, &mysql.Options{Logger: slog.New(slog.DiscardHandler)}))(t).Check(t.Context())
 		check(t, db.Close())
 		if advice == "" {
@@ -371,6 +371,38 @@ func TestCheckRefusesSeveralPrimaries(t *testing.T) {
 			wantAdvice(t, err, mysql.ErrUnsafe, advice)
 		}
 	}
+}
+
+func TestCheckRefusesTiDB(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	inner := must(mysqldriver.NewConnector(must(mysqldriver.ParseDSN(s.dsn()))(t)))(t)
+	checkAs := func(version, comment string) error {
+		rows := "SELECT 'version', '" + version + "' UNION SELECT 'version_comment', '" + comment + "'"
+		db := sql.OpenDB(clusterNode{inner, "version_comment", rows})
+		defer func() { check(t, db.Close()) }()
+		return must(mysql.NewSQL(db, &mysql.Options{Logger: slog.New(slog.DiscardHandler)}))(t).Check(t.Context())
+	}
+	for version, comment := range map[string]string{
+		"8.0.11":                    "MySQL Community Server - GPL",
+		"8.0.36-28":                 "Percona Server (GPL), Release 28",
+		"8.0.31-google":             "(Google)",
+		"8.4.3-multidb-log":         "replica of TiDB",
+		"10.11.6-MariaDB-0+deb12u1": "Debian 12",
+	} {
+		check(t, checkAs(version, comment))
+	}
+	for version, comment := range map[string]string{
+		"5.7.25-TiDB-v6.5.0":            "",
+		"8.0.11-TiDB-v7.5.2-serverless": "",
+		"8.0.36":                        "TiDB Server (Apache License 2.0) Community Edition, MySQL 8.0 compatible",
+	} {
+		wantAdvice(t, checkAs(version, comment), mysql.ErrUnsafe, "TiDB")
+	}
+
+	// Check must not advise a migration that cannot help.
+	s.admin("DROP TABLE fenced_marks")
+	wantAdvice(t, checkAs("8.0.11-TiDB-v8.5.0", ""), mysql.ErrUnsafe, "TiDB")
 }
 
 func TestEveryCallWorksWhileAStatementHasAnEmoji(t *testing.T) {
