@@ -145,8 +145,12 @@
 //     a multipart upload cannot have these headers, so the policy must exempt the parts. On AWS,
 //     add "Bool": {"s3:ObjectCreationOperation": "true"} to the Condition of the Deny statement.
 //   - Buckets with Object Lock work.
-//   - Versioned buckets work, except on Ceph 16. Use a lifecycle rule to expire the old versions of
+//   - Versioned buckets work, except on Ceph. Use a lifecycle rule to expire the old versions of
 //     registers. Never let the current version of a register expire.
+//   - On Ceph, never turn versioning on. Open refuses a versioned bucket there, but a Store that is
+//     already open can lose updates without an error.
+//   - All programs must write to the same bucket. Nothing is fenced between replicated buckets, such
+//     as those behind an S3 Multi-Region Access Point, and Open cannot detect them.
 //   - Some providers have eventually consistent reads across regions. With such a provider, ask for
 //     strongly consistent reads in the client's options.
 //

@@ -168,7 +168,7 @@ func (r *Registers) lookUp(ctx context.Context, a *attempt) (st State, final boo
 }
 
 var errNeverMatches = fmt.Errorf("%w: a condition keeps failing although the register has not changed; "+
-	"was versioning turned on, or is there a delete marker? Ceph 16, for one, needs a bucket without versioning", s3err.ErrConditionsUnsupported)
+	"was versioning turned on, or is there a delete marker? Ceph, for one, needs a bucket without versioning", s3err.ErrConditionsUnsupported)
 
 // exhausted counts a refusal, and reports whether no try is left.
 func (a *attempt) exhausted() bool {

@@ -94,7 +94,7 @@ func (p *prober) run(steps []step) error {
 		detail, err := s.ask()
 		p.found.Checks = append(p.found.Checks, newCheck(s.name, detail, err))
 		if p.found.Versioned && (errors.Is(err, s3err.ErrConditionsIgnored) || errors.Is(err, s3err.ErrConditionsUnsupported)) {
-			err = fmt.Errorf("%w; the bucket has versioning, with which Ceph 16, for one, cannot fence", err)
+			err = fmt.Errorf("%w; the bucket has versioning, with which Ceph, for one, cannot fence", err)
 		}
 		if err != nil {
 			return fmt.Errorf("%w (expected: %s)", err, s.name)
