@@ -18,6 +18,7 @@ import (
 	"github.com/fenced-go/fenced/cmd/fenced/internal/runner"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/unguarded"
 )
 
 // finding is a fencedlock.Finding with the names of the JSON output.
@@ -128,8 +129,17 @@ func (r *report) checkPostgres(ctx context.Context, s *servers) error {
 		r.add(inPostgres, fencedlock.Warning, "pooler", problem, runner.PoolerRemedy)
 	}
 	r.checkBalancing(ctx, s.pool)
+	r.checkRemoteData(ctx, s.pool)
 	r.checkMarkCount(inPostgres, s.pool.QueryRow(ctx, "select reltuples::int8 from pg_class where oid = to_regclass('fencedstore.fence')").Scan)
 	return errors.Join(r.checkPublicRights(ctx, s.pool), r.checkDurability(ctx, store), r.checkPausedHolders(ctx, store, s.pool), r.checkTables(ctx, store))
+}
+
+// checkRemoteData warns of Citus and of foreign tables.
+func (r *report) checkRemoteData(ctx context.Context, pool *pgxpool.Pool) {
+	queryRow := func(query string, found *bool) error { return pool.QueryRow(ctx, query).Scan(found) }
+	for _, w := range unguarded.FindRemoteData(queryRow) {
+		r.add(inPostgres, fencedlock.Warning, w.Name, w.Text, w.Advice)
+	}
 }
 
 // manyMarks take about 330 MB in Postgres.

@@ -58,3 +58,21 @@ func TestCheckNamesForgetFromAMillionMarks(t *testing.T) {
 	s.mysql("RENAME TABLE fenced_marks TO moved, moved TO fenced_marks") // MariaDB reloads the statistics only now
 	s.want("fenced check", 0, notice)
 }
+
+func TestCheckWarnsOfRemoteDataAndSucceeds(t *testing.T) {
+	t.Parallel()
+	const noWarning = "fenced check | grep -E 'citus|foreign'"
+	s := newShell(t).withPostgres()
+	s.env = append(s.env, "FENCED_POSTGRES="+s.newRole(s.db+"_app"))
+	s.sql("create extension postgres_fdw; create server other foreign data wrapper postgres_fdw")
+	s.want(noWarning, 1, "^$")
+
+	s.sql("create foreign table remote (id int) server other")
+	s.want("fenced check", 0, `warning +foreign \(Postgres\): [^\n]*foreign tables[^\n]*\n +remedy: [^\n]*FOR UPDATE`)
+	s.sql("update pg_extension set extname = 'citus' where extname = 'postgres_fdw'") // the test servers have no Citus
+	s.want("fenced check", 0, `warning +citus \(Postgres\)`)
+
+	s.sql("revoke select on pg_extension, pg_foreign_table from public")
+	s.want("fenced check", 0, "findings: ")
+	s.want(noWarning, 1, "^$")
+}

@@ -16,6 +16,11 @@ import (
 //
 // Unsafe settings are not an error. Check logs the error of [Store.CheckEviction] as a warning. It
 // logs the findings of [Store.CheckDurability] only if Options.Logger is set.
+//
+// Check also logs a warning if the database has Citus or foreign tables, unless it cannot read
+// their catalogues. The guarantee covers only local tables: see [docs/postgres.md].
+//
+// [docs/postgres.md]: https://github.com/fenced-go/fenced/blob/main/docs/postgres.md
 func (s *Store) Check(ctx context.Context) error {
 	if err := admin.Check(ctx, admin.Pgx(s.db)); err != nil {
 		return err
@@ -27,6 +32,7 @@ func (s *Store) Check(ctx context.Context) error {
 	}
 	s.opts.warnIfCannotEvict(ctx, s.CheckEviction)
 	s.opts.warnIfNotDurable(ctx, s.CheckDurability)
+	s.opts.warnOfRemoteData(ctx, admin.Pgx(s.db))
 	return nil
 }
 
@@ -74,6 +80,7 @@ func (s *SQLStore) Check(ctx context.Context) error {
 	}
 	s.opts.warnIfCannotEvict(ctx, s.CheckEviction)
 	s.opts.warnIfNotDurable(ctx, s.CheckDurability)
+	s.opts.warnOfRemoteData(ctx, admin.SQL(s.pool))
 	return nil
 }
 
@@ -105,4 +112,10 @@ func (opts *Options) warnIfNotDurable(ctx context.Context, check func(context.Co
 	}
 	findings, err := check(ctx)
 	guard.LogFindings(ctx, opts.Logger, pkg, findings, err)
+}
+
+// warnOfRemoteData logs a warning for Citus and for foreign tables. These are not findings of
+// CheckDurability: a service may refuse to start on any finding, and is safe if it uses only local tables.
+func (opts *Options) warnOfRemoteData(ctx context.Context, db admin.Client) {
+	guard.LogFindings(ctx, opts.logger(), pkg, admin.FindRemoteData(ctx, db), nil)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/internal/unguarded"
 )
 
 const checkCall pgerr.Call = "check"
@@ -73,6 +74,13 @@ func CheckEviction(ctx context.Context, db Client) error {
 		missing = append(missing, "EXECUTE ON FUNCTION pg_terminate_backend")
 	}
 	return fmt.Errorf("sessions of %s cannot be evicted: %w", unreachable, pgerr.New.Rights(owner, missing))
+}
+
+// FindRemoteData returns a warning for Citus, and one for foreign tables. ctx must not be nil.
+func FindRemoteData(ctx context.Context, db Client) []unguarded.Warning {
+	return unguarded.FindRemoteData(func(query string, found *bool) error {
+		return queryRow(ctx, db, pgsql.Statement{SQL: query}, found)
+	})
 }
 
 type catalogue struct {
