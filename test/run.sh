@@ -105,11 +105,11 @@ share_containers() {
 	local image
 	[ "${FENCED_TEST_MODE:-auto}" = auto ] && engine_answers >/dev/null || return 0
 	if [[ $1 != *redis* && -z $redis_url ]]; then
-		image=$(engine_image redis redis:7.4-alpine "${FENCED_TEST_REDIS_IMAGE:-}") &&
+		image=$(engine_image redis redis:8.0-alpine "${FENCED_TEST_REDIS_IMAGE:-}") &&
 			redis_url=$(engine_redis "$image") || echo 'test: Redis does not start in a container'
 	fi
 	if [[ $1 != *postgres* && -z $postgres_url ]]; then
-		image=$(engine_image postgres postgres:17-alpine "${FENCED_TEST_POSTGRES_IMAGE:-}") &&
+		image=$(engine_image postgres postgres:18-alpine "${FENCED_TEST_POSTGRES_IMAGE:-}") &&
 			postgres_url=$(engine_postgres "$image") || echo 'test: Postgres does not start in a container'
 	fi
 }

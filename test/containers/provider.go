@@ -13,8 +13,8 @@ import (
 
 // The images that are pulled when nothing else is said and nothing was built.
 const (
-	officialRedis    = "redis:7.4-alpine"
-	officialPostgres = "postgres:17-alpine"
+	officialRedis    = "redis:8.0-alpine"
+	officialPostgres = "postgres:18-alpine"
 )
 
 // provider is the [testenv.Provider] for containers.
