@@ -166,6 +166,10 @@ var layers = []layer{
 		why: "the example shows what a user can write",
 	},
 	{
+		pkg: "examples/repository", deny: []string{testcontainers, module + "/internal/testenv"},
+		why: "the example shows what a user can write",
+	},
+	{
 		pkg: "examples/rowmode", deny: []string{testcontainers, module + "/internal/testenv"},
 		why: "the example shows what a user can write",
 	},

@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -24,6 +25,16 @@ func readPage(t *testing.T, name string) string {
 	page, err := os.ReadFile(filepath.Join(root, name))
 	check(t, err)
 	return string(page)
+}
+
+// cutPage returns the parts of page before and after a text that it must have.
+func cutPage(t *testing.T, page, text string) (before, after string) {
+	t.Helper()
+	before, after, found := strings.Cut(page, text)
+	if !found {
+		t.Fatalf("the page has other steps than this test knows: %q is missing", text)
+	}
+	return before, after
 }
 
 // follow does what page says, in one shell: it runs the shell blocks and saves the files. The
@@ -120,6 +131,7 @@ func TestPagesWorkFromAClone(t *testing.T) {
 	t.Run("tutorial and checklist", n.followTutorial)
 	t.Run("command and runbook", n.followRunbook)
 	t.Run("examples", n.runExamples)
+	t.Run("pgx repository", n.followRepository)
 	t.Run("installing", n.followInstalling)
 	if changes := run(t, n.clone, "git", "status", "--porcelain"); changes != "" {
 		t.Errorf("the pages have changed the clone:\n%s", changes)
@@ -150,21 +162,28 @@ func (n newcomer) runExamples(t *testing.T) {
 	))
 }
 
-// followInstalling ends with a build for which the clone is gone.
-func (n newcomer) followInstalling(t *testing.T) {
-	page, _, _ := strings.Cut(readPage(t, "docs/install.md"), "\n## Servers for the examples\n")
-	inClone, inModule, found := strings.Cut(page, "\nImport a package of fenced in your code.")
-	library, contrib, _ := strings.Cut(inModule, "\n### OpenTelemetry and gRPC\n")
-	if !found || contrib == "" {
-		t.Fatal("docs/install.md has other steps than this test knows")
-	}
-	importing := func(file, pkg string) string {
-		return fmt.Sprintf("`%s`:\n\n```go\npackage main\n\nimport _ %q\n```\n", file, module+"/"+pkg)
-	}
-	n.follow(t, inClone+
-		shellBlock("mkdir ../service", "cd ../service", "go mod init example.com/service")+
-		"`main.go`:\n\n```go\npackage main\n\nfunc main() { println(\"built\") }\n```\n"+
-		importing("lock.go", "fencedlock")+library+
-		importing("otel.go", "contrib/otelfence")+importing("grpc.go", "contrib/grpcfence")+contrib+
-		shellBlock(`mv "$clone" "$clone.gone"`, `trap 'mv "$clone.gone" "$clone"' EXIT`, "go run .", "# built"))
+// followRepository takes the page's Go blocks from the example's files, of which they are excerpts.
+func (n newcomer) followRepository(t *testing.T) {
+	steps, demo := cutPage(t, readPage(t, "examples/repository/README.md"), "\n## See a refusal\n")
+	n.follow(t, demo)
+
+	n.postgres.Do(t, "postgres", "CREATE ROLE app LOGIN PASSWORD 'secret'")
+	n.postgres.Do(t, "postgres", "CREATE DATABASE shop")
+	n.postgres.Do(t, "shop", "CREATE TABLE demo_account AS SELECT 7 AS id, 100 AS balance")
+	n.postgres.Do(t, "shop", "GRANT SELECT, UPDATE ON demo_account TO app")
+	n.env = append(slices.Clone(n.env), "OWNER_URL="+n.postgres.DirectURL("shop"))
+
+	inClone, inModule := cutPage(t, steps, "\nIn the same shell, change to the folder of your module")
+	enterService := shellBlock(
+		"cp -R test/release/testdata/repository ../shop",
+		"cp examples/repository/accounts.go examples/repository/fencing.go ../shop",
+		"cd ../shop",
+		"go mod init example.com/shop",
+	)
+	runService := shellBlock(
+		"go run . postgres://app:secret@"+postgresAddr+"/shop "+redisAddr,
+		`psql "$OWNER_URL" -Atc "SELECT 'the balance is ' || balance FROM demo_account"`,
+		"# the balance is 42",
+	)
+	n.follow(t, inClone+enterService+inModule+runService)
 }

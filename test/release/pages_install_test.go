@@ -1,0 +1,98 @@
+package release_test
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// installPage has the parts of docs/install.md.
+type installPage struct {
+	inClone, library, contrib       string
+	push, mirror, mirrorWithContrib string
+	vendor                          string
+}
+
+func readInstallPage(t *testing.T) installPage {
+	t.Helper()
+	var p installPage
+	rest := readPage(t, "docs/install.md")
+	p.inClone, rest = cutPage(t, rest, "\nImport a package of fenced in your code.")
+	p.library, rest = cutPage(t, rest, "\n### OpenTelemetry and gRPC\n")
+	p.contrib, rest = cutPage(t, rest, "\n## Builds without the clone\n")
+	p.push, rest = cutPage(t, rest, "\nIn the same shell, change to the folder of your module")
+	p.mirror, rest = cutPage(t, rest, "\nIf you import a `contrib` module")
+	p.mirrorWithContrib, rest = cutPage(t, rest, "\n### From the folder vendor\n")
+	p.vendor, _ = cutPage(t, rest, "\n## Servers for the examples\n")
+	return p
+}
+
+// importing returns a step that saves a file which imports a package of fenced.
+func importing(file, pkg string) string {
+	return fmt.Sprintf("`%s`:\n\n```go\npackage main\n\nimport _ %q\n```\n", file, module+"/"+pkg)
+}
+
+// newModule returns the steps that enter a new module, whose program imports the lock and prints "built".
+func newModule(t *testing.T) string {
+	t.Helper()
+	return shellBlock("cd '"+t.TempDir()+"'", "go mod init example.com/service") +
+		"`main.go`:\n\n```go\npackage main\n\nfunc main() { println(\"built\") }\n```\n" +
+		importing("lock.go", "fencedlock")
+}
+
+// followInstalling ends each recipe with a build for which the clone is gone.
+func (n newcomer) followInstalling(t *testing.T) {
+	page := readInstallPage(t)
+	importContrib := importing("otel.go", "contrib/otelfence") + importing("grpc.go", "contrib/grpcfence")
+	removeClone := shellBlock("clone='"+n.clone+"'", `mv "$clone" "$clone.gone"`, `trap 'mv "$clone.gone" "$clone"' EXIT`)
+	runProgram := shellBlock("go run .", "# built")
+
+	// The vendor recipe comes first, because it downloads the dependencies that withGitHost serves.
+	n.follow(t, page.inClone+newModule(t)+page.library+importContrib+page.contrib+page.vendor+removeClone+runProgram)
+
+	// A colleague has only go.mod and go.sum, and an empty module cache.
+	colleague := removeClone + shellBlock("export GOMODCACHE=$GOMODCACHE.colleague", "go mod download", "go mod tidy -diff") + runProgram
+	const printed = "github.com/your-team/fenced"
+	t.Run("mirror for a new module", func(t *testing.T) {
+		n.withGitHost(t, printed).follow(t, page.push+newModule(t)+page.mirror+colleague)
+	})
+	t.Run("mirror with contrib in place of the clone", func(t *testing.T) {
+		useClone := newModule(t) + page.library + importContrib + page.contrib
+		n.withGitHost(t, printed).follow(t, page.inClone+page.push+useClone+page.mirrorWithContrib+colleague)
+	})
+	t.Run("mirror with contrib on another host", func(t *testing.T) {
+		const other = "git.example.com/team/fenced.git"
+		push := strings.ReplaceAll(page.push, printed, other)
+		n.withGitHost(t, other).follow(t, push+newModule(t)+importContrib+page.mirrorWithContrib+colleague)
+	})
+}
+
+// withGitHost returns a newcomer for whom an empty local repository stands in for https://mirror.
+// Neither git nor Go uses the network: other modules come from the user's module cache.
+func (n newcomer) withGitHost(t *testing.T, mirror string) newcomer {
+	t.Helper()
+	dir := t.TempDir()
+	host, repository, _ := strings.Cut(mirror, "/")
+	run(t, dir, "git", "init", "--quiet", "--bare", repository)
+	writeFile(t, dir, "gitconfig", fmt.Sprintf(`
+[url "file://%s/"]
+	insteadOf = https://%s/
+[protocol]
+	allow = never
+[protocol "file"]
+	allow = always
+`, dir, host))
+
+	downloads := filepath.Join(run(t, ".", "go", "env", "GOMODCACHE"), "cache", "download")
+	n.env = append(slices.Clone(n.env),
+		"GIT_CONFIG_GLOBAL="+filepath.Join(dir, "gitconfig"),
+		"GOPROXY=file://"+downloads,
+		"GONOPROXY=", // the page's GOPRIVATE decides
+		"GOSUMDB=off",
+		"GOMODCACHE="+filepath.Join(dir, "modules"),
+		"GOFLAGS="+run(t, ".", "go", "env", "GOFLAGS")+" -trimpath -modcacherw",
+	)
+	return n
+}
