@@ -75,6 +75,9 @@ type Options struct {
 	// Stores claim the fence of every new lock, in parallel, before Acquire
 	// returns it. The default is none. A store that is not listed refuses your writes, and still
 	// accepts the previous holder's, until you call its Claim yourself.
+	//
+	// Every lock writes to all these stores, and fails if one is down. So if a lock needs only some
+	// stores, such as its tenant's shard, pass those in AcquireOptions.Stores instead.
 	Stores []fencedstore.Claimer
 	// ClaimTimeout is how long the stores may take to claim a new lock, which is renewed
 	// meanwhile. If one takes longer, the lock is released, and Acquire returns the error of

@@ -81,7 +81,7 @@ type NotClaimedError struct {
 
 func (e *NotClaimedError) Error() string {
 	if e.Newest == 0 {
-		return fmt.Sprintf("fencedstore: %v was not claimed here, nor any other: name this store in the lock's Options.Stores, or call Claim first", e.Fence)
+		return fmt.Sprintf("fencedstore: %v was not claimed here, nor any other: name this store in the call's AcquireOptions.Stores (in Options.Stores if every lock needs it), or call Claim first", e.Fence)
 	}
 	return fmt.Sprintf("fencedstore: %v was not claimed here: %d is the newest claim", e.Fence, e.Newest)
 }

@@ -40,7 +40,7 @@ func typed(f fencedstore.Fence) []struct {
 			`fencedstore: fence 42 on "invoices" is stale: its mark was deleted by Forget or fenced forget; acquire the lock again`,
 		},
 		{&fencedstore.FenceReusedError{Fence: f}, "ErrFenceReused", `fencedstore: fence 42 on "invoices" was claimed by another holder`},
-		{&fencedstore.NotClaimedError{Fence: f}, "ErrNotClaimed", `fencedstore: fence 42 on "invoices" was not claimed here, nor any other: name this store in the lock's Options.Stores, or call Claim first`},
+		{&fencedstore.NotClaimedError{Fence: f}, "ErrNotClaimed", `fencedstore: fence 42 on "invoices" was not claimed here, nor any other: name this store in the call's AcquireOptions.Stores (in Options.Stores if every lock needs it), or call Claim first`},
 		{&fencedstore.NotClaimedError{Fence: f, Newest: 41}, "ErrNotClaimed", `fencedstore: fence 42 on "invoices" was not claimed here: 41 is the newest claim`},
 		{&fencedstore.InvalidFenceError{Field: "ID", Reason: "must be positive"}, "ErrInvalidFence", `fencedstore: invalid fence: ID must be positive`},
 		{&fencedstore.UnknownOutcomeError{Op: "commit", Fence: f}, "ErrUnknownOutcome", `fencedstore: outcome of commit with fence 42 on "invoices" unknown`},

@@ -22,7 +22,8 @@ var nameFlags = strings.NewReplacer(
 	"AcquireOptions.KeepFor", "--keep-for", "AcquireOptions.Label", "--label", "Options.TTL", "--ttl", "Options.Prefix", "--prefix",
 	"Options.Lossy", "--quorum-lossy", "Options.NodesPersist", "--quorum-persist", "Options.Legacy.Servers", "--legacy-redis",
 	"Options.Legacy", "--legacy-key", "Options.ClaimTimeout", fencedlock.DefaultClaimTimeout.String(), "NewQuorum", "--quorum",
-	"Store.CheckEviction", "fenced check", "name this store in the lock's Options.Stores, or call Claim first", "was the database restored?",
+	"Store.CheckEviction", "fenced check",
+	"name this store in the call's AcquireOptions.Stores (in Options.Stores if every lock needs it), or call Claim first", "was the database restored?",
 	"migrate.Up or ", "", "nodes has ", "--redis has ", "id must be", "--to must be", context.DeadlineExceeded.Error(), "no answer in time",
 	"resource is empty", "NAME is empty: is a shell variable unset?",
 ).Replace
