@@ -174,6 +174,10 @@ var layers = []layer{
 		why: "the example shows what a user can write",
 	},
 	{
+		pkg: "examples/shards", deny: []string{testcontainers, module + "/internal/testenv"},
+		why: "the example shows what a user can write",
+	},
+	{
 		pkg: "examples/transfer", deny: []string{testcontainers, module + "/internal/testenv"},
 		why: "the example shows what a user can write",
 	},
