@@ -18,7 +18,7 @@ import (
 	"github.com/fenced-go/fenced/cmd/fenced/internal/runner"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
-	"github.com/fenced-go/fenced/internal/unguarded"
+	"github.com/fenced-go/fenced/internal/remotedata"
 )
 
 // finding is a fencedlock.Finding with the names of the JSON output.
@@ -137,7 +137,7 @@ func (r *report) checkPostgres(ctx context.Context, s *servers) error {
 // checkRemoteData warns of Citus and of foreign tables.
 func (r *report) checkRemoteData(ctx context.Context, pool *pgxpool.Pool) {
 	queryRow := func(query string, found *bool) error { return pool.QueryRow(ctx, query).Scan(found) }
-	for _, w := range unguarded.FindRemoteData(queryRow) {
+	for _, w := range remotedata.Find(queryRow) {
 		r.add(inPostgres, fencedlock.Warning, w.Name, w.Text, w.Advice)
 	}
 }

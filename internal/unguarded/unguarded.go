@@ -1,7 +1,5 @@
-// Package unguarded identifies what guards do not cover.
-//
-// [NewContext] marks the library's own statements, such as claims and migrations. The wrappers of
-// database/sql pass them through, even strict ones. [FindRemoteData] looks for data on other servers.
+// Package unguarded marks the library's own statements, such as claims and migrations. The
+// wrappers of database/sql pass them through, even strict ones.
 package unguarded
 
 import (

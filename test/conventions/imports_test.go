@@ -71,7 +71,7 @@ const pgParts = "fencedstore/postgres/internal/"
 // sqlParts returns what all SQL stores share, and the named internal packages of postgres.
 func sqlParts(names ...string) []string {
 	paths := overContract("internal/claimpool", "internal/group", "internal/sqldriver", "internal/sqltext", "internal/sqlwrap", "internal/takeover", "internal/txguard")
-	paths = append(paths, module+"/internal/unguarded")
+	paths = append(paths, module+"/internal/unguarded", module+"/internal/remotedata")
 	for _, name := range names {
 		paths = append(paths, module+"/"+pgParts+name)
 	}
@@ -206,6 +206,7 @@ var layers = []layer{
 	{pkg: "fencedstore/internal/group", only: []string{}, why: "it schedules calls of any kind"},
 	{pkg: "cmd/fenced", deny: []string{aws, miniredis, module + "/internal/testenv"}, why: "it talks to Redis, Postgres and MySQL only"},
 	{pkg: "internal/unguarded", only: []string{module + "/fencedstore"}, why: "wrappers and migrations share it, and do not link each other"},
+	{pkg: "internal/remotedata", only: []string{}, why: "the Postgres store and the command share it"},
 	{pkg: "internal/triggers", only: []string{module + "/fencedstore"}, why: "the MySQL store runs its SQL, and the command prints it"},
 	{pkg: "internal/guardwatch", only: []string{module + "/fencedstore"}, why: "the lock and the stores share it"},
 	{pkg: "internal/refusals", only: []string{module + "/fencedstore"}, why: "the lock and the stores share it"},

@@ -11,7 +11,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
-	"github.com/fenced-go/fenced/internal/unguarded"
+	"github.com/fenced-go/fenced/internal/remotedata"
 )
 
 const checkCall pgerr.Call = "check"
@@ -77,8 +77,8 @@ func CheckEviction(ctx context.Context, db Client) error {
 }
 
 // FindRemoteData returns a warning for Citus, and one for foreign tables. ctx must not be nil.
-func FindRemoteData(ctx context.Context, db Client) []unguarded.Warning {
-	return unguarded.FindRemoteData(func(query string, found *bool) error {
+func FindRemoteData(ctx context.Context, db Client) []remotedata.Warning {
+	return remotedata.Find(func(query string, found *bool) error {
 		return queryRow(ctx, db, pgsql.Statement{SQL: query}, found)
 	})
 }

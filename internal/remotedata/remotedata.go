@@ -1,4 +1,5 @@
-package unguarded
+// Package remotedata finds out whether a Postgres database can keep data on other servers.
+package remotedata
 
 // Warning says that a Postgres database can have data on another server than its marks.
 type Warning = struct{ Name, Text, Advice string }
@@ -14,9 +15,9 @@ var remoteChecks = []struct{ name, cause, query string }{
 	{"foreign", "the database has foreign tables", "select exists (select from pg_catalog.pg_foreign_table)"},
 }
 
-// FindRemoteData returns the warnings for a Postgres database. queryRow runs a query, and scans its
+// Find returns the warnings for a Postgres database. queryRow runs a query, and scans its
 // one value. A query that fails gives no warning, because most databases have no remote data.
-func FindRemoteData(queryRow func(query string, found *bool) error) []Warning {
+func Find(queryRow func(query string, found *bool) error) []Warning {
 	var warnings []Warning
 	for _, check := range remoteChecks {
 		var found bool
