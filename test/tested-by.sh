@@ -19,6 +19,7 @@ users_of() {
 	migrations/mysql/* | internal/triggers/*) echo migrations/mysql/migrate fencedstore/mysql ;;
 	migrations/*) echo migrations/migrate fencedstore/postgres ;;
 	internal/refusals/*) echo fencedlock fencedstore/leader ;;
+	internal/remotedata/*) echo fencedstore/postgres cmd/fenced ;;
 	internal/completion/*) echo fencedstore/s3compat test/model ;;
 	internal/guardwatch/* | internal/lock* | internal/unguarded/*) echo fencedlock fencedstore/{postgres,mysql} ;;
 	esac
