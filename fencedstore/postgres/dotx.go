@@ -92,7 +92,8 @@ func (d sqlDriver) Begin(ctx context.Context) (onetx.Run[*sql.Tx], error) {
 
 // CanClaim implements [onetx.Driver].
 func (d sqlDriver) CanClaim() bool {
-	return dialect.CanClaim(d.store.pool.Handle) && d.store.claimer.PrefersUnflushed()
+	claimer := d.store.claimer
+	return dialect.CanClaim(d.store.pool.Handle, claimer.DefaultsToReadCommitted()) && claimer.PrefersUnflushed()
 }
 
 // ClaimAndBegin implements [onetx.Driver].
