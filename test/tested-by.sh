@@ -10,12 +10,12 @@ users_of() {
 	*_test.go) ;;
 	fencedstore/internal/guard/*) echo fencedstore/*/ ;;
 	fencedstore/internal/group/*) echo fencedstore/{postgres,mysql,s3compat} ;;
-	fencedstore/internal/*) echo fencedstore/{internal/sqlwrap,postgres,mysql} test/{drivers,dotx} ;;
-	fencedstore/postgres/internal/*) echo test/dotx ;;
+	fencedstore/internal/*) echo fencedstore/{internal/sqlwrap,postgres,mysql} test/{drivers,dotx,costs} ;;
+	fencedstore/postgres/internal/*) echo test/{dotx,costs} ;;
 	fencedstore/remote/*) echo fencedstore/httpfence contrib/grpcfence ;;
 	fencedlock/internal/redisnode/scripts/*) echo fencedlock/internal/redisnode ;;
 	fencedlock/locker.go | fencedlock/internal/legacy/*) echo test/rollout ;;
-	*dotx* | *onetx*) echo test/dotx ;;
+	*dotx* | *onetx*) echo test/{dotx,costs} ;;
 	migrations/mysql/* | internal/triggers/*) echo migrations/mysql/migrate fencedstore/mysql ;;
 	migrations/*) echo migrations/migrate fencedstore/postgres ;;
 	internal/refusals/*) echo fencedlock fencedstore/leader ;;

@@ -100,7 +100,7 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 // The guard adds these round trips:
 //
 //   - on pgx's driver, none to a transaction, and two to a statement outside a transaction
-//   - on lib/pq, one and three; behind a pooler, two and four
+//   - on lib/pq, one and three; behind a pooler without binary_parameters=yes, two and four
 //   - on pgdriver, or on any driver below another wrapper, as many as one statement takes, and two
 //     more outside a transaction
 //
@@ -234,7 +234,8 @@ func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
 
 func (s *SQLStore) evicts() bool { return s.claimer.Evicts() }
 
-// Claim is [Store.Claim].
+// Claim is [Store.Claim]. It takes one round trip, or two on lib/pq without binary_parameters=yes.
+// Where default_transaction_isolation is not read committed, these become four and six.
 func (s *SQLStore) Claim(ctx context.Context, f fencedstore.Fence) error {
 	return s.claimer.Claim(ctx, f)
 }

@@ -1,0 +1,111 @@
+package costs_test
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+const (
+	resource    = "account/1"
+	createTable = "CREATE TABLE account (id int PRIMARY KEY, balance int NOT NULL)"
+	insertRow   = "INSERT INTO account VALUES (1, 0)"
+)
+
+// site is a Redis and a database with one account. Its clients take turns.
+type site struct {
+	redis   *testenv.Redis
+	address string // of the database
+	dialer  countingDialer
+	commits func(*testing.T) int64
+}
+
+type job func(ctx context.Context) error
+
+// jobs read the balance and write the next, without and with a transaction.
+type jobs struct{ statements, transaction job }
+
+// client is a Locker with one store, and the jobs of that store's driver.
+type client struct {
+	site        *site
+	redisDialer countingDialer
+	locker      *fencedlock.Locker
+
+	bare    jobs // on a handle that is not wrapped, as under SET NX
+	guarded jobs
+	doTx    func(names ...string) job // nil on MySQL
+}
+
+func (s *site) newClient(t *testing.T, store fencedstore.Claimer) *client {
+	t.Helper()
+	c := &client{site: s}
+	rdb := redis.NewClient(&redis.Options{Addr: s.redis.DirectAddr(), Dialer: c.redisDialer.DialContext})
+	t.Cleanup(func() { _ = rdb.Close() })
+	var err error
+	c.locker, err = fencedlock.New(rdb, &fencedlock.Options{
+		Stores: []fencedstore.Claimer{store},
+		TTL:    time.Hour, // no renewal
+		Logger: slog.New(slog.DiscardHandler),
+	})
+	must(t, err)
+	t.Cleanup(func() { _ = c.locker.Close() })
+	return c
+}
+
+// locked returns a job that calls run under Do.
+func (c *client) locked(run job) job {
+	return func(ctx context.Context) error {
+		return c.locker.Do(ctx, resource, nil, func(ctx context.Context, _ fencedstore.Fence) error { return run(ctx) })
+	}
+}
+
+func openDB(t *testing.T, connector driver.Connector) *sql.DB {
+	t.Helper()
+	db := sql.OpenDB(connector)
+	t.Cleanup(func() { _ = db.Close() })
+	return db
+}
+
+// queries are the statements of a job, in the syntax of one database.
+type queries struct{ read, write string }
+
+// sqlHandle is a *sql.DB or a *sql.Tx.
+type sqlHandle interface {
+	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+}
+
+func (q queries) deposit(ctx context.Context, db sqlHandle) error {
+	var balance int
+	if err := db.QueryRowContext(ctx, q.read, 1).Scan(&balance); err != nil {
+		return err
+	}
+	_, err := db.ExecContext(ctx, q.write, balance+1, 1)
+	return err
+}
+
+func (q queries) jobs(db *sql.DB) jobs {
+	return jobs{
+		statements: func(ctx context.Context) error { return q.deposit(ctx, db) },
+		transaction: func(ctx context.Context) error {
+			tx, err := db.BeginTx(ctx, nil)
+			if err != nil {
+				return err
+			}
+			defer func() { _ = tx.Rollback() }()
+			if err := q.deposit(ctx, tx); err != nil {
+				return err
+			}
+			return tx.Commit()
+		},
+	}
+}

@@ -1,0 +1,138 @@
+// Package costs_test counts the round trips and commits of jobs on real servers, and compares them
+// with docs/costs.md.
+package costs_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+func TestMain(m *testing.M) { testenv.Main(m) }
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func readPage(t *testing.T) string {
+	t.Helper()
+	page, err := os.ReadFile("../../docs/costs.md")
+	must(t, err)
+	return string(page)
+}
+
+// wantSentence checks that the page has a text, wherever its lines break.
+func wantSentence(t *testing.T, format string, args ...any) {
+	t.Helper()
+	want := fmt.Sprintf(format, args...)
+	if !strings.Contains(strings.Join(strings.Fields(readPage(t)), " "), want) {
+		t.Errorf("docs/costs.md does not say %q", want)
+	}
+}
+
+const tableHeader = "| client | a claim | no transaction: SET NX | no transaction: `Do` " +
+	"| transaction: SET NX | transaction: `Do` | transaction: `DoTx` |\n" +
+	"|---|--:|--:|--:|--:|--:|--:|\n"
+
+// row measures the client's row of the table.
+func (c *client) row(t *testing.T, name string) string {
+	t.Helper()
+	doTx := "not available"
+	if c.doTx != nil {
+		doTx = c.measure(t, c.doTx(resource)).String()
+	}
+	cells := []string{
+		name,
+		c.measureClaim(t).String(),
+		c.measure(t, c.bare.statements).String(),
+		c.measure(t, c.locked(c.guarded.statements)).String(),
+		c.measure(t, c.bare.transaction).String(),
+		c.measure(t, c.locked(c.guarded.transaction)).String(),
+		doTx,
+	}
+	return "| " + strings.Join(cells, " | ") + " |\n"
+}
+
+func TestPageHasTheCostsOfEachClient(t *testing.T) {
+	t.Parallel()
+	pg, my := newPostgres(t), newMySQL(t)
+	pooled := testenv.NewPgBouncer(t, pg.address).URL(t, pg.address) + "&binary_parameters=yes"
+	want := tableHeader +
+		pg.openPool(t, pg.address).row(t, "a `Repo` on a pgx pool") +
+		pg.openSQL(t, pg.pgx(t, pg.address)).row(t, "database/sql with pgx's driver") +
+		pg.openSQL(t, tracer{pg.pgx(t, pg.address)}).row(t, "the same with a tracer below the wrapper") +
+		pg.openSQL(t, pg.pq(t, pg.address)).row(t, "lib/pq") +
+		pg.openSQL(t, pg.pq(t, pooled)).row(t, "lib/pq with `binary_parameters`, behind PgBouncer") +
+		pg.openSQL(t, pg.pgdriver()).row(t, "bun's pgdriver") +
+		my.openMySQL(t, my.mysql(t)).row(t, "MySQL") +
+		my.openMySQL(t, my.mysql(t, interpolateParams)).row(t, "MySQL with `interpolateParams`")
+	if !strings.Contains(readPage(t), "\n\n"+want+"\n") {
+		t.Errorf("docs/costs.md does not have this table:\n%s", want)
+	}
+}
+
+func TestPageHasTheRoundTripsToRedis(t *testing.T) {
+	t.Parallel()
+	pg := newPostgres(t)
+	c := pg.openPool(t, pg.address)
+	for _, run := range []job{c.locked(c.guarded.transaction), c.doTx(resource)} {
+		wantSentence(t, "Every job also takes %d round trips to Redis", c.measure(t, run).redisTrips)
+	}
+}
+
+func TestPageHasTheRareCasesOfPostgres(t *testing.T) {
+	t.Parallel()
+	pg := newPostgres(t)
+	serializable := pg.address + "&default_transaction_isolation=serializable"
+	wantSentence(t, "a claim takes %d round trips on a pgx pool, %d with pgx's driver, and %d with lib/pq.",
+		pg.openPool(t, serializable).measureClaim(t).trips,
+		pg.openSQL(t, pg.pgx(t, serializable)).measureClaim(t).trips,
+		pg.openSQL(t, pg.pq(t, serializable)).measureClaim(t).trips)
+	store := newPostgresStore(t, openDB(t, pg.pq(t, pg.address)))
+	wantSentence(t, "is not wrapped, a claim takes %d round trips with lib/pq", pg.newClient(t, store).measureClaim(t).trips)
+}
+
+func TestOnlyPgxSavesACommitIfTheDefaultIsSerializable(t *testing.T) {
+	t.Parallel()
+	pg := newPostgres(t)
+	serializable := pg.address + "&default_transaction_isolation=serializable"
+	for name, c := range map[string]struct {
+		client *client
+		saves  bool
+	}{
+		"pgx pool":     {pg.openPool(t, serializable), true},
+		"pgx's driver": {pg.openSQL(t, pg.pgx(t, serializable)), true},
+		"lib/pq":       {pg.openSQL(t, pg.pq(t, serializable)), false},
+	} {
+		for _, names := range [][]string{{resource}, {resource, "account/2"}} {
+			commits := c.client.measure(t, c.client.doTx(names...)).commits
+			if saves := commits == 1; saves != c.saves {
+				t.Errorf("%s on %v: got %d commits; want a saving: %v", name, names, commits, c.saves)
+			}
+		}
+	}
+}
+
+func TestPageHasTheRareCasesOfMySQL(t *testing.T) {
+	t.Parallel()
+	my := newMySQL(t)
+	store := newMySQLStore(t, openDB(t, my.mysql(t)))
+	wantSentence(t, "with lib/pq, and %d on MySQL.", my.newClient(t, store).measureClaim(t).trips)
+
+	c := my.openMySQL(t, my.mysql(t))
+	set := c.measure(t, func(ctx context.Context) error {
+		locks, err := c.locker.AcquireMany(ctx, strings.Fields("a b c d e f g h i j"), nil)
+		if err != nil {
+			return err
+		}
+		return locks.Release(ctx)
+	})
+	wantSentence(t, "a set of 10 names takes %d commits", set.commits)
+}

@@ -1,0 +1,94 @@
+package costs_test
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"net"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+// cost is what one job takes.
+type cost struct {
+	trips      int64 // to the database
+	commits    int64 // that wait for the disk
+	redisTrips int64
+}
+
+func (c cost) String() string { return fmt.Sprintf("%d / %d", c.trips, c.commits) }
+
+// measure returns the lowest counts of several runs. The clients neither ping nor renew, but a run
+// can still include other work: connecting, preparing, the store's periodic check of its rights, or
+// MySQL's check of a connection after a stall. All of these only add to the counts.
+func (c *client) measure(t *testing.T, run job) cost {
+	t.Helper()
+	const runs = 8
+	lowest := cost{math.MaxInt64, math.MaxInt64, math.MaxInt64}
+	before := c.total(t)
+	for range runs {
+		must(t, run(t.Context()))
+		after := c.total(t)
+		lowest.trips = min(lowest.trips, after.trips-before.trips)
+		lowest.commits = min(lowest.commits, after.commits-before.commits)
+		lowest.redisTrips = min(lowest.redisTrips, after.redisTrips-before.redisTrips)
+		before = after
+	}
+	return lowest
+}
+
+// measureClaim measures a lock without any work.
+func (c *client) measureClaim(t *testing.T) cost {
+	t.Helper()
+	return c.measure(t, c.locked(func(context.Context) error { return nil }))
+}
+
+// total returns the counts so far.
+func (c *client) total(t *testing.T) cost {
+	t.Helper()
+	return cost{trips: c.site.dialer.trips.Load(), commits: c.site.commits(t), redisTrips: c.redisDialer.trips.Load()}
+}
+
+// countingDialer counts the round trips of its connections. A round trip is a read that follows a
+// write, so a request without a reply, such as MySQL's closing of a statement, is free.
+type countingDialer struct{ trips atomic.Int64 }
+
+func (d *countingDialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, network, address)
+	if err != nil {
+		return nil, err
+	}
+	return &countingConn{Conn: conn, trips: &d.trips}, nil
+}
+
+// Dial implements pq.Dialer.
+func (d *countingDialer) Dial(network, address string) (net.Conn, error) {
+	return d.DialContext(context.Background(), network, address)
+}
+
+// DialTimeout implements pq.Dialer.
+func (d *countingDialer) DialTimeout(network, address string, timeout time.Duration) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	return d.DialContext(ctx, network, address)
+}
+
+type countingConn struct {
+	net.Conn
+	trips *atomic.Int64
+	wrote atomic.Bool
+}
+
+func (c *countingConn) Write(p []byte) (int, error) {
+	c.wrote.Store(true)
+	return c.Conn.Write(p)
+}
+
+func (c *countingConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if n > 0 && c.wrote.Swap(false) {
+		c.trips.Add(1)
+	}
+	return n, err
+}
