@@ -119,8 +119,8 @@ func (s *service) dispatch(ctx context.Context, args []string) error {
 		if err != nil {
 			return err
 		}
-		fmt.Println(text)
-		return nil
+		_, err = fmt.Fprintln(os.Stdout, text)
+		return err
 	case is("move", 2):
 		return s.move(ctx, args[1], args[2])
 	case is("purge", 2):

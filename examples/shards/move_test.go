@@ -135,6 +135,7 @@ func (f *fleet) testStoppedMover(t *testing.T) {
 					testenv.SkipIfShort(t)
 				}
 				forEachStep(t, func(t *testing.T, stop *stop) {
+					t.Helper()
 					tenant := f.newTenant(t, "A")
 					stop.start(t, func(ctx context.Context) error { return mover.move(ctx, tenant, "B") })
 					want := others.run(t, f, tenant)
@@ -163,6 +164,7 @@ func (f *fleet) testPausedJob(t *testing.T) {
 	worker := f.newReplica(t)
 	// After the abandoned move, A has a copy of the tenant that a job must not take for the live one.
 	abandonMoveBack := func(t *testing.T, tenant string) {
+		t.Helper()
 		a := f.healthy.shards["A"]
 		check(t, f.healthy.lockTenant(t.Context(), tenant, a, func(ctx context.Context, home location, version int64) error {
 			return copyTenant(ctx, home, a, version)
@@ -179,6 +181,7 @@ func (f *fleet) testPausedJob(t *testing.T) {
 	} {
 		t.Run(fmt.Sprint(c), func(t *testing.T) {
 			forEachStep(t, func(t *testing.T, stop *stop) {
+				t.Helper()
 				tenant := f.newTenant(t, "A")
 				// A job that waits for its lock during the moves has this location.
 				outdated, err := worker.lookUp(t.Context(), tenant)
@@ -204,6 +207,7 @@ func (f *fleet) testPausedJob(t *testing.T) {
 func (f *fleet) testPausedPurge(t *testing.T) {
 	purger := f.newReplica(t)
 	forEachStep(t, func(t *testing.T, stop *stop) {
+		t.Helper()
 		tenant := f.newTenant(t, "A")
 		check(t, f.healthy.move(t.Context(), tenant, "B"))
 		stop.start(t, func(ctx context.Context) error {

@@ -67,6 +67,7 @@ func (f *fleet) testTransfer(t *testing.T) {
 	r := f.newReplica(t)
 	halfDone := 0
 	forEachStep(t, func(t *testing.T, stop *stop) {
+		t.Helper()
 		payer := f.newTenant(t, "A")
 		payee := f.newTenant(t, "B")
 		transfer := func(ctx context.Context) error { return r.transfer(ctx, payer, payee, "rent", 30) }

@@ -100,6 +100,7 @@ func (f *fleet) moveUnderLoad(t *testing.T, deposit depositFunc) int {
 
 // withPauses returns a context that pauses at one step in thirty, while another replica takes over.
 func (l *load) withPauses(t *testing.T, seed uint64) context.Context {
+	t.Helper()
 	var mu sync.Mutex // a mover claims on two shards at once
 	random := rand.New(rand.NewPCG(seed, 0))
 	return beforeEachStep(t.Context(), func() {
@@ -111,11 +112,12 @@ func (l *load) withPauses(t *testing.T, seed uint64) context.Context {
 		if err := l.expire(t.Context(), l.tenant); err != nil {
 			t.Error(err)
 		}
-		time.Sleep(time.Duration(random.IntN(100)) * time.Millisecond)
+		<-time.After(time.Duration(random.IntN(100)) * time.Millisecond) // the fault itself
 	})
 }
 
 func (l *load) work(t *testing.T, r *replica, seed uint64, deposit depositFunc) {
+	t.Helper()
 	ctx := l.withPauses(t, seed)
 	for i := 0; !l.done.Load(); i++ {
 		key := fmt.Sprint(seed, "/", i)
@@ -134,6 +136,7 @@ func (l *load) work(t *testing.T, r *replica, seed uint64, deposit depositFunc) 
 }
 
 func (l *load) keepMoving(t *testing.T, r *replica, seed uint64) {
+	t.Helper()
 	ctx := l.withPauses(t, seed)
 	random := rand.New(rand.NewPCG(seed, 1))
 	for !l.done.Load() {
@@ -155,16 +158,16 @@ func (l *load) keepMoving(t *testing.T, r *replica, seed uint64) {
 			t.Errorf("move: %v", err)
 			return
 		}
-		l.awaitJobs()
+		l.awaitJobs(ctx)
 	}
 }
 
 // awaitJobs waits for more deposits than can have been under way. So the moves reach their number
 // only if jobs resume after each move.
-func (l *load) awaitJobs() {
+func (l *load) awaitJobs(ctx context.Context) {
 	goal := l.deposits() + 5
 	for l.deposits() < goal && !l.done.Load() {
-		time.Sleep(time.Millisecond)
+		testenv.Backoff(ctx)
 	}
 }
 
