@@ -29,6 +29,7 @@ commands:
   deposit TENANT KEY AMOUNT
   transfer PAYER PAYEE KEY AMOUNT
   show TENANT
+  locate TENANT
   move TENANT SHARD
   purge TENANT SHARD
 
@@ -120,6 +121,13 @@ func (s *service) dispatch(ctx context.Context, args []string) error {
 			return err
 		}
 		_, err = fmt.Fprintln(os.Stdout, text)
+		return err
+	case is("locate", 1):
+		home, err := s.locate(ctx, args[1])
+		if err != nil {
+			return err
+		}
+		_, err = fmt.Fprintln(os.Stdout, home.shard.name, home.version)
 		return err
 	case is("move", 2):
 		return s.move(ctx, args[1], args[2])

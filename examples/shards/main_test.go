@@ -16,6 +16,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/testenv"
 	"github.com/fenced-go/fenced/migrations/migrate"
 )
@@ -32,6 +33,11 @@ func TestShards(t *testing.T) {
 	t.Run("a mover stops at each step", f.testStoppedMover)
 	t.Run("a job is paused at each step", f.testPausedJob)
 	t.Run("a purge is paused at each step", f.testPausedPurge)
+	t.Run("an altered copy is refused", f.testAlteredCopy)
+	t.Run("a frozen target stops no job", f.testFrozenTarget)
+	t.Run("a version above the fences still rises", f.testHighVersion)
+	t.Run("a shard is restored", f.testRestoredShard)
+	t.Run("the directory is restored", f.testRestoredDirectory)
 	t.Run("a shard is down", f.testOutage)
 }
 
@@ -147,8 +153,12 @@ func (f *fleet) newReplica(t *testing.T) *replica {
 	t.Helper()
 	rdb := redis.NewClusterClient(&redis.ClusterOptions{Addrs: f.redis})
 	t.Cleanup(func() { _ = rdb.Close() })
+	// After a refused claim the Locker acquires again. That is a step too, which a paused call cannot take.
+	hooks := &fencedlock.Hooks{
+		Refused: func(ctx context.Context, _ fencedstore.Fence, _ int, _ error) { stepTracer{}.step(ctx) },
+	}
 	// No renewal tells a paused holder that its lock has expired, so only the shards can stop it.
-	locker, err := fencedlock.New(rdb, &fencedlock.Options{TTL: time.Hour})
+	locker, err := fencedlock.New(rdb, &fencedlock.Options{TTL: time.Hour, Hooks: hooks})
 	check(t, err)
 	t.Cleanup(func() { _ = locker.Close() })
 	r := &replica{

@@ -12,7 +12,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// stop holds a call back before one of its requests to Postgres.
+// stop holds a call back before one of its requests to Postgres. As in a paused process, the call's
+// other goroutines stop too, at their next step.
 type stop struct {
 	step    int64
 	reached bool
@@ -46,10 +47,13 @@ func (s *stop) start(t *testing.T, call func(context.Context) error) {
 	var steps atomic.Int64
 	reached := make(chan struct{})
 	wait := func() {
-		if steps.Add(1) != s.step {
+		step := steps.Add(1)
+		if step < s.step {
 			return
 		}
-		close(reached)
+		if step == s.step {
+			close(reached)
+		}
 		select {
 		case <-s.resumed:
 		case <-ctx.Done():

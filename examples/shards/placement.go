@@ -19,7 +19,7 @@ var (
 type location struct {
 	tenant  string
 	shard   *shard
-	version int64 // the fence ID of the move that brought the tenant there, or 0
+	version int64 // rises with each move
 }
 
 // placement is what one shard knows of a tenant.
@@ -51,7 +51,7 @@ func (s *service) lookUp(ctx context.Context, tenant string) (location, error) {
 		return location{}, fmt.Errorf("%w: %q", errUnknownTenant, tenant)
 	}
 	if err != nil {
-		return location{}, err
+		return location{}, fmt.Errorf("directory: %w", err)
 	}
 	home.shard, err = s.shardNamed(name)
 	return home, err
@@ -63,7 +63,7 @@ func (s *service) publish(ctx context.Context, tenant, shard string, version int
 	return err
 }
 
-// confirm checks that the tenant still lives at home. Call it under the lock, before any other query.
+// confirm checks that the tenant still lives at home. A job calls it under its lock, before any other query.
 // If the tenant moves later, the mover's claim makes the caller's fence stale.
 func (s *service) confirm(ctx context.Context, home location) error {
 	row, err := home.shard.placement(ctx, home.tenant)
@@ -97,6 +97,20 @@ func retryIfMoved(attempt func() error) error {
 	}
 }
 
+// locate is lookUp for scripts, which cannot publish the move of a dead mover themselves.
+// It takes no lock, so the script must check the tenant's placement again under its own.
+func (s *service) locate(ctx context.Context, tenant string) (location, error) {
+	var home location
+	err := retryIfMoved(func() (err error) {
+		home, err = s.lookUp(ctx, tenant)
+		if err != nil {
+			return err
+		}
+		return s.confirm(ctx, home)
+	})
+	return home, err
+}
+
 // add creates a tenant on a shard. After an error, call it again.
 func (s *service) add(ctx context.Context, tenant, shardName string) error {
 	target, err := s.shardNamed(shardName)
@@ -111,7 +125,7 @@ func (s *service) add(ctx context.Context, tenant, shardName string) error {
 	if err != nil {
 		return err
 	}
-	if home.shard != target {
+	if home.shard != target || home.version != 0 {
 		return fmt.Errorf("%w: %q on %q", errTenantExists, tenant, home.shard.name)
 	}
 	_, err = target.db.Exec(ctx, "INSERT INTO placement (tenant) VALUES ($1) ON CONFLICT DO NOTHING", tenant)

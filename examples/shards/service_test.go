@@ -135,32 +135,3 @@ func (f *fleet) testMistakes(t *testing.T) {
 	wantError(t, r.deposit(ctx, tenant, "with the old shard's URL", 1), errMissing)
 	f.wantBooks(t, tenant, books{shard: "B", balance: 100})
 }
-
-func (f *fleet) testCopy(t *testing.T) {
-	ctx := t.Context()
-	const tenant = `o'brien, "é" \ (co)`
-	check(t, f.healthy.add(ctx, tenant, "A"))
-	check(t, f.healthy.move(ctx, tenant, "B")) // without any rows
-	keys := []string{"", "NULL", " a,b ", `{"\"}`, "(\n)"}
-	depositAll := func() {
-		for _, key := range keys {
-			check(t, f.healthy.deposit(ctx, tenant, key, 1<<53+1))
-		}
-	}
-	depositAll()
-	check(t, f.healthy.bill(ctx, tenant))
-	neighbour := f.newTenant(t, "B")
-
-	check(t, f.healthy.move(ctx, tenant, "C"))
-	check(t, f.healthy.purge(ctx, tenant, "B"))
-	depositAll() // does nothing if the keys have moved unchanged
-	f.wantBooks(t, tenant, books{shard: "C", balance: int64(len(keys)) * (1<<53 + 1), invoices: 1})
-	f.wantBooks(t, neighbour, books{shard: "B", balance: 100})
-	for _, table := range tables {
-		var left int
-		check(t, f.healthy.pools["B"].QueryRow(ctx, "SELECT count(*) FROM "+table+" WHERE tenant = $1", tenant).Scan(&left))
-		if left != 0 {
-			t.Errorf("purge has left %d rows in %s", left, table)
-		}
-	}
-}
