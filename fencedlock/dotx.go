@@ -18,13 +18,13 @@ import (
 // releases the locks. It commits if fn returns nil, and rolls back if fn fails or panics, or a lock
 // is lost. It never calls fn twice: after a serialization failure, call DoTx again.
 //
-// Choose it for a job that is one transaction. On pgx and lib/pq, it saves a wait for the disk,
-// and usually a round trip. DoTx is correct but no faster than Do in these cases:
+// Choose it for a job that is one transaction. It sends the claim together with BEGIN, which saves
+// a round trip and a wait for the disk. DoTx is correct but no faster than Do if the lock has
+// another store, the pool is exhausted, the driver is not pgx or has a tracer below the wrapper,
+// the store has a ClaimDB, or there are more than 128 resources.
 //
-//   - the lock has another store, or more than 128 resources
-//   - the pool is exhausted, or the store has a ClaimDB
-//   - the driver is neither pgx nor lib/pq, or a tracer lies between it and the wrapper
-//   - lib/pq connects through a pooler, or its sessions do not default to read committed
+// On pgx, the transaction already has its connection when Hooks.Claimed and Hooks.Acquired run. So
+// these hooks must not wait for a connection of the same pool.
 //
 // store is added to the lock's stores if it is missing there. The lock must not have a second store
 // on the same database.

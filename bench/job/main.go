@@ -17,7 +17,6 @@
 //	sql_pgx    database/sql on pgx's driver, through postgres.NewConnector
 //	sqltx_pgx  the same in one transaction
 //	sql_pq     database/sql on lib/pq, through postgres.NewConnector
-//	dotx_pq    the same in one transaction of DoTx
 //	repo       pgx, through Store.Repo
 //
 // Each is compared with setnx_NAME, the same job under SET NX on a bare handle of its driver.

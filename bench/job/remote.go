@@ -99,6 +99,5 @@ func compareRemote(ctx context.Context, p *rounds.Program, j *remoteJobs) error 
 	report("sqltx_pgx", 0.7)
 	report("sql_pq", 0.43)
 	report("repo", 0.6)
-	report("dotx_pq", 0.8)
 	return nil
 }

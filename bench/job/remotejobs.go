@@ -53,25 +53,16 @@ func (j *remoteJobs) open(ctx context.Context, url string) error {
 		j.addSQL("sqltx_pgx", stdlib.GetConnector(*config.ConnConfig), sqlTxWork),
 		j.addSQL("sql_pq", pqConnector, func(db *sql.DB) work { return sqlWork(db) }),
 		j.addRepo(ctx, config),
-		j.addDoTx("dotx_pq", pqConnector),
 	)
 }
 
-func (j *remoteJobs) openSQL(inner driver.Connector) (bare, wrapped *sql.DB, err error) {
-	connector, err := postgres.NewConnector(inner, nil)
-	if err != nil {
-		return nil, nil, err
-	}
-	bare, wrapped = sql.OpenDB(inner), sql.OpenDB(connector)
-	j.closers = append(j.closers, bare.Close, wrapped.Close)
-	return bare, wrapped, nil
-}
-
 func (j *remoteJobs) addSQL(name string, inner driver.Connector, workOn func(*sql.DB) work) error {
-	bare, wrapped, err := j.openSQL(inner)
+	connector, err := postgres.NewConnector(inner, nil)
 	if err != nil {
 		return err
 	}
+	bare, wrapped := sql.OpenDB(inner), sql.OpenDB(connector)
+	j.closers = append(j.closers, bare.Close, wrapped.Close)
 	store, err := postgres.NewSQL(wrapped, nil)
 	if err != nil {
 		return err
@@ -98,41 +89,13 @@ func (j *remoteJobs) addPair(name string, store fencedstore.Claimer, bare, guard
 		return err
 	}
 	j.closers = append(j.closers, locker.Close)
-	j.addBaseline(name, bare)
+	j.add("setnx_"+name, func(ctx context.Context, row int) error {
+		return withSetNX(ctx, j.rdb, lockName(row), func() error { return bare(ctx, row) })
+	})
 	j.add(name, func(ctx context.Context, row int) error {
 		return locker.Do(ctx, lockName(row), nil, func(ctx context.Context, _ fencedstore.Fence) error { return guarded(ctx, row) })
 	})
 	return nil
-}
-
-// addDoTx adds the variant name, which calls DoTx on inner, and its baseline setnx_name.
-func (j *remoteJobs) addDoTx(name string, inner driver.Connector) error {
-	bare, wrapped, err := j.openSQL(inner)
-	if err != nil {
-		return err
-	}
-	store, err := postgres.NewSQL(wrapped, nil)
-	if err != nil {
-		return err
-	}
-	locker, err := fencedlock.New(j.rdb, nil)
-	if err != nil {
-		return err
-	}
-	j.closers = append(j.closers, locker.Close)
-	j.addBaseline(name, sqlTxWork(bare))
-	j.add(name, func(ctx context.Context, row int) error {
-		return fencedlock.DoTx(ctx, locker, store, []string{lockName(row)}, nil, func(ctx context.Context, tx *sql.Tx) error {
-			return sqlWork(tx)(ctx, row)
-		})
-	})
-	return nil
-}
-
-func (j *remoteJobs) addBaseline(name string, bare work) {
-	j.add("setnx_"+name, func(ctx context.Context, row int) error {
-		return withSetNX(ctx, j.rdb, lockName(row), func() error { return bare(ctx, row) })
-	})
 }
 
 func (j *remoteJobs) add(name string, job func(ctx context.Context, row int) error) {

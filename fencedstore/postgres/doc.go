@@ -39,8 +39,8 @@
 // # Lock for one transaction
 //
 // [github.com/fenced-go/fenced/fencedlock.DoTx] takes the locks, begins a transaction, calls your
-// function, and commits. On pgx and lib/pq, it is the fastest way to run a transaction. In this
-// sample, tx is a *sql.Tx. If the store comes from New, tx is a pgx.Tx.
+// function, and commits. On pgx, it is the fastest way to run a transaction. In this sample, tx is
+// a *sql.Tx. If the store comes from New, tx is a pgx.Tx.
 //
 //	err = fencedlock.DoTx(ctx, locker, store, []string{"account/7"}, nil, func(ctx context.Context, tx *sql.Tx) error {
 //		_, err := tx.ExecContext(ctx, "UPDATE account SET balance = balance - 10 WHERE id = 7")

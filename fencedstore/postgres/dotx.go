@@ -92,8 +92,7 @@ func (d sqlDriver) Begin(ctx context.Context) (onetx.Run[*sql.Tx], error) {
 
 // CanClaim implements [onetx.Driver].
 func (d sqlDriver) CanClaim() bool {
-	claimer := d.store.claimer
-	return dialect.CanClaim(d.store.pool.Handle, claimer.DefaultsToReadCommitted()) && claimer.PrefersUnflushed()
+	return dialect.CanClaim(d.store.pool.Handle) && d.store.claimer.PrefersUnflushed()
 }
 
 // ClaimAndBegin implements [onetx.Driver].

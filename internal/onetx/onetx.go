@@ -16,7 +16,7 @@ type Driver[T any] interface {
 	Begin(ctx context.Context) (Run[T], error)
 	// CanClaim reports whether ClaimAndBegin is worth trying now.
 	CanClaim() bool
-	// ClaimAndBegin first claims the inner fences of ctx, on the same session and without a
+	// ClaimAndBegin first claims the inner fences of ctx, in the same round trip and without a
 	// flush. It returns nil if that fails, and tells no observer.
 	ClaimAndBegin(ctx context.Context) Run[T]
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/lib/pq"
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
@@ -218,7 +219,7 @@ func TestEvictsAndIsEvictedByOrdinaryHolders(t *testing.T) {
 }
 
 func TestEvictsAHolderThatHasTheLastConnection(t *testing.T) {
-	forEach(t, []way{pgxQuick, sqlQuick, pqQuick, sqlOrdinary}, func(t *testing.T, w way) {
+	forEach(t, []way{pgxQuick, sqlQuick, sqlOrdinary}, func(t *testing.T, w way) {
 		s := newSite(t)
 		c := s.open(t, w, config{poolSize: 1, store: postgres.Options{EvictAfter: time.Millisecond}})
 		resume := paused(t, c.doTx, one, statements("UPDATE account SET balance = 0"))
@@ -364,7 +365,7 @@ func TestBadArgumentsAreRefusedBeforeTheFunction(t *testing.T) {
 }
 
 func TestLoadThroughEveryQueryModeAndAPooler(t *testing.T) {
-	forEach(t, batchWays, func(t *testing.T, w way) {
+	forEach(t, quickWays, func(t *testing.T, w way) {
 		s := newSite(t)
 		pooled := testenv.NewPgBouncer(t, s.url()).URL(t, s.url())
 		var wg sync.WaitGroup
@@ -458,8 +459,6 @@ type contextConn interface {
 	driver.ExecerContext
 	driver.QueryerContext
 	driver.NamedValueChecker
-	driver.SessionResetter
-	driver.Validator
 }
 
 type tracedConn struct {
@@ -473,6 +472,28 @@ func (c tracedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.
 		c.failures.Add(1)
 	}
 	return tx, err
+}
+
+func TestTracerSeesNoFailureOnADriverThatIsNotQuick(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	inner, err := pq.NewConnector(s.url())
+	must(t, err)
+	connector, err := postgres.NewConnector(inner, nil)
+	must(t, err)
+	var failures atomic.Int64
+	db := sql.OpenDB(tracedConnector{connector, &failures})
+	defer func() { _ = db.Close() }()
+	store, err := postgres.NewSQL(db, nil)
+	must(t, err)
+	locker, opts := s.open(t, sqlOrdinary, config{}).locker, &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{store}}
+	for range 3 {
+		must(t, fencedlock.DoTx(t.Context(), locker, store, one, opts, statements(deposit).onSQL))
+	}
+	if n := failures.Load(); n != 0 {
+		t.Errorf("BeginTx has failed %d times", n)
+	}
+	s.wantBalance(t, "103")
 }
 
 func TestFunctionThatRollsBackIsToldSo(t *testing.T) {

@@ -23,7 +23,7 @@ func newLazySite(t *testing.T) site {
 }
 
 func TestTakesTheRoundTripsOfABareTransaction(t *testing.T) {
-	forEach(t, batchWays, func(t *testing.T, w way) {
+	forEach(t, quickWays, func(t *testing.T, w way) {
 		s := newSite(t)
 		for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
 			c := s.open(t, w, config{poolSize: 1, mode: mode})
@@ -40,8 +40,7 @@ func TestTakesTheRoundTripsOfABareTransaction(t *testing.T) {
 }
 
 // claimsUnflushed reports whether the log has an unflushed end when a job begins. The server's own
-// processes flush it now and then, so it tries several jobs. Above read committed the guard writes
-// to the log too, so test/costs counts the flushes of that case.
+// processes flush it now and then, so it tries several jobs.
 func claimsUnflushed(t *testing.T, c *client, names []string) bool {
 	t.Helper()
 	const tries, query = 9, "SELECT pg_current_wal_flush_lsn() < pg_current_wal_insert_lsn()"
@@ -67,6 +66,7 @@ func TestClaimIsFlushedUnlessTheCommitCanStandInForIt(t *testing.T) {
 			unflushed bool
 		}{
 			"defaults":               {config{}, true},
+			"serializable":           {config{url: s.url() + "&default_transaction_isolation=serializable"}, true},
 			"another store":          {config{lock: fencedlock.Options{Stores: []fencedstore.Claimer{memstore.New()}}}, false},
 			"synchronous_commit off": {config{url: s.url() + "&synchronous_commit=off"}, false},
 		} {
@@ -128,7 +128,7 @@ func (s site) proxied(t *testing.T) (string, *testenv.Proxy) {
 }
 
 func TestLostReplyToTheBatchIsRepeatedInTheOrdinaryWay(t *testing.T) {
-	forEach(t, batchWays, func(t *testing.T, w way) {
+	forEach(t, quickWays, func(t *testing.T, w way) {
 		s := newSite(t)
 		address, proxy := s.proxied(t)
 		c := s.open(t, w, config{url: address, mode: pgx.QueryExecModeExec})
@@ -146,7 +146,7 @@ func TestLostReplyToTheCommitIsAnUnknownOutcome(t *testing.T) {
 		s := newSite(t)
 		address, proxy := s.proxied(t)
 		c := s.open(t, w, config{url: address})
-		commit := map[bool]string{true: "COMMIT", false: "commit"}[w == pqQuick || w == sqlOrdinary]
+		commit := map[bool]string{true: "COMMIT", false: "commit"}[w == sqlOrdinary]
 		for _, then := range []work{statements(), func(ctx context.Context, tx handle) error { _ = tx.commit(ctx); return errWork }} {
 			err := c.doTx(t.Context(), one, afterDeposit(func(ctx context.Context, tx handle) error {
 				proxy.LoseReply(commit)
@@ -161,7 +161,7 @@ func TestLostReplyToTheCommitIsAnUnknownOutcome(t *testing.T) {
 }
 
 func TestSilentDatabaseEndsTheCallAtTheClaimTimeout(t *testing.T) {
-	forEach(t, batchWays, func(t *testing.T, w way) {
+	forEach(t, quickWays, func(t *testing.T, w way) {
 		s := newSite(t)
 		address, proxy := s.proxied(t)
 		c := s.open(t, w, config{url: address, lock: fencedlock.Options{ClaimTimeout: 3 * time.Second}})

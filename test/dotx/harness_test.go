@@ -5,7 +5,6 @@ package dotx_test
 import (
 	"context"
 	"database/sql"
-	"database/sql/driver"
 	"errors"
 	"log/slog"
 	"net"
@@ -16,7 +15,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
-	"github.com/lib/pq"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock"
@@ -53,14 +51,12 @@ const (
 	pgxQuick    way = "pgx"
 	pgxOrdinary way = "pgx with ClaimDB"
 	sqlQuick    way = "sql on pgx"
-	pqQuick     way = "sql on pq"
-	sqlOrdinary way = "sql on traced pq"
+	sqlOrdinary way = "sql on pq"
 )
 
 var (
-	allWays   = []way{pgxQuick, pgxOrdinary, sqlQuick, pqQuick, sqlOrdinary}
-	quickWays = []way{pgxQuick, sqlQuick, pqQuick}
-	batchWays = []way{pgxQuick, sqlQuick} // the claim shares a round trip with BEGIN
+	allWays   = []way{pgxQuick, pgxOrdinary, sqlQuick, sqlOrdinary}
+	quickWays = []way{pgxQuick, sqlQuick}
 )
 
 func forEach(t *testing.T, ways []way, test func(t *testing.T, w way)) {
@@ -180,36 +176,21 @@ func (c *client) openStore(w way, with config) error {
 	if w == pgxQuick || w == pgxOrdinary {
 		return c.openPgx(w, pool, with.store)
 	}
-	inner, err := newConnector(w, pool.ConnConfig)
+	noPing := stdlib.OptionShouldPing(func(context.Context, stdlib.ShouldPingParams) bool { return false })
+	connector, err := postgres.NewConnector(stdlib.GetConnector(*pool.ConnConfig, noPing), nil)
+	if w == sqlQuick {
+		c.sqlDB = sql.OpenDB(connector)
+	} else {
+		c.sqlDB, err = postgres.OpenSQL("postgres", with.url, nil)
+	}
 	if err != nil {
 		return err
 	}
-	connector, err := postgres.NewConnector(inner, nil)
-	if err != nil {
-		return err
-	}
-	c.sqlDB = sql.OpenDB(connector)
 	c.sqlDB.SetMaxOpenConns(with.poolSize)
 	c.closes = append(c.closes, func() { _ = c.sqlDB.Close() })
 	c.sqlStore, err = postgres.NewSQL(c.sqlDB, &with.store)
 	c.store, c.db = c.sqlStore, sqlHandle{db: c.sqlDB}
 	return err
-}
-
-// newConnector returns the connector below the wrapper.
-func newConnector(w way, config *pgx.ConnConfig) (driver.Connector, error) {
-	if w == sqlQuick {
-		noPing := stdlib.OptionShouldPing(func(context.Context, stdlib.ShouldPingParams) bool { return false })
-		return stdlib.GetConnector(*config, noPing), nil
-	}
-	connector, err := pq.NewConnector(config.ConnString())
-	if err != nil {
-		return nil, err
-	}
-	if w == sqlOrdinary {
-		return tracedConnector{connector, new(atomic.Int64)}, nil
-	}
-	return connector, nil
 }
 
 func (c *client) openPgx(w way, config *pgxpool.Config, opts postgres.Options) error {

@@ -2,130 +2,77 @@ package dotx_test
 
 import (
 	"context"
-	"database/sql"
-	"database/sql/driver"
 	"errors"
-	"sync/atomic"
+	"sync"
 	"testing"
-
-	"github.com/lib/pq"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-func newPQConnector(t *testing.T, url string) driver.Connector {
+// These tests fail if DoTx on lib/pq claims as on pgx: without a flush, on its transaction's session.
+
+// awaitStuckCommits waits until count commits wait for a synchronous standby.
+func (s site) awaitStuckCommits(t *testing.T, count string) {
 	t.Helper()
-	connector, err := pq.NewConnector(url)
-	must(t, err)
-	return connector
+	testenv.Eventually(t, time.Minute, "commits that wait for the standby", func() bool {
+		return s.query(t, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'") == count
+	})
 }
 
-// pooledURL returns the site's URL for lib/pq through a PgBouncer.
-func (s site) pooledURL(t *testing.T) string {
-	t.Helper()
-	return testenv.NewPgBouncer(t, s.url()).URL(t, s.url()) + "&binary_parameters=yes"
-}
-
-// doTxOn returns a function that calls DoTx on db. It closes db when the test ends.
-func (s site) doTxOn(t *testing.T, db *sql.DB) func(work) error {
-	t.Helper()
-	t.Cleanup(func() { _ = db.Close() })
-	store, err := postgres.NewSQL(db, nil)
-	must(t, err)
-	must(t, store.Check(t.Context())) // finds the wrapper below a tracer
-	locker := s.open(t, pqQuick, config{}).locker
-	opts := &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{store}}
-	return func(fn work) error { return fencedlock.DoTx(t.Context(), locker, store, one, opts, fn.onSQL) }
-}
-
-// movingConnector leads to another address once the test replaces its Connector.
-type movingConnector struct{ driver.Connector }
-
-// The handle has seen only direct connections when its first one to the pooler gets a claim.
-func TestLibpqFlushesItsClaimBehindAPooler(t *testing.T) {
+// lib/pq reports a COMMIT as a success if the end of its context has cancelled the wait for the
+// standby. The claim must stop the job before that, or a failover loses acknowledged writes.
+func TestLibpqBeginsNoJobWhileTheSynchronousStandbyIsDown(t *testing.T) {
 	t.Parallel()
 	s := newLazySite(t)
-	pooled := s.pooledURL(t)
-	if claimsUnflushed(t, s.open(t, pqQuick, config{url: pooled}), one) {
-		t.Error("claims through the pooler are not flushed")
+	c := s.open(t, sqlOrdinary, config{})
+	probe := s.open(t, sqlQuick, config{})
+	setStandby := func(name string) {
+		s.query(t, "ALTER SYSTEM SET synchronous_standby_names = '"+name+"'")
+		s.query(t, "SELECT pg_reload_conf()")
 	}
+	setStandby("absent")
+	defer setStandby("") // or the database cannot be dropped
 
-	moving := &movingConnector{newPQConnector(t, s.url())}
-	connector, err := postgres.NewConnector(moving, nil)
-	must(t, err)
-	db := sql.OpenDB(connector)
-	db.SetMaxIdleConns(0)
-	doTx := s.doTxOn(t, db)
-	must(t, doTx(statements(deposit)))
-	older := s.open(t, pqQuick, config{}).olderHolder(t, one[0])
-	moving.Connector = newPQConnector(t, pooled)
-	must(t, doTx(statements(balance)))
-	s.crash(t)
-	if err := s.open(t, pqQuick, config{}).db.exec(older, deposit); !errors.Is(err, fencedstore.ErrStale) {
-		t.Errorf("after a crash the older holder got %v, want ErrStale", err)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	wg.Go(func() { // gets stuck once the setting applies
+		for testenv.Backoff(ctx) {
+			_ = probe.db.exec(ctx, "UPDATE account SET balance = 0 WHERE id = 2")
+		}
+	})
+	s.awaitStuckCommits(t, "1")
+
+	var err error
+	wg.Go(func() { err = c.doTx(ctx, one, statements(deposit)) })
+	s.awaitStuckCommits(t, "2")
+	cancel()
+	wg.Wait()
+	if !errors.Is(err, context.Canceled) || errors.Is(err, fencedstore.ErrUnknownOutcome) {
+		t.Errorf("got %v, want only context.Canceled", err)
 	}
+	s.wantBalance(t, "100")
 }
 
-func TestTracerSeesNoFailureOnLibpq(t *testing.T) {
+func TestHookOnLibpqCanUseTheLastConnection(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	for name, inner := range map[string]driver.Connector{
-		"direct":       newPQConnector(t, s.url()),
-		"pooler":       newPQConnector(t, s.pooledURL(t)),
-		"serializable": newPQConnector(t, s.url()+"&default_transaction_isolation=serializable"),
-		"tracer below": tracedConnector{newPQConnector(t, s.url()), new(atomic.Int64)},
-	} {
-		connector, err := postgres.NewConnector(inner, nil)
-		must(t, err)
-		var failures atomic.Int64
-		doTx := s.doTxOn(t, sql.OpenDB(tracedConnector{connector, &failures}))
-		for range 3 {
-			must(t, doTx(statements(deposit)))
+	var c *client
+	hooks := &fencedlock.Hooks{Acquired: func(_ context.Context, f fencedstore.Fence, _ fencedlock.Acquisition) {
+		if f.Resource != one[0] {
+			return
 		}
-		if n := failures.Load(); n != 0 {
-			t.Errorf("%s: BeginTx has failed %d times", name, n)
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
+		if err := c.db.exec(ctx, deposit); err != nil {
+			t.Errorf("the hook's statement: %v", err)
 		}
-	}
-	s.wantBalance(t, "112")
-}
-
-func TestLostReplyOnLibpqIsRepeatedInTheOrdinaryWay(t *testing.T) {
-	t.Parallel()
-	s := newSite(t)
-	address, proxy := s.proxied(t)
-	c := s.open(t, pqQuick, config{url: address})
-	// These texts first appear when the claim is prepared, when it runs, and after its commit.
-	for _, request := range []string{"fencedstore.claim", one[0], "BEGIN"} {
-		lost := proxy.LoseReply(request)
-		must(t, c.doTx(t.Context(), one, statements(deposit)))
-		<-lost
-	}
-	s.wantBalance(t, "103")
-}
-
-func TestLibpqPreparesAForgottenClaimAgain(t *testing.T) {
-	t.Parallel()
-	s := newLazySite(t)
-	c := s.open(t, pqQuick, config{poolSize: 1})
+	}}
+	c = s.open(t, sqlOrdinary, config{poolSize: 1, lock: fencedlock.Options{Hooks: hooks}})
 	must(t, c.doTx(t.Context(), one, statements(deposit)))
-	must(t, c.db.exec(t.Context(), "DEALLOCATE ALL"))
-	if !claimsUnflushed(t, c, one) {
-		t.Error("claims are flushed after DEALLOCATE ALL")
-	}
-}
-
-func TestClaimOnLibpqLeavesTheSettingsOfTheJobAlone(t *testing.T) {
-	t.Parallel()
-	s := newSite(t)
-	c := s.open(t, pqQuick, config{url: s.url() + "&synchronous_commit=on&lock_timeout=7s"})
-	var got string
-	must(t, c.doTx(t.Context(), one, func(ctx context.Context, tx handle) error {
-		return tx.scan(ctx, &got, "SELECT current_setting('synchronous_commit') || ' ' || current_setting('lock_timeout')")
-	}))
-	if got != "on 7s" {
-		t.Errorf("got %q, want on 7s", got)
-	}
+	s.wantBalance(t, "102")
 }

@@ -85,7 +85,7 @@ func TestTotalSurvivesPausedHoldersAndKilledServers(t *testing.T) {
 	s := newLazySite(t)
 	s.query(t, "CREATE TABLE movement (id serial)")
 	var workers []*testenv.Child
-	for i, w := range []worker{{Way: pgxQuick, Bills: true}, {Way: sqlQuick}, {Way: pgxQuick}, {Way: pqQuick}, {Way: sqlOrdinary}} {
+	for i, w := range []worker{{Way: pgxQuick, Bills: true}, {Way: sqlQuick}, {Way: pgxQuick}, {Way: sqlOrdinary}} {
 		w.Redis, w.Postgres, w.Seed = s.redis.DirectAddr(), s.url(), uint64(i)
 		workers = append(workers, workerRole.Start(t, w))
 	}

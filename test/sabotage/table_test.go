@@ -50,13 +50,6 @@ var sabotages = []sabotage{
 		caught: []catch{{doTxPkg, "TestClaimIsFlushedUnlessTheCommitCanStandInForIt"}},
 	},
 	{
-		name:   "DoTx flushes its claim if lib/pq is behind a pooler",
-		file:   "fencedstore/postgres/internal/dialect/libpq.go",
-		text:   "return errors.ErrUnsupported",
-		by:     "_ = errors.ErrUnsupported",
-		caught: []catch{{doTxPkg, "TestLibpqFlushesItsClaimBehindAPooler"}},
-	},
-	{
 		name: "Elect ends the term of a leader that its stores refuse",
 		file: "fencedlock/elect.go",
 		text: "k.lead(ctx, fn)",

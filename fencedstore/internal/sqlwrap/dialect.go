@@ -66,8 +66,8 @@ type TxOptions struct {
 	Implicit bool
 	// Text is that statement.
 	Text sqltext.Text
-	// Claim, unless nil, is to be committed on this session before BEGIN. A session that cannot do
-	// that fails. Its caller has another way, so no observer learns of an error.
+	// Claim, unless nil, is to be committed in the round trip of BEGIN. A session that cannot do that
+	// fails. Its caller has another way, so no observer learns of an error.
 	Claim *txguard.Statement
 }
 

@@ -18,9 +18,6 @@ func (c *Claimer) PrefersUnflushed() bool {
 	return !c.pool.Exhausted() && !c.isEvictionCheckDue()
 }
 
-// DefaultsToReadCommitted reports whether no claim has met another default isolation level.
-func (c *Claimer) DefaultsToReadCommitted() bool { return !c.explicit.Load() }
-
 // Unflushed returns the statement with which DoTx claims the inner fences of ctx, or false if one
 // statement cannot claim them.
 func (c *Claimer) Unflushed(ctx context.Context) (pgsql.Statement, bool) {

@@ -23,25 +23,20 @@ const (
 // Postgres is the dialect of one connector.
 type Postgres struct {
 	idle    pgguard.IdleFunc
-	batches atomic.Bool // the driver is pgx's
-	direct  atomic.Bool // the driver is lib/pq, and the last connection that was checked has no pooler
+	batches atomic.Bool
 }
 
 // New returns the dialect of a connector whose transactions have the given idle timeout.
 func New(idle pgguard.IdleFunc) *Postgres { return &Postgres{idle: idle} }
 
-// CanClaim reports whether h is known to be wrapped, and able to claim on the session of a
-// transaction. lib/pq claims in autocommit, so it needs sessions that default to read committed.
-func CanClaim(h *sqlwrap.Handle, readCommitted bool) bool {
+// CanClaim reports whether h is known to be wrapped, and on a driver that can send a claim with BEGIN.
+func CanClaim(h *sqlwrap.Handle) bool {
 	c := h.Connector()
 	if c == nil {
 		return false
 	}
 	p, ok := c.Dialect().(*Postgres)
-	if !ok {
-		return false
-	}
-	return p.batches.Load() || (p.direct.Load() && readCommitted)
+	return ok && p.batches.Load()
 }
 
 // Scan implements [sqlwrap.Dialect].
@@ -65,7 +60,7 @@ func (p *Postgres) NewSession(_ context.Context, conn *sqlwrap.Conn) (sqlwrap.Se
 			p.batches.Store(true)
 		}
 	case libPQ:
-		s.open = s.openPrepared(&statementCache{dialect: p, conn: conn})
+		s.open = s.openWith((&statementCache{conn: conn}).run)
 	}
 	return s, nil
 }

@@ -3,48 +3,19 @@ package dialect
 import (
 	"context"
 	"database/sql/driver"
-	"errors"
 	"reflect"
 	"strconv"
 
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
-	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 )
 
-// openPrepared returns the openFunc of lib/pq, which commits the claim of DoTx before BEGIN.
-func (s *session) openPrepared(cache *statementCache) openFunc {
-	begin := s.openWith(cache.run)
-	return func(ctx context.Context, opts sqlwrap.TxOptions, opening []pgsql.Statement) (driver.Tx, error) {
-		if opts.Claim != nil {
-			if err := cache.claim(ctx, pgsql.Statement(*opts.Claim)); err != nil {
-				return nil, err
-			}
-			opts.Claim = nil
-		}
-		return begin(ctx, opts, opening)
-	}
-}
-
-// statementCache keeps the guards of a lib/pq connection prepared, and the claims of DoTx. Otherwise
-// each would take two round trips.
+// statementCache keeps the guards of a lib/pq connection prepared. Otherwise each would take two
+// round trips.
 type statementCache struct {
-	dialect  *Postgres
 	conn     *sqlwrap.Conn
 	prepared map[string]driver.Stmt
 	checked  bool // prepared is nil if the connection leads to a pooler
-}
-
-// claim commits an unflushed claim. It refuses behind a pooler, which could give the transaction
-// another session, whose commit might not flush.
-func (c *statementCache) claim(ctx context.Context, claim pgsql.Statement) error {
-	if err := c.checkDirect(ctx); err != nil {
-		return err
-	}
-	if c.prepared == nil {
-		return errors.ErrUnsupported
-	}
-	return c.run(ctx, claim.SQL, claim.Args...)
 }
 
 // run is a [pgguard.RunFunc].
@@ -87,6 +58,5 @@ func (c *statementCache) checkDirect(ctx context.Context) error {
 			c.prepared = map[string]driver.Stmt{}
 		}
 	}
-	c.dialect.direct.Store(c.prepared != nil)
 	return nil
 }
