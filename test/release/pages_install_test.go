@@ -10,7 +10,7 @@ import (
 
 // installPage has the parts of docs/install.md.
 type installPage struct {
-	inClone, library, contrib       string
+	inClone, inModule, contrib      string
 	push, mirror, mirrorWithContrib string
 	vendor                          string
 }
@@ -20,7 +20,7 @@ func readInstallPage(t *testing.T) installPage {
 	var p installPage
 	rest := readPage(t, "docs/install.md")
 	p.inClone, rest = cutPage(t, rest, "\nImport a package of fenced in your code.")
-	p.library, rest = cutPage(t, rest, "\n### OpenTelemetry and gRPC\n")
+	p.inModule, rest = cutPage(t, rest, "\n### OpenTelemetry and gRPC\n")
 	p.contrib, rest = cutPage(t, rest, "\n## Builds without the clone\n")
 	p.push, rest = cutPage(t, rest, "\nIn the same shell, change to the folder of your module")
 	p.mirror, rest = cutPage(t, rest, "\nIf you import a `contrib` module")
@@ -50,7 +50,7 @@ func (n newcomer) followInstalling(t *testing.T) {
 	runProgram := shellBlock("go run .", "# built")
 
 	// The vendor recipe comes first, because it downloads the dependencies that withGitHost serves.
-	n.follow(t, page.inClone+newModule(t)+page.library+importContrib+page.contrib+page.vendor+removeClone+runProgram)
+	n.follow(t, page.inClone+newModule(t)+page.inModule+importContrib+page.contrib+page.vendor+removeClone+runProgram)
 
 	// A colleague has only go.mod and go.sum, and an empty module cache.
 	colleague := removeClone + shellBlock("export GOMODCACHE=$GOMODCACHE.colleague", "go mod download", "go mod tidy -diff") + runProgram
@@ -59,7 +59,7 @@ func (n newcomer) followInstalling(t *testing.T) {
 		n.withGitHost(t, printed).follow(t, page.push+newModule(t)+page.mirror+colleague)
 	})
 	t.Run("mirror with contrib in place of the clone", func(t *testing.T) {
-		useClone := newModule(t) + page.library + importContrib + page.contrib
+		useClone := newModule(t) + page.inModule + importContrib + page.contrib
 		n.withGitHost(t, printed).follow(t, page.inClone+page.push+useClone+page.mirrorWithContrib+colleague)
 	})
 	t.Run("mirror with contrib on another host", func(t *testing.T) {
