@@ -25,8 +25,8 @@ import (
 //
 // Other errors are a *[fencedstore.StaleError], a *[fencedstore.FenceReusedError], an
 // ErrInvalidFence, an [ErrSchema], an [ErrRights], an [ErrReadOnly], an [ErrUnsafe], an
-// [ErrPoolExhausted], or an ErrUnknownOutcome when the answer did not arrive. Repeating a claim is
-// safe, and waits for no transaction.
+// [ErrPoolExhausted], or an ErrUnknownOutcome when the answer did not arrive, or a semi-synchronous
+// replica did not confirm in time. Repeating a claim is safe, and waits for no transaction.
 func (s *SQLStore) Claim(ctx context.Context, f fencedstore.Fence) error {
 	if err := pkg.CheckCall(ctx, "claim", f); err != nil {
 		return err
@@ -57,7 +57,7 @@ type claim struct {
 
 	busy     BusyError // as last seen
 	eviction Eviction  // not yet reported, if it has PIDs
-	lost     error     // the unknown outcome of a statement that may still be queued
+	lost     error     // the unknown outcome of a statement that may still be queued, or was withdrawn too late
 	replaced bool      // the last attempt has discarded a read-only session
 }
 
@@ -176,6 +176,8 @@ func (c *claim) write(ctx context.Context, conn *conn, connection int64, stateme
 		return w.fatal
 	case w.withdrawn && hasCode(err, codeInterrupted), hasCode(err, codeLockTimeout, codeStatementTimeout):
 		return errBlocked
+	case w.withdrawn && err == nil && changed > 0:
+		return c.doubt(ctx)
 	case w.waited && c.Evicts() && errors.Is(err, mysqldriver.ErrInvalidConn): // the driver's readTimeout must not prevent the eviction
 		c.lost = asOutcome(ctx, "claim", c.fence, err)
 		return errBlocked
@@ -185,6 +187,18 @@ func (c *claim) write(ctx context.Context, conn *conn, connection int64, stateme
 		return errRaced
 	}
 	return asOutcome(ctx, "claim", c.fence, err)
+}
+
+var errWithdrawn = errors.New("it was withdrawn during its commit, so a semi-synchronous replica may lack it")
+
+// doubt follows a claim that has succeeded in spite of KILL QUERY, which also ends a commit's wait
+// for a replica. If there is time, the next attempt waits for the replica again.
+func (c *claim) doubt(ctx context.Context) error {
+	c.lost = asOutcome(ctx, "claim", c.fence, errWithdrawn)
+	if ctx.Err() == nil && time.Now().Before(c.GiveUpAt) {
+		return errRaced
+	}
+	return c.lost
 }
 
 // comment begins the statement that claims, so that it can be recognised in the process list.
