@@ -11,6 +11,7 @@ users_of() {
 	fencedstore/internal/guard/*) echo fencedstore/*/ ;;
 	fencedstore/internal/group/*) echo fencedstore/{postgres,mysql,s3compat} ;;
 	fencedstore/internal/*) echo fencedstore/{internal/sqlwrap,postgres,mysql} test/{drivers,dotx,costs} ;;
+	fencedstore/postgres/internal/pgguard/* | fencedstore/postgres/internal/pgxconn/*) echo test/{drivers,dotx,costs} ;;
 	fencedstore/postgres/internal/*) echo test/{dotx,costs} ;;
 	fencedstore/remote/*) echo fencedstore/httpfence contrib/grpcfence ;;
 	fencedlock/internal/redisnode/scripts/*) echo fencedlock/internal/redisnode ;;
@@ -19,7 +20,7 @@ users_of() {
 	migrations/mysql/* | internal/triggers/*) echo migrations/mysql/migrate fencedstore/mysql ;;
 	migrations/*) echo migrations/migrate fencedstore/postgres ;;
 	internal/refusals/*) echo fencedlock fencedstore/leader ;;
-	internal/remotedata/*) echo fencedstore/postgres cmd/fenced ;;
+	internal/pgwarn/*) echo fencedstore/postgres cmd/fenced ;;
 	internal/completion/*) echo fencedstore/s3compat test/model ;;
 	internal/guardwatch/* | internal/lock* | internal/unguarded/*) echo fencedlock fencedstore/{postgres,mysql} ;;
 	esac

@@ -18,7 +18,7 @@ import (
 	"github.com/fenced-go/fenced/cmd/fenced/internal/runner"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
-	"github.com/fenced-go/fenced/internal/remotedata"
+	"github.com/fenced-go/fenced/internal/pgwarn"
 )
 
 // finding is a fencedlock.Finding with the names of the JSON output.
@@ -129,15 +129,15 @@ func (r *report) checkPostgres(ctx context.Context, s *servers) error {
 		r.add(inPostgres, fencedlock.Warning, "pooler", problem, runner.PoolerRemedy)
 	}
 	r.checkBalancing(ctx, s.pool)
-	r.checkRemoteData(ctx, s.pool)
+	r.checkSetUp(ctx, s.pool)
 	r.checkMarkCount(inPostgres, s.pool.QueryRow(ctx, "select reltuples::int8 from pg_class where oid = to_regclass('fencedstore.fence')").Scan)
 	return errors.Join(r.checkPublicRights(ctx, s.pool), r.checkDurability(ctx, store), r.checkPausedHolders(ctx, store, s.pool), r.checkTables(ctx, store))
 }
 
-// checkRemoteData warns of Citus and of foreign tables.
-func (r *report) checkRemoteData(ctx context.Context, pool *pgxpool.Pool) {
+// checkSetUp warns of Citus, of foreign tables, and of commits that wait for no standby.
+func (r *report) checkSetUp(ctx context.Context, pool *pgxpool.Pool) {
 	queryRow := func(query string, found *bool) error { return pool.QueryRow(ctx, query).Scan(found) }
-	for _, w := range remotedata.Find(queryRow) {
+	for _, w := range pgwarn.Find(queryRow, pgwarn.All...) {
 		r.add(inPostgres, fencedlock.Warning, w.Name, w.Text, w.Advice)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
 	migrations "github.com/fenced-go/fenced/migrations/mysql"
 )
 
@@ -75,4 +76,16 @@ func TestCheckWarnsOfRemoteDataAndSucceeds(t *testing.T) {
 	s.sql("revoke select on pg_extension, pg_foreign_table from public")
 	s.want("fenced check", 0, "findings: ")
 	s.want(noWarning, 1, "^$")
+}
+
+func TestCheckWarnsOfCommitsThatWaitForNoStandbyAndSucceeds(t *testing.T) {
+	t.Parallel()
+	testenv.SkipIfShort(t)
+	server := testenv.NewPrimary(t, "-c", "synchronous_standby_names=standby", "-c", "synchronous_commit=local")
+	url := server.DirectURL("postgres")
+	testdb.Migrate(t, url)
+	s := newShell(t)
+	s.env = append(s.env, "FENCED_POSTGRES="+url)
+	s.want("fenced check", 0, `warning +commits \(Postgres\): [^\n]*no standby[^\n]*\n +remedy: [^\n]*synchronous_commit = on`)
+	s.want(`fenced check --postgres "$FENCED_POSTGRES&synchronous_commit=on" | grep commits`, 1, "^$")
 }

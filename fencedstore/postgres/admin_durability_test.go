@@ -45,6 +45,30 @@ func TestDurabilityFindingsAreValuesAndWarnings(t *testing.T) {
 		return primary.Do(t, "postgres", "show synchronous_standby_names")[0][0] != ""
 	})
 	wantFindings(t, url, "persistence")
+	wantFindings(t, url+"&synchronous_commit=remote_write", "persistence")
+	wantWarningOfLocalCommits(t, url+"&synchronous_commit=local")
+	wantWarningOfLocalCommits(t, url+"&synchronous_commit=off")
+}
+
+// wantWarningOfLocalCommits wants one warning from each check. It is no finding, because a service may
+// refuse to start on any.
+func wantWarningOfLocalCommits(t *testing.T, url string) {
+	t.Helper()
+	const warning = "name=commits"
+	var log strings.Builder
+	for _, s := range checkers(t, url, &log) {
+		log.Reset()
+		pgtest.Must(t, s.Check(t.Context()))
+		if strings.Count(log.String(), warning) != 1 {
+			t.Errorf("%T: Check logged %q, want one %s", s, log.String(), warning)
+		}
+		log.Reset()
+		findings, err := s.CheckDurability(t.Context())
+		pgtest.Must(t, err)
+		if len(findings) != 1 || strings.Count(log.String(), warning) != 1 {
+			t.Errorf("%T: got %v and the log %q, want only persistence, and one %s", s, findings, log.String(), warning)
+		}
+	}
 }
 
 func TestDurableServerHasNoFindings(t *testing.T) {
@@ -52,6 +76,7 @@ func TestDurableServerHasNoFindings(t *testing.T) {
 	url := testenv.NewPostgres(t, "-c", "fsync=on").DirectURL("postgres")
 	pgtest.Migrate(t, url)
 	wantFindings(t, url)
+	wantFindings(t, url+"&synchronous_commit=local") // there is no standby to wait for
 }
 
 func wantFindings(t *testing.T, url string, want ...string) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/admin"
+	"github.com/fenced-go/fenced/internal/pgwarn"
 )
 
 // Check returns an error unless the database is ready. It returns [ErrSchema] if the schema is
@@ -18,7 +19,8 @@ import (
 // logs the findings of [Store.CheckDurability] only if Options.Logger is set.
 //
 // Check also logs a warning if the database has Citus or foreign tables, unless it cannot read
-// their catalogues. The guarantee covers only local tables: see [docs/postgres.md].
+// their catalogues. The guarantee covers only local tables: see [docs/postgres.md]. It always logs the
+// warning of CheckDurability about synchronous_commit.
 //
 // [docs/postgres.md]: https://github.com/fenced-go/fenced/blob/main/docs/postgres.md
 func (s *Store) Check(ctx context.Context) error {
@@ -31,8 +33,8 @@ func (s *Store) Check(ctx context.Context) error {
 		}
 	}
 	s.opts.warnIfCannotEvict(ctx, s.CheckEviction)
-	s.opts.warnIfNotDurable(ctx, s.CheckDurability)
-	s.opts.warnOfRemoteData(ctx, admin.Pgx(s.db))
+	s.opts.warnIfNotDurable(ctx, admin.Pgx(s.claimDB()))
+	s.opts.warnOfSetUp(ctx, admin.Pgx(s.db), pgwarn.All...)
 	return nil
 }
 
@@ -62,11 +64,15 @@ type Finding struct {
 //   - replicas: a standby or subscriber is connected and synchronous_standby_names is empty, so a
 //     failover can lose claims. A disconnected standby is not seen.
 //
+// No finding does not mean that a failover keeps every job. If the server has a synchronous standby
+// and the store's sessions have synchronous_commit = local or off, claims wait for the standby, but a
+// job's own commits do not. CheckDurability logs that as a warning, also without Options.Logger.
+//
 // It needs no schema and no grant. An error means that the settings could not be read: an
 // [ErrRights] where pg_stat_replication was revoked. If Options.Logger is set, [Store.Check] logs
 // the findings and the error as warnings. It returns neither.
 func (s *Store) CheckDurability(ctx context.Context) ([]Finding, error) {
-	return admin.CheckDurability[Finding](ctx, admin.Pgx(s.claimDB()))
+	return s.opts.checkDurability(ctx, admin.Pgx(s.claimDB()), admin.Pgx(s.db))
 }
 
 // Check is [Store.Check]. It also logs a warning if the DB is not wrapped, which is harmless if the
@@ -79,8 +85,8 @@ func (s *SQLStore) Check(ctx context.Context) error {
 		s.opts.logger().WarnContext(ctx, "postgres: the store's sql.DB is not from OpenSQL or NewConnector, so only GuardSQL guards writes through it")
 	}
 	s.opts.warnIfCannotEvict(ctx, s.CheckEviction)
-	s.opts.warnIfNotDurable(ctx, s.CheckDurability)
-	s.opts.warnOfRemoteData(ctx, admin.SQL(s.pool))
+	s.opts.warnIfNotDurable(ctx, admin.SQL(s.pool))
+	s.opts.warnOfSetUp(ctx, admin.SQL(s.pool), pgwarn.All...)
 	return nil
 }
 
@@ -91,7 +97,17 @@ func (s *SQLStore) CheckEviction(ctx context.Context) error {
 
 // CheckDurability is [Store.CheckDurability].
 func (s *SQLStore) CheckDurability(ctx context.Context) ([]Finding, error) {
-	return admin.CheckDurability[Finding](ctx, admin.SQL(s.pool))
+	return s.opts.checkDurability(ctx, admin.SQL(s.pool), admin.SQL(s.pool))
+}
+
+// checkDurability returns the findings about claims, and logs the warning about jobs.
+func (opts *Options) checkDurability(ctx context.Context, claims, jobs admin.Client) ([]Finding, error) {
+	findings, err := admin.CheckDurability[Finding](ctx, claims)
+	if err != nil {
+		return nil, err
+	}
+	opts.warnOfSetUp(ctx, jobs, pgwarn.LocalCommits)
+	return findings, nil
 }
 
 // warnIfCannotEvict logs the error of check, unless eviction is off.
@@ -104,18 +120,17 @@ func (opts *Options) warnIfCannotEvict(ctx context.Context, check func(context.C
 	}
 }
 
-// warnIfNotDurable logs the findings of check, or its error. Without a Logger it is silent: many
-// test servers have such settings, and the default logger writes to stderr.
-func (opts *Options) warnIfNotDurable(ctx context.Context, check func(context.Context) ([]Finding, error)) {
+// warnIfNotDurable logs the findings about claims on db, or their error. Without a Logger it is silent:
+// many test servers have such settings, and the default logger writes to stderr.
+func (opts *Options) warnIfNotDurable(ctx context.Context, db admin.Client) {
 	if opts.Logger == nil {
 		return
 	}
-	findings, err := check(ctx)
+	findings, err := admin.CheckDurability[Finding](ctx, db)
 	guard.LogFindings(ctx, opts.Logger, pkg, findings, err)
 }
 
-// warnOfRemoteData logs a warning for Citus and for foreign tables. These are not findings of
-// CheckDurability: a service may refuse to start on any finding, and is safe if it uses only local tables.
-func (opts *Options) warnOfRemoteData(ctx context.Context, db admin.Client) {
-	guard.LogFindings(ctx, opts.logger(), pkg, admin.FindRemoteData(ctx, db), nil)
+// warnOfSetUp logs the warnings of checks, which are no findings of CheckDurability.
+func (opts *Options) warnOfSetUp(ctx context.Context, db admin.Client, checks ...pgwarn.Check) {
+	guard.LogFindings(ctx, opts.logger(), pkg, admin.FindWarnings(ctx, db, checks...), nil)
 }

@@ -71,7 +71,7 @@ const pgParts = "fencedstore/postgres/internal/"
 // sqlParts returns what all SQL stores share, and the named internal packages of postgres.
 func sqlParts(names ...string) []string {
 	paths := overContract("internal/claimpool", "internal/group", "internal/sqldriver", "internal/sqltext", "internal/sqlwrap", "internal/takeover", "internal/txguard")
-	paths = append(paths, module+"/internal/unguarded", module+"/internal/remotedata")
+	paths = append(paths, module+"/internal/unguarded", module+"/internal/pgwarn")
 	for _, name := range names {
 		paths = append(paths, module+"/"+pgParts+name)
 	}
@@ -197,7 +197,7 @@ var layers = []layer{
 	{pkg: pgParts + "pgxtx", ours: sqlParts("pgerr", "pgsql", "pgxconn", "sqlscan", "pgguard"), why: "guarded work knows no claims"},
 	{pkg: pgParts + "jobs", ours: sqlParts("pgerr", "pgsql", "pgxconn", "sqlscan", "pgguard", "pgxtx"), why: "jobs need no claims"},
 	{pkg: pgParts + "rowmode", ours: sqlParts("pgerr", "pgsql", "pgxconn", "pgguard"), why: "a row needs no claim"},
-	{pkg: pgParts + "protect", ours: sqlParts("pgerr", "pgsql"), why: "it only alters tables"},
+	{pkg: pgParts + "protect", ours: sqlParts("pgerr", "pgsql", "pgxconn"), why: "it only alters tables"},
 	{pkg: pgParts + "admin", ours: sqlParts("pgerr", "pgsql", "pgxconn"), why: "operators hold no fence"},
 	{pkg: pgParts + "unsafedesigns", only: []string{}, why: "it has only tests"},
 	{pkg: pgParts + "pgtest", deny: []string{goRedis, aws, module + "/fencedlock"}, testing: true, why: "the store's tests use no lock"},
@@ -206,7 +206,7 @@ var layers = []layer{
 	{pkg: "fencedstore/internal/group", only: []string{}, why: "it schedules calls of any kind"},
 	{pkg: "cmd/fenced", deny: []string{aws, miniredis, module + "/internal/testenv"}, why: "it talks to Redis, Postgres and MySQL only"},
 	{pkg: "internal/unguarded", only: []string{module + "/fencedstore"}, why: "wrappers and migrations share it, and do not link each other"},
-	{pkg: "internal/remotedata", only: []string{}, why: "the Postgres store and the command share it"},
+	{pkg: "internal/pgwarn", only: []string{}, why: "the Postgres store and the command share it"},
 	{pkg: "internal/triggers", only: []string{module + "/fencedstore"}, why: "the MySQL store runs its SQL, and the command prints it"},
 	{pkg: "internal/guardwatch", only: []string{module + "/fencedstore"}, why: "the lock and the stores share it"},
 	{pkg: "internal/refusals", only: []string{module + "/fencedstore"}, why: "the lock and the stores share it"},

@@ -11,7 +11,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
-	"github.com/fenced-go/fenced/internal/remotedata"
+	"github.com/fenced-go/fenced/internal/pgwarn"
 )
 
 const checkCall pgerr.Call = "check"
@@ -76,11 +76,11 @@ func CheckEviction(ctx context.Context, db Client) error {
 	return fmt.Errorf("sessions of %s cannot be evicted: %w", unreachable, pgerr.New.Rights(owner, missing))
 }
 
-// FindRemoteData returns a warning for Citus, and one for foreign tables. ctx must not be nil.
-func FindRemoteData(ctx context.Context, db Client) []remotedata.Warning {
-	return remotedata.Find(func(query string, found *bool) error {
+// FindWarnings returns the warnings of checks. ctx must not be nil.
+func FindWarnings(ctx context.Context, db Client, checks ...pgwarn.Check) []pgwarn.Warning {
+	return pgwarn.Find(func(query string, found *bool) error {
 		return queryRow(ctx, db, pgsql.Statement{SQL: query}, found)
-	})
+	}, checks...)
 }
 
 type catalogue struct {

@@ -1,0 +1,54 @@
+// Package pgwarn finds the set-ups of Postgres in which some jobs can lose updates. They get a warning
+// and fail no check, because a service may refuse to start on any finding, and may have no such job.
+package pgwarn
+
+// Warning describes one such set-up.
+type Warning = struct{ Name, Text, Advice string }
+
+// Check has a query that returns true if its warning applies.
+type Check struct {
+	warning Warning
+	query   string
+}
+
+const (
+	lateCommit   = ", and a claim does not wait for another server's commit, so a fault there can lose an update"
+	remoteRemedy = `under a lock, use only local tables, or read rows with FOR UPDATE; see "Citus and foreign tables" in docs/postgres.md`
+)
+
+// Each check has a query of its own, because a role may be able to read only some catalogues.
+var (
+	citus = Check{
+		Warning{Name: "citus", Text: "the database has Citus" + lateCommit, Advice: remoteRemedy},
+		"select exists (select from pg_catalog.pg_extension where extname = 'citus')",
+	}
+	foreignTables = Check{
+		Warning{Name: "foreign", Text: "the database has foreign tables" + lateCommit, Advice: remoteRemedy},
+		"select exists (select from pg_catalog.pg_foreign_table)",
+	}
+	// LocalCommits finds a session whose commits do not wait for the server's synchronous standby.
+	LocalCommits = Check{
+		Warning{
+			Name:   "commits",
+			Text:   "synchronous_commit is local or off, so a job's commits wait for no standby, and a failover can lose jobs that have succeeded",
+			Advice: "set synchronous_commit = on for the service's role, or in its address",
+		},
+		"select current_setting('synchronous_standby_names') <> '' and current_setting('synchronous_commit') in ('local', 'off')",
+	}
+)
+
+// All are all checks.
+var All = []Check{citus, foreignTables, LocalCommits}
+
+// Find returns the warnings of checks. queryRow runs a query, and scans its one value. A query that
+// fails gives no warning, because most databases have none of these set-ups.
+func Find(queryRow func(query string, found *bool) error, checks ...Check) []Warning {
+	var warnings []Warning
+	for _, check := range checks {
+		var found bool
+		if err := queryRow(check.query, &found); err == nil && found {
+			warnings = append(warnings, check.warning)
+		}
+	}
+	return warnings
+}
