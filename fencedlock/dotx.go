@@ -21,7 +21,8 @@ import (
 // Choose it for a job that is one transaction. It sends the claim together with BEGIN, which saves
 // a round trip and a wait for the disk. DoTx is correct but no faster than Do if the lock has
 // another store, the pool is exhausted, the driver is not pgx or has a tracer below the wrapper,
-// the store has a ClaimDB, or there are more than 128 resources.
+// the store has a ClaimDB, or there are more than 128 resources. With a synchronous standby, it saves
+// only the round trip.
 //
 // On pgx, the transaction already has its connection when Hooks.Claimed and Hooks.Acquired run. So
 // these hooks must not wait for a connection of the same pool.
@@ -49,7 +50,8 @@ import (
 // If fn returns nil but the end of ctx prevents the commit, the error matches ctx.Err and
 // [fencedstore.Cause].
 //
-// The transaction's commit also makes the claim durable. So if the transaction changes no row and
+// With a synchronous standby, the claim waits for the standby as that of Do does. Without one, the
+// transaction's commit also makes the claim durable. So if the transaction changes no row and
 // the database crashes soon after, the previous holder can be accepted again. For the same reason,
 // fn must not lower synchronous_commit. If the session starts with a lower setting, DoTx flushes
 // the claim as Do does.

@@ -23,11 +23,13 @@ var (
 	// ErrInvalidFence says that a fence is malformed. Nothing was sent.
 	// For details, use errors.As with *[InvalidFenceError].
 	ErrInvalidFence = errors.New("fencedstore: invalid fence")
-	// ErrUnknownOutcome says that the call was sent and its answer did not arrive, so it may or may
-	// not have taken effect. It is safe to repeat a claim, or a write that sets a value, with the
+	// ErrUnknownOutcome says that the call was sent and its answer did not arrive in time, so it may or
+	// may not have taken effect. It is safe to repeat a claim, or a write that sets a value, with the
 	// same fence. A write that adds something, such as an INSERT without a unique key, may then
 	// happen twice. Until a newer claim, the call can even take effect after the holder's later
-	// writes. For details, use errors.As with *[UnknownOutcomeError].
+	// writes. With a synchronous standby, repeat a write under a new lock: a repetition that finds its
+	// work done waits for no standby, but a claim does. For details, use errors.As with
+	// *[UnknownOutcomeError].
 	ErrUnknownOutcome = errors.New("fencedstore: outcome unknown")
 	// ErrInvalidArgument says that an argument or an option cannot be used. The call had no effect.
 	// Every ErrInvalidFence also matches ErrInvalidArgument. For details, use errors.As with

@@ -227,6 +227,10 @@ func (e *FencesError) Unwrap() error {
 //
 // Give it the error of Commit, or what an ORM returns from a transaction whose function
 // returned nil. An error from before COMMIT would look like an unknown outcome.
+//
+// CommitOutcome cannot see the transaction's context. When that ends, lib/pq cancels the wait for a
+// synchronous standby, and so does pgx with a CancelRequestContextWatcherHandler. Commit then returns
+// nil. With such a standby, treat the outcome as unknown if the context has ended.
 func CommitOutcome(err error) error {
 	if err == nil || errors.Is(err, fencedstore.ErrUnknownOutcome) || pgerr.CommitRolledBack(err) {
 		return err

@@ -79,12 +79,16 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 //     rolls the statement back. An error among the rows may come from Query instead of Rows.Err.
 //   - The role of a SET ROLE needs the grants for guards if it is set for the session, or before a
 //     lock that is taken inside the transaction.
+//   - A transaction obeys default_transaction_read_only, although lib/pq begins it with READ WRITE.
 //   - A transaction that is idle for long may be ended: see [Options].IdleTimeout.
 //
 // Errors:
 //
 //   - A lost reply to a commit is an ErrUnknownOutcome, and is never retried. That includes a
 //     SELECT, which can call a function that writes, but metrics and alerts leave a SELECT out.
+//   - A commit that succeeds after its context has ended is an ErrUnknownOutcome too, because the
+//     driver may have cancelled its wait for a synchronous standby. A query outside a transaction
+//     keeps its result, unless it calls a function that might write.
 //   - Any other error after the context has ended is wrapped, and also matches the context's cause.
 //   - Commit of a failed transaction, or on a lost connection, always returns an error, which may
 //     not be the driver's. pgdriver also closes the connection.

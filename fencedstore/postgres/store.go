@@ -252,6 +252,9 @@ func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error { return s
 // again. The server waits only for transactions that write, so claims always write, and so do calls
 // that find their work already done. A repeated callback must write something itself.
 //
+// It is needed only if others cancel commits, as with pg_cancel_backend. A commit that succeeds after
+// its own context has ended is an ErrUnknownOutcome without it.
+//
 // Call it before connecting; for a pool with its ConnConfig. An OnNotice that cfg already
 // has is still called. An [SQLStore] and [NewConnector] honour it on pgx's driver. It has no effect
 // if:

@@ -42,9 +42,9 @@ import (
 //   - after the context has ended the session, the error also matches the context's error
 //   - an error after a successful tx.Commit is wrapped in a *[CallbackError]
 //
-// If the answer to COMMIT is lost, the error is a [fencedstore.ErrUnknownOutcome]. Apart from an
-// unknown outcome and a CallbackError, every error means that nothing was committed. errors.As
-// finds the server's error as a *pgconn.PgError.
+// If the answer to COMMIT is lost, or ctx ends before it arrives, the error is a
+// [fencedstore.ErrUnknownOutcome]. Apart from an unknown outcome and a CallbackError, every error
+// means that nothing was committed. errors.As finds the server's error as a *pgconn.PgError.
 //
 // If a statement of fn is refused for a row's fence or another resource's, the error stays the
 // server's, and is not an ErrStale. After SQLSTATE 40001, fn is not run again. A nil fn is a

@@ -99,6 +99,16 @@ func TestPageHasTheRareCasesOfPostgres(t *testing.T) {
 	wantSentence(t, "is not wrapped, a claim takes %d round trips with lib/pq", pg.newClient(t, store).measureClaim(t).trips)
 }
 
+func TestPageHasTheCostOfDoTxWithASynchronousStandby(t *testing.T) {
+	t.Parallel()
+	pg := newSynchronousPostgres(t)
+	for _, c := range []*client{pg.openPool(t, pg.address), pg.openSQL(t, pg.pgx(t, pg.address))} {
+		for _, names := range [][]string{{resource}, {resource, "account/2"}} {
+			wantSentence(t, "With a synchronous standby, `DoTx` on pgx takes %v,", c.measure(t, c.doTx(names...)))
+		}
+	}
+}
+
 func TestOnlyPgxSavesACommitIfTheDefaultIsSerializable(t *testing.T) {
 	t.Parallel()
 	pg := newPostgres(t)

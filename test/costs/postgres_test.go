@@ -46,7 +46,19 @@ END $$`
 
 func newPostgres(t *testing.T) *site {
 	t.Helper()
-	server := testenv.SharedPostgres(t)
+	return newPostgresOn(t, testenv.SharedPostgres(t))
+}
+
+// newSynchronousPostgres has a server with a synchronous standby.
+func newSynchronousPostgres(t *testing.T) *site {
+	t.Helper()
+	primary := testenv.NewPrimary(t, "-c", "synchronous_standby_names=standby")
+	testenv.NewStandby(t, primary)
+	return newPostgresOn(t, primary)
+}
+
+func newPostgresOn(t *testing.T, server *testenv.Postgres) *site {
+	t.Helper()
 	database := testdb.New(t, server)
 	for _, statement := range []string{createTable, insertRow, recordCommits} {
 		server.Do(t, database, statement)

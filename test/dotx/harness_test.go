@@ -116,6 +116,7 @@ type config struct {
 	url      string
 	poolSize int
 	mode     pgx.QueryExecMode
+	pgx      func(*pgx.ConnConfig) // may be nil
 	store    postgres.Options
 	lock     fencedlock.Options
 }
@@ -169,6 +170,9 @@ func (c *client) openStore(w way, with config) error {
 	pool.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false }
 	if with.mode != 0 {
 		pool.ConnConfig.DefaultQueryExecMode = with.mode
+	}
+	if with.pgx != nil {
+		with.pgx(pool.ConnConfig)
 	}
 	if with.poolSize != 0 {
 		pool.MaxConns = int32(with.poolSize)

@@ -65,6 +65,14 @@ var differences = []parity.Difference{
 		Diverges: true,
 	},
 	{
+		Reason: "a guarded transaction obeys default_transaction_read_only, which lib/pq's BEGIN READ WRITE overrides",
+		Explains: func(m parity.Mismatch) bool {
+			isDefault := func(st parity.Step) bool { return st.SQL == "SET default_transaction_read_only = on" }
+			return m.Driver == "postgres" && m.InTx && slices.ContainsFunc(m.Before, isDefault)
+		},
+		Diverges: true,
+	},
+	{
 		Reason: "pgdriver closes its connection when the wrapper finds that a transaction has failed",
 		Explains: func(m parity.Mismatch) bool {
 			return m.Driver == "pg" && m.Step.Kind == parity.CommitStep && m.Bare.Err == nil && sqlState(m.Wrapped.Err) == "25P02"

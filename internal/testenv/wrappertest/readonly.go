@@ -28,11 +28,7 @@ func readOnlySessionRefusesWrites(w Client) {
 			w.T.Errorf("%s: got %v, want 25006", name, err)
 		}
 	}
-	bareErr := readOnly.Bare().waysToSend(w.withDeadline(ctx), "UPDATE account SET balance = balance")["transaction"]()
 	for name := range readOnly.waysToSend(ctx, PayOne) {
-		if name == "transaction" && bareErr == nil {
-			continue // lib/pq itself begins READ WRITE
-		}
 		send := readOnly.waysToSend(w.withDeadline(ctx), PayOne)[name]
 		wantRefused(name, send())
 	}
@@ -40,6 +36,46 @@ func readOnlySessionRefusesWrites(w Client) {
 		wantRefused("prepared", PayPrepared(w.withDeadline(ctx), readOnly.DB))
 	}
 	w.WantBalance(100)
+}
+
+// A former primary has the claim of an earlier holder. lib/pq begins transactions with READ WRITE,
+// which overrides that server's default.
+func formerPrimaryAcknowledgesNothing(w Client) {
+	ctx, _ := w.lock(w.T.Context(), "r", 1)
+	former := w.with(readOnlyByDefault, fencedpg.Options{})
+	pay := func(tx Handle) error { return tx.Exec(w.withDeadline(ctx), PayOne) }
+	payAfterARead := func(tx Handle) error {
+		check(w.T, tx.Scan(w.deadline(), ReadBalance, new(int64)))
+		return pay(tx)
+	}
+	for name, err := range map[string]error{
+		"guarded at BEGIN":     former.InTx(w.withDeadline(ctx), pay),
+		"guarded later":        former.InTx(w.deadline(), pay),
+		"guarded after a read": former.InTx(w.deadline(), payAfterARead),
+	} {
+		// A Repo's transaction returns the error of a statement as it is.
+		if sqlState(err) != "25006" || (w.DB != nil && !errors.Is(err, fencedpg.ErrReadOnly)) {
+			w.T.Errorf("%s: got %v, want ErrReadOnly", name, err)
+		}
+	}
+	w.WantBalance(100)
+
+	serializable := former.with("&default_transaction_isolation=serializable", fencedpg.Options{})
+	newer := fencedstore.Fence{Resource: "r", ID: 2, Holder: fencedstore.NewHolder()}
+	w.Want("a claim in a transaction", serializable.Store.Claim(w.deadline(), newer), fencedpg.ErrReadOnly)
+
+	w.Want("a guarded read", former.InTx(w.withDeadline(ctx), func(tx Handle) error {
+		return tx.Scan(w.withDeadline(ctx), ReadBalance, new(int64))
+	}), nil)
+	w.Want("SET TRANSACTION READ WRITE", former.InTx(w.withDeadline(ctx), func(tx Handle) error {
+		check(w.T, tx.Exec(w.withDeadline(ctx), "SET TRANSACTION READ WRITE"))
+		return pay(tx)
+	}), nil)
+	payUnfenced := func(tx Handle) error { return tx.Exec(w.deadline(), PayOne) }
+	bare, wrapped := former.Bare().InTx(w.deadline(), payUnfenced), former.InTx(w.deadline(), payUnfenced)
+	if sqlState(bare) != sqlState(wrapped) {
+		w.T.Errorf("without a fence: got %v, want the driver's %v", wrapped, bare)
+	}
 }
 
 // counted opens database through a relay that counts connections.

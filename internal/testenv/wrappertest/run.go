@@ -44,6 +44,7 @@ var cases = map[string]func(Client){
 	"FailedTableLockIsTheDriversError":                    failedTableLockIsTheDriversError,
 	"FenceThatJoinsAnOpenTransactionGuardsIt":             fenceThatJoinsAnOpenTransactionGuardsIt,
 	"FullLockTableIsReported":                             fullLockTableIsReported,
+	"FormerPrimaryAcknowledgesNothing":                    formerPrimaryAcknowledgesNothing,
 	"GuardsFollowClaimsAfterASwitchover":                  guardsFollowClaimsAfterASwitchover,
 	"IdleTimeoutAppliesWhereSuccessorsCannotEvict":        idleTimeoutAppliesWhereSuccessorsCannotEvict,
 	"InnerLockOfAnotherStoreLeavesTheOuterFence":          innerLockOfAnotherStoreLeavesTheOuterFence,

@@ -35,7 +35,7 @@ func (c pgxConn) query(ctx context.Context, st pgsql.Statement, each func(row) e
 }
 
 func (c pgxConn) commit(ctx context.Context, st pgsql.Statement, dest ...any) (sent bool, err error) {
-	return c.conn.InOwnTx(ctx, func(tx pgx.Tx) error {
+	return c.conn.InOwnTx(ctx, pgx.ReadWrite, func(tx pgx.Tx) error {
 		return pgerr.AsSetupError(tx.QueryRow(ctx, st.SQL, st.Args...).Scan(dest...))
 	})
 }

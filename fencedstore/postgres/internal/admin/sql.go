@@ -60,7 +60,7 @@ func (c *sqlConn) commit(ctx context.Context, st pgsql.Statement, dest ...any) (
 	if err := tx.Commit(); err != nil {
 		return !pgerr.CommitRolledBack(err), withContextErr(ctx, err)
 	}
-	return true, c.withPgxConn(pgxconn.Replicated)
+	return true, c.withPgxConn(func(conn *pgx.Conn) error { return pgxconn.Replicated(ctx, conn) })
 }
 
 // beginWritable is begin, and passes over the pool's dead connections and those to a standby.

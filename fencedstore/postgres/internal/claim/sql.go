@@ -148,7 +148,7 @@ func (c sqlConn) queryOnce(ctx context.Context, st pgsql.Statement, explicit boo
 		value, err = queryValue(ctx, c.QueryContext, st)
 	}
 	if err == nil {
-		err = c.withPgxConn(pgxconn.Replicated)
+		err = c.withPgxConn(func(conn *pgx.Conn) error { return pgxconn.Replicated(ctx, conn) })
 	}
 	return value, err
 }
@@ -159,8 +159,8 @@ func (c sqlConn) queryInTx(ctx context.Context, st pgsql.Statement) (string, err
 		return "", err
 	}
 	defer func() { _ = tx.Rollback() }()
-	idle := pgsql.LimitIdle(pgsql.Timeout(ctx, pgsql.OwnIdle))
-	if _, err := tx.ExecContext(ctx, idle.SQL, idle.Args...); err != nil {
+	opening := pgsql.ThenDefaultAccess(pgsql.LimitIdle(pgsql.Timeout(ctx, pgsql.OwnIdle)))
+	if _, err := tx.ExecContext(ctx, opening.SQL, opening.Args...); err != nil {
 		return "", err
 	}
 	value, err := queryValue(ctx, tx.QueryContext, st)

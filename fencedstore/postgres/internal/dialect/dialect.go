@@ -53,6 +53,7 @@ func (*Postgres) ClassifyUnguarded(err error) error { return pgerr.AsUnfencedErr
 func (p *Postgres) NewSession(_ context.Context, conn *sqlwrap.Conn) (sqlwrap.Session, error) {
 	s := &session{dialect: p, conn: conn}
 	s.open = s.openWith(conn.Run)
+	s.forcesReadWrite = conn.Package() != pgxDriver && conn.Package() != bunDriver // a wrapper may hide lib/pq
 	switch conn.Package() {
 	case pgxDriver:
 		if pgxConn := pgxconn.FromDriver(conn.Driver()); pgxConn != nil {

@@ -28,12 +28,14 @@ func (s *session) openBatched(conn *pgx.Conn, byDriver openFunc) openFunc {
 		if !known || conn.IsClosed() {
 			return byDriver(ctx, opts, opening)
 		}
-		b := &pgx.Batch{}
 		if opts.Claim != nil {
-			b = pgxconn.ClaimThenBegin(pgsql.Statement(*opts.Claim), pgx.TxOptions{IsoLevel: level})
-		} else {
-			b.BeginTx(pgx.TxOptions{IsoLevel: level})
+			b := pgxconn.ClaimThenBegin(pgsql.Statement(*opts.Claim), pgx.TxOptions{IsoLevel: level})
+			pgxconn.Queue(b, opening...)
+			inner, err := pgxconn.BeginAfterClaim(ctx, conn, conn, b)
+			return pgxTx{ctx, inner}, err
 		}
+		b := &pgx.Batch{}
+		b.BeginTx(pgx.TxOptions{IsoLevel: level})
 		pgxconn.Queue(b, opening...)
 		inner, err := pgxconn.Begin(ctx, conn, b)
 		if opts.Implicit {

@@ -24,6 +24,8 @@ type session struct {
 	dialect *Postgres
 	conn    *sqlwrap.Conn
 	open    openFunc
+	// forcesReadWrite says that the driver may begin with READ WRITE unasked, as lib/pq does.
+	forcesReadWrite bool
 
 	hiddenTypes *pgtype.Map // of a pgx connection below a tracer, once they are needed
 }
@@ -78,7 +80,14 @@ func InTransaction(ctx context.Context, conn sqldriver.Conn) (bool, error) {
 
 // Begin implements [sqlwrap.Session].
 func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxOptions) (_ sqlwrap.Tx, err error) {
-	t := &tx{session: s, Guarder: pgguard.Guarder{Client: s.conn, Idle: s.dialect.idle, ReadOnly: opts.ReadOnly, PlainQuery: sqlscan.IsPlainQuery(opts.Text)}}
+	t := &tx{session: s, ctx: ctx, lone: opts.Text}
+	t.Guarder = pgguard.Guarder{
+		Client:          s.conn,
+		Idle:            s.dialect.idle,
+		ReadOnly:        opts.ReadOnly,
+		PlainQuery:      sqlscan.IsPlainQuery(opts.Text),
+		ForcedReadWrite: s.forcesReadWrite,
+	}
 	if fs.None() {
 		if t.inner, err = s.conn.BeginTx(ctx, opts.TxOptions); err != nil {
 			return nil, err
@@ -115,9 +124,6 @@ func (s *session) openWith(run pgguard.RunFunc) openFunc {
 	return func(ctx context.Context, opts sqlwrap.TxOptions, opening []pgsql.Statement) (driver.Tx, error) {
 		if opts.Claim != nil {
 			return nil, errors.ErrUnsupported
-		}
-		if opts.Implicit { // lib/pq always sends READ WRITE
-			opening[0] = pgsql.ThenDefaultAccess(opening[0])
 		}
 		inner, err := s.conn.BeginTx(ctx, opts.TxOptions)
 		if err != nil {

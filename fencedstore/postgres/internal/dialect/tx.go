@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"errors"
 	"fmt"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
 )
 
 // tx implements [sqlwrap.Tx].
@@ -22,6 +24,8 @@ type tx struct {
 	pgguard.Guarder
 	session *session
 	inner   driver.Tx
+	ctx     context.Context // of Begin; the driver commits under it
+	lone    sqltext.Text    // the statement of an implicit transaction
 
 	lease       fencedstore.Lease // of the latest guard
 	lastSent    time.Time         // when the last statement was sent; zero until a fence is met
@@ -90,7 +94,10 @@ func (t *tx) Commit() (unknown bool, err error) {
 	case t.failure != nil && (err == nil || !pgerr.CommitRolledBack(err)):
 		return false, fmt.Errorf("postgres: %w: %w", txguard.ErrRolledBack, t.failure)
 	case err == nil && !t.lastSent.IsZero():
-		err = pgxconn.Replicated(conn)
+		err = pgxconn.Replicated(t.ctx, conn)
+	}
+	if errors.Is(err, pgerr.ErrLateCommit) && sqlscan.WritesNothing(t.lone) {
+		return false, nil
 	}
 	if err == nil || pgerr.CommitRolledBack(err) {
 		return false, pgerr.AsUnfencedError(err)

@@ -93,14 +93,14 @@ func (q *Queue) take(ctx context.Context, conn *pgxconn.Conn, n int, lease time.
 	if !q.explicit.Load() {
 		err = conn.RetryIfReadOnly(ctx, func() error { return query(conn) })
 		if err == nil {
-			return jobs, true, conn.Replicated()
+			return jobs, true, conn.Replicated(ctx)
 		}
 		if !pgerr.HasCode(err, pgerr.CodeSerialization) {
 			return nil, conn.Sent(), err
 		}
 		q.explicit.Store(true)
 	}
-	sent, err = conn.InOwnTx(ctx, func(tx pgx.Tx) error { return query(tx) })
+	sent, err = conn.InOwnTx(ctx, "", func(tx pgx.Tx) error { return query(tx) })
 	return jobs, sent, err
 }
 

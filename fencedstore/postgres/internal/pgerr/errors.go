@@ -29,6 +29,8 @@ var (
 )
 
 var (
+	// ErrLateCommit is the cause of an unknown outcome whose commit succeeded after its context had ended.
+	ErrLateCommit = errors.New("the commit outlasted its context, so a synchronous standby may lack it")
 	// ErrNilTx is the cause of a call with a nil transaction.
 	ErrNilTx = errors.New("the transaction is nil")
 	// ErrSuppressed is the cause of a write that a trigger or a rule of the table prevented.

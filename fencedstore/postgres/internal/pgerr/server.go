@@ -139,7 +139,7 @@ func Retry(try func() error) error {
 // NotCommitted reports whether err rules a commit out. Unless sent is true, an error that is not
 // the server's comes from before anything was sent.
 func NotCommitted(err error, sent bool) bool {
-	if errors.Is(err, ErrNotReplicated) {
+	if errors.Is(err, ErrNotReplicated) || errors.Is(err, ErrLateCommit) {
 		return false
 	}
 	if code, _ := SQLState(err); code != "" {

@@ -70,6 +70,9 @@ type Guarder struct {
 	// PlainQuery says that the transaction was added around a query that locks no row. The server would
 	// count a slow loop over its last rows as idle time, so the session's idle timeout does not apply.
 	PlainQuery bool
+	// ForcedReadWrite says that the driver may have overridden the session's default access mode. The
+	// guard restores that default, so that a read-only former primary acknowledges no write.
+	ForcedReadWrite bool
 
 	restart   *restart // the last one, or nil
 	isolation string   // once it is known and final
@@ -83,7 +86,7 @@ var (
 // Opening returns the statements that follow the BEGIN of a writable transaction.
 func (g *Guarder) Opening(fs txguard.Fences) []pgsql.Statement {
 	idle := g.Idle(fs.Lease)
-	statements := pgsql.Guard(fs, idle)
+	statements := g.withDefaultAccess(pgsql.Guard(fs, idle))
 	if g.PlainQuery {
 		statements[0] = pgsql.ThenSetIdle(statements[0], idle)
 	}
@@ -91,6 +94,15 @@ func (g *Guarder) Opening(fs txguard.Fences) []pgsql.Statement {
 		statements = append(statements, setReadOnly)
 	}
 	return statements
+}
+
+// withDefaultAccess extends a guard as ForcedReadWrite says. After a restart, the mode is the one
+// that the first guard or the caller has set.
+func (g *Guarder) withDefaultAccess(guard []pgsql.Statement) []pgsql.Statement {
+	if g.ForcedReadWrite && !g.ReadOnly && g.restart == nil {
+		guard[0] = pgsql.ThenDefaultAccess(guard[0])
+	}
+	return guard
 }
 
 // Guard implements [txguard.Tx].
@@ -121,7 +133,7 @@ func (g *Guarder) guardAtStart(ctx context.Context, fs txguard.Fences) error {
 		}
 		readOnly = setting == "on"
 	}
-	statements, err := g.asFirstRole(ctx, pgsql.Guard(fs, g.Idle(fs.Lease)))
+	statements, err := g.asFirstRole(ctx, g.withDefaultAccess(pgsql.Guard(fs, g.Idle(fs.Lease))))
 	if err != nil {
 		return err
 	}
@@ -144,7 +156,7 @@ func (g *Guarder) guardLate(ctx context.Context, fs txguard.Fences, at txguard.P
 	if at == txguard.InSavepoint {
 		guard = pgsql.Guard
 	}
-	statements, err := g.asFirstRole(ctx, guard(fs, g.Idle(fs.Lease)))
+	statements, err := g.asFirstRole(ctx, g.withDefaultAccess(guard(fs, g.Idle(fs.Lease))))
 	if err != nil {
 		return err
 	}

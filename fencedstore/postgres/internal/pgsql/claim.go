@@ -16,10 +16,12 @@ func ClaimMany(fs []fencedstore.Fence) Statement {
 	return Statement{"select to_json(fencedstore.claim_many($1::text[], $2::int8[], $3::bytea[]))::text", arrayArgs(fs)}
 }
 
-// unflushed begins a query whose commit does not wait for the disk, unless the session's commits are
-// less durable than a claim: then the next commit could not stand in for this one. The claim changes
-// that setting, so its first argument makes it run after the setting is read.
-const unflushed = "select case when setting in ('on', 'remote_apply') then set_config('synchronous_commit', 'off', true) end" +
+// unflushed begins a query whose commit does not wait for the disk, if the next commit can stand in
+// for this one. It cannot if the session's commits are less durable than a claim. Nor can it with a
+// synchronous standby: a transaction that writes nothing waits for no standby, whatever it has read.
+// The claim changes synchronous_commit, so its first argument makes it run after the setting is read.
+const unflushed = "select case when setting in ('on', 'remote_apply') and current_setting('synchronous_standby_names') = ''" +
+	" then set_config('synchronous_commit', 'off', true) end" +
 	" from current_setting('synchronous_commit') setting, "
 
 // ClaimUnflushed is [Claim] for a transaction whose commit a crash can undo.

@@ -36,10 +36,11 @@ func GuardOutsideSavepoints(fs txguard.Fences, idle time.Duration) []Statement {
 	return statements
 }
 
-// ThenDefaultAccess extends the first statement of a guard. It then makes the transaction read-only
-// if that is the session's default.
+// ThenDefaultAccess extends a SELECT without FROM, such as the first statement of a guard. It then
+// makes the transaction read-only if that is the session's default, as on a former primary. lib/pq
+// overrides that default with BEGIN READ WRITE.
 func ThenDefaultAccess(st Statement) Statement {
-	st.SQL += ", set_config('transaction_read_only', current_setting('default_transaction_read_only'), true)"
+	st.SQL += ", case when current_setting('default_transaction_read_only')::bool then set_config('transaction_read_only', 'on', true) end"
 	return st
 }
 

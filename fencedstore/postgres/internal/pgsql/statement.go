@@ -36,8 +36,8 @@ const Durable = "set_config('synchronous_commit', case when current_setting('syn
 
 // LimitIdle lowers the idle timeout for the rest of the transaction, and never raises it.
 func LimitIdle(idle time.Duration) Statement {
-	return statement("select set_config(name, case when setting::int8 = 0 or setting::int8 > $1::int8 then $1::int8::text"+
-		" else setting end, true) from pg_settings where name = 'idle_in_transaction_session_timeout'", milliseconds(idle))
+	return statement("select (select set_config(name, case when setting::int8 = 0 or setting::int8 > $1::int8 then $1::int8::text"+
+		" else setting end, true) from pg_settings where name = 'idle_in_transaction_session_timeout')", milliseconds(idle))
 }
 
 // SetRole sets the role for the rest of the transaction.

@@ -82,6 +82,9 @@ func (c *Conn) Release() {
 	}
 }
 
+// Pgx returns the connection, or nil if DB does not show it.
+func (c *Conn) Pgx() *pgx.Conn { return c.conn }
+
 // alive reports whether the connection is known to be in step with its server.
 func (c *Conn) alive() bool { return c.conn != nil && !c.conn.IsClosed() }
 
@@ -94,11 +97,11 @@ func (c *Conn) Retry(ctx context.Context, try func() error) error {
 	return c.RetryIfReadOnly(ctx, func() error { return pgerr.Retry(try) })
 }
 
-// Autocommit runs try, which commits by itself, as [Conn.Retry] does. An unreplicated commit is an
-// ErrNotReplicated.
+// Autocommit runs try, which commits by itself, as [Conn.Retry] does. After a success it returns
+// the result of [Conn.Replicated].
 func (c *Conn) Autocommit(ctx context.Context, try func() error) error {
 	if err := c.Retry(ctx, try); err != nil {
 		return err
 	}
-	return c.Replicated()
+	return c.Replicated(ctx)
 }

@@ -1,9 +1,12 @@
 package pgxconn
 
 import (
+	"context"
+
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 )
 
@@ -33,17 +36,35 @@ func ResetReplicated(conn *pgx.Conn) {
 	}
 }
 
-// Replicated returns ErrNotReplicated if the wait of an acknowledged commit was cancelled. conn
-// may be nil.
-func Replicated(conn *pgx.Conn) error {
+// Replicated follows a commit that has succeeded under ctx. It returns ErrNotReplicated if the
+// commit's wait for a standby was cancelled, and otherwise the result of [CheckLate]. conn may be nil.
+func Replicated(ctx context.Context, conn *pgx.Conn) error {
 	if conn != nil && conn.PgConn().CustomData()[unreplicatedKey] != nil {
-		return pgerr.ErrNotReplicated
+		return guard.WithContextErr(ctx, pgerr.ErrNotReplicated)
 	}
-	return nil
+	return CheckLate(ctx, conn)
 }
 
 // Replicated is the function [Replicated] for the commits since Acquire.
-func (c *Conn) Replicated() error { return Replicated(c.conn) }
+func (c *Conn) Replicated(ctx context.Context) error { return Replicated(ctx, c.conn) }
+
+// CheckLate follows a commit that has succeeded under ctx, and returns an ErrLateCommit if ctx has
+// ended. The driver may then have sent a cancel request, which ends the wait for a standby, and the
+// server reports success all the same. conn is nil for a driver that is not known to be pgx.
+func CheckLate(ctx context.Context, conn *pgx.Conn) error {
+	if ctx.Err() == nil || (conn != nil && failsAtOnce(conn)) {
+		return nil
+	}
+	return guard.WithContextErr(ctx, pgerr.ErrLateCommit)
+}
+
+// failsAtOnce reports whether conn has pgx's default, which stops reading when a context ends. A
+// success has then arrived in time, even if the caller closes its batch much later.
+func failsAtOnce(conn *pgx.Conn) bool {
+	handler := conn.Config().BuildContextWatcherHandler(conn.PgConn())
+	_, isDefault := handler.(*pgconn.DeadlineContextWatcherHandler)
+	return isDefault
+}
 
 // FromDriver returns the pgx connection below a driver.Conn, or nil for other drivers.
 func FromDriver(conn any) *pgx.Conn {

@@ -39,6 +39,21 @@ func ClaimThenBegin(claim pgsql.Statement, opts pgx.TxOptions) *pgx.Batch {
 	return b
 }
 
+// BeginAfterClaim is [Begin] for a batch of [ClaimThenBegin]. It also fails if the standby may lack
+// the claim. conn is the connection of db, or nil.
+func BeginAfterClaim(ctx context.Context, db Sender, conn *pgx.Conn, b *pgx.Batch) (pgx.Tx, error) {
+	ResetReplicated(conn)
+	tx, err := Begin(ctx, db, b)
+	if err != nil {
+		return nil, err
+	}
+	if err := Replicated(ctx, conn); err != nil {
+		Rollback(ctx, tx)
+		return nil, err
+	}
+	return tx, nil
+}
+
 // Commit commits unless ctx has ended. sent says that an error may hide a commit.
 func (c *Conn) Commit(ctx context.Context, tx pgx.Tx) (sent bool, err error) {
 	if ctx.Err() != nil {
@@ -47,7 +62,7 @@ func (c *Conn) Commit(ctx context.Context, tx pgx.Tx) (sent bool, err error) {
 	if err := tx.Commit(ctx); err != nil {
 		return true, err
 	}
-	return true, c.Replicated()
+	return true, c.Replicated(ctx)
 }
 
 // rollbackTimeout bounds a rollback, which runs after its context has ended.
@@ -61,23 +76,24 @@ func Rollback(ctx context.Context, tx pgx.Tx) {
 	_ = tx.Rollback(ctx) // pgx closes the connection when it fails
 }
 
-// InOwnTx commits fn in a READ COMMITTED transaction that has no statements of the caller's. sent
-// says that an error may hide a commit.
-func (c *Conn) InOwnTx(ctx context.Context, fn func(tx pgx.Tx) error) (sent bool, err error) {
-	var tx pgx.Tx
+// InOwnTx commits fn in a READ COMMITTED transaction that has no statements of the caller's. An empty
+// access is the session's default, by which a former primary refuses writes. If the session is
+// read-only, fn runs again on another. sent says that an error may hide a commit.
+func (c *Conn) InOwnTx(ctx context.Context, access pgx.TxAccessMode, fn func(tx pgx.Tx) error) (sent bool, err error) {
 	err = c.RetryIfReadOnly(ctx, func() error {
 		b := &pgx.Batch{}
-		b.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite})
+		b.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: access})
 		Queue(b, pgsql.LimitIdle(pgsql.Timeout(ctx, pgsql.OwnIdle)))
-		tx, err = Begin(ctx, c, b)
+		tx, err := Begin(ctx, c, b)
+		if err != nil {
+			return err
+		}
+		defer Rollback(ctx, tx)
+		if err := fn(tx); err != nil {
+			return err
+		}
+		sent, err = c.Commit(ctx, tx)
 		return err
 	})
-	if err != nil {
-		return false, err
-	}
-	defer Rollback(ctx, tx)
-	if err := fn(tx); err != nil {
-		return false, err
-	}
-	return c.Commit(ctx, tx)
+	return sent, err
 }

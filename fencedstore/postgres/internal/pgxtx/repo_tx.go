@@ -70,6 +70,7 @@ func (r *Repo) start(ctx context.Context, fs txguard.Fences, opts txOptions, sen
 // queryInTx runs a query in a transaction that commits when the rows are closed.
 func (r *Repo) queryInTx(ctx context.Context, fs txguard.Fences, text sqltext.Text, args []any) (result *rows) {
 	err := r.start(ctx, fs, txOptions{plainQuery: sqlscan.IsPlainQuery(text)}, func(t *transaction) {
+		t.lone = text
 		inner, err := t.handle().Query(ctx, text.SQL, args...)
 		result = &rows{Rows: inner, err: err, end: func() error { return t.finish(ctx, inner.Err()) }}
 		if err != nil {

@@ -97,13 +97,24 @@ func (r *results) finish(err error) error {
 		return r.block.finish(r.ctx, err)
 	}
 	if err == nil {
-		err = r.conn.Replicated()
+		err = r.replicated()
 	}
 	// The guard's answer has arrived, so an error that is not the server's comes from after the
 	// batch was sent. A pooler that has lost its server closes the connection.
 	code, _ := pgerr.SQLState(err)
 	sent := code == "" || r.conn.Sent()
 	return r.wrap(r.conn.DropIfReadOnly(r.ctx, err), sent)
+}
+
+// replicated follows the commit of a batch that is its own transaction. A late commit of plain reads
+// has nothing to lose.
+func (r *results) replicated() error {
+	err := r.conn.Replicated(r.ctx)
+	mayWrite := func(q *pgx.QueuedQuery) bool { return !sqlscan.WritesNothing(sqlscan.Classify(q.SQL)) }
+	if errors.Is(err, pgerr.ErrLateCommit) && !slices.ContainsFunc(r.queries, mayWrite) {
+		return nil
+	}
+	return err
 }
 
 // wrap returns the caller's error for a batch that is its own transaction. Queries may have called

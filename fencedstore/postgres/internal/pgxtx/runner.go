@@ -67,7 +67,7 @@ func (r *Runner) ClaimAndBegin(ctx context.Context, conn *pgxconn.Conn, claim pg
 	g := r.guarder(ctx)
 	b := pgxconn.ClaimThenBegin(claim, deferReadOnly(g, opts))
 	pgxconn.Queue(b, g.Opening(fs)...)
-	tx, err := pgxconn.Begin(ctx, conn, b)
+	tx, err := pgxconn.BeginAfterClaim(ctx, conn, conn.Pgx(), b)
 	if err != nil {
 		return nil
 	}

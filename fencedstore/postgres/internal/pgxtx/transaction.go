@@ -33,6 +33,7 @@ type transaction struct {
 	ownsConn   bool             // its end releases conn
 	tracker    *txguard.Tracker // nil for a job on a bare DB
 	isJob      bool             // of RunOnce or Queue.Finish, so it is checked even without a fence
+	lone       sqltext.Text     // the query that it was begun for, if any
 
 	savepoints int   // counts the nested transactions
 	unchecked  bool  // SQL may have been sent whose text was not seen
@@ -176,6 +177,9 @@ func (t *transaction) commit(ctx context.Context) error {
 		}
 		if err == nil {
 			sent, err = t.conn.Commit(ctx, t.tx)
+		}
+		if errors.Is(err, pgerr.ErrLateCommit) && sqlscan.WritesNothing(t.lone) {
+			err = nil
 		}
 		t.end(ctx, t.wrapCommit(ctx, err, sent))
 	}

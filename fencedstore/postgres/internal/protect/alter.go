@@ -13,6 +13,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 )
 
 // Execer is a pool, a connection or a transaction.
@@ -47,6 +48,9 @@ func Alter(ctx context.Context, db Execer, call pgerr.Call, st pgsql.Statement) 
 			_, err := tx.Exec(ctx, st.SQL, st.Args...)
 			return err
 		})
+	}
+	if err == nil && !inTx {
+		err = pgxconn.CheckLate(ctx, pgxconn.FromDriver(db))
 	}
 	return call.WrapCommit(ctx, err, !inTx)
 }

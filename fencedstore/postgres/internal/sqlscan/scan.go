@@ -57,6 +57,30 @@ func IsPlainQuery(text sqltext.Text) (plain bool) {
 	return plain
 }
 
+// harmlessBeforeParenthesis are keywords, and the commonest functions of the server that write nothing.
+var harmlessBeforeParenthesis = strings.Fields(`all and any array as by else exists filter from in join lateral not on or over
+	row select then union using values when where
+	array_agg avg cast coalesce count lower max min now nullif sum upper`)
+
+// WritesNothing reports whether text is a query that calls no function which might write. It takes
+// every function that it does not know for such a one.
+func WritesNothing(text sqltext.Text) bool {
+	if !text.Reads {
+		return false
+	}
+	l := lexer{rest: strings.ToLower(text.SQL)}
+	var prev string
+	for token := l.next(); token != ""; token = l.next() {
+		followsName := token == "(" && prev != "" && (isWord(prev[0]) || prev == `"`)
+		calls := followsName && !slices.Contains(harmlessBeforeParenthesis, prev)
+		if calls || token == "into" {
+			return false
+		}
+		prev = token
+	}
+	return true
+}
+
 func isWrite(word string) bool {
 	is := strings.EqualFold
 	return is(word, "insert") || is(word, "update") || is(word, "delete") || is(word, "merge")

@@ -215,6 +215,26 @@ func TestIsPlainQuery(t *testing.T) {
 	}
 }
 
+func TestWritesNothing(t *testing.T) {
+	t.Parallel()
+	for sql, want := range map[string]bool{
+		"select 1": true,
+		"(select 'debit(1)' from t) union (table u)":                         true,
+		"SELECT COUNT(*), 2 * (a + 1) FROM t WHERE a IN ($1, $2) FOR UPDATE": true,
+		"select debit(1)":                               false,
+		`select "count" /* of mine */ (id) from t`:      false,
+		"select * from t where bank.debit(id)":          false,
+		"select * into copy from t":                     false,
+		"with d as (delete from t returning *) table d": false,
+		"select 1; select 2":                            false,
+		"":                                              false,
+	} {
+		if got := sqlscan.WritesNothing(sqlscan.Classify(sql)); got != want {
+			t.Errorf("%s: got %v, want %v", sql, got, want)
+		}
+	}
+}
+
 func FuzzScan(f *testing.F) {
 	for sql := range enders {
 		f.Add(sql)
@@ -223,6 +243,9 @@ func FuzzScan(f *testing.F) {
 		text := sqlscan.Scan(sql)
 		if sqlscan.IsPlainQuery(text) && text.Writes {
 			t.Error("a write is a plain query")
+		}
+		if sqlscan.WritesNothing(text) && text.Writes {
+			t.Error("a write writes nothing")
 		}
 		if quick := sqlscan.Classify(sql); quick.Statements != text.Statements || quick.Find(anyKind) != text.Find(anyKind) ||
 			quick.Prologue != text.Prologue || quick.Writes != text.Writes || !strings.HasPrefix(sql, text.Prologue.SQL) {
