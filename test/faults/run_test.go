@@ -193,6 +193,12 @@ func (r *faultRun) run() {
 	}
 	r.wantLifeAfterEachAction()
 	r.wantCoverage()
+	r.stopWorkers()
+}
+
+// stopWorkers ends the workers, and waits for the rest of their histories.
+func (r *faultRun) stopWorkers() {
+	r.Helper()
 	for _, p := range r.workers {
 		p.CloseInput()
 	}

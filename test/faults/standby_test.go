@@ -91,7 +91,8 @@ func (p *pair) takeOver() {
 	} else if !p.down {
 		// A wait for the standby that a client has given up leaves a commit that
 		// others see and the standby lacks. It gets what there is of those; what is
-		// committed from now on has to be there by itself.
+		// committed from now on has to be there by itself. These workers repeat a write
+		// under the same lock. TestFaultsOnAStalledStandby has the failover without this help.
 		p.standby.Link.Heal()
 		p.standby.CatchUp(p)
 	}
@@ -163,6 +164,7 @@ func TestFaultsOnASynchronousStandby(t *testing.T) {
 func TestFaultsOnAnAsynchronousStandby(t *testing.T) {
 	t.Parallel()
 	r, p, db := onAPair(t, "")
+	r.length /= 2 // only what follows the failover is judged
 	r.run()
 	if !p.over {
 		t.Fatal("there was no failover: the run shows nothing")

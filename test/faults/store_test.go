@@ -36,8 +36,6 @@ type registerTx interface {
 // clientOf returns the client of worker i. On Postgres, each worker has a different client.
 func (s faultSetup) clientOf(i int) faults.Client {
 	switch {
-	case s.NoLibPQ:
-		return [crewSize]faults.Client{faults.PgxPool, faults.SQLOnPgx, faults.SQLOnPgx}[i]
 	case s.Postgres != "":
 		return [crewSize]faults.Client{faults.PgxPool, faults.SQLOnPgx, faults.SQLOnPQ}[i]
 	case s.MySQL != "":

@@ -11,7 +11,7 @@ import (
 
 // The former primary stays up, read-only, and does not replicate. No connection breaks, so each
 // pool has to leave that server by itself. An earlier holder can still read old data there, so only
-// later holders are judged.
+// later holders are judged. Nobody may write there.
 func TestFaultsBeforeASwitchover(t *testing.T) {
 	t.Parallel()
 	const db = "postgres"
@@ -21,19 +21,24 @@ func TestFaultsBeforeASwitchover(t *testing.T) {
 	testdb.Migrate(t, primary.DirectURL(db))
 	r.tables(primary, db, postgresTables)
 	standby := testenv.NewStandby(t, primary)
+	const countWrites = "SELECT count(*) FROM journal"
 	var promoted time.Time
+	var replicated string
 	r.last = &faults.Fault{Name: "switch over", Begin: func() {
 		stopWrites(t, primary)
 		standby.CatchUp(t)
+		replicated = standby.Do(t, db, countWrites)[0][0]
 		standby.Promote(t)
 		promoted = time.Now()
 	}}
 	r.setup.Redis = []string{redis.Addr()}
 	r.setup.Postgres = firstWritable(t, primary.URL(db), standby.URL(db))
-	r.setup.NoLibPQ = true // it begins transactions with READ WRITE, which overrides the server's default
 	r.crew(nil)
 	r.run()
 	r.judgeOps(faults.After(promoted, r.history.Ops(), journal(t, standby.Postgres, db)))
+	if accepted := primary.Do(t, db, countWrites)[0][0]; accepted != replicated {
+		t.Errorf("the former primary has accepted %s writes, and the new one has got %s of them", accepted, replicated)
+	}
 }
 
 // stopWrites makes new transactions read-only, and waits for the older transactions.

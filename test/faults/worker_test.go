@@ -48,8 +48,10 @@ type faultSetup struct {
 	MySQL    string // a DSN
 	S3       s3Setup
 	Client   faults.Client
-	// NoLibPQ says that all workers on Postgres use pgx.
-	NoLibPQ bool
+	// SendsCancelRequests says that a pgx pool asks the server to cancel when a context ends.
+	SendsCancelRequests bool
+	// RepeatsJobs says that the worker runs idempotent jobs in place of short tenures.
+	RepeatsJobs bool
 	// Protected says that the table must refuse writes without a fence.
 	Protected bool
 	Resources []string
@@ -97,7 +99,11 @@ func runFaultWorker(t *testing.T, s faultSetup, parent *testenv.Parent) {
 			}
 		})
 	}
-	start(s.Name, faultTTL, (*faultWorker).takeLocks)
+	if s.RepeatsJobs {
+		start(s.Name, 2*jobDeadline, (*faultWorker).repeatJobs)
+	} else {
+		start(s.Name, faultTTL, (*faultWorker).takeLocks)
+	}
 	if s.Campaigns {
 		start(s.Name+"-leader", leaderTTL, (*faultWorker).campaign)
 	}
