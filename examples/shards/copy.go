@@ -20,6 +20,9 @@ var tables = []string{"account", "payment", "invoice"}
 // copyTenant replaces the tenant's rows on target. It needs no transaction, because no job uses
 // the copy until the directory has its version.
 func copyTenant(ctx context.Context, home location, target *shard, version int64) error {
+	if err := home.shard.checkSchema(ctx); err != nil {
+		return err
+	}
 	if err := deleteLeftovers(ctx, home, target); err != nil {
 		return err
 	}
@@ -33,23 +36,30 @@ func copyTenant(ctx context.Context, home location, target *shard, version int64
 			return fmt.Errorf("compare %s: %w", table, err)
 		}
 	}
-	_, err := target.db.Exec(ctx, `INSERT INTO placement (tenant, version) VALUES ($1, $2)
+	return target.execStrict(ctx, `INSERT INTO placement (tenant, version) VALUES ($1, $2)
 		ON CONFLICT (tenant) DO UPDATE SET version = $2, moved_to = ''`, home.tenant, version)
-	return err
 }
+
+// writableColumns lists the columns of table $1, apart from those that Postgres computes from others.
+const writableColumns = `
+	SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute
+	WHERE attrelid = $1::text::regclass AND attnum > 0 AND NOT attisdropped AND attgenerated = ''`
 
 // copyRows sends the tenant's rows as one text, which Postgres limits to 1 GB.
 // The table must have the same columns in the same order on both shards.
 func copyRows(ctx context.Context, table string, home location, target *shard) error {
 	name := pgx.Identifier{table}.Sanitize()
 	read := fmt.Sprintf("SELECT ARRAY(SELECT ROW(t.*) FROM %s t WHERE tenant = $1)::text", name)
-	var rows string
-	if err := home.shard.db.QueryRow(ctx, read, home.tenant).Scan(&rows); err != nil {
+	var columns, rows string
+	batch := newStrictBatch()
+	batch.Queue(writableColumns, name).QueryRow(scanInto(&columns))
+	batch.Queue(read, home.tenant).QueryRow(scanInto(&rows))
+	if err := home.shard.db.SendBatch(ctx, batch).Close(); err != nil {
 		return err
 	}
-	write := fmt.Sprintf("INSERT INTO %s SELECT * FROM unnest($1::text::%s[])", name, name)
-	_, err := target.db.Exec(ctx, write, rows)
-	return err
+	// OVERRIDING SYSTEM VALUE keeps the values of identity columns.
+	write := fmt.Sprintf("INSERT INTO %[1]s (%[2]s) OVERRIDING SYSTEM VALUE SELECT %[2]s FROM unnest($1::text::%[1]s[])", name, columns)
+	return target.execStrict(ctx, write, rows)
 }
 
 func compareRows(ctx context.Context, table string, home location, target *shard) error {
@@ -72,15 +82,19 @@ func (s *shard) checksum(ctx context.Context, table, tenant string) (string, err
 	name := pgx.Identifier{table}.Sanitize()
 	query := fmt.Sprintf("SELECT md5(ARRAY(SELECT md5(to_jsonb(t.*)::text)::uuid FROM %s t WHERE tenant = $1 ORDER BY 1)::text)", name)
 	var sum string
-	var batch pgx.Batch
+	batch := newStrictBatch()
 	batch.Queue("SELECT set_config('TimeZone', 'UTC', true)")
-	batch.Queue(query, tenant).QueryRow(func(row pgx.Row) error { return row.Scan(&sum) })
-	err := s.db.SendBatch(ctx, &batch).Close()
+	batch.Queue("SELECT set_config('DateStyle', 'ISO', true)") // JSON has a range of dates as plain text
+	batch.Queue(query, tenant).QueryRow(scanInto(&sum))
+	err := s.db.SendBatch(ctx, batch).Close()
 	return sum, err
 }
 
 // deleteLeftovers deletes the tenant's rows on a shard that is not its home.
 func deleteLeftovers(ctx context.Context, home location, target *shard) error {
+	if err := target.checkSchema(ctx); err != nil {
+		return err
+	}
 	// Ask the database, because two shard names may lead to the same one by mistake.
 	row, err := target.placement(ctx, home.tenant)
 	if err != nil {
@@ -91,9 +105,31 @@ func deleteLeftovers(ctx context.Context, home location, target *shard) error {
 	}
 	for _, table := range slices.Backward(tables) {
 		name := pgx.Identifier{table}.Sanitize()
-		if _, err := target.db.Exec(ctx, "DELETE FROM "+name+" WHERE tenant = $1", home.tenant); err != nil {
+		if err := target.execStrict(ctx, "DELETE FROM "+name+" WHERE tenant = $1", home.tenant); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// newStrictBatch returns a batch whose statements cannot skip rows or round numbers, whatever the
+// role's settings are. A batch is one transaction, and these settings end with it.
+func newStrictBatch() *pgx.Batch {
+	batch := new(pgx.Batch)
+	// If a policy appears after checkSchema, Postgres fails the statement instead of hiding rows.
+	batch.Queue("SELECT set_config('row_security', 'off', true)")
+	batch.Queue("SELECT set_config('extra_float_digits', '3', true)")
+	return batch
+}
+
+// execStrict runs one statement with the settings of newStrictBatch.
+func (s *shard) execStrict(ctx context.Context, statement string, args ...any) error {
+	batch := newStrictBatch()
+	batch.Queue(statement, args...)
+	return s.db.SendBatch(ctx, batch).Close()
+}
+
+// scanInto returns a batch callback that reads a row of one column.
+func scanInto(value any) func(pgx.Row) error {
+	return func(row pgx.Row) error { return row.Scan(value) }
 }

@@ -34,6 +34,7 @@ func TestShards(t *testing.T) {
 	t.Run("a job is paused at each step", f.testPausedJob)
 	t.Run("a purge is paused at each step", f.testPausedPurge)
 	t.Run("an altered copy is refused", f.testAlteredCopy)
+	t.Run("other schemas and roles", f.testSchemas)
 	t.Run("a frozen target stops no job", f.testFrozenTarget)
 	t.Run("a version above the fences still rises", f.testHighVersion)
 	t.Run("a shard is restored", f.testRestoredShard)

@@ -27,7 +27,7 @@ func (s *service) move(ctx context.Context, tenant, shardName string) error {
 			return err
 		}
 		// This commits the move. The old shard refuses it if any job has claimed there since the mover did.
-		_, err := home.shard.db.Exec(ctx, "UPDATE placement SET moved_to = $2, version = $3 WHERE tenant = $1", tenant, target.name, version)
+		err := home.shard.execStrict(ctx, "UPDATE placement SET moved_to = $2, version = $3 WHERE tenant = $1", tenant, target.name, version)
 		if err != nil {
 			return err
 		}
