@@ -1,12 +1,16 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/url"
+	"os"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5/stdlib"
 
@@ -25,6 +29,8 @@ func (f *fleet) testSchemas(t *testing.T) {
 	t.Run("partitions", f.testPartitions)
 	t.Run("values", f.testValues)
 	t.Run("settings stay out of the pool", f.testLocalSettings)
+	t.Run("ranges of IDs", f.testRangesOfIDs)
+	t.Run("eviction of the mover", f.testEvictedMover)
 }
 
 var bankShards = []string{"A", "B"}
@@ -121,6 +127,18 @@ func wantRefusal(t *testing.T, got, want error, shard, table string) {
 	if !strings.Contains(got.Error(), "shard "+shard) || !strings.Contains(got.Error(), table) {
 		t.Errorf("got %q, want the names of shard %s and table %s", got, shard, table)
 	}
+}
+
+// printed returns the lines of the page that begin with prefix.
+func printed(t *testing.T, prefix string, want int) []string {
+	t.Helper()
+	page, err := os.ReadFile("../../docs/shards.md")
+	check(t, err)
+	lines := regexp.MustCompile("(?m)^"+regexp.QuoteMeta(prefix)+".*").FindAllString(string(page), -1)
+	if len(lines) != want {
+		t.Fatalf("the page has %d lines that begin with %q, want %d", len(lines), prefix, want)
+	}
+	return lines
 }
 
 func hideRows(table string) string {
@@ -287,4 +305,56 @@ func (f *fleet) testLocalSettings(t *testing.T) {
 			}
 		}
 	}
+}
+
+func (f *fleet) testRangesOfIDs(t *testing.T) {
+	for _, column := range []string{"bigserial", "bigint GENERATED ALWAYS AS IDENTITY"} {
+		t.Run(column, func(t *testing.T) {
+			ctx := t.Context()
+			b := f.newBank(t)
+			b.alter(t, "ALTER TABLE payment ADD id "+column+" UNIQUE", "A", "B")
+			for i, statement := range printed(t, "SELECT setval", 2) {
+				b.alter(t, statement, bankShards[i])
+			}
+			neighbour := b.tenant + " neighbour"
+			check(t, b.healthy.add(ctx, neighbour, "B"))
+			for i, shard := range []string{"B", "A", "B"} {
+				check(t, b.healthy.deposit(ctx, neighbour, fmt.Sprint(i), 1))
+				check(t, b.healthy.deposit(ctx, b.tenant, fmt.Sprint(i), 1))
+				check(t, b.mover.move(ctx, b.tenant, shard))
+			}
+			b.wantBooks(t, b.tenant, books{shard: "B", balance: 103})
+			b.wantBooks(t, neighbour, books{shard: "B", balance: 3})
+		})
+	}
+}
+
+func (f *fleet) testEvictedMover(t *testing.T) {
+	b := f.newBank(t)
+	a := b.mover.shards["A"]
+	depositWithin := func(limit time.Duration) error {
+		ctx, cancel := context.WithTimeout(t.Context(), limit)
+		defer cancel()
+		check(t, b.expire(ctx, b.tenant))
+		return b.healthy.deposit(ctx, b.tenant, "key", 1)
+	}
+	// The mover stops while it receives rows. Its session is not idle, so no idle limit ends it.
+	err := b.mover.lockTenant(t.Context(), b.tenant, a, func(ctx context.Context, _ location, _ int64) error {
+		rows, err := a.db.Query(ctx, "SELECT repeat('x', 10000) FROM generate_series(1, 100000)")
+		check(t, err)
+		defer rows.Close()
+		if !rows.Next() {
+			t.Fatalf("got no row: %v", rows.Err())
+		}
+		if err := depositWithin(3 * time.Second); err == nil {
+			t.Fatal("a job has evicted the mover without the grant")
+		}
+		b.admin(t, "A", printed(t, "GRANT ", 1)[0])
+		check(t, depositWithin(time.Minute))
+		return nil
+	})
+	if err != nil && !isOvertaken(err) {
+		t.Errorf("the evicted mover returned %v, want nil, ErrStale or ErrLost", err)
+	}
+	b.wantBooks(t, b.tenant, books{shard: "A", balance: 101})
 }
