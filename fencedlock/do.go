@@ -62,7 +62,7 @@ func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, 
 // A lock with less than half of its TTL left is renewed before Acquire returns it.
 //
 // The lock alone guards no write, because ctx does not carry its fence. Give your queries the
-// context from [Lock.Context], as the example "LockAndUnlock" does. [Options].Logger gets a warning
+// context from [Lock.Context], as the example "LockAndUnlock" does. The Locker logs a warning
 // about a lock that has guarded nothing. For a lock that is not meant to guard a write, call
 // [Lock.Fence] and not Lock.Context.
 //

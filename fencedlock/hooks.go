@@ -133,7 +133,16 @@ func (e events) fence(id int64) fencedstore.Fence {
 }
 
 func (e events) log(level slog.Level, text string, fenceID int64, attrs ...slog.Attr) {
-	if logger := e.lock.locker.opts.Logger; logger.Enabled(e.observer().ctx, level) {
+	e.logTo(e.lock.locker.opts.Logger, level, text, fenceID, attrs...)
+}
+
+// warnOfMistake logs one of the warnings that need no Options.Logger.
+func (e events) warnOfMistake(text string, fenceID int64, attrs ...slog.Attr) {
+	e.logTo(e.lock.locker.opts.mistakeLogger(), slog.LevelWarn, text, fenceID, attrs...)
+}
+
+func (e events) logTo(logger *slog.Logger, level slog.Level, text string, fenceID int64, attrs ...slog.Attr) {
+	if logger.Enabled(e.observer().ctx, level) {
 		all := append([]slog.Attr{slog.Any("fence", e.fence(fenceID)), slog.String("label", e.lock.label)}, attrs...)
 		logger.LogAttrs(e.values(), level, "fencedlock: "+text, all...)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock"
@@ -62,7 +61,6 @@ func Example_lockAndUnlock() {
 	store := memstore.New()
 	locker, err := fencedlock.New(rdb, &fencedlock.Options{
 		Stores: []fencedstore.Claimer{store},
-		Logger: slog.Default(), // warns if Lock.Context is forgotten
 	})
 	if err != nil {
 		panic(err)

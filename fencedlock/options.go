@@ -113,7 +113,10 @@ type Options struct {
 	// Logger gets a line for each acquire, claim, renewal, release and loss, with the fence, the
 	// label and the values of the acquire's context. Events that may need attention are warnings,
 	// and the rest are at debug level. The secret holder is never logged. A handler must not call
-	// the Locker. By default nothing is logged.
+	// the Locker.
+	//
+	// By default, only the three warnings below are logged, to slog.Default. To silence them too,
+	// pass slog.New(slog.DiscardHandler).
 	//
 	// The warning "the lock guarded no write" comes when a lock with stores is released or reaches
 	// MaxHold, in two cases:
@@ -236,13 +239,25 @@ func (o *Options) complete() (Options, error) {
 	c.Hooks = &hooks
 	c.Stores = slices.Clone(c.Stores)
 	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
+		c.Logger = noLogger
 	}
 	if err := c.validate(); err != nil {
 		return Options{}, err
 	}
 	c.TTL = c.TTL.Truncate(time.Millisecond)
 	return c, nil
+}
+
+// noLogger stands for a nil Options.Logger.
+var noLogger = slog.New(slog.DiscardHandler)
+
+// mistakeLogger returns the logger for the warnings about a program's mistakes. They have rate limits,
+// and nothing else would show those mistakes, so they need no Logger.
+func (o *Options) mistakeLogger() *slog.Logger {
+	if o.Logger == noLogger {
+		return slog.Default()
+	}
+	return o.Logger
 }
 
 func (o *Options) validate() error {

@@ -57,6 +57,6 @@ func (k *Lock) checkOverload(ctx context.Context) {
 	}
 	deadline, _ := ctx.Deadline()
 	if deadline.Equal(late.deadline) && k.locker.overloadWarnings.Allow(late.busy.fence.Resource, k.locker.now().Mono) {
-		late.busy.events().log(slog.LevelWarn, overloadWarning, late.busy.fence.ID, slog.Duration("waited", late.waited))
+		late.busy.events().warnOfMistake(overloadWarning, late.busy.fence.ID, slog.Duration("waited", late.waited))
 	}
 }

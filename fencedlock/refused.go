@@ -16,7 +16,7 @@ const refusedWarning = "the lock is still held, but a store has refused its fenc
 func (k *Lock) warnIfRefused(fenceID int64) {
 	refusal := recentRefusals.get(k.events().fence(fenceID))
 	if refusal != nil && k.Err() == nil && !k.refusalLogged.Swap(true) {
-		k.events().log(slog.LevelWarn, refusedWarning, fenceID, slog.Any("err", refusal))
+		k.events().warnOfMistake(refusedWarning, fenceID, slog.Any("err", refusal))
 	}
 }
 

@@ -24,7 +24,7 @@ type usage struct {
 // trackUsage is called when the locks are acquired.
 func (a *acquisition) trackUsage() {
 	first := a.members[0].lock
-	wantsWarnings := a.locker.opts.Logger.Enabled(first.events().observer().ctx, slog.LevelWarn)
+	wantsWarnings := a.locker.opts.mistakeLogger().Enabled(first.events().observer().ctx, slog.LevelWarn)
 	if len(first.stores) == 0 || !wantsWarnings {
 		return
 	}
@@ -65,7 +65,7 @@ func (k *Lock) checkUsage(cutShort bool) {
 	unused := k.usage.isUnused()
 	k.usage.stopWatching()
 	if unused && k.locker.unusedWarnings.Allow(k.fence.Resource, k.locker.now().Mono) {
-		k.events().log(slog.LevelWarn, unusedWarning, k.fence.ID)
+		k.events().warnOfMistake(unusedWarning, k.fence.ID)
 	}
 }
 

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"log/slog"
 	"strconv"
 
 	"github.com/go-redsync/redsync/v4"
@@ -44,7 +43,7 @@ func newJobs(rdb *redis.Client, pool *pgxpool.Pool) (*jobs, error) {
 	if err != nil {
 		return nil, err
 	}
-	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}, Logger: slog.Default()})
+	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
 	return &jobs{rdb: rdb, pool: pool, store: store, locker: locker, peer: redsync.New(redsyncpool.NewPool(rdb))}, err
 }
 

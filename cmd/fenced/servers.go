@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"os"
 	"slices"
 	"time"
@@ -42,6 +43,7 @@ type servers struct {
 
 func (s *servers) addFlags(flags *pflag.FlagSet) {
 	s.lockOptions.TTL = fencedlock.DefaultTTL
+	s.lockOptions.Logger = slog.New(slog.DiscardHandler) // a rehearsal makes mistakes on purpose
 	flags.StringArrayVar(&s.redis.addrs, "redis", nil, "Redis `address`: host:port, or a redis:// or rediss:// URL; for Sentinel add ?master_name=NAME")
 	flags.StringVar(&s.redis.ca, "redis-ca", "", "PEM `file` of the CA that signed Redis's certificate")
 	flags.StringVar(&s.redis.cert, "redis-cert", "", "PEM `file` of the client certificate")
