@@ -12,6 +12,7 @@ import (
 type installPage struct {
 	inClone, inModule, contrib      string
 	push, mirror, mirrorWithContrib string
+	addTool, installTool            string
 	vendor                          string
 }
 
@@ -24,7 +25,9 @@ func readInstallPage(t *testing.T) installPage {
 	p.contrib, rest = cutPage(t, rest, "\n## Builds without the clone\n")
 	p.push, rest = cutPage(t, rest, "\nIn the same shell, change to the folder of your module")
 	p.mirror, rest = cutPage(t, rest, "\nIf you import a `contrib` module")
-	p.mirrorWithContrib, rest = cutPage(t, rest, "\n### From the folder vendor\n")
+	p.mirrorWithContrib, rest = cutPage(t, rest, "\n### The command in CI\n")
+	p.addTool, rest = cutPage(t, rest, "\nIn CI, ")
+	p.installTool, rest = cutPage(t, rest, "\n### From the folder vendor\n")
 	p.vendor, _ = cutPage(t, rest, "\n## Servers for the examples\n")
 	return p
 }
@@ -55,8 +58,9 @@ func (n newcomer) followInstalling(t *testing.T) {
 	// A colleague has only go.mod and go.sum, and an empty module cache.
 	colleague := removeClone + shellBlock("export GOMODCACHE=$GOMODCACHE.colleague", "go mod download", "go mod tidy -diff") + runProgram
 	const printed = "github.com/your-team/fenced"
-	t.Run("mirror for a new module", func(t *testing.T) {
-		n.withGitHost(t, printed).follow(t, page.push+newModule(t)+page.mirror+colleague)
+	t.Run("mirror for a new module, and the command in CI", func(t *testing.T) {
+		inCI := shellBlock("export GOBIN='"+t.TempDir()+"'") + page.installTool + shellBlock(`"$GOBIN/fenced" grants app`, "# GRANT USAGE")
+		n.withGitHost(t, printed).follow(t, page.push+newModule(t)+page.mirror+page.addTool+colleague+inCI)
 	})
 	t.Run("mirror with contrib in place of the clone", func(t *testing.T) {
 		useClone := newModule(t) + page.inModule + importContrib + page.contrib
