@@ -41,6 +41,10 @@
 // with which "fenced rehearse" deletes its own test marks. You need not revoke that grant, because
 // the function checks that its caller has the right to claim.
 //
+// So pg_dump fails for a backup role that relies on default privileges. A superuser cures that with:
+//
+//	GRANT pg_read_all_data TO backup_role;
+//
 // Other roles need no right on the schema's tables. They need USAGE on the schema, and EXECUTE on
 // some functions. The command "fenced grants ROLE" prints the GRANT statements for the usual kinds
 // of role. This list gives the functions for each feature:

@@ -82,7 +82,9 @@ password, because other users of the machine can see a command's arguments.`,
 				return !strings.Contains(arg, "://") && !strings.Contains(arg, "=") && !userinput.IsMySQL(arg)
 			})
 			learnSecrets(slices.Concat(suspects, s.redis.addrs, s.legacyAddrs, []string{s.postgresURL, s.mysqlURL}))
-			return cmp.Or(checkNotEmpty(cmd.Flags()), setFromEnvironment(cmd.Root().PersistentFlags()))
+			err := cmp.Or(checkNotEmpty(cmd.Flags()), setFromEnvironment(cmd.Root().PersistentFlags()))
+			warnOfQuotes("--prefix or FENCED_PREFIX", s.lockOptions.Prefix)
+			return err
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 { // they follow a --

@@ -171,7 +171,7 @@ func (d mysqlDatabase) checkTables(ctx context.Context, r *report) error {
 	if len(tables) == 0 {
 		severity = fencedlock.Warning
 		r.add(inMySQL, fencedlock.Notice, "tables", "this account sees no protected table, and other tables accept a write that drops the lock's context",
-			"see fenced triggers --help; if tables are protected already, check with an account that has TRIGGER on them")
+			"protect each table that only lock holders write, and no other: see fenced triggers --help; if tables are protected already, check with an account that has TRIGGER on them")
 	}
 	var logsStatements bool
 	err = d.db.QueryRowContext(ctx, "SELECT @@log_bin AND 'STATEMENT' IN (@@global.binlog_format, @@binlog_format) LIMIT 1").Scan(&logsStatements)

@@ -6,6 +6,9 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -45,13 +48,40 @@ func (s *servers) connectPostgres(ctx context.Context) error {
 		return err
 	}
 	if err := s.pool.Ping(ctx); err != nil {
-		return fmt.Errorf("cannot use Postgres: %w", err)
+		return fmt.Errorf("cannot use Postgres: %w", explainSettings(err, config.ConnConfig.RuntimeParams))
 	}
 	if s.postgres, err = postgres.New(s.pool, &postgres.Options{Logger: stderrLogger()}); err != nil {
 		return err
 	}
 	s.db = postgresDatabase{s}
 	return nil
+}
+
+// libpqSettings has libpq's name for settings of JDBC and Prisma.
+var libpqSettings = map[string]string{
+	"currentSchema":    "search_path",
+	"schema":           "search_path",
+	"ApplicationName":  "application_name",
+	"connectTimeout":   "connect_timeout",
+	"loginTimeout":     "connect_timeout",
+	"targetServerType": "target_session_attrs",
+}
+
+// explainSettings adds a remedy to err of a connection, if the server does not know one of the
+// settings that the address has passed to it.
+func explainSettings(err error, settings map[string]string) error {
+	refusal, ok := errors.AsType[*pgconn.PgError](err)
+	if !ok || refusal.Code != "42704" { // undefined_object
+		return err
+	}
+	var steps []string
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		if replacement, known := libpqSettings[name]; known {
+			steps = append(steps, "write "+replacement+" in place of "+name)
+		}
+	}
+	steps = append(steps, "remove any setting that only JDBC or another client knows")
+	return fmt.Errorf("%w; in the address, %s", err, strings.Join(steps, "; "))
 }
 
 // nameRole puts the session's role into the remedy for a missing right. Claims and guards do not
@@ -117,8 +147,16 @@ func (d postgresDatabase) forget(ctx context.Context, age time.Duration, oneCoun
 }
 
 func (d postgresDatabase) migrateUp(ctx context.Context) ([]migrationView, error) {
-	return d.migrations(ctx, migrate.Up)
+	applied, err := d.migrations(ctx, migrate.Up)
+	if len(applied) > 0 && applied[0].Version == 1 {
+		warnf("%s", backupNotice)
+	}
+	return applied, err
 }
+
+// backupNotice follows the first migration. Only the backup's own log would show the failure.
+const backupNotice = "default privileges do not apply to the new schema fencedstore, so pg_dump now fails for a role that relies on them; " +
+	"for the role of your backups, a superuser must run: GRANT pg_read_all_data TO ROLE;"
 
 func (d postgresDatabase) migrationStatus(ctx context.Context) ([]migrationView, error) {
 	return d.migrations(ctx, migrate.Status)
