@@ -78,7 +78,7 @@ func TestCheckWarnsOfRemoteDataAndSucceeds(t *testing.T) {
 	s.want(noWarning, 1, "^$")
 }
 
-func TestCheckWarnsOfCommitsThatWaitForNoStandbyAndSucceeds(t *testing.T) {
+func TestCheckAndStatusNameTheSynchronousStandby(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
 	server := testenv.NewPrimary(t, "-c", "synchronous_standby_names=standby", "-c", "synchronous_commit=local")
@@ -88,4 +88,11 @@ func TestCheckWarnsOfCommitsThatWaitForNoStandbyAndSucceeds(t *testing.T) {
 	s.env = append(s.env, "FENCED_POSTGRES="+url)
 	s.want("fenced check", 0, `warning +commits \(Postgres\): [^\n]*no standby[^\n]*\n +remedy: [^\n]*synchronous_commit = on`)
 	s.want(`fenced check --postgres "$FENCED_POSTGRES&synchronous_commit=on" | grep commits`, 1, "^$")
+
+	// A claim waits for the standby whatever the setting is.
+	s.start("sh -c 'echo ready; exec fenced run job -- true'", "ready")
+	testenv.Eventually(t, within, "the claim waits", func() bool {
+		return len(server.Do(t, "", "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'")) > 0
+	})
+	s.want("fenced status job", 0, "SyncRep.*synchronous standby")
 }

@@ -132,7 +132,8 @@ func disagreement(s fencedlock.Status, m markView) string {
 	case slices.ContainsFunc(m.Sessions, func(s sessionView) bool { return s.PID == 0 }):
 		return "A prepared transaction blocks every claim until COMMIT PREPARED or ROLLBACK PREPARED."
 	case isUnclaimed(s, m) && len(m.Sessions) > 0:
-		return "The holder's claim waits for an older transaction. If this lasts, grant the right to end that session, then run fenced evict."
+		return "The holder's claim waits for an older transaction. If this lasts, grant the right to end that session, then run fenced evict." +
+			" But if Postgres shows the session's wait_event as SyncRep, the claim waits for a synchronous standby: repair that standby."
 	case s.Held && !isTicket(s) && m.ID < s.FenceID:
 		return "The holder has not claimed here: it is just starting, does not use this database, or the database was restored (fenced raise)."
 	case working && m.ID > max(s.FenceID, s.Newest): // Newest covers the fences reserved for local waiters

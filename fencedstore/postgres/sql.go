@@ -88,7 +88,9 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 //     SELECT, which can call a function that writes, but metrics and alerts leave a SELECT out.
 //   - A commit that succeeds after its context has ended is an ErrUnknownOutcome too, because the
 //     driver may have cancelled its wait for a synchronous standby. A query outside a transaction
-//     keeps its result, unless it calls a function that might write.
+//     keeps its result, unless it calls a function that might write. pgdriver cancels nothing, and
+//     keeps its result too. On a Repo with pgx's CancelRequestContextWatcherHandler, the commit of
+//     rows or of a batch counts as late if their context ends before they are closed.
 //   - Any other error after the context has ended is wrapped, and also matches the context's cause.
 //   - Commit of a failed transaction, or on a lost connection, always returns an error, which may
 //     not be the driver's. pgdriver also closes the connection.

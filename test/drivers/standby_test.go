@@ -41,6 +41,12 @@ func newLonePrimary(t *testing.T) lonePrimary {
 	return lonePrimary{server, url + "&synchronous_commit=on", fencedstore.Fence{Resource: "r", ID: 5, Holder: "holder"}}
 }
 
+// isWaiting reports whether a commit waits for the standby.
+func (p lonePrimary) isWaiting(t *testing.T) bool {
+	t.Helper()
+	return len(p.Do(t, "", "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'")) > 0
+}
+
 // wantUnknown ends the context of each call while its commit waits for the standby.
 func (p lonePrimary) wantUnknown(t *testing.T, calls map[string]func(context.Context) error) {
 	t.Helper()
@@ -49,7 +55,7 @@ func (p lonePrimary) wantUnknown(t *testing.T, calls map[string]func(context.Con
 		result := make(chan error, 1)
 		go func() { result <- call(ctx) }()
 		testenv.Eventually(t, time.Minute, name+" returns, or waits for the standby", func() bool {
-			return len(result) > 0 || len(p.Do(t, "", "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'")) > 0
+			return len(result) > 0 || p.isWaiting(t)
 		})
 		cancel()
 		if err := <-result; !errors.Is(err, fencedstore.ErrUnknownOutcome) || !errors.Is(err, context.Canceled) {
@@ -198,6 +204,28 @@ func TestLateCommitKeepsItsResultIfItCannotHaveLostAWrite(t *testing.T) {
 	if err != nil {
 		t.Errorf("a transaction without a fence: got %v, want the driver's nil", err)
 	}
+}
+
+// pgdriver sends no cancel request, so its late commit has waited for the standby.
+func TestLateCommitOfPgdriverIsASuccess(t *testing.T) {
+	t.Parallel()
+	p := newLonePrimary(t)
+	db, err := fencedpg.OpenSQL("pg", p.url, nil)
+	check(t, err)
+	t.Cleanup(func() { _ = db.Close() })
+	ctx, cancel := context.WithCancel(fencedstore.NewContext(t.Context(), p.fence))
+	defer cancel()
+	result := make(chan error, 1)
+	go func() {
+		result <- inTx(ctx, db, func(tx *sql.Tx) error { return errorOf(tx.ExecContext(ctx, wrappertest.PayOne)) })
+	}()
+	testenv.Eventually(t, time.Minute, "the commit waits for the standby", func() bool { return p.isWaiting(t) })
+	cancel()
+	if !p.isWaiting(t) {
+		t.Error("the commit no longer waits for the standby")
+	}
+	p.Do(t, "", "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'") // stands in for the standby
+	check(t, <-result)
 }
 
 // The reply arrives before SendBatch returns, so the commit has ended before its context.

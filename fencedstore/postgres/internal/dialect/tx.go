@@ -96,13 +96,19 @@ func (t *tx) Commit() (unknown bool, err error) {
 	case err == nil && !t.lastSent.IsZero():
 		err = pgxconn.Replicated(t.ctx, conn)
 	}
-	if errors.Is(err, pgerr.ErrLateCommit) && sqlscan.WritesNothing(t.lone) {
+	if errors.Is(err, pgerr.ErrLateCommit) && t.maySucceedLate() {
 		return false, nil
 	}
 	if err == nil || pgerr.CommitRolledBack(err) {
 		return false, pgerr.AsUnfencedError(err)
 	}
 	return true, err
+}
+
+// maySucceedLate reports whether a commit after the end of its context is a true success. pgdriver
+// sends no cancel request, and a plain read has nothing to lose.
+func (t *tx) maySucceedLate() bool {
+	return t.session.conn.Package() == bunDriver || sqlscan.WritesNothing(t.lone)
 }
 
 // Rollback implements [sqlwrap.Tx].

@@ -62,21 +62,21 @@ var harmlessBeforeParenthesis = strings.Fields(`all and any array as by else exi
 	row select then union using values when where
 	array_agg avg cast coalesce count lower max min now nullif sum upper`)
 
-// WritesNothing reports whether text is a query that calls no function which might write. It takes
-// every function that it does not know for such a one.
+// WritesNothing reports whether text is a query that calls no function which might write. Any
+// function that it does not know might. It cannot see the functions of a view.
 func WritesNothing(text sqltext.Text) bool {
 	if !text.Reads {
 		return false
 	}
 	l := lexer{rest: strings.ToLower(text.SQL)}
-	var prev string
+	var prev, beforePrev string
 	for token := l.next(); token != ""; token = l.next() {
 		followsName := token == "(" && prev != "" && (isWord(prev[0]) || prev == `"`)
-		calls := followsName && !slices.Contains(harmlessBeforeParenthesis, prev)
-		if calls || token == "into" {
+		isHarmless := beforePrev != "." && slices.Contains(harmlessBeforeParenthesis, prev)
+		if (followsName && !isHarmless) || token == "into" {
 			return false
 		}
-		prev = token
+		beforePrev, prev = prev, token
 	}
 	return true
 }

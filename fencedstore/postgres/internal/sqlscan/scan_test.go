@@ -224,6 +224,8 @@ func TestWritesNothing(t *testing.T) {
 		"select debit(1)":                               false,
 		`select "count" /* of mine */ (id) from t`:      false,
 		"select * from t where bank.debit(id)":          false,
+		"select team.count(1)":                          false,
+		"select team . join(1)":                         false,
 		"select * into copy from t":                     false,
 		"with d as (delete from t returning *) table d": false,
 		"select 1; select 2":                            false,
