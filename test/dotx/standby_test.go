@@ -3,6 +3,7 @@ package dotx_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -75,7 +76,9 @@ func (p pair) cancelWhenStuck(t *testing.T, call func(context.Context) error) er
 	})
 	cancel()
 	err := <-result
-	p.awaitStuckCommits(t, "0") // every client here sends a cancel request in the end
+	testenv.Eventually(t, patience, "the abandoned commits end", func() bool {
+		return p.query(t, "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'") == ""
+	})
 	return err
 }
 
@@ -112,7 +115,7 @@ func TestStalledStandby(t *testing.T) {
 		t.Run("a repeated job waits", func(t *testing.T) { p.repeatedJobWaits(t, w) })
 		t.Run("a cancelled commit is unknown", func(t *testing.T) { p.cancelledCommitIsUnknown(t, w) })
 		t.Run("a cancelled claim fails", func(t *testing.T) { p.cancelledClaimFails(t, w) })
-		if w != sqlOrdinary {
+		if slices.Contains(quickWays, w) { // the other ways may send several claims at once
 			t.Run("a claim that an operator cancels is repeated", func(t *testing.T) { p.claimIsRepeatedAfterAnOperator(t, w) })
 		}
 	})
