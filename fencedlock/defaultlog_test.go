@@ -2,6 +2,7 @@ package fencedlock
 
 import (
 	"context"
+	"fmt"
 	"log"
 	"log/slog"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/guardwatch"
 )
 
 // captureDefaultLog replaces slog.Default, at every level. The test must not be parallel.
@@ -25,21 +27,21 @@ func captureDefaultLog(t *testing.T) *warningLog {
 	return captured
 }
 
+// ignoreRefusal is a job that goes on beyond a renewal, although a store has refused its fence.
+func ignoreRefusal(ctx context.Context, f fencedstore.Fence) error {
+	_ = fencedstore.ReportWrite(ctx, &fencedstore.NotClaimedError{Fence: f})
+	return workFor(DefaultTTL)(ctx, f)
+}
+
 // makeMistakes causes each warning about a mistake once, and a lost lock.
 func makeMistakes(t *testing.T, logger *slog.Logger) {
 	t.Helper()
 	d := deployment(fakeQuorum(1))
-	store := &markStore{}
-	l := d.locker(t, Options{TTL: 3 * time.Second, Stores: []fencedstore.Claimer{store}, Logger: logger})
+	l := d.locker(t, Options{Stores: []fencedstore.Claimer{&claims{}}, Logger: logger})
 
 	_ = mustAcquire(t, l, "r").Release(t.Context())
 
-	_ = l.Do(t.Context(), "r", nil, func(_ context.Context, f fencedstore.Fence) error {
-		store.apply(raiseMark)
-		refusal := store.write(f)
-		time.Sleep(3 * time.Second)
-		return refusal
-	})
+	_ = l.Do(t.Context(), "r", nil, ignoreRefusal)
 
 	d.occupy(t, "r", 900*time.Millisecond)
 	_ = l.Do(expiringIn(t, time.Second), "r", nil, workFor(time.Second))
@@ -72,4 +74,54 @@ func TestLoggerKeepsTheDefaultLogEmpty(t *testing.T) {
 	if captured.count("\n") != 0 || own.count("\n") <= 3 {
 		t.Errorf("got the default log %q and the Logger's %q, want all lines in the second", captured.text.String(), own.text.String())
 	}
+}
+
+func TestRefusedJobsDoNotFloodTheDefaultLog(t *testing.T) {
+	const jobs = 30
+	captured := captureDefaultLog(t)
+	own := &warningLog{}
+	for _, logger := range []*slog.Logger{nil, own.logger()} {
+		synctest.Test(t, func(t *testing.T) {
+			l := deployment(fakeQuorum(1)).locker(t, Options{Logger: logger})
+			for i := range jobs {
+				_ = l.Do(t.Context(), fmt.Sprint("order/", i), nil, ignoreRefusal)
+			}
+		})
+	}
+	if byDefault, byLogger := captured.count(refusedWarning), own.count(refusedWarning); byDefault != 10 || byLogger != jobs {
+		t.Errorf("got %d warnings by default and %d in a Logger, want 10 and %d", byDefault, byLogger, jobs)
+	}
+}
+
+// sqlLikeStore stands for a store whose guards the Locker would notice.
+type sqlLikeStore struct {
+	guardwatch.Reporter
+	claims
+}
+
+// A leader that is stopped before its first query often returns nil.
+func TestJobThatItsCallerStopsIsNoMistake(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var own warningLog
+		l := deployment(fakeQuorum(1)).locker(t, Options{Stores: []fencedstore.Claimer{&sqlLikeStore{}}, Logger: own.logger()})
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		_ = l.Elect(ctx, "leader", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+			stop()
+			<-ctx.Done()
+			return nil
+		})
+		if got := own.count(unusedWarning); got != 0 {
+			t.Errorf("got %d warnings about a stopped leader, want none", got)
+		}
+
+		// A job that ignores its context also ignores the deadline.
+		_ = l.Do(expiringIn(t, time.Second), "job", nil, func(_ context.Context, f fencedstore.Fence) error {
+			return workFor(2*time.Second)(t.Context(), f)
+		})
+		if got := own.count(unusedWarning); got != 1 {
+			t.Errorf("got %d warnings about a job that outlasts its deadline, want 1", got)
+		}
+	})
 }

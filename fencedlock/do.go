@@ -355,7 +355,8 @@ func workUnder(ctx context.Context, k releasable, first *Lock, fn func(ctx conte
 	returned := false
 	defer func() {
 		defer cancel()
-		first.checkUsage(!returned || t.work != nil)
+		wasStopped := errors.Is(ctx.Err(), context.Canceled)
+		first.checkUsage(!returned || t.work != nil || wasStopped)
 		t.release = k.Release(ctx)
 		if !returned && t.release != nil {
 			first.locker.opts.Logger.WarnContext(ctx, "fencedlock: lock not released after a panic", "fence", first.fence, "err", t.release)

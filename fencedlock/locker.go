@@ -47,6 +47,8 @@ type Locker struct {
 	unusedWarnings quota.Names
 	// overloadWarnings limits those of checkOverload.
 	overloadWarnings quota.Names
+	// refusedWarnings limits those of warnIfRefused, if there is no Options.Logger.
+	refusedWarnings quota.Names
 	// checkHooksAt is when takeFromQueue next checks the go-redis hooks, on the monotonic clock.
 	checkHooksAt atomic.Int64
 }

@@ -127,8 +127,9 @@ type Options struct {
 	//     MySQL only if it embeds the pointer to that store.
 	//
 	// The second case leaves out a lock that is handed over, and work that may have ended before its
-	// first query. With Do and its variants, that is a function that returns an error. With Acquire, it
-	// is a lock that was lost, or for which the parent of Lock.Context has ended.
+	// first query. With Do and its variants, that is a function that returns an error, or whose caller
+	// has cancelled the context. With Acquire, it is a lock that was lost, or for which the parent of
+	// Lock.Context has ended.
 	//
 	// A name gets the warning once a day. Names that differ in one word, such as order/1 and order/2,
 	// get ten warnings a day together, and the Locker logs at most 200 a day.
@@ -139,6 +140,7 @@ type Options struct {
 	//
 	// The warning "the lock is still held, but a store has refused its fence" comes once for a lock
 	// that is renewed after such a refusal. The holder must acquire again to get a new fence.
+	// Without a Logger, it also has the daily limits above.
 	Logger *slog.Logger
 	// CommandTimeout is how long Redis may take to answer one command, from 1 ms to a minute.
 	// After it, the command is sent again. A Cluster or a Ring first looks for a new primary,

@@ -12,10 +12,15 @@ const refusedWarning = "the lock is still held, but a store has refused its fenc
 	"after fenced raise, fenced forget or a restore, release the lock and acquire it again; " +
 	"otherwise check that the store is among the lock's Stores"
 
-// warnIfRefused follows a renewal. It logs only once for each lock.
+// warnIfRefused follows a renewal. It logs only once for each lock. Many locks may be refused at
+// once, so the default logger gets only some.
 func (k *Lock) warnIfRefused(fenceID int64) {
 	refusal := recentRefusals.get(k.events().fence(fenceID))
-	if refusal != nil && k.Err() == nil && !k.refusalLogged.Swap(true) {
+	if refusal == nil || k.Err() != nil || k.refusalLogged.Swap(true) {
+		return
+	}
+	hasLogger := k.locker.opts.Logger != noLogger
+	if hasLogger || k.locker.refusedWarnings.Allow(k.fence.Resource, k.locker.now().Mono) {
 		k.events().warnOfMistake(refusedWarning, fenceID, slog.Any("err", refusal))
 	}
 }
