@@ -17,10 +17,10 @@
 // password of Redis itself, add &password= to the address. With --quorum, the flags --ttl,
 // --quorum-persist and --quorum-lossy must match the options of your services.
 //
-// --postgres takes key=value pairs or a URL. The URLs of SQLAlchemy and JDBC work too, with the
-// settings of libpq. So write search_path in place of JDBC's currentSchema, and leave out settings
-// such as prepareThreshold. In the password of any URL, write / as %2F. In a Redis password, also
-// write a space as %20.
+// --postgres takes key=value pairs or a URL. The URLs of SQLAlchemy and JDBC work too, but only
+// with settings that pgx or the server knows. So write search_path in place of JDBC's currentSchema,
+// and leave out prepareThreshold or libpq's keepalives. In the password of any URL, write / as %2F.
+// In a Redis password, also write a space as %20.
 //
 // --mysql takes the place of --postgres in every command except "fenced grants" and
 // "fenced rehearse". The MySQL account needs the same grants as a service. For "fenced forget", the

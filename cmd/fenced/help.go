@@ -14,7 +14,7 @@ Use --once KEY for work that must succeed only once. The key is a text that you 
 as today's date. If a run with the same NAME and key has succeeded on any host, fenced skips
 the command and exits with 0. Redis remembers the success for the time that --remember sets.
 With --postgres, Postgres remembers the success too. MySQL does not remember successes.
-A key that no shell has expanded, such as the text $(date +%F) itself, is refused.
+A key that is plainly an unexpanded expression, such as the text $(date +%F), is refused.
 
 The command gets these environment variables:
 

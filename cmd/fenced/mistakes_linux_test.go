@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
+	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -13,18 +14,35 @@ import (
 
 func TestUnexpandedKeyIsRecognised(t *testing.T) {
 	t.Parallel()
-	for key, want := range map[string]bool{
-		"$(date +%F)": true, "night-$(date -u +%F)": true, "$(TODAY)": true, "`date +%F`": true, "${DAY}": true,
-		"$DAY": true, "night-$day": true, "$FENCED_ONCE_KEY": true, `"$DAY"`: true,
-		"{{ ds }}": true, "{{.Date}}": true, "${{ github.run_id }}": true, "<%= day %>": true, "%Y-%m-%d": true, "%F": true,
-
-		"2026-12-30": false, "price-$5": false, "$5": false, "US$": false, "Job$Inner": false, "$AAPL-2026-12-30": false,
-		"50%": false, "{north}": false, `{"a":{"b":1}}`: false, "o`clock": false, "run/orders%2Fship/once/%FC": false,
+	for _, key := range []string{
+		"$(date +%F)", "night-$(date -u +%F)", "$(TODAY)", "`date +%F`", "${DAY}",
+		"$DAY", "$day", `"$DAY"`, "$FENCED_ONCE_KEY", "billing_$DAY", "day$DAY", "v2-$DAY", "$S3_DATE",
+		"{{ ds }}", `{{ now | date "2006-01-02" }}`, "${{ github.run_id }}", "<%= day %>",
+		"%F", "%FT%H", "%F-%H", "%Y-%m-%d", "%Y_%m_%d", "%y%m%d", "%d.%m.%Y", "%G-W%V",
 	} {
-		if got := unexpanded.MatchString(key); got != want {
-			t.Errorf("%s: got %v, want %v", key, got, want)
+		if !isUnexpanded(key) {
+			t.Errorf("%s was accepted", key)
 		}
 	}
+	for _, key := range []string{
+		"2026-12-30", "price-$5", "$5", "US$", "Job$Inner", "$AAPL-2026-12-30", "in/~$budget.xlsx",
+		"50%", "100%Yield", "{north}", `{"a":{"b":1}}`, "o`clock", "run/orders%2Fship/once/%FC",
+	} {
+		if isUnexpanded(key) {
+			t.Errorf("%s was refused", key)
+		}
+	}
+}
+
+// A service may have the same name, and a key may be meant as it is.
+func TestWhatMayBeUnexpandedGetsAWarning(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	for _, name := range []string{"bill/$TENANT", "bill/$(TENANT)", "bill/$tenant"} {
+		s.want("fenced run '"+name+"' -q -- echo ran", 0, `^fenced: NAME [^\n]*sh -c[^\n]*\nran\n$`)
+	}
+	s.want(`fenced run bill -q --once 'night-$day' -- echo ran`, 0, `^fenced: --once [^\n]*sh -c[^\n]*\nran\n$`)
+	s.want(`fenced run 'Job$Inner' -q --once '$AAPL-2026-12-30' -- echo ran`, 0, "^ran\n$")
 }
 
 // Kubernetes passes args to the command as they are.
@@ -54,6 +72,7 @@ func TestQuotesInAPrefixOrANameGetAWarningAndStay(t *testing.T) {
 		`^fenced: --prefix or FENCED_PREFIX is "shop:" with its quotes[^\n]*\n1\n$`)
 	s.want(`fenced list --prefix "'shop:'"`, 0, `'shop:' with its quotes`)
 	s.want(`fenced run '"job"' -q -- true`, 0, `^fenced: NAME is "job" with its quotes[^\n]*\n$`)
+	s.want(`fenced run job --once '"day"' -q -- true`, 0, `^fenced: --once is "day" with its quotes[^\n]*\n$`)
 	s.want(`FENCED_PREFIX="o'brien:" fenced run job -q -- true`, 0, "^$")
 }
 
@@ -65,6 +84,7 @@ func TestSettingOfAnotherClientHasARemedy(t *testing.T) {
 		"schema=billing":        "write search_path in place of schema",
 		"ApplicationName=cron&targetServerType=primary": "write application_name in place of ApplicationName; " +
 			"write target_session_attrs in place of targetServerType",
+		"ssl=false":          "write sslmode in place of ssl",
 		"prepareThreshold=0": "prepareThreshold.*remove",
 	} {
 		address := ` --postgres "jdbc:$FENCED_POSTGRES&` + settings + `"`
@@ -73,6 +93,15 @@ func TestSettingOfAnotherClientHasARemedy(t *testing.T) {
 	}
 	const corrected = `"jdbc:$FENCED_POSTGRES&search_path=billing&application_name=cron&target_session_attrs=primary&connect_timeout=5"`
 	s.want("fenced run job --pg-env --postgres "+corrected+` -- psql -XAtc 'show search_path'`, 0, "^billing\n$")
+}
+
+func TestSettingThatAPoolerRefusesHasARemedy(t *testing.T) {
+	t.Parallel()
+	testenv.SkipIfShort(t)
+	s := newShell(t).withPostgres()
+	direct := testenv.SharedPostgres(t).DirectURL(s.db)
+	pooled := testenv.NewPgBouncer(t, direct).URL(t, direct)
+	s.want("fenced status job --postgres '"+pooled+"&currentSchema=billing'", 1, "remove currentSchema from the address.*ALTER ROLE")
 }
 
 func TestCheckProposesATrialForTablesThatOnlyHoldersWrite(t *testing.T) {
@@ -105,6 +134,14 @@ func TestFirstMigrationSaysHowToKeepBackupsWorking(t *testing.T) {
 	s.want("fenced migrate status 2>&1 >/dev/null", 0, "^$")
 	s.want("fenced migrate up --json 2>notice | jq -s length", 0, `^\d+\n$`)
 	s.want(dump, 1, "permission denied")
+	page, err := os.ReadFile("../../docs/postgres.md")
+	must(t, err)
+	narrowGrants := regexp.MustCompile("(?s)GRANT USAGE ON SCHEMA fencedstore TO backup;[^`]*").Find(page)
+	server.Do(t, "postgres", string(narrowGrants))
+	s.want(dump, 0, "COPY fencedstore.fence")
+	server.Do(t, "postgres", "REVOKE USAGE ON SCHEMA fencedstore FROM backup; REVOKE SELECT ON ALL TABLES IN SCHEMA fencedstore FROM backup")
+	s.want(dump, 1, "permission denied")
+
 	s.want(`grep -o 'GRANT .*;' notice | sed s/ROLE/backup/ | `+psql+"-v ON_ERROR_STOP=1", 0, "GRANT ROLE")
 	s.want(dump, 0, "COPY fencedstore.fence")
 	s.want("fenced migrate up 2>&1 >/dev/null", 0, "^$")

@@ -6,9 +6,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -55,33 +52,6 @@ func (s *servers) connectPostgres(ctx context.Context) error {
 	}
 	s.db = postgresDatabase{s}
 	return nil
-}
-
-// libpqSettings has libpq's name for settings of JDBC and Prisma.
-var libpqSettings = map[string]string{
-	"currentSchema":    "search_path",
-	"schema":           "search_path",
-	"ApplicationName":  "application_name",
-	"connectTimeout":   "connect_timeout",
-	"loginTimeout":     "connect_timeout",
-	"targetServerType": "target_session_attrs",
-}
-
-// explainSettings adds a remedy to err of a connection, if the server does not know one of the
-// settings that the address has passed to it.
-func explainSettings(err error, settings map[string]string) error {
-	refusal, ok := errors.AsType[*pgconn.PgError](err)
-	if !ok || refusal.Code != "42704" { // undefined_object
-		return err
-	}
-	var steps []string
-	for _, name := range slices.Sorted(maps.Keys(settings)) {
-		if replacement, known := libpqSettings[name]; known {
-			steps = append(steps, "write "+replacement+" in place of "+name)
-		}
-	}
-	steps = append(steps, "remove any setting that only JDBC or another client knows")
-	return fmt.Errorf("%w; in the address, %s", err, strings.Join(steps, "; "))
 }
 
 // nameRole puts the session's role into the remedy for a missing right. Claims and guards do not

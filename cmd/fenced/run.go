@@ -103,9 +103,9 @@ func (f *runFlags) check(s *servers, name string) error {
 		return errors.New("--remember must be at least 1s")
 	case f.Once != "" && len(runlog.OnceKey(name, f.Once)) > fencedstore.MaxResource:
 		return fmt.Errorf("NAME and the key of --once may have %d bytes together, when escaped as in a URL", fencedstore.MaxResource-len(runlog.OnceKey("", "")))
-	case unexpanded.MatchString(f.Once):
+	case isUnexpanded(f.Once):
 		return fmt.Errorf("--once got %s, which no shell or template has expanded, so the key would never change and the job would run only once: "+
-			"start fenced through sh -c, or pass the key itself", f.Once)
+			"start fenced through sh -c; if you mean this text, choose a key without such an expression", f.Once)
 	case f.PGEnv && s.postgresURL == "":
 		return errors.New("--pg-env needs --postgres or FENCED_POSTGRES")
 	case f.legacyKey == "" && len(s.legacyAddrs) > 0:
@@ -114,6 +114,9 @@ func (f *runFlags) check(s *servers, name string) error {
 		return fmt.Errorf("--legacy-key must end with the lock's name %q", name)
 	}
 	warnOfQuotes("NAME", name)
+	warnOfQuotes("--once", f.Once)
+	warnIfUnexpanded("NAME", name)
+	warnIfUnexpanded("--once", f.Once)
 	if f.legacyKey != "" {
 		s.lockOptions.Legacy = &fencedlock.Legacy{Prefix: prefix}
 	}
