@@ -9,8 +9,10 @@ import (
 
 // Any node may be harmed at any time, so that now and then there is no majority,
 // and now and then one that has forgotten.
+//
+// This test is not parallel. A node gets a fifth of the short lease to answer, and beside other
+// stacks the workers can miss that for longer than recoverWithin.
 func TestFaultsOnAQuorumAndPostgres(t *testing.T) {
-	t.Parallel()
 	const size = 5
 	r := newFaultRun(t)
 	postgres := testenv.NewPostgres(t)
