@@ -40,8 +40,8 @@ func explainSettings(err error, settings map[string]string) error {
 		steps = append(steps, "remove any setting that only JDBC or another client knows")
 		return fmt.Errorf("%w; in the address, %s", err, strings.Join(steps, "; "))
 	case "08P01": // PgBouncer has this code for every error, so look for a setting's name in the message
-		isQuoted := func(name string) bool { return strings.Contains(refusal.Message, name) }
-		if i := slices.IndexFunc(names, isQuoted); i >= 0 {
+		isInMessage := func(name string) bool { return strings.Contains(refusal.Message, name) }
+		if i := slices.IndexFunc(names, isInMessage); i >= 0 {
 			return fmt.Errorf("%w; behind a pooler, remove %s from the address, and set what you need, such as search_path, with ALTER ROLE", err, names[i])
 		}
 	}

@@ -19,8 +19,8 @@ import (
 // logs the findings of [Store.CheckDurability] only if Options.Logger is set.
 //
 // Check also logs a warning if the database has Citus or foreign tables, unless it cannot read
-// their catalogues. The guarantee covers only local tables: see [docs/postgres.md]. It always logs the
-// warning of CheckDurability about synchronous_commit.
+// their catalogues. The guarantee covers only local tables: see [docs/postgres.md].
+// The warning of CheckDurability about synchronous_commit needs no Options.Logger either.
 //
 // [docs/postgres.md]: https://github.com/fenced-go/fenced/blob/main/docs/postgres.md
 func (s *Store) Check(ctx context.Context) error {
@@ -64,7 +64,7 @@ type Finding struct {
 //   - replicas: a standby or subscriber is connected and synchronous_standby_names is empty, so a
 //     failover can lose claims. A disconnected standby is not seen.
 //
-// No finding does not mean that a failover keeps every job. If the server has a synchronous standby
+// A failover can lose jobs even if there is no finding. If the server has a synchronous standby
 // and the store's sessions have synchronous_commit = local or off, claims wait for the standby, but a
 // job's own commits do not. CheckDurability logs that as a warning, also without Options.Logger.
 //

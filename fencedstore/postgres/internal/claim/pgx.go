@@ -113,7 +113,7 @@ func (c pgxConn) sent() bool { return c.Sent() }
 func (c pgxConn) query(ctx context.Context, st pgsql.Statement, explicit bool) (value string, err error) {
 	query := func(db pgxconn.Sender) error { return pgxconn.QueryRow(ctx, db, st, &value) }
 	if explicit {
-		_, err = c.InOwnTx(ctx, "", func(tx pgx.Tx) error { return query(tx) })
+		_, err = c.InOwnTx(ctx, pgxconn.DefaultAccess, func(tx pgx.Tx) error { return query(tx) })
 	} else {
 		err = c.Autocommit(ctx, func() error { return query(c) })
 	}

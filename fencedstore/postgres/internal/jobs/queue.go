@@ -100,7 +100,7 @@ func (q *Queue) take(ctx context.Context, conn *pgxconn.Conn, n int, lease time.
 		}
 		q.explicit.Store(true)
 	}
-	sent, err = conn.InOwnTx(ctx, "", func(tx pgx.Tx) error { return query(tx) })
+	sent, err = conn.InOwnTx(ctx, pgxconn.DefaultAccess, func(tx pgx.Tx) error { return query(tx) })
 	return jobs, sent, err
 }
 

@@ -76,9 +76,11 @@ func Rollback(ctx context.Context, tx pgx.Tx) {
 	_ = tx.Rollback(ctx) // pgx closes the connection when it fails
 }
 
-// InOwnTx commits fn in a READ COMMITTED transaction that has no statements of the caller's. An empty
-// access is the session's default, by which a former primary refuses writes. If the session is
-// read-only, fn runs again on another. sent says that an error may hide a commit.
+// DefaultAccess leaves the access mode to the session's default, by which a former primary refuses writes.
+const DefaultAccess pgx.TxAccessMode = ""
+
+// InOwnTx commits fn in a READ COMMITTED transaction that has no statements of the caller's. If the
+// session is read-only, fn runs again on another session. sent says that an error may hide a commit.
 func (c *Conn) InOwnTx(ctx context.Context, access pgx.TxAccessMode, fn func(tx pgx.Tx) error) (sent bool, err error) {
 	err = c.RetryIfReadOnly(ctx, func() error {
 		b := &pgx.Batch{}
