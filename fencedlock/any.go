@@ -11,7 +11,6 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/footprint"
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedlock/internal/slots"
-	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -275,6 +274,11 @@ func (a *acquisition) adopt(r slots.Result[*member]) error {
 	return nil
 }
 
+// maxYields is how many places in a row a slot gives up at its waiters' MaxWait. With fewer, twelve
+// busy processes starve a quiet one. Without a limit, the slot would never get past callers that wait
+// longer.
+const maxYields = 4
+
 // serveSlot acquires one slot for its queue again and again, until no call is waiting. The hooks of
 // its requests only tell the queue: those of the Locker may panic or call Close, so a waiter calls them.
 func (l *Locker) serveSlot(ctx context.Context, slot slots.Slot[*member], r slots.Request) {
@@ -286,7 +290,7 @@ func (l *Locker) serveSlot(ctx context.Context, slot slots.Slot[*member], r slot
 	yields := 0
 	for failures := 0; ctx.Err() == nil && !l.tasks.Stopped(); {
 		a := &acquisition{locker: l, mode: waitForSlot}
-		if yields < waitqueue.MaxYields {
+		if yields < maxYields {
 			a.maxWait = slot.MaxWait()
 		}
 		a.add(l.newMember(queue, slot.Name, terms{Terms: r.Terms, label: r.Label}, a.mode))

@@ -82,10 +82,10 @@
 // one after another, each with its own fence. The Locker then returns the lock to Redis, so that
 // the next process in the queue gets its turn.
 //
-// Once calls of a Locker have reached their MaxWait, the Locker makes room for other processes. Calls
-// with MaxWait that came after it took its place then queue anew, up to four times in a row, and its
-// turns end sooner. So a busy process does not starve a quiet one, but later calls of other processes
-// can overtake.
+// Once calls of a Locker have reached their MaxWait, its next turn ends sooner: after half the mean
+// turn of the processes that were ahead of it. So busy processes leave room for quiet ones. The
+// waiters for slots give up their place instead, up to four times in a row, so later calls of other
+// processes can overtake them.
 //
 // # Outages
 //

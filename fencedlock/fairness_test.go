@@ -120,7 +120,8 @@ func TestMaxWaitServesHandlersBesideWorkersWithoutALimit(t *testing.T) {
 		want    float64
 	}{
 		"a queue that is shorter than MaxWait": {1, []string{"r"}, 0.95},
-		"a queue that is longer":               {3, []string{"r"}, 0.05},
+		"a queue that is a little longer":      {2, []string{"r"}, 0.6},
+		"a queue that is twice as long":        {3, []string{"r"}, 0.35},
 		"slots with longer queues":             {3, []string{"r", "s"}, 0.03},
 	} {
 		t.Run(name, func(t *testing.T) {

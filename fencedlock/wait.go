@@ -100,7 +100,7 @@ func (m *member) waitInRedis(ctx context.Context, w *waitqueue.Waiter, limit wai
 		switch reply := m.reply; {
 		case reply.Status != backend.Granted:
 			m.setHeld(reply.Current)
-			w.ReportHeld(reply.Current)
+			w.ReportHeld(reply.Current, reply.Position)
 			if limit.Reached() {
 				return m.lastHeld
 			}
@@ -124,7 +124,7 @@ func (m *member) waitInRedis(ctx context.Context, w *waitqueue.Waiter, limit wai
 }
 
 // passPlace leaves the queue entry, and a lock that may have been granted to it, to the next
-// local waiter if it may have them.
+// local waiter.
 func (m *member) passPlace(w *waitqueue.Waiter) {
 	orphans := m.locker.orphans
 	o := m.orphan()

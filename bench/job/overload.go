@@ -78,7 +78,7 @@ func runOverload(ctx context.Context, p *rounds.Program) (err error) {
 		window: rounds.Pick(p, 20*time.Second, 3*time.Second),
 	}
 	o.compareWithQuiet(ctx, p)
-	return ctx.Err()
+	return measureBesideWorkers(ctx, p, replicas)
 }
 
 func (r *replica) open(redisAddr, url string) (err error) {
@@ -179,7 +179,9 @@ func (o overload) compareWithQuiet(ctx context.Context, p *rounds.Program) {
 		versus = append(versus, ours.capacity/peer.capacity)
 	}
 	p.Printf("  with a quiet replica, requests served ÷ sent: busy %.2f, quiet %.2f\n", rounds.SpreadOf(busy).Mid, rounds.SpreadOf(quiet).Mid)
-	p.Report.AtLeast("overload_quiet_vs_busy", rounds.SpreadOf(fairness), 0.8)
+	if !p.Quick { // in a quick run, the quiet replica sends about three requests
+		p.Report.AtLeast("overload_quiet_vs_busy", rounds.SpreadOf(fairness), 0.8)
+	}
 	p.Report.AtLeast("overload_vs_redsync_quiet", rounds.SpreadOf(versus), 1)
 }
 

@@ -2,46 +2,39 @@ package waitqueue
 
 import "time"
 
-const (
-	// MaxYields is how many places in a row a process gives up. If it has had no grant by then, its
-	// rivals probably wait without a limit, and only a kept place can reach the front.
-	MaxYields = 4
-	// turnDivisor ends the turns of an overloaded process after an eighth of its next waiter's Limit.
-	turnDivisor = 8
-)
+// turnDivisor makes the turn of an overloaded process shorter than the mean turn of its rivals. With
+// equal turns, busy processes would keep each other's turns long. With a half, their turns shrink to
+// one job each, and a turn beside a long job still has room for many short ones.
+const turnDivisor = 2
 
-// fairness keeps a busy process from staying ahead of quiet ones, whose waiters give up at their Limit.
-// It restricts only latecomers, and only after a waiter of the process has reached its Limit. The
-// mutex of Queues guards it, and is held in all functions of this file.
+// fairness shortens the turns of a process that turns calls away, so that the backend's queue moves
+// fast enough for the calls of quiet processes. The mutex of Queues guards it, and is held in all
+// functions of this file.
 type fairness struct {
-	places     uint64 // taken in the backend's queue
-	yields     int    // places given up since the last grant
-	turnedAway bool   // a waiter has reached its Limit since the last grant
-	overloaded bool   // turnedAway was set at the last grant
-	grantedAt  time.Duration
+	placedAt   time.Duration // when the process took its place in the backend's queue
+	ahead      int           // the most places that were ahead of that place
+	turnedAway bool          // a waiter has reached its Limit since the last grant
+	overloaded bool          // turnedAway was set at the last grant
+	turnEnd    time.Duration // applies if overloaded
+}
+
+func (f *fairness) placed(now time.Duration) {
+	f.placedAt = now
+	f.ahead = 0
 }
 
 func (f *fairness) granted(now time.Duration) {
-	*f = fairness{places: f.places, overloaded: f.turnedAway, grantedAt: now}
+	rivals := f.ahead + 1 // with the holder
+	meanTurn := (now - f.placedAt) / time.Duration(rivals)
+	f.turnEnd = now + meanTurn/turnDivisor
+	f.overloaded = f.turnedAway
+	f.turnedAway = false
 }
 
-// isLatecomer reports whether w has a Limit, and joined after the process had taken its last place.
-func (w *Waiter) isLatecomer() bool {
-	return w.limit.length > 0 && w.placesAtJoin == w.queue.fairness.places
-}
-
-// yieldPlace reports whether w must do without the place of the waiter before it, and counts that.
-func (w *Waiter) yieldPlace() bool {
-	f := &w.queue.fairness
-	if !w.isLatecomer() || f.yields == MaxYields {
-		return false
-	}
-	f.yields++
-	return true
-}
-
-// yieldsTurn reports whether the lock should go to the next process instead of w.
+// yieldsTurn reports whether the lock should go to the next process instead of w. A waiter keeps its
+// turn if it has no Limit, or has waited since the process took its place.
 func (w *Waiter) yieldsTurn() bool {
 	f := &w.queue.fairness
-	return f.overloaded && w.isLatecomer() && w.queues.now().Mono-f.grantedAt > w.limit.length/turnDivisor
+	isLatecomer := w.limit.isSet() && w.joinedAt > f.placedAt
+	return f.overloaded && isLatecomer && w.queues.now().Mono > f.turnEnd
 }

@@ -41,8 +41,9 @@ func (w *Waiter) Waker() string {
 	return waker
 }
 
-// ReportHeld tells the other waiters which lock the head's request has found.
-func (w *Waiter) ReportHeld(current backend.LockInfo) {
+// ReportHeld tells the other waiters which lock the head's request has found, and notes the head's
+// position in the backend's queue.
+func (w *Waiter) ReportHeld(current backend.LockInfo, position int) {
 	w.queues.mu.Lock()
 	defer w.queues.mu.Unlock()
 	if w.queue.current == nil {
@@ -50,6 +51,7 @@ func (w *Waiter) ReportHeld(current backend.LockInfo) {
 	}
 	w.queue.current = &current
 	w.queue.heldAt = time.Now()
+	w.queue.fairness.ahead = max(w.queue.fairness.ahead, position)
 	w.queue.answered()
 	select {
 	case <-w.queue.refresh: // this reply serves it

@@ -8,8 +8,7 @@ const OverduePoll = 50 * time.Millisecond
 // Limit is when a call stops waiting for other holders. Unlike a context's deadline, it ends a wait
 // only while a holder is known to be in the way. The zero value is no limit.
 type Limit struct {
-	end    time.Time
-	length time.Duration
+	end time.Time
 }
 
 // LimitIn returns the Limit that is reached after d, or none if d is 0.
@@ -17,15 +16,17 @@ func LimitIn(d time.Duration) Limit {
 	if d == 0 {
 		return Limit{}
 	}
-	return Limit{end: time.Now().Add(d), length: d}
+	return Limit{end: time.Now().Add(d)}
 }
 
+func (l Limit) isSet() bool { return !l.end.IsZero() }
+
 // Reached reports whether the time is up.
-func (l Limit) Reached() bool { return !l.end.IsZero() && time.Until(l.end) <= 0 }
+func (l Limit) Reached() bool { return l.isSet() && time.Until(l.end) <= 0 }
 
 // Cap shortens a pause so that it ends with the limit.
 func (l Limit) Cap(pause time.Duration) time.Duration {
-	if l.end.IsZero() {
+	if !l.isSet() {
 		return pause
 	}
 	return min(pause, time.Until(l.end))
@@ -33,7 +34,7 @@ func (l Limit) Cap(pause time.Duration) time.Duration {
 
 // Alarm returns a channel that fires at the limit, or nil if there is none.
 func (l Limit) Alarm() <-chan time.Time {
-	if l.end.IsZero() {
+	if !l.isSet() {
 		return nil
 	}
 	return time.After(time.Until(l.end))

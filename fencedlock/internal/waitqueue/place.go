@@ -11,15 +11,11 @@ type Place struct {
 	Release func()
 }
 
-// PassPlace leaves p to the next waiter once w has left. It returns false if there is none,
-// or if that waiter must take a new place.
+// PassPlace leaves p to the next waiter once w has left. It returns false if there is none.
 func (w *Waiter) PassPlace(p *Place) bool {
 	w.queues.mu.Lock()
 	defer w.queues.mu.Unlock()
 	if len(w.queue.waiters) < 2 {
-		return false
-	}
-	if w.limit.Reached() && w.queue.waiters[1].yieldPlace() {
 		return false
 	}
 	w.place = p

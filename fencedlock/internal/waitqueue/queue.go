@@ -80,7 +80,7 @@ func (qs *Queues) Active(key string) bool {
 // allows PassOn to start l; with brief, only during the turn that BeginTurn has begun.
 func (qs *Queues) Join(l *lease.Lease, limit Limit, canInherit, brief bool) *Waiter {
 	w := &Waiter{
-		queues: qs, lease: l, limit: limit, canInherit: canInherit, brief: brief,
+		queues: qs, lease: l, limit: limit, canInherit: canInherit, brief: brief, joinedAt: qs.now().Mono,
 		changed: make(chan struct{}, 1), inherited: make(chan backend.LockInfo, 1),
 	}
 	qs.mu.Lock()
@@ -89,7 +89,6 @@ func (qs *Queues) Join(l *lease.Lease, limit Limit, canInherit, brief bool) *Wai
 		w.queue = &localQueue{refresh: make(chan struct{}, 1)}
 		qs.queues[l.Key()] = w.queue
 	}
-	w.placesAtJoin = w.queue.fairness.places
 	w.queue.waiters = append(w.queue.waiters, w)
 	return w
 }

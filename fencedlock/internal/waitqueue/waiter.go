@@ -25,8 +25,7 @@ type Waiter struct {
 	inherited chan backend.LockInfo // the predecessor, after PassOn
 	brief     bool                  // see Join
 	limit     Limit
-	// placesAtJoin is fairness.places when it joined.
-	placesAtJoin uint64
+	joinedAt  time.Duration
 
 	// Guarded by the mutex of queues.
 	canInherit bool   // false once it talks to the backend
@@ -110,7 +109,7 @@ func (w *Waiter) position(timedOut bool) (first, mayAsk bool, dismissal error) {
 	if mayAsk = timedOut || q.holder == nil || w.place != nil; mayAsk {
 		w.canInherit = false
 		if w.place == nil {
-			q.fairness.places++
+			q.fairness.placed(w.queues.now().Mono)
 		}
 	}
 	return true, mayAsk, nil
