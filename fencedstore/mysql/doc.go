@@ -123,11 +123,12 @@
 // transaction locks the mark instead, and other claims may have to wait until the transaction ends.
 // With sql.LevelReadCommitted, no second connection is needed.
 //
-// The wrapper does not look for the claim of a lock that has no stores, or only those of the packages
-// filestore, memstore, postgres, redisstore and s3compat. You may claim such a lock by hand, with
-// [SQLStore.Claim]. The transactions that are open in your process then look for the claims of all
-// locks that were taken inside them. If another process claims for you, add its Claimer to the
-// lock's Options.Stores. Otherwise the second check can miss that claim.
+// The wrapper skips that look for a name that has no mark in the transaction's snapshot, if the lock
+// has no stores, or only those of the packages filestore, memstore, postgres, redisstore and s3compat.
+// You may claim such a lock by hand, with [SQLStore.Claim]. The transactions that are open in your
+// process then look for the claims of all locks that were taken inside them. If another process claims
+// for you, the second check can miss the first claims of a name, and its first claims after
+// [SQLStore.Forget]. To close that gap, add that process's Claimer to the lock's Options.Stores.
 //
 // [docs/mysql.md]: https://github.com/fenced-go/fenced/blob/main/docs/mysql.md
 package mysql

@@ -45,11 +45,12 @@ func (t *tx) catchUp(ctx context.Context) error {
 }
 
 func (t *tx) completeGuards(ctx context.Context) error {
-	applicable, err := t.applicable(ctx, t.postponed)
+	shown, err := t.readMarks(ctx, t.postponed, false)
 	if err != nil {
 		return err
 	}
-	hidden, err := t.hiddenClaims(ctx, applicable)
+	applicable := reached(t.postponed, shown)
+	hidden, err := t.hiddenClaims(ctx, shown)
 	if err != nil {
 		return err
 	}
@@ -92,12 +93,15 @@ func (s *session) storeIn(ctx context.Context) *SQLStore {
 	return nil
 }
 
-// hiddenClaims returns the fences that apply in this database, but are not among those that the
-// snapshot shows. Only a second connection can read their marks without locking them.
-func (t *tx) hiddenClaims(ctx context.Context, shown []fencedstore.Fence) ([]fencedstore.Fence, error) {
+// hiddenClaims returns the fences that apply in this database, although the snapshot does not show
+// that. shown has the snapshot's mark of each postponed fence. Only a second connection can read newer
+// marks without locking them.
+func (t *tx) hiddenClaims(ctx context.Context, shown []mark) ([]fencedstore.Fence, error) {
 	var missing []fencedstore.Fence
 	for _, tenure := range t.newer {
-		if t.mayHaveNewMark(tenure.Lease) && !slices.Contains(shown, tenure.Fence) {
+		old := shown[slices.Index(t.postponed, tenure.Fence)]
+		wasClaimedHere := old.holder != ""
+		if old.id < tenure.Fence.ID && (wasClaimedHere || t.mayHaveNewMark(tenure.Lease)) {
 			missing = append(missing, tenure.Fence)
 		}
 	}

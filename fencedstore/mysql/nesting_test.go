@@ -136,3 +136,38 @@ func TestOldSnapshotIsRefusedAfterAClaimByHand(t *testing.T) {
 		}
 	}
 }
+
+// Another process's claim leaves no trace in this one, and neither does a statement of the test's.
+// It is not parallel, because the claims of other tests would hide a fault.
+func TestOldSnapshotIsRefusedAfterAClaimOfAnotherProcess(t *testing.T) {
+	s := newService(t)
+	first := newLock(t, "first", s.store)
+	for name, stores := range map[string][]fencedstore.Claimer{"no store": nil, "another store": {memstore.New()}} {
+		for readsFirst, want := range map[bool]error{true: fencedstore.ErrInvalidArgument, false: nil} {
+			resource := fmt.Sprintf("%s, reads first: %t", name, readsFirst)
+			check(t, s.store.Claim(t.Context(), fence(resource, 1)))
+			tx := s.begin(under(t.Context(), first), sql.LevelDefault)
+			if readsFirst {
+				check(t, exec(t.Context(), tx, readBalance))
+			}
+			check(t, pay(t.Context(), s.db, 1))
+			late := newLock(t, resource, stores...)
+			s.admin(fmt.Sprintf("UPDATE fenced_marks SET fence_id = %d, holder = UNHEX(SHA2('%s', 256)) WHERE resource = '%s'",
+				late.Fence.ID, late.Fence.Holder, resource))
+			err := payByReading(under(t.Context(), late, first), tx)
+			wantClass(t, resource, errors.Join(err, tx.Commit()), want)
+		}
+	}
+}
+
+func TestOldMarkOfALockThatIsNowElsewhereRefusesNothing(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	check(t, s.store.Claim(t.Context(), fence("moved", 1)))
+	first := newLock(t, "first", s.store)
+	tx := s.begin(under(t.Context(), first), sql.LevelDefault)
+	check(t, exec(t.Context(), tx, readBalance))
+	check(t, payByReading(under(t.Context(), newLock(t, "moved", memstore.New()), first), tx))
+	check(t, s.store.Claim(t.Context(), fence("moved", 2))) // a lock on the mark would block this
+	check(t, tx.Commit())
+}
