@@ -26,6 +26,9 @@ import (
 // just log its errors. If fn returns an error that wraps a refusal, it has resigned. Elect sees only the
 // refusals that [fencedstore.Observe] sees: not those of claims, or of a child process.
 //
+// All candidates must use the same Redis and Prefix. Otherwise each Redis has a leader, and the
+// leaders keep ending each other's terms.
+//
 // Elect keeps trying, with a backoff, while Redis is unreachable or refuses a login that has worked
 // before, and while a store fails to claim, even for a missing schema. It reports the reason to
 // Options.Logger and Hooks.AcquireFailed. It returns at once if retries cannot help: on any other
@@ -67,7 +70,8 @@ func final(err error) bool {
 	return errors.Is(err, ErrConfig) || errors.Is(err, ErrInvalidArgument) || errors.Is(err, ErrUnexpectedReply) || errors.Is(err, ErrClosed)
 }
 
-var errClaimLost = errors.New("a store no longer accepts the leader's fence, as after fenced raise, fenced forget or a restore")
+var errClaimLost = errors.New("a store no longer accepts the leader's fence, as after fenced raise, fenced forget or a restore, " +
+	"or if a program with another Redis or prefix locks the same name")
 
 // lead is work for a term of Elect, which also ends if a store no longer accepts the fence.
 func (k *Lock) lead(ctx context.Context, fn func(ctx context.Context, f fencedstore.Fence) error) workResult {

@@ -198,6 +198,76 @@ func TestRefusalUnderANestedLockEndsOnlyARefusedTerm(t *testing.T) {
 	})
 }
 
+// The Claimer accepts any fence of the leader's name, and so the probe too.
+func TestLeaderThatAClaimerIgnoresKeepsItsTerm(t *testing.T) {
+	t.Parallel()
+	onEachRefusal(t, func(t *testing.T, change markChange) { //nolint:thelper // it is the test
+		inner := new(markStore)
+		l := lockerOn(t, routeOnly("inner", inner))
+		terms := campaign(t, l, func(ctx context.Context, _ fencedstore.Fence) error {
+			for ctx.Err() == nil {
+				_ = l.Do(ctx, "inner", nil, func(ctx context.Context, f fencedstore.Fence) error {
+					inner.apply(change)
+					return fencedstore.ReportWrite(ctx, inner.write(f))
+				})
+				pass(time.Second)
+			}
+			return ctx.Err()
+		})
+		pass(2 * DefaultTTL)
+		if terms.Load() != 1 || inner.claims < 10 {
+			t.Errorf("%d terms for %d inner locks, want one term", terms.Load(), inner.claims)
+		}
+	})
+}
+
+// routeOnly returns a Claimer that claims resource at store, and returns nil for other resources.
+func routeOnly(resource string, store fencedstore.Claimer) fencedstore.Claimer {
+	return &claims{claim: func(ctx context.Context, f fencedstore.Fence) error {
+		if f.Resource != resource {
+			return nil
+		}
+		return store.Claim(ctx, f)
+	}}
+}
+
+func TestFencerThatAClaimerIgnoresRepeatsNothing(t *testing.T) {
+	t.Parallel()
+	unlisted := new(markStore)
+	fencer, err := leader.New("r", []fencedstore.Claimer{routeOnly("other", unlisted)}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	runs := 0
+	err = fencer.Do(t.Context(), func(context.Context) (bool, error) { return true, nil }, func(_ context.Context, f fencedstore.Fence) error {
+		runs++
+		return unlisted.write(f)
+	})
+	if !errors.Is(err, fencedstore.ErrNotClaimed) || runs != 1 {
+		t.Errorf("got %v after %d runs, want ErrNotClaimed after one", err, runs)
+	}
+}
+
+func TestLeadersOnTwoRedisServersAreToldWhyTheyDeposeEachOther(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		store := new(markStore)
+		var logs [2]warningLog
+		for i := range logs {
+			l := deployment(fakeQuorum(1)).locker(t, Options{Stores: []fencedstore.Claimer{store}, Logger: logs[i].logger()})
+			campaign(t, l, store.keepWriting)
+			pass(time.Second)
+		}
+		pass(DefaultTTL)
+		for i := range logs {
+			warnings := logs[i].count("WARN")
+			if got := logs[i].count("another Redis or prefix"); got == 0 || got != warnings {
+				t.Errorf("%d of %d warnings name the cause", got, warnings)
+			}
+		}
+	})
+}
+
 // A service claims at all its stores, and reports the highest mark.
 func TestLeaderIsReplacedIfOneStoreOfAServiceRefusesIt(t *testing.T) {
 	t.Parallel()
@@ -386,18 +456,4 @@ func TestRefusedHolderKeepsItsLockAndIsWarnedOnce(t *testing.T) {
 			}
 		}
 	})
-}
-
-func TestRefusalCacheKeepsOnlyTheLastFences(t *testing.T) {
-	t.Parallel()
-	var cache refusalCache
-	const last = 2 * refusalCacheSize
-	for id := range int64(last + 1) {
-		cache.add(t.Context(), fencedstore.Fence{ID: id}, fencedstore.ErrStale)
-	}
-	for id, want := range map[int64]error{0: nil, last - refusalCacheSize: fencedstore.ErrStale, last: fencedstore.ErrStale} {
-		if got := cache.get(fencedstore.Fence{ID: id}); !errors.Is(got, want) {
-			t.Errorf("fence %d: got %v, want %v", id, got, want)
-		}
-	}
 }

@@ -1,5 +1,6 @@
 // Package refusals recognizes a store's refusal of a fence, and finds out whether a leader has
-// lost its claim. Locker.Elect and leader.Fencer share these rules.
+// lost its claim. Locker.Elect and leader.Fencer share these rules. It also remembers the refused
+// fences of this process, for the warning of their locks.
 package refusals
 
 import (
@@ -43,24 +44,18 @@ func ClaimLost(ctx context.Context, stores []fencedstore.Claimer, f fencedstore.
 	for _, s := range stores {
 		err := s.Claim(probeCtx, probe)
 		_, mark, refused := As(err)
-		if err != nil && !refused {
+		switch {
+		case err != nil && !refused:
 			return false, err
-		}
-		if mark != f.ID {
+		case refused && mark != f.ID:
 			return true, nil
+		case refused && reportedMark != f.ID:
+			continue
 		}
-	}
-	if reportedMark != f.ID {
-		return false, nil
-	}
-	// Some mark with this ID is another holder's, or the floor after Forget. Only f itself can tell.
-	return anyRefuses(ctx, stores, f)
-}
-
-// anyRefuses repeats the claim of f. All marks must have the ID of f, or it would restore a lost claim.
-func anyRefuses(ctx context.Context, stores []fencedstore.Claimer, f fencedstore.Fence) (bool, error) {
-	for _, s := range stores {
-		err := s.Claim(ctx, f)
+		// A store accepts the probe if it has lost the claim, or if it ignores the resource. And a mark
+		// with this ID may be another holder's, or the floor after Forget. Only f itself can tell. Its
+		// claim cannot restore a lost one, because the mark already has its ID.
+		err = s.Claim(ctx, f)
 		if _, _, refused := As(err); refused {
 			return true, nil
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 	"github.com/fenced-go/fenced/internal/guardwatch"
+	"github.com/fenced-go/fenced/internal/refusals"
 )
 
 // Table is a table in row mode. See postgres.RowTable for the contract.
@@ -51,6 +52,7 @@ func (t *Table) Claim(ctx context.Context, f fencedstore.Fence, key []any) error
 	r, err := t.run(ctx, "claim", f, row.Claim())
 	switch {
 	case err != nil:
+		refusals.Remember(err) // observers see no claim, but no Locker heals this one
 		return err
 	case r.deleted:
 		return fencedstore.ErrNotFound

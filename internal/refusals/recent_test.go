@@ -1,0 +1,22 @@
+package refusals
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+func TestCacheKeepsOnlyTheLastFences(t *testing.T) {
+	t.Parallel()
+	var c cache
+	const last = 2 * cacheSize
+	for id := range int64(last + 1) {
+		c.add(fencedstore.Fence{ID: id}, fencedstore.ErrStale)
+	}
+	for id, want := range map[int64]error{0: nil, last - cacheSize: fencedstore.ErrStale, last: fencedstore.ErrStale} {
+		if got := c.get(fencedstore.Fence{ID: id}); !errors.Is(got, want) {
+			t.Errorf("fence %d: got %v, want %v", id, got, want)
+		}
+	}
+}

@@ -1,0 +1,85 @@
+package faults_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
+)
+
+// The leader claims its row before each write, so it never sends a write that could be refused.
+func TestLeaderInRowModeIsWarnedAfterTheRunbook(t *testing.T) {
+	t.Parallel()
+	d := &deployment{T: t, postgres: testenv.SharedPostgres(t)}
+	d.db = testdb.New(t, d.postgres)
+	d.postgres.Do(t, d.db, "CREATE TABLE account AS SELECT 7 AS id; SELECT fencedstore.fence_rows('account')")
+	pool, err := pgxpool.New(t.Context(), d.url())
+	d.check(err)
+	defer pool.Close()
+	store, err := postgres.New(pool, nil)
+	d.check(err)
+	accounts, err := store.Rows(pgx.Identifier{"account"}, "id")
+	d.check(err)
+
+	logFile, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	d.check(err)
+	defer func() { _ = logFile.Close() }()
+	rdb := redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).DirectAddr()})
+	defer func() { _ = rdb.Close() }()
+	locker, err := fencedlock.New(rdb, &fencedlock.Options{RenewEvery: 100 * time.Millisecond, Logger: slog.New(slog.NewTextHandler(logFile, nil))})
+	d.check(err)
+	defer func() { _ = locker.Close() }()
+
+	err = locker.Elect(t.Context(), "account/7", nil, func(ctx context.Context, f fencedstore.Fence) error {
+		var observed atomic.Bool
+		defer fencedstore.Observe(fencedstore.Observer{WriteRefused: func(_ context.Context, refused fencedstore.Fence, _ error) {
+			if refused == f {
+				observed.Store(true)
+			}
+		}})()
+		d.check(accounts.Claim(ctx, f, 7))
+		d.postgres.Do(t, d.db, raiseRows(t))
+		if err := accounts.Claim(ctx, f, 7); !errors.Is(err, fencedstore.ErrStale) {
+			t.Fatalf("got %v, want ErrStale", err)
+		}
+		testenv.Eventually(t, 10*time.Second, "the leader is warned", func() bool {
+			text, err := os.ReadFile(logFile.Name())
+			return err == nil && strings.Contains(string(text), "a store has refused its fence")
+		})
+		if observed.Load() {
+			t.Error("an observer has got a refused claim")
+		}
+		return nil
+	})
+	d.check(err)
+}
+
+// raiseRows returns the runbook's statement for a table in row mode.
+func raiseRows(t *testing.T) string {
+	t.Helper()
+	page, err := os.ReadFile("../../docs/operating.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	statement := regexp.MustCompile(`UPDATE account[^;]+;`).Find(page)
+	if statement == nil {
+		t.Fatal("the runbook has no UPDATE")
+	}
+	return string(statement)
+}
