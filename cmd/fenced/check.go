@@ -39,7 +39,11 @@ func (r *report) add(server string, severity fencedlock.Severity, name, text, re
 }
 
 func newCheck(s *servers) *cobra.Command {
-	cmd := &cobra.Command{Use: "check", Short: "Check server settings, permissions and schema; exit with 1 on a critical problem", Args: cobra.NoArgs}
+	cmd := &cobra.Command{
+		Use: "check", Short: "Check server settings, permissions and schema; exit with 1 on a critical problem", Args: cobra.NoArgs,
+		Long: `Check server settings, permissions and schema. The exit code is 1 if there is a
+critical problem.`,
+	}
 	asJSON := cmd.Flags().Bool("json", false, "print JSON")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		r := &report{Findings: []finding{}}

@@ -36,22 +36,25 @@ var grantSets = map[string]grantSet{
 func newGrants(s *servers) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "grants ROLE", Short: "Print the GRANT statements for a Postgres role",
-		Long: `Print the GRANT statements for a Postgres role. This command does not connect to a server.
-Run the statements as the owner of the schema fencedstore, after "fenced migrate up".
-Write ROLE as Postgres stores the name: usually in lower case, and without SQL quotes.
+		Long: `Print the GRANT statements for a Postgres role. This command does not connect
+to a server. Run the statements as the owner of the schema fencedstore, after
+"fenced migrate up". Write ROLE as Postgres stores the name: usually in lower
+case, and without SQL quotes.
 
 Use --for to say what the role does:
 
-  service    The role takes locks and writes under them. It can use the commands "run",
-             "status", "check" and "rehearse".
-  operator   The role has the rights of a service. It can also use the commands "evict",
-             "raise" and "forget".
-  owner      The role protects its own tables, so that they refuse writes without a fence.
-             It can also read and clear fencedstore.warnings. That view lists the writes that
-             a table would have refused, if the table is protected only as a trial.
+  service    The role takes locks and writes under them. It can use the
+             commands "run", "status", "check" and "rehearse".
+  operator   The role has the rights of a service. It can also use the commands
+             "evict", "raise" and "forget".
+  owner      The role protects its own tables, so that they refuse writes
+             without a fence. It can also read and clear fencedstore.warnings.
+             That view lists the writes that a table would have refused, if the
+             table is protected only as a trial.
 
-If several roles take locks, one role must be able to evict the sessions of another role.
-For that, a superuser must also run this statement, with the name of the schema's owner:
+If several roles take locks, one role must be able to evict the sessions of
+another role. For that, a superuser must also run this statement, with the name
+of the schema's owner:
 
   GRANT pg_signal_backend TO schema_owner;`,
 		Example: `  fenced grants app | psql "$OWNER_URL" -v ON_ERROR_STOP=1`,

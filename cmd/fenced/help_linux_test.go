@@ -8,15 +8,32 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func TestHelpHasAtMost100Columns(t *testing.T) {
-	commands := []*cobra.Command{newRoot(&servers{})}
+// wantWidth checks that no line of text is wider than width. A tab counts as 8 columns.
+func wantWidth(t *testing.T, name, text string, width int) {
+	t.Helper()
+	for line := range strings.SplitSeq(text, "\n") {
+		expanded := strings.ReplaceAll(line, "\t", "        ")
+		if n := utf8.RuneCountInString(expanded); n > width {
+			t.Errorf("%s: got %d columns, want at most %d: %s", name, n, width, line)
+		}
+	}
+}
+
+func TestEveryHelpFits79Columns(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	root := newRoot(&servers{})
+	root.InitDefaultHelpCmd()
+	root.InitDefaultCompletionCmd()
+	commands := []*cobra.Command{root}
 	for i := 0; i < len(commands); i++ {
 		cmd := commands[i]
 		commands = append(commands, cmd.Commands()...)
-		for line := range strings.SplitSeq(cmd.Long+"\n"+cmd.UsageString(), "\n") {
-			if n := utf8.RuneCountInString(line); n > 100 {
-				t.Errorf("%s: %d columns: %s", cmd.CommandPath(), n, line)
-			}
+		line := cmd.CommandPath() + " --help"
+		out, err := s.command(line).CombinedOutput()
+		if err != nil || !strings.Contains(string(out), "Usage:\n  "+cmd.CommandPath()) {
+			t.Errorf("%s: got %v and %q, want its help", line, err, out)
 		}
+		wantWidth(t, line, string(out), 79)
 	}
 }

@@ -50,7 +50,8 @@ type lister struct {
 func newList(s *servers) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "list [PREFIX]", Short: "List the locks that are held",
-		Long: "List the locks that are held. The list is sorted by name only if the output is a terminal.",
+		Long: `List the locks that are held. The list is sorted by name only if the output is
+a terminal.`,
 		Args: optionalPrefix, ValidArgsFunction: s.completeName,
 	}
 	l := &lister{servers: s}

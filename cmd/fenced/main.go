@@ -70,9 +70,10 @@ func newRoot(s *servers) *cobra.Command {
 		Short: "Run commands under fenced locks, and inspect and repair those locks",
 		Long: `Run commands under fenced locks, and inspect and repair those locks.
 
-You can also set each global flag with an environment variable. For example, FENCED_REDIS
-sets --redis, and FENCED_REDIS_CA sets --redis-ca. Use the variable if an address has a
-password, because other users of the machine can see a command's arguments.`,
+You can also set each global flag with an environment variable. For example,
+FENCED_REDIS sets --redis, and FENCED_REDIS_CA sets --redis-ca. Use the
+variable if an address has a password, because other users of the machine can
+see a command's arguments.`,
 		Version:       version(),
 		SilenceErrors: true,
 		SilenceUsage:  true,
@@ -94,10 +95,10 @@ password, because other users of the machine can see a command's arguments.`,
 		},
 	}
 	root.SetErr(stderr)
-	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 100"))
 	root.SetFlagErrorFunc(pointToHelp)
 	s.addFlags(root.PersistentFlags())
 	root.AddCommand(newRun(s), newRuns(s), newList(s), newStatus(s), newCheck(s), newRehearse(s), newRelease(s), newEvict(s), newRaise(s), newForget(s), newMigrate(s), newGrants(s), newTriggers(s))
+	fitHelp(root)
 	return root
 }
 

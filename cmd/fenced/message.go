@@ -7,7 +7,6 @@ import (
 	"net"
 	"regexp"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/redis/go-redis/v9"
 	"github.com/spf13/cobra"
@@ -82,23 +81,4 @@ func optionalPrefix(cmd *cobra.Command, args []string) error {
 		warnf("%q is taken as the beginning of a name, not as a pattern: leave out * and ?", prefix)
 	}
 	return nil
-}
-
-const lineWidth = 100
-
-// wrap breaks text at spaces. The first line begins with head, and the others are indented as far.
-func wrap(head, text string) []string {
-	lines := []string{head}
-	for i, word := range strings.Split(escape(text), " ") {
-		last := &lines[len(lines)-1]
-		switch {
-		case i == 0:
-			*last += word
-		case utf8.RuneCountInString(*last+" "+word) <= lineWidth:
-			*last += " " + word
-		default:
-			lines = append(lines, strings.Repeat(" ", len(head))+word)
-		}
-	}
-	return lines
 }

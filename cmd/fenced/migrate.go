@@ -17,8 +17,9 @@ func newMigrate(s *servers) *cobra.Command {
 		Use: "migrate", Short: "Install or show the database schema", Args: cobra.NoArgs,
 		Long: `Install or show the database schema.
 
-On Postgres, default privileges do not apply to the schema fencedstore. So let the role of your
-backups read that schema, or its pg_dump fails: see "Backups" in docs/postgres.md.`,
+On Postgres, default privileges do not apply to the schema fencedstore. So let
+the role of your backups read that schema, or its pg_dump fails: see "Backups"
+in docs/postgres.md.`,
 		// cobra would exit with 0, and a deployment would go on without its schema.
 		RunE: func(*cobra.Command, []string) error { return errors.New("usage: fenced migrate up|status|sql") },
 	}

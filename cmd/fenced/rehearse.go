@@ -136,9 +136,9 @@ func printEvent(e rehearsal.Event, asJSON, withTime bool) error {
 		stamp = e.Time.Format("15:04:05.000Z07:00 ")
 	}
 	head := stamp + field(string(e.Outcome), "")
-	lines := wrap(head, e.Name+": "+e.Text)
+	lines := wrapAtSpaces(head, e.Name+": "+e.Text, pipeWidth)
 	if e.Remedy != "" {
-		lines = append(lines, wrap(strings.Repeat(" ", len(head)), "remedy: "+e.Remedy)...)
+		lines = append(lines, wrapAtSpaces(strings.Repeat(" ", len(head)), "remedy: "+e.Remedy, pipeWidth)...)
 	}
 	return printLines(lines...)
 }

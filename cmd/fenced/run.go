@@ -32,7 +32,8 @@ func newRun(s *servers) *cobra.Command {
 	f := &runFlags{Config: runner.Config{KillAfter: runner.DefaultKillAfter, Remember: 40 * 24 * time.Hour, Warnf: warnf, Describe: describe}}
 	cmd := &cobra.Command{
 		Use: "run NAME [flags] -- COMMAND [ARG...]", Short: "Run a command under a lock", Long: runHelp,
-		Example: `  fenced run billing --once "$(date +%F)" --pg-env -- psql -v ON_ERROR_STOP=1 -f bill.sql`,
+		Example: `  fenced run billing --once "$(date +%F)" --pg-env -- \
+    psql -v ON_ERROR_STOP=1 -f bill.sql`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			switch names := cmd.ArgsLenAtDash(); {
 			case strings.HasPrefix(f.Once, "-"): // it may have taken the --
@@ -85,7 +86,7 @@ func (f *runFlags) addTo(flags *pflag.FlagSet) {
 	flags.BoolVarP(&f.Quiet, "quiet", "q", false, "print nothing about waiting, a held lock or a skipped run")
 	flags.StringVar(&f.Acquire.Label, "label", "", "name of this holder in the output of \"fenced status\" and \"fenced list\" (default host/pid)")
 	flags.BoolVar(&f.PGEnv, "pg-env", false, "pass the address of --postgres to the command, in PGHOST, PGPASSWORD and the other libpq variables")
-	flags.BoolVar(&f.NoPGOptions, "no-pgoptions", false, "do not put the fence into PGOPTIONS, which connection poolers refuse; begin each transaction with SELECT fencedstore.enter('<value of FENCED_FENCE>') instead")
+	flags.BoolVar(&f.NoPGOptions, "no-pgoptions", false, "do not put the fence into PGOPTIONS, which connection poolers refuse; instead, begin each transaction with SELECT fencedstore.enter('<value of FENCED_FENCE>')")
 	flags.StringVar(&f.legacyKey, "legacy-key", "", "also lock this Redis `key`, which your redsync or redislock programs use; the key must end with NAME")
 }
 

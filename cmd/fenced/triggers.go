@@ -24,33 +24,40 @@ var scriptFormats = map[string]scriptFormat{
 	"golang-migrate": {statement: "%s;\n"},
 }
 
-const triggersHelp = `Print the SQL statements that protect a table in MySQL or MariaDB. A protected table has
-triggers that refuse every write that lacks the current fence. This command does not connect
-to a server, and changes nothing.
+const triggersHelp = `Print the SQL statements that protect a table in MySQL or MariaDB. A protected
+table has triggers that refuse every write that lacks the current fence. This
+command does not connect to a server, and changes nothing.
 
-  fenced triggers TABLE NAME                Every write needs the lock NAME.
-  fenced triggers TABLE PREFIX --by COLUMN  Each row needs its own lock. The lock's name is
-                                            PREFIX followed by the row's value in COLUMN.
-  fenced triggers TABLE --drop              The table is no longer protected.
+  fenced triggers TABLE NAME
+      Every write needs the lock NAME.
+  fenced triggers TABLE PREFIX --by COLUMN
+      Each row needs its own lock. The lock's name is PREFIX followed by the
+      row's value in COLUMN.
+  fenced triggers TABLE --drop
+      The table is no longer protected.
 
 Write TABLE and COLUMN without SQL quotes, and without the name of a database.
 
-Run the statements in the database that has fenced's tables. Use an account that may create
-triggers. Do not drop that account later, because the triggers run as that account.
+Run the statements in the database that has fenced's tables. Use an account
+that may create triggers. Do not drop that account later, because the triggers
+run as that account.
 
-On MariaDB, grant TRIGGER and SELECT directly to the account. If the account has these
-privileges only through a role, the statements succeed, but all writes to the table fail.
+On MariaDB, grant TRIGGER and SELECT directly to the account. If the account
+has these privileges only through a role, the statements succeed, but all
+writes to the table fail.
 
-If the table is already protected, the statements replace its earlier settings. The table stays
-protected during that change. If a statement fails, some of the earlier settings may still apply.
-Fix the cause, and run all statements again.
+If the table is already protected, the statements replace its earlier settings.
+The table stays protected during that change. If a statement fails, some of the
+earlier settings may still apply. Fix the cause, and run all statements again.
 
-With --for goose, the output is a migration file with an Up part and a Down part. The Down part
-removes the protection, even if an earlier migration had protected the table. In a file that you
-make with --drop, the Down part always fails, because fenced does not know the earlier settings.
+With --for goose, the output is a migration file with an Up part and a Down
+part. The Down part removes the protection, even if an earlier migration had
+protected the table. In a file that you make with --drop, the Down part always
+fails, because fenced does not know the earlier settings.
 
-With --for golang-migrate, the output is only the up file. To make the down file, run this
-command again with the arguments that undo the change. For example:
+With --for golang-migrate, the output is only the up file. To make the down
+file, run this command again with the arguments that undo the change. For
+example:
 
   fenced triggers TABLE --drop --for golang-migrate`
 
