@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"slices"
 	"strings"
 
@@ -68,11 +69,19 @@ func (r *report) print(asJSON bool) error {
 	if asJSON {
 		return printJSON(r)
 	}
+	width := terminalWidth(os.Stdout)
+	layOut := func(label, text string) []string {
+		if width == 0 {
+			return []string{field(label, text)}
+		}
+		return wrapForTerminal(field(label, ""), text, width)
+	}
 	var lines []string
 	for _, f := range r.Findings {
-		lines = append(lines, field(f.Severity.String(), fmt.Sprintf("%s (%s): %s", f.Name, cmp.Or(f.Node, "Redis"), f.Text)))
+		text := fmt.Sprintf("%s (%s): %s", f.Name, cmp.Or(f.Node, "Redis"), f.Text)
+		lines = append(lines, layOut(f.Severity.String(), text)...)
 		if f.Advice != "" {
-			lines = append(lines, field("", "remedy: "+f.Advice))
+			lines = append(lines, layOut("", "remedy: "+f.Advice)...)
 		}
 	}
 	return printLines(append(lines, fmt.Sprintf("findings: %d", len(r.Findings)))...)

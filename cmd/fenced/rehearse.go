@@ -135,10 +135,17 @@ func printEvent(e rehearsal.Event, asJSON, withTime bool) error {
 	if withTime {
 		stamp = e.Time.Format("15:04:05.000Z07:00 ")
 	}
+	width := terminalWidth(os.Stdout) // read for each event, because a window can be resized
+	layOut := func(head, text string) []string {
+		if width == 0 {
+			return wrapAtSpaces(head, text, pipeWidth)
+		}
+		return wrapForTerminal(head, text, width)
+	}
 	head := stamp + field(string(e.Outcome), "")
-	lines := wrapAtSpaces(head, e.Name+": "+e.Text, pipeWidth)
+	lines := layOut(head, e.Name+": "+e.Text)
 	if e.Remedy != "" {
-		lines = append(lines, wrapAtSpaces(strings.Repeat(" ", len(head)), "remedy: "+e.Remedy, pipeWidth)...)
+		lines = append(lines, layOut(strings.Repeat(" ", len(head)), "remedy: "+e.Remedy)...)
 	}
 	return printLines(lines...)
 }

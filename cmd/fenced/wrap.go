@@ -1,6 +1,7 @@
 package main
 
 import (
+	"regexp"
 	"strings"
 	"unicode/utf8"
 )
@@ -29,4 +30,48 @@ func wrap(head string, words []string, width int) []string {
 		}
 	}
 	return lines
+}
+
+// wrapForTerminal escapes text, and breaks it between words, but not inside a command to copy.
+// A word or command that is too long for its line gets less indentation. If it is wider than the
+// terminal, the terminal continues it on the next row, which adds no line break to a copy.
+func wrapForTerminal(head, text string, width int) []string {
+	lines := wrap(head, splitKeepingCommands(escape(text), width), width)
+	for i, line := range lines {
+		excess := utf8.RuneCountInString(line) - width
+		indent := len(line) - len(strings.TrimLeft(line, " "))
+		if excess > 0 {
+			lines[i] = line[min(excess, indent):]
+		}
+	}
+	return lines
+}
+
+// The parts of a text that a user may copy.
+const (
+	quotedPattern  = `\B'[^']*'|"[^"]*"` // an apostrophe after a letter begins no quote
+	shellPattern   = "`[^`]*`" + `|\bfenced [a-z]+(?: up\b)?(?: --[a-z-]+)*`
+	redisPattern   = `SENTINEL MASTERS|&\S+(?: \+\w+)+`
+	settingPattern = `\w+ = \w+`
+	sqlPattern     = `\b(?:ALTER|DELETE|GRANT|REVOKE|SELECT|SHOW) (?:` + quotedPattern + `|[^;])*`
+	wordPattern    = quotedPattern + "|" + shellPattern + "|" + redisPattern + "|" + settingPattern + `|\S`
+)
+
+var (
+	unbreakableWord = regexp.MustCompile("(?:" + wordPattern + ")+")
+	statementOrWord = regexp.MustCompile("(?:" + sqlPattern + "|" + wordPattern + ")+")
+)
+
+// splitKeepingCommands splits text at spaces, but keeps each command and each quoted text whole.
+// It splits an SQL statement that is wider than width, because SQL allows a line break outside quotes.
+func splitKeepingCommands(text string, width int) []string {
+	var words []string
+	for _, part := range statementOrWord.FindAllString(text, -1) {
+		if utf8.RuneCountInString(part) <= width {
+			words = append(words, part)
+		} else {
+			words = append(words, unbreakableWord.FindAllString(part, -1)...)
+		}
+	}
+	return words
 }
