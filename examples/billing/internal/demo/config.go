@@ -33,7 +33,7 @@ func (c *config) flags() *flag.FlagSet {
 	c.ttl = time.Second
 	fs.Var((*userinput.Duration)(&c.ttl), "ttl", "`duration` of the lease, 100ms to 1m")
 	fs.BoolVar(&c.unsafe, "unsafe", false, "lock with GET, then SET; check no fence; drop the unique constraint")
-	fs.StringVar(&c.mode, "mode", modeLock, "what keeps workers apart: `lock`, once or queue; the latter two need -postgres and no -redis")
+	fs.StringVar(&c.mode, "mode", modeLock, "what keeps workers apart: `lock`, once or queue;\nthe latter two need -postgres and no -redis")
 	fs.StringVar(&c.redis, "redis", "", "URL or host:port of a real Redis; needs -postgres")
 	fs.StringVar(&c.postgres, "postgres", "", "URL or key=value pairs of a real Postgres; needs -redis, or -mode")
 	fs.StringVar(&c.s3, "s3", "", "URL of a bucket for statement files; needs -redis and -postgres")
@@ -126,22 +126,26 @@ invoice; another takes over and finishes; then the first wakes up.
   billing                    the late write is refused, the books are right
   billing -unsafe            the same without a fence, and without the unique
                              constraint: invoices twice, exit code 3
-  billing -redis redis://127.0.0.1:6379 -postgres postgres://postgres@127.0.0.1:5432/postgres
+  billing -redis redis://127.0.0.1:6379 \
+    -postgres postgres://postgres@127.0.0.1:5432/postgres
                              on real servers: each worker is a process, and the
                              stall is a real SIGSTOP; goes with -unsafe, too
-  billing -redis … -postgres … -s3 http://accesskey:secretkey@127.0.0.1:7070/bucket
-                             writes a statement file beside each invoice, fenced
-                             as well: the late one is refused, too; goes with
-                             -unsafe
+  billing -redis … -postgres … \
+    -s3 http://accesskey:secretkey@127.0.0.1:7070/bucket
+                             writes a statement file beside each invoice,
+                             fenced as well: the late one is refused, too; goes
+                             with -unsafe
 
-  billing -mode once -postgres …    without a lock: the night is one transaction, which
-                             one worker commits
-  billing -mode queue -postgres …   without a lock: each account is a job in a queue, and
-                             the number of the attempt is its fence
+  billing -mode once -postgres …
+                             without a lock: the night is one transaction,
+                             which one worker commits
+  billing -mode queue -postgres …
+                             without a lock: each account is a job in a queue,
+                             and the number of the attempt is its fence
 
-On real servers it adds fenced's own schema (fencedstore) if that is missing, and
-makes the schema billing_example anew. It touches nothing else in the database
-but the mark of its ledger in fencedstore (with -mode once, the key),
+On real servers it adds fenced's own schema (fencedstore) if that is missing,
+and makes the schema billing_example anew. It touches nothing else in the
+database but the mark of its ledger in fencedstore (with -mode once, the key),
 in Redis only keys that begin with "billing-example:", and in the bucket only
 those that begin with "billing-example/".
 

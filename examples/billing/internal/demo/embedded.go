@@ -33,9 +33,9 @@ func newEmbedded(ctx context.Context, cfg config, mailURL string) (*embedded, er
 func (e *embedded) describe() string {
 	const stall = "A stall stops a goroutine and everything its client sends."
 	if e.cfg.unsafe {
-		return "UNSAFE: in-process Redis locked by GET, then SET; a map that checks no fence and has\nno unique constraint. " + stall
+		return "UNSAFE: in-process Redis locked by GET, then SET; a map that checks no fence and has no unique constraint.\n" + stall
 	}
-	return "In-process Redis, fenced store in memory. " + stall
+	return "In-process Redis, fenced store in memory.\n" + stall
 }
 
 func (e *embedded) start(ctx context.Context, n int, stallAt int64, tell func(event)) (actor, error) {

@@ -15,7 +15,7 @@ var lockless = map[string]*regexp.Regexp{
 		`worker [23] +began the transaction that bills it +-\n.*` +
 		`worker [23] +finished: billed 12 accounts, nothing is left +-\n.*` +
 		`worker 1 +wakes up, and writes the invoice +-\n.*` +
-		`worker 1 +account 5 refused by the store: the server ended its transaction +-\n.*` +
+		`worker 1 +account 5 refused by the store: the server +-\n +ended its transaction\n.*` +
 		`worker 1 +finished: billed 0 accounts, nothing is left +-\n.*` +
 		`\nemails: 12 delivered, 0 repeats dropped by their idempotency key\n` +
 		`balances: 12 agree with the fees, 0 do not\n` +

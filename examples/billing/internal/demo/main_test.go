@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"unicode/utf8"
 
 	"github.com/fenced-go/fenced/internal/testenv"
 )
@@ -47,7 +48,7 @@ func start(tb testing.TB, args ...string) *program {
 	return p
 }
 
-// run runs the example to its end and checks the exit code.
+// run runs the example to its end. It checks the exit code, and that stdout fits 80 columns.
 func run(tb testing.TB, code int, args ...string) (stdout, stderr string) {
 	tb.Helper()
 	p := start(tb, args...)
@@ -55,7 +56,19 @@ func run(tb testing.TB, code int, args ...string) (stdout, stderr string) {
 	if got := p.ExitCode(); got != code {
 		tb.Errorf("%v: exit code %d, want %d\n%s%s", args, got, code, p.Output(), &p.stderr)
 	}
+	checkWidth(tb, p.Output())
 	return p.Output(), p.stderr.String()
+}
+
+// checkWidth checks that no line has more than 80 columns. A tab counts as 8 columns.
+func checkWidth(tb testing.TB, out string) {
+	tb.Helper()
+	for line := range strings.SplitSeq(out, "\n") {
+		expanded := strings.ReplaceAll(line, "\t", "        ")
+		if n := utf8.RuneCountInString(expanded); n > 80 {
+			tb.Errorf("got %d columns, want at most 80: %s", n, line)
+		}
+	}
 }
 
 // safe is what a reader sees when the fence holds. Lines of other workers may
@@ -66,7 +79,7 @@ var safe = regexp.MustCompile(`(?s).*` +
 	`\ds  worker (?:[2-9]|\d\d) +acquired the lock +(\d+)\n.*` +
 	`\ds  worker (?:[2-9]|\d\d) +finished: billed \d+ accounts, nothing is left +\d+\n.*` +
 	`\ds  worker 1 +wakes up, and writes the invoice +-\n.*` +
-	`\ds  worker 1 +account (\d+) refused by the store: (\d+) was claimed +(\d+)\n.*` +
+	`\ds  worker 1 +account (\d+) refused by the store: +(\d+)\n +(\d+) was claimed\n.*` +
 	`\nemails: \d+ delivered, \d+ repeats dropped by their idempotency key\n` +
 	`balances: (\d+) agree with the fees, 0 do not\n` +
 	`audit: (\d+) accounts, (\d+) invoices, 0 duplicates, ([1-9]\d*) stale writes refused\n$`)
@@ -78,12 +91,12 @@ func checkSafe(tb testing.TB, out, accounts string) {
 	if m == nil {
 		tb.Fatalf("this is not the story:\n%s", out)
 	}
-	first, stalledAt, stalledFence, second, refusedAt, refusedFence := m[1], m[2], m[3], m[4], m[5], m[7]
+	first, stalledAt, stalledFence, second, refusedAt, refusedFence := m[1], m[2], m[3], m[4], m[5], m[6]
 	if stalledAt != refusedAt || first != stalledFence || first != refusedFence {
 		tb.Errorf("worker 1 stalls at account %s with fence %s and is refused at %s with %s; it had %s", stalledAt, stalledFence, refusedAt, refusedFence, first)
 	}
-	if fence(tb, second) <= fence(tb, first) || fence(tb, m[6]) < fence(tb, second) {
-		tb.Errorf("fences %s, then %s, refused for %s: want them to rise", first, second, m[6])
+	if fence(tb, second) <= fence(tb, first) || fence(tb, m[7]) < fence(tb, second) {
+		tb.Errorf("fences %s, then %s, refused for %s: want them to rise", first, second, m[7])
 	}
 	if !strings.Contains(out, "\nemails: "+accounts+" delivered") {
 		tb.Errorf("want %s emails:\n%s", accounts, out)

@@ -126,7 +126,7 @@ func (s *servers) install(ctx context.Context) error {
 }
 
 func (s *servers) describe() string {
-	where := fmt.Sprintf("Postgres at %s:%d/%s. Workers are processes, a stall is a SIGSTOP.", s.conn.Host, s.conn.Port, s.conn.Database)
+	where := fmt.Sprintf("Postgres at %s:%d/%s.\nWorkers are processes, a stall is a SIGSTOP.", s.conn.Host, s.conn.Port, s.conn.Database)
 	switch s.cfg.mode {
 	case modeOnce:
 		return "No lock: the night is one transaction, which one worker commits.\n" + where

@@ -194,8 +194,8 @@ func TestBucketRefusesAStoppedProcess(t *testing.T) {
 
 // refusedTwice is the story's own step: one account, one newer fence.
 var refusedTwice = regexp.MustCompile(`worker 1 +wakes up, and writes the invoice +-\n` +
-	`.*worker 1 +statement (\d+) refused by the bucket: (\d+) was claimed +\d+\n` +
-	`.*worker 1 +account (\d+) refused by the store: (\d+) was claimed +\d+\n`)
+	`.*worker 1 +statement (\d+) refused by the bucket: +\d+\n +(\d+) was claimed\n` +
+	`.*worker 1 +account (\d+) refused by the store: +\d+\n +(\d+) was claimed\n`)
 
 // Without a fence customers pay twice, and their statements say once.
 func TestUnsafeStoryLeavesWrongStatements(t *testing.T) {

@@ -7,6 +7,11 @@ import (
 	"time"
 )
 
+const (
+	lineWidth  = 80
+	fenceWidth = 16 // an ID is a time in microseconds
+)
+
 // timeline prints what happens: elapsed time, worker, event, fence ID.
 type timeline struct {
 	w     io.Writer
@@ -16,9 +21,13 @@ type timeline struct {
 func newTimeline(w io.Writer) *timeline { return &timeline{w: w, began: time.Now()} }
 
 func (t *timeline) title(cfg config, where string) {
-	t.printf("Billing of %s: %d accounts, %d workers, a lease of %v.\n%s\n\n",
-		night.Format(time.DateOnly), cfg.accounts, cfg.workers, cfg.ttl, where)
-	t.printf("%9s  %-9s  %-62s  %s\n", "elapsed", "worker", "event", "fence")
+	t.printf("Billing of %s: %d accounts, %d workers, a lease of %v.\n",
+		night.Format(time.DateOnly), cfg.accounts, cfg.workers, cfg.ttl)
+	for line := range strings.Lines(where) {
+		t.printf("%s\n", strings.Join(wrap(line, lineWidth), "\n"))
+	}
+	t.printf("\n")
+	t.row("time", "worker", "event", "fence")
 }
 
 func (t *timeline) line(worker int, what string, fence int64) {
@@ -26,7 +35,37 @@ func (t *timeline) line(worker int, what string, fence int64) {
 	if fence > 0 {
 		id = fmt.Sprint(fence)
 	}
-	t.printf("%8.3fs  %-9s  %-62s  %s\n", time.Since(t.began).Seconds(), fmt.Sprint("worker ", worker), what, id)
+	elapsed := fmt.Sprintf("%.2fs", time.Since(t.began).Seconds())
+	t.row(elapsed, fmt.Sprint("worker ", worker), what, id)
+}
+
+// row prints a row of the table. A long event continues in its column on further lines.
+func (t *timeline) row(elapsed, worker, what, fence string) {
+	head := fmt.Sprintf("%6s  %-9s ", elapsed, worker)
+	eventWidth := lineWidth - len(head) - len(" ") - fenceWidth
+	lines := wrap(what, eventWidth)
+	t.printf("%s%-*s %s\n", head, eventWidth, lines[0], fence)
+	for _, line := range lines[1:] {
+		t.printf("%s%s\n", strings.Repeat(" ", len(head)), line)
+	}
+}
+
+// wrap breaks text between words into lines of at most width columns. It returns at least one line.
+func wrap(text string, width int) []string {
+	var lines []string
+	var line string
+	for word := range strings.FieldsSeq(text) {
+		switch {
+		case line == "":
+			line = word
+		case len(line+" "+word) <= width:
+			line += " " + word
+		default:
+			lines = append(lines, line)
+			line = word
+		}
+	}
+	return append(lines, line)
 }
 
 func (t *timeline) event(e event) {
