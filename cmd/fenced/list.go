@@ -86,7 +86,7 @@ func (l *lister) list(ctx context.Context) error {
 	case isTerminal(os.Stdout):
 		return l.listSorted(ctx)
 	}
-	if err := printLines(streamTable.header()); err != nil {
+	if err := printLines(streamTable.header()...); err != nil {
 		return err
 	}
 	return l.eachPage(ctx, func(page []lockView) error { return printLines(streamTable.rows(page)...) })
@@ -99,11 +99,11 @@ func (l *lister) listSorted(ctx context.Context) error {
 		return nil
 	})
 	slices.SortFunc(all, func(a, b lockView) int { return strings.Compare(a.Name, b.Name) })
-	t := table{nameWidth: len("NAME")}
+	t := table{nameWidth: len("NAME"), width: terminalWidth(os.Stdout)}
 	for _, v := range all {
 		t.nameWidth = max(t.nameWidth, min(utf8.RuneCountInString(escape(v.Name)), 2*streamTable.nameWidth))
 	}
-	lines := append([]string{t.header()}, t.rows(all)...)
+	lines := append(t.header(), t.rows(all)...)
 	if l.watch {
 		return errors.Join(redraw(lines), err)
 	}

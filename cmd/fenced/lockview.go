@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/fenced-go/fenced/cmd/fenced/internal/runlog"
 	"github.com/fenced-go/fenced/fencedlock"
@@ -147,17 +148,41 @@ func disagreement(s fencedlock.Status, m markView) string {
 }
 
 // table lays out the rows of list.
-type table struct{ nameWidth int }
+type table struct {
+	nameWidth int
+	width     int // of the terminal, or 0 for no limit
+}
 
 // streamTable has fixed columns, so that a list can stream.
 var streamTable = table{nameWidth: 24}
 
-func (t table) line(cells ...any) string {
-	return fmt.Sprintf("%-*v  %-5v  %-16v  %9v  %7v  %7v  %-16v  %8v  %v", append([]any{t.nameWidth}, cells...)...)
+// row returns the lines of one row. A cell that would cross the edge of the terminal begins a new
+// line, so that the terminal does not break a fence ID.
+func (t table) row(name string, cells ...any) []string {
+	formats := []string{"%-5v", "%-16v", "%9v", "%7v", "%7v", "%-16v", "%8v", "%v"}
+	lines := []string{fmt.Sprintf("%-*v", t.nameWidth, name)}
+	for i, value := range cells {
+		cell := fmt.Sprintf(formats[i], value)
+		last := &lines[len(lines)-1]
+		if t.width == 0 || utf8.RuneCountInString(*last+"  "+escape(cell)) <= t.width {
+			*last += "  " + cell
+		} else {
+			lines = append(lines, "    "+cell)
+		}
+	}
+	return lines
 }
 
-func (t table) header() string {
-	return t.line("NAME", "STATE", "FENCE", "AGE", "TTL", "WAITERS", "MARK", "SESSIONS", "HOLDER")
+func (t table) header() []string {
+	return t.row("NAME", "STATE", "FENCE", "AGE", "TTL", "WAITERS", "MARK", "SESSIONS", "HOLDER")
+}
+
+// note returns the lines of a note below a row.
+func (t table) note(text string) []string {
+	if t.width == 0 {
+		return []string{"    " + text}
+	}
+	return wrapForTerminal("    ", text, t.width)
 }
 
 func (t table) rows(views []lockView) (lines []string) {
@@ -168,9 +193,9 @@ func (t table) rows(views []lockView) (lines []string) {
 			mark = fmt.Sprint(v.Mark.ID)
 			sessions = fmt.Sprint(len(v.Mark.Sessions))
 		}
-		lines = append(lines, t.line(escape(v.Name), v.State, v.Fence, v.Age, v.TTL, v.Waiters, mark, sessions, cmp.Or(v.Holder, "-")))
+		lines = append(lines, t.row(escape(v.Name), v.State, v.Fence, v.Age, v.TTL, v.Waiters, mark, sessions, cmp.Or(v.Holder, "-"))...)
 		for _, note := range v.Notes {
-			lines = append(lines, "    "+note)
+			lines = append(lines, t.note(note)...)
 		}
 	}
 	return lines

@@ -77,6 +77,26 @@ func TestRehearseHasTheSameWordsOnATerminalAndInAPipe(t *testing.T) {
 	}
 }
 
+func TestListBreaksNoFenceIDOnATerminal(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	fenceID := regexp.MustCompile(`\b\d{16}\b`)
+	for _, length := range []int{3, 15, 60} {
+		name := fmt.Sprintf("%0*d", length, length)
+		s.want("fenced run "+name+" --keep-for 1h --label host -- true", 0, "")
+		piped := s.inPipe("fenced list " + name)
+		if got := strings.Count(piped, "\n"); got != 2 {
+			t.Errorf("got in a pipe:\n%s\nwant a header and one row", piped)
+		}
+		shown := s.onTerminal(80, "fenced list "+name)
+		wantWidth(t, "list", shown, 80)
+		ids := fenceID.FindAllString(shown, -1)
+		if len(ids) != 2 || !slices.Equal(ids, fenceID.FindAllString(piped, -1)) {
+			t.Errorf("got:\n%s\nwant the fence and the mark of:\n%s", shown, piped)
+		}
+	}
+}
+
 func TestWrappingForATerminalKeepsCommandsWhole(t *testing.T) {
 	for _, command := range []string{
 		"fenced migrate up",
