@@ -75,7 +75,7 @@ func runOverload(ctx context.Context, p *rounds.Program) (err error) {
 	}
 	o := overload{
 		replicas: replicas[:maxReplicas], quiet: replicas[maxReplicas], factor: 2, job: job,
-		window: rounds.Pick(p, 20*time.Second, 3*time.Second),
+		window: rounds.Pick(p, time.Minute, 3*time.Second), // with 20 requests a round, chance alone often misses the goal
 	}
 	o.compareWithQuiet(ctx, p)
 	return measureBesideWorkers(ctx, p, replicas)
@@ -164,13 +164,16 @@ func (o overload) compare(ctx context.Context, p *rounds.Program) {
 
 // compareWithQuiet compares the chances of a request on the quiet replica and on the busy ones.
 func (o overload) compareWithQuiet(ctx context.Context, p *rounds.Program) {
+	brief := o // for redsync, of which only the capacity is used
+	brief.window /= 4
+	runs := []overload{brief, o}
 	handlers := []handler{(*replica).redsync, fencedHandler(requestTimeout / 2)}
 	var busy, quiet, fairness, versus []float64
 	for range rounds.Pick(p, 3, 1) {
 		seed := rand.Uint64()
 		results := make([]shares, len(handlers))
 		for _, i := range p.Perm(len(handlers)) {
-			results[i] = o.serve(ctx, seed, handlers[i])
+			results[i] = runs[i].serve(ctx, seed, handlers[i])
 		}
 		peer, ours := results[0], results[1]
 		busy = append(busy, ours.busy)
