@@ -7,15 +7,16 @@ import (
 
 // The classes of error. Match them with [errors.Is].
 var (
-	// ErrStale says that a newer fence was claimed: the caller lost the
-	// resource to a successor and must stop. For details, use errors.As with *[StaleError].
+	// ErrStale says that the store has a newer fence, usually that of a successor. The caller must
+	// stop. For details, use errors.As with *[StaleError].
 	ErrStale = errors.New("fencedstore: stale fence")
 	// ErrFenceReused says that another holder claimed the same ID, after a lock service
 	// lost its data. That holder may go on; the caller must stop. For details, use errors.As with
 	// *[FenceReusedError].
 	ErrFenceReused = errors.New("fencedstore: fence ID reused by another holder")
 	// ErrNotClaimed says that this fence was never claimed at this store, or
-	// that the store lost the claim (an older backup, a promoted standby).
+	// that the store lost the claim (an older backup, a promoted standby). A Locker claims only
+	// at the lock's Stores. Without a Locker, call Claim first.
 	// For details, use errors.As with *[NotClaimedError].
 	ErrNotClaimed = errors.New("fencedstore: fence not claimed")
 	// ErrNoFence says that a guarded call had no fence in its context.
@@ -52,7 +53,7 @@ func (e *StaleError) Error() string {
 	if e.Newest == e.Fence.ID {
 		return fmt.Sprintf("fencedstore: %v is stale: its mark was deleted by Forget or fenced forget; acquire the lock again", e.Fence)
 	}
-	return fmt.Sprintf("fencedstore: %v is stale: %d was claimed", e.Fence, e.Newest)
+	return fmt.Sprintf("fencedstore: %v is stale: the store has fence %d, from a newer holder, or from fenced raise or forget", e.Fence, e.Newest)
 }
 
 // Is makes errors.Is(e, ErrStale) true.
@@ -82,10 +83,11 @@ type NotClaimedError struct {
 }
 
 func (e *NotClaimedError) Error() string {
+	const causes = "the store is missing from the lock's Options.Stores or AcquireOptions.Stores, or has lost data in a restore or failover"
 	if e.Newest == 0 {
-		return fmt.Sprintf("fencedstore: %v was not claimed here, nor any other: name this store in the call's AcquireOptions.Stores (in Options.Stores if every lock needs it), or call Claim first", e.Fence)
+		return fmt.Sprintf("fencedstore: %v was not claimed here, nor any other fence of this name: %s", e.Fence, causes)
 	}
-	return fmt.Sprintf("fencedstore: %v was not claimed here: %d is the newest claim", e.Fence, e.Newest)
+	return fmt.Sprintf("fencedstore: %v was not claimed here: %d is the newest claim; %s", e.Fence, e.Newest, causes)
 }
 
 // Is makes errors.Is(e, ErrNotClaimed) true.

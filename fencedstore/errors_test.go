@@ -34,14 +34,14 @@ func typed(f fencedstore.Fence) []struct {
 		is   string
 		text string
 	}{
-		{&fencedstore.StaleError{Fence: f, Newest: 43}, "ErrStale", `fencedstore: fence 42 on "invoices" is stale: 43 was claimed`},
+		{&fencedstore.StaleError{Fence: f, Newest: 43}, "ErrStale", `fencedstore: fence 42 on "invoices" is stale: the store has fence 43, from a newer holder, or from fenced raise or forget`},
 		{
 			&fencedstore.StaleError{Fence: f, Newest: 42}, "ErrStale",
 			`fencedstore: fence 42 on "invoices" is stale: its mark was deleted by Forget or fenced forget; acquire the lock again`,
 		},
 		{&fencedstore.FenceReusedError{Fence: f}, "ErrFenceReused", `fencedstore: fence 42 on "invoices" was claimed by another holder`},
-		{&fencedstore.NotClaimedError{Fence: f}, "ErrNotClaimed", `fencedstore: fence 42 on "invoices" was not claimed here, nor any other: name this store in the call's AcquireOptions.Stores (in Options.Stores if every lock needs it), or call Claim first`},
-		{&fencedstore.NotClaimedError{Fence: f, Newest: 41}, "ErrNotClaimed", `fencedstore: fence 42 on "invoices" was not claimed here: 41 is the newest claim`},
+		{&fencedstore.NotClaimedError{Fence: f}, "ErrNotClaimed", `fencedstore: fence 42 on "invoices" was not claimed here, nor any other fence of this name: ` + notClaimedCauses},
+		{&fencedstore.NotClaimedError{Fence: f, Newest: 41}, "ErrNotClaimed", `fencedstore: fence 42 on "invoices" was not claimed here: 41 is the newest claim; ` + notClaimedCauses},
 		{&fencedstore.InvalidFenceError{Field: "ID", Reason: "must be positive"}, "ErrInvalidFence", `fencedstore: invalid fence: ID must be positive`},
 		{&fencedstore.UnknownOutcomeError{Op: "commit", Fence: f}, "ErrUnknownOutcome", `fencedstore: outcome of commit with fence 42 on "invoices" unknown`},
 		{&fencedstore.UnknownOutcomeError{Op: "claim", Fence: f, Err: context.DeadlineExceeded}, "ErrUnknownOutcome", `fencedstore: outcome of claim with fence 42 on "invoices" unknown: context deadline exceeded`},
@@ -146,3 +146,6 @@ func TestLogShowsResourceAndID(t *testing.T) {
 		}
 	}
 }
+
+// The harmless cause comes first.
+const notClaimedCauses = "the store is missing from the lock's Options.Stores or AcquireOptions.Stores, or has lost data in a restore or failover"

@@ -51,5 +51,5 @@ func ExampleStaleError() {
 	fmt.Println(err)
 	// Output:
 	// stop: a successor holds 42
-	// fencedstore: fence 41 on "invoices" is stale: 42 was claimed
+	// fencedstore: fence 41 on "invoices" is stale: the store has fence 42, from a newer holder, or from fenced raise or forget
 }

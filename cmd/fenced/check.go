@@ -228,7 +228,7 @@ func (r *report) checkTables(ctx context.Context, store *postgres.Store) error {
 	}
 	tables, err := store.ProtectedTables(ctx)
 	if err == nil && len(tables) == 0 {
-		add(fencedlock.Notice, "no table is protected, so only code that guards itself is fenced",
+		add(fencedlock.Notice, "no table is protected, so writes without the lock's context are not checked",
 			"protect each table that only lock holders write, and no other; begin with a trial, which lists other writers in fencedstore.warnings; "+
 				"as the table's owner, run SELECT fencedstore.protect('TABLE', 'NAME', p_warn => true)")
 	}

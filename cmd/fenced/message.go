@@ -22,7 +22,7 @@ var nameFlags = strings.NewReplacer(
 	"Options.Lossy", "--quorum-lossy", "Options.NodesPersist", "--quorum-persist", "Options.Legacy.Servers", "--legacy-redis",
 	"Options.Legacy", "--legacy-key", "Options.ClaimTimeout", fencedlock.DefaultClaimTimeout.String(), "NewQuorum", "--quorum",
 	"Store.CheckEviction", "fenced check",
-	"name this store in the call's AcquireOptions.Stores (in Options.Stores if every lock needs it), or call Claim first", "was the database restored?",
+	"the store is missing from the lock's Options.Stores or AcquireOptions.Stores, or has lost data in a restore or failover", "was the database restored?",
 	"migrate.Up or ", "", "nodes has ", "--redis has ", "id must be", "--to must be", context.DeadlineExceeded.Error(), "no answer in time",
 	"resource is empty", "NAME is empty: is a shell variable unset?",
 ).Replace

@@ -44,6 +44,7 @@ func TestDisagreementsAreExplained(t *testing.T) {
 		{held, markView{ID: 17}, ""},
 		{free, markView{ID: 17}, ""},
 		{held, markView{ID: 9}, "has not claimed"},
+		{held, markView{ID: 9}, "missing from its Stores. Run fenced raise only if"},
 		{fencedlock.Status{Held: true, FenceID: 10, Label: "ticket of web/7"}, markView{ID: 9}, ""},
 		{fencedlock.Status{Held: true, FenceID: 10, Label: "ticket of web/7"}, markView{ID: 9, Sessions: []sessionView{{PID: 1}}}, "former holder"},
 		{held, markView{ID: 9, Sessions: open}, "claim waits"},
@@ -224,4 +225,11 @@ func TestForgetEndsWhileMarksComeOfAge(t *testing.T) {
 		create trigger refill after insert on fencedstore.forget_cursor execute function refill()`)
 	s.want("fenced forget -y --one-counter --older-than 1h", 0, "deleted")
 	s.want(psql+`-Atc "select last_value < 30 from batches"`, 0, "^t\n$")
+}
+
+func TestForgetEchoesItsAgeAsTyped(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.want("fenced forget --older-than 30d", 1, "more than 30d ago")
+	s.want("fenced forget --older-than 36h", 1, "more than 36h0m0s ago")
 }

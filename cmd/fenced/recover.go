@@ -131,7 +131,7 @@ func newForget(s *servers) *cobra.Command {
 		if err := s.connectDatabase(cmd.Context()); err != nil {
 			return err
 		}
-		if err := confirm(fmt.Sprintf("This deletes the marks in %s that were last claimed more than %v ago.", s.db, olderThan),
+		if err := confirm(fmt.Sprintf("This deletes the marks in %s that were last claimed more than %s ago.", s.db, inDays(olderThan)),
 			"Older holders stay locked out. A holder that has worked for that long will be refused too."); err != nil {
 			return err
 		}
@@ -148,6 +148,15 @@ func newForget(s *servers) *cobra.Command {
 		}
 	}
 	return cmd
+}
+
+// inDays prints whole days as people type them, such as 30d.
+func inDays(d time.Duration) string {
+	const day = 24 * time.Hour
+	if d%day != 0 {
+		return d.String()
+	}
+	return fmt.Sprintf("%dd", d/day)
 }
 
 func newRelease(s *servers) *cobra.Command {

@@ -24,7 +24,7 @@ func (a *attempts) count() grpc.CallOption {
 func (a *attempts) failure(call remote.Call, err error, trailer metadata.MD) error {
 	err = fromStatus(call, err, trailer)
 	if reason, _ := remote.EncodeError(err); call.HasFences() && a.finished.Load() > 1 && isRefusal(reason) {
-		return unknownStatus(call, errors.New("it was sent again, and the copy was refused: "+err.Error()))
+		return unknownStatus(call, errors.New("a retry was refused, but the first attempt may have succeeded: "+err.Error()))
 	}
 	return err
 }

@@ -35,6 +35,6 @@ func Example() {
 	// Output:
 	// <nil> <nil>
 	// <nil>
-	// filestore: write "2026/12.csv": fencedstore: fence 41 on "reports" is stale: 42 was claimed
+	// filestore: write "2026/12.csv": fencedstore: fence 41 on "reports" is stale: the store has fence 42, from a newer holder, or from fenced raise or forget
 	// final <nil>
 }

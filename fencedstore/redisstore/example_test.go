@@ -71,7 +71,7 @@ func Example_consumerGroup() {
 	check(bill(ctx, store, successor, orders[0]))
 	fmt.Println("billed:", rdb.Get(ctx, "{orders}:billed").Val())
 	// Output:
-	// fencedstore: fence 41 on "orders" is stale: 42 was claimed
+	// fencedstore: fence 41 on "orders" is stale: the store has fence 42, from a newer holder, or from fenced raise or forget
 	// still pending: 1
 	// billed: 1
 }

@@ -63,7 +63,7 @@ func Example() {
 	// claim 41: <nil>
 	// put by 41: <nil>
 	// claim 42: <nil>
-	// put by 41: fencedstore: fence 41 on "billing/2026-12" is stale: 42 was claimed
+	// put by 41: fencedstore: fence 41 on "billing/2026-12" is stale: the store has fence 42, from a newer holder, or from fenced raise or forget
 	// 100
 }
 

@@ -137,7 +137,7 @@ func (p *probe) checkEviction(r *Report) {
 func (p *probe) checkPersistence(r *Report) {
 	aof, ok := p.setting("appendonly", "aof_enabled")
 	save, known := p.config["save"]
-	const advice = "set appendonly yes, or be sure that every store claims"
+	const advice = "set appendonly yes, or put every store in Options.Stores"
 	switch {
 	case !ok:
 		r.Add(Unknown, "persistence", p.node, p.whyUnknown("aof_enabled"), advice)

@@ -93,7 +93,7 @@ func IsNil(v any) bool {
 // RefusedCopy is the cause of an unknown outcome whose retry got refusal. It keeps only the text,
 // because the class of a refusal says that nothing happened.
 func RefusedCopy(refusal error) error {
-	return errors.New("it was sent again, and the copy was refused: " + refusal.Error())
+	return errors.New("a retry was refused, but the first attempt may have succeeded: " + refusal.Error())
 }
 
 // AlsoMatch returns an error with the text of err, in which errors.Is and errors.As find both err

@@ -197,7 +197,7 @@ func (s *scene) counterBehind(ctx context.Context) (Event, error) {
 	if err != nil {
 		return Event{}, err
 	}
-	text := fmt.Sprintf("the counter was behind the mark, and a successor had a fence above it after %v; the mark's write was refused", took)
+	text := fmt.Sprintf("the counter was behind the mark, and a successor had a fence above it after %v; a write with the old fence was refused", took)
 	return passed(took, text), s.first.wantRefused(ctx, mark)
 }
 

@@ -1,5 +1,11 @@
 package demo
 
+import (
+	"errors"
+
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
 // kind says what a step is about.
 type kind string
 
@@ -24,6 +30,14 @@ type step struct {
 	Account int64
 	Billed  int // accounts, in this run
 	Err     string
+	Newest  int64 // the store's mark, if Err says that the fence is stale
+}
+
+func (s *step) setErr(err error) {
+	s.Err = err.Error()
+	if stale, ok := errors.AsType[*fencedstore.StaleError](err); ok {
+		s.Newest = stale.Newest
+	}
 }
 
 // event is a step, with the number of its worker.

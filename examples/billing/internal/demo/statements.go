@@ -29,7 +29,9 @@ func (w withStatements) Bill(ctx context.Context, inv service.Invoice, e service
 	err := w.files.write(ctx, inv.AccountID, statement(inv))
 	if errors.Is(err, fencedstore.ErrStale) {
 		f, _ := fencedstore.FromContext(ctx) // who was refused had one
-		w.tell(step{Kind: fileRefused, Fence: f.ID, Account: inv.AccountID, Err: err.Error()})
+		refusal := step{Kind: fileRefused, Fence: f.ID, Account: inv.AccountID}
+		refusal.setErr(err)
+		w.tell(refusal)
 	} else if err != nil {
 		return fmt.Errorf("statement: %w", err)
 	}

@@ -91,9 +91,9 @@ func describe(e step) string {
 	case finished:
 		return fmt.Sprintf("finished: billed %d accounts, nothing is left", e.Billed)
 	case fileRefused:
-		return fmt.Sprintf("statement %d refused by the bucket: %s", e.Account, reason(e.Err))
+		return fmt.Sprintf("statement %d refused by the bucket: %s", e.Account, reason(e))
 	case refused:
-		return fmt.Sprintf("account %d refused by the store: %s", e.Account, reason(e.Err))
+		return fmt.Sprintf("account %d refused by the store: %s", e.Account, reason(e))
 	case failed:
 		return "failed: " + e.Err
 	case ended:
@@ -104,15 +104,12 @@ func describe(e step) string {
 	return ""
 }
 
-// reason is the store's verdict within a longer error.
-func reason(err string) string {
-	for part := range strings.SplitSeq(err, ": ") {
-		if strings.Contains(part, "was claimed") {
-			id, _, _ := strings.Cut(part, ";")
-			return id
-		}
+// reason is the short form of a refusal. In the demo, only a worker's claim raises a mark.
+func reason(s step) string {
+	if s.Newest == 0 {
+		return s.Err
 	}
-	return err
+	return fmt.Sprintf("%d was claimed", s.Newest)
 }
 
 // audit prints the last line; scripts may read it.

@@ -124,7 +124,7 @@ func (w *worker) reportEnd(err error) {
 		w.report(finished)
 		return
 	}
-	w.current.Err = err.Error()
+	w.current.setErr(err)
 	if errors.Is(err, fencedstore.ErrStale) || errors.Is(err, fencedstore.ErrFenceReused) || errors.Is(err, errPaused) {
 		w.report(refused)
 	} else {
