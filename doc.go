@@ -1,5 +1,6 @@
-// Package fenced makes distributed locks safe. A Redis lock gives each holder a rising number, the
-// fence. The store that has the data checks the fence, and refuses the writes of an older holder.
+// Package fenced makes distributed locks safe. A Redis lock gives each holder a rising fencing
+// token, the fence. The store that has the data checks the fence, and refuses the writes of an older
+// holder.
 //
 // This package has no code. Start with these packages:
 //

@@ -124,10 +124,10 @@ func TestRestoredRedisIssuesHigherFences(t *testing.T) {
 	}
 }
 
-// line is the line of docs/operating.md that begins like this.
+// line is the line of docs/runbook.md that begins like this.
 func line(t *testing.T, start string) string {
 	t.Helper()
-	text, err := os.ReadFile("../docs/operating.md")
+	text, err := os.ReadFile("../docs/runbook.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -66,6 +66,10 @@ func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, 
 // about a lock that has guarded nothing. For a lock that is not meant to guard a write, call
 // [Lock.Fence] and not Lock.Context.
 //
+// A lock around the migrations that install a store's schema cannot be fenced. Give it an empty
+// AcquireOptions.Stores, and run the migrations with a context that has no fence. In a test that
+// imitates a crash by never releasing, set AcquireOptions.MaxHold, or the lock is renewed for ever.
+//
 // If ctx ends first, the error matches ctx.Err and [fencedstore.Cause]. If the resource was held
 // when Redis last answered, it also matches [ErrHeld]. Acquire sends nothing if ctx has already
 // ended, and tries once if ctx is about to end. After [Options].MaxWait, the error is an ErrHeld

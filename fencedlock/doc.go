@@ -1,21 +1,24 @@
-// Package fencedlock acquires locks in Redis, and gives each holder a fence. A fence is a number
-// that rises with each acquisition, and that a store can check.
+// Package fencedlock acquires locks in Redis, and gives each holder a fencing token, or fence for
+// short: a number that rises with each acquisition, and that a store can check.
 //
 // A lock says who should work. But a holder may be paused for longer than its lease, and then
 // continue to write. A lock cannot stop that holder. A store that checks the fence refuses the late
 // writes: [docs/guarantees.md] shows how.
 //
-// Most programs need only [New] and [Locker.Do]:
+// Most programs need only [New] and [Locker.Do]. Here db is from postgres.OpenSQL, and store is from
+// postgres.NewSQL:
 //
 //	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
 //	...
-//	err = locker.Do(ctx, "invoices", nil, func(ctx context.Context, f fencedstore.Fence) error {
-//		return store.Write(ctx, f, "invoice/7", []byte("30"))
+//	err = locker.Do(ctx, "invoices", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+//		_, err := db.ExecContext(ctx, "UPDATE invoice SET total = 30 WHERE id = 7")
+//		return err
 //	})
 //
 // Do acquires the lock, claims the fence at every store, calls the function, and releases the lock.
-// The function's context carries the fence, and ends when the lock is lost. There are other ways to
-// use a lock:
+// The function's context carries the fence, and ends when the lock is lost. A late holder gets
+// [ErrLost], or [fencedstore.ErrStale] if its write reaches the store. There are other ways to use a
+// lock:
 //
 //   - [Locker.Acquire] and [Lock.Context] let you do these steps yourself.
 //   - [DoTx] is a cheaper Do for one Postgres transaction.

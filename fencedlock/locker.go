@@ -64,7 +64,12 @@ type Locker struct {
 // The caller closes rdb, after the Locker. The Locker uses a *redis.Client through a copy that
 // shares its connections. The copy honours deadlines whatever ContextTimeoutEnabled says, and
 // leaves retries to the Locker. A Sentinel client of go-redis 9.22 or newer gets a dial hook that
-// replaces a silent sentinel.
+// replaces a silent sentinel after 2.5 s plus the client's ReadTimeout. Only new connections are
+// delayed meanwhile. When a primary of a Cluster fails or does not answer, the Locker reloads the slot
+// map, at most twice a second.
+//
+// Concurrent calls share pipelines, except on a Ring, or with a hook that rewrites keys. Locks still
+// work there, but need more round trips.
 //
 // If a renewal gets no reply through the client's pool, it is repeated on a short-lived connection.
 // That connection has the client's Dialer, TLSConfig and credentials, but not its dial hooks. It is

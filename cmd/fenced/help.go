@@ -242,6 +242,10 @@ const raiseHelp = `Make the database refuse all existing fences as stale.
 Run this command after you restore the database, or after a failover that may
 have lost commits. Run it before your services reconnect.
 
+In Postgres, use the owner of fenced's schema, or a role with the rights that
+"fenced grants ROLE --for operator" prints. In MySQL, a service's account is
+enough.
+
 A fence's ID is normally the current time in microseconds. The command takes
 the current time or the highest mark, whichever is higher, and adds one hour.
 It sets every mark to the result.
@@ -271,7 +275,7 @@ If only some of your resources have such IDs, read cmd/fenced/doc.go in
 fenced's source.
 
 To move a Postgres database by logical replication, publish all tables, as
-docs/postgres.md shows. You then do not need this command.
+docs/postgres-operations.md shows. You then do not need this command.
 
 If you publish only some tables, add fencedstore.once, fenced's table of
 finished work, to the publication. Without that table, work that must run only
@@ -281,5 +285,5 @@ once would run again. Such a move also needs these two steps:
   2. Run "fenced raise" on the subscriber before the subscriber takes over.
 
 This command does not repair other stores, such as S3. It also does not repair
-tables in row mode, which keep a fence in each row. docs/operating.md has the
+tables in row mode, which keep a fence in each row. docs/runbook.md has the
 steps for both.`

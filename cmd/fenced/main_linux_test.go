@@ -79,7 +79,12 @@ func (s *shell) write(name, text string) {
 // manualBlock returns the first code block of the manual that contains text.
 func manualBlock(t *testing.T, text string) string {
 	t.Helper()
-	manual, err := os.ReadFile("../../docs/command.md")
+	return pageBlock(t, "../../docs/command.md", text)
+}
+
+func pageBlock(t *testing.T, page, text string) string {
+	t.Helper()
+	manual, err := os.ReadFile(page)
 	must(t, err)
 	for _, m := range regexp.MustCompile("(?s)```\\w*\n(.*?)```").FindAllStringSubmatch(string(manual), -1) {
 		if strings.Contains(m[1], text) {

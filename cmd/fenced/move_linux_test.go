@@ -56,10 +56,10 @@ func (m *move) wantNothingLost() {
 	m.next.Do(m.t, m.nextDB, "insert into fencedstore.goose_version (version_id, is_applied) values (99, true)")
 }
 
-// postgresManual returns the one match of a pattern's group in docs/postgres.md.
+// postgresManual returns the one match of a pattern's group in docs/postgres-operations.md.
 func postgresManual(t *testing.T, pattern string) string {
 	t.Helper()
-	manual, err := os.ReadFile("../../docs/postgres.md")
+	manual, err := os.ReadFile("../../docs/postgres-operations.md")
 	must(t, err)
 	found := regexp.MustCompile(pattern).FindAllStringSubmatch(string(manual), -1)
 	if len(found) != 1 {

@@ -1,4 +1,4 @@
-# Prometheus rules for the metrics of otelfence. docs/operating.md has the remedies.
+# Prometheus rules for the metrics of otelfence. docs/runbook.md has the remedies.
 #
 # The rules need the label job, and a scrape at least once a minute.
 #
@@ -15,7 +15,8 @@ groups:
           count by (job, fenced_group, fenced_reason) (max_over_time(fenced_last_event_time_seconds{fenced_event="refused_writes", fenced_reason=~"stale|reused"}[15m]) > time() - 900)
         labels: {severity: warning}
         annotations:
-          summary: A holder wrote after it had lost its lock. The write was refused, and the data is safe.
+          summary: A store refused a write with an outdated fence. Its job may be half done.
+          runbook_url: https://github.com/fenced-go/fenced/blob/main/docs/runbook.md#a-fence-is-stale
       - alert: FencedClaimMissing
         expr: |
           sum by (job, fenced_group, fenced_reason) (increase(fenced_store_refused_writes_total{fenced_reason="not_claimed"}[15m])) > 0
@@ -23,7 +24,8 @@ groups:
           count by (job, fenced_group, fenced_reason) (max_over_time(fenced_last_event_time_seconds{fenced_event="refused_writes", fenced_reason="not_claimed"}[15m]) > time() - 900)
         labels: {severity: critical}
         annotations:
-          summary: A store lacks a holder's claim. It was restored, or is not among the lock's stores.
+          summary: A store lacks a holder's claim. It is not among the lock's stores, or was restored.
+          runbook_url: https://github.com/fenced-go/fenced/blob/main/docs/runbook.md#a-fence-was-not-claimed
       - alert: FencedLockLost
         expr: |
           sum by (job, fenced_group, fenced_reason) (increase(fenced_lock_losses_total{fenced_reason!="closed"}[15m])) > 0
@@ -32,6 +34,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A lock ended before its release.
+          runbook_url: https://github.com/fenced-go/fenced/blob/main/docs/runbook.md#a-lock-is-lost
       - alert: FencedAcquireFailed
         expr: |
           sum by (job, fenced_group) (increase(fenced_lock_acquire_errors_total[15m])) > 0
@@ -40,6 +43,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A lock could not be acquired, so a job may not have run.
+          runbook_url: https://github.com/fenced-go/fenced/blob/main/docs/runbook.md#a-job-cannot-take-its-lock
       - alert: FencedFenceHealed
         expr: |
           sum by (job, fenced_group) (increase(fenced_lock_healed_fences_total[15m])) > 0
@@ -48,6 +52,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Redis has lost data, or a store's marks were raised.
+          runbook_url: https://github.com/fenced-go/fenced/blob/main/docs/runbook.md#redis-lost-its-data
       - alert: FencedHolderEvicted
         expr: |
           sum by (job, fenced_group) (increase(fenced_store_evictions_total[15m])) > 0
@@ -56,6 +61,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A claim ended the transaction of an older holder.
+          runbook_url: https://github.com/fenced-go/fenced/blob/main/docs/runbook.md#a-lock-is-lost
       - alert: FencedOutcomeUnknown
         expr: |
           sum by (job, fenced_group) (increase(fenced_unknown_outcomes_total[15m])) > 0
@@ -64,19 +70,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A write or an acquire may or may not have taken effect.
-          description: If a shutdown cancelled the write, see "Shutting down" in docs/locks.md.
+          runbook_url: https://github.com/fenced-go/fenced/blob/main/docs/runbook.md#an-outcome-is-unknown
       - alert: FencedRenewalsFailing
         expr: sum by (job) (rate(fenced_lock_renewal_failures_total[2m])) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: Holders keep failing to reach Redis.
+          runbook_url: https://github.com/fenced-go/fenced/blob/main/docs/runbook.md#a-lock-is-lost
       - alert: FencedSlowAcquire
         expr: histogram_quantile(0.9, sum by (job, fenced_group, le) (rate(fenced_lock_wait_duration_seconds_bucket{fenced_election!="true"}[5m]))) > 10
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: One in ten acquires waits more than 10 s. A name may be hot.
+          runbook_url: https://github.com/fenced-go/fenced/blob/main/docs/runbook.md#a-name-is-overloaded
 
       # An outage is a run of failed requests without an answer between them. It is followed for each
       # job, whose runs may be short processes, and for each instance, which may be cut off alone.
@@ -104,6 +112,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Acquires keep failing to reach Redis, so jobs do not run.
+          runbook_url: https://github.com/fenced-go/fenced/blob/main/docs/runbook.md#a-job-cannot-take-its-lock
 
       # Only an age that still grows counts: a Pushgateway keeps the last one of a killed process.
       # That age stops counting after 3 minutes.
@@ -123,6 +132,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A lock has been held for {{ $value | humanizeDuration }}. Its holder may hang.
+          runbook_url: https://github.com/fenced-go/fenced/blob/main/docs/runbook.md#a-job-does-not-start
       # A long hold while others have waited for a minute or were turned away. They may be of any job,
       # and are matched by group, not by name. The alert then lasts as long as the hold.
       - alert: FencedHolderStuck
@@ -137,6 +147,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A lock has been held for {{ $value | humanizeDuration }}, and others do not get it. Its holder may hang.
+          runbook_url: https://github.com/fenced-go/fenced/blob/main/docs/runbook.md#a-job-does-not-start
       # A wait outlasts Options.LongHold by a minute, and the service has no lock that old. The holder
       # may be another service, or export nothing.
       - alert: FencedWaiterStuck
@@ -147,3 +158,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: An acquire has waited for {{ $value | humanizeDuration }}, so its job does not run.
+          runbook_url: https://github.com/fenced-go/fenced/blob/main/docs/runbook.md#a-job-does-not-start

@@ -2,7 +2,7 @@
 // once, and give [Telemetry.Hooks] to each Locker.
 //
 // The file alerts.yaml has alert rules for Prometheus, and dashboard.json is a dashboard for
-// Grafana. [docs/operating.md] in the main module says what to do when an alert fires.
+// Grafana. [docs/runbook.md] in the main module says what to do when an alert fires.
 //
 // # Terms
 //
@@ -163,5 +163,5 @@
 // stopped scraping it. The next holder of its lock reports an eviction, if there was one. But the
 // next holder cannot tell whether the lock had expired or was released.
 //
-// [docs/operating.md]: https://github.com/fenced-go/fenced/blob/main/docs/operating.md
+// [docs/runbook.md]: https://github.com/fenced-go/fenced/blob/main/docs/runbook.md
 package otelfence

@@ -13,7 +13,9 @@ import (
 )
 
 // setUp runs once in each process. The caller closes the Locker.
-func setUp(ctx context.Context, pool *pgxpool.Pool, rdb *redis.Client) (*postgres.Store, *fencedlock.Locker, error) {
+func setUp(
+	ctx context.Context, pool *pgxpool.Pool, rdb *redis.Client,
+) (*postgres.Store, *fencedlock.Locker, error) {
 	store, err := postgres.New(pool, nil)
 	if err != nil {
 		return nil, nil, err
@@ -35,6 +37,7 @@ func settle(ctx context.Context, store *postgres.Store, locker *fencedlock.Locke
 
 	return locker.Do(ctx, "account/7", nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		balance := recalculate()
-		return accounts.SetBalance(ctx, 7, balance) // fencedstore.ErrStale if a newer holder took over meanwhile
+		// After a takeover, this writes nothing, and Do returns ErrLost or ErrStale.
+		return accounts.SetBalance(ctx, 7, balance)
 	})
 }

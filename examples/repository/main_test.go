@@ -25,7 +25,7 @@ func TestEachRunPrintsWhatThePageShows(t *testing.T) {
 	check(t, err)
 	_, block, _ := strings.Cut(string(page), "```sh\ngo run ./examples/repository ")
 	block, _, _ = strings.Cut(block, "```")
-	_, shown, _ := strings.Cut(block, "\n")
+	_, shown, _ := strings.Cut(block, "\n# ")
 	want := strings.ReplaceAll(shown, "# ", "")
 
 	redisURL := "redis://" + testenv.NewRedis(t).Addr()

@@ -1,5 +1,3 @@
-// Command shards keeps tenants on several Postgres databases, and moves them while their jobs run.
-// docs/shards.md sets it up, and explains it.
 package main
 
 import (

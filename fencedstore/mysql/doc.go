@@ -7,7 +7,7 @@
 //
 //	err = locker.Do(ctx, "invoices", nil, func(ctx context.Context, _ fencedstore.Fence) error {
 //		_, err := db.ExecContext(ctx, "UPDATE invoice SET paid = true WHERE id = ?", id)
-//		return err // a fencedstore.ErrStale once a successor has the lock
+//		return err // a late holder writes nothing, and Do returns ErrLost or ErrStale
 //	})
 //
 // This package needs two tables, which package migrations/mysql creates. [docs/mysql.md] is the

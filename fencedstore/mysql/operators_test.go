@@ -420,3 +420,12 @@ func TestEveryCallWorksWhileAStatementHasAnEmoji(t *testing.T) {
 	wantClass(t, "a claim that gives up", s.store.Claim(t.Context(), fence("r", 2)), mysql.ErrBusy)
 	check(t, errors.Join(errorOf(s.store.Evict(t.Context(), "r")), <-waits))
 }
+
+// The runbook says so.
+func TestServiceMayRaise(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	check(t, s.takeOver("r", 1))
+	must(s.asAccount(mysql.Options{}).store.Raise(t.Context(), 5))(t)
+	s.wantMark("r", 5)
+}

@@ -56,7 +56,7 @@ func TestRestoredDatabaseIsRaisedByOneStatement(t *testing.T) {
 		t.Errorf("restored: the newest holder got %v, want not claimed", err)
 	}
 	if err := write(old); err != nil {
-		t.Errorf("restored: the older holder got %v: docs/operating.md says that it is let in", err)
+		t.Errorf("restored: the older holder got %v: docs/runbook.md says that it is let in", err)
 	}
 	var raised int64
 	if err := pool.QueryRow(t.Context(), "select fencedstore.raise()").Scan(&raised); err != nil || raised != 2 {
@@ -89,7 +89,7 @@ func TestRestoredRowsAreRaisedByAStatementOfTheirOwn(t *testing.T) {
 	}
 	pgtest.Exec(t, pool, "select fencedstore.raise()")
 	if _, err := rows.Update(t.Context(), old, pgtest.Balance(1), 1); err != nil {
-		t.Errorf("after raise the older holder got %v: docs/operating.md says that it is let in", err)
+		t.Errorf("after raise the older holder got %v: docs/runbook.md says that it is let in", err)
 	}
 	pgtest.Exec(t, pool, `UPDATE account SET fence_id = extract(epoch FROM now()) * 1000000, fence_holder = sha256(uuid_send(gen_random_uuid()))
 		WHERE fence_id < extract(epoch FROM now()) * 1000000`)

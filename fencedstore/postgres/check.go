@@ -19,10 +19,11 @@ import (
 // logs the findings of [Store.CheckDurability] only if Options.Logger is set.
 //
 // Check also logs a warning if the database has Citus or foreign tables, unless it cannot read
-// their catalogues. The guarantee covers only local tables: see [docs/postgres.md].
-// The warning of CheckDurability about synchronous_commit needs no Options.Logger either.
+// their catalogues. The guarantee covers only local tables: see
+// [docs/postgres-operations.md]. The warning of CheckDurability about synchronous_commit needs no
+// Options.Logger either.
 //
-// [docs/postgres.md]: https://github.com/fenced-go/fenced/blob/main/docs/postgres.md
+// [docs/postgres-operations.md]: https://github.com/fenced-go/fenced/blob/main/docs/postgres-operations.md
 func (s *Store) Check(ctx context.Context) error {
 	if err := admin.Check(ctx, admin.Pgx(s.db)); err != nil {
 		return err

@@ -102,9 +102,11 @@
 // Two helpers need no lock. [RunOnce] commits the work for a key only once, such as the bill for
 // one night. A [Queue] gives each row of a table of jobs to one worker at a time.
 //
-// [docs/postgres.md] covers the server's set-up, eviction and connection poolers.
+// [docs/postgres.md] covers the set-up. [docs/postgres-operations.md] covers eviction, replication
+// and connection poolers.
 //
 // [docs/errors.md]: https://github.com/fenced-go/fenced/blob/main/docs/errors.md
 // [docs/guarantees.md]: https://github.com/fenced-go/fenced/blob/main/docs/guarantees.md
+// [docs/postgres-operations.md]: https://github.com/fenced-go/fenced/blob/main/docs/postgres-operations.md
 // [docs/postgres.md]: https://github.com/fenced-go/fenced/blob/main/docs/postgres.md
 package postgres

@@ -219,6 +219,16 @@ var (
 // connector, or with BareDriver, call Check once to enable them. To give claims a pool of their
 // own, pass a separate db.
 //
+// A store on a separate db has two limits:
+//
+//   - fencedlock.DoTx runs its transaction on its store's db, so it refuses a store whose db is not
+//     wrapped. Make a second store from the wrapped handle. Pass it to DoTx, and as the only entry of
+//     AcquireOptions.Stores. Those calls claim through the service's pool, so do not make them inside
+//     another transaction.
+//   - The wrapper cannot tell that the store claims in its database. So the innermost of nested locks
+//     must have the store, or queries fail with [fencedstore.ErrNotClaimed]. An outer lock that was
+//     overtaken is still refused, but the wrapper does not notice if a restore has lost its claim.
+//
 // If db is not wrapped, each claim first asks the server whether a transaction is open. That costs
 // a round trip, except on pgx's driver.
 func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {

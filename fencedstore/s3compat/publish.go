@@ -42,7 +42,13 @@ type PublishOptions struct {
 // resources do not fence each other. There is no fenced delete, and several keys change one by one.
 // Concurrent calls for one key take turns. Under one fence, 128 calls run at once and the others wait.
 //
-// The one exception is a provider that needs many minutes to join an upload: see [docs/s3.md].
+// The one exception is a provider that needs more than 3 to 13 minutes, depending on the size, to
+// join an upload: see [docs/s3.md]. The old holder's object can then appear after a newer claim,
+// although its Publish never returns nil. It can even replace the successor's object, in two cases:
+//
+//   - The provider ignores If-Match and If-None-Match on a completion.
+//   - The successor has written the same bytes that the object had before, so that If-Match sees no
+//     change.
 //
 // The object is a multipart upload, so its ETag is not the MD5 of its content. The first call of a
 // Store tests in about ten requests that the store completes an upload only once.

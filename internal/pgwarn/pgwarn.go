@@ -13,7 +13,7 @@ type Check struct {
 
 const (
 	lateCommit   = ", and a claim does not wait for another server's commit, so a fault there can lose an update"
-	remoteRemedy = `under a lock, use only local tables, or read rows with FOR UPDATE; see "Citus and foreign tables" in docs/postgres.md`
+	remoteRemedy = `under a lock, use only local tables, or read rows with FOR UPDATE; see "Citus and foreign tables" in docs/postgres-operations.md`
 )
 
 // Each check has a query of its own, because a role may be able to read only some catalogues.

@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"unicode/utf8"
 )
 
 // filesWith returns the repository's files that end with one of the suffixes, outside testdata.
@@ -140,12 +141,15 @@ func prose(t *testing.T, page string) string {
 	return codeBlock.ReplaceAllString(text(t, page), "")
 }
 
-// anchors returns those that GitHub gives the headings of page.
+// anchors returns those that GitHub gives the headings of page, and those of its moved sections.
 func anchors(t *testing.T, page string) (all []string) {
 	t.Helper()
 	punctuation := regexp.MustCompile(`[^\pL\pN _-]`)
 	for _, m := range regexp.MustCompile(`(?m)^#+ (.*)`).FindAllStringSubmatch(prose(t, page), -1) {
 		all = append(all, strings.ReplaceAll(punctuation.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-"))
+	}
+	for _, m := range regexp.MustCompile(`<a id="([^"]+)">`).FindAllStringSubmatch(prose(t, page), -1) {
+		all = append(all, m[1])
 	}
 	return all
 }
@@ -217,6 +221,49 @@ func TestReadmeListsEveryPageForUsers(t *testing.T) {
 	}
 	if !strings.Contains(readme, "(docs/internals)") {
 		t.Error("the README does not link docs/internals")
+	}
+}
+
+func TestIndexListsEveryPage(t *testing.T) {
+	t.Parallel()
+	const name = "docs/README.md"
+	index := text(t, name)
+	for _, page := range filesWith(t, ".md") {
+		if path.Dir(page) == "docs" && page != name && !strings.Contains(index, "("+path.Base(page)+")") {
+			t.Errorf("%s does not link %s", name, page)
+		}
+	}
+}
+
+// Their help, findings and alerts send people to these pages for these topics.
+func TestPagesThatReleasedProgramsNameStillLeadOn(t *testing.T) {
+	t.Parallel()
+	for page, topics := range map[string][]string{
+		"docs/command.md":   {"FENCED_FENCE"},
+		"docs/locks.md":     {"## Shutting down"},
+		"docs/mysql.md":     {"GRANT"},
+		"docs/operating.md": {"## Runbook", "runbook.md#after-a-restore", "row mode"},
+		"docs/postgres.md":  {"## Backups", "## Citus and foreign tables", "logical replication"},
+		"docs/redis.md":     {"## Rights"},
+	} {
+		for _, topic := range topics {
+			if !strings.Contains(text(t, page), topic) {
+				t.Errorf("%s lacks %q", page, topic)
+			}
+		}
+	}
+}
+
+func TestFirstSamplesFitARepositorysPage(t *testing.T) {
+	t.Parallel()
+	const maxColumns, tab = 100, "        "
+	for _, page := range []string{"README.md", "docs/getting-started.md", "examples/repository/README.md"} {
+		blocks := strings.Join(codeBlock.FindAllString(text(t, page), -1), "\n")
+		for line := range strings.SplitSeq(blocks, "\n") {
+			if columns := utf8.RuneCountInString(strings.ReplaceAll(line, "\t", tab)); columns > maxColumns {
+				t.Errorf("%s: %d columns: %s", page, columns, line)
+			}
+		}
 	}
 }
 

@@ -19,13 +19,14 @@ func TestDocumentedCodeIsWhatRuns(t *testing.T) {
 	for _, name := range append(files, "../../examples/transfer/main.go", "../droppedcontext/recipes_test.go") {
 		all.WriteString(read(t, name))
 	}
-	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(read(t, "../../docs/postgres.md"), -1)
+	pages := read(t, "../../docs/postgres.md") + read(t, "../../docs/postgres-operations.md")
+	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(pages, -1)
 	if len(blocks) == 0 {
 		t.Fatal("docs/postgres.md has no Go block")
 	}
 	for _, block := range blocks {
 		if !strings.Contains(all.String(), block[1]) {
-			t.Errorf("a block of docs/postgres.md is not here:\n%s", block[1])
+			t.Errorf("a block of the pages on Postgres is not here:\n%s", block[1])
 		}
 	}
 }

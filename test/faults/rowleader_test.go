@@ -73,7 +73,7 @@ func TestLeaderInRowModeIsWarnedAfterTheRunbook(t *testing.T) {
 // raiseRows returns the runbook's statement for a table in row mode.
 func raiseRows(t *testing.T) string {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/operating.md")
+	page, err := os.ReadFile("../../docs/runbook.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -32,8 +32,8 @@ const (
 	writeEvery = 50 * time.Millisecond
 )
 
-// The commands are those of docs/operating.md. The test is not parallel, because fenced rehearse
-// uses short leases.
+// The commands are those of docs/runbook.md and docs/operating.md. The test is not parallel,
+// because fenced rehearse uses short leases.
 func TestServicesKeepWorkingThroughTheRunbook(t *testing.T) {
 	testenv.SkipIfShort(t)
 	d := newDeployment(t)
