@@ -25,6 +25,8 @@ import (
 // asks the lock's stores. If one of them refuses, the term ends with the reason [Forced]. So fn may
 // just log its errors. If fn returns an error that wraps a refusal, it has resigned. Elect sees only the
 // refusals that [fencedstore.Observe] sees: not those of claims, or of a child process.
+// List each store in Stores: a Claimer of yours that calls several stores, and returns at the first
+// refusal, hides the others from the question.
 //
 // All candidates must use the same Redis and Prefix. Otherwise each Redis has a leader, and the
 // leaders keep ending each other's terms.

@@ -136,10 +136,11 @@ func disagreement(s fencedlock.Status, m markView) string {
 		return "The holder's claim waits for an older transaction. If this lasts, grant the right to end that session, then run fenced evict." +
 			" But if Postgres shows the session's wait_event as SyncRep, the claim waits for a synchronous standby: repair that standby."
 	case s.Held && !isTicket(s) && m.ID < s.FenceID:
-		return "The holder has not claimed here: it is just starting, or this database is missing from its Stores." +
+		return "The holder has not claimed here: it is just starting, or this database is not among its Stores." +
 			" Run fenced raise only if the database was restored or has failed over."
 	case working && m.ID > max(s.FenceID, s.Newest): // Newest covers the fences reserved for local waiters
-		return "The database refuses this holder: the lock has just changed hands, marks were raised, or another Redis or prefix locks this name."
+		return "The database refuses this holder: the lock has just changed hands, marks were raised, or another Redis or prefix locks this name." +
+			" Or this database is not among its Stores."
 	case !working && len(m.Sessions) > 0:
 		return "A former holder has a transaction open. The next claim ends it, or fenced evict."
 	case !s.Held && m.ID > s.Newest:

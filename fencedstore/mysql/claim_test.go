@@ -90,6 +90,7 @@ func TestEvictionAcrossAccountsNeedsGrants(t *testing.T) {
 	wantAdvice(t, errorOf(s.asAccount(mysql.Options{}).store.Evict(t.Context(), "r")), mysql.ErrRights, "GRANT PROCESS")
 	err := takeOver()
 	wantClass(t, "without grants", err, mysql.ErrBusy)
+	wantAdvice(t, err, mysql.ErrBusy, "then reconnect")
 	if !strings.Contains(fmt.Sprint(err), "GRANT PROCESS") {
 		t.Errorf("%v does not say what to grant", err)
 	}

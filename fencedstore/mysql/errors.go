@@ -92,7 +92,7 @@ func explainUnansweredRead(err error) error {
 }
 
 const evictGrant = "GRANT PROCESS, CONNECTION_ADMIN ON *.* (on MariaDB: PROCESS, CONNECTION ADMIN), and on MySQL 8 or newer" +
-	" SYSTEM_USER if the holder's account has it; where these cannot be granted, as on RDS, let all holders use one account," +
+	" SYSTEM_USER if the holder's account has it, then reconnect; where these cannot be granted, as on RDS, let all holders use one account," +
 	" or set ConnectorOptions.IdleTimeout in them"
 
 // The server's error numbers.
