@@ -85,10 +85,10 @@
 // one after another, each with its own fence. The Locker then returns the lock to Redis, so that
 // the next process in the queue gets its turn.
 //
-// Once calls of a Locker have reached their MaxWait, its next turn ends sooner: after half the mean
-// turn of the processes that were ahead of it. So busy processes leave room for quiet ones. The
-// waiters for slots give up their place instead, up to four times in a row, so later calls of other
-// processes can overtake them.
+// Once a call has reached its MaxWait, the Locker's turns on that resource end sooner, until it has
+// no more waiters there. A turn then lasts half the mean turn of the processes that were ahead. So
+// busy processes leave room for quiet ones. The waiters for slots give up their place instead, up to
+// four times in a row, so later calls of other processes can overtake them.
 //
 // # Outages
 //

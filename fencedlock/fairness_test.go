@@ -141,6 +141,31 @@ func TestMaxWaitServesHandlersBesideWorkersWithoutALimit(t *testing.T) {
 	}
 }
 
+func TestTurnsStayShortWhileALockerThatHasRejectedACallHasWaiters(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const job = 100 * time.Millisecond
+		d := deployment(fakeQuorum(1)).onLocalNetwork()
+		busy := d.locker(t, Options{MaxWait: time.Minute})
+		for range 3 {
+			_, stop := loopJobs(t, busy, "r", job)
+			defer stop()
+		}
+		rivalJobs, stop := loopJobs(t, d.locker(t, Options{}), "r", job)
+		defer stop()
+		pass(trafficLength)
+		before := rivalJobs.Load()
+
+		if err := busy.Do(t.Context(), "r", &AcquireOptions{MaxWait: job / 10}, noWork); !errors.Is(err, ErrHeld) {
+			t.Fatalf("got %v, want ErrHeld", err)
+		}
+		pass(trafficLength)
+		if after := rivalJobs.Load() - before; after < before*3/2 {
+			t.Errorf("the rival had %d jobs before the rejection, and %d after it", before, after)
+		}
+	})
+}
+
 func TestCancelledWaiterLeavesItsPlaceToACallWithMaxWait(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test

@@ -11,11 +11,12 @@ const turnDivisor = 2
 // fast enough for the calls of quiet processes. The mutex of Queues guards it, and is held in all
 // functions of this file.
 type fairness struct {
-	placedAt   time.Duration // when the process took its place in the backend's queue
-	ahead      int           // the most places that were ahead of that place
-	turnedAway bool          // a waiter has reached its Limit since the last grant
-	overloaded bool          // turnedAway was set at the last grant
-	turnEnd    time.Duration // applies if overloaded
+	placedAt time.Duration // when the process took its place in the backend's queue
+	ahead    int           // the most places that were ahead of that place
+	turnEnd  time.Duration // applies if overloaded
+	// overloaded says that a waiter has reached its Limit. It lasts until the local queue is empty:
+	// one whole turn, after a round without a rejection, already costs quiet processes their calls.
+	overloaded bool
 }
 
 func (f *fairness) placed(now time.Duration) {
@@ -27,12 +28,11 @@ func (f *fairness) granted(now time.Duration) {
 	rivals := f.ahead + 1 // with the holder
 	meanTurn := (now - f.placedAt) / time.Duration(rivals)
 	f.turnEnd = now + meanTurn/turnDivisor
-	f.overloaded = f.turnedAway
-	f.turnedAway = false
 }
 
 // yieldsTurn reports whether the lock should go to the next process instead of w. A waiter keeps its
-// turn if it has no Limit, or has waited since the process took its place.
+// turn if it has no Limit, or has waited since the process took its place. Otherwise a busy process
+// would get only one job in each round of workers with equally short jobs.
 func (w *Waiter) yieldsTurn() bool {
 	f := &w.queue.fairness
 	isLatecomer := w.limit.isSet() && w.joinedAt > f.placedAt

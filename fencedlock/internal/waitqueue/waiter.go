@@ -195,7 +195,7 @@ func (w *Waiter) remove() bool {
 	if grant.FenceID != 0 {
 		q.answered()
 	} else if w.limit.Reached() {
-		q.fairness.turnedAway = true
+		q.fairness.overloaded = true
 	}
 	if grant.Reserved > 0 {
 		q.holder = w.lease
