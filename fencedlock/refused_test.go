@@ -203,11 +203,13 @@ func TestLeaderThatAClaimerIgnoresKeepsItsTerm(t *testing.T) {
 	t.Parallel()
 	onEachRefusal(t, func(t *testing.T, change markChange) { //nolint:thelper // it is the test
 		inner := new(markStore)
+		var overtaken atomic.Int64
 		l := lockerOn(t, routeOnly("inner", inner))
 		terms := campaign(t, l, func(ctx context.Context, _ fencedstore.Fence) error {
 			for ctx.Err() == nil {
 				_ = l.Do(ctx, "inner", nil, func(ctx context.Context, f fencedstore.Fence) error {
 					inner.apply(change)
+					overtaken.Add(1)
 					return fencedstore.ReportWrite(ctx, inner.write(f))
 				})
 				pass(time.Second)
@@ -215,8 +217,8 @@ func TestLeaderThatAClaimerIgnoresKeepsItsTerm(t *testing.T) {
 			return ctx.Err()
 		})
 		pass(2 * DefaultTTL)
-		if terms.Load() != 1 || inner.claims < 10 {
-			t.Errorf("%d terms for %d inner locks, want one term", terms.Load(), inner.claims)
+		if terms.Load() != 1 || overtaken.Load() < 10 {
+			t.Errorf("%d terms for %d inner locks, want one term", terms.Load(), overtaken.Load())
 		}
 	})
 }
@@ -259,6 +261,7 @@ func TestLeadersOnTwoRedisServersAreToldWhyTheyDeposeEachOther(t *testing.T) {
 			pass(time.Second)
 		}
 		pass(DefaultTTL)
+		synctest.Wait()
 		for i := range logs {
 			warnings := logs[i].count("WARN")
 			if got := logs[i].count("another Redis or prefix"); got == 0 || got != warnings {
