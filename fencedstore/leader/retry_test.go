@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -125,7 +126,14 @@ func TestFenceAfterALostClaimExceedsTheLostOne(t *testing.T) {
 		w.store = memstore.New()
 		wantErr(t, w.store.Claim(t.Context(), other(1<<60)), nil) // far ahead of the clock
 		var ids []int64
-		wantErr(t, newFencer(t, stores...).Do(t.Context(), leading, func(ctx context.Context, f fencedstore.Fence) error {
+		// The check for a lost claim leaves a mark, which would hide a low fence by refusing it.
+		witness := claimFunc(func(_ context.Context, f fencedstore.Fence) error {
+			if len(ids) > 0 && f.ID < ids[0] {
+				t.Errorf("fence %d is claimed after %d", f.ID, ids[0])
+			}
+			return nil
+		})
+		wantErr(t, newFencer(t, slices.Insert(stores, 0, fencedstore.Claimer(witness))...).Do(t.Context(), leading, func(ctx context.Context, f fencedstore.Fence) error {
 			if ids = append(ids, f.ID); len(ids) == 1 {
 				w.store = memstore.New()
 			}
