@@ -70,6 +70,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A write or an acquire may or may not have taken effect.
+          description: If a shutdown cancelled the write, see "Shutting down" in docs/locks.md.
           runbook_url: https://github.com/fenced-go/fenced/blob/main/docs/runbook.md#an-outcome-is-unknown
       - alert: FencedRenewalsFailing
         expr: sum by (job) (rate(fenced_lock_renewal_failures_total[2m])) > 0
