@@ -75,7 +75,7 @@ func runOverload(ctx context.Context, p *rounds.Program) (err error) {
 	}
 	o := overload{
 		replicas: replicas[:maxReplicas], quiet: replicas[maxReplicas], factor: 2, job: job,
-		window: rounds.Pick(p, time.Minute, 3*time.Second), // with 20 requests a round, chance alone often misses the goal
+		window: rounds.Pick(p, time.Minute, 3*time.Second), // the quiet replica sends only one request a second
 	}
 	o.compareWithQuiet(ctx, p)
 	return measureBesideWorkers(ctx, p, replicas)
@@ -166,14 +166,20 @@ func (o overload) compare(ctx context.Context, p *rounds.Program) {
 func (o overload) compareWithQuiet(ctx context.Context, p *rounds.Program) {
 	brief := o // for redsync, of which only the capacity is used
 	brief.window /= 4
-	runs := []overload{brief, o}
-	handlers := []handler{(*replica).redsync, fencedHandler(requestTimeout / 2)}
+	variants := []struct {
+		load   overload
+		handle handler
+	}{
+		{brief, (*replica).redsync},
+		{o, fencedHandler(requestTimeout / 2)},
+	}
 	var busy, quiet, fairness, versus []float64
 	for range rounds.Pick(p, 3, 1) {
 		seed := rand.Uint64()
-		results := make([]shares, len(handlers))
-		for _, i := range p.Perm(len(handlers)) {
-			results[i] = runs[i].serve(ctx, seed, handlers[i])
+		results := make([]shares, len(variants))
+		for _, i := range p.Perm(len(variants)) {
+			v := variants[i]
+			results[i] = v.load.serve(ctx, seed, v.handle)
 		}
 		peer, ours := results[0], results[1]
 		busy = append(busy, ours.busy)

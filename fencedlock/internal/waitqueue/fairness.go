@@ -30,9 +30,9 @@ func (f *fairness) granted(now time.Duration) {
 	f.turnEnd = now + meanTurn/turnDivisor
 }
 
-// yieldsTurn reports whether the lock should go to the next process instead of w. A waiter keeps its
-// turn if it has no Limit, or has waited since the process took its place. Otherwise a busy process
-// would get only one job in each round of workers with equally short jobs.
+// yieldsTurn reports whether the lock should go to the next process instead of w. A waiter without a
+// Limit keeps its turn. So does a waiter that is older than the process's place: beside workers with
+// equally short jobs, a busy process would otherwise get only one job in each round.
 func (w *Waiter) yieldsTurn() bool {
 	f := &w.queue.fairness
 	isLatecomer := w.limit.isSet() && w.joinedAt > f.placedAt
