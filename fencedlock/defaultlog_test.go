@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/internal/guardwatch"
+	"github.com/fenced-go/fenced/internal/bridge"
 )
 
 // captureDefaultLog replaces slog.Default, at every level. The test must not be parallel.
@@ -95,7 +95,7 @@ func TestRefusedJobsDoNotFloodTheDefaultLog(t *testing.T) {
 
 // sqlLikeStore stands for a store whose guards the Locker would notice.
 type sqlLikeStore struct {
-	guardwatch.Reporter
+	bridge.GuardReporter
 	claims
 }
 

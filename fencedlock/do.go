@@ -14,7 +14,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/lease"
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/internal/lockorder"
+	"github.com/fenced-go/fenced/internal/bridge"
 )
 
 // Do acquires resource as [Locker.Acquire] does, calls fn, and releases the lock. It also releases
@@ -193,7 +193,7 @@ func (a *acquisition) run(ctx context.Context) error {
 	}
 	waited := a.locker.now().Mono - began
 	for _, m := range a.members {
-		m.lock.acquiredAt = lockorder.Now()
+		m.lock.acquiredAt = bridge.Now()
 		m.events().acquired(Acquisition{Waited: waited, Attempts: m.attempts})
 	}
 	a.trackUsage()

@@ -14,7 +14,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
 	"github.com/fenced-go/fenced/fencedlock/internal/lease"
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/internal/lockorder"
+	"github.com/fenced-go/fenced/internal/bridge"
 )
 
 // Lock is one tenure of one resource. It is renewed until it is released or lost. If you never call
@@ -33,7 +33,7 @@ type Lock struct {
 	delivery   *delivery // only in the first lock of a DoTicket
 	tx         *txClaim  // of DoTx, from when the stores claim
 	stores     []fencedstore.Claimer
-	acquiredAt lockorder.Moment
+	acquiredAt bridge.Moment
 	// observer gets the events, until a call has adopted the lock from the queue of a slot.
 	observer  observer
 	adoptedBy atomic.Pointer[observer]
@@ -175,6 +175,8 @@ func (k *Lock) asTenure() fencedstore.Tenure {
 // lockLease is a Lock as stores see it.
 type lockLease struct{ lock *Lock }
 
+var _ bridge.Lease = lockLease{}
+
 // Remaining implements fencedstore.Lease.
 func (l lockLease) Remaining() time.Duration { return l.lock.Remaining() }
 
@@ -186,11 +188,11 @@ func (l lockLease) Released() bool {
 // Stores implements fencedstore.Lease.
 func (l lockLease) Stores() []fencedstore.Claimer { return l.lock.stores }
 
-// IsForOneTx is for onetx.Owns.
+// IsForOneTx implements bridge.Lease.
 func (l lockLease) IsForOneTx() bool { return l.lock.tx != nil && l.lock.tx.acquired }
 
-// AcquiredAt is for lockorder.AcquiredBefore.
-func (l lockLease) AcquiredAt() lockorder.Moment { return l.lock.acquiredAt }
+// AcquiredAt implements bridge.Lease.
+func (l lockLease) AcquiredAt() bridge.Moment { return l.lock.acquiredAt }
 
 // checkReentry returns a *ReentrantError if ctx holds any of the sorted resources.
 func (l *Locker) checkReentry(ctx context.Context, resources ...string) error {

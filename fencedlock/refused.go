@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/internal/refusals"
+	"github.com/fenced-go/fenced/internal/bridge"
 )
 
 const refusedWarning = "the lock is still held, but a store has refused its fence: " +
@@ -17,7 +17,7 @@ const refusedWarning = "the lock is still held, but a store has refused its fenc
 // warnIfRefused follows a renewal. It logs only once for each lock. Many locks may be refused at
 // once, so the default logger gets only some.
 func (k *Lock) warnIfRefused(fenceID int64) {
-	refusal := refusals.Last(k.events().fence(fenceID))
+	refusal := bridge.LastRefusal(k.events().fence(fenceID))
 	if refusal == nil || k.Err() != nil || k.refusalLogged.Swap(true) {
 		return
 	}
@@ -28,6 +28,6 @@ func (k *Lock) warnIfRefused(fenceID int64) {
 }
 
 var observeRefusals = sync.OnceFunc(func() {
-	remember := func(_ context.Context, _ fencedstore.Fence, refusal error) { refusals.Remember(refusal) }
+	remember := func(_ context.Context, _ fencedstore.Fence, refusal error) { bridge.ReportRefusal(refusal) }
 	fencedstore.Observe(fencedstore.Observer{WriteRefused: remember})
 })

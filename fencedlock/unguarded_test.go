@@ -11,12 +11,12 @@ import (
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/memstore"
-	"github.com/fenced-go/fenced/internal/guardwatch"
+	"github.com/fenced-go/fenced/internal/bridge"
 )
 
 // reportingStore stands for a store of Postgres or MySQL. test/droppedcontext has the real ones.
 type reportingStore struct {
-	guardwatch.Reporter
+	bridge.GuardReporter
 	*memstore.Store
 }
 
@@ -27,7 +27,7 @@ func runSQLProgram(t *testing.T, run func(program)) []string {
 
 func guardedQuery(ctx context.Context) error {
 	f, err := fencedstore.FromContext(ctx)
-	guardwatch.Report(f)
+	bridge.ReportGuard(f)
 	return err
 }
 

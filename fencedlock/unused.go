@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/internal/guardwatch"
+	"github.com/fenced-go/fenced/internal/bridge"
 )
 
 // usage is what a lock knows about the use of its fence, for the warning that it has guarded nothing.
@@ -18,7 +18,7 @@ type usage struct {
 	// parent is the last argument of Lock.Context, or nil if the holder has not asked for the context.
 	parent atomic.Pointer[context.Context]
 	// watch is set while the lock can tell whether a guard has run.
-	watch atomic.Pointer[guardwatch.Watch]
+	watch atomic.Pointer[bridge.GuardWatch]
 }
 
 // trackUsage is called when the locks are acquired.
@@ -29,14 +29,14 @@ func (a *acquisition) trackUsage() {
 		return
 	}
 	first.usage.claimed.Store(true)
-	if a.tx != nil || !guardwatch.AllReport(first.stores) { // DoTx always guards
+	if a.tx != nil || !bridge.AllReportGuards(first.stores) { // DoTx always guards
 		return
 	}
 	fences := make([]fencedstore.Fence, len(a.members))
 	for i, m := range a.members {
 		fences[i] = m.lock.fence
 	}
-	first.usage.watch.Store(guardwatch.Start(fences))
+	first.usage.watch.Store(bridge.WatchGuards(fences))
 }
 
 // stopWatching also excuses a holder that has asked for the context, and has run no guard yet.

@@ -19,10 +19,11 @@ users_of() {
 	*dotx* | *onetx*) echo test/{dotx,costs} ;;
 	migrations/mysql/* | internal/triggers/*) echo migrations/mysql/migrate fencedstore/mysql ;;
 	migrations/*) echo migrations/migrate fencedstore/postgres ;;
-	internal/refusals/*) echo fencedlock fencedstore/leader ;;
+	internal/bridge/*) echo fencedlock fencedstore/{postgres,mysql} test/{dotx,droppedcontext} ;;
+	internal/refusals/*) echo fencedlock fencedstore/*/ cmd/fenced ;;
 	internal/pgwarn/*) echo fencedstore/postgres cmd/fenced ;;
 	internal/completion/*) echo fencedstore/s3compat test/model ;;
-	internal/guardwatch/* | internal/lock* | internal/unguarded/*) echo fencedlock fencedstore/{postgres,mysql} ;;
+	internal/lockerr/* | internal/unguarded/*) echo fencedlock fencedstore/{postgres,mysql} ;;
 	esac
 }
 

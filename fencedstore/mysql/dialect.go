@@ -19,7 +19,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/takeover"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/mysql/internal/sqlscan"
-	"github.com/fenced-go/fenced/internal/lockorder"
+	"github.com/fenced-go/fenced/internal/bridge"
 )
 
 // dialect implements [sqlwrap.Dialect] for one connector.
@@ -213,7 +213,7 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxO
 }
 
 func (s *session) newTx(ctx context.Context, opts sqlwrap.TxOptions) *tx {
-	return &tx{session: s, ctx: ctx, began: lockorder.Now(), claimsByHand: claimsByHand.Load(), isolation: sql.IsolationLevel(opts.Isolation)}
+	return &tx{session: s, ctx: ctx, began: bridge.Now(), claimsByHand: claimsByHand.Load(), isolation: sql.IsolationLevel(opts.Isolation)}
 }
 
 func (s *session) beginGuarded(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxOptions) (*tx, error) {

@@ -12,7 +12,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
-	"github.com/fenced-go/fenced/internal/lockorder"
+	"github.com/fenced-go/fenced/internal/bridge"
 )
 
 // Guard implements [txguard.Tx]. It leaves to catchUp whatever needs a plain read. That read would
@@ -71,7 +71,7 @@ func (t *tx) noteNewer(ctx context.Context, optional []fencedstore.Fence) {
 	}
 	t.store = cmp.Or(t.store, t.storeIn(ctx))
 	for _, f := range optional {
-		if lease := fencedstore.LeaseOf(ctx, f); !lockorder.AcquiredBefore(lease, t.began) {
+		if lease := fencedstore.LeaseOf(ctx, f); !bridge.AcquiredBefore(lease, t.began) {
 			t.newer = append(t.newer, fencedstore.Tenure{Fence: f, Lease: lease})
 		}
 	}

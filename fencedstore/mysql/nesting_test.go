@@ -12,18 +12,21 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/filestore"
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 	"github.com/fenced-go/fenced/fencedstore/mysql"
-	"github.com/fenced-go/fenced/internal/lockorder"
+	"github.com/fenced-go/fenced/internal/bridge"
 )
 
 // orderedLease is a lease that knows when it was acquired, as that of a Locker does.
 type orderedLease struct {
 	lease
 	stores   []fencedstore.Claimer
-	acquired lockorder.Moment
+	acquired bridge.Moment
 }
 
+var _ bridge.Lease = (*orderedLease)(nil)
+
+func (l *orderedLease) IsForOneTx() bool              { return false }
 func (l *orderedLease) Stores() []fencedstore.Claimer { return l.stores }
-func (l *orderedLease) AcquiredAt() lockorder.Moment  { return l.acquired }
+func (l *orderedLease) AcquiredAt() bridge.Moment     { return l.acquired }
 
 // newLock claims a fence at stores as a Locker does.
 func newLock(t *testing.T, name string, stores ...fencedstore.Claimer) fencedstore.Tenure {
@@ -33,7 +36,7 @@ func newLock(t *testing.T, name string, stores ...fencedstore.Claimer) fencedsto
 	for _, store := range stores {
 		check(t, store.Claim(under(t.Context(), lock), lock.Fence))
 	}
-	held.acquired = lockorder.Now()
+	held.acquired = bridge.Now()
 	return lock
 }
 

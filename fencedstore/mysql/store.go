@@ -12,15 +12,15 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
-	"github.com/fenced-go/fenced/internal/guardwatch"
+	"github.com/fenced-go/fenced/internal/bridge"
 )
 
 // guardReporter lets a Locker warn of a lock under which no guard has run.
-type guardReporter = guardwatch.Reporter //nolint:unused // it is only embedded
+type guardReporter = bridge.GuardReporter //nolint:unused // it is only embedded
 
 // SQLStore claims fences in one database. There is nothing to close. It is safe for concurrent use.
 type SQLStore struct {
-	guardReporter //nolint:unused // it implements guardwatch.Store
+	guardReporter //nolint:unused // it implements bridge.ReportingStore
 
 	handle *sqlwrap.Handle
 	pool   *claimpool.SQLPool
@@ -34,8 +34,8 @@ type SQLStore struct {
 }
 
 var (
-	_ fencedstore.Claimer = (*SQLStore)(nil)
-	_ guardwatch.Store    = (*SQLStore)(nil)
+	_ fencedstore.Claimer   = (*SQLStore)(nil)
+	_ bridge.ReportingStore = (*SQLStore)(nil)
 )
 
 // NewSQL returns an SQLStore on db, which stays the caller's and is usually that of [OpenSQL].

@@ -18,7 +18,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/mysql/internal/sqlscan"
-	"github.com/fenced-go/fenced/internal/lockorder"
+	"github.com/fenced-go/fenced/internal/bridge"
 )
 
 // tx implements [sqlwrap.Tx]. It makes sure that nothing is sent once the server has ended the
@@ -28,7 +28,7 @@ type tx struct {
 	ctx   context.Context // of Begin
 	inner driver.Tx
 
-	began        lockorder.Moment
+	began        bridge.Moment
 	claimsByHand uint64 // their count when the transaction began
 	isolation    sql.IsolationLevel
 

@@ -13,7 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/protect"
-	"github.com/fenced-go/fenced/internal/guardwatch"
+	"github.com/fenced-go/fenced/internal/bridge"
 )
 
 // Execer runs one statement: a *pgxpool.Pool, a *pgx.Conn, or a pgx.Tx, such as
@@ -236,6 +236,6 @@ func PGOptions(fs ...fencedstore.Fence) (string, error) {
 		reason := fmt.Sprintf("of all fences has %d bytes, at most %d fit PGOPTIONS: call fencedstore.guard_many in the transaction instead", len(text), MaxPGOptions)
 		return "", &fencedstore.InvalidFenceError{Field: "text", Reason: reason}
 	}
-	guardwatch.Report(fs...) // another process will guard with them
+	bridge.ReportGuard(fs...) // another process will guard with them
 	return text, nil
 }

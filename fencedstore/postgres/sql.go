@@ -14,7 +14,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/claim"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/dialect"
-	"github.com/fenced-go/fenced/internal/guardwatch"
+	"github.com/fenced-go/fenced/internal/bridge"
 	"github.com/fenced-go/fenced/internal/onetx"
 )
 
@@ -198,7 +198,7 @@ func handleOf(store fencedstore.Claimer) *sqlwrap.Handle {
 // supports. There is nothing to close. It is safe for concurrent use. Its own calls are never
 // guarded, so they also work on a Strict handle and under a lock.
 type SQLStore struct {
-	guardReporter //nolint:unused // it implements guardwatch.Store
+	guardReporter //nolint:unused // it implements bridge.ReportingStore
 	sqlTxStore
 	pool    *claimpool.SQLPool
 	opts    Options
@@ -206,8 +206,8 @@ type SQLStore struct {
 }
 
 var (
-	_ fencedstore.Claimer = (*SQLStore)(nil)
-	_ guardwatch.Store    = (*SQLStore)(nil)
+	_ fencedstore.Claimer   = (*SQLStore)(nil)
+	_ bridge.ReportingStore = (*SQLStore)(nil)
 )
 
 // NewSQL returns an SQLStore that claims through db, usually the handle from [OpenSQL]. It sends

@@ -18,7 +18,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxtx"
-	"github.com/fenced-go/fenced/internal/guardwatch"
+	"github.com/fenced-go/fenced/internal/bridge"
 	"github.com/fenced-go/fenced/internal/onetx"
 )
 
@@ -151,12 +151,12 @@ type evicter interface{ evicts() bool }
 func (s *Store) evicts() bool { return s.claimer.Evicts() }
 
 // guardReporter lets a Locker warn of a lock under which no guard has run.
-type guardReporter = guardwatch.Reporter //nolint:unused // it is only embedded
+type guardReporter = bridge.GuardReporter //nolint:unused // it is only embedded
 
 // Store guards work in one Postgres database. There is nothing to close.
 // It is safe for concurrent use if its DB is a pool, but not if it is a single connection.
 type Store struct {
-	guardReporter //nolint:unused // it implements guardwatch.Store
+	guardReporter //nolint:unused // it implements bridge.ReportingStore
 	pgxTxStore
 	db       DB
 	opts     Options
@@ -166,8 +166,8 @@ type Store struct {
 }
 
 var (
-	_ fencedstore.Claimer = (*Store)(nil)
-	_ guardwatch.Store    = (*Store)(nil)
+	_ fencedstore.Claimer   = (*Store)(nil)
+	_ bridge.ReportingStore = (*Store)(nil)
 )
 
 // New returns a Store on db, which stays the caller's. It sends nothing; see

@@ -34,9 +34,3 @@ func (b Base[T]) txDriver() Driver[T] { return b.driver }
 
 // DriverOf returns the Driver of s, or nil if s is a zero value.
 func DriverOf[T any](s Store[T]) Driver[T] { return s.txDriver() }
-
-// Owns reports whether lease, a fencedstore.Lease or nil, belongs to a lock of DoTx.
-func Owns(lease any) bool {
-	l, ok := lease.(interface{ IsForOneTx() bool })
-	return ok && l.IsForOneTx()
-}

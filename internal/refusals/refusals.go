@@ -1,6 +1,5 @@
 // Package refusals recognizes a store's refusal of a fence, and finds out whether a leader has
-// lost its claim. Locker.Elect and leader.Fencer share these rules. It also remembers the refused
-// fences of this process, for the warning of their locks.
+// lost its claim. Locker.Elect and leader.Fencer share these rules.
 package refusals
 
 import (

@@ -208,10 +208,9 @@ var layers = []layer{
 	{pkg: "internal/unguarded", only: []string{module + "/fencedstore"}, why: "wrappers and migrations share it, and do not link each other"},
 	{pkg: "internal/pgwarn", only: []string{}, why: "the Postgres store and the command share it"},
 	{pkg: "internal/triggers", only: []string{module + "/fencedstore"}, why: "the MySQL store runs its SQL, and the command prints it"},
-	{pkg: "internal/guardwatch", only: []string{module + "/fencedstore"}, why: "the lock and the stores share it"},
+	{pkg: "internal/bridge", only: []string{module + "/fencedstore"}, why: "the lock and the stores share it"},
 	{pkg: "internal/refusals", only: []string{module + "/fencedstore"}, why: "the lock and the stores share it"},
 	{pkg: "internal/onetx", only: []string{}, why: "the lock and the stores share it"},
-	{pkg: "internal/lockorder", only: []string{}, why: "the lock and the stores share it"},
 	{pkg: "internal/lockerr", only: []string{}, why: "the lock and the command share it"},
 	{pkg: "internal/userinput", only: []string{}, why: "its callers bring their parsers"},
 	{pkg: "internal/completion", only: []string{}, why: "s3compat and the model share it"},
@@ -331,7 +330,7 @@ func TestEveryPackageHasARule(t *testing.T) {
 }
 
 // inContract is what the lock and the stores share beside fencedstore. Any package may import it.
-var inContract = []string{module + "/internal/guardwatch", module + "/internal/lockorder", module + "/internal/onetx", module + "/internal/refusals"}
+var inContract = []string{module + "/internal/bridge", module + "/internal/onetx", module + "/internal/refusals"}
 
 func TestImportsPointDownwards(t *testing.T) {
 	t.Parallel()

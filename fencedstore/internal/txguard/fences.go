@@ -7,8 +7,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
-	"github.com/fenced-go/fenced/internal/guardwatch"
-	"github.com/fenced-go/fenced/internal/lockorder"
+	"github.com/fenced-go/fenced/internal/bridge"
 )
 
 // Fences guard one transaction.
@@ -36,7 +35,7 @@ func (fs Fences) Required() int { return len(fs.All) - fs.Optional }
 // Source returns the fences that a statement's context adds to an open transaction.
 type Source func(statement context.Context) Fences
 
-// Database is the database of a call. Its methods that return [Fences] report them to guardwatch.
+// Database is the database of a call. Its methods that return [Fences] pass them to [bridge.ReportGuard].
 type Database struct {
 	Package guard.Package
 	// IsHere reports whether a store is known to claim in this database. Nil knows no store.
@@ -73,7 +72,7 @@ func (db Database) Fences(ctx context.Context) Fences {
 	}
 	fs.All = append(fs.All, optional...)
 	fs.Optional = len(optional)
-	guardwatch.Report(fs.All...)
+	bridge.ReportGuard(fs.All...)
 	return fs
 }
 
@@ -81,7 +80,7 @@ func (db Database) Fences(ctx context.Context) Fences {
 // as arguments. A lock joins the transaction only if the lock is acquired later and may claim in this
 // database. Earlier locks stay out, because the caller has already chosen among them.
 func (db Database) TakenInside(ctx context.Context) Source {
-	began := lockorder.Now()
+	began := bridge.Now()
 	return func(statement context.Context) Fences {
 		if statement.Err() != nil { // the statement will not be sent
 			return Fences{}
@@ -89,7 +88,7 @@ func (db Database) TakenInside(ctx context.Context) Source {
 		fs := Fences{revision: fencedstore.RevisionOf(statement)}
 		var optional []fencedstore.Fence
 		for _, t := range slices.Concat(fencedstore.Tenures(statement)) {
-			earlier := lockorder.AcquiredBefore(t.Lease, began) || fencedstore.LeaseOf(ctx, t.Fence) != nil
+			earlier := bridge.AcquiredBefore(t.Lease, began) || fencedstore.LeaseOf(ctx, t.Fence) != nil
 			switch {
 			case earlier, t.Lease == nil, t.Lease.Released():
 			case db.claimedHere(t):
@@ -102,7 +101,7 @@ func (db Database) TakenInside(ctx context.Context) Source {
 		}
 		fs.All = append(fs.All, optional...)
 		fs.Optional = len(optional)
-		guardwatch.Report(fs.All...)
+		bridge.ReportGuard(fs.All...)
 		return fs
 	}
 }
@@ -116,7 +115,7 @@ func (db Database) Given(ctx context.Context, given ...fencedstore.Fence) Fences
 		fs.All = slices.Concat(given, required, optional)
 		fs.Optional = len(optional)
 	}
-	guardwatch.Report(fs.All...)
+	bridge.ReportGuard(fs.All...)
 	return fs
 }
 

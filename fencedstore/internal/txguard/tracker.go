@@ -8,7 +8,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
-	"github.com/fenced-go/fenced/internal/onetx"
+	"github.com/fenced-go/fenced/internal/bridge"
 )
 
 // Tracker keeps a transaction guarded. It follows the fences of the statements' contexts, and
@@ -202,7 +202,7 @@ func (t *Tracker) join(ctx context.Context) error {
 // hasSecretCopy reports whether f belongs to a DoTx, and t is its transaction. All fences of that
 // call have one secret holder, and come first.
 func (t *Tracker) hasSecretCopy(ctx context.Context, f fencedstore.Fence) bool {
-	if !t.Active() || !onetx.Owns(fencedstore.LeaseOf(ctx, f)) {
+	if !t.Active() || !bridge.IsForOneTx(fencedstore.LeaseOf(ctx, f)) {
 		return false
 	}
 	f.Holder = t.First().Holder

@@ -7,7 +7,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/guard"
-	"github.com/fenced-go/fenced/internal/onetx"
+	"github.com/fenced-go/fenced/internal/bridge"
 )
 
 // Wrap wraps err of a call that certainly had no effect.
@@ -28,7 +28,7 @@ const besideDoTx = "belongs to DoTx, whose fence works only in its transaction: 
 // only the secret copy.
 func isBesideDoTx(ctx context.Context, err error) bool {
 	reused, ok := errors.AsType[*fencedstore.FenceReusedError](err)
-	return ok && onetx.Owns(fencedstore.LeaseOf(ctx, reused.Fence))
+	return ok && bridge.IsForOneTx(fencedstore.LeaseOf(ctx, reused.Fence))
 }
 
 // WrapOutcome wraps err, which may be nil, of a call that may have had an effect. For sent, see

@@ -15,8 +15,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
-	"github.com/fenced-go/fenced/internal/guardwatch"
-	"github.com/fenced-go/fenced/internal/refusals"
+	"github.com/fenced-go/fenced/internal/bridge"
 )
 
 // Table is a table in row mode. See postgres.RowTable for the contract.
@@ -52,7 +51,7 @@ func (t *Table) Claim(ctx context.Context, f fencedstore.Fence, key []any) error
 	r, err := t.run(ctx, "claim", f, row.Claim())
 	switch {
 	case err != nil:
-		refusals.Remember(err) // observers see no claim, but no Locker heals this one
+		bridge.ReportRefusal(err) // observers see no claim, but no Locker heals this one
 		return err
 	case r.deleted:
 		return fencedstore.ErrNotFound
@@ -117,8 +116,8 @@ func (t *Table) run(ctx context.Context, op string, f fencedstore.Fence, st pgsq
 	// Only fences that were claimed here guard the row too: row mode needs no right to guard.
 	others, _ := t.database.Others(ctx, f)
 	fs := txguard.Fences{All: others}
-	guardwatch.Report(f)
-	guardwatch.Report(others...)
+	bridge.ReportGuard(f)
+	bridge.ReportGuard(others...)
 	var r result
 	var guardErr, scanErr error
 	err = conn.Autocommit(ctx, func() error {

@@ -1,4 +1,4 @@
-package guardwatch_test
+package bridge_test
 
 import (
 	"context"
@@ -11,12 +11,12 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/locktest"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/memstore"
-	"github.com/fenced-go/fenced/internal/guardwatch"
+	"github.com/fenced-go/fenced/internal/bridge"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 type reportingStore struct {
-	guardwatch.Reporter
+	bridge.GuardReporter
 	*memstore.Store
 }
 
@@ -46,13 +46,13 @@ func TestEveryEndOfALockEndsItsWatch(t *testing.T) {
 			}
 			defer func() { _ = locker.Close() }()
 			set, err := locker.AcquireMany(t.Context(), []string{"a", "b"}, nil)
-			if err != nil || guardwatch.Watched() != 2 {
-				t.Fatalf("got %v and %d watched fences, want 2", err, guardwatch.Watched())
+			if err != nil || bridge.Watched() != 2 {
+				t.Fatalf("got %v and %d watched fences, want 2", err, bridge.Watched())
 			}
 			if err := end(t.Context(), locker, set); err != nil {
 				t.Fatal(err)
 			}
-			testenv.Eventually(t, time.Minute, "the end of the watch", func() bool { return guardwatch.Watched() == 0 })
+			testenv.Eventually(t, time.Minute, "the end of the watch", func() bool { return bridge.Watched() == 0 })
 		})
 	}
 }

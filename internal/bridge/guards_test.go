@@ -1,4 +1,4 @@
-package guardwatch
+package bridge
 
 import (
 	"testing"
@@ -9,13 +9,13 @@ import (
 func TestWatchSeesOnlyItsOwnFencesAndLeavesNothing(t *testing.T) {
 	first := fencedstore.Fence{Resource: "a", ID: 1, Holder: "one"}
 	last := fencedstore.Fence{Resource: "b", ID: 1, Holder: "one"}
-	w := Start([]fencedstore.Fence{first, last})
+	w := WatchGuards([]fencedstore.Fence{first, last})
 
-	Report(fencedstore.Fence{Resource: "a", ID: 1, Holder: "other"}, fencedstore.Fence{Resource: "a", ID: 2, Holder: "one"})
+	ReportGuard(fencedstore.Fence{Resource: "a", ID: 1, Holder: "other"}, fencedstore.Fence{Resource: "a", ID: 2, Holder: "one"})
 	if w.Guarded() {
 		t.Error("the fence of another lock has counted")
 	}
-	Report(last)
+	ReportGuard(last)
 	if !w.Guarded() {
 		t.Error("the last fence of the set has not counted")
 	}

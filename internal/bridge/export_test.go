@@ -1,8 +1,8 @@
-package guardwatch
+package bridge
 
 // Watched returns the number of fences that are kept in memory.
 func Watched() int {
-	mu.RLock()
-	defer mu.RUnlock()
+	watchesMu.RLock()
+	defer watchesMu.RUnlock()
 	return len(watches)
 }

@@ -1,4 +1,4 @@
-package refusals
+package bridge
 
 import (
 	"errors"
@@ -9,12 +9,12 @@ import (
 
 func TestCacheKeepsOnlyTheLastFences(t *testing.T) {
 	t.Parallel()
-	var c cache
-	const last = 2 * cacheSize
+	var c refusalCache
+	const last = 2 * refusalCacheSize
 	for id := range int64(last + 1) {
 		c.add(fencedstore.Fence{ID: id}, fencedstore.ErrStale)
 	}
-	for id, want := range map[int64]error{0: nil, last - cacheSize: fencedstore.ErrStale, last: fencedstore.ErrStale} {
+	for id, want := range map[int64]error{0: nil, last - refusalCacheSize: fencedstore.ErrStale, last: fencedstore.ErrStale} {
 		if got := c.get(fencedstore.Fence{ID: id}); !errors.Is(got, want) {
 			t.Errorf("fence %d: got %v, want %v", id, got, want)
 		}

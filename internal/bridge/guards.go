@@ -1,0 +1,76 @@
+package bridge
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// ReportingStore is a store whose guards call [ReportGuard].
+type ReportingStore interface{ reportsGuards() }
+
+// GuardReporter is embedded to implement [ReportingStore].
+type GuardReporter struct{}
+
+func (GuardReporter) reportsGuards() {}
+
+// AllReportGuards reports whether each of stores is a [ReportingStore].
+func AllReportGuards(stores []fencedstore.Claimer) bool {
+	for _, store := range stores {
+		if _, ok := store.(ReportingStore); !ok {
+			return false
+		}
+	}
+	return true
+}
+
+// GuardWatch waits for a guard with any fence of one lock or set. It is safe for concurrent use.
+type GuardWatch struct {
+	fences  []fencedstore.Fence
+	guarded atomic.Bool
+}
+
+// watches finds a lock by its fence, because a call such as InTx takes the fence as an argument, and
+// may have any context.
+var (
+	watchesMu sync.RWMutex
+	watches   = make(map[fencedstore.Fence]*GuardWatch)
+)
+
+// WatchGuards begins to watch fences. The GuardWatch stays in memory until [GuardWatch.Stop].
+func WatchGuards(fences []fencedstore.Fence) *GuardWatch {
+	w := &GuardWatch{fences: fences}
+	watchesMu.Lock()
+	defer watchesMu.Unlock()
+	for _, f := range fences {
+		watches[f] = w
+	}
+	return w
+}
+
+// Guarded reports whether a fence was reported between WatchGuards and Stop.
+func (w *GuardWatch) Guarded() bool { return w.guarded.Load() }
+
+// Stop ends the GuardWatch.
+func (w *GuardWatch) Stop() {
+	watchesMu.Lock()
+	defer watchesMu.Unlock()
+	for _, f := range w.fences {
+		delete(watches, f)
+	}
+}
+
+// ReportGuard notes that fences guard a call, whatever the call's result will be.
+func ReportGuard(fences ...fencedstore.Fence) {
+	if len(fences) == 0 {
+		return
+	}
+	watchesMu.RLock()
+	defer watchesMu.RUnlock()
+	for _, f := range fences {
+		if w := watches[f]; w != nil {
+			w.guarded.Store(true)
+		}
+	}
+}

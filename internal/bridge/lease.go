@@ -1,0 +1,37 @@
+package bridge
+
+import (
+	"sync/atomic"
+
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// Lease is the lease of a Locker's lock. The leases of other locks have only the public methods.
+type Lease interface {
+	fencedstore.Lease
+	// AcquiredAt returns when the lock was acquired, after all its claims.
+	AcquiredAt() Moment
+	// IsForOneTx reports whether the lock belongs to a DoTx whose work has begun.
+	IsForOneTx() bool
+}
+
+// AcquiredBefore reports whether lease is known to be older than m. lease may be nil.
+func AcquiredBefore(lease fencedstore.Lease, m Moment) bool {
+	l, ok := lease.(Lease)
+	return ok && l.AcquiredAt() < m
+}
+
+// IsForOneTx reports whether lease belongs to a lock of DoTx. lease may be nil.
+func IsForOneTx(lease fencedstore.Lease) bool {
+	l, ok := lease.(Lease)
+	return ok && l.IsForOneTx()
+}
+
+// Moment orders the locks and transactions of this process. It is a count, because a clock may give
+// two events the same time.
+type Moment uint64
+
+var lastMoment atomic.Uint64
+
+// Now returns a Moment that is later than all before it.
+func Now() Moment { return Moment(lastMoment.Add(1)) }

@@ -1,0 +1,50 @@
+package bridge
+
+import (
+	"sync"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/refusals"
+)
+
+// recentRefusals has the fences that the stores of this process have refused. Renewals look their
+// fence up, so a lock need not register itself.
+var recentRefusals refusalCache
+
+// ReportRefusal notes err if it is a refusal.
+func ReportRefusal(err error) {
+	if f, _, refused := refusals.As(err); refused {
+		recentRefusals.add(f, err)
+	}
+}
+
+// LastRefusal returns the last refusal of f that is still remembered, or nil.
+func LastRefusal(f fencedstore.Fence) error { return recentRefusals.get(f) }
+
+const refusalCacheSize = 1024
+
+// refusalCache remembers the last refusalCacheSize refused fences, and at most twice as many. It is
+// safe for concurrent use.
+type refusalCache struct {
+	mu                sync.Mutex
+	current, previous map[fencedstore.Fence]error
+}
+
+func (c *refusalCache) add(f fencedstore.Fence, refusal error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.current == nil || len(c.current) == refusalCacheSize {
+		c.previous = c.current
+		c.current = make(map[fencedstore.Fence]error)
+	}
+	c.current[f] = refusal
+}
+
+func (c *refusalCache) get(f fencedstore.Fence) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if refusal, found := c.current[f]; found {
+		return refusal
+	}
+	return c.previous[f]
+}
