@@ -114,6 +114,19 @@ func TestLateLockWithoutAMySQLStoreCostsNoSecondRead(t *testing.T) {
 	}
 }
 
+// The snapshot shows every claim of a lock that is older than the transaction.
+func TestLockOlderThanItsTransactionCostsNoSecondRead(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	limited := s.withOneConnection(mysql.Options{})
+	elsewhere := newLock(t, "elsewhere", newService(t).store)
+	here := under(t.Context(), newLock(t, "here", limited.store))
+	tx := limited.begin(here, sql.LevelDefault)
+	check(t, payByReading(under(here, elsewhere), tx))
+	check(t, s.store.Claim(t.Context(), fence("new", 1))) // without a second connection, a second read would lock this gap
+	check(t, tx.Commit())
+}
+
 // It is not parallel, because the claims of other tests would hide a fault.
 func TestOldSnapshotIsRefusedAfterAClaimByHand(t *testing.T) {
 	s := newService(t)

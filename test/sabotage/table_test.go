@@ -628,6 +628,19 @@ var sabotages = []sabotage{
 		caught: []catch{{"./fencedstore/mysql", "TestSnapshotOlderThanTheLockIsRefused"}},
 	},
 	{
+		name:   "a late MySQL guard looks for a claim by hand",
+		file:   "fencedstore/mysql/late.go",
+		text:   " || claimsByHand.Load() != t.claimsByHand",
+		caught: []catch{{"./fencedstore/mysql", "TestOldSnapshotIsRefusedAfterAClaimByHand"}},
+	},
+	{
+		name:   "a lock that is older than its transaction blocks no claim",
+		file:   "internal/bridge/lease.go",
+		text:   "ok && l.AcquiredAt() < m",
+		by:     "ok && l.AcquiredAt() < m && false",
+		caught: []catch{{"./fencedstore/mysql", "TestLockOlderThanItsTransactionCostsNoSecondRead"}},
+	},
+	{
 		name:   "a MySQL statement that commits is not sent",
 		file:   "fencedstore/mysql/tx.go",
 		text:   "checkKeepsGuard(text); err != nil",
