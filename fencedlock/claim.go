@@ -11,6 +11,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/lockerr"
+	"github.com/fenced-go/fenced/internal/phrase"
 )
 
 const (
@@ -149,7 +150,7 @@ func (m *member) claimAll(ctx context.Context, a *acquisition) (mark int64, err 
 		}
 		newest := markOf(e)
 		if err == nil || newest == 0 {
-			err = fmt.Errorf("fencedlock: acquire %q: store %d (%T): %w", k.fence.Resource, i, k.stores[i], e)
+			err = fmt.Errorf("fencedlock: acquire %q: "+phrase.Store+": %w", k.fence.Resource, i, k.stores[i], e)
 		}
 		if newest == 0 {
 			return 0, err

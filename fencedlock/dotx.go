@@ -12,6 +12,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/lockerr"
 	"github.com/fenced-go/fenced/internal/onetx"
+	"github.com/fenced-go/fenced/internal/phrase"
 )
 
 // DoTx locks resources as [Locker.DoMany] does, calls fn in one guarded transaction of store, and
@@ -123,12 +124,20 @@ type notRunError struct{ cause error }
 
 // Error rewords the unknown outcome of the cause, so that nobody reads it as that of the transaction.
 func (e notRunError) Error() string {
-	text := strings.ReplaceAll(e.cause.Error(), fencedstore.ErrUnknownOutcome.Error(), "no answer")
+	text := e.cause.Error()
 	if unknown, ok := errors.AsType[*fencedstore.UnknownOutcomeError](e.cause); ok {
-		start := &fencedstore.UnknownOutcomeError{Op: unknown.Op, Fence: unknown.Fence}
-		text = strings.ReplaceAll(text, start.Error(), "no answer to the "+unknown.Op)
+		text = strings.ReplaceAll(text, unknown.Error(), asUnanswered(unknown))
 	}
+	text = strings.ReplaceAll(text, fencedstore.ErrUnknownOutcome.Error(), "no answer")
 	return fmt.Sprintf("%v, so nothing was committed: %s", errNotRun, withoutPackage(text))
+}
+
+// asUnanswered words e as a request without an answer.
+func asUnanswered(e *fencedstore.UnknownOutcomeError) string {
+	if e.Err == nil {
+		return "no answer to the " + e.Op
+	}
+	return fmt.Sprintf("no answer to the %s: %s", e.Op, e.Err.Error())
 }
 
 // Is implements errors.Is.
@@ -203,7 +212,7 @@ func (c *txClaim) claimAndBegin(ctx context.Context, a *acquisition) (claimed bo
 	defer stopWatching()
 	claimed = c.begin(ctx)
 	if !timeout.Stop() {
-		return false, first.join(fmt.Errorf("store 0 (%T): %w: %w", c.store, lockerr.ErrLateClaim, context.DeadlineExceeded))
+		return false, first.join(fmt.Errorf(phrase.Store+": %w: %w", 0, c.store, lockerr.ErrLateClaim, context.DeadlineExceeded))
 	}
 	if claimed {
 		for _, k := range set.locks {

@@ -3,6 +3,8 @@ package fencedstore
 import (
 	"errors"
 	"fmt"
+
+	"github.com/fenced-go/fenced/internal/phrase"
 )
 
 // The classes of error. Match them with [errors.Is].
@@ -83,11 +85,10 @@ type NotClaimedError struct {
 }
 
 func (e *NotClaimedError) Error() string {
-	const causes = "the store is missing from the lock's Options.Stores or AcquireOptions.Stores, or has lost data in a restore or failover"
 	if e.Newest == 0 {
-		return fmt.Sprintf("fencedstore: %v was not claimed here, nor any other fence of this name: %s", e.Fence, causes)
+		return fmt.Sprintf("fencedstore: %v was not claimed here, nor any other fence of this name: %s", e.Fence, phrase.NotClaimedCauses)
 	}
-	return fmt.Sprintf("fencedstore: %v was not claimed here: %d is the newest claim; %s", e.Fence, e.Newest, causes)
+	return fmt.Sprintf("fencedstore: %v was not claimed here: %d is the newest claim; %s", e.Fence, e.Newest, phrase.NotClaimedCauses)
 }
 
 // Is makes errors.Is(e, ErrNotClaimed) true.

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"log/slog"
 	"time"
+
+	"github.com/fenced-go/fenced/internal/phrase"
 )
 
 // MaxResource and MaxHolder are the longest resource name and holder, in
@@ -63,7 +65,7 @@ func (f Fence) Validate() error {
 func ValidateResource(resource string) error {
 	switch {
 	case resource == "":
-		return &InvalidFenceError{Field: "Resource", Reason: "is empty"}
+		return &InvalidFenceError{Field: "Resource", Reason: phrase.Empty}
 	case len(resource) > MaxResource:
 		return &InvalidFenceError{Field: "Resource", Reason: fmt.Sprintf("has %d bytes, at most %d are allowed", len(resource), MaxResource)}
 	}

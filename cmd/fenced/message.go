@@ -14,21 +14,37 @@ import (
 	"github.com/fenced-go/fenced/cmd/fenced/internal/explain"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/phrase"
 )
 
-// nameFlags replaces the library's options in text by the flags that set them.
+// nameFlags replaces the library's options and advice in text by those of the command. It knows only
+// exported names, which never change, and the constants of package phrase.
 var nameFlags = strings.NewReplacer(
-	"AcquireOptions.KeepFor", "--keep-for", "AcquireOptions.Label", "--label", "Options.TTL", "--ttl", "Options.Prefix", "--prefix",
-	"Options.Lossy", "--quorum-lossy", "Options.NodesPersist", "--quorum-persist", "Options.Legacy.Servers", "--legacy-redis",
-	"Options.Legacy", "--legacy-key", "Options.ClaimTimeout", fencedlock.DefaultClaimTimeout.String(), "NewQuorum", "--quorum",
-	"Store.CheckEviction", "fenced check",
-	"the store is missing from the lock's Options.Stores or AcquireOptions.Stores, or has lost data in a restore or failover", "was the database restored?",
-	"migrate.Up or ", "", "nodes has ", "--redis has ", "id must be", "--to must be", context.DeadlineExceeded.Error(), "no answer in time",
-	"resource is empty", "NAME is empty: is a shell variable unset?",
+	"AcquireOptions.KeepFor", "--keep-for",
+	"AcquireOptions.Label", "--label",
+	"Options.TTL", "--ttl",
+	"Options.Prefix", "--prefix",
+	"Options.Lossy", "--quorum-lossy",
+	"Options.NodesPersist", "--quorum-persist",
+	"Options.Legacy.Servers", "--legacy-redis",
+	"Options.Legacy", "--legacy-key",
+	"Options.ClaimTimeout", fencedlock.DefaultClaimTimeout.String(),
+	"NewQuorum", "--quorum",
+	phrase.CheckEviction, "fenced check",
+	phrase.NotClaimedCauses, "was the database restored?",
+	phrase.MigrateUpOr, "",
+	context.DeadlineExceeded.Error(), "no answer in time",
 ).Replace
 
 // goNames matches the packages and types that begin a part of an error's text.
-var goNames = regexp.MustCompile(`(^|[:;] |\(|but )(?:(?:fencedlock|fencedstore|postgres|mysql|migrate|redis|strconv\.\w+|store \d+ \(\S+\)|once "run/\S+"): )+`)
+var goNames = regexp.MustCompile(`(^|[:;] |\(|but )(?:(?:fencedlock|fencedstore|postgres|mysql|migrate|redis|strconv\.\w+|` +
+	patternOf(phrase.Store) + "|" + patternOf(phrase.Once) + `): )+`)
+
+// patternOf returns an expression for what a format of package phrase prints in the command.
+func patternOf(format string) string {
+	const keyOfRun = `"run/\S+"`
+	return strings.NewReplacer("%d", `\d+`, "%T", `\S+`, "%q", keyOfRun).Replace(regexp.QuoteMeta(format))
+}
 
 // plain words a text of the library for an operator, on one line.
 func plain(text string) string { return nameFlags(goNames.ReplaceAllString(oneLine(text), "$1")) }

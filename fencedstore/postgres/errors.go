@@ -10,6 +10,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/internal/phrase"
 )
 
 // The internal packages make errors of the types in this file, and cannot import them.
@@ -127,7 +128,7 @@ func (e *SchemaError) Error() string {
 	case e.Have == 0:
 		is = "is missing or too old"
 	}
-	return "postgres: schema fencedstore " + is + ": run migrate.Up or `fenced migrate up`"
+	return "postgres: schema fencedstore " + is + ": run " + phrase.MigrateUpOr + "`fenced migrate up`"
 }
 
 // Is makes errors.Is(e, ErrSchema) true.

@@ -13,8 +13,10 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/lockerr"
+	"github.com/fenced-go/fenced/internal/phrase"
 )
 
 var (
@@ -29,10 +31,15 @@ var (
 // noSentinel begins go-redis's error when no sentinel has named a primary.
 const noSentinel = "redis: all sentinels"
 
-// Text returns the text of err. pgx tries several ways to connect, such as with and without TLS.
-// If Postgres has refused a connection, Text leaves out the other tries that reached a server.
+// Text returns the text of err, in which a bad argument has the name that the command gives it.
+//
+// pgx tries several ways to connect, such as with and without TLS. If Postgres has refused a
+// connection, Text leaves out the other tries that reached a server.
 func Text(err error) string {
 	text := err.Error()
+	if bad, ok := errors.AsType[*fencedstore.ArgumentError](err); ok {
+		text = strings.Replace(text, bad.Error(), asTyped(*bad).Error(), 1)
+	}
 	if connect, ok := errors.AsType[*pgconn.ConnectError](err); ok && isAnswer(connect) {
 		for _, attempt := range causes(connect.Unwrap()) {
 			if _, isNetwork := errors.AsType[net.Error](attempt); !isNetwork && !isAnswer(attempt) {
@@ -41,6 +48,20 @@ func Text(err error) string {
 		}
 	}
 	return text
+}
+
+// asTyped renames a parameter of the library to the flag or argument that the operator has typed.
+func asTyped(bad fencedstore.ArgumentError) error {
+	switch {
+	case bad.Name == "nodes":
+		bad.Name = "--redis"
+	case bad.Name == "id":
+		bad.Name = "--to"
+	case bad.Name == "resource" && bad.Reason == phrase.Empty:
+		bad.Name = "NAME"
+		bad.Reason += ": is a shell variable unset?"
+	}
+	return &bad
 }
 
 func isAnswer(err error) bool { return errors.As(err, new(*pgconn.PgError)) }

@@ -10,6 +10,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/takeover"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/internal/phrase"
 )
 
 // Eviction says that a claim ended the sessions of an older holder.
@@ -76,7 +77,7 @@ func (c *Claimer) takeOver(ctx context.Context, conn conn, t *pendingClaim, prob
 	case err != nil || result.Claimed:
 		return err
 	case len(result.Denied) > 0:
-		t.warnCannotEvict(ctx, fmt.Errorf("%w to end the server processes %v: see Store.CheckEviction", pgerr.ErrRights, result.Denied))
+		t.warnCannotEvict(ctx, fmt.Errorf("%w to end the server processes %v: see %s", pgerr.ErrRights, result.Denied, phrase.CheckEviction))
 	}
 	return busy
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxtx"
+	"github.com/fenced-go/fenced/internal/phrase"
 )
 
 // RunOnce runs fn unless key is done, and records key in the same transaction.
@@ -57,7 +58,7 @@ func Once(ctx context.Context, tx pgx.Tx, key string) (first bool, err error) {
 	return first, nil
 }
 
-func onceCall(key string) pgerr.Call { return pgerr.Call(fmt.Sprintf("once %q", key)) }
+func onceCall(key string) pgerr.Call { return pgerr.Call(fmt.Sprintf(phrase.Once, key)) }
 
 func onceStatement(ctx context.Context, key string, idle time.Duration) pgsql.Statement {
 	wait := pgsql.Timeout(ctx, 0)
