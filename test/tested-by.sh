@@ -8,7 +8,7 @@ cd "$(dirname "$0")/.."
 users_of() {
 	case $1 in
 	*_test.go) ;;
-	fencedstore/internal/guard/*) echo fencedstore/*/ ;;
+	fencedstore/internal/storekit/*) echo fencedstore/*/ ;;
 	fencedstore/internal/group/*) echo fencedstore/{postgres,mysql,s3compat} ;;
 	fencedstore/internal/*) echo fencedstore/{internal/sqlwrap,postgres,mysql} test/{drivers,dotx,costs} ;;
 	fencedstore/postgres/internal/pgguard/* | fencedstore/postgres/internal/pgxconn/*) echo test/{drivers,dotx,costs} ;;

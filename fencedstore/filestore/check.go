@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 // Check returns an error unless the caller can claim here. The error matches
@@ -35,7 +35,7 @@ func (s *Store) Check(ctx context.Context) error {
 		return fmt.Errorf("filestore: check %q: %w", s.root, err)
 	}
 	findings, err := s.CheckDurability(ctx)
-	guard.LogFindings(ctx, cmp.Or(s.logger, slog.Default()), pkg, findings, err)
+	storekit.LogFindings(ctx, cmp.Or(s.logger, slog.Default()), pkg, findings, err)
 	return nil
 }
 

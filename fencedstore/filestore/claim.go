@@ -11,7 +11,7 @@ import (
 	"syscall"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 // Claim implements [fencedstore.Claimer]. It waits for no other holder, and deletes the
@@ -39,7 +39,7 @@ func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error {
 	err = errors.Join(syncDirs(r.markDir()), r.revokeUpTo(ctx, f.ID-1))
 	s.step("revoked")
 	_, refusal := r.check(f)
-	if _, _, overtaken := guard.AsRefusal(refusal); overtaken {
+	if _, _, overtaken := storekit.AsRefusal(refusal); overtaken {
 		return refusal
 	}
 	if err = cmp.Or(err, refusal); err != nil {
@@ -52,7 +52,7 @@ func isFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is
 
 func (s *Store) raiseMark(ctx context.Context, r records, f fencedstore.Fence) error {
 	for {
-		if err := guard.ContextErr(ctx); err != nil {
+		if err := storekit.ContextErr(ctx); err != nil {
 			return err
 		}
 		old, err := r.admit(f)
@@ -77,7 +77,7 @@ func (s *Store) raiseMark(ctx context.Context, r records, f fencedstore.Fence) e
 // startTenure replaces old by a mark of f, or returns fs.ErrNotExist if old is no longer the
 // mark. The staging directory comes first, so that every later claim finds it.
 func (s *Store) startTenure(ctx context.Context, r records, old mark, f fencedstore.Fence) error {
-	next := mark{id: f.ID, holder: guard.HolderHash(f), nonce: rand.Text()}
+	next := mark{id: f.ID, holder: storekit.HolderHash(f), nonce: rand.Text()}
 	err := s.mkdirShared(r.staging(next), access.closedToReaders)
 	if err == nil {
 		s.step("prepared")

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 // DefaultForgetMax is the default of [ForgetOptions].Max.
@@ -53,7 +53,7 @@ type ForgetOptions struct {
 // its claim: call Forget only once no such program uses the directory.
 func (s *Store) Forget(ctx context.Context, age time.Duration, opts *ForgetOptions) (int64, error) {
 	opts = cmp.Or(opts, &ForgetOptions{})
-	if err := cmp.Or(guard.CheckForget(age, opts.Max, DefaultForgetMax, invalid), pkg.CheckContext(ctx)); err != nil {
+	if err := cmp.Or(storekit.CheckForget(age, opts.Max, DefaultForgetMax, invalid), pkg.CheckContext(ctx)); err != nil {
 		return 0, err
 	}
 	n, err := s.forget(ctx, time.Now().Add(-age), opts)
@@ -70,7 +70,7 @@ type idleResource struct {
 }
 
 func (s *Store) forget(ctx context.Context, before time.Time, opts *ForgetOptions) (int64, error) {
-	return guard.ForgetUpTo(cmp.Or(opts.Max, DefaultForgetMax), func(limit int) (found []string, deleted int64, err error) {
+	return storekit.ForgetUpTo(cmp.Or(opts.Max, DefaultForgetMax), func(limit int) (found []string, deleted int64, err error) {
 		idle, skipped := s.findIdle(ctx, before, limit)
 		for _, res := range idle {
 			found = append(found, string(res.records))
@@ -88,8 +88,8 @@ func (s *Store) forgetIdle(ctx context.Context, idle []idleResource, opts *Forge
 	var highest int64
 	for _, res := range idle {
 		id := res.mark.id
-		ownNumbering := id != 0 && !opts.OneCounter && !guard.IsClockID(id, time.Now())
-		if id > guard.MaxFloor || ownNumbering {
+		ownNumbering := id != 0 && !opts.OneCounter && !storekit.IsClockID(id, time.Now())
+		if id > storekit.MaxFloor || ownNumbering {
 			return 0, fmt.Errorf("%w: %d in %q; see ForgetOptions.OneCounter", ErrNumbering, id, res.records)
 		}
 		highest = max(highest, id)
@@ -100,7 +100,7 @@ func (s *Store) forgetIdle(ctx context.Context, idle []idleResource, opts *Forge
 	s.step("floored")
 	var skipped error
 	for _, res := range idle {
-		if err := guard.ContextErr(ctx); err != nil {
+		if err := storekit.ContextErr(ctx); err != nil {
 			return n, err
 		}
 		if err := s.removeRecords(ctx, res.records, res.mark); err == nil {
@@ -128,7 +128,7 @@ func (s *Store) findIdle(ctx context.Context, before time.Time, limit int) (idle
 		names = slices.Concat(names[i:], names[:i])
 	}
 	for _, name := range names {
-		if err := guard.ContextErr(ctx); err != nil {
+		if err := storekit.ContextErr(ctx); err != nil {
 			return nil, err
 		}
 		var err error
@@ -190,7 +190,7 @@ func removeLeftover(ctx context.Context, r records, before time.Time) error {
 func (s *Store) raiseFloor(ctx context.Context, floor records, id int64) error {
 	for id > 0 {
 		old, err := floor.read()
-		if err := cmp.Or(err, guard.ContextErr(ctx)); err != nil {
+		if err := cmp.Or(err, storekit.ContextErr(ctx)); err != nil {
 			return err
 		}
 		switch {

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 const (
@@ -35,7 +35,7 @@ const (
 // mark is a resource's newest claim. It is stored as the name of a file.
 type mark struct {
 	id        int64  // 0 before the first claim
-	holder    string // guard.HolderHash
+	holder    string // storekit.HolderHash
 	nonce     string // keeps a late copy of a claim from creating a revoked staging directory again
 	forgotten bool   // Forget is removing the records
 }
@@ -75,7 +75,7 @@ func parseMarks(names []string) ([]mark, bool) {
 }
 
 func (m mark) matches(f fencedstore.Fence) bool {
-	return m.id == f.ID && m.holder == guard.HolderHash(f)
+	return m.id == f.ID && m.holder == storekit.HolderHash(f)
 }
 
 // read returns the mark, which is zero for a resource that was never claimed.
@@ -120,7 +120,7 @@ func (r records) admit(f fencedstore.Fence) (mark, error) {
 		}
 		return m, err
 	case m.id >= f.ID:
-		return m, guard.Refusal(f, m.id)
+		return m, storekit.Refusal(f, m.id)
 	}
 	return m, nil
 }
@@ -129,7 +129,7 @@ func (r records) admit(f fencedstore.Fence) (mark, error) {
 func (r records) check(f fencedstore.Fence) (mark, error) {
 	m, err := r.admit(f)
 	if err == nil && !m.matches(f) {
-		err = guard.Refusal(f, m.id)
+		err = storekit.Refusal(f, m.id)
 	}
 	return m, err
 }

@@ -12,7 +12,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 // stagedFile is an unfinished file in a staging directory. Only its owner can read it.
@@ -131,7 +131,7 @@ func (f *stagedFile) fill(ctx context.Context, fn func(io.Writer) error) error {
 	if err == nil && written == 0 {
 		err = f.file.Truncate(0)
 	}
-	return cmp.Or(err, guard.ContextErr(ctx))
+	return cmp.Or(err, storekit.ContextErr(ctx))
 }
 
 // seal gives the file its final access and syncs it. path has the directories between the root
@@ -193,7 +193,7 @@ func (w *writer) Write(p []byte) (n int, _ error) {
 	if w.err != nil {
 		return 0, w.err
 	}
-	if w.err = guard.ContextErr(w.ctx); w.err == nil {
+	if w.err = storekit.ContextErr(w.ctx); w.err == nil {
 		n, w.err = w.file.Write(p)
 		w.written += int64(n)
 	}

@@ -9,7 +9,7 @@ import (
 	"syscall"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 // Names in a staging directory. Those of 0.2.0 have no prefix.
@@ -107,5 +107,5 @@ func removeDir(ctx context.Context, dir string) error {
 			return err
 		}
 	}
-	return guard.ContextErr(ctx)
+	return storekit.ContextErr(ctx)
 }

@@ -13,10 +13,10 @@ import (
 	"syscall"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
-const pkg guard.Package = "filestore"
+const pkg storekit.Package = "filestore"
 
 // ErrCorrupt says that a resource's records are damaged, or were written by a later release.
 // For details, use errors.As with *[CorruptError].

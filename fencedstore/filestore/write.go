@@ -10,7 +10,7 @@ import (
 	"os"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 // maxAttempts bounds how often a change starts again because something was deleted under it.
@@ -75,7 +75,7 @@ func (s *Store) publish(ctx context.Context, f fencedstore.Fence, name string, f
 	if t.dir == nil {
 		return fs.ErrNotExist
 	}
-	if err := errors.Join(file.seal(t, path), guard.ContextErr(ctx)); err != nil {
+	if err := errors.Join(file.seal(t, path), storekit.ContextErr(ctx)); err != nil {
 		return err
 	}
 	release(t.file) // or the old file would outlive the rename as an orphan

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/remote"
 )
 
@@ -86,7 +86,7 @@ func (e *exchange) do(req *http.Request) (*http.Response, error) {
 	}
 	e.process = consume(resp).Header.Get(remote.ProcessHeader)
 	if writes && sent.conns.Load() > 1 {
-		return nil, e.call.Unknown(guard.RefusedCopy(err))
+		return nil, e.call.Unknown(storekit.RefusedCopy(err))
 	}
 	return nil, err
 }

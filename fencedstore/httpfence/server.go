@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/remote"
 )
 
@@ -133,4 +133,4 @@ func claimTimeout(header string) (time.Duration, bool) {
 	return time.Duration(min(ms, remote.MaxClaimTime.Milliseconds())) * time.Millisecond, err == nil && ms > 0
 }
 
-const pkg guard.Package = "httpfence"
+const pkg storekit.Package = "httpfence"

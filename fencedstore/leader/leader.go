@@ -41,7 +41,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
@@ -81,7 +81,7 @@ func New(resource string, stores []fencedstore.Claimer, opts *Options) (*Fencer,
 	if err := fencedstore.ValidateResource(resource); err != nil {
 		return nil, err
 	}
-	if len(stores) == 0 || slices.ContainsFunc(stores, func(s fencedstore.Claimer) bool { return guard.IsNil(s) }) {
+	if len(stores) == 0 || slices.ContainsFunc(stores, func(s fencedstore.Claimer) bool { return storekit.IsNil(s) }) {
 		return nil, pkg.Invalid("stores", "must have at least one store, and no nil")
 	}
 	if opts.ClaimTimeout < 0 {
@@ -117,7 +117,7 @@ func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx contex
 	}
 	for try := 1; ; try++ {
 		result := fn(fencedstore.NewContext(ctx, f), f)
-		refused, newest, _ := guard.AsRefusal(result)
+		refused, newest, _ := storekit.AsRefusal(result)
 		if refused != f || try == maxTries {
 			return result
 		}
@@ -163,7 +163,7 @@ func (l *Fencer) claimAbove(ctx context.Context, confirm ConfirmFunc, floor int6
 		if err == nil {
 			return f, nil
 		}
-		_, newest, refused := guard.AsRefusal(err)
+		_, newest, refused := storekit.AsRefusal(err)
 		if !refused || try == maxTries {
 			return fencedstore.Fence{}, fmt.Errorf("leader: claim %q: %w", l.resource, err)
 		}
@@ -176,7 +176,7 @@ func (l *Fencer) claim(ctx context.Context, confirm ConfirmFunc, f fencedstore.F
 	if err := confirm.check(ctx); err != nil {
 		return err
 	}
-	if err := guard.ClaimAll(guard.LeaseUntilDone(ctx, f), l.stores, f); err != nil {
+	if err := storekit.ClaimAll(storekit.LeaseUntilDone(ctx, f), l.stores, f); err != nil {
 		return err
 	}
 	return confirm.check(ctx)
@@ -190,7 +190,7 @@ func (l *Fencer) lostClaim(ctx context.Context, confirm ConfirmFunc, f fencedsto
 		if err := confirm.check(ctx); err != nil {
 			return err
 		}
-		lost, err = refusals.ClaimLost(guard.LeaseUntilDone(ctx, f), l.stores, f, reportedMark)
+		lost, err = refusals.ClaimLost(storekit.LeaseUntilDone(ctx, f), l.stores, f, reportedMark)
 		return err
 	})
 	if err != nil {
@@ -200,7 +200,7 @@ func (l *Fencer) lostClaim(ctx context.Context, confirm ConfirmFunc, f fencedsto
 }
 
 func (c ConfirmFunc) check(ctx context.Context) error {
-	if err := guard.ContextErr(ctx); err != nil {
+	if err := storekit.ContextErr(ctx); err != nil {
 		return err
 	}
 	leading, err := c(ctx)
@@ -213,4 +213,4 @@ func (c ConfirmFunc) check(ctx context.Context) error {
 	return nil
 }
 
-const pkg guard.Package = "leader"
+const pkg storekit.Package = "leader"

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/remote"
 )
 
@@ -23,9 +23,9 @@ func retry(ctx context.Context, attempt func() error) error {
 		if err == nil || isFinal(err) {
 			return err
 		}
-		if ended := guard.ContextErr(ctx); ended != nil {
+		if ended := storekit.ContextErr(ctx); ended != nil {
 			if errors.Is(err, ctx.Err()) { // the attempt was cut short, so the one before says more
-				return errors.Join(previous, guard.WithCause(ctx, err))
+				return errors.Join(previous, storekit.WithCause(ctx, err))
 			}
 			return errors.Join(err, ended)
 		}
@@ -33,7 +33,7 @@ func retry(ctx context.Context, attempt func() error) error {
 		select {
 		case <-time.After(delay):
 		case <-ctx.Done():
-			return errors.Join(err, guard.ContextErr(ctx))
+			return errors.Join(err, storekit.ContextErr(ctx))
 		}
 	}
 }
@@ -41,7 +41,7 @@ func retry(ctx context.Context, attempt func() error) error {
 // isFinal reports whether err is an answer. Any other error may pass: electors and stores have
 // no common way to say that it will not.
 func isFinal(err error) bool {
-	_, _, refused := guard.AsRefusal(err)
+	_, _, refused := storekit.AsRefusal(err)
 	return refused || errors.Is(err, ErrDeposed) || errors.Is(err, remote.ErrForbidden) ||
 		errors.Is(err, fencedstore.ErrInvalidArgument) || errors.Is(err, fencedstore.ErrInvalidFence)
 }

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 var (
@@ -50,7 +50,7 @@ func (e *ConflictError) Error() string {
 // Is makes errors.Is(e, ErrConflict) true.
 func (e *ConflictError) Is(target error) bool { return target == ErrConflict }
 
-const pkg guard.Package = "memstore"
+const pkg storekit.Package = "memstore"
 
 func isNil(name string) error { return pkg.Invalid(name, "is nil") }
 
@@ -59,7 +59,7 @@ func checkContext(ctx context.Context, op string) error {
 	if ctx == nil {
 		return isNil("ctx")
 	}
-	if err := guard.ContextErr(ctx); err != nil {
+	if err := storekit.ContextErr(ctx); err != nil {
 		return fmt.Errorf("memstore: %s: %w", op, err)
 	}
 	return nil

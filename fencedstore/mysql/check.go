@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 // Check reports whether the database is ready. Call it at start-up; it changes nothing. Each error
@@ -44,7 +44,7 @@ func (s *SQLStore) Check(ctx context.Context) error {
 	if s.handle.Connector() == nil {
 		s.opts.logger().WarnContext(ctx, "mysql: the store's sql.DB is not from OpenSQL or NewConnector, so writes through it are not guarded")
 	}
-	guard.LogFindings(ctx, s.opts.logger(), pkg, findings, nil)
+	storekit.LogFindings(ctx, s.opts.logger(), pkg, findings, nil)
 	return nil
 }
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/internal/takeover"
 )
 
@@ -38,7 +38,7 @@ func (s *SQLStore) Claim(ctx context.Context, f fencedstore.Fence) error {
 	}
 	err := c.run(ctx)
 	countIfByHand(ctx, f)
-	switch _, _, refused := guard.AsRefusal(err); {
+	switch _, _, refused := storekit.AsRefusal(err); {
 	case err == nil || refused || errors.Is(err, fencedstore.ErrUnknownOutcome):
 		return err
 	case c.lost != nil:

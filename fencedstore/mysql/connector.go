@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 // ConnectorOptions change [NewConnector] and [OpenSQL]. A nil *ConnectorOptions and the
@@ -79,7 +79,7 @@ func NewConnector(inner driver.Connector, opts *ConnectorOptions) (driver.Connec
 }
 
 func newConnector(inner driver.Connector, dsn *string, opts *ConnectorOptions) (driver.Connector, error) {
-	if guard.IsNil(inner) {
+	if storekit.IsNil(inner) {
 		return nil, pkg.Invalid("inner", "is nil")
 	}
 	o := *cmp.Or(opts, &ConnectorOptions{})

@@ -11,11 +11,11 @@ import (
 	mysqldriver "github.com/go-sql-driver/mysql"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 )
 
-const pkg guard.Package = "mysql"
+const pkg storekit.Package = "mysql"
 
 // The classes of error, besides those of package fencedstore. Match them with [errors.Is].
 var (
@@ -164,7 +164,7 @@ func asSetupError(err error) error {
 // asOutcome classifies err, which may be nil, of a write of the store's own.
 func asOutcome(ctx context.Context, op string, f fencedstore.Fence, err error) error {
 	if mayHideCommit(err) {
-		return &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: guard.WithCause(ctx, err)}
+		return &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: storekit.WithCause(ctx, err)}
 	}
 	return asSetupError(err)
 }

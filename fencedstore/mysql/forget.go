@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 // DefaultForgetMax is the default of [ForgetOptions].Max.
@@ -39,10 +39,10 @@ type ForgetOptions struct {
 // The account needs DELETE on fenced_marks ([ErrRights]). After an ErrUnknownOutcome, call it again.
 func (s *SQLStore) Forget(ctx context.Context, age time.Duration, opts *ForgetOptions) (int64, error) {
 	o := *cmp.Or(opts, &ForgetOptions{})
-	if err := guard.CheckForget(age, o.Max, DefaultForgetMax, pkg.Invalid); err != nil {
+	if err := storekit.CheckForget(age, o.Max, DefaultForgetMax, pkg.Invalid); err != nil {
 		return 0, err
 	}
-	return guard.ForgetUpTo(cmp.Or(o.Max, DefaultForgetMax), func(limit int) (found []string, deleted int64, err error) {
+	return storekit.ForgetUpTo(cmp.Or(o.Max, DefaultForgetMax), func(limit int) (found []string, deleted int64, err error) {
 		deleted, err = withConn(ctx, s, "forget", func(c *conn) (int64, error) {
 			if _, err := c.readFloor(ctx); err != nil {
 				return 0, err
@@ -96,8 +96,8 @@ func (c *conn) oldMarks(ctx context.Context, age time.Duration, after string, li
 
 func floorAbove(old []oldMark, oneCounter bool) (floor int64, err error) {
 	for _, m := range old {
-		ownNumbering := !oneCounter && !guard.IsClockID(m.id, m.now)
-		if m.id > guard.MaxFloor || ownNumbering {
+		ownNumbering := !oneCounter && !storekit.IsClockID(m.id, m.now)
+		if m.id > storekit.MaxFloor || ownNumbering {
 			return 0, fmt.Errorf("%w: %d in fenced_marks; if one counter numbers all resources, set OneCounter", ErrNumbering, m.id)
 		}
 		floor = max(floor, m.id)

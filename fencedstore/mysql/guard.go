@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 // applicable returns the optional fences that were claimed here, or overtaken. It does not lock:
@@ -106,8 +106,8 @@ const noSnapshotIsolation = "/*M!110602 SET STATEMENT innodb_snapshot_isolation 
 
 // wrapGuardError wraps err, which may be nil, of a guard whose first fence is first.
 func wrapGuardError(ctx context.Context, first fencedstore.Fence, err error) error {
-	if f, _, refused := guard.AsRefusal(err); refused {
-		return guard.ExplainReleased(ctx, f, fencedstore.ReportWrite(ctx, err))
+	if f, _, refused := storekit.AsRefusal(err); refused {
+		return storekit.ExplainReleased(ctx, f, fencedstore.ReportWrite(ctx, err))
 	}
 	if err == nil || errors.Is(err, fencedstore.ErrInvalidArgument) {
 		return err

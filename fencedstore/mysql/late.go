@@ -10,7 +10,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/internal/bridge"
 )
@@ -168,7 +168,7 @@ func (t *tx) checkSnapshot(ctx context.Context, fences []fencedstore.Fence) erro
 		return err
 	}
 	err = t.firstRefusal(ctx, fences, marks)
-	if _, _, missed := guard.AsRefusal(err); missed {
+	if _, _, missed := storekit.AsRefusal(err); missed {
 		return pkg.Invalid("transaction", "has a snapshot that is older than its lock, so it cannot see what the last holder wrote:"+
 			" take the lock before beginning the transaction, or use sql.LevelReadCommitted")
 	}

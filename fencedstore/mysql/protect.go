@@ -11,7 +11,7 @@ import (
 	mysqldriver "github.com/go-sql-driver/mysql"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/internal/triggers"
 	"github.com/fenced-go/fenced/internal/unguarded"
 )
@@ -115,7 +115,7 @@ func alterTriggers(ctx context.Context, db *sql.DB, op, table string, script tri
 		err = fmt.Errorf("%w: %s: %w", ErrRights, remedy, err)
 	}
 	if err != nil {
-		return fmt.Errorf("mysql: %s %q: %w", op, table, guard.WithCause(ctx, err))
+		return fmt.Errorf("mysql: %s %q: %w", op, table, storekit.WithCause(ctx, err))
 	}
 	return nil
 }
@@ -214,5 +214,5 @@ func asUnfencedError(err error) error {
 	if !ok || string(e.SQLState[:]) != triggers.SQLState || errors.Is(err, fencedstore.ErrNoFence) {
 		return err
 	}
-	return guard.AlsoMatch(fmt.Errorf("mysql: no fence was shown: %w", err), fencedstore.ErrNoFence)
+	return storekit.AlsoMatch(fmt.Errorf("mysql: no fence was shown: %w", err), fencedstore.ErrNoFence)
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 // raisePage is how many marks one statement of Raise lifts.
@@ -19,7 +19,7 @@ const raisePage = 1000
 // It lifts the marks in pages. Each page waits for its guarded transactions, and fails with an
 // [ErrBusy] after the server's innodb_lock_wait_timeout. After any error, call Raise again.
 func (s *SQLStore) Raise(ctx context.Context, id int64) (int64, error) {
-	if id < 0 || id > guard.MaxFloor {
+	if id < 0 || id > storekit.MaxFloor {
 		return 0, pkg.Invalid("id", "must be from 0 to 2^62 - 2")
 	}
 	return withConn(ctx, s, "raise", func(c *conn) (lifted int64, err error) {
@@ -50,7 +50,7 @@ func (c *conn) aboveAllFences(ctx context.Context, floor int64) (int64, error) {
 	}
 	newest := max(floor, number(rows[0][1]), time.Unix(number(rows[0][2]), 0).UnixMicro())
 	for _, id := range []int64{floor, number(rows[0][0]), newest} {
-		if id != 0 && !guard.IsClockID(id, time.UnixMicro(guard.MaxFloor).Add(-time.Hour)) {
+		if id != 0 && !storekit.IsClockID(id, time.UnixMicro(storekit.MaxFloor).Add(-time.Hour)) {
 			return 0, fmt.Errorf("%w: one is %d; pass an id above all that were issued", ErrNumbering, id)
 		}
 	}

@@ -9,9 +9,9 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
@@ -110,7 +110,7 @@ func withConn[T any](ctx context.Context, s *SQLStore, op string, fn func(*conn)
 		result, err = fn(c)
 	}
 	if err != nil {
-		return result, fmt.Errorf("mysql: %s: %w", op, guard.WithCause(ctx, err))
+		return result, fmt.Errorf("mysql: %s: %w", op, storekit.WithCause(ctx, err))
 	}
 	return result, nil
 }

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/admin"
 	"github.com/fenced-go/fenced/internal/pgwarn"
 )
@@ -128,10 +128,10 @@ func (opts *Options) warnIfNotDurable(ctx context.Context, db admin.Client) {
 		return
 	}
 	findings, err := admin.CheckDurability[Finding](ctx, db)
-	guard.LogFindings(ctx, opts.Logger, pkg, findings, err)
+	storekit.LogFindings(ctx, opts.Logger, pkg, findings, err)
 }
 
 // warnOfSetUp logs the warnings of checks, which are no findings of CheckDurability.
 func (opts *Options) warnOfSetUp(ctx context.Context, db admin.Client, checks ...pgwarn.Check) {
-	guard.LogFindings(ctx, opts.logger(), pkg, admin.FindWarnings(ctx, db, checks...), nil)
+	storekit.LogFindings(ctx, opts.logger(), pkg, admin.FindWarnings(ctx, db, checks...), nil)
 }

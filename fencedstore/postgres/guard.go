@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
@@ -58,7 +58,7 @@ func GuardSQL(ctx context.Context, tx *sql.Tx, f fencedstore.Fence) error {
 }
 
 func guardTx(ctx context.Context, tx pgx.Tx, given ...fencedstore.Fence) error {
-	if guard.IsNil(tx) {
+	if storekit.IsNil(tx) {
 		return guardCallerTx(ctx, nil, given)
 	}
 	return guardCallerTx(ctx, pgguard.PgxClient{Tx: tx}.Run, given)

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/protect"
@@ -198,7 +198,7 @@ func (opts *ProtectOptions) resolve(db Execer, table string) (p pgsql.Protection
 	}
 	wait = cmp.Or(wait, DefaultProtectTimeout)
 	switch {
-	case guard.IsNil(db):
+	case storekit.IsNil(db):
 		err = pkg.Invalid("db", "is nil")
 	case table == "":
 		err = pkg.Invalid("table", "is empty")

@@ -9,9 +9,9 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/claim"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/dialect"
 	"github.com/fenced-go/fenced/internal/bridge"
@@ -171,7 +171,7 @@ func NewConnector(inner driver.Connector, opts *ConnectorOptions) (driver.Connec
 }
 
 func newConnector(inner driver.Connector, dsn *string, opts *ConnectorOptions) (driver.Connector, error) {
-	if guard.IsNil(inner) {
+	if storekit.IsNil(inner) {
 		return nil, pkg.Invalid("inner", "is nil")
 	}
 	opts = cmp.Or(opts, &ConnectorOptions{})

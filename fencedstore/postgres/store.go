@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/internal/takeover"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/claim"
@@ -112,7 +112,7 @@ func (opts *Options) withDefaults() (Options, error) {
 	}
 	c.LockTimeout = cmp.Or(c.LockTimeout, DefaultLockTimeout)
 	c.EvictAfter = cmp.Or(c.EvictAfter, DefaultEvictAfter)
-	if c.ClaimDB != nil && guard.IsNil(c.ClaimDB) {
+	if c.ClaimDB != nil && storekit.IsNil(c.ClaimDB) {
 		return Options{}, pkg.Invalid("ClaimDB", "is a nil pointer")
 	}
 	return c, nil
@@ -183,7 +183,7 @@ var (
 // EvictAfter. The limit does not apply to claims without a lease, or behind a wrapper around a
 // pool.
 func New(db DB, opts *Options) (*Store, error) {
-	if guard.IsNil(db) {
+	if storekit.IsNil(db) {
 		return nil, pkg.Invalid("db", "is nil")
 	}
 	o, err := opts.withDefaults()

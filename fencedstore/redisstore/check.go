@@ -10,7 +10,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 // ErrEviction says that the server may evict marks. If it has the locks too, only noeviction is safe.
@@ -32,7 +32,7 @@ func (s *Store) Check(ctx context.Context) error {
 		logger.WarnContext(ctx, "redisstore: the user lacks keys that claims need", slog.String("name", "rights"), slog.String("advice", "allow ~"+s.prefix+"*"))
 	}
 	findings, err := s.CheckDurability(ctx)
-	guard.LogFindings(ctx, logger, pkg, findings, err)
+	storekit.LogFindings(ctx, logger, pkg, findings, err)
 	return nil
 }
 
@@ -77,7 +77,7 @@ func (s *Store) checkPrimaries(ctx context.Context, check func(primary) error) e
 	if err == nil || errors.Is(err, ErrEviction) {
 		return err
 	}
-	return fmt.Errorf("redisstore: check: %w", guard.WithCause(ctx, err))
+	return fmt.Errorf("redisstore: check: %w", storekit.WithCause(ctx, err))
 }
 
 // info is a reply of INFO.

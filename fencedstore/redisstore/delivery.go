@@ -11,7 +11,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 // rejections begin the errors with which Redis answers in place of running a script.
@@ -93,17 +93,17 @@ func (d *delivery) fail(ctx context.Context, err error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.abandoned = true
-	_, _, refused := guard.AsRefusal(err)
+	_, _, refused := storekit.AsRefusal(err)
 	verdict := refused || errors.Is(err, fencedstore.ErrInvalidArgument) || errors.Is(err, ErrCorrupt)
 	switch {
 	case verdict && d.copies > 0:
-		return d.unknown(guard.RefusedCopy(err))
+		return d.unknown(storekit.RefusedCopy(err))
 	case verdict:
 		return err
 	case d.copies > 0:
-		return d.unknown(guard.WithCause(ctx, err))
+		return d.unknown(storekit.WithCause(ctx, err))
 	}
-	return fmt.Errorf("redisstore: %s: %w", d.op, guard.WithCause(ctx, err))
+	return fmt.Errorf("redisstore: %s: %w", d.op, storekit.WithCause(ctx, err))
 }
 
 func (d *delivery) unknown(cause error) error {

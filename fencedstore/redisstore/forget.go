@@ -13,7 +13,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 // DefaultForgetMax is the default of [ForgetOptions].Max.
@@ -58,16 +58,16 @@ type ForgetOptions struct {
 // [fencedstore.ErrUnknownOutcome].
 func (s *Store) Forget(ctx context.Context, age time.Duration, opts *ForgetOptions) (int64, error) {
 	opts = cmp.Or(opts, &ForgetOptions{})
-	if err := cmp.Or(pkg.CheckContext(ctx), guard.CheckForget(age, opts.Max, DefaultForgetMax, pkg.Invalid)); err != nil {
+	if err := cmp.Or(pkg.CheckContext(ctx), storekit.CheckForget(age, opts.Max, DefaultForgetMax, pkg.Invalid)); err != nil {
 		return 0, err
 	}
-	return guard.ForgetUpTo(cmp.Or(opts.Max, DefaultForgetMax), func(limit int) ([]string, int64, error) {
+	return storekit.ForgetUpTo(cmp.Or(opts.Max, DefaultForgetMax), func(limit int) ([]string, int64, error) {
 		search := &markSearch{store: s, age: age, limit: limit, oneCounter: opts.OneCounter, found: map[string]string{}}
 		switch err := search.run(ctx); {
 		case errors.Is(err, ErrNumbering):
 			return nil, 0, err
 		case err != nil:
-			return nil, 0, fmt.Errorf("redisstore: forget: %w", guard.WithCause(ctx, err))
+			return nil, 0, fmt.Errorf("redisstore: forget: %w", storekit.WithCause(ctx, err))
 		}
 		deleted, err := s.deleteMarks(ctx, search.found)
 		return slices.Collect(maps.Keys(search.found)), deleted, err
@@ -191,7 +191,7 @@ func (m *markSearch) inspect(ctx context.Context, keys []string, now time.Time) 
 		if !ok {
 			continue
 		}
-		isClock := guard.IsClockID(id, now)
+		isClock := storekit.IsClockID(id, now)
 		since := time.UnixMicro(id)
 		if seconds, err := strconv.ParseInt(claimed, 10, 64); err == nil {
 			since = time.Unix(seconds+1, 0)
@@ -201,7 +201,7 @@ func (m *markSearch) inspect(ctx context.Context, keys []string, now time.Time) 
 		}
 		switch {
 		case now.Sub(since) <= m.age:
-		case id > guard.MaxFloor:
+		case id > storekit.MaxFloor:
 			return fmt.Errorf("%w: %d in key %q would leave no fence above the floor", ErrNumbering, id, key)
 		case !isClock && !m.oneCounter:
 			return fmt.Errorf("%w: %d in key %q; if one counter numbers all resources, set ForgetOptions.OneCounter", ErrNumbering, id, key)

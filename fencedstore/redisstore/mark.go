@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 // markKey is in the slot that resource would have as a key. The exception is a name with a
@@ -36,7 +36,7 @@ func (s *Store) floorKey(markKey string, slotted bool) string {
 }
 
 func formatMark(f fencedstore.Fence) string {
-	return fmt.Sprintf("%019d:%s", f.ID, guard.HolderHash(f))
+	return fmt.Sprintf("%019d:%s", f.ID, storekit.HolderHash(f))
 }
 
 var (
@@ -61,7 +61,7 @@ func refusal(f fencedstore.Fence, key, stored string) error {
 	if !ok && stored != "" {
 		return corrupt(key)
 	}
-	return guard.Refusal(f, newest)
+	return storekit.Refusal(f, newest)
 }
 
 // floorRefusal returns the error for a fence whose resource has no mark. floor may be empty.
@@ -73,5 +73,5 @@ func floorRefusal(f fencedstore.Fence, key, floor string) error {
 	case newest >= f.ID:
 		return &fencedstore.StaleError{Fence: f, Newest: newest}
 	}
-	return guard.Refusal(f, 0)
+	return storekit.Refusal(f, 0)
 }

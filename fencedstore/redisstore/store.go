@@ -16,7 +16,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 // DefaultPrefix is the default of [Options.Prefix].
@@ -166,4 +166,4 @@ func (s *Store) primaries(ctx context.Context) ([]primary, error) {
 	return all, err
 }
 
-const pkg guard.Package = "redisstore"
+const pkg storekit.Package = "redisstore"

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 // Call is the client's side of one request.
@@ -49,7 +49,7 @@ func NewSplitCall(ctx context.Context, isThere func(fencedstore.Claimer) bool) (
 	}
 	var items []string
 	for i, t := range append(outer, inner...) {
-		if err := guard.Ready(ctx, t.Fence); err != nil {
+		if err := storekit.Ready(ctx, t.Fence); err != nil {
 			return Call{}, err
 		}
 		item := t.Fence.String()
@@ -71,7 +71,7 @@ func NewClaim(ctx context.Context, f fencedstore.Fence, opts *Options) (Call, er
 	if ctx == nil {
 		return Call{}, errNilContext()
 	}
-	if err := guard.Ready(ctx, f); err != nil {
+	if err := storekit.Ready(ctx, f); err != nil {
 		return Call{}, err
 	}
 	c := Call{op: "claim", values: []string{f.String()}, fences: []fencedstore.Fence{f}, maxID: opts.maxID()}
@@ -136,5 +136,5 @@ func (c Call) DecodeError(header string) error {
 	if newest > c.maxID { // a lock would carry it to all its other stores
 		return c.Unknown(fmt.Errorf("the service reports mark %d, which is above Options.MaxID", newest))
 	}
-	return guard.Refusal(c.fences[i], newest)
+	return storekit.Refusal(c.fences[i], newest)
 }

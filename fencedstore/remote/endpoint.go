@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 // MaxClaimTime bounds a claim at an [Endpoint]. It is below the minute that proxies usually wait.
@@ -80,12 +80,12 @@ func (e *Endpoint) Claim(ctx context.Context, values []string, authorize func(re
 	defer cancel()
 	if leased {
 		// The caller renews while it waits, so the time left when it sent the claim says nothing.
-		ctx = guard.LeaseUntilDone(ctx, f)
+		ctx = storekit.LeaseUntilDone(ctx, f)
 	}
-	if err = guard.ClaimAll(ctx, e.stores, f); err == nil {
+	if err = storekit.ClaimAll(ctx, e.stores, f); err == nil {
 		return f.ID, nil
 	}
-	if _, _, refused := guard.AsRefusal(err); refused {
+	if _, _, refused := storekit.AsRefusal(err); refused {
 		return 0, err
 	}
 	logger.ErrorContext(ctx, "remote claim failed", "fence", f, "error", err)

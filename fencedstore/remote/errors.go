@@ -7,7 +7,7 @@ import (
 	"strconv"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 // ErrForbidden says that the service does not let the caller claim the resource.
@@ -18,7 +18,7 @@ var ErrForbidden = errors.New("remote: the caller may not claim this resource")
 // was sent, the error is also a [fencedstore.ErrUnknownOutcome].
 var ErrNotAcknowledged = errors.New("remote: the service did not acknowledge the fence")
 
-const pkg guard.Package = "remote"
+const pkg storekit.Package = "remote"
 
 func errNilContext() error { return pkg.Invalid("ctx", "is nil") }
 
@@ -61,7 +61,7 @@ func EncodeError(err error) (Reason, string) {
 }
 
 func classify(err error, facts url.Values) Reason {
-	if f, newest, ok := guard.AsRefusal(err); ok {
+	if f, newest, ok := storekit.AsRefusal(err); ok {
 		facts.Set("resource", f.Resource)
 		facts.Set("id", strconv.FormatInt(f.ID, 10))
 		facts.Set("newest", strconv.FormatInt(newest, 10))

@@ -7,7 +7,7 @@ import (
 	"io"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/commit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/object"
@@ -51,7 +51,7 @@ func (s *Store) update(ctx context.Context, op string, f fencedstore.Fence, fn f
 		room, err = s.inlineRoom(ctx, f.Resource, st)
 	}
 	if err != nil {
-		return fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, guard.WithCause(ctx, err)))
+		return fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, storekit.WithCause(ctx, err)))
 	}
 	b := &Batch{s: s, room: room, staging: s.objects.Stage(ctx, f, st.Seq())}
 	discard := true // nothing was sent that would refer to what is uploaded
@@ -60,7 +60,7 @@ func (s *Store) update(ctx context.Context, op string, f fencedstore.Fence, fn f
 		b.staging.Close(discard)
 	}()
 	if err = b.failed(fn(b)); err == nil {
-		err = guard.WithCause(ctx, b.staging.Wait())
+		err = storekit.WithCause(ctx, b.staging.Wait())
 	}
 	if bucket.IsUploadGone(err) { // a successor's GC may have ended it
 		if refusal := s.refusalOf(ctx, f); refusal != nil {

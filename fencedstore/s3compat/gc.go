@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/commit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/object"
@@ -102,7 +102,7 @@ func (g *collector) run(ctx context.Context) error {
 			d.Compact()
 		})
 	}
-	return guard.WithCause(ctx, errors.Join(err, g.uploads(ctx)))
+	return storekit.WithCause(ctx, errors.Join(err, g.uploads(ctx)))
 }
 
 func (g *collector) commit(ctx context.Context, change func(*register.Draft)) error {

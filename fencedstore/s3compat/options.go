@@ -10,7 +10,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
@@ -100,7 +100,7 @@ type Options struct {
 	ACL types.ObjectCannedACL
 }
 
-const pkg guard.Package = "s3compat"
+const pkg storekit.Package = "s3compat"
 
 // withDefaults returns a copy of o with the zero fields filled in.
 func (o *Options) withDefaults() (Options, error) {

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
@@ -58,7 +58,7 @@ func (s *Store) PresignPut(ctx context.Context, f fencedstore.Fence, expires tim
 	}
 	st, err := s.registers.Peek(ctx, f)
 	if err != nil {
-		return Upload{}, fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, guard.WithCause(ctx, err)))
+		return Upload{}, fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, storekit.WithCause(ctx, err)))
 	}
 	name := register.DataName(f.ID, st.Seq())
 	req, err := s.bucket.PresignPut(ctx, s.opts.Presigner.PresignPutObject, s.objects.Describe(f, name, ""), expires)
@@ -145,5 +145,5 @@ func (s *Store) headUpload(ctx context.Context, f fencedstore.Fence, name string
 	if bucket.IsAbsentHead(err) {
 		return head, &notFoundError{key: name}
 	}
-	return head, guard.WithCause(ctx, err)
+	return head, storekit.WithCause(ctx, err)
 }

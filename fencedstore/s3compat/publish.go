@@ -11,7 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
@@ -68,14 +68,14 @@ func (s *Store) Publish(ctx context.Context, f fencedstore.Fence, key string, bo
 	const op = "publish"
 	opts = cmp.Or(opts, new(PublishOptions))
 	err := cmp.Or(s.checkWritable(ctx, f), s.validateObjectKey(key), opts.validate())
-	if err == nil && guard.IsNil(body) {
+	if err == nil && storekit.IsNil(body) {
 		err = pkg.Invalid("body", "is nil")
 	}
 	if err != nil {
 		return s.wrapError(op, key, f, err)
 	}
 	err = s.publisher.Write(ctx, f, opts.object(key), body, opts.Size)
-	return fencedstore.ReportWrite(ctx, s.wrapError(op, key, f, guard.WithCause(ctx, err)))
+	return fencedstore.ReportWrite(ctx, s.wrapError(op, key, f, storekit.WithCause(ctx, err)))
 }
 
 // validateObjectKey also refuses what a store on a file system would take for another key.

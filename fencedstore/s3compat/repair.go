@@ -5,7 +5,7 @@ import (
 	"math"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/commit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/repair"
@@ -83,7 +83,7 @@ func (s *Store) Repair(ctx context.Context, f fencedstore.Fence) (Repaired, erro
 	var report repair.Report
 	err := s.registers.Commit(ctx, op, f, commit.Write{Changes: []commit.Change{func(ctx context.Context, d *register.Draft) (err error) {
 		report, err = repair.Run(ctx, s.bucket, s.layout.Folder(f.Resource), d, LostAndFound)
-		return guard.WithCause(ctx, err)
+		return storekit.WithCause(ctx, err)
 	}}})
 	if err = fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, err)); err != nil {
 		return Repaired{}, err

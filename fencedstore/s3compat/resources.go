@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/object"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/parallel"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
@@ -35,7 +35,7 @@ func (s *Store) resources(ctx context.Context, prefix string) ([]string, error) 
 		})
 	}
 	if err != nil {
-		return nil, guard.WithCause(ctx, err)
+		return nil, storekit.WithCause(ctx, err)
 	}
 	names = slices.DeleteFunc(names, func(name string) bool { return name == "" || !strings.HasPrefix(name, prefix) })
 	slices.Sort(names)

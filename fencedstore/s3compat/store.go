@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/commit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/object"
@@ -47,14 +47,14 @@ func Open(ctx context.Context, api API, bucket string, opts *Options) (*Store, e
 	}
 	found, err := probe.Run(ctx, s.bucket, s.layout, s.opts.ReadOnly)
 	if err != nil {
-		return nil, s.wrapError("open", found.Key, fencedstore.Fence{}, guard.WithCause(ctx, err))
+		return nil, s.wrapError("open", found.Key, fencedstore.Fence{}, storekit.WithCause(ctx, err))
 	}
 	s.report = newReport(s.bucket, found)
 	return s, nil
 }
 
 func newStore(api API, name string, opts *Options) (*Store, error) {
-	if guard.IsNil(api) {
+	if storekit.IsNil(api) {
 		return nil, pkg.Invalid("api", "is nil")
 	}
 	if name == "" {

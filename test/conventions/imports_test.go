@@ -60,7 +60,7 @@ func parts(names ...string) []string {
 // overContract returns fencedstore, the code that its adapters share, and the named ones.
 func overContract(names ...string) []string {
 	paths := []string{module + "/fencedstore"}
-	for _, name := range append(names, "internal/guard") {
+	for _, name := range append(names, "internal/storekit") {
 		paths = append(paths, module+"/fencedstore/"+name)
 	}
 	return paths
@@ -108,7 +108,7 @@ var layers = []layer{
 	{pkg: "fencedstore/s3compat/internal/lru", only: []string{}, why: "it is a leaf"},
 	{pkg: "fencedstore/s3compat/internal/parallel", only: []string{}, why: "it is a leaf"},
 	{pkg: "fencedstore/s3compat/internal/register", only: []string{module + "/fencedstore"}, why: "it is a format, and does no I/O"},
-	{pkg: "fencedstore/internal/guard", only: overContract(), why: "every adapter may import it"},
+	{pkg: "fencedstore/internal/storekit", only: overContract(), why: "every adapter may import it"},
 	{pkg: "fencedstore/filestore", only: overContract(), why: "it needs only the kernel"},
 	{pkg: "fencedstore/leader", only: overContract("remote"), why: "it knows electors by one callback"},
 	{pkg: "fencedstore/remote", only: overContract(), why: "it knows no transport"},

@@ -699,7 +699,7 @@ var sabotages = []sabotage{
 	{
 		name:   "an answer that did not arrive is no failure",
 		file:   "fencedstore/postgres/internal/pgerr/wrap.go",
-		text:   "return observe(ctx, op, &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: guard.WithCause(ctx, err)})",
+		text:   "return observe(ctx, op, &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: storekit.WithCause(ctx, err)})",
 		by:     "return Wrap(ctx, op, f, err)",
 		caught: []catch{{postgresPkg, "TestCallWhoseAnswerIsLostHasAnUnknownOutcome"}},
 	},

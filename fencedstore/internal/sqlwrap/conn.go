@@ -5,9 +5,9 @@ import (
 	"context"
 	"database/sql/driver"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/internal/unguarded"
 )
@@ -131,7 +131,7 @@ func (c *guardedConn) checkIdle(ctx context.Context, fs txguard.Fences) error {
 	open, err := c.session.InTransaction(ownContext(ctx))
 	switch {
 	case err != nil:
-		return guard.WithContextErr(ctx, err)
+		return storekit.WithContextErr(ctx, err)
 	case open:
 		return c.inTransactionError()
 	}

@@ -7,15 +7,15 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/internal/unguarded"
 )
 
 // Config configures a [Connector].
 type Config struct {
-	Package guard.Package
+	Package storekit.Package
 	// ErrSavepoint is that of [txguard.Database].
 	ErrSavepoint error
 	// NewDialect is called for each Connector, also those that its Driver makes for other names.

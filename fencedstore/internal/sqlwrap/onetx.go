@@ -7,14 +7,14 @@ import (
 	"fmt"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 )
 
 // OneTx is the transaction of fencedlock.DoTx. It reaches the wrapper in the context of BeginTx, and
 // learns there how the transaction ends: sql.ErrTxDone does not say whether it was committed.
 type OneTx struct {
-	Package guard.Package
+	Package storekit.Package
 	// Callback makes the error of a function that has committed, and then failed.
 	Callback func(err error) error
 	// Claim is that of [TxOptions].
@@ -45,7 +45,7 @@ func (o *OneTx) Begin(ctx context.Context, db Beginner, opts *sql.TxOptions) (er
 	}()
 	o.ctx = ctx
 	if o.tx, err = db.BeginTx(context.WithValue(ctx, oneTxKey{}, o), opts); err != nil {
-		return guard.WithContextErr(ctx, err)
+		return storekit.WithContextErr(ctx, err)
 	}
 	if !o.guarded {
 		return o.Package.Invalid("store", "is on a handle that guards nothing: DoTx needs one from OpenSQL or NewConnector")
@@ -68,7 +68,7 @@ func (o *OneTx) Run(_ context.Context, fn func(tx *sql.Tx) error) error {
 	case errors.Is(o.commitErr, fencedstore.ErrUnknownOutcome) && !errors.Is(err, fencedstore.ErrUnknownOutcome):
 		return fmt.Errorf("%w; %w", err, o.commitErr)
 	case errors.Is(err, sql.ErrTxDone):
-		return guard.WithContextErr(o.ctx, err)
+		return storekit.WithContextErr(o.ctx, err)
 	}
 	return err
 }
@@ -78,7 +78,7 @@ func (o *OneTx) commit() error {
 	if !o.commitTried && errors.Is(err, sql.ErrTxDone) && o.ctx.Err() == nil {
 		return fmt.Errorf("%s: the function rolled the transaction back: %w", o.Package, err)
 	}
-	return guard.WithContextErr(o.ctx, err)
+	return storekit.WithContextErr(o.ctx, err)
 }
 
 func (o *OneTx) end() {

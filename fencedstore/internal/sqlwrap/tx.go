@@ -7,9 +7,9 @@ import (
 	"fmt"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 )
 
@@ -71,8 +71,8 @@ func (t *guardedTx) endStatement(ctx context.Context, err error) error {
 	if errors.Is(err, driver.ErrSkip) { // nothing was sent, and database/sql prepares the statement
 		return err
 	}
-	err = guard.WithContextErr(ctx, t.inner.Classify(ctx, err))
-	return guard.WithContextErr(t.ctx, err)
+	err = storekit.WithContextErr(ctx, t.inner.Classify(ctx, err))
+	return storekit.WithContextErr(t.ctx, err)
 }
 
 // Commit implements driver.Tx.
@@ -80,7 +80,7 @@ func (t *guardedTx) Commit() error {
 	if err := t.verify(); err != nil {
 		_ = t.Rollback()
 		err = t.conn.refuse(err)
-		return fmt.Errorf("%s: %w: %w", t.conn.config().Package, txguard.ErrRolledBack, guard.WithContextErr(t.ctx, err))
+		return fmt.Errorf("%s: %w: %w", t.conn.config().Package, txguard.ErrRolledBack, storekit.WithContextErr(t.ctx, err))
 	}
 	t.conn.tx = nil
 	defer t.tracker.Close()
@@ -88,7 +88,7 @@ func (t *guardedTx) Commit() error {
 	if !t.tracker.Active() {
 		return err
 	}
-	err = guard.WithContextErr(t.ctx, err)
+	err = storekit.WithContextErr(t.ctx, err)
 	if !unknown {
 		return err
 	}

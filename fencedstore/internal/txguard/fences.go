@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
@@ -37,7 +37,7 @@ type Source func(statement context.Context) Fences
 
 // Database is the database of a call. Its methods that return [Fences] pass them to [bridge.ReportGuard].
 type Database struct {
-	Package guard.Package
+	Package storekit.Package
 	// IsHere reports whether a store is known to claim in this database. Nil knows no store.
 	IsHere func(fencedstore.Claimer) bool
 	// MayBeHere reports whether a store is for this kind of database. Only TakenInside needs it.

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/internal/pgwarn"
@@ -125,7 +125,7 @@ func explainRights(ctx context.Context, db querier, function string, err error) 
 		return err
 	}
 	if rights := c.missingRights(function); rights != nil {
-		return guard.AlsoMatch(rights, err) // the text of err has a vaguer remedy
+		return storekit.AlsoMatch(rights, err) // the text of err has a vaguer remedy
 	}
 	return err
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
 	"github.com/fenced-go/fenced/fencedstore/internal/group"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/internal/takeover"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
@@ -99,7 +99,7 @@ func (c *Claimer) claimAlone(ctx context.Context, t *pendingClaim) error {
 		select {
 		case <-time.After(busyPause):
 		case <-ctx.Done():
-			return guard.WithCause(ctx, err)
+			return storekit.WithCause(ctx, err)
 		}
 	}
 }

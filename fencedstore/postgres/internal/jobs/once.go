@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
@@ -45,7 +45,7 @@ func Once(ctx context.Context, tx pgx.Tx, key string) (first bool, err error) {
 		return false, err
 	}
 	call := onceCall(key)
-	if guard.IsNil(tx) {
+	if storekit.IsNil(tx) {
 		return false, call.Wrap(ctx, pgerr.ErrNilTx)
 	}
 	if err := pgerr.Package.CheckContext(ctx); err != nil {
@@ -82,7 +82,7 @@ func beginOnce(ctx context.Context, conn *pgxconn.Conn, key string) (tx pgx.Tx, 
 
 func checkOnce(db pgxconn.DB, key string, fn func(tx pgx.Tx) error) error {
 	switch {
-	case guard.IsNil(db):
+	case storekit.IsNil(db):
 		return pgerr.Package.Invalid("db", "is nil")
 	case fn == nil:
 		return pgerr.Package.Invalid("fn", "is nil")

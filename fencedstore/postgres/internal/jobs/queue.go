@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
@@ -43,7 +43,7 @@ func (j Job) validate() error {
 // NewQueue returns the queue of table. A maxAttempts of 0 means no limit.
 func NewQueue(db pgxconn.DB, table pgx.Identifier, maxAttempts int) (*Queue, error) {
 	switch {
-	case guard.IsNil(db):
+	case storekit.IsNil(db):
 		return nil, pgerr.Package.Invalid("db", "is nil")
 	case len(table) == 0 || slices.Contains(table, ""):
 		return nil, pgerr.Package.Invalid("table", "is empty")

@@ -7,14 +7,14 @@ import (
 	"strings"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 // A call makes its error in two steps. The first depends on the statement that failed:
 // AsFenceError if the statement compares the call's fence, AsSetupError if it only calls the
 // schema, AsUnfencedError if it is the caller's. The second is in wrap.go.
 
-// refusal has the text of verdict, and also matches cause. Unlike an error from [guard.AlsoMatch],
+// refusal has the text of verdict, and also matches cause. Unlike an error from [storekit.AlsoMatch],
 // its type tells the functions in wrap.go that the call was refused.
 type refusal struct{ verdict, cause error }
 
@@ -49,7 +49,7 @@ func AsFenceError(f fencedstore.Fence, err error) error {
 func AsSetupError(err error) error {
 	switch code, _ := SQLState(err); code {
 	case CodeNoSchema:
-		return guard.AlsoMatch(New.NoSchema(BaseSchema), err) // the server's text adds nothing
+		return storekit.AlsoMatch(New.NoSchema(BaseSchema), err) // the server's text adds nothing
 	case CodeNoFunction:
 		return fmt.Errorf("%w (%w)", New.Schema(0, BaseSchema), err)
 	case CodePrivilege:

@@ -6,11 +6,11 @@ import (
 	"errors"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 // Package begins the text of every error.
-const Package guard.Package = "postgres"
+const Package storekit.Package = "postgres"
 
 // Package postgres exports and documents these errors.
 var (

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
@@ -16,7 +16,7 @@ func Wrap(ctx context.Context, op string, f fencedstore.Fence, err error) error 
 		if isBesideDoTx(ctx, r) {
 			return &fencedstore.ArgumentError{Package: string(Package), Name: "ctx", Reason: besideDoTx, Err: r}
 		}
-		return guard.ExplainReleased(ctx, f, observe(ctx, op, r))
+		return storekit.ExplainReleased(ctx, f, observe(ctx, op, r))
 	}
 	return Package.Wrap(ctx, op, f, asLockTableError(err))
 }
@@ -40,7 +40,7 @@ func WrapOutcome(ctx context.Context, op string, f fencedstore.Fence, err error,
 	case NotCommitted(err, sent):
 		return Wrap(ctx, op, f, err)
 	}
-	return observe(ctx, op, &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: guard.WithCause(ctx, err)})
+	return observe(ctx, op, &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: storekit.WithCause(ctx, err)})
 }
 
 // WrapStatement is [WrapOutcome] for a statement of the caller's, or its commit. An error that only
@@ -61,7 +61,7 @@ func wrapRefusal(ctx context.Context, op string, f fencedstore.Fence, err error)
 	if _, refused := errors.AsType[*refusal](AsUnfencedError(err)); refused {
 		return Wrap(ctx, op, f, err)
 	}
-	return guard.WithCause(ctx, asLockTableError(err))
+	return storekit.WithCause(ctx, asLockTableError(err))
 }
 
 // WrapCommit wraps err, which may be nil, of a transaction's end. sent says that COMMIT was sent.
@@ -85,7 +85,7 @@ type Call string
 
 // Wrap wraps err of a call that had no effect.
 func (c Call) Wrap(ctx context.Context, err error) error {
-	return fmt.Errorf("postgres: %s: %w", c, guard.WithCause(ctx, AsUnfencedError(err)))
+	return fmt.Errorf("postgres: %s: %w", c, storekit.WithCause(ctx, AsUnfencedError(err)))
 }
 
 // WrapCommit is the function [WrapCommit] for a call without a fence.

@@ -6,7 +6,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 )
 
@@ -40,7 +40,7 @@ func ResetReplicated(conn *pgx.Conn) {
 // commit's wait for a standby was cancelled, and otherwise the result of [CheckLate]. conn may be nil.
 func Replicated(ctx context.Context, conn *pgx.Conn) error {
 	if conn != nil && conn.PgConn().CustomData()[unreplicatedKey] != nil {
-		return guard.WithContextErr(ctx, pgerr.ErrNotReplicated)
+		return storekit.WithContextErr(ctx, pgerr.ErrNotReplicated)
 	}
 	return CheckLate(ctx, conn)
 }
@@ -55,7 +55,7 @@ func CheckLate(ctx context.Context, conn *pgx.Conn) error {
 	if ctx.Err() == nil || (conn != nil && failsAtOnce(conn)) {
 		return nil
 	}
-	return guard.WithContextErr(ctx, pgerr.ErrLateCommit)
+	return storekit.WithContextErr(ctx, pgerr.ErrLateCommit)
 }
 
 // failsAtOnce reports whether conn has pgx's default, which stops reading when a context ends. A

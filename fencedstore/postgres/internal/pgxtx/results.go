@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
@@ -124,7 +124,7 @@ func (r *results) wrap(err error, sent bool) error {
 	if err == nil || pgerr.NotCommitted(err, sent) || slices.ContainsFunc(r.queries, mayWrite) {
 		return pgerr.WrapStatement(r.ctx, r.op, r.fence, err, sent)
 	}
-	return &fencedstore.UnknownOutcomeError{Op: r.op, Fence: r.fence, Err: guard.WithCause(r.ctx, err)}
+	return &fencedstore.UnknownOutcomeError{Op: r.op, Fence: r.fence, Err: storekit.WithCause(r.ctx, err)}
 }
 
 // runCallbacks reads the remaining results until a callback fails.

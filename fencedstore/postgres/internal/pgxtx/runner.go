@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
@@ -112,7 +112,7 @@ func resultInTx[T any](ctx context.Context, r *Runner, fs txguard.Fences, call f
 		return err
 	})
 	if err != nil {
-		return zero, guard.WithCause(ctx, err)
+		return zero, storekit.WithCause(ctx, err)
 	}
 	return result, nil
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
@@ -60,7 +60,7 @@ func (t *transaction) run(ctx context.Context, fn func(tx pgx.Tx) error) error {
 		return t.commit(ctx)
 	}
 	if !t.ended && t.tx.Conn().IsClosed() { // the server ends a transaction that is idle beyond the deadline
-		err = guard.WithContextErr(ctx, err)
+		err = storekit.WithContextErr(ctx, err)
 	}
 	t.abort(ctx, err)
 	switch {
@@ -227,7 +227,7 @@ func (t *transaction) dropIfReadOnly(ctx context.Context) {
 // finish ends the transaction of a single statement or batch, whose error is err.
 func (t *transaction) finish(ctx context.Context, err error) error {
 	if err != nil {
-		t.abort(ctx, guard.WithCause(ctx, pgerr.AsUnfencedError(err)))
+		t.abort(ctx, storekit.WithCause(ctx, pgerr.AsUnfencedError(err)))
 	}
 	return t.commit(ctx)
 }

@@ -7,7 +7,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
 )
@@ -159,7 +159,7 @@ func Pause(ctx context.Context, i int) error {
 		}
 	}
 	if err := Ended(ctx); err != nil {
-		return guard.WithCause(ctx, err)
+		return storekit.WithCause(ctx, err)
 	}
 	return nil
 }

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
 )
@@ -46,7 +46,7 @@ func givenUp(ctx context.Context, err error) error {
 	if err == nil {
 		return s3err.ErrContended
 	}
-	return guard.WithCause(ctx, err)
+	return storekit.WithCause(ctx, err)
 }
 
 // checkClaim refuses a claim of f over reg.
@@ -61,9 +61,9 @@ func checkClaim(f fencedstore.Fence, reg *register.Register) error {
 func CheckWrite(f fencedstore.Fence, reg *register.Register) error {
 	switch {
 	case reg == nil:
-		return guard.Refusal(f, 0)
+		return storekit.Refusal(f, 0)
 	case reg.Fence != f.ID || reg.Holder != register.HolderHash(f):
-		return guard.Refusal(f, reg.Fence)
+		return storekit.Refusal(f, reg.Fence)
 	}
 	return nil
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/group"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
@@ -28,7 +28,7 @@ type pendingWrite struct {
 
 func (w *pendingWrite) apply(ctx context.Context, d *register.Draft) error {
 	if err := bucket.Ended(w.ctx); err != nil {
-		return guard.WithCause(w.ctx, err)
+		return storekit.WithCause(w.ctx, err)
 	}
 	for _, c := range w.Changes {
 		if err := c(ctx, d); err != nil {
@@ -70,9 +70,9 @@ func (r *Registers) Commit(ctx context.Context, op string, f fencedstore.Fence, 
 	result, sealed, err := sess.queue.Do(ctx, w)
 	switch {
 	case err != nil && sealed: // the group goes on without this caller
-		return &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: guard.WithCause(ctx, err)}
+		return &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: storekit.WithCause(ctx, err)}
 	case err != nil:
-		return guard.WithCause(ctx, err)
+		return storekit.WithCause(ctx, err)
 	case result.panicked != nil:
 		panic(result.panicked)
 	case result.err != nil:

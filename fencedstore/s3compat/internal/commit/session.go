@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"github.com/fenced-go/fenced/fencedstore/internal/group"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 const (
@@ -55,7 +55,7 @@ func (t *sessions) begin(ctx context.Context, resource string) (*session, error)
 		return sess, nil
 	case <-ctx.Done():
 		t.leave(sess)
-		return nil, guard.WithCause(ctx, ctx.Err())
+		return nil, storekit.WithCause(ctx, ctx.Err())
 	}
 }
 

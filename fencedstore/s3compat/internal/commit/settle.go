@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
@@ -196,5 +196,5 @@ func (a *attempt) gaveUp(ctx context.Context, err error) error {
 	if a.err != nil {
 		err = fmt.Errorf("%w, after %w", err, a.err)
 	}
-	return a.refused(guard.WithCause(ctx, err))
+	return a.refused(storekit.WithCause(ctx, err))
 }

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
@@ -131,7 +131,7 @@ func view(ctx context.Context, read func(context.Context, string) (State, error)
 			err = fn(st)
 		}
 		if !missing.mayBeReplaced(err) {
-			return guard.WithCause(ctx, err)
+			return storekit.WithCause(ctx, err)
 		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/parallel"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
@@ -63,7 +63,7 @@ func (u *Staging) Add(ctx context.Context, en *register.Entry, v Value) (inline 
 		return 0, err
 	}
 	if src.size > v.InlineLimit {
-		return 0, guard.WithCause(ctx, u.upload(ctx, en, v, first, src))
+		return 0, storekit.WithCause(ctx, u.upload(ctx, en, v, first, src))
 	}
 	en.Value = bytes.Clone(first) // without the buffer's spare room
 	en.Size = src.size

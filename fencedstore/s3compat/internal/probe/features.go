@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 )
 
@@ -34,7 +34,7 @@ func (p *prober) checkFeatures(key string) error {
 		detail, err := feature.ask(ctx)
 		cancel()
 		p.found.Features = append(p.found.Features, newCheck(feature.name, detail, err))
-		if err := guard.ContextErr(p.ctx); err != nil {
+		if err := storekit.ContextErr(p.ctx); err != nil {
 			q.remove()
 			return err
 		}

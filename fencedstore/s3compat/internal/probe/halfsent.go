@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
 )
@@ -34,7 +34,7 @@ func (p *prober) halfSent() (detail string, err error) {
 			break
 		}
 	}
-	return detail, cmp.Or(err, guard.ContextErr(p.ctx))
+	return detail, cmp.Or(err, storekit.ContextErr(p.ctx))
 }
 
 // overtaking is what became of a half-sent write, and of the fast one that went by it.

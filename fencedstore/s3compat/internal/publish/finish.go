@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/guard"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/object"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/parallel"
@@ -32,7 +32,7 @@ func (p *Publisher) FinishAll(ctx context.Context, f fencedstore.Fence, records 
 	if err == nil || isRefusal(err) {
 		return err
 	}
-	return &fencedstore.UnknownOutcomeError{Op: "claim", Fence: f, Err: guard.WithCause(ctx, unwrapUnknown(err))}
+	return &fencedstore.UnknownOutcomeError{Op: "claim", Fence: f, Err: storekit.WithCause(ctx, unwrapUnknown(err))}
 }
 
 // sweep tries to abort the uploads of a key, except that of r, which is not committed.

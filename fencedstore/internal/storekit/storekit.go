@@ -1,5 +1,6 @@
-// Package guard has the parts of the store contract that adapters share.
-package guard
+// Package storekit has the parts from which every store is built: the checks of arguments, the wording
+// of errors, claims at several stores, and the loop of Forget.
+package storekit
 
 import (
 	"context"
