@@ -12,6 +12,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
+	"github.com/fenced-go/fenced/internal/refusals"
 )
 
 // Claim implements [fencedstore.Claimer]. It waits for no other holder, and deletes the
@@ -39,7 +40,7 @@ func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error {
 	err = errors.Join(syncDirs(r.markDir()), r.revokeUpTo(ctx, f.ID-1))
 	s.step("revoked")
 	_, refusal := r.check(f)
-	if _, _, overtaken := storekit.AsRefusal(refusal); overtaken {
+	if refusals.Is(refusal) {
 		return refusal
 	}
 	if err = cmp.Or(err, refusal); err != nil {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
+	"github.com/fenced-go/fenced/internal/refusals"
 )
 
 const (
@@ -120,7 +121,7 @@ func (r records) admit(f fencedstore.Fence) (mark, error) {
 		}
 		return m, err
 	case m.id >= f.ID:
-		return m, storekit.Refusal(f, m.id)
+		return m, refusals.New(f, m.id)
 	}
 	return m, nil
 }
@@ -129,7 +130,7 @@ func (r records) admit(f fencedstore.Fence) (mark, error) {
 func (r records) check(f fencedstore.Fence) (mark, error) {
 	m, err := r.admit(f)
 	if err == nil && !m.matches(f) {
-		err = storekit.Refusal(f, m.id)
+		err = refusals.New(f, m.id)
 	}
 	return m, err
 }

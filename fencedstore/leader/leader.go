@@ -117,7 +117,7 @@ func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx contex
 	}
 	for try := 1; ; try++ {
 		result := fn(fencedstore.NewContext(ctx, f), f)
-		refused, newest, _ := storekit.AsRefusal(result)
+		refused, newest, _ := refusals.As(result)
 		if refused != f || try == maxTries {
 			return result
 		}
@@ -163,7 +163,7 @@ func (l *Fencer) claimAbove(ctx context.Context, confirm ConfirmFunc, floor int6
 		if err == nil {
 			return f, nil
 		}
-		_, newest, refused := storekit.AsRefusal(err)
+		_, newest, refused := refusals.As(err)
 		if !refused || try == maxTries {
 			return fencedstore.Fence{}, fmt.Errorf("leader: claim %q: %w", l.resource, err)
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/remote"
+	"github.com/fenced-go/fenced/internal/refusals"
 )
 
 const (
@@ -41,7 +42,7 @@ func retry(ctx context.Context, attempt func() error) error {
 // isFinal reports whether err is an answer. Any other error may pass: electors and stores have
 // no common way to say that it will not.
 func isFinal(err error) bool {
-	_, _, refused := storekit.AsRefusal(err)
+	refused := refusals.Is(err)
 	return refused || errors.Is(err, ErrDeposed) || errors.Is(err, remote.ErrForbidden) ||
 		errors.Is(err, fencedstore.ErrInvalidArgument) || errors.Is(err, fencedstore.ErrInvalidFence)
 }

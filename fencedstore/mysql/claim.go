@@ -11,8 +11,8 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
-	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/internal/takeover"
+	"github.com/fenced-go/fenced/internal/refusals"
 )
 
 // Claim implements [fencedstore.Claimer]: it makes f the newest fence of its resource, in two round
@@ -38,7 +38,7 @@ func (s *SQLStore) Claim(ctx context.Context, f fencedstore.Fence) error {
 	}
 	err := c.run(ctx)
 	countIfByHand(ctx, f)
-	switch _, _, refused := storekit.AsRefusal(err); {
+	switch _, _, refused := refusals.As(err); {
 	case err == nil || refused || errors.Is(err, fencedstore.ErrUnknownOutcome):
 		return err
 	case c.lost != nil:

@@ -10,6 +10,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
+	"github.com/fenced-go/fenced/internal/refusals"
 )
 
 // applicable returns the optional fences that were claimed here, or overtaken. It does not lock:
@@ -106,7 +107,7 @@ const noSnapshotIsolation = "/*M!110602 SET STATEMENT innodb_snapshot_isolation 
 
 // wrapGuardError wraps err, which may be nil, of a guard whose first fence is first.
 func wrapGuardError(ctx context.Context, first fencedstore.Fence, err error) error {
-	if f, _, refused := storekit.AsRefusal(err); refused {
+	if f, _, refused := refusals.As(err); refused {
 		return storekit.ExplainReleased(ctx, f, fencedstore.ReportWrite(ctx, err))
 	}
 	if err == nil || errors.Is(err, fencedstore.ErrInvalidArgument) {

@@ -10,9 +10,9 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
-	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/internal/bridge"
+	"github.com/fenced-go/fenced/internal/refusals"
 )
 
 // Guard implements [txguard.Tx]. It leaves to catchUp whatever needs a plain read. That read would
@@ -168,7 +168,7 @@ func (t *tx) checkSnapshot(ctx context.Context, fences []fencedstore.Fence) erro
 		return err
 	}
 	err = t.firstRefusal(ctx, fences, marks)
-	if _, _, missed := storekit.AsRefusal(err); missed {
+	if refusals.Is(err) {
 		return pkg.Invalid("transaction", "has a snapshot that is older than its lock, so it cannot see what the last holder wrote:"+
 			" take the lock before beginning the transaction, or use sql.LevelReadCommitted")
 	}

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
+	"github.com/fenced-go/fenced/internal/refusals"
 )
 
 // querier returns all rows of a query as text. NULL is "".
@@ -90,7 +90,7 @@ func (m mark) refusal(f fencedstore.Fence) error {
 	case m.id == f.ID && m.holder == "":
 		return &fencedstore.StaleError{Fence: f, Newest: m.id}
 	}
-	return storekit.Refusal(f, m.id)
+	return refusals.New(f, m.id)
 }
 
 // markState is a mark as a plain read sees it.

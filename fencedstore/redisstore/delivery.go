@@ -12,6 +12,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
+	"github.com/fenced-go/fenced/internal/refusals"
 )
 
 // rejections begin the errors with which Redis answers in place of running a script.
@@ -93,7 +94,7 @@ func (d *delivery) fail(ctx context.Context, err error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.abandoned = true
-	_, _, refused := storekit.AsRefusal(err)
+	refused := refusals.Is(err)
 	verdict := refused || errors.Is(err, fencedstore.ErrInvalidArgument) || errors.Is(err, ErrCorrupt)
 	switch {
 	case verdict && d.copies > 0:

@@ -8,6 +8,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
+	"github.com/fenced-go/fenced/internal/refusals"
 )
 
 // markKey is in the slot that resource would have as a key. The exception is a name with a
@@ -61,7 +62,7 @@ func refusal(f fencedstore.Fence, key, stored string) error {
 	if !ok && stored != "" {
 		return corrupt(key)
 	}
-	return storekit.Refusal(f, newest)
+	return refusals.New(f, newest)
 }
 
 // floorRefusal returns the error for a fence whose resource has no mark. floor may be empty.
@@ -73,5 +74,5 @@ func floorRefusal(f fencedstore.Fence, key, floor string) error {
 	case newest >= f.ID:
 		return &fencedstore.StaleError{Fence: f, Newest: newest}
 	}
-	return storekit.Refusal(f, 0)
+	return refusals.New(f, 0)
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
+	"github.com/fenced-go/fenced/internal/refusals"
 )
 
 // Call is the client's side of one request.
@@ -136,5 +137,5 @@ func (c Call) DecodeError(header string) error {
 	if newest > c.maxID { // a lock would carry it to all its other stores
 		return c.Unknown(fmt.Errorf("the service reports mark %d, which is above Options.MaxID", newest))
 	}
-	return storekit.Refusal(c.fences[i], newest)
+	return refusals.New(c.fences[i], newest)
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
+	"github.com/fenced-go/fenced/internal/refusals"
 )
 
 // MaxClaimTime bounds a claim at an [Endpoint]. It is below the minute that proxies usually wait.
@@ -85,7 +86,7 @@ func (e *Endpoint) Claim(ctx context.Context, values []string, authorize func(re
 	if err = storekit.ClaimAll(ctx, e.stores, f); err == nil {
 		return f.ID, nil
 	}
-	if _, _, refused := storekit.AsRefusal(err); refused {
+	if refusals.Is(err) {
 		return 0, err
 	}
 	logger.ErrorContext(ctx, "remote claim failed", "fence", f, "error", err)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
+	"github.com/fenced-go/fenced/internal/refusals"
 )
 
 // ErrForbidden says that the service does not let the caller claim the resource.
@@ -61,7 +62,7 @@ func EncodeError(err error) (Reason, string) {
 }
 
 func classify(err error, facts url.Values) Reason {
-	if f, newest, ok := storekit.AsRefusal(err); ok {
+	if f, newest, ok := refusals.As(err); ok {
 		facts.Set("resource", f.Resource)
 		facts.Set("id", strconv.FormatInt(f.ID, 10))
 		facts.Set("newest", strconv.FormatInt(newest, 10))

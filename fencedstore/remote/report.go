@@ -8,6 +8,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
+	"github.com/fenced-go/fenced/internal/refusals"
 )
 
 var processID = sync.OnceValue(rand.Text)
@@ -20,7 +21,7 @@ func ProcessID() string { return processID() }
 // process is left out, because the service's store has told the same observers. Under
 // [OneWrite] it may return an unknown outcome in place of a refusal.
 func Report(ctx context.Context, err error, process string) error {
-	if f, _, refused := storekit.AsRefusal(err); refused && writeOf(ctx).mayBeApplied() {
+	if f, _, refused := refusals.As(err); refused && writeOf(ctx).mayBeApplied() {
 		// Its first unknown outcome was reported.
 		return &fencedstore.UnknownOutcomeError{Op: "request", Fence: f, Err: storekit.RefusedCopy(err)}
 	}

@@ -1,5 +1,5 @@
-// Package refusals recognizes a store's refusal of a fence, and finds out whether a leader has
-// lost its claim. Locker.Elect and leader.Fencer share these rules.
+// Package refusals makes and recognizes the errors with which a store refuses a fence. For
+// Locker.Elect and leader.Fencer, it also finds out whether a refused leader has lost its claim.
 package refusals
 
 import (
@@ -10,6 +10,24 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 )
+
+// New returns the error for a fence that is not the newest claim. newest is that claim's ID.
+func New(f fencedstore.Fence, newest int64) error {
+	switch {
+	case newest > f.ID:
+		return &fencedstore.StaleError{Fence: f, Newest: newest}
+	case newest == f.ID:
+		return &fencedstore.FenceReusedError{Fence: f}
+	default:
+		return &fencedstore.NotClaimedError{Fence: f, Newest: newest}
+	}
+}
+
+// Is reports whether [As] finds a refusal in err.
+func Is(err error) bool {
+	_, _, refused := As(err)
+	return refused
+}
 
 // As returns the fence that err refuses, and the ID of the store's mark. An unknown outcome is no
 // refusal, whatever it wraps.
@@ -55,7 +73,7 @@ func ClaimLost(ctx context.Context, stores []fencedstore.Claimer, f fencedstore.
 		// with this ID may be another holder's, or the floor after Forget. Only f itself can tell. Its
 		// claim cannot restore a lost one, because the mark already has its ID.
 		err = s.Claim(ctx, f)
-		if _, _, refused := As(err); refused {
+		if Is(err) {
 			return true, nil
 		}
 		if err != nil {

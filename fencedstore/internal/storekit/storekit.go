@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/phrase"
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
@@ -41,37 +42,20 @@ func HolderHash(f fencedstore.Fence) string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// Refusal returns the error for a fence that is not the newest claim. newest is that claim's ID.
-func Refusal(f fencedstore.Fence, newest int64) error {
-	switch {
-	case newest > f.ID:
-		return &fencedstore.StaleError{Fence: f, Newest: newest}
-	case newest == f.ID:
-		return &fencedstore.FenceReusedError{Fence: f}
-	default:
-		return &fencedstore.NotClaimedError{Fence: f, Newest: newest}
-	}
-}
-
-// AsRefusal is the inverse of [Refusal]. An unknown outcome is no refusal, whatever it wraps.
-func AsRefusal(err error) (f fencedstore.Fence, newest int64, ok bool) {
-	return refusals.As(err)
-}
-
 // ClaimAll claims f at each store in turn. It goes on after a refusal and reports the highest
 // mark, so that one new fence satisfies all stores.
 func ClaimAll(ctx context.Context, stores []fencedstore.Claimer, f fencedstore.Fence) error {
 	var highest int64
 	for i, s := range stores {
 		err := s.Claim(ctx, f)
-		if _, newest, ok := AsRefusal(err); ok && newest >= f.ID {
+		if _, newest, ok := refusals.As(err); ok && newest >= f.ID {
 			highest = max(highest, newest)
 		} else if err != nil {
-			return fmt.Errorf("store %d (%T): %w", i, s, err)
+			return fmt.Errorf(phrase.Store+": %w", i, s, err)
 		}
 	}
 	if highest > 0 {
-		return Refusal(f, highest)
+		return refusals.New(f, highest)
 	}
 	return nil
 }

@@ -12,10 +12,10 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/redis/go-redis/v9"
 
-	"github.com/fenced-go/fenced/cmd/fenced/internal/refusal"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/refusals"
 )
 
 // actor stands for one process of a service. It shares no connection with another.
@@ -69,7 +69,7 @@ const oneDatabaseRemedy = "make sure that every connection of the Postgres addre
 
 func (a *actor) wantAccepted(ctx context.Context, newest fencedstore.Fence) error {
 	err := a.store.write(ctx, newest)
-	if refusal.Is(err) {
+	if refusals.Is(err) {
 		return &violation{"the newest holder's write was refused: " + err.Error(), oneDatabaseRemedy}
 	}
 	return err
@@ -80,7 +80,7 @@ func (a *actor) wantRefused(ctx context.Context, older fencedstore.Fence) error 
 	switch {
 	case err == nil:
 		return &violation{"a stale write was accepted", oneDatabaseRemedy + ", and that the functions of the schema fencedstore are unchanged"}
-	case refusal.Is(err):
+	case refusals.Is(err):
 		return nil
 	}
 	return err

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/fenced-go/fenced/cmd/fenced/internal/refusal"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/refusals"
 )
 
 const canaryWritesEvery = time.Second
@@ -61,7 +61,7 @@ func (c *canary) hold(ctx context.Context) {
 				c.report("lock-survived", Info, "the canary lock has survived")
 			}
 		case <-time.After(canaryWritesEvery):
-			if refusal.Is(c.w.verify(ctx, c.lock.Fence())) {
+			if refusals.Is(c.w.verify(ctx, c.lock.Fence())) {
 				return
 			}
 		}
@@ -109,7 +109,7 @@ func (w *watch) verify(ctx context.Context, f fencedstore.Fence) error {
 			Name: "claim-lost", Outcome: Failed, Subject: "Postgres",
 			Text: fmt.Sprintf("Postgres: the confirmed claim of %v is gone, so older holders can write again", f),
 		})
-	case refusal.Is(err):
+	case refusals.Is(err):
 		w.raised.Store(true)
 		w.report(Event{Name: "mark-raised", Outcome: Info, Subject: "Postgres", Text: fmt.Sprintf("Postgres: the mark was raised above %v", f)})
 	}
@@ -193,7 +193,7 @@ func (j *jobs) runOne(ctx context.Context, acquire acquireFunc) error {
 	j.turn++
 	if err = j.w.verify(ctx, lock.Fence()); err == nil {
 		j.done++
-	} else if refusal.Is(err) {
+	} else if refusals.Is(err) {
 		j.previous = fencedstore.Fence{}
 	}
 	return err
@@ -205,7 +205,7 @@ func (j *jobs) verifyPrevious(ctx context.Context) error {
 		return nil
 	}
 	err := j.w.verify(ctx, j.previous)
-	if refusal.Is(err) {
+	if refusals.Is(err) {
 		j.previous = fencedstore.Fence{}
 		return nil
 	}

@@ -9,8 +9,8 @@ import (
 
 	"github.com/fenced-go/fenced/cmd/fenced/internal/child"
 	"github.com/fenced-go/fenced/cmd/fenced/internal/exitcode"
-	"github.com/fenced-go/fenced/cmd/fenced/internal/refusal"
 	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/internal/refusals"
 )
 
 // guardTimeout bounds one guarded transaction after the job.
@@ -127,16 +127,16 @@ func (r *runner) confirm(ctx context.Context, succeeded bool) (accepted bool, re
 	case succeeded && r.record.InPostgres:
 		r.retryUntil(time.Now().Add(recordPatience), func() bool {
 			err = r.addKey(ctx)
-			return err == nil || refusal.Is(err)
+			return err == nil || refusals.Is(err)
 		})
-		if err != nil && !refusal.Is(err) {
+		if err != nil && !refusals.Is(err) {
 			r.record.InPostgres = false
 			err = fmt.Errorf("only Redis can keep this success: %w", err)
 		}
 	default:
 		err = r.verifyFence(ctx)
 	}
-	if refusal.Is(err) {
+	if refusals.Is(err) {
 		return false, err
 	}
 	if err != nil {

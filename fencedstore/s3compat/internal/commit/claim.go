@@ -8,6 +8,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
+	"github.com/fenced-go/fenced/internal/refusals"
 )
 
 // MaxLosses bounds how often a claim or a commit may lose to others.
@@ -61,9 +62,9 @@ func checkClaim(f fencedstore.Fence, reg *register.Register) error {
 func CheckWrite(f fencedstore.Fence, reg *register.Register) error {
 	switch {
 	case reg == nil:
-		return storekit.Refusal(f, 0)
+		return refusals.New(f, 0)
 	case reg.Fence != f.ID || reg.Holder != register.HolderHash(f):
-		return storekit.Refusal(f, reg.Fence)
+		return refusals.New(f, reg.Fence)
 	}
 	return nil
 }
