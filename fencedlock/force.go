@@ -1,0 +1,112 @@
+package fencedlock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/footprint"
+)
+
+// ErrFenceMismatch says that the fence ID given to [Locker.ForceRelease] is not the current
+// holder's. For details, use errors.As with *[FenceMismatchError].
+var ErrFenceMismatch = errors.New("fencedlock: another tenure")
+
+// FenceMismatchError is an [ErrFenceMismatch].
+type FenceMismatchError struct {
+	// Resource is what was to be released.
+	Resource string
+	// Want is the fence ID that was named.
+	Want int64
+	// Got is the fence ID of the current lock, 0 when the resource is free.
+	Got int64
+	// Label is what its holder calls itself.
+	Label string
+}
+
+func (e *FenceMismatchError) Error() string {
+	s := fmt.Sprintf("fencedlock: %q is not held by fence %d, ", e.Resource, e.Want)
+	if e.Got == 0 {
+		return s + "it is free"
+	}
+	s += fmt.Sprintf("it is held by fence %d", e.Got)
+	if e.Label != "" {
+		s += fmt.Sprintf(" (%s)", e.Label)
+	}
+	return s
+}
+
+// Is makes errors.Is(e, ErrFenceMismatch) true.
+func (e *FenceMismatchError) Is(target error) bool { return target == ErrFenceMismatch }
+
+// ForceRelease ends the tenure with the given fence ID even if its holder is still
+// at work. It is for operators, who get fenceID from [Locker.Inspect]. When it returns nil, every
+// store of Options.Stores refuses that holder's writes, and the resource is free. The holder's lock
+// ends with reason [Forced] at its next renewal or its release.
+//
+// ForceRelease takes over the lock with a higher fence, claims that fence at the stores, and
+// releases the lock to the next waiter. An [ErrFenceMismatch] says that the resource is free, or
+// that another tenure has begun. Other errors are those of [Locker.Acquire].
+//
+// Waiters of one Locker pass a lock to each other without asking Redis. ForceRelease treats those
+// turns as one tenure, and ends the current turn. For half a second, that Locker may begin further
+// turns. The stores refuse their writes too, and their locks end with reason Forced.
+//
+// If a store fails to claim, the lock is still released in Redis, but that store may go on
+// accepting the old holder. When the store is back, acquire and release the resource once.
+func (l *Locker) ForceRelease(ctx context.Context, resource string, fenceID int64) error {
+	if fenceID <= 0 || fenceID >= backend.MaxFence-1 {
+		return invalid("fenceID", fmt.Sprintf("is %d, which is no fence of a lock", fenceID))
+	}
+	a, err := l.newAcquisition(ctx, []string{resource}, nil, noWait)
+	if err != nil {
+		return err
+	}
+	defer a.releaseOnPanic()
+	m := a.members[0]
+	if err = m.takeOver(ctx, fenceID); err == nil {
+		err = m.claim(ctx, a)
+	}
+	if m.isHeld(err) {
+		_ = a.abort(ctx, m, err)
+		return &FenceMismatchError{Resource: resource, Want: fenceID, Got: m.lastHeld.FenceID, Label: m.lastHeld.Label}
+	}
+	if err != nil {
+		return a.abort(ctx, m, err)
+	}
+	a.finished = true
+	err = m.lock.Release(ctx)
+	l.opts.Logger.WarnContext(ctx, "fencedlock: released by force", "fence", m.lock.fence, "label", m.lock.label, "ended", fenceID)
+	return err
+}
+
+// takeOver replaces the tenure with the given fence ID. It returns a *HeldError if there is
+// another tenure, or none.
+func (m *member) takeOver(ctx context.Context, fenceID int64) error {
+	l := m.locker
+	resource := m.lock.fence.Resource
+	m.attempts++
+	var reply backend.AcquireReply
+	err := l.withRetries(ctx, "force the release of", resource, func(ctx context.Context) (err error) {
+		reply, err = l.backend.Force(ctx, backend.ForceRequest{Owner: m.req.Owner, TTL: m.req.TTL, FenceID: fenceID})
+		if backend.MaybeApplied(err) {
+			m.unanswered++
+		}
+		return err
+	})
+	if err != nil || reply.Status == backend.Granted {
+		m.footprint.Apply(footprint.OnDoubt)
+	}
+	if err != nil {
+		return err
+	}
+	// After a lost reply, Absent may mean that the earlier attempt worked and has expired.
+	wasFree := reply.Status == backend.Absent && m.unanswered == 0
+	if reply.Status == backend.Held || wasFree {
+		m.lastHeld = &HeldError{Resource: resource, FenceID: reply.Current.FenceID, Label: reply.Current.Label}
+		return m.lastHeld
+	}
+	m.req.MinFence = fenceID + 1 // the lock still has the old fence
+	return m.try(ctx)
+}
