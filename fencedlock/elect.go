@@ -82,8 +82,7 @@ func (k *Lock) lead(ctx context.Context, fn func(ctx context.Context, f fencedst
 		defer stop()
 		return fn(ctx, f)
 	})
-	_, _, returnedRefusal := refusals.As(t.work)
-	if returnedRefusal && errors.Is(t.release, errClaimLost) {
+	if refusals.Is(t.work) && errors.Is(t.release, errClaimLost) {
 		t.release = nil // fn has resigned, however long it took to return
 	}
 	return t

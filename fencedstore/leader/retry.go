@@ -42,7 +42,6 @@ func retry(ctx context.Context, attempt func() error) error {
 // isFinal reports whether err is an answer. Any other error may pass: electors and stores have
 // no common way to say that it will not.
 func isFinal(err error) bool {
-	refused := refusals.Is(err)
-	return refused || errors.Is(err, ErrDeposed) || errors.Is(err, remote.ErrForbidden) ||
+	return refusals.Is(err) || errors.Is(err, ErrDeposed) || errors.Is(err, remote.ErrForbidden) ||
 		errors.Is(err, fencedstore.ErrInvalidArgument) || errors.Is(err, fencedstore.ErrInvalidFence)
 }

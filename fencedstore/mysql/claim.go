@@ -38,8 +38,8 @@ func (s *SQLStore) Claim(ctx context.Context, f fencedstore.Fence) error {
 	}
 	err := c.run(ctx)
 	countIfByHand(ctx, f)
-	switch _, _, refused := refusals.As(err); {
-	case err == nil || refused || errors.Is(err, fencedstore.ErrUnknownOutcome):
+	switch {
+	case err == nil || refusals.Is(err) || errors.Is(err, fencedstore.ErrUnknownOutcome):
 		return err
 	case c.lost != nil:
 		return fmt.Errorf("%w; then: %s", c.lost, err.Error())

@@ -94,8 +94,7 @@ func (d *delivery) fail(ctx context.Context, err error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.abandoned = true
-	refused := refusals.Is(err)
-	verdict := refused || errors.Is(err, fencedstore.ErrInvalidArgument) || errors.Is(err, ErrCorrupt)
+	verdict := refusals.Is(err) || errors.Is(err, fencedstore.ErrInvalidArgument) || errors.Is(err, ErrCorrupt)
 	switch {
 	case verdict && d.copies > 0:
 		return d.unknown(storekit.RefusedCopy(err))
