@@ -623,8 +623,8 @@ var sabotages = []sabotage{
 	{
 		name:   "a late MySQL guard checks the snapshot",
 		file:   "fencedstore/mysql/late.go",
-		text:   "AsRefusal(err); missed {",
-		by:     "AsRefusal(err); missed {\nreturn nil\n} else if missed {",
+		text:   "if refusals.Is(err) {",
+		by:     "if refusals.Is(err) {\nreturn nil\n} else if false {",
 		caught: []catch{{"./fencedstore/mysql", "TestSnapshotOlderThanTheLockIsRefused"}},
 	},
 	{
