@@ -26,7 +26,8 @@ type footprint struct {
 
 // footprints prints what the forms leave behind, and checks that the guard leaves
 // nothing. Log bytes are the least of several rounds: the server writes some of
-// its own now and then.
+// its own now and then. They are measured on one connection, because how often
+// concurrent sessions prune a page, and log that, depends on their timing.
 func footprints(ctx context.Context, p *rounds.Program, server *testenv.Postgres) error {
 	b, err := connect(ctx, server.DirectURL("postgres"), most, false)
 	if err != nil {
@@ -40,10 +41,12 @@ func footprints(ctx context.Context, p *rounds.Program, server *testenv.Postgres
 	least := map[string]footprint{}
 	for range rounds.Pick(p, 7, 3) {
 		for _, name := range names {
-			got, err := b.leaves(ctx, do[name])
-			if err != nil {
+			alone, aloneErr := b.leaves(ctx, do[name], 1)
+			got, err := b.leaves(ctx, do[name], most)
+			if err := errors.Join(aloneErr, err); err != nil {
 				return fmt.Errorf("footprint of %s: %w", name, err)
 			}
+			got.wal = alone.wal
 			if before, ok := least[name]; ok {
 				got.wal = math.Min(got.wal, before.wal)
 				got.multixacts = math.Max(got.multixacts, before.multixacts)
@@ -60,12 +63,12 @@ func footprints(ctx context.Context, p *rounds.Program, server *testenv.Postgres
 
 func exact(v float64) rounds.Spread { return rounds.Spread{Low: v, Mid: v, High: v} }
 
-// perWorker is how many writes every worker does in a round.
-const perWorker = 40
+// writes is how many writes the workers share in a round.
+const writes = 40 * most
 
-// leaves runs a form over all connections, once to warm up and once to measure, on
+// leaves runs a form with a number of workers, once to warm up and once to measure, on
 // the same rows, so that no page is logged whole any more.
-func (b *bank) leaves(ctx context.Context, do func(context.Context, int) error) (f footprint, err error) {
+func (b *bank) leaves(ctx context.Context, do func(context.Context, int) error, workers int) (f footprint, err error) {
 	pool := b.pool
 	var multixacts, wal, versions [2]float64
 	if multixacts[0], err = nextMultixact(ctx, pool); err != nil {
@@ -73,7 +76,7 @@ func (b *bank) leaves(ctx context.Context, do func(context.Context, int) error) 
 	}
 	for i := range 2 {
 		b.row = [most]int{}
-		if err := together(ctx, do); err != nil {
+		if err := together(ctx, do, workers); err != nil {
 			return f, err
 		}
 		if wal[i], versions[i], err = written(ctx, pool); err != nil {
@@ -83,18 +86,19 @@ func (b *bank) leaves(ctx context.Context, do func(context.Context, int) error) 
 	if multixacts[1], err = nextMultixact(ctx, pool); err != nil {
 		return f, err
 	}
-	const n = most * perWorker
 	return footprint{
-		wal: (wal[1] - wal[0]) / n, versions: (versions[1] - versions[0]) / n, multixacts: (multixacts[1] - multixacts[0]) / (2 * n),
+		wal:        (wal[1] - wal[0]) / writes,
+		versions:   (versions[1] - versions[0]) / writes,
+		multixacts: (multixacts[1] - multixacts[0]) / (2 * writes),
 	}, nil
 }
 
-func together(ctx context.Context, do func(context.Context, int) error) error {
-	errs := make(chan error, most)
+func together(ctx context.Context, do func(context.Context, int) error, workers int) error {
+	errs := make(chan error, workers)
 	var all sync.WaitGroup
-	for worker := range most {
+	for worker := range workers {
 		all.Go(func() {
-			for range perWorker {
+			for range writes / workers {
 				if err := do(ctx, worker); err != nil {
 					errs <- err
 					return
@@ -138,7 +142,7 @@ func nextMultixact(ctx context.Context, pool *pgxpool.Pool) (id float64, err err
 
 func writeFootprints(w io.Writer, names []string, least map[string]footprint) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
-	_, _ = fmt.Fprintf(w, "\nwhat a write leaves behind, connections: %d\n\n", most)
+	_, _ = fmt.Fprintf(w, "\nwhat a write leaves behind, connections: %d; for log bytes: 1\n\n", most)
 	_, _ = fmt.Fprint(t, "log bytes\tover update\trow versions\tmultixacts\t \n")
 	for _, name := range names {
 		f := least[name]
