@@ -16,7 +16,7 @@ users_of() {
 	fencedstore/remote/*) echo fencedstore/httpfence contrib/grpcfence ;;
 	fencedlock/internal/redisnode/scripts/*) echo fencedlock/internal/redisnode ;;
 	fencedlock/locker.go | fencedlock/internal/legacy/*) echo test/rollout ;;
-	*dotx* | *onetx*) echo test/{dotx,costs} ;;
+	*dotx* | *onetx* | fencedstore/postgres/repo.go) echo test/{dotx,costs} ;;
 	migrations/mysql/* | internal/triggers/*) echo migrations/mysql/migrate fencedstore/mysql ;;
 	migrations/*) echo migrations/migrate fencedstore/postgres ;;
 	internal/bridge/*) echo fencedlock fencedstore/{postgres,mysql} test/{dotx,droppedcontext} ;;

@@ -104,6 +104,20 @@ func TestLateLockOfAnotherDatabaseIsIgnored(t *testing.T) {
 	s.wantBalances("96 100 100")
 }
 
+func TestLateLockTakesItsSecondConnectionFromThePool(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	s.db.SetMaxIdleConns(0)
+	outer := s.hold("outer", 1)
+	tx := s.begin(outer, sql.LevelDefault)
+	returned := s.db.Stats().MaxIdleClosed
+	check(t, payByReading(newService(t).leased(outer, fence("inner", 5)), tx))
+	if got := s.db.Stats().MaxIdleClosed - returned; got == 0 {
+		t.Error("no connection has returned to the pool, want the one of the second read")
+	}
+	check(t, tx.Commit())
+}
+
 func TestLateLockOfAnotherDatabaseDoesNotWaitForAFullPool(t *testing.T) {
 	t.Parallel()
 	s := newService(t)

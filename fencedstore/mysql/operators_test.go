@@ -133,6 +133,25 @@ func TestCheckWarnsOfAHandleThatIsNotWrapped(t *testing.T) {
 	}
 }
 
+// driverHider is a connector that has a driver of its own, as a tracer does.
+type driverHider struct{ driver.Connector }
+
+func (driverHider) Driver() driver.Driver { return mysqldriver.MySQLDriver{} }
+
+func TestCheckFindsTheWrapperBelowATracer(t *testing.T) {
+	t.Parallel()
+	config := must(mysqldriver.ParseDSN(newService(t).dsn()))(t)
+	inner := must(mysqldriver.NewConnector(config))(t)
+	db := sql.OpenDB(driverHider{must(mysql.NewConnector(inner, nil))(t)})
+	t.Cleanup(func() { _ = db.Close() })
+	log := &logBuffer{}
+	store := must(mysql.NewSQL(db, &mysql.Options{Logger: slog.New(slog.NewTextHandler(log, nil))}))(t)
+	check(t, store.Check(t.Context()))
+	if strings.Contains(log.String(), "not guarded") {
+		t.Errorf("got the log %q, want no warning of the handle", log)
+	}
+}
+
 func TestReadOnlyServerIsRefusedUntilThePoolFindsThePrimary(t *testing.T) {
 	t.Parallel()
 	former := newServiceOn(t, testenv.NewMySQL(t))

@@ -1,5 +1,7 @@
 package sabotage_test
 
+import "slices"
+
 // sabotage removes one piece that protects: in copies of a file, or of all that a
 // pattern matches, a text is replaced wherever it is.
 type sabotage struct {
@@ -27,8 +29,10 @@ const (
 	everySQL    = "migrations/*.sql" // a later migration may define a function anew
 )
 
-// sabotages are the pieces that the promise stands on.
-var sabotages = []sabotage{
+var sabotages = slices.Concat(protections, channels)
+
+// protections are the pieces that the promise stands on.
+var protections = []sabotage{
 	{
 		name:   "the fence of DoTx is a secret of its transaction",
 		file:   "fencedlock/dotx.go",
