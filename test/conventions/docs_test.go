@@ -277,7 +277,7 @@ func TestPagesNameTestsThatExist(t *testing.T) {
 		}
 	}
 	named := 0
-	mention := regexp.MustCompile("`((?:Test|Fuzz)[A-Z]\\w+)`")
+	mention := regexp.MustCompile("`((?:Test|Fuzz)[A-Z]\\w+)[`/]")
 	for _, page := range filesWith(t, ".md") {
 		for _, m := range mention.FindAllStringSubmatch(text(t, page), -1) {
 			named++
