@@ -6,8 +6,8 @@
 //
 //   - [github.com/fenced-go/fenced/migrations/migrate.Up] installs fenced's tables in Postgres.
 //   - [github.com/fenced-go/fenced/fencedstore/postgres.New] makes a store on a pgx pool.
-//   - [github.com/fenced-go/fenced/fencedstore/postgres.Store.Repo] replaces that pool in your
-//     repositories, and guards each query with the fences of its context.
+//   - [github.com/fenced-go/fenced/fencedstore/postgres.Store.RepoWith] replaces that pool in
+//     your repositories, and guards each query with the fences of its context.
 //   - [github.com/fenced-go/fenced/fencedstore/postgres.OpenSQL] opens a handle of database/sql that
 //     does the same. NewSQL makes its store. Package mysql has both calls too.
 //   - [github.com/fenced-go/fenced/fencedlock.New] makes a Locker on a Redis client. Give it the store

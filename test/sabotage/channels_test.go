@@ -77,6 +77,20 @@ var channels = []sabotage{
 		caught: []catch{{postgresPkg, "TestWrappersOnRepo/InnerLockOfAnotherStoreLeavesTheOuterFence"}},
 	},
 	{
+		name:   "an HTTP client recognizes its service",
+		file:   "fencedstore/httpfence/transport.go",
+		text:   "return ok && originOf(c.url)",
+		by:     "return false && ok && originOf(c.url)",
+		caught: []catch{{httpPkg, "TestEnclosingLockIsRequiredWhereItClaimed"}},
+	},
+	{
+		name:   "HandOver finds the lock of its context",
+		file:   "fencedlock/handover.go",
+		text:   "fencedstore.LeaseOf(ctx, f).(lockLease)",
+		by:     "any(f).(lockLease)",
+		caught: []catch{{lockPkg, "TestHandOverInsideDo"}},
+	},
+	{
 		name:   "InTx recognizes other Postgres stores",
 		file:   "fencedstore/postgres/repo.go",
 		text:   "claimsInPostgres() })\n\treturn ok",
