@@ -123,7 +123,7 @@ func TestLockOlderThanItsTransactionCostsNoSecondRead(t *testing.T) {
 	here := under(t.Context(), newLock(t, "here", limited.store))
 	tx := limited.begin(here, sql.LevelDefault)
 	check(t, payByReading(under(here, elsewhere), tx))
-	check(t, s.store.Claim(t.Context(), fence("new", 1))) // without a second connection, a second read would lock this gap
+	check(t, s.store.Claim(t.Context(), fence("elsewhere", 1))) // without a second connection, a second read would lock this gap
 	check(t, tx.Commit())
 }
 
