@@ -53,7 +53,7 @@ critical problem.`,
 		} else if err := r.checkRedis(cmd.Context(), s); redis.HasErrorPrefix(err, "OOM") {
 			r.add("Redis", fencedlock.Critical, "connection", err.Error(), "free memory, or raise maxmemory")
 		} else if err != nil {
-			r.add("Redis", fencedlock.Critical, "connection", err.Error(), connectionRemedy(err))
+			r.add("Redis", fencedlock.Critical, "connection", explain.Text(err), connectionRemedy(err))
 		}
 		r.checkDatabase(cmd.Context(), s)
 		slices.SortStableFunc(r.Findings, func(a, b finding) int { return cmp.Compare(b.Severity, a.Severity) })

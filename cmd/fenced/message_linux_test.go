@@ -73,6 +73,7 @@ func TestErrorsNameTheirCause(t *testing.T) {
 	s.want("fenced run job -- ./crlf", 127, "interpreter.*CRLF")
 	s.want("fenced status ''", 1, `^fenced: NAME is empty: is a shell variable unset\?\n$`)
 	s.want("fenced raise --to 9223372036854775807 --yes", 1, "--to must be")
+	s.want("fenced check --quorum", 1, "--redis has 1 nodes")
 	s.want("FENCED_QUORUM=yes fenced list", 1, "^fenced: FENCED_QUORUM: write true or false\n$")
 	s.redis.Do(t, "ACL", "SETUSER", "worker", "on", ">pw", "~*", "&*", "+@all", "-scan")
 	s.want("fenced list --redis worker:pw@$FENCED_REDIS", 1, `\+scan`)
