@@ -52,8 +52,10 @@ func (n newcomer) followInstalling(t *testing.T) {
 	removeClone := shellBlock("clone='"+n.clone+"'", `mv "$clone" "$clone.gone"`, `trap 'mv "$clone.gone" "$clone"' EXIT`)
 	runProgram := shellBlock("go run .", "# built")
 
-	// The vendor recipe comes first, because it downloads the dependencies that withGitHost serves.
+	// These recipes come first, because they download the dependencies that withGitHost serves. A module
+	// with the command and without contrib selects other versions.
 	n.follow(t, page.inClone+newModule(t)+page.inModule+importContrib+page.contrib+page.vendor+removeClone+runProgram)
+	n.follow(t, page.inClone+newModule(t)+page.inModule+page.addTool+runProgram)
 
 	// A colleague has only go.mod and go.sum, and an empty module cache.
 	colleague := removeClone + shellBlock("export GOMODCACHE=$GOMODCACHE.colleague", "go mod download", "go mod tidy -diff") + runProgram
