@@ -41,7 +41,7 @@ func TestFaultsOnAStalledStandby(t *testing.T) {
 
 	stall := faults.Harm{Name: "stall the standby", Began: time.Now()}
 	standby.Link.Cut()
-	r.awaitCalls(stall.Began, 2)
+	r.awaitCalls(primary, stall.Began, 2)
 	primary.Kill(t)
 	stall.Ended = time.Now()
 	r.history.Harmed(stall)
@@ -90,8 +90,13 @@ func (r *faultRun) awaitJobs(since time.Time) {
 }
 
 // awaitCalls waits until each resource has had count whole acquisitions since an instant, with any result.
-func (r *faultRun) awaitCalls(since time.Time, count int) {
+func (r *faultRun) awaitCalls(p *testenv.Postgres, since time.Time, count int) {
 	r.Helper()
+	defer func() {
+		if r.Failed() {
+			r.logOpenCalls(p)
+		}
+	}()
 	testenv.Eventually(r, patience, "each job was repeated", func() bool {
 		calls := make(map[string]int)
 		for _, o := range r.history.Ops() {
@@ -101,6 +106,21 @@ func (r *faultRun) awaitCalls(since time.Time, count int) {
 		}
 		return !slices.ContainsFunc(r.resources, func(resource string) bool { return calls[resource] < count })
 	})
+}
+
+// logOpenCalls shows the calls that have not returned, and what the sessions of p wait for.
+func (r *faultRun) logOpenCalls(p *testenv.Postgres) {
+	r.Helper()
+	for _, o := range r.history.Ops() {
+		if o.Result == faults.Never {
+			r.Log(o)
+		}
+	}
+	const sessions = `SELECT concat_ws(' ', pid, state, wait_event, now() - state_change, left(query, 100))
+		FROM pg_stat_activity WHERE backend_type = 'client backend' ORDER BY state_change`
+	for _, row := range p.Do(r, "", sessions) {
+		r.Log(row[0])
+	}
 }
 
 // readMarks returns the newest fence ID of each resource.
