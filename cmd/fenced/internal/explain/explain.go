@@ -133,13 +133,13 @@ func causes(err error) (below []error) {
 	return below
 }
 
-// RedisSaid reports whether a reply in err contains phrase. A script's error has its code in the
+// RedisSaid reports whether a reply in err contains words. A script's error has its code in the
 // middle, and go-redis keeps the replies of sentinels only as text.
-func RedisSaid(err error, phrase string) bool {
+func RedisSaid(err error, words string) bool {
 	return hasCause(err, func(cause error) bool {
 		_, isReply := cause.(redis.Error) //nolint:errorlint // hasCause unwraps
 		hasReplies := isReply || strings.HasPrefix(cause.Error(), noSentinel)
-		return hasReplies && strings.Contains(cause.Error(), phrase)
+		return hasReplies && strings.Contains(cause.Error(), words)
 	})
 }
 
