@@ -122,7 +122,7 @@ type Options struct {
 	// MaxHold, in two cases:
 	//
 	//   - The holder has asked for neither the lock's context nor its fence.
-	//   - The holder has the context, all stores are Postgres or MySQL, and this process has guarded no
+	//   - The holder has the context, a store is Postgres or MySQL, and this process has guarded no SQL
 	//     statement with the fence. A read counts too. A store of your own type counts as Postgres or
 	//     MySQL only if it embeds the pointer to that store.
 	//

@@ -192,12 +192,29 @@ func TestLockThatIsUsedElsewhereIsNotReported(t *testing.T) {
 			p.Log(lock.Fence())
 			p.release(lock)
 		},
-		"a store that reports no guards": func(p program) {
-			opts := &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{reportingStore{Store: memstore.New()}, memstore.New()}}
+		"no store reports guards": func(p program) {
+			opts := &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{memstore.New(), memstore.New()}}
 			p.want(p.Do(p.Context(), "a", opts, func(context.Context, fencedstore.Fence) error { return nil }), nil)
 		},
 	} {
 		wantNoWarningOnSQL(t, name, run)
+	}
+}
+
+func TestSecondStoreDoesNotSilenceTheWarning(t *testing.T) {
+	t.Parallel()
+	database := reportingStore{Store: memstore.New()}
+	bucket := memstore.New()
+	for _, stores := range [][]fencedstore.Claimer{{database, bucket}, {bucket, database}} {
+		opts := &fencedlock.AcquireOptions{Stores: stores}
+		lines := runSQLProgram(t, func(p program) {
+			for name, query := range map[string]func(context.Context) error{"guards": guardedQuery, "drops": unguardedQuery} {
+				p.want(p.Do(p.Context(), name, opts, func(ctx context.Context, _ fencedstore.Fence) error { return query(ctx) }), nil)
+			}
+		})
+		if len(lines) != 1 || !strings.Contains(lines[0], "resource=drops") {
+			t.Errorf("got %q, want a warning only for drops", lines)
+		}
 	}
 }
 

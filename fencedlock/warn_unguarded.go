@@ -29,7 +29,7 @@ func (a *acquisition) trackUsage() {
 		return
 	}
 	first.usage.claimed.Store(true)
-	if a.tx != nil || !bridge.AllReportGuards(first.stores) { // DoTx always guards
+	if a.tx != nil || !bridge.AnyReportsGuards(first.stores) { // DoTx always guards
 		return
 	}
 	fences := make([]fencedstore.Fence, len(a.members))
@@ -87,5 +87,6 @@ func (k *Lock) checkUsageAtLoss(reason Reason) {
 	}
 }
 
-const unusedWarning = "the lock guarded no write: if the job has sent queries, " +
-	"they lack the context from Do or Lock.Context, or their database handle is not wrapped"
+const unusedWarning = "the lock guarded no write: if the job has sent SQL queries, " +
+	"they lack the context from Do or Lock.Context, or their database handle is not wrapped; " +
+	"if the job never sends SQL, leave the database out of its call's AcquireOptions.Stores"

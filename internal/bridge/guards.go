@@ -15,14 +15,14 @@ type GuardReporter struct{}
 
 func (GuardReporter) reportsGuards() {}
 
-// AllReportGuards reports whether each of stores is a [ReportingStore].
-func AllReportGuards(stores []fencedstore.Claimer) bool {
+// AnyReportsGuards reports whether one of stores is a [ReportingStore].
+func AnyReportsGuards(stores []fencedstore.Claimer) bool {
 	for _, store := range stores {
-		if _, ok := store.(ReportingStore); !ok {
-			return false
+		if _, ok := store.(ReportingStore); ok {
+			return true
 		}
 	}
-	return true
+	return false
 }
 
 // GuardWatch waits for a guard with any fence of one lock or set. It is safe for concurrent use.

@@ -24,8 +24,8 @@ var channels = []sabotage{
 	{
 		name:   "a lock recognizes a store that reports its guards",
 		file:   "internal/bridge/guards.go",
-		text:   "if _, ok := store.(ReportingStore); !ok {",
-		by:     "if _, ok := store.(ReportingStore); !ok || true {",
+		text:   "if _, ok := store.(ReportingStore); ok {",
+		by:     "if _, ok := store.(ReportingStore); ok && false {",
 		caught: []catch{{lockPkg, "TestEveryCallReportsALockWithoutAGuard"}},
 	},
 	{
