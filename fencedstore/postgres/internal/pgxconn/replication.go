@@ -46,7 +46,28 @@ func Replicated(ctx context.Context, conn *pgx.Conn) error {
 }
 
 // Replicated is the function [Replicated] for the commits since Acquire.
-func (c *Conn) Replicated(ctx context.Context) error { return Replicated(ctx, c.conn) }
+func (c *Conn) Replicated(ctx context.Context) error {
+	if c.conn == nil {
+		return CheckLate(ctx, c.seen)
+	}
+	return Replicated(ctx, c.conn)
+}
+
+// SkipResult reads the next result of a batch. If DB hides its connection, the result tells
+// [Conn.Replicated] whether that connection sends cancel requests.
+func (c *Conn) SkipResult(results pgx.BatchResults) error {
+	if c.conn != nil {
+		_, err := results.Exec()
+		return err
+	}
+	rows, err := results.Query()
+	if err != nil {
+		return err
+	}
+	c.seen = rows.Conn()
+	rows.Close()
+	return rows.Err()
+}
 
 // CheckLate follows a commit that has succeeded under ctx, and returns an ErrLateCommit if ctx has
 // ended. The driver may then have sent a cancel request, which ends the wait for a standby, and the

@@ -133,7 +133,7 @@ func (r *Runner) send(ctx context.Context, op string, fs txguard.Fences, queries
 	err = conn.Retry(ctx, func() error {
 		res.inner = conn.SendBatch(ctx, newBatch(opening, queries))
 		for range opening {
-			if _, err := res.inner.Exec(); err != nil {
+			if err := conn.SkipResult(res.inner); err != nil {
 				_ = res.inner.Close()
 				return err
 			}
