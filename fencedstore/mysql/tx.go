@@ -192,5 +192,8 @@ func (*tx) Restart(context.Context, sqltext.Prologue, []txguard.Statement, bool)
 	return false, nil
 }
 
+// NoteAccess implements [txguard.Tx]. An open transaction cannot change its mode.
+func (*tx) NoteAccess() {}
+
 // Run implements [txguard.Tx]. It is called only after a restart.
 func (*tx) Run(context.Context, string) error { return errors.ErrUnsupported }

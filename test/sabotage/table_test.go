@@ -89,6 +89,13 @@ var protections = []sabotage{
 		caught: []catch{{driversPkg, "TestWrappersOnLibpq/FormerPrimaryAcknowledgesNothing"}},
 	},
 	{
+		name:   "a restart does not pass for the caller's READ WRITE",
+		file:   "fencedstore/postgres/internal/pgguard/guard.go",
+		text:   "return g.ReadOnly || g.accessSet }",
+		by:     "return g.ReadOnly || g.accessSet || g.restart != nil }",
+		caught: []catch{{driversPkg, "TestWrappersOnLibpq/OnlyTheCallerOverridesAReadOnlyDefault"}},
+	},
+	{
 		name:   "a claim that MySQL was asked to withdraw is no success",
 		file:   "fencedstore/mysql/claim.go",
 		text:   "case w.withdrawn && err == nil && changed > 0:",

@@ -40,6 +40,8 @@ type Text struct {
 	Writes bool
 	// Reads says that the text is one query that changes no row, unless it calls a function that does.
 	Reads bool
+	// SetsAccess says that a statement makes the transaction read-only or writable.
+	SetsAccess bool
 	// Prologue is the beginning of the text that reads and writes no data.
 	Prologue Prologue
 }
@@ -80,6 +82,9 @@ func (t *Text) Append(next Text) {
 	t.Commands = append(t.Commands, next.Commands...)
 	if next.Writes {
 		t.Writes = true
+	}
+	if next.SetsAccess {
+		t.SetsAccess = true
 	}
 }
 

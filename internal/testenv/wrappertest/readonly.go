@@ -78,6 +78,61 @@ func formerPrimaryAcknowledgesNothing(w Client) {
 	}
 }
 
+// The fence joins a transaction that has begun without one. It comes with the statement that sets a
+// mode, or later.
+func onlyTheCallerOverridesAReadOnlyDefault(w Client) {
+	ctx, _ := w.lock(w.T.Context(), "r", 1)
+	for setMode, writes := range map[string]bool{
+		"SET TRANSACTION READ WRITE":                                      true,
+		"set transaction isolation level serializable, read write":        true,
+		"SET LOCAL transaction_read_only = off":                           true,
+		"SET TRANSACTION ISOLATION LEVEL SERIALIZABLE":                    false,
+		"SET TRANSACTION ISOLATION LEVEL READ COMMITTED /* READ WRITE */": false,
+	} {
+		for order, job := range map[string]func(tx Handle) error{
+			"before the fence": func(tx Handle) error {
+				return errors.Join(tx.Exec(w.deadline(), setMode), tx.Exec(w.withDeadline(ctx), PayOne))
+			},
+			"under the fence": func(tx Handle) error {
+				return errors.Join(tx.Exec(w.withDeadline(ctx), setMode), tx.Exec(w.withDeadline(ctx), PayOne))
+			},
+			"in the write's text": func(tx Handle) error { return tx.Exec(w.withDeadline(ctx), setMode+"; "+PayOne) },
+		} {
+			w.subtest(setMode+" "+order, func(w Client) {
+				defer w.resetBalance()
+				err := w.with(readOnlyByDefault, fencedpg.Options{}).InTx(w.deadline(), job)
+				if writes {
+					w.Want("the job", err, nil)
+					w.WantBalance(99)
+					return
+				}
+				if sqlState(err) != "25006" || (w.DB != nil && !errors.Is(err, fencedpg.ErrReadOnly)) {
+					w.T.Errorf("got %v, want ErrReadOnly", err)
+				}
+				w.WantBalance(100)
+			})
+		}
+	}
+}
+
+func lateFenceKeepsTheChosenAccessMode(w Client) {
+	ctx, _ := w.lock(w.T.Context(), "r", 1)
+	w.Want("a write", w.inTxOptions(w.deadline(), sql.TxOptions{ReadOnly: w.Driver.Name != "pg"}, func(tx Handle) error {
+		check(w.T, tx.Exec(w.deadline(), "SET TRANSACTION READ WRITE"))
+		return tx.Exec(w.withDeadline(ctx), PayOne)
+	}), nil)
+
+	err := w.InTx(w.deadline(), func(tx Handle) error {
+		check(w.T, tx.Exec(w.deadline(), "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE, READ ONLY"))
+		w.Want("a read", tx.Scan(w.withDeadline(ctx), ReadBalance, new(int64)), nil)
+		return tx.Exec(w.withDeadline(ctx), PayOne)
+	})
+	if sqlState(err) != "25006" || errors.Is(err, fencedpg.ErrReadOnly) {
+		w.T.Errorf("a write after READ ONLY: got %v, want 25006 without ErrReadOnly", err)
+	}
+	w.WantBalance(99)
+}
+
 // counted opens database through a relay that counts connections.
 func (w Client) counted(database string) (Client, *atomic.Int64) {
 	w.T.Helper()

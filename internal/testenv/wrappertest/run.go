@@ -44,6 +44,8 @@ var cases = map[string]func(Client){
 	"FailedTableLockIsTheDriversError":                    failedTableLockIsTheDriversError,
 	"FenceThatJoinsAnOpenTransactionGuardsIt":             fenceThatJoinsAnOpenTransactionGuardsIt,
 	"FullLockTableIsReported":                             fullLockTableIsReported,
+	"OnlyTheCallerOverridesAReadOnlyDefault":              onlyTheCallerOverridesAReadOnlyDefault,
+	"LateFenceKeepsTheChosenAccessMode":                   lateFenceKeepsTheChosenAccessMode,
 	"FormerPrimaryAcknowledgesNothing":                    formerPrimaryAcknowledgesNothing,
 	"GuardsFollowClaimsAfterASwitchover":                  guardsFollowClaimsAfterASwitchover,
 	"IdleTimeoutAppliesWhereSuccessorsCannotEvict":        idleTimeoutAppliesWhereSuccessorsCannotEvict,

@@ -30,7 +30,6 @@ type tx struct {
 
 	lease       fencedstore.Lease // of the latest guard
 	lastSent    time.Time         // when the last statement was sent; zero until a fence is met
-	setsMode    bool              // a statement may have made the transaction read-only
 	maybeFailed bool              // a statement returned an error
 	failure     error             // why the server will answer COMMIT with a rollback
 	rolledBack  bool
@@ -46,15 +45,20 @@ func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) 
 	if pgerr.MayBeFormerPrimary(err) { // a failed transaction cannot ask whether the session is read-only
 		t.session.conn.DiscardReadOnly()
 	}
+	if t.isRefusedBySession(err) {
+		return pgerr.AsReadOnly(err)
+	}
 	return err
+}
+
+// isRefusedBySession reports whether err shows that the session is read-only.
+func (t *tx) isRefusedBySession(err error) bool {
+	return pgerr.HasCode(err, pgerr.CodeReadOnly) && !t.CallerChoseAccess()
 }
 
 // Admit implements [sqlwrap.Tx].
 func (t *tx) Admit(_ context.Context, text sqltext.Text) error {
 	t.lastSent = time.Now()
-	if text.Has(sqltext.SetTransaction | sqltext.Begin) {
-		t.setsMode = true
-	}
 	return pgguard.CheckInTx(text, sql.ErrTxDone)
 }
 
@@ -63,7 +67,7 @@ func (t *tx) Classify(ctx context.Context, err error) error {
 	t.maybeFailed = true
 	if t.rolledBack {
 		err = t.session.checkReadOnly(ctx, err)
-	} else if pgerr.HasCode(err, pgerr.CodeReadOnly) && !t.ReadOnly && !t.setsMode {
+	} else if t.isRefusedBySession(err) {
 		t.session.conn.DiscardReadOnly()
 		err = pgerr.AsReadOnly(err)
 	}

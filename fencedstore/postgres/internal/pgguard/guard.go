@@ -74,6 +74,7 @@ type Guarder struct {
 	// guard restores that default, so that a read-only former primary acknowledges no write.
 	ForcedReadWrite bool
 
+	accessSet bool     // a statement of the caller's has set the access mode
 	restart   *restart // the last one, or nil
 	isolation string   // once it is known and final
 }
@@ -96,10 +97,15 @@ func (g *Guarder) Opening(fs txguard.Fences) []pgsql.Statement {
 	return statements
 }
 
-// withDefaultAccess extends a guard as ForcedReadWrite says. After a restart, the mode is the one
-// that the first guard or the caller has set.
+// NoteAccess implements [txguard.Tx].
+func (g *Guarder) NoteAccess() { g.accessSet = true }
+
+// CallerChoseAccess reports whether the access mode is the caller's, and not the session's default.
+func (g *Guarder) CallerChoseAccess() bool { return g.ReadOnly || g.accessSet }
+
+// withDefaultAccess extends a guard as ForcedReadWrite says.
 func (g *Guarder) withDefaultAccess(guard []pgsql.Statement) []pgsql.Statement {
-	if g.ForcedReadWrite && !g.ReadOnly && g.restart == nil {
+	if g.ForcedReadWrite && !g.CallerChoseAccess() {
 		guard[0] = pgsql.ThenDefaultAccess(guard[0])
 	}
 	return guard
@@ -126,14 +132,18 @@ func (g *Guarder) Guard(ctx context.Context, fs txguard.Fences, at txguard.Posit
 
 func (g *Guarder) guardAtStart(ctx context.Context, fs txguard.Fences) error {
 	readOnly := g.ReadOnly
-	if g.restart != nil {
+	if g.restart != nil || g.accessSet {
 		setting, err := g.Client.QueryText(ctx, showReadOnly)
 		if err != nil {
 			return err
 		}
 		readOnly = setting == "on"
 	}
-	statements, err := g.asFirstRole(ctx, g.withDefaultAccess(pgsql.Guard(fs, g.Idle(fs.Lease))))
+	guard := pgsql.Guard(fs, g.Idle(fs.Lease))
+	if !readOnly {
+		guard = g.withDefaultAccess(guard)
+	}
+	statements, err := g.asFirstRole(ctx, guard)
 	if err != nil {
 		return err
 	}

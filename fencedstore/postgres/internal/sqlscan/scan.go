@@ -118,6 +118,9 @@ func scan(l lexer) sqltext.Text {
 		if s.writes {
 			t.Writes = true
 		}
+		if s.namesAccess && c.Kind&(sqltext.SetTransaction|sqltext.Begin) != 0 {
+			t.SetsAccess = true
+		}
 		t.Reads = t.Statements == 1 && isQuery(s.head[0]) && !s.writes
 		if c.Kind != 0 {
 			t.Commands = append(t.Commands, c)
@@ -132,6 +135,7 @@ type statement struct {
 	head         [4]string // the first tokens, in lower case
 	concurrently bool
 	writes       bool
+	namesAccess  bool // READ ONLY, READ WRITE, or their setting
 	client       bool // FROM or TO, then STDIN or STDOUT: the server accepts every pairing
 }
 
@@ -175,6 +179,10 @@ func (s *statement) note(prev, token string) {
 	}
 	if (is(prev, "from") || is(prev, "to")) && (is(token, "stdin") || is(token, "stdout")) {
 		s.client = true
+	}
+	isAccessMode := is(prev, "read") && (is(token, "only") || is(token, "write"))
+	if isAccessMode || is(token, "transaction_read_only") {
+		s.namesAccess = true
 	}
 }
 

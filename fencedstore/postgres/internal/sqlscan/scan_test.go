@@ -104,6 +104,25 @@ func TestStatementsThatMayEndATransactionAreFound(t *testing.T) {
 	}
 }
 
+func TestStatementsThatSetTheAccessModeAreFound(t *testing.T) {
+	t.Parallel()
+	for sql, want := range map[string]bool{
+		"SET TRANSACTION READ WRITE": true,
+		"select 1; set transaction isolation level read committed, read/**/only": true,
+		"begin read write":                                      true,
+		"set local transaction_read_only to off":                true,
+		"set transaction isolation level read committed":        false,
+		"set transaction deferrable -- read write":              false,
+		"set session characteristics as transaction read write": false,
+		"set default_transaction_read_only = off":               false,
+		"show transaction_read_only":                            false,
+	} {
+		if got := sqlscan.Classify(sql).SetsAccess; got != want {
+			t.Errorf("%q: got %v, want %v", sql, got, want)
+		}
+	}
+}
+
 func TestTextsThatEndInTheMiddleOfSomethingAreFound(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{
