@@ -181,6 +181,13 @@ func TestInputAsTyped(t *testing.T) {
 	s.want("fenced --version && fenced completion bash | bash -n", 0, "^fenced version")
 }
 
+func TestCommandWorksWithOnlyFIPSAlgorithms(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.env = append(s.env, "GODEBUG=fips140=only")
+	s.want("fenced run job --once key -- echo ran && fenced runs", 0, "^ran\n.*job +succeeded")
+}
+
 func TestPasswordsAreNotPrinted(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)

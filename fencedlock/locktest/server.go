@@ -1,6 +1,7 @@
 package locktest
 
 import (
+	"crypto/fips140"
 	"fmt"
 	"slices"
 	"strings"
@@ -34,7 +35,9 @@ func Start(tb testing.TB) *Server {
 
 // NewServer starts a Server. The caller must call Close.
 func NewServer() (*Server, error) {
-	mini, err := miniredis.Run()
+	mini := miniredis.NewMiniRedis()
+	var err error
+	fips140.WithoutEnforcement(func() { err = mini.Start() }) // its goroutines name scripts by their SHA-1
 	if err != nil {
 		return nil, fmt.Errorf("locktest: start a server: %w", err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/locktest"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/memstore"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 const resource = "invoices"
@@ -229,5 +230,12 @@ func TestServerOutsideOfTests(t *testing.T) {
 	s.Close()
 	if err := rdb.Ping(t.Context()).Err(); err == nil {
 		t.Error("it answers after Close")
+	}
+}
+
+func TestServerWorksWithOnlyFIPSAlgorithms(t *testing.T) {
+	t.Parallel()
+	if verdict, output := testenv.RunTest(t, "TestStealTakesTheLockWithAHigherFence", "GODEBUG=fips140=only"); verdict == testenv.Fail {
+		t.Error(output)
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/internal/redisscript"
 )
 
 var (
@@ -27,7 +29,7 @@ type script struct{ source, digest string }
 
 func newScript(body string) script {
 	source := preludeSource + body
-	return script{source, redis.NewScript(source).Hash()}
+	return script{source, redisscript.New(source).Hash()}
 }
 
 // run runs the script with all lists of args, and returns the error of go-redis.

@@ -379,3 +379,10 @@ func FuzzCommand(f *testing.F) {
 		}
 	})
 }
+
+func TestStoreWorksWithOnlyFIPSAlgorithms(t *testing.T) {
+	t.Parallel()
+	if verdict, output := testenv.RunTest(t, "TestFailedCommandStopsTheRest", "GODEBUG=fips140=only"); verdict == testenv.Fail {
+		t.Error(output)
+	}
+}

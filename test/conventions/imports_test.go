@@ -213,6 +213,7 @@ var layers = []layer{
 	{pkg: "internal/onetx", only: []string{}, why: "the lock and the stores share it"},
 	{pkg: "internal/phrase", only: []string{}, why: "the library and the command share it"},
 	{pkg: "internal/remedy", only: []string{}, why: "the lock, the stores and the command share it"},
+	{pkg: "internal/redisscript", ours: []string{}, why: "the lock, a store and the command share it"},
 	{pkg: "internal/lockerr", only: []string{}, why: "the lock and the command share it"},
 	{pkg: "internal/userinput", only: []string{}, why: "its callers bring their parsers"},
 	{pkg: "internal/completion", only: []string{}, why: "s3compat and the model share it"},
@@ -332,7 +333,10 @@ func TestEveryPackageHasARule(t *testing.T) {
 }
 
 // inContract is what the lock and the stores share beside fencedstore. Any package may import it.
-var inContract = []string{module + "/internal/bridge", module + "/internal/onetx", module + "/internal/phrase", module + "/internal/refusals", module + "/internal/remedy"}
+var inContract = []string{
+	module + "/internal/bridge", module + "/internal/onetx", module + "/internal/phrase",
+	module + "/internal/redisscript", module + "/internal/refusals", module + "/internal/remedy",
+}
 
 func TestImportsPointDownwards(t *testing.T) {
 	t.Parallel()

@@ -4,7 +4,7 @@ import (
 	"embed"
 	"strings"
 
-	"github.com/redis/go-redis/v9"
+	"github.com/fenced-go/fenced/internal/redisscript"
 )
 
 //go:embed scripts/*.lua
@@ -42,7 +42,7 @@ func loadScript(name string) *script {
 	for _, include := range []string{"grant", "waiters", "below"} {
 		source = strings.Replace(source, "-- include "+include+".lua\n", readScript(include), 1)
 	}
-	sha := redis.NewScript(source).Hash()
+	sha := redisscript.New(source).Hash()
 	scriptNamesByText[sha] = name
 	scriptNamesByText[source] = name
 	return &script{sha: sha, source: source}

@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/internal/redisscript"
 )
 
 // The kinds of records. A key's record is of kindTried until it succeeds, because 0.3.0 takes any
@@ -50,7 +52,7 @@ func OnceKey(name, key string) string { return Log{name: name}.key(kindOnce + ur
 
 // putScript sets a value that begins with a fence, unless the old value has a higher one, or has the
 // same and is the only one with an end.
-var putScript = redis.NewScript(`
+var putScript = redisscript.New(`
 local function rank(value)
   return tonumber(string.match(value, '^%d+')) or -1, string.find(value, '"ended_at":', 1, true)
 end
