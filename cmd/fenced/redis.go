@@ -120,16 +120,16 @@ func (f *redisFlags) parseDeployment(address string) (*deployment, error) {
 	}
 }
 
-// dialer returns nil, which is go-redis's own, unless connections are to be wrapped.
+// dialer returns nil, which is go-redis's own, unless connections have certificates or are to be wrapped.
 func (f *redisFlags) dialer(timeout time.Duration, config *tls.Config) func(context.Context, string, string) (net.Conn, error) {
-	if f.wrap == nil {
+	if f.wrap == nil && f.ca+f.cert+f.key == "" {
 		return nil
 	}
-	dial := redis.NewDialer(&redis.Options{DialTimeout: cmp.Or(timeout, connectTimeout), TLSConfig: config})
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		dial := redis.NewDialer(&redis.Options{DialTimeout: cmp.Or(timeout, connectTimeout), TLSConfig: f.reloadTLS(config)})
 		conn, err := dial(ctx, network, addr)
-		if err != nil {
-			return nil, err
+		if err != nil || f.wrap == nil {
+			return conn, err
 		}
 		return f.wrap(conn), nil
 	}
@@ -176,4 +176,19 @@ func (f *redisFlags) configureTLS(config *tls.Config) error {
 		config.Certificates = []tls.Certificate{pair}
 	}
 	return nil
+}
+
+// reloadTLS returns config with the files as they are now. It returns config itself if a file is
+// gone or half written, or is a pipe, which can be read only once.
+func (f *redisFlags) reloadTLS(config *tls.Config) *tls.Config {
+	for _, name := range []string{f.ca, f.cert, f.key} {
+		if info, err := os.Stat(name); err == nil && !info.Mode().IsRegular() {
+			return config
+		}
+	}
+	reloaded := config.Clone()
+	if f.configureTLS(reloaded) != nil {
+		return config
+	}
+	return reloaded
 }

@@ -33,3 +33,33 @@ func TestUntrustedCertificateNamesItsRemedies(t *testing.T) {
 	s.want("fenced run job --redis "+selfSigned+" --redis-ca cert -- true", 0, "^$")
 	s.want("fenced run job --redis "+nameless+"?skip_verify=true -- true", 0, "^$")
 }
+
+// The job renews the certificates and their CA, and ends fenced's connections.
+func TestCertificatesMayChangeDuringAJob(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	s.want(`for name in old new; do
+		openssl req -x509 -newkey rsa:2048 -nodes -keyout $name.key -out $name -subj /CN=$name -addext subjectAltName=IP:127.0.0.1
+	done`, 0, "")
+	s.want("mkfifo fifo", 0, "")
+	testenv.Start(t, s.command("exec cp old.key fifo"))
+	const files = "--redis-ca cert --redis-cert cert --redis-key key"
+	for name, c := range map[string]struct{ flags, change string }{
+		"renewed":      {files, "cp new cert; cp new.key key; redis config set tls-cert-file $PWD/new tls-key-file $PWD/new.key tls-ca-cert-file $PWD/new"},
+		"half renewed": {files, "cp new cert"},
+		"deleted":      {files, "rm cert key"},
+		"from pipes":   {"--redis-ca cert --redis-cert <(cat cert) --redis-key fifo", "true"},
+	} {
+		port, err := testenv.NewPort()
+		must(t, err)
+		t.Cleanup(port.Release)
+		server := testenv.NewRedis(t, "--tls-port", fmt.Sprint(port.Number),
+			"--tls-cert-file", s.dir+"/old", "--tls-key-file", s.dir+"/old.key", "--tls-ca-cert-file", s.dir+"/old")
+		s.write("job", `#!/bin/sh
+			redis() { redis-cli -u redis://`+server.DirectAddr()+` "$@" >/dev/null; }
+			`+c.change+`
+			redis client kill type normal
+			echo `+name)
+		s.want("cp old cert; cp old.key key; fenced run job --once key --ttl 10s --redis rediss://"+port.Addr()+" "+c.flags+" -- ./job", 0, "^"+name+"\n$")
+	}
+}
