@@ -85,6 +85,9 @@ see a command's arguments.`,
 			learnSecrets(slices.Concat(suspects, s.redis.addrs, s.legacyAddrs, []string{s.postgresURL, s.mysqlURL}))
 			err := cmp.Or(checkNotEmpty(cmd.Flags()), setFromEnvironment(cmd.Root().PersistentFlags()))
 			warnOfQuotes("--prefix or FENCED_PREFIX", s.lockOptions.Prefix)
+			if err == nil && !s.hasDatabase() {
+				warnOfUnreadDatabase()
+			}
 			return err
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -141,8 +144,10 @@ func setFromEnvironment(flags *pflag.FlagSet) (err error) {
 }
 
 func version() string {
-	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Version != "" {
-		return info.Main.Version
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return "(devel)"
 	}
-	return "(devel)"
+	module := cmp.Or(info.Main.Replace, &info.Main) // a replaced module's own version says nothing
+	return cmp.Or(module.Version, "(devel)")
 }

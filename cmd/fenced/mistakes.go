@@ -1,6 +1,7 @@
 package main
 
 import (
+	"os"
 	"regexp"
 	"strings"
 )
@@ -16,21 +17,28 @@ var (
 		`%[YyG]([^A-Za-z]|$)`,  // a year in a format of date
 		`%F([^0-9A-Fa-f]|$)`,   // a day in such a format, but no escape of a URL
 	}, "|"))
-	upperVariable = regexp.MustCompile(`\$[A-Z_][A-Z0-9_]+\b`)
-	lowerVariable = regexp.MustCompile(`[^A-Za-z0-9]\$[a-z]`)
-	// year shows that something has computed the text, whose $ is then meant as it is.
-	year = regexp.MustCompile(`\d{4}`)
+	variable = regexp.MustCompile(`\$[A-Z_][A-Z0-9_]+\b|[^A-Za-z0-9]\$[a-z]`)
+	// timeVariable is in upper case, and has a word that names a time.
+	timeVariable = regexp.MustCompile(`\$([A-Z0-9]+_)*(DAY|TODAY|YESTERDAY|DATE|DATETIME|TIME|TIMESTAMP|NOW|HOUR|WEEK|MONTH|YEAR)(_|\b)`)
+	// timeValue is a year or a Unix time. Something has probably computed its text, whose $ is then meant as it is.
+	timeValue = regexp.MustCompile(`20[2-9]\d|\d{10}`)
+	// unitSpecifiers is what systemd makes of a date format: %Y is the unit's folder, %m the machine's
+	// ID, and %d the folder of the unit's credentials.
+	unitSpecifiers = regexp.MustCompile(strings.Join([]string{
+		`/run/(user/\d+/)?credentials/[^/]+\.service`,
+		`/systemd/(system|user).?[0-9a-f]{32}|[0-9a-f]{32}\S*/systemd/(system|user)$`,
+	}, "|"))
 )
 
 // isUnexpanded reports whether text plainly has an expression of a shell or a template.
 func isUnexpanded(text string) bool {
-	return expression.MatchString(text) || (upperVariable.MatchString(text) && !year.MatchString(text))
+	return expression.MatchString(text) || (timeVariable.MatchString(text) && !timeValue.MatchString(text))
 }
 
 // warnIfUnexpanded also warns of what is less plain. The value stays, because it may be meant as it is.
 func warnIfUnexpanded(name, value string) {
-	mayHaveVariable := lowerVariable.MatchString(value) && !year.MatchString(value)
-	if mayHaveVariable || isUnexpanded(value) {
+	mayBeComputed := timeValue.MatchString(value) && !timeVariable.MatchString(strings.ToUpper(value))
+	if isUnexpanded(value) || (variable.MatchString(value) && !mayBeComputed) {
 		warnf("%s is %s, which no shell or template has expanded, so it is the same for every run: "+
 			"start fenced through sh -c, unless you mean this text", name, value)
 	}
@@ -42,6 +50,23 @@ func warnOfQuotes(name, value string) {
 		if len(value) >= 2 && strings.HasPrefix(value, quote) && strings.HasSuffix(value, quote) {
 			warnf("%s is %s with its quotes, and so differs from the same text without them; only a shell removes quotes, "+
 				"and Docker's --env-file does not: remove them, unless your other programs have them too", name, value)
+		}
+	}
+}
+
+var (
+	databaseVariable = regexp.MustCompile(`^FENCED_(POSTGRES|PG|MYSQL|MARIADB|DATABASE|DB)`)
+	// serviceVariable is one that Kubernetes adds for a Service, such as fenced-postgres.
+	serviceVariable = regexp.MustCompile(`_SERVICE_(HOST|PORT)|_PORT($|_\d)`)
+)
+
+// warnOfUnreadDatabase is for a call without a database. It warns of a variable that seems to name one.
+func warnOfUnreadDatabase() {
+	for _, entry := range os.Environ() {
+		name, value, _ := strings.Cut(entry, "=")
+		if strings.TrimSpace(value) != "" && databaseVariable.MatchString(name) && !serviceVariable.MatchString(name) {
+			warnf("%s is set, but fenced does not read it, so no database checks the fence: %s", name, nameDatabase("the database"))
+			return
 		}
 	}
 }

@@ -17,6 +17,7 @@ func TestUnexpandedKeyIsRecognised(t *testing.T) {
 	for _, key := range []string{
 		"$(date +%F)", "night-$(date -u +%F)", "$(TODAY)", "`date +%F`", "${DAY}",
 		"$DAY", "$day", `"$DAY"`, "$FENCED_ONCE_KEY", "billing_$DAY", "day$DAY", "v2-$DAY", "$S3_DATE",
+		"shop-42-$DAY", "shop-1042-$DAY", "shop-104200-$RUN_DATE", "$YEAR-$MONTH", "$TODAY/8080", "x-$DATE_UTC",
 		"{{ ds }}", `{{ now | date "2006-01-02" }}`, "${{ github.run_id }}", "<%= day %>",
 		"%F", "%FT%H", "%F-%H", "%Y-%m-%d", "%Y_%m_%d", "%y%m%d", "%d.%m.%Y", "%G-W%V",
 	} {
@@ -27,6 +28,7 @@ func TestUnexpandedKeyIsRecognised(t *testing.T) {
 	for _, key := range []string{
 		"2026-12-30", "price-$5", "$5", "US$", "Job$Inner", "$AAPL-2026-12-30", "in/~$budget.xlsx",
 		"50%", "100%Yield", "{north}", `{"a":{"b":1}}`, "o`clock", "run/orders%2Fship/once/%FC",
+		"ticker/$AAPL", "function:resize:$LATEST", "x-$UPDATE", "ticker/$NOW/2026-12-30", "ticker/$NOW/1798675200",
 	} {
 		if isUnexpanded(key) {
 			t.Errorf("%s was refused", key)
@@ -41,7 +43,9 @@ func TestWhatMayBeUnexpandedGetsAWarning(t *testing.T) {
 	for _, name := range []string{"bill/$TENANT", "bill/$(TENANT)", "bill/$tenant"} {
 		s.want("fenced run '"+name+"' -q -- echo ran", 0, `^fenced: NAME [^\n]*sh -c[^\n]*\nran\n$`)
 	}
-	s.want(`fenced run bill -q --once 'night-$day' -- echo ran`, 0, `^fenced: --once [^\n]*sh -c[^\n]*\nran\n$`)
+	for _, key := range []string{"night-$day", "ticker/$AAPL", "resize:$LATEST", "shop-1042-$RUN", "shop-1042-$day", "shop-2042-$DAY", "2026-$month"} {
+		s.want("fenced run bill -q --once '"+key+"' -- echo ran", 0, `^fenced: --once [^\n]*sh -c[^\n]*\nran\n$`)
+	}
 	s.want(`fenced run 'Job$Inner' -q --once '$AAPL-2026-12-30' -- echo ran`, 0, "^ran\n$")
 }
 
@@ -62,6 +66,49 @@ func TestCronJobWithoutAShellIsRefused(t *testing.T) {
 	job := "'" + strings.Join(words, "' '") + "'"
 	s.write("bill", `#!/bin/sh`+"\n"+`echo "$FENCED_ONCE_KEY"`)
 	s.want(job, 0, `^run/billing/once/\d{4}-\d\d-\d\d\n$`)
+}
+
+// systemd replaces %Y by the unit's folder, %y by its file, %m by the machine's ID, and %d by the
+// folder of its credentials.
+func TestDateThatSystemdHasReplacedIsRefused(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	const machine = "0123456789abcdef0123456789abcdef"
+	for folder, credentials := range map[string]string{
+		"/etc/systemd/system":          "/run/credentials/billing.service",
+		"/home/u/.config/systemd/user": "/run/user/1000/credentials/billing.service",
+	} {
+		specifiers := strings.NewReplacer("%Y", folder, "%y", folder+"/billing.service", "%m", machine, "%d", credentials)
+		for _, format := range []string{"%Y-%m-%d", "%Y%m%d", "%d.%m.%Y", "%y%m%d", "%Y-%m", "%Y%m", "%m/%Y"} {
+			s.want(`fenced run billing -q --once "$(date +`+specifiers.Replace(format)+`)" -- echo ran`, 125, `^fenced: --once [^\n]*systemd[^\n]*%%[^\n]*\n$`)
+		}
+	}
+	for _, key := range []string{"/etc/systemd/system/billing.service", machine, "backup/" + machine + "/2026-12-30"} {
+		s.want("fenced run billing -q --once "+key+" -- echo ran", 0, "^ran\n$")
+	}
+
+	_, line, _ := strings.Cut(manualBlock(t, "ExecStart="), "ExecStart=")
+	line = strings.NewReplacer("%%", "%", "%", "/replaced", "$$", "$", "/srv/billing/", "./").Replace(line)
+	s.write("bill", `#!/bin/sh`+"\n"+`echo "$FENCED_ONCE_KEY"`)
+	s.want(line, 0, `^run/billing/once/\d{4}-\d\d-\d\d\n$`)
+}
+
+func TestDatabaseInAVariableThatIsNotReadGetsAWarning(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	const job = "=postgres://u:sesame@127.0.0.1:1/db fenced run job -q -- echo ran"
+	for _, name := range []string{"FENCED_POSTGRES_URL", "FENCED_POSTGRESQL", "FENCED_PG_DSN", "FENCED_MYSQL_DSN", "FENCED_DATABASE_URL", "FENCED_DB"} {
+		s.want(name+job, 0, `^fenced: `+name+` is set[^\n]*FENCED_POSTGRES[^\n]*\nran\n$`)
+	}
+
+	// Kubernetes adds these for the Services fenced-postgres and fenced-mysql-rw.
+	for _, service := range []string{"FENCED_POSTGRES", "FENCED_MYSQL_RW"} {
+		for _, suffix := range []string{"_SERVICE_HOST", "_SERVICE_PORT", "_SERVICE_PORT_SQL", "_PORT", "_PORT_5432_TCP", "_PORT_5432_TCP_ADDR"} {
+			s.env = append(s.env, service+suffix+"=tcp://127.0.0.1:1")
+		}
+	}
+	s.want("FENCED_POSTGRES_URL= FENCED_VERSION"+job, 0, "^ran\n$")
+	s.withPostgres().want("FENCED_POSTGRES_URL"+job, 0, "^ran\n$")
 }
 
 // Docker keeps the quotes of an env file.

@@ -107,6 +107,9 @@ func (f *runFlags) check(s *servers, name string) error {
 	case isUnexpanded(f.Once):
 		return fmt.Errorf("--once got %s, which no shell or template has expanded, so the key would never change and the job would run only once: "+
 			"start fenced through sh -c; if you mean this text, choose a key without such an expression", f.Once)
+	case unitSpecifiers.MatchString(f.Once):
+		return fmt.Errorf("--once got %s, which systemd has made from a date format, so the key would never change and the job would run only once: "+
+			"in the unit, write %%%% for each %%", f.Once)
 	case f.PGEnv && s.postgresURL == "":
 		return errors.New("--pg-env needs --postgres or FENCED_POSTGRES")
 	case f.legacyKey == "" && len(s.legacyAddrs) > 0:

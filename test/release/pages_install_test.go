@@ -61,7 +61,12 @@ func (n newcomer) followInstalling(t *testing.T) {
 	colleague := removeClone + shellBlock("export GOMODCACHE=$GOMODCACHE.colleague", "go mod download", "go mod tidy -diff") + runProgram
 	const printed = "github.com/your-team/fenced"
 	t.Run("mirror for a new module, and the command in CI", func(t *testing.T) {
-		inCI := shellBlock("export GOBIN='"+t.TempDir()+"'") + page.installTool + shellBlock(`"$GOBIN/fenced" grants app`, "# GRANT USAGE")
+		inCI := shellBlock("export GOBIN='"+t.TempDir()+"'") + page.installTool + shellBlock(
+			`"$GOBIN/fenced" grants app`,
+			"# GRANT USAGE",
+			`"$GOBIN/fenced" --version | sed "s/${commit:0:12}/COMMIT/"`,
+			"# -COMMIT",
+		)
 		n.withGitHost(t, printed).follow(t, page.push+newModule(t)+page.mirror+page.addTool+colleague+inCI)
 	})
 	t.Run("mirror with contrib in place of the clone", func(t *testing.T) {
