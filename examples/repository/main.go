@@ -1,5 +1,6 @@
 // Command repository fences an ordinary pgx repository. A holder pauses before its write, a successor
-// takes over, and Postgres refuses the late write. README.md has the steps for your own repository.
+// takes over, and Postgres refuses the late write. It then protects the table, which refuses a write
+// without the lock's context. README.md has the steps for your own repository.
 //
 //	go run ./examples/repository -redis redis://127.0.0.1:6379 -postgres postgres://postgres@127.0.0.1:5432/postgres
 package main
@@ -17,10 +18,12 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
 const schema = `CREATE TABLE IF NOT EXISTS demo_account (id bigint PRIMARY KEY, balance bigint NOT NULL);
+	SELECT fencedstore.unprotect('demo_account'); -- after an earlier run
 	INSERT INTO demo_account VALUES (7, 100) ON CONFLICT (id) DO UPDATE SET balance = 100`
 
 // install prepares the database. A service does this in its migrations.
@@ -76,7 +79,35 @@ func writeLate(ctx context.Context, out *log.Logger, pool *pgxpool.Pool, rdb *re
 	} else if err != nil {
 		return err
 	}
+	return printBalance(ctx, out, pool)
+}
 
+// writeWithoutFence protects the table, and then forgets the lock's context.
+func writeWithoutFence(ctx context.Context, out *log.Logger, pool *pgxpool.Pool, rdb *redis.Client) error {
+	store, locker, err := setUp(ctx, pool, rdb)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = locker.Close() }()
+
+	if _, err := pool.Exec(ctx, "SELECT fencedstore.protect_by('demo_account', 'id', 'account/')"); err != nil {
+		return err
+	}
+	out.Print("the table is protected, and C forgets the context")
+	accounts := &Accounts{db: store.RepoWith(&postgres.RepoOptions{AllowUnfenced: true})}
+	//nolint:contextcheck // the mistake that the demo shows
+	err = locker.Do(ctx, "account/7", nil, func(context.Context, fencedstore.Fence) error {
+		return accounts.SetBalance(context.Background(), 7, 0) // wrong: not the lock's context
+	})
+	if errors.Is(err, fencedstore.ErrNoFence) {
+		out.Print("C is refused with ErrNoFence")
+	} else if err != nil {
+		return err
+	}
+	return printBalance(ctx, out, pool)
+}
+
+func printBalance(ctx context.Context, out *log.Logger, pool *pgxpool.Pool) error {
 	accounts := &Accounts{db: pool}
 	balance, err := accounts.Balance(ctx, 7)
 	if err != nil {
@@ -101,7 +132,11 @@ func run(ctx context.Context, out io.Writer, redisURL, postgresURL string) error
 	if err := install(ctx, pool); err != nil {
 		return err
 	}
-	return writeLate(ctx, log.New(out, "", 0), pool, rdb)
+	logger := log.New(out, "", 0)
+	if err := writeLate(ctx, logger, pool, rdb); err != nil {
+		return err
+	}
+	return writeWithoutFence(ctx, logger, pool, rdb)
 }
 
 func main() {

@@ -184,6 +184,8 @@ func (n newcomer) followRepository(t *testing.T) {
 		"go run . postgres://app:secret@"+postgresAddr+"/shop "+redisAddr,
 		`psql "$OWNER_URL" -Atc "SELECT 'the balance is ' || balance FROM demo_account"`,
 		"# the balance is 42",
+		`psql "$OWNER_URL" -c "UPDATE demo_account SET balance = 0" 2>&1 || true`,
+		"# UPDATE on public.demo_account is refused",
 	)
 	n.follow(t, inClone+enterService+inModule+runService)
 }
