@@ -141,6 +141,65 @@ func TestMaxWaitServesHandlersBesideWorkersWithoutALimit(t *testing.T) {
 	}
 }
 
+// The manual's rule: MaxWait must outlast one turn of everybody ahead.
+func TestQuietHandlersAreServedIfMaxWaitOutlastsARound(t *testing.T) {
+	t.Parallel()
+	const ms = time.Millisecond
+	for name, c := range map[string]struct {
+		lockers, workers int // workers for each Locker
+		job, maxWait     time.Duration
+		starves          bool
+	}{
+		"a round is longer than MaxWait":       {lockers: 3, workers: 1, job: 350 * ms, maxWait: 500 * ms, starves: true},
+		"a longer MaxWait":                     {lockers: 3, workers: 1, job: 350 * ms, maxWait: 1100 * ms},
+		"shorter jobs":                         {lockers: 3, workers: 1, job: 150 * ms, maxWait: 500 * ms},
+		"fewer workers":                        {lockers: 1, workers: 1, job: 350 * ms, maxWait: 500 * ms},
+		"a turn of several workers":            {lockers: 3, workers: 4, job: 150 * ms, maxWait: 500 * ms, starves: true},
+		"a MaxWait for the turns of 3 Lockers": {lockers: 3, workers: 4, job: 150 * ms, maxWait: 3 * (500 + 150) * ms},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				d := deployment(fakeQuorum(1)).onLocalNetwork()
+				for range c.lockers {
+					l := d.locker(t, Options{})
+					for range c.workers {
+						_, stop := loopJobs(t, l, "r", c.job)
+						defer stop()
+					}
+				}
+				handlers := d.locker(t, Options{MaxWait: c.maxWait})
+				const calls = 60
+				served := callEachSecond(t, handlers, calls)
+				t.Logf("%d of %d calls were served", served, calls)
+				if (c.starves && served > calls/4) || (!c.starves && served < calls) {
+					t.Errorf("the manual says that the handlers starve: %v", c.starves)
+				}
+			})
+		})
+	}
+}
+
+// callEachSecond returns how many calls were served.
+func callEachSecond(t *testing.T, l *Locker, calls int) int {
+	t.Helper()
+	var served atomic.Int64
+	var wg sync.WaitGroup
+	for range calls {
+		pass(time.Second)
+		wg.Go(func() {
+			err := l.Do(t.Context(), "r", nil, workFor(20*time.Millisecond))
+			if err == nil {
+				served.Add(1)
+			} else if !errors.Is(err, ErrHeld) {
+				t.Error(err)
+			}
+		})
+	}
+	wg.Wait()
+	return int(served.Load())
+}
+
 func TestTurnsStayShortWhileALockerThatHasRejectedACallHasWaiters(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
