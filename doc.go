@@ -24,5 +24,6 @@
 // Other packages in the directory fencedstore check fences for S3, files, data in Redis, and HTTP
 // services. [github.com/fenced-go/fenced/cmd/fenced] runs scripts under a lock, and checks your servers.
 //
-// README.md has an example, and links to the manual.
+// This package's example runs without a server. README.md has one on Redis and Postgres, and links
+// to the manual.
 package fenced
