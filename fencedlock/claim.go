@@ -24,7 +24,7 @@ const (
 	maxConcurrentClaims = 128
 )
 
-// errUnclaimed is of a store that ended the goroutine instead of returning.
+// errUnclaimed reports that Claim called runtime.Goexit.
 var errUnclaimed = errors.New("it has not returned")
 
 func (a *acquisition) claim(ctx context.Context) (*member, error) {

@@ -17,15 +17,17 @@ import (
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
-// Do acquires resource as [Locker.Acquire] does, calls fn, and releases the lock. It also releases
-// if fn panics or calls runtime.Goexit. fn is called only after every store has claimed the fence.
+// Do waits for the lock on resource, calls fn, and releases the lock. Give your queries the context
+// that fn gets: it carries the lock's fence, and ends when the lock is lost. opts may be nil.
 //
-// ctx bounds both the wait and the work. If ctx has a deadline, also set [Options].MaxWait, which
-// bounds the wait alone.
+// Do acquires as [Locker.Acquire] does, so fn is called only after every store has claimed the
+// fence. ctx bounds both the wait and the work. If ctx has a deadline, also set [Options].MaxWait,
+// which bounds the wait alone.
 //
-// fn gets the lock's fence and a context made by [Lock.Context] from ctx. It should return soon
-// after that context ends. The lock is renewed until fn returns, even if ctx has ended. It
-// is also renewed after a store has refused its fence, so fn should return such an error.
+// The context of fn is made by [Lock.Context] from ctx, and fn should return soon after that context
+// ends. The lock is renewed until fn returns, even if ctx has ended. It is also renewed after a store
+// has refused its fence, so fn should return such an error. Do also releases the lock if fn panics or
+// calls runtime.Goexit.
 //
 // Do returns the error of fn, joined with that of [Lock.Release]. So an error does
 // not mean that the work was not done: if fn returned nil but the lock was lost
@@ -56,19 +58,17 @@ func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, 
 }
 
 // Acquire waits until resource is free, takes the lock, and claims its fence at every store. ctx
-// bounds only this call: the lock outlives it. opts may be nil. Waiters are served in the order of
-// arrival, unless Options.Unfair is set. Waiters of one Locker share a place, and get up to eight
-// turns in a row. A Locker whose calls reach MaxWait lets others overtake.
-// A lock with less than half of its TTL left is renewed before Acquire returns it.
+// bounds only this call: the lock outlives it, so call [Lock.Release] when the work is done. opts may
+// be nil.
 //
 // The lock alone guards no write, because ctx does not carry its fence. Give your queries the
 // context from [Lock.Context], as the example "LockAndUnlock" does. The Locker logs a warning
 // about a lock that has guarded nothing. For a lock that is not meant to guard a write, call
 // [Lock.Fence] and not Lock.Context.
 //
-// A lock around the migrations that install a store's schema cannot be fenced. Give it an empty
-// AcquireOptions.Stores, and run the migrations with a context that has no fence. In a test that
-// imitates a crash by never releasing, set AcquireOptions.MaxHold, or the lock is renewed for ever.
+// # Errors
+//
+// After any error the lock is nil and nothing is held.
 //
 // If ctx ends first, the error matches ctx.Err and [fencedstore.Cause]. If the resource was held
 // when Redis last answered, it also matches [ErrHeld]. Acquire sends nothing if ctx has already
@@ -84,10 +84,23 @@ func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, 
 // not confirm that release, the error also matches [fencedstore.ErrUnknownOutcome], and the resource
 // may stay locked for one TTL.
 //
-// After any error the lock is nil and nothing is held. The error is an [ErrReentrant] if ctx itself
-// holds resource, and an [ErrLost] if the lease ended before the stores had claimed. Other errors
-// are [ErrInvalidArgument], [ErrConfig], [ErrClosed], [ErrUnexpectedReply], [ErrNotReplicated], and
-// those of the stores.
+// The error is an [ErrReentrant] if ctx itself holds resource, and an [ErrLost] if the lease ended
+// before the stores had claimed. Other errors are [ErrInvalidArgument], [ErrConfig], [ErrClosed],
+// [ErrUnexpectedReply], [ErrNotReplicated], and those of the stores.
+//
+// # Waiting
+//
+// Waiters are served in the order of arrival, unless Options.Unfair is set. Waiters of one Locker
+// share a place, and get up to eight turns in a row. A Locker whose calls reach MaxWait lets others
+// overtake. A lock with less than half of its TTL left is renewed before Acquire returns it.
+//
+// # Migrations and tests
+//
+// A lock around the migrations that install a store's schema cannot be fenced. Give it an empty
+// AcquireOptions.Stores, and run the migrations with a context that has no fence.
+//
+// In a test that imitates a crash by never releasing, set AcquireOptions.MaxHold, or the lock is
+// renewed for ever.
 func (l *Locker) Acquire(ctx context.Context, resource string, opts *AcquireOptions) (*Lock, error) {
 	return l.acquireOne(ctx, resource, opts, waitForLock)
 }

@@ -17,8 +17,9 @@ var (
 	// ErrHeld says that another holder has the resource now. For details, use errors.As with
 	// *[HeldError].
 	ErrHeld = errors.New("fencedlock: held")
-	// ErrLost says that a lock ended before it was released. For details, use errors.As with
-	// *[LostError].
+	// ErrLost says that a lock ended before it was released. Stop the work, because another holder
+	// may have the lock now. Writes that a store has accepted stay in place. For details, use
+	// errors.As with *[LostError].
 	ErrLost = errors.New("fencedlock: lost")
 	// ErrReleased says that a lock was released by its holder.
 	ErrReleased = errors.New("fencedlock: released")

@@ -63,6 +63,10 @@ func (k *Lock) check() error {
 
 // Fence returns the lock's fence. It stays the same after the lock has ended, and stores accept it
 // until a successor has claimed.
+//
+// Calling Fence silences the warning "the lock guarded no write", because the caller may pass the
+// fence to a store or to another process. It does not silence the warning for a holder that also
+// calls [Lock.Context]. [Options] has the rules.
 func (k *Lock) Fence() fencedstore.Fence {
 	if k != nil {
 		k.usage.askedFence.Store(true)

@@ -53,20 +53,28 @@ type Locker struct {
 	checkHooksAt atomic.Int64
 }
 
-// New returns a Locker that keeps its locks in the Redis of rdb. It sends
-// nothing. opts may be nil.
+// New returns a Locker that keeps its locks in the Redis of rdb. List the stores that have your data
+// in opts.Stores, so that each lock claims its fence there. opts may be nil. New sends nothing.
+// Close the Locker first, and then close rdb yourself.
+//
+// New returns an [ErrInvalidArgument] for a nil client and for options that cannot be used.
+//
+// Prefer a Cluster or [NewQuorum] to a *redis.Ring. A Ring that cannot reach a server moves its
+// names to another server, while other clients do not. Two holders then have the same lock, and
+// only the stores stop the older holder.
+//
+// # How the Locker uses the client
 //
 // Any go-redis hook that works with redis.Script.Run works here, also if it is added later. A
 // go-redis hook must wait for the command that it forwards. A hook that rewrites keys must do so in
 // the same way for every context; large sets need it to rewrite pipelines too. See
 // [docs/internals/dependencies.md].
 //
-// The caller closes rdb, after the Locker. The Locker uses a *redis.Client through a copy that
-// shares its connections. The copy honours deadlines whatever ContextTimeoutEnabled says, and
-// leaves retries to the Locker. A Sentinel client of go-redis 9.22 or newer gets a dial hook that
-// replaces a silent sentinel after 2.5 s plus the client's ReadTimeout. Only new connections are
-// delayed meanwhile. When a primary of a Cluster fails or does not answer, the Locker reloads the slot
-// map, at most twice a second.
+// The Locker uses a *redis.Client through a copy that shares its connections. The copy honours
+// deadlines whatever ContextTimeoutEnabled says, and leaves retries to the Locker. A Sentinel client
+// of go-redis 9.22 or newer gets a dial hook that replaces a silent sentinel after 2.5 s plus the
+// client's ReadTimeout. Only new connections are delayed meanwhile. When a primary of a Cluster fails
+// or does not answer, the Locker reloads the slot map, at most twice a second.
 //
 // Concurrent calls share pipelines, except on a Ring, or with a hook that rewrites keys. Locks still
 // work there, but need more round trips.
@@ -74,13 +82,6 @@ type Locker struct {
 // If a renewal gets no reply through the client's pool, it is repeated on a short-lived connection.
 // That connection has the client's Dialer, TLSConfig and credentials, but not its dial hooks. It is
 // not opened if the client has MaxActiveConns.
-//
-// Prefer a Cluster or [NewQuorum] to a *redis.Ring. A Ring that cannot reach a server moves its
-// names to another server, while other clients do not. Two holders then have the same lock, and
-// only the stores stop the older holder.
-//
-// New returns an [ErrInvalidArgument] for a nil client and for options that
-// cannot be used.
 //
 // [docs/internals/dependencies.md]: https://github.com/fenced-go/fenced/blob/main/docs/internals/dependencies.md
 func New(rdb redis.UniversalClient, opts *Options) (*Locker, error) {

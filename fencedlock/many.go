@@ -121,6 +121,9 @@ func (s *LockSet) check() error {
 }
 
 // Fences returns the fences of the locks, sorted by resource, in a new slice.
+//
+// As with [Lock.Fence], calling Fences silences the warning "the lock guarded no write", unless the
+// holder also calls [LockSet.Context].
 func (s *LockSet) Fences() []fencedstore.Fence {
 	if s.check() == nil {
 		s.locks[0].usage.askedFence.Store(true)

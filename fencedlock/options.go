@@ -40,6 +40,34 @@ const (
 
 // Options configure a [Locker]. A nil *Options and every zero field mean the
 // default; a value that cannot be used is refused by [New], never adjusted.
+//
+// # Warnings
+//
+// A Locker logs the following three warnings even without a Logger.
+//
+// The warning "the lock guarded no write" comes when a lock with stores is released or reaches
+// MaxHold, in two cases:
+//
+//   - The holder has asked for neither the lock's context nor its fence.
+//   - The holder has the context, a store is Postgres or MySQL, and this process has guarded no SQL
+//     statement with the fence. A read counts too. A store of your own type counts as Postgres or
+//     MySQL only if it embeds the pointer to that store.
+//
+// The second case leaves out a lock that is handed over, and work that may have ended before its
+// first query. With Do and its variants, that is a function that returns an error, or whose caller
+// has cancelled the context. With Acquire, it is a lock that was lost, or for which the parent of
+// [Lock.Context] has ended.
+//
+// A name gets the warning once a day. Names that differ in one word, such as order/1 and order/2,
+// get ten warnings a day together, and the Locker logs at most 200 a day.
+//
+// The warning "the deadline ended under the lock" asks for MaxWait. It comes if a call has spent
+// over half of its time behind other holders, and its deadline then passes during the claim or the
+// work. It has the same limits, which are counted separately.
+//
+// The warning "the lock is still held, but a store has refused its fence" comes once for a lock
+// that is renewed after such a refusal. The holder must acquire again to get a new fence.
+// Without a Logger, it also has the daily limits above.
 type Options struct {
 	// TTL is the lease: how long a lock outlives a holder that vanished. It is
 	// from MinTTL to MaxTTL; fractions of a millisecond are cut off. The
@@ -110,37 +138,14 @@ type Options struct {
 	Strict Severity
 	// Hooks are called on events, for metrics and traces. The default is none.
 	Hooks *Hooks
-	// Logger gets a line for each acquire, claim, renewal, release and loss, with the fence, the
-	// label and the values of the acquire's context. Events that may need attention are warnings,
-	// and the rest are at debug level. The secret holder is never logged. A handler must not call
-	// the Locker.
+	// Logger gets the Locker's log. By default, only three warnings about a program's mistakes are
+	// logged, to slog.Default: see "Warnings" in the comment of [Options]. To silence them too, pass
+	// slog.New(slog.DiscardHandler).
 	//
-	// By default, only the three warnings below are logged, to slog.Default. To silence them too,
-	// pass slog.New(slog.DiscardHandler).
-	//
-	// The warning "the lock guarded no write" comes when a lock with stores is released or reaches
-	// MaxHold, in two cases:
-	//
-	//   - The holder has asked for neither the lock's context nor its fence.
-	//   - The holder has the context, a store is Postgres or MySQL, and this process has guarded no SQL
-	//     statement with the fence. A read counts too. A store of your own type counts as Postgres or
-	//     MySQL only if it embeds the pointer to that store.
-	//
-	// The second case leaves out a lock that is handed over, and work that may have ended before its
-	// first query. With Do and its variants, that is a function that returns an error, or whose caller
-	// has cancelled the context. With Acquire, it is a lock that was lost, or for which the parent of
-	// Lock.Context has ended.
-	//
-	// A name gets the warning once a day. Names that differ in one word, such as order/1 and order/2,
-	// get ten warnings a day together, and the Locker logs at most 200 a day.
-	//
-	// The warning "the deadline ended under the lock" asks for MaxWait. It comes if a call has spent
-	// over half of its time behind other holders, and its deadline then passes during the claim or the
-	// work. It has the same limits, which are counted separately.
-	//
-	// The warning "the lock is still held, but a store has refused its fence" comes once for a lock
-	// that is renewed after such a refusal. The holder must acquire again to get a new fence.
-	// Without a Logger, it also has the daily limits above.
+	// A Logger also gets a line for each acquire, claim, renewal, release and loss, with the fence,
+	// the holder's label and the values of the acquire's context. Events that may need attention are
+	// warnings, and the rest are at debug level. The holder's secret is never logged. A handler must
+	// not call the Locker.
 	Logger *slog.Logger
 	// CommandTimeout is how long Redis may take to answer one command, from 1 ms to a minute.
 	// After it, the command is sent again. A Cluster or a Ring first looks for a new primary,

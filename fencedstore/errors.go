@@ -9,8 +9,8 @@ import (
 
 // The classes of error. Match them with [errors.Is].
 var (
-	// ErrStale says that the store has a newer fence, usually that of a successor. The caller must
-	// stop. For details, use errors.As with *[StaleError].
+	// ErrStale says that the store has refused the call, because it has a newer fence, usually that
+	// of a successor. The caller must stop. For details, use errors.As with *[StaleError].
 	ErrStale = errors.New("fencedstore: stale fence")
 	// ErrFenceReused says that another holder claimed the same ID, after a lock service
 	// lost its data. That holder may go on; the caller must stop. For details, use errors.As with
@@ -26,13 +26,14 @@ var (
 	// ErrInvalidFence says that a fence is malformed. Nothing was sent.
 	// For details, use errors.As with *[InvalidFenceError].
 	ErrInvalidFence = errors.New("fencedstore: invalid fence")
-	// ErrUnknownOutcome says that the call was sent and its answer did not arrive in time, so it may or
-	// may not have taken effect. It is safe to repeat a claim, or a write that sets a value, with the
+	// ErrUnknownOutcome says that a call may or may not have taken effect: it was sent, and its answer
+	// did not arrive in time. It is safe to repeat a claim, or a write that sets a value, with the
 	// same fence. A write that adds something, such as an INSERT without a unique key, may then
-	// happen twice. Until a newer claim, the call can even take effect after the holder's later
-	// writes. With a synchronous standby, repeat a write under a new lock: a repetition that finds its
-	// work done waits for no standby, but a claim does. For details, use errors.As with
-	// *[UnknownOutcomeError].
+	// happen twice. For details, use errors.As with *[UnknownOutcomeError].
+	//
+	// Until a newer claim, the call can even take effect after the holder's later writes. With a
+	// synchronous standby, repeat a write under a new lock: a repetition that finds its work done
+	// waits for no standby, but a claim does.
 	ErrUnknownOutcome = errors.New("fencedstore: outcome unknown")
 	// ErrInvalidArgument says that an argument or an option cannot be used. The call had no effect.
 	// Every ErrInvalidFence also matches ErrInvalidArgument. For details, use errors.As with

@@ -17,8 +17,11 @@ const (
 	MaxHolder   = 128
 )
 
-// Fence is the fencing token of one tenure: one holder's time with one resource. A store compares
-// it with the newest fence it has seen and refuses an older one.
+// Fence is the fencing token that a holder gets with its lock. A store compares it with the newest
+// fence it has seen and refuses an older one. The SQL wrappers take the fence from the lock's context.
+// Stores for S3 and files take it as an argument.
+//
+// Each tenure has its own fence. A tenure is one holder's time with one resource.
 //
 // The zero Fence is invalid and refused everywhere. A Fence is a value: copy
 // it, compare it with ==, use it from several goroutines.

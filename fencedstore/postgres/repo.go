@@ -74,7 +74,11 @@ type Repo struct{ repo *pgxtx.Repo }
 // has Begin and BeginTx.
 func (s *Store) Repo() DBTX { return s.RepoWith(nil) }
 
-// RepoWith returns a [Repo] on the Store's DB. opts may be nil.
+// RepoWith returns a [Repo] on the Store's DB. Give it to your repositories in place of the pgx pool.
+// It guards each query with the fences of the query's context.
+//
+// opts may be nil. The Repo then refuses a call whose context has no fence, with a
+// [fencedstore.ErrNoFence]. To let such calls pass unguarded, set [RepoOptions].AllowUnfenced.
 func (s *Store) RepoWith(opts *RepoOptions) *Repo {
 	return &Repo{&pgxtx.Repo{Runner: s.runner, AllowUnfenced: opts != nil && opts.AllowUnfenced}}
 }

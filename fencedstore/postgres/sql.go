@@ -34,7 +34,12 @@ type ConnectorOptions struct {
 	BareDriver bool
 }
 
-// OpenSQL is sql.Open with the driver wrapped by [NewConnector].
+// OpenSQL opens a handle as sql.Open does. The handle guards each statement and transaction with the
+// fences of its context. Pass the handle to [NewSQL], which makes the store for the Locker.
+//
+// opts may be nil. Calls whose context has no fence then pass unguarded. To refuse them, set
+// [ConnectorOptions].Strict. OpenSQL wraps the driver with [NewConnector], whose comment has the
+// details.
 func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB, error) {
 	inner, err := sqldriver.OpenConnector(driverName, dataSourceName)
 	if err != nil {

@@ -170,8 +170,12 @@ var (
 	_ bridge.ReportingStore = (*Store)(nil)
 )
 
-// New returns a Store on db, which stays the caller's. It sends nothing; see
-// [Store.Check]. A bad argument is a [fencedstore.ErrInvalidArgument].
+// New returns a Store on db, which is usually your *pgxpool.Pool. Put the Store into the Locker's
+// Options.Stores, and send your queries through [Store.RepoWith] or [Store.InTx]. Queries on db
+// itself are not guarded.
+//
+// opts may be nil, and the caller closes db. New sends nothing; see [Store.Check]. A bad argument is
+// a [fencedstore.ErrInvalidArgument].
 //
 // No call needs two connections at once, so a pool of one works. A claim commits by itself, and
 // needs a connection even if its caller has a transaction open. Up to 128 concurrent claims share

@@ -40,11 +40,13 @@ type Step struct {
 	AppliedAt time.Time
 }
 
-// Up applies every pending migration and returns those that it applied itself,
-// none when there was nothing to do. It is safe to call from any number of
-// processes at once; see the package documentation. When a step fails the
-// earlier ones stay, and are returned with the error. A nil ctx or db is a
-// fencedstore.ErrInvalidArgument.
+// Up installs fenced's schema in the Postgres database of db, or brings it up to date. Call it where
+// your other migrations run, with the role that runs them. It is safe to call from any number of
+// processes at once; see the package documentation.
+//
+// Up applies every pending migration and returns those that it applied itself, none when there was
+// nothing to do. When a step fails the earlier ones stay, and are returned with the error. A nil ctx
+// or db is a fencedstore.ErrInvalidArgument.
 //
 // A schema that another tool installed, or that was restored without its data, is kept: Up
 // records its versions and applies only later ones. Until then [Status] may list them as

@@ -28,7 +28,7 @@ const StopInterval = time.Second
 // DefaultKillAfter is the default of --kill-after.
 const DefaultKillAfter = 5 * time.Second
 
-// Reserve is the end of a lease that a job cannot use, with [DefaultKillAfter].
+// Reserve is how long before expiry the job is stopped, with [DefaultKillAfter].
 func Reserve(ttl time.Duration) time.Duration { return grace(DefaultKillAfter, ttl) + killTime(ttl) }
 
 // grace is the time between SIGTERM and SIGKILL when a lease ends. It leaves time to retry a renewal.
