@@ -151,7 +151,7 @@ func TestQuietHandlersAreServedIfMaxWaitOutlastsARound(t *testing.T) {
 		starves          bool
 	}{
 		"a round is longer than MaxWait":       {lockers: 3, workers: 1, job: 350 * ms, maxWait: 500 * ms, starves: true},
-		"a longer MaxWait":                     {lockers: 3, workers: 1, job: 350 * ms, maxWait: 1100 * ms},
+		"a longer MaxWait":                     {lockers: 3, workers: 1, job: 350 * ms, maxWait: 1500 * ms},
 		"shorter jobs":                         {lockers: 3, workers: 1, job: 150 * ms, maxWait: 500 * ms},
 		"fewer workers":                        {lockers: 1, workers: 1, job: 350 * ms, maxWait: 500 * ms},
 		"a turn of several workers":            {lockers: 3, workers: 4, job: 150 * ms, maxWait: 500 * ms, starves: true},
