@@ -201,7 +201,8 @@
 // of a Redis Cluster. Braces and % in the resource's name are escaped as %XX. Each key has one of
 // these endings:
 //
-//   - :lock is the lock, with the value holder:fence:label.
+//   - :lock is the lock, with the value holder:fence:label. These are the holder's secret, the
+//     fence's ID and the holder's label.
 //   - :fence is the counter.
 //   - :queue lists the waiters. On a node of a quorum, this key ends in :waiters.
 //   - :forced tells the old holder that its lock was released by force.

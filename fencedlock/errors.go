@@ -49,7 +49,7 @@ var (
 type HeldError struct {
 	// Resource is what was asked for.
 	Resource string
-	// Label is what the holder calls itself, empty when it has no label.
+	// Label is the holder's label, or empty if the holder has none.
 	Label string
 	// TTL is how long the lock still lasts unless its holder renews it. It is negative if the key
 	// has no expiry, which a Locker never causes.

@@ -21,7 +21,7 @@ type FenceMismatchError struct {
 	Want int64
 	// Got is the fence ID of the current lock, 0 when the resource is free.
 	Got int64
-	// Label is what its holder calls itself.
+	// Label is the label of the holder with the fence ID Got.
 	Label string
 }
 

@@ -224,10 +224,11 @@ func (l *Locker) blockedBy(ctx context.Context, k *Lock) bool {
 	return slices.ContainsFunc(status.Nodes, func(n NodeStatus) bool { return n.FenceID == id })
 }
 
-// String names the lock's tenure, without its holder.
+// String names the lock's tenure, without the holder's secret.
 func (k *Lock) String() string { return fmt.Sprintf("lock with %v", k.peekFence()) }
 
-// Format implements [fmt.Formatter]: every verb prints what String returns, and so hides the holder.
+// Format implements [fmt.Formatter]: every verb prints what String returns, and so hides the
+// holder's secret.
 func (k *Lock) Format(s fmt.State, _ rune) {
 	if k == nil {
 		_, _ = s.Write([]byte("<nil>"))

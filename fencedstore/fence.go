@@ -10,8 +10,8 @@ import (
 	"github.com/fenced-go/fenced/internal/phrase"
 )
 
-// MaxResource and MaxHolder are the longest resource name and holder, in
-// bytes, that [Fence.Validate] accepts.
+// MaxResource and MaxHolder are the greatest lengths, in bytes, that [Fence.Validate] accepts for a
+// resource's name and for the holder's secret.
 const (
 	MaxResource = 512
 	MaxHolder   = 128
@@ -32,13 +32,13 @@ type Fence struct {
 	// ID orders the tenures of one resource: a later tenure has a greater ID.
 	// It is positive. IDs have gaps, and do not count tenures.
 	ID int64
-	// Holder tells apart two tenures with the same ID, which a lock service may issue
-	// after it has lost its data. It is a secret: whoever knows it can write as the
-	// holder. It has 1 to MaxHolder bytes; see NewHolder.
+	// Holder is the holder's secret: whoever knows it can write as the holder. It tells
+	// apart two tenures with the same ID, which a lock service may issue after it has
+	// lost its data. It has 1 to MaxHolder bytes; see NewHolder.
 	Holder string
 }
 
-// NewHolder returns a fresh holder: 128 bits from the operating system's
+// NewHolder returns a fresh secret for Fence.Holder: 128 bits from the operating system's
 // generator, in lower-case hexadecimal. Take a new one for every tenure; names
 // made of a host, a process ID or a start time repeat.
 func NewHolder() string {
@@ -80,17 +80,17 @@ func ValidateResource(resource string) error {
 // it: IDs may run ahead of the clock.
 func (f Fence) Time() time.Time { return time.UnixMicro(f.ID) }
 
-// LogValue implements [slog.LogValuer]. The holder is left out.
+// LogValue implements [slog.LogValuer]. The holder's secret is left out.
 //
 // Package slog calls it only for a Fence that is an attribute's own value. Inside a slice, a
-// map or a struct, the JSON handler calls [Fence.MarshalText] and so prints the holder. Log
-// several fences with [LogFences], and give a struct that has one a LogValue method.
+// map or a struct, the JSON handler calls [Fence.MarshalText] and so prints the holder's secret.
+// Log several fences with [LogFences], and give a struct that has one a LogValue method.
 func (f Fence) LogValue() slog.Value {
 	return slog.GroupValue(slog.String("resource", f.Resource), slog.Int64("id", f.ID))
 }
 
-// LogFences returns a log value that lists the resource and ID of each fence, and no holder.
-// It is safe with any handler.
+// LogFences returns a log value that lists the resource and ID of each fence, without the
+// holder's secret. It is safe with any handler.
 func LogFences(fences ...Fence) slog.Value {
 	list := make([]loggedFence, len(fences))
 	for i, f := range fences {
@@ -109,9 +109,9 @@ type loggedFence struct {
 func (f loggedFence) String() string { return fmt.Sprint(Fence{Resource: f.Resource, ID: f.ID}) }
 
 // Format implements [fmt.Formatter]: every verb prints
-// fence 42 on "invoices", without the holder, so that a fence in a log line or
-// an error text gives no secret away. Only [Fence.String] and
-// [Fence.MarshalText] carry the holder. Package fmt cannot call Format on an unexported
+// fence 42 on "invoices", without the holder's secret, so that a fence is safe
+// in a log line or an error text. Only [Fence.String] and
+// [Fence.MarshalText] carry the secret. Package fmt cannot call Format on an unexported
 // field of a struct, and prints such a Fence whole.
 func (f Fence) Format(s fmt.State, _ rune) {
 	_, _ = fmt.Fprintf(s, "fence %d on %q", f.ID, f.Resource)

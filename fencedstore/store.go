@@ -32,7 +32,7 @@ type Store interface {
 	// is nil (an empty value that is not nil is kept as such). Check and write
 	// are one atomic step.
 	//
-	// f must be the resource's newest claim, by ID and holder. A lower ID is a
+	// f must be the resource's newest claim, by its ID and the holder's secret. A lower ID is a
 	// *[StaleError], an equal ID of another holder a *[FenceReusedError], and
 	// a fence that was never claimed here a *[NotClaimedError]: a guard never
 	// raises the mark. A refused write has no effect at all. The mark outlives

@@ -11,10 +11,10 @@ import (
 // two colons, and every byte of holder and resource escaped.
 const maxText = 19 + 1 + 3*MaxHolder + 1 + 3*MaxResource
 
-// String returns f as text for headers, queues and command lines: ID:holder:resource. The
-// ID is in decimal. In holder and resource every byte is escaped as %XX, except letters,
-// digits and - . _ ~ /. The text carries the secret holder; print f itself to leave it
-// out. [ParseFence] is the inverse.
+// String returns f as text for headers, queues and command lines: ID:holder:resource. The middle
+// part is the holder's secret; print f itself to leave it out. The ID is in decimal. In the secret
+// and the resource, every byte is escaped as %XX, except letters, digits and - . _ ~ /.
+// [ParseFence] is the inverse.
 func (f Fence) String() string {
 	b := make([]byte, 0, len(f.Holder)+len(f.Resource)+24)
 	return string(f.appendText(b))

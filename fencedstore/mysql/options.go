@@ -50,7 +50,7 @@ type Eviction struct {
 	PIDs []int64
 }
 
-// LogValue implements [slog.LogValuer]. The fence's holder is left out.
+// LogValue implements [slog.LogValuer]. The holder's secret is left out.
 func (e Eviction) LogValue() slog.Value {
 	return slog.GroupValue(slog.Any("fence", e.Fence), slog.Int64("older_id", e.OlderID), slog.Any("pids", e.PIDs))
 }

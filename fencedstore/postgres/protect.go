@@ -90,7 +90,7 @@ type ProtectOptions struct {
 //
 // A guard shows its fence to the triggers in a setting of the transaction. Other clients do the
 // same with the text of [fencedstore.Fence.String]. Bind the text as a parameter, because it
-// contains the secret holder:
+// contains the holder's secret:
 //
 //	BEGIN;
 //	SELECT fencedstore.enter($1);
@@ -223,7 +223,8 @@ const MaxPGOptions = 10000
 
 // PGOptions returns text for the environment variable PGOPTIONS. With it, an unmodified client
 // such as psql shows the fences to every protected table that it changes. Other tables and DDL are
-// not fenced, and poolers refuse or drop the option. The text contains the secret holders.
+// not fenced, and poolers refuse or drop the option. The text contains the holder's secret for
+// each fence.
 //
 // If the text would exceed [MaxPGOptions], as with about 100 fences with short names, the error is
 // a *[fencedstore.InvalidFenceError]. An empty list and a repeated resource are a *[FencesError].

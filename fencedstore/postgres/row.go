@@ -48,7 +48,8 @@ import (
 //
 // # Row mode in SQL
 //
-// Other clients set the mark's columns from the fence's ID, which needs a bigint, and its holder:
+// Other clients set the mark's columns from the fence's ID, which needs a bigint, and the holder's
+// secret:
 //
 //	UPDATE account SET balance = $3, fence_id = $1, fence_holder = sha256($2)
 //	 WHERE id = 7 AND NOT fence_deleted
@@ -124,15 +125,15 @@ func (t *RowTable) Delete(ctx context.Context, f fencedstore.Fence, key ...any) 
 }
 
 // FenceRows prepares a table for row mode. It adds a constraint and the columns fence_id (the row's
-// mark, or 0), fence_holder (the SHA-256 of its holder) and fence_deleted. It also adds triggers
-// that stop every client from lowering a mark, sharing a mark with another holder, or removing a
-// row. It may be called again. If columns of these names exist with other types, the server's error
-// is 42804.
+// mark, or 0), fence_holder (the SHA-256 of the holder's secret) and fence_deleted. It also adds
+// triggers that stop every client from lowering a mark, sharing a mark with another holder, or
+// removing a row. It may be called again. If columns of these names exist with other types, the
+// server's error is 42804.
 //
 // If the table already has values in its own fence_id of type bigint NOT NULL, FenceRows succeeds,
-// but those rows have no holder. Updates that set no holder then fail with 23514. To adopt a column
-// of any integer type, stop the writers that set only fence_id, and run this script, in place of
-// FenceRows or after it. Leave out BEGIN and COMMIT only if your migration tool sends them.
+// but those rows have no fence_holder. Updates that do not set it then fail with 23514. To adopt a
+// column of any integer type, stop the writers that set only fence_id, and run this script, in place
+// of FenceRows or after it. Leave out BEGIN and COMMIT only if your migration tool sends them.
 //
 //	BEGIN;
 //	DROP TRIGGER IF EXISTS a_fence_mark ON account;

@@ -102,9 +102,9 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 //   - Commit of a failed transaction, or on a lost connection, always returns an error, which may
 //     not be the driver's. pgdriver also closes the connection.
 //   - In a failed transaction, SQLSTATE 25P02 may come from Query instead of Rows.Err, or the reverse.
-//   - A read-only session is taken for a former primary, and is replaced. A claim, a lone statement
-//     or the start of a transaction is then repeated, but a callback never is. If new sessions are
-//     read-only too, the error is an [ErrReadOnly], and they are kept for a second.
+//   - A read-only session is taken for a former primary, and is replaced. A claim, a statement
+//     outside a transaction, or the start of a transaction is then repeated, but a callback never is.
+//     If new sessions are read-only too, the error is an [ErrReadOnly], and they are kept for a second.
 //   - Only the wrapper's own guard causes an ErrStale. If the caller's SQL fails with ZF001 to
 //     ZF003, as fencedstore.row_guard can, the error is about another fence and stays the driver's.
 //
@@ -129,10 +129,10 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 //
 // A read of more than 16 MiB is streamed, and its transaction stays open meanwhile. The server
 // would take a slow loop over the last rows for idleness, so the session's
-// idle_in_transaction_session_timeout does not apply to a lone SELECT from tables. It still applies
-// to queries that may lock rows: those with FOR UPDATE or FOR SHARE, without FROM, or with a
-// function as the source. The limit of [ConnectorOptions].IdleTimeout always applies, and the loop
-// fails with SQLSTATE 25P03 if its last few MiB take longer.
+// idle_in_transaction_session_timeout does not apply to a SELECT from tables that you send outside a
+// transaction. It still applies to queries that may lock rows: those with FOR UPDATE or FOR SHARE,
+// without FROM, or with a function as the source. The limit of [ConnectorOptions].IdleTimeout always
+// applies, and the loop fails with SQLSTATE 25P03 if its last few MiB take longer.
 //
 // # Scanning
 //

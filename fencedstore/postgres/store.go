@@ -52,7 +52,7 @@ type Options struct {
 	// IdleTimeout is how long a guarded transaction may wait for its holder's next statement before
 	// the server ends it. It is the backstop for a paused holder that nobody evicts. The deadline of
 	// InTx shortens it. The session's idle_in_transaction_session_timeout shortens it too, except
-	// around a lone query that locks no row. The least is a millisecond.
+	// for a query outside a transaction that locks no row. The least is a millisecond.
 	//
 	// Zero means no limit once the store has made a Locker's claim and can evict, and
 	// DefaultIdleTimeout otherwise. The store checks whether it can evict when a Locker claims, at
@@ -98,7 +98,7 @@ type Eviction struct {
 	PIDs []int32
 }
 
-// LogValue implements [slog.LogValuer]. The fence's holder is left out.
+// LogValue implements [slog.LogValuer]. The holder's secret is left out.
 func (e Eviction) LogValue() slog.Value {
 	return slog.GroupValue(slog.Any("fence", e.Fence), slog.Int64("older_id", e.OlderID), slog.Any("pids", e.PIDs))
 }

@@ -50,7 +50,8 @@ const (
 )
 
 // EncodeError returns the class of err and the value of [ErrorHeader] for it. Both are empty
-// for an error that has nothing to do with fences. No holder and no store's message is included.
+// for an error that has nothing to do with fences. The value includes neither the holder's secret nor a
+// store's message.
 func EncodeError(err error) (Reason, string) {
 	facts := url.Values{}
 	reason := classify(err, facts)
