@@ -193,7 +193,7 @@ func (*tx) Restart(context.Context, sqltext.Prologue, []txguard.Statement, bool)
 }
 
 // NoteAccess implements [txguard.Tx]. An open transaction cannot change its mode.
-func (*tx) NoteAccess() {}
+func (*tx) NoteAccess(sqltext.Access) {}
 
 // Run implements [txguard.Tx]. It is called only after a restart.
 func (*tx) Run(context.Context, string) error { return errors.ErrUnsupported }

@@ -91,8 +91,8 @@ var protections = []sabotage{
 	{
 		name:   "a restart does not pass for the caller's READ WRITE",
 		file:   "fencedstore/postgres/internal/pgguard/guard.go",
-		text:   "return g.ReadOnly || g.accessSet }",
-		by:     "return g.ReadOnly || g.accessSet || g.restart != nil }",
+		text:   "g.access&sqltext.ReadWrite == 0 {",
+		by:     "g.access&sqltext.ReadWrite == 0 && g.restart == nil {",
 		caught: []catch{{driversPkg, "TestWrappersOnLibpq/OnlyTheCallerOverridesAReadOnlyDefault"}},
 	},
 	{

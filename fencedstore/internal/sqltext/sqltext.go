@@ -26,6 +26,15 @@ const (
 	RollbackTo
 )
 
+// Access is a set of access modes.
+type Access uint8
+
+// The access modes.
+const (
+	ReadOnly Access = 1 << iota
+	ReadWrite
+)
+
 // Text describes a text of zero or more statements.
 type Text struct {
 	// SQL is the text itself, if its dialect has further questions about it.
@@ -40,8 +49,8 @@ type Text struct {
 	Writes bool
 	// Reads says that the text is one query that changes no row, unless it calls a function that does.
 	Reads bool
-	// SetsAccess says that a statement makes the transaction read-only or writable.
-	SetsAccess bool
+	// Access has the access modes that statements give the transaction.
+	Access Access
 	// Prologue is the beginning of the text that reads and writes no data.
 	Prologue Prologue
 }
@@ -83,9 +92,7 @@ func (t *Text) Append(next Text) {
 	if next.Writes {
 		t.Writes = true
 	}
-	if next.SetsAccess {
-		t.SetsAccess = true
-	}
+	t.Access |= next.Access
 }
 
 // Command is a statement that is not ordinary.

@@ -53,9 +53,9 @@ type Tx interface {
 	// one rolls that back.
 	Restart(ctx context.Context, next sqltext.Prologue, replay []Statement, inSavepoint bool) (restarted bool, err error)
 
-	// NoteAccess says that the caller's next text sets the access mode. It precedes the other calls
+	// NoteAccess gets the access modes that the caller's next text sets. It precedes the other calls
 	// for that text, and also comes before the transaction has met a fence.
-	NoteAccess()
+	NoteAccess(modes sqltext.Access)
 
 	// Run runs the prologue of a text of the caller's.
 	Run(ctx context.Context, sql string) error

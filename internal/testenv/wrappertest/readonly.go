@@ -115,6 +115,28 @@ func onlyTheCallerOverridesAReadOnlyDefault(w Client) {
 	}
 }
 
+func readOnlyDoesNotOverrideAReadOnlyDefault(w Client) {
+	ctx, _ := w.lock(w.T.Context(), "r", 1)
+	former := w.with(readOnlyByDefault, fencedpg.Options{})
+	for _, readOnly := range []string{"SET TRANSACTION READ ONLY", "SET LOCAL transaction_read_only = on"} {
+		for name, err := range map[string]error{
+			"after the write": former.InTx(w.deadline(), func(tx Handle) error {
+				return tx.Exec(w.withDeadline(ctx), PayOne+"; "+readOnly)
+			}),
+			"rolled back": former.InTx(w.deadline(), func(tx Handle) error {
+				check(w.T, tx.Exec(w.deadline(), "SAVEPOINT a; "+readOnly+"; SELECT 1"))
+				check(w.T, tx.Exec(w.deadline(), "ROLLBACK TO a"))
+				return tx.Exec(w.withDeadline(ctx), PayOne)
+			}),
+		} {
+			if sqlState(err) != "25006" {
+				w.T.Errorf("%s, %s: got %v, want 25006", readOnly, name, err)
+			}
+		}
+	}
+	w.WantBalance(100)
+}
+
 func lateFenceKeepsTheChosenAccessMode(w Client) {
 	ctx, _ := w.lock(w.T.Context(), "r", 1)
 	w.Want("a write", w.inTxOptions(w.deadline(), sql.TxOptions{ReadOnly: w.Driver.Name != "pg"}, func(tx Handle) error {

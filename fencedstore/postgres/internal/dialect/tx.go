@@ -53,7 +53,7 @@ func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) 
 
 // isRefusedBySession reports whether err shows that the session is read-only.
 func (t *tx) isRefusedBySession(err error) bool {
-	return pgerr.HasCode(err, pgerr.CodeReadOnly) && !t.CallerChoseAccess()
+	return pgerr.HasCode(err, pgerr.CodeReadOnly) && !t.CallerSetReadOnly()
 }
 
 // Admit implements [sqlwrap.Tx].

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
@@ -74,9 +75,9 @@ type Guarder struct {
 	// guard restores that default, so that a read-only former primary acknowledges no write.
 	ForcedReadWrite bool
 
-	accessSet bool     // a statement of the caller's has set the access mode
-	restart   *restart // the last one, or nil
-	isolation string   // once it is known and final
+	access    sqltext.Access // the modes that the caller's statements have set; a rollback may have undone one
+	restart   *restart       // the last one, or nil
+	isolation string         // once it is known and final
 }
 
 var (
@@ -98,14 +99,14 @@ func (g *Guarder) Opening(fs txguard.Fences) []pgsql.Statement {
 }
 
 // NoteAccess implements [txguard.Tx].
-func (g *Guarder) NoteAccess() { g.accessSet = true }
+func (g *Guarder) NoteAccess(modes sqltext.Access) { g.access |= modes }
 
-// CallerChoseAccess reports whether the access mode is the caller's, and not the session's default.
-func (g *Guarder) CallerChoseAccess() bool { return g.ReadOnly || g.accessSet }
+// CallerSetReadOnly reports whether the caller may have made the transaction read-only.
+func (g *Guarder) CallerSetReadOnly() bool { return g.ReadOnly || g.access&sqltext.ReadOnly != 0 }
 
-// withDefaultAccess extends a guard as ForcedReadWrite says.
+// withDefaultAccess extends a guard as ForcedReadWrite says, unless the caller has asked for READ WRITE.
 func (g *Guarder) withDefaultAccess(guard []pgsql.Statement) []pgsql.Statement {
-	if g.ForcedReadWrite && !g.CallerChoseAccess() {
+	if g.ForcedReadWrite && !g.ReadOnly && g.access&sqltext.ReadWrite == 0 {
 		guard[0] = pgsql.ThenDefaultAccess(guard[0])
 	}
 	return guard
@@ -132,7 +133,7 @@ func (g *Guarder) Guard(ctx context.Context, fs txguard.Fences, at txguard.Posit
 
 func (g *Guarder) guardAtStart(ctx context.Context, fs txguard.Fences) error {
 	readOnly := g.ReadOnly
-	if g.restart != nil || g.accessSet {
+	if g.restart != nil || g.access != 0 {
 		setting, err := g.Client.QueryText(ctx, showReadOnly)
 		if err != nil {
 			return err

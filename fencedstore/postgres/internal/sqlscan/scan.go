@@ -118,8 +118,8 @@ func scan(l lexer) sqltext.Text {
 		if s.writes {
 			t.Writes = true
 		}
-		if s.namesAccess && c.Kind&(sqltext.SetTransaction|sqltext.Begin) != 0 {
-			t.SetsAccess = true
+		if c.Kind&(sqltext.SetTransaction|sqltext.Begin) != 0 {
+			t.Access |= s.access
 		}
 		t.Reads = t.Statements == 1 && isQuery(s.head[0]) && !s.writes
 		if c.Kind != 0 {
@@ -135,8 +135,8 @@ type statement struct {
 	head         [4]string // the first tokens, in lower case
 	concurrently bool
 	writes       bool
-	namesAccess  bool // READ ONLY, READ WRITE, or their setting
-	client       bool // FROM or TO, then STDIN or STDOUT: the server accepts every pairing
+	access       sqltext.Access // the last that its words name
+	client       bool           // FROM or TO, then STDIN or STDOUT: the server accepts every pairing
 }
 
 // readStatement reads up to and including the semicolon that ends a statement.
@@ -180,9 +180,11 @@ func (s *statement) note(prev, token string) {
 	if (is(prev, "from") || is(prev, "to")) && (is(token, "stdin") || is(token, "stdout")) {
 		s.client = true
 	}
-	isAccessMode := is(prev, "read") && (is(token, "only") || is(token, "write"))
-	if isAccessMode || is(token, "transaction_read_only") {
-		s.namesAccess = true
+	switch {
+	case is(prev, "read") && is(token, "write"), is(token, "transaction_read_only"): // unless its value follows as on
+		s.access = sqltext.ReadWrite
+	case is(token, "only"), is(token, "on"), is(token, "true"):
+		s.access = sqltext.ReadOnly
 	}
 }
 

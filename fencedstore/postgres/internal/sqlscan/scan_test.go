@@ -106,18 +106,20 @@ func TestStatementsThatMayEndATransactionAreFound(t *testing.T) {
 
 func TestStatementsThatSetTheAccessModeAreFound(t *testing.T) {
 	t.Parallel()
-	for sql, want := range map[string]bool{
-		"SET TRANSACTION READ WRITE": true,
-		"select 1; set transaction isolation level read committed, read/**/only": true,
-		"begin read write":                                      true,
-		"set local transaction_read_only to off":                true,
-		"set transaction isolation level read committed":        false,
-		"set transaction deferrable -- read write":              false,
-		"set session characteristics as transaction read write": false,
-		"set default_transaction_read_only = off":               false,
-		"show transaction_read_only":                            false,
+	for sql, want := range map[string]sqltext.Access{
+		"SET TRANSACTION READ WRITE": sqltext.ReadWrite,
+		"select 1; set transaction isolation level read committed, read/**/only": sqltext.ReadOnly,
+		"begin read write":                                      sqltext.ReadWrite,
+		"set local transaction_read_only to off":                sqltext.ReadWrite,
+		"set transaction_read_only = on":                        sqltext.ReadOnly,
+		"set transaction read only; set transaction read write": sqltext.ReadOnly | sqltext.ReadWrite,
+		"set transaction isolation level read committed":        0,
+		"set transaction deferrable -- read write":              0,
+		"set session characteristics as transaction read write": 0,
+		"set default_transaction_read_only = off":               0,
+		"show transaction_read_only":                            0,
 	} {
-		if got := sqlscan.Classify(sql).SetsAccess; got != want {
+		if got := sqlscan.Classify(sql).Access; got != want {
 			t.Errorf("%q: got %v, want %v", sql, got, want)
 		}
 	}
