@@ -19,14 +19,16 @@ var (
 	}, "|"))
 	variable = regexp.MustCompile(`\$[A-Z_][A-Z0-9_]+\b|[^A-Za-z0-9]\$[a-z]`)
 	// timeVariable is in upper case, and has a word that names a time.
-	timeVariable = regexp.MustCompile(`\$([A-Z0-9]+_)*(DAY|TODAY|YESTERDAY|DATE|DATETIME|TIME|TIMESTAMP|NOW|HOUR|WEEK|MONTH|YEAR)(_|\b)`)
+	timeVariable = regexp.MustCompile(`\$([A-Z0-9]+_)*` +
+		`(DAY|TODAY|YESTERDAY|DATE|RUNDATE|YMD|DATETIME|TIME|TIMESTAMP|NOW|HOUR|WEEK|MONTH|QUARTER|YEAR|PERIOD)(_|\b)`)
 	// timeValue is a year or a Unix time. Something has probably computed its text, whose $ is then meant as it is.
-	timeValue = regexp.MustCompile(`20[2-9]\d|\d{10}`)
+	timeValue = regexp.MustCompile(`20\d\d|\d{10}`)
 	// unitSpecifiers is what systemd makes of a date format: %Y is the unit's folder, %m the machine's
 	// ID, and %d the folder of the unit's credentials.
 	unitSpecifiers = regexp.MustCompile(strings.Join([]string{
 		`/run/(user/\d+/)?credentials/[^/]+\.service`,
-		`/systemd/(system|user).?[0-9a-f]{32}|[0-9a-f]{32}\S*/systemd/(system|user)$`,
+		`/systemd/(system|user).?[0-9a-f]{32}`,
+		`\b[0-9a-f]{32}\W\S*/systemd/(system|user)$`,
 	}, "|"))
 )
 
@@ -55,7 +57,7 @@ func warnOfQuotes(name, value string) {
 }
 
 var (
-	databaseVariable = regexp.MustCompile(`^FENCED_(POSTGRES|PG|MYSQL|MARIADB|DATABASE|DB)`)
+	databaseVariable = regexp.MustCompile(`^FENCED_(POSTGRES|PG|MYSQL|MARIADB|DATABASE|DB|DSN)`)
 	// serviceVariable is one that Kubernetes adds for a Service, such as fenced-postgres.
 	serviceVariable = regexp.MustCompile(`_SERVICE_(HOST|PORT)|_PORT($|_\d)`)
 )

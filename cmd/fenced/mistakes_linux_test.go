@@ -18,6 +18,7 @@ func TestUnexpandedKeyIsRecognised(t *testing.T) {
 		"$(date +%F)", "night-$(date -u +%F)", "$(TODAY)", "`date +%F`", "${DAY}",
 		"$DAY", "$day", `"$DAY"`, "$FENCED_ONCE_KEY", "billing_$DAY", "day$DAY", "v2-$DAY", "$S3_DATE",
 		"shop-42-$DAY", "shop-1042-$DAY", "shop-104200-$RUN_DATE", "$YEAR-$MONTH", "$TODAY/8080", "x-$DATE_UTC",
+		"billing-$BILLING_PERIOD", "billing-$RUNDATE", "billing-$YMD",
 		"{{ ds }}", `{{ now | date "2006-01-02" }}`, "${{ github.run_id }}", "<%= day %>",
 		"%F", "%FT%H", "%F-%H", "%Y-%m-%d", "%Y_%m_%d", "%y%m%d", "%d.%m.%Y", "%G-W%V",
 	} {
@@ -28,7 +29,7 @@ func TestUnexpandedKeyIsRecognised(t *testing.T) {
 	for _, key := range []string{
 		"2026-12-30", "price-$5", "$5", "US$", "Job$Inner", "$AAPL-2026-12-30", "in/~$budget.xlsx",
 		"50%", "100%Yield", "{north}", `{"a":{"b":1}}`, "o`clock", "run/orders%2Fship/once/%FC",
-		"ticker/$AAPL", "function:resize:$LATEST", "x-$UPDATE", "ticker/$NOW/2026-12-30", "ticker/$NOW/1798675200",
+		"ticker/$AAPL", "function:resize:$LATEST", "x-$UPDATE", "ticker/$NOW/2019-12-30", "ticker/$NOW/1798675200",
 	} {
 		if isUnexpanded(key) {
 			t.Errorf("%s was refused", key)
@@ -83,7 +84,7 @@ func TestDateThatSystemdHasReplacedIsRefused(t *testing.T) {
 			s.want(`fenced run billing -q --once "$(date +`+specifiers.Replace(format)+`)" -- echo ran`, 125, `^fenced: --once [^\n]*systemd[^\n]*%%[^\n]*\n$`)
 		}
 	}
-	for _, key := range []string{"/etc/systemd/system/billing.service", machine, "backup/" + machine + "/2026-12-30"} {
+	for _, key := range []string{"/etc/systemd/system/billing.service", machine, machine + "01234567:/etc/systemd/system", "backup/" + machine + "/2026-12-30"} {
 		s.want("fenced run billing -q --once "+key+" -- echo ran", 0, "^ran\n$")
 	}
 
@@ -97,9 +98,11 @@ func TestDatabaseInAVariableThatIsNotReadGetsAWarning(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)
 	const job = "=postgres://u:sesame@127.0.0.1:1/db fenced run job -q -- echo ran"
-	for _, name := range []string{"FENCED_POSTGRES_URL", "FENCED_POSTGRESQL", "FENCED_PG_DSN", "FENCED_MYSQL_DSN", "FENCED_DATABASE_URL", "FENCED_DB"} {
+	for _, name := range []string{"FENCED_POSTGRES_URL", "FENCED_POSTGRESQL", "FENCED_PG_DSN", "FENCED_MYSQL_DSN", "FENCED_DATABASE_URL", "FENCED_DB", "FENCED_DSN"} {
 		s.want(name+job, 0, `^fenced: `+name+` is set[^\n]*FENCED_POSTGRES[^\n]*\nran\n$`)
 	}
+
+	s.want("FENCED_POSTGRES_URL=x fenced grants app", 0, "^(--|GRANT)")
 
 	// Kubernetes adds these for the Services fenced-postgres and fenced-mysql-rw.
 	for _, service := range []string{"FENCED_POSTGRES", "FENCED_MYSQL_RW"} {

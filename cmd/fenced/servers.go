@@ -64,6 +64,8 @@ func (s *servers) connect(ctx context.Context) error {
 			return err
 		}
 		s.lockOptions.Stores = []fencedstore.Claimer{s.db.claimer()}
+	} else {
+		warnOfUnreadDatabase()
 	}
 	return s.connectRedis(ctx)
 }
