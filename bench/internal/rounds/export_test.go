@@ -1,4 +1,4 @@
 package rounds
 
-// Start is Main without its end.
+// Start is Main without os.Exit.
 var Start = start
