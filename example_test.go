@@ -8,7 +8,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// docs/testing.md shows saveAsStaleHolder, and the integration tests run it.
+// docs/testing.md points to saveAsStaleHolder, and the integration tests run it.
 
 // saveAsStaleHolder has to return a fencedstore.ErrStale.
 func saveAsStaleHolder(ctx context.Context, store fencedstore.Claimer, save func(context.Context) error) error {
@@ -31,7 +31,7 @@ type RepoError struct {
 func (e *RepoError) Error() string { return e.Op + ": " + e.Err.Error() }
 func (e *RepoError) Unwrap() error { return e.Err }
 
-// billAll goes on after a bad account, but not after the loss of the lock.
+// billAll goes on after a bad account, but not after the loss of the lock or an unknown outcome.
 func billAll(ctx context.Context, accounts []int64, bill func(context.Context, int64) error) (failed error) {
 	for _, account := range accounts {
 		if ctx.Err() != nil {
@@ -39,7 +39,8 @@ func billAll(ctx context.Context, accounts []int64, bill func(context.Context, i
 		}
 		err := bill(ctx, account)
 		failed = errors.Join(failed, err)
-		if errors.Is(err, fencedstore.ErrStale) || errors.Is(err, fencedstore.ErrFenceReused) || errors.Is(err, fencedstore.ErrNotClaimed) {
+		refused := errors.Is(err, fencedstore.ErrStale) || errors.Is(err, fencedstore.ErrFenceReused) || errors.Is(err, fencedstore.ErrNotClaimed)
+		if refused || errors.Is(err, fencedstore.ErrUnknownOutcome) {
 			break
 		}
 	}
