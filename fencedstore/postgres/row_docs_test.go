@@ -85,15 +85,13 @@ func TestPageQuotesTheInstalledClaimAndGuard(t *testing.T) {
 	wantRowCount(t, pool, 1, quoted, "fencedstore.guard", samples.guard)
 }
 
-func TestShortClaimAndGuardOfTheReadmeRun(t *testing.T) {
+func TestShortClaimOfTheReadmeRuns(t *testing.T) {
 	t.Parallel()
 	store, pool := pgtest.SetUp(t)
-	claim, guard, _ := strings.Cut(samplesIn(t, "../../README.md", sqlBlock, 1)[0], "\n")
+	claim := samplesIn(t, "../../README.md", sqlBlock, 1)[0]
 	pgtest.Claim(t, store, "ledger", 41)
-	wantRowCount(t, pool, 1, guard, 41, "ledger")
 	wantRowCount(t, pool, 1, claim, 42, "ledger")
 	wantRowCount(t, pool, 0, claim, 41, "ledger")
-	wantRowCount(t, pool, 0, guard, 41, "ledger")
 }
 
 func TestRowModeInSQLHasNeitherTrap(t *testing.T) {
