@@ -111,7 +111,7 @@ func (p *process) startWorking(t *testing.T) {
 // NextRetry implements river.Worker.
 func (*process) NextRetry(*river.Job[stage]) time.Time { return time.Now().Add(100 * time.Millisecond) }
 
-// Work implements river.Worker as docs/handover.md does.
+// Work implements river.Worker as docs/handover.md advises.
 func (p *process) Work(ctx context.Context, job *river.Job[stage]) (err error) {
 	var done bool
 	defer func() {
