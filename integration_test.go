@@ -18,6 +18,7 @@ import (
 
 func TestMain(m *testing.M) {
 	workerRole.RunIfChild()
+	runOnContainers()
 	testenv.Main(m)
 }
 
@@ -438,7 +439,7 @@ func TestRecipeForAStaleHolderIsRefused(t *testing.T) {
 func TestBillAllStopsAsTheGuideSays(t *testing.T) {
 	t.Parallel()
 	for cause, want := range map[error]int{
-		errors.New("bad account"): 3, fencedstore.ErrStale: 1, fencedstore.ErrFenceReused: 1, fencedstore.ErrNotClaimed: 1,
+		errors.New("bad account"): 3, fencedstore.ErrStale: 1, fencedstore.ErrFenceReused: 1, fencedstore.ErrNotClaimed: 1, fencedstore.ErrUnknownOutcome: 1,
 	} {
 		calls := 0
 		err := billAll(t.Context(), []int64{1, 2, 3}, func(context.Context, int64) error { calls++; return &RepoError{"bill", cause} })

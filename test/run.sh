@@ -88,27 +88,20 @@ need_engine() {
 unpacked=${XDG_CACHE_HOME:-$HOME/.cache}/fenced-testenv
 [ "$(id -u)" != 0 ] || unpacked=/var/cache/fenced-testenv
 
-# integration_with_containers [FLAG...] builds integration_test.go in the module test, where it can
-# get servers from testcontainers-go.
-integration_with_containers() {
-	need_engine
-	go_test test -overlay containers/overlay.json "$@" "$module"
-}
-
 # The servers that the tests share in place of missing local ones.
 redis_url=${FENCED_TEST_REDIS_URL:-}
 postgres_url=${FENCED_TEST_POSTGRES_URL:-}
 
-# share_containers LOCAL starts a container for each server that the list LOCAL lacks. If it
+# share_containers LACKING starts a container for each server of that list. If it
 # cannot, the tests say what they miss.
 share_containers() {
 	local image
 	[ "${FENCED_TEST_MODE:-auto}" = auto ] && engine_answers >/dev/null || return 0
-	if [[ $1 != *redis* && -z $redis_url ]]; then
+	if [[ $1 = *redis* && -z $redis_url ]]; then
 		image=$(engine_image redis redis:8.0-alpine "${FENCED_TEST_REDIS_IMAGE:-}") &&
 			redis_url=$(engine_redis "$image") || echo 'test: Redis does not start in a container'
 	fi
-	if [[ $1 != *postgres* && -z $postgres_url ]]; then
+	if [[ $1 = *postgres* && -z $postgres_url ]]; then
 		image=$(engine_image postgres postgres:18-alpine "${FENCED_TEST_POSTGRES_IMAGE:-}") &&
 			postgres_url=$(engine_postgres "$image") || echo 'test: Postgres does not start in a container'
 	fi
@@ -117,15 +110,16 @@ share_containers() {
 # test_packages [FLAG...] tests every package of the root module. Containers stand in for a missing
 # Redis or Postgres: the integration test starts its own, and the other tests share one of each.
 test_packages() {
-	local servers
-	servers=$(go run ./internal/testenv/hasservers)
-	if [[ $servers = *redis*postgres* ]]; then
+	local lacking
+	lacking=$(go run ./internal/testenv/lacking)
+	if [ -z "$lacking" ]; then
 		go_test . "$@" ./...
 		return
 	fi
 	echo 'test: no local Redis or Postgres: the tests use containers where they can'
-	integration_with_containers "$@"
-	share_containers "$servers"
+	need_engine
+	go_test . "$@" .
+	share_containers "$lacking"
 	# A shared Redis serves one test at a time. Only the examples get it: other tests reconfigure their Redis.
 	FENCED_TEST_REDIS_URL=$redis_url FENCED_TEST_POSTGRES_URL=$postgres_url go_test . "$@" -parallel 1 ./examples/...
 	# shellcheck disable=SC2046 # several packages
@@ -206,13 +200,15 @@ suite_incidents() {
 }
 
 # integration_test.go on servers from testcontainers-go, even if there are local ones.
-suite_integration() { FENCED_TEST_MODE=docker integration_with_containers; }
+suite_integration() {
+	need_engine
+	FENCED_TEST_MODE=docker go_test . .
+}
 
 # The module test, with one seed of the fault suite.
 suite_system() {
 	internal/testenv/install.sh services
 	need_engine
-	suite_integration
 	RACE='' go_test test ./model # it starts no goroutine
 	# shellcheck disable=SC2046 # several packages
 	FENCED_TEST_SEED=${FENCED_TEST_SEED:-1} go_test test $(go list -C test ./... | grep -vx "$module/test/model")

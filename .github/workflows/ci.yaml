@@ -36,6 +36,20 @@ jobs:
             ${{ runner.temp }}/cache/fenced-testenv/versitygw-*
           key: ci-${{ matrix.half }}-${{ steps.go.outputs.go-version }}-${{ hashFiles('**/go.sum', 'Makefile', '.ci/run', '.golangci.yaml', 'internal/testenv/local_s3.go') }}
           restore-keys: ci-${{ matrix.half }}-${{ steps.go.outputs.go-version }}-
-      # Root installs the servers and builds their images.
+      # The runner has MySQL 8.0 and Postgres 16, which the suites have never met. Without MySQL,
+      # install.sh takes Ubuntu's MariaDB 10.11. Ubuntu has no Postgres 15.
+      - name: Replace the runner's servers
+        run: |
+          export DEBIAN_FRONTEND=noninteractive
+          sudo -E apt-get purge -y 'mysql-server*' 'mysql-client*' postgresql-16 postgresql-client-16
+          sudo rm -rf /usr/lib/postgresql/16
+          sudo /usr/share/postgresql-common/pgdg/apt.postgresql.org.sh -y
+          sudo -E apt-get install -y --no-install-recommends postgresql-15
+          sudo rm /etc/apt/sources.list.d/pgdg.* # the other packages come from Ubuntu
+          sudo env "PATH=$PATH" "XDG_CACHE_HOME=$RUNNER_TEMP/cache" "GOMODCACHE=$RUNNER_TEMP/cache/go-mod" internal/testenv/install.sh
+          test "$(ls /usr/lib/postgresql)" = 15
+          /usr/sbin/mariadbd --version | grep -F ' 10.11.'
+          redis-server --version | grep -F ' v=7.0.'
+      # Root installs the other servers, and builds the images.
       - run: sudo env "PATH=$PATH" "XDG_CACHE_HOME=$RUNNER_TEMP/cache" "GOMODCACHE=$RUNNER_TEMP/cache/go-mod" .ci/run ${{ matrix.half }}
       - run: sudo chown -R "$USER" bin "$RUNNER_TEMP/cache" # the runner saves the cache

@@ -41,7 +41,8 @@ fi
 
 packages=()
 has redis-server || packages+=(redis-server)
-compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || has initdb || packages+=(postgresql)
+compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || has initdb ||
+	[ -d "${HOMEBREW_PREFIX:-}/opt/postgresql@18" ] || packages+=(postgresql)
 # The core package has no system service. It would replace a MySQL that is installed.
 has mariadbd || has mysqld || [ -x /usr/sbin/mariadbd ] || [ -x /usr/sbin/mysqld ] ||
 	[ -n "${FENCED_TEST_MYSQL_BIN:-}" ] || packages+=(mariadb-server-core)
@@ -71,6 +72,11 @@ if [ "${1:-}" = cron ]; then
 fi
 [ ${#packages[@]} -gt 0 ] || exit 0
 
+if [ "$(uname -s)" = Darwin ]; then
+	formulae=$(printf '%s\n' "${packages[@]}" | sed 's/^redis-.*/redis/; s/^mariadb-.*/mariadb/; s/^etcd-.*/etcd/; s/^postgresql$/&@18/; /^libc6-dev$/d' | uniq)
+	echo "install: missing here: brew install ${formulae//$'\n'/ }"
+	exit 0
+fi
 if [ "$(id -u)" != 0 ] || ! has apt-get; then
 	echo "install: missing here: ${packages[*]} (installed only by root, with apt-get)"
 	exit 0

@@ -2,14 +2,15 @@ package testenv
 
 import (
 	"os"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 )
 
-// allowed says whether FENCED_TEST_MODE lets a provider serve.
-func allowed(provider string) bool {
+// Allowed says whether FENCED_TEST_MODE lets a provider serve.
+func Allowed(provider string) bool {
 	mode := os.Getenv("FENCED_TEST_MODE")
 	return mode == "" || mode == "auto" || mode == provider
 }
@@ -65,7 +66,7 @@ func Required(service string) bool {
 	if slices.Contains(names, service) {
 		return true
 	}
-	return slices.Contains(names, "all") && (service != "docker" || allowed("docker"))
+	return slices.Contains(names, "all") && (service != "docker" || Allowed("docker"))
 }
 
 // Missing ends a test that cannot have a service: a failure where the service
@@ -91,15 +92,15 @@ func missingWithRemedy(tb testing.TB, service, why, remedy string) {
 func remedy(service string) string {
 	switch service {
 	case "redis":
-		return "install redis-server, or set FENCED_TEST_REDIS_SERVER or FENCED_TEST_REDIS_URL"
+		return install("redis-server", "redis") + ", or set FENCED_TEST_REDIS_SERVER or FENCED_TEST_REDIS_URL"
 	case "postgres":
-		return "install postgresql, or set FENCED_TEST_POSTGRES_BIN or FENCED_TEST_POSTGRES_URL"
+		return install("postgresql", "postgresql@18") + ", or set FENCED_TEST_POSTGRES_BIN or FENCED_TEST_POSTGRES_URL"
 	case "mysql":
-		return "install mariadb-server-core, or set FENCED_TEST_MYSQL_BIN or FENCED_TEST_MYSQL_URL"
+		return install("mariadb-server-core", "mariadb") + ", or set FENCED_TEST_MYSQL_BIN or FENCED_TEST_MYSQL_URL"
 	case "s3":
 		return "install versitygw with internal/testenv/install.sh, or set FENCED_TEST_S3_SERVER or FENCED_TEST_S3_URL"
 	case "pgbouncer":
-		return "install pgbouncer, or set FENCED_TEST_PGBOUNCER"
+		return install("pgbouncer", "pgbouncer") + ", or set FENCED_TEST_PGBOUNCER"
 	case "docker":
 		return "install and start Docker, for which test/containers/images/build.sh makes the images without a registry"
 	case "nginx", "etcd", "zookeeper", "promtool", "prometheus", "pushgateway":
@@ -115,4 +116,12 @@ func remedy(service string) string {
 	default:
 		return "install " + service
 	}
+}
+
+// install names a package of Debian, or on macOS of Homebrew.
+func install(debian, homebrew string) string {
+	if runtime.GOOS == "darwin" {
+		return "brew install " + homebrew
+	}
+	return "install " + debian
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // postgresBin is the folder of initdb and postgres: FENCED_TEST_POSTGRES_BIN,
-// the newest of Debian's, or where the PATH has initdb.
+// the newest of Debian's, or where the PATH or Homebrew has initdb.
 func postgresBin() (string, error) {
 	if dir := os.Getenv("FENCED_TEST_POSTGRES_BIN"); dir != "" {
 		_, err := exec.LookPath(filepath.Join(dir, "initdb"))
@@ -26,6 +26,9 @@ func postgresBin() (string, error) {
 		return filepath.Dir(found[len(found)-1]), nil
 	}
 	path, err := exec.LookPath("initdb")
+	if prefix := os.Getenv("HOMEBREW_PREFIX"); err != nil && prefix != "" { // its Postgres is not on the PATH
+		path, err = exec.LookPath(filepath.Join(prefix, "opt/postgresql@18/bin/initdb"))
+	}
 	if err == nil {
 		path, err = filepath.EvalSymlinks(path)
 	}

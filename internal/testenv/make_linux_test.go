@@ -12,26 +12,27 @@ import (
 
 func TestMakeSharesAContainerForEachMissingServer(t *testing.T) {
 	t.Parallel()
+	const lackingBoth = "LACKING=postgres redis"
 	const redis = "redis://127.0.0.1:6379"
 	const postgres = "postgres://postgres@127.0.0.1:5432/postgres?sslmode=disable"
 	for name, c := range map[string]struct{ env, want []string }{
 		"local servers": {
-			env:  []string{"SERVERS=redis postgres"},
 			want: []string{"all"},
 		},
 		"no local server": {
+			env:  []string{lackingBoth},
 			want: []string{"integration", "examples " + redis + " " + postgres, "others " + postgres},
 		},
 		"a local Postgres": {
-			env:  []string{"SERVERS=postgres"},
+			env:  []string{"LACKING=redis"},
 			want: []string{"integration", "examples " + redis, "others"},
 		},
 		"no image": {
-			env:  []string{"FENCED_TEST_NO_PULL=1"},
+			env:  []string{lackingBoth, "FENCED_TEST_NO_PULL=1"},
 			want: []string{"integration", "examples", "others"},
 		},
 		"no engine": {
-			env:  []string{"ENGINE=false"},
+			env:  []string{lackingBoth, "ENGINE=false"},
 			want: []string{"integration", "examples", "others"},
 		},
 	} {
@@ -47,7 +48,7 @@ func TestMakeSharesAContainerForEachMissingServer(t *testing.T) {
 
 func TestMakeFlakesVariesGOMAXPROCS(t *testing.T) {
 	t.Parallel()
-	runs, output := runMake(t, "flakes", "SERVERS=redis postgres", "ROUNDS=5")
+	runs, output := runMake(t, "flakes", "ROUNDS=5")
 	want := []string{"all 16", "all 8", "all 12", "all 4", "all 2"}
 	if !slices.Equal(runs, want) || strings.Count(output, "beside busy loops") != 1 {
 		t.Errorf("got the runs %q, want %q, one beside busy loops:\n%s", runs, want, output)

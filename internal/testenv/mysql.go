@@ -180,7 +180,7 @@ func (m *MySQL) Client(tb testing.TB, program string) []string {
 			return []string{path, "--no-defaults", "--protocol=tcp", "--host=" + host, "--port=" + port, "--user=" + m.admin.Username(), "--password=" + password}
 		}
 	}
-	missingWithRemedy(tb, "mysql", "found no "+program, "install mariadb-client")
+	missingWithRemedy(tb, "mysql", "found no "+program, install("mariadb-client", "mariadb"))
 	return nil
 }
 

@@ -108,7 +108,7 @@ func startFirst(tb testing.TB, service string, run func(Provider) (Server, error
 func first(run func(Provider) (Server, error)) (Server, error) {
 	var reasons []error
 	for _, p := range providers() {
-		if !allowed(p.Name()) {
+		if !Allowed(p.Name()) {
 			continue
 		}
 		s, err := run(p)
@@ -159,7 +159,7 @@ func harm(tb testing.TB, service, what string, do func() error) {
 func startFrom(tb testing.TB, service string, p Provider, run func(Provider) (Server, error)) Server {
 	tb.Helper()
 	checkMode(tb)
-	if !allowed(p.Name()) {
+	if !Allowed(p.Name()) {
 		Missing(tb, service, "FENCED_TEST_MODE="+os.Getenv("FENCED_TEST_MODE")+" rules it out")
 	}
 	s, err := run(p)

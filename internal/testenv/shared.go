@@ -39,10 +39,16 @@ func Main(m interface{ Run() int }) { runAndExit(m, 2) }
 // for each CPU at a time, or two under the race detector, where they are busier.
 func MainWaiting(m interface{ Run() int }) {
 	testsPerCPU := 8
-	if info, ok := debug.ReadBuildInfo(); !ok || slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+	if Race() {
 		testsPerCPU = 2
 	}
 	runAndExit(m, testsPerCPU)
+}
+
+// Race reports whether this binary has the race detector.
+func Race() bool {
+	info, ok := debug.ReadBuildInfo()
+	return ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
 }
 
 func runAndExit(m interface{ Run() int }, testsPerCPU int) {

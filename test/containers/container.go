@@ -130,12 +130,12 @@ func (s *server) Log() string {
 
 // recipe is how a service runs in a container.
 type recipe struct {
-	service, official string
-	inside            string // port, as the image exposes it
-	line              string // the log line that says it is ready …
-	nth               int    // … when it comes for the nth time
-	cmd               []string
-	run               func(context.Context, string, ...testcontainers.ContainerCustomizer) (testcontainers.Container, error)
+	service string
+	inside  string // port, as the image exposes it
+	line    string // the log line that says it is ready …
+	nth     int    // … when it comes for the nth time
+	cmd     []string
+	run     func(context.Context, string, ...testcontainers.ContainerCustomizer) (testcontainers.Container, error)
 }
 
 // start runs a container, published on a port of ours.
@@ -146,7 +146,7 @@ func (r recipe) start() (testenv.Server, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), runWithin)
 	defer cancel()
-	name, err := image(ctx, cli, r.service, r.official)
+	name, err := image(ctx, cli, r.service)
 	if err != nil {
 		return nil, err
 	}

@@ -2,9 +2,8 @@
 // Importing it makes package testenv offer containers, too.
 //
 // The root module must not require testcontainers-go, so its integration test cannot import
-// this package. overlay.json adds that import at build time:
-//
-//	go test -C test -overlay containers/overlay.json github.com/fenced-go/fenced
+// this package. Its containers_test.go builds it again in this module, where overlay.json adds
+// that import.
 //
 // The image is FENCED_TEST_REDIS_IMAGE or FENCED_TEST_POSTGRES_IMAGE; else the
 // one that test/containers/images/build.sh made, if the engine has it; else the

@@ -81,14 +81,8 @@ func onThisMachine(daemon, name string) error {
 }
 
 // image picks the image of a service and says whether it can be had.
-func image(ctx context.Context, cli *testcontainers.DockerClient, service, official string) (string, error) {
-	name := os.Getenv("FENCED_TEST_" + strings.ToUpper(service) + "_IMAGE")
-	if name == "" {
-		name = "fenced-test/" + service + ":local"
-		if !has(ctx, cli, name) {
-			name = official
-		}
-	}
+func image(ctx context.Context, cli *testcontainers.DockerClient, service string) (string, error) {
+	name := testenv.Image(service, func(image string) bool { return has(ctx, cli, image) })
 	if os.Getenv("FENCED_TEST_NO_PULL") != "" && !has(ctx, cli, name) {
 		return "", noImage(name, nil)
 	}

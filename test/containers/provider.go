@@ -11,12 +11,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// The images that are pulled when nothing else is said and nothing was built.
-const (
-	officialRedis    = "redis:8.0-alpine"
-	officialPostgres = "postgres:18-alpine"
-)
-
 // provider is the [testenv.Provider] for containers.
 type provider struct{}
 
@@ -42,7 +36,7 @@ func (provider) Name() string { return "docker" }
 // Redis implements [testenv.Provider].
 func (provider) Redis(args []string) (testenv.Server, error) {
 	return recipe{
-		service: "redis", official: officialRedis, inside: "6379/tcp",
+		service: "redis", inside: "6379/tcp",
 		line: "Ready to accept connections", nth: 1,
 		cmd: append([]string{"redis-server"}, testenv.RedisArgs(args)...),
 		run: runRedis,
@@ -53,7 +47,7 @@ func (provider) Redis(args []string) (testenv.Server, error) {
 // itself first, so it is ready when it says so again.
 func (provider) Postgres(args []string) (testenv.Server, error) {
 	return recipe{
-		service: "postgres", official: officialPostgres, inside: "5432/tcp",
+		service: "postgres", inside: "5432/tcp",
 		line: "database system is ready to accept connections", nth: 2,
 		cmd: append([]string{"postgres"}, testenv.PostgresArgs(args)...),
 		run: runPostgres,

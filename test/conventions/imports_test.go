@@ -224,7 +224,7 @@ var layers = []layer{
 	},
 	{pkg: "internal/testenv/sessiontest", only: []string{module + "/internal/testenv", module + "/fencedstore"}, testing: true, why: "it serves every SQL store"},
 	{pkg: "internal/testenv/testdb", deny: []string{goRedis, aws}, testing: true, why: "it prepares databases only"},
-	{pkg: "internal/testenv/hasservers", only: []string{module + "/internal/testenv"}, testing: true, why: "it only asks testenv"},
+	{pkg: "internal/testenv/lacking", only: []string{module + "/internal/testenv"}, testing: true, why: "it only asks testenv"},
 	{pkg: "test/faults", only: []string{}, why: "what judges the lock and the stores uses neither"},
 	{
 		pkg: "test/containers", deny: []string{goRedis, pgxModule, aws}, testing: true,

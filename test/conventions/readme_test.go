@@ -34,7 +34,7 @@ func TestImagesHaveVersionsThatTheReadmeListsAsTested(t *testing.T) {
 		tested[strings.ToLower(m[1])] = m[2:]
 	}
 	image := regexp.MustCompile(`\b(redis|postgres):(\d[\d.]*)`)
-	for _, name := range []string{"docs/install.md", "docs/internals/testing.md", "test/run.sh", "test/containers/provider.go"} {
+	for _, name := range []string{"docs/install.md", "docs/internals/testing.md", "test/run.sh", "internal/testenv/images.go"} {
 		images := image.FindAllStringSubmatch(text(t, name), -1)
 		if len(images) == 0 {
 			t.Errorf("%s names no image", name)

@@ -2,7 +2,7 @@
 # Makes a target in a copy of the scripts, with stubs of go and docker. The PATH has only
 # programs that macOS has too.
 #
-# usage: [SERVERS='redis postgres'] [ENGINE=false] stubbed-make.sh DIR TARGET
+# usage: [LACKING='postgres redis'] [ENGINE=false] stubbed-make.sh DIR TARGET
 set -euo pipefail
 repository=$(cd "$(dirname "$0")/../../.." && pwd)
 mkdir -p "$1"/{path,test/containers,internal/testenv}
@@ -24,7 +24,7 @@ stub path/id <<<'echo 501'
 stub path/go <<'EOF'
 case $1 in
 install) mkdir "$GOBIN" && cp gotestsum "$GOBIN" ;;
-run) echo "$SERVERS" ;;
+run) echo "$LACKING" ;;
 list) printf 'github.com/fenced-go/fenced%s\n' '' /examples/billing /fencedlock ;;
 esac
 EOF
@@ -38,7 +38,7 @@ esac
 EOF
 stub gotestsum <<'EOF'
 case $* in
-*-overlay*) packages=integration ;;
+*' . -args'*) packages=integration ;;
 *examples*) packages=examples ;;
 *fencedlock*) packages=others ;;
 *./...*) packages=all ;;
