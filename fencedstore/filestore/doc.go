@@ -36,7 +36,7 @@
 // that new records get the group, the write permissions and the ACL of the root directory. Those
 // users must trust each other, because they can delete marks and replace unfinished files. If the
 // root directory has the sticky bit, as /tmp does, the store does not share its records in this
-// way.
+// way. To let fewer users claim, create the directory .fenced yourself, with narrower permissions.
 //
 // To give a group access to the existing records, run:
 //

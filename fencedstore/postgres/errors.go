@@ -107,7 +107,8 @@ var (
 	// ErrReadOnly says that the session cannot write: the server is a standby,
 	// or default_transaction_read_only is on. Nothing was done, and a pool reconnects. If the
 	// server also lacks the claim, as a former primary does, the error matches
-	// [fencedstore.ErrNotClaimed] too.
+	// [fencedstore.ErrNotClaimed] too. If your role is read-only by default, add
+	// default_transaction_read_only=off to its address.
 	ErrReadOnly = pgerr.ErrReadOnly
 )
 

@@ -238,7 +238,8 @@ var (
 //     overtaken is still refused, but the wrapper does not notice if a restore has lost its claim.
 //
 // If db is not wrapped, each claim first asks the server whether a transaction is open. That costs
-// a round trip, except on pgx's driver.
+// a round trip, except on pgx's driver. While the database is read-only, a bare
+// stdlib.OpenDBFromPool reconnects for every claim.
 func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
 	if db == nil {
 		return nil, pkg.Invalid("db", "is nil")
