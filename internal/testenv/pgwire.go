@@ -30,11 +30,19 @@ func pgExec(u *url.URL, sql string) ([][]string, error) {
 		return nil, err
 	}
 	defer func() { _ = c.Close() }()
+	return c.exec(sql)
+}
+
+// exec is [pgExec] on an open connection.
+func (c *pgConn) exec(sql string) ([][]string, error) {
+	if err := c.SetDeadline(time.Now().Add(readyWithin)); err != nil { // CREATE DATABASE copies files
+		return nil, err
+	}
 	if err := c.send('Q', sql+"\x00"); err != nil {
 		return nil, err
 	}
 	var rows [][]string
-	err = c.until('Z', func(kind byte, body []byte) error {
+	err := c.until('Z', func(kind byte, body []byte) error {
 		switch kind {
 		case 'T':
 			rows = nil
@@ -64,7 +72,7 @@ func pgDial(u *url.URL) (*pgConn, error) {
 }
 
 func (c *pgConn) startup(u *url.URL) error {
-	if err := c.SetDeadline(time.Now().Add(readyWithin)); err != nil { // CREATE DATABASE copies files
+	if err := c.SetDeadline(time.Now().Add(readyWithin)); err != nil {
 		return err
 	}
 	const version = "\x00\x03\x00\x00"

@@ -11,6 +11,9 @@ type Postgres struct {
 	Proxy *Proxy
 	srv   Server
 	base  url.URL // who logs in, and how; host and database are filled in
+	// idle has the connections that make and drop databases. It is nil unless the server is shared,
+	// because a test may kill a server of its own.
+	idle chan *pgConn
 }
 
 // NewPostgres starts an empty server with extra arguments of the server

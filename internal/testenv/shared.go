@@ -1,7 +1,6 @@
 package testenv
 
 import (
-	"crypto/rand"
 	"errors"
 	"flag"
 	"os"
@@ -9,7 +8,6 @@ import (
 	"runtime/debug"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"testing"
 )
@@ -107,9 +105,12 @@ func SharedPostgres(tb testing.TB) *Postgres {
 		tb.Fatalf("testenv: postgres: %v", err)
 	}
 	p.Proxy = proxy
+	p.idle = make(chan *pgConn, maxIdle)
 	shared.postgres = p
 	return p
 }
+
+func (p *Postgres) isShared() bool { return p.idle != nil }
 
 // Database makes an empty database on the shared server and returns its URL,
 // directly at the server. It is dropped when the test ends, with what is
@@ -147,37 +148,3 @@ func MySQLDatabase(tb testing.TB) string {
 	m := SharedMySQL(tb)
 	return m.DirectDSN(m.NewDatabase(tb))
 }
-
-// NewDatabase makes an empty database and returns its name. It is dropped when the test ends.
-func (p *Postgres) NewDatabase(tb testing.TB) string {
-	tb.Helper()
-	return p.copyDatabase(tb, "template1")
-}
-
-// copyDatabase is NewDatabase from a template.
-func (p *Postgres) copyDatabase(tb testing.TB, template string) string {
-	tb.Helper()
-	name := createDatabase(tb, p, template)
-	tb.Cleanup(func() { p.dropDatabase(tb, name) })
-	return name
-}
-
-func createDatabase(tb testing.TB, p *Postgres, template string) string {
-	tb.Helper()
-	name := randomName()
-	p.Do(tb, "", "CREATE DATABASE "+name+" TEMPLATE "+template+p.Do(tb, "", howToCopy)[0][0])
-	return name
-}
-
-// randomName names a database or an account.
-func randomName() string { return "fenced_test_" + strings.ToLower(rand.Text()[:12]) }
-
-func (p *Postgres) dropDatabase(tb testing.TB, name string) {
-	tb.Helper()
-	p.Do(tb, "", "DROP DATABASE "+name+" WITH (FORCE)")
-}
-
-// howToCopy asks for the quickest way to copy a template. Copying its files instead
-// of logging each page takes two checkpoints, which are cheap where nothing is synced.
-const howToCopy = "SELECT CASE WHEN current_setting('server_version_num')::int >= 150000" +
-	" AND NOT current_setting('fsync')::boolean THEN ' STRATEGY file_copy' ELSE '' END"

@@ -21,7 +21,21 @@ type Template struct {
 func (t *Template) Database(tb testing.TB) string {
 	tb.Helper()
 	p := SharedPostgres(tb)
-	return p.DirectURL(p.copyDatabase(tb, t.prepared(tb, p)))
+	return p.DirectURL(t.NewDatabase(tb, p))
+}
+
+// NewDatabase is [Postgres.NewDatabase] with the template's contents. Only the shared server has a
+// copy to begin with.
+func (t *Template) NewDatabase(tb testing.TB, p *Postgres) string {
+	tb.Helper()
+	if p.isShared() {
+		return p.copyDatabase(tb, t.prepared(tb, p))
+	}
+	name := p.NewDatabase(tb)
+	if err := t.Prepare(p.DirectURL(name)); err != nil {
+		tb.Fatalf("testenv: postgres: template: %v", err)
+	}
+	return name
 }
 
 func (t *Template) prepared(tb testing.TB, p *Postgres) string {
