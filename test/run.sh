@@ -22,14 +22,15 @@ trap '[ -z "$engine_wanted" ] || { engine_sweep; engine_stop; }; rm -rf "$tmp"' 
 
 step() { printf '== %s (%s s)\n' "$*" "$SECONDS"; }
 
-# One package runs at a time. Linux may share the CPU between sessions, and each Postgres
+# By default one package runs at a time. Linux may share the CPU between sessions, and each Postgres
 # backend is one: a package that keeps many busy would starve its neighbours until their leases
-# ran out. With flock, the next package is built meanwhile. The time printed for a package then
-# includes the wait for its turn.
-one_at_a_time=(-p 1)
-if command -v flock >/dev/null; then
-	one_at_a_time=(-p 2 -exec "flock -o '$tmp/turn'")
-fi
+# ran out. With flock, the next packages are built meanwhile.
+turns=(-p 1)
+! command -v flock >/dev/null || turns=(-p 4 -exec "flock -o '$tmp/turn'")
+cores=$(getconf _NPROCESSORS_ONLN)
+
+# Under flock, a package's time would include the wait for its turn.
+hide_wrong_times() { if [[ ${turns[*]} = *flock* ]]; then sed -uE 's/^((PASS|FAIL) +[^ ]+) \([^)]*\)/\1/'; else cat; fi; }
 
 # The race detector would sleep for a second whenever a test binary or its child exits.
 export GORACE="atexit_sleep_ms=0 ${GORACE:-}"
@@ -39,15 +40,14 @@ minutes=10
 [ -z "${FENCED_TEST_FULL:-}${FENCED_TEST_SOAK:-}${FENCED_TEST_FAULTS:-}" ] || minutes=60
 
 # go_test DIR ARG...
-# The binary gets the limit as an argument. The timer of go test, which kills a binary that
-# ignores its limit, also runs while the binary waits for its turn.
+# The binary gets the limit as an argument, because the timer of go test includes the wait for a turn.
 go_test() {
 	local dir=$1
 	shift
 	(cd "$dir" && "$gotestsum" --format pkgname --format-icons text --format-hide-empty-pkg --hide-summary skipped \
 		--jsonfile "$(mktemp "$tmp/events.XXXXXX")" -- \
-		${RACE:+-race} "${one_at_a_time[@]}" -shuffle=on -count=1 -timeout "$((3 * minutes))m" \
-		"$@" -args -test.timeout "${minutes}m") || status=1
+		${RACE:+-race} "${turns[@]}" -shuffle=on -count=1 -timeout "$((3 * minutes))m" \
+		"$@" -args -test.timeout "${minutes}m") | hide_wrong_times || status=1
 }
 
 # go_test_in DIR 'MODULE@VERSION...' ARG...: tests the module in DIR with other dependencies.
@@ -92,16 +92,15 @@ unpacked=${XDG_CACHE_HOME:-$HOME/.cache}/fenced-testenv
 redis_url=${FENCED_TEST_REDIS_URL:-}
 postgres_url=${FENCED_TEST_POSTGRES_URL:-}
 
-# share_containers LACKING starts a container for each server of that list. If it
-# cannot, the tests say what they miss.
+# share_containers SERVERS starts a container for each. If it cannot, the tests say what they miss.
 share_containers() {
 	local image
 	[ "${FENCED_TEST_MODE:-auto}" = auto ] && engine_answers >/dev/null || return 0
-	if [[ $1 = *redis* && -z $redis_url ]]; then
+	if [[ $1 = *redis* ]]; then
 		image=$(engine_image redis redis:8.0-alpine "${FENCED_TEST_REDIS_IMAGE:-}") &&
 			redis_url=$(engine_redis "$image") || echo 'test: Redis does not start in a container'
 	fi
-	if [[ $1 = *postgres* && -z $postgres_url ]]; then
+	if [[ $1 = *postgres* ]]; then
 		image=$(engine_image postgres postgres:18-alpine "${FENCED_TEST_POSTGRES_IMAGE:-}") &&
 			postgres_url=$(engine_postgres "$image") || echo 'test: Postgres does not start in a container'
 	fi
@@ -113,6 +112,8 @@ test_packages() {
 	local lacking
 	lacking=$(go run ./internal/testenv/lacking)
 	if [ -z "$lacking" ]; then
+		# Two cores for each package, unless packages share a server.
+		[[ $cores -lt 4 || -n $redis_url$postgres_url${FENCED_TEST_MYSQL_URL:-} ]] || local turns=(-p $((cores > 12 ? 6 : cores / 2)))
 		go_test . "$@" ./...
 		return
 	fi
@@ -130,7 +131,7 @@ suite_short() { test_packages -short; }
 
 # beside_busy_loops COMMAND... runs a command while two loops for each CPU keep the machine busy.
 beside_busy_loops() {
-	local loops=() count=$((2 * $(getconf _NPROCESSORS_ONLN)))
+	local loops=() count=$((2 * cores))
 	touch "$tmp/busy"
 	while [ ${#loops[@]} -lt "$count" ]; do
 		while [ -e "$tmp/busy" ] && kill -0 $$ 2>/dev/null; do :; done &
@@ -199,7 +200,7 @@ suite_incidents() {
 	FENCED_TEST_INCIDENTS=1 go_test test ./telemetry
 }
 
-# integration_test.go on servers from testcontainers-go, even if there are local ones.
+# integration_test.go on containers, even if there are local servers.
 suite_integration() {
 	need_engine
 	FENCED_TEST_MODE=docker go_test . .

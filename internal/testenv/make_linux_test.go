@@ -46,6 +46,20 @@ func TestMakeSharesAContainerForEachMissingServer(t *testing.T) {
 	}
 }
 
+func TestMakeRunsAPackageForEachPairOfCores(t *testing.T) {
+	t.Parallel()
+	for env, want := range map[string]string{
+		"CORES=3":  " -p 1 ",
+		"CORES=4":  " -p 2 ",
+		"CORES=64": " -p 6 ",
+		"CORES=8 FENCED_TEST_POSTGRES_URL=postgres://127.0.0.1/shared": " -p 1 ",
+	} {
+		if _, output := runMake(t, "test", strings.Fields(env)...); !strings.Contains(output, want) {
+			t.Errorf("%s: want%sin:\n%s", env, want, output)
+		}
+	}
+}
+
 func TestMakeFlakesVariesGOMAXPROCS(t *testing.T) {
 	t.Parallel()
 	runs, output := runMake(t, "flakes", "ROUNDS=5")

@@ -68,11 +68,22 @@ func TestRunShowsARaceReportThatBelongsToNoFailedTest(t *testing.T) {
 	}
 }
 
+func TestRunPrintsNoTimeThatIncludesTheWaitForATurn(t *testing.T) {
+	t.Parallel()
+	if _, err := exec.LookPath("flock"); err != nil {
+		testenv.Missing(t, "flock", err.Error())
+	}
+	if output, _ := runSuite(t, "bench", events("TestPassed", "pass", ""), ""); !strings.Contains(output, "\nPASS  p\n") {
+		t.Errorf("got\n%s\nwant the package without a time", output)
+	}
+}
+
 // runSuite runs test/run.sh in a tree whose stubs install nothing and replay the events.
 func runSuite(t *testing.T, suite, events, require string) (output string, status int) {
 	t.Helper()
 	const gotestsum = `while [ "$1" != --jsonfile ]; do shift; done
 		printf %s "$EVENTS" >"$2"
+		echo 'PASS  p (1m15s)'
 		! grep -q '"Action":"fail"' "$2"`
 	const setUp = `set -e
 		mkdir -p bench bin test/containers internal/testenv

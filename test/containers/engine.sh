@@ -81,7 +81,7 @@ engine_sweep() {
 engine_has() { docker image inspect "$1" >/dev/null 2>&1 </dev/null; }
 
 # engine_image SERVICE OFFICIAL CHOSEN prints the image to use, and pulls it if it may. It
-# chooses as engine.go does: CHOSEN unless that is empty, else the built image, else OFFICIAL.
+# chooses as testenv.Image does.
 engine_image() {
 	local image=fenced-test/$1:local
 	engine_has "$image" || image=$2

@@ -2,7 +2,7 @@
 # Makes a target in a copy of the scripts, with stubs of go and docker. The PATH has only
 # programs that macOS has too.
 #
-# usage: [LACKING='postgres redis'] [ENGINE=false] stubbed-make.sh DIR TARGET
+# usage: [LACKING='postgres redis'] [ENGINE=false] [CORES=2] stubbed-make.sh DIR TARGET
 set -euo pipefail
 repository=$(cd "$(dirname "$0")/../../.." && pwd)
 mkdir -p "$1"/{path,test/containers,internal/testenv}
@@ -10,7 +10,7 @@ cd "$1"
 for file in Makefile test/{run.sh,report.awk,containers/engine.sh}; do
 	cp "$repository/$file" "$file"
 done
-for program in awk bash cp dirname getconf grep make mkdir mktemp mv rm sleep touch; do
+for program in awk bash cat cp dirname grep make mkdir mktemp mv rm sleep touch; do
 	ln -s "$(command -v "$program")" path
 done
 
@@ -21,6 +21,7 @@ stub() {
 }
 stub internal/testenv/install.sh <<<true
 stub path/id <<<'echo 501'
+stub path/getconf <<<'echo ${CORES:-2}'
 stub path/go <<'EOF'
 case $1 in
 install) mkdir "$GOBIN" && cp gotestsum "$GOBIN" ;;
@@ -44,5 +45,6 @@ case $* in
 *./...*) packages=all ;;
 esac
 echo run: $packages $FENCED_TEST_REDIS_URL $FENCED_TEST_POSTGRES_URL $GOMAXPROCS
+echo "arguments: $*"
 EOF
 PATH=$PWD/path make "$2"
