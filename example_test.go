@@ -32,7 +32,8 @@ func (e *RepoError) Error() string { return e.Op + ": " + e.Err.Error() }
 func (e *RepoError) Unwrap() error { return e.Err }
 
 // billAll goes on after a bad account, but not after the loss of the lock or an unknown outcome.
-func billAll(ctx context.Context, accounts []int64, bill func(context.Context, int64) error) (failed error) {
+func billAll(ctx context.Context, accounts []int64, bill func(context.Context, int64) error) error {
+	var failed error
 	for _, account := range accounts {
 		if ctx.Err() != nil {
 			return errors.Join(failed, context.Cause(ctx))
