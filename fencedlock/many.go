@@ -225,7 +225,7 @@ func (e *setError) Error() string {
 
 func (e *setError) Unwrap() []error { return e.errs }
 
-// Format implements [fmt.Formatter]: every verb prints the fences, without the holder's secrets.
+// Format implements [fmt.Formatter]: every verb prints the fences, without the holder's secret.
 func (s *LockSet) Format(w fmt.State, _ rune) {
 	_, _ = fmt.Fprintf(w, "locks with %v", s.peekFences())
 }
