@@ -79,7 +79,9 @@ func (t *Tracker) Before(ctx context.Context, text sqltext.Text, args ...any) er
 	if len(args) > 0 && !text.Prologue.Whole {
 		text.Prologue = sqltext.Prologue{} // it could not run by itself
 	}
-	t.tx.NoteAccess(text.Access)
+	if text.Access != 0 {
+		t.tx.NoteAccess(text.Access)
+	}
 	t.yielded = false
 	if !text.Only(sqltext.RollbackTo) { // which may follow an error, and needs no guard
 		if err := t.prepare(ctx, text.Prologue); err != nil {
