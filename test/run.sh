@@ -26,11 +26,12 @@ step() { printf '== %s (%s s)\n' "$*" "$SECONDS"; }
 # backend is one: a package that keeps many busy would starve its neighbours until their leases
 # ran out. With flock, the next packages are built meanwhile.
 turns=(-p 1)
-! command -v flock >/dev/null || turns=(-p 4 -exec "flock -o '$tmp/turn'")
+filter=(cat)
+if command -v flock >/dev/null; then
+	turns=(-p 4 -exec "flock -o '$tmp/turn'")
+	filter=(sed -uE 's/^((PASS|FAIL) +[^ ]+) \([^)]*\)/\1/') # times would include the wait
+fi
 cores=$(getconf _NPROCESSORS_ONLN)
-
-# Under flock, a package's time would include the wait for its turn.
-hide_wrong_times() { if [[ ${turns[*]} = *flock* ]]; then sed -uE 's/^((PASS|FAIL) +[^ ]+) \([^)]*\)/\1/'; else cat; fi; }
 
 # The race detector would sleep for a second whenever a test binary or its child exits.
 export GORACE="atexit_sleep_ms=0 ${GORACE:-}"
@@ -47,7 +48,7 @@ go_test() {
 	(cd "$dir" && "$gotestsum" --format pkgname --format-icons text --format-hide-empty-pkg --hide-summary skipped \
 		--jsonfile "$(mktemp "$tmp/events.XXXXXX")" -- \
 		${RACE:+-race} "${turns[@]}" -shuffle=on -count=1 -timeout "$((3 * minutes))m" \
-		"$@" -args -test.timeout "${minutes}m") | hide_wrong_times || status=1
+		"$@" -args -test.timeout "${minutes}m") | "${filter[@]}" || status=1
 }
 
 # go_test_in DIR 'MODULE@VERSION...' ARG...: tests the module in DIR with other dependencies.
@@ -112,8 +113,9 @@ test_packages() {
 	local lacking
 	lacking=$(go run ./internal/testenv/lacking)
 	if [ -z "$lacking" ]; then
-		# Two cores for each package, unless packages share a server.
-		[[ $cores -lt 4 || -n $redis_url$postgres_url${FENCED_TEST_MYSQL_URL:-} ]] || local turns=(-p $((cores > 12 ? 6 : cores / 2)))
+		if [[ $cores -ge 4 && -z $redis_url$postgres_url${FENCED_TEST_MYSQL_URL:-} ]]; then # no server is shared
+			local turns=(-p $((cores > 12 ? 6 : cores / 2))) filter=(cat)
+		fi
 		go_test . "$@" ./...
 		return
 	fi

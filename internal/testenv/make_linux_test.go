@@ -69,6 +69,19 @@ func TestMakeFlakesVariesGOMAXPROCS(t *testing.T) {
 	}
 }
 
+func TestInstallNamesHomebrewsPackagesOnMacOS(t *testing.T) {
+	t.Parallel()
+	const script = `set -e
+		for program in bash dirname mktemp rm sed uniq; do ln -s "$(command -v $program)" "$1"; done
+		printf '#!/bin/sh\necho Darwin\n' >"$1/uname"
+		chmod +x "$1/uname"
+		PATH=$1 FENCED_TEST_S3_SERVER=given ./install.sh`
+	out, err := exec.CommandContext(t.Context(), "bash", "-c", script, "bash", t.TempDir()).CombinedOutput()
+	if !regexp.MustCompile(`^install: missing here: brew install redis (postgresql@18 )?mariadb [a-z ]*\n$`).Match(out) {
+		t.Errorf("got %v and %q, want Homebrew's names", err, out)
+	}
+}
+
 // runMake makes a target with stubs of go and docker. It returns a line for each run of tests:
 // the packages, the URLs of servers, and GOMAXPROCS.
 func runMake(t *testing.T, target string, env ...string) (runs []string, output string) {

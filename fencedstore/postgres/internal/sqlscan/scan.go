@@ -180,8 +180,9 @@ func (s *statement) note(prev, token string) {
 	if (is(prev, "from") || is(prev, "to")) && (is(token, "stdin") || is(token, "stdout")) {
 		s.client = true
 	}
+	// A SET of transaction_read_only counts as READ WRITE until its value says otherwise.
 	switch {
-	case is(prev, "read") && is(token, "write"), is(token, "transaction_read_only"): // unless its value follows as on
+	case is(prev, "read") && is(token, "write"), is(token, "transaction_read_only"):
 		s.access = sqltext.ReadWrite
 	case is(token, "only"), is(token, "on"), is(token, "true"):
 		s.access = sqltext.ReadOnly
