@@ -32,16 +32,26 @@ func Migrate(tb testing.TB, url string) {
 	}
 }
 
-func migrateUp(url string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+func migrateUp(url string) error { return MigrateAndRun(url, 2*time.Minute) }
+
+// MigrateAndRun is [Migrate] for a [testenv.Template]. It then runs the scripts.
+func MigrateAndRun(url string, timeout time.Duration, scripts ...string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	db, err := sql.Open("pgx", url)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = db.Close() }()
-	_, err = migrate.Up(ctx, db)
-	return err
+	if _, err := migrate.Up(ctx, db); err != nil {
+		return err
+	}
+	for _, script := range scripts {
+		if _, err := db.ExecContext(ctx, script); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // IsDuplicate reports whether err is a unique violation.

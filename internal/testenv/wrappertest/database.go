@@ -1,7 +1,6 @@
 package wrappertest
 
 import (
-	"context"
 	"database/sql"
 	"testing"
 	"time"
@@ -10,7 +9,7 @@ import (
 
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
-	"github.com/fenced-go/fenced/migrations/migrate"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
 const schema = `
@@ -25,20 +24,7 @@ var accounts = testenv.Template{Prepare: func(url string) error {
 	return migrateAndRun(url, schema+"INSERT INTO account VALUES (7, 100)")
 }}
 
-func migrateAndRun(url, script string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	db, err := sql.Open("pgx", url)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = db.Close() }()
-	if _, err := migrate.Up(ctx, db); err != nil {
-		return err
-	}
-	_, err = db.ExecContext(ctx, script)
-	return err
-}
+func migrateAndRun(url, script string) error { return testdb.MigrateAndRun(url, time.Minute, script) }
 
 // Database returns the URL of a migrated database in which account 7 has 100.
 func Database(tb testing.TB) string {

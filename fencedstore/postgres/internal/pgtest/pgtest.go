@@ -11,12 +11,11 @@ package pgtest
 
 import (
 	"context"
-	"database/sql"
 	"testing"
 	"time"
 
 	"github.com/fenced-go/fenced/internal/testenv"
-	"github.com/fenced-go/fenced/migrations/migrate"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
 // Within bounds every wait: long, because the machine may be busy.
@@ -41,18 +40,7 @@ func Migrate(tb testing.TB, url string) {
 
 // migrateAndAddTable gives a database the schema, and a table for the tests' own data.
 func migrateAndAddTable(url string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), Within)
-	defer cancel()
-	db, err := sql.Open("pgx", url)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = db.Close() }()
-	if _, err := migrate.Up(ctx, db); err != nil {
-		return err
-	}
-	_, err = db.ExecContext(ctx, "create table kv (key bytea primary key, value bytea)")
-	return err
+	return testdb.MigrateAndRun(url, Within, "create table kv (key bytea primary key, value bytea)")
 }
 
 // Must ends the test if err is not nil.
