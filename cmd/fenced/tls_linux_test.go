@@ -2,6 +2,8 @@ package main
 
 import (
 	"fmt"
+	"os"
+	"strings"
 	"testing"
 
 	"github.com/fenced-go/fenced/internal/testenv"
@@ -62,4 +64,22 @@ func TestCertificatesMayChangeDuringAJob(t *testing.T) {
 			echo `+name)
 		s.want("cp old cert; cp old.key key; fenced run job --once key --ttl 10s --redis rediss://"+port.Addr()+" "+c.flags+" -- ./job", 0, "^"+name+"\n$")
 	}
+}
+
+// Without a root certificate of its own, verify-ca trusts every public CA, so the name must match.
+func TestVerifyCARefusesTheCertificateOfAnotherHost(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	s := newShell(t)
+	s.want("openssl req -x509 -newkey rsa:2048 -nodes -keyout key -out cert -subj /CN=test -addext subjectAltName=DNS:other.example", 0, "")
+	cert, err := os.ReadFile(s.dir + "/cert")
+	must(t, err)
+	key, err := os.ReadFile(s.dir + "/key")
+	must(t, err)
+	server := testenv.NewPostgres(t)
+	server.EnableTLS(t, cert, key)
+	url := strings.Replace(server.DirectURL("postgres"), "sslmode=disable", "sslmode=verify-ca", 1)
+
+	s.want("SSL_CERT_FILE=cert fenced migrate up --postgres '"+url+"'", 1, "certificate for 127.0.0.1")
+	s.want("fenced migrate up --postgres '"+url+"&sslrootcert=cert'", 0, "")
 }

@@ -1,9 +1,11 @@
 package testenv
 
 import (
+	"fmt"
 	"net/url"
 	"os"
 	"testing"
+	"time"
 )
 
 // Postgres is a Postgres server behind a [Proxy].
@@ -130,3 +132,15 @@ func (p *Postgres) Start(tb testing.TB) {
 
 // Log is the end of what the server has printed.
 func (p *Postgres) Log() string { return p.srv.Log() }
+
+// EnableTLS turns TLS on, with a certificate and its key in PEM. The server writes the files
+// itself, because they must belong to its user.
+func (p *Postgres) EnableTLS(tb testing.TB, cert, key []byte) {
+	tb.Helper()
+	for file, text := range map[string][]byte{"server.crt": cert, "server.key": key} {
+		p.Do(tb, "", fmt.Sprintf(`COPY (SELECT string_to_table('%s', E'\n')) TO PROGRAM 'umask 077; cat >%s'`, text, file))
+	}
+	p.Do(tb, "", "ALTER SYSTEM SET ssl = on")
+	p.Do(tb, "", "SELECT pg_reload_conf()")
+	Eventually(tb, time.Minute, "TLS is on", func() bool { return p.Do(tb, "", "SHOW ssl")[0][0] == "on" })
+}

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"encoding/pem"
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -69,7 +68,7 @@ func newMySQLSiteOn(t *testing.T, server *testenv.MySQL) site {
 	}
 }
 
-// enableTLS has the server write its own certificate, because the file must belong to its user.
+// enableTLS gives the server a self-signed certificate.
 func enableTLS(t *testing.T, server *testenv.Postgres) {
 	t.Helper()
 	public, private, err := ed25519.GenerateKey(nil)
@@ -79,12 +78,7 @@ func enableTLS(t *testing.T, server *testenv.Postgres) {
 	must(t, err)
 	key, err := x509.MarshalPKCS8PrivateKey(private)
 	must(t, err)
-	for file, block := range map[string]*pem.Block{"server.crt": {Type: "CERTIFICATE", Bytes: cert}, "server.key": {Type: "PRIVATE KEY", Bytes: key}} {
-		server.Do(t, "", fmt.Sprintf(`COPY (SELECT string_to_table('%s', E'\n')) TO PROGRAM 'umask 077; cat >%s'`, pem.EncodeToMemory(block), file))
-	}
-	server.Do(t, "", "ALTER SYSTEM SET ssl = on")
-	server.Do(t, "", "SELECT pg_reload_conf()")
-	testenv.Eventually(t, patience, "TLS is on", func() bool { return server.Do(t, "", "SHOW ssl")[0][0] == "on" })
+	server.EnableTLS(t, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}))
 }
 
 // route is how a client reaches the servers of a site.
