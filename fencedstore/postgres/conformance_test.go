@@ -13,12 +13,14 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 	"github.com/fenced-go/fenced/fencedstore/storetest"
 	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
 // TestStoreKeepsTheContract runs the conformance kit over every way of driving a
@@ -33,7 +35,7 @@ func TestStoreKeepsTheContract(t *testing.T) {
 			if v.fullOnly {
 				testenv.SkipUnlessFull(t)
 			}
-			if name != "InTx" {
+			if name != "InTx" && name != "Repo on New2" {
 				testenv.SkipIfShort(t)
 			}
 			conform(t, v, dbs)
@@ -52,6 +54,12 @@ func variants() map[string]variant {
 		"Repo":                 {mode: mode, write: writeRepo},
 		"Guard":                {mode: mode, write: writeGuard, keepsReply: true, ownTx: true},
 		"GuardSQL":             {mode: mode, write: writeGuardSQL, keepsReply: true, ownTx: true},
+
+		"InTx on New2":        {mode: mode, write: writeTx(""), new2: true},
+		"Repo on New2":        {mode: mode, write: writeRepo, new2: true},
+		"SendBatch on New2":   {mode: mode, write: writeBatch, new2: true},
+		"Exec on Connect2":    {mode: mode, write: writeExec, new2: true, single: true},
+		"GuardSQL on OpenDB2": {mode: mode, write: writeGuardSQL, new2: true, keepsReply: true, ownTx: true},
 	}
 	for _, m := range pgtest.ExecModes {
 		vs["Exec on a pool, "+m.String()] = variant{mode: m, write: writeExec, fullOnly: m != mode}
@@ -64,6 +72,7 @@ func variants() map[string]variant {
 type variant struct {
 	mode       pgx.QueryExecMode
 	single     bool // a pgx.Conn instead of a pool
+	new2       bool // the handles come from New2, Connect2 and OpenDB2
 	keepsReply bool // the answer of a write is the test's own business
 	ownTx      bool // the test begins the transaction, so the driver sees the context first
 	many       bool // a write guards a second resource
@@ -163,11 +172,23 @@ type kv struct {
 
 func openKV(tb testing.TB, v variant, url string, changes ...func(*pgxpool.Config)) *kv {
 	tb.Helper()
-	k := &kv{variant: v, url: url, db: pgtest.OpenSQL(tb, url), losing: func() {}}
-	k.pool = pgtest.OpenPool(tb, url, append([]func(*pgxpool.Config){pgtest.MaxConns(5), pgtest.ExecMode(v.mode)}, changes...)...)
+	k := &kv{variant: v, url: url, losing: func() {}}
+	changes = append([]func(*pgxpool.Config){pgtest.MaxConns(5), pgtest.ExecMode(v.mode)}, changes...)
+	connect := pgx.ConnectConfig
+	if v.new2 {
+		k.db = stdlib.OpenDB2(testdb.Connect2URL(url), stdlib.Options2{})
+		tb.Cleanup(func() { _ = k.db.Close() })
+		k.pool = pgtest.OpenPool2(tb, url, changes...)
+		connect = func(ctx context.Context, c *pgx.ConnConfig) (*pgx.Conn, error) {
+			return pgx.Connect2(ctx, c.ConnString(), *c.Connect2Options)
+		}
+	} else {
+		k.db = pgtest.OpenSQL(tb, url)
+		k.pool = pgtest.OpenPool(tb, url, changes...)
+	}
 	k.Store = pgtest.NewStore(tb, k.pool, nil)
 	if v.single {
-		conn, err := pgx.ConnectConfig(tb.Context(), k.pool.Config().ConnConfig)
+		conn, err := connect(tb.Context(), k.pool.Config().ConnConfig)
 		if err != nil {
 			tb.Fatal(err)
 		}

@@ -72,3 +72,18 @@ func ExampleWatchReplication() {
 	}
 	defer pool.Close()
 }
+
+// pgxpool.New2, pgx.Connect2 and stdlib.GetConnector2 take no ConnConfig, so pass its handler on.
+func ExampleWatchReplication_new2() {
+	ctx := context.Background()
+	var watched pgx.ConnConfig // if you have an OnNotice, set it here
+	fencedpg.WatchReplication(&watched)
+
+	var opts pgxpool.Options
+	opts.Connection.OnNotice = watched.OnNotice
+	pool, err := pgxpool.New2(ctx, "postgres://app@db.example/billing", opts)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer pool.Close()
+}

@@ -132,12 +132,17 @@ func TestStandbyLetsNobodyIn(t *testing.T) {
 // with a warning; a connection that watches knows better.
 func TestCancelledWaitForTheStandbyIsUnknown(t *testing.T) {
 	t.Parallel()
+	pgtest.EachConstructor(t, testCancelledWaitForTheStandbyIsUnknown)
+}
+
+func testCancelledWaitForTheStandbyIsUnknown(t *testing.T, open pgtest.OpenFunc) {
+	t.Helper()
 	pg := pgtest.NewSynchronousServer(t)
 	standby := testenv.NewStandby(t, pg)
 	url := pg.DirectURL("postgres")
 	look := pgtest.OpenPool(t, url)
 	warned := make(chan string, 100)
-	pool := pgtest.OpenPool(t, url, pgtest.Setting("synchronous_commit", "on"), func(c *pgxpool.Config) {
+	pool := open(t, url, pgtest.Setting("synchronous_commit", "on"), func(c *pgxpool.Config) {
 		c.ConnConfig.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) { warned <- n.Code }
 		postgres.WatchReplication(c.ConnConfig)
 	})

@@ -19,14 +19,19 @@ import (
 // sends cancel requests may have cut the commit's wait for a standby.
 func TestWrappedPoolJudgesALateReadAsTheBarePool(t *testing.T) {
 	t.Parallel()
+	pgtest.EachConstructor(t, testWrappedPoolJudgesALateReadAsTheBarePool)
+}
+
+func testWrappedPoolJudgesALateReadAsTheBarePool(t *testing.T, open pgtest.OpenFunc) {
+	t.Helper()
 	url := pgtest.Database(t)
 	sendsCancelRequests := func(c *pgxpool.Config) {
 		c.ConnConfig.BuildContextWatcherHandler = func(conn *pgconn.PgConn) ctxwatch.Handler {
 			return &pgconn.CancelRequestContextWatcherHandler{Conn: conn, DeadlineDelay: pgtest.Within}
 		}
 	}
-	plain := pgtest.OpenPool(t, url)
-	cancelling := pgtest.OpenPool(t, url, sendsCancelRequests)
+	plain := open(t, url)
+	cancelling := open(t, url, sendsCancelRequests)
 	f := pgtest.Claim(t, pgtest.NewStore(t, plain, nil), "r", 1)
 
 	for name, c := range map[string]struct {

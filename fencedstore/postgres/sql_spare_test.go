@@ -15,10 +15,15 @@ import (
 
 func TestClaimGetsASpareWhenThePoolBelowTheConnectorIsFull(t *testing.T) {
 	t.Parallel()
+	pgtest.EachConstructor(t, testClaimGetsASpareWhenThePoolBelowTheConnectorIsFull)
+}
+
+func testClaimGetsASpareWhenThePoolBelowTheConnectorIsFull(t *testing.T, open pgtest.OpenFunc) {
+	t.Helper()
 	for _, user := range []string{"database/sql", "database/sql with its own limit", "pgx"} {
 		t.Run(user, func(t *testing.T) {
 			t.Parallel()
-			pool := pgtest.OpenPool(t, pgtest.Database(t), pgtest.MaxConns(1))
+			pool := open(t, pgtest.Database(t), pgtest.MaxConns(1))
 			connector, err := postgres.NewConnector(stdlib.GetPoolConnector(pool), nil)
 			pgtest.Must(t, err)
 			db := sql.OpenDB(connector)

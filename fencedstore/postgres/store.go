@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -198,7 +199,12 @@ func New(db DB, opts *Options) (*Store, error) {
 	s.pgxTxStore = onetx.NewBase(pgxDriver{store: s})
 	s.database = &txguard.Database{Package: pkg, IsHere: s.isHere, MayBeHere: isPostgres, ErrSavepoint: ErrSavepoint}
 	s.claimer = claim.NewPgx(s.claimDB(), o.ClaimDB == nil, o.claimConfig())
-	s.runner = &pgxtx.Runner{DB: db, Database: s.database, Idle: idleTimeout(o.IdleTimeout, func(fencedstore.Lease) bool { return s.claimer.Evicts() })}
+	s.runner = &pgxtx.Runner{
+		DB:            db,
+		Database:      s.database,
+		Idle:          idleTimeout(o.IdleTimeout, func(fencedstore.Lease) bool { return s.claimer.Evicts() }),
+		NeverPrepares: sync.OnceValue(func() bool { return pgxconn.NeverPrepares(db) }),
+	}
 	return s, nil
 }
 
@@ -260,8 +266,10 @@ func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error { return s
 // its own context has ended is an ErrUnknownOutcome without it.
 //
 // Call it before connecting; for a pool with its ConnConfig. An OnNotice that cfg already
-// has is still called. An [SQLStore] and [NewConnector] honour it on pgx's driver. It has no effect
-// if:
+// has is still called. For pgxpool.New2, pgx.Connect2 and stdlib.GetConnector2, call it with an empty
+// ConnConfig, and copy its OnNotice to their options, as the second example does.
+//
+// An [SQLStore] and [NewConnector] honour it on pgx's driver. It has no effect if:
 //
 //   - replication is asynchronous
 //   - client_min_messages is error, which suppresses the warning

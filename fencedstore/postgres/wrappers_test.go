@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5/stdlib"
 
+	"github.com/fenced-go/fenced/internal/testenv"
 	"github.com/fenced-go/fenced/internal/testenv/wrappertest"
 )
 
@@ -18,6 +19,18 @@ func TestWrappersOnPgx(t *testing.T) {
 func TestWrappersOnRepo(t *testing.T) {
 	t.Parallel()
 	wrappertest.Run(t, wrappertest.Repo)
+}
+
+func TestWrappersOnGetConnector2(t *testing.T) {
+	t.Parallel()
+	testenv.SkipIfShort(t)
+	wrappertest.Run(t, wrappertest.Pgx2)
+}
+
+func TestWrappersOnNew2(t *testing.T) {
+	t.Parallel()
+	testenv.SkipIfShort(t)
+	wrappertest.Run(t, wrappertest.Repo2)
 }
 
 func TestFeaturesOfTheDriverStayWithinReach(t *testing.T) {

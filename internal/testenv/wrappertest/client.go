@@ -181,8 +181,8 @@ type Client struct {
 // Open wraps the database at url until the test ends. If strict, calls without a fence are refused.
 func Open(t *testing.T, d Driver, url string, strict bool) Client {
 	t.Helper()
-	if d == Repo {
-		store := newStore(t, url, nil)
+	if d.isRepo() {
+		store := newStore(t, d, url, nil)
 		return Client{pgxHandle(store.RepoWith(&fencedpg.RepoOptions{AllowUnfenced: !strict})), t, d, url, nil, store}
 	}
 	db, store := openWrapped(t, d, url, strict)
@@ -193,8 +193,8 @@ func Open(t *testing.T, d Driver, url string, strict bool) Client {
 func (w Client) with(params string, opts fencedpg.Options) Client {
 	w.T.Helper()
 	w.URL += params
-	if w.Driver == Repo {
-		store := newStore(w.T, w.URL, &opts)
+	if w.Driver.isRepo() {
+		store := newStore(w.T, w.Driver, w.URL, &opts)
 		w.Handle, w.Store = pgxHandle(store.RepoWith(&fencedpg.RepoOptions{AllowUnfenced: true})), store
 		return w
 	}
@@ -241,8 +241,8 @@ func (w Client) mustBegin(ctx context.Context, opts sql.TxOptions) Handle {
 // Bare returns a Client on the same database and driver, without the wrapper. It keeps the Store.
 func (w Client) Bare() Client {
 	w.T.Helper()
-	if w.Driver == Repo {
-		w.Handle = pgxHandle(openPool(w.T, w.URL))
+	if w.Driver.isRepo() {
+		w.Handle = pgxHandle(openPool(w.T, w.Driver, w.URL))
 		return w
 	}
 	w.DB = openSQL(w.T, w.Driver, w.URL)

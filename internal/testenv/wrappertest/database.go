@@ -40,17 +40,23 @@ func openSQL(tb testing.TB, d Driver, url string) *sql.DB {
 	return db
 }
 
-func openPool(tb testing.TB, url string) *pgxpool.Pool {
+func openPool(tb testing.TB, d Driver, url string) *pgxpool.Pool {
 	tb.Helper()
-	pool, err := pgxpool.New(tb.Context(), url)
+	var pool *pgxpool.Pool
+	var err error
+	if d.new2 {
+		pool, err = pgxpool.New2(tb.Context(), testdb.Connect2URL(url), pgxpool.Options{})
+	} else {
+		pool, err = pgxpool.New(tb.Context(), url)
+	}
 	check(tb, err)
 	tb.Cleanup(pool.Close)
 	return pool
 }
 
-func newStore(tb testing.TB, url string, opts *fencedpg.Options) *fencedpg.Store {
+func newStore(tb testing.TB, d Driver, url string, opts *fencedpg.Options) *fencedpg.Store {
 	tb.Helper()
-	store, err := fencedpg.New(openPool(tb, url), opts)
+	store, err := fencedpg.New(openPool(tb, d, url), opts)
 	check(tb, err)
 	return store
 }

@@ -36,7 +36,7 @@ func operatorsCallsAreThoseOfStore(w Client) {
 		"BadInput": operatorRefusesBadInput, "SetUp": operatorNamesWhatIsMissing, "Faults": operatorMeetsFaults,
 	} {
 		for kind, open := range map[string]func(t *testing.T, url string) operator{
-			"Store": func(t *testing.T, url string) operator { t.Helper(); return newStore(t, url, nil) },
+			"Store": func(t *testing.T, url string) operator { t.Helper(); return newStore(t, Repo, url, nil) },
 			"SQLStore": func(t *testing.T, url string) operator {
 				t.Helper()
 				_, s := openWrapped(t, w.Driver, url, true)

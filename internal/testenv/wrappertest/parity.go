@@ -50,9 +50,9 @@ func newComparison(t *testing.T, d Driver, urls [2]string, params string) *parit
 	bare := &parity.Side{Ctx: t.Context(), Admin: openSQL(t, Pgx, urls[0]+adminParams)}
 	fenced := &parity.Side{Admin: openSQL(t, Pgx, urls[1]+adminParams)}
 	var claimer fencedstore.Claimer
-	if d == Repo {
+	if d.isRepo() {
 		params += "&pool_max_conns=1"
-		barePool, pool := openPool(t, urls[0]+params), openPool(t, urls[1]+params)
+		barePool, pool := openPool(t, d, urls[0]+params), openPool(t, d, urls[1]+params)
 		store, err := fencedpg.New(pool, nil)
 		check(t, err)
 		bare.Session = &pgxSession{db: barePool, pool: barePool}
@@ -74,7 +74,7 @@ func newComparison(t *testing.T, d Driver, urls [2]string, params string) *parit
 // further modes are brief.
 func forComparisons(w Client, test func(t *testing.T, c *parity.Comparison, brief bool)) {
 	urls := [2]string{parityDatabases.Database(w.T), parityDatabases.Database(w.T)}
-	if w.Driver != Pgx && w.Driver != Repo {
+	if w.Driver != Pgx && w.Driver != Pgx2 && !w.Driver.isRepo() {
 		test(w.T, newComparison(w.T, w.Driver, urls, ""), false)
 		return
 	}

@@ -25,7 +25,7 @@ func operationsOf(d Driver) []parity.Operation {
 		once("session survives bad arguments", parity.Pin, exec("CREATE TEMP TABLE scratch (a int)"), exec("INSERT INTO scratch VALUES ($1)", int64(1)<<40),
 			exec("INSERT INTO scratch VALUES ($1), ($2)", 1), query("TABLE scratch"), parity.Unpin),
 	}
-	if d == Repo {
+	if d.isRepo() {
 		ofClient = pgxOperations
 	}
 	return slices.Concat(parity.Operations, statementOperations, typeOperations, errorOperations, transactionOperations, modeOperations,

@@ -28,7 +28,7 @@ func writeIsCommittedBeforeItsFirstRow(w Client) {
 		"WITH":      {7000, "WITH gone AS (DELETE FROM task RETURNING *) SELECT * FROM gone"},
 		"wide rows": {100, "DELETE FROM task RETURNING id, repeat('x', 50000)"},
 	} {
-		if w.Driver == Repo && name == "wide rows" {
+		if w.Driver.isRepo() && name == "wide rows" {
 			continue // a Repo sends no COMMIT of its own, and streams as the bare pool does
 		}
 		w.subtest(name, func(w Client) {

@@ -27,13 +27,21 @@ type Driver struct {
 	MultipleResultSets bool
 	// PoolerParams is appended to a URL that leads through PgBouncer.
 	PoolerParams string
+
+	new2 bool // the pool of a Repo comes from pgxpool.New2
 }
+
+func (d Driver) isRepo() bool { return d.Name == Repo.Name }
 
 var (
 	// Pgx is pgx's driver for database/sql.
 	Pgx = Driver{Name: "pgx", PoolerParams: "&default_query_exec_mode=exec"}
 	// Repo stands for Store.RepoWith on a pgx pool, without database/sql.
 	Repo = Driver{Name: "Repo", PoolerParams: Pgx.PoolerParams}
+	// Pgx2 is Pgx with the connector of stdlib.GetConnector2.
+	Pgx2 = Driver{Name: "pgx2", PoolerParams: Pgx.PoolerParams}
+	// Repo2 is Repo on a pool of pgxpool.New2.
+	Repo2 = Driver{Name: Repo.Name, PoolerParams: Pgx.PoolerParams, new2: true}
 )
 
 // cases run for every Driver.
@@ -105,7 +113,7 @@ var sqlCases = map[string]func(Client){
 func Run(t *testing.T, d Driver) {
 	t.Helper()
 	run(t, d, cases)
-	if d != Repo {
+	if !d.isRepo() {
 		run(t, d, sqlCases)
 		sessiontest.Run(t, sessionDatabase(d))
 	}

@@ -127,7 +127,7 @@ func (s *savepointScene) wantStaleAfter(rollback, next func() error) {
 
 func rollbackToAnEarlierSavepointKeepsTheFence(w Client) {
 	for how, rollback := range rollbacks {
-		if how == "nested Rollback" && w.Driver != Repo {
+		if how == "nested Rollback" && !w.Driver.isRepo() {
 			continue
 		}
 		for then, goOn := range afterRollback {
@@ -145,7 +145,7 @@ func rollbackAmongOtherStatementsNeverWritesUnguarded(w Client) {
 		"no fence":     func(s *savepointScene) error { return s.tx.Exec(s.began, "SELECT 1; ROLLBACK TO s; "+PayOne) },
 		"then release": func(s *savepointScene) error { return s.tx.Exec(s.held, "ROLLBACK TO s; RELEASE s; "+PayOne) },
 	}
-	if w.Driver == Repo {
+	if w.Driver.isRepo() {
 		ways["batch"] = func(s *savepointScene) error { return s.tx.batch(s.held, "ROLLBACK TO s", PayOne) }
 	}
 	for name, send := range ways {

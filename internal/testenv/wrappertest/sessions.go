@@ -44,7 +44,7 @@ func sessionDatabase(d Driver) sessiontest.Database {
 		Commit:     "COMMIT",
 	}
 	switch d.Name {
-	case Pgx.Name:
+	case Pgx.Name, Pgx2.Name:
 		db.DropsOpen = true
 		db.Commit = "commit"
 		db.OwnStatements = []string{"begin", "commit"}

@@ -91,7 +91,7 @@ func tableLockComesBeforeTheSnapshot(w Client) {
 	testenv.SkipIfShort(w.T)
 	check(w.T, w.Exec(w.T.Context(), createInvoices))
 	for name, n := range numberings {
-		lacksBatch := n.batch && w.Driver != Repo
+		lacksBatch := n.batch && !w.Driver.isRepo()
 		cannotSend := name == "after a comment" && w.Driver.Name == "pg" // nor can bare pgdriver
 		if lacksBatch || cannotSend {
 			continue
@@ -145,7 +145,7 @@ func tableLockDoesNotLetAStaleHolderWrite(w Client) {
 	stale, _ := w.lock(w.T.Context(), "r", 1)
 	w.lock(w.T.Context(), "r", 2)
 	for name, n := range numberings {
-		if !n.batch || w.Driver == Repo {
+		if !n.batch || w.Driver.isRepo() {
 			w.subtest(name, func(w Client) {
 				w = w.with(n.params, fencedpg.Options{})
 				w.Want("stale", n.run(w.withDeadline(stale), w.Handle), fencedstore.ErrStale)

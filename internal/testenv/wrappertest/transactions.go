@@ -118,7 +118,7 @@ func commitSaysWhetherTheTransactionHadFailed(w Client) {
 
 func pausedTransactionOfAWrapperEndsAfterIdleTimeout(w Client) {
 	const idle = 200 * time.Millisecond
-	hasty := pgxHandle(newStore(w.T, w.URL, &fencedpg.Options{IdleTimeout: idle}).RepoWith(nil))
+	hasty := pgxHandle(newStore(w.T, w.Driver, w.URL, &fencedpg.Options{IdleTimeout: idle}).RepoWith(nil))
 	if w.DB != nil {
 		db, err := fencedpg.OpenSQL(w.Driver.Name, w.URL, &fencedpg.ConnectorOptions{IdleTimeout: idle})
 		check(w.T, err)

@@ -56,11 +56,7 @@ func (p pgxPool) SpareSource() claimpool.SpareSource[conn] {
 
 // OpenSpare implements [claimpool.SpareSource].
 func (p pgxPool) OpenSpare() (claimpool.Pool[conn], func(), error) {
-	config := p.pool.Config()
-	config.MaxConns = 1
-	config.MinConns = 0
-	config.MinIdleConns = 0
-	spare, err := pgxpool.NewWithConfig(context.Background(), config)
+	spare, err := pgxconn.OpenSpare(p.pool)
 	return pgxPool{pool: spare}, spare.Close, err
 }
 

@@ -142,13 +142,36 @@ func NotCommitted(err error, sent bool) bool {
 	if errors.Is(err, ErrNotReplicated) || errors.Is(err, ErrLateCommit) {
 		return false
 	}
+	if onlyFailedToConnect(err) {
+		return true
+	}
 	if code, _ := SQLState(err); code != "" {
 		return !endedSession(err) && code != CodeCompletionUnknown && (!sent || !lostServer(code))
 	}
 	var before pgx.ErrPreprocessingBatch
-	var connect *pgconn.ConnectError
-	return !sent || errors.As(err, &before) || errors.As(err, &connect) ||
-		errors.Is(err, pgx.ErrTxCommitRollback) || pgconn.SafeToRetry(err)
+	return !sent || errors.As(err, &before) || errors.Is(err, pgx.ErrTxCommitRollback) || pgconn.SafeToRetry(err)
+}
+
+// onlyFailedToConnect reports whether pgx could not connect, and each server error in err is the
+// refusal of a login. Any other would come from an attempt that a wrapper has made before.
+func onlyFailedToConnect(err error) bool {
+	switch err := err.(type) { //nolint:errorlint // it walks the tree itself
+	case *pgconn.ConnectError, *pgconn.ConnectionError:
+		return true
+	case interface{ Unwrap() error }:
+		return onlyFailedToConnect(err.Unwrap())
+	case interface{ Unwrap() []error }: // Connect2 joins an error for each address
+		found := false
+		for _, part := range err.Unwrap() {
+			if onlyFailedToConnect(part) {
+				found = true
+			} else if code, _ := SQLState(part); code != "" {
+				return false
+			}
+		}
+		return found
+	}
+	return false
 }
 
 // CommitRolledBack reports whether an error of any driver's Commit rules a commit out.

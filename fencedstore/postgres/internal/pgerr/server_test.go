@@ -117,3 +117,16 @@ func TestRefusalsOfOtherDriversAreUnderstood(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyARefusedLoginMakesAFatalErrorCertain(t *testing.T) {
+	t.Parallel()
+	fatal := &pgconn.PgError{Severity: "FATAL", Code: "57P01"}
+	unreachable := &pgconn.ConnectionError{Phase: "dial", Err: io.EOF}
+	refused := &pgconn.ConnectionError{Phase: "startup", Err: fatal}
+	if err := errors.Join(unreachable, refused); !pgerr.NotCommitted(err, true) {
+		t.Errorf("two hosts without a session may have committed: %v", err)
+	}
+	if err := errors.Join(fatal, refused); pgerr.NotCommitted(err, true) {
+		t.Errorf("the session that ended before the refusal cannot have committed: %v", err)
+	}
+}

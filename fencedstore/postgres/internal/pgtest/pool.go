@@ -22,6 +22,8 @@ func OpenSQL(tb testing.TB, url string) *sql.DB {
 	return db
 }
 
+const defaultMaxConns = 16
+
 // OpenPool returns a pool; each change edits its configuration.
 func OpenPool(tb testing.TB, url string, changes ...func(*pgxpool.Config)) *pgxpool.Pool {
 	tb.Helper()
@@ -29,7 +31,7 @@ func OpenPool(tb testing.TB, url string, changes ...func(*pgxpool.Config)) *pgxp
 	if err != nil {
 		tb.Fatal(err)
 	}
-	cfg.MaxConns = 16
+	cfg.MaxConns = defaultMaxConns
 	for _, change := range changes {
 		change(cfg)
 	}
@@ -69,6 +71,11 @@ func Setting(name, value string) func(*pgxpool.Config) {
 // ExecMode sets the execution mode of every connection.
 func ExecMode(mode pgx.QueryExecMode) func(*pgxpool.Config) {
 	return func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = mode }
+}
+
+// Tracer sets the tracer of every connection.
+func Tracer(tracer pgx.QueryTracer) func(*pgxpool.Config) {
+	return func(c *pgxpool.Config) { c.ConnConfig.Tracer = tracer }
 }
 
 // ExecModes are all execution modes of pgx.

@@ -68,16 +68,6 @@ func connect(ctx context.Context, db DB) (*Conn, error) {
 	}
 }
 
-// NeverPrepares reports whether db is known to send even a batch without preparing it.
-func NeverPrepares(db DB) bool {
-	pool, ok := db.(*pgxpool.Pool)
-	if !ok {
-		return false
-	}
-	mode := pool.Config().ConnConfig.DefaultQueryExecMode
-	return mode == pgx.QueryExecModeExec || mode == pgx.QueryExecModeSimpleProtocol
-}
-
 // Release gives a pool its connection back. Only the first call counts.
 func (c *Conn) Release() {
 	if pooled, ok := c.DB.(*pgxpool.Conn); ok && c.pool != nil {

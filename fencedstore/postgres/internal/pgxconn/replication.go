@@ -79,14 +79,6 @@ func CheckLate(ctx context.Context, conn *pgx.Conn) error {
 	return storekit.WithContextErr(ctx, pgerr.ErrLateCommit)
 }
 
-// failsAtOnce reports whether conn has pgx's default, which stops reading when a context ends. A
-// success has then arrived in time, even if the caller closes its batch much later.
-func failsAtOnce(conn *pgx.Conn) bool {
-	handler := conn.Config().BuildContextWatcherHandler(conn.PgConn())
-	_, isDefault := handler.(*pgconn.DeadlineContextWatcherHandler)
-	return isDefault
-}
-
 // FromDriver returns the pgx connection below a driver.Conn, or nil for other drivers.
 func FromDriver(conn any) *pgx.Conn {
 	if c, ok := conn.(interface{ Conn() *pgx.Conn }); ok {

@@ -55,12 +55,13 @@ func (r *Runner) exec(ctx context.Context, fs txguard.Fences, text sqltext.Text,
 
 func (r *Runner) execOnce(ctx context.Context, fs txguard.Fences, text sqltext.Text, sql string, args []any) (pgconn.CommandTag, error) {
 	// Exec sends a statement without parameters unprepared. A batch may prepare it, and keep it in the session.
-	preparedAlike := hasParameters(ctx, sql, args) || pgxconn.NeverPrepares(r.DB)
+	preparedAlike := hasParameters(ctx, sql, args) || r.NeverPrepares()
 	runner := r
 	switch {
 	case !fitsBatch(text, args):
 	case !preparedAlike:
-		runner = &Runner{DB: r.DB, Database: r.Database, Idle: r.Idle, op: "exec"} // as with parameters
+		runner = new(*r)
+		runner.op = "exec" // as with parameters
 	default:
 		tag, err := r.execBatched(ctx, fs, sql, args)
 		if !errors.Is(err, errNotPrepared) {

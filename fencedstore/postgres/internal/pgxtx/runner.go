@@ -25,6 +25,8 @@ type Runner struct {
 	DB       pgxconn.DB
 	Database *txguard.Database
 	Idle     pgguard.IdleFunc
+	// NeverPrepares returns the cached result of [pgxconn.NeverPrepares] for DB.
+	NeverPrepares func() bool
 
 	op string // names the call in the error of its commit; empty means "commit"
 }

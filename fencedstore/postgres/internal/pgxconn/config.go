@@ -1,0 +1,69 @@
+package pgxconn
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// Only this file reads pgx's configurations, because there are two kinds. ParseConfig fills in
+// every field. New2 and Connect2 leave most fields empty, and keep their own arguments instead.
+
+// OpenSpare returns a pool of one connection with the settings of pool. It does not connect.
+func OpenSpare(pool *pgxpool.Pool) (*pgxpool.Pool, error) {
+	config := pool.Config() // a copy
+	if opts := config.New2Options; opts != nil {
+		opts.MaxConns = 1
+		opts.MinConns = new(int32(0))
+		opts.MinIdleConns = new(int32(0))
+		return pgxpool.New2(context.Background(), config.ConnString(), *opts)
+	}
+	config.MaxConns = 1
+	config.MinConns = 0
+	config.MinIdleConns = 0
+	return pgxpool.NewWithConfig(context.Background(), config)
+}
+
+// NeverPrepares reports whether db is known to send even a batch without preparing it. It may read
+// the files that the pool's address names, so keep the result.
+func NeverPrepares(db DB) bool {
+	pool, ok := db.(*pgxpool.Pool)
+	if !ok {
+		return false
+	}
+	mode := execMode(pool.Config().ConnConfig)
+	return mode == pgx.QueryExecModeExec || mode == pgx.QueryExecModeSimpleProtocol
+}
+
+// execMode returns the mode that a pool's connections will have, or 0 if that is unknown.
+func execMode(config *pgx.ConnConfig) pgx.QueryExecMode {
+	opts := config.Connect2Options
+	if opts == nil {
+		return config.DefaultQueryExecMode
+	}
+	if opts.DefaultQueryExecMode != nil {
+		return *opts.DefaultQueryExecMode
+	}
+	parsed, err := pgx.ParseConfig(config.ConnString())
+	if err != nil {
+		return 0
+	}
+	return parsed.DefaultQueryExecMode
+}
+
+// failsAtOnce reports whether conn has pgx's default, which stops reading when a context ends. A
+// success has then arrived in time, even if the caller closes its batch much later.
+func failsAtOnce(conn *pgx.Conn) bool {
+	config := conn.Config()
+	buildHandler := config.BuildContextWatcherHandler
+	if opts := config.Connect2Options; opts != nil {
+		buildHandler = opts.BuildContextWatcherHandler
+	}
+	if buildHandler == nil {
+		return true
+	}
+	_, isDefault := buildHandler(conn.PgConn()).(*pgconn.DeadlineContextWatcherHandler)
+	return isDefault
+}
