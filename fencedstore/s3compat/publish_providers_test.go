@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
@@ -215,4 +216,76 @@ func TestPublishBehindAProxyThatDecompresses(t *testing.T) {
 	s3test.WantErr(t, "claim", store.Claim(ctx, s.newer), nil)
 	s.want("afterwards", "new")
 	s.wantTidy("afterwards")
+}
+
+// withChangingUploadIDs returns the site behind a front that gives an upload a new ID in each
+// listing, as Cloudflare R2 is reported to do. Each of these IDs is valid.
+func (s *site) withChangingUploadIDs() *site {
+	var listings atomic.Int64
+	other := *s
+	other.srv = s3test.Front(s.t, s.srv, func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		query := r.URL.Query()
+		if id, _, isAlias := strings.Cut(query.Get("uploadId"), "~"); isAlias {
+			query.Set("uploadId", id)
+			r.URL.RawQuery = query.Encode()
+			r.RequestURI = r.URL.RequestURI()
+		}
+		if r.Method != http.MethodGet || !query.Has("uploads") {
+			next.ServeHTTP(w, r)
+			return
+		}
+		listing := httptest.NewRecorder()
+		next.ServeHTTP(listing, r)
+		suffix := fmt.Sprintf("~%d</UploadId>", listings.Add(1))
+		w.WriteHeader(listing.Code)
+		_, _ = io.WriteString(w, strings.ReplaceAll(listing.Body.String(), "</UploadId>", suffix))
+	})
+	return &other
+}
+
+func TestChangingUploadIDsDoNotAbortTheOwnUpload(t *testing.T) {
+	t.Parallel()
+	s := fakeSite(t)
+	var failed atomic.Bool
+	store := s.withChangingUploadIDs().rejecting(func(r *http.Request) (int, string) {
+		if r.URL.Query().Has("uploads") && !failed.Swap(true) {
+			return http.StatusInternalServerError, "InternalError"
+		}
+		return 0, ""
+	})
+	s3test.WantErr(t, "publish", s.publish(store, s.older, "new"), nil)
+	s.want("afterwards", "new")
+	s.wantTidy("afterwards")
+}
+
+// A claim that took the upload for gone would let its paused writer complete it at any later time.
+func TestChangingUploadIDsDoNotHideAnOpenUpload(t *testing.T) {
+	t.Parallel()
+	s := fakeSite(t)
+	s.leaveCommitted()
+	var completions atomic.Int64
+	store := s.withChangingUploadIDs().rejecting(func(r *http.Request) (int, string) {
+		if asksToComplete(r) && completions.Add(1) <= 3 {
+			return http.StatusInternalServerError, "InternalError"
+		}
+		return 0, ""
+	})
+	s3compat.SetNow(store, func() time.Time { // each completion takes four minutes
+		return time.Now().Add(time.Duration(completions.Load()) * 4 * time.Minute)
+	})
+	testenv.Eventually(t, s3test.Within, "a claim succeeds", func() bool {
+		return s.claimWithin(store, s.newer, s3test.Within) == nil
+	})
+	s.wantTidy("after the claim")
+}
+
+func TestChangingUploadIDsStillLetAClaimSweep(t *testing.T) {
+	t.Parallel()
+	s := fakeSite(t)
+	if err := s.crashInWrite(commitStep, s3test.Late); err == nil || len(s.uploads()) != 1 {
+		t.Fatalf("got %v and %d uploads, want a crash that leaves one", err, len(s.uploads()))
+	}
+	store := s3test.Open(t, s.withChangingUploadIDs().srv, &s3compat.Options{Prefix: s.prefix})
+	s3test.Claim(t, store, s.newer)
+	s.wantTidy("after the claim")
 }

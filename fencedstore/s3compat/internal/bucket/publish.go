@@ -101,6 +101,22 @@ func (b *Bucket) UploadsOf(ctx context.Context, key string) (ids []string, err e
 	return ids, err
 }
 
+// isUnlisted reports whether listings prove that u is not open. Cloudflare R2 is reported to give an
+// upload a new ID in each listing, so other IDs count as other uploads only if they stay the same.
+func (b *Bucket) isUnlisted(ctx context.Context, u Upload) bool {
+	ids, err := b.UploadsOf(ctx, u.Key)
+	if err != nil || slices.Contains(ids, u.ID) {
+		return false
+	}
+	if len(ids) == 0 {
+		return true
+	}
+	again, err := b.UploadsOf(ctx, u.Key)
+	slices.Sort(ids)
+	slices.Sort(again)
+	return err == nil && slices.Equal(ids, again)
+}
+
 // ReadAnswer classifies the answer to a completion of u. replaced says that the key has changed.
 func (b *Bucket) ReadAnswer(ctx context.Context, u Upload, answer error, replaced bool) completion.Answer {
 	_, code := Status(answer)
@@ -111,10 +127,7 @@ func (b *Bucket) ReadAnswer(ctx context.Context, u Upload, answer error, replace
 		return completion.Invalid
 	case code == "ConditionalRequestConflict", replaced && conflicts[code]: // AWS then wants a new upload
 		return completion.Invalid
-	}
-	ids, err := b.UploadsOf(ctx, u.Key)
-	switch {
-	case err == nil && !slices.Contains(ids, u.ID): // Ceph answers 500 for an upload that is gone
+	case b.isUnlisted(ctx, u): // Ceph answers 500 for an upload that is gone
 		return completion.Ended
 	case !Retryable(answer):
 		return completion.Denied

@@ -38,6 +38,9 @@ func (p *Publisher) FinishAll(ctx context.Context, f fencedstore.Fence, records 
 // sweep tries to abort the uploads of a key, except that of r, which is not committed.
 func (p *Publisher) sweep(ctx context.Context, t target, r *register.Record) {
 	ids, _ := p.Bucket.UploadsOf(ctx, t.key)
+	if r.Upload != "" && !slices.Contains(ids, r.Upload) {
+		return // the store may list the upload of r under another ID
+	}
 	// While the register has r, no later write of the key has begun an upload.
 	if current, _ := p.reread(ctx, t, r); current == nil {
 		return
