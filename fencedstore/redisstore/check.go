@@ -10,6 +10,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/internal/remedy"
 )
@@ -21,6 +22,10 @@ var ErrEviction = errors.New("redisstore: maxmemory-policy must be noeviction or
 // user may not run scripts. Call it at start-up. It logs the findings of [Store.CheckDurability] to
 // Options.Logger, and does not fail on them. It also logs a warning if the user's ACL denies some
 // of the store's keys.
+//
+// If the client hides a Cluster with several primaries, as go-redis' AutoPipeliner does, Check and
+// CheckDurability return a [fencedstore.ErrInvalidArgument]. Writes work with such a client. Make a
+// second Store on the *redis.ClusterClient for the checks, and for [Store.Forget].
 func (s *Store) Check(ctx context.Context) error {
 	if err := s.checkPrimaries(ctx, func(p primary) error { return checkEviction(ctx, p) }); err != nil {
 		return err
@@ -75,11 +80,33 @@ func (s *Store) checkPrimaries(ctx context.Context, check func(primary) error) e
 	for i := 0; err == nil && i < len(primaries); i++ {
 		err = check(primaries[i])
 	}
-	if err == nil || errors.Is(err, ErrEviction) {
+	if err == nil {
+		err = s.checkSeesAllPrimaries(ctx)
+	}
+	if err == nil || errors.Is(err, ErrEviction) || errors.Is(err, fencedstore.ErrInvalidArgument) {
 		return err
 	}
 	return fmt.Errorf("redisstore: check: %w", storekit.WithCause(ctx, err))
 }
+
+// checkSeesAllPrimaries refuses a client that writes to servers which [Store.primaries] cannot list.
+func (s *Store) checkSeesAllPrimaries(ctx context.Context) error {
+	if _, isServer := s.client.(singleServer); isServer || s.isCluster() {
+		return nil
+	}
+	text, err := s.client.Info(ctx, "cluster").Result()
+	if _, denied := errors.AsType[redis.Error](err); err != nil && !denied {
+		return err
+	}
+	if !info(text).has("cluster_enabled:1") || info(s.client.ClusterInfo(ctx).Val()).has("cluster_size:1\r") {
+		return nil
+	}
+	return pkg.Invalid("client", fmt.Sprintf("is a %T, which hides the primaries of its Cluster:"+
+		" call Check and Forget on a Store that has the *redis.ClusterClient itself", s.client))
+}
+
+// singleServer is a *redis.Client, or a type that embeds one.
+type singleServer interface{ Options() *redis.Options }
 
 // info is a reply of INFO.
 type info string

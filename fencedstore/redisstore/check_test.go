@@ -8,6 +8,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -67,5 +68,30 @@ func TestCheckFindsMissingRights(t *testing.T) {
 	server.Do(t, "ACL", "SETUSER", "default", "allkeys", "-@scripting")
 	if err := open(t, redis.NewClient(&redis.Options{Addr: server.Addr()}), "").Check(t.Context()); !redis.HasErrorPrefix(err, "NOPERM") {
 		t.Errorf("got %v, want NOPERM", err)
+	}
+}
+
+// hidden shows only the methods of the interface, as go-redis' AutoPipeliner does.
+type hidden struct{ redis.UniversalClient }
+
+func TestCheckFailsIfItCannotSeeEveryPrimary(t *testing.T) {
+	t.Parallel()
+	several := testenv.Addrs(testenv.NewRedisCluster(t, 3)...)
+	lone := testenv.Addrs(testenv.NewRedisCluster(t, 1)...)
+	for name, c := range map[string]struct {
+		client redis.UniversalClient
+		want   error
+	}{
+		"a hidden Cluster":        {hidden{redis.NewClusterClient(&redis.ClusterOptions{Addrs: several})}, fencedstore.ErrInvalidArgument},
+		"a hidden Cluster of one": {hidden{redis.NewClusterClient(&redis.ClusterOptions{Addrs: lone})}, nil},
+		"a hidden server":         {hidden{redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).Addr()})}, nil},
+		"a client of one node":    {redis.NewClient(&redis.Options{Addr: several[0]}), nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := openWith(t, c.client, &Options{Logger: slog.New(slog.DiscardHandler)})
+			wantErr(t, s.Check(t.Context()), c.want)
+			_, err := s.CheckDurability(t.Context())
+			wantErr(t, err, c.want)
+		})
 	}
 }

@@ -29,14 +29,16 @@ func cloneClient(c *redis.Client, timeout time.Duration) *redis.Client {
 // It copies only the options that reach the server and log in; others hold per-client state.
 func newDirectClient(c *redis.Client, timeout time.Duration) *redis.Client {
 	o := c.Options()
-	return redis.NewClient(&redis.Options{
+	direct := &redis.Options{
 		Network: o.Network, Addr: o.Addr, Dialer: o.Dialer, DialTimeout: o.DialTimeout, TLSConfig: o.TLSConfig,
 		Username: o.Username, Password: o.Password, CredentialsProvider: o.CredentialsProvider,
 		CredentialsProviderContext: o.CredentialsProviderContext, StreamingCredentialsProvider: o.StreamingCredentialsProvider,
 		DB: o.DB, ClientName: o.ClientName, OnConnect: o.OnConnect, Limiter: o.Limiter,
 		Protocol: 2, DisableIdentity: true, PoolSize: 1, MaxRetries: -1,
 		ReadTimeout: timeout, WriteTimeout: timeout, ContextTimeoutEnabled: true,
-	})
+	}
+	copyAuthEmptyPassword(direct, o)
+	return redis.NewClient(direct)
 }
 
 // limiter marks the commands that a Limiter refuses as not sent.

@@ -98,7 +98,7 @@ func (n *Node) process(ctx context.Context, c command) (string, error) {
 	cmd := n.newCmd(ctx, h, c)
 	if n.cloned {
 		_ = rdb.Process(ctx, cmd)
-	} else if err := n.await(ctx, c.key, func(ctx context.Context) { _ = rdb.Process(ctx, cmd) }); err != nil {
+	} else if err := n.await(ctx, c.key, func(ctx context.Context) { processAndWait(ctx, rdb, cmd) }); err != nil {
 		return "", err
 	}
 	h.observeKey(c.key, cmd)

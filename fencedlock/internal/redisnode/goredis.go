@@ -40,6 +40,21 @@ func plainArgs(args []any) []any {
 	return plain
 }
 
+// processAndWait returns when cmd has its outcome. The Process of an AsyncAutoPipeline only queues a
+// command, and the first look at its outcome then waits without a deadline.
+func processAndWait(ctx context.Context, rdb redis.UniversalClient, cmd *redis.Cmd) {
+	_ = rdb.Process(ctx, cmd)
+	_ = cmd.Err()
+}
+
+// copyAuthEmptyPassword copies a login option that only go-redis 9.24 and newer have.
+func copyAuthEmptyPassword(dst, src *redis.Options) {
+	const name = "AuthEmptyPassword"
+	if option := reflect.ValueOf(src).Elem().FieldByName(name); option.IsValid() {
+		reflect.ValueOf(dst).Elem().FieldByName(name).Set(option)
+	}
+}
+
 // replyText returns the reply of a script, which is always a string.
 func replyText(cmd *redis.Cmd) (string, error) {
 	reply, err := cmd.Result()
