@@ -11,6 +11,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/lockerr"
+	"github.com/fenced-go/fenced/internal/panics"
 	"github.com/fenced-go/fenced/internal/phrase"
 )
 
@@ -54,15 +55,13 @@ func (a *acquisition) claimConcurrently(ctx context.Context) (failed *member, er
 		defer m.lock.lease.RemoveCancel(m.lock.lease.AddCancel(cancel))
 	}
 	var mu sync.Mutex
-	var panicked any
+	var relay panics.Relay
 	concurrently(a.members, func(m *member) {
+		defer relay.Catch()
 		result := errUnclaimed
 		defer func() {
 			mu.Lock()
 			defer mu.Unlock()
-			if p := recover(); p != nil {
-				panicked = p
-			}
 			if result != nil && err == nil {
 				failed = m
 				err = result
@@ -75,9 +74,7 @@ func (a *acquisition) claimConcurrently(ctx context.Context) (failed *member, er
 		}
 		result = m.claim(claims, a)
 	})
-	if panicked != nil {
-		panic(panicked)
-	}
+	relay.Raise()
 	cause := context.Cause(claims)
 	if err != nil && ctx.Err() == nil && errors.Is(cause, ErrLost) && !errors.Is(err, fencedstore.ErrUnknownOutcome) {
 		err = cause // report the loss, not the cancellation that the loss caused
@@ -133,15 +130,7 @@ func (m *member) claimAll(ctx context.Context, a *acquisition) (mark int64, err 
 	defer stop()
 	stopWatching := a.watchClaim(ctx)
 	defer stopWatching()
-	errs := make([]error, len(k.stores))
-	var wg sync.WaitGroup
-	for i, s := range k.stores[1:] {
-		errs[i+1] = errUnclaimed
-		wg.Go(func() { errs[i+1] = claimOne(ctx, k, i+1, s) })
-	}
-	errs[0] = claimOne(ctx, k, 0, k.stores[0])
-	wg.Wait()
-	for i, e := range errs {
+	for i, e := range claimEach(ctx, k) {
 		if e == nil {
 			continue
 		}
@@ -159,6 +148,26 @@ func (m *member) claimAll(ctx context.Context, a *acquisition) (mark int64, err 
 		mark = max(mark, newest)
 	}
 	return mark, err
+}
+
+// claimEach returns the result of each store. A panic continues on the caller's goroutine.
+func claimEach(ctx context.Context, k *Lock) []error {
+	errs := make([]error, len(k.stores))
+	var others struct { // in one allocation
+		sync.WaitGroup
+		panics.Relay
+	}
+	for i := 1; i < len(k.stores); i++ {
+		errs[i] = errUnclaimed
+		others.Go(func() {
+			defer others.Catch()
+			errs[i] = claimOne(ctx, k, i, k.stores[i])
+		})
+	}
+	errs[0] = claimOne(ctx, k, 0, k.stores[0])
+	others.Wait()
+	others.Raise()
+	return errs
 }
 
 func claimOne(ctx context.Context, k *Lock, i int, s fencedstore.Claimer) error {

@@ -13,6 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 	"github.com/fenced-go/fenced/fencedlock/internal/lease"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 func TestDoHoldsTheLockUntilTheFunctionReturns(t *testing.T) {
@@ -187,6 +188,22 @@ func TestTryDoRunsAJobOnOneReplicaOfMany(t *testing.T) {
 		pass(time.Minute)
 		if err := testLocker(t, m, newSkewed(), nil).TryDo(t.Context(), "r", opts, job); err != nil || ran != 2 {
 			t.Errorf("the next night: %v, ran %d times", err, ran)
+		}
+	})
+}
+
+// Only the first store claims on the caller's goroutine.
+func TestPanicOfASecondStoreReachesTheCaller(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := backendtest.NewMemory()
+		second := &claims{claim: func(context.Context, fencedstore.Fence) error { panic("boom") }}
+		l := testLocker(t, m, newSkewed(), &Options{Stores: []fencedstore.Claimer{&claims{}, second}})
+		for _, names := range [][]string{{"a"}, {"a", "b"}} {
+			got := testenv.PanicOf(func() { _, _ = l.AcquireMany(t.Context(), names, nil) })
+			if got != "boom" || m.Live() != 0 {
+				t.Errorf("%v: got the panic %v and %d locks, want the store's and none", names, got, m.Live())
+			}
 		}
 	})
 }

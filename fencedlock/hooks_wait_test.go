@@ -13,6 +13,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // waitGauge counts waits by the Waiting hook.
@@ -45,11 +46,7 @@ func (g *waitGauge) want(t *testing.T, want map[Wait]int) {
 	}
 }
 
-func panics(fn func()) (did bool) {
-	defer func() { did = recover() != nil }()
-	fn()
-	return false
-}
+func doesPanic(fn func()) bool { return testenv.PanicOf(fn) != nil }
 
 func TestEveryWaitEnds(t *testing.T) {
 	t.Parallel()
@@ -80,7 +77,7 @@ func TestEveryWaitEnds(t *testing.T) {
 		g.want(t, nil)
 
 		broken := &claims{claim: func(context.Context, fencedstore.Fence) error { panic("broken") }}
-		if !panics(func() {
+		if !doesPanic(func() {
 			_, _ = l.AcquireMany(t.Context(), []string{"a", "b"}, &AcquireOptions{Stores: []fencedstore.Claimer{broken}})
 		}) {
 			t.Error("the store's panic was swallowed")
@@ -163,7 +160,7 @@ func TestPanicInAHookOfTheWorkLeavesNoLock(t *testing.T) {
 			{Worked: func(context.Context, fencedstore.Fence, error) { panic("broken") }},
 		} {
 			l := testLocker(t, backendtest.NewMemory(), newSkewed(), &Options{TTL: ttl, Hooks: hooks})
-			if !panics(func() { _ = l.Do(t.Context(), "r", nil, noWork) }) {
+			if !doesPanic(func() { _ = l.Do(t.Context(), "r", nil, noWork) }) {
 				t.Error("the hook's panic was swallowed")
 			}
 			if _, err := l.TryAcquire(t.Context(), "r", nil); err != nil {
@@ -230,7 +227,7 @@ func TestWorkedGetsTheResultOrThePanic(t *testing.T) {
 		}})
 		_ = l.Do(t.Context(), "r", nil, noWork)
 		_ = l.DoMany(t.Context(), []string{"a", "b"}, nil, func(context.Context, []fencedstore.Fence) error { return errors.ErrUnsupported })
-		panics(func() {
+		doesPanic(func() {
 			_ = l.Do(t.Context(), "r", nil, func(context.Context, fencedstore.Fence) error { panic("broken") })
 		})
 		if want := []error{nil, errors.ErrUnsupported, errNotReturned}; !slices.Equal(got, want) {

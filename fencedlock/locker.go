@@ -70,6 +70,9 @@ type Locker struct {
 // the same way for every context; large sets need it to rewrite pipelines too. See
 // [docs/internals/dependencies.md].
 //
+// A panic in a store's claim reaches the caller, and leaves no lock behind. A panic in a go-redis hook
+// of rdb can end the program, because renewals and other commands run on goroutines of the Locker.
+//
 // The Locker uses a *redis.Client through a copy that shares its connections. The copy honours
 // deadlines whatever ContextTimeoutEnabled says, and leaves retries to the Locker. A Sentinel client
 // of go-redis 9.22 or newer gets a dial hook that replaces a silent sentinel after 2.5 s plus the

@@ -126,12 +126,9 @@ func (c *claim) connect(ctx context.Context) (*conn, error) {
 	releaseSlot, err := s.claims.acquire(ctx, s.pool.Size())
 	if err == nil {
 		var conn *conn
-		if conn, err = s.connect(ctx, claimpool.SingleLane); err == nil {
-			releaseConn := conn.release
-			conn.release = func() { releaseConn(); releaseSlot() }
+		if conn, err = s.connectInSlot(ctx, claimpool.SingleLane, releaseSlot); err == nil {
 			return conn, nil
 		}
-		releaseSlot()
 	}
 	if ctx.Err() != nil && s.pool.Exhausted() {
 		return nil, fmt.Errorf("%w: %w", ErrPoolExhausted, err)
@@ -156,13 +153,8 @@ func (c *claim) repeat(ctx context.Context, conn *conn) error {
 // write sends the statement that claims, in autocommit: a claimer that is paused then blocks nobody.
 // connection is the ID of conn.
 func (c *claim) write(ctx context.Context, conn *conn, connection int64, statement string) error {
-	// Closing the connection would leave the statement queued, to commit later. The watch withdraws it.
-	sendCtx, abandon := context.WithCancel(context.WithoutCancel(ctx))
-	defer abandon()
 	w := watch{claim: c, connection: connection}
-	stop := w.start(ctx, abandon)
-	changed, err := conn.exec(sendCtx, c.comment()+statement)
-	stop()
+	changed, err := w.exec(ctx, conn, statement)
 	if w.withdrawn && !hasCode(err, codeInterrupted) {
 		conn.Discard() // the KILL QUERY came late, and could hit the next statement
 	}

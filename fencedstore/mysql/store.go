@@ -68,14 +68,30 @@ type conn struct {
 
 // connect takes a connection of the pool, or the spare of lane.
 func (s *SQLStore) connect(ctx context.Context, lane claimpool.Lane) (*conn, error) {
-	sqlConn, release, err := claimpool.Acquire(ctx, s.pool, lane)
+	return s.connectInSlot(ctx, lane, func() {})
+}
+
+// connectInSlot is connect for a caller that has taken a slot of a semaphore. It calls releaseSlot
+// when the connection is released, or if there is no connection.
+func (s *SQLStore) connectInSlot(ctx context.Context, lane claimpool.Lane, releaseSlot func()) (connected *conn, err error) {
+	c := &conn{release: releaseSlot}
+	defer func() { // also when a tracer panics
+		if connected == nil {
+			c.release()
+		}
+	}()
+	sqlConn, releaseConn, err := claimpool.Acquire(ctx, s.pool, lane)
 	if err != nil {
 		return nil, err
 	}
-	c := &conn{sqlConn, s.tables.Load(), release}
+	c.SQLConn = sqlConn
+	c.release = func() {
+		defer releaseSlot()
+		releaseConn()
+	}
+	c.tables = s.tables.Load()
 	if c.tables == nil {
 		if c.tables, err = s.findTables(ctx, c); err != nil {
-			release()
 			return nil, err
 		}
 		s.tables.Store(c.tables)

@@ -12,6 +12,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+	"github.com/fenced-go/fenced/internal/panics"
 )
 
 const (
@@ -37,7 +38,18 @@ type watch struct {
 	fatal      error // why the claim must not go on
 }
 
-// start watches until stop is called. It calls abandon if the statement cannot be withdrawn.
+// exec sends the claim's statement on conn, and watches it until it ends.
+func (w *watch) exec(ctx context.Context, conn *conn, statement string) (changed int64, err error) {
+	// Closing the connection would leave the statement queued, to commit later. The watch withdraws it.
+	sendCtx, abandon := context.WithCancel(context.WithoutCancel(ctx))
+	defer abandon()
+	stop := w.start(ctx, abandon)
+	defer stop()
+	return conn.exec(sendCtx, w.comment()+statement)
+}
+
+// start watches until stop is called. It calls abandon if the statement cannot be withdrawn. A
+// panic in a look also abandons the statement, and continues in stop.
 func (w *watch) start(ctx context.Context, abandon func()) (stop func()) {
 	pending, finish := context.WithCancel(context.WithoutCancel(ctx))
 	overdue := time.AfterFunc(max(time.Until(w.GiveUpAt), 0)+overdueAfter, abandon)
@@ -47,8 +59,11 @@ func (w *watch) start(ctx context.Context, abandon func()) (stop func()) {
 		}
 	})
 	done := make(chan struct{})
+	var relay panics.Relay
 	timer := time.AfterFunc(watchEvery, func() {
 		defer close(done)
+		defer abandon() // without a panic, the statement has ended by then
+		defer relay.Catch()
 		for w.look(ctx, pending); pause(pending, watchEvery); {
 			w.look(ctx, pending)
 		}
@@ -60,6 +75,7 @@ func (w *watch) start(ctx context.Context, abandon func()) (stop func()) {
 		if !timer.Stop() {
 			<-done
 		}
+		relay.Raise()
 	}
 }
 
@@ -114,14 +130,7 @@ func (s *SQLStore) connectWatcher(ctx context.Context) (*conn, error) {
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	c, err := s.connect(ctx, claimpool.GroupLane)
-	if err != nil {
-		<-s.watcher
-		return nil, err
-	}
-	release := c.release
-	c.release = func() { release(); <-s.watcher }
-	return c, nil
+	return s.connectInSlot(ctx, claimpool.GroupLane, func() { <-s.watcher })
 }
 
 // withdraw interrupts the claim's statement. It first looks for its text: behind a load balancer,

@@ -48,11 +48,7 @@ func (f *fuse) RewriteQuery(ctx context.Context, _ *pgx.Conn, sql string, args [
 }
 
 // panics says whether call does.
-func panics(call func()) (does bool) {
-	defer func() { does = recover() != nil }()
-	call()
-	return false
-}
+func panics(call func()) bool { return testenv.PanicOf(call) != nil }
 
 // pgx calls code of the application's while it sends and reads: tracers, rewriters of
 // queries. Wherever that panics, the connection is given back, or closed.

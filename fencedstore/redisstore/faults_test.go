@@ -251,3 +251,19 @@ func TestFailoverCanReadmitTheOlderHolder(t *testing.T) {
 	wantErr(t, incr(ctx, promoted, fence(1), "n"), nil)
 	wantErr(t, incr(ctx, promoted, fence(2), "n"), fencedstore.ErrNotClaimed)
 }
+
+// panickingClient stands for a client with a broken hook.
+type panickingClient struct{ redis.UniversalClient }
+
+func (panickingClient) Pipelined(context.Context, func(redis.Pipeliner) error) ([]redis.Cmder, error) {
+	panic("hook")
+}
+
+func TestPanicInAClaimReachesTheCaller(t *testing.T) {
+	t.Parallel()
+	s, err := New(&panickingClient{}, nil)
+	wantErr(t, err, nil)
+	if got := testenv.PanicOf(func() { _ = s.Claim(t.Context(), fence(1)) }); got != "hook" {
+		t.Errorf("got the panic %v, want the client's", got)
+	}
+}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
+	"github.com/fenced-go/fenced/internal/panics"
 )
 
 // DefaultPrefix is the default of [Options.Prefix].
@@ -85,6 +86,9 @@ func New(client redis.UniversalClient, opts *Options) (*Store, error) {
 	return s, nil
 }
 
+// errNotReturned is the result of a claim whose client has called runtime.Goexit.
+var errNotReturned = fmt.Errorf("redisstore: claim: the client has not returned: %w", fencedstore.ErrUnknownOutcome)
+
 // Claim implements [fencedstore.Claimer].
 func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error {
 	if err := pkg.CheckCall(ctx, "claim", f); err != nil {
@@ -92,9 +96,16 @@ func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error {
 	}
 	d := &delivery{op: "claim", fence: f}
 	done := make(chan error, 1)
-	go func() { done <- s.claim(ctx, d, f) }() // by default go-redis ignores ctx while it waits for a reply
+	var relay panics.Relay
+	go func() { // by default go-redis ignores ctx while it waits for a reply
+		err := errNotReturned
+		defer func() { done <- err }()
+		defer relay.Catch()
+		err = s.claim(ctx, d, f)
+	}()
 	select {
 	case err := <-done:
+		relay.Raise()
 		return err
 	case <-ctx.Done():
 		return d.fail(ctx, ctx.Err())

@@ -211,6 +211,7 @@ var layers = []layer{
 	{pkg: "internal/bridge", only: []string{module + "/fencedstore"}, why: "the lock and the stores share it"},
 	{pkg: "internal/refusals", only: []string{module + "/fencedstore"}, why: "the lock and the stores share it"},
 	{pkg: "internal/onetx", only: []string{}, why: "the lock and the stores share it"},
+	{pkg: "internal/panics", only: []string{}, why: "the lock and the stores share it"},
 	{pkg: "internal/phrase", only: []string{}, why: "the library and the command share it"},
 	{pkg: "internal/remedy", only: []string{}, why: "the lock, the stores and the command share it"},
 	{pkg: "internal/redisscript", ours: []string{}, why: "the lock, a store and the command share it"},
@@ -334,7 +335,7 @@ func TestEveryPackageHasARule(t *testing.T) {
 
 // inContract is what the lock and the stores share beside fencedstore. Any package may import it.
 var inContract = []string{
-	module + "/internal/bridge", module + "/internal/onetx", module + "/internal/phrase",
+	module + "/internal/bridge", module + "/internal/onetx", module + "/internal/panics", module + "/internal/phrase",
 	module + "/internal/redisscript", module + "/internal/refusals", module + "/internal/remedy",
 }
 

@@ -5,6 +5,8 @@ package claimpool
 import (
 	"context"
 	"time"
+
+	"github.com/fenced-go/fenced/internal/panics"
 )
 
 // Usage describes how full a pool is.
@@ -60,9 +62,12 @@ func Acquire[C any](ctx context.Context, pool Pool[C], lane Lane) (conn C, relea
 		delay = 0
 	}
 	hedged := make(chan *spareConn[C], 1)
+	var relay panics.Relay
 	timer := time.AfterFunc(delay, func() {
+		defer cancel()
+		defer close(hedged)
+		defer relay.Catch()
 		hedged <- awaitSpare(ctx, pool, source, lane)
-		cancel()
 	})
 	conn, release, err = pool.Acquire(ctx)
 	if timer.Stop() {
@@ -70,6 +75,11 @@ func Acquire[C any](ctx context.Context, pool Pool[C], lane Lane) (conn C, relea
 	}
 	cancel()
 	switch spare := <-hedged; {
+	case relay.Caught():
+		if err == nil {
+			release()
+		}
+		relay.Raise()
 	case spare == nil:
 	case err != nil:
 		return spare.conn, spare.release, nil

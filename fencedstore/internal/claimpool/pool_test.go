@@ -9,13 +9,15 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // pool has one connection, which is its name.
 type pool struct {
-	name       string
-	inUse      chan struct{}
-	openSpares atomic.Int32
+	name        string
+	inUse       chan struct{}
+	openSpares  atomic.Int32
+	sparePanics bool
 }
 
 func newPool(name string) *pool { return &pool{name: name, inUse: make(chan struct{}, 1)} }
@@ -25,6 +27,9 @@ func (p *pool) Exhausted() bool                            { return len(p.inUse)
 func (p *pool) SpareSource() claimpool.SpareSource[string] { return p }
 
 func (p *pool) Acquire(ctx context.Context) (string, func(), error) {
+	if p.name == "spare" && p.sparePanics {
+		panic("tracer")
+	}
 	select {
 	case p.inUse <- struct{}{}:
 		return p.name, func() { <-p.inUse }, nil
@@ -35,7 +40,9 @@ func (p *pool) Acquire(ctx context.Context) (string, func(), error) {
 
 func (p *pool) OpenSpare() (claimpool.Pool[string], func(), error) {
 	p.openSpares.Add(1)
-	return newPool("spare"), func() { p.openSpares.Add(-1) }, nil
+	spare := newPool("spare")
+	spare.sparePanics = p.sparePanics
+	return spare, func() { p.openSpares.Add(-1) }, nil
 }
 
 func TestExhaustedPoolGetsOneSpareForEachLane(t *testing.T) {
@@ -64,6 +71,22 @@ func TestExhaustedPoolGetsOneSpareForEachLane(t *testing.T) {
 			t.Errorf("%d spares are open, want only the spare in use", got)
 		}
 		single()
+		<-time.After(2 * time.Second)
+		if got := p.openSpares.Load(); got != 0 {
+			t.Errorf("%d unused spares are open", got)
+		}
+	})
+}
+
+func TestPanicOfASpareReachesTheCaller(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newPool("main")
+		p.sparePanics = true
+		p.inUse <- struct{}{}
+		if got := testenv.PanicOf(func() { _, _, _ = claimpool.Acquire(t.Context(), p, claimpool.SingleLane) }); got != "tracer" {
+			t.Errorf("got the panic %v, want the spare's", got)
+		}
 		<-time.After(2 * time.Second)
 		if got := p.openSpares.Load(); got != 0 {
 			t.Errorf("%d unused spares are open", got)

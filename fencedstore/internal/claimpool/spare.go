@@ -33,15 +33,19 @@ type spareConn[C any] struct {
 	release func()
 }
 
-func acquireSpare[C any](ctx context.Context, source SpareSource[C], lane Lane) (*spareConn[C], error) {
+func acquireSpare[C any](ctx context.Context, source SpareSource[C], lane Lane) (spare *spareConn[C], err error) {
 	p, err := spares.ref(spareKey{source, lane}, func() (Usage, func(), error) { return source.OpenSpare() })
 	if err != nil {
 		return nil, err
 	}
+	defer func() { // also when a tracer panics
+		if spare == nil {
+			spares.unref(p)
+		}
+	}()
 	pool, _ := p.pool.(Pool[C])
 	conn, release, err := pool.Acquire(ctx)
 	if err != nil {
-		spares.unref(p)
 		return nil, err
 	}
 	return &spareConn[C]{conn, func() {

@@ -4,9 +4,16 @@ package group
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"sync"
 	"time"
+
+	"github.com/fenced-go/fenced/internal/panics"
 )
+
+// ErrPanicked is what the callers of a group get, except the one in whom the panic of Send continues.
+var ErrPanicked = errors.New("the client has panicked in a request that several calls shared")
 
 // Queue forms groups of items T, each with one result R. Set its fields before use. It is safe
 // for concurrent use, and has no goroutine while it is idle.
@@ -46,6 +53,8 @@ type group[T, R any] struct {
 	cancel  context.CancelFunc
 	done    chan struct{}
 	result  R
+	failed  bool // Send has ended without returning
+	relay   panics.Relay
 }
 
 // TryAlone reports whether nothing is in flight or queued. If so, the caller sends its own
@@ -73,15 +82,27 @@ func (q *Queue[T, R]) Waiting() int {
 
 // Do adds item to a group and returns its result, or the error of ctx. sealed says that Send
 // has received the item.
+//
+// A panic of Send continues in the first caller that still waits, because the values of that
+// caller's context may be the cause. If all callers have left, the panic is dropped.
 func (q *Queue[T, R]) Do(ctx context.Context, item T) (result R, sealed bool, err error) {
 	g, i := q.join(ctx, item)
 	select {
 	case <-g.done:
-		return g.result, g.sealed, nil
+		if !g.failed {
+			return g.result, g.sealed, nil
+		}
 	case <-ctx.Done():
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	if g.failed {
+		first := slices.IndexFunc(g.items, func(item *T) bool { return item != nil })
+		if i == first {
+			g.relay.Raise()
+		}
+		return result, g.sealed, ErrPanicked
+	}
 	g.items[i] = nil
 	g.waiting--
 	if g.waiting == 0 {
@@ -113,11 +134,17 @@ func (q *Queue[T, R]) run(ctx context.Context, g *group[T, R], previous flight) 
 		case <-time.After(time.Until(previous.due)):
 		}
 	}
+	returned := false
+	defer func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		g.failed = !returned
+		q.closeLocked(g)
+		close(g.done)
+	}()
+	defer g.relay.Catch()
 	g.result = q.Send(ctx, func() []T { return q.seal(g) })
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.closeLocked(g)
-	close(g.done)
+	returned = true
 }
 
 func (q *Queue[T, R]) seal(g *group[T, R]) []T {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore/internal/group"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 type queue = group.Queue[int, []int]
@@ -96,4 +97,39 @@ func TestGroupIsCancelledWhenItsLastCallerLeaves(t *testing.T) {
 			t.Error("the group goes on without callers")
 		}
 	})
+}
+
+func TestPanicContinuesInTheFirstCallerThatStillWaits(t *testing.T) {
+	t.Parallel()
+	for _, seals := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			q := echo()
+			q.Send = func(_ context.Context, seal func() []int) []int {
+				if seals {
+					seal()
+				}
+				panic("tracer")
+			}
+			done, _ := q.TryAlone()
+			ctx, cancel := context.WithCancel(t.Context())
+			leaving := start(ctx, q, 1)
+			panicked := make(chan any, 1)
+			go func() { panicked <- testenv.PanicOf(func() { _, _, _ = q.Do(t.Context(), 2) }) }()
+			synctest.Wait()
+			other := start(t.Context(), q, 3)
+			cancel()
+			<-leaving
+			done()
+
+			if got := <-panicked; got != "tracer" {
+				t.Errorf("got the panic %v, want that of Send", got)
+			}
+			if c := <-other; !errors.Is(c.err, group.ErrPanicked) || c.sealed != seals {
+				t.Errorf("the other call got %+v, want ErrPanicked, and sealed to be %v", c, seals)
+			}
+			if _, ok := q.TryAlone(); !ok {
+				t.Error("the queue is not idle again")
+			}
+		})
+	}
 }

@@ -51,23 +51,37 @@ func (c Conn) convert(args []any) ([]driver.NamedValue, error) {
 	return named, nil
 }
 
-// QueryText returns, as text, the one value of a query of the wrapper's own.
-func (c Conn) QueryText(ctx context.Context, query string) (string, error) {
-	rows, err := c.QueryAll(ctx, query)
-	if err != nil || len(rows) == 0 {
+// QueryText returns, as text, the one value of a query of the wrapper's own. If an error follows
+// the value, such as that of the query's commit, it returns both.
+func (c Conn) QueryText(ctx context.Context, query string, args ...any) (string, error) {
+	named, err := c.convert(args)
+	if err != nil {
+		return "", err
+	}
+	rows, err := c.queryAll(ctx, query, named)
+	if len(rows) == 0 {
 		return "", cmp.Or(err, io.EOF)
 	}
-	return rows[0][0], nil
+	return rows[0][0], err
 }
 
 // QueryAll returns all rows of a query of the wrapper's own as text. NULL is "".
 func (c Conn) QueryAll(ctx context.Context, query string) ([][]string, error) {
-	rows, err := c.QueryContext(ctx, query, nil)
+	rows, err := c.queryAll(ctx, query, nil)
+	if err != nil {
+		return nil, err
+	}
+	return rows, nil
+}
+
+// queryAll also returns the rows that came before an error.
+func (c Conn) queryAll(ctx context.Context, query string, args []driver.NamedValue) ([][]string, error) {
+	rows, err := c.QueryContext(ctx, query, args)
 	if errors.Is(err, driver.ErrSkip) {
 		var stmt driver.Stmt
 		if stmt, err = c.PrepareContext(ctx, query); err == nil {
 			defer func() { _ = stmt.Close() }()
-			rows, err = Stmt{stmt, c}.QueryContext(ctx, nil)
+			rows, err = Stmt{stmt, c}.QueryContext(ctx, args)
 		}
 	}
 	if err != nil {
@@ -93,5 +107,5 @@ func readText(rows driver.Rows) (all [][]string, err error) {
 	if isEOF(err) {
 		return all, nil
 	}
-	return nil, err
+	return all, err
 }

@@ -1,9 +1,9 @@
 package claim
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"reflect"
 
@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
@@ -142,49 +143,45 @@ func (c sqlConn) discard(ctx context.Context) {
 	c.Discard()
 }
 
+// queryOnce uses the driver's connection, because Raw discards that after a panic of a tracer. After
+// a panic in the queries of sql.Conn or sql.Tx, their Close and Rollback wait for ever.
 func (c sqlConn) queryOnce(ctx context.Context, st pgsql.Statement, explicit bool) (value string, err error) {
 	stop := c.Limit(ctx)
 	defer stop()
 	_ = c.withPgxConn(func(conn *pgx.Conn) error { pgxconn.ResetReplicated(conn); return nil })
-	if explicit {
-		value, err = c.queryInTx(ctx, st)
-	} else {
-		value, err = queryValue(ctx, c.QueryContext, st)
-	}
+	err = c.Raw(func(raw any) (err error) {
+		inner, _ := raw.(driver.Conn) // as sql.Conn.Raw promises
+		conn := sqldriver.Conn{Conn: inner}
+		if explicit {
+			value, err = queryInTx(ctx, conn, st)
+		} else {
+			value, err = conn.QueryText(ctx, st.SQL, st.Args...)
+		}
+		return err
+	})
 	if err == nil {
 		err = c.withPgxConn(func(conn *pgx.Conn) error { return pgxconn.Replicated(ctx, conn) })
 	}
 	return value, err
 }
 
-func (c sqlConn) queryInTx(ctx context.Context, st pgsql.Statement) (string, error) {
-	tx, err := c.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+func queryInTx(ctx context.Context, conn sqldriver.Conn, st pgsql.Statement) (value string, err error) {
+	tx, err := conn.BeginTx(ctx, driver.TxOptions{Isolation: driver.IsolationLevel(sql.LevelReadCommitted)})
 	if err != nil {
 		return "", err
 	}
-	defer func() { _ = tx.Rollback() }()
 	opening := pgsql.ThenDefaultAccess(pgsql.LimitIdle(pgsql.Timeout(ctx, pgsql.OwnIdle)))
-	if _, err := tx.ExecContext(ctx, opening.SQL, opening.Args...); err != nil {
-		return "", err
+	err = conn.Run(ctx, opening.SQL, opening.Args...)
+	if err == nil {
+		value, err = conn.QueryText(ctx, st.SQL, st.Args...)
 	}
-	value, err := queryValue(ctx, tx.QueryContext, st)
-	if err != nil {
-		return "", err
+	if err == nil {
+		return value, tx.Commit()
 	}
-	return value, tx.Commit()
-}
-
-// queryValue reads to the end of the result, which comes after the commit.
-func queryValue(ctx context.Context, query func(context.Context, string, ...any) (*sql.Rows, error), st pgsql.Statement) (value string, err error) {
-	rows, err := query(ctx, st.SQL, st.Args...)
-	if err != nil {
-		return "", err
+	if rollbackErr := tx.Rollback(); rollbackErr != nil {
+		return "", pgerr.AsBadConn(err) // so that the pool drops the open transaction
 	}
-	defer func() { _ = rows.Close() }()
-	for err = sql.ErrNoRows; rows.Next(); {
-		err = rows.Scan(&value)
-	}
-	return value, cmp.Or(rows.Err(), err)
+	return "", err
 }
 
 // withPgxConn calls fn with the pgx connection, or with nil for other drivers.

@@ -22,7 +22,7 @@ import (
 type Client interface {
 	Run(ctx context.Context, sql string, args ...any) error
 	// QueryText returns the one value of a query without arguments.
-	QueryText(ctx context.Context, sql string) (string, error)
+	QueryText(ctx context.Context, sql string, args ...any) (string, error)
 }
 
 // PgxClient is the Client of a pgx.Tx.
@@ -35,8 +35,8 @@ func (c PgxClient) Run(ctx context.Context, sql string, args ...any) error {
 }
 
 // QueryText implements [Client].
-func (c PgxClient) QueryText(ctx context.Context, sql string) (text string, err error) {
-	err = c.Tx.QueryRow(ctx, sql).Scan(&text)
+func (c PgxClient) QueryText(ctx context.Context, sql string, args ...any) (text string, err error) {
+	err = c.Tx.QueryRow(ctx, sql, args...).Scan(&text)
 	return text, err
 }
 

@@ -38,19 +38,13 @@ func (w *pendingWrite) apply(ctx context.Context, d *register.Draft) error {
 	return nil
 }
 
-// groupResult is what writes share besides their own errors.
-type groupResult struct {
-	err      error // the group did not get its turn
-	panicked any   // in the client; each caller raises it
-}
-
-// newQueue returns the queue in which writes to a resource gather while a commit is in flight.
-func (r *Registers) newQueue(resource string) *group.Queue[*pendingWrite, groupResult] {
-	return &group.Queue[*pendingWrite, groupResult]{
+// newQueue returns the queue in which writes to a resource gather while a commit is in flight. A
+// group's result is the error with which its wait for the turn has ended.
+func (r *Registers) newQueue(resource string) *group.Queue[*pendingWrite, error] {
+	return &group.Queue[*pendingWrite, error]{
 		MaxSize: maxGroup, MaxDelay: time.Minute,
-		Send: func(ctx context.Context, seal func() []*pendingWrite) (result groupResult) {
-			defer func() { result.panicked = recover() }()
-			return groupResult{err: r.commitGroup(ctx, resource, seal)}
+		Send: func(ctx context.Context, seal func() []*pendingWrite) error {
+			return r.commitGroup(ctx, resource, seal)
 		},
 	}
 }
@@ -67,16 +61,14 @@ func (r *Registers) Commit(ctx context.Context, op string, f fencedstore.Fence, 
 		}
 		return w.err
 	}
-	result, sealed, err := sess.queue.Do(ctx, w)
+	turnErr, sealed, err := sess.queue.Do(ctx, w)
 	switch {
-	case err != nil && sealed: // the group goes on without this caller
+	case err != nil && sealed: // the group goes on without this caller, or has panicked
 		return &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: storekit.WithCause(ctx, err)}
 	case err != nil:
 		return storekit.WithCause(ctx, err)
-	case result.panicked != nil:
-		panic(result.panicked)
-	case result.err != nil:
-		return result.err
+	case turnErr != nil:
+		return turnErr
 	}
 	return w.err
 }

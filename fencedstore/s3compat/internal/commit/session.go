@@ -23,7 +23,7 @@ const (
 // session is what a Store remembers of one resource.
 type session struct {
 	resource string
-	queue    *group.Queue[*pendingWrite, groupResult]
+	queue    *group.Queue[*pendingWrite, error]
 	turn     chan struct{} // held by the one commit that is in flight
 	streak   streak
 
@@ -35,7 +35,7 @@ type session struct {
 
 // sessions is the bounded table of what a Store remembers.
 type sessions struct {
-	newQueue func(resource string) *group.Queue[*pendingWrite, groupResult]
+	newQueue func(resource string) *group.Queue[*pendingWrite, error]
 
 	mu         sync.Mutex
 	byResource map[string]*session
@@ -43,7 +43,7 @@ type sessions struct {
 	seen       map[string]int64 // greatest version seen, by resource
 }
 
-func newSessions(newQueue func(string) *group.Queue[*pendingWrite, groupResult]) *sessions {
+func newSessions(newQueue func(string) *group.Queue[*pendingWrite, error]) *sessions {
 	return &sessions{newQueue: newQueue, byResource: map[string]*session{}, seen: map[string]int64{}}
 }
 

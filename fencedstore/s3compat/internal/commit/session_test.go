@@ -12,7 +12,7 @@ import (
 )
 
 func newTable() *sessions {
-	return newSessions(func(string) *group.Queue[*pendingWrite, groupResult] { return nil })
+	return newSessions(func(string) *group.Queue[*pendingWrite, error] { return nil })
 }
 
 // registerWith returns a register with one inline value of that size.

@@ -5,16 +5,18 @@ package parallel
 import (
 	"context"
 	"sync"
+
+	"github.com/fenced-go/fenced/internal/panics"
 )
 
 // Group is a set of tasks. One goroutine calls its methods.
 type Group struct {
 	slots chan struct{}
 	wg    sync.WaitGroup
+	relay panics.Relay
 
-	mu       sync.Mutex
-	err      error
-	panicked any
+	mu  sync.Mutex
+	err error
 }
 
 // New returns a Group whose running tasks weigh at most limit in all.
@@ -38,9 +40,8 @@ func (g *Group) Go(ctx context.Context, weight int, task func() error) error {
 	}
 	g.wg.Go(func() {
 		defer g.release(weight)
-		var err error
-		defer func() { g.record(err, recover()) }()
-		err = task()
+		defer g.relay.Catch()
+		g.record(task())
 	})
 	return nil
 }
@@ -51,14 +52,11 @@ func (g *Group) release(weight int) {
 	}
 }
 
-func (g *Group) record(err error, panicked any) {
+func (g *Group) record(err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.err == nil {
 		g.err = err
-	}
-	if g.panicked == nil {
-		g.panicked = panicked
 	}
 }
 
@@ -71,10 +69,7 @@ func (g *Group) result() error {
 // Wait waits for all tasks and returns the first error. It raises the first panic, once.
 func (g *Group) Wait() error {
 	g.wg.Wait()
-	if p := g.panicked; p != nil {
-		g.panicked = nil
-		panic(p)
-	}
+	g.relay.Raise()
 	return g.err
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
+	"github.com/fenced-go/fenced/internal/panics"
 )
 
 const (
@@ -51,7 +52,13 @@ func (p *prober) overtake() (r overtaking, err error) {
 	defer cancel()
 	slow := newSlowBody(ctx)
 	answered := make(chan error, 1)
-	go func() { answered <- p.putSlow(ctx, slow) }()
+	var relay panics.Relay
+	defer relay.Raise()
+	go func() {
+		defer close(answered)
+		defer relay.Catch()
+		answered <- p.putSlow(ctx, slow)
+	}()
 	select {
 	case <-slow.half:
 	case r.slowErr = <-answered:

@@ -7,6 +7,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
+	"github.com/fenced-go/fenced/internal/panics"
 )
 
 // raceRounds is how often the probe lets two writers race. It catches a store that never
@@ -43,10 +44,15 @@ func (p *prober) duel(etag string) (string, error) {
 	var etags [2]string
 	var errs [2]error
 	var wg sync.WaitGroup
+	var relay panics.Relay
 	for i := range bodies {
-		wg.Go(func() { etags[i], errs[i] = p.write(scratchWrite{etag: etag, body: bodies[i], rival: bodies[1-i]}) })
+		wg.Go(func() {
+			defer relay.Catch()
+			etags[i], errs[i] = p.write(scratchWrite{etag: etag, body: bodies[i], rival: bodies[1-i]})
+		})
 	}
 	wg.Wait()
+	relay.Raise()
 	switch {
 	case errs[0] == nil && errs[1] == nil:
 		return "", fmt.Errorf("%w: both of two writes at once were accepted", s3err.ErrConditionsIgnored)
