@@ -1,6 +1,6 @@
 # Targets with a text after ## are listed by `make help`.
 .DEFAULT_GOAL := help
-.PHONY: help demo check test test-full flakes compat model lint cross fmt bench bench-job bench-lock bench-quorum bench-postgres bench-mysql bench-s3 bench-stores compare load faults sabotage soak cover fuzz
+.PHONY: help demo check test test-full flakes compat model lint outdated vulncheck cross fmt bench bench-job bench-lock bench-quorum bench-postgres bench-mysql bench-s3 bench-stores compare load faults sabotage soak cover fuzz
 
 SUITES ?= short
 SOAK ?= 60s
@@ -10,6 +10,7 @@ FAULTS ?= 60s
 SEED ?=
 LINT_VERSION := v2.15.0
 LINT := bin/golangci-lint-$(LINT_VERSION)
+GOVULNCHECK_VERSION := v1.11.0
 GOTESTSUM_VERSION := v1.13.0
 GOTESTSUM := bin/gotestsum-$(GOTESTSUM_VERSION)
 # Tools and tests are built with the flags of .ci/run and internal/testenv/install.sh, so that all
@@ -57,6 +58,15 @@ lint: $(LINT) ## run the linters, pinned; the first time builds them (3 min)
 	$(LINT) run --allow-parallel-runners ./...
 	$(LINT) fmt --diff ./...
 	set -e; for module in bench test contrib/*/; do (cd $$module && "$(CURDIR)/$(LINT)" run --allow-parallel-runners ./...); done
+
+outdated: ## list the clients and peers that have a newer version than the tested one
+	@set -e; for module in test bench; do \
+		direct=$$(go list -C $$module -m -f '{{if not (or .Main .Indirect .Replace)}}{{.Path}}{{end}}' all); \
+		go list -C $$module -m -u -f "{{if .Update}}$$module: {{.}}{{end}}" $$direct; \
+	done
+
+vulncheck: ## look for known vulnerabilities in the minimum versions
+	set -e; for module in . contrib/*/; do (cd $$module && go run golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK_VERSION) ./...); done
 
 fmt: $(LINT) ## format the code
 	$(LINT) fmt ./...

@@ -249,6 +249,7 @@ suite_newest_go() { GOTOOLCHAIN=$newest_go suite_short; }
 # The versions of go-redis between the ends, and the latest of every client.
 suite_client_versions() {
 	local version
+	internal/testenv/install.sh services
 	for version in v9.{16..23} latest; do
 		go_test_with "$go_redis@$version" ./fencedlock/... ./fencedstore/redisstore
 	done
@@ -260,7 +261,6 @@ suite_client_versions() {
 		RACE=1 go_test test -modfile "$tmp/go.mod" -mod=mod -run '/^pq' ./silence
 	done
 	go_test_with github.com/aws/aws-sdk-go-v2/service/s3@latest ./fencedstore/s3compat/...
-	internal/testenv/install.sh services
 	go_test_in contrib/otelfence "$(otel latest)" ./...
 	go_test_in contrib/grpcfence google.golang.org/grpc@latest ./...
 }

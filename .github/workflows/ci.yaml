@@ -4,6 +4,8 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 4 * * 1" # clients and advisories change without a commit
 
 permissions:
   contents: read
@@ -15,7 +17,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        half: [packages, system]
+        part: ${{ fromJSON(github.event_name == 'schedule' && '["clients"]' || '["packages", "system"]') }}
     steps:
       - uses: actions/checkout@v5
         with:
@@ -34,8 +36,8 @@ jobs:
             ${{ runner.temp }}/cache/go-mod
             ${{ runner.temp }}/cache/golangci-lint
             ${{ runner.temp }}/cache/fenced-testenv/versitygw-*
-          key: ci-${{ matrix.half }}-${{ steps.go.outputs.go-version }}-${{ hashFiles('**/go.sum', 'Makefile', '.ci/run', '.golangci.yaml', 'internal/testenv/local_s3.go') }}
-          restore-keys: ci-${{ matrix.half }}-${{ steps.go.outputs.go-version }}-
+          key: ci-${{ matrix.part }}-${{ steps.go.outputs.go-version }}-${{ hashFiles('**/go.sum', 'Makefile', '.ci/run', '.golangci.yaml', 'internal/testenv/local_s3.go') }}
+          restore-keys: ci-${{ matrix.part }}-${{ steps.go.outputs.go-version }}-
       # The runner has MySQL 8.0 and Postgres 16, which the suites have never met. Without MySQL,
       # install.sh takes Ubuntu's MariaDB 10.11. Ubuntu has no Postgres 15.
       - name: Replace the runner's servers
@@ -51,5 +53,19 @@ jobs:
           /usr/sbin/mariadbd --version | grep -F ' 10.11.'
           redis-server --version | grep -F ' v=7.0.'
       # Root installs the other servers, and builds the images.
-      - run: sudo env "PATH=$PATH" "XDG_CACHE_HOME=$RUNNER_TEMP/cache" "GOMODCACHE=$RUNNER_TEMP/cache/go-mod" .ci/run ${{ matrix.half }}
+      - run: sudo env "PATH=$PATH" "XDG_CACHE_HOME=$RUNNER_TEMP/cache" "GOMODCACHE=$RUNNER_TEMP/cache/go-mod" .ci/run ${{ matrix.part }}
       - run: sudo chown -R "$USER" bin "$RUNNER_TEMP/cache" # the runner saves the cache
+
+  vulnerabilities:
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26.x"
+          check-latest: true # an older patch has advisories of its own
+      - run: make vulncheck
