@@ -58,7 +58,7 @@ func (l *Locker) Accept(ctx context.Context, t Ticket, opts *AcquireOptions) (*L
 	if err := a.run(ctx); err != nil {
 		return nil, err
 	}
-	return a.members[0].lock, nil
+	return a.members[0].lock.newHandle(), nil
 }
 
 // AcceptMany is [Locker.Accept] for a ticket with any number of resources: it returns with all of
@@ -75,7 +75,7 @@ func (l *Locker) AcceptMany(ctx context.Context, t Ticket, opts *AcquireOptions)
 	if err := a.run(ctx); err != nil {
 		return nil, err
 	}
-	return a.lockSet(), nil
+	return handOutSet(a.lockSet(), nil)
 }
 
 // AcceptDo is [Locker.Do] with a ticket: it accepts as [Locker.Accept] does, calls fn, and releases.

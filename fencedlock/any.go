@@ -50,7 +50,7 @@ const MaxSlots = 1024
 // [Hooks] see one acquire. Acquiring, Waiting and Blocked get the name that sorts first, and
 // Acquired and the later hooks get the slot itself. Contended is called only if all slots are held.
 func (l *Locker) AcquireAny(ctx context.Context, resources []string, opts *AcquireOptions) (*Lock, error) {
-	return l.acquireAny(ctx, resources, opts, waitForLock)
+	return handOut(l.acquireAny(ctx, resources, opts, waitForLock))
 }
 
 // TryAcquireAny is AcquireAny without the wait. If all slots are held, the error wraps the
@@ -60,7 +60,7 @@ func (l *Locker) AcquireAny(ctx context.Context, resources []string, opts *Acqui
 // It refuses when two passes over the slots find the same holders, or after twelve passes if slots
 // keep changing hands. If ctx holds one of the slots, it takes another.
 func (l *Locker) TryAcquireAny(ctx context.Context, resources []string, opts *AcquireOptions) (*Lock, error) {
-	return l.acquireAny(ctx, resources, opts, noWait)
+	return handOut(l.acquireAny(ctx, resources, opts, noWait))
 }
 
 // DoAny is [Locker.Do] for one of several resources, which it acquires as [Locker.AcquireAny] does.

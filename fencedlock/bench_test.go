@@ -1,8 +1,10 @@
 package fencedlock_test
 
 import (
+	"context"
 	"testing"
 
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -28,6 +30,17 @@ func BenchmarkQuorumOfFiveAcquireAndRelease(b *testing.B) {
 			b.Fatal(err)
 		}
 		if err := k.Release(b.Context()); err != nil {
+			b.Fatal(err)
+		}
+	}
+}
+
+func BenchmarkDo(b *testing.B) {
+	srv := testenv.NewRedis(b)
+	l := locker(b, client(b, srv.DirectAddr()), nil)
+	b.ReportAllocs()
+	for b.Loop() {
+		if err := l.Do(b.Context(), "r", nil, func(context.Context, fencedstore.Fence) error { return nil }); err != nil {
 			b.Fatal(err)
 		}
 	}

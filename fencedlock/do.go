@@ -102,7 +102,7 @@ func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, 
 // In a test that imitates a crash by never releasing, set AcquireOptions.MaxHold, or the lock is
 // renewed for ever.
 func (l *Locker) Acquire(ctx context.Context, resource string, opts *AcquireOptions) (*Lock, error) {
-	return l.acquireOne(ctx, resource, opts, waitForLock)
+	return handOut(l.acquireOne(ctx, resource, opts, waitForLock))
 }
 
 // TryAcquire is Acquire without the wait: when somebody holds the resource it
@@ -110,7 +110,7 @@ func (l *Locker) Acquire(ctx context.Context, resource string, opts *AcquireOpti
 // but others are waiting for it, the first of them gets it. In an outage it returns
 // [ErrUnavailable] after up to four tries, which take about 12 s if dials hang.
 func (l *Locker) TryAcquire(ctx context.Context, resource string, opts *AcquireOptions) (*Lock, error) {
-	return l.acquireOne(ctx, resource, opts, noWait)
+	return handOut(l.acquireOne(ctx, resource, opts, noWait))
 }
 
 // acquireOne acquires a set of one.

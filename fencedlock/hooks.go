@@ -297,6 +297,7 @@ func (e events) Lost(err error) {
 func (e events) Renewed(fenceID int64, remaining time.Duration) {
 	e.log(slog.LevelDebug, "renewed", fenceID, slog.Duration("remaining", remaining))
 	e.lock.warnIfRefused(fenceID)
+	e.lock.warnIfAbandoned(fenceID)
 	if h := e.hooks().Renewed; h != nil {
 		h(e.values(), e.fence(fenceID), remaining)
 	}

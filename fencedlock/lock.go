@@ -18,12 +18,16 @@ import (
 )
 
 // Lock is one tenure of one resource. It is renewed until it is released or lost. If you never call
-// [Lock.Release], it is held until the process ends or Options.MaxHold has passed. It is safe for
-// concurrent use.
+// [Lock.Release], it is held until the process ends or Options.MaxHold has passed. The Locker warns
+// if you drop such a Lock: see [Options]. It is safe for concurrent use.
 //
 // A failed Acquire returns a nil Lock. A nil or zero Lock behaves as if it had ended with an
 // ErrInvalidArgument.
-type Lock struct {
+type Lock struct{ *lockState }
+
+// lockState is shared by the Locker's own Lock and the caller's, which [Lock.newHandle] makes.
+type lockState struct {
+	own        Lock // the Locker's, stored here to save an allocation
 	locker     *Locker
 	lease      *lease.Lease
 	leaseValue lease.Lease       // what lease points to, which saves an allocation
@@ -45,6 +49,7 @@ type Lock struct {
 	lateStart   atomic.Pointer[lateStart] // nil after checkOverload
 	// refusalLogged is set by warnIfRefused.
 	refusalLogged atomic.Bool
+	abandon       abandonWatch
 
 	releaseMu    sync.Mutex // held during a release; guards the fields below, also those of the rest of a set
 	releaseState releaseState
@@ -55,7 +60,7 @@ var errNoLock = invalid("lock", "is nil or was not acquired")
 
 // check refuses a nil or zero Lock.
 func (k *Lock) check() error {
-	if k == nil || k.lease == nil {
+	if k == nil || k.lockState == nil {
 		return errNoLock
 	}
 	return nil
@@ -68,7 +73,7 @@ func (k *Lock) check() error {
 // fence to a store or to another process. It does not silence the warning for a holder that also
 // calls [Lock.Context]. [Options] has the rules.
 func (k *Lock) Fence() fencedstore.Fence {
-	if k != nil {
+	if k.check() == nil {
 		k.usage.askedFence.Store(true)
 	}
 	return k.peekFence()
@@ -76,7 +81,7 @@ func (k *Lock) Fence() fencedstore.Fence {
 
 // peekFence is Fence for printing, which does not count as a use of the lock.
 func (k *Lock) peekFence() fencedstore.Fence {
-	if k == nil {
+	if k.check() != nil {
 		return fencedstore.Fence{}
 	}
 	return k.fence
@@ -89,6 +94,7 @@ func (k *Lock) Done() <-chan struct{} {
 		close(done)
 		return done
 	}
+	k.abandon.active.Store(false) // the caller may keep only the channel
 	return k.lease.Done()
 }
 
@@ -172,8 +178,10 @@ func noLockContext(parent context.Context) (context.Context, context.CancelFunc)
 	return ctx, func() {}
 }
 
+// asTenure must not refer to the caller's Lock, because the lease and idle database connections keep
+// contexts, and would hide that the caller has dropped it.
 func (k *Lock) asTenure() fencedstore.Tenure {
-	return fencedstore.Tenure{Fence: k.fence, Lease: lockLease{k}}
+	return fencedstore.Tenure{Fence: k.fence, Lease: lockLease{&k.own}}
 }
 
 // lockLease is a Lock as stores see it.
@@ -239,7 +247,7 @@ func (k *Lock) Format(s fmt.State, _ rune) {
 
 // LogValue implements [slog.LogValuer].
 func (k *Lock) LogValue() slog.Value {
-	if k == nil {
+	if k.check() != nil {
 		return slog.Value{}
 	}
 	return slog.GroupValue(slog.Any("fence", k.fence), slog.String("label", k.label))

@@ -49,6 +49,8 @@ type Locker struct {
 	overloadWarnings quota.Names
 	// refusedWarnings limits those of warnIfRefused, if there is no Options.Logger.
 	refusedWarnings quota.Names
+	// abandonedWarnings limits those of warnIfAbandoned.
+	abandonedWarnings quota.Names
 	// checkHooksAt is when takeFromQueue next checks the go-redis hooks, on the monotonic clock.
 	checkHooksAt atomic.Int64
 }

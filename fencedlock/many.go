@@ -29,14 +29,14 @@ const MaxResources = 10_000
 // do the stores claim, up to 128 fences at once. Hooks are called for each lock, but AcquireFailed
 // only for the lock that failed.
 func (l *Locker) AcquireMany(ctx context.Context, resources []string, opts *AcquireOptions) (*LockSet, error) {
-	return l.acquireMany(ctx, resources, opts, waitForLock)
+	return handOutSet(l.acquireMany(ctx, resources, opts, waitForLock))
 }
 
 // TryAcquireMany is AcquireMany without the wait: if any resource is held, it gives back the other
 // locks and returns a *[HeldError] for that resource. Two calls for the same resources at the same
 // moment may both be refused.
 func (l *Locker) TryAcquireMany(ctx context.Context, resources []string, opts *AcquireOptions) (*LockSet, error) {
-	return l.acquireMany(ctx, resources, opts, noWait)
+	return handOutSet(l.acquireMany(ctx, resources, opts, noWait))
 }
 
 // DoMany is [Locker.Do] for several resources, which it acquires as [Locker.AcquireMany]

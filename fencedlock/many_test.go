@@ -153,7 +153,7 @@ func TestWaitingForALockOfTheOwnContextIsRefused(t *testing.T) {
 
 func TestLoggedSetListsItsFencesWithoutHolders(t *testing.T) {
 	t.Parallel()
-	set := &LockSet{[]*Lock{{fence: fencedstore.Fence{Resource: "a", ID: 1, Holder: "secret"}}}}
+	set := &LockSet{[]*Lock{{&lockState{fence: fencedstore.Fence{Resource: "a", ID: 1, Holder: "secret"}}}}}
 	var out strings.Builder
 	slog.New(slog.NewJSONHandler(&out, nil)).Info("m", "set", set, "none", (*LockSet)(nil))
 	if want := `"set":[{"resource":"a","id":1}],"none":[]}`; !strings.Contains(out.String(), want) {

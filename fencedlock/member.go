@@ -37,7 +37,9 @@ func (l *Locker) newMember(o observer, resource string, t terms, mode waitMode) 
 	owner.Label = t.label
 	owner.Session = l.backend.NewSession()
 	owner.CounterTTL = l.opts.CounterTTL
-	k := &Lock{locker: l, fence: fencedstore.Fence{Resource: resource, Holder: owner.Holder}, label: t.label, stores: t.stores, observer: o}
+	state := &lockState{locker: l, fence: fencedstore.Fence{Resource: resource, Holder: owner.Holder}, label: t.label, stores: t.stores, observer: o}
+	state.own = Lock{state}
+	k := &state.own
 	k.leaseValue = *l.leases.NewLease(owner, t.Terms, k.events())
 	k.lease = &k.leaseValue
 	return member{locker: l, lock: k, mode: mode, op: "acquire", req: backend.AcquireRequest{Owner: owner, TTL: t.TTL}}

@@ -43,7 +43,7 @@ const (
 //
 // # Warnings
 //
-// A Locker logs the following three warnings even without a Logger.
+// A Locker logs the following four warnings even without a Logger.
 //
 // The warning "the lock guarded no write" comes when a lock with stores is released or reaches
 // MaxHold, in two cases:
@@ -68,6 +68,12 @@ const (
 // The warning "the lock is still held, but a store has refused its fence" comes once for a lock
 // that is renewed after such a refusal. The holder must acquire again to get a new fence.
 // Without a Logger, it also has the daily limits above.
+//
+// The warning "the lock was never released" comes once for a lock that is still renewed, although the
+// program has dropped its [Lock] or [LockSet]. The lock stays held. The warning has the daily limits
+// above. It needs a garbage collection and then a renewal, so an idle process warns only after two
+// minutes or more. It misses a Lock that is still reachable, as in a map. It also leaves out a lock
+// with AcquireOptions.MaxHold, and one whose [Lock.Done] was called.
 type Options struct {
 	// TTL is the lease: how long a lock outlives a holder that vanished. It is
 	// from MinTTL to MaxTTL; fractions of a millisecond are cut off. The
@@ -138,7 +144,7 @@ type Options struct {
 	Strict Severity
 	// Hooks are called on events, for metrics and traces. The default is none.
 	Hooks *Hooks
-	// Logger gets the Locker's log. By default, only three warnings about a program's mistakes are
+	// Logger gets the Locker's log. By default, only four warnings about a program's mistakes are
 	// logged, to slog.Default: see "Warnings" in the comment of [Options]. To silence them too, pass
 	// slog.New(slog.DiscardHandler).
 	//
@@ -187,6 +193,7 @@ type AcquireOptions struct {
 	//
 	// Use it with [Locker.TryDo] or [Locker.TryAcquire], for a job that several hosts start at
 	// about the same time. With Do or Acquire, the next host would wait and then run the job again.
+	// Choose less than the job's interval, such as half. Otherwise the next run is skipped too.
 	//
 	// It also applies after failed work, unless you call [Lock.ReleaseNow], and to locks that Close
 	// releases. The lock of a holder that vanishes still ends with its TTL. In a quorum, restarts can
