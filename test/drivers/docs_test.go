@@ -16,7 +16,7 @@ func TestDocumentedCodeIsWhatRuns(t *testing.T) {
 		t.Fatal(err)
 	}
 	var all strings.Builder
-	for _, name := range append(files, "../../examples/transfer/main.go", "../droppedcontext/recipes_test.go") {
+	for _, name := range append(files, "../../examples/transfer/main.go", "../droppedcontext/recipes_test.go", "gormsettings/main.go") {
 		all.WriteString(read(t, name))
 	}
 	pages := read(t, "../../docs/postgres.md") + read(t, "../../docs/postgres-operations.md")

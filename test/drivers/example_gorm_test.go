@@ -18,6 +18,9 @@ import (
 
 // openGuardedGORM replaces gorm.Open(postgres.New(config), opts...). In place of postgres.Open(dsn),
 // pass postgres.Config{DSN: dsn}. Give the returned sql.DB to fencedpg.NewSQL.
+//
+// It needs gorm.io/driver/postgres 1.6.1 or newer. Do not adapt it to a driver before 1.6.0: that
+// reads timestamp columns as UTC, so this helper would shift your times. Use fencedpg.OpenSQL there.
 func openGuardedGORM(config postgres.Config, opts ...gorm.Option) (*gorm.DB, *sql.DB, error) {
 	db, err := openSQLForGORM(config)
 	if err != nil {

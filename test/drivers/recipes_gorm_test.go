@@ -4,6 +4,9 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"os"
+	"os/exec"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -11,6 +14,8 @@ import (
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
+
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // runGORM uses what depends on GORM's driver and on its set-up of that driver.
@@ -120,5 +125,22 @@ func TestExampleForGORMChangesNothing(t *testing.T) {
 				want:    []string{"migrate: [], <nil>", "pay: [], <nil>", setUp.want},
 			}.run(t)
 		})
+	}
+}
+
+// The manual says from which version of GORM's driver a TimeZone needs openGuardedGORM.
+func TestThreeCallsForGORMOnEachVersionOfItsDriver(t *testing.T) {
+	t.Parallel()
+	testenv.SkipIfShort(t)
+	for version, shift := range map[string]string{"v1.5.7": "0s", "v1.5.11": "0s", "v1.6.0": "8h0m0s", "v1.6.3": "8h0m0s"} {
+		dir := t.TempDir()
+		replace := "\nreplace gorm.io/driver/postgres => gorm.io/driver/postgres " + version + "\n"
+		check(t, os.WriteFile(dir+"/go.mod", []byte(read(t, "../go.mod")+replace), 0o600))
+		check(t, os.WriteFile(dir+"/go.sum", []byte(read(t, "../go.sum")), 0o600))
+		dsn := withParam(database(t), shanghai)
+		out, err := exec.CommandContext(t.Context(), "go", "run", "-mod=mod", "-modfile", dir+"/go.mod", "./gormsettings", dsn).CombinedOutput()
+		if want := "shift: " + shift + ", same simple protocol: true\n"; err != nil || !strings.HasSuffix(string(out), want) {
+			t.Errorf("%s: got %v and %q, want %q", version, err, out, want)
+		}
 	}
 }
