@@ -179,21 +179,8 @@
 //
 // redsync and redislock use other Redis keys than a Locker does. So their locks and a Locker's
 // locks do not exclude each other. Set [Options.Legacy] while the old library and this package are
-// both in use. This table shows which names correspond:
-//
-//	redsync                 bsm/redislock              fencedlock
-//	New(pool)               New                        New
-//	New(pools...)                                      NewQuorum
-//	LockContext             Obtain, RetryStrategy      Do, or Acquire and Lock.Context
-//	TryLockContext          Obtain                     TryDo, or TryAcquire and Lock.Context
-//	WithTries               LimitRetry                 Options.MaxWait
-//	WithExpiry              the ttl argument           Options.TTL, or AcquireOptions.MaxHold
-//	ExtendContext           Refresh                    automatic
-//	Until                   TTL                        Lock.Remaining
-//	UnlockContext           Release                    Lock.Release, which Do calls
-//	ErrTaken, ErrFailed     ErrNotObtained             ErrHeld
-//	ErrLockAlreadyExpired   ErrLockNotHeld             ErrLost, and the context ends
-//	                        Metadata                   Options.Label
+// both in use. Unlike them, a Locker by default waits without a limit, and renews a lock until it
+// is released. [docs/moving.md] gives the call for each of their habits.
 //
 // # Keys and rights
 //
@@ -250,5 +237,6 @@
 //
 // [docs/errors.md]: https://github.com/fenced-go/fenced/blob/main/docs/errors.md
 // [docs/guarantees.md]: https://github.com/fenced-go/fenced/blob/main/docs/guarantees.md
+// [docs/moving.md]: https://github.com/fenced-go/fenced/blob/main/docs/moving.md
 // [docs/redis.md]: https://github.com/fenced-go/fenced/blob/main/docs/redis.md
 package fencedlock

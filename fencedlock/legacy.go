@@ -29,7 +29,7 @@ const legacyPoll = 25 * time.Millisecond
 // With Options.Legacy, every lock also takes the old key before the stores claim. It renews, keeps
 // and releases both keys together. Acquire waits for an old holder, and TryAcquire returns a
 // *[HeldError] whose Legacy is true. A lock that loses its old key is lost. Keep the option for as
-// long as a program with the old lock may run. [docs/locks.md] has the steps of a rollout.
+// long as a program with the old lock may run. [docs/moving.md] has the steps of a rollout.
 //
 // While the option is set:
 //
@@ -46,7 +46,7 @@ const legacyPoll = 25 * time.Millisecond
 // Do not take the old lock inside [Locker.Do] instead. Nothing would renew it, and its loss would
 // not end the context.
 //
-// [docs/locks.md]: https://github.com/fenced-go/fenced/blob/main/docs/locks.md
+// [docs/moving.md]: https://github.com/fenced-go/fenced/blob/main/docs/moving.md
 type Legacy struct {
 	// Servers are clients of the old lock's servers and database: one client of any kind, or one
 	// for each pool of redsync. A lock needs the old key at a majority of them. The caller closes

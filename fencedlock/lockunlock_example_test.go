@@ -16,7 +16,12 @@ type Locks struct{ locker *fencedlock.Locker }
 
 // Lock returns the context for the work under the lock, and the function that unlocks.
 func (l Locks) Lock(ctx context.Context, name string) (context.Context, func() error, error) {
-	lock, err := l.locker.Acquire(ctx, name, &fencedlock.AcquireOptions{MaxWait: 500 * time.Millisecond})
+	wait, stop := context.WithTimeout(ctx, 10*time.Second) // gives up if Redis is down
+	defer stop()
+	lock, err := l.locker.Acquire(wait, name, &fencedlock.AcquireOptions{
+		MaxWait: 5 * time.Second, // gives up if the name is busy
+		MaxHold: 8 * time.Second, // the old expiry: frees a lock that nobody unlocks
+	})
 	if err != nil {
 		return ctx, nil, err
 	}

@@ -78,7 +78,7 @@ func (f *runFlags) addTo(flags *pflag.FlagSet) {
 	flags.Uint8VarP(&f.HeldCode, "held-exit-code", "E", exitcode.Held, "exit with this `code` if another holder has the lock")
 	flags.StringVar(&f.Once, "once", "", "skip the command and exit with 0 if a run of NAME with this `key` has succeeded on any host")
 	flags.Var((*userinput.Duration)(&f.Remember), "remember", "how long Redis remembers this run; without --postgres, --once runs the same key again after this time")
-	flags.Var((*userinput.Duration)(&f.Acquire.KeepFor), "keep-for", "if the job succeeds, fenced exits but leaves the lock held until this long after it got the lock; meanwhile, other hosts with --no-wait skip the job")
+	flags.Var((*userinput.Duration)(&f.Acquire.KeepFor), "keep-for", "if the job succeeds, fenced exits but leaves the lock held until this long after it got the lock; meanwhile, other hosts with --no-wait skip the job; choose less than the job's interval, such as half")
 	flags.BoolVar(&f.KeepFailed, "keep-failed", false, "apply --keep-for after a failure too")
 	flags.Var((*userinput.Duration)(&f.MaxHold), "max-hold", "end the job if it runs for longer than this time (default no limit)")
 	flags.Var((*userinput.Duration)(&f.KillAfter), "kill-after", "time between TERM and KILL when fenced ends the job")

@@ -1,4 +1,4 @@
-// Package rollout_test runs the steps of docs/locks.md with the real redsync, redislock
+// Package rollout_test runs the steps of docs/moving.md with the real redsync, redislock
 // and gocron.
 package rollout_test
 
@@ -93,14 +93,10 @@ func newLocker(t *testing.T, rdb redis.UniversalClient, opts *fencedlock.Options
 // bridgingLocker is the Locker of the first step of the rollout.
 func bridgingLocker(t *testing.T, oldServers []redis.UniversalClient, store fencedstore.Claimer) *fencedlock.Locker {
 	t.Helper()
-	rdb := oldServers[0]
-	locker, err := fencedlock.New(rdb, &fencedlock.Options{
+	return newLocker(t, oldServers[0], &fencedlock.Options{
 		Stores: []fencedstore.Claimer{store},
-		Legacy: &fencedlock.Legacy{Servers: oldServers}, // one client for each pool of redsync
+		Legacy: &fencedlock.Legacy{Servers: oldServers},
 	})
-	must(t, err)
-	t.Cleanup(func() { _ = locker.Close() })
-	return locker
 }
 
 func must(t *testing.T, err error) {
@@ -127,7 +123,7 @@ func TestWithoutLegacyBothLibrariesHoldOneName(t *testing.T) {
 			t.Fatalf("the old lock was not taken: %v", err)
 		}
 		if _, err := newLocker(t, servers[0], nil).TryAcquire(t.Context(), name, nil); err != nil {
-			t.Errorf("got %v: docs/locks.md says that both hold the name", err)
+			t.Errorf("got %v: docs/moving.md says that both hold the name", err)
 		}
 	})
 }
@@ -315,4 +311,29 @@ func countServed(ctx context.Context, request job, workers []job) (served int) {
 		}
 	}
 	return served
+}
+
+func TestLegacyAndObtainMultiExcludeEachOther(t *testing.T) {
+	t.Parallel()
+	rdb := newRedis(t)
+	var opts fencedlock.Options
+	oldServers := []redis.UniversalClient{rdb} // a client for each server of the old lock, with its database
+	opts.Legacy = &fencedlock.Legacy{Servers: oldServers}
+	locker := newLocker(t, rdb, &opts)
+
+	ctx := t.Context()
+	names := []string{"a", "b"}
+	old, err := redislock.ObtainMulti(ctx, rdb, names, time.Minute, nil)
+	must(t, err)
+	if err := locker.TryDo(ctx, "b", nil, noWork); !errors.Is(err, fencedlock.ErrHeld) {
+		t.Errorf("beside an old set: got %v, want ErrHeld", err)
+	}
+	must(t, old.Release(ctx))
+	err = locker.Do(ctx, "b", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+		_, err := redislock.ObtainMulti(ctx, rdb, names, time.Minute, nil)
+		return err
+	})
+	if !errors.Is(err, redislock.ErrNotObtained) {
+		t.Errorf("beside a new holder: got %v, want ErrNotObtained", err)
+	}
 }

@@ -1,0 +1,270 @@
+package rollout_test
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/bsm/redislock"
+	"github.com/go-redsync/redsync/v4"
+	"github.com/go-redsync/redsync/v4/redis/goredis/v9"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/wrappertest"
+)
+
+// Each test here plays one habit of docs/moving.md, first on an old library and then as the page
+// converts it.
+
+func TestMain(m *testing.M) { testenv.MainWaiting(m) }
+
+// scene has the service before and after its move. The two use different keys of one Redis.
+type scene struct {
+	wallet
+
+	t      *testing.T
+	old    oldWallet
+	server *testenv.Redis
+	rdb    *redis.Client
+}
+
+// newScene also returns a context that no call may outwait. Account 7 has 100.
+func newScene(t *testing.T) (context.Context, *scene) {
+	t.Helper()
+	s := &scene{t: t, server: testenv.NewRedis(t)}
+	s.rdb = redis.NewClient(&redis.Options{Addr: s.server.Addr()})
+	var err error
+	s.wallet, err = openWallet(s.rdb, wrappertest.Database(t))
+	must(t, err)
+	s.old = oldWallet{redsync.New(goredis.NewPool(s.rdb)), s.db}
+	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	t.Cleanup(func() {
+		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			t.Error("a call has waited until its context ended")
+		}
+		cancel()
+		_ = s.locker.Close()
+		_ = s.db.Close()
+		_ = s.rdb.Close()
+	})
+	return ctx, s
+}
+
+func noWork(context.Context, fencedstore.Fence) error { return nil }
+
+func (s *scene) want(what string, got, want error) {
+	s.t.Helper()
+	if !errors.Is(got, want) {
+		s.t.Errorf("%s: got %v, want %v", what, got, want)
+	}
+}
+
+func (s *scene) wantTaken(what string, got error) {
+	s.t.Helper()
+	if _, taken := errors.AsType[*redsync.ErrTaken](got); !taken {
+		s.t.Errorf("%s: got %v, want redsync's ErrTaken", what, got)
+	}
+}
+
+func (s *scene) balance(ctx context.Context) (balance int64) {
+	s.t.Helper()
+	must(s.t, s.db.QueryRowContext(ctx, "SELECT balance FROM account").Scan(&balance))
+	return balance
+}
+
+// obtain takes names with redislock for a minute, and never unlocks.
+func (s *scene) obtain(ctx context.Context, names ...string) error {
+	_, err := redislock.ObtainMulti(ctx, s.rdb, names, time.Minute, nil)
+	return err
+}
+
+// occupy holds a name for both services, until the test ends.
+func (s *scene) occupy(ctx context.Context, name string) {
+	s.t.Helper()
+	must(s.t, s.obtain(ctx, name))
+	lock, err := s.locker.Acquire(ctx, name, nil)
+	must(s.t, err)
+	s.t.Cleanup(func() { _ = lock.Release(ctx) })
+}
+
+func TestHabitOfReadingInsideTheLock(t *testing.T) {
+	t.Parallel()
+	ctx, s := newScene(t)
+	for i, withdraw := range []func(context.Context, string, int64) error{s.old.Withdraw, s.Withdraw} {
+		before := s.balance(ctx)
+		var wg sync.WaitGroup
+		for range 5 {
+			wg.Go(func() { s.want("a withdrawal", withdraw(ctx, "7", 1), nil) })
+		}
+		wg.Wait()
+		if got := before - s.balance(ctx); got != 5 {
+			t.Errorf("service %d has debited %d, want 5", i, got)
+		}
+	}
+}
+
+func TestHabitOfReadingBeforeTheLockStillLosesUpdates(t *testing.T) {
+	t.Parallel()
+	ctx, s := newScene(t)
+	read := s.balance(ctx)
+	debit := func(ctx context.Context, _ fencedstore.Fence) error {
+		_, err := s.db.ExecContext(ctx, "UPDATE account SET balance = $1", read-1)
+		return err
+	}
+	must(t, s.Withdraw(ctx, "7", 30))
+	must(t, s.locker.Do(ctx, "account/7", nil, debit))
+	if got := s.balance(ctx); got != 99 {
+		t.Errorf("got %d: the page says that the first withdrawal is lost", got)
+	}
+}
+
+func TestHabitOfTryingOnce(t *testing.T) {
+	t.Parallel()
+	ctx, s := newScene(t)
+	s.occupy(ctx, name)
+	s.wantTaken("redsync", s.old.redsync.NewMutex(name, redsync.WithTries(1)).LockContext(ctx))
+	s.want("redislock", s.obtain(ctx, name), redislock.ErrNotObtained)
+	s.want("fenced", s.locker.TryDo(ctx, name, nil, noWork), fencedlock.ErrHeld)
+
+	s.want("a set on redislock", s.obtain(ctx, "free", name), redislock.ErrNotObtained)
+	err := s.locker.TryDoMany(ctx, []string{"free", name}, nil, func(context.Context, []fencedstore.Fence) error { return nil })
+	s.want("a set on fenced", err, fencedlock.ErrHeld)
+}
+
+func TestHabitOfGivingUpAfterTheDefaultTries(t *testing.T) {
+	t.Parallel()
+	ctx, s := newScene(t)
+	s.occupy(ctx, "account/7")
+	s.wantTaken("redsync", s.old.Withdraw(ctx, "7", 1))
+	s.want("fenced", s.Withdraw(ctx, "7", 1), fencedlock.ErrHeld)
+}
+
+func TestHabitOfFailingWhileRedisIsDown(t *testing.T) {
+	t.Parallel()
+	ctx, s := newScene(t)
+	must(t, s.Withdraw(ctx, "7", 1)) // a Locker that has never had an answer gives up anyway
+	s.server.Proxy.Refuse()
+	s.server.Proxy.Reset()
+	err := s.old.Withdraw(ctx, "7", 1)
+	if _, isDown := errors.AsType[*redsync.RedisError](err); !isDown {
+		t.Errorf("redsync: got %v, want a RedisError", err)
+	}
+	s.want("fenced", s.Withdraw(ctx, "7", 1), fencedlock.ErrUnavailable)
+}
+
+//nolint:errorlint // the habit is the comparison
+func TestHabitOfComparingErrorsNeedsErrorsIs(t *testing.T) {
+	t.Parallel()
+	ctx, s := newScene(t)
+	s.occupy(ctx, name)
+	if err := s.obtain(ctx, name); err != redislock.ErrNotObtained {
+		t.Errorf("redislock: got %v, want its very sentinel", err)
+	}
+	if err := s.locker.TryDo(ctx, name, nil, noWork); err == fencedlock.ErrHeld || !errors.Is(err, fencedlock.ErrHeld) {
+		t.Errorf("fenced: got %v, want an error that only errors.Is matches", err)
+	}
+}
+
+func TestHabitOfNeverUnlockingACooldown(t *testing.T) {
+	t.Parallel()
+	ctx, s := newScene(t)
+	must(t, s.obtain(ctx, "code/7"))
+	s.want("redislock", s.obtain(ctx, "code/7"), redislock.ErrNotObtained)
+
+	must(t, sendCode(ctx, s.locker, "7", noWork))
+	must(t, s.locker.Close())
+	restarted := newLocker(t, s.rdb, nil)
+	s.want("fenced", sendCode(ctx, restarted, "7", noWork), errTooSoon)
+
+	oldTTL := s.rdb.PTTL(ctx, "code/7").Val()
+	status, err := restarted.Inspect(ctx, "code/7")
+	if err != nil || status.TTL < oldTTL/2 || status.TTL > time.Minute {
+		t.Errorf("the cooldown has %v left (%v), want about redislock's %v", status.TTL, err, oldTTL)
+	}
+}
+
+func TestHabitOfReturningWithoutAnUnlock(t *testing.T) {
+	t.Parallel()
+	ctx, s := newScene(t)
+	must(t, s.old.redsync.NewMutex("account/7", redsync.WithExpiry(time.Second)).LockContext(ctx))
+	s.want("redsync, after its expiry", s.old.Withdraw(ctx, "7", 1), nil)
+
+	s.want("the early return", s.Withdraw(ctx, "7", 1000), errInsufficient)
+	s.want("fenced, at once", s.locker.TryDo(ctx, "account/7", nil, noWork), nil)
+}
+
+func TestHabitOfOutwaitingAStuckHolder(t *testing.T) {
+	t.Parallel()
+	ctx, s := newScene(t)
+	const expiry = 2 * time.Second
+	stuck, err := redislock.Obtain(ctx, s.rdb, "account/7", expiry, nil)
+	must(t, err)
+	s.want("the old successor", s.old.Withdraw(ctx, "7", 1), nil)
+	s.want("the old holder", stuck.Release(ctx), redislock.ErrLockNotHeld)
+
+	err = s.locker.Do(ctx, "account/7", &fencedlock.AcquireOptions{MaxHold: expiry}, func(context.Context, fencedstore.Fence) error {
+		s.want("the new successor", s.Withdraw(ctx, "7", 1), nil)
+		return nil
+	})
+	s.want("the new holder", err, fencedlock.ErrLost)
+}
+
+func TestHabitOfExtendingByHand(t *testing.T) {
+	t.Parallel()
+	ctx, s := newScene(t)
+	const expiry = 3 * time.Second
+	old, err := redislock.Obtain(ctx, s.rdb, name, expiry, nil)
+	must(t, err)
+	must(t, s.locker.Do(ctx, name, &fencedlock.AcquireOptions{TTL: expiry}, func(context.Context, fencedstore.Fence) error {
+		for range 4 {
+			<-time.After(expiry / 3)
+			must(t, old.Refresh(ctx, expiry, nil))
+		}
+		s.want("redislock", s.obtain(ctx, name), redislock.ErrNotObtained)
+		s.want("fenced", s.locker.TryDo(ctx, name, nil, noWork), fencedlock.ErrHeld)
+		return nil
+	}))
+}
+
+func TestHabitOfUnlockingAfterTheRequest(t *testing.T) {
+	t.Parallel()
+	ctx, s := newScene(t)
+	request, endRequest := context.WithCancel(ctx)
+	defer endRequest()
+	old, err := redislock.Obtain(request, s.rdb, "account/7", time.Minute, nil)
+	must(t, err)
+	lock, err := s.locker.TryAcquire(request, "account/7", nil)
+	must(t, err)
+	work, cancel := lock.Context(context.WithoutCancel(request))
+	defer cancel()
+	endRequest()
+
+	s.want("redislock", errors.Join(readAndDebit(ctx, s.db, "7", 1), old.Release(ctx)), nil)
+	s.want("fenced", errors.Join(readAndDebit(work, s.db, "7", 1), lock.Release(work)), nil)
+}
+
+func TestHabitOfUnlockingInAnotherProcess(t *testing.T) {
+	t.Parallel()
+	ctx, s := newScene(t)
+	var message string
+	enqueue := func(_ context.Context, text string) error {
+		message = text
+		return nil
+	}
+	must(t, s.obtain(ctx, "export"))
+	must(t, startExport(ctx, s.locker, enqueue))
+
+	must(t, s.rdb.Del(ctx, "export").Err())
+	s.want("redislock after DEL", s.obtain(ctx, "export"), nil)
+	s.want("fenced after DEL", startExport(ctx, s.locker, enqueue), fencedlock.ErrHeld)
+
+	bridging := newLocker(t, s.rdb, &fencedlock.Options{Legacy: &fencedlock.Legacy{Servers: []redis.UniversalClient{s.rdb}}})
+	s.want("Discard with Legacy", finishExport(ctx, bridging, message), fencedlock.ErrConfig)
+	must(t, finishExport(ctx, newLocker(t, s.rdb, nil), message))
+	s.want("fenced after Discard", startExport(ctx, s.locker, enqueue), nil)
+}

@@ -1,0 +1,111 @@
+package rollout_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/go-redsync/redsync/v4"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
+)
+
+// This file has the service of docs/moving.md, before and after its move.
+
+var (
+	errInsufficient = errors.New("insufficient funds")
+	errTooSoon      = errors.New("too soon")
+)
+
+func readAndDebit(ctx context.Context, db *sql.DB, id string, amount int64) error {
+	var balance int64
+	if err := db.QueryRowContext(ctx, "SELECT balance FROM account WHERE id = $1", id).Scan(&balance); err != nil {
+		return err
+	}
+	if balance < amount {
+		return errInsufficient
+	}
+	_, err := db.ExecContext(ctx, "UPDATE account SET balance = $1 WHERE id = $2", balance-amount, id)
+	return err
+}
+
+type oldWallet struct {
+	redsync *redsync.Redsync
+	db      *sql.DB
+}
+
+func (w oldWallet) Withdraw(ctx context.Context, id string, amount int64) error {
+	mutex := w.redsync.NewMutex("account/"+id, redsync.WithExpiry(8*time.Second))
+	if err := mutex.LockContext(ctx); err != nil {
+		return err
+	}
+	defer func() { _, _ = mutex.UnlockContext(ctx) }()
+	return readAndDebit(ctx, w.db, id, amount)
+}
+
+type wallet struct {
+	locker *fencedlock.Locker
+	db     *sql.DB
+}
+
+func openWallet(rdb *redis.Client, dsn string) (wallet, error) {
+	db, err := fencedpg.OpenSQL("pgx", dsn, nil) // was sql.Open
+	if err != nil {
+		return wallet{}, err
+	}
+	store, err := fencedpg.NewSQL(db, nil)
+	if err != nil {
+		return wallet{}, err
+	}
+	opts := &fencedlock.Options{
+		Stores:    []fencedstore.Claimer{store},
+		TTL:       8 * time.Second, // the old expiry: how long a crash blocks others
+		MaxWait:   5 * time.Second, // about redsync's 32 tries
+		MaxOutage: 5 * time.Second, // the same while Redis is down
+		Logger:    slog.Default(),  // reports outages and lost locks
+	}
+	locker, err := fencedlock.New(rdb, opts)
+	return wallet{locker, db}, err
+}
+
+func (w wallet) Withdraw(ctx context.Context, id string, amount int64) error {
+	opts := &fencedlock.AcquireOptions{MaxHold: 8 * time.Second} // the old expiry
+	return w.locker.Do(ctx, "account/"+id, opts, func(ctx context.Context, _ fencedstore.Fence) error {
+		return readAndDebit(ctx, w.db, id, amount) // this ctx carries the fence
+	})
+}
+
+func sendCode(ctx context.Context, locker *fencedlock.Locker, user string, send func(context.Context, fencedstore.Fence) error) error {
+	opts := &fencedlock.AcquireOptions{
+		KeepFor: time.Minute,             // the old expiry, up to a day
+		TTL:     time.Minute,             // the same after a crash
+		Stores:  []fencedstore.Claimer{}, // only if send runs no SQL
+	}
+	err := locker.TryDo(ctx, "code/"+user, opts, send)
+	if errors.Is(err, fencedlock.ErrHeld) {
+		return errTooSoon
+	}
+	return err
+}
+
+func startExport(ctx context.Context, locker *fencedlock.Locker, enqueue func(context.Context, string) error) error {
+	return locker.TryDo(ctx, "export", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+		const expiry = time.Minute
+		return fencedlock.HandOver(ctx, expiry, func(ctx context.Context, ticket fencedlock.Ticket) error {
+			return enqueue(ctx, ticket.Text())
+		})
+	})
+}
+
+func finishExport(ctx context.Context, locker *fencedlock.Locker, text string) error {
+	ticket, err := fencedlock.ParseTicket(text)
+	if err != nil {
+		return err
+	}
+	return locker.Discard(ctx, ticket)
+}
