@@ -2,6 +2,7 @@ package pgerr
 
 import (
 	"cmp"
+	"context"
 	"database/sql"
 	"errors"
 	"slices"
@@ -152,24 +153,25 @@ func NotCommitted(err error, sent bool) bool {
 	return !sent || errors.As(err, &before) || errors.Is(err, pgx.ErrTxCommitRollback) || pgconn.SafeToRetry(err)
 }
 
-// onlyFailedToConnect reports whether pgx could not connect, and each server error in err is the
-// refusal of a login. Any other would come from an attempt that a wrapper has made before.
+// onlyFailedToConnect reports whether err says that pgx could not connect, and nothing else. Another
+// part of a joined error may come from a wrapper's other attempt, which may have committed.
+//
+//nolint:errorlint // it walks the tree itself
 func onlyFailedToConnect(err error) bool {
-	switch err := err.(type) { //nolint:errorlint // it walks the tree itself
+	switch err := err.(type) {
 	case *pgconn.ConnectError, *pgconn.ConnectionError:
 		return true
 	case interface{ Unwrap() error }:
 		return onlyFailedToConnect(err.Unwrap())
-	case interface{ Unwrap() []error }: // Connect2 joins an error for each address
-		found := false
-		for _, part := range err.Unwrap() {
-			if onlyFailedToConnect(part) {
-				found = true
-			} else if code, _ := SQLState(part); code != "" {
+	case interface{ Unwrap() []error }: // Connect2 joins an error for each address, and then the context's
+		parts := err.Unwrap()
+		for i, part := range parts {
+			contextEnded := i > 0 && (part == context.Canceled || part == context.DeadlineExceeded)
+			if !contextEnded && !onlyFailedToConnect(part) {
 				return false
 			}
 		}
-		return found
+		return len(parts) > 0
 	}
 	return false
 }

@@ -118,15 +118,21 @@ func TestRefusalsOfOtherDriversAreUnderstood(t *testing.T) {
 	}
 }
 
-func TestOnlyARefusedLoginMakesAFatalErrorCertain(t *testing.T) {
+func TestFailureToConnectSaysNothingOfAnotherAttempt(t *testing.T) {
 	t.Parallel()
 	fatal := &pgconn.PgError{Severity: "FATAL", Code: "57P01"}
 	unreachable := &pgconn.ConnectionError{Phase: "dial", Err: io.EOF}
 	refused := &pgconn.ConnectionError{Phase: "startup", Err: fatal}
-	if err := errors.Join(unreachable, refused); !pgerr.NotCommitted(err, true) {
-		t.Errorf("two hosts without a session may have committed: %v", err)
-	}
-	if err := errors.Join(fatal, refused); pgerr.NotCommitted(err, true) {
-		t.Errorf("the session that ended before the refusal cannot have committed: %v", err)
+	for err, want := range map[error]bool{
+		errors.Join(unreachable, refused):                  true,
+		errors.Join(unreachable, context.DeadlineExceeded): true,
+		errors.Join(fatal, refused):                        false,
+		errors.Join(io.ErrUnexpectedEOF, refused):          false,
+		errors.Join(context.DeadlineExceeded, unreachable): false,
+		errors.Join(unreachable, io.ErrUnexpectedEOF):      false,
+	} {
+		if got := pgerr.NotCommitted(err, true); got != want {
+			t.Errorf("%q: got %v, want %v", err, got, want)
+		}
 	}
 }
