@@ -2,7 +2,10 @@
 // recover, as net/http does, whereas a panic on our own goroutine would end the process.
 package panics
 
-import "sync/atomic"
+import (
+	"sync/atomic"
+	"time"
+)
 
 // Relay keeps the first panic of any number of goroutines. The zero value is ready, and it is safe
 // for concurrent use.
@@ -24,4 +27,28 @@ func (r *Relay) Raise() {
 	if value := r.value.Swap(nil); value != nil {
 		panic(*value)
 	}
+}
+
+// maxCleanUp is how long CleanUp delays a panic.
+const maxCleanUp = time.Second
+
+// CleanUp calls end, and must be deferred directly. During a panic it waits only briefly for end:
+// after a panic below database/sql, Conn.Close and Tx.Rollback wait for ever for the interrupted call.
+func CleanUp(end func()) {
+	value := recover()
+	if value == nil {
+		end()
+		return
+	}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		defer func() { _ = recover() }() // the caller gets the first panic
+		end()
+	}()
+	select {
+	case <-done:
+	case <-time.After(maxCleanUp):
+	}
+	panic(value)
 }

@@ -168,7 +168,14 @@ func (c *guardedConn) begin(ctx context.Context, fs txguard.Fences, opts TxOptio
 	if err := c.checkIdle(ctx, fs); err != nil {
 		return err
 	}
+	returned := false
+	defer func() {
+		if !returned { // a tracer has panicked, perhaps after BEGIN
+			c.Discard()
+		}
+	}()
 	inner, err := c.session.Begin(ownContext(ctx), fs, opts)
+	returned = true
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+	"github.com/fenced-go/fenced/internal/panics"
 )
 
 // OneTx is the transaction of fencedlock.DoTx. It reaches the wrapper in the context of BeginTx, and
@@ -38,11 +39,11 @@ type Beginner interface {
 
 // Begin begins the transaction, guarded by the fences of ctx. Unless it fails, call Run.
 func (o *OneTx) Begin(ctx context.Context, db Beginner, opts *sql.TxOptions) (err error) {
-	defer func() { // also when a tracer panics
+	defer panics.CleanUp(func() {
 		if o.tx == nil || !o.guarded {
 			o.end()
 		}
-	}()
+	})
 	o.ctx = ctx
 	if o.tx, err = db.BeginTx(context.WithValue(ctx, oneTxKey{}, o), opts); err != nil {
 		return storekit.WithContextErr(ctx, err)
@@ -55,7 +56,7 @@ func (o *OneTx) Begin(ctx context.Context, db Beginner, opts *sql.TxOptions) (er
 
 // Run is an onetx.Run.
 func (o *OneTx) Run(_ context.Context, fn func(tx *sql.Tx) error) error {
-	defer o.end()
+	defer panics.CleanUp(o.end)
 	err := fn(o.tx)
 	if err == nil && !o.commitTried {
 		return o.commit()

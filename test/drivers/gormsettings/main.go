@@ -55,5 +55,5 @@ func main() {
 	usual, wrapped := readBoth(postgres.Config{DSN: dsn}, "")
 	shift := wrapped.Wall.Sub(usual.Wall)
 	usual, wrapped = readBoth(postgres.Config{DSN: dsn, PreferSimpleProtocol: true}, "&default_query_exec_mode=simple_protocol")
-	fmt.Printf("shift: %v, same simple protocol: %v\n", shift, wrapped.Query == usual.Query)
+	_, _ = fmt.Fprintf(os.Stdout, "shift: %v, same simple protocol: %v\n", shift, wrapped.Query == usual.Query)
 }

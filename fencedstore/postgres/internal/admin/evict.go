@@ -7,6 +7,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/internal/panics"
 )
 
 // Evict ends the sessions that guard resource, and returns their process IDs.
@@ -19,7 +20,7 @@ func Evict(ctx context.Context, db Client, resource string) ([]int32, error) {
 	if err != nil {
 		return nil, call.Wrap(ctx, err)
 	}
-	defer conn.release()
+	defer panics.CleanUp(conn.release)
 	var pids []int32
 	switch err = conn.query(ctx, pgsql.Evict(resource), func(r row) error { return scanJSON(r, &pids) }); {
 	case err == nil:

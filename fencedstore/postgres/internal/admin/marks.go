@@ -8,6 +8,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/internal/panics"
 )
 
 // MaxForget is the most marks that fencedstore.forget deletes in one call.
@@ -62,7 +63,7 @@ func countLocked(ctx context.Context, db Client) (locked int, err error) {
 	if err != nil {
 		return 0, call.Wrap(ctx, err)
 	}
-	defer conn.release() // also when a tracer panics
+	defer panics.CleanUp(conn.release)
 	err = queryRow(ctx, conn, pgsql.Statement{SQL: pgsql.LockedResources}, &locked)
 	if err != nil && !pgerr.HasCode(err, pgerr.CodePrivilege) {
 		return 0, call.Wrap(ctx, err)
@@ -84,7 +85,7 @@ func changeMarks(ctx context.Context, db Client, call pgerr.Call, st pgsql.State
 	if err != nil {
 		return 0, call.Wrap(ctx, err)
 	}
-	defer conn.release()
+	defer panics.CleanUp(conn.release)
 	sent, err := conn.commit(ctx, st, &changed)
 	switch {
 	case pgerr.HasCode(err, pgerr.CodeNumbering):

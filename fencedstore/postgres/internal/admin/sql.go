@@ -15,6 +15,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+	"github.com/fenced-go/fenced/internal/panics"
 )
 
 // SQL returns the Client of pool.
@@ -50,7 +51,7 @@ func (c *sqlConn) commit(ctx context.Context, st pgsql.Statement, dest ...any) (
 	if err != nil {
 		return false, withContextErr(ctx, err)
 	}
-	defer func() { _ = tx.Rollback() }()
+	defer panics.CleanUp(func() { _ = tx.Rollback() })
 	if err := querySQL(ctx, tx, st, func(r row) error { return r.Scan(dest...) }); err != nil {
 		return false, pgerr.AsSetupError(err)
 	}

@@ -176,6 +176,9 @@ func queryInTx(ctx context.Context, conn sqldriver.Conn, st pgsql.Statement) (va
 		value, err = conn.QueryText(ctx, st.SQL, st.Args...)
 	}
 	if err == nil {
+		err = ctx.Err() // pgdriver's Commit ignores the context
+	}
+	if err == nil {
 		return value, tx.Commit()
 	}
 	if rollbackErr := tx.Rollback(); rollbackErr != nil {
