@@ -99,6 +99,7 @@ func (l *Locker) Inspect(ctx context.Context, resource string) (Status, error) {
 // name begins with start, which may be empty. It walks through all keys of Redis
 // with SCAN, on every primary of a Cluster, and blocks nobody. It may miss locks that change
 // meanwhile, and yields none twice. Errors are those of [Locker.Inspect], and end the sequence.
+// A wrapper around a Cluster's client, such as an AutoPipeliner, is an [ErrConfig].
 func (l *Locker) List(ctx context.Context, start string) iter.Seq2[Status, error] {
 	return func(yield func(Status, error) bool) {
 		if err := l.list(ctx, start, func(s Status) bool { return yield(s, nil) }); err != nil {

@@ -73,6 +73,7 @@ func TestDeadlineHoldsOnAnAsyncAutoPipeliner(t *testing.T) {
 		"Renew":       held.Renew,
 		"Acquire":     func(ctx context.Context) error { return errorOf(l.Acquire(ctx, "a", nil)) },
 		"AcquireMany": func(ctx context.Context) error { return errorOf(l.AcquireMany(ctx, []string{"b", "c"}, nil)) },
+		"Check":       func(ctx context.Context) error { return errorOf(l.Check(ctx)) },
 		"Inspect":     func(ctx context.Context) error { return errorOf(l.Inspect(ctx, "held")) },
 	} {
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
@@ -102,4 +103,22 @@ func TestRenewalBesideAFullPoolLogsInWithAnEmptyPassword(t *testing.T) {
 	defer func() { _ = conn.Close() }()
 	must(t, conn.Ping(t.Context()).Err()) // takes the pool's one connection
 	must(t, held.Renew(t.Context()))
+}
+
+func TestListRefusesAnAutoPipelinerOnACluster(t *testing.T) {
+	t.Parallel()
+	cluster := redis.NewClusterClient(&redis.ClusterOptions{Addrs: testenv.Addrs(testenv.NewRedisCluster(t, 3)...)})
+	t.Cleanup(func() { _ = cluster.Close() })
+	server := redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).Addr()})
+	t.Cleanup(func() { _ = server.Close() })
+	for rdb, want := range map[redis.UniversalClient]error{cluster: fencedlock.ErrConfig, server: nil} {
+		pipeliner, err := rdb.AutoPipeline()
+		must(t, err)
+		for _, listErr := range newLocker(t, pipeliner, nil).List(t.Context(), "") {
+			err = listErr
+		}
+		if !errors.Is(err, want) {
+			t.Errorf("%T: got %v, want %v", rdb, err, want)
+		}
+	}
 }

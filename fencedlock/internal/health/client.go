@@ -44,7 +44,7 @@ func checkClient(r *Report, rdb redis.UniversalClient, ttl time.Duration) {
 		limiter = c.Options().Limiter
 		add(Warning, "a Ring moves names away from a server that it cannot reach, which loses their locks", "use a Cluster, Sentinel or a quorum")
 	default:
-		add(Warning, fmt.Sprintf("a %T hides the go-redis client, so a silent server or a full pool cannot be bypassed", rdb), "pass the go-redis client itself")
+		add(Warning, fmt.Sprintf("a %T hides the go-redis client, so a silent server or a full pool cannot be bypassed, and only one server is checked", rdb), "pass the go-redis client itself")
 	}
 	if maxActive > 0 {
 		add(Warning, "MaxActiveConns is set, so renewals cannot bypass a full or broken pool", "give the Locker a client without it")

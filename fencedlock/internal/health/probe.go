@@ -13,6 +13,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
+	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
 	"github.com/fenced-go/fenced/internal/remedy"
 )
@@ -37,6 +38,17 @@ var settings = []string{"maxmemory", "maxmemory-policy", "save", "appendonly", "
 func probeServer(ctx context.Context, node redis.UniversalClient, t backend.Timeouts) *probe {
 	ctx, cancel := context.WithTimeout(ctx, t.Request()+time.Duration(len(settings)+2)*t.Command)
 	defer cancel()
+	if _, honoursDeadlines := node.(*redis.Client); honoursDeadlines {
+		return readServer(ctx, node)
+	}
+	var p *probe
+	if !deadline.Run(ctx, func() { p = readServer(ctx, node) }) {
+		return &probe{unreachable: ctx.Err()}
+	}
+	return p
+}
+
+func readServer(ctx context.Context, node redis.UniversalClient) *probe {
 	p := &probe{node: redisnode.Addr(node), config: map[string]string{}}
 	text, err := node.Info(ctx).Result()
 	if _, answered := errors.AsType[redis.Error](err); err != nil && !answered {

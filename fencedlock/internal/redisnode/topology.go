@@ -7,6 +7,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 )
 
@@ -82,6 +83,21 @@ func (n *Node) Primaries(ctx context.Context) ([]redis.UniversalClient, error) {
 	return primaries, nil
 }
 
+var errHiddenPrimaries = &backend.ConfigError{Need: "the Locker must have the *redis.ClusterClient itself, because a wrapper hides its primaries"}
+
+// hidesPrimaries reports whether the client is a wrapper around a Cluster with several primaries.
+func (n *Node) hidesPrimaries(ctx context.Context) bool {
+	switch n.rdb.(type) {
+	case interface{ Options() *redis.Options }, *redis.ClusterClient, *redis.Ring:
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, n.timeouts.Request())
+	defer cancel()
+	var info string // stays empty outside a Cluster
+	answered := deadline.Run(ctx, func() { info = n.rdb.ClusterInfo(ctx).Val() })
+	return answered && info != "" && !strings.Contains(info, "cluster_size:1\r")
+}
+
 // scanCount is the COUNT of each SCAN.
 const scanCount = 1000
 
@@ -93,6 +109,9 @@ func (n *Node) Scan(ctx context.Context, pattern string, yield func(keys []strin
 	primaries, err := n.Primaries(ctx)
 	if err != nil {
 		return err
+	}
+	if n.hidesPrimaries(ctx) {
+		return errHiddenPrimaries
 	}
 	prefix, rest, _ := strings.Cut(pattern, "{")
 	names, err := n.resolveNames(ctx, globUnescaper.Replace(prefix)+"{list}:lock")
