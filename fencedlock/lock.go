@@ -247,8 +247,9 @@ func (k *Lock) Format(s fmt.State, _ rune) {
 
 // LogValue implements [slog.LogValuer].
 func (k *Lock) LogValue() slog.Value {
-	if k.check() != nil {
+	if k == nil {
 		return slog.Value{}
 	}
-	return slog.GroupValue(slog.Any("fence", k.fence), slog.String("label", k.label))
+	state := cmp.Or(k.lockState, &lockState{}) // a zero Lock has none
+	return slog.GroupValue(slog.Any("fence", state.fence), slog.String("label", state.label))
 }

@@ -3,6 +3,7 @@ package fencedlock
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"runtime"
 	"testing"
 	"testing/synctest"
@@ -124,4 +125,11 @@ func TestLockThatIsNotAbandonedCausesNoWarning(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestZeroLockIsLoggedAsAGroup(t *testing.T) {
+	t.Parallel()
+	if got := new(Lock).LogValue(); got.Kind() != slog.KindGroup {
+		t.Errorf("got %v, want a group", got)
+	}
 }
