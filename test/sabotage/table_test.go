@@ -829,6 +829,13 @@ var protections = []sabotage{
 		caught: []catch{{s3Pkg, "TestClaimWaitsForACompletionThatStillRuns"}},
 	},
 	{
+		name:   "upload IDs that change do not prove that an upload is gone",
+		file:   "fencedstore/s3compat/internal/bucket/publish.go",
+		text:   " && slices.Equal(ids, again)",
+		by:     "",
+		caught: []catch{{s3Pkg, "TestChangingUploadIDsDoNotHideAnOpenUpload"}},
+	},
+	{
 		name:   "a claim stops waiting for an upload that is gone",
 		file:   "fencedstore/s3compat/internal/publish/completer.go",
 		text:   "c.Now().After(current.Until)",
