@@ -72,8 +72,8 @@ const (
 // The warning "the lock was never released" comes once for a lock that is still renewed, although the
 // program has dropped its [Lock] or [LockSet]. The lock stays held. The warning has the daily limits
 // above. It needs a garbage collection and then a renewal, so an idle process warns only after two
-// minutes or more. It misses a Lock that is still reachable, as in a map. It also leaves out a lock
-// with AcquireOptions.MaxHold, and one whose [Lock.Done] was called.
+// minutes or more. It misses a Lock that is still reachable, as in a map or a context's value. It
+// also leaves out a lock with AcquireOptions.MaxHold, and one whose [Lock.Done] was called.
 type Options struct {
 	// TTL is the lease: how long a lock outlives a holder that vanished. It is
 	// from MinTTL to MaxTTL; fractions of a millisecond are cut off. The

@@ -14,6 +14,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/memstore"
 	"github.com/fenced-go/fenced/internal/testenv"
 	"github.com/fenced-go/fenced/internal/testenv/wrappertest"
 )
@@ -186,6 +187,24 @@ func TestHabitOfNeverUnlockingACooldown(t *testing.T) {
 	if err != nil || status.TTL < oldTTL/2 || status.TTL > time.Minute {
 		t.Errorf("the cooldown has %v left (%v), want about redislock's %v", status.TTL, err, oldTTL)
 	}
+
+	must(t, restarted.ForceRelease(ctx, "code/7", status.FenceID))
+	bridging := bridgingLocker(t, []redis.UniversalClient{s.rdb}, memstore.New())
+	s.want("the old cooldown with Legacy", sendCode(ctx, bridging, "7", noWork), errTooSoon)
+	s.want("without Legacy, after ForceRelease", sendCode(ctx, restarted, "7", noWork), nil)
+}
+
+func TestCooldownOnAQuorumLeavesTheTTLOut(t *testing.T) {
+	t.Parallel()
+	nodes := []redis.UniversalClient{newRedis(t), newRedis(t), newRedis(t)}
+	locker, err := fencedlock.NewQuorum(nodes, &fencedlock.Options{TTL: 2 * time.Second})
+	must(t, err)
+	t.Cleanup(func() { _ = locker.Close() })
+	opts := &fencedlock.AcquireOptions{KeepFor: time.Minute, MaxHold: time.Minute}
+	testenv.Eventually(t, patience, "the new nodes vote", func() bool { return locker.TryDo(t.Context(), name, opts, noWork) == nil })
+	if err := locker.TryDo(t.Context(), name, opts, noWork); !errors.Is(err, fencedlock.ErrHeld) {
+		t.Errorf("got %v, want ErrHeld", err)
+	}
 }
 
 func TestHabitOfReturningWithoutAnUnlock(t *testing.T) {
@@ -263,8 +282,9 @@ func TestHabitOfUnlockingInAnotherProcess(t *testing.T) {
 	s.want("redislock after DEL", s.obtain(ctx, "export"), nil)
 	s.want("fenced after DEL", startExport(ctx, s.locker, enqueue), fencedlock.ErrHeld)
 
-	bridging := newLocker(t, s.rdb, &fencedlock.Options{Legacy: &fencedlock.Legacy{Servers: []redis.UniversalClient{s.rdb}}})
+	bridging := bridgingLocker(t, []redis.UniversalClient{s.rdb}, memstore.New())
 	s.want("Discard with Legacy", finishExport(ctx, bridging, message), fencedlock.ErrConfig)
 	must(t, finishExport(ctx, newLocker(t, s.rdb, nil), message))
+	s.want("a second delivery", finishExport(ctx, s.locker, message), fencedlock.ErrTicketGone)
 	s.want("fenced after Discard", startExport(ctx, s.locker, enqueue), nil)
 }

@@ -65,8 +65,8 @@ func openWallet(rdb *redis.Client, dsn string) (wallet, error) {
 	opts := &fencedlock.Options{
 		Stores:    []fencedstore.Claimer{store},
 		TTL:       8 * time.Second, // the old expiry: how long a crash blocks others
-		MaxWait:   5 * time.Second, // about redsync's 32 tries
-		MaxOutage: 5 * time.Second, // the same while Redis is down
+		MaxWait:   5 * time.Second, // redsync's 32 tries, but at most half of a request's timeout
+		MaxOutage: 5 * time.Second, // the limit while Redis is down
 		Logger:    slog.Default(),  // reports outages and lost locks
 	}
 	locker, err := fencedlock.New(rdb, opts)
@@ -84,6 +84,7 @@ func sendCode(ctx context.Context, locker *fencedlock.Locker, user string, send 
 	opts := &fencedlock.AcquireOptions{
 		KeepFor: time.Minute,             // the old expiry, up to a day
 		TTL:     time.Minute,             // the same after a crash
+		MaxHold: time.Minute,             // and if send hangs
 		Stores:  []fencedstore.Claimer{}, // only if send runs no SQL
 	}
 	err := locker.TryDo(ctx, "code/"+user, opts, send)
