@@ -181,6 +181,7 @@ func TestHabitOfNeverUnlockingACooldown(t *testing.T) {
 	must(t, s.locker.Close())
 	restarted := newLocker(t, s.rdb, nil)
 	s.want("fenced", sendCode(ctx, restarted, "7", noWork), errTooSoon)
+	s.want("another user", sendCode(ctx, restarted, "8", noWork), nil)
 
 	oldTTL := s.rdb.PTTL(ctx, "code/7").Val()
 	status, err := restarted.Inspect(ctx, "code/7")
