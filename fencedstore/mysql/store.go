@@ -134,9 +134,8 @@ func withConn[T any](ctx context.Context, s *SQLStore, op string, fn func(*conn)
 
 // QueryAll implements querier.
 func (c *conn) QueryAll(ctx context.Context, query string) (all [][]string, err error) {
-	err = c.Raw(func(raw any) (err error) {
-		conn, _ := raw.(driver.Conn) // as sql.Conn.Raw promises
-		all, err = sqldriver.Conn{Conn: conn}.QueryAll(c.Unguarded(ctx), query)
+	err = c.WithDriver(func(conn sqldriver.Conn) (err error) {
+		all, err = conn.QueryAll(c.Unguarded(ctx), query)
 		return err
 	})
 	return all, err
@@ -146,9 +145,7 @@ func (c *conn) QueryAll(ctx context.Context, query string) (all [][]string, err 
 // sql.Tx, whose Rollback has no limit on a handle that is not wrapped.
 func (c *conn) readCommittedMark(ctx context.Context, resource string) (m markState, err error) {
 	ctx = c.Unguarded(ctx)
-	err = c.Raw(func(raw any) error {
-		inner, _ := raw.(driver.Conn) // as sql.Conn.Raw promises
-		conn := sqldriver.Conn{Conn: inner}
+	err = c.WithDriver(func(conn sqldriver.Conn) error {
 		tx, err := conn.BeginTx(ctx, driver.TxOptions{Isolation: driver.IsolationLevel(sql.LevelRepeatableRead)})
 		if err != nil {
 			return err

@@ -167,6 +167,14 @@ func (c *SQLConn) Unguarded(ctx context.Context) context.Context { return c.pool
 // Limit makes the calls on the connection end at most [sqldriver.Grace] after ctx, until stop is called.
 func (c *SQLConn) Limit(ctx context.Context) (stop func()) { return closeIfStuck(ctx, c.Conn) }
 
+// WithDriver calls fn inside [sql.Conn.Raw], which discards the connection if fn panics.
+func (c *SQLConn) WithDriver(fn func(conn sqldriver.Conn) error) error {
+	return c.Raw(func(raw any) error {
+		inner, _ := raw.(driver.Conn) // as sql.Conn.Raw promises
+		return fn(sqldriver.Conn{Conn: inner})
+	})
+}
+
 // PoolConns counts the open connections of the pool.
 func (c *SQLConn) PoolConns() int { return c.pool.Handle.DB.Stats().OpenConnections }
 

@@ -143,15 +143,13 @@ func (c sqlConn) discard(ctx context.Context) {
 	c.Discard()
 }
 
-// queryOnce uses the driver's connection, because Raw discards that after a panic of a tracer. After
+// queryOnce uses WithDriver, which discards the connection after a panic of a tracer. After
 // a panic in the queries of sql.Conn or sql.Tx, their Close and Rollback wait for ever.
 func (c sqlConn) queryOnce(ctx context.Context, st pgsql.Statement, explicit bool) (value string, err error) {
 	stop := c.Limit(ctx)
 	defer stop()
 	_ = c.withPgxConn(func(conn *pgx.Conn) error { pgxconn.ResetReplicated(conn); return nil })
-	err = c.Raw(func(raw any) (err error) {
-		inner, _ := raw.(driver.Conn) // as sql.Conn.Raw promises
-		conn := sqldriver.Conn{Conn: inner}
+	err = c.WithDriver(func(conn sqldriver.Conn) (err error) {
 		if explicit {
 			value, err = queryInTx(ctx, conn, st)
 		} else {
