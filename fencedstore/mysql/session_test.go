@@ -147,3 +147,22 @@ func TestChainedGuardNamesCompletionType(t *testing.T) {
 	check(t, exec(t.Context(), conn, "SET completion_type = 2"))
 	wantClass(t, "a guarded write", pay(nested, conn, 1), mysql.ErrUnsafe)
 }
+
+// A write has no rows, so the driver lets a program send its next statement before it closes them.
+func TestWriteThatIsSentAsAQueryLeavesTheTransactionUsable(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	ctx := s.hold("r", 1)
+	for _, db := range []*sql.DB{s.bare(""), s.db} {
+		tx := begin(ctx, t, db, sql.LevelDefault)
+		unprepared, err := tx.QueryContext(context.Background(), "UPDATE account SET balance = balance - 1 WHERE id = 1")
+		check(t, err)
+		defer func() { _ = unprepared.Close() }()
+		prepared, err := tx.QueryContext(context.Background(), "UPDATE account SET balance = balance - 1 WHERE id = ?", 2)
+		check(t, err)
+		defer func() { _ = prepared.Close() }()
+		check(t, pay(context.Background(), tx, 3))
+		check(t, errors.Join(unprepared.Err(), prepared.Err(), tx.Commit()))
+	}
+	s.wantBalances("98 98 98")
+}

@@ -49,6 +49,9 @@ func describe(rows driver.Rows) *description {
 	return c
 }
 
+// HasColumns reports whether the result set has a column. That of a plain write has none.
+func (c *description) HasColumns() bool { return len(c.names) > 0 }
+
 // Columns implements driver.Rows.
 func (c *description) Columns() []string { return slices.Clone(c.names) } // callers such as sqlx keep or change them
 

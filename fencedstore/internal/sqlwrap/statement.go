@@ -59,7 +59,7 @@ func (c *guardedConn) query(ctx context.Context, st statement, send func(context
 			defer stop()
 			return c.endUnguarded(st.text, err)
 		})
-		return rows.WithDriverScan(), nil
+		return c.stream(rows), nil
 	case tx == nil:
 		return source, c.endUnguarded(st.text, err)
 	case err != nil:
@@ -72,7 +72,18 @@ func (c *guardedConn) query(ctx context.Context, st statement, send func(context
 	if tx.opts.Implicit {
 		return c.commitAhead(ctx, st.text, rows)
 	}
-	return rows.WithDriverScan(), nil
+	return c.stream(rows), nil
+}
+
+// stream returns rows for a caller that reads them from the server. In a limited transaction it ends
+// a result without columns at once. A caller may leave such a result open, and MySQL's driver closes
+// the connection if a statement begins while it still watches the context that limit made.
+func (c *guardedConn) stream(rows *sqldriver.Rows) driver.Rows {
+	if c.inLimitedTx() && !rows.HasColumns() {
+		_, _ = rows.ReadAhead(1) // Next and Close return the error
+		return rows
+	}
+	return rows.WithDriverScan()
 }
 
 // sendIn calls send. If that panics, as a driver.Valuer can, an implicit tx is rolled back. tx may be nil.
