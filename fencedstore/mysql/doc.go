@@ -52,7 +52,9 @@
 //   - If you send a query outside a transaction, the wrapper buffers the rows, and returns them
 //     after the commit. So Query may return an error that the driver would report in Rows.Err. If
 //     the query also writes, as MariaDB's DELETE ... RETURNING does, its rows may have at most
-//     256 MiB. A larger result fails with ErrInvalidArgument.
+//     256 MiB. A larger result fails with ErrInvalidArgument. The limit counts the bytes of strings,
+//     and 12 bytes for each row and each value. A buffer of short strings or times takes up to four
+//     times that much memory. With the default GOGC, the process can grow by twice its buffer.
 //   - If such a query only reads, and returns more than 16 MiB, the wrapper streams the rows. The
 //     server counts the session as idle once it has sent the last row, although a few MiB may still
 //     wait in network buffers. If your rows.Next loop needs longer for those rows than the server's

@@ -125,7 +125,9 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 //
 // A statement outside a transaction gets a transaction of its own. Its rows are buffered, and
 // handed out after the commit. A write that returns more than 256 MiB is an ErrInvalidArgument; run
-// it in a transaction.
+// it in a transaction. The limit counts the bytes of strings, and 12 bytes for each row and each
+// value. A buffer of numbers or long strings takes about that much memory, and one of short strings
+// or times up to four times as much. With the default GOGC, the process can grow by twice its buffer.
 //
 // A read of more than 16 MiB is streamed, and its transaction stays open meanwhile. The server
 // would take a slow loop over the last rows for idleness, so the session's

@@ -20,7 +20,7 @@ type Rows struct {
 
 type resultSet struct {
 	*description
-	buffered [][]driver.Value
+	buffered rowQueue
 }
 
 // DecodeFunc scans a buffered value into dest, as the driver would have. It returns driver.ErrSkip
@@ -59,12 +59,15 @@ func (r *Rows) ReadAhead(limit int) (ended bool, err error) {
 }
 
 func (r *Rows) fill() {
+	var row []driver.Value
 	for r.source != nil && r.room > 0 {
 		set := r.resultSet
 		if len(r.later) > 0 {
 			set = r.later[len(r.later)-1]
 		}
-		row := make([]driver.Value, len(set.names))
+		if len(row) != len(set.names) {
+			row = make([]driver.Value, len(set.names))
+		}
 		if !r.gotRow(r.source.Next(row)) {
 			continue
 		}
@@ -74,7 +77,7 @@ func (r *Rows) fill() {
 			}
 		}
 		r.room -= rowSize(row)
-		set.buffered = append(set.buffered, row)
+		set.buffered.push(row)
 	}
 }
 
@@ -121,12 +124,11 @@ func (r *Rows) errAtEnd() error { return cmp.Or(r.err, io.EOF) }
 
 // Next implements driver.Rows.
 func (r *Rows) Next(dest []driver.Value) error {
-	if len(r.buffered) > 0 {
-		row := r.buffered[0]
-		r.buffered[0] = nil
-		r.buffered = r.buffered[1:]
+	if r.buffered.rows > 0 {
+		row := r.buffered.pop(len(r.names))
 		copy(dest, row)
 		r.room += rowSize(row)
+		clear(row) // frees the values before the rest of their chunk
 		r.fill()
 		return nil
 	}
@@ -141,7 +143,7 @@ func (r *Rows) HasNextResultSet() bool { return len(r.later) > 0 }
 
 // NextResultSet implements driver.RowsNextResultSet.
 func (r *Rows) NextResultSet() error {
-	for skipped := make([]driver.Value, len(r.names)); len(r.buffered) > 0 || r.streaming(); {
+	for skipped := make([]driver.Value, len(r.names)); r.buffered.rows > 0 || r.streaming(); {
 		_ = r.Next(skipped) // an error stays in r.err
 	}
 	if len(r.later) == 0 {
