@@ -155,6 +155,43 @@ func lateFenceKeepsTheChosenAccessMode(w Client) {
 	w.WantBalance(99)
 }
 
+// Preparing a query takes the snapshot, after which the server refuses READ WRITE.
+func lateFenceJoinsAReadOnlyTxAfterPrepare(w Client) {
+	stale, _ := w.lock(w.T.Context(), "r", 1)
+	current, _ := w.lock(w.T.Context(), "r", 2)
+	run := func(ctx context.Context, query string) (balance int64, err error) {
+		tx, err := w.DB.BeginTx(w.deadline(), nil)
+		check(w.T, err)
+		defer func() { _ = tx.Rollback() }()
+		check(w.T, errorOf(tx.ExecContext(w.deadline(), "SET TRANSACTION READ ONLY")))
+		stmt, err := tx.PrepareContext(w.deadline(), query)
+		check(w.T, err)
+		defer func() { _ = stmt.Close() }()
+		err = stmt.QueryRowContext(ctx).Scan(&balance)
+		return balance, err
+	}
+	if balance, err := run(current, ReadBalance); balance != 100 || err != nil {
+		w.T.Errorf("got %d, %v, want 100", balance, err)
+	}
+	w.Want("a stale read", errorOf(run(stale, ReadBalance)), fencedstore.ErrStale)
+	if _, err := run(current, PayOne); sqlState(err) != "25006" {
+		w.T.Errorf("a write: got %v, want 25006", err)
+	}
+}
+
+func readOnlyInAnySpellingIsNoFailover(w Client) {
+	ctx, _ := w.lock(w.T.Context(), "r", 1)
+	for _, value := range []string{"= 'on'", `TO "ON"`, "=1", "= yes", "= /* */ 't'", "= E'true'", "= $$on$$"} {
+		err := w.InTx(w.withDeadline(ctx), func(tx Handle) error {
+			check(w.T, tx.Exec(ctx, "SET LOCAL transaction_read_only "+value))
+			return tx.Exec(ctx, PayOne)
+		})
+		if sqlState(err) != "25006" || errors.Is(err, fencedpg.ErrReadOnly) {
+			w.T.Errorf("%s: got %v, want 25006 without ErrReadOnly", value, err)
+		}
+	}
+}
+
 // counted opens database through a relay that counts connections.
 func (w Client) counted(database string) (Client, *atomic.Int64) {
 	w.T.Helper()

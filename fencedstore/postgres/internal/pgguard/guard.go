@@ -149,6 +149,15 @@ func (g *Guarder) guardAtStart(ctx context.Context, fs txguard.Fences) error {
 		return err
 	}
 	if readOnly {
+		// At read committed the guard locks no row. READ WRITE could also come too late, because
+		// preparing a query takes the snapshot.
+		isolation, err := g.Client.QueryText(ctx, showIsolation)
+		if err != nil {
+			return err
+		}
+		if isolation == "read committed" {
+			return g.run(ctx, statements...)
+		}
 		statements = slices.Insert(statements, 0, setReadWrite)
 	}
 	if readOnly || (g.restart != nil && g.restart.madeWritable) {

@@ -3,6 +3,7 @@
 package sqlscan
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 
@@ -163,6 +164,8 @@ func readStatement(l *lexer) statement {
 		case depth > 0:
 		case is(prev, "begin") && is(token, "atomic") && s.createsRoutine():
 			skipRoutineBody(l)
+		case is(prev, "transaction_read_only") && (token == "=" || is(token, "to")):
+			s.access = peekAccess(*l)
 		default:
 			s.note(prev, token)
 		}
@@ -180,13 +183,24 @@ func (s *statement) note(prev, token string) {
 	if (is(prev, "from") || is(prev, "to")) && (is(token, "stdin") || is(token, "stdout")) {
 		s.client = true
 	}
-	// A SET of transaction_read_only counts as READ WRITE until its value says otherwise.
 	switch {
-	case is(prev, "read") && is(token, "write"), is(token, "transaction_read_only"):
+	case is(prev, "read") && is(token, "write"):
 		s.access = sqltext.ReadWrite
-	case is(token, "only"), is(token, "on"), is(token, "true"):
+	case is(prev, "read") && is(token, "only"):
 		s.access = sqltext.ReadOnly
 	}
+}
+
+// trueValue matches the start of a setting's value that the server reads as true, with any quotes.
+var trueValue = regexp.MustCompile(`(?i)^(e?'|"|\$\w*\$)?(on|t|y|1)`)
+
+// peekAccess returns the mode that the next token of l sets, as the value of transaction_read_only.
+func peekAccess(l lexer) sqltext.Access {
+	l.skipBlanks()
+	if trueValue.MatchString(l.rest) {
+		return sqltext.ReadOnly
+	}
+	return sqltext.ReadWrite
 }
 
 // inPrologue follows the server's PlannedStmtRequiresSnapshot. A FETCH needs an earlier query.
