@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -11,6 +12,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // poolCalls makes calls that do not fit into a batch with the guard, and prints their results.
@@ -118,5 +120,22 @@ func TestSetTransactionKeepsWritesThatBypassedTheWrapper(t *testing.T) {
 		if err := errors.Join(err, pool.QueryRow(ctx, "select count(*) from "+table).Scan(&n)); err != nil || n != 1 {
 			t.Errorf("%s: got %d rows, %v, want 1", table, n, err)
 		}
+	}
+}
+
+func TestBatchOfNotificationsGrowsLinearly(t *testing.T) {
+	s := pgtest.NewStore(t, pgtest.OpenPool(t, pgtest.Database(t)), nil)
+	ctx := fencedstore.NewContext(t.Context(), pgtest.Claim(t, s, "r", 1))
+	allocated := func(count int) uint64 {
+		batch := pgtest.BatchOf(slices.Repeat([]string{"notify orders, 'an order has changed'"}, count)...)
+		return testenv.Allocated(func() {
+			err := pgx.BeginFunc(ctx, s.RepoWith(nil), func(tx pgx.Tx) error { return tx.SendBatch(ctx, batch).Close() })
+			if err != nil {
+				t.Fatal(err)
+			}
+		})
+	}
+	if small, large := allocated(500), allocated(5000); large > 20*small {
+		t.Errorf("500 statements allocate %d bytes, and 5,000 allocate %d", small, large)
 	}
 }

@@ -69,13 +69,26 @@ type Prologue struct {
 // Early reports whether p may have to run before the transaction's first query.
 func (p Prologue) Early() bool { return p.Locks || p.SetsMode }
 
-// Append extends t by next, which is sent with it. The zero Text has no statement yet.
-func (t *Text) Append(next Text) {
-	if p := &t.Prologue; next.Statements > 0 && (t.Statements == 0 || p.Whole) {
-		if p.SQL != "" && next.Prologue.SQL != "" {
-			p.SQL += "\n;"
+// Join describes texts that are sent together.
+func Join(texts []Text) Text {
+	var joined Text
+	var prologues []string
+	for _, next := range texts {
+		if joined.isAllPrologue() && next.Prologue.SQL != "" {
+			prologues = append(prologues, next.Prologue.SQL)
 		}
-		p.SQL += next.Prologue.SQL
+		joined.add(next)
+	}
+	joined.Prologue.SQL = strings.Join(prologues, "\n;")
+	return joined
+}
+
+func (t *Text) isAllPrologue() bool { return t.Statements == 0 || t.Prologue.Whole }
+
+// add extends t by next, except for the SQL of the prologue.
+func (t *Text) add(next Text) {
+	if next.Statements > 0 && t.isAllPrologue() {
+		p := &t.Prologue
 		p.Whole = next.Prologue.Whole
 		if next.Prologue.Locks {
 			p.Locks = true
@@ -100,6 +113,8 @@ type Command struct {
 	Kind Kind
 	// Name is the statement's keywords, such as "commit".
 	Name string
+	// Ambiguous says that the statement was found by reading backslashes as a default server does not.
+	Ambiguous bool
 }
 
 // Find returns the name of the first command of one of kinds in upper case, or "" if there is none.

@@ -68,15 +68,14 @@ func (c *checkedTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.R
 
 // SendBatch implements pgx.Tx.
 func (c *checkedTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
-	var text sqltext.Text
-	for _, q := range b.QueuedQueries {
-		next := c.state.describe(q.SQL, q.Arguments)
+	texts := make([]sqltext.Text, len(b.QueuedQueries))
+	for i, q := range b.QueuedQueries {
+		texts[i] = c.state.describe(q.SQL, q.Arguments)
 		if len(q.Arguments) > 0 {
-			next.Prologue = sqltext.Prologue{} // it could not be replayed as part of one text
+			texts[i].Prologue = sqltext.Prologue{} // it could not be replayed as part of one text
 		}
-		text.Append(next)
 	}
-	if err := c.state.admit(ctx, text); err != nil {
+	if err := c.state.admit(ctx, sqltext.Join(texts)); err != nil {
 		return pgx.FailedBatchResults(b, err)
 	}
 	return unfencedDB{c.Tx}.SendBatch(ctx, b)
