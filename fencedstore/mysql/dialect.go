@@ -7,6 +7,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -81,11 +82,16 @@ func (*dialect) CheckAutocommit(text sqltext.Text) error {
 
 // checkKeepsGuard refuses a text that could end a guarded transaction.
 func checkKeepsGuard(text sqltext.Text) error {
+	if !text.Has(sqltext.Standalone | sqltext.Begin | sqltext.End) {
+		return nil
+	}
+	text.Commands = slices.DeleteFunc(slices.Clone(text.Commands), func(c sqltext.Command) bool { return c.Ambiguous })
 	command := cmp.Or(text.Find(sqltext.Standalone), text.Find(sqltext.Begin|sqltext.End))
 	advice := "to run it unguarded, send it outside the transaction, with fencedstore.WithoutFences(ctx) on a handle that is not Strict"
 	switch {
 	case command == "":
-		return nil
+		return pkg.Invalid("sql", "has a backslash before a quote, so sql_mode decides where its statements end: "+
+			`double the quote, as in 'O''Brien', or pass the value as an argument`)
 	case !text.Has(sqltext.Standalone) || command == "SET TRANSACTION":
 		advice = "use BeginTx with its sql.TxOptions, Commit and Rollback"
 	case command == "TRUNCATE":

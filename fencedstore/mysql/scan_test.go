@@ -3,9 +3,12 @@ package mysql_test
 import (
 	"cmp"
 	"context"
+	"database/sql"
+	"fmt"
 	"strings"
 	"testing"
 
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/testenv"
 	"github.com/fenced-go/fenced/internal/testenv/parity"
 )
@@ -40,4 +43,24 @@ func TestParityOfScans(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestRefusalNamesTheBackslashThatCouldHideAStatement(t *testing.T) {
+	t.Parallel()
+	s := newService(t).withParams("multiStatements=true")
+	s.admin("CREATE TABLE person (name TEXT)")
+	ctx := s.hold("r", 1)
+	const insert = `INSERT INTO person VALUES ('O\'Brien; O\'Neil')`
+	for _, db := range []execer{s.db, s.begin(ctx, sql.LevelDefault)} {
+		err := exec(ctx, db, insert)
+		wantClass(t, "the insert", err, fencedstore.ErrInvalidArgument)
+		if text := fmt.Sprint(err); !strings.Contains(text, "backslash") || strings.Contains(text, "unguarded") {
+			t.Errorf("got %v, want the backslash as the cause, and no advice to drop the guard", err)
+		}
+	}
+	if err := exec(ctx, s.db, insert+"; COMMIT"); !strings.Contains(fmt.Sprint(err), "has a statement COMMIT") {
+		t.Errorf("got %v, want COMMIT as the cause", err)
+	}
+	check(t, exec(ctx, s.db, strings.ReplaceAll(insert, `\'`, "''")))
+	check(t, exec(ctx, s.db, "INSERT INTO person VALUES (?)", "O'Brien; O'Neil"))
 }

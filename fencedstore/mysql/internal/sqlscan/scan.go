@@ -22,7 +22,10 @@ func Scan(sql string, multi bool) sqltext.Text {
 	t := scanAll(sql, `'"`)
 	if strings.Contains(sql, `\`) { // where its statements end depends on sql_mode
 		for _, escapesIn := range []string{"'", ""} { // ANSI_QUOTES, NO_BACKSLASH_ESCAPES
-			t.Commands = append(t.Commands, scanAll(sql, escapesIn).Commands...)
+			for _, c := range scanAll(sql, escapesIn).Commands {
+				c.Ambiguous = true
+				t.Commands = append(t.Commands, c)
+			}
 		}
 	}
 	return t
