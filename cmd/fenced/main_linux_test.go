@@ -206,6 +206,21 @@ func TestPasswordsAreNotPrinted(t *testing.T) {
 	s.want("fenced status postgres://u:sesame@h; fenced status postgres://u:sesame@h --json | jq -r .name", 0, `u:\*\*\*@h.*u:\*\*\*@h`)
 }
 
+// Sorting the passwords allocates nothing, so this test compares CPU time.
+func TestStartGrowsLinearlyWithTheJobsURLs(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	s := newShell(t)
+	cpuTime := func(urls int) time.Duration {
+		cmd := s.command(fmt.Sprintf("exec fenced run job -- true https://user:secret-{1..%d}@host/path", urls))
+		must(t, cmd.Run())
+		return cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
+	}
+	if small, large := cpuTime(500), cpuTime(5000); large > 30*small {
+		t.Errorf("500 URLs take %v, and 5,000 take %v", small, large)
+	}
+}
+
 // deployments start a kind of Redis, and return the variables that name it.
 var deployments = map[string]func(s *shell) string{
 	"cluster": func(s *shell) string { return "FENCED_REDIS=" + testenv.NewRedisCluster(s.t, 3)[0].Addr() },

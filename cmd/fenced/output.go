@@ -24,13 +24,13 @@ var secrets userinput.Redactor
 
 // learnSecrets replaces the known passwords by those in addresses and in the environment.
 func learnSecrets(addresses []string) {
-	secrets = userinput.Redactor{}
+	var texts []string
 	for _, text := range append(slices.Clip(addresses), os.Getenv("FENCED_REDIS"), os.Getenv("FENCED_POSTGRES"), os.Getenv("FENCED_MYSQL")) {
-		secrets.Learn(text)
-		for _, part := range splitAddresses([]string{text}) {
-			secrets.Learn(part)
-		}
+		texts = append(texts, text)
+		texts = append(texts, splitAddresses([]string{text})...)
 	}
+	secrets = userinput.Redactor{}
+	secrets.Learn(slices.Compact(texts)...)
 }
 
 // stderr takes whole messages, such as a line of the log.

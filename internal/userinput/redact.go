@@ -21,8 +21,16 @@ var (
 	keywordPassword = regexp.MustCompile(`(?is)(password\s*=\s*)(.+?)(?:\s+[\w.]+\s*=|&[\w.]+=|$)`)
 )
 
-// Learn finds the passwords in text, which need not be a valid address.
-func (r *Redactor) Learn(text string) {
+// Learn finds the passwords in texts, which need not be valid addresses. Pass many texts in one
+// call, because each call sorts all passwords.
+func (r *Redactor) Learn(texts ...string) {
+	for _, text := range texts {
+		r.findPasswords(text)
+	}
+	slices.SortStableFunc(r.replacements, func(a, b [2]string) int { return cmp.Compare(len(b[0]), len(a[0])) })
+}
+
+func (r *Redactor) findPasswords(text string) {
 	if m := urlPassword.FindStringSubmatch(text); m != nil {
 		r.add(text, ":", m[1], "@")
 	}
@@ -34,7 +42,6 @@ func (r *Redactor) Learn(text string) {
 	for _, m := range keywordPassword.FindAllStringSubmatch(text, -1) {
 		r.add(text, m[1], m[2], "")
 	}
-	slices.SortStableFunc(r.replacements, func(a, b [2]string) int { return cmp.Compare(len(b[0]), len(a[0])) })
 }
 
 // add hides password between before and after. A password that could be no ordinary word is hidden
