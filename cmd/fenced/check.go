@@ -54,7 +54,7 @@ critical problem.`,
 		} else if err := r.checkRedis(cmd.Context(), s); redis.HasErrorPrefix(err, "OOM") {
 			r.add("Redis", fencedlock.Critical, "connection", err.Error(), remedy.RedisMemory)
 		} else if err != nil {
-			r.add("Redis", fencedlock.Critical, "connection", explain.Text(err), connectionRemedy(err))
+			r.add("Redis", fencedlock.Critical, "connection", explain.Text(err), explain.Remedy(err, checkConnection))
 		}
 		r.checkDatabase(cmd.Context(), s)
 		slices.SortStableFunc(r.Findings, func(a, b finding) int { return cmp.Compare(b.Severity, a.Severity) })
@@ -105,16 +105,8 @@ const (
 	checkConnection = "check the address, the credentials, and that the server runs"
 	runMigrate      = "run fenced migrate up as the schema's owner"
 	runGrants       = "as the schema's owner, run what `fenced grants ROLE` prints" // where the library does not know the role
-	noIdleLimit     = "nothing limits an idle transaction, so a frozen holder keeps its row locks until a successor comes"
+	noIdleLimit     = "nothing limits an idle transaction to less than 8 hours, so a frozen holder keeps its row locks until a successor comes"
 )
-
-// connectionRemedy is the remedy for a Redis that could not be checked.
-func connectionRemedy(err error) string {
-	if explain.IsUntrustedRedis(err) {
-		return explain.TrustRedis
-	}
-	return checkConnection
-}
 
 func (r *report) checkPostgres(ctx context.Context, s *servers) error {
 	// Check would log what this command reports.
@@ -144,8 +136,9 @@ func (r *report) checkPostgres(ctx context.Context, s *servers) error {
 	}
 	r.checkBalancing(ctx, s.pool)
 	r.checkSetUp(ctx, s.pool)
+	r.checkStandbys(ctx, s.pool)
 	r.checkMarkCount(inPostgres, s.pool.QueryRow(ctx, "select reltuples::int8 from pg_class where oid = to_regclass('fencedstore.fence')").Scan)
-	return errors.Join(r.checkPublicRights(ctx, s.pool), r.checkDurability(ctx, store), r.checkPausedHolders(ctx, store, s.pool), r.checkTables(ctx, store))
+	return errors.Join(r.checkPublicRights(ctx, s.pool), r.checkDurability(ctx, store), r.checkPausedHolders(ctx, store, s.pool), r.checkTables(ctx, store, s.pool))
 }
 
 // checkSetUp warns of Citus, of foreign tables, and of commits that wait for no standby.
@@ -154,6 +147,29 @@ func (r *report) checkSetUp(ctx context.Context, pool *pgxpool.Pool) {
 	for _, w := range pgwarn.Find(queryRow, pgwarn.All...) {
 		r.add(inPostgres, fencedlock.Warning, w.Name, w.Text, w.Advice)
 	}
+}
+
+// missingStandbys returns synchronous_standby_names if too few of its standbys are streaming. The setting
+// is a list of names, or has a form like ANY 2 (a, "b"). Without pg_monitor, a role sees a standby's
+// name but not its state.
+const missingStandbys = `
+select setting
+  from current_setting('synchronous_standby_names') setting,
+       regexp_match(lower(setting), $$^\s*(?:(?:first|any)?\s*(\d+)\s*\()?(.*)$$) part
+ where setting <> '' and not pg_is_in_recovery() and coalesce(part[1]::int, 1) > (
+       select count(distinct pid)
+         from pg_stat_replication, regexp_matches(part[2], $$"((?:[^"]|"")*)"|([^\s,)"]+)$$, 'g') name
+        where coalesce(replace(name[1], '""', '"'), name[2]) in ('*', lower(application_name))
+          and coalesce(state, 'streaming') = 'streaming')`
+
+// checkStandbys only warns, because a standby is also absent while it restarts.
+func (r *report) checkStandbys(ctx context.Context, pool *pgxpool.Pool) {
+	var names string
+	if err := pool.QueryRow(ctx, missingStandbys).Scan(&names); err != nil { // checkDurability reports a missing right
+		return
+	}
+	r.add(inPostgres, fencedlock.Warning, "standbys", "synchronous_standby_names is "+names+", but too few such standbys are streaming, so every claim waits",
+		"start the standby, and make sure that pg_stat_replication shows it under that application_name; if it is gone for good, name another standby that you would promote")
 }
 
 // manyMarks take about 330 MB in Postgres.
@@ -189,13 +205,13 @@ func (r *report) checkPausedHolders(ctx context.Context, store *postgres.Store, 
 		text := fmt.Sprintf("a paused holder can delay its successor, and Go programs limit an idle transaction to %v: %v", postgres.DefaultIdleTimeout, err)
 		advice := explain.Remedy(err, runGrants)
 		r.add(inPostgres, fencedlock.Warning, "rights", strings.TrimSuffix(text, ": "+advice), advice)
-		idleText = "psql and other jobs of fenced run have no idle limit, so a frozen job keeps its row locks"
+		idleText = "psql and other jobs of fenced run have no idle limit below 8 hours, so a frozen job keeps its row locks"
 		alternative = ""
 	}
 	var role string
 	var unlimited bool // transaction_timeout is new in version 17
-	err := pool.QueryRow(ctx, `select quote_ident(session_user), current_setting('idle_in_transaction_session_timeout') = '0'
-		and coalesce(current_setting('transaction_timeout', true), '0') = '0'`).Scan(&role, &unlimited)
+	err := pool.QueryRow(ctx, `select quote_ident(session_user), not bool_or(timeout > '0' and timeout < '8h')
+		from unnest(array[current_setting('idle_in_transaction_session_timeout'), current_setting('transaction_timeout', true)]::interval[]) timeout`).Scan(&role, &unlimited)
 	if unlimited {
 		setLimit := "as this role or a superuser, run ALTER ROLE " + role + " SET idle_in_transaction_session_timeout = '5min'; " +
 			"that applies only to the server's new sessions; choose a longer time if a transaction of the role may pause for longer"
@@ -221,35 +237,6 @@ func (r *report) checkDurability(ctx context.Context, store *postgres.Store) err
 	findings, err := store.CheckDurability(ctx)
 	for _, f := range findings {
 		r.add(inPostgres, fencedlock.Warning, f.Name, f.Text, f.Advice)
-	}
-	return err
-}
-
-func (r *report) checkTables(ctx context.Context, store *postgres.Store) error {
-	add := func(severity fencedlock.Severity, text, advice string) {
-		r.add(inPostgres, severity, "tables", text, advice)
-	}
-	tables, err := store.ProtectedTables(ctx)
-	if err == nil && len(tables) == 0 {
-		add(fencedlock.Notice, "no table is protected, so writes without the lock's context are not checked",
-			"protect each table that only lock holders write, and no other; begin with a trial, which lists other writers in fencedstore.warnings; "+
-				"as the table's owner, run SELECT fencedstore.protect('TABLE', 'NAME', p_warn => true)")
-	}
-	for _, t := range tables {
-		protected := t.Name + " is protected"
-		if t.ExemptInserts {
-			protected += " except for inserts"
-		}
-		switch {
-		case t.Disabled:
-			add(fencedlock.Critical, t.Name+" has a disabled fence trigger, of its own or in a partition", "protect it again, with the same arguments; for a partition, protect the table at the top")
-		case t.OnTrial:
-			add(fencedlock.Warning, t.Name+" is on trial, and accepts stale writes", "fix each writer that fencedstore.warnings lists; when no new one appears, protect the table again without p_warn")
-		case t.Removable:
-			add(fencedlock.Notice, protected+", but this role can undo that", "run jobs as a role that does not own it and lacks TRIGGER on it")
-		default:
-			add(fencedlock.Notice, protected, "")
-		}
 	}
 	return err
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"regexp"
 	"testing"
 
 	"github.com/fenced-go/fenced/internal/testenv"
@@ -14,7 +15,9 @@ func TestCheckWarnsWhereNothingLimitsAnIdleTransaction(t *testing.T) {
 	t.Parallel()
 	s := newShell(t).withPostgres()
 	s.want(idleFindings, 0, "^warning$")
-	s.want("export PGOPTIONS='-c idle_in_transaction_session_timeout=1min'; "+idleFindings, 0, "^$")
+	for limit, want := range map[string]string{"1500ms": "", "1min": "", "479min": "", "8h": "warning", "1d": "warning"} {
+		s.want("export PGOPTIONS='-c idle_in_transaction_session_timeout="+limit+"'; "+idleFindings, 0, "^"+want+"$")
+	}
 
 	s = newShell(t).withMySQL(migrations.UpSQL())
 	settings := map[string]string{"wait_timeout=28800": "warning", "wait_timeout=99999": "warning", "wait_timeout=600": ""}
@@ -95,4 +98,38 @@ func TestCheckAndStatusNameTheSynchronousStandby(t *testing.T) {
 		return len(server.Do(t, "", "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'")) > 0
 	})
 	s.want("fenced status job", 0, "SyncRep.*synchronous standby")
+}
+
+func TestCheckNamesAStandbyThatIsAbsent(t *testing.T) {
+	t.Parallel()
+	testenv.SkipIfShort(t)
+	primary := testenv.NewPrimary(t)
+	owner := primary.DirectURL("postgres")
+	testdb.Migrate(t, owner)
+	primary.Do(t, "postgres", "CREATE ROLE app LOGIN")
+	standby := testenv.NewStandby(t, primary)
+	s := newShell(t)
+	s.env = append(s.env, "FENCED_POSTGRES="+owner)
+	s.want("fenced grants app | "+psql+"-q", 0, "^$")
+	wantFinding := func(names string, isAbsent bool) {
+		primary.Do(t, "", "ALTER SYSTEM SET synchronous_standby_names = '"+names+"'")
+		primary.Do(t, "", "SELECT pg_reload_conf()")
+		testenv.Eventually(t, within, "the setting applies", func() bool { return primary.Do(t, "", "SHOW synchronous_standby_names")[0][0] == names })
+		want := "^$"
+		if isAbsent {
+			want = "^warning[^\n]*" + regexp.QuoteMeta(names)
+		}
+		for _, role := range []string{"postgres", "app"} {
+			s.want(`fenced check --postgres "$FENCED_POSTGRES&user=`+role+`" | sed -n '/every claim waits/p'`, 0, want)
+		}
+	}
+	for _, names := range []string{"", "standby", `"StandBy"`, "other, STANDBY", "*", "ANY 1 (other,standby)", "1(standby)"} {
+		wantFinding(names, false)
+	}
+	for _, names := range []string{"other", "standby2", `"a, standby"`, "FIRST 2 (standby, other)", "any 2 (*, standby)"} {
+		wantFinding(names, true)
+	}
+	standby.Kill(t)
+	testenv.Eventually(t, within, "the standby is gone", func() bool { return len(primary.Do(t, "", "TABLE pg_stat_replication")) == 0 })
+	wantFinding("standby", true)
 }

@@ -27,14 +27,15 @@ func newStatus(s *servers) *cobra.Command {
 	asJSON := cmd.Flags().Bool("json", false, "print JSON")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return s.connectAndRead(cmd.Context(), func() error {
-			view, err := s.inspect(cmd.Context(), args[0])
+			status, err := s.locker.Inspect(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
+			view, err := s.withDetails(cmd.Context(), status)
 			if *asJSON {
-				return printJSON(view)
+				return errors.Join(printJSON(view), err)
 			}
-			return printLines(view.details()...)
+			return errors.Join(printLines(view.details()...), err)
 		})
 	}
 	return cmd
@@ -116,10 +117,7 @@ func (l *lister) eachPage(ctx context.Context, show func([]lockView) error) erro
 	flush := func() error {
 		views, err := l.withMarks(ctx, page)
 		page = page[:0]
-		if err != nil {
-			return err
-		}
-		return show(views)
+		return errors.Join(show(views), err)
 	}
 	for status, err := range l.locker.List(ctx, l.prefix) {
 		if err != nil {

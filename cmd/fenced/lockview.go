@@ -45,27 +45,23 @@ func (ms milliseconds) String() string {
 	return (time.Duration(ms) * time.Millisecond).Round(100 * time.Millisecond).String()
 }
 
-func (s *servers) inspect(ctx context.Context, name string) (lockView, error) {
-	status, err := s.locker.Inspect(ctx, name)
-	if err != nil {
-		return lockView{}, err
-	}
-	views, err := s.withMarks(ctx, []fencedlock.Status{status})
-	if err != nil {
-		return lockView{}, err
-	}
+// withDetails adds the mark and the last run to status. After an error, the view lacks only the mark.
+func (s *servers) withDetails(ctx context.Context, status fencedlock.Status) (lockView, error) {
+	views, markErr := s.withMarks(ctx, []fencedlock.Status{status})
 	view := views[0]
-	if view.LastRun, err = s.runs(name).Last(ctx, status.FenceID); err != nil {
+	var err error
+	if view.LastRun, err = s.runs(status.Resource).Last(ctx, status.FenceID); err != nil {
 		view.Notes = append(view.Notes, "The last run cannot be read: "+describe(err))
 	}
 	wasClaimed := view.Mark != nil && !view.Mark.ClaimedAt.IsZero()
 	wasLocked := status.Held || status.Newest != 0
-	if !wasLocked && !wasClaimed && view.LastRun == nil && err == nil {
+	if !wasLocked && !wasClaimed && view.LastRun == nil && cmp.Or(err, markErr) == nil {
 		view.Notes = append(view.Notes, "No use of this name is on record: check its spelling, --prefix and --redis.")
 	}
-	return view, nil
+	return view, markErr
 }
 
+// withMarks returns a view for each status, even if the marks cannot be read.
 func (s *servers) withMarks(ctx context.Context, statuses []fencedlock.Status) ([]lockView, error) {
 	views := make([]lockView, len(statuses))
 	names := make([]string, len(statuses))
@@ -76,7 +72,7 @@ func (s *servers) withMarks(ctx context.Context, statuses []fencedlock.Status) (
 	if s.db == nil {
 		return views, nil
 	}
-	marks, err := s.db.inspect(ctx, names...)
+	marks, err := s.readMarks(ctx, names...)
 	for i, mark := range marks {
 		v := &views[i]
 		v.Mark = &mark

@@ -84,7 +84,7 @@ see a command's arguments.`,
 			})
 			learnSecrets(slices.Concat(suspects, s.redis.addrs, s.legacyAddrs, []string{s.postgresURL, s.mysqlURL}))
 			err := cmp.Or(checkNotEmpty(cmd.Flags()), setFromEnvironment(cmd.Root().PersistentFlags()))
-			warnOfQuotes("--prefix or FENCED_PREFIX", s.lockOptions.Prefix)
+			warnOfStrayCharacters("--prefix or FENCED_PREFIX", s.lockOptions.Prefix)
 			return err
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -85,6 +85,7 @@ func oneName(cmd *cobra.Command, args []string) error {
 	if len(args) != 1 {
 		return fmt.Errorf("give the name of one lock: %s", cmd.UseLine())
 	}
+	warnOfStrayCharacters("NAME", args[0])
 	return nil
 }
 

@@ -24,11 +24,23 @@ in docs/postgres.md.`,
 		RunE: func(*cobra.Command, []string) error { return errors.New("usage: fenced migrate up|status|sql") },
 	}
 	cmd.AddCommand(
-		newMigrationSteps(s, "up", "Apply the pending migrations", database.migrateUp),
-		newMigrationSteps(s, "status", "List the migrations, applied or pending", database.migrationStatus),
+		newMigrationSteps(s, "up", "Apply the pending migrations", applyMigrations),
+		newMigrationSteps(s, "status", "List the migrations, applied or pending", readMigrations),
 		newMigrationScript(s),
 	)
 	return cmd
+}
+
+func readMigrations(ctx context.Context, db database) (steps []migrationView, err error) {
+	err = limitRead(ctx, func(ctx context.Context) error {
+		steps, err = db.migrationStatus(ctx)
+		return err
+	})
+	return steps, err
+}
+
+func applyMigrations(ctx context.Context, db database) ([]migrationView, error) {
+	return db.migrateUp(ctx)
 }
 
 func newMigrationScript(s *servers) *cobra.Command {
@@ -76,14 +88,14 @@ func newMigrationView(version int64, file string, applied bool) migrationView {
 }
 
 // newMigrationSteps returns a command that calls do and prints its steps.
-func newMigrationSteps(s *servers, use, short string, do func(database, context.Context) ([]migrationView, error)) *cobra.Command {
+func newMigrationSteps(s *servers, use, short string, do func(context.Context, database) ([]migrationView, error)) *cobra.Command {
 	cmd := &cobra.Command{Use: use, Short: short, Args: cobra.NoArgs}
 	asJSON := cmd.Flags().Bool("json", false, "print one JSON object for each migration")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := s.connectDatabase(cmd.Context()); err != nil {
 			return err
 		}
-		steps, err := do(s.db, cmd.Context())
+		steps, err := do(cmd.Context(), s.db)
 		if len(steps) == 0 && err == nil && !*asJSON {
 			return printLines("The schema is up to date.")
 		}

@@ -46,8 +46,20 @@ func warnIfUnexpanded(name, value string) {
 	}
 }
 
-// warnOfQuotes warns if value is in quotes. The value stays, because a service may get the same text.
-func warnOfQuotes(name, value string) {
+const byteOrderMark = "\ufeff"
+
+// warnOfStrayCharacters warns if value has quotes or invisible characters, which files of variables
+// leave behind. The value stays, because a service may get the same text.
+func warnOfStrayCharacters(name, value string) {
+	const invisible = "%s is %q, with %s, and so differs from the same text without it: remove it, unless your other programs have it too"
+	switch {
+	case strings.Contains(value, "\r"):
+		warnf(invisible, name, value, "a carriage return as from a file with CRLF")
+	case strings.Contains(value, byteOrderMark):
+		warnf(invisible, name, value, "a byte order mark")
+	case strings.TrimSpace(value) != value:
+		warnf(invisible, name, value, "white space at its start or end")
+	}
 	for _, quote := range []string{`"`, `'`} {
 		if len(value) >= 2 && strings.HasPrefix(value, quote) && strings.HasSuffix(value, quote) {
 			warnf("%s is %s with its quotes, and so differs from the same text without them; only a shell removes quotes, "+
@@ -62,8 +74,11 @@ var (
 	serviceVariable = regexp.MustCompile(`_SERVICE_(HOST|PORT)|_PORT($|_\d)`)
 )
 
-// warnOfUnreadDatabase is for a call without a database. It warns of a variable that seems to name one.
-func warnOfUnreadDatabase() {
+// warnOfUnreadDatabase warns of a variable that seems to name a database, if the call has none.
+func (s *servers) warnOfUnreadDatabase() {
+	if s.hasDatabase() {
+		return
+	}
 	for _, entry := range os.Environ() {
 		name, value, _ := strings.Cut(entry, "=")
 		if strings.TrimSpace(value) != "" && databaseVariable.MatchString(name) && !serviceVariable.MatchString(name) {

@@ -114,6 +114,32 @@ func TestDatabaseInAVariableThatIsNotReadGetsAWarning(t *testing.T) {
 	s.withPostgres().want("FENCED_POSTGRES_URL"+job, 0, "^ran\n$")
 }
 
+func TestEveryCommandThatMissesADatabaseNamesTheUnreadVariable(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	s.env = append(s.env, "FENCED_POSTGRES_URL=x")
+	for _, command := range []string{
+		"run job --pg-env -- true", "check", "status job", "list", "release job --fence 1", "evict job",
+		"raise", "forget --older-than 48h", "migrate up", "migrate status", "rehearse --redis 127.0.0.1:1",
+	} {
+		s.want("grep -c '^fenced: FENCED_POSTGRES_URL is set' <(fenced "+command+" 2>&1) || echo "+command, 0, "^1\n$")
+	}
+	s.want("FENCED_POSTGRES_URL= FENCED_MYSQL=x fenced run job --pg-env -- true", 125, "^fenced: --pg-env needs")
+}
+
+func TestInvisibleCharacterInANameGetsAWarningAndStays(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	s.write("env", "JOB=billing\r")
+	s.want(`. ./env; fenced run billing -- fenced run "$JOB" --no-wait -- echo ran`, 0, `^fenced: NAME is "billing\\r", with a carriage return[^\n]*\nran\n$`)
+	for _, command := range []string{`run job --once "$JOB" -- true`, `list --prefix "$JOB"`, `status "$JOB/7"`, `triggers stock "$JOB"`} {
+		s.want(". ./env; fenced "+command, 0, "^fenced: [^\n]*carriage return")
+	}
+	s.want("fenced run \ufeffjob -- true", 0, "^fenced: NAME [^\n]*byte order mark")
+	s.want("fenced run 'job ' -- true", 0, "^fenced: NAME [^\n]*white space")
+	s.want("fenced run 'große Rechnung' -- true", 0, "^$")
+}
+
 // Docker keeps the quotes of an env file.
 func TestQuotesInAPrefixOrANameGetAWarningAndStay(t *testing.T) {
 	t.Parallel()

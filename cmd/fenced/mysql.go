@@ -11,7 +11,6 @@ import (
 	"log/slog"
 	"net"
 	"net/url"
-	"os"
 	"regexp"
 	"strings"
 	"time"
@@ -162,9 +161,13 @@ func (d mysqlDatabase) checkTables(ctx context.Context, r *report) error {
 		return err
 	}
 	for _, t := range tables {
-		if t.Unfinished {
+		switch {
+		case t.Unfinished:
 			r.add(inMySQL, fencedlock.Critical, "tables", t.Name+" has an incomplete set of fence triggers", "protect it again")
-		} else {
+		case t.Column != "" && d.lacksColumn(ctx, t):
+			r.add(inMySQL, fencedlock.Critical, "tables", lostColumn(t.Name, t.Column, "is gone"),
+				replaceColumn+"; run what `fenced triggers TABLE PREFIX --by COLUMN` prints, with the same prefix as before, which SHOW TRIGGERS has")
+		default:
 			r.add(inMySQL, fencedlock.Notice, "tables", t.Name+" is protected", "")
 		}
 	}
@@ -180,6 +183,18 @@ func (d mysqlDatabase) checkTables(ctx context.Context, r *report) error {
 		r.add(inMySQL, severity, "replication", "binlog_format is STATEMENT, so a replica stops at the first write to a protected table", "set it to ROW or MIXED")
 	}
 	return err
+}
+
+// lacksColumn asks the server to prepare a query. information_schema would also lack a column that
+// is only hidden from this account.
+func (d mysqlDatabase) lacksColumn(ctx context.Context, t triggers.Table) bool {
+	stmt, err := d.db.PrepareContext(ctx, triggers.SelectColumn(t.Name, t.Column))
+	if err != nil {
+		const unknownColumn = 1054
+		return errors.Is(err, &mysqldriver.MySQLError{Number: unknownColumn})
+	}
+	defer func() { _ = stmt.Close() }()
+	return false
 }
 
 var postgresScheme = regexp.MustCompile(`(?i)^["'\s]*(?:jdbc:)?postgres(?:ql)?(?:\+\w+)?://`)
@@ -219,17 +234,14 @@ func mysqlConfig(address string) (*mysqldriver.Config, error) {
 func mysqlTLS(want userinput.MySQLTLS, host string) (*tls.Config, error) {
 	config := &tls.Config{ServerName: host, InsecureSkipVerify: want.Mode < userinput.TLSVerifyIdentity} //nolint:gosec // the address asks for it
 	if want.CA != "" {
-		pem, err := os.ReadFile(want.CA)
+		pool, err := loadCAs(want.CA)
 		if err != nil {
 			return nil, fmt.Errorf("ssl-ca: %w", err)
 		}
-		config.RootCAs = x509.NewCertPool()
-		if !config.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("ssl-ca: %s has no PEM certificate", want.CA)
-		}
+		config.RootCAs = pool
 	}
 	if want.Cert != "" {
-		cert, err := tls.LoadX509KeyPair(want.Cert, want.Key)
+		cert, err := loadKeyPair(want.Cert, want.Key)
 		if err != nil {
 			return nil, fmt.Errorf("ssl-cert and ssl-key: %w", err)
 		}

@@ -73,9 +73,21 @@ func ping(ctx context.Context, pool *pgxpool.Pool) error {
 	if err == nil || limited.Err() == nil {
 		return err
 	}
-	conn.Hijack() // pgx is closing it, and the pool's Close would wait 15 s for that
 	return cmp.Or(ctx.Err(), fmt.Errorf("it has accepted the login, but has not answered within %v; "+
 		"check whether its pooler is paused, or has no free connection to the database", timeout))
+}
+
+// closePool waits for at most closeTimeout. pgx would wait 15 s for a silent connection.
+func closePool(pool *pgxpool.Pool) {
+	closed := make(chan struct{})
+	go func() {
+		pool.Close()
+		close(closed)
+	}()
+	select {
+	case <-closed:
+	case <-time.After(closeTimeout):
+	}
 }
 
 // nameRole puts the session's role into the remedy for a missing right. Claims and guards do not

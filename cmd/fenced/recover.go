@@ -49,7 +49,7 @@ func newEvict(s *servers) *cobra.Command {
 		if err := s.connectDatabase(ctx); err != nil {
 			return err
 		}
-		shown, err := s.db.inspect(ctx, name)
+		shown, err := s.readMarks(ctx, name)
 		if err != nil {
 			return err
 		}
@@ -67,7 +67,7 @@ func newEvict(s *servers) *cobra.Command {
 		if err := confirm(append(markDetails(shown[0]), effect)...); err != nil {
 			return err
 		}
-		if now, err := s.db.inspect(ctx, name); err != nil || now[0].ID != shown[0].ID {
+		if now, err := s.readMarks(ctx, name); err != nil || now[0].ID != shown[0].ID {
 			return cmp.Or(err, errors.New("nothing was changed: another holder has claimed meanwhile"))
 		}
 		pids, err := s.db.evict(ctx, name)

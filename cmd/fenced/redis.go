@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -159,17 +158,14 @@ func (d *deployment) probe(ctx context.Context) (redis.UniversalClient, error) {
 
 func (f *redisFlags) configureTLS(config *tls.Config) error {
 	if f.ca != "" {
-		pem, err := os.ReadFile(f.ca)
+		pool, err := loadCAs(f.ca)
 		if err != nil {
 			return fmt.Errorf("--redis-ca: %w", err)
 		}
-		config.RootCAs = x509.NewCertPool()
-		if !config.RootCAs.AppendCertsFromPEM(pem) {
-			return fmt.Errorf("--redis-ca: %s has no PEM certificate", f.ca)
-		}
+		config.RootCAs = pool
 	}
 	if f.cert+f.key != "" {
-		pair, err := tls.LoadX509KeyPair(cmp.Or(f.cert, f.key), cmp.Or(f.key, f.cert)) // one file may have both
+		pair, err := loadKeyPair(cmp.Or(f.cert, f.key), cmp.Or(f.key, f.cert)) // one file may have both
 		if err != nil {
 			return fmt.Errorf("--redis-cert or --redis-key: %w", err)
 		}

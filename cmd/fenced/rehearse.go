@@ -65,6 +65,7 @@ func (s *servers) rehearsalConfig() (config rehearsal.Config, err error) {
 		return flags.open(ctx, "--redis")
 	}
 	if s.postgresURL == "" {
+		s.warnOfUnreadDatabase()
 		return config, nil
 	}
 	if config.Postgres, err = s.postgresConfig(); err != nil {

@@ -111,14 +111,15 @@ func (f *runFlags) check(s *servers, name string) error {
 		return fmt.Errorf("--once got %s, which systemd has made from a date format, so the key would never change and the job would run only once: "+
 			"in the unit, write %%%% for each %%", f.Once)
 	case f.PGEnv && s.postgresURL == "":
+		s.warnOfUnreadDatabase()
 		return errors.New("--pg-env needs --postgres or FENCED_POSTGRES")
 	case f.legacyKey == "" && len(s.legacyAddrs) > 0:
 		return errors.New("--legacy-redis needs --legacy-key")
 	case f.legacyKey != "" && !endsWithName:
 		return fmt.Errorf("--legacy-key must end with the lock's name %q", name)
 	}
-	warnOfQuotes("NAME", name)
-	warnOfQuotes("--once", f.Once)
+	warnOfStrayCharacters("NAME", name)
+	warnOfStrayCharacters("--once", f.Once)
 	warnIfUnexpanded("NAME", name)
 	warnIfUnexpanded("--once", f.Once)
 	if f.legacyKey != "" {

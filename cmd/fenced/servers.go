@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"os"
@@ -23,7 +24,24 @@ import (
 	"github.com/fenced-go/fenced/internal/userinput"
 )
 
-const connectTimeout = 5 * time.Second
+const (
+	connectTimeout = 5 * time.Second
+	// readTimeout lets a command that only reads end within a minute if the database falls silent.
+	readTimeout  = 45 * time.Second
+	closeTimeout = 2 * time.Second
+)
+
+var errNoAnswer = fmt.Errorf("the database has not answered within %v; check the network, a pooler, and whether a table is locked", readTimeout)
+
+// limitRead calls read, which must change nothing, and gives up after readTimeout.
+func limitRead(ctx context.Context, read func(context.Context) error) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, readTimeout, errNoAnswer)
+	defer cancel()
+	if err := read(ctx); err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	return nil
+}
 
 // servers has the global flags, and the connections made from them.
 type servers struct {
@@ -65,7 +83,7 @@ func (s *servers) connect(ctx context.Context) error {
 		}
 		s.lockOptions.Stores = []fencedstore.Claimer{s.db.claimer()}
 	} else {
-		warnOfUnreadDatabase()
+		s.warnOfUnreadDatabase()
 	}
 	return s.connectRedis(ctx)
 }
@@ -77,11 +95,12 @@ func (s *servers) connectAndRead(ctx context.Context, read func() error) error {
 		return err
 	}
 	if !s.hasDatabase() {
+		s.warnOfUnreadDatabase()
 		return read()
 	}
 	err := s.connectDatabase(ctx)
 	if err == nil {
-		_, err = s.db.inspect(ctx, "probe") // any name shows whether marks can be read
+		_, err = s.readMarks(ctx, "probe") // any name shows whether marks can be read
 	}
 	if err == nil {
 		return read()
@@ -89,6 +108,14 @@ func (s *servers) connectAndRead(ctx context.Context, read func() error) error {
 	warnf("marks are not shown: %s", describe(err))
 	s.db = nil
 	return &exitcode.Error{Code: exitcode.Failure, Err: read()}
+}
+
+func (s *servers) readMarks(ctx context.Context, names ...string) (marks []markView, err error) {
+	err = limitRead(ctx, func(ctx context.Context) error {
+		marks, err = s.db.inspect(ctx, names...)
+		return err
+	})
+	return marks, err
 }
 
 func (s *servers) connectRedis(ctx context.Context) (err error) {
@@ -139,7 +166,7 @@ func (s *servers) close() {
 		_ = c.Close()
 	}
 	if s.pool != nil {
-		s.pool.Close()
+		closePool(s.pool)
 	}
 }
 
@@ -199,6 +226,7 @@ func (s *servers) hasDatabase() bool { return s.postgresURL != "" || s.mysqlURL 
 func (s *servers) connectDatabase(ctx context.Context) error {
 	switch {
 	case !s.hasDatabase():
+		s.warnOfUnreadDatabase()
 		return errors.New(nameDatabase("the database"))
 	case s.mysqlURL == "":
 		return s.connectPostgres(ctx)
@@ -223,12 +251,13 @@ func (r *report) checkDatabase(ctx context.Context, s *servers) {
 		server = inMySQL
 	}
 	if !s.hasDatabase() {
+		s.warnOfUnreadDatabase()
 		r.add(server, fencedlock.Notice, "skipped", "no database was checked", nameDatabase("it"))
 		return
 	}
 	err := s.connectDatabase(ctx)
 	if err == nil {
-		err = s.db.check(ctx, r)
+		err = limitRead(ctx, func(ctx context.Context) error { return s.db.check(ctx, r) })
 	}
 	if err != nil {
 		r.add(server, fencedlock.Critical, "connection", explain.Text(err), checkConnection)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"strings"
 	"testing"
 	"time"
 
@@ -53,4 +54,53 @@ func TestRunEndsIfMySQLDoesNotAnswerItsLastCommit(t *testing.T) {
 	})
 	s.want("fenced run job --mysql '"+dsn+"' --max-hold 1s -- sleep 60", 124, "after the command had ended: .*outcome.*--max-hold of 1s has passed")
 	s.want("fenced run job --no-wait -- echo ran", 0, "ran")
+}
+
+func TestReadsEndIfTheDatabaseFallsSilent(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	onPostgres := newShell(t).withPostgres()
+	onMySQL := newShell(t).withMySQL(migrations.UpSQL())
+	const name = "nightly"
+	const cause = "has not answered within"
+	cases := []struct {
+		s                       *shell
+		command, silentAt, want string
+	}{
+		{onPostgres, "check", "pg_trigger", "^critical[^\n]*" + cause + ".*warning +idle"},
+		{onPostgres, "status " + name, "fencedstore", cause + ".*state +kept"},
+		{onPostgres, "status " + name, name, "state +kept.*" + cause},
+		{onPostgres, "list", name, name + ".*" + cause},
+		{onPostgres, "migrate status", "fencedstore", cause},
+		{onMySQL, "check", "wait_timeout", "^critical[^\n]*" + cause + ".*notice +tables"},
+		{onMySQL, "status " + name, "fenced_marks", cause + ".*state +kept"},
+		{onMySQL, "list", "fenced_marks", cause + ".*" + name},
+		{onMySQL, "migrate status", "version", cause},
+	}
+	for _, s := range []*shell{onPostgres, onMySQL} {
+		s.want("fenced run "+name+" --no-wait --keep-for 5m -- true", 0, "")
+	}
+	var processes []*testenv.Process
+	for _, c := range cases {
+		flag, proxy := c.s.proxyDatabase(c.s == onMySQL)
+		proxy.CutRepliesAt(c.silentAt)
+		processes = append(processes, testenv.Start(t, c.s.command("timeout 60 fenced "+c.command+" "+flag)))
+	}
+	for i, c := range cases {
+		c.s.wantExit(processes[i], 1, c.want)
+	}
+}
+
+// proxyDatabase returns a new proxy for the shell's database, and the flag that leads through it.
+func (s *shell) proxyDatabase(isMySQL bool) (flag string, _ *testenv.Proxy) {
+	s.t.Helper()
+	if isMySQL {
+		dsn, proxy := testenv.ProxyMySQL(s.t, testenv.SharedMySQL(s.t).DirectDSN(s.db))
+		return "--mysql '" + dsn + "'", proxy
+	}
+	server := testenv.SharedPostgres(s.t)
+	proxy, err := testenv.NewProxy(server.DirectAddr())
+	must(s.t, err)
+	s.t.Cleanup(func() { _ = proxy.Close() })
+	return "--postgres '" + strings.Replace(server.DirectURL(s.db), server.DirectAddr(), proxy.Addr(), 1) + "'", proxy
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/userinput"
 )
 
 func TestUntrustedCertificateNamesItsRemedies(t *testing.T) {
@@ -34,6 +35,31 @@ func TestUntrustedCertificateNamesItsRemedies(t *testing.T) {
 	}
 	s.want("fenced run job --redis "+selfSigned+" --redis-ca cert -- true", 0, "^$")
 	s.want("fenced run job --redis "+nameless+"?skip_verify=true -- true", 0, "^$")
+}
+
+func TestByteOrderMarkHidesNoCertificate(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	s.want(`for name in ours other; do
+		openssl req -x509 -newkey rsa:2048 -nodes -keyout $name.key -out $name -subj /CN=$name -addext subjectAltName=IP:127.0.0.1
+		for file in $name $name.key; do printf '\xef\xbb\xbf' | cat - $file >$file.bom; done
+	done; cat ours.bom other >first; cat other.bom ours.bom >second`, 0, "")
+	port, err := testenv.NewPort()
+	must(t, err)
+	t.Cleanup(port.Release)
+	testenv.NewRedis(t, "--tls-port", fmt.Sprint(port.Number),
+		"--tls-cert-file", s.dir+"/ours", "--tls-key-file", s.dir+"/ours.key", "--tls-ca-cert-file", s.dir+"/ours")
+	for _, bundle := range []string{"first", "second"} {
+		s.want("fenced run job --redis rediss://"+port.Addr()+" --redis-ca "+bundle+" --redis-cert ours.bom --redis-key ours.key.bom -- true", 0, "^$")
+	}
+
+	want, err := mysqlTLS(userinput.MySQLTLS{CA: s.dir + "/ours"}, "")
+	must(t, err)
+	got, err := mysqlTLS(userinput.MySQLTLS{CA: s.dir + "/ours.bom", Cert: s.dir + "/ours.bom", Key: s.dir + "/ours.key.bom"}, "")
+	must(t, err)
+	if !got.RootCAs.Equal(want.RootCAs) {
+		t.Error("the mark changes the CAs of MySQL")
+	}
 }
 
 // The job renews the certificates and their CA, and ends fenced's connections.

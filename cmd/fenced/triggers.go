@@ -94,6 +94,7 @@ func newTriggers(s *servers) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		warnOfStrayCharacters("NAME or PREFIX", strings.Join(args[1:], ""))
 		names := args[0] + " " + *column
 		if escape(names) != names { // tools read a script line by line
 			return errors.New("the name of the table or column has an unprintable character or a password")

@@ -3,6 +3,8 @@ package triggers
 import (
 	"context"
 	"database/sql"
+	"regexp"
+	"strings"
 )
 
 // Table has at least one of our triggers.
@@ -10,13 +12,18 @@ type Table struct {
 	Name string
 	// Unfinished says that the table lacks a trigger for some event, or has one too many.
 	Unfinished bool
+	// Column is the column of [ProtectBy], or "".
+	Column string
 }
+
+// columnReference matches the column in the SQL of requireGuard.
+var columnReference = regexp.MustCompile("CONVERT\\((?:NEW|OLD)\\.`((?:[^`]|``)+)`")
 
 // List returns the protected tables of db's database, by name. MySQL hides the triggers of tables
 // on which the account lacks the TRIGGER privilege.
 func List(ctx context.Context, db *sql.DB) (tables []Table, err error) {
 	rows, err := db.QueryContext(ctx, "SELECT CAST(event_object_table AS BINARY) AS name,"+
-		" COUNT(DISTINCT event_manipulation) <> 3 OR COUNT(*) <> 3"+
+		" COUNT(DISTINCT event_manipulation) <> 3 OR COUNT(*) <> 3, CAST(MAX(action_statement) AS BINARY)"+
 		" FROM information_schema.triggers WHERE event_object_schema = DATABASE() AND trigger_name REGEXP _utf8mb4'"+namePattern+"'"+
 		" GROUP BY name ORDER BY name")
 	if err != nil {
@@ -25,8 +32,12 @@ func List(ctx context.Context, db *sql.DB) (tables []Table, err error) {
 	defer func() { _ = rows.Close() }()
 	for rows.Next() {
 		var t Table
-		if err := rows.Scan(&t.Name, &t.Unfinished); err != nil {
+		var body sql.NullString
+		if err := rows.Scan(&t.Name, &t.Unfinished, &body); err != nil {
 			return nil, err
+		}
+		if m := columnReference.FindStringSubmatch(body.String); m != nil {
+			t.Column = strings.ReplaceAll(m[1], "``", "`")
 		}
 		tables = append(tables, t)
 	}

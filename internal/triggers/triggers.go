@@ -74,7 +74,7 @@ func ProtectBy(table, column, prefix string) (Script, error) {
 	return Script{
 		Obstacle:      firstOf(renamedTo(table), renamedFrom(table), notInnoDB(table), wrongType(table, column)),
 		DependsOnRole: dependsOnRole(table, column),
-		Probe:         "SELECT " + identifier(column) + " FROM " + identifier(table) + " LIMIT 0",
+		Probe:         SelectColumn(table, column),
 		Statements:    replace(table, "AFTER", map[string]string{"insert": newRow, "update": oldRow + newRow, "delete": oldRow}),
 	}, nil
 }
@@ -90,6 +90,11 @@ func Unprotect(table string) (Script, error) {
 		s.Statements = append(s.Statements, "DROP TRIGGER IF EXISTS "+name, "DROP TRIGGER IF EXISTS "+name+standIn)
 	}
 	return s, nil
+}
+
+// SelectColumn returns a query without rows, which fails if the column cannot be read.
+func SelectColumn(table, column string) string {
+	return "SELECT " + identifier(column) + " FROM " + identifier(table) + " LIMIT 0"
 }
 
 // Drop returns the statement that drops a trigger.

@@ -28,6 +28,7 @@ const insert = "INSERT INTO stock VALUES (1)"
 type store struct {
 	claimer fencedstore.Claimer
 	proxy   *testenv.Proxy
+	flag    string // names the store to the command; empty for S3
 	write   func(context.Context, fencedstore.Fence) error
 }
 
@@ -41,7 +42,7 @@ func onPgx(t *testing.T) store {
 	t.Cleanup(pool.Close)
 	s, err := postgres.New(pool, nil)
 	must(t, err)
-	return store{s, proxy, func(ctx context.Context, _ fencedstore.Fence) error {
+	return store{s, proxy, "--postgres=" + address, func(ctx context.Context, _ fencedstore.Fence) error {
 		_, err := s.RepoWith(nil).Exec(ctx, insert)
 		return err
 	}}
@@ -54,7 +55,7 @@ func onLibpq(t *testing.T) store {
 	must(t, err)
 	s, err := postgres.NewSQL(db, nil)
 	must(t, err)
-	return onSQL(t, s, proxy, db)
+	return onSQL(t, s, proxy, "--postgres="+address, db)
 }
 
 func onMySQL(t *testing.T) store {
@@ -64,13 +65,13 @@ func onMySQL(t *testing.T) store {
 	must(t, err)
 	s, err := mysql.NewSQL(db, nil)
 	must(t, err)
-	return onSQL(t, s, proxy, db)
+	return onSQL(t, s, proxy, "--mysql="+address, db)
 }
 
-func onSQL(t *testing.T, claimer fencedstore.Claimer, proxy *testenv.Proxy, db *sql.DB) store {
+func onSQL(t *testing.T, claimer fencedstore.Claimer, proxy *testenv.Proxy, flag string, db *sql.DB) store {
 	t.Helper()
 	t.Cleanup(func() { _ = db.Close() })
-	return store{claimer, proxy, func(ctx context.Context, _ fencedstore.Fence) error {
+	return store{claimer, proxy, flag, func(ctx context.Context, _ fencedstore.Fence) error {
 		_, err := db.ExecContext(ctx, insert)
 		return err
 	}}
@@ -87,7 +88,7 @@ func onS3(t *testing.T) store {
 	})
 	s, err := s3compat.Open(t.Context(), client, server.Bucket, &s3compat.Options{SettleTimeout: 5 * time.Second})
 	must(t, err)
-	return store{s, server.Proxy, func(ctx context.Context, f fencedstore.Fence) error {
+	return store{s, server.Proxy, "", func(ctx context.Context, f fencedstore.Fence) error {
 		return s.Publish(ctx, f, "stock.csv", strings.NewReader("1"), nil)
 	}}
 }
@@ -103,16 +104,17 @@ func newLocker(t *testing.T, server *testenv.Redis, opts fencedlock.Options) *fe
 	return locker
 }
 
-func wantErrorsSection(t *testing.T, err error, section string) {
+func wantErrorsSection(t *testing.T, err error, section string, d diagnosis) {
 	t.Helper()
 	if err == nil {
 		t.Fatal("the call has succeeded")
 	}
-	wantSection(t, err.Error(), section)
+	wantSection(t, err.Error(), section, d)
 }
 
 func TestFailuresOfEachStoreHaveTheirRows(t *testing.T) {
 	t.Parallel()
+	program := buildCommand(t)
 	type failure struct {
 		provoke func(context.Context, *testing.T, *fencedlock.Locker, store) error
 		section string
@@ -160,10 +162,17 @@ func TestFailuresOfEachStoreHaveTheirRows(t *testing.T) {
 					f.section = stale
 				}
 				s := open(t)
-				locker := newLocker(t, testenv.NewRedis(t), fencedlock.Options{Stores: []fencedstore.Claimer{s.claimer}})
+				h := host{t, program, testenv.NewRedis(t)}
+				var d diagnosis
+				if s.flag == "" {
+					d = func() { t.Log("the runbook says that fenced check does not know S3") }
+				} else if f.section == cannotTake || f.section == workFails {
+					d = h.checkFinds(databaseIsDown, s.flag)
+				}
+				locker := newLocker(t, h.redis, fencedlock.Options{Stores: []fencedstore.Claimer{s.claimer}})
 				ctx, cancel := context.WithTimeout(t.Context(), patience)
 				defer cancel()
-				wantErrorsSection(t, f.provoke(ctx, t, locker, s), f.section)
+				wantErrorsSection(t, f.provoke(ctx, t, locker, s), f.section, d)
 			})
 		}
 	}
@@ -180,21 +189,22 @@ func TestLostReplyToACommitHasItsRow(t *testing.T) {
 				s.proxy.LoseReply("COMMIT")
 				return s.write(ctx, f)
 			})
-			wantErrorsSection(t, err, unknown)
+			wantErrorsSection(t, err, unknown, nil)
 		})
 	}
 }
 
 func TestOutagesOfRedisHaveTheirRows(t *testing.T) {
 	t.Parallel()
-	for name, begin := range redisOutages {
+	program := buildCommand(t)
+	for name, outage := range redisOutages {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			server := testenv.NewRedis(t)
 			locker := newLocker(t, server, fencedlock.Options{})
-			begin(t, server)
+			outage.begin(t, server)
 			_, err := locker.TryAcquire(t.Context(), "job", nil)
-			wantErrorsSection(t, err, cannotTake)
+			wantErrorsSection(t, err, cannotTake, host{t, program, server}.checkFinds(outage.finding))
 		})
 	}
 }
@@ -220,7 +230,28 @@ func TestLossesOfALockHaveTheirRows(t *testing.T) {
 				<-ctx.Done()
 				return ctx.Err()
 			})
-			wantErrorsSection(t, err, lockLost)
+			wantErrorsSection(t, err, lockLost, nil)
 		})
+	}
+}
+
+func TestRenamedColumnOfAProtectedTableHasItsRow(t *testing.T) {
+	t.Parallel()
+	h := host{t, buildCommand(t), testenv.NewRedis(t)}
+	url, _ := newPostgres(t)
+	postgresDB := openPgx(t, url)
+	_, err := postgresDB.ExecContext(t.Context(), "SELECT fencedstore.protect_by('stock', 'n', '')")
+	must(t, err)
+	dsn, _ := newMySQL(t)
+	mysqlDB, err := sql.Open("mysql", dsn)
+	must(t, err)
+	t.Cleanup(func() { _ = mysqlDB.Close() })
+	must(t, mysql.ProtectBy(t.Context(), mysqlDB, "stock", "n", ""))
+
+	for flag, db := range map[string]*sql.DB{"--postgres=" + url: postgresDB, "--mysql=" + dsn: mysqlDB} {
+		_, err := db.ExecContext(t.Context(), "ALTER TABLE stock RENAME COLUMN n TO amount")
+		must(t, err)
+		_, err = db.ExecContext(t.Context(), insert)
+		wantErrorsSection(t, err, lostColumn, h.checkFinds("critical.*stock is protected by the column n,", flag))
 	}
 }

@@ -25,9 +25,9 @@ func TestSchemaOfAnotherRoleHasItsRow(t *testing.T) {
 	testdb.Migrate(t, server.DirectURL("postgres")+"&role=former")
 	db := openPgx(t, server.DirectURL("postgres"))
 	_, err := migrate.Up(t.Context(), db)
-	wantErrorsSection(t, err, migrating)
+	wantErrorsSection(t, err, migrating, nil)
 	_, err = db.ExecContext(t.Context(), migrations.UpSQL())
-	wantErrorsSection(t, err, migrating)
+	wantErrorsSection(t, err, migrating, nil)
 }
 
 func TestIdleTimeoutHasItsRow(t *testing.T) {
@@ -44,5 +44,5 @@ func TestIdleTimeoutHasItsRow(t *testing.T) {
 		return sessions == 0
 	})
 	_, err = tx.ExecContext(t.Context(), "SELECT 1")
-	wantErrorsSection(t, err, idle)
+	wantErrorsSection(t, err, idle, nil)
 }

@@ -28,6 +28,7 @@ const (
 	unknown      = "#an-outcome-is-unknown"
 	workFails    = "#a-store-fails-during-a-job"
 	released     = "#work-outlives-its-lock"
+	lostColumn   = "#a-protected-table-has-lost-its-column"
 	migrating    = "postgres.md#installing-the-schema"
 	idle         = "production.md#idle-transactions"
 )
@@ -59,14 +60,30 @@ func firstRow(t *testing.T, message string) string {
 	return ""
 }
 
-// wantSection follows the page's rule that the first row counts.
-func wantSection(t *testing.T, message, section string) {
+// wantSection follows the page's rule that the first row counts. If the message or its row sends the
+// reader to fenced check, the test must give a diagnosis.
+func wantSection(t *testing.T, message, section string, d diagnosis) {
 	t.Helper()
 	t.Log(message)
-	if row := firstRow(t, message); !strings.Contains(row, "("+section+")") {
+	row := firstRow(t, message)
+	if !strings.Contains(row, "("+section+")") {
 		t.Errorf("got the row %q, want one that leads to %s", row, section)
 	}
+	if d != nil {
+		d()
+	} else if strings.Contains(message+row, "fenced check") || section == cannotTake {
+		t.Error("the reader is sent to fenced check, but the test does not say what that must find")
+	}
 }
+
+// diagnosis runs fenced check, and fails the test unless a finding names the cause.
+type diagnosis func()
+
+// What fenced check says of a server that is down.
+const (
+	redisIsDown    = `critical connection \(Redis\)`
+	databaseIsDown = `critical connection \((Postgres|MySQL)\)`
+)
 
 // newPostgres returns the address of a migrated database with the table stock, and its proxy.
 func newPostgres(t *testing.T) (string, *testenv.Proxy) {
@@ -90,19 +107,22 @@ func newMySQL(t *testing.T) (string, *testenv.Proxy) {
 }
 
 // redisOutages keep Redis from granting a lock.
-var redisOutages = map[string]func(*testing.T, *testenv.Redis){
-	"is down": func(_ *testing.T, r *testenv.Redis) { r.Proxy.Refuse() },
-	"is full": func(t *testing.T, r *testenv.Redis) {
+var redisOutages = map[string]struct {
+	finding string
+	begin   func(*testing.T, *testenv.Redis)
+}{
+	"is down": {redisIsDown, func(_ *testing.T, r *testenv.Redis) { r.Proxy.Refuse() }},
+	"is full": {"critical.*maxmemory", func(t *testing.T, r *testenv.Redis) {
 		t.Helper()
 		r.Do(t, "CONFIG", "SET", "maxmemory", "1")
-	},
-	"lacks replicas": func(t *testing.T, r *testenv.Redis) {
+	}},
+	"lacks replicas": {"critical.*NOREPLICAS.*\n.*min-replicas-to-write", func(t *testing.T, r *testenv.Redis) {
 		t.Helper()
 		r.Do(t, "CONFIG", "SET", "min-replicas-to-write", "1")
-	},
-	"wants a password": func(t *testing.T, r *testenv.Redis) {
+	}},
+	"wants a password": {"critical.*(NOAUTH|password)", func(t *testing.T, r *testenv.Redis) {
 		t.Helper()
 		r.Do(t, "CONFIG", "SET", "requirepass", "new")
 		r.Proxy.Reset()
-	},
+	}},
 }

@@ -79,8 +79,8 @@ func Remedy(err error, fallback string) string {
 		return "run fenced migrate up as the schema's owner"
 	case errors.Is(err, postgres.ErrReadOnly):
 		return "connect to the primary"
-	case IsUntrustedRedis(err):
-		return TrustRedis
+	case isUntrustedRedis(err):
+		return trustRedis
 	case RedisSaid(err, "OOM "):
 		return "in Redis, " + remedy.RedisMemory
 	case RedisSaid(err, "WRONGPASS"), RedisSaid(err, "NOAUTH"), RedisSaid(err, "NOPERM"):
@@ -103,12 +103,12 @@ func Remedy(err error, fallback string) string {
 	return fallback
 }
 
-// TrustRedis is the remedy if [IsUntrustedRedis] is true.
-const TrustRedis = "pass the server's CA certificate with --redis-ca, and use a host name that the certificate has; " +
+// trustRedis is the remedy if [isUntrustedRedis] is true.
+const trustRedis = "pass the server's CA certificate with --redis-ca, and use a host name that the certificate has; " +
 	"if the provider offers no CA, add ?skip_verify=true to the address, which checks no certificate"
 
-// IsUntrustedRedis reports whether the certificate of a Redis could not be verified.
-func IsUntrustedRedis(err error) bool {
+// isUntrustedRedis reports whether the certificate of a Redis could not be verified.
+func isUntrustedRedis(err error) bool {
 	fromRedis := errors.Is(err, ErrRedisUnusable) || errors.Is(err, fencedlock.ErrUnavailable)
 	return fromRedis && hasCause(err, func(cause error) bool { return errors.As(cause, new(*tls.CertificateVerificationError)) })
 }

@@ -1,0 +1,145 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"unicode/utf16"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+)
+
+// checkTables gives each protected table of Postgres a finding. Its remedy ends with the call that
+// protects the table as it is now.
+func (r *report) checkTables(ctx context.Context, store *postgres.Store, pool *pgxpool.Pool) error {
+	tables, err := store.ProtectedTables(ctx)
+	if err != nil {
+		return err
+	}
+	if len(tables) == 0 {
+		r.add(inPostgres, fencedlock.Notice, "tables", "no table is protected, so writes without the lock's context are not checked",
+			"protect each table that only lock holders write, and no other; begin with a trial, which lists other writers in fencedstore.warnings; "+
+				"as the table's owner, run SELECT fencedstore.protect('TABLE', 'NAME', p_warn => true)")
+	}
+	protections, err := readProtections(ctx, pool)
+	for _, t := range tables {
+		p, isTop := protections[t.Name]
+		severity, text, steps := judgeTable(t, p)
+		if isTop {
+			steps = append(steps, "to protect it again, as after a data migration, run as its owner: "+p.call(t))
+		}
+		// r.add would reword the call's arguments.
+		r.Findings = append(r.Findings, finding{severity, "tables", inPostgres, plain(text), strings.Join(steps, "; ")})
+	}
+	return err
+}
+
+func judgeTable(t postgres.ProtectedTable, p protection) (_ fencedlock.Severity, text string, steps []string) {
+	protected := t.Name + " is protected"
+	if t.ExemptInserts {
+		protected += " except for inserts"
+	}
+	switch {
+	case p.lacksColumn:
+		return fencedlock.Critical, lostColumn(t.Name, p.column, "is gone or is no longer text, an integer or a uuid"), []string{replaceColumn}
+	case t.Disabled:
+		return fencedlock.Critical, t.Name + " has a disabled fence trigger, of its own or in a partition",
+			[]string{"protect it again, with p_always => true if it had that; for a partition, protect the table at the top"}
+	case t.OnTrial:
+		return fencedlock.Warning, t.Name + " is on trial, and accepts stale writes",
+			[]string{"fix each writer that fencedstore.warnings lists; when no new one appears, protect the table again without p_warn"}
+	case t.Removable:
+		return fencedlock.Notice, protected + ", but this role can undo that", []string{"run jobs as a role that does not own it and lacks TRIGGER on it"}
+	}
+	return fencedlock.Notice, protected, nil
+}
+
+func lostColumn(table, column, fault string) string {
+	return fmt.Sprintf("%s is protected by the column %s, which %s, so writes to the table fail", table, column, fault)
+}
+
+const replaceColumn = "restore the column and its values, or protect the table again; COLUMN stands for the column that has those values now"
+
+// protection has the arguments with which a table was protected.
+type protection struct {
+	table       string // with its schema
+	resource    string // or the prefix of protect_by
+	column      string // empty for protect
+	always      bool
+	lacksColumn bool
+}
+
+// protectionsQuery reads one trigger of each table that has no protected parent. The trigger's first
+// argument is the resource. Its function is named after the column, as by_column of migration 2 does it.
+const protectionsQuery = `
+with fence as (select t.*, proname from pg_trigger t join pg_proc p on p.oid = tgfoid
+                where pronamespace = to_regnamespace('fencedstore') and tgname in ('a_fence', 'a_fence_update'))
+select tgrelid::regclass::text, format('%s.%I', relnamespace::regnamespace, relname),
+       convert_from(substr(tgargs, 1, position(decode('00', 'hex') in tgargs) - 1), getdatabaseencoding()),
+       coalesce(attname, substring(proname from '^rows_byh?_(.*)'), ''), tgenabled = 'A',
+       proname <> 'enforce' and (atttypid = any ('{text,varchar,int2,int4,int8,uuid}'::regtype[])) is not true
+  from fence join pg_class c on c.oid = tgrelid
+  left join pg_attribute on attrelid = tgrelid
+   and proname::text in ('rows_by_' || attname, 'rows_byh_' || left(encode(sha256(convert_to(attname, 'UTF8')), 'hex'), 40))
+ where not exists (select from pg_inherits join fence parent on parent.tgrelid = inhparent where inhrelid = fence.tgrelid)`
+
+// readProtections returns the protections by the names that ProtectedTables gives their tables.
+func readProtections(ctx context.Context, pool *pgxpool.Pool) (map[string]protection, error) {
+	byName := make(map[string]protection)
+	var name string
+	var p protection
+	rows, _ := pool.Query(ctx, protectionsQuery) // ForEachRow returns the error
+	_, err := pgx.ForEachRow(rows, []any{&name, &p.table, &p.resource, &p.column, &p.always, &p.lacksColumn}, func() error {
+		byName[name] = p
+		return nil
+	})
+	return byName, err
+}
+
+// call returns the statement that gives t this protection.
+func (p protection) call(t postgres.ProtectedTable) string {
+	if p.lacksColumn {
+		p.column = "COLUMN"
+	}
+	function := "protect"
+	args := []string{p.table, p.resource}
+	if p.column != "" {
+		function = "protect_by"
+		args = []string{p.table, p.column, p.resource}
+		if t.ExemptInserts {
+			function = "protect_by_except_inserts"
+		}
+	}
+	args = convert(args, sqlLiteral)
+	if t.OnTrial {
+		args = append(args, "p_warn => true")
+	}
+	if p.always {
+		args = append(args, "p_always => true")
+	}
+	return fmt.Sprintf("SELECT fencedstore.%s(%s);", function, strings.Join(args, ", "))
+}
+
+// sqlLiteral quotes text for Postgres. It also escapes unprintable characters and spaces, which the
+// command's output would otherwise change or break the line at.
+func sqlLiteral(text string) string {
+	var b strings.Builder
+	for _, r := range text {
+		if strconv.IsPrint(r) && !strings.ContainsRune(` '\`, r) {
+			b.WriteRune(r)
+			continue
+		}
+		for _, unit := range utf16.AppendRune(nil, r) {
+			fmt.Fprintf(&b, `\u%04x`, unit)
+		}
+	}
+	if b.String() == text {
+		return "'" + text + "'"
+	}
+	return "E'" + b.String() + "'"
+}

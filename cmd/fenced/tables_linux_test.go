@@ -1,0 +1,76 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/fenced-go/fenced/internal/testenv"
+	migrations "github.com/fenced-go/fenced/migrations/mysql"
+)
+
+const printedCalls = `grep -o 'SELECT fencedstore.*'`
+
+func TestCallsThatCheckPrintsRestoreEachProtection(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	long := strings.Repeat("c", 60)
+	s.sql(`create schema "o'dd";
+		create table "o'dd"."A ""b""" ("Ü 'c" text);
+		create table trial (id int);
+		create table long (` + long + ` uuid);
+		create table parent (id int) partition by list (id);
+		create table part partition of parent default;
+		create table whole (id int) partition by list (id);
+		create table piece partition of whole default;
+		select fencedstore.protect_by('"o''dd"."A ""b"""', 'Ü ''c', E'x''); drop table t; --\n\x1b\\000 \u200b Options.TTL'),
+			fencedstore.protect('trial', 'warn', p_warn => true, p_always => true),
+			fencedstore.protect_by('long', '` + long + `', ''),
+			fencedstore.protect_by_except_inserts('parent', 'id', 'p/', p_always => true),
+			fencedstore.protect('whole', 'größe')`)
+	const definitions = "select pg_get_triggerdef(oid), tgenabled from pg_trigger where not tgisinternal order by 1"
+	want := s.sql(definitions)
+
+	s.want("fenced check --postgres '"+s.newRole(s.db+"_app")+"' | "+printedCalls+" | tee calls.sql", 0, `SELECT fencedstore.protect\('public.t', 'job'\);\n`)
+	s.sql("select fencedstore.unprotect(oid) from pg_class where relhastriggers and not relispartition")
+	s.want(psql+"-v ON_ERROR_STOP=1 -f calls.sql", 0, "")
+	if got := s.sql(definitions); got != want {
+		t.Errorf("got the triggers %s, want %s", got, want)
+	}
+}
+
+func TestCheckFindsATableThatHasLostItsColumn(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.sql("create table invoice (account int); select fencedstore.protect_by('invoice', 'account', 'account/')")
+	const insert = psql + "-c 'insert into invoice values (7)'"
+	s.sql("alter table invoice rename account to customer")
+	s.want("fenced run account/7 -- "+insert, 1, "does not exist")
+	s.want("fenced check | tee report", 1, `^critical tables [^\n]*invoice is protected by the column account,`)
+	s.want(printedCalls+" report | sed s/COLUMN/customer/ | "+psql+"-v ON_ERROR_STOP=1", 0, "")
+	s.want("fenced check", 0, "invoice is protected")
+	s.want("fenced run account/7 -- "+insert, 0, "INSERT 0 1")
+	s.want(insert, 1, "shows no fence")
+
+	for _, change := range []string{"alter customer type numeric", "drop customer"} {
+		s.sql("alter table invoice " + change)
+		s.want("fenced check", 1, `^critical tables [^\n]*invoice is protected by the column customer,`)
+	}
+}
+
+func TestMySQLCheckFindsATableThatHasLostItsColumn(t *testing.T) {
+	t.Parallel()
+	server := testenv.SharedMySQL(t)
+	s := newShell(t).withMySQL(migrations.UpSQL()).withMySQLClient(server)
+	s.mysql("ALTER TABLE invoice ADD `ä``c` INT DEFAULT 7")
+	s.want("fenced triggers invoice account/ --by 'ä`C' | mysql && fenced check", 0, "invoice is protected\n")
+	blind := server.NewAccount(t, s.db, "ALL ON fenced_marks", "ALL ON fenced_state", "TRIGGER, SELECT (paid) ON invoice")
+	s.want("fenced check --mysql '"+blind+"'", 0, "invoice is protected\n")
+
+	s.mysql("ALTER TABLE invoice RENAME COLUMN `ä``c` TO customer")
+	s.want("fenced run account/7 -- mysql-job", 1, "Unknown column")
+	s.want("fenced check", 1, "^critical tables [^\n]*invoice is protected by the column ä`C,[^\n]*\n[^\n]*fenced triggers TABLE PREFIX --by COLUMN")
+	s.want("fenced triggers invoice account/ --by customer | mysql && fenced run account/7 -- mysql-job && fenced check", 0, "invoice is protected\n")
+
+	s.mysql("ALTER TABLE invoice DROP customer")
+	s.want("fenced check", 1, "^critical tables [^\n]*invoice is protected by the column customer,")
+}
