@@ -1,5 +1,6 @@
 // Package protect runs the statements that add triggers to the caller's tables, or remove them.
-// The triggers themselves are in package migrations, and are tested here.
+// The triggers themselves are in package migrations. Their tests are the protect*_test.go files of
+// package postgres.
 package protect
 
 import (
