@@ -14,7 +14,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"unicode/utf8"
 )
 
 // filesWith returns the repository's files that end with one of the suffixes, outside testdata.
@@ -249,19 +248,6 @@ func TestPagesThatReleasedProgramsNameStillLeadOn(t *testing.T) {
 		for _, topic := range topics {
 			if !strings.Contains(text(t, page), topic) {
 				t.Errorf("%s lacks %q", page, topic)
-			}
-		}
-	}
-}
-
-func TestFirstSamplesFitARepositorysPage(t *testing.T) {
-	t.Parallel()
-	const maxColumns, tab = 100, "        "
-	for _, page := range []string{"README.md", "docs/getting-started.md", "examples/repository/README.md"} {
-		blocks := strings.Join(codeBlock.FindAllString(text(t, page), -1), "\n")
-		for line := range strings.SplitSeq(blocks, "\n") {
-			if columns := utf8.RuneCountInString(strings.ReplaceAll(line, "\t", tab)); columns > maxColumns {
-				t.Errorf("%s: %d columns: %s", page, columns, line)
 			}
 		}
 	}

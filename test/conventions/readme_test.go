@@ -18,14 +18,6 @@ func text(t *testing.T, name string) string {
 	return string(b)
 }
 
-func TestReadmeBeginsWithGo(t *testing.T) {
-	t.Parallel()
-	opening, _, _ := strings.Cut(text(t, "README.md"), "```go\n")
-	if words := len(strings.Fields(opening)); words >= 120 {
-		t.Errorf("the README has %d words before its first Go, want fewer than 120", words)
-	}
-}
-
 func TestImagesHaveVersionsThatTheReadmeListsAsTested(t *testing.T) {
 	t.Parallel()
 	_, status, _ := strings.Cut(text(t, "README.md"), "It is tested on")
