@@ -8,7 +8,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// docs/testing.md points to saveAsStaleHolder, and the integration tests run it.
+// Released manuals have the recipe saveAsStaleHolder, so the integration tests run it.
 
 // saveAsStaleHolder has to return a fencedstore.ErrStale.
 func saveAsStaleHolder(ctx context.Context, store fencedstore.Claimer, save func(context.Context) error) error {

@@ -11,7 +11,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/locktest"
 )
 
-// NamedLocks is a service's own lock type that unlocks by name. docs/locks.md points to it.
+// NamedLocks is a service's own lock type that unlocks by name. docs/locks.md shows it.
 type NamedLocks struct{ locks Locks }
 
 var errNotLocked = errors.New("the context has no such lock")

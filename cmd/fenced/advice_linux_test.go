@@ -221,6 +221,20 @@ func TestManualsDataMigrationChangesAllRowsAndKeepsTheProtection(t *testing.T) {
 	s.want("PGOPTIONS= fenced run account/1 -- "+psql+"-c 'DELETE FROM invoices WHERE account_id = 1'", 0, "DELETE 1")
 }
 
+func TestManualsMigrationsRunUnderTheLockAndRenameTheColumn(t *testing.T) {
+	t.Parallel()
+	const page = "../../docs/postgres.md"
+	s := newShell(t).withPostgres()
+	s.sql("CREATE TABLE stock AS SELECT NULL::text AS unit; CREATE TABLE invoices AS SELECT 1 AS account_id")
+	s.sql(pageBlock(t, page, "protect('stock'"))
+	s.want(pageBlock(t, page, "fenced run inventory"), 0, "^UPDATE 1\n$")
+
+	s.sql(pageBlock(t, page, "RENAME COLUMN"))
+	const remove = psql + "-c 'DELETE FROM invoices'"
+	s.want(remove, 1, "refused")
+	s.want("fenced run account/1 -- "+remove, 0, "DELETE 1")
+}
+
 func TestRunbookRepeatsANightExactlyOnceAfterAnyRestoreOfPostgres(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// The code that docs/postgres.md shows is code that runs here, in droppedcontext, or in the test of examples/transfer.
+// The code that docs/postgres.md shows is code that runs here, in droppedcontext or manual, or in an example.
 func TestDocumentedCodeIsWhatRuns(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("*_test.go")
@@ -16,7 +16,8 @@ func TestDocumentedCodeIsWhatRuns(t *testing.T) {
 		t.Fatal(err)
 	}
 	var all strings.Builder
-	for _, name := range append(files, "../../examples/transfer/main.go", "../droppedcontext/recipes_test.go", "gormsettings/main.go") {
+	files = append(files, "../../examples/transfer/main.go", "../../fencedstore/postgres/example_jobs_test.go")
+	for _, name := range append(files, "../droppedcontext/recipes_test.go", "../manual/samples_test.go", "gormsettings/main.go") {
 		all.WriteString(read(t, name))
 	}
 	pages := read(t, "../../docs/postgres.md") + read(t, "../../docs/postgres-operations.md")
@@ -24,8 +25,10 @@ func TestDocumentedCodeIsWhatRuns(t *testing.T) {
 	if len(blocks) == 0 {
 		t.Fatal("docs/postgres.md has no Go block")
 	}
+	fileHead := regexp.MustCompile(`(?s)^package .*?\n\)\n\n`)
 	for _, block := range blocks {
-		if !strings.Contains(all.String(), block[1]) {
+		code := fileHead.ReplaceAllString(block[1], "")
+		if !strings.Contains(all.String(), code) {
 			t.Errorf("a block of the pages on Postgres is not here:\n%s", block[1])
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// leadScheduler replaces gocron's Elector. docs/locks.md points to it.
+// leadScheduler replaces gocron's Elector. docs/locks.md shows it.
 func leadScheduler(ctx context.Context, locker *fencedlock.Locker, schedule gocron.JobDefinition, task func(context.Context) error) error {
 	return locker.Elect(ctx, "scheduler", nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		s, err := gocron.NewScheduler()

@@ -2,17 +2,20 @@ package electors_test
 
 import (
 	"context"
+	"errors"
 	"net/url"
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/leader"
+	"github.com/fenced-go/fenced/fencedstore/memstore"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// leadWithEtcd is the recipe for one term with etcd. docs/quorum.md shows how to call it.
+// leadWithEtcd is the recipe for one term with etcd. docs/quorum.md shows it.
 //
 // Each term has its own session, and closing the session resigns. Election.Resign is not enough: if
 // its context has ended or its request fails, the session keeps the key alive. A failed Campaign
@@ -46,6 +49,30 @@ func confirmEtcd(client *clientv3.Client, election *concurrency.Election) leader
 		resp, err := client.Txn(ctx).If(owned).Then(clientv3.OpGet(election.Key())).Commit()
 		return err == nil && resp.Succeeded, err
 	}
+}
+
+func runScheduler(ctx context.Context, client *clientv3.Client, store fencedstore.Claimer, work workFunc) error {
+	fencer, err := leader.New("scheduler", []fencedstore.Claimer{store}, nil)
+	if err != nil {
+		return err
+	}
+	campaign(ctx, func(ctx context.Context) error { return leadWithEtcd(ctx, client, "scheduler", fencer, work) })
+	return nil
+}
+
+func TestSchedulerOfTheManualWrites(t *testing.T) {
+	t.Parallel()
+	client := newEtcdClient(t, testenv.NewEtcd(t))
+	store := memstore.New()
+	ctx, cancel := context.WithTimeout(t.Context(), 10*ttl)
+	defer cancel()
+	result := errors.New("nobody was elected")
+	must(t, runScheduler(ctx, client, store, func(ctx context.Context, f fencedstore.Fence) error {
+		defer cancel()
+		result = store.Write(ctx, f, "plan", nil)
+		return result
+	}))
+	must(t, result)
 }
 
 func newEtcdClient(t *testing.T, addr string) *clientv3.Client {

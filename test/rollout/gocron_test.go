@@ -16,7 +16,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 )
 
-// scheduleBilling is the recipe for gocron that docs/moving.md points to. gocron's Locker interface
+// scheduleBilling is the recipe for gocron that docs/moving.md shows. gocron's Locker interface
 // cannot pass anything to the job, so the task takes the lock itself.
 //
 // gocron passes the job's name to its locker; without WithName, that is the full name of the task's

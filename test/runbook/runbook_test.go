@@ -29,7 +29,7 @@ const (
 	workFails    = "#a-store-fails-during-a-job"
 	released     = "#work-outlives-its-lock"
 	lostColumn   = "#a-protected-table-has-lost-its-column"
-	migrating    = "postgres.md#installing-the-schema"
+	migrating    = "#another-role-owns-the-schema"
 	idle         = "production.md#idle-transactions"
 )
 

@@ -2,6 +2,7 @@ package takeover_test
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net/http"
 	"strings"
@@ -38,6 +39,31 @@ func addChart(ctx context.Context, locker *fencedlock.Locker, store *s3compat.St
 	})
 }
 
+func closeMonth(ctx context.Context, locker *fencedlock.Locker, store *s3compat.Store, total io.Reader) error {
+	return locker.Do(ctx, "billing", nil, func(ctx context.Context, f fencedstore.Fence) error {
+		err := store.Update(ctx, f, func(b *s3compat.Batch) error { // both changes, or neither
+			return errors.Join(
+				b.Put(ctx, "total.csv", total, &s3compat.PutOptions{ContentType: "text/csv"}),
+				b.Delete("draft.csv"),
+			)
+		})
+		if err != nil {
+			return err
+		}
+		_, err = store.GC(ctx, f) // deletes the values that earlier runs have replaced
+		return err
+	})
+}
+
+func readTotal(ctx context.Context, store *s3compat.Store) ([]byte, error) {
+	object, err := store.Get(ctx, "billing", "total.csv", nil) // the lock's name, and the key
+	if err != nil {
+		return nil, err // fencedstore.ErrNotFound for a missing key
+	}
+	defer func() { _ = object.Body.Close() }()
+	return io.ReadAll(object.Body) // checks the SHA-256
+}
+
 func TestFirstSamplesOfTheS3Page(t *testing.T) {
 	t.Parallel()
 	server, ctx := testenv.NewS3(t), t.Context()
@@ -57,5 +83,9 @@ func TestFirstSamplesOfTheS3Page(t *testing.T) {
 	must(t, addChart(ctx, locker, store, client, `"b"]`))
 	if got, err := x.read(ctx, client); err != nil || strings.Join(got, "") != "ab" {
 		t.Errorf("got %q, %v, want the old bytes and the new ones", got, err)
+	}
+	must(t, closeMonth(ctx, locker, store, strings.NewReader("100")))
+	if got, err := readTotal(ctx, store); err != nil || string(got) != "100" {
+		t.Errorf("got the total %q, %v, want 100", got, err)
 	}
 }

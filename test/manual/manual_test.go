@@ -1,0 +1,176 @@
+package manual_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/redis/go-redis/v9"
+	"gorm.io/driver/postgres"
+	"gorm.io/gorm"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedlock/locktest"
+	"github.com/fenced-go/fenced/fencedstore"
+	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/redisstore"
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
+)
+
+func TestMain(m *testing.M) { testenv.Main(m) }
+
+const payOne = "UPDATE account SET balance = balance - 1 WHERE id = 7"
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// bank has two accounts of 100. Their table is protected, so each accepted write was guarded.
+type bank struct {
+	url    string
+	rdb    *redis.Client
+	db     *sql.DB
+	pool   *pgxpool.Pool
+	locker *fencedlock.Locker
+}
+
+func newBank(t *testing.T) bank {
+	t.Helper()
+	server := testenv.SharedPostgres(t)
+	name := testdb.New(t, server)
+	server.Do(t, name, `CREATE TABLE account (id int PRIMARY KEY, balance bigint);
+		CREATE TABLE fee (account int, month text);
+		INSERT INTO account VALUES (7, 100), (8, 100);
+		SELECT fencedstore.protect_by('account', 'id', 'account/')`)
+	b := bank{url: server.DirectURL(name), rdb: redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).Addr()})}
+	var err error
+	b.db, b.locker, err = connect(b.url, b.rdb)
+	must(t, err)
+	t.Cleanup(func() { _ = errors.Join(b.locker.Close(), b.rdb.Close(), b.db.Close()) })
+	b.pool, err = pgxpool.New(t.Context(), b.url)
+	must(t, err)
+	t.Cleanup(b.pool.Close)
+	return b
+}
+
+func (b bank) wantBalances(t *testing.T, want string) {
+	t.Helper()
+	var got string
+	must(t, b.pool.QueryRow(t.Context(), "SELECT string_agg(balance::text, ' ' ORDER BY id) FROM account").Scan(&got))
+	if got != want {
+		t.Errorf("got the balances %s, want %s", got, want)
+	}
+}
+
+func TestEachHandleGuardsItsWrites(t *testing.T) {
+	t.Parallel()
+	b := newBank(t)
+	must(t, transfer(t.Context(), b.locker, b.db))
+	b.wantBalances(t, "90 110")
+
+	gormDB, err := gorm.Open(postgres.New(postgres.Config{Conn: b.db}))
+	must(t, err)
+	must(t, charge(t.Context(), b.locker, gormDB))
+	b.wantBalances(t, "80 110")
+
+	repo, locker, err := wrapPool(b.pool, b.rdb)
+	must(t, err)
+	defer func() { _ = locker.Close() }()
+	must(t, locker.Do(t.Context(), "account/7", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+		_, err := repo.Exec(ctx, payOne)
+		return err
+	}))
+	b.wantBalances(t, "79 110")
+}
+
+func TestLeaderOutlastsAFailedTask(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	var fences []fencedstore.Fence
+	must(t, lead(ctx, locktest.Start(t).Locker(t, nil), func(ctx context.Context) error {
+		f, _ := fencedstore.FromContext(ctx)
+		fences = append(fences, f)
+		if len(fences) == 2 {
+			cancel()
+		}
+		return errors.New("the database is down")
+	}))
+	if len(fences) != 2 || fences[0] != fences[1] || fences[0].Resource != "scheduler" {
+		t.Errorf("got the fences %v, want that of one term twice", fences)
+	}
+}
+
+func TestFourthExportFindsNoSlot(t *testing.T) {
+	t.Parallel()
+	locker := locktest.Start(t).Locker(t, &fencedlock.Options{MaxWait: time.Second})
+	running := 0
+	var export func(context.Context) error
+	export = func(context.Context) error {
+		running++
+		return exportInSlot(t.Context(), locker, export)
+	}
+	if err := exportInSlot(t.Context(), locker, export); running != 3 || !errors.Is(err, fencedlock.ErrHeld) {
+		t.Errorf("got %d exports and %v, want 3 and ErrHeld", running, err)
+	}
+}
+
+func TestRepeatedJobsRunOnce(t *testing.T) {
+	t.Parallel()
+	b := newBank(t)
+	for _, want := range []bool{true, false} {
+		billed := false
+		must(t, billHourly(t.Context(), b.locker, func(context.Context, fencedstore.Fence) error {
+			billed = true
+			return nil
+		}))
+		charged, err := chargeFee(t.Context(), b.pool, "2026-12")
+		must(t, err)
+		if billed != want || charged != want {
+			t.Errorf("billed: %v, charged: %v, want %v", billed, charged, want)
+		}
+	}
+}
+
+func TestWriteFinishesDuringAShutdown(t *testing.T) {
+	t.Parallel()
+	b := newBank(t)
+	ctx, shutDown := context.WithCancel(t.Context())
+	defer shutDown()
+	must(t, runAndClose(ctx, b.locker, b.rdb, b.db, func(ctx context.Context) error {
+		shutDown()
+		_, err := b.db.ExecContext(ctx, payOne)
+		return err
+	}))
+	b.wantBalances(t, "99 100")
+}
+
+func TestCheckAtStartFindsAMissingSchema(t *testing.T) {
+	t.Parallel()
+	b := newBank(t)
+	store, err := fencedpg.NewSQL(b.db, nil)
+	must(t, err)
+	must(t, checkAtStart(t.Context(), b.locker, store))
+	_, err = b.pool.Exec(t.Context(), "DROP SCHEMA fencedstore CASCADE")
+	must(t, err)
+	if err := checkAtStart(t.Context(), b.locker, store); !errors.Is(err, fencedpg.ErrSchema) {
+		t.Errorf("got %v, want ErrSchema", err)
+	}
+}
+
+func TestForgettingSparesANewMark(t *testing.T) {
+	t.Parallel()
+	store, err := redisstore.New(newBank(t).rdb, nil)
+	must(t, err)
+	f := fencedstore.Fence{Resource: "r", ID: time.Now().UnixMicro(), Holder: fencedstore.NewHolder()}
+	must(t, store.Claim(t.Context(), f))
+	must(t, forgetOldMarks(t.Context(), store))
+	must(t, store.Pipelined(t.Context(), f, func(p redis.Pipeliner) error { return p.Incr(t.Context(), "n").Err() }))
+}

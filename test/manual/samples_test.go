@@ -1,0 +1,143 @@
+// Package manual_test has samples of the manual, and runs them.
+package manual_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	_ "github.com/jackc/pgx/v5/stdlib"
+	"github.com/redis/go-redis/v9"
+	"gorm.io/gorm"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/redisstore"
+)
+
+func connect(url string, rdb *redis.Client) (*sql.DB, *fencedlock.Locker, error) {
+	db, err := fencedpg.OpenSQL("pgx", url, nil) // was sql.Open("pgx", url)
+	if err != nil {
+		return nil, nil, err
+	}
+	store, err := fencedpg.NewSQL(db, nil)
+	if err != nil {
+		return nil, nil, err
+	}
+	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}, Logger: slog.Default()})
+	return db, locker, err
+}
+
+func wrapPool(pool *pgxpool.Pool, rdb *redis.Client) (*fencedpg.Repo, *fencedlock.Locker, error) {
+	store, err := fencedpg.New(pool, nil)
+	if err != nil {
+		return nil, nil, err
+	}
+	repo := store.RepoWith(&fencedpg.RepoOptions{AllowUnfenced: true}) // with nil, every query needs a lock
+	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}, Logger: slog.Default()})
+	return repo, locker, err
+}
+
+// Account is a model of GORM.
+type Account struct{ ID, Balance int64 }
+
+func (Account) TableName() string { return "account" }
+
+func charge(ctx context.Context, locker *fencedlock.Locker, gormDB *gorm.DB) error {
+	return locker.Do(ctx, "account/7", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+		var account Account
+		if err := gormDB.WithContext(ctx).First(&account, 7).Error; err != nil {
+			return err
+		}
+		return gormDB.WithContext(ctx).Model(&account).Update("balance", account.Balance-10).Error
+	})
+}
+
+func transfer(ctx context.Context, locker *fencedlock.Locker, db *sql.DB) error {
+	names := []string{"account/7", "account/8"}
+	return locker.DoMany(ctx, names, nil, func(ctx context.Context, _ []fencedstore.Fence) error {
+		_, err := db.ExecContext(ctx, "UPDATE account SET balance = balance + CASE id WHEN 7 THEN -10 ELSE 10 END WHERE id IN (7, 8)")
+		return err
+	})
+}
+
+func lead(ctx context.Context, locker *fencedlock.Locker, task func(context.Context) error) error {
+	return locker.Elect(ctx, "scheduler", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+		for ctx.Err() == nil { // until the lock is lost, or the program stops
+			work, cancel := context.WithTimeout(ctx, time.Minute) // carries the fence
+			if err := task(work); err != nil {
+				slog.ErrorContext(ctx, "the task has failed", "err", err) // a return would end Elect too
+			}
+			cancel()
+			select {
+			case <-time.After(time.Second):
+			case <-ctx.Done():
+			}
+		}
+		return nil
+	})
+}
+
+func exportInSlot(ctx context.Context, locker *fencedlock.Locker, export func(context.Context) error) error {
+	slots := []string{"export/1", "export/2", "export/3"} // the same names in all processes
+	return locker.DoAny(ctx, slots, nil, func(ctx context.Context, f fencedstore.Fence) error {
+		slog.InfoContext(ctx, "exporting", "slot", f.Resource)
+		return export(ctx) // three at once
+	})
+}
+
+func billHourly(ctx context.Context, locker *fencedlock.Locker, bill func(context.Context, fencedstore.Fence) error) error {
+	opts := &fencedlock.AcquireOptions{KeepFor: 30 * time.Minute} // for an hourly job
+	err := locker.TryDo(ctx, "billing", opts, bill)
+	if errors.Is(err, fencedlock.ErrHeld) {
+		return nil // another replica runs the job, or has just run it
+	}
+	return err
+}
+
+func runAndClose(ctx context.Context, locker *fencedlock.Locker, rdb *redis.Client, db *sql.DB, save func(context.Context) error) error {
+	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	err := locker.Do(ctx, "account/7", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second) // keeps the fence
+		defer cancel()
+		return save(ctx)
+	})
+	return errors.Join(err, locker.Close(), rdb.Close(), db.Close()) // in this order
+}
+
+func chargeFee(ctx context.Context, pool *pgxpool.Pool, month string) (ran bool, err error) {
+	return fencedpg.RunOnce(ctx, pool, "fee/"+month, func(tx pgx.Tx) error {
+		_, err := tx.Exec(ctx, "INSERT INTO fee SELECT id, $1::text FROM account", month)
+		return err
+	})
+}
+
+func checkAtStart(ctx context.Context, locker *fencedlock.Locker, store *fencedpg.SQLStore) error {
+	if err := store.Check(ctx); err != nil {
+		return fmt.Errorf("the database is not ready: %w", err)
+	}
+	report, err := locker.Check(ctx) // also covers the settings of your Redis client
+	for _, f := range report.Findings {
+		slog.WarnContext(ctx, f.Text, "severity", f.Severity, "advice", f.Advice)
+	}
+	return err
+}
+
+func forgetOldMarks(ctx context.Context, store *redisstore.Store) error {
+	for {
+		deleted, err := store.Forget(ctx, 30*24*time.Hour, nil)
+		if err != nil || deleted < 1000 { // a call deletes up to 1,000
+			return err
+		}
+	}
+}
