@@ -164,9 +164,8 @@ func (d mysqlDatabase) checkTables(ctx context.Context, r *report) error {
 		switch {
 		case t.Unfinished:
 			r.add(inMySQL, fencedlock.Critical, "tables", t.Name+" has an incomplete set of fence triggers", "protect it again")
-		case t.Column != "" && d.lacksColumn(ctx, t):
-			r.add(inMySQL, fencedlock.Critical, "tables", lostColumn(t.Name, t.Column, "is gone"),
-				replaceColumn+"; run what `fenced triggers TABLE PREFIX --by COLUMN` prints, with the same prefix as before, which SHOW TRIGGERS has")
+		case t.ByColumn:
+			d.checkColumn(ctx, r, t)
 		default:
 			r.add(inMySQL, fencedlock.Notice, "tables", t.Name+" is protected", "")
 		}
@@ -185,9 +184,26 @@ func (d mysqlDatabase) checkTables(ctx context.Context, r *report) error {
 	return err
 }
 
-// lacksColumn asks the server to prepare a query. information_schema would also lack a column that
-// is only hidden from this account.
+// checkColumn adds the finding of a table that is protected by a column.
+func (d mysqlDatabase) checkColumn(ctx context.Context, r *report, t triggers.Table) {
+	const advice = replaceColumn + "; run what `fenced triggers TABLE PREFIX --by COLUMN` prints, with the same prefix as before, which SHOW TRIGGERS has"
+	var hasWrongType bool
+	switch err := d.db.QueryRowContext(ctx, t.TypeQuery()).Scan(&hasWrongType); {
+	case hasWrongType:
+		r.add(inMySQL, fencedlock.Warning, "tables", describeColumn(t.Name, t.Column, "is no longer text or an integer, so its values may name other locks"), advice)
+	case err == nil:
+		r.add(inMySQL, fencedlock.Notice, "tables", t.Name+" is protected", "")
+	case t.Column != "" && d.lacksColumn(ctx, t):
+		r.add(inMySQL, fencedlock.Critical, "tables", describeColumn(t.Name, t.Column, "is gone, so writes to the table fail"), advice)
+	default:
+		r.add(inMySQL, fencedlock.Notice, "tables", t.Name+" is protected", "its column was not checked; for that, use an account that has TRIGGER and SELECT on the table")
+	}
+}
+
+// lacksColumn tells a column that is gone from one that is hidden, by preparing a query.
 func (d mysqlDatabase) lacksColumn(ctx context.Context, t triggers.Table) bool {
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout) // the query waits behind an ALTER TABLE
+	defer cancel()
 	stmt, err := d.db.PrepareContext(ctx, triggers.SelectColumn(t.Name, t.Column))
 	if err != nil {
 		const unknownColumn = 1054

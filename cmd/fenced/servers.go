@@ -31,7 +31,7 @@ const (
 	closeTimeout = 2 * time.Second
 )
 
-var errNoAnswer = fmt.Errorf("the database has not answered within %v; check the network, a pooler, and whether a table is locked", readTimeout)
+var errNoAnswer = fmt.Errorf("the database has not answered all queries within %v; check its load, the network, a pooler, and whether a table is locked", readTimeout)
 
 // limitRead calls read, which must change nothing, and gives up after readTimeout.
 func limitRead(ctx context.Context, read func(context.Context) error) error {
@@ -259,7 +259,9 @@ func (r *report) checkDatabase(ctx context.Context, s *servers) {
 	if err == nil {
 		err = limitRead(ctx, func(ctx context.Context) error { return s.db.check(ctx, r) })
 	}
-	if err != nil {
+	if errors.Is(err, errNoAnswer) {
+		r.add(server, fencedlock.Critical, "connection", err.Error(), "") // the text has the remedy
+	} else if err != nil {
 		r.add(server, fencedlock.Critical, "connection", explain.Text(err), checkConnection)
 	}
 }

@@ -62,7 +62,7 @@ func TestReadsEndIfTheDatabaseFallsSilent(t *testing.T) {
 	onPostgres := newShell(t).withPostgres()
 	onMySQL := newShell(t).withMySQL(migrations.UpSQL())
 	const name = "nightly"
-	const cause = "has not answered within"
+	const cause = "has not answered all queries within"
 	cases := []struct {
 		s                       *shell
 		command, silentAt, want string

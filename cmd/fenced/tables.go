@@ -30,8 +30,12 @@ func (r *report) checkTables(ctx context.Context, store *postgres.Store, pool *p
 	for _, t := range tables {
 		p, isTop := protections[t.Name]
 		severity, text, steps := judgeTable(t, p)
+		purpose := "to protect it again"
+		if t.OnTrial {
+			purpose = "to continue the trial"
+		}
 		if isTop {
-			steps = append(steps, "to protect it again, as after a data migration, run as its owner: "+p.call(t))
+			steps = append(steps, purpose+", as after a data migration, run as its owner: "+p.call(t))
 		}
 		// r.add would reword the call's arguments.
 		r.Findings = append(r.Findings, finding{severity, "tables", inPostgres, plain(text), strings.Join(steps, "; ")})
@@ -46,7 +50,7 @@ func judgeTable(t postgres.ProtectedTable, p protection) (_ fencedlock.Severity,
 	}
 	switch {
 	case p.lacksColumn:
-		return fencedlock.Critical, lostColumn(t.Name, p.column, "is gone or is no longer text, an integer or a uuid"), []string{replaceColumn}
+		return fencedlock.Critical, describeColumn(t.Name, p.column, "is gone or is no longer text, an integer or a uuid, so writes to the table fail"), []string{replaceColumn}
 	case t.Disabled:
 		return fencedlock.Critical, t.Name + " has a disabled fence trigger, of its own or in a partition",
 			[]string{"protect it again, with p_always => true if it had that; for a partition, protect the table at the top"}
@@ -59,8 +63,8 @@ func judgeTable(t postgres.ProtectedTable, p protection) (_ fencedlock.Severity,
 	return fencedlock.Notice, protected, nil
 }
 
-func lostColumn(table, column, fault string) string {
-	return fmt.Sprintf("%s is protected by the column %s, which %s, so writes to the table fail", table, column, fault)
+func describeColumn(table, column, fault string) string {
+	return fmt.Sprintf("%s is protected by the column %s, which %s", table, column, fault)
 }
 
 const replaceColumn = "restore the column and its values, or protect the table again; COLUMN stands for the column that has those values now"

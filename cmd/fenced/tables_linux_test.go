@@ -1,6 +1,7 @@
 package main
 
 import (
+	"database/sql"
 	"strings"
 	"testing"
 
@@ -31,6 +32,7 @@ func TestCallsThatCheckPrintsRestoreEachProtection(t *testing.T) {
 	want := s.sql(definitions)
 
 	s.want("fenced check --postgres '"+s.newRole(s.db+"_app")+"' | "+printedCalls+" | tee calls.sql", 0, `SELECT fencedstore.protect\('public.t', 'job'\);\n`)
+	s.want("fenced check", 0, `to continue the trial[^\n]*p_warn => true`)
 	s.sql("select fencedstore.unprotect(oid) from pg_class where relhastriggers and not relispartition")
 	s.want(psql+"-v ON_ERROR_STOP=1 -f calls.sql", 0, "")
 	if got := s.sql(definitions); got != want {
@@ -64,13 +66,36 @@ func TestMySQLCheckFindsATableThatHasLostItsColumn(t *testing.T) {
 	s.mysql("ALTER TABLE invoice ADD `ä``c` INT DEFAULT 7")
 	s.want("fenced triggers invoice account/ --by 'ä`C' | mysql && fenced check", 0, "invoice is protected\n")
 	blind := server.NewAccount(t, s.db, "ALL ON fenced_marks", "ALL ON fenced_state", "TRIGGER, SELECT (paid) ON invoice")
-	s.want("fenced check --mysql '"+blind+"'", 0, "invoice is protected\n")
+	s.want("fenced check --mysql '"+blind+"'", 0, "invoice is protected\n +remedy: its column was not checked")
+	service := server.NewAccount(t, s.db, "SELECT, INSERT, UPDATE ON *")
+	s.want("fenced check --mysql '"+service+"'", 0, "account that has TRIGGER")
 
 	s.mysql("ALTER TABLE invoice RENAME COLUMN `ä``c` TO customer")
 	s.want("fenced run account/7 -- mysql-job", 1, "Unknown column")
 	s.want("fenced check", 1, "^critical tables [^\n]*invoice is protected by the column ä`C,[^\n]*\n[^\n]*fenced triggers TABLE PREFIX --by COLUMN")
 	s.want("fenced triggers invoice account/ --by customer | mysql && fenced run account/7 -- mysql-job && fenced check", 0, "invoice is protected\n")
 
+	s.mysql("ALTER TABLE invoice MODIFY customer DECIMAL(9, 2)")
+	s.want("fenced check", 0, `warning +tables [^\n]*invoice is protected by the column customer,`)
 	s.mysql("ALTER TABLE invoice DROP customer")
 	s.want("fenced check", 1, "^critical tables [^\n]*invoice is protected by the column customer,")
+}
+
+func TestMySQLCheckDoesNotWaitBehindAnAlterTable(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withMySQL(migrations.UpSQL() + "CREATE TABLE stock (id INT);").withMySQLClient(testenv.SharedMySQL(t))
+	s.want("fenced triggers stock item/ --by id | mysql", 0, "")
+	db, err := sql.Open("mysql", testenv.SharedMySQL(t).DirectDSN(s.db))
+	must(t, err)
+	defer func() { _ = db.Close() }()
+	reader, err := db.BeginTx(t.Context(), nil)
+	must(t, err)
+	defer func() { _ = reader.Rollback() }()
+	_, err = reader.ExecContext(t.Context(), "SELECT * FROM stock")
+	must(t, err)
+	testenv.Start(t, s.command("exec mysql <<<'ALTER TABLE stock ADD n INT'"))
+	testenv.Eventually(t, within, "the ALTER waits", func() bool {
+		return s.mysql("SELECT COUNT(*) FROM information_schema.processlist WHERE db = DATABASE() AND state LIKE '%metadata lock'") == "[[1]]"
+	})
+	s.want("fenced check", 0, "stock is protected\nfindings")
 }

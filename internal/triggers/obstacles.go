@@ -32,13 +32,15 @@ func notInnoDB(table string) string {
 		"engine <> 'InnoDB'")
 }
 
-// wrongType finds a column that the server does not print as Go does.
+// hasWrongType is true for a column that the server does not print as Go does.
+const hasWrongType = "(column_type LIKE '%int(%zerofill' OR CONVERT(data_type USING utf8mb4) NOT REGEXP _utf8mb4'^((tiny|small|medium|big)?int|.*char|.*text|enum|uuid)$')"
+
 func wrongType(table, column string) string {
 	return reasonIf("the column must be text or an integer without ZEROFILL", "columns",
 		"table_schema = DATABASE()",
 		isTable("table_name", table),
 		isColumn(column),
-		"(column_type LIKE '%int(%zerofill' OR CONVERT(data_type USING utf8mb4) NOT REGEXP _utf8mb4'^((tiny|small|medium|big)?int|.*char|.*text|enum|uuid)$')")
+		hasWrongType)
 }
 
 // reasonIf is reason if a row of a view of information_schema meets all conditions, and otherwise NULL.
