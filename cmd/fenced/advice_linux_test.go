@@ -160,6 +160,9 @@ func TestAdviceForASchemaOfAnotherRoleKeepsTheSchema(t *testing.T) {
 	}
 	setting := regexp.MustCompile(`role=\S+`).FindString(refusal)
 	s.want(`fenced migrate up --postgres "$FENCED_POSTGRES&`+setting+`"`, 0, "up to date")
+
+	server.Do(t, "postgres", `CREATE ROLE bank_owner; GRANT bank_owner TO rotated; REASSIGN OWNED BY "Old owner" TO bank_owner`)
+	s.want(`fenced migrate up --postgres "$FENCED_POSTGRES&role=bank_owner"`, 0, "up to date")
 	s.redis.Do(t, "FLUSHALL")
 	s.want("fenced run billing --once night -- false", 0, "skipped")
 }

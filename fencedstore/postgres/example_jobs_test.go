@@ -48,7 +48,7 @@ func ExampleQueue() {
 	}
 	for _, job := range jobs {
 		err := queue.Finish(ctx, job, func(tx pgx.Tx) error {
-			_, err := tx.Exec(ctx, "insert into invoices select '2026-12', id, usage from accounts where id = $1", job.ID)
+			_, err := tx.Exec(ctx, "insert into invoices select '2026-12', id, usage from accounts where id = (select account from jobs where id = $1)", job.ID)
 			return err
 		})
 		if errors.Is(err, fencedstore.ErrStale) {

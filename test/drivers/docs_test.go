@@ -16,8 +16,7 @@ func TestDocumentedCodeIsWhatRuns(t *testing.T) {
 		t.Fatal(err)
 	}
 	var all strings.Builder
-	files = append(files, "../../examples/transfer/main.go", "../../fencedstore/postgres/example_jobs_test.go")
-	for _, name := range append(files, "../droppedcontext/recipes_test.go", "../manual/samples_test.go", "gormsettings/main.go") {
+	for _, name := range append(files, "../../examples/transfer/main.go", "../droppedcontext/recipes_test.go", "../manual/samples_test.go", "gormsettings/main.go") {
 		all.WriteString(read(t, name))
 	}
 	pages := read(t, "../../docs/postgres.md") + read(t, "../../docs/postgres-operations.md")

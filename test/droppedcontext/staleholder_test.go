@@ -32,7 +32,11 @@ func openTestDB(t *testing.T, url string) (*sql.DB, *fencedpg.SQLStore) {
 }
 
 func TestStaleHolderIsRefused(t *testing.T) {
-	db, store := openTestDB(t, testDatabaseURL(t)) // a database with your tables
+	db, store := openTestDB(t, testDatabaseURL(t)) // as the owner of a new database with your tables
+	// The protection catches a write that drops the context after a guarded read.
+	if _, err := db.ExecContext(t.Context(), "SELECT fencedstore.protect('invoice', 'ledger')"); err != nil {
+		t.Fatal(err)
+	}
 	stale := lockContext(t, store, "ledger")
 	current := lockContext(t, store, "ledger") // the successor
 

@@ -52,7 +52,8 @@ func confirmEtcd(client *clientv3.Client, election *concurrency.Election) leader
 }
 
 func runScheduler(ctx context.Context, client *clientv3.Client, store fencedstore.Claimer, work workFunc) error {
-	fencer, err := leader.New("scheduler", []fencedstore.Claimer{store}, nil)
+	opts := &leader.Options{ClaimTimeout: 2 * ttl} // then a leader that cannot claim resigns, and campaign logs why
+	fencer, err := leader.New("scheduler", []fencedstore.Claimer{store}, opts)
 	if err != nil {
 		return err
 	}

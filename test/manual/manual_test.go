@@ -4,6 +4,8 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"os"
+	"regexp"
 	"testing"
 	"time"
 
@@ -136,6 +138,23 @@ func TestRepeatedJobsRunOnce(t *testing.T) {
 		if billed != want || charged != want {
 			t.Errorf("billed: %v, charged: %v, want %v", billed, charged, want)
 		}
+	}
+}
+
+func TestQueueDoesThePagesJobOnce(t *testing.T) {
+	t.Parallel()
+	b := newBank(t)
+	page, err := os.ReadFile("../../docs/postgres.md")
+	must(t, err)
+	_, err = b.pool.Exec(t.Context(), string(regexp.MustCompile("CREATE TABLE jobs[^`]*").Find(page)))
+	must(t, err)
+	for range 2 {
+		must(t, workOffFees(t.Context(), b.pool))
+	}
+	var fees string
+	must(t, b.pool.QueryRow(t.Context(), "SELECT string_agg(fee::text, ' ') FROM fee").Scan(&fees))
+	if fees != "(7,2026-12)" {
+		t.Errorf("got the fees %s, want one for account 7", fees)
 	}
 }
 

@@ -122,6 +122,23 @@ func chargeFee(ctx context.Context, pool *pgxpool.Pool, month string) (ran bool,
 	})
 }
 
+func workOffFees(ctx context.Context, pool *pgxpool.Pool) error {
+	opts := &fencedpg.QueueOptions{MaxAttempts: 5} // then a job stays in the table, without done_at
+	queue, err := fencedpg.NewQueue(pool, pgx.Identifier{"jobs"}, opts)
+	if err != nil {
+		return err
+	}
+	jobs, failed := queue.Take(ctx, 10, time.Minute) // after a minute, an unfinished job is due again
+	for _, job := range jobs {
+		err := queue.Finish(ctx, job, func(tx pgx.Tx) error {
+			_, err := tx.Exec(ctx, "INSERT INTO fee SELECT account, month FROM jobs WHERE id = $1", job.ID)
+			return err
+		})
+		failed = errors.Join(failed, err)
+	}
+	return failed
+}
+
 func checkAtStart(ctx context.Context, locker *fencedlock.Locker, store *fencedpg.SQLStore) error {
 	if err := store.Check(ctx); err != nil {
 		return fmt.Errorf("the database is not ready: %w", err)

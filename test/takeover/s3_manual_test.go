@@ -1,9 +1,11 @@
 package takeover_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
+	"io/fs"
 	"net/http"
 	"strings"
 	"testing"
@@ -39,11 +41,11 @@ func addChart(ctx context.Context, locker *fencedlock.Locker, store *s3compat.St
 	})
 }
 
-func closeMonth(ctx context.Context, locker *fencedlock.Locker, store *s3compat.Store, total io.Reader) error {
+func closeMonth(ctx context.Context, locker *fencedlock.Locker, store *s3compat.Store, total []byte) error {
 	return locker.Do(ctx, "billing", nil, func(ctx context.Context, f fencedstore.Fence) error {
 		err := store.Update(ctx, f, func(b *s3compat.Batch) error { // both changes, or neither
 			return errors.Join(
-				b.Put(ctx, "total.csv", total, &s3compat.PutOptions{ContentType: "text/csv"}),
+				b.Put(ctx, "total.csv", bytes.NewReader(total), &s3compat.PutOptions{ContentType: "text/csv"}),
 				b.Delete("draft.csv"),
 			)
 		})
@@ -56,12 +58,11 @@ func closeMonth(ctx context.Context, locker *fencedlock.Locker, store *s3compat.
 }
 
 func readTotal(ctx context.Context, store *s3compat.Store) ([]byte, error) {
-	object, err := store.Get(ctx, "billing", "total.csv", nil) // the lock's name, and the key
+	snapshot, err := store.FS(ctx, "billing") // all keys of the resource, as of now
 	if err != nil {
-		return nil, err // fencedstore.ErrNotFound for a missing key
+		return nil, err
 	}
-	defer func() { _ = object.Body.Close() }()
-	return io.ReadAll(object.Body) // checks the SHA-256
+	return fs.ReadFile(snapshot, "total.csv")
 }
 
 func TestFirstSamplesOfTheS3Page(t *testing.T) {
@@ -84,7 +85,7 @@ func TestFirstSamplesOfTheS3Page(t *testing.T) {
 	if got, err := x.read(ctx, client); err != nil || strings.Join(got, "") != "ab" {
 		t.Errorf("got %q, %v, want the old bytes and the new ones", got, err)
 	}
-	must(t, closeMonth(ctx, locker, store, strings.NewReader("100")))
+	must(t, closeMonth(ctx, locker, store, []byte("100")))
 	if got, err := readTotal(ctx, store); err != nil || string(got) != "100" {
 		t.Errorf("got the total %q, %v, want 100", got, err)
 	}
