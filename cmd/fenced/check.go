@@ -168,7 +168,7 @@ func (r *report) checkStandbys(ctx context.Context, pool *pgxpool.Pool) {
 	if err := pool.QueryRow(ctx, missingStandbys).Scan(&names); err != nil { // checkDurability reports a missing right
 		return
 	}
-	r.add(inPostgres, fencedlock.Warning, "standbys", "synchronous_standby_names is "+names+", but too few such standbys are streaming, so every claim waits",
+	r.add(inPostgres, fencedlock.Warning, "replication", "synchronous_standby_names is "+names+", but a standby that it requires is not streaming, so every claim waits",
 		"start the standby, and make sure that pg_stat_replication shows it under that application_name; if it is gone for good, name another standby that you would promote")
 }
 
