@@ -160,12 +160,17 @@ func (d mysqlDatabase) checkTables(ctx context.Context, r *report) error {
 	if err != nil {
 		return err
 	}
+	columns, err := triggers.Columns(ctx, d.db)
+	if err != nil {
+		return err
+	}
 	for _, t := range tables {
+		column, isByColumn := columns[t.Name]
 		switch {
 		case t.Unfinished:
 			r.add(inMySQL, fencedlock.Critical, "tables", t.Name+" has an incomplete set of fence triggers", "protect it again")
-		case t.ByColumn:
-			d.checkColumn(ctx, r, t)
+		case isByColumn:
+			d.checkColumn(ctx, r, t.Name, column)
 		default:
 			r.add(inMySQL, fencedlock.Notice, "tables", t.Name+" is protected", "")
 		}
@@ -185,26 +190,26 @@ func (d mysqlDatabase) checkTables(ctx context.Context, r *report) error {
 }
 
 // checkColumn adds the finding of a table that is protected by a column.
-func (d mysqlDatabase) checkColumn(ctx context.Context, r *report, t triggers.Table) {
+func (d mysqlDatabase) checkColumn(ctx context.Context, r *report, table, column string) {
 	const advice = replaceColumn + "; run what `fenced triggers TABLE PREFIX --by COLUMN` prints, with the same prefix as before, which SHOW TRIGGERS has"
 	var hasWrongType bool
-	switch err := d.db.QueryRowContext(ctx, t.TypeQuery()).Scan(&hasWrongType); {
+	switch err := d.db.QueryRowContext(ctx, triggers.WrongTypeQuery(table, column)).Scan(&hasWrongType); {
 	case hasWrongType:
-		r.add(inMySQL, fencedlock.Warning, "tables", describeColumn(t.Name, t.Column, "is no longer text or an integer, so its values may name other locks"), advice)
+		r.add(inMySQL, fencedlock.Warning, "tables", describeColumn(table, column, "is no longer text or an integer, so its values may name other locks"), advice)
 	case err == nil:
-		r.add(inMySQL, fencedlock.Notice, "tables", t.Name+" is protected", "")
-	case t.Column != "" && d.lacksColumn(ctx, t):
-		r.add(inMySQL, fencedlock.Critical, "tables", describeColumn(t.Name, t.Column, "is gone, so writes to the table fail"), advice)
+		r.add(inMySQL, fencedlock.Notice, "tables", table+" is protected", "")
+	case column != "" && d.lacksColumn(ctx, table, column):
+		r.add(inMySQL, fencedlock.Critical, "tables", describeColumn(table, column, "is gone, so writes to the table fail"), advice)
 	default:
-		r.add(inMySQL, fencedlock.Notice, "tables", t.Name+" is protected", "its column was not checked; for that, use an account that has TRIGGER and SELECT on the table")
+		r.add(inMySQL, fencedlock.Notice, "tables", table+" is protected", "its column was not checked; for that, use an account that has TRIGGER and SELECT on the table")
 	}
 }
 
 // lacksColumn tells a column that is gone from one that is hidden, by preparing a query.
-func (d mysqlDatabase) lacksColumn(ctx context.Context, t triggers.Table) bool {
+func (d mysqlDatabase) lacksColumn(ctx context.Context, table, column string) bool {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout) // the query waits behind an ALTER TABLE
 	defer cancel()
-	stmt, err := d.db.PrepareContext(ctx, triggers.SelectColumn(t.Name, t.Column))
+	stmt, err := d.db.PrepareContext(ctx, triggers.SelectColumn(table, column))
 	if err != nil {
 		const unknownColumn = 1054
 		return errors.Is(err, &mysqldriver.MySQLError{Number: unknownColumn})

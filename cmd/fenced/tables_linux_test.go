@@ -63,22 +63,25 @@ func TestMySQLCheckFindsATableThatHasLostItsColumn(t *testing.T) {
 	t.Parallel()
 	server := testenv.SharedMySQL(t)
 	s := newShell(t).withMySQL(migrations.UpSQL()).withMySQLClient(server)
-	s.mysql("ALTER TABLE invoice ADD `ä``c` INT DEFAULT 7")
-	s.want("fenced triggers invoice account/ --by 'ä`C' | mysql && fenced check", 0, "invoice is protected\n")
+	s.mysql("ALTER TABLE invoice ADD `ä c` INT DEFAULT 7")
+	s.want("fenced triggers invoice account/ --by 'ä C' | mysql && fenced check", 0, "invoice is protected\n")
 	blind := server.NewAccount(t, s.db, "ALL ON fenced_marks", "ALL ON fenced_state", "TRIGGER, SELECT (paid) ON invoice")
 	s.want("fenced check --mysql '"+blind+"'", 0, "invoice is protected\n +remedy: its column was not checked")
 	service := server.NewAccount(t, s.db, "SELECT, INSERT, UPDATE ON *")
 	s.want("fenced check --mysql '"+service+"'", 0, "account that has TRIGGER")
 
-	s.mysql("ALTER TABLE invoice RENAME COLUMN `ä``c` TO customer")
+	s.mysql("ALTER TABLE invoice RENAME COLUMN `ä c` TO customer")
 	s.want("fenced run account/7 -- mysql-job", 1, "Unknown column")
-	s.want("fenced check", 1, "^critical tables [^\n]*invoice is protected by the column ä`C,[^\n]*\n[^\n]*fenced triggers TABLE PREFIX --by COLUMN")
+	s.want("fenced check", 1, "^critical tables [^\n]*invoice is protected by the column ä C,[^\n]*\n[^\n]*fenced triggers TABLE PREFIX --by COLUMN")
 	s.want("fenced triggers invoice account/ --by customer | mysql && fenced run account/7 -- mysql-job && fenced check", 0, "invoice is protected\n")
 
 	s.mysql("ALTER TABLE invoice MODIFY customer DECIMAL(9, 2)")
 	s.want("fenced check", 0, `warning +tables [^\n]*invoice is protected by the column customer,`)
 	s.mysql("ALTER TABLE invoice DROP customer")
 	s.want("fenced check", 1, "^critical tables [^\n]*invoice is protected by the column customer,")
+
+	s.mysql("ALTER TABLE invoice ADD `a``b` INT")
+	s.want("fenced triggers invoice account/ --by 'a`b' | mysql && fenced check", 0, "invoice is protected\n")
 }
 
 func TestMySQLCheckDoesNotWaitBehindAnAlterTable(t *testing.T) {
