@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/internal/testenv"
 	"github.com/fenced-go/fenced/test/faults"
 )
 
@@ -40,13 +39,16 @@ func (w *faultWorker) repeatJobs(ctx context.Context) error {
 }
 
 // finishJob repeats one job in new calls, as docs/errors.md advises, until a call returns nil.
+//
+// The pause between calls grows. A missed deadline closes its connection, and a new session is slow. So
+// on a busy machine, quick retries keep each other from ever meeting the deadline.
 func (w *faultWorker) finishJob(ctx context.Context, r *rand.Rand, call faults.Call, resource string) {
 	j := job{worker: w, write: w.beginWrite(w.nextPath(r, call), fencedstore.Fence{Resource: resource}, "")}
 	attempt := j.callDo
 	if call == faults.CallDoTx {
 		attempt = j.callDoTx
 	}
-	for {
+	for pause := jobDeadline / 10; ; pause = min(2*pause, 20*jobDeadline) {
 		within, cancel := context.WithTimeout(ctx, jobDeadline)
 		err := attempt(within)
 		cancel()
@@ -54,7 +56,7 @@ func (w *faultWorker) finishJob(ctx context.Context, r *rand.Rand, call faults.C
 			w.end(j.write, nil)
 			return
 		}
-		if !testenv.Backoff(ctx) {
+		if !rest(ctx, time.Duration(r.Int64N(int64(pause)))) {
 			return
 		}
 	}

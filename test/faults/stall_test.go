@@ -16,8 +16,9 @@ import (
 // A primary is cut off: its synchronous standby stalls for longer than the workers' deadlines, and
 // is then promoted as it is. A commit with an unknown outcome may vanish. Every job and every claim
 // that was acknowledged must be there.
+//
+// This test is not parallel, because beside other stacks its jobs miss their short deadline.
 func TestFaultsOnAStalledStandby(t *testing.T) {
-	t.Parallel()
 	const db = "postgres"
 	r := newFaultRun(t)
 	crew := r.jobCrew()
@@ -84,6 +85,12 @@ func (r *faultRun) jobCrew() []faultSetup {
 // awaitJobs waits until each resource has had a whole job since an instant.
 func (r *faultRun) awaitJobs(since time.Time) {
 	r.Helper()
+	defer func() {
+		for _, resource := range r.history.Idle(since, nil, r.resources) {
+			ops := slices.DeleteFunc(r.history.Ops(), func(o *faults.Op) bool { return o.Resource != resource })
+			r.Logf("%s had no job in %d calls; the last are %v", resource, len(ops), ops[max(0, len(ops)-3):])
+		}
+	}()
 	testenv.Eventually(r, patience, "each resource has had a job", func() bool {
 		return len(r.history.Idle(since, nil, r.resources)) == 0
 	})
