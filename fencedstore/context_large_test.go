@@ -2,12 +2,12 @@ package fencedstore_test
 
 import (
 	"context"
-	"runtime"
 	"strconv"
 	"testing"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 func tenureSet(n int) []fencedstore.Tenure {
@@ -16,14 +16,6 @@ func tenureSet(n int) []fencedstore.Tenure {
 		set[i].Fence = fencedstore.Fence{Resource: "account/" + strconv.Itoa(i), ID: 1, Holder: "h"}
 	}
 	return set
-}
-
-func allocatedBytes(fn func()) uint64 {
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
-	fn()
-	runtime.ReadMemStats(&after)
-	return after.TotalAlloc - before.TotalAlloc
 }
 
 // The test is not parallel, because it counts the allocations of the process.
@@ -42,8 +34,8 @@ func TestContextHelpersAllocateInProportionToTheSet(t *testing.T) {
 			_, _ = fencedstore.Tenures(ctx)
 		},
 	} {
-		small := allocatedBytes(func() { use(t.Context(), tenureSet(1000)) })
-		large := allocatedBytes(func() { use(t.Context(), tenureSet(10_000)) })
+		small := testenv.Allocated(func() { use(t.Context(), tenureSet(1000)) })
+		large := testenv.Allocated(func() { use(t.Context(), tenureSet(10_000)) })
 		if large > 30*small {
 			t.Errorf("%s: got %d bytes for 1,000 fences and %d for 10,000, want linear growth", name, small, large)
 		}
