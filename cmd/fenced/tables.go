@@ -28,7 +28,7 @@ func (r *report) checkTables(ctx context.Context, store *postgres.Store, pool *p
 	}
 	protections, err := readProtections(ctx, pool)
 	for _, t := range tables {
-		p, isTop := protections[t.Name]
+		p, isTop := protections[t.Name] // a partition is protected through its parent, and gets no call
 		severity, text, steps := judgeTable(t, p)
 		purpose := "to protect it again"
 		if t.OnTrial {
@@ -49,7 +49,7 @@ func judgeTable(t postgres.ProtectedTable, p protection) (_ fencedlock.Severity,
 		protected += " except for inserts"
 	}
 	switch {
-	case p.lacksColumn:
+	case p.columnUnusable:
 		return fencedlock.Critical, describeColumn(t.Name, p.column, "is gone or is no longer text, an integer or a uuid, so writes to the table fail"), []string{replaceColumn}
 	case t.Disabled:
 		return fencedlock.Critical, t.Name + " has a disabled fence trigger, of its own or in a partition",
@@ -71,11 +71,11 @@ const replaceColumn = "restore the column and its values, or protect the table a
 
 // protection has the arguments with which a table was protected.
 type protection struct {
-	table       string // with its schema
-	resource    string // or the prefix of protect_by
-	column      string // empty for protect
-	always      bool
-	lacksColumn bool
+	table          string // with its schema
+	resource       string // or the prefix of protect_by
+	column         string // empty for protect
+	always         bool
+	columnUnusable bool // the column is gone, or has a type that the triggers refuse
 }
 
 // protectionsQuery reads one trigger of each table that has no protected parent. The trigger's first
@@ -98,7 +98,7 @@ func readProtections(ctx context.Context, pool *pgxpool.Pool) (map[string]protec
 	var name string
 	var p protection
 	rows, _ := pool.Query(ctx, protectionsQuery) // ForEachRow returns the error
-	_, err := pgx.ForEachRow(rows, []any{&name, &p.table, &p.resource, &p.column, &p.always, &p.lacksColumn}, func() error {
+	_, err := pgx.ForEachRow(rows, []any{&name, &p.table, &p.resource, &p.column, &p.always, &p.columnUnusable}, func() error {
 		byName[name] = p
 		return nil
 	})
@@ -107,7 +107,7 @@ func readProtections(ctx context.Context, pool *pgxpool.Pool) (map[string]protec
 
 // call returns the statement that gives t this protection.
 func (p protection) call(t postgres.ProtectedTable) string {
-	if p.lacksColumn {
+	if p.columnUnusable {
 		p.column = "COLUMN"
 	}
 	function := "protect"

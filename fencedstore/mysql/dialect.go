@@ -89,7 +89,7 @@ func checkKeepsGuard(text sqltext.Text) error {
 	command := cmp.Or(text.Find(sqltext.Standalone), text.Find(sqltext.Begin|sqltext.End))
 	advice := "to run it unguarded, send it outside the transaction, with fencedstore.WithoutFences(ctx) on a handle that is not Strict"
 	switch {
-	case command == "":
+	case command == "": // only ambiguous statements could end the transaction
 		return pkg.Invalid("sql", "has a backslash before a quote, so sql_mode decides where its statements end: "+
 			`double the quote, as in 'O''Brien', or pass the value as an argument`)
 	case !text.Has(sqltext.Standalone) || command == "SET TRANSACTION":

@@ -26,7 +26,7 @@ func (q *rowQueue) push(row []driver.Value) {
 
 // pop removes the first row, which has width values.
 func (q *rowQueue) pop(width int) []driver.Value {
-	if len(q.chunks[0]) < width {
+	if len(q.chunks[0]) < width { // the first chunk is used up
 		q.chunks[0] = nil
 		q.chunks = q.chunks[1:]
 	}

@@ -113,7 +113,8 @@ type Command struct {
 	Kind Kind
 	// Name is the statement's keywords, such as "commit".
 	Name string
-	// Ambiguous says that the statement was found by reading backslashes as a default server does not.
+	// Ambiguous says that the scanner found the statement by assuming another sql_mode than MySQL's
+	// default, such as NO_BACKSLASH_ESCAPES. On a default server it may be part of a string.
 	Ambiguous bool
 }
 
