@@ -64,9 +64,9 @@ type Bucket struct {
 	requests atomic.Int64
 	foreign  atomic.Bool // an endpoint that is not AWS's own was called
 	reached  atomic.Bool // the endpoint has answered
-	// toldETags says that an answer to CompleteMultipartUpload was once seen to have the
+	// trustCompletionETag says that an answer to CompleteMultipartUpload was once seen to have the
 	// object's real ETag.
-	toldETags atomic.Bool
+	trustCompletionETag atomic.Bool
 	// slowTransfers counts the requests with data that have run for longer than AttemptTimeout.
 	slowTransfers atomic.Int64
 }
@@ -98,7 +98,7 @@ type operation[In, Out any] func(context.Context, In, ...func(*s3.Options)) (Out
 func send[In, Out any](ctx context.Context, b *Bucket, op operation[In, Out], in In, opts ...func(*s3.Options)) (Out, error) {
 	b.requests.Add(1)
 	var credentials aws.CredentialsProvider
-	opts = append([]func(*s3.Options){b.tune, noRetries, func(o *s3.Options) { credentials = o.Credentials }}, opts...)
+	opts = append([]func(*s3.Options){b.configureChecksums, noRetries, func(o *s3.Options) { credentials = o.Credentials }}, opts...)
 	if _, get := any(in).(*s3.GetObjectInput); !get {
 		opts = append(opts, findErrorIn200)
 	}
@@ -114,8 +114,8 @@ func send[In, Out any](ctx context.Context, b *Bucket, op operation[In, Out], in
 
 func noRetries(o *s3.Options) { o.Retryer = aws.NopRetryer{} }
 
-// call is send with retries, for a request without a body.
-func call[In, Out any](ctx context.Context, b *Bucket, op operation[In, Out], in In) (out Out, err error) {
+// sendWithRetry is send with retries, for a request without a body.
+func sendWithRetry[In, Out any](ctx context.Context, b *Bucket, op operation[In, Out], in In) (out Out, err error) {
 	err = b.RetryWithTimeout(ctx, 0, func(ctx context.Context) (err error) {
 		out, err = send(ctx, b, op, in)
 		return err

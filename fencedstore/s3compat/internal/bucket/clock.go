@@ -13,13 +13,13 @@ import (
 type Clock struct {
 	began time.Time
 
-	mu    sync.Mutex
-	ahead time.Duration // of this machine's
-	drift time.Duration // when the store told that, see drifted
+	mu          sync.Mutex
+	offset      time.Duration // of this machine's
+	driftAtSync time.Duration // when the store told that, see drifted
 }
 
-// closeEnough is a difference that a slow answer may feign: answers tell whole seconds.
-const closeEnough = time.Minute
+// clockTolerance is a difference that a slow answer may feign: answers tell whole seconds.
+const clockTolerance = time.Minute
 
 func newClock() *Clock { return &Clock{began: time.Now()} }
 
@@ -27,7 +27,7 @@ func newClock() *Clock { return &Clock{began: time.Now()} }
 func (c *Clock) Now() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return time.Now().Add(c.ahead)
+	return time.Now().Add(c.offset)
 }
 
 // Step makes the Clock believe that the machine's was set since the store told the time. It is
@@ -35,32 +35,32 @@ func (c *Clock) Now() time.Time {
 func (c *Clock) Step(by time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.drift -= by
+	c.driftAtSync -= by
 }
 
 // observe learns the time from the answer to a request that was sent at the given instant, by
 // this machine's clock. An answer that may have waited to be read changes nothing.
 func (c *Clock) observe(sent time.Time, answer smithy.Metadata) {
-	if took := time.Now().Round(0).Sub(sent.Round(0)); took.Abs() >= closeEnough { // or the clock was set meanwhile
+	if took := time.Now().Round(0).Sub(sent.Round(0)); took.Abs() >= clockTolerance { // or the clock was set meanwhile
 		return
 	}
-	told, ok := middleware.GetServerTime(answer) // a client can turn the SDK's own measure of the skew off
-	ahead := time.Until(told)
+	storeTime, ok := middleware.GetServerTime(answer) // a client can turn the SDK's own measure of the skew off
+	offset := time.Until(storeTime)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.drift = c.drifted()
+	c.driftAtSync = c.currentDrift()
 	switch {
 	case !ok: // it does not tell, and never will
-	case ahead.Abs() < closeEnough:
-		c.ahead = 0
+	case offset.Abs() < clockTolerance:
+		c.offset = 0
 	default:
-		c.ahead = ahead
+		c.offset = offset
 	}
 }
 
-// drifted is how far this machine's clock has been set since the Clock began, or for how
+// currentDrift is how far this machine's clock has been set since the Clock began, or for how
 // long the machine slept: both show as a difference to the monotonic clock.
-func (c *Clock) drifted() time.Duration {
+func (c *Clock) currentDrift() time.Duration {
 	now := time.Now()
 	return now.Round(0).Sub(c.began.Round(0)) - now.Sub(c.began)
 }
@@ -69,5 +69,5 @@ func (c *Clock) drifted() time.Duration {
 func (c *Clock) Stepped() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return (c.drifted() - c.drift).Abs() >= closeEnough
+	return (c.currentDrift() - c.driftAtSync).Abs() >= clockTolerance
 }

@@ -32,9 +32,9 @@ type Download struct {
 	rest   Span
 	tries  int // since a byte arrived
 
-	body    io.ReadCloser
-	cancel  context.CancelFunc // ends the request
-	silence *time.Timer        // calls cancel
+	body      io.ReadCloser
+	cancel    context.CancelFunc // ends the request
+	idleTimer *time.Timer        // calls cancel
 }
 
 // Open begins a download, which may be read for as long as ctx lasts.
@@ -59,12 +59,12 @@ func (d *Download) request() (out *s3.GetObjectOutput, err error) {
 		in.Range = aws.String("bytes=" + d.rest.String())
 	}
 	d.tries++
-	err = d.bucket.RetryWithTimeout(d.ctx, 0, func(within context.Context) error {
-		lasting, cancel := context.WithCancel(d.ctx)
-		stop := context.AfterFunc(within, cancel)
-		out, err = send(lasting, d.bucket, d.bucket.api.GetObject, in)
+	err = d.bucket.RetryWithTimeout(d.ctx, 0, func(attemptCtx context.Context) error {
+		bodyCtx, cancel := context.WithCancel(d.ctx)
+		stop := context.AfterFunc(attemptCtx, cancel)
+		out, err = send(bodyCtx, d.bucket, d.bucket.api.GetObject, in)
 		if err == nil && !stop() {
-			err = errors.Join(within.Err(), out.Body.Close())
+			err = errors.Join(attemptCtx.Err(), out.Body.Close())
 		}
 		if err != nil {
 			cancel()
@@ -72,8 +72,8 @@ func (d *Download) request() (out *s3.GetObjectOutput, err error) {
 		}
 		d.body = out.Body
 		d.cancel = cancel
-		d.silence = time.AfterFunc(d.bucket.AttemptTimeout, cancel)
-		d.silence.Stop()
+		d.idleTimer = time.AfterFunc(d.bucket.AttemptTimeout, cancel)
+		d.idleTimer.Stop()
 		return nil
 	})
 	return out, err
@@ -102,9 +102,9 @@ func (d *Download) Read(p []byte) (int, error) {
 }
 
 func (d *Download) readOnce(p []byte) (int, error) {
-	d.silence.Reset(d.bucket.AttemptTimeout)
+	d.idleTimer.Reset(d.bucket.AttemptTimeout)
 	n, err := d.body.Read(p)
-	d.silence.Stop()
+	d.idleTimer.Stop()
 	if n > 0 {
 		d.rest.Offset += int64(n)
 		d.rest.Length -= int64(n)
@@ -117,22 +117,22 @@ func (d *Download) readOnce(p []byte) (int, error) {
 }
 
 // resume replaces a body that has failed with cut.
-func (d *Download) resume(cut error) error {
+func (d *Download) resume(readErr error) error {
 	if d.tries == MaxTries || d.ctx.Err() != nil || d.cancel == nil {
-		return cut
+		return readErr
 	}
 	_ = d.Close()
 	if err := Pause(d.ctx, d.tries); err != nil {
-		return errors.Join(cut, err)
+		return errors.Join(readErr, err)
 	}
 	out, err := d.request()
 	switch {
 	case err != nil:
-		return errors.Join(cut, err)
+		return errors.Join(readErr, err)
 	case unquote(out.ETag) != d.ETag:
 		return register.Corrupt("the data has changed during the download")
 	case d.checkRange(out) != nil: // the store serves no ranges
-		return cut
+		return readErr
 	}
 	return nil
 }

@@ -10,14 +10,14 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 )
 
-// tune turns off, for a call to an endpoint that is not AWS's own, the
+// configureChecksums turns off, for a call to an endpoint that is not AWS's own, the
 // checksums that many of them do not understand. A directory bucket needs them.
-func (b *Bucket) tune(o *s3.Options) {
+func (b *Bucket) configureChecksums(o *s3.Options) {
 	if b.IsDirectory() {
 		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenSupported
 		return
 	}
-	if !foreign(b.endpoint(o)) {
+	if !isForeign(b.endpoint(o)) {
 		return
 	}
 	b.foreign.Store(true)
@@ -35,7 +35,7 @@ func (b *Bucket) endpoint(o *s3.Options) *string {
 			return &e.URL
 		}
 	}
-	if o.EndpointResolverV2 == nil || reflect.TypeOf(o.EndpointResolverV2) == usualResolver {
+	if o.EndpointResolverV2 == nil || reflect.TypeOf(o.EndpointResolverV2) == defaultResolverType {
 		return o.BaseEndpoint
 	}
 	// Where this fails the call does, too.
@@ -45,10 +45,10 @@ func (b *Bucket) endpoint(o *s3.Options) *string {
 	return aws.String(e.URI.String())
 }
 
-// usualResolver is the type of the SDK's own resolver, which keeps to BaseEndpoint.
-var usualResolver = reflect.TypeOf(s3.NewDefaultEndpointResolverV2())
+// defaultResolverType is the type of the SDK's own resolver, which keeps to BaseEndpoint.
+var defaultResolverType = reflect.TypeOf(s3.NewDefaultEndpointResolverV2())
 
-func foreign(endpoint *string) bool {
+func isForeign(endpoint *string) bool {
 	if endpoint == nil {
 		return false
 	}

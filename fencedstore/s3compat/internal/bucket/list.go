@@ -84,13 +84,13 @@ func (b *Bucket) ListUploads(ctx context.Context, prefix string) (uploads []List
 // lister is the client of one of the SDK's paginators. It retries, and ends a listing that goes
 // in circles.
 type lister struct {
-	b    *Bucket
-	seen map[[2]string]bool // markers
+	b           *Bucket
+	seenMarkers map[[2]string]bool // markers
 }
 
 // ListObjectsV2 implements [s3.ListObjectsV2APIClient].
 func (l *lister) ListObjectsV2(ctx context.Context, in *s3.ListObjectsV2Input, _ ...func(*s3.Options)) (*s3.ListObjectsV2Output, error) {
-	page, err := call(ctx, l.b, l.b.api.ListObjectsV2, in)
+	page, err := sendWithRetry(ctx, l.b, l.b.api.ListObjectsV2, in)
 	if err != nil {
 		return nil, err
 	}
@@ -105,7 +105,7 @@ func (l *lister) ListObjectsV2(ctx context.Context, in *s3.ListObjectsV2Input, _
 
 // ListMultipartUploads implements [s3.ListMultipartUploadsAPIClient].
 func (l *lister) ListMultipartUploads(ctx context.Context, in *s3.ListMultipartUploadsInput, _ ...func(*s3.Options)) (*s3.ListMultipartUploadsOutput, error) {
-	page, err := call(ctx, l.b, l.b.api.ListMultipartUploads, in)
+	page, err := sendWithRetry(ctx, l.b, l.b.api.ListMultipartUploads, in)
 	if err != nil {
 		return nil, err
 	}
@@ -124,11 +124,11 @@ func (l *lister) checkMarker(truncated *bool, key, id *string) error {
 	switch {
 	case marker[0] == "":
 		return errNoMarker
-	case l.seen[marker]:
+	case l.seenMarkers[marker]:
 		return errSamePage
-	case l.seen == nil:
-		l.seen = map[[2]string]bool{}
+	case l.seenMarkers == nil:
+		l.seenMarkers = map[[2]string]bool{}
 	}
-	l.seen[marker] = true
+	l.seenMarkers[marker] = true
 	return nil
 }

@@ -75,18 +75,18 @@ func (b *Bucket) CompleteUpload(ctx context.Context, u Upload, partETags []strin
 	if b.Traits.NeedsCondition {
 		in.IfNoneMatch = aws.String("*")
 	}
-	told := ""
+	replyETag := ""
 	err := b.Retry(ctx, func() error {
 		ctx, cancel := context.WithTimeout(ctx, b.JoinTime(size))
 		defer cancel()
 		out, err := send(ctx, b, b.api.CompleteMultipartUpload, in)
 		if err == nil {
-			told, _ = StrongETag(aws.ToString(out.ETag))
+			replyETag, _ = StrongETag(aws.ToString(out.ETag))
 		}
 		return err
 	})
-	if told != "" && b.toldETags.Load() {
-		return told, nil
+	if replyETag != "" && b.trustCompletionETag.Load() {
+		return replyETag, nil
 	}
 	head, headErr := b.Head(ctx, u.Key)
 	switch {
@@ -94,8 +94,8 @@ func (b *Bucket) CompleteUpload(ctx context.Context, u Upload, partETags []strin
 		return "", errors.Join(err, headErr)
 	case head.Size != size:
 		return "", errors.Join(register.Corrupt(fmt.Sprintf("%d bytes were uploaded, %d are there", size, head.Size)), err)
-	case told == head.ETag:
-		b.toldETags.Store(true)
+	case replyETag == head.ETag:
+		b.trustCompletionETag.Store(true)
 	}
 	return head.ETag, nil
 }
@@ -117,7 +117,7 @@ func (b *Bucket) AbortUpload(ctx context.Context, u Upload) error {
 // AbortIfOpen is AbortUpload, and also reports whether the store has found the upload.
 // versitygw does not find an upload while it joins the parts.
 func (b *Bucket) AbortIfOpen(ctx context.Context, u Upload) (found bool, err error) {
-	_, err = call(ctx, b, b.api.AbortMultipartUpload, &s3.AbortMultipartUploadInput{Bucket: &b.Name, Key: &u.Key, UploadId: &u.ID})
+	_, err = sendWithRetry(ctx, b, b.api.AbortMultipartUpload, &s3.AbortMultipartUploadInput{Bucket: &b.Name, Key: &u.Key, UploadId: &u.ID})
 	if IsAbsent(err) {
 		return false, nil
 	}

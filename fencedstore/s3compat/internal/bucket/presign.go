@@ -35,6 +35,6 @@ func (b *Bucket) PresignGet(ctx context.Context, sign Signer[*s3.GetObjectInput]
 func (b *Bucket) presignOptions(expires time.Duration) func(*s3.PresignOptions) {
 	return func(o *s3.PresignOptions) {
 		o.Expires = expires
-		o.ClientOptions = append(o.ClientOptions, b.tune)
+		o.ClientOptions = append(o.ClientOptions, b.configureChecksums)
 	}
 }

@@ -60,8 +60,8 @@ func (b *Bucket) Complete(ctx context.Context, key string, r *register.Record) e
 	return err
 }
 
-// refusals are the codes with which a store declines a completion for lack of room or rights, or for its size.
-var refusals = map[string]bool{
+// refusalCodes are the codes with which a store declines a completion for lack of room or rights, or for its size.
+var refusalCodes = map[string]bool{
 	"AccessDenied":        true,
 	"EntityTooLarge":      true,
 	"EntityTooSmall":      true,
@@ -74,11 +74,11 @@ var refusals = map[string]bool{
 // server error: the store is full, or its refusal came in the body of a 200. A proxy's 507 proves nothing.
 func isRefusalIn5xx(err error) bool {
 	status, code := Status(err)
-	return hasStoreError(err) && (status == http.StatusInsufficientStorage || refusals[code])
+	return hasStoreError(err) && (status == http.StatusInsufficientStorage || refusalCodes[code])
 }
 
 // JoinTime is how long the store is given to join parts of size bytes in all.
-func (b *Bucket) JoinTime(size int64) time.Duration { return b.timeFor(min(size, maxJoin)) }
+func (b *Bucket) JoinTime(size int64) time.Duration { return b.timeoutFor(min(size, maxJoinSize)) }
 
 // RefusesUpload reports whether the store will not complete an upload that may still be open.
 func RefusesUpload(answer error) bool {
@@ -125,7 +125,7 @@ func (b *Bucket) ReadAnswer(ctx context.Context, u Upload, answer error, replace
 		return completion.Ended
 	case Classify(answer) == Lost, code == "InvalidPart":
 		return completion.Invalid
-	case code == "ConditionalRequestConflict", replaced && conflicts[code]: // AWS then wants a new upload
+	case code == "ConditionalRequestConflict", replaced && conflictCodes[code]: // AWS then wants a new upload
 		return completion.Invalid
 	case b.isUnlisted(ctx, u): // Ceph answers 500 for an upload that is gone
 		return completion.Ended

@@ -53,10 +53,10 @@ func (b *Bucket) Overwrite(ctx context.Context, o Object, body []byte) error {
 
 // put uploads p with one request. If the store needs a condition on every write, put sends over,
 // which has the meaning of PutIf's etag.
-func (b *Bucket) put(ctx context.Context, o Object, p Payload, over string) (etag string, err error) {
+func (b *Bucket) put(ctx context.Context, o Object, p Payload, oldETag string) (etag string, err error) {
 	in := b.newInput(o)
 	if b.Traits.NeedsCondition {
-		b.setCondition(in, over)
+		b.setCondition(in, oldETag)
 	}
 	err = b.withDigest(p, func(md5 *string, opts ...func(*s3.Options)) error {
 		in.Body = bytes.NewReader(p.Bytes)
@@ -72,13 +72,13 @@ func (b *Bucket) put(ctx context.Context, o Object, p Payload, over string) (eta
 
 // PutIf writes an object with one request: over the version with etag, or where nothing is if
 // etag is empty. [Classify] tells what an error means. last is the error of the previous try, if any.
-func (b *Bucket) PutIf(ctx context.Context, o Object, body []byte, etag string, last error) (string, error) {
+func (b *Bucket) PutIf(ctx context.Context, o Object, body []byte, etag string, lastErr error) (string, error) {
 	in := b.newPut(o, body)
 	b.setCondition(in, etag)
-	request := new(sending)
+	request := new(sendTracker)
 	sent := time.Now()
 	var out *s3.PutObjectOutput
-	err := b.tryWithTimeout(ctx, int64(len(body)), last, func(ctx context.Context) (err error) {
+	err := b.tryWithTimeout(ctx, int64(len(body)), lastErr, func(ctx context.Context) (err error) {
 		out, err = send(ctx, b, b.api.PutObject, in, request.watch)
 		return err
 	})
@@ -105,7 +105,7 @@ func (b *Bucket) StreamIf(ctx context.Context, o Object, body []byte, stream io.
 
 // Delete removes an object, also one that is absent.
 func (b *Bucket) Delete(ctx context.Context, key string) error {
-	_, err := call(ctx, b, b.api.DeleteObject, &s3.DeleteObjectInput{Bucket: &b.Name, Key: &key})
+	_, err := sendWithRetry(ctx, b, b.api.DeleteObject, &s3.DeleteObjectInput{Bucket: &b.Name, Key: &key})
 	if IsAbsent(err) {
 		return nil
 	}

@@ -19,11 +19,11 @@ const (
 	// minRate is how fast data has to move, in bytes a second. Slow transfers share it. A request
 	// that is slower is taken for one whose connection is dead.
 	minRate = 64 << 10
-	// maxSharing bounds how many times longer a transfer may take than it may alone.
-	maxSharing = 64
-	// maxJoin is for how many bytes a store is given time to join the parts of an upload.
+	// maxSlowdown bounds how many times longer a transfer may take than it may alone.
+	maxSlowdown = 64
+	// maxJoinSize is for how many bytes a store is given time to join the parts of an upload.
 	// AWS speaks of minutes.
-	maxJoin = 600 * minRate
+	maxJoinSize = 600 * minRate
 )
 
 // Retry calls try until it succeeds or fails for good. It waits out an outage until ctx ends
@@ -31,12 +31,12 @@ const (
 func (b *Bucket) Retry(ctx context.Context, try func() error) error {
 	var err error
 	end := time.Now().Add(b.SettleTimeout)
-	for i := 0; i < MaxTries || (b.outage(err) && time.Now().Before(end)); i++ {
-		if over := Pause(ctx, i); over != nil {
-			if inconsistent(err) {
-				return over // too few reads have confirmed it
+	for i := 0; i < MaxTries || (b.isOutage(err) && time.Now().Before(end)); i++ {
+		if ctxErr := Pause(ctx, i); ctxErr != nil {
+			if isInconsistentRead(err) {
+				return ctxErr // too few reads have confirmed it
 			}
-			return errors.Join(over, err)
+			return errors.Join(ctxErr, err)
 		}
 		if err = try(); !Retryable(err) {
 			break
@@ -48,7 +48,7 @@ func (b *Bucket) Retry(ctx context.Context, try func() error) error {
 // Retryable reports whether a request which failed with err may succeed a moment later.
 func Retryable(err error) bool {
 	switch {
-	case inconsistent(err):
+	case isInconsistentRead(err):
 		return true
 	case errors.Is(err, ErrNotModified), errors.Is(err, errCompressed), errors.Is(err, s3err.ErrVersion), errors.Is(err, s3err.ErrConditionsUnsupported):
 		return false
@@ -57,77 +57,77 @@ func Retryable(err error) bool {
 	return c == Again || c == Ambiguous
 }
 
-// inconsistent reports whether a read was answered with something torn or outdated.
-func inconsistent(err error) bool {
+// isInconsistentRead reports whether a read was answered with something torn or outdated.
+func isInconsistentRead(err error) bool {
 	return errors.Is(err, register.ErrCorrupt) || errors.Is(err, s3err.ErrRegisterGone)
 }
 
-// outage reports whether a repeatable error says that the store is down or overloaded. An
+// isOutage reports whether a repeatable error says that the store is down or overloaded. An
 // endpoint that has never answered is more likely misspelt.
-func (b *Bucket) outage(err error) bool {
+func (b *Bucket) isOutage(err error) bool {
 	status, code := Status(err)
 	switch {
-	case inconsistent(err), IsTransient(err), unsent(err) && !dialing(err):
+	case isInconsistentRead(err), IsTransient(err), isUnsent(err) && !isDialError(err):
 		return false
 	case status == 0:
 		return b.reached.Load()
 	}
-	return overloaded(status, code)
+	return isOverloaded(status, code)
 }
 
-// timeFor is how long size bytes of data may take, alone on the link. It does not
+// timeoutFor is how long size bytes of data may take, alone on the link. It does not
 // look at how the data moves: what a transport has read of a body may still wait in
 // its buffers, which hold megabytes.
-func (b *Bucket) timeFor(size int64) time.Duration {
+func (b *Bucket) timeoutFor(size int64) time.Duration {
 	return b.AttemptTimeout + time.Duration(size/minRate)*time.Second
 }
 
 // RetryWithTimeout is Retry for a request with size bytes of data. Each try has a time limit; in the
 // SDK it would last as long as its connection.
 func (b *Bucket) RetryWithTimeout(ctx context.Context, size int64, try func(ctx context.Context) error) error {
-	var last error
+	var lastErr error
 	return b.Retry(ctx, func() error {
-		last = b.tryWithTimeout(ctx, size, last, try)
-		return last
+		lastErr = b.tryWithTimeout(ctx, size, lastErr, try)
+		return lastErr
 	})
 }
 
 // tryWithTimeout calls try once. last is the error of the previous try. A dead connection and a
 // slow, shared link look the same at first, so only a try after a timeout waits for its share.
-func (b *Bucket) tryWithTimeout(ctx context.Context, size int64, last error, try func(ctx context.Context) error) error {
-	limit := b.timeFor(size)
-	if errors.Is(last, context.DeadlineExceeded) {
+func (b *Bucket) tryWithTimeout(ctx context.Context, size int64, lastErr error, try func(ctx context.Context) error) error {
+	limit := b.timeoutFor(size)
+	if errors.Is(lastErr, context.DeadlineExceeded) {
 		size *= 2 // the kernel still sends what it has buffered of the previous try
-		limit = b.timeFor(size * maxSharing)
+		limit = b.timeoutFor(size * maxSlowdown)
 	}
-	within, cancel := context.WithTimeout(ctx, limit)
+	attemptCtx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	if size == 0 {
-		return try(within)
+		return try(attemptCtx)
 	}
-	return b.transfer(within, size, try)
+	return b.transfer(attemptCtx, size, try)
 }
 
 // transfer calls try, and ends it once AttemptTimeout has passed and then its share of minRate
 // would have moved size bytes.
 func (b *Bucket) transfer(ctx context.Context, size int64, try func(ctx context.Context) error) error {
-	within, cancel := context.WithCancel(ctx)
+	transferCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	slow := time.AfterFunc(b.AttemptTimeout, func() {
-		b.waitForShare(within, size)
+		b.waitAtSharedRate(transferCtx, size)
 		cancel()
 	})
 	defer slow.Stop()
-	err := try(within)
-	if errors.Is(err, context.Canceled) && within.Err() != nil && ctx.Err() == nil {
+	err := try(transferCtx)
+	if errors.Is(err, context.Canceled) && transferCtx.Err() != nil && ctx.Err() == nil {
 		return fmt.Errorf("s3compat: a transfer of %d bytes was too slow: %w", size, context.DeadlineExceeded)
 	}
 	return err
 }
 
-// waitForShare returns when size bytes have had their time, or ctx ends. Only transfers that wait
+// waitAtSharedRate returns when size bytes have had their time, or ctx ends. Only transfers that wait
 // here share minRate, so those that a fast link carries do not delay the end of a dead one.
-func (b *Bucket) waitForShare(ctx context.Context, size int64) {
+func (b *Bucket) waitAtSharedRate(ctx context.Context, size int64) {
 	const ticksPerSecond = 10
 	b.slowTransfers.Add(1)
 	defer b.slowTransfers.Add(-1)
@@ -144,13 +144,13 @@ func (b *Bucket) waitForShare(ctx context.Context, size int64) {
 // Pauses before a repetition are random, up to a bound that doubles.
 const (
 	firstPause = 4 * time.Millisecond
-	longPause  = 500 * time.Millisecond
+	maxPause   = 500 * time.Millisecond
 )
 
 // Pause waits before attempt i; the first comes at once, and none after ctx.
 func Pause(ctx context.Context, i int) error {
 	if i > 0 {
-		bound := min(firstPause<<min(i, 10), longPause)
+		bound := min(firstPause<<min(i, 10), maxPause)
 		timer := time.NewTimer(bound/2 + rand.N(bound/2))
 		defer timer.Stop()
 		select {

@@ -52,7 +52,7 @@ func TestSilentTransfersEndAfterTheirCommonTime(t *testing.T) {
 			for range silent {
 				stuck.Go(func() {
 					err := b.transfer(t.Context(), size, func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
-					took, want := time.Since(began), b.timeFor(silent*size)
+					took, want := time.Since(began), b.timeoutFor(silent*size)
 					if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) || (took-want).Abs() > time.Second {
 						t.Errorf("one of %d: got %v after %v, want a timeout after %v", silent, err, took, want)
 					}
@@ -82,8 +82,8 @@ func TestDeadConnectionsEndAfterTheirOwnTime(t *testing.T) {
 					dead = false
 					return ctx.Err()
 				})
-				if took := time.Since(began); err != nil || took > b.timeFor(size)+time.Second {
-					t.Errorf("got %v after %v, want success after %v", err, took, b.timeFor(size))
+				if took := time.Since(began); err != nil || took > b.timeoutFor(size)+time.Second {
+					t.Errorf("got %v after %v, want success after %v", err, took, b.timeoutFor(size))
 				}
 			})
 		}

@@ -9,13 +9,13 @@ import (
 	"github.com/aws/smithy-go/middleware"
 )
 
-// sending watches whether a call gets as far as the HTTP client, and as far as a server.
+// sendTracker watches whether a call gets as far as the HTTP client, and as far as a server.
 // Before the client come endpoint, credentials and signature, which fail without effect.
-type sending struct{ watched, sent, arrived atomic.Bool }
+type sendTracker struct{ watched, sent, wroteHeaders atomic.Bool }
 
 // watch is an option of the call. An [API] that does not pass it on is not
 // watched.
-func (w *sending) watch(o *s3.Options) {
+func (w *sendTracker) watch(o *s3.Options) {
 	o.APIOptions = append(o.APIOptions, func(stack *middleware.Stack) error {
 		w.watched.Store(true)
 		return stack.Deserialize.Add(w, middleware.After)
@@ -23,23 +23,23 @@ func (w *sending) watch(o *s3.Options) {
 }
 
 // ID implements [middleware.DeserializeMiddleware].
-func (*sending) ID() string { return "fenced:Sending" }
+func (*sendTracker) ID() string { return "fenced:Sending" }
 
 // HandleDeserialize implements [middleware.DeserializeMiddleware]. It is the
 // last one before the HTTP client.
-func (w *sending) HandleDeserialize(ctx context.Context, in middleware.DeserializeInput, next middleware.DeserializeHandler) (middleware.DeserializeOutput, middleware.Metadata, error) {
+func (w *sendTracker) HandleDeserialize(ctx context.Context, in middleware.DeserializeInput, next middleware.DeserializeHandler) (middleware.DeserializeOutput, middleware.Metadata, error) {
 	w.sent.Store(true)
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { w.arrived.Store(true) }})
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { w.wroteHeaders.Store(true) }})
 	return next.HandleDeserialize(ctx, in)
 }
 
 // wrap is err. When nothing was sent it is in an *unsentError, and in a *repeatedError if
 // something was although err is about dialling.
-func (w *sending) wrap(err error) error {
+func (w *sendTracker) wrap(err error) error {
 	switch {
 	case w.watched.Load() && !w.sent.Load():
 		return &unsentError{err}
-	case w.arrived.Load() && dialing(err):
+	case w.wroteHeaders.Load() && isDialError(err):
 		return &repeatedError{err}
 	}
 	return err

@@ -32,7 +32,7 @@ func Classify(err error) Outcome {
 	if err == nil {
 		return Done
 	}
-	if unsent(err) {
+	if isUnsent(err) {
 		if maySendLater(err) {
 			return Again
 		}
@@ -50,7 +50,7 @@ func Classify(err error) Outcome {
 		}
 		return Ambiguous // of something before the store
 	case status == http.StatusConflict:
-		if conflicts[code] {
+		if conflictCodes[code] {
 			return Again
 		}
 		return Refused
@@ -58,9 +58,9 @@ func Classify(err error) Outcome {
 		return Again
 	case code == "RequestTimeTooSkewed": // the SDK signs with the store's time from now on
 		return Again
-	case status < http.StatusInternalServerError && (damaged[code] || throttling(code)):
+	case status < http.StatusInternalServerError && (damagedBodyCodes[code] || isThrottling(code)):
 		return Again
-	case interrupted(status, code):
+	case isInterrupted(status, code):
 		return Ambiguous
 	case status == http.StatusNotImplemented:
 		return Refused
@@ -78,37 +78,37 @@ func conditionFailed(status int, code string) bool {
 // statusClientClosed is how MinIO and nginx say that they lost sight of the client.
 const statusClientClosed = 499
 
-// interrupted reports whether the store stopped waiting for the client, at an unknown point.
-func interrupted(status int, code string) bool {
+// isInterrupted reports whether the store stopped waiting for the client, at an unknown point.
+func isInterrupted(status int, code string) bool {
 	return status == http.StatusRequestTimeout || status == statusClientClosed || code == "RequestTimeout" || code == "ClientDisconnect"
 }
 
-// overloaded reports whether an answer asks for patience. R2, for one, takes one write of a
+// isOverloaded reports whether an answer asks for patience. R2, for one, takes one write of a
 // key a second.
-func overloaded(status int, code string) bool {
+func isOverloaded(status int, code string) bool {
 	if status >= http.StatusInternalServerError {
 		return status != http.StatusInsufficientStorage
 	}
-	return status == http.StatusTooManyRequests || conflicts[code] || throttling(code) || interrupted(status, code)
+	return status == http.StatusTooManyRequests || conflictCodes[code] || isThrottling(code) || isInterrupted(status, code)
 }
 
-// throttling reports whether code is that of a rate limit. S3 passes on those of KMS as a 400.
-func throttling(code string) bool {
+// isThrottling reports whether code is that of a rate limit. S3 passes on those of KMS as a 400.
+func isThrottling(code string) bool {
 	_, ok := retry.DefaultThrottleErrorCodes[strings.TrimPrefix(code, "KMS.")]
 	return ok
 }
 
-// damaged are the codes of a body that did not arrive as it was sent.
-var damaged = map[string]bool{
+// damagedBodyCodes are the codes of a body that did not arrive as it was sent.
+var damagedBodyCodes = map[string]bool{
 	"BadDigest":                 true,
 	"IncompleteBody":            true,
 	"XAmzContentSHA256Mismatch": true,
 }
 
-// conflicts are the codes of a 409 that says "another conditional operation
+// conflictCodes are the codes of a 409 that says "another conditional operation
 // was at work", after which nothing has happened and the same may be tried
 // again. Other 409s are about the bucket.
-var conflicts = map[string]bool{
+var conflictCodes = map[string]bool{
 	"ConditionalRequestConflict": true,
 	"OperationAborted":           true,
 	"ConcurrentModification":     true,
@@ -130,27 +130,27 @@ func Status(err error) (status int, code string) {
 	return status, code
 }
 
-// unsent reports whether err comes from before the request was sent.
-func unsent(err error) bool {
+// isUnsent reports whether err comes from before the request was sent.
+func isUnsent(err error) bool {
 	if _, repeated := errors.AsType[*repeatedError](err); repeated {
 		return false
 	}
 	_, ok := errors.AsType[*unsentError](err)
-	return ok || dialing(err) || malformed(err)
+	return ok || isDialError(err) || isMalformed(err)
 }
 
 // maySendLater reports whether what was not sent may be sent a moment later: connections
 // and credentials come back.
-func maySendLater(err error) bool { return dialing(err) || !malformed(err) }
+func maySendLater(err error) bool { return isDialError(err) || !isMalformed(err) }
 
-// dialing reports whether there was no connection.
-func dialing(err error) bool {
+// isDialError reports whether there was no connection.
+func isDialError(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
 	return ok && op.Op == "dial"
 }
 
-// malformed reports whether no request could be made of the arguments.
-func malformed(err error) bool {
+// isMalformed reports whether no request could be made of the arguments.
+func isMalformed(err error) bool {
 	if _, ok := errors.AsType[*v4.SigningError](err); ok {
 		return true
 	}
@@ -204,7 +204,7 @@ func IsUploadGone(err error) bool {
 // IsConflict reports whether another conditional write was at work.
 func IsConflict(err error) bool {
 	_, code := Status(err)
-	return conflicts[code]
+	return conflictCodes[code]
 }
 
 // AsMissing is the error of reading the object name, to which a register refers.
