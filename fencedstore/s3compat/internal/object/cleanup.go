@@ -9,13 +9,13 @@ import (
 
 // Discard deletes data that certainly never becomes visible, and the parts of uploads that
 // failed. What it cannot delete is left to GC.
-func (s *Store) Discard(ctx context.Context, resource string, names []string, broken ...bucket.Upload) {
+func (s *Store) Discard(ctx context.Context, resource string, names []string, failedUploads ...bucket.Upload) {
 	if len(names) == 0 {
 		return
 	}
 	ctx, cancel := bucket.CleanUpContext(ctx)
 	defer cancel()
-	for _, u := range broken {
+	for _, u := range failedUploads {
 		_ = s.bucket.AbortUpload(ctx, u)
 	}
 	_ = parallel.Each(ctx, len(names), MaxParallel, func(i int) error {

@@ -27,12 +27,12 @@ type Staging struct {
 	f     fencedstore.Fence
 	seq   int64
 
-	ctx        context.Context //nolint:containedctx // that of the batch
-	background context.Context //nolint:containedctx // ctx, until Close
-	cancel     context.CancelFunc
-	running    *parallel.Group
-	buffers    buffers
-	broken     []bucket.Upload // begun and not completed
+	ctx           context.Context //nolint:containedctx // that of the batch
+	background    context.Context //nolint:containedctx // ctx, until Close
+	cancel        context.CancelFunc
+	running       *parallel.Group
+	buffers       buffers
+	failedUploads []bucket.Upload // begun and not completed
 
 	mu    sync.Mutex
 	names []string
@@ -58,34 +58,34 @@ type Value struct {
 // the background: en is complete after Wait. Add returns the size of a value that stays inline.
 func (u *Staging) Add(ctx context.Context, en *register.Entry, v Value) (inline int64, err error) {
 	src := &source{r: v.Body}
-	first, err := src.fill(nil, int(v.InlineLimit)+1)
+	prefix, err := src.fill(nil, int(v.InlineLimit)+1)
 	if err != nil {
 		return 0, err
 	}
 	if src.size > v.InlineLimit {
-		return 0, storekit.WithCause(ctx, u.upload(ctx, en, v, first, src))
+		return 0, storekit.WithCause(ctx, u.upload(ctx, en, v, prefix, src))
 	}
-	en.Value = bytes.Clone(first) // without the buffer's spare room
+	en.Value = bytes.Clone(prefix) // without the buffer's spare room
 	en.Size = src.size
-	en.SHA256 = bucket.NewPayload(first).SHA256()
+	en.SHA256 = bucket.NewPayload(prefix).SHA256()
 	return en.Size, nil
 }
 
-// firstPart returns first and more of src, up to a whole part.
-func (u *Staging) firstPart(v Value, first []byte, src *source) (buf []byte, whole bool, err error) {
+// readFirstPart returns first and more of src, up to a whole part.
+func (u *Staging) readFirstPart(v Value, prefix []byte, src *source) (buf []byte, whole bool, err error) {
 	partSize := max(u.store.partSize, int(min((v.SizeHint-1)/bucket.MaxParts+1, math.MaxInt)))
 	size := max(v.SizeHint, src.size)
 	if rest, ok := v.Body.(interface{ Len() int }); ok { // as of bytes.Reader
 		size = src.size + int64(max(rest.Len(), 0))
 	}
 	room := int(min(size, int64(partSize)-1)) + 1 // one more byte, to see the end
-	buf, err = src.fill(append(u.buffers.get(room), first...), partSize)
+	buf, err = src.fill(append(u.buffers.get(room), prefix...), partSize)
 	return buf, len(buf) == partSize, err
 }
 
 // upload makes first and the rest of src the data of en.
-func (u *Staging) upload(ctx context.Context, en *register.Entry, v Value, first []byte, src *source) error {
-	buf, whole, err := u.firstPart(v, first, src)
+func (u *Staging) upload(ctx context.Context, en *register.Entry, v Value, prefix []byte, src *source) error {
+	buf, whole, err := u.readFirstPart(v, prefix, src)
 	if err != nil {
 		return err
 	}
@@ -109,5 +109,5 @@ func (u *Staging) Close(unused bool) {
 	// An upload that is cut short may arrive after its deletion, so it gets a moment to end.
 	defer time.AfterFunc(bucket.CleanUpAfter, u.cancel).Stop()
 	_ = u.Wait()
-	u.store.Discard(u.ctx, u.f.Resource, u.names, u.broken...)
+	u.store.Discard(u.ctx, u.f.Resource, u.names, u.failedUploads...)
 }

@@ -75,7 +75,7 @@ func (u *Staging) putInParts(ctx context.Context, key string, en *register.Entry
 		en.ETag, err = u.store.bucket.CompleteUpload(ctx, upload, etags, en.Size)
 	}
 	if err != nil {
-		u.broken = append(u.broken, upload)
+		u.failedUploads = append(u.failedUploads, upload)
 	}
 	return err
 }
@@ -85,7 +85,7 @@ func (s *Store) PutParts(ctx context.Context, upload bucket.Upload, body io.Read
 	u := s.Stage(ctx, fencedstore.Fence{}, 0) // it names no object
 	defer u.Close(true)
 	src := &source{r: body}
-	first, _, err := u.firstPart(Value{Body: body, SizeHint: sizeHint}, nil, src)
+	first, _, err := u.readFirstPart(Value{Body: body, SizeHint: sizeHint}, nil, src)
 	if err != nil {
 		return nil, 0, err
 	}
