@@ -11,24 +11,24 @@ import (
 
 // Group is a set of tasks. One goroutine calls its methods.
 type Group struct {
-	slots chan struct{}
-	wg    sync.WaitGroup
-	relay panics.Relay
+	permits chan struct{}
+	wg      sync.WaitGroup
+	relay   panics.Relay
 
 	mu  sync.Mutex
 	err error
 }
 
 // New returns a Group whose running tasks weigh at most limit in all.
-func New(limit int) *Group { return &Group{slots: make(chan struct{}, limit)} }
+func New(limit int) *Group { return &Group{permits: make(chan struct{}, limit)} }
 
 // Go starts task once there is room for it. It does not, and says why, if ctx ends first or
 // an earlier task has failed.
 func (g *Group) Go(ctx context.Context, weight int, task func() error) error {
-	weight = min(weight, cap(g.slots))
+	weight = min(weight, cap(g.permits))
 	for taken := range weight {
 		select {
-		case g.slots <- struct{}{}:
+		case g.permits <- struct{}{}:
 		case <-ctx.Done():
 			g.release(taken)
 			return ctx.Err()
@@ -48,7 +48,7 @@ func (g *Group) Go(ctx context.Context, weight int, task func() error) error {
 
 func (g *Group) release(weight int) {
 	for range weight {
-		<-g.slots
+		<-g.permits
 	}
 }
 
