@@ -22,24 +22,24 @@ func (p *prober) writeSteps() []step {
 		{"a write with If-Match and the previous ETag is refused", p.matchStale},
 		{"of two writers that create a key at once, one does", p.createRace},
 		{"of two writes with If-Match at once, one is accepted", p.matchRace},
-		{"a write that is half-sent while another one is accepted is refused", p.halfSent},
+		{"a write that is half-sent while another one is accepted is refused", p.checkHalfSent},
 	}
 }
 
 // wrongETag is that of no object.
 const wrongETag = "0123456789abcdef0123456789abcdef"
 
-func fresh() []byte { return []byte("fenced probe " + rand.Text() + "\n") }
+func randomBody() []byte { return []byte("fenced probe " + rand.Text() + "\n") }
 
-// wrote records an accepted write and reads it back.
-func (p *prober) wrote(body []byte, etag string) (string, error) {
+// verifyWrite records an accepted write and reads it back.
+func (p *prober) verifyWrite(body []byte, etag string) (string, error) {
 	p.stored = body
 	p.etag = etag
-	return "ETag " + etag, p.intact()
+	return "ETag " + etag, p.verifyStored()
 }
 
-// intact wants the object to be what was written last.
-func (p *prober) intact() error {
+// verifyStored wants the object to be what was written last.
+func (p *prober) verifyStored() error {
 	got, info, err := p.get()
 	switch {
 	case p.stored == nil && bucket.IsAbsent(err):
@@ -72,24 +72,24 @@ func (p *prober) intact() error {
 
 // wantRefused sends a write that must be refused and leave no trace.
 func (p *prober) wantRefused(etag string) (string, error) {
-	_, err := p.put(etag, fresh())
+	_, err := p.put(etag, randomBody())
 	status, code := bucket.Status(err)
 	detail := strings.TrimSpace(fmt.Sprint(status, " ", code))
 	switch {
 	case err == nil:
 		return "", fmt.Errorf("%w: it was accepted", s3err.ErrConditionsIgnored)
 	case bucket.Classify(err) == bucket.Lost:
-		return detail, p.intact()
+		return detail, p.verifyStored()
 	}
-	return "", p.unclear(err)
+	return "", p.diagnose(err)
 }
 
-// readable wants the endpoint, the bucket and the credentials to be valid. A reader without
+// checkReadable wants the endpoint, the bucket and the credentials to be valid. A reader without
 // s3:ListBucket is denied a key that does not exist, and can still read those that do.
-func (p *prober) readable() (string, error) {
+func (p *prober) checkReadable() (string, error) {
 	_, _, err := p.get()
 	if bucket.IsAbsent(err) || bucket.IsDenied(err) {
-		return "a key that does not exist: " + heard(err), nil
+		return "a key that does not exist: " + formatAnswer(err), nil
 	}
 	return "", err
 }
@@ -99,15 +99,15 @@ func (p *prober) matchAbsent() (string, error) {
 }
 
 func (p *prober) create() (string, error) {
-	body := fresh()
+	body := randomBody()
 	etag, err := p.put("", body)
 	if bucket.Classify(err) == bucket.Lost {
 		return "", fmt.Errorf("%w: a new key was refused: %w", s3err.ErrConditionsUnsupported, err)
 	}
 	if err != nil {
-		return "", p.unclear(err)
+		return "", p.diagnose(err)
 	}
-	return p.wrote(body, etag)
+	return p.verifyWrite(body, etag)
 }
 
 func (p *prober) createAgain() (string, error) { return p.wantRefused("") }
@@ -116,7 +116,7 @@ func (p *prober) matchWrong() (string, error) { return p.matchAbsent() }
 
 // matchRight also learns how the store wants an ETag to be written.
 func (p *prober) matchRight() (string, error) {
-	body := fresh()
+	body := randomBody()
 	etag, err := p.put(p.etag, body)
 	if bucket.Classify(err) == bucket.Lost {
 		p.bucket.Traits.Unquoted = true
@@ -126,28 +126,28 @@ func (p *prober) matchRight() (string, error) {
 		return "", fmt.Errorf("%w: If-Match never matches: %w", s3err.ErrConditionsUnsupported, err)
 	}
 	if err != nil {
-		return "", p.unclear(err)
+		return "", p.diagnose(err)
 	}
 	before := p.etag
-	detail, err := p.wrote(body, etag)
+	detail, err := p.verifyWrite(body, etag)
 	if err != nil || etag == before {
-		return "", errors.Join(err, changed(etag, before))
+		return "", errors.Join(err, checkETagChanged(etag, before))
 	}
-	return detail, p.equalBytes()
+	return detail, p.detectUniqueETags()
 }
 
-func changed(etag, before string) error {
+func checkETagChanged(etag, before string) error {
 	if etag == before {
 		return fmt.Errorf("%w: other bytes have the same ETag", s3err.ErrConditionsUnsupported)
 	}
 	return nil
 }
 
-// equalBytes finds out whether equal bytes have equal ETags.
-func (p *prober) equalBytes() error {
+// detectUniqueETags finds out whether equal bytes have equal ETags.
+func (p *prober) detectUniqueETags() error {
 	again, err := p.put(p.etag, p.stored)
 	if err != nil {
-		return p.unclear(err)
+		return p.diagnose(err)
 	}
 	p.found.UniqueETag = again != p.etag
 	p.etag = again
@@ -156,12 +156,12 @@ func (p *prober) equalBytes() error {
 
 func (p *prober) matchStale() (string, error) {
 	previous := p.etag
-	body := fresh()
+	body := randomBody()
 	etag, err := p.put(previous, body)
 	if err != nil {
-		return "", p.unclear(err)
+		return "", p.diagnose(err)
 	}
-	if _, err := p.wrote(body, etag); err != nil {
+	if _, err := p.verifyWrite(body, etag); err != nil {
 		return "", err
 	}
 	return p.wantRefused(previous)

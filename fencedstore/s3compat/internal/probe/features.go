@@ -17,7 +17,7 @@ import (
 
 // checkFeatures tries each kind of request with an object whose key is like that of data.
 func (p *prober) checkFeatures(key string) error {
-	q := &prober{bucket: p.bucket, ctx: p.ctx, key: key, stored: fresh()}
+	q := &prober{bucket: p.bucket, ctx: p.ctx, key: key, stored: randomBody()}
 	for _, feature := range []struct {
 		name string
 		ask  func(context.Context) (string, error)
@@ -106,7 +106,7 @@ func (p *prober) writeParts(ctx context.Context) (string, error) {
 		return "", err
 	}
 	defer q.remove()
-	p.learnDigest(ctx, u)
+	p.detectSignatureCheck(ctx, u)
 	var etag string
 	err = p.bucket.Retry(ctx, func() (err error) {
 		etag, err = p.bucket.PutPart(ctx, u, 0, bucket.NewPayload(p.stored))
@@ -126,14 +126,14 @@ func (p *prober) writeParts(ctx context.Context) (string, error) {
 	return "data is checked by a second digest", err
 }
 
-// learnDigest signs a part and an object with the checksum of other bytes. A store that refuses
+// detectSignatureCheck signs a part and an object with the checksum of other bytes. A store that refuses
 // both needs no MD5.
-func (p *prober) learnDigest(ctx context.Context, u bucket.Upload) {
+func (p *prober) detectSignatureCheck(ctx context.Context, u bucket.Upload) {
 	if p.bucket.IsDirectory() { // it gets a CRC32
 		return
 	}
 	p.bucket.Traits.ChecksSignature.Store(true)
-	damaged := bucket.Payload{Bytes: p.stored, SHA256: bucket.NewPayload(fresh()).SHA256}
+	damaged := bucket.Payload{Bytes: p.stored, SHA256: bucket.NewPayload(randomBody()).SHA256}
 	_, err := p.bucket.PutPart(ctx, u, 0, damaged)
 	if bucket.IsDamaged(err) {
 		_, err = p.bucket.Put(ctx, bucket.Object{Key: u.Key}, damaged)

@@ -23,11 +23,11 @@ const (
 	minHold = 500 * time.Millisecond
 )
 
-// halfSent begins a write, has another one replace the version that it names,
+// checkHalfSent begins a write, has another one replace the version that it names,
 // and sends the rest: a store that compares when a write begins would accept it.
-func (p *prober) halfSent() (detail string, err error) {
+func (p *prober) checkHalfSent() (detail string, err error) {
 	for range raceRounds {
-		var r overtaking
+		var r overtakeResult
 		if r, err = p.overtake(); err == nil {
 			detail, err = p.judge(r)
 		}
@@ -38,8 +38,8 @@ func (p *prober) halfSent() (detail string, err error) {
 	return detail, cmp.Or(err, storekit.ContextErr(p.ctx))
 }
 
-// overtaking is what became of a half-sent write, and of the fast one that went by it.
-type overtaking struct {
+// overtakeResult is what became of a half-sent write, and of the fast one that went by it.
+type overtakeResult struct {
 	slowErr  error
 	fastErr  error
 	fastBody []byte // nil if the slow write was answered before it was half-sent
@@ -47,7 +47,7 @@ type overtaking struct {
 	conflict error // the fast write's first 409
 }
 
-func (p *prober) overtake() (r overtaking, err error) {
+func (p *prober) overtake() (r overtakeResult, err error) {
 	ctx, cancel := context.WithTimeout(p.ctx, 2*p.bucket.AttemptTimeout)
 	defer cancel()
 	slow := newSlowBody(ctx)
@@ -65,11 +65,11 @@ func (p *prober) overtake() (r overtaking, err error) {
 		return r, nil
 	}
 	began := time.Now()
-	if err := p.sibling(".absent").intact(); err != nil { // a round trip, for the first half to arrive
+	if err := p.sibling(".absent").verifyStored(); err != nil { // a round trip, for the first half to arrive
 		return r, err
 	}
 	hold := min(max(minHold, 4*time.Since(began)), p.bucket.AttemptTimeout/2)
-	r.fastBody = fresh()
+	r.fastBody = randomBody()
 	r.fastETag, r.fastErr = p.write(scratchWrite{etag: p.etag, body: r.fastBody, onSend: func() func(error) {
 		timer := time.AfterFunc(hold, slow.release)
 		return func(err error) {
@@ -85,19 +85,19 @@ func (p *prober) overtake() (r overtaking, err error) {
 	return r, nil
 }
 
-func (p *prober) judge(r overtaking) (string, error) {
+func (p *prober) judge(r overtakeResult) (string, error) {
 	switch {
 	case r.fastBody == nil:
-		return "not tried, the store does not take such a write: " + heard(r.slowErr), nil
+		return "not tried, the store does not take such a write: " + formatAnswer(r.slowErr), nil
 	case r.fastErr == nil && r.slowErr == nil:
 		return "", fmt.Errorf("%w: a write that began before another one and ended after it was accepted", s3err.ErrConditionsIgnored)
 	case r.fastErr == nil:
-		_, err := p.wrote(r.fastBody, r.fastETag)
-		return "it heard " + heard(r.slowErr), err
+		_, err := p.verifyWrite(r.fastBody, r.fastETag)
+		return "it heard " + formatAnswer(r.slowErr), err
 	case bucket.Classify(r.fastErr) != bucket.Lost:
-		return "", p.unclear(r.fastErr)
+		return "", p.diagnose(r.fastErr)
 	}
-	detail := "others wait for a write that is half-sent: " + heard(cmp.Or(r.conflict, r.fastErr))
+	detail := "others wait for a write that is half-sent: " + formatAnswer(cmp.Or(r.conflict, r.fastErr))
 	_, info, err := p.get() // the slow write has won, whether or not it heard so
 	if err == nil {
 		p.etag, err = bucket.StrongETag(info.ETag)
@@ -123,7 +123,7 @@ type slowBody struct {
 
 func newSlowBody(ctx context.Context) *slowBody {
 	content := make([]byte, slowSize)
-	copy(content, fresh())
+	copy(content, randomBody())
 	b := &slowBody{Reader: bytes.NewReader(content), content: content, half: make(chan struct{}), rest: make(chan struct{}), ctx: ctx}
 	b.release = sync.OnceFunc(func() { close(b.rest) })
 	return b

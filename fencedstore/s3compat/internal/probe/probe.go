@@ -47,7 +47,7 @@ func Run(ctx context.Context, b *bucket.Bucket, layout register.Layout, readOnly
 	p := &prober{bucket: b, ctx: ctx, key: key, found: &Findings{Key: key}}
 	var err error
 	if readOnly {
-		err = p.run([]step{{"the bucket answers reads", p.readable}})
+		err = p.run([]step{{"the bucket answers reads", p.checkReadable}})
 	} else {
 		err = p.run(p.writeSteps())
 		p.remove()

@@ -18,7 +18,7 @@ const raceRounds = 3
 func (p *prober) createRace() (detail string, err error) {
 	for i := range raceRounds {
 		q := p.sibling(fmt.Sprint("-", i))
-		detail, err = q.duel("")
+		detail, err = q.raceWrites("")
 		q.remove()
 		if err != nil {
 			return "", err
@@ -30,17 +30,17 @@ func (p *prober) createRace() (detail string, err error) {
 // matchRace has two writers replace one version at once, several times.
 func (p *prober) matchRace() (detail string, err error) {
 	for range raceRounds {
-		if detail, err = p.duel(p.etag); err != nil {
+		if detail, err = p.raceWrites(p.etag); err != nil {
 			return "", err
 		}
 	}
 	return detail, nil
 }
 
-// duel sends two writes under one condition, of which one has to win. What the
+// raceWrites sends two writes under one condition, of which one has to win. What the
 // loser hears does not matter: some stores answer 500.
-func (p *prober) duel(etag string) (string, error) {
-	bodies := [2][]byte{fresh(), fresh()}
+func (p *prober) raceWrites(etag string) (string, error) {
+	bodies := [2][]byte{randomBody(), randomBody()}
 	var etags [2]string
 	var errs [2]error
 	var wg sync.WaitGroup
@@ -57,18 +57,18 @@ func (p *prober) duel(etag string) (string, error) {
 	case errs[0] == nil && errs[1] == nil:
 		return "", fmt.Errorf("%w: both of two writes at once were accepted", s3err.ErrConditionsIgnored)
 	case errs[0] != nil && errs[1] != nil:
-		return "", fmt.Errorf("neither of two writes at once was accepted: %w", p.unclear(errors.Join(errs[:]...)))
+		return "", fmt.Errorf("neither of two writes at once was accepted: %w", p.diagnose(errors.Join(errs[:]...)))
 	}
 	winner := 0
 	if errs[0] != nil {
 		winner = 1
 	}
-	_, err := p.wrote(bodies[winner], etags[winner])
-	return fmt.Sprintf("%d rounds, the loser heard %s", raceRounds, heard(errs[1-winner])), err
+	_, err := p.verifyWrite(bodies[winner], etags[winner])
+	return fmt.Sprintf("%d rounds, the loser heard %s", raceRounds, formatAnswer(errs[1-winner])), err
 }
 
-// heard is an answer in a few words.
-func heard(err error) string {
+// formatAnswer is an answer in a few words.
+func formatAnswer(err error) string {
 	if err == nil {
 		return "200"
 	}

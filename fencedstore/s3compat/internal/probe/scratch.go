@@ -28,21 +28,21 @@ func (p *prober) put(etag string, body []byte) (string, error) {
 
 // write sends w until its outcome is known, and returns the new ETag.
 func (p *prober) write(w scratchWrite) (etag string, err error) {
-	open := false // an earlier request may have taken effect
+	inDoubt := false // an earlier request may have taken effect
 	failed := p.bucket.Retry(p.ctx, func() error {
 		etag, err = p.send(w)
 		got := bucket.Classify(err)
 		if got == bucket.Ambiguous {
-			open = true
+			inDoubt = true
 		}
-		mustLook := open && got != bucket.Done && (got == bucket.Lost || w.rival != nil)
-		if !mustLook {
+		mustReadBack := inDoubt && got != bucket.Done && (got == bucket.Lost || w.rival != nil)
+		if !mustReadBack {
 			return err
 		}
-		stored, info, lookErr := p.get()
+		stored, info, readErr := p.get()
 		switch {
-		case lookErr != nil && !bucket.IsAbsent(lookErr):
-			return lookErr
+		case readErr != nil && !bucket.IsAbsent(readErr):
+			return readErr
 		case bytes.Equal(stored, w.body):
 			etag, err = bucket.StrongETag(info.ETag)
 		case w.rival != nil && bytes.Equal(stored, w.rival):
@@ -83,17 +83,17 @@ const (
 	hintWrite = "set Options.ReadOnly for credentials that cannot write, or ServerSideEncryption or ACL if the bucket's policy demands them"
 )
 
-// unclear explains an answer to a conditional write that is neither yes nor no. Stores use the
+// diagnose explains an answer to a conditional write that is neither yes nor no. Stores use the
 // same codes for a condition and for other headers that they refuse, so it tries a plain write.
-func (p *prober) unclear(err error) error {
+func (p *prober) diagnose(err error) error {
 	status, code := bucket.Status(err)
-	aboutHeaders := status == http.StatusNotImplemented || (status == http.StatusBadRequest && badHeader[code])
+	aboutHeaders := status == http.StatusNotImplemented || (status == http.StatusBadRequest && badHeaderCodes[code])
 	if !aboutHeaders && !bucket.IsDenied(err) {
 		return err
 	}
 	plain := p.sibling(".plain")
 	plainErr := p.bucket.RetryWithTimeout(p.ctx, 0, func(ctx context.Context) error {
-		return p.bucket.Overwrite(ctx, plain.object(), fresh())
+		return p.bucket.Overwrite(ctx, plain.object(), randomBody())
 	})
 	if plainErr == nil || bucket.Classify(plainErr) == bucket.Ambiguous {
 		plain.remove()
@@ -109,8 +109,8 @@ func (p *prober) unclear(err error) error {
 	return fmt.Errorf("%w: %s", err, hintRead) // If-Match needs the right to read
 }
 
-// badHeader are the codes of a 400 that may be about a condition.
-var badHeader = map[string]bool{
+// badHeaderCodes are the codes of a 400 that may be about a condition.
+var badHeaderCodes = map[string]bool{
 	"BadRequest": true, "InvalidArgument": true, "InvalidRequest": true,
 	"NotImplemented": true, "UnsupportedArgument": true, "UnsupportedHeader": true,
 }

@@ -54,7 +54,7 @@ var errNotShown = fmt.Errorf("%w: a completed upload does not show with its meta
 
 // publish replaces the scratch object by an upload of one part.
 func (p *uploadProber) publish() (r *register.Record, err error) {
-	body := bucket.NewPayload(fresh())
+	body := bucket.NewPayload(randomBody())
 	r = &register.Record{Write: rand.Text(), Parts: make([]string, 1), Over: p.etag, Conditional: p.conditional}
 	u, err := p.bucket.CreateUpload(p.ctx, bucket.Object{Key: p.key, Metadata: map[string]string{register.MetaPublish: r.Write}})
 	if err != nil {
