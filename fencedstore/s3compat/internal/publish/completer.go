@@ -14,13 +14,13 @@ import (
 	"github.com/fenced-go/fenced/internal/completion"
 )
 
-// patience is how long an object may take to show after its upload has ended, beyond the time for
+// visibilityMargin is how long an object may take to show after its upload has ended, beyond the time for
 // joining its parts. It covers clocks that are each off by a minute.
-const patience = 3 * time.Minute
+const visibilityMargin = 3 * time.Minute
 
-// inProgress is in the message of Ceph's InternalError while another request joins the parts. That
+// cephInProgress is in the message of Ceph's InternalError while another request joins the parts. That
 // request may be the writer's own, if a load balancer has sent it twice.
-const inProgress = "already in progress"
+const cephInProgress = "already in progress"
 
 // completer completes a committed upload until its object shows, or never will.
 type completer struct {
@@ -91,7 +91,7 @@ func (c *completer) giveUp(ctx context.Context) {
 	}
 	found, _ := c.Bucket.AbortIfOpen(ctx, c.upload())
 	if found {
-		_ = c.remove(ctx, c.target, c.record) // so that no claim waits for the object
+		_ = c.removeRecord(ctx, c.target, c.record) // so that no claim waits for the object
 	}
 }
 
@@ -106,19 +106,19 @@ func (c *completer) upload() bucket.Upload {
 
 // attempt sends completions until the next action is not Retry.
 func (c *completer) attempt(ctx context.Context) error {
-	var failed error // of requests that were retried already
+	var tryErr error // of requests that were retried already
 	err := c.Bucket.Retry(ctx, func() error {
-		failed = c.try(ctx)
-		if failed == nil && completion.Next(c.facts) == completion.Retry {
+		tryErr = c.try(ctx)
+		if tryErr == nil && completion.Next(c.facts) == completion.Retry {
 			return c.answer
 		}
 		return nil
 	})
 	if bucket.Ended(ctx) != nil {
-		return cmp.Or(failed, err)
+		return cmp.Or(tryErr, err)
 	}
 	c.facts.OutOfRetries = err != nil
-	return failed
+	return tryErr
 }
 
 // try sends one completion, or aborts a withdrawn upload, and gathers the facts.
@@ -134,7 +134,7 @@ func (c *completer) try(ctx context.Context) error {
 	if err != nil || c.facts.Shown {
 		return err
 	}
-	current, err := c.reread(ctx, c.target, c.record)
+	current, err := c.rereadRecord(ctx, c.target, c.record)
 	if current == nil {
 		c.facts.Forgotten = err == nil
 		return err
@@ -174,7 +174,7 @@ func (c *completer) complete(ctx context.Context) error {
 	}
 	c.answer = c.Bucket.Complete(ctx, c.key, &sent)
 	switch _, code := bucket.Status(c.answer); {
-	case code == "InternalError" && !strings.Contains(c.answer.Error(), inProgress):
+	case code == "InternalError" && !strings.Contains(c.answer.Error(), cephInProgress):
 		c.internalErrors++
 	case c.answer == nil, code == "NoSuchUpload", bucket.Classify(c.answer) == bucket.Ambiguous:
 		c.facts.Alone = false
@@ -184,10 +184,10 @@ func (c *completer) complete(ctx context.Context) error {
 	return c.answer
 }
 
-// advise adds to an error how long claims will wait, or how an operator ends the upload.
-func (c *completer) advise(err error) error {
+// withAdvice adds to an error how long claims will wait, or how an operator ends the upload.
+func (c *completer) withAdvice(err error) error {
 	switch {
-	case err == nil, isRefusal(err):
+	case err == nil, isFenceRefusal(err):
 		return err
 	case c.facts.Answer != completion.Ended && !c.record.Withdrawn:
 		quote := strings.NewReplacer("'", `'\''`).Replace
@@ -228,19 +228,19 @@ func (c *completer) startWaiting(ctx context.Context) error {
 		return nil
 	}
 	timed := *c.record
-	timed.Until = c.Now().Add(patience + c.Bucket.JoinTime(timed.Size)).UTC()
-	return c.amend(ctx, &timed)
+	timed.Until = c.Now().Add(visibilityMargin + c.Bucket.JoinTime(timed.Size)).UTC()
+	return c.updateRecord(ctx, &timed)
 }
 
 // withdraw marks the record before the abort, so that no successor completes the upload meanwhile.
 func (c *completer) withdraw(ctx context.Context) error {
 	withdrawn := *c.record
 	withdrawn.Withdrawn = true
-	return c.amend(ctx, &withdrawn)
+	return c.updateRecord(ctx, &withdrawn)
 }
 
-// amend commits a new state of the record, unless the record was removed.
-func (c *completer) amend(ctx context.Context, r *register.Record) error {
+// updateRecord commits a new state of the record, unless the record was removed.
+func (c *completer) updateRecord(ctx context.Context, r *register.Record) error {
 	err := c.commit(ctx, c.target, func(d *register.Draft) error {
 		if !d.Record(c.key).Is(r) {
 			return nil

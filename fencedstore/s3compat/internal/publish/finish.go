@@ -26,23 +26,23 @@ func (p *Publisher) FinishAll(ctx context.Context, f fencedstore.Fence, records 
 		case r.Fence == f.ID: // the claim is repeated, and its holder still uploads
 			return nil
 		}
-		p.sweep(ctx, t, r)
-		return p.remove(ctx, t, r)
+		p.abortStrayUploads(ctx, t, r)
+		return p.removeRecord(ctx, t, r)
 	})
-	if err == nil || isRefusal(err) {
+	if err == nil || isFenceRefusal(err) {
 		return err
 	}
 	return &fencedstore.UnknownOutcomeError{Op: "claim", Fence: f, Err: storekit.WithCause(ctx, unwrapUnknown(err))}
 }
 
-// sweep tries to abort the uploads of a key, except that of r, which is not committed.
-func (p *Publisher) sweep(ctx context.Context, t target, r *register.Record) {
+// abortStrayUploads tries to abort the uploads of a key, except that of r, which is not committed.
+func (p *Publisher) abortStrayUploads(ctx context.Context, t target, r *register.Record) {
 	ids, _ := p.Bucket.UploadsOf(ctx, t.key)
 	if r.Upload != "" && !slices.Contains(ids, r.Upload) {
 		return // the store may list the upload of r under another ID
 	}
 	// While the register has r, no later write of the key has begun an upload.
-	if current, _ := p.reread(ctx, t, r); current == nil {
+	if current, _ := p.rereadRecord(ctx, t, r); current == nil {
 		return
 	}
 	for _, id := range ids {
@@ -57,12 +57,12 @@ func (p *Publisher) finish(ctx context.Context, t target, r *register.Record) er
 	shown, err := p.Bucket.Published(ctx, t.key)
 	if err == nil && shown.Write != r.Write {
 		c := &completer{Publisher: p, target: t, record: r}
-		err = c.advise(c.run(ctx))
+		err = c.withAdvice(c.run(ctx))
 	}
 	if err == nil {
-		err = p.remove(ctx, t, r)
+		err = p.removeRecord(ctx, t, r)
 	}
-	if err != nil && !isRefusal(err) {
+	if err != nil && !isFenceRefusal(err) {
 		return fmt.Errorf("finishing the upload %q of the key %q: %w", r.Upload, t.key, unwrapUnknown(err))
 	}
 	return err

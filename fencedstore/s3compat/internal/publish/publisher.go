@@ -27,7 +27,7 @@ type Publisher struct {
 	// Now tells the time of the store.
 	Now func() time.Time
 
-	turns       sync.Map             // a channel for each target or slot in use, which is closed after the use
+	localLocks  sync.Map             // a channel for each target or slot in use, which is closed after the use
 	conditional atomic.Pointer[bool] // what the probe has found; nil until it has passed
 }
 
@@ -41,26 +41,26 @@ type target struct {
 // longest keys, unless they have very many parts.
 const maxWrites = 128
 
-// slot is one of the maxWrites places of a fence.
-type slot struct {
+// permit is one of the maxWrites places of a fence.
+type permit struct {
 	f fencedstore.Fence
 	n int
 }
 
-// takeSlot waits until fewer than maxWrites calls write under f.
-func (p *Publisher) takeSlot(ctx context.Context, f fencedstore.Fence) (release func(), err error) {
+// acquirePermit waits until fewer than maxWrites calls write under f.
+func (p *Publisher) acquirePermit(ctx context.Context, f fencedstore.Fence) (release func(), err error) {
 	for n := range maxWrites {
-		if release, _ := p.tryTurn(slot{f, n}); release != nil {
+		if release, _ := p.tryLockLocal(permit{f, n}); release != nil {
 			return release, nil
 		}
 	}
-	return p.takeTurn(ctx, slot{f, rand.N(maxWrites)})
+	return p.lockLocal(ctx, permit{f, rand.N(maxWrites)})
 }
 
-// takeTurn waits until no other call uses what, a target or a slot.
-func (p *Publisher) takeTurn(ctx context.Context, what any) (release func(), err error) {
+// lockLocal waits until no other call uses what, a target or a slot.
+func (p *Publisher) lockLocal(ctx context.Context, id any) (release func(), err error) {
 	for {
-		release, freed := p.tryTurn(what)
+		release, freed := p.tryLockLocal(id)
 		if release != nil {
 			return release, nil
 		}
@@ -72,14 +72,14 @@ func (p *Publisher) takeTurn(ctx context.Context, what any) (release func(), err
 	}
 }
 
-// tryTurn returns release if what is free, and otherwise a channel to wait on.
-func (p *Publisher) tryTurn(what any) (release func(), freed <-chan struct{}) {
+// tryLockLocal returns release if what is free, and otherwise a channel to wait on.
+func (p *Publisher) tryLockLocal(id any) (release func(), freed <-chan struct{}) {
 	mine := make(chan struct{})
-	other, taken := p.turns.LoadOrStore(what, mine)
+	other, taken := p.localLocks.LoadOrStore(id, mine)
 	if taken {
 		return nil, other.(chan struct{}) //nolint:errcheck // the map has no other values
 	}
-	return func() { p.turns.Delete(what); close(mine) }, nil
+	return func() { p.localLocks.Delete(id); close(mine) }, nil
 }
 
 // probe tests the store until it has passed once, and reports whether completions get a condition.
@@ -87,7 +87,7 @@ func (p *Publisher) probe(ctx context.Context) (conditional bool, err error) {
 	if found := p.conditional.Load(); found != nil {
 		return *found, nil
 	}
-	release, err := p.takeTurn(ctx, target{})
+	release, err := p.lockLocal(ctx, target{})
 	if err != nil {
 		return false, err
 	}
@@ -109,17 +109,17 @@ func (p *Publisher) commit(ctx context.Context, t target, change func(*register.
 	}}})
 }
 
-// remove takes the record r out of the register.
-func (p *Publisher) remove(ctx context.Context, t target, r *register.Record) error {
+// removeRecord takes the record r out of the register.
+func (p *Publisher) removeRecord(ctx context.Context, t target, r *register.Record) error {
 	return p.commit(ctx, t, func(d *register.Draft) error {
 		d.RemoveRecord(t.key, r)
 		return nil
 	})
 }
 
-// reread returns the current state of the record r, or nil if it was removed. It fails if the
+// rereadRecord returns the current state of the record r, or nil if it was removed. It fails if the
 // register refuses t's fence.
-func (p *Publisher) reread(ctx context.Context, t target, r *register.Record) (*register.Record, error) {
+func (p *Publisher) rereadRecord(ctx context.Context, t target, r *register.Record) (*register.Record, error) {
 	st, err := p.Registers.Read(ctx, t.f.Resource)
 	if err == nil {
 		err = commit.CheckWrite(t.f, st.Register)

@@ -26,8 +26,8 @@ type write struct {
 	*Publisher
 	target
 
-	record register.Record // the register gets copies
-	litter bool            // the key may have abandoned uploads
+	record        register.Record // the register gets copies
+	mayHaveStrays bool            // the key may have abandoned uploads
 }
 
 // Write uploads body as o, commits the upload, and completes it. It adds to the metadata of o.
@@ -37,16 +37,16 @@ func (p *Publisher) Write(ctx context.Context, f fencedstore.Fence, o bucket.Obj
 		return fmt.Errorf("testing the store's multipart uploads: %w", err)
 	}
 	w := &write{Publisher: p, target: target{f, o.Key}, record: register.Record{Fence: f.ID, Write: rand.Text()}}
-	release, err := p.takeTurn(ctx, w.target)
+	release, err := p.lockLocal(ctx, w.target)
 	if err != nil {
 		return err
 	}
 	defer release()
-	releaseSlot, err := p.takeSlot(ctx, f)
+	releasePermit, err := p.acquirePermit(ctx, f)
 	if err != nil {
 		return err
 	}
-	defer releaseSlot()
+	defer releasePermit()
 	if err := w.announce(ctx); err != nil {
 		return unwrapUnknown(err)
 	}
@@ -58,7 +58,7 @@ func (p *Publisher) Write(ctx context.Context, f fencedstore.Fence, o bucket.Obj
 	}()
 	w.record.Conditional = conditional
 	if err := w.upload(ctx, o, body, sizeHint); err != nil {
-		return w.explain(ctx, err)
+		return w.explainUploadError(ctx, err)
 	}
 	abandoned = false // if a hook of the client panics, the commit may have taken effect
 	if err := w.commitUpload(ctx); err != nil {
@@ -83,7 +83,7 @@ func (w *write) announce(ctx context.Context) error {
 			if earlier.Committed() {
 				return &unfinishedError{earlier}
 			}
-			w.litter = earlier != nil
+			w.mayHaveStrays = earlier != nil
 			return d.SetRecord(w.key, &announced)
 		})
 		unfinished, ok := errors.AsType[*unfinishedError](err)
@@ -108,7 +108,7 @@ func (w *write) upload(ctx context.Context, o bucket.Object, body io.Reader, siz
 	err = w.Bucket.RetryWithTimeout(ctx, 0, func(ctx context.Context) (err error) {
 		u, err = w.Bucket.CreateUploadOnce(ctx, o)
 		if bucket.Classify(err) == bucket.Ambiguous {
-			w.litter = true
+			w.mayHaveStrays = true
 		}
 		return err
 	})
@@ -116,21 +116,21 @@ func (w *write) upload(ctx context.Context, o bucket.Object, body io.Reader, siz
 		return err
 	}
 	w.record.Upload = u.ID
-	if w.litter {
-		w.sweep(ctx, w.target, &w.record)
+	if w.mayHaveStrays {
+		w.abortStrayUploads(ctx, w.target, &w.record)
 	}
 	w.record.Parts, w.record.Size, err = w.Objects.PutParts(ctx, u, body, sizeHint)
 	return err
 }
 
-// explain replaces the error of an upload that another writer has aborted.
-func (w *write) explain(ctx context.Context, err error) error {
+// explainUploadError replaces the error of an upload that another writer has aborted.
+func (w *write) explainUploadError(ctx context.Context, err error) error {
 	if !bucket.IsUploadGone(err) {
 		return err
 	}
-	current, readErr := w.reread(ctx, w.target, &w.record)
+	current, readErr := w.rereadRecord(ctx, w.target, &w.record)
 	switch {
-	case isRefusal(readErr):
+	case isFenceRefusal(readErr):
 		return readErr
 	case readErr == nil && current == nil:
 		return errOtherWriter
@@ -153,8 +153,8 @@ func (w *write) commitUpload(ctx context.Context) error {
 func (w *write) abandon(ctx context.Context) {
 	ctx, cancel := bucket.CleanUpContext(ctx)
 	defer cancel()
-	if w.record.Upload == "" && w.litter {
-		w.sweep(ctx, w.target, &w.record)
+	if w.record.Upload == "" && w.mayHaveStrays {
+		w.abortStrayUploads(ctx, w.target, &w.record)
 	}
 	if w.record.Upload != "" {
 		err := w.Bucket.AbortUpload(ctx, bucket.Upload{Key: w.key, ID: w.record.Upload})
@@ -162,7 +162,7 @@ func (w *write) abandon(ctx context.Context) {
 			return
 		}
 	}
-	_ = w.remove(ctx, w.target, &w.record)
+	_ = w.removeRecord(ctx, w.target, &w.record)
 }
 
 // complete publishes the committed upload. Only the removal of its record shows that no
@@ -174,12 +174,12 @@ func (w *write) complete(ctx context.Context) error {
 	if err != nil && bucket.Ended(ctx) != nil {
 		c.giveUp(ctx)
 	}
-	err = c.advise(err)
+	err = c.withAdvice(err)
 	if err == nil {
-		err = w.remove(ctx, w.target, &w.record)
+		err = w.removeRecord(ctx, w.target, &w.record)
 	}
 	switch {
-	case isRefusal(err): // not wrapped: a refusal would say that nothing has changed
+	case isFenceRefusal(err): // not wrapped: a refusal would say that nothing has changed
 		err = errors.New("a newer holder has taken over the committed write")
 	case err != nil:
 	case c.facts.Shown:
@@ -200,6 +200,6 @@ func unwrapUnknown(err error) error {
 	return err
 }
 
-func isRefusal(err error) bool {
+func isFenceRefusal(err error) bool {
 	return errors.Is(err, fencedstore.ErrStale) || errors.Is(err, fencedstore.ErrFenceReused) || errors.Is(err, fencedstore.ErrNotClaimed)
 }
