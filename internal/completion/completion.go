@@ -41,7 +41,7 @@ const (
 
 // Next withdraws only an upload that no completion can be joining. Some stores destroy the object otherwise.
 func Next(f Facts) Action {
-	mayPass := f.Answer == Busy || f.Answer == Broken
+	retryable := f.Answer == Busy || f.Answer == Broken
 	// Ended is no failure, because versitygw does not list an upload while it joins the parts.
 	failed := f.Answer == Broken || f.Answer == Denied
 	switch {
@@ -49,7 +49,7 @@ func Next(f Facts) Action {
 		return Done
 	case f.DeleteMarker:
 		return DropCondition
-	case mayPass && !f.OutOfRetries:
+	case retryable && !f.OutOfRetries:
 		return Retry
 	case f.Answer == Invalid, f.Alone && failed:
 		return Withdraw
