@@ -5,8 +5,8 @@ import (
 	"sync"
 )
 
-// maxScanned is the most tenures that are searched without an index.
-const maxScanned = 16
+// maxLinearSearch is the most tenures that are searched without an index.
+const maxLinearSearch = 16
 
 // tenures is the value of contextKey. It links to the enclosing tenures, so that adding a fence
 // to a large set copies nothing. It is safe for concurrent use.
@@ -66,7 +66,7 @@ func (ts *tenures) find(f Fence) (lease Lease, isOuter bool) {
 
 // candidates returns a short part of inner that has all tenures of resource.
 func (ts *tenures) candidates(resource string) []Tenure {
-	if len(ts.inner) <= maxScanned {
+	if len(ts.inner) <= maxLinearSearch {
 		return ts.inner
 	}
 	ts.indexOnce.Do(func() {

@@ -102,7 +102,7 @@ func ParseID(s string) (int64, error) {
 	return id, nil
 }
 
-func plain(c byte) bool {
+func isUnescaped(c byte) bool {
 	switch {
 	case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9':
 		return true
@@ -114,7 +114,7 @@ const upperHex = "0123456789ABCDEF"
 
 func appendEscaped(b []byte, s string) []byte {
 	for i := range len(s) {
-		if c := s[i]; plain(c) {
+		if c := s[i]; isUnescaped(c) {
 			b = append(b, c)
 		} else {
 			b = append(b, '%', upperHex[c>>4], upperHex[c&15])
@@ -125,7 +125,7 @@ func appendEscaped(b []byte, s string) []byte {
 
 // unescape inverts appendEscaped and refuses every other spelling.
 func unescape(s string) (string, bool) {
-	if !strings.ContainsFunc(s, func(r rune) bool { return r >= utf8.RuneSelf || !plain(byte(r)) }) {
+	if !strings.ContainsFunc(s, func(r rune) bool { return r >= utf8.RuneSelf || !isUnescaped(byte(r)) }) {
 		return s, true
 	}
 	var b strings.Builder
@@ -136,12 +136,12 @@ func unescape(s string) (string, bool) {
 				return "", false
 			}
 			hi, lo := strings.IndexByte(upperHex, s[i+1]), strings.IndexByte(upperHex, s[i+2])
-			if hi < 0 || lo < 0 || plain(byte(hi<<4|lo)) {
+			if hi < 0 || lo < 0 || isUnescaped(byte(hi<<4|lo)) {
 				return "", false
 			}
 			c = byte(hi<<4 | lo)
 			i += 2
-		} else if !plain(c) {
+		} else if !isUnescaped(c) {
 			return "", false
 		}
 		b.WriteByte(c)
