@@ -43,10 +43,10 @@ const (
 )
 
 const (
-	// spareAfter is how long a claim waits for an exhausted pool before it opens a spare.
-	spareAfter = 100 * time.Millisecond
-	// spareRetry spaces the attempts to connect, as to a server at max_connections.
-	spareRetry = time.Second
+	// spareDelay is how long a claim waits for an exhausted pool before it opens a spare.
+	spareDelay = 100 * time.Millisecond
+	// spareRetryInterval spaces the attempts to connect, as to a server at max_connections.
+	spareRetryInterval = time.Second
 )
 
 // Acquire takes a connection of pool or, if the pool stays exhausted, the spare of lane.
@@ -57,7 +57,7 @@ func Acquire[C any](ctx context.Context, pool Pool[C], lane Lane) (conn C, relea
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	delay := spareAfter
+	delay := spareDelay
 	if spares.isOpen(spareKey{source, lane}) && pool.Exhausted() {
 		delay = 0
 	}
@@ -92,12 +92,12 @@ func Acquire[C any](ctx context.Context, pool Pool[C], lane Lane) (conn C, relea
 // awaitSpare returns nil when ctx ends.
 func awaitSpare[C any](ctx context.Context, pool Usage, source SpareSource[C], lane Lane) *spareConn[C] {
 	for {
-		pause := spareAfter
+		pause := spareDelay
 		if pool.Exhausted() {
 			if conn, err := acquireSpare(ctx, source, lane); err == nil {
 				return conn
 			}
-			pause = spareRetry
+			pause = spareRetryInterval
 		}
 		select {
 		case <-ctx.Done():

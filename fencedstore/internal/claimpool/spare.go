@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// spareLinger is how long an unused spare stays open. A store has no Close.
-const spareLinger = time.Second
+// spareIdleTimeout is how long an unused spare stays open. A store has no Close.
+const spareIdleTimeout = time.Second
 
 // spares is global so that the limit holds for a pool, however many stores are made on it.
 var spares = spareSet{open: map[spareKey]*sparePool{}}
@@ -70,7 +70,7 @@ func (s *spareSet) ref(key spareKey, open func() (Usage, func(), error)) (*spare
 			return nil, err
 		}
 		p = &sparePool{pool: pool}
-		p.idle = time.AfterFunc(spareLinger, func() {
+		p.idle = time.AfterFunc(spareIdleTimeout, func() {
 			if s.removeUnused(key, p) {
 				closePool()
 			}
@@ -85,7 +85,7 @@ func (s *spareSet) unref(p *sparePool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p.users--
-	p.idle.Reset(spareLinger)
+	p.idle.Reset(spareIdleTimeout)
 }
 
 func (s *spareSet) removeUnused(key spareKey, p *sparePool) bool {

@@ -18,9 +18,9 @@ import (
 const (
 	// unlimitedSize stands in for the size of an sql.DB without a limit. The server has a limit.
 	unlimitedSize = 32
-	// pingFor is how long after a lost reply connections are tested before use. A restart of
+	// pingWindow is how long after a lost reply connections are tested before use. A restart of
 	// the server kills every idle connection, and some drivers notice only after sending.
-	pingFor = time.Minute
+	pingWindow = time.Minute
 )
 
 // Probe asks the server whether conn is in a transaction.
@@ -28,14 +28,14 @@ type Probe func(ctx context.Context, conn sqldriver.Conn) (open bool, err error)
 
 // SQLPool is the [Pool] of an sql.DB.
 type SQLPool struct {
-	Handle    *sqlwrap.Handle
-	probe     Probe
-	lostReply atomic.Pointer[time.Time] // when a claim last had an unknown outcome
-	hadIdle   atomic.Bool               // the DB was seen with an idle connection
+	Handle      *sqlwrap.Handle
+	probe       Probe
+	lostReplyAt atomic.Pointer[time.Time] // when a claim last had an unknown outcome
+	hadIdle     atomic.Bool               // the DB was seen with an idle connection
 
-	mu           sync.Mutex
-	toReplace    int // how many more read-only sessions may be replaced
-	lastReplaced time.Time
+	mu               sync.Mutex
+	replacementsLeft int // how many more read-only sessions may be replaced
+	lastReplaced     time.Time
 }
 
 // NewSQLPool returns the pool of h. probe is nil if nobody else uses its DB.
@@ -55,9 +55,9 @@ func (p *SQLPool) Acquire(ctx context.Context) (*SQLConn, func(), error) {
 // open, because their program may still send its COMMIT through the pool.
 func (p *SQLPool) Conn(ctx context.Context) (*sql.Conn, error) {
 	ctx = p.Handle.Unguarded(ctx)
-	var passedOver []*sql.Conn
+	var skipped []*sql.Conn
 	defer func() {
-		for _, conn := range passedOver {
+		for _, conn := range skipped {
 			_ = conn.Close()
 		}
 	}()
@@ -75,11 +75,11 @@ func (p *SQLPool) Conn(ctx context.Context) (*sql.Conn, error) {
 		case err == nil:
 			return conn, nil
 		case errors.Is(err, fencedstore.ErrInvalidArgument):
-			passedOver = append(passedOver, conn)
+			skipped = append(skipped, conn)
 		default:
 			_ = conn.Close()
 		}
-		noneLeft := stats.MaxOpenConnections > 0 && len(passedOver) >= stats.MaxOpenConnections
+		noneLeft := stats.MaxOpenConnections > 0 && len(skipped) >= stats.MaxOpenConnections
 		if others == 0 || noneLeft {
 			return nil, err
 		}
@@ -91,7 +91,7 @@ var errLeftOpen = &fencedstore.ArgumentError{Package: "fencedstore", Name: "db",
 func (p *SQLPool) check(ctx context.Context, conn *sql.Conn) error {
 	stop := closeIfStuck(ctx, conn)
 	defer stop()
-	if at := p.lostReply.Load(); at != nil && time.Since(*at) <= pingFor {
+	if at := p.lostReplyAt.Load(); at != nil && time.Since(*at) <= pingWindow {
 		if err := conn.PingContext(ctx); err != nil {
 			return err
 		}
@@ -193,18 +193,18 @@ func (c *SQLConn) AllowReplacement(poolConns int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if time.Since(p.lastReplaced) > sqlwrap.ResetEvery {
-		p.toReplace = poolConns
+		p.replacementsLeft = poolConns
 	}
-	if p.toReplace == 0 {
+	if p.replacementsLeft == 0 {
 		return false
 	}
-	p.toReplace--
+	p.replacementsLeft--
 	p.lastReplaced = time.Now()
 	return true
 }
 
 // NoteLostReply makes the pool test its connections for a while.
-func (c *SQLConn) NoteLostReply() { c.pool.lostReply.Store(new(time.Now())) }
+func (c *SQLConn) NoteLostReply() { c.pool.lostReplyAt.Store(new(time.Now())) }
 
 // Discard closes the connection for good.
 func (c *SQLConn) Discard() { _ = c.Raw(func(any) error { return driver.ErrBadConn }) }
