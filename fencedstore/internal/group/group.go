@@ -33,8 +33,8 @@ type Queue[T, R any] struct {
 }
 
 type flight struct {
-	due  time.Time // from when it holds back nothing
-	done chan struct{}
+	blocksUntil time.Time // from when it holds back nothing
+	done        chan struct{}
 }
 
 func (f flight) active() bool {
@@ -42,7 +42,7 @@ func (f flight) active() bool {
 	case <-f.done:
 		return false
 	default:
-		return time.Now().Before(f.due)
+		return time.Now().Before(f.blocksUntil)
 	}
 }
 
@@ -131,7 +131,7 @@ func (q *Queue[T, R]) run(ctx context.Context, g *group[T, R], previous flight) 
 	if previous.active() {
 		select {
 		case <-previous.done:
-		case <-time.After(time.Until(previous.due)):
+		case <-time.After(time.Until(previous.blocksUntil)):
 		}
 	}
 	returned := false
