@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// description describes a result set, also after its rows are closed. It implements the
+// columnInfo describes a result set, also after its rows are closed. It implements the
 // RowsColumnType interfaces of package driver.
-type description struct {
+type columnInfo struct {
 	names []string
 	types []columnType
 }
@@ -23,9 +23,9 @@ type columnType struct {
 	hasLength, hasPrecision, hasNullable bool
 }
 
-func describe(rows driver.Rows) *description {
+func readColumnInfo(rows driver.Rows) *columnInfo {
 	names := rows.Columns()
-	c := &description{make([]string, len(names)), make([]columnType, len(names))}
+	c := &columnInfo{make([]string, len(names)), make([]columnType, len(names))}
 	for i, name := range names {
 		c.names[i] = strings.Clone(name) // pgdriver's point into a pooled buffer
 		t := &c.types[i]
@@ -50,28 +50,28 @@ func describe(rows driver.Rows) *description {
 }
 
 // HasColumns reports whether the result set has a column. That of a plain write has none.
-func (c *description) HasColumns() bool { return len(c.names) > 0 }
+func (c *columnInfo) HasColumns() bool { return len(c.names) > 0 }
 
 // Columns implements driver.Rows.
-func (c *description) Columns() []string { return slices.Clone(c.names) } // callers such as sqlx keep or change them
+func (c *columnInfo) Columns() []string { return slices.Clone(c.names) } // callers such as sqlx keep or change them
 
 // ColumnTypeScanType implements driver.RowsColumnTypeScanType.
-func (c *description) ColumnTypeScanType(i int) reflect.Type { return c.types[i].scanType }
+func (c *columnInfo) ColumnTypeScanType(i int) reflect.Type { return c.types[i].scanType }
 
 // ColumnTypeDatabaseTypeName implements driver.RowsColumnTypeDatabaseTypeName.
-func (c *description) ColumnTypeDatabaseTypeName(i int) string { return c.types[i].name }
+func (c *columnInfo) ColumnTypeDatabaseTypeName(i int) string { return c.types[i].name }
 
 // ColumnTypeLength implements driver.RowsColumnTypeLength.
-func (c *description) ColumnTypeLength(i int) (length int64, ok bool) {
+func (c *columnInfo) ColumnTypeLength(i int) (length int64, ok bool) {
 	return c.types[i].length, c.types[i].hasLength
 }
 
 // ColumnTypePrecisionScale implements driver.RowsColumnTypePrecisionScale.
-func (c *description) ColumnTypePrecisionScale(i int) (precision, scale int64, ok bool) {
+func (c *columnInfo) ColumnTypePrecisionScale(i int) (precision, scale int64, ok bool) {
 	return c.types[i].precision, c.types[i].scale, c.types[i].hasPrecision
 }
 
 // ColumnTypeNullable implements driver.RowsColumnTypeNullable.
-func (c *description) ColumnTypeNullable(i int) (nullable, ok bool) {
+func (c *columnInfo) ColumnTypeNullable(i int) (nullable, ok bool) {
 	return c.types[i].nullable, c.types[i].hasNullable
 }

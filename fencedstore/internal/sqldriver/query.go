@@ -11,7 +11,7 @@ import (
 
 // Run executes a statement of the wrapper's own.
 func (c Conn) Run(ctx context.Context, query string, args ...any) error {
-	named, err := c.convert(args)
+	named, err := c.convertArgs(args)
 	if err != nil {
 		return err
 	}
@@ -28,15 +28,15 @@ func (c Conn) Run(ctx context.Context, query string, args ...any) error {
 
 // RunPrepared is [Conn.Run] for a statement that was prepared on c.
 func (c Conn) RunPrepared(ctx context.Context, stmt driver.Stmt, args ...any) error {
-	named, err := c.convert(args)
+	named, err := c.convertArgs(args)
 	if err == nil {
 		_, err = Stmt{stmt, c}.ExecContext(ctx, named)
 	}
 	return err
 }
 
-// convert converts args as database/sql would.
-func (c Conn) convert(args []any) ([]driver.NamedValue, error) {
+// convertArgs converts args as database/sql would.
+func (c Conn) convertArgs(args []any) ([]driver.NamedValue, error) {
 	named := make([]driver.NamedValue, len(args))
 	for i, arg := range args {
 		named[i] = driver.NamedValue{Ordinal: i + 1, Value: arg}
@@ -54,7 +54,7 @@ func (c Conn) convert(args []any) ([]driver.NamedValue, error) {
 // QueryText returns, as text, the one value of a query of the wrapper's own. If an error follows
 // the value, such as that of the query's commit, it returns both.
 func (c Conn) QueryText(ctx context.Context, query string, args ...any) (string, error) {
-	named, err := c.convert(args)
+	named, err := c.convertArgs(args)
 	if err != nil {
 		return "", err
 	}

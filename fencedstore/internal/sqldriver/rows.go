@@ -10,16 +10,16 @@ import (
 // Rows wraps a driver's rows, and reports their end.
 type Rows struct {
 	*resultSet              // the one that the caller reads
-	later      []*resultSet // those after it that the driver has reached
+	nextSets   []*resultSet // those after it that the driver has reached
 
-	source driver.Rows // nil once closed
-	onEnd  func(error) error
-	err    error // what onEnd returned
-	room   int   // how many more bytes may be buffered
+	source    driver.Rows // nil once closed
+	onEnd     func(error) error
+	err       error // what onEnd returned
+	freeBytes int   // how many more bytes may be buffered
 }
 
 type resultSet struct {
-	*description
+	*columnInfo
 	buffered rowQueue
 }
 
@@ -30,7 +30,7 @@ type DecodeFunc func(typeName string, value driver.Value, dest any) error
 // NewRows wraps source. onEnd is called once, after source is closed, with its error or
 // nil; the caller of Rows gets the error that it returns.
 func NewRows(source driver.Rows, onEnd func(error) error) *Rows {
-	return &Rows{resultSet: &resultSet{description: describe(source)}, source: source, onEnd: onEnd}
+	return &Rows{resultSet: &resultSet{columnInfo: readColumnInfo(source)}, source: source, onEnd: onEnd}
 }
 
 // valueOverhead is about what the server sends for a value or a row, beside the bytes of a string.
@@ -53,17 +53,17 @@ func rowSize(row []driver.Value) int {
 // returned. Otherwise Next keeps the buffer full, because a server may give up on a client that
 // stops reading.
 func (r *Rows) ReadAhead(limit int) (ended bool, err error) {
-	r.room = limit
+	r.freeBytes = limit
 	r.fill()
 	return r.source == nil, r.err
 }
 
 func (r *Rows) fill() {
 	var row []driver.Value
-	for r.source != nil && r.room > 0 {
+	for r.source != nil && r.freeBytes > 0 {
 		set := r.resultSet
-		if len(r.later) > 0 {
-			set = r.later[len(r.later)-1]
+		if len(r.nextSets) > 0 {
+			set = r.nextSets[len(r.nextSets)-1]
 		}
 		if len(row) != len(set.names) {
 			row = make([]driver.Value, len(set.names))
@@ -76,7 +76,7 @@ func (r *Rows) fill() {
 				row[i] = bytes.Clone(b) // the driver reuses its buffer
 			}
 		}
-		r.room -= rowSize(row)
+		r.freeBytes -= rowSize(row)
 		set.buffered.push(row)
 	}
 }
@@ -95,7 +95,7 @@ func (r *Rows) gotRow(err error) bool {
 	}
 	if more, ok := r.source.(driver.RowsNextResultSet); ok && isEOF(err) && more.HasNextResultSet() {
 		if err = more.NextResultSet(); err == nil {
-			r.later = append(r.later, &resultSet{description: describe(r.source)})
+			r.nextSets = append(r.nextSets, &resultSet{columnInfo: readColumnInfo(r.source)})
 			return false
 		}
 	}
@@ -118,7 +118,7 @@ func (r *Rows) end(err error) {
 }
 
 // streaming reports whether the driver is still in the result set that the caller reads.
-func (r *Rows) streaming() bool { return r.source != nil && len(r.later) == 0 }
+func (r *Rows) streaming() bool { return r.source != nil && len(r.nextSets) == 0 }
 
 func (r *Rows) errAtEnd() error { return cmp.Or(r.err, io.EOF) }
 
@@ -127,7 +127,7 @@ func (r *Rows) Next(dest []driver.Value) error {
 	if r.buffered.rows > 0 {
 		row := r.buffered.pop(len(r.names))
 		copy(dest, row)
-		r.room += rowSize(row)
+		r.freeBytes += rowSize(row)
 		clear(row) // frees the values before the rest of their chunk
 		r.fill()
 		return nil
@@ -139,17 +139,17 @@ func (r *Rows) Next(dest []driver.Value) error {
 }
 
 // HasNextResultSet implements driver.RowsNextResultSet.
-func (r *Rows) HasNextResultSet() bool { return len(r.later) > 0 }
+func (r *Rows) HasNextResultSet() bool { return len(r.nextSets) > 0 }
 
 // NextResultSet implements driver.RowsNextResultSet.
 func (r *Rows) NextResultSet() error {
 	for skipped := make([]driver.Value, len(r.names)); r.buffered.rows > 0 || r.streaming(); {
 		_ = r.Next(skipped) // an error stays in r.err
 	}
-	if len(r.later) == 0 {
+	if len(r.nextSets) == 0 {
 		return r.errAtEnd()
 	}
-	r.resultSet, r.later = r.later[0], r.later[1:]
+	r.resultSet, r.nextSets = r.nextSets[0], r.nextSets[1:]
 	return nil
 }
 
