@@ -178,21 +178,21 @@ func (a *acquisition) takeTicket(ctx context.Context) (*member, error) {
 	a.beginStep()
 	l := a.locker
 	first, rest := a.members[:1], a.members[1:]
-	if failed, err := l.pass(ctx, first, (*member).start); err != nil {
+	if failed, err := l.passLocks(ctx, first, (*member).start); err != nil {
 		switch {
 		case a.mode == noWait: // Discard
-			a.discard(a.members)
+			a.releaseTicketLocks(a.members)
 		case len(rest) == 0 || !errors.Is(err, ErrTicketGone):
 		case a.delivery != nil: // see freeLeftovers
 		case ticket.MayHaveWinner(l.backend.Inspect(l.requestContext(ctx), []backend.Keys{first[0].req.Keys})[0]):
 			l.orphans.ReleaseAfter(l.opts.TTL, a.ticketOrphans(rest)...)
 		default:
-			a.discard(rest)
+			a.releaseTicketLocks(rest)
 		}
 		return failed, err
 	}
-	if failed, err := l.pass(ctx, rest, (*member).start); err != nil {
-		a.discard(rest)
+	if failed, err := l.passLocks(ctx, rest, (*member).start); err != nil {
+		a.releaseTicketLocks(rest)
 		return failed, err
 	}
 	if slices.ContainsFunc(rest, func(m *member) bool { return m.attempts > 1 }) {
@@ -201,8 +201,8 @@ func (a *acquisition) takeTicket(ctx context.Context) (*member, error) {
 	return nil, nil
 }
 
-// discard releases what the ticket still has of members. It does not wait.
-func (a *acquisition) discard(members []*member) {
+// releaseTicketLocks releases what the ticket still has of members. It does not wait.
+func (a *acquisition) releaseTicketLocks(members []*member) {
 	a.locker.orphans.Submit(&a.releases, a.ticketOrphans(members)...)
 }
 

@@ -137,7 +137,7 @@ func (a *acquisition) takeAny(ctx context.Context) error {
 	}
 	found, states, err := l.slots.Search(ctx, seeker{a}, a.slots, a.mode != noWait)
 	if errors.Is(err, slots.ErrInterrupted) {
-		return a.members[0].join(contextError(ctx))
+		return a.members[0].joinErrors(contextError(ctx))
 	}
 	if found || err != nil {
 		return err
@@ -158,7 +158,7 @@ type seeker struct{ *acquisition }
 // MoveTo implements [slots.Seeker].
 func (s seeker) MoveTo(slot string) {
 	s.locker.abandon(&s.releases, s.members)
-	s.members[0] = s.members[0].successor(slot)
+	s.members[0] = s.members[0].replacement(slot)
 	s.members[0].contended = true // one held slot is not for the Contended hook
 }
 
@@ -171,8 +171,8 @@ func (s seeker) Try(ctx context.Context) (*slots.Held, error) {
 
 // Retry implements [slots.Seeker].
 func (s seeker) Retry(ctx context.Context, attempt func(failures int) error) error {
-	_, err := s.locker.untilAnswered(ctx, nil, func(failures int) (*member, error) {
-		if failures > 1 && s.mode != noWait && s.locker.served.Load() {
+	_, err := s.locker.retryUntilAnswered(ctx, nil, func(failures int) (*member, error) {
+		if failures > 1 && s.mode != noWait && s.locker.everAnswered.Load() {
 			return nil, nil // the queue waits through the outage
 		}
 		err := attempt(failures)
@@ -205,7 +205,7 @@ func (a *acquisition) takeFromQueue(ctx context.Context, w *slots.Waiter[*member
 		return nil
 	}
 	a.beginStep()
-	_, err := l.untilAnswered(ctx, nil, func(int) (*member, error) {
+	_, err := l.retryUntilAnswered(ctx, nil, func(int) (*member, error) {
 		depends, err := l.backend.DependsOnContext(l.requestContext(ctx), m.req.Keys.Lock)
 		if depends {
 			return m, errKeyFromContext
@@ -248,13 +248,13 @@ func (a *acquisition) awaitSlot(ctx context.Context, w *slots.Waiter[*member]) (
 	}
 	if outage != nil {
 		m.lastHeld = nil
-		return m.join(interruption(ctx), publicError("acquire", a.slots[i], outage))
+		return m.joinErrors(interruptionError(ctx), publicError("acquire", a.slots[i], outage))
 	}
 	if held := states.Soonest(); held != nil {
 		m.lastHeld = (*HeldError)(held)
 		a.allHeld = true
 	}
-	return interruption(ctx)
+	return interruptionError(ctx)
 }
 
 // adopt replaces the call's member with the member that has won a slot, or returns r.Err.

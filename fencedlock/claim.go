@@ -16,11 +16,11 @@ import (
 )
 
 const (
-	// claimRounds is how often a fence is replaced because a store knows a
+	// maxFenceReplacements is how often a fence is replaced because a store knows a
 	// newer one. One is enough unless others do the same at the same time.
-	claimRounds = 3
-	// claimTries is how often a claim is sent at most while its outcome is unknown.
-	claimTries = 3
+	maxFenceReplacements = 3
+	// maxClaimAttempts is how often a claim is sent at most while its outcome is unknown.
+	maxClaimAttempts = 3
 	// maxConcurrentClaims lets the claims of a set share round trips and commits.
 	maxConcurrentClaims = 128
 )
@@ -56,7 +56,7 @@ func (a *acquisition) claimConcurrently(ctx context.Context) (failed *member, er
 	}
 	var mu sync.Mutex
 	var relay panics.Relay
-	concurrently(a.members, func(m *member) {
+	forEachConcurrently(a.members, func(m *member) {
 		defer relay.Catch()
 		result := errUnclaimed
 		defer func() {
@@ -69,7 +69,7 @@ func (a *acquisition) claimConcurrently(ctx context.Context) (failed *member, er
 			}
 		}()
 		if claims.Err() != nil {
-			result = m.join(contextError(claims))
+			result = m.joinErrors(contextError(claims))
 			return
 		}
 		result = m.claim(claims, a)
@@ -82,8 +82,8 @@ func (a *acquisition) claimConcurrently(ctx context.Context) (failed *member, er
 	return failed, err
 }
 
-// concurrently calls fn for every member, and waits for all calls.
-func concurrently(members []*member, fn func(*member)) {
+// forEachConcurrently calls fn for every member, and waits for all calls.
+func forEachConcurrently(members []*member, fn func(*member)) {
 	var wg sync.WaitGroup
 	for first := range min(len(members), maxConcurrentClaims) {
 		wg.Go(func() {
@@ -103,7 +103,7 @@ func (m *member) claim(ctx context.Context, a *acquisition) error {
 	for round := 0; len(m.lock.stores) > 0 && err == nil; round++ {
 		var mark int64
 		mark, err = m.claimAll(ctx, a)
-		if mark == 0 || round == claimRounds {
+		if mark == 0 || round == maxFenceReplacements {
 			break
 		}
 		err = m.refence(ctx, mark)
@@ -116,7 +116,7 @@ func (m *member) claim(ctx context.Context, a *acquisition) error {
 	case ctx.Err() == nil && errors.Is(err, context.Canceled) && !errors.Is(err, fencedstore.ErrUnknownOutcome):
 		return lost // which cancelled the claims
 	default:
-		return m.join(lost, err)
+		return m.joinErrors(lost, err)
 	}
 }
 
@@ -187,7 +187,7 @@ func claimOne(ctx context.Context, k *Lock, i int, s fencedstore.Claimer) error 
 			k.events().claimed(i, k.locker.now().Mono-began)
 			return nil
 		}
-		if !errors.Is(err, fencedstore.ErrUnknownOutcome) || try == claimTries {
+		if !errors.Is(err, fencedstore.ErrUnknownOutcome) || try == maxClaimAttempts {
 			return err
 		}
 		if err2 := k.locker.sleep(ctx, retry.Backoff(try)); err2 != nil {

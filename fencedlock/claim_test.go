@@ -119,11 +119,11 @@ func TestFailedClaimReleases(t *testing.T) {
 		claims int
 	}{
 		"other error":     {func(context.Context, fencedstore.Fence) error { return broken }, broken, 1},
-		"unknown outcome": {func(context.Context, fencedstore.Fence) error { return unknown }, fencedstore.ErrUnknownOutcome, claimTries},
+		"unknown outcome": {func(context.Context, fencedstore.Fence) error { return unknown }, fencedstore.ErrUnknownOutcome, maxClaimAttempts},
 		"always stale": {func(_ context.Context, f fencedstore.Fence) error {
 			climbing = f.ID + 10
 			return &fencedstore.StaleError{Fence: f, Newest: climbing}
-		}, fencedstore.ErrStale, claimRounds + 1},
+		}, fencedstore.ErrStale, maxFenceReplacements + 1},
 		"poisoned mark": {func(_ context.Context, f fencedstore.Fence) error {
 			return &fencedstore.StaleError{Fence: f, Newest: 1<<63 - 1}
 		}, ErrConfig, 1},
@@ -158,7 +158,7 @@ func TestClaimOfUnknownOutcomeIsRepeated(t *testing.T) {
 		tries := 0
 		s := &claims{claim: func(context.Context, fencedstore.Fence) error {
 			tries++
-			if tries < claimTries {
+			if tries < maxClaimAttempts {
 				return &fencedstore.UnknownOutcomeError{Op: "claim"}
 			}
 			return nil

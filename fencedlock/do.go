@@ -195,7 +195,7 @@ func (a *acquisition) run(ctx context.Context) error {
 	if failed, err := a.acquire(ctx, began); err != nil {
 		a.members[0].lock.checkOverload(ctx)
 		if ctx.Err() != nil {
-			failed.events().interrupted(a.pending())
+			failed.events().interrupted(a.stepDuration())
 		}
 		err = a.abort(ctx, failed, err)
 		if a.allHeld && errors.Is(err, ErrHeld) {
@@ -219,8 +219,8 @@ func (a *acquisition) beginStep() {
 	a.blocked = false
 }
 
-// pending is how long the servers have had for the current step.
-func (a *acquisition) pending() time.Duration {
+// stepDuration is how long the servers have had for the current step.
+func (a *acquisition) stepDuration() time.Duration {
 	if a.blocked {
 		return 0
 	}
@@ -257,7 +257,7 @@ func (a *acquisition) renew(ctx context.Context, members []*member) (*member, er
 	for batch := range slices.Chunk(members, backend.MaxBatch) {
 		for attempt := 1; ; attempt++ {
 			if ctx.Err() != nil {
-				return batch[0], batch[0].join(contextError(ctx))
+				return batch[0], batch[0].joinErrors(contextError(ctx))
 			}
 			var again []*member
 			var outage error
@@ -277,7 +277,7 @@ func (a *acquisition) renew(ctx context.Context, members []*member) (*member, er
 			}
 			if stopped := a.locker.sleep(ctx, retry.Backoff(attempt)); stopped != nil {
 				last := batch[len(batch)-1]
-				return last, last.join(stopped, outage)
+				return last, last.joinErrors(stopped, outage)
 			}
 		}
 	}
@@ -290,9 +290,9 @@ func (a *acquisition) abort(ctx context.Context, failed *member, err error) erro
 	held := failed.isHeld(err)
 	ended := ctx.Err() != nil
 	refused := held || errors.Is(err, ErrTicketGone)
-	patience := cleanup.Grace
+	timeout := cleanup.Grace
 	if refused && !ended {
-		patience = a.locker.opts.CommandTimeout // Redis has just answered
+		timeout = a.locker.opts.CommandTimeout // Redis has just answered
 	}
 	errs := []error{err}
 	if ended && !held {
@@ -303,24 +303,24 @@ func (a *acquisition) abort(ctx context.Context, failed *member, err error) erro
 			errs = append(errs, failed.lastHeld)
 		}
 	}
-	if err := a.undo(ctx, failed, patience); err != nil {
+	if err := a.undo(ctx, failed, timeout); err != nil {
 		errs = append(errs, err)
 	}
 	if len(errs) == 1 {
 		return err
 	}
-	return failed.join(errs...)
+	return failed.joinErrors(errs...)
 }
 
 // undo releases what the call may have taken, or returns it to the ticket of DoTicket.
-func (a *acquisition) undo(ctx context.Context, failed *member, patience time.Duration) error {
-	if d := a.delivery; d != nil && !d.end.IsZero() {
+func (a *acquisition) undo(ctx context.Context, failed *member, timeout time.Duration) error {
+	if d := a.delivery; d != nil && !d.ticketExpiry.IsZero() {
 		if set := a.lockSet(); set.Err() == nil {
 			return d.returnLocks(ctx, set)
 		}
 	}
 	a.locker.abandon(&a.releases, a.members)
-	left := a.releases.Wait(patience, nil)
+	left := a.releases.Wait(timeout, nil)
 	if left == nil {
 		return nil
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// ticketPatience is the age up to which DoTicket expects a ticket in its way to be accepted.
-const ticketPatience = 5 * time.Second
+// maxBlockingTicketAge is the age up to which DoTicket expects a ticket in its way to be accepted.
+const maxBlockingTicketAge = 5 * time.Second
 
 // DoTicket is the call for a queue's worker: it takes the lock or set of a ticket, calls fn as
 // [Locker.DoMany] does, and releases. Acknowledge the message if it returns nil. After an error,
@@ -79,13 +79,13 @@ func (l *Locker) DoTicket(ctx context.Context, t Ticket, opts *AcquireOptions, f
 
 // delivery is the state of one call of DoTicket.
 type delivery struct {
-	*LockSet    // nil while acquiring
-	acquisition *acquisition
-	ticket      Ticket
-	end         time.Time        // of the ticket; zero if it is gone
-	leftovers   []cleanup.Orphan // what a ticket that is gone may still have, except its first lock
-	succeeded   bool
-	returned    atomic.Bool // the ticket has the locks again
+	*LockSet     // nil while acquiring
+	acquisition  *acquisition
+	ticket       Ticket
+	ticketExpiry time.Time        // of the ticket; zero if it is gone
+	leftovers    []cleanup.Orphan // what a ticket that is gone may still have, except its first lock
+	succeeded    bool
+	returned     atomic.Bool // the ticket has the locks again
 }
 
 // takeForDelivery takes the locks from the ticket, or else waits for them.
@@ -115,7 +115,7 @@ func (a *acquisition) takeForDelivery(ctx context.Context) (*member, error) {
 func (a *acquisition) startOver() {
 	a.locker.abandon(&a.releases, a.members)
 	for _, m := range a.members {
-		a.members[m.index] = m.successor(m.lock.fence.Resource)
+		a.members[m.index] = m.replacement(m.lock.fence.Resource)
 	}
 }
 
@@ -123,7 +123,7 @@ func (a *acquisition) startOver() {
 func (a *acquisition) acceptDelivery(ctx context.Context) (*member, error) {
 	first := a.members[0]
 	a.beginStep()
-	end, err := first.ticketEnd(ctx)
+	end, err := first.readTicketExpiry(ctx)
 	if err != nil {
 		return first, err
 	}
@@ -137,17 +137,17 @@ func (a *acquisition) acceptDelivery(ctx context.Context) (*member, error) {
 	failed, err := a.takeTicket(accept)
 	switch {
 	case err == nil:
-		a.delivery.end = end
+		a.delivery.ticketExpiry = end
 	case accept.Err() != nil:
-		err = failed.join(contextError(ctx))
+		err = failed.joinErrors(contextError(ctx))
 	}
 	return failed, err
 }
 
-// ticketEnd asks Redis when the ticket that has m's lock ends. It returns a *TicketGoneError if
+// readTicketExpiry asks Redis when the ticket that has m's lock ends. It returns a *TicketGoneError if
 // a process has the lock, and the zero time if it is free.
-func (m *member) ticketEnd(ctx context.Context) (end time.Time, _ error) {
-	_, err := m.locker.untilAnswered(ctx, nil, func(failures int) (*member, error) {
+func (m *member) readTicketExpiry(ctx context.Context) (end time.Time, _ error) {
+	_, err := m.locker.retryUntilAnswered(ctx, nil, func(failures int) (*member, error) {
 		asked := time.Now()
 		lock := m.locker.backend.Inspect(m.attemptContext(ctx, failures == 0), []backend.Keys{m.req.Keys})[0]
 		held, isTicket := ticket.LockIn(lock.Reply)
@@ -174,7 +174,7 @@ func (a *acquisition) freeLeftovers(ctx context.Context) {
 }
 
 // waitUnlessTicketStays waits for the lock as wait does. It gives up with a *HeldError if a ticket
-// older than ticketPatience holds the lock.
+// older than maxBlockingTicketAge holds the lock.
 func (m *member) waitUnlessTicketStays(ctx context.Context, limit waitqueue.Limit) error {
 	wait, stop := context.WithCancel(ctx)
 	defer stop()
@@ -196,7 +196,7 @@ func (m *member) waitUnlessTicketStays(ctx context.Context, limit waitqueue.Limi
 	return err
 }
 
-// awaitIdleTicket returns the lock once it is a ticket older than ticketPatience, or false when ctx ends.
+// awaitIdleTicket returns the lock once it is a ticket older than maxBlockingTicketAge, or false when ctx ends.
 func (l *Locker) awaitIdleTicket(ctx context.Context, keys backend.Keys) (backend.LockInfo, bool) {
 	var fenceID int64
 	var firstSeen time.Time // a fence may be ahead of the clock
@@ -208,7 +208,7 @@ func (l *Locker) awaitIdleTicket(ctx context.Context, keys backend.Keys) (backen
 			firstSeen = time.Now()
 		}
 		age := max(time.Since(firstSeen), time.Since(fencedstore.Fence{ID: fenceID}.Time()))
-		if isTicket && age >= ticketPatience {
+		if isTicket && age >= maxBlockingTicketAge {
 			return held, true
 		}
 		if !retry.Sleep(time.Second, ctx.Done(), nil) {
@@ -221,7 +221,7 @@ func (l *Locker) awaitIdleTicket(ctx context.Context, keys backend.Keys) (backen
 func (d *delivery) Release(ctx context.Context) error {
 	switch {
 	case !d.succeeded:
-		if !d.end.IsZero() {
+		if !d.ticketExpiry.IsZero() {
 			_, _ = d.acquisition.renew(ctx, d.acquisition.members) // waits through an outage, which may be why fn has failed
 		}
 		return d.returnLocks(ctx, d.LockSet)
@@ -236,10 +236,10 @@ func (d *delivery) Release(ctx context.Context) error {
 
 // returnLocks passes set back to the ticket. It releases set if d is nil, or the ticket has ended.
 func (d *delivery) returnLocks(ctx context.Context, set *LockSet) error {
-	if d == nil || time.Until(d.end) < MinTTL || set.Err() != nil {
+	if d == nil || time.Until(d.ticketExpiry) < MinTTL || set.Err() != nil {
 		return set.Release(ctx)
 	}
-	h := &handOver{locker: d.acquisition.locker, locks: set.locks, validFor: time.Until(d.end).Truncate(time.Millisecond)}
+	h := &handOver{locker: d.acquisition.locker, locks: set.locks, validFor: time.Until(d.ticketExpiry).Truncate(time.Millisecond)}
 	h.ticket, _ = d.ticket.decode() // newAcceptance has checked it
 	if !h.begin() {
 		return set.Release(ctx)

@@ -357,7 +357,7 @@ func TestLoneWorkerYieldsToALaterTicket(t *testing.T) {
 		err := l.DoTicket(t.Context(), expired, nil, failJob)
 		held, ok := errors.AsType[*HeldError](err)
 		waited := time.Since(began) - time.Minute
-		if !ok || held.Resource != last || errors.Is(err, context.Canceled) || waited < ticketPatience || waited > 2*ticketPatience {
+		if !ok || held.Resource != last || errors.Is(err, context.Canceled) || waited < maxBlockingTicketAge || waited > 2*maxBlockingTicketAge {
 			t.Fatalf("got %v after %v, want %q to be held", err, waited, last)
 		}
 		began = time.Now() // redeliveries that waited again could leave no time for the later message

@@ -126,14 +126,14 @@ type notRunError struct{ cause error }
 func (e notRunError) Error() string {
 	text := e.cause.Error()
 	if unknown, ok := errors.AsType[*fencedstore.UnknownOutcomeError](e.cause); ok {
-		text = strings.ReplaceAll(text, unknown.Error(), asUnanswered(unknown))
+		text = strings.ReplaceAll(text, unknown.Error(), noAnswerMessage(unknown))
 	}
 	text = strings.ReplaceAll(text, fencedstore.ErrUnknownOutcome.Error(), "no answer")
 	return fmt.Sprintf("%v, so nothing was committed: %s", errNotRun, withoutPackage(text))
 }
 
-// asUnanswered words e as a request without an answer.
-func asUnanswered(e *fencedstore.UnknownOutcomeError) string {
+// noAnswerMessage words e as a request without an answer.
+func noAnswerMessage(e *fencedstore.UnknownOutcomeError) string {
 	if e.Err == nil {
 		return "no answer to the " + e.Op
 	}
@@ -212,7 +212,7 @@ func (c *txClaim) claimAndBegin(ctx context.Context, a *acquisition) (claimed bo
 	defer stopWatching()
 	claimed = c.begin(ctx)
 	if !timeout.Stop() {
-		return false, first.join(fmt.Errorf(phrase.Store+": %w: %w", 0, c.store, lockerr.ErrLateClaim, context.DeadlineExceeded))
+		return false, first.joinErrors(fmt.Errorf(phrase.Store+": %w: %w", 0, c.store, lockerr.ErrLateClaim, context.DeadlineExceeded))
 	}
 	if claimed {
 		for _, k := range set.locks {

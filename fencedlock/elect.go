@@ -53,7 +53,7 @@ func (l *Locker) Elect(ctx context.Context, resource string, opts *AcquireOption
 			if !refusedEarly { // otherwise the next term may be refused too
 				try = 1
 			}
-		case final(err), errors.Is(err, ctx.Err()):
+		case isPermanent(err), errors.Is(err, ctx.Err()):
 			return err
 		default:
 			l.opts.Logger.WarnContext(ctx, "fencedlock: campaign failed, trying again", "resource", resource, "err", err)
@@ -64,8 +64,8 @@ func (l *Locker) Elect(ctx context.Context, resource string, opts *AcquireOption
 	}
 }
 
-// final reports whether trying again is of no use. A login that has worked before may work again.
-func final(err error) bool {
+// isPermanent reports whether trying again is of no use. A login that has worked before may work again.
+func isPermanent(err error) bool {
 	if errors.Is(err, ErrConfig) && isLoginRefused(err) {
 		return false
 	}

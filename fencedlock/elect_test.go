@@ -101,7 +101,7 @@ func TestElectWaitsForAMajorityOfNodes(t *testing.T) {
 			l := quorumLocker(t, nodes, newSkewed(), nil)
 			nodes[0].Fault(func(context.Context, *backendtest.Call) error { return refusal })
 			nodes[1].Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
-			if _, err := l.TryAcquire(t.Context(), "r", nil); !errors.Is(err, ErrUnavailable) || final(err) {
+			if _, err := l.TryAcquire(t.Context(), "r", nil); !errors.Is(err, ErrUnavailable) || isPermanent(err) {
 				t.Errorf("TryAcquire: %v", err)
 			}
 			time.AfterFunc(time.Minute, func() { nodes[1].Fault(nil) })

@@ -186,7 +186,7 @@ type UnavailableError struct {
 }
 
 func (e *UnavailableError) Error() string {
-	s := prefix(e.Op, e.Resource) + "Redis unavailable"
+	s := errorPrefix(e.Op, e.Resource) + "Redis unavailable"
 	if e.ExpiresIn > 0 {
 		s += fmt.Sprintf(", the lock expires in %d ms or less", (e.ExpiresIn+time.Millisecond-1)/time.Millisecond)
 	}
@@ -210,7 +210,7 @@ type ConfigError struct {
 }
 
 func (e *ConfigError) Error() string {
-	s := prefix(e.Op, e.Resource) + e.Need
+	s := errorPrefix(e.Op, e.Resource) + e.Need
 	if e.Err != nil {
 		s += ": " + e.Err.Error()
 	}
@@ -232,7 +232,7 @@ type ReplyError struct {
 }
 
 func (e *ReplyError) Error() string {
-	return prefix(e.Op, e.Resource) + "unexpected reply: " + e.Reply
+	return errorPrefix(e.Op, e.Resource) + "unexpected reply: " + e.Reply
 }
 
 // Is makes errors.Is(e, ErrUnexpectedReply) true.
@@ -256,11 +256,11 @@ func joinErrors(op, resource string, errs ...error) error {
 	return &joinedError{op: op, resource: resource, errs: errs}
 }
 
-func (e *joinedError) Error() string { return prefix(e.op, e.resource) + e.reasons() }
+func (e *joinedError) Error() string { return errorPrefix(e.op, e.resource) + e.reasons() }
 
 // reasons joins the texts of the errors, without naming the call again.
 func (e *joinedError) reasons() string {
-	start := prefix(e.op, e.resource)
+	start := errorPrefix(e.op, e.resource)
 	texts := make([]string, len(e.errs))
 	for i, err := range e.errs {
 		texts[i] = withoutPackage(strings.TrimPrefix(err.Error(), start))
@@ -273,7 +273,7 @@ func withoutPackage(text string) string { return strings.TrimPrefix(text, "fence
 
 func (e *joinedError) Unwrap() []error { return e.errs }
 
-func prefix(op, resource string) string {
+func errorPrefix(op, resource string) string {
 	if resource == "" {
 		return "fencedlock: " + op + ": "
 	}
@@ -296,8 +296,8 @@ func matchesContext(ctx context.Context, err error) bool {
 	return errors.Is(err, ctx.Err()) && errors.Is(err, fencedstore.Cause(ctx))
 }
 
-// interruption is why a wait ended early: ctx ended, or else the Locker was closed.
-func interruption(ctx context.Context) error {
+// interruptionError is why a wait ended early: ctx ended, or else the Locker was closed.
+func interruptionError(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return contextError(ctx)
 	}

@@ -166,7 +166,7 @@ func (h *handOver) run(ctx context.Context) (err error) {
 	for i := range h.locks {
 		h.members = append(h.members, h.newMember(i))
 	}
-	failed, err := h.locker.pass(ctx, h.members, func(m *member) error {
+	failed, err := h.locker.passLocks(ctx, h.members, func(m *member) error {
 		h.ticket.FenceID = max(h.ticket.FenceID, m.reply.Grant.FenceID)
 		return nil
 	})
@@ -174,7 +174,7 @@ func (h *handOver) run(ctx context.Context) (err error) {
 	case errors.Is(err, ErrTicketGone):
 		return h.lossError(ctx, failed)
 	case err != nil && ctx.Err() != nil && !matchesContext(ctx, err):
-		return failed.join(contextError(ctx), err)
+		return failed.joinErrors(contextError(ctx), err)
 	}
 	return err
 }
@@ -188,13 +188,13 @@ func (h *handOver) lossError(ctx context.Context, m *member) error {
 	err := own.LossError(m.reply.Status)
 	if lost, ok := errors.AsType[*LostError](err); ok && m.reply.Undecided != nil {
 		lost.Reason = RenewFailed
-		lost.Err = errors.Join(m.failedNodes(), lost.Err)
+		lost.Err = errors.Join(m.failedNodesError(), lost.Err)
 	}
 	return err
 }
 
-// failedNodes returns the *QuorumError of the nodes that could have granted m's last request, or nil.
-func (m *member) failedNodes() error {
+// failedNodesError returns the *QuorumError of the nodes that could have granted m's last request, or nil.
+func (m *member) failedNodesError() error {
 	return publicCause(m.op, m.lock.fence.Resource, m.reply.Undecided)
 }
 
@@ -232,7 +232,7 @@ func (h *handOver) endContexts() {
 func (h *handOver) newMember(i int) *member {
 	k := h.locks[i]
 	t := terms{Terms: lease.Terms{TTL: h.validFor}, label: ticket.Label + k.label}
-	m := h.locker.newMember(observer{k.events().values(), &noHooks}, k.fence.Resource, t, noWait)
+	m := h.locker.newMember(observer{k.events().hookContext(), &noHooks}, k.fence.Resource, t, noWait)
 	m.index = i
 	m.op = "hand over"
 	m.req.Holder = h.ticket.Holder
@@ -266,9 +266,9 @@ func (h *handOver) finish(ctx context.Context, err error) error {
 
 // abort releases the sender's locks before the ticket's, so that no late request can make a ticket.
 func (h *handOver) abort(ctx context.Context, err error) error {
-	patience := h.patience(ctx)
+	timeout := h.cleanupTimeout(ctx)
 	if errors.Is(err, ErrUnavailable) {
-		patience = cleanup.Grace
+		timeout = cleanup.Grace
 	}
 	h.endContexts()
 	own := make([]cleanup.Orphan, len(h.locks))
@@ -278,8 +278,8 @@ func (h *handOver) abort(ctx context.Context, err error) error {
 	var releases cleanup.Receipt
 	h.locker.orphans.Submit(&releases, own...)
 	h.locker.abandon(&releases, h.members)
-	if left := releases.Wait(patience, nil); left != nil {
-		return h.unconfirmed(left.Resource, err)
+	if left := releases.Wait(timeout, nil); left != nil {
+		return h.unconfirmedCleanupError(left.Resource, err)
 	}
 	return err
 }
@@ -290,7 +290,7 @@ func (h *handOver) deliver(ctx context.Context, t Ticket, send func(context.Cont
 		if err == nil {
 			return
 		}
-		timeout := time.After(h.patience(ctx))
+		timeout := time.After(h.cleanupTimeout(ctx))
 		discarded := make(chan error, 1)
 		h.endContexts()
 		h.locker.tasks.Go(func() { discarded <- h.locker.discard(ctx, t, h.validFor, h.locks[0].delivery) })
@@ -301,18 +301,18 @@ func (h *handOver) deliver(ctx context.Context, t Ticket, send func(context.Cont
 			}
 			explained := errors.Is(failure, ErrTicketGone) || errors.Is(failure, fencedstore.ErrUnknownOutcome)
 			if failure != nil && !explained {
-				err = h.unconfirmed(h.ticket.Resources[0], err)
+				err = h.unconfirmedCleanupError(h.ticket.Resources[0], err)
 			}
 		case <-timeout:
-			err = h.unconfirmed(h.ticket.Resources[0], err)
+			err = h.unconfirmedCleanupError(h.ticket.Resources[0], err)
 		}
 	}()
 	err = errNotReturned // stays if send panics
 	return send(ctx, t)
 }
 
-// patience is how long the caller waits for a clean-up. Call it before endContexts, which may end ctx.
-func (h *handOver) patience(ctx context.Context) time.Duration {
+// cleanupTimeout is how long the caller waits for a clean-up. Call it before endContexts, which may end ctx.
+func (h *handOver) cleanupTimeout(ctx context.Context) time.Duration {
 	if ctx.Err() != nil {
 		return cleanup.Grace
 	}
@@ -320,17 +320,17 @@ func (h *handOver) patience(ctx context.Context) time.Duration {
 	return max(time.Until(end), cleanup.Grace)
 }
 
-// unconfirmed adds to err that the clean-up has failed, or is still under way.
-func (h *handOver) unconfirmed(resource string, err error) error {
+// unconfirmedCleanupError adds to err that the clean-up has failed, or is still under way.
+func (h *handOver) unconfirmedCleanupError(resource string, err error) error {
 	longest := max(h.validFor, h.locks[0].lease.Terms().TTL)
 	return joinErrors("hand over", resource, err, fmt.Errorf("it may be locked for %v now: %w", longest, fencedstore.ErrUnknownOutcome))
 }
 
-// pass takes the lock of each member from the holder req.From, and calls granted for it. It stops at
+// passLocks takes the lock of each member from the holder req.From, and calls granted for it. It stops at
 // the first failure, which is a *TicketGoneError if that holder does not have the lock.
-func (l *Locker) pass(ctx context.Context, members []*member, granted func(*member) error) (*member, error) {
+func (l *Locker) passLocks(ctx context.Context, members []*member, granted func(*member) error) (*member, error) {
 	for batch := range slices.Chunk(members, backend.MaxBatch) {
-		failed, err := l.untilAnswered(ctx, nil, func(failures int) (*member, error) {
+		failed, err := l.retryUntilAnswered(ctx, nil, func(failures int) (*member, error) {
 			l.request(batch[0].attemptContext(ctx, failures == 0), batch)
 			var again []*member
 			for _, m := range batch {
@@ -340,7 +340,7 @@ func (l *Locker) pass(ctx context.Context, members []*member, granted func(*memb
 				case m.failure != nil:
 					return m, m.failure
 				case m.reply.Undecided != nil:
-					return m, m.join(&TicketGoneError{Resource: m.lock.fence.Resource}, m.failedNodes())
+					return m, m.joinErrors(&TicketGoneError{Resource: m.lock.fence.Resource}, m.failedNodesError())
 				case m.reply.Status != backend.Granted:
 					return m, &TicketGoneError{Resource: m.lock.fence.Resource}
 				default:

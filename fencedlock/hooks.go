@@ -124,8 +124,8 @@ func (e events) observer() *observer { return cmp.Or(e.lock.adoptedBy.Load(), &e
 
 func (e events) hooks() *Hooks { return e.observer().hooks }
 
-// values returns the acquire's context without its cancellation.
-func (e events) values() context.Context { return context.WithoutCancel(e.observer().ctx) }
+// hookContext returns the acquire's context without its cancellation.
+func (e events) hookContext() context.Context { return context.WithoutCancel(e.observer().ctx) }
 
 // fence does not read the lock's own ID, which the acquiring goroutine may be writing.
 func (e events) fence(id int64) fencedstore.Fence {
@@ -144,13 +144,13 @@ func (e events) warnOfMistake(text string, fenceID int64, attrs ...slog.Attr) {
 func (e events) logTo(logger *slog.Logger, level slog.Level, text string, fenceID int64, attrs ...slog.Attr) {
 	if logger.Enabled(e.observer().ctx, level) {
 		all := append([]slog.Attr{slog.Any("fence", e.fence(fenceID)), slog.String("label", e.lock.label)}, attrs...)
-		logger.LogAttrs(e.values(), level, "fencedlock: "+text, all...)
+		logger.LogAttrs(e.hookContext(), level, "fencedlock: "+text, all...)
 	}
 }
 
 func (e events) acquiring() {
 	if h := e.hooks().Acquiring; h != nil {
-		if ctx := h(e.values(), e.lock.fence.Resource); ctx != nil {
+		if ctx := h(e.hookContext(), e.lock.fence.Resource); ctx != nil {
 			e.lock.observer.ctx = ctx //nolint:fatcontext // once for each lock
 		}
 	}
@@ -158,7 +158,7 @@ func (e events) acquiring() {
 
 func (e events) waiting(mode waitMode, index, size int) (done func()) {
 	if h := e.hooks().Waiting; h != nil {
-		return h(e.values(), Wait{
+		return h(e.hookContext(), Wait{
 			Resource: e.lock.fence.Resource, Election: mode == waitForElection, Expiring: e.lock.lease.Terms().FreeAtMaxHold, Index: index, Size: size,
 		})
 	}
@@ -167,7 +167,7 @@ func (e events) waiting(mode waitMode, index, size int) (done func()) {
 
 func (e events) blocked() (done func()) {
 	if h := e.hooks().Blocked; h != nil {
-		return h(e.values(), e.lock.fence.Resource)
+		return h(e.hookContext(), e.lock.fence.Resource)
 	}
 	return nil
 }
@@ -175,13 +175,13 @@ func (e events) blocked() (done func()) {
 func (e events) requestFailed(err error) {
 	e.log(slog.LevelDebug, "request failed", 0, slog.Any("err", err))
 	if h := e.hooks().RequestFailed; h != nil {
-		h(e.values(), e.lock.fence.Resource, err)
+		h(e.hookContext(), e.lock.fence.Resource, err)
 	}
 }
 
 func (e events) answered() {
 	if h := e.hooks().Answered; h != nil {
-		h(e.values(), e.lock.fence.Resource)
+		h(e.hookContext(), e.lock.fence.Resource)
 	}
 }
 
@@ -189,27 +189,27 @@ func (e events) answered() {
 func (e events) slotReplied(slot string, outage error) {
 	switch h := e.hooks(); {
 	case outage == nil && h.Answered != nil:
-		h.Answered(e.values(), slot)
+		h.Answered(e.hookContext(), slot)
 	case outage != nil && h.RequestFailed != nil:
-		h.RequestFailed(e.values(), slot, outage)
+		h.RequestFailed(e.hookContext(), slot, outage)
 	}
 }
 
 func (e events) interrupted(pending time.Duration) {
 	if h := e.hooks().Interrupted; h != nil {
-		h(e.values(), e.lock.fence.Resource, pending)
+		h(e.hookContext(), e.lock.fence.Resource, pending)
 	}
 }
 
 func (e events) worked(err error) {
 	if h := e.hooks().Worked; h != nil {
-		h(e.values(), e.lock.fence, err)
+		h(e.hookContext(), e.lock.fence, err)
 	}
 }
 
 func (e events) working(parent context.Context) context.Context {
 	if h := e.hooks().Working; h != nil {
-		if ctx := h(e.values(), parent); ctx != nil {
+		if ctx := h(e.hookContext(), parent); ctx != nil {
 			return ctx
 		}
 	}
@@ -219,42 +219,42 @@ func (e events) working(parent context.Context) context.Context {
 func (e events) acquired(a Acquisition) {
 	e.log(slog.LevelDebug, "acquired", e.lock.fence.ID, slog.Duration("waited", a.Waited), slog.Int("attempts", a.Attempts))
 	if h := e.hooks().Acquired; h != nil {
-		h(e.values(), e.lock.fence, a)
+		h(e.hookContext(), e.lock.fence, a)
 	}
 }
 
 func (e events) acquireFailed(err error) {
 	e.log(slog.LevelDebug, "not acquired", 0, slog.Any("err", err))
 	if h := e.hooks().AcquireFailed; h != nil {
-		h(e.values(), e.lock.fence.Resource, err)
+		h(e.hookContext(), e.lock.fence.Resource, err)
 	}
 }
 
 func (e events) contended(err *HeldError) {
 	e.log(slog.LevelDebug, "contended", 0, slog.Int64("by", err.FenceID), slog.String("holder", err.Label), slog.Duration("ttl", err.TTL))
 	if h := e.hooks().Contended; h != nil {
-		h(e.values(), err)
+		h(e.hookContext(), err)
 	}
 }
 
 func (e events) claimed(store int, took time.Duration) {
 	e.log(slog.LevelDebug, "claimed", e.lock.fence.ID, slog.Int("store", store), slog.Duration("took", took))
 	if h := e.hooks().Claimed; h != nil {
-		h(e.values(), e.lock.fence, store, took)
+		h(e.hookContext(), e.lock.fence, store, took)
 	}
 }
 
 func (e events) refused(store int, err error) {
 	e.log(slog.LevelWarn, "a store refused to claim", e.lock.fence.ID, slog.Int("store", store), slog.Any("err", err))
 	if h := e.hooks().Refused; h != nil {
-		h(e.values(), e.lock.fence, store, err)
+		h(e.hookContext(), e.lock.fence, store, err)
 	}
 }
 
 func (e events) healed(mark int64) {
 	e.log(slog.LevelWarn, "took a fence above that of a store: Redis has lost data, or the mark was raised", e.lock.fence.ID, slog.Int64("mark", mark))
 	if h := e.hooks().Healed; h != nil {
-		h(e.values(), e.lock.fence, mark)
+		h(e.hookContext(), e.lock.fence, mark)
 	}
 }
 
@@ -270,7 +270,7 @@ func (e events) released(err error) {
 	held := e.lock.lease.Age()
 	e.log(slog.LevelDebug, "released", e.lock.fence.ID, slog.Duration("held", held))
 	if h := e.hooks().Released; h != nil {
-		h(e.values(), e.lock.fence, held)
+		h(e.hookContext(), e.lock.fence, held)
 	}
 }
 
@@ -289,7 +289,7 @@ func (e events) Lost(err error) {
 	e.log(slog.LevelWarn, "lost", lost.Fence.ID, attrs...)
 	e.lock.checkUsageAtLoss(lost.Reason)
 	if h := e.hooks().Lost; h != nil {
-		h(e.values(), lost)
+		h(e.hookContext(), lost)
 	}
 }
 
@@ -299,7 +299,7 @@ func (e events) Renewed(fenceID int64, remaining time.Duration) {
 	e.lock.warnIfRefused(fenceID)
 	e.lock.warnIfAbandoned(fenceID)
 	if h := e.hooks().Renewed; h != nil {
-		h(e.values(), e.fence(fenceID), remaining)
+		h(e.hookContext(), e.fence(fenceID), remaining)
 	}
 }
 
@@ -308,6 +308,6 @@ func (e events) RenewFailed(fenceID int64, err error) {
 	err = publicCause("renew", e.lock.fence.Resource, err)
 	e.log(slog.LevelWarn, "renewal failed", fenceID, slog.Any("err", err))
 	if h := e.hooks().RenewFailed; h != nil {
-		h(e.values(), e.fence(fenceID), err)
+		h(e.hookContext(), e.fence(fenceID), err)
 	}
 }

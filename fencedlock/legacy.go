@@ -130,7 +130,7 @@ func (m *member) waitForLegacy(ctx context.Context, limit waitqueue.Limit) error
 	l := m.locker
 	first := true
 	for {
-		_, err := l.untilAnswered(ctx, nil, func(int) (*member, error) {
+		_, err := l.retryUntilAnswered(ctx, nil, func(int) (*member, error) {
 			l.requestLegacy(m.attemptContext(ctx, first), []*member{m})
 			first = false
 			if !m.hasLegacy {

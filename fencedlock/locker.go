@@ -40,9 +40,9 @@ type Locker struct {
 	orphans *cleanup.Releaser
 	tasks   *task.Group   // stopped when Close begins
 	closed  chan struct{} // closed when Close is done
-	// served says that Redis has answered an acquire. Until then a failure is more likely a
+	// everAnswered says that Redis has answered an acquire. Until then a failure is more likely a
 	// wrong address than an outage.
-	served atomic.Bool
+	everAnswered atomic.Bool
 	// unusedWarnings limits the warnings of checkUsage.
 	unusedWarnings quota.Names
 	// overloadWarnings limits those of checkOverload.

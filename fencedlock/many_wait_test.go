@@ -77,11 +77,11 @@ func keepingSet(t *testing.T, d deployment, opts Options, fn func(context.Contex
 	other, l := d.locker(t, Options{}), d.locker(t, opts)
 	done := make(chan error, 1)
 	names := []string{"a", "b"}
-	blocker := mustAcquire(t, other, names[(politeWaits+1)%2])
+	blocker := mustAcquire(t, other, names[(waitsBeforeKeeping+1)%2])
 	go func() { done <- l.DoMany(t.Context(), names, nil, fn) }()
-	for round := range politeWaits {
+	for round := range waitsBeforeKeeping {
 		pass(time.Millisecond)
-		next, err := other.TryAcquire(t.Context(), names[(politeWaits+round)%2], nil)
+		next, err := other.TryAcquire(t.Context(), names[(waitsBeforeKeeping+round)%2], nil)
 		if err = errors.Join(err, blocker.Release(t.Context())); err != nil {
 			t.Fatalf("round %d: %v", round, err)
 		}
@@ -98,7 +98,7 @@ func TestSetGivesKeptNamesBackDuringALongWait(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
 		b, result := keepingSet(t, d, Options{}, working(0))
-		pass(firstKeep)
+		pass(initialKeepTime)
 		if err := d.locker(t, Options{}).TryDo(t.Context(), "a", nil, noWork); err != nil {
 			t.Errorf("a, while the set waits for b: %v", err)
 		}
@@ -122,8 +122,8 @@ func TestKeptNameThatIsLostIsTakenAgain(t *testing.T) {
 func TestMaxHoldOfAKeptNameCountsFromTheCompleteSet(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
-		b, result := keepingSet(t, d, Options{MaxHold: firstKeep / 4}, working(firstKeep/5))
-		pass(firstKeep / 2)
+		b, result := keepingSet(t, d, Options{MaxHold: initialKeepTime / 4}, working(initialKeepTime/5))
+		pass(initialKeepTime / 2)
 		if err := errors.Join(b.Release(t.Context()), <-result); err != nil {
 			t.Error(err)
 		}

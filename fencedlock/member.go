@@ -45,9 +45,9 @@ func (l *Locker) newMember(o observer, resource string, t terms, mode waitMode) 
 	return member{locker: l, lock: k, mode: mode, op: "acquire", req: backend.AcquireRequest{Owner: owner, TTL: t.TTL}}
 }
 
-// successor returns a member that continues the work of m on resource. The new member has its own
+// replacement returns a member that continues the work of m on resource. The new member has its own
 // holder, so a late release of m cannot remove its lock.
-func (m *member) successor(resource string) *member {
+func (m *member) replacement(resource string) *member {
 	k := m.lock
 	next := m.locker.newMember(k.observer, resource, terms{Terms: k.lease.Terms(), label: k.label, stores: k.stores}, m.mode)
 	next.index = m.index
@@ -84,15 +84,15 @@ func (m *member) record(reply backend.AcquireReply, failure error) {
 	}
 	transient := backend.IsTransient(failure)
 	if !transient || backend.Starting(failure) {
-		m.locker.served.Store(true)
+		m.locker.everAnswered.Store(true)
 	}
 	if transient && backend.MaybeApplied(failure) {
 		m.unanswered++
 	}
 }
 
-// accept acts on a reply: it starts the lease, or returns a *HeldError.
-func (m *member) accept() error {
+// applyReply acts on a reply: it starts the lease, or returns a *HeldError.
+func (m *member) applyReply() error {
 	if m.reply.Status == backend.Granted {
 		return m.start()
 	}
@@ -172,7 +172,9 @@ func (l *Locker) abandon(receipt *cleanup.Receipt, members []*member) {
 	}
 }
 
-func (m *member) join(errs ...error) error { return joinErrors(m.op, m.lock.fence.Resource, errs...) }
+func (m *member) joinErrors(errs ...error) error {
+	return joinErrors(m.op, m.lock.fence.Resource, errs...)
+}
 
 // publicError converts the error of a backend call, which may be nil.
 func (m *member) publicError(err error) error { return publicError(m.op, m.lock.fence.Resource, err) }

@@ -157,7 +157,7 @@ func (e *QuorumError) Error() string {
 func (e *QuorumError) Unwrap() []error {
 	var errs []error
 	for _, n := range e.Nodes {
-		if !n.final() {
+		if !n.isPermanent() {
 			errs = append(errs, n)
 		}
 	}
@@ -171,7 +171,7 @@ func (e NodeError) Error() string {
 // Unwrap returns Err.
 func (e NodeError) Unwrap() error { return e.Err }
 
-// final reports whether the node will go on refusing until somebody changes its set-up.
-func (e NodeError) final() bool {
+// isPermanent reports whether the node will go on refusing until somebody changes its set-up.
+func (e NodeError) isPermanent() bool {
 	return errors.Is(e.Err, ErrConfig) || errors.Is(e.Err, ErrUnexpectedReply)
 }

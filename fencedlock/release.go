@@ -52,8 +52,8 @@ func (k *Lock) ReleaseNow(ctx context.Context) error {
 	return k.locker.release(ctx, k)[0].err
 }
 
-// releasing is one lock's part in a call of Release.
-type releasing struct {
+// lockRelease is one lock's part in a call of Release.
+type lockRelease struct {
 	lock      *Lock
 	first     bool  // the lock was not released before
 	lost      error // if it had ended before
@@ -64,11 +64,11 @@ type releasing struct {
 }
 
 // release releases locks in few round trips, and calls the hooks, which may release again.
-func (l *Locker) release(ctx context.Context, locks ...*Lock) []releasing {
+func (l *Locker) release(ctx context.Context, locks ...*Lock) []lockRelease {
 	if parent := locks[0].usage.parent.Load(); parent != nil {
 		locks[0].checkOverload(*parent)
 	}
-	all := make([]releasing, len(locks))
+	all := make([]lockRelease, len(locks))
 	for i, k := range locks {
 		all[i].lock = k
 	}
@@ -78,18 +78,18 @@ func (l *Locker) release(ctx context.Context, locks ...*Lock) []releasing {
 			r.lock.events().released(r.err)
 		}
 	}
-	wasLost := slices.ContainsFunc(all, func(r releasing) bool { return errors.Is(r.err, ErrLost) })
+	wasLost := slices.ContainsFunc(all, func(r lockRelease) bool { return errors.Is(r.err, ErrLost) })
 	locks[0].checkUsageAtRelease(wasLost)
 	return all
 }
 
 // releaseOnce releases the locks whose release is not done yet. The first lock's mutex guards the
 // whole set.
-func (l *Locker) releaseOnce(ctx context.Context, all []releasing) {
+func (l *Locker) releaseOnce(ctx context.Context, all []lockRelease) {
 	mu := &all[0].lock.releaseMu
 	mu.Lock()
 	defer mu.Unlock()
-	var inRedis []*releasing
+	var inRedis []*lockRelease
 	for i := range all {
 		r := &all[i]
 		k := r.lock
@@ -111,8 +111,8 @@ func (l *Locker) releaseOnce(ctx context.Context, all []releasing) {
 	if len(inRedis) == 1 {
 		_ = l.releaseBatch(ctx, inRedis)
 	} else {
-		key := func(r *releasing) string { return r.lock.lease.Key() }
-		backend.ForEachBatch(l.backend, inRedis, key, func(batch []*releasing) error { return l.releaseBatch(ctx, batch) }, skipReleases)
+		key := func(r *lockRelease) string { return r.lock.lease.Key() }
+		backend.ForEachBatch(l.backend, inRedis, key, func(batch []*lockRelease) error { return l.releaseBatch(ctx, batch) }, skipReleases)
 	}
 	for _, r := range inRedis {
 		r.finish()
@@ -120,20 +120,20 @@ func (l *Locker) releaseOnce(ctx context.Context, all []releasing) {
 }
 
 // releaseBatch sets the replies of batch. It returns the error if Redis stays unavailable.
-func (l *Locker) releaseBatch(ctx context.Context, batch []*releasing) error {
+func (l *Locker) releaseBatch(ctx context.Context, batch []*lockRelease) error {
 	outage := l.sendReleases(ctx, batch)
 	l.detectLosses(ctx, batch)
 	return outage
 }
 
-func skipReleases(batch []*releasing, outage error) {
+func skipReleases(batch []*lockRelease, outage error) {
 	for _, r := range batch {
 		r.req = r.lock.lease.ReleaseRequest()
 		r.reply.Err = outage
 	}
 }
 
-func (l *Locker) sendReleases(ctx context.Context, batch []*releasing) (outage error) {
+func (l *Locker) sendReleases(ctx context.Context, batch []*lockRelease) (outage error) {
 	end := time.Now().Add(cleanup.ReleaseTimeout(l.backend.Timeouts()))
 	for attempt := 1; ; attempt++ {
 		reqs := make([]backend.ReleaseRequest, len(batch))
@@ -141,7 +141,7 @@ func (l *Locker) sendReleases(ctx context.Context, batch []*releasing) (outage e
 			r.req = r.lock.lease.ReleaseRequest()
 			reqs[i] = r.req
 		}
-		var again []*releasing
+		var again []*lockRelease
 		for i, reply := range l.backend.Release(deadline.DetachUntil(ctx, end), reqs) {
 			r := batch[i]
 			r.reply = reply
@@ -167,8 +167,8 @@ func (l *Locker) sendReleases(ctx context.Context, batch []*releasing) (outage e
 // detectLosses marks the locks that were gone before their release, and asks whether an operator
 // ended them. A missing lock whose lease has run out by now is not marked, because the lock may
 // have expired only after the work was done.
-func (l *Locker) detectLosses(ctx context.Context, batch []*releasing) {
-	var missing []*releasing
+func (l *Locker) detectLosses(ctx context.Context, batch []*lockRelease) {
+	var missing []*lockRelease
 	var refs []backend.LockRef
 	for _, r := range batch {
 		gone := r.reply.Err == nil && r.reply.Reply != backend.Released
@@ -189,7 +189,7 @@ func (l *Locker) detectLosses(ctx context.Context, batch []*releasing) {
 }
 
 // finish turns the reply into the caller's error, and leaves a failed release to the background.
-func (r *releasing) finish() {
+func (r *lockRelease) finish() {
 	k := r.lock
 	l := k.locker
 	if k.lateAcquire != nil {

@@ -14,10 +14,10 @@ import (
 const (
 	// maxAttempts is how often a call that does not wait sends a request.
 	maxAttempts = 4
-	// minAttempt is the time for the first attempt if the context leaves less.
-	minAttempt = 50 * time.Millisecond
-	// maxHiccup is how long a healthy Redis on a busy machine may leave a waiter without a reply.
-	maxHiccup = 250 * time.Millisecond
+	// minAttemptTimeout is the time for the first attempt if the context leaves less.
+	minAttemptTimeout = 50 * time.Millisecond
+	// maxHealthySilence is how long a healthy Redis on a busy machine may leave a waiter without a reply.
+	maxHealthySilence = 250 * time.Millisecond
 	// reportOutageEvery is how often a waiter reports that Redis is still unavailable.
 	reportOutageEvery = 15 * time.Second
 	// maxRefusedLogin is how long a waiter takes a refused login for a rotation of passwords.
@@ -37,7 +37,7 @@ const (
 	waitForSlot
 )
 
-// untilAnswered is the retry loop of the requests that acquire or pass a lock.
+// retryUntilAnswered is the retry loop of the requests that acquire or pass a lock.
 //
 // attempt gets the number of failures so far, and stops at its first. With an error it returns the member at
 // fault. A transient error of the backend is reported to that member's hooks and to the waiters
@@ -48,8 +48,8 @@ const (
 // Options.MaxOutage or else maxRefusedLogin. A call that does not wait through outages gives up
 // after maxAttempts.
 // The loop releases nothing: the members' footprints say what the requests may have left.
-func (l *Locker) untilAnswered(ctx context.Context, w *waitqueue.Waiter, attempt func(failures int) (*member, error)) (*member, error) {
-	run := failureRun{began: l.now().Mono}
+func (l *Locker) retryUntilAnswered(ctx context.Context, w *waitqueue.Waiter, attempt func(failures int) (*member, error)) (*member, error) {
+	run := retryState{began: l.now().Mono}
 	for {
 		failed, err := attempt(run.failures)
 		if err == nil {
@@ -64,8 +64,8 @@ func (l *Locker) untilAnswered(ctx context.Context, w *waitqueue.Waiter, attempt
 	}
 }
 
-// failureRun counts the consecutive transient failures of one request.
-type failureRun struct {
+// retryState counts the consecutive transient failures of one request.
+type retryState struct {
 	began, reportAt time.Duration
 	failures        int
 	clientClosed    int           // the latest failures with a closed client
@@ -74,7 +74,7 @@ type failureRun struct {
 }
 
 // refusedFor notes a failure, and returns for how long Redis has only refused the login.
-func (r *failureRun) refusedFor(err error, now time.Duration) time.Duration {
+func (r *retryState) refusedFor(err error, now time.Duration) time.Duration {
 	refused := isLoginRefused(err)
 	if !refused || !r.refusing {
 		r.refusedAt = now
@@ -84,12 +84,12 @@ func (r *failureRun) refusedFor(err error, now time.Duration) time.Duration {
 }
 
 // backOff sleeps after a transient failure, or returns the error that ends the acquire.
-func (m *member) backOff(ctx context.Context, w *waitqueue.Waiter, run *failureRun, failure error) error {
+func (m *member) backOff(ctx context.Context, w *waitqueue.Waiter, run *retryState, failure error) error {
 	l := m.locker
 	err := m.publicError(failure)
 	run.failures++
 	if run.failures == 1 && m.isWaitCutShort(ctx, w, run.began, failure) {
-		return l.sleep(ctx, maxHiccup) // until ctx ends
+		return l.sleep(ctx, maxHealthySilence) // until ctx ends
 	}
 	if run.failures == 1 && ctx.Err() != nil {
 		return err // cut short, which is no sign of an outage
@@ -109,7 +109,7 @@ func (m *member) backOff(ctx context.Context, w *waitqueue.Waiter, run *failureR
 	switch {
 	case closed, tooLong, lockedOut:
 		if closed {
-			err = m.join(err, clientClosedError{})
+			err = m.joinErrors(err, clientClosedError{})
 		} else if lockedOut {
 			err = m.lockedOutError(failure)
 		}
@@ -117,7 +117,7 @@ func (m *member) backOff(ctx context.Context, w *waitqueue.Waiter, run *failureR
 			w.DismissAll(err)
 		}
 		return err
-	case !l.exhausted(run.failures, elapsed):
+	case !l.retriesExhausted(run.failures, elapsed):
 	case !m.waitsThroughOutage(elapsed):
 		return err
 	case elapsed >= run.reportAt:
@@ -128,7 +128,7 @@ func (m *member) backOff(ctx context.Context, w *waitqueue.Waiter, run *failureR
 		w.ReportOutage(err)
 	}
 	if stopped := l.sleep(ctx, retry.Backoff(run.failures)); stopped != nil {
-		return m.join(stopped, err)
+		return m.joinErrors(stopped, err)
 	}
 	return nil
 }
@@ -142,7 +142,7 @@ func (m *member) isWaitCutShort(ctx context.Context, w *waitqueue.Waiter, sentAt
 		silence = w.ReportSilence(sentAt)
 	}
 	behindHolder := m.mode != noWait && m.lastHeld != nil
-	if !behindHolder || backend.Replied(failure) || silence >= maxHiccup {
+	if !behindHolder || backend.Replied(failure) || silence >= maxHealthySilence {
 		return false
 	}
 	end, hasDeadline := ctx.Deadline()
@@ -164,7 +164,7 @@ func (m *member) waitsThroughOutage(elapsed time.Duration) bool {
 	case m.mode == waitForElection:
 		return m.contended && elapsed < reportOutageEvery
 	}
-	return m.mode != noWait && m.locker.served.Load()
+	return m.mode != noWait && m.locker.everAnswered.Load()
 }
 
 // clientClosedError is an ErrClosed.
@@ -175,9 +175,9 @@ func (clientClosedError) Error() string { return "the Redis client was closed" }
 // Is makes errors.Is(e, ErrClosed) true.
 func (clientClosedError) Is(target error) bool { return target == ErrClosed }
 
-// exhausted reports whether a call that does not wait should stop. It gets two attempts even
+// retriesExhausted reports whether a call that does not wait should stop. It gets two attempts even
 // if they are slow, because a new client may spend the first on finding its server.
-func (l *Locker) exhausted(attempts int, elapsed time.Duration) bool {
+func (l *Locker) retriesExhausted(attempts int, elapsed time.Duration) bool {
 	slow := attempts >= 2 && elapsed >= l.backend.Timeouts().Request()
 	return attempts >= maxAttempts || slow
 }
@@ -187,8 +187,8 @@ func (m *member) attemptContext(ctx context.Context, first bool) context.Context
 	if m.mode == waitForSlot {
 		return deadline.Detach(ctx, m.locker.backend.Timeouts().Request())
 	}
-	if end, ok := ctx.Deadline(); ok && first && time.Until(end) < minAttempt {
-		return deadline.Detach(ctx, minAttempt)
+	if end, ok := ctx.Deadline(); ok && first && time.Until(end) < minAttemptTimeout {
+		return deadline.Detach(ctx, minAttemptTimeout)
 	}
 	return m.locker.requestContext(ctx)
 }
@@ -202,7 +202,7 @@ func (l *Locker) sleep(ctx context.Context, d time.Duration) error {
 	if retry.Sleep(d, ctx.Done(), l.tasks.Done()) {
 		return nil
 	}
-	return interruption(ctx)
+	return interruptionError(ctx)
 }
 
 // withRetries calls send up to maxAttempts times while it fails transiently. It is for requests
@@ -212,7 +212,7 @@ func (l *Locker) withRetries(ctx context.Context, op, resource string, send func
 	for attempt := 1; ; attempt++ {
 		failure := send(l.requestContext(ctx))
 		err := publicError(op, resource, failure)
-		exhausted := l.exhausted(attempt, l.now().Mono-began) && ctx.Err() == nil
+		exhausted := l.retriesExhausted(attempt, l.now().Mono-began) && ctx.Err() == nil
 		if !backend.IsTransient(failure) || exhausted {
 			return err
 		}

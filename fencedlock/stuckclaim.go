@@ -21,7 +21,7 @@ var errStuckClaim = errors.New("the lock was released")
 // The Locker would otherwise renew them for ever. Call stop when the stores have returned.
 func (a *acquisition) watchClaim(ctx context.Context) (stop func()) {
 	cancel := func() {}
-	if a.delivery != nil && !a.delivery.end.IsZero() {
+	if a.delivery != nil && !a.delivery.ticketExpiry.IsZero() {
 		// A cancelled delivery owes the locks to its ticket, so only ClaimTimeout frees them.
 		ctx, cancel = context.WithTimeoutCause(context.Background(), a.locker.opts.ClaimTimeout, lockerr.ErrLateClaim)
 	}

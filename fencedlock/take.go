@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	// politeWaits is how often a set waits without keeping any lock.
-	politeWaits = 3
-	// firstKeep is how long it keeps locks during one wait at first.
-	firstKeep = 250 * time.Millisecond
+	// waitsBeforeKeeping is how often a set waits without keeping any lock.
+	waitsBeforeKeeping = 3
+	// initialKeepTime is how long it keeps locks during one wait at first.
+	initialKeepTime = 250 * time.Millisecond
 )
 
 // take gets the locks from Redis.
@@ -35,16 +35,16 @@ func (a *acquisition) take(ctx context.Context) (*member, error) {
 // takeAll asks for all locks together. If a lock is held, takeAll gives back the other locks, waits
 // for the held lock (the blocker), and asks again.
 //
-// This loop could go on for ever, so after politeWaits waits the set keeps the locks whose names
+// This loop could go on for ever, so after waitsBeforeKeeping waits the set keeps the locks whose names
 // sort before the blocker. Keeping only those locks cannot deadlock. If the wait is long, the set
 // gives them back after all, and keeps its locks longer during later waits.
 func (a *acquisition) takeAll(ctx context.Context) (*member, error) {
 	l := a.locker
-	keep := firstKeep
+	keep := initialKeepTime
 	var limit waitqueue.Limit
 	for waits := 0; ; waits++ {
 		a.beginStep()
-		blocker, err := a.ask(ctx)
+		blocker, err := a.requestMissing(ctx)
 		switch {
 		case blocker == nil || err != nil:
 			return blocker, err
@@ -58,7 +58,7 @@ func (a *acquisition) takeAll(ctx context.Context) (*member, error) {
 		a.freeLeftovers(ctx)
 		before := a.members[:blocker.index]
 		a.giveBack(a.members[blocker.index+1:])
-		if waits < politeWaits {
+		if waits < waitsBeforeKeeping {
 			a.giveBack(before)
 			before = nil
 		}
@@ -101,9 +101,9 @@ func (a *acquisition) waitKeeping(ctx context.Context, blocker *member, kept []*
 	return blocker.wait(ctx, limit)
 }
 
-// ask requests the missing locks. It returns the first member that is held or has failed,
+// requestMissing requests the missing locks. It returns the first member that is held or has failed,
 // or nil when the set is complete.
-func (a *acquisition) ask(ctx context.Context) (*member, error) {
+func (a *acquisition) requestMissing(ctx context.Context) (*member, error) {
 	if m := a.members[0]; len(a.members) == 1 && m.queuesAtOnce() {
 		return m, nil
 	}
@@ -113,7 +113,7 @@ func (a *acquisition) ask(ctx context.Context) (*member, error) {
 		}
 		missing := filter(a.members, (*member).isMissing)
 		if len(missing) > 0 {
-			if failed, err := a.askFor(ctx, missing[:min(len(missing), backend.MaxBatch)]); failed != nil {
+			if failed, err := a.requestBatch(ctx, missing[:min(len(missing), backend.MaxBatch)]); failed != nil {
 				return failed, err
 			}
 			continue
@@ -136,14 +136,14 @@ func (a *acquisition) ask(ctx context.Context) (*member, error) {
 	}
 }
 
-// askFor repeats the requests of batch until one is refused, all are granted, or the retries end. A
+// requestBatch repeats the requests of batch until one is refused, all are granted, or the retries end. A
 // call that waits through an outage does so for one lock, and gives back the others.
-func (a *acquisition) askFor(ctx context.Context, batch []*member) (*member, error) {
+func (a *acquisition) requestBatch(ctx context.Context, batch []*member) (*member, error) {
 	if ctx.Err() != nil && a.members[0].attempts > 0 { // the first request is sent however short the wait
-		return batch[0], batch[0].join(contextError(ctx))
+		return batch[0], batch[0].joinErrors(contextError(ctx))
 	}
 	var failed *member
-	return a.locker.untilAnswered(ctx, nil, func(failures int) (_ *member, err error) {
+	return a.locker.retryUntilAnswered(ctx, nil, func(failures int) (_ *member, err error) {
 		if failures > 0 {
 			markUnconfirmed(a.members)
 			batch = filter(batch, (*member).isMissing)
@@ -165,7 +165,7 @@ func (a *acquisition) giveBack(members []*member) {
 	members = filter(members, func(m *member) bool { return m.footprint.MayHaveLock() })
 	a.locker.abandon(&a.releases, members)
 	for _, m := range members {
-		a.members[m.index] = m.successor(m.lock.fence.Resource)
+		a.members[m.index] = m.replacement(m.lock.fence.Resource)
 	}
 }
 
@@ -182,7 +182,7 @@ func (l *Locker) tryAll(ctx context.Context, batch []*member, first bool) (*memb
 	l.request(batch[0].attemptContext(ctx, first), pending)
 	for _, m := range pending {
 		if m.failure == nil {
-			m.failure = m.accept()
+			m.failure = m.applyReply()
 		}
 	}
 	failed, err := firstFailure(pending)
@@ -254,7 +254,7 @@ func (l *Locker) requestAtServer(ctx context.Context, batch []*member) {
 
 // send repeats the member's request until Redis answers. w may be nil.
 func (m *member) send(ctx context.Context, w *waitqueue.Waiter) error {
-	_, err := m.locker.untilAnswered(ctx, w, func(failures int) (*member, error) {
+	_, err := m.locker.retryUntilAnswered(ctx, w, func(failures int) (*member, error) {
 		m.locker.request(m.attemptContext(ctx, failures == 0), []*member{m})
 		if backend.IsTransient(m.failure) {
 			return m, m.failure
@@ -272,5 +272,5 @@ func (m *member) try(ctx context.Context) error {
 	if err := m.send(ctx, nil); err != nil {
 		return err
 	}
-	return m.accept()
+	return m.applyReply()
 }

@@ -24,7 +24,7 @@ func (m *member) wait(ctx context.Context, limit waitqueue.Limit) (err error) {
 	case m.locker.opts.Unfair:
 		err = m.poll(ctx, limit)
 	default:
-		err = m.queue(ctx, limit)
+		err = m.waitInQueue(ctx, limit)
 	}
 	if err != nil || m.locker.legacy == nil {
 		return err
@@ -48,8 +48,8 @@ func (m *member) poll(ctx context.Context, limit waitqueue.Limit) error {
 	}
 }
 
-// queue waits in order until the lease has started. A legacy key cannot change hands in memory.
-func (m *member) queue(ctx context.Context, limit waitqueue.Limit) error {
+// waitInQueue waits in order until the lease has started. A legacy key cannot change hands in memory.
+func (m *member) waitInQueue(ctx context.Context, limit waitqueue.Limit) error {
 	canInherit := m.unanswered == 0 && m.locker.legacy == nil
 	brief := m.mode == waitForSlot // long turns on every slot would starve other processes
 	w := m.locker.waiters.Join(m.lock.lease, limit, canInherit, brief)
@@ -62,7 +62,7 @@ func (m *member) queue(ctx context.Context, limit waitqueue.Limit) error {
 		overdue := m.isHeld(err)
 		interrupted := err != nil && ctx.Err() != nil
 		if overdue || interrupted {
-			m.passPlace(w)
+			m.leavePlaceToNext(w)
 		}
 		if overdue && m.footprint == footprint.Queued {
 			m.footprint.Apply(footprint.OnDoubt) // so the call waits until its entry is removed
@@ -77,13 +77,13 @@ func (m *member) queue(ctx context.Context, limit waitqueue.Limit) error {
 		m.footprint.Apply(footprint.OnStart)
 		return nil
 	case outage == nil:
-		return interruption(ctx)
+		return interruptionError(ctx)
 	case outcome == waitqueue.Dismissed:
 		m.lastHeld = nil
 		return outage
 	default:
 		m.lastHeld = nil
-		return m.join(interruption(ctx), outage)
+		return m.joinErrors(interruptionError(ctx), outage)
 	}
 }
 
@@ -106,7 +106,7 @@ func (m *member) waitInRedis(ctx context.Context, w *waitqueue.Waiter, limit wai
 			}
 			var ok bool
 			if announced, ok = w.AwaitWakeUp(ctx, reply); !ok {
-				return interruption(ctx)
+				return interruptionError(ctx)
 			}
 		case m.req.Label != m.lock.label:
 			// An inherited place has the previous waiter's label. Asking for a new fence rewrites the label.
@@ -123,9 +123,9 @@ func (m *member) waitInRedis(ctx context.Context, w *waitqueue.Waiter, limit wai
 	}
 }
 
-// passPlace leaves the queue entry, and a lock that may have been granted to it, to the next
+// leavePlaceToNext leaves the queue entry, and a lock that may have been granted to it, to the next
 // local waiter.
-func (m *member) passPlace(w *waitqueue.Waiter) {
+func (m *member) leavePlaceToNext(w *waitqueue.Waiter) {
 	orphans := m.locker.orphans
 	o := m.orphan()
 	p := &waitqueue.Place{Request: m.req, Unanswered: m.unanswered}
