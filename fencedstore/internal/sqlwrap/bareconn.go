@@ -27,13 +27,13 @@ func (c *Conn) Connector() *Connector { return c.connector }
 // Driver returns the driver's own connection.
 func (c *Conn) Driver() driver.Conn { return c.Conn.Conn }
 
-// finishWithin is how long [Conn.Finish] waits for the server after its context has ended.
-const finishWithin = 250 * time.Millisecond
+// finishGrace is how long [Conn.Finish] waits for the server after its context has ended.
+const finishGrace = 250 * time.Millisecond
 
 // Finish sends a statement that ends a transaction or cleans up after one, even if ctx has ended.
 // If the answer is overdue, the driver closes the connection.
 func (c *Conn) Finish(ctx context.Context, query string) error {
-	return c.RunWithGrace(ctx, finishWithin, query)
+	return c.RunWithGrace(ctx, finishGrace, query)
 }
 
 // TextTx ends a transaction with [Conn.Finish], for a driver whose own Commit and Rollback ignore
@@ -70,8 +70,8 @@ func (t TextTx) Rollback() error {
 // inner wrapper passes them through, and leaves their transaction to the outer one.
 type outerWrapperKey struct{}
 
-func ownContext(ctx context.Context) context.Context {
+func withOuterWrapper(ctx context.Context) context.Context {
 	return context.WithValue(ctx, outerWrapperKey{}, true)
 }
 
-func belowWrapper(ctx context.Context) bool { return ctx.Value(outerWrapperKey{}) != nil }
+func hasOuterWrapper(ctx context.Context) bool { return ctx.Value(outerWrapperKey{}) != nil }

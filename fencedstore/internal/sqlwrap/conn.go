@@ -17,10 +17,10 @@ type guardedConn struct {
 	Conn
 	session Session
 
-	tx       *guardedTx // the open transaction, or nil
-	inDoubt  bool       // a call that passed through may have left another transaction open
-	failed   bool       // such a call has failed, so nobody is going to end that transaction
-	checkout checkout
+	tx               *guardedTx // the open transaction, or nil
+	mayHaveStrayTx   bool       // a call that passed through may have left another transaction open
+	strayTxAbandoned bool       // such a call has failed, so nobody is going to end that transaction
+	checkout         checkout
 }
 
 // checkout is one use of a connection, from when it leaves the pool until it returns.
@@ -48,7 +48,7 @@ func CheckIdle(ctx context.Context, raw any) error {
 
 // Unwrap returns the driver's connection.
 func (c *guardedConn) Unwrap() driver.Conn {
-	c.inDoubt = true
+	c.mayHaveStrayTx = true
 	c.checkout.used = true
 	if c.tx != nil {
 		c.tx.tracker.MarkUsed()
@@ -59,7 +59,7 @@ func (c *guardedConn) Unwrap() driver.Conn {
 // Close implements driver.Conn.
 func (c *guardedConn) Close() error {
 	if c.discarded {
-		c.session.Abandon(ownContext(context.Background()))
+		c.session.Abandon(withOuterWrapper(context.Background()))
 	}
 	return c.Conn.Close()
 }
@@ -77,7 +77,7 @@ func (c *guardedConn) ResetSession(ctx context.Context) error {
 		return driver.ErrBadConn
 	}
 	c.checkout = checkout{ctx: ctx}
-	if err := c.Conn.ResetSession(ctx); err != nil || !c.failed {
+	if err := c.Conn.ResetSession(ctx); err != nil || !c.strayTxAbandoned {
 		return err
 	}
 	if c.checkIdle(ctx, c.connector.db.Fences(ctx)) != nil {
@@ -86,9 +86,9 @@ func (c *guardedConn) ResetSession(ctx context.Context) error {
 	return nil
 }
 
-// refuse returns err, which may be nil, of a call that was kept from the server. The call may have
+// discardIfUsed returns err, which may be nil, of a call that was kept from the server. The call may have
 // been meant to undo a setting, so a session that its user has touched does not return to the pool.
-func (c *guardedConn) refuse(err error) error {
+func (c *guardedConn) discardIfUsed(err error) error {
 	if err != nil && c.checkout.used {
 		c.Discard()
 	}
@@ -102,9 +102,9 @@ func (c *guardedConn) Begin() (driver.Tx, error) {
 
 // BeginTx implements driver.ConnBeginTx.
 func (c *guardedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
-	fs, err := c.connector.route(ctx)
+	fs, err := c.connector.fencesFor(ctx)
 	if err != nil {
-		return nil, c.refuse(err)
+		return nil, c.discardIfUsed(err)
 	}
 	txOpts := TxOptions{TxOptions: opts}
 	one, isOne := ctx.Value(oneTxKey{}).(*OneTx)
@@ -112,7 +112,7 @@ func (c *guardedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (drive
 		txOpts.Claim = one.Claim
 	}
 	if err := c.beginExplicit(ctx, fs, txOpts); err != nil {
-		return nil, c.refuse(err)
+		return nil, c.discardIfUsed(err)
 	}
 	if !isOne || fs.None() { // below another wrapper
 		return c.tx, nil
@@ -139,20 +139,20 @@ func (c *guardedConn) beginExplicit(ctx context.Context, fs txguard.Fences, opts
 // checks only calls that have fences in fs, and the store's own calls.
 func (c *guardedConn) checkIdle(ctx context.Context, fs txguard.Fences) error {
 	passesThrough := fs.None() && !unguarded.Marked(ctx)
-	if passesThrough || !c.inDoubt {
+	if passesThrough || !c.mayHaveStrayTx {
 		return nil
 	}
 	stop := c.CloseIfStuck(ctx.Done()) // the pool asks too, outside any call
 	defer stop()
-	open, err := c.session.InTransaction(ownContext(ctx))
+	open, err := c.session.InTransaction(withOuterWrapper(ctx))
 	switch {
 	case err != nil:
 		return storekit.WithContextErr(ctx, err)
 	case open:
 		return c.inTransactionError()
 	}
-	c.inDoubt = false
-	c.failed = false
+	c.mayHaveStrayTx = false
+	c.strayTxAbandoned = false
 	return nil
 }
 
@@ -174,13 +174,13 @@ func (c *guardedConn) begin(ctx context.Context, fs txguard.Fences, opts TxOptio
 			c.Discard()
 		}
 	}()
-	inner, err := c.session.Begin(ownContext(ctx), fs, opts)
+	inner, err := c.session.Begin(withOuterWrapper(ctx), fs, opts)
 	returned = true
 	if err != nil {
 		return err
 	}
 	var follow txguard.Source
-	if !belowWrapper(ctx) {
+	if !hasOuterWrapper(ctx) {
 		follow = c.connector.db.Fences
 	}
 	tracker := txguard.NewTracker(inner, fs, &c.connector.db, follow)
@@ -192,7 +192,7 @@ func (c *guardedConn) config() *Config { return &c.connector.config }
 
 // Ping implements driver.Pinger.
 func (c *guardedConn) Ping(ctx context.Context) error {
-	ctx, stop := c.limit(ctx)
+	ctx, stop := c.limitCall(ctx)
 	defer stop()
 	return c.Conn.Ping(ctx)
 }
@@ -206,7 +206,7 @@ func (c *guardedConn) Prepare(query string) (driver.Stmt, error) {
 // but lib/pq starts a COPY when it is prepared.
 func (c *guardedConn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
 	text := c.connector.dialect.Scan(query)
-	limit := c.limit
+	limit := c.limitCall
 	if text.Has(sqltext.ClientCopy) {
 		limit = c.limitStatement
 	}

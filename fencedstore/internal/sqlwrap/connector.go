@@ -84,15 +84,15 @@ func (c *Connector) isHere(store fencedstore.Claimer) bool {
 	return h != nil && h.Connector() == c
 }
 
-// route returns the fences of a call outside a transaction; none if the call passes through.
-func (c *Connector) route(ctx context.Context) (txguard.Fences, error) {
+// fencesFor returns the fences of a call outside a transaction; none if the call passes through.
+func (c *Connector) fencesFor(ctx context.Context) (txguard.Fences, error) {
 	if unguarded.Marked(ctx) {
 		if h, ok := ctx.Value(handleKey{}).(*Handle); ok {
 			h.connector.Store(c)
 		}
 		return txguard.Fences{}, nil
 	}
-	if belowWrapper(ctx) {
+	if hasOuterWrapper(ctx) {
 		return txguard.Fences{}, nil
 	}
 	fs := c.db.Fences(ctx)

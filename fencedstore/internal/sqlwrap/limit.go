@@ -16,9 +16,9 @@ func needsLimit(ctx context.Context) bool {
 	return fencedstore.RevisionOf(ctx) != fencedstore.Revision{} || unguarded.Marked(ctx)
 }
 
-// limit begins a call. It returns the context for the driver. Call stop once, when the call and its
+// limitCall begins a call. It returns the context for the driver. Call stop once, when the call and its
 // rows have ended.
-func (c *guardedConn) limit(ctx context.Context) (_ context.Context, stop func()) {
+func (c *guardedConn) limitCall(ctx context.Context) (_ context.Context, stop func()) {
 	txCanEnd := c.inLimitedTx() && c.tx.ctx.Done() != nil
 	sharesTxLimit := txCanEnd && ctx.Done() == c.tx.ctx.Done()
 	switch {
@@ -36,7 +36,7 @@ func (c *guardedConn) limitStatement(ctx context.Context) (_ context.Context, st
 	if isExplicit && !c.inLimitedTx() && needsLimit(ctx) {
 		c.tx.stopLimit = c.CloseIfStuck(c.tx.ctx.Done())
 	}
-	return c.limit(ctx)
+	return c.limitCall(ctx)
 }
 
 func (c *guardedConn) inLimitedTx() bool { return c.tx != nil && c.tx.stopLimit != nil }

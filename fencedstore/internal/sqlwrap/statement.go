@@ -23,7 +23,7 @@ type statement struct {
 func (c *guardedConn) exec(ctx context.Context, st statement, send func(context.Context) (driver.Result, error)) (driver.Result, error) {
 	ctx, stop := c.limitStatement(ctx)
 	defer stop()
-	tx, err := c.enter(ctx, st)
+	tx, err := c.beginStatement(ctx, st)
 	if err != nil {
 		return nil, err
 	}
@@ -46,13 +46,13 @@ func (c *guardedConn) query(ctx context.Context, st statement, send func(context
 			stop()
 		}
 	}()
-	tx, err := c.enter(ctx, st)
+	tx, err := c.beginStatement(ctx, st)
 	if err != nil {
 		return nil, err
 	}
 	source, err := sendIn(ctx, tx, send)
-	watched := st.text.Writes || st.text.Has(mayLeaveOpen) // its error may come among the rows
-	needsEnd := watched || c.isLimited(ctx)
+	needsFinalErr := st.text.Writes || st.text.Has(mayLeaveOpen) // its error may come among the rows
+	needsEnd := needsFinalErr || c.isLimited(ctx)
 	switch {
 	case tx == nil && err == nil && needsEnd:
 		rows = sqldriver.NewRows(source, func(err error) error {
@@ -70,7 +70,7 @@ func (c *guardedConn) query(ctx context.Context, st statement, send func(context
 		return tx.endStatement(ctx, err)
 	})
 	if tx.opts.Implicit {
-		return c.commitAhead(ctx, st.text, rows)
+		return c.bufferAndCommit(ctx, st.text, rows)
 	}
 	return c.stream(rows), nil
 }
@@ -103,27 +103,27 @@ func sendIn[T any](ctx context.Context, tx *guardedTx, send func(context.Context
 // its query returns. Callers seldom check the error of Close, and may write to the same rows while
 // they read.
 const (
-	// readAhead is for a statement that is not known to write. A larger result is streamed through the buffer.
-	readAhead = 16 << 20
-	// writeAhead is for a statement that writes. A larger result is refused.
-	writeAhead = 256 << 20
+	// maxReadBuffer is for a statement that is not known to write. A larger result is streamed through the buffer.
+	maxReadBuffer = 16 << 20
+	// maxWriteBuffer is for a statement that writes. A larger result is refused.
+	maxWriteBuffer = 256 << 20
 )
 
-// commitAhead reads rows to their end, which commits their implicit transaction.
-func (c *guardedConn) commitAhead(ctx context.Context, text sqltext.Text, rows *sqldriver.Rows) (driver.Rows, error) {
+// bufferAndCommit reads rows to their end, which commits their implicit transaction.
+func (c *guardedConn) bufferAndCommit(ctx context.Context, text sqltext.Text, rows *sqldriver.Rows) (driver.Rows, error) {
 	var result driver.Rows = rows
 	if decoder, ok := c.session.(Decoder); ok {
 		result = rows.WithBufferedScan(func(typeName string, value driver.Value, dest any) error {
 			return decoder.Decode(ctx, typeName, value, dest)
 		})
 	}
-	limit := readAhead
+	limit := maxReadBuffer
 	if text.Writes {
-		limit = writeAhead
+		limit = maxWriteBuffer
 	}
 	ended, err := rows.ReadAhead(limit)
 	if !ended && text.Writes {
-		reason := fmt.Sprintf("writes, and returns more than %d MiB: nothing is committed; run it in a transaction", writeAhead>>20)
+		reason := fmt.Sprintf("writes, and returns more than %d MiB: nothing is committed; run it in a transaction", maxWriteBuffer>>20)
 		err = rows.Abort(c.config().Package.Invalid("sql", reason))
 	}
 	if err != nil {
@@ -132,15 +132,15 @@ func (c *guardedConn) commitAhead(ctx context.Context, text sqltext.Text, rows *
 	return result, nil
 }
 
-// enter returns the guarded transaction that st runs in, or nil if the statement passes through.
-func (c *guardedConn) enter(ctx context.Context, st statement) (*guardedTx, error) {
+// beginStatement returns the guarded transaction that st runs in, or nil if the statement passes through.
+func (c *guardedConn) beginStatement(ctx context.Context, st statement) (*guardedTx, error) {
 	if c.tx == nil {
 		err := c.beginImplicit(ctx, st)
 		if errors.Is(err, driver.ErrSkip) {
 			return nil, err
 		}
 		if err != nil {
-			return nil, c.refuse(err)
+			return nil, c.discardIfUsed(err)
 		}
 	}
 	tx := c.tx
@@ -170,7 +170,7 @@ func (st statement) replayArgs() []any {
 
 // beginImplicit begins a transaction for st if ctx has a fence.
 func (c *guardedConn) beginImplicit(ctx context.Context, st statement) error {
-	fs, err := c.connector.route(ctx)
+	fs, err := c.connector.fencesFor(ctx)
 	switch {
 	case errors.Is(err, fencedstore.ErrNoFence) && st.sql != "" && st.sql == c.config().StrictExcept:
 		return nil
@@ -198,21 +198,21 @@ func (c *guardedConn) endUnguarded(text sqltext.Text, err error) error {
 		return err
 	}
 	if text.Has(mayLeaveOpen) {
-		c.inDoubt = true
+		c.mayHaveStrayTx = true
 		if err != nil {
-			c.failed = true
+			c.strayTxAbandoned = true
 		}
 	}
 	switch {
 	case !text.Has(sqltext.Begin | sqltext.End):
 	case c.tx != nil:
 		if text.Has(sqltext.End) {
-			c.tx.escaped = true
+			c.tx.endedBySQL = true
 		}
 	case err != nil: // its COMMIT may never come
 		c.Discard()
 	default:
-		c.failed = false
+		c.strayTxAbandoned = false
 	}
 	if err == nil {
 		return nil

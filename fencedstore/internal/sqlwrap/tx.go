@@ -23,8 +23,8 @@ type guardedTx struct {
 
 	stopLimit func() // nil unless it is limited; an implicit transaction has the limit of its statement
 
-	escaped bool  // SQL text ended it before any fence guarded it
-	err     error // why it was rolled back ahead of Commit or Rollback
+	endedBySQL bool  // SQL text ended it before any fence guarded it
+	err        error // why it was rolled back ahead of Commit or Rollback
 }
 
 // admit returns nil if a statement may be sent. After a refusal the transaction is rolled back.
@@ -38,7 +38,7 @@ func (t *guardedTx) admit(ctx context.Context, text sqltext.Text, args ...any) e
 	}
 	switch {
 	case err != nil || !t.tracker.Active():
-	case t.escaped:
+	case t.endedBySQL:
 		err = t.conn.config().Package.Invalid("sql", "has a fence, but earlier SQL text has ended its transaction")
 	default:
 		err = t.inner.Admit(ctx, text)
@@ -56,7 +56,7 @@ func (t *guardedTx) abortOn(err error) error {
 	if t.opts.Implicit {
 		t.conn.tx = nil
 	}
-	return t.conn.refuse(err)
+	return t.conn.discardIfUsed(err)
 }
 
 // endStatement returns the caller's error for a statement that ended with err, and ends an
@@ -87,7 +87,7 @@ func (t *guardedTx) Commit() error {
 	defer t.endLimit()
 	if err := t.verify(); err != nil {
 		_ = t.Rollback()
-		err = t.conn.refuse(err)
+		err = t.conn.discardIfUsed(err)
 		return fmt.Errorf("%s: %w: %w", t.conn.config().Package, txguard.ErrRolledBack, storekit.WithContextErr(t.ctx, err))
 	}
 	t.conn.tx = nil
@@ -129,7 +129,7 @@ func (t *guardedTx) Rollback() error {
 	// database/sql refuses the statements of a transaction whose context has ended. A lone statement
 	// fails as on the bare handle, unless the end of its lock has cut it off.
 	if t.tracker.Active() && (!t.opts.Implicit || txguard.LeaseOver(t.ctx)) {
-		_ = t.conn.refuse(t.ctx.Err())
+		_ = t.conn.discardIfUsed(t.ctx.Err())
 	}
 	if t.err == nil { // otherwise abortOn has rolled back
 		return t.rollback()
