@@ -79,7 +79,7 @@ func (s *Slots[L]) Join(r Request, states States, serve func(context.Context, Sl
 	s.mu.Unlock()
 	for i, name := range r.Names {
 		s.cfg.Tasks.Go(func() {
-			defer q.served()
+			defer q.goroutineDone()
 			serve(ctx, Slot[L]{Name: name, queue: q, index: i})
 		})
 	}
@@ -98,33 +98,33 @@ func (q *queue[L]) remove(i int) {
 	q.waiters = slices.Delete(q.waiters, i, i+1)
 	if len(q.waiters) == 0 {
 		delete(q.queues, q.id)
-		q.ending = append(q.ending, q)
+		q.stopping = append(q.stopping, q)
 		q.stop()
 	}
 }
 
-// served counts a goroutine that has ended.
-func (q *queue[L]) served() {
+// goroutineDone counts a goroutine that has ended.
+func (q *queue[L]) goroutineDone() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.serving--
 	if q.serving == 0 {
-		q.ending = slices.DeleteFunc(q.ending, func(other *queue[L]) bool { return other == q })
+		q.stopping = slices.DeleteFunc(q.stopping, func(other *queue[L]) bool { return other == q })
 		close(q.done)
 	}
 }
 
-// awaitEnding waits until the queues that have ended have given back any of names, or for limit.
-func (s *Slots[L]) awaitEnding(ctx context.Context, names []string, limit time.Duration) {
+// awaitStopping waits until the queues that have ended have given back any of names, or for limit.
+func (s *Slots[L]) awaitStopping(ctx context.Context, names []string, limit time.Duration) {
 	s.mu.Lock()
-	ending := slices.Clone(s.ending)
+	stopping := slices.Clone(s.stopping)
 	s.mu.Unlock()
 	wanted := func(name string) bool {
 		_, found := slices.BinarySearch(names, name)
 		return found
 	}
 	end := time.Now().Add(limit)
-	for _, q := range ending {
+	for _, q := range stopping {
 		if slices.ContainsFunc(q.Names, wanted) {
 			retry.Sleep(time.Until(end), q.done, ctx.Done())
 		}

@@ -12,13 +12,13 @@ import (
 )
 
 const (
-	// firstInspection is how many slots a search reads at first. Each further batch is that many
+	// firstReadSize is how many slots a search reads at first. Each further batch is that many
 	// times larger.
-	firstInspection = 16
-	// minInspection is the least time that such a read gets.
-	minInspection = 100 * time.Millisecond
-	// maxPasses bounds how often a call goes through slots that keep changing hands.
-	maxPasses = 12
+	firstReadSize = 16
+	// minReadTimeout is the least time that such a read gets.
+	minReadTimeout = 100 * time.Millisecond
+	// maxScans bounds how often a call goes through slots that keep changing hands.
+	maxScans = 12
 )
 
 // ErrInterrupted says that the context of a search ended between two slots.
@@ -38,49 +38,49 @@ type Seeker interface {
 // callers away from free slots.
 type search[L any] struct {
 	*Slots[L]
-	seeker     Seeker
-	names      []string
-	waits      bool // the call will queue, so it need not try silent servers
-	states     States
-	current    int           // the seeker's slot
-	open       []int         // the slots that may be free, in the order to request them
-	found      bool          // the seeker has its slot
-	readFailed bool          // reading the slots has failed
-	limit      time.Duration // for a read, which only saves requests: little more than the last one took
+	seeker      Seeker
+	names       []string
+	waits       bool // the call will queue, so it need not try silent servers
+	states      States
+	current     int           // the seeker's slot
+	candidates  []int         // the slots that may be free, in the order to request them
+	found       bool          // the seeker has its slot
+	readFailed  bool          // reading the slots has failed
+	readTimeout time.Duration // for a read, which only saves requests: little more than the last one took
 }
 
 // Search returns true if seeker has got one of the sorted names. With false and no error, all slots
 // are held, or a call that waits is to wait through an outage.
 func (s *Slots[L]) Search(ctx context.Context, seeker Seeker, names []string, waits bool) (bool, States, error) {
 	f := &search[L]{Slots: s, seeker: seeker, names: names, waits: waits, states: make(States, len(names))}
-	f.openAll()
-	err := f.pass(ctx)
+	f.resetCandidates()
+	err := f.scan(ctx)
 	if !f.found && err == nil && !waits {
-		err = f.confirm(ctx)
+		err = f.confirmAllHeld(ctx)
 	}
 	return f.found, f.states, err
 }
 
-func (f *search[L]) openAll() { f.open = rand.Perm(len(f.names)) } //nolint:gosec // it only spreads callers
+func (f *search[L]) resetCandidates() { f.candidates = rand.Perm(len(f.names)) } //nolint:gosec // it only spreads callers
 
-// pass goes through the open slots once.
-func (f *search[L]) pass(ctx context.Context) error {
+// scan goes through the open slots once.
+func (f *search[L]) scan(ctx context.Context) error {
 	f.next()
 	return f.seeker.Retry(ctx, func(failures int) error {
-		if failures > 0 && !f.evade(ctx) {
+		if failures > 0 && !f.switchAfterFailure(ctx) {
 			return nil
 		}
-		return f.tryOpen(ctx)
+		return f.tryCandidates(ctx)
 	})
 }
 
-// tryOpen requests slots until one is granted, none is left, or a request fails.
-func (f *search[L]) tryOpen(ctx context.Context) error {
+// tryCandidates requests slots until one is granted, none is left, or a request fails.
+func (f *search[L]) tryCandidates(ctx context.Context) error {
 	for {
 		began := f.cfg.Clock().Mono
 		held, err := f.seeker.Try(ctx)
 		took := f.cfg.Clock().Mono - began
-		f.limit = min(max(4*took, minInspection), f.cfg.CommandTimeout)
+		f.readTimeout = min(max(4*took, minReadTimeout), f.cfg.CommandTimeout)
 		f.noteServer(f.current, err)
 		switch {
 		case backend.IsTransient(err):
@@ -94,8 +94,8 @@ func (f *search[L]) tryOpen(ctx context.Context) error {
 		}
 		f.states[f.current] = state{held: held}
 		f.dropHeld(ctx)
-		leaveToQueue := f.waits && !slices.ContainsFunc(f.open, f.isResponsive)
-		if len(f.open) == 0 || leaveToQueue {
+		leaveToQueue := f.waits && !slices.ContainsFunc(f.candidates, f.isResponsive)
+		if len(f.candidates) == 0 || leaveToQueue {
 			return nil
 		}
 		if ctx.Err() != nil {
@@ -105,30 +105,30 @@ func (f *search[L]) tryOpen(ctx context.Context) error {
 	}
 }
 
-// evade follows a failed request, and turns to a free slot of another server if there is one. It
+// switchAfterFailure follows a failed request, and turns to a free slot of another server if there is one. It
 // returns false if the queue is to wait through the outage instead.
-func (f *search[L]) evade(ctx context.Context) bool {
+func (f *search[L]) switchAfterFailure(ctx context.Context) bool {
 	if f.dropHeld(ctx) {
-		f.open = append(f.open, f.current)
+		f.candidates = append(f.candidates, f.current)
 		f.next()
 		return true
 	}
 	return !f.waits || f.isResponsive(f.current) || f.states.Soonest() == nil
 }
 
-// confirm searches again until two passes find the same holders, which then had all slots at one
+// confirmAllHeld searches again until two passes find the same holders, which then had all slots at one
 // instant. A single pass can meet one rival in two slots, or a slot that this Locker is giving back.
-func (f *search[L]) confirm(ctx context.Context) error {
-	f.awaitEnding(ctx, f.names, f.limit)
-	for range maxPasses - 1 {
+func (f *search[L]) confirmAllHeld(ctx context.Context) error {
+	f.awaitStopping(ctx, f.names, f.readTimeout)
+	for range maxScans - 1 {
 		before := slices.Clone(f.states)
-		f.openAll()
+		f.resetCandidates()
 		f.dropHeld(ctx)
 		if ctx.Err() != nil {
 			return nil //nolint:nilerr // the last pass stands
 		}
-		if len(f.open) > 0 {
-			if err := f.pass(ctx); f.found || err != nil {
+		if len(f.candidates) > 0 {
+			if err := f.scan(ctx); f.found || err != nil {
 				return err
 			}
 		}
@@ -148,21 +148,21 @@ func (f *search[L]) noteServer(slot int, err error) {
 	switch server := f.serverOf(slot); {
 	case server == "":
 	case backend.IsTransient(err):
-		f.silent.Store(server, true)
+		f.unresponsive.Store(server, true)
 		f.states[slot].outage = err
 	default:
-		f.silent.Delete(server)
+		f.unresponsive.Delete(server)
 	}
 }
 
 func (f *search[L]) isResponsive(slot int) bool {
-	_, silent := f.silent.Load(f.serverOf(slot))
+	_, silent := f.unresponsive.Load(f.serverOf(slot))
 	return !silent
 }
 
-// take removes up to n open slots: those of silent servers only if there are no others.
-func (f *search[L]) take(n int) (taken []int) {
-	f.open = slices.DeleteFunc(f.open, func(slot int) bool {
+// popCandidates removes up to n open slots: those of silent servers only if there are no others.
+func (f *search[L]) popCandidates(n int) (taken []int) {
+	f.candidates = slices.DeleteFunc(f.candidates, func(slot int) bool {
 		if len(taken) == n || !f.isResponsive(slot) {
 			return false
 		}
@@ -170,25 +170,25 @@ func (f *search[L]) take(n int) (taken []int) {
 		return true
 	})
 	if taken == nil {
-		n = min(n, len(f.open))
-		taken, f.open = f.open[:n], f.open[n:]
+		n = min(n, len(f.candidates))
+		taken, f.candidates = f.candidates[:n], f.candidates[n:]
 	}
 	return taken
 }
 
 // next moves the seeker to the next open slot.
 func (f *search[L]) next() {
-	f.current = f.take(1)[0]
+	f.current = f.popCandidates(1)[0]
 	f.seeker.MoveTo(f.names[f.current])
 }
 
 // dropHeld reads open slots until it finds a free one, and reports whether that is now the first.
 func (f *search[L]) dropHeld(ctx context.Context) bool {
 	var free, unknown []int
-	size := firstInspection
-	for len(f.open) > 0 && len(free) == 0 && !f.readFailed && ctx.Err() == nil {
-		batch := f.take(size)
-		size = min(size*firstInspection, len(f.names))
+	size := firstReadSize
+	for len(f.candidates) > 0 && len(free) == 0 && !f.readFailed && ctx.Err() == nil {
+		batch := f.popCandidates(size)
+		size = min(size*firstReadSize, len(f.names))
 		failures := 0
 		for i, result := range f.inspect(ctx, batch) {
 			slot := batch[i]
@@ -205,7 +205,7 @@ func (f *search[L]) dropHeld(ctx context.Context) bool {
 		}
 		f.readFailed = failures == len(batch)
 	}
-	f.open = slices.Concat(free, f.open, unknown)
+	f.candidates = slices.Concat(free, f.candidates, unknown)
 	return len(free) > 0
 }
 
@@ -224,7 +224,7 @@ func (f *search[L]) inspect(ctx context.Context, slots []int) []backend.Result[b
 		for i, r := range batch {
 			keys[i] = r.keys
 		}
-		for i, result := range f.cfg.Backend.Inspect(deadline.Within(ctx, f.limit), keys) {
+		for i, result := range f.cfg.Backend.Inspect(deadline.Within(ctx, f.readTimeout), keys) {
 			*batch[i].result = result
 		}
 		return nil

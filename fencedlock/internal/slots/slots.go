@@ -26,13 +26,13 @@ type Config struct {
 // concurrent use.
 type Slots[L any] struct {
 	cfg Config
-	// silent has the servers of a Cluster that did not answer a search, and have answered none
+	// unresponsive has the servers of a Cluster that did not answer a search, and have answered none
 	// since. Their slots are tried last.
-	silent sync.Map
+	unresponsive sync.Map
 
-	mu     sync.Mutex // never held during a call into another part of the Locker
-	queues map[queueKey]*queue[L]
-	ending []*queue[L] // without waiters, but perhaps with slots to give back
+	mu       sync.Mutex // never held during a call into another part of the Locker
+	queues   map[queueKey]*queue[L]
+	stopping []*queue[L] // without waiters, but perhaps with slots to give back
 }
 
 // New returns Slots without waiters.
