@@ -18,20 +18,20 @@ import (
 type Tracker struct {
 	tx     Tx
 	db     *Database
-	follow Source // nil if no fence joins
+	source Source // nil if no fence joins
 
-	guards  []guardState
-	index   map[fencedstore.Fence]int // into guards; built when it is needed
-	yielded bool                      // the pending guards have made way for the last statement
-	pending bool                      // some guard may be pending
-	lease   fencedstore.Lease         // of the latest fences
-	checked fencedstore.Revision      // of the last statement, whose fences are all in guards
+	guards    []guardState
+	index     map[fencedstore.Fence]int // into guards; built when it is needed
+	postponed bool                      // the pending guards have made way for the last statement
+	pending   bool                      // some guard may be pending
+	lease     fencedstore.Lease         // of the latest fences
+	revision  fencedstore.Revision      // of the last statement, whose fences are all in guards
 
-	used       bool        // a statement has run that is not part of a prologue
-	prologue   []Statement // the texts before that
-	queried    bool        // a guard has run since the last restart, and taken the snapshot
-	savepoints bool        // a statement has set a savepoint
-	late       bool        // it is listed in lateLocks
+	pastPrologue bool        // a statement has run that is not part of a prologue
+	prologue     []Statement // the texts before that
+	guardRan     bool        // a guard has run since the last restart, and taken the snapshot
+	hasSavepoint bool        // a statement has set a savepoint
+	hasLateLocks bool        // it is listed in lateLocks
 }
 
 type guardState struct {
@@ -52,10 +52,10 @@ const (
 
 // NewTracker tracks tx, which guarded has guarded since it began. follow may be nil. Call
 // [Tracker.Close] when tx ends.
-func NewTracker(tx Tx, guarded Fences, db *Database, follow Source) *Tracker {
-	t := &Tracker{tx: tx, db: db, follow: follow, queried: !guarded.None(), lease: guarded.Lease, checked: guarded.revision, guards: make([]guardState, len(guarded.All))}
-	for i, f := range guarded.All {
-		t.guards[i] = guardState{fence: f, status: held, required: i < guarded.Required()}
+func NewTracker(tx Tx, initial Fences, db *Database, source Source) *Tracker {
+	t := &Tracker{tx: tx, db: db, source: source, guardRan: !initial.None(), lease: initial.Lease, revision: initial.revision, guards: make([]guardState, len(initial.All))}
+	for i, f := range initial.All {
+		t.guards[i] = guardState{fence: f, status: held, required: i < initial.Required()}
 	}
 	return t
 }
@@ -72,7 +72,7 @@ func (t *Tracker) Holds() bool {
 func (t *Tracker) First() fencedstore.Fence { return t.guards[0].fence }
 
 // MarkUsed rules out a restart, which would undo writes that Before has not seen.
-func (t *Tracker) MarkUsed() { t.used = true }
+func (t *Tracker) MarkUsed() { t.pastPrologue = true }
 
 // Before prepares the transaction for a text of the caller's, which has args.
 func (t *Tracker) Before(ctx context.Context, text sqltext.Text, args ...any) error {
@@ -82,7 +82,7 @@ func (t *Tracker) Before(ctx context.Context, text sqltext.Text, args ...any) er
 	if text.Access != 0 {
 		t.tx.NoteAccess(text.Access)
 	}
-	t.yielded = false
+	t.postponed = false
 	if !text.Only(sqltext.RollbackTo) { // which may follow an error, and needs no guard
 		if err := t.prepare(ctx, text.Prologue); err != nil {
 			return err
@@ -91,13 +91,13 @@ func (t *Tracker) Before(ctx context.Context, text sqltext.Text, args ...any) er
 	switch {
 	case !text.Prologue.Whole:
 		if text.Statements > 0 {
-			t.used = true
+			t.pastPrologue = true
 		}
-	case !t.used:
+	case !t.pastPrologue:
 		t.prologue = append(t.prologue, Statement{text.Prologue.SQL, args})
 	}
 	if text.Has(sqltext.Savepoint) {
-		t.savepoints = true
+		t.hasSavepoint = true
 	}
 	if !text.Has(sqltext.RollbackTo) {
 		return nil
@@ -118,7 +118,7 @@ func (t *Tracker) prepare(ctx context.Context, next sqltext.Prologue) error {
 	if err := t.restartFor(ctx, next); err != nil {
 		return err
 	}
-	if t.yielded = next.Whole && next.Early() && !t.queried; t.yielded {
+	if t.postponed = next.Whole && next.Early() && !t.guardRan; t.postponed {
 		return nil
 	}
 	return t.guardPending(ctx)
@@ -130,7 +130,7 @@ func (t *Tracker) Covers(ctx context.Context) bool { return t.join(ctx) == nil &
 // After may follow a text that succeeded and left no rows to read. It puts a guard back that has
 // made way for a prologue, so that a holder who pauses now can be evicted.
 func (t *Tracker) After(ctx context.Context) error {
-	if !t.yielded {
+	if !t.postponed {
 		return nil
 	}
 	return t.guardPending(ctx)
@@ -146,7 +146,7 @@ func (t *Tracker) BeforeCommit(ctx context.Context) error {
 // dropSavepointGuards marks every guard that was taken inside a savepoint as pending, since a
 // rollback may have dropped it. Repeating a guard that is still held is harmless: it passes again.
 func (t *Tracker) dropSavepointGuards() {
-	if !t.savepoints {
+	if !t.hasSavepoint {
 		return
 	}
 	for i, g := range t.guards {
@@ -166,17 +166,17 @@ func (t *Tracker) retireReleased() {
 	for i, g := range t.guards {
 		if g.status == pending && g.inSavepoint && g.lease != nil && g.lease.Released() {
 			t.guards[i].status = retired
-			t.checked = fencedstore.Revision{}
+			t.revision = fencedstore.Revision{}
 		}
 	}
 }
 
 // join adds the fences of ctx as pending guards.
 func (t *Tracker) join(ctx context.Context) error {
-	if t.follow == nil || fencedstore.RevisionOf(ctx) == t.checked {
+	if t.source == nil || fencedstore.RevisionOf(ctx) == t.revision {
 		return nil
 	}
-	fs := t.follow(ctx)
+	fs := t.source(ctx)
 	for i, f := range fs.All {
 		if t.hasSecretCopy(ctx, f) {
 			continue
@@ -198,7 +198,7 @@ func (t *Tracker) join(ctx context.Context) error {
 		t.pending = true
 		t.lease = fs.Lease
 	}
-	t.checked = fs.revision
+	t.revision = fs.revision
 	return nil
 }
 
@@ -232,7 +232,7 @@ func (t *Tracker) add(f fencedstore.Fence, lease fencedstore.Lease) *guardState 
 	t.index[f] = len(t.guards)
 	t.guards = append(t.guards, guardState{fence: f, lease: lease})
 	if lease != nil {
-		t.late = true
+		t.hasLateLocks = true
 		lateLocks.add(t, fencedstore.Tenure{Fence: f, Lease: lease})
 	}
 	return &t.guards[len(t.guards)-1]
@@ -242,13 +242,13 @@ func (t *Tracker) add(f fencedstore.Fence, lease fencedstore.Lease) *guardState 
 // statements follow next in the same text, restartFor also runs next. The prologue then runs a
 // second time, when the caller sends the whole text.
 func (t *Tracker) restartFor(ctx context.Context, next sqltext.Prologue) error {
-	if t.used || !next.Early() || !t.Active() || (next.Whole && !t.queried) {
+	if t.pastPrologue || !next.Early() || !t.Active() || (next.Whole && !t.guardRan) {
 		return nil
 	}
-	if restarted, err := t.tx.Restart(ctx, next, t.prologue, t.savepoints); !restarted || err != nil {
+	if restarted, err := t.tx.Restart(ctx, next, t.prologue, t.hasSavepoint); !restarted || err != nil {
 		return err
 	}
-	t.queried = false
+	t.guardRan = false
 	for i := range t.guards {
 		t.guards[i].status = pending
 		t.pending = true
@@ -257,10 +257,10 @@ func (t *Tracker) restartFor(ctx context.Context, next sqltext.Prologue) error {
 		return nil
 	}
 	if next.Savepoints {
-		t.savepoints = true
+		t.hasSavepoint = true
 	}
 	if err := t.tx.Run(ctx, next.SQL); err != nil {
-		t.used = true
+		t.pastPrologue = true
 		return &StatementError{err}
 	}
 	return nil
@@ -277,7 +277,7 @@ func (t *Tracker) guardPending(ctx context.Context) error {
 		} else if err != nil {
 			return err
 		}
-		t.queried = true
+		t.guardRan = true
 	}
 	for i, g := range t.guards {
 		if g.status == pending {
@@ -291,9 +291,9 @@ func (t *Tracker) guardPending(ctx context.Context) error {
 
 func (t *Tracker) position() Position {
 	switch {
-	case t.savepoints:
+	case t.hasSavepoint:
 		return InSavepoint
-	case t.used || t.queried:
+	case t.pastPrologue || t.guardRan:
 		return AtTopLevel
 	}
 	return AtStart
@@ -315,7 +315,7 @@ func (t *Tracker) pendingFences() Fences {
 
 // Close must be called when the transaction ends. It may be called again.
 func (t *Tracker) Close() {
-	if t.late {
+	if t.hasLateLocks {
 		lateLocks.remove(t)
 	}
 }
