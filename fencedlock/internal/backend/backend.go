@@ -140,11 +140,11 @@ func ForEachBatch[T any](b Backend, items []T, key func(T) string, send func(bat
 		}
 		var failure atomic.Pointer[error]
 		var wg sync.WaitGroup
-		slots := make(chan struct{}, batchesInFlight)
+		permits := make(chan struct{}, batchesInFlight)
 		for batch := range slices.Chunk(items, MaxBatch) {
-			slots <- struct{}{}
+			permits <- struct{}{}
 			wg.Go(func() {
-				defer func() { <-slots }()
+				defer func() { <-permits }()
 				if err := failure.Load(); err != nil {
 					skip(batch, *err)
 				} else if err := send(batch); err != nil {
