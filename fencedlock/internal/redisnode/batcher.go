@@ -20,11 +20,11 @@ const maxInFlight = 2
 type batcher struct {
 	mu       sync.Mutex
 	inFlight int
-	waiting  []*pending
+	waiting  []*pendingCommand
 }
 
-// pending is a command that waits for a slot.
-type pending struct {
+// pendingCommand is a command that waits for a slot.
+type pendingCommand struct {
 	command  command
 	deadline time.Time
 	ready    chan struct{} // signals that result or batch is set
@@ -33,14 +33,14 @@ type pending struct {
 
 	// Guarded by the batcher's mutex.
 	taken bool
-	batch []*pending // set for the leader
+	batch []*pendingCommand // set for the leader
 }
 
 // pendingPool never gets a pending whose caller gave up: a leader may still write to it.
 var pendingPool = sync.Pool{New: func() any {
 	t := time.NewTimer(time.Hour)
 	t.Stop()
-	return &pending{ready: make(chan struct{}, 1), timer: t}
+	return &pendingCommand{ready: make(chan struct{}, 1), timer: t}
 }}
 
 // batcherFor returns the batcher of the server of key, or nil if that is unknown or failing.
@@ -69,10 +69,10 @@ func (n *Node) processBatched(ctx context.Context, b *batcher, c command) (strin
 	if b.inFlight < maxInFlight {
 		b.inFlight++
 		b.mu.Unlock()
-		defer b.releaseSlot()
+		defer b.releasePermit()
 		return n.process(ctx, c)
 	}
-	p, _ := pendingPool.Get().(*pending)
+	p, _ := pendingPool.Get().(*pendingCommand)
 	p.command = c
 	p.deadline, _ = ctx.Deadline()
 	b.waiting = append(b.waiting, p)
@@ -81,7 +81,7 @@ func (n *Node) processBatched(ctx context.Context, b *batcher, c command) (strin
 		return "", err
 	}
 	if p.batch != nil {
-		defer b.releaseSlot()
+		defer b.releasePermit()
 		if n.cloned {
 			n.sendBatch(ctx, p)
 		} else if !deadline.Run(ctx, func() { n.sendBatch(ctx, p) }) {
@@ -89,13 +89,13 @@ func (n *Node) processBatched(ctx context.Context, b *batcher, c command) (strin
 		}
 	}
 	result := p.result
-	*p = pending{ready: p.ready, timer: p.timer}
+	*p = pendingCommand{ready: p.ready, timer: p.timer}
 	pendingPool.Put(p)
 	return result.Reply, result.Err
 }
 
 // sendBatch ignores the leader's cancellation, which must not fail the other commands.
-func (n *Node) sendBatch(ctx context.Context, leader *pending) {
+func (n *Node) sendBatch(ctx context.Context, leader *pendingCommand) {
 	commands := make([]command, len(leader.batch))
 	for i, p := range leader.batch {
 		commands[i] = p.command
@@ -110,7 +110,7 @@ func (n *Node) sendBatch(ctx context.Context, leader *pending) {
 }
 
 // wait returns nil when p has its result or leads a batch, and an error when ctx ends.
-func (b *batcher) wait(ctx context.Context, p *pending) error {
+func (b *batcher) wait(ctx context.Context, p *pendingCommand) error {
 	p.timer.Reset(time.Until(p.deadline))
 	defer p.timer.Stop()
 	err := context.DeadlineExceeded
@@ -130,13 +130,13 @@ func (b *batcher) wait(ctx context.Context, p *pending) error {
 	case p.taken:
 		return backend.NoReply(err)
 	}
-	b.waiting = slices.DeleteFunc(b.waiting, func(other *pending) bool { return other == p })
+	b.waiting = slices.DeleteFunc(b.waiting, func(other *pendingCommand) bool { return other == p })
 	return err // as go-redis reports a command that was not sent
 }
 
-// releaseSlot passes the slot to the waiting commands, or frees it. The caller with the
+// releasePermit passes the slot to the waiting commands, or frees it. The caller with the
 // latest deadline leads, so that nobody is kept beyond their own.
-func (b *batcher) releaseSlot() {
+func (b *batcher) releasePermit() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if len(b.waiting) == 0 {

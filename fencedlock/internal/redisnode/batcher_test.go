@@ -151,9 +151,9 @@ func TestDeadlineOfOneDoesNotFailOthers(t *testing.T) {
 func TestSenderWhoseTimeIsOverLeavesNoSignalBehind(t *testing.T) {
 	t.Parallel()
 	for range 100 { // either may be noticed first
-		r, _ := pendingPool.Get().(*pending)
-		m := &batcher{inFlight: 1, waiting: []*pending{r}}
-		m.releaseSlot()
+		r, _ := pendingPool.Get().(*pendingCommand)
+		m := &batcher{inFlight: 1, waiting: []*pendingCommand{r}}
+		m.releasePermit()
 		err := m.wait(t.Context(), r) // its time has been over for long
 		if err != nil || r.batch == nil || len(r.ready) > 0 {
 			t.Fatalf("%v, batch %v, %d signals left", err, r.batch, len(r.ready))

@@ -33,7 +33,7 @@ type acquireResults = []backend.Result[backend.AcquireReply]
 func (n *Node) acquireDurably(ctx context.Context, reqs []backend.AcquireRequest) acquireResults {
 	reqs = slices.Clone(reqs) // may outlive the call
 	var results acquireResults
-	if err := n.await(ctx, reqs[0].Keys.Lock, func(ctx context.Context) { results = n.acquireAtPrimaries(ctx, reqs) }); err != nil {
+	if err := n.runAbandonable(ctx, reqs[0].Keys.Lock, func(ctx context.Context) { results = n.acquireAtPrimaries(ctx, reqs) }); err != nil {
 		return backend.FailAll[backend.AcquireReply](len(reqs), n.observe(err))
 	}
 	return results
@@ -81,7 +81,7 @@ func (n *Node) acquireAndWait(ctx context.Context, primary redis.UniversalClient
 			}
 		}
 		wait = n.durability.waitCmd(ctx, replicas)
-		acquires = n.processThen(ctx, commands, wait)
+		acquires = n.processOnOneConn(ctx, commands, wait)
 		return acquires[0].Err
 	}
 	n.retryReadOnly(ctx, send(), true, send)
@@ -138,7 +138,7 @@ func (n *Node) checkWait(wait *redis.Cmd, want int) error {
 	replicas, local, ok := n.durability.parseWait(reply)
 	switch {
 	case !ok:
-		return unexpected(fmt.Sprint(reply))
+		return unexpectedReply(fmt.Sprint(reply))
 	case int(replicas) < want || (n.durability.Local && !local):
 		return &backend.NotReplicatedError{Want: want, Got: int(replicas), WantLocal: n.durability.Local, GotLocal: local}
 	}

@@ -98,7 +98,7 @@ func (n *Node) process(ctx context.Context, c command) (string, error) {
 	cmd := n.newCmd(ctx, h, c)
 	if n.cloned {
 		_ = rdb.Process(ctx, cmd)
-	} else if err := n.await(ctx, c.key, func(ctx context.Context) { processAndWait(ctx, rdb, cmd) }); err != nil {
+	} else if err := n.runAbandonable(ctx, c.key, func(ctx context.Context) { processAndWait(ctx, rdb, cmd) }); err != nil {
 		return "", err
 	}
 	h.observeKey(c.key, cmd)
@@ -158,7 +158,7 @@ func (n *Node) processPipeline(ctx context.Context, commands []command) []backen
 	cmds := n.submit(ctx, h, p.Process, commands)
 	if n.cloned {
 		execPipeline(ctx, p)
-	} else if err := n.await(ctx, commands[0].key, func(ctx context.Context) { execPipeline(ctx, p) }); err != nil {
+	} else if err := n.runAbandonable(ctx, commands[0].key, func(ctx context.Context) { execPipeline(ctx, p) }); err != nil {
 		return backend.FailAll[string](len(commands), err)
 	}
 	return replyTexts(cmds)
@@ -174,9 +174,9 @@ func (n *Node) submit(ctx context.Context, h *hookState, process redis.ProcessHo
 	return cmds
 }
 
-// processThen sends commands and then last, once, on one connection to the server of the first
+// processOnOneConn sends commands and then last, once, on one connection to the server of the first
 // key. last is sent only if the commands are. Call it within await.
-func (n *Node) processThen(ctx context.Context, commands []command, last *redis.Cmd) []backend.Result[string] {
+func (n *Node) processOnOneConn(ctx context.Context, commands []command, last *redis.Cmd) []backend.Result[string] {
 	keys, err := n.resolveKeys(ctx, commands[0].key)
 	var primary redis.UniversalClient
 	if err == nil {

@@ -69,9 +69,9 @@ func reloadSlots(c *redis.ClusterClient, t backend.Timeouts) {
 
 var errPrimaryChanged = errors.New("no reply, and the key has a new primary")
 
-// await runs send for a client that ignores deadlines. It abandons send when ctx ends, or
+// runAbandonable runs send for a client that ignores deadlines. It abandons send when ctx ends, or
 // when the reply is overdue and key has moved to another server.
-func (n *Node) await(ctx context.Context, key string, send func(context.Context)) error {
+func (n *Node) runAbandonable(ctx context.Context, key string, send func(context.Context)) error {
 	ctx, cancel := deadline.Arm(ctx)
 	defer cancel() // stops the client's own retries
 	server := n.ServerOf(key)

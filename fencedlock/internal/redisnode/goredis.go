@@ -21,7 +21,7 @@ const firstKey = 3
 // send gets its own. Only a clone without such hooks can take the pointers of c: a Cluster or
 // a Ring may have hooks on its nodes, and in older versions hashes a pointer's address.
 func (n *Node) newCmd(ctx context.Context, h *hookState, c command) *redis.Cmd {
-	if !n.cloned || h.foreign != 0 {
+	if !n.cloned || h.appHooks != 0 {
 		c.args = plainArgs(c.args)
 	}
 	cmd := redis.NewCmd(ctx, c.args...)

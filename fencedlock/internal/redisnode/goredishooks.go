@@ -23,8 +23,8 @@ func countHooks(rdb redis.UniversalClient) int {
 	return unknownHooks
 }
 
-// countForeignHooks is countHooks without the hooks of this package.
-func countForeignHooks(rdb redis.UniversalClient) (count int) {
+// countAppHooks is countHooks without the hooks of this package.
+func countAppHooks(rdb redis.UniversalClient) (count int) {
 	list := hookList(rdb)
 	if !list.IsValid() {
 		return unknownHooks

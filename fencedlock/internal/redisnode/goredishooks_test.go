@@ -18,7 +18,7 @@ func TestHooksCanBeCounted(t *testing.T) {
 		before := countHooks(rdb)
 		rdb.AddHook(dialWrapper(func(next redis.DialHook) redis.DialHook { return next }))
 		rdb.AddHook(&trips{})
-		if added, foreign := countHooks(rdb)-before, countForeignHooks(rdb); added != 2 || foreign != 1 {
+		if added, foreign := countHooks(rdb)-before, countAppHooks(rdb); added != 2 || foreign != 1 {
 			t.Errorf("%T: got %d new hooks, %d of the application; want 2 and 1", rdb, added, foreign)
 		}
 		_ = rdb.Close()

@@ -9,14 +9,14 @@ import (
 
 // hookState is what a Node knows about the hooks of its client. It lasts until a hook is added.
 type hookState struct {
-	count   int                   // of all hooks
-	foreign int                   // of the application's hooks, or unknownHooks
-	clone   redis.UniversalClient // has the hooks that were added after New; nil if there are none
-	keys    *atomic.Pointer[keyMap]
+	count    int                   // of all hooks
+	appHooks int                   // of the application's hooks, or unknownHooks
+	clone    redis.UniversalClient // has the hooks that were added after New; nil if there are none
+	keys     *atomic.Pointer[keyMap]
 }
 
 func newHookState(rdb redis.UniversalClient) *hookState {
-	return &hookState{count: countHooks(rdb), foreign: countForeignHooks(rdb), keys: new(atomic.Pointer[keyMap])}
+	return &hookState{count: countHooks(rdb), appHooks: countAppHooks(rdb), keys: new(atomic.Pointer[keyMap])}
 }
 
 // currentHooks notices new hooks. A clone keeps the hooks that it was made with, so it is
@@ -64,5 +64,5 @@ func (n *Node) hooksOnServer(ctx context.Context, key string) int {
 	if err != nil {
 		return unknownHooks
 	}
-	return countForeignHooks(primary)
+	return countAppHooks(primary)
 }

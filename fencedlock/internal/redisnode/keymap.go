@@ -93,9 +93,9 @@ func (n *Node) resolveKeys(ctx context.Context, key string) (keyMap, error) {
 	h := n.currentHooks()
 	onServer := n.hooksOnServer(ctx, key)
 	known := h.knownKeys()
-	sameHooks := h.foreign != unknownHooks && onServer != unknownHooks && onServer <= known.serverHooks
+	sameHooks := h.appHooks != unknownHooks && onServer != unknownHooks && onServer <= known.serverHooks
 	upToDate := known.probed && (!known.pipelines || sameHooks)
-	unhooked := h.foreign == 0 && onServer == 0 && !known.rewrites
+	unhooked := h.appHooks == 0 && onServer == 0 && !known.rewrites
 	if upToDate || unhooked {
 		return known, nil
 	}
@@ -137,7 +137,7 @@ func (n *Node) resolveNames(ctx context.Context, key string) (keyMap, error) {
 // DependsOnContext implements [backend.Locks].
 func (n *Node) DependsOnContext(ctx context.Context, key string) (bool, error) {
 	h := n.currentHooks()
-	if h.foreign == 0 && n.hooksOnServer(ctx, key) == 0 {
+	if h.appHooks == 0 && n.hooksOnServer(ctx, key) == 0 {
 		return false, nil
 	}
 	ctx, cancel := deadline.Arm(ctx)

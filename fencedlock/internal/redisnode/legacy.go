@@ -86,7 +86,7 @@ func parseLegacy(text string) (backend.AcquireReply, error) {
 	left, held := strings.CutPrefix(text, "held ")
 	ms, err := strconv.ParseInt(left, 10, 64)
 	if !held || err != nil || ms < -1 {
-		return backend.AcquireReply{}, unexpected(text)
+		return backend.AcquireReply{}, unexpectedReply(text)
 	}
 	ttl := time.Duration(min(ms, maxReplyTTL.Milliseconds())) * time.Millisecond
 	return backend.AcquireReply{Status: backend.Held, Current: backend.LockInfo{TTL: ttl}}, nil

@@ -33,7 +33,7 @@ func parseStatus(text string, success backend.Status) (backend.Status, error) {
 	if s := backend.Status(text); s == success || s == backend.Absent || s == backend.Taken {
 		return s, nil
 	}
-	return "", unexpected(text)
+	return "", unexpectedReply(text)
 }
 
 func parseAcquire(req backend.AcquireRequest, text string) (backend.AcquireReply, error) {
@@ -58,7 +58,7 @@ func parsePropose(req backend.ProposeRequest, text string) (backend.AcquireReply
 	wrongGrant := reply.Status == backend.Granted && reply.Grant.FenceID != req.FenceID
 	queuedUnasked := reply.Status == backend.Queued && req.Ticket == 0
 	if wrongGrant || queuedUnasked {
-		return backend.AcquireReply{}, unexpected(text)
+		return backend.AcquireReply{}, unexpectedReply(text)
 	}
 	return reply, err
 }
@@ -68,7 +68,7 @@ func parsePass(keys backend.Keys, proposal int64, text string) (backend.AcquireR
 	wrongGrant := reply.Status == backend.Granted && reply.Grant != backend.Grant{FenceID: proposal}
 	wrongCounter := reply.Status == backend.Behind && reply.Counter < proposal
 	if wrongGrant || wrongCounter {
-		return backend.AcquireReply{}, unexpected(text)
+		return backend.AcquireReply{}, unexpectedReply(text)
 	}
 	return reply, err
 }
@@ -115,7 +115,7 @@ func parseSnapshot(keys backend.Keys, text string) (backend.Snapshot, error) {
 	}
 	var ok bool
 	if s.Queued, ok = parseCount(counts[0]); !ok {
-		return backend.Snapshot{}, unexpected(text)
+		return backend.Snapshot{}, unexpectedReply(text)
 	}
 	s.Counter, _ = fencedstore.ParseID(counts[1]) // Acquire reports a bad counter
 	return s, nil
@@ -151,10 +151,10 @@ func parseFailure(keys backend.Keys, text string) error {
 	case "broken fence":
 		return backend.ErrFenceOverflow
 	}
-	return unexpected(text)
+	return unexpectedReply(text)
 }
 
-func unexpected(text string) error {
+func unexpectedReply(text string) error {
 	return &backend.ReplyError{Reply: strconv.Quote(text[:min(len(text), 60)])}
 }
 

@@ -92,7 +92,7 @@ func (n *Node) renewDirectly(ctx context.Context, reqs []backend.RenewRequest) s
 	h := n.currentHooks()
 	switch keys := h.knownKeys(); {
 	case n.cloned:
-		node.hooks.Store(&hookState{foreign: h.foreign, keys: h.keys})
+		node.hooks.Store(&hookState{appHooks: h.appHooks, keys: h.keys})
 	case keys.rewrites && !keys.opaque: // the hooks of a Cluster or a Ring cannot be borrowed
 		return execEach(ctx, node, reqs, func(r backend.RenewRequest) command { return keys.withActualKeys(renewCommand(r)) }, parseRenewed)
 	default:

@@ -17,8 +17,8 @@ const (
 	// sentinelTimeout is how long a dial may take before its sentinel is suspected. It is
 	// below every default ReadTimeout, after which go-redis asks again with its mutex held.
 	sentinelTimeout = 2500 * time.Millisecond
-	// maxDial bounds a dial whose caller has left. It covers several searches.
-	maxDial = 30 * time.Second
+	// detachedDialTimeout bounds a dial whose caller has left. It covers several searches.
+	detachedDialTimeout = 30 * time.Second
 	// maxDials bounds the dials in progress, including those.
 	maxDials = 1024
 )
@@ -59,7 +59,7 @@ func (g *sentinelGuard) wrap(dial redis.DialHook) redis.DialHook {
 		go func() {
 			defer g.dials.Add(-1)
 			epoch := g.epoch.Load()
-			watchdog := time.AfterFunc(sentinelTimeout, func() { g.replace(epoch, dial, network, addr) })
+			watchdog := time.AfterFunc(sentinelTimeout, func() { g.replaceSentinel(epoch, dial, network, addr) })
 			conn, err := dialDetached(ctx, dial, network, addr)
 			watchdog.Stop()
 			select {
@@ -105,8 +105,8 @@ func (n *Node) awaitSentinel(ctx context.Context) error {
 	return nil // the command reports any other failure itself
 }
 
-// replace makes the client drop its sentinel and search for another.
-func (g *sentinelGuard) replace(epoch uint64, dial redis.DialHook, network, addr string) {
+// replaceSentinel makes the client drop its sentinel and search for another.
+func (g *sentinelGuard) replaceSentinel(epoch uint64, dial redis.DialHook, network, addr string) {
 	if epoch%2 == 1 || !g.epoch.CompareAndSwap(epoch, epoch+1) {
 		return
 	}
@@ -118,7 +118,7 @@ func (g *sentinelGuard) replace(epoch uint64, dial redis.DialHook, network, addr
 }
 
 func dialDetached(ctx context.Context, dial redis.DialHook, network, addr string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), maxDial)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), detachedDialTimeout)
 	defer cancel()
 	return dial(ctx, network, addr)
 }
