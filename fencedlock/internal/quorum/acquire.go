@@ -29,7 +29,7 @@ var errOvertaken = &backend.TransientError{Err: fmt.Errorf("overtaken by others 
 var proposeOp = operation[backend.ProposeRequest, backend.AcquireReply]{
 	urgent: true,
 	// A pass that skipped a slow node could find no majority, and would end the lock.
-	insistent: func(_ *node, reqs []backend.ProposeRequest) bool {
+	bypassBreaker: func(_ *node, reqs []backend.ProposeRequest) bool {
 		return slices.ContainsFunc(reqs, func(req backend.ProposeRequest) bool { return req.From != nil })
 	},
 	begin: func(n *node, req backend.ProposeRequest) {
@@ -66,7 +66,7 @@ func (q *Quorum) Acquire(ctx context.Context, reqs []backend.AcquireRequest) []b
 		open[i] = q.newRound(req, 1, &results[i])
 	}
 	for len(open) > 0 {
-		q.poll(ctx, open)
+		q.runRounds(ctx, open)
 		var pause time.Duration
 		open = slices.DeleteFunc(open, func(r *round) bool {
 			d, again := r.conclude(ctx)
@@ -91,13 +91,13 @@ type round struct {
 	number  int
 	result  *backend.Result[backend.AcquireReply]
 
-	req    backend.ProposeRequest
-	ballot *ballot
-	sentAt clock.Instant
-	took   time.Duration
-	behind int
-	others []backend.LockInfo
-	place  int // the worst in any node's queue
+	proposal backend.ProposeRequest
+	ballot   *ballot
+	sentAt   clock.Instant
+	took     time.Duration
+	behind   int
+	others   []backend.LockInfo
+	position int // the worst in any node's queue
 }
 
 func (q *Quorum) newRound(req backend.AcquireRequest, number int, result *backend.Result[backend.AcquireReply]) *round {
@@ -107,33 +107,33 @@ func (q *Quorum) newRound(req backend.AcquireRequest, number int, result *backen
 		reserve = ReservedFences
 	}
 	id := r.ballot.nextProposal(max(r.sentAt.Proposal(), req.Proposal, req.MinFence, q.counters.get(req.Keys.Counter)+1), reserve)
-	r.req = backend.ProposeRequest{Owner: req.Owner, TTL: req.TTL, FenceID: id, LastID: id + reserve, From: req.From}
+	r.proposal = backend.ProposeRequest{Owner: req.Owner, TTL: req.TTL, FenceID: id, LastID: id + reserve, From: req.From}
 	if req.Entry != nil {
-		r.req.Ticket = r.ballot.takeTicket(r.sentAt.Proposal())
-		r.req.Waker = req.Entry.Waker
+		r.proposal.Ticket = r.ballot.assignRank(r.sentAt.Proposal())
+		r.proposal.Waker = req.Entry.Waker
 	}
 	return r
 }
 
-// poll sends the proposals of rounds, and sets their results.
-func (q *Quorum) poll(ctx context.Context, rounds []*round) {
+// runRounds sends the proposals of rounds, and sets their results.
+func (q *Quorum) runRounds(ctx context.Context, rounds []*round) {
 	var reqs []backend.ProposeRequest
 	var polls []poll[backend.AcquireReply]
 	var results []*backend.Result[backend.AcquireReply]
 	timeout := q.Timeouts().Request()
 	for _, r := range rounds {
-		if r.req.LastID >= backend.MaxFence {
+		if r.proposal.LastID >= backend.MaxFence {
 			*r.result = backend.Result[backend.AcquireReply]{Err: backend.ErrFenceOverflow}
 			continue
 		}
 		var p poll[backend.AcquireReply] = r
-		if r.req.From != nil {
+		if r.proposal.From != nil {
 			p = passRound{r}
 		}
-		reqs = append(reqs, r.req)
+		reqs = append(reqs, r.proposal)
 		polls = append(polls, p)
 		results = append(results, r.result)
-		timeout = min(timeout, q.nodeTimeout(r.req.TTL))
+		timeout = min(timeout, q.nodeTimeout(r.proposal.TTL))
 	}
 	rs := proposeOp.broadcast(ctx, q, timeout, reqs...)
 	decided := rs.collect(ctx, polls...)
@@ -151,10 +151,10 @@ func (r *round) conclude(ctx context.Context) (pause time.Duration, again bool) 
 	more := r.number < maxRounds
 	switch r.result.Reply.Status {
 	case backend.Granted:
-		r.ballot.setWon(r.req.LastID)
+		r.ballot.setGranted(r.proposal.LastID)
 		// Withdraw the votes of earlier rounds, so that the nodes that have them can be repaired.
-		q.withdraw(req.Owner, req.TTL, r.req.FenceID-1)
-		q.counters.update(req.Keys.Counter, r.req.LastID, r.behind > 0)
+		q.withdraw(req.Owner, req.TTL, r.proposal.FenceID-1)
+		q.counters.update(req.Keys.Counter, r.proposal.LastID, r.behind > 0)
 		return 0, false
 	case backend.Behind:
 		q.counters.update(req.Keys.Counter, r.ballot.highestSeen(), true)
@@ -163,17 +163,17 @@ func (r *round) conclude(ctx context.Context) (pause time.Duration, again bool) 
 		}
 		*r.result = backend.Result[backend.AcquireReply]{Err: errOvertaken}
 	case backend.Absent: // see passRound
-		q.withdraw(req.Owner, req.TTL, r.req.LastID)
+		q.withdraw(req.Owner, req.TTL, r.proposal.LastID)
 		return 0, false
 	case backend.Held:
 		if more && r.dropSpentTickets(ctx) {
 			return 0, true
 		}
-		if pause, ok := r.pause(ctx, r.number); ok && more && r.leads() {
+		if pause, ok := r.backoff(ctx, r.number); ok && more && r.leadsSplitVote() {
 			return pause, true
 		}
-		q.withdraw(req.Owner, req.TTL, r.req.LastID)
-		if pause, ok := r.pause(ctx, r.number+1); ok && more && r.split() {
+		q.withdraw(req.Owner, req.TTL, r.proposal.LastID)
+		if pause, ok := r.backoff(ctx, r.number+1); ok && more && r.isSplitVote() {
 			return pause, true // the others may have withdrawn too
 		}
 		return 0, false
@@ -182,7 +182,7 @@ func (r *round) conclude(ctx context.Context) (pause time.Duration, again bool) 
 	// The round has failed. Withdraw its votes, because other callers may reach more nodes. An owner
 	// that replaces its fence keeps the votes, because a withdrawal would cost it the lock that it has.
 	if req.MinFence == 0 {
-		q.withdraw(req.Owner, req.TTL, r.req.LastID)
+		q.withdraw(req.Owner, req.TTL, r.proposal.LastID)
 	}
 	if r.number > 1 { // an earlier round may have left votes
 		r.result.Err = backend.MarkApplied(r.result.Err)
@@ -194,7 +194,7 @@ func (r *round) conclude(ctx context.Context) (pause time.Duration, again bool) 
 func (r *round) stopIfHeld() bool {
 	held := r.result.Reply.Status == backend.Held
 	if held {
-		r.quorum.withdraw(r.req.Owner, r.req.TTL, r.req.LastID)
+		r.quorum.withdraw(r.proposal.Owner, r.proposal.TTL, r.proposal.LastID)
 	}
 	return held
 }
@@ -203,7 +203,7 @@ func (r *round) add(n *node, result backend.Result[backend.AcquireReply]) {
 	reply := result.Reply
 	id := max(reply.Grant.FenceID, reply.Current.FenceID, reply.Counter)
 	if id > backend.MaxFence-2*ReservedFences { // no proposal could follow it
-		r.fail(n, backend.BadCounter(r.req.Keys))
+		r.fail(n, backend.BadCounter(r.proposal.Keys))
 		return
 	}
 	r.ballot.observe(id)
@@ -215,7 +215,7 @@ func (r *round) add(n *node, result backend.Result[backend.AcquireReply]) {
 		r.behind++
 	case backend.Held, backend.Queued:
 		r.others = append(r.others, reply.Current)
-		r.place = max(r.place, reply.Position)
+		r.position = max(r.position, reply.Position)
 	default:
 	}
 }
@@ -228,7 +228,7 @@ func (r *round) decide(pending int) (result backend.Result[backend.AcquireReply]
 	mustRetry := r.behind > 0 && voted >= q.majority && (r.behind > q.Tolerance() || pending <= q.Tolerance())
 	switch {
 	case r.yes >= q.majority:
-		grant := backend.Grant{FenceID: r.req.FenceID, Reserved: int(r.req.LastID - r.req.FenceID)}
+		grant := backend.Grant{FenceID: r.proposal.FenceID, Reserved: int(r.proposal.LastID - r.proposal.FenceID)}
 		result.Reply = backend.AcquireReply{Status: backend.Granted, Grant: grant, SentAt: r.sentAt}
 	case pending > 0 && topVotes < q.majority && !mustRetry:
 		return result, false
@@ -239,30 +239,30 @@ func (r *round) decide(pending int) (result backend.Result[backend.AcquireReply]
 	default: // held, or a split vote
 		slices.SortFunc(r.others, compareTTLs)
 		top.TTL = r.others[max(len(r.others)-q.Tolerance()-1, 0)].TTL // until a majority is free
-		result.Reply = backend.AcquireReply{Status: backend.Held, Current: top, Position: r.place}
+		result.Reply = backend.AcquireReply{Status: backend.Held, Current: top, Position: r.position}
 	}
 	return result, true
 }
 
-// split reports whether nobody is known to have the lock. Votes that look like this proposal may
+// isSplitVote reports whether nobody is known to have the lock. Votes that look like this proposal may
 // belong to several rivals.
-func (r *round) split() bool {
+func (r *round) isSplitVote() bool {
 	other, votes := mostCommon(r.others)
-	looksLikeOurs := other.FenceID == r.req.FenceID && other.Label == r.req.Label
+	looksLikeOurs := other.FenceID == r.proposal.FenceID && other.Label == r.proposal.Label
 	return votes < r.quorum.toKeep || looksLikeOurs
 }
 
-// leads decides who keeps their votes in a split: the caller with the most, then the first
+// leadsSplitVote decides who keeps their votes in a split: the caller with the most, then the first
 // by compareLocks, then chance. All see the same split, so normally all but one withdraw.
-func (r *round) leads() bool {
+func (r *round) leadsSplitVote() bool {
 	other, votes := mostCommon(r.others)
-	order := cmp.Or(cmp.Compare(votes, r.yes), compareLocks(backend.LockInfo{FenceID: r.req.FenceID, Label: r.req.Label}, other))
+	order := cmp.Or(cmp.Compare(votes, r.yes), compareLocks(backend.LockInfo{FenceID: r.proposal.FenceID, Label: r.proposal.Label}, other))
 	return order < 0 || (order == 0 && rand.N(2) == 0)
 }
 
-// pause is the time for the others to withdraw, some round trips. It returns false if ctx
+// backoff is the time for the others to withdraw, some round trips. It returns false if ctx
 // leaves no time for another round.
-func (r *round) pause(ctx context.Context, number int) (time.Duration, bool) {
+func (r *round) backoff(ctx context.Context, number int) (time.Duration, bool) {
 	d := min(max(r.took, minPause)<<min(number, 6), maxPause)
 	d = d/2 + retry.Jitter(d/2)
 	end, limited := ctx.Deadline()

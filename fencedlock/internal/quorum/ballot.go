@@ -18,7 +18,7 @@ type ballot struct {
 	granted      int64         // the highest fence that a majority granted or reserved
 	withdrawUpTo int64         // grants up to this fence must be withdrawn
 	keepUntil    time.Duration // for KeepFor
-	ticket       int64         // its rank among the waiters, or 0
+	rank         int64         // its rank among the waiters, or 0
 }
 
 // vote is the state of one node.
@@ -34,12 +34,12 @@ type vote struct {
 	nextWrite chan struct{} // closed when a write finishes; made on demand
 
 	// For releases that overlap with writes.
-	releaseDue     bool // a release is about to be sent
-	releases       int  // in flight
-	queuedDuring   bool // it reported the owner as a waiter while a release was in flight
-	severalWrites  bool // one release may not undo them all
-	writeDuring    bool // a write finished while a release was in flight
-	writeCancelled bool // a release has undone the one write in flight
+	releaseDue          bool // a release is about to be sent
+	releases            int  // in flight
+	queuedDuringRelease bool // it reported the owner as a waiter while a release was in flight
+	severalWrites       bool // one release may not undo them all
+	writeDuringRelease  bool // a write finished while a release was in flight
+	writeCancelled      bool // a release has undone the one write in flight
 }
 
 // undo says what to withdraw from a node.
@@ -52,22 +52,22 @@ type undo struct {
 type effect uint8
 
 const (
-	accepted effect = iota + 1
-	unknown
-	refused // nothing changed
-	foreign // nothing changed, and the node has nothing of this owner
+	writeAccepted effect = iota + 1
+	writeUnknown
+	writeRefused // nothing changed
+	ownerAbsent  // nothing changed, and the node has nothing of this owner
 )
 
 func effectOf(status backend.Status, err error) effect {
 	switch {
 	case backend.MaybeApplied(err):
-		return unknown
+		return writeUnknown
 	case err != nil, status == backend.Behind:
-		return refused
+		return writeRefused
 	case status == backend.Granted, status == backend.Renewed:
-		return accepted
+		return writeAccepted
 	}
-	return foreign
+	return ownerAbsent
 }
 
 // ballotOf returns the value that Quorum.NewSession made for o.
@@ -86,12 +86,12 @@ func (b *ballot) nextProposal(floor, reserve int64) int64 {
 	return id
 }
 
-// takeTicket returns the owner's ticket, which is now if it had none.
-func (b *ballot) takeTicket(now int64) int64 {
+// assignRank returns the owner's ticket, which is now if it had none.
+func (b *ballot) assignRank(now int64) int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.ticket = cmp.Or(b.ticket, now)
-	return b.ticket
+	b.rank = cmp.Or(b.rank, now)
+	return b.rank
 }
 
 func (b *ballot) setQueued(node int, queued bool) {
@@ -112,14 +112,14 @@ func (b *ballot) highestSeen() int64 {
 	return b.seen
 }
 
-func (b *ballot) setWon(lastID int64) {
+func (b *ballot) setGranted(lastID int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.granted = max(b.granted, lastID)
 }
 
-// won returns the highest granted fence, and whether it is still wanted.
-func (b *ballot) won() (lastID int64, held bool) {
+// highestGranted returns the highest granted fence, and whether it is still wanted.
+func (b *ballot) highestGranted() (lastID int64, held bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.granted, b.granted > b.withdrawUpTo
@@ -166,20 +166,20 @@ func (b *ballot) finishWrite(node int, fence int64, e effect) (undo, bool) {
 		v.nextWrite = nil
 	}
 	switch {
-	case e == accepted:
+	case e == writeAccepted:
 		v.fence = max(v.fence, fence)
-	case e == unknown:
+	case e == writeUnknown:
 		v.fence = max(v.fence, fence)
 		v.replyLost = true
-	case e == foreign && fence > v.fence && !v.replyLost && !v.unordered:
+	case e == ownerAbsent && fence > v.fence && !v.replyLost && !v.unordered:
 		v.fence = 0
 	}
 	switch {
 	case !v.unwanted(b.withdrawUpTo):
 	case v.releaseDue: // a withdrawal could overtake that release, which would then report a loss
 	case v.releases > 0:
-		v.writeDuring = true // finishRelease decides
-	case v.writeCancelled && e == accepted:
+		v.writeDuringRelease = true // finishRelease decides
+	case v.writeCancelled && e == writeAccepted:
 		v.clear()
 	default:
 		v.withdrawing = true
@@ -238,7 +238,7 @@ func (b *ballot) finishQueueing(node int) bool {
 	defer b.mu.Unlock()
 	v := &b.votes[node]
 	if v.releases > 0 {
-		v.queuedDuring = true // finishRelease decides
+		v.queuedDuringRelease = true // finishRelease decides
 		return false
 	}
 	return b.withdrawUpTo == backend.AllFences && !v.releaseDue
@@ -295,15 +295,15 @@ func (b *ballot) finishRelease(node int, result backend.Result[backend.Status]) 
 		return undo{upTo: backend.AllFences, recheck: true}, true // the vote stays, so a retry asks this node again
 	}
 	found := result.Reply == backend.Released
-	overtaken := (!found || v.severalWrites) && v.writeDuring && v.writes == 0
+	overtaken := (!found || v.severalWrites) && v.writeDuringRelease && v.writes == 0
 	if found {
 		v.released = true
 	}
-	requeued := v.queuedDuring
+	requeued := v.queuedDuringRelease
 	v.queued = false
-	v.queuedDuring = false
+	v.queuedDuringRelease = false
 	v.writeCancelled = found && v.writes == 1 && v.fence == 0 && !v.severalWrites
-	v.writeDuring = false
+	v.writeDuringRelease = false
 	// While a write is in flight, the vote stays, and finishWrite decides what to withdraw.
 	replyLost := false
 	if v.writes == 0 {

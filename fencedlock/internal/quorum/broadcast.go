@@ -14,8 +14,8 @@ import (
 type operation[Request, Reply any] struct {
 	// relevant filters the requests for a node. The others get a zero result.
 	relevant func(n *node, req Request) bool
-	// insistent says that the requests go to a node even if its breaker is open.
-	insistent func(n *node, reqs []Request) bool
+	// bypassBreaker says that the requests go to a node even if its breaker is open.
+	bypassBreaker func(n *node, reqs []Request) bool
 	// begin runs before broadcast returns, for each request that will be sent.
 	begin func(n *node, req Request)
 	// skipped runs instead if the node's breaker is open.
@@ -58,7 +58,7 @@ func (op *operation[Request, Reply]) broadcast(ctx context.Context, q *Quorum, t
 	incoming := make(chan response[Reply], len(q.nodes))
 	for _, n := range q.nodes {
 		subset, omitted := op.filter(n, all)
-		insist := op.insistent != nil && op.insistent(n, subset)
+		insist := op.bypassBreaker != nil && op.bypassBreaker(n, subset)
 		switch {
 		case len(subset) == 0:
 			incoming <- newResponse[Reply](n, nil, omitted)

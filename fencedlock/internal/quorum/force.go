@@ -8,8 +8,8 @@ import (
 
 var forceOp = operation[backend.ForceRequest, backend.AcquireReply]{
 	// A slow node may be part of the lock's bare majority.
-	insistent: func(n *node, _ []backend.ForceRequest) bool { return !n.breaker.failing() },
-	begin:     func(n *node, req backend.ForceRequest) { ballotOf(req.Owner).beginWrite(n.index) },
+	bypassBreaker: func(n *node, _ []backend.ForceRequest) bool { return !n.breaker.failing() },
+	begin:         func(n *node, req backend.ForceRequest) { ballotOf(req.Owner).beginWrite(n.index) },
 	send: func(ctx context.Context, n *node, reqs []backend.ForceRequest) []backend.Result[backend.AcquireReply] {
 		req := reqs[0]
 		reply, err := n.Voter.Force(ctx, req)

@@ -16,17 +16,17 @@ var inspectOp = inspectOperation{
 	},
 }
 
-// insistentInspectOp also asks slow nodes.
-var insistentInspectOp = inspectOperation{
-	send:      inspectOp.send,
-	insistent: func(n *node, _ []backend.Keys) bool { return !n.breaker.failing() },
+// inspectWithSlowNodesOp also asks slow nodes.
+var inspectWithSlowNodesOp = inspectOperation{
+	send:          inspectOp.send,
+	bypassBreaker: func(n *node, _ []backend.Keys) bool { return !n.breaker.failing() },
 }
 
 // Inspect implements [backend.Locks]. It waits for all nodes that it asks.
 func (q *Quorum) Inspect(ctx context.Context, keys []backend.Keys) []backend.Result[backend.Snapshot] {
 	results := q.inspect(ctx, &inspectOp, keys)
 	if slices.ContainsFunc(results, mayBeHeldAtSkippedNode) {
-		return q.inspect(ctx, &insistentInspectOp, keys)
+		return q.inspect(ctx, &inspectWithSlowNodesOp, keys)
 	}
 	return results
 }
@@ -66,13 +66,13 @@ func (p *inspectPoll) decide(pending int) (result backend.Result[backend.Snapsho
 	case len(p.errs) > p.quorum.Tolerance():
 		result.Err = p.failure()
 	default:
-		result.Reply = merge(p.nodes, p.quorum.toKeep)
+		result.Reply = mergeSnapshots(p.nodes, p.quorum.toKeep)
 	}
 	return result, true
 }
 
-// merge reports the lock that at least need nodes have. Its TTL is the time until fewer do.
-func merge(nodes []backend.NodeSnapshot, need int) backend.Snapshot {
+// mergeSnapshots reports the lock that at least need nodes have. Its TTL is the time until fewer do.
+func mergeSnapshots(nodes []backend.NodeSnapshot, need int) backend.Snapshot {
 	s := backend.Snapshot{Nodes: nodes}
 	var locks []backend.LockInfo
 	for _, n := range nodes {

@@ -92,7 +92,7 @@ func TestEqualProposalsAreNotOneHolder(t *testing.T) {
 	for i, label := range []string{"a", "b"} {
 		nodes[i].Reply = backend.Snapshot{Held: true, LockInfo: backend.LockInfo{FenceID: 7, Label: label}}
 	}
-	if s := merge(nodes, 2); s.Held {
+	if s := mergeSnapshots(nodes, 2); s.Held {
 		t.Errorf("%q holds, with one vote of two", s.Label)
 	}
 }

@@ -41,7 +41,7 @@ func (q *Quorum) Release(ctx context.Context, reqs []backend.ReleaseRequest) []b
 		if req.KeepFor > 0 {
 			keepUntil = q.now() + req.KeepFor
 		}
-		granted, _ := ballotOf(req.Owner).won()
+		granted, _ := ballotOf(req.Owner).highestGranted()
 		ballotOf(req.Owner).announceRelease()
 		polls[i] = &releasePoll{tally{quorum: q, yes: ballotOf(req.Owner).voidAll(keepUntil)}, granted > 0 || req.Foreign}
 	}
@@ -94,7 +94,7 @@ func (p *releasePoll) decide(pending int) (result backend.Result[backend.Status]
 func (n *node) copyKeptLock(ctx context.Context, ref backend.LockRef) {
 	b := ballotOf(ref.Owner)
 	req := backend.RepairRequest{LockRef: ref, Kept: true}
-	req.LastID, _ = b.won()
+	req.LastID, _ = b.highestGranted()
 	for attempt := 1; ; attempt++ {
 		now := n.quorum.now()
 		if req.TTL = b.keepRemaining(now); b.isReleased(n.index) || req.TTL < time.Millisecond {

@@ -17,11 +17,11 @@ var renewOp = renewOperation{
 	},
 }
 
-// insistentRenewOp also asks slow nodes. A frozen node stays out: batches that wait for it would
+// renewWithSlowNodesOp also asks slow nodes. A frozen node stays out: batches that wait for it would
 // occupy the senders of the leases that do not need it.
-var insistentRenewOp = renewOperation{
+var renewWithSlowNodesOp = renewOperation{
 	send: renewOp.send,
-	insistent: func(n *node, reqs []backend.RenewRequest) bool {
+	bypassBreaker: func(n *node, reqs []backend.RenewRequest) bool {
 		patience := n.quorum.Timeouts().Command
 		for _, req := range reqs {
 			patience = min(patience, req.TTL/3)
@@ -38,7 +38,7 @@ func (q *Quorum) Renew(ctx context.Context, reqs []backend.RenewRequest) []backe
 	var indexes []int
 	var again []backend.RenewRequest
 	for i, result := range results {
-		if lacksSkippedNode(result) {
+		if failedWithSkippedNode(result) {
 			indexes = append(indexes, i)
 			again = append(again, reqs[i])
 		}
@@ -46,14 +46,14 @@ func (q *Quorum) Renew(ctx context.Context, reqs []backend.RenewRequest) []backe
 	if len(again) == 0 {
 		return results
 	}
-	for i, result := range q.renew(ctx, &insistentRenewOp, again) {
+	for i, result := range q.renew(ctx, &renewWithSlowNodesOp, again) {
 		results[indexes[i]] = result
 	}
 	return results
 }
 
-// lacksSkippedNode reports whether a request has failed without asking all nodes.
-func lacksSkippedNode(result backend.Result[backend.Status]) bool {
+// failedWithSkippedNode reports whether a request has failed without asking all nodes.
+func failedWithSkippedNode(result backend.Result[backend.Status]) bool {
 	failure, ok := errors.AsType[*backend.QuorumError](result.Err)
 	return ok && slices.ContainsFunc(failure.Nodes, func(n backend.NodeError) bool { return errors.Is(n.Err, errSkipped) })
 }
@@ -76,7 +76,7 @@ func (q *Quorum) renew(ctx context.Context, op *renewOperation, reqs []backend.R
 			if decided[i].Reply != backend.Renewed || r.results[i].Reply != backend.Absent {
 				continue
 			}
-			if lastID, held := ballotOf(req.Owner).won(); held {
+			if lastID, held := ballotOf(req.Owner).highestGranted(); held {
 				repairs = append(repairs, backend.RepairRequest{LockRef: req.LockRef, TTL: req.TTL, LastID: lastID})
 			}
 		}

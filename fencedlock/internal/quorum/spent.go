@@ -18,7 +18,7 @@ func (r *round) dropSpentTickets(ctx context.Context) (dropped bool) {
 	if r.yes == 0 || len(r.errs) == 0 || !slices.ContainsFunc(r.others, ticket.Holds) {
 		return false
 	}
-	keys := r.req.Keys
+	keys := r.proposal.Keys
 	keys.Counter = keys.Passed() // Inspect returns the highest of all nodes
 	snapshot := q.Inspect(ctx, []backend.Keys{keys})[0].Reply
 	var wg sync.WaitGroup
@@ -27,7 +27,7 @@ func (r *round) dropSpentTickets(ctx context.Context) (dropped bool) {
 		if lock := n.Reply.LockInfo; ticket.Holds(lock) && lock.FenceID <= snapshot.Counter {
 			dropped = true
 			// The forced lock expires at once, so nothing has to withdraw it.
-			req := backend.ForceRequest{Owner: r.req.Owner, TTL: time.Millisecond, FenceID: lock.FenceID}
+			req := backend.ForceRequest{Owner: r.proposal.Owner, TTL: time.Millisecond, FenceID: lock.FenceID}
 			wg.Go(func() { _, _ = q.nodes[i].Voter.Force(ctx, req) })
 		}
 	}
