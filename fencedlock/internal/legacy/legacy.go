@@ -32,17 +32,17 @@ func New(b backend.Backend, lockPrefix string, old backend.Backend, prefix strin
 	return &Backend{Backend: b, old: old, lockPrefix: lockPrefix, prefix: prefix, now: now}
 }
 
-// session is the state of one legacy key.
-type session struct {
+// keyState is the state of one legacy key.
+type keyState struct {
 	old     backend.Session
 	takenAt time.Duration // written by Take, before the lease learns of the key
 }
 
 // NewKeySession returns the Session for a [backend.LegacyKey].
-func (b *Backend) NewKeySession() backend.Session { return &session{old: b.old.NewSession()} }
+func (b *Backend) NewKeySession() backend.Session { return &keyState{old: b.old.NewSession()} }
 
-func sessionOf(lock backend.LockRef) *session {
-	s, _ := lock.Legacy.Session.(*session)
+func keyStateOf(lock backend.LockRef) *keyState {
+	s, _ := lock.Legacy.Session.(*keyState)
 	return s
 }
 
@@ -51,7 +51,7 @@ func sessionOf(lock backend.LockRef) *session {
 func (b *Backend) keyOf(lock backend.LockRef) backend.LockRef {
 	resource, _ := backend.ResourceOf(b.lockPrefix, lock.Keys.Lock)
 	hash := sha256.Sum256([]byte(lock.Holder))
-	owner := backend.Owner{Keys: backend.Keys{Lock: b.prefix + resource}, Holder: hex.EncodeToString(hash[:16]), Label: "fenced", Session: sessionOf(lock).old}
+	owner := backend.Owner{Keys: backend.Keys{Lock: b.prefix + resource}, Holder: hex.EncodeToString(hash[:16]), Label: "fenced", Session: keyStateOf(lock).old}
 	return backend.LockRef{Owner: owner, FenceID: lock.Legacy.FenceID}
 }
 
@@ -63,7 +63,7 @@ func (b *Backend) Take(ctx context.Context, locks []backend.LockRef, ttl time.Du
 	}
 	results := b.old.Acquire(ctx, reqs)
 	for _, lock := range locks {
-		sessionOf(lock).takenAt = b.now().Mono
+		keyStateOf(lock).takenAt = b.now().Mono
 	}
 	return results
 }
@@ -109,7 +109,7 @@ func (b *Backend) Release(ctx context.Context, reqs []backend.ReleaseRequest) []
 		indexes = append(indexes, i)
 		keys = append(keys, backend.ReleaseRequest{LockRef: b.keyOf(req.LockRef), TTL: req.TTL, KeepFor: req.KeepFor})
 		if req.Legacy.FenceID != 0 {
-			b.gaps.record(req.Keys.Lock, b.now().Mono-sessionOf(req.LockRef).takenAt)
+			b.gaps.record(req.Keys.Lock, b.now().Mono-keyStateOf(req.LockRef).takenAt)
 		}
 	}
 	end, _ := ctx.Deadline()
