@@ -27,7 +27,7 @@ type probe struct {
 	unreachable error             // why it does not answer at all
 	info        map[string]string // nil when INFO is denied
 	config      map[string]string // what CONFIG GET told
-	slots       string            // the reply to CLUSTER INFO, of a Cluster
+	clusterInfo string            // the reply to CLUSTER INFO, of a Cluster
 	skew        time.Duration     // the server's clock less ours
 	timeErr     error
 }
@@ -68,7 +68,7 @@ func readServer(ctx context.Context, node redis.UniversalClient) *probe {
 		}
 	}
 	if p.info["redis_mode"] == "cluster" || p.info["cluster_enabled"] == "1" {
-		p.slots, _ = node.ClusterInfo(ctx).Result()
+		p.clusterInfo, _ = node.ClusterInfo(ctx).Result()
 	}
 	sent := time.Now()
 	server, err := node.Time(ctx).Result()
@@ -100,7 +100,7 @@ func (p *probe) checkVersion(r *Report) {
 	switch {
 	case version == "":
 		r.Add(Unknown, "version", p.node, "the server does not tell its version", "")
-	case older(version, minVersion):
+	case isOlderVersion(version, minVersion):
 		r.Add(Critical, "version", p.node, "Redis "+version+" is too old", "use "+minVersion+" or newer")
 	}
 	for name, field := range map[string]string{"Dragonfly": "dragonfly_version", "KeyDB": "keydb_version", "Kvrocks": "kvrocks_version"} {
@@ -200,10 +200,10 @@ func (p *probe) checkCluster(r *Report) {
 	if p.info["cluster_enabled"] != "1" {
 		return
 	}
-	state := redisnode.InfoField(p.slots, "cluster_state")
-	assigned := redisnode.InfoField(p.slots, "cluster_slots_ok")
+	state := redisnode.InfoField(p.clusterInfo, "cluster_state")
+	assigned := redisnode.InfoField(p.clusterInfo, "cluster_slots_ok")
 	switch {
-	case p.slots == "":
+	case p.clusterInfo == "":
 		r.Add(Unknown, "cluster", p.node, "CLUSTER INFO is denied", "make sure that every slot is served")
 	case state != "ok" || assigned != "16384":
 		r.Add(Critical, "cluster", p.node, fmt.Sprintf("the state is %s, %s of 16384 slots are served", state, assigned), "bring back the nodes that have the others")
@@ -220,8 +220,8 @@ func (p *probe) checkClock(r *Report) {
 	}
 }
 
-// older compares dotted versions by their first two numbers.
-func older(version, than string) bool {
+// isOlderVersion compares dotted versions by their first two numbers.
+func isOlderVersion(version, than string) bool {
 	a, b := strings.Split(version, "."), strings.Split(than, ".")
 	for i := range b {
 		if i >= len(a) {
