@@ -34,21 +34,21 @@ type Config struct {
 type Claimer struct {
 	pool   pool
 	config Config
-	// explicit is set once a claim has found that the session's default isolation level is not
+	// needsExplicitTx is set once a claim has found that the session's default isolation level is not
 	// read committed.
-	explicit atomic.Bool
+	needsExplicitTx atomic.Bool
 
-	groups        group.Queue[fencedstore.Fence, groupResult]
-	groupsMissing atomic.Pointer[time.Time] // when claim_many was last found missing or not granted
+	groups              group.Queue[fencedstore.Fence, groupResult]
+	groupsUnavailableAt atomic.Pointer[time.Time] // when claim_many was last found missing or not granted
 
 	limiter limiter
 
-	eviction   atomic.Pointer[evictionState]
-	firstCheck chan struct{} // a mutex
+	eviction     atomic.Pointer[evictionState]
+	firstCheckMu chan struct{} // a mutex
 }
 
 func newClaimer(pool pool, config Config) *Claimer {
-	c := &Claimer{pool: pool, config: config, firstCheck: make(chan struct{}, 1)}
+	c := &Claimer{pool: pool, config: config, firstCheckMu: make(chan struct{}, 1)}
 	c.groups.MaxSize = maxGroupSize
 	c.groups.MaxDelay = maxGroupDelay
 	c.groups.Send = c.sendGroup
@@ -82,7 +82,7 @@ func (c *Claimer) claim(ctx context.Context, t *pendingClaim) error {
 	if claimed, err := c.claimInGroup(ctx, t.fence); claimed || err != nil {
 		return err
 	}
-	t.skipped = true
+	t.skippedByGroup = true
 	return c.claimAlone(ctx, t)
 }
 
@@ -106,36 +106,36 @@ func (c *Claimer) claimAlone(ctx context.Context, t *pendingClaim) error {
 
 func (c *Claimer) attempt(ctx context.Context, t *pendingClaim) error {
 	f := t.fence
-	slot, ok := c.limiter.acquire(ctx, c.pool.Size(), t)
+	permit, ok := c.limiter.acquire(ctx, c.pool.Size(), t)
 	switch {
-	case !ok && t.busy != nil:
-		return t.busy
+	case !ok && t.busyErr != nil:
+		return t.busyErr
 	case !ok:
 		return c.wrapNoConn(ctx, f, ctx.Err())
 	}
-	defer t.report(ctx) // hooks may need the connection and the slot
-	defer slot.release()
+	defer t.reportEviction(ctx) // hooks may need the connection and the slot
+	defer permit.release()
 	conn, release, err := c.pool.acquire(ctx, claimpool.SingleLane)
 	if err != nil {
 		return c.wrapNoConn(ctx, f, err)
 	}
 	defer release()
 	wait := probeWait
-	if !slot.probe {
-		wait = t.wait(c.pool.Exhausted())
+	if !permit.probe {
+		wait = t.nextLockTimeout(c.pool.Exhausted())
 	}
 	err = c.query(ctx, conn, pgsql.Claim(f, wait), nil)
-	if pgerr.HasCode(err, pgerr.CodeLockTimeout) && t.due(slot.probe) {
+	if pgerr.HasCode(err, pgerr.CodeLockTimeout) && t.isEvictionDue(permit.probe) {
 		if err := checkOwnTransaction(f); err != nil {
 			return err
 		}
-		err = c.takeOver(ctx, conn, t, slot.probe, err)
+		err = c.takeOver(ctx, conn, t, permit.probe, err)
 	}
 	if pgerr.HasCode(err, pgerr.CodeLockTimeout) {
 		busy := pgerr.Busy{Fence: f, Err: err, EvictErr: t.evictErr}
 		_ = c.query(ctx, conn, pgsql.Holders(f.Resource), &busy) // only informative
-		t.busy = pgerr.New.Busy(busy)
-		return t.busy
+		t.busyErr = pgerr.New.Busy(busy)
+		return t.busyErr
 	}
 	return pgerr.WrapOutcome(ctx, "claim", f, pgerr.AsFenceError(f, pgerr.AsSetupError(err)), conn.sent())
 }
@@ -151,9 +151,9 @@ func (c *Claimer) wrapNoConn(ctx context.Context, f fencedstore.Fence, err error
 // query runs st at read committed, as one statement where the session's default allows it.
 // Unless result is nil, st returns one value in JSON.
 func (c *Claimer) query(ctx context.Context, conn conn, st pgsql.Statement, result any) error {
-	text, err := conn.query(ctx, st, c.explicit.Load())
+	text, err := conn.query(ctx, st, c.needsExplicitTx.Load())
 	if pgerr.HasCode(err, pgerr.CodeIsolation) {
-		c.explicit.Store(true)
+		c.needsExplicitTx.Store(true)
 		text, err = conn.query(ctx, st, true)
 	}
 	if result != nil && (err == nil || text != "") {

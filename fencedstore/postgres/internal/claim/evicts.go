@@ -12,8 +12,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 )
 
-// recheckEviction is how soon a migration or a grant is noticed.
-const recheckEviction = time.Minute
+// evictionCheckInterval is how soon a migration or a grant is noticed.
+const evictionCheckInterval = time.Minute
 
 // evictionState is what the last look at the schema and the rights has found.
 type evictionState struct {
@@ -32,26 +32,26 @@ func (c *Claimer) Evicts() bool {
 // claims wait for each other's answer.
 func (c *Claimer) checkEviction(ctx context.Context) {
 	if old := c.eviction.Load(); old != nil {
-		if time.Since(old.at) > recheckEviction && c.eviction.CompareAndSwap(old, &evictionState{old.possible, time.Now()}) {
-			c.askEviction(ctx)
+		if time.Since(old.at) > evictionCheckInterval && c.eviction.CompareAndSwap(old, &evictionState{old.possible, time.Now()}) {
+			c.queryCanEvict(ctx)
 		}
 		return
 	}
 	select {
-	case c.firstCheck <- struct{}{}:
-		defer func() { <-c.firstCheck }()
+	case c.firstCheckMu <- struct{}{}:
+		defer func() { <-c.firstCheckMu }()
 		if c.eviction.Load() == nil {
-			c.askEviction(ctx)
+			c.queryCanEvict(ctx)
 		}
 	case <-ctx.Done():
 	}
 }
 
-// askTimeout bounds the delay of a claim that has already succeeded.
-const askTimeout = time.Second
+// canEvictTimeout bounds the delay of a claim that has already succeeded.
+const canEvictTimeout = time.Second
 
-func (c *Claimer) askEviction(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+func (c *Claimer) queryCanEvict(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, canEvictTimeout)
 	defer cancel()
 	possible := c.Evicts()
 	if conn, release, err := c.pool.acquire(ctx, claimpool.GroupLane); err == nil {

@@ -17,8 +17,8 @@ const (
 	// maxGroupDelay is the most that a busy claim, a slow network or a dead connection adds
 	// to other claims.
 	maxGroupDelay = 5 * time.Millisecond
-	// recheckGroups is how soon a migration or a grant is noticed.
-	recheckGroups = time.Minute
+	// groupRetryInterval is how soon a migration or a grant is noticed.
+	groupRetryInterval = time.Minute
 )
 
 // groupResult is the outcome of a group. Without err, the other fences are claimed alone.
@@ -28,8 +28,8 @@ type groupResult struct {
 }
 
 func (c *Claimer) canGroup() bool {
-	at := c.groupsMissing.Load()
-	return c.pool.shared() && (at == nil || time.Since(*at) > recheckGroups)
+	at := c.groupsUnavailableAt.Load()
+	return c.pool.shared() && (at == nil || time.Since(*at) > groupRetryInterval)
 }
 
 func (c *Claimer) claimInGroup(ctx context.Context, f fencedstore.Fence) (claimed bool, err error) {
@@ -76,7 +76,7 @@ func (c *Claimer) sendGroup(ctx context.Context, seal func() []fencedstore.Fence
 	case !pgerr.NotCommitted(err, conn.sent()) || errors.Is(err, pgerr.ErrReadOnly):
 		return groupResult{err: err}
 	case errors.Is(err, pgerr.ErrSchema) || errors.Is(err, pgerr.ErrRights):
-		c.groupsMissing.Store(new(time.Now()))
+		c.groupsUnavailableAt.Store(new(time.Now()))
 	}
 	return groupResult{} // a single fence may have caused the error, so each caller claims alone
 }

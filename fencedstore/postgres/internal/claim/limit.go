@@ -26,13 +26,13 @@ type semaphores struct {
 	wait, probe chan struct{}
 }
 
-// slot admits one attempt of a claim.
-type slot struct {
+// permit admits one attempt of a claim.
+type permit struct {
 	semaphore chan struct{} // nil if the attempt is not counted
 	probe     bool
 }
 
-func (s slot) release() {
+func (s permit) release() {
 	if s.semaphore != nil {
 		<-s.semaphore
 	}
@@ -48,22 +48,22 @@ func (l *limiter) forSize(poolSize int) *semaphores {
 
 // acquire admits the next attempt of t. It fails if ctx ends, or if a busy claim must give up.
 // A poolSize of 0 is unknown, and sets no limit.
-func (l *limiter) acquire(ctx context.Context, poolSize int, t *pendingClaim) (s slot, ok bool) {
+func (l *limiter) acquire(ctx context.Context, poolSize int, t *pendingClaim) (s permit, ok bool) {
 	if poolSize == 0 || t.Lease == nil { // without a lease there is only one attempt
-		return slot{}, true
+		return permit{}, true
 	}
 	sem := l.forSize(poolSize)
 	select {
 	case sem.wait <- struct{}{}:
-		return slot{semaphore: sem.wait}, true
+		return permit{semaphore: sem.wait}, true
 	default:
 	}
-	if !t.skipped && t.busy == nil { // the resource is probably free
-		return slot{probe: true}, true
+	if !t.skippedByGroup && t.busyErr == nil { // the resource is probably free
+		return permit{probe: true}, true
 	}
 	var probe chan struct{}
 	var paused, giveUp <-chan time.Time
-	if t.busy == nil {
+	if t.busyErr == nil {
 		probe = sem.probe
 	} else {
 		paused = time.After(t.probePause())
@@ -72,15 +72,15 @@ func (l *limiter) acquire(ctx context.Context, poolSize int, t *pendingClaim) (s
 	for {
 		select {
 		case sem.wait <- struct{}{}:
-			return slot{semaphore: sem.wait}, true
+			return permit{semaphore: sem.wait}, true
 		case probe <- struct{}{}:
-			return slot{semaphore: sem.probe, probe: true}, true
+			return permit{semaphore: sem.probe, probe: true}, true
 		case <-paused:
 			probe = sem.probe
 		case <-giveUp:
-			return slot{}, false
+			return permit{}, false
 		case <-ctx.Done():
-			return slot{}, false
+			return permit{}, false
 		}
 	}
 }

@@ -18,7 +18,7 @@ func NewPgx(db pgxconn.DB, spare bool, config Config) *Claimer {
 	case *pgxpool.Pool:
 		return newClaimer(pgxPool{pool: db, spare: spare}, config)
 	case interface{ PgConn() *pgconn.PgConn }, interface{ Conn() *pgx.Conn }:
-		return newClaimer(&pgxDB{db: db, turn: make(chan struct{}, 1)}, config)
+		return newClaimer(&pgxDB{db: db, connMu: make(chan struct{}, 1)}, config)
 	}
 	return newClaimer(&pgxDB{db: db}, config)
 }
@@ -62,26 +62,26 @@ func (p pgxPool) OpenSpare() (claimpool.Pool[conn], func(), error) {
 
 // pgxDB is a single connection, or a wrapper of which nothing is known.
 type pgxDB struct {
-	db   pgxconn.DB
-	turn chan struct{} // serializes claims on a single connection; nil for a wrapper
+	db     pgxconn.DB
+	connMu chan struct{} // serializes claims on a single connection; nil for a wrapper
 }
 
 func (p *pgxDB) acquire(ctx context.Context, _ claimpool.Lane) (conn, func(), error) {
-	if p.turn == nil {
+	if p.connMu == nil {
 		return acquirePgx(ctx, p.db)
 	}
 	select {
-	case p.turn <- struct{}{}:
+	case p.connMu <- struct{}{}:
 	case <-ctx.Done():
 		return nil, nil, ctx.Err()
 	}
 	c, release, err := acquirePgx(ctx, p.db)
 	if err != nil {
-		<-p.turn
+		<-p.connMu
 		return nil, nil, err
 	}
 	return c, func() {
-		defer func() { <-p.turn }()
+		defer func() { <-p.connMu }()
 		release()
 	}, nil
 }

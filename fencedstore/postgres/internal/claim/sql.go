@@ -29,16 +29,16 @@ type sqlPool struct {
 }
 
 func (p sqlPool) acquire(ctx context.Context, lane claimpool.Lane) (conn, func(), error) {
-	if p.below() != nil {
+	if p.underlyingPool() != nil {
 		return claimpool.Acquire(ctx, p, lane)
 	}
 	c, release, err := claimpool.Acquire(ctx, p.sql, lane)
 	return sqlConn{SQLConn: c}, release, err
 }
 
-// below returns the pgx pool from which the DB takes its connections, or nil. The connector of
+// underlyingPool returns the pgx pool from which the DB takes its connections, or nil. The connector of
 // stdlib.GetPoolConnector does not export it.
-func (p sqlPool) below() *pgxpool.Pool {
+func (p sqlPool) underlyingPool() *pgxpool.Pool {
 	wrapper := p.handle.Connector()
 	if wrapper == nil {
 		return nil
@@ -58,18 +58,18 @@ func (p sqlPool) below() *pgxpool.Pool {
 // Acquire implements [claimpool.Pool] for a DB on a pgx pool.
 func (p sqlPool) Acquire(ctx context.Context) (conn, func(), error) {
 	c, release, err := p.sql.Acquire(ctx)
-	return sqlConn{SQLConn: c, sizeBelow: p.Size()}, release, err
+	return sqlConn{SQLConn: c, pgxPoolSize: p.Size()}, release, err
 }
 
 // SpareSource implements [claimpool.Pool] for a DB on a pgx pool. The DB's connector would wait
 // for that pool.
 func (p sqlPool) SpareSource() claimpool.SpareSource[conn] {
-	return pgxPool{pool: p.below(), spare: true}
+	return pgxPool{pool: p.underlyingPool(), spare: true}
 }
 
 // Size implements [claimpool.Pool].
 func (p sqlPool) Size() int {
-	if below := p.below(); below != nil {
+	if below := p.underlyingPool(); below != nil {
 		return min(p.sql.Size(), pgxPool{pool: below}.Size())
 	}
 	return p.sql.Size()
@@ -77,7 +77,7 @@ func (p sqlPool) Size() int {
 
 // Exhausted implements [claimpool.Pool].
 func (p sqlPool) Exhausted() bool {
-	below := p.below()
+	below := p.underlyingPool()
 	return p.sql.Exhausted() || (below != nil && pgxPool{pool: below}.Exhausted() && p.handle.DB.Stats().Idle == 0)
 }
 
@@ -85,17 +85,17 @@ func (sqlPool) shared() bool { return true }
 
 type sqlConn struct {
 	*claimpool.SQLConn
-	sizeBelow int // of a pgx pool, whose idle sessions the DB does not count
+	pgxPoolSize int // of a pgx pool, whose idle sessions the DB does not count
 }
 
 func (sqlConn) sent() bool { return true }
 
-// sessions is the most sessions that the pool may have now.
-func (c sqlConn) sessions() int { return max(c.PoolConns(), c.sizeBelow) }
+// maxSessions is the most sessions that the pool may have now.
+func (c sqlConn) maxSessions() int { return max(c.PoolConns(), c.pgxPoolSize) }
 
 func (c sqlConn) query(ctx context.Context, st pgsql.Statement, explicit bool) (string, error) {
 	ctx = c.Unguarded(ctx)
-	for others := c.sessions(); ; others-- {
+	for others := c.maxSessions(); ; others-- {
 		var value string
 		err := pgerr.Retry(func() (err error) {
 			value, err = c.queryOnce(ctx, st, explicit)
@@ -108,8 +108,8 @@ func (c sqlConn) query(ctx context.Context, st pgsql.Statement, explicit bool) (
 			return value, err
 		}
 		// A hidden pool may have any number of old sessions, so no limit fits it.
-		mayHidePool := c.sizeBelow == 0 && c.KeepsNoIdle()
-		retry := others > 0 && (mayHidePool || c.AllowReplacement(c.sessions()))
+		mayHidePool := c.pgxPoolSize == 0 && c.KeepsNoIdle()
+		retry := others > 0 && (mayHidePool || c.AllowReplacement(c.maxSessions()))
 		if retry || mayHidePool {
 			c.discard(ctx)
 		}

@@ -26,22 +26,22 @@ type pendingClaim struct {
 	fence  fencedstore.Fence
 	config *Config
 
-	skipped bool  // by a group, so the resource is probably busy
-	busy    error // of the last attempt
+	skippedByGroup bool  // by a group, so the resource is probably busy
+	busyErr        error // of the last attempt
 
 	evictErr error
 	eviction Eviction // not yet reported, if it has PIDs
 }
 
-// due reports whether it is time to evict, allowing for a lock_timeout that was rounded down.
+// isEvictionDue reports whether it is time to evict, allowing for a lock_timeout that was rounded down.
 // A probe does not repeat an eviction that was refused.
-func (t *pendingClaim) due(probe bool) bool {
+func (t *pendingClaim) isEvictionDue(probe bool) bool {
 	return t.Evicts() && time.Until(t.EvictAt) < time.Millisecond && (!probe || t.evictErr == nil)
 }
 
-// wait is the lock_timeout of the next claim. lastConn says that other claims have no connection
+// nextLockTimeout is the lock_timeout of the next claim. lastConn says that other claims have no connection
 // meanwhile. A claim that will evict need not keep its place in the queue, and takes turns.
-func (t *pendingClaim) wait(lastConn bool) time.Duration {
+func (t *pendingClaim) nextLockTimeout(lastConn bool) time.Duration {
 	wait := t.config.LockTimeout
 	if !t.GiveUpAt.IsZero() {
 		wait = pgsql.Shorten(wait, time.Until(t.GiveUpAt))
@@ -56,7 +56,7 @@ func (t *pendingClaim) wait(lastConn bool) time.Duration {
 }
 
 // takeOver evicts and claims. If the resource stays busy, it returns busy, the claim's error.
-func (c *Claimer) takeOver(ctx context.Context, conn conn, t *pendingClaim, probe bool, busy error) error {
+func (c *Claimer) takeOver(ctx context.Context, conn conn, t *pendingClaim, probe bool, timeoutErr error) error {
 	var result struct {
 		Claimed         bool
 		Older           int64
@@ -79,7 +79,7 @@ func (c *Claimer) takeOver(ctx context.Context, conn conn, t *pendingClaim, prob
 	case len(result.Denied) > 0:
 		t.warnCannotEvict(ctx, fmt.Errorf("%w to end the server processes %v: see %s", pgerr.ErrRights, result.Denied, phrase.CheckEviction))
 	}
-	return busy
+	return timeoutErr
 }
 
 func (t *pendingClaim) warnCannotEvict(ctx context.Context, err error) {
@@ -89,7 +89,7 @@ func (t *pendingClaim) warnCannotEvict(ctx context.Context, err error) {
 	t.evictErr = err
 }
 
-func (t *pendingClaim) report(ctx context.Context) {
+func (t *pendingClaim) reportEviction(ctx context.Context) {
 	e := t.eviction
 	t.eviction = Eviction{}
 	if len(e.PIDs) == 0 {

@@ -37,7 +37,7 @@ func (c *Claimer) Unflushed(ctx context.Context) (pgsql.Statement, bool) {
 
 func (c *Claimer) isEvictionCheckDue() bool {
 	state := c.eviction.Load()
-	return !c.config.DisableEviction && (state == nil || time.Since(state.at) > recheckEviction)
+	return !c.config.DisableEviction && (state == nil || time.Since(state.at) > evictionCheckInterval)
 }
 
 // UntilExhausted returns the context for DoTx's wait for a connection. It does not end while the
