@@ -114,17 +114,17 @@ func (s *session) typeMap(ctx context.Context) *pgtype.Map {
 	}
 	if s.hiddenTypes == nil {
 		// A tracer hides the connection, but passes arguments on. The statement's outcome does not matter.
-		probe := connProbe(func(conn *pgx.Conn) { s.hiddenTypes = conn.TypeMap() })
-		_, _ = s.conn.ExecContext(ctx, "-- fenced: find the types of pgx", []driver.NamedValue{{Ordinal: 1, Value: probe}})
+		callback := connCallback(func(conn *pgx.Conn) { s.hiddenTypes = conn.TypeMap() })
+		_, _ = s.conn.ExecContext(ctx, "-- fenced: find the types of pgx", []driver.NamedValue{{Ordinal: 1, Value: callback}})
 	}
 	return s.hiddenTypes
 }
 
-// connProbe is an argument that pgx calls with its connection, before it sends the statement.
-type connProbe func(*pgx.Conn)
+// connCallback is an argument that pgx calls with its connection, before it sends the statement.
+type connCallback func(*pgx.Conn)
 
 // RewriteQuery implements pgx.QueryRewriter.
-func (p connProbe) RewriteQuery(_ context.Context, conn *pgx.Conn, query string, args []any) (string, []any, error) {
+func (p connCallback) RewriteQuery(_ context.Context, conn *pgx.Conn, query string, args []any) (string, []any, error) {
 	p(conn)
 	return query, args, nil
 }

@@ -16,8 +16,8 @@ import (
 
 // Postgres is the dialect of one connector.
 type Postgres struct {
-	idle    pgguard.IdleFunc
-	batches atomic.Bool
+	idle     pgguard.IdleFunc
+	canBatch atomic.Bool
 }
 
 // New returns the dialect of a connector whose transactions have the given idle timeout.
@@ -30,7 +30,7 @@ func CanClaim(h *sqlwrap.Handle) bool {
 		return false
 	}
 	p, ok := c.Dialect().(*Postgres)
-	return ok && p.batches.Load()
+	return ok && p.canBatch.Load()
 }
 
 // Scan implements [sqlwrap.Dialect].
@@ -52,7 +52,7 @@ func (p *Postgres) NewSession(_ context.Context, conn *sqlwrap.Conn) (sqlwrap.Se
 	case sqldriver.Pgx:
 		if pgxConn := pgxconn.FromDriver(conn.Driver()); pgxConn != nil {
 			s.open = s.openBatched(pgxConn, s.open)
-			p.batches.Store(true)
+			p.canBatch.Store(true)
 		}
 	case sqldriver.LibPQ:
 		s.open = s.openWith((&statementCache{conn: conn}).run)

@@ -13,9 +13,9 @@ import (
 // statementCache keeps the guards of a lib/pq connection prepared. Otherwise each would take two
 // round trips.
 type statementCache struct {
-	conn     *sqlwrap.Conn
-	prepared map[string]driver.Stmt
-	checked  bool // prepared is nil if the connection leads to a pooler
+	conn          *sqlwrap.Conn
+	prepared      map[string]driver.Stmt
+	poolerChecked bool // prepared is nil if the connection leads to a pooler
 }
 
 // run is a [pgguard.RunFunc].
@@ -45,14 +45,14 @@ func (c *statementCache) run(ctx context.Context, sql string, args ...any) error
 // checkDirect enables the cache if the server process is the one that accepted the connection. A
 // pooler makes up a process ID. Behind it, lib/pq's name for a statement could be another client's.
 func (c *statementCache) checkDirect(ctx context.Context) error {
-	if c.checked {
+	if c.poolerChecked {
 		return nil
 	}
 	pid, err := c.conn.QueryText(ctx, "select pg_catalog.pg_backend_pid()")
 	if err != nil {
 		return err
 	}
-	c.checked = true
+	c.poolerChecked = true
 	conn := reflect.ValueOf(c.conn.Driver()).Elem()
 	for _, name := range []string{"pid", "processID"} { // by the version of lib/pq
 		if field := conn.FieldByName(name); field.CanInt() && strconv.FormatInt(field.Int(), 10) == pid {

@@ -36,13 +36,13 @@ type openFunc func(ctx context.Context, opts sqlwrap.TxOptions, opening []pgsql.
 // PreparesArgs implements [sqlwrap.Session].
 func (*session) PreparesArgs() bool { return false }
 
-// abandonWithin bounds Abandon, which delays the caller who gives the connection back.
-const abandonWithin = 250 * time.Millisecond
+// abandonTimeout bounds Abandon, which delays the caller who gives the connection back.
+const abandonTimeout = 250 * time.Millisecond
 
 // Abandon implements [sqlwrap.Session]. A connection of stdlib.GetPoolConnector goes back to pgx's
 // pool, which reuses it unless it is closed or in a transaction.
 func (s *session) Abandon(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, abandonWithin)
+	ctx, cancel := context.WithTimeout(ctx, abandonTimeout)
 	defer cancel()
 	if conn := pgxconn.FromDriver(s.conn.Driver()); conn != nil {
 		_ = conn.Close(ctx)
@@ -80,7 +80,7 @@ func InTransaction(ctx context.Context, conn sqldriver.Conn) (bool, error) {
 
 // Begin implements [sqlwrap.Session].
 func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxOptions) (_ sqlwrap.Tx, err error) {
-	t := &tx{session: s, ctx: ctx, lone: opts.Text}
+	t := &tx{session: s, ctx: ctx, implicitText: opts.Text}
 	t.Guarder = pgguard.Guarder{
 		Client:          s.conn,
 		Idle:            s.dialect.idle,

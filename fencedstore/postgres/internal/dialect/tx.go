@@ -23,10 +23,10 @@ import (
 // tx implements [sqlwrap.Tx].
 type tx struct {
 	pgguard.Guarder
-	session *session
-	inner   driver.Tx
-	ctx     context.Context // of Begin; the driver commits under it
-	lone    sqltext.Text    // the statement of an implicit transaction
+	session      *session
+	inner        driver.Tx
+	ctx          context.Context // of Begin; the driver commits under it
+	implicitText sqltext.Text    // the statement of an implicit transaction
 
 	lease       fencedstore.Lease // of the latest guard
 	lastSent    time.Time         // when the last statement was sent; zero until a fence is met
@@ -113,7 +113,7 @@ func (t *tx) Commit() (unknown bool, err error) {
 // maySucceedLate reports whether a commit after the end of its context is a true success. pgdriver
 // sends no cancel request, and a plain read has nothing to lose.
 func (t *tx) maySucceedLate() bool {
-	return t.session.conn.Package() == sqldriver.Pgdriver || sqlscan.WritesNothing(t.lone)
+	return t.session.conn.Package() == sqldriver.Pgdriver || sqlscan.WritesNothing(t.implicitText)
 }
 
 // Rollback implements [sqlwrap.Tx].
