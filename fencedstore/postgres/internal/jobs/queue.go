@@ -23,9 +23,9 @@ type Queue struct {
 	db          pgxconn.DB
 	table       string // quoted
 	maxAttempts int
-	// explicit is set once Take has met a 40001: the session's default isolation level does not
+	// needsExplicitTx is set once Take has met a 40001: the session's default isolation level does not
 	// go with SKIP LOCKED.
-	explicit atomic.Bool
+	needsExplicitTx atomic.Bool
 }
 
 // Job is one attempt at a row.
@@ -90,7 +90,7 @@ func (q *Queue) take(ctx context.Context, conn *pgxconn.Conn, n int, lease time.
 		jobs, err = pgxconn.QueryAll(ctx, db, q.takeStatement(n, lease), pgx.RowToStructByPos[Job])
 		return err
 	}
-	if !q.explicit.Load() {
+	if !q.needsExplicitTx.Load() {
 		err = conn.RetryIfReadOnly(ctx, func() error { return query(conn) })
 		if err == nil {
 			return jobs, true, conn.Replicated(ctx)
@@ -98,7 +98,7 @@ func (q *Queue) take(ctx context.Context, conn *pgxconn.Conn, n int, lease time.
 		if !pgerr.HasCode(err, pgerr.CodeSerialization) {
 			return nil, conn.Sent(), err
 		}
-		q.explicit.Store(true)
+		q.needsExplicitTx.Store(true)
 	}
 	sent, err = conn.InOwnTx(ctx, pgxconn.DefaultAccess, func(tx pgx.Tx) error { return query(tx) })
 	return jobs, sent, err
