@@ -147,7 +147,7 @@ func NotCommitted(err error, sent bool) bool {
 		return true
 	}
 	if code, _ := SQLState(err); code != "" {
-		return !endedSession(err) && code != CodeCompletionUnknown && (!sent || !lostServer(code))
+		return !endedSession(err) && code != CodeCompletionUnknown && (!sent || !isConnectionException(code))
 	}
 	var before pgx.ErrPreprocessingBatch
 	return !sent || errors.As(err, &before) || errors.Is(err, pgx.ErrTxCommitRollback) || pgconn.SafeToRetry(err)
@@ -192,13 +192,13 @@ func libpqRolledBack(err error) bool {
 	return false
 }
 
-// lostServer reports whether the error may be a pooler's, about a server that has gone.
+// isConnectionException reports whether the error may be a pooler's, about a server that has gone.
 // Only a server goes on with the session afterwards.
-func lostServer(code string) bool { return strings.HasPrefix(code, "08") }
+func isConnectionException(code string) bool { return strings.HasPrefix(code, "08") }
 
-// fatalClasses begin the SQLSTATEs with which a server may end a session during a commit:
+// fatalCodePrefixes begin the SQLSTATEs with which a server may end a session during a commit:
 // lost connections, timeouts, exhausted resources, shutdowns, I/O and internal errors.
-var fatalClasses = []string{"08", "25P04", "53", "57P", "58", "XX"}
+var fatalCodePrefixes = []string{"08", "25P04", "53", "57P", "58", "XX"}
 
 // endedSession reports whether the server may have committed and then ended the session
 // with err. A session that was idle inside the transaction has not committed.
@@ -215,5 +215,5 @@ func endedSession(err error) bool {
 		return code != CodeIdleTimeout
 	}
 	// lib/pq has the severity only in the language of lc_messages.
-	return slices.ContainsFunc(fatalClasses, func(class string) bool { return strings.HasPrefix(code, class) })
+	return slices.ContainsFunc(fatalCodePrefixes, func(class string) bool { return strings.HasPrefix(code, class) })
 }

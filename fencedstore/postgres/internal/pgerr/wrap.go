@@ -13,20 +13,20 @@ import (
 // Wrap wraps err of a call that certainly had no effect.
 func Wrap(ctx context.Context, op string, f fencedstore.Fence, err error) error {
 	if r, ok := errors.AsType[*refusal](AsUnfencedError(err)); ok {
-		if isBesideDoTx(ctx, r) {
-			return &fencedstore.ArgumentError{Package: string(Package), Name: "ctx", Reason: besideDoTx, Err: r}
+		if isDoTxMisuse(ctx, r) {
+			return &fencedstore.ArgumentError{Package: string(Package), Name: "ctx", Reason: doTxMisuseReason, Err: r}
 		}
 		return storekit.ExplainReleased(ctx, f, observe(ctx, op, r))
 	}
 	return Package.Wrap(ctx, op, f, asLockTableError(err))
 }
 
-const besideDoTx = "belongs to DoTx, whose fence works only in its transaction: use the tx that its function gets," +
+const doTxMisuseReason = "belongs to DoTx, whose fence works only in its transaction: use the tx that its function gets," +
 	" or fencedstore.WithoutFences for work that is not part of it"
 
-// isBesideDoTx reports whether err refuses the fence that DoTx has put into ctx. The database knows
+// isDoTxMisuse reports whether err refuses the fence that DoTx has put into ctx. The database knows
 // only the secret copy.
-func isBesideDoTx(ctx context.Context, err error) bool {
+func isDoTxMisuse(ctx context.Context, err error) bool {
 	reused, ok := errors.AsType[*fencedstore.FenceReusedError](err)
 	return ok && bridge.IsForOneTx(fencedstore.LeaseOf(ctx, reused.Fence))
 }
