@@ -16,22 +16,22 @@ func ClaimMany(fs []fencedstore.Fence) Statement {
 	return Statement{"select to_json(fencedstore.claim_many($1::text[], $2::int8[], $3::bytea[]))::text", arrayArgs(fs)}
 }
 
-// unflushed begins a query whose commit does not wait for the disk, if the next commit can stand in
+// unflushedPrefix begins a query whose commit does not wait for the disk, if the next commit can stand in
 // for this one. It cannot if the session's commits are less durable than a claim. Nor can it with a
 // synchronous standby: a transaction that writes nothing waits for no standby, whatever it has read.
 // The claim changes synchronous_commit, so its first argument makes it run after the setting is read.
-const unflushed = "select case when setting in ('on', 'remote_apply') and current_setting('synchronous_standby_names') = ''" +
+const unflushedPrefix = "select case when setting in ('on', 'remote_apply') and current_setting('synchronous_standby_names') = ''" +
 	" then set_config('synchronous_commit', 'off', true) end" +
 	" from current_setting('synchronous_commit') setting, "
 
 // ClaimUnflushed is [Claim] for a transaction whose commit a crash can undo.
 func ClaimUnflushed(f fencedstore.Fence, wait time.Duration) Statement {
-	return Statement{unflushed + "fencedstore.claim(case when setting <> '' then $1::text end, $2::int8, $3::bytea, $4::int8)", fenceArgs(f, wait)}
+	return Statement{unflushedPrefix + "fencedstore.claim(case when setting <> '' then $1::text end, $2::int8, $3::bytea, $4::int8)", fenceArgs(f, wait)}
 }
 
 // ClaimManyUnflushed is so for [ClaimMany]. A guard refuses the fences that it has skipped.
 func ClaimManyUnflushed(fs []fencedstore.Fence) Statement {
-	return Statement{unflushed + "fencedstore.claim_many(case when setting <> '' then $1::text[] end, $2::int8[], $3::bytea[])", arrayArgs(fs)}
+	return Statement{unflushedPrefix + "fencedstore.claim_many(case when setting <> '' then $1::text[] end, $2::int8[], $3::bytea[])", arrayArgs(fs)}
 }
 
 // TakeOver evicts an older holder whose claim is at least minAge old, and claims f. It returns

@@ -62,7 +62,7 @@ func arrayArgs(fs []fencedstore.Fence) []any {
 	return []any{arrayLiteral(resources), arrayLiteral(ids), secret{arrayLiteral(holders)}}
 }
 
-var inArray = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
+var arrayEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 
 // arrayLiteral is an array as text, which every driver can send.
 func arrayLiteral(elements []string) string {
@@ -71,7 +71,7 @@ func arrayLiteral(elements []string) string {
 		if i > 0 {
 			b.WriteByte(',')
 		}
-		b.WriteString(`"` + inArray.Replace(e) + `"`)
+		b.WriteString(`"` + arrayEscaper.Replace(e) + `"`)
 	}
 	return "{" + b.String() + "}"
 }
@@ -80,16 +80,16 @@ func arrayLiteral(elements []string) string {
 // it, as tracers of pgx do, shows none.
 type secret struct{ value driver.Value }
 
-const hidden = "(secret)"
+const redacted = "(secret)"
 
 // Value implements driver.Valuer.
 func (s secret) Value() (driver.Value, error) { return s.value, nil }
 
 // Format implements fmt.Formatter.
-func (secret) Format(s fmt.State, _ rune) { _, _ = io.WriteString(s, hidden) }
+func (secret) Format(s fmt.State, _ rune) { _, _ = io.WriteString(s, redacted) }
 
 // MarshalText implements encoding.TextMarshaler, for what writes JSON.
-func (secret) MarshalText() ([]byte, error) { return []byte(hidden), nil }
+func (secret) MarshalText() ([]byte, error) { return []byte(redacted), nil }
 
 // optionEscaper protects what the server would take for the end of a start-up option.
 var optionEscaper = strings.NewReplacer(`\`, `\\`, " ", `\ `, "\t", "\\\t", "\n", "\\\n", "\v", "\\\v", "\f", "\\\f", "\r", "\\\r")

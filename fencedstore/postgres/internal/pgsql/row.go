@@ -30,7 +30,7 @@ func (r *Row) Claim() Statement { return r.update("", Durable) }
 func (r *Row) Update() Statement {
 	var assignments strings.Builder
 	for i, column := range r.Columns {
-		fmt.Fprintf(&assignments, "%s = %s, ", quote(column), r.param(len(r.Key)+i))
+		fmt.Fprintf(&assignments, "%s = %s, ", quote(column), r.placeholder(len(r.Key)+i))
 	}
 	return r.update(assignments.String(), "not fence_deleted")
 }
@@ -44,7 +44,7 @@ func (r *Row) Delete() Statement { return r.update("fence_deleted = true, ", "tr
 func (r *Row) update(assignments, condition string) Statement {
 	terms := make([]string, len(r.KeyColumns))
 	for i, column := range r.KeyColumns {
-		terms[i] = quote(column) + " = " + r.param(i)
+		terms[i] = quote(column) + " = " + r.placeholder(i)
 	}
 	where := strings.Join(terms, " and ")
 	return r.statement("with seen as materialized (select fence_deleted from " + r.Table + " where " + where +
@@ -59,7 +59,7 @@ func (r *Row) Upsert() Statement {
 	var columns, values, sets []string
 	for i, column := range slices.Concat(r.KeyColumns, r.Columns) {
 		columns = append(columns, quote(column))
-		values = append(values, r.param(i))
+		values = append(values, r.placeholder(i))
 	}
 	for _, column := range columns[len(r.KeyColumns):] {
 		sets = append(sets, column+" = excluded."+column)
@@ -76,7 +76,7 @@ func (r *Row) statement(sql string) Statement {
 	return Statement{sql, slices.Concat([]any{r.Fence.ID, secret{[]byte(r.Fence.Holder)}}, r.Key, r.Values)}
 }
 
-// param is the parameter of the i-th of the key and the values, which follow the fence.
-func (*Row) param(i int) string { return "$" + strconv.Itoa(3+i) }
+// placeholder is the parameter of the i-th of the key and the values, which follow the fence.
+func (*Row) placeholder(i int) string { return "$" + strconv.Itoa(3+i) }
 
 func quote(column string) string { return pgx.Identifier{column}.Sanitize() }
