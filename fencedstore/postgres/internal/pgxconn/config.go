@@ -53,9 +53,9 @@ func execMode(config *pgx.ConnConfig) pgx.QueryExecMode {
 	return parsed.DefaultQueryExecMode
 }
 
-// failsAtOnce reports whether conn has pgx's default, which stops reading when a context ends. A
+// hasDefaultContextWatcher reports whether conn has pgx's default, which stops reading when a context ends. A
 // success has then arrived in time, even if the caller closes its batch much later.
-func failsAtOnce(conn *pgx.Conn) bool {
+func hasDefaultContextWatcher(conn *pgx.Conn) bool {
 	config := conn.Config()
 	buildHandler := config.BuildContextWatcherHandler
 	if opts := config.Connect2Options; opts != nil {

@@ -28,9 +28,9 @@ type Conn struct {
 	DB
 	conn *pgx.Conn     // nil if DB does not show it
 	pool *pgxpool.Pool // nil unless DB was taken from a pool
-	// seen is a connection that only the results of DB have shown. It may already serve another call,
+	// resultConn is a connection that only the results of DB have shown. It may already serve another call,
 	// so only its configuration may be read.
-	seen *pgx.Conn
+	resultConn *pgx.Conn
 }
 
 // Acquire takes a connection of db. An error means that nothing was sent.

@@ -48,7 +48,7 @@ func Replicated(ctx context.Context, conn *pgx.Conn) error {
 // Replicated is the function [Replicated] for the commits since Acquire.
 func (c *Conn) Replicated(ctx context.Context) error {
 	if c.conn == nil {
-		return CheckLate(ctx, c.seen)
+		return CheckLate(ctx, c.resultConn)
 	}
 	return Replicated(ctx, c.conn)
 }
@@ -64,7 +64,7 @@ func (c *Conn) SkipResult(results pgx.BatchResults) error {
 	if err != nil {
 		return err
 	}
-	c.seen = rows.Conn()
+	c.resultConn = rows.Conn()
 	rows.Close()
 	return rows.Err()
 }
@@ -73,7 +73,7 @@ func (c *Conn) SkipResult(results pgx.BatchResults) error {
 // ended. The driver may then have sent a cancel request, which ends the wait for a standby, and the
 // server reports success all the same. conn is nil for a driver that is not known to be pgx.
 func CheckLate(ctx context.Context, conn *pgx.Conn) error {
-	if ctx.Err() == nil || (conn != nil && failsAtOnce(conn)) {
+	if ctx.Err() == nil || (conn != nil && hasDefaultContextWatcher(conn)) {
 		return nil
 	}
 	return storekit.WithContextErr(ctx, pgerr.ErrLateCommit)
