@@ -23,7 +23,7 @@ func (r *Runner) SendBatch(ctx context.Context, fs txguard.Fences, b *pgx.Batch)
 		b = &pgx.Batch{}
 	}
 	if beginsTx(b) {
-		return pgerr.Wrap(ctx, "batch", fs.First(), errBegins)
+		return pgerr.Wrap(ctx, "batch", fs.First(), errBatchBeginsTx)
 	}
 	mayCommit, err := checkBatch(b.QueuedQueries)
 	if err := cmp.Or(pgerr.Package.CheckCall(ctx, "batch", fs.All...), err, refuseMayCommit(mayCommit)); err != nil {
@@ -81,13 +81,13 @@ func (r *Runner) execBatched(ctx context.Context, fs txguard.Fences, sql string,
 	defer res.abandon()
 	tag, _ := res.Exec()
 	if err := res.Close(); err != nil {
-		return pgconn.CommandTag{}, asLoneError(err)
+		return pgconn.CommandTag{}, unwrapBatchError(err)
 	}
 	return tag, nil
 }
 
-// asLoneError removes from err what pgx adds for a batch.
-func asLoneError(err error) error {
+// unwrapBatchError removes from err what pgx adds for a batch.
+func unwrapBatchError(err error) error {
 	early, ok := err.(pgx.ErrPreprocessingBatch) //nolint:errorlint // an outer error has more to say
 	if !ok || !pgguard.BehindGuard(err) {
 		return err
@@ -102,7 +102,7 @@ func asLoneError(err error) error {
 func (r *Runner) queryBatched(ctx context.Context, fs txguard.Fences, sql string, args []any) (result *rows) {
 	res := r.send(ctx, "query", fs, []*pgx.QueuedQuery{{SQL: sql, Arguments: args}})
 	if res.closed {
-		return failedRows(asLoneError(res.err))
+		return failedRows(unwrapBatchError(res.err))
 	}
 	defer func() {
 		if result == nil { // a tracer panicked
@@ -145,7 +145,7 @@ func (r *Runner) send(ctx context.Context, op string, fs txguard.Fences, queries
 		if !pgguard.BehindGuard(err) {
 			err = pgguard.AsGuardError(fs, err)
 		}
-		res.end(res.wrap(err, conn.Sent()))
+		res.end(res.wrapError(err, conn.Sent()))
 	}
 	return res
 }

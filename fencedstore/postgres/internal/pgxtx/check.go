@@ -80,8 +80,8 @@ func hasParameters(ctx context.Context, sql string, args []any) bool {
 	return false
 }
 
-// errBegins is about a batch made with Batch.BeginTx.
-var errBegins = errors.New("the batch begins a transaction of its own: use InTxOptions")
+// errBatchBeginsTx is about a batch made with Batch.BeginTx.
+var errBatchBeginsTx = errors.New("the batch begins a transaction of its own: use InTxOptions")
 
 // beginsTx reports whether Batch.BeginTx was called, which pgx shows in no other way.
-func beginsTx(b *pgx.Batch) bool { return pgx.FailedBatchResults(b, errBegins).Tx() != nil }
+func beginsTx(b *pgx.Batch) bool { return pgx.FailedBatchResults(b, errBatchBeginsTx).Tx() != nil }

@@ -18,8 +18,8 @@ type checkedTx struct {
 	state *transaction
 }
 
-// ordinary stands for a statement whose text pgx writes.
-var ordinary = sqltext.Text{Statements: 1}
+// ordinaryStatement stands for a statement whose text pgx writes.
+var ordinaryStatement = sqltext.Text{Statements: 1}
 
 // Begin implements pgx.Tx.
 func (c *checkedTx) Begin(ctx context.Context) (pgx.Tx, error) {
@@ -83,7 +83,7 @@ func (c *checkedTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResult
 
 // CopyFrom implements pgx.Tx.
 func (c *checkedTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, src pgx.CopyFromSource) (int64, error) {
-	if err := c.state.admit(ctx, ordinary); err != nil {
+	if err := c.state.admit(ctx, ordinaryStatement); err != nil {
 		return 0, err
 	}
 	return unfencedDB{c.Tx}.CopyFrom(ctx, table, columns, src)
@@ -103,19 +103,19 @@ func (c *checkedTx) Prepare(ctx context.Context, name, sql string) (*pgconn.Stat
 
 // Conn implements pgx.Tx.
 func (c *checkedTx) Conn() *pgx.Conn {
-	c.state.unchecked = true
-	c.lend()
+	c.state.uncheckedSQL = true
+	c.noteRawAccess()
 	return c.Tx.Conn()
 }
 
 // LargeObjects implements pgx.Tx.
 func (c *checkedTx) LargeObjects() pgx.LargeObjects {
-	c.lend()
+	c.noteRawAccess()
 	return c.Tx.LargeObjects()
 }
 
-func (c *checkedTx) lend() {
-	c.state.lent = true
+func (c *checkedTx) noteRawAccess() {
+	c.state.rawAccess = true
 	if t := c.state.tracker; t != nil {
 		t.MarkUsed()
 	}
@@ -144,9 +144,9 @@ func (r *rootTx) Commit(ctx context.Context) error {
 	if r.state.ended {
 		return r.state.closedError()
 	}
-	r.state.reported = true
-	if r.state.lent { // the fences of ctx stand in for those of the calls that were not seen
-		if err := r.state.admit(ctx, ordinary); err != nil {
+	r.state.endedByCaller = true
+	if r.state.rawAccess { // the fences of ctx stand in for those of the calls that were not seen
+		if err := r.state.admit(ctx, ordinaryStatement); err != nil {
 			return err
 		}
 	}
@@ -159,7 +159,7 @@ func (r *rootTx) Rollback(ctx context.Context) error {
 	if r.state.ended {
 		return pgx.ErrTxClosed
 	}
-	r.state.reported = true
+	r.state.endedByCaller = true
 	r.state.abort(ctx, errRolledBack)
 	return nil
 }

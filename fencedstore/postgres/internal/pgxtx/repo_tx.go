@@ -70,7 +70,7 @@ func (r *Repo) start(ctx context.Context, fs txguard.Fences, opts txOptions, sen
 // queryInTx runs a query in a transaction that commits when the rows are closed.
 func (r *Repo) queryInTx(ctx context.Context, fs txguard.Fences, text sqltext.Text, args []any) (result *rows) {
 	err := r.start(ctx, fs, txOptions{plainQuery: sqlscan.IsPlainQuery(text)}, func(t *transaction) {
-		t.lone = text
+		t.singleQuery = text
 		inner, err := t.handle().Query(ctx, text.SQL, args...)
 		result = &rows{Rows: inner, err: err, end: func() error { return t.finish(ctx, inner.Err()) }}
 		if err != nil {
@@ -87,7 +87,7 @@ func (r *Repo) queryInTx(ctx context.Context, fs txguard.Fences, text sqltext.Te
 func (r *Repo) batchInTx(ctx context.Context, fs txguard.Fences, b *pgx.Batch) (result pgx.BatchResults) {
 	err := r.start(ctx, fs, txOptions{}, func(t *transaction) {
 		inner := t.handle().SendBatch(ctx, newBatch(nil, b.QueuedQueries))
-		result = &results{ctx: ctx, block: t, inner: inner, queries: b.QueuedQueries}
+		result = &results{ctx: ctx, explicitTx: t, inner: inner, queries: b.QueuedQueries}
 	})
 	if err != nil {
 		return pgx.FailedBatchResults(b, err)

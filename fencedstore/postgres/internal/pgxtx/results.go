@@ -19,16 +19,16 @@ import (
 // apart errors that pgx mixes: those of the server, which undo the batch, and those of a
 // callback or of reading a value, which do not.
 type results struct {
-	ctx     context.Context
-	op      string
-	fence   fencedstore.Fence // the first fence of the guard
-	conn    *pgxconn.Conn     // of a batch that is its own transaction
-	block   *transaction      // instead of conn: the transaction block around the batch
-	inner   pgx.BatchResults
-	queries []*pgx.QueuedQuery
-	next    int // the query whose result comes next
-	closed  bool
-	err     error // the outcome, once closed
+	ctx        context.Context
+	op         string
+	fence      fencedstore.Fence // the first fence of the guard
+	conn       *pgxconn.Conn     // of a batch that is its own transaction
+	explicitTx *transaction      // instead of conn: the transaction block around the batch
+	inner      pgx.BatchResults
+	queries    []*pgx.QueuedQuery
+	next       int // the query whose result comes next
+	closed     bool
+	err        error // the outcome, once closed
 }
 
 var errClosed = errors.New("postgres: the batch is closed")
@@ -93,22 +93,22 @@ func (r *results) Close() error {
 
 // finish returns the outcome of a batch that ended with err.
 func (r *results) finish(err error) error {
-	if r.block != nil {
-		return r.block.finish(r.ctx, err)
+	if r.explicitTx != nil {
+		return r.explicitTx.finish(r.ctx, err)
 	}
 	if err == nil {
-		err = r.replicated()
+		err = r.checkReplicated()
 	}
 	// The guard's answer has arrived, so an error that is not the server's comes from after the
 	// batch was sent. A pooler that has lost its server closes the connection.
 	code, _ := pgerr.SQLState(err)
 	sent := code == "" || r.conn.Sent()
-	return r.wrap(r.conn.DropIfReadOnly(r.ctx, err), sent)
+	return r.wrapError(r.conn.DropIfReadOnly(r.ctx, err), sent)
 }
 
-// replicated follows the commit of a batch that is its own transaction. A late commit of plain reads
+// checkReplicated follows the commit of a batch that is its own transaction. A late commit of plain reads
 // has nothing to lose.
-func (r *results) replicated() error {
+func (r *results) checkReplicated() error {
 	err := r.conn.Replicated(r.ctx)
 	mayWrite := func(q *pgx.QueuedQuery) bool { return !sqlscan.WritesNothing(sqlscan.Classify(q.SQL)) }
 	if errors.Is(err, pgerr.ErrLateCommit) && !slices.ContainsFunc(r.queries, mayWrite) {
@@ -117,9 +117,9 @@ func (r *results) replicated() error {
 	return err
 }
 
-// wrap returns the caller's error for a batch that is its own transaction. Queries may have called
+// wrapError returns the caller's error for a batch that is its own transaction. Queries may have called
 // a function that writes, but their unknown outcome is not worth an alert.
-func (r *results) wrap(err error, sent bool) error {
+func (r *results) wrapError(err error, sent bool) error {
 	mayWrite := func(q *pgx.QueuedQuery) bool { return !sqlscan.Classify(q.SQL).Reads }
 	if err == nil || pgerr.NotCommitted(err, sent) || slices.ContainsFunc(r.queries, mayWrite) {
 		return pgerr.WrapStatement(r.ctx, r.op, r.fence, err, sent)
@@ -157,8 +157,8 @@ func (r *results) abandon() {
 func (r *results) end(err error) {
 	r.closed = true
 	r.err = err
-	if r.block != nil {
-		r.block.end(r.ctx, err)
+	if r.explicitTx != nil {
+		r.explicitTx.end(r.ctx, err)
 		return
 	}
 	r.conn.Release()

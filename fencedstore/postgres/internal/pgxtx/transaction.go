@@ -27,21 +27,21 @@ var (
 // transaction is a pgx transaction that this package began and hands to its caller, as a
 // checkedTx. It lets no statement outlive the guard, and records its own end.
 type transaction struct {
-	conn       *pgxconn.Conn
-	tx         pgx.Tx
-	wrapCommit WrapCommitFunc
-	ownsConn   bool             // its end releases conn
-	tracker    *txguard.Tracker // nil for a job on a bare DB
-	isJob      bool             // of RunOnce or Queue.Finish, so it is checked even without a fence
-	lone       sqltext.Text     // the query that it was begun for, if any
+	conn        *pgxconn.Conn
+	tx          pgx.Tx
+	wrapCommit  WrapCommitFunc
+	ownsConn    bool             // its end releases conn
+	tracker     *txguard.Tracker // nil for a job on a bare DB
+	isJob       bool             // of RunOnce or Queue.Finish, so it is checked even without a fence
+	singleQuery sqltext.Text     // the query that it was begun for, if any
 
-	savepoints int   // counts the nested transactions
-	unchecked  bool  // SQL may have been sent whose text was not seen
-	lent       bool  // the caller has used Conn or LargeObjects, whose contexts are not seen
-	execErr    error // of the first Exec that failed
-	ended      bool
-	result     error // once ended: nil if it was committed
-	reported   bool  // the caller has called Commit or Rollback
+	savepoints    int   // counts the nested transactions
+	uncheckedSQL  bool  // SQL may have been sent whose text was not seen
+	rawAccess     bool  // the caller has used Conn or LargeObjects, whose contexts are not seen
+	execErr       error // of the first Exec that failed
+	ended         bool
+	result        error // once ended: nil if it was committed
+	endedByCaller bool  // the caller has called Commit or Rollback
 }
 
 // WrapCommitFunc makes a call's error from err of its commit. sent says that err may hide a commit.
@@ -88,7 +88,7 @@ func (t *transaction) status() byte { return t.tx.Conn().PgConn().TxStatus() }
 func (t *transaction) describe(sql string, args []any) sqltext.Text {
 	text := sqlscan.Classify(sql)
 	if hidesText(sql, args) && len(text.Commands) == 0 {
-		t.unchecked = true
+		t.uncheckedSQL = true
 	}
 	return text
 }
@@ -125,7 +125,7 @@ func (t *transaction) abortOn(ctx context.Context, err error) error {
 
 // closedError is the error of a statement after the end. It says why, unless the caller knows.
 func (t *transaction) closedError() error {
-	if t.reported || t.result == nil {
+	if t.endedByCaller || t.result == nil {
 		return pgx.ErrTxClosed
 	}
 	return fmt.Errorf("%w: %w", pgx.ErrTxClosed, t.result)
@@ -152,7 +152,7 @@ func (t *transaction) verify(ctx context.Context) error {
 		return nil
 	}
 	same := t.status() != 'I'
-	if (t.unchecked || txguard.LeaseOver(ctx)) && t.status() == 'T' && (t.isJob || t.tracker.Holds()) {
+	if (t.uncheckedSQL || txguard.LeaseOver(ctx)) && t.status() == 'T' && (t.isJob || t.tracker.Holds()) {
 		if err := t.tx.QueryRow(ctx, pgsql.SameTx).Scan(&same); err != nil {
 			return err
 		}
@@ -178,7 +178,7 @@ func (t *transaction) commit(ctx context.Context) error {
 		if err == nil {
 			sent, err = t.conn.Commit(ctx, t.tx)
 		}
-		if errors.Is(err, pgerr.ErrLateCommit) && sqlscan.WritesNothing(t.lone) {
+		if errors.Is(err, pgerr.ErrLateCommit) && sqlscan.WritesNothing(t.singleQuery) {
 			err = nil
 		}
 		t.end(ctx, t.wrapCommit(ctx, err, sent))
