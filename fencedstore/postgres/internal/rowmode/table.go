@@ -35,7 +35,7 @@ func New(db pgxconn.DB, database *txguard.Database, table pgx.Identifier, key []
 		return nil, pgerr.Package.Invalid("key", "is empty")
 	}
 	for i, column := range key {
-		if slices.Contains(key[:i], column) || isMark(column) {
+		if slices.Contains(key[:i], column) || isFenceColumn(column) {
 			return nil, pgerr.Package.Invalid("key", fmt.Sprintf("has the column %q, which cannot be", column))
 		}
 	}
@@ -153,7 +153,7 @@ func (t *Table) row(f fencedstore.Fence, set map[string]any, key []any) (*pgsql.
 	}
 	row := &pgsql.Row{Table: t.name, KeyColumns: t.key, Key: key, Columns: slices.Sorted(maps.Keys(set)), Fence: f}
 	for _, column := range row.Columns {
-		if column == "" || isMark(column) || slices.Contains(t.key, column) {
+		if column == "" || isFenceColumn(column) || slices.Contains(t.key, column) {
 			return nil, pgerr.Package.Invalid("set", fmt.Sprintf("has the column %q, which is not the caller's", column))
 		}
 		row.Values = append(row.Values, set[column])
@@ -161,7 +161,7 @@ func (t *Table) row(f fencedstore.Fence, set map[string]any, key []any) (*pgsql.
 	return row, nil
 }
 
-// isMark reports whether a column is one of row mode's own.
-func isMark(column string) bool {
+// isFenceColumn reports whether a column is one of row mode's own.
+func isFenceColumn(column string) bool {
 	return column == "fence_id" || column == "fence_holder" || column == "fence_deleted"
 }
