@@ -7,11 +7,11 @@ type lexer struct {
 	rest string
 	// legacyStrings: every string has backslash escapes (standard_conforming_strings = off).
 	legacyStrings bool
-	// escapes: the last token was a string with backslash escapes. A string right after
+	// afterEscapeString: the last token was a string with backslash escapes. A string right after
 	// it continues it.
-	escapes bool
-	// open: the text has ended inside a string, a quoted name or a comment.
-	open bool
+	afterEscapeString bool
+	// unterminated: the text has ended inside a string, a quoted name or a comment.
+	unterminated bool
 }
 
 // next is the next token: a word, or the first character of anything else, and ""
@@ -21,8 +21,8 @@ func (s *lexer) next() string {
 	if s.rest == "" {
 		return ""
 	}
-	escapes := s.escapes || s.legacyStrings
-	s.escapes = false
+	escapes := s.afterEscapeString || s.legacyStrings
+	s.afterEscapeString = false
 	switch c := s.rest[0]; {
 	case c == '\'':
 		s.skipString(escapes)
@@ -34,7 +34,7 @@ func (s *lexer) next() string {
 		s.skipDollars()
 		return "$"
 	case isDigit(c):
-		return s.take(digits(s.rest))
+		return s.take(countDigits(s.rest))
 	case !isWord(c):
 		return s.take(1)
 	}
@@ -90,13 +90,13 @@ func (s *lexer) skipComment() {
 			return
 		}
 	}
-	s.open = true
+	s.unterminated = true
 }
 
 // skipString skips to the next quote. A doubled quote needs no special case: it is read as the end
 // of one string and the start of another, which skips the same text.
 func (s *lexer) skipString(escapes bool) {
-	s.escapes = escapes
+	s.afterEscapeString = escapes
 	for i := 1; i < len(s.rest); i++ {
 		switch {
 		case s.rest[i] == '\'':
@@ -107,7 +107,7 @@ func (s *lexer) skipString(escapes bool) {
 		}
 	}
 	s.rest = ""
-	s.open = true
+	s.unterminated = true
 }
 
 // skipDollars skips a string between $tag$ and $tag$, or one character.
@@ -129,12 +129,12 @@ func (s *lexer) skipDollars() {
 func (s *lexer) skipPast(n int, end string) {
 	_, rest, found := strings.Cut(s.rest[n:], end)
 	s.rest = rest
-	s.open = !found
+	s.unterminated = !found
 }
 
-// digits counts the digits that a text begins with. The server ends a number there, too,
+// countDigits counts the digits that a text begins with. The server ends a number there, too,
 // unless what follows is part of it.
-func digits(text string) int {
+func countDigits(text string) int {
 	return len(text) - len(strings.TrimLeft(text, "0123456789"))
 }
 

@@ -40,16 +40,16 @@ func IsPlainQuery(text sqltext.Text) (plain bool) {
 		return false
 	}
 	l := lexer{rest: strings.ToLower(text.SQL)}
-	source := false // the tokens since FROM or JOIN are those of one name
+	inSourceName := false // the tokens since FROM or JOIN are those of one name
 	var prev string
 	for token := l.next(); token != ""; token = l.next() {
 		locks := prev == "for" && slices.Contains([]string{"update", "share", "no", "key"}, token)
-		calls := source && token == "(" && prev != "generate_series" && prev != "unnest"
+		calls := inSourceName && token == "(" && prev != "generate_series" && prev != "unnest"
 		if locks || calls {
 			return false
 		}
 		beginsName := (prev == "from" || prev == "join") && token != "(" && token != "lateral"
-		source = beginsName || (source && (token == "." || prev == "."))
+		inSourceName = beginsName || (inSourceName && (token == "." || prev == "."))
 		if token == "from" || token == "table" {
 			plain = true
 		}
@@ -101,7 +101,7 @@ func scan(l lexer) sqltext.Text {
 		}
 		c := s.classify()
 		if p := &t.Prologue; t.Statements == 0 || p.Whole {
-			p.Whole = s.inPrologue(c.Kind) && !l.open
+			p.Whole = s.inPrologue(c.Kind) && !l.unterminated
 			if p.Whole {
 				p.SQL = sql[:len(sql)-len(l.rest)]
 				if s.head[0] == "lock" {
@@ -127,7 +127,7 @@ func scan(l lexer) sqltext.Text {
 			t.Commands = append(t.Commands, c)
 		}
 	}
-	t.Unterminated = l.open
+	t.Unterminated = l.unterminated
 	return t
 }
 
@@ -137,7 +137,7 @@ type statement struct {
 	concurrently bool
 	writes       bool
 	access       sqltext.Access // the last that its words name
-	client       bool           // FROM or TO, then STDIN or STDOUT: the server accepts every pairing
+	clientCopy   bool           // FROM or TO, then STDIN or STDOUT: the server accepts every pairing
 }
 
 // readStatement reads up to and including the semicolon that ends a statement.
@@ -181,7 +181,7 @@ func (s *statement) note(prev, token string) {
 		s.concurrently = true
 	}
 	if (is(prev, "from") || is(prev, "to")) && (is(token, "stdin") || is(token, "stdout")) {
-		s.client = true
+		s.clientCopy = true
 	}
 	switch {
 	case is(prev, "read") && is(token, "write"):
@@ -271,7 +271,7 @@ func (s *statement) classify() sqltext.Command {
 			return sqltext.Command{Kind: sqltext.SetTransaction, Name: "set transaction"}
 		}
 	case "copy":
-		if s.client {
+		if s.clientCopy {
 			return sqltext.Command{Kind: sqltext.ClientCopy, Name: first}
 		}
 	case "create", "alter", "drop", "reindex":
