@@ -37,7 +37,7 @@ type report struct {
 }
 
 func (r *report) add(server string, severity fencedlock.Severity, name, text, advice string) {
-	r.Findings = append(r.Findings, finding{severity, name, server, plain(text), nameFlags(advice)})
+	r.Findings = append(r.Findings, finding{severity, name, server, rewordForCLI(text), replaceOptionNames(advice)})
 }
 
 func newCheck(s *servers) *cobra.Command {

@@ -79,7 +79,7 @@ func (s *servers) withMarks(ctx context.Context, statuses []fencedlock.Status) (
 		if s.postgres == nil && isUnclaimed(statuses[i], mark) && len(mark.Sessions) == 0 {
 			v.Notes = append(v.Notes, "The claim may be waiting for an older transaction. "+hiddenSessions)
 		}
-		if note := disagreement(statuses[i], mark); note != "" {
+		if note := explainMismatch(statuses[i], mark); note != "" {
 			v.Notes = append(v.Notes, note)
 		}
 		if mark.ID == v.Fence && !mark.ClaimedAt.IsZero() { // after a raise, IDs do not tell the time
@@ -116,15 +116,15 @@ func newLockView(s fencedlock.Status) lockView {
 // isTicket reports whether the lock is being handed over. A ticket claims at no store.
 func isTicket(s fencedlock.Status) bool { return strings.HasPrefix(s.Label, "ticket of ") }
 
-// isWorking reports whether the lock has a holder that may write.
-func isWorking(s fencedlock.Status) bool { return s.Held && !s.Kept && !isTicket(s) }
+// hasActiveHolder reports whether the lock has a holder that may write.
+func hasActiveHolder(s fencedlock.Status) bool { return s.Held && !s.Kept && !isTicket(s) }
 
 // isUnclaimed reports whether the store lacks the claim of a working holder.
-func isUnclaimed(s fencedlock.Status, m markView) bool { return isWorking(s) && m.ID < s.FenceID }
+func isUnclaimed(s fencedlock.Status, m markView) bool { return hasActiveHolder(s) && m.ID < s.FenceID }
 
-// disagreement explains how Redis and the store differ, or returns "". Redis was read first.
-func disagreement(s fencedlock.Status, m markView) string {
-	working := isWorking(s)
+// explainMismatch explains how Redis and the store differ, or returns "". Redis was read first.
+func explainMismatch(s fencedlock.Status, m markView) string {
+	working := hasActiveHolder(s)
 	switch {
 	case slices.ContainsFunc(m.Sessions, func(s sessionView) bool { return s.PID == 0 }):
 		return "A prepared transaction blocks every claim until COMMIT PREPARED or ROLLBACK PREPARED. Ask its coordinator which."

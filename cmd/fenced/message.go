@@ -17,9 +17,9 @@ import (
 	"github.com/fenced-go/fenced/internal/phrase"
 )
 
-// nameFlags replaces the library's options and advice in text by those of the command. It knows only
+// replaceOptionNames replaces the library's options and advice in text by those of the command. It knows only
 // exported names, which never change, and the constants of package phrase.
-var nameFlags = strings.NewReplacer(
+var replaceOptionNames = strings.NewReplacer(
 	"AcquireOptions.KeepFor", "--keep-for",
 	"AcquireOptions.Label", "--label",
 	"Options.TTL", "--ttl",
@@ -36,8 +36,8 @@ var nameFlags = strings.NewReplacer(
 	context.DeadlineExceeded.Error(), "no answer in time",
 ).Replace
 
-// goNames matches the packages and types that begin a part of an error's text.
-var goNames = regexp.MustCompile(`(^|[:;] |\(|but )(?:(?:fencedlock|fencedstore|postgres|mysql|migrate|redis|strconv\.\w+|` +
+// goErrorPrefixes matches the packages and types that begin a part of an error's text.
+var goErrorPrefixes = regexp.MustCompile(`(^|[:;] |\(|but )(?:(?:fencedlock|fencedstore|postgres|mysql|migrate|redis|strconv\.\w+|` +
 	patternOf(phrase.Store) + "|" + patternOf(phrase.Once) + `): )+`)
 
 // patternOf returns an expression for what a format of package phrase prints in the command.
@@ -46,8 +46,10 @@ func patternOf(format string) string {
 	return strings.NewReplacer("%d", `\d+`, "%T", `\S+`, "%q", keyOfRun).Replace(regexp.QuoteMeta(format))
 }
 
-// plain words a text of the library for an operator, on one line.
-func plain(text string) string { return nameFlags(goNames.ReplaceAllString(oneLine(text), "$1")) }
+// rewordForCLI words a text of the library for an operator, on one line.
+func rewordForCLI(text string) string {
+	return replaceOptionNames(goErrorPrefixes.ReplaceAllString(oneLine(text), "$1"))
+}
 
 // describe says what happened and, where the cause is known, what to do. It hides passwords.
 func describe(err error) string {
@@ -62,15 +64,15 @@ func describe(err error) string {
 	default:
 		remedy = explain.Remedy(err, "")
 	}
-	text := plain(secrets.Redact(explain.Text(err))) // before a password can be reworded
+	text := rewordForCLI(secrets.Redact(explain.Text(err))) // before a password can be reworded
 	if remedy != "" {
 		text += "; " + remedy
 	}
 	return secrets.Redact(text)
 }
 
-// nameScanRight words a refused listing, whose other rights every command needs.
-func nameScanRight(err error) error {
+// explainScanDenied words a refused listing, whose other rights every command needs.
+func explainScanDenied(err error) error {
 	if refusal, ok := errors.AsType[redis.Error](err); ok && redis.HasErrorPrefix(refusal, "NOPERM") {
 		return errors.New("the Redis user may not list keys; on every server it needs +scan, and the rights that fenced check asks for")
 	}

@@ -32,7 +32,7 @@ in docs/postgres.md.`,
 }
 
 func readMigrations(ctx context.Context, db database) (steps []migrationView, err error) {
-	err = limitRead(ctx, func(ctx context.Context) error {
+	err = withReadTimeout(ctx, func(ctx context.Context) error {
 		steps, err = db.migrationStatus(ctx)
 		return err
 	})

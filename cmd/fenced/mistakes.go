@@ -9,7 +9,7 @@ import (
 // Arguments and variables that have passed no shell keep what a shell would have replaced.
 
 var (
-	expression = regexp.MustCompile(strings.Join([]string{
+	shellExpression = regexp.MustCompile(strings.Join([]string{
 		`\$[({]`,               // $(date), ${DAY}, and Kubernetes' $(DAY)
 		"`.+`",                 // `date`
 		`^"?\$[A-Za-z_]\w*"?$`, // nothing but a variable
@@ -17,7 +17,7 @@ var (
 		`%[YyG]([^A-Za-z]|$)`,  // a year in a format of date
 		`%F([^0-9A-Fa-f]|$)`,   // a day in such a format, but no escape of a URL
 	}, "|"))
-	variable = regexp.MustCompile(`\$[A-Z_][A-Z0-9_]+\b|[^A-Za-z0-9]\$[a-z]`)
+	shellVariable = regexp.MustCompile(`\$[A-Z_][A-Z0-9_]+\b|[^A-Za-z0-9]\$[a-z]`)
 	// timeVariable is in upper case, and has a word that names a time.
 	timeVariable = regexp.MustCompile(`\$([A-Z0-9]+_)*` +
 		`(DAY|TODAY|YESTERDAY|DATE|RUNDATE|YMD|DATETIME|TIME|TIMESTAMP|NOW|HOUR|WEEK|MONTH|QUARTER|YEAR|PERIOD)(_|\b)`)
@@ -34,13 +34,13 @@ var (
 
 // isUnexpanded reports whether text plainly has an expression of a shell or a template.
 func isUnexpanded(text string) bool {
-	return expression.MatchString(text) || (timeVariable.MatchString(text) && !timeValue.MatchString(text))
+	return shellExpression.MatchString(text) || (timeVariable.MatchString(text) && !timeValue.MatchString(text))
 }
 
 // warnIfUnexpanded also warns of what is less plain. The value stays, because it may be meant as it is.
 func warnIfUnexpanded(name, value string) {
 	mayBeComputed := timeValue.MatchString(value) && !timeVariable.MatchString(strings.ToUpper(value))
-	if isUnexpanded(value) || (variable.MatchString(value) && !mayBeComputed) {
+	if isUnexpanded(value) || (shellVariable.MatchString(value) && !mayBeComputed) {
 		warnf("%s is %s, which no shell or template has expanded, so it is the same for every run: "+
 			"start fenced through sh -c, unless you mean this text", name, value)
 	}
@@ -82,7 +82,7 @@ func (s *servers) warnOfUnreadDatabase() {
 	for _, entry := range os.Environ() {
 		name, value, _ := strings.Cut(entry, "=")
 		if strings.TrimSpace(value) != "" && databaseVariable.MatchString(name) && !serviceVariable.MatchString(name) {
-			warnf("%s is set, but fenced does not read it, so no database checks the fence: %s", name, nameDatabase("the database"))
+			warnf("%s is set, but fenced does not read it, so no database checks the fence: %s", name, databaseFlagHint("the database"))
 			return
 		}
 	}

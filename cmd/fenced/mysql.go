@@ -80,8 +80,8 @@ func (d mysqlDatabase) closeIdle() { d.db.SetMaxIdleConns(0) }
 
 func (d mysqlDatabase) inspect(ctx context.Context, names ...string) ([]markView, error) {
 	marks, err := d.store.Inspect(ctx, names...)
-	return convert(marks, func(m mysql.Mark) markView {
-		return markView{m.ID, m.ClaimedAt, convert(m.Sessions, func(s mysql.Session) sessionView {
+	return mapSlice(marks, func(m mysql.Mark) markView {
+		return markView{m.ID, m.ClaimedAt, mapSlice(m.Sessions, func(s mysql.Session) sessionView {
 			return sessionView{PID: s.PID, State: s.State, Since: s.Since, User: s.User, Host: s.Host}
 		})}
 	}), err
@@ -109,7 +109,7 @@ func (d mysqlDatabase) migrationStatus(ctx context.Context) ([]migrationView, er
 }
 
 func mysqlMigrations(steps []migrate.Step, err error) ([]migrationView, error) {
-	return convert(steps, func(s migrate.Step) migrationView { return newMigrationView(s.Version, s.File, s.Applied) }), err
+	return mapSlice(steps, func(s migrate.Step) migrationView { return newMigrationView(s.Version, s.File, s.Applied) }), err
 }
 
 func (d mysqlDatabase) check(ctx context.Context, r *report) error {

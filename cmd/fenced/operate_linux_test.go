@@ -54,7 +54,7 @@ func TestDisagreementsAreExplained(t *testing.T) {
 		{free, markView{ID: 9, Sessions: open}, "former holder"},
 		{free, markView{Sessions: []sessionView{{Prepared: "p"}}}, "ROLLBACK PREPARED"},
 	} {
-		if got := disagreement(c.status, c.mark); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
+		if got := explainMismatch(c.status, c.mark); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("%v: got %q", c, got)
 		}
 	}

@@ -134,7 +134,7 @@ func warnf(format string, args ...any) {
 func stderrLogger() *slog.Logger {
 	reword := func(_ []string, attr slog.Attr) slog.Attr {
 		if _, isError := attr.Value.Any().(error); isError || attr.Key == slog.MessageKey {
-			attr.Value = slog.StringValue(plain(attr.Value.String()))
+			attr.Value = slog.StringValue(rewordForCLI(attr.Value.String()))
 		}
 		return attr
 	}

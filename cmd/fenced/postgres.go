@@ -90,9 +90,9 @@ func closePool(pool *pgxpool.Pool) {
 	}
 }
 
-// nameRole puts the session's role into the remedy for a missing right. Claims and guards do not
+// addRoleToRemedy puts the session's role into the remedy for a missing right. Claims and guards do not
 // know the role. Other errors are returned as they are.
-func (s *servers) nameRole(ctx context.Context, err error) error {
+func (s *servers) addRoleToRemedy(ctx context.Context, err error) error {
 	refusal, isRefusal := errors.AsType[*pgconn.PgError](err)
 	_, hasRole := errors.AsType[*postgres.RightsError](err)
 	if !errors.Is(err, postgres.ErrRights) || !isRefusal || hasRole {
@@ -131,8 +131,8 @@ func (d postgresDatabase) closeIdle() { d.s.pool.Reset() }
 
 func (d postgresDatabase) inspect(ctx context.Context, names ...string) ([]markView, error) {
 	marks, err := d.s.postgres.Inspect(ctx, names...)
-	return convert(marks, func(m postgres.Mark) markView {
-		return markView{m.ID, m.ClaimedAt, convert(m.Sessions, func(s postgres.Session) sessionView {
+	return mapSlice(marks, func(m postgres.Mark) markView {
+		return markView{m.ID, m.ClaimedAt, mapSlice(m.Sessions, func(s postgres.Session) sessionView {
 			return sessionView{PID: int64(s.PID), State: s.State, Since: s.Since, Application: s.Application, Prepared: s.Prepared}
 		})}
 	}), err
@@ -140,7 +140,7 @@ func (d postgresDatabase) inspect(ctx context.Context, names ...string) ([]markV
 
 func (d postgresDatabase) evict(ctx context.Context, name string) ([]int64, error) {
 	pids, err := d.s.postgres.Evict(ctx, name)
-	return convert(pids, func(pid int32) int64 { return int64(pid) }), err
+	return mapSlice(pids, func(pid int32) int64 { return int64(pid) }), err
 }
 
 func (d postgresDatabase) raise(ctx context.Context, id int64) (int64, error) {
@@ -175,7 +175,7 @@ func (d postgresDatabase) migrations(ctx context.Context, do func(context.Contex
 	if refusal, ok := errors.AsType[*pgconn.PgError](err); ok && refusal.Code == "42501" { // insufficient_privilege
 		err = fmt.Errorf("%w; connect as the role that owns the schema fencedstore, or that may create it", err)
 	}
-	return convert(steps, func(s migrate.Step) migrationView { return newMigrationView(s.Version, s.File, !s.AppliedAt.IsZero()) }), err
+	return mapSlice(steps, func(s migrate.Step) migrationView { return newMigrationView(s.Version, s.File, !s.AppliedAt.IsZero()) }), err
 }
 
 func (d postgresDatabase) check(ctx context.Context, r *report) error {

@@ -219,9 +219,9 @@ func (s *servers) askToStop(ctx context.Context, name string, id int64) bool {
 	if runs.RequestStop(ctx, id) != nil {
 		return false
 	}
-	patience := time.Duration(run.KillAfterMS)*time.Millisecond + runner.StopInterval + 2*time.Second
-	_ = printLines(fmt.Sprintf("Waiting up to %v for the holder to end its job; --now skips this.", patience))
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
+	timeout := time.Duration(run.KillAfterMS)*time.Millisecond + runner.StopInterval + 2*time.Second
+	_ = printLines(fmt.Sprintf("Waiting up to %v for the holder to end its job; --now skips this.", timeout))
+	for deadline := time.Now().Add(timeout); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
 		if status, err := s.locker.Inspect(ctx, name); err == nil && status.FenceID != id {
 			break
 		}

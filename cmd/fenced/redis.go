@@ -74,7 +74,7 @@ func (f *redisFlags) open(ctx context.Context, flagName string) (clients []redis
 			return clients, err
 		}
 		if !f.quorum { // a quorum works while some servers are down
-			client, err := d.probe(ctx)
+			client, err := d.connect(ctx)
 			return append(clients, client), err
 		}
 		clients = append(clients, d.newClient())
@@ -134,8 +134,8 @@ func (f *redisFlags) dialer(timeout time.Duration, config *tls.Config) func(cont
 	}
 }
 
-// probe returns a client, also with an error. For a node of a Cluster it is a Cluster client.
-func (d *deployment) probe(ctx context.Context) (redis.UniversalClient, error) {
+// connect returns a client, also with an error. For a node of a Cluster it is a Cluster client.
+func (d *deployment) connect(ctx context.Context) (redis.UniversalClient, error) {
 	client := d.newClient()
 	if d.url.Query().Has("addr") { // the Locker knows best how to get past a node that is down
 		return client, nil

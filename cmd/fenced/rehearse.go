@@ -39,7 +39,7 @@ func newRehearse(s *servers) *cobra.Command {
 			return err
 		}
 		config.Report = func(e rehearsal.Event) error { return printEvent(e, *asJSON, watch) }
-		err = untilSignal(cmd.Context(), func(ctx context.Context) error {
+		err = runUntilSignal(cmd.Context(), func(ctx context.Context) error {
 			if watch {
 				return rehearsal.Watch(ctx, config, length)
 			}
@@ -75,12 +75,12 @@ func (s *servers) rehearsalConfig() (config rehearsal.Config, err error) {
 	return config, err
 }
 
-// echoWindow is how long a further SIGINT counts as the same one, which a wrapper has passed on.
-const echoWindow = 100 * time.Millisecond
+// duplicateSignalWindow is how long a further SIGINT counts as the same one, which a wrapper has passed on.
+const duplicateSignalWindow = 100 * time.Millisecond
 
-// untilSignal ends the context of rehearse at the first signal, and lets it clean up. A failed
+// runUntilSignal ends the context of rehearse at the first signal, and lets it clean up. A failed
 // guarantee decides the exit code before a signal does.
-func untilSignal(ctx context.Context, rehearse func(context.Context) error) error {
+func runUntilSignal(ctx context.Context, rehearse func(context.Context) error) error {
 	signal.Ignore(syscall.SIGPIPE) // a write fails instead
 	signals := make(chan os.Signal, 1)
 	for _, sig := range []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP} {
@@ -120,7 +120,7 @@ func awaitCleanUp(result <-chan error, signals <-chan os.Signal) error {
 		case err := <-result:
 			return err
 		case sig := <-signals:
-			if sig == syscall.SIGINT && time.Since(began) > echoWindow {
+			if sig == syscall.SIGINT && time.Since(began) > duplicateSignalWindow {
 				return errCutShort
 			}
 		}
@@ -128,7 +128,7 @@ func awaitCleanUp(result <-chan error, signals <-chan os.Signal) error {
 }
 
 func printEvent(e rehearsal.Event, asJSON, withTime bool) error {
-	e.Text = plain(e.Text)
+	e.Text = rewordForCLI(e.Text)
 	if asJSON {
 		return printJSON(e)
 	}

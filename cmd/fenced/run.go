@@ -57,7 +57,7 @@ func newRun(s *servers) *cobra.Command {
 				return err
 			}
 			err := runner.Run(cmd.Context(), f.config(s, args[0]), args[1:])
-			return s.nameRole(cmd.Context(), err)
+			return s.addRoleToRemedy(cmd.Context(), err)
 		},
 	}
 	f.addTo(cmd.Flags())

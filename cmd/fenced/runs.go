@@ -64,7 +64,7 @@ func (s *servers) jobs(ctx context.Context, prefix string) (jobs []runlog.Job, _
 	}
 	all, scanErr := s.runs(prefix).Scan(ctx)
 	if scanErr != nil {
-		scanErr = fmt.Errorf("cannot read the runs: %w", nameScanRight(scanErr))
+		scanErr = fmt.Errorf("cannot read the runs: %w", explainScanDenied(scanErr))
 	}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		if fencedstore.ValidateResource(name) != nil { // 0.3.0 and 0.4.0 record a refused name
@@ -106,7 +106,7 @@ func warnOfJobs(jobs []runlog.Job, maxAge time.Duration) (healthy bool) {
 func jobTable(jobs []runlog.Job) []string {
 	var text strings.Builder
 	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
-	row := func(cells ...string) { _, _ = fmt.Fprintln(w, strings.Join(convert(cells, escape), "\t")) }
+	row := func(cells ...string) { _, _ = fmt.Fprintln(w, strings.Join(mapSlice(cells, escape), "\t")) }
 	runRow := func(name, result string, run runlog.Run) {
 		exit := "unknown"
 		if run.ExitCode != nil {

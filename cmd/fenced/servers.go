@@ -33,8 +33,8 @@ const (
 
 var errNoAnswer = fmt.Errorf("the database has not answered all queries within %v; check its load, the network, a pooler, and whether a table is locked", readTimeout)
 
-// limitRead calls read, which must change nothing, and gives up after readTimeout.
-func limitRead(ctx context.Context, read func(context.Context) error) error {
+// withReadTimeout calls read, which must change nothing, and gives up after readTimeout.
+func withReadTimeout(ctx context.Context, read func(context.Context) error) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, readTimeout, errNoAnswer)
 	defer cancel()
 	if err := read(ctx); err != nil {
@@ -111,7 +111,7 @@ func (s *servers) connectAndRead(ctx context.Context, read func() error) error {
 }
 
 func (s *servers) readMarks(ctx context.Context, names ...string) (marks []markView, err error) {
-	err = limitRead(ctx, func(ctx context.Context) error {
+	err = withReadTimeout(ctx, func(ctx context.Context) error {
 		marks, err = s.db.inspect(ctx, names...)
 		return err
 	})
@@ -227,7 +227,7 @@ func (s *servers) connectDatabase(ctx context.Context) error {
 	switch {
 	case !s.hasDatabase():
 		s.warnOfUnreadDatabase()
-		return errors.New(nameDatabase("the database"))
+		return errors.New(databaseFlagHint("the database"))
 	case s.mysqlURL == "":
 		return s.connectPostgres(ctx)
 	case s.postgresURL == "":
@@ -236,9 +236,9 @@ func (s *servers) connectDatabase(ctx context.Context) error {
 	return errTwoDatabases
 }
 
-// nameDatabase says how to name a database. DATABASE_URL is never used unasked: it may be that of
+// databaseFlagHint says how to name a database. DATABASE_URL is never used unasked: it may be that of
 // another application.
-func nameDatabase(object string) string {
+func databaseFlagHint(object string) string {
 	if userinput.IsMySQL(os.Getenv("DATABASE_URL")) {
 		return "name " + object + ` with --mysql or FENCED_MYSQL; DATABASE_URL is not read, so set FENCED_MYSQL="$DATABASE_URL"`
 	}
@@ -252,12 +252,12 @@ func (r *report) checkDatabase(ctx context.Context, s *servers) {
 	}
 	if !s.hasDatabase() {
 		s.warnOfUnreadDatabase()
-		r.add(server, fencedlock.Notice, "skipped", "no database was checked", nameDatabase("it"))
+		r.add(server, fencedlock.Notice, "skipped", "no database was checked", databaseFlagHint("it"))
 		return
 	}
 	err := s.connectDatabase(ctx)
 	if err == nil {
-		err = limitRead(ctx, func(ctx context.Context) error { return s.db.check(ctx, r) })
+		err = withReadTimeout(ctx, func(ctx context.Context) error { return s.db.check(ctx, r) })
 	}
 	if errors.Is(err, errNoAnswer) {
 		r.add(server, fencedlock.Critical, "connection", err.Error(), "") // the text has the remedy
@@ -266,8 +266,8 @@ func (r *report) checkDatabase(ctx context.Context, s *servers) {
 	}
 }
 
-// convert maps a slice.
-func convert[From, To any](values []From, fn func(From) To) []To {
+// mapSlice maps a slice.
+func mapSlice[From, To any](values []From, fn func(From) To) []To {
 	converted := make([]To, len(values))
 	for i, value := range values {
 		converted[i] = fn(value)

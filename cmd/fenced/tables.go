@@ -35,10 +35,10 @@ func (r *report) checkTables(ctx context.Context, store *postgres.Store, pool *p
 			purpose = "to continue the trial"
 		}
 		if isTop {
-			steps = append(steps, purpose+", as after a data migration, run as its owner: "+p.call(t))
+			steps = append(steps, purpose+", as after a data migration, run as its owner: "+p.statement(t))
 		}
 		// r.add would reword the call's arguments.
-		r.Findings = append(r.Findings, finding{severity, "tables", inPostgres, plain(text), strings.Join(steps, "; ")})
+		r.Findings = append(r.Findings, finding{severity, "tables", inPostgres, rewordForCLI(text), strings.Join(steps, "; ")})
 	}
 	return err
 }
@@ -105,8 +105,8 @@ func readProtections(ctx context.Context, pool *pgxpool.Pool) (map[string]protec
 	return byName, err
 }
 
-// call returns the statement that gives t this protection.
-func (p protection) call(t postgres.ProtectedTable) string {
+// statement returns the statement that gives t this protection.
+func (p protection) statement(t postgres.ProtectedTable) string {
 	if p.columnUnusable {
 		p.column = "COLUMN"
 	}
@@ -119,7 +119,7 @@ func (p protection) call(t postgres.ProtectedTable) string {
 			function = "protect_by_except_inserts"
 		}
 	}
-	args = convert(args, sqlLiteral)
+	args = mapSlice(args, sqlLiteral)
 	if t.OnTrial {
 		args = append(args, "p_warn => true")
 	}
