@@ -18,12 +18,12 @@ func Run(c Command, control Control) (Result, error) {
 	h := &holder{Control: control, tty: openTerminal()}
 	defer h.tty.close()
 	if hasChildren := reap(ignoreStatus); hasChildren { // rarely, and reading the process table is slow
-		h.earlierChildren = descendants()
+		h.inheritedChildren = descendants()
 	}
 	adoptOrphans()
 	children := catch(syscall.SIGCHLD)
 	defer signal.Stop(children)
-	endSignal := noteEndSignal()
+	endSignal := watchEndSignals()
 	conn, err := h.startSupervisor(c.Env)
 	if err != nil {
 		return Result{}, fmt.Errorf("%w: %w", ErrSupervisor, err)
@@ -36,7 +36,7 @@ func Run(c Command, control Control) (Result, error) {
 	if !foreground && h.tty != noTerminal {
 		h.ctrlZ = catch(syscall.SIGTSTP)
 	}
-	h.send = sender[request](conn)
+	h.send = newSender[request](conn)
 	h.send(request{Start: &startRequest{c, foreground}, Lease: control.Remaining()})
 	last := h.watch(receive[event](conn), children)
 	defer h.tty.takeFrom(h.job)
@@ -59,12 +59,12 @@ func Run(c Command, control Control) (Result, error) {
 // holder is the side of the process that has the lock.
 type holder struct {
 	Control
-	tty             terminal
-	ctrlZ           <-chan os.Signal // nil if the job began with the terminal
-	earlierChildren tree             // children from before exec, such as the gzip of > >(gzip)
-	supervisor      int
-	job             group
-	send            func(request)
+	tty               terminal
+	ctrlZ             <-chan os.Signal // nil if the job began with the terminal
+	inheritedChildren tree             // children from before exec, such as the gzip of > >(gzip)
+	supervisorPID     int
+	job               group
+	send              func(request)
 
 	gotInterrupt, gotCtrlC bool
 	lastTerm               time.Time
@@ -82,7 +82,7 @@ func (h *holder) startSupervisor(env []string) (*os.File, error) {
 	}
 	defer func() { _ = syscall.Close(ends[1]) }()
 	syscall.CloseOnExec(ends[0])
-	h.supervisor, err = syscall.ForkExec(self, []string{supervisorName, strconv.Itoa(ends[1])},
+	h.supervisorPID, err = syscall.ForkExec(self, []string{supervisorName, strconv.Itoa(ends[1])},
 		&syscall.ProcAttr{Env: env, Files: []uintptr{0, 1, 2}, Sys: &syscall.SysProcAttr{Setpgid: true}})
 	if err != nil {
 		_ = syscall.Close(ends[0])
@@ -108,7 +108,7 @@ func (h *holder) watch(events <-chan event, children <-chan os.Signal) (last eve
 			h.send(request{Lease: h.Remaining()})
 		case <-children:
 			reap(func(pid int, status syscall.WaitStatus) { // as PID 1, also the orphans of others
-				if pid == h.supervisor && isSuspended(status) {
+				if pid == h.supervisorPID && isSuspended(status) {
 					_ = syscall.Kill(pid, syscall.SIGCONT)
 				}
 			})
@@ -168,11 +168,11 @@ func (h *holder) killJob() (found bool) {
 	h.job.signal(syscall.SIGKILL)
 	for pause := time.Millisecond; ; pause = min(2*pause, time.Second) {
 		reap(ignoreStatus)
-		left := descendants().without(h.earlierChildren.has)
+		left := descendants().without(h.inheritedChildren.has)
 		if len(left) == 0 {
 			return found
 		}
-		if len(left) > 1 || left[0].pid != h.supervisor {
+		if len(left) > 1 || left[0].pid != h.supervisorPID {
 			found = true
 		}
 		left.kill()

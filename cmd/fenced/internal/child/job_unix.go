@@ -14,10 +14,10 @@ import (
 )
 
 // startCommand starts c in a process group of its own.
-func startCommand(c Command, foreground bool) (group, *marker, syscall.Errno) {
-	var m *marker
+func startCommand(c Command, foreground bool) (group, *livenessPipe, syscall.Errno) {
+	var m *livenessPipe
 	if !c.KillLeftovers {
-		m = newMarker()
+		m = newLivenessPipe()
 		defer m.closeWriter()
 	}
 	attr := &syscall.ProcAttr{Env: c.Env, Files: []uintptr{0, 1, 2}, Sys: groupAttr()}
@@ -45,11 +45,11 @@ func isText(path string) bool {
 	return bytes.IndexByte(line, 0) < 0
 }
 
-// marker is a pipe whose writing end the job inherits, as it would the descriptor of flock.
+// livenessPipe is a pipe whose writing end the job inherits, as it would the descriptor of flock.
 // A nil *marker is never open.
-type marker struct{ reader, writer int }
+type livenessPipe struct{ reader, writer int }
 
-func newMarker() *marker {
+func newLivenessPipe() *livenessPipe {
 	var ends [2]int
 	if syscall.Pipe(ends[:]) != nil {
 		return nil
@@ -62,17 +62,17 @@ func newMarker() *marker {
 		_ = syscall.Close(ends[1])
 		ends[1] = int(high)
 	}
-	return &marker{ends[0], ends[1]}
+	return &livenessPipe{ends[0], ends[1]}
 }
 
-func (m *marker) closeWriter() {
+func (m *livenessPipe) closeWriter() {
 	if m != nil {
 		_ = syscall.Close(m.writer)
 	}
 }
 
 // isOpen reports whether any process still has the writing end.
-func (m *marker) isOpen() bool {
+func (m *livenessPipe) isOpen() bool {
 	if m == nil {
 		return false
 	}
@@ -86,7 +86,7 @@ func (s *supervisor) leftovers(hasChildren bool) string {
 	if !canListProcesses() {
 		remains := s.job.signal(0)
 		if !remains && !s.ending() {
-			remains = s.marker.isOpen()
+			remains = s.pipe.isOpen()
 		}
 		if remains {
 			return "its background processes"
@@ -99,7 +99,7 @@ func (s *supervisor) leftovers(hasChildren bool) string {
 	// A child that ends during the scan stays visible until the next step reaps it.
 	left := descendants()
 	endsDaemons := s.ending() && !s.spareDaemons
-	if !endsDaemons && !s.marker.isOpen() {
+	if !endsDaemons && !s.pipe.isOpen() {
 		return left.inSession().String()
 	}
 	return cmp.Or(left.String(), "its background processes") // /proc may hide those of other users

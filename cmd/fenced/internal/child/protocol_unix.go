@@ -49,8 +49,8 @@ func receive[T any](r io.Reader) <-chan T {
 	return messages
 }
 
-// sender drops errors: the end of the other process shows in [receive].
-func sender[T any](w io.Writer) func(T) {
+// newSender drops errors: the end of the other process shows in [receive].
+func newSender[T any](w io.Writer) func(T) {
 	encoder := gob.NewEncoder(w)
 	return func(message T) { _ = encoder.Encode(message) }
 }

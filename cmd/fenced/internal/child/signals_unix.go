@@ -26,9 +26,9 @@ func catch(wanted ...os.Signal) chan os.Signal {
 	return signals
 }
 
-// noteEndSignal returns a function, to be called once, that returns the first SIGINT, SIGQUIT or
+// watchEndSignals returns a function, to be called once, that returns the first SIGINT, SIGQUIT or
 // SIGTERM that was sent to this process in between, or 0.
-func noteEndSignal() func() syscall.Signal {
+func watchEndSignals() func() syscall.Signal {
 	ends := catch(syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM)
 	return func() syscall.Signal {
 		flushSignals()

@@ -26,7 +26,7 @@ func Main() {
 	setName(supervisorName)
 	adoptOrphans()
 	conn := os.NewFile(uintptr(fd), "holder")
-	s := &supervisor{requests: receive[request](conn), send: sender[event](conn)}
+	s := &supervisor{requests: receive[request](conn), send: newSender[event](conn)}
 	if first := <-s.requests; first.Start != nil {
 		s.run(*first.Start, first.Lease)
 	}
@@ -36,8 +36,8 @@ func Main() {
 const (
 	// pollInterval is how soon changes are seen that no signal announces, such as a setsid.
 	pollInterval = 100 * time.Millisecond
-	// quietWait is how long leftovers may take before the holder is told. A last flush takes less.
-	quietWait = 200 * time.Millisecond
+	// announceDelay is how long leftovers may take before the holder is told. A last flush takes less.
+	announceDelay = 200 * time.Millisecond
 )
 
 // supervisor is the parent of the command, and of the job's orphans.
@@ -47,7 +47,7 @@ type supervisor struct {
 	interrupts chan os.Signal // keeps the first SIGINT
 	send       func(event)
 	job        group
-	marker     *marker
+	pipe       *livenessPipe
 	result     Result
 
 	leaseEnd     time.Time
@@ -65,7 +65,7 @@ func (s *supervisor) run(start startRequest, lease time.Duration) {
 	// and not ignored, because a job inherits ignored signals.
 	catch(syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)
 	s.interrupts = catch(syscall.SIGINT)
-	endSignal := noteEndSignal()
+	endSignal := watchEndSignals()
 	children := catch(syscall.SIGCHLD)
 	if errno := s.start(start.Foreground); errno != 0 {
 		s.send(event{StartFailed: errno})
@@ -76,7 +76,7 @@ func (s *supervisor) run(start startRequest, lease time.Duration) {
 	for s.step() {
 		select {
 		case <-children:
-		case <-time.After(s.pause()):
+		case <-time.After(s.untilNextStep()):
 		case r, open := <-s.requests:
 			if !open { // the holder was killed
 				s.requests = nil
@@ -95,7 +95,7 @@ func (s *supervisor) start(foreground bool) syscall.Errno {
 	tty := openTerminal()
 	defer tty.close()
 	var errno syscall.Errno
-	s.job, s.marker, errno = startCommand(s.Command, foreground)
+	s.job, s.pipe, errno = startCommand(s.Command, foreground)
 	if errno == 0 && tty != noTerminal {
 		_ = syscall.Setpgid(0, int(s.job)) // to see a Ctrl-C that the command handles
 	}
@@ -155,7 +155,7 @@ func (s *supervisor) step() bool {
 		if left == "" {
 			return false
 		}
-		if !s.announced && !s.ending() && time.Since(s.exitedAt) >= quietWait {
+		if !s.announced && !s.ending() && time.Since(s.exitedAt) >= announceDelay {
 			s.announced = true
 			s.send(event{Waiting: left})
 		}
@@ -169,8 +169,8 @@ func (s *supervisor) step() bool {
 	return true
 }
 
-// pause is the time until the next step.
-func (s *supervisor) pause() time.Duration {
+// untilNextStep is the time until the next step.
+func (s *supervisor) untilNextStep() time.Duration {
 	due := time.Until(s.leaseEnd) - s.Grace
 	if s.ending() {
 		due = s.untilKill()
