@@ -39,11 +39,11 @@ const noSentinel = "redis: all sentinels"
 func Text(err error) string {
 	text := err.Error()
 	if bad, ok := errors.AsType[*fencedstore.ArgumentError](err); ok {
-		text = strings.Replace(text, bad.Error(), asTyped(*bad).Error(), 1)
+		text = strings.Replace(text, bad.Error(), withFlagName(*bad).Error(), 1)
 	}
-	if connect, ok := errors.AsType[*pgconn.ConnectError](err); ok && isAnswer(connect) {
+	if connect, ok := errors.AsType[*pgconn.ConnectError](err); ok && isPgError(connect) {
 		for _, attempt := range causes(connect.Unwrap()) {
-			if _, isNetwork := errors.AsType[net.Error](attempt); !isNetwork && !isAnswer(attempt) {
+			if _, isNetwork := errors.AsType[net.Error](attempt); !isNetwork && !isPgError(attempt) {
 				text = strings.Replace(text, attempt.Error(), "", 1)
 			}
 		}
@@ -51,8 +51,8 @@ func Text(err error) string {
 	return text
 }
 
-// asTyped renames a parameter of the library to the flag or argument that the operator has typed.
-func asTyped(bad fencedstore.ArgumentError) error {
+// withFlagName renames a parameter of the library to the flag or argument that the operator has typed.
+func withFlagName(bad fencedstore.ArgumentError) error {
 	switch {
 	case bad.Name == "nodes":
 		bad.Name = "--redis"
@@ -65,7 +65,7 @@ func asTyped(bad fencedstore.ArgumentError) error {
 	return &bad
 }
 
-func isAnswer(err error) bool { return errors.As(err, new(*pgconn.PgError)) }
+func isPgError(err error) bool { return errors.As(err, new(*pgconn.PgError)) }
 
 // Remedy says what to do about err. It returns fallback if the cause of err is not known.
 func Remedy(err error, fallback string) string {
