@@ -147,7 +147,7 @@ func (s *store) check(ctx context.Context) error {
 // Claim cannot be cancelled: the server might still commit the claim, after the clean-up.
 func (s *store) Claim(ctx context.Context, f fencedstore.Fence) error {
 	if s.postgres == nil {
-		return s.r.memory.Claim(ctx, f)
+		return s.r.memStore.Claim(ctx, f)
 	}
 	s.r.claimed.Store(f.Resource, nil)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), claimTimeout)
@@ -158,7 +158,7 @@ func (s *store) Claim(ctx context.Context, f fencedstore.Fence) error {
 // write commits a guarded transaction. It needs no table, since the guard alone decides.
 func (s *store) write(ctx context.Context, f fencedstore.Fence) error {
 	if s.postgres == nil {
-		return s.r.memory.Write(ctx, f, f.Resource, []byte{})
+		return s.r.memStore.Write(ctx, f, f.Resource, []byte{})
 	}
 	return s.postgres.InTx(ctx, f, func(pgx.Tx) error { return nil })
 }
@@ -169,8 +169,8 @@ func (s *store) ping(ctx context.Context) error {
 	return err
 }
 
-// waitForSilentHosts is how long a new connection may wait for the other hosts of the address.
-func (r *rehearsal) waitForSilentHosts() time.Duration {
+// fallbackHostsTimeout is how long a new connection may wait for the other hosts of the address.
+func (r *rehearsal) fallbackHostsTimeout() time.Duration {
 	config := r.Postgres.ConnConfig
 	return time.Duration(len(config.Fallbacks)) * config.ConnectTimeout
 }
@@ -178,7 +178,7 @@ func (r *rehearsal) waitForSilentHosts() time.Duration {
 // reconnect replaces the pool's connections after a failover. They may lead to the former primary, and
 // a new one can take longer than a probe may.
 func (s *store) reconnect(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout+s.r.waitForSilentHosts())
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout+s.r.fallbackHostsTimeout())
 	defer cancel()
 	s.pool.Reset()
 	_ = s.ping(ctx) // the next call reports a failure

@@ -21,8 +21,8 @@ type canary struct {
 	acquired  time.Time
 	lock      *fencedlock.Lock
 	losses    int
-	// pausedAway counts the losses for which a pause of this process is to blame.
-	pausedAway int
+	// pauseLosses counts the losses for which a pause of this process is to blame.
+	pauseLosses int
 }
 
 func (c *canary) acquire(ctx context.Context) (err error) {
@@ -84,8 +84,8 @@ func (c *canary) finish(ctx context.Context) error {
 
 func (c *canary) noteLoss() {
 	c.losses++
-	if resumed, _ := c.w.pauses.check(); resumed.After(c.acquired) && time.Since(resumed) < minPatience {
-		c.pausedAway++
+	if resumed, _ := c.w.pauses.check(); resumed.After(c.acquired) && time.Since(resumed) < minSilenceLimit {
+		c.pauseLosses++
 	}
 	if lost, ok := errors.AsType[*fencedlock.LostError](c.lock.Err()); ok {
 		c.report("lock-lost", Warning, fmt.Sprintf("the canary lock was lost: %v", lost.Reason))
@@ -110,7 +110,7 @@ func (w *watch) verify(ctx context.Context, f fencedstore.Fence) error {
 			Text: fmt.Sprintf("Postgres: the confirmed claim of %v is gone, so older holders can write again", f),
 		})
 	case refusals.Is(err):
-		w.raised.Store(true)
+		w.marksRaised.Store(true)
 		w.report(Event{Name: "mark-raised", Outcome: Info, Subject: "Postgres", Text: fmt.Sprintf("Postgres: the mark was raised above %v", f)})
 	}
 	return err
@@ -155,19 +155,19 @@ func (p *redisProbe) probe(ctx context.Context) error {
 
 const jobEvery = 200 * time.Millisecond
 
-// jobs runs small guarded jobs, one at a time. A lagging standby lacks only the newest claims, and a new
+// jobLoop runs small guarded jobs, one at a time. A lagging standby lacks only the newest claims, and a new
 // claim on the same name would hide that. So the jobs take turns among two or more names, and each
 // verifies the claim of the one before, after its own.
-type jobs struct {
+type jobLoop struct {
 	w        *watch
 	names    []string
-	outages  *outages
+	outages  *outageTracker
 	previous fencedstore.Fence // zero if there is nothing to verify
-	turn     int
+	nextName int
 	done     int
 }
 
-func (j *jobs) run(ctx context.Context) {
+func (j *jobLoop) run(ctx context.Context) {
 	for sleep(ctx, jobEvery) {
 		began := time.Now()
 		// Acquire would keep the cause of an outage to itself. A lock that is held has lost its release.
@@ -179,9 +179,9 @@ func (j *jobs) run(ctx context.Context) {
 
 type acquireFunc func(context.Context, string, *fencedlock.AcquireOptions) (*fencedlock.Lock, error)
 
-func (j *jobs) runOne(ctx context.Context, acquire acquireFunc) error {
+func (j *jobLoop) runOne(ctx context.Context, acquire acquireFunc) error {
 	// The lease is short because a release can be lost.
-	lock, err := acquire(ctx, j.names[j.turn%len(j.names)], &fencedlock.AcquireOptions{TTL: j.w.lease})
+	lock, err := acquire(ctx, j.names[j.nextName%len(j.names)], &fencedlock.AcquireOptions{TTL: j.w.lease})
 	if err != nil {
 		return err
 	}
@@ -190,7 +190,7 @@ func (j *jobs) runOne(ctx context.Context, acquire acquireFunc) error {
 		return err
 	}
 	j.previous = lock.Fence()
-	j.turn++
+	j.nextName++
 	if err = j.w.verify(ctx, lock.Fence()); err == nil {
 		j.done++
 	} else if refusals.Is(err) {
@@ -200,7 +200,7 @@ func (j *jobs) runOne(ctx context.Context, acquire acquireFunc) error {
 }
 
 // verifyPrevious returns an error if the store gave no verdict.
-func (j *jobs) verifyPrevious(ctx context.Context) error {
+func (j *jobLoop) verifyPrevious(ctx context.Context) error {
 	if j.previous == (fencedstore.Fence{}) {
 		return nil
 	}

@@ -158,7 +158,7 @@ func (r *rehearsal) deleteMarks(ctx context.Context, names []string) error {
 	if len(names) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, cleanUpTimeout+r.waitForSilentHosts())
+	ctx, cancel := context.WithTimeout(ctx, cleanUpTimeout+r.fallbackHostsTimeout())
 	defer cancel()
 	for giveUp := time.Now().Add(cleanUpTimeout); ; {
 		_, err := r.director.store.pool.Exec(ctx, "select fencedstore.forget_scratch($1::text[])", names)

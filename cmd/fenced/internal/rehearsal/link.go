@@ -12,11 +12,11 @@ import (
 
 // link injects faults into the connections of one actor. The zero value has none.
 type link struct {
-	mu      sync.Mutex
-	resumed chan struct{}   // nil unless paused
-	marker  []byte          // of the request whose reply is to be lost
-	hit     map[string]bool // the servers that got such a request; nil if no reply is to be lost
-	lost    atomic.Int64    // replies
+	mu          sync.Mutex
+	resumed     chan struct{}   // nil unless paused
+	marker      []byte          // of the request whose reply is to be lost
+	hit         map[string]bool // the servers that got such a request; nil if no reply is to be lost
+	lostReplies atomic.Int64    // replies
 }
 
 func (l *link) wrap(conn net.Conn) net.Conn {
@@ -96,7 +96,7 @@ func (c *linkConn) Write(p []byte) (int, error) {
 func (c *linkConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if n > 0 && c.loseReply.Swap(false) {
-		c.link.lost.Add(1)
+		c.link.lostReplies.Add(1)
 		_ = c.Close()
 		return 0, io.ErrUnexpectedEOF
 	}

@@ -13,25 +13,25 @@ import (
 
 var errSilent = errors.New("no answer")
 
-// outages finds the gaps between the successes of one subject. It is safe for concurrent use.
-type outages struct {
+// outageTracker finds the gaps between the successes of one subject. It is safe for concurrent use.
+type outageTracker struct {
 	subject string
 	report  func(Event)
-	pauses  *pauses
+	pauses  *pauseDetector
 
-	mu      sync.Mutex
-	lastOK  time.Time
-	paused  time.Duration // by which lastOK has been moved
-	down    bool
-	cause   error           // the last one that was reported in this outage
-	told    map[string]bool // the remedies of the causes that were
-	count   int
-	longest time.Duration // also of gaps that were too short for an outage
+	mu               sync.Mutex
+	lastOK           time.Time
+	paused           time.Duration // by which lastOK has been moved
+	down             bool
+	cause            error           // the last one that was reported in this outage
+	reportedRemedies map[string]bool // the remedies of the causes that were
+	count            int
+	longest          time.Duration // also of gaps that were too short for an outage
 }
 
 // observe records the result of an attempt. If the attempt ends an outage, observe returns when the
 // outage began.
-func (o *outages) observe(began time.Time, err error) (since time.Time, recovered bool) {
+func (o *outageTracker) observe(began time.Time, err error) (since time.Time, recovered bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	resumed := o.skipPauses()
@@ -58,7 +58,7 @@ func (o *outages) observe(began time.Time, err error) (since time.Time, recovere
 }
 
 // skipPauses takes the pauses of this process out of the current gap, and returns the end of the last.
-func (o *outages) skipPauses() (resumed time.Time) {
+func (o *outageTracker) skipPauses() (resumed time.Time) {
 	resumed, total := o.pauses.check()
 	o.lastOK = o.lastOK.Add(total - o.paused)
 	if o.lastOK.After(time.Now()) {
@@ -69,42 +69,42 @@ func (o *outages) skipPauses() (resumed time.Time) {
 }
 
 // checkSilence notices an outage while an attempt still waits.
-func (o *outages) checkSilence(patience time.Duration) {
+func (o *outageTracker) checkSilence(limit time.Duration) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.skipPauses()
-	if !o.down && time.Since(o.lastOK) > patience {
+	if !o.down && time.Since(o.lastOK) > limit {
 		o.begin(errSilent)
 	}
 }
 
 // begin reports the start of an outage. During the outage, it reports an error only if its remedy is new.
-func (o *outages) begin(err error) {
+func (o *outageTracker) begin(err error) {
 	e := Event{Name: "cause", Outcome: Info, Subject: o.subject, Text: fmt.Sprintf("%s: %v", o.subject, err), Remedy: explain.Remedy(err, "")}
 	switch {
 	case !o.down:
 		o.down = true
-		o.told = map[string]bool{"": true}
+		o.reportedRemedies = map[string]bool{"": true}
 		o.count++
 		e.Name = "outage"
 		e.Text = fmt.Sprintf("%s: last worked %v ago: %v", o.subject, rounded(time.Since(o.lastOK)), err)
-	case o.told[e.Remedy]:
+	case o.reportedRemedies[e.Remedy]:
 		return
 	}
 	o.cause = err
-	o.told[e.Remedy] = true
+	o.reportedRemedies[e.Remedy] = true
 	o.report(e)
 }
 
 // remedy returns fallback unless an outage with a known cause has not ended.
-func (o *outages) remedy(fallback string) string {
+func (o *outageTracker) remedy(fallback string) string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return explain.Remedy(o.cause, fallback)
 }
 
 // totals includes an outage that has not ended.
-func (o *outages) totals() (count int, longest time.Duration, down bool) {
+func (o *outageTracker) totals() (count int, longest time.Duration, down bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.down {
@@ -128,9 +128,9 @@ func enoughTTLForRun(outage time.Duration) time.Duration {
 	return ttl
 }
 
-// pauses finds the times in which this process did not run. They say nothing about the servers.
+// pauseDetector finds the times in which this process did not run. They say nothing about the servers.
 // It is safe for concurrent use.
-type pauses struct {
+type pauseDetector struct {
 	report func(Event)
 
 	mu      sync.Mutex
@@ -139,7 +139,7 @@ type pauses struct {
 	total   time.Duration
 }
 
-func (p *pauses) run(ctx context.Context) {
+func (p *pauseDetector) run(ctx context.Context) {
 	for sleep(ctx, probeEvery) {
 		p.check()
 	}
@@ -147,12 +147,12 @@ func (p *pauses) run(ctx context.Context) {
 
 // check returns the end of this process's last pause, and the length of all its pauses. It also
 // notices a pause that has only just ended.
-func (p *pauses) check() (resumed time.Time, total time.Duration) {
+func (p *pauseDetector) check() (resumed time.Time, total time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
 	// A shorter pause cannot be mistaken for a server that does not answer.
-	if gap := now.Sub(p.lastRan); gap > minPatience-jobEvery {
+	if gap := now.Sub(p.lastRan); gap > minSilenceLimit-jobEvery {
 		p.resumed = now
 		p.total += gap
 		p.report(Event{

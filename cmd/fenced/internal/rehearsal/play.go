@@ -51,7 +51,7 @@ type scene struct {
 func (r *rehearsal) play(ctx context.Context, scenario func(*scene, context.Context) (Event, error)) (_ Event, err error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	s := &scene{rehearsal: r, resource: r.name(mainName)}
+	s := &scene{rehearsal: r, resource: r.scratchName(mainSuffix)}
 	if s.first, err = r.newActor(ctx, s.toRedis.wrap, &s.toPostgres); err != nil {
 		return Event{}, err
 	}
@@ -84,8 +84,8 @@ func (s *scene) takeOver(ctx context.Context, since time.Time) (*fencedlock.Lock
 	return lock, took, s.second.wantAccepted(ctx, lock.Fence())
 }
 
-// wantPowerless wakes the older holder, which must neither write nor keep or free the lock.
-func (s *scene) wantPowerless(ctx context.Context, older, newer *fencedlock.Lock) error {
+// wantFencedOut wakes the older holder, which must neither write nor keep or free the lock.
+func (s *scene) wantFencedOut(ctx context.Context, older, newer *fencedlock.Lock) error {
 	if err := s.first.wantRefused(ctx, older.Fence()); err != nil {
 		return err
 	}
@@ -105,8 +105,8 @@ func (s *scene) wantPowerless(ctx context.Context, older, newer *fencedlock.Lock
 	return err
 }
 
-// forget deletes keys of the resource, as a restart or a failover of Redis can.
-func (s *scene) forget(ctx context.Context, keys ...string) error {
+// loseKeys deletes keys of the resource, as a restart or a failover of Redis can.
+func (s *scene) loseKeys(ctx context.Context, keys ...string) error {
 	deleted, err := s.deleteKeys(ctx, len(s.director.clients)/2+1, keys)
 	if err == nil && deleted == 0 {
 		return errors.New("no key was there to delete: " + keys[0])

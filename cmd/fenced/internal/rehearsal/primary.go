@@ -13,8 +13,8 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// primary reports which server answers for one subject. It is not safe for concurrent use.
-type primary struct {
+// primaryTracker reports which server answers for one subject. It is not safe for concurrent use.
+type primaryTracker struct {
 	subject string
 	report  func(Event)
 	// balanced is set if the address may lead to several proxies in turn. Each is then reported once.
@@ -26,7 +26,7 @@ type primary struct {
 
 // observe records which server has answered a probe, and reports a change. A new id at the same
 // address means a restart.
-func (p *primary) observe(id, addr string) {
+func (p *primaryTracker) observe(id, addr string) {
 	isKnownPeer := p.balanced && p.seen[id]
 	if id == p.id || id == "" || isKnownPeer {
 		return
@@ -48,22 +48,22 @@ func (p *primary) observe(id, addr string) {
 	p.report(e)
 }
 
-func (p *primary) hasChanged() bool { return len(p.seen) > 1 }
+func (p *primaryTracker) hasChanged() bool { return len(p.seen) > 1 }
 
-// routes notes where the requests about some keys go. A service's Redis user may not ask for a
+// routeTracker notes where the requests about some keys go. A service's Redis user may not ask for a
 // server's identity. The zero value is ready, and safe for concurrent use.
-type routes struct{ addrs sync.Map }
+type routeTracker struct{ addrs sync.Map }
 
-func (r *routes) follow(key string) { r.addrs.Store(key, "") }
+func (r *routeTracker) follow(key string) { r.addrs.Store(key, "") }
 
 // last returns "" if nothing was sent.
-func (r *routes) last(key string) string {
+func (r *routeTracker) last(key string) string {
 	value, _ := r.addrs.Load(key)
 	addr, _ := value.(string)
 	return addr
 }
 
-func (r *routes) wrap(conn net.Conn) net.Conn {
+func (r *routeTracker) wrap(conn net.Conn) net.Conn {
 	routed := &routedConn{conn, r}
 	if raw, ok := conn.(syscall.Conn); ok { // go-redis uses it to find closed connections
 		return struct {
@@ -76,7 +76,7 @@ func (r *routes) wrap(conn net.Conn) net.Conn {
 
 type routedConn struct {
 	net.Conn
-	routes *routes
+	routes *routeTracker
 }
 
 // Write implements net.Conn.
@@ -101,7 +101,7 @@ type shard struct {
 func (r *rehearsal) findShards(ctx context.Context) ([]shard, error) {
 	cluster, ok := r.director.clients[0].(*redis.ClusterClient)
 	if !ok {
-		return []shard{{"Redis", r.name("/canary"), r.name("/probe"), r.name("/job")}}, nil
+		return []shard{{"Redis", r.scratchName("/canary"), r.scratchName("/probe"), r.scratchName("/job")}}, nil
 	}
 	var mu sync.Mutex
 	names := map[string][]string{} // by primary
@@ -123,7 +123,7 @@ func (r *rehearsal) findShards(ctx context.Context) ([]shard, error) {
 			return nil, err
 		}
 		if addr := primary.Options().Addr; len(names[addr]) < perShard {
-			names[addr] = append(names[addr], r.name(suffix))
+			names[addr] = append(names[addr], r.scratchName(suffix))
 			missing--
 		}
 	}

@@ -58,16 +58,16 @@ type Config struct {
 // rehearsal is the state that the actors of one run share.
 type rehearsal struct {
 	Config
-	id     string
-	lease  time.Duration
-	memory *memstore.Store
+	id       string
+	lease    time.Duration
+	memStore *memstore.Store
 	// director watches, and deletes keys and marks: its connections have no faults, and have followed
 	// any failover.
 	director  *actor
-	routes    routes   // of the director
-	names     []string // all that were handed out
-	claimed   sync.Map // the set of names that may have a mark
-	lockedOut bool     // Redis refused the first acquire, so it has no key
+	routes    routeTracker // of the director
+	names     []string     // all that were handed out
+	claimed   sync.Map     // the set of names that may have a mark
+	lockedOut bool         // Redis refused the first acquire, so it has no key
 	stop      context.CancelFunc
 
 	mu        sync.Mutex
@@ -81,7 +81,7 @@ func run(ctx context.Context, config Config, fn func(*rehearsal, context.Context
 	_, _ = rand.Read(id[:]) // never fails
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	r := &rehearsal{Config: config, id: fmt.Sprintf("rehearsal-%x", id), memory: memstore.New(), stop: stop}
+	r := &rehearsal{Config: config, id: fmt.Sprintf("rehearsal-%x", id), memStore: memstore.New(), stop: stop}
 	r.Lock.Prefix = cmp.Or(r.Lock.Prefix, fencedlock.DefaultPrefix) + r.id + ":"
 	r.Lock.TTL = cmp.Or(r.Lock.TTL, fencedlock.DefaultTTL)
 	r.Lock.ClaimTimeout = claimTimeout
@@ -111,7 +111,7 @@ func (r *rehearsal) setUp(ctx context.Context) bool {
 	err := r.director.store.check(step)
 	if err == nil {
 		r.connect(step, r.director.clients...)
-		err = r.director.runJob(step, r.name(mainName))
+		err = r.director.runJob(step, r.scratchName(mainSuffix))
 	}
 	switch {
 	case ctx.Err() != nil:
@@ -149,12 +149,12 @@ func isLockedOut(err error) bool {
 	return refused || atReplica || errors.Is(err, explain.ErrSentinel) || errors.Is(err, explain.ErrUnknownMaster)
 }
 
-// mainName serves every purpose that it can: before schema 9, a service's role cannot delete marks.
-const mainName = ""
+// mainSuffix serves every purpose that it can: before schema 9, a service's role cannot delete marks.
+const mainSuffix = ""
 
-// name returns a scratch resource, and notes it for the clean-up. It is not safe for concurrent use.
+// scratchName returns a scratch resource, and notes it for the clean-up. It is not safe for concurrent use.
 // A name that is claimed must satisfy fencedstore.is_scratch.
-func (r *rehearsal) name(suffix string) string {
+func (r *rehearsal) scratchName(suffix string) string {
 	r.names = append(r.names, r.id+suffix)
 	return r.id + suffix
 }

@@ -32,7 +32,7 @@ func (s *scene) pausedHolder(ctx context.Context) (Event, error) {
 		return Event{}, &violation{"Redis gave the lock away before its lease had ended", "follow what fenced check says of maxmemory-policy, and do not step the server's clock"}
 	}
 	text := fmt.Sprintf("a successor took over after %v, with a lease of %v; the paused holder's write was refused", took, s.lease)
-	return passed(took, text), s.wantPowerless(ctx, older, newer)
+	return passed(took, text), s.wantFencedOut(ctx, older, newer)
 }
 
 func (s *scene) hungTransaction(ctx context.Context) (Event, error) {
@@ -43,7 +43,7 @@ func (s *scene) hungTransaction(ctx context.Context) (Event, error) {
 	if err := s.second.store.ping(ctx); err != nil {
 		return Event{}, err
 	}
-	patience := minPatience + 2*time.Since(began)
+	timeout := minSilenceLimit + 2*time.Since(began)
 	older, err := s.hold(ctx)
 	if err != nil {
 		return Event{}, err
@@ -52,7 +52,7 @@ func (s *scene) hungTransaction(ctx context.Context) (Event, error) {
 	if err != nil {
 		return Event{}, err
 	}
-	if err := s.wantSecondConnection(ctx, patience); err != nil {
+	if err := s.wantSecondConnection(ctx, timeout); err != nil {
 		_ = wake()
 		return Event{}, err
 	}
@@ -79,19 +79,19 @@ func (s *scene) hungTransaction(ctx context.Context) (Event, error) {
 		e.Text += "; eviction does not always work"
 		e.Remedy = explain.Remedy(err, runCheck)
 	}
-	return e, s.wantPowerless(ctx, older, newer)
+	return e, s.wantFencedOut(ctx, older, newer)
 }
 
 const poolSizeRemedy = "let the pooler open more server connections than there are holders"
 
 // wantSecondConnection fails early if the hung transaction has the last connection of a pooler, for
 // which other clients wait too.
-func (s *scene) wantSecondConnection(ctx context.Context, patience time.Duration) error {
-	attempt, cancel := context.WithTimeout(ctx, patience)
+func (s *scene) wantSecondConnection(ctx context.Context, timeout time.Duration) error {
+	attempt, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	err := s.second.store.ping(attempt)
 	if err != nil && attempt.Err() != nil && ctx.Err() == nil {
-		return &violation{fmt.Sprintf("the hung transaction would block its successor, which got no second connection within %v", rounded(patience)), poolSizeRemedy}
+		return &violation{fmt.Sprintf("the hung transaction would block its successor, which got no second connection within %v", rounded(timeout)), poolSizeRemedy}
 	}
 	return err
 }
@@ -160,7 +160,7 @@ func (s *scene) forcedRelease(ctx context.Context) (Event, error) {
 		return Event{}, err
 	}
 	text := fmt.Sprintf("a holder that kept renewing was released by force, and a successor took over after %v; the old holder's write was refused", took)
-	return passed(took, text), s.wantPowerless(ctx, older, newer)
+	return passed(took, text), s.wantFencedOut(ctx, older, newer)
 }
 
 func (s *scene) lostLock(ctx context.Context) (Event, error) {
@@ -170,7 +170,7 @@ func (s *scene) lostLock(ctx context.Context) (Event, error) {
 	}
 	s.toRedis.pause() // in a quorum, a renewal would copy the lock back
 	began := time.Now()
-	if err := s.forget(ctx, s.key(s.resource, "lock"), s.key(s.resource, "fence")); err != nil {
+	if err := s.loseKeys(ctx, s.key(s.resource, "lock"), s.key(s.resource, "fence")); err != nil {
 		return Event{}, err
 	}
 	newer, took, err := s.takeOver(ctx, began)
@@ -178,7 +178,7 @@ func (s *scene) lostLock(ctx context.Context) (Event, error) {
 		return Event{}, err
 	}
 	text := fmt.Sprintf("Redis lost a held lock, and a successor took over after %v; the old holder's write was refused", took)
-	return passed(took, text), s.wantPowerless(ctx, older, newer)
+	return passed(took, text), s.wantFencedOut(ctx, older, newer)
 }
 
 func (s *scene) counterBehind(ctx context.Context) (Event, error) {
@@ -228,7 +228,7 @@ func (s *scene) lostReply(ctx context.Context) (Event, error) {
 	switch {
 	case err != nil:
 		return Event{}, err
-	case s.toRedis.lost.Load() == 0, s.Postgres != nil && s.toPostgres.lost.Load() == 0:
+	case s.toRedis.lostReplies.Load() == 0, s.Postgres != nil && s.toPostgres.lostReplies.Load() == 0:
 		return Event{}, errNoReplyLost
 	case s.Postgres == nil:
 		return passed(took, fmt.Sprintf("the reply to an acquire was lost, and the holder had its lock after %v", took)), nil
@@ -251,7 +251,7 @@ func (s *scene) wantUnknownCommit(ctx context.Context, f fencedstore.Fence) erro
 		return nil
 	})
 	switch {
-	case faults.lost.Load() == 0:
+	case faults.lostReplies.Load() == 0:
 		return cmp.Or(err, errNoReplyLost)
 	case errors.Is(err, fencedstore.ErrUnknownOutcome):
 		return nil

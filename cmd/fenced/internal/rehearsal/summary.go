@@ -19,7 +19,7 @@ func (w *watch) summarize(ctx context.Context) {
 	lastLook := ctx
 	if ttl.Outcome == Unknown { // Redis is still down, and the watch fails anyway
 		var cancel context.CancelFunc
-		lastLook, cancel = context.WithTimeout(ctx, w.patience)
+		lastLook, cancel = context.WithTimeout(ctx, w.silenceLimit)
 		defer cancel()
 	}
 	jobs := w.jobsVerdict(lastLook)
@@ -65,22 +65,22 @@ func (w *watch) finishCanaries(ctx context.Context) (err error) {
 	return err
 }
 
-func (w *watch) losses() (all, pausedAway int) {
+func (w *watch) losses() (all, pauseLosses int) {
 	for _, c := range w.canaries {
 		all += c.losses
-		pausedAway += c.pausedAway
+		pauseLosses += c.pauseLosses
 	}
-	return all, pausedAway
+	return all, pauseLosses
 }
 
 // allowForLosses turns a passed verdict on the TTL into a warning if the canary was lost.
 func (w *watch) allowForLosses(ttl Event) Event {
-	losses, pausedAway := w.losses()
+	losses, pauseLosses := w.losses()
 	if losses == 0 || ttl.Outcome != Passed {
 		return ttl
 	}
 	e := Event{Name: "ttl", Outcome: Warning, TookMS: ttl.TookMS}
-	if losses == pausedAway {
+	if losses == pauseLosses {
 		e.Text = "the canary lock was lost while this command was paused, which says nothing about the TTL"
 		e.Remedy = "watch again without a pause"
 		return e
@@ -121,13 +121,13 @@ func (w *watch) claimsVerdict(ctx context.Context) Event {
 		}
 	case err != nil:
 		return eventOf("claims", err)
-	case w.raised.Load() && mayHaveFailedOver:
+	case w.marksRaised.Load() && mayHaveFailedOver:
 		return Event{
 			Name: "claims", Outcome: Warning, Text: "the marks were raised, which is safe, but hides whether Postgres had lost claims",
 			Remedy: "to find out, watch a failover without fenced raise on servers that no service uses",
 		}
-	case w.asynchronous != nil:
-		return Event{Name: "claims", Outcome: Warning, Text: "no claim was lost this time, but " + w.asynchronous.Text, Remedy: w.asynchronous.Advice}
+	case w.asyncReplication != nil:
+		return Event{Name: "claims", Outcome: Warning, Text: "no claim was lost this time, but " + w.asyncReplication.Text, Remedy: w.asyncReplication.Advice}
 	}
 	return Event{Name: "claims", Outcome: Passed, Text: "no claim was lost"}
 }

@@ -18,7 +18,7 @@ func TestTTLMustAlsoSuitAJobOfRun(t *testing.T) {
 		{17 * time.Second, 37 * time.Second, Passed, ""},
 		{17 * time.Second, 20 * time.Second, Warning, "your services to 28s"},
 	} {
-		w := &watch{rehearsal: &rehearsal{}, monitors: []*monitor{{outages: &outages{count: 1, longest: c.outage}, canary: &canary{}}}}
+		w := &watch{rehearsal: &rehearsal{}, monitors: []*monitor{{outageTracker: &outageTracker{count: 1, longest: c.outage}, canary: &canary{}}}}
 		w.Lock.TTL = c.ttl
 		if got := w.ttlVerdict(); got.Outcome != c.outcome || !strings.Contains(got.Remedy, c.remedy) {
 			t.Errorf("%+v: got %+v", c, got)

@@ -12,13 +12,13 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-const minPatience = time.Second
+const minSilenceLimit = time.Second
 
 // Watch holds a canary lock and runs jobs for the given time, or until ctx ends. It reports a timeline,
 // and then verdicts. Its errors are those of [Play].
 func Watch(ctx context.Context, config Config, length time.Duration) error {
 	return run(ctx, config, func(r *rehearsal, ctx context.Context) {
-		w := &watch{rehearsal: r, actor: r.director, pauses: &pauses{report: r.report}}
+		w := &watch{rehearsal: r, actor: r.director, pauses: &pauseDetector{report: r.report}}
 		if err := w.prepare(ctx); err == nil {
 			whole, cancel := context.WithCancel(context.WithoutCancel(ctx))
 			defer cancel()
@@ -36,25 +36,25 @@ type watch struct {
 	*rehearsal
 	*actor
 	canaries []*canary
-	jobs     *jobs
+	jobs     *jobLoop
 	monitors []*monitor
-	pauses   *pauses
+	pauses   *pauseDetector
 	// database and its primary are nil without Postgres.
-	database *outages
-	primary  *primary
-	// patience is the longest silence that is no outage. It allows for a slow network.
-	patience time.Duration
-	// asynchronous is set if a failover that loses no claim was only lucky.
-	asynchronous *postgres.Finding
+	database *outageTracker
+	primary  *primaryTracker
+	// silenceLimit is the longest silence that is no outage. It allows for a slow network.
+	silenceLimit time.Duration
+	// asyncReplication is set if a failover that loses no claim was only lucky.
+	asyncReplication *postgres.Finding
 
-	lostClaims atomic.Int64
-	lostData   atomic.Bool // in Redis
-	raised     atomic.Bool // the marks, by somebody else
+	lostClaims  atomic.Int64
+	lostData    atomic.Bool // in Redis
+	marksRaised atomic.Bool // the marks, by somebody else
 }
 
 // monitor probes one server.
 type monitor struct {
-	*outages
+	*outageTracker
 	probe func(context.Context) error
 	// canary is set if the probe is a renewal on its shard.
 	canary *canary
@@ -67,7 +67,7 @@ func (w *watch) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	w.jobs = &jobs{w: w, names: []string{w.name(mainName)}, outages: w.newOutages("jobs")}
+	w.jobs = &jobLoop{w: w, names: []string{w.scratchName(mainSuffix)}, outages: w.newOutageTracker("jobs")}
 	for _, s := range shards {
 		if err := w.addShard(ctx, s); err != nil {
 			return err
@@ -76,16 +76,16 @@ func (w *watch) prepare(ctx context.Context) error {
 	for _, client := range w.clients {
 		if node, ok := client.(*redis.Client); ok && w.Quorum {
 			ping := func(ctx context.Context) error { return node.Ping(ctx).Err() }
-			w.monitors = append(w.monitors, &monitor{outages: w.newOutages("Redis node " + node.Options().Addr), probe: ping})
+			w.monitors = append(w.monitors, &monitor{outageTracker: w.newOutageTracker("Redis node " + node.Options().Addr), probe: ping})
 		}
 	}
 	if w.Postgres != nil {
 		w.addDatabase(ctx)
-		w.asynchronous = w.store.asynchronousReplication(ctx)
+		w.asyncReplication = w.store.asynchronousReplication(ctx)
 	}
 	began := time.Now()
 	err = w.jobs.runOne(ctx, w.locker.Acquire)
-	w.patience = minPatience + 2*time.Since(began)
+	w.silenceLimit = minSilenceLimit + 2*time.Since(began)
 	return err
 }
 
@@ -104,7 +104,7 @@ func (w *watch) addShard(ctx context.Context, s shard) error {
 	if !w.Quorum {
 		probe = w.followPrimary(s, probe)
 	}
-	w.monitors = append(w.monitors, &monitor{outages: w.newOutages(s.subject), probe: probe, canary: c})
+	w.monitors = append(w.monitors, &monitor{outageTracker: w.newOutageTracker(s.subject), probe: probe, canary: c})
 	if err := probe(ctx); err != nil {
 		return err
 	}
@@ -116,7 +116,7 @@ func (w *watch) followPrimary(s shard, probe func(context.Context) error) func(c
 	key := w.key(s.probe, "lock")
 	w.routes.follow(key)
 	single, ok := w.clients[0].(*redis.Client)
-	p := &primary{subject: s.subject, report: w.report, balanced: ok && single.Options().Addr != "FailoverClient"}
+	p := &primaryTracker{subject: s.subject, report: w.report, balanced: ok && single.Options().Addr != "FailoverClient"}
 	return func(ctx context.Context) error {
 		err := probe(ctx)
 		if err == nil {
@@ -128,8 +128,8 @@ func (w *watch) followPrimary(s shard, probe func(context.Context) error) func(c
 }
 
 func (w *watch) addDatabase(ctx context.Context) {
-	w.database = w.newOutages("Postgres")
-	w.primary = &primary{subject: "Postgres", report: w.report}
+	w.database = w.newOutageTracker("Postgres")
+	w.primary = &primaryTracker{subject: "Postgres", report: w.report}
 	probe := func(ctx context.Context) error {
 		started, addr, err := w.store.identify(ctx)
 		if err == nil {
@@ -140,11 +140,11 @@ func (w *watch) addDatabase(ctx context.Context) {
 	if isForbidden(probe(ctx)) {
 		probe = w.store.ping
 	}
-	w.monitors = append(w.monitors, &monitor{outages: w.database, probe: probe})
+	w.monitors = append(w.monitors, &monitor{outageTracker: w.database, probe: probe})
 }
 
-func (w *watch) newOutages(subject string) *outages {
-	return &outages{subject: subject, report: w.report, pauses: w.pauses}
+func (w *watch) newOutageTracker(subject string) *outageTracker {
+	return &outageTracker{subject: subject, report: w.report, pauses: w.pauses}
 }
 
 func (w *watch) observe(ctx context.Context, length time.Duration) {
@@ -153,9 +153,9 @@ func (w *watch) observe(ctx context.Context, length time.Duration) {
 	time.AfterFunc(length, cancel)
 	w.report(Event{Name: "watch", Outcome: Info, Text: fmt.Sprintf(
 		"holding a canary lock with a TTL of %v and running jobs for %v: trigger the failover or restart now", w.Lock.TTL, length)})
-	all := []*outages{w.jobs.outages}
+	all := []*outageTracker{w.jobs.outages}
 	for _, m := range w.monitors {
-		all = append(all, m.outages)
+		all = append(all, m.outageTracker)
 	}
 	for _, o := range all {
 		o.lastOK = time.Now()
@@ -170,7 +170,7 @@ func (w *watch) observe(ctx context.Context, length time.Duration) {
 	}
 	for sleep(ctx, probeEvery) {
 		for _, o := range all {
-			o.checkSilence(w.patience)
+			o.checkSilence(w.silenceLimit)
 		}
 	}
 	wg.Wait()
