@@ -39,12 +39,12 @@ type Run struct {
 func (r Run) Time() time.Time { return cmp.Or(r.EndedAt, r.StartedAt) }
 
 // isRunning reports whether r has no end and still holds the lock, whose fence is running, or 0 if it is free.
-func (r Run) isRunning(running int64) bool {
-	return running != 0 && r.Fence >= running && r.EndedAt.IsZero()
+func (r Run) isRunning(holderFence int64) bool {
+	return holderFence != 0 && r.Fence >= holderFence && r.EndedAt.IsZero()
 }
 
-// isAtWork reports whether r is running and has not yet done its work.
-func (r Run) isAtWork(running int64) bool { return r.isRunning(running) && !r.Done }
+// isPending reports whether r is running and has not yet done its work.
+func (r Run) isPending(holderFence int64) bool { return r.isRunning(holderFence) && !r.Done }
 
 // withoutCommand replaces the errors that quote the command line, which may have a secret.
 func (r Run) withoutCommand() Run {
@@ -119,12 +119,12 @@ func latest(runs []Run) (last *Run) {
 // Records are records of one name, by the last part of their keys in Redis.
 type Records map[string]Run
 
-// byKey groups the runs by the key of --once. It leaves out a run that is still at work under the
+// byOnceKey groups the runs by the key of --once. It leaves out a run that is still at work under the
 // fence running, which is 0 if the lock is free.
-func (rs Records) byKey(running int64) map[string][]Run {
+func (rs Records) byOnceKey(holderFence int64) map[string][]Run {
 	groups := map[string][]Run{}
 	for run := range maps.Values(rs) {
-		if !run.isAtWork(running) {
+		if !run.isPending(holderFence) {
 			run.KillAfterMS = 0
 			groups[run.Once] = append(groups[run.Once], run)
 		}
@@ -132,8 +132,8 @@ func (rs Records) byKey(running int64) map[string][]Run {
 	return groups
 }
 
-// result picks the run that stands for a key: its success, or else its newest attempt.
-func result(runs []Run) Run {
+// pickResult picks the run that stands for a key: its success, or else its newest attempt.
+func pickResult(runs []Run) Run {
 	newest := slices.MaxFunc(runs, compare)
 	for _, run := range slices.Backward(slices.SortedFunc(slices.Values(runs), compare)) {
 		overruled := run.InPostgres && run.Fence < newest.Fence // Postgres had lost or forgotten the key
@@ -161,21 +161,21 @@ type Job struct {
 	Failures []Run `json:"failures"`
 }
 
-// job sums up all records of name. An unfinished run is still at work if its fence ID is running or
+// summarize sums up all records of name. An unfinished run is still at work if its fence ID is running or
 // higher.
-func (rs Records) job(name string, running int64) Job {
+func (rs Records) summarize(name string, holderFence int64) Job {
 	maps.DeleteFunc(rs, func(kind string, run Run) bool { // JSON has damaged the key in these copies
 		return !strings.Contains(kind, "/") && strings.ContainsRune(run.Once, utf8.RuneError)
 	})
 	job := Job{Name: name, Failures: []Run{}}
-	groups := rs.byKey(0)
-	keyless := rs.byKey(running)[""]
+	groups := rs.byOnceKey(0)
+	keyless := rs.byOnceKey(holderFence)[""]
 	delete(groups, "")
 	successes := slices.DeleteFunc(slices.Clone(keyless), func(run Run) bool { return !run.Done })
 	for runs := range maps.Values(groups) {
-		if run := result(runs); run.Done {
+		if run := pickResult(runs); run.Done {
 			successes = append(successes, run)
-		} else if !run.isAtWork(running) {
+		} else if !run.isPending(holderFence) {
 			job.Failures = append(job.Failures, *latest(runs)) // perhaps a failure before the lock
 		}
 	}

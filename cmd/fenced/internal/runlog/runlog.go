@@ -68,7 +68,7 @@ func (l Log) put(ctx context.Context, run Run, ttl time.Duration, kinds ...strin
 		return err
 	}
 	value := strconv.FormatInt(run.Fence, 10) + ":" + string(data)
-	_, err = askMajority(ctx, l.servers, timeout, func(ctx context.Context, server redis.UniversalClient) (values, error) {
+	_, err = askMajority(ctx, l.servers, timeout, func(ctx context.Context, server redis.UniversalClient) (rawRecords, error) {
 		for _, kind := range kinds {
 			if err := putScript.Run(ctx, server, []string{l.key(kind)}, value, ttl.Milliseconds()).Err(); err != nil {
 				return nil, err
@@ -121,41 +121,41 @@ func (l Log) Started(ctx context.Context) (Run, error) {
 	return records[kindStarted], err
 }
 
-// readKey returns the records of key, and the copies that may be of any key.
-func (l Log) readKey(ctx context.Context, key string) (Records, error) {
+// readOnceKey returns the records of key, and the copies that may be of any key.
+func (l Log) readOnceKey(ctx context.Context, key string) (Records, error) {
 	escaped := url.PathEscape(key)
 	return l.read(ctx, kindOnce+escaped, kindTried+escaped, kindEnded, kindFailed)
 }
 
 // Result returns the record of key: its success, or else its newest attempt, or nil.
 func (l Log) Result(ctx context.Context, key string) (*Run, error) {
-	records, err := l.readKey(ctx, key)
+	records, err := l.readOnceKey(ctx, key)
 	maps.DeleteFunc(records, func(kind string, run Run) bool {
 		isCopy := kind == kindEnded || kind == kindFailed
 		return isCopy && run.Host != "" // 0.3.0 may have left only a copy
 	})
-	runs := records.byKey(0)[key]
+	runs := records.byOnceKey(0)[key]
 	if len(runs) == 0 {
 		return nil, err
 	}
-	return new(result(runs)), nil
+	return new(pickResult(runs)), nil
 }
 
 // Last returns the newest run that is over, or nil. If its key is done, it returns that success.
 // running is the fence of the lock's holder, or 0.
-func (l Log) Last(ctx context.Context, running int64) (*Run, error) {
+func (l Log) Last(ctx context.Context, holderFence int64) (*Run, error) {
 	records, err := l.read(ctx, kindStarted, kindEnded, kindFailed)
 	if err != nil {
 		return nil, err
 	}
 	var candidates []Run
-	for key, runs := range records.byKey(running) {
+	for key, runs := range records.byOnceKey(holderFence) {
 		if key != "" {
 			record, err := l.Result(ctx, key)
 			if err != nil {
 				return nil, err
 			}
-			if record != nil && record.Done && !record.isRunning(running) {
+			if record != nil && record.Done && !record.isRunning(holderFence) {
 				runs = []Run{*record}
 			}
 		}
@@ -166,29 +166,29 @@ func (l Log) Last(ctx context.Context, running int64) (*Run, error) {
 
 // Job sums up and updates the records that Scan has found. running is the fence of the lock's holder after
 // the scan, or 0. A run that has released the lock by then has recorded its end, unless it was killed.
-func (l Log) Job(ctx context.Context, scanned Records, running int64) (Job, error) {
+func (l Log) Job(ctx context.Context, scanned Records, holderFence int64) (Job, error) {
 	next := int64(1) // a run that began after the scan has at least this fence
 	for run := range maps.Values(scanned) {
 		next = max(next, run.Fence+1)
 	}
-	running = min(cmp.Or(running, next), next)
-	for _, run := range scanned.job(l.name, running).Failures {
+	holderFence = min(cmp.Or(holderFence, next), next)
+	for _, run := range scanned.summarize(l.name, holderFence).Failures {
 		if run.EndedAt.IsZero() {
-			newer, err := l.readKey(ctx, run.Once)
+			newer, err := l.readOnceKey(ctx, run.Once)
 			if err != nil {
 				return Job{}, err
 			}
 			maps.Copy(scanned, newer)
 		}
 	}
-	return scanned.job(l.name, running), nil
+	return scanned.summarize(l.name, holderFence), nil
 }
 
-// values are the stored texts of one server, by their keys.
-type values map[string]string
+// rawRecords are the stored texts of one server, by their keys.
+type rawRecords map[string]string
 
 // fetch adds the keys that exist.
-func (v values) fetch(ctx context.Context, server redis.Cmdable, keys []string) error {
+func (v rawRecords) fetch(ctx context.Context, server redis.Cmdable, keys []string) error {
 	pipe := server.Pipeline()
 	replies := make([]*redis.StringCmd, len(keys))
 	for i, key := range keys {
@@ -212,8 +212,8 @@ func (l Log) read(ctx context.Context, kinds ...string) (Records, error) {
 	for _, kind := range kinds {
 		keys = append(keys, l.key(kind))
 	}
-	replies, err := askMajority(ctx, l.servers, timeout, func(ctx context.Context, server redis.UniversalClient) (values, error) {
-		found := values{}
+	replies, err := askMajority(ctx, l.servers, timeout, func(ctx context.Context, server redis.UniversalClient) (rawRecords, error) {
+		found := rawRecords{}
 		return found, found.fetch(ctx, server, keys)
 	})
 	if err != nil {
@@ -225,7 +225,7 @@ func (l Log) read(ctx context.Context, kinds ...string) (Records, error) {
 
 // merge combines the servers' replies by job name, and keeps the newest copy of each record. It
 // leaves out a job that has an unreadable record, and lists such records in its error.
-func (l Log) merge(replies []values) (map[string]Records, error) {
+func (l Log) merge(replies []rawRecords) (map[string]Records, error) {
 	all := map[string]Records{}
 	unreadable := map[string]string{}
 	for _, reply := range replies {
@@ -258,9 +258,9 @@ var globCharacter = regexp.MustCompile(`[\\*?\[\]]`)
 // single records, it also returns the other names.
 func (l Log) Scan(ctx context.Context) (map[string]Records, error) {
 	pattern := globCharacter.ReplaceAllString(strings.TrimSuffix(l.key(""), "/"), `\$0`) + "*"
-	replies, err := askMajority(ctx, l.servers, scanTimeout, func(ctx context.Context, server redis.UniversalClient) (values, error) {
+	replies, err := askMajority(ctx, l.servers, scanTimeout, func(ctx context.Context, server redis.UniversalClient) (rawRecords, error) {
 		keys, err := scan(ctx, server, pattern)
-		found := values{}
+		found := rawRecords{}
 		for page := range slices.Chunk(keys, pageSize) {
 			if err == nil {
 				err = found.fetch(ctx, server, page)
@@ -303,17 +303,17 @@ const (
 	timeout     = 3 * time.Second
 	scanTimeout = 5 * time.Minute
 	pageSize    = 1000
-	// lateReplies is how long the rest of a quorum may take after its majority. A record on all
+	// lateReplyWait is how long the rest of a quorum may take after its majority. A record on all
 	// servers survives the restart of one.
-	lateReplies = 100 * time.Millisecond
+	lateReplyWait = 100 * time.Millisecond
 )
 
 // askMajority returns the replies of at least a majority of servers.
-func askMajority(ctx context.Context, servers []redis.UniversalClient, limit time.Duration, ask func(context.Context, redis.UniversalClient) (values, error)) ([]values, error) {
+func askMajority(ctx context.Context, servers []redis.UniversalClient, limit time.Duration, ask func(context.Context, redis.UniversalClient) (rawRecords, error)) ([]rawRecords, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	type reply struct {
-		value values
+		value rawRecords
 		err   error
 	}
 	replies := make(chan reply, len(servers))
@@ -323,7 +323,7 @@ func askMajority(ctx context.Context, servers []redis.UniversalClient, limit tim
 			replies <- reply{value, err}
 		}()
 	}
-	var answers []values
+	var answers []rawRecords
 	var failure error
 	majority := len(servers)/2 + 1
 	for pending := len(servers); pending > 0; pending-- {
@@ -338,7 +338,7 @@ func askMajority(ctx context.Context, servers []redis.UniversalClient, limit tim
 			}
 			answers = append(answers, r.value)
 			if len(answers) == majority {
-				time.AfterFunc(lateReplies, cancel)
+				time.AfterFunc(lateReplyWait, cancel)
 			}
 		}
 	}
