@@ -68,8 +68,8 @@ func (r *runner) newEnvironment() (*environment, error) {
 	return env, nil
 }
 
-// with returns the whole environment of a command that runs under f.
-func (e *environment) with(f fencedstore.Fence) ([]string, error) {
+// withFence returns the whole environment of a command that runs under f.
+func (e *environment) withFence(f fencedstore.Fence) ([]string, error) {
 	changes := maps.Clone(e.variables)
 	changes["FENCED_FENCE"] = f.String()
 	changes["FENCED_FENCE_ID"] = strconv.FormatInt(f.ID, 10)

@@ -24,13 +24,13 @@ func (r *runner) finish(ctx context.Context, result child.Result, stopCause *exi
 	}
 	o := outcome{Result: result, stopCause: stopCause}
 	if stopCause != nil && errors.Is(stopCause.Err, fencedlock.ErrLost) {
-		o.lost = stopCause.Err
+		o.lostErr = stopCause.Err
 	} else {
-		o.lost = r.explainLoss(r.lock.Err())
+		o.lostErr = r.explainLoss(r.lock.Err())
 	}
 	succeeded := result.Code == 0 && result.EndedBy == child.NotEnded && result.AskedToEnd == 0
-	o.accepted, o.refused = r.confirm(ctx, succeeded)
-	r.record.Done = succeeded && o.refused == nil
+	o.fenceAccepted, o.refusalErr = r.confirmFence(ctx, succeeded)
+	r.record.Done = succeeded && o.refusalErr == nil
 
 	exit := o.exit()
 	keepsOnlySuccess := r.Acquire.KeepFor > 0 && !r.KeepFailed
@@ -45,9 +45,9 @@ func (r *runner) finish(ctx context.Context, result child.Result, stopCause *exi
 	err := r.release(ctx, o, exit)
 	lost, isLost := errors.AsType[*fencedlock.LostError](err)
 	switch {
-	case err == nil || o.lost != nil || o.EndedBy == child.LeaseEnding: // exit explains it
+	case err == nil || o.lostErr != nil || o.EndedBy == child.LeaseEnding: // exit explains it
 	case isLost && lost.Reason != fencedlock.RenewFailed: // such a lease has outlasted the job
-		o.lost = r.explainLoss(err)
+		o.lostErr = r.explainLoss(err)
 		exit = o.exit()
 		if recorded {
 			r.recordEnd(ctx, exit)
@@ -63,7 +63,7 @@ func (r *runner) release(ctx context.Context, o outcome, exit *exitcode.Error) e
 	keepAsSuccess := r.record.Done && exit.Code == 0
 	keepAnyway := r.KeepFailed && r.Acquire.KeepFor > 0 && o.stopCause == nil
 	claimFollows := o.stopCause != nil && errors.Is(o.stopCause.Err, errStopRequested) // by fenced release
-	mayStillWrite := r.Verify != nil && !r.record.Done && o.refused == nil
+	mayStillWrite := r.Verify != nil && !r.record.Done && o.refusalErr == nil
 	release := r.lock.ReleaseNow
 	forced := false
 	switch {
@@ -73,7 +73,7 @@ func (r *runner) release(ctx context.Context, o outcome, exit *exitcode.Error) e
 		forced = r.endTenure(ctx) // the legacy key must still be released, and after an error perhaps the lock
 	}
 	var err error
-	end := time.Now().Add(min(r.lock.Remaining(), recordPatience))
+	end := time.Now().Add(min(r.lock.Remaining(), recordTimeout))
 	r.retryUntil(end, func() bool {
 		err = release(ctx)
 		return !errors.Is(err, fencedlock.ErrUnavailable)
@@ -117,16 +117,16 @@ func ClaimIfFree(ctx context.Context, locker *fencedlock.Locker, name string) er
 	return lock.Release(ctx)
 }
 
-// confirm asks the database whether it still accepts the fence, because psql exits with 0 after a
+// confirmFence asks the database whether it still accepts the fence, because psql exits with 0 after a
 // refused write. With --once, recording a success in Postgres is that question.
-func (r *runner) confirm(ctx context.Context, succeeded bool) (accepted bool, refused error) {
+func (r *runner) confirmFence(ctx context.Context, succeeded bool) (accepted bool, refused error) {
 	var err error
 	switch {
 	case r.Verify == nil:
 		return false, nil
 	case succeeded && r.record.InPostgres:
-		r.retryUntil(time.Now().Add(recordPatience), func() bool {
-			err = r.addKey(ctx)
+		r.retryUntil(time.Now().Add(recordTimeout), func() bool {
+			err = r.addKeyToPostgres(ctx)
 			return err == nil || refusals.Is(err)
 		})
 		if err != nil && !refusals.Is(err) {
@@ -172,10 +172,10 @@ func (r *runner) explainLoss(err error) error {
 // outcome is all that is known about a job that has ended.
 type outcome struct {
 	child.Result
-	stopCause *exitcode.Error
-	lost      error // the lock
-	refused   error // the fence, by the database
-	accepted  bool  // the fence, by the database after the job
+	stopCause     *exitcode.Error
+	lostErr       error // the lock
+	refusalErr    error // the fence, by the database
+	fenceAccepted bool  // the fence, by the database after the job
 }
 
 // exit returns the exit code of the run. If the code is not the command's own, its Err says why.
@@ -186,14 +186,14 @@ func (o outcome) exit() *exitcode.Error {
 	case o.EndedBy == child.Stopped && o.stopCause != nil:
 		exit.Code = o.stopCause.Code
 		reason = o.stopCause.Err
-	case o.lost != nil:
-		reason = o.lost
+	case o.lostErr != nil:
+		reason = o.lostErr
 	case o.EndedBy == child.LeaseEnding:
 		reason = errors.New("the lock was about to be lost, because it was not renewed in time")
 	case o.EndedBy == child.SupervisorKilled:
 		exit.Code = o.Code
 		reason = errors.New("its supervisor was killed")
-	case o.refused != nil:
+	case o.refusalErr != nil:
 		reason = errors.New("its writes may have been refused")
 	default:
 		exit.Code = o.Code
@@ -204,9 +204,9 @@ func (o outcome) exit() *exitcode.Error {
 	} else {
 		exit.Err = fmt.Errorf("the job was ended, with status %d: %w", o.Code, reason)
 	}
-	if o.refused != nil {
-		exit.Err = fmt.Errorf("%w; the database says: %w", exit.Err, o.refused)
-	} else if o.accepted && o.lost != nil {
+	if o.refusalErr != nil {
+		exit.Err = fmt.Errorf("%w; the database says: %w", exit.Err, o.refusalErr)
+	} else if o.fenceAccepted && o.lostErr != nil {
 		exit.Err = fmt.Errorf("%w; the database has seen no newer holder, and has refused no write for this fence", exit.Err)
 	}
 	return exit

@@ -33,8 +33,8 @@ func (r *runner) recordStart(ctx context.Context) {
 	}
 }
 
-// recordPatience is how long the end of a run waits for a server at most.
-const recordPatience = time.Minute
+// recordTimeout is how long the end of a run waits for a server at most.
+const recordTimeout = time.Minute
 
 // retryUntil calls try until it returns true, the deadline has passed, or a signal arrives.
 func (r *runner) retryUntil(deadline time.Time, try func() bool) {
@@ -50,17 +50,17 @@ func (r *runner) retryUntil(deadline time.Time, try func() bool) {
 // recordEnd writes the end of the run to Redis, and reports whether that worked. It retries while the
 // lease lasts, and for longer after a success of --once.
 func (r *runner) recordEnd(ctx context.Context, exit *exitcode.Error) bool {
-	patience := min(r.lock.Remaining(), recordPatience)
+	timeout := min(r.lock.Remaining(), recordTimeout)
 	problem := "the end of this run is not recorded"
 	if r.record.Done && r.Once != "" {
-		patience = recordPatience
+		timeout = recordTimeout
 		problem = "the command has succeeded, but only Postgres has recorded that"
 		if !r.record.InPostgres {
 			problem = "the command has succeeded, but that is not recorded, so it may run again"
 		}
 	}
 	var err error
-	r.retryUntil(time.Now().Add(patience), func() bool {
+	r.retryUntil(time.Now().Add(timeout), func() bool {
 		err = r.Runs.Record(ctx, r.withExit(r.record, exit), r.Remember)
 		return err == nil
 	})
@@ -103,7 +103,7 @@ func (r *runner) recordEarlyFailure(ctx context.Context, err error) {
 }
 
 // A run with --once reads its key's record before it acquires, and again under the lock (skipIfDone).
-// With --postgres, a success is first added there, under the fence (addKey) or by the job itself.
+// With --postgres, a success is first added there, under the fence (addKeyToPostgres) or by the job itself.
 
 // skipIfDone returns the exit of a run whose key of --once has succeeded.
 func (r *runner) skipIfDone(ctx context.Context) error {
@@ -122,7 +122,7 @@ func (r *runner) skipIfDone(ctx context.Context) error {
 }
 
 func (r *runner) isDone(ctx context.Context) (bool, error) {
-	inPostgres, err := r.hasKey(ctx)
+	inPostgres, err := r.postgresHasKey(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -146,16 +146,16 @@ func (r *runner) isDone(ctx context.Context) (bool, error) {
 // peekTimeout is how long a run without the lock waits for a job that has the key in an open transaction.
 const peekTimeout = time.Second
 
-// hasKey reports whether Postgres has the key. Only the answer under the lock is final.
-func (r *runner) hasKey(ctx context.Context) (bool, error) {
+// postgresHasKey reports whether Postgres has the key. Only the answer under the lock is final.
+func (r *runner) postgresHasKey(ctx context.Context) (bool, error) {
 	if r.Postgres == nil {
 		return false, nil
 	}
-	patience := recordPatience
+	timeout := recordTimeout
 	if r.lock == nil {
-		patience = peekTimeout
+		timeout = peekTimeout
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	notDone := errors.New("not done") // rolls the key back
 	_, err := postgres.RunOnce(ctx, r.Pool, runlog.OnceKey(r.Name, r.Once), func(pgx.Tx) error { return notDone })
@@ -172,7 +172,7 @@ func (r *runner) hasKey(ctx context.Context) (bool, error) {
 	return false, err
 }
 
-func (r *runner) addKey(ctx context.Context) error {
+func (r *runner) addKeyToPostgres(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, guardTimeout)
 	defer cancel()
 	return r.Postgres.InTx(ctx, r.lock.Fence(), func(tx pgx.Tx) error {

@@ -108,7 +108,7 @@ func (r *runner) run(ctx context.Context, argv []string) error {
 	}
 	command := child.Command{Path: path, Args: argv, KillAfter: r.KillAfter, KillLeftovers: r.KillLeftovers}
 	command.Grace = grace(r.KillAfter, r.TTL)
-	if command.Env, err = env.with(r.lock.Fence()); err != nil {
+	if command.Env, err = env.withFence(r.lock.Fence()); err != nil {
 		return r.abandon(ctx, err)
 	}
 	r.recordStart(ctx)
