@@ -64,9 +64,9 @@ var driverSettings = []string{
 }
 
 var (
-	fold        = strings.NewReplacer("-", "", "_", "", `"`, "", "'", "", " ", "").Replace
-	settingName = regexp.MustCompile(`^[\w.-]+$`)
-	camelCase   = regexp.MustCompile(`^[a-z][a-z0-9]*[A-Z]\w*$`)
+	stripPunctuation = strings.NewReplacer("-", "", "_", "", `"`, "", "'", "", " ", "").Replace
+	settingName      = regexp.MustCompile(`^[\w.-]+$`)
+	camelCase        = regexp.MustCompile(`^[a-z][a-z0-9]*[A-Z]\w*$`)
 )
 
 func (a *MySQLAddress) readQuery(query string) error {
@@ -88,11 +88,11 @@ func (a *MySQLAddress) readQuery(query string) error {
 
 // set records a setting. Its errors quote no value.
 func (a *MySQLAddress) set(key, value string) error {
-	name := fold(strings.ToLower(key))
-	if name != "password" && misplaced.MatchString(value) {
+	name := stripPunctuation(strings.ToLower(key))
+	if name != "password" && misplacedSecret.MatchString(value) {
 		return errors.New("a password or URL is part of another setting")
 	}
-	if mode, ok := tlsModes[name][fold(strings.ToLower(value))]; ok {
+	if mode, ok := tlsModes[name][stripPunctuation(strings.ToLower(value))]; ok {
 		a.TLS.Mode = max(a.TLS.Mode, mode)
 		return nil
 	}

@@ -23,8 +23,8 @@ var (
 	firstKeyword = regexp.MustCompile(`^[\w.]+[[:space:]]*=`)
 	keywordPair  = regexp.MustCompile(`(?s)^([\w.]+)[[:space:]]*=([[:space:]]*)('(?:[^'\\]|\\.)*'|(?:[^[:space:]'\\]|\\.)(?:[^[:space:]\\]|\\.)*|$)[[:space:]]*`)
 	backslashed  = regexp.MustCompile(`(?s)\\(.)`)
-	// misplaced finds a password or a whole URL in another setting, which the server would log.
-	misplaced = regexp.MustCompile(`(?i)password\s*=|://.*@`)
+	// misplacedSecret finds a password or a whole URL in another setting, which the server would log.
+	misplacedSecret = regexp.MustCompile(`(?i)password\s*=|://.*@`)
 
 	errMisplaced = errors.New("a password or URL is part of another setting: give one URL, or key=value pairs")
 )
@@ -39,7 +39,7 @@ func readPostgres(text string) (a postgresAddress, err error) {
 		return postgresAddress{}, err
 	}
 	for key, value := range a.settings {
-		if misplaced.MatchString(key+"=") != isPassword(key) || (!isPassword(key) && misplaced.MatchString(value)) {
+		if misplacedSecret.MatchString(key+"=") != isPassword(key) || (!isPassword(key) && misplacedSecret.MatchString(value)) {
 			return postgresAddress{}, errMisplaced
 		}
 	}

@@ -32,21 +32,21 @@ func (r *Redactor) Learn(texts ...string) {
 
 func (r *Redactor) findPasswords(text string) {
 	if m := urlPassword.FindStringSubmatch(text); m != nil {
-		r.add(text, ":", m[1], "@")
+		r.addPassword(text, ":", m[1], "@")
 	}
 	if m := mysqlDSN.FindStringSubmatch(unquote(text)); m != nil && m[2] != "" && !mysqlScheme.MatchString(m[1]) {
 		if _, password, _ := strings.Cut(m[1], ":"); password != "" { // it may begin like the rest of a scheme
-			r.add(text, ":", password, "@")
+			r.addPassword(text, ":", password, "@")
 		}
 	}
 	for _, m := range keywordPassword.FindAllStringSubmatch(text, -1) {
-		r.add(text, m[1], m[2], "")
+		r.addPassword(text, m[1], m[2], "")
 	}
 }
 
-// add hides password between before and after. A password that could be no ordinary word is hidden
+// addPassword hides password between before and after. A password that could be no ordinary word is hidden
 // everywhere. Doing that to one like "postgres" would garble messages, and so give it away.
-func (r *Redactor) add(address, before, password, after string) {
+func (r *Redactor) addPassword(address, before, password, after string) {
 	decoded, err := url.PathUnescape(password)
 	if err != nil {
 		decoded = password
@@ -55,15 +55,15 @@ func (r *Redactor) add(address, before, password, after string) {
 	onlyLetters := !strings.ContainsFunc(decoded, func(r rune) bool { return !unicode.IsLetter(r) })
 	isWord := len(decoded) < shortest || (len(decoded) <= longestWord && onlyLetters)
 	for _, form := range []string{password, decoded, escape(password)} {
-		r.replace(before+form+after, before+mask+after)
+		r.addReplacement(before+form+after, before+mask+after)
 		if !isWord && strings.Count(address, password) == 1 {
-			r.replace(form, mask)
+			r.addReplacement(form, mask)
 		}
 	}
 }
 
-// replace covers old as it is, and as %q prints it.
-func (r *Redactor) replace(old, replacement string) {
+// addReplacement covers old as it is, and as %q prints it.
+func (r *Redactor) addReplacement(old, replacement string) {
 	quoted := strconv.Quote(old)
 	r.replacements = append(r.replacements, [2]string{old, replacement}, [2]string{quoted[1 : len(quoted)-1], replacement})
 }

@@ -25,8 +25,8 @@ var (
 	authorityEnd  = regexp.MustCompile(`/|\?(?:[\w.]+=[^&@/]*&)*(?:user|username|password|application_name|client_name|options|dbname|host|ssl\w*)=`)
 	ports         = regexp.MustCompile(`^(?:\[[^\]]*\]|[^:,]*)(?::\d*)?(?:,(?:\[[^\]]*\]|[^:,]*)(?::\d*)?)*$|^[0-9a-fA-F]*:[0-9a-fA-F:]*:\d+$`)
 	queryPassword = regexp.MustCompile(`(?i)([?&]\w*password=)[^&]*`)
-	// unescaped finds an escape, or a byte that needs one in a user or password.
-	unescaped = regexp.MustCompile(`(?s)%[0-9A-Fa-f]{2}|[^\w.~-]`)
+	// escapeOrUnsafe finds an escape, or a byte that needs one in a user or password.
+	escapeOrUnsafe = regexp.MustCompile(`(?s)%[0-9A-Fa-f]{2}|[^\w.~-]`)
 )
 
 // serverURL is a URL whose user and password every parser reads alike. Its fields are escaped.
@@ -101,7 +101,7 @@ func cutAt(text, chars string) (before, rest string) {
 
 // escape escapes what is not escaped yet.
 func escape(text string) string {
-	return unescaped.ReplaceAllStringFunc(text, func(found string) string {
+	return escapeOrUnsafe.ReplaceAllStringFunc(text, func(found string) string {
 		if len(found) == 3 && found[0] == '%' {
 			return found
 		}

@@ -22,7 +22,7 @@ func Redis[T any](text string, parse func(url string) (T, error)) (none T, _ err
 	if err != nil {
 		return none, err
 	}
-	return parseHiding(u.String(), u.masked(), parse)
+	return parseRedacted(u.String(), u.masked(), parse)
 }
 
 // Postgres completes a URL, host:port/database or a key=value string, and passes it to parse.
@@ -31,7 +31,7 @@ func Postgres[T any](text string, parse func(connString string) (T, error)) (non
 	if err != nil {
 		return none, err
 	}
-	return parseHiding(a.text, a.masked, parse)
+	return parseRedacted(a.text, a.masked, parse)
 }
 
 // unquote removes space, and the quotes that env files of Docker and systemd can leave in a value.
@@ -46,9 +46,9 @@ func unquote(text string) string {
 // quotedAddress is how pgx begins an error.
 var quotedAddress = regexp.MustCompile("(?s)^cannot parse `.*`: ")
 
-// parseHiding parses text. Parsers quote their input, so an error comes from masked, which is text
+// parseRedacted parses text. Parsers quote their input, so an error comes from masked, which is text
 // without what may be a password.
-func parseHiding[T any](text, masked string, parse func(string) (T, error)) (none T, _ error) {
+func parseRedacted[T any](text, masked string, parse func(string) (T, error)) (none T, _ error) {
 	parsed, err := parse(text)
 	if err == nil {
 		return parsed, nil
