@@ -42,7 +42,7 @@ func TestOneGoroutineListensThoughAWaiterComesWhenItIsAboutToEnd(t *testing.T) {
 		ready := make(chan struct{})
 		close(ready)
 		e.settled, e.conns[0].running, e.lastUsed = ready, true, e.now().Mono-IdleTimeout // as after an idle minute
-		if e.needed() {
+		if e.inUse() {
 			t.Fatal("it is still needed")
 		}
 		e.register(t.Context(), newInbox("", "h"))
