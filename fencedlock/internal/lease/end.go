@@ -10,8 +10,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
 )
 
-// ending is how a lease ended, and who waits for that.
-type ending struct {
+// endState is how a lease ended, and who waits for that.
+type endState struct {
 	err     error         // nil until the end
 	reason  Reason        // 0 unless it was lost
 	done    chan struct{} // made on demand
@@ -72,7 +72,7 @@ func (l *Lease) TakeCancels() []context.CancelCauseFunc {
 func (l *Lease) Release(cause error) (lost error) {
 	s := l.scheduler
 	s.mu.Lock()
-	defer s.unlock()
+	defer s.unlockAndNotify()
 	if l.state.accepts(onLoss) {
 		l.expire(s.now())
 	}
@@ -88,7 +88,7 @@ func (l *Lease) Release(cause error) (lost error) {
 // Lose ends the lease for reason unless it has ended, and returns its error.
 func (l *Lease) Lose(reason Reason) error {
 	l.scheduler.mu.Lock()
-	defer l.scheduler.unlock()
+	defer l.scheduler.unlockAndNotify()
 	l.lose(reason)
 	return l.end.err
 }
@@ -96,7 +96,7 @@ func (l *Lease) Lose(reason Reason) error {
 // Revoke ends the lease as Forced, with cause in its error, unless it has ended.
 func (l *Lease) Revoke(cause error) {
 	l.scheduler.mu.Lock()
-	defer l.scheduler.unlock()
+	defer l.scheduler.unlockAndNotify()
 	l.loseWith(Forced, cause)
 }
 
@@ -130,8 +130,8 @@ type endedLease struct {
 	cancels map[uint64]context.CancelCauseFunc
 }
 
-// unlock releases the mutex, and then announces the leases that ended while it was held.
-func (s *Scheduler) unlock() {
+// unlockAndNotify releases the mutex, and then announces the leases that ended while it was held.
+func (s *Scheduler) unlockAndNotify() {
 	ended := s.ended
 	s.ended = nil
 	s.mu.Unlock()

@@ -5,34 +5,34 @@ import (
 	"time"
 )
 
-// heapSlot is the position of a lease in one leaseHeap.
-type heapSlot struct {
+// heapEntry is the position of a lease in one leaseHeap.
+type heapEntry struct {
 	key   time.Duration
 	index int // -1 if it is not in the heap
 }
 
-var noSlot = heapSlot{index: -1}
+var notInHeap = heapEntry{index: -1}
 
 // leaseHeap is a min-heap of leases that supports update and removal.
 type leaseHeap struct {
 	leases []*Lease
-	slot   func(*Lease) *heapSlot
+	entry  func(*Lease) *heapEntry
 }
 
 // put inserts l, or changes its key.
 func (h *leaseHeap) put(l *Lease, key time.Duration) {
-	slot := h.slot(l)
-	slot.key = key
-	if slot.index < 0 {
+	entry := h.entry(l)
+	entry.key = key
+	if entry.index < 0 {
 		heap.Push(h, l)
 	} else {
-		heap.Fix(h, slot.index)
+		heap.Fix(h, entry.index)
 	}
 }
 
 func (h *leaseHeap) remove(l *Lease) {
-	if slot := h.slot(l); slot.index >= 0 {
-		heap.Remove(h, slot.index)
+	if entry := h.entry(l); entry.index >= 0 {
+		heap.Remove(h, entry.index)
 	}
 }
 
@@ -45,18 +45,18 @@ func (h *leaseHeap) popMin() *Lease {
 func (h *leaseHeap) Len() int { return len(h.leases) }
 
 // Less implements [heap.Interface].
-func (h *leaseHeap) Less(i, j int) bool { return h.slot(h.leases[i]).key < h.slot(h.leases[j]).key }
+func (h *leaseHeap) Less(i, j int) bool { return h.entry(h.leases[i]).key < h.entry(h.leases[j]).key }
 
 // Swap implements [heap.Interface].
 func (h *leaseHeap) Swap(i, j int) {
 	h.leases[i], h.leases[j] = h.leases[j], h.leases[i]
-	h.slot(h.leases[i]).index, h.slot(h.leases[j]).index = i, j
+	h.entry(h.leases[i]).index, h.entry(h.leases[j]).index = i, j
 }
 
 // Push implements [heap.Interface].
 func (h *leaseHeap) Push(x any) {
 	l, _ := x.(*Lease)
-	h.slot(l).index = len(h.leases)
+	h.entry(l).index = len(h.leases)
 	h.leases = append(h.leases, l)
 }
 
@@ -66,6 +66,6 @@ func (h *leaseHeap) Pop() any {
 	l := h.leases[last]
 	h.leases[last] = nil
 	h.leases = h.leases[:last]
-	h.slot(l).index = -1
+	h.entry(l).index = -1
 	return l
 }

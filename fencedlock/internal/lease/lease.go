@@ -67,17 +67,17 @@ type Lease struct {
 	shortened   bool // a renewal asked for less than the TTL, so validity holds only until MaxHold
 	keepDropped bool // see DropKeep
 	renewal     renewalState
-	end         ending
+	end         endState
 
-	timerSlot, readySlot heapSlot
-	queue                *serverQueue // nil unless it waits for a sender
+	timerEntry, readyEntry heapEntry
+	queue                  *serverQueue // nil unless it waits for a sender
 }
 
 // NewLease returns a Pending lease for owner.
 func (s *Scheduler) NewLease(owner backend.Owner, terms Terms, observer Observer) *Lease {
 	return &Lease{
 		scheduler: s, observer: observer, terms: terms, ref: backend.LockRef{Owner: owner},
-		timerSlot: noSlot, readySlot: noSlot,
+		timerEntry: notInHeap, readyEntry: notInHeap,
 	}
 }
 
@@ -240,7 +240,7 @@ func (s *Scheduler) Hold(leases ...*Lease) (int, error) {
 func (l *Lease) Remaining() (time.Duration, error) {
 	s := l.scheduler
 	s.mu.Lock()
-	defer s.unlock()
+	defer s.unlockAndNotify()
 	if !l.state.accepts(onLoss) {
 		return 0, l.end.err
 	}

@@ -12,8 +12,8 @@ import (
 const (
 	// MaxSleep is how often the Scheduler compares the clocks, to notice a suspend.
 	MaxSleep = time.Second
-	// minStride is its shortest sleep when nothing is due.
-	minStride = 50 * time.Millisecond
+	// minSleepLimit is its shortest sleep when nothing is due.
+	minSleepLimit = 50 * time.Millisecond
 	// maxDrift is how far the clocks may drift apart between two passes.
 	maxDrift = 2 * time.Millisecond
 )
@@ -37,12 +37,12 @@ type Scheduler struct {
 	queues map[string]*serverQueue // by server
 	ended  []endedLease            // for unlock
 
-	running bool
-	timer   *time.Timer
-	wakeAt  time.Duration // when timer fires
-	stride  time.Duration // the longest sleep
-	busy    bool          // since the last pass, something was due within a longer stride
-	offset  time.Duration // between the clocks at the last pass
+	running        bool
+	timer          *time.Timer
+	wakeAt         time.Duration // when timer fires
+	sleepLimit     time.Duration // the longest sleep
+	keepSleepLimit bool          // since the last pass, something was due within a longer stride
+	clockOffset    time.Duration // between the clocks at the last pass
 }
 
 // NewScheduler returns a Scheduler that renews at b. It calls onLoss for every lost lease,
@@ -50,7 +50,7 @@ type Scheduler struct {
 func NewScheduler(b backend.Backend, now clock.Clock, onLoss func(*Lease, Reason)) *Scheduler {
 	return &Scheduler{
 		backend: b, timeouts: b.Timeouts(), now: now, onLoss: onLoss, renewEarly: b.Capabilities().RepairsOnRenew,
-		timers: leaseHeap{slot: func(l *Lease) *heapSlot { return &l.timerSlot }},
+		timers: leaseHeap{entry: func(l *Lease) *heapEntry { return &l.timerEntry }},
 		queues: map[string]*serverQueue{},
 	}
 }
@@ -58,7 +58,7 @@ func NewScheduler(b backend.Backend, now clock.Clock, onLoss func(*Lease, Reason
 // Close ends all running leases with reason Closed and returns them.
 func (s *Scheduler) Close() []*Lease {
 	s.mu.Lock()
-	defer s.unlock()
+	defer s.unlockAndNotify()
 	s.closed = true
 	leases := slices.Clone(s.timers.leases)
 	for _, l := range leases {
@@ -85,51 +85,51 @@ func (s *Scheduler) schedule(l *Lease, now clock.Instant) {
 		// Advancing a timer wakes the network poller's thread. With many short leases,
 		// short strides cost less than a reset for each.
 		s.wakeAt = due
-		s.busy = true
-		s.stride = min(s.stride, max(due-now.Mono, minStride))
+		s.keepSleepLimit = true
+		s.sleepLimit = min(s.sleepLimit, max(due-now.Mono, minSleepLimit))
 		s.timer.Reset(due - now.Mono)
-	case due < s.wakeAt+s.stride:
-		s.busy = true
+	case due < s.wakeAt+s.sleepLimit:
+		s.keepSleepLimit = true
 	}
 }
 
 func (s *Scheduler) start(due time.Duration, now clock.Instant) {
 	s.running = true
-	s.offset = now.Wall - now.Mono
-	s.stride = min(max(due-now.Mono, minStride), MaxSleep)
-	s.busy = s.stride < MaxSleep
+	s.clockOffset = now.Wall - now.Mono
+	s.sleepLimit = min(max(due-now.Mono, minSleepLimit), MaxSleep)
+	s.keepSleepLimit = s.sleepLimit < MaxSleep
 	s.wakeAt = min(due, now.Mono+MaxSleep)
 	timer := time.NewTimer(s.wakeAt - now.Mono)
 	s.timer = timer
 	s.wg.Go(func() {
-		for more := true; more; more = s.pass() {
+		for more := true; more; more = s.runDue() {
 			<-timer.C
 		}
 	})
 }
 
-// pass ticks the leases that are due and resets the timer. It returns false when the
+// runDue ticks the leases that are due and resets the timer. It returns false when the
 // goroutine is to stop.
-func (s *Scheduler) pass() bool {
+func (s *Scheduler) runDue() bool {
 	s.mu.Lock()
-	defer s.unlock()
+	defer s.unlockAndNotify()
 	now := s.now()
 	for _, l := range s.popDue(now) {
 		l.tick(now)
 	}
 	s.serveQueues()
 	idle := s.timers.Len() == 0
-	if s.closed || (idle && s.stride == MaxSleep) {
+	if s.closed || (idle && s.sleepLimit == MaxSleep) {
 		s.running = false
 		return false
 	}
-	if !s.busy {
-		s.stride = min(2*s.stride, MaxSleep)
+	if !s.keepSleepLimit {
+		s.sleepLimit = min(2*s.sleepLimit, MaxSleep)
 	}
-	s.busy = false
-	s.wakeAt = now.Mono + s.stride
+	s.keepSleepLimit = false
+	s.wakeAt = now.Mono + s.sleepLimit
 	if !idle {
-		s.wakeAt = min(s.wakeAt, s.timers.leases[0].timerSlot.key)
+		s.wakeAt = min(s.wakeAt, s.timers.leases[0].timerEntry.key)
 	}
 	s.timer.Reset(s.wakeAt - now.Mono)
 	return true
@@ -138,10 +138,10 @@ func (s *Scheduler) pass() bool {
 // popDue removes the leases that are due: all of them if the wall clock jumped ahead.
 func (s *Scheduler) popDue(now clock.Instant) (due []*Lease) {
 	offset := now.Wall - now.Mono
-	jumped := offset-s.offset > maxDrift
-	s.offset = offset
+	jumped := offset-s.clockOffset > maxDrift
+	s.clockOffset = offset
 	for s.timers.Len() > 0 {
-		if first := s.timers.leases[0]; !jumped && first.timerSlot.key > now.Mono+first.slack() {
+		if first := s.timers.leases[0]; !jumped && first.timerEntry.key > now.Mono+first.slack() {
 			break
 		}
 		due = append(due, s.timers.popMin())

@@ -24,7 +24,7 @@ func (s *Scheduler) queueFor(key string) *serverQueue {
 	server := s.backend.ServerOf(key)
 	q := s.queues[server]
 	if q == nil {
-		q = &serverQueue{ready: leaseHeap{slot: func(l *Lease) *heapSlot { return &l.readySlot }}}
+		q = &serverQueue{ready: leaseHeap{entry: func(l *Lease) *heapEntry { return &l.readyEntry }}}
 		s.queues[server] = q
 	}
 	return q
@@ -130,7 +130,7 @@ func (s *Scheduler) renew(ctx context.Context, batch []*attempt) {
 // applyResults applies each result once.
 func (s *Scheduler) applyResults(sent clock.Instant, attempts ...*attempt) {
 	s.mu.Lock()
-	defer s.unlock()
+	defer s.unlockAndNotify()
 	now := s.now()
 	for _, a := range attempts {
 		if !a.applied {
