@@ -81,10 +81,10 @@ func (r *Releaser) Submit(receipt *Receipt, orphans ...Orphan) {
 
 // Wait returns nil when the backend has confirmed all releases. If it confirms none for
 // patience, or stop is closed, Wait returns an orphan that is left. The Releaser keeps trying.
-func (rc *Receipt) Wait(patience time.Duration, stop <-chan struct{}) *Orphan {
+func (rc *Receipt) Wait(timeout time.Duration, stop <-chan struct{}) *Orphan {
 	for ; len(rc.jobs) > 0; rc.jobs = rc.jobs[1:] {
 		j := rc.jobs[0]
-		retry.Sleep(patience, j.confirmed, stop)
+		retry.Sleep(timeout, j.confirmed, stop)
 		select {
 		case <-j.confirmed:
 		default:
