@@ -67,7 +67,7 @@ func (e *injectedError) Is(target error) bool { return target == ErrInjected }
 // Unwrap returns what a broken network gives.
 func (e *injectedError) Unwrap() error { return &e.OpError }
 
-func injected(op, syscall string, errno error) error {
+func newInjectedError(op, syscall string, errno error) error {
 	return &injectedError{net.OpError{Op: op, Net: "tcp", Err: os.NewSyscallError(syscall, errno)}}
 }
 
@@ -97,7 +97,7 @@ func (f *Faults) Only(names ...string) *Faults {
 // err is a refused connection and matches [ErrInjected].
 func (f *Faults) FailNext(n int, err error) {
 	if err == nil {
-		err = injected("dial", "connect", syscall.ECONNREFUSED)
+		err = newInjectedError("dial", "connect", syscall.ECONNREFUSED)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -149,7 +149,7 @@ type plan struct {
 func (f *Faults) plan(cmd redis.Cmder) (p plan) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !f.concerns(cmd) {
+	if !f.appliesTo(cmd) {
 		return p
 	}
 	p.delay = f.delay
@@ -166,10 +166,10 @@ func (f *Faults) plan(cmd redis.Cmder) (p plan) {
 	return p
 }
 
-// setUp are the commands that go-redis sends by itself.
-var setUp = []string{"hello", "auth", "client", "select", "readonly"}
+// setupCommands are the commands that go-redis sends by itself.
+var setupCommands = []string{"hello", "auth", "client", "select", "readonly"}
 
-func (f *Faults) concerns(cmd redis.Cmder) bool {
+func (f *Faults) appliesTo(cmd redis.Cmder) bool {
 	name := strings.ToLower(cmd.Name())
 	var script string
 	if args := cmd.Args(); len(args) > 1 && (name == "evalsha" || name == "eval") {
@@ -177,16 +177,16 @@ func (f *Faults) concerns(cmd redis.Cmder) bool {
 		script = redisnode.ScriptName(text)
 	}
 	if len(f.only) == 0 {
-		return !slices.Contains(setUp, name) && script != "register"
+		return !slices.Contains(setupCommands, name) && script != "register"
 	}
-	does := lockerDoes[script]
+	operation := scriptOperations[script]
 	return slices.ContainsFunc(f.only, func(only string) bool {
-		return strings.EqualFold(only, name) || (does != "" && only == does)
+		return strings.EqualFold(only, name) || (operation != "" && only == operation)
 	})
 }
 
-// lockerDoes says what each script of a Locker is for.
-var lockerDoes = map[string]string{
+// scriptOperations says what each script of a Locker is for.
+var scriptOperations = map[string]string{
 	"acquire": Acquire, "propose": Acquire, "legacy": Acquire,
 	"renew": Renew, "mend": Renew,
 	"release": Release, "keep": Release, "withdraw": Release,
@@ -275,7 +275,7 @@ func (f *Faults) loseReply(cmd redis.Cmder, err error) error {
 		f.injected--
 		return err
 	}
-	err = injected("read", "read", syscall.ECONNRESET)
+	err = newInjectedError("read", "read", syscall.ECONNRESET)
 	cmd.SetErr(err)
 	return err
 }

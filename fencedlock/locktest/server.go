@@ -42,13 +42,13 @@ func NewServer() (*Server, error) {
 		return nil, fmt.Errorf("locktest: start a server: %w", err)
 	}
 	mini.ClockTTL(true)
-	mini.Server().SetPreHook(identify())
+	mini.Server().SetPreHook(serverInfoHook())
 	return &Server{mini}, nil
 }
 
-// identify answers INFO server, which a quorum asks: a server of its own that has
+// serverInfoHook answers INFO server, which a quorum asks: a server of its own that has
 // been up for long enough to vote.
-func identify() server.Hook {
+func serverInfoHook() server.Hook {
 	text := "# Server\r\nrun_id:" + fencedstore.NewHolder() + "\r\nuptime_in_seconds:86400\r\n"
 	return func(c *server.Peer, cmd string, args ...string) bool {
 		if !strings.EqualFold(cmd, "INFO") || len(args) != 1 || !strings.EqualFold(args[0], "server") {
@@ -91,14 +91,14 @@ func (s *Server) Locker(tb testing.TB, opts *fencedlock.Options, hooks ...redis.
 }
 
 // Held reports whether somebody holds resource, under whatever prefix.
-func (s *Server) Held(resource string) bool { return len(s.locks(resource)) > 0 }
+func (s *Server) Held(resource string) bool { return len(s.lockKeys(resource)) > 0 }
 
 // Expire ends the lease on resource as if its TTL had run out, under whatever
 // prefix. The holder learns of it at its next renewal. Expire reports whether
 // there was a lock. It may take half a second, as [Server.Steal] does.
 func (s *Server) Expire(resource string) bool {
 	expired := false
-	locks := s.locks(resource)
+	locks := s.lockKeys(resource)
 	s.endLocks(locks, func() {
 		for _, key := range locks {
 			if s.mini.Del(key) {
@@ -130,9 +130,9 @@ func (s *Server) hasReservedFences(key string) bool {
 
 var tagEscaper = strings.NewReplacer("%", "%25", "{", "%7B", "}", "%7D")
 
-// locks returns the lock keys of resource. A prefix has no braces, so that
+// lockKeys returns the lock keys of resource. A prefix has no braces, so that
 // nothing else ends like them.
-func (s *Server) locks(resource string) []string {
+func (s *Server) lockKeys(resource string) []string {
 	var locks []string
 	for _, key := range s.mini.Keys() {
 		if strings.HasSuffix(key, "{"+tagEscaper.Replace(resource)+"}:lock") {
@@ -142,9 +142,9 @@ func (s *Server) locks(resource string) []string {
 	return locks
 }
 
-// takeOver puts another holder into a lock, in one step: nobody who waits gets it in
+// stealScript puts another holder into a lock, in one step: nobody who waits gets it in
 // between. KEYS are the lock and the counter, ARGV the holder, the clock and the TTL.
-const takeOver = `
+const stealScript = `
 local newest = redis.call('GET', KEYS[2])
 if newest and tonumber(newest) >= tonumber(ARGV[2]) then
   redis.call('INCR', KEYS[2])
@@ -166,14 +166,14 @@ return fence`
 func (s *Server) Steal(tb testing.TB, resource string) fencedstore.Fence {
 	tb.Helper()
 	lock := fencedlock.DefaultPrefix + "{" + tagEscaper.Replace(resource) + "}:lock"
-	if locks := s.locks(resource); len(locks) > 0 {
+	if locks := s.lockKeys(resource); len(locks) > 0 {
 		lock = locks[0]
 	}
 	f := fencedstore.Fence{Resource: resource, Holder: fencedstore.NewHolder()}
 	keys := []string{lock, strings.TrimSuffix(lock, "lock") + "fence"}
 	var err error
 	s.endLocks([]string{lock}, func() {
-		f.ID, err = s.Client(tb).Eval(tb.Context(), takeOver, keys, f.Holder, time.Now().UnixMicro(), fencedlock.MaxTTL.Milliseconds()).Int64()
+		f.ID, err = s.Client(tb).Eval(tb.Context(), stealScript, keys, f.Holder, time.Now().UnixMicro(), fencedlock.MaxTTL.Milliseconds()).Int64()
 	})
 	if err != nil {
 		tb.Fatalf("locktest: steal %q: %v", resource, err)
