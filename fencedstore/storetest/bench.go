@@ -36,7 +36,7 @@ func Bench(b *testing.B, h Harness) {
 	b.Run("Read", func(b *testing.B) {
 		s := h.New(b)
 		f := by(alice, 1)
-		err := first(s.Claim(b.Context(), f), s.Write(b.Context(), f, key, make([]byte, 100)))
+		err := firstError(s.Claim(b.Context(), f), s.Write(b.Context(), f, key, make([]byte, 100)))
 		if err != nil {
 			b.Fatal(err)
 		}

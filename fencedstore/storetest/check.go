@@ -31,9 +31,9 @@ func on(resource string, id int64, holder string) fencedstore.Fence {
 	return fencedstore.Fence{Resource: resource, ID: id, Holder: holder}
 }
 
-// first returns the first error. Its arguments are the steps of a case, made
+// firstError returns the first error. Its arguments are the steps of a case, made
 // in order.
-func first(steps ...error) error {
+func firstError(steps ...error) error {
 	for _, err := range steps {
 		if err != nil {
 			return err
@@ -42,24 +42,24 @@ func first(steps ...error) error {
 	return nil
 }
 
-func accepted(what string, err error) error {
+func wantAccepted(what string, err error) error {
 	if err != nil {
 		return fmt.Errorf("%s: got %w, want it accepted", what, err)
 	}
 	return nil
 }
 
-var classes = []error{
+var sentinels = []error{
 	fencedstore.ErrStale, fencedstore.ErrFenceReused, fencedstore.ErrNotClaimed, fencedstore.ErrNoFence,
 	fencedstore.ErrInvalidFence, fencedstore.ErrUnknownOutcome, fencedstore.ErrNotFound,
 }
 
-// refused wants err to answer to class and to no other.
-func refused(what string, err, class error) error {
+// wantError wants err to answer to class and to no other.
+func wantError(what string, err, class error) error {
 	if !errors.Is(err, class) {
 		return fmt.Errorf("%s: got %w, want %q", what, orAccepted(err), class.Error())
 	}
-	for _, other := range classes {
+	for _, other := range sentinels {
 		if !errors.Is(class, other) && errors.Is(err, other) {
 			return fmt.Errorf("%s: %w answers to %q as well as to %q", what, err, other.Error(), class.Error())
 		}
@@ -76,8 +76,8 @@ func orAccepted(err error) error {
 	return err
 }
 
-// holds wants s to have value under key.
-func holds(ctx context.Context, s fencedstore.Store, key, value string) error {
+// wantValue wants s to have value under key.
+func wantValue(ctx context.Context, s fencedstore.Store, key, value string) error {
 	got, err := s.Read(ctx, key)
 	if err != nil {
 		return fmt.Errorf("read %q: got %w, want a value of %d bytes", key, err, len(value))
@@ -88,26 +88,26 @@ func holds(ctx context.Context, s fencedstore.Store, key, value string) error {
 	return nil
 }
 
-// absent wants s to have no value under key.
-func absent(ctx context.Context, s fencedstore.Store, key string) error {
+// wantAbsent wants s to have no value under key.
+func wantAbsent(ctx context.Context, s fencedstore.Store, key string) error {
 	got, err := s.Read(ctx, key)
 	if err == nil {
 		return fmt.Errorf("read %q: got %.40q, want no value", key, got)
 	}
-	return refused(fmt.Sprintf("read %q", key), err, fencedstore.ErrNotFound)
+	return wantError(fmt.Sprintf("read %q", key), err, fencedstore.ErrNotFound)
 }
 
-// second returns another handle on the state of s where there is one.
-func second(e Env, s fencedstore.Store) fencedstore.Store {
+// secondHandle returns another handle on the state of s where there is one.
+func secondHandle(e Env, s fencedstore.Store) fencedstore.Store {
 	if other, ok := e.Reopen(s); ok {
 		return other
 	}
 	return s
 }
 
-// rounds calls round until it fails: 20 times, then on for half a second, 200
+// repeatRounds calls round until it fails: 20 times, then on for half a second, 200
 // times at most.
-func rounds(round func(i int) error) error {
+func repeatRounds(round func(i int) error) error {
 	end := time.Now().Add(500 * time.Millisecond)
 	for i := 0; i < 20 || (i < 200 && time.Now().Before(end)); i++ {
 		if err := round(i); err != nil {
@@ -117,8 +117,8 @@ func rounds(round func(i int) error) error {
 	return nil
 }
 
-// together calls all fns at once and returns what each returned.
-func together(fns ...func() error) []error {
+// runConcurrently calls all fns at once and returns what each returned.
+func runConcurrently(fns ...func() error) []error {
 	errs := make([]error, len(fns))
 	start := make(chan struct{})
 	var wg sync.WaitGroup

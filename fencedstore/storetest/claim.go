@@ -38,62 +38,62 @@ func claimCases() []Case {
 
 func claimLower(ctx context.Context, e Env) error {
 	s := e.New()
-	return first(
-		accepted("claim 5", s.Claim(ctx, by(alice, 5))),
-		refused("claim 4 after 5, another holder", s.Claim(ctx, by(bob, 4)), fencedstore.ErrStale),
-		refused("claim 4 after 5, same holder", s.Claim(ctx, by(alice, 4)), fencedstore.ErrStale),
-		refused("claim 1 after 5", s.Claim(ctx, by(bob, 1)), fencedstore.ErrStale),
+	return firstError(
+		wantAccepted("claim 5", s.Claim(ctx, by(alice, 5))),
+		wantError("claim 4 after 5, another holder", s.Claim(ctx, by(bob, 4)), fencedstore.ErrStale),
+		wantError("claim 4 after 5, same holder", s.Claim(ctx, by(alice, 4)), fencedstore.ErrStale),
+		wantError("claim 1 after 5", s.Claim(ctx, by(bob, 1)), fencedstore.ErrStale),
 	)
 }
 
 func claimEqual(ctx context.Context, e Env) error {
 	s := e.New()
-	return first(
-		accepted("claim 5", s.Claim(ctx, by(alice, 5))),
-		refused("claim 5, another holder", s.Claim(ctx, by(bob, 5)), fencedstore.ErrFenceReused),
-		accepted("write 5", s.Write(ctx, by(alice, 5), key, []byte("a"))),
-		refused("claim 5, another holder, after a write", s.Claim(ctx, by(bob, 5)), fencedstore.ErrFenceReused),
+	return firstError(
+		wantAccepted("claim 5", s.Claim(ctx, by(alice, 5))),
+		wantError("claim 5, another holder", s.Claim(ctx, by(bob, 5)), fencedstore.ErrFenceReused),
+		wantAccepted("write 5", s.Write(ctx, by(alice, 5), key, []byte("a"))),
+		wantError("claim 5, another holder, after a write", s.Claim(ctx, by(bob, 5)), fencedstore.ErrFenceReused),
 	)
 }
 
 func claimRepeats(ctx context.Context, e Env) error {
 	s := e.New()
 	f := by(alice, 5)
-	return first(
-		accepted("claim 5", s.Claim(ctx, f)),
-		accepted("claim 5 again", s.Claim(ctx, f)),
-		accepted("write 5", s.Write(ctx, f, key, []byte("a"))),
-		accepted("claim 5 after a write", s.Claim(ctx, f)),
-		holds(ctx, s, key, "a"),
-		accepted("write 5 after three claims", s.Write(ctx, f, key, []byte("b"))),
-		refused("claim 4", s.Claim(ctx, by(bob, 4)), fencedstore.ErrStale),
-		accepted("claim 6", s.Claim(ctx, by(bob, 6))),
+	return firstError(
+		wantAccepted("claim 5", s.Claim(ctx, f)),
+		wantAccepted("claim 5 again", s.Claim(ctx, f)),
+		wantAccepted("write 5", s.Write(ctx, f, key, []byte("a"))),
+		wantAccepted("claim 5 after a write", s.Claim(ctx, f)),
+		wantValue(ctx, s, key, "a"),
+		wantAccepted("write 5 after three claims", s.Write(ctx, f, key, []byte("b"))),
+		wantError("claim 4", s.Claim(ctx, by(bob, 4)), fencedstore.ErrStale),
+		wantAccepted("claim 6", s.Claim(ctx, by(bob, 6))),
 	)
 }
 
 func claimSkips(ctx context.Context, e Env) error {
 	s := e.New()
-	return first(
-		accepted("claim 3, the first ever", s.Claim(ctx, by(alice, 3))),
-		accepted("claim 1 000 000", s.Claim(ctx, by(bob, 1_000_000))),
-		accepted("claim 1 000 001, same holder", s.Claim(ctx, by(bob, 1_000_001))),
-		accepted("write 1 000 001", s.Write(ctx, by(bob, 1_000_001), key, []byte("b"))),
+	return firstError(
+		wantAccepted("claim 3, the first ever", s.Claim(ctx, by(alice, 3))),
+		wantAccepted("claim 1 000 000", s.Claim(ctx, by(bob, 1_000_000))),
+		wantAccepted("claim 1 000 001, same holder", s.Claim(ctx, by(bob, 1_000_001))),
+		wantAccepted("write 1 000 001", s.Write(ctx, by(bob, 1_000_001), key, []byte("b"))),
 	)
 }
 
 func claimRefused(ctx context.Context, e Env) error {
 	s := e.New()
 	f := by(alice, 5)
-	return first(
-		accepted("claim 5", s.Claim(ctx, f)),
-		accepted("write 5", s.Write(ctx, f, key, []byte("a"))),
-		refused("claim 4", s.Claim(ctx, by(bob, 4)), fencedstore.ErrStale),
-		refused("write 4 after its refused claim", s.Write(ctx, by(bob, 4), key, []byte("b")), fencedstore.ErrStale),
-		accepted("write 5 after a refused claim of 4", s.Write(ctx, f, key, []byte("c"))),
-		refused("claim 5, another holder", s.Claim(ctx, by(bob, 5)), fencedstore.ErrFenceReused),
-		refused("write 5, another holder", s.Write(ctx, by(bob, 5), key, []byte("b")), fencedstore.ErrFenceReused),
-		accepted("write 5 after a refused claim of 5", s.Write(ctx, f, key, []byte("d"))),
-		accepted("claim 5 again", s.Claim(ctx, f)),
-		holds(ctx, s, key, "d"),
+	return firstError(
+		wantAccepted("claim 5", s.Claim(ctx, f)),
+		wantAccepted("write 5", s.Write(ctx, f, key, []byte("a"))),
+		wantError("claim 4", s.Claim(ctx, by(bob, 4)), fencedstore.ErrStale),
+		wantError("write 4 after its refused claim", s.Write(ctx, by(bob, 4), key, []byte("b")), fencedstore.ErrStale),
+		wantAccepted("write 5 after a refused claim of 4", s.Write(ctx, f, key, []byte("c"))),
+		wantError("claim 5, another holder", s.Claim(ctx, by(bob, 5)), fencedstore.ErrFenceReused),
+		wantError("write 5, another holder", s.Write(ctx, by(bob, 5), key, []byte("b")), fencedstore.ErrFenceReused),
+		wantAccepted("write 5 after a refused claim of 5", s.Write(ctx, f, key, []byte("d"))),
+		wantAccepted("claim 5 again", s.Claim(ctx, f)),
+		wantValue(ctx, s, key, "d"),
 	)
 }

@@ -31,9 +31,9 @@ func errorFacts(ctx context.Context, e Env) error {
 	reused := by(alice, 5)
 	above := by(alice, 6)
 	nowhere := on("nothing claimed", 4, alice)
-	return first(
+	return firstError(
 		isNotClaimed("write on a new resource", s.Write(ctx, nowhere, key, []byte("a")), nowhere, 0),
-		accepted("claim 5", s.Claim(ctx, newest)),
+		wantAccepted("claim 5", s.Claim(ctx, newest)),
 		isStale("claim 4", s.Claim(ctx, stale), stale, 5),
 		isStale("write 4", s.Write(ctx, stale, key, []byte("a")), stale, 5),
 		isReused("claim 5, another holder", s.Claim(ctx, reused), reused),
@@ -50,7 +50,7 @@ func isStale(what string, err error, f fencedstore.Fence, newest int64) error {
 	if !ok || *got != (fencedstore.StaleError{Fence: f, Newest: newest}) {
 		return fmt.Errorf("%s: got %w, want a *StaleError with %v and newest %d", what, orAccepted(err), f, newest)
 	}
-	return refused(what, err, fencedstore.ErrStale)
+	return wantError(what, err, fencedstore.ErrStale)
 }
 
 func isReused(what string, err error, f fencedstore.Fence) error {
@@ -58,7 +58,7 @@ func isReused(what string, err error, f fencedstore.Fence) error {
 	if !ok || got.Fence != f {
 		return fmt.Errorf("%s: got %w, want a *FenceReusedError with %v", what, orAccepted(err), f)
 	}
-	return refused(what, err, fencedstore.ErrFenceReused)
+	return wantError(what, err, fencedstore.ErrFenceReused)
 }
 
 func isNotClaimed(what string, err error, f fencedstore.Fence, newest int64) error {
@@ -66,7 +66,7 @@ func isNotClaimed(what string, err error, f fencedstore.Fence, newest int64) err
 	if !ok || *got != (fencedstore.NotClaimedError{Fence: f, Newest: newest}) {
 		return fmt.Errorf("%s: got %w, want a *NotClaimedError with %v and newest %d", what, orAccepted(err), f, newest)
 	}
-	return refused(what, err, fencedstore.ErrNotClaimed)
+	return wantError(what, err, fencedstore.ErrNotClaimed)
 }
 
 func isInvalid(what string, err error, field string) error {
@@ -74,7 +74,7 @@ func isInvalid(what string, err error, field string) error {
 	if !ok || got.Field != field {
 		return fmt.Errorf("%s: got %w, want an *InvalidFenceError about %s", what, orAccepted(err), field)
 	}
-	return refused(what, err, fencedstore.ErrInvalidFence)
+	return wantError(what, err, fencedstore.ErrInvalidFence)
 }
 
 func isUnknown(what string, err error, f fencedstore.Fence) error {
@@ -82,12 +82,12 @@ func isUnknown(what string, err error, f fencedstore.Fence) error {
 	if !ok || got.Fence != f || got.Op == "" {
 		return fmt.Errorf("%s: got %w, want an *UnknownOutcomeError with %v and what was asked for", what, orAccepted(err), f)
 	}
-	return refused(what, err, fencedstore.ErrUnknownOutcome)
+	return wantError(what, err, fencedstore.ErrUnknownOutcome)
 }
 
 func errorSecrets(ctx context.Context, e Env) error {
 	s := e.New()
-	if err := accepted("claim 5", s.Claim(ctx, by(bob, 5))); err != nil {
+	if err := wantAccepted("claim 5", s.Claim(ctx, by(bob, 5))); err != nil {
 		return err
 	}
 	done, cancel := context.WithCancel(ctx)

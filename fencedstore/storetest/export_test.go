@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// Watch is watch, with timeouts that a test can wait for.
-var Watch = watch
+// Watch is runWithTimeout, with timeouts that a test can wait for.
+var Watch = runWithTimeout
 
 // AllCases returns the cases of Run.
 func AllCases() []Case { return slices.Concat(Cases(), optionalCases()) }

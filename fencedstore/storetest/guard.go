@@ -45,61 +45,61 @@ func guardCases() []Case {
 func writeLower(ctx context.Context, e Env) error {
 	s := e.New()
 	old := by(alice, 4)
-	return first(
-		accepted("claim 4", s.Claim(ctx, old)),
-		accepted("write 4", s.Write(ctx, old, key, []byte("a"))),
-		accepted("claim 5", s.Claim(ctx, by(bob, 5))),
-		refused("write 4 after 5 was claimed", s.Write(ctx, old, key, []byte("b")), fencedstore.ErrStale),
-		accepted("write 5", s.Write(ctx, by(bob, 5), key, []byte("c"))),
-		refused("write 4 after 5 has written", s.Write(ctx, old, key, []byte("d")), fencedstore.ErrStale),
-		refused("write 3, never claimed", s.Write(ctx, by(alice, 3), key, []byte("e")), fencedstore.ErrStale),
-		refused("write 4, the holder of 5", s.Write(ctx, by(bob, 4), key, []byte("f")), fencedstore.ErrStale),
+	return firstError(
+		wantAccepted("claim 4", s.Claim(ctx, old)),
+		wantAccepted("write 4", s.Write(ctx, old, key, []byte("a"))),
+		wantAccepted("claim 5", s.Claim(ctx, by(bob, 5))),
+		wantError("write 4 after 5 was claimed", s.Write(ctx, old, key, []byte("b")), fencedstore.ErrStale),
+		wantAccepted("write 5", s.Write(ctx, by(bob, 5), key, []byte("c"))),
+		wantError("write 4 after 5 has written", s.Write(ctx, old, key, []byte("d")), fencedstore.ErrStale),
+		wantError("write 3, never claimed", s.Write(ctx, by(alice, 3), key, []byte("e")), fencedstore.ErrStale),
+		wantError("write 4, the holder of 5", s.Write(ctx, by(bob, 4), key, []byte("f")), fencedstore.ErrStale),
 	)
 }
 
 func writeEqual(ctx context.Context, e Env) error {
 	s := e.New()
-	return first(
-		accepted("claim 5", s.Claim(ctx, by(alice, 5))),
-		refused("write 5, another holder", s.Write(ctx, by(bob, 5), key, []byte("b")), fencedstore.ErrFenceReused),
-		accepted("write 5", s.Write(ctx, by(alice, 5), key, []byte("a"))),
-		refused("write 5, another holder, after a write", s.Write(ctx, by(bob, 5), key, []byte("b")), fencedstore.ErrFenceReused),
-		holds(ctx, s, key, "a"),
+	return firstError(
+		wantAccepted("claim 5", s.Claim(ctx, by(alice, 5))),
+		wantError("write 5, another holder", s.Write(ctx, by(bob, 5), key, []byte("b")), fencedstore.ErrFenceReused),
+		wantAccepted("write 5", s.Write(ctx, by(alice, 5), key, []byte("a"))),
+		wantError("write 5, another holder, after a write", s.Write(ctx, by(bob, 5), key, []byte("b")), fencedstore.ErrFenceReused),
+		wantValue(ctx, s, key, "a"),
 	)
 }
 
 func writeUnclaimed(ctx context.Context, e Env) error {
 	s := e.New()
-	return first(
-		refused("write 9, nothing claimed", s.Write(ctx, by(alice, 9), key, []byte("a")), fencedstore.ErrNotClaimed),
-		refused("write 9 again", s.Write(ctx, by(alice, 9), key, []byte("a")), fencedstore.ErrNotClaimed),
-		refused("delete 9, nothing claimed", s.Write(ctx, by(alice, 9), key, nil), fencedstore.ErrNotClaimed),
-		absent(ctx, s, key),
-		accepted("claim 3, below the refused write", s.Claim(ctx, by(bob, 3))),
-		accepted("write 3", s.Write(ctx, by(bob, 3), key, []byte("b"))),
+	return firstError(
+		wantError("write 9, nothing claimed", s.Write(ctx, by(alice, 9), key, []byte("a")), fencedstore.ErrNotClaimed),
+		wantError("write 9 again", s.Write(ctx, by(alice, 9), key, []byte("a")), fencedstore.ErrNotClaimed),
+		wantError("delete 9, nothing claimed", s.Write(ctx, by(alice, 9), key, nil), fencedstore.ErrNotClaimed),
+		wantAbsent(ctx, s, key),
+		wantAccepted("claim 3, below the refused write", s.Claim(ctx, by(bob, 3))),
+		wantAccepted("write 3", s.Write(ctx, by(bob, 3), key, []byte("b"))),
 	)
 }
 
 func writeAbove(ctx context.Context, e Env) error {
 	s := e.New()
 	f := by(alice, 5)
-	return first(
-		accepted("claim 5", s.Claim(ctx, f)),
-		refused("write 9, another holder", s.Write(ctx, by(bob, 9), key, []byte("b")), fencedstore.ErrNotClaimed),
-		refused("write 9, the holder of 5", s.Write(ctx, by(alice, 9), key, []byte("b")), fencedstore.ErrNotClaimed),
-		absent(ctx, s, key),
-		accepted("write 5 after the refused writes", s.Write(ctx, f, key, []byte("a"))),
-		accepted("claim 6, below the refused writes", s.Claim(ctx, by(bob, 6))),
+	return firstError(
+		wantAccepted("claim 5", s.Claim(ctx, f)),
+		wantError("write 9, another holder", s.Write(ctx, by(bob, 9), key, []byte("b")), fencedstore.ErrNotClaimed),
+		wantError("write 9, the holder of 5", s.Write(ctx, by(alice, 9), key, []byte("b")), fencedstore.ErrNotClaimed),
+		wantAbsent(ctx, s, key),
+		wantAccepted("write 5 after the refused writes", s.Write(ctx, f, key, []byte("a"))),
+		wantAccepted("claim 6, below the refused writes", s.Claim(ctx, by(bob, 6))),
 	)
 }
 
 func writeRefused(ctx context.Context, e Env) error {
 	s := e.New()
 	newest := by(bob, 5)
-	if err := first(
-		accepted("claim 4", s.Claim(ctx, by(alice, 4))),
-		accepted("claim 5", s.Claim(ctx, newest)),
-		accepted("write 5", s.Write(ctx, newest, key, []byte("kept"))),
+	if err := firstError(
+		wantAccepted("claim 4", s.Claim(ctx, by(alice, 4))),
+		wantAccepted("claim 5", s.Claim(ctx, newest)),
+		wantAccepted("write 5", s.Write(ctx, newest, key, []byte("kept"))),
 	); err != nil {
 		return err
 	}
@@ -112,15 +112,15 @@ func writeRefused(ctx context.Context, e Env) error {
 		{by(alice, 6), fencedstore.ErrNotClaimed},
 	} {
 		what := fmt.Sprintf("write %d, to be refused", tt.f.ID)
-		if err := first(
-			refused(what, s.Write(ctx, tt.f, key, []byte("b")), tt.class),
-			holds(ctx, s, key, "kept"),
-			refused(what+", a delete", s.Write(ctx, tt.f, key, nil), tt.class),
-			holds(ctx, s, key, "kept"),
-			refused(what+", a new key", s.Write(ctx, tt.f, "absent", []byte("b")), tt.class),
-			absent(ctx, s, "absent"),
-			refused(what+", the same again", s.Write(ctx, tt.f, key, []byte("b")), tt.class),
-			accepted("write 5 after it", s.Write(ctx, newest, key, []byte("kept"))),
+		if err := firstError(
+			wantError(what, s.Write(ctx, tt.f, key, []byte("b")), tt.class),
+			wantValue(ctx, s, key, "kept"),
+			wantError(what+", a delete", s.Write(ctx, tt.f, key, nil), tt.class),
+			wantValue(ctx, s, key, "kept"),
+			wantError(what+", a new key", s.Write(ctx, tt.f, "absent", []byte("b")), tt.class),
+			wantAbsent(ctx, s, "absent"),
+			wantError(what+", the same again", s.Write(ctx, tt.f, key, []byte("b")), tt.class),
+			wantAccepted("write 5 after it", s.Write(ctx, newest, key, []byte("kept"))),
 		); err != nil {
 			return err
 		}
@@ -131,16 +131,16 @@ func writeRefused(ctx context.Context, e Env) error {
 func writeAgain(ctx context.Context, e Env) error {
 	s := e.New()
 	f := by(alice, 5)
-	if err := accepted("claim 5", s.Claim(ctx, f)); err != nil {
+	if err := wantAccepted("claim 5", s.Claim(ctx, f)); err != nil {
 		return err
 	}
 	for i := range 5 {
 		value := fmt.Sprint("value ", i)
-		if err := first(
-			accepted(fmt.Sprint("write ", i), s.Write(ctx, f, key, []byte(value))),
-			accepted(fmt.Sprint("the same write ", i), s.Write(ctx, f, key, []byte(value))),
-			accepted(fmt.Sprint("write of another key ", i), s.Write(ctx, f, fmt.Sprint("key ", i), []byte(value))),
-			holds(ctx, s, key, value),
+		if err := firstError(
+			wantAccepted(fmt.Sprint("write ", i), s.Write(ctx, f, key, []byte(value))),
+			wantAccepted(fmt.Sprint("the same write ", i), s.Write(ctx, f, key, []byte(value))),
+			wantAccepted(fmt.Sprint("write of another key ", i), s.Write(ctx, f, fmt.Sprint("key ", i), []byte(value))),
+			wantValue(ctx, s, key, value),
 		); err != nil {
 			return err
 		}

@@ -33,7 +33,7 @@ func inputCases() []Case {
 
 func invalidFence(ctx context.Context, e Env) error {
 	s := e.New()
-	if err := accepted("claim 5", s.Claim(ctx, by(alice, 5))); err != nil {
+	if err := wantAccepted("claim 5", s.Claim(ctx, by(alice, 5))); err != nil {
 		return err
 	}
 	for name, f := range map[string]fencedstore.Fence{
@@ -50,18 +50,18 @@ func invalidFence(ctx context.Context, e Env) error {
 		"a holder of 129 bytes":     by(strings.Repeat("h", fencedstore.MaxHolder+1), 6),
 		"no holder, a new resource": on("new", 6, ""),
 	} {
-		if err := first(
-			refused("claim with "+name, s.Claim(ctx, f), fencedstore.ErrInvalidFence),
-			refused("write with "+name, s.Write(ctx, f, key, []byte("b")), fencedstore.ErrInvalidFence),
-			absent(ctx, s, key),
-			accepted("write 5 after it", s.Write(ctx, by(alice, 5), "other", []byte("a"))),
+		if err := firstError(
+			wantError("claim with "+name, s.Claim(ctx, f), fencedstore.ErrInvalidFence),
+			wantError("write with "+name, s.Write(ctx, f, key, []byte("b")), fencedstore.ErrInvalidFence),
+			wantAbsent(ctx, s, key),
+			wantAccepted("write 5 after it", s.Write(ctx, by(alice, 5), "other", []byte("a"))),
 		); err != nil {
 			return err
 		}
 	}
-	return first(
-		accepted("claim 6", s.Claim(ctx, by(alice, 6))),
-		accepted("claim 1 on the new resource", s.Claim(ctx, on("new", 1, alice))),
+	return firstError(
+		wantAccepted("claim 6", s.Claim(ctx, by(alice, 6))),
+		wantAccepted("claim 1 on the new resource", s.Claim(ctx, on("new", 1, alice))),
 	)
 }
 
@@ -72,31 +72,31 @@ func doneContext(ctx context.Context, e Env) error {
 	defer cancel()
 	s := e.New()
 	f := by(alice, 5)
-	return first(
-		accepted("claim 5", s.Claim(ctx, f)),
-		accepted("write 5", s.Write(ctx, f, key, []byte("kept"))),
-		callsEnd(cancelled, s, f),
-		holds(ctx, s, key, "kept"),
-		callsEnd(late, s, f),
-		holds(ctx, s, key, "kept"),
-		accepted("write 5 after a claim that was too late", s.Write(ctx, f, key, []byte("kept"))),
-		accepted("claim 8, below the one that was too late", s.Claim(ctx, by(bob, 8))),
+	return firstError(
+		wantAccepted("claim 5", s.Claim(ctx, f)),
+		wantAccepted("write 5", s.Write(ctx, f, key, []byte("kept"))),
+		wantCallsCanceled(cancelled, s, f),
+		wantValue(ctx, s, key, "kept"),
+		wantCallsCanceled(late, s, f),
+		wantValue(ctx, s, key, "kept"),
+		wantAccepted("write 5 after a claim that was too late", s.Write(ctx, f, key, []byte("kept"))),
+		wantAccepted("claim 8, below the one that was too late", s.Claim(ctx, by(bob, 8))),
 	)
 }
 
-// callsEnd wants every call with done to end with done's error.
-func callsEnd(done context.Context, s fencedstore.Store, f fencedstore.Fence) error {
+// wantCallsCanceled wants every call with done to end with done's error.
+func wantCallsCanceled(done context.Context, s fencedstore.Store, f fencedstore.Fence) error {
 	_, readErr := s.Read(done, key)
-	return first(
-		ended(done, "claim 9", s.Claim(done, by(bob, 9))),
-		ended(done, "write 5", s.Write(done, f, key, []byte("b"))),
-		ended(done, "delete 5", s.Write(done, f, key, nil)),
-		ended(done, "read", readErr),
+	return firstError(
+		wantContextError(done, "claim 9", s.Claim(done, by(bob, 9))),
+		wantContextError(done, "write 5", s.Write(done, f, key, []byte("b"))),
+		wantContextError(done, "delete 5", s.Write(done, f, key, nil)),
+		wantContextError(done, "read", readErr),
 	)
 }
 
-func ended(done context.Context, what string, err error) error {
-	return refused(what+" with a context that is done", err, done.Err())
+func wantContextError(done context.Context, what string, err error) error {
+	return wantError(what+" with a context that is done", err, done.Err())
 }
 
 // endingContext gives writes timeouts from zero to about twice the usual duration. It measures that
@@ -105,12 +105,12 @@ func endingContext(ctx context.Context, e Env) error {
 	const tries = 20
 	s := e.New()
 	f := by(alice, 5)
-	if err := first(accepted("claim 5", s.Claim(ctx, f)), accepted("write 5", s.Write(ctx, f, key, []byte("0")))); err != nil {
+	if err := firstError(wantAccepted("claim 5", s.Claim(ctx, f)), wantAccepted("write 5", s.Write(ctx, f, key, []byte("0")))); err != nil {
 		return err
 	}
 	start := time.Now()
 	value := "1"
-	if err := accepted("write 5", s.Write(ctx, f, key, []byte(value))); err != nil {
+	if err := wantAccepted("write 5", s.Write(ctx, f, key, []byte(value))); err != nil {
 		return err
 	}
 	usual := time.Since(start)
@@ -121,7 +121,7 @@ func endingContext(ctx context.Context, e Env) error {
 		err := s.Write(short, f, key, []byte(next))
 		cancel()
 		if err != nil {
-			s = second(e, s) // a handle may be of no use any more, such as a connection
+			s = secondHandle(e, s) // a handle may be of no use any more, such as a connection
 		}
 		switch {
 		case err == nil:
@@ -129,21 +129,21 @@ func endingContext(ctx context.Context, e Env) error {
 			usual = time.Since(start)
 		case errors.Is(err, fencedstore.ErrUnknownOutcome):
 			f.ID++ // a copy that is still on its way could otherwise come after later writes
-			err := first(accepted("claim after an unknown outcome", s.Claim(ctx, f)),
-				accepted("the write of unknown outcome again", s.Write(ctx, f, key, []byte(next))))
+			err := firstError(wantAccepted("claim after an unknown outcome", s.Claim(ctx, f)),
+				wantAccepted("the write of unknown outcome again", s.Write(ctx, f, key, []byte(next))))
 			if err != nil {
 				return err
 			}
 			value = next
 		}
-		if wrong := holds(ctx, s, key, value); wrong != nil {
-			return fmt.Errorf("after a write that returned %w: %w", orDone(err), wrong)
+		if wrong := wantValue(ctx, s, key, value); wrong != nil {
+			return fmt.Errorf("after a write that returned %w: %w", orNoError(err), wrong)
 		}
 	}
 	return nil
 }
 
-func orDone(err error) error {
+func orNoError(err error) error {
 	if err == nil {
 		return errors.New("no error")
 	}

@@ -52,42 +52,42 @@ func markCases() []Case {
 func markNeverFalls(ctx context.Context, e Env) error {
 	s := e.New()
 	f := by(alice, 5)
-	if err := first(
-		accepted("claim 5", s.Claim(ctx, f)),
-		refused("claim 3", s.Claim(ctx, by(bob, 3)), fencedstore.ErrStale),
-		refused("write 3", s.Write(ctx, by(bob, 3), key, []byte("b")), fencedstore.ErrStale),
-		refused("claim 4", s.Claim(ctx, by(bob, 4)), fencedstore.ErrStale),
-		accepted("claim 7", s.Claim(ctx, by(bob, 7))),
-		refused("claim 5, which was the mark", s.Claim(ctx, f), fencedstore.ErrStale),
-		refused("claim 6, never seen", s.Claim(ctx, by(alice, 6)), fencedstore.ErrStale),
+	if err := firstError(
+		wantAccepted("claim 5", s.Claim(ctx, f)),
+		wantError("claim 3", s.Claim(ctx, by(bob, 3)), fencedstore.ErrStale),
+		wantError("write 3", s.Write(ctx, by(bob, 3), key, []byte("b")), fencedstore.ErrStale),
+		wantError("claim 4", s.Claim(ctx, by(bob, 4)), fencedstore.ErrStale),
+		wantAccepted("claim 7", s.Claim(ctx, by(bob, 7))),
+		wantError("claim 5, which was the mark", s.Claim(ctx, f), fencedstore.ErrStale),
+		wantError("claim 6, never seen", s.Claim(ctx, by(alice, 6)), fencedstore.ErrStale),
 	); err != nil {
 		return err
 	}
 	for i := range 100 {
 		other := on(fmt.Sprintf("other-%d", i), 1, alice)
-		if err := accepted("claim on another resource", s.Claim(ctx, other)); err != nil {
+		if err := wantAccepted("claim on another resource", s.Claim(ctx, other)); err != nil {
 			return err
 		}
 	}
-	return first(
-		refused("claim 6 after 100 other resources", s.Claim(ctx, by(alice, 6)), fencedstore.ErrStale),
-		accepted("write 7 after 100 other resources", s.Write(ctx, by(bob, 7), key, []byte("b"))),
+	return firstError(
+		wantError("claim 6 after 100 other resources", s.Claim(ctx, by(alice, 6)), fencedstore.ErrStale),
+		wantAccepted("write 7 after 100 other resources", s.Write(ctx, by(bob, 7), key, []byte("b"))),
 	)
 }
 
 func markOutlivesData(ctx context.Context, e Env) error {
 	s := e.New()
 	f := by(bob, 5)
-	return first(
-		accepted("claim 4", s.Claim(ctx, by(alice, 4))),
-		accepted("write 4", s.Write(ctx, by(alice, 4), key, []byte("a"))),
-		accepted("claim 5", s.Claim(ctx, f)),
-		accepted("delete 5", s.Write(ctx, f, key, nil)),
-		absent(ctx, s, key),
-		refused("write 4 after all data is gone", s.Write(ctx, by(alice, 4), key, []byte("a")), fencedstore.ErrStale),
-		refused("claim 4 after all data is gone", s.Claim(ctx, by(alice, 4)), fencedstore.ErrStale),
-		absent(ctx, s, key),
-		accepted("write 5", s.Write(ctx, f, key, []byte("b"))),
+	return firstError(
+		wantAccepted("claim 4", s.Claim(ctx, by(alice, 4))),
+		wantAccepted("write 4", s.Write(ctx, by(alice, 4), key, []byte("a"))),
+		wantAccepted("claim 5", s.Claim(ctx, f)),
+		wantAccepted("delete 5", s.Write(ctx, f, key, nil)),
+		wantAbsent(ctx, s, key),
+		wantError("write 4 after all data is gone", s.Write(ctx, by(alice, 4), key, []byte("a")), fencedstore.ErrStale),
+		wantError("claim 4 after all data is gone", s.Claim(ctx, by(alice, 4)), fencedstore.ErrStale),
+		wantAbsent(ctx, s, key),
+		wantAccepted("write 5", s.Write(ctx, f, key, []byte("b"))),
 	)
 }
 
@@ -95,17 +95,17 @@ func markPerResource(ctx context.Context, e Env) error {
 	s := e.New()
 	old := by(alice, 4)
 	newer := by(bob, 5)
-	return first(
-		accepted("claim 4", s.Claim(ctx, old)),
-		accepted("write 4", s.Write(ctx, old, "written by 4", []byte("a"))),
-		accepted("claim 5", s.Claim(ctx, newer)),
-		accepted("write 5", s.Write(ctx, newer, "written by 5", []byte("b"))),
-		refused("write 4, a key that 5 wrote", s.Write(ctx, old, "written by 5", []byte("a")), fencedstore.ErrStale),
-		refused("write 4, a key that only 4 wrote", s.Write(ctx, old, "written by 4", []byte("c")), fencedstore.ErrStale),
-		refused("write 4, a key that nobody wrote", s.Write(ctx, old, "untouched", []byte("a")), fencedstore.ErrStale),
-		refused("delete 4, a key that only 4 wrote", s.Write(ctx, old, "written by 4", nil), fencedstore.ErrStale),
-		holds(ctx, s, "written by 4", "a"),
-		absent(ctx, s, "untouched"),
+	return firstError(
+		wantAccepted("claim 4", s.Claim(ctx, old)),
+		wantAccepted("write 4", s.Write(ctx, old, "written by 4", []byte("a"))),
+		wantAccepted("claim 5", s.Claim(ctx, newer)),
+		wantAccepted("write 5", s.Write(ctx, newer, "written by 5", []byte("b"))),
+		wantError("write 4, a key that 5 wrote", s.Write(ctx, old, "written by 5", []byte("a")), fencedstore.ErrStale),
+		wantError("write 4, a key that only 4 wrote", s.Write(ctx, old, "written by 4", []byte("c")), fencedstore.ErrStale),
+		wantError("write 4, a key that nobody wrote", s.Write(ctx, old, "untouched", []byte("a")), fencedstore.ErrStale),
+		wantError("delete 4, a key that only 4 wrote", s.Write(ctx, old, "written by 4", nil), fencedstore.ErrStale),
+		wantValue(ctx, s, "written by 4", "a"),
+		wantAbsent(ctx, s, "untouched"),
 	)
 }
 
@@ -113,15 +113,15 @@ func resourcesIndependent(ctx context.Context, e Env) error {
 	s := e.New()
 	high := on("east", 9, alice)
 	low := on("west", 2, bob)
-	return first(
-		accepted("claim 9 on east", s.Claim(ctx, high)),
-		refused("write 2 on west, not claimed there", s.Write(ctx, low, key, []byte("b")), fencedstore.ErrNotClaimed),
-		refused("write 9 on west, claimed on east", s.Write(ctx, on("west", 9, alice), key, []byte("b")), fencedstore.ErrNotClaimed),
-		accepted("claim 2 on west", s.Claim(ctx, low)),
-		accepted("write 2 on west", s.Write(ctx, low, key, []byte("b"))),
-		accepted("write 9 on east", s.Write(ctx, high, "other key", []byte("a"))),
-		refused("claim 8 on east", s.Claim(ctx, on("east", 8, bob)), fencedstore.ErrStale),
-		holds(ctx, s, key, "b"),
+	return firstError(
+		wantAccepted("claim 9 on east", s.Claim(ctx, high)),
+		wantError("write 2 on west, not claimed there", s.Write(ctx, low, key, []byte("b")), fencedstore.ErrNotClaimed),
+		wantError("write 9 on west, claimed on east", s.Write(ctx, on("west", 9, alice), key, []byte("b")), fencedstore.ErrNotClaimed),
+		wantAccepted("claim 2 on west", s.Claim(ctx, low)),
+		wantAccepted("write 2 on west", s.Write(ctx, low, key, []byte("b"))),
+		wantAccepted("write 9 on east", s.Write(ctx, high, "other key", []byte("a"))),
+		wantError("claim 8 on east", s.Claim(ctx, on("east", 8, bob)), fencedstore.ErrStale),
+		wantValue(ctx, s, key, "b"),
 	)
 }
 
@@ -142,14 +142,14 @@ func resourceNames(ctx context.Context, e Env) error {
 	s := e.New()
 	fence := func(i int) fencedstore.Fence { return on(oddNames[i], int64(len(oddNames)-i), alice) }
 	for i, name := range oddNames {
-		if err := accepted(fmt.Sprintf("claim on %q, a name not used before", name), s.Claim(ctx, fence(i))); err != nil {
+		if err := wantAccepted(fmt.Sprintf("claim on %q, a name not used before", name), s.Claim(ctx, fence(i))); err != nil {
 			return err
 		}
 	}
 	for i, name := range oddNames {
-		if err := first(
-			accepted(fmt.Sprintf("write on %q", name), s.Write(ctx, fence(i), fmt.Sprint("key ", i), []byte(name))),
-			holds(ctx, s, fmt.Sprint("key ", i), name),
+		if err := firstError(
+			wantAccepted(fmt.Sprintf("write on %q", name), s.Write(ctx, fence(i), fmt.Sprint("key ", i), []byte(name))),
+			wantValue(ctx, s, fmt.Sprint("key ", i), name),
 		); err != nil {
 			return err
 		}
@@ -181,11 +181,11 @@ func holderNames(ctx context.Context, e Env) error {
 		mine := on(r, 5, pair[0])
 		other := on(r, 5, pair[1])
 		what := fmt.Sprintf("claimed by %.20q", pair[0])
-		if err := first(
-			accepted("claim, to be "+what, s.Claim(ctx, mine)),
-			refused(fmt.Sprintf("claim by %.20q, %s", pair[1], what), s.Claim(ctx, other), fencedstore.ErrFenceReused),
-			refused(fmt.Sprintf("write by %.20q, %s", pair[1], what), s.Write(ctx, other, key, []byte("b")), fencedstore.ErrFenceReused),
-			accepted("write, "+what, s.Write(ctx, mine, key, []byte("a"))),
+		if err := firstError(
+			wantAccepted("claim, to be "+what, s.Claim(ctx, mine)),
+			wantError(fmt.Sprintf("claim by %.20q, %s", pair[1], what), s.Claim(ctx, other), fencedstore.ErrFenceReused),
+			wantError(fmt.Sprintf("write by %.20q, %s", pair[1], what), s.Write(ctx, other, key, []byte("b")), fencedstore.ErrFenceReused),
+			wantAccepted("write, "+what, s.Write(ctx, mine, key, []byte("a"))),
 		); err != nil {
 			return err
 		}
@@ -201,9 +201,9 @@ func largeIDs(ctx context.Context, e Env) error {
 	}
 	for i, id := range ids {
 		f := on(resource, id, fmt.Sprint("holder ", i))
-		if err := first(
-			accepted(fmt.Sprint("claim ", id), s.Claim(ctx, f)),
-			accepted(fmt.Sprint("write ", id), s.Write(ctx, f, key, []byte("a"))),
+		if err := firstError(
+			wantAccepted(fmt.Sprint("claim ", id), s.Claim(ctx, f)),
+			wantAccepted(fmt.Sprint("write ", id), s.Write(ctx, f, key, []byte("a"))),
 		); err != nil {
 			return err
 		}
@@ -212,7 +212,7 @@ func largeIDs(ctx context.Context, e Env) error {
 		}
 		old := on(resource, ids[i-1], fmt.Sprint("holder ", i-1))
 		what := fmt.Sprintf("%d after %d", old.ID, id)
-		if err := first(
+		if err := firstError(
 			isStale("claim "+what, s.Claim(ctx, old), old, id),
 			isStale("write "+what, s.Write(ctx, old, key, []byte("b")), old, id),
 		); err != nil {

@@ -54,8 +54,8 @@ func (m *model) write(f fencedstore.Fence, key string, value []byte) error {
 	return nil
 }
 
-// agrees compares an answer with the model's.
-func agrees(what string, got, want error) error {
+// wantModelResult compares an answer with the model's.
+func wantModelResult(what string, got, want error) error {
 	switch want := want.(type) { //nolint:errorlint // the model's own error, never wrapped
 	case *fencedstore.StaleError:
 		return isStale(what, got, want.Fence, want.Newest)
@@ -64,13 +64,13 @@ func agrees(what string, got, want error) error {
 	case *fencedstore.NotClaimedError:
 		return isNotClaimed(what, got, want.Fence, want.Newest)
 	}
-	return accepted(what, got)
+	return wantAccepted(what, got)
 }
 
 func anySequence(ctx context.Context, e Env) error {
 	const seeds, steps = 12, 60
 	s := e.New()
-	handles := []fencedstore.Store{s, second(e, s)}
+	handles := []fencedstore.Store{s, secondHandle(e, s)}
 	end, _ := ctx.Deadline()
 	for seed := range uint64(seeds) {
 		if seed >= 2 && time.Until(end) < CaseTimeout/2 {
@@ -95,9 +95,9 @@ func (m *model) step(ctx context.Context, s fencedstore.Store, rnd *rand.Rand) e
 	var err error
 	switch rnd.IntN(5) {
 	case 0:
-		err = agrees(fmt.Sprintf("claim %v", f), s.Claim(ctx, f), m.claim(f))
+		err = wantModelResult(fmt.Sprintf("claim %v", f), s.Claim(ctx, f), m.claim(f))
 	case 1:
-		err = agrees(fmt.Sprintf("delete %q, %v", k, f), s.Write(ctx, f, k, nil), m.write(f, k, nil))
+		err = wantModelResult(fmt.Sprintf("delete %q, %v", k, f), s.Write(ctx, f, k, nil), m.write(f, k, nil))
 	default:
 		if rnd.IntN(2) == 0 { // what the newest holder would do
 			f = m.newest[f.Resource]
@@ -106,13 +106,13 @@ func (m *model) step(ctx context.Context, s fencedstore.Store, rnd *rand.Rand) e
 			return nil
 		}
 		value := fmt.Append(nil, rnd.Uint32())
-		err = agrees(fmt.Sprintf("write %q, %v", k, f), s.Write(ctx, f, k, value), m.write(f, k, value))
+		err = wantModelResult(fmt.Sprintf("write %q, %v", k, f), s.Write(ctx, f, k, value), m.write(f, k, value))
 	}
 	if err != nil {
 		return err
 	}
 	if want, ok := m.values[k]; ok {
-		return holds(ctx, s, k, want)
+		return wantValue(ctx, s, k, want)
 	}
-	return absent(ctx, s, k)
+	return wantAbsent(ctx, s, k)
 }

@@ -57,22 +57,22 @@ func nilContext(ctx context.Context, e harnessEnv) error {
 	var none context.Context
 	s := e.New()
 	f := by(alice, 5)
-	return first(
-		accepted("claim 5", s.Claim(ctx, f)),
-		accepted("write 5", s.Write(ctx, f, key, []byte("kept"))),
-		invalidArgument("claim 6 with a nil context", func() error { return s.Claim(none, by(bob, 6)) }),
-		invalidArgument("write 5 with a nil context", func() error { return s.Write(none, f, key, []byte("b")) }),
-		invalidArgument("delete 5 with a nil context", func() error { return s.Write(none, f, key, nil) }),
-		invalidArgument("read with a nil context", func() error {
+	return firstError(
+		wantAccepted("claim 5", s.Claim(ctx, f)),
+		wantAccepted("write 5", s.Write(ctx, f, key, []byte("kept"))),
+		wantInvalidArgument("claim 6 with a nil context", func() error { return s.Claim(none, by(bob, 6)) }),
+		wantInvalidArgument("write 5 with a nil context", func() error { return s.Write(none, f, key, []byte("b")) }),
+		wantInvalidArgument("delete 5 with a nil context", func() error { return s.Write(none, f, key, nil) }),
+		wantInvalidArgument("read with a nil context", func() error {
 			_, err := s.Read(none, key)
 			return err
 		}),
-		holds(ctx, s, key, "kept"),
-		accepted("write 5 afterwards", s.Write(ctx, f, key, []byte("c"))),
+		wantValue(ctx, s, key, "kept"),
+		wantAccepted("write 5 afterwards", s.Write(ctx, f, key, []byte("c"))),
 	)
 }
 
-func invalidArgument(what string, call func() error) (err error) {
+func wantInvalidArgument(what string, call func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("%s: panic: %v", what, p)
@@ -82,7 +82,7 @@ func invalidArgument(what string, call func() error) (err error) {
 	if errors.Is(err, fencedstore.ErrInvalidArgument) && errors.Is(err, fencedstore.ErrNoFence) {
 		return nil // both are true of a nil context
 	}
-	return refused(what, err, fencedstore.ErrInvalidArgument)
+	return wantError(what, err, fencedstore.ErrInvalidArgument)
 }
 
 func rejectedWrite(ctx context.Context, e harnessEnv) error {
@@ -91,32 +91,32 @@ func rejectedWrite(ctx context.Context, e harnessEnv) error {
 	}
 	s := e.New()
 	f := by(alice, 5)
-	if err := first(
-		accepted("claim 5", s.Claim(ctx, f)),
-		accepted("write 5", s.Write(ctx, f, key, []byte("kept"))),
+	if err := firstError(
+		wantAccepted("claim 5", s.Claim(ctx, f)),
+		wantAccepted("write 5", s.Write(ctx, f, key, []byte("kept"))),
 	); err != nil {
 		return err
 	}
 	readOnly, restore := e.h.ReadOnly(e.tb, s)
-	err := first(
-		plainFailure("write 5 at a read-only backend", readOnly.Write(ctx, f, key, []byte("b"))),
-		plainFailure("delete 5 at a read-only backend", readOnly.Write(ctx, f, key, nil)),
-		plainFailure("claim 6 at a read-only backend", readOnly.Claim(ctx, by(bob, 6))),
+	err := firstError(
+		wantPlainFailure("write 5 at a read-only backend", readOnly.Write(ctx, f, key, []byte("b"))),
+		wantPlainFailure("delete 5 at a read-only backend", readOnly.Write(ctx, f, key, nil)),
+		wantPlainFailure("claim 6 at a read-only backend", readOnly.Claim(ctx, by(bob, 6))),
 	)
 	restore()
-	return first(
+	return firstError(
 		err,
-		holds(ctx, s, key, "kept"),
-		accepted("write 5 afterwards", s.Write(ctx, f, key, []byte("c"))),
+		wantValue(ctx, s, key, "kept"),
+		wantAccepted("write 5 afterwards", s.Write(ctx, f, key, []byte("c"))),
 	)
 }
 
-// plainFailure wants an error of none of the contract's classes.
-func plainFailure(what string, err error) error {
+// wantPlainFailure wants an error of none of the contract's classes.
+func wantPlainFailure(what string, err error) error {
 	if err == nil {
 		return fmt.Errorf("%s: got no error", what)
 	}
-	for _, class := range classes {
+	for _, class := range sentinels {
 		if errors.Is(err, class) {
 			return fmt.Errorf("%s: got %w, want an error that is not %q", what, err, class.Error())
 		}
@@ -130,25 +130,25 @@ func appliedWrite(ctx context.Context, e harnessEnv) error {
 	}
 	s := e.New()
 	f := by(alice, 5)
-	if err := accepted("claim 5", s.Claim(ctx, f)); err != nil {
+	if err := wantAccepted("claim 5", s.Claim(ctx, f)); err != nil {
 		return err
 	}
 	var takeover atomic.Pointer[error]
 	err := e.h.Interrupt(e.tb, s, func() {
-		err := first(
-			eventually(ctx, func() error { return holds(ctx, s, key, "a") }),
-			accepted("claim 6", s.Claim(ctx, by(bob, 6))),
-			accepted("write 6", s.Write(ctx, by(bob, 6), key, []byte("b"))),
+		err := firstError(
+			eventually(ctx, func() error { return wantValue(ctx, s, key, "a") }),
+			wantAccepted("claim 6", s.Claim(ctx, by(bob, 6))),
+			wantAccepted("write 6", s.Write(ctx, by(bob, 6), key, []byte("b"))),
 		)
 		takeover.CompareAndSwap(nil, &err)
 	}).Write(ctx, f, key, []byte("a"))
 	if takeover.Load() == nil {
-		return fmt.Errorf("write 5 returned %w before the harness had interrupted it", orDone(err))
+		return fmt.Errorf("write 5 returned %w before the harness had interrupted it", orNoError(err))
 	}
 	if err != nil {
 		err = isUnknown("write 5, applied and then overtaken", err, f)
 	}
-	return first(*takeover.Load(), err, holds(ctx, s, key, "b"))
+	return firstError(*takeover.Load(), err, wantValue(ctx, s, key, "b"))
 }
 
 func forgottenHolders(ctx context.Context, e harnessEnv) error {
@@ -160,36 +160,36 @@ func forgottenHolders(ctx context.Context, e harnessEnv) error {
 	low := by(alice, id)
 	high := on("reports", id+10, bob)
 	next := by(bob, id+11)
-	other := second(e, s) // opened first, so that it cannot have read the floor at its start
+	other := secondHandle(e, s) // opened first, so that it cannot have read the floor at its start
 	forgets := func(want int64) error {
 		if n, err := e.h.Forget(e.tb, s); n != want || err != nil {
-			return fmt.Errorf("forget: got %d and %w, want %d marks removed", n, orDone(err), want)
+			return fmt.Errorf("forget: got %d and %w, want %d marks removed", n, orNoError(err), want)
 		}
 		return nil
 	}
 	lockedOut := func(what string, f fencedstore.Fence) error {
-		return first(
-			refused("write of "+what, other.Write(ctx, f, key, []byte("b")), fencedstore.ErrStale),
-			refused("claim of "+what, other.Claim(ctx, f), fencedstore.ErrStale),
+		return firstError(
+			wantError("write of "+what, other.Write(ctx, f, key, []byte("b")), fencedstore.ErrStale),
+			wantError("claim of "+what, other.Claim(ctx, f), fencedstore.ErrStale),
 		)
 	}
-	return first(
-		accepted("claim", s.Claim(ctx, low)),
-		accepted("claim of a second resource", s.Claim(ctx, high)),
-		accepted("write", s.Write(ctx, low, key, []byte("kept"))),
+	return firstError(
+		wantAccepted("claim", s.Claim(ctx, low)),
+		wantAccepted("claim of a second resource", s.Claim(ctx, high)),
+		wantAccepted("write", s.Write(ctx, low, key, []byte("kept"))),
 		forgets(2),
 		forgets(0),
 		lockedOut("a forgotten holder", low),
 		lockedOut("the newest forgotten holder", high),
 		lockedOut("a forgotten holder's predecessor", by(bob, id-1)),
-		holds(ctx, s, key, "kept"),
-		refused("write of a newer fence before its claim", other.Write(ctx, next, key, []byte("b")), fencedstore.ErrNotClaimed),
-		accepted("claim of a newer fence", other.Claim(ctx, next)),
-		accepted("write of a newer fence", other.Write(ctx, next, key, []byte("new"))),
+		wantValue(ctx, s, key, "kept"),
+		wantError("write of a newer fence before its claim", other.Write(ctx, next, key, []byte("b")), fencedstore.ErrNotClaimed),
+		wantAccepted("claim of a newer fence", other.Claim(ctx, next)),
+		wantAccepted("write of a newer fence", other.Write(ctx, next, key, []byte("new"))),
 		lockedOut("a forgotten holder that has a successor", low),
 		forgets(1),
 		lockedOut("a successor that was forgotten in turn", next),
-		holds(ctx, s, key, "new"),
+		wantValue(ctx, s, key, "new"),
 	)
 }
 
@@ -197,7 +197,7 @@ func unsafeSetting(_ context.Context, e harnessEnv) error {
 	if e.h.Check == nil {
 		return ErrSkip
 	}
-	if err := accepted("check of a safe backend", e.h.Check(e.tb, false)); err != nil {
+	if err := wantAccepted("check of a safe backend", e.h.Check(e.tb, false)); err != nil {
 		return err
 	}
 	if e.h.Check(e.tb, true) == nil {

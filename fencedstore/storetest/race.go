@@ -51,43 +51,43 @@ func raceCases() []Case {
 
 func firstClaimsRace(ctx context.Context, e Env) error {
 	s := e.New()
-	s2 := second(e, s)
-	return rounds(func(i int) error {
+	s2 := secondHandle(e, s)
+	return repeatRounds(func(i int) error {
 		low := on(fmt.Sprint("r", i), 1, alice)
 		high := on(fmt.Sprint("r", i), 2, bob)
 		claimLow := func() error { return s.Claim(ctx, low) }
 		claimHigh := func() error { return s2.Claim(ctx, high) }
 		var lowErr, highErr error
 		if i%2 == 0 {
-			errs := together(claimLow, claimHigh)
+			errs := runConcurrently(claimLow, claimHigh)
 			lowErr, highErr = errs[0], errs[1]
 		} else {
-			errs := together(claimHigh, claimLow)
+			errs := runConcurrently(claimHigh, claimLow)
 			highErr, lowErr = errs[0], errs[1]
 		}
 		if lowErr != nil {
-			if err := refused("claim 1 beside claim 2", lowErr, fencedstore.ErrStale); err != nil {
+			if err := wantError("claim 1 beside claim 2", lowErr, fencedstore.ErrStale); err != nil {
 				return err
 			}
 		}
 		k := fmt.Sprint("k", i)
-		return first(
-			accepted("claim 2 beside claim 1", highErr),
-			refused("write 1", s.Write(ctx, low, k, []byte("low")), fencedstore.ErrStale),
-			accepted("write 2", s.Write(ctx, high, k, []byte("high"))),
-			refused("claim 1", s2.Claim(ctx, low), fencedstore.ErrStale),
-			holds(ctx, s2, k, "high"),
+		return firstError(
+			wantAccepted("claim 2 beside claim 1", highErr),
+			wantError("write 1", s.Write(ctx, low, k, []byte("low")), fencedstore.ErrStale),
+			wantAccepted("write 2", s.Write(ctx, high, k, []byte("high"))),
+			wantError("claim 1", s2.Claim(ctx, low), fencedstore.ErrStale),
+			wantValue(ctx, s2, k, "high"),
 		)
 	})
 }
 
 func equalClaimsRace(ctx context.Context, e Env) error {
 	s := e.New()
-	s2 := second(e, s)
-	return rounds(func(i int) error {
+	s2 := secondHandle(e, s)
+	return repeatRounds(func(i int) error {
 		winner := on(fmt.Sprint("r", i), 5, alice)
 		loser := on(fmt.Sprint("r", i), 5, bob)
-		errs := together(
+		errs := runConcurrently(
 			func() error { return s.Claim(ctx, winner) },
 			func() error { return s2.Claim(ctx, loser) },
 		)
@@ -96,12 +96,12 @@ func equalClaimsRace(ctx context.Context, e Env) error {
 			errs[0], errs[1] = errs[1], errs[0]
 		}
 		k := fmt.Sprint("k", i)
-		return first(
-			accepted("one of two claims of 5", errs[0]),
-			refused("the other one", errs[1], fencedstore.ErrFenceReused),
-			refused("write of the one that was refused", s.Write(ctx, loser, k, []byte("loser")), fencedstore.ErrFenceReused),
-			accepted("write of the one that was accepted", s2.Write(ctx, winner, k, []byte("winner"))),
-			holds(ctx, s, k, "winner"),
+		return firstError(
+			wantAccepted("one of two claims of 5", errs[0]),
+			wantError("the other one", errs[1], fencedstore.ErrFenceReused),
+			wantError("write of the one that was refused", s.Write(ctx, loser, k, []byte("loser")), fencedstore.ErrFenceReused),
+			wantAccepted("write of the one that was accepted", s2.Write(ctx, winner, k, []byte("winner"))),
+			wantValue(ctx, s, k, "winner"),
 		)
 	})
 }
@@ -109,74 +109,74 @@ func equalClaimsRace(ctx context.Context, e Env) error {
 func manyClaimsRace(ctx context.Context, e Env) error {
 	const n = 8
 	s := e.New()
-	handles := []fencedstore.Store{s, second(e, s)}
-	return rounds(func(i int) error {
+	handles := []fencedstore.Store{s, secondHandle(e, s)}
+	return repeatRounds(func(i int) error {
 		fence := func(id int) fencedstore.Fence { return on(fmt.Sprint("r", i), int64(id), fmt.Sprint("holder ", id)) }
 		claims := make([]func() error, n)
 		for c := range n {
 			claims[c] = func() error { return handles[c%2].Claim(ctx, fence((c+i)%n+1)) }
 		}
-		for c, err := range together(claims...) {
+		for c, err := range runConcurrently(claims...) {
 			id := (c+i)%n + 1
 			if err == nil {
 				continue
 			}
-			if err := refused(fmt.Sprint("claim ", id), err, fencedstore.ErrStale); err != nil || id == n {
+			if err := wantError(fmt.Sprint("claim ", id), err, fencedstore.ErrStale); err != nil || id == n {
 				return errors.Join(err, fmt.Errorf("claim %d of %d at once was refused", id, n))
 			}
 		}
 		for id := 1; id < n; id++ {
-			if err := refused(fmt.Sprint("write ", id), s.Write(ctx, fence(id), "k", []byte("low")), fencedstore.ErrStale); err != nil {
+			if err := wantError(fmt.Sprint("write ", id), s.Write(ctx, fence(id), "k", []byte("low")), fencedstore.ErrStale); err != nil {
 				return err
 			}
 		}
-		return accepted("write of the highest", s.Write(ctx, fence(n), "k", []byte("high")))
+		return wantAccepted("write of the highest", s.Write(ctx, fence(n), "k", []byte("high")))
 	})
 }
 
 func oneStep(ctx context.Context, e Env) error {
-	return takeovers(ctx, e, func(s fencedstore.Store, f fencedstore.Fence, k string) ([]byte, error) {
+	return raceTakeover(ctx, e, func(s fencedstore.Store, f fencedstore.Fence, k string) ([]byte, error) {
 		value := []byte("of the newer holder")
-		return value, accepted("write 2", s.Write(ctx, f, k, value))
+		return value, wantAccepted("write 2", s.Write(ctx, f, k, value))
 	})
 }
 
 func claimDrains(ctx context.Context, e Env) error {
-	return takeovers(ctx, e, func(s fencedstore.Store, _ fencedstore.Fence, k string) ([]byte, error) {
+	return raceTakeover(ctx, e, func(s fencedstore.Store, _ fencedstore.Fence, k string) ([]byte, error) {
 		value, err := s.Read(ctx, k)
-		return value, accepted("read after claim 2", err)
+		return value, wantAccepted("read after claim 2", err)
 	})
 }
 
-// takeovers lets a newer holder claim in the middle of an older one's writes. The value
+// raceTakeover lets a newer holder claim in the middle of an older one's writes. The value
 // that next returns must still be there when the last of those writes has ended.
-func takeovers(ctx context.Context, e Env, next func(s fencedstore.Store, f fencedstore.Fence, key string) ([]byte, error)) error {
+func raceTakeover(ctx context.Context, e Env, afterClaim func(s fencedstore.Store, f fencedstore.Fence, key string) ([]byte, error)) error {
 	s := e.New()
-	s2 := second(e, s)
-	return rounds(func(i int) error {
+	s2 := secondHandle(e, s)
+	return repeatRounds(func(i int) error {
 		old := on(fmt.Sprint("r", i), 1, alice)
 		newer := on(fmt.Sprint("r", i), 2, bob)
 		k := fmt.Sprint("k", i)
-		if err := accepted("claim 1", s.Claim(ctx, old)); err != nil {
+		if err := wantAccepted("claim 1", s.Claim(ctx, old)); err != nil {
 			return err
 		}
 		writing := make(chan struct{})
 		claimed := make(chan struct{})
 		var value []byte
-		errs := together(
+		errs := runConcurrently(
 			func() (err error) {
 				<-writing
-				err = accepted("claim 2", s2.Claim(ctx, newer))
+				err = wantAccepted("claim 2", s2.Claim(ctx, newer))
 				close(claimed)
 				if err != nil {
 					return err
 				}
-				value, err = next(s2, newer, k)
+				value, err = afterClaim(s2, newer, k)
 				return err
 			},
 			writeUntilRefused(ctx, []fencedstore.Store{s, s2, s}, old, k, writing, claimed),
 		)
-		return first(errs[0], errs[1], holds(ctx, s, k, string(value)))
+		return firstError(errs[0], errs[1], wantValue(ctx, s, k, string(value)))
 	})
 }
 
@@ -202,34 +202,34 @@ func writeUntilRefused(ctx context.Context, stores []fencedstore.Store, f fenced
 				default:
 				}
 				if err := s.Write(ctx, f, key, fmt.Appendf(nil, "writer %d, value %d", w, n)); err != nil {
-					return refused("write 1 beside claim 2", err, fencedstore.ErrStale)
+					return wantError("write 1 beside claim 2", err, fencedstore.ErrStale)
 				}
 				begin()
 			}
 			return errors.New("write 1 was never refused")
 		}
 	}
-	return func() error { return first(together(writers...)...) }
+	return func() error { return firstError(runConcurrently(writers...)...) }
 }
 
 // claimDrainsKeys lets a newer holder claim while an older holder creates and deletes keys in turn.
 // Once the claim has returned, no key may appear or disappear.
 func claimDrainsKeys(ctx context.Context, e Env) error {
 	s := e.New()
-	handles := []fencedstore.Store{s, second(e, s)}
-	return rounds(func(i int) error {
+	handles := []fencedstore.Store{s, secondHandle(e, s)}
+	return repeatRounds(func(i int) error {
 		old := on(fmt.Sprint("r", i), 1, alice)
 		newer := on(fmt.Sprint("r", i), 2, bob)
-		if err := accepted("claim 1", s.Claim(ctx, old)); err != nil {
+		if err := wantAccepted("claim 1", s.Claim(ctx, old)); err != nil {
 			return err
 		}
-		at := make([]atomic.Int64, len(handles)) // the write that is under way
-		name := func(w int) string { return fmt.Sprintf("k%d.%d.%d", i, w, at[w].Load()/2) }
+		writeNumber := make([]atomic.Int64, len(handles)) // the write that is under way
+		name := func(w int) string { return fmt.Sprintf("k%d.%d.%d", i, w, writeNumber[w].Load()/2) }
 		seen := make([]error, len(handles))
 		keys := make([]string, len(handles))
 		claimed := make(chan struct{})
 		calls := []func() error{func() error {
-			err := accepted("claim 2", handles[i%2].Claim(ctx, newer))
+			err := wantAccepted("claim 2", handles[i%2].Claim(ctx, newer))
 			close(claimed)
 			for w := range handles {
 				keys[w] = name(w)
@@ -239,29 +239,29 @@ func claimDrainsKeys(ctx context.Context, e Env) error {
 		}}
 		for w, s := range handles {
 			calls = append(calls, func() error {
-				for late := 0; late < 1000; at[w].Add(1) {
+				for late := 0; late < 1000; writeNumber[w].Add(1) {
 					select {
 					case <-claimed:
 						late++
 					default:
 					}
 					value := []byte("made")
-					if at[w].Load()%2 == 1 {
+					if writeNumber[w].Load()%2 == 1 {
 						value = nil
 					}
 					if err := s.Write(ctx, old, name(w), value); err != nil {
-						return refused("write 1 beside claim 2", err, fencedstore.ErrStale)
+						return wantError("write 1 beside claim 2", err, fencedstore.ErrStale)
 					}
 				}
 				return errors.New("write 1 was never refused")
 			})
 		}
-		if err := first(together(calls...)...); err != nil {
+		if err := firstError(runConcurrently(calls...)...); err != nil {
 			return err
 		}
 		for w, k := range keys {
 			if _, err := s.Read(ctx, k); errors.Is(err, fencedstore.ErrNotFound) != errors.Is(seen[w], fencedstore.ErrNotFound) {
-				return fmt.Errorf("read of %q right after claim 2: %w; later: %w", k, orDone(seen[w]), orDone(err))
+				return fmt.Errorf("read of %q right after claim 2: %w; later: %w", k, orNoError(seen[w]), orNoError(err))
 			}
 		}
 		return nil
@@ -271,22 +271,22 @@ func claimDrainsKeys(ctx context.Context, e Env) error {
 func writesSideBySide(ctx context.Context, e Env) error {
 	const n = 8
 	s := e.New()
-	handles := []fencedstore.Store{s, second(e, s)}
-	return rounds(func(i int) error {
+	handles := []fencedstore.Store{s, secondHandle(e, s)}
+	return repeatRounds(func(i int) error {
 		f := on(fmt.Sprint("r", i), 5, alice)
-		if err := accepted("claim 5", s.Claim(ctx, f)); err != nil {
+		if err := wantAccepted("claim 5", s.Claim(ctx, f)); err != nil {
 			return err
 		}
 		writes := make([]func() error, n)
 		for w := range n {
 			writes[w] = func() error {
 				k := fmt.Sprintf("k%d.%d", i, w)
-				return first(
-					accepted("write beside others of the holder", handles[w%2].Write(ctx, f, k, []byte(k))),
-					holds(ctx, handles[w/2%2], k, k),
+				return firstError(
+					wantAccepted("write beside others of the holder", handles[w%2].Write(ctx, f, k, []byte(k))),
+					wantValue(ctx, handles[w/2%2], k, k),
 				)
 			}
 		}
-		return first(together(writes...)...)
+		return firstError(runConcurrently(writes...)...)
 	})
 }

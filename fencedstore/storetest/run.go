@@ -101,7 +101,7 @@ func Run(t *testing.T, h Harness) {
 			if reason, ok := h.Skip[c.Name]; ok {
 				t.Skip(reason)
 			}
-			report(t, c, watch(t.Context(), CaseTimeout, hangTimeout, c, harnessEnv{t, h}))
+			report(t, c, runWithTimeout(t.Context(), CaseTimeout, hangTimeout, c, harnessEnv{t, h}))
 		})
 	}
 }
@@ -117,9 +117,9 @@ func report(tb testing.TB, c Case, err error) {
 	}
 }
 
-// watch runs c within timeout. If c has not returned by grace after that, it is abandoned
+// runWithTimeout runs c within timeout. If c has not returned by grace after that, it is abandoned
 // and reported with the stacks of all goroutines.
-func watch(ctx context.Context, timeout, grace time.Duration, c Case, e Env) error {
+func runWithTimeout(ctx context.Context, timeout, grace time.Duration, c Case, e Env) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var err error

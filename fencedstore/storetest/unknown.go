@@ -26,21 +26,21 @@ func unknownCases() []Case {
 func unknownWrite(ctx context.Context, e Env) error {
 	s := e.New()
 	f := by(alice, 5)
-	if err := accepted("claim 5", s.Claim(ctx, f)); err != nil {
+	if err := wantAccepted("claim 5", s.Claim(ctx, f)); err != nil {
 		return err
 	}
 	lossy, ok := e.LoseReply(s)
 	if !ok {
 		return ErrSkip
 	}
-	return first(
+	return firstError(
 		isUnknown("write 5, its answer lost", lossy.Write(ctx, f, key, []byte("a")), f),
-		eventually(ctx, func() error { return holds(ctx, s, key, "a") }),
-		accepted("the same write again", lossy.Write(ctx, f, key, []byte("a"))),
-		holds(ctx, s, key, "a"),
-		accepted("another write", lossy.Write(ctx, f, key, []byte("b"))),
-		holds(ctx, s, key, "b"),
-		refused("write 4", s.Write(ctx, by(bob, 4), key, []byte("c")), fencedstore.ErrStale),
+		eventually(ctx, func() error { return wantValue(ctx, s, key, "a") }),
+		wantAccepted("the same write again", lossy.Write(ctx, f, key, []byte("a"))),
+		wantValue(ctx, s, key, "a"),
+		wantAccepted("another write", lossy.Write(ctx, f, key, []byte("b"))),
+		wantValue(ctx, s, key, "b"),
+		wantError("write 4", s.Write(ctx, by(bob, 4), key, []byte("c")), fencedstore.ErrStale),
 	)
 }
 
@@ -48,22 +48,22 @@ func unknownClaim(ctx context.Context, e Env) error {
 	s := e.New()
 	old := by(alice, 4)
 	f := by(bob, 5)
-	if err := accepted("claim 4", s.Claim(ctx, old)); err != nil {
+	if err := wantAccepted("claim 4", s.Claim(ctx, old)); err != nil {
 		return err
 	}
 	lossy, ok := e.LoseReply(s)
 	if !ok {
 		return ErrSkip
 	}
-	return first(
+	return firstError(
 		isUnknown("claim 5, its answer lost", lossy.Claim(ctx, f), f),
 		eventually(ctx, func() error {
-			return refused("claim 4 after it", s.Claim(ctx, old), fencedstore.ErrStale)
+			return wantError("claim 4 after it", s.Claim(ctx, old), fencedstore.ErrStale)
 		}),
-		accepted("the same claim again", lossy.Claim(ctx, f)),
-		accepted("write 5", lossy.Write(ctx, f, key, []byte("b"))),
-		refused("write 4", s.Write(ctx, old, key, []byte("a")), fencedstore.ErrStale),
-		holds(ctx, s, key, "b"),
+		wantAccepted("the same claim again", lossy.Claim(ctx, f)),
+		wantAccepted("write 5", lossy.Write(ctx, f, key, []byte("b"))),
+		wantError("write 4", s.Write(ctx, old, key, []byte("a")), fencedstore.ErrStale),
+		wantValue(ctx, s, key, "b"),
 	)
 }
 

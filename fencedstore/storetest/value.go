@@ -44,60 +44,60 @@ func valuesExact(ctx context.Context, e Env) error {
 		every[i] = byte(i)
 	}
 	large := strings.Repeat("\x00\xff0123456789abcd", 1<<12)
-	return first(
-		accepted("claim 5", s.Claim(ctx, f)),
-		accepted("write every byte", s.Write(ctx, f, "k", every)),
-		accepted("write 64 KiB", s.Write(ctx, f, "K", []byte(large))),
-		accepted("write text", s.Write(ctx, f, "k/k", []byte("text \n"))),
-		holds(ctx, s, "k", string(every)),
-		holds(ctx, s, "K", large),
-		holds(ctx, s, "k/k", "text \n"),
-		accepted("write less", s.Write(ctx, f, "K", []byte("x"))),
-		holds(ctx, s, "K", "x"),
-		holds(ctx, s, "k", string(every)),
+	return firstError(
+		wantAccepted("claim 5", s.Claim(ctx, f)),
+		wantAccepted("write every byte", s.Write(ctx, f, "k", every)),
+		wantAccepted("write 64 KiB", s.Write(ctx, f, "K", []byte(large))),
+		wantAccepted("write text", s.Write(ctx, f, "k/k", []byte("text \n"))),
+		wantValue(ctx, s, "k", string(every)),
+		wantValue(ctx, s, "K", large),
+		wantValue(ctx, s, "k/k", "text \n"),
+		wantAccepted("write less", s.Write(ctx, f, "K", []byte("x"))),
+		wantValue(ctx, s, "K", "x"),
+		wantValue(ctx, s, "k", string(every)),
 	)
 }
 
 func absentNotFound(ctx context.Context, e Env) error {
 	s := e.New()
 	f := by(alice, 5)
-	return first(
-		absent(ctx, s, key),
-		accepted("claim 5", s.Claim(ctx, f)),
-		absent(ctx, s, key),
-		accepted("write 5", s.Write(ctx, f, key, []byte("a"))),
-		absent(ctx, s, key+" of another"),
+	return firstError(
+		wantAbsent(ctx, s, key),
+		wantAccepted("claim 5", s.Claim(ctx, f)),
+		wantAbsent(ctx, s, key),
+		wantAccepted("write 5", s.Write(ctx, f, key, []byte("a"))),
+		wantAbsent(ctx, s, key+" of another"),
 	)
 }
 
 func nilDeletes(ctx context.Context, e Env) error {
 	s := e.New()
 	f := by(alice, 5)
-	return first(
-		accepted("claim 5", s.Claim(ctx, f)),
-		accepted("delete what is absent", s.Write(ctx, f, key, nil)),
-		absent(ctx, s, key),
-		accepted("write", s.Write(ctx, f, key, []byte("a"))),
-		accepted("write another key", s.Write(ctx, f, "other", []byte("b"))),
-		accepted("delete", s.Write(ctx, f, key, nil)),
-		absent(ctx, s, key),
-		holds(ctx, s, "other", "b"),
-		accepted("delete again", s.Write(ctx, f, key, nil)),
-		accepted("write after the delete", s.Write(ctx, f, key, []byte("c"))),
-		holds(ctx, s, key, "c"),
+	return firstError(
+		wantAccepted("claim 5", s.Claim(ctx, f)),
+		wantAccepted("delete what is absent", s.Write(ctx, f, key, nil)),
+		wantAbsent(ctx, s, key),
+		wantAccepted("write", s.Write(ctx, f, key, []byte("a"))),
+		wantAccepted("write another key", s.Write(ctx, f, "other", []byte("b"))),
+		wantAccepted("delete", s.Write(ctx, f, key, nil)),
+		wantAbsent(ctx, s, key),
+		wantValue(ctx, s, "other", "b"),
+		wantAccepted("delete again", s.Write(ctx, f, key, nil)),
+		wantAccepted("write after the delete", s.Write(ctx, f, key, []byte("c"))),
+		wantValue(ctx, s, key, "c"),
 	)
 }
 
 func emptyIsValue(ctx context.Context, e Env) error {
 	s := e.New()
 	f := by(alice, 5)
-	return first(
-		accepted("claim 5", s.Claim(ctx, f)),
-		accepted("write an empty value", s.Write(ctx, f, key, []byte{})),
-		holds(ctx, s, key, ""),
-		accepted("write", s.Write(ctx, f, key, []byte("a"))),
-		accepted("write an empty value over it", s.Write(ctx, f, key, []byte{})),
-		holds(ctx, s, key, ""),
+	return firstError(
+		wantAccepted("claim 5", s.Claim(ctx, f)),
+		wantAccepted("write an empty value", s.Write(ctx, f, key, []byte{})),
+		wantValue(ctx, s, key, ""),
+		wantAccepted("write", s.Write(ctx, f, key, []byte("a"))),
+		wantAccepted("write an empty value over it", s.Write(ctx, f, key, []byte{})),
+		wantValue(ctx, s, key, ""),
 	)
 }
 
@@ -105,19 +105,19 @@ func valuesCopied(ctx context.Context, e Env) error {
 	s := e.New()
 	f := by(alice, 5)
 	mine := []byte("written")
-	if err := first(
-		accepted("claim 5", s.Claim(ctx, f)),
-		accepted("write", s.Write(ctx, f, key, mine)),
+	if err := firstError(
+		wantAccepted("claim 5", s.Claim(ctx, f)),
+		wantAccepted("write", s.Write(ctx, f, key, mine)),
 	); err != nil {
 		return err
 	}
 	overwrite(mine)
 	got, err := s.Read(ctx, key)
-	if err := first(accepted("read", err), holds(ctx, s, key, "written")); err != nil {
+	if err := firstError(wantAccepted("read", err), wantValue(ctx, s, key, "written")); err != nil {
 		return err
 	}
 	overwrite(got)
-	return holds(ctx, s, key, "written")
+	return wantValue(ctx, s, key, "written")
 }
 
 func overwrite(b []byte) { copy(b, bytes.Repeat([]byte("!"), len(b))) }
