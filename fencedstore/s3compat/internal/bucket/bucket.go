@@ -1,8 +1,10 @@
 // Package bucket makes every S3 request of s3compat, and is the only place that knows about
-// retries. The SDK never repeats a request: a second copy of a conditional write would be refused
-// because of the first, which hides the success.
+// retries. The SDK's own retries are off: if a conditional write succeeds but its reply is lost, a
+// retry fails its condition, which hides the success.
 //
 // A method either says that it sends one request, or retries as [Bucket.Retry] does.
+//
+// A completion is a CompleteMultipartUpload request, during which the store joins the parts.
 package bucket
 
 import (
@@ -48,9 +50,10 @@ type Traits struct {
 	// NeedsCondition says that a policy denies writes without a condition.
 	NeedsCondition bool
 	// ChecksSignature says that the store compares a body with its signed SHA-256, so that data
-	// needs no other digest. A refusal clears it.
+	// needs no other digest. It is cleared if the store later refuses an upload without an MD5.
 	ChecksSignature atomic.Bool
-	// NoConditionalReads says that GET must not have If-None-Match. A refusal sets it.
+	// NoConditionalReads says that GET must not have If-None-Match. It is also set after the probe,
+	// if the store refuses that header.
 	NoConditionalReads atomic.Bool
 }
 
@@ -64,8 +67,8 @@ type Bucket struct {
 	requests atomic.Int64
 	foreign  atomic.Bool // an endpoint that is not AWS's own was called
 	reached  atomic.Bool // the endpoint has answered
-	// trustCompletionETag says that an answer to CompleteMultipartUpload was once seen to have the
-	// object's real ETag.
+	// trustCompletionETag is set once a reply to CompleteMultipartUpload has had the object's real
+	// ETag.
 	trustCompletionETag atomic.Bool
 	// slowTransfers counts the requests with data that have run for longer than AttemptTimeout.
 	slowTransfers atomic.Int64
@@ -82,7 +85,8 @@ func (b *Bucket) Foreign() bool { return b.foreign.Load() }
 // Requests is how many requests were made.
 func (b *Bucket) Requests() int { return int(b.requests.Load()) }
 
-// MarkReached records that the endpoint exists. From then on, silence counts as an outage.
+// MarkReached records that the endpoint exists. From then on, a request without a response counts
+// as an outage.
 func (b *Bucket) MarkReached() { b.reached.Store(true) }
 
 // IsDirectory reports whether the bucket's name has a suffix that AWS reserves for directory
@@ -114,7 +118,7 @@ func send[In, Out any](ctx context.Context, b *Bucket, op operation[In, Out], in
 
 func noRetries(o *s3.Options) { o.Retryer = aws.NopRetryer{} }
 
-// sendWithRetry is send with retries, for a request without a body.
+// sendWithRetry sends a request that uploads no data, with retries and a timeout for each try.
 func sendWithRetry[In, Out any](ctx context.Context, b *Bucket, op operation[In, Out], in In) (out Out, err error) {
 	err = b.RetryWithTimeout(ctx, 0, func(ctx context.Context) (err error) {
 		out, err = send(ctx, b, op, in)

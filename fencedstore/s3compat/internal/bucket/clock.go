@@ -8,17 +8,18 @@ import (
 	smithy "github.com/aws/smithy-go/middleware"
 )
 
-// Clock tells the time of the store, which also dates the objects. So the ages that GC
-// compares are right even if the clocks of the holders are not.
+// Clock estimates the store's time from the Date header of responses. The store also timestamps the
+// objects, so GC computes their ages correctly even if the holders' clocks are wrong.
 type Clock struct {
 	began time.Time
 
 	mu          sync.Mutex
-	offset      time.Duration // of this machine's
-	driftAtSync time.Duration // when the store told that, see drifted
+	offset      time.Duration // the store's time minus the local time
+	driftAtSync time.Duration // currentDrift at the last observed response
 }
 
-// clockTolerance is a difference that a slow answer may feign: answers tell whole seconds.
+// clockTolerance is the clock difference below which Clock makes no correction. A smaller
+// difference may be measurement error: responses can be slow, and Date has only whole seconds.
 const clockTolerance = time.Minute
 
 func newClock() *Clock { return &Clock{began: time.Now()} }
@@ -30,27 +31,29 @@ func (c *Clock) Now() time.Time {
 	return time.Now().Add(c.offset)
 }
 
-// Step makes the Clock believe that the machine's was set since the store told the time. It is
-// for tests, which cannot set the machine's.
+// Step simulates a jump of the local clock. It is for tests, which cannot set the real clock.
 func (c *Clock) Step(by time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.driftAtSync -= by
 }
 
-// observe learns the time from the answer to a request that was sent at the given instant, by
-// this machine's clock. An answer that may have waited to be read changes nothing.
+// observe updates the clock's offset from a response's Date header. sent is the local time at which
+// the request was sent.
 func (c *Clock) observe(sent time.Time, answer smithy.Metadata) {
-	if took := time.Now().Round(0).Sub(sent.Round(0)); took.Abs() >= clockTolerance { // or the clock was set meanwhile
+	// Ignore the response if it was so slow that its Date may be outdated, or if the local clock
+	// jumped during the request.
+	if took := time.Now().Round(0).Sub(sent.Round(0)); took.Abs() >= clockTolerance {
 		return
 	}
-	storeTime, ok := middleware.GetServerTime(answer) // a client can turn the SDK's own measure of the skew off
+	// Read Date directly, because a client can disable the SDK's own measurement of clock skew.
+	storeTime, ok := middleware.GetServerTime(answer)
 	offset := time.Until(storeTime)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.driftAtSync = c.currentDrift()
 	switch {
-	case !ok: // it does not tell, and never will
+	case !ok: // the store sends no Date, so asking again would not help
 	case offset.Abs() < clockTolerance:
 		c.offset = 0
 	default:
@@ -58,14 +61,15 @@ func (c *Clock) observe(sent time.Time, answer smithy.Metadata) {
 	}
 }
 
-// currentDrift is how far this machine's clock has been set since the Clock began, or for how
-// long the machine slept: both show as a difference to the monotonic clock.
+// currentDrift returns how far the local wall clock has diverged from the monotonic clock since the
+// Clock was created. They diverge when the wall clock is set or the machine sleeps.
 func (c *Clock) currentDrift() time.Duration {
 	now := time.Now()
 	return now.Round(0).Sub(c.began.Round(0)) - now.Sub(c.began)
 }
 
-// Stepped reports whether the store has to be asked for the time again.
+// Stepped reports whether the local clock has jumped since the last observed response. If so, Now
+// is unreliable until the next one.
 func (c *Clock) Stepped() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -19,7 +19,8 @@ import (
 // Payload is the body of a write. It is safe for concurrent use.
 type Payload struct {
 	Bytes []byte
-	// SHA256 returns the checksum in hexadecimal. It is computed once, for readers and the store.
+	// SHA256 returns the checksum in hexadecimal. It is cached, because the request's signature and
+	// the value's entry both use it.
 	SHA256 func() string
 }
 
@@ -31,21 +32,22 @@ func NewPayload(body []byte) Payload {
 	})}
 }
 
-// withDigest calls write with the digest by which the store refuses a damaged body: an MD5, or
-// an option that signs the SHA-256.
+// withDigest calls write with a digest of p, so that the store can detect a damaged body. write
+// gets an MD5 or, if the store checks signatures, an SDK option that signs the SHA-256.
 func (b *Bucket) withDigest(p Payload, write func(md5 *string, opts ...func(*s3.Options)) error) error {
 	if !b.Traits.ChecksSignature.Load() {
 		return write(b.contentMD5(p.Bytes))
 	}
 	err := write(nil, signWith(p.SHA256()))
 	if status, _ := Status(err); status == http.StatusBadRequest && Classify(err) == Refused {
-		b.Traits.ChecksSignature.Store(false) // Object Lock, for one, demands an MD5
+		b.Traits.ChecksSignature.Store(false) // retry with an MD5, which Object Lock, for example, requires
 		return &transientError{err}
 	}
 	return err
 }
 
-// signWith makes sum the only digest of a request, also over TLS, where the SDK signs no body.
+// signWith returns an SDK option that signs a request with sum as the body's SHA-256, and disables
+// other checksums. By default, the SDK does not sign a body over TLS.
 func signWith(sum string) func(*s3.Options) {
 	set := middleware.InitializeMiddlewareFunc("fenced:PayloadHash",
 		func(ctx context.Context, in middleware.InitializeInput, next middleware.InitializeHandler) (middleware.InitializeOutput, middleware.Metadata, error) {

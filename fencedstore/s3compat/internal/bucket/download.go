@@ -30,11 +30,11 @@ type Download struct {
 	ctx    context.Context //nolint:containedctx // Read has none
 	key    string
 	rest   Span
-	tries  int // since a byte arrived
+	tries  int // requests since the last byte arrived
 
 	body      io.ReadCloser
 	cancel    context.CancelFunc // ends the request
-	idleTimer *time.Timer        // calls cancel
+	idleTimer *time.Timer        // calls cancel if a read blocks for AttemptTimeout
 }
 
 // Open begins a download, which may be read for as long as ctx lasts.
@@ -116,7 +116,8 @@ func (d *Download) readOnce(p []byte) (int, error) {
 	return n, err
 }
 
-// resume replaces a body that has failed with cut.
+// resume requests the rest of the span after a read has failed with readErr. It returns nil if
+// reading can continue.
 func (d *Download) resume(readErr error) error {
 	if d.tries == MaxTries || d.ctx.Err() != nil || d.cancel == nil {
 		return readErr

@@ -10,8 +10,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 )
 
-// configureChecksums turns off, for a call to an endpoint that is not AWS's own, the
-// checksums that many of them do not understand. A directory bucket needs them.
+// configureChecksums is an SDK option that disables optional checksums for endpoints outside AWS,
+// because many of those do not support them. It enables request checksums for a directory bucket,
+// which needs them.
 func (b *Bucket) configureChecksums(o *s3.Options) {
 	if b.IsDirectory() {
 		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenSupported
@@ -25,8 +26,8 @@ func (b *Bucket) configureChecksums(o *s3.Options) {
 	o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
 }
 
-// endpoint is where a call goes, nil when the SDK chooses among AWS's own. As in
-// the SDK, a resolver that the user has set comes before BaseEndpoint.
+// endpoint returns the URL that a request goes to, or nil if the SDK picks an AWS endpoint. As in
+// the SDK, a user's resolver takes precedence over BaseEndpoint.
 func (b *Bucket) endpoint(o *s3.Options) *string {
 	if old := o.EndpointResolver; old != nil { //nolint:staticcheck // deprecated, but the SDK obeys it
 		how := o.EndpointOptions
@@ -38,14 +39,14 @@ func (b *Bucket) endpoint(o *s3.Options) *string {
 	if o.EndpointResolverV2 == nil || reflect.TypeOf(o.EndpointResolverV2) == defaultResolverType {
 		return o.BaseEndpoint
 	}
-	// Where this fails the call does, too.
+	// The error can be ignored: the request itself will fail in the same way.
 	e, _ := o.EndpointResolverV2.ResolveEndpoint(context.Background(), s3.EndpointParameters{
 		Bucket: &b.Name, Region: &o.Region, Endpoint: o.BaseEndpoint, ForcePathStyle: &o.UsePathStyle,
 	}.WithDefaults())
 	return aws.String(e.URI.String())
 }
 
-// defaultResolverType is the type of the SDK's own resolver, which keeps to BaseEndpoint.
+// defaultResolverType is the type of the SDK's default endpoint resolver, which obeys BaseEndpoint.
 var defaultResolverType = reflect.TypeOf(s3.NewDefaultEndpointResolverV2())
 
 func isForeign(endpoint *string) bool {

@@ -31,8 +31,8 @@ type Info struct {
 
 var errCompressed = errors.New("s3compat: a proxy before the store compresses its answers")
 
-// Explain replaces an error in decoding the object if that was changed on its way, and so is not
-// known to be corrupt.
+// Explain takes an error from decoding the object. If a proxy has compressed the response, Explain
+// returns an error that says so, because the stored object may be intact. Otherwise it returns err.
 func (i Info) Explain(err error) error {
 	if err != nil && slices.Contains([]string{"gzip", "br", "deflate", "zstd"}, i.encoding) {
 		return fmt.Errorf("%w: Content-Encoding is %s", errCompressed, i.encoding)
@@ -50,7 +50,8 @@ func infoOf(out *s3.GetObjectOutput) Info {
 
 func unquote(etag *string) string { return strings.Trim(aws.ToString(etag), `"`) }
 
-// Get reads an object with one request. It stops one byte beyond limit.
+// Get reads an object with one request. It reads at most limit+1 bytes, so that the caller can
+// detect an oversized object.
 func (b *Bucket) Get(ctx context.Context, key string, limit int64) ([]byte, Info, error) {
 	return b.get(ctx, &s3.GetObjectInput{Bucket: &b.Name, Key: &key}, limit)
 }
@@ -58,7 +59,8 @@ func (b *Bucket) Get(ctx context.Context, key string, limit int64) ([]byte, Info
 // ErrNotModified says that an object still has the ETag that the caller knows.
 var ErrNotModified = errors.New("s3compat: the store says that the object has not changed")
 
-// GetIfChanged is Get, but may return ErrNotModified if the object has etag, which may be empty.
+// GetIfChanged reads an object like Get, but may return ErrNotModified if its ETag is still etag.
+// With an empty etag, the read is unconditional.
 func (b *Bucket) GetIfChanged(ctx context.Context, key string, limit int64, etag string) ([]byte, Info, error) {
 	if etag == "" || b.Traits.NoConditionalReads.Load() {
 		return b.Get(ctx, key, limit)

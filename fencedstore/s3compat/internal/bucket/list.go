@@ -10,7 +10,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 )
 
-// A listing is whole or an error, never short.
+// Errors for broken pagination. A listing fails rather than silently omit objects.
 var (
 	errSamePage  = errors.New("s3compat: the store lists the same page again and again")
 	errNoMarker  = errors.New("s3compat: the store says that a listing goes on, but not where")
@@ -69,7 +69,7 @@ func (b *Bucket) ListUploads(ctx context.Context, prefix string) (uploads []List
 	for pages := s3.NewListMultipartUploadsPaginator(&lister{b: b}, in); pages.HasMorePages(); {
 		page, err := pages.NextPage(ctx)
 		if IsAbsent(err) {
-			break // what some stores say when there are none
+			break // some stores answer 404 if there are no uploads
 		}
 		if err != nil {
 			return nil, err
@@ -81,11 +81,11 @@ func (b *Bucket) ListUploads(ctx context.Context, prefix string) (uploads []List
 	return uploads, nil
 }
 
-// lister is the client of one of the SDK's paginators. It retries, and ends a listing that goes
-// in circles.
+// lister is the client that we give to the SDK's paginators. It retries each page, and fails if the
+// pages loop.
 type lister struct {
 	b           *Bucket
-	seenMarkers map[[2]string]bool // markers
+	seenMarkers map[[2]string]bool // next-page markers so far, to detect a loop
 }
 
 // ListObjectsV2 implements [s3.ListObjectsV2APIClient].
@@ -115,7 +115,8 @@ func (l *lister) ListMultipartUploads(ctx context.Context, in *s3.ListMultipartU
 	return page, l.checkMarker(page.IsTruncated, page.NextKeyMarker, page.NextUploadIdMarker)
 }
 
-// checkMarker checks where a page says that the next one begins.
+// checkMarker returns an error if a truncated page's next-page marker is missing or was seen
+// before.
 func (l *lister) checkMarker(truncated *bool, key, id *string) error {
 	if !aws.ToBool(truncated) {
 		return nil

@@ -45,8 +45,10 @@ func (b *Bucket) CreateUploadOnce(ctx context.Context, o Object) (Upload, error)
 	return Upload{o.Key, aws.ToString(out.UploadId)}, nil
 }
 
-// PutPart sends the part with an index from 0 in one request, and returns its ETag. A copy that
-// arrives late with another ETag makes the upload fail, or finds it ended.
+// PutPart uploads one part in one request, and returns its ETag. index starts at 0.
+//
+// A retry is safe. If a delayed duplicate gives the part another ETag, completing the upload fails;
+// after the completion, a duplicate has no effect.
 func (b *Bucket) PutPart(ctx context.Context, u Upload, index int, p Payload) (etag string, err error) {
 	err = b.withDigest(p, func(md5 *string, opts ...func(*s3.Options)) error {
 		out, err := send(ctx, b, b.api.UploadPart, &s3.UploadPartInput{
@@ -65,11 +67,10 @@ func partNumber(index int) *int32 {
 	return new(int32(index + 1)) //nolint:gosec // at most MaxParts
 }
 
-// CompleteUpload joins parts of size bytes in all, and returns the object's ETag.
-//
-// If the reply is lost, a retry hears that there is no such upload, so CompleteUpload looks at
-// the object itself. It also looks until a reply was once seen to have the ETag that readers
-// see, which some stores get wrong.
+// CompleteUpload completes an upload whose parts total size bytes, and returns the object's ETag.
+// It checks the object with a HEAD request in two cases:
+//   - It got no ETag. After a lost reply, for example, the retry fails with NoSuchUpload.
+//   - The store has not yet been seen to reply with the object's real ETag. Some stores do not.
 func (b *Bucket) CompleteUpload(ctx context.Context, u Upload, partETags []string, size int64) (string, error) {
 	in := b.newCompletion(u, partETags)
 	if b.Traits.NeedsCondition {
@@ -108,7 +109,8 @@ func (b *Bucket) newCompletion(u Upload, partETags []string) *s3.CompleteMultipa
 	return in
 }
 
-// AbortUpload frees the parts of an upload, also of one that has ended.
+// AbortUpload aborts an upload and frees its parts. It succeeds even if the upload has already
+// ended.
 func (b *Bucket) AbortUpload(ctx context.Context, u Upload) error {
 	_, err := b.AbortIfOpen(ctx, u)
 	return err

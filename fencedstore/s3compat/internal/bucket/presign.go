@@ -24,7 +24,8 @@ func (b *Bucket) PresignGet(ctx context.Context, sign Signer[*s3.GetObjectInput]
 	req, err := sign(ctx, &s3.GetObjectInput{
 		Bucket: &b.Name, Key: &o.Key, ResponseContentType: optional(o.ContentType), ResponseContentDisposition: &disposition,
 	}, b.presignOptions(expires), s3.WithPresignClientFromClientOptions(func(o *s3.Options) {
-		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired // a browser asks for none
+		// Do not ask for a checksum: a browser would not send the header for that.
+		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
 	}))
 	if err != nil {
 		return "", err

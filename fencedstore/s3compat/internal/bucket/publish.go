@@ -14,10 +14,10 @@ import (
 	"github.com/fenced-go/fenced/internal/completion"
 )
 
-// Shown identifies the ordinary object under a key. It is zero if there is none.
+// Shown identifies the object that readers see under a key. It is zero if there is none.
 type Shown struct {
 	ETag  string
-	Write string // of its register.Record, if it had one
+	Write string // the write ID in the metadata; empty unless Publish wrote the object
 }
 
 // Published tells which object readers find under key.
@@ -40,8 +40,9 @@ func (b *Bucket) Published(ctx context.Context, key string) (Shown, error) {
 	return Shown{ETag: etag, Write: out.Metadata[register.MetaPublish]}, err
 }
 
-// Complete completes the upload of a record with one request. A success proves nothing: stores
-// also report one for an upload that is still being joined, or is gone.
+// Complete sends one request to complete the upload that r describes. A nil error does not prove
+// that the object is visible: some stores also report success if the parts are still being joined,
+// or the upload is gone.
 func (b *Bucket) Complete(ctx context.Context, key string, r *register.Record) error {
 	in := b.newCompletion(Upload{key, r.Upload}, r.Parts)
 	switch {
@@ -70,17 +71,19 @@ var refusalCodes = map[string]bool{
 	"XMinioStorageFull":   true,
 }
 
-// isRefusalIn5xx reports whether a completion has had no effect although its status is that of a
-// server error: the store is full, or its refusal came in the body of a 200. A proxy's 507 proves nothing.
+// isRefusalIn5xx reports whether a completion certainly had no effect, despite a 5xx status. Either
+// the store is full (507), or it sent a refusal in the body of a 200, which checkBody turned into a
+// 500. A proxy's 507 does not count.
 func isRefusalIn5xx(err error) bool {
 	status, code := Status(err)
 	return hasStoreError(err) && (status == http.StatusInsufficientStorage || refusalCodes[code])
 }
 
-// JoinTime is how long the store is given to join parts of size bytes in all.
+// JoinTime returns the timeout for completing an upload whose parts total size bytes.
 func (b *Bucket) JoinTime(size int64) time.Duration { return b.timeoutFor(min(size, maxJoinSize)) }
 
-// RefusesUpload reports whether the store will not complete an upload that may still be open.
+// RefusesUpload reports whether answer is a permanent refusal to complete an upload. NoSuchUpload
+// does not count, because that upload has already ended.
 func RefusesUpload(answer error) bool {
 	_, code := Status(answer)
 	return answer != nil && !Retryable(answer) && code != "NoSuchUpload"
@@ -89,7 +92,7 @@ func RefusesUpload(answer error) bool {
 // UploadsOf returns the IDs of the open uploads of exactly one key.
 func (b *Bucket) UploadsOf(ctx context.Context, key string) (ids []string, err error) {
 	prefix := key
-	if b.IsDirectory() { // it lists only folders
+	if b.IsDirectory() { // a directory bucket accepts only prefixes that end in a slash
 		prefix = key[:strings.LastIndex(key, "/")+1]
 	}
 	uploads, err := b.ListUploads(ctx, prefix)
@@ -101,8 +104,9 @@ func (b *Bucket) UploadsOf(ctx context.Context, key string) (ids []string, err e
 	return ids, err
 }
 
-// isUnlisted reports whether listings prove that u is not open. Cloudflare R2 is reported to give an
-// upload a new ID in each listing, so other IDs count as other uploads only if they stay the same.
+// isUnlisted reports whether listing the key's uploads proves that u is no longer open. Cloudflare
+// R2 is reported to give an upload a new ID in each listing, so any listed ID could be u, unless a
+// second listing has the same IDs.
 func (b *Bucket) isUnlisted(ctx context.Context, u Upload) bool {
 	ids, err := b.UploadsOf(ctx, u.Key)
 	if err != nil || slices.Contains(ids, u.ID) {
@@ -117,7 +121,8 @@ func (b *Bucket) isUnlisted(ctx context.Context, u Upload) bool {
 	return err == nil && slices.Equal(ids, again)
 }
 
-// ReadAnswer classifies the answer to a completion of u. replaced says that the key has changed.
+// ReadAnswer classifies the answer to a completion of u, and may list the key's uploads to do so.
+// replaced says that another program has changed the key's object.
 func (b *Bucket) ReadAnswer(ctx context.Context, u Upload, answer error, replaced bool) completion.Answer {
 	_, code := Status(answer)
 	switch {
@@ -125,7 +130,7 @@ func (b *Bucket) ReadAnswer(ctx context.Context, u Upload, answer error, replace
 		return completion.Ended
 	case Classify(answer) == Lost, code == "InvalidPart":
 		return completion.Invalid
-	case code == "ConditionalRequestConflict", replaced && conflictCodes[code]: // AWS then wants a new upload
+	case code == "ConditionalRequestConflict", replaced && conflictCodes[code]: // after a conflict, AWS requires a new upload
 		return completion.Invalid
 	case b.isUnlisted(ctx, u): // Ceph answers 500 for an upload that is gone
 		return completion.Ended

@@ -29,7 +29,7 @@ type Object struct {
 func (b *Bucket) Put(ctx context.Context, o Object, p Payload) (string, error) {
 	etag, err := b.put(ctx, o, p, "")
 	if b.Traits.NeedsCondition && Classify(err) == Lost {
-		err = &transientError{err} // a proxy has sent it twice
+		err = &transientError{err} // the key is new, so a proxy must have sent the request twice
 	}
 	return etag, err
 }
@@ -51,8 +51,8 @@ func (b *Bucket) Overwrite(ctx context.Context, o Object, body []byte) error {
 	return err
 }
 
-// put uploads p with one request. If the store needs a condition on every write, put sends over,
-// which has the meaning of PutIf's etag.
+// put uploads p with one request. If the store needs a condition on every write, put sends If-Match
+// with oldETag, or If-None-Match: * if oldETag is empty.
 func (b *Bucket) put(ctx context.Context, o Object, p Payload, oldETag string) (etag string, err error) {
 	in := b.newInput(o)
 	if b.Traits.NeedsCondition {
@@ -70,8 +70,10 @@ func (b *Bucket) put(ctx context.Context, o Object, p Payload, oldETag string) (
 	return etag, err
 }
 
-// PutIf writes an object with one request: over the version with etag, or where nothing is if
-// etag is empty. [Classify] tells what an error means. last is the error of the previous try, if any.
+// PutIf sends one conditional PUT, and returns the new ETag. The object must have etag or, if etag
+// is empty, must not exist. [Classify] tells what an error means.
+//
+// lastErr is the error of the previous try, if any. After a timeout, the request gets more time.
 func (b *Bucket) PutIf(ctx context.Context, o Object, body []byte, etag string, lastErr error) (string, error) {
 	in := b.newPut(o, body)
 	b.setCondition(in, etag)
@@ -89,8 +91,8 @@ func (b *Bucket) PutIf(ctx context.Context, o Object, body []byte, etag string, 
 	return StrongETag(aws.ToString(out.ETag))
 }
 
-// StreamIf is PutIf for a body that is sent as stream yields it. The body is not signed, since
-// a signature would have to read all of it first.
+// StreamIf sends a conditional PUT like PutIf, but reads the bytes from stream, which must yield
+// body. The payload is not signed, since signing would read the whole stream first.
 func (b *Bucket) StreamIf(ctx context.Context, o Object, body []byte, stream io.Reader, etag string) error {
 	in := b.newPut(o, body)
 	in.Body = stream
@@ -103,7 +105,7 @@ func (b *Bucket) StreamIf(ctx context.Context, o Object, body []byte, stream io.
 	return err
 }
 
-// Delete removes an object, also one that is absent.
+// Delete removes an object. It succeeds even if the object does not exist.
 func (b *Bucket) Delete(ctx context.Context, key string) error {
 	_, err := sendWithRetry(ctx, b, b.api.DeleteObject, &s3.DeleteObjectInput{Bucket: &b.Name, Key: &key})
 	if IsAbsent(err) {
@@ -122,7 +124,7 @@ func (b *Bucket) newInput(o Object) *s3.PutObjectInput {
 	}
 }
 
-// newPut is newInput with a body and its digest.
+// newPut returns a PUT of o with body and its MD5.
 func (b *Bucket) newPut(o Object, body []byte) *s3.PutObjectInput {
 	in := b.newInput(o)
 	in.Body = bytes.NewReader(body)

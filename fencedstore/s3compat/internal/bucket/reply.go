@@ -14,22 +14,25 @@ import (
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 )
 
-// maxPreamble bounds the white space with which a store keeps a connection alive.
+// maxPreamble limits how far checkBody reads to find the XML root. A store may first send white
+// space to keep the connection alive.
 const maxPreamble = 64 << 10
 
-// findErrorIn200 makes an error in the body of a success a 500. The SDK does so for only a few
-// operations; for the others it would report a write as done, or a listing as empty.
+// findErrorIn200 is an SDK option that turns a 200 with an error body into a 500. The SDK itself
+// does so for only a few operations; for the others it would report a write as done, or a listing
+// as empty.
 func findErrorIn200(o *s3.Options) {
 	o.APIOptions = append(o.APIOptions, func(stack *middleware.Stack) error {
 		return stack.Deserialize.Add(middleware.DeserializeMiddlewareFunc("fenced:ErrorIn200", checkBody), middleware.After)
 	})
 }
 
-// storeErrorHeader is how checkBody marks a 200 or a 507 whose body is an error of S3. The code cannot
-// tell: for a proxy's 507 the SDK makes up the code with which versitygw says that it is full.
+// storeErrorHeader is a header that checkBody adds to a 200 or 507 whose body is an S3 error. It
+// tells the store's 507 from a proxy's. The error code cannot: the SDK makes up InsufficientStorage
+// for a proxy's 507, and a full versitygw sends the same code.
 const storeErrorHeader = "Fenced-Store-Error"
 
-// hasStoreError reports whether checkBody has marked the answer in err.
+// hasStoreError reports whether err comes from a 200 or 507 whose body is an S3 error.
 func hasStoreError(err error) bool {
 	answer, ok := errors.AsType[*smithyhttp.ResponseError](err)
 	return ok && answer.Response != nil && answer.Response.Header.Get(storeErrorHeader) != ""
@@ -59,22 +62,23 @@ func checkBody(ctx context.Context, in middleware.DeserializeInput, next middlew
 	return out, meta, nil
 }
 
-// transientError is a refusal whose cause may pass, such as an expired token or a full disk. The
-// request had no effect, and is worth a few more tries.
+// transientError is a refusal whose cause may be temporary, such as an expired token or a full
+// disk. The request had no effect, and is worth a few more tries.
 type transientError struct{ err error }
 
 func (e *transientError) Error() string { return e.err.Error() }
 
 func (e *transientError) Unwrap() error { return e.err }
 
-// IsTransient reports whether err is an [Again] that is not worth more than [MaxTries].
+// IsTransient reports whether err is a refusal that may be temporary, such as an expired token. It
+// is classified as [Again], but gets at most [MaxTries] tries.
 func IsTransient(err error) bool {
 	_, ok := errors.AsType[*transientError](err)
 	return ok
 }
 
-// tokenExpired reports whether the store has refused the credentials of a request as too old.
-// An answer to HEAD has no code.
+// tokenExpired reports whether the store has refused the credentials of a request as too old. A
+// response to HEAD has no error code, so there any 400 counts.
 func tokenExpired(err error, head bool) bool {
 	status, code := Status(err)
 	return code == "ExpiredToken" || code == "TokenRefreshRequired" || (head && status == http.StatusBadRequest)

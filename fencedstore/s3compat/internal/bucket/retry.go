@@ -13,16 +13,17 @@ import (
 )
 
 const (
-	// MaxTries bounds the tries of a request, unless they fail in an outage. The pauses in
-	// between add up to about a second.
+	// MaxTries limits how often a request is tried, except during an outage. The pauses between the
+	// tries add up to about a second.
 	MaxTries = 8
-	// minRate is how fast data has to move, in bytes a second. Slow transfers share it. A request
-	// that is slower is taken for one whose connection is dead.
+	// minRate is the lowest throughput that timeouts allow for, in bytes per second, shared among
+	// all slow transfers. Below it, a connection is assumed to be dead.
 	minRate = 64 << 10
-	// maxSlowdown bounds how many times longer a transfer may take than it may alone.
+	// maxSlowdown caps the factor by which a transfer's timeout grows when other slow transfers
+	// share the link.
 	maxSlowdown = 64
-	// maxJoinSize is for how many bytes a store is given time to join the parts of an upload.
-	// AWS speaks of minutes.
+	// maxJoinSize caps the size from which JoinTime computes the timeout for completing an upload.
+	// It amounts to ten minutes; AWS says that completing can take minutes.
 	maxJoinSize = 600 * minRate
 )
 
@@ -34,7 +35,7 @@ func (b *Bucket) Retry(ctx context.Context, try func() error) error {
 	for i := 0; i < MaxTries || (b.isOutage(err) && time.Now().Before(end)); i++ {
 		if ctxErr := Pause(ctx, i); ctxErr != nil {
 			if isInconsistentRead(err) {
-				return ctxErr // too few reads have confirmed it
+				return ctxErr // omit err: too few reads have confirmed the inconsistency
 			}
 			return errors.Join(ctxErr, err)
 		}
@@ -57,13 +58,14 @@ func Retryable(err error) bool {
 	return c == Again || c == Ambiguous
 }
 
-// isInconsistentRead reports whether a read was answered with something torn or outdated.
+// isInconsistentRead reports whether a read returned corrupt or outdated data.
 func isInconsistentRead(err error) bool {
 	return errors.Is(err, register.ErrCorrupt) || errors.Is(err, s3err.ErrRegisterGone)
 }
 
-// isOutage reports whether a repeatable error says that the store is down or overloaded. An
-// endpoint that has never answered is more likely misspelt.
+// isOutage reports whether a retryable error means that the store is down or overloaded. A missing
+// response counts only if the endpoint has answered before; otherwise its address is more likely
+// misspelled.
 func (b *Bucket) isOutage(err error) bool {
 	status, code := Status(err)
 	switch {
@@ -75,15 +77,15 @@ func (b *Bucket) isOutage(err error) bool {
 	return isOverloaded(status, code)
 }
 
-// timeoutFor is how long size bytes of data may take, alone on the link. It does not
-// look at how the data moves: what a transport has read of a body may still wait in
-// its buffers, which hold megabytes.
+// timeoutFor returns the timeout for a transfer of size bytes that has the link to itself. It
+// depends on size, not on progress: bytes that the transport has read may still wait in its
+// buffers, which hold megabytes.
 func (b *Bucket) timeoutFor(size int64) time.Duration {
 	return b.AttemptTimeout + time.Duration(size/minRate)*time.Second
 }
 
-// RetryWithTimeout is Retry for a request with size bytes of data. Each try has a time limit; in the
-// SDK it would last as long as its connection.
+// RetryWithTimeout retries like Retry, and gives each try a timeout that allows for size bytes of
+// data. The SDK alone would wait for as long as the connection stays open.
 func (b *Bucket) RetryWithTimeout(ctx context.Context, size int64, try func(ctx context.Context) error) error {
 	var lastErr error
 	return b.Retry(ctx, func() error {
@@ -92,12 +94,13 @@ func (b *Bucket) RetryWithTimeout(ctx context.Context, size int64, try func(ctx 
 	})
 }
 
-// tryWithTimeout calls try once. last is the error of the previous try. A dead connection and a
-// slow, shared link look the same at first, so only a try after a timeout waits for its share.
+// tryWithTimeout calls try once, with a timeout for size bytes. A dead connection and a slow,
+// shared link look the same at first. So a try gets extra time for a shared link only if lastErr,
+// the error of the previous try, is a timeout.
 func (b *Bucket) tryWithTimeout(ctx context.Context, size int64, lastErr error, try func(ctx context.Context) error) error {
 	limit := b.timeoutFor(size)
 	if errors.Is(lastErr, context.DeadlineExceeded) {
-		size *= 2 // the kernel still sends what it has buffered of the previous try
+		size *= 2 // the kernel is still sending the previous try's buffered bytes
 		limit = b.timeoutFor(size * maxSlowdown)
 	}
 	attemptCtx, cancel := context.WithTimeout(ctx, limit)
@@ -108,8 +111,8 @@ func (b *Bucket) tryWithTimeout(ctx context.Context, size int64, lastErr error, 
 	return b.transfer(attemptCtx, size, try)
 }
 
-// transfer calls try, and ends it once AttemptTimeout has passed and then its share of minRate
-// would have moved size bytes.
+// transfer calls try, and cancels it if it is too slow. try gets AttemptTimeout, plus the time to
+// move size bytes at its share of minRate.
 func (b *Bucket) transfer(ctx context.Context, size int64, try func(ctx context.Context) error) error {
 	transferCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -125,8 +128,9 @@ func (b *Bucket) transfer(ctx context.Context, size int64, try func(ctx context.
 	return err
 }
 
-// waitAtSharedRate returns when size bytes have had their time, or ctx ends. Only transfers that wait
-// here share minRate, so those that a fast link carries do not delay the end of a dead one.
+// waitAtSharedRate sleeps for the time that size bytes take if minRate is split among all current
+// callers, or until ctx ends. Transfers that finish within AttemptTimeout never call it, so they do
+// not delay the timeout of a dead connection.
 func (b *Bucket) waitAtSharedRate(ctx context.Context, size int64) {
 	const ticksPerSecond = 10
 	b.slowTransfers.Add(1)
@@ -141,13 +145,14 @@ func (b *Bucket) waitAtSharedRate(ctx context.Context, size int64) {
 	}
 }
 
-// Pauses before a repetition are random, up to a bound that doubles.
+// The bounds of the exponential backoff between retries.
 const (
 	firstPause = 4 * time.Millisecond
 	maxPause   = 500 * time.Millisecond
 )
 
-// Pause waits before attempt i; the first comes at once, and none after ctx.
+// Pause sleeps before attempt i, with exponential backoff and jitter. Attempt 0 does not wait.
+// Pause returns an error if ctx has ended.
 func Pause(ctx context.Context, i int) error {
 	if i > 0 {
 		bound := min(firstPause<<min(i, 10), maxPause)
@@ -164,8 +169,8 @@ func Pause(ctx context.Context, i int) error {
 	return nil
 }
 
-// Ended is the error of a context whose time is over, also when its timer has not fired
-// yet.
+// Ended returns ctx.Err(), or DeadlineExceeded if the deadline has passed but the context's timer
+// has not fired yet.
 func Ended(ctx context.Context) error {
 	if deadline, ok := ctx.Deadline(); ok && ctx.Err() == nil && !time.Now().Before(deadline) {
 		return context.DeadlineExceeded
@@ -173,14 +178,15 @@ func Ended(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// How long the clean-up after a failure may take: in all, and after the caller's context
-// has ended.
+// A cleanup after a failure may take CleanUpWithin in total, and may outlast the caller's context
+// by at most CleanUpAfter.
 const (
 	CleanUpWithin = 10 * time.Second
 	CleanUpAfter  = time.Second
 )
 
-// CleanUpContext returns the context of such a clean-up, which outlives ctx a little.
+// CleanUpContext returns a context for cleaning up after a failure. It outlives ctx by
+// [CleanUpAfter], but lasts at most [CleanUpWithin].
 func CleanUpContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	longer, cancel := context.WithTimeout(context.WithoutCancel(ctx), CleanUpWithin)
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(CleanUpAfter, cancel) })

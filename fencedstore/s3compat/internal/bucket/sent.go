@@ -9,12 +9,12 @@ import (
 	"github.com/aws/smithy-go/middleware"
 )
 
-// sendTracker watches whether a call gets as far as the HTTP client, and as far as a server.
-// Before the client come endpoint, credentials and signature, which fail without effect.
+// sendTracker records whether an SDK call reached the HTTP client, and whether its headers were
+// written. A call that fails earlier, on its endpoint, credentials or signature, has had no effect.
 type sendTracker struct{ watched, sent, wroteHeaders atomic.Bool }
 
-// watch is an option of the call. An [API] that does not pass it on is not
-// watched.
+// watch is an SDK option that installs the tracker. If a custom [API] drops the option, watched
+// stays false.
 func (w *sendTracker) watch(o *s3.Options) {
 	o.APIOptions = append(o.APIOptions, func(stack *middleware.Stack) error {
 		w.watched.Store(true)
@@ -25,16 +25,16 @@ func (w *sendTracker) watch(o *s3.Options) {
 // ID implements [middleware.DeserializeMiddleware].
 func (*sendTracker) ID() string { return "fenced:Sending" }
 
-// HandleDeserialize implements [middleware.DeserializeMiddleware]. It is the
-// last one before the HTTP client.
+// HandleDeserialize records that the request has reached the HTTP client, which comes right after
+// this middleware.
 func (w *sendTracker) HandleDeserialize(ctx context.Context, in middleware.DeserializeInput, next middleware.DeserializeHandler) (middleware.DeserializeOutput, middleware.Metadata, error) {
 	w.sent.Store(true)
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { w.wroteHeaders.Store(true) }})
 	return next.HandleDeserialize(ctx, in)
 }
 
-// wrap is err. When nothing was sent it is in an *unsentError, and in a *repeatedError if
-// something was although err is about dialling.
+// wrap adds what the tracker knows to err. It returns an *unsentError if nothing was sent, and a
+// *repeatedError for a dial error that came after the request was already sent once.
 func (w *sendTracker) wrap(err error) error {
 	switch {
 	case w.watched.Load() && !w.sent.Load():
@@ -45,8 +45,8 @@ func (w *sendTracker) wrap(err error) error {
 	return err
 }
 
-// repeatedError is the last error of a request that the HTTP client has sent more than once,
-// against our will.
+// repeatedError is a dial error from a retry that the HTTP client made on its own. The earlier
+// request may have taken effect.
 type repeatedError struct{ err error }
 
 func (e *repeatedError) Error() string { return e.err.Error() }

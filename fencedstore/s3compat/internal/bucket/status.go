@@ -15,19 +15,19 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
 )
 
-// Outcome is what the reply to a write allows to conclude.
+// Outcome says whether a write took effect, as far as its reply shows.
 type Outcome int
 
 // The outcomes of one request.
 const (
-	Done      Outcome = iota // it took effect
-	Lost                     // it did not: the condition did not hold
-	Again                    // it did not, and may be sent again as it is
-	Refused                  // it did not, and will not
-	Ambiguous                // it may have, or may still
+	Done      Outcome = iota // the write took effect
+	Lost                     // no effect: the write's condition failed
+	Again                    // no effect, and the same request can be retried
+	Refused                  // no effect, and a retry would not help
+	Ambiguous                // the write may have taken effect, or still may
 )
 
-// Classify reads the reply to one attempt at a conditional write.
+// Classify returns the outcome of one attempt at a conditional write.
 func Classify(err error) Outcome {
 	if err == nil {
 		return Done
@@ -48,7 +48,7 @@ func Classify(err error) Outcome {
 		if code == "NoSuchBucket" {
 			return Refused
 		}
-		return Ambiguous // of something before the store
+		return Ambiguous // a 404 from a proxy, not from the store
 	case status == http.StatusConflict:
 		if conflictCodes[code] {
 			return Again
@@ -70,12 +70,14 @@ func Classify(err error) Outcome {
 	return Ambiguous
 }
 
-// conditionFailed knows the ways to say 412. A code under another status was in the body of a 200.
+// conditionFailed reports whether a response means 412 Precondition Failed. Some stores answer 304
+// instead, or send the error code in the body of a 200.
 func conditionFailed(status int, code string) bool {
 	return status == http.StatusPreconditionFailed || status == http.StatusNotModified || code == "PreconditionFailed"
 }
 
-// statusClientClosed is how MinIO and nginx say that they lost sight of the client.
+// statusClientClosed is the status with which MinIO and nginx report that the client has
+// disconnected.
 const statusClientClosed = 499
 
 // isInterrupted reports whether the store stopped waiting for the client, at an unknown point.
@@ -83,8 +85,8 @@ func isInterrupted(status int, code string) bool {
 	return status == http.StatusRequestTimeout || status == statusClientClosed || code == "RequestTimeout" || code == "ClientDisconnect"
 }
 
-// isOverloaded reports whether an answer asks for patience. R2, for one, takes one write of a
-// key a second.
+// isOverloaded reports whether a response means that the client should back off and retry.
+// Cloudflare R2, for example, allows one write per key per second.
 func isOverloaded(status int, code string) bool {
 	if status >= http.StatusInternalServerError {
 		return status != http.StatusInsufficientStorage
@@ -92,7 +94,8 @@ func isOverloaded(status int, code string) bool {
 	return status == http.StatusTooManyRequests || conflictCodes[code] || isThrottling(code) || isInterrupted(status, code)
 }
 
-// isThrottling reports whether code is that of a rate limit. S3 passes on those of KMS as a 400.
+// isThrottling reports whether code means a rate limit. S3 forwards the rate limits of KMS as a
+// 400.
 func isThrottling(code string) bool {
 	_, ok := retry.DefaultThrottleErrorCodes[strings.TrimPrefix(code, "KMS.")]
 	return ok
@@ -105,17 +108,16 @@ var damagedBodyCodes = map[string]bool{
 	"XAmzContentSHA256Mismatch": true,
 }
 
-// conflictCodes are the codes of a 409 that says "another conditional operation
-// was at work", after which nothing has happened and the same may be tried
-// again. Other 409s are about the bucket.
+// conflictCodes are the codes of a 409 caused by a concurrent conditional operation. The request
+// had no effect, and can be retried. Other 409s are about the bucket.
 var conflictCodes = map[string]bool{
 	"ConditionalRequestConflict": true,
 	"OperationAborted":           true,
 	"ConcurrentModification":     true,
 }
 
-// Status returns the answer of the store itself, 0 if there is none. err may also
-// contain that of another service, from which credentials come.
+// Status returns the HTTP status and error code of the store's response in err, or 0 and "" if
+// there is none. It ignores responses of other services, such as a credentials provider.
 func Status(err error) (status int, code string) {
 	answer, ok := errors.AsType[s3.ResponseError](err)
 	if !ok {
@@ -139,17 +141,17 @@ func isUnsent(err error) bool {
 	return ok || isDialError(err) || isMalformed(err)
 }
 
-// maySendLater reports whether what was not sent may be sent a moment later: connections
-// and credentials come back.
+// maySendLater reports whether a request that was never sent is worth a retry. A failure to connect
+// or to get credentials can be temporary; a malformed request is not.
 func maySendLater(err error) bool { return isDialError(err) || !isMalformed(err) }
 
-// isDialError reports whether there was no connection.
+// isDialError reports whether err is a failure to connect.
 func isDialError(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
 	return ok && op.Op == "dial"
 }
 
-// isMalformed reports whether no request could be made of the arguments.
+// isMalformed reports whether the SDK failed to validate, serialize or sign the request.
 func isMalformed(err error) bool {
 	if _, ok := errors.AsType[*v4.SigningError](err); ok {
 		return true
@@ -169,13 +171,15 @@ func IsAbsent(err error) bool {
 	return status == http.StatusNotFound && (code == "NoSuchKey" || code == "NoSuchUpload")
 }
 
-// IsAbsentHead is IsAbsent for an answer to HEAD, which has no body and so no code.
+// IsAbsentHead reports whether a HEAD found no object. Unlike IsAbsent, it accepts a bare 404,
+// because a response to HEAD has no body and so no error code.
 func IsAbsentHead(err error) bool {
 	status, code := Status(err)
 	return IsAbsent(err) || (status == http.StatusNotFound && code == "NotFound")
 }
 
-// AsUnsupported turns a refusal of the condition itself into ours.
+// AsUnsupported adds [s3err.ErrConditionsUnsupported] to the error of a conditional write if the
+// store answered "not implemented".
 func AsUnsupported(err error) error {
 	if status, code := Status(err); status == http.StatusNotImplemented || code == "NotImplemented" {
 		return errors.Join(s3err.ErrConditionsUnsupported, err)
@@ -183,7 +187,7 @@ func AsUnsupported(err error) error {
 	return err
 }
 
-// IsDenied reports whether a right is missing.
+// IsDenied reports whether a permission is missing.
 func IsDenied(err error) bool {
 	_, code := Status(err)
 	return code == "AccessDenied"
@@ -201,13 +205,14 @@ func IsUploadGone(err error) bool {
 	return code == "NoSuchUpload" || code == "InvalidPart"
 }
 
-// IsConflict reports whether another conditional write was at work.
+// IsConflict reports whether a request failed because of a concurrent conditional write.
 func IsConflict(err error) bool {
 	_, code := Status(err)
 	return conflictCodes[code]
 }
 
-// AsMissing is the error of reading the object name, to which a register refers.
+// AsMissing wraps err in a [s3err.MissingError] if err says that the object does not exist. name is
+// the name by which a register refers to the object.
 func AsMissing(name string, err error) error {
 	if IsAbsent(err) {
 		return &s3err.MissingError{Name: name, Err: err}
