@@ -5,8 +5,8 @@ import "sync"
 // sharedBuffers holds the *[]byte of batches that have ended.
 var sharedBuffers sync.Pool
 
-// buffers are the spare buffers of one batch. A sync.Pool alone would not bound its memory: it
-// may drop any buffer, which is then garbage while another is allocated.
+// buffers is the free list of one batch. A sync.Pool alone would not bound the batch's memory: a
+// pool may drop any buffer, which then awaits garbage collection while a replacement is allocated.
 type buffers struct {
 	mu    sync.Mutex
 	spare [][]byte

@@ -13,13 +13,14 @@ import (
 )
 
 const (
-	// maxVerifySize is the size of the largest value that is read whole for the sake of a range.
+	// maxVerifySize is the size of the largest value that checkETag downloads in full to verify a
+	// range read.
 	maxVerifySize = 64 << 20
-	// maxVerified bounds how many such values a Store remembers.
+	// maxVerified limits how many verified object versions a Store caches.
 	maxVerified = 4096
 )
 
-// version names the bytes of an object.
+// version identifies one version of an object's content.
 type version struct{ key, etag string }
 
 // Open opens n bytes of the value of en, from offset on. They must lie within the value.
@@ -55,9 +56,10 @@ func (s *Store) openData(ctx context.Context, key string, en *register.Entry, of
 	return newVerifier(d, n, sum), nil
 }
 
-// checkETag accepts the ETag that came with a range. It differs from the entry's if the bucket
-// was copied or re-encrypted, or if the object was overwritten. The checksum of the whole value
-// tells which, once.
+// checkETag verifies a range read by its ETag. An ETag that differs from the entry's is harmless if
+// the bucket was copied or re-encrypted, but not if the object was overwritten. To tell which,
+// checkETag verifies the checksum of the whole value, and caches a success. It skips values that
+// are too large or have no checksum.
 func (s *Store) checkETag(ctx context.Context, got version, en *register.Entry) error {
 	if got.etag == en.ETag || en.SHA256 == "" || en.Size > maxVerifySize {
 		return nil

@@ -1,5 +1,5 @@
-// Package object moves the values that do not fit a register: it uploads them under names that
-// are used once, and checks them when they are read.
+// Package object stores values that are too large for a register as separate S3 objects. It uploads
+// each under a unique name, and verifies it when it is read.
 package object
 
 import (
@@ -16,7 +16,7 @@ type Store struct {
 	bucket   *bucket.Bucket
 	layout   register.Layout
 	partSize int
-	verified *lru.Cache[version, struct{}] // data that was intact under a new ETag
+	verified *lru.Cache[version, struct{}] // objects whose ETag has changed but whose checksum still matched
 }
 
 // New returns a Store that uploads in parts of partSize bytes.

@@ -15,7 +15,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// Uploads in flight weigh MaxParallel in all, which bounds their memory to partsInFlight parts.
+// Uploads share a semaphore of MaxParallel permits. A full part takes partWeight permits, which
+// limits the data in flight to partsInFlight parts.
 const (
 	partsInFlight = 4
 	partWeight    = MaxParallel / partsInFlight
@@ -38,7 +39,8 @@ type Staging struct {
 	names []string
 }
 
-// Stage begins the uploads of a batch of f, which has seen version seq of the register.
+// Stage returns a Staging for one batch of writes under f. seq is the register version that the
+// caller last saw; it is used to name the objects.
 func (s *Store) Stage(ctx context.Context, f fencedstore.Fence, seq int64) *Staging {
 	background, cancel := context.WithCancel(ctx)
 	return &Staging{store: s, f: f, seq: seq, ctx: ctx, background: background, cancel: cancel, running: parallel.New(MaxParallel)}
@@ -71,19 +73,21 @@ func (u *Staging) Add(ctx context.Context, en *register.Entry, v Value) (inline 
 	return en.Size, nil
 }
 
-// readFirstPart returns first and more of src, up to a whole part.
+// readFirstPart returns the first part of v: prefix, which was already read, and more bytes from
+// src. whole reports whether the part is full.
 func (u *Staging) readFirstPart(v Value, prefix []byte, src *source) (buf []byte, whole bool, err error) {
 	partSize := max(u.store.partSize, int(min((v.SizeHint-1)/bucket.MaxParts+1, math.MaxInt)))
 	size := max(v.SizeHint, src.size)
-	if rest, ok := v.Body.(interface{ Len() int }); ok { // as of bytes.Reader
+	if rest, ok := v.Body.(interface{ Len() int }); ok { // such as a bytes.Reader
 		size = src.size + int64(max(rest.Len(), 0))
 	}
-	room := int(min(size, int64(partSize)-1)) + 1 // one more byte, to see the end
+	room := int(min(size, int64(partSize)-1)) + 1 // one extra byte, to detect EOF without growing the buffer
 	buf, err = src.fill(append(u.buffers.get(room), prefix...), partSize)
 	return buf, len(buf) == partSize, err
 }
 
-// upload makes first and the rest of src the data of en.
+// upload stores prefix and the rest of src as the object of en. A value smaller than one part is
+// sent in the background.
 func (u *Staging) upload(ctx context.Context, en *register.Entry, v Value, prefix []byte, src *source) error {
 	buf, whole, err := u.readFirstPart(v, prefix, src)
 	if err != nil {
@@ -106,7 +110,8 @@ func (u *Staging) Close(unused bool) {
 	if !unused {
 		return
 	}
-	// An upload that is cut short may arrive after its deletion, so it gets a moment to end.
+	// A canceled upload could still reach the store after we delete its object, so give uploads a
+	// moment to finish.
 	defer time.AfterFunc(bucket.CleanUpAfter, u.cancel).Stop()
 	_ = u.Wait()
 	u.store.Discard(u.ctx, u.f.Resource, u.names, u.failedUploads...)

@@ -16,13 +16,13 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// Describe returns the object under which f stores name.
+// Describe returns the key, content type and metadata for writing the object name under f.
 func (s *Store) Describe(f fencedstore.Fence, name, contentType string) bucket.Object {
 	return bucket.Object{Key: s.layout.Folder(f.Resource) + name, ContentType: contentType, Metadata: register.Metadata(f.ID)}
 }
 
-// Put uploads a page, or a copy of an inline value. Readers do not know these by their ETags, so
-// a retry may use the same name.
+// Put uploads a page, or a copy of an inline value. A retry can reuse the name, because readers do
+// not check the ETags of these objects.
 func (s *Store) Put(ctx context.Context, o bucket.Object, body []byte) error {
 	return s.bucket.RetryWithTimeout(ctx, int64(len(body)), func(ctx context.Context) error {
 		return s.bucket.Overwrite(ctx, o, body)
@@ -42,13 +42,14 @@ func (u *Staging) newObject(key string, en *register.Entry) bucket.Object {
 
 // putWhole uploads the value of en in one request.
 //
-// Each name is used for one request. A request whose reply was lost may arrive after its
-// repetition, and some stores give equal bytes another ETag each time: under the same
-// name, readers would then find another ETag than the register has.
+// Each retry uses a new name. A delayed request may arrive after its retry, and some stores give
+// equal bytes a new ETag each time. Under one name, the object's ETag would then differ from the
+// one in the register.
 func (u *Staging) putWhole(key string, en *register.Entry, buf []byte) error {
 	var tried []string
 	err := u.sendBuffer(u.background, buf, func(ctx context.Context, p bucket.Payload) (err error) {
-		var hashing sync.WaitGroup // beside the request, unless that needs the checksum
+		// Hash concurrently with the request. A request that signs the checksum waits for it.
+		var hashing sync.WaitGroup
 		defer hashing.Wait()
 		hashing.Go(func() { en.SHA256 = p.SHA256() })
 		en.ETag, err = u.store.bucket.Put(ctx, u.newObject(key, en), p)
@@ -82,7 +83,7 @@ func (u *Staging) putInParts(ctx context.Context, key string, en *register.Entry
 
 // PutParts sends body as the parts of an upload, and returns their ETags and their size in all.
 func (s *Store) PutParts(ctx context.Context, upload bucket.Upload, body io.Reader, sizeHint int64) (etags []string, size int64, err error) {
-	u := s.Stage(ctx, fencedstore.Fence{}, 0) // it names no object
+	u := s.Stage(ctx, fencedstore.Fence{}, 0) // no fence is needed, because u names no objects
 	defer u.Close(true)
 	src := &source{r: body}
 	first, _, err := u.readFirstPart(Value{Body: body, SizeHint: sizeHint}, nil, src)
@@ -98,7 +99,8 @@ func (s *Store) PutParts(ctx context.Context, upload bucket.Upload, body io.Read
 		etags[0], err = s.bucket.PutPart(ctx, upload, 0, p)
 		return err
 	})
-	if status, _ := bucket.Status(err); status == http.StatusLengthRequired { // gofakes3 takes no part in place of an empty one
+	// gofakes3 refuses an empty part, but completes an upload that has no parts.
+	if status, _ := bucket.Status(err); status == http.StatusLengthRequired {
 		return nil, 0, nil
 	}
 	return etags, 0, err

@@ -9,9 +9,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// verifier passes a body on and checks its length and, when sum is not empty,
-// its checksum. Other errors of the body, such as that of a connection that was
-// cut, are passed on.
+// verifier wraps a body, and checks its length and, if sum is not empty, its SHA-256. Read errors,
+// such as a broken connection, are returned unchanged.
 type verifier struct {
 	body io.ReadCloser
 	left int64
@@ -24,8 +23,8 @@ func newVerifier(body io.ReadCloser, n int64, sum string) *verifier {
 	return &verifier{body: body, left: n, sum: sum, hash: sha256.New()}
 }
 
-// Read implements [io.Reader]. The last bytes are handed out only when all are right: a
-// caller that knows the length reads no further.
+// Read implements [io.Reader]. It verifies the checksum before it returns the last bytes, because a
+// caller that knows the length would not read on to see an error.
 func (v *verifier) Read(p []byte) (int, error) {
 	if v.err != nil {
 		return 0, v.err
@@ -39,7 +38,7 @@ func (v *verifier) Read(p []byte) (int, error) {
 	switch {
 	case v.left < 0:
 		v.err = register.Corrupt("the data is longer than it was")
-	case v.left > 0 && err == io.EOF: // what wraps it is the error of a body that broke
+	case v.left > 0 && err == io.EOF: // not errors.Is: a wrapped io.EOF means a broken connection
 		v.err = register.Corrupt("the data is shorter than it was")
 	case v.left == 0 && v.sum != "" && hex.EncodeToString(v.hash.Sum(nil)) != v.sum:
 		v.err = register.Corrupt("the checksum of the data does not match")
