@@ -22,8 +22,8 @@ type Group struct {
 // New returns a Group whose running tasks weigh at most limit in all.
 func New(limit int) *Group { return &Group{permits: make(chan struct{}, limit)} }
 
-// Go starts task once there is room for it. It does not, and says why, if ctx ends first or
-// an earlier task has failed.
+// Go waits until weight fits within the limit, and runs task in a goroutine. If ctx ends first or
+// an earlier task has failed, Go returns that error instead.
 func (g *Group) Go(ctx context.Context, weight int, task func() error) error {
 	weight = min(weight, cap(g.permits))
 	for taken := range weight {
