@@ -26,7 +26,7 @@ func (p *prober) writeSteps() []step {
 	}
 }
 
-// wrongETag is that of no object.
+// wrongETag is a well-formed ETag that matches no object.
 const wrongETag = "0123456789abcdef0123456789abcdef"
 
 func randomBody() []byte { return []byte("fenced probe " + rand.Text() + "\n") }
@@ -38,7 +38,8 @@ func (p *prober) verifyWrite(body []byte, etag string) (string, error) {
 	return "ETag " + etag, p.verifyStored()
 }
 
-// verifyStored wants the object to be what was written last.
+// verifyStored checks that the scratch object matches the last accepted write, or is absent if
+// there was none.
 func (p *prober) verifyStored() error {
 	got, info, err := p.get()
 	switch {
@@ -84,8 +85,9 @@ func (p *prober) wantRefused(etag string) (string, error) {
 	return "", p.diagnose(err)
 }
 
-// checkReadable wants the endpoint, the bucket and the credentials to be valid. A reader without
-// s3:ListBucket is denied a key that does not exist, and can still read those that do.
+// checkReadable reads an absent key to check the endpoint, the bucket and the credentials. It
+// accepts AccessDenied: a reader without s3:ListBucket gets that for absent keys, but can still
+// read existing ones.
 func (p *prober) checkReadable() (string, error) {
 	_, _, err := p.get()
 	if bucket.IsAbsent(err) || bucket.IsDenied(err) {
@@ -114,7 +116,8 @@ func (p *prober) createAgain() (string, error) { return p.wantRefused("") }
 
 func (p *prober) matchWrong() (string, error) { return p.matchAbsent() }
 
-// matchRight also learns how the store wants an ETag to be written.
+// matchRight checks that a write with the current ETag is accepted. It also detects whether
+// If-Match needs the ETag without quotes.
 func (p *prober) matchRight() (string, error) {
 	body := randomBody()
 	etag, err := p.put(p.etag, body)

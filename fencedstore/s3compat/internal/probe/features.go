@@ -12,10 +12,11 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 )
 
-// The checks in this file are about what only some calls need. A store that fails one still
-// fences, so they are reported and do not fail the probe.
+// This file checks optional features, which only some calls need. A store that lacks one can still
+// fence, so a failure is reported but does not fail the probe.
 
-// checkFeatures tries each kind of request with an object whose key is like that of data.
+// checkFeatures tests each optional feature on a scratch object at key, which should look like the
+// key of a real value.
 func (p *prober) checkFeatures(key string) error {
 	q := &prober{bucket: p.bucket, ctx: p.ctx, key: key, stored: randomBody()}
 	for _, feature := range []struct {
@@ -42,7 +43,8 @@ func (p *prober) checkFeatures(key string) error {
 	return nil
 }
 
-// writeData also learns whether a policy demands a condition on every write.
+// writeData checks that a value can be uploaded. It also detects whether a policy demands a
+// condition on every write.
 func (p *prober) writeData(ctx context.Context) (string, error) {
 	put := func() error { return p.bucket.Overwrite(ctx, p.object(), p.stored) }
 	err := p.bucket.Retry(ctx, put)
@@ -90,7 +92,8 @@ func (p *prober) listObjects(ctx context.Context) (string, error) {
 	return "a new object is listed", err
 }
 
-// folder ends in a slash, as a directory bucket wants a prefix.
+// folder returns the scratch object's folder with a trailing slash, which a directory bucket
+// requires in a list prefix.
 func (p *prober) folder() string { return p.key[:strings.LastIndex(p.key, "/")+1] }
 
 func (p *prober) listUploads(ctx context.Context) (string, error) {
@@ -98,7 +101,8 @@ func (p *prober) listUploads(ctx context.Context) (string, error) {
 	return "200", err
 }
 
-// writeParts also learns whether the store checks signed bodies.
+// writeParts checks that a multipart upload works. It also detects whether the store verifies
+// signed bodies.
 func (p *prober) writeParts(ctx context.Context) (string, error) {
 	q := p.sibling(".parts")
 	u, err := p.bucket.CreateUpload(ctx, q.object())
@@ -126,10 +130,10 @@ func (p *prober) writeParts(ctx context.Context) (string, error) {
 	return "data is checked by a second digest", err
 }
 
-// detectSignatureCheck signs a part and an object with the checksum of other bytes. A store that refuses
-// both needs no MD5.
+// detectSignatureCheck uploads a part and an object, each signed with a wrong SHA-256. A store that
+// refuses both verifies signed bodies, so uploads need no MD5.
 func (p *prober) detectSignatureCheck(ctx context.Context, u bucket.Upload) {
-	if p.bucket.IsDirectory() { // it gets a CRC32
+	if p.bucket.IsDirectory() { // directory buckets use a CRC32 instead
 		return
 	}
 	p.bucket.Traits.ChecksSignature.Store(true)

@@ -16,29 +16,35 @@ import (
 )
 
 const (
-	// slowSize is more than what is buffered on the way to the store's front end.
+	// slowSize is the body size of the half-sent write. It exceeds what is buffered on the way to
+	// the store's front end.
 	slowSize = 256 << 10
-	// minHold is the least time for which a half-sent write stays so while another one waits for
-	// its answer. A store that locks the key, as MinIO does, answers only afterwards.
+	// minHold is the minimum time for which the half-sent write stalls while the competing write
+	// awaits its response. The stall must end eventually: a store that locks the key, as MinIO
+	// does, responds only afterwards.
 	minHold = 500 * time.Millisecond
 )
 
-// checkHalfSent begins a write, has another one replace the version that it names,
-// and sends the rest: a store that compares when a write begins would accept it.
+// checkHalfSent sends half of a conditional write, replaces the object with a second write, and
+// then sends the rest. A store that checks the condition only when a write begins would wrongly
+// accept both.
 func (p *prober) checkHalfSent() (detail string, err error) {
 	for range raceRounds {
 		var r overtakeResult
 		if r, err = p.overtake(); err == nil {
 			detail, err = p.judge(r)
 		}
-		if err != nil || !bucket.Retryable(r.slowErr) { // else its answer says nothing about conditions
+		// Repeat the test if the slow write got a retryable error, which says nothing about
+		// conditions.
+		if err != nil || !bucket.Retryable(r.slowErr) {
 			break
 		}
 	}
 	return detail, cmp.Or(err, storekit.ContextErr(p.ctx))
 }
 
-// overtakeResult is what became of a half-sent write, and of the fast one that went by it.
+// overtakeResult has the results of a slow, half-sent write, and of the fast write that was sent
+// while it stalled.
 type overtakeResult struct {
 	slowErr  error
 	fastErr  error
@@ -65,7 +71,9 @@ func (p *prober) overtake() (r overtakeResult, err error) {
 		return r, nil
 	}
 	began := time.Now()
-	if err := p.sibling(".absent").verifyStored(); err != nil { // a round trip, for the first half to arrive
+	// Spend one round trip on an unrelated read, so that the first half has time to reach the
+	// store.
+	if err := p.sibling(".absent").verifyStored(); err != nil {
 		return r, err
 	}
 	hold := min(max(minHold, 4*time.Since(began)), p.bucket.AttemptTimeout/2)
@@ -98,7 +106,7 @@ func (p *prober) judge(r overtakeResult) (string, error) {
 		return "", p.diagnose(r.fastErr)
 	}
 	detail := "others wait for a write that is half-sent: " + formatAnswer(cmp.Or(r.conflict, r.fastErr))
-	_, info, err := p.get() // the slow write has won, whether or not it heard so
+	_, info, err := p.get() // the slow write has won, even if it got an error
 	if err == nil {
 		p.etag, err = bucket.StrongETag(info.ETag)
 	}
@@ -109,7 +117,7 @@ func (p *prober) putSlow(ctx context.Context, body *slowBody) error {
 	return p.bucket.StreamIf(ctx, p.object(), body.content, body, p.etag)
 }
 
-// slowBody is a body whose second half comes when it is released.
+// slowBody is a request body that blocks halfway until release is called.
 type slowBody struct {
 	*bytes.Reader
 
@@ -129,7 +137,7 @@ func newSlowBody(ctx context.Context) *slowBody {
 	return b
 }
 
-// Read implements [io.Reader].
+// Read returns the first half of the body at once, and then blocks until release is called.
 func (b *slowBody) Read(buf []byte) (int, error) {
 	left := b.Len() - slowSize/2
 	if left > 0 {
@@ -144,7 +152,7 @@ func (b *slowBody) Read(buf []byte) (int, error) {
 	}
 }
 
-// WriteTo hides the one of [bytes.Reader], which would not wait.
+// WriteTo overrides the method of the embedded [bytes.Reader], which would not block halfway.
 func (b *slowBody) WriteTo(w io.Writer) (int64, error) {
 	return io.Copy(w, struct{ io.Reader }{b})
 }

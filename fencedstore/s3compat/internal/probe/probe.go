@@ -1,5 +1,5 @@
-// Package probe tests with scratch objects whether a store can fence. The name of the store does
-// not tell: versions, bucket settings and operations differ.
+// Package probe tests with scratch objects whether a store can fence. Knowing the provider is not
+// enough: support differs by version, bucket setting and operation.
 package probe
 
 import (
@@ -59,13 +59,13 @@ func Run(ctx context.Context, b *bucket.Bucket, layout register.Layout, readOnly
 	return *p.found, err
 }
 
-// prober asks its questions with one scratch object.
+// prober runs checks on one scratch object.
 type prober struct {
 	bucket *bucket.Bucket
 	ctx    context.Context //nolint:containedctx // lives as long as the call to Run
 	key    string
 	stored []byte // what the object must hold
-	etag   string // and its ETag
+	etag   string // the ETag that the object must have
 
 	found *Findings
 }

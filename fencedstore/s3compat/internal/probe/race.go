@@ -10,8 +10,8 @@ import (
 	"github.com/fenced-go/fenced/internal/panics"
 )
 
-// raceRounds is how often the probe lets two writers race. It catches a store that never
-// decides between them, but only by luck one that sometimes fails to.
+// raceRounds is how often the probe lets two writers race. That catches a store that always accepts
+// both writes, but only by luck a store that does so occasionally.
 const raceRounds = 3
 
 // createRace has two writers create one key at once, several times.
@@ -37,8 +37,8 @@ func (p *prober) matchRace() (detail string, err error) {
 	return detail, nil
 }
 
-// raceWrites sends two writes under one condition, of which one has to win. What the
-// loser hears does not matter: some stores answer 500.
+// raceWrites sends two concurrent writes with the same condition, and checks that exactly one
+// succeeds. The loser may get any error: some stores answer 500.
 func (p *prober) raceWrites(etag string) (string, error) {
 	bodies := [2][]byte{randomBody(), randomBody()}
 	var etags [2]string
@@ -67,7 +67,7 @@ func (p *prober) raceWrites(etag string) (string, error) {
 	return fmt.Sprintf("%d rounds, the loser heard %s", raceRounds, formatAnswer(errs[1-winner])), err
 }
 
-// formatAnswer is an answer in a few words.
+// formatAnswer summarizes a request's result, such as "412 PreconditionFailed".
 func formatAnswer(err error) string {
 	if err == nil {
 		return "200"

@@ -14,11 +14,12 @@ import (
 
 // scratchWrite is a conditional write of the probe's scratch object.
 type scratchWrite struct {
-	etag string // empty means where nothing is
+	etag string // for If-Match; empty means that the object must not exist
 	body []byte
 	// rival is the body of a write that races this one. Once it is stored, this one has lost.
 	rival []byte
-	// onSend, if not nil, is called before each request, and its result with the answer.
+	// onSend, if not nil, is called before each request. The callback that it returns gets the
+	// request's result.
 	onSend func() (onAnswer func(error))
 }
 
@@ -83,8 +84,9 @@ const (
 	hintWrite = "set Options.ReadOnly for credentials that cannot write, or ServerSideEncryption or ACL if the bucket's policy demands them"
 )
 
-// diagnose explains an answer to a conditional write that is neither yes nor no. Stores use the
-// same codes for a condition and for other headers that they refuse, so it tries a plain write.
+// diagnose adds the likely cause to an unexpected error of a conditional write. Stores use the same
+// codes for an unsupported condition as for other headers that they refuse, so diagnose tries an
+// unconditional write to tell them apart.
 func (p *prober) diagnose(err error) error {
 	status, code := bucket.Status(err)
 	aboutHeaders := status == http.StatusNotImplemented || (status == http.StatusBadRequest && badHeaderCodes[code])

@@ -12,8 +12,9 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
 )
 
-// Uploads tests that a completed multipart upload shows with its metadata, and cannot be completed
-// again over a newer object. It reports whether the store accepts conditions on a completion.
+// Uploads tests that a completed multipart upload becomes visible with its metadata, and that
+// completing it again does not overwrite a newer object. It reports whether the store accepts a
+// condition on CompleteMultipartUpload.
 func Uploads(ctx context.Context, b *bucket.Bucket, layout register.Layout) (conditional bool, err error) {
 	p := &uploadProber{prober: prober{bucket: b, ctx: ctx, key: layout.Root() + scratchFolder + rand.Text()}, conditional: true}
 	defer p.remove()
@@ -25,11 +26,14 @@ func Uploads(ctx context.Context, b *bucket.Bucket, layout register.Layout) (con
 	if err != nil {
 		return false, err
 	}
-	older.Over = p.etag // an ETag can come back, so a condition must not be what protects
+	// Complete the older upload again, with a condition that holds. An object can get an earlier
+	// ETag back, so the newer object must survive without the condition's help.
+	older.Over = p.etag
 	err = b.Retry(ctx, func() error {
 		answer := b.Complete(ctx, p.key, older)
 		status, _ := bucket.Status(answer)
-		if bucket.Retryable(answer) && status != http.StatusInternalServerError { // Ceph's answer to an upload that is gone
+		// Do not retry a 500: that is Ceph's answer for an upload that is gone.
+		if bucket.Retryable(answer) && status != http.StatusInternalServerError {
 			return answer
 		}
 		return nil
@@ -47,7 +51,7 @@ func Uploads(ctx context.Context, b *bucket.Bucket, layout register.Layout) (con
 type uploadProber struct {
 	prober
 
-	conditional bool // no condition has been refused
+	conditional bool // true until the store refuses a conditional completion
 }
 
 var errNotShown = fmt.Errorf("%w: a completed upload does not show with its metadata", s3err.ErrStaleReads)
