@@ -14,15 +14,15 @@ import (
 	"github.com/fenced-go/fenced/internal/completion"
 )
 
-// visibilityMargin is how long an object may take to show after its upload has ended, beyond the time for
-// joining its parts. It covers clocks that are each off by a minute.
+// visibilityMargin is added to JoinTime when waiting for an ended upload's object to become
+// visible. It allows for clocks that are each off by a minute.
 const visibilityMargin = 3 * time.Minute
 
 // cephInProgress is in the message of Ceph's InternalError while another request joins the parts. That
 // request may be the writer's own, if a load balancer has sent it twice.
 const cephInProgress = "already in progress"
 
-// completer completes a committed upload until its object shows, or never will.
+// completer sends completions for a committed upload until the object is visible, or never will be.
 type completer struct {
 	*Publisher
 	target
@@ -31,10 +31,10 @@ type completer struct {
 	maxWait time.Duration // unless 0, limits the wait for the object of an upload that has ended
 
 	facts          completion.Facts
-	answer         error // to the last completion
-	unconditional  bool  // the store has refused a condition that holds
+	answer         error // the result of the last completion request
+	unconditional  bool  // omit the condition: it failed although the key has no object
 	internalErrors int
-	refusal        error // why no completion has had an effect
+	refusal        error // set if the upload was withdrawn because the store refused every completion
 }
 
 func (c *completer) run(ctx context.Context) error {
@@ -73,8 +73,9 @@ func (c *completer) run(ctx context.Context) error {
 	}
 }
 
-// giveUp takes the writer's last step after ctx has ended. No claim may withdraw an upload that the
-// store keeps refusing, so the writer must.
+// giveUp runs after the writer's ctx has ended, and withdraws the upload if the store keeps
+// refusing to complete it. A later claim could not: it does not know whether a request of the
+// writer is still in flight.
 func (c *completer) giveUp(ctx context.Context) {
 	// After only a few internal errors, the next claim will probably complete the upload.
 	c.facts.OutOfRetries = c.internalErrors == 0 || c.internalErrors >= bucket.MaxTries
@@ -95,7 +96,8 @@ func (c *completer) giveUp(ctx context.Context) {
 	}
 }
 
-// onlyRefused reports whether the caller is the writer, and the store has refused each of its completions.
+// onlyRefused reports whether no completion can have taken effect: the caller is the upload's
+// original writer, and the store has refused all its completions.
 func (c *completer) onlyRefused() bool {
 	return c.facts.Alone && c.internalErrors == 0
 }
@@ -106,7 +108,7 @@ func (c *completer) upload() bucket.Upload {
 
 // attempt sends completions until the next action is not Retry.
 func (c *completer) attempt(ctx context.Context) error {
-	var tryErr error // of requests that were retried already
+	var tryErr error // hidden from Retry, because try has already retried the failed request
 	err := c.Bucket.Retry(ctx, func() error {
 		tryErr = c.try(ctx)
 		if tryErr == nil && completion.Next(c.facts) == completion.Retry {
@@ -121,7 +123,8 @@ func (c *completer) attempt(ctx context.Context) error {
 	return tryErr
 }
 
-// try sends one completion, or aborts a withdrawn upload, and gathers the facts.
+// try sends one completion, or aborts the upload if it was withdrawn. It then reads the object and
+// the register to update c.facts.
 func (c *completer) try(ctx context.Context) error {
 	var answer error
 	if !c.record.Withdrawn {
@@ -151,8 +154,9 @@ func (c *completer) try(ctx context.Context) error {
 	return nil
 }
 
-// abort ends a withdrawn upload. If the upload has ended already, a refusal proves nothing: a load
-// balancer may have repeated the completion, and the other copy may be joining the parts.
+// abort aborts a withdrawn upload. If the upload is not found, an earlier refusal no longer proves
+// that the write failed: a load balancer may have duplicated the completion, and the other copy may
+// be joining the parts.
 func (c *completer) abort(ctx context.Context) error {
 	found, err := c.Bucket.AbortIfOpen(ctx, c.upload())
 	if !found && c.facts.Answer != completion.Invalid {
@@ -161,12 +165,14 @@ func (c *completer) abort(ctx context.Context) error {
 	return err
 }
 
-// isWaitOver reports whether no completion can still show the object of an upload that has ended.
+// isWaitOver reports whether to stop waiting for an ended upload's object: every completion was
+// refused, or the record's deadline has passed.
 func (c *completer) isWaitOver(current *register.Record) bool {
 	return c.refusal != nil || (!current.Until.IsZero() && c.Now().After(current.Until))
 }
 
-// complete sends one completion, and notes whether it may still run.
+// complete sends one completion request, and clears c.facts.Alone if the store may still be
+// executing a completion.
 func (c *completer) complete(ctx context.Context) error {
 	sent := *c.record
 	if c.unconditional {
@@ -179,12 +185,13 @@ func (c *completer) complete(ctx context.Context) error {
 	case c.answer == nil, code == "NoSuchUpload", bucket.Classify(c.answer) == bucket.Ambiguous:
 		c.facts.Alone = false
 	case bucket.IsTransient(c.answer), bucket.Classify(c.answer) == bucket.Refused:
-		c.facts.Answer = completion.Denied // for giveUp, if ctx ends before the other facts are known
+		c.facts.Answer = completion.Denied // giveUp needs this if ctx ends before try classifies the answer
 	}
 	return c.answer
 }
 
-// withAdvice adds to an error how long claims will wait, or how an operator ends the upload.
+// withAdvice adds to err how long claims will keep waiting, or the command with which an operator
+// can abort the upload.
 func (c *completer) withAdvice(err error) error {
 	switch {
 	case err == nil, isFenceRefusal(err):
@@ -204,11 +211,12 @@ func (c *completer) isReplaced(ctx context.Context, shown bucket.Shown) bool {
 	if shown.ETag != "" || c.record.Over == "" {
 		return shown.ETag != c.record.Over
 	}
-	_, _, err := c.Bucket.Get(ctx, c.key, 0) // the 404 of a HEAD may be a proxy's
+	_, _, err := c.Bucket.Get(ctx, c.key, 0) // confirm the deletion: the HEAD's 404 may have come from a proxy
 	return bucket.IsAbsent(err)
 }
 
-// explainRefusal gives a class to a completion whose condition has failed.
+// explainRefusal returns the error to report for a refused completion. A failed condition is blamed
+// on another writer if the object was replaced, and otherwise on the store.
 func explainRefusal(answer error, replaced bool) error {
 	conditionFailed := bucket.Classify(answer) == bucket.Lost
 	switch {
@@ -220,9 +228,9 @@ func explainRefusal(answer error, replaced bool) error {
 	return fmt.Errorf("%w: a condition fails although the object has not changed: %w", s3err.ErrConditionsUnsupported, answer)
 }
 
-// startWaiting sets the time for which claims wait for the object of an upload that has ended. A
-// completion that still runs looks the same as one that died, or as an abort. The time is in the
-// register, so that claims with short deadlines add up.
+// startWaiting sets the deadline until which claims wait for an ended upload's object. They must
+// wait because a running completion looks the same as a crashed one or an abort. The deadline is
+// stored in the register, so that a claim that times out does not restart the wait.
 func (c *completer) startWaiting(ctx context.Context) error {
 	if !c.record.Until.IsZero() {
 		return nil
@@ -232,7 +240,8 @@ func (c *completer) startWaiting(ctx context.Context) error {
 	return c.updateRecord(ctx, &timed)
 }
 
-// withdraw marks the record before the abort, so that no successor completes the upload meanwhile.
+// withdraw marks the record as withdrawn, so that no successor completes the upload while it is
+// being aborted.
 func (c *completer) withdraw(ctx context.Context) error {
 	withdrawn := *c.record
 	withdrawn.Withdrawn = true

@@ -14,7 +14,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// FinishAll ends the writes that the claim of f has found in the register.
+// FinishAll resolves the unfinished writes that the claim of f has found in the register. It
+// completes committed uploads, and aborts the uncommitted uploads of older holders.
 func (p *Publisher) FinishAll(ctx context.Context, f fencedstore.Fence, records map[string]*register.Record) error {
 	keys := slices.Collect(maps.Keys(records))
 	err := parallel.Each(ctx, len(keys), object.MaxParallel, func(i int) error {
@@ -23,7 +24,7 @@ func (p *Publisher) FinishAll(ctx context.Context, f fencedstore.Fence, records 
 		switch {
 		case r.Committed():
 			return p.finish(ctx, t, r)
-		case r.Fence == f.ID: // the claim is repeated, and its holder still uploads
+		case r.Fence == f.ID: // f has claimed again while its own write is still uploading
 			return nil
 		}
 		p.abortStrayUploads(ctx, t, r)
@@ -35,13 +36,14 @@ func (p *Publisher) FinishAll(ctx context.Context, f fencedstore.Fence, records 
 	return &fencedstore.UnknownOutcomeError{Op: "claim", Fence: f, Err: storekit.WithCause(ctx, unwrapUnknown(err))}
 }
 
-// abortStrayUploads tries to abort the uploads of a key, except that of r, which is not committed.
+// abortStrayUploads tries to abort all open uploads of t's key except r's own. r must not be
+// committed yet.
 func (p *Publisher) abortStrayUploads(ctx context.Context, t target, r *register.Record) {
 	ids, _ := p.Bucket.UploadsOf(ctx, t.key)
 	if r.Upload != "" && !slices.Contains(ids, r.Upload) {
 		return // the store may list the upload of r under another ID
 	}
-	// While the register has r, no later write of the key has begun an upload.
+	// Check that the register still has r. Otherwise ids may include the upload of a later write.
 	if current, _ := p.rereadRecord(ctx, t, r); current == nil {
 		return
 	}

@@ -1,6 +1,13 @@
-// Package publish fences ordinary objects. A store completes a multipart upload only once, so the
-// register fences the upload: only an upload that was committed there is ever completed, and a claim
-// finishes those that it finds. docs/internals/s3-layout.md describes the protocol.
+// Package publish fences ordinary objects, which other programs read directly by their S3 keys. A
+// store completes a multipart upload only once, so the register fences the upload: an upload is
+// completed only after it was committed in the register, and a claim finishes the committed uploads
+// that it finds. docs/internals/s3-layout.md describes the protocol.
+//
+// Terms:
+//   - A record describes an unfinished write in the register.
+//   - A completion is a CompleteMultipartUpload request.
+//   - An upload has ended once it is no longer open, even if its object is not visible.
+//   - To withdraw an upload is to forbid further completions in its record.
 package publish
 
 import (
@@ -27,11 +34,12 @@ type Publisher struct {
 	// Now tells the time of the store.
 	Now func() time.Time
 
-	localLocks  sync.Map             // a channel for each target or slot in use, which is closed after the use
-	conditional atomic.Pointer[bool] // what the probe has found; nil until it has passed
+	localLocks  sync.Map             // maps each locked target or permit to a channel that is closed on release
+	conditional atomic.Pointer[bool] // whether the store accepts conditional completions; nil until the probe succeeds
 }
 
-// target is a key under one fence. A successor never waits for the turn of an older holder.
+// target is a key under one fence. Local writes to one target run one at a time. It includes the
+// fence so that a successor never waits for an older holder.
 type target struct {
 	f   fencedstore.Fence
 	key string
@@ -41,13 +49,14 @@ type target struct {
 // longest keys, unless they have very many parts.
 const maxWrites = 128
 
-// permit is one of the maxWrites places of a fence.
+// permit identifies one of the maxWrites permits that limit a fence's concurrent writes.
 type permit struct {
 	f fencedstore.Fence
 	n int
 }
 
-// acquirePermit waits until fewer than maxWrites calls write under f.
+// acquirePermit takes one of f's maxWrites permits. If none is free, it waits for a randomly chosen
+// one.
 func (p *Publisher) acquirePermit(ctx context.Context, f fencedstore.Fence) (release func(), err error) {
 	for n := range maxWrites {
 		if release, _ := p.tryLockLocal(permit{f, n}); release != nil {
@@ -57,7 +66,7 @@ func (p *Publisher) acquirePermit(ctx context.Context, f fencedstore.Fence) (rel
 	return p.lockLocal(ctx, permit{f, rand.N(maxWrites)})
 }
 
-// lockLocal waits until no other call uses what, a target or a slot.
+// lockLocal waits for and takes the in-process lock on id, which is a target or a permit.
 func (p *Publisher) lockLocal(ctx context.Context, id any) (release func(), err error) {
 	for {
 		release, freed := p.tryLockLocal(id)
@@ -72,7 +81,8 @@ func (p *Publisher) lockLocal(ctx context.Context, id any) (release func(), err 
 	}
 }
 
-// tryLockLocal returns release if what is free, and otherwise a channel to wait on.
+// tryLockLocal takes the in-process lock on id if it is free. Otherwise release is nil, and freed
+// is closed when the lock is released.
 func (p *Publisher) tryLockLocal(id any) (release func(), freed <-chan struct{}) {
 	mine := make(chan struct{})
 	other, taken := p.localLocks.LoadOrStore(id, mine)
@@ -82,7 +92,8 @@ func (p *Publisher) tryLockLocal(id any) (release func(), freed <-chan struct{})
 	return func() { p.localLocks.Delete(id); close(mine) }, nil
 }
 
-// probe tests the store until it has passed once, and reports whether completions get a condition.
+// probe tests the store's multipart uploads, and reports whether the store accepts a condition on a
+// completion. The first successful result is cached.
 func (p *Publisher) probe(ctx context.Context) (conditional bool, err error) {
 	if found := p.conditional.Load(); found != nil {
 		return *found, nil

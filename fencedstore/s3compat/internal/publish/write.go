@@ -26,7 +26,7 @@ type write struct {
 	*Publisher
 	target
 
-	record        register.Record // the register gets copies
+	record        register.Record // modified in place, so commit only copies of it
 	mayHaveStrays bool            // the key may have abandoned uploads
 }
 
@@ -60,7 +60,9 @@ func (p *Publisher) Write(ctx context.Context, f fencedstore.Fence, o bucket.Obj
 	if err := w.upload(ctx, o, body, sizeHint); err != nil {
 		return w.explainUploadError(ctx, err)
 	}
-	abandoned = false // if a hook of the client panics, the commit may have taken effect
+	// Disarm the cleanup first: if a hook of the S3 client panics, the commit may still have taken
+	// effect.
+	abandoned = false
 	if err := w.commitUpload(ctx); err != nil {
 		abandoned = !errors.Is(err, fencedstore.ErrUnknownOutcome)
 		return err
@@ -73,8 +75,9 @@ type unfinishedError struct{ record *register.Record }
 
 func (*unfinishedError) Error() string { return "s3compat: an earlier write is unfinished" }
 
-// announce makes the write the only one of its key. From then on, a successor knows where to
-// look for an abandoned upload.
+// announce adds the write's record to the register, so that a successor knows where to look for an
+// abandoned upload. An earlier write of the key is finished first if it is committed, and otherwise
+// replaced.
 func (w *write) announce(ctx context.Context) error {
 	announced := w.record
 	for {
@@ -123,7 +126,8 @@ func (w *write) upload(ctx context.Context, o bucket.Object, body io.Reader, siz
 	return err
 }
 
-// explainUploadError replaces the error of an upload that another writer has aborted.
+// explainUploadError rereads the register if err says that the upload is gone. If a newer holder or
+// another writer has taken over, it returns an error that says so.
 func (w *write) explainUploadError(ctx context.Context, err error) error {
 	if !bucket.IsUploadGone(err) {
 		return err
@@ -138,7 +142,8 @@ func (w *write) explainUploadError(ctx context.Context, err error) error {
 	return err
 }
 
-// commitUpload is the fenced step. Afterwards anybody may complete the upload.
+// commitUpload records the upload in the register, which refuses a stale fence. Afterwards anybody
+// may complete the upload.
 func (w *write) commitUpload(ctx context.Context) error {
 	committed := w.record
 	return w.commit(ctx, w.target, func(d *register.Draft) error {
@@ -149,7 +154,8 @@ func (w *write) commitUpload(ctx context.Context) error {
 	})
 }
 
-// abandon removes what a write has left that was never committed. The next claim does the rest.
+// abandon aborts the upload and removes the record of a write that was never committed. If that
+// fails, the next claim cleans up.
 func (w *write) abandon(ctx context.Context) {
 	ctx, cancel := bucket.CleanUpContext(ctx)
 	defer cancel()
@@ -165,8 +171,8 @@ func (w *write) abandon(ctx context.Context) {
 	_ = w.removeRecord(ctx, w.target, &w.record)
 }
 
-// complete publishes the committed upload. Only the removal of its record shows that no
-// successor has given up on it, so success needs that too.
+// complete completes the committed upload and removes its record. Success requires both: only the
+// removal proves that no successor has taken over and stopped waiting for the object.
 func (w *write) complete(ctx context.Context) error {
 	c := &completer{Publisher: w.Publisher, target: w.target, record: &w.record, maxWait: w.Bucket.SettleTimeout}
 	c.facts.Alone = true
@@ -179,7 +185,7 @@ func (w *write) complete(ctx context.Context) error {
 		err = w.removeRecord(ctx, w.target, &w.record)
 	}
 	switch {
-	case isFenceRefusal(err): // not wrapped: a refusal would say that nothing has changed
+	case isFenceRefusal(err): // not wrapped: ErrStale and the like would tell the caller that nothing was written
 		err = errors.New("a newer holder has taken over the committed write")
 	case err != nil:
 	case c.facts.Shown:
