@@ -18,8 +18,9 @@ var (
 	ErrContended             = errors.New("s3compat: other writers came first too often")
 )
 
-// MissingError says that data or a page does not exist. It is a [register.ErrCorrupt], unless a
-// later version of the register no longer refers to the object.
+// MissingError says that the object of a value or page does not exist. It always matches
+// [register.ErrCorrupt], but is harmless if a later version of the register no longer refers to the
+// object.
 type MissingError struct {
 	Name string // below the resource's folder
 	Err  error
@@ -29,7 +30,7 @@ func (e *MissingError) Error() string {
 	return "s3compat: corrupt: " + e.Name + " is missing: " + e.Err.Error()
 }
 
-// Unwrap returns the class and the store's answer.
+// Unwrap returns [register.ErrCorrupt] and the store's error.
 func (e *MissingError) Unwrap() []error { return []error{register.ErrCorrupt, e.Err} }
 
 // IsMissing reports whether err is a *[MissingError].
