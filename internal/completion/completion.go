@@ -1,29 +1,30 @@
-// Package completion decides what follows a request to complete the upload of an ordinary S3
-// object. docs/internals/s3-layout.md has the same rows. s3compat and the model of its protocol call it.
+// Package completion decides what s3compat's Publish does after a completion, that is, a
+// CompleteMultipartUpload request. s3compat and the model of its protocol share this code.
+// docs/internals/s3-layout.md has the same rules as a table.
 package completion
 
-// Answer is what the store has said to a completion.
+// Answer classifies the store's response to a request to complete an upload.
 type Answer int
 
 // The answers.
 const (
-	Ended   Answer = iota // a success, or the upload is not open
-	Busy                  // an error that may pass, or no answer
-	Broken                // the store's own internal error, or a refusal that may pass
+	Ended   Answer = iota // the request succeeded, or the upload is no longer open
+	Busy                  // no response, or a retryable error such as a rate limit
+	Broken                // InternalError, or a refusal that may be temporary, such as a full disk
 	Denied                // a refusal of this request
 	Invalid               // a refusal that every completion of the upload gets
 )
 
-// Facts are what the caller knows after a completion.
+// Facts are what the caller knows after a request to complete an upload.
 type Facts struct {
 	Answer       Answer
 	Shown        bool // readers see the upload's object
 	Forgotten    bool // the register no longer has the record
 	Replaced     bool // an unfenced program has changed or deleted the previous object
-	DeleteMarker bool // the condition has failed although the key is free
-	Alone        bool // the caller is the writer, and no answer has left a completion running or told of one
+	DeleteMarker bool // If-None-Match failed although the key has no object, as versitygw does for a delete marker
+	Alone        bool // the caller is the original writer, and no answer so far suggests that a completion is running
 	OutOfRetries bool
-	WaitIsOver   bool // the record's time for waiting has passed
+	WaitIsOver   bool // the caller need no longer wait for the object to appear
 }
 
 // Action is the caller's next step.
@@ -31,18 +32,20 @@ type Action int
 
 // The actions.
 const (
-	Done          Action = iota // the object has shown, or never will
+	Done          Action = iota // stop: the object has become visible, or never will
 	Retry                       // send the completion again
 	DropCondition               // send it again without its condition
 	Withdraw                    // forbid further completions in the register, then abort the upload
 	Leave                       // fail, and leave the upload to the next claim
-	WaitForObject               // a completion may still run
+	WaitForObject               // wait, because a completion may still be running
 )
 
-// Next withdraws only an upload that no completion can be joining. Some stores destroy the object otherwise.
+// Next returns the action that follows from f. It returns Withdraw only if no completion can be
+// joining the parts, because an abort at that moment destroys the object on some stores.
 func Next(f Facts) Action {
 	retryable := f.Answer == Busy || f.Answer == Broken
-	// Ended is no failure, because versitygw does not list an upload while it joins the parts.
+	// Ended does not count as a failure: on versitygw, an upload also looks ended while its parts
+	// are being joined.
 	failed := f.Answer == Broken || f.Answer == Denied
 	switch {
 	case f.Shown, f.Forgotten:
