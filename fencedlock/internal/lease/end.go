@@ -10,7 +10,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
 )
 
-// endState is how a lease ended, and who waits for that.
+// endState records how a lease ended, and whom to notify when it ends.
 type endState struct {
 	err     error         // nil until the end
 	reason  Reason        // 0 unless it was lost
@@ -59,7 +59,7 @@ func (l *Lease) RemoveCancel(id uint64) {
 
 // TakeCancels removes the functions of AddCancel, and leaves it to the caller to call them.
 func (l *Lease) TakeCancels() []context.CancelCauseFunc {
-	_ = l.Err() // a lease that has run out calls them itself
+	_ = l.Err() // if the lease has expired, this ends it and calls the cancel functions
 	l.scheduler.mu.Lock()
 	defer l.scheduler.mu.Unlock()
 	cancels := slices.Collect(maps.Values(l.end.cancels))
@@ -67,8 +67,8 @@ func (l *Lease) TakeCancels() []context.CancelCauseFunc {
 	return cancels
 }
 
-// Release ends the lease in this process with cause. If it was lost before, Release returns
-// that error.
+// Release ends the lease with cause, without contacting the backend. If the lease was already lost,
+// Release returns the loss error.
 func (l *Lease) Release(cause error) (lost error) {
 	s := l.scheduler
 	s.mu.Lock()
@@ -109,7 +109,8 @@ func (l *Lease) loseWith(reason Reason, cause error) {
 	}
 }
 
-// finish stops the renewals. The caller must leave through Scheduler.unlock.
+// finish ends the lease with err and stops its renewals. The caller must release the mutex with
+// unlockAndNotify, which runs the callbacks.
 func (l *Lease) finish(err error) {
 	s := l.scheduler
 	l.end.err = err
@@ -124,13 +125,14 @@ func (l *Lease) finish(err error) {
 	l.end.cancels = nil
 }
 
-// endedLease is a lease whose end has yet to be announced.
+// endedLease is an ended lease whose callbacks have not run yet.
 type endedLease struct {
 	*Lease
 	cancels map[uint64]context.CancelCauseFunc
 }
 
-// unlockAndNotify releases the mutex, and then announces the leases that ended while it was held.
+// unlockAndNotify releases the mutex, and then runs the callbacks of the leases that ended while it
+// was held.
 func (s *Scheduler) unlockAndNotify() {
 	ended := s.ended
 	s.ended = nil
@@ -158,8 +160,8 @@ func notifyLost(leases []*Lease) {
 	}
 }
 
-// ReleaseRequest returns the request that removes an ended lease from the backend. KeepFor
-// does not apply if no work was done, or if others may have had the lock since.
+// ReleaseRequest returns the request that removes an ended lease from the backend. The request
+// omits KeepFor if the lease never reached Held, or if another holder may have had the lock since.
 func (l *Lease) ReleaseRequest() backend.ReleaseRequest {
 	l.scheduler.mu.Lock()
 	defer l.scheduler.mu.Unlock()
@@ -188,12 +190,12 @@ func (l *Lease) keepRemaining(now clock.Instant) time.Duration {
 	return (left + time.Millisecond - 1).Truncate(time.Millisecond)
 }
 
-// ExpiresIn is the latest time at which the backend drops the lock if nothing more is sent.
+// ExpiresIn returns the longest time that the backend may keep the lock without further requests.
 func (l *Lease) ExpiresIn() time.Duration {
 	l.scheduler.mu.Lock()
 	defer l.scheduler.mu.Unlock()
 	if l.renewal.replyBy > 0 || l.renewal.lastErr != nil {
-		return l.terms.TTL // an unanswered renewal may have extended it
+		return l.terms.TTL // an unanswered renewal may have extended the lock
 	}
 	return max(time.Millisecond, l.terms.TTL-(l.scheduler.now().Mono-l.validity.Start.Mono))
 }

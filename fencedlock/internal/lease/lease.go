@@ -1,5 +1,8 @@
-// Package lease tracks how long locks are valid, renews them in batches, and ends each at
-// the instant it runs out.
+// Package lease tracks how long locks are valid, renews them in batches, and ends each at the
+// instant it runs out.
+//
+// A sender is a goroutine that renews one batch. The legacy key is another lock library's key,
+// which is held along with the lock (Options.Legacy).
 //
 // One mutex, the Scheduler's, guards all its leases. It is never held during a round trip.
 // Unexported methods of Lease expect it to be held unless they say otherwise.
@@ -15,13 +18,14 @@ import (
 // Terms are the durations of a Lease. MaxHold and KeepFor may be 0.
 type Terms struct {
 	TTL, RenewEvery, MaxHold, KeepFor time.Duration
-	// FreeAtMaxHold asks the Scheduler's owner to release the lock when MaxHold ends the lease.
-	// The backend's lease then ends at about the same time.
+	// FreeAtMaxHold makes the Locker release the lock when MaxHold ends the lease. TTLs are also
+	// shortened, so that the lock expires in the backend at about that time.
 	FreeAtMaxHold bool
 }
 
-// LimitTTL shortens the TTL of terms with FreeAtMaxHold, so that the lock of a holder that
-// vanishes ends at MaxHold too. It leaves at least a first lease, for slow replies.
+// LimitTTL caps the TTL near MaxHold (or a longer KeepFor) if FreeAtMaxHold is set, so that even a
+// crashed holder's lock expires on time. The cap is at least backend.FirstLease, to allow for slow
+// replies.
 func (t *Terms) LimitTTL() {
 	if ttl := t.ttlFor(t.longestHold()); ttl < t.TTL {
 		t.TTL = ttl
@@ -29,7 +33,8 @@ func (t *Terms) LimitTTL() {
 	}
 }
 
-// ttlFor is the TTL to ask for when the lock is needed for d more.
+// ttlFor returns the TTL to request for a lock that must last another d. The result is less than
+// t.TTL only with FreeAtMaxHold.
 func (t *Terms) ttlFor(d time.Duration) time.Duration {
 	if !t.FreeAtMaxHold || d >= t.TTL {
 		return t.TTL
@@ -60,17 +65,17 @@ type Lease struct {
 
 	state       State
 	grant       backend.Grant
-	ref         backend.LockRef // after Inherit, still that of the first holder
-	begun       bool            // see Begin
+	ref         backend.LockRef // the lock as the backend knows it: an inherited lock keeps its first holder and fence
+	begun       bool            // Scheduler.Begin was called
 	begunAt     time.Duration
 	validity    Validity
-	shortened   bool // a renewal asked for less than the TTL, so validity holds only until MaxHold
-	keepDropped bool // see DropKeep
+	shortened   bool // a renewal's TTL was cut to end at MaxHold, which validity does not reflect
+	keepDropped bool // a release ignores KeepFor
 	renewal     renewalState
 	end         endState
 
 	timerEntry, readyEntry heapEntry
-	queue                  *serverQueue // nil unless it waits for a sender
+	queue                  *serverQueue // nil unless a renewal is waiting to be sent
 }
 
 // NewLease returns a Pending lease for owner.
@@ -121,7 +126,9 @@ func (l *Lease) Start(grant backend.Grant, v Validity) bool {
 	l.scheduler.mu.Lock()
 	defer l.scheduler.mu.Unlock()
 	if l.ref.Legacy.FenceID != 0 {
-		v = l.validity // a new fence does not extend the legacy key
+		// The lease must not outlast the legacy key, and a new grant does not extend that key's
+		// TTL.
+		v = l.validity
 	}
 	if !l.start(grant, v, l.scheduler.now()) {
 		return false
@@ -143,8 +150,8 @@ func (l *Lease) start(grant backend.Grant, v Validity, now clock.Instant) bool {
 	return true
 }
 
-// maxInheritAge is how long after the backend's last confirmation a lock may change hands in
-// memory. A forced release would go unnoticed for that long.
+// maxInheritAge is how long after its last grant or renewal a lock may be passed to a local waiter.
+// Passing skips the backend, so it would not notice that an operator has force-released the lock.
 const maxInheritAge = backend.FirstLease
 
 // Inherit starts l with the lock and the next reserved fence of prev, which was just
@@ -194,7 +201,8 @@ func (l *Lease) isShort(v Validity, now clock.Instant) bool {
 	return v.ClockJumped(now) || v.Remaining(now) < l.terms.TTL/2
 }
 
-// BeginRefence stops renewals until the next Start: they would find the lock taken.
+// BeginRefence suspends renewals until the next Start, while the caller gets a higher fence. A
+// renewal with the old fence would report the lock as taken.
 func (l *Lease) BeginRefence() {
 	l.scheduler.mu.Lock()
 	defer l.scheduler.mu.Unlock()
@@ -255,7 +263,8 @@ func (l *Lease) Remaining() (time.Duration, error) {
 	return l.capByMaxHold(l.validity.Remaining(now), now), nil
 }
 
-// Err is the error of Remaining.
+// Err returns the error that ended the lease, or nil. Like Remaining, it first ends a lease that
+// has run out.
 func (l *Lease) Err() error {
 	_, err := l.Remaining()
 	return err

@@ -5,8 +5,9 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
 )
 
-// RequestLegacy is called before each request for the legacy key. From then on a release
-// removes that key. It returns the lock, or the error that ended the lease.
+// RequestLegacy must be called before each attempt to take the legacy key (Options.Legacy), so that
+// a later release removes that key too. It returns the lock's reference, and the lease's error if
+// the lease has ended.
 func (l *Lease) RequestLegacy(newSession func() backend.Session) (backend.LockRef, error) {
 	err := l.Err()
 	l.scheduler.mu.Lock()
@@ -17,8 +18,8 @@ func (l *Lease) RequestLegacy(newSession func() backend.Session) (backend.LockRe
 	return l.ref, err
 }
 
-// HoldLegacy records that the request sent at that time got the legacy key. From then on
-// renewals include the key, and the lease does not outlast it.
+// HoldLegacy records that the legacy key (Options.Legacy) was acquired; sent is the request's send
+// time. From now on, renewals extend that key too, and the lease never outlasts it.
 func (l *Lease) HoldLegacy(fenceID int64, sent clock.Instant) {
 	s := l.scheduler
 	s.mu.Lock()
@@ -27,10 +28,10 @@ func (l *Lease) HoldLegacy(fenceID int64, sent clock.Instant) {
 	if l.end.err != nil {
 		return
 	}
-	if sent.Mono < l.validity.Start.Mono { // renewed meanwhile, without the key
+	if sent.Mono < l.validity.Start.Mono { // a renewal has since extended the lock, but not the legacy key
 		l.validity.Start = sent
 		l.renewal.due = min(l.renewal.due, l.nextRenewal())
 	}
-	l.renewal.replyBy = 0 // a renewal in flight lacks the key too, and will not count
+	l.renewal.replyBy = 0 // abandon any renewal in flight, since it omits the legacy key
 	s.schedule(l, s.now())
 }

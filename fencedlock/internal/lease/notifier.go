@@ -9,14 +9,16 @@ import (
 // maxNotifiers bounds the goroutines that report renewals to observers.
 const maxNotifiers = 8
 
-// notifier reports renewals on the goroutines of finished senders.
+// notifier reports renewal results to observers. It starts no goroutines, but borrows those that
+// have just sent a batch.
 type notifier struct {
 	mu      sync.Mutex
 	workers int
 	backlog [][]*attempt
 }
 
-// notify queues batch, and drains the backlog unless enough others do.
+// notify adds batch to the backlog, and drains the backlog unless maxNotifiers goroutines are
+// already draining it.
 func (n *notifier) notify(batch []*attempt) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -14,23 +14,23 @@ import (
 // renewalState is the renewal plan of one lease. Times are by the monotonic clock.
 type renewalState struct {
 	due       time.Duration
-	attempt   uint32        // so that an overtaken attempt cannot fail a newer one
+	attempt   uint32        // number of the latest attempt; only its failure triggers a retry
 	replyBy   time.Duration // when to give up on the attempt in flight; 0 if there is none
 	confirmBy time.Duration // after a clock jump: when the lease ends unless renewed; else 0
 	lastErr   error
-	failures  int // in a row
+	failures  int // consecutive failures
 }
 
 // attempt is one request to renew a lease.
 type attempt struct {
 	lease   *Lease
-	number  uint32 // 0 for Scheduler.Renew
+	number  uint32 // sequence number, or 0 for an explicit Scheduler.Renew
 	fenceID int64
 	req     backend.RenewRequest
 
 	result    backend.Result[backend.Status]
 	applied   bool
-	remaining time.Duration // of the lease after the reply; 0 if it had ended
+	remaining time.Duration // time left on the lease after the reply; 0 if the lease had ended
 }
 
 func (l *Lease) newAttempt(number uint32, now clock.Instant) *attempt {
@@ -44,8 +44,8 @@ func (l *Lease) newAttempt(number uint32, now clock.Instant) *attempt {
 	return &attempt{lease: l, number: number, fenceID: l.grant.FenceID, req: backend.RenewRequest{LockRef: l.ref, TTL: ttl}}
 }
 
-// Renew sends one renewal for each lease that has not ended, in one round trip. It returns
-// the backend's error for each. Ask the leases whether they have ended.
+// Renew immediately renews each lease that has not ended, in one batch per server. It returns each
+// lease's request error. A nil error does not mean that the lock is still held: check Lease.Err.
 func (s *Scheduler) Renew(ctx context.Context, leases ...*Lease) []error {
 	timeout := s.timeouts.Request()
 	attempts := make([]*attempt, len(leases))
@@ -55,7 +55,8 @@ func (s *Scheduler) Renew(ctx context.Context, leases ...*Lease) []error {
 		if ended != nil {
 			continue
 		}
-		timeout = min(timeout, cmp.Or(left, l.terms.TTL/3)) // as long as expire allows after a clock jump
+		// After a clock jump, left is 0, but the lease has up to TTL/3 to be renewed (see expire).
+		timeout = min(timeout, cmp.Or(left, l.terms.TTL/3))
 		s.mu.Lock()
 		attempts[i] = l.newAttempt(0, s.now())
 		s.mu.Unlock()
@@ -148,7 +149,9 @@ func (l *Lease) applyResult(a *attempt, sent, now clock.Instant) {
 	case err != nil && a.number == l.renewal.attempt:
 		l.backOff(err, now)
 	case err != nil:
-		if sent.Mono > l.validity.Start.Mono { // it may have extended the lock, see ExpiresIn
+		// A failed request may still have extended the lock. Set lastErr so that ExpiresIn allows
+		// for that.
+		if sent.Mono > l.validity.Start.Mono {
 			l.renewal.lastErr = cmp.Or(l.renewal.lastErr, err)
 		}
 	case a.result.Reply == backend.Renewed:
@@ -167,7 +170,7 @@ func (l *Lease) extend(sent, now clock.Instant) {
 	}
 	l.validity = Validity{Start: sent, TTL: l.terms.TTL}
 	if l.validity.ClockJumped(now) {
-		return // sent before the jump
+		return // the clock jumped after this renewal was sent, so another is needed
 	}
 	l.renewal = renewalState{due: l.nextRenewal(), attempt: l.renewal.attempt}
 	l.dequeue()

@@ -10,11 +10,13 @@ import (
 )
 
 const (
-	// MaxSleep is how often the Scheduler compares the clocks, to notice a suspend.
+	// MaxSleep is the Scheduler's longest sleep. On waking, it compares the wall and monotonic
+	// clocks to detect a system suspend.
 	MaxSleep = time.Second
-	// minSleepLimit is its shortest sleep when nothing is due.
+	// minSleepLimit is the lower bound of Scheduler.sleepLimit.
 	minSleepLimit = 50 * time.Millisecond
-	// maxDrift is how far the clocks may drift apart between two passes.
+	// maxDrift is how far the wall clock may gain on the monotonic clock during one sleep. Beyond
+	// that, all leases are checked for a clock jump.
 	maxDrift = 2 * time.Millisecond
 )
 
@@ -25,24 +27,24 @@ type Scheduler struct {
 	timeouts backend.Timeouts
 	now      clock.Clock
 	onLoss   func(*Lease, Reason)
-	// renewEarly is for backends that repair on renewal: a new lock may be missing on
-	// servers that still had its predecessor.
+	// renewEarly brings each lock's first renewal forward. In a quorum, a new lock may be missing
+	// on servers that still had the previous lock, and a renewal copies it there.
 	renewEarly bool
 	notifier   notifier
-	wg         sync.WaitGroup // the goroutine and the senders
+	wg         sync.WaitGroup // counts the timer goroutine and the renewal batches in flight
 
 	mu     sync.Mutex
 	closed bool
 	timers leaseHeap               // all running leases, by nextTick
 	queues map[string]*serverQueue // by server
-	ended  []endedLease            // for unlock
+	ended  []endedLease            // leases whose callbacks unlockAndNotify must run
 
 	running        bool
 	timer          *time.Timer
 	wakeAt         time.Duration // when timer fires
-	sleepLimit     time.Duration // the longest sleep
-	keepSleepLimit bool          // since the last pass, something was due within a longer stride
-	clockOffset    time.Duration // between the clocks at the last pass
+	sleepLimit     time.Duration // caps each sleep, so that new leases rarely need to reset timer
+	keepSleepLimit bool          // a lease was scheduled with a near deadline, so runDue must not double sleepLimit
+	clockOffset    time.Duration // wall clock minus monotonic clock, at the last runDue
 }
 
 // NewScheduler returns a Scheduler that renews at b. It calls onLoss for every lost lease,
@@ -70,8 +72,8 @@ func (s *Scheduler) Close() []*Lease {
 	return leases
 }
 
-// Wait waits, after Close, for renewals in flight. It does not wait for observers, which may
-// be the ones that close.
+// Wait blocks until the renewals in flight have finished. Call it after Close. It does not wait for
+// Observer callbacks, because the caller may be inside one.
 func (s *Scheduler) Wait() { s.wg.Wait() }
 
 // schedule sets the next tick of l. The mutex is held.
@@ -82,8 +84,9 @@ func (s *Scheduler) schedule(l *Lease, now clock.Instant) {
 	case !s.running:
 		s.start(due, now)
 	case due < s.wakeAt:
-		// Advancing a timer wakes the network poller's thread. With many short leases,
-		// short strides cost less than a reset for each.
+		// Resetting a timer to an earlier time is costly: it wakes the network poller's thread. So
+		// also lower sleepLimit. The timer then fires often enough that further short leases need
+		// no reset.
 		s.wakeAt = due
 		s.keepSleepLimit = true
 		s.sleepLimit = min(s.sleepLimit, max(due-now.Mono, minSleepLimit))
@@ -108,8 +111,8 @@ func (s *Scheduler) start(due time.Duration, now clock.Instant) {
 	})
 }
 
-// runDue ticks the leases that are due and resets the timer. It returns false when the
-// goroutine is to stop.
+// runDue calls tick on each lease that is due, and resets the timer. It returns false if the timer
+// goroutine should exit.
 func (s *Scheduler) runDue() bool {
 	s.mu.Lock()
 	defer s.unlockAndNotify()

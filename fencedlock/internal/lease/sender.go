@@ -8,11 +8,12 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
 )
 
-// maxSenders bounds a server's batches in flight that are younger than the command timeout.
+// maxSenders limits the renewal batches in flight to one server. A batch stops counting once it
+// exceeds the command timeout.
 const maxSenders = 8
 
-// serverQueue has the due renewals of one server, so that a silent server delays no other. The
-// Scheduler's mutex guards it.
+// serverQueue holds the due renewals of one server, so that an unresponsive server does not delay
+// the others. The Scheduler's mutex guards it.
 type serverQueue struct {
 	ready    leaseHeap // the leases that wait for a sender, by expiry
 	senders  int
@@ -30,7 +31,7 @@ func (s *Scheduler) queueFor(key string) *serverQueue {
 	return q
 }
 
-// enqueue makes the lease wait for a sender, or updates its place.
+// enqueue adds the lease to its server's renewal queue, or updates its position there.
 func (l *Lease) enqueue(now clock.Instant) {
 	if l.queue == nil {
 		l.queue = l.scheduler.queueFor(l.Key())
@@ -66,8 +67,9 @@ func (s *Scheduler) startSenders(q *serverQueue) {
 	}
 }
 
-// runSender sends one batch. It frees its place when the reply is overdue, and before it
-// calls observers, so that neither holds up other renewals.
+// runSender renews one batch and notifies the observers. It stops counting toward maxSenders at the
+// reply or the command timeout, so that neither a slow reply nor a slow observer delays other
+// renewals.
 func (s *Scheduler) runSender(q *serverQueue) {
 	batch := s.takeBatch(q)
 	overdue := time.AfterFunc(s.timeouts.Command, func() { s.freeSender(q) })
@@ -90,8 +92,8 @@ func (s *Scheduler) freeSender(q *serverQueue) {
 	s.startSenders(q)
 }
 
-// takeBatch takes the leases that expire first. Under overload all leases then get shorter,
-// but none runs out.
+// takeBatch dequeues a batch of leases to renew, earliest expiry first. Under overload, this order
+// spreads the delay over all leases instead of starving some.
 func (s *Scheduler) takeBatch(q *serverQueue) []*attempt {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -127,7 +129,8 @@ func (s *Scheduler) renew(ctx context.Context, batch []*attempt) {
 	s.applyResults(sent, batch...)
 }
 
-// applyResults applies each result once.
+// applyResults updates the leases with the results of attempts. It skips results that were already
+// applied by the OnRenewed callback.
 func (s *Scheduler) applyResults(sent clock.Instant, attempts ...*attempt) {
 	s.mu.Lock()
 	defer s.unlockAndNotify()
@@ -140,7 +143,8 @@ func (s *Scheduler) applyResults(sent clock.Instant, attempts ...*attempt) {
 	}
 }
 
-// detectForced sets the reply Forced for missing locks that an operator released.
+// detectForced asks the backend whether an operator force-released the locks that batch found
+// absent or taken. If so, it changes their result to Forced.
 func (s *Scheduler) detectForced(ctx context.Context, batch []*attempt) {
 	var missing []*attempt
 	var refs []backend.LockRef

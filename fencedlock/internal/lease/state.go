@@ -15,7 +15,7 @@ type State uint8
 // The states of a Lease.
 const (
 	Pending   State = iota // not granted yet
-	Granted                // renewed, while the stores claim
+	Granted                // kept renewed while its fence is claimed at the stores
 	Refencing              // not renewed, because its fence is being replaced
 	Held                   // renewed, and in the application's hands
 	Released
@@ -69,7 +69,7 @@ const (
 	Closed
 )
 
-// reasonFor explains a reply that did not find the lock.
+// reasonFor maps the status of a reply that did not find our lock to a loss Reason.
 func reasonFor(s backend.Status) Reason {
 	switch s {
 	case backend.Taken:

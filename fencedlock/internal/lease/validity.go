@@ -17,7 +17,8 @@ type Validity struct {
 	TTL   time.Duration
 }
 
-// Remaining is the time left by the clock that advanced further. It may be negative.
+// Remaining returns the time left, which may be negative. It uses whichever of the wall and
+// monotonic clocks has advanced further, because the monotonic clock stops during a suspend.
 func (v Validity) Remaining(now clock.Instant) time.Duration {
 	elapsed := max(now.Mono-v.Start.Mono, now.Wall-v.Start.Wall)
 	return v.TTL - Margin(v.TTL) - elapsed
