@@ -15,11 +15,12 @@ import (
 )
 
 const (
-	// Grace is how long a caller waits for a Receipt if the backend may be silent.
+	// Grace is the short timeout for [Receipt.Wait], used when the backend may be down or the
+	// caller's context has ended.
 	Grace = 100 * time.Millisecond
-	// ReleaseAttempts is how often a release is sent while somebody waits for it.
+	// ReleaseAttempts is the maximum number of attempts for a release that a caller waits for.
 	ReleaseAttempts = 3
-	// maxJobs bounds the memory that an outage can take.
+	// maxJobs limits the queued releases, to bound memory use during an outage.
 	maxJobs = 50_000
 )
 
@@ -32,7 +33,7 @@ func ReleaseTimeout(t backend.Timeouts) time.Duration {
 type Orphan struct {
 	Resource string
 	Request  backend.ReleaseRequest
-	// Answered says that no request for the lock can still arrive.
+	// Answered is true if no acquire request for the lock can still reach the backend.
 	Answered bool
 	// Duplicated says that several requests may each take the lock, so one release is not enough.
 	Duplicated bool
@@ -57,13 +58,14 @@ func NewReleaser(b backend.Backend, now clock.Clock, tasks *task.Group, log *slo
 	return &Releaser{backend: b, now: now, tasks: tasks, log: log, workers: map[string]*worker{}}
 }
 
-// Receipt tells when orphans have been released.
+// Receipt lets the caller of Submit wait until its orphans are released.
 type Receipt struct {
 	jobs    []*job
 	overdue bool // Wait has given up since the last Submit
 }
 
-// Submit releases orphans, and again if a request for the lock may have arrived later.
+// Submit releases orphans in the background, and tracks them in receipt. If a delayed acquire could
+// still take a lock after its release, the release is repeated a little later.
 func (r *Releaser) Submit(receipt *Receipt, orphans ...Orphan) {
 	jobs := make([]*job, len(orphans))
 	for i, o := range orphans {
@@ -79,8 +81,9 @@ func (r *Releaser) Submit(receipt *Receipt, orphans ...Orphan) {
 	r.submit(jobs...)
 }
 
-// Wait returns nil when the backend has confirmed all releases. If it confirms none for
-// patience, or stop is closed, Wait returns an orphan that is left. The Releaser keeps trying.
+// Wait blocks until the backend has confirmed all releases, and returns nil. If the wait for any
+// one release exceeds timeout, or stop is closed, Wait returns the unconfirmed orphan. The Releaser
+// keeps trying in the background.
 func (rc *Receipt) Wait(timeout time.Duration, stop <-chan struct{}) *Orphan {
 	for ; len(rc.jobs) > 0; rc.jobs = rc.jobs[1:] {
 		j := rc.jobs[0]
@@ -98,14 +101,15 @@ func (rc *Receipt) Wait(timeout time.Duration, stop <-chan struct{}) *Orphan {
 // Overdue reports whether Wait has given up, and nothing was submitted since.
 func (rc *Receipt) Overdue() bool { return rc.overdue }
 
-// Err returns the error of a release that was given up because the tasks had stopped, or nil.
+// Err returns the error of a release that was abandoned at shutdown, or nil.
 func (r *Releaser) Err() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.failure
 }
 
-// Release releases o, for which no acquire can still be in flight.
+// Release releases o in the background. Unlike Submit, it does not repeat the release to catch a
+// delayed acquire.
 func (r *Releaser) Release(o Orphan) { r.submit(r.newJob(o, releaseOnce)) }
 
 // Retry continues a release that has just failed, until the lock has expired.
@@ -117,14 +121,16 @@ func (r *Releaser) Retry(o Orphan, expiresIn time.Duration) {
 	r.submit(j)
 }
 
-// Recheck releases o shortly after delay, in case an unanswered acquire arrives late.
+// Recheck schedules an extra release of o, in case an unanswered acquire reaches the backend late
+// and takes the lock. See ReleaseAfter for the timing.
 func (r *Releaser) Recheck(o Orphan, delay time.Duration) {
 	if !r.backend.Capabilities().UndoesLateGrants {
 		r.ReleaseAfter(delay, o)
 	}
 }
 
-// ReleaseAfter releases orphans shortly after delay, unless the tasks stop long before.
+// ReleaseAfter releases orphans after delay plus backend.RecheckAfter. If shutdown begins before
+// delay has elapsed, the releases are dropped.
 func (r *Releaser) ReleaseAfter(delay time.Duration, orphans ...Orphan) {
 	jobs := make([]*job, len(orphans))
 	for i, o := range orphans {
@@ -149,7 +155,7 @@ func (r *Releaser) ReleaseAll(reqs []backend.ReleaseRequest) error {
 		if backend.IsTransient(err) {
 			return err
 		}
-		return nil // a fault of one key
+		return nil // the error concerns only one key, so still send the remaining batches
 	}, func([]backend.ReleaseRequest, error) {})
 	return failed
 }

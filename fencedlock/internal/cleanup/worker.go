@@ -30,7 +30,7 @@ type job struct {
 	confirmed    chan struct{} // closed by the first reply
 }
 
-// worker runs the jobs of one server, and stops with the last.
+// worker sends the releases for one server. Its goroutine exits when its queue is empty.
 type worker struct {
 	*Releaser
 	server string
@@ -109,9 +109,10 @@ func (w *worker) run() {
 }
 
 // next returns the jobs to send, and moves them to the back of the queue. If no job is due, it
-// returns how long to wait. An empty batch with no wait means that the worker has been removed.
-// After a stop, only rechecks still wait until they are due: a recheck sent early could miss the
-// late acquire, which would then keep the lock for its TTL.
+// returns how long to wait. An empty batch with no wait means that the worker should exit.
+//
+// During shutdown, all jobs but rechecks are sent at once. A recheck must undo a delayed acquire,
+// and if sent early it could arrive first, leaving the lock held for its TTL.
 func (w *worker) next() (batch, expired []*job, wait time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -138,7 +139,8 @@ func (w *worker) next() (batch, expired []*job, wait time.Duration) {
 	return batch, expired, wait
 }
 
-// dropAll gives up after the failure of batch.
+// dropAll empties the queue and returns the dropped jobs. It is called when batch has failed during
+// shutdown, and records the error for Err.
 func (w *worker) dropAll(batch []*job) []*job {
 	w.mu.Lock()
 	defer w.mu.Unlock()
