@@ -21,7 +21,7 @@ const (
 	Acquire = "acquire"
 	Renew   = "renew"
 	Release = "release"
-	// Pass is the request of a hand-over, and that which accepts or discards a ticket.
+	// Pass matches the requests of a hand-over: those that create, accept or discard a ticket.
 	Pass = "pass"
 )
 
@@ -64,7 +64,7 @@ func (e *injectedError) Error() string { return "locktest: injected: " + e.OpErr
 // Is makes errors.Is(e, ErrInjected) true.
 func (e *injectedError) Is(target error) bool { return target == ErrInjected }
 
-// Unwrap returns what a broken network gives.
+// Unwrap returns the *net.OpError that a real network failure would produce.
 func (e *injectedError) Unwrap() error { return &e.OpError }
 
 func newInjectedError(op, syscall string, errno error) error {
@@ -114,8 +114,9 @@ func (f *Faults) LoseReply(n int) {
 	f.lose = n
 }
 
-// Delay makes every command wait for d before it is sent, until Delay(0). When
-// its context ends first, or its deadline is reached, it fails and is not sent.
+// Delay makes every command wait for d before it is sent. Delay(0) turns this off. If a command's
+// context is canceled or reaches its deadline during the wait, the command fails without being
+// sent.
 func (f *Faults) Delay(d time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -142,7 +143,7 @@ func (f *Faults) Injected() int {
 // plan is what happens to one command.
 type plan struct {
 	delay time.Duration
-	err   error // it is not sent
+	err   error // if set, the command fails with err and is not sent
 	lose  bool
 }
 
@@ -185,7 +186,7 @@ func (f *Faults) appliesTo(cmd redis.Cmder) bool {
 	})
 }
 
-// scriptOperations says what each script of a Locker is for.
+// scriptOperations maps each Lua script's name to its operation, for Faults.Only.
 var scriptOperations = map[string]string{
 	"acquire": Acquire, "propose": Acquire, "legacy": Acquire,
 	"renew": Renew, "mend": Renew,
@@ -266,7 +267,8 @@ func failAll(cmds []redis.Cmder, err error) error {
 	return err
 }
 
-// loseReply replaces the answer to cmd, err, by a fault.
+// loseReply makes cmd fail with a connection reset. If cmd has already failed with err, loseReply
+// keeps that error and saves the fault for a later command.
 func (f *Faults) loseReply(cmd redis.Cmder, err error) error {
 	if err != nil && !errors.Is(err, redis.Nil) {
 		f.mu.Lock()

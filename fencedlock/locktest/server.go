@@ -17,8 +17,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Server is a Redis in this process, on a free port of 127.0.0.1. Its TTLs run
-// down by themselves, as those of a real one do. Three of them serve a quorum.
+// Server is an in-process Redis on a free port of 127.0.0.1. Its keys expire in real time. Start
+// three Servers to test a quorum.
 type Server struct{ mini *miniredis.Miniredis }
 
 // Start starts a Server that ends with the test. It is for tests; a program
@@ -37,7 +37,9 @@ func Start(tb testing.TB) *Server {
 func NewServer() (*Server, error) {
 	mini := miniredis.NewMiniRedis()
 	var err error
-	fips140.WithoutEnforcement(func() { err = mini.Start() }) // its goroutines name scripts by their SHA-1
+	// miniredis hashes scripts with SHA-1, which FIPS-only mode forbids. The server's goroutines
+	// inherit this exemption.
+	fips140.WithoutEnforcement(func() { err = mini.Start() })
 	if err != nil {
 		return nil, fmt.Errorf("locktest: start a server: %w", err)
 	}
@@ -46,8 +48,8 @@ func NewServer() (*Server, error) {
 	return &Server{mini}, nil
 }
 
-// serverInfoHook answers INFO server, which a quorum asks: a server of its own that has
-// been up for long enough to vote.
+// serverInfoHook returns a hook that answers "INFO server" with a unique run_id and a day of
+// uptime. A quorum needs its servers to be distinct, and up for long enough to vote.
 func serverInfoHook() server.Hook {
 	text := "# Server\r\nrun_id:" + fencedstore.NewHolder() + "\r\nuptime_in_seconds:86400\r\n"
 	return func(c *server.Peer, cmd string, args ...string) bool {
@@ -109,8 +111,9 @@ func (s *Server) Expire(resource string) bool {
 	return expired
 }
 
-// endLocks calls end, and returns when no Locker can pass one of the locks among keys to a
-// waiter in memory. A Locker may do so for FirstLease after Redis last confirmed the lock.
+// endLocks calls end, which removes the locks among keys. A Locker that has reserved fences can
+// still pass such a lock to its own waiters for up to FirstLease, without asking Redis. In that
+// case, endLocks waits out that time.
 func (s *Server) endLocks(keys []string, end func()) {
 	reserved := slices.ContainsFunc(keys, s.hasReservedFences)
 	end()
@@ -130,8 +133,8 @@ func (s *Server) hasReservedFences(key string) bool {
 
 var tagEscaper = strings.NewReplacer("%", "%25", "{", "%7B", "}", "%7D")
 
-// lockKeys returns the lock keys of resource. A prefix has no braces, so that
-// nothing else ends like them.
+// lockKeys returns the lock keys of resource under any prefix. Matching by suffix is safe, because
+// prefixes cannot contain braces.
 func (s *Server) lockKeys(resource string) []string {
 	var locks []string
 	for _, key := range s.mini.Keys() {
@@ -142,8 +145,8 @@ func (s *Server) lockKeys(resource string) []string {
 	return locks
 }
 
-// stealScript puts another holder into a lock, in one step: nobody who waits gets it in
-// between. KEYS are the lock and the counter, ARGV the holder, the clock and the TTL.
+// stealScript replaces a lock's holder atomically, so that no waiter gets the lock in between. KEYS
+// are the lock and the fence counter. ARGV are the new holder, the time in µs and the TTL in ms.
 const stealScript = `
 local newest = redis.call('GET', KEYS[2])
 if newest and tonumber(newest) >= tonumber(ARGV[2]) then
