@@ -9,10 +9,10 @@ import (
 type Case struct {
 	// Name is the subtest's name. It stays the same in later releases.
 	Name string
-	// Rule is the sentence of the contract.
+	// Rule states the rule in one sentence.
 	Rule string
-	// Run returns nil when the stores of e keep the rule, and otherwise an
-	// error that says what was seen. It is [ErrSkip] when e cannot show it.
+	// Run returns nil if the stores of e obey the rule, or else an error that describes the
+	// violation. It returns [ErrSkip] if e lacks a feature that the case needs.
 	Run func(ctx context.Context, e Env) error
 }
 

@@ -31,8 +31,8 @@ func on(resource string, id int64, holder string) fencedstore.Fence {
 	return fencedstore.Fence{Resource: resource, ID: id, Holder: holder}
 }
 
-// firstError returns the first error. Its arguments are the steps of a case, made
-// in order.
+// firstError returns the first non-nil error. A case passes its steps as the arguments, so all
+// steps run, in order, even if one fails.
 func firstError(steps ...error) error {
 	for _, err := range steps {
 		if err != nil {
@@ -54,7 +54,7 @@ var sentinels = []error{
 	fencedstore.ErrInvalidFence, fencedstore.ErrUnknownOutcome, fencedstore.ErrNotFound,
 }
 
-// wantError wants err to answer to class and to no other.
+// wantError checks that err matches the sentinel class, and no unrelated sentinel.
 func wantError(what string, err, class error) error {
 	if !errors.Is(err, class) {
 		return fmt.Errorf("%s: got %w, want %q", what, orAccepted(err), class.Error())
@@ -76,7 +76,7 @@ func orAccepted(err error) error {
 	return err
 }
 
-// wantValue wants s to have value under key.
+// wantValue checks that s has value under key.
 func wantValue(ctx context.Context, s fencedstore.Store, key, value string) error {
 	got, err := s.Read(ctx, key)
 	if err != nil {
@@ -88,7 +88,7 @@ func wantValue(ctx context.Context, s fencedstore.Store, key, value string) erro
 	return nil
 }
 
-// wantAbsent wants s to have no value under key.
+// wantAbsent checks that s has no value under key.
 func wantAbsent(ctx context.Context, s fencedstore.Store, key string) error {
 	got, err := s.Read(ctx, key)
 	if err == nil {
@@ -97,7 +97,7 @@ func wantAbsent(ctx context.Context, s fencedstore.Store, key string) error {
 	return wantError(fmt.Sprintf("read %q", key), err, fencedstore.ErrNotFound)
 }
 
-// secondHandle returns another handle on the state of s where there is one.
+// secondHandle reopens s, or returns s itself if e cannot reopen stores.
 func secondHandle(e Env, s fencedstore.Store) fencedstore.Store {
 	if other, ok := e.Reopen(s); ok {
 		return other
@@ -105,8 +105,8 @@ func secondHandle(e Env, s fencedstore.Store) fencedstore.Store {
 	return s
 }
 
-// repeatRounds calls round until it fails: 20 times, then on for half a second, 200
-// times at most.
+// repeatRounds calls round repeatedly for half a second, but at least 20 and at most 200 times. It
+// stops at the first error.
 func repeatRounds(round func(i int) error) error {
 	end := time.Now().Add(500 * time.Millisecond)
 	for i := 0; i < 20 || (i < 200 && time.Now().Before(end)); i++ {

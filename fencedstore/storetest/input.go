@@ -84,7 +84,8 @@ func doneContext(ctx context.Context, e Env) error {
 	)
 }
 
-// wantCallsCanceled wants every call with done to end with done's error.
+// wantCallsCanceled checks that Read, Claim and Write fail with done.Err(), where done is a context
+// that has already ended.
 func wantCallsCanceled(done context.Context, s fencedstore.Store, f fencedstore.Fence) error {
 	_, readErr := s.Read(done, key)
 	return firstError(
@@ -121,14 +122,16 @@ func endingContext(ctx context.Context, e Env) error {
 		err := s.Write(short, f, key, []byte(next))
 		cancel()
 		if err != nil {
-			s = secondHandle(e, s) // a handle may be of no use any more, such as a connection
+			s = secondHandle(e, s) // the timeout may have broken the handle's connection
 		}
 		switch {
 		case err == nil:
 			value = next
 			usual = time.Since(start)
 		case errors.Is(err, fencedstore.ErrUnknownOutcome):
-			f.ID++ // a copy that is still on its way could otherwise come after later writes
+			// The write may still be in flight. Claim a higher fence, so that it cannot overwrite
+			// later writes.
+			f.ID++
 			err := firstError(wantAccepted("claim after an unknown outcome", s.Claim(ctx, f)),
 				wantAccepted("the write of unknown outcome again", s.Write(ctx, f, key, []byte(next))))
 			if err != nil {

@@ -125,7 +125,8 @@ func resourcesIndependent(ctx context.Context, e Env) error {
 	)
 }
 
-// Names that some layer folds, trims, splits, escapes or cuts.
+// oddNames are names that a store might confuse by case folding, normalizing, trimming, splitting,
+// escaping or truncating.
 var oddNames = []string{
 	"a", "A", "á", "a\u0301", "\u00e1b", "a\u0301b", "a ", " a", "a\t", "a\n", "a\x00", "a\x00b", "\x00", "\x00a", "\xff", "\xff\xfe",
 	"\xc0\xaf", "a/b", "a//b", "/a", "a/", ".", "..", "a/../b", "b", `a\b`, `a\\b`, "a\\", "{a}", "a{b}c", "a}b{c",
@@ -136,8 +137,8 @@ var oddNames = []string{
 	strings.Repeat("x", fencedstore.MaxResource-1) + "y", strings.Repeat("\x00", fencedstore.MaxResource),
 }
 
-// resourceNames claims with falling IDs: two names that are taken for one
-// make the second claim stale.
+// resourceNames claims each of oddNames with a lower ID than the last. If the store confuses two
+// names, it refuses the second claim as stale.
 func resourceNames(ctx context.Context, e Env) error {
 	s := e.New()
 	fence := func(i int) fencedstore.Fence { return on(oddNames[i], int64(len(oddNames)-i), alice) }

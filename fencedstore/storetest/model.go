@@ -19,9 +19,9 @@ func modelCases() []Case {
 	}
 }
 
-// model is the contract in a few lines, for one caller at a time.
+// model is a reference implementation of the store contract. It is not safe for concurrent use.
 type model struct {
-	run    uint64                       // names resources and keys that no other run has
+	run    uint64                       // suffix for resources and keys, to keep runs on one store apart
 	newest map[string]fencedstore.Fence // by resource
 	values map[string]string
 }
@@ -45,7 +45,7 @@ func (m *model) write(f fencedstore.Fence, key string, value []byte) error {
 	case f.ID > newest.ID:
 		return &fencedstore.NotClaimedError{Fence: f, Newest: newest.ID}
 	case f != newest:
-		return m.claim(f) // refused for the same reason
+		return m.claim(f) // f is stale or reused, so claim returns the right error
 	case value == nil:
 		delete(m.values, key)
 	default:
@@ -54,7 +54,7 @@ func (m *model) write(f fencedstore.Fence, key string, value []byte) error {
 	return nil
 }
 
-// wantModelResult compares an answer with the model's.
+// wantModelResult checks that the store's result, got, matches the model's, want.
 func wantModelResult(what string, got, want error) error {
 	switch want := want.(type) { //nolint:errorlint // the model's own error, never wrapped
 	case *fencedstore.StaleError:
@@ -74,7 +74,7 @@ func anySequence(ctx context.Context, e Env) error {
 	end, _ := ctx.Deadline()
 	for seed := range uint64(seeds) {
 		if seed >= 2 && time.Until(end) < CaseTimeout/2 {
-			break // a store that is far away
+			break // the store is slow, so skip the other seeds rather than time out
 		}
 		m := &model{seed, map[string]fencedstore.Fence{}, map[string]string{}}
 		rnd := rand.New(rand.NewPCG(seed, 0))
@@ -87,7 +87,7 @@ func anySequence(ctx context.Context, e Env) error {
 	return nil
 }
 
-// step makes one random call and compares.
+// step makes the same random call on s and on the model, and compares the results.
 func (m *model) step(ctx context.Context, s fencedstore.Store, rnd *rand.Rand) error {
 	pick := func(names ...string) string { return names[rnd.IntN(len(names))] }
 	f := on(fmt.Sprint(pick("east", "west"), m.run), 1+rnd.Int64N(5), pick(alice, bob))
@@ -99,7 +99,7 @@ func (m *model) step(ctx context.Context, s fencedstore.Store, rnd *rand.Rand) e
 	case 1:
 		err = wantModelResult(fmt.Sprintf("delete %q, %v", k, f), s.Write(ctx, f, k, nil), m.write(f, k, nil))
 	default:
-		if rnd.IntN(2) == 0 { // what the newest holder would do
+		if rnd.IntN(2) == 0 { // half of the writes use the newest fence
 			f = m.newest[f.Resource]
 		}
 		if f.ID == 0 {

@@ -9,10 +9,11 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// testReports is the test of Harness.Reports. It is no Case, because the contract does not ask for it.
+// testReports runs the test that Harness.Reports enables. It is not a Case, because the contract
+// does not require stores to report writes.
 func testReports(t *testing.T, h Harness) {
 	t.Helper()
-	name := fencedstore.NewHolder() // other tests report to the same observers
+	name := fencedstore.NewHolder() // a unique resource name, because observers also see other tests' writes
 	var refusals, unknowns atomic.Int32
 	count := func(n *atomic.Int32, f fencedstore.Fence) {
 		if f.Resource == name {

@@ -10,7 +10,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// optionalCases need more of a Harness than an Env offers, so only Run has them.
+// optionalCases returns the cases that need Harness fields which Env does not expose. Only Run runs
+// them.
 func optionalCases() []Case {
 	return []Case{
 		optional(
@@ -80,7 +81,7 @@ func wantInvalidArgument(what string, call func() error) (err error) {
 	}()
 	err = call()
 	if errors.Is(err, fencedstore.ErrInvalidArgument) && errors.Is(err, fencedstore.ErrNoFence) {
-		return nil // both are true of a nil context
+		return nil // a nil context also has no fence, so the error may match both
 	}
 	return wantError(what, err, fencedstore.ErrInvalidArgument)
 }
@@ -111,7 +112,7 @@ func rejectedWrite(ctx context.Context, e harnessEnv) error {
 	)
 }
 
-// wantPlainFailure wants an error of none of the contract's classes.
+// wantPlainFailure checks that err is non-nil and matches none of the sentinels.
 func wantPlainFailure(what string, err error) error {
 	if err == nil {
 		return fmt.Errorf("%s: got no error", what)
@@ -160,7 +161,9 @@ func forgottenHolders(ctx context.Context, e harnessEnv) error {
 	low := by(alice, id)
 	high := on("reports", id+10, bob)
 	next := by(bob, id+11)
-	other := secondHandle(e, s) // opened first, so that it cannot have read the floor at its start
+	// Open the second handle before Forget runs. This catches a store that learns of forgotten
+	// fences only when it is opened.
+	other := secondHandle(e, s)
 	forgets := func(want int64) error {
 		if n, err := e.h.Forget(e.tb, s); n != want || err != nil {
 			return fmt.Errorf("forget: got %d and %w, want %d marks removed", n, orNoError(err), want)

@@ -148,8 +148,8 @@ func claimDrains(ctx context.Context, e Env) error {
 	})
 }
 
-// raceTakeover lets a newer holder claim in the middle of an older one's writes. The value
-// that next returns must still be there when the last of those writes has ended.
+// raceTakeover lets a newer holder claim while an older holder keeps writing. afterClaim then reads
+// or writes the key, and returns its value. The older holder's writes must not change that value.
 func raceTakeover(ctx context.Context, e Env, afterClaim func(s fencedstore.Store, f fencedstore.Fence, key string) ([]byte, error)) error {
 	s := e.New()
 	s2 := secondHandle(e, s)
@@ -180,9 +180,9 @@ func raceTakeover(ctx context.Context, e Env, afterClaim func(s fencedstore.Stor
 	})
 }
 
-// writeUntilRefused writes new values through all stores at once, until each store has
-// refused as stale. It has to do so soon after claimed was closed. It closes writing
-// after the first write.
+// writeUntilRefused returns a function that writes through all stores concurrently, until each
+// refuses f as stale. The function closes the channel writing after the first write. It fails if a
+// store accepts 1,000 more writes after the channel claimed is closed.
 func writeUntilRefused(ctx context.Context, stores []fencedstore.Store, f fencedstore.Fence, key string, writing chan<- struct{}, claimed <-chan struct{}) func() error {
 	var begun atomic.Bool
 	begin := func() {
@@ -193,7 +193,7 @@ func writeUntilRefused(ctx context.Context, stores []fencedstore.Store, f fenced
 	writers := make([]func() error, len(stores))
 	for w, s := range stores {
 		writers[w] = func() error {
-			defer begin() // also after a failure, so that nobody waits
+			defer begin() // unblock the claimer even if the first write fails
 			late := 0     // writes since claimed was closed
 			for n := 0; late < 1000; n++ {
 				select {
@@ -223,7 +223,7 @@ func claimDrainsKeys(ctx context.Context, e Env) error {
 		if err := wantAccepted("claim 1", s.Claim(ctx, old)); err != nil {
 			return err
 		}
-		writeNumber := make([]atomic.Int64, len(handles)) // the write that is under way
+		writeNumber := make([]atomic.Int64, len(handles)) // per handle; even writes create a key, odd writes delete it
 		name := func(w int) string { return fmt.Sprintf("k%d.%d.%d", i, w, writeNumber[w].Load()/2) }
 		seen := make([]error, len(handles))
 		keys := make([]string, len(handles))

@@ -17,9 +17,9 @@ type Harness struct {
 	// New returns an empty store that shares nothing with any other and
 	// registers its own clean-up.
 	New func(tb testing.TB) fencedstore.Store
-	// Reopen returns another handle on the state of s, ideally through another
-	// process or connection. If it is nil, the cases that need a second handle are skipped, and the
-	// racing cases use s alone, which finds less.
+	// Reopen returns another handle on the state of s, ideally through another process or
+	// connection. If Reopen is nil, the cases that need a second handle are skipped, and the
+	// concurrent cases use only s, so they find fewer races.
 	Reopen func(tb testing.TB, s fencedstore.Store) fencedstore.Store
 	// LoseReply returns another handle on the state of s, whose next Write or
 	// Claim takes effect while its answer is lost. After that call, the handle behaves like s. If
@@ -33,27 +33,27 @@ type Harness struct {
 	// or lost write, and never for a claim.
 	Reports bool
 
-	// Each of the following fields turns on the case that it names.
+	// Each field below enables one optional case.
 
-	// NilContext says that Claim, Write and Read check for a nil context
-	// (nil-context-is-invalid).
+	// NilContext declares that Claim, Write and Read reject a nil context. It enables the case
+	// "nil-context-is-invalid".
 	NilContext bool
-	// ReadOnly returns a handle on the state of s, possibly s itself, whose backend
-	// rejects every Write and Claim, as a replica does. s is not used again before
-	// restore is called (rejected-write-is-a-plain-failure).
+	// ReadOnly returns a handle on the state of s, possibly s itself, whose backend rejects every
+	// Write and Claim, as a replica does. s is not used again before restore is called. ReadOnly
+	// enables the case "rejected-write-is-a-plain-failure".
 	ReadOnly func(tb testing.TB, s fencedstore.Store) (readOnly fencedstore.Store, restore func())
 	// Interrupt returns another handle on the state of s. When the handle's next Write has reached
-	// the backend, the harness must call meanwhile, which uses s, and wait for it. Then it must
-	// provoke a retry if the client has any, for example by dropping the connection or redirecting
-	// (applied-write-is-not-refused).
+	// the backend, the harness must call meanwhile(), which uses s, and wait for it to return. If
+	// the client can retry, the harness must then provoke a retry, for example by dropping the
+	// connection or redirecting. Interrupt enables the case "applied-write-is-not-refused".
 	Interrupt func(tb testing.TB, s fencedstore.Store, meanwhile func()) fencedstore.Store
-	// Forget makes all marks of s old enough, calls the store's Forget and returns its
-	// results. The case's fence IDs are microseconds since 1970, two days ago
-	// (forgotten-holders-stay-refused).
+	// Forget ages all marks of s so that the store's own Forget will remove them, calls that
+	// method, and returns its results. It enables the case "forgotten-holders-stay-refused", whose
+	// fence IDs are timestamps from two days ago, in Unix microseconds.
 	Forget func(tb testing.TB, s fencedstore.Store) (int64, error)
 	// Check sets up a backend, runs the store's checks, and returns their error or a finding as an
-	// error. If unsafe is true, the backend must have a setting that can readmit a stale holder
-	// (unsafe-setting-reaches-check).
+	// error. If unsafe is true, the backend must have a setting that can readmit a stale holder.
+	// Check enables the case "unsafe-setting-reaches-check".
 	Check func(tb testing.TB, unsafe bool) error
 }
 
@@ -117,15 +117,15 @@ func report(tb testing.TB, c Case, err error) {
 	}
 }
 
-// runWithTimeout runs c within timeout. If c has not returned by grace after that, it is abandoned
-// and reported with the stacks of all goroutines.
+// runWithTimeout runs c with a context that ends after timeout. If c is still running after timeout
+// plus grace, it abandons c and returns an error with all goroutine stacks.
 func runWithTimeout(ctx context.Context, timeout, grace time.Duration, c Case, e Env) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var err error
 	done := make(chan struct{})
 	go func() {
-		defer close(done) // also when the harness ends the test
+		defer close(done) // runs even if the harness calls tb.Fatal or tb.Skip
 		err = c.Run(ctx, e)
 	}()
 	hung := time.NewTimer(timeout + grace)
