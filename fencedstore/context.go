@@ -131,12 +131,14 @@ func LeaseOf(ctx context.Context, f Fence) Lease {
 // revision as an earlier context, it has no new fence. Compare revisions with ==. The zero value
 // stands for no fences.
 type Revision struct {
-	tenures       *tenures
-	innerReleased bool // brings released outer fences back
+	tenures *tenures
+	// innerReleased is part of the revision because, once the inner lock is released, Tenures stops
+	// leaving out the released outer locks.
+	innerReleased bool
 }
 
-// RevisionOf returns the revision of the fences of ctx, in a time that does not depend on their
-// number. Call it before [Tenures].
+// RevisionOf returns the revision of the fences of ctx. Its cost does not depend on the number of
+// fences. Call RevisionOf before [Tenures], or a change between the two calls could go unnoticed.
 func RevisionOf(ctx context.Context) Revision {
 	ts := fromContext(ctx)
 	return Revision{tenures: ts, innerReleased: ts != nil && ts.parent != nil && ts.inner[0].released()}

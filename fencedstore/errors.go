@@ -26,14 +26,17 @@ var (
 	// ErrInvalidFence says that a fence is malformed. Nothing was sent.
 	// For details, use errors.As with *[InvalidFenceError].
 	ErrInvalidFence = errors.New("fencedstore: invalid fence")
-	// ErrUnknownOutcome says that a call may or may not have taken effect: it was sent, and its answer
-	// did not arrive in time. It is safe to repeat a claim, or a write that sets a value, with the
-	// same fence. A write that adds something, such as an INSERT without a unique key, may then
-	// happen twice. For details, use errors.As with *[UnknownOutcomeError].
+	// ErrUnknownOutcome says that a call may or may not have taken effect: it was sent, and its
+	// answer did not arrive in time. It is safe to repeat a claim, or a write that sets a value,
+	// with the same fence. A write that adds something, such as an INSERT without a unique key, may
+	// then happen twice. For details, use errors.As with *[UnknownOutcomeError].
 	//
-	// Until a newer claim, the call can even take effect after the holder's later writes. With a
-	// synchronous standby, repeat a write under a new lock: a repetition that finds its work done
-	// waits for no standby, but a claim does.
+	// Until a newer fence is claimed, the call can still take effect, even after the holder's later
+	// writes.
+	//
+	// If the database has a synchronous standby, acquire the lock again before you retry a write.
+	// The first attempt may have committed on the primary only. A retry that finds the work done
+	// writes nothing, and so does not wait for the standby. The new lock's claim does wait.
 	ErrUnknownOutcome = errors.New("fencedstore: outcome unknown")
 	// ErrInvalidArgument says that an argument or an option cannot be used. The call had no effect.
 	// Every ErrInvalidFence also matches ErrInvalidArgument. For details, use errors.As with
@@ -137,7 +140,7 @@ func (e *ArgumentError) Unwrap() error { return e.Err }
 type UnknownOutcomeError struct {
 	// Op is what was asked for: "claim", "write", "commit", …
 	Op string
-	// Fence is that of the call; zero where the call has none.
+	// Fence is the call's fence, or zero if the call had none.
 	Fence Fence
 	// Err is why the answer did not arrive. It may be nil.
 	Err error

@@ -105,7 +105,7 @@ type loggedFence struct {
 	ID       int64  `json:"id"`
 }
 
-// String is for text handlers.
+// String formats f for slog's text handler.
 func (f loggedFence) String() string { return fmt.Sprint(Fence{Resource: f.Resource, ID: f.ID}) }
 
 // Format implements [fmt.Formatter]: every verb prints

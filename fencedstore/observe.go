@@ -20,8 +20,9 @@ type Observer struct {
 
 var observers sync.Map // a set of *Observer
 
-// Observe reports the events of all stores in this process to o, until stop is called. It is
-// process-wide so that it also sees guards that have no options, and writes under any context.
+// Observe reports the events of all stores in this process to o, until stop is called. Observers
+// are process-wide because some calls, such as postgres.Guard, take no options, and a write need
+// not use the lock's context.
 func Observe(o Observer) (stop func()) {
 	observers.Store(&o, nil)
 	return func() { observers.Delete(&o) }

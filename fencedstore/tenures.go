@@ -11,14 +11,14 @@ const maxLinearSearch = 16
 // tenures is the value of contextKey. It links to the enclosing tenures, so that adding a fence
 // to a large set copies nothing. It is safe for concurrent use.
 type tenures struct {
-	inner  []Tenure // added last; never empty
+	inner  []Tenure // the innermost lock or set; never empty
 	parent *tenures // nil for the outermost
 
 	flattenOnce sync.Once
 	flattened   []Tenure
 
 	indexOnce  sync.Once
-	byResource map[string][]Tenure // of inner
+	byResource map[string][]Tenure // index of inner; built on first use
 }
 
 // outer returns the enclosing tenures that no later one has replaced, outermost first. The
@@ -64,7 +64,8 @@ func (ts *tenures) find(f Fence) (lease Lease, isOuter bool) {
 	return nil, false
 }
 
-// candidates returns a short part of inner that has all tenures of resource.
+// candidates returns the tenures to search for resource: all of ts.inner if it is short, and
+// otherwise the matches from an index.
 func (ts *tenures) candidates(resource string) []Tenure {
 	if len(ts.inner) <= maxLinearSearch {
 		return ts.inner
