@@ -1,5 +1,5 @@
-// Package claimpool finds a connection for a claim, even when the transactions that wait for
-// the claim hold the whole pool.
+// Package claimpool finds a connection for a claim, even when the transactions that wait for the
+// claim hold the whole pool. In that case it opens a spare: an extra connection outside the pool.
 package claimpool
 
 import (
@@ -11,7 +11,7 @@ import (
 
 // Usage describes how full a pool is.
 type Usage interface {
-	// Size is the most connections, or 0 if that is unknown.
+	// Size returns the maximum number of connections, or 0 if it is unknown.
 	Size() int
 	// Exhausted reports whether all connections are known to be in use.
 	Exhausted() bool
@@ -26,26 +26,31 @@ type Pool[C any] interface {
 	SpareSource() SpareSource[C]
 }
 
-// SpareSource opens connections beside a pool. Equal values stand for the same pool.
+// SpareSource opens extra connections outside a pool. It is used as a map key, so two sources must
+// be equal if they belong to the same pool.
 type SpareSource[C any] interface {
 	// OpenSpare returns a pool of one connection with the same settings. It does not connect.
 	OpenSpare() (spare Pool[C], closeSpare func(), err error)
 }
 
-// Lane is one of the two spare connections of a pool.
+// Lane selects one of a pool's two spare connections. There are two so that quick work does not
+// queue behind a blocked claim.
 type Lane int
 
 const (
-	// SingleLane is for claims that may wait for a holder.
+	// SingleLane selects the spare for single claims, which may block on an older holder's
+	// transaction.
 	SingleLane Lane = iota
-	// GroupLane is for groups of claims, which never wait.
+	// GroupLane selects the spare for work that must not queue behind a blocked claim, such as
+	// Postgres' group claims and MySQL's evictions.
 	GroupLane
 )
 
 const (
 	// spareDelay is how long a claim waits for an exhausted pool before it opens a spare.
 	spareDelay = 100 * time.Millisecond
-	// spareRetryInterval spaces the attempts to connect, as to a server at max_connections.
+	// spareRetryInterval is the pause after a spare has failed to connect, for example because the
+	// server is at max_connections.
 	spareRetryInterval = time.Second
 )
 
@@ -89,7 +94,8 @@ func Acquire[C any](ctx context.Context, pool Pool[C], lane Lane) (conn C, relea
 	return conn, release, err
 }
 
-// awaitSpare returns nil when ctx ends.
+// awaitSpare waits until pool is exhausted and a spare connection is available, and returns the
+// spare. It returns nil if ctx ends first.
 func awaitSpare[C any](ctx context.Context, pool Usage, source SpareSource[C], lane Lane) *spareConn[C] {
 	for {
 		pause := spareDelay

@@ -6,10 +6,12 @@ import (
 	"time"
 )
 
-// spareIdleTimeout is how long an unused spare stays open. A store has no Close.
+// spareIdleTimeout is how long an unused spare connection stays open. Stores have no Close method,
+// so only this timeout closes a spare.
 const spareIdleTimeout = time.Second
 
-// spares is global so that the limit holds for a pool, however many stores are made on it.
+// spares holds the open spare connections. It is global so that a pool gets at most one spare per
+// lane, however many stores share the pool.
 var spares = spareSet{open: map[spareKey]*sparePool{}}
 
 type spareKey struct {
@@ -38,7 +40,7 @@ func acquireSpare[C any](ctx context.Context, source SpareSource[C], lane Lane) 
 	if err != nil {
 		return nil, err
 	}
-	defer func() { // also when a tracer panics
+	defer func() { // deferred, because a tracer may panic in Acquire
 		if spare == nil {
 			spares.unref(p)
 		}

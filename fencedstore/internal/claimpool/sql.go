@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// unlimitedSize stands in for the size of an sql.DB without a limit. The server has a limit.
+	// unlimitedSize is the size assumed for an sql.DB without SetMaxOpenConns, since the server
+	// still limits connections.
 	unlimitedSize = 32
 	// pingWindow is how long after a lost reply connections are tested before use. A restart of
 	// the server kills every idle connection, and some drivers notice only after sending.
@@ -38,7 +39,8 @@ type SQLPool struct {
 	lastReplaced     time.Time
 }
 
-// NewSQLPool returns the pool of h. probe is nil if nobody else uses its DB.
+// NewSQLPool returns a pool on h.DB. probe detects transactions that other users of the DB have
+// left open. It may be nil if there are no other users.
 func NewSQLPool(h *sqlwrap.Handle, probe Probe) *SQLPool { return &SQLPool{Handle: h, probe: probe} }
 
 // Acquire implements [Pool].
@@ -51,8 +53,9 @@ func (p *SQLPool) Acquire(ctx context.Context) (*SQLConn, func(), error) {
 	return c, func() { _ = c.Close() }, nil
 }
 
-// Conn returns a connection that is in no transaction. It passes over the others and leaves them
-// open, because their program may still send its COMMIT through the pool.
+// Conn returns a connection that is not in a transaction. A connection with an open transaction
+// goes back to the pool untouched, because the application may still send its COMMIT through the
+// pool.
 func (p *SQLPool) Conn(ctx context.Context) (*sql.Conn, error) {
 	ctx = p.Handle.Unguarded(ctx)
 	var skipped []*sql.Conn
@@ -97,7 +100,8 @@ func (p *SQLPool) check(ctx context.Context, conn *sql.Conn) error {
 		}
 	}
 	return conn.Raw(func(raw any) error {
-		if p.probe == nil || p.Handle.Connector() != nil { // a wrapper knows when to ask
+		// A wrapped DB needs no probe: the wrapper tracks whether a transaction may be open.
+		if p.probe == nil || p.Handle.Connector() != nil {
 			return sqlwrap.CheckIdle(ctx, raw)
 		}
 		inner, _ := raw.(driver.Conn) // as sql.Conn.Raw promises
@@ -109,7 +113,8 @@ func (p *SQLPool) check(ctx context.Context, conn *sql.Conn) error {
 	})
 }
 
-// closeIfStuck is [sqldriver.Conn.CloseIfStuck] for a DB that is not wrapped. A wrapper does that itself.
+// closeIfStuck calls [sqldriver.Conn.CloseIfStuck] on the driver connection of conn. It is a no-op
+// for a wrapped DB, whose wrapper closes stuck connections itself.
 func closeIfStuck(ctx context.Context, conn *sql.Conn) (stop func()) {
 	stop = func() {}
 	_ = conn.Raw(func(raw any) error {
@@ -129,7 +134,8 @@ func (p *SQLPool) Exhausted() bool {
 	return stats.MaxOpenConnections > 0 && stats.InUse >= stats.MaxOpenConnections
 }
 
-// SpareSource implements [Pool]. An sql.DB hides its connector, so only a wrapped DB has spares.
+// SpareSource implements [Pool]. It returns nil unless sqlwrap wraps the DB: opening a spare needs
+// the connector, which a plain sql.DB does not expose.
 func (p *SQLPool) SpareSource() SpareSource[*SQLConn] {
 	if c := p.Handle.Connector(); c != nil {
 		return connectorSource{c}
@@ -137,7 +143,8 @@ func (p *SQLPool) SpareSource() SpareSource[*SQLConn] {
 	return nil
 }
 
-// AcquireSQLSpare takes the spare of lane for the DB on wrapper. It tries to connect only once.
+// AcquireSQLSpare takes the spare connection for wrapper and lane directly, without trying the pool
+// first. It tries to connect only once.
 func AcquireSQLSpare(ctx context.Context, wrapper *sqlwrap.Connector, lane Lane) (*SQLConn, func(), error) {
 	spare, err := acquireSpare(ctx, connectorSource{wrapper}, lane)
 	if err != nil {
@@ -161,7 +168,8 @@ type SQLConn struct {
 	pool *SQLPool
 }
 
-// Unguarded returns the context for statements on the connection.
+// Unguarded returns the context to use for statements on c. The wrapper sends such statements
+// without a guard.
 func (c *SQLConn) Unguarded(ctx context.Context) context.Context { return c.pool.Handle.Unguarded(ctx) }
 
 // Limit makes the calls on the connection end at most [sqldriver.Grace] after ctx, until stop is called.
@@ -178,16 +186,20 @@ func (c *SQLConn) WithDriver(fn func(conn sqldriver.Conn) error) error {
 // PoolConns counts the open connections of the pool.
 func (c *SQLConn) PoolConns() int { return c.pool.Handle.DB.Stats().OpenConnections }
 
-// KeepsNoIdle reports whether the DB closes each connection after use, as a DB on another pool does.
+// KeepsNoIdle reports whether the DB seems to close each connection after use. That is typical of
+// an sql.DB on top of another pool, such as pgxpool.
 func (c *SQLConn) KeepsNoIdle() bool {
 	stats := c.pool.Handle.DB.Stats()
 	return stats.MaxIdleClosed > 0 && stats.Idle == 0 && !c.pool.hadIdle.Load()
 }
 
-// AllowReplacement reports whether to replace a read-only session of a pool with poolConns sessions,
-// and counts the replacement. After a failover, all those sessions may lead to the former primary.
-// A further read-only session shows that reconnecting does not help, so replacements then pause
-// for [sqlwrap.ResetEvery]. Sessions are counted because a DB that is not wrapped hides their age.
+// AllowReplacement reports whether the caller may replace a connection that turned out to be
+// read-only, and if so counts the replacement.
+//
+// After a failover, all poolConns connections may still lead to the former primary, so that many
+// replacements are allowed. Beyond that, reconnecting evidently does not help, and replacements
+// pause for [sqlwrap.ResetEvery]. Replacing only old connections is not possible, because a plain
+// sql.DB does not expose their age.
 func (c *SQLConn) AllowReplacement(poolConns int) bool {
 	p := c.pool
 	p.mu.Lock()
