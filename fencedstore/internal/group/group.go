@@ -12,7 +12,8 @@ import (
 	"github.com/fenced-go/fenced/internal/panics"
 )
 
-// ErrPanicked is what the callers of a group get, except the one in whom the panic of Send continues.
+// ErrPanicked is returned by [Queue.Do] if Send has panicked. One caller of the group gets the
+// panic itself, and the others get this error.
 var ErrPanicked = errors.New("the client has panicked in a request that several calls shared")
 
 // Queue forms groups of items T, each with one result R. Set its fields before use. It is safe
@@ -29,11 +30,11 @@ type Queue[T, R any] struct {
 
 	mu   sync.Mutex
 	last flight       // the newest request
-	open *group[T, R] // nil if no group takes items
+	open *group[T, R] // the group that new items join, or nil
 }
 
 type flight struct {
-	blocksUntil time.Time // from when it holds back nothing
+	blocksUntil time.Time // the next request waits for this request until then, at most
 	done        chan struct{}
 }
 
@@ -53,7 +54,7 @@ type group[T, R any] struct {
 	cancel  context.CancelFunc
 	done    chan struct{}
 	result  R
-	failed  bool // Send has ended without returning
+	failed  bool // Send panicked or called runtime.Goexit
 	relay   panics.Relay
 }
 
@@ -70,7 +71,7 @@ func (q *Queue[T, R]) TryAlone() (done func(), ok bool) {
 	return func() { close(finished) }, true
 }
 
-// Waiting returns how many callers wait in the group that takes items.
+// Waiting returns the number of callers in the group that is still open to new items.
 func (q *Queue[T, R]) Waiting() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
