@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// columnInfo describes a result set, also after its rows are closed. It implements the
-// RowsColumnType interfaces of package driver.
+// columnInfo is a copy of a result set's column metadata, which stays valid after the driver's rows
+// are closed. It implements the RowsColumnType interfaces of package driver.
 type columnInfo struct {
 	names []string
 	types []columnType
@@ -27,7 +27,7 @@ func readColumnInfo(rows driver.Rows) *columnInfo {
 	names := rows.Columns()
 	c := &columnInfo{make([]string, len(names)), make([]columnType, len(names))}
 	for i, name := range names {
-		c.names[i] = strings.Clone(name) // pgdriver's point into a pooled buffer
+		c.names[i] = strings.Clone(name) // pgdriver's column names point into a pooled buffer
 		t := &c.types[i]
 		t.scanType = reflect.TypeFor[any]()
 		if r, ok := rows.(driver.RowsColumnTypeScanType); ok {
@@ -49,7 +49,7 @@ func readColumnInfo(rows driver.Rows) *columnInfo {
 	return c
 }
 
-// HasColumns reports whether the result set has a column. That of a plain write has none.
+// HasColumns reports whether the result set has any columns. A write without RETURNING has none.
 func (c *columnInfo) HasColumns() bool { return len(c.names) > 0 }
 
 // Columns implements driver.Rows.

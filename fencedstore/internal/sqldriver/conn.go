@@ -41,8 +41,8 @@ func (c dsnConnector) Connect(context.Context) (driver.Conn, error) { return c.d
 // Driver implements driver.Connector.
 func (c dsnConnector) Driver() driver.Driver { return c.driver }
 
-// Conn forwards to a driver's connection. Where that lacks an optional interface, it does
-// what database/sql would.
+// Conn forwards to a driver's connection. If the driver lacks an optional interface, Conn falls
+// back as database/sql would.
 type Conn struct{ driver.Conn }
 
 // BeginTx implements driver.ConnBeginTx, which the driver must have.
@@ -115,7 +115,8 @@ const (
 	MySQL    = "github.com/go-sql-driver/mysql"
 )
 
-// Package tells drivers apart without importing them, which would register them.
+// Package returns the import path of the driver's connection type. It tells drivers apart without
+// importing them, which would register them.
 func (c Conn) Package() string {
 	if t := reflect.TypeOf(c.Conn); t.Kind() == reflect.Pointer {
 		return t.Elem().PkgPath()

@@ -9,7 +9,7 @@ import (
 	"io"
 )
 
-// Run executes a statement of the wrapper's own.
+// Run executes an internal statement, and prepares it first if the driver requires that.
 func (c Conn) Run(ctx context.Context, query string, args ...any) error {
 	named, err := c.convertArgs(args)
 	if err != nil {
@@ -51,8 +51,8 @@ func (c Conn) convertArgs(args []any) ([]driver.NamedValue, error) {
 	return named, nil
 }
 
-// QueryText returns, as text, the one value of a query of the wrapper's own. If an error follows
-// the value, such as that of the query's commit, it returns both.
+// QueryText runs an internal query and returns its single value as a string. If an error arrives
+// after the value, for example because the commit failed, QueryText returns both.
 func (c Conn) QueryText(ctx context.Context, query string, args ...any) (string, error) {
 	named, err := c.convertArgs(args)
 	if err != nil {
@@ -65,7 +65,7 @@ func (c Conn) QueryText(ctx context.Context, query string, args ...any) (string,
 	return rows[0][0], err
 }
 
-// QueryAll returns all rows of a query of the wrapper's own as text. NULL is "".
+// QueryAll runs an internal query and returns all rows as strings. NULL becomes "".
 func (c Conn) QueryAll(ctx context.Context, query string) ([][]string, error) {
 	rows, err := c.queryAll(ctx, query, nil)
 	if err != nil {
@@ -74,7 +74,8 @@ func (c Conn) QueryAll(ctx context.Context, query string) ([][]string, error) {
 	return rows, nil
 }
 
-// queryAll also returns the rows that came before an error.
+// queryAll runs query and returns its rows as strings. If the driver fails midway, queryAll returns
+// the rows so far along with the error.
 func (c Conn) queryAll(ctx context.Context, query string, args []driver.NamedValue) ([][]string, error) {
 	rows, err := c.QueryContext(ctx, query, args)
 	if errors.Is(err, driver.ErrSkip) {

@@ -7,10 +7,10 @@ import (
 	"io"
 )
 
-// Rows wraps a driver's rows, and reports their end.
+// Rows wraps a driver's rows. It can buffer them, and calls a callback when they end.
 type Rows struct {
-	*resultSet              // the one that the caller reads
-	nextSets   []*resultSet // those after it that the driver has reached
+	*resultSet              // the result set that the caller is reading
+	nextSets   []*resultSet // later result sets that the driver has already reached
 
 	source    driver.Rows // nil once closed
 	onEnd     func(error) error
@@ -27,8 +27,8 @@ type resultSet struct {
 // if the driver leaves that to database/sql. typeName is the column's database type name.
 type DecodeFunc func(typeName string, value driver.Value, dest any) error
 
-// NewRows wraps source. onEnd is called once, after source is closed, with its error or
-// nil; the caller of Rows gets the error that it returns.
+// NewRows wraps source. Once source is closed, onEnd is called exactly once, with the error that
+// ended the rows, or nil. Next and Close then report the error that onEnd returned.
 func NewRows(source driver.Rows, onEnd func(error) error) *Rows {
 	return &Rows{resultSet: &resultSet{columnInfo: readColumnInfo(source)}, source: source, onEnd: onEnd}
 }
@@ -81,14 +81,14 @@ func (r *Rows) fill() {
 	}
 }
 
-// Abort ends the rows because of err, and returns what onEnd does.
+// Abort closes the rows early, passes err to the onEnd callback, and returns the callback's result.
 func (r *Rows) Abort(err error) error {
 	r.end(err)
 	return r.err
 }
 
-// gotRow takes the driver's answer to a request for a row. At the end of a result set it returns
-// false, and moves to the next or ends the rows.
+// gotRow reports whether the driver's Next, which returned err, produced a row. If not, gotRow
+// advances the driver to the next result set. After an error or the last set, it closes the rows.
 func (r *Rows) gotRow(err error) bool {
 	if err == nil {
 		return true

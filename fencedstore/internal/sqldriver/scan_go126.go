@@ -4,8 +4,8 @@ package sqldriver
 
 import "database/sql/driver"
 
-// WithDriverScan returns r: before Go 1.27, no driver scans by itself.
+// WithDriverScan returns r unchanged, because driver.RowsColumnScanner needs Go 1.27.
 func (r *Rows) WithDriverScan() driver.Rows { return r }
 
-// WithBufferedScan returns r, for the same reason.
+// WithBufferedScan returns r unchanged, because driver.RowsColumnScanner needs Go 1.27.
 func (r *Rows) WithBufferedScan(DecodeFunc) driver.Rows { return r }

@@ -9,8 +9,8 @@ import (
 	"uuid"
 )
 
-// WithDriverScan returns r for database/sql. If the driver scans by itself, it does so for r too.
-// r must not read ahead.
+// WithDriverScan returns r as driver.Rows that forward driver.RowsColumnScanner, if the driver
+// implements it. Do not combine it with ReadAhead.
 func (r *Rows) WithDriverScan() driver.Rows {
 	if scanner, ok := r.source.(driver.RowsColumnScanner); ok {
 		return &driverScanRows{Rows: r, scanner: scanner}
@@ -18,8 +18,9 @@ func (r *Rows) WithDriverScan() driver.Rows {
 	return r
 }
 
-// WithBufferedScan returns r for database/sql. If the driver scans by itself, decode takes its
-// place, because the driver can only scan the row that it has read last. Call it before ReadAhead.
+// WithBufferedScan returns r as driver.Rows that implement driver.RowsColumnScanner if the driver
+// does. The driver can scan only its current row, so buffered rows are scanned with decode instead.
+// Call WithBufferedScan before ReadAhead.
 func (r *Rows) WithBufferedScan(decode DecodeFunc) driver.Rows {
 	if _, ok := r.source.(driver.RowsColumnScanner); ok {
 		return &bufferedScanRows{Rows: r, decode: decode}
@@ -79,8 +80,9 @@ func (r *bufferedScanRows) ScanColumn(ctx driver.ScanContext, i int, dest any) e
 	return err
 }
 
-// isUUID reports whether dest takes a uuid.UUID. pgx refuses to fill it from text or bytea, but
-// database/sql does so, and programs that were written against 0.6.0 may rely on that.
+// isUUID reports whether dest points to a uuid.UUID. pgx refuses to scan text or bytea into that
+// type, so ScanColumn falls back to database/sql's conversion. Programs written for fenced 0.6.0
+// may rely on that conversion.
 func isUUID(dest any) bool {
 	switch dest.(type) {
 	case *uuid.UUID, **uuid.UUID:

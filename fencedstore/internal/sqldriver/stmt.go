@@ -5,7 +5,8 @@ import (
 	"database/sql/driver"
 )
 
-// Stmt is to a prepared statement what Conn is to a connection.
+// Stmt forwards to a driver's prepared statement. If the driver lacks an optional interface, Stmt
+// falls back as database/sql would.
 type Stmt struct {
 	driver.Stmt
 	// Conn is the statement's connection.
@@ -17,7 +18,7 @@ func (s Stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver
 	if e, ok := s.Stmt.(driver.StmtExecContext); ok {
 		return e.ExecContext(ctx, args)
 	}
-	return s.Exec(positional(args)) // lib/pq's COPY has no other
+	return s.Exec(positional(args)) // lib/pq's COPY statement has no ExecContext
 }
 
 // QueryContext implements driver.StmtQueryContext.
@@ -44,7 +45,7 @@ func positional(args []driver.NamedValue) []driver.Value {
 	return values
 }
 
-// Named numbers the arguments of a call without a context.
+// Named converts the arguments of Exec or Query to the form that ExecContext and QueryContext take.
 func Named(args []driver.Value) []driver.NamedValue {
 	named := make([]driver.NamedValue, len(args))
 	for i, arg := range args {

@@ -16,9 +16,11 @@ func (c Conn) IgnoresContext() bool {
 	return name == LibPQ || name == Pgdriver
 }
 
-// CloseIfStuck closes the connection of a driver that [Conn.IgnoresContext] when done has been closed
-// for [Grace]. Unlike other drivers, those allow a Close beside a read. Call stop exactly once. When
-// it returns, no Close is running or to come.
+// CloseIfStuck starts a watchdog that closes the connection [Grace] after done is closed, to
+// unblock a stuck call. It is a no-op unless [Conn.IgnoresContext] is true. Only those drivers
+// allow Close during a read.
+//
+// Call stop exactly once. After stop returns, the watchdog no longer touches the connection.
 func (c Conn) CloseIfStuck(done <-chan struct{}) (stop func()) {
 	if done == nil || !c.IgnoresContext() {
 		return func() {}
@@ -40,7 +42,8 @@ func (c Conn) CloseIfStuck(done <-chan struct{}) (stop func()) {
 	return func() { stopped <- struct{}{} }
 }
 
-// CancelAfter returns a child of ctx that is cancelled when other has been over for grace.
+// CancelAfter returns a child of ctx that is also canceled when the other context ends, after a
+// delay of grace.
 func CancelAfter(ctx, other context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(other, func() { time.AfterFunc(grace, cancel) })
@@ -50,8 +53,8 @@ func CancelAfter(ctx, other context.Context, grace time.Duration) (context.Conte
 	}
 }
 
-// RunWithGrace is [Conn.Run], even if ctx has ended. If the answer takes longer than grace from then,
-// the driver closes the connection.
+// RunWithGrace executes query even if ctx has ended. Once ctx has ended, the server has the grace
+// period to answer. After that, the driver closes the connection.
 func (c Conn) RunWithGrace(ctx context.Context, grace time.Duration, query string) error {
 	extended, cancel := CancelAfter(context.WithoutCancel(ctx), ctx, grace)
 	defer cancel()
