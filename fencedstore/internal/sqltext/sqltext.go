@@ -1,5 +1,5 @@
-// Package sqltext describes what a text of SQL does to its transaction. The scanner of each
-// dialect fills in the description.
+// Package sqltext describes what an SQL string does to its transaction. The scanner of each dialect
+// fills in the description.
 package sqltext
 
 import "strings"
@@ -14,9 +14,10 @@ const (
 	End
 	// Savepoint sets, releases or rolls back to a savepoint.
 	Savepoint
-	// MayCommit can commit by itself, as CALL can.
+	// MayCommit can commit by itself, like Postgres' CALL.
 	MayCommit
-	// Standalone cannot run in a transaction block, as VACUUM cannot.
+	// Standalone cannot run in a transaction block, like VACUUM. On MySQL it also covers statements
+	// that may end the transaction, like CALL.
 	Standalone
 	// ClientCopy streams rows from or to the client. A driver may start it when it is prepared.
 	ClientCopy
@@ -35,9 +36,10 @@ const (
 	ReadWrite
 )
 
-// Text describes a text of zero or more statements.
+// Text describes an SQL string of zero or more statements.
 type Text struct {
-	// SQL is the text itself, if its dialect has further questions about it.
+	// SQL is the original string, kept so that the dialect can inspect it further. [Join] leaves it
+	// empty.
 	SQL string
 	// Statements counts the statements that are not empty.
 	Statements int
@@ -49,9 +51,9 @@ type Text struct {
 	Writes bool
 	// Reads says that the text is one query that changes no row, unless it calls a function that does.
 	Reads bool
-	// Access has the access modes that statements give the transaction.
+	// Access has the access modes that the statements set, as in SET TRANSACTION READ ONLY.
 	Access Access
-	// Prologue is the beginning of the text that reads and writes no data.
+	// Prologue has the leading statements that read and write no data, such as SET or LOCK TABLE.
 	Prologue Prologue
 }
 
@@ -59,10 +61,12 @@ type Text struct {
 // locks, savepoints and notifications.
 type Prologue struct {
 	SQL string
-	// Whole says that the text has no other statement.
+	// Whole is true if the prologue is the entire SQL string.
 	Whole bool
-	// Locks, SetsMode and Savepoints say that a statement locks a table, may set a mode, or
-	// is a Savepoint.
+	// These flags say what the prologue contains:
+	//   - Locks: a LOCK TABLE
+	//   - SetsMode: a statement that may set a transaction mode, such as the isolation level
+	//   - Savepoints: a statement that sets or releases a savepoint
 	Locks, SetsMode, Savepoints bool
 }
 
@@ -85,7 +89,7 @@ func Join(texts []Text) Text {
 
 func (t *Text) isAllPrologue() bool { return t.Statements == 0 || t.Prologue.Whole }
 
-// add extends t by next, except for the SQL of the prologue.
+// add merges next into t. It leaves Prologue.SQL alone, because Join builds that string.
 func (t *Text) add(next Text) {
 	if next.Statements > 0 && t.isAllPrologue() {
 		p := &t.Prologue
@@ -108,7 +112,7 @@ func (t *Text) add(next Text) {
 	t.Access |= next.Access
 }
 
-// Command is a statement that is not ordinary.
+// Command is a statement that has a [Kind], such as COMMIT or SAVEPOINT.
 type Command struct {
 	Kind Kind
 	// Name is the statement's keywords, such as "commit".
