@@ -15,7 +15,7 @@ type Conn struct {
 	connector *Connector
 	discarded bool
 	opened    time.Time
-	resets    *resetClock // of the Connector
+	resets    *resetClock // shared by all connections of the Connector
 }
 
 // Discard makes the pool close the connection once its user is done.
@@ -36,12 +36,15 @@ func (c *Conn) Finish(ctx context.Context, query string) error {
 	return c.RunWithGrace(ctx, finishGrace, query)
 }
 
-// TextTx ends a transaction with [Conn.Finish], for a driver whose own Commit and Rollback ignore
-// the context and keep no state.
+// TextTx is a driver.Tx that sends COMMIT and ROLLBACK as SQL strings, through [Conn.Finish]. It
+// replaces a driver's Tx whose Commit and Rollback ignore the context. The driver must keep no
+// transaction state of its own.
 type TextTx struct {
 	Ctx  context.Context
 	Conn *Conn
-	// Traced is the transaction of a wrapper in between, or nil. It is ended afterwards, without effect.
+	// Traced is the transaction of a tracer between this wrapper and the driver, or nil. TextTx
+	// ends Traced last, so that the tracer sees the end. On the server, that second COMMIT or
+	// ROLLBACK is a no-op.
 	Traced driver.Tx
 }
 
@@ -66,8 +69,9 @@ func (t TextTx) Rollback() error {
 	return t.Conn.Finish(t.Ctx, "ROLLBACK")
 }
 
-// outerWrapperKey marks the context of a wrapper's own calls. If the handle is wrapped twice, the
-// inner wrapper passes them through, and leaves their transaction to the outer one.
+// outerWrapperKey marks the context of calls that a wrapper makes itself, such as its BEGIN. If a
+// DB is wrapped twice, the inner wrapper sees the key, and leaves the guarding to the outer
+// wrapper.
 type outerWrapperKey struct{}
 
 func withOuterWrapper(ctx context.Context) context.Context {

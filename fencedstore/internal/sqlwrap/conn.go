@@ -18,15 +18,15 @@ type guardedConn struct {
 	session Session
 
 	tx               *guardedTx // the open transaction, or nil
-	mayHaveStrayTx   bool       // a call that passed through may have left another transaction open
-	strayTxAbandoned bool       // such a call has failed, so nobody is going to end that transaction
+	mayHaveStrayTx   bool       // an unguarded call, such as Exec("BEGIN"), may have left a transaction open
+	strayTxAbandoned bool       // the call that may have left a transaction open failed, so no COMMIT will follow
 	checkout         checkout
 }
 
 // checkout is one use of a connection, from when it leaves the pool until it returns.
 type checkout struct {
-	ctx  context.Context // of the call that took it; may be nil
-	used bool            // a statement was sent, so the session may have state of its user's
+	ctx  context.Context // context of the call that took the connection; may be nil
+	used bool            // a statement was sent, and may have changed the session's settings
 }
 
 // DriverConn returns the driver's own connection for the argument of sql.Conn.Raw.
@@ -37,8 +37,8 @@ func DriverConn(raw any) any {
 	return raw
 }
 
-// CheckIdle returns an ErrInvalidArgument if raw, the argument of sql.Conn.Raw, is a wrapper's
-// connection with a transaction open. ctx is an Unguarded context.
+// CheckIdle returns an ErrInvalidArgument if a transaction was left open on raw, the connection
+// from sql.Conn.Raw. It returns nil if raw is not wrapped. ctx must come from [Handle.Unguarded].
 func CheckIdle(ctx context.Context, raw any) error {
 	if c, ok := raw.(*guardedConn); ok {
 		return c.checkIdle(ctx, txguard.Fences{})
@@ -70,8 +70,9 @@ func (c *guardedConn) IsValid() bool {
 	return !c.discarded && c.tx == nil && c.Conn.IsValid()
 }
 
-// ResetSession implements driver.SessionResetter. It keeps a transaction that a failed call has left
-// open from claims and guarded calls. Other calls get it, as on the bare handle.
+// ResetSession implements driver.SessionResetter. If a failed call has left a transaction open, a
+// claim or guarded call gets driver.ErrBadConn, so that database/sql picks another connection.
+// Other calls get the connection as it is, as they would without the wrapper.
 func (c *guardedConn) ResetSession(ctx context.Context) error {
 	if !c.IsValid() { // an outer wrapper may not forward IsValid
 		return driver.ErrBadConn
@@ -86,8 +87,10 @@ func (c *guardedConn) ResetSession(ctx context.Context) error {
 	return nil
 }
 
-// discardIfUsed returns err, which may be nil, of a call that was kept from the server. The call may have
-// been meant to undo a setting, so a session that its user has touched does not return to the pool.
+// discardIfUsed handles a call that was refused with err before it reached the server. The call may
+// have been meant to undo a setting, such as search_path. So the connection is discarded if its
+// current user has already sent a statement. discardIfUsed returns err, and is a no-op if err is
+// nil.
 func (c *guardedConn) discardIfUsed(err error) error {
 	if err != nil && c.checkout.used {
 		c.Discard()
@@ -114,14 +117,16 @@ func (c *guardedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (drive
 	if err := c.beginExplicit(ctx, fs, txOpts); err != nil {
 		return nil, c.discardIfUsed(err)
 	}
-	if !isOne || fs.None() { // below another wrapper
+	// In a DoTx, fs is empty if the DB is wrapped twice and the outer wrapper does the guarding.
+	if !isOne || fs.None() {
 		return c.tx, nil
 	}
 	one.guarded = true
 	return observedTx{c.tx, one}, nil
 }
 
-// beginExplicit is begin for BeginTx. The limit of that call goes on as the transaction's.
+// beginExplicit opens c.tx for BeginTx. If ctx needs a time limit, beginExplicit also starts a
+// CloseIfStuck watchdog, which runs until the transaction ends.
 func (c *guardedConn) beginExplicit(ctx context.Context, fs txguard.Fences, opts TxOptions) error {
 	if !needsLimit(ctx) {
 		return c.begin(ctx, fs, opts)
@@ -135,14 +140,14 @@ func (c *guardedConn) beginExplicit(ctx context.Context, fs txguard.Fences, opts
 	return nil
 }
 
-// checkIdle returns an error if a call would run in a transaction that the call has not begun. It
-// checks only calls that have fences in fs, and the store's own calls.
+// checkIdle returns an error if an earlier call has left a transaction open on the connection. The
+// check applies only to guarded calls (fs is not empty) and to the library's own calls.
 func (c *guardedConn) checkIdle(ctx context.Context, fs txguard.Fences) error {
 	passesThrough := fs.None() && !unguarded.Marked(ctx)
 	if passesThrough || !c.mayHaveStrayTx {
 		return nil
 	}
-	stop := c.CloseIfStuck(ctx.Done()) // the pool asks too, outside any call
+	stop := c.CloseIfStuck(ctx.Done()) // ResetSession and CheckIdle set no time limit of their own
 	defer stop()
 	open, err := c.session.InTransaction(withOuterWrapper(ctx))
 	switch {
@@ -202,8 +207,8 @@ func (c *guardedConn) Prepare(query string) (driver.Stmt, error) {
 	return c.PrepareContext(context.Background(), query)
 }
 
-// PrepareContext implements driver.ConnPrepareContext. A statement is guarded when it runs,
-// but lib/pq starts a COPY when it is prepared.
+// PrepareContext implements driver.ConnPrepareContext. Most statements are guarded only when they
+// run. A COPY is guarded here, because lib/pq starts it as soon as it is prepared.
 func (c *guardedConn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
 	text := c.connector.dialect.Scan(query)
 	limit := c.limitCall
@@ -254,8 +259,8 @@ func (c *guardedConn) Query(query string, args []driver.Value) (driver.Rows, err
 	return c.QueryContext(c.rawContext(), query, sqldriver.Named(args))
 }
 
-// rawContext gives a call without a context the fences that sql.DB.Conn got. They are unknown if
-// the pool has opened the connection in the background.
+// rawContext returns a context for Exec and Query, which take none. It carries the fences that were
+// passed to sql.DB.Conn. It has no fences if the pool opened the connection in the background.
 func (c *guardedConn) rawContext() context.Context {
 	return context.WithoutCancel(cmp.Or(c.checkout.ctx, context.Background()))
 }
@@ -270,7 +275,8 @@ type guardedStmt struct {
 	closeLimit <-chan struct{}
 }
 
-// Close implements driver.Stmt. Inside a transaction, only that transaction's limit applies.
+// Close implements driver.Stmt. Outside a transaction, s.closeLimit bounds the wait for the server.
+// Inside a transaction, only the transaction's own time limit applies.
 func (s *guardedStmt) Close() error {
 	if s.conn.tx == nil {
 		stop := s.conn.CloseIfStuck(s.closeLimit)
@@ -281,7 +287,8 @@ func (s *guardedStmt) Close() error {
 
 // ExecContext implements driver.StmtExecContext.
 func (s *guardedStmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
-	if tx := s.conn.tx; tx != nil && s.text.Has(sqltext.ClientCopy) && !tx.tracker.Covers(ctx) { // no guard can be sent now
+	// The connection is busy with the COPY, so the guard for a new fence cannot be sent.
+	if tx := s.conn.tx; tx != nil && s.text.Has(sqltext.ClientCopy) && !tx.tracker.Covers(ctx) {
 		return nil, s.conn.config().Package.Invalid("ctx", "has a fence that came after the COPY began: pass it to BeginTx or PrepareContext")
 	}
 	return s.conn.exec(ctx, statement{s.query, s.text, args, true}, func(ctx context.Context) (driver.Result, error) {

@@ -16,13 +16,15 @@ import (
 // Config configures a [Connector].
 type Config struct {
 	Package storekit.Package
-	// ErrSavepoint is that of [txguard.Database].
+	// ErrSavepoint is the store's error for a guard that a rollback to a savepoint would drop.
 	ErrSavepoint error
-	// NewDialect is called for each Connector, also those that its Driver makes for other names.
+	// NewDialect is called once per Connector, including the Connectors that its Driver creates for
+	// other DSNs.
 	NewDialect func() Dialect
-	// Strict refuses calls without a fence, which otherwise pass through.
+	// Strict refuses calls without a fence. Otherwise they run unguarded.
 	Strict bool
-	// StrictExcept is a query that passes all the same, because it touches no data.
+	// StrictExcept is a query that Strict allows without a fence because it touches no data, such
+	// as GORM's SELECT VERSION().
 	StrictExcept string
 	// HandleOf returns the Handle through which a store claims, or nil for other stores.
 	HandleOf func(fencedstore.Claimer) *Handle
@@ -30,7 +32,8 @@ type Config struct {
 	DSN *string
 	// BareDriver makes Driver return the wrapped driver, which is not guarded.
 	BareDriver bool
-	// BareDriverFor is a package for whose calls Driver always does so.
+	// BareDriverFor is an import path. If that package calls Driver, it gets the unguarded driver
+	// even if BareDriver is false. bun's pgdriver needs this, because it asserts the driver's type.
 	BareDriverFor string
 }
 
@@ -84,7 +87,8 @@ func (c *Connector) isHere(store fencedstore.Claimer) bool {
 	return h != nil && h.Connector() == c
 }
 
-// fencesFor returns the fences of a call outside a transaction; none if the call passes through.
+// fencesFor returns the fences that must guard a new transaction with ctx, or none if it runs
+// unguarded. If ctx comes from [Handle.Unguarded], fencesFor also records c in that Handle.
 func (c *Connector) fencesFor(ctx context.Context) (txguard.Fences, error) {
 	if unguarded.Marked(ctx) {
 		if h, ok := ctx.Value(handleKey{}).(*Handle); ok {

@@ -1,5 +1,8 @@
 // Package sqlwrap wraps a database/sql driver, so that the fences of a call's context guard the
 // call. A [Dialect] supplies everything that depends on the database.
+//
+// A statement that has a fence but is outside a transaction gets an implicit transaction: the
+// wrapper begins, guards and commits a transaction for that statement alone.
 package sqlwrap
 
 import (
@@ -15,16 +18,16 @@ import (
 // The errors of a Dialect, its sessions and their transactions reach the caller. They may match
 // driver.ErrBadConn only if nothing was committed, because database/sql then repeats the call.
 type Dialect interface {
-	// Scan describes a text of SQL, as the server would read it. It is called for every
-	// statement, with or without a fence, so ordinary statements must be quick.
+	// Scan describes an SQL string, as the server would read it. It is called for every statement,
+	// with or without a fence, so it must be fast for ordinary statements.
 	Scan(query string) sqltext.Text
 
 	// CheckAutocommit returns an ErrInvalidArgument if text cannot run in a guarded transaction
 	// that is begun for it alone. Nothing has been sent.
 	CheckAutocommit(text sqltext.Text) error
 
-	// ClassifyUnguarded returns the caller's error for a statement without a fence. That is err
-	// itself, unless the server has demanded a fence.
+	// ClassifyUnguarded converts the error of a statement that ran without a fence. It returns err
+	// unchanged, unless a protected table refused the statement for lack of a fence.
 	ClassifyUnguarded(err error) error
 
 	// NewSession is called for each new connection, before any other method is called for it.
@@ -39,59 +42,65 @@ type Session interface {
 	// connection is discarded.
 	Begin(ctx context.Context, fs txguard.Fences, opts TxOptions) (Tx, error)
 
-	// InTransaction asks the server whether a statement that passed through has left a transaction
-	// open, or something else that Begin would end. It changes nothing.
+	// InTransaction asks the server whether an unguarded statement has left a transaction open.
+	// Other state that Begin would end, such as MySQL's LOCK TABLES, counts too. InTransaction
+	// changes nothing on the server.
 	InTransaction(ctx context.Context) (bool, error)
 
-	// Abandon is called before a discarded connection is closed. It keeps a pool below the driver
-	// from using the session again.
+	// Abandon is called before a discarded connection is closed. If the driver is backed by its own
+	// pool, such as pgxpool, Abandon must stop that pool from reusing the connection.
 	Abandon(ctx context.Context)
 
-	// PreparesArgs reports whether the driver answers all unprepared statements that have arguments
-	// with driver.ErrSkip. The wrapper then answers so itself, and begins no transaction in vain.
+	// PreparesArgs reports whether the driver returns driver.ErrSkip for every unprepared statement
+	// with arguments. If so, the wrapper returns ErrSkip up front, to avoid beginning a transaction
+	// for nothing.
 	PreparesArgs() bool
 }
 
 // Decoder is a [Session] whose driver can scan into more types than database/sql can.
 type Decoder interface {
-	// Decode is a sqldriver.DecodeFunc. ctx is the query's context.
+	// Decode scans a buffered value into dest, as sqldriver.DecodeFunc specifies. ctx is the
+	// query's context.
 	Decode(ctx context.Context, typeName string, value driver.Value, dest any) error
 }
 
 // TxOptions describe a transaction to be begun.
 type TxOptions struct {
 	driver.TxOptions
-	// Implicit says that it is for one statement. It must have the session's default modes,
-	// whatever the driver's BeginTx sends, and its end must not outlast the context for long.
+	// Implicit is true if the wrapper begins the transaction for a single statement. Like
+	// autocommit, the transaction must use the session's default modes, whatever the driver's
+	// BeginTx sends. Its Commit and Rollback must return soon after the context ends.
 	Implicit bool
-	// Text is that statement.
+	// Text describes the single statement of an implicit transaction.
 	Text sqltext.Text
-	// Claim, unless nil, is to be committed in the round trip of BEGIN. A session that cannot do that
-	// fails. Its caller has another way, so no observer learns of an error.
+	// Claim, if not nil, is a claim to commit just before BEGIN, in the same round trip. Begin must
+	// fail if the driver cannot do that. After any error DoTx falls back to a separate claim, so
+	// Begin must not report the error to observers.
 	Claim *txguard.Statement
 }
 
-// Tx is a transaction of a [Session]. The wrapper ends it with one Commit or one Rollback. Until
-// Begin or Guard has been given a fence, the methods must send and return just what the driver would.
+// Tx is a transaction of a [Session]. The wrapper ends it with one Commit or one Rollback. While
+// the transaction has no fence, Tx must behave exactly like the driver: the same statements and the
+// same errors.
 type Tx interface {
 	txguard.Tx
 
-	// Admit is called before each statement of a transaction that has met a fence. It returns an
-	// error if the statement could end the guard, or if the guard is already gone. The wrapper
-	// then rolls back.
+	// Admit is called before each statement, once the transaction has a fence. It returns an error
+	// if the statement could end the guard, as a COMMIT would, or if the guard is already gone. The
+	// wrapper then rolls back.
 	Admit(ctx context.Context, text sqltext.Text) error
 
-	// Classify is called after each error of such a statement, also of preparing it or of
-	// reading its rows, and returns the error for the caller. If the server may have ended the
-	// transaction, later calls of Admit and Verify must fail. A transaction that was begun for
-	// one statement has been rolled back by then.
+	// Classify converts an error from preparing or running a guarded statement, or from reading its
+	// rows, into the error for the caller. If the server may have ended the transaction, later
+	// calls of Admit and Verify must fail. An implicit transaction is rolled back before Classify
+	// is called.
 	Classify(ctx context.Context, err error) error
 
 	// Verify is called before a guarded Commit. It returns an error if the transaction cannot
 	// commit. The wrapper then rolls back.
 	Verify(ctx context.Context) error
 
-	// Commit commits. unknown says that err may hide a commit.
+	// Commit commits. unknown is true if the transaction may have committed despite err.
 	Commit() (unknown bool, err error)
 
 	// Rollback rolls back. After an error the wrapper discards the connection.

@@ -10,8 +10,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 )
 
-// Driver implements driver.Connector. Tracers open their connections through the result, so those
-// are guarded as well.
+// Driver implements driver.Connector. By default the returned driver opens guarded connections,
+// because tracing libraries use it to open their own.
 func (c *Connector) Driver() driver.Driver {
 	if c.config.BareDriver || calledBy(c.config.BareDriverFor) {
 		return c.Connector.Driver()
@@ -31,10 +31,11 @@ func calledBy(pkg string) bool {
 	}
 }
 
-// guardedDriver opens connections as its parent does, for any data source name.
+// guardedDriver is the driver.Driver of a Connector. It opens guarded connections to any DSN, with
+// that Connector's Config.
 type guardedDriver struct {
 	parent *Connector
-	other  atomic.Pointer[Connector] // for the last name that was not the parent's
+	other  atomic.Pointer[Connector] // cached Connector for the latest DSN other than the parent's
 }
 
 // Unwrap returns the wrapped driver, whose connections are not guarded.
@@ -49,8 +50,9 @@ func (d *guardedDriver) Open(dsn string) (driver.Conn, error) {
 	return c.Connect(context.Background())
 }
 
-// OpenConnector implements driver.DriverContext. Equal names share a Connector, by which a store
-// is recognised, so the result has no Close.
+// OpenConnector implements driver.DriverContext. It reuses the Connector for a known DSN, because
+// isHere recognizes a store by comparing Connectors. Since the Connector is shared, the result
+// hides its Close method.
 func (d *guardedDriver) OpenConnector(dsn string) (driver.Connector, error) {
 	for _, c := range []*Connector{d.parent, d.other.Load()} {
 		if c != nil && c.config.DSN != nil && *c.config.DSN == dsn {
@@ -68,7 +70,8 @@ func (d *guardedDriver) OpenConnector(dsn string) (driver.Connector, error) {
 	return struct{ driver.Connector }{c}, nil
 }
 
-// soleConnector returns the Connector of every connection that d may stand for, or nil.
+// soleConnector returns d.parent if d has created no other Connector. Otherwise a DB with this
+// driver could be using either Connector, and the result is nil. d may be nil.
 func (d *guardedDriver) soleConnector() *Connector {
 	if d == nil || d.other.Load() != nil {
 		return nil

@@ -8,12 +8,12 @@ import (
 	"github.com/fenced-go/fenced/internal/unguarded"
 )
 
-// Handle is an sql.DB, wrapped or not, as a store uses it for its own statements. It is safe for
-// concurrent use.
+// Handle is the sql.DB on which a store runs its own statements, such as claims. The DB may or may
+// not be wrapped by a [Connector]. A Handle is safe for concurrent use.
 type Handle struct {
 	DB        *sql.DB
-	driver    *guardedDriver            // nil unless DB shows it
-	connector atomic.Pointer[Connector] // that the last call passed through
+	driver    *guardedDriver            // DB.Driver(), or nil if that has another type
+	connector atomic.Pointer[Connector] // the Connector that served the latest Unguarded call
 }
 
 // NewHandle returns a Handle on db.
@@ -24,7 +24,7 @@ func NewHandle(db *sql.DB) *Handle {
 
 type handleKey struct{}
 
-// Unguarded returns a context whose calls pass through every Connector, even a strict one.
+// Unguarded returns a context whose calls run without a guard, even on a strict Connector.
 func (h *Handle) Unguarded(ctx context.Context) context.Context {
 	return context.WithValue(unguarded.NewContext(ctx), handleKey{}, h)
 }

@@ -8,16 +8,19 @@ import (
 	"github.com/fenced-go/fenced/internal/unguarded"
 )
 
-// A limited call ends at most sqldriver.Grace after its context, or after that of its transaction.
-// Otherwise a silent connection would keep its caller, and with it the caller's lock. Calls with a
-// fence are limited, and so are the library's own. A transaction is limited from its first such statement.
+// Time limits: if the server stops answering, some drivers block forever, and the blocked caller
+// keeps its lock. So the wrapper ends a call at most sqldriver.Grace after the call's context, or
+// its transaction's context, has ended.
+//
+// The limit applies to calls with a fence and to the library's own calls. Once a transaction has
+// run such a call, the limit applies to the rest of the transaction.
 
 func needsLimit(ctx context.Context) bool {
 	return fencedstore.RevisionOf(ctx) != fencedstore.Revision{} || unguarded.Marked(ctx)
 }
 
-// limitCall begins a call. It returns the context for the driver. Call stop once, when the call and its
-// rows have ended.
+// limitCall starts the time limit for one call, if the call needs it, and returns the context to
+// pass to the driver. Call stop once, when the call and its rows have ended.
 func (c *guardedConn) limitCall(ctx context.Context) (_ context.Context, stop func()) {
 	txCanEnd := c.inLimitedTx() && c.tx.ctx.Done() != nil
 	sharesTxLimit := txCanEnd && ctx.Done() == c.tx.ctx.Done()
@@ -30,7 +33,8 @@ func (c *guardedConn) limitCall(ctx context.Context) (_ context.Context, stop fu
 	return sqldriver.CancelAfter(ctx, c.tx.ctx, sqldriver.Grace) // the driver knows only the call's context
 }
 
-// limitStatement is limit for a call whose fences join the open transaction.
+// limitStatement starts a statement's time limit, like limitCall. If the statement is the first in
+// an explicit transaction to need a limit, it also starts the transaction's time limit.
 func (c *guardedConn) limitStatement(ctx context.Context) (_ context.Context, stop func()) {
 	isExplicit := c.tx != nil && !c.tx.opts.Implicit
 	if isExplicit && !c.inLimitedTx() && needsLimit(ctx) {
@@ -43,7 +47,8 @@ func (c *guardedConn) inLimitedTx() bool { return c.tx != nil && c.tx.stopLimit 
 
 func (c *guardedConn) isLimited(ctx context.Context) bool { return c.inLimitedTx() || needsLimit(ctx) }
 
-// endLimit must be called when a transaction has ended.
+// endLimit stops the transaction's CloseIfStuck watchdog, if any. It must be called when the
+// transaction ends.
 func (t *guardedTx) endLimit() {
 	if t.stopLimit != nil {
 		t.stopLimit()
@@ -51,9 +56,12 @@ func (t *guardedTx) endLimit() {
 	}
 }
 
-// preparedContext returns the context for the driver's prepared statement. Such a statement of lib/pq
-// waits for its cancel request, which a silent server never answers. The request that lib/pq sends
-// for the transaction's context has the same effect, and holds nobody up.
+// preparedContext returns the context with which to run a prepared statement.
+//
+// When its context ends, a lib/pq prepared statement sends a cancel request and waits for the
+// answer, forever if the server hangs. So if ctx ends together with a guarded transaction's
+// context, preparedContext strips the cancellation. lib/pq still cancels the statement through the
+// transaction's context, without blocking the caller.
 func (c *guardedConn) preparedContext(ctx context.Context) context.Context {
 	isGuarded := c.tx != nil && c.tx.tracker.Active()
 	if isGuarded && c.Package() == sqldriver.LibPQ && ctx.Done() == c.tx.ctx.Done() {
@@ -62,13 +70,15 @@ func (c *guardedConn) preparedContext(ctx context.Context) context.Context {
 	return ctx
 }
 
-// closeLimit returns the channel that limits the Close of a statement that is prepared now, or
-// nil. Close has no context, but waits for an answer.
+// closeLimit returns the Done channel that will bound the Close of a statement being prepared, or
+// nil for no bound. Stmt.Close waits for the server, but has no context of its own.
 func (c *guardedConn) closeLimit() <-chan struct{} {
 	switch {
 	case c.inLimitedTx(): // database/sql closes the statement after the commit
 		return c.tx.ctx.Done()
-	case c.checkout.ctx != nil && needsLimit(c.checkout.ctx): // otherwise the session may outlive the lock
+	// Only a connection that was taken under the lock gets a bound. Any other connection may
+	// outlive the lock, and must not be closed when the lock's context ends.
+	case c.checkout.ctx != nil && needsLimit(c.checkout.ctx):
 		return c.checkout.ctx.Done()
 	}
 	return nil

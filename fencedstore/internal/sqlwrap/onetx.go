@@ -12,18 +12,20 @@ import (
 	"github.com/fenced-go/fenced/internal/panics"
 )
 
-// OneTx is the transaction of fencedlock.DoTx. It reaches the wrapper in the context of BeginTx, and
-// learns there how the transaction ends: sql.ErrTxDone does not say whether it was committed.
+// OneTx is the transaction of fencedlock.DoTx. The user's function may end the transaction itself,
+// and sql.ErrTxDone does not tell a commit from a rollback. So Begin passes the OneTx to the
+// wrapper in the context, and the wrapper records the result of Commit in it.
 type OneTx struct {
 	Package storekit.Package
-	// Callback makes the error of a function that has committed, and then failed.
+	// Callback wraps the error of a user's function that committed the transaction itself, and then
+	// failed.
 	Callback func(err error) error
-	// Claim is that of [TxOptions].
+	// Claim, if not nil, is a claim to commit in the round trip of BEGIN. See [TxOptions].
 	Claim *txguard.Statement
 	// Conn is closed when the transaction has ended, or could not begin. It may be nil.
 	Conn *sql.Conn
 
-	ctx         context.Context // of Begin; its end rolls back
+	ctx         context.Context // the context passed to Begin; tx rolls back when it ends
 	tx          *sql.Tx
 	guarded     bool
 	commitTried bool
@@ -54,7 +56,7 @@ func (o *OneTx) Begin(ctx context.Context, db Beginner, opts *sql.TxOptions) (er
 	return nil
 }
 
-// Run is an onetx.Run.
+// Run calls fn, commits if fn returns nil, and otherwise rolls back. It implements onetx.Run.
 func (o *OneTx) Run(_ context.Context, fn func(tx *sql.Tx) error) error {
 	defer panics.CleanUp(o.end)
 	err := fn(o.tx)
@@ -91,7 +93,7 @@ func (o *OneTx) end() {
 	}
 }
 
-// observedTx is the driver.Tx of a OneTx.
+// observedTx is a driver.Tx that records the result of Commit in a OneTx.
 type observedTx struct {
 	*guardedTx
 	one *OneTx

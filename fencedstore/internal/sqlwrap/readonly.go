@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// ResetEvery bounds how often a pool replaces its read-only sessions, so that a database that stays
-// read-only stays usable.
+// ResetEvery is the minimum interval at which a pool replaces its read-only connections. Without
+// it, a database that stays read-only would cause constant reconnects.
 const ResetEvery = time.Second
 
 // resetClock records when a Connector last began to replace its read-only sessions.
@@ -15,8 +15,9 @@ type resetClock struct {
 	last time.Time
 }
 
-// DiscardReadOnly discards a read-only session, because new connections reach the new primary after
-// a failover. A session that was opened since the last reset is kept until the next reset is due.
+// DiscardReadOnly discards c, which turned out to be read-only: after a failover, a new connection
+// reaches the new primary. To limit reconnects, a round of replacements starts at most once per
+// [ResetEvery], and c is kept if it was opened during the current round.
 func (c *Conn) DiscardReadOnly() (discarded bool) {
 	c.resets.mu.Lock()
 	defer c.resets.mu.Unlock()

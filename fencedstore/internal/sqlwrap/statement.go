@@ -11,7 +11,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 )
 
-// statement is a statement of the caller's.
+// statement is an SQL string that the application runs, with its arguments.
 type statement struct {
 	sql      string
 	text     sqltext.Text
@@ -19,7 +19,7 @@ type statement struct {
 	prepared bool
 }
 
-// exec runs st, which send passes to the driver.
+// exec runs st, under a guard if it needs one. send makes the actual driver call.
 func (c *guardedConn) exec(ctx context.Context, st statement, send func(context.Context) (driver.Result, error)) (driver.Result, error) {
 	ctx, stop := c.limitStatement(ctx)
 	defer stop()
@@ -37,12 +37,13 @@ func (c *guardedConn) exec(ctx context.Context, st statement, send func(context.
 	return result, tx.endStatement(ctx, err)
 }
 
-// query is exec for a statement with rows.
+// query runs st, under a guard if it needs one, and returns its rows. send makes the actual driver
+// call.
 func (c *guardedConn) query(ctx context.Context, st statement, send func(context.Context) (driver.Rows, error)) (driver.Rows, error) {
 	ctx, stop := c.limitStatement(ctx)
 	var rows *sqldriver.Rows
 	defer func() {
-		if rows == nil { // otherwise the call lasts until their end
+		if rows == nil { // otherwise the rows call stop when they end
 			stop()
 		}
 	}()
@@ -51,7 +52,9 @@ func (c *guardedConn) query(ctx context.Context, st statement, send func(context
 		return nil, err
 	}
 	source, err := sendIn(ctx, tx, send)
-	needsFinalErr := st.text.Writes || st.text.Has(mayLeaveOpen) // its error may come among the rows
+	// endUnguarded must see the error of these statements, which may arrive only while the rows are
+	// read.
+	needsFinalErr := st.text.Writes || st.text.Has(mayLeaveOpen)
 	needsEnd := needsFinalErr || c.isLimited(ctx)
 	switch {
 	case tx == nil && err == nil && needsEnd:
@@ -75,9 +78,11 @@ func (c *guardedConn) query(ctx context.Context, st statement, send func(context
 	return c.stream(rows), nil
 }
 
-// stream returns rows for a caller that reads them from the server. In a limited transaction it ends
-// a result without columns at once. A caller may leave such a result open, and MySQL's driver closes
-// the connection if a statement begins while it still watches the context that limit made.
+// stream returns rows that the caller reads directly from the server.
+//
+// In a transaction with a time limit, stream closes a result without columns at once, because
+// callers may leave such a result open. MySQL's driver would then keep watching the context from
+// limitCall, and close the connection at the next statement.
 func (c *guardedConn) stream(rows *sqldriver.Rows) driver.Rows {
 	if c.inLimitedTx() && !rows.HasColumns() {
 		_, _ = rows.ReadAhead(1) // Next and Close return the error
@@ -99,17 +104,20 @@ func sendIn[T any](ctx context.Context, tx *guardedTx, send func(context.Context
 	return result, err
 }
 
-// How many bytes of rows are buffered, so that a statement outside a transaction commits before
-// its query returns. Callers seldom check the error of Close, and may write to the same rows while
-// they read.
+// A guarded query outside a transaction buffers its rows, so that it can commit before Query
+// returns. Committing in Rows.Close would be too late: callers seldom check its error, and may
+// update the same rows while they iterate.
 const (
-	// maxReadBuffer is for a statement that is not known to write. A larger result is streamed through the buffer.
+	// maxReadBuffer is the buffer size in bytes for a statement that is not known to write. A
+	// larger result is streamed, and commits when its rows end.
 	maxReadBuffer = 16 << 20
-	// maxWriteBuffer is for a statement that writes. A larger result is refused.
+	// maxWriteBuffer is the buffer size in bytes for a statement that writes. If the result is
+	// larger, the statement fails and is rolled back.
 	maxWriteBuffer = 256 << 20
 )
 
-// bufferAndCommit reads rows to their end, which commits their implicit transaction.
+// bufferAndCommit reads rows into a buffer. If they all fit, reaching their end commits the
+// implicit transaction.
 func (c *guardedConn) bufferAndCommit(ctx context.Context, text sqltext.Text, rows *sqldriver.Rows) (driver.Rows, error) {
 	var result driver.Rows = rows
 	if decoder, ok := c.session.(Decoder); ok {
@@ -132,7 +140,8 @@ func (c *guardedConn) bufferAndCommit(ctx context.Context, text sqltext.Text, ro
 	return result, nil
 }
 
-// beginStatement returns the guarded transaction that st runs in, or nil if the statement passes through.
+// beginStatement sends the guards that st needs, and begins an implicit transaction if necessary.
+// It returns the guarded transaction, or nil if st runs unguarded.
 func (c *guardedConn) beginStatement(ctx context.Context, st statement) (*guardedTx, error) {
 	if c.tx == nil {
 		err := c.beginImplicit(ctx, st)
@@ -156,7 +165,8 @@ func (c *guardedConn) beginStatement(ctx context.Context, st statement) (*guarde
 	return tx, nil
 }
 
-// replayArgs returns the arguments of a prologue, which may be replayed.
+// replayArgs returns the arguments of st if st starts with a prologue (SET, LOCK TABLE and the
+// like), or else nil. The tracker needs them to replay st if it restarts the transaction.
 func (st statement) replayArgs() []any {
 	if st.text.Prologue.SQL == "" {
 		return nil
@@ -188,11 +198,12 @@ func (c *guardedConn) beginImplicit(ctx context.Context, st statement) error {
 	return c.begin(ctx, fs, TxOptions{Implicit: true, Text: st.text})
 }
 
-// mayLeaveOpen are the statements after which a transaction may be open. A CALL of MySQL is Standalone.
+// mayLeaveOpen has the kinds of statement that can leave a transaction open. End is included for
+// COMMIT AND CHAIN, and Standalone for MySQL's CALL.
 const mayLeaveOpen = sqltext.Begin | sqltext.End | sqltext.Standalone
 
-// endUnguarded returns the caller's error for a statement that passed through, and notes what it may
-// have done to the session's transaction.
+// endUnguarded records whether an unguarded statement may have begun or ended a transaction. It
+// converts the statement's err into the error for the caller.
 func (c *guardedConn) endUnguarded(text sqltext.Text, err error) error {
 	if errors.Is(err, driver.ErrSkip) { // nothing was sent
 		return err
@@ -209,7 +220,7 @@ func (c *guardedConn) endUnguarded(text sqltext.Text, err error) error {
 		if text.Has(sqltext.End) {
 			c.tx.endedBySQL = true
 		}
-	case err != nil: // its COMMIT may never come
+	case err != nil: // a transaction may be open, and after the error nobody may end it
 		c.Discard()
 	default:
 		c.strayTxAbandoned = false

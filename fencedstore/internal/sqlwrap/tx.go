@@ -13,18 +13,21 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 )
 
-// guardedTx is a transaction of a guardedConn. Until a fence guards it, it only forwards.
+// guardedTx is a transaction of a guardedConn. Until it gets a fence, it just forwards calls to the
+// driver.
 type guardedTx struct {
 	conn    *guardedConn
 	inner   Tx
-	ctx     context.Context // of BeginTx
+	ctx     context.Context // the context that began the transaction
 	tracker *txguard.Tracker
 	opts    TxOptions
 
-	stopLimit func() // nil unless it is limited; an implicit transaction has the limit of its statement
+	// stopLimit stops the transaction's CloseIfStuck watchdog. It is nil if the transaction has no
+	// time limit of its own. An implicit transaction relies on its statement's limit.
+	stopLimit func()
 
-	endedBySQL bool  // SQL text ended it before any fence guarded it
-	err        error // why it was rolled back ahead of Commit or Rollback
+	endedBySQL bool  // a statement such as Exec("COMMIT") ended the transaction before it had a fence
+	err        error // the error that made abortOn roll back early, or nil
 }
 
 // admit returns nil if a statement may be sent. After a refusal the transaction is rolled back.
@@ -59,8 +62,8 @@ func (t *guardedTx) abortOn(err error) error {
 	return t.conn.discardIfUsed(err)
 }
 
-// endStatement returns the caller's error for a statement that ended with err, and ends an
-// implicit transaction.
+// endStatement finishes a guarded statement whose result is err, and returns the error for the
+// caller. It commits an implicit transaction if err is nil, and otherwise rolls it back.
 func (t *guardedTx) endStatement(ctx context.Context, err error) error {
 	switch {
 	case err == nil && t.opts.Implicit:
@@ -68,7 +71,7 @@ func (t *guardedTx) endStatement(ctx context.Context, err error) error {
 	case err == nil:
 		return nil
 	case t.opts.Implicit:
-		_ = t.Rollback() // so database/sql may retry an ErrBadConn
+		_ = t.Rollback() // nothing is committed, so database/sql can safely retry after ErrBadConn
 	}
 	if errors.Is(err, driver.ErrSkip) { // nothing was sent, and database/sql prepares the statement
 		return err
@@ -76,7 +79,8 @@ func (t *guardedTx) endStatement(ctx context.Context, err error) error {
 	return t.classify(ctx, err)
 }
 
-// classify returns the caller's error for a call that has failed with err.
+// classify converts a driver error with the dialect's Classify. If the call's or the transaction's
+// context has ended, it adds that context's error.
 func (t *guardedTx) classify(ctx context.Context, err error) error {
 	err = storekit.WithContextErr(ctx, t.inner.Classify(ctx, err))
 	return storekit.WithContextErr(t.ctx, err)
@@ -102,7 +106,9 @@ func (t *guardedTx) Commit() error {
 	}
 	t.conn.Discard()
 	err = &fencedstore.UnknownOutcomeError{Op: "commit", Fence: t.tracker.First(), Err: sqldriver.NoRetry(err)}
-	if t.opts.Text.Reads { // it may have called a function that writes, but is not worth an alert
+	// A SELECT may have called a function that writes, so its outcome is unknown too. But it is not
+	// worth alerting the observers.
+	if t.opts.Text.Reads {
 		return err
 	}
 	return fencedstore.ReportWrite(t.ctx, err)
@@ -126,8 +132,10 @@ func (t *guardedTx) verify() error {
 func (t *guardedTx) Rollback() error {
 	defer t.endLimit()
 	t.conn.tx = nil
-	// database/sql refuses the statements of a transaction whose context has ended. A lone statement
-	// fails as on the bare handle, unless the end of its lock has cut it off.
+	// If the transaction's context has ended, database/sql may have refused a statement that was
+	// meant to undo a setting, so discard the connection. The exception is a single statement that
+	// timed out while its lease was valid: it keeps its connection, as it would without the
+	// wrapper.
 	if t.tracker.Active() && (!t.opts.Implicit || txguard.LeaseOver(t.ctx)) {
 		_ = t.conn.discardIfUsed(t.ctx.Err())
 	}
