@@ -18,12 +18,14 @@ func (p Package) Invalid(name, reason string) error {
 	return &fencedstore.ArgumentError{Package: string(p), Name: name, Reason: reason}
 }
 
-// Wrap names the call that failed with err.
+// Wrap prefixes err with the package, operation and fence. If ctx has ended, it also adds the
+// cause.
 func (p Package) Wrap(ctx context.Context, op string, f fencedstore.Fence, err error) error {
 	return ExplainReleased(ctx, f, fmt.Errorf("%s: %s with %v: %w", p, op, f, WithCause(ctx, err)))
 }
 
-// ExplainReleased adds advice to err of a call with f, if ctx has outlived the lock of f.
+// ExplainReleased appends advice to err if ctx carries f and the lock of f was already released.
+// Otherwise it returns err unchanged.
 func ExplainReleased(ctx context.Context, f fencedstore.Fence, err error) error {
 	if lease := fencedstore.LeaseOf(ctx, f); lease == nil || !lease.Released() {
 		return err
@@ -48,7 +50,8 @@ func (p Package) CheckContext(ctx context.Context) error {
 	return WithCause(ctx, ctx.Err())
 }
 
-// CheckCall returns an error if a fence is invalid, or if ctx is nil or has ended.
+// CheckCall returns an error if a fence is invalid, or if ctx is nil or has ended. Without fences
+// it checks nothing.
 func (p Package) CheckCall(ctx context.Context, op string, fences ...fencedstore.Fence) error {
 	for _, f := range fences {
 		if err := f.Validate(); err != nil {
@@ -61,7 +64,8 @@ func (p Package) CheckCall(ctx context.Context, op string, fences ...fencedstore
 	return nil
 }
 
-// WithCause adds to err why ctx ended, unless err already says so. Both may be nil.
+// WithCause adds the cancellation cause of ctx to err, unless err already wraps it. ctx and err may
+// be nil.
 func WithCause(ctx context.Context, err error) error {
 	if ctx == nil || err == nil {
 		return err
@@ -73,8 +77,8 @@ func WithCause(ctx context.Context, err error) error {
 	return fmt.Errorf("%w (%w)", err, cause)
 }
 
-// WithContextErr is [WithCause], and also adds ctx.Err. It is for the error of a transaction that ctx
-// has ended, which database/sql and some drivers report without ctx.Err. err may be nil.
+// WithContextErr adds ctx.Err and its cause to err, if ctx has ended. database/sql and some drivers
+// omit ctx.Err when a context ends a transaction. err may be nil.
 func WithContextErr(ctx context.Context, err error) error {
 	if err == nil {
 		return nil
@@ -90,8 +94,9 @@ func IsNil(v any) bool {
 	return v == nil || (reflect.ValueOf(v).Kind() == reflect.Pointer && reflect.ValueOf(v).IsNil())
 }
 
-// RefusedCopy is the cause of an unknown outcome whose retry got refusal. It keeps only the text,
-// because the class of a refusal says that nothing happened.
+// RefusedCopy returns the cause for an unknown outcome: a write's first attempt may have succeeded,
+// and its retry was refused. The result does not wrap refusal, because a match with ErrStale, for
+// example, would tell the caller that nothing was written.
 func RefusedCopy(refusal error) error {
 	return errors.New("a retry was refused, but the first attempt may have succeeded: " + refusal.Error())
 }

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// MaxFloor is the highest ID that a store may forget: package fencedlock can issue one more.
+// MaxFloor is the highest ID whose mark Forget may delete. New fences must exceed every deleted ID,
+// so it is just below the limit of the IDs that package fencedlock issues.
 const MaxFloor = 1<<62 - 2
 
 // IsClockID reports whether id is a time from July 2017 until now, in microseconds since 1970.
@@ -13,7 +14,7 @@ func IsClockID(id int64, now time.Time) bool {
 	return id >= 1_500_000_000_000_000 && id <= now.UnixMicro()
 }
 
-// CheckForget returns the error that invalid makes if the arguments of a Forget are out of range.
+// CheckForget validates the age and limit of a Forget call. It builds its error with invalid.
 func CheckForget(age time.Duration, limit, maxLimit int, invalid func(name, reason string) error) error {
 	switch {
 	case age < time.Hour:
@@ -28,8 +29,9 @@ func CheckForget(age time.Duration, limit, maxLimit int, invalid func(name, reas
 // the last batch stopped, and wraps around. found has a unique name for each mark.
 type ForgetBatch func(limit int) (found []string, deleted int64, err error)
 
-// ForgetUpTo repeats batch until it has deleted limit marks, or finds no further marks. Callers of
-// Forget take a lower count for the end, so the marks that a batch skips must not count.
+// ForgetUpTo repeats batch until it has deleted limit marks, or finds no further marks. One batch
+// is not enough: it skips marks in use, and callers of Forget take a count below limit to mean that
+// nothing is left.
 func ForgetUpTo(limit int, batch ForgetBatch) (total int64, _ error) {
 	seen := map[string]bool{}
 	for total < int64(limit) {

@@ -42,7 +42,7 @@ func HolderHash(f fencedstore.Fence) string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// ClaimAll claims f at each store in turn. It goes on after a refusal and reports the highest
+// ClaimAll claims f at one store after another. It goes on after a refusal and reports the highest
 // mark, so that one new fence satisfies all stores.
 func ClaimAll(ctx context.Context, stores []fencedstore.Claimer, f fencedstore.Fence) error {
 	var highest int64
