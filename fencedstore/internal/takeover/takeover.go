@@ -20,14 +20,17 @@ type Policy struct {
 
 // Plan is the schedule of one claim.
 type Plan struct {
-	// Lease is that of the claimed fence. A claim without a lease does not evict.
+	// Lease is the lease of the fence being claimed, or nil. A claim without a lease does not
+	// evict.
 	Lease fencedstore.Lease
 	Began time.Time
 	// GiveUpAt is zero for a claim that has neither a deadline nor a lease.
 	GiveUpAt time.Time
 	// EvictAt is zero for a claim that does not evict.
 	EvictAt time.Time
-	// MinAge is how old the older claim must be, if EvictAt is ahead of Policy.EvictAfter.
+	// MinAge protects a recent holder when a short deadline has moved EvictAt earlier: that holder
+	// is evicted only if its claim is at least MinAge old. MinAge is Policy.EvictAfter in that
+	// case, and otherwise zero.
 	MinAge time.Duration
 }
 
@@ -36,7 +39,8 @@ func (p Policy) Plan(ctx context.Context, f fencedstore.Fence) Plan {
 	now := time.Now()
 	plan := Plan{Lease: fencedstore.LeaseOf(ctx, f), Began: now}
 	if deadline, ok := ctx.Deadline(); ok {
-		plan.GiveUpAt = deadline.Add(-min(deadline.Sub(now)/8, time.Second)) // for the server's answer to arrive
+		// Give up a little before the deadline, so that the server's answer can still arrive.
+		plan.GiveUpAt = deadline.Add(-min(deadline.Sub(now)/8, time.Second))
 	} else if plan.Lease != nil {
 		plan.GiveUpAt = now.Add(p.LockTimeout)
 		if !p.DisableEviction {
@@ -47,7 +51,8 @@ func (p Policy) Plan(ctx context.Context, f fencedstore.Fence) Plan {
 		return plan
 	}
 	plan.EvictAt = now.Add(p.EvictAfter)
-	// Callers whose deadlines are shorter than the grace period must get through, too.
+	// If the deadline is too close to wait for EvictAfter, evict earlier. Otherwise callers with
+	// short deadlines could never get past a paused holder.
 	budget := plan.GiveUpAt.Sub(now)
 	if latest := budget - min(budget/2, ExitWait); latest < p.EvictAfter {
 		plan.EvictAt = now.Add(latest)
@@ -56,11 +61,12 @@ func (p Policy) Plan(ctx context.Context, f fencedstore.Fence) Plan {
 	return plan
 }
 
-// Evicts is false once the lease is over or in doubt: only the lock's holder may evict.
+// Evicts reports whether the claim may evict. It is false once the lease is over or in doubt,
+// because only the lock's holder may evict.
 func (p *Plan) Evicts() bool { return !p.EvictAt.IsZero() && p.Lease.Remaining() > 0 }
 
-// StoresEvict reports whether the lock behind lease, which may be nil, claims at stores of type S,
-// and all of them evict.
+// StoresEvict reports whether lease has at least one store of type S, and evicts is true for every
+// such store. lease may be nil.
 func StoresEvict[S any](lease fencedstore.Lease, evicts func(S) bool) (all bool) {
 	if lease == nil {
 		return false
