@@ -1,4 +1,9 @@
-// Package txguard decides which fences guard a transaction. It knows no database and no client.
+// Package txguard decides which fences guard a transaction. It is independent of the database and
+// the client.
+//
+// A required fence must have been claimed in the database. An optional fence is checked only if it
+// was claimed there. A prologue is a leading run of statements that touch no data, such as SET or
+// LOCK TABLE.
 package txguard
 
 import (
@@ -10,17 +15,19 @@ import (
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
-// Fences guard one transaction.
+// Fences is the list of fences that guard one transaction.
 type Fences struct {
-	// All is empty for a call that has no fence.
+	// All has the required fences, followed by the optional ones. It is empty for a call without a
+	// fence.
 	All []fencedstore.Fence
 	// Optional counts the last fences of All, which apply only if they were claimed in this
 	// database.
 	Optional int
-	// Lease is that of the call's first fence, or nil.
+	// Lease is the lease of the first fence, or nil. For fences that join an open transaction, it
+	// may belong to any of them.
 	Lease fencedstore.Lease
 
-	revision fencedstore.Revision // of the context that they came from
+	revision fencedstore.Revision // identifies the context's fences, so that a Tracker can skip an unchanged context
 }
 
 // None reports whether there is no fence.
@@ -35,10 +42,12 @@ func (fs Fences) Required() int { return len(fs.All) - fs.Optional }
 // Source returns the fences that a statement's context adds to an open transaction.
 type Source func(statement context.Context) Fences
 
-// Database is the database of a call. Its methods that return [Fences] pass them to [bridge.ReportGuard].
+// Database chooses the fences that guard calls to one database. Its methods that return [Fences]
+// also report them to [bridge.ReportGuard].
 type Database struct {
 	Package storekit.Package
-	// IsHere reports whether a store is known to claim in this database. Nil knows no store.
+	// IsHere reports whether a store is known to claim in this database. A nil IsHere means false
+	// for every store.
 	IsHere func(fencedstore.Claimer) bool
 	// MayBeHere reports whether a store is for this kind of database. Only TakenInside needs it.
 	MayBeHere func(fencedstore.Claimer) bool
@@ -50,9 +59,12 @@ func (db Database) claimedHere(t fencedstore.Tenure) bool {
 	return t.Lease != nil && db.IsHere != nil && slices.ContainsFunc(t.Lease.Stores(), db.IsHere)
 }
 
-// Fences returns the fences of ctx, unvalidated. A fence whose lock claimed it here is required: a
-// lost claim must not pass for a fence that does not apply. An inner fence is required too, unless
-// its lock is about other stores and an outer lock is about this database.
+// Fences returns the fences of ctx, without validating them. These fences are required, and the
+// rest are optional:
+//   - A fence that its lock claimed in this database. If it were optional, a lost claim would go
+//     unnoticed.
+//   - A fence of the innermost lock, unless that lock is known not to have claimed here and an
+//     enclosing lock has.
 func (db Database) Fences(ctx context.Context) Fences {
 	revision := fencedstore.RevisionOf(ctx)
 	inner, outer := fencedstore.Tenures(ctx)
@@ -119,8 +131,9 @@ func (db Database) Given(ctx context.Context, given ...fencedstore.Fence) Fences
 	return fs
 }
 
-// Others returns the fences of ctx for other resources than those of given, if ctx carries any of
-// given. Those that their lock claimed here are required.
+// Others returns the additional fences that ctx contributes to a call with the given fences: those
+// for other resources. A fence is required if its lock claimed it in this database. If ctx carries
+// none of the given fences, Others returns nothing.
 func (db Database) Others(ctx context.Context, given ...fencedstore.Fence) (required, optional []fencedstore.Fence) {
 	inner, outer := fencedstore.Tenures(ctx)
 	if len(inner)+len(outer) < 2 {
@@ -149,7 +162,8 @@ func (db Database) Others(ctx context.Context, given ...fencedstore.Fence) (requ
 	return required, optional
 }
 
-// LeaseOver reports whether a successor may have evicted the holder.
+// LeaseOver reports whether the lease of ctx is known to be over, so that a successor may have
+// evicted the holder.
 func LeaseOver(ctx context.Context) bool {
 	left, known := fencedstore.Remaining(ctx)
 	return known && left <= 0

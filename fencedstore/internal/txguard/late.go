@@ -6,8 +6,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// lateLocks has, for each open transaction of this process, the locks that joined it after it
-// began. Their guards outlive them.
+// lateLocks has, for each open transaction of this process, the locks whose fences were added after
+// BEGIN. Even if such a lock is released, its guard blocks new claims until the transaction ends.
 var lateLocks = lockSet{byTx: map[*Tracker][]fencedstore.Tenure{}}
 
 type lockSet struct {
@@ -27,12 +27,12 @@ func (s *lockSet) remove(t *Tracker) {
 	delete(s.byTx, t)
 }
 
-// OutlivesOlderLock reports whether an older lock on the resource of f was taken and released inside
-// a transaction of this process that is still open. That transaction may be waiting for the claim
-// of f, which it blocks.
+// OutlivesOlderLock reports whether an older lock on f.Resource was acquired and released inside a
+// transaction of this process that is still open. That transaction blocks the claim of f. It may be
+// the claimer's own transaction, so it must not be evicted.
 //
-// It compares only names, because two handles may lead to one database. So a test that releases a lock
-// inside a transaction needs a name that no parallel test uses.
+// Only resource names are compared, because two handles may lead to one database. So a test that
+// releases a lock inside a transaction needs a name that no parallel test uses.
 func OutlivesOlderLock(f fencedstore.Fence) bool {
 	lateLocks.mu.Lock()
 	defer lateLocks.mu.Unlock()

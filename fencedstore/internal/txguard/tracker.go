@@ -18,25 +18,25 @@ import (
 type Tracker struct {
 	tx     Tx
 	db     *Database
-	source Source // nil if no fence joins
+	source Source // finds the fences that a statement adds; nil if statements cannot add any
 
 	guards    []guardState
 	index     map[fencedstore.Fence]int // into guards; built when it is needed
-	postponed bool                      // the pending guards have made way for the last statement
+	postponed bool                      // the pending guards must wait until the latest statement has run
 	pending   bool                      // some guard may be pending
-	lease     fencedstore.Lease         // of the latest fences
-	revision  fencedstore.Revision      // of the last statement, whose fences are all in guards
+	lease     fencedstore.Lease         // the lease of the most recently added fences
+	revision  fencedstore.Revision      // a context with this revision has no fence that guards lacks
 
-	pastPrologue bool        // a statement has run that is not part of a prologue
-	prologue     []Statement // the texts before that
+	pastPrologue bool        // a statement has run that may touch data, which rules out a restart
+	prologue     []Statement // the SET, LOCK TABLE and similar statements to replay after a restart
 	guardRan     bool        // a guard has run since the last restart, and taken the snapshot
 	hasSavepoint bool        // a statement has set a savepoint
-	hasLateLocks bool        // it is listed in lateLocks
+	hasLateLocks bool        // Close must remove the Tracker from lateLocks
 }
 
 type guardState struct {
 	fence       fencedstore.Fence
-	lease       fencedstore.Lease // only of a fence that joined the open transaction
+	lease       fencedstore.Lease // set only for a fence that was added after BEGIN
 	status      status
 	required    bool
 	inSavepoint bool
@@ -50,8 +50,8 @@ const (
 	retired // a rollback may have dropped the guard, and the lock was released
 )
 
-// NewTracker tracks tx, which guarded has guarded since it began. follow may be nil. Call
-// [Tracker.Close] when tx ends.
+// NewTracker returns a Tracker for tx. initial has the fences that already guard tx. source finds
+// the fences that later statements add, and may be nil. Call [Tracker.Close] when tx ends.
 func NewTracker(tx Tx, initial Fences, db *Database, source Source) *Tracker {
 	t := &Tracker{tx: tx, db: db, source: source, guardRan: !initial.None(), lease: initial.Lease, revision: initial.revision, guards: make([]guardState, len(initial.All))}
 	for i, f := range initial.All {
@@ -60,7 +60,7 @@ func NewTracker(tx Tx, initial Fences, db *Database, source Source) *Tracker {
 	return t
 }
 
-// Active reports whether the transaction has met a fence.
+// Active reports whether the transaction has had any fence, from BEGIN or from a later statement.
 func (t *Tracker) Active() bool { return len(t.guards) > 0 }
 
 // Holds reports whether a guard is in place.
@@ -71,19 +71,22 @@ func (t *Tracker) Holds() bool {
 // First returns the fence that names an active transaction in errors.
 func (t *Tracker) First() fencedstore.Fence { return t.guards[0].fence }
 
-// MarkUsed rules out a restart, which would undo writes that Before has not seen.
+// MarkUsed records that the caller may run statements that bypass the Tracker. From then on the
+// Tracker never restarts the transaction, because a restart would undo their writes.
 func (t *Tracker) MarkUsed() { t.pastPrologue = true }
 
-// Before prepares the transaction for a text of the caller's, which has args.
+// Before must be called before each SQL string that the caller sends. It guards any new fences of
+// ctx, and tracks savepoints. args are the statement's arguments, kept in case it must be replayed.
 func (t *Tracker) Before(ctx context.Context, text sqltext.Text, args ...any) error {
 	if len(args) > 0 && !text.Prologue.Whole {
-		text.Prologue = sqltext.Prologue{} // it could not run by itself
+		text.Prologue = sqltext.Prologue{} // args belong to the whole string, so the prologue cannot run separately
 	}
 	if text.Access != 0 {
 		t.tx.NoteAccess(text.Access)
 	}
 	t.postponed = false
-	if !text.Only(sqltext.RollbackTo) { // which may follow an error, and needs no guard
+	// A lone ROLLBACK TO needs no guard. It may also follow an error, when no guard could run.
+	if !text.Only(sqltext.RollbackTo) {
 		if err := t.prepare(ctx, text.Prologue); err != nil {
 			return err
 		}
@@ -109,7 +112,8 @@ func (t *Tracker) Before(ctx context.Context, text sqltext.Text, args ...any) er
 	return nil
 }
 
-// prepare guards the transaction by the fences of ctx, unless next has to come first.
+// prepare sends the guards that the next statement needs. If that statement must precede the
+// transaction's first query, as SET TRANSACTION must, prepare postpones the guards.
 func (t *Tracker) prepare(ctx context.Context, next sqltext.Prologue) error {
 	t.retireReleased()
 	if err := t.join(ctx); err != nil {
@@ -127,8 +131,9 @@ func (t *Tracker) prepare(ctx context.Context, next sqltext.Prologue) error {
 // Covers reports whether a statement with ctx needs no further guard.
 func (t *Tracker) Covers(ctx context.Context) bool { return t.join(ctx) == nil && !t.pending }
 
-// After may follow a text that succeeded and left no rows to read. It puts a guard back that has
-// made way for a prologue, so that a holder who pauses now can be evicted.
+// After sends the guards that Before postponed for a statement such as SET TRANSACTION. Without a
+// guard, a holder that pauses now could not be evicted. Call After only if the statement succeeded
+// and left no rows to read. The call is optional.
 func (t *Tracker) After(ctx context.Context) error {
 	if !t.postponed {
 		return nil
@@ -136,7 +141,8 @@ func (t *Tracker) After(ctx context.Context) error {
 	return t.guardPending(ctx)
 }
 
-// BeforeCommit repeats the guards inside savepoints: SQL that Before has not seen may have dropped them.
+// BeforeCommit sends the pending guards, and repeats every guard that was taken inside a savepoint.
+// A ROLLBACK TO that bypassed the Tracker may have dropped such a guard.
 func (t *Tracker) BeforeCommit(ctx context.Context) error {
 	t.retireReleased()
 	t.dropSavepointGuards()
@@ -157,8 +163,8 @@ func (t *Tracker) dropSavepointGuards() {
 	}
 }
 
-// retireReleased gives up dropped guards whose locks were released. The rollback that dropped a
-// guard has also undone the work under it.
+// retireReleased retires each guard that a ROLLBACK TO has dropped, if its lock was released. Such
+// a guard need not be repeated, because the rollback also undid the writes that it protected.
 func (t *Tracker) retireReleased() {
 	if !t.pending {
 		return
@@ -202,8 +208,9 @@ func (t *Tracker) join(ctx context.Context) error {
 	return nil
 }
 
-// hasSecretCopy reports whether f belongs to a DoTx, and t is its transaction. All fences of that
-// call have one secret holder, and come first.
+// hasSecretCopy reports whether the transaction is already guarded by DoTx's copy of f. DoTx claims
+// copies of its fences that have a different Holder, while ctx keeps the originals. All copies
+// share one Holder, and t.First is one of them.
 func (t *Tracker) hasSecretCopy(ctx context.Context, f fencedstore.Fence) bool {
 	if !t.Active() || !bridge.IsForOneTx(fencedstore.LeaseOf(ctx, f)) {
 		return false
@@ -213,7 +220,7 @@ func (t *Tracker) hasSecretCopy(ctx context.Context, f fencedstore.Fence) bool {
 }
 
 func (t *Tracker) find(f fencedstore.Fence) *guardState {
-	if len(t.guards) > 0 && t.guards[0].fence == f { // most transactions have no other
+	if len(t.guards) > 0 && t.guards[0].fence == f { // fast path: most transactions have one fence
 		return &t.guards[0]
 	}
 	if t.index == nil {
@@ -238,9 +245,11 @@ func (t *Tracker) add(f fencedstore.Fence, lease fencedstore.Lease) *guardState 
 	return &t.guards[len(t.guards)-1]
 }
 
-// restartFor restarts the transaction if the prologue next has to run ahead of the guards. If other
-// statements follow next in the same text, restartFor also runs next. The prologue then runs a
-// second time, when the caller sends the whole text.
+// restartFor restarts the transaction if next must run before any guard, as SET TRANSACTION must.
+//
+// If next is only the start of its SQL string, as in "LOCK TABLE t; UPDATE ...", the guards must
+// come between the two parts. So restartFor also runs next by itself. next runs a second time when
+// the caller sends the whole string.
 func (t *Tracker) restartFor(ctx context.Context, next sqltext.Prologue) error {
 	if t.pastPrologue || !next.Early() || !t.Active() || (next.Whole && !t.guardRan) {
 		return nil

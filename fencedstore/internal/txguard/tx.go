@@ -10,18 +10,20 @@ import (
 var (
 	// ErrRolledBack is the cause of a Commit that sent no COMMIT.
 	ErrRolledBack = errors.New("the transaction was rolled back")
-	// ErrTxFailed is for [Tx.Guard]. It does not reach the caller.
+	// ErrTxFailed is returned by [Tx.Guard] if an earlier error has aborted the transaction. The
+	// [Tracker] handles it, so users never see it.
 	ErrTxFailed = errors.New("the transaction has already failed")
 )
 
-// StatementError is the error of a prologue that the [Tracker] ran for the caller. It stands for the
-// caller's text, which must not be sent. The transaction need not be rolled back.
+// StatementError says that the [Tracker] ran the start of the caller's SQL string early, such as a
+// LOCK TABLE, and that this part failed. Return Err as the statement's error, and do not send the
+// string. The transaction need not be rolled back.
 type StatementError struct{ Err error }
 
 // Error implements error.
 func (e *StatementError) Error() string { return e.Err.Error() }
 
-// Statement is a prologue of the caller's.
+// Statement is an SQL string with its arguments.
 type Statement struct {
 	SQL  string
 	Args []any
@@ -31,32 +33,37 @@ type Statement struct {
 type Position int
 
 const (
-	// AtStart is after nothing but statements of a prologue.
+	// AtStart means that no query has run yet, at most statements such as SET or LOCK TABLE.
 	AtStart Position = iota
-	// AtTopLevel is after other statements, of which none was seen to set a savepoint. The guard
-	// must fail if a rollback to a savepoint could drop it.
+	// AtTopLevel means that queries have run, but the [Tracker] has seen no savepoint. If the
+	// transaction is inside a savepoint all the same, the guard must fail, because a rollback could
+	// drop it unnoticed.
 	AtTopLevel
-	// InSavepoint is after a savepoint. The [Tracker] repeats the guard after a rollback.
+	// InSavepoint means that a savepoint was set. The [Tracker] repeats the guard after each
+	// ROLLBACK TO.
 	InSavepoint
 )
 
 // Tx is an open transaction that can be guarded. After an error it must be rolled back.
 type Tx interface {
-	// Guard keeps fs the newest claims of their resources until the transaction ends, or returns
-	// the refusal of package fencedstore. The fences are valid. It returns ErrTxFailed if the
-	// server, after an earlier error, refuses everything but a rollback.
+	// Guard checks fs against their marks, and blocks newer claims until the transaction ends. The
+	// fences are already validated. Guard returns a refusal such as fencedstore.ErrStale if a check
+	// fails, and ErrTxFailed if an earlier error has aborted the transaction.
 	Guard(ctx context.Context, fs Fences, at Position) error
 
-	// Restart makes way for next, if next must precede the guard's query. Only guards and
-	// prologues have run. Restart then begins the transaction anew, in the same mode but without
-	// a guard, and runs replay. A statement of replay may fail as it did before, if a later
-	// one rolls that back.
+	// Restart starts the transaction over if next cannot run after a guard's query, as with SET
+	// TRANSACTION. It is called only before the caller has read or written data.
+	//
+	// The new transaction has the same modes and no guard. Restart runs the statements of replay in
+	// it. A replayed statement may fail as it did the first time, provided that a later ROLLBACK TO
+	// in replay undoes the failure.
 	Restart(ctx context.Context, next sqltext.Prologue, replay []Statement, inSavepoint bool) (restarted bool, err error)
 
-	// NoteAccess gets the access modes that the caller's next text sets. It precedes the other calls
-	// for that text, and also comes before the transaction has met a fence.
+	// NoteAccess announces that the caller's next SQL string sets READ ONLY or READ WRITE. It is
+	// called before any other method for that string, even if the transaction has no fence yet.
 	NoteAccess(modes sqltext.Access)
 
-	// Run runs the prologue of a text of the caller's.
+	// Run executes sql without a guard. After a restart, the [Tracker] uses it for statements that
+	// must precede the guards.
 	Run(ctx context.Context, sql string) error
 }
