@@ -25,7 +25,8 @@ func AnyReportsGuards(stores []fencedstore.Claimer) bool {
 	return false
 }
 
-// GuardWatch waits for a guard with any fence of one lock or set. It is safe for concurrent use.
+// GuardWatch records whether any fence of one lock or set has guarded a call. It is safe for
+// concurrent use.
 type GuardWatch struct {
 	fences  []fencedstore.Fence
 	guarded atomic.Bool

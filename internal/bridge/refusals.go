@@ -7,8 +7,8 @@ import (
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
-// recentRefusals has the fences that the stores of this process have refused. Renewals look their
-// fence up, so a lock need not register itself.
+// recentRefusals has the fences that the stores of this process have recently refused. At each
+// renewal, a lock looks up its fence here, to warn of a refused write.
 var recentRefusals refusalCache
 
 // ReportRefusal notes err if it is a refusal.
