@@ -1,23 +1,28 @@
-// Package onetx connects fencedlock.DoTx with the stores that can run its transaction. It is
-// internal because a claim that is not flushed is safe only with a fence that nobody can use again.
+// Package onetx connects fencedlock.DoTx with the stores that can run its transaction.
+//
+// The package is internal because it can claim without a flush to disk. A crash can undo such a
+// claim, which is safe only if nothing uses the fence after that one transaction.
 package onetx
 
 import "context"
 
-// Run calls fn, and commits if fn returns nil. Otherwise, also after a panic, it rolls back. It
-// must be called exactly once.
+// Run calls fn, and commits if fn returns nil. If fn fails or panics, Run rolls back. It must be
+// called exactly once.
 type Run[T any] func(ctx context.Context, fn func(tx T) error) error
 
-// Driver begins transactions of type T. The fences of ctx guard them, and ctx must last until they end.
+// Driver begins transactions of type T. A transaction is guarded by the fences of the context that
+// begins it. That context must last until the transaction ends.
 type Driver[T any] interface {
-	// Claimer returns the fencedstore.Claimer that stands for the database in a lock's stores.
+	// Claimer returns the database's fencedstore.Claimer, as it would appear in a lock's Stores.
+	// The type is any to avoid an import cycle.
 	Claimer() any
 	// Begin begins a transaction whose fences have been claimed.
 	Begin(ctx context.Context) (Run[T], error)
 	// CanClaim reports whether ClaimAndBegin is worth trying now.
 	CanClaim() bool
-	// ClaimAndBegin first claims the inner fences of ctx, in the same round trip and without a
-	// flush. It returns nil if that fails, and tells no observer.
+	// ClaimAndBegin claims the innermost lock's fences and begins a transaction, in one round trip.
+	// The claim does not wait for a flush to disk. On failure, ClaimAndBegin returns nil and
+	// notifies no observer.
 	ClaimAndBegin(ctx context.Context) Run[T]
 }
 
