@@ -11,8 +11,8 @@ import (
 // for concurrent use.
 type Relay struct{ value atomic.Pointer[any] }
 
-// Catch recovers from a panic, and keeps its value. Defer the call directly, and so that it runs
-// before the goroutine tells the caller that it has ended.
+// Catch recovers from a panic, and keeps its value. Use it as "defer r.Catch()". It must run before
+// the goroutine signals that it is done, or the waiting caller could miss the panic.
 func (r *Relay) Catch() {
 	if value := recover(); value != nil {
 		r.value.CompareAndSwap(nil, new(value))
@@ -32,8 +32,9 @@ func (r *Relay) Raise() {
 // maxCleanUp is how long CleanUp delays a panic.
 const maxCleanUp = time.Second
 
-// CleanUp calls end, and must be deferred directly. During a panic it waits only briefly for end:
-// after a panic below database/sql, Conn.Close and Tx.Rollback wait for ever for the interrupted call.
+// CleanUp calls end, and must be deferred directly. During a panic it waits at most a second for
+// end, and then panics again. The timeout is needed because, after a driver has panicked,
+// sql.Conn.Close and sql.Tx.Rollback can block forever.
 func CleanUp(end func()) {
 	value := recover()
 	if value == nil {
