@@ -1,10 +1,11 @@
-// Package pgwarn finds the set-ups of Postgres in which some jobs can lose updates. They get a warning
-// and fail no check, because a service may refuse to start on any finding, and may have no such job.
+// Package pgwarn finds Postgres configurations in which some kinds of job can lose updates. These
+// are only warnings, not failed checks: a failed check may keep a service from starting, even if it
+// runs no such job.
 package pgwarn
 
 import "github.com/fenced-go/fenced/internal/remedy"
 
-// Warning describes one such set-up.
+// Warning describes a configuration that can lose updates, and what to do about it.
 type Warning = struct{ Name, Text, Advice string }
 
 // Check has a query that returns true if its warning applies.
@@ -18,7 +19,7 @@ const (
 	remoteRemedy = `under a lock, use only local tables, or read rows with FOR UPDATE; see "Citus and foreign tables" in docs/postgres-operations.md`
 )
 
-// Each check has a query of its own, because a role may be able to read only some catalogues.
+// Each check has a query of its own, because a role may be able to read only some catalogs.
 var (
 	citus = Check{
 		Warning{Name: "citus", Text: "the database has Citus" + lateCommit, Advice: remoteRemedy},
