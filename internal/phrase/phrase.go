@@ -9,14 +9,15 @@ const (
 	Empty = "is empty"
 	// MigrateUpOr precedes the command that installs a schema.
 	MigrateUpOr = "migrate.Up or "
-	// CheckEviction names the call that explains a missing right to evict.
+	// CheckEviction is the method that an error message recommends if the database role may not
+	// evict.
 	CheckEviction = "Store.CheckEviction"
 )
 
 // These formats name where an error comes from. A colon and the error follow.
 const (
-	// Store takes the index of one of a lock's stores, and the store.
+	// Store names one of a lock's stores. Its arguments are the store's index and the store.
 	Store = "store %d (%T)"
-	// Once takes the key of a RunOnce.
+	// Once names a RunOnce call. Its argument is the key.
 	Once = "once %q"
 )
