@@ -1,4 +1,5 @@
-// Package redisscript makes the scripts of go-redis, also under GODEBUG=fips140=only.
+// Package redisscript creates go-redis scripts, even under GODEBUG=fips140=only, which forbids
+// SHA-1.
 package redisscript
 
 import (
