@@ -47,15 +47,18 @@ func As(err error) (f fencedstore.Fence, newest int64, ok bool) {
 	return f, 0, false
 }
 
-// ClaimLost reports whether one of stores no longer accepts f. If not, the refusal that has named
-// reportedMark came from another store. The caller must have confirmed that it is still the leader.
+// ClaimLost reports whether any of stores no longer accepts f. A leader calls it after a refusal of
+// f, since the refusal may have come from an unrelated store. reportedMark is the mark in that
+// refusal. The caller must have confirmed that it is still the leader.
 //
-// A Claimer cannot be asked for its mark, so ClaimLost claims the ID of f for another holder, with
-// the lease that ctx has for f. A refusal names the mark and changes nothing. A service with several
-// stores names only the highest mark. But a store that has lost the claim accepts the probe, so its
-// next refusal of f is recognized.
+// A Claimer cannot be asked for its mark, so ClaimLost sends a probe: a claim with the ID and lease
+// of f, but another holder. A store that refuses the probe reveals its mark, and changes nothing.
+//
+// A remote service with several stores reveals only the highest mark, which can hide a store that
+// lost the claim. But that store accepts the probe, so ClaimLost detects the loss after the store's
+// next refusal of f.
 func ClaimLost(ctx context.Context, stores []fencedstore.Claimer, f fencedstore.Fence, reportedMark int64) (bool, error) {
-	holder := sha256.Sum256([]byte("probe of " + f.Holder)) // the same after a lost reply
+	holder := sha256.Sum256([]byte("probe of " + f.Holder)) // deterministic, so that a retry sends the same probe
 	probe := fencedstore.Fence{Resource: f.Resource, ID: f.ID, Holder: hex.EncodeToString(holder[:16])}
 	probeCtx := fencedstore.WithTenures(ctx, fencedstore.Tenure{Fence: probe, Lease: fencedstore.LeaseOf(ctx, f)})
 	for _, s := range stores {
@@ -69,9 +72,11 @@ func ClaimLost(ctx context.Context, stores []fencedstore.Claimer, f fencedstore.
 		case refused && reportedMark != f.ID:
 			continue
 		}
-		// A store accepts the probe if it has lost the claim, or if it ignores the resource. And a mark
-		// with this ID may be another holder's, or the floor after Forget. Only f itself can tell. Its
-		// claim cannot restore a lost one, because the mark already has its ID.
+		// The probe was inconclusive:
+		//   - If it was accepted, the store has lost the claim, or just ignores this resource.
+		//   - If it was refused, the mark has f.ID, but may come from another holder or from Forget.
+		//
+		// So claim f itself. This cannot restore a lost claim, because the ID is already taken.
 		err = s.Claim(ctx, f)
 		if Is(err) {
 			return true, nil
