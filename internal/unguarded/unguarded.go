@@ -1,5 +1,5 @@
 // Package unguarded marks the library's own statements, such as claims and migrations. The
-// wrappers of database/sql pass them through, even strict ones.
+// database/sql wrappers run them without a guard, even in strict mode.
 package unguarded
 
 import (
@@ -10,7 +10,8 @@ import (
 
 type contextKey struct{}
 
-// NewContext returns a marked child of ctx, which carries no fence.
+// NewContext returns a child of ctx for the library's own statements. The child carries no fence,
+// and [Marked] is true for it.
 func NewContext(ctx context.Context) context.Context {
 	return context.WithValue(fencedstore.WithoutFences(ctx), contextKey{}, true)
 }
