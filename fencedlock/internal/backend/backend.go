@@ -1,9 +1,12 @@
-// Package backend defines the lock service: its operations, keys, replies and errors.
-// Packages redisnode and quorum implement it.
+// Package backend defines the lock service: its operations, keys, replies and errors. Packages
+// redisnode and quorum implement it.
 //
-// Implementations are safe for concurrent use. Requests need a context with a deadline, and
-// are idempotent, so a caller may repeat one whose reply was lost. A method that takes a
-// slice uses one round trip and returns one result for each element, in order.
+// Implementations are safe for concurrent use. Requests need a context with a deadline, and are
+// idempotent, so a caller may repeat one whose reply was lost. A method that takes a slice sends
+// the requests as one batch, and returns one result for each, in order.
+//
+// A resource's counter is the Redis key with the newest fence issued. A proposal is the fence that
+// a client asks for, normally its clock in microseconds.
 package backend
 
 import (
@@ -24,15 +27,15 @@ const (
 	FirstLease = 500 * time.Millisecond
 	// RecheckAfter is when to repeat a release that may have overtaken a delayed acquire.
 	RecheckAfter = time.Second
-	// DefaultCounterTTL is how long an unused counter stays.
+	// DefaultCounterTTL is how long Redis keeps the fence counter of an unused resource.
 	DefaultCounterTTL = time.Hour
 )
 
 // Backend is a lock service: one Redis deployment, or a quorum of servers.
 type Backend interface {
 	Locks
-	// Acquire replies Granted, Held or Queued. If the owner has the lock already, it
-	// extends the lease. To a request with From it replies Granted, Held, Absent or Behind.
+	// Acquire replies Granted, Held or Queued. If the owner has the lock already, Acquire extends
+	// the lease. If AcquireRequest.From is set, the reply is Granted, Held, Absent or Behind.
 	Acquire(ctx context.Context, reqs []AcquireRequest) []Result[AcquireReply]
 	// NewSession returns the value for the Session field of a new Owner.
 	NewSession() Session
@@ -51,17 +54,19 @@ type Backend interface {
 type Locks interface {
 	// Renew replies Renewed, Absent or Taken. It never creates a lock or shortens a lease.
 	Renew(ctx context.Context, reqs []RenewRequest) []Result[Status]
-	// Release replies Released, Absent or Taken, and grants the lock to the first waiter.
+	// Release replies Released, Absent or Taken. One deployment grants the freed lock to the first
+	// waiter; a quorum only wakes that waiter.
 	Release(ctx context.Context, reqs []ReleaseRequest) []Result[Status]
 	// Force replaces a lock's owner and keeps its fence. It replies Granted, Held or Absent.
 	Force(ctx context.Context, req ForceRequest) (AcquireReply, error)
-	// WasForced replies Forced for locks that Force ended, otherwise Absent. It is not part
-	// of Renew because a Cluster refuses scripts with two keys while their slot migrates.
+	// WasForced replies Forced for locks that Force ended, otherwise Absent. It is separate from
+	// Renew, which must use only one key: a Cluster refuses multi-key scripts while their hash slot
+	// migrates.
 	WasForced(ctx context.Context, locks []LockRef) []Result[Status]
 	// Inspect reads the state of resources.
 	Inspect(ctx context.Context, keys []Keys) []Result[Snapshot]
-	// DependsOnContext reports whether hooks of the client give key another name under ctx than
-	// under a context without values. It sends nothing if there are no hooks.
+	// DependsOnContext reports whether the client's go-redis hooks rewrite key differently
+	// depending on the values in ctx. It sends nothing if there are no hooks.
 	DependsOnContext(ctx context.Context, key string) (bool, error)
 	// Scan yields batches of matching keys, some twice, until yield returns false. It
 	// needs no deadline.
@@ -71,7 +76,8 @@ type Locks interface {
 // Voter is one server of a quorum.
 type Voter interface {
 	Locks
-	// Propose replies Granted, Held, Queued or Behind, and with From also Absent.
+	// Propose replies Granted, Held, Queued or Behind. If ProposeRequest.From is set, it may also
+	// reply Absent.
 	Propose(ctx context.Context, reqs []ProposeRequest) []Result[AcquireReply]
 	// Withdraw replies Released, Absent or Taken.
 	Withdraw(ctx context.Context, reqs []WithdrawRequest) []Result[Status]
@@ -104,7 +110,8 @@ type Capabilities struct {
 	MaxTTL time.Duration
 	// RepairsOnRenew says that a renewal copies the lock to servers that lack it.
 	RepairsOnRenew bool
-	// UndoesLateGrants says that the backend itself removes locks that delayed requests take.
+	// UndoesLateGrants says that the backend cleans up by itself if a delayed request takes a lock
+	// after its owner has given up.
 	UndoesLateGrants bool
 }
 
@@ -130,8 +137,8 @@ func ForEachServer[T any](b Backend, items []T, key func(T) string, f func(items
 // batchesInFlight is how many round trips ForEachBatch has under way for one server.
 const batchesInFlight = 4
 
-// ForEachBatch is ForEachServer in batches of MaxBatch, a few at once. After send has returned
-// an error for a server, its remaining batches go to skip instead.
+// ForEachBatch groups items by server, and calls send with batches of up to MaxBatch, a few in
+// parallel. After send has failed for a server, that server's remaining batches go to skip instead.
 func ForEachBatch[T any](b Backend, items []T, key func(T) string, send func(batch []T) error, skip func(batch []T, err error)) {
 	ForEachServer(b, items, key, func(items []T) {
 		if len(items) <= MaxBatch {

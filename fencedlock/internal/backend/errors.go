@@ -12,9 +12,10 @@ type TransientError struct {
 	Err          error
 	MaybeApplied bool // the request may have been executed
 	Replied      bool // the server is reachable, and refused
-	// Starting says that the right servers have answered, and will serve when they have been up for longer.
+	// Starting says that the servers answered, but started too recently to vote in a quorum.
 	Starting bool
-	// ClientClosed is final if it repeats. A client also closes parts of itself in a failover.
+	// ClientClosed says that go-redis returned ErrClosed. Give up only if that repeats, because a
+	// live client also closes parts of itself during a failover.
 	ClientClosed bool
 }
 
@@ -87,7 +88,8 @@ func IsTransient(err error) bool {
 	return ok
 }
 
-// Replied reports whether the server answered, if only with err.
+// Replied reports whether the server answered the request that returned err. An error reply counts
+// as an answer.
 func Replied(err error) bool {
 	e, ok := errors.AsType[*TransientError](err)
 	return !ok || e.Replied

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Keys are the Redis keys of one resource: <prefix>{<resource>}:lock, :fence and :queue.
-// The braces put them into one Cluster slot.
+// Keys are the Redis keys of one resource: <prefix>{<resource>}:lock, :fence and :queue. The braces
+// put them into one hash slot of a Cluster.
 type Keys struct {
 	Lock, Counter, Queue string
 }

@@ -6,11 +6,14 @@ import (
 )
 
 const (
-	// Probe is what grant.lua publishes before a grant, to count the subscribers.
+	// Probe is the presence check: grant.lua publishes it before a grant, to see whether the waiter
+	// is still subscribed.
 	Probe = "?"
-	// HintNow and a holder say that the lock is kept for that waiter.
+	// HintNow, followed by a waiter's holder ID, tells that waiter that the lock is free and
+	// reserved for it.
 	HintNow = ":now "
-	// HintSoon and a holder say that the lock may be free after a first lease, without a release.
+	// HintSoon, followed by a waiter's holder ID, tells that waiter to retry after FirstLease. If
+	// the waiter ahead of it is dead, the lock then becomes free without a further message.
 	HintSoon = ":soon "
 	// PingInterval is how long a subscription may be silent before it is pinged, and how
 	// long the reply may take.
@@ -23,7 +26,7 @@ type PubSubMode uint8
 const (
 	// Disabled means that messages may not arrive at all.
 	Disabled PubSubMode = iota
-	// Broadcast means that they reach all servers, so the publisher cannot count subscribers.
+	// Broadcast means that messages reach all servers, so the publisher cannot count subscribers.
 	Broadcast
 	// Direct means that the publisher sees every subscriber, and can skip dead waiters.
 	Direct
@@ -42,8 +45,8 @@ type PubSubGroup interface {
 	PubSubs() (servers []PubSub, need int)
 }
 
-// ShardedPubSub is a Backend that may keep a channel on the server of a key, which makes
-// it Direct in a Cluster.
+// ShardedPubSub is a Backend that may support sharded Pub/Sub, where a lock's channels are on the
+// same Cluster node as its key. The publisher can then count subscribers, as in [Direct] mode.
 type ShardedPubSub interface {
 	// ShardOf names the server of key. It returns false if channels cannot be sharded.
 	ShardOf(ctx context.Context, key string) (server string, ok bool)
@@ -82,6 +85,6 @@ type EventKind uint8
 const (
 	Message EventKind = iota + 1
 	Subscribed
-	Unsubscribed // on request, or because the slot moved
+	Unsubscribed // on request, or because the hash slot moved
 	Redirected   // a Subscribe was refused; the server does not name the channel
 )

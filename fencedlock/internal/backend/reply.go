@@ -17,9 +17,9 @@ type Status string
 // The kinds of reply.
 const (
 	Granted  Status = "granted"
-	Held     Status = "held"   // by another owner
+	Held     Status = "held"   // another owner has the lock
 	Queued   Status = "queued" // held, and the caller has a place in the queue
-	Behind   Status = "behind" // the proposal is not above the counter
+	Behind   Status = "behind" // the proposed fence is not above the newest one issued
 	Renewed  Status = "renewed"
 	Released Status = "released"
 	Absent   Status = "absent" // there is no lock
@@ -38,12 +38,12 @@ func FailAll[T any](n int, err error) []Result[T] {
 	return slices.Repeat([]Result[T]{{Err: err}}, n)
 }
 
-// LockInfo describes a lock without its secret.
+// LockInfo describes a lock. It omits the holder ID, which is secret.
 type LockInfo struct {
 	FenceID int64
 	Label   string
 	TTL     time.Duration // negative if it never expires
-	Kept    bool          // released, and kept locked for KeepFor
+	Kept    bool          // released, but still locked because of ReleaseRequest.KeepFor
 }
 
 // Grant is a fence, and how many IDs after it are reserved for the same process.
@@ -74,12 +74,13 @@ type AcquireReply struct {
 	Status   Status
 	Grant    Grant    // if Granted
 	Current  LockInfo // if Held or Queued
-	Position int      // if Queued: how many are ahead
+	Position int      // number of waiters ahead, if Queued (from a quorum: if Held)
 	Counter  int64    // if Behind
-	// SentAt is when the deciding round began, for a backend that may need several.
+	// SentAt is when a quorum began the round of voting that granted the lock. Other backends leave
+	// it zero.
 	SentAt clock.Instant
-	// Undecided comes with Absent if nodes of a quorum have failed, and their votes could have granted
-	// the request. It names those nodes.
+	// Undecided is set if a quorum replies Absent although the nodes that failed could have
+	// completed a majority. The error names those nodes.
 	Undecided error
 }
 
@@ -89,7 +90,7 @@ type Snapshot struct {
 	LockInfo
 	Queued  int
 	Counter int64
-	Nodes   []NodeSnapshot // of a quorum
+	Nodes   []NodeSnapshot // each node's view; nil unless the backend is a quorum
 }
 
 // NodeSnapshot is one Voter's view of a resource.
@@ -98,7 +99,7 @@ type NodeSnapshot struct {
 	Result[Snapshot]
 }
 
-// Identity distinguishes the runs of a server.
+// Identity identifies a Redis server process. RunID changes with every restart.
 type Identity struct {
 	RunID  string
 	Uptime time.Duration

@@ -12,11 +12,11 @@ type Session any
 // Owner is one contender for one resource.
 type Owner struct {
 	Keys    Keys
-	Holder  string // secret
+	Holder  string // secret ID that proves ownership of the lock
 	Label   string
 	Session Session
-	// CounterTTL is how long the counter stays after this owner's grant, beyond its lead over
-	// the clock; 0 for the default.
+	// CounterTTL is how long Redis keeps the fence counter after a grant; 0 means
+	// DefaultCounterTTL. If the fence is ahead of the clock, the difference is added.
 	CounterTTL time.Duration
 }
 
@@ -29,8 +29,12 @@ type LockRef struct {
 
 // LegacyKey is a lock's key at the servers of another lock library.
 type LegacyKey struct {
-	Session Session // nil until the key is requested; from then on a release removes it
-	FenceID int64   // part of the key's value; 0 until it is held, and renewals include it
+	// Session is nil until the key is first requested. Once it is set, Release also removes the
+	// key.
+	Session Session
+	// FenceID is part of the key's value, and 0 until the key is held. Once it is set, Renew also
+	// renews the key.
+	FenceID int64
 }
 
 // Value is the content of the lock's key.
@@ -40,15 +44,17 @@ func (r LockRef) Value() string {
 
 // QueueEntry is an owner's place in the queue. It is immutable.
 type QueueEntry struct {
-	// Waker names the channel for its wake-up, and is empty if it polls. See grant.lua.
+	// Waker names the Pub/Sub channel that wakes the waiter. It is empty if the waiter only polls.
+	// See grant.lua.
 	Waker string
-	// TTL is that of the request.
+	// TTL is the lease that the waiter asks for.
 	TTL time.Duration
 	// Replaces is the owner's previous entry, whose position this one takes. It may be nil.
 	Replaces *QueueEntry
 }
 
-// Update returns the entry that follows e, which may be nil.
+// Update returns an entry with the given waker and ttl that takes over e's position in the queue. e
+// may be nil.
 func (e *QueueEntry) Update(waker string, ttl time.Duration) *QueueEntry {
 	switch {
 	case e == nil:
@@ -68,11 +74,11 @@ func (e *QueueEntry) Value(o Owner) string {
 type AcquireRequest struct {
 	Owner
 	TTL      time.Duration
-	Proposal int64       // the clock's fence, to issue unless the counter is ahead
+	Proposal int64       // the client's clock in µs; becomes the fence if it is high enough
 	MinFence int64       // the lowest fence that the stores accept, or 0
-	Entry    *QueueEntry // joins the queue if the lock is held; may be nil
-	// From, if not nil, is the holder to take the lock from. The fence is then exactly the higher
-	// of Proposal and MinFence, and a free lock is not taken.
+	Entry    *QueueEntry // the entry to enqueue if the lock is held; may be nil
+	// From, if not nil, passes the lock from that holder to Owner. Such a request never takes a
+	// free lock. The new fence is max(Proposal, MinFence); only a quorum may choose a higher one.
 	From *Owner
 }
 
@@ -80,18 +86,19 @@ type AcquireRequest struct {
 type RenewRequest struct {
 	LockRef
 	TTL time.Duration
-	// OnRenewed may be nil. A backend whose batch can wait for another request calls it as soon as
-	// the result of this request is Renewed, on the goroutine that has called Renew.
+	// OnRenewed, if not nil, reports success early, so that a slow request in the same batch does
+	// not delay this one. A backend may call it as soon as this request is Renewed, on the
+	// goroutine that called Renew.
 	OnRenewed func()
 }
 
 // ReleaseRequest ends the owner's lock, whatever its fence.
 type ReleaseRequest struct {
 	LockRef
-	TTL      time.Duration // of the lease
-	Proposal int64         // the clock's fence, for the next waiter
+	TTL      time.Duration // the length of the lock's lease
+	Proposal int64         // the client's clock in µs, proposed as the next waiter's fence
 	KeepFor  time.Duration // if positive, the resource stays locked that long
-	Entry    *QueueEntry   // leaves the queue; may be nil
+	Entry    *QueueEntry   // the owner's queue entry to remove; may be nil
 	Foreign  bool          // another process took the lock, so the Session knows nothing of it
 }
 
@@ -113,7 +120,8 @@ type ProposeRequest struct {
 	From   *Owner // as in AcquireRequest
 }
 
-// AllFences as an upper bound matches every fence. The owner is done, and leaves the queue too.
+// AllFences, as WithdrawRequest.UpTo, removes the owner's lock whatever its fence. It also removes
+// the owner from the waiters.
 const AllFences = math.MaxInt64
 
 // WithdrawRequest removes the owner's lock from a Voter if its fence is at most UpTo.
