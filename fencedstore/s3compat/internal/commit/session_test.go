@@ -11,8 +11,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-func newTable() *sessions {
-	return newSessions(func(string) *group.Queue[*pendingWrite, error] { return nil })
+func newTable() *registerCache {
+	return newRegisterCache(func(string) *group.Queue[*pendingWrite, error] { return nil })
 }
 
 // registerWith returns a register with one inline value of that size.
@@ -27,36 +27,36 @@ func registerWith(t *testing.T, size int) *register.Register {
 	return c.Register
 }
 
-// turn has the turn of a resource, and gives it back with what is known of it.
-func turn(t *testing.T, s *sessions, resource string) (end func()) {
+// lockResource locks the commitMu of a resource. end caches a register and unlocks.
+func lockResource(t *testing.T, s *registerCache, resource string) (end func()) {
 	t.Helper()
-	sess, err := s.begin(t.Context(), resource)
+	entry, err := s.lock(t.Context(), resource)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return func() {
-		s.keep(sess, State{Register: registerWith(t, 0)})
-		s.end(sess)
+		s.put(entry, State{Register: registerWith(t, 0)})
+		s.unlock(entry)
 	}
 }
 
 func TestSessionInUseIsNotForgotten(t *testing.T) {
 	t.Parallel()
 	s := newTable()
-	end := turn(t, s, "used")
+	end := lockResource(t, s, "used")
 	for n := range 2 * MaxSessions {
-		turn(t, s, fmt.Sprint(n))()
+		lockResource(t, s, fmt.Sprint(n))()
 	}
 	if got := len(s.byResource); got > MaxSessions {
 		t.Errorf("%d sessions, want at most %d", got, MaxSessions)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := s.begin(ctx, "used"); err == nil {
+	if _, err := s.lock(ctx, "used"); err == nil {
 		t.Error("a turn was given to two")
 	}
 	end()
-	turn(t, s, "used")()
+	lockResource(t, s, "used")()
 }
 
 func TestSessionsThatAllAreInUseAreAllKept(t *testing.T) {
@@ -64,7 +64,7 @@ func TestSessionsThatAllAreInUseAreAllKept(t *testing.T) {
 	s := newTable()
 	var ends []func()
 	for n := range MaxSessions + 10 {
-		ends = append(ends, turn(t, s, fmt.Sprint(n)))
+		ends = append(ends, lockResource(t, s, fmt.Sprint(n)))
 	}
 	if got := len(s.byResource); got != MaxSessions+10 {
 		t.Errorf("%d sessions, want %d", got, MaxSessions+10)
@@ -72,7 +72,7 @@ func TestSessionsThatAllAreInUseAreAllKept(t *testing.T) {
 	for _, end := range ends {
 		end()
 	}
-	turn(t, s, "one more")()
+	lockResource(t, s, "one more")()
 	if got := len(s.byResource); got > MaxSessions {
 		t.Errorf("%d sessions afterwards, want at most %d", got, MaxSessions)
 	}
@@ -85,12 +85,12 @@ func TestSessionsAreBoundedInBytes(t *testing.T) {
 	full := registerWith(t, register.MaxSize*9/10)
 	large := func(resource string) (end func()) {
 		t.Helper()
-		sess, err := s.begin(t.Context(), resource)
+		entry, err := s.lock(t.Context(), resource)
 		if err != nil {
 			t.Fatal(err)
 		}
-		sess.state.Register = full
-		return func() { s.end(sess) }
+		entry.state.Register = full
+		return func() { s.unlock(entry) }
 	}
 	end := large("used")
 	for n := range 1000 {
@@ -101,11 +101,11 @@ func TestSessionsAreBoundedInBytes(t *testing.T) {
 	}
 	end()
 	var size int64
-	for _, sess := range s.byResource {
-		size += sess.state.Register.Size()
+	for _, entry := range s.byResource {
+		size += entry.state.Register.Size()
 	}
-	if size > maxRemembered || size < maxRemembered/2 || size != s.remembered {
-		t.Errorf("%d bytes in %d sessions, counted as %d, want at most %d", size, len(s.byResource), s.remembered, maxRemembered)
+	if size > maxCachedBytes || size < maxCachedBytes/2 || size != s.totalSize {
+		t.Errorf("%d bytes in %d sessions, counted as %d, want at most %d", size, len(s.byResource), s.totalSize, maxCachedBytes)
 	}
 }
 
@@ -113,12 +113,12 @@ func TestSessionsAreBoundedInBytes(t *testing.T) {
 func TestSessionThatKnowsNothingIsNotKept(t *testing.T) {
 	t.Parallel()
 	s := newTable()
-	sess, err := s.begin(t.Context(), "nothing")
+	entry, err := s.lock(t.Context(), "nothing")
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.end(sess)
-	s.saw("nothing", 0)
+	s.unlock(entry)
+	s.recordSeq("nothing", 0)
 	if len(s.byResource) != 0 || len(s.seen) != 0 {
 		t.Errorf("%d sessions and %d versions are remembered, want none", len(s.byResource), len(s.seen))
 	}
@@ -128,11 +128,11 @@ func TestVersionsSeenAreBounded(t *testing.T) {
 	t.Parallel()
 	s := newTable()
 	for n := range maxSeen + 10 {
-		s.saw(fmt.Sprint(n), 7)
+		s.recordSeq(fmt.Sprint(n), 7)
 	}
 	last := fmt.Sprint(maxSeen + 9)
-	s.saw(last, 6)
-	if got := s.newest(last); len(s.seen) != maxSeen || got != 7 {
+	s.recordSeq(last, 6)
+	if got := s.highestSeq(last); len(s.seen) != maxSeen || got != 7 {
 		t.Errorf("%d versions, the last one %d, want %d and 7", len(s.seen), got, maxSeen)
 	}
 }
