@@ -127,7 +127,7 @@ func (d *Draft) Compact() {
 // [VersionPaged], too many entries are an [ErrTooLarge].
 func (d *Draft) Finish(ctx context.Context, maxVersion int) (*Commit, error) {
 	if !d.changed {
-		if c, err := d.commit(maxVersion); !errors.Is(err, ErrTooLarge) {
+		if c, err := d.encode(maxVersion); !errors.Is(err, ErrTooLarge) {
 			return c, err
 		}
 	}
@@ -142,7 +142,7 @@ func (d *Draft) Finish(ctx context.Context, maxVersion int) (*Commit, error) {
 			return nil, err
 		}
 	}
-	return d.commit(maxVersion)
+	return d.encode(maxVersion)
 }
 
 func (d *Draft) needsFlush() bool {
@@ -164,25 +164,25 @@ func (d *Draft) finishUnpaged(ctx context.Context) (*Commit, error) {
 		return nil, err
 	}
 	if d.reg.Log != nil {
-		d.reg.lapse(d.reg.At)
+		d.reg.raiseLapsed(d.reg.At)
 		d.reg.Log = nil
 	}
-	c, err := d.commit(VersionManifest)
+	c, err := d.encode(VersionManifest)
 	if !errors.Is(err, ErrTooLarge) {
 		return c, err
 	}
-	ref := d.write(&Page{items: itemsOf(d.reg.Entries)})
+	ref := d.addPage(&Page{items: itemsOf(d.reg.Entries)})
 	if ref.Size > MaxPageSize {
 		return nil, fmt.Errorf("%w: the entries would have %d bytes, at most %d are allowed", ErrTooLarge, ref.Size, MaxPageSize)
 	}
 	d.reg.Entries = nil
 	d.reg.Manifest = &ref
 	d.reg.version = VersionManifest
-	return d.commit(VersionManifest)
+	return d.encode(VersionManifest)
 }
 
-// commit encodes the draft as it is laid out, in the lowest version that holds it.
-func (d *Draft) commit(maxVersion int) (*Commit, error) {
+// encode encodes the draft as it is laid out, in the lowest version that holds it.
+func (d *Draft) encode(maxVersion int) (*Commit, error) {
 	r := d.reg
 	d.dropReleased(maxVersion)
 	switch {
@@ -198,16 +198,16 @@ func (d *Draft) commit(maxVersion int) (*Commit, error) {
 	return &Commit{Register: r, Body: body, Pages: slices.Collect(maps.Values(d.written))}, nil
 }
 
-// write adds a page to the draft.
-func (d *Draft) write(p *Page) Ref {
+// addPage adds a page to the draft.
+func (d *Draft) addPage(p *Page) Ref {
 	body := p.encode()
 	ref := Ref{Data: DataName(d.reg.Fence, d.reg.Seq), Size: int64(len(body)), SHA256: checksum(body)}
 	d.written[ref] = NewPage{Ref: ref, Body: body, Page: p}
 	return ref
 }
 
-// replace takes a page out of the draft.
-func (d *Draft) replace(ref Ref) {
+// releasePage takes a page out of the draft.
+func (d *Draft) releasePage(ref Ref) {
 	if _, ok := d.written[ref]; ok {
 		delete(d.written, ref)
 	} else {

@@ -25,7 +25,7 @@ type Dropped struct {
 
 // Before reports whether the data was dropped before limit.
 func (d Dropped) Before(limit time.Time) bool {
-	at := instant(d.At)
+	at := parseTime(d.At)
 	return !at.IsZero() && at.Before(limit)
 }
 
@@ -67,18 +67,18 @@ func (d *Draft) dropReleased(maxVersion int) {
 	}
 	d.released = nil
 	if r.Manifest == nil && len(r.Dropped) > 0 {
-		r.keepReferenced()
+		r.undropReferenced()
 	}
 	paged := r.Log != nil || (r.Manifest != nil && r.version == VersionPaged)
 	switch {
 	case paged && len(r.Dropped) > MaxDropped/2, maxVersion >= VersionPaged && d.changed && len(r.Dropped) > MaxDropped:
 		for chunk := range slices.Chunk(r.Dropped, maxLogged) {
-			r.Log = &LogRef{d.write(&Page{log: &logPage{Dropped: slices.Clone(chunk), Prev: r.Log}}), r.Seq}
+			r.Log = &LogRef{d.addPage(&Page{log: &logPage{Dropped: slices.Clone(chunk), Prev: r.Log}}), r.Seq}
 		}
 		r.Dropped = nil
 	default:
 		for ; len(r.Dropped) > MaxDropped; r.Dropped = r.Dropped[1:] {
-			r.lapse(r.Dropped[0].At)
+			r.raiseLapsed(r.Dropped[0].At)
 		}
 	}
 	if r.Log == nil {
@@ -86,8 +86,8 @@ func (d *Draft) dropReleased(maxVersion int) {
 	}
 }
 
-// keepReferenced takes data off the list that an entry refers to: 0.1.0 deletes whatever is listed.
-func (r *Register) keepReferenced() {
+// undropReferenced takes data off the list that an entry refers to: 0.1.0 deletes whatever is listed.
+func (r *Register) undropReferenced() {
 	used := make(map[string]bool, len(r.Entries))
 	for _, en := range r.Entries {
 		used[en.Data] = true
@@ -95,16 +95,16 @@ func (r *Register) keepReferenced() {
 	r.Dropped = slices.DeleteFunc(r.Dropped, func(d Dropped) bool { return used[d.Data] })
 }
 
-// lapse notes that data dropped at that time fell off the list.
-func (r *Register) lapse(at string) {
-	if !instant(r.Lapsed).After(instant(at)) {
+// raiseLapsed notes that data dropped at that time fell off the list.
+func (r *Register) raiseLapsed(at string) {
+	if !parseTime(r.Lapsed).After(parseTime(at)) {
 		r.Lapsed = at
 	}
 }
 
 // mayHaveLapsed reports whether an object of that age may have fallen off the list.
 func (r *Register) mayHaveLapsed(modified time.Time) bool {
-	at := instant(r.Lapsed)
+	at := parseTime(r.Lapsed)
 	return r.Lapsed != "" && (at.IsZero() || !modified.After(at))
 }
 

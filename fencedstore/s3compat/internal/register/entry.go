@@ -44,21 +44,21 @@ type Entry struct {
 func (en *Entry) Inline() bool { return en.Data == "" }
 
 // Modified is when the entry was written.
-func (en *Entry) Modified() time.Time { return instant(en.At) }
+func (en *Entry) Modified() time.Time { return parseTime(en.At) }
 
-// instant is a time as it is stored, the zero time when it is none.
-func instant(at string) time.Time {
+// parseTime is a time as it is stored, the zero time when it is none.
+func parseTime(at string) time.Time {
 	t, _ := time.Parse(time.RFC3339Nano, at)
 	return t
 }
 
 // weight estimates the bytes that the entry takes, without its key.
 func (en *Entry) weight() int {
-	const fieldNames = 85 // with punctuation and numbers
+	const overhead = 85 // with punctuation and numbers
 	if en == nil {
 		return len("null")
 	}
-	n := fieldNames + len(en.SHA256) + len(en.Type) + len(en.At) + len(en.Data) + len(en.ETag) + len(en.Value)
+	n := overhead + len(en.SHA256) + len(en.Type) + len(en.At) + len(en.Data) + len(en.ETag) + len(en.Value)
 	for k, v := range en.Metadata {
 		n += len(k) + len(v) + len(`"":"",`)
 	}

@@ -18,7 +18,7 @@ func (d *Draft) flush(ctx context.Context) error {
 	r := d.reg
 	items, err := d.merge(ctx, d.root(), itemsOf(r.Entries))
 	for err == nil && len(items) == 1 && isBranch(items) {
-		items, err = d.take(ctx, items[0])
+		items, err = d.takePage(ctx, items[0])
 	}
 	if err != nil {
 		return err
@@ -51,10 +51,10 @@ func (d *Draft) merge(ctx context.Context, items, changes []item) ([]item, error
 		var sub []item
 		switch {
 		case len(shares[i].keys) > 0:
-			d.replace(*child.child)
+			d.releasePage(*child.child)
 			sub, err = d.merge(ctx, shares[i].items, shares[i].keys)
 		case len(run) > 0 && weigh(run) < minPageSize:
-			sub, err = d.take(ctx, child)
+			sub, err = d.takePage(ctx, child)
 		default:
 			out = append(append(out, d.split(run)...), child)
 			run = nil
@@ -83,13 +83,13 @@ func mergeLeaf(items, changes []item) []item {
 	return append(out, items...)
 }
 
-// take returns the items of a child, which is no longer part of the tree.
-func (d *Draft) take(ctx context.Context, child item) ([]item, error) {
-	defer d.replace(*child.child)
+// takePage returns the items of a child, which is no longer part of the tree.
+func (d *Draft) takePage(ctx context.Context, child item) ([]item, error) {
+	defer d.releasePage(*child.child)
 	if p, ok := d.written[*child.child]; ok {
 		return p.Page.items, nil
 	}
-	opened, err := d.open(ctx, []item{child})
+	opened, err := d.loadChildren(ctx, []item{child})
 	if err != nil {
 		return nil, err
 	}
@@ -108,7 +108,7 @@ func (d *Draft) split(items []item) (children []item) {
 		for ; n < len(items) && (n < least || weight < target); n++ {
 			weight += items[n].weight()
 		}
-		ref := d.write(&Page{items: slices.Clone(items[:n])})
+		ref := d.addPage(&Page{items: slices.Clone(items[:n])})
 		children = append(children, item{key: items[0].key, child: &ref})
 		items = items[n:]
 		left -= weight

@@ -15,8 +15,8 @@ import (
 // allow, and the whole key below the 1024 of S3.
 const maxSegment = 200
 
-// keptOfLong is how much of a longer name begins its folder.
-const keptOfLong = 100
+// truncatedLen is how much of a longer name begins its folder.
+const truncatedLen = 100
 
 // Segment is a resource's name as one path segment. A long name is cut and
 // ends in a hash of the whole; "~" separates them and is escaped elsewhere.
@@ -25,13 +25,13 @@ func Segment(resource string) string {
 	if len(name) <= maxSegment {
 		return name
 	}
-	return name[:keptOfLong] + "~" + checksum([]byte(resource))
+	return name[:truncatedLen] + "~" + checksum([]byte(resource))
 }
 
 // SegmentPrefix begins the Segment of every resource that begins with prefix.
 func SegmentPrefix(prefix string) string {
 	name := Escape(prefix)
-	return name[:min(len(name), keptOfLong)]
+	return name[:min(len(name), truncatedLen)]
 }
 
 // Unescape is the inverse of [Escape]. It returns false for what Escape does not write.
@@ -71,8 +71,8 @@ func CopyName(en *Entry) string {
 // MaxLinkLife is the longest that a presigned request may live, in version 4 of AWS's signatures.
 const MaxLinkLife = 7 * 24 * time.Hour
 
-// copiedValue returns the checksum in the name of a copy.
-func copiedValue(name string) (sum string, isCopy bool) {
+// parseCopyName returns the checksum in the name of a copy.
+func parseCopyName(name string) (sum string, isCopy bool) {
 	_, sum, isCopy = strings.Cut(name, "/copy-")
 	return sum, isCopy
 }

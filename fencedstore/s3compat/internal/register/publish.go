@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// maxRecords bounds the records of a register, in bytes, so that a claim always has room.
-const maxRecords = MaxSize / 2
+// maxRecordBytes bounds the records of a register, in bytes, so that a claim always has room.
+const maxRecordBytes = MaxSize / 2
 
 // Record is an unfinished write of an ordinary object. It is not changed once it is in a register.
 type Record struct {
@@ -39,8 +39,8 @@ func (r *Record) Is(other *Record) bool { return r != nil && r.Write == other.Wr
 
 // weight is at least the bytes that the record takes, if no text has control characters.
 func (r *Record) weight(key string) int {
-	const fieldNames = 200 // with punctuation, numbers and Until
-	n := fieldNames + 2*(len(key)+len(r.Write)+len(r.Upload)+len(r.Over))
+	const overhead = 200 // with punctuation, numbers and Until
+	n := overhead + 2*(len(key)+len(r.Write)+len(r.Upload)+len(r.Over))
 	for _, etag := range r.Parts {
 		n += len(etag) + len(`"\"\"",`)
 	}
@@ -60,7 +60,7 @@ func (d *Draft) SetRecord(key string, r *Record) error {
 	for key, r := range d.reg.Publishing {
 		weight += r.weight(key)
 	}
-	if weight > maxRecords {
+	if weight > maxRecordBytes {
 		return fmt.Errorf("%w: the resource has too many unfinished writes, or they have too many parts", ErrTooLarge)
 	}
 	return nil

@@ -86,7 +86,7 @@ func (r *Register) Size() int64 {
 }
 
 // Time is when the version was made.
-func (r *Register) Time() time.Time { return instant(r.At) }
+func (r *Register) Time() time.Time { return parseTime(r.At) }
 
 // next is the version that f writes after r, with nothing else changed; r is
 // nil when there is no register.

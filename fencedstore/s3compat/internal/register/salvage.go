@@ -15,7 +15,7 @@ type KeyRange struct{ From, To string }
 // passes over pages that are missing or corrupt, and adds their keys to lost.
 func (d *Draft) unpage(ctx context.Context, lost *[]KeyRange) error {
 	all := map[string]*Entry{}
-	if err := d.collect(ctx, d.root(), "", all, lost); err != nil {
+	if err := d.takeSubtree(ctx, d.root(), "", all, lost); err != nil {
 		return err
 	}
 	for key := range d.shadowing {
@@ -29,13 +29,13 @@ func (d *Draft) unpage(ctx context.Context, lost *[]KeyRange) error {
 	return nil
 }
 
-// collect takes a subtree, whose keys lie before end, out of the draft and adds its entries to all.
-func (d *Draft) collect(ctx context.Context, items []item, end string, all map[string]*Entry, lost *[]KeyRange) error {
+// takeSubtree takes a subtree, whose keys lie before end, out of the draft and adds its entries to all.
+func (d *Draft) takeSubtree(ctx context.Context, items []item, end string, all map[string]*Entry, lost *[]KeyRange) error {
 	if !isBranch(items) {
 		maps.Copy(all, entriesOf(items))
 		return nil
 	}
-	opened, err := d.open(ctx, items)
+	opened, err := d.loadChildren(ctx, items)
 	switch {
 	case err == nil:
 	case lost == nil || !errors.Is(err, ErrCorrupt):
@@ -45,18 +45,18 @@ func (d *Draft) collect(ctx context.Context, items []item, end string, all map[s
 		return nil
 	default: // find the page by halves
 		half := len(items) / 2
-		if err := d.collect(ctx, items[:half], items[half].key, all, lost); err != nil {
+		if err := d.takeSubtree(ctx, items[:half], items[half].key, all, lost); err != nil {
 			return err
 		}
-		return d.collect(ctx, items[half:], end, all, lost)
+		return d.takeSubtree(ctx, items[half:], end, all, lost)
 	}
 	for i, child := range items {
 		next := end
 		if i+1 < len(items) {
 			next = items[i+1].key
 		}
-		d.replace(*child.child)
-		if err := d.collect(ctx, opened[i], next, all, lost); err != nil {
+		d.releasePage(*child.child)
+		if err := d.takeSubtree(ctx, opened[i], next, all, lost); err != nil {
 			return err
 		}
 	}
@@ -112,7 +112,7 @@ func (d *Draft) Keyless(ctx context.Context, names []string, damaged bool) ([]st
 // showsDamage reports whether the log is broken, or an object may be a value that has lost its key.
 func (s *Sweep) showsDamage(names []string) bool {
 	return s.lostLog != nil || len(s.Forgotten(names)) > 0 || slices.ContainsFunc(names, func(name string) bool {
-		_, isCopy := copiedValue(name)
+		_, isCopy := parseCopyName(name)
 		abandoned := DataFence(name) < s.reg.Fence && !isCopy
 		return s.isOrphan(name) && (abandoned || DataFence(name) <= s.reg.Doubt)
 	})

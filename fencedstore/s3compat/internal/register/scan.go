@@ -22,7 +22,7 @@ type scan struct {
 
 	prefix, from string
 	yield        func(key string, en *Entry) bool
-	page         func(Ref) // if not nil, it is told of each page
+	onPage       func(Ref) // if not nil, it is told of each page
 
 	recent  []item // entries of the register that are still to come
 	ahead   int
@@ -30,7 +30,7 @@ type scan struct {
 }
 
 func (s *scan) run(ctx context.Context) error {
-	s.recent = s.within(itemsOf(s.reg.Entries))
+	s.recent = s.inRange(itemsOf(s.reg.Entries))
 	s.ahead = 1
 	if err := s.walk(ctx, s.root()); err != nil {
 		return err
@@ -41,8 +41,8 @@ func (s *scan) run(ctx context.Context) error {
 	return nil
 }
 
-// within returns the items that are in the range, or lead into it.
-func (s *scan) within(items []item) []item {
+// inRange returns the items that are in the range, or lead into it.
+func (s *scan) inRange(items []item) []item {
 	i, found := search(items, s.from)
 	if isBranch(items) && !found {
 		i = max(i-1, 0)
@@ -56,17 +56,17 @@ func (s *scan) within(items []item) []item {
 }
 
 func (s *scan) walk(ctx context.Context, items []item) error {
-	items = s.within(items)
+	items = s.inRange(items)
 	if !isBranch(items) {
 		s.leaf(items)
 		return nil
 	}
 	for len(items) > 0 && !s.stopped {
 		n := min(s.ahead, len(items))
-		opened, err := s.open(ctx, items[:n])
+		opened, err := s.loadChildren(ctx, items[:n])
 		for i := 0; err == nil && i < n && !s.stopped; i++ {
-			if s.page != nil {
-				s.page(*items[i].child)
+			if s.onPage != nil {
+				s.onPage(*items[i].child)
 			}
 			err = s.walk(ctx, opened[i])
 		}

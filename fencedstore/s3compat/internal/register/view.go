@@ -37,8 +37,8 @@ func (v View) root() []item {
 	return []item{{child: v.reg.Manifest}}
 }
 
-// open loads the items of some children of a branch.
-func (v View) open(ctx context.Context, children []item) ([][]item, error) {
+// loadChildren loads the items of some children of a branch.
+func (v View) loadChildren(ctx context.Context, children []item) ([][]item, error) {
 	refs := make([]Ref, len(children))
 	for i, c := range children {
 		refs[i] = *c.child
@@ -62,15 +62,15 @@ func search(items []item, key string) (i int, found bool) {
 	return slices.BinarySearchFunc(items, key, func(it item, key string) int { return strings.Compare(it.key, key) })
 }
 
-// share is the part of some sorted keys that belongs to one child of a branch.
-type share struct {
+// childKeys is the part of some sorted keys that belongs to one child of a branch.
+type childKeys struct {
 	keys  []item
 	items []item // of the child; loaded only if there are keys
 }
 
 // distribute splits sorted keys among the children of a branch, and loads those that get any.
-func (v View) distribute(ctx context.Context, branch, keys []item) ([]share, error) {
-	shares := make([]share, len(branch))
+func (v View) distribute(ctx context.Context, branch, keys []item) ([]childKeys, error) {
+	shares := make([]childKeys, len(branch))
 	var wanted []item
 	for i, child := range branch {
 		n := len(keys)
@@ -82,7 +82,7 @@ func (v View) distribute(ctx context.Context, branch, keys []item) ([]share, err
 			wanted = append(wanted, child)
 		}
 	}
-	opened, err := v.open(ctx, wanted)
+	opened, err := v.loadChildren(ctx, wanted)
 	if err != nil {
 		return nil, err
 	}
@@ -120,7 +120,7 @@ func (v View) References(ctx context.Context) (map[string]bool, error) {
 // inline value and the name of its copy.
 func (v View) references(ctx context.Context, copies bool) (map[string]bool, error) {
 	names := map[string]bool{}
-	s := &scan{View: v, page: func(ref Ref) { names[ref.Data] = true }, yield: func(_ string, en *Entry) bool {
+	s := &scan{View: v, onPage: func(ref Ref) { names[ref.Data] = true }, yield: func(_ string, en *Entry) bool {
 		if !en.Inline() {
 			names[en.Data] = true
 		} else if copies {
