@@ -18,7 +18,7 @@ import (
 type orphan struct {
 	name    string
 	value   *register.Entry            // nil for a page
-	was     string                     // key of the value
+	keyHint string                     // key of the value
 	entries map[string]*register.Entry // of a leaf
 }
 
@@ -34,7 +34,7 @@ func (r *repairer) examine(ctx context.Context, name string) (orphan, error) {
 	if err != nil {
 		return o, err
 	}
-	if o.was = register.KeyHint(info.Metadata); o.was == "" && info.Size <= register.MaxPageSize {
+	if o.keyHint = register.KeyHint(info.Metadata); o.keyHint == "" && info.Size <= register.MaxPageSize {
 		body, err := r.read(ctx, name, info.Size)
 		var isPage bool
 		if o.entries, isPage = register.ReadOrphan(name, body); isPage || err != nil {
@@ -69,7 +69,7 @@ func (r *repairer) adopt(ctx context.Context, names []string) error {
 		if o.value == nil {
 			r.draft.Release(o.name)
 		} else {
-			r.put(o.name, cmp.Or(o.was, keyOf[o.name]), cmp.Or(described[o.name], o.value))
+			r.putFound(o.name, cmp.Or(o.keyHint, keyOf[o.name]), cmp.Or(described[o.name], o.value))
 		}
 	}
 	return r.adoptInline(ctx, objects)
@@ -88,23 +88,23 @@ func (r *repairer) adoptInline(ctx context.Context, leaves []orphan) error {
 			}
 			if value := [2]string{r.oldKey(key), en.SHA256}; en.Inline() && !taken[value] && (current == nil || current.SHA256 != en.SHA256) {
 				taken[value] = true
-				r.put(o.name, key, en)
+				r.putFound(o.name, key, en)
 			}
 		}
 	}
 	return nil
 }
 
-// put stores en, which was found in the object name.
-func (r *repairer) put(name, was string, en *register.Entry) {
+// putFound stores en, which was found in the object name.
+func (r *repairer) putFound(name, was string, en *register.Entry) {
 	id := r.prefix + strings.ReplaceAll(strings.TrimPrefix(name, register.DataPrefix), "/", "-")
 	was = r.oldKey(was)
 	key := id + "/" + was
-	if _, taken := r.was[key]; taken || was == "" || register.KeyFault(key) != "" {
-		key = fmt.Sprint(id, "-", len(r.was))
+	if _, taken := r.oldKeys[key]; taken || was == "" || register.KeyFault(key) != "" {
+		key = fmt.Sprint(id, "-", len(r.oldKeys))
 	}
 	r.draft.Put(key, en)
-	r.was[key] = was
+	r.oldKeys[key] = was
 }
 
 // oldKey returns key without the prefixes and IDs that repairs have put before it.

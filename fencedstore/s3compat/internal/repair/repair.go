@@ -39,7 +39,7 @@ func Run(ctx context.Context, b *bucket.Bucket, folder string, d *register.Draft
 	if err != nil {
 		return Report{}, err
 	}
-	r := &repairer{bucket: b, folder: folder, draft: d, prefix: prefix, report: Report{Unreadable: lost}, was: map[string]string{}}
+	r := &repairer{bucket: b, folder: folder, draft: d, prefix: prefix, report: Report{Unreadable: lost}, oldKeys: map[string]string{}}
 	if err := r.checkValues(ctx, sizes); err != nil {
 		return Report{}, err
 	}
@@ -52,19 +52,19 @@ func Run(ctx context.Context, b *bucket.Bucket, folder string, d *register.Draft
 		return Report{}, err
 	}
 	err = d.Range(ctx, prefix, "", func(key string, _ *register.Entry) bool {
-		r.report.Found = append(r.report.Found, Found{key, cmp.Or(r.was[key], r.oldKey(key))})
+		r.report.Found = append(r.report.Found, Found{key, cmp.Or(r.oldKeys[key], r.oldKey(key))})
 		return true
 	})
 	return r.report, err
 }
 
 type repairer struct {
-	bucket *bucket.Bucket
-	folder string
-	draft  *register.Draft
-	prefix string
-	report Report
-	was    map[string]string // the old keys, by new key
+	bucket  *bucket.Bucket
+	folder  string
+	draft   *register.Draft
+	prefix  string
+	report  Report
+	oldKeys map[string]string // the old keys, by new key
 }
 
 // checkValues compares each key's entry with the object sizes from a listing. It deletes a key whose
