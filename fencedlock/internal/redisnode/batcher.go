@@ -14,16 +14,18 @@ import (
 // while the server works on the other.
 const maxInFlight = 2
 
-// batcher pipelines the commands of concurrent callers. A caller that finds a free slot
-// sends at once. Otherwise commands gather, and one of their callers, the leader, sends them
-// all when a slot is free. It needs no goroutine, and never delays a command to fill a batch.
+// batcher pipelines the commands of concurrent callers. Each round trip needs one of maxInFlight
+// permits. A caller that finds a free permit sends at once. Otherwise commands queue up, and one of
+// their callers, the leader, sends them all with the next permit.
+//
+// A batcher needs no goroutine, and never delays a command to fill a batch.
 type batcher struct {
 	mu       sync.Mutex
 	inFlight int
 	waiting  []*pendingCommand
 }
 
-// pendingCommand is a command that waits for a slot.
+// pendingCommand is a command that waits in a batcher to be sent.
 type pendingCommand struct {
 	command  command
 	deadline time.Time
@@ -36,7 +38,8 @@ type pendingCommand struct {
 	batch []*pendingCommand // set for the leader
 }
 
-// pendingPool never gets a pending whose caller gave up: a leader may still write to it.
+// pendingPool recycles pendingCommands. One whose caller gave up must not be put back, because the
+// goroutine that sends its batch may still write the result.
 var pendingPool = sync.Pool{New: func() any {
 	t := time.NewTimer(time.Hour)
 	t.Stop()
@@ -63,7 +66,8 @@ func (n *Node) batcherFor(ctx context.Context, key string) *batcher {
 	return b
 }
 
-// processBatched is process through b.
+// processBatched sends c at once if b has a free permit, and otherwise in a pipeline with other
+// waiting commands.
 func (n *Node) processBatched(ctx context.Context, b *batcher, c command) (string, error) {
 	b.mu.Lock()
 	if b.inFlight < maxInFlight {
@@ -94,7 +98,8 @@ func (n *Node) processBatched(ctx context.Context, b *batcher, c command) (strin
 	return result.Reply, result.Err
 }
 
-// sendBatch ignores the leader's cancellation, which must not fail the other commands.
+// sendBatch sends leader.batch and delivers each caller's result. It ignores the cancellation of
+// ctx, which belongs to the leader and must not fail the other callers.
 func (n *Node) sendBatch(ctx context.Context, leader *pendingCommand) {
 	commands := make([]command, len(leader.batch))
 	for i, p := range leader.batch {
@@ -124,18 +129,19 @@ func (b *batcher) wait(ctx context.Context, p *pendingCommand) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch {
-	case p.batch != nil: // the others depend on it
+	case p.batch != nil: // p has just become leader, and must still send the batch for the others
 		<-p.ready
 		return nil
 	case p.taken:
 		return backend.NoReply(err)
 	}
 	b.waiting = slices.DeleteFunc(b.waiting, func(other *pendingCommand) bool { return other == p })
-	return err // as go-redis reports a command that was not sent
+	return err // a bare context error means "not sent", as it does from go-redis
 }
 
-// releasePermit passes the slot to the waiting commands, or frees it. The caller with the
-// latest deadline leads, so that nobody is kept beyond their own.
+// releasePermit ends a round trip. If commands are waiting, it gives the permit to one of their
+// callers, who sends them all. It picks the caller with the latest deadline, so that sending never
+// blocks a caller past its own deadline.
 func (b *batcher) releasePermit() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -8,9 +8,9 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 )
 
-// cloneClient returns a client on the connections and hooks of c that honours deadlines and
-// never retries. By default go-redis ignores a deadline once the command is sent, and both
-// are options of a whole client. timeout bounds each read and write.
+// cloneClient returns a client that shares the connections and hooks of c, but honors deadlines and
+// never retries. Neither can be set per command, and by default go-redis ignores a deadline once
+// the command is sent. timeout bounds each read and write.
 func cloneClient(c *redis.Client, timeout time.Duration) *redis.Client {
 	clone := c.WithTimeout(timeout)
 	if !clonesKeepHooks() {

@@ -16,7 +16,8 @@ type command struct {
 	args   []any  // EVALSHA digest numkeys keys... arguments...
 }
 
-// call returns the command that runs s. args begin with the keys after the first.
+// call returns the command that runs s. key is KEYS[1]; args are the remaining keys, followed by
+// ARGV.
 func (s *script) call(numKeys int, key string, args ...any) command {
 	return command{s, key, slices.Concat([]any{"evalsha", s.sha, numKeys, key}, args)}
 }
@@ -39,11 +40,13 @@ func counterTTL(o backend.Owner) int64 {
 	return cmp.Or(o.CounterTTL, backend.DefaultCounterTTL).Milliseconds()
 }
 
-// maxLead keeps the expiry of a counter within a time.Duration. grant.lua has the same value.
+// maxLead caps the time that counterTTLAt adds to a counter's TTL, so that the sum fits a
+// time.Duration. grant.lua has the same value.
 const maxLead = 100 * 365 * 24 * time.Hour
 
-// counterTTLAt is counterTTL plus the lead of fenceID over the clock, for scripts that set the
-// counter to that fence. If the counter expired sooner, the clock would issue a lower fence.
+// counterTTLAt returns the TTL in ms for a counter that is set to fenceID. Fences are timestamps,
+// so it adds the time by which fenceID is in the future. If the counter expired before that time,
+// the next fence would come from the clock, and be lower.
 func counterTTLAt(o backend.Owner, fenceID int64) int64 {
 	lead := (fenceID - time.Now().UnixMicro()) / 1000
 	return counterTTL(o) + min(max(lead, 0), maxLead.Milliseconds())
@@ -73,7 +76,7 @@ func releaseCommand(req backend.ReleaseRequest) command {
 	b := &buffer[backend.ReleaseRequest]{req: req, counterTTL: counterTTL(req.Owner)}
 	r := &b.req
 	args := append(b.args[:0], "evalsha", releaseScript.sha, 3, &r.Keys.Lock, &r.Keys.Counter, &r.Keys.Queue, &r.Holder, &r.Proposal, &b.counterTTL)
-	for e := r.Entry; e != nil; e = e.Replaces { // the replacement may have failed
+	for e := r.Entry; e != nil; e = e.Replaces { // Redis may still have the older entry, if replacing it failed
 		args = append(args, e.Value(r.Owner))
 	}
 	return command{releaseScript, r.Keys.Lock, args}
@@ -93,7 +96,8 @@ func proposeCommand(req backend.ProposeRequest) command {
 	return command{proposeScript, r.Keys.Lock, args}
 }
 
-// passCommand takes the key Passed in moreKeys, at a node of a quorum.
+// passCommand returns the command that passes a lock to a new holder. moreKeys is Keys.Passed on a
+// quorum node, and otherwise empty.
 func passCommand(from string, to backend.Owner, ttl time.Duration, fenceID int64, moreKeys ...any) command {
 	args := []any{to.Holder, to.Label, ttl.Milliseconds(), fenceID, from, counterTTLAt(to, fenceID)}
 	return passScript.call(2+len(moreKeys), to.Keys.Lock, slices.Concat([]any{to.Keys.Counter}, moreKeys, args)...)
@@ -126,7 +130,7 @@ func withdrawCommand(r backend.WithdrawRequest) command {
 	return withdrawScript.call(3, r.Keys.Lock, r.Keys.Counter, r.Keys.Waiters(), r.Holder, r.UpTo)
 }
 
-// asWithdrawals turns releases into withdrawals of every fence.
+// asWithdrawals converts releases to withdrawals that remove the owner's lock whatever its fence.
 func asWithdrawals(reqs []backend.ReleaseRequest) []backend.WithdrawRequest {
 	withdrawals := make([]backend.WithdrawRequest, len(reqs))
 	for i, r := range reqs {
@@ -142,7 +146,7 @@ func repairCommand(r backend.RepairRequest) command {
 
 func repairLabel(r backend.RepairRequest) string {
 	if r.Kept {
-		return r.Label + " " // as keep.lua marks it
+		return r.Label + " " // a trailing space marks a lock that stays for KeepFor; see keep.lua
 	}
 	return r.Label
 }

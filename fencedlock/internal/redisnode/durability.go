@@ -31,7 +31,7 @@ const needWait = "Options.Durability needs the command wait, for Local waitaof (
 type acquireResults = []backend.Result[backend.AcquireReply]
 
 func (n *Node) acquireDurably(ctx context.Context, reqs []backend.AcquireRequest) acquireResults {
-	reqs = slices.Clone(reqs) // may outlive the call
+	reqs = slices.Clone(reqs) // the sending goroutine may outlive this call
 	var results acquireResults
 	if err := n.runAbandonable(ctx, reqs[0].Keys.Lock, func(ctx context.Context) { results = n.acquireAtPrimaries(ctx, reqs) }); err != nil {
 		return backend.FailAll[backend.AcquireReply](len(reqs), n.observe(err))
@@ -96,7 +96,7 @@ func (n *Node) acquireAndWait(ctx context.Context, primary redis.UniversalClient
 		if r.Err = n.observe(acquires[i].Err); r.Err == nil {
 			r.Reply, r.Err = parseAcquire(req, acquires[i].Reply)
 		} else if strings.HasPrefix(r.Err.Error(), "MOVED ") {
-			n.ReloadTopology(ctx) // the client of a single node does not tell the Cluster client about the move
+			n.ReloadTopology(ctx) // we bypassed the Cluster client, so it has not seen the redirect
 		}
 		if r.Reply.Status == backend.Granted && shortfall != nil {
 			r.Reply = backend.AcquireReply{}

@@ -35,14 +35,19 @@ func (n *Node) classify(err error) error {
 	case strings.HasPrefix(err.Error(), "redis: can't parse"):
 		return &backend.ReplyError{Reply: "not a string"}
 	}
-	// A client that retries may have sent the command before its last attempt.
+	// Only our clone never retries. Any other client may have sent the command in an earlier
+	// attempt, even if err says that the last attempt was not sent.
 	return &backend.TransientError{Err: err, MaybeApplied: !n.cloned || !notSent(err), ClientClosed: errors.Is(err, redis.ErrClosed)}
 }
 
-// notSent reports whether err came up before the command was sent, while a connection was
-// waited for or dialled. An error of an open socket did not, even if it matches the end
-// of a context: the socket has its deadline from there. Of the errors of a pool, only
-// these three reach callers. redis.Nil is from a sentinel that does not know the primary.
+// notSent reports whether err proves that the command was never sent, because there was no
+// connection:
+//
+//   - The dial or the TLS handshake failed.
+//   - No sentinel answered, or the sentinel does not know the primary (redis.Nil).
+//   - The pool returned one of its errors, or the context ended while waiting.
+//
+// A timeout on an open socket proves nothing, even if it matches a context error.
 func notSent(err error) bool {
 	if errors.Is(err, redis.Nil) || noSentinel(err) || refusedTLS(err) {
 		return true
@@ -55,9 +60,9 @@ func notSent(err error) bool {
 			errors.Is(err, redis.ErrPoolTimeout) || errors.Is(err, redis.ErrPoolExhausted) || errors.Is(err, redis.ErrClosed))
 }
 
-// refusedTLS reports whether one side does not accept the other, or does not speak TLS.
-// That comes up before the first command; the refusal of a client's certificate comes
-// with the answer to the greeting of go-redis.
+// refusedTLS reports whether TLS failed because one side rejects the other, or does not speak TLS.
+// Our command has not been sent then: even a rejected client certificate shows up during go-redis'
+// connection setup.
 func refusedTLS(err error) bool {
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" {
 		return true
@@ -67,8 +72,8 @@ func refusedTLS(err error) bool {
 	return refused || (ok && plain.Conn != nil)
 }
 
-// transientCodes mark temporary refusals, with which the script was not
-// executed. The last two are from a WAIT at a primary that is being demoted.
+// transientCodes identify temporary errors with which Redis refuses to run a command. The last two
+// come from WAIT on a primary that is being demoted.
 var transientCodes = []string{
 	"LOADING", "READONLY", "MOVED", "ASK", "CLUSTERDOWN", "MISCONF", "OOM", "BUSY",
 	"MASTERDOWN", "TRYAGAIN", "NOREPLICAS", "max number of clients reached",
@@ -87,7 +92,7 @@ var permanentCodes = []struct{ code, need string }{
 	{"CROSSSLOT", "the keys of one resource must be in one Cluster slot"},
 }
 
-// permanentPhrases are in further permanent refusals, which have no code of their own.
+// permanentPhrases identify the permanent errors that have no error code.
 var permanentPhrases = []string{
 	"protected mode", "db index is out of range", "select is not allowed", "client names cannot contain",
 	"acl failure", "unknown redis command", "unknown subcommand", "unsupported command", "command is not allowed",
@@ -99,8 +104,8 @@ const (
 	needLogin    = "the Redis client needs the right user name and password"
 )
 
-// loginRefusals are in the replies to a client that is not logged in. A command with more
-// than ten arguments gets a protocol error in place of NOAUTH.
+// loginRefusals are substrings of Redis' authentication errors. Redis answers an unauthenticated
+// command of more than ten arguments with a protocol error instead of NOAUTH.
 var loginRefusals = []struct{ phrase, need string }{
 	{"NOAUTH", needPassword},
 	{"Protocol error: unauthenticated", needPassword},
@@ -159,7 +164,7 @@ func classifyReply(err error) error {
 	if slices.ContainsFunc(permanentPhrases, func(p string) bool { return strings.Contains(strings.ToLower(err.Error()), p) }) {
 		return &backend.ConfigError{Need: "Redis must run the scripts, it refuses", Err: err}
 	}
-	// A proxy may fail in its own words, even after it has forwarded the command.
+	// An unknown error may come from a proxy that has already forwarded the command.
 	return &backend.TransientError{Err: err, Replied: true, MaybeApplied: true}
 }
 

@@ -105,7 +105,8 @@ func (n *Node) process(ctx context.Context, c command) (string, error) {
 	return replyText(cmd)
 }
 
-// processAll is process for several commands. They share a pipeline if the hooks allow it.
+// processAll sends each command once. It uses a pipeline, unless hooks may rewrite keys differently
+// there.
 func (n *Node) processAll(ctx context.Context, commands []command) []backend.Result[string] {
 	if len(commands) == 1 {
 		text, err := n.process(ctx, commands[0])
@@ -115,13 +116,14 @@ func (n *Node) processAll(ctx context.Context, commands []command) []backend.Res
 	switch {
 	case err == nil && keys.allowsPipelines():
 		return n.processPipeline(ctx, commands)
-	case err != nil && n.cloned && !backend.Replied(n.classify(err)): // the commands would meet the same server
+	case err != nil && n.cloned && !backend.Replied(n.classify(err)): // the only server did not answer, so fail fast
 		return backend.FailAll[string](len(commands), n.asNotSent(err))
 	}
 	return n.processSingly(ctx, commands)
 }
 
-// asNotSent classifies the error of a probe for the commands that were waiting behind it.
+// asNotSent classifies err and clears its MaybeApplied flag. Use it when a preparatory request
+// failed, so that the actual commands were never sent.
 func (n *Node) asNotSent(err error) error {
 	if e, ok := errors.AsType[*backend.TransientError](n.classify(err)); ok {
 		return &backend.TransientError{Err: e.Err, Replied: e.Replied, ClientClosed: e.ClientClosed}
@@ -174,15 +176,16 @@ func (n *Node) submit(ctx context.Context, h *hookState, process redis.ProcessHo
 	return cmds
 }
 
-// processOnOneConn sends commands and then last, once, on one connection to the server of the first
-// key. last is sent only if the commands are. Call it within await.
+// processOnOneConn sends commands, followed by last, on one connection to the server of the first
+// key. If it fails before sending commands, it does not send last either. It may ignore deadlines,
+// so call it inside runAbandonable.
 func (n *Node) processOnOneConn(ctx context.Context, commands []command, last *redis.Cmd) []backend.Result[string] {
 	keys, err := n.resolveKeys(ctx, commands[0].key)
 	var primary redis.UniversalClient
 	if err == nil {
 		primary, err = n.PrimaryFor(ctx, commands[0].key)
 	}
-	server, _ := primary.(*redis.Client) // as it is for every client that may have Durability
+	server, _ := primary.(*redis.Client) // never nil for the client types that Durability allows, unless err is set
 	if err == nil && keys.rewrites && !n.cloned {
 		commands, err = keys.forClusterNode(ctx, server, commands)
 	}
@@ -205,15 +208,18 @@ func (n *Node) processOnOneConn(ctx context.Context, commands []command, last *r
 	return replyTexts(cmds)
 }
 
-// retryReadOnly calls resend while pooled connections lead to a demoted primary, whose
-// address may now belong to the new one. go-redis drops a connection with each READONLY.
-// Before 9.19 it misses the READONLY of Redis 6.2, and every resend is refused again.
+// retryReadOnly calls resend after a READONLY error, at most once for each idle connection. After a
+// failover, pooled connections may still lead to the demoted primary, although the address now
+// points to the new one. go-redis drops one such connection with each READONLY.
+//
+// go-redis before 9.19 does not recognize Redis 6.2's READONLY, so every resend fails there.
 func (n *Node) retryReadOnly(ctx context.Context, err error, pipelined bool, resend func() error) {
 	c, ok := n.pools.(*redis.Client)
 	if !ok || !isReadOnly(err) {
 		return
 	}
-	pipelined = pipelined && n.sentinel == nil && n.currentHooks().knownKeys().allowsPipelines() // see newPipeline, processAll
+	// A batch uses the main pool with Sentinel (see newPipeline), or if hooks rule out pipelines.
+	pipelined = pipelined && n.sentinel == nil && n.currentHooks().knownKeys().allowsPipelines()
 	for left := idleConns(c, pipelined); left > 0 && ctx.Err() == nil; left-- {
 		if !isReadOnly(resend()) || idleConns(c, pipelined) == 0 {
 			return

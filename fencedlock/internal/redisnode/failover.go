@@ -47,7 +47,7 @@ func (r *rediscovery) start(limit int, search func()) {
 // when a server falls silent or refuses.
 func (n *Node) rediscover() {
 	if !n.connected.Load() {
-		return // the client is still making its first search
+		return // the client is still discovering the primary for the first time
 	}
 	switch c := n.rdb.(type) {
 	case *redis.ClusterClient:
@@ -59,8 +59,9 @@ func (n *Node) rediscover() {
 	}
 }
 
-// reloadSlots uses ForEachMaster, which reloads first. A reload may ask the silent node and
-// hang; ReloadState would let that block all further ones. See also slotsGuard.
+// reloadSlots reloads the Cluster's slot map, as a side effect of ForEachMaster. It avoids
+// ReloadState, where one reload that hangs on an unresponsive node blocks all later reloads. See
+// also slotsGuard.
 func reloadSlots(c *redis.ClusterClient, t backend.Timeouts) {
 	ctx, cancel := context.WithTimeout(context.Background(), t.Request())
 	defer cancel()

@@ -17,9 +17,13 @@ import (
 // firstKey is the position of a script's first key: EVALSHA digest numkeys key.
 const firstKey = 3
 
-// newCmd builds the command of c as Script.Run does. Hooks may change the arguments, so each
-// send gets its own. Only a clone without such hooks can take the pointers of c: a Cluster or
-// a Ring may have hooks on its nodes, and in older versions hashes a pointer's address.
+// newCmd converts c to a go-redis command, as Script.Run would build it.
+//
+// c.args may contain pointers, to save allocations. Only our clone without application hooks gets
+// them as they are. Other clients get a copy with plain values, because:
+//
+//   - Hooks may modify the arguments, and a Cluster or Ring may have hooks on its nodes.
+//   - In older versions, a Cluster or Ring hashes the pointer's address instead of the key.
 func (n *Node) newCmd(ctx context.Context, h *hookState, c command) *redis.Cmd {
 	if !n.cloned || h.appHooks != 0 {
 		c.args = plainArgs(c.args)
@@ -72,9 +76,9 @@ func replyTexts(cmds []*redis.Cmd) []backend.Result[string] {
 	return results
 }
 
-// newPipeline returns a pipeline, and a function to call after it has run. Newer versions dial
-// separate connections for pipelines. A failover client cannot dial while its sentinel is
-// silent, so it stays with the main pool.
+// newPipeline returns a pipeline, and a function to call after it has run. Newer go-redis versions
+// dial separate connections for pipelines. A failover client cannot dial while its sentinel is
+// unresponsive, so its pipelines borrow a connection from the main pool instead.
 func newPipeline(rdb redis.UniversalClient) (p redis.Pipeliner, done func()) {
 	if c, ok := rdb.(*redis.Client); ok && UsesSentinel(c) {
 		conn := c.Conn()
@@ -117,8 +121,8 @@ func idleConns(c *redis.Client, pipelined bool) uint32 {
 	return stats.IdleConns
 }
 
-// hasAllPools is false for a clone in go-redis 9.16 and 9.17. It has no Pub/Sub pool, so its
-// Subscribe and PoolStats panic.
+// hasAllPools reports whether c has its Pub/Sub pool. In go-redis 9.16 and 9.17 a clone has none,
+// so its Subscribe and PoolStats panic.
 func hasAllPools(c *redis.Client) bool {
 	pool := reflect.ValueOf(c).Elem().FieldByName("pubSubPool")
 	return !pool.IsValid() || !pool.IsZero()
@@ -137,8 +141,9 @@ var (
 	CanHookLiveClients = minorVersion() >= 22
 	// sharesSlotReloads says that concurrent reloads of a slot map wait for one query.
 	sharesSlotReloads = minorVersion() >= 24
-	// HangsOnSilentSentinel says that closing a pool waits for its reads, with their deadlines
-	// removed. Such a client cannot leave a silent sentinel.
+	// HangsOnSilentSentinel says that this go-redis version cannot switch away from an unresponsive
+	// sentinel: closing a pool clears the deadlines of pending reads, and then waits for those
+	// reads.
 	HangsOnSilentSentinel = minorVersion() == 19
 )
 

@@ -11,8 +11,9 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// unknownHooks is the count for a client whose hooks cannot be read: a wrapper, or a go-redis
-// with another layout. The Node then assumes before each command that they have changed.
+// unknownHooks is the count for a client whose hooks cannot be read: a custom client type, or a
+// go-redis version with other private fields. The Node then assumes before each command that the
+// hooks have changed.
 const unknownHooks = -1
 
 // countHooks returns how many hooks rdb has. Hooks are never removed.
@@ -23,7 +24,7 @@ func countHooks(rdb redis.UniversalClient) int {
 	return unknownHooks
 }
 
-// countAppHooks is countHooks without the hooks of this package.
+// countAppHooks counts the hooks that the application has added to rdb, or returns unknownHooks.
 func countAppHooks(rdb redis.UniversalClient) (count int) {
 	list := hookList(rdb)
 	if !list.IsValid() {
@@ -58,8 +59,9 @@ var (
 	ringHooks    = hookListReader[redis.Ring]()
 )
 
-// hookListReader looks the fields up once, since every command reads the list. Older versions
-// keep it in hooksMixin.slice, newer ones behind the *atomic.Pointer hooksMixin.state.
+// hookListReader returns a function that reads a client's private list of hooks. It looks the
+// fields up only once, since every command reads the list. Older go-redis versions keep the list in
+// hooksMixin.slice, newer ones behind the *atomic.Pointer hooksMixin.state.
 func hookListReader[Client any]() func(*Client) reflect.Value {
 	mixin, _ := reflect.TypeFor[Client]().FieldByName("hooksMixin")
 	if list, ok := fieldOf(mixin.Type, "slice"); ok && list.Type == reflect.TypeFor[[]redis.Hook]() {
@@ -78,7 +80,7 @@ func hookListReader[Client any]() func(*Client) reflect.Value {
 	return func(*Client) reflect.Value { return reflect.Value{} }
 }
 
-// fieldOf is FieldByName for a type that may be nil or no struct.
+// fieldOf calls t.FieldByName, but returns false if t is nil or not a struct.
 func fieldOf(t reflect.Type, name string) (reflect.StructField, bool) {
 	if t == nil || t.Kind() != reflect.Struct {
 		return reflect.StructField{}, false

@@ -9,8 +9,8 @@ import (
 
 // hookState is what a Node knows about the hooks of its client. It lasts until a hook is added.
 type hookState struct {
-	count    int                   // of all hooks
-	appHooks int                   // of the application's hooks, or unknownHooks
+	count    int                   // number of hooks, including ours
+	appHooks int                   // number of the application's hooks, or unknownHooks
 	clone    redis.UniversalClient // has the hooks that were added after New; nil if there are none
 	keys     *atomic.Pointer[keyMap]
 }
@@ -19,8 +19,8 @@ func newHookState(rdb redis.UniversalClient) *hookState {
 	return &hookState{count: countHooks(rdb), appHooks: countAppHooks(rdb), keys: new(atomic.Pointer[keyMap])}
 }
 
-// currentHooks notices new hooks. A clone keeps the hooks that it was made with, so it is
-// replaced.
+// currentHooks returns the state of the client's hooks. If a hook was added since the last call, it
+// clones the client again, because a clone does not see later hooks.
 func (n *Node) currentHooks() *hookState {
 	h := n.hooks.Load()
 	if h == nil {
@@ -58,7 +58,7 @@ func (n *Node) hooksOnServer(ctx context.Context, key string) int {
 		return 0
 	}
 	if !n.connected.Load() {
-		return unknownHooks // the client may have to load its slot map
+		return unknownHooks // PrimaryFor could block on loading the slot map
 	}
 	primary, err := n.PrimaryFor(ctx, key)
 	if err != nil {

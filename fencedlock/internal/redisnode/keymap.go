@@ -11,22 +11,22 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 )
 
-// keyMap says what the application's hooks do to the keys of a script: prefix{name}:lock
-// reaches Redis as before{name}:lockafter. The zero value changes nothing.
+// keyMap describes how the application's go-redis hooks rewrite keys: the key prefix+"{name}:lock"
+// reaches Redis as before+"{name}:lock"+after. The zero value changes nothing.
 type keyMap struct {
 	prefix, before, after string
 
 	rewrites  bool
 	pipelines bool // the probe found that pipelines get the same keys as single commands
-	opaque    bool // the rewritten key does not have the form above
-	probed    bool // Redis told the name; otherwise it was seen in a command's arguments
+	opaque    bool // a hook changes the "{name}:lock" part, so keys cannot be mapped
+	probed    bool // learned by asking Redis, not just from a command's arguments
 
-	serverHooks int // what hooksOnServer returned at the probe
+	serverHooks int // number of application hooks on the Cluster or Ring node when it was probed
 }
 
 var errOpaqueKeys = &backend.ConfigError{Need: "a go-redis hook that rewrites keys must keep them intact from the first brace on"}
 
-// newKeyMap derives the map from one key and the name that Redis got.
+// newKeyMap infers how hooks rewrite keys from one example: we sent key, and Redis received actual.
 func newKeyMap(key, actual string) keyMap {
 	if key == actual {
 		return keyMap{}
@@ -39,7 +39,8 @@ func newKeyMap(key, actual string) keyMap {
 	return keyMap{prefix: key[:tag], before: before, after: after, rewrites: true}
 }
 
-// allowsPipelines is false if a hook may treat them differently from single commands.
+// allowsPipelines reports whether keys are rewritten in pipelines as in single commands, or not at
+// all.
 func (m keyMap) allowsPipelines() bool { return !m.rewrites || m.pipelines }
 
 // actualKey returns the name of key in Redis.
@@ -58,7 +59,8 @@ func (m keyMap) ownKey(actual string) string {
 	return actual
 }
 
-// withActualKeys returns c for a client that lacks the hooks.
+// withActualKeys returns c with its keys already rewritten, for sending on a client that lacks the
+// application's hooks.
 func (m keyMap) withActualKeys(c command) command {
 	c.args = plainArgs(c.args)
 	numKeys, _ := c.args[firstKey-1].(int)
@@ -69,7 +71,7 @@ func (m keyMap) withActualKeys(c command) command {
 	return c
 }
 
-// knownKeys returns what has been learnt so far, and sends nothing.
+// knownKeys returns what is known so far about how the hooks rewrite keys. It sends nothing.
 func (h *hookState) knownKeys() keyMap {
 	if m := h.keys.Load(); m != nil {
 		return *m
@@ -84,7 +86,7 @@ func (h *hookState) observeKey(key string, cmd *redis.Cmd) {
 	}
 }
 
-// echoKey is a script that tells what became of its key.
+// echoKey is a script that returns its key as Redis received it, after any hooks.
 const echoKey = "return KEYS[1]"
 
 // resolveKeys returns what the hooks do to keys. If the application has hooks, the first call
@@ -119,12 +121,14 @@ func (n *Node) resolveKeys(ctx context.Context, key string) (keyMap, error) {
 	return m, nil
 }
 
-// resolveNames is resolveKeys for SUBSCRIBE and SCAN, whose names must match the keys in Redis.
-// The error is classified.
+// resolveNames returns the keyMap for building SUBSCRIBE channels and SCAN patterns, which must
+// match the rewritten keys. Unlike resolveKeys, it classifies its error, and fails if keys cannot
+// be mapped.
 func (n *Node) resolveNames(ctx context.Context, key string) (keyMap, error) {
 	m, err := n.resolveKeys(deadline.Within(ctx, n.timeouts.Request()), key)
 	if err != nil {
-		if err = n.classify(err); backend.IsTransient(err) { // otherwise the user may lack the right to this one key
+		// Ignore a permanent error: the ACL may deny only the key that we probed with.
+		if err = n.classify(err); backend.IsTransient(err) {
 			return m, err
 		}
 	}
@@ -160,8 +164,9 @@ func (valuelessContext) Value(any) any { return nil }
 
 var errTwoRewrites = &backend.ConfigError{Need: "with Options.Durability, hooks may rewrite keys on the Cluster client or on its nodes, not on both"}
 
-// forClusterNode returns commands as node must get them. The hooks that rewrite keys may be on
-// the node's client, or on the Cluster's, which these commands bypass.
+// forClusterNode prepares commands for being sent straight to node, which bypasses the Cluster
+// client's hooks. If those hooks rewrite keys, it rewrites the keys itself. If node's own hooks do,
+// it returns commands unchanged.
 func (m keyMap) forClusterNode(ctx context.Context, node *redis.Client, commands []command) ([]command, error) {
 	if m.opaque {
 		return commands, errOpaqueKeys

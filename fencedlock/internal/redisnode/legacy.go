@@ -12,8 +12,9 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 )
 
-// LegacyVoter is a [backend.Voter] for the plain SET NX keys of another lock library. A key has
-// the value of a lock, so the scripts of locks renew, keep and remove it. It has no counter.
+// LegacyVoter is a [backend.Voter] for the plain SET NX keys of another lock library. It writes
+// values in the format of our own locks, so the usual scripts can renew, keep and remove those
+// keys. There is no fence counter.
 type LegacyVoter struct {
 	*Node
 	id string

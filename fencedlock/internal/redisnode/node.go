@@ -15,7 +15,7 @@ import (
 // Node is a [backend.Backend] on one go-redis client.
 type Node struct {
 	rdb redis.UniversalClient
-	// cloned says that rdb came from cloneClient: it honours deadlines and never retries.
+	// cloned says that rdb came from cloneClient: it honors deadlines and never retries.
 	cloned bool
 	// source is the application's client, or nil if the hooks cannot change. See currentHooks.
 	source redis.UniversalClient
@@ -27,13 +27,13 @@ type Node struct {
 	durability  Durability
 	rediscovery rediscovery
 
-	healthy   atomic.Bool // the last command got a reply, so the next will hardly have to dial
-	connected atomic.Bool // some command got a reply
+	healthy   atomic.Bool // the last command had no transient error, so the next is unlikely to dial
+	connected atomic.Bool // some command got a reply other than a transient error
 	loggedIn  atomic.Bool // some command succeeded
 	unsharded atomic.Bool // the servers refuse sharded Pub/Sub
 
-	batcher      batcher  // of a cloned client
-	nodeBatchers sync.Map // of a Cluster: address to *batcher
+	batcher      batcher  // used if rdb is a *redis.Client
+	nodeBatchers sync.Map // used for a Cluster: node address to *batcher
 }
 
 // New returns a Node on rdb. It sends nothing.

@@ -10,7 +10,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Scripts reply with words, so that no reply of another type can pass for one.
+// Scripts reply with strings such as "granted 42", so that a stray integer or nil reply cannot be
+// mistaken for a result.
 
 const (
 	maxReplyTTL = 876_000 * time.Hour // a century, which fits a Duration
@@ -117,7 +118,7 @@ func parseSnapshot(keys backend.Keys, text string) (backend.Snapshot, error) {
 	if s.Queued, ok = parseCount(counts[0]); !ok {
 		return backend.Snapshot{}, unexpectedReply(text)
 	}
-	s.Counter, _ = fencedstore.ParseID(counts[1]) // Acquire reports a bad counter
+	s.Counter, _ = fencedstore.ParseID(counts[1]) // a corrupt counter is left for Acquire to report
 	return s, nil
 }
 
@@ -132,7 +133,7 @@ func parseLock(text string, n int) (info backend.LockInfo, extra []string, ok bo
 	if idErr != nil || ttlErr != nil || ms < -1 || ms > maxReplyTTL.Milliseconds() {
 		return info, nil, false
 	}
-	label := strings.TrimRight(fields[n+2], " ") // keep.lua appends a space
+	label := strings.TrimRight(fields[n+2], " ") // a trailing space marks a lock that stays for KeepFor
 	info = backend.LockInfo{FenceID: id, TTL: time.Duration(ms) * time.Millisecond, Label: label, Kept: label != fields[n+2]}
 	return info, fields[2 : n+2], true
 }

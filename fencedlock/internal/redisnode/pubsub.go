@@ -24,7 +24,8 @@ func (n *Node) PubSubMode() backend.PubSubMode {
 	}
 }
 
-// wakeInfix is between the name that the scripts derive from a lock's key, and the waker.
+// wakeInfix is the middle of a wake-up channel's name, <stem>wake:<waker>. The scripts derive the
+// stem from the lock's key.
 const wakeInfix = "wake:"
 
 // cutChannel splits a channel before wakeInfix.
@@ -33,8 +34,9 @@ func cutChannel(channel string) (stem, waker string) {
 	return channel[:i], channel[i:]
 }
 
-// Subscribe implements [backend.PubSub]. Hooks do not see SUBSCRIBE, so it derives the channel
-// from a rewritten key as grant.lua does.
+// Subscribe implements [backend.PubSub]. grant.lua derives the channel from the lock's key, which
+// hooks may have rewritten. Hooks do not see SUBSCRIBE, so Subscribe applies the same rewrite to
+// channel.
 func (n *Node) Subscribe(ctx context.Context, channel string) (backend.Subscription, error) {
 	prefix, waker := cutChannel(channel)
 	h := n.currentHooks()
@@ -124,7 +126,7 @@ var errHookAdded = errors.New("the client has a new hook, which may rename the c
 // messages when it is full.
 type subscription struct {
 	node       *Node
-	hooks      *hookState // under which the channels were named
+	hooks      *hookState // the hooks at the time of subscribing; a later hook may rename the channels
 	ownChannel func(actual string) string
 	sub        *redis.PubSub
 	pinged     bool
@@ -135,7 +137,8 @@ func (s *subscription) Receive() (backend.Event, error) {
 	if s.node.hooks.Load().keys != s.hooks.keys {
 		return backend.Event{}, errHookAdded
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), backend.PingInterval+s.node.timeouts.Request()) // it may reconnect
+	// Allow extra time, because ReceiveTimeout may have to reconnect.
+	ctx, cancel := context.WithTimeout(context.Background(), backend.PingInterval+s.node.timeouts.Request())
 	defer cancel()
 	received, err := s.sub.ReceiveTimeout(ctx, backend.PingInterval)
 	if e, ok := errors.AsType[net.Error](err); ok && e.Timeout() && !s.pinged {

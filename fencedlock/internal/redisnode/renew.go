@@ -63,8 +63,9 @@ func (n *Node) Renew(ctx context.Context, reqs []backend.RenewRequest) []backend
 	return results
 }
 
-// copyRenewed copies only confirmations, and reports whether there were any. A direct
-// connection bypasses the client's routing, so a lock that it misses may be elsewhere.
+// copyRenewed copies the Renewed results from src to dst, and reports whether there were any. Other
+// results are not trusted: src comes from a connection that bypasses the client's routing, so the
+// lock may be on another server.
 func copyRenewed(dst, src statusResults) (copied bool) {
 	for i, r := range src {
 		if r.Reply == backend.Renewed {
@@ -75,8 +76,9 @@ func copyRenewed(dst, src statusResults) (copied bool) {
 	return copied
 }
 
-// renewDirectly renews on a connection outside the pool, or returns nil. The connection is
-// not kept, because the client could not close it in a failover.
+// renewDirectly renews on a new connection outside the pool, or returns nil if the client does not
+// allow one. The connection is not reused, because go-redis does not know it and would not close it
+// in a failover.
 func (n *Node) renewDirectly(ctx context.Context, reqs []backend.RenewRequest) statusResults {
 	primary, err := n.PrimaryFor(ctx, reqs[0].Keys.Lock)
 	c, ok := primary.(*redis.Client)
@@ -93,7 +95,7 @@ func (n *Node) renewDirectly(ctx context.Context, reqs []backend.RenewRequest) s
 	switch keys := h.knownKeys(); {
 	case n.cloned:
 		node.hooks.Store(&hookState{appHooks: h.appHooks, keys: h.keys})
-	case keys.rewrites && !keys.opaque: // the hooks of a Cluster or a Ring cannot be borrowed
+	case keys.rewrites && !keys.opaque: // direct cannot run a Cluster's or Ring's hooks, so rewrite the keys here
 		return execEach(ctx, node, reqs, func(r backend.RenewRequest) command { return keys.withActualKeys(renewCommand(r)) }, parseRenewed)
 	default:
 		node.hooks.Store(newHookState(c))

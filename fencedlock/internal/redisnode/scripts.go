@@ -15,19 +15,41 @@ type script struct {
 	sha, source any
 }
 
+// Each script's header lists its keys, arguments and replies. Some begin their writes with a
+// PEXPIRE that looks redundant: at maxmemory, Redis refuses a script only if its first write
+// needs memory.
 var (
-	acquireScript  = loadScript("acquire")
-	renewScript    = loadScript("renew")
-	releaseScript  = loadScript("release")
-	keepScript     = loadScript("keep")
-	forceScript    = loadScript("force")
-	whyScript      = loadScript("why")
-	inspectScript  = loadScript("inspect")
-	proposeScript  = loadScript("propose")
+	// acquireScript takes a free lock and issues its fence, unless a live waiter is ahead and gets
+	// the lock instead. If the lock is held, it can enqueue the caller. If the caller is the
+	// holder, it extends the lease, and replaces a fence below MinFence.
+	acquireScript = loadScript("acquire")
+	// renewScript extends a lease if the lock's value is unchanged.
+	renewScript = loadScript("renew")
+	// releaseScript grants the lock to the first live waiter, or else deletes it.
+	releaseScript = loadScript("release")
+	// keepScript releases with KeepFor: it sets the lock's expiry, and appends a space to the
+	// value so that a delayed renewal no longer matches.
+	keepScript = loadScript("keep")
+	// forceScript replaces a lock's holder, and saves the old value in Keys.Forced.
+	forceScript = loadScript("force")
+	// whyScript reads Keys.Forced to tell whether a lost lock was taken by force.
+	whyScript = loadScript("why")
+	// inspectScript reads the lock, the counter and the queue's length.
+	inspectScript = loadScript("inspect")
+	// proposeScript is a quorum node's vote. It accepts a fence above the node's counter, unless
+	// the lock is held by another owner or reserved for an earlier waiter.
+	proposeScript = loadScript("propose")
+	// withdrawScript deletes the owner's lock on a quorum node, and wakes the first waiter. It
+	// spares fences above UpTo, so a delayed call cannot delete a newer lock.
 	withdrawScript = loadScript("withdraw")
-	mendScript     = loadScript("mend")
-	passScript     = loadScript("pass")
-	legacyScript   = loadScript("legacy")
+	// mendScript copies a held lock to a quorum node that has none. It never lowers the counter.
+	mendScript = loadScript("mend")
+	// passScript gives a named holder's lock to a new holder, with a higher fence. It never takes
+	// a free lock, because somebody else may have held it in between.
+	passScript = loadScript("pass")
+	// legacyScript is an idempotent SET NX PX on the key of another lock library.
+	legacyScript = loadScript("legacy")
+	// registerScript records a quorum's members on a node, and returns the eight newest records.
 	registerScript = loadScript("register")
 )
 
@@ -36,7 +58,12 @@ var scriptNamesByText = map[string]string{}
 // ScriptName returns the name of the script with the given digest or source, or "".
 func ScriptName(text string) string { return scriptNamesByText[text] }
 
-// loadScript reads a script and expands its includes.
+// loadScript reads a script and expands its includes:
+//
+//   - grant.lua issues fences, and gives the lock to the first live waiter for FirstLease.
+//   - waiters.lua orders a quorum node's waiters by rank ("ticket" in Lua), and reserves a
+//     free lock for the first of them.
+//   - below.lua compares two fences exactly, although Lua's numbers are doubles.
 func loadScript(name string) *script {
 	source := readScript(name)
 	for _, include := range []string{"grant", "waiters", "below"} {

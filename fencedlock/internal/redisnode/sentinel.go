@@ -14,23 +14,28 @@ import (
 )
 
 const (
-	// sentinelTimeout is how long a dial may take before its sentinel is suspected. It is
-	// below every default ReadTimeout, after which go-redis asks again with its mutex held.
+	// sentinelTimeout is how long a dial may take before we switch to another sentinel. It is below
+	// every default ReadTimeout, because after that timeout go-redis repeats the query while
+	// holding its mutex.
 	sentinelTimeout = 2500 * time.Millisecond
-	// detachedDialTimeout bounds a dial whose caller has left. It covers several searches.
+	// detachedDialTimeout bounds a dial that continues after its caller has given up. It allows for
+	// several searches for a sentinel.
 	detachedDialTimeout = 30 * time.Second
-	// maxDials bounds the dials in progress, including those.
+	// maxDials bounds the dials in progress, including dials whose caller has given up.
 	maxDials = 1024
 )
 
-// sentinelGuard keeps a failover client dialling when its sentinel falls silent.
+// sentinelGuard makes a failover client switch sentinels when its current one stops answering.
 //
-// go-redis asks one sentinel for the primary on every dial. If the query outlasts the dial's
-// context, it keeps that sentinel, so it never leaves a silent one. The search for another
-// holds a mutex for a whole ReadTimeout, and a dial whose context ends meanwhile discards the
-// result. The guard therefore starts the search itself, and detaches dials from their callers.
+// On every dial, go-redis asks its current sentinel for the primary. That has two problems:
+//
+//   - If the dial's context ends first, go-redis keeps the unresponsive sentinel. So
+//     sentinelGuard starts the search for another one itself.
+//   - That search holds a mutex for a whole ReadTimeout, and a dial whose context ends
+//     meanwhile discards the result. So sentinelGuard detaches dials from their callers.
 type sentinelGuard struct {
-	// epoch is odd during a replacement. A dial that overlaps one is slow because of it.
+	// epoch is incremented when replaceSentinel starts and ends, so it is odd in between. A
+	// replacement slows down the dials that overlap it, and those must not trigger another.
 	epoch atomic.Uint64
 	dials atomic.Int64
 	// lastProbe is when a probe last succeeded, or nil.
@@ -39,7 +44,8 @@ type sentinelGuard struct {
 
 var sentinelGuards perClient[sentinelGuard]
 
-// guardSentinel returns the guard of c. Where that is safe, it also guards the pool's dials.
+// guardSentinel returns the sentinelGuard of c. If go-redis allows adding a hook to a client in
+// use, it also routes the dials of c through the sentinelGuard.
 func guardSentinel(c *redis.Client) *sentinelGuard {
 	g, first := sentinelGuards.get(c)
 	if first && CanHookLiveClients {
@@ -48,7 +54,8 @@ func guardSentinel(c *redis.Client) *sentinelGuard {
 	return g
 }
 
-// wrap returns a guarded dial. It still returns when its context ends.
+// wrap returns a dial function that replaces the sentinel if dial takes longer than
+// sentinelTimeout. If the context ends, the function returns, and dial continues in the background.
 func (g *sentinelGuard) wrap(dial redis.DialHook) redis.DialHook {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if g.dials.Add(1) > maxDials {
@@ -77,7 +84,8 @@ func (g *sentinelGuard) wrap(dial redis.DialHook) redis.DialHook {
 	}
 }
 
-// probe dials once. The client then drops its connections to a former primary.
+// probe dials once, which makes go-redis ask a sentinel for the primary, and drop any connections
+// to a former primary.
 func (g *sentinelGuard) probe(ctx context.Context, o *redis.Options) error {
 	conn, err := g.wrap(o.Dialer)(ctx, o.Network, o.Addr)
 	discard(conn, err)
@@ -87,8 +95,9 @@ func (g *sentinelGuard) probe(ctx context.Context, o *redis.Options) error {
 	return err
 }
 
-// awaitSentinel is for pools without the hook. If a command would make the pool dial, it
-// probes first, so that this Node's unguarded dials do not spoil a search.
+// awaitSentinel waits for a trial dial through the sentinelGuard if the next command would have to
+// dial. It is needed before go-redis 9.22, where we cannot hook the pool's own dials. One of those
+// that timed out would discard the result of a search for a new sentinel.
 func (n *Node) awaitSentinel(ctx context.Context) error {
 	c, ok := n.pools.(*redis.Client)
 	if n.sentinel == nil || CanHookLiveClients || !ok || !n.connected.Load() || idleConns(c, false) > 0 {
@@ -129,8 +138,8 @@ func discard(conn net.Conn, err error) {
 	}
 }
 
-// failedContext has ended with an error that is not a context's. go-redis has no call to
-// drop its sentinel, but does so after a query fails that way.
+// failedContext is a canceled context whose Err is not a standard context error. go-redis has no
+// API to drop its current sentinel, but drops it when a query fails with such an error.
 type failedContext struct{ context.Context }
 
 var errSentinelSilent = errors.New("fencedlock: the sentinel does not answer")

@@ -12,10 +12,11 @@ import (
 
 var errNodeSilent = fmt.Errorf("fencedlock: this Cluster node does not answer: %w", os.ErrDeadlineExceeded)
 
-// slotsGuard keeps a silent Cluster node from stalling reloads of the slot map.
+// slotsGuard keeps an unresponsive Cluster node from stalling reloads of the slot map.
 //
-// go-redis asks a random node, and from 9.24 on all callers share that one query. While a
-// reply to a Locker is overdue, the guard fails the query, so that another node is asked.
+// go-redis sends CLUSTER SHARDS to a random node, and from 9.24 on all callers wait for that one
+// query. If the node is already overdue with one of our commands, slotsGuard fails the query, so
+// that go-redis asks another node.
 type slotsGuard struct{ lastSilent atomic.Pointer[time.Time] }
 
 var slotsGuards perClient[slotsGuard]
@@ -23,7 +24,8 @@ var slotsGuards perClient[slotsGuard]
 // slotsHook has a type of its own, so that it is not taken for a hook of the application.
 type slotsHook struct{ processWrapper }
 
-// guardSlots returns the guard of the Cluster node that has key; nil if it needs none.
+// guardSlots returns the slotsGuard of the Cluster node that has key, and installs it on first use.
+// It returns nil if none is needed, or the node is unknown.
 func (n *Node) guardSlots(ctx context.Context, key string) *slotsGuard {
 	cluster, ok := n.rdb.(*redis.ClusterClient)
 	if !ok || !sharesSlotReloads || !n.connected.Load() {
@@ -57,7 +59,7 @@ func (g *slotsGuard) wrap(next redis.ProcessHook) redis.ProcessHook {
 		if !ok {
 			return next(ctx, cmd)
 		}
-		query := redis.NewClusterShardsCmd(ctx, cmd.Args()...) // may outlive the call
+		query := redis.NewClusterShardsCmd(ctx, cmd.Args()...) // a copy, because the goroutine may outlive this call
 		done := make(chan error, 1)
 		go func() { done <- next(ctx, query) }()
 		for {

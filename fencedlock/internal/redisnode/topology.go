@@ -14,7 +14,7 @@ import (
 // ServerOf implements [backend.Backend].
 func (n *Node) ServerOf(key string) string {
 	if n.cloned || !n.connected.Load() {
-		return "" // before the first reply, the client may have to load its slot map
+		return "" // there is only one server, or PrimaryFor could block on loading the slot map
 	}
 	primary, err := n.PrimaryFor(context.Background(), key)
 	if err != nil {
@@ -54,7 +54,8 @@ func (n *Node) ReloadTopology(ctx context.Context) {
 	}
 }
 
-// Primaries returns a client for every server that holds locks. They honour deadlines.
+// Primaries returns a client for every server that holds locks. The clients honor deadlines, except
+// that an application's own client type is returned as it is.
 func (n *Node) Primaries(ctx context.Context) ([]redis.UniversalClient, error) {
 	var forEach func(context.Context, func(context.Context, *redis.Client) error) error
 	switch c := n.rdb.(type) {
@@ -119,7 +120,9 @@ func (n *Node) Scan(ctx context.Context, pattern string, yield func(keys []strin
 		return err
 	}
 	if names.rewrites {
-		pattern = "*{" + rest + "*" // matches whether or not a hook prefixes the pattern, too
+		// A hook may or may not add its key prefix to SCAN patterns. This pattern matches either
+		// way.
+		pattern = "*{" + rest + "*"
 	}
 	for _, primary := range primaries {
 		var cursor uint64

@@ -23,7 +23,7 @@ func NewVoter(c *redis.Client, timeouts backend.Timeouts) *Voter {
 	return &Voter{Node: New(c, timeouts, Durability{}), original: c, dials: countDials(c)}
 }
 
-// Client returns a client of the server that honours deadlines.
+// Client returns a client for the server. The client honors deadlines.
 func (v *Voter) Client() redis.UniversalClient { return v.rdb }
 
 // Propose implements [backend.Voter].
@@ -31,7 +31,8 @@ func (v *Voter) Propose(ctx context.Context, reqs []backend.ProposeRequest) []ba
 	return execEach(ctx, v.Node, reqs, proposeCommand, parsePropose)
 }
 
-// Release implements [backend.Locks]. A node of a quorum grants nothing by itself.
+// Release implements [backend.Locks]. Unlike Node.Release, it does not grant the lock to the next
+// waiter, because a grant needs a majority.
 func (v *Voter) Release(ctx context.Context, reqs []backend.ReleaseRequest) []backend.Result[backend.Status] {
 	return v.Withdraw(ctx, asWithdrawals(reqs))
 }
@@ -77,8 +78,9 @@ func (v *Voter) Identify(ctx context.Context) (backend.Identity, error) {
 	return id, err
 }
 
-// verifyDialHook opens a connection to see whether it is counted. A clone dials through the
-// hooks of its original, and so would hide restarts.
+// verifyDialHook opens a connection, and fails if Dials does not count it. That happens if the
+// application gave us a clone (from WithTimeout), whose dials bypass our hook. Server restarts
+// would then go unnoticed.
 func (v *Voter) verifyDialHook(ctx context.Context) error {
 	if hasAllPools(v.original) {
 		sub := v.original.Subscribe(ctx) // has its own connection
