@@ -20,12 +20,12 @@ var errBatchDone = errors.New("s3compat: the batch has ended")
 // Batch collects the changes of one [Store.Update]. It belongs to one
 // goroutine and to the function that it was given to.
 type Batch struct {
-	s       *Store
-	room    int64 // for inline values
-	write   commit.Write
-	staging *object.Staging
-	err     error // a misuse or a failed upload: the batch cannot be committed
-	done    bool
+	s          *Store
+	inlineRoom int64 // for inline values
+	write      commit.Write
+	staging    *object.Staging
+	err        error // a misuse or a failed upload: the batch cannot be committed
+	done       bool
 }
 
 // Update changes several keys of a resource in one step: when fn returns nil,
@@ -53,13 +53,13 @@ func (s *Store) update(ctx context.Context, op string, f fencedstore.Fence, fn f
 	if err != nil {
 		return fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, storekit.WithCause(ctx, err)))
 	}
-	b := &Batch{s: s, room: room, staging: s.objects.Stage(ctx, f, st.Seq())}
+	b := &Batch{s: s, inlineRoom: room, staging: s.objects.Stage(ctx, f, st.Seq())}
 	discard := true // nothing was sent that would refer to what is uploaded
 	defer func() {
 		b.done = true
 		b.staging.Close(discard)
 	}()
-	if err = b.failed(fn(b)); err == nil {
+	if err = b.joinError(fn(b)); err == nil {
 		err = storekit.WithCause(ctx, b.staging.Wait())
 	}
 	if bucket.IsUploadGone(err) { // a successor's GC may have ended it
@@ -84,17 +84,17 @@ func (s *Store) refusalOf(ctx context.Context, f fencedstore.Fence) error {
 	return nil
 }
 
-// failed is why the batch cannot be committed: err, which its function has
+// joinError is why the batch cannot be committed: err, which its function has
 // returned, and a misuse that the function has kept to itself.
-func (b *Batch) failed(err error) error {
+func (b *Batch) joinError(err error) error {
 	if b.err == nil || errors.Is(err, b.err) {
 		return err
 	}
 	return errors.Join(err, b.err)
 }
 
-// usable refuses a misuse now and, should fn ignore it, at the end.
-func (b *Batch) usable(keys ...string) error {
+// checkCall refuses a misuse now and, should fn ignore it, at the end.
+func (b *Batch) checkCall(keys ...string) error {
 	if b.done {
 		return errBatchDone
 	}
@@ -113,7 +113,7 @@ func (b *Batch) usable(keys ...string) error {
 // Up to 16 values smaller than Options.PartSize are uploaded at once, under the context of
 // Update. If one fails, a later Put or Update itself returns the error.
 func (b *Batch) Put(ctx context.Context, key string, body io.Reader, opts *PutOptions) error {
-	if err := b.usable(key); err != nil {
+	if err := b.checkCall(key); err != nil {
 		return err
 	}
 	en, err := b.stage(ctx, key, body, opts)
@@ -130,7 +130,7 @@ func (b *Batch) Put(ctx context.Context, key string, body io.Reader, opts *PutOp
 
 // Delete removes key. A missing key is not an error.
 func (b *Batch) Delete(key string) error {
-	if err := b.usable(key); err != nil {
+	if err := b.checkCall(key); err != nil {
 		return err
 	}
 	b.write.Changes = append(b.write.Changes, func(_ context.Context, d *register.Draft) error {
@@ -143,7 +143,7 @@ func (b *Batch) Delete(key string) error {
 // Clear removes every key, those that the batch has put before included. It also works if pages
 // of the resource are lost.
 func (b *Batch) Clear() error {
-	if err := b.usable(); err != nil {
+	if err := b.checkCall(); err != nil {
 		return err
 	}
 	b.write.Changes = append(b.write.Changes, func(ctx context.Context, d *register.Draft) error { return d.Clear(ctx) })
@@ -154,7 +154,7 @@ func (b *Batch) Clear() error {
 // committed. No data is moved. If the key from is absent then, the whole batch fails with
 // [fencedstore.ErrNotFound].
 func (b *Batch) Copy(from, to string) error {
-	if err := b.usable(from, to); err != nil {
+	if err := b.checkCall(from, to); err != nil {
 		return err
 	}
 	b.write.Changes = append(b.write.Changes, func(ctx context.Context, d *register.Draft) error {

@@ -62,7 +62,7 @@ func (s *Store) GC(ctx context.Context, f fencedstore.Fence) (Collected, error) 
 	}
 	g := &collector{s: s, f: f, folder: s.layout.Folder(f.Resource)}
 	err := g.run(ctx)
-	return g.got, fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, err))
+	return g.result, fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, err))
 }
 
 // collector is one GC.
@@ -70,10 +70,10 @@ type collector struct {
 	s      *Store
 	f      fencedstore.Fence
 	folder string
-	limit  time.Time // what is younger stays
+	cutoff time.Time // what is younger stays
 	view   register.View
 	sweep  *register.Sweep
-	got    Collected
+	result Collected
 }
 
 func (g *collector) run(ctx context.Context) error {
@@ -82,8 +82,8 @@ func (g *collector) run(ctx context.Context) error {
 			return err
 		}
 		g.view = g.s.registers.ViewOf(g.f.Resource, st)
-		g.limit = g.s.now().Add(-g.s.opts.Grace)
-		g.sweep, err = g.view.NewSweep(ctx, g.limit)
+		g.cutoff = g.s.now().Add(-g.s.opts.Grace)
+		g.sweep, err = g.view.NewSweep(ctx, g.cutoff)
 		return err
 	})
 	if err != nil {
@@ -94,7 +94,7 @@ func (g *collector) run(ctx context.Context) error {
 		if err := g.checkLineage(ctx, listed); err != nil {
 			return err
 		}
-		err = g.objects(ctx, listed)
+		err = g.deleteGarbage(ctx, listed)
 	}
 	if err == nil && (g.view.CanCompact() || g.sweep.NeedsCommit()) {
 		err = g.commit(ctx, func(d *register.Draft) {
@@ -102,7 +102,7 @@ func (g *collector) run(ctx context.Context) error {
 			d.Compact()
 		})
 	}
-	return storekit.WithCause(ctx, errors.Join(err, g.uploads(ctx)))
+	return storekit.WithCause(ctx, errors.Join(err, g.abortUploads(ctx)))
 }
 
 func (g *collector) commit(ctx context.Context, change func(*register.Draft)) error {
@@ -131,15 +131,15 @@ func (g *collector) checkLineage(ctx context.Context, listed []bucket.Listed) er
 	return err
 }
 
-// objects removes the garbage among some data objects.
-func (g *collector) objects(ctx context.Context, listed []bucket.Listed) error {
+// deleteGarbage removes the garbage among some data objects.
+func (g *collector) deleteGarbage(ctx context.Context, listed []bucket.Listed) error {
 	var garbage []bucket.Listed
 	for _, o := range listed {
 		switch g.sweep.Judge(strings.TrimPrefix(o.Key, g.folder), o.Modified) {
 		case register.Remove:
 			garbage = append(garbage, o)
 		case register.Wait:
-			g.got.Waiting++
+			g.result.Waiting++
 		case register.Keep:
 		}
 	}
@@ -150,33 +150,33 @@ func (g *collector) objects(ctx context.Context, listed []bucket.Listed) error {
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		g.got.Objects++
-		g.got.Bytes += garbage[i].Size
+		g.result.Objects++
+		g.result.Bytes += garbage[i].Size
 		return nil
 	})
 }
 
-// uploads aborts what older tenures left half-uploaded.
-func (g *collector) uploads(ctx context.Context) error {
+// abortUploads aborts what older tenures left half-uploaded.
+func (g *collector) abortUploads(ctx context.Context) error {
 	uploads, err := g.s.bucket.ListUploads(ctx, g.s.layout.DataFolder(g.f.Resource))
 	for i := 0; err == nil && i < len(uploads); i++ {
-		err = g.upload(ctx, uploads[i])
+		err = g.abortIfAbandoned(ctx, uploads[i])
 	}
 	return err
 }
 
-func (g *collector) upload(ctx context.Context, u bucket.ListedUpload) error {
+func (g *collector) abortIfAbandoned(ctx context.Context, u bucket.ListedUpload) error {
 	name, ok := strings.CutPrefix(u.Key, g.folder)
 	if df := register.DataFence(name); !ok || df == 0 || df >= g.f.ID {
 		return nil
 	}
-	if u.Initiated == nil || !u.Initiated.Before(g.limit) {
-		g.got.Waiting++
+	if u.Initiated == nil || !u.Initiated.Before(g.cutoff) {
+		g.result.Waiting++
 		return nil
 	}
 	if err := g.s.bucket.AbortUpload(ctx, u.Upload); err != nil {
 		return err
 	}
-	g.got.Uploads++
+	g.result.Uploads++
 	return nil
 }

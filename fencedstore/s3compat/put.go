@@ -90,7 +90,7 @@ func (b *Batch) stage(ctx context.Context, key string, body io.Reader, opts *Put
 	}
 	en := &register.Entry{Type: opts.ContentType, Metadata: maps.Clone(opts.Metadata)}
 	inline, err := b.staging.Add(ctx, en, object.Value{Key: key, Body: body, SizeHint: opts.Size, InlineLimit: b.inlineLimit()})
-	b.room -= inline
+	b.inlineRoom -= inline
 	return en, err
 }
 
@@ -115,7 +115,7 @@ func (s *Store) inlineRoom(ctx context.Context, resource string, st commit.State
 
 // inlineLimit is the size of the largest value that the batch can still keep inline.
 func (b *Batch) inlineLimit() int64 {
-	room := b.room
+	room := b.inlineRoom
 	if b.s.opts.MaxVersion >= register.VersionPaged {
 		room = max(room, tinyValue)
 	}
