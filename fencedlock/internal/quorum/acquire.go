@@ -14,12 +14,13 @@ import (
 )
 
 const (
-	// ReservedFences is how many further fences a waiter reserves for its process.
+	// ReservedFences is how many extra fences a waiter reserves, so that its process can pass the
+	// lock among local waiters without asking Redis.
 	ReservedFences = 7
 	// maxRounds bounds the proposals of one Acquire.
 	maxRounds = 8
-	// minPause and maxPause bound the pause after a split vote. Longer ones find fewer
-	// winners among distant nodes.
+	// minPause and maxPause bound the backoff after a split vote. With distant nodes, a longer
+	// backoff would leave time for too few rounds to find a winner.
 	minPause = 200 * time.Microsecond
 	maxPause = 50 * time.Millisecond
 )
@@ -28,7 +29,8 @@ var errOvertaken = &backend.TransientError{Err: fmt.Errorf("overtaken by others 
 
 var proposeOp = operation[backend.ProposeRequest, backend.AcquireReply]{
 	urgent: true,
-	// A pass that skipped a slow node could find no majority, and would end the lock.
+	// When passing a lock to another holder, ask slow nodes too. The majority may depend on them,
+	// and without a majority the lock is lost.
 	bypassBreaker: func(_ *node, reqs []backend.ProposeRequest) bool {
 		return slices.ContainsFunc(reqs, func(req backend.ProposeRequest) bool { return req.From != nil })
 	},
@@ -55,10 +57,12 @@ var proposeOp = operation[backend.ProposeRequest, backend.AcquireReply]{
 	},
 }
 
-// Acquire implements [backend.Backend]. It proposes one fence to all nodes. A node accepts if
-// the lock is free and the fence is above all that it accepted before. Two majorities share a
-// node, so a fence that a majority accepted is unique. After a refusal Acquire proposes a
-// higher fence, and counts from zero. The requests share the round trip of each round.
+// Acquire implements [backend.Backend]. It proposes one fence to all nodes. A node accepts if the
+// lock is free and the fence is above all that it accepted before. Two majorities share a node, so
+// a fence that a majority accepted is unique.
+//
+// If the fence is too low or the vote is split, Acquire starts a new round with a higher fence.
+// Votes of earlier rounds do not count. All of reqs share one round trip per round.
 func (q *Quorum) Acquire(ctx context.Context, reqs []backend.AcquireRequest) []backend.Result[backend.AcquireReply] {
 	results := make([]backend.Result[backend.AcquireReply], len(reqs))
 	open := make([]*round, len(reqs))
@@ -84,7 +88,7 @@ func (q *Quorum) Acquire(ctx context.Context, reqs []backend.AcquireRequest) []b
 	return results
 }
 
-// round is the poll of one proposal.
+// round is one attempt to get a majority for one proposed fence. It counts the nodes' replies.
 type round struct {
 	tally
 	request backend.AcquireRequest
@@ -97,7 +101,7 @@ type round struct {
 	took     time.Duration
 	behind   int
 	others   []backend.LockInfo
-	position int // the worst in any node's queue
+	position int // the most waiters that any node has ahead of the owner
 }
 
 func (q *Quorum) newRound(req backend.AcquireRequest, number int, result *backend.Result[backend.AcquireReply]) *round {
@@ -115,7 +119,8 @@ func (q *Quorum) newRound(req backend.AcquireRequest, number int, result *backen
 	return r
 }
 
-// runRounds sends the proposals of rounds, and sets their results.
+// runRounds sends the proposals of all rounds to the nodes in one batch, and sets each round's
+// result.
 func (q *Quorum) runRounds(ctx context.Context, rounds []*round) {
 	var reqs []backend.ProposeRequest
 	var polls []poll[backend.AcquireReply]
@@ -152,7 +157,8 @@ func (r *round) conclude(ctx context.Context) (pause time.Duration, again bool) 
 	switch r.result.Reply.Status {
 	case backend.Granted:
 		r.ballot.setGranted(r.proposal.LastID)
-		// Withdraw the votes of earlier rounds, so that the nodes that have them can be repaired.
+		// Some nodes may still have our lock with the fence of an earlier round. Remove it, so that
+		// a renewal can copy the winning lock there.
 		q.withdraw(req.Owner, req.TTL, r.proposal.FenceID-1)
 		q.counters.update(req.Keys.Counter, r.proposal.LastID, r.behind > 0)
 		return 0, false
@@ -162,7 +168,7 @@ func (r *round) conclude(ctx context.Context) (pause time.Duration, again bool) 
 			return 0, true
 		}
 		*r.result = backend.Result[backend.AcquireReply]{Err: errOvertaken}
-	case backend.Absent: // see passRound
+	case backend.Absent: // too few nodes have the lock that was to be passed; see passRound.decide
 		q.withdraw(req.Owner, req.TTL, r.proposal.LastID)
 		return 0, false
 	case backend.Held:
@@ -174,13 +180,14 @@ func (r *round) conclude(ctx context.Context) (pause time.Duration, again bool) 
 		}
 		q.withdraw(req.Owner, req.TTL, r.proposal.LastID)
 		if pause, ok := r.backoff(ctx, r.number+1); ok && more && r.isSplitVote() {
-			return pause, true // the others may have withdrawn too
+			return pause, true // the rivals may all have withdrawn too, leaving the lock free
 		}
 		return 0, false
 	default:
 	}
-	// The round has failed. Withdraw its votes, because other callers may reach more nodes. An owner
-	// that replaces its fence keeps the votes, because a withdrawal would cost it the lock that it has.
+	// The round has failed. Withdraw its votes, so that they do not block callers who can reach
+	// more nodes. But if MinFence is set, the request gives a new fence to a lock that is already
+	// held, and withdrawing would delete that lock.
 	if req.MinFence == 0 {
 		q.withdraw(req.Owner, req.TTL, r.proposal.LastID)
 	}
@@ -190,7 +197,8 @@ func (r *round) conclude(ctx context.Context) (pause time.Duration, again bool) 
 	return 0, false
 }
 
-// stopIfHeld makes Held the final result, and reports whether the round had that result.
+// stopIfHeld gives up if the round's result is Held: it withdraws the round's votes and returns
+// true.
 func (r *round) stopIfHeld() bool {
 	held := r.result.Reply.Status == backend.Held
 	if held {
@@ -202,7 +210,7 @@ func (r *round) stopIfHeld() bool {
 func (r *round) add(n *node, result backend.Result[backend.AcquireReply]) {
 	reply := result.Reply
 	id := max(reply.Grant.FenceID, reply.Current.FenceID, reply.Counter)
-	if id > backend.MaxFence-2*ReservedFences { // no proposal could follow it
+	if id > backend.MaxFence-2*ReservedFences { // there is no room for a higher fence below MaxFence
 		r.fail(n, backend.BadCounter(r.proposal.Keys))
 		return
 	}
@@ -238,30 +246,32 @@ func (r *round) decide(pending int) (result backend.Result[backend.AcquireReply]
 		result.Reply.Status = backend.Behind
 	default: // held, or a split vote
 		slices.SortFunc(r.others, compareTTLs)
-		top.TTL = r.others[max(len(r.others)-q.Tolerance()-1, 0)].TTL // until a majority is free
+		top.TTL = r.others[max(len(r.others)-q.Tolerance()-1, 0)].TTL // the time until a majority of nodes is free
 		result.Reply = backend.AcquireReply{Status: backend.Held, Current: top, Position: r.position}
 	}
 	return result, true
 }
 
-// isSplitVote reports whether nobody is known to have the lock. Votes that look like this proposal may
-// belong to several rivals.
+// isSplitVote reports whether no rival is known to have enough nodes to hold the lock. Replies
+// identify a rival only by fence and label. If both equal our own, proposals are colliding, and
+// what looks like one rival may be several.
 func (r *round) isSplitVote() bool {
 	other, votes := mostCommon(r.others)
 	looksLikeOurs := other.FenceID == r.proposal.FenceID && other.Label == r.proposal.Label
 	return votes < r.quorum.toKeep || looksLikeOurs
 }
 
-// leadsSplitVote decides who keeps their votes in a split: the caller with the most, then the first
-// by compareLocks, then chance. All see the same split, so normally all but one withdraw.
+// leadsSplitVote reports whether this caller should keep its votes after a split vote. The caller
+// with the most votes leads; ties are broken by compareLocks, then at random. All callers apply
+// this rule, so normally all but one withdraw.
 func (r *round) leadsSplitVote() bool {
 	other, votes := mostCommon(r.others)
 	order := cmp.Or(cmp.Compare(votes, r.yes), compareLocks(backend.LockInfo{FenceID: r.proposal.FenceID, Label: r.proposal.Label}, other))
 	return order < 0 || (order == 0 && rand.N(2) == 0)
 }
 
-// backoff is the time for the others to withdraw, some round trips. It returns false if ctx
-// leaves no time for another round.
+// backoff returns how long to wait for rivals to withdraw their votes: a few round trips, with
+// jitter. It returns false if ctx leaves no time for another round.
 func (r *round) backoff(ctx context.Context, number int) (time.Duration, bool) {
 	d := min(max(r.took, minPause)<<min(number, 6), maxPause)
 	d = d/2 + retry.Jitter(d/2)

@@ -8,8 +8,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 )
 
-// ballot records what each node may have of one owner. A write is a request that may put
-// the lock on a node. Replies may come late, out of order, or never.
+// ballot tracks which nodes may have one owner's lock, so that no copy is left behind when replies
+// come late, out of order, or never. A "write" is any request that may put the lock on a node.
 type ballot struct {
 	mu           sync.Mutex
 	votes        []vote        // by node
@@ -17,27 +17,27 @@ type ballot struct {
 	seen         int64         // the highest fence in any reply
 	granted      int64         // the highest fence that a majority granted or reserved
 	withdrawUpTo int64         // grants up to this fence must be withdrawn
-	keepUntil    time.Duration // for KeepFor
-	rank         int64         // its rank among the waiters, or 0
+	keepUntil    time.Duration // when the KeepFor of the release ends, or 0
+	rank         int64         // when the owner began to wait, which orders the waiters; or 0
 }
 
-// vote is the state of one node.
+// vote is what one node may have stored for the owner, and which requests to it are in flight.
 type vote struct {
-	fence       int64 // the highest that it may have accepted, or 0
-	writes      int   // in flight
+	fence       int64 // the highest fence that the node may have accepted, or 0
+	writes      int   // number of requests in flight that may set the lock
 	unordered   bool  // writes overlapped, and may arrive in any order
-	replyLost   bool  // so a write may still arrive
-	withdrawing bool  // an earlier fence is being withdrawn, and may still be there
-	released    bool  // it confirmed the release
-	queued      bool  // it may have the owner among its waiters
+	replyLost   bool  // a write got no reply, so it may still reach the node
+	withdrawing bool  // the node may still have an earlier fence that is being withdrawn
+	released    bool  // the node confirmed the release
+	queued      bool  // the node may list the owner as a waiter
 
 	nextWrite chan struct{} // closed when a write finishes; made on demand
 
 	// For releases that overlap with writes.
 	releaseDue          bool // a release is about to be sent
-	releases            int  // in flight
-	queuedDuringRelease bool // it reported the owner as a waiter while a release was in flight
-	severalWrites       bool // one release may not undo them all
+	releases            int  // number of releases in flight
+	queuedDuringRelease bool // the node replied Queued while a release was in flight
+	severalWrites       bool // the release races with several writes, and may not undo them all
 	writeDuringRelease  bool // a write finished while a release was in flight
 	writeCancelled      bool // a release has undone the one write in flight
 }
@@ -55,7 +55,7 @@ const (
 	writeAccepted effect = iota + 1
 	writeUnknown
 	writeRefused // nothing changed
-	ownerAbsent  // nothing changed, and the node has nothing of this owner
+	ownerAbsent  // nothing changed, and the node does not have this owner's lock
 )
 
 func effectOf(status backend.Status, err error) effect {
@@ -76,8 +76,9 @@ func ballotOf(o backend.Owner) *ballot {
 	return b
 }
 
-// nextProposal returns a fence of at least floor, and reserves more after it. It is above
-// all earlier proposals, so that their late withdrawals cannot touch it.
+// nextProposal returns the next fence to propose, at least floor, and sets aside reserve fences
+// after it. The fence is above all earlier proposals, so that a delayed withdrawal of those cannot
+// remove the new lock.
 func (b *ballot) nextProposal(floor, reserve int64) int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -86,7 +87,7 @@ func (b *ballot) nextProposal(floor, reserve int64) int64 {
 	return id
 }
 
-// assignRank returns the owner's ticket, which is now if it had none.
+// assignRank returns the owner's rank among the waiters. The first call sets the rank to now.
 func (b *ballot) assignRank(now int64) int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -118,7 +119,8 @@ func (b *ballot) setGranted(lastID int64) {
 	b.granted = max(b.granted, lastID)
 }
 
-// highestGranted returns the highest granted fence, and whether it is still wanted.
+// highestGranted returns the highest fence that a majority granted or reserved. held is false once
+// that grant is released or withdrawn.
 func (b *ballot) highestGranted() (lastID int64, held bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -139,8 +141,9 @@ func (v *vote) beginWrite() {
 	}
 }
 
-// followWrite returns nil if no write is in flight to the node. Otherwise it begins another, and
-// returns a channel that is closed when the earlier one finishes.
+// followWrite returns a channel that is closed when a write in flight to the node finishes, or nil
+// if there is none. With a channel, it also registers a placeholder write, which holds back
+// withdrawals until the caller ends it with finishWrite.
 func (b *ballot) followWrite(node int) <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -155,7 +158,8 @@ func (b *ballot) followWrite(node int) <-chan struct{} {
 	return v.nextWrite
 }
 
-// finishWrite returns true if the node may now have an unwanted lock.
+// finishWrite records the effect of a write on the node. If the node may now have a lock that the
+// owner has given up, it returns what to withdraw, and true.
 func (b *ballot) finishWrite(node int, fence int64, e effect) (undo, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -176,9 +180,9 @@ func (b *ballot) finishWrite(node int, fence int64, e effect) (undo, bool) {
 	}
 	switch {
 	case !v.unwanted(b.withdrawUpTo):
-	case v.releaseDue: // a withdrawal could overtake that release, which would then report a loss
+	case v.releaseDue: // leave it to the release, which would report a lost lock if a withdrawal came first
 	case v.releases > 0:
-		v.writeDuringRelease = true // finishRelease decides
+		v.writeDuringRelease = true // finishRelease decides whether to withdraw
 	case v.writeCancelled && e == writeAccepted:
 		v.clear()
 	default:
@@ -199,8 +203,8 @@ func (v *vote) clear() (replyLost bool) {
 	return replyLost
 }
 
-// voidUpTo makes fences up to id unwanted, and returns what to withdraw, by node. Nodes
-// with writes in flight follow in finishWrite.
+// voidUpTo gives up the owner's fences up to id, and returns what to withdraw, by node index. It
+// omits nodes with writes in flight, which finishWrite handles later.
 func (b *ballot) voidUpTo(id int64) (undos map[int]undo) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -217,7 +221,8 @@ func (b *ballot) voidUpTo(id int64) (undos map[int]undo) {
 	return undos
 }
 
-// voidAll starts a release, and returns how many nodes have confirmed an earlier one.
+// voidAll gives up all of the owner's fences, so that late grants are withdrawn. It returns how
+// many nodes have confirmed an earlier attempt to release.
 func (b *ballot) voidAll(keepUntil time.Duration) (released int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -231,14 +236,15 @@ func (b *ballot) voidAll(keepUntil time.Duration) (released int) {
 	return released
 }
 
-// finishQueueing is for a reply that has the owner among the node's waiters. It returns true if
-// that entry must be withdrawn now, because the owner's release may have come first.
+// finishQueueing handles a Queued reply from the node, and reports whether to withdraw that queue
+// entry now. If the owner has already released, the release may have reached the node first and
+// missed the entry.
 func (b *ballot) finishQueueing(node int) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	v := &b.votes[node]
 	if v.releases > 0 {
-		v.queuedDuringRelease = true // finishRelease decides
+		v.queuedDuringRelease = true // finishRelease has the entry withdrawn
 		return false
 	}
 	return b.withdrawUpTo == backend.AllFences && !v.releaseDue
@@ -258,7 +264,8 @@ func (b *ballot) needsRelease(node int) bool {
 	return b.votes[node].needsRelease()
 }
 
-// announceRelease holds withdrawals back. Call beginRelease or skipRelease for each node that needs the release.
+// announceRelease records that a release is about to be sent, so that no new withdrawal overtakes
+// it. Afterwards, call beginRelease or skipRelease for each node that needs the release.
 func (b *ballot) announceRelease() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -284,15 +291,15 @@ func (b *ballot) beginRelease(node int) {
 	v.releases++
 }
 
-// finishRelease returns true if the node may still have the lock: a reply was lost, or a
-// write may have come after the release.
+// finishRelease records the node's result for a release. It returns true if the node may still have
+// the owner's lock or queue entry: a reply was lost, or a write may have arrived after the release.
 func (b *ballot) finishRelease(node int, result backend.Result[backend.Status]) (undo, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	v := &b.votes[node]
 	v.releases--
 	if result.Err != nil {
-		return undo{upTo: backend.AllFences, recheck: true}, true // the vote stays, so a retry asks this node again
+		return undo{upTo: backend.AllFences, recheck: true}, true // v is not cleared, so a retried release asks this node again
 	}
 	found := result.Reply == backend.Released
 	overtaken := (!found || v.severalWrites) && v.writeDuringRelease && v.writes == 0
@@ -304,7 +311,8 @@ func (b *ballot) finishRelease(node int, result backend.Result[backend.Status]) 
 	v.queuedDuringRelease = false
 	v.writeCancelled = found && v.writes == 1 && v.fence == 0 && !v.severalWrites
 	v.writeDuringRelease = false
-	// While a write is in flight, the vote stays, and finishWrite decides what to withdraw.
+	// If a write is still in flight, do not clear v: finishWrite needs it to decide what to
+	// withdraw.
 	replyLost := false
 	if v.writes == 0 {
 		replyLost = v.clear()

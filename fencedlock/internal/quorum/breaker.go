@@ -10,12 +10,13 @@ import (
 const (
 	// minCooldown is how long a node is skipped after its first failure.
 	minCooldown = 50 * time.Millisecond
-	// MaxCooldown is how long it is skipped after many, before jitter.
+	// MaxCooldown is how long a node is skipped after many failures in a row, before jitter.
 	MaxCooldown = 2 * time.Second
 	// stallAfter is how long a node may leave all requests unanswered before it is skipped,
 	// even if none has failed yet.
 	stallAfter = 100 * time.Millisecond
-	// maxInFlight bounds the requests that wait for one node, unless it answers and is needed.
+	// maxInFlight bounds the requests in flight to one node. Only a forced request to a responsive
+	// node may exceed it.
 	maxInFlight = 4096
 )
 
@@ -42,7 +43,8 @@ func (b *breaker) failing() bool {
 	return b.failures > 0
 }
 
-// frozen reports whether the node owes a reply, and is either failing or silent for longer than patience.
+// frozen reports whether the node seems to hang: a request is in flight, and the node either did
+// not answer its last request or has sent nothing for longer than patience.
 func (b *breaker) frozen(now, patience time.Duration) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -53,8 +55,8 @@ func (b *breaker) stalled(now time.Duration) bool {
 	return b.inFlight > 0 && now-b.silentSince > stallAfter
 }
 
-// allow reports whether a request may be sent, with force even while the breaker is open.
-// If so, call record or cancel afterwards.
+// allow reports whether a request may be sent. force lets it through an open breaker. After a true
+// result, the caller must call record or cancel.
 func (b *breaker) allow(now time.Duration, force bool) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -79,7 +81,8 @@ func (b *breaker) cooldown() time.Duration {
 	return d*3/4 + retry.Jitter(d/2)
 }
 
-// cancel is for a request that was not sent. The next one may try the node instead.
+// cancel undoes allow for a request that was not sent. It ends the cooldown, so that the next
+// request can probe the node.
 func (b *breaker) cancel() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -87,7 +90,8 @@ func (b *breaker) cancel() {
 	b.retryAt = 0
 }
 
-// record reports whether the breaker opened or closed. Requests that fail together count once.
+// record counts the outcome of a request, and reports whether that opened or closed the breaker.
+// Concurrent requests that fail count as one failure.
 func (b *breaker) record(replied bool, began, now time.Duration) (changed bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

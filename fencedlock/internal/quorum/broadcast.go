@@ -18,11 +18,11 @@ type operation[Request, Reply any] struct {
 	bypassBreaker func(n *node, reqs []Request) bool
 	// begin runs before broadcast returns, for each request that will be sent.
 	begin func(n *node, req Request)
-	// skipped runs instead if the node's breaker is open.
+	// skipped runs for each request that is not sent because the node's breaker is open.
 	skipped func(n *node, req Request)
 	send    func(ctx context.Context, n *node, reqs []Request) []backend.Result[Reply]
-	// urgent says that others wait for the outcome, so it does not wait for a failing node once a
-	// majority has answered.
+	// urgent says that, once a majority has answered, collect does not wait for nodes that failed
+	// to answer their last request. Set it if a delay would block other callers.
 	urgent bool
 }
 
@@ -32,7 +32,8 @@ type response[Reply any] struct {
 	results []backend.Result[Reply]
 }
 
-// responses are those of all nodes to one broadcast. Nobody has to read them all.
+// responses receives the nodes' responses to one broadcast. The channel is buffered, so it need not
+// be drained.
 type responses[Reply any] struct {
 	quorum   *Quorum
 	incoming chan response[Reply]
@@ -40,8 +41,9 @@ type responses[Reply any] struct {
 	urgent   bool
 }
 
-// nodeTimeout is how long one node may take: far less than the lease that runs meanwhile.
-// The short lease of a single lock must not make healthy nodes look silent to all.
+// nodeTimeout returns how long one node may take to answer: normally a fifth of ttl, since the
+// lease is running meanwhile. There is a lower bound, because breakers are shared: one lock with a
+// tiny TTL must not get healthy nodes skipped for all locks.
 func (q *Quorum) nodeTimeout(ttl time.Duration) time.Duration {
 	return min(q.Timeouts().Request(), max(ttl/5, min(q.config.TTL/5, q.Timeouts().Command), time.Millisecond))
 }
@@ -132,8 +134,8 @@ func (rs *responses[Reply]) silent() []*node {
 
 var errStraggler = backend.NoReply(errors.New("no reply in time after a majority had answered"))
 
-// collect feeds the responses to polls, one for each request, until all are decided. Once a
-// majority has answered, the others get one command timeout, and no time to connect.
+// collect feeds the responses to polls, one poll for each request, until all are decided. Once a
+// majority has answered, it waits at most Timeouts.Command for the remaining nodes.
 func (rs *responses[Reply]) collect(ctx context.Context, polls ...poll[Reply]) []backend.Result[Reply] {
 	ctx, cancel := deadline.Arm(ctx)
 	defer cancel()
@@ -187,7 +189,8 @@ func (rs *responses[Reply]) collect(ctx context.Context, polls ...poll[Reply]) [
 	return results
 }
 
-// visit calls f for every response, in the background for those that collect did not need.
+// visit calls f for every node's response: at once for those already received, and on a background
+// goroutine for the rest.
 func (rs *responses[Reply]) visit(f func(response[Reply])) {
 	for _, r := range rs.received {
 		f(r)

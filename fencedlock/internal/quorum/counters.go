@@ -17,7 +17,8 @@ func (c *counterCache) get(key string) int64 {
 	return c.byKey[key]
 }
 
-// update raises the entry for key. It adds one only if the clock was behind.
+// update raises the cached counter of key to id. It adds a new key only if wasBehind, which means
+// that a node refused our fence as too low.
 func (c *counterCache) update(key string, id int64, wasBehind bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

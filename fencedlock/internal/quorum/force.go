@@ -7,7 +7,7 @@ import (
 )
 
 var forceOp = operation[backend.ForceRequest, backend.AcquireReply]{
-	// A slow node may be part of the lock's bare majority.
+	// Ask slow nodes too: the lock may be on a bare majority that includes one.
 	bypassBreaker: func(n *node, _ []backend.ForceRequest) bool { return !n.breaker.failing() },
 	begin:         func(n *node, req backend.ForceRequest) { ballotOf(req.Owner).beginWrite(n.index) },
 	send: func(ctx context.Context, n *node, reqs []backend.ForceRequest) []backend.Result[backend.AcquireReply] {
@@ -41,7 +41,8 @@ func (p *forcePoll) add(n *node, result backend.Result[backend.AcquireReply]) {
 	}
 }
 
-// decide reports another lock only if enough nodes have it: one node may have a stale one.
+// decide replies Held only if enough nodes agree on the other lock, because a single node may have
+// a leftover copy.
 func (p *forcePoll) decide(pending int) (result backend.Result[backend.AcquireReply], ok bool) {
 	other, votes := mostCommon(p.others)
 	switch need := p.quorum.toKeep; {
@@ -65,7 +66,7 @@ var wasForcedOp = operation[backend.LockRef, backend.Status]{
 	},
 }
 
-// WasForced implements [backend.Locks]. One node that knows of it is enough.
+// WasForced implements [backend.Locks]. It replies Forced if any node does.
 func (q *Quorum) WasForced(ctx context.Context, locks []backend.LockRef) []backend.Result[backend.Status] {
 	polls := make([]poll[backend.Status], len(locks))
 	for i := range polls {

@@ -16,7 +16,7 @@ var inspectOp = inspectOperation{
 	},
 }
 
-// inspectWithSlowNodesOp also asks slow nodes.
+// inspectWithSlowNodesOp bypasses the breaker of nodes that are slow, but have not failed.
 var inspectWithSlowNodesOp = inspectOperation{
 	send:          inspectOp.send,
 	bypassBreaker: func(n *node, _ []backend.Keys) bool { return !n.breaker.failing() },
@@ -31,7 +31,8 @@ func (q *Quorum) Inspect(ctx context.Context, keys []backend.Keys) []backend.Res
 	return results
 }
 
-// mayBeHeldAtSkippedNode reports whether a lock looks free only for want of a skipped node's answer.
+// mayBeHeldAtSkippedNode reports whether a resource that looks free may in fact be held: some node
+// has a lock, and another node was not asked.
 func mayBeHeldAtSkippedNode(result backend.Result[backend.Snapshot]) bool {
 	nodes := result.Reply.Nodes
 	seen := slices.ContainsFunc(nodes, func(n backend.NodeSnapshot) bool { return n.Reply.Held })
@@ -71,7 +72,8 @@ func (p *inspectPoll) decide(pending int) (result backend.Result[backend.Snapsho
 	return result, true
 }
 
-// mergeSnapshots reports the lock that at least need nodes have. Its TTL is the time until fewer do.
+// mergeSnapshots combines the nodes' views. The resource is held if at least need nodes have the
+// same lock. The TTL is the time until fewer than need nodes have it.
 func mergeSnapshots(nodes []backend.NodeSnapshot, need int) backend.Snapshot {
 	s := backend.Snapshot{Nodes: nodes}
 	var locks []backend.LockInfo
@@ -128,7 +130,7 @@ func (q *Quorum) DependsOnContext(ctx context.Context, key string) (bool, error)
 		if result.Err == nil {
 			return result.Reply, nil
 		}
-		if !backend.IsTransient(failure) { // a retry may reach that node
+		if !backend.IsTransient(failure) { // prefer a transient error, because a retry needs only one node
 			failure = result.Err
 		}
 	}

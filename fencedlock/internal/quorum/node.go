@@ -21,7 +21,7 @@ type node struct {
 	withdrawer *withdrawer
 	breaker    breaker
 	duplicate  atomic.Pointer[backend.ConfigError] // set if another node is the same server
-	refusing   atomic.Bool                         // its last result was an error
+	refusing   atomic.Bool                         // the last request to the node returned an error
 }
 
 var errSkipped = &backend.TransientError{Err: errors.New("not asked, because it has just failed to answer")}
@@ -106,7 +106,7 @@ func (q *Quorum) TryNode(ctx context.Context, index int, o backend.Owner) error 
 	}
 	return track(ctx, n, func() []backend.Result[backend.Status] {
 		vote := n.propose(deadline.Within(ctx, q.Timeouts().Request()), []backend.ProposeRequest{{Owner: o, TTL: ttl, FenceID: id, LastID: id}})[0]
-		if vote.Reply.Status != backend.Granted { // without an error, somebody else is checking
+		if vote.Reply.Status != backend.Granted { // a refusal without an error is fine: another check is using the same resource
 			return single(vote.Reply.Status, vote.Err)
 		}
 		renew := backend.RenewRequest{LockRef: backend.LockRef{Owner: o, FenceID: id}, TTL: ttl}

@@ -7,12 +7,12 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 )
 
-// passRound is the poll of a proposal that takes the lock from another holder.
+// passRound counts the votes on a proposal that passes the lock from one holder to another.
 type passRound struct{ *round }
 
-// decide replies Absent if a majority has answered and too few of those nodes had the lock. The
-// round then withdraws its votes, so that nobody can take the lock from the old holder any more.
-// Waiting for the silent nodes instead would block a resource that the answering nodes can grant anew.
+// decide replies Absent if a majority has answered, but too few nodes had the old holder's lock.
+// The round then withdraws its votes, which ends that lock for good. Retrying until the failed
+// nodes return would block a resource that an ordinary acquire could get.
 func (r passRound) decide(pending int) (result backend.Result[backend.AcquireReply], ok bool) {
 	q := r.quorum
 	lacking := r.absent + r.taken
@@ -36,9 +36,12 @@ func (r passRound) decide(pending int) (result backend.Result[backend.AcquireRep
 	return result, true
 }
 
-// awaitOldHolders keeps a pass from overtaking the old holder's acquire, which would leave n without
-// the lock. The old holder is not withdrawn from n until done is called. The wait is short, so that
-// the pass still arrives before the recheck of a receiver.
+// awaitOldHolders delays requests that pass a lock while the old holder's acquire is still in
+// flight to n. If such a request arrived first, n would have no lock to pass. The old holder's lock
+// is not withdrawn from n until done is called.
+//
+// The wait is shorter than RecheckAfter, so that the request still arrives before the hand-over's
+// receiver repeats its cleanup of n.
 func (n *node) awaitOldHolders(reqs []backend.ProposeRequest) (done func()) {
 	var delayed []backend.ProposeRequest
 	var writes []<-chan struct{}
@@ -60,18 +63,23 @@ func (n *node) awaitOldHolders(reqs []backend.ProposeRequest) (done func()) {
 	}
 	return func() {
 		for _, req := range delayed {
-			n.finishWrite(*req.From, req.TTL, 0, backend.Behind, nil) // it wrote nothing for the old holder
+			// End the placeholder write that followWrite registered. Behind means that nothing
+			// changed.
+			n.finishWrite(*req.From, req.TTL, 0, backend.Behind, nil)
 		}
 	}
 }
 
-// retireOldHolders removes the old holder of each passed lock from the nodes that did not pass it.
-// It waits for each node's response, because a withdrawal could overtake the proposal.
+// retireOldHolders cleans up after locks were passed: it withdraws the old holder's lock from the
+// nodes that did not accept the new holder. It does so only after a node has responded, so that the
+// withdrawal cannot overtake the proposal.
 func retireOldHolders(rs *responses[backend.AcquireReply], reqs []backend.ProposeRequest, results []backend.Result[backend.AcquireReply]) {
 	var passed []int
 	for i, req := range reqs {
 		if req.From != nil && results[i].Reply.Status == backend.Granted {
-			ballotOf(*req.From).voidAll(0) // stops its repairs, and undoes late ones
+			// Stop copying the old holder's lock to other nodes, and withdraw copies still in
+			// flight.
+			ballotOf(*req.From).voidAll(0)
 			passed = append(passed, i)
 		}
 	}

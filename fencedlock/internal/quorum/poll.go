@@ -82,8 +82,8 @@ func (t *tally) failure() error {
 	return err
 }
 
-// mostCommon returns the lock that most nodes report, on a tie the first by compareLocks. It
-// is Kept if any node says so, since the others may not know yet.
+// mostCommon returns the lock that most nodes report; compareLocks breaks ties. top.Kept is true if
+// any of those nodes reports it, since the release may not have reached the others yet.
 func mostCommon(locks []backend.LockInfo) (top backend.LockInfo, votes int) {
 	for _, lock := range locks {
 		n := 0

@@ -22,8 +22,8 @@ func (e *QuarantineError) Error() string {
 // Is matches [lockerr.ErrQuarantined].
 func (e *QuarantineError) Is(target error) bool { return target == lockerr.ErrQuarantined }
 
-// quarantine keeps a restarted node from voting. A restart breaks all connections, so it is
-// enough to identify the server after each new one.
+// quarantine keeps a recently restarted node from voting, because it may have lost its locks. A
+// restart breaks all connections, so it is enough to check the server's run ID after each dial.
 type quarantine struct {
 	voter       backend.Voter
 	period      time.Duration
@@ -32,7 +32,7 @@ type quarantine struct {
 	identifying chan struct{} // a mutex that a context can interrupt
 
 	mu       sync.Mutex
-	dials    uint64 // before the last Identify
+	dials    uint64 // the value of voter.Dials just before the last Identify
 	runID    string
 	votesAt  time.Duration
 	lastSeen time.Duration
@@ -42,7 +42,8 @@ func newQuarantine(voter backend.Voter, period time.Duration, now clock.Clock, o
 	return &quarantine{voter: voter, period: period, now: now, onIdentity: onIdentity, identifying: make(chan struct{}, 1)}
 }
 
-// check returns nil if a vote requested at the given time counts.
+// check returns an error if the node was still in quarantine at the given time, or cannot be
+// identified.
 func (q *quarantine) check(ctx context.Context, at time.Duration) error {
 	votesAt, current := q.status()
 	if !current {
@@ -65,7 +66,8 @@ func (q *quarantine) status() (votesAt time.Duration, current bool) {
 
 func (q *quarantine) isCurrent() bool { return q.runID != "" && q.dials == q.voter.Dials() }
 
-// identify asks the server, one caller at a time, and again if that took a new connection.
+// identify fetches the server's run ID and uptime, one caller at a time. It asks again if a
+// connection was dialed meanwhile, which could mean another restart.
 func (q *quarantine) identify(ctx context.Context) error {
 	ctx, cancel := deadline.Arm(ctx)
 	defer cancel()
@@ -90,8 +92,9 @@ func (q *quarantine) identify(ctx context.Context) error {
 	return nil
 }
 
-// record caps the uptime by the time since the previous run was last seen, because the
-// server computes it from a wall clock that may have been set.
+// record stores the server's identity, and starts the quarantine if the run ID is new. Redis
+// computes its uptime from a wall clock, which can jump. So record caps the uptime at the time
+// since the previous process last replied.
 func (q *quarantine) record(id backend.Identity, dials uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -108,7 +111,8 @@ func (q *quarantine) record(id backend.Identity, dials uint64) {
 	q.lastSeen = now
 }
 
-// markSeen records a reply of the identified run.
+// markSeen records that the known server process has just replied. After a new dial it is a no-op,
+// because the reply may be from a restarted server.
 func (q *quarantine) markSeen() {
 	q.mu.Lock()
 	defer q.mu.Unlock()

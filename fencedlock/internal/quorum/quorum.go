@@ -1,9 +1,12 @@
-// Package quorum implements the backend on a majority of independent servers.
+// Package quorum implements the backend on a majority of independent servers, the nodes.
 //
-// Each operation goes to all nodes (broadcast) and returns as soon as its result is certain
-// (poll). A ballot records what each node may have of an owner, so that late votes are
-// withdrawn in the background. A breaker skips nodes that do not answer, and a quarantine
-// keeps a restarted node from voting. Waiters take a ticket, by which every node orders them.
+// Each operation goes to all nodes (broadcast) and returns as soon as its result is certain (poll).
+// A breaker skips nodes that do not answer, and a quarantine keeps a restarted node from voting.
+// All nodes rank waiters by the time at which they began to wait.
+//
+// A node votes for an owner by storing the owner's lock. To withdraw a vote is to delete that copy.
+// A ballot tracks one owner's votes, so that late ones are withdrawn in the background. A repair
+// copies a held lock to a node that lacks it.
 package quorum
 
 import (
@@ -70,8 +73,8 @@ func majority(n, lossy int) int { return (n + lossy + 2) / 2 }
 // lossy of them lose it next. With lossy 0 it is the majority.
 func toKeep(n, lossy int) int { return max(majority(n, 0), n-majority(n, lossy)+1+lossy) }
 
-// quarantinePeriod is how long after its start a node does not vote. By then the locks that
-// it lost have expired, and so has every acquire that counted one of its lost votes.
+// quarantinePeriod returns how long a node must not vote after it starts. By then, any lock that it
+// lost in a restart has expired, and any acquire that counted on its vote has timed out.
 func (c Config) quarantinePeriod() time.Duration {
 	if c.Lossy > 0 || c.NodesPersist {
 		return 0
@@ -110,8 +113,8 @@ func (q *Quorum) PubSubs() (servers []backend.PubSub, need int) {
 // Timeouts implements [backend.Backend].
 func (q *Quorum) Timeouts() backend.Timeouts { return q.config.Timeouts }
 
-// Close implements [backend.Backend]. It waits for a few commands, but not for a dial to a
-// dead host to time out.
+// Close implements [backend.Backend]. It waits for background work for at most three command
+// timeouts, so that a dial to a dead host does not block it.
 func (q *Quorum) Close() {
 	q.tasks.Stop()
 	ctx, cancel := context.WithTimeout(context.Background(), 3*q.Timeouts().Command)

@@ -28,8 +28,8 @@ type Registration struct {
 	Members []RegisteredMember `json:"members"`
 }
 
-// RegisteredMember has two names: the address may differ among clients, and the run ID
-// changes with a restart.
+// RegisteredMember identifies a server in two ways, because neither is enough: the address may
+// differ among clients, and the run ID changes with a restart.
 type RegisteredMember struct {
 	Addr  string `json:"addr"`
 	RunID string `json:"run_id"`
@@ -51,7 +51,7 @@ func (r Registration) sameServers(other Registration) bool {
 	})
 }
 
-// line is an ID of the addresses, a space, and r as JSON.
+// line encodes r for the registry as "<hash of the addresses> <JSON>".
 func (r Registration) line() string {
 	id := sha256.Sum256(fmt.Append(nil, r.Addrs()))
 	text, _ := json.Marshal(r) // only fails for a year beyond 9999
@@ -68,8 +68,8 @@ func (q *Quorum) registerIfDue() {
 	q.tasks.Go(func() { q.Register(context.Background()) })
 }
 
-// Register records the members at the nodes that answer. For each node it returns the recent
-// registrations with other members.
+// Register stores this quorum's member list on every healthy node. It returns, by node index, the
+// recent registrations of quorums with a different member list.
 func (q *Quorum) Register(ctx context.Context) [][]Registration {
 	own := Registration{At: time.Unix(0, int64(q.config.Clock().Wall)).UTC(), Members: make([]RegisteredMember, len(q.nodes))}
 	q.forEachRegistry(ctx, func(ctx context.Context, n *node, _ backend.Registry) { _ = n.quarantine.check(ctx, q.now()) })
@@ -78,7 +78,8 @@ func (q *Quorum) Register(ctx context.Context) [][]Registration {
 	}
 	others := make([][]Registration, len(q.nodes))
 	q.forEachRegistry(ctx, func(ctx context.Context, n *node, registry backend.Registry) {
-		lines, _ := registry.Register(ctx, q.config.RegistryKey, own.line(), RegistrationTTL) // other requests report the fault
+		// Registering is best effort. Lock requests report a faulty node.
+		lines, _ := registry.Register(ctx, q.config.RegistryKey, own.line(), RegistrationTTL)
 		for _, line := range lines {
 			var r Registration
 			_, text, _ := strings.Cut(line, " ")

@@ -9,7 +9,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 )
 
-// KeepAttempts is how often a node is asked to take a kept lock: for one to two seconds.
+// KeepAttempts limits the attempts to copy a lock that was released with KeepFor to a node. With
+// backoff, they take one to two seconds.
 const KeepAttempts = 6
 
 var releaseOp = operation[backend.ReleaseRequest, backend.Status]{
@@ -32,8 +33,8 @@ var releaseOp = operation[backend.ReleaseRequest, backend.Status]{
 	},
 }
 
-// Release implements [backend.Locks]. It copies kept locks to all nodes: with a bare
-// majority, one restart would free the resource.
+// Release implements [backend.Locks]. If KeepFor is set, it also copies the lock to the nodes that
+// lack it. On a bare majority, one restart would free the resource too early.
 func (q *Quorum) Release(ctx context.Context, reqs []backend.ReleaseRequest) []backend.Result[backend.Status] {
 	polls := make([]poll[backend.Status], len(reqs))
 	for i, req := range reqs {
@@ -70,18 +71,21 @@ type releasePoll struct {
 	wasGranted bool
 }
 
-// decide also counts a lock as released with fewer confirmations than a majority, if others
-// can now get one, and the lock may have been on enough nodes until now.
+// decide replies Released if a majority confirms the release. Fewer confirmations are enough if
+// both of these hold:
+//
+//   - The failed nodes are too few to block the next holder.
+//   - Counting the failed nodes, the lock may have been held until now.
 func (p *releasePoll) decide(pending int) (result backend.Result[backend.Status], ok bool) {
 	switch q := p.quorum; {
 	case p.yes >= q.majority:
 		result.Reply = backend.Released
 	case !p.wasGranted && pending+len(p.errs) <= q.Tolerance():
-		result.Reply = backend.Absent // whatever the others have keeps nobody out
+		result.Reply = backend.Absent // the remaining nodes are too few to block another caller
 	case pending > 0:
 		return result, false
 	case len(p.errs) > q.Tolerance():
-		result.Err = backend.MarkApplied(p.failure()) // the withdrawers keep trying
+		result.Err = backend.MarkApplied(p.failure()) // the release is retried in the background
 	case p.yes+len(p.errs) >= q.toKeep:
 		result.Reply = backend.Released
 	default:
@@ -90,7 +94,8 @@ func (p *releasePoll) decide(pending int) (result backend.Result[backend.Status]
 	return result, true
 }
 
-// copyKeptLock retries while n is silent, or has the vote of a caller that has yet to withdraw.
+// copyKeptLock copies a lock that was released with KeepFor to n. It retries, because n may be
+// unresponsive, or still have the lock of a rival that lost the vote.
 func (n *node) copyKeptLock(ctx context.Context, ref backend.LockRef) {
 	b := ballotOf(ref.Owner)
 	req := backend.RepairRequest{LockRef: ref, Kept: true}

@@ -17,8 +17,8 @@ var renewOp = renewOperation{
 	},
 }
 
-// renewWithSlowNodesOp also asks slow nodes. A frozen node stays out: batches that wait for it would
-// occupy the senders of the leases that do not need it.
+// renewWithSlowNodesOp bypasses the breaker of slow nodes, but not of nodes that seem to hang.
+// Waiting for those would tie up the renewal goroutines, which other leases need.
 var renewWithSlowNodesOp = renewOperation{
 	send: renewOp.send,
 	bypassBreaker: func(n *node, reqs []backend.RenewRequest) bool {
@@ -30,9 +30,9 @@ var renewWithSlowNodesOp = renewOperation{
 	},
 }
 
-// Renew implements [backend.Locks]. It also copies renewed locks to the nodes that lack
-// them, or a long-held lock would lose its nodes one restart after another. A repaired node
-// counts from the next renewal.
+// Renew implements [backend.Locks]. It also copies renewed locks to the nodes that lack them.
+// Otherwise a long-held lock would lose a node with each restart. A new copy counts toward the
+// majority from the next renewal on.
 func (q *Quorum) Renew(ctx context.Context, reqs []backend.RenewRequest) []backend.Result[backend.Status] {
 	results := q.renew(ctx, &renewOp, reqs)
 	var indexes []int
@@ -108,7 +108,8 @@ func (p *renewPoll) decide(pending int) (result backend.Result[backend.Status], 
 	return result, true
 }
 
-// repair sends reqs in the background. A repair is no vote, so a node in quarantine gets it.
+// repair copies held locks to n in the background. That issues no fence, so it is allowed even
+// while n is in quarantine.
 func (n *node) repair(ctx context.Context, reqs []backend.RepairRequest) {
 	if len(reqs) == 0 || n.duplicate.Load() != nil || !n.breaker.allow(n.quorum.now(), false) {
 		return

@@ -10,23 +10,28 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/ticket"
 )
 
-// dropSpentTickets is for a round that a ticket on a minority has kept from its majority. A node that
-// missed the ticket's receiver keeps it for up to a day. If another node has passed that ticket or a later
-// one on, dropSpentTickets removes it, and returns true.
+// dropSpentTickets removes the locks of used hand-over tickets that keep this round from a
+// majority, and reports whether it found any.
+//
+// A node that was down when a ticket was accepted keeps the ticket's lock for up to a day. The
+// ticket is known to be used if another node has recorded its fence, or a later one, in
+// Keys.Passed.
 func (r *round) dropSpentTickets(ctx context.Context) (dropped bool) {
 	q := r.quorum
 	if r.yes == 0 || len(r.errs) == 0 || !slices.ContainsFunc(r.others, ticket.Holds) {
 		return false
 	}
 	keys := r.proposal.Keys
-	keys.Counter = keys.Passed() // Inspect returns the highest of all nodes
+	// Read the Passed key in place of the counter. snapshot.Counter is then the highest fence that
+	// any node has passed on.
+	keys.Counter = keys.Passed()
 	snapshot := q.Inspect(ctx, []backend.Keys{keys})[0].Reply
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for i, n := range snapshot.Nodes {
 		if lock := n.Reply.LockInfo; ticket.Holds(lock) && lock.FenceID <= snapshot.Counter {
 			dropped = true
-			// The forced lock expires at once, so nothing has to withdraw it.
+			// Delete the ticket's lock by replacing it with one that expires in a millisecond.
 			req := backend.ForceRequest{Owner: r.proposal.Owner, TTL: time.Millisecond, FenceID: lock.FenceID}
 			wg.Go(func() { _, _ = q.nodes[i].Voter.Force(ctx, req) })
 		}

@@ -11,14 +11,15 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/task"
 )
 
-// Limits for each node. If a majority misses a release, the caller retries for longer.
+// These limit the number of pending withdrawals per node, and how long each is retried. If a
+// release fails on a majority, the caller of Release retries it for longer.
 const (
 	maxWithdrawals   = 50_000
 	maxWithdrawalAge = time.Minute
 )
 
-// withdrawer removes unwanted locks from one node, or has it keep them for KeepFor. Its
-// goroutine stops with the last withdrawal.
+// withdrawer removes unwanted locks from one node in the background. For a release with KeepFor, it
+// sets the lock's expiry instead. Its goroutine runs only while withdrawals are pending.
 type withdrawer struct {
 	node  *node
 	added chan struct{}
@@ -49,7 +50,8 @@ func (q *Quorum) withdraw(o backend.Owner, ttl time.Duration, upTo int64) {
 	}
 }
 
-// add queues a withdrawal, which is retried until the lock has expired. Call start afterwards.
+// add queues a withdrawal, which is retried until the lock has expired, but at most for
+// maxWithdrawalAge. Call start afterwards.
 func (w *withdrawer) add(o backend.Owner, ttl time.Duration, u undo) {
 	q := w.node.quorum
 	now := q.now()
@@ -84,7 +86,8 @@ func (w *withdrawer) start() {
 	}
 }
 
-// run waits only once for a silent node after Close.
+// run sends withdrawals until none is pending. After Close, it drops the rest as soon as one batch
+// gets no answer.
 func (w *withdrawer) run() {
 	q := w.node.quorum
 	for {
@@ -103,8 +106,8 @@ func (w *withdrawer) run() {
 	}
 }
 
-// next returns the withdrawals that are due, or else how long to wait. If both are zero, the
-// goroutine is to stop. After Close each is returned once more.
+// next returns the withdrawals that are due, or else how long to wait. If both results are zero,
+// the goroutine must exit. After Close, every withdrawal is due at once, for one last attempt.
 func (w *withdrawer) next() (batch []*withdrawal, wait time.Duration) {
 	closing := w.node.quorum.tasks.Stopped()
 	w.mu.Lock()
@@ -129,7 +132,7 @@ func (w *withdrawer) next() (batch []*withdrawal, wait time.Duration) {
 	return batch, wait
 }
 
-// send reports whether any withdrawal got an answer.
+// send sends batch, and schedules the retries. It reports whether any withdrawal got an answer.
 func (w *withdrawer) send(batch []*withdrawal) (answered bool) {
 	n := w.node
 	now := n.quorum.now()
