@@ -6,14 +6,15 @@ import (
 )
 
 const (
-	// maxGap is the longest pause of redsync between two tries.
+	// maxGap caps how long a legacy key is left free. It equals redsync's longest retry delay.
 	maxGap = 250 * time.Millisecond
 	// maxGaps bounds the resources that are remembered.
 	maxGaps = 1000
 )
 
-// gaps remembers what this process owes old callers: half the time for which it last held each
-// key. If all processes pay that, a busy key is free for a third of the time.
+// gaps records how long to leave each legacy key free, so that users of the old library can get it:
+// half as long as this process last held it, up to maxGap. If all processes do so, a busy key is
+// free for up to a third of the time.
 type gaps struct {
 	mu    sync.Mutex
 	byKey map[string]time.Duration
@@ -23,7 +24,7 @@ func (g *gaps) record(key string, held time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.byKey == nil || len(g.byKey) >= maxGaps {
-		g.byKey = map[string]time.Duration{} // busy keys are back after one turn
+		g.byKey = map[string]time.Duration{} // dropping all is fine: a busy key returns with its next release
 	}
 	g.byKey[key] = min(held/2, maxGap)
 }

@@ -26,8 +26,8 @@ type Backend struct {
 	gaps               gaps
 }
 
-// New wraps b, whose keys begin with lockPrefix. The legacy key of a resource is at old, and is
-// prefix and its name.
+// New wraps b, whose keys begin with lockPrefix. old is the backend on the other library's servers,
+// where a resource's key is prefix+resource.
 func New(b backend.Backend, lockPrefix string, old backend.Backend, prefix string, now clock.Clock) *Backend {
 	return &Backend{Backend: b, old: old, lockPrefix: lockPrefix, prefix: prefix, now: now}
 }
@@ -35,7 +35,7 @@ func New(b backend.Backend, lockPrefix string, old backend.Backend, prefix strin
 // keyState is the state of one legacy key.
 type keyState struct {
 	old     backend.Session
-	takenAt time.Duration // written by Take, before the lease learns of the key
+	takenAt time.Duration // needs no mutex: Take sets it before the key is recorded as held
 }
 
 // NewKeySession returns the Session for a [backend.LegacyKey].
@@ -46,8 +46,8 @@ func keyStateOf(lock backend.LockRef) *keyState {
 	return s
 }
 
-// keyOf returns the legacy key of lock in the form of a lock. Its value has a hash in place of
-// the secret holder.
+// keyOf returns the LockRef by which b.old knows the legacy key of lock. The holder is hashed, so
+// that the other library's servers never see the secret.
 func (b *Backend) keyOf(lock backend.LockRef) backend.LockRef {
 	resource, _ := backend.ResourceOf(b.lockPrefix, lock.Keys.Lock)
 	hash := sha256.Sum256([]byte(lock.Holder))
@@ -76,7 +76,7 @@ func (b *Backend) Renew(ctx context.Context, reqs []backend.RenewRequest) []back
 	for i, req := range reqs {
 		if req.Legacy.FenceID != 0 {
 			indexes = append(indexes, i)
-			reqs[i].OnRenewed = nil // the key may not be renewed
+			reqs[i].OnRenewed = nil // do not report success early: renewing the legacy key may still fail
 			keys = append(keys, backend.RenewRequest{LockRef: b.keyOf(req.LockRef), TTL: req.TTL})
 		}
 	}
@@ -97,8 +97,8 @@ func (b *Backend) Renew(ctx context.Context, reqs []backend.RenewRequest) []back
 	return results
 }
 
-// Release implements [backend.Locks]. The legacy keys go first, so that the next holder finds
-// them free, but they get only half of the time.
+// Release implements [backend.Locks]. It releases the legacy keys first, so that the next holder
+// finds them free. That step may use only half of the time until ctx's deadline.
 func (b *Backend) Release(ctx context.Context, reqs []backend.ReleaseRequest) []backend.Result[backend.Status] {
 	var indexes []int
 	var keys []backend.ReleaseRequest
@@ -118,7 +118,8 @@ func (b *Backend) Release(ctx context.Context, reqs []backend.ReleaseRequest) []
 	for i, key := range released {
 		switch r := &results[indexes[i]]; {
 		case r.Err != nil || key.Err != nil:
-			*r = backend.Result[backend.Status]{Err: backend.MarkApplied(cmp.Or(r.Err, key.Err))} // one of the two may be gone
+			// Despite the error, the lock or its legacy key may have been released.
+			*r = backend.Result[backend.Status]{Err: backend.MarkApplied(cmp.Or(r.Err, key.Err))}
 		case r.Reply == backend.Released && keys[i].FenceID != 0:
 			*r = key
 		}
@@ -126,7 +127,8 @@ func (b *Backend) Release(ctx context.Context, reqs []backend.ReleaseRequest) []
 	return results
 }
 
-// Gap is how long to leave the legacy key of a busy resource free before taking it again.
+// Gap returns how long to wait before retaking a contended legacy key, so that users of the old
+// library get a chance. The call resets the gap to 0.
 func (b *Backend) Gap(keys backend.Keys) time.Duration { return b.gaps.take(keys.Lock) }
 
 // Capabilities implements [backend.Backend].
