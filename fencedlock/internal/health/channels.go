@@ -7,7 +7,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
 )
 
-// checkChannels checks the rights that wake waiters. The self-test passes without them.
+// checkChannels adds a finding if the ACL denies the Pub/Sub channels that wake waiters. Locking
+// works without them, so the self-test would not notice.
 func checkChannels(ctx context.Context, r *Report, node *redisnode.Node, addr, prefix string) {
 	if node.DeniesWakeUps(ctx, prefix, backend.NewKeys(prefix, testResource).Lock) {
 		r.Add(Notice, "rights", addr, "the user may not use the Pub/Sub channels that wake waiters, so a takeover can be many seconds slower",

@@ -11,7 +11,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
 )
 
-// maxTestNames is how many names are tried to find one on every server.
+// maxTestNames limits the resource names that testResources tries to find one for each primary.
 const maxTestNames = 10_000
 
 // Deployment checks the primaries of one Redis deployment.
@@ -61,7 +61,7 @@ func (d Deployment) Check(ctx context.Context, r *Report, selfTest func(resource
 	return nil
 }
 
-// testResources finds a resource on each primary, by address.
+// testResources maps each primary's address to a resource whose lock is stored on that primary.
 func (d Deployment) testResources(ctx context.Context, primaries []redis.UniversalClient) map[string]string {
 	if len(primaries) == 1 {
 		return map[string]string{redisnode.Addr(primaries[0]): testResource}

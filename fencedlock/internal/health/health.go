@@ -38,10 +38,11 @@ func (r *Report) AddRefusal(node, text string) {
 
 // Checker checks one kind of backend.
 type Checker interface {
-	// Check adds its findings to r. It calls selfTest for each server that grants locks, with
-	// a resource on that server. An error says that the servers could not be listed or reached.
+	// Check adds its findings to r. It calls selfTest for each primary, with a resource on that
+	// primary, or once for a whole quorum. An error says that the servers could not be listed or
+	// reached.
 	Check(ctx context.Context, r *Report, selfTest func(resource, node string)) error
 }
 
-// testResource begins the names that checks lock.
+// testResource is the name, or name prefix, of the resources that checks lock.
 const testResource = "fencedlock.check"

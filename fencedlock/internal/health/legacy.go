@@ -17,7 +17,7 @@ import (
 type Legacy struct {
 	Checker
 	Quorum  *quorum.Quorum
-	Servers []LegacyServer // in the order of its members
+	Servers []LegacyServer // in the order of Quorum's members
 	Prefix  string
 }
 
@@ -40,7 +40,7 @@ func (l Legacy) Check(ctx context.Context, r *Report, selfTest func(resource, no
 	var silent []backend.NodeError
 	for i, server := range reports {
 		for _, f := range server.Findings {
-			if !slices.Contains(r.Findings, f) { // it may be one of the Locker's own servers
+			if !slices.Contains(r.Findings, f) { // avoid duplicates: a legacy server may also be one of the Locker's own
 				r.Findings = append(r.Findings, f)
 			}
 		}
@@ -55,7 +55,8 @@ func (l Legacy) Check(ctx context.Context, r *Report, selfTest func(resource, no
 	return err
 }
 
-// checkServer returns the error of a server that does not answer.
+// checkServer adds the findings about one legacy server to r. It returns an error if the server
+// does not answer.
 func (l Legacy) checkServer(ctx context.Context, index int, r *Report) error {
 	server := l.Servers[index]
 	key := l.Prefix + testResource
@@ -64,7 +65,8 @@ func (l Legacy) checkServer(ctx context.Context, index int, r *Report) error {
 	case backend.IsTransient(err):
 		r.Add(Warning, "legacy", server.Addr, "this server of Options.Legacy does not answer: "+err.Error(), "bring it back: every lock needs a majority of them")
 		return err
-	case err != nil && strings.Contains(err.Error(), "NOPERM") && strings.Contains(err.Error(), " key"): // the user may have just the names in use
+	// A denied key proves nothing: the ACL may allow the real keys, but not our test key.
+	case err != nil && strings.Contains(err.Error(), "NOPERM") && strings.Contains(err.Error(), " key"):
 		r.Add(Unknown, "legacy", server.Addr, "the user may not lock the key "+key, "make sure that it has the keys of the old lock")
 	case err != nil:
 		r.Add(Critical, "legacy", server.Addr, "this server of Options.Legacy refuses locks: "+err.Error(), "see docs/redis.md for the rights that are needed")

@@ -26,15 +26,15 @@ type probe struct {
 	node        string
 	unreachable error             // why it does not answer at all
 	info        map[string]string // nil when INFO is denied
-	config      map[string]string // what CONFIG GET told
-	clusterInfo string            // the reply to CLUSTER INFO, of a Cluster
-	skew        time.Duration     // the server's clock less ours
+	config      map[string]string // the settings that CONFIG GET returned
+	clusterInfo string            // the reply to CLUSTER INFO; empty outside a Cluster
+	skew        time.Duration     // the server's clock minus ours
 	timeErr     error
 }
 
 var settings = []string{"maxmemory", "maxmemory-policy", "save", "appendonly", "appendfsync", "min-replicas-to-write"}
 
-// probeServer reads what the user may read.
+// probeServer reads a server's INFO, settings and clock, as far as the ACL allows.
 func probeServer(ctx context.Context, node redis.UniversalClient, t backend.Timeouts) *probe {
 	ctx, cancel := context.WithTimeout(ctx, t.Request()+time.Duration(len(settings)+2)*t.Command)
 	defer cancel()
@@ -113,7 +113,7 @@ func (p *probe) checkVersion(r *Report) {
 	}
 }
 
-// setting is a value that CONFIG or, for some, INFO knows.
+// setting returns the CONFIG parameter named config, or else the INFO field named info.
 func (p *probe) setting(config, info string) (string, bool) {
 	if v, ok := p.config[config]; ok {
 		return v, true
@@ -122,7 +122,8 @@ func (p *probe) setting(config, info string) (string, bool) {
 	return v, ok
 }
 
-// whyUnknown explains a setting that neither CONFIG nor a field of INFO has told.
+// whyUnknown returns a message that says why a setting could not be read. field is the setting's
+// name in INFO.
 func (p *probe) whyUnknown(field string) string {
 	if p.info == nil {
 		return "CONFIG and INFO are denied"
@@ -167,7 +168,8 @@ func (p *probe) checkPersistence(r *Report) {
 	}
 }
 
-// checkFsync checks what Durability.Local waits for.
+// checkFsync warns unless appendfsync is "always", because Durability.Local waits for an fsync on
+// each acquire.
 func (p *probe) checkFsync(r *Report) {
 	const advice = "set appendfsync always, or do without Durability.Local"
 	switch fsync, ok := p.config["appendfsync"]; {

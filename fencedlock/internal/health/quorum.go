@@ -15,11 +15,12 @@ import (
 	"github.com/fenced-go/fenced/internal/remedy"
 )
 
-// Quorum checks each node by itself, because a majority hides the faults of the others.
+// Quorum checks each node of a quorum separately, because a working majority would hide faulty
+// nodes.
 type Quorum struct {
 	Quorum        *quorum.Quorum
-	Clients       []redis.UniversalClient // in the order of its members
-	Nodes         []*redisnode.Node       // in the same order
+	Clients       []redis.UniversalClient // in the order of Quorum's members
+	Nodes         []*redisnode.Node       // in the order of Quorum's members
 	Prefix, Label string
 	TTL           time.Duration
 	NodesPersist  bool
