@@ -1,8 +1,15 @@
-// Package register is the format of what s3compat stores: the register of a resource, the
-// pages of its manifest, and its log of dropped data. docs/internals/s3-layout.md specifies the bytes.
+// Package register implements the format that s3compat stores. docs/internals/s3-layout.md
+// specifies the bytes. The terms are:
+//   - register: the object that holds a resource's mark and decides which values are visible. Each
+//     claim or commit writes a new version, numbered by Seq.
+//   - entry: describes the value of one key. An inline value is stored with its entry.
+//   - manifest: a tree of immutable objects, called pages, for entries that outgrow the register.
+//   - dropped: listed for GC, after losing a reference. The list overflows into pages called the log.
+//   - orphan: an object that is neither referenced nor listed as dropped.
+//   - copy: an object that PresignGet makes of an inline value.
 //
-// A [View] reads one version, and a [Draft] makes the next. The package does no I/O: pages
-// come from a [Loader], and new ones are handed to the caller.
+// A [View] reads one version, and a [Draft] makes the next. The package does no I/O: pages come
+// from a [Loader], and new ones are handed to the caller.
 package register
 
 import (

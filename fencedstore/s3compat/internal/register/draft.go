@@ -11,13 +11,14 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// When entries move from the register to pages, in bytes.
+// Size limits, in bytes, above which entries move from the register to the manifest's pages.
 const (
-	// A resource without a manifest stays so, and takes one request, up to these bounds.
+	// smallEntries and smallValues limit the entries and the inline values of a register without a
+	// manifest, which is read or written in a single request.
 	smallEntries = 64 << 10
 	smallValues  = 512 << 10
-	// maxRecent bounds the changes in a register that has a manifest. They let most commits
-	// write no page.
+	// maxRecent limits the recent changes that a register with a manifest buffers. Thanks to this
+	// buffer, most commits write no page.
 	maxRecent = 32 << 10
 )
 
@@ -25,11 +26,11 @@ const (
 type Draft struct {
 	View
 
-	shadowing map[string]*Entry // keys that the manifest alone decided until this draft
+	shadowing map[string]*Entry // set of changed keys whose old entry, if any, is in the manifest
 	released  []string          // data and pages that lost a reference
 	changed   bool
 	compact   bool
-	lostOwn   bool // a lost page or register may have had values of the draft's own fence
+	lostOwn   bool // set by Salvage if values of the draft's own fence may have lost their keys
 	written   map[Ref]NewPage
 }
 
@@ -79,8 +80,8 @@ func (d *Draft) release(en *Entry) {
 	}
 }
 
-// releaseShadowed releases what the changes hide in the manifest, and removes the tombstones
-// that hide nothing.
+// releaseShadowed finds the manifest's entries that this draft replaces or deletes, and releases
+// their objects for GC. It also removes needless tombstones, for keys that the manifest lacks.
 func (d *Draft) releaseShadowed(ctx context.Context) error {
 	if len(d.shadowing) == 0 && d.reg.Manifest != nil {
 		return nil
@@ -97,8 +98,8 @@ func (d *Draft) releaseShadowed(ctx context.Context) error {
 	return err
 }
 
-// Clear removes every key. What only a lost page referred to is left like an upload that was
-// never committed.
+// Clear removes every key, even if pages are lost. Objects that only a lost page referred to cannot
+// be listed as dropped, so GC treats them as uncommitted uploads.
 func (d *Draft) Clear(ctx context.Context) error {
 	if err := d.unpage(ctx, new([]KeyRange)); err != nil {
 		return err
@@ -122,9 +123,12 @@ func (d *Draft) Compact() {
 	}
 }
 
-// Finish ends the draft. A draft that changes no key, such as a claim, loads no page and keeps
-// the layout if it fits. Otherwise the result has no format above maxVersion; below
-// [VersionPaged], too many entries are an [ErrTooLarge].
+// Finish encodes the draft, and moves entries to pages as needed. The entries get a format of at
+// most maxVersion. If maxVersion is below [VersionPaged] and they do not fit one page, the error is
+// [ErrTooLarge].
+//
+// A draft that changes no key, such as a claim, takes a fast path unless the register is full: it
+// loads no page and keeps the current format.
 func (d *Draft) Finish(ctx context.Context, maxVersion int) (*Commit, error) {
 	if !d.changed {
 		if c, err := d.encode(maxVersion); !errors.Is(err, ErrTooLarge) {
@@ -158,7 +162,7 @@ func (d *Draft) needsFlush() bool {
 	return weight-values > smallEntries || values > smallValues || !d.changed
 }
 
-// finishUnpaged writes version 1 if it fits, or else version 2.
+// finishUnpaged encodes the draft in format 1 if all entries fit the register, or else in format 2.
 func (d *Draft) finishUnpaged(ctx context.Context) (*Commit, error) {
 	if err := d.unpage(ctx, nil); err != nil {
 		return nil, err
@@ -181,7 +185,8 @@ func (d *Draft) finishUnpaged(ctx context.Context) (*Commit, error) {
 	return d.encode(VersionManifest)
 }
 
-// encode encodes the draft as it is laid out, in the lowest version that holds it.
+// encode updates the Dropped list and serializes the draft in the lowest possible format. It moves
+// no entries between the register and pages.
 func (d *Draft) encode(maxVersion int) (*Commit, error) {
 	r := d.reg
 	d.dropReleased(maxVersion)
@@ -198,7 +203,7 @@ func (d *Draft) encode(maxVersion int) (*Commit, error) {
 	return &Commit{Register: r, Body: body, Pages: slices.Collect(maps.Values(d.written))}, nil
 }
 
-// addPage adds a page to the draft.
+// addPage encodes p as a new page to upload, and returns its Ref.
 func (d *Draft) addPage(p *Page) Ref {
 	body := p.encode()
 	ref := Ref{Data: DataName(d.reg.Fence, d.reg.Seq), Size: int64(len(body)), SHA256: checksum(body)}
@@ -206,7 +211,8 @@ func (d *Draft) addPage(p *Page) Ref {
 	return ref
 }
 
-// releasePage takes a page out of the draft.
+// releasePage disposes of a page that is no longer needed. A page that this draft added is never
+// uploaded; a stored page is left to GC.
 func (d *Draft) releasePage(ref Ref) {
 	if _, ok := d.written[ref]; ok {
 		delete(d.written, ref)

@@ -9,15 +9,16 @@ import (
 )
 
 const (
-	// MaxDropped is how much dropped data a register lists itself. One that has the paged
-	// format anyway lists half as much, to stay small.
+	// MaxDropped is the maximum length of Register.Dropped. A register that is already in the paged
+	// format moves the list to log pages at half this length, to stay small.
 	MaxDropped = 256
-	// maxLogged is how much one page of the log lists.
+	// maxLogged is the maximum number of dropped objects in one log page.
 	maxLogged = 1024
 )
 
-// Dropped says that Data lost a reference at At. In versions 1 and 2 it was the last one. In
-// version 3 a copy under another key may remain, since only a scan could tell.
+// Dropped records for GC that the object Data lost a reference at time At. In formats 1 and 2, no
+// reference remains. In format 3, another key may still refer to the object, because ruling that
+// out would mean reading every page.
 type Dropped struct {
 	Data string `json:"data"`
 	At   string `json:"at"`
@@ -58,7 +59,8 @@ func decodeLog(b []byte, fence int64) (*Page, error) {
 	return &Page{log: p}, nil
 }
 
-// dropReleased lists what the draft has released, and keeps the list within its bound.
+// dropReleased appends the objects in d.released to the register's Dropped list. If the list gets
+// too long, it moves to log pages where possible, and otherwise loses its oldest records.
 func (d *Draft) dropReleased(maxVersion int) {
 	r := d.reg
 	slices.Sort(d.released)
@@ -86,7 +88,8 @@ func (d *Draft) dropReleased(maxVersion int) {
 	}
 }
 
-// undropReferenced takes data off the list that an entry refers to: 0.1.0 deletes whatever is listed.
+// undropReferenced removes objects that are still in use from r.Dropped, because the GC of release
+// 0.1.0 deletes everything on that list.
 func (r *Register) undropReferenced() {
 	used := make(map[string]bool, len(r.Entries))
 	for _, en := range r.Entries {
@@ -95,14 +98,16 @@ func (r *Register) undropReferenced() {
 	r.Dropped = slices.DeleteFunc(r.Dropped, func(d Dropped) bool { return used[d.Data] })
 }
 
-// raiseLapsed notes that data dropped at that time fell off the list.
+// raiseLapsed advances r.Lapsed to at, the time of a Dropped record that was discarded or lost
+// before GC processed it.
 func (r *Register) raiseLapsed(at string) {
 	if !parseTime(r.Lapsed).After(parseTime(at)) {
 		r.Lapsed = at
 	}
 }
 
-// mayHaveLapsed reports whether an object of that age may have fallen off the list.
+// mayHaveLapsed reports whether an object written at modified is old enough to have had a Dropped
+// record that was since discarded or lost.
 func (r *Register) mayHaveLapsed(modified time.Time) bool {
 	at := parseTime(r.Lapsed)
 	return r.Lapsed != "" && (at.IsZero() || !modified.After(at))

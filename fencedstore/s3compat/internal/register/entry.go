@@ -12,7 +12,7 @@ import (
 // MaxKey is the length of the longest key, in bytes.
 const MaxKey = 1024
 
-// KeyFault says what is wrong with a key, to follow "the key". It is empty for a valid one.
+// KeyFault returns why key is invalid, as a phrase such as "is empty", or "" if key is valid.
 func KeyFault(key string) string {
 	switch {
 	case key == "":
@@ -27,9 +27,9 @@ func KeyFault(key string) string {
 
 // Entry is the value of one key. It is not changed once it is in a register or a page.
 type Entry struct {
-	Fence    int64             `json:"fence,string"` // of the tenure that wrote it
+	Fence    int64             `json:"fence,string"` // the writer's fence ID
 	Size     int64             `json:"size,string"`
-	SHA256   string            `json:"sha256,omitempty"` // hex; unknown for presigned uploads
+	SHA256   string            `json:"sha256,omitempty"` // hex; may be empty for a presigned upload or after a repair
 	Type     string            `json:"type,omitempty"`
 	Metadata map[string]string `json:"meta,omitempty"`
 	At       string            `json:"at"`
@@ -46,7 +46,7 @@ func (en *Entry) Inline() bool { return en.Data == "" }
 // Modified is when the entry was written.
 func (en *Entry) Modified() time.Time { return parseTime(en.At) }
 
-// parseTime is a time as it is stored, the zero time when it is none.
+// parseTime parses a stored timestamp. It returns the zero time if at is empty or malformed.
 func parseTime(at string) time.Time {
 	t, _ := time.Parse(time.RFC3339Nano, at)
 	return t
@@ -54,7 +54,7 @@ func parseTime(at string) time.Time {
 
 // weight estimates the bytes that the entry takes, without its key.
 func (en *Entry) weight() int {
-	const overhead = 85 // with punctuation and numbers
+	const overhead = 85 // bytes of JSON field names, punctuation and numbers
 	if en == nil {
 		return len("null")
 	}
@@ -65,7 +65,8 @@ func (en *Entry) weight() int {
 	return n
 }
 
-// pack returns the entries with the offsets of the inline values, and these values.
+// pack concatenates the inline values into payload, and returns a copy of entries in which each
+// inline entry has its Offset in payload.
 func pack(entries map[string]*Entry) (out map[string]*Entry, payload []byte) {
 	out = maps.Clone(entries)
 	for _, key := range slices.Sorted(maps.Keys(entries)) {
@@ -108,7 +109,8 @@ func (en *Entry) unpack(fence int64, payload []byte) error {
 	if en.Offset == nil || *en.Offset < 0 || *en.Offset > int64(len(payload)) || en.Size > int64(len(payload))-*en.Offset {
 		return Corrupt("an entry lies outside the register")
 	}
-	en.Value = bytes.Clone(payload[*en.Offset : *en.Offset+en.Size]) // an entry outlives its register
+	// Clone, so that a long-lived entry does not keep the whole payload in memory.
+	en.Value = bytes.Clone(payload[*en.Offset : *en.Offset+en.Size])
 	if checksum(en.Value) != en.SHA256 {
 		return Corrupt("the checksum of an entry does not match")
 	}

@@ -46,7 +46,7 @@ func (d *Draft) merge(ctx context.Context, items, changes []item) ([]item, error
 	if err != nil {
 		return nil, err
 	}
-	var out, run []item // run holds the items of neighbouring children that are rewritten
+	var out, run []item // run holds the items of neighboring children that are rewritten
 	for i, child := range items {
 		var sub []item
 		switch {
@@ -83,7 +83,8 @@ func mergeLeaf(items, changes []item) []item {
 	return append(out, items...)
 }
 
-// takePage returns the items of a child, which is no longer part of the tree.
+// takePage returns the items of child's page, and releases the page because the caller moves the
+// items elsewhere.
 func (d *Draft) takePage(ctx context.Context, child item) ([]item, error) {
 	defer d.releasePage(*child.child)
 	if p, ok := d.written[*child.child]; ok {

@@ -15,7 +15,7 @@ const Name = "register"
 // DataPrefix begins the names of data and pages.
 const DataPrefix = "d/"
 
-// Root begins every key.
+// Root returns the prefix of all keys in the layout, with a trailing slash.
 func (l Layout) Root() string { return l.Prefix + "/" }
 
 // Folder is where a resource is kept, with a slash at its end.
@@ -24,15 +24,17 @@ func (l Layout) Folder(resource string) string { return l.Root() + Segment(resou
 // Key is the key of a resource's register.
 func (l Layout) Key(resource string) string { return l.Folder(resource) + Name }
 
-// DataFolder begins the keys of a resource's data and pages.
+// DataFolder returns the key prefix of a resource's data and pages.
 func (l Layout) DataFolder(resource string) string { return l.Folder(resource) + DataPrefix }
 
-// Resource is the inverse of Folder. It returns false for a long name, which is cut.
+// Resource is the inverse of Folder. It returns false if the name cannot be recovered, as when
+// Folder has truncated it.
 func (l Layout) Resource(folder string) (string, bool) {
 	return Unescape(strings.TrimSuffix(strings.TrimPrefix(folder, l.Root()), "/"))
 }
 
-// Object metadata that mirrors the bytes, for people and to detect torn reads. The bytes decide.
+// Keys of S3 metadata that repeats the fence ID and write ID from a register's body, for operators
+// and to detect torn reads. The body is authoritative.
 const (
 	MetaFence = "fence-id"
 	MetaWrite = "write-id"

@@ -6,19 +6,22 @@ import (
 	"slices"
 )
 
-// A register that was deleted, or replaced by an older copy, knows nothing of later values. To a
-// GC they would look like uploads that were never committed. But the name of an object tells its
-// fence and version, and a register remembers which of those there can have been.
+// This file detects that a register was deleted or rolled back to an older copy. Such a register
+// lacks later values, which GC would mistake for uncommitted uploads and delete. But each object's
+// name contains its writer's fence ID and a register version. A pair that is impossible in the
+// register's history reveals the rollback.
 
 const (
 	// maxTakeovers is how many takeovers a register lists.
 	maxTakeovers = 16
-	// recentTakeovers of them are the newest. The others are those that skipped most fence IDs,
-	// as a takeover from an older copy does.
+	// recentTakeovers is how many of the newest takeovers are always kept. Among older takeovers,
+	// those with the largest jump in fence ID are kept, because the first claim after a rollback
+	// makes such a jump.
 	recentTakeovers = 8
 )
 
-// Takeover says that fence To followed fence From, and wrote version Seq by its claim.
+// Takeover records a claim that raised the mark from fence From to fence To. Seq is the register
+// version that the claim wrote.
 type Takeover struct {
 	From int64 `json:"from,string"`
 	To   int64 `json:"to,string"`
@@ -40,18 +43,20 @@ func (r *Register) recordTakeover(from int64) {
 	r.Takeovers = list
 }
 
-// contradicts reports whether an older holder cannot have named an object so under r.
+// contradicts reports whether r's history rules out that an older holder with this fence wrote an
+// object at register version seq. For example, a takeover from fence 5 to 9 rules out fence 7.
 func (r *Register) contradicts(fence, seq int64) bool {
 	return fence < r.Origin || seq > r.Seq || slices.ContainsFunc(r.Takeovers, func(t Takeover) bool {
 		return fence < t.To && (fence > t.From || seq > t.Seq)
 	})
 }
 
-// Forgotten takes the names of all objects in a resource. It returns, oldest first, the orphans that
-// were written under versions from which the register does not descend.
+// Forgotten returns, oldest first, the unreferenced objects that prove that the register was
+// deleted or rolled back: the fence and version in their names do not fit its history. names must
+// list all objects of the resource.
 func (s *Sweep) Forgotten(names []string) (forgotten []string) {
 	// The loop visits the names from the newest fence to the oldest.
-	var fence int64                        // the fence of the current name
+	var fence int64
 	var leastSeen int64 = math.MaxInt64    // the least version among the names so far
 	var leastOfNewer int64 = math.MaxInt64 // the least version among the names of newer fences
 	for _, name := range slices.Backward(slices.Sorted(slices.Values(names))) {
@@ -74,13 +79,17 @@ func (s *Sweep) Forgotten(names []string) (forgotten []string) {
 	return forgotten
 }
 
-// Suspects reports whether every later version calls the orphans of a fence forgotten, until a repair.
+// Suspects reports whether fenceID is older than the register's Origin. An orphaned object of such
+// a fence makes every GC fail until a repair.
 func (v View) Suspects(fenceID int64) bool { return fenceID < v.reg.Origin }
 
-// Suspect makes Suspects true for a fence and older ones, whatever takeovers follow.
+// Suspect raises Origin above fenceID, so that orphaned objects of fences up to fenceID make every
+// GC fail until a repair. Unlike the evidence in Takeovers, Origin survives any number of later
+// claims.
 func (d *Draft) Suspect(fenceID int64) {
 	d.reg.Origin = max(d.reg.Origin, min(fenceID, math.MaxInt64-1)+1)
 }
 
-// Doubt makes GC keep the orphans of a fence and older ones, without refusing to run.
+// Doubt records that orphaned objects of fences up to fenceID may be values that have lost their
+// keys. GC keeps those objects, and still collects other garbage.
 func (d *Draft) Doubt(fenceID int64) { d.reg.Doubt = max(d.reg.Doubt, fenceID) }

@@ -15,7 +15,7 @@ import (
 // allow, and the whole key below the 1024 of S3.
 const maxSegment = 200
 
-// truncatedLen is how much of a longer name begins its folder.
+// truncatedLen is how many bytes of an escaped name are kept if it exceeds maxSegment.
 const truncatedLen = 100
 
 // Segment is a resource's name as one path segment. A long name is cut and
@@ -28,7 +28,7 @@ func Segment(resource string) string {
 	return name[:truncatedLen] + "~" + checksum([]byte(resource))
 }
 
-// SegmentPrefix begins the Segment of every resource that begins with prefix.
+// SegmentPrefix converts a prefix of resource names to a prefix of their folder names, for listing.
 func SegmentPrefix(prefix string) string {
 	name := Escape(prefix)
 	return name[:min(len(name), truncatedLen)]
@@ -62,8 +62,8 @@ func DataName(fenceID, seq int64) string {
 	return fmt.Sprintf(DataPrefix+"%020d/%012d-%s", fenceID, seq, rand.Text())
 }
 
-// CopyName is the name for a copy of an inline value, to which no entry refers. Equal values of
-// one tenure share it.
+// CopyName returns the name of the object to which PresignGet copies the inline value of en. No
+// entry refers to that object. Equal values written under one fence share the name.
 func CopyName(en *Entry) string {
 	return fmt.Sprintf(DataPrefix+"%020d/copy-%s", en.Fence, en.SHA256)
 }
@@ -71,13 +71,13 @@ func CopyName(en *Entry) string {
 // MaxLinkLife is the longest that a presigned request may live, in version 4 of AWS's signatures.
 const MaxLinkLife = 7 * 24 * time.Hour
 
-// parseCopyName returns the checksum in the name of a copy.
+// parseCopyName reports whether name comes from [CopyName], and returns the checksum in it.
 func parseCopyName(name string) (sum string, isCopy bool) {
 	_, sum, isCopy = strings.Cut(name, "/copy-")
 	return sum, isCopy
 }
 
-// DataFence is the fence ID in a data name, 0 when it is none.
+// DataFence returns the fence ID in the name of a value or page, or 0 for any other name.
 func DataFence(name string) int64 {
 	rest, ok := strings.CutPrefix(name, DataPrefix)
 	if !ok {
@@ -94,14 +94,14 @@ func DataFence(name string) int64 {
 	return fence
 }
 
-// dataSeq is a version of the register before which a data name was not in use: the one that its
-// writer had seen, or the next. It is 0 for a copy.
+// dataSeq returns the register version in an object's name, or 0 for a [CopyName]. It is the
+// version that the writer had last seen or was writing, so no earlier version refers to the object.
 func dataSeq(name string) int64 {
 	digits, _, _ := strings.Cut(name[strings.LastIndex(name, "/")+1:], "-")
 	seq, _ := strconv.ParseInt(digits, 10, 64)
 	return seq
 }
 
-// HolderHash is a holder as it is stored: whoever reads the register cannot write
-// as the holder.
+// HolderHash returns the hash of f.Holder that a register stores. Storing only a hash keeps readers
+// of the register from writing as the holder.
 func HolderHash(f fencedstore.Fence) string { return checksum([]byte(f.Holder)) }

@@ -22,7 +22,8 @@ type Ref struct {
 	SHA256 string `json:"sha256"` // hex
 }
 
-// valid reports whether something that fence has written may have this Ref.
+// valid reports whether ref has a well-formed name and size, and names a page written under fence
+// or an older fence.
 func (ref Ref) valid(fence int64) bool {
 	df := DataFence(ref.Data)
 	return df != 0 && df <= fence && ref.Size >= 0 && ref.Size <= MaxPageSize
@@ -41,8 +42,8 @@ type Loader interface {
 	Load(ctx context.Context, refs []Ref) ([]*Page, error)
 }
 
-// item is an entry of a leaf, or a child of a branch under the child's first key. In a list
-// of changes, an item with neither removes its key.
+// item is one element of a page. In a leaf, entry is set. In a branch, child is set and key is the
+// child's first key. In a list of changes, a nil entry deletes the key.
 type item struct {
 	key   string
 	entry *Entry

@@ -8,10 +8,10 @@ import (
 // maxRecordBytes bounds the records of a register, in bytes, so that a claim always has room.
 const maxRecordBytes = MaxSize / 2
 
-// Record is an unfinished write of an ordinary object. It is not changed once it is in a register.
+// Record describes an unfinished Publish call. It is immutable once it is in a register.
 type Record struct {
-	Fence int64  `json:"fence,string"` // of the tenure that began the write
-	Write string `json:"write"`        // random; the object has it as MetaPublish
+	Fence int64  `json:"fence,string"` // the writer's fence ID
+	Write string `json:"write"`        // random ID, also stored in the object's metadata under MetaPublish
 
 	// Upload is the ID of the multipart upload. It and the fields below are empty until the
 	// write is committed.
@@ -20,26 +20,30 @@ type Record struct {
 	Size   int64    `json:"size,omitempty,string"`
 	// Over is the ETag of the previous object, empty if there was none.
 	Over string `json:"over,omitempty"`
-	// Conditional says that a completion has Over as its condition.
+	// Conditional says that CompleteMultipartUpload is sent with If-Match: Over, or with
+	// If-None-Match: * if Over is empty.
 	Conditional bool `json:"conditional,omitempty"`
 	// Withdrawn says that nobody may complete the upload, and anybody may abort it.
 	Withdrawn bool `json:"withdrawn,omitempty"`
-	// Until is when claims stop waiting for the object. It is zero while the upload is open.
+	// Until is set if the multipart upload has ended but its object has not appeared. Claims wait
+	// for the object until this time.
 	Until time.Time `json:"until,omitzero"`
 }
 
 // MetaPublish is the metadata by which an ordinary object shows which write made it.
 const MetaPublish = "fenced-write"
 
-// Committed reports whether a completion of the upload may have been sent. r may be nil.
+// Committed reports whether the upload is recorded in r, after which CompleteMultipartUpload may be
+// sent at any time. r may be nil.
 func (r *Record) Committed() bool { return r != nil && r.Upload != "" }
 
-// Is reports whether r, which may be nil, is a state of the same write as other.
+// Is reports whether r and other describe the same Publish call. r may be nil.
 func (r *Record) Is(other *Record) bool { return r != nil && r.Write == other.Write }
 
-// weight is at least the bytes that the record takes, if no text has control characters.
+// weight returns an upper bound on the record's JSON size, provided that its strings have no
+// control characters.
 func (r *Record) weight(key string) int {
-	const overhead = 200 // with punctuation, numbers and Until
+	const overhead = 200 // bytes of JSON field names, punctuation, numbers and Until
 	n := overhead + 2*(len(key)+len(r.Write)+len(r.Upload)+len(r.Over))
 	for _, etag := range r.Parts {
 		n += len(etag) + len(`"\"\"",`)
@@ -50,7 +54,8 @@ func (r *Record) weight(key string) int {
 // Record returns the record of a key of the bucket, or nil.
 func (v View) Record(key string) *Record { return v.reg.Publishing[key] }
 
-// SetRecord sets the record of a key of the bucket. It fails with an [ErrTooLarge].
+// SetRecord records r as the unfinished Publish of key. It returns [ErrTooLarge] if the records
+// together exceed their size limit.
 func (d *Draft) SetRecord(key string, r *Record) error {
 	if d.reg.Publishing == nil {
 		d.reg.Publishing = map[string]*Record{}
@@ -66,15 +71,16 @@ func (d *Draft) SetRecord(key string, r *Record) error {
 	return nil
 }
 
-// RemoveRecord removes the record of a key, unless it is that of another write than r.
+// RemoveRecord removes the record of key if it describes the same Publish call as r.
 func (d *Draft) RemoveRecord(key string, r *Record) {
 	if d.Record(key).Is(r) {
 		delete(d.reg.Publishing, key)
 	}
 }
 
-// storedVersion is the version in the first line. Records raise it, so that releases which would
-// claim without finishing them refuse the register.
+// storedVersion returns the format number for the register's first line. An unfinished Publish
+// raises the number, so that older releases refuse the register instead of claiming it without
+// finishing the Publish.
 func (r *Register) storedVersion() int {
 	if len(r.Publishing) > 0 {
 		return VersionPublishing
@@ -82,7 +88,8 @@ func (r *Register) storedVersion() int {
 	return r.version
 }
 
-// checkRecords validates decoded records, and sets the version to that of the entries.
+// checkRecords validates r.Publishing after decoding. If r.version is VersionPublishing, which says
+// nothing about the entries' layout, checkRecords replaces it with the underlying format, 1 to 3.
 func (r *Register) checkRecords() error {
 	if (r.version == VersionPublishing) != (len(r.Publishing) > 0) {
 		return Corrupt("its version is not that of its content")

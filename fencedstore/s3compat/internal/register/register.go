@@ -54,26 +54,31 @@ type Register struct {
 	// History holds the IDs of the writes before, oldest first and without
 	// gaps: the last one made version Seq-1.
 	History []string `json:"history"`
-	// Entries take precedence over those in the Manifest. A nil one hides a key there.
+	// Entries take precedence over those in the Manifest. A nil entry is a tombstone for a key
+	// there.
 	Entries  map[string]*Entry `json:"entries,omitzero"`
 	Manifest *Ref              `json:"manifest,omitempty"`
 	Dropped  []Dropped         `json:"dropped,omitempty"`
-	// Log is the newest page of what did not fit Dropped.
+	// Log is the newest page of the log, a linked list of pages into which Dropped overflows.
 	Log *LogRef `json:"log,omitempty"`
-	// Collected is the Seq up to which the pages of Log have been worked off.
+	// Collected is the Seq of the newest log page that GC has finished with. That page and older
+	// ones may be gone.
 	Collected int64 `json:"collected,omitempty,string"`
-	// Lapsed is the greatest time of what fell off Dropped in a version without a log.
+	// Lapsed is the latest time of any Dropped record that was lost before GC processed it, as when
+	// the list overflows without a log, or a log page is missing.
 	Lapsed string `json:"lapsed,omitempty"`
-	// Origin is the oldest fence whose objects the register can account for, 0 if it is not known.
+	// Origin is the fence at which the register's known history begins, or 0 if unknown. An
+	// orphaned object of an older fence shows that a register was lost.
 	Origin int64 `json:"origin,omitempty,string"`
-	// Doubt is the newest fence whose objects may have lost their keys. GC leaves them to a repair.
+	// Doubt is a fence ID, set after a restore or repair. Orphaned objects of fences up to Doubt
+	// may be values that have lost their keys, so GC keeps them for a repair.
 	Doubt int64 `json:"doubt,omitempty,string"`
 	// Takeovers are some of the claims that changed the fence, oldest first.
 	Takeovers []Takeover `json:"takeovers,omitempty"`
 	// Publishing has the unfinished writes of ordinary objects, by their keys in the bucket.
 	Publishing map[string]*Record `json:"publishing,omitempty"`
 
-	version int // of the entries; see storedVersion
+	version int // format of the entries, 1 to 3; storedVersion adds format 4
 	size    int64
 }
 

@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// KeyRange is the keys from From up to, and without, To. An empty To means no end.
+// KeyRange is the half-open range of keys [From, To). An empty To means no end.
 type KeyRange struct{ From, To string }
 
-// unpage moves all entries into the register, however many they are. If lost is not nil, it
-// passes over pages that are missing or corrupt, and adds their keys to lost.
+// unpage moves all entries from the manifest into the register, regardless of size. If lost is not
+// nil, unpage skips missing or corrupt pages, and adds their key ranges to lost.
 func (d *Draft) unpage(ctx context.Context, lost *[]KeyRange) error {
 	all := map[string]*Entry{}
 	if err := d.takeSubtree(ctx, d.root(), "", all, lost); err != nil {
@@ -29,7 +29,8 @@ func (d *Draft) unpage(ctx context.Context, lost *[]KeyRange) error {
 	return nil
 }
 
-// takeSubtree takes a subtree, whose keys lie before end, out of the draft and adds its entries to all.
+// takeSubtree adds every entry in the subtree of items to all, and releases the subtree's pages.
+// end is the exclusive upper bound of the subtree's keys, used to report unreadable ranges in lost.
 func (d *Draft) takeSubtree(ctx context.Context, items []item, end string, all map[string]*Entry, lost *[]KeyRange) error {
 	if !isBranch(items) {
 		maps.Copy(all, entriesOf(items))
@@ -43,7 +44,7 @@ func (d *Draft) takeSubtree(ctx context.Context, items []item, end string, all m
 	case len(items) == 1:
 		*lost = append(*lost, KeyRange{items[0].key, end})
 		return nil
-	default: // find the page by halves
+	default: // bisect to find which pages are unreadable
 		half := len(items) / 2
 		if err := d.takeSubtree(ctx, items[:half], items[half].key, all, lost); err != nil {
 			return err
@@ -63,12 +64,15 @@ func (d *Draft) takeSubtree(ctx context.Context, items []item, end string, all m
 	return nil
 }
 
-// Salvage makes the draft write all readable entries to new pages. It returns the keys of the
-// pages that cannot be read.
+// Salvage begins a repair: it loads all readable entries into the draft, so that the manifest is
+// rebuilt. It returns the key ranges of unreadable pages.
 func (d *Draft) Salvage(ctx context.Context) (lost []KeyRange, err error) {
 	d.changed = true
-	d.Doubt(d.reg.Origin - 1) // GC need not refuse any more
-	// Doubt comes from a restore, or from a repair, which leaves neither origin nor takeovers.
+	// Orphaned objects older than Origin make GC fail. Convert Origin to Doubt, so that GC only
+	// keeps them.
+	d.Doubt(d.reg.Origin - 1)
+	// If Doubt covers the current fence, the register was either restored or repaired under this
+	// fence. A repair clears Origin and Takeovers, so if either is set, it was a restore.
 	restored := d.reg.Doubt >= d.reg.Fence && (d.reg.Origin != 0 || len(d.reg.Takeovers) > 0)
 	d.reg.Origin = 0
 	err = d.unpage(ctx, &lost)
@@ -76,10 +80,13 @@ func (d *Draft) Salvage(ctx context.Context) (lost []KeyRange, err error) {
 	return lost, err
 }
 
-// Keyless must be called after Salvage, with the names of all objects. If the caller has seen damage
-// or the names show damage, Keyless returns every object without a key, oldest first. The draft then
-// lists no object as dropped, so the caller must give each returned object a key or release the
-// object. Uploads that the draft's own fence may yet commit are left out.
+// Keyless returns the objects that a repair must examine. Call it after Salvage, with the names of
+// all objects. It returns nothing unless damaged is true or Keyless itself finds signs of damage.
+//
+// After damage, it returns every object that no key refers to, oldest first. It also empties the
+// Dropped list and the log, so the caller must Put or Release each returned object. Uploads that
+// the draft's own fence may yet commit are left out, unless Salvage found a lost page or a restore
+// under that fence.
 func (d *Draft) Keyless(ctx context.Context, names []string, damaged bool) ([]string, error) {
 	s, err := d.NewSweep(ctx, time.Time{})
 	if err != nil {
@@ -102,7 +109,7 @@ func (d *Draft) Keyless(ctx context.Context, names []string, damaged bool) ([]st
 	d.reg.Dropped = nil
 	d.reg.Log = nil
 	d.reg.Takeovers = nil
-	d.Doubt(d.reg.Fence) // the operator may yet restore objects
+	d.Doubt(d.reg.Fence) // make GC keep objects that an operator restores after this repair
 	return slices.DeleteFunc(slices.Sorted(slices.Values(names)), func(name string) bool {
 		fence := DataFence(name)
 		return used[name] || fence == 0 || fence > d.reg.Fence

@@ -22,9 +22,9 @@ type scan struct {
 
 	prefix, from string
 	yield        func(key string, en *Entry) bool
-	onPage       func(Ref) // if not nil, it is told of each page
+	onPage       func(Ref) // optional callback for each page visited
 
-	recent  []item // entries of the register that are still to come
+	recent  []item // the register's own entries that have not been yielded yet
 	ahead   int
 	stopped bool
 }
@@ -41,7 +41,8 @@ func (s *scan) run(ctx context.Context) error {
 	return nil
 }
 
-// inRange returns the items that are in the range, or lead into it.
+// inRange returns the items that match s.prefix and s.from. For a branch, it returns the children
+// that may contain such keys.
 func (s *scan) inRange(items []item) []item {
 	i, found := search(items, s.from)
 	if isBranch(items) && !found {

@@ -16,19 +16,20 @@ const (
 	Remove                // it is garbage whose grace period has passed
 )
 
-// Sweep decides what is garbage as of one version. What it calls garbage stays so in all later
-// versions, unless a repair gives it a key. It is not safe for concurrent use.
+// Sweep decides which objects are garbage, based on one version of the register. Later commits
+// cannot revive garbage, except for a repair. A Sweep is not safe for concurrent use.
 type Sweep struct {
 	reg          *Register
 	cutoff       time.Time
 	used         map[string]bool
-	expired      map[string]bool // by dropped name: whether each of its drops was before limit
-	expiredLog   []LogRef        // the oldest pages, as far as all that they list has expired
-	lostLog      *LogRef         // the page at which the log breaks off
-	unusedCopies []string        // of values that are gone, and not listed as dropped yet
+	expired      map[string]bool // for each dropped object, whether it was last dropped before cutoff
+	expiredLog   []LogRef        // log pages older than the first page with an unexpired record
+	lostLog      *LogRef         // the missing or corrupt page at which the log breaks off, or nil
+	unusedCopies []string        // PresignGet's copies of deleted or replaced values, to be listed as dropped
 }
 
-// NewSweep reads all pages. Garbage from before limit has had its grace period.
+// NewSweep reads all pages to learn which objects are in use or dropped. Objects that became
+// garbage before cutoff are past their grace period.
 func (v View) NewSweep(ctx context.Context, cutoff time.Time) (*Sweep, error) {
 	used, err := v.references(ctx, true)
 	if err != nil {
@@ -44,7 +45,9 @@ func (v View) NewSweep(ctx context.Context, cutoff time.Time) (*Sweep, error) {
 			unfinished = ref.Seq
 		}
 	})
-	if s.lostLog != nil { // what it listed has fallen off, at the latest with this version
+	// With a log page lost, we cannot tell when its objects were dropped. Assume the latest
+	// possible time: that of this register version.
+	if s.lostLog != nil {
 		lapsed := *v.reg
 		lapsed.raiseLapsed(lapsed.At)
 		s.reg = &lapsed
@@ -53,7 +56,7 @@ func (v View) NewSweep(ctx context.Context, cutoff time.Time) (*Sweep, error) {
 	return s, err
 }
 
-// addDropped records dropped data, and reports whether all of it has expired.
+// addDropped adds list to s.expired, and reports whether all its records are older than s.cutoff.
 func (s *Sweep) addDropped(list []Dropped) bool {
 	all := true
 	for _, d := range list {
@@ -74,7 +77,8 @@ func (s *Sweep) isOrphan(name string) bool {
 	return fence != 0 && fence <= s.reg.Fence && !s.used[name] && !dropped
 }
 
-// Judge decides about the object name. modified is nil if the store does not tell.
+// Judge decides what GC does with the named object. modified is its Last-Modified, or nil if
+// unknown.
 func (s *Sweep) Judge(name string, modified *time.Time) Verdict {
 	fence := DataFence(name)
 	if fence == 0 || fence > s.reg.Fence || s.used[name] {
@@ -84,15 +88,19 @@ func (s *Sweep) Judge(name string, modified *time.Time) Verdict {
 	sum, isCopy := parseCopyName(name)
 	switch {
 	case isCopy && s.used[sum] && (modified == nil || s.cutoff.Sub(*modified) < MaxLinkLife):
-		return Keep // its value has moved to another entry, and a link may still work
+		// An entry still has the value that PresignGet copied here, and a presigned URL for this
+		// copy may still be valid.
+		return Keep
 	case dropped:
 	case fence <= s.reg.Doubt:
 		return Wait
-	case fence < s.reg.Fence && isCopy: // its value was dropped at the latest with this version
+	case fence < s.reg.Fence && isCopy:
+		// Nothing records when this copy of an inline value became unused. Count the grace period
+		// from the latest possible time: that of this register version.
 		if expired = (Dropped{At: s.reg.At}).Before(s.cutoff); !expired {
 			s.unusedCopies = append(s.unusedCopies, name)
 		}
-	case fence < s.reg.Fence: // never committed, or fallen off the list
+	case fence < s.reg.Fence: // the object was never committed, or its Dropped record was lost
 		lapsedLongAgo := s.reg.Lapsed == "" || Dropped{At: s.reg.Lapsed}.Before(s.cutoff)
 		expired = modified != nil && modified.Before(s.cutoff) && lapsedLongAgo
 	case modified == nil || !s.reg.mayHaveLapsed(*modified):

@@ -29,7 +29,8 @@ func (v View) Get(ctx context.Context, key string) (found *Entry, err error) {
 	return found, err
 }
 
-// root is a branch whose only child is the manifest, under the empty key.
+// root returns the starting point for tree walks: a synthetic branch whose only child is the
+// manifest's root page, or nil if there is no manifest.
 func (v View) root() []item {
 	if v.reg.Manifest == nil {
 		return nil
@@ -62,10 +63,10 @@ func search(items []item, key string) (i int, found bool) {
 	return slices.BinarySearchFunc(items, key, func(it item, key string) int { return strings.Compare(it.key, key) })
 }
 
-// childKeys is the part of some sorted keys that belongs to one child of a branch.
+// childKeys holds the keys of a lookup or merge that fall under one child of a branch page.
 type childKeys struct {
 	keys  []item
-	items []item // of the child; loaded only if there are keys
+	items []item // the child page's items; not loaded if keys is empty
 }
 
 // distribute splits sorted keys among the children of a branch, and loads those that get any.
@@ -94,7 +95,8 @@ func (v View) distribute(ctx context.Context, branch, keys []item) ([]childKeys,
 	return shares, nil
 }
 
-// lookUp calls found for each of the sorted keys that is in the subtree with these items.
+// lookUp searches the subtree of items for keys, which must be sorted, and calls found for each
+// match.
 func (v View) lookUp(ctx context.Context, items, keys []item, found func(item)) error {
 	if !isBranch(items) {
 		for _, k := range keys {
