@@ -18,15 +18,16 @@ import (
 type orphan struct {
 	name    string
 	value   *register.Entry            // nil for a page
-	keyHint string                     // key of the value
-	entries map[string]*register.Entry // of a leaf
+	keyHint string                     // the value's original key, from the object's metadata
+	entries map[string]*register.Entry // set if the object is a leaf page
 }
 
-// examine finds out what an object holds. One that is gone counts as an empty page.
+// examine finds out whether the named object is a value or a page. A missing object counts as an
+// empty page.
 func (r *repairer) examine(ctx context.Context, name string) (orphan, error) {
 	o := orphan{name: name}
 	info, err := r.bucket.Head(ctx, r.folder+name)
-	if bucket.IsAbsentHead(err) { // which a proxy may have said
+	if bucket.IsAbsentHead(err) { // a 404 to HEAD may come from a proxy, so confirm it with a GET
 		if _, again := r.read(ctx, name, 0); bucket.IsAbsent(again) {
 			return o, nil
 		}
@@ -45,7 +46,7 @@ func (r *repairer) examine(ctx context.Context, name string) (orphan, error) {
 	return o, nil
 }
 
-// adopt gives keys to the values in some objects, and releases the pages among them.
+// adopt examines the named orphans. Values get a lost+found key, and pages are released for GC.
 func (r *repairer) adopt(ctx context.Context, names []string) error {
 	objects := make([]orphan, len(names))
 	err := parallel.Each(ctx, len(names), object.MaxParallel, func(i int) (err error) {
@@ -75,12 +76,13 @@ func (r *repairer) adopt(ctx context.Context, names []string) error {
 	return r.adoptInline(ctx, objects)
 }
 
-// adoptInline gives keys to the inline values of leaves. Many leaves may have the same value of a
-// key: it is taken once, and not at all if the key has it.
+// adoptInline gives lost+found keys to the inline values in orphaned leaf pages. A key-value pair
+// that appears in several pages is adopted once. It is skipped if the key still has that value.
 func (r *repairer) adoptInline(ctx context.Context, leaves []orphan) error {
 	taken := map[[2]string]bool{}
 	for _, o := range slices.Backward(leaves) {
-		for _, key := range slices.Sorted(maps.Keys(o.entries)) { // so that a preview has the same keys
+		// Sort, so that PreviewRepair and Repair generate the same lost+found keys.
+		for _, key := range slices.Sorted(maps.Keys(o.entries)) {
 			en := o.entries[key]
 			current, err := r.draft.Get(ctx, key)
 			if err != nil {
@@ -95,7 +97,8 @@ func (r *repairer) adoptInline(ctx context.Context, leaves []orphan) error {
 	return nil
 }
 
-// putFound stores en, which was found in the object name.
+// putFound adds en to the draft under a lost+found key. The key is built from name, the object in
+// which en was found, and from the value's old key if possible.
 func (r *repairer) putFound(name, was string, en *register.Entry) {
 	id := r.prefix + strings.ReplaceAll(strings.TrimPrefix(name, register.DataPrefix), "/", "-")
 	was = r.oldKey(was)

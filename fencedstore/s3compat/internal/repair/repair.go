@@ -70,7 +70,7 @@ type repairer struct {
 // checkValues compares each key's entry with the object sizes from a listing. It deletes a key whose
 // object is not listed only if a read confirms that the object is absent: a listing may be out of date.
 func (r *repairer) checkValues(ctx context.Context, sizes map[string]int64) error {
-	var keys, names []string // of data that is not listed
+	var keys, names []string // keys whose objects the listing lacks, and those objects' names
 	err := r.draft.Range(ctx, "", "", func(key string, en *register.Entry) bool {
 		switch size, listed := sizes[en.Data]; {
 		case en.Inline():
