@@ -14,14 +14,14 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// errBatchDone is what a Batch says outside its Update.
+// errBatchDone is returned by a Batch that is used after its Update has ended.
 var errBatchDone = errors.New("s3compat: the batch has ended")
 
 // Batch collects the changes of one [Store.Update]. It belongs to one
 // goroutine and to the function that it was given to.
 type Batch struct {
 	s          *Store
-	inlineRoom int64 // for inline values
+	inlineRoom int64 // bytes left for inline values
 	write      commit.Write
 	staging    *object.Staging
 	err        error // a misuse or a failed upload: the batch cannot be committed
@@ -54,7 +54,7 @@ func (s *Store) update(ctx context.Context, op string, f fencedstore.Fence, fn f
 		return fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, storekit.WithCause(ctx, err)))
 	}
 	b := &Batch{s: s, inlineRoom: room, staging: s.objects.Stage(ctx, f, st.Seq())}
-	discard := true // nothing was sent that would refer to what is uploaded
+	discard := true // until the commit is sent, nothing refers to the uploads, so deleting them is safe
 	defer func() {
 		b.done = true
 		b.staging.Close(discard)
@@ -62,7 +62,9 @@ func (s *Store) update(ctx context.Context, op string, f fencedstore.Fence, fn f
 	if err = b.joinError(fn(b)); err == nil {
 		err = storekit.WithCause(ctx, b.staging.Wait())
 	}
-	if bucket.IsUploadGone(err) { // a successor's GC may have ended it
+	// A newer holder's GC may have aborted our multipart upload. If f is stale, report the refusal
+	// instead of the upload's error.
+	if bucket.IsUploadGone(err) {
 		if refusal := s.refusalOf(ctx, f); refusal != nil {
 			return fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, refusal))
 		}
@@ -70,13 +72,14 @@ func (s *Store) update(ctx context.Context, op string, f fencedstore.Fence, fn f
 	if err != nil {
 		return s.wrapFenced(op, f, err)
 	}
-	discard = false // if a hook of the client panics, the commit may have taken effect
+	discard = false // keep the uploads if Commit panics: the commit may have taken effect
 	err = s.registers.Commit(ctx, op, f, b.write)
 	discard = err != nil && !errors.Is(err, fencedstore.ErrUnknownOutcome)
 	return fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, err))
 }
 
-// refusalOf reads the register, and returns why it refuses f. It is nil if the read fails.
+// refusalOf reads the register, and returns the error with which it refuses f. The result is nil if
+// f is current or the read fails.
 func (s *Store) refusalOf(ctx context.Context, f fencedstore.Fence) error {
 	if st, err := s.registers.Read(ctx, f.Resource); err == nil {
 		return commit.CheckWrite(f, st.Register)
@@ -84,8 +87,8 @@ func (s *Store) refusalOf(ctx context.Context, f fencedstore.Fence) error {
 	return nil
 }
 
-// joinError is why the batch cannot be committed: err, which its function has
-// returned, and a misuse that the function has kept to itself.
+// joinError joins err, the result of Update's callback, with any error of a Batch method that the
+// callback has ignored.
 func (b *Batch) joinError(err error) error {
 	if b.err == nil || errors.Is(err, b.err) {
 		return err
@@ -93,7 +96,8 @@ func (b *Batch) joinError(err error) error {
 	return errors.Join(err, b.err)
 }
 
-// checkCall refuses a misuse now and, should fn ignore it, at the end.
+// checkCall fails if the batch has ended or a key is invalid. An invalid key is also recorded in
+// b.err, so that Update fails even if its callback ignores the error.
 func (b *Batch) checkCall(keys ...string) error {
 	if b.done {
 		return errBatchDone
@@ -140,8 +144,8 @@ func (b *Batch) Delete(key string) error {
 	return nil
 }
 
-// Clear removes every key, those that the batch has put before included. It also works if pages
-// of the resource are lost.
+// Clear removes every key, including those put earlier in this batch. It works even if pages of the
+// resource are lost.
 func (b *Batch) Clear() error {
 	if err := b.checkCall(); err != nil {
 		return err

@@ -89,7 +89,7 @@
 // If the bucket loses a register, or an older register is restored, the resource's mark is lost
 // too. A Store that has seen the newer register then returns [ErrRegisterGone]. A Store that has
 // not seen the newer register, such as the Store of a new process, cannot detect the loss when it
-// claims. A Store also forgets a register after it has seen 65,536 other registers.
+// claims. A Store may also forget a register once it has seen 65,536 other registers.
 //
 // After such a loss, the bucket can have values that the register no longer lists. GC can delete
 // those values. So after every restore, follow "Recover lost objects" in [docs/s3.md] before GC runs.

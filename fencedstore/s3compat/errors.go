@@ -20,11 +20,13 @@ var (
 	ErrConditionsUnsupported = s3err.ErrConditionsUnsupported
 	// ErrStaleReads says that a read did not show what was written before.
 	ErrStaleReads = s3err.ErrStaleReads
-	// ErrRegisterGone says that a register was deleted, or replaced by an older one. This Store
-	// does not create it again, because that would let every older holder in. From [Store.GC] it
-	// says that the register has forgotten values: see [Store.Repair]. A Store that knew the newer
-	// register refuses every call until the replacement has reached as many commits. In a new
-	// process only GC fails.
+	// ErrRegisterGone says that a register was deleted, or replaced by an older copy. A Store that
+	// has seen the newer register does not recreate it, because that would let stale holders in.
+	// Such a Store refuses every call until the replacement has as many commits as the lost
+	// register.
+	//
+	// In a new process only [Store.GC] returns this error, when it finds values that the register
+	// does not know of. See [Store.Repair].
 	ErrRegisterGone = s3err.ErrRegisterGone
 	// ErrCorrupt says that what was read is not what was written. If objects are lost, see
 	// [Store.Repair].
@@ -32,10 +34,10 @@ var (
 	// ErrVersion says that a register was written by a later release in a
 	// format that this one cannot read. For details, use errors.As with *[VersionError].
 	ErrVersion = s3err.ErrVersion
-	// ErrTooLarge says that a value has too many parts, or that the entries of
-	// a resource would take more than MaxManifest under Options.MaxVersion 2. From [Store.Publish]
-	// it can also say that too many writes of the resource are unfinished at once: there is room for
-	// some hundred, with about 12,000 parts in all.
+	// ErrTooLarge says that a value has too many parts, or that the entries of a resource would take
+	// more than MaxManifest under Options.MaxVersion 2. From [Store.Publish] it can also say that too
+	// many writes of the resource are unfinished at once: there is room for a few hundred, with about
+	// 12,000 parts in all.
 	ErrTooLarge = register.ErrTooLarge
 	// ErrContended says that a claim or a commit lost to other writers too
 	// often, or that another process wrote the key of a [Store.Publish]. It had no effect.
@@ -50,20 +52,20 @@ var (
 	ErrRange = errors.New("s3compat: the range lies outside the value")
 )
 
-// Error says where something failed. Every error of a [Store] that is not
-// about an argument is one; [errors.Is] and [errors.As] find what is behind it.
+// Error adds the operation, the object and the fence to an underlying error, which [errors.Is] and
+// [errors.As] can find. Except for errors about an argument, every error of a [Store] is an *Error.
 type Error struct {
 	// Op is what was asked for: "claim", "put", "get", …
 	Op string
 	// Bucket and Key name the object, which is the register or the data. With
 	// [fencedstore.ErrNotFound], Key is the caller's key or upload name that is absent.
 	Bucket, Key string
-	// Fence is that of the call; zero where it needs none.
+	// Fence is the call's fence, or zero for a call that takes none.
 	Fence fencedstore.Fence
 	// Err is what went wrong.
 	Err error
 
-	resource string // of an absent key; an object's key has it already
+	resource string // set only for ErrNotFound, where Key does not include the resource
 }
 
 func (e *Error) Error() string {
@@ -115,12 +117,13 @@ type notFoundError struct{ resource, key string }
 func (e *notFoundError) Error() string { return fencedstore.ErrNotFound.Error() }
 func (e *notFoundError) Unwrap() error { return fencedstore.ErrNotFound }
 
-// wrapFenced is wrapError for the register of f.
+// wrapFenced wraps a non-nil err in an *Error that names the register of f's resource.
 func (s *Store) wrapFenced(op string, f fencedstore.Fence, err error) error {
 	return s.wrapError(op, s.layout.Key(f.Resource), f, err)
 }
 
-// wrapError says where err happened.
+// wrapError wraps a non-nil err in an *Error. For a notFoundError, the Error names the absent key
+// instead of key.
 func (s *Store) wrapError(op, key string, f fencedstore.Fence, err error) error {
 	if err == nil {
 		return nil

@@ -24,8 +24,8 @@ type Collected struct {
 	Bytes   int64
 	// Uploads counts the unfinished multipart uploads that were aborted.
 	Uploads int
-	// Waiting counts what was left for a later [Store.GC]: garbage within the grace period, and
-	// uncommitted data of the caller's own tenure. It also counts what is left for [Store.Repair].
+	// Waiting counts what was left for a later [Store.GC], such as garbage within the grace period,
+	// or for [Store.Repair]. Uncommitted uploads of the caller's own tenure normally do not count.
 	Waiting int
 }
 
@@ -33,25 +33,28 @@ type Collected struct {
 // uncommitted uploads of older fences. Both are kept for Options.Grace, for readers. Uncommitted
 // uploads of f's own tenure stay, since one of its writers may be about to commit them.
 //
-// GC reads all pages of the resource. It also moves recent changes into them, so that a later
-// GC removes replaced and deleted small values from the bucket.
+// GC reads all pages of the resource. It also rewrites the pages whose keys have changed recently,
+// so that a later GC removes replaced and deleted small values from the bucket.
 //
-// Under Options.MaxVersion 2, a register lists only 256 replaced or deleted objects. A later tenure
-// collects any further objects, once the list has not overflowed for Grace.
+// Under Options.MaxVersion 2, a register lists only 256 replaced or deleted objects. Objects that
+// overflow the list are collected under a later fence, once the list has not overflowed for Grace.
 //
 // GC removes nothing if it cannot tell what is in use. It returns an [ErrCorrupt] if a page of keys
 // is lost, and an [ErrRegisterGone] if objects show that the register was deleted or replaced by an
 // older one. Then call [Store.Repair].
 //
-// After a register was copied or restored, or a Repair has seen damage, an uncommitted upload from
-// before may be a value that has lost its key. GC counts it as Waiting, and collects the rest. The
-// same goes for the copies that PresignGet has made, and under MaxVersion 2 for the objects beyond
-// the 256. To remove them, call Repair under a new fence and delete what it finds.
+// After a register was copied or restored, or a Repair has seen damage, some earlier objects may be
+// values that have lost their keys. GC keeps these objects and counts them as Waiting:
+//   - uploads that appear uncommitted
+//   - the copies that PresignGet has made
+//   - under MaxVersion 2, objects that overflowed the list of 256
 //
-// GC cannot recognise every restore, and may then delete values that the register lacks. So call
+// To remove them, call Repair under a new fence and delete what it finds.
+//
+// GC cannot recognize every restore, and may then delete values that the register lacks. So call
 // Repair after every restore, before GC runs.
 //
-// GC does not look at the objects of [Store.Publish], whose abandoned uploads a claim removes.
+// GC ignores the objects of [Store.Publish]. A claim removes the abandoned uploads of Publish.
 //
 // Any holder may collect, at any time. If GC fails, the result still counts what it has removed,
 // and the next GC continues from there.
@@ -65,12 +68,12 @@ func (s *Store) GC(ctx context.Context, f fencedstore.Fence) (Collected, error) 
 	return g.result, fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, err))
 }
 
-// collector is one GC.
+// collector holds the state of one GC call.
 type collector struct {
 	s      *Store
 	f      fencedstore.Fence
 	folder string
-	cutoff time.Time // what is younger stays
+	cutoff time.Time // now minus Options.Grace; newer garbage is kept
 	view   register.View
 	sweep  *register.Sweep
 	result Collected
@@ -112,7 +115,9 @@ func (g *collector) commit(ctx context.Context, change func(*register.Draft)) er
 	}}})
 }
 
-// checkLineage refuses to go on if the register has forgotten objects, and has it remember that.
+// checkLineage returns ErrRegisterGone if the listed objects prove that the register was deleted or
+// rolled back. It also records the finding in the register, so that later GCs fail too until a
+// repair.
 func (g *collector) checkLineage(ctx context.Context, listed []bucket.Listed) error {
 	names := make([]string, len(listed))
 	for i, o := range listed {
@@ -131,7 +136,7 @@ func (g *collector) checkLineage(ctx context.Context, listed []bucket.Listed) er
 	return err
 }
 
-// deleteGarbage removes the garbage among some data objects.
+// deleteGarbage deletes the listed objects that are garbage past its grace period.
 func (g *collector) deleteGarbage(ctx context.Context, listed []bucket.Listed) error {
 	var garbage []bucket.Listed
 	for _, o := range listed {
@@ -156,7 +161,7 @@ func (g *collector) deleteGarbage(ctx context.Context, listed []bucket.Listed) e
 	})
 }
 
-// abortUploads aborts what older tenures left half-uploaded.
+// abortUploads aborts the unfinished multipart uploads of older fences, after the grace period.
 func (g *collector) abortUploads(ctx context.Context) error {
 	uploads, err := g.s.bucket.ListUploads(ctx, g.s.layout.DataFolder(g.f.Resource))
 	for i := 0; err == nil && i < len(uploads); i++ {

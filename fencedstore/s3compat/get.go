@@ -25,7 +25,7 @@ type Info struct {
 	// ContentType and Metadata are those of [PutOptions].
 	ContentType string
 	Metadata    map[string]string
-	// FenceID is the tenure that wrote it.
+	// FenceID is the ID of the fence that wrote the value.
 	FenceID int64
 	// Modified is when it was written, by the store's clock, to within a minute.
 	Modified time.Time
@@ -38,9 +38,9 @@ type Object struct {
 	// Body is the value, or the range that was asked for. It can be read until the context of Get
 	// ends.
 	//
-	// Body ends with an [ErrCorrupt] instead of [io.EOF] if its length is wrong, or if a whole
-	// value has the wrong checksum. It then withholds the last bytes, so that [io.ReadFull] fails
-	// too. Of a range, only position and size are checked.
+	// Body ends with an [ErrCorrupt] instead of [io.EOF] if its length is wrong, or if a whole value
+	// has the wrong checksum. It then withholds the last bytes, so that [io.ReadFull] fails too. For a
+	// range, normally only position and size are checked.
 	//
 	// A download that is cut, or silent for Options.AttemptTimeout, is resumed where it stopped. If
 	// that keeps failing, the error is an [io.ErrUnexpectedEOF] or the transport's own, and the
@@ -54,15 +54,14 @@ type GetOptions struct {
 	// Offset is the position of the first byte. If it equals the value's size, the range is empty.
 	// A greater Offset is an [ErrRange].
 	Offset int64
-	// Length is the number of bytes; a range ends with the value at the latest.
-	// Zero means up to the end.
+	// Length is the maximum number of bytes to read. Zero means up to the end of the value.
 	Length int64
 }
 
 // Get reads a key of a resource, or returns [fencedstore.ErrNotFound]. It needs no fence, because
 // no older holder can change a value after the reader's claim. A small value takes one request, a
-// larger one two. In a resource of more than some hundred keys, a few pages are read besides,
-// unless they are cached.
+// larger one two. In a resource of more than a few hundred keys, Get also reads a few pages, unless
+// they are cached.
 func (s *Store) Get(ctx context.Context, resource, key string, opts *GetOptions) (*Object, error) {
 	opts = cmp.Or(opts, new(GetOptions))
 	if opts.Offset < 0 || opts.Length < 0 {
@@ -78,7 +77,8 @@ func (s *Store) Get(ctx context.Context, resource, key string, opts *GetOptions)
 	return o, s.wrapError("get", where, fencedstore.Fence{}, err)
 }
 
-// find is view for the entry of one key.
+// find calls fn with the entry of key, or returns ErrNotFound. If fn fails on a missing object,
+// find may call it again with a newer entry.
 func (s *Store) find(ctx context.Context, resource, key string, fn func(*register.Entry) error) error {
 	if err := validateKey(key); err != nil {
 		return err

@@ -64,10 +64,10 @@ type Options struct {
 	// first tries time out, values are sent twice: raise AttemptTimeout.
 	// Zero means DefaultAttemptTimeout; the least is a millisecond.
 	AttemptTimeout time.Duration
-	// SettleTimeout bounds how long a request is repeated while the store is down or
-	// overloaded, or while the outcome of a claim or a commit is open. After that the error
-	// is an ErrUnknownOutcome, or the last request's error if nothing can have happened. Zero means
-	// DefaultSettleTimeout; the least is a millisecond.
+	// SettleTimeout limits how long a request is retried while the store is down or overloaded, or
+	// while the outcome of a claim or commit is unknown. The call then fails with ErrUnknownOutcome
+	// if the write may have taken effect, and otherwise with the last request's error. Zero means
+	// DefaultSettleTimeout; the minimum is a millisecond.
 	SettleTimeout time.Duration
 	// Grace is how long GC keeps data that nothing refers to any more, for readers that
 	// are still reading it, by the clock of the store. It should not be less than the

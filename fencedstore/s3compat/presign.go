@@ -33,8 +33,8 @@ type Upload struct {
 	Name string
 }
 
-// PresignPut returns an [Upload] to f's resource, which must begin within expires. It checks f only
-// against what this Store already knows; [Store.CommitUpload] makes the binding check. Nothing is
+// PresignPut returns an [Upload] to f's resource, which must begin within expires. Its check of f
+// may use an outdated register; [Store.CommitUpload] makes the binding check. Nothing is
 // recorded, and an upload that is never committed is garbage of f's tenure.
 //
 // On a bucket with Object Lock, the client that uploads must add Content-MD5.
@@ -44,7 +44,7 @@ type Upload struct {
 // that second object, while a GC that is still running may remove it.
 //
 // An expires below a second or above seven days is a [fencedstore.ErrInvalidArgument]. A request
-// that was signed with temporary credentials ends with them at the latest.
+// that was signed with temporary credentials stops working when they expire.
 func (s *Store) PresignPut(ctx context.Context, f fencedstore.Fence, expires time.Duration) (Upload, error) {
 	const op = "presign"
 	if err := s.checkWritable(ctx, f); err != nil {
@@ -99,12 +99,17 @@ func (o *UploadOptions) validate() error {
 	return (&PutOptions{ContentType: o.ContentType, Metadata: o.Metadata}).validate()
 }
 
-// CommitUpload sets a key of f's resource to what was uploaded under name. The name must
-// come from [Store.PresignPut] with the same fence ID; a successor cannot adopt what an
-// older holder let upload. The error is a [fencedstore.ErrNotFound] if nothing was uploaded, or if
-// the upload was already committed and its key has since been replaced or deleted. Under
-// Options.MaxVersion 2, an uncommitted upload is also not found once 256 other objects have been
-// replaced or deleted; then presign a new upload. Other errors are those of [Store.Update].
+// CommitUpload sets a key of f's resource to what was uploaded under name. The name must come from
+// [Store.PresignPut] with the same fence ID: a successor cannot commit an upload that an older
+// holder presigned.
+//
+// The error is a [fencedstore.ErrNotFound] in these cases:
+//   - Nothing was uploaded.
+//   - The upload was already committed, and its key has since been replaced or deleted.
+//   - Under Options.MaxVersion 2, more than 256 other objects were replaced or deleted while the
+//     upload was uncommitted. Presign a new upload.
+//
+// Other errors are those of [Store.Update].
 func (s *Store) CommitUpload(ctx context.Context, f fencedstore.Fence, key, name string, opts *UploadOptions) error {
 	const op = "commit upload"
 	opts = cmp.Or(opts, new(UploadOptions))
@@ -118,8 +123,9 @@ func (s *Store) CommitUpload(ctx context.Context, f fencedstore.Fence, key, name
 		if register.DataFence(name) != f.ID {
 			return pkg.Invalid("name", "is not an upload of this fence")
 		}
-		// The upload is looked at for each version that is tried: the one before may have dropped
-		// it and let GC remove it.
+		// Prepare checks again that the upload exists whenever the commit retries on a newer
+		// register. Meanwhile, another writer may have committed and deleted the value, and GC may
+		// have removed its object.
 		var head bucket.Info
 		var headErr error
 		b.write.Prepare = func(ctx context.Context) { head, headErr = s.headUpload(ctx, f, name) }

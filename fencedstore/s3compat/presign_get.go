@@ -31,7 +31,7 @@ type DownloadOptions struct {
 // PresignGet makes a [Download] of the current value of a key, or returns
 // [fencedstore.ErrNotFound]. It needs no fence. expires is between a second and seven days. If the
 // key is replaced or deleted, the URL shows the old value until GC removes it, for at least
-// Options.Grace. A URL that was signed with temporary credentials ends with them at the latest.
+// Options.Grace. A URL that was signed with temporary credentials stops working when they expire.
 //
 // A value that is inline has no object, so PresignGet first uploads a copy, which lasts as long
 // as the value. With Options.ReadOnly that is an [ErrReadOnly]: give the writers a

@@ -17,7 +17,7 @@ import (
 )
 
 // PublishOptions are the headers of an object. A nil *PublishOptions and the zero value mean the
-// defaults. Texts are UTF-8 without control characters.
+// defaults. Strings must be UTF-8 without control characters.
 type PublishOptions struct {
 	// ContentType is the media type. Empty means application/octet-stream, as in the SDK.
 	ContentType string
@@ -32,19 +32,22 @@ type PublishOptions struct {
 	Size int64
 }
 
-// Publish writes an ordinary object under key, which is a whole key of the bucket. Any S3 client can
-// read the object. The body may have any size, and needs the memory of at most five parts; see
-// PublishOptions.Size. Publish does not interrupt a Read of the body, even if ctx has ended. The object gets the encryption and the ACL of the Store's [Options], and keeps nothing of
-// the object that it replaces.
+// Publish writes an ordinary object under key, which is the full key in the bucket. Any S3 client
+// can read the object. The body may have any size, and needs the memory of at most five parts; see
+// PublishOptions.Size. Publish does not interrupt a Read of the body, even if ctx has ended. The
+// object gets the encryption and the ACL of the Store's [Options], and keeps nothing of the object
+// that it replaces.
 //
 // When Publish returns nil, readers see the object. Once a newer fence of the resource is claimed,
 // no request of this call changes the object. Always write a key under the same resource: two
 // resources do not fence each other. There is no fenced delete, and several keys change one by one.
-// Concurrent calls for one key take turns. Under one fence, 128 calls run at once and the others wait.
+// Concurrent calls for one key run one at a time. Under one fence, 128 calls run at once and the
+// others wait.
 //
-// The one exception is a provider that needs more than 3 to 13 minutes, depending on the size, to
-// join an upload: see [docs/s3.md]. The old holder's object can then appear after a newer claim,
-// although its Publish never returns nil. It can even replace the successor's object, in two cases:
+// Fencing has one exception: a provider that needs more than 3 to 13 minutes, depending on the
+// size, to join an upload: see [docs/s3.md]. The old holder's object can then appear after a newer
+// claim, although its Publish never returns nil. It can even replace the successor's object, in two
+// cases:
 //
 //   - The provider ignores If-Match and If-None-Match on a completion.
 //   - The successor has written the same bytes that the object had before, so that If-Match sees no
@@ -78,7 +81,8 @@ func (s *Store) Publish(ctx context.Context, f fencedstore.Fence, key string, bo
 	return fencedstore.ReportWrite(ctx, s.wrapError(op, key, f, storekit.WithCause(ctx, err)))
 }
 
-// validateObjectKey also refuses what a store on a file system would take for another key.
+// validateObjectKey checks a key for Publish. It rejects keys like "a//b" and "a/../b", which a
+// provider backed by a file system would resolve to another key.
 func (s *Store) validateObjectKey(key string) error {
 	switch {
 	case register.KeyFault(key) != "":
@@ -131,11 +135,13 @@ func isHeaderName(s string) bool {
 	return s != "" && printable(s) && !strings.ContainsAny(s, ` "(),/:;<=>?@[\]{}`)
 }
 
-// object returns the headers, with metadata of its own.
+// object returns the key and headers of the object to publish, with a copy of o.Metadata.
 func (o *PublishOptions) object(key string) bucket.Object {
 	metadata := map[string]string{}
 	for name, value := range o.Metadata {
-		if !strings.EqualFold(name, register.MetaPublish) { // as when the caller has copied the old object's
+		// Publish sets MetaPublish itself. The caller may have copied an old value along with the
+		// previous object's metadata.
+		if !strings.EqualFold(name, register.MetaPublish) {
 			metadata[name] = value
 		}
 	}

@@ -20,7 +20,7 @@ import (
 type PutOptions struct {
 	// ContentType is the media type, printable ASCII. It is empty by default.
 	ContentType string
-	// Metadata is kept with the value: UTF-8, at most 2 KiB in all.
+	// Metadata is kept with the value: UTF-8, at most 2 KiB together with ContentType.
 	Metadata map[string]string
 	// Size is the number of bytes of the body, if known. Values of more than 10 000 times
 	// Options.PartSize need it, to get larger parts. The body is read to its end whatever
@@ -94,7 +94,7 @@ func (b *Batch) stage(ctx context.Context, key string, body io.Reader, opts *Put
 	return en, err
 }
 
-// inlineRoom is how many more bytes of values every commit of the resource may carry.
+// inlineRoom returns how many more bytes of inline values the resource can take.
 func (s *Store) inlineRoom(ctx context.Context, resource string, st commit.State) (int64, error) {
 	if st.Register.Manifest == nil {
 		return inlineTotal - st.Register.InlineSize(), nil
@@ -108,7 +108,7 @@ func (s *Store) inlineRoom(ctx context.Context, resource string, st commit.State
 		return true
 	})
 	if s3err.IsMissing(err) {
-		return 0, nil // the commit reads the register again
+		return 0, nil // st may be outdated; the commit handles a missing page by rereading the register
 	}
 	return room, err
 }

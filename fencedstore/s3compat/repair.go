@@ -20,7 +20,7 @@ type Repaired struct {
 	// Unreadable are the ranges of keys whose pages are missing or corrupt. The keys themselves are
 	// lost, but some of their values may be in Found.
 	Unreadable []KeyRange
-	// Missing are the keys whose data is gone, sorted. They were deleted.
+	// Missing are the keys whose data is gone, sorted. Repair deletes these keys.
 	Missing []string
 	// Damaged are the keys whose data has the wrong size, sorted. They stay, and reading them is
 	// an [ErrCorrupt]: put or delete them.
@@ -37,12 +37,12 @@ type KeyRange struct{ From, To string }
 // replaced, deleted, or refused as a stale write. It may lack its Metadata and its checksum. An
 // inline value that was only in a lost register or page cannot be found.
 type Found struct {
-	// Key is the value's new key: [LostAndFound] and an ID, followed by a slash and Was if that
-	// fits.
+	// Key is the value's new key: [LostAndFound] + ID + "/" + Was. The slash and Was are omitted if
+	// Was is empty, or would make the key too long or a duplicate.
 	Key string
-	// Was is the key of its Put, not that of a later Copy. It is empty for a presigned upload, and for most
-	// values that release 0.2.0 or older has written. If it is too long to be part of Key, only the
-	// first Repair reports it.
+	// Was is the key under which the value was originally put, even if it was later copied to
+	// another key. Was is empty for a presigned upload, and for most values written by release
+	// 0.2.0 or older. If Was is too long to be part of Key, only the first Repair reports it.
 	Was string
 }
 
@@ -50,27 +50,28 @@ type Found struct {
 // deleted or replaced by an older one. In one commit it keeps every readable key, and removes the
 // other keys. It deletes no object.
 //
-// Once Repair has seen damage, every value without a key gets one below [LostAndFound]: replaced,
-// deleted and refused values too. An uncommitted upload of an older fence counts as damage, since
-// a forgotten value looks the same. Copy the found values that you want, and delete their keys.
-// Uncommitted uploads of f are left alone, unless a page was lost or f's own register was restored.
-// Objects of fences newer than f are never found.
+// Once Repair has seen damage, it gives every unreferenced value a key below [LostAndFound],
+// including replaced, deleted and refused values. An uncommitted upload of an older fence counts as
+// damage, since a value that has lost its key looks the same. Copy the found values that you want,
+// and delete their keys. Uncommitted uploads of f are left alone, unless a page was lost or the
+// register was restored during f's tenure. Objects of fences newer than f are never found.
 //
-// First end all programs that write or collect, restore what you can from a backup, and see
-// [Store.PreviewRepair]. [docs/s3.md] has the steps. Repair lists all objects of the resource, and reads
-// and writes all its pages. It does not look at the objects of [Store.Publish]. Errors are those of
-// [Store.Update].
+// First stop all programs that write or run GC, restore what you can from a backup, and see
+// [Store.PreviewRepair]. [docs/s3.md] has the steps. Repair lists all objects of the resource, and
+// reads and writes all its pages. It does not look at the objects of [Store.Publish]. Errors are
+// those of [Store.Update].
 //
 // Special cases:
-//   - Repair compares sizes, not checksums. If reading a value is an [ErrCorrupt] that the report does
-//     not list, and you cannot restore the value, delete its object: $data in the shell recipe of
-//     [docs/internals/s3-layout.md]. Repair then sees it as missing, and offers its predecessors.
+//   - Repair compares sizes, not checksums. If reading a value is an [ErrCorrupt] that the report
+//     does not list, and you cannot restore the value, delete its object: $data in the shell recipe
+//     of [docs/internals/s3-layout.md]. Repair then reports the key as missing, and finds its
+//     earlier values.
 //   - If you restore a missing object later, acquire the lock anew and call Repair again. GC keeps the
 //     object until then.
 //   - A second Repair brings back the found values that you have deleted, unless a GC after
 //     Options.Grace has run in between.
-//   - A GC does not notice a missing value and removes its predecessor. A GC that has begun can still
-//     delete what Repair revives.
+//   - GC removes a key's earlier values even if the current value is missing. A GC that is already
+//     running can still delete what Repair recovers.
 //   - To start over, call Repair and then [Batch.Clear]. If only pages are lost, Clear is enough.
 //
 // [docs/internals/s3-layout.md]: https://github.com/fenced-go/fenced/blob/main/docs/internals/s3-layout.md

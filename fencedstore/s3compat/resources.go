@@ -24,7 +24,7 @@ func (s *Store) resources(ctx context.Context, prefix string) ([]string, error) 
 		return nil, err
 	}
 	start := s.layout.Root()
-	if !s.bucket.IsDirectory() { // such a bucket lists only prefixes that end in a slash
+	if !s.bucket.IsDirectory() { // an S3 directory bucket lists only prefixes that end in a slash
 		start += register.SegmentPrefix(prefix)
 	}
 	names, err := s.bucket.ListFolders(ctx, start)

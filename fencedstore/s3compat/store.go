@@ -14,14 +14,14 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// Store fences objects in one bucket. It remembers the registers that it has
-// claimed or written, which saves a request each, and is safe for concurrent
-// use by several goroutines. Concurrent writes to one resource share commits.
+// Store fences objects in one bucket. It caches the registers that it has claimed or written, which
+// saves a read before each commit. A Store is safe for concurrent use, and concurrent writes to one
+// resource share commits.
 type Store struct {
 	opts      Options
 	layout    register.Layout
 	report    Report
-	now       func() time.Time // the bucket's clock, but in tests
+	now       func() time.Time // bucket.Clock.Now, unless a test replaces it
 	bucket    *bucket.Bucket
 	objects   *object.Store
 	registers *commit.Registers
@@ -30,13 +30,13 @@ type Store struct {
 
 var _ fencedstore.Claimer = (*Store)(nil)
 
-// Open returns a Store on an existing bucket. First it tests in some fifty requests, with
-// scratch objects, whether the store honours conditional writes; [Store.Report] has the
-// results. If nothing can be fenced there, Open fails with [ErrConditionsIgnored],
-// [ErrConditionsUnsupported] or [ErrStaleReads]. A bad argument is a
-// [fencedstore.ErrInvalidArgument]. With Options.ReadOnly it sends one read, and writes nothing.
+// Open returns a Store on an existing bucket. First it tests in about fifty requests, with scratch
+// objects, whether the store honors conditional writes; [Store.Report] has the results. If nothing
+// can be fenced there, Open fails with [ErrConditionsIgnored], [ErrConditionsUnsupported] or
+// [ErrStaleReads]. A bad argument is a [fencedstore.ErrInvalidArgument]. With Options.ReadOnly it
+// sends one read, and writes nothing.
 //
-// Open a Store once per process, not per call. api stays the caller's.
+// Open a Store once per process, not per call. The caller keeps ownership of api.
 func Open(ctx context.Context, api API, bucket string, opts *Options) (*Store, error) {
 	s, err := newStore(api, bucket, opts)
 	if err != nil {
