@@ -21,7 +21,7 @@ var ErrTicketGone = errors.New("fencedlock: ticket gone")
 
 // TicketGoneError is an [ErrTicketGone].
 type TicketGoneError struct {
-	// Resource is one whose lock the ticket does not have.
+	// Resource names a lock that the ticket no longer holds.
 	Resource string
 }
 
@@ -103,13 +103,13 @@ func (l *Locker) AcceptDoMany(ctx context.Context, t Ticket, opts *AcquireOption
 	return set.work(ctx, fn).err()
 }
 
-// Discard frees the resources of a ticket that is not needed, such as one that could not be sent. No
-// store claims. Like [Lock.Release], it works even if ctx has ended.
+// Discard frees the resources of a ticket that is not needed, such as one that could not be sent. It
+// claims no fence at the stores. Like [Lock.Release], it works even if ctx has ended.
 //
-// After nil, no receiver has got a lock from the ticket, and none will. An [ErrTicketGone] says
-// that one of the locks was gone. Discard still frees the other locks, so a receiver that is taking
-// them fails. After an [ErrUnavailable], it keeps trying in the background until the ticket ends,
-// or until Close. It refuses the same tickets as [Locker.AcceptMany].
+// If Discard returns nil, no receiver has taken a lock from the ticket, and none will. An
+// [ErrTicketGone] says that one of the locks was gone. Discard still frees the other locks, so a
+// receiver that is taking them fails. After an [ErrUnavailable], it keeps trying in the background
+// until the ticket ends, or until Close. It refuses the same tickets as [Locker.AcceptMany].
 //
 // While an attempt of [Locker.DoTicket] is running, Discard returns ErrTicketGone and frees
 // nothing. If the attempt then fails, the ticket locks its resources again.
@@ -120,7 +120,8 @@ func (l *Locker) Discard(ctx context.Context, t Ticket) error {
 	return l.discard(ctx, t, MaxTTL, nil)
 }
 
-// discard ends t, which lasts for at most ttl. If d is not nil, its ticket gets the locks.
+// discard takes the locks from t and releases them. ttl is an upper bound on t's lifetime. Inside
+// DoTicket, d is not nil, and the locks go back to d's ticket instead.
 func (l *Locker) discard(ctx context.Context, t Ticket, ttl time.Duration, d *delivery) error {
 	ctx = context.WithoutCancel(ctx)
 	a, err := l.newAcceptance(ctx, t, &AcquireOptions{Stores: []fencedstore.Claimer{}}, noWait)
@@ -139,7 +140,7 @@ func (l *Locker) discard(ctx context.Context, t Ticket, ttl time.Duration, d *de
 	return d.returnLocks(ctx, a.lockSet())
 }
 
-// newAcceptance checks the arguments, and takes no lock.
+// newAcceptance validates the arguments, and prepares an acquisition of the locks of t.
 func (l *Locker) newAcceptance(ctx context.Context, t Ticket, opts *AcquireOptions, mode waitMode) (*acquisition, error) {
 	f, err := t.decode()
 	if err != nil {
@@ -155,12 +156,12 @@ func (l *Locker) newAcceptance(ctx context.Context, t Ticket, opts *AcquireOptio
 	if err != nil {
 		return nil, err
 	}
-	a.ticketTTL = MaxTTL // the text does not say
+	a.ticketTTL = MaxTTL // a ticket does not encode its expiry
 	a.takeFrom(f)
 	return a, nil
 }
 
-// takeFrom makes the members ask for the locks of t.
+// takeFrom sets up each member's request to take its lock over from the ticket t.
 func (a *acquisition) takeFrom(t ticket.Ticket) {
 	for _, m := range a.members {
 		from := m.req.Owner
@@ -172,18 +173,18 @@ func (a *acquisition) takeFrom(t ticket.Ticket) {
 	}
 }
 
-// takeTicket is takeAll for the locks of a ticket. Racing receivers compete for the first resource,
-// and only the winner takes the other resources.
+// takeTicket takes over all locks of a ticket. Racing receivers compete for the first resource, and
+// only the winner takes the other resources.
 func (a *acquisition) takeTicket(ctx context.Context) (*member, error) {
 	a.beginStep()
 	l := a.locker
 	first, rest := a.members[:1], a.members[1:]
 	if failed, err := l.passLocks(ctx, first, (*member).start); err != nil {
 		switch {
-		case a.mode == noWait: // Discard
+		case a.mode == noWait: // only Discard uses this mode, and it frees every lock
 			a.releaseTicketLocks(a.members)
 		case len(rest) == 0 || !errors.Is(err, ErrTicketGone):
-		case a.delivery != nil: // see freeLeftovers
+		case a.delivery != nil: // DoTicket releases the rest later, in freeLeftovers
 		case ticket.MayHaveWinner(l.backend.Inspect(l.requestContext(ctx), []backend.Keys{first[0].req.Keys})[0]):
 			l.orphans.ReleaseAfter(l.opts.TTL, a.ticketOrphans(rest)...)
 		default:
@@ -196,17 +197,19 @@ func (a *acquisition) takeTicket(ctx context.Context) (*member, error) {
 		return failed, err
 	}
 	if slices.ContainsFunc(rest, func(m *member) bool { return m.attempts > 1 }) {
-		return a.renew(ctx, a.members) // Redis may have restarted in between, unnoticed by the earlier locks
+		// A request was retried, so Redis may have restarted and lost the locks that we took
+		// earlier. Renew them to find out.
+		return a.renew(ctx, a.members)
 	}
 	return nil, nil
 }
 
-// releaseTicketLocks releases what the ticket still has of members. It does not wait.
+// releaseTicketLocks releases, in the background, the ticket's locks that members have not taken.
 func (a *acquisition) releaseTicketLocks(members []*member) {
 	a.locker.orphans.Submit(&a.releases, a.ticketOrphans(members)...)
 }
 
-// ticketOrphans describes the ticket's locks that members have not taken.
+// ticketOrphans returns release requests for the ticket's locks that members have not taken.
 func (a *acquisition) ticketOrphans(members []*member) []cleanup.Orphan {
 	var orphans []cleanup.Orphan
 	for _, m := range filter(members, func(m *member) bool { return !m.isGranted() }) {

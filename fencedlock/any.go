@@ -57,8 +57,8 @@ func (l *Locker) AcquireAny(ctx context.Context, resources []string, opts *Acqui
 // *[HeldError] of the one with the least TTL. If no slot is free but Redis has not answered for
 // some, it returns [ErrUnavailable].
 //
-// It refuses when two passes over the slots find the same holders, or after twelve passes if slots
-// keep changing hands. If ctx holds one of the slots, it takes another.
+// It concludes that all slots are held when two scans in a row find the same holders, or after twelve
+// scans if the holders keep changing. If ctx already holds one of the slots, the call takes another.
 func (l *Locker) TryAcquireAny(ctx context.Context, resources []string, opts *AcquireOptions) (*Lock, error) {
 	return handOut(l.acquireAny(ctx, resources, opts, noWait))
 }
@@ -73,10 +73,11 @@ func (l *Locker) DoAny(ctx context.Context, resources []string, opts *AcquireOpt
 // TryDoAny is DoAny without the wait: if no slot is free, it fails as [Locker.TryAcquireAny]
 // does, and fn is not called.
 //
-// With [AcquireOptions.KeepFor], N slots are a quota of N starts in that time. Give all callers the
-// same KeepFor, and a TTL as long as KeepFor; in a quorum, raise Options.TTL too. With a shorter
-// TTL, the TTL of the *[HeldError] understates the wait while a holder is at work. [Locker.DoAny]
-// waits for its turn instead. More than N calls can start in these cases:
+// With [AcquireOptions.KeepFor], N slots act as a rate limit: at most N calls start within any period
+// of KeepFor. Give all callers the same KeepFor, and a TTL as long as KeepFor; in a quorum, raise
+// Options.TTL too. With a shorter TTL, the TTL of the *[HeldError] understates the wait while a
+// holder is at work. [Locker.DoAny] waits for a free slot instead of failing. More than N calls can
+// start in these cases:
 //
 //   - A holder is killed, and its TTL is shorter than KeepFor.
 //   - A hand-over or [Lock.ReleaseNow] drops KeepFor.
@@ -96,7 +97,8 @@ func (l *Locker) doAny(ctx context.Context, resources []string, opts *AcquireOpt
 	return k.work(ctx, fn).err()
 }
 
-// acquireAny acquires a set of one, whose member moves between the slots.
+// acquireAny acquires one of resources. The acquisition has a single member, which is replaced for
+// each slot that the call tries.
 func (l *Locker) acquireAny(ctx context.Context, resources []string, opts *AcquireOptions, mode waitMode) (*Lock, error) {
 	names := slices.Compact(slices.Sorted(slices.Values(resources)))
 	switch {
@@ -152,28 +154,28 @@ func (a *acquisition) takeAny(ctx context.Context) error {
 	return a.takeFromQueue(ctx, l.slots.Join(r, states, serve))
 }
 
-// seeker is an acquisition as the search for a slot sees it.
+// seeker adapts an acquisition to [slots.Seeker].
 type seeker struct{ *acquisition }
 
-// MoveTo implements [slots.Seeker].
+// MoveTo abandons the current slot, and makes slot the target of the next Try.
 func (s seeker) MoveTo(slot string) {
 	s.locker.abandon(&s.releases, s.members)
 	s.members[0] = s.members[0].replacement(slot)
-	s.members[0].contended = true // one held slot is not for the Contended hook
+	s.members[0].contended = true // suppress the Contended hook until all slots are found held
 }
 
-// Try implements [slots.Seeker].
+// Try requests the current slot once. If the slot is held, it returns the holder.
 func (s seeker) Try(ctx context.Context) (*slots.Held, error) {
 	m := s.members[0]
 	_, err := s.locker.tryAll(ctx, s.members, m.attempts == 0)
 	return (*slots.Held)(m.lastHeld), err
 }
 
-// Retry implements [slots.Seeker].
+// Retry runs attempt, and retries it after transient errors.
 func (s seeker) Retry(ctx context.Context, attempt func(failures int) error) error {
 	_, err := s.locker.retryUntilAnswered(ctx, nil, func(failures int) (*member, error) {
 		if failures > 1 && s.mode != noWait && s.locker.everAnswered.Load() {
-			return nil, nil // the queue waits through the outage
+			return nil, nil // stop searching, and wait out the outage in the slots' queue
 		}
 		err := attempt(failures)
 		return s.members[0], err
@@ -189,7 +191,7 @@ func (m *member) reportHeld(held *slots.Held) {
 
 var errKeyFromContext = &backend.ConfigError{Need: "a go-redis hook must rewrite keys in the same way for every context"}
 
-// checkHooksEvery is how long a check of the hooks counts for other calls too.
+// checkHooksEvery is how long takeFromQueue caches a successful check of the go-redis hooks.
 const checkHooksEvery = time.Second
 
 // takeFromQueue waits for a slot, and then checks that the key does not depend on ctx. The queue
@@ -221,7 +223,7 @@ func (a *acquisition) takeFromQueue(ctx context.Context, w *slots.Waiter[*member
 // awaitSlot waits until the queue has a slot for the call.
 func (a *acquisition) awaitSlot(ctx context.Context, w *slots.Waiter[*member]) (err error) {
 	m := a.members[0]
-	defer func() { // also after a panic of a hook
+	defer func() { // leave the queue even if a hook panics
 		if r, served := w.Leave(); served {
 			err = a.adopt(r)
 		}
@@ -237,7 +239,7 @@ func (a *acquisition) awaitSlot(ctx context.Context, w *slots.Waiter[*member]) (
 	served, overdue := w.Await(ctx, m.events().slotReplied)
 	a.waits.add(m, a.locker.now().Mono-began)
 	if served {
-		return nil // the result is adopted above
+		return nil // the deferred function picks up the result
 	}
 	states := w.States()
 	i, outage := states.Outage()
@@ -274,13 +276,16 @@ func (a *acquisition) adopt(r slots.Result[*member]) error {
 	return nil
 }
 
-// maxYields is how many places in a row a slot gives up at its waiters' MaxWait. With fewer, twelve
-// busy processes starve a quiet one. Without a limit, the slot would never get past callers that wait
-// longer.
+// maxYields is how many times in a row serveSlot gives up its place in Redis' queue after MaxWait,
+// so that other processes can overtake. With fewer yields, twelve busy processes starve a quiet
+// one. With no limit, we would never get ahead of callers that wait longer.
 const maxYields = 4
 
-// serveSlot acquires one slot for its queue again and again, until no call is waiting. The hooks of
-// its requests only tell the queue: those of the Locker may panic or call Close, so a waiter calls them.
+// serveSlot repeatedly acquires one slot and delivers it to the first waiting call, until no call
+// is waiting.
+//
+// The user's hooks may panic or call Close, so they must not run on this background goroutine.
+// serveSlot reports its events to the queue, and a waiting call runs the hooks.
 func (l *Locker) serveSlot(ctx context.Context, slot slots.Slot[*member], r slots.Request) {
 	queue := observer{context.Background(), &Hooks{
 		Contended:     func(_ context.Context, held *HeldError) { slot.SetHeld((*slots.Held)(held)) },
@@ -302,7 +307,9 @@ func (l *Locker) serveSlot(ctx context.Context, slot slots.Slot[*member], r slot
 			continue
 		}
 		if m.footprint == footprint.Queued {
-			m.footprint.Apply(footprint.OnDoubt) // a release may grant the lock to the entry
+			// Our entry is still in Redis' queue, so the holder's release can give us the lock at
+			// any moment. Clean up as if we had it.
+			m.footprint.Apply(footprint.OnDoubt)
 		}
 		l.abandon(&a.releases, a.members)
 		if m.isHeld(err) {
@@ -319,7 +326,7 @@ func (l *Locker) serveSlot(ctx context.Context, slot slots.Slot[*member], r slot
 	}
 }
 
-// slotsHeldError adds to the error about one slot that the others are held too.
+// slotsHeldError says that all slots are held. It wraps the error of one slot.
 type slotsHeldError struct {
 	slots int
 	err   error

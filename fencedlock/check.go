@@ -119,10 +119,10 @@ func (e *CheckError) Is(target error) bool { return target == ErrConfig }
 // report. It finds:
 //
 //   - eviction, missing persistence, and replicas without min-replicas-to-write
-//   - missing rights; those to the channels that wake waiters are only a [Notice]
+//   - missing ACL rights; a missing right to the wake-up channels is only a [Notice]
 //   - a server that is too old, or is a replica
 //   - clocks that differ by more than a second
-//   - slots of a Cluster that no node serves
+//   - hash slots of a Cluster that no node serves
 //   - client settings that can block renewals
 //   - in a quorum, nodes that do not answer, do not vote yet, are one server under two names, or
 //     have served another set of nodes in the last hour, as they have after you replace a node
@@ -202,8 +202,10 @@ func (l *Locker) selfTest(ctx context.Context, resource string) error {
 	if l.opts.Unfair {
 		return release()
 	}
-	waiter.contended = true                       // not an event for the hooks
-	for _, waker := range []string{"", "check"} { // as when the subscription opens late
+	waiter.contended = true // suppress the Contended hook
+	// Queue first without a wake-up channel and then with one, so that the script also runs the
+	// commands that update a queue entry.
+	for _, waker := range []string{"", "check"} {
 		waiter.enqueue(waker)
 		if err := waiter.send(ctx, nil); err != nil {
 			return errors.Join(waiting.abort(ctx, waiter, err), release())
@@ -220,7 +222,7 @@ func (a *acquisition) finishSelfTest(ctx context.Context) error {
 	if err := m.try(ctx); err != nil {
 		return a.abort(ctx, m, err)
 	}
-	// The proposal is too low, so that the counter has to issue the new fence.
+	// Propose a fence that is already used, so that the script has to increment the counter.
 	refence := m.req
 	refence.Proposal = m.lock.fence.ID
 	refence.MinFence = m.lock.fence.ID + 1
@@ -240,7 +242,7 @@ func reportSelfTest(r *health.Report, node string, err error) error {
 	switch {
 	case errors.Is(err, ErrConfig), errors.Is(err, ErrUnexpectedReply), isLoginRefused(err):
 		r.AddRefusal(node, withoutPackage(err.Error()))
-	case errors.Is(err, ErrHeld), errors.Is(err, ErrLost): // somebody else is checking
+	case errors.Is(err, ErrHeld), errors.Is(err, ErrLost): // a concurrent Check uses the same test lock
 	case errors.Is(err, ErrNotReplicated):
 		r.Add(health.Warning, "replicas", node, withoutPackage(err.Error()), "connect the replicas that Options.Durability asks for")
 	default:
@@ -249,7 +251,8 @@ func reportSelfTest(r *health.Report, node string, err error) error {
 	return nil
 }
 
-// isLoginRefused reports whether refused logins alone make Redis unavailable.
+// isLoginRefused reports whether err is an authentication failure. For a quorum, so many nodes must
+// have refused the login that no majority is left.
 func isLoginRefused(err error) bool {
 	q, ok := errors.AsType[*QuorumError](err)
 	if !ok {

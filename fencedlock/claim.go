@@ -16,12 +16,13 @@ import (
 )
 
 const (
-	// maxFenceReplacements is how often a fence is replaced because a store knows a
-	// newer one. One is enough unless others do the same at the same time.
+	// maxFenceReplacements limits how many times an acquire takes a higher fence after a store has
+	// refused its claim. Once is enough, unless another holder is raising the mark too.
 	maxFenceReplacements = 3
-	// maxClaimAttempts is how often a claim is sent at most while its outcome is unknown.
+	// maxClaimAttempts limits the attempts of a claim that keeps failing with an unknown outcome.
 	maxClaimAttempts = 3
-	// maxConcurrentClaims lets the claims of a set share round trips and commits.
+	// maxConcurrentClaims is how many locks of a set claim in parallel. A store can batch parallel
+	// claims into one commit.
 	maxConcurrentClaims = 128
 )
 
@@ -95,9 +96,9 @@ func forEachConcurrently(members []*member, fn func(*member)) {
 	wg.Wait()
 }
 
-// claim has every store claim the fence, while the lease is renewed. If a store knows a
-// newer fence, Redis has lost data: the fence is replaced, and all stores claim again. It
-// fails if the lease has ended by then.
+// claim has every store claim the fence. A store may know a newer fence, for example after Redis
+// has lost data. claim then takes a higher fence, and all stores claim again. It fails if the lease
+// ends meanwhile.
 func (m *member) claim(ctx context.Context, a *acquisition) error {
 	var err error
 	for round := 0; len(m.lock.stores) > 0 && err == nil; round++ {
@@ -114,14 +115,14 @@ func (m *member) claim(ctx context.Context, a *acquisition) error {
 	case err == nil:
 		return lost
 	case ctx.Err() == nil && errors.Is(err, context.Canceled) && !errors.Is(err, fencedstore.ErrUnknownOutcome):
-		return lost // which cancelled the claims
+		return lost // report the loss, not the cancellation that the loss caused
 	default:
 		return m.joinErrors(lost, err)
 	}
 }
 
-// claimAll has all stores claim in parallel. mark is the greatest high-water mark of
-// those that refused, 0 if a store failed for any other reason.
+// claimAll claims the fence at all stores in parallel. If stores refuse the fence, it returns the
+// highest of their marks with the error. mark is 0 if any store fails for another reason.
 func (m *member) claimAll(ctx context.Context, a *acquisition) (mark int64, err error) {
 	k := m.lock
 	ctx, cancel := k.bind(ctx)
@@ -150,10 +151,11 @@ func (m *member) claimAll(ctx context.Context, a *acquisition) (mark int64, err 
 	return mark, err
 }
 
-// claimEach returns the result of each store. A panic continues on the caller's goroutine.
+// claimEach claims k's fence at its stores in parallel, and returns each store's result. A store's
+// panic is re-raised on the caller's goroutine.
 func claimEach(ctx context.Context, k *Lock) []error {
 	errs := make([]error, len(k.stores))
-	var others struct { // in one allocation
+	var others struct { // grouped to save an allocation
 		sync.WaitGroup
 		panics.Relay
 	}
@@ -209,7 +211,7 @@ func markOf(err error) int64 {
 	return 0
 }
 
-// refence replaces the fence by one above mark, without letting go of the lock.
+// refence replaces the lock's fence with a new fence above mark, without releasing the lock.
 func (m *member) refence(ctx context.Context, mark int64) error {
 	k := m.lock
 	if mark >= backend.MaxFence-1 {

@@ -100,7 +100,7 @@ func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, 
 // AcquireOptions.Stores, and run the migrations with a context that has no fence.
 //
 // In a test that imitates a crash by never releasing, set AcquireOptions.MaxHold, or the lock is
-// renewed for ever.
+// renewed forever.
 func (l *Locker) Acquire(ctx context.Context, resource string, opts *AcquireOptions) (*Lock, error) {
 	return handOut(l.acquireOne(ctx, resource, opts, waitForLock))
 }
@@ -113,7 +113,7 @@ func (l *Locker) TryAcquire(ctx context.Context, resource string, opts *AcquireO
 	return handOut(l.acquireOne(ctx, resource, opts, noWait))
 }
 
-// acquireOne acquires a set of one.
+// acquireOne acquires a single lock, through the same code path as a set.
 func (l *Locker) acquireOne(ctx context.Context, resource string, opts *AcquireOptions, mode waitMode) (*Lock, error) {
 	a, err := l.newAcquisition(ctx, []string{resource}, opts, mode)
 	if err != nil {
@@ -125,25 +125,26 @@ func (l *Locker) acquireOne(ctx context.Context, resource string, opts *AcquireO
 	return a.members[0].lock, nil
 }
 
-// acquisition is one call that acquires, up to its success or clean-up. Methods that can fail also
-// return the member at fault.
+// acquisition is the state of one call that acquires locks, until the call succeeds or has cleaned
+// up. It has one member for each resource. Methods that return (*member, error) name the member
+// that failed.
 type acquisition struct {
 	locker    *Locker
 	mode      waitMode
 	members   []*member       // sorted by resource
 	first     member          // storage for the first member
 	one       [1]*member      // storage for members, if there is only one
-	slots     []string        // of AcquireAny, sorted: the only member takes one of them
-	delivery  *delivery       // of DoTicket
-	tx        *txClaim        // of DoTx
-	ticketTTL time.Duration   // how long the ticket that it accepts may last at most
+	slots     []string        // AcquireAny only: the resources to choose from, sorted
+	delivery  *delivery       // nil unless the call is DoTicket
+	tx        *txClaim        // nil unless the call is DoTx
+	ticketTTL time.Duration   // upper bound on the lifetime of the ticket being accepted
 	allHeld   bool            // AcquireAny gives up because no slot is free
-	releases  cleanup.Receipt // of what was given back
-	stepBegan time.Duration   // when it last began to ask Redis, or to claim
+	releases  cleanup.Receipt // tracks the background releases of locks that the call gave back
+	stepBegan time.Duration   // when the call last began to request locks, or to claim
 	maxWait   time.Duration   // 0 for no limit
-	waits     waitStats       // how long it has waited for holders
-	freeOnce  sync.Once       // of freeStuckLocks
-	blocked   bool            // it waits for a holder
+	waits     waitStats       // time spent waiting for other holders
+	freeOnce  sync.Once       // makes freeStuckLocks run only once
+	blocked   bool            // the call is waiting for another holder
 	finished  bool            // the caller has the locks, or abort has run
 }
 
@@ -219,7 +220,8 @@ func (a *acquisition) beginStep() {
 	a.blocked = false
 }
 
-// stepDuration is how long the servers have had for the current step.
+// stepDuration returns how long the call has been waiting for Redis or the stores. It returns 0
+// while the call waits for another holder.
 func (a *acquisition) stepDuration() time.Duration {
 	if a.blocked {
 		return 0
@@ -244,7 +246,9 @@ func (a *acquisition) acquire(ctx context.Context, began time.Duration) (*member
 	if failed, err := a.claim(ctx); err != nil {
 		return failed, err
 	}
-	short := filter(a.members, func(m *member) bool { return m.lock.lease.IsShort() }) // after slow replies or claims
+	// Slow replies or claims may have used up over half of a lease. Renew it before the work
+	// starts.
+	short := filter(a.members, func(m *member) bool { return m.lock.lease.IsShort() })
 	if failed, err := a.renew(ctx, short); err != nil {
 		return failed, err
 	}
@@ -252,7 +256,8 @@ func (a *acquisition) acquire(ctx context.Context, began time.Duration) (*member
 	return a.members[i], err
 }
 
-// renew retries until each lease is renewed or has ended. The end of a lease is no error here.
+// renew renews the members' leases, and retries while Redis is unavailable. A lost lease is not
+// returned as an error, so the caller must check the locks.
 func (a *acquisition) renew(ctx context.Context, members []*member) (*member, error) {
 	for batch := range slices.Chunk(members, backend.MaxBatch) {
 		for attempt := 1; ; attempt++ {
@@ -292,7 +297,7 @@ func (a *acquisition) abort(ctx context.Context, failed *member, err error) erro
 	refused := held || errors.Is(err, ErrTicketGone)
 	timeout := cleanup.Grace
 	if refused && !ended {
-		timeout = a.locker.opts.CommandTimeout // Redis has just answered
+		timeout = a.locker.opts.CommandTimeout // Redis has just answered, so the releases are worth waiting for
 	}
 	errs := []error{err}
 	if ended && !held {
@@ -312,7 +317,8 @@ func (a *acquisition) abort(ctx context.Context, failed *member, err error) erro
 	return failed.joinErrors(errs...)
 }
 
-// undo releases what the call may have taken, or returns it to the ticket of DoTicket.
+// undo releases the locks that a failed call may have taken. If DoTicket holds all locks of its
+// ticket, they go back to the ticket instead.
 func (a *acquisition) undo(ctx context.Context, failed *member, timeout time.Duration) error {
 	if d := a.delivery; d != nil && !d.ticketExpiry.IsZero() {
 		if set := a.lockSet(); set.Err() == nil {
@@ -335,8 +341,8 @@ func (a *acquisition) undo(ctx context.Context, failed *member, timeout time.Dur
 	return fmt.Errorf("%s may be locked %s: %w", subject, span, fencedstore.ErrUnknownOutcome)
 }
 
-// releaseOnPanic is deferred. If a hook or a store panics or ends the goroutine, the caller
-// has no lock to release.
+// releaseOnPanic releases the locks if a hook or a store panics or calls runtime.Goexit, because
+// the caller then gets no Lock to release. It must be deferred.
 func (a *acquisition) releaseOnPanic() {
 	if a.finished {
 		return
@@ -360,13 +366,14 @@ func (k *Lock) work(ctx context.Context, fn func(ctx context.Context, f fencedst
 
 var errNotReturned = errors.New("fencedlock: the function panicked or ended its goroutine")
 
-// releasable is a Lock or a LockSet.
+// releasable is a Lock, a LockSet, or the delivery of a DoTicket.
 type releasable interface {
 	Context(parent context.Context) (context.Context, context.CancelFunc)
 	Release(ctx context.Context) error
 }
 
-// workUnder calls fn and then releases k, also after a panic. first stands for k in hooks and the log.
+// workUnder calls fn and then releases k, even if fn panics. Hooks and logs name only first, the
+// first lock of k.
 func workUnder(ctx context.Context, k releasable, first *Lock, fn func(ctx context.Context) error) (t workResult) {
 	cancel := func() {}
 	returned := false
@@ -389,7 +396,7 @@ func workUnder(ctx context.Context, k releasable, first *Lock, fn func(ctx conte
 	return t
 }
 
-// workResult is how the work under a lock and its release went.
+// workResult holds the errors of the caller's function and of the release that followed.
 type workResult struct{ work, release error }
 
 func (t workResult) err() error {

@@ -83,12 +83,13 @@
 // The waiters of one Locker share one place in the queue. If one of these waiters gives up, the
 // others keep the place. When the Locker gets the lock, up to eight of its waiters hold the lock
 // one after another, each with its own fence. The Locker then returns the lock to Redis, so that
-// the next process in the queue gets its turn.
+// the next process in the queue gets the lock.
 //
-// Once a call has reached its MaxWait, the Locker's turns on that resource end sooner, until it has
-// no more waiters there. A turn then lasts half the mean turn of the processes that were ahead. So
-// busy processes leave room for quiet ones. The waiters for slots give up their place instead, up to
-// four times in a row, so later calls of other processes can overtake them.
+// Once a call has reached its MaxWait, the Locker returns that lock to Redis sooner, until it has no
+// more waiters for the resource. It stops passing the lock among its own waiters after half the mean
+// time for which the processes ahead of it held the lock. So busy processes leave room for quiet
+// ones. Waiters of DoAny and AcquireAny give up their place instead, up to four times in a row, so
+// later calls of other processes can overtake them.
 //
 // # Outages
 //
@@ -180,7 +181,7 @@
 // redsync and redislock use other Redis keys than a Locker does. So their locks and a Locker's
 // locks do not exclude each other. Set [Options.Legacy] while the old library and this package are
 // both in use. Unlike them, a Locker by default waits without a limit, and renews a lock until it
-// is released. [docs/moving.md] gives the call for each of their habits.
+// is released. [docs/moving.md] shows what replaces each of their calls.
 //
 // # Keys and rights
 //

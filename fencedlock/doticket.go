@@ -15,7 +15,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// maxBlockingTicketAge is the age up to which DoTicket expects a ticket in its way to be accepted.
+// maxBlockingTicketAge limits DoTicket's wait for a lock that an unaccepted ticket holds. DoTicket
+// gives up once that ticket is this old, because the ticket's job may need this worker.
 const maxBlockingTicketAge = 5 * time.Second
 
 // DoTicket is the call for a queue's worker: it takes the lock or set of a ticket, calls fn as
@@ -34,23 +35,24 @@ const maxBlockingTicketAge = 5 * time.Second
 //   - If the lock is lost, as by MaxHold, Close or an outage beyond the TTL, or if HandOver fails
 //     before it sends, the resource is free and the ticket is gone.
 //
-// Lost replies are retried, and do not use a ticket up. Retries do not extend a ticket: it ends
-// when the sender chose. Call [Locker.Discard] when no delivery will follow, after DoTicket has
-// returned.
+// Lost replies are retried, and do not use a ticket up. Retries do not extend a ticket: it expires at
+// the time that the sender chose. Call [Locker.Discard] when no delivery will follow, after DoTicket
+// has returned.
 //
-// If the ticket is gone, as after a crash or a second delivery, DoTicket logs a warning, waits for
-// the lock in line, and releases it however fn ends. So fn must skip what is done already, and
-// other holders may have come in between. A second delivery that arrives during an attempt waits
-// for that attempt. If the attempt fails, the second delivery continues with the ticket five
-// seconds later.
+// If the ticket is gone, as after a crash or a second delivery, DoTicket logs a warning, queues for
+// the lock as Do does, and releases it whether or not fn succeeds. So fn must skip work that is
+// already done, and must expect that others have held the lock since the hand-over. A second delivery
+// that arrives during an attempt waits for that attempt. If the attempt fails, the second delivery
+// continues with the ticket five seconds later.
 //
-// DoTicket does not keep waiting behind another ticket, whose message may need this worker. Once
-// that ticket is five seconds old, DoTicket returns a *[HeldError]. Retries get the same error for
-// as long as later tickets wait over five seconds. So check for finished work before DoTicket,
-// retry after a random delay, and run more workers than there are busy resources.
+// DoTicket does not keep waiting behind another ticket, because this worker may be the only one that
+// can process that ticket's message. Once that ticket is five seconds old, DoTicket returns a
+// *[HeldError]. Retries keep failing while newer tickets for the resource also stay unaccepted for
+// over five seconds. So check for finished work before DoTicket, retry after a random delay, and run
+// more workers than there are busy resources.
 //
-// Use DoTicket in all workers of a queue. A second delivery to [Locker.AcceptDoMany] can free a
-// part of a set between two attempts.
+// Use DoTicket in all workers of a queue. If a duplicate message reaches a worker that calls
+// [Locker.AcceptDoMany], that worker can release some of the ticket's locks between two attempts.
 //
 // DoTicket refuses the same tickets as [Locker.AcceptMany]. Its other errors are those of DoMany.
 // An [ErrTicketGone] can only come from fn, such as from its HandOver. If ctx ends while DoTicket
@@ -82,13 +84,14 @@ type delivery struct {
 	*LockSet     // nil while acquiring
 	acquisition  *acquisition
 	ticket       Ticket
-	ticketExpiry time.Time        // of the ticket; zero if it is gone
-	leftovers    []cleanup.Orphan // what a ticket that is gone may still have, except its first lock
+	ticketExpiry time.Time        // zero unless the call got its locks from the ticket
+	leftovers    []cleanup.Orphan // if the ticket is gone: its locks after the first, which may still exist
 	succeeded    bool
 	returned     atomic.Bool // the ticket has the locks again
 }
 
-// takeForDelivery takes the locks from the ticket, or else waits for them.
+// takeForDelivery takes the locks from the ticket. If the ticket is gone, it waits for the locks as
+// DoMany does.
 func (a *acquisition) takeForDelivery(ctx context.Context) (*member, error) {
 	failed, err := a.acceptDelivery(ctx)
 	if !errors.Is(err, ErrTicketGone) {
@@ -101,9 +104,10 @@ func (a *acquisition) takeForDelivery(ctx context.Context) (*member, error) {
 	if blocker != a.members[0] || !blocker.isHeld(waitErr) || ctx.Err() != nil {
 		return blocker, waitErr
 	}
-	// The ticket in the way may be this one, after another delivery has failed.
+	// We may be blocked by our own ticket: a concurrent DoTicket that fails puts the locks back
+	// into the ticket. So try to accept it once more.
 	a.startOver()
-	own, _ := a.delivery.ticket.decode() // newAcceptance has checked it
+	own, _ := a.delivery.ticket.decode() // cannot fail: newAcceptance has validated the ticket
 	a.takeFrom(own)
 	if failed, err = a.acceptDelivery(ctx); errors.Is(err, ErrTicketGone) {
 		return blocker, waitErr
@@ -111,7 +115,7 @@ func (a *acquisition) takeForDelivery(ctx context.Context) (*member, error) {
 	return failed, err
 }
 
-// startOver replaces the members by ones that have asked for nothing.
+// startOver releases whatever the call has in Redis, and replaces all members with fresh ones.
 func (a *acquisition) startOver() {
 	a.locker.abandon(&a.releases, a.members)
 	for _, m := range a.members {
@@ -119,7 +123,8 @@ func (a *acquisition) startOver() {
 	}
 }
 
-// acceptDelivery is takeTicket, and notes the ticket's end.
+// acceptDelivery takes the ticket's locks. It records the ticket's expiry, so that a failed job can
+// restore the ticket with the same expiry.
 func (a *acquisition) acceptDelivery(ctx context.Context) (*member, error) {
 	first := a.members[0]
 	a.beginStep()
@@ -127,7 +132,8 @@ func (a *acquisition) acceptDelivery(ctx context.Context) (*member, error) {
 	if err != nil {
 		return first, err
 	}
-	// On a quorum, an accept that is given up halfway ends the ticket. So it may outlast ctx by one request.
+	// On a quorum, an accept that is canceled halfway destroys the ticket. So delay the
+	// cancellation of ctx by one request timeout.
 	accept, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
 	defer context.AfterFunc(ctx, func() {
@@ -144,8 +150,8 @@ func (a *acquisition) acceptDelivery(ctx context.Context) (*member, error) {
 	return failed, err
 }
 
-// readTicketExpiry asks Redis when the ticket that has m's lock ends. It returns a *TicketGoneError if
-// a process has the lock, and the zero time if it is free.
+// readTicketExpiry asks Redis when the ticket that holds m's resource expires. It returns a
+// *TicketGoneError if the holder is not a ticket, and the zero time if the resource is free.
 func (m *member) readTicketExpiry(ctx context.Context) (end time.Time, _ error) {
 	_, err := m.locker.retryUntilAnswered(ctx, nil, func(failures int) (*member, error) {
 		asked := time.Now()
@@ -161,8 +167,9 @@ func (m *member) readTicketExpiry(ctx context.Context) (end time.Time, _ error) 
 	return end, err
 }
 
-// freeLeftovers keeps a call from waiting for its own ticket. While the call has the first lock, no
-// other receiver is taking the rest.
+// freeLeftovers releases the remaining locks of a ticket that is gone, so that DoTicket does not
+// wait for its own ticket. It is a no-op until the call holds the first lock, because another
+// receiver may still be taking the rest.
 func (a *acquisition) freeLeftovers(ctx context.Context) {
 	d := a.delivery
 	if d == nil || len(d.leftovers) == 0 || !a.members[0].isGranted() {
@@ -173,8 +180,8 @@ func (a *acquisition) freeLeftovers(ctx context.Context) {
 	a.releases.Wait(a.locker.opts.CommandTimeout, ctx.Done())
 }
 
-// waitUnlessTicketStays waits for the lock as wait does. It gives up with a *HeldError if a ticket
-// older than maxBlockingTicketAge holds the lock.
+// waitUnlessTicketStays waits for the lock, but gives up with a *HeldError if a ticket older than
+// maxBlockingTicketAge holds it.
 func (m *member) waitUnlessTicketStays(ctx context.Context, limit waitqueue.Limit) error {
 	wait, stop := context.WithCancel(ctx)
 	defer stop()
@@ -196,10 +203,13 @@ func (m *member) waitUnlessTicketStays(ctx context.Context, limit waitqueue.Limi
 	return err
 }
 
-// awaitIdleTicket returns the lock once it is a ticket older than maxBlockingTicketAge, or false when ctx ends.
+// awaitIdleTicket polls the lock until a ticket older than maxBlockingTicketAge holds it. It
+// returns false if ctx ends first.
 func (l *Locker) awaitIdleTicket(ctx context.Context, keys backend.Keys) (backend.LockInfo, bool) {
 	var fenceID int64
-	var firstSeen time.Time // a fence may be ahead of the clock
+	// A ticket's age comes from the timestamp in its fence ID. That timestamp may be in the future,
+	// so also count from when we first saw the fence.
+	var firstSeen time.Time
 	for {
 		lock := l.backend.Inspect(l.requestContext(ctx), []backend.Keys{keys})[0]
 		held, isTicket := ticket.LockIn(lock.Reply)
@@ -217,15 +227,18 @@ func (l *Locker) awaitIdleTicket(ctx context.Context, keys backend.Keys) (backen
 	}
 }
 
-// Release ends the delivery. Only a job that has succeeded frees its locks.
+// Release frees the locks if the job has succeeded. Otherwise it returns them to the ticket, if the
+// ticket is still valid.
 func (d *delivery) Release(ctx context.Context) error {
 	switch {
 	case !d.succeeded:
 		if !d.ticketExpiry.IsZero() {
-			_, _ = d.acquisition.renew(ctx, d.acquisition.members) // waits through an outage, which may be why fn has failed
+			// The job may have failed because Redis is down. renew blocks until Redis is back, so
+			// that returnLocks can succeed.
+			_, _ = d.acquisition.renew(ctx, d.acquisition.members)
 		}
 		return d.returnLocks(ctx, d.LockSet)
-	case d.returned.Load(): // after a failed send, whose error fn has ignored
+	case d.returned.Load(): // a failed HandOver restored our ticket, but the job still returned nil
 		if err := d.acquisition.locker.Discard(ctx, d.ticket); !errors.Is(err, ErrTicketGone) {
 			return err
 		}
@@ -234,13 +247,14 @@ func (d *delivery) Release(ctx context.Context) error {
 	return d.LockSet.Release(ctx)
 }
 
-// returnLocks passes set back to the ticket. It releases set if d is nil, or the ticket has ended.
+// returnLocks passes the locks of set back to the ticket, for the job's next attempt. It releases
+// them instead if d is nil, or if the ticket or a lock has ended.
 func (d *delivery) returnLocks(ctx context.Context, set *LockSet) error {
 	if d == nil || time.Until(d.ticketExpiry) < MinTTL || set.Err() != nil {
 		return set.Release(ctx)
 	}
 	h := &handOver{locker: d.acquisition.locker, locks: set.locks, validFor: time.Until(d.ticketExpiry).Truncate(time.Millisecond)}
-	h.ticket, _ = d.ticket.decode() // newAcceptance has checked it
+	h.ticket, _ = d.ticket.decode() // cannot fail: newAcceptance has validated the ticket
 	if !h.begin() {
 		return set.Release(ctx)
 	}

@@ -69,12 +69,12 @@ func DoTx[T any](ctx context.Context, l *Locker, store fencedstore.TxStore[T], r
 		return invalid("fn", "is nil")
 	}
 	driver := onetx.DriverOf(store)
-	claimer, _ := driver.Claimer().(fencedstore.Claimer) // as Driver promises
+	claimer, _ := driver.Claimer().(fencedstore.Claimer) // onetx.Driver guarantees this type
 	a, err := l.newSetAcquisition(ctx, resources, l.withStore(opts, claimer), waitForLock)
 	if err != nil {
 		return withoutUnknownOutcome(ctx, err)
 	}
-	var run onetx.Run[T] // of a transaction that is open, and that fn has not got yet
+	var run onetx.Run[T] // non-nil while a transaction is open that fn has not received yet
 	a.tx = &txClaim{store: claimer, driver: driver, holder: fencedstore.NewHolder(), cancel: func() {}, begin: func(ctx context.Context) bool {
 		run = driver.ClaimAndBegin(ctx)
 		return run != nil
@@ -109,9 +109,9 @@ func DoTx[T any](ctx context.Context, l *Locker, store fencedstore.TxStore[T], r
 
 var errNotRun = errors.New("fencedlock: the function was not called")
 
-// withoutUnknownOutcome hides the unknown outcome of an acquire or a claim, which the caller of DoTx
-// would take for that of the transaction. The error may also quote another call's unknown outcome,
-// if that has ended ctx.
+// withoutUnknownOutcome hides ErrUnknownOutcome in the error of an acquire or a claim. The caller
+// of DoTx would read it as "the transaction may have committed". If another call's unknown outcome
+// has canceled ctx, err quotes that message, and is reworded too.
 func withoutUnknownOutcome(ctx context.Context, err error) error {
 	if errors.Is(err, fencedstore.ErrUnknownOutcome) || errors.Is(context.Cause(ctx), fencedstore.ErrUnknownOutcome) {
 		return notRunError{err}
@@ -119,10 +119,12 @@ func withoutUnknownOutcome(ctx context.Context, err error) error {
 	return err
 }
 
-// notRunError matches all that its cause does, except an unknown outcome.
+// notRunError says that DoTx failed before it called fn. It wraps cause, but never matches
+// ErrUnknownOutcome.
 type notRunError struct{ cause error }
 
-// Error rewords the unknown outcome of the cause, so that nobody reads it as that of the transaction.
+// Error says "no answer" where the cause reports an unknown outcome, so that nobody thinks the
+// transaction may have committed.
 func (e notRunError) Error() string {
 	text := e.cause.Error()
 	if unknown, ok := errors.AsType[*fencedstore.UnknownOutcomeError](e.cause); ok {
@@ -132,7 +134,8 @@ func (e notRunError) Error() string {
 	return fmt.Sprintf("%v, so nothing was committed: %s", errNotRun, withoutPackage(text))
 }
 
-// noAnswerMessage words e as a request without an answer.
+// noAnswerMessage describes e as a request that got no answer, without mentioning an unknown
+// outcome.
 func noAnswerMessage(e *fencedstore.UnknownOutcomeError) string {
 	if e.Err == nil {
 		return "no answer to the " + e.Op
@@ -140,12 +143,12 @@ func noAnswerMessage(e *fencedstore.UnknownOutcomeError) string {
 	return fmt.Sprintf("no answer to the %s: %s", e.Op, e.Err.Error())
 }
 
-// Is implements errors.Is.
+// Is matches whatever the cause matches, except ErrUnknownOutcome.
 func (e notRunError) Is(target error) bool {
 	return target != fencedstore.ErrUnknownOutcome && errors.Is(e.cause, target)
 }
 
-// As implements errors.As.
+// As finds any error in the cause, except an *UnknownOutcomeError.
 func (e notRunError) As(target any) bool {
 	_, wantsUnknown := target.(**fencedstore.UnknownOutcomeError)
 	return !wantsUnknown && errors.As(e.cause, target)
@@ -163,20 +166,21 @@ func (l *Locker) withStore(opts *AcquireOptions, store fencedstore.Claimer) *Acq
 	return &o
 }
 
-// txClaim is how an acquisition of DoTx claims at the transaction's store. It claims copies of the
-// fences with a secret holder, which only that transaction uses. A crash that undoes a claim also
-// ends the transaction, so the claim needs no flush.
+// txClaim claims the fences of a DoTx at the transaction's store. It replaces each fence's Holder
+// with a secret value, so that only this transaction can write under the claim. The claim then
+// needs no flush to disk: a crash that undoes the claim also aborts the transaction.
 type txClaim struct {
 	store  fencedstore.Claimer
 	driver interface{ CanClaim() bool }
 	holder string
 	begin  func(ctx context.Context) (claimed bool)
 	cancel context.CancelFunc // ends the context of begin
-	// acquired is set before the work begins. Until then, a refused fence is no mistake of the caller's.
+	// acquired is set just before fn runs. From then on, a store that refuses the context's fence
+	// explains that fn has bypassed the transaction.
 	acquired bool
 }
 
-// tenure returns the secret copy of k's tenure.
+// tenure returns k's tenure, with the fence's Holder replaced by the transaction's secret holder.
 func (c *txClaim) tenure(k *Lock) fencedstore.Tenure {
 	t := k.asTenure()
 	t.Fence.Holder = c.holder
@@ -198,7 +202,9 @@ func (c *txClaim) claimAndBegin(ctx context.Context, a *acquisition) (claimed bo
 	for _, m := range a.members {
 		m.lock.tx = c
 	}
-	if len(first.lock.stores) > 1 { // a crash could undo the unflushed claim, but not a write to another store
+	// With a second store, use ordinary claims. The combined claim is not flushed, so a database
+	// crash could undo it while fn's writes to the other store remain.
+	if len(first.lock.stores) > 1 {
 		return false, nil
 	}
 	if !c.driver.CanClaim() {
@@ -207,7 +213,9 @@ func (c *txClaim) claimAndBegin(ctx context.Context, a *acquisition) (claimed bo
 	set := a.lockSet()
 	began := a.locker.now().Mono
 	ctx, c.cancel = set.bind(ctx, c.tenures(set))
-	timeout := time.AfterFunc(a.locker.opts.ClaimTimeout, c.cancel) // no deadline: ctx goes on with the transaction
+	// The transaction keeps using ctx after the claim, so use a timer that can be stopped, not a
+	// deadline.
+	timeout := time.AfterFunc(a.locker.opts.ClaimTimeout, c.cancel)
 	stopWatching := a.watchClaim(ctx)
 	defer stopWatching()
 	claimed = c.begin(ctx)
@@ -222,8 +230,9 @@ func (c *txClaim) claimAndBegin(ctx context.Context, a *acquisition) (claimed bo
 	return claimed, nil
 }
 
-// explainSharedDatabase adds advice to the error of a failed DoTx. Two stores on one database
-// claim the same ID with different holders.
+// explainSharedDatabase adds advice to err if two of the lock's stores seem to share a database.
+// DoTx claims the same fence ID at both with different holders, so one claim fails with
+// ErrFenceReused.
 func (a *acquisition) explainSharedDatabase(err error) error {
 	if len(a.members[0].lock.stores) == 1 || !errors.Is(err, fencedstore.ErrFenceReused) {
 		return err

@@ -20,13 +20,13 @@ import (
 // campaigns again. If fn returns while the lock is held, it has resigned: Elect releases the lock
 // and returns fn's error. So handle temporary failures, such as a database that is down, inside fn.
 //
-// The lock is also lost if one of its stores no longer accepts its fence, as after fenced raise,
-// fenced forget or a restore. A tenth of the TTL after a write with that fence was refused, Elect
-// asks the lock's stores. If one of them refuses, the term ends with the reason [Forced]. So fn may
-// just log its errors. If fn returns an error that wraps a refusal, it has resigned. Elect sees only the
-// refusals that [fencedstore.Observe] sees: not those of claims, or of a child process.
-// List each store in Stores: a Claimer of yours that calls several stores, and returns at the first
-// refusal, hides the others from the question.
+// The lock is also lost if one of its stores no longer accepts its fence, as after "fenced raise",
+// "fenced forget" or a restore. When a write with that fence is refused, Elect waits a tenth of the
+// TTL, and then checks the fence at the lock's stores. If a store refuses the fence, the term ends
+// with the reason [Forced]. So fn may just log its errors. If fn returns an error that wraps a
+// refusal, it has resigned. Elect sees only the refusals that [fencedstore.Observe] sees: not those
+// of claims, or of a child process. List each store separately in Stores. If your own Claimer calls
+// several stores and returns at the first refusal, Elect cannot check the remaining stores.
 //
 // All candidates must use the same Redis and Prefix. Otherwise each Redis has a leader, and the
 // leaders keep ending each other's terms.
@@ -50,7 +50,9 @@ func (l *Locker) Elect(ctx context.Context, resource string, opts *AcquireOption
 				return err
 			}
 			refusedEarly := errors.Is(t.release, errClaimLost) && k.lease.Age() < k.lease.Terms().TTL
-			if !refusedEarly { // otherwise the next term may be refused too
+			// Reset the backoff, unless a store refused this term within one TTL: the next term may
+			// be refused too.
+			if !refusedEarly {
 				try = 1
 			}
 		case isPermanent(err), errors.Is(err, ctx.Err()):
@@ -64,7 +66,8 @@ func (l *Locker) Elect(ctx context.Context, resource string, opts *AcquireOption
 	}
 }
 
-// isPermanent reports whether trying again is of no use. A login that has worked before may work again.
+// isPermanent reports whether Elect should give up after err. It keeps trying if Redis refuses a
+// login that has worked before.
 func isPermanent(err error) bool {
 	if errors.Is(err, ErrConfig) && isLoginRefused(err) {
 		return false
@@ -75,7 +78,8 @@ func isPermanent(err error) bool {
 var errClaimLost = errors.New("a store no longer accepts the leader's fence, as after fenced raise, fenced forget or a restore, " +
 	"or if a program with another Redis or prefix locks the same name")
 
-// lead is work for a term of Elect, which also ends if a store no longer accepts the fence.
+// lead runs fn for one term of Elect, and releases the lock. It ends the term early if a store no
+// longer accepts the fence.
 func (k *Lock) lead(ctx context.Context, fn func(ctx context.Context, f fencedstore.Fence) error) workResult {
 	t := k.work(ctx, func(ctx context.Context, f fencedstore.Fence) error {
 		stop := watchTerm(ctx, k)
@@ -83,19 +87,22 @@ func (k *Lock) lead(ctx context.Context, fn func(ctx context.Context, f fencedst
 		return fn(ctx, f)
 	})
 	if refusals.Is(t.work) && errors.Is(t.release, errClaimLost) {
-		t.release = nil // fn has resigned, however long it took to return
+		// By returning a store's refusal, fn resigns, even if the watcher has ended the term first.
+		// Hide the loss, or Elect would campaign again.
+		t.release = nil
 	}
 	return t
 }
 
-// termWatcher ends a term whose fence one of the lock's stores no longer accepts. It sends nothing
-// until a write is refused.
+// termWatcher ends a leader's term if one of the lock's stores no longer accepts the fence. It
+// queries the stores only after a write was refused.
 type termWatcher struct {
 	lock *Lock
 	// refusals has one refusal that is yet to be checked. Further ones are dropped.
 	refusals chan error
-	// sameID is a refusal by a mark with the fence's own ID, or nil. It takes a closer check, so it
-	// is never dropped.
+	// sameID is the latest refusal in which the store's mark equals our fence ID, or nil. Another
+	// holder may have claimed that ID, which needs an extra check, so this refusal must not be
+	// dropped.
 	sameID atomic.Pointer[error]
 }
 
@@ -111,7 +118,8 @@ func watchTerm(ctx context.Context, k *Lock) (stop func()) {
 	}
 }
 
-// add also takes the refusal of a nested lock, because a store names only one fence of a write.
+// add queues a refused write for checking, if the write ran under the leader's lock. f may belong
+// to a nested lock, because a store reports only one of a write's fences.
 func (w *termWatcher) add(ctx context.Context, f fencedstore.Fence, refusal error) {
 	own := w.lock.fence
 	if f != own && fencedstore.LeaseOf(ctx, own) == nil {
@@ -137,8 +145,9 @@ func (w *termWatcher) run(ctx context.Context) {
 	}
 }
 
-// check asks until the stores have answered. The pause before each try gives the leader time to
-// resign, and limits the requests of a leader that tolerates the refusals of another store.
+// check asks the stores whether they still accept the leader's fence, and revokes the lease if not.
+// It retries until they answer. The pause before each attempt lets the leader resign first, and
+// limits the rate of checks if an unrelated store keeps refusing writes.
 func (w *termWatcher) check(ctx context.Context, refusal error) {
 	k := w.lock
 	for retry.Sleep(k.lease.Terms().TTL/10, ctx.Done(), nil) {
@@ -152,7 +161,8 @@ func (w *termWatcher) check(ctx context.Context, refusal error) {
 		case err != nil:
 			k.events().log(slog.LevelWarn, "a write was refused, and the leader's claim cannot be checked", k.fence.ID, slog.Any("err", err))
 		case lost:
-			// Only the text is kept: a leader that returns its context's cause has not resigned.
+			// Do not wrap the refusal. fn may return its context's cause, and lead would mistake a
+			// wrapped refusal for a resignation.
 			k.lease.Revoke(fmt.Errorf("%w: %s", errClaimLost, refusal.Error()))
 			return
 		default:
@@ -161,13 +171,15 @@ func (w *termWatcher) check(ctx context.Context, refusal error) {
 	}
 }
 
-// claimLost returns after ClaimTimeout even if a store ignores its context.
+// claimLost reports whether a store no longer accepts the leader's fence. It waits for the stores
+// at most ClaimTimeout, even if they ignore their context.
 func (w *termWatcher) claimLost(ctx context.Context, refusal error) (bool, error) {
 	k := w.lock
-	if err := k.Renew(ctx); err != nil { // a deposed leader must not claim
+	if err := k.Renew(ctx); err != nil { // the check sends claims, so confirm that we still lead
 		return false, err
 	}
-	go k.events().Renewed(k.fence.ID, k.Remaining()) // in place of the scheduled renewal, which is now postponed
+	// Renew calls no hook, and postpones the scheduled renewal. So report this renewal ourselves.
+	go k.events().Renewed(k.fence.ID, k.Remaining())
 	ctx, cancel := context.WithTimeout(ctx, k.locker.opts.ClaimTimeout)
 	defer cancel()
 	_, mark, _ := refusals.As(refusal)

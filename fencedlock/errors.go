@@ -97,15 +97,15 @@ func (e *ReentrantError) Is(target error) bool {
 	return target == ErrReentrant || target == ErrInvalidArgument
 }
 
-// LostError is an [ErrLost], and the cause of the contexts of the lost lock.
+// LostError is an [ErrLost]. It is also the [context.Cause] of the lost lock's contexts.
 type LostError struct {
 	// Fence is the fence of the lost lock.
 	Fence fencedstore.Fence
 	// Reason says why the lock ended.
 	Reason Reason
-	// Err is the last failed renewal, nil when there was none. After a hand-over that has failed for
-	// lack of a quorum's nodes, it wraps the *[QuorumError] that names them. If [Locker.Elect] has
-	// ended the term, it says why.
+	// Err is the error of the last failed renewal, or nil. If a hand-over has failed because nodes
+	// of a quorum did not answer, Err wraps the *[QuorumError] that names them. If [Locker.Elect]
+	// has ended the term, Err says why.
 	Err error
 }
 
@@ -117,12 +117,12 @@ func (e *LostError) Error() string {
 	return s
 }
 
-// Is makes errors.Is(e, ErrLost) true, and ErrClosed for [Closed].
+// Is makes errors.Is(e, ErrLost) true. If Reason is [Closed], e also matches ErrClosed.
 func (e *LostError) Is(target error) bool {
 	return target == ErrLost || (target == ErrClosed && e.Reason == Closed)
 }
 
-// Unwrap returns the last failed renewal.
+// Unwrap returns Err.
 func (e *LostError) Unwrap() error { return e.Err }
 
 // Reason is why a lock was lost.
@@ -205,7 +205,7 @@ type ConfigError struct {
 	Op, Resource string
 	// Need says what is missing, as a sentence.
 	Need string
-	// Err is the error from Redis, or nil if a script of the Locker found the fault.
+	// Err is the error from Redis, or nil if the Locker or one of its scripts found the fault.
 	Err error
 }
 
@@ -258,7 +258,7 @@ func joinErrors(op, resource string, errs ...error) error {
 
 func (e *joinedError) Error() string { return errorPrefix(e.op, e.resource) + e.reasons() }
 
-// reasons joins the texts of the errors, without naming the call again.
+// reasons joins the error messages, without the prefix that names the operation and the resource.
 func (e *joinedError) reasons() string {
 	start := errorPrefix(e.op, e.resource)
 	texts := make([]string, len(e.errs))
@@ -268,7 +268,7 @@ func (e *joinedError) reasons() string {
 	return strings.Join(texts, "; ")
 }
 
-// withoutPackage prepares the text of an error for use within another text.
+// withoutPackage strips the package prefix from an error message, for nesting in another message.
 func withoutPackage(text string) string { return strings.TrimPrefix(text, "fencedlock: ") }
 
 func (e *joinedError) Unwrap() []error { return e.errs }
@@ -290,13 +290,14 @@ func contextError(ctx context.Context) error {
 	return fmt.Errorf("%w: %w", err, cause)
 }
 
-// matchesContext reports whether err matches all that [contextError] does: the error of a backend or a
-// store whose context ended mostly lacks the cause.
+// matchesContext reports whether err already matches both ctx.Err and the cause of ctx. Errors from
+// a backend or a store usually lack the cause.
 func matchesContext(ctx context.Context, err error) bool {
 	return errors.Is(err, ctx.Err()) && errors.Is(err, fencedstore.Cause(ctx))
 }
 
-// interruptionError is why a wait ended early: ctx ended, or else the Locker was closed.
+// interruptionError returns the error for an interrupted wait: the error of ctx if ctx has ended,
+// and otherwise ErrClosed.
 func interruptionError(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return contextError(ctx)
@@ -304,7 +305,7 @@ func interruptionError(ctx context.Context) error {
 	return ErrClosed
 }
 
-// publicError converts the error of a backend call, which may be nil.
+// publicError converts a backend's error to this package's error types. err may be nil.
 func publicError(op, resource string, err error) error {
 	if backend.IsTransient(err) {
 		return &UnavailableError{Op: op, Resource: resource, Err: publicCause(op, resource, err)}
@@ -312,7 +313,8 @@ func publicError(op, resource string, err error) error {
 	return publicCause(op, resource, err)
 }
 
-// publicCause is publicError for use within another error: it adds no UnavailableError.
+// publicCause converts a backend's error for nesting in another error. Unlike publicError, it does
+// not wrap a transient error in an UnavailableError.
 func publicCause(op, resource string, err error) error {
 	switch e := err.(type) { //nolint:errorlint // each level is converted by itself
 	case *backend.TransientError:

@@ -81,8 +81,8 @@ func (l *Locker) ForceRelease(ctx context.Context, resource string, fenceID int6
 	return err
 }
 
-// takeOver replaces the tenure with the given fence ID. It returns a *HeldError if there is
-// another tenure, or none.
+// takeOver takes the lock by force from the holder with fenceID. It returns a *HeldError if the
+// lock has another fence, or is free.
 func (m *member) takeOver(ctx context.Context, fenceID int64) error {
 	l := m.locker
 	resource := m.lock.fence.Resource
@@ -101,12 +101,13 @@ func (m *member) takeOver(ctx context.Context, fenceID int64) error {
 	if err != nil {
 		return err
 	}
-	// After a lost reply, Absent may mean that the earlier attempt worked and has expired.
+	// Absent proves that the resource was free only if no reply was lost. Otherwise our earlier
+	// attempt may have taken the lock, which has since expired.
 	wasFree := reply.Status == backend.Absent && m.unanswered == 0
 	if reply.Status == backend.Held || wasFree {
 		m.lastHeld = &HeldError{Resource: resource, FenceID: reply.Current.FenceID, Label: reply.Current.Label}
 		return m.lastHeld
 	}
-	m.req.MinFence = fenceID + 1 // the lock still has the old fence
+	m.req.MinFence = fenceID + 1 // Force changes only the holder, so now request a higher fence
 	return m.try(ctx)
 }

@@ -95,7 +95,8 @@ func innermostLocks(ctx context.Context) []*Lock {
 // handOver makes the ticket, and calls send unless it is nil.
 func (l *Locker) handOver(ctx context.Context, validFor time.Duration, send func(context.Context, Ticket) error, locks ...*Lock) (Ticket, error) {
 	first := locks[0]
-	first.usage.askedFence.Store(true) // the receiver does the work
+	// The receiver does the writes, so suppress the warning "the lock guarded no write".
+	first.usage.askedFence.Store(true)
 	first.usage.stopWatching()
 	if err := cmp.Or(checkContext(ctx), checkTTL("validFor", validFor), l.checkNoLegacy("hand over", first.fence.Resource)); err != nil {
 		return Ticket{}, err
@@ -118,7 +119,9 @@ func (l *Locker) handOver(ctx context.Context, validFor time.Duration, send func
 		return Ticket{}, (&LockSet{locks}).Err()
 	}
 	defer h.endContexts()
-	// The contexts never outlast the lock in Redis: first the sender's, then the ticket's.
+	// The lock's contexts stay alive during the hand-over, but must not outlast the lock in Redis.
+	// Cancel them when the sender's lease expires or, once there is a ticket, when the ticket
+	// expires.
 	expiry := time.AfterFunc(first.lease.ExpiresIn(), h.endContexts)
 	defer expiry.Stop()
 	began := time.Now()
@@ -136,7 +139,8 @@ func (l *Locker) handOver(ctx context.Context, validFor time.Duration, send func
 	return t, h.deliver(ctx, t, send)
 }
 
-// checkNoLegacy refuses tickets beside a legacy key, whose value derives from the holder.
+// checkNoLegacy refuses a hand-over if Options.Legacy is set. The legacy key's value is derived
+// from the holder, so the key cannot follow the lock to a new holder.
 func (l *Locker) checkNoLegacy(op, resource string) error {
 	if l.legacy != nil {
 		return &ConfigError{Op: op, Resource: resource, Need: "tickets need a Locker without Options.Legacy"}
@@ -150,13 +154,13 @@ type handOver struct {
 	locks    []*Lock
 	validFor time.Duration
 	ticket   ticket.Ticket
-	members  []*member                 // the ticket's, one for each lock; their leases never start
-	cancels  []context.CancelCauseFunc // of the locks' contexts
+	members  []*member                 // request the locks on the ticket's behalf; their leases never start
+	cancels  []context.CancelCauseFunc // cancel the contexts of the sender's locks
 }
 
-// run takes the place of the locks' first release, and calls its hooks.
+// run passes the locks to the ticket in Redis. The hooks see this step as the locks' release.
 func (h *handOver) run(ctx context.Context) (err error) {
-	err = errNotReturned // stays after a panic
+	err = errNotReturned // makes finish clean up after a panic
 	defer func() { err = h.finish(ctx, err) }()
 	for _, k := range h.locks {
 		if lost := k.Err(); errors.Is(lost, ErrLost) {
@@ -179,7 +183,7 @@ func (h *handOver) run(ctx context.Context) (err error) {
 	return err
 }
 
-// lossError says why Redis has not passed a lock to m, the ticket's member.
+// lossError returns the sender's *LostError after Redis has refused to pass m's lock to the ticket.
 func (h *handOver) lossError(ctx context.Context, m *member) error {
 	own := h.locks[m.index].lease
 	if h.locker.backend.WasForced(h.locker.requestContext(ctx), []backend.LockRef{own.Ref()})[0].Reply == backend.Forced {
@@ -193,7 +197,8 @@ func (h *handOver) lossError(ctx context.Context, m *member) error {
 	return err
 }
 
-// failedNodesError returns the *QuorumError of the nodes that could have granted m's last request, or nil.
+// failedNodesError returns a *QuorumError if m's last request might have been granted had the
+// failed nodes voted. Otherwise it returns nil.
 func (m *member) failedNodesError() error {
 	return publicCause(m.op, m.lock.fence.Resource, m.reply.Undecided)
 }
@@ -218,7 +223,8 @@ func (h *handOver) begin() bool {
 	return true
 }
 
-// endContexts may be called again, from any goroutine.
+// endContexts cancels the contexts of the sender's locks. It is idempotent and safe for concurrent
+// use.
 func (h *handOver) endContexts() {
 	for _, k := range h.locks {
 		k.handingOver.Store(false)
@@ -228,7 +234,8 @@ func (h *handOver) endContexts() {
 	}
 }
 
-// newMember returns the ticket's member for the lock with index i. It calls no hook.
+// newMember returns a member whose request passes h.locks[i] to the ticket. The member has no
+// hooks.
 func (h *handOver) newMember(i int) *member {
 	k := h.locks[i]
 	t := terms{Terms: lease.Terms{TTL: h.validFor}, label: ticket.Label + k.label}
@@ -237,13 +244,15 @@ func (h *handOver) newMember(i int) *member {
 	m.op = "hand over"
 	m.req.Holder = h.ticket.Holder
 	m.req.MinFence = k.fence.ID + 1
-	m.req.From = new(k.lease.Ref().Owner) // during local turns, Redis does not know the fence's holder
+	// Use the lease's owner, not k.fence.Holder. If a local waiter passed us the lock in memory,
+	// Redis still has an earlier holder.
+	m.req.From = new(k.lease.Ref().Owner)
 	m.lock.lease.SetOwner(m.req.Owner)
 	return &m
 }
 
-// finish frees the resources after an error, whether the sender or the ticket has them. It returns
-// the caller's error.
+// finish unlocks releaseMu, and reports the release to the hooks. If the hand-over has failed with
+// err, finish also frees the resources. It returns the error for the caller.
 func (h *handOver) finish(ctx context.Context, err error) error {
 	lost, _ := errors.AsType[*LostError](err)
 	for _, k := range h.locks {
@@ -264,7 +273,8 @@ func (h *handOver) finish(ctx context.Context, err error) error {
 	return err
 }
 
-// abort releases the sender's locks before the ticket's, so that no late request can make a ticket.
+// abort frees the resources after a failed hand-over, whether the sender or the ticket holds them.
+// The sender's releases go first, so that a delayed request finds no lock to pass to the ticket.
 func (h *handOver) abort(ctx context.Context, err error) error {
 	timeout := h.cleanupTimeout(ctx)
 	if errors.Is(err, ErrUnavailable) {
@@ -307,11 +317,12 @@ func (h *handOver) deliver(ctx context.Context, t Ticket, send func(context.Cont
 			err = h.unconfirmedCleanupError(h.ticket.Resources[0], err)
 		}
 	}()
-	err = errNotReturned // stays if send panics
+	err = errNotReturned // makes the deferred function discard the ticket if send panics
 	return send(ctx, t)
 }
 
-// cleanupTimeout is how long the caller waits for a clean-up. Call it before endContexts, which may end ctx.
+// cleanupTimeout returns how long a failed hand-over waits for its releases. Call it before
+// endContexts, which may cancel ctx.
 func (h *handOver) cleanupTimeout(ctx context.Context) time.Duration {
 	if ctx.Err() != nil {
 		return cleanup.Grace
@@ -320,14 +331,16 @@ func (h *handOver) cleanupTimeout(ctx context.Context) time.Duration {
 	return max(time.Until(end), cleanup.Grace)
 }
 
-// unconfirmedCleanupError adds to err that the clean-up has failed, or is still under way.
+// unconfirmedCleanupError adds ErrUnknownOutcome to err. The cleanup has failed or is still
+// running, so resource may stay locked.
 func (h *handOver) unconfirmedCleanupError(resource string, err error) error {
 	longest := max(h.validFor, h.locks[0].lease.Terms().TTL)
 	return joinErrors("hand over", resource, err, fmt.Errorf("it may be locked for %v now: %w", longest, fencedstore.ErrUnknownOutcome))
 }
 
-// passLocks takes the lock of each member from the holder req.From, and calls granted for it. It stops at
-// the first failure, which is a *TicketGoneError if that holder does not have the lock.
+// passLocks transfers each member's lock from its current holder (req.From) to the member, and
+// calls granted after each transfer. It stops at the first failure, with a *TicketGoneError if
+// req.From no longer holds the lock.
 func (l *Locker) passLocks(ctx context.Context, members []*member, granted func(*member) error) (*member, error) {
 	for batch := range slices.Chunk(members, backend.MaxBatch) {
 		failed, err := l.retryUntilAnswered(ctx, nil, func(failures int) (*member, error) {

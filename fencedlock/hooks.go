@@ -34,8 +34,8 @@ type Hooks struct {
 	AcquireFailed func(ctx context.Context, resource string, err error)
 	// Contended is called once for every acquire that finds the resource held.
 	Contended func(ctx context.Context, err *HeldError)
-	// Claimed is called when a store has claimed; store is its index in
-	// Options.Stores, and took is how long the claim took.
+	// Claimed is called when a store has claimed. store is its index in the lock's stores (by
+	// default Options.Stores), and took is how long the claim took.
 	Claimed func(ctx context.Context, f fencedstore.Fence, store int, took time.Duration)
 	// Refused is called when a store knows a newer fence and refuses to claim.
 	Refused func(ctx context.Context, f fencedstore.Fence, store int, err error)
@@ -46,28 +46,27 @@ type Hooks struct {
 	// Released is called when the holder has released the lock or handed it over, even if Redis did
 	// not confirm that. held is how long the lock was held.
 	Released func(ctx context.Context, f fencedstore.Fence, held time.Duration)
-	// Lost is called once for every lock that is lost, also if only Release discovers the loss.
+	// Lost is called once for every lock that is lost, even if only Release discovers the loss.
 	Lost func(ctx context.Context, err *LostError)
-	// Renewed is called when Redis confirmed a renewal; the lease then lasts for
-	// remaining.
+	// Renewed is called when Redis has confirmed a background renewal. The lease then lasts for
+	// remaining. [Lock.Renew] does not call it.
 	Renewed func(ctx context.Context, f fencedstore.Fence, remaining time.Duration)
-	// RenewFailed is called for every renewal that failed; the lock is not
-	// lost yet.
+	// RenewFailed is called for every background renewal that fails while the lock is still held.
 	RenewFailed func(ctx context.Context, f fencedstore.Fence, err error)
 	// Acquiring is called first, for each resource. It returns ctx or a child of ctx, and the other
 	// hooks of that lock get the values of the result. If a set fails, AcquireFailed is called for
 	// only one of its resources.
 	Acquiring func(ctx context.Context, resource string) context.Context
-	// Waiting is called after Acquiring, for each resource, also if it is free. The returned done,
+	// Waiting is called after Acquiring, for each resource, even if it is free. The returned done,
 	// unless nil, is called once when the wait ends, before Acquired or AcquireFailed. Use the pair
 	// for a gauge of waiters.
 	Waiting func(ctx context.Context, w Wait) (done func())
 	// Blocked is called whenever an acquire begins to wait for another holder of resource; a set waits
 	// for one lock at a time. The returned done, unless nil, is called when that wait ends.
 	Blocked func(ctx context.Context, resource string) (done func())
-	// RequestFailed is called for every request of an acquire that finds Redis unavailable, also
-	// if the acquire goes on waiting. err matches [ErrUnavailable]. Waiters of one Locker for one
-	// resource share their requests.
+	// RequestFailed is called for every request of an acquire that finds Redis unavailable, even if the
+	// acquire goes on waiting. err matches [ErrUnavailable]. Waiters of one Locker for one resource
+	// share their requests.
 	RequestFailed func(ctx context.Context, resource string, err error)
 	// Answered is called for every round trip of an acquire that Redis answers with a grant or a
 	// refusal, also during a wait. It marks the end of an outage. For a set, it is called for one
@@ -103,13 +102,13 @@ type Wait struct {
 type Acquisition struct {
 	// Waited is how long the acquire took, including the claims.
 	Waited time.Duration
-	// Attempts is how often Redis was asked.
+	// Attempts is the number of acquire requests sent to Redis.
 	Attempts int
 }
 
-// observer is who learns of a lock's events.
+// observer holds the hooks that receive a lock's events, and the context to call them with.
 type observer struct {
-	ctx   context.Context // whose values hooks and logs see
+	ctx   context.Context // supplies the context values for hooks and logs
 	hooks *Hooks
 }
 
@@ -127,7 +126,8 @@ func (e events) hooks() *Hooks { return e.observer().hooks }
 // hookContext returns the acquire's context without its cancellation.
 func (e events) hookContext() context.Context { return context.WithoutCancel(e.observer().ctx) }
 
-// fence does not read the lock's own ID, which the acquiring goroutine may be writing.
+// fence returns the lock's fence with the given ID. Reading lock.fence.ID here would race with the
+// acquiring goroutine.
 func (e events) fence(id int64) fencedstore.Fence {
 	return fencedstore.Fence{Resource: e.lock.fence.Resource, Holder: e.lock.fence.Holder, ID: id}
 }
@@ -136,7 +136,7 @@ func (e events) log(level slog.Level, text string, fenceID int64, attrs ...slog.
 	e.logTo(e.lock.locker.opts.Logger, level, text, fenceID, attrs...)
 }
 
-// warnOfMistake logs one of the warnings that need no Options.Logger.
+// warnOfMistake logs a warning about misuse of the lock, even if Options.Logger is nil.
 func (e events) warnOfMistake(text string, fenceID int64, attrs ...slog.Attr) {
 	e.logTo(e.lock.locker.opts.mistakeLogger(), slog.LevelWarn, text, fenceID, attrs...)
 }
@@ -185,7 +185,8 @@ func (e events) answered() {
 	}
 }
 
-// slotReplied calls the hook for a request that a slot's queue has sent.
+// slotReplied calls the Answered or RequestFailed hook for a request that serveSlot has sent on
+// this call's behalf.
 func (e events) slotReplied(slot string, outage error) {
 	switch h := e.hooks(); {
 	case outage == nil && h.Answered != nil:
@@ -274,12 +275,12 @@ func (e events) released(err error) {
 	}
 }
 
-// LossError implements [lease.Observer].
+// LossError builds the *LostError with which a lost lease ends.
 func (e events) LossError(fenceID int64, reason lease.Reason, renewErr error) error {
 	return &LostError{Fence: e.fence(fenceID), Reason: publicReasons[reason], Err: publicCause("renew", e.lock.fence.Resource, renewErr)}
 }
 
-// Lost implements [lease.Observer].
+// Lost logs the loss of the lock, and calls the Lost hook.
 func (e events) Lost(err error) {
 	lost, _ := errors.AsType[*LostError](err)
 	attrs := []slog.Attr{slog.String("reason", lost.Reason.String())}
@@ -293,7 +294,7 @@ func (e events) Lost(err error) {
 	}
 }
 
-// Renewed implements [lease.Observer].
+// Renewed reports a renewal, and warns if the lock's fence was refused or its Lock was dropped.
 func (e events) Renewed(fenceID int64, remaining time.Duration) {
 	e.log(slog.LevelDebug, "renewed", fenceID, slog.Duration("remaining", remaining))
 	e.lock.warnIfRefused(fenceID)
@@ -303,7 +304,7 @@ func (e events) Renewed(fenceID int64, remaining time.Duration) {
 	}
 }
 
-// RenewFailed implements [lease.Observer].
+// RenewFailed logs a failed renewal, and calls the RenewFailed hook.
 func (e events) RenewFailed(fenceID int64, err error) {
 	err = publicCause("renew", e.lock.fence.Resource, err)
 	e.log(slog.LevelWarn, "renewal failed", fenceID, slog.Any("err", err))

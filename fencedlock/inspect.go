@@ -18,8 +18,8 @@ type Status struct {
 	// zero.
 	Held bool
 	// FenceID is the holder's fence ID as Redis knows it, and the argument of
-	// [Locker.ForceRelease]. While waiters of one Locker take turns, the current turn's ID may be
-	// up to seven higher.
+	// [Locker.ForceRelease]. Waiters of one Locker pass a lock to each other without telling Redis,
+	// so the current holder's ID may be up to seven higher.
 	FenceID int64
 	// Label is the label of the holder with FenceID, by default host/pid. The label of a [Ticket] is
 	// "ticket of " and the sender's label.
@@ -48,7 +48,7 @@ type Status struct {
 
 // NodeStatus is what one node of a quorum knows about one resource.
 type NodeStatus struct {
-	// Node is its address.
+	// Node is the node's address.
 	Node string
 	// Err says why the node did not answer. The fields below are then zero.
 	Err error

@@ -69,7 +69,7 @@ func (o *Legacy) validate() error {
 	return nil
 }
 
-// withLegacy wraps b and its checker as o.Legacy asks.
+// withLegacy wraps b and checker, so that both also cover the old library's key (Options.Legacy).
 func (o *Options) withLegacy(b backend.Backend, checker health.Checker, now clock.Clock) (*legacy.Backend, health.Checker) {
 	check := health.Legacy{Checker: checker, Prefix: o.Legacy.Prefix}
 	var members []quorum.Member
@@ -82,13 +82,14 @@ func (o *Options) withLegacy(b backend.Backend, checker health.Checker, now cloc
 		members = append(members, quorum.Member{Addr: addr, Voter: voter})
 		check.Servers = append(check.Servers, health.LegacyServer{Addr: addr, Node: voter.Node})
 	}
-	// The old library lets a restarted server vote at once.
+	// NodesPersist lets a restarted server vote at once, as it does for the old library.
 	check.Quorum = quorum.New(members, quorum.Config{TTL: o.TTL, NodesPersist: true, Timeouts: o.timeouts(), Clock: now, Logger: o.Logger})
 	return legacy.New(b, o.Prefix, check.Quorum, o.Legacy.Prefix, now), check
 }
 
-// requestLegacy asks once for the legacy keys of granted locks, and sets each member's failure.
-// The lock comes first, so that waiters keep their order and only one of them polls.
+// requestLegacy sends one request for each member's legacy key, and records any error in m.failure.
+// The members must already hold their locks. That way, waiters keep their order in the lock's
+// queue, and only the holder polls for the legacy key.
 func (l *Locker) requestLegacy(ctx context.Context, batch []*member) {
 	var asked []*member
 	var refs []backend.LockRef
@@ -116,8 +117,8 @@ func (l *Locker) requestLegacy(ctx context.Context, batch []*member) {
 	}
 }
 
-// yieldToLegacy leaves the legacy key of a busy resource free for a while. Old callers only
-// poll, and would never find it free between the turns of a queue.
+// yieldToLegacy pauses before taking the legacy key of a contended resource. Users of the old
+// library only poll, and would never find the key free if our waiters took it back to back.
 func (m *member) yieldToLegacy(ctx context.Context) error {
 	if !m.contended {
 		return nil

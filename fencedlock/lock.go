@@ -25,33 +25,38 @@ import (
 // ErrInvalidArgument.
 type Lock struct{ *lockState }
 
-// lockState is shared by the Locker's own Lock and the caller's, which [Lock.newHandle] makes.
+// lockState is the state behind a Lock. The Locker and the caller each have their own Lock that
+// points to it, so that the Locker can notice when the caller's Lock is garbage collected.
 type lockState struct {
-	own        Lock // the Locker's, stored here to save an allocation
+	own        Lock // the Lock that the Locker uses internally; inline to save an allocation
 	locker     *Locker
 	lease      *lease.Lease
 	leaseValue lease.Lease       // what lease points to, which saves an allocation
 	fence      fencedstore.Fence // its ID changes while acquiring
 	label      string
-	set        *LockSet  // nil for a single lock
+	set        *LockSet  // the set that the lock belongs to, or nil
 	delivery   *delivery // only in the first lock of a DoTicket
-	tx         *txClaim  // of DoTx, from when the stores claim
+	tx         *txClaim  // nil unless a DoTx has begun to claim this lock
 	stores     []fencedstore.Claimer
 	acquiredAt bridge.Moment
-	// observer gets the events, until a call has adopted the lock from the queue of a slot.
+	// observer receives the lock's events. If serveSlot acquired the lock in the background, the
+	// call that receives the lock overrides observer by setting adoptedBy.
 	observer  observer
 	adoptedBy atomic.Pointer[observer]
-	// lateAcquire is set if an unanswered request may take the lock again after its release.
+	// lateAcquire is set if an acquire request got no reply. That request may reach Redis after our
+	// release and take the lock again, so the release must be repeated.
 	lateAcquire *cleanup.Orphan
 	// handingOver is set while the lock's contexts outlast its lease: see [HandOver].
 	handingOver atomic.Bool
 	usage       usage
-	lateStart   atomic.Pointer[lateStart] // nil after checkOverload
-	// refusalLogged is set by warnIfRefused.
+	lateStart   atomic.Pointer[lateStart] // set if waiting used up most of the call's deadline
+	// refusalLogged keeps warnIfRefused from logging twice.
 	refusalLogged atomic.Bool
 	abandon       abandonWatch
 
-	releaseMu    sync.Mutex // held during a release; guards the fields below, also those of the rest of a set
+	// releaseMu is held during a release, and guards the fields below. In a set, the first lock's
+	// mutex guards these fields for all locks.
+	releaseMu    sync.Mutex
 	releaseState releaseState
 	releaseErr   error // the result, once releaseDone
 }
@@ -79,7 +84,7 @@ func (k *Lock) Fence() fencedstore.Fence {
 	return k.peekFence()
 }
 
-// peekFence is Fence for printing, which does not count as a use of the lock.
+// peekFence returns the fence without silencing the warning "the lock guarded no write".
 func (k *Lock) peekFence() fencedstore.Fence {
 	if k.check() != nil {
 		return fencedstore.Fence{}
@@ -94,7 +99,9 @@ func (k *Lock) Done() <-chan struct{} {
 		close(done)
 		return done
 	}
-	k.abandon.active.Store(false) // the caller may keep only the channel
+	// The caller may keep only the channel and drop the Lock, so do not warn that the lock was
+	// abandoned.
+	k.abandon.active.Store(false)
 	return k.lease.Done()
 }
 
@@ -131,11 +138,13 @@ func (k *Lock) Renew(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return joinErrors("renew", k.fence.Resource, contextError(ctx))
 	}
-	defer k.warnIfRefused(k.fence.ID) // this renewal postpones the scheduled one
+	// Scheduled renewals normally log this warning, but each manual renewal postpones them.
+	defer k.warnIfRefused(k.fence.ID)
 	return k.renewError(ctx, k.locker.leases.Renew(ctx, k.lease)[0])
 }
 
-// renewError is the result of a renewal for which the backend returned failure, or nil.
+// renewError converts the backend's error from a renewal, which may be nil, to the caller's error.
+// If the lock has ended, it returns k.Err instead.
 func (k *Lock) renewError(ctx context.Context, failure error) error {
 	if ended := k.Err(); ended != nil {
 		return ended
@@ -161,7 +170,8 @@ func (k *Lock) Context(parent context.Context) (context.Context, context.CancelF
 	return k.bind(k.events().working(parent))
 }
 
-// bind is Context without the Working hook.
+// bind returns a child of parent that carries the fence, and ends when the lock does. It calls no
+// hook.
 func (k *Lock) bind(parent context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(fencedstore.WithTenures(parent, k.asTenure()))
 	id := k.lease.AddCancel(cancel)
@@ -178,32 +188,34 @@ func noLockContext(parent context.Context) (context.Context, context.CancelFunc)
 	return ctx, func() {}
 }
 
-// asTenure must not refer to the caller's Lock, because the lease and idle database connections keep
-// contexts, and would hide that the caller has dropped it.
+// asTenure returns the fence and lease to put into a context. The result points to k.own, not to
+// the caller's Lock. Contexts can live long, as in idle database connections, and would keep an
+// abandoned Lock from being garbage collected and reported.
 func (k *Lock) asTenure() fencedstore.Tenure {
 	return fencedstore.Tenure{Fence: k.fence, Lease: lockLease{&k.own}}
 }
 
-// lockLease is a Lock as stores see it.
+// lockLease adapts a Lock to the Lease interface that stores use.
 type lockLease struct{ lock *Lock }
 
 var _ bridge.Lease = lockLease{}
 
-// Remaining implements fencedstore.Lease.
+// Remaining returns how long the lock lasts if no renewal succeeds.
 func (l lockLease) Remaining() time.Duration { return l.lock.Remaining() }
 
-// Released implements fencedstore.Lease. The work of a hand-over still belongs to the lock.
+// Released reports whether the holder has released the lock. It is false during a hand-over, whose
+// send callback may still write under the lock.
 func (l lockLease) Released() bool {
 	return errors.Is(l.lock.Err(), ErrReleased) && !l.lock.handingOver.Load()
 }
 
-// Stores implements fencedstore.Lease.
+// Stores returns the stores at which the lock claims its fence.
 func (l lockLease) Stores() []fencedstore.Claimer { return l.lock.stores }
 
-// IsForOneTx implements bridge.Lease.
+// IsForOneTx reports whether the lock belongs to a DoTx that has finished acquiring.
 func (l lockLease) IsForOneTx() bool { return l.lock.tx != nil && l.lock.tx.acquired }
 
-// AcquiredAt implements bridge.Lease.
+// AcquiredAt returns when the lock was acquired, after all its claims.
 func (l lockLease) AcquiredAt() bridge.Moment { return l.lock.acquiredAt }
 
 // checkReentry returns a *ReentrantError if ctx holds any of the sorted resources.
@@ -250,6 +262,6 @@ func (k *Lock) LogValue() slog.Value {
 	if k == nil {
 		return slog.Value{}
 	}
-	state := cmp.Or(k.lockState, &lockState{}) // a zero Lock has none
+	state := cmp.Or(k.lockState, &lockState{}) // a zero Lock has no state
 	return slog.GroupValue(slog.Any("fence", state.fence), slog.String("label", state.label))
 }

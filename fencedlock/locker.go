@@ -43,15 +43,16 @@ type Locker struct {
 	// everAnswered says that Redis has answered an acquire. Until then a failure is more likely a
 	// wrong address than an outage.
 	everAnswered atomic.Bool
-	// unusedWarnings limits the warnings of checkUsage.
+	// unusedWarnings rate-limits the warning "the lock guarded no write".
 	unusedWarnings quota.Names
-	// overloadWarnings limits those of checkOverload.
+	// overloadWarnings rate-limits the warning "the deadline ended under the lock".
 	overloadWarnings quota.Names
-	// refusedWarnings limits those of warnIfRefused, if there is no Options.Logger.
+	// refusedWarnings rate-limits the warning about a refused fence, if there is no Options.Logger.
 	refusedWarnings quota.Names
-	// abandonedWarnings limits those of warnIfAbandoned.
+	// abandonedWarnings rate-limits the warning "the lock was never released".
 	abandonedWarnings quota.Names
-	// checkHooksAt is when takeFromQueue next checks the go-redis hooks, on the monotonic clock.
+	// checkHooksAt is the monotonic time at which takeFromQueue must check again that no go-redis
+	// hook derives keys from the context.
 	checkHooksAt atomic.Int64
 }
 
@@ -67,7 +68,7 @@ type Locker struct {
 //
 // # How the Locker uses the client
 //
-// Any go-redis hook that works with redis.Script.Run works here, also if it is added later. A
+// Any go-redis hook that works with redis.Script.Run works here, even if it is added later. A
 // go-redis hook must wait for the command that it forwards. A hook that rewrites keys must do so in
 // the same way for every context; large sets need it to rewrite pipelines too. See
 // [docs/internals/dependencies.md].
@@ -75,11 +76,11 @@ type Locker struct {
 // A panic in a store's claim reaches the caller, and leaves no lock behind. A panic in a go-redis hook
 // of rdb can end the program, because renewals and other commands run on goroutines of the Locker.
 //
-// The Locker uses a *redis.Client through a copy that shares its connections. The copy honours
+// The Locker uses a *redis.Client through a copy that shares its connections. The copy honors
 // deadlines whatever ContextTimeoutEnabled says, and leaves retries to the Locker. A Sentinel client
 // of go-redis 9.22 or newer gets a dial hook that replaces a silent sentinel after 2.5 s plus the
 // client's ReadTimeout. Only new connections are delayed meanwhile. When a primary of a Cluster fails
-// or does not answer, the Locker reloads the slot map, at most twice a second.
+// or does not answer, the Locker reloads the hash slot map, at most twice a second.
 //
 // Concurrent calls share pipelines, except on a Ring, or with a hook that rewrites keys. Locks still
 // work there, but need more round trips.
@@ -139,7 +140,7 @@ func (l *Locker) onLoss(lost *lease.Lease, reason lease.Reason) {
 // first, and wait until they return.
 //
 // Waiting and later calls of Acquire return [ErrClosed]. Close stops the Locker's
-// goroutines and leaves the client open. It also frees locks that cancelled calls may have taken,
+// goroutines and leaves the client open. It also frees locks that canceled calls may have taken,
 // which can take a second. Close returns within a few seconds. An [ErrUnavailable] says that some
 // locks could not be released, and will expire. Further calls wait for the first call, and return
 // nil.

@@ -74,7 +74,8 @@ func (l *Locker) acquireMany(ctx context.Context, resources []string, opts *Acqu
 	return a.lockSet(), nil
 }
 
-// newSetAcquisition is newAcquisition for resources as the caller gives them.
+// newSetAcquisition sorts and deduplicates resources, checks their number, and calls
+// newAcquisition.
 func (l *Locker) newSetAcquisition(ctx context.Context, resources []string, opts *AcquireOptions, mode waitMode) (*acquisition, error) {
 	if len(resources) == 0 {
 		return nil, invalid("resources", "is empty")
@@ -107,7 +108,7 @@ func (s *LockSet) work(ctx context.Context, fn func(ctx context.Context, fences 
 }
 
 // LockSet is the locks of one [Locker.AcquireMany]. Each is renewed until it is lost or the
-// set is released, so call [LockSet.Release] also after a loss. It is safe for concurrent
+// set is released, so call [LockSet.Release] even after a loss. It is safe for concurrent
 // use. A nil or zero LockSet acts as a nil [Lock] does.
 type LockSet struct {
 	locks []*Lock // sorted by resource
@@ -131,7 +132,7 @@ func (s *LockSet) Fences() []fencedstore.Fence {
 	return s.peekFences()
 }
 
-// peekFences is Fences for printing, which does not count as a use of the locks.
+// peekFences returns the fences without silencing the warning "the lock guarded no write".
 func (s *LockSet) peekFences() []fencedstore.Fence {
 	if s == nil {
 		return nil

@@ -11,25 +11,26 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// member is one resource of an acquisition, under one holder. One goroutine uses it at a time.
+// member is the state of one resource within an acquisition: its request to Redis, the last reply,
+// and the resulting Lock. It is not safe for concurrent use.
 type member struct {
 	locker *Locker
 	lock   *Lock
-	index  int // in its acquisition
+	index  int // position in acquisition.members
 	mode   waitMode
 	op     string // names the call in errors
 
 	req      backend.AcquireRequest
-	reply    backend.AcquireReply // to the last request
-	failure  error                // of the last request
+	reply    backend.AcquireReply // the last request's reply
+	failure  error                // the last request's error
 	attempts int
 
 	footprint   footprint.State
 	unanswered  int        // requests that may still reach Redis
 	hasLegacy   bool       // the legacy key is held too
-	unconfirmed bool       // granted before a wait, and not renewed since
+	unconfirmed bool       // held across a wait or an outage, so a renewal must confirm the lock
 	contended   bool       // the resource was found held
-	lastHeld    *HeldError // nil if the holder is not known
+	lastHeld    *HeldError // who held the resource at the last reply; nil if unknown
 }
 
 func (l *Locker) newMember(o observer, resource string, t terms, mode waitMode) member {
@@ -45,8 +46,8 @@ func (l *Locker) newMember(o observer, resource string, t terms, mode waitMode) 
 	return member{locker: l, lock: k, mode: mode, op: "acquire", req: backend.AcquireRequest{Owner: owner, TTL: t.TTL}}
 }
 
-// replacement returns a member that continues the work of m on resource. The new member has its own
-// holder, so a late release of m cannot remove its lock.
+// replacement returns a fresh member that takes m's place and requests resource. It has a new
+// holder, so a delayed release of m cannot remove its lock.
 func (m *member) replacement(resource string) *member {
 	k := m.lock
 	next := m.locker.newMember(k.observer, resource, terms{Terms: k.lease.Terms(), label: k.label, stores: k.stores}, m.mode)
@@ -61,7 +62,7 @@ func (m *member) events() events { return m.lock.events() }
 // isGranted reports whether the lease has started.
 func (m *member) isGranted() bool { return m.footprint == footprint.Locked }
 
-// isMissing reports whether the lock or its legacy key has yet to be requested.
+// isMissing reports whether the member still has to acquire the lock or its legacy key.
 func (m *member) isMissing() bool {
 	if !m.isGranted() {
 		return true
@@ -69,7 +70,8 @@ func (m *member) isMissing() bool {
 	return m.locker.legacy != nil && !m.hasLegacy && m.lock.Err() == nil
 }
 
-// enqueue makes the next request one for a place in the queue.
+// enqueue makes the next request join Redis' queue if the lock is held. waker identifies the
+// channel for the wake-up message.
 func (m *member) enqueue(waker string) {
 	m.req.Entry = m.req.Entry.Update(waker, m.req.TTL)
 	m.footprint.Apply(footprint.OnEnqueue)
@@ -91,7 +93,8 @@ func (m *member) record(reply backend.AcquireReply, failure error) {
 	}
 }
 
-// applyReply acts on a reply: it starts the lease, or returns a *HeldError.
+// applyReply starts the lease if the last reply granted the lock, and otherwise returns a
+// *HeldError.
 func (m *member) applyReply() error {
 	if m.reply.Status == backend.Granted {
 		return m.start()
@@ -117,7 +120,7 @@ func (m *member) start() error {
 	return nil
 }
 
-// setHeld records who is in the way, and calls the Contended hook the first time.
+// setHeld records who holds the resource. The first call also runs the Contended hook.
 func (m *member) setHeld(by backend.LockInfo) {
 	m.setHeldError(&HeldError{Resource: m.lock.fence.Resource, Label: by.Label, TTL: by.TTL, FenceID: by.FenceID, Kept: by.Kept})
 }
@@ -130,25 +133,25 @@ func (m *member) setHeldError(held *HeldError) {
 	}
 }
 
-// isHeld reports whether err is the refusal that try returns, and not one that a store or a
-// context's cause wraps.
+// isHeld reports whether err is this member's own *HeldError. It compares by identity, because a
+// store's error or a context's cause may wrap the HeldError of another call.
 func (m *member) isHeld(err error) bool {
 	return m.lastHeld != nil && err == error(m.lastHeld) //nolint:errorlint // see above
 }
 
-// orphan describes what Redis may have of this acquire.
+// orphan returns the cleanup request for any lock or queue entry that m has left in Redis.
 func (m *member) orphan() cleanup.Orphan {
 	req := backend.ReleaseRequest{LockRef: m.lock.lease.Ref(), TTL: m.req.TTL, Entry: m.req.Entry}
 	if late := m.lock.lateAcquire; late != nil {
-		req.Entry = late.Request.Entry // a late request would queue again
+		req.Entry = late.Request.Entry // a delayed acquire request may recreate this queue entry
 	}
 	answered := m.unanswered == 0
 	repeated := m.attempts > 1 || req.Holder != m.lock.fence.Holder
 	return cleanup.Orphan{Resource: m.lock.fence.Resource, Request: req, Answered: answered, Duplicated: repeated && !answered}
 }
 
-// abandon ends the leases of members, and has Redis drop whatever it may have of them. It does not
-// wait: receipt tells when the locks are released.
+// abandon ends the members' leases, and removes their locks and queue entries from Redis in the
+// background. Use receipt to wait until the locks are released.
 func (l *Locker) abandon(receipt *cleanup.Receipt, members []*member) {
 	var locked []cleanup.Orphan
 	for _, m := range members {
@@ -176,7 +179,7 @@ func (m *member) joinErrors(errs ...error) error {
 	return joinErrors(m.op, m.lock.fence.Resource, errs...)
 }
 
-// publicError converts the error of a backend call, which may be nil.
+// publicError converts a backend's error to this package's error types. err may be nil.
 func (m *member) publicError(err error) error { return publicError(m.op, m.lock.fence.Resource, err) }
 
 func appendLeases(leases []*lease.Lease, members []*member) []*lease.Lease {
@@ -186,7 +189,7 @@ func appendLeases(leases []*lease.Lease, members []*member) []*lease.Lease {
 	return leases
 }
 
-// filter returns the members for which keep is true. It does not allocate if those are all.
+// filter returns the members for which keep is true. If it keeps all, it returns the same slice.
 func filter(members []*member, keep func(*member) bool) []*member {
 	first := slices.IndexFunc(members, func(m *member) bool { return !keep(m) })
 	if first < 0 {

@@ -53,17 +53,17 @@ const (
 //     statement with the fence. A read counts too. A store of your own type counts as Postgres or
 //     MySQL only if it embeds the pointer to that store.
 //
-// The second case leaves out a lock that is handed over, and work that may have ended before its
-// first query. With Do and its variants, that is a function that returns an error, or whose caller
-// has cancelled the context. With Acquire, it is a lock that was lost, or for which the parent of
-// [Lock.Context] has ended.
+// The second case does not apply to a lock that is handed over, or to work that may have ended before
+// its first query. With Do and its variants, that is a function that returns an error, or whose
+// caller has canceled the context. With Acquire, it is a lock that was lost, or for which the parent
+// of [Lock.Context] has ended.
 //
 // A name gets the warning once a day. Names that differ in one word, such as order/1 and order/2,
 // get ten warnings a day together, and the Locker logs at most 200 a day.
 //
-// The warning "the deadline ended under the lock" asks for MaxWait. It comes if a call has spent
-// over half of its time behind other holders, and its deadline then passes during the claim or the
-// work. It has the same limits, which are counted separately.
+// The warning "the deadline ended under the lock" means that you should set or lower MaxWait. It
+// comes if a call has spent over half of its time waiting for other holders, and its deadline then
+// passes during the claim or the work. It has the same daily limits, counted separately.
 //
 // The warning "the lock is still held, but a store has refused its fence" comes once for a lock
 // that is renewed after such a refusal. The holder must acquire again to get a new fence.
@@ -92,7 +92,8 @@ type Options struct {
 	//
 	// Unlike a deadline, it never cancels a request to Redis, the claim or the work, so the call may
 	// take a few round trips longer. Once the Locker has noticed an outage of Redis, MaxOutage
-	// applies instead. With Legacy, a call may also sit out one gap for old callers.
+	// applies instead. With Legacy, a call may also pause once, to let users of the old library take the
+	// lock.
 	//
 	// Set it if your calls have deadlines, for example to half of their time. Otherwise an overloaded
 	// resource serves few calls, because each gets the lock just before its deadline.
@@ -129,10 +130,10 @@ type Options struct {
 	Unfair bool
 	// Durability makes Acquire wait for replicas or the disk. By default it waits for neither.
 	Durability Durability
-	// Lossy is for [NewQuorum]. It is how many nodes may restart empty between two acquisitions
-	// without a fence being repeated. It raises the majority of N nodes to (N+Lossy+1)/2, rounded
-	// up, which is four of five for 1 or 2. It also lets a restarted node vote at once. With the
-	// default, 0, a restarted node waits before it votes.
+	// Lossy is for [NewQuorum]. It is how many nodes may lose their data between two acquisitions
+	// without causing a fence to be issued twice. A lock then needs (N+Lossy+1)/2 of N nodes,
+	// rounded up: four of five if Lossy is 1 or 2. In return, a restarted node votes at once. With
+	// the default, 0, a restarted node waits before it votes.
 	Lossy int
 	// NodesPersist is for [NewQuorum]. It says that every node keeps its data across a restart
 	// (appendonly yes, appendfsync always), and so may vote at once. By default a restarted node
@@ -162,7 +163,7 @@ type Options struct {
 	// the TTL to connect and answer.
 	CommandTimeout time.Duration
 	// ConnectTimeout is the further time that an attempt may take to get a connection: the
-	// wait for the pool, dialling, TLS and login. It is from 1 ms to a minute. The default is
+	// wait for the pool, dialing, TLS and login. It is from 1 ms to a minute. The default is
 	// DefaultConnectTimeout.
 	ConnectTimeout time.Duration
 	// MaxOutage is how long Acquire and Do keep trying while Redis is unavailable, before they
@@ -172,10 +173,12 @@ type Options struct {
 	// Legacy makes every lock exclude the holders of redsync, redislock or a similar library, while
 	// a service moves from it. The default is to ignore them.
 	Legacy *Legacy
-	// CounterTTL is how long Redis keeps the last fence ID of a resource after issuing it, in about
-	// 170 bytes. An ID that is ahead of the clock stays longer by its lead. After that the next ID
-	// comes from the client's clock. So IDs rise without a store as long as the clients' clocks
-	// differ by less than CounterTTL. It is a minute at least. The default is DefaultCounterTTL.
+	// CounterTTL is how long Redis keeps a resource's last fence ID, which takes about 170 bytes.
+	// It is at least a minute, and the default is DefaultCounterTTL. An ID that is ahead of the
+	// clock, say by an hour, is kept an hour longer.
+	//
+	// Once the ID has expired, the next ID comes from the client's clock. So IDs rise even without
+	// a store, as long as the clients' clocks differ by less than CounterTTL.
 	CounterTTL time.Duration
 }
 
@@ -265,8 +268,8 @@ func (o *Options) complete() (Options, error) {
 // noLogger stands for a nil Options.Logger.
 var noLogger = slog.New(slog.DiscardHandler)
 
-// mistakeLogger returns the logger for the warnings about a program's mistakes. They have rate limits,
-// and nothing else would show those mistakes, so they need no Logger.
+// mistakeLogger returns the logger for warnings about misuse. Without Options.Logger it returns
+// slog.Default, because the warnings are rate-limited and nothing else would reveal the mistakes.
 func (o *Options) mistakeLogger() *slog.Logger {
 	if o.Logger == noLogger {
 		return slog.Default()

@@ -9,10 +9,11 @@ import (
 const overloadWarning = "the deadline ended under the lock, after most of it was spent behind other holders: " +
 	"set MaxWait low enough to leave time for the work"
 
-// lateStart describes a call that got its lock with less than half of its time left. The queue
-// serves the oldest waiter first, so on an overloaded name every holder starts late.
+// lateStart describes a call that spent over half of the time until its deadline waiting for the
+// lock. On an overloaded resource that happens to every call, because the oldest waiter is served
+// first.
 type lateStart struct {
-	busy     *Lock // the lock of the longest wait
+	busy     *Lock // the lock that the call waited for longest
 	deadline time.Time
 	waited   time.Duration
 }
@@ -32,7 +33,8 @@ func (s *waitStats) add(m *member, waited time.Duration) {
 	}
 }
 
-// noteLateStart is called when Redis has granted the locks. The first lock stands for a set.
+// noteLateStart records whether waiting for the locks took over half of the time until the deadline
+// of ctx. It stores the result on the first lock, for checkOverload.
 func (a *acquisition) noteLateStart(ctx context.Context, began time.Duration) {
 	if a.waits.total == 0 {
 		return
@@ -48,8 +50,8 @@ func (a *acquisition) noteLateStart(ctx context.Context, began time.Duration) {
 	}
 }
 
-// checkOverload warns if the lock started late, and the acquire's deadline has ended the claim or
-// the work that ran with ctx.
+// checkOverload warns if a call spent most of its time waiting for the lock, and then hit its
+// deadline during the claim or the work. ctx is the context of that claim or work.
 func (k *Lock) checkOverload(ctx context.Context) {
 	late := k.lateStart.Swap(nil)
 	if late == nil || time.Until(late.deadline) > 0 {

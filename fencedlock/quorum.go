@@ -32,7 +32,7 @@ const (
 //
 // A Cluster, a Ring, a Sentinel client and a repeated address are an [ErrInvalidArgument]. Two
 // other mistakes show only when the nodes are used, as an [ErrConfig] from [Locker.Acquire]: two
-// names for the same server, and a copy of a client, such as its WithTimeout returns.
+// names for the same server, and a copy of a client, such as the result of WithTimeout.
 //
 // Everything else is as with [New], except that waiters of several processes are ordered by
 // their clocks, and that Options.Durability is refused.
@@ -86,7 +86,7 @@ func (o *Options) quorumConfig(now clock.Clock) quorum.Config {
 	}
 }
 
-// validateQuorum refuses the options of one Redis, for a quorum of n nodes.
+// validateQuorum checks that the options are valid for a quorum of n nodes.
 func (o *Options) validateQuorum(n int) error {
 	switch {
 	case n < minNodes || n > maxNodes:
@@ -101,7 +101,8 @@ func (o *Options) validateQuorum(n int) error {
 	return nil
 }
 
-// quorumClients returns nodes as clients of single servers, which they must be.
+// quorumClients checks that each node is a *redis.Client for a different server, and returns the
+// clients.
 func quorumClients(nodes []redis.UniversalClient) ([]*redis.Client, error) {
 	clients := make([]*redis.Client, len(nodes))
 	addrs := map[string]int{}
@@ -138,9 +139,9 @@ type QuorumError struct {
 
 // NodeError is the failure of one node of a quorum.
 type NodeError struct {
-	// Node is its address.
+	// Node is the node's address.
 	Node string
-	// Err is why it did not vote.
+	// Err is why the node did not vote.
 	Err error
 }
 

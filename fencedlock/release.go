@@ -20,7 +20,7 @@ const (
 	releaseNotStarted releaseState = iota
 	releaseStarted                 // no attempt has had an effect
 	releaseUncertain               // an attempt may have removed the key
-	releaseRetrying                // the background retry may have removed it
+	releaseRetrying                // a background retry has started, and may have removed the key
 	releaseDone
 )
 
@@ -52,18 +52,19 @@ func (k *Lock) ReleaseNow(ctx context.Context) error {
 	return k.locker.release(ctx, k)[0].err
 }
 
-// lockRelease is one lock's part in a call of Release.
+// lockRelease is the state of one lock during a call of Release.
 type lockRelease struct {
 	lock      *Lock
-	first     bool  // the lock was not released before
-	lost      error // if it had ended before
+	first     bool  // this is the first call of Release for the lock
+	lost      error // non-nil if the lock was known to be lost before the release
 	req       backend.ReleaseRequest
 	reply     backend.Result[backend.Status]
-	foundLoss bool  // the reply shows that it had ended
-	err       error // for the caller
+	foundLoss bool  // only Redis' reply revealed that the lock was lost
+	err       error // the error to return to the caller
 }
 
-// release releases locks in few round trips, and calls the hooks, which may release again.
+// release releases locks in batches. It calls the hooks after releaseMu is unlocked, because a hook
+// may call Release again.
 func (l *Locker) release(ctx context.Context, locks ...*Lock) []lockRelease {
 	if parent := locks[0].usage.parent.Load(); parent != nil {
 		locks[0].checkOverload(*parent)
@@ -119,7 +120,8 @@ func (l *Locker) releaseOnce(ctx context.Context, all []lockRelease) {
 	}
 }
 
-// releaseBatch sets the replies of batch. It returns the error if Redis stays unavailable.
+// releaseBatch sends the releases, and stores each reply in batch. It returns an error only if
+// Redis stays unavailable.
 func (l *Locker) releaseBatch(ctx context.Context, batch []*lockRelease) error {
 	outage := l.sendReleases(ctx, batch)
 	l.detectLosses(ctx, batch)
@@ -164,9 +166,9 @@ func (l *Locker) sendReleases(ctx context.Context, batch []*lockRelease) (outage
 	}
 }
 
-// detectLosses marks the locks that were gone before their release, and asks whether an operator
-// ended them. A missing lock whose lease has run out by now is not marked, because the lock may
-// have expired only after the work was done.
+// detectLosses sets foundLoss for locks that Redis no longer had at their release, and asks Redis
+// whether they were released by force. It skips a lock whose lease has run out by now, because that
+// lock may have expired only after the work was done.
 func (l *Locker) detectLosses(ctx context.Context, batch []*lockRelease) {
 	var missing []*lockRelease
 	var refs []backend.LockRef

@@ -12,15 +12,18 @@ import (
 )
 
 const (
-	// maxAttempts is how often a call that does not wait sends a request.
+	// maxAttempts limits the attempts of a call that does not wait out an outage, such as
+	// TryAcquire.
 	maxAttempts = 4
-	// minAttemptTimeout is the time for the first attempt if the context leaves less.
+	// minAttemptTimeout is the least time that the first attempt gets, even if the context's
+	// deadline is sooner.
 	minAttemptTimeout = 50 * time.Millisecond
 	// maxHealthySilence is how long a healthy Redis on a busy machine may leave a waiter without a reply.
 	maxHealthySilence = 250 * time.Millisecond
 	// reportOutageEvery is how often a waiter reports that Redis is still unavailable.
 	reportOutageEvery = 15 * time.Second
-	// maxRefusedLogin is how long a waiter takes a refused login for a rotation of passwords.
+	// maxRefusedLogin is how long a waiter retries a refused login, in case a password is being
+	// rotated.
 	maxRefusedLogin = 10 * time.Second
 )
 
@@ -32,22 +35,25 @@ const (
 	waitForLock
 	// waitForElection returns during an outage, so that Elect reports it and tries again.
 	waitForElection
-	// waitForSlot is waitForLock for a slot's queue. The end of its context stops no request: one that
-	// is cut short may overtake its own clean-up, and block the slot for up to a second.
+	// waitForSlot waits like waitForLock, but never cancels a request in flight. serveSlot uses it,
+	// because a canceled request could reach Redis after its cleanup, and block the slot for up to
+	// a second.
 	waitForSlot
 )
 
-// retryUntilAnswered is the retry loop of the requests that acquire or pass a lock.
+// retryUntilAnswered is the retry loop for requests that acquire or pass a lock.
 //
-// attempt gets the number of failures so far, and stops at its first. With an error it returns the member at
-// fault. A transient error of the backend is reported to that member's hooks and to the waiters
-// behind w, which may be nil, and attempt is called again after a pause. Any other result is
-// returned, with the error in its public form.
+// attempt gets the number of failures so far. If it fails, it must also return the member that
+// failed. A transient error is reported to that member's hooks and to the waiters behind w (which
+// may be nil), and is retried after a backoff. Any other error is converted to its public type and
+// returned.
 //
-// The loop gives up when ctx ends, when the Locker or the client is closed, and after
-// Options.MaxOutage or else maxRefusedLogin. A call that does not wait through outages gives up
-// after maxAttempts.
-// The loop releases nothing: the members' footprints say what the requests may have left.
+// The loop gives up:
+//   - when ctx ends, or the Locker or the Redis client is closed
+//   - after Options.MaxOutage or, if that is unset, once logins have failed for maxRefusedLogin
+//   - after maxAttempts, if the call does not wait out outages
+//
+// The caller must release whatever the requests have left in Redis.
 func (l *Locker) retryUntilAnswered(ctx context.Context, w *waitqueue.Waiter, attempt func(failures int) (*member, error)) (*member, error) {
 	run := retryState{began: l.now().Mono}
 	for {
@@ -68,12 +74,13 @@ func (l *Locker) retryUntilAnswered(ctx context.Context, w *waitqueue.Waiter, at
 type retryState struct {
 	began, reportAt time.Duration
 	failures        int
-	clientClosed    int           // the latest failures with a closed client
+	clientClosed    int           // consecutive failures caused by a closed Redis client
 	refusing        bool          // the latest failure was a refused login
-	refusedAt       time.Duration // the first of those in a row
+	refusedAt       time.Duration // when the current streak of refused logins began
 }
 
-// refusedFor notes a failure, and returns for how long Redis has only refused the login.
+// refusedFor records a failure, and returns how long the current streak of refused logins has
+// lasted. Any other error resets the streak.
 func (r *retryState) refusedFor(err error, now time.Duration) time.Duration {
 	refused := isLoginRefused(err)
 	if !refused || !r.refusing {
@@ -89,10 +96,10 @@ func (m *member) backOff(ctx context.Context, w *waitqueue.Waiter, run *retrySta
 	err := m.publicError(failure)
 	run.failures++
 	if run.failures == 1 && m.isWaitCutShort(ctx, w, run.began, failure) {
-		return l.sleep(ctx, maxHealthySilence) // until ctx ends
+		return l.sleep(ctx, maxHealthySilence) // ctx is about to end, so this returns its error
 	}
 	if run.failures == 1 && ctx.Err() != nil {
-		return err // cut short, which is no sign of an outage
+		return err // ctx interrupted the request, so do not report an outage
 	}
 	m.events().requestFailed(err)
 	m.lastHeld = nil
@@ -133,8 +140,9 @@ func (m *member) backOff(ctx context.Context, w *waitqueue.Waiter, run *retrySta
 	return nil
 }
 
-// isWaitCutShort reports whether a request for a held resource has failed only because ctx left it
-// too little time. A socket or a quorum gives up a little before the deadline.
+// isWaitCutShort reports whether a waiter's request failed because ctx ran out, and not because
+// Redis is down. ctx may not have ended yet, because a socket or a quorum times out slightly before
+// the deadline.
 func (m *member) isWaitCutShort(ctx context.Context, w *waitqueue.Waiter, sentAt time.Duration, failure error) bool {
 	took := m.locker.now().Mono - sentAt
 	silence := took
@@ -159,7 +167,7 @@ func (m *member) lockedOutError(failure error) error {
 
 func (m *member) waitsThroughOutage(elapsed time.Duration) bool {
 	switch {
-	case m.lock.Err() != nil: // lost while its fence was being replaced
+	case m.lock.Err() != nil: // the lock was lost while refence was requesting a higher fence
 		return false
 	case m.mode == waitForElection:
 		return m.contended && elapsed < reportOutageEvery
@@ -182,7 +190,8 @@ func (l *Locker) retriesExhausted(attempts int, elapsed time.Duration) bool {
 	return attempts >= maxAttempts || slow
 }
 
-// attemptContext bounds one attempt. A very short wait means one attempt, not none.
+// attemptContext returns the context for one request. The first request gets at least
+// minAttemptTimeout, so that a call with a very short deadline still tries once.
 func (m *member) attemptContext(ctx context.Context, first bool) context.Context {
 	if m.mode == waitForSlot {
 		return deadline.Detach(ctx, m.locker.backend.Timeouts().Request())
@@ -205,8 +214,8 @@ func (l *Locker) sleep(ctx context.Context, d time.Duration) error {
 	return interruptionError(ctx)
 }
 
-// withRetries calls send up to maxAttempts times while it fails transiently. It is for requests
-// of operators, which no hook sees.
+// withRetries calls send up to maxAttempts times while it fails transiently. Inspect and
+// ForceRelease use it. Unlike retryUntilAnswered, it calls no hooks.
 func (l *Locker) withRetries(ctx context.Context, op, resource string, send func(ctx context.Context) error) error {
 	began := l.now().Mono
 	for attempt := 1; ; attempt++ {

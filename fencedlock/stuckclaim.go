@@ -17,12 +17,14 @@ const claimGrace = time.Second
 
 var errStuckClaim = errors.New("the lock was released")
 
-// watchClaim frees the locks of a call whose claim outlasts ctx, as in a login of lib/pq.
-// The Locker would otherwise renew them for ever. Call stop when the stores have returned.
+// watchClaim releases the call's locks if a store's claim still hangs after ctx has ended. For
+// example, lib/pq ignores ctx during a login. The Locker would otherwise renew the locks forever.
+// Call stop when the stores have returned.
 func (a *acquisition) watchClaim(ctx context.Context) (stop func()) {
 	cancel := func() {}
 	if a.delivery != nil && !a.delivery.ticketExpiry.IsZero() {
-		// A cancelled delivery owes the locks to its ticket, so only ClaimTimeout frees them.
+		// A canceled DoTicket must return the locks to its ticket, not release them. So ignore ctx,
+		// and release only after ClaimTimeout.
 		ctx, cancel = context.WithTimeoutCause(context.Background(), a.locker.opts.ClaimTimeout, lockerr.ErrLateClaim)
 	}
 	returned := make(chan struct{}) // unbuffered, so that stop waits for freeStuckLocks
@@ -40,7 +42,8 @@ func (a *acquisition) watchClaim(ctx context.Context) (stop func()) {
 	}
 }
 
-// freeStuckLocks runs beside the claims, so it leaves the members' own state alone.
+// freeStuckLocks releases the locks while a claim is still running on another goroutine. To avoid a
+// data race, it does not modify the members.
 func (a *acquisition) freeStuckLocks(cause error) {
 	a.freeOnce.Do(func() {
 		err := fmt.Errorf("%w, so %w", cause, errStuckClaim)

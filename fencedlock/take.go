@@ -12,9 +12,11 @@ import (
 )
 
 const (
-	// waitsBeforeKeeping is how often a set waits without keeping any lock.
+	// waitsBeforeKeeping is how many times a set releases all its other locks to wait for a held
+	// resource. In later waits it keeps some locks, to avoid starvation.
 	waitsBeforeKeeping = 3
-	// initialKeepTime is how long it keeps locks during one wait at first.
+	// initialKeepTime is the initial limit on how long a set keeps locks while it waits for
+	// another.
 	initialKeepTime = 250 * time.Millisecond
 )
 
@@ -35,7 +37,7 @@ func (a *acquisition) take(ctx context.Context) (*member, error) {
 // takeAll asks for all locks together. If a lock is held, takeAll gives back the other locks, waits
 // for the held lock (the blocker), and asks again.
 //
-// This loop could go on for ever, so after waitsBeforeKeeping waits the set keeps the locks whose names
+// This loop could go on forever, so after waitsBeforeKeeping waits the set keeps the locks whose names
 // sort before the blocker. Keeping only those locks cannot deadlock. If the wait is long, the set
 // gives them back after all, and keeps its locks longer during later waits.
 func (a *acquisition) takeAll(ctx context.Context) (*member, error) {
@@ -101,14 +103,16 @@ func (a *acquisition) waitKeeping(ctx context.Context, blocker *member, kept []*
 	return blocker.wait(ctx, limit)
 }
 
-// requestMissing requests the missing locks. It returns the first member that is held or has failed,
-// or nil when the set is complete.
+// requestMissing requests the locks that the call does not hold yet. It returns the first member
+// that must wait or has failed, or nil once the call holds all locks.
 func (a *acquisition) requestMissing(ctx context.Context) (*member, error) {
 	if m := a.members[0]; len(a.members) == 1 && m.queuesAtOnce() {
 		return m, nil
 	}
 	for {
-		if !a.releases.Overdue() { // or it would find its own locks
+		// Wait for our earlier releases, or we would be blocked by our own locks. Skip the wait if
+		// it has already timed out.
+		if !a.releases.Overdue() {
 			a.releases.Wait(cleanup.ReleaseTimeout(a.locker.backend.Timeouts()), ctx.Done())
 		}
 		missing := filter(a.members, (*member).isMissing)
@@ -118,7 +122,8 @@ func (a *acquisition) requestMissing(ctx context.Context) (*member, error) {
 			}
 			continue
 		}
-		// Redis may have restarted during a wait, unnoticed by the locks that were kept.
+		// Redis may have restarted during a wait, and lost the locks that we kept. Renew them to
+		// find out.
 		unconfirmed := filter(a.members, func(m *member) bool { return m.unconfirmed })
 		if len(unconfirmed) == 0 {
 			return nil, nil
@@ -136,10 +141,10 @@ func (a *acquisition) requestMissing(ctx context.Context) (*member, error) {
 	}
 }
 
-// requestBatch repeats the requests of batch until one is refused, all are granted, or the retries end. A
-// call that waits through an outage does so for one lock, and gives back the others.
+// requestBatch requests the locks of batch, and retries transient failures. After two failures, a
+// call that may wait releases its other locks, and retries only the lock that failed.
 func (a *acquisition) requestBatch(ctx context.Context, batch []*member) (*member, error) {
-	if ctx.Err() != nil && a.members[0].attempts > 0 { // the first request is sent however short the wait
+	if ctx.Err() != nil && a.members[0].attempts > 0 { // always send the first request, even if ctx has just ended
 		return batch[0], batch[0].joinErrors(contextError(ctx))
 	}
 	var failed *member
@@ -153,14 +158,14 @@ func (a *acquisition) requestBatch(ctx context.Context, batch []*member) (*membe
 			batch = []*member{failed}
 		}
 		if len(batch) == 0 {
-			return nil, nil // lost before they had their legacy keys
+			return nil, nil // nothing to retry: the locks that lacked their legacy keys were lost
 		}
 		failed, err = a.locker.tryAll(ctx, batch, failures == 0)
 		return failed, err
 	})
 }
 
-// giveBack releases what members may have, and replaces them with new holders.
+// giveBack releases the locks that members may hold, and replaces those members with fresh ones.
 func (a *acquisition) giveBack(members []*member) {
 	members = filter(members, func(m *member) bool { return m.footprint.MayHaveLock() })
 	a.locker.abandon(&a.releases, members)
@@ -175,8 +180,8 @@ func markUnconfirmed(members []*member) {
 	}
 }
 
-// tryAll asks once for the locks that batch lacks, and then for their legacy keys. It returns
-// a member that did not get both, or nil. The error is nil if the resource is held.
+// tryAll requests the missing locks of batch once, and then their legacy keys. It returns a member
+// that failed, or nil. A member with a nil error means that somebody else holds its resource.
 func (l *Locker) tryAll(ctx context.Context, batch []*member, first bool) (*member, error) {
 	pending := filter(batch, func(m *member) bool { return !m.isGranted() })
 	l.request(batch[0].attemptContext(ctx, first), pending)
@@ -196,7 +201,8 @@ func (l *Locker) tryAll(ctx context.Context, batch []*member, first bool) (*memb
 	return failed, err
 }
 
-// firstFailure picks the result of tryAll: a lasting error, or else a refusal, or else an outage.
+// firstFailure picks the failure of batch to report. It prefers a permanent error, then a held
+// resource (with a nil error), then a transient error.
 func firstFailure(batch []*member) (*member, error) {
 	var held, unavailable *member
 	for _, m := range batch {
@@ -232,12 +238,14 @@ func (l *Locker) requestAtServer(ctx context.Context, batch []*member) {
 	for i, m := range batch {
 		m.attempts++
 		m.req.Proposal = sent.Proposal()
-		if m.req.From != nil { // never lower, or a late request could replace the fence
+		// A hand-over must never retry with a lower fence, even if the clock goes back. A delayed
+		// earlier request could otherwise replace the granted fence.
+		if m.req.From != nil {
 			m.req.MinFence = max(m.req.MinFence, m.req.Proposal)
 		}
 		reqs[i] = m.req
 	}
-	var behind []*member // whose proposal to pass a lock was too low
+	var behind []*member // hand-overs to resend, because their fence was not above Redis' counter
 	for i, result := range l.backend.Acquire(ctx, reqs) {
 		m := batch[i]
 		result.Reply.SentAt = cmp.Or(result.Reply.SentAt, sent)
@@ -259,7 +267,9 @@ func (m *member) send(ctx context.Context, w *waitqueue.Waiter) error {
 		if backend.IsTransient(m.failure) {
 			return m, m.failure
 		}
-		return m, publicError("acquire", m.lock.fence.Resource, m.failure) // callers see this Op under Accept too
+		// A permanent error reports Op "acquire" even if m.op is "accept", because callers may
+		// depend on that value.
+		return m, publicError("acquire", m.lock.fence.Resource, m.failure)
 	})
 	if err == nil {
 		m.events().answered()

@@ -16,7 +16,7 @@ const MaxTicket = 256 << 10
 
 // Ticket is a lock, or a set of locks, on its way to another process: see [Lock.HandOver]. It is a
 // secret, since whoever has it can take the lock. Package fmt and [Ticket.LogValue] hide the
-// secret; [Ticket.Text], [Ticket.Value] and the marshalling methods carry it. The JSON handler of
+// secret; [Ticket.Text], [Ticket.Value] and the marshaling methods carry it. The JSON handler of
 // slog prints a Ticket that is inside a struct, so give a message that you log a LogValue method.
 //
 // To send a Ticket, use [Ticket.Text] and [ParseTicket], or a field of this type in JSON or gob. In
@@ -26,7 +26,8 @@ const MaxTicket = 256 << 10
 // A Ticket is a value: copy it, compare it with ==, use it from several goroutines. The zero
 // Ticket is refused everywhere with an [ErrInvalidArgument].
 type Ticket struct {
-	// text is behind a pointer, so that fmt does not print it from an unexported field either.
+	// text is behind a pointer to keep the secret out of logs. fmt prints a Ticket in an unexported
+	// field by reflection, without calling Format.
 	text unique.Handle[string]
 }
 
@@ -81,8 +82,8 @@ func (t Ticket) MarshalBinary() ([]byte, error) { return t.MarshalText() }
 // UnmarshalBinary is [Ticket.UnmarshalText].
 func (t *Ticket) UnmarshalBinary(text []byte) error { return t.UnmarshalText(text) }
 
-// Value implements [driver.Valuer] by [Ticket.Text]. The zero Ticket is NULL. Like any string, it needs
-// to_jsonb($1::text) to become JSON.
+// Value implements [driver.Valuer]. It returns [Ticket.Text], or NULL for the zero Ticket. To store
+// a ticket in a JSON column, write to_jsonb($1::text), as for any string.
 func (t Ticket) Value() (driver.Value, error) {
 	if t == (Ticket{}) {
 		return nil, nil //nolint:nilnil // NULL
@@ -90,8 +91,8 @@ func (t Ticket) Value() (driver.Value, error) {
 	return t.Text(), nil
 }
 
-// Scan implements [database/sql.Scanner] by [Ticket.UnmarshalText], for text, bytes and a JSON string.
-// NULL is the zero Ticket.
+// Scan implements [database/sql.Scanner]. It parses text, bytes or a JSON string with
+// [Ticket.UnmarshalText]. NULL is the zero Ticket.
 func (t *Ticket) Scan(src any) error {
 	var text []byte
 	switch src := src.(type) {
@@ -124,6 +125,7 @@ func (t Ticket) String() string {
 // Format implements [fmt.Formatter]: every verb prints what String returns.
 func (t Ticket) Format(s fmt.State, _ rune) { _, _ = s.Write([]byte(t.String())) }
 
-// LogValue implements [slog.LogValuer] by String. Inside a slice, a map or a struct, the JSON handler
-// calls [Ticket.MarshalText] instead, so give a message type that is logged a LogValue method.
+// LogValue implements [slog.LogValuer], and hides the secret as String does. For a Ticket inside a
+// slice, a map or a struct, the JSON handler calls [Ticket.MarshalText] instead, which reveals the
+// secret. Give such a type its own LogValue method.
 func (t Ticket) LogValue() slog.Value { return slog.StringValue(t.String()) }

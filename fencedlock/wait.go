@@ -8,15 +8,17 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 )
 
-// queuesAtOnce reports whether a call for this lock alone should join the local queue without
-// asking first. Otherwise it asks, because a free resource needs no subscription.
+// queuesAtOnce reports whether a call for a single lock should queue without trying Redis first.
+// That is the case if a local queue or a subscription already exists. Otherwise trying first is
+// cheaper, because a free resource needs no subscription.
 func (m *member) queuesAtOnce() bool {
 	l := m.locker
 	return !m.isGranted() && m.mode != noWait && !l.opts.Unfair && l.waiters.Active(m.req.Keys.Lock)
 }
 
-// wait returns when the lock and its legacy key are taken, or the lock was lost in between. If the
-// resource is still held at the limit, it returns m.lastHeld.
+// wait blocks until m holds the lock and, with Options.Legacy, the legacy key. It also returns nil
+// if the lock is lost while m waits for the legacy key. If limit is reached first, it returns
+// m.lastHeld.
 func (m *member) wait(ctx context.Context, limit waitqueue.Limit) (err error) {
 	switch {
 	case m.isGranted():
@@ -35,7 +37,7 @@ func (m *member) wait(ctx context.Context, limit waitqueue.Limit) (err error) {
 	return m.waitForLegacy(ctx, limit)
 }
 
-// poll asks at random instants until the lease has started.
+// poll requests the lock at random intervals until it is granted or limit is reached.
 func (m *member) poll(ctx context.Context, limit waitqueue.Limit) error {
 	for {
 		pause := limit.Cap(waitqueue.UnfairPollInterval(m.lastHeld.TTL))
@@ -48,10 +50,14 @@ func (m *member) poll(ctx context.Context, limit waitqueue.Limit) error {
 	}
 }
 
-// waitInQueue waits in order until the lease has started. A legacy key cannot change hands in memory.
+// waitInQueue joins the Locker's local queue, and waits until m holds the lock. The lock comes from
+// Redis, or is inherited in memory from a local holder. A lock with a legacy key cannot be
+// inherited.
 func (m *member) waitInQueue(ctx context.Context, limit waitqueue.Limit) error {
 	canInherit := m.unanswered == 0 && m.locker.legacy == nil
-	brief := m.mode == waitForSlot // long turns on every slot would starve other processes
+	// Pass a slot between local waiters only briefly, or one busy process could keep all slots and
+	// starve the others.
+	brief := m.mode == waitForSlot
 	w := m.locker.waiters.Join(m.lock.lease, limit, canInherit, brief)
 	defer w.Leave()
 	outcome, outage := w.AwaitTurn(ctx, m.setHeld)
@@ -65,7 +71,9 @@ func (m *member) waitInQueue(ctx context.Context, limit waitqueue.Limit) error {
 			m.leavePlaceToNext(w)
 		}
 		if overdue && m.footprint == footprint.Queued {
-			m.footprint.Apply(footprint.OnDoubt) // so the call waits until its entry is removed
+			// MaxWait promises that nothing stays queued. Treat the queue entry as a possible lock,
+			// so that the call waits for its removal.
+			m.footprint.Apply(footprint.OnDoubt)
 		}
 		return err
 	case outcome == waitqueue.Overdue:
@@ -87,11 +95,12 @@ func (m *member) waitInQueue(ctx context.Context, limit waitqueue.Limit) error {
 	}
 }
 
-// waitInRedis holds the process's place in the Redis queue until the lock is granted. A
-// wake-up only prompts the next request, which extends the short first lease to the TTL.
+// waitInRedis waits in Redis' queue on behalf of all local waiters, until the lock is granted. A
+// wake-up message means that Redis has reserved the lock for a short time. The next request
+// confirms the reservation, and extends it to the full TTL.
 func (m *member) waitInRedis(ctx context.Context, w *waitqueue.Waiter, limit waitqueue.Limit) error {
 	w.Subscribe(ctx)
-	var announced backend.Grant // by a wake-up
+	var announced backend.Grant // the grant in the latest wake-up message
 	for {
 		m.enqueue(w.Waker())
 		if err := m.send(ctx, w); err != nil {
@@ -109,13 +118,16 @@ func (m *member) waitInRedis(ctx context.Context, w *waitqueue.Waiter, limit wai
 				return interruptionError(ctx)
 			}
 		case m.req.Label != m.lock.label:
-			// An inherited place has the previous waiter's label. Asking for a new fence rewrites the label.
+			// We took over another waiter's queue entry, so the lock has that waiter's label.
+			// Request a new fence, which makes Redis store our label.
 			m.req.Label = m.lock.label
 			m.req.MinFence = reply.Grant.FenceID + 1
 			m.lock.lease.SetOwner(m.req.Owner)
 		default:
 			if reply.Grant.FenceID == announced.FenceID {
-				m.reply.Grant = announced // only the wake-up names the reserved fences
+				// Only the wake-up message says how many further fence IDs Redis has reserved for
+				// our local waiters.
+				m.reply.Grant = announced
 			}
 			w.BeginTurn(reply.SentAt.Mono)
 			return m.start()
@@ -123,8 +135,8 @@ func (m *member) waitInRedis(ctx context.Context, w *waitqueue.Waiter, limit wai
 	}
 }
 
-// leavePlaceToNext leaves the queue entry, and a lock that may have been granted to it, to the next
-// local waiter.
+// leavePlaceToNext gives m's entry in Redis' queue to the next local waiter, if there is one. That
+// waiter also gets any lock that Redis has already granted to the entry.
 func (m *member) leavePlaceToNext(w *waitqueue.Waiter) {
 	orphans := m.locker.orphans
 	o := m.orphan()
@@ -142,7 +154,8 @@ func (m *member) leavePlaceToNext(w *waitqueue.Waiter) {
 	}
 }
 
-// takePlace takes over the place in the Redis queue that the previous head left, if there is any.
+// takePlace takes over the entry in Redis' queue that an earlier local waiter left when it gave up,
+// if any.
 func (m *member) takePlace(w *waitqueue.Waiter) {
 	p := w.TakePlace()
 	if p == nil {

@@ -14,7 +14,7 @@ type abandonWatch struct {
 	active atomic.Bool
 }
 
-// handOut turns the result of an acquisition into that of a public call.
+// handOut returns the caller's own handle for k (see newHandle), unless err is set.
 func handOut(k *Lock, err error) (*Lock, error) {
 	if err != nil {
 		return nil, err
@@ -22,7 +22,8 @@ func handOut(k *Lock, err error) (*Lock, error) {
 	return k.newHandle(), nil
 }
 
-// handOutSet is handOut for a set.
+// handOutSet returns a set with the caller's own handle for each lock (see newHandle), unless err
+// is set.
 func handOutSet(set *LockSet, err error) (*LockSet, error) {
 	if err != nil {
 		return nil, err
@@ -34,18 +35,19 @@ func handOutSet(set *LockSet, err error) (*LockSet, error) {
 	return &LockSet{handles}, nil
 }
 
-// newHandle returns a second Lock on the state of k. Only the caller may keep it, so that it
-// becomes garbage when the caller drops it.
+// newHandle returns a Lock for the caller that shares k's state. The Locker keeps only a weak
+// pointer to it, so that warnIfAbandoned can tell when the caller has dropped the Lock.
 func (k *Lock) newHandle() *Lock {
 	handle := &Lock{k.lockState}
-	if !k.lease.Terms().FreeAtMaxHold { // such a lock needs no release
+	if !k.lease.Terms().FreeAtMaxHold { // a lock that frees itself at MaxHold may be dropped
 		k.abandon.handle = weak.Make(handle)
 		k.abandon.active.Store(true)
 	}
 	return handle
 }
 
-// warnIfAbandoned follows a renewal. It logs only once for each lock, and leaves the lock alone.
+// warnIfAbandoned warns, once for each lock, if the caller's Lock was garbage collected without a
+// release. It runs after scheduled renewals, and does not release the lock.
 func (k *Lock) warnIfAbandoned(fenceID int64) {
 	dropped := k.abandon.active.Load() && k.abandon.handle.Value() == nil
 	if !dropped || k.Err() != nil || !k.abandon.active.Swap(false) {

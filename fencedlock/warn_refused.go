@@ -14,8 +14,9 @@ const refusedWarning = "the lock is still held, but a store has refused its fenc
 	"otherwise check that the store is among the lock's Stores, " +
 	"and that no program with another Redis or prefix locks the same name"
 
-// warnIfRefused follows a renewal. It logs only once for each lock. Many locks may be refused at
-// once, so the default logger gets only some.
+// warnIfRefused warns, once for each lock, if a store has refused the fence of a lock that is still
+// held. It runs after renewals. Many locks may be refused at once, so warnings to the default
+// logger are rate-limited.
 func (k *Lock) warnIfRefused(fenceID int64) {
 	refusal := bridge.LastRefusal(k.events().fence(fenceID))
 	if refusal == nil || k.Err() != nil || k.refusalLogged.Swap(true) {

@@ -9,19 +9,21 @@ import (
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
-// usage is what a lock knows about the use of its fence, for the warning that it has guarded nothing.
-// The first lock stands for a set.
+// usage tracks whether the holder has used the lock's fence, for the warning "the lock guarded no
+// write". A set uses only the usage of its first lock.
 type usage struct {
-	claimed    atomic.Bool // the holder has got the lock, and it has stores
+	claimed    atomic.Bool // the lock was acquired, and has claimed at one or more stores
 	askedFence atomic.Bool
 	inFunction atomic.Bool // the holder is the function of Do or a variant
-	// parent is the last argument of Lock.Context, or nil if the holder has not asked for the context.
+	// parent is the context most recently passed to Lock.Context, or nil if Context was never
+	// called.
 	parent atomic.Pointer[context.Context]
-	// watch is set while the lock can tell whether a guard has run.
+	// watch records whether a store has run a guard with the fence. It is nil if no store reports
+	// its guards, and after stopWatching.
 	watch atomic.Pointer[bridge.GuardWatch]
 }
 
-// trackUsage is called when the locks are acquired.
+// trackUsage starts to track the newly acquired locks, for the warning "the lock guarded no write".
 func (a *acquisition) trackUsage() {
 	first := a.members[0].lock
 	wantsWarnings := a.locker.opts.mistakeLogger().Enabled(first.events().observer().ctx, slog.LevelWarn)
@@ -39,7 +41,8 @@ func (a *acquisition) trackUsage() {
 	first.usage.watch.Store(bridge.WatchGuards(fences))
 }
 
-// stopWatching also excuses a holder that has asked for the context, and has run no guard yet.
+// stopWatching stops watching for guards. From then on, a holder that has called Lock.Context gets
+// no warning about an unused lock.
 func (u *usage) stopWatching() {
 	if w := u.watch.Swap(nil); w != nil {
 		w.Stop()
@@ -56,8 +59,8 @@ func (u *usage) isUnused() bool {
 	return w != nil && !w.Guarded()
 }
 
-// checkUsage warns of an unused lock when the holder's work is over. Work that was cut short may
-// not have reached its first query.
+// checkUsage warns if the holder's work has ended without using the lock. cutShort means that the
+// work failed or was canceled, perhaps before its first query, so a missing guard is not reported.
 func (k *Lock) checkUsage(cutShort bool) {
 	if cutShort {
 		k.usage.stopWatching()
@@ -69,17 +72,19 @@ func (k *Lock) checkUsage(cutShort bool) {
 	}
 }
 
-// checkUsageAtRelease excuses a holder whose context has ended during the work.
+// checkUsageAtRelease warns if a released lock was never used. The work counts as cut short if the
+// lock was lost, or the holder's context has ended.
 func (k *Lock) checkUsageAtRelease(wasLost bool) {
 	parent := k.usage.parent.Load()
 	wasCancelled := parent != nil && (*parent).Err() != nil
 	k.checkUsage(wasLost || wasCancelled)
 }
 
-// checkUsageAtLoss provides for a lock that is never released.
+// checkUsageAtLoss ends the usage tracking of a lost lock, because its holder may never call
+// Release. Only a lock that has reached MaxHold is checked for use.
 func (k *Lock) checkUsageAtLoss(reason Reason) {
 	switch {
-	case k.usage.inFunction.Load(): // the function's result decides
+	case k.usage.inFunction.Load(): // workUnder checks the usage when the caller's function returns
 	case reason == HeldTooLong:
 		k.checkUsage(false)
 	default:
