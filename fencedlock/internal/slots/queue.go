@@ -11,17 +11,19 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 )
 
-// maxPendingReplies is how many replies a waiter can be behind before further ones are dropped.
+// maxPendingReplies is the buffer size of Waiter.replies. Replies that do not fit are dropped.
 const maxPendingReplies = 16
 
-// refreshPoll is how often a waiter at its limit looks for the replies to its last requests.
+// refreshPoll is how often a waiter that has reached MaxWait checks whether Redis has answered the
+// final requests for its slots.
 const refreshPoll = 2 * time.Millisecond
 
-// requeueInterval limits how often a queue gives up a place and takes a new one, over all its slots.
+// requeueInterval limits the load on Redis if MaxWait is very short. On average, at most one slot
+// of a queue leaves and rejoins Redis' queue in each interval.
 const requeueInterval = 10 * time.Millisecond
 
-// Request is what a call waits for. Calls whose requests differ at most in MaxWait can use each
-// other's locks.
+// Request describes the slots and options that a call waits for. Calls share a queue if their
+// Requests are equal except for MaxWait.
 type Request struct {
 	Names   []string // sorted
 	Label   string
@@ -36,20 +38,21 @@ type queueKey struct {
 
 func (r Request) key() queueKey { return queueKey{fmt.Sprintf("%q", r.Names), r.Label, r.Terms} }
 
-// queue is the calls with one request, in the order of arrival. While there are any, one
-// goroutine for each slot waits as Acquire does, and gives its lock to the first call. So the
-// cost of serving a call does not grow with the number of slots.
+// queue is a FIFO of the calls that wait for the same slots with the same options. While it has
+// waiters, each slot has one goroutine, which acquires the slot and gives it to the first waiter.
+// The calls share these goroutines, so the cost of serving a call does not grow with the number of
+// slots.
 type queue[L any] struct {
 	*Slots[L]
 	Request
 	id   queueKey
-	stop context.CancelFunc // ends the goroutines
-	done chan struct{}      // closed when they have ended
+	stop context.CancelFunc // stops the slots' goroutines
+	done chan struct{}      // closed when all of the slots' goroutines have exited
 
 	// Guarded by the mutex of Slots.
 	waiters []*Waiter[L]
 	states  States
-	serving int // goroutines
+	serving int // number of slot goroutines still running
 }
 
 // JoinExisting appends a waiter to the queue of r, or returns nil if there is none.
@@ -63,8 +66,9 @@ func (s *Slots[L]) JoinExisting(r Request) *Waiter[L] {
 	return nil
 }
 
-// Join appends a waiter to the queue of r. A new queue begins with states, and calls serve for each
-// slot on a goroutine. The context of serve ends with the last waiter.
+// Join appends a waiter to the queue for r. If there is no such queue, Join creates one with the
+// given states, and runs serve in one goroutine for each slot. serve's context is canceled when the
+// last waiter leaves.
 func (s *Slots[L]) Join(r Request, states States, serve func(context.Context, Slot[L])) *Waiter[L] {
 	key := r.key()
 	s.mu.Lock()
@@ -86,14 +90,14 @@ func (s *Slots[L]) Join(r Request, states States, serve func(context.Context, Sl
 	return w
 }
 
-// add expects the mutex to be held.
+// add appends a new waiter. The caller must hold q.mu.
 func (q *queue[L]) add(maxWait time.Duration) *Waiter[L] {
 	w := &Waiter[L]{queue: q, maxWait: maxWait, result: make(chan Result[L], 1), replies: make(chan reply, maxPendingReplies)}
 	q.waiters = append(q.waiters, w)
 	return w
 }
 
-// remove ends the queue with its last waiter. The mutex is held.
+// remove deletes waiter i, and stops the queue if no waiter is left. The caller must hold q.mu.
 func (q *queue[L]) remove(i int) {
 	q.waiters = slices.Delete(q.waiters, i, i+1)
 	if len(q.waiters) == 0 {
@@ -103,7 +107,7 @@ func (q *queue[L]) remove(i int) {
 	}
 }
 
-// goroutineDone counts a goroutine that has ended.
+// goroutineDone records that a slot's goroutine has exited. The last call closes q.done.
 func (q *queue[L]) goroutineDone() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -114,7 +118,8 @@ func (q *queue[L]) goroutineDone() {
 	}
 }
 
-// awaitStopping waits until the queues that have ended have given back any of names, or for limit.
+// awaitStopping waits up to limit for the stopping queues that use any of names. Until its
+// goroutines exit, such a queue may hold a slot that nobody needs.
 func (s *Slots[L]) awaitStopping(ctx context.Context, names []string, limit time.Duration) {
 	s.mu.Lock()
 	stopping := slices.Clone(s.stopping)
@@ -131,7 +136,8 @@ func (s *Slots[L]) awaitStopping(ctx context.Context, names []string, limit time
 	}
 }
 
-// currentStates adds what the local queues of the slots know, which is more recent.
+// currentStates returns a copy of q.states, updated with the more recent holder or outage that
+// package waitqueue knows for each slot.
 func (q *queue[L]) currentStates() States {
 	q.mu.Lock()
 	states := slices.Clone(q.states)
@@ -147,7 +153,8 @@ func (q *queue[L]) currentStates() States {
 	return states
 }
 
-// refresh is [waitqueue.Queues.Refresh] for all slots.
+// refresh has the idle slots requested again, in case one has become free unnoticed. It reports
+// whether a reply is still worth waiting for. See [waitqueue.Queues.Refresh].
 func (q *queue[L]) refresh(limit waitqueue.Limit) (pending bool) {
 	for _, name := range q.Names {
 		if q.cfg.Waiters.Refresh(q.keys(name).Lock, limit) {
@@ -157,15 +164,16 @@ func (q *queue[L]) refresh(limit waitqueue.Limit) (pending bool) {
 	return pending
 }
 
-// Slot is a queue as the goroutine for one slot sees it.
+// Slot is the handle through which one slot's goroutine reports to its queue.
 type Slot[L any] struct {
 	Name  string
 	queue *queue[L]
 	index int
 }
 
-// MaxWait returns how long the slot may keep a place in the backend's queue, or 0 if a waiter has no
-// limit. If a place outlasted the waiters' limits, busy processes would always be ahead of quiet ones.
+// MaxWait returns how long the slot's goroutine may keep its place in Redis' queue: at least the
+// longest MaxWait of the waiters, or 0 if a waiter has no limit. If places were kept indefinitely,
+// busy processes would always be ahead of those that rarely call.
 func (s Slot[L]) MaxWait() time.Duration {
 	longest := time.Duration(len(s.queue.Names)) * requeueInterval
 	s.queue.mu.Lock()
@@ -186,7 +194,8 @@ func (s Slot[L]) SetHeld(held *Held) {
 	s.queue.states[s.index] = state{held: held}
 }
 
-// Report records that Redis has answered a request, or the outage. The first waiter learns of it.
+// Report records the outcome of a request for the slot, and forwards it to the first waiter. outage
+// is nil if Redis answered.
 func (s Slot[L]) Report(outage error) {
 	q := s.queue
 	q.mu.Lock()
@@ -214,10 +223,13 @@ func (s Slot[L]) Deliver(lock L, fenceID int64) bool {
 	return true
 }
 
-// Fail ends all waits with err, unless that is an outage which spares another slot.
+// Fail makes all waiters of the queue fail with err. After an outage, they keep waiting as long as
+// any other slot is reachable.
 func (s Slot[L]) Fail(err error, isOutage bool) {
 	q := s.queue
-	states := q.currentStates() // another queue may be the one that sends the requests
+	// q.states alone can miss an outage: if two queues share a slot, only one of them sends the
+	// requests.
+	states := q.currentStates()
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if isOutage {
@@ -237,7 +249,7 @@ func (s Slot[L]) Fail(err error, isOutage bool) {
 // Waiter is one call in a queue. Its methods are for that call's goroutine.
 type Waiter[L any] struct {
 	queue   *queue[L]
-	result  chan Result[L] // sent to when another goroutine removes it from the queue
+	result  chan Result[L] // receives one value when Deliver or Fail dequeues the waiter
 	replies chan reply
 	maxWait time.Duration
 }
@@ -248,24 +260,28 @@ type Result[L any] struct {
 	Err  error
 }
 
-// reply is how a request for a slot went.
+// reply is the outcome of one request for a slot. outage is nil if Redis answered.
 type reply struct {
 	slot   string
 	outage error
 }
 
-// Soonest is [States.Soonest] of what the queue itself has seen.
+// Soonest returns the holder with the least TTL among those that the queue has recorded, or nil.
 func (w *Waiter[L]) Soonest() *Held {
 	w.queue.mu.Lock()
 	defer w.queue.mu.Unlock()
 	return w.queue.states.Soonest()
 }
 
-// States returns why the slots cannot be had.
+// States returns the latest known holder or outage of each slot.
 func (w *Waiter[L]) States() States { return w.queue.currentStates() }
 
-// Await waits until Leave has a result, or returns false. If it gives up at the limit, it also returns
-// a holder. Meanwhile it passes each [Slot.Report] to report, which so runs on the caller's goroutine.
+// Await blocks until one of these happens:
+//   - The waiter gets a lock or an error: served is true, and Leave returns the result.
+//   - MaxWait passes: overdue is the holder with the least TTL.
+//   - ctx ends, or the Locker is closed.
+//
+// Meanwhile, Await calls report on the caller's goroutine for each [Slot.Report] that it receives.
 func (w *Waiter[L]) Await(ctx context.Context, report func(slot string, outage error)) (served bool, overdue *Held) {
 	limit := waitqueue.LimitIn(w.maxWait)
 	alarm := limit.Alarm()
@@ -284,7 +300,9 @@ func (w *Waiter[L]) Await(ctx context.Context, report func(slot string, outage e
 		case <-alarm:
 			if refreshing {
 				refreshing = w.queue.refresh(limit)
-				alarm = time.After(refreshPoll) // also after the last reply, whose lock is yet to be delivered
+				// Wait once more even if no reply is pending: the last reply may have granted a
+				// lock that has not been delivered yet.
+				alarm = time.After(refreshPoll)
 				continue
 			}
 			reachable := slices.DeleteFunc(w.States(), func(s state) bool { return s.outage != nil })
@@ -300,7 +318,8 @@ func (w *Waiter[L]) Await(ctx context.Context, report func(slot string, outage e
 	}
 }
 
-// Leave removes w from its queue, or returns the result that came first.
+// Leave removes w from its queue. If w has already received a lock or an error, Leave returns that
+// result and true.
 func (w *Waiter[L]) Leave() (_ Result[L], served bool) {
 	q := w.queue
 	q.mu.Lock()

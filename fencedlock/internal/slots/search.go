@@ -12,12 +12,12 @@ import (
 )
 
 const (
-	// firstReadSize is how many slots a search reads at first. Each further batch is that many
-	// times larger.
+	// firstReadSize is how many slots a search reads in its first batch. It is also the factor by
+	// which each further batch grows.
 	firstReadSize = 16
-	// minReadTimeout is the least time that such a read gets.
+	// minReadTimeout is the lower bound of the timeout for reading a batch of slots.
 	minReadTimeout = 100 * time.Millisecond
-	// maxScans bounds how often a call goes through slots that keep changing hands.
+	// maxScans limits how many times a search scans the slots if their holders keep changing.
 	maxScans = 12
 )
 
@@ -26,11 +26,13 @@ var ErrInterrupted = errors.New("the search was interrupted")
 
 // Seeker is the call that looks for a slot.
 type Seeker interface {
-	// MoveTo gives back what the call may have of its slot, and turns to another.
+	// MoveTo abandons the current slot, and makes slot the target of the next Try.
 	MoveTo(slot string)
-	// Try asks once for the slot. It returns nil and nil if the slot was granted.
+	// Try requests the current slot once. It returns the slot's holder, or nil and nil if the slot
+	// was granted.
 	Try(ctx context.Context) (*Held, error)
-	// Retry repeats attempt after transient errors, as far as the call does so before it queues.
+	// Retry runs attempt, and retries it after transient errors. A call that can wait may stop
+	// early and return nil, to wait out the outage in the queue.
 	Retry(ctx context.Context, attempt func(failures int) error) error
 }
 
@@ -40,17 +42,18 @@ type search[L any] struct {
 	*Slots[L]
 	seeker      Seeker
 	names       []string
-	waits       bool // the call will queue, so it need not try silent servers
+	waits       bool // the call queues if it finds no slot, so it may skip unresponsive servers
 	states      States
 	current     int           // the seeker's slot
 	candidates  []int         // the slots that may be free, in the order to request them
 	found       bool          // the seeker has its slot
 	readFailed  bool          // reading the slots has failed
-	readTimeout time.Duration // for a read, which only saves requests: little more than the last one took
+	readTimeout time.Duration // kept short, because reading the slots is only an optimization
 }
 
-// Search returns true if seeker has got one of the sorted names. With false and no error, all slots
-// are held, or a call that waits is to wait through an outage.
+// Search tries to acquire one of the sorted names for seeker, and reports whether it succeeded.
+// False with a nil error means that all slots are held. If waits is set, it can also mean that
+// Redis is unavailable, and that the caller should wait in the queue.
 func (s *Slots[L]) Search(ctx context.Context, seeker Seeker, names []string, waits bool) (bool, States, error) {
 	f := &search[L]{Slots: s, seeker: seeker, names: names, waits: waits, states: make(States, len(names))}
 	f.resetCandidates()
@@ -63,7 +66,7 @@ func (s *Slots[L]) Search(ctx context.Context, seeker Seeker, names []string, wa
 
 func (f *search[L]) resetCandidates() { f.candidates = rand.Perm(len(f.names)) } //nolint:gosec // it only spreads callers
 
-// scan goes through the open slots once.
+// scan goes through the candidate slots once, until it acquires one.
 func (f *search[L]) scan(ctx context.Context) error {
 	f.next()
 	return f.seeker.Retry(ctx, func(failures int) error {
@@ -105,8 +108,8 @@ func (f *search[L]) tryCandidates(ctx context.Context) error {
 	}
 }
 
-// switchAfterFailure follows a failed request, and turns to a free slot of another server if there is one. It
-// returns false if the queue is to wait through the outage instead.
+// switchAfterFailure moves the seeker to a free slot, if it finds one, after a request has failed.
+// It returns false if the search should stop, so that the call waits out the outage in the queue.
 func (f *search[L]) switchAfterFailure(ctx context.Context) bool {
 	if f.dropHeld(ctx) {
 		f.candidates = append(f.candidates, f.current)
@@ -116,8 +119,9 @@ func (f *search[L]) switchAfterFailure(ctx context.Context) bool {
 	return !f.waits || f.isResponsive(f.current) || f.states.Soonest() == nil
 }
 
-// confirmAllHeld searches again until two passes find the same holders, which then had all slots at one
-// instant. A single pass can meet one rival in two slots, or a slot that this Locker is giving back.
+// confirmAllHeld scans again until it gets a slot, or two scans in a row find the same fence in
+// every slot. One scan can mislead: a rival that moves from slot 1 to slot 2 between our reads
+// makes both look held. This Locker may also still be releasing a slot.
 func (f *search[L]) confirmAllHeld(ctx context.Context) error {
 	f.awaitStopping(ctx, f.names, f.readTimeout)
 	for range maxScans - 1 {
@@ -125,7 +129,7 @@ func (f *search[L]) confirmAllHeld(ctx context.Context) error {
 		f.resetCandidates()
 		f.dropHeld(ctx)
 		if ctx.Err() != nil {
-			return nil //nolint:nilerr // the last pass stands
+			return nil //nolint:nilerr // the result of the last scan stands
 		}
 		if len(f.candidates) > 0 {
 			if err := f.scan(ctx); f.found || err != nil {
@@ -160,7 +164,8 @@ func (f *search[L]) isResponsive(slot int) bool {
 	return !silent
 }
 
-// popCandidates removes up to n open slots: those of silent servers only if there are no others.
+// popCandidates removes and returns up to n candidates. It returns slots on unresponsive servers
+// only if there are no others.
 func (f *search[L]) popCandidates(n int) (taken []int) {
 	f.candidates = slices.DeleteFunc(f.candidates, func(slot int) bool {
 		if len(taken) == n || !f.isResponsive(slot) {
@@ -176,13 +181,14 @@ func (f *search[L]) popCandidates(n int) (taken []int) {
 	return taken
 }
 
-// next moves the seeker to the next open slot.
+// next moves the seeker to the next candidate slot.
 func (f *search[L]) next() {
 	f.current = f.popCandidates(1)[0]
 	f.seeker.MoveTo(f.names[f.current])
 }
 
-// dropHeld reads open slots until it finds a free one, and reports whether that is now the first.
+// dropHeld reads the candidates in batches, and drops those that are held, until it finds a free
+// slot. It moves free slots to the front, and reports whether it found any.
 func (f *search[L]) dropHeld(ctx context.Context) bool {
 	var free, unknown []int
 	size := firstReadSize

@@ -1,5 +1,6 @@
-// Package slots finds a free one among several resources, the slots, and queues the calls that
-// find none. Each slot is an ordinary lock, which the package leaves to its caller to take.
+// Package slots implements the search and the queue of AcquireAny. A slot is one of several
+// resources, of which a call needs any one. The package looks for a free slot, and queues the calls
+// that find none. Each slot is an ordinary lock, which the caller acquires through callbacks.
 package slots
 
 import (
@@ -26,13 +27,13 @@ type Config struct {
 // concurrent use.
 type Slots[L any] struct {
 	cfg Config
-	// unresponsive has the servers of a Cluster that did not answer a search, and have answered none
-	// since. Their slots are tried last.
+	// unresponsive is the set of Cluster servers that did not answer their latest request from a
+	// search. Their slots are tried last.
 	unresponsive sync.Map
 
 	mu       sync.Mutex // never held during a call into another part of the Locker
 	queues   map[queueKey]*queue[L]
-	stopping []*queue[L] // without waiters, but perhaps with slots to give back
+	stopping []*queue[L] // queues without waiters, whose goroutines may still be releasing slots
 }
 
 // New returns Slots without waiters.
@@ -54,13 +55,13 @@ func heldBy(slot string, by backend.LockInfo) *Held {
 	return &Held{Resource: slot, Label: by.Label, TTL: by.TTL, FenceID: by.FenceID, Kept: by.Kept}
 }
 
-// state is why a slot cannot be had, as far as that is known.
+// state is the last known reason why a slot is unavailable: a holder, or an outage.
 type state struct {
 	held   *Held
 	outage error
 }
 
-// States are in the order of the slots.
+// States holds one state for each slot, in the order of the sorted names.
 type States []state
 
 // Soonest returns a copy of the holder with the least TTL, or nil.
