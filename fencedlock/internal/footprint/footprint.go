@@ -13,10 +13,10 @@ type State uint8
 // The states of a holder.
 const (
 	Nothing        State = iota
-	Queued               // a queue entry, which is removed in the background
-	MaybeLocked          // perhaps the lock, whose release the caller waits for
-	QueuedOrLocked       // a queue entry, or the lock in its place
-	Locked               // the lock, and its lease has started
+	Queued               // Redis may have a queue entry; a failed call removes it in the background
+	MaybeLocked          // Redis may have granted the lock; a failed call waits for the release
+	QueuedOrLocked       // Redis may have a queue entry, or may have granted the lock to that entry
+	Locked               // Redis has granted the lock, and the lease has started
 )
 
 // Event is what a holder learns or does.
@@ -24,16 +24,17 @@ type Event uint8
 
 // The events that change a State.
 const (
-	OnEnqueue Event = iota // it is about to ask for a place in the queue
-	OnDoubt                // a request may have got the lock: its reply is a grant, or is missing
-	OnRefusal              // Redis has named another holder
-	OnStart                // its lease has started
-	OnPassOn               // another local waiter has taken over its place
+	OnEnqueue Event = iota // the holder is about to join Redis' queue
+	OnDoubt                // a request was granted or got no reply, so Redis may have our lock
+	OnRefusal              // Redis replied that somebody else holds the lock
+	OnStart                // the holder's lease has started
+	OnPassOn               // another local waiter has taken over the holder's queue entry
 	numEvents
 )
 
-// transitions gives the state after each event. A refusal shows that no earlier request has the
-// lock, but a queue entry may get it at any time.
+// transitions maps a state and an event to the next state. OnRefusal clears MaybeLocked, because
+// somebody else holds the lock. It does not clear QueuedOrLocked, because Redis can grant the lock
+// to the queue entry at any time.
 var transitions = [...][numEvents]State{
 	Nothing:        {OnEnqueue: Queued, OnDoubt: MaybeLocked, OnRefusal: Nothing, OnStart: Locked, OnPassOn: Nothing},
 	Queued:         {OnEnqueue: Queued, OnDoubt: QueuedOrLocked, OnRefusal: Queued, OnStart: Locked, OnPassOn: Nothing},
