@@ -1,4 +1,5 @@
-// Package ticket has the content of a hand-over's ticket and its text. docs/internals/formats.md has the layout.
+// Package ticket encodes and decodes the tickets of hand-overs. docs/internals/formats.md describes
+// the format.
 package ticket
 
 import (
@@ -16,19 +17,20 @@ import (
 )
 
 const (
-	// Start begins the text of a ticket.
+	// Start is the prefix of every encoded ticket.
 	Start = "fenced-ticket-1."
-	// Label begins the label of a ticket's locks.
+	// Label is the label prefix that marks a lock in Redis as held by a ticket.
 	Label = "ticket of "
 	// fixedBytes is the size of the prefix's hash, the holder, the fence and the checksum.
 	fixedBytes = 8 + 16 + 8 + 4
 )
 
-// Ticket names locks that Redis keeps for a holder without a process.
+// Ticket identifies locks that are being handed over. In Redis they belong to a temporary holder,
+// until a receiver takes them.
 type Ticket struct {
 	prefixHash [8]byte
 	Holder     string   // in the format of fencedstore.NewHolder
-	FenceID    int64    // the highest of its locks
+	FenceID    int64    // the highest fence ID among the ticket's locks
 	Resources  []string // sorted and distinct
 }
 
@@ -45,7 +47,8 @@ func hashPrefix(prefix string) [8]byte {
 // HasPrefix reports whether t was made by a Locker with that prefix of keys.
 func (t Ticket) HasPrefix(prefix string) bool { return t.prefixHash == hashPrefix(prefix) }
 
-// Encode returns a text whose length depends only on the resources.
+// Encode returns the ticket as text. The length depends only on Resources, so a caller can check
+// the size before the fence is known.
 func (t Ticket) Encode() string {
 	b, _ := hex.AppendDecode(t.prefixHash[:], []byte(t.Holder))
 	b = binary.BigEndian.AppendUint64(b, uint64(t.FenceID))
@@ -91,17 +94,18 @@ func Decode(text string, maxBytes, maxResources int) (Ticket, error) {
 		names = names[end:]
 		previous = resource
 	}
-	if t.FenceID <= 0 || t.FenceID >= backend.MaxFence || t.Encode() != text { // which checks the lengths and the checksum
+	if t.FenceID <= 0 || t.FenceID >= backend.MaxFence || t.Encode() != text { // re-encoding verifies the lengths and the checksum
 		return Ticket{}, errDamaged
 	}
 	return t, nil
 }
 
-// Holds reports whether lock is a ticket's.
+// Holds reports whether a ticket holds lock.
 func Holds(lock backend.LockInfo) bool { return strings.HasPrefix(lock.Label, Label) }
 
-// LockIn returns the lock of s if it is a ticket's. Where a quorum shows no holder but a node is
-// silent, the newest ticket on any other counts: the silent one may have it too.
+// LockIn returns the lock in s, and reports whether a ticket holds it. If a quorum shows no holder
+// while a node is unreachable, LockIn returns the newest ticket on any node, because the
+// unreachable node may complete that ticket's majority.
 func LockIn(s backend.Snapshot) (lock backend.LockInfo, ok bool) {
 	anySilent := slices.ContainsFunc(s.Nodes, func(n backend.NodeSnapshot) bool { return n.Err != nil })
 	if s.Held || !anySilent {
@@ -116,8 +120,9 @@ func LockIn(s backend.Snapshot) (lock backend.LockInfo, ok bool) {
 	return lock, ok
 }
 
-// MayHaveWinner reports whether another receiver may have the inspected lock of a ticket, or may yet
-// get a majority for it. A wrong answer can fail that receiver, but never lets two win.
+// MayHaveWinner reports whether another receiver may have won the race for a ticket, or may still
+// win it. lock is the state of the ticket's first resource. A wrong answer can make that receiver
+// fail, but never lets two receivers win.
 func MayHaveWinner(lock backend.Result[backend.Snapshot]) bool {
 	undecided := func(n backend.NodeSnapshot) bool { return n.Err != nil || Holds(n.Reply.LockInfo) }
 	return lock.Err != nil || lock.Reply.Held || slices.ContainsFunc(lock.Reply.Nodes, undecided)
