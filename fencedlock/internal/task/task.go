@@ -9,7 +9,7 @@ import (
 
 // Group is a set of goroutines with a stop signal. It is safe for concurrent use.
 type Group struct {
-	mu   sync.Mutex // orders Go and Stop
+	mu   sync.Mutex // keeps Go from starting a goroutine after Stop
 	stop chan struct{}
 	wg   sync.WaitGroup
 }
