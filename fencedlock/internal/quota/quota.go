@@ -10,7 +10,8 @@ import (
 
 const (
 	period = 24 * time.Hour
-	// maxPerPrefix keeps a job that has many names from using up the warnings of other jobs.
+	// maxPerPrefix limits the warnings for names with a common prefix, such as order/1 and order/2,
+	// so that one job cannot use up the whole quota.
 	maxPerPrefix = 10
 	maxInTotal   = 200
 )
@@ -37,9 +38,10 @@ func (n *Names) Allow(name string, now time.Duration) bool {
 	if n.warned[name] || len(n.warned) == maxInTotal {
 		return false
 	}
-	name = strings.Clone(name) // it may be a part of a large text
+	name = strings.Clone(name) // do not retain a large string of which name is a substring
 
-	// The name adds a word to its longest known prefix, and to each longer one.
+	// Charge the name to its longest known prefix, and to its new prefixes. After "a/b/1", the name
+	// "a/b/2" counts only against "a/b/", while "a/c/1" counts against "a/" and "a/c/".
 	grown := prefixes(name)
 	for len(grown) > 1 && n.nextWords[grown[1]] > 0 {
 		grown = grown[1:]
@@ -54,9 +56,9 @@ func (n *Names) Allow(name string, now time.Duration) bool {
 	return true
 }
 
-// prefixes returns the text before each word of name, shortest first: "shop:" and "shop:order-" for
-// "shop:order-17". It leaves out the empty prefix if the first word has no digit, because such a
-// word names a job.
+// prefixes returns the prefixes of name that end in a separator, shortest first: "shop:" and
+// "shop:order-" for "shop:order-17". If the first word has a digit, it is probably an ID and not a
+// job's name. The list then starts with "", so that all such names share one limit.
 func prefixes(name string) []string {
 	var all []string
 	for i, r := range name {
