@@ -40,7 +40,8 @@ func DetachUntil(ctx context.Context, at time.Time) context.Context {
 	return &lazyContext{Context: ctx, deadline: at, detached: true}
 }
 
-// Arm returns ctx with its timer running, for code that selects on Done.
+// Arm converts a context of this package to an ordinary one, whose timer starts at once. Use it
+// before selecting on Done, whose first call would otherwise ignore the deadline.
 func Arm(ctx context.Context) (context.Context, context.CancelFunc) {
 	c, lazy := ctx.(*lazyContext)
 	switch {
@@ -68,30 +69,31 @@ func Run(ctx context.Context, f func()) bool {
 	}
 }
 
-// Deadline implements [context.Context].
+// Deadline returns the deadline without starting a timer.
 func (c *lazyContext) Deadline() (time.Time, bool) { return c.deadline, true }
 
-// Done implements [context.Context].
+// Done starts the timer on its second call, which go-redis makes only if it must wait for a
+// connection. The first call's channel ignores the deadline.
 func (c *lazyContext) Done() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.polled && c.timer == nil {
 		ctx, cancel := context.WithDeadline(c.source(), c.deadline.Add(-1))
-		_ = cancel // the deadline frees it
+		_ = cancel // no leak: the context is freed at its deadline
 		c.timer = ctx
 	}
 	c.polled = true
 	return c.source().Done()
 }
 
-// Err implements [context.Context].
+// Err reports an exceeded deadline only if Done has started the timer.
 func (c *lazyContext) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.source().Err()
 }
 
-// source is the context whose end counts now. The mutex is held.
+// source returns the context to which Done and Err delegate. The caller must hold c.mu.
 func (c *lazyContext) source() context.Context {
 	switch {
 	case c.timer != nil:
