@@ -94,7 +94,7 @@ func (r *report) checkRedis(ctx context.Context, s *servers) error {
 	}
 	found, err := s.locker.Check(ctx)
 	for _, f := range found.Findings {
-		if f.Name != "client" { // about this command's client, not the service's
+		if f.Name != "client" { // a "client" finding is about our Redis client, not the service's
 			r.add(f.Node, f.Severity, f.Name, f.Text, f.Advice)
 		}
 	}
@@ -104,12 +104,12 @@ func (r *report) checkRedis(ctx context.Context, s *servers) error {
 const (
 	checkConnection = "check the address, the credentials, and that the server runs"
 	runMigrate      = "run fenced migrate up as the schema's owner"
-	runGrants       = "as the schema's owner, run what `fenced grants ROLE` prints" // where the library does not know the role
+	runGrants       = "as the schema's owner, run what `fenced grants ROLE` prints" // the remedy when the role's name is unknown
 	noIdleLimit     = "nothing limits an idle transaction to less than 8 hours, so a frozen holder keeps its row locks until a successor comes"
 )
 
 func (r *report) checkPostgres(ctx context.Context, s *servers) error {
-	// Check would log what this command reports.
+	// Discard the store's log, which would repeat the findings of this report.
 	store, err := postgres.New(s.pool, &postgres.Options{DisableEviction: true, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return err
@@ -128,7 +128,7 @@ func (r *report) checkPostgres(ctx context.Context, s *servers) error {
 	}
 	var mayUseOnce bool
 	err = s.pool.QueryRow(ctx, "select has_function_privilege('fencedstore.once(text, bigint, bigint)', 'execute')").Scan(&mayUseOnce)
-	if err == nil && !mayUseOnce { // an error is about the schema, which has its finding
+	if err == nil && !mayUseOnce { // an error means a schema problem, which is reported above
 		r.add(inPostgres, fencedlock.Notice, "rights", "this role cannot use fenced run --once", s.grantsRemedy(ctx))
 	}
 	if problem := runner.ProbePGOptions(ctx, s.pool); problem != "" {
@@ -162,7 +162,8 @@ select setting
         where coalesce(replace(name[1], '""', '"'), name[2]) in ('*', lower(application_name))
           and coalesce(state, 'streaming') = 'streaming')`
 
-// checkStandbys only warns, because a standby is also absent while it restarts.
+// checkStandbys warns if a required synchronous standby is not streaming. The finding is not
+// critical, because the standby may just be restarting.
 func (r *report) checkStandbys(ctx context.Context, pool *pgxpool.Pool) {
 	var names string
 	if err := pool.QueryRow(ctx, missingStandbys).Scan(&names); err != nil { // checkDurability reports a missing right
@@ -172,7 +173,8 @@ func (r *report) checkStandbys(ctx context.Context, pool *pgxpool.Pool) {
 		"start the standby, and make sure that pg_stat_replication shows it under that application_name; if it is gone for good, name another standby that you would promote")
 }
 
-// manyMarks take about 330 MB in Postgres.
+// manyMarks is the number of marks at which "fenced check" suggests deleting old ones. A million
+// marks take about 330 MB in Postgres.
 const manyMarks = 1_000_000
 
 // checkMarkCount gives a notice if the table of marks is large. scanEstimate reads the server's
@@ -209,7 +211,8 @@ func (r *report) checkPausedHolders(ctx context.Context, store *postgres.Store, 
 		alternative = ""
 	}
 	var role string
-	var unlimited bool // transaction_timeout is new in version 17
+	// transaction_timeout exists only from Postgres 17 on, so the query allows it to be missing.
+	var unlimited bool
 	err := pool.QueryRow(ctx, `select quote_ident(session_user), not bool_or(timeout > '0' and timeout < '8h')
 		from unnest(array[current_setting('idle_in_transaction_session_timeout'), current_setting('transaction_timeout', true)]::interval[]) timeout`).Scan(&role, &unlimited)
 	if unlimited {
@@ -220,7 +223,8 @@ func (r *report) checkPausedHolders(ctx context.Context, store *postgres.Store, 
 	return err
 }
 
-// checkPublicRights finds what a restore without privileges leaves behind.
+// checkPublicRights warns if PUBLIC may call operator functions such as fencedstore.raise. That
+// happens when a dump is restored without its privileges.
 func (r *report) checkPublicRights(ctx context.Context, pool *pgxpool.Pool) error {
 	var open bool
 	err := pool.QueryRow(ctx, `select exists (select from pg_proc where pronamespace = to_regnamespace('fencedstore')

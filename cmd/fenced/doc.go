@@ -25,7 +25,7 @@
 // The timeout for connecting to Postgres is 5 s. To change it, add connect_timeout to the address.
 // After the login, fenced waits 50 s for the first answer, or for connect_timeout if that is longer.
 // After that, check, status, list and migrate status give up on a database after 45 s, and print
-// what they have learnt.
+// what they have learned.
 //
 // --mysql takes the place of --postgres in every command except "fenced grants" and
 // "fenced rehearse". The MySQL account needs the same grants as a service. For "fenced forget", the

@@ -80,7 +80,7 @@ func oneRole(cmd *cobra.Command, args []string) error {
 		return fmt.Errorf("give the name of one role: %s", cmd.UseLine())
 	case args[0] == "public": // Postgres takes it for PUBLIC, even in quotes
 		return errors.New("public means every role: name the role of your service")
-	case escape(args[0]) != args[0]: // the output would name another role
+	case escape(args[0]) != args[0]: // after escaping or redaction, the GRANTs would name another role
 		return errors.New("the role's name has an unprintable character or a password")
 	}
 	return nil

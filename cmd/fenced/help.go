@@ -37,7 +37,7 @@ func commandSummary(cmd *cobra.Command) string {
 	return strings.Join(wrapAtSpaces(head, cmd.Short, helpWidth), "\n")
 }
 
-// The texts of --help. docs/command.md has the common cases, and leaves the others to these.
+// The long texts of --help. They include the rare cases that docs/command.md leaves out.
 
 const runHelp = `Acquire the lock NAME, claim its fence, run the command, and release the lock.
 

@@ -70,7 +70,7 @@ a terminal.`,
 			for l.watch && err == nil {
 				err = printLines("")
 				time.Sleep(interval)
-				if err := l.list(cmd.Context()); err != nil { // a watch outlasts an outage
+				if err := l.list(cmd.Context()); err != nil { // --watch keeps going during an outage
 					warnf("%s", describe(err))
 				}
 			}
@@ -111,7 +111,8 @@ func (l *lister) listSorted(ctx context.Context) error {
 	return errors.Join(printLines(lines...), err)
 }
 
-// eachPage also shows what it has read before an error.
+// eachPage lists the locks and calls show for each page of them. If the listing fails, eachPage
+// shows the partial page before it returns the error.
 func (l *lister) eachPage(ctx context.Context, show func([]lockView) error) error {
 	var page []fencedlock.Status
 	flush := func() error {

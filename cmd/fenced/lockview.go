@@ -37,7 +37,7 @@ type lockView struct {
 
 type milliseconds int64
 
-// String rounds to what people care about.
+// String rounds ms to 100 ms. A negative value means "forever".
 func (ms milliseconds) String() string {
 	if ms < 0 {
 		return "forever"
@@ -82,7 +82,9 @@ func (s *servers) withMarks(ctx context.Context, statuses []fencedlock.Status) (
 		if note := explainMismatch(statuses[i], mark); note != "" {
 			v.Notes = append(v.Notes, note)
 		}
-		if mark.ID == v.Fence && !mark.ClaimedAt.IsZero() { // after a raise, IDs do not tell the time
+		// v.Age comes from the fence ID, which is ahead of the clock after "fenced raise". The time
+		// of the claim corrects that.
+		if mark.ID == v.Fence && !mark.ClaimedAt.IsZero() {
 			v.Age = max(v.Age, age(mark.ClaimedAt))
 		}
 	}
@@ -113,16 +115,18 @@ func newLockView(s fencedlock.Status) lockView {
 	return v
 }
 
-// isTicket reports whether the lock is being handed over. A ticket claims at no store.
+// isTicket reports whether the lock is being handed over to another process. Until the receiver
+// accepts it, the lock's fence is not claimed at any store.
 func isTicket(s fencedlock.Status) bool { return strings.HasPrefix(s.Label, "ticket of ") }
 
 // hasActiveHolder reports whether the lock has a holder that may write.
 func hasActiveHolder(s fencedlock.Status) bool { return s.Held && !s.Kept && !isTicket(s) }
 
-// isUnclaimed reports whether the store lacks the claim of a working holder.
+// isUnclaimed reports whether the lock has an active holder whose claim has not reached the store.
 func isUnclaimed(s fencedlock.Status, m markView) bool { return hasActiveHolder(s) && m.ID < s.FenceID }
 
-// explainMismatch explains how Redis and the store differ, or returns "". Redis was read first.
+// explainMismatch returns a note on how the lock in Redis and the store's mark disagree, or "". The
+// mark m was read after s, so m may already belong to a newer holder.
 func explainMismatch(s fencedlock.Status, m markView) string {
 	working := hasActiveHolder(s)
 	switch {
@@ -134,7 +138,8 @@ func explainMismatch(s fencedlock.Status, m markView) string {
 	case s.Held && !isTicket(s) && m.ID < s.FenceID:
 		return "The holder has not claimed here: it is just starting, or this database is not among its Stores." +
 			" Run fenced raise only if the database was restored or has failed over."
-	case working && m.ID > max(s.FenceID, s.Newest): // Newest covers the fences reserved for local waiters
+	// A process may reserve higher fence IDs for its own waiters. s.Newest includes those IDs.
+	case working && m.ID > max(s.FenceID, s.Newest):
 		return "The database refuses this holder: the lock has just changed hands, marks were raised, or another Redis or prefix locks this name." +
 			" Or this database is not among its Stores."
 	case !working && len(m.Sessions) > 0:
@@ -151,7 +156,7 @@ type table struct {
 	width     int // of the terminal, or 0 for no limit
 }
 
-// streamTable has fixed columns, so that a list can stream.
+// streamTable has fixed column widths, so that rows can be printed before all names are known.
 var streamTable = table{nameWidth: 24}
 
 // row returns the lines of one row. A cell that would cross the edge of the terminal begins a new

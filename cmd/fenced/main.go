@@ -31,8 +31,9 @@ func main() {
 	os.Exit(reportError(cmd, err))
 }
 
-// checkLeadingFlags parses the flags before a command's name. cobra takes that name for the value of
-// an unknown flag, and then calls the next word an unknown command.
+// checkLeadingFlags returns an error for an unknown flag before the subcommand. cobra's own error
+// misleads: it takes the subcommand for the flag's value, and reports the next word as an unknown
+// command.
 func checkLeadingFlags(root *cobra.Command, args []string) error {
 	root.InitDefaultHelpFlag()
 	root.InitDefaultVersionFlag()
@@ -78,7 +79,8 @@ see a command's arguments.`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		PersistentPreRunE: func(cmd *cobra.Command, args []string) error {
-			// A lock may be named user:a@b.
+			// Look for passwords only in arguments that resemble an address. Otherwise a lock named
+			// user:a@b would be redacted.
 			suspects := slices.DeleteFunc(slices.Clone(args), func(arg string) bool {
 				return !strings.Contains(arg, "://") && !strings.Contains(arg, "=") && !userinput.IsMySQL(arg)
 			})
@@ -88,7 +90,7 @@ see a command's arguments.`,
 			return err
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 0 { // they follow a --
+			if len(args) > 0 { // as in "fenced -- COMMAND"
 				return errNoDashes
 			}
 			return cmd.Help()
@@ -123,7 +125,8 @@ func checkNotEmpty(flags *pflag.FlagSet) (err error) {
 	return err
 }
 
-// setFromEnvironment fills the flags that were not given. As defaults, passwords would show in --help.
+// setFromEnvironment sets each omitted flag from its FENCED_ variable. The variables are not used
+// as flag defaults, because --help would then print their passwords.
 func setFromEnvironment(flags *pflag.FlagSet) (err error) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		name := variableOf(f)

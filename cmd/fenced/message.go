@@ -17,8 +17,9 @@ import (
 	"github.com/fenced-go/fenced/internal/phrase"
 )
 
-// replaceOptionNames replaces the library's options and advice in text by those of the command. It knows only
-// exported names, which never change, and the constants of package phrase.
+// replaceOptionNames turns the library's option names and advice into their command-line
+// equivalents. So that rewording a message cannot break it, it matches only exported names and the
+// constants of package phrase.
 var replaceOptionNames = strings.NewReplacer(
 	"AcquireOptions.KeepFor", "--keep-for",
 	"AcquireOptions.Label", "--label",
@@ -36,17 +37,20 @@ var replaceOptionNames = strings.NewReplacer(
 	context.DeadlineExceeded.Error(), "no answer in time",
 ).Replace
 
-// goErrorPrefixes matches the packages and types that begin a part of an error's text.
+// goErrorPrefixes matches the package and type prefixes in an error message, such as "fencedlock:
+// ".
 var goErrorPrefixes = regexp.MustCompile(`(^|[:;] |\(|but )(?:(?:fencedlock|fencedstore|postgres|mysql|migrate|redis|strconv\.\w+|` +
 	patternOf(phrase.Store) + "|" + patternOf(phrase.Once) + `): )+`)
 
-// patternOf returns an expression for what a format of package phrase prints in the command.
+// patternOf converts a format string of package phrase into a regular expression that matches the
+// formatted text.
 func patternOf(format string) string {
 	const keyOfRun = `"run/\S+"`
 	return strings.NewReplacer("%d", `\d+`, "%T", `\S+`, "%q", keyOfRun).Replace(regexp.QuoteMeta(format))
 }
 
-// rewordForCLI words a text of the library for an operator, on one line.
+// rewordForCLI rewrites a library message for an operator: on one line, without Go package
+// prefixes, and with flags in place of option names.
 func rewordForCLI(text string) string {
 	return replaceOptionNames(goErrorPrefixes.ReplaceAllString(oneLine(text), "$1"))
 }
@@ -56,7 +60,8 @@ func describe(err error) string {
 	var remedy string
 	_, isNetwork := errors.AsType[*net.OpError](err)
 	switch {
-	case errors.Is(err, postgres.ErrRights), errors.Is(err, postgres.ErrSchema), errors.Is(err, fencedlock.ErrConfig): // they have one
+	// The messages of these errors already include a remedy.
+	case errors.Is(err, postgres.ErrRights), errors.Is(err, postgres.ErrSchema), errors.Is(err, fencedlock.ErrConfig):
 	case errors.Is(err, fencedlock.ErrFenceMismatch):
 		remedy = "fenced status shows the current fence"
 	case isNetwork, errors.Is(err, explain.ErrRedisUnusable):
@@ -64,14 +69,15 @@ func describe(err error) string {
 	default:
 		remedy = explain.Remedy(err, "")
 	}
-	text := rewordForCLI(secrets.Redact(explain.Text(err))) // before a password can be reworded
+	text := rewordForCLI(secrets.Redact(explain.Text(err))) // redact first: a reworded password would no longer match
 	if remedy != "" {
 		text += "; " + remedy
 	}
 	return secrets.Redact(text)
 }
 
-// explainScanDenied words a refused listing, whose other rights every command needs.
+// explainScanDenied replaces Redis' NOPERM error from listing keys with a message that names +scan,
+// the only extra permission that listing needs.
 func explainScanDenied(err error) error {
 	if refusal, ok := errors.AsType[redis.Error](err); ok && redis.HasErrorPrefix(refusal, "NOPERM") {
 		return errors.New("the Redis user may not list keys; on every server it needs +scan, and the rights that fenced check asks for")
@@ -91,7 +97,8 @@ func oneName(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// optionalPrefix only warns of a pattern, because a name may have any character.
+// optionalPrefix validates the optional PREFIX argument. A * or ? causes only a warning, because a
+// lock's name may contain any character.
 func optionalPrefix(cmd *cobra.Command, args []string) error {
 	if len(args) > 1 {
 		return fmt.Errorf("give at most one prefix: %s", cmd.UseLine())

@@ -20,7 +20,8 @@ func newMigrate(s *servers) *cobra.Command {
 On Postgres, default privileges do not apply to the schema fencedstore. So let
 the role of your backups read that schema, or its pg_dump fails: see "Backups"
 in docs/postgres.md.`,
-		// cobra would exit with 0, and a deployment would go on without its schema.
+		// Fail if the subcommand is missing. By default cobra exits with 0, and a deployment script
+		// would continue without the schema.
 		RunE: func(*cobra.Command, []string) error { return errors.New("usage: fenced migrate up|status|sql") },
 	}
 	cmd.AddCommand(

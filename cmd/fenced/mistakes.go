@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// Arguments and variables that have passed no shell keep what a shell would have replaced.
+// When no shell starts fenced, an argument such as $(date) arrives unexpanded. These patterns
+// detect that mistake.
 
 var (
 	shellExpression = regexp.MustCompile(strings.Join([]string{
@@ -14,14 +15,15 @@ var (
 		"`.+`",                 // `date`
 		`^"?\$[A-Za-z_]\w*"?$`, // nothing but a variable
 		`\{\{.+\}\}|<%.+%>`,    // templates
-		`%[YyG]([^A-Za-z]|$)`,  // a year in a format of date
-		`%F([^0-9A-Fa-f]|$)`,   // a day in such a format, but no escape of a URL
+		`%[YyG]([^A-Za-z]|$)`,  // a year in a date format
+		`%F([^0-9A-Fa-f]|$)`,   // the date format %F, but not a URL escape such as %F0
 	}, "|"))
 	shellVariable = regexp.MustCompile(`\$[A-Z_][A-Z0-9_]+\b|[^A-Za-z0-9]\$[a-z]`)
-	// timeVariable is in upper case, and has a word that names a time.
+	// timeVariable matches an upper-case variable that is named after a time, such as $RUN_DATE.
 	timeVariable = regexp.MustCompile(`\$([A-Z0-9]+_)*` +
 		`(DAY|TODAY|YESTERDAY|DATE|RUNDATE|YMD|DATETIME|TIME|TIMESTAMP|NOW|HOUR|WEEK|MONTH|QUARTER|YEAR|PERIOD)(_|\b)`)
-	// timeValue is a year or a Unix time. Something has probably computed its text, whose $ is then meant as it is.
+	// timeValue matches a year or a Unix time. An argument that contains one was probably expanded
+	// already, so any $ left in it is literal.
 	timeValue = regexp.MustCompile(`20\d\d|\d{10}`)
 	// unitSpecifiers is what systemd makes of a date format: %Y is the unit's folder, %m the machine's
 	// ID, and %d the folder of the unit's credentials.
@@ -37,7 +39,8 @@ func isUnexpanded(text string) bool {
 	return shellExpression.MatchString(text) || (timeVariable.MatchString(text) && !timeValue.MatchString(text))
 }
 
-// warnIfUnexpanded also warns of what is less plain. The value stays, because it may be meant as it is.
+// warnIfUnexpanded warns if value seems to contain an unexpanded expression or variable. It flags
+// more cases than isUnexpanded, but rejects nothing, because the text may be meant literally.
 func warnIfUnexpanded(name, value string) {
 	mayBeComputed := timeValue.MatchString(value) && !timeVariable.MatchString(strings.ToUpper(value))
 	if isUnexpanded(value) || (shellVariable.MatchString(value) && !mayBeComputed) {
@@ -48,8 +51,8 @@ func warnIfUnexpanded(name, value string) {
 
 const byteOrderMark = "\ufeff"
 
-// warnOfStrayCharacters warns if value has quotes or invisible characters, which files of variables
-// leave behind. The value stays, because a service may get the same text.
+// warnOfStrayCharacters warns if value has quotes or invisible characters, as env files can leave
+// them. They are not stripped, because the value must match a service that may get the same text.
 func warnOfStrayCharacters(name, value string) {
 	const invisible = "%s is %q, with %s, and so differs from the same text without it: remove it, unless your other programs have it too"
 	switch {
@@ -74,7 +77,8 @@ var (
 	serviceVariable = regexp.MustCompile(`_SERVICE_(HOST|PORT)|_PORT($|_\d)`)
 )
 
-// warnOfUnreadDatabase warns of a variable that seems to name a database, if the call has none.
+// warnOfUnreadDatabase warns if no database is configured although a misnamed variable, such as
+// FENCED_DATABASE_URL, is set.
 func (s *servers) warnOfUnreadDatabase() {
 	if s.hasDatabase() {
 		return

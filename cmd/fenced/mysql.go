@@ -113,7 +113,7 @@ func mysqlMigrations(steps []migrate.Step, err error) ([]migrationView, error) {
 }
 
 func (d mysqlDatabase) check(ctx context.Context, r *report) error {
-	// Check would log what this command reports.
+	// Discard the store's log, which would repeat the findings of this report.
 	store, err := mysql.NewSQL(d.db, &mysql.Options{Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return err
@@ -205,7 +205,8 @@ func (d mysqlDatabase) checkColumn(ctx context.Context, r *report, table, column
 	}
 }
 
-// lacksColumn tells a column that is gone from one that is hidden, by preparing a query.
+// lacksColumn reports whether the column is really missing, and not just hidden from this account.
+// It prepares a query on the column, and looks for the error "unknown column".
 func (d mysqlDatabase) lacksColumn(ctx context.Context, table, column string) bool {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout) // the query waits behind an ALTER TABLE
 	defer cancel()
@@ -229,8 +230,8 @@ func mysqlConfig(address string) (*mysqldriver.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The driver parses only the settings, so its errors cannot quote the password. It does not
-	// unescape the list of character sets.
+	// Give ParseDSN only the settings, so that its errors cannot quote the password. Keep commas
+	// literal, because the driver does not unescape the charset list.
 	config, err := mysqldriver.ParseDSN("/?" + strings.ReplaceAll(a.Params.Encode(), url.QueryEscape(","), ","))
 	if err != nil {
 		return nil, err
@@ -268,7 +269,8 @@ func mysqlTLS(want userinput.MySQLTLS, host string) (*tls.Config, error) {
 		}
 		config.Certificates = []tls.Certificate{cert}
 	}
-	if want.Mode == userinput.TLSVerifyCA { // crypto/tls cannot verify a chain without the name
+	// crypto/tls has no option to verify the chain but not the host name, so verify the chain here.
+	if want.Mode == userinput.TLSVerifyCA {
 		config.VerifyConnection = func(state tls.ConnectionState) error {
 			opts := x509.VerifyOptions{Roots: config.RootCAs, Intermediates: x509.NewCertPool()}
 			for _, cert := range state.PeerCertificates[1:] {

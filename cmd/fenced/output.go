@@ -18,8 +18,8 @@ import (
 	"github.com/fenced-go/fenced/internal/userinput"
 )
 
-// secrets has the passwords that this process was given. All text passes it on the way out, in
-// [escape], [printJSON] or [stderr].
+// secrets holds the passwords that this process was given. [escape], [printJSON] and [stderr] use
+// it to redact all output.
 var secrets userinput.Redactor
 
 // learnSecrets replaces the known passwords by those in addresses and in the environment.
@@ -33,7 +33,8 @@ func learnSecrets(addresses []string) {
 	secrets.Learn(slices.Compact(texts)...)
 }
 
-// stderr takes whole messages, such as a line of the log.
+// stderr is os.Stderr with passwords redacted. Write whole messages: a password that is split
+// across two writes is not recognized.
 var stderr redactingWriter
 
 type redactingWriter struct{}
@@ -108,7 +109,8 @@ var (
 	lineBreaks = regexp.MustCompile(`\s*\n\s*`)
 )
 
-// redactJSON changes only strings, so that a password of digits cannot break a number.
+// redactJSON hides passwords in encoded JSON. It changes only strings, so that a numeric password
+// cannot corrupt a number.
 func redactJSON(data string) string {
 	if !strings.Contains(data, `\`) && secrets.Redact(data) == data {
 		return data
@@ -121,7 +123,8 @@ func redactJSON(data string) string {
 	})
 }
 
-// oneLine also drops a repeated line: pgx has one for each attempt to connect.
+// oneLine joins the lines of text with spaces. It drops consecutive duplicates, because pgx repeats
+// its error for each connection attempt.
 func oneLine(text string) string {
 	return strings.Join(slices.Compact(lineBreaks.Split(strings.TrimSpace(text), -1)), " ")
 }
@@ -141,9 +144,10 @@ func stderrLogger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: slog.LevelWarn, ReplaceAttr: reword}))
 }
 
-// terseLog prints each message of the Locker at most once a minute. It drops the one about a lost
-// lock, which alone has a reason, and which the run's last message explains. It also drops the one about
-// the tenure that a failed run has ended itself.
+// terseLog prints each log message of the Locker at most once a minute. It drops two messages
+// entirely, which it recognizes by an attribute:
+//   - "reason": the lock was lost. The run's final message explains the loss.
+//   - "ended": the lock was released by force, which a failed run does to its own lock.
 type terseLog struct {
 	slog.Handler
 	mu      sync.Mutex

@@ -8,8 +8,8 @@ import (
 	"os"
 )
 
-// readPEM removes byte order marks, because package pem skips a block that follows one. A bundle that
-// was joined from several files can have several.
+// readPEM reads a file and strips byte order marks, because package pem skips a block that follows
+// one. A concatenated bundle can contain several.
 func readPEM(name string) ([]byte, error) {
 	data, err := os.ReadFile(name)
 	return bytes.ReplaceAll(data, []byte(byteOrderMark), nil), err

@@ -35,8 +35,8 @@ func (r *report) checkBalancing(ctx context.Context, pool *pgxpool.Pool) {
 		"put application_name=APP into the services' address, and set app_name_redirect_preference_list = 'APP:primary'; or set load_balance_mode = off")
 }
 
-// readsStayOnPrimary returns false if that cannot be shown. It avoids pg_is_in_recovery, which
-// pgpool takes for a write.
+// readsStayOnPrimary reports whether reads on many new connections all reach the primary. It
+// returns false on error. It avoids pg_is_in_recovery, which pgpool routes like a write.
 func readsStayOnPrimary(ctx context.Context, pool *pgxpool.Pool) bool {
 	ctx, cancel := context.WithTimeout(ctx, balancingTimeout)
 	defer cancel()

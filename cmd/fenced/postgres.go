@@ -58,8 +58,8 @@ func (s *servers) connectPostgres(ctx context.Context) error {
 // while it is paused, or while its database wakes up.
 const wakeUpTimeout = 50 * time.Second
 
-// ping connects within the address's connect_timeout. It then waits as long for an answer, and at
-// least for wakeUpTimeout.
+// ping connects within the address's connect_timeout. It then waits for an answer for
+// connect_timeout or wakeUpTimeout, whichever is longer.
 func ping(ctx context.Context, pool *pgxpool.Pool) error {
 	conn, err := pool.Acquire(ctx)
 	if err != nil {
@@ -77,7 +77,8 @@ func ping(ctx context.Context, pool *pgxpool.Pool) error {
 		"check whether its pooler is paused, or has no free connection to the database", timeout))
 }
 
-// closePool waits for at most closeTimeout. pgx would wait 15 s for a silent connection.
+// closePool closes pool, but waits at most closeTimeout. pgx would wait 15 s for an unresponsive
+// server.
 func closePool(pool *pgxpool.Pool) {
 	closed := make(chan struct{})
 	go func() {
@@ -90,8 +91,8 @@ func closePool(pool *pgxpool.Pool) {
 	}
 }
 
-// addRoleToRemedy puts the session's role into the remedy for a missing right. Claims and guards do not
-// know the role. Other errors are returned as they are.
+// addRoleToRemedy adds the Postgres role's name to the remedy of a permission error, because claims
+// and guards do not know the role. It returns other errors unchanged.
 func (s *servers) addRoleToRemedy(ctx context.Context, err error) error {
 	refusal, isRefusal := errors.AsType[*pgconn.PgError](err)
 	_, hasRole := errors.AsType[*postgres.RightsError](err)
@@ -105,14 +106,17 @@ func (s *servers) addRoleToRemedy(ctx context.Context, err error) error {
 func (s *servers) grantsRemedy(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	rights := &postgres.RightsError{Missing: []string{"USAGE ON SCHEMA fencedstore"}} // all rights of a service have one remedy
+	// Build a RightsError only to get its remedy, which is the same for every right that a service
+	// needs.
+	rights := &postgres.RightsError{Missing: []string{"USAGE ON SCHEMA fencedstore"}}
 	if err := s.pool.QueryRow(ctx, "select quote_ident(current_user)").Scan(&rights.Role); err != nil {
 		return runGrants
 	}
 	return explain.Remedy(rights, runGrants)
 }
 
-// postgresDatabase implements [database]. Its pool is in servers, because --once and PGOPTIONS use it too.
+// postgresDatabase implements [database]. The pool is a field of servers, because "fenced run" also
+// uses it directly.
 type postgresDatabase struct{ s *servers }
 
 // String implements [database].
@@ -160,7 +164,8 @@ func (d postgresDatabase) migrateUp(ctx context.Context) ([]migrationView, error
 	return applied, err
 }
 
-// backupNotice follows the first migration. Only the backup's own log would show the failure.
+// backupNotice is printed once the first migration has created the schema. Otherwise the operator
+// would learn of the failing pg_dump only from the backup's log.
 const backupNotice = "default privileges do not apply to the new schema fencedstore, so pg_dump now fails for a role that relies on them; " +
 	"for the role of your backups, a superuser must run: GRANT pg_read_all_data TO ROLE;"
 

@@ -21,8 +21,8 @@ var libpqSettings = map[string]string{
 	"ssl":              "sslmode",
 }
 
-// explainSettings adds a remedy to err of a connection, if the server has refused one of the settings
-// that the address passes to it.
+// explainSettings adds a remedy to a connection error if the server has rejected a setting in the
+// address.
 func explainSettings(err error, settings map[string]string) error {
 	refusal, ok := errors.AsType[*pgconn.PgError](err)
 	if !ok {
@@ -30,7 +30,7 @@ func explainSettings(err error, settings map[string]string) error {
 	}
 	names := slices.Sorted(maps.Keys(settings))
 	switch refusal.Code {
-	case "42704", "55P02": // the setting is unknown, or only the server's
+	case "42704", "55P02": // the setting is unknown, or a client cannot change it
 		var steps []string
 		for _, name := range names {
 			if replacement, known := libpqSettings[name]; known {

@@ -135,7 +135,7 @@ func newForget(s *servers) *cobra.Command {
 			"Older holders stay locked out. A holder that has worked for that long will be refused too."); err != nil {
 			return err
 		}
-		cutoff := time.Now().Add(-olderThan) // fixed, so that the loop ends while more marks come of age
+		cutoff := time.Now().Add(-olderThan) // a fixed cutoff lets the loop end although marks keep aging
 		for total := int64(0); ; {
 			n, more, err := s.db.forget(cmd.Context(), max(olderThan, time.Since(cutoff)), *oneCounter)
 			total += n
@@ -198,7 +198,8 @@ func newRelease(s *servers) *cobra.Command {
 	return cmd
 }
 
-// release ends the tenure id. If that is a fenced run, askFirst keeps its job from overlapping the next.
+// release force-releases the lock if its fence ID is id. With askFirst, a holder that is a "fenced
+// run" is first asked to stop, so that its job does not overlap the next holder's.
 func (s *servers) release(ctx context.Context, name string, id int64, askFirst bool) error {
 	asked := askFirst && s.askToStop(ctx, name, id)
 	err := s.locker.ForceRelease(ctx, name, id)
@@ -209,10 +210,11 @@ func (s *servers) release(ctx context.Context, name string, id int64, askFirst b
 	return runner.ClaimIfFree(ctx, s.locker, name)
 }
 
-// askToStop reports whether the tenure id is a fenced run. If so, it has had its time to stop.
+// askToStop asks the "fenced run" with fence ID id to end its job, and waits a limited time for the
+// release. It returns false if no such run is on record, or the request fails.
 func (s *servers) askToStop(ctx context.Context, name string, id int64) bool {
 	runs := s.runs(name)
-	run, _ := runs.Started(ctx) // ForceRelease works without records
+	run, _ := runs.Started(ctx) // after an error, the caller just releases by force
 	if run.Fence != id {
 		return false
 	}

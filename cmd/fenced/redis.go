@@ -73,7 +73,7 @@ func (f *redisFlags) open(ctx context.Context, flagName string) (clients []redis
 		if err := f.configureTLS(d.tls); err != nil {
 			return clients, err
 		}
-		if !f.quorum { // a quorum works while some servers are down
+		if !f.quorum { // a quorum skips the connection test, because some servers may be down
 			client, err := d.connect(ctx)
 			return append(clients, client), err
 		}
@@ -85,7 +85,7 @@ func (f *redisFlags) open(ctx context.Context, flagName string) (clients []redis
 // deployment is a parsed Redis URL.
 type deployment struct {
 	url       *url.URL
-	tls       *tls.Config // of the client's options; nil without TLS
+	tls       *tls.Config // shared with the options that newClient uses; nil without TLS
 	newClient func() redis.UniversalClient
 }
 
@@ -119,7 +119,8 @@ func (f *redisFlags) parseDeployment(address string) (*deployment, error) {
 	}
 }
 
-// dialer returns nil, which is go-redis's own, unless connections have certificates or are to be wrapped.
+// dialer returns a dial function that reloads the TLS files and applies f.wrap. If neither is
+// needed, it returns nil, which selects go-redis's default.
 func (f *redisFlags) dialer(timeout time.Duration, config *tls.Config) func(context.Context, string, string) (net.Conn, error) {
 	if f.wrap == nil && f.ca+f.cert+f.key == "" {
 		return nil
@@ -134,10 +135,13 @@ func (f *redisFlags) dialer(timeout time.Duration, config *tls.Config) func(cont
 	}
 }
 
-// connect returns a client, also with an error. For a node of a Cluster it is a Cluster client.
+// connect creates a client and tests the connection. If the server is a Cluster node, it returns a
+// Cluster client. The caller must close the client even after an error.
 func (d *deployment) connect(ctx context.Context) (redis.UniversalClient, error) {
 	client := d.newClient()
-	if d.url.Query().Has("addr") { // the Locker knows best how to get past a node that is down
+	// Skip the test if the URL lists several nodes. One may be down, and the Locker can work around
+	// that.
+	if d.url.Query().Has("addr") {
 		return client, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)

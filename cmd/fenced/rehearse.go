@@ -75,16 +75,17 @@ func (s *servers) rehearsalConfig() (config rehearsal.Config, err error) {
 	return config, err
 }
 
-// duplicateSignalWindow is how long a further SIGINT counts as the same one, which a wrapper has passed on.
+// duplicateSignalWindow is how long after the first signal a SIGINT is ignored. One Ctrl-C can
+// arrive twice: from the terminal, and from a parent process that forwards it.
 const duplicateSignalWindow = 100 * time.Millisecond
 
-// runUntilSignal ends the context of rehearse at the first signal, and lets it clean up. A failed
-// guarantee decides the exit code before a signal does.
+// runUntilSignal calls rehearse. At the first signal it cancels the context and waits for the
+// clean-up. A failed rehearsal then still exits with 1, not with the signal's exit code.
 func runUntilSignal(ctx context.Context, rehearse func(context.Context) error) error {
-	signal.Ignore(syscall.SIGPIPE) // a write fails instead
+	signal.Ignore(syscall.SIGPIPE) // a closed pipe must not kill us before the clean-up
 	signals := make(chan os.Signal, 1)
 	for _, sig := range []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP} {
-		if !signal.Ignored(sig) { // as under nohup
+		if !signal.Ignored(sig) { // keep ignored signals ignored, such as SIGHUP under nohup
 			signal.Notify(signals, sig)
 		}
 	}

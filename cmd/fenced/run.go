@@ -36,7 +36,7 @@ func newRun(s *servers) *cobra.Command {
     psql -v ON_ERROR_STOP=1 -f bill.sql`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			switch names := cmd.ArgsLenAtDash(); {
-			case strings.HasPrefix(f.Once, "-"): // it may have taken the --
+			case strings.HasPrefix(f.Once, "-"): // in "--once $UNSET --", the flag takes -- as its value
 				return fmt.Errorf("--once needs a key, not %s: is a shell variable unset?", f.Once)
 			case names == 0:
 				return oneName(cmd, nil)
@@ -90,7 +90,8 @@ func (f *runFlags) addTo(flags *pflag.FlagSet) {
 	flags.StringVar(&f.legacyKey, "legacy-key", "", "also lock this Redis `key`, which your redsync or redislock programs use; the key must end with NAME")
 }
 
-// check refuses a name and flags that cannot work, before any record is written. It passes the legacy key to s.
+// check validates the lock's name and the flags, before any run is recorded. It also applies
+// --legacy-key to s.lockOptions.
 func (f *runFlags) check(s *servers, name string) error {
 	prefix, endsWithName := strings.CutSuffix(f.legacyKey, name)
 	switch {
@@ -131,7 +132,7 @@ func (f *runFlags) check(s *servers, name string) error {
 	return nil
 }
 
-// config completes the flags with the servers of s.
+// config builds the runner's configuration from the flags, with callbacks that connect through s.
 func (f *runFlags) config(s *servers, name string) runner.Config {
 	c := f.Config
 	c.Name = name
@@ -150,15 +151,15 @@ func (f *runFlags) config(s *servers, name string) runner.Config {
 	}
 	c.OpenRuns = func(ctx context.Context) (runlog.Log, bool) {
 		if s.clients == nil {
-			_ = s.connectRedis(ctx) // the run has an error to report already
+			_ = s.connectRedis(ctx) // best effort: the run has already failed
 		}
 		return s.runs(name), s.locker != nil
 	}
 	return c
 }
 
-// helpFlag is --help, unless it belongs to a command that lacks its --, as in pg_dump -h db.
-// cobra would print the help and exit with 0.
+// helpFlag is a --help that is ignored if it belongs to the user's command. In "fenced run NAME
+// pg_dump -h db", where the -- is missing, cobra would otherwise print the help and exit with 0.
 type helpFlag struct {
 	flags *pflag.FlagSet
 	given bool

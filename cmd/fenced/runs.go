@@ -67,7 +67,7 @@ func (s *servers) jobs(ctx context.Context, prefix string) (jobs []runlog.Job, _
 		scanErr = fmt.Errorf("cannot read the runs: %w", explainScanDenied(scanErr))
 	}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		if fencedstore.ValidateResource(name) != nil { // 0.3.0 and 0.4.0 record a refused name
+		if fencedstore.ValidateResource(name) != nil { // releases 0.3.0 and 0.4.0 also recorded runs with invalid names
 			continue
 		}
 		status, err := s.locker.Inspect(ctx, name)
@@ -83,7 +83,8 @@ func (s *servers) jobs(ctx context.Context, prefix string) (jobs []runlog.Job, _
 	return jobs, scanErr
 }
 
-// warnOfJobs prints what is wrong. maxAge is 0 for no limit.
+// warnOfJobs warns of jobs without a success within maxAge, and of --once keys that failed in that
+// time. A maxAge of 0 disables both checks.
 func warnOfJobs(jobs []runlog.Job, maxAge time.Duration) (healthy bool) {
 	var problems []string
 	for _, job := range jobs {

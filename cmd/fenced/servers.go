@@ -61,7 +61,7 @@ type servers struct {
 
 func (s *servers) addFlags(flags *pflag.FlagSet) {
 	s.lockOptions.TTL = fencedlock.DefaultTTL
-	s.lockOptions.Logger = slog.New(slog.DiscardHandler) // a rehearsal makes mistakes on purpose
+	s.lockOptions.Logger = slog.New(slog.DiscardHandler) // or a rehearsal's deliberate faults would be logged
 	flags.StringArrayVar(&s.redis.addrs, "redis", nil, "Redis `address`: host:port, or a redis:// or rediss:// URL; for Sentinel add ?master_name=NAME")
 	flags.StringVar(&s.redis.ca, "redis-ca", "", "PEM `file` of the CA that signed Redis's certificate")
 	flags.StringVar(&s.redis.cert, "redis-cert", "", "PEM `file` of the client certificate")
@@ -88,8 +88,8 @@ func (s *servers) connect(ctx context.Context) error {
 	return s.connectRedis(ctx)
 }
 
-// connectAndRead connects and calls read. During an incident Redis alone is worth showing, so a database
-// whose marks cannot be read is left out, and fails the command only afterwards.
+// connectAndRead connects and calls read. If the database's marks cannot be read, it still calls
+// read with Redis alone, which is useful during an incident, and then returns exit code 1.
 func (s *servers) connectAndRead(ctx context.Context, read func() error) error {
 	if err := s.connectRedis(ctx); err != nil {
 		return err
@@ -211,7 +211,7 @@ type sessionView struct {
 	Host string `json:"host,omitempty"`
 }
 
-// The servers of findings.
+// The server names that "fenced check" prints with its database findings.
 const (
 	inPostgres = "Postgres"
 	inMySQL    = "MySQL"
@@ -236,8 +236,8 @@ func (s *servers) connectDatabase(ctx context.Context) error {
 	return errTwoDatabases
 }
 
-// databaseFlagHint says how to name a database. DATABASE_URL is never used unasked: it may be that of
-// another application.
+// databaseFlagHint tells the user which flags select a database. fenced never falls back to
+// DATABASE_URL, which may belong to another application.
 func databaseFlagHint(object string) string {
 	if userinput.IsMySQL(os.Getenv("DATABASE_URL")) {
 		return "name " + object + ` with --mysql or FENCED_MYSQL; DATABASE_URL is not read, so set FENCED_MYSQL="$DATABASE_URL"`
@@ -266,7 +266,6 @@ func (r *report) checkDatabase(ctx context.Context, s *servers) {
 	}
 }
 
-// mapSlice maps a slice.
 func mapSlice[From, To any](values []From, fn func(From) To) []To {
 	converted := make([]To, len(values))
 	for i, value := range values {

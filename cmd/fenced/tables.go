@@ -14,8 +14,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// checkTables gives each protected table of Postgres a finding. Its remedy ends with the call that
-// protects the table as it is now.
+// checkTables adds a finding for each protected Postgres table. The finding's remedy ends with the
+// SQL statement that recreates the table's current protection.
 func (r *report) checkTables(ctx context.Context, store *postgres.Store, pool *pgxpool.Pool) error {
 	tables, err := store.ProtectedTables(ctx)
 	if err != nil {
@@ -28,7 +28,7 @@ func (r *report) checkTables(ctx context.Context, store *postgres.Store, pool *p
 	}
 	protections, err := readProtections(ctx, pool)
 	for _, t := range tables {
-		p, isTop := protections[t.Name] // a partition is protected through its parent, and gets no call
+		p, isTop := protections[t.Name] // not found for a partition, which its parent table protects
 		severity, text, steps := judgeTable(t, p)
 		purpose := "to protect it again"
 		if t.OnTrial {
@@ -37,7 +37,7 @@ func (r *report) checkTables(ctx context.Context, store *postgres.Store, pool *p
 		if isTop {
 			steps = append(steps, purpose+", as after a data migration, run as its owner: "+p.statement(t))
 		}
-		// r.add would reword the call's arguments.
+		// Bypass r.add, whose rewording could change the arguments in the SQL statement.
 		r.Findings = append(r.Findings, finding{severity, "tables", inPostgres, rewordForCLI(text), strings.Join(steps, "; ")})
 	}
 	return err
@@ -72,14 +72,15 @@ const replaceColumn = "restore the column and its values, or protect the table a
 // protection has the arguments with which a table was protected.
 type protection struct {
 	table          string // with its schema
-	resource       string // or the prefix of protect_by
+	resource       string // the lock's name, or its prefix for protect_by
 	column         string // empty for protect
 	always         bool
 	columnUnusable bool // the column is gone, or has a type that the triggers refuse
 }
 
-// protectionsQuery reads one trigger of each table that has no protected parent. The trigger's first
-// argument is the resource. Its function is named after the column, as by_column of migration 2 does it.
+// protectionsQuery recovers how each table was protected from one of its fence triggers. It skips
+// tables with a protected parent. The resource is the trigger's first argument. The column comes
+// from the trigger function's name, which fencedstore.by_column builds in migration 2.
 const protectionsQuery = `
 with fence as (select t.*, proname from pg_trigger t join pg_proc p on p.oid = tgfoid
                 where pronamespace = to_regnamespace('fencedstore') and tgname in ('a_fence', 'a_fence_update'))

@@ -10,7 +10,8 @@ import (
 	"github.com/fenced-go/fenced/internal/triggers"
 )
 
-// scriptFormat is how a tool finds the end of a statement that contains semicolons.
+// scriptFormat describes the SQL file that a migration tool expects. Each tool has its own way to
+// delimit a statement that contains semicolons.
 type scriptFormat struct {
 	head, statement, tail string
 	// down begins the part of the same file that undoes the script, if the tool has such a part.
@@ -96,7 +97,7 @@ func newTriggers(s *servers) *cobra.Command {
 		}
 		warnOfStrayCharacters("NAME or PREFIX", strings.Join(args[1:], ""))
 		names := args[0] + " " + *column
-		if escape(names) != names { // tools read a script line by line
+		if escape(names) != names { // a newline in a name would confuse tools that parse the script by line
 			return errors.New("the name of the table or column has an unprintable character or a password")
 		}
 		down, err := format.downPart(args[0], *drop)
@@ -109,9 +110,12 @@ func newTriggers(s *servers) *cobra.Command {
 	return cmd
 }
 
-// sessionStatements run a script, and then restore the session, which a migration tool may share with
-// its program. Outside a stored program SQL cannot raise an error on a condition. So an obstacle
-// becomes an invalid sql_mode, which the server quotes.
+// sessionStatements returns the script's statements, preceded by its session settings and
+// precondition check. The last statement restores the settings, because a migration tool may share
+// its connection with the application.
+//
+// Outside a stored program, MySQL cannot raise an error conditionally. So the check assigns its
+// failure message to sql_mode, and the server rejects the value with an error that quotes it.
 func sessionStatements(table string, script triggers.Script) []string {
 	statements := []string{
 		"SET @fenced_charset = @@character_set_client, @fenced_lock_wait = @@lock_wait_timeout",
@@ -125,7 +129,8 @@ func sessionStatements(table string, script triggers.Script) []string {
 	return append(statements, "SET character_set_client = @fenced_charset, lock_wait_timeout = @fenced_lock_wait")
 }
 
-// downPart undoes the script for a table. Without this part, goose would report success and change nothing.
+// downPart returns the migration's Down section, or "" if the format has none. Without that
+// section, "goose down" would report success and change nothing.
 func (f scriptFormat) downPart(table string, upDrops bool) (string, error) {
 	if f.down == "" {
 		return "", nil

@@ -9,7 +9,7 @@ import (
 // pipeWidth is the width of a rehearsal's report in a pipe or a file.
 const pipeWidth = 100
 
-// wrapAtSpaces escapes text, and may break it at any space.
+// wrapAtSpaces escapes text and wraps it to width. It may break a line at any space.
 func wrapAtSpaces(head, text string, width int) []string {
 	return wrap(head, strings.Split(escape(text), " "), width)
 }
@@ -47,7 +47,8 @@ func wrapForTerminal(head, text string, width int) []string {
 	return lines
 }
 
-// The parts of a text that a user may copy.
+// These patterns match text that a user may copy, such as a command, so that wrapping keeps it on
+// one line.
 const (
 	quotedPattern  = `\B'[^']*'|"[^"]*"` // an apostrophe after a letter begins no quote
 	shellPattern   = "`[^`]*`" + `|\bfenced [a-z]+(?: up\b)?(?: --[a-z-]+)*`
