@@ -52,12 +52,13 @@ type Control struct {
 // Cause is why a job was ended before it had finished.
 type Cause int
 
-// The causes. A forwarded signal is none, because the command decides what follows.
+// The values of [Cause]. A forwarded signal is not among them, because the command decides for
+// itself whether to exit.
 const (
 	NotEnded         Cause = iota
 	Stopped                // by Control.Stop
 	LeaseEnding            // the lease was not extended in time
-	SupervisorKilled       // the job was killed at once
+	SupervisorKilled       // the supervisor died, so the holder sent the job SIGKILL
 )
 
 // Result is how a job ended.
@@ -67,7 +68,8 @@ type Result struct {
 	// EndedBy is NotEnded if the job was left to finish.
 	EndedBy Cause
 	// AskedToEnd is the SIGTERM, SIGINT or SIGQUIT that the holder or the supervisor got, or 0.
-	// Many programs then exit with 0.
+	// SIGHUP counts too once the command has exited. Many programs exit with 0 after such a signal,
+	// so Code alone does not prove success.
 	AskedToEnd syscall.Signal
 	// Interrupted says that Ctrl-C or SIGINT ended the job: call [Interrupt] instead of exiting.
 	Interrupted bool

@@ -17,7 +17,7 @@ import (
 func Run(c Command, control Control) (Result, error) {
 	h := &holder{Control: control, tty: openTerminal()}
 	defer h.tty.close()
-	if hasChildren := reap(ignoreStatus); hasChildren { // rarely, and reading the process table is slow
+	if hasChildren := reap(ignoreStatus); hasChildren { // usually false, which avoids a slow read of /proc
 		h.inheritedChildren = descendants()
 	}
 	adoptOrphans()
@@ -29,9 +29,12 @@ func Run(c Command, control Control) (Result, error) {
 		return Result{}, fmt.Errorf("%w: %w", ErrSupervisor, err)
 	}
 	defer func() { _ = conn.Close() }()
-	// Our own messages must neither stop nor end us. The job must not inherit that.
+	// Printing from the background or to a closed pipe must not suspend or kill this process.
+	// Ignore those signals only after the supervisor has started, so that the job does not inherit
+	// the setting.
 	signal.Ignore(syscall.SIGTTOU, syscall.SIGPIPE)
-	// In a pipeline or the background of a script, others may need the terminal.
+	// Give the job the terminal only if it is our stdin and stdout. In a pipeline or a script's
+	// background step, other processes may need it.
 	foreground := terminal(syscall.Stdin).isOurs() && terminal(syscall.Stdout).isOurs()
 	if !foreground && h.tty != noTerminal {
 		h.ctrlZ = catch(syscall.SIGTSTP)
@@ -42,7 +45,7 @@ func Run(c Command, control Control) (Result, error) {
 	defer h.tty.takeFrom(h.job)
 	switch {
 	case last.Done != nil:
-		last.Done.AskedToEnd = cmp.Or(last.Done.AskedToEnd, endSignal()) // the job may have ended before it was forwarded
+		last.Done.AskedToEnd = cmp.Or(last.Done.AskedToEnd, endSignal()) // the job may have ended before we could forward the signal
 		return h.complete(*last.Done), nil
 	case last.StartFailed != 0:
 		if foreground {
@@ -56,12 +59,12 @@ func Run(c Command, control Control) (Result, error) {
 	return Result{Code: ExitCode(syscall.SIGKILL), EndedBy: SupervisorKilled}, nil
 }
 
-// holder is the side of the process that has the lock.
+// holder is the state of [Run] in the process that holds the lock.
 type holder struct {
 	Control
 	tty               terminal
-	ctrlZ             <-chan os.Signal // nil if the job began with the terminal
-	inheritedChildren tree             // children from before exec, such as the gzip of > >(gzip)
+	ctrlZ             <-chan os.Signal // receives SIGTSTP; nil without a terminal, or if the job started in the foreground
+	inheritedChildren tree             // started before exec and not part of the job, like gzip in "fenced ... > >(gzip)"
 	supervisorPID     int
 	job               group
 	send              func(request)
@@ -75,7 +78,8 @@ func (h *holder) startSupervisor(env []string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The supervisor's end keeps its number, so that it displaces no descriptor of the user's.
+	// The supervisor inherits its socket under the current descriptor number. A fixed number such
+	// as 3 could replace a descriptor that the user passes to the job.
 	ends, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
 	if err != nil {
 		return nil, err
@@ -107,7 +111,7 @@ func (h *holder) watch(events <-chan event, children <-chan os.Signal) (last eve
 		case <-h.Renewed:
 			h.send(request{Lease: h.Remaining()})
 		case <-children:
-			reap(func(pid int, status syscall.WaitStatus) { // as PID 1, also the orphans of others
+			reap(func(pid int, status syscall.WaitStatus) { // if we are PID 1, this also reaps unrelated orphans
 				if pid == h.supervisorPID && isSuspended(status) {
 					_ = syscall.Kill(pid, syscall.SIGCONT)
 				}
@@ -143,13 +147,17 @@ func (h *holder) handle(e event) {
 	switch {
 	case e.Started != 0:
 		h.job = e.Started
-		h.send(request{Lease: h.Remaining()}) // the first has aged while the supervisor started
+		// Send the remaining lease again. The first value did not account for the supervisor's
+		// startup time.
+		h.send(request{Lease: h.Remaining()})
 	case e.Suspended != 0:
 		h.relaySuspension(e.Suspended)
 	case e.Exited:
-		h.tty.takeFrom(h.job) // background steps ignore Ctrl-C
+		// Take the terminal back so that Ctrl-C reaches us. The command's background processes
+		// ignore it.
+		h.tty.takeFrom(h.job)
 	case e.Waiting != "":
-		go h.Waiting(e.Waiting) // a full pipe must not hold up the lease
+		go h.Waiting(e.Waiting) // printing may block, and must not delay lease updates
 	}
 }
 
@@ -163,7 +171,7 @@ func (h *holder) complete(r Result) Result {
 	return r
 }
 
-// killJob does the work of a supervisor that was killed. It reports whether it found a process.
+// killJob kills the job's processes after the supervisor has died. It reports whether it found any.
 func (h *holder) killJob() (found bool) {
 	h.job.signal(syscall.SIGKILL)
 	for pause := time.Millisecond; ; pause = min(2*pause, time.Second) {
@@ -180,8 +188,9 @@ func (h *holder) killJob() (found bool) {
 	}
 }
 
-// relaySuspension handles a command that job control has stopped. If it only needs the terminal and
-// we have that, it gets it. Otherwise we stop too, so that the shell notices, until fg or bg.
+// relaySuspension handles a command that job control has stopped. If the command only needs the
+// terminal and we are in the foreground, we give it the terminal. Otherwise we stop too, so that
+// the shell notices, and resume the command after fg or bg.
 func (h *holder) relaySuspension(sig syscall.Signal) {
 	if h.tty == noTerminal {
 		return
@@ -202,13 +211,16 @@ func (h *holder) relaySuspension(sig syscall.Signal) {
 	h.job.signal(syscall.SIGCONT)
 }
 
-// suspend follows a SIGTSTP to this process, and returns when the shell has resumed it.
+// suspend lets this process stop after it was sent SIGTSTP. It returns when the shell has resumed
+// the process.
 func (h *holder) suspend() {
-	if h.ctrlZ != nil { // Go cannot restore the default action of a signal that it has caught
+	// Once we catch SIGTSTP, Go cannot restore its default action. SIGTTIN stops the process
+	// instead.
+	if h.ctrlZ != nil {
 		_ = syscall.Kill(os.Getpid(), syscall.SIGTTIN)
 	}
-	// Another thread may take the signal. There is no SIGCONT to wait for where no shell
-	// controls us, because the kernel then drops the signal.
+	// Give the stop signal time to take effect, because another thread may receive it. Waiting for
+	// SIGCONT could hang: without a controlling shell, the kernel discards the stop signal.
 	time.Sleep(200 * time.Millisecond)
 	select {
 	case <-h.ctrlZ:

@@ -23,7 +23,7 @@ func startCommand(c Command, foreground bool) (group, *livenessPipe, syscall.Err
 	attr := &syscall.ProcAttr{Env: c.Env, Files: []uintptr{0, 1, 2}, Sys: groupAttr()}
 	attr.Sys.Foreground = foreground
 	pid, err := syscall.ForkExec(c.Path, c.Args, attr)
-	if errors.Is(err, syscall.ENOEXEC) && isText(c.Path) { // a script without #!, as shells and flock run it
+	if errors.Is(err, syscall.ENOEXEC) && isText(c.Path) { // run a script without #! through sh, as shells and flock do
 		pid, err = syscall.ForkExec("/bin/sh", append([]string{"sh", "--", c.Path}, c.Args[1:]...), attr)
 	}
 	if err != nil {
@@ -45,8 +45,8 @@ func isText(path string) bool {
 	return bytes.IndexByte(line, 0) < 0
 }
 
-// livenessPipe is a pipe whose writing end the job inherits, as it would the descriptor of flock.
-// A nil *marker is never open.
+// livenessPipe detects whether processes of the job are still running. They inherit its write end,
+// as they would inherit the lock's descriptor under flock(1). A nil *livenessPipe is never open.
 type livenessPipe struct{ reader, writer int }
 
 func newLivenessPipe() *livenessPipe {
@@ -80,8 +80,9 @@ func (m *livenessPipe) isOpen() bool {
 	return n != 0
 }
 
-// leftovers names the processes that keep the job going after its command, or returns "". A daemon
-// such as gpg-agent does not: it has left the session, and closed the marker.
+// leftovers names the job's processes that still run after the command has exited, or returns "".
+// Daemons such as gpg-agent, which leave the Unix session and close the inherited pipe, count only
+// while we are ending them.
 func (s *supervisor) leftovers(hasChildren bool) string {
 	if !canListProcesses() {
 		remains := s.job.signal(0)
@@ -96,21 +97,23 @@ func (s *supervisor) leftovers(hasChildren bool) string {
 	if !hasChildren {
 		return ""
 	}
-	// A child that ends during the scan stays visible until the next step reaps it.
+	// Listing the processes cannot miss a child that exits meanwhile: the child stays a zombie
+	// until we reap it.
 	left := descendants()
 	endsDaemons := s.ending() && !s.spareDaemons
 	if !endsDaemons && !s.pipe.isOpen() {
 		return left.inSession().String()
 	}
-	return cmp.Or(left.String(), "its background processes") // /proc may hide those of other users
+	return cmp.Or(left.String(), "its background processes") // /proc may hide other users' processes
 }
 
-// signal sends sig once to each process that it concerns.
+// signal sends sig to the job's processes, once each. SIGUSR1 and SIGUSR2 go only to the command's
+// process group. Only SIGTERM, SIGCONT and SIGKILL can reach other Unix sessions.
 func (s *supervisor) signal(sig syscall.Signal) {
 	if sig == syscall.SIGKILL {
 		_ = syscall.Setpgid(0, 0)
 	}
-	if !s.exited() || !canListProcesses() { // later its number may name another group
+	if !s.exited() || !canListProcesses() { // after the command has exited, its group ID may be reused
 		s.job.signal(sig)
 	}
 	if sig == syscall.SIGUSR1 || sig == syscall.SIGUSR2 { // these are for the command
@@ -125,7 +128,7 @@ func (s *supervisor) signal(sig syscall.Signal) {
 		return
 	}
 	signalled := map[group]bool{s.job: !s.exited()}
-	// The holder of a nested run forwards the signal to its own job.
+	// Skip the job of a nested "fenced run", whose own holder forwards the signal.
 	for _, p := range targets.without(func(p process) bool { return p.name == supervisorName }) {
 		if !signalled[p.group] {
 			signalled[p.group] = true
@@ -139,10 +142,11 @@ type group int
 
 func ownGroup() group { return group(syscall.Getpgrp()) }
 
-// signal reports whether any process was there to get sig.
+// signal sends sig to the group, and reports whether any process received it.
 func (g group) signal(sig syscall.Signal) bool { return g > 1 && syscall.Kill(-int(g), sig) == nil }
 
-// reap reports each child that has ended or stopped, and then whether any child is left.
+// reap calls report for each child that has exited or stopped, without blocking. It returns true if
+// any child is left.
 func reap(report func(pid int, status syscall.WaitStatus)) bool {
 	for {
 		var status syscall.WaitStatus
@@ -157,14 +161,15 @@ func reap(report func(pid int, status syscall.WaitStatus)) bool {
 
 func ignoreStatus(int, syscall.WaitStatus) {}
 
-// isSuspended is status.Stopped, which macOS denies for SIGSTOP.
+// isSuspended reports whether the process is stopped. It avoids status.Stopped, which returns false
+// for SIGSTOP on macOS.
 func isSuspended(status syscall.WaitStatus) bool { return !status.Exited() && !status.Signaled() }
 
 type process struct {
 	pid, parent int
 	group       group
 	name        string
-	sameSession bool // as this process
+	sameSession bool // it is in our own Unix session
 }
 
 // tree is a list of processes in which parents come before their children.
@@ -180,7 +185,7 @@ func descendants() tree {
 	delete(children, os.Getpid())
 	for i := 0; i < len(found); i++ {
 		found = append(found, children[found[i].pid]...)
-		delete(children, found[i].pid) // a number that is reused during the scan could form a cycle
+		delete(children, found[i].pid) // a PID that is reused while we read /proc could form a cycle
 	}
 	return found
 }
@@ -205,7 +210,8 @@ func (t tree) inSession() tree {
 	return slices.DeleteFunc(slices.Clone(t), func(p process) bool { return !p.sameSession })
 }
 
-// kill goes from parents to children, so that no script starts its next step.
+// kill sends SIGKILL to each process, parents first, so that no script survives its child and
+// starts its next step.
 func (t tree) kill() {
 	for _, p := range t {
 		_ = syscall.Kill(p.pid, syscall.SIGKILL)

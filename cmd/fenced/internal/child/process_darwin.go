@@ -5,7 +5,8 @@ import (
 	"syscall"
 )
 
-// macOS has no subreapers, so a job's processes are known only by their group and the marker.
+// macOS has no subreapers, so a job's processes are known only by their process group and the
+// [livenessPipe] that they inherit.
 
 func groupAttr() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
 

@@ -12,7 +12,8 @@ import (
 	"time"
 )
 
-// groupAttr also ends the command if the supervisor is killed.
+// groupAttr returns attributes that start the command in its own process group, and kill it if the
+// supervisor dies.
 func groupAttr() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }
@@ -34,9 +35,12 @@ func adoptOrphans() {
 	_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, setChildSubreaper, 1, 0)
 }
 
-// flushSignals waits, for a second at most, until Go has handled the signals up to SIGTERM that were
-// sent before. The kernel hands out lower numbers first, and a thread finishes one handler before the
-// next. So it sends a higher, unused signal to the process, and then to each thread.
+// flushSignals waits up to a second until the Go runtime has handled all pending signals numbered
+// up to SIGTERM.
+//
+// It sends the otherwise unused SIGVTALRM to the process and to each thread, and waits for each
+// delivery. That acts as a barrier: the kernel delivers lower-numbered signals first, and a thread
+// runs one handler at a time.
 func flushSignals() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()

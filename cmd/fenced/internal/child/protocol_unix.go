@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// request goes from the holder to the supervisor. The first has Start and Lease, others one field.
+// request is a message from the holder to the supervisor. The first request sets Start and Lease.
+// Each later request sets one field.
 type request struct {
 	Start  *startRequest
 	Lease  time.Duration
@@ -23,12 +24,12 @@ type startRequest struct {
 	Foreground bool
 }
 
-// event goes from the supervisor to the holder, and has one field.
+// event is a message from the supervisor to the holder. Exactly one field is set.
 type event struct {
 	Started     group
 	StartFailed syscall.Errno
-	Suspended   syscall.Signal // the command, by job control
-	Exited      bool           // the command
+	Suspended   syscall.Signal // the signal that stopped the command
+	Exited      bool           // the command has exited, but its children may still run
 	Waiting     string
 	Done        *Result
 }
@@ -49,7 +50,8 @@ func receive[T any](r io.Reader) <-chan T {
 	return messages
 }
 
-// newSender drops errors: the end of the other process shows in [receive].
+// newSender returns a function that encodes messages to w. It ignores write errors, because
+// [receive] detects that the other process has exited.
 func newSender[T any](w io.Writer) func(T) {
 	encoder := gob.NewEncoder(w)
 	return func(message T) { _ = encoder.Encode(message) }

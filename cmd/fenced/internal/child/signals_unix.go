@@ -26,8 +26,8 @@ func catch(wanted ...os.Signal) chan os.Signal {
 	return signals
 }
 
-// watchEndSignals returns a function, to be called once, that returns the first SIGINT, SIGQUIT or
-// SIGTERM that was sent to this process in between, or 0.
+// watchEndSignals starts catching SIGINT, SIGQUIT and SIGTERM. The returned function, which may be
+// called only once, returns the first signal caught, or 0.
 func watchEndSignals() func() syscall.Signal {
 	ends := catch(syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM)
 	return func() syscall.Signal {
@@ -44,9 +44,10 @@ func asksToEnd(sig syscall.Signal) bool {
 	return slices.Contains([]syscall.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGKILL}, sig)
 }
 
-// Interrupt ends this process by SIGINT. A shell stops its script or loop only if its child ended
-// that way, and if it got the signal too: wholeGroup sees to that, after a [Result] with OnlyJobGotCtrlC.
-// Interrupt returns in PID 1, which no signal of its own can end.
+// Interrupt kills this process with SIGINT. As PID 1, which cannot kill itself, it just returns.
+//
+// A shell aborts its script or loop only if its child died of SIGINT and the shell got the signal
+// too. So if [Result] has OnlyJobGotCtrlC, set wholeGroup to signal our whole process group.
 func Interrupt(wholeGroup bool) {
 	if os.Getpid() == 1 {
 		return
@@ -57,10 +58,11 @@ func Interrupt(wholeGroup bool) {
 	} else {
 		_ = syscall.Kill(os.Getpid(), syscall.SIGINT)
 	}
-	time.Sleep(time.Second) // another thread may take the signal
+	time.Sleep(time.Second) // wait to be killed: the signal may be delivered to another thread
 }
 
-// terminal is a descriptor. Its methods do nothing unless it is the controlling terminal.
+// terminal is a file descriptor for job control. Setting its foreground group is a no-op unless it
+// refers to the controlling terminal.
 type terminal int
 
 const noTerminal terminal = -1

@@ -21,7 +21,7 @@ func Main() {
 	if err != nil {
 		os.Exit(2)
 	}
-	runtime.LockOSThread() // Pdeathsig follows the thread
+	runtime.LockOSThread() // Pdeathsig kills the command when the thread that started it exits
 	syscall.CloseOnExec(fd)
 	setName(supervisorName)
 	adoptOrphans()
@@ -34,9 +34,11 @@ func Main() {
 }
 
 const (
-	// pollInterval is how soon changes are seen that no signal announces, such as a setsid.
+	// pollInterval is the initial interval for polling leftover processes. Some changes, such as a
+	// setsid, raise no SIGCHLD.
 	pollInterval = 100 * time.Millisecond
-	// announceDelay is how long leftovers may take before the holder is told. A last flush takes less.
+	// announceDelay is how long processes may outlive the command before the holder is told. It
+	// avoids a message about a process that is only flushing its output.
 	announceDelay = 200 * time.Millisecond
 )
 
@@ -51,10 +53,10 @@ type supervisor struct {
 	result     Result
 
 	leaseEnd     time.Time
-	exitedAt     time.Time // of the command
+	exitedAt     time.Time // when the command exited; zero until then
 	killAt       time.Time // zero until the job is being ended
 	sentTerm     bool      // a SIGTERM of the holder's was forwarded
-	spareDaemons bool      // ending the job leaves other sessions alone
+	spareDaemons bool      // do not signal processes in other Unix sessions
 	announced    bool      // the event Waiting was sent
 }
 
@@ -71,7 +73,7 @@ func (s *supervisor) run(start startRequest, lease time.Duration) {
 		s.send(event{StartFailed: errno})
 		return
 	}
-	inJobsGroup := ownGroup() == s.job // where a script's "kill 0" reaches this process too
+	inJobsGroup := ownGroup() == s.job // if so, a script's "kill 0" signals this process too
 	s.send(event{Started: s.job})
 	for s.step() {
 		select {
@@ -85,7 +87,9 @@ func (s *supervisor) run(start startRequest, lease time.Duration) {
 			s.handle(r)
 		}
 	}
-	if !inJobsGroup { // a shutdown signals every process, and perhaps the holder last
+	// A system shutdown signals every process, and the job may exit before the holder gets its
+	// signal. So report our own signal too, unless it may have come from the job's "kill 0".
+	if !inJobsGroup {
 		s.result.AskedToEnd = cmp.Or(s.result.AskedToEnd, endSignal())
 	}
 	s.send(event{Done: &s.result})
@@ -97,12 +101,12 @@ func (s *supervisor) start(foreground bool) syscall.Errno {
 	var errno syscall.Errno
 	s.job, s.pipe, errno = startCommand(s.Command, foreground)
 	if errno == 0 && tty != noTerminal {
-		_ = syscall.Setpgid(0, int(s.job)) // to see a Ctrl-C that the command handles
+		_ = syscall.Setpgid(0, int(s.job)) // join the command's group, to see a Ctrl-C even if the command catches it
 	}
 	return errno
 }
 
-// gotCtrlC is asked when the command has ended with status.
+// gotCtrlC reports whether the command, which has exited with status, received a Ctrl-C.
 func (s *supervisor) gotCtrlC(status syscall.WaitStatus) bool {
 	if status.Signaled() && status.Signal() == syscall.SIGINT && terminal(syscall.Stdin).foreground() == s.job {
 		return true
@@ -110,7 +114,7 @@ func (s *supervisor) gotCtrlC(status syscall.WaitStatus) bool {
 	if ownGroup() != s.job {
 		return false
 	}
-	flushSignals()            // the command may have handled its signal before this process has run
+	flushSignals()            // the command may have exited before we handled our copy of the SIGINT
 	signal.Stop(s.interrupts) // waits for a signal that is on its way to the channel
 	return len(s.interrupts) > 0
 }
@@ -147,7 +151,8 @@ func (s *supervisor) untilKill() time.Duration {
 	return min(time.Until(s.killAt), time.Until(s.leaseEnd))
 }
 
-// step does what is due, and reports whether any part of the job is left.
+// step reaps children and sends any signal that is due. It reports whether any process of the job
+// is left.
 func (s *supervisor) step() bool {
 	hasChildren := reap(s.observe)
 	if s.exited() {
@@ -169,7 +174,7 @@ func (s *supervisor) step() bool {
 	return true
 }
 
-// untilNextStep is the time until the next step.
+// untilNextStep returns how long the supervisor may sleep before it must call step again.
 func (s *supervisor) untilNextStep() time.Duration {
 	due := time.Until(s.leaseEnd) - s.Grace
 	if s.ending() {
@@ -178,7 +183,7 @@ func (s *supervisor) untilNextStep() time.Duration {
 	if due <= 0 {
 		return pollInterval / 10
 	}
-	if s.exited() { // reading the process table costs more than a long job should pay
+	if s.exited() { // poll for leftover processes with backoff, because reading /proc is expensive
 		return min(due, max(pollInterval, min(time.Since(s.exitedAt)/10, 10*pollInterval)))
 	}
 	return due
@@ -210,7 +215,8 @@ func (s *supervisor) observe(pid int, status syscall.WaitStatus) {
 	}
 }
 
-// endLeftovers ends what has outlived the command. Many programs take a second SIGTERM as "quit now".
+// endLeftovers starts to end the processes that have outlived the command. It skips SIGTERM if one
+// was already forwarded, because many programs take a second SIGTERM as "quit now".
 func (s *supervisor) endLeftovers() {
 	s.killAt = time.Now().Add(s.KillAfter)
 	if !s.sentTerm {
