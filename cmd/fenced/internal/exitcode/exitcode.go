@@ -3,7 +3,8 @@ package exitcode
 
 import "fmt"
 
-// The codes. Those above 1 are for run, which leaves the usual ones to its child.
+// The exit codes. Those above 1 belong to "fenced run", and avoid the codes that its child command
+// is likely to use.
 const (
 	Failure   = 1
 	Held      = 75
@@ -18,7 +19,8 @@ const (
 type Error struct {
 	Code int
 	Err  error
-	// Interrupted ends the process by SIGINT instead; see child.Interrupt.
+	// Interrupted makes the process die of SIGINT instead of exiting with Code. WholeGroup sends
+	// that signal to the whole process group. See child.Interrupt.
 	Interrupted, WholeGroup bool
 }
 
