@@ -118,8 +118,8 @@ func hasCause(err error, match func(error) bool) bool {
 	return err != nil && (match(err) || slices.ContainsFunc(causes(err), func(cause error) bool { return hasCause(cause, match) }))
 }
 
-// causes returns the errors right below err. Unlike errors.As, it also sees the nodes of a quorum
-// that fail permanently.
+// causes returns the errors that err directly wraps. For a QuorumError it includes the nodes'
+// permanent errors, which errors.As does not see.
 func causes(err error) (below []error) {
 	switch e := err.(type) { //nolint:errorlint // it walks the tree itself
 	case *fencedlock.QuorumError:
@@ -134,8 +134,9 @@ func causes(err error) (below []error) {
 	return below
 }
 
-// RedisSaid reports whether a reply in err contains words. A script's error has its code in the
-// middle, and go-redis keeps the replies of sentinels only as text.
+// RedisSaid reports whether a Redis error reply in err's tree contains words. It searches the whole
+// message, because a Lua error has its code in the middle, and go-redis embeds the replies of
+// sentinels in its own message.
 func RedisSaid(err error, words string) bool {
 	return hasCause(err, func(cause error) bool {
 		_, isReply := cause.(redis.Error) //nolint:errorlint // hasCause unwraps
@@ -144,14 +145,15 @@ func RedisSaid(err error, words string) bool {
 	})
 }
 
-// isStatementPooling reads PgBouncer's message, because all its errors have one code.
+// isStatementPooling reports whether PgBouncer refused a request because of pool_mode = statement.
+// It matches the message, because all PgBouncer errors share one code.
 func isStatementPooling(err error) bool {
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
 	return ok && strings.Contains(pgErr.Message, "statement pooling mode")
 }
 
-// Sentinels returns [ErrUnknownMaster] if the sentinels do not know the name of the primary, and
-// otherwise err. go-redis calls such sentinels unreachable.
+// Sentinels returns [ErrUnknownMaster] if err shows that the sentinels do not know the primary's
+// name, which go-redis misreports as "unreachable". Otherwise it returns err.
 func Sentinels(err error) error {
 	if strings.Contains(err.Error(), noSentinel) && RedisSaid(err, redis.Nil.Error()) {
 		return ErrUnknownMaster
