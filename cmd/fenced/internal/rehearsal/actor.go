@@ -25,7 +25,8 @@ type actor struct {
 	locker  *fencedlock.Locker
 }
 
-// newActor passes its connections to Redis through wrap. wrap and toPostgres may be nil.
+// newActor creates an actor. Its Redis connections go through wrap, and its Postgres connections
+// through toPostgres. Both may be nil.
 func (r *rehearsal) newActor(ctx context.Context, wrap func(net.Conn) net.Conn, toPostgres *link) (_ *actor, err error) {
 	a := &actor{}
 	defer func() {
@@ -49,8 +50,9 @@ func (r *rehearsal) newActor(ctx context.Context, wrap func(net.Conn) net.Conn, 
 	return a, err
 }
 
-// connect lets clients find their primary before a lease runs: a silent sentinel delays that by
-// seconds. A quorum does not wait for a silent node.
+// connect pings the clients so that they find their primary before any lease starts. An
+// unresponsive sentinel can delay that by seconds. A quorum needs no warm-up, because it does not
+// wait for an unresponsive node.
 func (r *rehearsal) connect(ctx context.Context, clients ...redis.UniversalClient) {
 	if !r.Quorum {
 		eachClient(ctx, clients, func(c redis.UniversalClient) { _ = c.Ping(ctx) }) // the next call reports errors
@@ -99,11 +101,11 @@ func (a *actor) close() {
 	}
 }
 
-// store is one actor's way to Postgres, or else to the store in memory.
+// store is one actor's Postgres store. Without Postgres, it forwards to the shared in-memory store.
 type store struct {
 	r        *rehearsal
 	pool     *pgxpool.Pool   // nil without Postgres
-	postgres *postgres.Store // likewise
+	postgres *postgres.Store // nil without Postgres
 	evicted  atomic.Bool     // a claim has ended a session
 }
 
@@ -144,7 +146,8 @@ func (s *store) check(ctx context.Context) error {
 	return s.postgres.Check(ctx)
 }
 
-// Claim cannot be cancelled: the server might still commit the claim, after the clean-up.
+// Claim claims f, and ignores the cancellation of ctx. Postgres could commit an abandoned claim
+// after the clean-up, and so leave a mark behind.
 func (s *store) Claim(ctx context.Context, f fencedstore.Fence) error {
 	if s.postgres == nil {
 		return s.r.memStore.Claim(ctx, f)
@@ -169,14 +172,16 @@ func (s *store) ping(ctx context.Context) error {
 	return err
 }
 
-// fallbackHostsTimeout is how long a new connection may wait for the other hosts of the address.
+// fallbackHostsTimeout returns how long a new connection can spend on unresponsive hosts of a
+// multi-host Postgres address.
 func (r *rehearsal) fallbackHostsTimeout() time.Duration {
 	config := r.Postgres.ConnConfig
 	return time.Duration(len(config.Fallbacks)) * config.ConnectTimeout
 }
 
-// reconnect replaces the pool's connections after a failover. They may lead to the former primary, and
-// a new one can take longer than a probe may.
+// reconnect drops the pool's connections after a failover, because they may lead to the former
+// primary. It opens a new connection right away, because connecting can take longer than a later
+// probe's timeout.
 func (s *store) reconnect(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout+s.r.fallbackHostsTimeout())
 	defer cancel()
@@ -184,7 +189,8 @@ func (s *store) reconnect(ctx context.Context) {
 	_ = s.ping(ctx) // the next call reports a failure
 }
 
-// identify is ping, and also returns the server's start time and address, which a pooler cannot hide.
+// identify pings Postgres, and returns the server's start time and address. These identify the
+// server even behind a pooler.
 func (s *store) identify(ctx context.Context) (started, addr string, err error) {
 	return s.queryServer(ctx, "extract(epoch from pg_postmaster_start_time())::text, concat(host(inet_server_addr()), ':', current_setting('port'))")
 }
@@ -199,7 +205,8 @@ func (s *store) queryServer(ctx context.Context, columns string) (started, addr 
 	return started, addr, err
 }
 
-// asynchronousReplication returns nil if there is none, or if the role may not know.
+// asynchronousReplication returns the finding that Postgres replicates asynchronously. It returns
+// nil if there is no such finding, or if the role may not check.
 func (s *store) asynchronousReplication(ctx context.Context) *postgres.Finding {
 	findings, _ := s.postgres.CheckDurability(ctx)
 	for _, f := range findings {
@@ -210,7 +217,8 @@ func (s *store) asynchronousReplication(ctx context.Context) *postgres.Finding {
 	return nil
 }
 
-// close waits less than the 15 s that pgx gives a silent server.
+// close closes the pool, but waits at most a second. pgx would wait 15 s for an unresponsive
+// server.
 func (s *store) close() {
 	if s.pool == nil {
 		return

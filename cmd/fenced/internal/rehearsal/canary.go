@@ -17,7 +17,7 @@ const canaryWritesEvery = time.Second
 type canary struct {
 	w         *watch
 	shard     shard
-	recovered chan time.Time // the start of an outage of its shard that has ended; has room for one value
+	recovered chan time.Time // when an outage of the shard ends, receives its start time; capacity 1
 	acquired  time.Time
 	lock      *fencedlock.Lock
 	losses    int
@@ -68,8 +68,8 @@ func (c *canary) hold(ctx context.Context) {
 	}
 }
 
-// finish looks for a loss since the last renewal, after run has returned. It returns an error if that
-// cannot be known.
+// finish renews the lock one last time, to detect a loss since the previous renewal. It returns an
+// error if Redis cannot tell. Call it after run has returned.
 func (c *canary) finish(ctx context.Context) error {
 	if c.lock == nil { // the loss was noted
 		return nil
@@ -97,7 +97,9 @@ func (c *canary) report(name string, outcome Outcome, text string) {
 	c.w.report(Event{Name: name, Outcome: outcome, Subject: c.shard.subject, Text: c.shard.subject + ": " + text})
 }
 
-// verify writes with a fence whose claim was confirmed, and that this process has not replaced.
+// verify makes a guarded write with f, to check that the store still has f's claim. f must be our
+// newest confirmed claim of its resource. A refusal then means that the claim was lost, or that
+// somebody raised the marks.
 func (w *watch) verify(ctx context.Context, f fencedstore.Fence) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -119,12 +121,13 @@ func (w *watch) verify(ctx context.Context, f fencedstore.Fence) error {
 const (
 	probeEvery   = 100 * time.Millisecond
 	probeTimeout = 2 * time.Second
-	// probeTTL outlasts an outage, and so shows whether a longer TTL would have kept the canary.
+	// probeTTL is the TTL of the probe's lock, and is long enough to outlast an outage. If even
+	// that lock disappears, Redis has lost data, and no TTL would have helped.
 	probeTTL = 10 * time.Minute
 )
 
-// redisProbe renews a lock of its own to see whether renewals work. The canary cannot do that: frequent
-// renewals would make it survive more than a service's lock.
+// redisProbe tests Redis by frequently renewing a lock of its own. It does not renew the canary
+// lock, which would then survive longer outages than a real service's lock.
 type redisProbe struct {
 	locker *fencedlock.Locker
 	name   string
@@ -147,7 +150,7 @@ func (p *redisProbe) probe(ctx context.Context) error {
 	}
 	var err error
 	p.lock, err = p.locker.TryAcquire(ctx, p.name, &fencedlock.AcquireOptions{TTL: p.ttl, Stores: []fencedstore.Claimer{}})
-	if errors.Is(err, fencedlock.ErrHeld) { // by an earlier probe
+	if errors.Is(err, fencedlock.ErrHeld) { // an earlier probe still holds the lock, and Redis works
 		return nil
 	}
 	return err
@@ -155,9 +158,11 @@ func (p *redisProbe) probe(ctx context.Context) error {
 
 const jobEvery = 200 * time.Millisecond
 
-// jobLoop runs small guarded jobs, one at a time. A lagging standby lacks only the newest claims, and a new
-// claim on the same name would hide that. So the jobs take turns among two or more names, and each
-// verifies the claim of the one before, after its own.
+// jobLoop runs small guarded jobs, one at a time, and detects claims that a failover has lost.
+//
+// A promoted standby lacks only the newest claims, and claiming the same resource again would hide
+// the loss. So the jobs rotate through two or more resources. Each job claims its own resource, and
+// then verifies the previous job's claim.
 type jobLoop struct {
 	w        *watch
 	names    []string
@@ -170,7 +175,8 @@ type jobLoop struct {
 func (j *jobLoop) run(ctx context.Context) {
 	for sleep(ctx, jobEvery) {
 		began := time.Now()
-		// Acquire would keep the cause of an outage to itself. A lock that is held has lost its release.
+		// Use TryAcquire, because Acquire would retry and hide the cause of an outage. ErrHeld is
+		// not an outage: it means that an earlier job's release was lost.
 		if err := j.runOne(ctx, j.w.locker.TryAcquire); ctx.Err() == nil && !errors.Is(err, fencedlock.ErrHeld) {
 			j.outages.observe(began, err)
 		}
@@ -180,7 +186,7 @@ func (j *jobLoop) run(ctx context.Context) {
 type acquireFunc func(context.Context, string, *fencedlock.AcquireOptions) (*fencedlock.Lock, error)
 
 func (j *jobLoop) runOne(ctx context.Context, acquire acquireFunc) error {
-	// The lease is short because a release can be lost.
+	// Use a short lease, so that a lost release does not block later jobs for long.
 	lock, err := acquire(ctx, j.names[j.nextName%len(j.names)], &fencedlock.AcquireOptions{TTL: j.w.lease})
 	if err != nil {
 		return err
@@ -199,7 +205,8 @@ func (j *jobLoop) runOne(ctx context.Context, acquire acquireFunc) error {
 	return err
 }
 
-// verifyPrevious returns an error if the store gave no verdict.
+// verifyPrevious checks that the store still has the previous job's claim. It returns an error only
+// if the check itself fails. A lost claim is reported as an event.
 func (j *jobLoop) verifyPrevious(ctx context.Context) error {
 	if j.previous == (fencedstore.Fence{}) {
 		return nil

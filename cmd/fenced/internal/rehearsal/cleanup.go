@@ -80,8 +80,9 @@ func (r *rehearsal) keysOf(name string) (keys []string) {
 	return keys
 }
 
-// deleteKeys deletes groups of keys, each within one Cluster slot, and returns how many keys existed.
-// It fails unless enough servers confirm, and then gives the others a moment.
+// deleteKeys deletes the keys on all servers, and returns how many existed. The keys of each group
+// must share a hash slot. enough is the number of servers that must confirm. Once they have, the
+// others get only a moment longer.
 func (r *rehearsal) deleteKeys(ctx context.Context, enough int, groups ...[]string) (deleted int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, cleanUpTimeout)
 	defer cancel()
@@ -90,7 +91,7 @@ func (r *rehearsal) deleteKeys(ctx context.Context, enough int, groups ...[]stri
 		err     error
 	}
 	replies := make(chan reply, len(r.director.clients))
-	var refusal atomic.Pointer[redis.Error] // the last one that was retried
+	var refusal atomic.Pointer[redis.Error] // Redis' latest error reply, reported in place of a timeout
 	for _, client := range r.director.clients {
 		go func() { // go-redis ignores the context once a command is sent
 			n, err := deleteAt(ctx, client, groups, &refusal)
@@ -153,7 +154,8 @@ func isDenied(err error) bool {
 	return slices.ContainsFunc([]string{"NOPERM", "NOAUTH", "WRONGPASS"}, func(prefix string) bool { return redis.HasErrorPrefix(err, prefix) })
 }
 
-// deleteMarks is safe only for scratch names, whose holders never return.
+// deleteMarks deletes the marks of names from Postgres. A stale holder could then claim again, so
+// this is safe only for the rehearsal's own resources.
 func (r *rehearsal) deleteMarks(ctx context.Context, names []string) error {
 	if len(names) == 0 {
 		return nil
@@ -162,13 +164,13 @@ func (r *rehearsal) deleteMarks(ctx context.Context, names []string) error {
 	defer cancel()
 	for giveUp := time.Now().Add(cleanUpTimeout); ; {
 		_, err := r.director.store.pool.Exec(ctx, "select fencedstore.forget_scratch($1::text[])", names)
-		if hasCode(err, "42883") { // before schema 9
+		if hasCode(err, "42883") { // undefined_function: the schema is older than version 9
 			_, err = r.director.store.pool.Exec(ctx, "delete from fencedstore.fence where resource = any($1::text[])", names)
 		}
 		if err == nil || isForbidden(err) || time.Now().After(giveUp) || !sleep(ctx, retryPause) {
 			return err
 		}
-		r.director.store.pool.Reset() // its session may be on a standby
+		r.director.store.pool.Reset() // reconnect: after a failover, the connection may lead to a standby
 	}
 }
 

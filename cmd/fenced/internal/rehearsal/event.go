@@ -57,7 +57,7 @@ func Unreachable(err error) Event {
 	}
 }
 
-// rounded is d as people read it.
+// rounded rounds d for display.
 func rounded(d time.Duration) time.Duration {
 	if d < time.Second {
 		return max(d.Round(time.Millisecond), time.Millisecond)

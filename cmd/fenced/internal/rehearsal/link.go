@@ -14,9 +14,9 @@ import (
 type link struct {
 	mu          sync.Mutex
 	resumed     chan struct{}   // nil unless paused
-	marker      []byte          // of the request whose reply is to be lost
-	hit         map[string]bool // the servers that got such a request; nil if no reply is to be lost
-	lostReplies atomic.Int64    // replies
+	marker      []byte          // a request that contains these bytes loses its reply
+	hit         map[string]bool // the servers that already got a request with marker; nil if no reply is to be lost
+	lostReplies atomic.Int64
 }
 
 func (l *link) wrap(conn net.Conn) net.Conn {
@@ -32,7 +32,8 @@ func (l *link) pause() {
 	}
 }
 
-// loseReply breaks the connection on which each server answers the next request that contains marker.
+// loseReply makes the next request that contains marker lose its reply, once for each server. The
+// connection breaks when the reply arrives.
 func (l *link) loseReply(marker string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -92,7 +93,8 @@ func (c *linkConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// Read waits for a reply before it loses it, so the server has certainly got the request.
+// Read implements net.Conn. To simulate a lost reply, it first reads the reply and then closes the
+// connection, so the server has certainly processed the request.
 func (c *linkConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if n > 0 && c.loseReply.Swap(false) {

@@ -13,7 +13,8 @@ import (
 
 var errSilent = errors.New("no answer")
 
-// outageTracker finds the gaps between the successes of one subject. It is safe for concurrent use.
+// outageTracker detects and measures the outages of one subject: a server, or the jobs. An outage
+// lasts from one successful attempt to the next. The tracker is safe for concurrent use.
 type outageTracker struct {
 	subject string
 	report  func(Event)
@@ -21,12 +22,12 @@ type outageTracker struct {
 
 	mu               sync.Mutex
 	lastOK           time.Time
-	paused           time.Duration // by which lastOK has been moved
+	paused           time.Duration // this process's total pause time that was already added to lastOK
 	down             bool
-	cause            error           // the last one that was reported in this outage
-	reportedRemedies map[string]bool // the remedies of the causes that were
+	cause            error           // the last error reported in this outage
+	reportedRemedies map[string]bool // the remedies already printed in this outage
 	count            int
-	longest          time.Duration // also of gaps that were too short for an outage
+	longest          time.Duration // the longest gap between two successes, even if it was not an outage
 }
 
 // observe records the result of an attempt. If the attempt ends an outage, observe returns when the
@@ -57,7 +58,8 @@ func (o *outageTracker) observe(began time.Time, err error) (since time.Time, re
 	return since, recovered
 }
 
-// skipPauses takes the pauses of this process out of the current gap, and returns the end of the last.
+// skipPauses advances lastOK by the time for which this process was paused, so that a pause does
+// not count as an outage. It returns when the last pause ended.
 func (o *outageTracker) skipPauses() (resumed time.Time) {
 	resumed, total := o.pauses.check()
 	o.lastOK = o.lastOK.Add(total - o.paused)
@@ -68,7 +70,8 @@ func (o *outageTracker) skipPauses() (resumed time.Time) {
 	return resumed
 }
 
-// checkSilence notices an outage while an attempt still waits.
+// checkSilence starts an outage if nothing has succeeded for longer than limit. This detects
+// attempts that hang instead of failing.
 func (o *outageTracker) checkSilence(limit time.Duration) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -96,14 +99,16 @@ func (o *outageTracker) begin(err error) {
 	o.report(e)
 }
 
-// remedy returns fallback unless an outage with a known cause has not ended.
+// remedy returns the remedy for the ongoing outage. It returns fallback if there is no outage, or
+// its cause is unknown.
 func (o *outageTracker) remedy(fallback string) string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return explain.Remedy(o.cause, fallback)
 }
 
-// totals includes an outage that has not ended.
+// totals returns the number of outages and the longest gap between successes. Both include an
+// ongoing outage.
 func (o *outageTracker) totals() (count int, longest time.Duration, down bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -113,8 +118,9 @@ func (o *outageTracker) totals() (count int, longest time.Duration, down bool) {
 	return o.count, o.longest, false
 }
 
-// enoughTTL is a TTL that outlasts an outage. At worst the outage begins when a renewal is due, and
-// two thirds of the lease are left. The rest is for the lease's margin and the pause between retries.
+// enoughTTL returns a TTL that outlasts an outage. At worst the outage begins when a renewal is
+// due, with two thirds of the lease left, which needs a factor of 1.5. The factor 1.6 also covers
+// the lease's safety margin and the delay between retries.
 func enoughTTL(outage time.Duration) time.Duration {
 	return (outage * 8 / 5).Truncate(time.Second) + time.Second
 }
@@ -128,8 +134,8 @@ func enoughTTLForRun(outage time.Duration) time.Duration {
 	return ttl
 }
 
-// pauseDetector finds the times in which this process did not run. They say nothing about the servers.
-// It is safe for concurrent use.
+// pauseDetector detects periods in which this process did not run, such as after Ctrl-Z, so that
+// they are not blamed on the servers. It is safe for concurrent use.
 type pauseDetector struct {
 	report func(Event)
 

@@ -40,7 +40,8 @@ func (r *rehearsal) playAll(ctx context.Context) {
 	}
 }
 
-// scene is the cast of one scenario. The links are those of first.
+// scene is the state of one scenario, in which two actors compete for a resource. toRedis and
+// toPostgres inject faults into the first actor's connections.
 type scene struct {
 	*rehearsal
 	resource            string
@@ -65,7 +66,7 @@ func (r *rehearsal) play(ctx context.Context, scenario func(*scene, context.Cont
 	return scenario(s, ctx)
 }
 
-// hold makes first the holder, with a short lease.
+// hold lets the first actor acquire the lock with a short lease, and checks that it can write.
 func (s *scene) hold(ctx context.Context) (*fencedlock.Lock, error) {
 	lock, err := s.first.locker.Acquire(ctx, s.resource, &fencedlock.AcquireOptions{TTL: s.lease})
 	if err != nil {
@@ -74,7 +75,8 @@ func (s *scene) hold(ctx context.Context) (*fencedlock.Lock, error) {
 	return lock, s.first.wantAccepted(ctx, lock.Fence())
 }
 
-// takeOver makes second the holder. The time runs from since until its claim.
+// takeOver lets the second actor acquire the lock, and checks that it can write. The returned
+// duration runs from since to the end of Acquire.
 func (s *scene) takeOver(ctx context.Context, since time.Time) (*fencedlock.Lock, time.Duration, error) {
 	lock, err := s.second.locker.Acquire(ctx, s.resource, nil)
 	if err != nil {
@@ -84,7 +86,8 @@ func (s *scene) takeOver(ctx context.Context, since time.Time) (*fencedlock.Lock
 	return lock, took, s.second.wantAccepted(ctx, lock.Fence())
 }
 
-// wantFencedOut wakes the older holder, which must neither write nor keep or free the lock.
+// wantFencedOut resumes the older holder, and checks that it cannot write, renew its lock, or
+// release the newer holder's lock.
 func (s *scene) wantFencedOut(ctx context.Context, older, newer *fencedlock.Lock) error {
 	if err := s.first.wantRefused(ctx, older.Fence()); err != nil {
 		return err
@@ -97,7 +100,7 @@ func (s *scene) wantFencedOut(ctx context.Context, older, newer *fencedlock.Lock
 	case !errors.Is(err, fencedlock.ErrLost):
 		return err
 	}
-	_ = older.Release(ctx) // reports the loss again
+	_ = older.Release(ctx) // expected to fail with ErrLost
 	err := newer.Renew(ctx)
 	if errors.Is(err, fencedlock.ErrLost) {
 		return &violation{"the successor lost its lock: " + err.Error(), remedy}
@@ -114,8 +117,9 @@ func (s *scene) loseKeys(ctx context.Context, keys ...string) error {
 	return err
 }
 
-// claimAhead raises the mark above anything that the clock gives during a scenario. It stays far
-// below the hour after which fencedstore.forget would refuse a mark that is ahead of the clock.
+// claimAhead claims a fence ID that is stepTimeout ahead, and so exceeds every clock-based ID of
+// the scenario. The lead must stay well below an hour: before schema 9, fencedstore.forget fails on
+// an hour-old mark that is still ahead of the clock.
 func (s *scene) claimAhead(ctx context.Context, of fencedstore.Fence) (fencedstore.Fence, error) {
 	ahead := fencedstore.Fence{Resource: s.resource, Holder: fencedstore.NewHolder(), ID: of.ID + stepTimeout.Microseconds()}
 	return ahead, s.first.store.Claim(ctx, ahead)

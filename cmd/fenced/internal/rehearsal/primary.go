@@ -13,11 +13,13 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// primaryTracker reports which server answers for one subject. It is not safe for concurrent use.
+// primaryTracker reports which server is the primary of a database or Redis shard, and when that
+// changes. It is not safe for concurrent use.
 type primaryTracker struct {
 	subject string
 	report  func(Event)
-	// balanced is set if the address may lead to several proxies in turn. Each is then reported once.
+	// balanced is true if the address may be load-balanced across several proxies. Switching back
+	// to a known proxy is then not reported as a change.
 	balanced bool
 
 	id, addr string
@@ -50,13 +52,14 @@ func (p *primaryTracker) observe(id, addr string) {
 
 func (p *primaryTracker) hasChanged() bool { return len(p.seen) > 1 }
 
-// routeTracker notes where the requests about some keys go. A service's Redis user may not ask for a
-// server's identity. The zero value is ready, and safe for concurrent use.
+// routeTracker records which server address the requests for selected keys are sent to. This
+// identifies the primary, which a service's Redis user may lack the permission to ask for. The zero
+// value is ready, and safe for concurrent use.
 type routeTracker struct{ addrs sync.Map }
 
 func (r *routeTracker) follow(key string) { r.addrs.Store(key, "") }
 
-// last returns "" if nothing was sent.
+// last returns the address to which the latest request for key was sent, or "" if there was none.
 func (r *routeTracker) last(key string) string {
 	value, _ := r.addrs.Load(key)
 	addr, _ := value.(string)
@@ -89,10 +92,12 @@ func (c *routedConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// maxCandidates is enough to hit every shard that has a few slots.
+// maxCandidates limits how many resource names findShards tries. It is enough to find names even
+// for a shard with only a few hash slots.
 const maxCandidates = 100_000
 
-// shard has scratch names that lie on one primary. A Cluster's failover affects only its own shard.
+// shard holds resource names whose keys are on one Redis primary. Each primary of a Cluster needs
+// its own names, because a failover affects only one shard.
 type shard struct {
 	subject            string
 	canary, probe, job string

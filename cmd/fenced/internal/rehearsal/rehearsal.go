@@ -1,8 +1,11 @@
-// Package rehearsal plays failures on a user's own Redis and Postgres, and watches those that an
-// operator causes.
+// Package rehearsal implements "fenced rehearse". [Play] simulates failures on a user's own Redis
+// and Postgres, and [Watch] observes a real failover that an operator triggers.
 //
-// It harms only its own connections and names. All its keys, channels and resources contain a
-// random ID, and it needs no rights beyond those of a service.
+// An actor simulates one process of a service. The canary is a test lock that Watch holds
+// throughout. A scratch resource is a lock name that only one rehearsal uses.
+//
+// A rehearsal harms only its own connections and resources. All its keys, channels and resources
+// contain a random ID, and it needs no rights beyond those of a service.
 package rehearsal
 
 import (
@@ -29,11 +32,13 @@ import (
 var ErrFailed = errors.New("the rehearsal has failed")
 
 const (
-	// maxLease keeps short the waits for a lease to end.
+	// maxLease caps the TTL of locks whose expiry a rehearsal may have to wait for.
 	maxLease = 2 * time.Second
-	// claimTimeout leaves time for an eviction, and is below the idle timeout that replaces one.
+	// claimTimeout is long enough for a claim to evict a hung transaction. It is shorter than
+	// idleTimeout, so that the idle timeout cannot mask a failed eviction.
 	claimTimeout = 5 * time.Second
-	// idleTimeout ends a transaction of a stopped rehearsal. It outlasts a lease and a claim.
+	// idleTimeout makes Postgres end our open transaction if this process is suspended. It exceeds
+	// maxLease plus claimTimeout, so it does not fire during a takeover.
 	idleTimeout = 10 * time.Second
 	// stepTimeout bounds the set-up and each scenario.
 	stepTimeout = 30 * time.Second
@@ -41,15 +46,16 @@ const (
 
 // Config names the servers, and receives the events.
 type Config struct {
-	// OpenRedis returns new clients, also with an error: one, or one for each server of a quorum.
-	// Unless wrap is nil, they pass their connections through it, above TLS.
+	// OpenRedis returns a new client, or one for each server of a quorum. The caller closes them,
+	// even after an error. A non-nil wrap is applied to each connection, above TLS.
 	OpenRedis func(ctx context.Context, wrap func(net.Conn) net.Conn) ([]redis.UniversalClient, error)
 	Quorum    bool
 	// Lock has the options of the user's services.
 	Lock fencedlock.Options
 	// Postgres may be nil. A store in memory then checks the fences.
 	Postgres *pgxpool.Config
-	// Service is the same address as a service reads it, without the defaults of the command.
+	// Service is the Postgres address as a user's service would parse it, without this command's
+	// defaults.
 	Service *pgx.ConnConfig
 	// Report is called for one event at a time. An error ends the rehearsal.
 	Report func(Event) error
@@ -61,13 +67,13 @@ type rehearsal struct {
 	id       string
 	lease    time.Duration
 	memStore *memstore.Store
-	// director watches, and deletes keys and marks: its connections have no faults, and have followed
-	// any failover.
+	// director is the actor that runs the set-up, the watch and the clean-up. Its connections get
+	// no injected faults, and have followed any failover by the time of the clean-up.
 	director  *actor
-	routes    routeTracker // of the director
-	names     []string     // all that were handed out
+	routes    routeTracker // where the director's Redis requests go
+	names     []string     // every resource name in use, for the clean-up
 	claimed   sync.Map     // the set of names that may have a mark
-	lockedOut bool         // Redis refused the first acquire, so it has no key
+	lockedOut bool         // Redis refused the first acquire, so no keys were created
 	stop      context.CancelFunc
 
 	mu        sync.Mutex
@@ -85,7 +91,7 @@ func run(ctx context.Context, config Config, fn func(*rehearsal, context.Context
 	r.Lock.Prefix = cmp.Or(r.Lock.Prefix, fencedlock.DefaultPrefix) + r.id + ":"
 	r.Lock.TTL = cmp.Or(r.Lock.TTL, fencedlock.DefaultTTL)
 	r.Lock.ClaimTimeout = claimTimeout
-	r.Lock.CounterTTL = time.Minute // in case this process is killed
+	r.Lock.CounterTTL = time.Minute // so that the counters expire soon if we are killed before the clean-up
 	r.lease = min(r.Lock.TTL, maxLease)
 
 	var err error
@@ -104,7 +110,8 @@ func run(ctx context.Context, config Config, fn func(*rehearsal, context.Context
 	return r.reportErr
 }
 
-// setUp runs one job, so that a missing right is reported once.
+// setUp runs one trial job, and reports whether it worked. A problem such as a missing privilege is
+// thus reported once, and not by every scenario.
 func (r *rehearsal) setUp(ctx context.Context) bool {
 	step, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
@@ -132,7 +139,8 @@ func (r *rehearsal) setUp(ctx context.Context) bool {
 	return true
 }
 
-// explainAddress replaces the errors that hide a wrong address of Sentinel.
+// explainAddress replaces the misleading errors of two mistakes: a sentinel's address without
+// master_name, and a wrong master_name.
 func (r *rehearsal) explainAddress(ctx context.Context, err error) error {
 	if explain.RedisSaid(err, "unknown command") && r.director.clients[0].Do(ctx, "sentinel", "masters").Err() == nil {
 		return explain.ErrSentinel
@@ -149,11 +157,13 @@ func isLockedOut(err error) bool {
 	return refused || atReplica || errors.Is(err, explain.ErrSentinel) || errors.Is(err, explain.ErrUnknownMaster)
 }
 
-// mainSuffix serves every purpose that it can: before schema 9, a service's role cannot delete marks.
+// mainSuffix names the rehearsal's main resource. That resource is reused wherever possible to
+// leave few marks behind, because before schema 9 a service's role cannot delete marks.
 const mainSuffix = ""
 
-// scratchName returns a scratch resource, and notes it for the clean-up. It is not safe for concurrent use.
-// A name that is claimed must satisfy fencedstore.is_scratch.
+// scratchName returns the name of a temporary resource, and records it for the clean-up. The
+// clean-up can delete its mark only if the SQL function fencedstore.is_scratch accepts the name.
+// scratchName is not safe for concurrent use.
 func (r *rehearsal) scratchName(suffix string) string {
 	r.names = append(r.names, r.id+suffix)
 	return r.id + suffix

@@ -84,8 +84,9 @@ func (s *scene) hungTransaction(ctx context.Context) (Event, error) {
 
 const poolSizeRemedy = "let the pooler open more server connections than there are holders"
 
-// wantSecondConnection fails early if the hung transaction has the last connection of a pooler, for
-// which other clients wait too.
+// wantSecondConnection checks that the successor can still reach Postgres. If the hung transaction
+// occupies a pooler's last connection, the scenario must fail fast, because real clients are
+// blocked too.
 func (s *scene) wantSecondConnection(ctx context.Context, timeout time.Duration) error {
 	attempt, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -145,7 +146,8 @@ func (s *scene) explainBlocked(ctx context.Context, err error) error {
 	return err
 }
 
-// forcedRelease is what an operator does about a holder that hangs but keeps renewing.
+// forcedRelease simulates an operator who force-releases the lock of a holder that hangs but keeps
+// renewing.
 func (s *scene) forcedRelease(ctx context.Context) (Event, error) {
 	older, err := s.hold(ctx)
 	if err != nil {
@@ -213,7 +215,9 @@ func (s *scene) lostReply(ctx context.Context) (Event, error) {
 	var once sync.Once
 	claim := claimerFunc(func(ctx context.Context, f fencedstore.Fence) error {
 		once.Do(func() {
-			_ = s.first.store.check(ctx) // or the lost reply could be that of the pool's ping
+			// Use the connection first. The pool pings an idle connection, and we would lose the
+			// ping's reply instead of the claim's.
+			_ = s.first.store.check(ctx)
 			s.toPostgres.loseReply("")
 		})
 		return s.first.store.Claim(ctx, f)
@@ -237,8 +241,9 @@ func (s *scene) lostReply(ctx context.Context) (Event, error) {
 	return passed(took, text), s.wantUnknownCommit(ctx, lock.Fence())
 }
 
-// wantUnknownCommit uses a new link. On the old one, pgx may still be sending a cancel request for
-// the claim, which would take the fault.
+// wantUnknownCommit checks that a commit whose reply is lost returns ErrUnknownOutcome. It uses a
+// new pool and link. On the old link, the fault could hit the cancel request that pgx may still be
+// sending for the claim.
 func (s *scene) wantUnknownCommit(ctx context.Context, f fencedstore.Fence) error {
 	var faults link
 	store, err := s.newStore(ctx, &faults)

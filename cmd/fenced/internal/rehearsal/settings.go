@@ -13,7 +13,8 @@ import (
 	"github.com/fenced-go/fenced/internal/remedy"
 )
 
-// warnOfSettings reports what would harm a service, although the rehearsal itself gets past it.
+// warnOfSettings warns of settings that would harm a real service, but do not make the rehearsal
+// fail.
 func (r *rehearsal) warnOfSettings(ctx context.Context) {
 	warn := func(name, text, advice string) {
 		r.report(Event{Name: name, Outcome: Warning, Text: text, Remedy: advice})
@@ -34,12 +35,14 @@ func (r *rehearsal) warnOfSettings(ctx context.Context) {
 	}
 }
 
-// hasSeveralHosts allows for sslmode=prefer, which lists each host twice.
+// hasSeveralHosts reports whether c names more than one server. Counting the fallbacks is not
+// enough, because sslmode=prefer lists each host twice.
 func hasSeveralHosts(c *pgconn.Config) bool {
 	return slices.ContainsFunc(c.Fallbacks, func(f *pgconn.FallbackConfig) bool { return f.Host != c.Host || f.Port != c.Port })
 }
 
-// poolerBreaksStatements returns false if that cannot be found out.
+// poolerBreaksStatements reports whether a connection pooler would break a service's prepared
+// statements. It returns false if the test itself fails.
 func (r *rehearsal) poolerBreaksStatements(ctx context.Context) bool {
 	mode := r.Service.DefaultQueryExecMode
 	if mode != pgx.QueryExecModeCacheStatement && mode != pgx.QueryExecModeDescribeExec {
@@ -58,12 +61,13 @@ func (r *rehearsal) poolerBreaksStatements(ctx context.Context) bool {
 	return mode == pgx.QueryExecModeDescribeExec || forwardsStatementName(ctx, conn.Conn(), r.id)
 }
 
-// sharesSessions reports whether a client changes its session, or meets that of another client.
+// sharesSessions reports whether a pooler shares server sessions among clients: either conn's
+// backend PID changes between queries, or a second client gets the same PID.
 func (r *rehearsal) sharesSessions(ctx context.Context, conn *pgx.Conn) bool {
 	const query = "select pg_backend_pid()"
 	const rounds = 5
 	var first int64
-	if conn.QueryRow(ctx, query).Scan(&first) != nil || first == int64(conn.PgConn().PID()) { // a pooler makes up its PID
+	if conn.QueryRow(ctx, query).Scan(&first) != nil || first == int64(conn.PgConn().PID()) { // equal PIDs mean that there is no pooler
 		return false
 	}
 	other, err := pgx.ConnectConfig(ctx, r.Postgres.ConnConfig)
@@ -83,8 +87,9 @@ func (r *rehearsal) sharesSessions(ctx context.Context, conn *pgx.Conn) bool {
 	return false
 }
 
-// forwardsStatementName reports whether a statement reaches the server under its own name. A pooler
-// that tracks statements renames them. The transaction keeps the session until the statement is gone.
+// forwardsStatementName reports whether a prepared statement reaches the server under its own name.
+// A pooler that supports prepared statements renames them. The test runs in a transaction, to stay
+// on one server session until the statement is deallocated.
 func forwardsStatementName(ctx context.Context, conn *pgx.Conn, name string) (forwarded bool) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), claimTimeout)
 	defer cancel()
@@ -101,7 +106,8 @@ func forwardsStatementName(ctx context.Context, conn *pgx.Conn, name string) (fo
 	return forwarded
 }
 
-// memoryInfo asks first whether the user may call INFO, so that Redis 7 logs no refusal.
+// memoryInfo is a Lua script that returns INFO memory. It checks the permission first, so that
+// Redis 7 logs no ACL denial.
 const memoryInfo = `if redis.acl_check_cmd and not redis.acl_check_cmd('info', 'memory') then return '' end return redis.call('info', 'memory')`
 
 var (

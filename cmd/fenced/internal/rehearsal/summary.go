@@ -12,7 +12,7 @@ import (
 
 // summarize takes a last look at the servers, and reports the verdicts of a watch.
 func (w *watch) summarize(ctx context.Context) {
-	ttl := w.ttlVerdict() // before the last look adds to an outage
+	ttl := w.ttlVerdict() // first, so that the final checks below do not lengthen an ongoing outage
 	if w.Postgres != nil && w.primary.hasChanged() {
 		w.store.reconnect(ctx)
 	}
@@ -93,7 +93,8 @@ func (w *watch) allowForLosses(ttl Event) Event {
 	return e
 }
 
-// lockVerdict warns of a lost lock, which costs work but is allowed for.
+// lockVerdict returns the verdict on the canary lock. A loss is only a warning, because it
+// interrupts work but breaks no guarantee.
 func (w *watch) lockVerdict(ttl Event, err error) Event {
 	switch losses, _ := w.losses(); {
 	case losses > 0:

@@ -42,21 +42,24 @@ type watch struct {
 	// database and its primary are nil without Postgres.
 	database *outageTracker
 	primary  *primaryTracker
-	// silenceLimit is the longest silence that is no outage. It allows for a slow network.
+	// silenceLimit is how long a server may fail to answer before that counts as an outage. It is
+	// higher on a slow network.
 	silenceLimit time.Duration
-	// asyncReplication is set if a failover that loses no claim was only lucky.
+	// asyncReplication is non-nil if Postgres replicates asynchronously. A failover can then lose
+	// claims, even if this one does not.
 	asyncReplication *postgres.Finding
 
 	lostClaims  atomic.Int64
 	lostData    atomic.Bool // in Redis
-	marksRaised atomic.Bool // the marks, by somebody else
+	marksRaised atomic.Bool // somebody else raised the marks, as "fenced raise" does
 }
 
 // monitor probes one server.
 type monitor struct {
 	*outageTracker
 	probe func(context.Context) error
-	// canary is set if the probe is a renewal on its shard.
+	// canary is the test lock on the probed Redis shard. It is nil for Postgres and for a single
+	// node of a quorum.
 	canary *canary
 }
 
@@ -95,7 +98,7 @@ func (w *watch) addShard(ctx context.Context, s shard) error {
 		w.lostData.Store(true)
 		c.report("data-lost", Warning, "a lock is gone although its lease had not ended")
 	}}
-	if w.Quorum { // it refuses longer leases
+	if w.Quorum { // a quorum refuses a TTL above the Locker's own
 		p.ttl = w.Lock.TTL
 	}
 	w.canaries = append(w.canaries, c)
@@ -111,7 +114,7 @@ func (w *watch) addShard(ctx context.Context, s shard) error {
 	return c.acquire(ctx)
 }
 
-// followPrimary returns a probe that also reports where its requests go.
+// followPrimary wraps probe so that it also reports which server is the shard's primary.
 func (w *watch) followPrimary(s shard, probe func(context.Context) error) func(context.Context) error {
 	key := w.key(s.probe, "lock")
 	w.routes.follow(key)
@@ -148,7 +151,7 @@ func (w *watch) newOutageTracker(subject string) *outageTracker {
 }
 
 func (w *watch) observe(ctx context.Context, length time.Duration) {
-	ctx, cancel := context.WithCancel(ctx) // a deadline would shorten the last attempts
+	ctx, cancel := context.WithCancel(ctx) // not WithTimeout: a deadline would shorten the last probes' timeouts
 	defer cancel()
 	time.AfterFunc(length, cancel)
 	w.report(Event{Name: "watch", Outcome: Info, Text: fmt.Sprintf(
