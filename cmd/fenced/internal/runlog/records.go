@@ -27,23 +27,26 @@ type Run struct {
 	ExitCode *int      `json:"exit_code,omitempty"`
 	// Error explains an ExitCode that is not the command's.
 	Error string `json:"error,omitempty"`
-	// Host is missing in the records of 0.3.0, and so are the fields below.
+	// Host and the fields below are missing in records that release 0.3.0 wrote.
 	Host string `json:"host,omitempty"`
-	// Done says that the work is done, whatever ExitCode says.
+	// Done is true if the run counts as a success. ExitCode can still be nonzero, as when a script
+	// commits its --once key and then fails.
 	Done bool `json:"done,omitempty"`
-	// InPostgres says that Postgres knows best whether the key Once is done.
+	// InPostgres is true if Postgres, not this record, decides whether the --once key has
+	// succeeded.
 	InPostgres bool `json:"in_postgres,omitempty"`
 }
 
 // Time is the end of the run, or its start if no end is recorded.
 func (r Run) Time() time.Time { return cmp.Or(r.EndedAt, r.StartedAt) }
 
-// isRunning reports whether r has no end and still holds the lock, whose fence is running, or 0 if it is free.
+// isRunning reports whether r has not ended and still holds the lock. holderFence is the current
+// holder's fence ID, or 0 if the lock is free.
 func (r Run) isRunning(holderFence int64) bool {
 	return holderFence != 0 && r.Fence >= holderFence && r.EndedAt.IsZero()
 }
 
-// isPending reports whether r is running and has not yet done its work.
+// isPending reports whether r is still running and is not yet recorded as a success.
 func (r Run) isPending(holderFence int64) bool { return r.isRunning(holderFence) && !r.Done }
 
 // withoutCommand replaces the errors that quote the command line, which may have a secret.
@@ -58,28 +61,31 @@ func (r Run) withoutCommand() Run {
 	return r
 }
 
-// decode reads a stored record. In a record of 0.3.0, it fills the fields that the release lacked.
+// decode parses a stored record. If release 0.3.0 wrote the record, decode infers the missing
+// fields.
 func decode(kind, value string) (run Run, err error) {
 	_, data, _ := strings.Cut(value, ":")
 	err = json.Unmarshal([]byte(data), &run)
 	if _, escaped, isOwn := strings.Cut(kind, "/"); isOwn && err == nil {
-		run.Once, err = url.PathUnescape(escaped) // JSON has replaced the bytes that are not UTF-8
+		// Take the --once key from the Redis key, because JSON encoding replaces invalid UTF-8.
+		run.Once, err = url.PathUnescape(escaped)
 	}
 	exitedWell := run.ExitCode != nil && *run.ExitCode == 0 && run.Error == ""
 	switch {
-	case run.Host != "": // a newer record, which is complete
+	case run.Host != "": // written after release 0.3.0, so no field is missing
 	case strings.HasPrefix(kind, kindOnce):
 		run.Done = true
 		run.ExitCode = new(0)
 		run.KillAfterMS = 0
-	case exitedWell: // without Postgres, there is also a record of kindOnce
+	case exitedWell: // assume Postgres: without it, 0.3.0 also wrote a kindOnce record, which takes precedence
 		run.Done = true
 		run.InPostgres = run.Once != ""
 	}
 	return run.withoutCommand(), err
 }
 
-// compare orders runs by their fences, and the records of one run by how much they know.
+// compare orders records from oldest to newest, by fence ID. Among records of the same run, the
+// most final one sorts last, such as a success after a start.
 func compare(a, b Run) int {
 	return cmp.Or(cmp.Compare(a.Fence, b.Fence), falseFirst(a.Done, b.Done), a.StartedAt.Compare(b.StartedAt),
 		falseFirst(b.InPostgres, a.InPostgres), a.EndedAt.Compare(b.EndedAt))
@@ -95,7 +101,8 @@ func falseFirst(a, b bool) int {
 	return -1
 }
 
-// isAfter compares the hosts' clocks only where a run has no fence. b may be nil.
+// isAfter reports whether a is newer than b, or b is nil. It compares fence IDs, and falls back to
+// the hosts' clocks if a run has no fence.
 func isAfter(a Run, b *Run) bool {
 	switch {
 	case b == nil:
@@ -106,7 +113,7 @@ func isAfter(a Run, b *Run) bool {
 	return compare(a, *b) > 0
 }
 
-// latest returns the run after all others, or nil.
+// latest returns the newest run, or nil if runs is empty.
 func latest(runs []Run) (last *Run) {
 	for _, run := range slices.SortedFunc(slices.Values(runs), compare) {
 		if isAfter(run, last) {
@@ -116,11 +123,12 @@ func latest(runs []Run) (last *Run) {
 	return last
 }
 
-// Records are records of one name, by the last part of their keys in Redis.
+// Records holds the records of one lock name, indexed by the end of their Redis key, such as
+// "ended" or "once/KEY".
 type Records map[string]Run
 
-// byOnceKey groups the runs by the key of --once. It leaves out a run that is still at work under the
-// fence running, which is 0 if the lock is free.
+// byOnceKey groups the runs by their --once key. It omits the current holder's run while that has
+// no result. Pass 0 as holderFence to include all runs.
 func (rs Records) byOnceKey(holderFence int64) map[string][]Run {
 	groups := map[string][]Run{}
 	for run := range maps.Values(rs) {
@@ -132,15 +140,20 @@ func (rs Records) byOnceKey(holderFence int64) map[string][]Run {
 	return groups
 }
 
-// pickResult picks the run that stands for a key: its success, or else its newest attempt.
+// pickResult returns the successful run among the runs of one --once key, or else the newest
+// attempt.
 func pickResult(runs []Run) Run {
 	newest := slices.MaxFunc(runs, compare)
 	for _, run := range slices.Backward(slices.SortedFunc(slices.Values(runs), compare)) {
-		overruled := run.InPostgres && run.Fence < newest.Fence // Postgres had lost or forgotten the key
+		// If the job ran again after a success in Postgres, then Postgres no longer had the key,
+		// and that success does not count.
+		overruled := run.InPostgres && run.Fence < newest.Fence
 		if !run.Done || overruled {
 			continue
 		}
-		for _, end := range runs { // MarkDone may have come while the run was at work
+		// MarkDone may have recorded the success before the run ended. Take the exit status from
+		// the run's other record.
+		for _, end := range runs {
 			if run.ExitCode == nil && end.ExitCode != nil && end.Fence == run.Fence {
 				run.EndedAt = end.EndedAt
 				run.ExitCode = end.ExitCode
@@ -152,19 +165,22 @@ func pickResult(runs []Run) Run {
 	return newest
 }
 
-// Job says whether the runs of a name get their work done. It is the JSON of fenced runs.
+// Job summarizes the runs of one lock name. "fenced runs" prints it as JSON.
 type Job struct {
 	Name        string `json:"name"`
 	LastSuccess *Run   `json:"last_success,omitempty"`
-	// Failures has the newest attempt of each key that is neither done nor at work, oldest first.
-	// Runs without a key count as one key, which any later success settles.
+	// Failures has the newest attempt of each --once key that has not succeeded and is not running,
+	// oldest first. It also has the newest failure without --once, unless any run has succeeded
+	// since.
 	Failures []Run `json:"failures"`
 }
 
-// summarize sums up all records of name. An unfinished run is still at work if its fence ID is running or
-// higher.
+// summarize builds the Job from all records of name. A run without a recorded end counts as still
+// running, not as failed, if its fence ID is at least holderFence.
 func (rs Records) summarize(name string, holderFence int64) Job {
-	maps.DeleteFunc(rs, func(kind string, run Run) bool { // JSON has damaged the key in these copies
+	// JSON encoding corrupts a --once key that is not valid UTF-8. Drop such a run's "started",
+	// "ended" and "failed" copies, which would appear as runs of another key.
+	maps.DeleteFunc(rs, func(kind string, run Run) bool {
 		return !strings.Contains(kind, "/") && strings.ContainsRune(run.Once, utf8.RuneError)
 	})
 	job := Job{Name: name, Failures: []Run{}}
@@ -176,7 +192,7 @@ func (rs Records) summarize(name string, holderFence int64) Job {
 		if run := pickResult(runs); run.Done {
 			successes = append(successes, run)
 		} else if !run.isPending(holderFence) {
-			job.Failures = append(job.Failures, *latest(runs)) // perhaps a failure before the lock
+			job.Failures = append(job.Failures, *latest(runs)) // unlike run, this may be an attempt that never got the lock
 		}
 	}
 	job.LastSuccess = latest(successes)

@@ -1,5 +1,5 @@
-// Package runlog keeps in Redis what fenced run remembers beside the lock: one record for each name
-// and key of --once, the last run of a name, and requests to stop. Every key expires.
+// Package runlog stores the history of "fenced run" in Redis. For each lock name, it keeps a record
+// for each --once key, copies of the newest records, and any request to stop. All records expire.
 package runlog
 
 import (
@@ -22,13 +22,15 @@ import (
 	"github.com/fenced-go/fenced/internal/redisscript"
 )
 
-// The kinds of records. A key's record is of kindTried until it succeeds, because 0.3.0 takes any
-// record of kindOnce for a success. Runs without --once have the empty key.
+// The kinds of records, which are part of their Redis keys. A --once key is stored under kindTried
+// until it succeeds, and then under kindOnce: release 0.3.0 treats any kindOnce record as a
+// success. Runs without --once use the empty key.
 const (
 	kindTried = "tried/"
 	kindOnce  = "once/"
 	kindStop  = "stop"
-	// Copies of a name's newest start, end and early failure, which are found without a scan.
+	// These kinds hold copies of the newest start, the newest end, and the newest failure before
+	// the lock was acquired. Their Redis keys are fixed, so reading them needs no SCAN.
 	kindStarted = "started"
 	kindEnded   = "ended"
 	kindFailed  = "failed"
@@ -44,14 +46,16 @@ type Log struct {
 // New returns the Log of name. Several servers are a quorum, of which a majority must answer.
 func New(servers []redis.UniversalClient, prefix, name string) Log { return Log{servers, prefix, name} }
 
-// key has no braces, so that it cannot pass for the key of a lock.
+// key returns the Redis key of a record. Unlike a lock's keys it has no braces, so the two cannot
+// be confused.
 func (l Log) key(kind string) string { return l.prefix + "run/" + url.PathEscape(l.name) + "/" + kind }
 
-// OnceKey names the success of key among those of all names, in Redis and in Postgres.
+// OnceKey returns "run/NAME/once/KEY", under which Redis and Postgres record the success of a
+// --once key.
 func OnceKey(name, key string) string { return Log{name: name}.key(kindOnce + url.PathEscape(key)) }
 
-// putScript sets a value that begins with a fence, unless the old value has a higher one, or has the
-// same and is the only one with an end.
+// putScript stores a record of the form "FENCE:JSON", unless the existing record is newer. A higher
+// fence ID is newer. For equal IDs, a record with ended_at is newer than one without.
 var putScript = redisscript.New(`
 local function rank(value)
   return tonumber(string.match(value, '^%d+')) or -1, string.find(value, '"ended_at":', 1, true)
@@ -74,15 +78,18 @@ func (l Log) put(ctx context.Context, run Run, ttl time.Duration, kinds ...strin
 				return nil, err
 			}
 		}
-		if run.Done && !run.EndedAt.IsZero() { // otherwise the attempt may yet record its end
-			server.Del(ctx, l.key(kindTried+url.PathEscape(run.Once))) // if it stays, the success outranks it
+		// A success replaces the attempt's record. But keep that record until the run has ended,
+		// because the run may still write its exit status there.
+		if run.Done && !run.EndedAt.IsZero() {
+			server.Del(ctx, l.key(kindTried+url.PathEscape(run.Once))) // best effort: readers prefer the success anyway
 		}
 		return nil, nil
 	})
 	return err
 }
 
-// Record keeps run for ttl, as the record of its key and as the last run.
+// Record stores run twice: under its --once key, and as the lock's latest run. Both records expire
+// after ttl.
 func (l Log) Record(ctx context.Context, run Run, ttl time.Duration) error {
 	own := kindTried
 	last := kindEnded
@@ -97,7 +104,7 @@ func (l Log) Record(ctx context.Context, run Run, ttl time.Duration) error {
 	return l.put(ctx, run, ttl, own+url.PathEscape(run.Once), last)
 }
 
-// MarkDone turns the record of an attempt into the success that Postgres has for its key.
+// MarkDone records run as a success, after the caller has found its --once key in Postgres.
 func (l Log) MarkDone(ctx context.Context, run Run, ttl time.Duration) error {
 	run.Done = true
 	run.InPostgres = true
@@ -115,13 +122,14 @@ func (l Log) StopRequested(ctx context.Context, fence int64) (bool, error) {
 	return records[kindStop].Fence == fence, err
 }
 
-// Started returns the newest start, or the zero Run.
+// Started returns the run that started most recently, or the zero Run.
 func (l Log) Started(ctx context.Context) (Run, error) {
 	records, err := l.read(ctx, kindStarted)
 	return records[kindStarted], err
 }
 
-// readOnceKey returns the records of key, and the copies that may be of any key.
+// readOnceKey returns the records of a --once key. It adds the latest ended and failed runs, which
+// may belong to other keys.
 func (l Log) readOnceKey(ctx context.Context, key string) (Records, error) {
 	escaped := url.PathEscape(key)
 	return l.read(ctx, kindOnce+escaped, kindTried+escaped, kindEnded, kindFailed)
@@ -132,7 +140,7 @@ func (l Log) Result(ctx context.Context, key string) (*Run, error) {
 	records, err := l.readOnceKey(ctx, key)
 	maps.DeleteFunc(records, func(kind string, run Run) bool {
 		isCopy := kind == kindEnded || kind == kindFailed
-		return isCopy && run.Host != "" // 0.3.0 may have left only a copy
+		return isCopy && run.Host != "" // keep a copy from release 0.3.0 (no Host), which may be the run's only record
 	})
 	runs := records.byOnceKey(0)[key]
 	if len(runs) == 0 {
@@ -141,8 +149,9 @@ func (l Log) Result(ctx context.Context, key string) (*Run, error) {
 	return new(pickResult(runs)), nil
 }
 
-// Last returns the newest run that is over, or nil. If its key is done, it returns that success.
-// running is the fence of the lock's holder, or 0.
+// Last returns the newest run that is no longer running, or nil. If that run's --once key has
+// succeeded, Last returns the successful run instead. holderFence is the current holder's fence ID,
+// or 0.
 func (l Log) Last(ctx context.Context, holderFence int64) (*Run, error) {
 	records, err := l.read(ctx, kindStarted, kindEnded, kindFailed)
 	if err != nil {
@@ -164,8 +173,11 @@ func (l Log) Last(ctx context.Context, holderFence int64) (*Run, error) {
 	return latest(candidates), nil
 }
 
-// Job sums up and updates the records that Scan has found. running is the fence of the lock's holder after
-// the scan, or 0. A run that has released the lock by then has recorded its end, unless it was killed.
+// Job summarizes the records that Scan has found. holderFence is the holder's fence ID, read after
+// the scan, or 0 if the lock was free.
+//
+// A run that ended after the scan would look as if it was killed. So Job rereads the records of
+// such runs into scanned. A run records its end before it releases the lock.
 func (l Log) Job(ctx context.Context, scanned Records, holderFence int64) (Job, error) {
 	next := int64(1) // a run that began after the scan has at least this fence
 	for run := range maps.Values(scanned) {
@@ -184,10 +196,10 @@ func (l Log) Job(ctx context.Context, scanned Records, holderFence int64) (Job, 
 	return scanned.summarize(l.name, holderFence), nil
 }
 
-// rawRecords are the stored texts of one server, by their keys.
+// rawRecords maps Redis keys to their undecoded values on one server.
 type rawRecords map[string]string
 
-// fetch adds the keys that exist.
+// fetch reads keys from server into v, and skips those that do not exist.
 func (v rawRecords) fetch(ctx context.Context, server redis.Cmdable, keys []string) error {
 	pipe := server.Pipeline()
 	replies := make([]*redis.StringCmd, len(keys))
@@ -254,8 +266,8 @@ func (l Log) merge(replies []rawRecords) (map[string]Records, error) {
 
 var globCharacter = regexp.MustCompile(`[\\*?\[\]]`)
 
-// Scan returns all records of the names that begin with the Log's, by name. With an error about
-// single records, it also returns the other names.
+// Scan treats the Log's name as a prefix, and returns the records of each matching name. If some
+// records cannot be decoded, it returns the unaffected names together with an error.
 func (l Log) Scan(ctx context.Context) (map[string]Records, error) {
 	pattern := globCharacter.ReplaceAllString(strings.TrimSuffix(l.key(""), "/"), `\$0`) + "*"
 	replies, err := askMajority(ctx, l.servers, scanTimeout, func(ctx context.Context, server redis.UniversalClient) (rawRecords, error) {
@@ -303,8 +315,8 @@ const (
 	timeout     = 3 * time.Second
 	scanTimeout = 5 * time.Minute
 	pageSize    = 1000
-	// lateReplyWait is how long the rest of a quorum may take after its majority. A record on all
-	// servers survives the restart of one.
+	// lateReplyWait is how long to wait for the remaining servers once a majority has answered. A
+	// record that reaches all servers survives the restart of one.
 	lateReplyWait = 100 * time.Millisecond
 )
 
