@@ -45,7 +45,7 @@ func outerFences(name string) ([]fencedstore.Fence, error) {
 
 // environment is the command's environment, before the fence is known.
 type environment struct {
-	variables     map[string]string // changes to this process's; "" removes one
+	variables     map[string]string // overrides of our own environment; "" unsets a variable
 	outer         []fencedstore.Fence
 	withPGOptions bool
 }
@@ -61,7 +61,8 @@ func (r *runner) newEnvironment() (*environment, error) {
 			return nil, err
 		}
 	}
-	env.variables[onceVariable] = "" // with an enclosing run's key, the job could mark that run as done
+	// Do not inherit an enclosing run's key, with which the job could mark that run as done.
+	env.variables[onceVariable] = ""
 	if r.Once != "" {
 		env.variables[onceVariable] = runlog.OnceKey(r.Name, r.Once)
 	}
@@ -123,7 +124,7 @@ func libpqVariables(address string) (map[string]string, error) {
 	if mixesService || inheritsService {
 		return nil, errors.New("--pg-env: libpq prefers a service to its variables; give --postgres as service=NAME alone, or use no service and unset PGSERVICE")
 	}
-	variables := map[string]string{"PGHOSTADDR": ""} // it would override PGHOST, and pgx ignores it
+	variables := map[string]string{"PGHOSTADDR": ""} // unset it: pgx ignores it, but libpq would prefer it to PGHOST
 	var options []string
 	for _, key := range slices.Sorted(maps.Keys(settings)) {
 		name := libpqVariable[key]
@@ -135,7 +136,7 @@ func libpqVariables(address string) (map[string]string, error) {
 			variables["PGSSLMODE"] = "require"
 		case key == "sslpassword" || key == "krbspn":
 			return nil, fmt.Errorf("--pg-env: libpq has no variable for %s", key)
-		case !strings.HasPrefix(key, "pool_") && !slices.Contains(pgxKeywords, key): // such as search_path
+		case !strings.HasPrefix(key, "pool_") && !slices.Contains(pgxKeywords, key): // a server setting, such as search_path
 			options = append(options, "-c "+optionEscaper.Replace(key+"="+value))
 		}
 	}
@@ -171,7 +172,8 @@ func ProbePGOptions(ctx context.Context, pool *pgxpool.Pool) string {
 	return ""
 }
 
-// warnOfPooler only warns, because the command may use another address, or no libpq.
+// warnOfPooler warns if a connection pooler refuses or drops PGOPTIONS. This is not an error,
+// because the command may use another address, or not use libpq.
 func (r *runner) warnOfPooler(ctx context.Context) {
 	if !isBehindPooler(ctx, r.Pool) {
 		return
@@ -181,7 +183,8 @@ func (r *runner) warnOfPooler(ctx context.Context) {
 	}
 }
 
-// isBehindPooler saves most runs a second connection. A pooler makes up the PID that it announces.
+// isBehindPooler reports whether pool connects through a pooler, which announces a made-up backend
+// PID. This cheap test spares most runs the extra connection of ProbePGOptions.
 func isBehindPooler(ctx context.Context, pool *pgxpool.Pool) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()

@@ -45,8 +45,10 @@ func (r *runner) finish(ctx context.Context, result child.Result, stopCause *exi
 	err := r.release(ctx, o, exit)
 	lost, isLost := errors.AsType[*fencedlock.LostError](err)
 	switch {
-	case err == nil || o.lostErr != nil || o.EndedBy == child.LeaseEnding: // exit explains it
-	case isLost && lost.Reason != fencedlock.RenewFailed: // such a lease has outlasted the job
+	case err == nil || o.lostErr != nil || o.EndedBy == child.LeaseEnding: // released, or exit already reports the loss
+	// The release found the lock lost, perhaps while the job ran. RenewFailed does not count,
+	// because that lease ran out only after the job had ended.
+	case isLost && lost.Reason != fencedlock.RenewFailed:
 		o.lostErr = r.explainLoss(err)
 		exit = o.exit()
 		if recorded {
@@ -62,7 +64,7 @@ func (r *runner) finish(ctx context.Context, result child.Result, stopCause *exi
 func (r *runner) release(ctx context.Context, o outcome, exit *exitcode.Error) error {
 	keepAsSuccess := r.record.Done && exit.Code == 0
 	keepAnyway := r.KeepFailed && r.Acquire.KeepFor > 0 && o.stopCause == nil
-	claimFollows := o.stopCause != nil && errors.Is(o.stopCause.Err, errStopRequested) // by fenced release
+	claimFollows := o.stopCause != nil && errors.Is(o.stopCause.Err, errStopRequested) // "fenced release" will claim a newer fence
 	mayStillWrite := r.Verify != nil && !r.record.Done && o.refusalErr == nil
 	release := r.lock.ReleaseNow
 	forced := false
@@ -70,7 +72,9 @@ func (r *runner) release(ctx context.Context, o outcome, exit *exitcode.Error) e
 	case keepAsSuccess || keepAnyway:
 		release = r.lock.Release
 	case mayStillWrite && !claimFollows:
-		forced = r.endTenure(ctx) // the legacy key must still be released, and after an error perhaps the lock
+		// The release below is still needed: it frees --legacy-key, and the lock itself if
+		// endTenure fails.
+		forced = r.endTenure(ctx)
 	}
 	var err error
 	end := time.Now().Add(min(r.lock.Remaining(), recordTimeout))
@@ -84,16 +88,18 @@ func (r *runner) release(ctx context.Context, o outcome, exit *exitcode.Error) e
 	return err
 }
 
-// endTenure claims a newer fence. The server goes on with the statement of a client that was killed, and
-// would commit it after the release. forced is false only if the lock was lost before: a ForceRelease
-// that fails may have ended the tenure too.
+// endTenure force-releases our own lock, which claims a newer fence. Otherwise the database could
+// finish a killed client's statement, and commit it after the lock is free.
+//
+// forced is false only if the lock was already lost. It is true after other errors, because a
+// failed ForceRelease may still have taken effect.
 func (r *runner) endTenure(ctx context.Context) (forced bool) {
 	err := r.Locker.ForceRelease(ctx, r.Name, r.lock.Fence().ID)
 	mismatch, isLost := errors.AsType[*fencedlock.FenceMismatchError](err)
 	switch {
 	case isLost && mismatch.Got == 0:
 		err = ClaimIfFree(ctx, r.Locker, r.Name)
-	case isLost: // the successor claims
+	case isLost: // another holder has the lock, and claims a newer fence itself
 		err = nil
 	}
 	if errors.Is(err, fencedlock.ErrUnavailable) {
@@ -105,7 +111,8 @@ func (r *runner) endTenure(ctx context.Context) (forced bool) {
 	return !isLost
 }
 
-// ClaimIfFree makes the database refuse the fences of all former holders. A holder does so itself.
+// ClaimIfFree acquires and releases the lock, so that the new claim makes the database refuse all
+// former holders. If the lock is held, it does nothing: the holder's own claim has that effect.
 func ClaimIfFree(ctx context.Context, locker *fencedlock.Locker, name string) error {
 	lock, err := locker.TryAcquire(ctx, name, nil)
 	if errors.Is(err, fencedlock.ErrHeld) {
@@ -113,12 +120,13 @@ func ClaimIfFree(ctx context.Context, locker *fencedlock.Locker, name string) er
 	} else if err != nil {
 		return err
 	}
-	_ = lock.Fence() // the claim was the purpose: no warning about an unused lock
+	_ = lock.Fence() // suppresses the warning about an unused lock; only the claim was needed
 	return lock.Release(ctx)
 }
 
-// confirmFence asks the database whether it still accepts the fence, because psql exits with 0 after a
-// refused write. With --once, recording a success in Postgres is that question.
+// confirmFence asks the database whether it still accepts the fence after the job, because psql can
+// exit with 0 after a refused write. After a success with --once and --postgres, the guarded insert
+// of the key serves as this check.
 func (r *runner) confirmFence(ctx context.Context, succeeded bool) (accepted bool, refused error) {
 	var err error
 	switch {
@@ -151,7 +159,8 @@ func (r *runner) verifyFence(ctx context.Context) error {
 	return r.Verify(ctx, r.lock.Fence())
 }
 
-// vanishedError is a lock that Redis lost before its time. The library calls that expired.
+// vanishedError means that Redis lost the lock before its lease ran out. It replaces the library's
+// message, which calls such a lock expired.
 type vanishedError struct{ error }
 
 func (vanishedError) Error() string {
@@ -160,7 +169,8 @@ func (vanishedError) Error() string {
 
 func (e vanishedError) Unwrap() error { return e.error }
 
-// explainLoss must be called as soon as the loss is known. err may be nil.
+// explainLoss wraps err in a vanishedError if the lock "expired" although its lease has time left.
+// It reads the clock, so call it as soon as the loss is known. err may be nil.
 func (r *runner) explainLoss(err error) error {
 	lost, ok := errors.AsType[*fencedlock.LostError](err)
 	if end := r.leaseEnd.Load(); ok && lost.Reason == fencedlock.Expired && end != nil && time.Now().Before(*end) {
@@ -173,9 +183,9 @@ func (r *runner) explainLoss(err error) error {
 type outcome struct {
 	child.Result
 	stopCause     *exitcode.Error
-	lostErr       error // the lock
-	refusalErr    error // the fence, by the database
-	fenceAccepted bool  // the fence, by the database after the job
+	lostErr       error // why the lock was lost, or nil
+	refusalErr    error // the database's refusal of the fence, or nil
+	fenceAccepted bool  // the database still accepted the fence after the job
 }
 
 // exit returns the exit code of the run. If the code is not the command's own, its Err says why.

@@ -33,7 +33,8 @@ func (r *runner) recordStart(ctx context.Context) {
 	}
 }
 
-// recordTimeout is how long the end of a run waits for a server at most.
+// recordTimeout limits the retries of each step after the job, such as recording the result. It
+// also limits the lookup of the --once key under the lock.
 const recordTimeout = time.Minute
 
 // retryUntil calls try until it returns true, the deadline has passed, or a signal arrives.
@@ -80,14 +81,15 @@ func (r *runner) withExit(run runlog.Run, exit *exitcode.Error) runlog.Run {
 	return run
 }
 
-// recordEarlyFailure keeps status from showing an older success after err, which ended a run before
-// it had a record. It takes no lock: a broken host must not turn healthy ones away.
+// recordEarlyFailure records a run that failed before its start was recorded, so that "fenced
+// status" does not keep showing an older success. It does not acquire the lock, because a broken
+// host must not block healthy hosts.
 func (r *runner) recordEarlyFailure(ctx context.Context, err error) {
 	exit, ok := errors.AsType[*exitcode.Error](err)
 	if !ok {
 		exit = &exitcode.Error{Code: exitcode.OwnError, Err: err}
 	}
-	if exit.Err == nil { // held, skipped or signalled
+	if exit.Err == nil { // not a failure: the lock was held, --once skipped the job, or a signal arrived
 		return
 	}
 	runs, ok := r.OpenRuns(ctx)
@@ -102,10 +104,12 @@ func (r *runner) recordEarlyFailure(ctx context.Context, err error) {
 	_ = runs.Record(ctx, r.withExit(r.newRecord(), exit), r.Remember) // the caller reports err
 }
 
-// A run with --once reads its key's record before it acquires, and again under the lock (skipIfDone).
-// With --postgres, a success is first added there, under the fence (addKeyToPostgres) or by the job itself.
+// With --once, skipIfDone checks the key twice: before acquiring the lock, and again under the
+// lock. With --postgres, a success is recorded in Postgres before Redis, either by addKeyToPostgres
+// or by the job itself.
 
-// skipIfDone returns the exit of a run whose key of --once has succeeded.
+// skipIfDone returns an *exitcode.Error with code 0 if the --once key has already succeeded. It
+// returns nil if the job should run.
 func (r *runner) skipIfDone(ctx context.Context) error {
 	if r.Once == "" {
 		return nil
@@ -130,7 +134,7 @@ func (r *runner) isDone(ctx context.Context) (bool, error) {
 	switch {
 	case inPostgres:
 		if record != nil && !record.Done {
-			_ = r.Runs.MarkDone(ctx, *record, r.Remember) // or the next run does
+			_ = r.Runs.MarkDone(ctx, *record, r.Remember) // best effort: the next run tries again
 		}
 		return true, nil
 	case record == nil:
@@ -143,10 +147,12 @@ func (r *runner) isDone(ctx context.Context) (bool, error) {
 	return record.Done, nil
 }
 
-// peekTimeout is how long a run without the lock waits for a job that has the key in an open transaction.
+// peekTimeout limits the lookup of the --once key before the lock is acquired. The lookup blocks
+// while another job has inserted the key but not committed.
 const peekTimeout = time.Second
 
-// postgresHasKey reports whether Postgres has the key. Only the answer under the lock is final.
+// postgresHasKey reports whether Postgres has recorded the --once key as a success. A result of
+// false is final only while we hold the lock.
 func (r *runner) postgresHasKey(ctx context.Context) (bool, error) {
 	if r.Postgres == nil {
 		return false, nil
@@ -157,7 +163,7 @@ func (r *runner) postgresHasKey(ctx context.Context) (bool, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	notDone := errors.New("not done") // rolls the key back
+	notDone := errors.New("not done") // makes RunOnce roll back its insert of the key
 	_, err := postgres.RunOnce(ctx, r.Pool, runlog.OnceKey(r.Name, r.Once), func(pgx.Tx) error { return notDone })
 	isSlow := errors.Is(err, postgres.ErrInProgress) || ctx.Err() != nil
 	switch {

@@ -31,7 +31,8 @@ const DefaultKillAfter = 5 * time.Second
 // Reserve is how long before expiry the job is stopped, with [DefaultKillAfter].
 func Reserve(ttl time.Duration) time.Duration { return grace(DefaultKillAfter, ttl) + killTime(ttl) }
 
-// grace is the time between SIGTERM and SIGKILL when a lease ends. It leaves time to retry a renewal.
+// grace returns the time between SIGTERM and SIGKILL when the lease is about to end. It is at most
+// a quarter of the TTL, so that a failed renewal can be retried before SIGTERM.
 func grace(killAfter, ttl time.Duration) time.Duration { return min(killAfter, ttl/4) }
 
 // killTime is the time for SIGKILL to work.
@@ -46,9 +47,10 @@ type Config struct {
 	HeldCode                                uint8                     // --held-exit-code
 	Acquire                                 fencedlock.AcquireOptions // --keep-for and --label
 
-	// Connect is called at most once. The Locker must have the hooks, and claim at the database.
+	// Connect connects to the servers, and is called at most once. The returned Locker must use the
+	// given hooks, and have the database among its Stores.
 	Connect func(context.Context, *fencedlock.Hooks) (Servers, error)
-	// OpenRuns returns the records of Name, also if Connect was not called or the database is down.
+	// OpenRuns returns the records of Name, even if Connect was not called or the database is down.
 	OpenRuns func(context.Context) (_ runlog.Log, ok bool)
 	// Warnf prints a line. It must be safe for concurrent use.
 	Warnf func(format string, args ...any)
@@ -80,8 +82,9 @@ type runner struct {
 	record   runlog.Run
 }
 
-// Run runs argv under the lock, once in a process. It returns an *[exitcode.Error], also after a
-// success, or another error that kept the command from starting.
+// Run runs argv under the lock. Call it only once in a process. It never returns nil: even a
+// success is an *[exitcode.Error], with code 0. Any other error means that the command did not
+// start.
 func Run(ctx context.Context, config Config, argv []string) error {
 	r := &runner{Config: config, renewed: make(chan struct{}, 1)}
 	err := r.run(ctx, argv)
@@ -96,7 +99,7 @@ func (r *runner) run(ctx context.Context, argv []string) error {
 	if err != nil {
 		return err
 	}
-	path, err := lookPath(argv[0]) // a typo must not wait for the lock
+	path, err := lookPath(argv[0]) // report a typo before waiting for the lock
 	if err != nil {
 		return cannotStart(argv[0], err)
 	}
@@ -150,8 +153,8 @@ func lookPath(name string) (string, error) {
 // abandon ends a run whose command has not started.
 func (r *runner) abandon(ctx context.Context, err error) error {
 	if r.lock != nil {
-		_ = r.lock.Fence()         // nothing was written: no warning about an unused lock
-		_ = r.lock.ReleaseNow(ctx) // or it expires
+		_ = r.lock.Fence()         // suppresses the warning about an unused lock
+		_ = r.lock.ReleaseNow(ctx) // on failure, the lock expires by itself
 	}
 	return err
 }
@@ -178,7 +181,8 @@ func cannotStart(name string, err error) *exitcode.Error {
 	return &exitcode.Error{Code: exitcode.CannotRun, Err: fmt.Errorf("the command %q cannot be started: %w; it must be an executable file", name, err)}
 }
 
-// acquireUntilSignal sets r.lock, perhaps also with an error. nil means that the command should run.
+// acquireUntilSignal connects and acquires the lock, but gives up when a signal arrives. It returns
+// nil if the command should run. r.lock may be set even after an error.
 func (r *runner) acquireUntilSignal(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -256,7 +260,7 @@ func (r *runner) hooks() *fencedlock.Hooks {
 	}
 }
 
-// notef is Warnf for what is normal.
+// notef prints an informational message, unless --quiet is set.
 func (r *runner) notef(format string, args ...any) {
 	if !r.Quiet {
 		r.Warnf(format, args...)
@@ -307,7 +311,8 @@ func (r *runner) awaitStopRequest(ctx context.Context, stop context.CancelCauseF
 			return
 		case <-time.After(StopInterval):
 		}
-		if requested, _ := r.Runs.StopRequested(ctx, r.lock.Fence().ID); requested { // renewals report outages
+		// Ignore errors, because the lock's failed renewals already report an outage.
+		if requested, _ := r.Runs.StopRequested(ctx, r.lock.Fence().ID); requested {
 			stop(&exitcode.Error{Code: exitcode.Lost, Err: errStopRequested})
 		}
 	}
