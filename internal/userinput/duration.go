@@ -35,7 +35,7 @@ func (d *Duration) Set(text string) error {
 // String implements flag.Value.
 func (d *Duration) String() string {
 	if *d == 0 {
-		return "0" // which help texts leave out
+		return "0" // pflag omits a default of "0" from --help
 	}
 	return time.Duration(*d).String()
 }

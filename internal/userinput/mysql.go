@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// MySQLAddress is what a MySQL address says.
+// MySQLAddress is a parsed MySQL address.
 type MySQLAddress struct {
 	User, Password string
 	// Net is tcp, tcp4, tcp6 or unix. Addr is host:port, or a socket's path.
@@ -23,8 +23,8 @@ type MySQLAddress struct {
 var (
 	mysqlSchemes = map[string]string{"mysql": "mysql", "mysql2": "mysql", "mariadb": "mysql"}
 	mysqlScheme  = regexp.MustCompile(`(?i)^(?:jdbc:)?(?:mysql2?|mariadb)(?:\+\w+)?://`)
-	// mysqlDSN finds account, network, address, path and query. As in the driver, the password ends
-	// at the last @ that can end it.
+	// mysqlDSN splits user:password@network(address)/path?query into five groups. As in the driver,
+	// the password may contain @: it extends to the last possible @.
 	mysqlDSN  = regexp.MustCompile(`(?s)^(?:(.*)@)?(tcp[46]?|unix)?(?:\(([^()]*)\))?(/[^/?]*)?(\?.*)?$`)
 	mysqlHost = regexp.MustCompile(`^(?:([\pL\pN_.-]*)|\[([0-9A-Za-z:.%]+)\])(?::(\d*))?$`)
 
@@ -47,7 +47,7 @@ func MySQL(text string) (MySQLAddress, error) {
 		return MySQLAddress{}, err
 	}
 	a := MySQLAddress{User: u.user, Password: u.password, Net: network, Addr: u.hosts, Params: url.Values{}}
-	if isURL { // all is escaped by now
+	if isURL { // unescaping cannot fail, because splitMySQL has escaped both values
 		a.User, _ = url.PathUnescape(u.user)
 		a.Password, _ = url.PathUnescape(u.password)
 	}
@@ -92,7 +92,8 @@ func splitMySQL(text string) (u serverURL, network string, isURL bool, err error
 	return u, "tcp", true, err
 }
 
-// completeAddr adds the driver's default host and port. Its errors quote no text, which may be half a password.
+// completeAddr adds the driver's default host and port. Its errors never quote the input, which may
+// contain part of a password.
 func (a *MySQLAddress) completeAddr() error {
 	if a.Net == "unix" {
 		if a.Addr == "" {

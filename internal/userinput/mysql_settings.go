@@ -28,7 +28,8 @@ type MySQLTLS struct {
 	CA, Cert, Key string
 }
 
-// tlsModes has the values of each client's setting, both as [fold] returns them.
+// tlsModes maps the name and value of each client's TLS setting to a mode. Names and values are in
+// lower case, after [stripPunctuation].
 var tlsModes = map[string]map[string]TLSMode{
 	"tls": {"false": TLSDisabled, "0": TLSDisabled, "preferred": TLSPreferred, "skipverify": TLSRequired, "true": TLSVerifyIdentity, "1": TLSVerifyIdentity},
 	"sslmode": {
@@ -48,15 +49,15 @@ var tlsModes = map[string]map[string]TLSMode{
 	"sslverifyidentity":       {"false": 0, "true": TLSVerifyIdentity},
 }
 
-// foreignSettings tune the pools, timeouts and types of other clients. The driver would send them
-// to the server as variables.
+// foreignSettings tune the pools, timeouts and types of other clients. They are dropped, because
+// the Go driver would send them to the server as session variables.
 var foreignSettings = []string{
 	"reconnect", "pool", "encoding", "connectionlimit", "pooltimeout", "connecttimeout", "sockettimeout",
 	"statementcachesize", "schema", "xmigrationstable",
 }
 
-// driverSettings are the Go driver's names in camel case. No server variable has such a name, so
-// any other is a setting of JDBC or Node.js.
+// driverSettings lists the Go driver's camelCase settings. Any other camelCase setting is ignored:
+// it cannot be a server variable, so it must be meant for JDBC or Node.js.
 var driverSettings = []string{
 	"allowAllFiles", "allowCleartextPasswords", "allowFallbackToPlaintext", "allowNativePasswords", "allowOldPasswords",
 	"checkConnLiveness", "clientFoundRows", "columnsWithAlias", "connectionAttributes", "interpolateParams", "maxAllowedPacket",
@@ -113,7 +114,9 @@ func (a *MySQLAddress) set(key, value string) error {
 	case "tls": // the name under which a program has registered its configuration
 		a.Params.Set(name, value)
 	case "timeout":
-		if len(value) > 2 && strings.Trim(value, "0123456789") == "" { // as Rails writes it; a smaller number may mean seconds
+		// Rails writes milliseconds without a unit. A number below 100 may mean seconds, so it gets
+		// no unit, and the driver rejects it.
+		if len(value) > 2 && strings.Trim(value, "0123456789") == "" {
 			value += "ms"
 		}
 		a.Params.Set(name, value)
@@ -135,7 +138,9 @@ func (a *MySQLAddress) set(key, value string) error {
 
 const tlsAdvice = "write ssl-mode=DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY, and name PEM files with ssl-ca, ssl-cert and ssl-key"
 
-// complete derives the mode from the files, and takes a registered configuration out of params.
+// complete validates the TLS settings, and infers an unset mode from the certificate files. It
+// removes tls=NAME from params, because only the user's own program has registered that
+// configuration with the driver.
 func (t *MySQLTLS) complete(params url.Values) error {
 	if t.Key == "" && t.CA == "" { // Prisma's sslcert is the CA
 		t.CA = t.Cert

@@ -56,7 +56,8 @@ func (a *postgresAddress) set(key, value string) {
 	a.settings[key] = value
 }
 
-// readKeywords reads key=value pairs. Its errors quote no text, which may be half a password.
+// readKeywords parses key=value pairs. Its errors never quote a value, which may be part of a
+// password.
 func readKeywords(text string) (postgresAddress, error) {
 	a := postgresAddress{text: text, settings: make(map[string]string)}
 	for text != "" {

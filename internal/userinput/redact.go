@@ -10,13 +10,14 @@ import (
 	"unicode"
 )
 
-// Redactor hides the passwords of the addresses that it has learnt. The zero value hides nothing.
+// Redactor hides the passwords of the addresses that it has learned. The zero value hides nothing.
 type Redactor struct {
 	replacements [][2]string
 }
 
 var (
-	// urlPassword is generous, because the address may be malformed.
+	// urlPassword captures the password in user:password@host. It matches loosely, because the
+	// address may be malformed.
 	urlPassword     = regexp.MustCompile(`(?s)^(?:[^@/]*:/+)?[^:]*:(.+)@`)
 	keywordPassword = regexp.MustCompile(`(?is)(password\s*=\s*)(.+?)(?:\s+[\w.]+\s*=|&[\w.]+=|$)`)
 )
@@ -35,7 +36,9 @@ func (r *Redactor) findPasswords(text string) {
 		r.addPassword(text, ":", m[1], "@")
 	}
 	if m := mysqlDSN.FindStringSubmatch(unquote(text)); m != nil && m[2] != "" && !mysqlScheme.MatchString(m[1]) {
-		if _, password, _ := strings.Cut(m[1], ":"); password != "" { // it may begin like the rest of a scheme
+		// A DSN's password may begin with "//", as in user://a:b@tcp(db)/shop. urlPassword takes
+		// "user://" for a scheme there, and finds only "b".
+		if _, password, _ := strings.Cut(m[1], ":"); password != "" {
 			r.addPassword(text, ":", password, "@")
 		}
 	}
@@ -44,8 +47,9 @@ func (r *Redactor) findPasswords(text string) {
 	}
 }
 
-// addPassword hides password between before and after. A password that could be no ordinary word is hidden
-// everywhere. Doing that to one like "postgres" would garble messages, and so give it away.
+// addPassword masks password wherever it appears between before and after. A password that is not
+// an ordinary word is masked everywhere else too. Masking a word like "postgres" everywhere would
+// garble messages, and so reveal the password.
 func (r *Redactor) addPassword(address, before, password, after string) {
 	decoded, err := url.PathUnescape(password)
 	if err != nil {
@@ -62,7 +66,7 @@ func (r *Redactor) addPassword(address, before, password, after string) {
 	}
 }
 
-// addReplacement covers old as it is, and as %q prints it.
+// addReplacement registers a replacement for old, both verbatim and as %q escapes it.
 func (r *Redactor) addReplacement(old, replacement string) {
 	quoted := strconv.Quote(old)
 	r.replacements = append(r.replacements, [2]string{old, replacement}, [2]string{quoted[1 : len(quoted)-1], replacement})

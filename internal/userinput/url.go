@@ -21,15 +21,18 @@ var (
 	errPort            = errors.New("the port is not a number")
 
 	schemePattern = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9+._-]*$`)
-	// authorityEnd lets a password contain ? and #, as libpq does, and a setting contain @.
+	// authorityEnd finds the end of user:password@host: a slash, or a query with a well-known
+	// setting. So a password may contain ? and #, as in libpq, and such a setting may contain @.
 	authorityEnd  = regexp.MustCompile(`/|\?(?:[\w.]+=[^&@/]*&)*(?:user|username|password|application_name|client_name|options|dbname|host|ssl\w*)=`)
 	ports         = regexp.MustCompile(`^(?:\[[^\]]*\]|[^:,]*)(?::\d*)?(?:,(?:\[[^\]]*\]|[^:,]*)(?::\d*)?)*$|^[0-9a-fA-F]*:[0-9a-fA-F:]*:\d+$`)
 	queryPassword = regexp.MustCompile(`(?i)([?&]\w*password=)[^&]*`)
-	// escapeOrUnsafe finds an escape, or a byte that needs one in a user or password.
+	// escapeOrUnsafe matches an existing %XX escape, or a character that must be escaped in a user
+	// name or password.
 	escapeOrUnsafe = regexp.MustCompile(`(?s)%[0-9A-Fa-f]{2}|[^\w.~-]`)
 )
 
-// serverURL is a URL whose user and password every parser reads alike. Its fields are escaped.
+// serverURL holds the parts of a URL, in escaped form. The user and password are fully escaped, so
+// that every client's parser reads them the same way.
 type serverURL struct {
 	scheme         string
 	hasUser        bool
@@ -64,7 +67,9 @@ func splitURL(text, defaultScheme string, schemes map[string]string) (u serverUR
 	hasAuthority := u.hosts != "" || (u.hasUser && u.scheme != "unix")
 	switch {
 	case hasAuthority && strings.Contains(u.path+firstKey, "@"):
-		return u, errSlashInPassword // errors would show the password's parts as a port and a path
+		// In user:12/34@host, a parser would take the password for a port and a path, and print
+		// them in errors.
+		return u, errSlashInPassword
 	case !ports.MatchString(u.hosts):
 		return u, errPort
 	}
@@ -72,11 +77,12 @@ func splitURL(text, defaultScheme string, schemes map[string]string) (u serverUR
 	return u, nil
 }
 
-// cutScheme also accepts the schemes of JDBC and SQLAlchemy, such as postgresql+psycopg2.
+// cutScheme splits off the URL's scheme, and normalizes it. It accepts the forms of JDBC and
+// SQLAlchemy, such as postgresql+psycopg2.
 func cutScheme(text, defaultScheme string, schemes map[string]string) (scheme, rest string, _ error) {
 	written, rest, found := strings.Cut(text, "://")
 	if !found {
-		for name := range schemes { // postgres:/user:password@host would be a host and a path
+		for name := range schemes { // catch a missing slash, which would turn the password into part of the path
 			if strings.HasPrefix(strings.ToLower(text), name+":/") {
 				return "", "", fmt.Errorf("write %s:// with two slashes", name)
 			}
@@ -128,7 +134,9 @@ func (u serverURL) masked() string {
 	if u.password != "" {
 		u.password = mask
 	}
-	if at := strings.LastIndex(u.query, "%40"); at >= 0 { // the query may be the end of a password with a /
+	// What looks like a query may be the end of a password, as in user:1/a?b=c@host. So drop the
+	// settings up to and including the last one with an @.
+	if at := strings.LastIndex(u.query, "%40"); at >= 0 {
 		_, rest := cutAt(u.query[at:], "&")
 		u.query = strings.Replace(rest, "&", "?", 1)
 	}

@@ -43,11 +43,11 @@ func unquote(text string) string {
 	return text
 }
 
-// quotedAddress is how pgx begins an error.
+// quotedAddress matches the prefix of pgx's parse errors, which quotes the address.
 var quotedAddress = regexp.MustCompile("(?s)^cannot parse `.*`: ")
 
-// parseRedacted parses text. Parsers quote their input, so an error comes from masked, which is text
-// without what may be a password.
+// parseRedacted parses text, and keeps passwords out of the error. Parsers quote their input, so
+// after a failure it parses masked, a copy of text without passwords, and returns that error.
 func parseRedacted[T any](text, masked string, parse func(string) (T, error)) (none T, _ error) {
 	parsed, err := parse(text)
 	if err == nil {
@@ -64,7 +64,8 @@ func parseRedacted[T any](text, masked string, parse func(string) (T, error)) (n
 	return none, errors.New(r.Redact(quotedAddress.ReplaceAllString(err.Error(), "")))
 }
 
-// ExplainTLS adds a hint to the error of a first Redis command, if only one side may be using TLS.
+// ExplainTLS adds a hint to the error of the first Redis command, if the error suggests that client
+// and server disagree about using TLS.
 func ExplainTLS(err error, usedTLS bool) error {
 	dropped := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 	timeout, _ := errors.AsType[net.Error](err)
