@@ -40,8 +40,8 @@ func (s *SQLStore) Claim(ctx context.Context, f fencedstore.Fence) error {
 	switch {
 	case err == nil || refusals.Is(err) || errors.Is(err, fencedstore.ErrUnknownOutcome):
 		return err
-	case c.lost != nil:
-		return fmt.Errorf("%w; then: %s", c.lost, err.Error())
+	case c.unknownOutcome != nil:
+		return fmt.Errorf("%w; then: %s", c.unknownOutcome, err.Error())
 	case errors.Is(err, ErrBusy):
 		return err
 	}
@@ -54,10 +54,10 @@ type claim struct {
 	store *SQLStore
 	fence fencedstore.Fence
 
-	busy     BusyError // as last seen
-	eviction Eviction  // not yet reported, if it has PIDs
-	lost     error     // the unknown outcome of a statement that may still be queued, or was withdrawn too late
-	replaced bool      // the last attempt has discarded a read-only session
+	busy              BusyError // as last seen
+	eviction          Eviction  // not yet reported, if it has PIDs
+	unknownOutcome    error     // the unknown outcome of a statement that may still be queued, or was withdrawn too late
+	discardedReadOnly bool      // the last attempt has discarded a read-only session
 }
 
 // Why an attempt has to be repeated.
@@ -69,9 +69,9 @@ var (
 func (c *claim) run(ctx context.Context) error {
 	for reconnects := c.store.handle.DB.Stats().OpenConnections; ; {
 		err := c.attempt(ctx)
-		c.report(ctx) // hooks may need the connection
+		c.reportEviction(ctx) // hooks may need the connection
 		switch {
-		case c.replaced && reconnects > 0: // every pooled connection may lead to a former primary
+		case c.discardedReadOnly && reconnects > 0: // every pooled connection may lead to a former primary
 			reconnects--
 		case !errors.Is(err, errRaced) && !errors.Is(err, errBlocked):
 			return err
@@ -86,7 +86,7 @@ func (c *claim) run(ctx context.Context) error {
 }
 
 func (c *claim) attempt(ctx context.Context) (err error) {
-	c.replaced = false
+	c.discardedReadOnly = false
 	conn, err := c.connect(ctx)
 	if err != nil {
 		return err
@@ -94,13 +94,13 @@ func (c *claim) attempt(ctx context.Context) (err error) {
 	defer func() {
 		if errors.Is(err, ErrReadOnly) && conn.AllowReplacement(conn.PoolConns()) {
 			conn.Discard()
-			c.replaced = true
+			c.discardedReadOnly = true
 		}
 		conn.release()
 	}()
 	// A claim that cannot succeed must not queue for the mark: it would stall the holder.
 	f := c.fence
-	current, err := conn.read(ctx, conn, f.Resource)
+	current, err := conn.readMark(ctx, conn, f.Resource)
 	if err != nil {
 		return explainUnansweredRead(err)
 	}
@@ -108,7 +108,7 @@ func (c *claim) attempt(ctx context.Context) (err error) {
 		if err := current.refusal(f); err != nil {
 			return err
 		}
-		return c.repeat(ctx, conn)
+		return c.confirmExisting(ctx, conn)
 	}
 	statement := fmt.Sprintf("UPDATE %s SET holder = X'%s', fence_id = %d, claimed_at = UTC_TIMESTAMP(6) WHERE resource = %s AND fence_id < %[3]d",
 		conn.marks, holderHash(f), f.ID, literal(f.Resource))
@@ -116,17 +116,17 @@ func (c *claim) attempt(ctx context.Context) (err error) {
 		statement = fmt.Sprintf("INSERT INTO %s (holder, fence_id, claimed_at, resource) SELECT X'%s', %d, UTC_TIMESTAMP(6), %s"+
 			" FROM %s WHERE name = 'floor' AND n < %[3]d LOCK IN SHARE MODE", conn.marks, holderHash(f), f.ID, literal(f.Resource), conn.state)
 	}
-	return c.write(ctx, conn, current.connection, statement)
+	return c.write(ctx, conn, current.connID, statement)
 }
 
 func (c *claim) connect(ctx context.Context) (*conn, error) {
 	s := c.store
 	s.claims.waiting.Add(1)
 	defer s.claims.waiting.Add(-1)
-	releaseSlot, err := s.claims.acquire(ctx, s.pool.Size())
+	releasePermit, err := s.claims.acquire(ctx, s.pool.Size())
 	if err == nil {
 		var conn *conn
-		if conn, err = s.connectInSlot(ctx, claimpool.SingleLane, releaseSlot); err == nil {
+		if conn, err = s.connectWithPermit(ctx, claimpool.SingleLane, releasePermit); err == nil {
 			return conn, nil
 		}
 	}
@@ -136,9 +136,9 @@ func (c *claim) connect(ctx context.Context) (*conn, error) {
 	return nil, err
 }
 
-// repeat confirms a claim that is already there. The first read may have been a dirty one. And a
+// confirmExisting confirms a claim that is already there. The first read may have been a dirty one. And a
 // claim is visible before a semi-synchronous replica has it, so a write has to wait for that replica.
-func (c *claim) repeat(ctx context.Context, conn *conn) error {
+func (c *claim) confirmExisting(ctx context.Context, conn *conn) error {
 	committed, err := conn.readCommittedMark(ctx, c.fence.Resource)
 	if err != nil {
 		return err
@@ -147,13 +147,13 @@ func (c *claim) repeat(ctx context.Context, conn *conn) error {
 		return errRaced
 	}
 	_, err = conn.exec(ctx, "UPDATE "+conn.state+" SET n = n + 1 WHERE name = 'repeats'")
-	return asOutcome(ctx, "claim", c.fence, err)
+	return asWriteError(ctx, "claim", c.fence, err)
 }
 
 // write sends the statement that claims, in autocommit: a claimer that is paused then blocks nobody.
 // connection is the ID of conn.
-func (c *claim) write(ctx context.Context, conn *conn, connection int64, statement string) error {
-	w := watch{claim: c, connection: connection}
+func (c *claim) write(ctx context.Context, conn *conn, connID int64, statement string) error {
+	w := watch{claim: c, connID: connID}
 	changed, err := w.exec(ctx, conn, statement)
 	if w.withdrawn && !hasCode(err, codeInterrupted) {
 		conn.Discard() // the KILL QUERY came late, and could hit the next statement
@@ -164,29 +164,29 @@ func (c *claim) write(ctx context.Context, conn *conn, connection int64, stateme
 	case w.withdrawn && hasCode(err, codeInterrupted), hasCode(err, codeLockTimeout, codeStatementTimeout):
 		return errBlocked
 	case w.withdrawn && err == nil && changed > 0:
-		return c.doubt(ctx)
+		return c.handleLateKill(ctx)
 	case w.waited && c.Evicts() && errors.Is(err, mysqldriver.ErrInvalidConn): // the driver's readTimeout must not prevent the eviction
-		c.lost = asOutcome(ctx, "claim", c.fence, err)
+		c.unknownOutcome = asWriteError(ctx, "claim", c.fence, err)
 		return errBlocked
-	case mayHideCommit(err) && w.connectErr != nil:
+	case mayHaveCommitted(err) && w.connectErr != nil:
 		err = fmt.Errorf("%w; there was no second connection to evict or to withdraw the claim: %s", err, w.connectErr.Error())
 	case err == nil && changed == 0, hasCode(err, codeSnapshot, codeDuplicate, codeDeadlock):
 		return errRaced
 	}
-	return asOutcome(ctx, "claim", c.fence, err)
+	return asWriteError(ctx, "claim", c.fence, err)
 }
 
 var errWithdrawn = errors.New("it was withdrawn during its commit, so a semi-synchronous replica may lack it")
 
-// doubt follows a claim that has succeeded in spite of KILL QUERY, which also ends a commit's wait
+// handleLateKill follows a claim that has succeeded in spite of KILL QUERY, which also ends a commit's wait
 // for a replica. If there is time, the next attempt waits for the replica again.
-func (c *claim) doubt(ctx context.Context) error {
-	c.lost = asOutcome(ctx, "claim", c.fence, errWithdrawn)
+func (c *claim) handleLateKill(ctx context.Context) error {
+	c.unknownOutcome = asWriteError(ctx, "claim", c.fence, errWithdrawn)
 	if ctx.Err() == nil && time.Now().Before(c.GiveUpAt) {
 		return errRaced
 	}
-	return c.lost
+	return c.unknownOutcome
 }
 
-// comment begins the statement that claims, so that it can be recognised in the process list.
-func (c *claim) comment() string { return "/* fenced claim " + holderHash(c.fence)[:16] + " */ " }
+// sqlComment begins the statement that claims, so that it can be recognised in the process list.
+func (c *claim) sqlComment() string { return "/* fenced claim " + holderHash(c.fence)[:16] + " */ " }

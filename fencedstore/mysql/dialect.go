@@ -201,7 +201,7 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxO
 		t := s.newTx(ctx, opts)
 		t.inner = inner
 		if unguarded.Marked(ctx) {
-			t.limitEnd()
+			t.limitCommitAndRollback()
 		}
 		return t, nil
 	}
@@ -239,10 +239,10 @@ func (s *session) beginGuarded(ctx context.Context, fs txguard.Fences, opts sqlw
 		}
 		t.inner = text
 	} else {
-		t.limitEnd()
+		t.limitCommitAndRollback()
 	}
 	if err == nil {
-		err = t.lock(ctx, append(outer, fs.All[:fs.Required()]...), fs.Lease)
+		err = t.startGuard(ctx, append(outer, fs.All[:fs.Required()]...), fs.Lease)
 	}
 	if err != nil && t.Rollback() != nil {
 		s.conn.Discard()
@@ -256,7 +256,7 @@ func (t *tx) begin(ctx context.Context, optional []fencedstore.Fence, opts drive
 	mustKeepMode := t.mayHaveMode && len(optional) > 0
 	t.mayHaveMode = false
 	if !mustKeepMode {
-		if outer, err = t.applicable(ctx, optional); err != nil {
+		if outer, err = t.readApplicable(ctx, optional); err != nil {
 			return nil, err
 		}
 	}
@@ -268,7 +268,7 @@ func (t *tx) begin(ctx context.Context, optional []fencedstore.Fence, opts drive
 	if !mustKeepMode {
 		return outer, nil
 	}
-	if outer, err = t.applicable(ctx, optional); err != nil {
+	if outer, err = t.readApplicable(ctx, optional); err != nil {
 		return nil, err
 	}
 	return outer, t.conn.Run(ctx, "COMMIT AND CHAIN NO RELEASE") // begins anew, in the same mode

@@ -132,9 +132,9 @@ func hasCode(err error, codes ...uint16) bool {
 	return ok && slices.Contains(codes, e.Number)
 }
 
-// mayHideCommit reports whether a COMMIT, or a statement in autocommit, may have taken effect in
+// mayHaveCommitted reports whether a COMMIT, or a statement in autocommit, may have taken effect in
 // spite of err. Numbers from 2000 are a client's, which a proxy passes on.
-func mayHideCommit(err error) bool {
+func mayHaveCommitted(err error) bool {
 	e, ok := errors.AsType[*mysqldriver.MySQLError](err)
 	if !ok {
 		return err != nil && !errors.Is(err, driver.ErrBadConn) // the driver's word for "not sent"
@@ -161,9 +161,9 @@ func asSetupError(err error) error {
 	return err
 }
 
-// asOutcome classifies err, which may be nil, of a write of the store's own.
-func asOutcome(ctx context.Context, op string, f fencedstore.Fence, err error) error {
-	if mayHideCommit(err) {
+// asWriteError classifies err, which may be nil, of a write of the store's own.
+func asWriteError(ctx context.Context, op string, f fencedstore.Fence, err error) error {
+	if mayHaveCommitted(err) {
 		return &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: storekit.WithCause(ctx, err)}
 	}
 	return asSetupError(err)

@@ -88,7 +88,7 @@ func (c *conn) oldMarks(ctx context.Context, age time.Duration, after string, li
 			return nil, err
 		}
 		for _, row := range rows {
-			old = append(old, oldMark{row[0], number(row[1]), time.Unix(number(row[2]), 0)})
+			old = append(old, oldMark{row[0], parseInt(row[1]), time.Unix(parseInt(row[2]), 0)})
 		}
 	}
 	return old, nil
@@ -107,7 +107,7 @@ func floorAbove(old []oldMark, oneCounter bool) (floor int64, err error) {
 
 func (c *conn) raiseFloor(ctx context.Context, op string, floor int64) error {
 	_, err := c.exec(ctx, fmt.Sprintf("UPDATE %s SET n = GREATEST(n, %d) WHERE name = 'floor'", c.state, floor))
-	return asOutcome(ctx, op, fencedstore.Fence{}, err)
+	return asWriteError(ctx, op, fencedstore.Fence{}, err)
 }
 
 // deleteMarks deletes those of old that are unchanged, and that no transaction guards.
@@ -131,7 +131,7 @@ func (c *conn) deleteMarks(ctx context.Context, old []oldMark) (int64, error) {
 		deleted += n
 	}
 	if err := tx.Commit(); err != nil {
-		return 0, asOutcome(ctx, "forget", fencedstore.Fence{}, err)
+		return 0, asWriteError(ctx, "forget", fencedstore.Fence{}, err)
 	}
 	return deleted, nil
 }

@@ -13,15 +13,15 @@ import (
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
-// applicable returns the optional fences that were claimed here, or overtaken. It does not lock:
+// readApplicable returns the optional fences that were claimed here, or overtaken. It does not lock:
 // locking a missing mark would block the first claims of other resources.
-func (t *tx) applicable(ctx context.Context, optional []fencedstore.Fence) ([]fencedstore.Fence, error) {
+func (t *tx) readApplicable(ctx context.Context, optional []fencedstore.Fence) ([]fencedstore.Fence, error) {
 	marks, err := t.readMarks(ctx, optional, false)
-	return reached(optional, marks), err
+	return filterApplicable(optional, marks), err
 }
 
-// reached returns the optional fences whose marks are at least as high.
-func reached(optional []fencedstore.Fence, marks []mark) (fences []fencedstore.Fence) {
+// filterApplicable returns the optional fences whose marks are at least as high.
+func filterApplicable(optional []fencedstore.Fence, marks []mark) (fences []fencedstore.Fence) {
 	for i, m := range marks {
 		if m.id >= optional[i].ID {
 			fences = append(fences, optional[i])
@@ -30,8 +30,8 @@ func reached(optional []fencedstore.Fence, marks []mark) (fences []fencedstore.F
 	return fences
 }
 
-// lock is lockMarks for a holder under a lease, which may be nil.
-func (t *tx) lock(ctx context.Context, fences []fencedstore.Fence, lease fencedstore.Lease) error {
+// startGuard is lockMarks for a holder under a lease, which may be nil.
+func (t *tx) startGuard(ctx context.Context, fences []fencedstore.Fence, lease fencedstore.Lease) error {
 	t.lastSent = time.Now()
 	if err := t.limitIdle(ctx, t.dialect.idleLimit(lease)); err != nil {
 		return err
@@ -53,7 +53,7 @@ func (t *tx) lockMarks(ctx context.Context, fences []fencedstore.Fence) error {
 func (t *tx) firstRefusal(ctx context.Context, fences []fencedstore.Fence, marks []mark) error {
 	for i, f := range fences {
 		if marks[i].holder == "" {
-			floor, err := t.tables.read(ctx, t.conn, f.Resource)
+			floor, err := t.tables.readMark(ctx, t.conn, f.Resource)
 			if err != nil {
 				return err
 			}
@@ -95,7 +95,7 @@ func (t *tx) readMarks(ctx context.Context, fences []fencedstore.Fence, lock boo
 			if err := checkSession(row[4:]); err != nil {
 				return nil, err
 			}
-			marks[number(row[0])] = mark{number(row[1]), row[2]}
+			marks[parseInt(row[0])] = mark{parseInt(row[1]), row[2]}
 		}
 	}
 	return marks, nil

@@ -64,15 +64,15 @@ func (c *conn) inspect(ctx context.Context, processes []process, resources []str
 	case len(rows) == 0:
 		return nil, errNoState
 	}
-	sessions, err := c.guards(ctx, processes, resources...)
+	sessions, err := c.guardSessions(ctx, processes, resources...)
 	if err != nil {
 		return nil, err
 	}
 	marks := make([]Mark, len(resources))
 	for i, row := range rows {
-		marks[i] = Mark{ID: number(row[0]), Sessions: sessions[i]}
+		marks[i] = Mark{ID: parseInt(row[0]), Sessions: sessions[i]}
 		if row[1] != "" {
-			marks[i].ClaimedAt = time.UnixMicro(number(row[1]))
+			marks[i].ClaimedAt = time.UnixMicro(parseInt(row[1]))
 		}
 	}
 	return marks, nil

@@ -15,47 +15,47 @@ import (
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
-// Guard implements [txguard.Tx]. It leaves to catchUp whatever needs a plain read. That read would
+// Guard implements [txguard.Tx]. It leaves to runDelayedChecks whatever needs a plain read. That read would
 // take the snapshot ahead of the caller's own, and hide commits that the caller's row locks wait for.
 func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) error {
-	t.limitEnd()
+	t.limitCommitAndRollback()
 	if at != txguard.AtStart { // the wrapper does not watch statements without a fence
-		t.inDoubt = true
+		t.mayHaveEnded = true
 	}
-	if err := t.settle(ctx); err != nil {
+	if err := t.checkOpen(ctx); err != nil {
 		return err
 	}
 	required, optional := fs.All[:fs.Required()], fs.All[fs.Required():]
-	t.postponed = append(t.postponed, optional...)
+	t.lateOptional = append(t.lateOptional, optional...)
 	if at != txguard.AtStart {
-		t.unseen = append(t.unseen, required...)
-		t.noteNewer(ctx, optional)
+		t.lateRequired = append(t.lateRequired, required...)
+		t.noteAcquiredAfterBegin(ctx, optional)
 	}
-	return t.wrapLateError(ctx, fs.First(), t.lock(ctx, required, fs.Lease))
+	return t.wrapLateError(ctx, fs.First(), t.startGuard(ctx, required, fs.Lease))
 }
 
-// catchUp completes the guards that joined the open transaction. It runs just ahead of the caller's
+// runDelayedChecks completes the guards that joined the open transaction. It runs just ahead of the caller's
 // first plain read, or else of the commit.
-func (t *tx) catchUp(ctx context.Context) error {
-	first := slices.Concat(t.unseen, t.postponed)[0]
+func (t *tx) runDelayedChecks(ctx context.Context) error {
+	first := slices.Concat(t.lateRequired, t.lateOptional)[0]
 	err := t.completeGuards(ctx)
-	t.unseen = nil
-	t.postponed = nil
-	t.newer = nil
+	t.lateRequired = nil
+	t.lateOptional = nil
+	t.maybeAfterBegin = nil
 	return t.wrapLateError(ctx, first, err)
 }
 
 func (t *tx) completeGuards(ctx context.Context) error {
-	shown, err := t.readMarks(ctx, t.postponed, false)
+	shown, err := t.readMarks(ctx, t.lateOptional, false)
 	if err != nil {
 		return err
 	}
-	applicable := reached(t.postponed, shown)
+	applicable := filterApplicable(t.lateOptional, shown)
 	hidden, err := t.hiddenClaims(ctx, shown)
 	if err != nil {
 		return err
 	}
-	if err := t.checkSnapshot(ctx, t.unseen); err != nil {
+	if err := t.checkSnapshot(ctx, t.lateRequired); err != nil {
 		return err
 	}
 	if err := t.lockMarks(ctx, slices.Concat(applicable, hidden)); err != nil {
@@ -64,16 +64,16 @@ func (t *tx) completeGuards(ctx context.Context) error {
 	return t.checkSnapshot(ctx, hidden)
 }
 
-// noteNewer notes the optional fences whose claims may be newer than the snapshot, and a store that
+// noteAcquiredAfterBegin notes the optional fences whose claims may be newer than the snapshot, and a store that
 // can look for them. The order in ctx says nothing about the age of a fence.
-func (t *tx) noteNewer(ctx context.Context, optional []fencedstore.Fence) {
+func (t *tx) noteAcquiredAfterBegin(ctx context.Context, optional []fencedstore.Fence) {
 	if len(optional) == 0 || t.isolation == sql.LevelReadCommitted {
 		return
 	}
 	t.store = cmp.Or(t.store, t.storeIn(ctx))
 	for _, f := range optional {
 		if lease := fencedstore.LeaseOf(ctx, f); !bridge.AcquiredBefore(lease, t.began) {
-			t.newer = append(t.newer, fencedstore.Tenure{Fence: f, Lease: lease})
+			t.maybeAfterBegin = append(t.maybeAfterBegin, fencedstore.Tenure{Fence: f, Lease: lease})
 		}
 	}
 }
@@ -99,8 +99,8 @@ func (s *session) storeIn(ctx context.Context) *SQLStore {
 // marks without locking them.
 func (t *tx) hiddenClaims(ctx context.Context, shown []mark) ([]fencedstore.Fence, error) {
 	var missing []fencedstore.Fence
-	for _, tenure := range t.newer {
-		old := shown[slices.Index(t.postponed, tenure.Fence)]
+	for _, tenure := range t.maybeAfterBegin {
+		old := shown[slices.Index(t.lateOptional, tenure.Fence)]
 		wasClaimedHere := old.holder != ""
 		if old.id < tenure.Fence.ID && (wasClaimedHere || t.mayHaveNewMark(tenure.Lease)) {
 			missing = append(missing, tenure.Fence)
@@ -109,12 +109,12 @@ func (t *tx) hiddenClaims(ctx context.Context, shown []mark) ([]fencedstore.Fenc
 	if len(missing) == 0 {
 		return nil, nil
 	}
-	marks, err := t.readMarksOutside(ctx, missing)
+	marks, err := t.readMarksOnSecondConn(ctx, missing)
 	if err != nil {
 		// A locking read sees past the snapshot too, but may block claims until the transaction ends.
 		marks, err = t.readMarks(ctx, missing, true)
 	}
-	return reached(missing, marks), err
+	return filterApplicable(missing, marks), err
 }
 
 // mayHaveNewMark reports whether a fence may have been claimed here since the transaction began.
@@ -123,12 +123,12 @@ func (t *tx) mayHaveNewMark(lease fencedstore.Lease) bool {
 	return lease == nil || mayClaimInMySQL(lease) || claimsByHand.Load() != t.claimsByHand
 }
 
-// outsideTimeout limits how long a transaction depends on a second connection.
-const outsideTimeout = time.Second
+// secondConnTimeout limits how long a transaction depends on a second connection.
+const secondConnTimeout = time.Second
 
-// readMarksOutside is readMarks on a second connection.
-func (t *tx) readMarksOutside(ctx context.Context, fences []fencedstore.Fence) ([]mark, error) {
-	ctx, cancel := context.WithTimeout(ctx, outsideTimeout)
+// readMarksOnSecondConn is readMarks on a second connection.
+func (t *tx) readMarksOnSecondConn(ctx context.Context, fences []fencedstore.Fence) ([]mark, error) {
+	ctx, cancel := context.WithTimeout(ctx, secondConnTimeout)
 	defer cancel()
 	sqlConn, release, err := t.secondConn(ctx)
 	if err != nil {
@@ -138,7 +138,7 @@ func (t *tx) readMarksOutside(ctx context.Context, fences []fencedstore.Fence) (
 	c := &conn{SQLConn: sqlConn}
 	marks := make([]mark, len(fences))
 	for i, f := range fences {
-		current, err := t.tables.read(ctx, c, f.Resource)
+		current, err := t.tables.readMark(ctx, c, f.Resource)
 		if err != nil {
 			return nil, err
 		}
@@ -159,7 +159,7 @@ func (t *tx) secondConn(ctx context.Context) (*claimpool.SQLConn, func(), error)
 	return claimpool.Acquire(ctx, t.store.pool, lane)
 }
 
-func (t *tx) isBehind() bool { return len(t.unseen)+len(t.postponed) > 0 }
+func (t *tx) hasDelayedChecks() bool { return len(t.lateRequired)+len(t.lateOptional) > 0 }
 
 // checkSnapshot refuses a transaction whose plain reads do not see the claims of fences, which it
 // has locked. They would miss the last holder's writes too.

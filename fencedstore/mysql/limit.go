@@ -17,8 +17,8 @@ func withGrace(ctx context.Context, conn sqldriver.Conn, tx driver.Tx) driver.Tx
 	return limitedTx{ctx: ctx, conn: conn, inner: tx}
 }
 
-// limitEnd limits the end of a transaction that has no limit yet.
-func (t *tx) limitEnd() {
+// limitCommitAndRollback limits the end of a transaction that has no limit yet.
+func (t *tx) limitCommitAndRollback() {
 	switch t.inner.(type) {
 	case limitedTx, sqlwrap.TextTx:
 	default:

@@ -8,7 +8,7 @@ import (
 // limiter keeps the claims of a store to half of its pool: a large set of locks would otherwise
 // take every connection that the server allows.
 type limiter struct {
-	slots atomic.Pointer[chan struct{}]
+	permits atomic.Pointer[chan struct{}]
 	// waiting counts the claims that have no connection yet.
 	waiting atomic.Int64
 }
@@ -16,13 +16,13 @@ type limiter struct {
 // acquire admits a claim, in the order of arrival. It follows a pool that changes its size.
 func (l *limiter) acquire(ctx context.Context, poolSize int) (release func(), err error) {
 	size := max(poolSize/2, 1)
-	if old := l.slots.Load(); old == nil || cap(*old) != size {
-		l.slots.CompareAndSwap(old, new(make(chan struct{}, size)))
+	if old := l.permits.Load(); old == nil || cap(*old) != size {
+		l.permits.CompareAndSwap(old, new(make(chan struct{}, size)))
 	}
-	slots := *l.slots.Load()
+	permits := *l.permits.Load()
 	select {
-	case slots <- struct{}{}:
-		return func() { <-slots }, nil
+	case permits <- struct{}{}:
+		return func() { <-permits }, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}

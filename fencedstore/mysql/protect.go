@@ -129,7 +129,7 @@ func runScript(ctx context.Context, conn *sql.Conn, op, table string, script tri
 	if _, err := conn.ExecContext(ctx, "SET "+triggers.Settings); err != nil {
 		return err
 	}
-	if err := awaitTurn(ctx, conn, table); err != nil {
+	if err := acquireScriptLock(ctx, conn, table); err != nil {
 		return err
 	}
 	var obstacle sql.NullString
@@ -153,7 +153,7 @@ func runScript(ctx context.Context, conn *sql.Conn, op, table string, script tri
 	}
 	for _, statement := range slices.Concat(script.Statements, drops) {
 		_, err := conn.ExecContext(ctx, statement)
-		if mayHideCommit(err) {
+		if mayHaveCommitted(err) {
 			return &fencedstore.UnknownOutcomeError{Op: op, Err: err}
 		}
 		if err != nil {
@@ -197,8 +197,8 @@ func strayDrops(ctx context.Context, conn *sql.Conn, table string) (statements [
 	return statements, rows.Err()
 }
 
-// awaitTurn takes a named lock for the table. Two scripts at once could drop each other's triggers.
-func awaitTurn(ctx context.Context, conn *sql.Conn, table string) error {
+// acquireScriptLock takes a named lock for the table. Two scripts at once could drop each other's triggers.
+func acquireScriptLock(ctx context.Context, conn *sql.Conn, table string) error {
 	query := "SELECT GET_LOCK(CONCAT('" + triggers.Prefix(table) + "', LEFT(SHA2(COALESCE(DATABASE(), '-'), 256), 32)), 1) <=> 1 LIMIT 1"
 	for granted := false; !granted; {
 		if err := conn.QueryRowContext(ctx, query).Scan(&granted); err != nil {

@@ -9,8 +9,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
-// raisePage is how many marks one statement of Raise lifts.
-const raisePage = 1000
+// raisePageSize is how many marks one statement of Raise lifts.
+const raisePageSize = 1000
 
 // Raise makes every fence below id stale, on all resources, and returns how many marks it lifted.
 // Call it after the database was restored, and after every failover. An id of 0 means an hour above
@@ -48,8 +48,8 @@ func (c *conn) aboveAllFences(ctx context.Context, floor int64) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	newest := max(floor, number(rows[0][1]), time.Unix(number(rows[0][2]), 0).UnixMicro())
-	for _, id := range []int64{floor, number(rows[0][0]), newest} {
+	newest := max(floor, parseInt(rows[0][1]), time.Unix(parseInt(rows[0][2]), 0).UnixMicro())
+	for _, id := range []int64{floor, parseInt(rows[0][0]), newest} {
 		if id != 0 && !storekit.IsClockID(id, time.UnixMicro(storekit.MaxFloor).Add(-time.Hour)) {
 			return 0, fmt.Errorf("%w: one is %d; pass an id above all that were issued", ErrNumbering, id)
 		}
@@ -61,7 +61,7 @@ func (c *conn) aboveAllFences(ctx context.Context, floor int64) (int64, error) {
 // of the table. Both are in hexadecimal. The holder that it stores is nobody's hash.
 func (c *conn) raisePage(ctx context.Context, id int64, after string) (lifted int64, last string, err error) {
 	page := fmt.Sprintf("resource > X'%s'", after)
-	rows, err := c.QueryAll(ctx, fmt.Sprintf("SELECT HEX(resource) FROM %s WHERE %s ORDER BY resource LIMIT %d, 1", c.marks, page, raisePage-1))
+	rows, err := c.QueryAll(ctx, fmt.Sprintf("SELECT HEX(resource) FROM %s WHERE %s ORDER BY resource LIMIT %d, 1", c.marks, page, raisePageSize-1))
 	if err != nil {
 		return 0, "", err
 	}
@@ -76,5 +76,5 @@ func (c *conn) raisePage(ctx context.Context, id int64, after string) (lifted in
 	case hasCode(err, codeLockTimeout):
 		return 0, "", fmt.Errorf("%w: find it with Inspect, and end it with Evict: %w", ErrBusy, err)
 	}
-	return lifted, last, asOutcome(ctx, "raise", fencedstore.Fence{}, err)
+	return lifted, last, asWriteError(ctx, "raise", fencedstore.Fence{}, err)
 }

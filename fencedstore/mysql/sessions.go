@@ -36,16 +36,16 @@ func (c *conn) processes(ctx context.Context) ([]process, error) {
 	list := make([]process, len(rows))
 	now := time.Now().Truncate(time.Second)
 	for i, row := range rows {
-		since := now.Add(-time.Duration(number(row[5])) * time.Second)
-		list[i] = process{Session{PID: number(row[0]), State: row[4], Since: since, User: row[1], Host: row[2]}, row[7]}
+		since := now.Add(-time.Duration(parseInt(row[5])) * time.Second)
+		list[i] = process{Session{PID: parseInt(row[0]), State: row[4], Since: since, User: row[1], Host: row[2]}, row[7]}
 	}
 	slices.SortFunc(list, func(a, b process) int { return cmp.Compare(a.PID, b.PID) })
 	return list, err
 }
 
-// guards returns, for each of at most maxUnion resources, the processes that hold its tag. The
+// guardSessions returns, for each of at most maxUnion resources, the processes that hold its tag. The
 // server's own list of lock waits needs a grant, and names bystanders on MariaDB.
-func (c *conn) guards(ctx context.Context, processes []process, resources ...string) ([][]Session, error) {
+func (c *conn) guardSessions(ctx context.Context, processes []process, resources ...string) ([][]Session, error) {
 	tags := make([]string, len(resources))
 	for i, resource := range resources {
 		tags[i] = fmt.Sprintf("SELECT %d AS i, '%s' AS tag", i, c.tagPrefix(resource))
@@ -62,8 +62,8 @@ func (c *conn) guards(ctx context.Context, processes []process, resources ...str
 			return nil, err
 		}
 		for _, row := range rows {
-			i := number(row[0])
-			sessions[i] = append(sessions[i], chunk[number(row[1])].Session)
+			i := parseInt(row[0])
+			sessions[i] = append(sessions[i], chunk[parseInt(row[1])].Session)
 		}
 	}
 	return sessions, nil
@@ -71,7 +71,7 @@ func (c *conn) guards(ctx context.Context, processes []process, resources ...str
 
 // guardIDs is guards for the IDs on one resource.
 func (c *conn) guardIDs(ctx context.Context, processes []process, resource string) (ids []int64, err error) {
-	sessions, err := c.guards(ctx, processes, resource)
+	sessions, err := c.guardSessions(ctx, processes, resource)
 	if err != nil {
 		return nil, err
 	}

@@ -29,7 +29,7 @@ type SQLStore struct {
 	tables atomic.Pointer[tables]
 
 	claims  limiter
-	watcher chan struct{} // a mutex for the second connection of claims that wait
+	watchMu chan struct{} // a mutex for the second connection of claims that wait
 
 	forgetAfter atomic.Pointer[string] // the resource, in hexadecimal, at which Forget has stopped
 }
@@ -56,7 +56,7 @@ func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
 		return nil, err
 	}
 	h := sqlwrap.NewHandle(db)
-	return &SQLStore{handle: h, pool: claimpool.NewSQLPool(h, isLeftOpen), opts: o, watcher: make(chan struct{}, 1)}, nil
+	return &SQLStore{handle: h, pool: claimpool.NewSQLPool(h, isLeftOpen), opts: o, watchMu: make(chan struct{}, 1)}, nil
 }
 
 // conn is a connection for the store's own statements, which no wrapper guards.
@@ -68,13 +68,13 @@ type conn struct {
 
 // connect takes a connection of the pool, or the spare of lane.
 func (s *SQLStore) connect(ctx context.Context, lane claimpool.Lane) (*conn, error) {
-	return s.connectInSlot(ctx, lane, func() {})
+	return s.connectWithPermit(ctx, lane, func() {})
 }
 
-// connectInSlot is connect for a caller that has taken a slot of a semaphore. It calls releaseSlot
+// connectWithPermit is connect for a caller that has taken a slot of a semaphore. It calls releasePermit
 // when the connection is released, or if there is no connection.
-func (s *SQLStore) connectInSlot(ctx context.Context, lane claimpool.Lane, releaseSlot func()) (connected *conn, err error) {
-	c := &conn{release: releaseSlot}
+func (s *SQLStore) connectWithPermit(ctx context.Context, lane claimpool.Lane, releasePermit func()) (connected *conn, err error) {
+	c := &conn{release: releasePermit}
 	defer func() { // also when a tracer panics
 		if connected == nil {
 			c.release()
@@ -86,7 +86,7 @@ func (s *SQLStore) connectInSlot(ctx context.Context, lane claimpool.Lane, relea
 	}
 	c.SQLConn = sqlConn
 	c.release = func() {
-		defer releaseSlot()
+		defer releasePermit()
 		releaseConn()
 	}
 	c.tables = s.tables.Load()
@@ -150,7 +150,7 @@ func (c *conn) readCommittedMark(ctx context.Context, resource string) (m markSt
 		if err != nil {
 			return err
 		}
-		m, err = c.read(ctx, conn, resource)
+		m, err = c.readMark(ctx, conn, resource)
 		return errors.Join(err, withGrace(ctx, conn, tx).Rollback())
 	})
 	return m, err
@@ -167,6 +167,6 @@ func (c *conn) exec(ctx context.Context, query string) (int64, error) {
 
 // readFloor returns the floor, and checks the session.
 func (c *conn) readFloor(ctx context.Context) (int64, error) {
-	m, err := c.read(ctx, c, "") // no resource has this name
+	m, err := c.readMark(ctx, c, "") // no resource has this name
 	return m.id, err
 }

@@ -56,8 +56,8 @@ func holderHash(f fencedstore.Fence) string {
 	return fmt.Sprintf("%X", sha256.Sum256([]byte(f.Holder)))
 }
 
-// number parses an integer column. NULL is 0.
-func number(text string) int64 {
+// parseInt parses an integer column. NULL is 0.
+func parseInt(text string) int64 {
 	n, _ := strconv.ParseInt(text, 10, 64)
 	return n
 }
@@ -96,12 +96,12 @@ func (m mark) refusal(f fencedstore.Fence) error {
 // markState is a mark as a plain read sees it.
 type markState struct {
 	mark
-	connection int64 // that has read it
-	ageMicros  int64
+	connID    int64 // that has read it
+	ageMicros int64
 }
 
-// read returns the mark of a resource without locking it, and checks the session.
-func (t *tables) read(ctx context.Context, q querier, resource string) (markState, error) {
+// readMark returns the mark of a resource without locking it, and checks the session.
+func (t *tables) readMark(ctx context.Context, q querier, resource string) (markState, error) {
 	rows, err := q.QueryAll(ctx, fmt.Sprintf("SELECT COALESCE(m.fence_id, s.n), HEX(m.holder), CONNECTION_ID(),"+
 		" TIMESTAMPDIFF(MICROSECOND, m.claimed_at, UTC_TIMESTAMP(6)), %s FROM %s s LEFT JOIN %s m ON m.resource = %s WHERE s.name = 'floor'",
 		sessionColumns, t.state, t.marks, literal(resource)))
@@ -112,7 +112,7 @@ func (t *tables) read(ctx context.Context, q querier, resource string) (markStat
 		return markState{}, errNoState
 	}
 	row := rows[0]
-	return markState{mark{number(row[0]), row[1]}, number(row[2]), number(row[3])}, checkSession(row[4:])
+	return markState{mark{parseInt(row[0]), row[1]}, parseInt(row[2]), parseInt(row[3])}, checkSession(row[4:])
 }
 
 // sessionColumns come with every claim and guard, because any statement may change them.

@@ -36,13 +36,13 @@ type tx struct {
 	idleLimit time.Duration // if not 0, wait_timeout has to be restored
 	lastSent  time.Time     // of the last statement under a fence
 
-	inDoubt bool  // the transaction may have ended since it was last probed
-	cause   error // of the doubt, if that is an error
+	mayHaveEnded bool  // the transaction may have ended since it was last probed
+	statementErr error // of the doubt, if that is an error
 
-	unseen    []fencedstore.Fence  // joined late; the snapshot may be older than their claims
-	postponed []fencedstore.Fence  // joined late, are optional, and were not yet looked up
-	newer     []fencedstore.Tenure // postponed, and perhaps acquired after the transaction began
-	store     *SQLStore            // of this connector, or nil if no lock has one
+	lateRequired    []fencedstore.Fence  // joined late; the snapshot may be older than their claims
+	lateOptional    []fencedstore.Fence  // joined late, are optional, and were not yet looked up
+	maybeAfterBegin []fencedstore.Tenure // postponed, and perhaps acquired after the transaction began
+	store           *SQLStore            // of this connector, or nil if no lock has one
 }
 
 // diagnostics matches a text that may ask about the statement before it.
@@ -54,18 +54,18 @@ func (t *tx) Admit(ctx context.Context, text sqltext.Text) error {
 		return err
 	}
 	// After a success the doubt is only a precaution, and the probe would change what the statement asks for.
-	postponed := t.inDoubt && t.cause == nil && diagnostics.MatchString(text.SQL)
-	if !postponed {
-		if err := t.settle(ctx); err != nil {
+	skipProbe := t.mayHaveEnded && t.statementErr == nil && diagnostics.MatchString(text.SQL)
+	if !skipProbe {
+		if err := t.checkOpen(ctx); err != nil {
 			return err
 		}
 	}
-	if t.isBehind() && sqlscan.ReadsSnapshot(text.SQL) {
-		if err := t.catchUp(ctx); err != nil {
+	if t.hasDelayedChecks() && sqlscan.ReadsSnapshot(text.SQL) {
+		if err := t.runDelayedChecks(ctx); err != nil {
 			return err
 		}
 	}
-	t.inDoubt = postponed || text.Has(sqltext.MayCommit)
+	t.mayHaveEnded = skipProbe || text.Has(sqltext.MayCommit)
 	t.lastSent = time.Now()
 	return nil
 }
@@ -73,41 +73,41 @@ func (t *tx) Admit(ctx context.Context, text sqltext.Text) error {
 // Classify implements [sqlwrap.Tx]. Which errors roll back depends on the server's settings, so
 // every error raises a doubt.
 func (t *tx) Classify(_ context.Context, err error) error {
-	t.inDoubt = true
-	if t.cause == nil {
-		t.cause = err
+	t.mayHaveEnded = true
+	if t.statementErr == nil {
+		t.statementErr = err
 	}
 	err = asUnfencedError(err)
-	if len(t.postponed) > 0 && errors.Is(err, fencedstore.ErrNoFence) {
+	if len(t.lateOptional) > 0 && errors.Is(err, fencedstore.ErrNoFence) {
 		return fmt.Errorf("%w; if that is an outer lock of the context, take it before beginning the transaction with its context", err)
 	}
 	return err
 }
 
-// settle returns an error unless the transaction is still open.
-func (t *tx) settle(ctx context.Context) error {
+// checkOpen returns an error unless the transaction is still open.
+func (t *tx) checkOpen(ctx context.Context) error {
 	if idle := time.Since(t.lastSent); t.idleLimit > 0 && idle > t.idleLimit && ctx.Err() == nil {
 		if err := t.conn.Ping(ctx); err != nil {
 			return endedError{fmt.Errorf("it was idle for longer than ConnectorOptions.IdleTimeout, %v: %w", t.idleLimit, err)}
 		}
 	}
-	if !t.inDoubt {
+	if !t.mayHaveEnded {
 		return nil
 	}
 	open, err := inTransaction(ctx, t.conn.Conn)
 	switch {
 	case open:
-		t.inDoubt = false
-		t.cause = nil
+		t.mayHaveEnded = false
+		t.statementErr = nil
 		return nil
 	case err != nil:
 		// The connection is lost. An earlier error that the server sent is not the cause of the loss.
-		if _, answered := errors.AsType[*mysqldriver.MySQLError](t.cause); answered {
+		if _, answered := errors.AsType[*mysqldriver.MySQLError](t.statementErr); answered {
 			return endedError{err}
 		}
-		return endedError{cmp.Or(t.cause, err)}
-	case t.cause != nil:
-		return endedError{t.cause}
+		return endedError{cmp.Or(t.statementErr, err)}
+	case t.statementErr != nil:
+		return endedError{t.statementErr}
 	}
 	return pkg.Invalid("transaction", "was ended by an earlier statement, through a deadlock or an implicit commit, and cannot be guarded")
 }
@@ -125,19 +125,19 @@ func (endedError) Is(target error) bool { return target == ErrRolledBack }
 // Unwrap returns the cause, which callers check before they repeat a transaction.
 func (e endedError) Unwrap() error { return e.cause }
 
-// quietFor is how long a connection may be silent before a commit tests it.
-const quietFor = 250 * time.Millisecond
+// pingAfterIdle is how long a connection may be silent before a commit tests it.
+const pingAfterIdle = 250 * time.Millisecond
 
 // Verify implements [sqlwrap.Tx]. It tests a connection that may have been evicted: the error of
 // COMMIT would look like a lost reply.
 func (t *tx) Verify(ctx context.Context) error {
-	if err := t.settle(ctx); err != nil {
+	if err := t.checkOpen(ctx); err != nil {
 		return err
 	}
-	if t.isBehind() {
-		return t.catchUp(ctx)
+	if t.hasDelayedChecks() {
+		return t.runDelayedChecks(ctx)
 	}
-	if txguard.LeaseOver(ctx) || time.Since(t.lastSent) > quietFor {
+	if txguard.LeaseOver(ctx) || time.Since(t.lastSent) > pingAfterIdle {
 		return t.conn.Ping(ctx)
 	}
 	return nil
@@ -150,7 +150,7 @@ func (t *tx) Commit() (unknown bool, err error) {
 		t.conn.Discard() // the transaction may still be open
 	}
 	t.restoreSession()
-	return mayHideCommit(err), err
+	return mayHaveCommitted(err), err
 }
 
 // Rollback implements [sqlwrap.Tx].

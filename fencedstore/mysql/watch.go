@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	// watchEvery is the pause between two looks at a claim that waits. Transactions that are
+	// pollInterval is the pause between two looks at a claim that waits. Transactions that are
 	// shorter are never evicted.
-	watchEvery = 50 * time.Millisecond
-	// withdrawFor is how long a claim whose context has ended tries to withdraw its statement, and
-	// overdueAfter is the same for one that has given up. After that, its outcome is unknown.
-	withdrawFor  = 500 * time.Millisecond
-	overdueAfter = 2 * time.Second
+	pollInterval = 50 * time.Millisecond
+	// cancelGrace is how long a claim whose context has ended tries to withdraw its statement, and
+	// giveUpGrace is the same for one that has given up. After that, its outcome is unknown.
+	cancelGrace = 500 * time.Millisecond
+	giveUpGrace = 2 * time.Second
 )
 
 // watch acts, through a second connection, on the statement of a claim while that waits for the
@@ -30,7 +30,7 @@ const (
 // whole seconds, and cannot be set for one statement on MySQL.
 type watch struct {
 	*claim
-	connection int64 // on which the statement runs
+	connID int64 // on which the statement runs
 
 	waited     bool  // the statement has lasted until a look
 	connectErr error // why a look had no connection
@@ -45,27 +45,27 @@ func (w *watch) exec(ctx context.Context, conn *conn, statement string) (changed
 	defer abandon()
 	stop := w.start(ctx, abandon)
 	defer stop()
-	return conn.exec(sendCtx, w.comment()+statement)
+	return conn.exec(sendCtx, w.sqlComment()+statement)
 }
 
 // start watches until stop is called. It calls abandon if the statement cannot be withdrawn. A
 // panic in a look also abandons the statement, and continues in stop.
 func (w *watch) start(ctx context.Context, abandon func()) (stop func()) {
 	pending, finish := context.WithCancel(context.WithoutCancel(ctx))
-	overdue := time.AfterFunc(max(time.Until(w.GiveUpAt), 0)+overdueAfter, abandon)
+	overdue := time.AfterFunc(max(time.Until(w.GiveUpAt), 0)+giveUpGrace, abandon)
 	stopAbandon := context.AfterFunc(ctx, func() {
-		if pause(pending, withdrawFor) {
+		if sleep(pending, cancelGrace) {
 			abandon()
 		}
 	})
 	done := make(chan struct{})
 	var relay panics.Relay
-	timer := time.AfterFunc(watchEvery, func() {
+	timer := time.AfterFunc(pollInterval, func() {
 		defer close(done)
 		defer abandon() // without a panic, the statement has ended by then
 		defer relay.Catch()
-		for w.look(ctx, pending); pause(pending, watchEvery); {
-			w.look(ctx, pending)
+		for w.poll(ctx, pending); sleep(pending, pollInterval); {
+			w.poll(ctx, pending)
 		}
 	})
 	return func() {
@@ -79,8 +79,8 @@ func (w *watch) start(ctx context.Context, abandon func()) (stop func()) {
 	}
 }
 
-// pause returns false if ctx ends first.
-func pause(ctx context.Context, d time.Duration) bool {
+// sleep returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
 		return true
@@ -89,9 +89,9 @@ func pause(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// look does what is due. ctx is the claim's, and pending ends with its statement. After an error
+// poll does what is due. ctx is the claim's, and pending ends with its statement. After an error
 // the next look tries again.
-func (w *watch) look(ctx, pending context.Context) {
+func (w *watch) poll(ctx, pending context.Context) {
 	w.waited = true
 	now := time.Now()
 	over := ctx.Err() != nil || !now.Before(w.GiveUpAt)
@@ -106,7 +106,7 @@ func (w *watch) look(ctx, pending context.Context) {
 		return
 	}
 	defer conn.release()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), overdueAfter) // a cancelled query closes its connection
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), giveUpGrace) // a cancelled query closes its connection
 	defer cancel()
 	processes, err := conn.processes(ctx)
 	if err == nil {
@@ -126,19 +126,19 @@ func (w *watch) look(ctx, pending context.Context) {
 
 func (s *SQLStore) connectWatcher(ctx context.Context) (*conn, error) {
 	select {
-	case s.watcher <- struct{}{}:
+	case s.watchMu <- struct{}{}:
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	return s.connectInSlot(ctx, claimpool.GroupLane, func() { <-s.watcher })
+	return s.connectWithPermit(ctx, claimpool.GroupLane, func() { <-s.watchMu })
 }
 
 // withdraw interrupts the claim's statement. It first looks for its text: behind a load balancer,
 // the ID may be that of a stranger on another server.
 func (w *watch) withdraw(ctx context.Context, conn *conn, processes []process) {
-	if slices.ContainsFunc(processes, func(p process) bool { return p.PID == w.connection && strings.Contains(p.statement, w.comment()) }) {
+	if slices.ContainsFunc(processes, func(p process) bool { return p.PID == w.connID && strings.Contains(p.statement, w.sqlComment()) }) {
 		w.withdrawn = true
-		_, _ = conn.exec(ctx, fmt.Sprintf("KILL QUERY %d", w.connection))
+		_, _ = conn.exec(ctx, fmt.Sprintf("KILL QUERY %d", w.connID))
 	}
 }
 
@@ -152,7 +152,7 @@ func (w *watch) evict(ctx context.Context, conn *conn) bool {
 	}
 	fresh := slices.DeleteFunc(slices.Clone(w.busy.PIDs), func(id int64) bool { return slices.Contains(w.eviction.PIDs, id) }) // others still roll back
 	killed, err := conn.kill(ctx, f.Resource, fresh, func() (bool, error) {
-		older, err := conn.read(ctx, conn, f.Resource)
+		older, err := conn.readMark(ctx, conn, f.Resource)
 		if err != nil || older.id >= f.ID { // the guards are a newer holder's, or this one's
 			return false, err
 		}
@@ -176,8 +176,8 @@ func (w *watch) noteEvictError(ctx context.Context, err error) {
 	w.busy.EvictErr = cmp.Or(err, w.busy.EvictErr)
 }
 
-// report tells of the evictions of the last attempt.
-func (c *claim) report(ctx context.Context) {
+// reportEviction tells of the evictions of the last attempt.
+func (c *claim) reportEviction(ctx context.Context) {
 	e := c.eviction
 	c.eviction = Eviction{}
 	if len(e.PIDs) == 0 {
