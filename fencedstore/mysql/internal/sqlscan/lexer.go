@@ -7,8 +7,8 @@ type lexer struct {
 	rest string
 	// escapesIn has the quotes inside which a backslash escapes the next byte.
 	escapesIn string
-	// open says that the text has ended inside a quote or a comment.
-	open bool
+	// unterminated says that the text has ended inside a quote or a comment.
+	unterminated bool
 }
 
 // executable is the token for a comment such as /*!50000 COMMIT */, whose content the server may run.
@@ -25,7 +25,7 @@ func (l *lexer) next() string {
 		case strings.HasPrefix(l.rest, "/*"):
 			body, rest, closed := strings.Cut(l.rest[2:], "*/")
 			l.rest = rest
-			l.open = !closed
+			l.unterminated = !closed
 			if strings.HasPrefix(body, "!") || strings.HasPrefix(body, "M!") {
 				return executable
 			}
@@ -68,6 +68,6 @@ func (l *lexer) quoted(quote byte) string {
 			i++
 		}
 	}
-	l.open = true
+	l.unterminated = true
 	return l.take(len(l.rest))
 }

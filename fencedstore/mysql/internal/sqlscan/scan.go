@@ -36,7 +36,7 @@ func scanAll(sql, escapesIn string) (t sqltext.Text) {
 		s := readStatement(&l, true)
 		if s.executable { // it may hide a quote or a semicolon
 			s.head = [3]string{executable}
-		} else if l.open { // the server stops at this syntax error
+		} else if l.unterminated { // the server stops at this syntax error
 			break
 		}
 		add(&t, sql, s)
@@ -77,7 +77,7 @@ func isOrdinary(verb string) bool { return verb == "select" || verb == "with" ||
 type statement struct {
 	head       [3]string // the first tokens after opening parentheses, in lower case
 	executable bool      // it has an executable comment
-	begins     bool      // it has the word BEGIN
+	hasBegin   bool      // it has the word BEGIN
 	setting    string    // a word with which a SET would change how transactions end
 }
 
@@ -120,7 +120,7 @@ func readStatement(l *lexer, whole bool) (s statement) {
 
 func (s *statement) note(prev, word string) {
 	if word == "begin" {
-		s.begins = true
+		s.hasBegin = true
 	}
 	switch name := strings.Trim(word, "`\""); name {
 	case "autocommit", "completion_type":
@@ -133,7 +133,7 @@ func (s *statement) note(prev, word string) {
 }
 
 // hasBody reports whether the semicolons after s may belong to a routine or a compound statement.
-func (s *statement) hasBody() bool { return s.begins && s.classify().Kind == sqltext.Standalone }
+func (s *statement) hasBody() bool { return s.hasBegin && s.classify().Kind == sqltext.Standalone }
 
 // kinds classifies statements by their first two words or, failing that, their first.
 var kinds = map[[2]string]sqltext.Kind{
