@@ -42,11 +42,11 @@ END $lock$;
 -- +goose StatementEnd
 `
 
-// locked are migrations whose steps take the lock.
-type locked struct{ fs.FS }
+// lockingFS are migrations whose steps take the lock.
+type lockingFS struct{ fs.FS }
 
 // Open implements fs.FS.
-func (l locked) Open(name string) (fs.File, error) {
+func (l lockingFS) Open(name string) (fs.File, error) {
 	f, err := l.FS.Open(name)
 	if err != nil || !strings.HasSuffix(name, ".sql") {
 		return f, err
@@ -58,16 +58,16 @@ func (l locked) Open(name string) (fs.File, error) {
 	if err != nil {
 		return nil, errors.Join(&fs.PathError{Op: "open", Path: name, Err: err}, f.Close())
 	}
-	return lockedFile{f, bytes.NewReader(data)}, nil
+	return lockingFile{f, bytes.NewReader(data)}, nil
 }
 
-type lockedFile struct {
+type lockingFile struct {
 	fs.File
 	text *bytes.Reader
 }
 
 // Read implements fs.File.
-func (f lockedFile) Read(p []byte) (int, error) { return f.text.Read(p) }
+func (f lockingFile) Read(p []byte) (int, error) { return f.text.Read(p) }
 
 func withLock(name string, data []byte) ([]byte, error) {
 	version, err := goose.NumericComponent(name)
@@ -83,9 +83,9 @@ func withLock(name string, data []byte) ([]byte, error) {
 	return []byte(strings.Replace(text, up, up+lock, 1)), nil
 }
 
-// whileBusy calls up until no migration is pending, and waits for other processes that
+// retryWhileBusy calls up until no migration is pending, and waits for other processes that
 // migrate. It gives up at until.
-func whileBusy(ctx context.Context, until time.Time, up func() ([]*goose.MigrationResult, error)) ([]*goose.MigrationResult, error) {
+func retryWhileBusy(ctx context.Context, until time.Time, up func() ([]*goose.MigrationResult, error)) ([]*goose.MigrationResult, error) {
 	poll := time.NewTicker(lockPoll)
 	defer poll.Stop()
 	var all []*goose.MigrationResult

@@ -90,14 +90,14 @@ func apply(ctx context.Context, db *sql.DB, files fs.FS) ([]Step, error) {
 	if err := errors.Join(checkOwner(ctx, db), checkTable(ctx, db)); err != nil {
 		return nil, err
 	}
-	if err := adopt(ctx, db); err != nil {
+	if err := recordInstalled(ctx, db); err != nil {
 		return nil, fmt.Errorf("record installed versions: %w", err)
 	}
-	p, err := provider(db, files)
+	p, err := newProvider(db, files)
 	if err != nil {
 		return nil, err
 	}
-	done, err := whileBusy(ctx, time.Now().Add(LockTimeout), func() ([]*goose.MigrationResult, error) {
+	done, err := retryWhileBusy(ctx, time.Now().Add(LockTimeout), func() ([]*goose.MigrationResult, error) {
 		return p.Up(ctx) // takes no lock where nothing is pending
 	})
 	steps := make([]Step, 0, len(done))
@@ -108,7 +108,7 @@ func apply(ctx context.Context, db *sql.DB, files fs.FS) ([]Step, error) {
 }
 
 func status(ctx context.Context, db *sql.DB) ([]Step, error) {
-	p, err := provider(db, migrations.FS)
+	p, err := newProvider(db, migrations.FS)
 	if err != nil {
 		return nil, err
 	}
@@ -143,14 +143,14 @@ func step(s *goose.Source, at time.Time) Step {
 	return Step{Version: s.Version, File: path.Base(s.Path), AppliedAt: at}
 }
 
-// provider is goose with nothing of the application's in it: neither its Go
+// newProvider is goose with nothing of the application's in it: neither its Go
 // migrations nor its version table. The steps lock by themselves.
-func provider(db *sql.DB, files fs.FS) (*goose.Provider, error) {
+func newProvider(db *sql.DB, files fs.FS) (*goose.Provider, error) {
 	versions, err := database.NewStore(database.DialectPostgres, migrations.TableName)
 	if err != nil {
 		return nil, err
 	}
-	return goose.NewProvider("", db, locked{files}, // the store has the dialect
+	return goose.NewProvider("", db, lockingFS{files}, // the store has the dialect
 		goose.WithStore(versions),
 		goose.WithDisableGlobalRegistry(true),
 	)

@@ -63,28 +63,28 @@ SELECT owner, pg_catalog.quote_ident(owner), owner = current_user
 // written.
 func checkTable(ctx context.Context, db *sql.DB) error {
 	// Read the table's flags first, because a hardened database may hide pg_trigger and pg_rewrite.
-	suspect, err := exists(ctx, db, fmt.Sprintf(strangeSQL, flagsSQL), migrations.TableName)
+	suspect, err := exists(ctx, db, fmt.Sprintf(unsafeTableSQL, flagsSQL), migrations.TableName)
 	if err != nil || !suspect {
 		return err
 	}
 	// A flag stays set after its trigger or rule was dropped, as by pg_repack.
-	strange, err := exists(ctx, db, fmt.Sprintf(strangeSQL, triggersAndRulesSQL), migrations.TableName)
-	if err != nil || !strange {
+	isUnsafe, err := exists(ctx, db, fmt.Sprintf(unsafeTableSQL, triggersAndRulesSQL), migrations.TableName)
+	if err != nil || !isUnsafe {
 		return err
 	}
 	return fmt.Errorf("%s is not a plain table of the schema's owner; if pg_repack is at work on it, try again later", migrations.TableName)
 }
 
 const (
-	strangeSQL          = "SELECT EXISTS (" + tableSQL + " AND (c.relkind <> 'r' OR c.relowner <> n.nspowner OR c.relrowsecurity OR %s))"
+	unsafeTableSQL      = "SELECT EXISTS (" + tableSQL + " AND (c.relkind <> 'r' OR c.relowner <> n.nspowner OR c.relrowsecurity OR %s))"
 	flagsSQL            = "c.relhastriggers OR c.relhasrules"
 	triggersAndRulesSQL = `EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = c.oid)
                     OR EXISTS (SELECT FROM pg_catalog.pg_rewrite WHERE ev_class = c.oid)`
 )
 
-// adopt records the versions that are installed but missing from goose's table, as after
+// recordInstalled records the versions that are installed but missing from goose's table, as after
 // psql -f or a schema-only dump. It writes only if there are any.
-func adopt(ctx context.Context, db *sql.DB) error {
+func recordInstalled(ctx context.Context, db *sql.DB) error {
 	there, err := exists(ctx, db, tableExistsSQL, migrations.TableName)
 	if err != nil || !there {
 		return err
@@ -93,7 +93,7 @@ func adopt(ctx context.Context, db *sql.DB) error {
 	if err := db.QueryRowContext(ctx, "SELECT EXISTS ("+unrecordedSQL+")").Scan(&missing); err != nil || !missing {
 		return err
 	}
-	_, err = db.ExecContext(ctx, fmt.Sprintf(adoptSQL, LockID, migrations.TableName, unrecordedSQL))
+	_, err = db.ExecContext(ctx, fmt.Sprintf(recordInstalledSQL, LockID, migrations.TableName, unrecordedSQL))
 	return err
 }
 
@@ -106,7 +106,7 @@ SELECT v, true FROM pg_catalog.pg_proc, generate_series(0, substring(prosrc FROM
    AND proname = 'version' AND pronargs = 0 AND pg_catalog.pg_get_userbyid(proowner) = current_user
    AND NOT EXISTS (SELECT FROM ` + migrations.TableName + ` WHERE version_id = v AND is_applied)
  ORDER BY v`
-	adoptSQL = `DO $$ BEGIN PERFORM pg_advisory_xact_lock(%d); INSERT INTO %s (version_id, is_applied) %s; END $$`
+	recordInstalledSQL = `DO $$ BEGIN PERFORM pg_advisory_xact_lock(%d); INSERT INTO %s (version_id, is_applied) %s; END $$`
 )
 
 // appliedVersions reads goose's version table itself, because goose would create the
