@@ -125,12 +125,12 @@ func explainRights(ctx context.Context, db querier, function string, err error) 
 		return err
 	}
 	if rights := c.missingRights(function); rights != nil {
-		return storekit.AlsoMatch(rights, err) // the text of err has a vaguer remedy
+		return storekit.AlsoMatch(rights, err) // leave out the message of err, whose advice is less specific
 	}
 	return err
 }
 
-// missingRights returns the rights that the role lacks to call functions of the schema, or nil.
+// missingRights returns a RightsError if the role lacks rights to call the given functions, or nil.
 func (c *catalogue) missingRights(functions ...string) error {
 	var missing []string
 	if !c.usage {

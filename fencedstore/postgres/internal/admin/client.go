@@ -23,8 +23,9 @@ type querier interface {
 
 type conn interface {
 	querier
-	// commit scans the one row of st in a READ COMMITTED transaction, and commits. It replaces a
-	// session that cannot write. sent says that an error may hide a commit.
+	// commit runs st in a READ COMMITTED transaction, scans its single row, and commits. It retries
+	// on another connection if the session is read-only. If sent is true, the transaction may have
+	// committed despite an error.
 	commit(ctx context.Context, st pgsql.Statement, dest ...any) (sent bool, err error)
 	// sent reports whether a query that failed may have reached the server.
 	sent() bool
@@ -54,7 +55,7 @@ func queryAll[T any](ctx context.Context, q querier, st pgsql.Statement, scan fu
 	return all, nil
 }
 
-// scanJSON decodes a row whose one column is JSON, which unlike an array every driver can read.
+// scanJSON decodes a row with a single JSON column. Every driver can read JSON, but not arrays.
 func scanJSON[T any](r row, dest *T) error {
 	var text string
 	if err := r.Scan(&text); err != nil {

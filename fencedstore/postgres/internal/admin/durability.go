@@ -20,7 +20,7 @@ func CheckDurability[F ~finding](ctx context.Context, db Client) ([]F, error) {
 	}
 	var noFsync, async bool
 	err := queryRow(ctx, db, pgsql.Statement{SQL: pgsql.Durability}, &noFsync, &async)
-	if pgerr.HasCode(err, pgerr.CodePrivilege) { // fenced grants has only the rights in the schema
+	if pgerr.HasCode(err, pgerr.CodePrivilege) { // `fenced grants` does not cover system views, so name the GRANT
 		err = fmt.Errorf("%w: %w; GRANT SELECT ON pg_stat_replication to the role", pgerr.ErrRights, err)
 	}
 	if err != nil {

@@ -33,8 +33,9 @@ func Evict(ctx context.Context, db Client, resource string) ([]int32, error) {
 	return nil, call.Wrap(ctx, &fencedstore.UnknownOutcomeError{Op: "evict", Err: err})
 }
 
-// explainEvictRights is explainRights for evict. If the function's owner lacks a right, the
-// server's error names that role.
+// explainEvictRights turns a permission error of fencedstore.evict into an error that names the
+// missing grants. If the function's owner may not end sessions, the server puts that role in the
+// error's detail.
 func explainEvictRights(ctx context.Context, conn querier, err error) error {
 	if _, owner := pgerr.SQLState(err); owner != "" {
 		return fmt.Errorf("%w (%w)", pgerr.New.Rights(owner, []string{"pg_signal_backend"}), err)

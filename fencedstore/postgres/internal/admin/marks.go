@@ -22,12 +22,12 @@ func Forget(ctx context.Context, db Client, age time.Duration, limit int, oneCou
 	case limit < 1 || limit > MaxForget:
 		return 0, pgerr.Package.Invalid("Max", fmt.Sprintf("is %d, not between 1 and %d", limit, MaxForget))
 	}
-	// The SQL function skips locked marks, and does not say so. An empty batch is thus the end only if
-	// the locks cannot explain it.
-	cutoff := time.Now().Add(-age) // fixed, so that marks that come of age do not prolong the call
+	// The SQL function silently skips locked marks, so a batch may delete nothing although old
+	// marks remain. Keep going while enough resources are locked to explain the empty batches.
+	cutoff := time.Now().Add(-age) // fixed, so that marks that reach the age meanwhile do not prolong the call
 	var total int64
 	lastDeletion := time.Now()
-	maybeSkipped := 0 // marks, since then
+	maybeSkipped := 0 // how many marks the batches since lastDeletion may have skipped
 	for total < int64(limit) {
 		wanted := limit - int(total)
 		deleted, err := changeMarks(ctx, db, "forget", pgsql.Forget(max(age, time.Since(cutoff)), wanted, oneCounter))
@@ -52,8 +52,8 @@ func Forget(ctx context.Context, db Client, age time.Duration, limit int, oneCou
 	return total, nil
 }
 
-// maxEmptyBatchTime limits the empty batches in a row. A batch that stops at locked marks is quick,
-// but one that finds no old mark reads the whole table.
+// maxEmptyBatchTime limits how long Forget keeps sending batches that delete nothing. Such a batch
+// can be slow: if there is no old mark, it reads the whole table.
 const maxEmptyBatchTime = 2 * time.Second
 
 // countLocked returns how many resources are locked, or 0 if a hardened database hides its locks.
@@ -71,7 +71,8 @@ func countLocked(ctx context.Context, db Client) (locked int, err error) {
 	return locked, nil
 }
 
-// Raise lifts all marks to id, or above the clock for 0, and returns how many it lifted.
+// Raise sets all marks below id to id, and returns how many it changed. An id of 0 means an hour
+// above both the server's clock and the newest mark.
 func Raise(ctx context.Context, db Client, id int64) (int64, error) {
 	if id < 0 || id >= 1<<62 {
 		return 0, pgerr.Package.Invalid("id", "must be from 0 to 2^62 - 1")
@@ -79,7 +80,8 @@ func Raise(ctx context.Context, db Client, id int64) (int64, error) {
 	return changeMarks(ctx, db, "raise", pgsql.Raise(id))
 }
 
-// changeMarks commits st, which returns how many marks it changed. call is its function's name.
+// changeMarks commits st, which returns how many marks it changed. call is the name of st's SQL
+// function.
 func changeMarks(ctx context.Context, db Client, call pgerr.Call, st pgsql.Statement) (changed int64, err error) {
 	conn, err := acquire(ctx, db)
 	if err != nil {

@@ -64,7 +64,8 @@ func (c *sqlConn) commit(ctx context.Context, st pgsql.Statement, dest ...any) (
 	return true, c.withPgxConn(func(conn *pgx.Conn) error { return pgxconn.Replicated(ctx, conn) })
 }
 
-// beginWritable is begin, and passes over the pool's dead connections and those to a standby.
+// beginWritable begins a transaction. If the connection is dead or read-only, it closes the
+// connection and retries on another one.
 func (c *sqlConn) beginWritable(ctx context.Context) (*sql.Tx, error) {
 	for others := c.pool.Handle.DB.Stats().OpenConnections; ; others-- {
 		tx, err := c.begin(ctx)
@@ -136,7 +137,7 @@ func withContextErr(ctx context.Context, err error) error {
 		return nil
 	}
 	if deadline, ok := ctx.Deadline(); ok && !time.Now().Before(deadline) {
-		<-ctx.Done() // the socket's timer may fire first
+		<-ctx.Done() // the socket's deadline can fire just before ctx reports its own
 	}
 	if ctx.Err() == nil || errors.Is(err, ctx.Err()) {
 		return err
