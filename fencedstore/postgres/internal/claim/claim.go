@@ -1,5 +1,8 @@
 // Package claim raises the marks of resources. It groups concurrent claims, and evicts older
 // holders that are in the way.
+//
+// A claim is busy while an older holder's transaction blocks it. A probe is a claim attempt with a
+// minimal lock_timeout, which frees its connection quickly if the claim is busy.
 package claim
 
 import (
@@ -44,7 +47,7 @@ type Claimer struct {
 	limiter limiter
 
 	eviction     atomic.Pointer[evictionState]
-	firstCheckMu chan struct{} // a mutex
+	firstCheckMu chan struct{} // a mutex for the first eviction check, as a channel so that waiting can be canceled
 }
 
 func newClaimer(pool pool, config Config) *Claimer {
@@ -72,7 +75,8 @@ func (c *Claimer) claim(ctx context.Context, t *pendingClaim) error {
 	if !c.canGroup() {
 		return c.claimAlone(ctx, t)
 	}
-	// On an exhausted pool, join a group: no busy claim can occupy its spare connection.
+	// If the pool is exhausted, always join a group. Groups have their own spare connection, which
+	// is never tied up by a claim that waits for an older holder.
 	if !c.pool.Exhausted() {
 		if done, ok := c.groups.TryAlone(); ok {
 			defer done()
@@ -89,7 +93,8 @@ func (c *Claimer) claim(ctx context.Context, t *pendingClaim) error {
 // busyPause separates the attempts of a busy claim, so that a short lock_timeout cannot make it spin.
 const busyPause = 20 * time.Millisecond
 
-// claimAlone waits for older transactions, and gives the server's verdict.
+// claimAlone claims t's fence outside a group. If older transactions block a claim that has a
+// lease, it retries until t.GiveUpAt.
 func (c *Claimer) claimAlone(ctx context.Context, t *pendingClaim) error {
 	for {
 		err := c.attempt(ctx, t)
@@ -113,7 +118,7 @@ func (c *Claimer) attempt(ctx context.Context, t *pendingClaim) error {
 	case !ok:
 		return c.wrapNoConn(ctx, f, ctx.Err())
 	}
-	defer t.reportEviction(ctx) // hooks may need the connection and the slot
+	defer t.reportEviction(ctx) // runs last, because hooks may need the connection and the permit
 	defer permit.release()
 	conn, release, err := c.pool.acquire(ctx, claimpool.SingleLane)
 	if err != nil {
@@ -133,14 +138,15 @@ func (c *Claimer) attempt(ctx context.Context, t *pendingClaim) error {
 	}
 	if pgerr.HasCode(err, pgerr.CodeLockTimeout) {
 		busy := pgerr.Busy{Fence: f, Err: err, EvictErr: t.evictErr}
-		_ = c.query(ctx, conn, pgsql.Holders(f.Resource), &busy) // only informative
+		_ = c.query(ctx, conn, pgsql.Holders(f.Resource), &busy) // best effort: it only adds details to the error
 		t.busyErr = pgerr.New.Busy(busy)
 		return t.busyErr
 	}
 	return pgerr.WrapOutcome(ctx, "claim", f, pgerr.AsFenceError(f, pgerr.AsSetupError(err)), conn.sent())
 }
 
-// wrapNoConn wraps err, with which the wait for a connection ended.
+// wrapNoConn wraps an error from waiting for a connection. It adds ErrPoolExhausted if ctx ended
+// while all connections were in use.
 func (c *Claimer) wrapNoConn(ctx context.Context, f fencedstore.Fence, err error) error {
 	if ctx.Err() != nil && c.pool.Exhausted() {
 		err = fmt.Errorf("%w: %w", pgerr.ErrPoolExhausted, err)
@@ -148,8 +154,9 @@ func (c *Claimer) wrapNoConn(ctx context.Context, f fencedstore.Fence, err error
 	return pgerr.Wrap(ctx, "claim", f, err)
 }
 
-// query runs st at read committed, as one statement where the session's default allows it.
-// Unless result is nil, st returns one value in JSON.
+// query runs st at read committed. It tries autocommit first, and switches to explicit transactions
+// if the session defaults to another level. Unless result is nil, it decodes st's JSON value into
+// result.
 func (c *Claimer) query(ctx context.Context, conn conn, st pgsql.Statement, result any) error {
 	text, err := conn.query(ctx, st, c.needsExplicitTx.Load())
 	if pgerr.HasCode(err, pgerr.CodeIsolation) {
@@ -162,19 +169,19 @@ func (c *Claimer) query(ctx context.Context, conn conn, st pgsql.Statement, resu
 	return err
 }
 
-// pool is where claims get connections, with any client.
+// pool provides the connections for claims, from pgx or database/sql.
 type pool interface {
 	claimpool.Usage
 	acquire(ctx context.Context, lane claimpool.Lane) (conn conn, release func(), err error)
-	// shared reports whether every connection serves every caller. A wrapper may choose the
-	// database by the context.
+	// shared reports whether the claims of different callers may share a statement. They may not
+	// behind an unknown wrapper, which could choose the database from each caller's context.
 	shared() bool
 }
 
-// conn is a connection of a pool.
 type conn interface {
-	// query runs st, commits, and returns its one value; if explicit, after BEGIN at read
-	// committed. It replaces a session that has become read-only.
+	// query runs st, commits, and returns st's single value. It uses a READ COMMITTED transaction
+	// if explicit is true, and autocommit otherwise. If the session is read-only, it retries on
+	// another connection.
 	query(ctx context.Context, st pgsql.Statement, explicit bool) (string, error)
 	// sent reports whether a failed query may have reached the server.
 	sent() bool

@@ -12,10 +12,11 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 )
 
-// evictionCheckInterval is how soon a migration or a grant is noticed.
+// evictionCheckInterval is how long the answer to "can claims evict?" is cached. A migration or a
+// grant can change that answer.
 const evictionCheckInterval = time.Minute
 
-// evictionState is what the last look at the schema and the rights has found.
+// evictionState caches whether the schema and the role's rights allow eviction.
 type evictionState struct {
 	possible bool
 	at       time.Time
@@ -28,8 +29,9 @@ func (c *Claimer) Evicts() bool {
 	return state != nil && state.possible
 }
 
-// checkEviction follows the claim of a lock holder, and keeps Evicts up to date. Only the first
-// claims wait for each other's answer.
+// checkEviction refreshes the cached result of Evicts, if due, after a lock holder's successful
+// claim. Until there is a first result, concurrent callers wait for it. Later, one caller refreshes
+// it and the others do not wait.
 func (c *Claimer) checkEviction(ctx context.Context) {
 	if old := c.eviction.Load(); old != nil {
 		if time.Since(old.at) > evictionCheckInterval && c.eviction.CompareAndSwap(old, &evictionState{old.possible, time.Now()}) {
@@ -47,7 +49,8 @@ func (c *Claimer) checkEviction(ctx context.Context) {
 	}
 }
 
-// canEvictTimeout bounds the delay of a claim that has already succeeded.
+// canEvictTimeout limits queryCanEvict, which delays the return of a claim that has already
+// succeeded.
 const canEvictTimeout = time.Second
 
 func (c *Claimer) queryCanEvict(ctx context.Context) {
@@ -65,7 +68,9 @@ func (c *Claimer) queryCanEvict(ctx context.Context) {
 	c.eviction.Store(&evictionState{possible, time.Now()})
 }
 
-// checkOwnTransaction refuses to evict a transaction that is probably waiting for this very claim.
+// checkOwnTransaction returns an error if an open transaction of this process still guards an
+// older, released lock on f's resource. That transaction is probably waiting for this claim, and
+// must not be evicted.
 func checkOwnTransaction(f fencedstore.Fence) error {
 	if !txguard.OutlivesOlderLock(f) {
 		return nil

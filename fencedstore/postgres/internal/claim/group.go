@@ -14,14 +14,16 @@ import (
 const (
 	// maxGroupSize bounds the advisory locks of one transaction.
 	maxGroupSize = 128
-	// maxGroupDelay is the most that a busy claim, a slow network or a dead connection adds
-	// to other claims.
+	// maxGroupDelay is how long a group waits for the previous request before it is sent anyway.
+	// That request may be stuck on an older holder or a dead connection.
 	maxGroupDelay = 5 * time.Millisecond
-	// groupRetryInterval is how soon a migration or a grant is noticed.
+	// groupRetryInterval is how long claims are not grouped after claim_many was found missing or
+	// not granted.
 	groupRetryInterval = time.Minute
 )
 
-// groupResult is the outcome of a group. Without err, the other fences are claimed alone.
+// groupResult is the outcome of claiming several fences in one statement. If err is nil, each
+// caller whose fence is not in claimed retries alone.
 type groupResult struct {
 	claimed map[string]fencedstore.Fence // by resource
 	err     error
@@ -46,7 +48,8 @@ func (c *Claimer) claimInGroup(ctx context.Context, f fencedstore.Fence) (claime
 	return false, c.wrapNoConn(ctx, f, err)
 }
 
-// sendGroup seals the group only when it has a connection, so that a busy pool makes large groups.
+// sendGroup claims a group's fences in one statement. It calls seal, which closes the group to new
+// claims, only once it has a connection. So groups grow larger when the pool is busy.
 func (c *Claimer) sendGroup(ctx context.Context, seal func() []fencedstore.Fence) groupResult {
 	conn, release, err := c.pool.acquire(ctx, claimpool.GroupLane)
 	if err != nil {

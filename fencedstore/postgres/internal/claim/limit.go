@@ -7,18 +7,23 @@ import (
 )
 
 const (
-	// probeWait is the lock_timeout of a probe.
+	// probeWait is the lock_timeout of a probe: a claim attempt that must not tie up its
+	// connection.
 	probeWait = time.Millisecond
-	// maxProbePause is the longest pause between two probes of a claim.
+	// maxProbePause is the longest pause between two attempts of a blocked claim that has to poll.
 	maxProbePause = time.Second
-	// probeExitWait is the takeover.ExitWait of a probe. With less, take_over would shorten the 50 ms
-	// that it gives short transactions to end.
+	// probeExitWait is how long a probe waits for evicted sessions to exit. take_over first gives
+	// short transactions a quarter of this time to end, up to 50 ms, so a lower value would cut
+	// that grace period.
 	probeExitWait = 200 * time.Millisecond
 )
 
-// limiter keeps the busy claims of lock holders to half of a pool, or two connections. A claim
-// without a wait slot probes: it claims, and evicts when eviction is due, with a short
-// lock_timeout. So claims that wait for long hold up no takeover.
+// limiter keeps lock holders' claims that are blocked by older transactions from filling the pool.
+// They get half of its connections, but at least two.
+//
+// Only a claim with a wait permit may block on the server. The others poll with probes, which are
+// attempts with a minimal lock_timeout. A probe can evict too, so long waits never delay another
+// claim's eviction.
 type limiter struct{ current atomic.Pointer[semaphores] }
 
 type semaphores struct {
@@ -26,9 +31,9 @@ type semaphores struct {
 	wait, probe chan struct{}
 }
 
-// permit admits one attempt of a claim.
+// permit is the limiter's permission to use a connection for one claim attempt.
 type permit struct {
-	semaphore chan struct{} // nil if the attempt is not counted
+	semaphore chan struct{} // where to release the permit; nil if the attempt is exempt from the limit
 	probe     bool
 }
 
@@ -38,7 +43,8 @@ func (s permit) release() {
 	}
 }
 
-// forSize follows an sql.DB that changes its size.
+// forSize returns the semaphores for poolSize. It replaces them if the size has changed, as after
+// sql.DB.SetMaxOpenConns.
 func (l *limiter) forSize(poolSize int) *semaphores {
 	if old := l.current.Load(); old == nil || old.poolSize != poolSize {
 		l.current.CompareAndSwap(old, &semaphores{poolSize, make(chan struct{}, max(poolSize/2-1, 1)), make(chan struct{}, 1)})
@@ -46,8 +52,8 @@ func (l *limiter) forSize(poolSize int) *semaphores {
 	return l.current.Load()
 }
 
-// acquire admits the next attempt of t. It fails if ctx ends, or if a busy claim must give up.
-// A poolSize of 0 is unknown, and sets no limit.
+// acquire waits for a permit for t's next attempt. It returns false if ctx ends, or if a retry
+// reaches t.GiveUpAt. A poolSize of 0 means unknown, and sets no limit.
 func (l *limiter) acquire(ctx context.Context, poolSize int, t *pendingClaim) (s permit, ok bool) {
 	if poolSize == 0 || t.Lease == nil { // without a lease there is only one attempt
 		return permit{}, true
@@ -58,7 +64,7 @@ func (l *limiter) acquire(ctx context.Context, poolSize int, t *pendingClaim) (s
 		return permit{semaphore: sem.wait}, true
 	default:
 	}
-	if !t.skippedByGroup && t.busyErr == nil { // the resource is probably free
+	if !t.skippedByGroup && t.busyErr == nil { // a first attempt is unlikely to block, so probe without queuing
 		return permit{probe: true}, true
 	}
 	var probe chan struct{}
@@ -85,7 +91,8 @@ func (l *limiter) acquire(ctx context.Context, poolSize int, t *pendingClaim) (s
 	}
 }
 
-// probePause grows with the time since the claim began, and again since eviction became due.
+// probePause returns the backoff before a blocked claim's next attempt. The backoff grows with the
+// claim's age. It never extends past t.EvictAt, and starts again from zero there.
 func (t *pendingClaim) probePause() time.Duration {
 	pause := min(time.Since(t.Began), maxProbePause, time.Until(t.GiveUpAt)/2)
 	if t.Evicts() {

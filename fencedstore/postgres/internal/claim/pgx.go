@@ -12,7 +12,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 )
 
-// NewPgx returns a Claimer on db. spare lets it open connections beside a *pgxpool.Pool.
+// NewPgx returns a Claimer on db. If spare is true and db is a *pgxpool.Pool, claims open extra
+// connections when the pool is exhausted.
 func NewPgx(db pgxconn.DB, spare bool, config Config) *Claimer {
 	switch db := db.(type) {
 	case *pgxpool.Pool:
@@ -60,7 +61,8 @@ func (p pgxPool) OpenSpare() (claimpool.Pool[conn], func(), error) {
 	return pgxPool{pool: spare}, spare.Close, err
 }
 
-// pgxDB is a single connection, or a wrapper of which nothing is known.
+// pgxDB implements pool for a DB that is not a *pgxpool.Pool: a single connection, or an
+// application's wrapper.
 type pgxDB struct {
 	db     pgxconn.DB
 	connMu chan struct{} // serializes claims on a single connection; nil for a wrapper

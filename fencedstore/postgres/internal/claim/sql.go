@@ -61,8 +61,8 @@ func (p sqlPool) Acquire(ctx context.Context) (conn, func(), error) {
 	return sqlConn{SQLConn: c, pgxPoolSize: p.Size()}, release, err
 }
 
-// SpareSource implements [claimpool.Pool] for a DB on a pgx pool. The DB's connector would wait
-// for that pool.
+// SpareSource implements [claimpool.Pool] for a sql.DB on top of a pgx pool. It opens spare
+// connections directly with pgx, because the DB's connector would wait for the exhausted pgx pool.
 func (p sqlPool) SpareSource() claimpool.SpareSource[conn] {
 	return pgxPool{pool: p.underlyingPool(), spare: true}
 }
@@ -85,7 +85,9 @@ func (sqlPool) shared() bool { return true }
 
 type sqlConn struct {
 	*claimpool.SQLConn
-	pgxPoolSize int // of a pgx pool, whose idle sessions the DB does not count
+	// pgxPoolSize is the connection limit if the sql.DB is on top of a pgx pool, and otherwise 0.
+	// The DB's statistics miss that pool's idle sessions.
+	pgxPoolSize int
 }
 
 func (sqlConn) sent() bool { return true }
@@ -107,7 +109,9 @@ func (c sqlConn) query(ctx context.Context, st pgsql.Statement, explicit bool) (
 		if !c.isReadOnly(ctx, err) {
 			return value, err
 		}
-		// A hidden pool may have any number of old sessions, so no limit fits it.
+		// The session is read-only, so replace it. A DB that keeps no idle connections may be on
+		// top of a pool of unknown size, full of sessions to a former primary. Skip the rate limit
+		// on replacements to drain that pool.
 		mayHidePool := c.pgxPoolSize == 0 && c.KeepsNoIdle()
 		retry := others > 0 && (mayHidePool || c.AllowReplacement(c.maxSessions()))
 		if retry || mayHidePool {
@@ -132,7 +136,8 @@ func (c sqlConn) isReadOnly(ctx context.Context, err error) bool {
 	return pgerr.MayBeReadOnly(err)
 }
 
-// discard closes the session for good, also if a pgx pool lies below the DB.
+// discard closes the session for good, even if the sql.DB would return it to an underlying pgx
+// pool.
 func (c sqlConn) discard(ctx context.Context) {
 	_ = c.withPgxConn(func(conn *pgx.Conn) error {
 		if conn == nil {
@@ -143,8 +148,9 @@ func (c sqlConn) discard(ctx context.Context) {
 	c.Discard()
 }
 
-// queryOnce uses WithDriver, which discards the connection after a panic of a tracer. After
-// a panic in the queries of sql.Conn or sql.Tx, their Close and Rollback wait for ever.
+// queryOnce runs st without retries. It bypasses the query methods of sql.Conn and sql.Tx, because
+// their Close and Rollback block forever after a tracer panics in a query. WithDriver discards the
+// connection instead.
 func (c sqlConn) queryOnce(ctx context.Context, st pgsql.Statement, explicit bool) (value string, err error) {
 	stop := c.Limit(ctx)
 	defer stop()

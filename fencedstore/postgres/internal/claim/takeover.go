@@ -26,21 +26,22 @@ type pendingClaim struct {
 	fence  fencedstore.Fence
 	config *Config
 
-	skippedByGroup bool  // by a group, so the resource is probably busy
-	busyErr        error // of the last attempt
+	skippedByGroup bool  // a group failed to claim the fence, so the resource is probably busy
+	busyErr        error // the BusyError of the last attempt, or nil
 
 	evictErr error
-	eviction Eviction // not yet reported, if it has PIDs
+	eviction Eviction // the eviction that is still to be reported; without PIDs if there is none
 }
 
-// isEvictionDue reports whether it is time to evict, allowing for a lock_timeout that was rounded down.
-// A probe does not repeat an eviction that was refused.
+// isEvictionDue reports whether it is time to evict. It allows a millisecond of slack, because
+// lock_timeout is rounded down. Once an eviction has been denied, it is false for probes.
 func (t *pendingClaim) isEvictionDue(probe bool) bool {
 	return t.Evicts() && time.Until(t.EvictAt) < time.Millisecond && (!probe || t.evictErr == nil)
 }
 
-// nextLockTimeout is the lock_timeout of the next claim. lastConn says that other claims have no connection
-// meanwhile. A claim that will evict need not keep its place in the queue, and takes turns.
+// nextLockTimeout returns the lock_timeout for the claim's next attempt. lastConn says that the
+// attempt has the pool's last connection. A claim that can evict then waits only briefly, to let
+// other claims use the connection: it does not need its place in the server's lock queue.
 func (t *pendingClaim) nextLockTimeout(lastConn bool) time.Duration {
 	wait := t.config.LockTimeout
 	if !t.GiveUpAt.IsZero() {
@@ -55,7 +56,8 @@ func (t *pendingClaim) nextLockTimeout(lastConn bool) time.Duration {
 	return wait
 }
 
-// takeOver evicts and claims. If the resource stays busy, it returns busy, the claim's error.
+// takeOver evicts the older holder and claims t's fence. If the resource stays busy, it returns
+// timeoutErr, the error of the preceding attempt.
 func (c *Claimer) takeOver(ctx context.Context, conn conn, t *pendingClaim, probe bool, timeoutErr error) error {
 	var result struct {
 		Claimed         bool

@@ -8,18 +8,20 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 )
 
-// unflushedWait is how long DoTx waits for a connection, and for older transactions, before it
-// turns to Claim. Only Claim has a spare connection, and evicts.
+// unflushedWait is how long DoTx's fast path waits for a connection, and for older transactions.
+// DoTx then falls back to Claim, which can open a spare connection and evict.
 const unflushedWait = 100 * time.Millisecond
 
-// PrefersUnflushed reports whether DoTx should try Unflushed before Claim. On an exhausted pool,
-// grouped claims are cheaper. And only Claim keeps Evicts up to date.
+// PrefersUnflushed reports whether DoTx should try its fast path, [Claimer.Unflushed], before
+// Claim. It should not if the pool is exhausted, where grouped claims are cheaper, or if the
+// eviction check is due, which only Claim runs.
 func (c *Claimer) PrefersUnflushed() bool {
 	return !c.pool.Exhausted() && !c.isEvictionCheckDue()
 }
 
-// Unflushed returns the statement with which DoTx claims the inner fences of ctx, or false if one
-// statement cannot claim them.
+// Unflushed returns the claim statement that DoTx sends with its BEGIN, and whose commit may skip
+// the disk flush. It covers the fences of the innermost lock or set in ctx. The result is false if
+// one statement cannot claim them all.
 func (c *Claimer) Unflushed(ctx context.Context) (pgsql.Statement, bool) {
 	inner, _ := fencedstore.Tenures(ctx)
 	if len(inner) == 1 {
@@ -40,8 +42,9 @@ func (c *Claimer) isEvictionCheckDue() bool {
 	return !c.config.DisableEviction && (state == nil || time.Since(state.at) > evictionCheckInterval)
 }
 
-// UntilExhausted returns the context for DoTx's wait for a connection. It does not end while the
-// pool has room, which would abort the opening of a connection.
+// UntilExhausted returns the context in which DoTx waits for a connection. The context is canceled
+// once a periodic check finds the pool exhausted. A plain timeout would also abort a connection
+// that is merely slow to open.
 func (c *Claimer) UntilExhausted(ctx context.Context) (wait context.Context, stop func()) {
 	wait, cancel := context.WithCancel(ctx)
 	var check func()
