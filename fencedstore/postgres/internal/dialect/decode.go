@@ -17,11 +17,12 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 )
 
-// Decode implements [sqlwrap.Decoder] for pgx's driver. It gives the connection's own type map the
-// bytes that the server sent, and never encodes a value again.
+// Decode implements [sqlwrap.Decoder] for pgx's driver. It scans a buffered value into dest with
+// the connection's type map. That needs the server's original bytes, so it fails for values that
+// the driver has already parsed.
 func (s *session) Decode(ctx context.Context, typeName string, value driver.Value, dest any) error {
 	if v := reflect.ValueOf(dest); v.Kind() == reflect.Pointer && v.IsNil() {
-		return errors.New("destination pointer is nil") // as pgx says; database/sql would call a nil Scanner
+		return errors.New("destination pointer is nil") // match pgx's error; database/sql would call Scan on the nil pointer
 	}
 	if !isScannedByPgx(dest) {
 		return driver.ErrSkip
@@ -54,7 +55,8 @@ func errNeedsTransaction(typeName string, dest any) error {
 	return fmt.Errorf("cannot scan a buffered %s into %T: if pgx supports that, run the query in a transaction", typeName, dest)
 }
 
-// maxPointers ends the walk along a pointer type that points to itself.
+// maxPointers limits how many pointers isScannedByPgx follows, in case of a recursive type such as
+// `type P *P`.
 const maxPointers = 8
 
 // isScannedByPgx reports whether pgx's driver fills dest itself, and not through database/sql.
@@ -84,9 +86,12 @@ func isScannedByPgx(dest any) bool {
 // firstUserOID is the lowest OID of a type that is not built into Postgres.
 const firstUserOID = 16384
 
-// typeOID reverses the driver's ColumnTypeDatabaseTypeName, which is the OID of an unknown type, and
-// otherwise the name in upper case. It fails for a program's registered types, whose names may repeat
-// in other schemas. Arrays of enums pass, because all are decoded alike. types may be nil.
+// typeOID returns the OID for a result of pgx's ColumnTypeDatabaseTypeName: an upper-case type
+// name, or the decimal OID of a type that pgx does not know.
+//
+// ok is false if types is nil. It is also false for a type that the application has registered,
+// because another schema may have a type of the same name. Enum arrays are accepted, because they
+// all decode alike.
 func typeOID(types *pgtype.Map, name string) (oid uint32, ok bool) {
 	if types == nil {
 		return 0, false
@@ -113,7 +118,8 @@ func (s *session) typeMap(ctx context.Context) *pgtype.Map {
 		return conn.TypeMap()
 	}
 	if s.hiddenTypes == nil {
-		// A tracer hides the connection, but passes arguments on. The statement's outcome does not matter.
+		// A tracing driver hides the pgx connection, but forwards arguments. So send an empty
+		// statement with an argument that pgx calls back with its connection.
 		callback := connCallback(func(conn *pgx.Conn) { s.hiddenTypes = conn.TypeMap() })
 		_, _ = s.conn.ExecContext(ctx, "-- fenced: find the types of pgx", []driver.NamedValue{{Ordinal: 1, Value: callback}})
 	}

@@ -23,7 +23,8 @@ type Postgres struct {
 // New returns the dialect of a connector whose transactions have the given idle timeout.
 func New(idle pgguard.IdleFunc) *Postgres { return &Postgres{idle: idle} }
 
-// CanClaim reports whether h is known to be wrapped, and on a driver that can send a claim with BEGIN.
+// CanClaim reports whether h can send a claim in the same round trip as BEGIN. That needs a guarded
+// handle directly on pgx's driver.
 func CanClaim(h *sqlwrap.Handle) bool {
 	c := h.Connector()
 	if c == nil {
@@ -42,12 +43,13 @@ func (*Postgres) CheckAutocommit(text sqltext.Text) error { return pgguard.Check
 // ClassifyUnguarded implements [sqlwrap.Dialect].
 func (*Postgres) ClassifyUnguarded(err error) error { return pgerr.AsUnfencedError(err) }
 
-// NewSession implements [sqlwrap.Dialect]. The short cuts for pgx and lib/pq apply only to their
-// own connections, so that a wrapper in between sees every statement.
+// NewSession implements [sqlwrap.Dialect]. It uses the fast paths for pgx and lib/pq only if conn
+// comes directly from that driver, so that a tracer in between sees every statement.
 func (p *Postgres) NewSession(_ context.Context, conn *sqlwrap.Conn) (sqlwrap.Session, error) {
 	s := &session{dialect: p, conn: conn}
 	s.open = s.openWith(conn.Run)
-	s.forcesReadWrite = conn.Package() != sqldriver.Pgx && conn.Package() != sqldriver.Pgdriver // a wrapper may hide lib/pq
+	// lib/pq begins transactions with READ WRITE, and an unknown driver may wrap lib/pq.
+	s.forcesReadWrite = conn.Package() != sqldriver.Pgx && conn.Package() != sqldriver.Pgdriver
 	switch conn.Package() {
 	case sqldriver.Pgx:
 		if pgxConn := pgxconn.FromDriver(conn.Driver()); pgxConn != nil {

@@ -15,10 +15,10 @@ import (
 type statementCache struct {
 	conn          *sqlwrap.Conn
 	prepared      map[string]driver.Stmt
-	poolerChecked bool // prepared is nil if the connection leads to a pooler
+	poolerChecked bool // checkDirect has run; it leaves prepared nil behind a pooler
 }
 
-// run is a [pgguard.RunFunc].
+// run executes sql, through a cached prepared statement where possible.
 func (c *statementCache) run(ctx context.Context, sql string, args ...any) error {
 	if err := c.checkDirect(ctx); err != nil {
 		return err
@@ -34,7 +34,9 @@ func (c *statementCache) run(ctx context.Context, sql string, args ...any) error
 		}
 		c.prepared[sql] = stmt
 	}
-	// The statement would wait for its cancel request. lib/pq sends one anyway, for the transaction that ctx has begun.
+	// If its context ends, a prepared statement of lib/pq blocks until its cancel request is done,
+	// which can hang on a silent server. So hide the cancellation. lib/pq still cancels the query,
+	// because the transaction was begun with ctx.
 	err := c.conn.RunPrepared(context.WithoutCancel(ctx), stmt, args...)
 	if pgerr.HasCode(err, pgerr.CodeNoStatement) {
 		clear(c.prepared)
@@ -42,8 +44,9 @@ func (c *statementCache) run(ctx context.Context, sql string, args ...any) error
 	return err
 }
 
-// checkDirect enables the cache if the server process is the one that accepted the connection. A
-// pooler makes up a process ID. Behind it, lib/pq's name for a statement could be another client's.
+// checkDirect enables the cache unless the connection goes through a pooler, where lib/pq's
+// statement names could collide with another client's. A pooler reports a made-up process ID at
+// login, which differs from pg_backend_pid().
 func (c *statementCache) checkDirect(ctx context.Context) error {
 	if c.poolerChecked {
 		return nil
@@ -54,7 +57,7 @@ func (c *statementCache) checkDirect(ctx context.Context) error {
 	}
 	c.poolerChecked = true
 	conn := reflect.ValueOf(c.conn.Driver()).Elem()
-	for _, name := range []string{"pid", "processID"} { // by the version of lib/pq
+	for _, name := range []string{"pid", "processID"} { // the field's name depends on the version of lib/pq
 		if field := conn.FieldByName(name); field.CanInt() && strconv.FormatInt(field.Int(), 10) == pid {
 			c.prepared = map[string]driver.Stmt{}
 		}

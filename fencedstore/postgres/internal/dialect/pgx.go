@@ -20,8 +20,8 @@ var isolationLevels = map[sql.IsolationLevel]pgx.TxIsoLevel{
 	sql.LevelSerializable:    pgx.Serializable,
 }
 
-// openBatched sends BEGIN and the guard as one batch of pgx. It leaves other isolation levels, and
-// broken connections, to the driver.
+// openBatched returns an openFunc that sends BEGIN and the guard in one pgx batch. It falls back to
+// byDriver if conn is closed, or if the isolation level is not in isolationLevels.
 func (s *session) openBatched(conn *pgx.Conn, byDriver openFunc) openFunc {
 	return func(ctx context.Context, opts sqlwrap.TxOptions, opening []pgsql.Statement) (driver.Tx, error) {
 		level, known := isolationLevels[sql.IsolationLevel(opts.Isolation)]
@@ -45,7 +45,7 @@ func (s *session) openBatched(conn *pgx.Conn, byDriver openFunc) openFunc {
 	}
 }
 
-// pgxTx is a driver.Tx.
+// pgxTx adapts a pgx.Tx to driver.Tx.
 type pgxTx struct {
 	ctx context.Context
 	tx  pgx.Tx
@@ -57,11 +57,12 @@ func (t pgxTx) Commit() error { return t.tx.Commit(t.ctx) }
 // Rollback implements driver.Tx.
 func (t pgxTx) Rollback() error { return t.tx.Rollback(t.ctx) }
 
-// implicitTx is the transaction around a lone statement.
+// implicitTx is the transaction that is added to guard a statement sent outside any transaction.
 type implicitTx struct {
 	pgxTx
 	conn *sqlwrap.Conn
 }
 
-// Rollback implements driver.Tx. After the context has ended, pgx's own would close the connection.
+// Rollback implements driver.Tx. It avoids pgx.Tx.Rollback, which closes the connection if the
+// context has ended.
 func (t implicitTx) Rollback() error { return t.conn.Finish(t.ctx, "rollback") }

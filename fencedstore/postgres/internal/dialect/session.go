@@ -27,7 +27,7 @@ type session struct {
 	// forcesReadWrite says that the driver may begin with READ WRITE unasked, as lib/pq does.
 	forcesReadWrite bool
 
-	hiddenTypes *pgtype.Map // of a pgx connection below a tracer, once they are needed
+	hiddenTypes *pgtype.Map // caches pgx's type map if a tracing driver hides the connection
 }
 
 // openFunc begins a transaction and runs opening. After an error no transaction is open.
@@ -39,14 +39,16 @@ func (*session) PreparesArgs() bool { return false }
 // abandonTimeout bounds Abandon, which delays the caller who gives the connection back.
 const abandonTimeout = 250 * time.Millisecond
 
-// Abandon implements [sqlwrap.Session]. A connection of stdlib.GetPoolConnector goes back to pgx's
-// pool, which reuses it unless it is closed or in a transaction.
+// Abandon implements [sqlwrap.Session]. With stdlib.GetPoolConnector, a discarded connection goes
+// back to pgx's pool. Abandon closes the connection or leaves it in a transaction, so that the pool
+// does not reuse it.
 func (s *session) Abandon(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, abandonTimeout)
 	defer cancel()
 	if conn := pgxconn.FromDriver(s.conn.Driver()); conn != nil {
 		_ = conn.Close(ctx)
-	} else if name := s.conn.Package(); name != sqldriver.LibPQ && name != sqldriver.Pgdriver { // a wrapper may hide pgx
+	} else if name := s.conn.Package(); name != sqldriver.LibPQ && name != sqldriver.Pgdriver {
+		// An unknown driver may wrap pgx, whose pool drops a connection with an open transaction.
 		_ = s.conn.Run(ctx, "begin")
 	}
 }
@@ -56,13 +58,17 @@ func (s *session) InTransaction(ctx context.Context) (bool, error) {
 	return InTransaction(ctx, s.conn.Conn)
 }
 
-// InTransaction is a [claimpool.Probe].
+// InTransaction reports whether conn has an open transaction. Except on pgx's driver, it asks the
+// server.
 func InTransaction(ctx context.Context, conn sqldriver.Conn) (bool, error) {
 	if pgxConn := pgxconn.FromDriver(conn.Conn); pgxConn != nil {
 		return pgxConn.PgConn().TxStatus() != 'I', nil
 	}
 	result, err := conn.ExecContext(ctx, pgsql.InTransaction, nil)
-	if errors.Is(err, driver.ErrSkip) { // a wrapper that only prepares; the server logs this error
+	// Some driver wrappers support only prepared statements, in which pgsql.InTransaction does not
+	// work. Fall back to SAVEPOINT, which fails outside a transaction, at the cost of an error in
+	// the server's log.
+	if errors.Is(err, driver.ErrSkip) {
 		err = conn.Run(ctx, "savepoint fenced_probe")
 		if err == nil || pgerr.HasCode(err, pgerr.CodeNoTransaction) {
 			return err == nil, nil
@@ -94,7 +100,7 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxO
 		}
 		return t, nil
 	}
-	opts.ReadOnly = false // see Guarder.ReadOnly
+	opts.ReadOnly = false // the guard may lock a row, so Opening sets READ ONLY after it
 	err = pgerr.Retry(func() error {
 		t.inner, err = s.open(ctx, opts, t.Opening(fs))
 		return err
@@ -119,7 +125,8 @@ func (s *session) wrapBeginError(ctx context.Context, fs txguard.Fences, err err
 	return pgerr.WrapBegin(ctx, fs.First(), err)
 }
 
-// openWith returns the openFunc that uses the driver's BeginTx, and then run.
+// openWith returns an openFunc that calls the driver's BeginTx, and then sends the opening
+// statements through run.
 func (s *session) openWith(run pgguard.RunFunc) openFunc {
 	return func(ctx context.Context, opts sqlwrap.TxOptions, opening []pgsql.Statement) (driver.Tx, error) {
 		if opts.Claim != nil {
@@ -139,8 +146,8 @@ func (s *session) openWith(run pgguard.RunFunc) openFunc {
 	}
 }
 
-// checkReadOnly returns err of a transaction that has ended, as an ErrReadOnly if the session is
-// read-only.
+// checkReadOnly wraps err in ErrReadOnly if it was caused by a read-only session. It may query the
+// server, so the failed transaction must have ended.
 func (s *session) checkReadOnly(ctx context.Context, err error) error {
 	if !pgerr.MayBeFormerPrimary(err) || !pgerr.HasCode(s.conn.Run(ctx, pgsql.RequireWritable), pgerr.CodeReadOnly) {
 		return err

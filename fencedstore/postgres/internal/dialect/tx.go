@@ -25,11 +25,11 @@ type tx struct {
 	pgguard.Guarder
 	session      *session
 	inner        driver.Tx
-	ctx          context.Context // of Begin; the driver commits under it
+	ctx          context.Context // the context of Begin, which the driver also uses for the commit
 	implicitText sqltext.Text    // the statement of an implicit transaction
 
-	lease       fencedstore.Lease // of the latest guard
-	lastSent    time.Time         // when the last statement was sent; zero until a fence is met
+	lease       fencedstore.Lease // the lease of the most recently guarded fences
+	lastSent    time.Time         // when the last statement was sent; zero while the transaction has no fence
 	maybeFailed bool              // a statement returned an error
 	failure     error             // why the server will answer COMMIT with a rollback
 	rolledBack  bool
@@ -42,7 +42,9 @@ func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) 
 	if err != nil {
 		t.maybeFailed = true
 	}
-	if pgerr.MayBeFormerPrimary(err) { // a failed transaction cannot ask whether the session is read-only
+	// The server may be a read-only former primary. The failed transaction cannot run a query to
+	// confirm that, so discard the connection on suspicion.
+	if pgerr.MayBeFormerPrimary(err) {
 		t.session.conn.DiscardReadOnly()
 	}
 	if t.isRefusedBySession(err) {
@@ -62,7 +64,8 @@ func (t *tx) Admit(_ context.Context, text sqltext.Text) error {
 	return pgguard.CheckInTx(text, sql.ErrTxDone)
 }
 
-// Classify implements [sqlwrap.Tx]. The server itself refuses the statements after an error.
+// Classify implements [sqlwrap.Tx]. It need not block later statements, because Postgres itself
+// refuses them in a failed transaction.
 func (t *tx) Classify(ctx context.Context, err error) error {
 	t.maybeFailed = true
 	if t.rolledBack {
@@ -74,9 +77,10 @@ func (t *tx) Classify(ctx context.Context, err error) error {
 	return pgerr.AsUnfencedError(err)
 }
 
-// Verify implements [sqlwrap.Tx]. In doubt it asks the server: pgdriver reports the COMMIT of a
-// failed transaction as a success, and an eviction looks like a lost reply, as does an idle
-// timeout to lib/pq.
+// Verify implements [sqlwrap.Tx]. If the transaction may have failed or been ended, Verify tests it
+// with a query, because the result of COMMIT would mislead:
+//   - pgdriver reports the COMMIT of a failed transaction as a success.
+//   - An eviction looks like a lost reply. On lib/pq, so does an idle timeout.
 func (t *tx) Verify(ctx context.Context) error {
 	idle := cmp.Or(t.Idle(t.lease), pgsql.DefaultIdle)
 	if !t.maybeFailed && !txguard.LeaseOver(ctx) && time.Since(t.lastSent) <= idle/2 {
@@ -110,8 +114,9 @@ func (t *tx) Commit() (unknown bool, err error) {
 	return true, err
 }
 
-// maySucceedLate reports whether a commit after the end of its context is a true success. pgdriver
-// sends no cancel request, and a plain read has nothing to lose.
+// maySucceedLate reports whether to trust a commit that succeeded after its context had ended.
+// Normally the driver may have canceled the wait for a standby. But pgdriver never cancels, and a
+// pure read has nothing to replicate.
 func (t *tx) maySucceedLate() bool {
 	return t.session.conn.Package() == sqldriver.Pgdriver || sqlscan.WritesNothing(t.implicitText)
 }
