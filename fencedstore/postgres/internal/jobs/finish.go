@@ -57,9 +57,9 @@ func (q *Queue) beginFinish(ctx context.Context, conn *pgxconn.Conn, j Job) (tx 
 	return tx, state, err
 }
 
-// lockRow is the work of a Finish whose job is done already. The lock counts as a write. Only a
-// commit that has written waits for a synchronous standby, and the wait of the first Finish may
-// have been cancelled.
+// lockRow replaces the callback when Finish is repeated for a finished job. The first Finish may
+// not have reached the synchronous standby, so this commit must wait for the standby. Only
+// transactions that write do so, and a row lock counts as a write.
 func (q *Queue) lockRow(ctx context.Context, tx pgx.Tx, j Job) error {
 	if _, err := tx.Exec(ctx, "select from "+q.table+" where id = $1::int8 for key share", j.ID); err != nil {
 		return pgerr.Wrap(ctx, "finish", q.fence(j), err)
@@ -94,8 +94,8 @@ func (q *Queue) Postpone(ctx context.Context, j Job, d time.Duration) error {
 	return fencedstore.ReportWrite(ctx, state.verdict(f))
 }
 
-// queueUpdate adds to b an UPDATE of the attempt's row, whose args begin at $3, and a query of
-// that row. Sending b fills in the result.
+// queueUpdate adds two statements to b: an UPDATE of j's row, and a SELECT of that row. assignment
+// refers to args as $3 and up. The returned state is filled in when b's results are read.
 func (q *Queue) queueUpdate(b *pgx.Batch, j Job, assignment string, args ...any) *jobState {
 	s := &jobState{}
 	update := "update " + q.table + " set " + assignment + " where id = $1::int8 and attempt = $2::int8 and done_at is null"
@@ -115,15 +115,15 @@ func (q *Queue) queueUpdate(b *pgx.Batch, j Job, assignment string, args ...any)
 	return s
 }
 
-// jobState is a row as a statement about an attempt left it.
+// jobState is the state of a job's row after the UPDATE of Finish or Postpone.
 type jobState struct {
 	found   bool
-	changed bool // by the statement
+	changed bool // the UPDATE affected the row
 	attempt int64
 	done    bool
 }
 
-// verdict is nil when the statement changed the row.
+// verdict returns an error that says why the UPDATE did not change the job's row, or nil if it did.
 func (s jobState) verdict(f fencedstore.Fence) error {
 	switch {
 	case s.changed:

@@ -33,7 +33,9 @@ func RunOnce(ctx context.Context, db pgxconn.DB, key string, fn func(tx pgx.Tx) 
 		return false, call.Wrap(ctx, asOnceError(ctx, err))
 	}
 	if !first {
-		fn = nil // fencedstore.once has written, so the commit still waits for a standby
+		// Skip the work, but still commit. fencedstore.once always writes, so this commit waits
+		// until a synchronous standby has the first caller's work too.
+		fn = nil
 	}
 	committed, err := pgxtx.Run(ctx, conn, tx, call.WrapCommit, fn)
 	return first && committed, err
@@ -100,7 +102,8 @@ func checkKey(key string) error {
 	return nil
 }
 
-// asOnceError converts err of fencedstore.once, whose wait either of the session's timeouts may end.
+// asOnceError converts an error of fencedstore.once. If lock_timeout or statement_timeout ended its
+// wait for another caller, the result is an ErrInProgress.
 func asOnceError(ctx context.Context, err error) error {
 	if pgerr.HasCode(err, pgerr.CodeLockTimeout) || (pgerr.HasCode(err, pgerr.CodeCancelled) && ctx.Err() == nil) {
 		err = fmt.Errorf("%w: %w", pgerr.ErrInProgress, err)

@@ -23,16 +23,17 @@ type Queue struct {
 	db          pgxconn.DB
 	table       string // quoted
 	maxAttempts int
-	// needsExplicitTx is set once Take has met a 40001: the session's default isolation level does not
-	// go with SKIP LOCKED.
+	// needsExplicitTx makes Take begin a READ COMMITTED transaction. It is set after a
+	// serialization failure, which SKIP LOCKED can cause if the session defaults to a higher
+	// isolation level.
 	needsExplicitTx atomic.Bool
 }
 
 // Job is one attempt at a row.
 type Job struct{ ID, Attempt int64 }
 
-// validate refuses what Take cannot have returned. A row that was never taken has attempt
-// 0, so that a Job with attempt 0 would pass for its latest.
+// validate rejects a Job that Take cannot have returned. Otherwise a Job with attempt 0 could
+// finish a row that was never taken.
 func (j Job) validate() error {
 	if j.Attempt < 1 {
 		return pgerr.Package.Invalid("j", fmt.Sprintf("has the attempt %d: nobody took it", j.Attempt))
@@ -83,8 +84,8 @@ func (q *Queue) Take(ctx context.Context, n int, lease time.Duration) ([]Job, er
 	return jobs, nil
 }
 
-// take is one statement where the session's default isolation level allows it.
-// sent says that an error may hide a commit.
+// take runs takeStatement in autocommit, or in a READ COMMITTED transaction once autocommit has
+// caused a serialization failure. If sent is true, jobs may have been taken despite an error.
 func (q *Queue) take(ctx context.Context, conn *pgxconn.Conn, n int, lease time.Duration) (jobs []Job, sent bool, err error) {
 	query := func(db pgxconn.Sender) (err error) {
 		jobs, err = pgxconn.QueryAll(ctx, db, q.takeStatement(n, lease), pgx.RowToStructByPos[Job])
@@ -104,9 +105,11 @@ func (q *Queue) take(ctx context.Context, conn *pgxconn.Conn, n int, lease time.
 	return jobs, sent, err
 }
 
-// takeStatement compares with now(), not clock_timestamp(), so that the index can be used. Since
-// the CTE locks rows, Postgres does not fold it into the UPDATE, which might then take more than
-// n. The casts are for tables with other types: a job whose columns cannot be read is not handed out.
+// takeStatement returns the UPDATE that leases up to n due jobs.
+//   - It compares due with now(), because clock_timestamp() cannot use the index.
+//   - Postgres never inlines a CTE that locks rows. Inlined, it might take more than n jobs.
+//   - The casts in RETURNING are for tables with other column types. A value that is not a valid
+//     int8 fails the statement, so no job is taken that the client cannot scan.
 func (q *Queue) takeStatement(n int, lease time.Duration) pgsql.Statement {
 	sql := "with due as (select id from " + q.table + " where done_at is null and due <= now()" +
 		" and ($3::int8 = 0 or coalesce(attempt, 0) < $3::int8) order by due, id limit $1::int8 for update skip locked)" +
