@@ -10,12 +10,15 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
-// A call makes its error in two steps. The first depends on the statement that failed:
-// AsFenceError if the statement compares the call's fence, AsSetupError if it only calls the
-// schema, AsUnfencedError if it is the caller's. The second is in wrap.go.
+// A driver's error is converted in two steps. The first depends on the statement that failed:
+//   - AsFenceError, if the statement checks the call's fence
+//   - AsSetupError, if it only calls a function of the schema fencedstore
+//   - AsUnfencedError, if it is the application's SQL
+//
+// The functions in wrap.go then name the call, and decide whether its outcome is known.
 
-// refusal has the text of verdict, and also matches cause. Unlike an error from [storekit.AlsoMatch],
-// its type tells the functions in wrap.go that the call was refused.
+// refusal is an error with the message of verdict that matches both verdict and cause. It has its
+// own type so that the functions in wrap.go can recognize a refused call.
 type refusal struct{ verdict, cause error }
 
 func (e *refusal) Error() string   { return e.verdict.Error() }
@@ -28,7 +31,7 @@ func (e *refusal) Unwrap() []error { return []error{e.verdict, e.cause} }
 // server's, because a caller that stops on ErrStale would give up a healthy lock.
 func AsFenceError(f fencedstore.Fence, err error) error {
 	code, detail := SQLState(err)
-	mark, _ := fencedstore.ParseID(detail) // 0, not known, if it is no fence ID
+	mark, _ := fencedstore.ParseID(detail) // if detail is not a fence ID, mark is 0, which means unknown
 	switch code {
 	case CodeStale:
 		return &refusal{&fencedstore.StaleError{Fence: f, Newest: mark}, err}
@@ -36,7 +39,7 @@ func AsFenceError(f fencedstore.Fence, err error) error {
 		return &refusal{&fencedstore.FenceReusedError{Fence: f}, err}
 	case CodeNotClaimed:
 		notClaimed := &fencedstore.NotClaimedError{Fence: f, Newest: mark}
-		if errors.Is(err, ErrReadOnly) { // the likelier cause comes first in the text
+		if errors.Is(err, ErrReadOnly) { // probably a former primary, so the message says "read-only" first
 			return &refusal{AsReadOnly(notClaimed), err}
 		}
 		return &refusal{notClaimed, err}
@@ -58,13 +61,14 @@ func AsSetupError(err error) error {
 	return err
 }
 
-// RunGrants words the remedy for a missing right in the schema. args are those of the command.
+// RunGrants returns the advice to run `fenced grants` with args, for error messages about missing
+// rights.
 func RunGrants(args string) string {
 	return "as the schema's owner, run what `fenced grants " + args + "` prints"
 }
 
-// AsUnfencedError converts err of any statement. The refusal of a protected table that was shown
-// no fence becomes an *UnfencedError.
+// AsUnfencedError returns an *UnfencedError if err says that a protected table refused a write
+// without a fence. Other errors are returned unchanged.
 func AsUnfencedError(err error) error {
 	if err == nil {
 		return nil
@@ -82,8 +86,9 @@ func AsReadOnly(err error) error { return fmt.Errorf("%w: %w", ErrReadOnly, err)
 // other connections, the last time on a new connection.
 func AsBadConn(err error) error { return &refusal{err, driver.ErrBadConn} }
 
-// asLockTableError makes err an ErrLockTableFull if the lock table is full. Only the hint tells this
-// from other shortages of memory, and names the setting in every language.
+// asLockTableError wraps err in ErrLockTableFull if the server's lock table is full. Other memory
+// shortages have the same SQLSTATE, so it looks in the hint for the setting's name, which is never
+// translated.
 func asLockTableError(err error) error {
 	if HasCode(err, CodeOutOfMemory) && strings.Contains(hint(err), "max_locks_per_transaction") && !errors.Is(err, ErrLockTableFull) {
 		return fmt.Errorf("%w: %w", ErrLockTableFull, err)

@@ -37,7 +37,8 @@ var (
 	ErrSuppressed = errors.New("the database left the row as it was")
 )
 
-// The oldest schemas, by the number of their migration. Newer schemas stay compatible.
+// The minimum schema version for each feature. A version is a migration's number, and newer schemas
+// stay compatible.
 const (
 	// BaseSchema has claims and guards.
 	BaseSchema = 4
@@ -59,7 +60,8 @@ type Constructors struct {
 	Callback func(err error) error
 	Rights   func(role string, missing []string) error
 	Schema   func(have, want int) error
-	// NoSchema is Schema for a database that is known to have no schema fencedstore.
+	// NoSchema makes the SchemaError for a database in which the schema fencedstore is not
+	// installed.
 	NoSchema func(want int) error
 	Unfenced func(resource string, err error) error
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 )
 
-// The SQLSTATEs of the SQL functions. Class ZF belongs to no standard, so that code that repeats a
-// transaction on 40001 leaves them alone.
+// The SQLSTATEs that the schema's functions raise. They have their own class, ZF, so that code that
+// retries on 40001 does not retry them.
 const (
 	CodeStale      = "ZF001"
 	CodeReused     = "ZF002"
@@ -117,16 +117,20 @@ func MayBeFormerPrimary(err error) bool {
 	return err != nil && (MayBeReadOnly(err) || HasCode(err, CodeNotClaimed))
 }
 
-// MayBeOutdatedClaim reports whether err says that another holder has the ID. A leader takes that
-// as proof of its own claim, but a former primary says so too, before the statement writes.
+// MayBeOutdatedClaim reports whether err says that another holder has claimed the same fence ID. An
+// elected leader provokes this error to confirm that its own claim still exists. But a read-only
+// former primary gives the same answer from outdated data, so callers must check that the session
+// is writable.
 func MayBeOutdatedClaim(err error) bool { return err != nil && HasCode(err, CodeReused) }
 
 // maxAttempts bounds Retry.
 const maxAttempts = 3
 
-// Retry repeats try, which has no effect if it fails, for two reasons. With 40001, another
-// transaction came between the snapshot and the lock. With 26000, the server has forgotten a
-// prepared statement, as after DEALLOCATE ALL, and so has the client now.
+// Retry calls try, which must have no effect if it fails, up to maxAttempts times. It retries
+// after:
+//   - 40001: another transaction committed between try's snapshot and its lock.
+//   - 26000: the server has lost a prepared statement, as after DEALLOCATE ALL. The client
+//     prepares it again on the next attempt.
 func Retry(try func() error) error {
 	for attempt := 1; ; attempt++ {
 		err := try()
@@ -137,8 +141,8 @@ func Retry(try func() error) error {
 	}
 }
 
-// NotCommitted reports whether err rules a commit out. Unless sent is true, an error that is not
-// the server's comes from before anything was sent.
+// NotCommitted reports whether err proves that nothing was committed. sent says whether the request
+// may have reached the server. If it is false, any client-side error counts as proof.
 func NotCommitted(err error, sent bool) bool {
 	if errors.Is(err, ErrNotReplicated) || errors.Is(err, ErrLateCommit) {
 		return false
@@ -163,7 +167,7 @@ func onlyFailedToConnect(err error) bool {
 		return true
 	case interface{ Unwrap() error }:
 		return onlyFailedToConnect(err.Unwrap())
-	case interface{ Unwrap() []error }: // Connect2 joins an error for each address, and then the context's
+	case interface{ Unwrap() []error }: // pgx.Connect2 joins one error for each address, followed by the context's error
 		parts := err.Unwrap()
 		for i, part := range parts {
 			contextEnded := i > 0 && (part == context.Canceled || part == context.DeadlineExceeded)
@@ -181,8 +185,8 @@ func CommitRolledBack(err error) bool {
 	return errors.Is(err, txguard.ErrRolledBack) || errors.Is(err, sql.ErrTxDone) || NotCommitted(err, true) || libpqRolledBack(err)
 }
 
-// libpqRolledBack reports whether lib/pq rolled back instead, because a statement of the
-// transaction had failed. Its error has no type and no SQLSTATE.
+// libpqRolledBack reports whether err says that lib/pq's Commit rolled back a failed transaction.
+// That error has no type or SQLSTATE, so its message is compared.
 func libpqRolledBack(err error) bool {
 	for ; err != nil; err = errors.Unwrap(err) {
 		if strings.EqualFold(err.Error(), "pq: could not complete operation in a failed transaction") {
@@ -192,16 +196,17 @@ func libpqRolledBack(err error) bool {
 	return false
 }
 
-// isConnectionException reports whether the error may be a pooler's, about a server that has gone.
-// Only a server goes on with the session afterwards.
+// isConnectionException reports whether code is in SQLSTATE class 08. A pooler sends such an error
+// when it loses its server, possibly after a commit, and then disconnects. If the connection
+// survives, the error came from the server itself.
 func isConnectionException(code string) bool { return strings.HasPrefix(code, "08") }
 
-// fatalCodePrefixes begin the SQLSTATEs with which a server may end a session during a commit:
-// lost connections, timeouts, exhausted resources, shutdowns, I/O and internal errors.
+// fatalCodePrefixes match the SQLSTATEs with which a server may end a session during a commit: lost
+// connections, timeouts, exhausted resources, shutdowns, I/O and internal errors.
 var fatalCodePrefixes = []string{"08", "25P04", "53", "57P", "58", "XX"}
 
-// endedSession reports whether the server may have committed and then ended the session
-// with err. A session that was idle inside the transaction has not committed.
+// endedSession reports whether err is a fatal error that the server may have sent after committing.
+// An idle-in-transaction timeout does not count, because it can only occur before COMMIT.
 func endedSession(err error) bool {
 	code, _ := SQLState(err)
 	severity := cmp.Or(field(err, 'V'), field(err, 'S'))
@@ -214,6 +219,6 @@ func endedSession(err error) bool {
 	case "FATAL", "PANIC":
 		return code != CodeIdleTimeout
 	}
-	// lib/pq has the severity only in the language of lc_messages.
+	// lib/pq reports only the translated severity, so fall back to the SQLSTATE.
 	return slices.ContainsFunc(fatalCodePrefixes, func(class string) bool { return strings.HasPrefix(code, class) })
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
-// Wrap wraps err of a call that certainly had no effect.
+// Wrap converts the error of a call that certainly had no effect. It reports a refused write to the
+// observers, and adds op and f to other errors.
 func Wrap(ctx context.Context, op string, f fencedstore.Fence, err error) error {
 	if r, ok := errors.AsType[*refusal](AsUnfencedError(err)); ok {
 		if isDoTxMisuse(ctx, r) {
@@ -24,15 +25,16 @@ func Wrap(ctx context.Context, op string, f fencedstore.Fence, err error) error 
 const doTxMisuseReason = "belongs to DoTx, whose fence works only in its transaction: use the tx that its function gets," +
 	" or fencedstore.WithoutFences for work that is not part of it"
 
-// isDoTxMisuse reports whether err refuses the fence that DoTx has put into ctx. The database knows
-// only the secret copy.
+// isDoTxMisuse reports whether err comes from using DoTx's context outside DoTx's transaction. DoTx
+// claims a copy of the fence with another secret, so the database refuses the fence in ctx as
+// reused.
 func isDoTxMisuse(ctx context.Context, err error) bool {
 	reused, ok := errors.AsType[*fencedstore.FenceReusedError](err)
 	return ok && bridge.IsForOneTx(fencedstore.LeaseOf(ctx, reused.Fence))
 }
 
-// WrapOutcome wraps err, which may be nil, of a call that may have had an effect. For sent, see
-// [NotCommitted].
+// WrapOutcome converts the error, if any, of a call that may have committed. The result is an
+// unknown outcome unless [NotCommitted] rules a commit out.
 func WrapOutcome(ctx context.Context, op string, f fencedstore.Fence, err error, sent bool) error {
 	switch {
 	case err == nil:
@@ -43,8 +45,9 @@ func WrapOutcome(ctx context.Context, op string, f fencedstore.Fence, err error,
 	return observe(ctx, op, &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: storekit.WithCause(ctx, err)})
 }
 
-// WrapStatement is [WrapOutcome] for a statement of the caller's, or its commit. An error that only
-// says why the statement failed stays the driver's own.
+// WrapStatement converts the error of an application's statement, or of its commit. It wraps
+// refusals and unknown outcomes as [WrapOutcome] does, but leaves ordinary errors, such as
+// constraint violations, unwrapped.
 func WrapStatement(ctx context.Context, op string, f fencedstore.Fence, err error, sent bool) error {
 	if err == nil || !NotCommitted(err, sent) {
 		return WrapOutcome(ctx, op, f, err, sent)
@@ -52,7 +55,8 @@ func WrapStatement(ctx context.Context, op string, f fencedstore.Fence, err erro
 	return wrapRefusal(ctx, op, f, err)
 }
 
-// WrapBegin is [WrapStatement] for BEGIN and its guard, which commit nothing.
+// WrapBegin converts the error of BEGIN or its guard. They commit nothing, so the outcome is never
+// unknown.
 func WrapBegin(ctx context.Context, f fencedstore.Fence, err error) error {
 	return wrapRefusal(ctx, "begin", f, err)
 }
@@ -64,7 +68,8 @@ func wrapRefusal(ctx context.Context, op string, f fencedstore.Fence, err error)
 	return storekit.WithCause(ctx, asLockTableError(err))
 }
 
-// WrapCommit wraps err, which may be nil, of a transaction's end. sent says that COMMIT was sent.
+// WrapCommit converts the error, if any, from ending a transaction. The outcome can be unknown only
+// if sent is true, which means that COMMIT was sent.
 func WrapCommit(ctx context.Context, op string, f fencedstore.Fence, err error, sent bool) error {
 	if err != nil && !sent {
 		return Wrap(ctx, op, f, err)
@@ -72,7 +77,7 @@ func WrapCommit(ctx context.Context, op string, f fencedstore.Fence, err error, 
 	return WrapStatement(ctx, op, f, err, true)
 }
 
-// observe reports the error of a write to the observers, and returns it.
+// observe reports err to the observers, unless op is a claim, and returns err.
 func observe(ctx context.Context, op string, err error) error {
 	if op == "claim" {
 		return err
@@ -80,15 +85,16 @@ func observe(ctx context.Context, op string, err error) error {
 	return fencedstore.ReportWrite(ctx, err)
 }
 
-// Call names a call that has no fence.
+// Call is the name, in error messages, of an operation that has no fence.
 type Call string
 
-// Wrap wraps err of a call that had no effect.
+// Wrap adds the call's name to the error of a call that had no effect.
 func (c Call) Wrap(ctx context.Context, err error) error {
 	return fmt.Errorf("postgres: %s: %w", c, storekit.WithCause(ctx, AsUnfencedError(err)))
 }
 
-// WrapCommit is the function [WrapCommit] for a call without a fence.
+// WrapCommit adds the call's name to err, which may be nil. If COMMIT was sent and may have
+// succeeded, the result is an unknown outcome.
 func (c Call) WrapCommit(ctx context.Context, err error, sent bool) error {
 	switch {
 	case err == nil:
