@@ -8,7 +8,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 )
 
-// CheckAutocommit refuses a text that cannot run in a guarded transaction made for it.
+// CheckAutocommit checks SQL that the caller sends outside a transaction. Guarding adds a
+// transaction around it, so statements such as BEGIN, COMMIT and VACUUM are refused.
 func CheckAutocommit(text sqltext.Text) error {
 	if command := text.Find(sqltext.Begin | sqltext.End | sqltext.Savepoint); command != "" {
 		return pgerr.Package.Invalid("sql", fmt.Sprintf("has a statement %s, which may end the guard with its transaction: use BeginTx or InTx", command))
@@ -22,8 +23,8 @@ func CheckAutocommit(text sqltext.Text) error {
 	return nil
 }
 
-// CheckInTx refuses a text that would end a guarded transaction, which the caller then
-// rolls back. closed is the client's error for a transaction that has ended.
+// CheckInTx rejects SQL that would end a guarded transaction, such as COMMIT. The caller must then
+// roll back. The error wraps closed, which is sql.ErrTxDone or pgx.ErrTxClosed.
 func CheckInTx(text sqltext.Text, closed error) error {
 	command := text.Find(sqltext.End)
 	if command == "" {

@@ -21,7 +21,7 @@ import (
 // Client sends statements in one transaction.
 type Client interface {
 	Run(ctx context.Context, sql string, args ...any) error
-	// QueryText returns the one value of a query without arguments.
+	// QueryText runs a query and returns its single value as text.
 	QueryText(ctx context.Context, sql string, args ...any) (string, error)
 }
 
@@ -43,7 +43,7 @@ func (c PgxClient) QueryText(ctx context.Context, sql string, args ...any) (text
 // RunFunc is the method Run of a [Client].
 type RunFunc func(ctx context.Context, sql string, args ...any) error
 
-// All runs statements in turn.
+// All runs statements in order, until one fails.
 func (run RunFunc) All(ctx context.Context, statements ...pgsql.Statement) error {
 	for _, st := range statements {
 		if err := run(ctx, st.SQL, st.Args...); err != nil {
@@ -53,10 +53,11 @@ func (run RunFunc) All(ctx context.Context, statements ...pgsql.Statement) error
 	return nil
 }
 
-// IdleFunc returns the idle timeout for a transaction under a lease, which may be nil. 0 is none.
+// IdleFunc returns the idle timeout for a transaction, or 0 for no timeout. The lease may be nil.
 type IdleFunc func(fencedstore.Lease) time.Duration
 
-// GuardOpen guards a transaction of which nothing is known.
+// GuardOpen guards a transaction that the application began itself. It fails inside a savepoint,
+// because a rollback to the savepoint would drop the guard unnoticed.
 func GuardOpen(ctx context.Context, run RunFunc, fs txguard.Fences, idle time.Duration) error {
 	return wrapError(ctx, fs, run.All(ctx, pgsql.GuardOutsideSavepoints(fs, idle)...))
 }
@@ -68,16 +69,17 @@ type Guarder struct {
 	// ReadOnly says that the caller began the transaction read-only. Above read committed the guard
 	// locks a row, so the transaction must be writable until its guard has run.
 	ReadOnly bool
-	// PlainQuery says that the transaction was added around a query that locks no row. The server would
-	// count a slow loop over its last rows as idle time, so the session's idle timeout does not apply.
+	// PlainQuery says that the transaction was added only to guard one query that locks no row. The
+	// guard then overrides the session's idle timeout, which could fire while the caller slowly
+	// reads the last rows.
 	PlainQuery bool
 	// ForcedReadWrite says that the driver may have overridden the session's default access mode. The
 	// guard restores that default, so that a read-only former primary acknowledges no write.
 	ForcedReadWrite bool
 
 	access    sqltext.Access // the modes that the caller's statements have set; a rollback may have undone one
-	restart   *restart       // the last one, or nil
-	isolation string         // once it is known and final
+	restart   *restart       // the state of the latest Restart, or nil
+	isolation string         // the cached isolation level; empty until guardLate reads it
 }
 
 var (
@@ -85,7 +87,8 @@ var (
 	setReadWrite = pgsql.Statement{SQL: "set transaction read write"}
 )
 
-// Opening returns the statements that follow the BEGIN of a writable transaction.
+// Opening returns the guard's statements, to be sent right after BEGIN. BEGIN must not say READ
+// ONLY: if g.ReadOnly is set, the last statement does that.
 func (g *Guarder) Opening(fs txguard.Fences) []pgsql.Statement {
 	idle := g.Idle(fs.Lease)
 	statements := g.withDefaultAccess(pgsql.Guard(fs, idle))
@@ -104,7 +107,8 @@ func (g *Guarder) NoteAccess(modes sqltext.Access) { g.access |= modes }
 // CallerSetReadOnly reports whether the caller may have made the transaction read-only.
 func (g *Guarder) CallerSetReadOnly() bool { return g.ReadOnly || g.access&sqltext.ReadOnly != 0 }
 
-// withDefaultAccess extends a guard as ForcedReadWrite says, unless the caller has asked for READ WRITE.
+// withDefaultAccess makes guard also restore the session's default access mode, if the driver may
+// have forced READ WRITE. A mode that the caller chose is left alone.
 func (g *Guarder) withDefaultAccess(guard []pgsql.Statement) []pgsql.Statement {
 	if g.ForcedReadWrite && !g.ReadOnly && g.access&sqltext.ReadWrite == 0 {
 		guard[0] = pgsql.ThenDefaultAccess(guard[0])
@@ -125,7 +129,7 @@ func (g *Guarder) Guard(ctx context.Context, fs txguard.Fences, at txguard.Posit
 		return txguard.ErrTxFailed
 	case errors.Is(err, fencedstore.ErrInvalidArgument):
 		return err
-	case err != nil && at != txguard.AtTopLevel: // its 25001 would not be about a savepoint
+	case err != nil && at != txguard.AtTopLevel: // only a top-level guard tests for savepoints, so never report ErrSavepoint here
 		return pgerr.Wrap(ctx, "guard", fs.First(), AsGuardError(fs, err))
 	}
 	return wrapError(ctx, fs, err)
@@ -149,8 +153,9 @@ func (g *Guarder) guardAtStart(ctx context.Context, fs txguard.Fences) error {
 		return err
 	}
 	if readOnly {
-		// At read committed the guard locks no row. READ WRITE could also come too late, because
-		// preparing a query takes the snapshot.
+		// Above read committed the guard locks a row, so it needs READ WRITE for a moment. At read
+		// committed, skip that switch: it is not needed, and would fail if an earlier Prepare has
+		// taken the snapshot.
 		isolation, err := g.Client.QueryText(ctx, showIsolation)
 		if err != nil {
 			return err
@@ -167,7 +172,7 @@ func (g *Guarder) guardAtStart(ctx context.Context, fs txguard.Fences) error {
 }
 
 func (g *Guarder) guardLate(ctx context.Context, fs txguard.Fences, at txguard.Position) (err error) {
-	if g.isolation == "" { // a failed transaction cannot be asked
+	if g.isolation == "" { // read it now, because no query can run after a failed guard
 		if g.isolation, err = g.Client.QueryText(ctx, showIsolation); err != nil {
 			return err
 		}
@@ -181,7 +186,8 @@ func (g *Guarder) guardLate(ctx context.Context, fs txguard.Fences, at txguard.P
 		return err
 	}
 	err = g.run(ctx, statements...)
-	// While the lease lasts, the claim that came after the snapshot is the holder's own.
+	// A serialization failure means that a claim committed after the snapshot. If the lease is
+	// still valid, there is no newer holder, so that claim was the caller's own.
 	ownClaim := pgerr.HasCode(err, pgerr.CodeSerialization) && fs.Lease != nil && fs.Lease.Remaining() > 0
 	if keepsSnapshot(g.isolation) && (ownClaim || pgerr.HasCode(err, pgerr.CodeNotClaimed)) {
 		return pgerr.Package.Invalid("transaction", fmt.Sprintf("is %s, and its snapshot is older than the claim of %v, so it cannot see what"+
@@ -213,8 +219,9 @@ func wrapError(ctx context.Context, fs txguard.Fences, err error) error {
 	return pgerr.Wrap(ctx, "guard", fs.First(), AsGuardError(fs, err))
 }
 
-// BehindGuard reports whether err comes from a statement of the caller's, not from the
-// guard: pgx may have the server prepare a whole batch before any of it runs.
+// BehindGuard reports whether err says that pgx failed to prepare or encode a statement of a batch,
+// other than the guard. pgx does that before anything runs, so the error arrives in place of the
+// guard's result.
 func BehindGuard(err error) bool {
 	early, ok := errors.AsType[pgx.ErrPreprocessingBatch](err)
 	return ok && !pgsql.CallsGuard(early.SQL())

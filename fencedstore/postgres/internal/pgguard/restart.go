@@ -11,10 +11,10 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 )
 
-// restart is what a [Guarder] needs to guard a transaction again after it has begun anew.
+// restart is the state that [Guarder.Restart] saves for guarding the restarted transaction.
 type restart struct {
-	role         string // before the caller's statements
-	madeWritable bool   // it is to be read-only again after the guard
+	role         string // the role before the caller's statements were replayed
+	madeWritable bool   // makeWritable has lifted READ ONLY, so the guard must restore it
 }
 
 // Restart implements [txguard.Tx]. A restart is needed because the guard's query takes the
@@ -49,26 +49,31 @@ func (g *Guarder) needsRestart(ctx context.Context, next sqltext.Prologue, inSav
 	if err != nil || !inSavepoint || !locksLate {
 		return !inSavepoint && (next.SetsMode || locksLate), err
 	}
-	// A savepoint fixes the modes, and a read-only transaction could not be guarded again.
+	// This is a LOCK TABLE inside a savepoint, where the transaction's modes cannot change. So a
+	// restart is useless if next sets a mode, or if the transaction is read-only: the new guard
+	// would need READ WRITE.
 	readOnly, err := g.Client.QueryText(ctx, showReadOnly)
 	return readOnly == "off" && !next.SetsMode, err
 }
 
-// replay returns the error that has left the transaction failed, if any.
+// replay runs statements again after a restart. It returns the error that left the transaction
+// failed, if any.
 func (g *Guarder) replay(ctx context.Context, statements []txguard.Statement) (failure error) {
 	for _, st := range statements {
 		err := g.Client.Run(ctx, st.SQL, st.Args...)
 		if code, _ := pgerr.SQLState(err); err != nil && code == "" {
 			return err
 		}
-		if err == nil || failure == nil { // only a rollback to a savepoint succeeds after a failure
+		if err == nil || failure == nil { // keep the first error, until a successful ROLLBACK TO clears it
 			failure = err
 		}
 	}
 	return failure
 }
 
-// makeWritable precedes the import of a snapshot, after which the server would refuse it.
+// makeWritable switches a read-only transaction to READ WRITE, which the guard needs to lock a row.
+// It must run before the caller's SET TRANSACTION SNAPSHOT, after which the server refuses the
+// switch.
 func (g *Guarder) makeWritable(ctx context.Context) error {
 	readOnly, err := g.Client.QueryText(ctx, showReadOnly)
 	if err != nil || readOnly == "off" {
@@ -80,8 +85,8 @@ func (g *Guarder) makeWritable(ctx context.Context) error {
 
 const showRole = "show role"
 
-// asFirstRole makes a guard run as the role that began the transaction, if a restart has put the
-// caller's SET ROLE first. The other role may have no right to guard.
+// asFirstRole makes the guard's statements run as the role that began the transaction. A restart
+// replays the caller's SET ROLE before the guard, and that role may lack the right to guard.
 func (g *Guarder) asFirstRole(ctx context.Context, statements []pgsql.Statement) ([]pgsql.Statement, error) {
 	if g.restart == nil {
 		return statements, nil
