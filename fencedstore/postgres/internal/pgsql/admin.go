@@ -61,5 +61,6 @@ select count(distinct objid) from pg_catalog.pg_locks
  where locktype = 'advisory' and classid = 1179538243::oid and objsubid = 2
    and database = (select oid from pg_catalog.pg_database where datname = current_database())`
 
-// Raise lifts all marks to id, or above the clock for 0, and returns how many it lifted.
+// Raise sets all marks below id to id, and returns how many it changed. An id of 0 means an hour
+// above both the server's clock and the newest mark.
 func Raise(id int64) Statement { return statement("select fencedstore.raise(nullif($1::int8, 0))", id) }

@@ -11,25 +11,32 @@ func Claim(f fencedstore.Fence, wait time.Duration) Statement {
 	return Statement{"select fencedstore.claim($1::text, $2::int8, $3::bytea, $4::int8)", fenceArgs(f, wait)}
 }
 
-// ClaimMany claims fs without waiting. It returns, in JSON, the positions from 1 that it skipped.
+// ClaimMany claims fs without waiting for holders. It skips fences that are busy or not newer than
+// their mark, and returns their 1-based positions as JSON.
 func ClaimMany(fs []fencedstore.Fence) Statement {
 	return Statement{"select to_json(fencedstore.claim_many($1::text[], $2::int8[], $3::bytea[]))::text", arrayArgs(fs)}
 }
 
-// unflushedPrefix begins a query whose commit does not wait for the disk, if the next commit can stand in
-// for this one. It cannot if the session's commits are less durable than a claim. Nor can it with a
-// synchronous standby: a transaction that writes nothing waits for no standby, whatever it has read.
-// The claim changes synchronous_commit, so its first argument makes it run after the setting is read.
+// unflushedPrefix starts a claim query that turns synchronous_commit off, because the commit of the
+// holder's work will flush the claim too. The claim stays synchronous in two cases:
+//   - The session's commits are less durable than a claim must be.
+//   - There is a synchronous standby. If the work writes nothing, its commit would not wait for
+//     the standby.
+//
+// The claim function itself changes synchronous_commit. Its first argument must therefore refer to
+// setting, so that the server reads the original value first.
 const unflushedPrefix = "select case when setting in ('on', 'remote_apply') and current_setting('synchronous_standby_names') = ''" +
 	" then set_config('synchronous_commit', 'off', true) end" +
 	" from current_setting('synchronous_commit') setting, "
 
-// ClaimUnflushed is [Claim] for a transaction whose commit a crash can undo.
+// ClaimUnflushed claims f like [Claim], but its commit may skip the disk flush, so a crash can undo
+// the claim.
 func ClaimUnflushed(f fencedstore.Fence, wait time.Duration) Statement {
 	return Statement{unflushedPrefix + "fencedstore.claim(case when setting <> '' then $1::text end, $2::int8, $3::bytea, $4::int8)", fenceArgs(f, wait)}
 }
 
-// ClaimManyUnflushed is so for [ClaimMany]. A guard refuses the fences that it has skipped.
+// ClaimManyUnflushed claims fs like [ClaimMany], but its commit may skip the disk flush. It does
+// not report which fences it failed to claim: the guard that follows refuses them.
 func ClaimManyUnflushed(fs []fencedstore.Fence) Statement {
 	return Statement{unflushedPrefix + "fencedstore.claim_many(case when setting <> '' then $1::text[] end, $2::int8[], $3::bytea[])", arrayArgs(fs)}
 }

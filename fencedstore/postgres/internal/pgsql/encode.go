@@ -76,8 +76,8 @@ func arrayLiteral(elements []string) string {
 	return "{" + b.String() + "}"
 }
 
-// secret is a query parameter that contains a holder. The server gets its value; printing
-// it, as tracers of pgx do, shows none.
+// secret is a query parameter that contains a holder's secret. The server gets the value, but it is
+// redacted when printed, as by pgx's tracers.
 type secret struct{ value driver.Value }
 
 const redacted = "(secret)"
@@ -91,12 +91,13 @@ func (secret) Format(s fmt.State, _ rune) { _, _ = io.WriteString(s, redacted) }
 // MarshalText implements encoding.TextMarshaler, for what writes JSON.
 func (secret) MarshalText() ([]byte, error) { return []byte(redacted), nil }
 
-// optionEscaper protects what the server would take for the end of a start-up option.
+// optionEscaper escapes backslashes and white space, at which the server splits start-up options.
 var optionEscaper = strings.NewReplacer(`\`, `\\`, " ", `\ `, "\t", "\\\t", "\n", "\\\n", "\v", "\\\v", "\f", "\\\f", "\r", "\\\r")
 
-// StartupOption returns the start-up option that shows fs to protected tables.
+// StartupOption returns a PGOPTIONS value that puts fs into the setting fencedstore.shown, which
+// the triggers of protected tables check.
 func StartupOption(fs []fencedstore.Fence) string {
-	var shown strings.Builder // as fencedstore.guard writes it
+	var shown strings.Builder // the same format that fencedstore.guard writes to the setting
 	for _, f := range fs {
 		fmt.Fprintf(&shown, "\n=%s\n:%d:%x;", strings.ReplaceAll(EncodeResource(f.Resource), "\n", "\n "), f.ID, f.Holder)
 	}

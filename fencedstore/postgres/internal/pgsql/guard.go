@@ -36,16 +36,16 @@ func GuardOutsideSavepoints(fs txguard.Fences, idle time.Duration) []Statement {
 	return statements
 }
 
-// ThenDefaultAccess extends a SELECT without FROM, such as the first statement of a guard. It then
-// makes the transaction read-only if that is the session's default, as on a former primary. lib/pq
-// overrides that default with BEGIN READ WRITE.
+// ThenDefaultAccess extends st, a SELECT without FROM, to make the transaction read-only if that is
+// the session's default, as on a former primary. lib/pq needs this, because it overrides the
+// default with BEGIN READ WRITE.
 func ThenDefaultAccess(st Statement) Statement {
 	st.SQL += ", case when current_setting('default_transaction_read_only')::bool then set_config('transaction_read_only', 'on', true) end"
 	return st
 }
 
-// ThenSetIdle extends the first statement of a guard. It then gives the transaction the idle
-// timeout, even if the session has a lower one.
+// ThenSetIdle extends st, the first statement of a guard, to set the transaction's idle timeout to
+// idle, even if the session's timeout is lower.
 func ThenSetIdle(st Statement, idle time.Duration) Statement {
 	limit := min(max(idle.Milliseconds(), 1), math.MaxInt32)
 	if idle == 0 {
@@ -65,10 +65,11 @@ const (
 	// The arrays are text, which drivers of database/sql can send.
 	guardManySQL = "select fencedstore.guard_many($1::text[], $2::int8[], $3::bytea[], $4::int8)"
 
-	// guardOptionalSQL guards fences of which only the first few must have been claimed. It
-	// skips another one if the mark is lower or missing. It locks in the order of guard_many.
-	// As a DO block it needs no migration and no grant, but it can have no parameters:
-	// guardOptionalArgsSQL passes them in settings of the transaction.
+	// guardOptionalSQL guards a list of required fences followed by optional ones. It skips an
+	// optional fence whose mark is lower or missing, and locks in the same order as guard_many.
+	//
+	// It is a DO block, which needs no migration or grant, but takes no parameters. So
+	// guardOptionalArgsSQL first stores the arguments in transaction-local settings.
 	guardOptionalArgsSQL = "select set_config('fencedstore.resources', $1::text, true), set_config('fencedstore.ids', $2::text, true)," +
 		" set_config('fencedstore.holders', $3::text, true) is null, set_config('fencedstore.left_ms', $4::int8::text, true)," +
 		" set_config('fencedstore.required', $5::int8::text, true)"
@@ -89,9 +90,10 @@ const (
   end loop;
 end $$`
 
-	// guardOptionalLargeSQL is guardOptionalSQL for large sets, where a guard for each fence would
-	// take two locks and copy fencedstore.shown. It tries each optional fence and rolls the attempt
-	// back by raising ZF999. Then one guard_many locks all fences that apply.
+	// guardOptionalLargeSQL replaces guardOptionalSQL for large sets. Guarding fences one by one is
+	// costly there: each guard keeps two locks and copies the growing setting fencedstore.shown. So
+	// this block only tests each optional fence, and undoes the test by raising ZF999. One
+	// guard_many then locks all fences that apply.
 	guardOptionalLargeSQL = `do $$ declare
   resources text[] := current_setting('fencedstore.resources');
   ids int8[] := current_setting('fencedstore.ids');

@@ -31,12 +31,16 @@ func FenceRows(table string, wait time.Duration) Statement {
 	return statement("select fencedstore.fence_rows($1::text::regclass, $2::int8)", table, milliseconds(wait))
 }
 
-// ProtectedTables lists the tables by their statement triggers (no 1 in tgtype), whose last argument
-// is the mode. Inserts are exempt where no trigger for INSERT (4 in tgtype) fires without a condition.
+// ProtectedTables lists the tables that have fencing statement triggers (tgtype & 1 = 0). A
+// trigger's last argument is its mode, such as "warn". Inserts are exempt if the table has no
+// unconditional INSERT trigger (tgtype & 4).
 //
-// A disabled trigger counts for its table and for all tables above, because a later partition has only
-// row triggers, and is not listed. Protect itself disables a_fence_row in the partitions that
-// have statement triggers. The exception is a generated column, whose table has no zz_fence_move.
+// A disabled trigger also marks all ancestors of its table as disabled. That covers partitions
+// attached after Protect, which have only row triggers and are not listed.
+//
+// A disabled a_fence_row is ignored in partitions with statement triggers, where Protect itself
+// disables it. But it must stay enabled under ProtectBy on a generated column. Such tables are
+// recognized by having no zz_fence_move.
 const ProtectedTables = `
 with recursive
   fence as (select t.tgrelid, t.tgname, t.tgtype, t.tgargs, t.tgenabled, t.tgqual, c.relkind, c.relowner, p.proname = 'enforce' as whole

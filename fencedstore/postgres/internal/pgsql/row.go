@@ -38,9 +38,9 @@ func (r *Row) Update() Statement {
 // Delete marks the row as deleted.
 func (r *Row) Delete() Statement { return r.update("fence_deleted = true, ", "true") }
 
-// update finds the row, locks it, lets the server refuse an older fence, and then writes if the
-// condition holds. The lock comes first so that the answers belong together. At read committed
-// both steps see the row's newest version, whatever they waited for.
+// update returns a statement that locks the row, fails if the fence is stale, and writes if
+// condition holds. Locking first ensures that all results describe the same row version. At read
+// committed that is the newest version, even after a wait for the lock.
 func (r *Row) update(assignments, condition string) Statement {
 	terms := make([]string, len(r.KeyColumns))
 	for i, column := range r.KeyColumns {
@@ -76,7 +76,8 @@ func (r *Row) statement(sql string) Statement {
 	return Statement{sql, slices.Concat([]any{r.Fence.ID, secret{[]byte(r.Fence.Holder)}}, r.Key, r.Values)}
 }
 
-// placeholder is the parameter of the i-th of the key and the values, which follow the fence.
+// placeholder returns "$n" for the i-th element of Key followed by Values. $1 and $2 hold the
+// fence.
 func (*Row) placeholder(i int) string { return "$" + strconv.Itoa(3+i) }
 
 func quote(column string) string { return pgx.Identifier{column}.Sanitize() }

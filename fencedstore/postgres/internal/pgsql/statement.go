@@ -18,19 +18,20 @@ func statement(sql string, args ...any) Statement { return Statement{sql, args} 
 
 // Statements about the session and its transaction.
 const (
-	// MarkTx marks a transaction that has no guard; a guard leaves fencedstore.shown.
+	// MarkTx tags an unguarded transaction so that SameTx can recognize it. A guarded transaction
+	// needs no tag, because the guard sets fencedstore.shown.
 	MarkTx = "select set_config('fencedstore.marked', 'on', true)"
 	// SameTx is false once a marked or guarded transaction has been replaced by another.
 	SameTx = "select concat(current_setting('fencedstore.shown', true), current_setting('fencedstore.marked', true)) <> ''"
-	// InTransaction has a row if an earlier statement began the transaction. That holds in the
-	// simple protocol, which every driver uses for an Exec without arguments.
+	// InTransaction returns a row if an earlier statement has left a transaction open. It works
+	// only in the simple protocol, which every driver uses for an Exec without arguments.
 	InTransaction = "select where pg_catalog.now() <> pg_catalog.statement_timestamp()"
 	// RequireWritable fails if the session is read-only.
 	RequireWritable = "do $$ begin if current_setting('transaction_read_only')::bool then raise read_only_sql_transaction; end if; end $$"
 )
 
-// Durable is a condition that is always true. It makes the transaction's commit wait for the disk
-// even where the session does not, as fencedstore.claim does.
+// Durable is an always-true SQL condition with a side effect: it raises synchronous_commit to at
+// least "on" for the transaction, as fencedstore.claim does.
 const Durable = "set_config('synchronous_commit', case when current_setting('synchronous_commit') in ('off', 'local', 'remote_write')" +
 	" then 'on' else current_setting('synchronous_commit') end, true) is not null"
 

@@ -7,13 +7,13 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// A timeout of 0 means none, here and in every statement.
+// Throughout this package, a timeout of 0 means no timeout.
 
-// DefaultIdle is the idle timeout of a transaction with statements of the caller's.
+// DefaultIdle is the default idle timeout of a transaction that runs the application's SQL.
 const DefaultIdle = 30 * time.Second
 
-// OwnIdle is the idle timeout of a transaction without statements of the caller's. It frees the
-// locks of a client that is paused, even right before COMMIT.
+// OwnIdle is the idle timeout of a transaction that runs only this library's SQL, such as a claim.
+// It frees the transaction's locks if the client pauses before COMMIT.
 const OwnIdle = 5 * time.Second
 
 // Timeout is the lesser of limit and the time until ctx ends. The rest of a lease is no bound,
@@ -25,8 +25,9 @@ func Timeout(ctx context.Context, limit time.Duration) time.Duration {
 	return limit
 }
 
-// CallerIdle is the idle timeout for a transaction that the caller began, which has no options. It
-// is at most the rest of the lease or limit, whichever is longer, unless limit is 0.
+// CallerIdle returns the idle timeout for a transaction that the application began itself: the time
+// until ctx ends. If ctx has a lease and limit is not 0, the result is capped at limit or the rest
+// of the lease, whichever is longer.
 func CallerIdle(ctx context.Context, limit time.Duration) time.Duration {
 	if lease, known := fencedstore.Remaining(ctx); known && limit != 0 {
 		return Timeout(ctx, max(lease, limit))
